@@ -19,6 +19,7 @@ import (
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/ipvs"
+	"shoal/dataplane/lb"
 	"shoal/dataplane/nft"
 	"shoal/dataplane/socklb"
 	"shoal/dns/zone"
@@ -91,7 +92,7 @@ func child(phase, dir string) error {
 	if self.FastPath {
 		path := fastpath.New(frames)
 		defer path.Close()
-		cfg.Balancer, cfg.FastPath = socklb.New(filepath.Join(dir, socketsDir), nft.New()), path
+		cfg.Balancer, cfg.FastPath = lb.NewSelector(socklb.New(filepath.Join(dir, socketsDir)), nft.New()), path
 	} else if ipvs.Probe(ctx) == nil {
 		cfg.Balancer = ipvs.New()
 	}

@@ -34,7 +34,7 @@ func balancer(name string) lb.Driver {
 func (s *site) many(services int, by lb.Driver, ebpf bool) {
 	s.fill("k1", "k2", services, by)
 	if ebpf {
-		s.fill("k3", "k4", services, socklb.New(hooksDir, nft.New()))
+		s.fill("k3", "k4", services, socklb.New(hooksDir))
 	}
 }
 

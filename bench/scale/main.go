@@ -122,8 +122,8 @@ func newBalancer(name, dir string) (lb.Driver, func() error, error) {
 	case "nft":
 		return nft.New(), func() error { return nil }, nil
 	case "ebpf":
-		d := socklb.New(dir, nft.New())
-		return d, d.Close, nil
+		d := socklb.New(dir)
+		return lb.NewSelector(d, nft.New()), d.Close, nil
 	}
 	return nil, nil, fmt.Errorf("no balancer %q: choose ebpf or nft", name)
 }

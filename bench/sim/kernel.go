@@ -152,6 +152,8 @@ func (b balancer) driver(namespace string) (*lbfake.Driver, error) {
 func (b balancer) Name() string { return "fake" }
 
 // Tables implements lb.Driver.
+func (b balancer) Traits() lb.Traits { return lb.Traits{} }
+
 func (b balancer) Tables() lb.Tables { return lbfake.New().Tables() }
 
 // Supports implements lb.Driver.

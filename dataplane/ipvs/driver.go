@@ -37,6 +37,9 @@ func New() *Driver { return &Driver{algorithms: map[lb.Algorithm]error{}} }
 // Name is "ipvs".
 func (d *Driver) Name() string { return "ipvs" }
 
+// Traits says that IPVS has a table of flows of its own.
+func (d *Driver) Traits() lb.Traits { return lb.Traits{OwnsFlows: true} }
+
 // Tables returns IPVS's own table, and the chains that masquerade and that answer pings.
 func (d *Driver) Tables() lb.Tables {
 	own := [2]string{"ipvs", "ipvs"}

@@ -142,12 +142,23 @@ func (t Tables) Frontend(f Frontend, packet Protocol) string {
 	return pair[1]
 }
 
+// Traits are the properties of a driver by which a Selector chooses, besides its algorithms.
+type Traits struct {
+	// SocketsOnly is set if the driver sees only what sockets of TCP and UDP in the namespace itself send. It cannot
+	// balance without Desired.FromSockets, and no frontend of SCTP.
+	SocketsOnly bool
+	// OwnsFlows is set if open flows end when the driver gives a namespace up.
+	OwnsFlows bool
+}
+
 // Driver programs one kind of kernel balancer. Apply takes the whole desired state of a namespace, reads the kernel,
 // and applies only the difference, additions before removals. It cuts the flows of removed backends, so that no
 // client waits for them.
 type Driver interface {
 	// Name is the name by which users choose and see the driver, such as "nft".
 	Name() string
+	// Traits returns what a Selector must know of the driver.
+	Traits() Traits
 	// Tables returns where the driver's decisions can be looked up.
 	Tables() Tables
 	// Read returns the services that this driver balances in the namespace, as the kernel has them.

@@ -1,18 +1,20 @@
 package lb
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 )
 
-// Selector balances each namespace with one of several drivers: the first that supports every algorithm for which the
-// namespace's services ask. A driver that balances a namespace, also since an earlier process, keeps it as long as
-// there are services and it supports all of them, because the existing flows may depend on its state.
+// Selector balances each namespace with one of several drivers: the first that can balance all of its services. A
+// driver that owns the flows of a namespace, also since an earlier process, keeps it as long as there are services and
+// it can balance them.
 //
 // The methods may be called concurrently. Calls for the same namespace are serialised.
 type Selector struct {
 	drivers []Driver
+	usable  int // how many of the drivers may be chosen. The others only give their namespaces up
 
 	mu     sync.Mutex
 	spaces map[string]*space
@@ -31,59 +33,46 @@ const spacesMax = 4096
 
 // NewSelector returns a Selector. The drivers, at least one, are in order of preference.
 func NewSelector(drivers ...Driver) *Selector {
-	return &Selector{drivers: drivers, spaces: map[string]*space{}}
+	return &Selector{drivers: drivers, usable: len(drivers), spaces: map[string]*space{}}
 }
+
+// Replace makes the selector take over the namespaces that an earlier process has balanced with a driver which it does
+// not choose. Call it before any other method.
+func (sel *Selector) Replace(former Driver) { sel.drivers = append(sel.drivers, former) }
 
 // Name returns the name of the first driver, which balances all namespaces without special needs.
 func (sel *Selector) Name() string { return sel.drivers[0].Name() }
 
+// Traits returns none.
+func (sel *Selector) Traits() Traits { return Traits{} }
+
 // Tables returns the tables of the first driver.
 func (sel *Selector) Tables() Tables { return sel.drivers[0].Tables() }
 
-// Delegate is a Driver that leaves namespaces to others.
-type Delegate interface {
-	// In returns the driver that balances the namespace, itself if it leaves it to nobody.
-	In(namespace string) Driver
-}
-
-// DriverIn returns the driver that balances the namespace for d: d itself unless it is a Delegate.
+// DriverIn returns the driver that balances the namespace for d: d itself unless it is a Selector.
 func DriverIn(d Driver, namespace string) Driver {
-	for {
-		to, ok := d.(Delegate)
-		if !ok {
-			return d
-		}
-		next := to.In(namespace)
-		if next == d {
-			return d
-		}
-		d = next
+	sel, ok := d.(*Selector)
+	if !ok {
+		return d
 	}
-}
-
-// In returns the driver that balances the namespace.
-func (sel *Selector) In(namespace string) Driver {
 	s := sel.space(namespace)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.driver == nil {
-		return sel.drivers[0]
-	}
-	return s.driver
+	return cmp.Or(s.driver, sel.drivers[0])
 }
 
-// DriverFor returns the driver that a Selector would choose for the services, or else d itself. The driver may not
-// support all of their algorithms, but no other supports more.
-func DriverFor(d Driver, services []*Service) Driver {
+// DriverFor returns the driver that a Selector would choose for the desired state, or else d itself. The driver may not
+// support all of its algorithms, but no other supports more.
+func DriverFor(d Driver, desired Desired) Driver {
 	if sel, ok := d.(*Selector); ok {
-		return DriverFor(sel.choose(services, nil), services)
+		return sel.choose(desired, nil)
 	}
 	return d
 }
 
 // Supports returns nil if one of the drivers supports the algorithm, or else the last driver's reason.
 func (sel *Selector) Supports(a Algorithm) (err error) {
-	for _, d := range sel.drivers {
+	for _, d := range sel.drivers[:sel.usable] {
 		if err = d.Supports(a); err == nil {
 			return nil
 		}
@@ -111,7 +100,7 @@ func (sel *Selector) Apply(ctx context.Context, d Desired, options ...Option) (c
 	if err := sel.detect(ctx, s, d.Namespace); err != nil {
 		return 0, err
 	}
-	chosen := sel.choose(d.Services, s.driver)
+	chosen := sel.choose(d, s.driver)
 	s.exclusive = s.exclusive && chosen == s.driver
 	if changed, err = chosen.Apply(ctx, d, options...); err != nil {
 		return changed, err
@@ -119,11 +108,14 @@ func (sel *Selector) Apply(ctx context.Context, d Desired, options ...Option) (c
 	if s.driver = chosen; s.exclusive {
 		return changed, nil
 	}
+	if options = nil; len(d.Services) > 0 {
+		options = []Option{KeepFlows}
+	}
 	for _, other := range sel.drivers {
 		if other == chosen {
 			continue
 		}
-		n, err := other.Apply(ctx, Desired{Namespace: d.Namespace}, KeepFlows)
+		n, err := other.Apply(ctx, Desired{Namespace: d.Namespace}, options...)
 		if changed += n; err != nil {
 			return changed, err
 		}
@@ -132,29 +124,43 @@ func (sel *Selector) Apply(ctx context.Context, d Desired, options ...Option) (c
 	return changed, nil
 }
 
-// choose returns the driver that lacks the algorithms of the fewest services: current if it is one of them and there
-// are services, or else the first.
-func (sel *Selector) choose(services []*Service, current Driver) Driver {
-	users := map[Algorithm]int{}
-	for rest := services; len(rest) > 0; { // at every change, so count the many with one algorithm together
-		other := func(s *Service) bool { return s.Algorithm != rest[0].Algorithm }
-		same := slices.IndexFunc(rest, other)
+// need is what a service needs of a driver.
+type need struct {
+	algorithm Algorithm
+	sctp      bool
+}
+
+func needOf(s *Service) need { return need{s.Algorithm, s.Protocol == SCTP} }
+
+// choose returns the driver that lacks something for the fewest services: current if it is one of them and owns flows,
+// or else the first.
+func (sel *Selector) choose(d Desired, current Driver) Driver {
+	users := map[need]int{}
+	for rest := d.Services; len(rest) > 0; { // at every change, so count the many with one need together
+		first := needOf(rest[0])
+		same := slices.IndexFunc(rest, func(s *Service) bool { return needOf(s) != first })
 		if same < 0 {
 			same = len(rest)
 		}
-		users[rest[0].Algorithm] += same
+		users[first] += same
 		rest = rest[same:]
 	}
-	lacking := func(d Driver) (n int) {
-		for a, services := range users {
-			if d.Supports(a) != nil {
+	lacking := func(driver Driver) (n int) {
+		socketsOnly := driver.Traits().SocketsOnly
+		if socketsOnly && !d.FromSockets {
+			return len(d.Services) + 1
+		}
+		for need, services := range users {
+			if socketsOnly && need.sctp || driver.Supports(need.algorithm) != nil {
 				n += services
 			}
 		}
 		return n
 	}
-	best := slices.MinFunc(sel.drivers, func(a, b Driver) int { return lacking(a) - lacking(b) })
-	if current != nil && len(services) > 0 && lacking(current) == lacking(best) {
+	usable := sel.drivers[:sel.usable]
+	best := slices.MinFunc(usable, func(a, b Driver) int { return lacking(a) - lacking(b) })
+	if len(d.Services) > 0 && slices.Contains(usable, current) && current.Traits().OwnsFlows &&
+		lacking(current) == lacking(best) {
 		return current
 	}
 	return best

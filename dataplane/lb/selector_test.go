@@ -11,10 +11,11 @@ import (
 	"shoal/dataplane/lb/lbfake"
 )
 
-// either returns a Selector and its two drivers. The first driver cannot count connections.
+// either returns a Selector and its two drivers. The first cannot count connections, the second owns its flows.
 func either() (e *lb.Selector, first, second *lbfake.Driver) {
 	first, second = lbfake.New(), lbfake.New()
 	first.Unsupported = []lb.Algorithm{lb.LeastConn, lb.WeightedLeastConn}
+	second.Has.OwnsFlows = true
 	return lb.NewSelector(first, second), first, second
 }
 
@@ -44,7 +45,7 @@ func TestEither(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		before []lb.Algorithm // what an earlier process left in the second driver
-		wishes [][]lb.Algorithm
+		states [][]lb.Algorithm
 		want   []state
 	}{
 		{"ordinary", nil, [][]lb.Algorithm{{lb.RoundRobin}, {lb.RoundRobin, lb.Maglev}}, []state{{1, 0}, {2, 0}}},
@@ -62,18 +63,18 @@ func TestEither(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for i, desired := range tt.wishes {
+			for i, desired := range tt.states {
 				if _, err := e.Apply(t.Context(), asks(desired...)); err != nil {
 					t.Fatal(err)
 				}
 				if got := (state{has(t, first), has(t, second)}); got != tt.want[i] {
-					t.Errorf("after wish %d the drivers have %+v, want %+v", i, got, tt.want[i])
+					t.Errorf("after state %d the drivers have %+v, want %+v", i, got, tt.want[i])
 				}
 				if n := has(t, e); n != len(desired) {
-					t.Errorf("after wish %d it shows %d services of %d", i, n, len(desired))
+					t.Errorf("after state %d it shows %d services of %d", i, n, len(desired))
 				}
 				if changed, err := e.Apply(t.Context(), asks(desired...)); changed != 0 || err != nil {
-					t.Errorf("wish %d again changes %d (%v)", i, changed, err)
+					t.Errorf("state %d again changes %d (%v)", i, changed, err)
 				}
 			}
 		})
@@ -97,11 +98,11 @@ func TestEitherCutsNobody(t *testing.T) {
 	first := &heard{Driver: fake}
 	e := lb.NewSelector(first, second)
 	for _, step := range []struct {
-		wish lb.Desired
-		over bool
+		desired lb.Desired
+		over    bool
 	}{{asks(lb.RoundRobin, lb.RoundRobin), false}, {asks(lb.RoundRobin), false}, {asks(lb.LeastConn), true}} {
-		if _, err := e.Apply(t.Context(), step.wish); err != nil || first.handsOver != step.over {
-			t.Errorf("%v hands over: %t (%v)", step.wish.Services, first.handsOver, err)
+		if _, err := e.Apply(t.Context(), step.desired); err != nil || first.handsOver != step.over {
+			t.Errorf("%v hands over: %t (%v)", step.desired.Services, first.handsOver, err)
 		}
 	}
 }
@@ -145,7 +146,7 @@ func TestSelectorOfThree(t *testing.T) {
 	var drivers []lb.Driver
 	for _, lacking := range [][]lb.Algorithm{{lb.SourceHash, lb.LeastConn, lb.Maglev}, {lb.LeastConn}, {lb.Maglev}} {
 		d := lbfake.New()
-		d.Unsupported = lacking
+		d.Unsupported, d.Has.OwnsFlows = lacking, true
 		drivers = append(drivers, d)
 	}
 	e := lb.NewSelector(drivers...)
@@ -172,7 +173,38 @@ func TestSelectorOfThree(t *testing.T) {
 			}
 		}
 	}
-	if lb.DriverFor(e, asks(lb.LeastConn, lb.Maglev, lb.SourceHash).Services) != drivers[1] {
+	if lb.DriverFor(e, asks(lb.LeastConn, lb.Maglev, lb.SourceHash)) != drivers[1] {
 		t.Error("another driver lacks fewer algorithms")
+	}
+}
+
+// TestSelectorTraits checks that a driver of sockets gets what it can see, also from a driver that owns no flows, and
+// that a replaced driver gives its namespaces up and gets none.
+func TestSelectorTraits(t *testing.T) {
+	sockets, packets, former := lbfake.New(), lbfake.New(), lbfake.New()
+	sockets.Has.SocketsOnly, former.Has.OwnsFlows = true, true
+	sockets.Unsupported, packets.Unsupported = []lb.Algorithm{lb.LeastConn}, []lb.Algorithm{lb.LeastConn}
+	forwards, own, sctp := asks(lb.RoundRobin), asks(lb.RoundRobin), asks(lb.RoundRobin, lb.RoundRobin)
+	own.FromSockets, sctp.FromSockets = true, true
+	sctp.Services[1].Protocol, sctp.Services[1].Port, sctp.Services[1].Backends[0].Port = lb.SCTP, 80, 80
+	if _, err := former.Apply(t.Context(), own); err != nil {
+		t.Fatal(err)
+	}
+	sel := lb.NewSelector(sockets, packets)
+	sel.Replace(former)
+	for i, step := range []struct {
+		desired lb.Desired
+		want    lb.Driver
+	}{{own, sockets}, {forwards, packets}, {own, sockets}, {sctp, packets}, {own, sockets}} {
+		if _, err := sel.Apply(t.Context(), step.desired); err != nil {
+			t.Fatal(err)
+		}
+		all := has(t, sockets) + has(t, packets) + has(t, former)
+		if n := len(step.desired.Services); lb.DriverIn(sel, "/ns") != step.want || has(t, step.want) != n || all != n {
+			t.Errorf("step %d: the wrong driver balances, or more than one", i)
+		}
+	}
+	if sel.Supports(lb.LeastConn) == nil {
+		t.Error("an algorithm of the replaced driver is offered")
 	}
 }

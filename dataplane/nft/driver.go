@@ -33,6 +33,9 @@ func New() *Driver { return &Driver{} }
 // Name is "nft".
 func (d *Driver) Name() string { return "nft" }
 
+// Traits returns none: connection tracking has the flows.
+func (d *Driver) Traits() lb.Traits { return lb.Traits{} }
+
 // Tables returns the maps of frontends and the chain that masquerades.
 func (d *Driver) Tables() lb.Tables {
 	const table = "inet " + Table + " "

@@ -4,8 +4,9 @@
 // frontend by that of a backend, and show the program the address that it asked for. The packets then go to the
 // backend's own address: nothing translates or tracks them. socklb.c has the programs.
 //
-// This works only for sockets of TCP and UDP that are in the namespace that balances (lb.Desired.FromSockets). Another
-// driver balances everything else: pings, SCTP, raw packets, and namespaces that forward.
+// This works only for sockets of TCP and UDP that are in the namespace that balances (lb.Desired.FromSockets). A table
+// of nftables leads pings, SCTP and raw packets to one backend. For namespaces that forward, lb.Selector chooses another
+// driver.
 //
 // The programs and their tables are pinned in a file system of the driver's own, so they go on while no process of
 // Shoal runs. Each driver has programs and tables of its own, which take only the namespaces that it was given. So the
@@ -31,7 +32,6 @@ import (
 type Driver struct {
 	dir    string
 	layout string
-	rest   lb.Driver
 	locks  netfilter.Locks
 
 	mu      sync.Mutex
@@ -43,11 +43,8 @@ type Driver struct {
 	last    lastChange
 }
 
-// New returns a driver that keeps its programs in a file system at dir, which it mounts when it is first used. rest
-// balances what does not pass the hooks.
-func New(dir string, rest lb.Driver) *Driver {
-	return &Driver{dir: dir, layout: layout, rest: rest, applied: map[string]applied{}}
-}
+// New returns a driver that keeps its programs in a file system at dir, which it mounts when it is first used.
+func New(dir string) *Driver { return &Driver{dir: dir, layout: layout, applied: map[string]applied{}} }
 
 // Name is the driver's name.
 const Name = "ebpf"
@@ -63,28 +60,13 @@ func (d *Driver) Tables() lb.Tables {
 		Others: [2]string{others + "4", others + "6"}}
 }
 
-// In returns the driver itself if its hooks balance the namespace, or else the other one.
-func (d *Driver) In(namespace string) lb.Driver {
-	h, err := d.open()
-	if err != nil {
-		return d.rest
-	}
-	cookie, err := cookieOf(namespace)
-	if err != nil {
-		return d.rest
-	}
-	t, err := h.findTable(namespace, cookie)
-	if err != nil || t.kernel == nil {
-		return d.rest
-	}
-	t.close()
-	return d
-}
+// Traits says that the hooks see sockets, and no packets.
+func (d *Driver) Traits() lb.Traits { return lb.Traits{SocketsOnly: true} }
 
 // Supports returns nil for rr, wrr, sh and mh, and an error with the reason for all others.
 func (d *Driver) Supports(a lb.Algorithm) error {
 	if _, ok := algorithms[a]; ok || a == "" {
-		return d.rest.Supports(a)
+		return nil
 	}
 	if a == lb.LeastConn || a == lb.WeightedLeastConn {
 		return fmt.Errorf("ebpf cannot balance by %q: it does not count the open connections of a server", a)
@@ -93,7 +75,7 @@ func (d *Driver) Supports(a lb.Algorithm) error {
 }
 
 // Read returns what the namespace balances.
-func (d *Driver) Read(ctx context.Context, namespace string) (lb.Desired, error) {
+func (d *Driver) Read(_ context.Context, namespace string) (lb.Desired, error) {
 	defer d.locks.Lock(namespace)()
 	h, err := d.open()
 	if err != nil {
@@ -105,7 +87,7 @@ func (d *Driver) Read(ctx context.Context, namespace string) (lb.Desired, error)
 	}
 	defer t.close()
 	if t.kernel == nil {
-		return d.rest.Read(ctx, namespace)
+		return lb.Desired{Namespace: namespace}, nil
 	}
 	have, _ := t.decode()
 	return have, nil
@@ -116,6 +98,9 @@ func (d *Driver) Read(ctx context.Context, namespace string) (lb.Desired, error)
 // leaves what does not pass the hooks to the next call.
 func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Option) (int, error) {
 	defer d.locks.Lock(desired.Namespace)()
+	if !desired.FromSockets && len(desired.Services) > 0 {
+		return 0, fmt.Errorf("balance in namespace %q: the socket hooks do not see what it forwards", desired.Namespace)
+	}
 	compare := !slices.Contains(options, lb.Incremental)
 	h, err := d.open()
 	if err == nil && compare {
@@ -124,13 +109,15 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 	if err != nil {
 		return 0, err
 	}
-	if !desired.FromSockets {
-		return d.handOver(ctx, h, desired, options)
+	removed := 0
+	if len(desired.Services) == 0 {
+		// The next driver needs connection tracking, so the table that switches it off goes before the hooks.
+		if removed, _, err = applyOthers(ctx, desired); err != nil {
+			return removed, err
+		}
 	}
 	a, changed, err := d.applyOwn(ctx, h, desired, options)
-	if errors.Is(err, errNotHooked) {
-		return d.handOver(ctx, h, desired, options)
-	}
+	changed = max(changed, removed)
 	if err != nil {
 		return changed, fmt.Errorf("balance sockets in namespace %q: %w", desired.Namespace, err)
 	}
@@ -142,22 +129,18 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 	if a.others.done && a.others.late { // because of an earlier call, not because of somebody else
 		ctx = lb.WithDriftReport(ctx, func(string) {})
 	}
-	others, err := a.others.apply(ctx, d.rest, desired)
+	others, err := a.others.apply(ctx, desired)
 	return max(changed, others), err
 }
 
 // apply makes nftables balance what does not pass the hooks, and nothing else.
-func (o *others) apply(ctx context.Context, rest lb.Driver, desired lb.Desired) (changed int, err error) {
+func (o *others) apply(ctx context.Context, desired lb.Desired) (int, error) {
 	generation, err := netfilter.Generation(desired.Namespace)
 	if err != nil {
 		return 0, err
 	}
-	changed, err = rest.Apply(ctx, lb.Desired{Namespace: desired.Namespace}, lb.KeepFlows)
+	changed, final, err := applyOthers(ctx, desired)
 	if err != nil {
-		return changed, err
-	}
-	more, final, err := applyOthers(ctx, desired)
-	if changed += more; err != nil {
 		return changed, err
 	}
 	*o = others{done: true, links: linksOf(desired)}
@@ -167,32 +150,6 @@ func (o *others) apply(ctx context.Context, rest lb.Driver, desired lb.Desired) 
 	return changed, nil
 }
 
-// errNotHooked means that the hooks cannot balance a service. They do not see SCTP.
-var errNotHooked = errors.New("the socket hooks do not see SCTP")
-
-// handOver makes the other driver balance the namespace, and the hooks nothing there.
-func (d *Driver) handOver(ctx context.Context, h *hooks, desired lb.Desired, options []lb.Option) (int, error) {
-	changed, err := d.rest.Apply(ctx, desired, options...)
-	if err != nil {
-		return changed, err
-	}
-	none := lb.Desired{Namespace: desired.Namespace}
-	// The other driver needs connection tracking, so the table that switches it off goes before the hooks.
-	others, _, err := applyOthers(ctx, none)
-	if changed = max(changed, others); err != nil {
-		return changed, err
-	}
-	var own []lb.Option
-	if len(desired.Services) > 0 || slices.Contains(options, lb.KeepFlows) {
-		own = []lb.Option{lb.KeepFlows} // another driver balances them from now on
-	}
-	a, removed, err := d.applyOwn(ctx, h, none, own)
-	if err == nil {
-		a.close()
-	}
-	return max(changed, removed), err
-}
-
 // check returns an error for the first service that the hooks do not balance.
 func (d *Driver) check(desired lb.Desired) error {
 	for _, s := range desired.Services {
@@ -200,7 +157,7 @@ func (d *Driver) check(desired lb.Desired) error {
 			return fmt.Errorf("balance %s: %w", s.Frontend, err)
 		}
 		if s.Protocol == lb.SCTP {
-			return errNotHooked
+			return fmt.Errorf("balance %s: the socket hooks do not see SCTP", s.Frontend)
 		}
 	}
 	return nil

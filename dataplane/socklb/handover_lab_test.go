@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shoal/dataplane/lb"
 	"shoal/dataplane/nft"
 )
 
@@ -16,10 +17,8 @@ import (
 // nftables has translated go on.
 func TestLabTakesOver(t *testing.T) {
 	ns, d := newNamespace(t)
-	before, err := Succeed(d.dir, nft.New())
-	if err != nil {
-		t.Fatal(err)
-	}
+	before, after := lb.NewSelector(nft.New()), lb.NewSelector(d, nft.New())
+	before.Replace(d)
 	balance(t, before, ns)
 	stream, datagram := open(t, ns, unix.AF_INET, unix.SOCK_STREAM), open(t, ns, unix.AF_INET, unix.SOCK_DGRAM)
 	to := sockaddr(unix.AF_INET, frontend4)
@@ -45,8 +44,11 @@ func TestLabTakesOver(t *testing.T) {
 	talk()
 	end := startConnecting(t, ns)
 	for range 3 {
-		balance(t, d, ns)
+		balance(t, after, ns)
 		talk()
+	}
+	if got := lb.DriverIn(after, ns); got != d {
+		t.Errorf("the namespace is balanced by %s", got.Name())
 	}
 	end()
 }

@@ -22,7 +22,7 @@ func upgrade(t *testing.T, d *Driver, ns string) *Driver {
 	if err := d.Close(); err != nil {
 		t.Fatal(err)
 	}
-	next := New(d.dir, nft.New())
+	next := New(d.dir)
 	next.layout = "next"
 	t.Cleanup(func() { next.Close() })
 	balance(t, next, ns)

@@ -1,14 +1,12 @@
 package socklb
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
 
 	"github.com/cilium/ebpf"
 
-	"shoal/dataplane/lb"
 	"shoal/overlay/bpffs"
 	"shoal/overlay/netns"
 )
@@ -17,17 +15,17 @@ import (
 // nothing.
 func Remove(dir string) error { return bpffs.Remove(dir) }
 
-// Succeed returns a driver that balances like next, and takes over each namespace that an earlier process has balanced
-// with the hooks at dir. If there is none, it removes the hooks and returns next.
-func Succeed(dir string, next lb.Driver) (lb.Driver, error) {
+// Leftover returns a driver for the hooks that an earlier process has left at dir, so that they can give their
+// namespaces up. If they balance none, it removes them and returns nil.
+func Leftover(dir string) (*Driver, error) {
 	if !bpffs.Mounted(dir) {
-		return next, nil
+		return nil, nil
 	}
 	used, err := balancesAny(dir)
 	if err != nil || !used {
-		return next, errors.Join(err, Remove(dir))
+		return nil, errors.Join(err, Remove(dir))
 	}
-	return lb.NewSelector(next, New(dir, nothing{next})), nil
+	return New(dir), nil
 }
 
 // balancesAny reports whether the hooks at dir, of any layout, balance a namespace that still exists.
@@ -45,25 +43,4 @@ func balancesAny(dir string) (used bool, err error) {
 		return used, fmt.Errorf("look for what the socket balancer at %s does: %w", dir, err)
 	}
 	return used, nil
-}
-
-// nothing is the driver beside hooks that are to give their namespaces up.
-type nothing struct{ next lb.Driver }
-
-func (nothing) Name() string { return Name }
-
-func (nothing) Tables() lb.Tables { return lb.Tables{} }
-
-func (nothing) Read(_ context.Context, namespace string) (lb.Desired, error) {
-	return lb.Desired{Namespace: namespace}, nil
-}
-
-func (nothing) Apply(context.Context, lb.Desired, ...lb.Option) (int, error) { return 0, nil }
-
-// Supports returns an error for every algorithm, so that lb.Selector chooses the next driver.
-func (n nothing) Supports(a lb.Algorithm) error {
-	if err := n.next.Supports(a); err != nil {
-		return err
-	}
-	return errors.New("another balancer than " + Name + " was chosen")
 }

@@ -197,7 +197,7 @@ func TestLabOutlivesItsProcess(t *testing.T) {
 		if err := first.Close(); err != nil {
 			t.Fatal(err)
 		}
-		next := New(first.dir, nft.New())
+		next := New(first.dir)
 		if have, err := next.Read(t.Context(), ns); err != nil || len(have.Services) != 2 {
 			t.Fatalf("the next process finds %v, %v", have, err)
 		}
@@ -206,10 +206,13 @@ func TestLabOutlivesItsProcess(t *testing.T) {
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
-	other, err := Succeed(first.dir, nft.New())
-	if err != nil {
-		t.Fatal(err)
+	former, err := Leftover(first.dir)
+	if err != nil || former == nil {
+		t.Fatalf("the hooks are not found: %v", err)
 	}
+	defer former.Close()
+	other := lb.NewSelector(nft.New())
+	other.Replace(former)
 	balance(t, other, ns)
 	if got := lb.DriverIn(other, ns).Name(); got != "nft" {
 		t.Errorf("the namespace is balanced by %s, want nft", got)
@@ -218,7 +221,7 @@ func TestLabOutlivesItsProcess(t *testing.T) {
 		t.Errorf("nftables has taken over: %v", err)
 	}
 	end()
-	if _, err := Succeed(first.dir, nft.New()); err != nil || bpffs.Mounted(first.dir) {
+	if left, err := Leftover(first.dir); left != nil || err != nil || bpffs.Mounted(first.dir) {
 		t.Errorf("the hooks that balance nothing are still there (%v)", err)
 	}
 }
@@ -260,7 +263,7 @@ func TestLabEndsWhatIsLeft(t *testing.T) {
 	if err := write(); err != nil {
 		t.Fatalf("the connection has ended too early: %v", err)
 	}
-	next := New(first.dir, nft.New())
+	next := New(first.dir)
 	defer next.Close()
 	if _, err := next.Apply(t.Context(), other); err != nil {
 		t.Fatal(err)

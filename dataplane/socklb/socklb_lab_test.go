@@ -15,10 +15,10 @@ import (
 	"shoal/overlay/netns"
 )
 
-// newDriver returns a driver with nftables beside it, which the test removes.
+// newDriver returns a driver that the test removes.
 func newDriver(t testing.TB) *Driver {
 	t.Helper()
-	d := New(filepath.Join(t.TempDir(), "bpf"), nft.New())
+	d := New(filepath.Join(t.TempDir(), "bpf"))
 	t.Cleanup(func() {
 		if err := d.Close(); err != nil {
 			t.Error(err)
@@ -45,7 +45,11 @@ func TestLabSuite(t *testing.T) {
 	for name, f := range damages {
 		damage[name] = func(t *testing.T, ns string) { f(t, last, ns) }
 	}
-	lbtest.Suite(t, func(t *testing.T) lb.Driver { last = newDriver(t); return last }, lbtest.Caps{
+	withFallback := func(t *testing.T) lb.Driver {
+		last = newDriver(t)
+		return lb.NewSelector(last, nft.New())
+	}
+	lbtest.Suite(t, withFallback, lbtest.Caps{
 		Packets:       true,
 		FromSockets:   true,
 		SCTP:          func(t *testing.T) { need.Feature(t, "sctp", lbtest.SCTP()) },

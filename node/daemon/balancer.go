@@ -17,7 +17,9 @@ import (
 // balancer is a driver that a node may use.
 type balancer struct {
 	driver lb.Driver
-	probe  func(context.Context) error // returns why the kernel cannot do what the driver needs
+	// fallback balances the namespaces that the driver cannot, nil if there are none.
+	fallback lb.Driver
+	probe    func(context.Context) error // returns why the kernel cannot do what the driver needs
 	// use is what auto uses the driver for although an earlier one is there, for display. If it is "", auto does not.
 	use string
 }
@@ -27,7 +29,7 @@ type balancer struct {
 // programs at socketDir.
 func balancers(socketDir string) []balancer {
 	return []balancer{
-		{driver: socklb.New(socketDir, nft.New()), probe: socklb.Probe},
+		{driver: socklb.New(socketDir), fallback: nft.New(), probe: socklb.Probe},
 		{driver: nft.New(), probe: nft.Probe},
 		{driver: ipvs.New(), probe: ipvs.Probe, use: "the algorithms lc and wlc"},
 	}
@@ -37,20 +39,27 @@ func balancers(socketDir string) []balancer {
 func (cfg Config) socketDir() string { return filepath.Join(cfg.ExecDir, "bpf") }
 
 // openBalancer returns the balancer that is requested for this machine, and the reason for the choice.
-func openBalancer(ctx context.Context, cfg Config) (driver lb.Driver, why string, err error) {
+func openBalancer(ctx context.Context, cfg Config) (_ lb.Driver, why string, err error) {
 	if err := hostfirewall.Probe(ctx); err != nil {
 		return nil, "", fmt.Errorf("published ports and names need nftables in every case: %w", err)
 	}
-	driver, why, err = chooseBalancer(ctx, cfg.Balancer, balancers(cfg.socketDir()))
-	if err == nil && driver.Name() != socklb.Name {
-		driver, err = socklb.Succeed(cfg.socketDir(), driver)
+	selector, why, err := chooseBalancer(ctx, cfg.Balancer, balancers(cfg.socketDir()))
+	if err != nil {
+		return nil, "", err
 	}
-	return driver, why, err
+	if selector.Name() == socklb.Name {
+		return selector, why, nil
+	}
+	former, err := socklb.Leftover(cfg.socketDir())
+	if former != nil {
+		selector.Replace(former)
+	}
+	return selector, why, err
 }
 
 // chooseBalancer returns the requested one of the balancers and the reason for the choice. For auto that is the first
 // that the kernel supports, with those that are useful beside it: each namespace gets the first that suits it.
-func chooseBalancer(ctx context.Context, desired string, all []balancer) (driver lb.Driver, why string, err error) {
+func chooseBalancer(ctx context.Context, desired string, all []balancer) (_ *lb.Selector, why string, err error) {
 	auto := desired == "" || desired == "auto"
 	var drivers []lb.Driver
 	var reasons, names []string
@@ -74,7 +83,9 @@ func chooseBalancer(ctx context.Context, desired string, all []balancer) (driver
 		} else if len(missing) == 0 {
 			reasons = append(reasons, "the best that this kernel has")
 		}
-		drivers = append(drivers, b.driver)
+		if drivers = append(drivers, b.driver); b.fallback != nil {
+			drivers = append(drivers, b.fallback)
+		}
 	}
 	switch {
 	case len(drivers)+len(missing) == 0:
@@ -85,7 +96,7 @@ func chooseBalancer(ctx context.Context, desired string, all []balancer) (driver
 		return nil, "", fmt.Errorf("--balancer %s: %w: without the flag, shoald takes the best that this kernel has",
 			desired, missing[0])
 	case desired == drivers[0].Name():
-		return drivers[0], "chosen by --balancer", nil
+		reasons = []string{"chosen by --balancer"}
 	}
 	return lb.NewSelector(drivers...), strings.Join(reasons, "; "), nil
 }

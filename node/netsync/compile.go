@@ -89,7 +89,7 @@ func (s *Syncer) substitute(out *plan.Output) {
 			continue
 		}
 		last = d.Services
-		driver := lb.DriverFor(s.cfg.Balancer, d.Services)
+		driver := lb.DriverFor(s.cfg.Balancer, d)
 		for j, service := range d.Services {
 			why := driver.Supports(service.Algorithm)
 			if why == nil {

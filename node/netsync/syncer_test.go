@@ -96,6 +96,7 @@ func (o overlay) ReadWireGuard(path string) (vxlan.Namespace, error) {
 type balancer struct{ *kernel }
 
 func (b balancer) Name() string                  { return "fake" }
+func (b balancer) Traits() lb.Traits             { return b.balancer.Traits() }
 func (b balancer) Tables() lb.Tables             { return b.balancer.Tables() }
 func (b balancer) Supports(a lb.Algorithm) error { return b.balancer.Supports(a) }
 

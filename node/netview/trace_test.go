@@ -97,6 +97,7 @@ func cluster(t *testing.T) (*Sources, *peers) {
 type still1 string
 
 func (n still1) Name() string                                               { return string(n) }
+func (still1) Traits() lb.Traits                                            { return lb.Traits{} }
 func (still1) Tables() lb.Tables                                            { return lb.Tables{} }
 func (still1) Read(context.Context, string) (lb.Desired, error)             { return lb.Desired{}, nil }
 func (still1) Apply(context.Context, lb.Desired, ...lb.Option) (int, error) { return 0, nil }

@@ -44,13 +44,13 @@ func withBalancers(t *testing.T, test func(t *testing.T, f *forgery)) {
 
 func newSocketBalancer(t *testing.T) lb.Driver {
 	dir := filepath.Join(t.TempDir(), "bpf")
-	d := socklb.New(dir, nft.New())
+	d := socklb.New(dir)
 	t.Cleanup(func() {
 		if err := errors.Join(d.Close(), socklb.Remove(dir)); err != nil {
 			t.Error(err)
 		}
 	})
-	return d
+	return lb.NewSelector(d, nft.New())
 }
 
 // TestLabDatagramsToPublishedPort: a UDP server that listens on all addresses, and does not choose one for its answers,

@@ -16,6 +16,8 @@ import (
 type Driver struct {
 	// Unsupported lists the algorithms that Supports refuses.
 	Unsupported []lb.Algorithm
+	// Has is what Traits returns.
+	Has lb.Traits
 	// Refuse, if set, is called before each operation. Its error ends Apply, and the operations before it stay
 	// applied, as in a kernel without transactions.
 	Refuse func(lb.Op) error
@@ -29,6 +31,9 @@ func New() *Driver { return &Driver{spaces: map[string]lb.Desired{}} }
 
 // Name is "fake".
 func (d *Driver) Name() string { return "fake" }
+
+// Traits returns Has.
+func (d *Driver) Traits() lb.Traits { return d.Has }
 
 // Tables returns none.
 func (d *Driver) Tables() lb.Tables { return lb.Tables{} }
@@ -59,6 +64,7 @@ func (d *Driver) read(namespace string) (lb.Desired, error) {
 
 // Apply makes the namespace balance as desired.
 func (d *Driver) Apply(ctx context.Context, desired lb.Desired, _ ...lb.Option) (int, error) {
+	fromSockets := desired.FromSockets
 	desired, err := desired.Normalize()
 	if err != nil {
 		return 0, err
@@ -66,6 +72,9 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, _ ...lb.Option) 
 	for _, s := range desired.Services {
 		if err := d.Supports(s.Algorithm); err != nil {
 			return 0, fmt.Errorf("balance %s: %w", s.Frontend, err)
+		}
+		if d.Has.SocketsOnly && (!fromSockets || s.Protocol == lb.SCTP) {
+			return 0, fmt.Errorf("balance %s: fake sees only sockets of TCP and UDP", s.Frontend)
 		}
 	}
 	d.mu.Lock()
