@@ -10,7 +10,7 @@
 // unless nftables reports that nobody has changed a table since the last comparison. It changes only what differs, in
 // one transaction for each table, while tracked flows go on.
 //
-// It does not balance; dataplane/nft and dataplane/ipvs do.
+// It does not balance; dataplane/nft and dataplane/ipvs do. It does not switch forwarding on; overlay/vxlan plans that.
 package hostfirewall
 
 import (
@@ -72,7 +72,7 @@ func (d *Driver) Apply(ctx context.Context, f Firewall) (changed int, err error)
 	}
 	defer d.locks.Lock(f.Namespace)()
 	if last, _, ok := d.memory.Get(f.Namespace); ok && reflect.DeepEqual(last, f) {
-		return 0, prepareLinks(f)
+		return 0, routeLoopback(f)
 	}
 	before, err := netfilter.Generation(f.Namespace)
 	if err != nil {
@@ -97,7 +97,7 @@ func applyTables(ctx context.Context, f Firewall) (changed int, err error) {
 	}
 	changed = differs.Len()
 	// Links may carry loopback addresses only after the table keeps other hosts from them.
-	errs := []error{forgetForwards(f, tables[0], differs), prepareLinks(f)}
+	errs := []error{forgetForwards(f, tables[0], differs), routeLoopback(f)}
 	for _, t := range tables[1:] {
 		differs, err := write(ctx, c, t)
 		if err != nil {

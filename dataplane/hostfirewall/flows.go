@@ -12,9 +12,9 @@ import (
 	"shoal/dataplane/netfilter"
 )
 
-// prepareLinks enables forwarding in the namespace, and lets the links that forwarded ports lead to carry flows to
-// loopback addresses.
-func prepareLinks(f Firewall) error {
+// routeLoopback lets the links that forwarded ports lead to carry flows to loopback addresses. The overlay's plan sets
+// all other settings, but it runs before the table is there that keeps other hosts from these addresses.
+func routeLoopback(f Firewall) error {
 	var errs []error
 	var targets []netip.Addr
 	for _, fw := range f.PortMappings {
@@ -25,16 +25,11 @@ func prepareLinks(f Firewall) error {
 	for _, r := range f.Redirects {
 		targets = append(targets, r.To.Addr())
 	}
-	for _, e := range f.Masquerade {
-		errs = append(errs, netfilter.EnableForwarding(f.Namespace, netfilter.FamilyOf(e.Source.Addr())))
-	}
 	slices.SortFunc(targets, netip.Addr.Compare)
 	for _, to := range slices.Compact(targets) {
-		if to.IsLoopback() {
-			continue
+		if !to.IsLoopback() {
+			errs = append(errs, netfilter.RouteLocal(f.Namespace, to))
 		}
-		errs = append(errs, netfilter.EnableForwarding(f.Namespace, netfilter.FamilyOf(to)),
-			netfilter.RouteLocal(f.Namespace, to))
 	}
 	return errors.Join(errs...)
 }

@@ -32,7 +32,7 @@ func room(t testing.TB, name string) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { netns.Delete(path) })
-	run(t, path, "ip link set lo up")
+	run(t, path, "ip link set lo up", "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
 	return path
 }
 

@@ -90,15 +90,7 @@ func (k *kernel) prepare(desired lb.Desired) error {
 			return err
 		}
 	}
-	if err := k.setTimeouts(); err != nil {
-		return err
-	}
-	for _, front := range desired.ForwardingAddrs() {
-		if err := netfilter.EnableForwarding(k.namespace, netfilter.FamilyOf(front)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return k.setTimeouts()
 }
 
 func (k *kernel) setTimeouts() error {

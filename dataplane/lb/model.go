@@ -153,7 +153,7 @@ type Traits struct {
 
 // Driver programs one kind of kernel balancer. Apply takes the whole desired state of a namespace, reads the kernel,
 // and applies only the difference, additions before removals. It cuts the flows of removed backends, so that no
-// client waits for them.
+// client waits for them. It leaves the setting that makes a namespace forward packets to the caller.
 type Driver interface {
 	// Name is the name by which users choose and see the driver, such as "nft".
 	Name() string

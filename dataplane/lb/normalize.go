@@ -79,20 +79,6 @@ func (d Desired) Masquerades() bool {
 	return len(d.MasqueradeFrom) > 0 || slices.ContainsFunc(d.Services, func(s *Service) bool { return s.Masquerade })
 }
 
-// ForwardingAddrs returns one frontend address of each family for which the namespace must forward packets of other
-// hosts. It returns nil unless the namespace masquerades.
-func (d Desired) ForwardingAddrs() (out []netip.Addr) {
-	if !d.Masquerades() {
-		return nil
-	}
-	for _, s := range d.Services {
-		if !slices.ContainsFunc(out, func(a netip.Addr) bool { return a.Is4() == s.Addr.Is4() }) {
-			out = append(out, s.Addr)
-		}
-	}
-	return out
-}
-
 func (s Service) normalize() (Service, error) {
 	s.Addr = s.Addr.Unmap()
 	if err := s.check(); err != nil {

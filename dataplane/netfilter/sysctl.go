@@ -37,16 +37,6 @@ func Sysctl(namespace, key, value string) (changed bool, err error) {
 	return changed, nil
 }
 
-// EnableForwarding lets the namespace forward packets of the family.
-func EnableForwarding(namespace string, f Family) error {
-	key := "net/ipv4/ip_forward"
-	if f.Proto == IPv6.Proto {
-		key = "net/ipv6/conf/all/forwarding"
-	}
-	_, err := Sysctl(namespace, key, "1")
-	return err
-}
-
 // loopbackMetric is the metric of the routes that RouteLocal adds, above those of the kernel's own routes.
 const loopbackMetric = 4096
 

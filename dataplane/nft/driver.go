@@ -85,9 +85,6 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 	if err == nil {
 		err = d.check(c.After)
 	}
-	if err == nil {
-		err = enableForwarding(desired)
-	}
 	if err != nil {
 		return 0, err
 	}
@@ -130,18 +127,6 @@ func (d *Driver) check(desired lb.Desired) error {
 	for _, s := range desired.Services {
 		if err := d.Supports(s.Algorithm); err != nil {
 			return fmt.Errorf("balance %s: %w", s.Frontend, err)
-		}
-	}
-	return nil
-}
-
-func enableForwarding(desired lb.Desired) error {
-	if desired.FromSockets { // it forwards nothing
-		return nil
-	}
-	for _, front := range desired.ForwardingAddrs() {
-		if err := netfilter.EnableForwarding(desired.Namespace, netfilter.FamilyOf(front)); err != nil {
-			return err
 		}
 	}
 	return nil

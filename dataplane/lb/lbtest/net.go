@@ -101,6 +101,17 @@ func (n *network) join(name string, last byte) *host {
 	return h
 }
 
+// forward makes the host a router.
+func (h *host) forward() {
+	h.n.t.Helper()
+	err := netns.Do(h.ns, func() error {
+		return exec.Command("sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1").Run()
+	})
+	if err != nil {
+		h.n.t.Fatalf("let %s forward: %v", h.name, err)
+	}
+}
+
 // reply returns a server's answer: its own name and the client's address as the server sees it.
 func reply(name string, client net.Addr) string {
 	return name + " " + netip.MustParseAddrPort(client.String()).Addr().Unmap().String() + "\n"

@@ -304,6 +304,7 @@ func (c *scene) loses(to netip.AddrPort) *client {
 // forwards lets a director balance between an outer host and the network, and masquerade with its own address.
 func forwards(c *scene) {
 	director := c.n.join("director", 5)
+	director.forward()
 	outer := &host{n: c.n, ns: c.s.namespace(c.t), name: "outer"}
 	outside, inside := netip.MustParsePrefix("192.168.99.1/24"), netip.MustParsePrefix("192.168.99.2/24")
 	if c.six {
