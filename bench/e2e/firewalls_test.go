@@ -114,7 +114,7 @@ func (w *world) reachesOutside(task swarm.Task) {
 	w.eventually(15*time.Second, "a task reaches the outside", func() error {
 		ctx, cancel := context.WithTimeout(w.Context(), time.Second)
 		defer cancel()
-		c, err := netns.Dial(ctx, taskSpot("a task", task).namespace, "tcp", l.Addr().String())
+		c, err := netns.Dial(ctx, taskOrigin("a task", task).namespace, "tcp", l.Addr().String())
 		if err == nil {
 			c.Close()
 		}

@@ -23,17 +23,17 @@ import (
 	"shoal/overlay/netns"
 )
 
-// spot is somewhere to ask from: a network namespace.
-type spot struct{ name, namespace string }
+// origin is somewhere to ask from: a network namespace.
+type origin struct{ name, namespace string }
 
-func hostSpot(h lab.Host) spot { return spot{"the host " + h.Name, "/run/netns/" + h.Namespace} }
+func hostOrigin(h lab.Host) origin { return origin{"the host " + h.Name, "/run/netns/" + h.Namespace} }
 
-func taskSpot(name string, t swarm.Task) spot {
-	return spot{name, fmt.Sprintf("/proc/%d/ns/net", pid(t))}
+func taskOrigin(name string, t swarm.Task) origin {
+	return origin{name, fmt.Sprintf("/proc/%d/ns/net", pid(t))}
 }
 
-// askFromSpot asks an address from a namespace, on a connection of its own.
-func askFromSpot(s spot, protocol, address string) (reply, error) {
+// askFromOrigin asks an address from a namespace, on a connection of its own.
+func askFromOrigin(s origin, protocol, address string) (reply, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), labtest.Within(askPatience))
 	defer cancel()
 	conn, err := netns.Dial(ctx, s.namespace, protocol, address)
@@ -45,11 +45,11 @@ func askFromSpot(s spot, protocol, address string) (reply, error) {
 	return c.ask()
 }
 
-// reaches waits until a spot gets an answer of the service.
-func (w *world) reaches(s spot, protocol, address, service string) (r reply) {
+// reaches waits until an origin gets an answer of the service.
+func (w *world) reaches(s origin, protocol, address, service string) (r reply) {
 	w.Helper()
 	w.eventually(15*time.Second, s.name+" reaches "+service+" at "+address, func() (err error) {
-		r, err = askFromSpot(s, protocol, address)
+		r, err = askFromOrigin(s, protocol, address)
 		if err == nil && !strings.HasPrefix(r["task"], service+".") {
 			err = fmt.Errorf("%s answered", r["task"])
 		}
@@ -58,10 +58,10 @@ func (w *world) reaches(s spot, protocol, address, service string) (r reply) {
 	return r
 }
 
-// refusedFrom checks that a spot gets no answer.
-func (w *world) refusedFrom(s spot, protocol, address string) {
+// refusedFrom checks that an origin gets no answer.
+func (w *world) refusedFrom(s origin, protocol, address string) {
 	w.Helper()
-	if r, err := askFromSpot(s, protocol, address); err == nil {
+	if r, err := askFromOrigin(s, protocol, address); err == nil {
 		w.Errorf("%s reaches %s at %s", s.name, r["task"], address)
 	}
 }
@@ -87,9 +87,9 @@ func hairpin(w *world) {
 		name, port := fmt.Sprintf("hair-web%d", i), uint32(8212+i)
 		own := w.start(name, 1, publish(port, network.TCP), attached(app), on("h1"))[0]
 		at := net.JoinHostPort(h.Address.String(), strconv.Itoa(int(port)))
-		w.reaches(hostSpot(h), "tcp", "127.0.0.1:"+strconv.Itoa(int(port)), name)
-		for _, s := range []spot{hostSpot(h), taskSpot("a task of the network", near),
-			taskSpot("a task of another network", far), taskSpot("the task itself", own)} {
+		w.reaches(hostOrigin(h), "tcp", "127.0.0.1:"+strconv.Itoa(int(port)), name)
+		for _, s := range []origin{hostOrigin(h), taskOrigin("a task of the network", near),
+			taskOrigin("a task of another network", far), taskOrigin("the task itself", own)} {
 			w.reaches(s, "tcp", at, name)
 		}
 	}
@@ -130,7 +130,7 @@ func hostMode(w *world) {
 func isolation(w *world) {
 	victims := w.startGlobal("apart-web", published(8215, network.TCP))
 	thief := w.start("apart-thief", 1, published(8216, network.TCP), on("h1"))[0]
-	from, own := taskSpot("a task of another service", thief), w.ownAddresses(thief)
+	from, own := taskOrigin("a task of another service", thief), w.ownAddresses(thief)
 	for _, victim := range victims {
 		host := w.hostname(victim.NodeID)
 		for _, address := range w.ownAddresses(victim) {
@@ -195,7 +195,7 @@ func endpointMode(w *world) {
 	w.resolves(client, "mode-web", func() []string { return w.taskAddresses("mode-web", app) })
 	w.updated("mode-web", func(s *swarm.ServiceSpec) { s.EndpointSpec = nil }, attached(late))
 	service := w.virtuals("mode-web", app, late)
-	w.reaches(taskSpot("a client on the network that was joined", client), "tcp", virtual(service, late)+":80",
+	w.reaches(taskOrigin("a client on the network that was joined", client), "tcp", virtual(service, late)+":80",
 		"mode-web")
 	w.updated("mode-web", func(s *swarm.ServiceSpec) {
 		s.TaskTemplate.Networks = slices.DeleteFunc(s.TaskTemplate.Networks,

@@ -162,7 +162,7 @@ func countedOpen(w *world, client, server swarm.Task, app string) {
 				return nil
 			}
 		}
-		c, err := netns.Dial(w.Context(), taskSpot("sight-client", client).namespace, "tcp",
+		c, err := netns.Dial(w.Context(), taskOrigin("sight-client", client).namespace, "tcp",
 			net.JoinHostPort(row.addr, "80"))
 		w.must(err)
 		defer c.Close()

@@ -120,8 +120,8 @@ func (c *Client) sendReports(
 // overloaded reports whether the leader did not accept a report although it may be healthy.
 func overloaded(err error) bool {
 	var elsewhere *rpc.NotLeaderError
-	var unsent *rpc.NotSentError
-	return err != nil && api.KindOf(err) == api.Unavailable && !errors.As(err, &elsewhere) && !errors.As(err, &unsent)
+	var notSent *rpc.NotSentError
+	return err != nil && api.KindOf(err) == api.Unavailable && !errors.As(err, &elsewhere) && !errors.As(err, &notSent)
 }
 
 func (c *Client) newReport(source Source) api.Report {

@@ -107,8 +107,8 @@ func (m *Manager) proposeOnce(ctx context.Context, p proposal) (uint64, error) {
 // They may then be proposed again.
 func safeToRetry(err error) bool {
 	var elsewhere *rpc.NotLeaderError
-	var unsent *rpc.NotSentError
-	return errors.As(err, &elsewhere) || errors.As(err, &unsent)
+	var notSent *rpc.NotSentError
+	return errors.As(err, &elsewhere) || errors.As(err, &notSent)
 }
 
 // servePropose refuses a forwarded proposal before it reads the operations, which may be large. A leader that has just

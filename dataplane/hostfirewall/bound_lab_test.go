@@ -20,7 +20,7 @@ import (
 //	outer 10.7.0.9 --- 10.7.0.1, 10.7.0.2 node 172.30.0.1 --- 172.30.0.2 task
 func TestLabBoundForwards(t *testing.T) {
 	need.Feature(t, "nft", hostfirewall.Probe(context.Background()))
-	outer, node, task := room(t, "outer"), room(t, "node"), room(t, "task")
+	outer, node, task := newNamespace(t, "outer"), newNamespace(t, "node"), newNamespace(t, "task")
 	run(t, node, "ip link add up0 type veth peer name up0 netns "+filepath.Base(outer),
 		"ip addr add 10.7.0.1/24 dev up0",
 		"ip addr add 10.7.0.2/24 dev up0", "ip addr add fd07::1/64 dev up0 nodad",

@@ -21,7 +21,7 @@ import (
 // rule may be written again.
 func TestLabPortsComeAndGo(t *testing.T) {
 	need.Feature(t, "nft", hostfirewall.Probe(context.Background()))
-	host := room(t, "ports")
+	host := newNamespace(t, "ports")
 	run(t, host, "ip link add far type veth peer name near", "ip addr add 192.0.2.1/24 dev far", "ip link set far up",
 		"ip link set near up")
 	echo(t, host, "192.0.2.1:7000")

@@ -56,7 +56,7 @@ func askAs(ns, proto, from, to string) (answer string, segment int, err error) {
 //	outer 10.7.0.9, 10.7.0.19 --- 10.7.0.1 node br0 172.30.0.1 (MTU 1300) --- 172.30.0.2 task
 func TestLabPassing(t *testing.T) {
 	need.Feature(t, "nft", hostfirewall.Probe(context.Background()))
-	outer, node, task := room(t, "outer"), room(t, "node"), room(t, "task")
+	outer, node, task := newNamespace(t, "outer"), newNamespace(t, "node"), newNamespace(t, "task")
 	run(t, node, "ip link add up0 type veth peer name up0 netns "+filepath.Base(outer),
 		"ip addr add 10.7.0.1/24 dev up0",
 		"ip addr add fd07::1/64 dev up0 nodad", "ip link set up0 up", "ip link add br0 mtu 1300 type bridge",

@@ -31,7 +31,7 @@ type innerLab struct {
 
 func newInnerLab(t *testing.T) innerLab {
 	t.Helper()
-	l := innerLab{room(t, "outer"), room(t, "node"), room(t, "task"), room(t, "mesh")}
+	l := innerLab{newNamespace(t, "outer"), newNamespace(t, "node"), newNamespace(t, "task"), newNamespace(t, "mesh")}
 	run(
 		t,
 		l.node,

@@ -24,8 +24,8 @@ import (
 	"shoal/overlay/netns/netnstest"
 )
 
-// room creates a namespace for the test.
-func room(t testing.TB, name string) string {
+// newNamespace creates a namespace for the test.
+func newNamespace(t testing.TB, name string) string {
 	t.Helper()
 	path := filepath.Join("/run/netns", fmt.Sprintf("dataplane-nat-%d-%s", os.Getpid(), name))
 	if err := netns.Create(path); err != nil {
@@ -117,7 +117,7 @@ func talkFor(c net.Conn, patience time.Duration) (string, error) {
 //	outer 10.7.0.9 --- 10.7.0.1 node br0 172.30.0.1 --- 172.30.0.2 task
 func TestLabTranslation(t *testing.T) {
 	need.Feature(t, "nft", hostfirewall.Probe(context.Background()))
-	outer, node, task := room(t, "outer"), room(t, "node"), room(t, "task")
+	outer, node, task := newNamespace(t, "outer"), newNamespace(t, "node"), newNamespace(t, "task")
 	run(
 		t,
 		node,
@@ -270,7 +270,7 @@ func waitAnswer(t *testing.T, c net.Conn) {
 // TestLabRedirect redirects a task's questions from 127.0.0.11:53 to the port on which its name server listens.
 func TestLabRedirect(t *testing.T) {
 	need.Feature(t, "nft", hostfirewall.Probe(context.Background()))
-	task := room(t, "resolver")
+	task := newNamespace(t, "resolver")
 	echo(t, task, "127.0.0.11:35353")
 	desired := hostfirewall.Firewall{Namespace: task}
 	for _, p := range []lb.Protocol{lb.TCP, lb.UDP} {

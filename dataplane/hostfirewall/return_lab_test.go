@@ -23,7 +23,7 @@ import (
 func TestLabReturnPath(t *testing.T) {
 	need.Feature(t, "nft", hostfirewall.Probe(context.Background()))
 	need.Feature(t, "nft-egress", hostfirewall.ProbeReturn(context.Background()))
-	ns := room(t, "return")
+	ns := newNamespace(t, "return")
 	run(t, ns, "ip link add eth0 type veth peer name eth1")
 	d := hostfirewall.New()
 	desired := &hostfirewall.ReturnPath{Interface: "eth0", NeighborPrefix: [4]byte{2, 0x42, 0xa9, 0xfe},
@@ -102,7 +102,7 @@ func zoneChain(t *testing.T, ns string) string {
 func TestLabReplaceKeepsFlows(t *testing.T) {
 	need.Feature(t, "nft", hostfirewall.Probe(t.Context()))
 	need.Feature(t, "nft-egress", hostfirewall.ProbeReturn(t.Context()))
-	task, neighbor := room(t, "replaced"), room(t, "neighbor")
+	task, neighbor := newNamespace(t, "replaced"), newNamespace(t, "neighbor")
 	run(t, task, "ip link add eth0 type veth peer name eth0 netns "+filepath.Base(neighbor),
 		"ip addr add 10.0.0.3/24 dev eth0", "ip link set eth0 up", "ip route add default via 10.0.0.2")
 	run(t, neighbor, "ip link set eth0 address 02:42:a9:fe:00:07 up", "ip addr add 10.0.0.2/24 dev eth0",

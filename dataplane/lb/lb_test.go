@@ -104,7 +104,7 @@ func backends(d lb.Desired, f lb.Frontend) int {
 // change a canonical state.
 func TestCanonicalIsOrderFree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := drawDesired(t, "wish")
+		d := drawDesired(t, "desired")
 		shuffled := lb.Desired{MasqueradeFrom: d.MasqueradeFrom,
 			Services: rapid.Permutation(d.Services).Draw(t, "order")}
 		got, err := shuffled.Normalize()

@@ -55,8 +55,8 @@ func Watch(ctx context.Context, namespaces []string, p lb.Protocol, mark uint32,
 		done.Go(func() {
 			defer unix.Close(s.fd)
 			s.read(ctx, func(b []byte, sighting Sighting) {
-				packet, ours := parse(b, p, mark, vxlan)
-				if !ours {
+				packet, isProbe := parse(b, p, mark, vxlan)
+				if !isProbe {
 					return
 				}
 				sighting.Packet = packet

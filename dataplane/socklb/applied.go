@@ -134,7 +134,7 @@ func (h *hooks) isAttached() bool {
 			return false
 		}
 	}
-	return len(h.others) == 0
+	return len(h.old) == 0
 }
 
 // isAsWritten reports whether the hooks use this table, and it has the entries that were written.

@@ -25,8 +25,8 @@ type hooks struct {
 	tableSpec *ebpf.MapSpec // the table of one namespace
 	shared    sharedRead
 
-	mu     sync.Mutex
-	others []otherHooks // those that still do something
+	mu  sync.Mutex
+	old []oldHooks // those that still do something
 }
 
 // hookTypes has the hook of each program, by the program's name.
@@ -48,7 +48,7 @@ func (h *hooks) program(name string) *ebpf.Program {
 }
 
 // openHooks loads the programs, with the maps that an earlier process has pinned below dir, and puts them in place of
-// that process's programs. It leaves those of other layouts attached, see otherHooks.
+// that process's programs. It leaves those of other layouts attached, see oldHooks.
 func openHooks(dir, layout string) (h *hooks, err error) {
 	h = &hooks{dir: filepath.Join(dir, layout)}
 	if h.cgroup, err = openCgroupRoot(); err != nil {
@@ -86,7 +86,7 @@ func (h *hooks) load() error {
 		}
 	}
 	h.tableSpec = spec.Maps["tables"].InnerMap
-	if err := h.findOthers(spec); err != nil {
+	if err := h.findOld(spec); err != nil {
 		return err
 	}
 	err = spec.LoadAndAssign(&h.programs, &ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: h.dir}})
@@ -161,10 +161,10 @@ func (h *hooks) attached(name string) (bool, error) {
 func (h *hooks) close() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, o := range h.others {
+	for _, o := range h.old {
 		o.close()
 	}
-	h.others = nil
+	h.old = nil
 	return errors.Join(h.programs.Close(), h.cgroup.Close())
 }
 

@@ -17,35 +17,35 @@ import (
 //
 //   - A new map needs no other layout.
 //   - namespaces has the same form in every layout.
-//   - The maps in inheritable keep their names as long as the meaning of what is in them.
+//   - The maps in socketMaps keep their names as long as the meaning of what is in them.
 const layout = "1"
 
-// inheritable lists the maps that know open sockets. A new layout goes on with them where they have not changed.
-var inheritable = []string{"connections", "datagrams"}
+// socketMaps lists the maps that know open sockets. A new layout goes on with them where they have not changed.
+var socketMaps = []string{"connections", "datagrams"}
 
-// otherHooks are those that a version with another layout has left. Both versions may be attached at the same time: one
+// oldHooks are those that a version with another layout has left. Both versions may be attached at the same time: one
 // replaces a virtual IP, and the other finds nothing to replace. They go on for each namespace until this version
 // balances it, and for the connections that they alone know until these are closed.
-type otherHooks struct {
+type oldHooks struct {
 	dir string
 	namespaces
 	connections *ebpf.Map // nil if this version goes on with it
 }
 
-// findOthers looks for hooks of other layouts, and pins what this one inherits.
-func (h *hooks) findOthers(spec *ebpf.CollectionSpec) error {
+// findOld looks for hooks of other layouts, and pins the maps that this one reuses.
+func (h *hooks) findOld(spec *ebpf.CollectionSpec) error {
 	entries, err := os.ReadDir(filepath.Dir(h.dir))
 	for _, entry := range entries {
 		dir := filepath.Join(filepath.Dir(h.dir), entry.Name())
 		if dir == h.dir || !entry.IsDir() { // the file system has files of its own
 			continue
 		}
-		o, failed := openOther(dir)
+		o, failed := openOld(dir)
 		if errors.Is(failed, fs.ErrNotExist) { // somebody was about to remove it
 			failed = removeLayout(dir)
 		} else if failed == nil {
-			h.others = append(h.others, o)
-			failed = h.inherit(o, spec)
+			h.old = append(h.old, o)
+			failed = h.reuseMaps(o, spec)
 		}
 		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("take over the socket hooks at %s: %w", dir, failed))
@@ -54,7 +54,7 @@ func (h *hooks) findOthers(spec *ebpf.CollectionSpec) error {
 	return err
 }
 
-func openOther(dir string) (o otherHooks, err error) {
+func openOld(dir string) (o oldHooks, err error) {
 	o.dir = dir
 	for name, m := range map[string]**ebpf.Map{
 		"tables": &o.tables, "paths": &o.paths, "connections": &o.connections} {
@@ -66,9 +66,9 @@ func openOther(dir string) (o otherHooks, err error) {
 	return o, nil
 }
 
-// inherit pins the maps of the other layout that this one can use, unless it has some of its own.
-func (h *hooks) inherit(o otherHooks, spec *ebpf.CollectionSpec) error {
-	for _, name := range inheritable {
+// reuseMaps pins the maps of the other layout that this one can use, unless it has some of its own.
+func (h *hooks) reuseMaps(o oldHooks, spec *ebpf.CollectionSpec) error {
+	for _, name := range socketMaps {
 		own := filepath.Join(h.dir, name)
 		if _, err := os.Stat(own); !errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -99,21 +99,21 @@ func unpinned(m *ebpf.Map) (*ebpf.Map, error) {
 	return m.Clone()
 }
 
-// keepForeign closes the connections of other layouts that this one has inherited.
+// keepForeign closes the connections of other layouts that this one reuses.
 func (h *hooks) keepForeign() error {
 	own, err := h.programs.Connections.Info()
 	if err != nil {
 		return err
 	}
 	id, _ := own.ID()
-	for i, o := range h.others {
+	for i, o := range h.old {
 		info, err := o.connections.Info()
 		if err != nil {
 			return err
 		}
 		if other, _ := info.ID(); other == id {
 			o.connections.Close()
-			h.others[i].connections = nil
+			h.old[i].connections = nil
 		}
 	}
 	return nil
@@ -124,8 +124,8 @@ func (h *hooks) keepForeign() error {
 func (h *hooks) takeOver(cookie uint64) (err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var left []otherHooks
-	for _, o := range h.others {
+	var left []oldHooks
+	for _, o := range h.old {
 		busy, failed := o.leave(cookie)
 		if failed == nil && !busy {
 			o.close()
@@ -135,13 +135,13 @@ func (h *hooks) takeOver(cookie uint64) (err error) {
 		}
 		err = errors.Join(err, failed)
 	}
-	h.others = left
+	h.old = left
 	return err
 }
 
 // leave gives up a namespace. It reports whether the hooks still have something to do. It looks for that only when it
 // comes for a namespace the second time, because the other namespaces are about to follow the first time.
-func (o otherHooks) leave(cookie uint64) (busy bool, err error) {
+func (o oldHooks) leave(cookie uint64) (busy bool, err error) {
 	if had, err := o.forget(cookie); had || err != nil {
 		return true, err
 	}
@@ -159,7 +159,7 @@ func (o otherHooks) leave(cookie uint64) (busy bool, err error) {
 	return false, nil
 }
 
-func (o otherHooks) close() {
+func (o oldHooks) close() {
 	for _, m := range []*ebpf.Map{o.tables, o.paths, o.connections} {
 		m.Close()
 	}

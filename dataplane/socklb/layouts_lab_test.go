@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/dataplane/lb"
-	"shoal/dataplane/nft"
 )
 
 // upgrade ends the driver's process and starts one of a version with another layout, which balances the namespace.

@@ -115,8 +115,8 @@ func (z *Zone) Targets(networks []string, name string) (targets []Target, known 
 	}
 	for _, id := range networks {
 		if x := z.networks[id]; x != nil {
-			bare, ours := strings.CutSuffix(name, "."+x.suffix)
-			if targets, known = x.srv.get(bare); ours && known {
+			bare, inZone := strings.CutSuffix(name, "."+x.suffix)
+			if targets, known = x.srv.get(bare); inZone && known {
 				return targets, true
 			}
 		}

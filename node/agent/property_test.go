@@ -45,7 +45,7 @@ func TestStatesNeverFall(t *testing.T) {
 			}
 		}
 		for id := range assigned {
-			n.until(id+" is as wished", func() bool { return asWished(n, requested[id]) })
+			n.until(id+" is as requested", func() bool { return asRequested(n, requested[id]) })
 		}
 		n.halt()
 		for id := range assigned {
@@ -54,7 +54,7 @@ func TestStatesNeverFall(t *testing.T) {
 	})
 }
 
-func asWished(n *node, t *api.Task) bool {
+func asRequested(n *node, t *api.Task) bool {
 	s, here := n.agent.Status(t.ID)
 	switch {
 	case !here:

@@ -75,7 +75,7 @@ func (w *worker) drainForUser(ctx context.Context) {
 func (w *worker) publishReady(ctx context.Context, helpers *sync.WaitGroup, t *api.Task) (applied <-chan struct{}) {
 	w.a.cfg.Network.SetLive(w.id, true)
 	w.publish(t, endpoint.Ready)
-	w.markRestored()
+	w.restoreDone()
 	if w.status().State == swarm.TaskStateRunning {
 		return nil
 	}
@@ -120,7 +120,7 @@ const (
 // own address, it then waits until that answer has expired, since they may still connect.
 func (w *worker) drain(ctx context.Context, t *api.Task) {
 	w.publish(t, endpoint.Draining)
-	w.markRestored()
+	w.restoreDone()
 	if missing := w.awaitApplied(ctx); len(missing) > 0 {
 		w.a.cfg.Logger.Warn("a task stops although not every node confirmed that it sends nothing new",
 			"task", w.id, "silent", missing)

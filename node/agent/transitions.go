@@ -260,7 +260,7 @@ func (w *worker) endUnhealthy(ctx context.Context, t *api.Task) {
 	w.mu.Unlock()
 	w.persist() // so that a restart of the node in between does not publish the task again
 	w.drain(ctx, t)
-	w.markRestored()
+	w.restoreDone()
 	if err := w.stop(ctx, t); err != nil {
 		if ctx.Err() == nil {
 			w.a.cfg.Logger.Error("an unhealthy task does not stop", "task", w.id, "error", err)
@@ -300,7 +300,7 @@ func (w *worker) recordExit(ctx context.Context, e exit) {
 	}
 	w.withdraw()
 	w.a.cfg.Network.SetLive(w.id, false)
-	w.markRestored()
+	w.restoreDone()
 	switch {
 	case e.err != nil:
 		w.fail(swarm.TaskStateFailed, e.err)
@@ -349,7 +349,7 @@ func (w *worker) shutDown(ctx context.Context, t *api.Task) {
 		}
 	}
 	if ctx.Err() == nil {
-		w.markRestored()
+		w.restoreDone()
 		w.a.cfg.Network.SetLive(w.id, false)
 		w.advance(swarm.TaskStateShutdown, "shutdown")
 	}

@@ -39,12 +39,12 @@ type worker struct {
 	lastTask *api.Task // the last version that was assigned with a specification, which ended tasks lose
 	local    local
 	changed  chan struct{} // holds one token after every set
-	// markRestored closes restored, for which AwaitRestored waits after a restart of the daemon: the task's endpoint is
+	// restoreDone closes restored, for which AwaitRestored waits after a restart of the daemon: the task's endpoint is
 	// published again, or the other nodes need not wait for that, as the task ends or does not serve yet.
-	restored     chan struct{}
-	markRestored func()
-	adopted      chan struct{} // closed by markAdopted: the agent has checked whether the task survived the restart
-	markAdopted  func()
+	restored    chan struct{}
+	restoreDone func()
+	adopted     chan struct{} // closed by markAdopted: the agent has checked whether the task survived the restart
+	markAdopted func()
 	// leaveNetworks publishes once that the container has left its networks: as in Docker, before its exit.
 	leaveNetworks func()
 	prepared      bool // this run has created everything that a start needs
@@ -83,7 +83,7 @@ func newWorker(a *Agent, id string, t *api.Task) *worker {
 		changed: make(chan struct{}, 1), restored: make(chan struct{}), adopted: make(chan struct{}),
 	}
 	w.awaitExit = func(ctx context.Context) (runtime.Status, error) { return a.cfg.Runtime.Wait(ctx, w.containerID()) }
-	w.markRestored = sync.OnceFunc(func() { close(w.restored) })
+	w.restoreDone = sync.OnceFunc(func() { close(w.restored) })
 	w.markAdopted = sync.OnceFunc(func() { close(w.adopted) })
 	w.leaveNetworks = sync.OnceFunc(func() { w.emitNetworks(events.ActionDisconnect) })
 	return w
@@ -125,7 +125,7 @@ func (w *worker) dir() string { return filepath.Join(w.a.cfg.Dir, "tasks", w.id)
 
 // run makes one transition after another until the task is cleaned up or ctx ends.
 func (w *worker) run(ctx context.Context) {
-	defer w.markRestored()
+	defer w.restoreDone()
 	defer w.markAdopted()
 	if err := w.load(); err != nil {
 		w.a.cfg.Logger.Warn("a task has lost its state", "task", w.id, "error", err)
@@ -138,7 +138,7 @@ func (w *worker) run(ctx context.Context) {
 	}
 	w.markAdopted()
 	if s := w.status().State; api.Rank(s) < api.Rank(swarm.TaskStateRunning) || api.Terminal(s) {
-		w.markRestored() // such a task may take long to start, and AwaitRestored must not wait for it
+		w.restoreDone() // such a task may take long to start, and AwaitRestored must not wait for it
 	}
 	for ctx.Err() == nil {
 		task, _ := w.current()

@@ -86,7 +86,7 @@ func processesOf(text string, pids []int) (out container.TopResponse, err error)
 	if at < 0 {
 		return out, api.Errorf(api.Invalid, "Couldn't find PID field in ps output: choose options that show it")
 	}
-	ours := false
+	inContainer := false
 	for _, line := range lines[1:] {
 		fields := strings.FieldsFunc(line, func(c rune) bool { return c == ' ' || c == '\t' })
 		if len(fields) < len(out.Titles) {
@@ -98,9 +98,9 @@ func processesOf(text string, pids []int) (out container.TopResponse, err error)
 				return out, api.Errorf(api.Invalid, "Unexpected pid '%s' in ps output: choose other options",
 					fields[at])
 			}
-			ours = slices.Contains(pids, pid)
+			inContainer = slices.Contains(pids, pid)
 		}
-		if ours { // the command, which comes last, may have spaces
+		if inContainer { // the command, which comes last, may have spaces
 			last := len(out.Titles) - 1
 			out.Processes = append(out.Processes, append(fields[:last:last], strings.Join(fields[last:], " ")))
 		}

@@ -41,7 +41,7 @@ var (
 	stepFailures = counter("shoal_network_step_failures_total", "Steps that failed and are tried again.")
 	stepSeconds  = gauge("shoal_network_last_step_seconds", "How long the last step took.")
 	healed       = counter("shoal_network_healed_total",
-		"Differences between kernel and wish that somebody else had made and that were put right.", "part")
+		"Differences from the desired state that somebody else had made and that were put right.", "part")
 
 	networks  = gauge("shoal_overlay_networks", "Overlay networks with a namespace on this node.")
 	forwards  = gauge("shoal_overlay_forwarding_entries", "Remote endpoints that this node has forwarding entries for.")

@@ -40,7 +40,7 @@ func TestATaskInTheNodesOwnNetwork(t *testing.T) {
 		desired.Overlay.Gateway != nil ||
 		len(desired.Firewalls) != 1 ||
 		len(desired.Firewalls[0].PortMappings) != 0 {
-		t.Errorf("something is wished for: %+v", desired)
+		t.Errorf("something is desired: %+v", desired)
 	}
 	if err := b.Disconnect(t.Context(), "t1"); err != nil {
 		t.Error(err)

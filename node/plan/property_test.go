@@ -82,7 +82,7 @@ func TestOrderOfInputDoesNotMatter(t *testing.T) {
 			in.Services), shuffled(r, in.Nodes)
 		other.Records, other.Local = shuffled(r, in.Records), shuffled(r, in.Local)
 		if one, two := Compile(in), Compile(other); !reflect.DeepEqual(one, two) {
-			t.Fatalf("two orders, two wishes:\n%+v\n%+v", one, two)
+			t.Fatalf("two orders, two plans:\n%+v\n%+v", one, two)
 		}
 	})
 }

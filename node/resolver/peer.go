@@ -301,18 +301,18 @@ func (c *Client) spawn() (*peer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connection to the name server: %w", err)
 	}
-	ours, theirs := os.NewFile(uintptr(pair[0]), "name server"), os.NewFile(uintptr(pair[1]), "daemon")
-	defer ours.Close()
-	defer theirs.Close()
+	parent, child := os.NewFile(uintptr(pair[0]), "name server"), os.NewFile(uintptr(pair[1]), "daemon")
+	defer parent.Close()
+	defer child.Close()
 	cmd := exec.Command(c.cfg.Program, Command, c.cfg.Dir)
 	cmd.Args[0] = "shoald"
-	cmd.Dir, cmd.Env, cmd.Stderr, cmd.ExtraFiles = "/", []string{}, os.Stderr, []*os.File{theirs}
+	cmd.Dir, cmd.Env, cmd.Stderr, cmd.ExtraFiles = "/", []string{}, os.Stderr, []*os.File{child}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start the name server: %w", err)
 	}
 	go func() { _ = cmd.Wait() }() // reaps the child while this daemon runs
-	conn, err := net.FileConn(ours)
+	conn, err := net.FileConn(parent)
 	if err != nil {
 		return nil, fmt.Errorf("connection to the name server: %w", err)
 	}

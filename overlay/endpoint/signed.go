@@ -197,7 +197,7 @@ func (o *ownerState) mergeDelta(owner string, d Delta) (news []Record, err error
 	if news, err = o.extend(d); err != nil {
 		return nil, err
 	}
-	return append(news, o.catchUp()...), nil
+	return append(news, o.mergeWaiting()...), nil
 }
 
 // continuedBy reports whether the delta continues the state without a gap.
@@ -206,8 +206,8 @@ func (o *ownerState) continuedBy(d Delta) bool {
 	return first.Seq == 1 || first.Epoch == o.epoch && first.Seq <= o.done+1
 }
 
-// catchUp merges the waiting deltas that now continue the state.
-func (o *ownerState) catchUp() (news []Record) {
+// mergeWaiting merges the waiting deltas that now continue the state.
+func (o *ownerState) mergeWaiting() (news []Record) {
 	for {
 		o.waiting = slices.DeleteFunc(o.waiting, func(d Delta) bool { return !o.at().Before(d.at()) })
 		i := slices.IndexFunc(o.waiting, o.continuedBy)
@@ -272,7 +272,7 @@ func (o *ownerState) mergeSignedSet(s Set) (news []Record, err error) {
 		return nil, ErrAltered
 	}
 	o.replaceWith(at, live, s.SignedState)
-	return append(news, o.catchUp()...), nil
+	return append(news, o.mergeWaiting()...), nil
 }
 
 // older reports whether the state comes before another one. If an owner signed two states for one position, all nodes

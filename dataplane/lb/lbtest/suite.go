@@ -38,7 +38,7 @@ func Suite(t *testing.T, newDriver func(t *testing.T) lb.Driver, caps Caps) {
 	tests := map[string]func(*testing.T){
 		"repeated apply changes nothing": s.repeated,
 		"every change is read back":      s.changes,
-		"impossible wishes are refused":  s.impossible,
+		"impossible states are refused":  s.impossible,
 		"algorithms":                     s.algorithms,
 		"namespaces are apart":           s.apart,
 		"trampled tables heal":           s.trampled,
@@ -147,7 +147,7 @@ func (s *suite) repeated(t *testing.T) {
 		t.Error("the first apply says that nothing changed")
 	}
 	if n := apply(t, d, s.sample(ns)); n != 0 {
-		t.Errorf("the same wish changed %d objects", n)
+		t.Errorf("the same state changed %d objects", n)
 	}
 	if n := apply(t, d, lb.Desired{Namespace: ns}); n == 0 {
 		t.Error("dropping everything says that nothing changed")

@@ -253,7 +253,7 @@ func (r *Runtime) Stop(ctx context.Context, id, signal string, grace time.Durati
 	}
 	if err := r.signalAwake(ctx, c, polite); err != nil {
 		r.log.Warn("a container did not get its stop signal and will be killed", "container", id, "error", err)
-		grace = min(grace, unsentGrace)
+		grace = min(grace, lostSignalGrace)
 	}
 	if ended, err := c.awaitExit(ctx, grace); ended || err != nil {
 		return err
@@ -267,9 +267,9 @@ func (r *Runtime) Stop(ctx context.Context, id, signal string, grace time.Durati
 	return fmt.Errorf("container %s did not end within %v of SIGKILL", id, killPatience)
 }
 
-// unsentGrace is the longest grace period after a stop signal that containerd reported as not sent. It may have
+// lostSignalGrace is the longest grace period after a stop signal that containerd reported as not sent. It may have
 // arrived all the same.
-const unsentGrace = time.Second
+const lostSignalGrace = time.Second
 
 // signalAwake sends a signal to a container and lets it go on if it is paused. It is fine if the container has ended.
 func (r *Runtime) signalAwake(ctx context.Context, c *container, s syscall.Signal) error {
