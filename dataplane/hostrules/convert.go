@@ -2,6 +2,7 @@ package hostrules
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -40,7 +41,8 @@ type converter struct {
 func convertRule(r netfilter.DumpedRule, elements func(set string) []nftables.SetElement) []ruleset.Rule {
 	c := &converter{family: byte(r.Family), registers: map[uint32]operand{}, elements: elements,
 		rule: ruleset.Rule{ID: r.Handle}}
-	for _, e := range r.Exprs {
+	for i, e := range r.Exprs {
+		c.rule.Effect = cmp.Or(c.rule.Effect, effectOf(r.Names[i], e))
 		c.add(e)
 	}
 	if c.branches != nil {

@@ -32,7 +32,8 @@ func TestLongerValuesAreUnknown(t *testing.T) {
 		"ct state":        {[]expr.Any{state, compare(4), drop}, true},
 		"half a ct state": {[]expr.Any{state, compare(2), drop}, false},
 	} {
-		rules := convertRule(netfilter.DumpedRule{Family: nftables.TableFamilyIPv6, Exprs: c.exprs},
+		rules := convertRule(netfilter.DumpedRule{Family: nftables.TableFamilyIPv6, Exprs: c.exprs,
+			Names: []string{"payload", "cmp", "immediate"}},
 			func(string) []nftables.SetElement { return []nftables.SetElement{{Key: make([]byte, 20)}} })
 		if len(rules) != 1 || len(rules[0].If) != 1 {
 			t.Fatalf("%s became %v", name, rules)

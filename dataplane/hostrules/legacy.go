@@ -27,12 +27,15 @@ type legacyTool struct {
 	programs []string
 }
 
-var legacyTools = []legacyTool{
-	{netfilter.IPv4, "ip filter", "ip_tables_names", []string{"iptables-legacy", "iptables"}},
-	{netfilter.IPv6, "ip6 filter", "ip6_tables_names", []string{"ip6tables-legacy", "ip6tables"}},
-	{netfilter.IPv4, "ip raw", "ip_tables_names", []string{"iptables-legacy", "iptables"}},
-	{netfilter.IPv4, "ip mangle", "ip_tables_names", []string{"iptables-legacy", "iptables"}},
-}
+// legacyTools has the tables that forwarded packets pass, those that filter first.
+var legacyTools = func() (out []legacyTool) {
+	for _, table := range []string{"filter", "raw", "mangle", "nat"} {
+		out = append(out,
+			legacyTool{netfilter.IPv4, "ip " + table, "ip_tables_names", []string{"iptables-legacy", "iptables"}},
+			legacyTool{netfilter.IPv6, "ip6 " + table, "ip6_tables_names", []string{"ip6tables-legacy", "ip6tables"}})
+	}
+	return out
+}()
 
 // name returns the table's name without its family.
 func (t legacyTool) name() string {

@@ -32,7 +32,7 @@ func TestParseLegacy(t *testing.T) {
 	}
 	want := `FORWARD: jump DOCKER-USER
 FORWARD: oifname docker0 ct state established,related accept
-FORWARD: iifname eth* oifname != docker0 meta l4proto tcp --tcp-flags SYN,RST SYN
+FORWARD: iifname eth* oifname != docker0 meta l4proto tcp --tcp-flags SYN,RST SYN TCPMSS
 FORWARD: goto refuse
 DOCKER-USER: saddr 192.0.2.0/24 iifname != eth1 meta l4proto tcp dport 8000-8080 drop
 DOCKER-USER: return

@@ -16,6 +16,13 @@ const ownPrefix = "shoal_"
 
 func isOwn(table string) bool { return strings.HasPrefix(table, ownPrefix) }
 
+// userPrefix begins the names of the user's chains in Shoal's own tables.
+const userPrefix = "user"
+
+func isOwnChain(ch *nftables.Chain) bool {
+	return isOwn(ch.Table.Name) && !strings.HasPrefix(ch.Name, userPrefix)
+}
+
 // families has the families whose tables see packets of IP, as nft(8) writes them.
 var families = map[nftables.TableFamily]string{
 	nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6",
@@ -41,7 +48,7 @@ func chainKey(f nftables.TableFamily, table, chain string) string {
 	return tableKey(f, table) + " " + chain
 }
 
-// readNFT returns the chains of nftables that filter packets on their way through the host or to it.
+// readNFT returns the chains of nftables that see packets on their way through the host or to it.
 func readNFT(c *netfilter.Conn) ([]ruleset.Chain, error) {
 	r := &reader{c: c, tables: map[string]ruleset.Table{}, chains: map[string]*nftables.Chain{},
 		rules: map[string][]netfilter.DumpedRule{}, read: map[string]bool{}}
@@ -81,9 +88,9 @@ func readNFT(c *netfilter.Conn) ([]ruleset.Chain, error) {
 	return r.out, nil
 }
 
-// hookOf returns the hook of a base chain that filters, "" for all other chains.
+// hookOf returns the hook of a base chain on the way through the host or to it, "" for all other chains.
 func hookOf(ch *nftables.Chain) ruleset.Hook {
-	if ch.Hooknum == nil || ch.Type != nftables.ChainTypeFilter {
+	if ch.Hooknum == nil {
 		return ""
 	}
 	hook := hooks[*ch.Hooknum]
@@ -91,7 +98,7 @@ func hookOf(ch *nftables.Chain) ruleset.Hook {
 	case ch.Table.Family == nftables.TableFamilyNetdev && *ch.Hooknum == *nftables.ChainHookIngress:
 		return ruleset.Ingress
 	case ch.Table.Family == nftables.TableFamilyNetdev,
-		isOwn(ch.Table.Name) && hook != ruleset.Forward && hook != ruleset.Input: // there the user has no rules
+		isOwnChain(ch) && hook != ruleset.Forward && hook != ruleset.Input: // they lead to no rules of the user
 		return ""
 	}
 	return hook
@@ -115,7 +122,7 @@ func (r *reader) add(ch *nftables.Chain) {
 		return
 	}
 	r.read[key] = true
-	out := ruleset.Chain{Table: table, Name: ch.Name, Hook: hookOf(ch)}
+	out := ruleset.Chain{Table: table, Name: ch.Name, Hook: hookOf(ch), NAT: ch.Type == nftables.ChainTypeNAT}
 	if out.Hook != "" && ch.Priority != nil {
 		out.Priority = int(*ch.Priority)
 	}
@@ -124,6 +131,11 @@ func (r *reader) add(ch *nftables.Chain) {
 		out.Rules = append(out.Rules, convertRule(rule, func(set string) []nftables.SetElement {
 			return r.elements(ch.Table, set)
 		})...)
+	}
+	if isOwnChain(ch) { // Shoal knows what these do
+		for i := range out.Rules {
+			out.Rules[i].Effect = ""
+		}
 	}
 	r.out = append(r.out, out)
 	for _, rule := range out.Rules {

@@ -1,6 +1,7 @@
 package hostrules
 
 import (
+	"cmp"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -25,13 +26,13 @@ func parseLegacy(t legacyTool, text string) []ruleset.Chain {
 			index[name] = len(out)
 			c := ruleset.Chain{Table: table, Name: name}
 			if words[0] == "-P" {
-				c.Hook = legacyHooks[name]
+				c.Hook, c.NAT = legacyHooks[name], t.name() == "nat"
 				c.PolicyDrops = len(words) > 2 && words[2] == "DROP"
 			}
 			out = append(out, c)
 		case "-A":
 			if i, known := index[name]; known {
-				r := parseLegacyRule(words[2:])
+				r := parseLegacyRule(words[2:], index)
 				r.ID = uint64(len(out[i].Rules)) + 1
 				out[i].Rules = append(out[i].Rules, r)
 			}
@@ -65,17 +66,15 @@ func fields(line string) (out []string) {
 	return out
 }
 
-// legacyActions has the targets of iptables that are no chains of the user.
+// legacyActions has the targets of iptables that decide about a packet or log it.
 var legacyActions = map[string]ruleset.Action{
 	"ACCEPT": ruleset.Accept, "DROP": ruleset.Drop, "REJECT": ruleset.Reject, "RETURN": ruleset.Return,
 	"QUEUE": ruleset.Accept, "NFQUEUE": ruleset.Accept, "LOG": ruleset.Continue, "NFLOG": ruleset.Continue,
-	"MARK": ruleset.Continue, "CONNMARK": ruleset.Continue, "TCPMSS": ruleset.Continue, "CT": ruleset.Continue,
-	"TRACE": ruleset.Continue, "CLASSIFY": ruleset.Continue, "DSCP": ruleset.Continue, "SET": ruleset.Continue,
-	"AUDIT": ruleset.Continue,
 }
 
-// parseLegacyRule parses the options of a rule. What it does not know becomes an unknown condition.
-func parseLegacyRule(words []string) (r ruleset.Rule) {
+// parseLegacyRule parses the options of a rule. What it does not know becomes an unknown condition. chains has
+// those of the table by name.
+func parseLegacyRule(words []string, chains map[string]int) (r ruleset.Rule) {
 	not := false
 	for len(words) > 0 {
 		option := words[0]
@@ -92,9 +91,21 @@ func parseLegacyRule(words []string) (r ruleset.Rule) {
 			continue
 		case "-j", "-g":
 			r.Logs, r.Opaque = legacyLogs[value], value == "QUEUE" || value == "NFQUEUE"
-			r.Action, r.Target = legacyAction(option, value)
+			action, builtin := legacyActions[value]
+			switch _, isChain := chains[value]; {
+			case builtin:
+				r.Action = action
+			case !isChain:
+				r.Effect = value
+			case option == "-g":
+				r.Action, r.Target = ruleset.Goto, value
+			default:
+				r.Action, r.Target = ruleset.Jump, value
+			}
 			return r // the rest belongs to the target
-		case "-m", "--comment":
+		case "-m":
+			r.Effect = cmp.Or(r.Effect, matchEffect(value))
+		case "--comment":
 		default:
 			c := legacyCondition(option, value)
 			c.Not = c.Not != not
@@ -106,16 +117,6 @@ func parseLegacyRule(words []string) (r ruleset.Rule) {
 }
 
 var legacyLogs = map[string]bool{"LOG": true, "NFLOG": true}
-
-func legacyAction(option, target string) (ruleset.Action, string) {
-	if action, builtin := legacyActions[target]; builtin {
-		return action, ""
-	}
-	if option == "-g" {
-		return ruleset.Goto, target
-	}
-	return ruleset.Jump, target
-}
 
 // legacyCondition translates an option with its value.
 func legacyCondition(option, value string) ruleset.Condition {

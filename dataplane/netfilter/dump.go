@@ -18,8 +18,10 @@ type DumpedRule struct {
 	Family       nftables.TableFamily
 	Table, Chain string
 	Handle       uint64
-	// Exprs has the parsed expressions. An expression that the nftables library does not know is nil.
+	// Exprs has the parsed expressions. An expression that is unknown or malformed is nil.
 	Exprs []expr.Any
+	// Names has the kernel's name of each expression, such as "nat".
+	Names []string
 }
 
 // dumpTries is how often a dump is repeated because rules changed meanwhile.
@@ -83,7 +85,8 @@ func parseDumped(msg []byte) (r DumpedRule, err error) {
 			ad.Nested(func(list *netlink.AttributeDecoder) error {
 				for list.Next() {
 					list.Nested(func(one *netlink.AttributeDecoder) error {
-						r.Exprs = append(r.Exprs, parseExpr(byte(r.Family), one))
+						name, e := parseExpr(byte(r.Family), one)
+						r.Names, r.Exprs = append(r.Names, name), append(r.Exprs, e)
 						return nil
 					})
 				}
@@ -94,31 +97,54 @@ func parseDumped(msg []byte) (r DumpedRule, err error) {
 	return r, ad.Err()
 }
 
-// parseExpr returns nil for an expression that is unknown or malformed.
-func parseExpr(family byte, ad *netlink.AttributeDecoder) (out expr.Any) {
-	name := ""
+// parseExpr returns the name of an expression, and nil if it is unknown or malformed.
+func parseExpr(family byte, ad *netlink.AttributeDecoder) (name string, out expr.Any) {
 	for ad.Next() {
 		switch ad.Type() {
 		case unix.NFTA_EXPR_NAME:
 			name = ad.String()
 		case unix.NFTA_EXPR_DATA:
 			data := ad.Bytes()
+			if name == "ct" {
+				return name, parseCt(data)
+			}
 			create, known := exprTypes[name]
 			if !known {
-				return nil
+				return name, nil
 			}
 			if out = create(); expr.Unmarshal(family, data, out) != nil {
-				return nil
+				return name, nil
 			}
 			if i, ok := out.(*expr.Immediate); ok && i.Register == unix.NFT_REG_VERDICT {
 				out = &expr.Verdict{}
 				if expr.Unmarshal(family, data, out) != nil {
-					return nil
+					return name, nil
 				}
 			}
 		}
 	}
-	return out
+	return name, out
+}
+
+// parseCt parses an expression that reads or sets something of a tracked flow. The library fails at its direction, which
+// is one byte, and does not notice that it sets.
+func parseCt(data []byte) expr.Any {
+	e := &expr.Ct{}
+	whole := attributes(data, func(kind uint16, value []byte) {
+		switch {
+		case kind == unix.NFTA_CT_DIRECTION:
+			e.Direction = uint32(number8(value))
+		case len(value) != 4:
+		case kind == unix.NFTA_CT_KEY:
+			e.Key = expr.CtKey(binary.BigEndian.Uint32(value))
+		case kind == unix.NFTA_CT_DREG, kind == unix.NFTA_CT_SREG:
+			e.Register, e.SourceRegister = binary.BigEndian.Uint32(value), kind == unix.NFTA_CT_SREG
+		}
+	})
+	if !whole {
+		return nil
+	}
+	return e
 }
 
 // exprTypes has the expressions that a reader of rules can understand, by their name in the kernel.
@@ -126,13 +152,15 @@ var exprTypes = map[string]func() expr.Any{
 	"bitwise":   func() expr.Any { return &expr.Bitwise{} },
 	"cmp":       func() expr.Any { return &expr.Cmp{} },
 	"counter":   func() expr.Any { return &expr.Counter{} },
-	"ct":        func() expr.Any { return &expr.Ct{} },
+	"exthdr":    func() expr.Any { return &expr.Exthdr{} },
 	"immediate": func() expr.Any { return &expr.Immediate{} },
 	"log":       func() expr.Any { return &expr.Log{} },
 	"lookup":    func() expr.Any { return &expr.Lookup{} },
 	"match":     func() expr.Any { return &expr.Match{} },
 	"meta":      func() expr.Any { return &expr.Meta{} },
 	"payload":   func() expr.Any { return &expr.Payload{} },
+	"objref":    func() expr.Any { return &expr.Objref{} },
+	"queue":     func() expr.Any { return &expr.Queue{} },
 	"range":     func() expr.Any { return &expr.Range{} },
 	"reject":    func() expr.Any { return &expr.Reject{} },
 	"target":    func() expr.Any { return &expr.Target{} },

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"math/bits"
 	"net/netip"
 	"strings"
 )
@@ -81,6 +82,10 @@ const (
 // Packet has what is known about a packet.
 type Packet map[Field][]byte
 
+func (p Packet) isIPv6() bool { return bytes.Equal(p[Family], []byte{IPv6}) }
+
+func (p Packet) mayBeNew() bool { return p[State] == nil || bytes.Equal(p[State], Bits(StateNew)) }
+
 // holds compares the packet with the condition. It returns maybe if the packet's value is not known.
 func (c Condition) holds(p Packet) match {
 	value, known := p[c.Field]
@@ -112,6 +117,40 @@ func (r Range) contains(value []byte) bool {
 	begin := func(bound []byte) []byte { return value[:min(len(value), len(bound))] }
 	return (r.Low == nil || bytes.Compare(begin(r.Low), r.Low) >= 0) &&
 		(r.High == nil || bytes.Compare(begin(r.High), r.High) <= 0)
+}
+
+// prefixBitsMin is the length below which a prefix counts as all addresses.
+const prefixBitsMin = 8
+
+// prefixes returns prefixes that contain all addresses of a family for which the condition holds. It returns nil if
+// these are most addresses.
+func (c Condition) prefixes(six bool) (out []netip.Prefix) {
+	size := 4
+	if six {
+		size = 16
+	}
+	for _, r := range c.In {
+		length := min(commonBits(r.Low, r.High), 8*size)
+		if c.Mask != nil {
+			length = min(length, commonBits(c.Mask, bytes.Repeat([]byte{0xff}, size)))
+		}
+		if c.Not || length < prefixBitsMin {
+			return nil
+		}
+		addr, _ := netip.AddrFromSlice(append(bytes.Clone(r.Low), make([]byte, size)...)[:size])
+		out = append(out, netip.PrefixFrom(addr, length).Masked())
+	}
+	return out
+}
+
+// commonBits returns the number of bits with which both values begin.
+func commonBits(a, b []byte) (n int) {
+	for i := range min(len(a), len(b)) {
+		if n += bits.LeadingZeros8(a[i] ^ b[i]); a[i] != b[i] {
+			break
+		}
+	}
+	return n
 }
 
 // Link returns a value of InLink or OutLink.

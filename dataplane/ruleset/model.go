@@ -46,7 +46,7 @@ func (t Table) String() string {
 // sees reports whether packets of p's family pass the table.
 func (t Table) sees(p Packet) bool {
 	family := "ip "
-	if v := p[Family]; len(v) == 1 && v[0] == IPv6 {
+	if p.isIPv6() {
 		family = "ip6 "
 	}
 	return strings.HasPrefix(t.Name, family) || strings.HasPrefix(t.Name, "inet ") ||
@@ -60,6 +60,8 @@ type Chain struct {
 	// Hook is "" if only other chains call this one.
 	Hook     Hook `json:",omitempty"`
 	Priority int  `json:",omitempty"` // among the chains of the hook, lowest first
+	// NAT is set if the hook calls the chain for the first packet of a connection only.
+	NAT bool `json:",omitempty"`
 	// PolicyDrops is set if packets that reach the end of the chain are dropped. It has a meaning only with a Hook.
 	PolicyDrops bool `json:",omitempty"`
 	Rules       []Rule
@@ -91,6 +93,9 @@ type Rule struct {
 	Action Action      `json:",omitempty"`
 	Target string      `json:",omitempty"`
 	Logs   bool        `json:",omitempty"`
+	// Effect names what else the rule does to a packet or its connection, such as "mark" or "DNAT". It is "" if the rule
+	// does nothing else, or only counts.
+	Effect string `json:",omitempty"`
 	// Opaque is set if something decides that this model does not follow: a program in user space, or a map of verdicts
 	// that changes.
 	Opaque bool `json:",omitempty"`
@@ -104,6 +109,9 @@ func (r Rule) String() string {
 	}
 	if r.Logs {
 		words = append(words, "log")
+	}
+	if r.Effect != "" {
+		words = append(words, r.Effect)
 	}
 	if r.Opaque {
 		words = append(words, "queue or vmap")

@@ -2,6 +2,7 @@ package ruleset
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -308,6 +309,39 @@ func TestTouches(t *testing.T) {
 			t.Errorf("%s: %v, want %q", row.name, stop, row.want)
 		}
 	}
+}
+
+// TestInterestsFindWhatDrops: if a rule or a policy drops one packet, Interests finds something for all of that kind, and
+// not only for other addresses.
+func TestInterestsFindWhatDrops(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		addr := rapid.Custom(func(t *rapid.T) []byte {
+			return []byte{rapid.ByteRange(9, 10).Draw(t, "a"), 0, rapid.ByteRange(0, 3).Draw(t, "b"), 1}
+		})
+		rules := func(actions ...Action) (out []Rule) {
+			for range 3 {
+				when := Condition{Field: Source, Not: rapid.Bool().Draw(t, "not"),
+					Mask: rapid.SampledFrom([][]byte{nil, {255, 255, 254, 0}, {255, 0, 255, 255}}).Draw(t, "mask")}
+				size := rapid.IntRange(1, 4).Draw(t, "size")
+				when.In = []Range{{Low: addr.Draw(t, "low")[:size], High: addr.Draw(t, "high")[:size]}}
+				out = append(out, Rule{If: []Condition{when}, Action: rapid.SampledFrom(actions).Draw(t, "action"),
+					Target: "called"})
+			}
+			return out
+		}
+		table := Table{Name: "ip filter"}
+		chains := []Chain{{Table: table, Name: "base", Hook: Forward, PolicyDrops: rapid.Bool().Draw(t, "policy"),
+			Rules: rules(Accept, Drop, Jump, Goto, Return)},
+			{Table: table, Name: "called", Rules: rules(Accept, Drop, Return)}}
+		source, _ := netip.AddrFromSlice(addr.Draw(t, "source"))
+		stop, dropped := Drops(chains, Forward, Packet{Family: {IPv4}, Source: source.AsSlice()})
+		found := slices.ContainsFunc(Interests(chains, Forward, Packet{Family: {IPv4}}, Source), func(i Interest) bool {
+			return i.Within == nil || slices.ContainsFunc(i.Within, func(p netip.Prefix) bool { return p.Contains(source) })
+		})
+		if dropped && !found {
+			t.Fatalf("%s drops %s", stop, source)
+		}
+	})
 }
 
 // TestTouchesFindsWhatDrops: whatever a rule does to one packet, it is found for all of that kind.

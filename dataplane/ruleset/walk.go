@@ -2,6 +2,7 @@ package ruleset
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 )
 
@@ -57,12 +58,52 @@ func Touches(chains []Chain, at Hook, p Packet) (Stop, bool) {
 	all := newIndex(chains)
 	for _, base := range bases(chains, at) {
 		for _, s := range all.steps(base, p) {
-			if r := s.rule; s.unread || r.Logs || r.Opaque || r.Action == Drop || r.Action == Reject {
-				return Stop{Chain: *s.chain, Rule: r}, true
+			if s.touches() {
+				return Stop{Chain: *s.chain, Rule: s.rule}, true
 			}
 		}
 	}
 	return Stop{}, false
+}
+
+func (s *step) touches() bool {
+	return s.unread || s.rule.Logs || s.rule.Opaque || s.rule.Action == Drop || s.rule.Action == Reject
+}
+
+// Interest is a rule or a policy that could do something with a packet, other than count or accept it.
+type Interest struct {
+	Stop
+	// Within has prefixes that contain all addresses for which it could, nil if that may be any.
+	Within []netip.Prefix
+}
+
+// Interests returns what could drop, reject, log, queue, mark, translate or change a packet of the kind at the hook,
+// whatever else the packet has. addr is the field that Interest.Within is about: Source or Dest.
+func Interests(chains []Chain, at Hook, p Packet, addr Field) (out []Interest) {
+	all := newIndex(chains)
+	for _, base := range bases(chains, at) {
+		for _, s := range all.steps(base, p) {
+			switch {
+			case s.touches() || s.rule.Effect != "":
+				out = append(out, Interest{Stop{Chain: *s.chain, Rule: s.rule}, s.within(p, addr)})
+			case s.policyDrops:
+				out = append(out, Interest{Stop{Chain: base}, s.within(p, addr)})
+			}
+		}
+	}
+	return out
+}
+
+// within returns prefixes outside of which an address does not lead the packet to the step, nil if it knows none.
+func (s *step) within(p Packet, addr Field) []netip.Prefix {
+	for ; s != nil && !s.unread; s = s.caller {
+		for _, c := range s.rule.If {
+			if prefixes := c.prefixes(p.isIPv6()); c.Field == addr && prefixes != nil {
+				return prefixes
+			}
+		}
+	}
+	return nil
 }
 
 // bases returns the chains of the hook in the order in which packets pass them.
@@ -102,7 +143,7 @@ type step struct {
 // the rules have decided about every such packet.
 func (i index) steps(base Chain, p Packet) []*step {
 	w := &walker{index: i, packet: p}
-	if base.Table.sees(p) {
+	if base.Table.sees(p) && (!base.NAT || p.mayBeNew()) {
 		w.follow(step{chain: &base, certain: true, policyDrops: base.PolicyDrops}, 0)
 	}
 	return w.steps

@@ -1,0 +1,53 @@
+package hostrules
+
+import (
+	"slices"
+
+	"github.com/google/nftables/expr"
+)
+
+// readers has the expressions of nftables that only read, compare, count or give a verdict, by the kernel's names. All
+// others count as effects, so that an expression of a later kernel does, too.
+var readers = []string{"bitwise", "byteorder", "cmp", "connlimit", "counter", "fib", "hash", "immediate", "inner",
+	"last", "limit", "log", "lookup", "numgen", "osf", "queue", "quota", "range", "reject", "rt", "socket", "tunnel",
+	"xfrm"}
+
+// objectCounter is NFT_OBJECT_COUNTER.
+const objectCounter = 1
+
+// effectOf returns what an expression does to a packet or its connection, as ruleset.Rule.Effect has it. e is nil if
+// only its name is known.
+func effectOf(name string, e expr.Any) string {
+	writes := !slices.Contains(readers, name)
+	switch e := e.(type) {
+	case *expr.Target:
+		if _, decides := legacyActions[e.Name]; decides {
+			return ""
+		}
+		return e.Name
+	case *expr.Match:
+		return matchEffect(e.Name)
+	case *expr.Objref:
+		writes = e.Type != objectCounter
+	case *expr.Meta:
+		name, writes = "meta set", e.SourceRegister
+	case *expr.Ct:
+		name, writes = "ct set", e.SourceRegister
+	case *expr.Payload:
+		name, writes = "header set", e.OperationType == expr.PayloadWrite
+	case *expr.Exthdr:
+		name, writes = "option set", e.DestRegister == 0
+	}
+	if !writes {
+		return ""
+	}
+	return name
+}
+
+// matchEffect is effectOf for a match of iptables. One of them fills a list that other rules read.
+func matchEffect(name string) string {
+	if name == "recent" {
+		return name
+	}
+	return ""
+}
