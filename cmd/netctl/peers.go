@@ -154,5 +154,11 @@ func printDataPath(w io.Writer, d netview.DataPath) {
 	for _, port := range d.FilteredPorts {
 		fmt.Fprintf(w, "connections to published port %s, so the kernel carries them\n", port)
 	}
+	for _, which := range d.FilteredNew {
+		if !strings.HasPrefix(which, "from ") {
+			which = "to published port " + which
+		}
+		fmt.Fprintf(w, "new connections %s, so the kernel decides about them\n", which)
+	}
 	fmt.Fprintf(w, "packets on overlay networks may have %d bytes\n", d.MTU)
 }

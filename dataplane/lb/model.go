@@ -58,6 +58,13 @@ const (
 // Algorithms lists them all.
 var Algorithms = []Algorithm{RoundRobin, WeightedRoundRobin, LeastConn, WeightedLeastConn, SourceHash, Maglev}
 
+// Hashes reports whether the algorithm picks a backend by the client's address.
+func (a Algorithm) Hashes() bool { return a == SourceHash || a == Maglev }
+
+// HashSeed is that of the hash with which nftables and the programs of overlay/fastpath pick a slot for a client. It is
+// the same on every node, so that a client reaches the same server through each of them.
+const HashSeed = 0x5ea
+
 // Desired is the whole desired state of the balancer in one namespace.
 type Desired struct {
 	// Namespace is the path of the network namespace, "" for the node's own.

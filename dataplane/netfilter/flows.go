@@ -26,6 +26,9 @@ type Tracked struct {
 	Zone uint16
 	// Ended means that a TCP connection is closed and only remembered.
 	Ended bool
+	// Unseen means that a program has entered a TCP connection, and the kernel has seen none of its segments. It takes
+	// all but the client's SYN and plain ACKs as invalid.
+	Unseen bool
 }
 
 // Traffic counts packets, and bytes with their IP headers.
@@ -44,8 +47,10 @@ const (
 	ctaPackets, ctaBytes                       = 1, 2
 	ctaTCP, ctaTCPState                        = 1, 1
 
-	ctGet, ctDelete                 = 1, 2    // IPCTNL_MSG_CT_GET, IPCTNL_MSG_CT_DELETE
-	tcpLastAck, tcpTimeWait, tcpEnd = 6, 7, 8 // enum tcp_conntrack
+	ctChange, ctGet, ctDelete = 0, 1, 2 // IPCTNL_MSG_CT_NEW, IPCTNL_MSG_CT_GET, IPCTNL_MSG_CT_DELETE
+
+	tcpNone, tcpEstablished         = 0, 3 // enum tcp_conntrack
+	tcpLastAck, tcpTimeWait, tcpEnd = 6, 7, 8
 )
 
 // Flows returns the tracked flows of a namespace, of both families, with one dump of the table. It reads no table if
@@ -158,7 +163,9 @@ func parseFlow(msg []byte) (t Tracked, err error) {
 		case ctaZone:
 			t.Zone = number16(data)
 		case ctaProtoInfo:
-			t.Ended = t.Ended || ended(data)
+			state, isTCP := tcpState(data)
+			t.Ended = t.Ended || state == tcpLastAck || state == tcpTimeWait || state == tcpEnd
+			t.Unseen = isTCP && state == tcpNone
 		case ctaMark:
 			const closed = MarkClosedByClient | MarkClosedByServer
 			t.Ended = t.Ended || len(data) == 4 && binary.BigEndian.Uint32(data)&closed == closed
@@ -227,20 +234,19 @@ func (t *Traffic) parse(b []byte) {
 	})
 }
 
-// ended reports whether a TCP connection is over (enum tcp_conntrack).
-func ended(b []byte) (over bool) {
+// tcpState returns the state of a connection (enum tcp_conntrack).
+func tcpState(b []byte) (state byte, isTCP bool) {
 	attributes(b, func(kind uint16, data []byte) {
 		if kind != ctaTCP {
 			return
 		}
 		attributes(data, func(kind uint16, data []byte) {
 			if kind == ctaTCPState {
-				state := number8(data)
-				over = state == tcpLastAck || state == tcpTimeWait || state == tcpEnd
+				state, isTCP = number8(data), true
 			}
 		})
 	})
-	return over
+	return state, isTCP
 }
 
 // number8 and number16 return the number in b, 0 if b has another size.
@@ -271,30 +277,78 @@ type Flow struct {
 // walks the whole table for each dump, so DeleteFlows reads both families at once, and reads nothing if the namespace
 // has no flows.
 func DeleteFlows(namespace string, match func(Flow) bool) (forgotten int, err error) {
-	err = withFlows(namespace, func(conn *netlink.Conn, messages []netlink.Message) error {
-		for _, m := range messages {
-			t, err := parseFlow(m.Data)
-			if err != nil || !match(t.Flow) {
-				continue
-			}
-			_, err = conn.Execute(netlink.Message{
-				Header: netlink.Header{Type: unix.NFNL_SUBSYS_CTNETLINK<<8 | ctDelete,
-					Flags: netlink.Request | netlink.Acknowledge},
-				Data: flowIdentity(m.Data),
-			})
-			switch {
-			case err == nil:
-				forgotten++
-			case !errors.Is(err, unix.ENOENT): // ENOENT: it ended by itself
-				return fmt.Errorf("forget the flow from %s to %s: %w", t.Source, t.Dest, err)
-			}
-		}
-		return nil
-	})
+	forgotten, err = changeFlows(namespace, ctDelete, nil, func(t Tracked) bool { return match(t.Flow) })
 	if err != nil {
 		return forgotten, fmt.Errorf("forget flows in namespace %q: %w", namespace, err)
 	}
 	return forgotten, nil
+}
+
+// EstablishChained makes the kernel take the open connections that are Unseen in the namespace inner as established:
+// there, and in the namespace outer, which leads them to it. It is no error if inner is gone.
+func EstablishChained(outer, inner string) error {
+	if !netns.Exists(inner) {
+		return nil
+	}
+	flows, err := Flows(inner)
+	unseen := map[[2]netip.AddrPort]bool{}
+	for _, t := range flows {
+		if t.Unseen && !t.Ended {
+			unseen[[2]netip.AddrPort{t.Source, t.Dest}] = true
+		}
+	}
+	if len(unseen) == 0 {
+		return err
+	}
+	return errors.Join(
+		establish(outer, func(t Tracked) bool { return unseen[[2]netip.AddrPort{t.Source, t.Server}] }),
+		establish(inner, func(t Tracked) bool { return unseen[[2]netip.AddrPort{t.Source, t.Dest}] }))
+}
+
+// establish makes the kernel take the namespace's Unseen connections that match as established.
+func establish(namespace string, match func(Tracked) bool) error {
+	state := netlink.NewAttributeEncoder()
+	state.Nested(ctaProtoInfo, func(info *netlink.AttributeEncoder) error {
+		info.Nested(ctaTCP, func(tcp *netlink.AttributeEncoder) error {
+			tcp.Uint8(ctaTCPState, tcpEstablished)
+			return nil
+		})
+		return nil
+	})
+	change, err := state.Encode()
+	if err == nil {
+		_, err = changeFlows(namespace, ctChange, change, func(t Tracked) bool { return t.Unseen && match(t) })
+	}
+	if err != nil {
+		return fmt.Errorf("establish flows in namespace %q: %w", namespace, err)
+	}
+	return nil
+}
+
+// changeFlows sends a request with further attributes for each flow that matches, and returns for how many.
+func changeFlows(namespace string, request netlink.HeaderType, more []byte, match func(Tracked) bool) (n int,
+	err error) {
+	err = withFlows(namespace, func(conn *netlink.Conn, messages []netlink.Message) error {
+		for _, m := range messages {
+			t, err := parseFlow(m.Data)
+			if err != nil || !match(t) {
+				continue
+			}
+			_, err = conn.Execute(netlink.Message{
+				Header: netlink.Header{Type: unix.NFNL_SUBSYS_CTNETLINK<<8 | request,
+					Flags: netlink.Request | netlink.Acknowledge},
+				Data: append(flowIdentity(m.Data), more...),
+			})
+			switch {
+			case err == nil:
+				n++
+			case !errors.Is(err, unix.ENOENT): // ENOENT: it ended by itself
+				return fmt.Errorf("the flow from %s to %s: %w", t.Source, t.Dest, err)
+			}
+		}
+		return nil
+	})
+	return n, err
 }
 
 // flowIdentity reduces a flow's message to the attributes that identify the flow: its original direction with that

@@ -5,11 +5,12 @@ package netfilter
 //
 //	bits     31  30-28  27  26  25  24  23-16  15-0
 //	nft                     M       B   server's number   flows
-//	programs    30-27                                     flows
+//	programs  N  30-27              address's number      flows
 //	ipvs     H          address's number                  packets
 //	ipvs                    M   B                         flows
 //	replies      0x5        0       0   0xea   neighbour  both
 //	lost         0x5        0       0   0xeb   0          packets
+//	programs     0x5        0       0   0xec   0          packets
 //
 // The only conntrack zones are those of neighbours: a return path tracks the flows of each neighbour in the zone that
 // has the neighbour's number.
@@ -34,7 +35,8 @@ const (
 	MarkClosedByClient = 1 << 28
 	MarkClosedByServer = 1 << 29
 
-	// overlay/fastpath also uses bits 27 and 30 there, for flows of which its programs carry one direction or both.
+	// overlay/fastpath also uses bits 27 and 30 there, for flows of which its programs carry one direction or both. Where
+	// it has set bit 31 (N), the low bits have the number of the host's address that the client connected to.
 
 	// MarkReply marks what is answered through the neighbour that it came from. The bits outside MarkReplyMask are the
 	// neighbour's number: the last two bytes of its hardware address.

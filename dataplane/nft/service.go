@@ -21,9 +21,6 @@ import (
 // length (address, protocol, port), and can be computed from the frontend alone.
 const servicePrefix = "svc-"
 
-// hashSeed is the same on every node, so that a client reaches the same server through each of them.
-const hashSeed = 0x5ea
-
 // The numbers of a map from which on the chain picks no server, because it counts from zero to the number of slots.
 const (
 	// weightsFrom begins the numbers that say a server's weight, unless that is 1: weightsFrom, the server's place
@@ -90,7 +87,7 @@ func serverMap(front lb.Frontend) nftables.Set {
 // firstSlot returns the slot at which a namespace starts to count. Without it, every new client of a service would
 // begin with the same server.
 func firstSlot(namespace string, s lb.Service, slots int) int {
-	if slots == 0 || hashes(s.Algorithm) {
+	if slots == 0 || s.Algorithm.Hashes() {
 		return 0
 	}
 	h := fnv.New32a()
@@ -153,9 +150,6 @@ func serverValue(b lb.Backend) []byte {
 	}
 	return val
 }
-
-// hashes reports whether the algorithm picks a server by the client's address.
-func hashes(a lb.Algorithm) bool { return a == lb.SourceHash || a == lb.Maglev }
 
 // The words that may follow the algorithm in the comment of a service's first rule.
 const (
@@ -248,10 +242,10 @@ func dnatToServer(s lb.Service) []expr.Any {
 
 // pickSlot loads the number of the chosen slot into the first register.
 func pickSlot(f netfilter.Family, a lb.Algorithm, slots int) []expr.Any {
-	if hashes(a) {
+	if a.Hashes() {
 		return []expr.Any{f.LoadSource(netfilter.Reg2), &expr.Hash{
 			SourceRegister: netfilter.Reg2, DestRegister: netfilter.Reg1, Length: f.Bytes,
-			Modulus: uint32(slots), Seed: hashSeed, Type: expr.HashTypeJenkins}}
+			Modulus: uint32(slots), Seed: lb.HashSeed, Type: expr.HashTypeJenkins}}
 	}
 	return []expr.Any{&expr.Numgen{Register: netfilter.Reg1, Modulus: uint32(slots), Type: unix.NFT_NG_INCREMENTAL}}
 }

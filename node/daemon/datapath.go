@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"shoal/node/netsync"
 	"shoal/overlay/fastpath"
 	"shoal/overlay/rtnl"
 )
@@ -26,11 +27,12 @@ func openDataPath(ctx context.Context, cfg Config) (_ *dataPath, why string, err
 	if err != nil {
 		return nil, "", err
 	}
-	links, err := rtnl.New(rtnl.Config{Directory: filepath.Join(cfg.ExecDir, "netns")})
+	namespaces := filepath.Join(cfg.ExecDir, "netns")
+	links, err := rtnl.New(rtnl.Config{Directory: namespaces})
 	if err != nil {
 		return nil, "", err
 	}
-	fast := fastpath.Config{Dir: cfg.fastPathDir(), Links: links}
+	fast := fastpath.Config{Dir: cfg.fastPathDir(), Links: links, HandOver: netsync.HandOver(namespaces)}
 	if !programs {
 		return nil, why, errors.Join(fastpath.Remove(fast), links.Close())
 	}

@@ -26,7 +26,11 @@ func (s *Syncer) changeBalancers(changes []balancerChange, atOnce int) []error {
 	errs := make([]error, len(changes))
 	var applying sync.WaitGroup
 	slots := make(chan struct{}, atOnce)
+	mesh := meshBalancer(s.Desired()).Namespace
 	for i, c := range changes {
+		if c.to.Namespace == mesh {
+			s.balanceMesh(c.to)
+		}
 		slots <- struct{}{}
 		applying.Go(func() {
 			defer func() { <-slots }()

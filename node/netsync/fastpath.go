@@ -20,6 +20,10 @@ type FastPath interface {
 	Apply(ctx context.Context, d fastpath.Desired, full bool) (changes []string, err error)
 	// Attach puts programs at new links. Until then their frames take the way over the bridges.
 	Attach(ctx context.Context) error
+	// Balance tells the programs which tasks get new connections to published ports, and Lease lets them decide about
+	// these for some time.
+	Balance(frontends []*fastpath.Frontend) error
+	Lease(d time.Duration) error
 	// Differences describes what Apply would change.
 	Differences(ctx context.Context, d fastpath.Desired) ([]string, error)
 	// Traffic returns what the programs have carried past the balancer of published ports.
@@ -51,7 +55,8 @@ func (s *Syncer) FastPathLimits() (why string, nodes []netip.Addr) {
 // carried returns what the programs should carry. Until the node has the managers' list of nodes, they take no frames.
 func (s *Syncer) carried(out plan.Output) fastpath.Desired {
 	d := fastpath.Desired{Desired: out.Overlay}
-	d.Ports, d.ClientLinks = s.untouchedPorts(out.Firewalls[0])
+	d.Mesh = s.untouchedMesh(out.Firewalls[0])
+	d.Mesh.KernelClients = slices.Concat(d.Mesh.KernelClients, meshBalancer(out).MasqueradeFrom)
 	if allowed := out.Firewalls[0].AllowedVTEPs; allowed != nil {
 		d.Nodes = allowed.Addrs
 	}

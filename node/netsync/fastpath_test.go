@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"time"
 
 	"shoal/node/plan"
 	"shoal/overlay/endpoint"
@@ -20,6 +21,8 @@ type unreached []netip.Addr
 func (unreached) Apply(context.Context, fastpath.Desired, bool) ([]string, error) { return nil, nil }
 func (unreached) Attach(context.Context) error                                    { return nil }
 func (unreached) Differences(context.Context, fastpath.Desired) ([]string, error) { return nil, nil }
+func (unreached) Balance([]*fastpath.Frontend) error                              { return nil }
+func (unreached) Lease(time.Duration) error                                       { return nil }
 func (unreached) Traffic() ([]fastpath.Traffic, error)                            { return nil, nil }
 func (u unreached) Unreached() []netip.Addr                                       { return slices.Clone(u) }
 

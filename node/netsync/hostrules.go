@@ -3,18 +3,15 @@ package netsync
 import (
 	"context"
 	"fmt"
-	"reflect"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"shoal/control/wait"
-	"shoal/dataplane/hostfirewall"
-	"shoal/dataplane/lb"
 	"shoal/dataplane/ruleset"
 	"shoal/node/plan"
-	"shoal/overlay/fastpath"
 )
 
 // HostRules reads the packet filter rules that other programs have on the host, and keeps their defaults from dropping
@@ -33,15 +30,16 @@ type HostRules interface {
 // those of iptables-legacy.
 const hostRulesResync = 10 * time.Second
 
-// hostRules is what the syncer knows of the rules of other programs. Only the step uses the first three.
+// hostRules is what the syncer knows of the rules of other programs. Only the step uses the first four.
 type hostRules struct {
-	links    []string // for which they were applied last, nil after an error
+	links    []string     // for which they were applied last, nil after an error
+	addrs    []netip.Addr // to which clients could connect then
 	at       time.Time
 	messages []string
 	changed  atomic.Bool // somebody has changed them since
 
 	mu              sync.Mutex
-	open            openConnections
+	untouched       untouched
 	denied          []string
 	dataPathDropped string
 }
@@ -53,27 +51,29 @@ func (s *Syncer) applyHostRules(ctx context.Context, out plan.Output) error {
 	}
 	host := out.Firewalls[0]
 	same := slices.Equal(s.hostRules.links, host.ForwardedLinks)
-	if !s.hostRules.changed.Swap(false) && same && time.Since(s.hostRules.at) < hostRulesResync {
+	addrs := s.hostLinks.OuterAddrs(host.ForwardedLinks)
+	if !s.hostRules.changed.Swap(false) && same && slices.Equal(addrs, s.hostRules.addrs) &&
+		time.Since(s.hostRules.at) < hostRulesResync {
 		return nil
 	}
 	chains, err := s.cfg.HostRules.Apply(s.recordRepairs(ctx, PartFirewall, "", same), host.ForwardedLinks)
 	if ctx.Err() != nil {
 		return nil
 	}
-	s.hostRules.links, s.hostRules.at = host.ForwardedLinks, time.Now()
+	s.hostRules.links, s.hostRules.addrs, s.hostRules.at = host.ForwardedLinks, addrs, time.Now()
 	rules := plan.HostRules{Chains: chains}
 	if link := s.hostLinks.With(s.cfg.Self.VTEP); link != nil {
 		rules.Uplink = link.Name
 	}
 	for _, link := range s.hostLinks.Uplinks(s.cfg.Self.VTEP) { // by which clients of published ports come
 		rules.ClientLinks = append(rules.ClientLinks, link.Name)
-		rules.ClientAddrs = append(rules.ClientAddrs, link.Addrs...)
 	}
+	rules.ClientAddrs = addrs
 	s.reportHostRules(out, rules)
 	if err != nil {
 		s.hostRules.links = nil
 		s.hostRules.mu.Lock()
-		s.hostRules.open = openConnections{}
+		s.hostRules.untouched = untouched{}
 		s.hostRules.mu.Unlock()
 		return newNamespaceError(fmt.Errorf("firewall rules of other programs: %w", err))
 	}
@@ -86,7 +86,7 @@ func (s *Syncer) reportHostRules(out plan.Output, rules plan.HostRules) {
 	denied, dropped := rules.Denied(out.Firewalls[0]), rules.DataPathDropped(s.Self(), nodes)
 	s.hostRules.mu.Lock()
 	s.hostRules.denied, s.hostRules.dataPathDropped = denied, dropped
-	s.hostRules.open.setRules(rules)
+	s.hostRules.untouched.setRules(rules)
 	s.hostRules.mu.Unlock()
 	messages := rules.ClosedPorts(s.Self(), nodes, len(out.Overlay.WireGuard.Devices) > 0)
 	if slices.Equal(messages, s.hostRules.messages) {
@@ -153,52 +153,4 @@ func (s *Syncer) hostRulesDrift(ctx context.Context, desired plan.Output) (out [
 		out = append(out, namespaceLabel("")+": "+change.String())
 	}
 	return out
-}
-
-// openConnections is what the rules of other programs mean for open connections to published ports.
-type openConnections struct {
-	rules plan.HostRules // zero until all have been read
-	// The following belongs to these port mappings.
-	mappings []hostfirewall.PortMapping
-	ports    []fastpath.Port
-	touched  []string
-}
-
-// setRules takes the rules as they were read last. What is known of the ports stays if the rules are the same.
-func (o *openConnections) setRules(rules plan.HostRules) {
-	if !reflect.DeepEqual(o.rules, rules) {
-		*o = openConnections{rules: rules}
-	}
-}
-
-// untouchedPorts returns the published ports whose open connections may pass the host without its packet filter, and
-// the links by which these come. It looks through the rules only if they or the ports have changed.
-func (s *Syncer) untouchedPorts(host hostfirewall.Firewall) (ports []fastpath.Port, links []string) {
-	s.hostRules.mu.Lock()
-	defer s.hostRules.mu.Unlock()
-	o := &s.hostRules.open
-	if len(o.rules.ClientLinks) == 0 { // or the rules have not been read
-		return nil, nil
-	}
-	if o.mappings == nil || !slices.Equal(o.mappings, host.PortMappings) {
-		u := o.rules.Untouched(host)
-		o.mappings, o.ports, o.touched = host.PortMappings, nil, u.Touched
-		for _, m := range u.Ports {
-			o.ports = append(o.ports, fastpath.Port{Protocol: m.Protocol.Number(), Port: m.Port})
-		}
-		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
-			for _, port := range u.Clients[protocol] {
-				o.ports = append(o.ports, fastpath.Port{Protocol: protocol.Number(), Port: port, Client: true})
-			}
-		}
-	}
-	return o.ports, o.rules.ClientLinks
-}
-
-// TouchedPorts describes the published ports whose open connections have to pass the host's packet filter, each with a
-// rule that could match them.
-func (s *Syncer) TouchedPorts() []string {
-	s.hostRules.mu.Lock()
-	defer s.hostRules.mu.Unlock()
-	return slices.Clone(s.hostRules.open.touched)
 }

@@ -136,15 +136,16 @@ func TestUntouchedPortsAreKept(t *testing.T) {
 			{Table: ruleset.Table{Name: "ip filter"}, Hook: ruleset.Forward,
 				Rules: []ruleset.Rule{{ID: 1, Action: action}}}}}
 	}
-	f.hostRules.open.setRules(rules(ruleset.Accept))
-	first, _ := f.untouchedPorts(host)
-	f.hostRules.open.setRules(rules(ruleset.Accept))
-	again, _ := f.untouchedPorts(host)
+	f.hostRules.untouched.setRules(rules(ruleset.Accept))
+	first := f.untouchedMesh(host).Ports
+	f.hostRules.untouched.setRules(rules(ruleset.Accept))
+	again := f.untouchedMesh(host).Ports
 	if len(first) != 1 || !lb.SameList(first, again) {
 		t.Errorf("the same rules were looked through twice: %v, then %v", first, again)
 	}
-	f.hostRules.open.setRules(rules(ruleset.Drop))
-	if ports, _ := f.untouchedPorts(host); len(ports) > 0 || len(f.TouchedPorts()) != 1 {
+	f.hostRules.untouched.setRules(rules(ruleset.Drop))
+	ports := f.untouchedMesh(host).Ports
+	if touched, _ := f.TouchedPorts(); len(ports) > 0 || len(touched) != 1 {
 		t.Errorf("a rule drops everything, and the programs carry %v", ports)
 	}
 }

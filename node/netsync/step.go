@@ -46,6 +46,7 @@ func (s *Syncer) step(ctx context.Context) error {
 	tablesErr := s.applyTables(ctx, out, full)
 	rulesErr := s.applyHostRules(ctx, out)
 	fastErr := s.applyFastPath(ctx, out, full) // frames that the programs do not know yet take the way over the bridge
+	s.leaseMesh(out)
 	namesErr := s.applyNames(ctx, out.Zone, full)
 	s.applied.dropRemoved(out)
 	if full {

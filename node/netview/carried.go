@@ -17,8 +17,11 @@ func (s *Sources) carried() (out []lb.FlowCount, err error) {
 		if n.Balancer == nil {
 			continue
 		}
-		entry := n.Balancer.PeerAddrs[0].Addr()
 		for _, t := range traffic {
+			entry := n.Balancer.PeerAddrs[0].Addr() // IPv4 comes first
+			if t.Server.Addr().Is6() {
+				entry = n.Balancer.PeerAddrs[len(n.Balancer.PeerAddrs)-1].Addr()
+			}
 			out = append(out, lb.FlowCount{
 				Namespace: n.Namespace, Sent: lb.Traffic{Packets: t.PacketsIn, Bytes: t.BytesIn},
 				Received: lb.Traffic{Packets: t.PacketsOut, Bytes: t.BytesOut},

@@ -18,6 +18,9 @@ type DataPath struct {
 	// FilteredPorts lists the published ports whose open connections the kernel carries because of a rule in the host's
 	// packet filter, and that rule.
 	FilteredPorts []string `json:",omitempty"`
+	// FilteredNew lists the other published ports, and the prefixes of clients, whose new connections the kernel decides
+	// about because of a rule, and that rule.
+	FilteredNew []string `json:",omitempty"`
 	// SlowNodes lists the nodes for which the kernel carries the frames of tasks although the driver is ebpf, because
 	// this node reaches them without Ethernet or with IPsec.
 	SlowNodes []string       `json:",omitempty"`
@@ -54,7 +57,7 @@ func (s *Sources) dataPath(ctx context.Context, test bool) (DataPath, error) {
 	out := DataPath{Driver: driver, Why: why, MTU: self.OverlayMTU(),
 		SoftwareChecksums: self.SoftwareChecksums, Peers: []DataPathPeer{}}
 	if driver == "ebpf" {
-		out.FilteredPorts = s.Syncer.TouchedPorts()
+		out.FilteredPorts, out.FilteredNew = s.Syncer.TouchedPorts()
 	}
 	for _, w := range s.Prober.Status() {
 		if slices.Contains(slow, w.VTEP) {

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/ruleset"
 )
 
@@ -16,15 +15,14 @@ const (
 	boundsMax      = 32
 )
 
-// clientPorts returns the ports of clients for which a rule could touch open connections to a published port. bounds
-// are those of portBounds. ok is false if the ports are too many, or no rule names any: then the port is touched for
-// all.
-func (r HostRules) clientPorts(m hostfirewall.PortMapping, to string, bounds []int) (ports []uint16, ok bool) {
-	if len(bounds) < 2 {
+// clientPorts returns the ports of clients for which a rule matches. bounds are those of portBounds. ok is false if the
+// ports are too many, or no rule names any: then the rule matches for all.
+func clientPorts(bounds []int, matches func(clientPort []byte) bool) (ports []uint16, ok bool) {
+	if len(bounds) < 2 || len(bounds) > boundsMax {
 		return nil, false
 	}
 	for i, low := range bounds {
-		if _, found := r.touchesOpen(m, to, ruleset.Port(uint16(low))); !found {
+		if !matches(ruleset.Port(uint16(low))) {
 			continue
 		}
 		next := 1 << 16
@@ -42,16 +40,16 @@ func (r HostRules) clientPorts(m hostfirewall.PortMapping, to string, bounds []i
 }
 
 // portBounds returns the ports at which some rule may begin or cease to match, in order, with 0. It returns none if
-// they are many, or if a rule compares ports in another way.
+// a rule compares ports in another way.
 func portBounds(chains []ruleset.Chain) []int {
 	changes := map[int]bool{0: true}
 	for _, c := range chains {
 		for _, rule := range c.Rules {
 			for _, when := range rule.If {
-				if when.Field != ruleset.SourcePort && when.Field != ruleset.DestPort {
+				if when.Field != ruleset.SourcePort && when.Field != ruleset.DestPort && when.Field != ruleset.EntryPort {
 					continue
 				}
-				if when.Mask != nil {
+				if when.Mask != nil || slices.ContainsFunc(when.In, isPartial) {
 					return nil
 				}
 				for _, in := range when.In {
@@ -66,8 +64,17 @@ func portBounds(chains []ruleset.Chain) []int {
 		}
 	}
 	delete(changes, 1<<16)
-	if len(changes) > boundsMax {
-		return nil
-	}
 	return slices.Sorted(maps.Keys(changes))
+}
+
+// isPartial reports whether a range is about the first byte of a port alone.
+func isPartial(r ruleset.Range) bool { return len(r.Low) == 1 || len(r.High) == 1 }
+
+// likePort returns the lowest port that all rules treat as they treat the given one. bounds are those of portBounds.
+func likePort(bounds []int, port uint16) uint16 {
+	at, found := slices.BinarySearch(bounds, int(port))
+	if found || at == 0 {
+		return port
+	}
+	return uint16(bounds[at-1])
 }

@@ -23,7 +23,7 @@ type HostRules struct {
 	Uplink string
 	// ClientLinks are the Ethernet links by which clients of published ports come.
 	ClientLinks []string
-	// ClientAddrs are the node's own addresses there.
+	// ClientAddrs are the node's addresses to which they may connect.
 	ClientAddrs []netip.Addr
 }
 

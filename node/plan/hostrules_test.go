@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
+	"pgregory.net/rapid"
 
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/ruleset"
+	"shoal/overlay/fastpath"
 )
 
 func base(hook ruleset.Hook, drops bool, rules ...ruleset.Rule) ruleset.Chain {
@@ -60,7 +62,8 @@ func TestDenied(t *testing.T) {
 	}
 }
 
-// TestUntouched: a port keeps the host's packet filter as long as a rule could match its open connections.
+// TestUntouched: a port keeps the host's packet filter as long as a rule could match its open connections. The
+// rules are for IPv4, so the port of IPv6 is always free.
 func TestUntouched(t *testing.T) {
 	host := hostfirewall.Firewall{
 		PortMappings: []hostfirewall.PortMapping{
@@ -77,18 +80,18 @@ func TestUntouched(t *testing.T) {
 		free int
 		want string
 	}{
-		{"another link", on(ruleset.OutLink, ruleset.Link("docker0")), 2, ""},
-		{"the second link", on(ruleset.InLink, ruleset.Link("eth1")), 0,
+		{"another link", on(ruleset.OutLink, ruleset.Link("docker0")), 3, ""},
+		{"the second link", on(ruleset.InLink, ruleset.Link("eth1")), 1,
 			`80/tcp: rule "iifname eth1 drop"` + inForward + " could match\n" +
 				`81/tcp: rule "iifname eth1 drop"` + inForward + " could match"},
-		{"a port", on(ruleset.EntryPort, ruleset.Port(81)), 1,
+		{"a port", on(ruleset.EntryPort, ruleset.Port(81)), 2,
 			`81/tcp: rule "ct original proto-dst 81 drop"` + inForward + " could match"},
-		{"a port of the service, or of a client", on(ruleset.DestPort, ruleset.Port(81)), 1,
+		{"a port of the service, or of a client", on(ruleset.DestPort, ruleset.Port(81)), 2,
 			`81/tcp: rule "dport 81 drop"` + inForward + " could match"},
-		{"most clients", ruleset.Condition{Field: ruleset.DestPort, In: []ruleset.Range{{Low: ruleset.Port(1024)}}}, 0,
+		{"most clients", ruleset.Condition{Field: ruleset.DestPort, In: []ruleset.Range{{Low: ruleset.Port(1024)}}}, 1,
 			`80/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers\n" +
 				`81/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers"},
-		{"some clients", on(ruleset.Source, []byte{192, 0, 2, 1}), 0,
+		{"some clients", on(ruleset.Source, []byte{192, 0, 2, 1}), 1,
 			`80/tcp: rule "saddr 192.0.2.1 drop"` + inForward + " could match\n" +
 				`81/tcp: rule "saddr 192.0.2.1 drop"` + inForward + " could match"},
 	} {
@@ -163,10 +166,63 @@ func TestUntouchedClients(t *testing.T) {
 	} {
 		r := HostRules{ClientLinks: []string{"eth0"}, Chains: []ruleset.Chain{base(ruleset.Forward, false,
 			ruleset.Rule{If: []ruleset.Condition{tcp, row.when}, Action: ruleset.Drop})}}
-		if u := r.Untouched(host); len(u.Ports) != row.free || !slices.Equal(u.Clients[lb.TCP], row.clients) {
+		u := r.Untouched(host)
+		var clients []uint16
+		for _, p := range u.KernelPorts {
+			clients = append(clients, p.Port)
+		}
+		if len(u.Ports) != row.free || !slices.Equal(clients, row.clients) {
 			t.Errorf("%s: %+v", row.name, u)
 		}
 	}
+}
+
+// TestUntouchedAddresses: the programs decide only at those addresses at which the host leads a port to the balancer.
+func TestUntouchedAddresses(t *testing.T) {
+	addr := netip.MustParseAddr
+	mesh := hostfirewall.PortMapping{Protocol: lb.TCP, Port: 80, To: netip.AddrPortFrom(meshPeer.Addr(), 80)}
+	chosen, task := mesh, mesh
+	chosen.ListenAddr = addr("192.0.2.1")
+	task.ListenAddr, task.To = addr("192.0.2.1"), netip.MustParseAddrPort("172.18.0.2:80")
+	r := HostRules{ClientLinks: []string{"eth0"},
+		ClientAddrs: []netip.Addr{addr("192.0.2.1"), addr("192.0.2.2"), addr("2001:db8::1")}}
+	for want, mappings := range map[string][]hostfirewall.PortMapping{
+		"0.0.0.0:80": {mesh}, "192.0.2.1:80": {chosen}, "192.0.2.2:80": {mesh, task},
+	} {
+		got := r.Untouched(hostfirewall.Firewall{PortMappings: mappings}).Ports
+		if len(got) != 1 || got[0].At.String() != want || !got[0].New {
+			t.Errorf("%v: %v, want %s", mappings, got, want)
+		}
+	}
+}
+
+// TestUntouchedTogether: looking through the rules once for like ports finds what looking for each port finds.
+func TestUntouchedTogether(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		port := rapid.Uint16Range(78, 84)
+		var rules []ruleset.Rule
+		for range 3 {
+			field := rapid.SampledFrom([]ruleset.Field{ruleset.SourcePort, ruleset.DestPort, ruleset.EntryPort})
+			rule := rapid.SampledFrom([]ruleset.Rule{{Action: ruleset.Drop}, {Action: ruleset.Accept}, {Effect: "mark"}}).
+				Draw(t, "rule")
+			rule.If = []ruleset.Condition{{Field: field.Draw(t, "field"), Not: rapid.Bool().Draw(t, "not"),
+				In: []ruleset.Range{{Low: ruleset.Port(port.Draw(t, "low")), High: ruleset.Port(port.Draw(t, "high"))}}}}
+			rules = append(rules, rule)
+		}
+		r := HostRules{ClientLinks: []string{"eth0"}, Chains: []ruleset.Chain{base(ruleset.Forward, false, rules...)}}
+		var host hostfirewall.Firewall
+		var want []fastpath.Port
+		for p := uint16(77); p <= 85; p++ {
+			m := hostfirewall.PortMapping{Protocol: lb.TCP, Port: p, To: netip.AddrPortFrom(meshPeer.Addr(), p)}
+			host.PortMappings = append(host.PortMappings, m)
+			if i := r.interestIn(m, "", portBounds(r.Chains)); i.open == "" {
+				want = append(want, r.portsOf(m, nil, i.new == "")...)
+			}
+		}
+		if got := r.Untouched(host).Ports; !slices.Equal(got, want) {
+			t.Fatalf("%v, want %v", got, want)
+		}
+	})
 }
 
 func TestClosedPorts(t *testing.T) {

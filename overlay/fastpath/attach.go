@@ -45,10 +45,7 @@ func (k *Kernel) settingsOf(h hook, host settings) settings {
 	if h.program == toTask && h.network.Balancer != nil {
 		s.bridge = uint32(k.at[h.network.Namespace][vxlan.BridgeName])
 	}
-	if h.program == fromWire {
-		s.mtu = s.mesh.mtu
-	}
-	if h.program == fromTask || h.program == fromTunnel {
+	if h.program == fromTask || h.program == fromBridge {
 		s.shortcut = uint32(k.at[h.network.Namespace][vxlan.ShortcutLink])
 		s.mtu = uint32(h.network.MTU)
 	}
@@ -69,9 +66,7 @@ func (k *Kernel) load(s settings) (*ebpf.Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: map[string]*ebpf.Map{
-		"ways": k.maps.Ways, "sources": k.maps.Sources, "hosts": k.maps.Hosts,
-		"ports": k.maps.Ports, "carried": k.maps.Carried}})
+	all, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: k.maps.byName()})
 	if err != nil {
 		return nil, fmt.Errorf("load %s: %w", s.program, err)
 	}
@@ -85,6 +80,9 @@ func (k *Kernel) adopt() error {
 	pins, err := filepath.Glob(filepath.Join(k.cfg.Dir, "*", "*"))
 	if err != nil {
 		return err
+	}
+	if slices.ContainsFunc(pins, func(pin string) bool { return filepath.Dir(pin) != k.dir() }) {
+		err = k.handOver()
 	}
 	for _, pin := range pins {
 		at := k.findAttachment(pin)
@@ -180,7 +178,8 @@ func (k *Kernel) unload() error {
 // stop makes the programs leave all frames to the kernel, by emptying their tables, and detaches them. It returns an
 // error if they may still take frames.
 func (k *Kernel) stop() error {
-	k.written, k.pending = tables{}, false
+	k.written, k.pending, k.balanced = tables{}, false, false
+	_ = k.handOver()   // The programs must stop in any case. The client's next segment revives a connection.
 	if k.maps == nil { // an earlier process may have left programs
 		return errors.Join(forgetWays(filepath.Join(k.cfg.Dir, "*")), bpffs.Remove(k.cfg.Dir))
 	}

@@ -14,7 +14,7 @@ import (
 // TestLabConntrack loads the programs as they look connections up. If a kernel refused them, nobody would notice: it
 // would carry all packets of published ports by itself.
 func TestLabConntrack(t *testing.T) {
-	_ = exec.CommandContext(t.Context(), "modprobe", "nf_conntrack").Run() // it may be a part of the kernel
+	_ = exec.CommandContext(t.Context(), "modprobe", "nf_nat").Run() // it may be a part of the kernel
 	need.Feature(t, "fast-path", Probe(t.Context()))
 	dir := filepath.Join(t.TempDir(), "bpf")
 	k := New(Config{Dir: dir})
@@ -27,8 +27,8 @@ func TestLabConntrack(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer k.Close()
-	for _, name := range []string{fromTask, fromTunnel, toTask, fromWire, toWire} {
-		if _, err := k.load(settings{program: name, mesh: mesh{vni: 1, namespace: 1}}); err != nil {
+	for _, name := range []string{fromTask, fromBridge, toTask, fromWire, toWire} {
+		if _, err := k.load(settings{program: name, mesh: anyMesh}); err != nil {
 			t.Errorf("%s: %+v", name, err)
 		}
 	}

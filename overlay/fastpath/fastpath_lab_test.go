@@ -383,7 +383,7 @@ func TestLabHeals(t *testing.T) { each(t, testHeals) }
 
 func testHeals(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
-	pins := h[0].bpf() + "/2/"
+	pins := h[0].bpf() + "/3/"
 	for what, damage := range map[string]func(){
 		"the shortcut": func() { h[0].run(h[0].space, "ip link del %s", vxlan.ShortcutPort(network)) },
 		"a pin":        func() { h[0].run(h[0].space, "rm %sfrom_wire_*", pins) },
@@ -405,9 +405,9 @@ func testHeals(t *testing.T, noTCX bool) {
 		}
 	}
 	left, err := os.ReadDir(pins)
-	want := 5 + 4 + 1 // maps; two tasks, both ends of the shortcut, the network card
+	want := 12 + 4 + 1 // maps; two tasks, both ends of the shortcut, the network card
 	if noTCX {
-		want = 5 + 1
+		want = 12 + 1
 	}
 	if h[0].must(err); len(left) != want {
 		t.Errorf("pins: %v", left)
@@ -453,7 +453,7 @@ func testNeighbors(t *testing.T, noTCX bool) {
 	}
 }
 
-// TestLabRoutes moves the route to another node to another cable. Frames follow at once.
+// TestLabRoutes moves the route to another node to another cable. Frames follow without a change of the programs.
 func TestLabRoutes(t *testing.T) { each(t, testRoutes) }
 
 func testRoutes(t *testing.T, noTCX bool) {
@@ -464,7 +464,7 @@ func testRoutes(t *testing.T, noTCX bool) {
 			"ip route add %s dev wire2 src %s", vtep(2-i), vtep(i+1))
 	}
 	h[0].run(h[0].space, "ip link set wire down")
-	h[0].must(ask(h[0].task(1), at, 100))
+	h[0].meets(h[0].task(1), at) // the programs keep a next hop for a second
 }
 
 // TestLabInDoubt lets a change fail. The programs may not go on with what they knew: the kernel carries the frames.
@@ -492,7 +492,7 @@ func TestLabForeignMaps(t *testing.T) { each(t, testForeignMaps) }
 
 func testForeignMaps(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
-	pin := h[0].bpf() + "/2/hosts"
+	pin := h[0].bpf() + "/3/hosts"
 	h[0].must(os.Remove(pin))
 	other, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1})
 	h[0].must(err)

@@ -1,5 +1,6 @@
 // Package fastpath carries the frames of overlay networks past the bridge and the VXLAN device: programs at the links
-// of tasks and at the host's network card put VXLAN headers on and take them off. fastpath.c has the programs.
+// of tasks and at the host's network card put VXLAN headers on and take them off. bpf/programs.c has the programs.
+// They also carry the connections to published ports past the host's network stack, and choose their tasks.
 //
 // They use the links, addresses and the wire format that overlay/vxlan plans, so that nodes with and without them talk.
 // A frame that they do not know, such as ARP, a broadcast or one with somebody else's address, takes the way over the
@@ -54,6 +55,10 @@ type Config struct {
 	Links Links
 	// NoTCX makes it do without tcx (Linux 6.6), as on an older kernel.
 	NoTCX bool
+	// HandOver must make connection tracking take the connections that the programs have opened as established. Until
+	// then it takes most of their packets as invalid, because it has not seen the first. It is called before the
+	// programs leave such connections to the kernel. If it is nil, they open none.
+	HandOver func() error
 }
 
 // Kernel has the programs of one node. It is safe for concurrent use; calls wait for each other.
@@ -76,10 +81,14 @@ type Kernel struct {
 	wanted  tables
 	hooks   []hook
 	pending bool
-	host    settings // of the programs that belong to no network
+	host    settings               // of the programs that belong to no network
+	links   [clientLinksMax]uint32 // by which the programs take the packets of clients
 	at      indexes
 	nodes   []netip.Addr
 	routes  map[netip.Addr]vxlan.Underlay // to nodes
+	// frontends are those that Balance was given last. balanced is set while the maps have them.
+	frontends []*Frontend
+	balanced  bool
 }
 
 // New returns a Kernel. It changes nothing before Apply.
@@ -87,8 +96,8 @@ func New(cfg Config) *Kernel {
 	return &Kernel{cfg: cfg, programs: map[settings]*ebpf.Program{}, attached: map[string]attached{}}
 }
 
-// layout is the name of the directory that has the pins. A change of the maps in fastpath.c needs another name.
-const layout = "2"
+// layout is the name of the directory that has the pins. A change of the maps in bpf/ needs another name.
+const layout = "3"
 
 func (k *Kernel) dir() string { return filepath.Join(k.cfg.Dir, layout) }
 
@@ -184,7 +193,11 @@ func (k *Kernel) Differences(ctx context.Context, d Desired) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := differences(have, k.served(want, hooks))
+	out, err := k.frontendDifferences()
+	if err != nil {
+		return nil, err
+	}
+	out = append(out, differences(have, k.served(want, hooks))...)
 	for _, h := range hooks {
 		if a, there := k.attached[h.pin()]; there && !a.present() {
 			out = append(out, "fast path: attach "+h.pin())
@@ -209,7 +222,7 @@ func (k *Kernel) plan(d Desired, full bool) (want tables, hooks []hook, err erro
 		return want, nil, err
 	}
 	if k.host.mesh == (mesh{}) {
-		d.Ports = nil
+		d.Mesh = Mesh{}
 	}
 	want, hooks = plan(d, k.at, k.routes)
 	return want, hooks, nil
@@ -246,11 +259,23 @@ func (k *Kernel) write(want tables, hooks []hook, full bool) (changes []string, 
 			return changes, err
 		}
 	}
+	if full || !k.balanced {
+		corrected, err := k.repairFrontends()
+		if changes = append(changes, corrected...); err != nil {
+			return changes, err
+		}
+	}
 	if full {
 		changes = append(changes, differences(have, want)...)
 	}
 	now := k.served(want, hooks)
 	k.written = tables{}
+	if leavesConnections(have, now) || k.links != k.host.mesh.links {
+		if err := k.handOver(); err != nil {
+			return changes, err
+		}
+	}
+	k.links = k.host.mesh.links
 	if err := errors.Join(k.maps.remove(have, now), k.maps.add(have, now)); err != nil {
 		return changes, err
 	}
@@ -347,13 +372,12 @@ func hasAll[K comparable, V any](m map[K]V, keys []K) bool {
 // wantedLinks returns the links that have programs, by namespace.
 func wantedLinks(d Desired) map[string][]string {
 	namespaces, out := map[string]string{}, map[string][]string{}
-	out[""] = append(out[""], d.ClientLinks...)
+	out[""] = append(out[""], d.Mesh.ClientLinks...)
 	for _, n := range d.Networks {
 		if n.Shortcut {
 			namespaces[n.ID] = n.Namespace
 			out[""] = append(out[""], vxlan.ShortcutPort(n.ID))
-			out[n.Namespace] = append(out[n.Namespace], vxlan.ShortcutLink, vxlan.BridgeName,
-				vxlan.TunnelName(n.VNI))
+			out[n.Namespace] = append(out[n.Namespace], vxlan.ShortcutLink, vxlan.BridgeName)
 		}
 	}
 	for _, s := range d.Sandboxes {
@@ -388,11 +412,14 @@ func (k *Kernel) list(namespace string) map[string]int {
 	return out
 }
 
-// Close releases what the process holds. The programs go on.
+// Close releases what the process holds. The programs go on, but leave new connections to published ports to the kernel.
 func (k *Kernel) Close() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var errs []error
+	if k.maps != nil {
+		errs = append(errs, k.handOver())
+	}
 	for pin, a := range k.attached {
 		errs = append(errs, a.Close())
 		delete(k.attached, pin)
@@ -404,7 +431,7 @@ func (k *Kernel) Close() error {
 	if k.maps != nil {
 		errs = append(errs, k.maps.Close())
 	}
-	k.maps, k.written, k.pending = nil, tables{}, false
+	k.maps, k.written, k.pending, k.balanced = nil, tables{}, false, false
 	return errors.Join(errs...)
 }
 

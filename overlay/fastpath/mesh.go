@@ -1,92 +1,153 @@
 package fastpath
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
 
 	"shoal/overlay/vxlan"
 )
 
-// Port is a port of the routing mesh.
-type Port struct {
-	Protocol uint8 // IPPROTO_TCP or IPPROTO_UDP
-	Port     uint16
-	// Client is set for a port of clients. The kernel handles their packets, whatever the published port.
-	Client bool
+// Mesh says which connections to ports of the routing mesh the programs may carry past the host's packet filter.
+type Mesh struct {
+	// ClientLinks has the host's Ethernet links by which the clients come. What comes by a fifth one is left to the
+	// kernel.
+	ClientLinks []string
+	// Addrs has the host's addresses to which they connect.
+	Addrs []netip.Addr
+	Ports []Port
+	// KernelPorts has ports of clients. The kernel handles their packets, whatever the published port.
+	KernelPorts []ClientPort
+	// KernelClients has the clients whose new connections the kernel decides about.
+	KernelClients []netip.Prefix
+	// HashSeed is that with which the balancer hashes the address of a client.
+	HashSeed uint32
 }
 
-// clientLinksMax is how many links fastpath.c has room for.
-const clientLinksMax = 4
+func (m Mesh) equal(o Mesh) bool {
+	return slices.Equal(m.ClientLinks, o.ClientLinks) && slices.Equal(m.Addrs, o.Addrs) &&
+		slices.Equal(m.Ports, o.Ports) && slices.Equal(m.KernelPorts, o.KernelPorts) &&
+		slices.Equal(m.KernelClients, o.KernelClients) && m.HashSeed == o.HashSeed
+}
+
+// Port is a published port whose open connections the programs may carry, in the family of its address.
+type Port struct {
+	Protocol uint8 // IPPROTO_TCP or IPPROTO_UDP
+	// At has one of the host's addresses, or the unspecified one for all.
+	At netip.AddrPort
+	// New is set if the programs may also decide about new connections there, by the port's Frontend.
+	New bool
+}
+
+// ClientPort is a source port.
+type ClientPort struct {
+	Protocol uint8
+	Port     uint16
+}
+
+// These are as in bpf/tables.h and bpf/connections.h.
+const (
+	published4, published6, ofClients = 0, 1, 2 // kinds of ports
+	byClient, decides, byAddress      = 1, 2, 4 // flags of published ones
+	numbered                          = 1 << 31
+
+	clientLinksMax   = 4
+	addrsMax         = 4096
+	kernelClientsMax = 4096
+)
 
 // mesh has the settings with which the host's programs carry connections to published ports. It is zero if the kernel
 // carries them.
 type mesh struct {
-	vni       uint32
+	vni, mtu  uint32
 	namespace int32 // id of the ingress network's namespace
 	mac       [6]uint8
-	mtu       uint32
+	addrs     [2]programAddress      // to which the host leads published ports: IPv4, IPv6
 	links     [clientLinksMax]uint32 // indexes of those by which the clients come
-	// For how long the host remembers a silent connection, and one that both ends have closed, in ms.
-	idleTCP, idleUDP, closedTCP uint32
+	seed, hz  uint32
+	timeouts  [len(timeouts)]uint32 // in seconds
+}
+
+// anyMesh has settings with which the kernel checks all instructions of the programs.
+var anyMesh = mesh{vni: 1, mtu: 1450, namespace: 1, links: [clientLinksMax]uint32{1}, hz: 100}
+
+// timeouts has the programs' constants that are settings of the host's connection tracking.
+var timeouts = [...]struct{ constant, setting string }{
+	{"opening_tcp", "tcp_timeout_syn_recv"}, {"idle_tcp", "tcp_timeout_established"},
+	{"closed_tcp", "tcp_timeout_time_wait"}, {"opening_udp", "udp_timeout"}, {"idle_udp", "udp_timeout_stream"},
 }
 
 func (m mesh) set(spec *ebpf.CollectionSpec) error {
 	v := spec.Variables
-	return errors.Join(v["mesh_vni"].Set(m.vni), v["mesh_namespace"].Set(m.namespace), v["mesh_mac"].Set(m.mac),
-		v["mesh_links"].Set(m.links),
-		v["idle_tcp"].Set(m.idleTCP), v["idle_udp"].Set(m.idleUDP), v["closed_tcp"].Set(m.closedTCP))
+	err := errors.Join(v["mesh_vni"].Set(m.vni), v["mesh_mtu"].Set(m.mtu), v["mesh_namespace"].Set(m.namespace),
+		v["mesh_mac"].Set(m.mac), v["mesh_addr"].Set(m.addrs), v["mesh_links"].Set(m.links),
+		v["mesh_seed"].Set(m.seed), v["hz"].Set(m.hz))
+	for i, t := range timeouts {
+		err = errors.Join(err, v[t.constant].Set(m.timeouts[i]))
+	}
+	return err
 }
 
 // meshOf returns the settings for the network that has the balancer of published ports. They are zero as long as the
-// programs cannot look connections up: before Linux 6.0, and before the kernel has tracked the first one.
+// programs cannot use connection tracking: before Linux 6.1, and before the kernel has translated the first connection.
 func (k *Kernel) meshOf(d Desired) (m mesh, err error) {
-	for _, n := range d.Networks {
-		if n.Balancer == nil || !n.Shortcut || len(d.ClientLinks) == 0 || !k.probeConntrack() {
-			continue
-		}
-		if encrypted, err := k.cfg.Links.Encrypts(); err != nil || encrypted {
-			return m, err
-		}
-		balancer, err := endpointOf(n.VNI, n.Balancer.MAC)
-		if err != nil {
-			return m, err
-		}
-		id, err := k.cfg.Links.IDOf(n.Namespace)
-		if err != nil {
-			return m, fmt.Errorf("find the id of %s: %w", n.Namespace, err)
-		}
-		m = mesh{vni: balancer.Vni, namespace: int32(id), mac: balancer.Mac, mtu: uint32(n.MTU)}
-		for i, name := range d.ClientLinks[:min(len(d.ClientLinks), clientLinksMax)] {
-			m.links[i] = uint32(k.at[""][name])
-		}
-		err = k.inNamespace("", func() error {
-			return errors.Join(readTimeout("tcp_timeout_established", &m.idleTCP),
-				readTimeout("udp_timeout_stream", &m.idleUDP),
-				readTimeout("tcp_timeout_time_wait", &m.closedTCP))
-		})
-		if err != nil {
-			return m, err
-		}
+	at := slices.IndexFunc(d.Networks, func(n vxlan.Network) bool { return n.Balancer != nil && n.Shortcut })
+	if at < 0 || len(d.Mesh.ClientLinks) == 0 || !k.probeConntrack() {
+		return m, nil
 	}
-	return m, nil
+	if encrypted, err := k.cfg.Links.Encrypts(); err != nil || encrypted {
+		return m, err
+	}
+	n := d.Networks[at]
+	balancer, err := endpointOf(n.VNI, n.Balancer.MAC)
+	if err != nil {
+		return m, err
+	}
+	id, err := k.cfg.Links.IDOf(n.Namespace)
+	if err != nil {
+		return m, fmt.Errorf("find the id of %s: %w", n.Namespace, err)
+	}
+	var tick unix.Timespec // the coarse clock advances with the kernel's timer
+	if err := unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &tick); err != nil {
+		return m, fmt.Errorf("find the rate of the kernel's timer: %w", err)
+	}
+	m = mesh{vni: balancer.Vni, mtu: uint32(n.MTU), namespace: int32(id), mac: balancer.Mac, seed: d.Mesh.HashSeed,
+		hz: uint32((int64(time.Second) + tick.Nano()/2) / tick.Nano())}
+	for _, p := range n.Balancer.PeerAddrs {
+		m.addrs[kindOf(p.Addr())] = toAddress(p.Addr())
+	}
+	for i, name := range d.Mesh.ClientLinks[:min(len(d.Mesh.ClientLinks), clientLinksMax)] {
+		m.links[i] = uint32(k.at[""][name])
+	}
+	err = k.inNamespace("", func() (err error) {
+		for i, t := range timeouts {
+			err = errors.Join(err, readTimeout(t.setting, &m.timeouts[i]))
+		}
+		return err
+	})
+	return m, err
 }
 
-// probeConntrack reports whether the kernel has the functions that conntrack.h declares. It asks again until they are
-// there, because a module may be loaded later.
+// probeConntrack reports whether the kernel has the functions that bpf/connections.h declares. It asks again until they
+// are there, because a module may be loaded later.
 func (k *Kernel) probeConntrack() bool {
 	if !k.hasConntrack {
-		_, err := k.load(settings{program: toWire, mesh: mesh{vni: 1}})
+		_, err := k.load(settings{program: fromWire, mesh: anyMesh})
 		k.hasConntrack = err == nil
 	}
 	return k.hasConntrack
 }
 
-// readTimeout reads a timeout of connection tracking, in ms.
+// readTimeout reads a timeout of connection tracking, in seconds.
 func readTimeout(name string, to *uint32) error {
 	raw, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_" + name)
 	if err != nil {
@@ -94,32 +155,96 @@ func readTimeout(name string, to *uint32) error {
 	}
 	const longest = 1 << 31 / 1000 // of which the kernel's timer can count the milliseconds
 	seconds, err := strconv.Atoi(strings.TrimSpace(string(raw)))
-	*to = uint32(min(seconds, longest)) * 1000
+	*to = uint32(min(seconds, longest))
 	return err
 }
 
-// addMesh adds the network's balancer, and the ports for which the programs may carry its connections.
-func (t tables) addMesh(n vxlan.Network, shortcut uint32, ports []Port) {
-	if n.Balancer == nil || len(ports) == 0 {
-		return
+// kindOf returns the kind of ports that are published in an address's family.
+func kindOf(a netip.Addr) uint8 {
+	if a.Is4() {
+		return published4
 	}
+	return published6
+}
+
+func publishedAt(protocol uint8, at netip.AddrPort) programPublished {
+	return programPublished{Port: toPort(at.Port()), Proto: protocol, Kind: kindOf(at.Addr())}
+}
+
+// numberOf returns the number by which the mark of a connection names one of the host's addresses. It is a hash, so it
+// stays the same while other addresses come and go. bpf/connections.h has the same function.
+func numberOf(a netip.Addr) uint32 {
+	b, h := a.As16(), uint32(0)
+	for word := range slices.Chunk(b[:], 4) {
+		h = (h ^ h>>15 ^ binary.BigEndian.Uint32(word)) * 0x9e3779b1
+	}
+	return h >> 8
+}
+
+// addMesh adds the network's balancer, and the ports for which the programs may carry its connections.
+func (t tables) addMesh(n vxlan.Network, shortcut uint32, m Mesh) {
 	key, err := endpointOf(n.VNI, n.Balancer.MAC)
-	if err != nil {
+	if err != nil || len(m.Ports) == 0 {
 		return
 	}
 	t.ways[key] = programDestination{Shortcut: shortcut}
-	const forAll, byClient = 1, 2 // as in fastpath.c
-	chosen := map[uint8]bool{}    // the protocols that have ports of clients
-	for _, p := range ports {
-		chosen[p.Protocol] = chosen[p.Protocol] || p.Client
+	t.addAddresses(m.Addrs)
+	flagsOf := map[uint8]uint8{} // by protocol
+	for _, p := range m.KernelPorts {
+		t.ports[programPublished{Port: toPort(p.Port), Proto: p.Protocol, Kind: ofClients}] = 0
+		flagsOf[p.Protocol] = byClient
 	}
-	for _, p := range ports {
-		key, who := programPublished{Port: toPort(p.Port), Proto: p.Protocol}, uint8(forAll)
-		if p.Client {
-			key.Client = 1
-		} else if chosen[p.Protocol] {
-			who = byClient
+	for _, p := range m.Ports {
+		key := publishedAt(p.Protocol, p.At)
+		t.ports[key] |= flagsOf[p.Protocol]
+		switch {
+		case !p.New || len(m.KernelClients) > kernelClientsMax:
+		case p.At.Addr().IsUnspecified():
+			t.ports[key] |= decides
+		default:
+			t.ports[key] |= byAddress
+			key.Number = numbered | numberOf(p.At.Addr())
+			t.ports[key] = 0
 		}
-		t.ports[key] = who
 	}
+	for _, p := range m.KernelClients[:min(len(m.KernelClients), kernelClientsMax)] {
+		bits := 128 - p.Addr().BitLen() + p.Bits()
+		t.kernelClients[programPrefix{Bits: uint32(bits), Address: toAddress(p.Masked().Addr())}] = 0
+	}
+}
+
+// addAddresses adds the host's addresses. The kernel carries the connections to those that share their number.
+func (t tables) addAddresses(addrs []netip.Addr) {
+	var shared []uint32
+	for _, a := range addrs[:min(len(addrs), addrsMax)] {
+		number := numberOf(a)
+		if other, taken := t.addresses[number]; taken && other != toAddress(a) {
+			shared = append(shared, number)
+		}
+		t.addresses[number] = toAddress(a)
+	}
+	for _, number := range shared {
+		delete(t.addresses, number)
+	}
+}
+
+// leavesConnections reports whether the programs carry a connection with the tables have that they do not with want,
+// other than to a task that is gone.
+func leavesConnections(have, want tables) bool {
+	for _, key := range want.ports.extra(have.ports) {
+		if key.Kind != ofClients && key.Number == 0 {
+			return true
+		}
+	}
+	for key := range want.ports.missing(have.ports) {
+		if key.Kind == ofClients {
+			return true
+		}
+	}
+	for _, key := range want.ways.extra(have.ways) {
+		if to := have.ways[key]; to.Vtep == 0 && to.Port == 0 { // the balancer
+			return true
+		}
+	}
+	return len(want.addresses.extra(have.addresses))+len(want.hosts.extra(have.hosts)) > 0
 }

@@ -2,7 +2,6 @@ package fastpath
 
 import (
 	"errors"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -19,27 +18,25 @@ func (k *Kernel) updatePeers(d Desired) (done bool, err error) {
 	if k.pending || k.written.ways == nil || !d.SameHost(k.last) || !d.SameLinks(k.last.Desired) {
 		return false, nil
 	}
-	have, want, ok := changedPeers(k.last, d, k.written.ways, k.routes)
+	have, want, ok := changedPeers(k.last, d, k.written, k.routes)
 	if !ok {
 		return false, nil
 	}
 	if err := errors.Join(k.maps.remove(have, want), k.maps.add(have, want)); err != nil {
 		return true, err
 	}
-	for key := range have.ways {
-		delete(k.written.ways, key)
-	}
-	maps.Copy(k.written.ways, want.ways)
+	k.written.ways.replace(have.ways, want.ways)
+	k.written.neighbors.replace(have.neighbors, want.neighbors)
 	k.last = d
 	return true, nil
 }
 
-// changedPeers returns the ways to endpoints on other nodes that differ between two desired states with the same links:
-// those that were written, and those that are wanted. ok is false if they are many, or if an address moves between this
-// node and another. The routes may have changed since the ways were written.
-func changedPeers(before, now Desired, written map[programEndpoint]programDestination,
-	routes map[netip.Addr]vxlan.Underlay) (have, want tables, ok bool) {
-	have.ways, want.ways = map[programEndpoint]programDestination{}, map[programEndpoint]programDestination{}
+// changedPeers returns the entries of endpoints on other nodes that differ between two desired states with the same
+// links: those that were written, and those that are wanted. ok is false if they are many, or if an address moves
+// between this node and another. The routes may have changed since the ways were written.
+func changedPeers(before, now Desired, written tables, routes map[netip.Addr]vxlan.Underlay) (
+	have, want tables, ok bool) {
+	have, want = newTables(), newTables()
 	interfaces := interfacesOf(now.Sandboxes)
 	for i, n := range now.Networks {
 		if !n.Shortcut {
@@ -57,9 +54,12 @@ func changedPeers(before, now Desired, written map[programEndpoint]programDestin
 			}
 		}
 		for _, f := range old.Forwards() {
-			if key, err := endpointOf(n.VNI, f.MAC); err == nil && written[key] != (programDestination{}) {
-				have.ways[key] = written[key]
+			if key, err := endpointOf(n.VNI, f.MAC); err == nil && written.ways[key] != (programDestination{}) {
+				have.ways[key] = written.ways[key]
 			}
+		}
+		for _, p := range old.Peers {
+			have.addNeighbors(old, p.MAC, p.Addrs...)
 		}
 		want.addPeers(n, routes)
 	}

@@ -17,24 +17,12 @@ type Desired struct {
 	vxlan.Desired
 	// Nodes has the VTEPs of the cluster's nodes. Frames of others are not taken.
 	Nodes []netip.Addr
-	// Ports has the ports of the routing mesh whose open connections the programs may carry. ClientLinks has the host's
-	// Ethernet links by which these clients come; what comes by a fifth one is left to the kernel.
-	Ports       []Port
-	ClientLinks []string
+	Mesh  Mesh
 }
 
 // SameHost reports whether two states differ at most in the overlay.
 func (d Desired) SameHost(o Desired) bool {
-	return slices.Equal(d.Nodes, o.Nodes) && slices.Equal(d.Ports, o.Ports) &&
-		slices.Equal(d.ClientLinks, o.ClientLinks)
-}
-
-// tables is the content of the programs' maps.
-type tables struct {
-	ways    map[programEndpoint]programDestination
-	sources map[programTaskport]programSource
-	hosts   map[uint32]programHost
-	ports   map[programPublished]uint8
+	return slices.Equal(d.Nodes, o.Nodes) && d.Mesh.equal(o.Mesh)
 }
 
 // hook is a link to which a program is to be attached.
@@ -45,8 +33,11 @@ type hook struct {
 	network   *vxlan.Network // whose settings the program has. nil for the host's own links
 }
 
-// relays reports whether the program takes frames at a network's shortcut.
-func (h hook) relays() bool { return h.program == toWire || h.program == toTask }
+// relays reports whether other programs depend on this one: it takes frames at a network's shortcut, or the answers that
+// reach the balancer.
+func (h hook) relays() bool {
+	return h.program == toWire || h.program == toTask || h.program == fromBridge
+}
 
 // pin returns the name of the file that keeps the program attached.
 func (h hook) pin() string {
@@ -66,8 +57,7 @@ const overhead = 50
 // plan returns what the programs need to know, and where they belong. It leaves out what has no link yet, and the nodes
 // to which no link leads or whose link is too small: their frames take the way over the bridge.
 func plan(d Desired, at indexes, routes map[netip.Addr]vxlan.Underlay) (tables, []hook) {
-	t := tables{map[programEndpoint]programDestination{}, map[programTaskport]programSource{}, map[uint32]programHost{},
-		map[programPublished]uint8{}}
+	t := newTables()
 	var hooks []hook
 	cards, interfaces := map[int]bool{}, interfacesOf(d.Sandboxes)
 	for _, n := range d.Networks {
@@ -82,18 +72,18 @@ func plan(d Desired, at indexes, routes map[netip.Addr]vxlan.Underlay) (tables, 
 			hook{toTask, n.Namespace, inner, &n})
 		t.addPeers(n, routes)
 		hooks = append(hooks, t.addTasks(n, interfaces[n.ID], at[n.Namespace], uint32(outer))...)
-		t.addMesh(n, uint32(outer), d.Ports)
-		if tunnel := at[n.Namespace][vxlan.TunnelName(n.VNI)]; n.Balancer != nil && tunnel != 0 {
-			hooks = append(hooks, hook{fromTunnel, n.Namespace, tunnel, &n})
+		if bridge := at[n.Namespace][vxlan.BridgeName]; n.Balancer != nil && bridge != 0 {
+			t.addMesh(n, uint32(outer), d.Mesh)
+			hooks = append(hooks, hook{fromBridge, n.Namespace, bridge, &n})
 		}
 	}
 	for _, node := range d.Nodes {
 		if link := routes[node].Link; link != 0 && len(hooks) > 0 {
-			t.hosts[toIP4(node)] = programHost{Link: uint32(link)}
+			t.hosts[toIP4(node)] = uint32(link)
 			cards[link] = true
 		}
 	}
-	for _, name := range d.ClientLinks {
+	for _, name := range d.Mesh.ClientLinks {
 		if link := at[""][name]; link != 0 && len(t.ports) > 0 {
 			cards[link] = true
 		}
@@ -130,6 +120,24 @@ func (t tables) addPeers(n vxlan.Network, routes map[netip.Addr]vxlan.Underlay) 
 			}
 		}
 	}
+	for _, p := range n.Peers {
+		t.addNeighbors(n, p.MAC, p.Addrs...)
+	}
+}
+
+// addNeighbors adds the IPv6 addresses of an endpoint, if the network has the balancer. The first endpoint keeps an
+// address, as in the tables of the VXLAN device.
+func (t tables) addNeighbors(n vxlan.Network, mac string, addrs ...netip.Addr) {
+	if n.Balancer == nil {
+		return
+	}
+	for _, a := range addrs {
+		if _, taken := t.neighbors[toAddress(a)]; a.Is6() && !taken {
+			if key, err := endpointOf(n.VNI, mac); err == nil {
+				t.neighbors[toAddress(a)] = key
+			}
+		}
+	}
 }
 
 // destinationAt returns the destination of frames for endpoints behind a VTEP. There is none if the link to it is too
@@ -156,6 +164,9 @@ func (t tables) addTasks(n vxlan.Network, tasks []taskInterface, at map[string]i
 		}
 		t.ways[key] = programDestination{Shortcut: shortcut, Port: uint32(at[link])}
 		t.sources[programTaskport{Vni: key.Vni, Index: uint32(at[link])}] = sourceOf(i.Interface, key.Mac)
+		for _, p := range i.Addrs {
+			t.addNeighbors(n, i.MAC, p.Addr())
+		}
 		hooks = append(hooks, hook{fromTask, n.Namespace, at[link], &n})
 	}
 	return hooks
@@ -178,10 +189,8 @@ func sourceOf(iface vxlan.Interface, mac [6]uint8) programSource {
 		a := p.Addr()
 		if a.Is4() && s.Ip4 == 0 {
 			s.Ip4 = toIP4(a)
-		} else if b := a.As16(); a.Is6() && s.Ip6 == [4]uint32{} {
-			for i := range s.Ip6 {
-				s.Ip6[i] = binary.NativeEndian.Uint32(b[4*i:])
-			}
+		} else if a.Is6() && s.Ip6 == [4]uint32{} {
+			s.Ip6 = toAddress(a).Ip
 		}
 	}
 	return s
@@ -189,6 +198,24 @@ func sourceOf(iface vxlan.Interface, mac [6]uint8) programSource {
 
 // toIP4 returns an IPv4 address as it is on the wire.
 func toIP4(a netip.Addr) uint32 { b := a.As4(); return binary.NativeEndian.Uint32(b[:]) }
+
+// toAddress returns an address of either family as the programs have it.
+func toAddress(a netip.Addr) (out programAddress) {
+	b := a.As16()
+	for i := range out.Ip {
+		out.Ip[i] = binary.NativeEndian.Uint32(b[4*i:])
+	}
+	return out
+}
+
+// addr is the inverse of toAddress.
+func (a programAddress) addr() netip.Addr {
+	var b [16]byte
+	for i, word := range a.Ip {
+		binary.NativeEndian.PutUint32(b[4*i:], word)
+	}
+	return netip.AddrFrom16(b).Unmap()
+}
 
 // toVNI returns a VNI as it is in the VXLAN header, where a byte follows it.
 func toVNI(vni uint32) uint32 {

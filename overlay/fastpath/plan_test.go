@@ -17,8 +17,9 @@ import (
 func TestPlanMesh(t *testing.T) {
 	n := vxlan.Network{ID: "in", Namespace: "/net-in", VNI: 4096, Local: netip.MustParseAddr("192.0.2.1"),
 		Shortcut: true, Balancer: &vxlan.Balancer{MAC: "02:42:a9:fe:40:01"}}
-	at := indexes{"": {vxlan.ShortcutPort("in"): 3, "eth0": 2}, "/net-in": {vxlan.ShortcutLink: 4}}
-	ports := []Port{{Protocol: 6, Port: 80}, {Protocol: 17, Port: 53}}
+	at := indexes{"": {vxlan.ShortcutPort("in"): 3, "eth0": 2}, "/net-in": {vxlan.ShortcutLink: 4, "br0": 5}}
+	ports := []Port{{Protocol: 6, At: netip.MustParseAddrPort("0.0.0.0:80")},
+		{Protocol: 17, At: netip.MustParseAddrPort("[::]:53"), New: true}}
 	for _, c := range []struct {
 		name        string
 		change      func(*Desired)
@@ -26,12 +27,13 @@ func TestPlanMesh(t *testing.T) {
 	}{
 		{"ports", func(*Desired) {}, 1, 2},
 		{"a client's port", func(d *Desired) {
-			d.Ports = append(d.Ports, Port{Protocol: 6, Port: 80, Client: true})
+			d.Mesh.KernelPorts = []ClientPort{{Protocol: 6, Port: 80}}
 		}, 1, 3},
-		{"none", func(d *Desired) { d.Ports = nil }, 0, 0},
+		{"none", func(d *Desired) { d.Mesh.Ports = nil }, 0, 0},
 		{"another network", func(d *Desired) { d.Networks[0].Balancer = nil }, 0, 0},
 	} {
-		d := Desired{Desired: vxlan.Desired{Networks: []vxlan.Network{n}}, Ports: ports, ClientLinks: []string{"eth0"}}
+		d := Desired{Desired: vxlan.Desired{Networks: []vxlan.Network{n}},
+			Mesh: Mesh{Ports: ports, ClientLinks: []string{"eth0"}}}
 		c.change(&d)
 		got, hooks := plan(d, at, nil)
 		if len(got.ways) != c.ways || len(got.ports) != c.ports {
@@ -78,8 +80,8 @@ func TestPlanLeavesOut(t *testing.T) {
 		{"frames too large for the link", desired(func(n *vxlan.Network) { n.MTU = 1451 }), links, routes, 1, 1, 1,
 			all},
 		{"published ports", desired(func(n *vxlan.Network) { n.Balancer = &vxlan.Balancer{MAC: "02:42:a9:fe:40:01"} }),
-			indexes{"": links[""], "/net-app": {vxlan.ShortcutLink: 4, port: 5, "vx4097": 6}}, routes, 2, 1, 1,
-			[]string{fromTask, fromTunnel, fromWire, toTask, toWire}},
+			indexes{"": links[""], "/net-app": {vxlan.ShortcutLink: 4, port: 5, "br0": 6}}, routes, 2, 1, 1,
+			[]string{fromBridge, fromTask, fromWire, toTask, toWire}},
 		{"not for this network", desired(func(n *vxlan.Network) { n.Shortcut = false }), links, routes, 0, 0, 0, nil},
 		{"the address is elsewhere too", desired(func(n *vxlan.Network) { n.Peers[0].MAC = own }), links, routes,
 			1, 0, 1, []string{fromWire, toTask, toWire}},
@@ -110,12 +112,12 @@ func TestChangedPeersFollowsPlan(t *testing.T) {
 		var peers []*vxlan.Peer
 		for i := range 8 {
 			peers = append(peers, &vxlan.Peer{MAC: fmt.Sprintf("02:42:0a:00:00:%02x", i/2), // two may have the same
-				Addrs: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})},
+				Addrs: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), addr(fmt.Sprint("fd00::", i))},
 				VTEP:  rapid.SampledFrom(vteps).Draw(t, "vtep")})
 		}
 		draw := func() Desired {
 			n := vxlan.Network{ID: "app", Namespace: "/net-app", VNI: 4097, Local: addr("192.0.2.1"), MTU: 1450,
-				Shortcut: true}
+				Shortcut: true, Balancer: &vxlan.Balancer{}}
 			for _, p := range peers {
 				switch rapid.IntRange(0, 3).Draw(t, "peer") {
 				case 0:
@@ -135,11 +137,11 @@ func TestChangedPeersFollowsPlan(t *testing.T) {
 		}
 		got, _ := plan(before, at, then)
 		want, _ := plan(now, at, routes)
-		gone, come, ok := changedPeers(before, now, got.ways, routes)
-		for _, key := range extra(gone.ways, come.ways) {
-			delete(got.ways, key)
+		gone, come, ok := changedPeers(before, now, got, routes)
+		got.ways.replace(gone.ways, come.ways)
+		if got.neighbors.replace(gone.neighbors, come.neighbors); !maps.Equal(got.neighbors, want.neighbors) {
+			t.Fatalf("neighbours %v, want %v", got.neighbors, want.neighbors)
 		}
-		maps.Copy(got.ways, missing(gone.ways, come.ways))
 		if len(then) > len(routes) { // what has not changed keeps its way until all is compared
 			want, _ = plan(now, at, then)
 			maps.DeleteFunc(want.ways, func(key programEndpoint, _ programDestination) bool {
@@ -149,6 +151,65 @@ func TestChangedPeersFollowsPlan(t *testing.T) {
 		}
 		if !ok || !maps.Equal(got.ways, want.ways) {
 			t.Fatalf("%v %v, want %v", ok, got.ways, want.ways)
+		}
+	})
+}
+
+// TestLeavesConnections: the kernel gets the programs' connections before a change with which it has to carry one, and not
+// for others.
+func TestLeavesConnections(t *testing.T) {
+	n := vxlan.Network{VNI: 4096, Balancer: &vxlan.Balancer{MAC: "02:42:a9:fe:40:01"}}
+	with := func(change func(*Mesh)) tables {
+		m := Mesh{Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, KernelPorts: []ClientPort{{6, 22}},
+			Ports: []Port{{6, netip.MustParseAddrPort("0.0.0.0:80"), true}, {6, netip.MustParseAddrPort("[::]:80"), true}}}
+		change(&m)
+		t := newTables()
+		t.addMesh(n, 3, m)
+		return t
+	}
+	for name, row := range map[string]struct {
+		change func(*Mesh)
+		leaves bool
+	}{
+		"nothing":                   {func(*Mesh) {}, false},
+		"a port less":               {func(m *Mesh) { m.Ports = m.Ports[:1] }, true},
+		"a port more":               {func(m *Mesh) { m.Ports = append(m.Ports, Port{17, m.Ports[0].At, true}) }, false},
+		"the kernel decides":        {func(m *Mesh) { m.Ports[0].New = false }, false},
+		"an address less":           {func(m *Mesh) { m.Addrs = nil }, true},
+		"a port of clients more":    {func(m *Mesh) { m.KernelPorts = append(m.KernelPorts, ClientPort{6, 23}) }, true},
+		"a port of clients is free": {func(m *Mesh) { m.KernelPorts = nil }, false},
+	} {
+		if got := leavesConnections(with(func(*Mesh) {}), with(row.change)); got != row.leaves {
+			t.Errorf("%s: %t", name, got)
+		}
+	}
+}
+
+// TestChangedFrontends: writing the frontends that changedFrontends finds leads from one list to the next.
+func TestChangedFrontends(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		draw := func(last []*Frontend) (out []*Frontend) {
+			for _, port := range rapid.SliceOfNDistinct(rapid.Uint16Range(1, 5), 3, 4, rapid.ID).Draw(t, "ports") {
+				f := &Frontend{Protocol: 6, At: netip.AddrPortFrom(netip.IPv4Unspecified(), port)}
+				for _, to := range rapid.SliceOfN(rapid.Uint16Range(1, 3), 0, 3).Draw(t, "slots") {
+					f.Slots = append(f.Slots, netip.AddrPortFrom(f.At.Addr(), to))
+				}
+				same := slices.IndexFunc(last, func(o *Frontend) bool { return o.At == f.At })
+				if same >= 0 && rapid.Bool().Draw(t, "stays") {
+					f = last[same]
+				}
+				out = append(out, f)
+			}
+			return out
+		}
+		before := draw(nil)
+		now := draw(before)
+		old, changed := changedFrontends(before, now)
+		got, gone, come := newBalancer(before...), newBalancer(old...), newBalancer(changed...)
+		got.frontends.replace(gone.frontends, come.frontends)
+		got.slots.replace(gone.slots, come.slots)
+		if differs := newBalancer(now...).describe(got); len(differs) > 0 {
+			t.Fatal(differs)
 		}
 	})
 }

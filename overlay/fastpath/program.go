@@ -1,6 +1,6 @@
 package fastpath
 
-// The generated files hold the programs. After a change of fastpath.c, `go generate ./overlay/fastpath` makes them
+// The generated files hold the programs. After a change in bpf/, `go generate ./overlay/fastpath` makes them
 // anew, with Debian's clang (`bench/setup/packages bpf`). TestGenerated compares them with the source.
 //
 //go:generate ./generate
@@ -8,7 +8,7 @@ package fastpath
 // These are the names of the programs.
 const (
 	fromTask   = "from_task"
-	fromTunnel = "from_tunnel"
+	fromBridge = "from_bridge"
 	toTask     = "to_task"
 	fromWire   = "from_wire"
 	toWire     = "to_wire"

@@ -13,6 +13,18 @@ import (
 	"github.com/cilium/ebpf"
 )
 
+type programAddress struct {
+	_  structs.HostLayout
+	Ip [4]uint32
+}
+
+type programBackend struct {
+	_       structs.HostLayout
+	Address programAddress
+	Port    uint16
+	Pad     uint16
+}
+
 type programDestination struct {
 	_        structs.HostLayout
 	Vtep     uint32
@@ -27,27 +39,52 @@ type programEndpoint struct {
 	Pad uint16
 }
 
-type programHost struct {
-	_    structs.HostLayout
-	Link uint32
-	Pad  uint32
-	Sent uint64
+type programFrontend struct {
+	_      structs.HostLayout
+	Slots  uint32
+	Hashed uint32
+	Turn   uint32
+}
+
+type programHop struct {
+	_      structs.HostLayout
+	Source programAddress
+	Dest   programAddress
+	Until  uint64
+	Via    struct {
+		_        structs.HostLayout
+		NhFamily uint32
+		Ipv4Nh   uint32
+		_        [12]byte
+	}
+	Link  uint32
+	Mtu   uint16
+	Macs  [12]uint8
+	Proto uint8
+	Used  bool
+}
+
+type programPrefix struct {
+	_       structs.HostLayout
+	Bits    uint32
+	Address programAddress
 }
 
 type programPublished struct {
 	_      structs.HostLayout
 	Port   uint16
 	Proto  uint8
-	Client uint8
+	Kind   uint8
+	Number uint32
 }
 
 type programServer struct {
-	_     structs.HostLayout
-	Ip4   uint32
-	Port  uint16
-	Entry uint16
-	Proto uint8
-	Pad   [3]uint8
+	_       structs.HostLayout
+	Address programAddress
+	Port    uint16
+	Entry   uint16
+	Proto   uint8
+	Pad     [3]uint8
 }
 
 type programSource struct {
@@ -112,8 +149,8 @@ type programSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type programProgramSpecs struct {
+	FromBridge *ebpf.ProgramSpec `ebpf:"from_bridge"`
 	FromTask   *ebpf.ProgramSpec `ebpf:"from_task"`
-	FromTunnel *ebpf.ProgramSpec `ebpf:"from_tunnel"`
 	FromWire   *ebpf.ProgramSpec `ebpf:"from_wire"`
 	ToTask     *ebpf.ProgramSpec `ebpf:"to_task"`
 	ToWire     *ebpf.ProgramSpec `ebpf:"to_wire"`
@@ -123,39 +160,64 @@ type programProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type programMapSpecs struct {
-	Carried *ebpf.MapSpec `ebpf:"carried"`
-	Hosts   *ebpf.MapSpec `ebpf:"hosts"`
-	Ports   *ebpf.MapSpec `ebpf:"ports"`
-	Sources *ebpf.MapSpec `ebpf:"sources"`
-	Ways    *ebpf.MapSpec `ebpf:"ways"`
+	Addresses     *ebpf.MapSpec `ebpf:"addresses"`
+	Carried       *ebpf.MapSpec `ebpf:"carried"`
+	Frontends     *ebpf.MapSpec `ebpf:"frontends"`
+	Hops          *ebpf.MapSpec `ebpf:"hops"`
+	Hosts         *ebpf.MapSpec `ebpf:"hosts"`
+	KernelClients *ebpf.MapSpec `ebpf:"kernel_clients"`
+	Lease         *ebpf.MapSpec `ebpf:"lease"`
+	Neighbors     *ebpf.MapSpec `ebpf:"neighbors"`
+	Ports         *ebpf.MapSpec `ebpf:"ports"`
+	Slots         *ebpf.MapSpec `ebpf:"slots"`
+	Sources       *ebpf.MapSpec `ebpf:"sources"`
+	Ways          *ebpf.MapSpec `ebpf:"ways"`
 }
 
 // programVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type programVariableSpecs struct {
-	Bridge               *ebpf.VariableSpec `ebpf:"bridge"`
-	ClosedTcp            *ebpf.VariableSpec `ebpf:"closed_tcp"`
-	DescribedDestination *ebpf.VariableSpec `ebpf:"described_destination"`
-	DescribedEndpoint    *ebpf.VariableSpec `ebpf:"described_endpoint"`
-	DescribedHost        *ebpf.VariableSpec `ebpf:"described_host"`
-	DescribedPublished   *ebpf.VariableSpec `ebpf:"described_published"`
-	DescribedServer      *ebpf.VariableSpec `ebpf:"described_server"`
-	DescribedSource      *ebpf.VariableSpec `ebpf:"described_source"`
-	DescribedTaskport    *ebpf.VariableSpec `ebpf:"described_taskport"`
-	DescribedTraffic     *ebpf.VariableSpec `ebpf:"described_traffic"`
-	IdleTcp              *ebpf.VariableSpec `ebpf:"idle_tcp"`
-	IdleUdp              *ebpf.VariableSpec `ebpf:"idle_udp"`
-	MeshLinks            *ebpf.VariableSpec `ebpf:"mesh_links"`
-	MeshMac              *ebpf.VariableSpec `ebpf:"mesh_mac"`
-	MeshNamespace        *ebpf.VariableSpec `ebpf:"mesh_namespace"`
-	MeshVni              *ebpf.VariableSpec `ebpf:"mesh_vni"`
-	Mtu                  *ebpf.VariableSpec `ebpf:"mtu"`
-	Port                 *ebpf.VariableSpec `ebpf:"port"`
-	Self                 *ebpf.VariableSpec `ebpf:"self"`
-	Shortcut             *ebpf.VariableSpec `ebpf:"shortcut"`
-	UnwrapsIp6           *ebpf.VariableSpec `ebpf:"unwraps_ip6"`
-	Vni                  *ebpf.VariableSpec `ebpf:"vni"`
+	AddressesKey       *ebpf.VariableSpec `ebpf:"addresses_key"`
+	AddressesValue     *ebpf.VariableSpec `ebpf:"addresses_value"`
+	Bridge             *ebpf.VariableSpec `ebpf:"bridge"`
+	CarriedKey         *ebpf.VariableSpec `ebpf:"carried_key"`
+	CarriedValue       *ebpf.VariableSpec `ebpf:"carried_value"`
+	ClosedTcp          *ebpf.VariableSpec `ebpf:"closed_tcp"`
+	FrontendsKey       *ebpf.VariableSpec `ebpf:"frontends_key"`
+	FrontendsValue     *ebpf.VariableSpec `ebpf:"frontends_value"`
+	HostsKey           *ebpf.VariableSpec `ebpf:"hosts_key"`
+	HostsValue         *ebpf.VariableSpec `ebpf:"hosts_value"`
+	Hz                 *ebpf.VariableSpec `ebpf:"hz"`
+	IdleTcp            *ebpf.VariableSpec `ebpf:"idle_tcp"`
+	IdleUdp            *ebpf.VariableSpec `ebpf:"idle_udp"`
+	KernelClientsKey   *ebpf.VariableSpec `ebpf:"kernel_clients_key"`
+	KernelClientsValue *ebpf.VariableSpec `ebpf:"kernel_clients_value"`
+	MeshAddr           *ebpf.VariableSpec `ebpf:"mesh_addr"`
+	MeshLinks          *ebpf.VariableSpec `ebpf:"mesh_links"`
+	MeshMac            *ebpf.VariableSpec `ebpf:"mesh_mac"`
+	MeshMtu            *ebpf.VariableSpec `ebpf:"mesh_mtu"`
+	MeshNamespace      *ebpf.VariableSpec `ebpf:"mesh_namespace"`
+	MeshSeed           *ebpf.VariableSpec `ebpf:"mesh_seed"`
+	MeshVni            *ebpf.VariableSpec `ebpf:"mesh_vni"`
+	Mtu                *ebpf.VariableSpec `ebpf:"mtu"`
+	NeighborsKey       *ebpf.VariableSpec `ebpf:"neighbors_key"`
+	NeighborsValue     *ebpf.VariableSpec `ebpf:"neighbors_value"`
+	OpeningTcp         *ebpf.VariableSpec `ebpf:"opening_tcp"`
+	OpeningUdp         *ebpf.VariableSpec `ebpf:"opening_udp"`
+	Port               *ebpf.VariableSpec `ebpf:"port"`
+	PortsKey           *ebpf.VariableSpec `ebpf:"ports_key"`
+	PortsValue         *ebpf.VariableSpec `ebpf:"ports_value"`
+	Self               *ebpf.VariableSpec `ebpf:"self"`
+	Shortcut           *ebpf.VariableSpec `ebpf:"shortcut"`
+	SlotsKey           *ebpf.VariableSpec `ebpf:"slots_key"`
+	SlotsValue         *ebpf.VariableSpec `ebpf:"slots_value"`
+	SourcesKey         *ebpf.VariableSpec `ebpf:"sources_key"`
+	SourcesValue       *ebpf.VariableSpec `ebpf:"sources_value"`
+	UnwrapsIp6         *ebpf.VariableSpec `ebpf:"unwraps_ip6"`
+	Vni                *ebpf.VariableSpec `ebpf:"vni"`
+	WaysKey            *ebpf.VariableSpec `ebpf:"ways_key"`
+	WaysValue          *ebpf.VariableSpec `ebpf:"ways_value"`
 }
 
 // programObjects contains all objects after they have been loaded into the kernel.
@@ -178,18 +240,32 @@ func (o *programObjects) Close() error {
 //
 // It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type programMaps struct {
-	Carried *ebpf.Map `ebpf:"carried"`
-	Hosts   *ebpf.Map `ebpf:"hosts"`
-	Ports   *ebpf.Map `ebpf:"ports"`
-	Sources *ebpf.Map `ebpf:"sources"`
-	Ways    *ebpf.Map `ebpf:"ways"`
+	Addresses     *ebpf.Map `ebpf:"addresses"`
+	Carried       *ebpf.Map `ebpf:"carried"`
+	Frontends     *ebpf.Map `ebpf:"frontends"`
+	Hops          *ebpf.Map `ebpf:"hops"`
+	Hosts         *ebpf.Map `ebpf:"hosts"`
+	KernelClients *ebpf.Map `ebpf:"kernel_clients"`
+	Lease         *ebpf.Map `ebpf:"lease"`
+	Neighbors     *ebpf.Map `ebpf:"neighbors"`
+	Ports         *ebpf.Map `ebpf:"ports"`
+	Slots         *ebpf.Map `ebpf:"slots"`
+	Sources       *ebpf.Map `ebpf:"sources"`
+	Ways          *ebpf.Map `ebpf:"ways"`
 }
 
 func (m *programMaps) Close() error {
 	return _ProgramClose(
+		m.Addresses,
 		m.Carried,
+		m.Frontends,
+		m.Hops,
 		m.Hosts,
+		m.KernelClients,
+		m.Lease,
+		m.Neighbors,
 		m.Ports,
+		m.Slots,
 		m.Sources,
 		m.Ways,
 	)
@@ -199,36 +275,54 @@ func (m *programMaps) Close() error {
 //
 // It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type programVariables struct {
-	Bridge               *ebpf.Variable `ebpf:"bridge"`
-	ClosedTcp            *ebpf.Variable `ebpf:"closed_tcp"`
-	DescribedDestination *ebpf.Variable `ebpf:"described_destination"`
-	DescribedEndpoint    *ebpf.Variable `ebpf:"described_endpoint"`
-	DescribedHost        *ebpf.Variable `ebpf:"described_host"`
-	DescribedPublished   *ebpf.Variable `ebpf:"described_published"`
-	DescribedServer      *ebpf.Variable `ebpf:"described_server"`
-	DescribedSource      *ebpf.Variable `ebpf:"described_source"`
-	DescribedTaskport    *ebpf.Variable `ebpf:"described_taskport"`
-	DescribedTraffic     *ebpf.Variable `ebpf:"described_traffic"`
-	IdleTcp              *ebpf.Variable `ebpf:"idle_tcp"`
-	IdleUdp              *ebpf.Variable `ebpf:"idle_udp"`
-	MeshLinks            *ebpf.Variable `ebpf:"mesh_links"`
-	MeshMac              *ebpf.Variable `ebpf:"mesh_mac"`
-	MeshNamespace        *ebpf.Variable `ebpf:"mesh_namespace"`
-	MeshVni              *ebpf.Variable `ebpf:"mesh_vni"`
-	Mtu                  *ebpf.Variable `ebpf:"mtu"`
-	Port                 *ebpf.Variable `ebpf:"port"`
-	Self                 *ebpf.Variable `ebpf:"self"`
-	Shortcut             *ebpf.Variable `ebpf:"shortcut"`
-	UnwrapsIp6           *ebpf.Variable `ebpf:"unwraps_ip6"`
-	Vni                  *ebpf.Variable `ebpf:"vni"`
+	AddressesKey       *ebpf.Variable `ebpf:"addresses_key"`
+	AddressesValue     *ebpf.Variable `ebpf:"addresses_value"`
+	Bridge             *ebpf.Variable `ebpf:"bridge"`
+	CarriedKey         *ebpf.Variable `ebpf:"carried_key"`
+	CarriedValue       *ebpf.Variable `ebpf:"carried_value"`
+	ClosedTcp          *ebpf.Variable `ebpf:"closed_tcp"`
+	FrontendsKey       *ebpf.Variable `ebpf:"frontends_key"`
+	FrontendsValue     *ebpf.Variable `ebpf:"frontends_value"`
+	HostsKey           *ebpf.Variable `ebpf:"hosts_key"`
+	HostsValue         *ebpf.Variable `ebpf:"hosts_value"`
+	Hz                 *ebpf.Variable `ebpf:"hz"`
+	IdleTcp            *ebpf.Variable `ebpf:"idle_tcp"`
+	IdleUdp            *ebpf.Variable `ebpf:"idle_udp"`
+	KernelClientsKey   *ebpf.Variable `ebpf:"kernel_clients_key"`
+	KernelClientsValue *ebpf.Variable `ebpf:"kernel_clients_value"`
+	MeshAddr           *ebpf.Variable `ebpf:"mesh_addr"`
+	MeshLinks          *ebpf.Variable `ebpf:"mesh_links"`
+	MeshMac            *ebpf.Variable `ebpf:"mesh_mac"`
+	MeshMtu            *ebpf.Variable `ebpf:"mesh_mtu"`
+	MeshNamespace      *ebpf.Variable `ebpf:"mesh_namespace"`
+	MeshSeed           *ebpf.Variable `ebpf:"mesh_seed"`
+	MeshVni            *ebpf.Variable `ebpf:"mesh_vni"`
+	Mtu                *ebpf.Variable `ebpf:"mtu"`
+	NeighborsKey       *ebpf.Variable `ebpf:"neighbors_key"`
+	NeighborsValue     *ebpf.Variable `ebpf:"neighbors_value"`
+	OpeningTcp         *ebpf.Variable `ebpf:"opening_tcp"`
+	OpeningUdp         *ebpf.Variable `ebpf:"opening_udp"`
+	Port               *ebpf.Variable `ebpf:"port"`
+	PortsKey           *ebpf.Variable `ebpf:"ports_key"`
+	PortsValue         *ebpf.Variable `ebpf:"ports_value"`
+	Self               *ebpf.Variable `ebpf:"self"`
+	Shortcut           *ebpf.Variable `ebpf:"shortcut"`
+	SlotsKey           *ebpf.Variable `ebpf:"slots_key"`
+	SlotsValue         *ebpf.Variable `ebpf:"slots_value"`
+	SourcesKey         *ebpf.Variable `ebpf:"sources_key"`
+	SourcesValue       *ebpf.Variable `ebpf:"sources_value"`
+	UnwrapsIp6         *ebpf.Variable `ebpf:"unwraps_ip6"`
+	Vni                *ebpf.Variable `ebpf:"vni"`
+	WaysKey            *ebpf.Variable `ebpf:"ways_key"`
+	WaysValue          *ebpf.Variable `ebpf:"ways_value"`
 }
 
 // programPrograms contains all programs after they have been loaded into the kernel.
 //
 // It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type programPrograms struct {
+	FromBridge *ebpf.Program `ebpf:"from_bridge"`
 	FromTask   *ebpf.Program `ebpf:"from_task"`
-	FromTunnel *ebpf.Program `ebpf:"from_tunnel"`
 	FromWire   *ebpf.Program `ebpf:"from_wire"`
 	ToTask     *ebpf.Program `ebpf:"to_task"`
 	ToWire     *ebpf.Program `ebpf:"to_wire"`
@@ -236,8 +330,8 @@ type programPrograms struct {
 
 func (p *programPrograms) Close() error {
 	return _ProgramClose(
+		p.FromBridge,
 		p.FromTask,
-		p.FromTunnel,
 		p.FromWire,
 		p.ToTask,
 		p.ToWire,

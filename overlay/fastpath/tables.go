@@ -15,7 +15,35 @@ import (
 	"shoal/overlay/bpffs"
 )
 
-var mapNames = []string{"ways", "sources", "hosts", "ports", "carried"}
+// table is the content of one map.
+type table[K, V comparable] map[K]V
+
+// tables is the content of the maps that Apply writes.
+type tables struct {
+	ways          table[programEndpoint, programDestination]
+	sources       table[programTaskport, programSource]
+	hosts         table[uint32, uint32]
+	neighbors     table[programAddress, programEndpoint]
+	addresses     table[uint32, programAddress]
+	ports         table[programPublished, uint8]
+	kernelClients table[programPrefix, uint8]
+}
+
+func newTables() tables {
+	return tables{table[programEndpoint, programDestination]{}, table[programTaskport, programSource]{},
+		table[uint32, uint32]{}, table[programAddress, programEndpoint]{}, table[uint32, programAddress]{},
+		table[programPublished, uint8]{}, table[programPrefix, uint8]{}}
+}
+
+// waysMap is the map without whose entries the programs of every layout do nothing.
+const waysMap = "ways"
+
+// byName returns all maps.
+func (m *programMaps) byName() map[string]*ebpf.Map {
+	return map[string]*ebpf.Map{waysMap: m.Ways, "sources": m.Sources, "hosts": m.Hosts, "neighbors": m.Neighbors,
+		"addresses": m.Addresses, "ports": m.Ports, "kernel_clients": m.KernelClients, "frontends": m.Frontends,
+		"slots": m.Slots, "lease": m.Lease, "hops": m.Hops, "carried": m.Carried}
+}
 
 // openMaps opens the maps that are pinned in dir, or makes them.
 func openMaps(spec *ebpf.CollectionSpec, dir string) (*programMaps, error) {
@@ -24,7 +52,7 @@ func openMaps(spec *ebpf.CollectionSpec, dir string) (*programMaps, error) {
 	}
 	maps := &programMaps{}
 	only := &ebpf.CollectionSpec{Maps: map[string]*ebpf.MapSpec{}, Types: spec.Types, ByteOrder: spec.ByteOrder}
-	for _, name := range mapNames {
+	for name := range maps.byName() {
 		m := spec.Maps[name].Copy()
 		m.Pinning = ebpf.PinByName
 		only.Maps[name] = m
@@ -37,12 +65,12 @@ func openMaps(spec *ebpf.CollectionSpec, dir string) (*programMaps, error) {
 
 // pin pins the maps again that somebody has unpinned.
 func (k *Kernel) pin() (changes []string, err error) {
-	for i, m := range []*ebpf.Map{k.maps.Ways, k.maps.Sources, k.maps.Hosts, k.maps.Ports, k.maps.Carried} {
-		if pin := filepath.Join(k.dir(), mapNames[i]); !exists(pin) {
+	for name, m := range k.maps.byName() {
+		if pin := filepath.Join(k.dir(), name); !exists(pin) {
 			if err := errors.Join(m.Unpin(), m.Pin(pin)); err != nil {
 				return changes, err
 			}
-			changes = append(changes, "fast path: pin the map "+mapNames[i])
+			changes = append(changes, "fast path: pin the map "+name)
 		}
 	}
 	return changes, nil
@@ -51,7 +79,7 @@ func (k *Kernel) pin() (changes []string, err error) {
 // forgetWays empties the ways that an earlier process has pinned in the directories that match the pattern. The filters
 // of links go on with their maps when these are unpinned. Without ways they leave all frames to the kernel.
 func forgetWays(pattern string) error {
-	pins, err := filepath.Glob(filepath.Join(pattern, mapNames[0]))
+	pins, err := filepath.Glob(filepath.Join(pattern, waysMap))
 	for _, pin := range pins {
 		m, failed := ebpf.LoadPinnedMap(pin, nil)
 		if failed == nil {
@@ -77,62 +105,43 @@ func empty(m *ebpf.Map) error {
 
 // readTables reads the maps.
 func (k *Kernel) readTables() (t tables, err error) {
-	t.ways, err = readMap[programEndpoint, programDestination](k.maps.Ways)
-	if err == nil {
-		t.sources, err = readMap[programTaskport, programSource](k.maps.Sources)
-	}
-	if err == nil {
-		t.hosts, err = readMap[uint32, programHost](k.maps.Hosts)
-	}
-	if err == nil {
-		t.ports, err = readMap[programPublished, uint8](k.maps.Ports)
-	}
-	for vtep, host := range t.hosts {
-		t.hosts[vtep] = programHost{Link: host.Link} // the programs write the rest
-	}
-	return t, err
+	m, t := k.maps, newTables()
+	return t, errors.Join(t.ways.read(m.Ways), t.sources.read(m.Sources), t.hosts.read(m.Hosts),
+		t.neighbors.read(m.Neighbors), t.addresses.read(m.Addresses), t.ports.read(m.Ports),
+		t.kernelClients.read(m.KernelClients))
 }
 
-func readMap[K comparable, V any](m *ebpf.Map) (map[K]V, error) {
-	out := map[K]V{}
-	if err := bpffs.ReadAll(m, func(key K, value V) { out[key] = value }); err != nil {
-		return nil, fmt.Errorf("read %s: %w", m, err)
-	}
-	return out, nil
-}
-
-// add writes the entries that are missing or different. A frame needs entries of all three maps, the way last.
+// add writes the entries that are missing or different. Those come last by which the programs begin to take packets.
 func (m *programMaps) add(have, want tables) error {
-	return errors.Join(put(m.Hosts, missing(have.hosts, want.hosts)),
-		put(m.Sources, missing(have.sources, want.sources)), put(m.Ways, missing(have.ways, want.ways)),
-		put(m.Ports, missing(have.ports, want.ports)))
+	return errors.Join(want.hosts.put(m.Hosts, have.hosts), want.sources.put(m.Sources, have.sources),
+		want.neighbors.put(m.Neighbors, have.neighbors), want.ways.put(m.Ways, have.ways),
+		want.kernelClients.put(m.KernelClients, have.kernelClients), want.addresses.put(m.Addresses, have.addresses),
+		want.ports.put(m.Ports, have.ports))
 }
 
-// remove deletes the entries that are not wanted, the way first.
+// remove deletes the entries that are not wanted, in the opposite order.
 func (m *programMaps) remove(have, want tables) error {
-	return errors.Join(drop(m.Ports, extra(have.ports, want.ports)), drop(m.Ways, extra(have.ways, want.ways)),
-		drop(m.Sources, extra(have.sources, want.sources)), drop(m.Hosts, extra(have.hosts, want.hosts)))
+	return errors.Join(want.ports.drop(m.Ports, have.ports), want.addresses.drop(m.Addresses, have.addresses),
+		want.kernelClients.drop(m.KernelClients, have.kernelClients), want.ways.drop(m.Ways, have.ways),
+		want.neighbors.drop(m.Neighbors, have.neighbors), want.sources.drop(m.Sources, have.sources),
+		want.hosts.drop(m.Hosts, have.hosts))
 }
 
 // differences describes what add and remove would do.
 func differences(have, want tables) (out []string) {
-	for key, to := range missing(have.ways, want.ways) {
+	for key, to := range want.ways.missing(have.ways) {
 		out = append(out, fmt.Sprintf("fast path: lead %s to %s", key, to))
 	}
-	for _, key := range extra(have.ways, want.ways) {
+	for _, key := range want.ways.extra(have.ways) {
 		out = append(out, fmt.Sprintf("fast path: forget %s", key))
 	}
-	if n := len(missing(have.sources, want.sources)) + len(extra(have.sources, want.sources)); n > 0 {
-		out = append(out, fmt.Sprintf("fast path: correct the addresses of %d tasks", n))
-	}
-	if n := len(missing(have.hosts, want.hosts)) + len(extra(have.hosts, want.hosts)); n > 0 {
-		out = append(out, fmt.Sprintf("fast path: correct the links to %d nodes", n))
-	}
-	if n := len(missing(have.ports, want.ports)) + len(extra(have.ports, want.ports)); n > 0 {
-		out = append(out, fmt.Sprintf("fast path: correct %d published ports", n))
-	}
 	slices.Sort(out)
-	return out
+	return slices.Concat(out, want.sources.describe("the addresses of %d tasks", have.sources),
+		want.hosts.describe("the links to %d nodes", have.hosts),
+		want.neighbors.describe("%d IPv6 addresses of tasks", have.neighbors),
+		want.addresses.describe("%d addresses of the host", have.addresses),
+		want.ports.describe("%d published ports", have.ports),
+		want.kernelClients.describe("%d prefixes of clients", have.kernelClients))
 }
 
 // String returns the hardware address and the network.
@@ -152,10 +161,18 @@ func (d programDestination) String() string {
 	return "VTEP " + net.IP(binary.NativeEndian.AppendUint32(nil, d.Vtep)).String()
 }
 
-// missing returns the entries of want that have lacks, or has differently.
-func missing[K, V comparable](have, want map[K]V) map[K]V {
-	out := map[K]V{}
-	for key, value := range want {
+// read adds the entries of a map.
+func (t table[K, V]) read(m *ebpf.Map) error {
+	if err := bpffs.ReadAll(m, func(key K, value V) { t[key] = value }); err != nil {
+		return fmt.Errorf("read %s: %w", m, err)
+	}
+	return nil
+}
+
+// missing returns the entries that have lacks, or has differently.
+func (t table[K, V]) missing(have table[K, V]) table[K, V] {
+	out := table[K, V]{}
+	for key, value := range t {
 		if before, there := have[key]; !there || before != value {
 			out[key] = value
 		}
@@ -163,23 +180,43 @@ func missing[K, V comparable](have, want map[K]V) map[K]V {
 	return out
 }
 
-// extra returns the keys of have that are not in want.
-func extra[K, V comparable](have, want map[K]V) (out []K) {
+// extra returns the keys of have that are not in t.
+func (t table[K, V]) extra(have table[K, V]) (out []K) {
 	for key := range have {
-		if _, stays := want[key]; !stays {
+		if _, stays := t[key]; !stays {
 			out = append(out, key)
 		}
 	}
 	return out
 }
 
-func put[K, V comparable](m *ebpf.Map, entries map[K]V) error {
-	if len(entries) == 0 {
-		return nil
+// describe says how many entries of have differ, if any. what has a verb for the number.
+func (t table[K, V]) describe(what string, have table[K, V]) []string {
+	if n := len(t.missing(have)) + len(t.extra(have)); n > 0 {
+		return []string{"fast path: correct " + fmt.Sprintf(what, n)}
 	}
-	keys, values := make([]K, 0, len(entries)), make([]V, 0, len(entries))
-	for key, value := range entries {
+	return nil
+}
+
+// replace puts some entries in the place of others.
+func (t table[K, V]) replace(old, now table[K, V]) {
+	for key := range old {
+		delete(t, key)
+	}
+	for key, value := range now {
+		t[key] = value
+	}
+}
+
+// put writes the entries that have lacks to the map.
+func (t table[K, V]) put(m *ebpf.Map, have table[K, V]) error {
+	var keys []K
+	var values []V
+	for key, value := range t.missing(have) {
 		keys, values = append(keys, key), append(values, value)
+	}
+	if len(keys) == 0 {
+		return nil
 	}
 	if _, err := m.BatchUpdate(keys, values, nil); err != nil {
 		return fmt.Errorf("write %d entries to %s: %w", len(keys), m, err)
@@ -187,8 +224,9 @@ func put[K, V comparable](m *ebpf.Map, entries map[K]V) error {
 	return nil
 }
 
-func drop[K comparable](m *ebpf.Map, keys []K) error {
-	for _, key := range keys {
+// drop deletes the keys that only have has from the map.
+func (t table[K, V]) drop(m *ebpf.Map, have table[K, V]) error {
+	for _, key := range t.extra(have) {
 		if err := m.Delete(key); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
 			return fmt.Errorf("delete %v from %s: %w", key, m, err)
 		}
@@ -218,8 +256,8 @@ func (k *Kernel) Traffic() (out []Traffic, err error) {
 	var processors []programTraffic
 	entries := k.maps.Carried.Iterate()
 	for entries.Next(&key, &processors) {
-		addr, _ := netip.AddrFromSlice(binary.NativeEndian.AppendUint32(nil, key.Ip4))
-		t := Traffic{Protocol: key.Proto, Entry: toPort(key.Entry), Server: netip.AddrPortFrom(addr, toPort(key.Port))}
+		t := Traffic{Protocol: key.Proto, Entry: toPort(key.Entry),
+			Server: netip.AddrPortFrom(key.Address.addr(), toPort(key.Port))}
 		for _, p := range processors {
 			t.PacketsIn, t.PacketsOut = t.PacketsIn+p.Packets[0], t.PacketsOut+p.Packets[1]
 			t.BytesIn, t.BytesOut = t.BytesIn+p.Bytes[0], t.BytesOut+p.Bytes[1]

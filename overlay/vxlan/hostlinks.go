@@ -63,3 +63,13 @@ func (h HostLinks) Uplinks(dataPath netip.Addr) (out HostLinks) {
 	}
 	return out
 }
+
+// OuterAddrs returns the addresses at which other machines can reach the node, without those of some links.
+func (h HostLinks) OuterAddrs(except []string) (out []netip.Addr) {
+	for _, l := range h {
+		if !l.Inner && len(l.Addrs) > 0 && !slices.Contains(except, l.Name) {
+			out = append(out, l.Addrs...)
+		}
+	}
+	return slices.DeleteFunc(out, netip.Addr.IsLoopback)
+}

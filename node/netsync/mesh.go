@@ -1,0 +1,169 @@
+package netsync
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"time"
+
+	"shoal/control/api"
+	"shoal/dataplane/hostfirewall"
+	"shoal/dataplane/lb"
+	"shoal/dataplane/netfilter"
+	"shoal/node/plan"
+	"shoal/overlay/fastpath"
+)
+
+// untouched is what the rules of other programs mean for connections to published ports.
+type untouched struct {
+	rules plan.HostRules // zero until all have been read
+	// The following belongs to these port mappings.
+	mappings []hostfirewall.PortMapping
+	plan.Untouched
+}
+
+// setRules takes the rules as they were read last. What is known of the ports stays if the rules are the same.
+func (u *untouched) setRules(rules plan.HostRules) {
+	if !reflect.DeepEqual(u.rules, rules) {
+		*u = untouched{rules: rules}
+	}
+}
+
+// untouchedMesh returns the connections to published ports that may pass the host without its packet filter. It looks
+// through the rules only if they or the ports have changed.
+func (s *Syncer) untouchedMesh(host hostfirewall.Firewall) fastpath.Mesh {
+	s.hostRules.mu.Lock()
+	defer s.hostRules.mu.Unlock()
+	u := &s.hostRules.untouched
+	if len(u.rules.ClientLinks) == 0 { // or the rules have not been read
+		return fastpath.Mesh{}
+	}
+	if u.mappings == nil || !slices.Equal(u.mappings, host.PortMappings) {
+		u.mappings, u.Untouched = host.PortMappings, u.rules.Untouched(host)
+	}
+	return u.Mesh
+}
+
+// TouchedPorts describes the connections to published ports that have to pass the host's packet filter, each with a
+// rule that could match them: as a whole, and with their first packets only.
+func (s *Syncer) TouchedPorts() (whole, first []string) {
+	s.hostRules.mu.Lock()
+	defer s.hostRules.mu.Unlock()
+	return slices.Clone(s.hostRules.untouched.Touched), slices.Clone(s.hostRules.untouched.TouchedNew)
+}
+
+// meshBalancer returns the balancer of published ports. Its Namespace is "" if the node has none.
+func meshBalancer(out plan.Output) lb.Desired {
+	for _, n := range out.Overlay.Networks {
+		if n.Balancer == nil {
+			continue
+		}
+		if at := slices.IndexFunc(out.Balancers, func(d lb.Desired) bool { return d.Namespace == n.Namespace }); at >= 0 {
+			return out.Balancers[at]
+		}
+	}
+	return lb.Desired{}
+}
+
+// frontends are the services of the balancer of published ports, each with what the programs know of it.
+type frontends struct {
+	services []*lb.Service
+	programs []*fastpath.Frontend
+}
+
+// follow returns the frontends of other services. Those that are the same pointer keep theirs.
+func (f frontends) follow(services []*lb.Service) frontends {
+	next := frontends{services, make([]*fastpath.Frontend, len(services))}
+	for i, s := range services {
+		if i < len(f.services) && f.services[i] == s {
+			next.programs[i] = f.programs[i]
+		} else {
+			next.programs[i] = frontendOf(s)
+		}
+	}
+	return next
+}
+
+// frontendOf returns how the programs balance a published port. It has no slots where only the balancer can: that
+// masquerades, counts connections, and is the one place that remembers sticky clients.
+func frontendOf(s *lb.Service) *fastpath.Frontend {
+	f := &fastpath.Frontend{Protocol: s.Protocol.Number(), At: netip.AddrPortFrom(s.Addr, s.Port),
+		Hashed: s.Algorithm.Hashes()}
+	if s.Masquerade || s.Sticky > 0 || s.Algorithm == lb.LeastConn || s.Algorithm == lb.WeightedLeastConn {
+		return f
+	}
+	canonical, err := lb.Desired{Services: []*lb.Service{s}}.Normalize()
+	if err != nil { // the balancer reports that
+		return f
+	}
+	for _, b := range canonical.Services[0].Slots() {
+		f.Slots = append(f.Slots, netip.AddrPortFrom(b.Addr, b.Port))
+	}
+	return f
+}
+
+// balanceMesh tells the programs the tasks behind the published ports. It comes right before the balancer is told the
+// same, which then cuts the connections to all other tasks: the programs must not open one before or after that.
+func (s *Syncer) balanceMesh(d lb.Desired) {
+	if s.cfg.FastPath == nil {
+		return
+	}
+	if s.applied.frontends != nil && lb.SameList(d.Services, s.applied.frontends.services) {
+		return
+	}
+	services := d.Services
+	if lb.DriverFor(s.cfg.Balancer, d).Traits().OwnsFlows || lb.DriverIn(s.cfg.Balancer, d.Namespace).Traits().OwnsFlows {
+		services = nil // it would not know of the programs' connections
+	}
+	var last frontends
+	if s.applied.frontends != nil {
+		last = *s.applied.frontends
+	}
+	s.applied.frontends = new(last.follow(services))
+	s.noteStopped(s.cfg.FastPath.Balance(s.applied.frontends.programs))
+}
+
+// meshLease is for how long the programs decide about new connections after a step. A rule that somebody adds after
+// shoald was killed holds for new connections once it is over.
+const meshLease = 6 * time.Second
+
+// leaseMesh lets the programs go on deciding about new connections while the kernel could take each of them over.
+func (s *Syncer) leaseMesh(out plan.Output) {
+	if s.cfg.FastPath == nil {
+		return
+	}
+	_, translates := s.applied.firewalls[""]
+	_, balances := s.applied.balancers[meshBalancer(out).Namespace]
+	lease := meshLease
+	if !translates || !balances {
+		lease = 0
+	}
+	s.noteStopped(s.cfg.FastPath.Lease(lease))
+}
+
+// noteStopped takes an error after which the programs carry nothing. applyFastPath starts them again, or reports why it
+// cannot.
+func (s *Syncer) noteStopped(err error) {
+	if err != nil {
+		s.cfg.Logger.Warn("the fast path has stopped", "error", err)
+		s.applied.carriedLinks, s.applied.inspectLinks = nil, true
+	}
+}
+
+// HandOver returns fastpath.Config.HandOver for a node that has its namespaces in a directory, and the process's own as
+// its host.
+func HandOver(namespaceDir string) func() error {
+	return func() error {
+		networks, err := filepath.Glob(filepath.Join(namespaceDir, api.NamespaceName("")+"*"))
+		if err != nil {
+			return fmt.Errorf("list the namespaces of networks: %w", err)
+		}
+		for _, namespace := range networks {
+			err = errors.Join(err, netfilter.EstablishChained("", namespace))
+		}
+		return err
+	}
+}

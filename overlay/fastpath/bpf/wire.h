@@ -1,0 +1,243 @@
+// Headers on the wire: how the programs read them, translate them, and put those of VXLAN on and take them off. Where a
+// function has the parameter six, the packet is IPv6 if that is set. Callers pass a constant, so clang makes two versions.
+
+#define DECAP_L3_IPV6 (1 << 8) // flags of bpf_skb_adjust_room: Linux 6.3
+#define DECAP_L4_UDP (1 << 10) // Linux 7.1
+
+#define CONGESTED 3 // of the two bits of explicit congestion notification
+
+// outer is what a frame gets in front. Its last part is the frame's own Ethernet header.
+struct outer {
+	struct ethhdr eth;
+	struct iphdr ip;
+	struct udphdr udp;
+	__be32 flags, vni;
+	struct ethhdr inner;
+} __attribute__((packed));
+
+#define ROOM (sizeof(struct outer) - ETH_HLEN)
+#define HAS_VNI bpf_htonl(0x08000000) // RFC 7348, section 5
+
+// headers returns the frame if its first bytes can be read. A network card may have left them in pages.
+static __always_inline void *headers(struct __sk_buff *skb, __u32 length)
+{
+	if ((void *)(long)skb->data + length > (void *)(long)skb->data_end && bpf_skb_pull_data(skb, length))
+		return 0;
+	void *data = (void *)(long)skb->data;
+	return data + length > (void *)(long)skb->data_end ? 0 : data;
+}
+
+static __always_inline bool same_mac(const void *a, const void *b)
+{
+	const __u16 *x = a, *y = b;
+	return x[0] == y[0] && x[1] == y[1] && x[2] == y[2];
+}
+
+static __always_inline bool same_address(const struct address *a, const struct address *b)
+{
+	return !((a->ip[0] ^ b->ip[0]) | (a->ip[1] ^ b->ip[1]) | (a->ip[2] ^ b->ip[2]) | (a->ip[3] ^ b->ip[3]));
+}
+
+static __always_inline struct address mapped(__u32 ip4) { return (struct address){{0, 0, bpf_htonl(0xffff), ip4}}; }
+
+static __always_inline __u32 ip_size(bool six) { return six ? sizeof(struct ipv6hdr) : sizeof(struct iphdr); }
+
+static __always_inline __be16 ether_type(bool six) { return bpf_htons(six ? ETH_P_IPV6 : ETH_P_IP); }
+
+// checksum returns that of an IPv4 header without options. It is 0 if the header has the right one already.
+static __always_inline __u16 checksum(const void *ip)
+{
+	const __u16 *word = ip;
+	__u32 sum = 0;
+#pragma unroll
+	for (int i = 0; i < 10; i++)
+		sum += word[i];
+	sum = (sum & 0xffff) + (sum >> 16);
+	return ~(sum + (sum >> 16));
+}
+
+// fits reports whether the packet at an offset, or each one that the kernel will cut it into, has at most so many bytes.
+static __always_inline bool fits(struct __sk_buff *skb, __u32 at, __u32 most, bool six)
+{
+	return (skb->gso_size ? skb->gso_size + ip_size(six) + sizeof(struct tcphdr) : skb->len - at) <= most;
+}
+
+// congestion returns the bits of explicit congestion notification for the outer header (RFC 6040, section 4.1,
+// compatibility mode).
+static __always_inline __u8 congestion(struct __sk_buff *skb)
+{
+	const __u8 *ip = (void *)(long)skb->data + ETH_HLEN;
+	if ((void *)(ip + 2) > (void *)(long)skb->data_end)
+		return 0;
+	__u8 bits = skb->protocol == bpf_htons(ETH_P_IP) ? ip[1] & 3 : ip[1] >> 4 & 3;
+	return bits == CONGESTED ? 2 : bits;
+}
+
+// wrap puts VXLAN headers in front of the frame, which gets the header inner. The outer Ethernet addresses are left for
+// send_by. It returns false, and changes nothing, if the kernel cannot add headers to such a frame, for example because it
+// has a tunnel's already.
+static __always_inline bool wrap(struct __sk_buff *skb, struct ethhdr inner, __u32 vtep, __u32 of)
+{
+	__u32 hash = bpf_get_hash_recalc(skb), length = skb->len - ETH_HLEN + ROOM;
+	__u8 tos = congestion(skb);
+	if (bpf_skb_adjust_room(skb, ROOM, BPF_ADJ_ROOM_MAC,
+				BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP |
+					BPF_F_ADJ_ROOM_ENCAP_L2_ETH | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN)))
+		return false;
+	struct outer *h = (void *)(long)skb->data;
+	if ((void *)(h + 1) > (void *)(long)skb->data_end)
+		return false;
+	__builtin_memset(h, 0, sizeof(*h));
+	h->eth.h_proto = bpf_htons(ETH_P_IP);
+	h->ip.version = 4;
+	h->ip.ihl = 5;
+	h->ip.tos = tos;
+	h->ip.tot_len = bpf_htons(length);
+	h->ip.id = bpf_get_prandom_u32();
+	h->ip.ttl = 64;
+	h->ip.protocol = IPPROTO_UDP;
+	h->ip.saddr = self;
+	h->ip.daddr = vtep;
+	h->ip.check = checksum((void *)h + ETH_HLEN);
+	h->udp.source = bpf_htons(0xc000 | (hash & 0x3fff)); // a flow keeps its way through the network (RFC 7348)
+	h->udp.dest = port;
+	h->udp.len = bpf_htons(length - sizeof(struct iphdr));
+	h->flags = HAS_VNI;
+	h->vni = of;
+	h->inner = inner;
+	return true;
+}
+
+// unwrap takes the VXLAN headers off, and leaves the outer Ethernet header. Several packets in one (GSO) go on counting as
+// a tunnel's unless the kernel is told, which is what whole does. Without it datagrams are lost when the kernel cuts them
+// apart, and segments of TCP when a network card does. unwrap returns false, and changes nothing, if the kernel is too old.
+static __always_inline bool unwrap(struct __sk_buff *skb, bool whole, bool six)
+{
+	__u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_NO_CSUM_RESET | (six ? DECAP_L3_IPV6 : 0);
+	if (bpf_skb_adjust_room(skb, -(__s32)ROOM, BPF_ADJ_ROOM_MAC, whole && skb->gso_size ? flags | DECAP_L4_UDP : flags))
+		return false;
+	bpf_csum_level(skb, BPF_CSUM_LEVEL_DEC); // of two checksums that the network card has verified, the outer is gone
+	return true;
+}
+
+// flow has the addresses and ports of one direction of a connection.
+struct flow {
+	struct address source, dest;
+	__be16 source_port, dest_port;
+};
+
+static __always_inline void reverse(struct flow *to, const struct flow *f)
+{
+	to->source = f->dest;
+	to->dest = f->source;
+	to->source_port = f->dest_port;
+	to->dest_port = f->source_port;
+}
+
+enum { FIN = 1, SYN = 2, RST = 4, ACK = 16 }; // flags of TCP
+
+// packet is what the programs need to know of a packet of TCP or UDP.
+struct packet {
+	struct flow flow;
+	__u8 proto;
+	__u8 flags; // 0 for UDP
+};
+
+#define HOPS 2 // the host and the ingress network's namespace each count one
+
+// read_packet reads the packet whose IP header is at an offset. It returns false if only the kernel can handle the packet:
+// other protocols, fragments, those with options or extension headers, damaged ones, and those whose hops are used up.
+static __always_inline bool read_packet(struct __sk_buff *skb, __u32 at, struct packet *p, bool six)
+{
+	__u32 l4 = at + ip_size(six);
+	void *frame = headers(skb, l4 + sizeof(struct udphdr));
+	if (!frame)
+		return false;
+	if (six) {
+		struct ipv6hdr *ip = frame + at;
+		if (ip->version != 6 || ip->hop_limit <= HOPS)
+			return false;
+		p->proto = ip->nexthdr;
+		p->flow.source = *(struct address *)&ip->saddr;
+		p->flow.dest = *(struct address *)&ip->daddr;
+		if (!p->flow.source.ip[0] || !p->flow.dest.ip[0]) // they could pass for IPv4
+			return false;
+	} else {
+		struct iphdr *ip = frame + at;
+		if (ip->version != 4 || ip->ihl != 5 || ip->frag_off & bpf_htons(0x3fff) || ip->ttl <= HOPS || checksum(ip))
+			return false;
+		p->proto = ip->protocol;
+		p->flow.source = mapped(ip->saddr);
+		p->flow.dest = mapped(ip->daddr);
+	}
+	struct udphdr *ports = frame + l4; // TCP has them at the same place
+	p->flow.source_port = ports->source;
+	p->flow.dest_port = ports->dest;
+	p->flags = 0;
+	if (p->proto != IPPROTO_TCP)
+		return p->proto == IPPROTO_UDP;
+	__u8 *segment = headers(skb, l4 + sizeof(struct tcphdr));
+	if (segment)
+		p->flags = segment[l4 + 13] & (FIN | SYN | RST | ACK);
+	return segment;
+}
+
+// rewrite_ip6 gives the header at an offset other addresses. The kernel may have a sum of all bytes of the packet
+// (CHECKSUM_COMPLETE), which it corrects here. In IPv4 the header's own checksum makes up for the change.
+static __always_inline bool rewrite_ip6(struct __sk_buff *skb, __u32 at, const struct flow *to)
+{
+	struct ipv6hdr *ip = (void *)(long)skb->data + at;
+	if ((void *)(ip + 1) > (void *)(long)skb->data_end)
+		return false;
+	__u8 hops[2] = {ip->nexthdr, ip->hop_limit - HOPS};
+	return !bpf_skb_store_bytes(skb, at + offsetof(struct ipv6hdr, nexthdr), hops, sizeof(hops), BPF_F_RECOMPUTE_CSUM) &&
+	       !bpf_skb_store_bytes(skb, at + offsetof(struct ipv6hdr, saddr), to, 2 * sizeof(struct address),
+				    BPF_F_RECOMPUTE_CSUM);
+}
+
+static __always_inline bool rewrite_ip4(struct __sk_buff *skb, __u32 at, const struct flow *to)
+{
+	struct iphdr *ip = (void *)(long)skb->data + at;
+	if ((void *)(ip + 1) > (void *)(long)skb->data_end)
+		return false;
+	ip->saddr = to->source.ip[3];
+	ip->daddr = to->dest.ip[3];
+	ip->ttl -= HOPS;
+	ip->check = 0;
+	ip->check = checksum(ip);
+	return true;
+}
+
+// change returns what a checksum must gain for a word that becomes another one (RFC 1624).
+static __always_inline __u64 change(__u32 before, __u32 after) { return (__u64)~before + after; }
+
+static __always_inline __u32 fold(__u64 sum)
+{
+	sum = (sum & 0xffffffff) + (sum >> 32);
+	return sum + (sum >> 32);
+}
+
+// translate gives the packet p, whose IP header is at an offset, the addresses and ports of another flow.
+static __always_inline bool translate(struct __sk_buff *skb, __u32 at, const struct packet *p, const struct flow *to, bool six)
+{
+	const struct flow *from = &p->flow;
+	__u32 l4 = at + ip_size(six);
+	__u32 sum = l4 + (p->proto == IPPROTO_TCP ? offsetof(struct tcphdr, check) : offsetof(struct udphdr, check));
+	__u64 zero = p->proto == IPPROTO_UDP ? BPF_F_MARK_MANGLED_0 : 0, diff = 0; // UDP may have no checksum
+#pragma unroll
+	for (int i = six ? 0 : 3; i < 4; i++)
+		diff += change(from->source.ip[i], to->source.ip[i]) + change(from->dest.ip[i], to->dest.ip[i]);
+	if (bpf_l4_csum_replace(skb, sum, 0, fold(diff), BPF_F_PSEUDO_HDR | zero))
+		return false;
+	if (from->source_port != to->source_port || from->dest_port != to->dest_port) {
+		diff = change(from->source_port, to->source_port) + change(from->dest_port, to->dest_port);
+		if (bpf_l4_csum_replace(skb, sum, 0, fold(diff), zero))
+			return false;
+		struct udphdr *ports = (void *)(long)skb->data + l4;
+		if ((void *)(ports + 1) > (void *)(long)skb->data_end)
+			return false;
+		ports->source = to->source_port;
+		ports->dest = to->dest_port;
+	}
+	return six ? rewrite_ip6(skb, at, to) : rewrite_ip4(skb, at, to);
+}
