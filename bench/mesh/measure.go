@@ -90,6 +90,9 @@ func measureAll(ctx context.Context, o options, scenarios []scenario) ([]round, 
 		r := round{values: map[key]float64{}, failed: map[way]int{}}
 		for _, s := range scenarios {
 			for _, m := range measures {
+				if s.udp && m.kind == load.Bulk {
+					continue
+				}
 				for _, n := range rand.Perm(len(s.contenders)) {
 					if err := r.one(ctx, o, s, s.contenders[n], m); err != nil {
 						return nil, err
@@ -114,7 +117,7 @@ func (r *round) one(ctx context.Context, o options, s scenario, c contender, m m
 			return fmt.Errorf("%s, %s: %w", s.Name, c.Name, err)
 		}
 		got, err := c.client.do(ctx,
-			load.Job{Kind: m.kind, Target: c.target, Conns: m.conns(o), Warm: o.slice / 5, Length: o.slice})
+			load.Job{Kind: m.kind, Target: c.target, UDP: s.udp, Conns: m.conns(o), Warm: o.slice / 5, Length: o.slice})
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -1,6 +1,11 @@
 package main
 
-import "fmt"
+import (
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+)
 
 // Addresses of the plain hosts. Clients of the raw balancer use an address of
 // their own, which servers reach through the balancer only: it translates the
@@ -8,18 +13,20 @@ import "fmt"
 const (
 	clientHost, plainHost1, plainHost2, rawHost = 9, 1, 2, 21
 
-	rawClientLAN = "10.96.2.9"
-	rawVIPLAN    = "10.96.3.1"
-	rawNear      = "10.99.1.2" // behind the raw balancer's host
-	rawNearGate  = "10.99.1.1"
+	rawClientLAN  = "10.96.2.9"
+	rawVIPLAN     = "10.96.3.1"
+	rawClientLAN6 = "fd96:2::9"
+	rawVIPLAN6    = "fd96:3::1"
+	rawNear       = "10.99.1.2" // behind the raw balancer's host
+	rawNearGate   = "10.99.1.1"
 
 	rawClient  = "10.98.0.11"
 	rawVIPNear = "10.97.9.1"
 	rawVIPFar  = "10.97.9.2"
 
-	proxyNear, proxyFar = 8101, 8102
-	rawPortNear         = 7001
-	rawPortFar          = 7002
+	proxyNear, proxyFar, proxySix = 8101, 8102, 8103
+	rawPortNear                   = 7001
+	rawPortFar                    = 7002
 )
 
 // plainNet is the plain overlay: a client and a server on the first host, a server
@@ -55,7 +62,7 @@ func (s *site) plain(ipvs bool) (proxies map[string]int) {
 	near, far := plainNet.addr(21).String(), plainNet.addr(22).String()
 	return map[string]int{
 		"px": s.proxy("px", near, far),
-		"h1": s.proxy("h1", "127.0.0.1", underlay(plainHost2)),
+		"h1": s.proxy("h1", "127.0.0.1", underlay(plainHost2), underlay6(plainHost2)),
 	}
 }
 
@@ -85,14 +92,17 @@ func (s *site) rawNorth(ipvs bool) {
 	s.namespace("b1")
 	s.cable("r1", "b1", rawNearGate+"/24", "b1", "eth0", rawNear+"/24")
 	s.ip("b1", "route add default via "+rawNearGate+"\n")
-	gate := underlay(rawHost)
-	s.ip("out",
-		fmt.Sprintf("addr add %s/32 dev eth0\nroute add %s/32 via %s src %s\n", rawClientLAN, rawVIPLAN, gate,
-			rawClientLAN))
-	s.ip("r1",
-		fmt.Sprintf("addr add %s/32 dev lo\nroute add %s/32 via %s\n", rawVIPLAN, rawClientLAN, underlay(clientHost)))
-	s.ip("h2", fmt.Sprintf("route add %s/32 via %s\n", rawClientLAN, gate))
+	for _, f := range []struct {
+		client, vip, flags string
+		host               func(last int) string
+	}{{rawClientLAN, rawVIPLAN, "", underlay}, {rawClientLAN6, rawVIPLAN6, "nodad", underlay6}} {
+		gate := f.host(rawHost)
+		s.ip("out", fmt.Sprintf("addr add %s dev eth0 %s\nroute add %s via %s src %[1]s\n", f.client, f.flags, f.vip, gate))
+		s.ip("r1", fmt.Sprintf("addr add %s dev lo\nroute add %s via %s\n", f.vip, f.client, f.host(clientHost)))
+		s.ip("h2", fmt.Sprintf("route add %s via %s\n", f.client, gate))
+	}
 	s.balance("r1", ipvs, front{rawVIPLAN, rawPortNear, rawNear}, front{rawVIPLAN, rawPortFar, underlay(plainHost2)})
+	s.balance("r1", ipvs, front{rawVIPLAN6, rawPortFar, underlay6(plainHost2)})
 }
 
 // front leads an address and port to a server.
@@ -102,38 +112,50 @@ type front struct {
 	server string
 }
 
-// balance writes a raw balancer: IPVS, or a map of nftables.
+// balance writes a raw balancer for TCP and UDP over one family: IPVS, or a map of nftables.
 func (s *site) balance(name string, ipvs bool, fronts ...front) {
 	var elements, lines string
 	for _, f := range fronts {
 		elements += fmt.Sprintf("%s . %d : %s . %d, ", f.addr, f.port, f.server, portServer)
-		lines += fmt.Sprintf("-A -t %s:%d -s rr\n-a -t %s:%d -r %s:%d -m\n", f.addr, f.port, f.addr, f.port, f.server,
-			portServer)
+		for _, protocol := range []string{"-t", "-u"} {
+			lines += fmt.Sprintf("-A %s %s -s rr\n-a %[1]s %[2]s -r %s -m\n", protocol, hostPort(f.addr, f.port),
+				hostPort(f.server, portServer))
+		}
 	}
 	if ipvs {
 		s.ipvs(name, lines)
 		return
 	}
-	s.nft(name, `table ip raw_balancer {
-	map fronts { type ipv4_addr . inet_service : ipv4_addr . inet_service; elements = { `+elements+` } }
+	family, addr := "ip", "ipv4_addr"
+	if strings.Contains(fronts[0].addr, ":") {
+		family, addr = "ip6", "ipv6_addr"
+	}
+	s.nft(name, fmt.Sprintf(`table %[1]s raw_balancer {
+	map fronts { type %[2]s . inet_service : %[2]s . inet_service; elements = { %[3]s } }
 	chain prerouting {
 		type nat hook prerouting priority dstnat;
-		dnat to ip daddr . tcp dport map @fronts
+		meta l4proto { tcp, udp } dnat to %[1]s daddr . th dport map @fronts
 	}
 }
-`)
+`, family, addr, elements))
 }
 
-// proxy runs HAProxy, as its package configures it, for a near and a far server.
-func (s *site) proxy(name, near, far string) int {
+func hostPort(addr string, port int) string { return net.JoinHostPort(addr, strconv.Itoa(port)) }
+
+// proxy runs HAProxy, as its package configures it, with a port from proxyNear on for each server, in its family.
+func (s *site) proxy(name string, servers ...string) int {
 	text := `defaults
 	mode tcp
 	timeout connect 5s
 	timeout client 60s
 	timeout server 60s
 `
-	for i, server := range []string{near, far} {
-		text += fmt.Sprintf("listen port%d\n\tbind :%d\n\tserver one %s:%d\n", i, proxyNear+i, server, portServer)
+	for i, server := range servers {
+		every := ""
+		if strings.Contains(server, ":") {
+			every = "::"
+		}
+		text += fmt.Sprintf("listen port%d\n\tbind %s:%d\n\tserver one %s:%d\n", i, every, proxyNear+i, server, portServer)
 	}
 	return s.keep(name, "haproxy", "-db", "-q", "-f", s.file("haproxy-"+name+".cfg", text))
 }

@@ -208,9 +208,9 @@ func packetThreads() ([]int, error) {
 }
 
 // listening waits until a port answers a client.
-func (a *agent) listening(ctx context.Context, at netip.AddrPort, patience time.Duration) error {
+func (a *agent) listening(ctx context.Context, at netip.AddrPort, udp bool, patience time.Duration) error {
 	for end := time.Now().Add(patience); ; {
-		_, err := a.do(ctx, load.Job{Kind: load.Ask, Target: at, Conns: 1, Length: time.Millisecond})
+		_, err := a.do(ctx, load.Job{Kind: load.Ask, Target: at, UDP: udp, Conns: 1, Length: time.Millisecond})
 		if err == nil || ctx.Err() != nil {
 			return ctx.Err()
 		}

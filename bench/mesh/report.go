@@ -122,6 +122,9 @@ func summarize(o options, m machine, scenarios []scenario, rounds []round) repor
 		for _, c := range s.contenders {
 			one := contenderReport{Name: c.Name, What: c.What, Values: map[string]figure{}}
 			for _, value := range valueNames {
+				if s.udp && value == valueThroughput {
+					continue
+				}
 				one.Values[value] = compare(
 					rounds, key{s.Name, c.Name, value}, key{s.Name, s.contenders[0].Name, value})
 			}
@@ -166,6 +169,9 @@ var aims = []struct{ name, what, scenario, of, to, value string }{
 	{"G3", "published port, other host: requests against HAProxy, at least 1", "port-remote", nameShoal, nameProxy,
 		valueRequests},
 	{"G3", "the same: new connections, at least 1", "port-remote", nameShoal, nameProxy, valueConnects},
+	{"G3", "published port, other host: requests against a raw balancer, at least 1", "port-remote", nameShoal, nameRaw,
+		valueRequests},
+	{"G3", "the same: new connections, at least 1", "port-remote", nameShoal, nameRaw, valueConnects},
 	{"G6", "Shoal's overlay against the underlay: requests, at least 0.87", "vip-remote", nameOverlay, nameHosts,
 		valueRequests},
 	{"G6", "the same, one connection", "vip-remote", nameHosts, nameOverlay, valueP50},
@@ -223,7 +229,7 @@ func (r report) whole() error {
 	for _, s := range r.Scenarios {
 		for _, c := range s.Contenders {
 			for _, value := range valueNames {
-				if c.Values[value].Rounds == 0 {
+				if f, wanted := c.Values[value]; wanted && f.Rounds == 0 {
 					return fmt.Errorf("%s, %s: no %s were measured: %s", s.Name, c.Name, value, r.Failure)
 				}
 			}

@@ -25,6 +25,9 @@ const (
 // underlay is the address of a host, by the last byte.
 func underlay(last int) string { return fmt.Sprintf("10.96.1.%d", last) }
 
+// underlay6 is its IPv6 address.
+func underlay6(last int) string { return fmt.Sprintf("fd96:1::%d", last) }
+
 // bridges keeps the bridges of a namespace from passing frames to its packet
 // filter, where the kernel can do that at all: a switch has none.
 func (s *site) bridges(namespace string) {
@@ -44,7 +47,9 @@ func (s *site) host(name string, last int) {
 	s.namespace(name)
 	s.ip("lan", fmt.Sprintf("link add %s mtu %d type veth peer name eth0 mtu %d netns %s\nlink set %s master br0 up\n",
 		name, underlayMTU, underlayMTU, prefix+name, name))
-	s.ip(name, fmt.Sprintf("addr add %s/24 dev eth0\nlink set eth0 up\n", underlay(last)))
+	s.sysctl(name, "net.ipv6.conf.eth0.accept_dad=0", "net.ipv6.conf.eth0.accept_redirects=0")
+	s.ip(name, fmt.Sprintf("addr add %s/24 dev eth0\naddr add %s/64 dev eth0\nlink set eth0 up\n", underlay(last),
+		underlay6(last)))
 }
 
 // member is a namespace on an overlay.

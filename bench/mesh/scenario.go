@@ -31,6 +31,7 @@ type contender struct {
 type scenario struct {
 	Name, What string
 	contenders []contender
+	udp        bool
 }
 
 // Contenders that more than one scenario has.
@@ -147,7 +148,7 @@ func (r *rig) answering(scenarios []scenario, patience time.Duration) error {
 	for _, s := range scenarios {
 		for _, c := range s.contenders {
 			began := time.Now()
-			if err := c.client.listening(r.site.ctx, c.target, patience/3); err != nil {
+			if err := c.client.listening(r.site.ctx, c.target, s.udp, patience/3); err != nil {
 				return fmt.Errorf("%s, %s: %w", s.Name, c.Name, err)
 			}
 			if took := time.Since(began); took > time.Second {
@@ -190,6 +191,7 @@ func (r *rig) scenarios(services int) ([]scenario, error) {
 	all := []scenario{near, far,
 		r.portScenario("port-local", "outside to published port, server on the host that was reached", 0),
 		r.portScenario("port-remote", "outside to published port, server on another host", 1),
+		r.sixScenario(), r.udpScenario(),
 		r.servicesScenario(services),
 	}
 	if !hasWireGuard() {
@@ -276,6 +278,33 @@ func (r *rig) portScenario(name, what string, far int) scenario {
 	if r.ebpf != nil {
 		s.contenders = append(s.contenders, renamed([]contender{r.published(r.ebpf, far)})...)
 	}
+	return s
+}
+
+// sixScenario is the published port with the server on another host over IPv6, which Swarm's mesh does not have.
+func (r *rig) sixScenario() scenario {
+	s := r.portScenario("port-ipv6", "outside to published port over IPv6, server on another host", 1)
+	s.contenders = slices.DeleteFunc(s.contenders, func(c contender) bool { return c.Name == nameSwarm })
+	at := map[string]string{nameDirect: underlay6(plainHost2), nameRaw: rawVIPLAN6, nameProxy: underlay6(plainHost1),
+		nameShoal: r.shoal.lab.Hosts()[0].Address6.String()}
+	if r.ebpf != nil {
+		at[withEBPF(nameShoal)] = r.ebpf.lab.Hosts()[0].Address6.String()
+	}
+	for i, c := range s.contenders {
+		port := c.target.Port()
+		if c.Name == nameProxy {
+			port = proxySix
+		}
+		s.contenders[i].target = netip.AddrPortFrom(netip.MustParseAddr(at[c.Name]), port)
+	}
+	return s
+}
+
+// udpScenario is the same with datagrams over IPv4, which HAProxy does not pass on.
+func (r *rig) udpScenario() scenario {
+	s := r.portScenario("port-udp", "outside to published port over UDP, server on another host", 1)
+	s.contenders = slices.DeleteFunc(s.contenders, func(c contender) bool { return c.Name == nameProxy })
+	s.udp = true
 	return s
 }
 

@@ -115,7 +115,9 @@ func (h *shoal) fill(patience time.Duration) error {
 	s.run("ip", "-n", h.prefix+"-lan", "link", "add", "out", "type", "veth", "peer", "name", "eth0", "netns",
 		prefix+h.outside())
 	s.run("ip", "-n", h.prefix+"-lan", "link", "set", "out", "master", "br0", "up")
-	s.ip(h.outside(), "addr add "+h.client+"/24 dev eth0\nlink set eth0 up\n")
+	six := h.lab.Outside6().Prev()
+	s.ip(h.outside(), fmt.Sprintf("addr add %s/24 dev eth0\naddr add %s/64 dev eth0 nodad\nlink set eth0 up\n",
+		h.client, six))
 	s.client(h.outside(), path(h.outside()))
 	if s.err != nil {
 		return s.err
@@ -170,6 +172,9 @@ func (h *shoal) define(one service) swarm.ServiceSpec {
 	spec := lab.Service(one.name, 1, lab.On(one.host), way)
 	if one.port != 0 {
 		spec.EndpointSpec.Ports[0].TargetPort = portServer
+		udp := spec.EndpointSpec.Ports[0]
+		udp.Protocol = network.UDP
+		spec.EndpointSpec.Ports = append(spec.EndpointSpec.Ports, udp)
 	}
 	// The servers come later than the tasks, at whatever time.
 	spec.Labels = map[string]string{api.LabelReady: "started"}

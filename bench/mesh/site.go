@@ -87,13 +87,14 @@ func (s *site) namespace(name string) {
 func (s *site) settle(namespace string) {
 	s.run("nsenter", "--net="+namespace, "--", "sysctl", "-qew", "net.ipv4.tcp_tw_reuse=1",
 		"net.ipv4.ip_local_port_range=10240 65000", "net.netfilter.nf_conntrack_tcp_timeout_time_wait=1",
-		"net.netfilter.nf_conntrack_tcp_timeout_close=1", "net.netfilter.nf_conntrack_tcp_timeout_last_ack=1")
+		"net.netfilter.nf_conntrack_tcp_timeout_close=1", "net.netfilter.nf_conntrack_tcp_timeout_last_ack=1",
+		"net.netfilter.nf_conntrack_udp_timeout=1")
 }
 
 // forwards makes a namespace forward packets, also out of the link they came by,
 // without telling their senders.
 func (s *site) forwards(name string) {
-	s.sysctl(name, "net.ipv4.ip_forward=1",
+	s.sysctl(name, "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1",
 		"net.ipv4.conf.all.send_redirects=0", "net.ipv4.conf.default.send_redirects=0",
 		"net.ipv4.conf.eth0.send_redirects=0",
 		"net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf.default.rp_filter=0")

@@ -81,7 +81,7 @@ func (s *site) swarmNorth(ipvs bool) {
 	s.nft("w1", fmt.Sprintf(`table ip nat {
 	chain prerouting {
 		type nat hook prerouting priority dstnat;
-		fib daddr type local tcp dport { %d, %d } dnat to %s
+		fib daddr type local meta l4proto { tcp, udp } th dport { %d, %d } dnat to %s
 	}
 	chain postrouting {
 		type nat hook postrouting priority srcnat;
@@ -91,12 +91,12 @@ func (s *site) swarmNorth(ipvs bool) {
 `, swarmNear, swarmFar, swarmIngress))
 	s.forwards("in")
 	s.swarmBalance("in", ipvs, swarmNet.addr(34).String(),
-		fmt.Sprintf("tcp dport %d", swarmNear), fmt.Sprintf("tcp dport %d", swarmFar))
+		fmt.Sprintf("th dport %d", swarmNear), fmt.Sprintf("th dport %d", swarmFar))
 	for i, task := range []string{"t1", "t2"} {
 		s.nft(task, fmt.Sprintf(`table ip nat {
 	chain prerouting {
 		type nat hook prerouting priority dstnat;
-		ip daddr %s tcp dport %d redirect to :%d
+		ip daddr %s meta l4proto { tcp, udp } th dport %d redirect to :%d
 	}
 }
 `, swarmNet.addr(21+i), swarmNear+i, portServer))

@@ -57,6 +57,9 @@ func table(r report) string {
 }
 
 func cell(f figure, format string, first bool) string {
+	if f.Rounds == 0 {
+		return "–"
+	}
 	text := fmt.Sprintf(format, f.Median)
 	if first {
 		return text

@@ -131,3 +131,22 @@ func TestAgent(t *testing.T) {
 		t.Error("half a job is accepted")
 	}
 }
+
+// TestOtherWays asks over IPv6, and with datagrams.
+func TestOtherWays(t *testing.T) {
+	at := target(t)
+	for _, j := range []Job{{Target: at, UDP: true}, {Target: netip.AddrPortFrom(netip.IPv6Loopback(), at.Port())}} {
+		for _, j.Kind = range []Kind{Ask, Connect} {
+			var r Result
+			for j.Conns, j.Length = 4, 20*time.Millisecond; r.Count == 0 && j.Length < patience; j.Length *= 2 {
+				var err error
+				if r, err = Run(j); err != nil || r.Failed != 0 {
+					t.Fatalf("%+v: %+v %v", j, r, err)
+				}
+			}
+			if r.Count == 0 {
+				t.Errorf("%+v: no answer", j)
+			}
+		}
+	}
+}
