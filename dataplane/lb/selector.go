@@ -25,6 +25,7 @@ type space struct {
 	mu        sync.Mutex
 	driver    Driver // the one that balances the namespace; nil until detect has found it
 	exclusive bool   // no other driver has state in the namespace
+	needs     needs
 }
 
 // spacesMax is the number of namespaces that are remembered. A Selector does not learn when a namespace is deleted,
@@ -65,7 +66,9 @@ func DriverIn(d Driver, namespace string) Driver {
 // support all of its algorithms, but no other supports more.
 func DriverFor(d Driver, desired Desired) Driver {
 	if sel, ok := d.(*Selector); ok {
-		return sel.choose(desired, nil)
+		var n needs
+		n.follow(desired.Services)
+		return sel.choose(desired, n, nil)
 	}
 	return d
 }
@@ -100,7 +103,8 @@ func (sel *Selector) Apply(ctx context.Context, d Desired, options ...Option) (c
 	if err := sel.detect(ctx, s, d.Namespace); err != nil {
 		return 0, err
 	}
-	chosen := sel.choose(d, s.driver)
+	s.needs.follow(d.Services)
+	chosen := sel.choose(d, s.needs, s.driver)
 	s.exclusive = s.exclusive && chosen == s.driver
 	if changed, err = chosen.Apply(ctx, d, options...); err != nil {
 		return changed, err
@@ -130,27 +134,36 @@ type need struct {
 	sctp      bool
 }
 
-func needOf(s *Service) need { return need{s.Algorithm, s.Protocol == SCTP} }
+// needs counts the services of a list by what they need.
+type needs struct {
+	services []*Service
+	users    map[need]int
+}
+
+// follow counts another list. It looks only into the services that are not in both.
+func (n *needs) follow(services []*Service) {
+	if n.users == nil {
+		n.users = map[need]int{}
+	}
+	gone, come := different(n.services, services)
+	for _, s := range gone {
+		n.users[need{s.Algorithm, s.Protocol == SCTP}]--
+	}
+	for _, s := range come {
+		n.users[need{s.Algorithm, s.Protocol == SCTP}]++
+	}
+	n.services = services
+}
 
 // choose returns the driver that lacks something for the fewest services: current if it is one of them and owns flows,
 // or else the first.
-func (sel *Selector) choose(d Desired, current Driver) Driver {
-	users := map[need]int{}
-	for rest := d.Services; len(rest) > 0; { // at every change, so count the many with one need together
-		first := needOf(rest[0])
-		same := slices.IndexFunc(rest, func(s *Service) bool { return needOf(s) != first })
-		if same < 0 {
-			same = len(rest)
-		}
-		users[first] += same
-		rest = rest[same:]
-	}
+func (sel *Selector) choose(d Desired, needs needs, current Driver) Driver {
 	lacking := func(driver Driver) (n int) {
 		socketsOnly := driver.Traits().SocketsOnly
 		if socketsOnly && !d.FromSockets {
 			return len(d.Services) + 1
 		}
-		for need, services := range users {
+		for need, services := range needs.users {
 			if socketsOnly && need.sctp || driver.Supports(need.algorithm) != nil {
 				n += services
 			}
