@@ -28,6 +28,11 @@ func TestLabHandOver(t *testing.T) {
 			n.changeRules(logs)
 			return func() { n.changeRules("nft delete table inet logs") }
 		},
+		"a rule for these clients is added": func(n node, _ []client) func() {
+			n.changeRules("%s", nftChain("inet", forward, "ip saddr 198.18.0.0/15 meta mark set 0; "+
+				"ip6 saddr 2001:db8:1::/48 meta mark set 0"))
+			return func() { n.changeRules("nft delete table inet x") }
+		},
 		"a policy of IPsec is added": func(n node, _ []client) func() {
 			const policy = "ip xfrm policy %s dst 203.0.113.1/32 dir out"
 			n.sh("", policy+" tmpl proto esp mode transport", "add")
@@ -144,11 +149,19 @@ func TestLabLease(t *testing.T) {
 	n.must(n.programs.Close())
 	n.must(n.leftToKernel(port))
 	n.start()
+	packets := n.watch(port)
 	n.must(n.decided(port))
 	n.stop()
 	n.eventually("the lease is over", func() error {
 		time.Sleep(100 * time.Millisecond)
 		return n.leftToKernel(port)
 	})
+	c := n.open("tcp", newClient(false), at(false, port))
+	for range 10 {
+		n.say(c, "?")
+	}
+	if seen := packets(); seen < 20 {
+		t.Errorf("the packet filter has seen %d packets of a new connection", seen)
+	}
 	n.start()
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -66,35 +67,41 @@ func TestLabRules(t *testing.T) {
 		named          string // what netctl datapath says
 	}{
 		{"counters", nftChain("inet", forward, "counter; counter name n"), [2]outcome{byPrograms, byPrograms}, ""},
-		{"dockerd", fmt.Sprintf(dockerd, "iptables-nft"), [2]outcome{byPrograms, byPrograms}, "from 172.17.0.0/16"},
+		{"dockerd", fmt.Sprintf(dockerd, "iptables-nft"), [2]outcome{byPrograms, byPrograms}, "172.17.0.0/16"},
 		{"ufw", ufw, [2]outcome{byPrograms, byPrograms}, ""},
 		{"firewalld", firewalld, [2]outcome{byPrograms, byPrograms}, "chain prerouting of table inet firewalld"},
 		{"DOCKER-USER drops a port", fmt.Sprintf(dockerd, "iptables-nft") +
 			"; $t -A DOCKER-USER -p tcp --dport 8080 -j DROP", [2]outcome{dropped, byPrograms}, "8080/tcp: rule"},
 		{"new connections of other clients are dropped",
 			nftChain("inet", forward, "ct state new ip saddr 203.0.113.0/24 drop"), [2]outcome{byPrograms, byPrograms},
-			"from 203.0.113.0/24"},
+			"203.0.113.0/24"},
 		{"new connections of this client are dropped",
 			nftChain("inet", forward, "ct state new ip saddr { 198.19.1.0-198.19.1.7, 203.0.113.1 } drop"),
-			[2]outcome{dropped, dropped}, "from 198.19.1.0/29"},
+			[2]outcome{dropped, dropped}, "198.19.1.0/29"},
+		{"answers to another client are dropped early", nftChain("ip", early, "ip daddr 203.0.113.1 drop"),
+			[2]outcome{byPrograms, byPrograms}, "203.0.113.1/32"},
+		{"answers to this client are logged early", nftChain("ip", early, "ip daddr 198.19.1.1 log"),
+			[2]outcome{allSlow, allSlow}, "198.19.1.1/32"},
+		{"assured connections are logged", nftChain("inet", forward, "ct status assured log"),
+			[2]outcome{allSlow, allSlow}, "log"},
 		{"a list of clients", nftChain("ip", forward, "ct state established accept; ip saddr @s drop"),
 			[2]outcome{firstSlow, firstSlow}, "@s drop"},
 		{"a limit", nftChain("inet", forward, "ct state new tcp dport 8080 limit rate over 1000/second drop"),
 			[2]outcome{firstSlow, byPrograms}, "8080/tcp: rule"},
 		{"clients are noted", nftChain("ip", early, "tcp dport 8080 add @s { ip saddr }"),
-			[2]outcome{firstSlow, byPrograms}, "dynset"},
+			[2]outcome{allSlow, byPrograms}, "dynset"},
 		{"new connections are logged", nftChain("inet", forward, "ct state new log"), [2]outcome{firstSlow, firstSlow},
 			"log"},
 		{"a queue", nftChain("inet", forward, "tcp dport 8080 queue num 7 bypass"), [2]outcome{allSlow, byPrograms},
 			"queue"},
 		{"packets are marked", nftChain("inet", early, "tcp dport 8080 meta mark set 1"),
-			[2]outcome{firstSlow, byPrograms}, "meta set"},
+			[2]outcome{allSlow, byPrograms}, "meta set"},
 		{"connections are marked", nftChain("inet", forward, "ct state new tcp dport 8080 ct mark set 1"),
 			[2]outcome{allSlow, byPrograms}, "ct set"},
 		{"headers are changed", nftChain("ip", forward, "tcp dport 8080 ip dscp set cs1"),
-			[2]outcome{firstSlow, byPrograms}, "header set"},
+			[2]outcome{allSlow, byPrograms}, "header set"},
 		{"answers are clamped", nftChain("ip", forward, "tcp sport 8080 tcp option maxseg size set 1200"),
-			[2]outcome{firstSlow, byPrograms}, "option set"},
+			[2]outcome{firstSlow, byPrograms}, "TCPMSS"},
 		{"segments are clamped", "iptables-nft -t mangle -A FORWARD -p tcp --syn -j TCPMSS --set-mss 1200",
 			[2]outcome{firstSlow, firstSlow}, "TCPMSS"},
 		{"a port is translated", nftChain("ip", "nat hook prerouting priority -110", "tcp dport 8080 redirect to :9"),
@@ -125,8 +132,8 @@ func TestLabRules(t *testing.T) {
 			}
 			n.changeRules("%s", row.commands)
 			got := [2]outcome{n.outcomeOf(8080), n.outcomeOf(8081)}
-			whole, first := n.syncer.TouchedPorts()
-			said := strings.Join(append(whole, first...), "\n")
+			touched := n.syncer.Touched()
+			said := strings.Join(slices.Concat(touched.Ports, touched.Clients, touched.NewPorts, touched.NewClients), "\n")
 			if n.Logf("expected %v, seen %v", row.want, got); got != row.want {
 				n.Fail()
 			}

@@ -151,14 +151,18 @@ func printDataPath(w io.Writer, d netview.DataPath) {
 		fmt.Fprintf(w, "frames for %s: the way there is without Ethernet or with IPsec, so the kernel carries them\n",
 			strings.Join(d.SlowNodes, ", "))
 	}
-	for _, port := range d.FilteredPorts {
-		fmt.Fprintf(w, "connections to published port %s, so the kernel carries them\n", port)
-	}
-	for _, which := range d.FilteredNew {
-		if !strings.HasPrefix(which, "from ") {
-			which = "to published port " + which
+	for _, filtered := range []struct {
+		format string
+		list   []string
+	}{
+		{"connections to published port %s, so the kernel carries them\n", d.FilteredPorts},
+		{"connections from %s, so the kernel carries them\n", d.FilteredClients},
+		{"new connections to published port %s, so the kernel decides about them\n", d.FilteredNewPorts},
+		{"new connections from %s, so the kernel decides about them\n", d.FilteredNewClients},
+	} {
+		for _, which := range filtered.list {
+			fmt.Fprintf(w, filtered.format, which)
 		}
-		fmt.Fprintf(w, "new connections %s, so the kernel decides about them\n", which)
 	}
 	fmt.Fprintf(w, "packets on overlay networks may have %d bytes\n", d.MTU)
 }

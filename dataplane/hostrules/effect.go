@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/google/nftables/expr"
+
+	"shoal/dataplane/ruleset"
 )
 
 // readers has the expressions of nftables that only read, compare, count or give a verdict, by the kernel's names. All
@@ -12,8 +14,10 @@ var readers = []string{"bitwise", "byteorder", "cmp", "connlimit", "counter", "f
 	"last", "limit", "log", "lookup", "numgen", "osf", "queue", "quota", "range", "reject", "rt", "socket", "tunnel",
 	"xfrm"}
 
-// objectCounter is NFT_OBJECT_COUNTER.
-const objectCounter = 1
+const (
+	objectCounter = 1 // NFT_OBJECT_COUNTER
+	optionMSS     = 2 // of TCP
+)
 
 // effectOf returns what an expression does to a packet or its connection, as ruleset.Rule.Effect has it. e is nil if
 // only its name is known.
@@ -36,7 +40,9 @@ func effectOf(name string, e expr.Any) string {
 	case *expr.Payload:
 		name, writes = "header set", e.OperationType == expr.PayloadWrite
 	case *expr.Exthdr:
-		name, writes = "option set", e.DestRegister == 0
+		if name, writes = "option set", e.DestRegister == 0; e.Op == expr.ExthdrOpTcpopt && e.Type == optionMSS {
+			name = ruleset.ClampsMSS
+		}
 	}
 	if !writes {
 		return ""

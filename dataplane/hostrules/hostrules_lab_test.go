@@ -276,12 +276,12 @@ func TestLabTouches(t *testing.T) {
 		{ruleset.Forward, "ip", "hook forward priority 0", "ip saddr vmap @some"},
 	} {
 		chains, err := hostrules.New(b.host).Read(t.Context())
-		if rule, found := ruleset.Touches(chains, row.hook, packet); err != nil || found {
-			t.Errorf("without a rule: %v %v", rule, err)
+		if found := ruleset.Interests(chains, row.hook, packet, ruleset.Source); err != nil || len(found) > 0 {
+			t.Errorf("without a rule: %v %v", found, err)
 		}
 		b.run(b.host, fmt.Sprintf(table, row.family, row.begin, row.rule))
 		chains, err = hostrules.New(b.host).Read(t.Context())
-		if _, found := ruleset.Touches(chains, row.hook, packet); err != nil || !found {
+		if found := ruleset.Interests(chains, row.hook, packet, ruleset.Source); err != nil || len(found) == 0 {
 			t.Errorf("%s at %s is not found: %v", row.rule, row.hook, err)
 		}
 		b.run(b.host, "nft flush ruleset")

@@ -25,7 +25,7 @@ const (
 	SourcePort Field = "sport"        // 2 bytes
 	DestPort   Field = "dport"        // the same
 	State      Field = "ct state"     // 4 bytes, big endian: one of State*
-	Status     Field = "ct status"    // 4 bytes, big endian: StatusDNAT or 0
+	Status     Field = "ct status"    // 4 bytes, big endian: StatusDNAT or 0. The other bits are not known
 	// EntryPort is the port that the client connected to, before the host translated it.
 	EntryPort Field = "ct original proto-dst"
 )
@@ -89,7 +89,7 @@ func (p Packet) mayBeNew() bool { return p[State] == nil || bytes.Equal(p[State]
 // holds compares the packet with the condition. It returns maybe if the packet's value is not known.
 func (c Condition) holds(p Packet) match {
 	value, known := p[c.Field]
-	if c.Field == Unknown || !known {
+	if c.Field == Unknown || !known || c.Field == Status && !bytes.Equal(c.Mask, Bits(StatusDNAT)) {
 		return maybe
 	}
 	if c.Mask != nil {

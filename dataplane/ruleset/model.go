@@ -84,6 +84,9 @@ const (
 	Return   Action = "return"
 )
 
+// ClampsMSS is the Effect of a rule that lowers the size of segments, which only those with SYN announce.
+const ClampsMSS = "TCPMSS"
+
 // Rule is one rule. One that decides by a map appears as several with the same ID.
 type Rule struct {
 	// ID identifies the rule in its chain: the handle of nftables, or the number of iptables-legacy, from 1.

@@ -304,7 +304,7 @@ func TestTouches(t *testing.T) {
 			rule(Drop, ""))}, "drop"},
 		{"ufw accepts what is open", ufw(rule(Drop, "", toPort(80))), ""},
 	} {
-		stop, found := Touches(row.chains, Forward, open)
+		stop, found := touches(row.chains, Forward, open)
 		if found != (row.want != "") || found && stop.Rule.String() != row.want {
 			t.Errorf("%s: %v, want %q", row.name, stop, row.want)
 		}
@@ -351,8 +351,18 @@ func TestTouchesFindsWhatDrops(t *testing.T) {
 		one := Packet{Family: {IPv4}, InLink: Link(rapid.SampledFrom([]string{"eth0", "gw"}).Draw(rt, "from")),
 			DestPort: Port(rapid.SampledFrom([]uint16{80, 81}).Draw(rt, "port"))}
 		stop, dropped := Drops(chains, Forward, one)
-		if _, found := Touches(chains, Forward, Packet{Family: {IPv4}}); dropped && stop.Rule != nil && !found {
+		if _, found := touches(chains, Forward, Packet{Family: {IPv4}}); dropped && stop.Rule != nil && !found {
 			rt.Fatalf("%v drops one of them\n%s", stop, text(chains))
 		}
 	})
+}
+
+// touches returns a rule that wants to see all packets of a kind.
+func touches(chains []Chain, at Hook, p Packet) (Stop, bool) {
+	for _, i := range Interests(chains, at, p, Source) {
+		if !i.Handshake {
+			return i.Stop, true
+		}
+	}
+	return Stop{}, false
 }

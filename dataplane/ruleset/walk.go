@@ -52,29 +52,14 @@ func (i index) pass(base Chain, p Packet) (Stop, bool) {
 	return Stop{}, false
 }
 
-// Touches returns a rule that could drop, reject, log or queue a packet of the kind at the hook, whatever else the
-// packet has. Defaults do not count, and neither do rules that only count or mark.
-func Touches(chains []Chain, at Hook, p Packet) (Stop, bool) {
-	all := newIndex(chains)
-	for _, base := range bases(chains, at) {
-		for _, s := range all.steps(base, p) {
-			if s.touches() {
-				return Stop{Chain: *s.chain, Rule: s.rule}, true
-			}
-		}
-	}
-	return Stop{}, false
-}
-
-func (s *step) touches() bool {
-	return s.unread || s.rule.Logs || s.rule.Opaque || s.rule.Action == Drop || s.rule.Action == Reject
-}
-
 // Interest is a rule or a policy that could do something with a packet, other than count or accept it.
 type Interest struct {
 	Stop
 	// Within has prefixes that contain all addresses for which it could, nil if that may be any.
 	Within []netip.Prefix
+	// Handshake is set if it is enough that it sees the first packets of a connection in each direction: it lowers the
+	// size of segments, or it is a policy, which rules ahead of it overrule for all of a connection or none of it.
+	Handshake bool
 }
 
 // Interests returns what could drop, reject, log, queue, mark, translate or change a packet of the kind at the hook,
@@ -83,11 +68,13 @@ func Interests(chains []Chain, at Hook, p Packet, addr Field) (out []Interest) {
 	all := newIndex(chains)
 	for _, base := range bases(chains, at) {
 		for _, s := range all.steps(base, p) {
-			switch {
-			case s.touches() || s.rule.Effect != "":
-				out = append(out, Interest{Stop{Chain: *s.chain, Rule: s.rule}, s.within(p, addr)})
+			switch r := s.rule; {
+			case s.unread || r.Logs || r.Opaque || r.Action == Drop || r.Action == Reject:
+				out = append(out, Interest{Stop{Chain: *s.chain, Rule: r}, s.within(p, addr), false})
+			case r.Effect != "":
+				out = append(out, Interest{Stop{Chain: *s.chain, Rule: r}, s.within(p, addr), r.Effect == ClampsMSS})
 			case s.policyDrops:
-				out = append(out, Interest{Stop{Chain: base}, s.within(p, addr)})
+				out = append(out, Interest{Stop{Chain: base}, s.within(p, addr), true})
 			}
 		}
 	}

@@ -56,7 +56,7 @@ func (s *Syncer) FastPathLimits() (why string, nodes []netip.Addr) {
 func (s *Syncer) carried(out plan.Output) fastpath.Desired {
 	d := fastpath.Desired{Desired: out.Overlay}
 	d.Mesh = s.untouchedMesh(out.Firewalls[0])
-	d.Mesh.KernelClients = slices.Concat(d.Mesh.KernelClients, meshBalancer(out).MasqueradeFrom)
+	d.Mesh.KernelOpens = slices.Concat(d.Mesh.KernelOpens, meshBalancer(out).MasqueradeFrom)
 	if allowed := out.Firewalls[0].AllowedVTEPs; allowed != nil {
 		d.Nodes = allowed.Addrs
 	}

@@ -145,7 +145,7 @@ func TestUntouchedPortsAreKept(t *testing.T) {
 	}
 	f.hostRules.untouched.setRules(rules(ruleset.Drop))
 	ports := f.untouchedMesh(host).Ports
-	if touched, _ := f.TouchedPorts(); len(ports) > 0 || len(touched) != 1 {
+	if len(ports) > 0 || len(f.Touched().Ports) != 1 {
 		t.Errorf("a rule drops everything, and the programs carry %v", ports)
 	}
 }

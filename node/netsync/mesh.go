@@ -47,12 +47,12 @@ func (s *Syncer) untouchedMesh(host hostfirewall.Firewall) fastpath.Mesh {
 	return u.Mesh
 }
 
-// TouchedPorts describes the connections to published ports that have to pass the host's packet filter, each with a
-// rule that could match them: as a whole, and with their first packets only.
-func (s *Syncer) TouchedPorts() (whole, first []string) {
+// Touched describes the connections to published ports that have to pass the host's packet filter. The caller must not
+// modify the lists.
+func (s *Syncer) Touched() plan.Touched {
 	s.hostRules.mu.Lock()
 	defer s.hostRules.mu.Unlock()
-	return slices.Clone(s.hostRules.untouched.Touched), slices.Clone(s.hostRules.untouched.TouchedNew)
+	return s.hostRules.untouched.Touched
 }
 
 // meshBalancer returns the balancer of published ports. Its Namespace is "" if the node has none.
@@ -106,7 +106,7 @@ func frontendOf(s *lb.Service) *fastpath.Frontend {
 }
 
 // balanceMesh tells the programs the tasks behind the published ports. It comes right before the balancer is told the
-// same, which then cuts the connections to all other tasks: the programs must not open one before or after that.
+// same, which then cuts the connections to tasks that it does not have: the programs must not open such a one.
 func (s *Syncer) balanceMesh(d lb.Desired) {
 	if s.cfg.FastPath == nil {
 		return

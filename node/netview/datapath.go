@@ -18,9 +18,11 @@ type DataPath struct {
 	// FilteredPorts lists the published ports whose open connections the kernel carries because of a rule in the host's
 	// packet filter, and that rule.
 	FilteredPorts []string `json:",omitempty"`
-	// FilteredNew lists the other published ports, and the prefixes of clients, whose new connections the kernel decides
-	// about because of a rule, and that rule.
-	FilteredNew []string `json:",omitempty"`
+	// FilteredClients does the same for prefixes of clients. The two that follow list those of which the kernel only
+	// decides about new connections.
+	FilteredClients    []string `json:",omitempty"`
+	FilteredNewPorts   []string `json:",omitempty"`
+	FilteredNewClients []string `json:",omitempty"`
 	// SlowNodes lists the nodes for which the kernel carries the frames of tasks although the driver is ebpf, because
 	// this node reaches them without Ethernet or with IPsec.
 	SlowNodes []string       `json:",omitempty"`
@@ -57,7 +59,9 @@ func (s *Sources) dataPath(ctx context.Context, test bool) (DataPath, error) {
 	out := DataPath{Driver: driver, Why: why, MTU: self.OverlayMTU(),
 		SoftwareChecksums: self.SoftwareChecksums, Peers: []DataPathPeer{}}
 	if driver == "ebpf" {
-		out.FilteredPorts, out.FilteredNew = s.Syncer.TouchedPorts()
+		touched := s.Syncer.Touched()
+		out.FilteredPorts, out.FilteredClients = touched.Ports, touched.Clients
+		out.FilteredNewPorts, out.FilteredNewClients = touched.NewPorts, touched.NewClients
 	}
 	for _, w := range s.Prober.Status() {
 		if slices.Contains(slow, w.VTEP) {

@@ -91,13 +91,13 @@ func TestUntouched(t *testing.T) {
 		{"most clients", ruleset.Condition{Field: ruleset.DestPort, In: []ruleset.Range{{Low: ruleset.Port(1024)}}}, 1,
 			`80/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers\n" +
 				`81/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers"},
-		{"some clients", on(ruleset.Source, []byte{192, 0, 2, 1}), 1,
-			`80/tcp: rule "saddr 192.0.2.1 drop"` + inForward + " could match\n" +
-				`81/tcp: rule "saddr 192.0.2.1 drop"` + inForward + " could match"},
+		{"some clients", on(ruleset.Source, []byte{192, 0, 2, 1}), 3,
+			`192.0.2.1/32: rule "saddr 192.0.2.1 drop"` + inForward + " could match"},
 	} {
 		r := HostRules{ClientLinks: []string{"eth0", "eth1"}, Chains: []ruleset.Chain{base(ruleset.Forward, true,
 			ruleset.Rule{If: []ruleset.Condition{row.when}, Action: ruleset.Drop})}}
-		if u := r.Untouched(host); len(u.Ports) != row.free || strings.Join(u.Touched, "\n") != row.want {
+		u := r.Untouched(host)
+		if len(u.Ports) != row.free || strings.Join(append(u.Touched.Ports, u.Touched.Clients...), "\n") != row.want {
 			t.Errorf("%s: %+v", row.name, u)
 		}
 	}
@@ -215,8 +215,8 @@ func TestUntouchedTogether(t *testing.T) {
 		for p := uint16(77); p <= 85; p++ {
 			m := hostfirewall.PortMapping{Protocol: lb.TCP, Port: p, To: netip.AddrPortFrom(meshPeer.Addr(), p)}
 			host.PortMappings = append(host.PortMappings, m)
-			if i := r.interestIn(m, "", portBounds(r.Chains)); i.open == "" {
-				want = append(want, r.portsOf(m, nil, i.new == "")...)
+			if open, first := r.interestsIn(m, "", portBounds(r.Chains)); open.rule == "" {
+				want = append(want, r.portsOf(m, nil, first.rule == "")...)
 			}
 		}
 		if got := r.Untouched(host).Ports; !slices.Equal(got, want) {

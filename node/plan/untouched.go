@@ -13,20 +13,25 @@ import (
 )
 
 // Untouched says which connections to the routing mesh may pass the host without its packet filter. Open ones may if no
-// rule of others could drop or log one of their packets. New ones may if, besides, no rule could mark, translate or
-// change their first packets, and no policy could drop these.
+// rule of others could drop, log, mark or change one of their packets. New ones may if that is so for their first
+// packets, too, and no policy could drop these.
 type Untouched struct {
 	fastpath.Mesh
-	// Touched describes the published ports whose open connections may not, each with a rule. TouchedNew does so for
-	// the ports and the clients of which only new connections may not.
-	Touched, TouchedNew []string
+	Touched Touched
 }
 
-// interest is what the rules of others want of the connections to a published port.
+// Touched describes the published ports, and the prefixes of clients, whose connections may not, each with a rule.
+type Touched struct {
+	Ports, Clients []string
+	// For these, only new connections may not.
+	NewPorts, NewClients []string
+}
+
+// interest is what the rules of others want of the open connections to a published port, or of the new ones.
 type interest struct {
-	// open and new describe a rule that could match the open connections of most clients, or their new ones.
-	open, new string
-	// Rules could match the connections from these ports of clients, and new ones from these prefixes.
+	// rule describes one that could match those of most clients. If there is none, rules could match those from these
+	// ports and prefixes.
+	rule    string
 	ports   []uint16
 	clients map[netip.Prefix]string
 }
@@ -34,19 +39,21 @@ type interest struct {
 // Untouched looks through the rules for the host's ports: once for all that the rules cannot tell apart.
 func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 	u := Untouched{Mesh: fastpath.Mesh{ClientLinks: r.ClientLinks, Addrs: r.ClientAddrs, HashSeed: lb.HashSeed}}
-	bounds, known := portBounds(r.Chains), map[hostfirewall.PortMapping]interest{}
-	kernelPorts, clients := map[fastpath.ClientPort]bool{}, map[netip.Prefix]string{}
-	interestIn := func(m hostfirewall.PortMapping) interest {
+	bounds, known := portBounds(r.Chains), map[hostfirewall.PortMapping][2]string{}
+	kernelPorts, clients, newClients := map[fastpath.ClientPort]bool{}, map[netip.Prefix]string{}, map[netip.Prefix]string{}
+	rulesFor := func(m hostfirewall.PortMapping) (open, first string) {
 		like := hostfirewall.PortMapping{Protocol: m.Protocol, Port: likePort(bounds, m.Port),
 			To: netip.AddrPortFrom(m.To.Addr(), likePort(bounds, m.To.Port()))}
 		if _, done := known[like]; !done {
-			known[like] = r.interestIn(like, linkBehind(host, m.To.Addr()), bounds)
-			maps.Copy(clients, known[like].clients)
-			for _, port := range known[like].ports {
+			open, first := r.interestsIn(like, linkBehind(host, m.To.Addr()), bounds)
+			known[like] = [2]string{open.rule, first.rule}
+			maps.Copy(clients, open.clients)
+			maps.Copy(newClients, first.clients)
+			for _, port := range slices.Concat(open.ports, first.ports) {
 				kernelPorts[fastpath.ClientPort{Protocol: m.Protocol.Number(), Port: port}] = true
 			}
 		}
-		return known[like]
+		return known[like][0], known[like][1]
 	}
 	said := map[string]bool{} // both families often have the same rule
 	say := func(list *[]string, m hostfirewall.PortMapping, rule string) {
@@ -59,10 +66,10 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 		touched := false
 		for _, m := range same {
 			if isMesh(m) {
-				i := interestIn(m)
-				say(&u.Touched, m, i.open)
-				say(&u.TouchedNew, m, i.new)
-				ports, touched = append(ports, r.portsOf(m, same, i.new == "")...), touched || i.open != ""
+				open, first := rulesFor(m)
+				say(&u.Touched.Ports, m, open)
+				say(&u.Touched.NewPorts, m, first)
+				ports, touched = append(ports, r.portsOf(m, same, first == "")...), touched || open != ""
 			}
 		}
 		if !touched {
@@ -72,7 +79,9 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 	u.KernelPorts = slices.SortedFunc(maps.Keys(kernelPorts), func(a, b fastpath.ClientPort) int {
 		return int(a.Protocol)<<16 + int(a.Port) - int(b.Protocol)<<16 - int(b.Port)
 	})
-	u.addClients(clients)
+	maps.DeleteFunc(newClients, func(p netip.Prefix, _ string) bool { return clients[p] != "" })
+	u.KernelClients, u.Touched.Clients = widest(clients)
+	u.KernelOpens, u.Touched.NewClients = widest(newClients)
 	return u
 }
 
@@ -126,75 +135,61 @@ func (r HostRules) addrsLike(a netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(r.ClientAddrs), func(o netip.Addr) bool { return o.Is4() != a.Is4() })
 }
 
-// addClients adds the prefixes that no other one contains, each with its rule.
-func (u *Untouched) addClients(rules map[netip.Prefix]string) {
+// widest returns the prefixes that no other one contains, and describes each with its rule.
+func widest(rules map[netip.Prefix]string) (prefixes []netip.Prefix, texts []string) {
 	for _, p := range slices.SortedFunc(maps.Keys(rules), netip.Prefix.Compare) {
-		if n := len(u.KernelClients); n == 0 || !u.KernelClients[n-1].Contains(p.Addr()) {
-			u.KernelClients = append(u.KernelClients, p)
-			u.TouchedNew = append(u.TouchedNew, fmt.Sprintf("from %s: %s", p, rules[p]))
+		if n := len(prefixes); n == 0 || !prefixes[n-1].Contains(p.Addr()) {
+			prefixes, texts = append(prefixes, p), append(texts, fmt.Sprintf("%s: %s", p, rules[p]))
 		}
 	}
+	return prefixes, texts
 }
 
-// interestIn looks through the rules for the connections that a mapping leads to a link.
-func (r HostRules) interestIn(m hostfirewall.PortMapping, to string, bounds []int) (i interest) {
-	touches := func(clientPort []byte) string { return r.touches(m, to, clientPort) }
-	if i.ports, i.open = narrow(bounds, touches); i.open != "" {
-		return interest{open: i.open}
+// interestsIn looks through the rules for the connections that a mapping leads to a link: open ones, and new ones unless
+// the open ones have a rule.
+func (r HostRules) interestsIn(m hostfirewall.PortMapping, to string, bounds []int) (open, first interest) {
+	open = r.interestIn(bounds, false, func(clientPort []byte) []passage {
+		return r.passages(m, to, clientPort, ruleset.StateEstablished)
+	})
+	if open.rule != "" {
+		return open, interest{}
 	}
+	return open, r.interestIn(bounds, true, func(clientPort []byte) []passage {
+		return append(r.passages(m, to, clientPort, ruleset.StateNew),
+			r.passages(m, to, clientPort, ruleset.StateEstablished)...)
+	})
+}
+
+// interestIn looks through the rules for the packets from and to a client's port, nil for any. handshake is set if they
+// are a connection's first.
+func (r HostRules) interestIn(bounds []int, handshake bool, passages func(clientPort []byte) []passage) interest {
 	clients := map[netip.Prefix]string{}
-	ports, rule := narrow(bounds, func(clientPort []byte) string { return r.touchesNew(m, to, clientPort, clients) })
-	if i.new = rule; rule == "" {
-		i.ports, i.clients = append(i.ports, ports...), clients
-	}
-	return i
-}
-
-// narrow returns the few ports of clients for which find describes a rule, or else the rule that it describes for any
-// port (nil).
-func narrow(bounds []int, find func(clientPort []byte) string) (ports []uint16, rule string) {
-	if rule = find(nil); rule == "" {
-		return nil, ""
-	}
-	if ports, few := clientPorts(bounds, func(port []byte) bool { return find(port) != "" }); few {
-		return ports, ""
-	}
-	return nil, rule
-}
-
-// touches describes a rule that could touch a packet of an open connection, in one direction or the other. It returns
-// "" if there is none.
-func (r HostRules) touches(m hostfirewall.PortMapping, to string, clientPort []byte) string {
-	for _, p := range r.passages(m, to, clientPort, ruleset.StateEstablished) {
-		if p.early {
-			continue
-		}
-		if rule, found := ruleset.Touches(r.Chains, p.at, p.packet); found {
-			return p.describe(rule)
-		}
-	}
-	return ""
-}
-
-// touchesNew is touches for the first packets of a connection. It adds the rules that are about some prefixes only to
-// clients, and does not describe these.
-func (r HostRules) touchesNew(m hostfirewall.PortMapping, to string, clientPort []byte,
-	clients map[netip.Prefix]string) string {
-	for _, state := range []uint32{ruleset.StateNew, ruleset.StateEstablished} {
-		for _, p := range r.passages(m, to, clientPort, state) {
-			for _, rule := range ruleset.Interests(r.Chains, p.at, p.packet, p.client) {
-				if rule.Within == nil {
-					return p.describe(rule.Stop)
+	ruleFor := func(clientPort []byte) string {
+		for _, p := range passages(clientPort) {
+			for _, i := range ruleset.Interests(r.Chains, p.at, p.packet, p.client) {
+				if i.Handshake && !handshake {
+					continue
 				}
-				for _, prefix := range rule.Within {
+				if i.Within == nil {
+					return p.describe(i.Stop)
+				}
+				for _, prefix := range i.Within {
 					if clients[prefix] == "" {
-						clients[prefix] = p.describe(rule.Stop)
+						clients[prefix] = p.describe(i.Stop)
 					}
 				}
 			}
 		}
+		return ""
 	}
-	return ""
+	rule := ruleFor(nil)
+	if rule == "" {
+		return interest{clients: clients}
+	}
+	if ports, few := clientPorts(bounds, func(port []byte) bool { return ruleFor(port) != "" }); few {
+		return interest{ports: ports, clients: clients}
+	}
+	return interest{rule: rule}
 }
 
 // passage is a packet of a connection at one hook of the host.
@@ -202,9 +197,6 @@ type passage struct {
 	at     ruleset.Hook
 	packet ruleset.Packet
 	client ruleset.Field // which of its addresses is the client's
-	// early is set where rules count for the first packets only. Those for other destinations could match the answers to
-	// any client there.
-	early bool
 }
 
 func (p passage) describe(rule ruleset.Stop) string {
@@ -231,15 +223,15 @@ func (r HostRules) passages(m hostfirewall.PortMapping, to string, clientPort []
 		leaving := with(both, ruleset.Packet{ruleset.OutLink: ruleset.Link(from), ruleset.DestPort: clientPort})
 		answer := with(leaving, ruleset.Packet{ruleset.InLink: ruleset.Link(to), ruleset.Source: request[ruleset.Dest],
 			ruleset.SourcePort: request[ruleset.DestPort]})
-		out = append(out, passage{ruleset.Forward, request, ruleset.Source, false},
-			passage{ruleset.Postrouting, request, ruleset.Source, false},
-			passage{ruleset.Prerouting, with(request, ruleset.Packet{ruleset.OutLink: nil}), ruleset.Source, false})
+		out = append(out, passage{ruleset.Forward, request, ruleset.Source},
+			passage{ruleset.Postrouting, request, ruleset.Source},
+			passage{ruleset.Prerouting, with(request, ruleset.Packet{ruleset.OutLink: nil}), ruleset.Source})
 		if state == ruleset.StateNew {
 			arriving[ruleset.Status] = nil // depends on the chain's priority
 		} else {
-			out = append(out, passage{ruleset.Forward, answer, ruleset.Dest, false},
-				passage{ruleset.Postrouting, leaving, ruleset.Dest, false},
-				passage{ruleset.Prerouting, with(answer, ruleset.Packet{ruleset.OutLink: nil}), ruleset.Dest, true})
+			out = append(out, passage{ruleset.Forward, answer, ruleset.Dest},
+				passage{ruleset.Postrouting, leaving, ruleset.Dest},
+				passage{ruleset.Prerouting, with(answer, ruleset.Packet{ruleset.OutLink: nil}), ruleset.Dest})
 		}
 		addrs := r.addrsLike(m.To.Addr())
 		if len(addrs) == 0 || len(addrs) > addrsMax {
@@ -247,8 +239,8 @@ func (r HostRules) passages(m hostfirewall.PortMapping, to string, clientPort []
 		}
 		for _, a := range addrs {
 			p := with(arriving, ruleset.Packet{ruleset.Dest: a.AsSlice()})
-			out = append(out, passage{ruleset.Ingress, p, ruleset.Source, false},
-				passage{ruleset.Prerouting, p, ruleset.Source, false})
+			out = append(out, passage{ruleset.Ingress, p, ruleset.Source},
+				passage{ruleset.Prerouting, p, ruleset.Source})
 		}
 	}
 	return out

@@ -148,7 +148,7 @@ func (k *Kernel) repairFrontends() (changes []string, err error) {
 	return want.describe(have), err
 }
 
-// Lease lets the programs decide about new connections for so long from now on, 0 for not at all. The caller renews it
+// Lease lets the programs take on further connections for so long from now on, 0 for not at all. The caller renews it
 // for as long as it watches the host's packet filter. Apply may end it. It returns the same errors as Apply.
 func (k *Kernel) Lease(d time.Duration) error {
 	k.mu.Lock()

@@ -27,8 +27,9 @@ type Mesh struct {
 	Ports []Port
 	// KernelPorts has ports of clients. The kernel handles their packets, whatever the published port.
 	KernelPorts []ClientPort
-	// KernelClients has the clients whose new connections the kernel decides about.
-	KernelClients []netip.Prefix
+	// KernelClients has the clients whose connections the kernel carries, and KernelOpens those whose new connections it
+	// decides about. If a list has more than 4,096 entries, the kernel carries all.
+	KernelClients, KernelOpens []netip.Prefix
 	// HashSeed is that with which the balancer hashes the address of a client.
 	HashSeed uint32
 }
@@ -36,7 +37,8 @@ type Mesh struct {
 func (m Mesh) equal(o Mesh) bool {
 	return slices.Equal(m.ClientLinks, o.ClientLinks) && slices.Equal(m.Addrs, o.Addrs) &&
 		slices.Equal(m.Ports, o.Ports) && slices.Equal(m.KernelPorts, o.KernelPorts) &&
-		slices.Equal(m.KernelClients, o.KernelClients) && m.HashSeed == o.HashSeed
+		slices.Equal(m.KernelClients, o.KernelClients) && slices.Equal(m.KernelOpens, o.KernelOpens) &&
+		m.HashSeed == o.HashSeed
 }
 
 // Port is a published port whose open connections the programs may carry, in the family of its address.
@@ -56,13 +58,13 @@ type ClientPort struct {
 
 // These are as in bpf/tables.h and bpf/connections.h.
 const (
-	published4, published6, ofClients = 0, 1, 2 // kinds of ports
-	byClient, decides, byAddress      = 1, 2, 4 // flags of published ones
-	numbered                          = 1 << 31
+	published4, published6, ofClients      = 0, 1, 2    // kinds of ports
+	byClient, decides, byAddress, byPrefix = 1, 2, 4, 8 // flags of published ones
+	numbered                               = 1 << 31
 
-	clientLinksMax   = 4
-	addrsMax         = 4096
-	kernelClientsMax = 4096
+	clientLinksMax = 4
+	addrsMax       = 4096
+	prefixesMax    = 4096
 )
 
 // mesh has the settings with which the host's programs carry connections to published ports. It is zero if the kernel
@@ -184,7 +186,7 @@ func numberOf(a netip.Addr) uint32 {
 // addMesh adds the network's balancer, and the ports for which the programs may carry its connections.
 func (t tables) addMesh(n vxlan.Network, shortcut uint32, m Mesh) {
 	key, err := endpointOf(n.VNI, n.Balancer.MAC)
-	if err != nil || len(m.Ports) == 0 {
+	if err != nil || len(m.Ports) == 0 || max(len(m.KernelClients), len(m.KernelOpens)) > prefixesMax {
 		return
 	}
 	t.ways[key] = programDestination{Shortcut: shortcut}
@@ -196,9 +198,11 @@ func (t tables) addMesh(n vxlan.Network, shortcut uint32, m Mesh) {
 	}
 	for _, p := range m.Ports {
 		key := publishedAt(p.Protocol, p.At)
-		t.ports[key] |= flagsOf[p.Protocol]
+		if t.ports[key] |= flagsOf[p.Protocol]; len(m.KernelClients) > 0 {
+			t.ports[key] |= byPrefix
+		}
 		switch {
-		case !p.New || len(m.KernelClients) > kernelClientsMax:
+		case !p.New:
 		case p.At.Addr().IsUnspecified():
 			t.ports[key] |= decides
 		default:
@@ -207,9 +211,14 @@ func (t tables) addMesh(n vxlan.Network, shortcut uint32, m Mesh) {
 			t.ports[key] = 0
 		}
 	}
-	for _, p := range m.KernelClients[:min(len(m.KernelClients), kernelClientsMax)] {
+	addPrefixes(t.kernelClients, m.KernelClients)
+	addPrefixes(t.kernelOpens, m.KernelOpens)
+}
+
+func addPrefixes(t table[programPrefix, uint8], prefixes []netip.Prefix) {
+	for _, p := range prefixes {
 		bits := 128 - p.Addr().BitLen() + p.Bits()
-		t.kernelClients[programPrefix{Bits: uint32(bits), Address: toAddress(p.Masked().Addr())}] = 0
+		t[programPrefix{Bits: uint32(bits), Address: toAddress(p.Masked().Addr())}] = 0
 	}
 }
 
@@ -246,5 +255,6 @@ func leavesConnections(have, want tables) bool {
 			return true
 		}
 	}
-	return len(want.addresses.extra(have.addresses))+len(want.hosts.extra(have.hosts)) > 0
+	return len(want.addresses.extra(have.addresses))+len(want.hosts.extra(have.hosts))+
+		len(want.kernelClients.missing(have.kernelClients)) > 0
 }

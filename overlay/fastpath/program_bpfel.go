@@ -58,10 +58,12 @@ type programHop struct {
 		_        [12]byte
 	}
 	Link  uint32
+	Size  uint16
 	Mtu   uint16
 	Macs  [12]uint8
 	Proto uint8
 	Used  bool
+	_     [6]byte
 }
 
 type programPrefix struct {
@@ -166,6 +168,7 @@ type programMapSpecs struct {
 	Hops          *ebpf.MapSpec `ebpf:"hops"`
 	Hosts         *ebpf.MapSpec `ebpf:"hosts"`
 	KernelClients *ebpf.MapSpec `ebpf:"kernel_clients"`
+	KernelOpens   *ebpf.MapSpec `ebpf:"kernel_opens"`
 	Lease         *ebpf.MapSpec `ebpf:"lease"`
 	Neighbors     *ebpf.MapSpec `ebpf:"neighbors"`
 	Ports         *ebpf.MapSpec `ebpf:"ports"`
@@ -193,6 +196,8 @@ type programVariableSpecs struct {
 	IdleUdp            *ebpf.VariableSpec `ebpf:"idle_udp"`
 	KernelClientsKey   *ebpf.VariableSpec `ebpf:"kernel_clients_key"`
 	KernelClientsValue *ebpf.VariableSpec `ebpf:"kernel_clients_value"`
+	KernelOpensKey     *ebpf.VariableSpec `ebpf:"kernel_opens_key"`
+	KernelOpensValue   *ebpf.VariableSpec `ebpf:"kernel_opens_value"`
 	MeshAddr           *ebpf.VariableSpec `ebpf:"mesh_addr"`
 	MeshLinks          *ebpf.VariableSpec `ebpf:"mesh_links"`
 	MeshMac            *ebpf.VariableSpec `ebpf:"mesh_mac"`
@@ -246,6 +251,7 @@ type programMaps struct {
 	Hops          *ebpf.Map `ebpf:"hops"`
 	Hosts         *ebpf.Map `ebpf:"hosts"`
 	KernelClients *ebpf.Map `ebpf:"kernel_clients"`
+	KernelOpens   *ebpf.Map `ebpf:"kernel_opens"`
 	Lease         *ebpf.Map `ebpf:"lease"`
 	Neighbors     *ebpf.Map `ebpf:"neighbors"`
 	Ports         *ebpf.Map `ebpf:"ports"`
@@ -262,6 +268,7 @@ func (m *programMaps) Close() error {
 		m.Hops,
 		m.Hosts,
 		m.KernelClients,
+		m.KernelOpens,
 		m.Lease,
 		m.Neighbors,
 		m.Ports,
@@ -290,6 +297,8 @@ type programVariables struct {
 	IdleUdp            *ebpf.Variable `ebpf:"idle_udp"`
 	KernelClientsKey   *ebpf.Variable `ebpf:"kernel_clients_key"`
 	KernelClientsValue *ebpf.Variable `ebpf:"kernel_clients_value"`
+	KernelOpensKey     *ebpf.Variable `ebpf:"kernel_opens_key"`
+	KernelOpensValue   *ebpf.Variable `ebpf:"kernel_opens_value"`
 	MeshAddr           *ebpf.Variable `ebpf:"mesh_addr"`
 	MeshLinks          *ebpf.Variable `ebpf:"mesh_links"`
 	MeshMac            *ebpf.Variable `ebpf:"mesh_mac"`

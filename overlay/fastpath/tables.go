@@ -27,12 +27,13 @@ type tables struct {
 	addresses     table[uint32, programAddress]
 	ports         table[programPublished, uint8]
 	kernelClients table[programPrefix, uint8]
+	kernelOpens   table[programPrefix, uint8]
 }
 
 func newTables() tables {
 	return tables{table[programEndpoint, programDestination]{}, table[programTaskport, programSource]{},
 		table[uint32, uint32]{}, table[programAddress, programEndpoint]{}, table[uint32, programAddress]{},
-		table[programPublished, uint8]{}, table[programPrefix, uint8]{}}
+		table[programPublished, uint8]{}, table[programPrefix, uint8]{}, table[programPrefix, uint8]{}}
 }
 
 // waysMap is the map without whose entries the programs of every layout do nothing.
@@ -41,8 +42,8 @@ const waysMap = "ways"
 // byName returns all maps.
 func (m *programMaps) byName() map[string]*ebpf.Map {
 	return map[string]*ebpf.Map{waysMap: m.Ways, "sources": m.Sources, "hosts": m.Hosts, "neighbors": m.Neighbors,
-		"addresses": m.Addresses, "ports": m.Ports, "kernel_clients": m.KernelClients, "frontends": m.Frontends,
-		"slots": m.Slots, "lease": m.Lease, "hops": m.Hops, "carried": m.Carried}
+		"addresses": m.Addresses, "ports": m.Ports, "kernel_clients": m.KernelClients, "kernel_opens": m.KernelOpens,
+		"frontends": m.Frontends, "slots": m.Slots, "lease": m.Lease, "hops": m.Hops, "carried": m.Carried}
 }
 
 // openMaps opens the maps that are pinned in dir, or makes them.
@@ -108,20 +109,22 @@ func (k *Kernel) readTables() (t tables, err error) {
 	m, t := k.maps, newTables()
 	return t, errors.Join(t.ways.read(m.Ways), t.sources.read(m.Sources), t.hosts.read(m.Hosts),
 		t.neighbors.read(m.Neighbors), t.addresses.read(m.Addresses), t.ports.read(m.Ports),
-		t.kernelClients.read(m.KernelClients))
+		t.kernelClients.read(m.KernelClients), t.kernelOpens.read(m.KernelOpens))
 }
 
 // add writes the entries that are missing or different. Those come last by which the programs begin to take packets.
 func (m *programMaps) add(have, want tables) error {
 	return errors.Join(want.hosts.put(m.Hosts, have.hosts), want.sources.put(m.Sources, have.sources),
 		want.neighbors.put(m.Neighbors, have.neighbors), want.ways.put(m.Ways, have.ways),
-		want.kernelClients.put(m.KernelClients, have.kernelClients), want.addresses.put(m.Addresses, have.addresses),
+		want.kernelClients.put(m.KernelClients, have.kernelClients),
+		want.kernelOpens.put(m.KernelOpens, have.kernelOpens), want.addresses.put(m.Addresses, have.addresses),
 		want.ports.put(m.Ports, have.ports))
 }
 
 // remove deletes the entries that are not wanted, in the opposite order.
 func (m *programMaps) remove(have, want tables) error {
 	return errors.Join(want.ports.drop(m.Ports, have.ports), want.addresses.drop(m.Addresses, have.addresses),
+		want.kernelOpens.drop(m.KernelOpens, have.kernelOpens),
 		want.kernelClients.drop(m.KernelClients, have.kernelClients), want.ways.drop(m.Ways, have.ways),
 		want.neighbors.drop(m.Neighbors, have.neighbors), want.sources.drop(m.Sources, have.sources),
 		want.hosts.drop(m.Hosts, have.hosts))
@@ -141,7 +144,8 @@ func differences(have, want tables) (out []string) {
 		want.neighbors.describe("%d IPv6 addresses of tasks", have.neighbors),
 		want.addresses.describe("%d addresses of the host", have.addresses),
 		want.ports.describe("%d published ports", have.ports),
-		want.kernelClients.describe("%d prefixes of clients", have.kernelClients))
+		want.kernelClients.describe("%d prefixes of clients", have.kernelClients),
+		want.kernelOpens.describe("%d prefixes of new clients", have.kernelOpens))
 }
 
 // String returns the hardware address and the network.

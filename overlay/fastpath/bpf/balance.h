@@ -63,9 +63,5 @@ static __always_inline bool may_decide(__u8 proto, const struct flow *f, __u8 fl
 	at.number = NUMBERED | number_of(&f->dest);
 	if (!(flags & DECIDES) && !(flags & BY_ADDRESS && bpf_map_lookup_elem(&ports, &at)))
 		return false;
-	__u32 first = 0;
-	__u64 *until = bpf_map_lookup_elem(&lease, &first);
-	struct prefix client = {8 * sizeof(struct address), f->source};
-	return until && bpf_ktime_get_coarse_ns() < *until && is_own(&f->dest) && is_unicast(&f->source, six) &&
-	       !bpf_map_lookup_elem(&kernel_clients, &client);
+	return has_lease() && is_own(&f->dest) && is_unicast(&f->source, six) && !has_client(&kernel_opens, &f->source);
 }

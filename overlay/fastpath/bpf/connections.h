@@ -242,7 +242,7 @@ static __always_inline bool track(struct __sk_buff *skb, const struct connection
 // It returns the new mark. NUMBERED is missing there if the kernel must go on with the connection.
 static __always_inline __u32 take_over(struct __sk_buff *skb, struct nf_conn *ct, const struct connection *c, bool six)
 {
-	struct nf_conn *host = (ct->status & OPEN) == OPEN ? look_up_host(skb, c, six) : 0;
+	struct nf_conn *host = (ct->status & OPEN) == OPEN && has_lease() ? look_up_host(skb, c, six) : 0;
 	if (!host)
 		return 0;
 	struct flow f;
@@ -373,8 +373,8 @@ static __always_inline enum verdict follow_syn(struct nf_conn *ct, enum side fro
 	return CARRY;
 }
 
-// follow_tcp has a connection remembered for as long as it may go on. Of one that lasts for two seconds the kernel gets one
-// segment of the client, so that it can go on with the connection at any time.
+// follow_tcp has a connection remembered for as long as it may go on. The kernel gets the client's first plain ACK after
+// two seconds, so that it can go on with the connection at any time from then on.
 static __always_inline enum verdict follow_tcp(struct __sk_buff *skb, struct nf_conn *ct, const struct connection *c,
 					       enum side from, __u8 flags, bool six)
 {
@@ -398,7 +398,7 @@ static __always_inline enum verdict follow_tcp(struct __sk_buff *skb, struct nf_
 			return CARRY; // a flood of these pushes out no open connection
 	} else if (!is_due(ct, seconds)) {
 		return CARRY;
-	} else if (state == UNSEEN && !over) {
+	} else if (state == UNSEEN && !closes) {
 		return from == CLIENT && flags == ACK ? LEAVE : CARRY;
 	}
 	return keep(skb, ct, c, OPEN, seconds, six) ? CARRY : LEAVE;

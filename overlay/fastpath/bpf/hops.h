@@ -10,7 +10,8 @@ struct hop {
 	__u64 until;                // in ns since the machine's start
 	struct bpf_redir_neigh via; // the neighbour, which may have an address of the other family
 	__u32 link;                 // 0 if there is no route
-	__u16 mtu;                  // of the route, at most what find_hop was asked for
+	__u16 size;                 // of the packets that find_hop was asked for
+	__u16 mtu;                  // of the route, at most size
 	__u8 macs[2 * ETH_ALEN];    // as in a frame's header
 	__u8 proto;
 	bool used; // the kernel has addressed a frame since the route was looked up
@@ -55,17 +56,18 @@ static __always_inline long ask_routes(struct __sk_buff *skb, const struct hop *
 static __always_inline struct hop *find_hop(struct __sk_buff *skb, const struct address *source, const struct address *dest,
 					    __u8 proto, __u16 size, bool six)
 {
-	__u32 place = (spread(dest) >> (32 - HOP_BITS) ^ proto) % (1 << HOP_BITS);
+	__u32 place = (spread(dest) >> (32 - HOP_BITS) ^ proto ^ size) % (1 << HOP_BITS);
 	struct hop *hop = bpf_map_lookup_elem(&hops, &place);
 	if (!hop)
 		return 0;
 	__u64 now = bpf_ktime_get_coarse_ns();
-	if (now < hop->until && hop->proto == proto && same_address(&hop->dest, dest) && same_address(&hop->source, source))
+	if (now < hop->until && hop->proto == proto && hop->size == size && same_address(&hop->dest, dest) &&
+	    same_address(&hop->source, source))
 		return hop;
 	hop->source = *source;
 	hop->dest = *dest;
 	hop->proto = proto;
-	hop->mtu = size;
+	hop->size = hop->mtu = size;
 	hop->until = 0;
 	hop->used = false;
 	struct bpf_fib_lookup by;

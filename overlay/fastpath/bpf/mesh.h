@@ -41,7 +41,9 @@ static __always_inline __u8 *passes(__u8 proto, const struct flow *f, bool six)
 {
 	struct published key = port_of(proto, f->dest_port, six);
 	__u8 *flags = bpf_map_lookup_elem(&ports, &key);
-	if (!flags || !(*flags & BY_CLIENT))
+	if (!flags || (*flags & BY_PREFIX && has_client(&kernel_clients, &f->source)))
+		return 0;
+	if (!(*flags & BY_CLIENT))
 		return flags;
 	key.port = f->source_port;
 	key.kind = OF_CLIENTS;

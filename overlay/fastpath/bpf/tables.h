@@ -104,6 +104,7 @@ enum {
 	BY_CLIENT = 1,  // the kernel carries the connections from some ports of clients
 	DECIDES = 2,    // no rule of the host could match a new connection either
 	BY_ADDRESS = 4, // that is so at some of the host's addresses
+	BY_PREFIX = 8,  // kernel_clients has entries
 };
 
 // ports has the published ports whose open connections no rule of the host's packet filter could match, with their flags.
@@ -115,8 +116,15 @@ struct prefix {
 	struct address address;
 };
 
-// kernel_clients has the clients whose new connections the kernel decides about.
-TABLE(kernel_clients, BPF_MAP_TYPE_LPM_TRIE, 4096, struct prefix, __u8);
+// kernel_clients has the clients whose connections the kernel carries, and kernel_opens those whose connections it opens.
+TABLE(kernel_clients, BPF_MAP_TYPE_LPM_TRIE, 8192, struct prefix, __u8);
+TABLE(kernel_opens, BPF_MAP_TYPE_LPM_TRIE, 8192, struct prefix, __u8);
+
+static __always_inline bool has_client(void *prefixes, const struct address *client)
+{
+	struct prefix key = {8 * sizeof(*client), *client};
+	return bpf_map_lookup_elem(prefixes, &key);
+}
 
 // frontend is how the new connections to a published port are spread over its slots.
 struct frontend {
@@ -137,7 +145,7 @@ struct backend {
 // slots has the backends of each frontend, by the slot's number.
 TABLE(slots, BPF_MAP_TYPE_HASH, 131072, struct published, struct backend);
 
-// lease has the time until which the programs may decide about new connections, in ns since the machine's start. Without a
+// lease has the time until which the programs may take on further connections, in ns since the machine's start. Without a
 // shoald that renews it, nobody would tell them of a new rule in the host's packet filter.
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
@@ -145,6 +153,13 @@ struct {
 	__type(key, __u32);
 	__type(value, __u64);
 } lease SEC(".maps");
+
+static __always_inline bool has_lease(void)
+{
+	__u32 first = 0;
+	__u64 *until = bpf_map_lookup_elem(&lease, &first);
+	return until && bpf_ktime_get_coarse_ns() < *until;
+}
 
 // server is a task's port, with the published port that leads there.
 struct server {

@@ -136,6 +136,9 @@ static __always_inline void reverse(struct flow *to, const struct flow *f)
 
 enum { FIN = 1, SYN = 2, RST = 4, ACK = 16 }; // flags of TCP
 
+// VALID_FLAGS has a bit for each combination of them that connection tracking accepts.
+#define VALID_FLAGS (1 << SYN | 1 << (SYN | ACK) | 1 << ACK | 1 << (FIN | ACK) | 1 << RST | 1 << (RST | ACK))
+
 // packet is what the programs need to know of a packet of TCP or UDP.
 struct packet {
 	struct flow flow;
@@ -177,9 +180,10 @@ static __always_inline bool read_packet(struct __sk_buff *skb, __u32 at, struct 
 	if (p->proto != IPPROTO_TCP)
 		return p->proto == IPPROTO_UDP;
 	__u8 *segment = headers(skb, l4 + sizeof(struct tcphdr));
-	if (segment)
-		p->flags = segment[l4 + 13] & (FIN | SYN | RST | ACK);
-	return segment;
+	if (!segment)
+		return false;
+	p->flags = segment[l4 + 13] & (FIN | SYN | RST | ACK);
+	return VALID_FLAGS >> p->flags & 1;
 }
 
 // rewrite_ip6 gives the header at an offset other addresses. The kernel may have a sum of all bytes of the packet
