@@ -21,8 +21,8 @@ import (
 
 const servedPort = 80
 
-// serve has a task answer each datagram, and each line of a connection, with its name and the client that it sees. After
-// the line "echo" it sends everything back. After "wait" it answers again when the test sends to greet.
+// serve has a task answer each datagram, and each line of a connection, with its name and the client that it sees.
+// After the line "echo" it sends everything back. After "wait" it answers again when the test sends to greet.
 func (n node) serve(task string) {
 	var l net.Listener
 	var p net.PacketConn
@@ -168,8 +168,8 @@ func (n node) ask(protocol string, from, to netip.AddrPort) answer {
 	return a
 }
 
-// watch counts the packets of clients that reach the host's packet filter, and the answers that leave it, from now on. A
-// rule that only counts is no reason to leave a connection to the kernel.
+// watch counts the packets of clients that reach the host's packet filter, and the answers that leave it, from now on.
+// A rule that only counts is no reason to leave a connection to the kernel.
 func (n node) watch(port uint16) (packets func() int) {
 	n.Helper()
 	n.changeRules(`nft 'table inet watch; delete table inet watch; table inet watch { counter seen {}

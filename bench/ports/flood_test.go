@@ -19,8 +19,8 @@ import (
 	"shoal/overlay/netns"
 )
 
-// TestLabFlood sends SYNs from addresses that never answer. Their entries are the first that a full table forgets, so open
-// connections go on, and new ones are made.
+// TestLabFlood sends SYNs from addresses that never answer. Their entries are the first that a full table forgets, so
+// open connections go on, and new ones are made.
 func TestLabFlood(t *testing.T) {
 	const port, syns = 8080, 1500
 	n := newNode(t)
@@ -40,12 +40,14 @@ func TestLabFlood(t *testing.T) {
 	n.run("entries", func(n node) {
 		flood(n, 1)
 		for _, namespace := range []string{"", n.mesh()} {
-			entries := strings.Split(strings.TrimSpace(n.sh(namespace, "conntrack -L -s 203.0.113.1 2>/dev/null")), "\n")
+			entries := strings.Split(strings.TrimSpace(n.sh(namespace, "conntrack -L -s 203.0.113.1 2>/dev/null")),
+				"\n")
 			if len(entries) < syns/2 {
 				n.Fatalf("namespace %q has %d entries", namespace, len(entries))
 			}
 			for _, entry := range entries {
-				if seconds, _ := strconv.Atoi(strings.Fields(entry)[2]); seconds > 60 || strings.Contains(entry, "ASSURED") {
+				if seconds, _ := strconv.Atoi(strings.Fields(entry)[2]); seconds > 60 || strings.Contains(entry,
+					"ASSURED") {
 					n.Fatalf("namespace %q has %s", namespace, entry)
 				}
 			}
@@ -73,7 +75,8 @@ func sendSYNs(from byte, count uint16, to netip.AddrPort) error {
 	defer unix.Close(fd)
 	for i := range count {
 		// The kernel fills in the length and the checksum of the IP header.
-		p := append([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, 64, unix.IPPROTO_TCP, 0, 0, 203, 0, 113, from}, to.Addr().AsSlice()...)
+		p := append([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, 64, unix.IPPROTO_TCP, 0, 0, 203, 0, 113, from},
+			to.Addr().AsSlice()...)
 		p = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(p, 1024+i), to.Port())
 		p = append(p, 0, 0, 0, 1, 0, 0, 0, 0, 5<<4, 2, 0xff, 0xff, 0, 0, 0, 0)
 		sum := uint32(unix.IPPROTO_TCP + 20)
@@ -102,7 +105,7 @@ func BenchmarkNewConnections(b *testing.B) {
 		for who, rule := range map[string]string{"programs": "true", "kernel": marks} {
 			b.Run(fmt.Sprintf("clients=%d/ports=%d/decided=%s", size.clients, size.ports, who), func(b *testing.B) {
 				n.changeRules("%s", rule)
-				defer n.changeRules("nft 'table inet marks; delete table inet marks'; conntrack -F 2>/dev/null")
+				defer n.changeRules("nft 'table inet x; delete table inet x'; conntrack -F 2>/dev/null")
 				defer n.sh(n.mesh(), "conntrack -F 2>/dev/null")
 				i, began := 0, time.Now()
 				n.must(netns.Do(n.lan, func() (err error) {

@@ -22,11 +22,10 @@ func TestLabHandOver(t *testing.T) {
 	const port = 8080
 	n := newNode(t)
 	n.publish(all, nil, port)
-	const logs = "nft 'table inet logs { chain c { type filter hook forward priority 0; ip ttl 1 log; ip6 hoplimit 1 log; }; }'"
 	for name, event := range map[string]func(n node, open []client) (undo func()){
 		"a rule is added": func(n node, _ []client) func() {
-			n.changeRules(logs)
-			return func() { n.changeRules("nft delete table inet logs") }
+			n.changeRules("%s", nftChain("inet", forward, "ip ttl 1 log; ip6 hoplimit 1 log"))
+			return func() { n.changeRules("nft delete table inet x") }
 		},
 		"a rule for these clients is added": func(n node, _ []client) func() {
 			n.changeRules("%s", nftChain("inet", forward, "ip saddr 198.18.0.0/15 meta mark set 0; "+
@@ -50,7 +49,8 @@ func TestLabHandOver(t *testing.T) {
 			n.must(fastpath.Remove(n.fastPath()))
 			return n.start
 		},
-		"the daemon is killed, and connections that have lasted lose their programs": func(n node, open []client) func() {
+		"the daemon is killed, and connections that have lasted lose their programs": func(n node,
+			open []client) func() {
 			n.stop()
 			for _, c := range open {
 				n.must(c.Conn.(*net.TCPConn).SetKeepAliveConfig(
@@ -138,8 +138,8 @@ func (n node) damage() {
 	}
 }
 
-// TestLabLease: a rule that is added while no daemon runs holds for new connections: at once after the daemon has stopped,
-// and some seconds after it was killed.
+// TestLabLease: a rule that is added while no daemon runs holds for new connections: at once after the daemon has
+// stopped, and some seconds after it was killed.
 func TestLabLease(t *testing.T) {
 	const port = 8080
 	n := newNode(t)

@@ -168,7 +168,8 @@ func (n node) wire() {
 	n.sh("", "ip link add up0 type veth peer name h1 netns %s", n.lan)
 	n.sh(n.h2, "ip link add up0 type veth peer name h2 netns %s", n.lan)
 	n.sh(n.lan, `ip link add br0 type bridge; for l in h1 h2; do ip link set $l master br0 up; done
-		ip link set lo up; ip link set br0 up; ip addr add 192.0.2.9/24 dev br0; ip addr add 2001:db8::9/64 dev br0 nodad
+		ip link set lo up; ip link set br0 up
+		ip addr add 192.0.2.9/24 dev br0; ip addr add 2001:db8::9/64 dev br0 nodad
 		ip route add local 198.18.0.0/15 dev lo; ip route add local 2001:db8:1::/48 dev lo
 		sysctl -qw net.ipv6.ip_nonlocal_bind=1 net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
 		sysctl -qew net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0`)
@@ -276,7 +277,8 @@ func (s *state) task(name string) *api.Task {
 	t := &api.Task{ServiceName: name}
 	t.ID, t.ServiceID, t.Slot, t.NodeID = name, name, 1, s.self(homes[name]).ID
 	addrs := addrsOf(name)
-	a := swarm.NetworkAttachment{Addresses: []netip.Prefix{netip.PrefixFrom(addrs[0], 24), netip.PrefixFrom(addrs[1], 64)}}
+	a := swarm.NetworkAttachment{Addresses: []netip.Prefix{netip.PrefixFrom(addrs[0], 24), netip.PrefixFrom(addrs[1],
+		64)}}
 	a.Network.ID, a.Network.Spec = s.ingress.ID, s.ingress.Spec
 	t.NetworksAttachments = []swarm.NetworkAttachment{a}
 	return t
@@ -292,7 +294,8 @@ func (n node) setTask(name, service string, state endpoint.State) {
 		return
 	}
 	n.seq++
-	n.table.Merge(endpoint.Delta{Records: []endpoint.Record{{Owner: home.ID, Key: name, Seq: n.seq, Epoch: 1, Value: v}}})
+	n.table.Merge(endpoint.Delta{Records: []endpoint.Record{{Owner: home.ID, Key: name, Seq: n.seq, Epoch: 1,
+		Value: v}}})
 }
 
 // service is the id of the only service.

@@ -50,8 +50,8 @@ func TestLabConnections(t *testing.T) {
 	})
 }
 
-// pastFilter: no packet of a short connection reaches the host's stack, the task sees the client, and connection tracking
-// knows the connection and its end.
+// pastFilter: no packet of a short connection reaches the host's stack, the task sees the client, and connection
+// tracking knows the connection and its end.
 func pastFilter(n node, six bool) {
 	const port, times = 8080, 5
 	for _, task := range []string{"near", "far"} {
@@ -133,7 +133,7 @@ func (n node) echo(c client, size int) {
 }
 
 // marks is a rule for which the kernel decides about all new connections.
-const marks = "nft 'table inet marks { chain c { type filter hook forward priority 0; ct state new meta mark set 0; }; }'"
+var marks = nftChain("inet", forward, "ct state new meta mark set 0")
 
 // hashes: a client gets the same task from the programs as from the balancer.
 func hashes(n node, six bool) {
@@ -148,16 +148,17 @@ func hashes(n node, six bool) {
 		if seen := packets(); seen > 0 || len(slices.Compact(slices.Sorted(maps.Values(chosen)))) < 2 {
 			n.Errorf("%s: the packet filter saw %d packets, and the programs chose %v", algorithm, seen, chosen)
 		}
-		n.changeRules(marks)
+		n.changeRules("%s", marks)
 		for from, want := range chosen {
 			if got := n.ask("tcp", from, at(six, port)).task; got != want {
-				n.Errorf("%s: %s gets %s from the programs, and %s from the balancer", algorithm, from.Addr(), want, got)
+				n.Errorf("%s: %s gets %s from the programs, and %s from the balancer", algorithm, from.Addr(), want,
+					got)
 			}
 		}
 		if packets() == 0 {
 			n.Errorf("%s: the balancer has not chosen", algorithm)
 		}
-		n.changeRules("nft delete table inet marks")
+		n.changeRules("nft delete table inet x")
 	}
 }
 
@@ -232,7 +233,8 @@ func chosenAddresses(n node, six bool) {
 	if seen := packets(); seen > 0 {
 		n.Errorf("the packet filter saw %d packets", seen)
 	}
-	if a, err := askOnce(n.lan, "tcp", newClient(six), at(six, port), patient()); !errors.Is(err, syscall.ECONNREFUSED) {
+	if a, err := askOnce(n.lan, "tcp", newClient(six), at(six, port), patient()); !errors.Is(err,
+		syscall.ECONNREFUSED) {
 		n.Errorf("at another address: %v, %v", a, err)
 	}
 	n.publish([]string{"near"}, nil, port)
@@ -291,7 +293,8 @@ func taskGoes(n node, six bool) {
 		n.Errorf("the connection to the task that is gone: %v, %v", a, err)
 	}
 	n.publish(nil, nil, port)
-	if a, err := askOnce(n.lan, "tcp", newClient(six), at(six, port), patient()); !errors.Is(err, syscall.ECONNREFUSED) {
+	if a, err := askOnce(n.lan, "tcp", newClient(six), at(six, port), patient()); !errors.Is(err,
+		syscall.ECONNREFUSED) {
 		n.Errorf("without tasks: %v, %v", a, err)
 	}
 }
@@ -306,10 +309,12 @@ func smallMTU(n node, six bool) {
 	n.must(netns.Create(home))
 	defer func() { n.sh(n.lan, "ip link del home"); n.must(netns.Delete(home)) }()
 	n.sh(n.lan, `ip link add home type veth peer name eth0 netns %[1]s; sysctl -qw net.ipv6.conf.home.accept_dad=0
-		ip link set home up; ip addr add %[2]s9/%[3]d dev home; ip route add %[2]s7 dev home mtu lock 1300`, home, net, bits)
+		ip link set home up; ip addr add %[2]s9/%[3]d dev home
+		ip route add %[2]s7 dev home mtu lock 1300`, home, net, bits)
 	n.sh(home, `sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set eth0 up
 		for i in 7 8; do ip addr add %[1]s$i/%[2]d dev eth0; done; ip route add default via %[1]s9`, net, bits)
-	n.sh("", "ip route add %s8 via %s mtu lock 1300", net, map[bool]string{false: "192.0.2.9", true: "2001:db8::9"}[six])
+	n.sh("", "ip route add %s8 via %s mtu lock 1300", net, map[bool]string{false: "192.0.2.9",
+		true: "2001:db8::9"}[six])
 	for _, last := range []string{"7", "8"} {
 		c, err := dial(home, "tcp", netip.AddrPortFrom(netip.MustParseAddr(net+last), 0), at(six, port), patient())
 		n.must(err)

@@ -38,12 +38,14 @@ const (
 const (
 	dockerd = `for t in %[1]s; do $t -P FORWARD DROP; $t -N DOCKER-USER; $t -N DOCKER; $t -t nat -N DOCKER
 		$t -A FORWARD -j DOCKER-USER; $t -A FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
-		$t -A FORWARD -o docker0 -j DOCKER; $t -A FORWARD -i docker0 -j ACCEPT; $t -A DOCKER ! -i docker0 -o docker0 -j DROP
+		$t -A FORWARD -o docker0 -j DOCKER; $t -A FORWARD -i docker0 -j ACCEPT
+		$t -A DOCKER ! -i docker0 -o docker0 -j DROP
 		$t -t nat -A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER
 		$t -t nat -A DOCKER ! -i docker0 -p tcp --dport 5432 -j DNAT --to-destination 172.17.0.2:5432
 		$t -t nat -A POSTROUTING -s 172.17.0.0/16 ! -o docker0 -j MASQUERADE
 		$t -t raw -A PREROUTING -d 172.17.0.2 ! -i docker0 -j DROP; done`
-	ufw = `t=iptables-nft; $t -P FORWARD DROP; for c in before after-logging; do $t -N ufw-$c; $t -A FORWARD -j ufw-$c; done
+	ufw = `t=iptables-nft; $t -P FORWARD DROP
+		for c in before after-logging; do $t -N ufw-$c; $t -A FORWARD -j ufw-$c; done
 		$t -A ufw-before -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT; $t -A ufw-before -p icmp -j ACCEPT
 		$t -A ufw-after-logging -m limit --limit 3/min -j LOG`
 	firewalld = `nft 'table inet firewalld {
@@ -114,7 +116,8 @@ func TestLabRules(t *testing.T) {
 			"oifname != up0 accept; udp dport 4789 accept"), [2]outcome{dropped, dropped}, "could match answers"},
 		{"a link drops a port", nftChain("netdev", "filter hook ingress device up0 priority 0", "tcp dport 8080 drop"),
 			[2]outcome{dropped, byPrograms}, "8080/tcp: rule"},
-		{"the user's chain drops a port", "nft add rule inet shoal_nat user meta l4proto tcp ct original proto-dst 8080 drop",
+		{"the user's chain drops a port",
+			"nft add rule inet shoal_nat user meta l4proto tcp ct original proto-dst 8080 drop",
 			[2]outcome{dropped, byPrograms}, "chain user"},
 		{"dockerd with iptables-legacy, which also translates a port", fmt.Sprintf(dockerd, "iptables-legacy") +
 			"; $t -t nat -I PREROUTING -p tcp --dport 8080 -m statistic --mode nth --every 9 --packet 8 -j REDIRECT",
@@ -133,7 +136,8 @@ func TestLabRules(t *testing.T) {
 			n.changeRules("%s", row.commands)
 			got := [2]outcome{n.outcomeOf(8080), n.outcomeOf(8081)}
 			touched := n.syncer.Touched()
-			said := strings.Join(slices.Concat(touched.Ports, touched.Clients, touched.NewPorts, touched.NewClients), "\n")
+			said := strings.Join(slices.Concat(touched.Ports, touched.Clients, touched.NewPorts, touched.NewClients),
+				"\n")
 			if n.Logf("expected %v, seen %v", row.want, got); got != row.want {
 				n.Fail()
 			}
@@ -144,8 +148,8 @@ func TestLabRules(t *testing.T) {
 	}
 }
 
-// outcomeOf makes a connection with twenty questions, and tells by the packets that the host's stack has seen who carried
-// it.
+// outcomeOf makes a connection with twenty questions, and tells by the packets that the host's stack has seen who
+// carried it.
 func (n node) outcomeOf(port uint16) outcome {
 	const questions = 20
 	packets := n.watch(port)

@@ -80,9 +80,9 @@ func Renew(ctx context.Context, client *rpc.Client, managers []string, roots []b
 	return ca.NewCredentials(key, []byte(out.Cert), roots)
 }
 
-// Enrol asks the leader to bring this manager one step closer to being a Raft voter. addr is the address at which
-// other managers reach it, last the last index of its log.
-func Enrol(ctx context.Context, client *rpc.Client, managers []string, addr string, last uint64) error {
+// AskToBeVoter asks the leader to bring this manager one step closer to being a Raft voter. addr is the address at
+// which other managers reach it, last the last index of its log.
+func AskToBeVoter(ctx context.Context, client *rpc.Client, managers []string, addr string, last uint64) error {
 	return askLeader(ctx, client, managers, voterPath, voterRequest{addr, &last}, nil)
 }
 

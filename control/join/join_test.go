@@ -162,21 +162,22 @@ func TestJoinRenewVote(t *testing.T) {
 	workerClient, managerClient := rpc.NewClient(ca.NewSource(worker), nil), rpc.NewClient(ca.NewSource(manager), nil)
 	defer workerClient.Close()
 	defer managerClient.Close()
-	if err := Enrol(ctx, workerClient, []string{follower}, "10.0.0.2:2377", 7); api.KindOf(err) != api.Forbidden {
+	if err := AskToBeVoter(ctx, workerClient, []string{follower}, "10.0.0.2:2377",
+		7); api.KindOf(err) != api.Forbidden {
 		t.Errorf("a worker votes: %v", err)
 	}
 	for _, bad := range []string{"", "x", ":1", "h:99999"} {
-		if err := Enrol(ctx, managerClient, []string{c.leader}, bad, 7); api.KindOf(err) != api.Invalid {
+		if err := AskToBeVoter(ctx, managerClient, []string{c.leader}, bad, 7); api.KindOf(err) != api.Invalid {
 			t.Errorf("address %q: %v", bad, err)
 		}
 	}
-	if err := Enrol(ctx, managerClient, []string{follower}, "10.0.0.3:2377", 7); err != nil ||
+	if err := AskToBeVoter(ctx, managerClient, []string{follower}, "10.0.0.3:2377", 7); err != nil ||
 		c.voters[manager.Identity.NodeID] != "10.0.0.3:2377" {
 		t.Errorf("voters %v, %v", c.voters, err)
 	}
 
 	c.voters, c.strangers = map[string]string{}, 2
-	if err := Enrol(ctx, managerClient, []string{follower, c.leader}, "10.0.0.3:2377", 7); err != nil ||
+	if err := AskToBeVoter(ctx, managerClient, []string{follower, c.leader}, "10.0.0.3:2377", 7); err != nil ||
 		len(c.voters) != 1 {
 		t.Errorf("at managers that lag behind: %v, %v", c.voters, err)
 	}

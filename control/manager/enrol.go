@@ -87,7 +87,7 @@ func (m *Manager) askForVote(ctx context.Context) {
 		if m.raft.LastIndex() == 0 {
 			m.joinGroup(limited)
 		}
-		if err := join.Enrol(limited, m.client, m.cfg.Node.Managers(), m.cfg.Advertise,
+		if err := join.AskToBeVoter(limited, m.client, m.cfg.Node.Managers(), m.cfg.Advertise,
 			m.raft.LastIndex()); err != nil {
 			m.cfg.Logger.Debug("the managers do not count on this one yet", "error", err)
 		}

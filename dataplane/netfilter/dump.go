@@ -126,8 +126,8 @@ func parseExpr(family byte, ad *netlink.AttributeDecoder) (name string, out expr
 	return name, out
 }
 
-// parseCt parses an expression that reads or sets something of a tracked flow. The library fails at its direction, which
-// is one byte, and does not notice that it sets.
+// parseCt parses an expression that reads or sets something of a tracked flow. The library fails at its direction,
+// which is one byte, and does not notice that it sets.
 func parseCt(data []byte) expr.Any {
 	e := &expr.Ct{}
 	whole := attributes(data, func(kind uint16, value []byte) {

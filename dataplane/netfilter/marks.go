@@ -35,8 +35,8 @@ const (
 	MarkClosedByClient = 1 << 28
 	MarkClosedByServer = 1 << 29
 
-	// overlay/fastpath also uses bits 27 and 30 there, for flows of which its programs carry one direction or both. Where
-	// it has set bit 31 (N), the low bits have the number of the host's address that the client connected to.
+	// overlay/fastpath also uses bits 27 and 30 there, for flows of which its programs carry one direction or both.
+	// Where it has set bit 31 (N), the low bits have the number of the host's address that the client connected to.
 
 	// MarkReply marks what is answered through the neighbour that it came from. The bits outside MarkReplyMask are the
 	// neighbour's number: the last two bytes of its hardware address.

@@ -96,8 +96,8 @@ type Rule struct {
 	Action Action      `json:",omitempty"`
 	Target string      `json:",omitempty"`
 	Logs   bool        `json:",omitempty"`
-	// Effect names what else the rule does to a packet or its connection, such as "mark" or "DNAT". It is "" if the rule
-	// does nothing else, or only counts.
+	// Effect names what else the rule does to a packet or its connection, such as "mark" or "DNAT". It is "" if the
+	// rule does nothing else, or only counts.
 	Effect string `json:",omitempty"`
 	// Opaque is set if something decides that this model does not follow: a program in user space, or a map of verdicts
 	// that changes.

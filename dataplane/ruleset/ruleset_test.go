@@ -311,8 +311,8 @@ func TestTouches(t *testing.T) {
 	}
 }
 
-// TestInterestsFindWhatDrops: if a rule or a policy drops one packet, Interests finds something for all of that kind, and
-// not only for other addresses.
+// TestInterestsFindWhatDrops: if a rule or a policy drops one packet, Interests finds something for all of that kind,
+// and not only for other addresses.
 func TestInterestsFindWhatDrops(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		addr := rapid.Custom(func(t *rapid.T) []byte {
@@ -336,7 +336,8 @@ func TestInterestsFindWhatDrops(t *testing.T) {
 		source, _ := netip.AddrFromSlice(addr.Draw(t, "source"))
 		stop, dropped := Drops(chains, Forward, Packet{Family: {IPv4}, Source: source.AsSlice()})
 		found := slices.ContainsFunc(Interests(chains, Forward, Packet{Family: {IPv4}}, Source), func(i Interest) bool {
-			return i.Within == nil || slices.ContainsFunc(i.Within, func(p netip.Prefix) bool { return p.Contains(source) })
+			return i.Within == nil || slices.ContainsFunc(i.Within,
+				func(p netip.Prefix) bool { return p.Contains(source) })
 		})
 		if dropped && !found {
 			t.Fatalf("%s drops %s", stop, source)

@@ -5,8 +5,8 @@
 // backend's own address: nothing translates or tracks them. socklb.c has the programs.
 //
 // This works only for sockets of TCP and UDP that are in the namespace that balances (lb.Desired.FromSockets). A table
-// of nftables leads pings, SCTP and raw packets to one backend. For namespaces that forward, lb.Selector chooses another
-// driver.
+// of nftables leads pings, SCTP and raw packets to one backend. For namespaces that forward, lb.Selector chooses
+// another driver.
 //
 // The programs and their tables are pinned in a file system of the driver's own, so they go on while no process of
 // Shoal runs. Each driver has programs and tables of its own, which take only the namespaces that it was given. So the

@@ -61,7 +61,8 @@ func meshBalancer(out plan.Output) lb.Desired {
 		if n.Balancer == nil {
 			continue
 		}
-		if at := slices.IndexFunc(out.Balancers, func(d lb.Desired) bool { return d.Namespace == n.Namespace }); at >= 0 {
+		if at := slices.IndexFunc(out.Balancers,
+			func(d lb.Desired) bool { return d.Namespace == n.Namespace }); at >= 0 {
 			return out.Balancers[at]
 		}
 	}
@@ -115,7 +116,8 @@ func (s *Syncer) balanceMesh(d lb.Desired) {
 		return
 	}
 	services := d.Services
-	if lb.DriverFor(s.cfg.Balancer, d).Traits().OwnsFlows || lb.DriverIn(s.cfg.Balancer, d.Namespace).Traits().OwnsFlows {
+	if lb.DriverFor(s.cfg.Balancer, d).Traits().OwnsFlows || lb.DriverIn(s.cfg.Balancer,
+		d.Namespace).Traits().OwnsFlows {
 		services = nil // it would not know of the programs' connections
 	}
 	var last frontends

@@ -212,6 +212,7 @@ func (c *compiler) balanced(s *api.Service, at lb.Frontend, networkID string, po
 	p, endpoints := c.policy(s), c.endpoints[serviceOnNetwork{s.ID, networkID}]
 	out := &lb.Service{Frontend: at, Name: s.Spec.Name, Algorithm: lb.Algorithm(p.Algorithm), Sticky: p.Sticky}
 	near := c.prefersLocal(p, endpoints)
+	out.Backends = slices.Grow(out.Backends, len(endpoints))
 	for _, r := range endpoints {
 		if addr := r.addrLike(at.Addr); addr.IsValid() {
 			out.Backends = append(out.Backends, lb.Backend{Addr: addr, Port: port, Weight: c.weight(p, r.Owner),

@@ -46,7 +46,8 @@ func portBounds(chains []ruleset.Chain) []int {
 	for _, c := range chains {
 		for _, rule := range c.Rules {
 			for _, when := range rule.If {
-				if when.Field != ruleset.SourcePort && when.Field != ruleset.DestPort && when.Field != ruleset.EntryPort {
+				if when.Field != ruleset.SourcePort && when.Field != ruleset.DestPort &&
+					when.Field != ruleset.EntryPort {
 					continue
 				}
 				if when.Mask != nil || slices.ContainsFunc(when.In, isPartial) {

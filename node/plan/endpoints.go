@@ -5,6 +5,7 @@ import (
 	"iter"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"shoal/overlay/endpoint"
 )
@@ -215,8 +216,9 @@ func markDraining(list []endpointAt) {
 }
 
 func compareRecords(a, b *endpoint.Record) int {
-	if order := cmp.Compare(a.Value.ServiceName, b.Value.ServiceName); order != 0 {
+	order := cmp.Or(strings.Compare(a.Value.ServiceName, b.Value.ServiceName), cmp.Compare(a.Value.Slot, b.Value.Slot))
+	if order != 0 {
 		return order
 	}
-	return cmp.Or(cmp.Compare(a.Value.Slot, b.Value.Slot), cmp.Compare(a.Owner, b.Owner), cmp.Compare(a.Key, b.Key))
+	return cmp.Or(strings.Compare(a.Owner, b.Owner), strings.Compare(a.Key, b.Key))
 }

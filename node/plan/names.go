@@ -22,7 +22,9 @@ func (c *compiler) serviceNames(s *api.Service, aliases []string, networkID stri
 	}
 	// Members of a cluster may have to find each other before any of them is healthy, or listens.
 	at := serviceOnNetwork{s.ID, networkID}
-	for _, r := range slices.Concat(c.endpoints[at], c.starting[at]) {
+	tasks := append(slices.Clip(c.endpoints[at]), c.starting[at]...)
+	out.Tasks = slices.Grow(out.Tasks, len(tasks))
+	for _, r := range tasks {
 		out.Tasks = append(out.Tasks, zone.Task{
 			Name: r.Value.TaskName, FullName: r.Value.TaskName + "." + r.Key,
 			ContainerID: r.Value.ContainerID, Hostname: r.Value.Hostname, Addrs: r.attachment.Addrs,

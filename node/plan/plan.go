@@ -136,8 +136,9 @@ func newCompiler(in Input) *compiler {
 		in: in, networks: map[string]*api.Network{}, nodes: map[string]*api.Node{}, policies: map[string]api.Policy{},
 		services: map[string]*api.Service{}, aliases: map[serviceOnNetwork][]string{}, deadNodes: map[string]bool{},
 		numbers: map[string]uint32{}, claims: make(map[addressOnNetwork]claim, len(in.Records)),
-		endpoints: map[serviceOnNetwork][]endpointAt{}, starting: map[serviceOnNetwork][]endpointAt{},
-		partners: map[string]int{}, lists: map[string]*networkLists{},
+		endpoints: make(map[serviceOnNetwork][]endpointAt, len(in.Services)),
+		starting:  map[serviceOnNetwork][]endpointAt{},
+		partners:  map[string]int{}, lists: map[string]*networkLists{},
 	}
 	c.in.Records = nil
 	for _, n := range in.Networks {

@@ -28,6 +28,7 @@ func (p *Planner) Compile(in Input) Output {
 	c := newCompiler(in)
 	u := newUpdate(c)
 	for _, change := range u.changes {
+		change.services = make(map[string]bool, len(c.services))
 		for id := range c.services {
 			change.services[id] = true
 		}
@@ -192,7 +193,8 @@ func (u *update) compilePeers(l *networkLists, changes []peerChange) {
 	slices.SortFunc(changes, func(a, b peerChange) int {
 		return cmp.Or(vxlan.ComparePeers(a.Peer, b.Peer), cmp.Compare(a.number, b.number))
 	})
-	var gone, come []*vxlan.Peer
+	var gone []*vxlan.Peer
+	come := make([]*vxlan.Peer, 0, len(changes))
 	for i, c := range changes {
 		switch {
 		case i+1 < len(changes) && vxlan.ComparePeers(c.Peer, changes[i+1].Peer) == 0:

@@ -40,7 +40,8 @@ type interest struct {
 func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 	u := Untouched{Mesh: fastpath.Mesh{ClientLinks: r.ClientLinks, Addrs: r.ClientAddrs, HashSeed: lb.HashSeed}}
 	bounds, known := portBounds(r.Chains), map[hostfirewall.PortMapping][2]string{}
-	kernelPorts, clients, newClients := map[fastpath.ClientPort]bool{}, map[netip.Prefix]string{}, map[netip.Prefix]string{}
+	kernelPorts, clients, newClients := map[fastpath.ClientPort]bool{}, map[netip.Prefix]string{},
+		map[netip.Prefix]string{}
 	rulesFor := func(m hostfirewall.PortMapping) (open, first string) {
 		like := hostfirewall.PortMapping{Protocol: m.Protocol, Port: likePort(bounds, m.Port),
 			To: netip.AddrPortFrom(m.To.Addr(), likePort(bounds, m.To.Port()))}
@@ -145,8 +146,8 @@ func widest(rules map[netip.Prefix]string) (prefixes []netip.Prefix, texts []str
 	return prefixes, texts
 }
 
-// interestsIn looks through the rules for the connections that a mapping leads to a link: open ones, and new ones unless
-// the open ones have a rule.
+// interestsIn looks through the rules for the connections that a mapping leads to a link: open ones, and new ones
+// unless the open ones have a rule.
 func (r HostRules) interestsIn(m hostfirewall.PortMapping, to string, bounds []int) (open, first interest) {
 	open = r.interestIn(bounds, false, func(clientPort []byte) []passage {
 		return r.passages(m, to, clientPort, ruleset.StateEstablished)

@@ -26,8 +26,8 @@ type Frontend struct {
 	Hashed bool
 }
 
-// These bound the frontends, and the slots of all of them together. The kernel decides for those that are left. The maps
-// have twice the room, because entries are added before others are removed.
+// These bound the frontends, and the slots of all of them together. The kernel decides for those that are left. The
+// maps have twice the room, because entries are added before others are removed.
 const frontendsMax, slotsMax = 1 << 13, 1 << 16
 
 // balancer is the content of the maps that Balance writes, without the turns that the programs count.

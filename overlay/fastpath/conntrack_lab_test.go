@@ -3,9 +3,12 @@
 package fastpath
 
 import (
+	"errors"
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/cilium/ebpf"
 
 	"shoal/bench/need"
 	"shoal/overlay/bpffs"
@@ -29,7 +32,10 @@ func TestLabConntrack(t *testing.T) {
 	defer k.Close()
 	for _, name := range []string{fromTask, fromBridge, toTask, fromWire, toWire} {
 		if _, err := k.load(settings{program: name, mesh: anyMesh}); err != nil {
-			t.Errorf("%s: %+v", name, err)
+			t.Errorf("%s: %v", name, err)
+			if refused, ok := errors.AsType[*ebpf.VerifierError](err); ok {
+				t.Logf("%-60v", refused) // the last lines of its log
+			}
 		}
 	}
 }

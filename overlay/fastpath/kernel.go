@@ -412,7 +412,8 @@ func (k *Kernel) list(namespace string) map[string]int {
 	return out
 }
 
-// Close releases what the process holds. The programs go on, but leave new connections to published ports to the kernel.
+// Close releases what the process holds. The programs go on, but leave new connections to published ports to the
+// kernel.
 func (k *Kernel) Close() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -27,8 +27,8 @@ type Mesh struct {
 	Ports []Port
 	// KernelPorts has ports of clients. The kernel handles their packets, whatever the published port.
 	KernelPorts []ClientPort
-	// KernelClients has the clients whose connections the kernel carries, and KernelOpens those whose new connections it
-	// decides about. If a list has more than 4,096 entries, the kernel carries all.
+	// KernelClients has the clients whose connections the kernel carries, and KernelOpens those whose new connections
+	// it decides about. If a list has more than 4,096 entries, the kernel carries all.
 	KernelClients, KernelOpens []netip.Prefix
 	// HashSeed is that with which the balancer hashes the address of a client.
 	HashSeed uint32

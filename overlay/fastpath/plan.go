@@ -33,8 +33,8 @@ type hook struct {
 	network   *vxlan.Network // whose settings the program has. nil for the host's own links
 }
 
-// relays reports whether other programs depend on this one: it takes frames at a network's shortcut, or the answers that
-// reach the balancer.
+// relays reports whether other programs depend on this one: it takes frames at a network's shortcut, or the answers
+// that reach the balancer.
 func (h hook) relays() bool {
 	return h.program == toWire || h.program == toTask || h.program == fromBridge
 }

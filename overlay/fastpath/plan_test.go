@@ -155,13 +155,14 @@ func TestChangedPeersFollowsPlan(t *testing.T) {
 	})
 }
 
-// TestLeavesConnections: the kernel gets the programs' connections before a change with which it has to carry one, and not
-// for others.
+// TestLeavesConnections: the kernel gets the programs' connections before a change with which it has to carry one, and
+// not for others.
 func TestLeavesConnections(t *testing.T) {
 	n := vxlan.Network{VNI: 4096, Balancer: &vxlan.Balancer{MAC: "02:42:a9:fe:40:01"}}
 	with := func(change func(*Mesh)) tables {
 		m := Mesh{Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, KernelPorts: []ClientPort{{6, 22}},
-			Ports: []Port{{6, netip.MustParseAddrPort("0.0.0.0:80"), true}, {6, netip.MustParseAddrPort("[::]:80"), true}}}
+			Ports: []Port{{6, netip.MustParseAddrPort("0.0.0.0:80"), true}, {6, netip.MustParseAddrPort("[::]:80"),
+				true}}}
 		change(&m)
 		t := newTables()
 		t.addMesh(n, 3, m)
@@ -171,9 +172,10 @@ func TestLeavesConnections(t *testing.T) {
 		change func(*Mesh)
 		leaves bool
 	}{
-		"nothing":                   {func(*Mesh) {}, false},
-		"a port less":               {func(m *Mesh) { m.Ports = m.Ports[:1] }, true},
-		"a port more":               {func(m *Mesh) { m.Ports = append(m.Ports, Port{17, m.Ports[0].At, true}) }, false},
+		"nothing":     {func(*Mesh) {}, false},
+		"a port less": {func(m *Mesh) { m.Ports = m.Ports[:1] }, true},
+		"a port more": {func(m *Mesh) { m.Ports = append(m.Ports, Port{17, m.Ports[0].At, true}) },
+			false},
 		"the kernel decides":        {func(m *Mesh) { m.Ports[0].New = false }, false},
 		"an address less":           {func(m *Mesh) { m.Addrs = nil }, true},
 		"a port of clients more":    {func(m *Mesh) { m.KernelPorts = append(m.KernelPorts, ClientPort{6, 23}) }, true},

@@ -22,6 +22,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 
 	"shoal/overlay/wireguard"
 )
@@ -165,7 +166,7 @@ type SandboxRoute struct {
 
 // ComparePeers orders peers by their hardware address, and then by their first address.
 func ComparePeers(a, b *Peer) int {
-	if order := cmp.Compare(a.MAC, b.MAC); order != 0 || len(a.Addrs) == 0 || len(b.Addrs) == 0 {
+	if order := strings.Compare(a.MAC, b.MAC); order != 0 || len(a.Addrs) == 0 || len(b.Addrs) == 0 {
 		return cmp.Or(order, cmp.Compare(len(a.Addrs), len(b.Addrs)))
 	}
 	return a.Addrs[0].Compare(b.Addrs[0])

@@ -157,33 +157,29 @@ static __always_inline void read_flow(struct flow *f, const struct nf_conntrack_
 }
 
 // look_up returns the entry of a namespace that has the flow of a client's packets: as they arrive there (CLIENT), or as they
-// leave (SERVER), which is how the answers arrive. The caller must release it.
+// leave (SERVER), which is how the answers arrive. It clears forward if the entry has the flow in the other direction. The
+// caller must release the entry, and compare it with null only once: at a second comparison the verifier of Linux 6.1 takes
+// it for lost.
 static __always_inline struct nf_conn *look_up(struct __sk_buff *skb, __s32 namespace, __u8 proto, const struct flow *f,
-					       enum side from, bool six)
+					       enum side from, bool *forward, bool six)
 {
 	struct bpf_sock_tuple tuple;
 	struct bpf_ct_opts opts = {.netns_id = namespace, .l4proto = proto};
 	struct nf_conn *ct = bpf_skb_ct_lookup(skb, &tuple, to_tuple(&tuple, f, from == SERVER, six), &opts, sizeof(opts));
-	if (ct && opts.dir != from) {
-		bpf_ct_release(ct);
-		return 0;
-	}
+	*forward = opts.dir == from;
 	return ct;
 }
 
-// look_up_host returns the host's entry, unless something else takes part in it, or it has a mark for the host's routes or
-// rules. The caller must release it.
-static __always_inline struct nf_conn *look_up_host(struct __sk_buff *skb, const struct connection *c, bool six)
+// look_up_host is look_up for the host's entry of a connection.
+static __always_inline struct nf_conn *look_up_host(struct __sk_buff *skb, const struct connection *c, bool *forward, bool six)
 {
 	struct flow f;
 	between(&f, c, six);
-	struct nf_conn *host = look_up(skb, HOST, c->proto, &f, SERVER, six);
-	if (host && ((host->status & (TRANSLATED | SPECIAL)) != TRANSLATED || host->mark)) {
-		bpf_ct_release(host);
-		return 0;
-	}
-	return host;
+	return look_up(skb, HOST, c->proto, &f, SERVER, forward, six);
 }
+
+// is_plain reports whether netfilter translates an entry, and nothing else takes part in it.
+static __always_inline bool is_plain(struct nf_conn *ct) { return (ct->status & (TRANSLATED | SPECIAL)) == TRANSLATED; }
 
 // forget deletes the entry with a flow that arrives in a namespace, so that a new one does not collide with it. The kernel
 // deletes an entry that it finds expired.
@@ -191,10 +187,12 @@ static __always_inline void forget(struct __sk_buff *skb, __s32 namespace, __u8 
 {
 #pragma unroll
 	for (int i = 0; i < 2; i++) {
-		struct nf_conn *ct = look_up(skb, namespace, proto, f, CLIENT, six);
+		bool forward;
+		struct nf_conn *ct = look_up(skb, namespace, proto, f, CLIENT, &forward, six);
 		if (!ct)
 			return;
-		bpf_ct_change_timeout(ct, 0);
+		if (forward)
+			bpf_ct_change_timeout(ct, 0);
 		bpf_ct_release(ct);
 	}
 }
@@ -242,13 +240,17 @@ static __always_inline bool track(struct __sk_buff *skb, const struct connection
 // It returns the new mark. NUMBERED is missing there if the kernel must go on with the connection.
 static __always_inline __u32 take_over(struct __sk_buff *skb, struct nf_conn *ct, const struct connection *c, bool six)
 {
-	struct nf_conn *host = (ct->status & OPEN) == OPEN && has_lease() ? look_up_host(skb, c, six) : 0;
+	if ((ct->status & OPEN) != OPEN || !has_lease())
+		return 0;
+	bool forward;
+	struct nf_conn *host = look_up_host(skb, c, &forward, six);
 	if (!host)
 		return 0;
 	struct flow f;
 	read_flow(&f, &host->tuplehash[CLIENT].tuple, six);
+	bool plain = forward && is_plain(host) && !host->mark; // a mark is for the host's routes or rules
 	bpf_ct_release(host);
-	if (!same_address(&f.source, &c->outer.source) || f.source_port != c->outer.source_port ||
+	if (!plain || !same_address(&f.source, &c->outer.source) || f.source_port != c->outer.source_port ||
 	    f.dest_port != c->outer.dest_port || !is_own(&f.dest))
 		return 0;
 	__u32 mark = NUMBERED | number_of(&f.dest);
@@ -261,7 +263,7 @@ static __always_inline __u32 take_over(struct __sk_buff *skb, struct nf_conn *ct
 // handle its packets.
 static __always_inline bool read_connection(struct __sk_buff *skb, struct nf_conn *ct, struct connection *c, bool six)
 {
-	if ((ct->status & (TRANSLATED | SPECIAL)) != TRANSLATED)
+	if (!is_plain(ct))
 		return false;
 	struct flow answers;
 	read_flow(&answers, &ct->tuplehash[SERVER].tuple, six);
@@ -315,20 +317,24 @@ static __always_inline void keep_entry(struct nf_conn *ct, __u32 status, __u32 s
 static __always_inline bool keep(struct __sk_buff *skb, struct nf_conn *ct, const struct connection *c, __u32 status,
 				 __u32 seconds, bool six)
 {
-	struct nf_conn *host = look_up_host(skb, c, six);
-	if (!host) {
+	bool forward, kept = false;
+	struct nf_conn *host = look_up_host(skb, c, &forward, six);
+	if (host) {
+		kept = forward && is_plain(host) && !host->mark;
+		if (kept) {
+			keep_entry(host, status, seconds);
+			keep_entry(ct, status, seconds);
+		}
+		// Another processor may have seen the last end close meanwhile.
+		if (kept && c->proto == IPPROTO_TCP && closed_both(*(volatile __u32 *)&ct->mark) && seconds != closed_tcp) {
+			keep_entry(host, 0, closed_tcp);
+			keep_entry(ct, 0, closed_tcp);
+		}
+		bpf_ct_release(host);
+	}
+	if (!kept)
 		__sync_fetch_and_and(&ct->mark, ~NUMBERED);
-		return false;
-	}
-	keep_entry(host, status, seconds);
-	keep_entry(ct, status, seconds);
-	// Another processor may have seen the last end close meanwhile.
-	if (c->proto == IPPROTO_TCP && closed_both(*(volatile __u32 *)&ct->mark) && seconds != closed_tcp) {
-		keep_entry(host, 0, closed_tcp);
-		keep_entry(ct, 0, closed_tcp);
-	}
-	bpf_ct_release(host);
-	return true;
+	return kept;
 }
 
 // verdict is what becomes of a packet that has an entry.

@@ -115,12 +115,13 @@ static __always_inline bool find_connection(struct __sk_buff *skb, const struct 
 	struct flow middle;
 	c->outer = p->flow;
 	between(&middle, c, six);
-	struct nf_conn *ct = look_up(skb, mesh_namespace, p->proto, &middle, CLIENT, six);
+	bool forward;
+	struct nf_conn *ct = look_up(skb, mesh_namespace, p->proto, &middle, CLIENT, &forward, six);
 	if (ct) {
 		enum verdict verdict = LEAVE;
 		// A client may use one port towards two of the host's addresses. To the host's rules, datagrams are those of a
 		// new connection until one has been answered.
-		if (read_connection(skb, ct, c, six) && same_address(&c->outer.dest, &p->flow.dest) &&
+		if (forward && read_connection(skb, ct, c, six) && same_address(&c->outer.dest, &p->flow.dest) &&
 		    (p->proto == IPPROTO_TCP || ct->status & SEEN_REPLY || may_decide(p->proto, &p->flow, flags, six)))
 			verdict = follow(skb, ct, c, CLIENT, p->flags, find_task(t, &c->inner.dest, six), six);
 		bpf_ct_release(ct);
@@ -166,12 +167,13 @@ static __always_inline int answer(struct __sk_buff *skb, __u32 at, bool six)
 		return NEXT;
 	struct connection c = {.proto = p.proto};
 	reverse(&c.inner, &p.flow);
-	struct nf_conn *ct = look_up(skb, mesh_namespace, p.proto, &c.inner, SERVER, six);
+	bool forward;
+	struct nf_conn *ct = look_up(skb, mesh_namespace, p.proto, &c.inner, SERVER, &forward, six);
 	if (!ct)
 		return NEXT;
 	struct hop *hop = 0;
 	enum verdict verdict = LEAVE;
-	if (read_connection(skb, ct, &c, six) && passes(p.proto, &c.outer, six)) {
+	if (forward && read_connection(skb, ct, &c, six) && passes(p.proto, &c.outer, six)) {
 		hop = hop_to_client(skb, &c, six);
 		bool able = hop && leads_to_clients(hop->link) && fits(skb, at, hop->mtu, six);
 		verdict = follow(skb, ct, &c, SERVER, p.flags, able, six);
