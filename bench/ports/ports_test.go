@@ -278,7 +278,10 @@ func taskGoes(n node, six bool) {
 	const port = 8088
 	n.publish([]string{"far"}, nil, port)
 	c := n.open("tcp", newClient(six), at(six, port))
+	silent := newClient(six)
+	idle := n.open("tcp", silent, at(six, port))
 	n.say(c, "?")
+	n.say(idle, "?")
 	n.setTask("near", service, endpoint.Ready)
 	n.setTask("far", service, endpoint.Draining)
 	n.settle()
@@ -292,6 +295,13 @@ func taskGoes(n node, six bool) {
 	if a, err := c.ask("?"); !errors.Is(err, syscall.ECONNRESET) {
 		n.Errorf("the connection to the task that is gone: %v, %v", a, err)
 	}
+	n.must(idle.Close())
+	n.eventually("the host does not remember a connection for days that was cut and closed", func() error {
+		if flows := n.flowsFrom("", silent.Addr()); len(flows) > 0 && flows[0].Unseen {
+			return fmt.Errorf("%+v", flows)
+		}
+		return nil
+	})
 	n.publish(nil, nil, port)
 	if a, err := askOnce(n.lan, "tcp", newClient(six), at(six, port), patient()); !errors.Is(err,
 		syscall.ECONNREFUSED) {

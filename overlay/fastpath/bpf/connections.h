@@ -337,6 +337,19 @@ static __always_inline bool keep(struct __sk_buff *skb, struct nf_conn *ct, cons
 	return kept;
 }
 
+// forget_cut deletes the host's entry of a connection that the balancer has cut and its client closes, if it is UNSEEN. The
+// kernel would take the segment as invalid, and remember the connection for days.
+static __always_inline void forget_cut(struct __sk_buff *skb, const struct flow *f, bool six)
+{
+	bool forward;
+	struct nf_conn *host = look_up(skb, HOST, IPPROTO_TCP, f, CLIENT, &forward, six);
+	if (!host)
+		return;
+	if (forward && is_unseen(host, IPPROTO_TCP))
+		bpf_ct_change_timeout(host, 0);
+	bpf_ct_release(host);
+}
+
 // verdict is what becomes of a packet that has an entry.
 enum verdict {
 	LEAVE,  // to the kernel

@@ -129,6 +129,8 @@ static __always_inline bool find_connection(struct __sk_buff *skb, const struct 
 			return verdict == CARRY;
 		forget(skb, mesh_namespace, p->proto, &middle, six);
 		forget(skb, HOST, p->proto, &p->flow, six);
+	} else if (p->flags & (FIN | RST)) {
+		forget_cut(skb, &p->flow, six);
 	}
 	return decide(skb, p, flags, c, t, six);
 }
