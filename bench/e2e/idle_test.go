@@ -80,8 +80,8 @@ func (w *world) openWays(service string, port int, client swarm.Task, networkID 
 	w.must(err)
 	ctx, cancel := context.WithTimeout(w.Context(), labtest.Within(askPatience))
 	defer cancel()
-	c, err := netns.Dial(ctx, taskOrigin(service, client).namespace, "tcp", net.JoinHostPort(virtual(s, networkID),
-		"80"))
+	to := net.JoinHostPort(virtual(s, networkID), "80")
+	c, err := netns.Dial(ctx, taskOrigin(service, client).namespace, "tcp", to)
 	w.must(err)
 	open["the virtual IP"] = newCaller(c, "tcp")
 	return open

@@ -97,8 +97,8 @@ func (s *site) rawNorth(ipvs bool) {
 		host               func(last int) string
 	}{{rawClientLAN, rawVIPLAN, "", underlay}, {rawClientLAN6, rawVIPLAN6, "nodad", underlay6}} {
 		gate := f.host(rawHost)
-		s.ip("out", fmt.Sprintf("addr add %s dev eth0 %s\nroute add %s via %s src %[1]s\n", f.client, f.flags, f.vip,
-			gate))
+		s.ip("out", fmt.Sprintf("addr add %s dev eth0 %s\nroute add %s via %s src %[1]s\n",
+			f.client, f.flags, f.vip, gate))
 		s.ip("r1", fmt.Sprintf("addr add %s dev lo\nroute add %s via %s\n", f.vip, f.client, f.host(clientHost)))
 		s.ip("h2", fmt.Sprintf("route add %s via %s\n", f.client, gate))
 	}
@@ -156,8 +156,8 @@ func (s *site) proxy(name string, servers ...string) int {
 		if strings.Contains(server, ":") {
 			every = "::"
 		}
-		text += fmt.Sprintf("listen port%d\n\tbind %s:%d\n\tserver one %s:%d\n", i, every, proxyNear+i, server,
-			portServer)
+		text += fmt.Sprintf("listen port%d\n\tbind %s:%d\n\tserver one %s:%d\n",
+			i, every, proxyNear+i, server, portServer)
 	}
 	return s.keep(name, "haproxy", "-db", "-q", "-f", s.file("haproxy-"+name+".cfg", text))
 }

@@ -40,14 +40,14 @@ func TestLabFlood(t *testing.T) {
 	n.run("entries", func(n node) {
 		flood(n, 1)
 		for _, namespace := range []string{"", n.mesh()} {
-			entries := strings.Split(strings.TrimSpace(n.sh(namespace, "conntrack -L -s 203.0.113.1 2>/dev/null")),
-				"\n")
+			listed := n.sh(namespace, "conntrack -L -s 203.0.113.1 2>/dev/null")
+			entries := strings.Split(strings.TrimSpace(listed), "\n")
 			if len(entries) < syns/2 {
 				n.Fatalf("namespace %q has %d entries", namespace, len(entries))
 			}
 			for _, entry := range entries {
-				if seconds, _ := strconv.Atoi(strings.Fields(entry)[2]); seconds > 60 || strings.Contains(entry,
-					"ASSURED") {
+				seconds, _ := strconv.Atoi(strings.Fields(entry)[2])
+				if seconds > 60 || strings.Contains(entry, "ASSURED") {
 					n.Fatalf("namespace %q has %s", namespace, entry)
 				}
 			}

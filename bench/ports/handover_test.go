@@ -49,8 +49,7 @@ func TestLabHandOver(t *testing.T) {
 			n.must(fastpath.Remove(n.fastPath()))
 			return n.start
 		},
-		"the daemon is killed, and connections that have lasted lose their programs": func(n node,
-			open []client) func() {
+		"the daemon is killed, and older connections lose their programs": func(n node, open []client) func() {
 			n.stop()
 			for _, c := range open {
 				n.must(c.Conn.(*net.TCPConn).SetKeepAliveConfig(

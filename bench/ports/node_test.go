@@ -25,6 +25,7 @@ import (
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/hostrules"
+	"shoal/dataplane/lb"
 	"shoal/dataplane/nft"
 	"shoal/dataplane/ruleset"
 	"shoal/dns/zone"
@@ -76,11 +77,12 @@ type state struct {
 	seq          uint64
 	greet        chan struct{} // has a task greet a client that waits
 
-	mu       sync.Mutex
-	services []*api.Service
-	revision atomic.Uint64
-	applied  atomic.Uint64
-	changed  atomic.Pointer[func()] // tells the syncer of a change of the host's rules
+	mu        sync.Mutex
+	services  []*api.Service
+	revision  atomic.Uint64
+	applied   atomic.Uint64
+	changed   atomic.Pointer[func()] // tells the syncer of a change of the host's rules
+	balancing atomic.Pointer[func(lb.Desired)]
 }
 
 var (
@@ -207,7 +209,7 @@ func (s *state) space(task string) string {
 	return filepath.Join(s.self(homes[task]).NamespaceDir, "task-"+task)
 }
 
-// start runs the network half of a new daemon, until stop.
+// start runs the network half of a new daemon.
 func (n node) start() {
 	n.programs = fastpath.New(n.fastPath())
 	var locals []plan.Local
@@ -216,12 +218,17 @@ func (n node) start() {
 	}
 	var err error
 	n.syncer, err = netsync.New(netsync.Config{Dir: n.dir, Self: n.self(1), Source: n.state, Overlay: n.links,
-		HostLinks: n.links, HostRules: rules{n.state}, FastPath: n.programs, Balancer: nft.New(),
+		HostLinks: n.links, HostRules: rules{n.state}, FastPath: n.programs, Balancer: balancer{nft.New(), n.state},
 		Firewall: hostfirewall.New(), Names: names{}, Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))})
 	n.must(err)
 	for _, l := range locals {
 		n.must(n.syncer.Adopt(l.Task))
 	}
+	n.resume()
+}
+
+// resume runs the syncer until stop.
+func (n node) resume() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { n.syncer.Run(ctx) })
@@ -277,8 +284,8 @@ func (s *state) task(name string) *api.Task {
 	t := &api.Task{ServiceName: name}
 	t.ID, t.ServiceID, t.Slot, t.NodeID = name, name, 1, s.self(homes[name]).ID
 	addrs := addrsOf(name)
-	a := swarm.NetworkAttachment{Addresses: []netip.Prefix{netip.PrefixFrom(addrs[0], 24), netip.PrefixFrom(addrs[1],
-		64)}}
+	a := swarm.NetworkAttachment{
+		Addresses: []netip.Prefix{netip.PrefixFrom(addrs[0], 24), netip.PrefixFrom(addrs[1], 64)}}
 	a.Network.ID, a.Network.Spec = s.ingress.ID, s.ingress.Spec
 	t.NetworksAttachments = []swarm.NetworkAttachment{a}
 	return t
@@ -294,8 +301,8 @@ func (n node) setTask(name, service string, state endpoint.State) {
 		return
 	}
 	n.seq++
-	n.table.Merge(endpoint.Delta{Records: []endpoint.Record{{Owner: home.ID, Key: name, Seq: n.seq, Epoch: 1,
-		Value: v}}})
+	r := endpoint.Record{Owner: home.ID, Key: name, Seq: n.seq, Epoch: 1, Value: v}
+	n.table.Merge(endpoint.Delta{Records: []endpoint.Record{r}})
 }
 
 // service is the id of the only service.
@@ -339,6 +346,19 @@ func (s *state) Applied(v *endpoint.View, revision uint64, held ...string) {
 	if len(held) == 0 && v.Version() == s.table.View().Version() {
 		s.applied.Store(revision)
 	}
+}
+
+// balancer calls the state's function, if there is one, before each change of the balancer of published ports.
+type balancer struct {
+	lb.Driver
+	*state
+}
+
+func (b balancer) Apply(ctx context.Context, d lb.Desired, options ...lb.Option) (int, error) {
+	if f := b.balancing.Load(); f != nil && d.Namespace == b.mesh() {
+		(*f)(d)
+	}
+	return b.Driver.Apply(ctx, d, options...)
 }
 
 // rules are the host's, read anew each time, and when the test says so: a driver reads those of iptables-legacy only

@@ -13,11 +13,13 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"shoal/control/api"
+	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
 	"shoal/overlay/endpoint"
 	"shoal/overlay/netns"
@@ -39,6 +41,7 @@ func TestLabConnections(t *testing.T) {
 	n.each("chosen addresses", chosenAddresses)
 	n.each("masqueraded", masqueraded)
 	n.each("a task goes", taskGoes)
+	n.run("one task for another", replaced)
 	n.each("small MTU", smallMTU)
 	n.run("checksums", func(n node) { // without offloads each receiver verifies them
 		n.sh("", "ethtool -K up0 tx off")
@@ -151,8 +154,7 @@ func hashes(n node, six bool) {
 		n.changeRules("%s", marks)
 		for from, want := range chosen {
 			if got := n.ask("tcp", from, at(six, port)).task; got != want {
-				n.Errorf("%s: %s gets %s from the programs, and %s from the balancer", algorithm, from.Addr(), want,
-					got)
+				n.Errorf("%s: %s gets %s from the programs, and %s from the kernel", algorithm, from.Addr(), want, got)
 			}
 		}
 		if packets() == 0 {
@@ -233,8 +235,8 @@ func chosenAddresses(n node, six bool) {
 	if seen := packets(); seen > 0 {
 		n.Errorf("the packet filter saw %d packets", seen)
 	}
-	if a, err := askOnce(n.lan, "tcp", newClient(six), at(six, port), patient()); !errors.Is(err,
-		syscall.ECONNREFUSED) {
+	a, err := askOnce(n.lan, "tcp", newClient(six), at(six, port), patient())
+	if !errors.Is(err, syscall.ECONNREFUSED) {
 		n.Errorf("at another address: %v, %v", a, err)
 	}
 	n.publish([]string{"near"}, nil, port)
@@ -303,9 +305,37 @@ func taskGoes(n node, six bool) {
 		return nil
 	})
 	n.publish(nil, nil, port)
-	if a, err := askOnce(n.lan, "tcp", newClient(six), at(six, port), patient()); !errors.Is(err,
-		syscall.ECONNREFUSED) {
+	a, err := askOnce(n.lan, "tcp", newClient(six), at(six, port), patient())
+	if !errors.Is(err, syscall.ECONNREFUSED) {
 		n.Errorf("without tasks: %v, %v", a, err)
+	}
+}
+
+// replaced: whenever the balancer changes, and cuts the connections to all tasks that it does not have, the programs
+// open none to these.
+func replaced(n node) {
+	const port = 8090
+	n.publish([]string{"beside", "far"}, nil, port)
+	var changes atomic.Int32
+	from := newClient(false)
+	check := func(d lb.Desired) {
+		changes.Add(1)
+		for range 4 {
+			a, err := askOnce(n.lan, "udp", from, at(false, port), patient())
+			is := func(b lb.Backend) bool { return b.Task == a.task }
+			if err != nil || !slices.ContainsFunc(d.Services[0].Backends, is) {
+				n.Errorf("%v answers (%v), and the balancer is about to have %v", a, err, d.Services[0].Backends)
+			}
+		}
+	}
+	n.stop() // so that one step has both changes
+	n.setTask("far", "other", endpoint.Ready)
+	n.setTask("near", service, endpoint.Ready)
+	n.balancing.Store(&check)
+	defer n.balancing.Store(nil)
+	n.resume()
+	if changes.Load() < 2 {
+		n.Errorf("the balancer has changed %d times: one task should go before the other comes", changes.Load())
 	}
 }
 
@@ -323,8 +353,8 @@ func smallMTU(n node, six bool) {
 		ip route add %[2]s7 dev home mtu lock 1300`, home, net, bits)
 	n.sh(home, `sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set eth0 up
 		for i in 7 8; do ip addr add %[1]s$i/%[2]d dev eth0; done; ip route add default via %[1]s9`, net, bits)
-	n.sh("", "ip route add %s8 via %s mtu lock 1300", net, map[bool]string{false: "192.0.2.9",
-		true: "2001:db8::9"}[six])
+	router := map[bool]string{false: "192.0.2.9", true: "2001:db8::9"}[six]
+	n.sh("", "ip route add %s8 via %s mtu lock 1300", net, router)
 	for _, last := range []string{"7", "8"} {
 		c, err := dial(home, "tcp", netip.AddrPortFrom(netip.MustParseAddr(net+last), 0), at(six, port), patient())
 		n.must(err)

@@ -136,8 +136,8 @@ func TestLabRules(t *testing.T) {
 			n.changeRules("%s", row.commands)
 			got := [2]outcome{n.outcomeOf(8080), n.outcomeOf(8081)}
 			touched := n.syncer.Touched()
-			said := strings.Join(slices.Concat(touched.Ports, touched.Clients, touched.NewPorts, touched.NewClients),
-				"\n")
+			lines := slices.Concat(touched.Ports, touched.Clients, touched.NewPorts, touched.NewClients)
+			said := strings.Join(lines, "\n")
 			if n.Logf("expected %v, seen %v", row.want, got); got != row.want {
 				n.Fail()
 			}

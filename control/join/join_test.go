@@ -162,9 +162,9 @@ func TestJoinRenewVote(t *testing.T) {
 	workerClient, managerClient := rpc.NewClient(ca.NewSource(worker), nil), rpc.NewClient(ca.NewSource(manager), nil)
 	defer workerClient.Close()
 	defer managerClient.Close()
-	if err := AskToBeVoter(ctx, workerClient, []string{follower}, "10.0.0.2:2377",
-		7); api.KindOf(err) != api.Forbidden {
-		t.Errorf("a worker votes: %v", err)
+	refused := AskToBeVoter(ctx, workerClient, []string{follower}, "10.0.0.2:2377", 7)
+	if api.KindOf(refused) != api.Forbidden {
+		t.Errorf("a worker votes: %v", refused)
 	}
 	for _, bad := range []string{"", "x", ":1", "h:99999"} {
 		if err := AskToBeVoter(ctx, managerClient, []string{c.leader}, bad, 7); api.KindOf(err) != api.Invalid {

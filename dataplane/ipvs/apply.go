@@ -41,9 +41,8 @@ func (k *kernel) apply(ctx context.Context, desired lb.Desired) (changed int, er
 		return 0, err
 	}
 	for _, v := range st.orphans {
-		lb.ReportDrift(ctx, fmt.Sprintf("remove ipvs service %v port %d mark %d, which is not Shoal's", v.Address,
-			v.Port,
-			v.FWMark))
+		lb.ReportDrift(ctx, fmt.Sprintf("remove ipvs service %v port %d mark %d, which is not Shoal's",
+			v.Address, v.Port, v.FWMark))
 		if err := k.vs.DelService(v); err != nil {
 			return changed, fmt.Errorf("remove an ipvs service that is not Shoal's: %w", err)
 		}

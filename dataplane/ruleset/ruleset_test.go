@@ -336,8 +336,8 @@ func TestInterestsFindWhatDrops(t *testing.T) {
 		source, _ := netip.AddrFromSlice(addr.Draw(t, "source"))
 		stop, dropped := Drops(chains, Forward, Packet{Family: {IPv4}, Source: source.AsSlice()})
 		found := slices.ContainsFunc(Interests(chains, Forward, Packet{Family: {IPv4}}, Source), func(i Interest) bool {
-			return i.Within == nil || slices.ContainsFunc(i.Within,
-				func(p netip.Prefix) bool { return p.Contains(source) })
+			has := func(p netip.Prefix) bool { return p.Contains(source) }
+			return i.Within == nil || slices.ContainsFunc(i.Within, has)
 		})
 		if dropped && !found {
 			t.Fatalf("%s drops %s", stop, source)

@@ -15,6 +15,7 @@ import (
 	"shoal/dataplane/netfilter"
 	"shoal/node/plan"
 	"shoal/overlay/fastpath"
+	"shoal/overlay/vxlan"
 )
 
 // untouched is what the rules of other programs mean for connections to published ports.
@@ -57,13 +58,10 @@ func (s *Syncer) Touched() plan.Touched {
 
 // meshBalancer returns the balancer of published ports. Its Namespace is "" if the node has none.
 func meshBalancer(out plan.Output) lb.Desired {
-	for _, n := range out.Overlay.Networks {
-		if n.Balancer == nil {
-			continue
-		}
-		if at := slices.IndexFunc(out.Balancers,
-			func(d lb.Desired) bool { return d.Namespace == n.Namespace }); at >= 0 {
-			return out.Balancers[at]
+	at := slices.IndexFunc(out.Overlay.Networks, func(n vxlan.Network) bool { return n.Balancer != nil })
+	for _, d := range out.Balancers {
+		if at >= 0 && d.Namespace == out.Overlay.Networks[at].Namespace {
+			return d
 		}
 	}
 	return lb.Desired{}
@@ -88,8 +86,8 @@ func (f frontends) follow(services []*lb.Service) frontends {
 	return next
 }
 
-// frontendOf returns how the programs balance a published port. It has no slots where only the balancer can: that
-// masquerades, counts connections, and is the one place that remembers sticky clients.
+// frontendOf returns how the programs balance a published port. It has no slots if only the balancer can, which
+// alone masquerades, counts connections and remembers sticky clients.
 func frontendOf(s *lb.Service) *fastpath.Frontend {
 	f := &fastpath.Frontend{Protocol: s.Protocol.Number(), At: netip.AddrPortFrom(s.Addr, s.Port),
 		Hashed: s.Algorithm.Hashes()}
@@ -112,19 +110,11 @@ func (s *Syncer) balanceMesh(d lb.Desired) {
 	if s.cfg.FastPath == nil {
 		return
 	}
-	if s.applied.frontends != nil && lb.SameList(d.Services, s.applied.frontends.services) {
-		return
+	now, next := lb.DriverIn(s.cfg.Balancer, d.Namespace), lb.DriverFor(s.cfg.Balancer, d)
+	if now.Traits().OwnsFlows || next.Traits().OwnsFlows {
+		d.Services = nil // it would not know of the programs' connections
 	}
-	services := d.Services
-	if lb.DriverFor(s.cfg.Balancer, d).Traits().OwnsFlows || lb.DriverIn(s.cfg.Balancer,
-		d.Namespace).Traits().OwnsFlows {
-		services = nil // it would not know of the programs' connections
-	}
-	var last frontends
-	if s.applied.frontends != nil {
-		last = *s.applied.frontends
-	}
-	s.applied.frontends = new(last.follow(services))
+	s.applied.frontends = s.applied.frontends.follow(d.Services)
 	s.noteStopped(s.cfg.FastPath.Balance(s.applied.frontends.programs))
 }
 

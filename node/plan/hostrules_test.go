@@ -203,12 +203,11 @@ func TestUntouchedTogether(t *testing.T) {
 		var rules []ruleset.Rule
 		for range 3 {
 			field := rapid.SampledFrom([]ruleset.Field{ruleset.SourcePort, ruleset.DestPort, ruleset.EntryPort})
-			rule := rapid.SampledFrom([]ruleset.Rule{{Action: ruleset.Drop}, {Action: ruleset.Accept},
-				{Effect: "mark"}}).
-				Draw(t, "rule")
+			kinds := []ruleset.Rule{{Action: ruleset.Drop}, {Action: ruleset.Accept}, {Effect: "mark"}}
+			rule := rapid.SampledFrom(kinds).Draw(t, "rule")
+			in := ruleset.Range{Low: ruleset.Port(port.Draw(t, "low")), High: ruleset.Port(port.Draw(t, "high"))}
 			rule.If = []ruleset.Condition{{Field: field.Draw(t, "field"), Not: rapid.Bool().Draw(t, "not"),
-				In: []ruleset.Range{{Low: ruleset.Port(port.Draw(t, "low")), High: ruleset.Port(port.Draw(t,
-					"high"))}}}}
+				In: []ruleset.Range{in}}}
 			rules = append(rules, rule)
 		}
 		r := HostRules{ClientLinks: []string{"eth0"}, Chains: []ruleset.Chain{base(ruleset.Forward, false, rules...)}}

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -36,26 +37,39 @@ type interest struct {
 	clients map[netip.Prefix]string
 }
 
+// analysis collects the interests in all of a host's published ports.
+type analysis struct {
+	HostRules
+	host   hostfirewall.Firewall
+	bounds []int // of portBounds
+	// rules has those for open and for new connections, by a mapping that stands for all that no rule tells from it.
+	rules               map[hostfirewall.PortMapping][2]string
+	ports               map[fastpath.ClientPort]bool
+	clients, newClients map[netip.Prefix]string
+}
+
+// rulesFor describes a rule that could match the open connections of most clients, or else one that could match their
+// new ones. It notes the ports and prefixes that other rules are about.
+func (a *analysis) rulesFor(m hostfirewall.PortMapping) (open, first string) {
+	like := hostfirewall.PortMapping{Protocol: m.Protocol, Port: likePort(a.bounds, m.Port),
+		To: netip.AddrPortFrom(m.To.Addr(), likePort(a.bounds, m.To.Port()))}
+	if _, done := a.rules[like]; !done {
+		open, first := a.interestsIn(like, linkBehind(a.host, m.To.Addr()), a.bounds)
+		a.rules[like] = [2]string{open.rule, first.rule}
+		maps.Copy(a.clients, open.clients)
+		maps.Copy(a.newClients, first.clients)
+		for _, port := range slices.Concat(open.ports, first.ports) {
+			a.ports[fastpath.ClientPort{Protocol: m.Protocol.Number(), Port: port}] = true
+		}
+	}
+	return a.rules[like][0], a.rules[like][1]
+}
+
 // Untouched looks through the rules for the host's ports: once for all that the rules cannot tell apart.
 func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 	u := Untouched{Mesh: fastpath.Mesh{ClientLinks: r.ClientLinks, Addrs: r.ClientAddrs, HashSeed: lb.HashSeed}}
-	bounds, known := portBounds(r.Chains), map[hostfirewall.PortMapping][2]string{}
-	kernelPorts, clients, newClients := map[fastpath.ClientPort]bool{}, map[netip.Prefix]string{},
-		map[netip.Prefix]string{}
-	rulesFor := func(m hostfirewall.PortMapping) (open, first string) {
-		like := hostfirewall.PortMapping{Protocol: m.Protocol, Port: likePort(bounds, m.Port),
-			To: netip.AddrPortFrom(m.To.Addr(), likePort(bounds, m.To.Port()))}
-		if _, done := known[like]; !done {
-			open, first := r.interestsIn(like, linkBehind(host, m.To.Addr()), bounds)
-			known[like] = [2]string{open.rule, first.rule}
-			maps.Copy(clients, open.clients)
-			maps.Copy(newClients, first.clients)
-			for _, port := range slices.Concat(open.ports, first.ports) {
-				kernelPorts[fastpath.ClientPort{Protocol: m.Protocol.Number(), Port: port}] = true
-			}
-		}
-		return known[like][0], known[like][1]
-	}
+	a := analysis{r, host, portBounds(r.Chains), map[hostfirewall.PortMapping][2]string{},
+		map[fastpath.ClientPort]bool{}, map[netip.Prefix]string{}, map[netip.Prefix]string{}}
 	said := map[string]bool{} // both families often have the same rule
 	say := func(list *[]string, m hostfirewall.PortMapping, rule string) {
 		if text := fmt.Sprintf("%d/%s: %s", m.Port, m.Protocol, rule); rule != "" && !said[text] {
@@ -67,7 +81,7 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 		touched := false
 		for _, m := range same {
 			if isMesh(m) {
-				open, first := rulesFor(m)
+				open, first := a.rulesFor(m)
 				say(&u.Touched.Ports, m, open)
 				say(&u.Touched.NewPorts, m, first)
 				ports, touched = append(ports, r.portsOf(m, same, first == "")...), touched || open != ""
@@ -77,12 +91,12 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 			u.Ports = append(u.Ports, ports...)
 		}
 	}
-	u.KernelPorts = slices.SortedFunc(maps.Keys(kernelPorts), func(a, b fastpath.ClientPort) int {
-		return int(a.Protocol)<<16 + int(a.Port) - int(b.Protocol)<<16 - int(b.Port)
+	u.KernelPorts = slices.SortedFunc(maps.Keys(a.ports), func(x, y fastpath.ClientPort) int {
+		return cmp.Or(cmp.Compare(x.Protocol, y.Protocol), cmp.Compare(x.Port, y.Port))
 	})
-	maps.DeleteFunc(newClients, func(p netip.Prefix, _ string) bool { return clients[p] != "" })
-	u.KernelClients, u.Touched.Clients = widest(clients)
-	u.KernelOpens, u.Touched.NewClients = widest(newClients)
+	maps.DeleteFunc(a.newClients, func(p netip.Prefix, _ string) bool { return a.clients[p] != "" })
+	u.KernelClients, u.Touched.Clients = widest(a.clients)
+	u.KernelOpens, u.Touched.NewClients = widest(a.newClients)
 	return u
 }
 

@@ -159,10 +159,11 @@ func TestChangedPeersFollowsPlan(t *testing.T) {
 // not for others.
 func TestLeavesConnections(t *testing.T) {
 	n := vxlan.Network{VNI: 4096, Balancer: &vxlan.Balancer{MAC: "02:42:a9:fe:40:01"}}
+	four, six := netip.MustParseAddrPort("0.0.0.0:80"), netip.MustParseAddrPort("[::]:80")
+	clients := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 	with := func(change func(*Mesh)) tables {
 		m := Mesh{Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, KernelPorts: []ClientPort{{6, 22}},
-			Ports: []Port{{6, netip.MustParseAddrPort("0.0.0.0:80"), true}, {6, netip.MustParseAddrPort("[::]:80"),
-				true}}}
+			Ports: []Port{{6, four, true}, {6, six, true}}}
 		change(&m)
 		t := newTables()
 		t.addMesh(n, 3, m)
@@ -172,13 +173,14 @@ func TestLeavesConnections(t *testing.T) {
 		change func(*Mesh)
 		leaves bool
 	}{
-		"nothing":     {func(*Mesh) {}, false},
-		"a port less": {func(m *Mesh) { m.Ports = m.Ports[:1] }, true},
-		"a port more": {func(m *Mesh) { m.Ports = append(m.Ports, Port{17, m.Ports[0].At, true}) },
-			false},
+		"nothing":                   {func(*Mesh) {}, false},
+		"a port less":               {func(m *Mesh) { m.Ports = m.Ports[:1] }, true},
+		"a port more":               {func(m *Mesh) { m.Ports = append(m.Ports, Port{17, four, true}) }, false},
 		"the kernel decides":        {func(m *Mesh) { m.Ports[0].New = false }, false},
 		"an address less":           {func(m *Mesh) { m.Addrs = nil }, true},
 		"a port of clients more":    {func(m *Mesh) { m.KernelPorts = append(m.KernelPorts, ClientPort{6, 23}) }, true},
+		"a prefix of clients more":  {func(m *Mesh) { m.KernelClients = clients }, true},
+		"the kernel opens for more": {func(m *Mesh) { m.KernelOpens = clients }, false},
 		"a port of clients is free": {func(m *Mesh) { m.KernelPorts = nil }, false},
 	} {
 		if got := leavesConnections(with(func(*Mesh) {}), with(row.change)); got != row.leaves {
