@@ -80,6 +80,10 @@ func TestLabRules(t *testing.T) {
 		{"new connections of this client are dropped",
 			nftChain("inet", forward, "ct state new ip saddr { 198.19.1.0-198.19.1.7, 203.0.113.1 } drop"),
 			[2]outcome{dropped, dropped}, "198.19.1.0/29"},
+		{"connections of this client are dropped", nftChain("inet", forward, "ct original ip saddr 198.19.1.1 drop"),
+			[2]outcome{dropped, dropped}, "198.19.1.1/32"},
+		{"connections of another client are dropped", "iptables-nft -A FORWARD -m conntrack --ctorigsrc 203.0.113.1 " +
+			"--ctorigdstport 8080 -j DROP", [2]outcome{byPrograms, byPrograms}, "203.0.113.1/32"},
 		{"answers to another client are dropped early", nftChain("ip", early, "ip daddr 203.0.113.1 drop"),
 			[2]outcome{byPrograms, byPrograms}, "203.0.113.1/32"},
 		{"answers to this client are logged early", nftChain("ip", early, "ip daddr 198.19.1.1 log"),

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"net"
 	"slices"
 
 	"github.com/google/nftables"
@@ -83,7 +84,7 @@ func (c *converter) add(e expr.Any) {
 	case *expr.Meta:
 		c.load(e.Register, e.SourceRegister, metaOperand(e.Key))
 	case *expr.Ct:
-		c.load(e.Register, e.SourceRegister, ctOperand(e))
+		c.load(e.Register, e.SourceRegister, c.ctOperand(e))
 	case *expr.Payload:
 		c.load(e.DestRegister, e.OperationType == expr.PayloadWrite, c.payloadOperand(e))
 	case *expr.Bitwise:
@@ -142,14 +143,33 @@ func metaOperand(key expr.MetaKey) operand {
 	return operand{}
 }
 
-func ctOperand(e *expr.Ct) operand {
+// ctAddrs has the keys by which a rule reads an address of the connection, of one family only.
+var ctAddrs = map[expr.CtKey]struct {
+	operand
+	family byte
+}{
+	unix.NFT_CT_SRC_IP:  {operand{field: ruleset.Client, size: 4}, ruleset.IPv4},
+	unix.NFT_CT_DST_IP:  {operand{field: ruleset.EntryAddr, size: 4}, ruleset.IPv4},
+	unix.NFT_CT_SRC_IP6: {operand{field: ruleset.Client, size: 16}, ruleset.IPv6},
+	unix.NFT_CT_DST_IP6: {operand{field: ruleset.EntryAddr, size: 16}, ruleset.IPv6},
+}
+
+func (c *converter) ctOperand(e *expr.Ct) operand {
+	addr, isAddr := ctAddrs[e.Key]
 	switch {
 	case e.Key == expr.CtKeySTATE:
 		return operand{field: ruleset.State, size: 4}
 	case e.Key == expr.CtKeySTATUS:
 		return operand{field: ruleset.Status, size: 4}
-	case e.Key == expr.CtKeyPROTODST && e.Direction == 0:
+	case e.Direction != 0: // of the replies
+	case e.Key == expr.CtKeyPROTODST:
 		return operand{field: ruleset.EntryPort, size: 2}
+	case isAddr:
+		if c.family != addr.family { // the kernel ends the rule here for the other family
+			family := []ruleset.Range{ruleset.Is([]byte{addr.family})}
+			c.when(c.condition(metaOperand(expr.MetaKeyNFPROTO), false, family))
+		}
+		return addr.operand
 	}
 	return operand{}
 }
@@ -360,14 +380,31 @@ func (c *converter) ports(source, dest [2]uint16, notSource, notDest bool) {
 // plainStates are the states of iptables' conntrack match that have the same bits in nftables.
 const plainStates = ruleset.StateInvalid | ruleset.StateEstablished | ruleset.StateRelated | ruleset.StateNew
 
-// conntrack translates the match that compares states alone.
+// conntrack translates the match that compares states, and who connected to what.
 func (c *converter) conntrack(info *xt.ConntrackMtinfo3) {
-	flags := xt.ConntrackFlags(info.MatchFlags)
-	if flags&^(xt.ConntrackState|xt.ConntrackStateAlias) != 0 || info.StateMask&^plainStates != 0 {
-		c.unknown("-m conntrack …")
-		return
+	left := xt.ConntrackFlags(info.MatchFlags) &^ xt.ConntrackStateAlias
+	translate := func(flag xt.ConntrackFlags, to ruleset.Condition) {
+		if left&flag != 0 {
+			to.Not = to.Not != (xt.ConntrackFlags(info.InvertFlags)&flag != 0)
+			c.when(to)
+			left &^= flag
+		}
 	}
-	c.when(stateIn(uint32(info.StateMask), xt.ConntrackFlags(info.InvertFlags)&xt.ConntrackState != 0))
+	if info.StateMask&^plainStates == 0 {
+		translate(xt.ConntrackState, stateIn(uint32(info.StateMask), false))
+	}
+	translate(xt.ConntrackOrigSrc, addrIn(ruleset.Client, info.OrigSrcAddr, info.OrigSrcMask))
+	translate(xt.ConntrackOrigDst, addrIn(ruleset.EntryAddr, info.OrigDstAddr, info.OrigDstMask))
+	translate(xt.ConntrackOrigDstPort, ruleset.Condition{Field: ruleset.EntryPort,
+		In: []ruleset.Range{{Low: ruleset.Port(info.OrigDstPort), High: ruleset.Port(info.OrigDstPortHigh)}}})
+	if left != 0 {
+		c.unknown("-m conntrack …")
+	}
+}
+
+// addrIn is the condition that an address is in a subnet.
+func addrIn(field ruleset.Field, addr net.IP, mask net.IPMask) ruleset.Condition {
+	return ruleset.Condition{Field: field, Mask: mask, In: []ruleset.Range{ruleset.Is(addr.Mask(mask))}}
 }
 
 // stateIn is the condition that the flow is in one of the states.

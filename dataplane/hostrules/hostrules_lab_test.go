@@ -259,6 +259,43 @@ func (b bed) denies(when string) {
 	}
 }
 
+// TestLabConnections: of rules that ask who connected to what, the model says what the kernel does.
+func TestLabConnections(t *testing.T) {
+	packet := ruleset.Packet{ruleset.Family: {ruleset.IPv4}, ruleset.Protocol: {6},
+		ruleset.State: ruleset.Bits(ruleset.StateNew), ruleset.Client: {10, 7, 0, 9},
+		ruleset.EntryAddr: {172, 30, 0, 2}, ruleset.EntryPort: ruleset.Port(80)}
+	const iptables = "%[1]s -F; %[1]s -A FORWARD -p tcp -m conntrack %[2]s -j DROP"
+	matches := map[string]bool{"--ctorigdstport 80": true, "--ctorigdstport 81:90": false,
+		"! --ctorigsrc 10.7.0.0/23": false, "--ctstate NEW --ctorigdst 172.30.0.2 ! --ctorigdstport 81": true}
+	for _, row := range []struct {
+		program, command string
+		drops            map[string]bool // by condition
+	}{
+		{"nft", "%s 'flush ruleset; table inet x { chain c { type filter hook forward priority 0; %s drop; }; }'",
+			map[string]bool{"ct original ip saddr 10.7.0.9": true, "ct original ip saddr != 10.7.0.0/24": false,
+				"ct original ip daddr { 172.30.0.2, 172.30.0.9 }": true, "ct original ip6 saddr != fd00::/8": false}},
+		{"iptables-nft", iptables, matches},
+		{"iptables-legacy", iptables, matches},
+	} {
+		t.Run(row.program, func(t *testing.T) {
+			b := newBed(t)
+			need.Feature(t, row.program, b.missing(row.program))
+			for condition, drops := range row.drops {
+				b.run(b.host, fmt.Sprintf(row.command, row.program, condition))
+				chains, err := hostrules.New(b.host).Read(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				_, said := ruleset.Drops(chains, ruleset.Forward, packet)
+				_, unsure := ruleset.MayDrop(chains, ruleset.Forward, packet)
+				if reached := b.reaches(b.outer, "172.30.0.2:80"); said != drops || reached == drops || unsure {
+					t.Errorf("%s: reached %v; the model: drops %v, unsure %v", condition, reached, said, unsure)
+				}
+			}
+		})
+	}
+}
+
 // TestLabTouches: rules that could stop an open connection are found wherever they stand.
 func TestLabTouches(t *testing.T) {
 	b := newBed(t)

@@ -142,6 +142,12 @@ func legacyCondition(option, value string) ruleset.Condition {
 	case "--sport", "--dport":
 		return legacyPorts(map[string]ruleset.Field{"--sport": ruleset.SourcePort, "--dport": ruleset.DestPort}[option],
 			value, unknown)
+	case "--ctorigsrc":
+		return legacyPrefix(ruleset.Client, value, unknown)
+	case "--ctorigdst":
+		return legacyPrefix(ruleset.EntryAddr, value, unknown)
+	case "--ctorigdstport":
+		return legacyPorts(ruleset.EntryPort, value, unknown)
 	case "--ctstate", "--state":
 		return legacyStates(value, unknown)
 	}
@@ -150,6 +156,9 @@ func legacyCondition(option, value string) ruleset.Condition {
 
 func legacyPrefix(field ruleset.Field, value string, unknown ruleset.Condition) ruleset.Condition {
 	prefix, err := netip.ParsePrefix(value)
+	if addr, notAddr := netip.ParseAddr(value); notAddr == nil { // as the conntrack match prints one address
+		prefix, err = addr.Prefix(addr.BitLen())
+	}
 	if err != nil {
 		return unknown
 	}

@@ -28,6 +28,9 @@ const (
 	Status     Field = "ct status"    // 4 bytes, big endian: StatusDNAT or 0. The other bits are not known
 	// EntryPort is the port that the client connected to, before the host translated it.
 	EntryPort Field = "ct original proto-dst"
+	// EntryAddr is the address that it connected to, and Client its own, for packets of both directions.
+	EntryAddr Field = "ct original daddr"
+	Client    Field = "ct original saddr"
 )
 
 // Bits of State and Status, as the kernel counts them.
@@ -227,7 +230,7 @@ func (c Condition) valueText(value []byte) string {
 		return cmp.Or(protocolNames[value[0]], fmt.Sprint(value[0]))
 	case State, Status:
 		return bitNames(c.Field, binary.BigEndian.Uint32(value))
-	case Source, Dest:
+	case Source, Dest, Client, EntryAddr:
 		return c.addrText(value)
 	}
 	return fmt.Sprintf("%#x", value)

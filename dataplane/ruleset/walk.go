@@ -36,6 +36,22 @@ func Drops(chains []Chain, at Hook, p Packet) (Stop, bool) {
 	return Stop{}, false
 }
 
+// MayDrop returns the first rule on a packet's way that drops it, or has it decided elsewhere, depending on something
+// that this model does not have.
+func MayDrop(chains []Chain, at Hook, p Packet) (Stop, bool) {
+	all := newIndex(chains)
+	for _, base := range bases(chains, at) {
+		for _, s := range all.steps(base, p) {
+			r := s.rule
+			unknown := slices.ContainsFunc(r.If, func(c Condition) bool { return c.Field == Unknown })
+			if r.Opaque || unknown && (r.Action == Drop || r.Action == Reject) {
+				return Stop{Chain: *s.chain, Rule: r}, true
+			}
+		}
+	}
+	return Stop{}, false
+}
+
 // pass follows a packet through a base chain.
 func (i index) pass(base Chain, p Packet) (Stop, bool) {
 	for _, s := range i.steps(base, p) {
@@ -63,7 +79,8 @@ type Interest struct {
 }
 
 // Interests returns what could drop, reject, log, queue, mark, translate or change a packet of the kind at the hook,
-// whatever else the packet has. addr is the field that Interest.Within is about: Source or Dest.
+// whatever else the packet has. addr is the field with the client's address, which Interest.Within is about: Source or
+// Dest.
 func Interests(chains []Chain, at Hook, p Packet, addr Field) (out []Interest) {
 	all := newIndex(chains)
 	for _, base := range bases(chains, at) {
@@ -85,7 +102,7 @@ func Interests(chains []Chain, at Hook, p Packet, addr Field) (out []Interest) {
 func (s *step) within(p Packet, addr Field) []netip.Prefix {
 	for ; s != nil && !s.unread; s = s.caller {
 		for _, c := range s.rule.If {
-			if prefixes := c.prefixes(p.isIPv6()); c.Field == addr && prefixes != nil {
+			if prefixes := c.prefixes(p.isIPv6()); (c.Field == addr || c.Field == Client) && prefixes != nil {
 				return prefixes
 			}
 		}

@@ -9,15 +9,21 @@ import (
 )
 
 // filtered reports whether a rule of other programs on the host, or of the user, drops the packet at the hook. The
-// packet's way then ends there. out is the link by which a forwarded packet leaves.
-func (t *tracer) filtered(w walk, at ruleset.Hook, out string) bool {
+// packet's way then ends there. A rule that cannot be judged becomes a hop.
+// out is the link by which a forwarded packet leaves.
+func (t *tracer) filtered(w *walk, at ruleset.Hook, out string) bool {
 	if w.sent || len(w.at.Rules) == 0 {
 		return false
 	}
 	p := packet(w.src, w.dst, w.proto)
 	p[ruleset.State], p[ruleset.Status] = ruleset.Bits(ruleset.StateNew), ruleset.Bits(0)
-	if w.entryPort != 0 {
-		p[ruleset.Status], p[ruleset.EntryPort] = ruleset.Bits(ruleset.StatusDNAT), ruleset.Port(w.entryPort)
+	entry := w.dst
+	if w.entry.IsValid() {
+		p[ruleset.Status], entry = ruleset.Bits(ruleset.StatusDNAT), w.entry
+	}
+	p[ruleset.EntryAddr], p[ruleset.EntryPort] = entry.Addr().AsSlice(), ruleset.Port(entry.Port())
+	if w.src.IsValid() {
+		p[ruleset.Client] = w.src.AsSlice()
 	}
 	if w.by != "" {
 		p[ruleset.InLink] = ruleset.Link(w.by)
@@ -25,7 +31,14 @@ func (t *tracer) filtered(w walk, at ruleset.Hook, out string) bool {
 	if out != "" {
 		p[ruleset.OutLink] = ruleset.Link(out)
 	}
-	return t.dropped(w, at, p)
+	if t.dropped(*w, at, p) {
+		return true
+	}
+	if stop, unsure := ruleset.MayDrop(w.at.Rules, at, p); unsure {
+		*w = w.addHop(stop.Chain.Table.String()+" "+stop.Chain.Name, stop.Rule.String(),
+			"may drop it: the rule looks at more than a trace knows")
+	}
+	return false
 }
 
 // tunnelFiltered reports whether the node at the other end drops the VXLAN datagrams that carry the packet.

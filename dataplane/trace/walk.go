@@ -47,9 +47,9 @@ type walk struct {
 	src        netip.Addr
 	dst        netip.AddrPort
 	proto      lb.Protocol
-	in         string // the link by which it entered the namespace; "" for a link to the outside or an overlay network
-	by         string // the same, for the outside too if it is known
-	entryPort  uint16 // its port before this namespace forwarded it, 0 if it did not
+	in         string         // the link by which it entered the namespace; "" from the outside or an overlay network
+	by         string         // the same, for the outside too if it is known
+	entry      netip.AddrPort // dst before this namespace forwarded it, if it did
 	hops       []Hop
 	balanced   bool // a backend was chosen in this namespace
 	masquerade bool // the balanced flow gets the namespace's own source address
@@ -122,7 +122,7 @@ func (t *tracer) send(w walk) {
 
 // arrive follows a packet that enters the namespace by a link.
 func (t *tracer) arrive(w walk) {
-	w.sent, w.entryPort = false, 0
+	w.sent, w.entry = false, netip.AddrPort{}
 	if w.by = w.in; w.by == "" {
 		w.by, _ = w.at.externalLink(w.dst.Addr())
 	}
@@ -149,7 +149,7 @@ func (t *tracer) translate(w walk) {
 				}
 				w = w.addHop(natMap(table, f.To.Addr()),
 					fmt.Sprintf("forward %d/%s%s", f.Port, f.Protocol, named(f.Name)), "to "+f.To.String())
-				w.entryPort, w.dst = w.dst.Port(), f.To
+				w.entry, w.dst = w.dst, f.To
 				break
 			}
 		}
@@ -249,7 +249,7 @@ func (n *Namespace) service(dst netip.AddrPort, p lb.Protocol) (lb.Service, bool
 // forward delivers the packet if the address is the namespace's own, or else follows the route.
 func (t *tracer) forward(w walk) {
 	if w.at.owns(w.dst.Addr()) {
-		if !t.filtered(w, ruleset.Input, "") {
+		if !t.filtered(&w, ruleset.Input, "") {
 			t.deliver(w)
 		}
 		return
@@ -260,7 +260,7 @@ func (t *tracer) forward(w walk) {
 			fmt.Sprintf("%s has no route to %s", w.at.where(), w.dst.Addr()))
 		return
 	}
-	if t.filtered(w, ruleset.Forward, link.Name) {
+	if t.filtered(&w, ruleset.Forward, link.Name) {
 		return
 	}
 	w = w.applyMasquerade(link, route)
