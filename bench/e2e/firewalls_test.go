@@ -46,6 +46,7 @@ func dropsByDefault(w *world) {
 	iptables("-P FORWARD DROP")
 	defer iptables("-F")
 	defer iptables("-P FORWARD ACCEPT")
+	w.closes(h, 8224, 8*time.Second) // the programs' lease runs out
 	before := w.requests(h, 8224, 5)
 	w.must(w.lab.Heal(w.Context()))
 	w.eventually(20*time.Second, "the port is open", func() error {
@@ -62,6 +63,7 @@ func dropsByDefault(w *world) {
 	w.reachesOutside(w.start("outward", 1, on("h1"))[0])
 
 	iptables("-I FORWARD -p tcp --dport 8224 -j DROP")
+	w.closes(h, 8224, time.Second)
 	if n := w.requests(h, 8224, 2); n != 0 {
 		w.Errorf("%d requests pass a rule that denies them", n)
 	}
@@ -90,6 +92,17 @@ func dropsByDefault(w *world) {
 		return nil
 	})
 	w.undrifted()
+}
+
+// closes waits until a new rule holds. Programs that open connections past the packet filter must hear of it first.
+func (w *world) closes(h lab.Host, port int, within time.Duration) {
+	w.Helper()
+	w.eventually(within, "the rule holds", func() error {
+		if w.requests(h, port, 1) > 0 {
+			return errors.New("the port answers")
+		}
+		return nil
+	})
 }
 
 // requests asks a published port and returns how many times it was answered.

@@ -181,14 +181,15 @@ func sourceKept(w *world) {
 	w.undrifted()
 }
 
-// counters is a table that counts what leaves a host for the client in the clear.
+// counters is a table that counts what a host sends the client in the clear. It counts where the host's cable ends,
+// because the programs pass by the host's own packet filter.
 const counters = `
-table inet ssrc_count {
+table netdev %[1]s {
 	counter seen {}
 	chain out {
-		type filter hook postrouting priority 300
-		ip daddr %s tcp sport 8213 counter name seen
-		ip6 daddr %s tcp sport 8213 counter name seen
+		type filter hook ingress device %[1]s priority 0
+		ip daddr %[2]s tcp sport 8213 counter name seen
+		ip6 daddr %[3]s tcp sport 8213 counter name seen
 	}
 }
 `
@@ -196,7 +197,7 @@ table inet ssrc_count {
 // clear returns how many packets of the port left the host for the client as they are.
 func (w *world) clear(h lab.Host) int {
 	w.Helper()
-	out, err := h.Command(w.Context(), "nft", "list", "table", "inet", "ssrc_count").CombinedOutput()
+	out, err := w.lab.LANCommand(w.Context(), "nft", "list", "table", "netdev", h.Name).CombinedOutput()
 	if err != nil {
 		w.Fatalf("%v: %s", err, out)
 	}
@@ -229,14 +230,14 @@ func (w *world) quiet() {
 func replyByEntry(w *world) {
 	w.start("entry", 1, published(8213, network.TCP), on("h2"))
 	for _, h := range w.lab.Hosts() {
-		cmd := h.Command(w.Context(), "nft", "-f", "-")
-		cmd.Stdin = strings.NewReader(fmt.Sprintf(counters, w.lab.Outside(), w.lab.Outside6()))
+		cmd := w.lab.LANCommand(w.Context(), "nft", "-f", "-")
+		cmd.Stdin = strings.NewReader(fmt.Sprintf(counters, h.Name, w.lab.Outside(), w.lab.Outside6()))
 		if out, err := cmd.CombinedOutput(); err != nil {
 			w.Fatalf("%v: %s", err, out)
 		}
 		defer func() {
-			if out, err := h.Command(
-				context.Background(), "nft", "delete", "table", "inet", "ssrc_count").CombinedOutput(); err != nil {
+			if out, err := w.lab.LANCommand(
+				context.Background(), "nft", "delete", "table", "netdev", h.Name).CombinedOutput(); err != nil {
 				w.Errorf("%v: %s", err, out)
 			}
 		}()

@@ -218,9 +218,7 @@ func firewall(w *world) {
 	h := w.host(1)
 	w.answered(ask, []lab.Host{h}, 8221, 3, "node", []string{"h2"})
 	rule := "add rule inet shoal_nat user meta l4proto tcp ct original proto-dst 8221 ct original ip saddr " +
-		w.lab.Outside().
-			String() +
-		" drop"
+		w.lab.Outside().String() + " drop"
 	nft := func(words string) string {
 		w.Helper()
 		out, err := h.Command(context.Background(),
@@ -240,6 +238,7 @@ func firewall(w *world) {
 		}
 		w.answered(ask, []lab.Host{w.host(2)}, 8221, 3, "node", []string{"h2"})
 	}
+	w.closes(h, 8221, time.Second)
 	walled("at first")
 	nft("flush chain inet shoal_nat prerouting")
 	nft("flush chain inet shoal_nat passing")

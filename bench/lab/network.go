@@ -112,3 +112,8 @@ func (h Host) Command(ctx context.Context, args ...string) *exec.Cmd {
 		"nsenter",
 		append([]string{"--net=" + filepath.Join(netnsDir, h.Namespace), "--"}, args...)...)
 }
+
+// LANCommand returns a command that runs beside the bridge between the hosts, where each one's link has its name.
+func (l *Lab) LANCommand(ctx context.Context, args ...string) *exec.Cmd {
+	return Host{Namespace: l.lan()}.Command(ctx, args...)
+}
