@@ -225,8 +225,8 @@ func (a *API) stop(r *http.Request, c runtime.Status) error {
 		return err
 	}
 	signal := r.URL.Query().Get("signal")
-	if tasks := a.cfg.Tasks(); tasks != nil && !a.serviceless(c) {
-		return tasks.Stop(r.Context(), c.Labels[runtime.LabelTask], signal, grace)
+	if tasks, id := a.cfg.Tasks(), c.Labels[runtime.LabelTask]; tasks != nil && id != "" && !a.serviceless(c) {
+		return tasks.Stop(r.Context(), id, signal, grace)
 	}
 	return a.cfg.Runtime.Stop(r.Context(), c.ID, signal, grace)
 }
