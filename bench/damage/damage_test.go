@@ -169,6 +169,7 @@ func (n *node) named(text, path string) bool {
 // damage. The node goes on with everything.
 func (n *node) damageCaches(old map[string][]byte) {
 	cases := 0
+	whole, left := map[string][]byte{}, map[string][]byte{} // by path: as the node wrote it last, and as it was damaged
 	for round := range ways {
 		i := round
 		before := n.log()
@@ -180,8 +181,13 @@ func (n *node) damageCaches(old map[string][]byte) {
 			}
 			way := ways[i%len(ways)]
 			i++
-			bad := way.do(now[path], old[path])
-			if n.write(path, bad); bad != nil && !bytes.Equal(bad, now[path]) {
+			// The node may have stopped before it wrote the file again, and a bit that is flipped twice is no damage.
+			if !bytes.Equal(now[path], left[path]) {
+				whole[path] = now[path]
+			}
+			bad := way.do(whole[path], old[path])
+			left[path] = bad
+			if n.write(path, bad); bad != nil && !bytes.Equal(bad, whole[path]) {
 				damaged = append(damaged, path)
 			}
 			cases++
