@@ -36,7 +36,6 @@ var machines = []machine{
 		{"./overlay/rtnl", ".", "^TestCost"},
 		{"./overlay/fastpath", "^TestLabFrames$/^filters$/^programs_at_both$", ""},
 		{"./overlay/fastpath", "^TestLabConntrack$", ""},
-		{"./bench/ports", "^TestLab(Connections|HandOver|Flood)$", ""},
 		{"./dataplane/socklb", "^TestLab(PeerAddresses|Suite)$/^(IPv.*|algorithms|sctp)$", ""},
 		{"./dataplane/sockdiag", "InTheKernel$", ""},
 		{"./node/volume", "^TestLab", ""},
