@@ -33,6 +33,7 @@ var machines = []machine{
 	{"", []selection{{"./dataplane/nft", "^TestLab", "^TestLabSuite$/^packets$/^IPv6$"}}},
 	{"", []selection{
 		{"./dataplane/hostfirewall", "^TestLab", ""},
+		{"./dataplane/returnpath", "^TestLab", ""},
 		{"./overlay/rtnl", ".", "^TestCost"},
 		{"./overlay/fastpath", "^TestLabFrames$/^filters$/^programs_at_both$", ""},
 		{"./overlay/fastpath", "^TestLabConntrack$", ""},

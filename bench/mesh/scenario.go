@@ -173,12 +173,12 @@ func (r *rig) way(name, what, client, server string, addr netip.Addr, port int, 
 }
 
 func (r *rig) scenarios(services int) ([]scenario, error) {
-	near, err := r.virtualScenario("vip-local", "task to virtual IP, server on the same host", "near", shoalServices[1],
+	near, err := r.virtualScenario("vip-local", "task to virtual IP, server on the same host", "near", serviceNamed("near"),
 		"s1", "t1", addresses{plainNet.addr(21).String(), rawVIPNear, swarmVIPNear}, proxyNear)
 	if err != nil {
 		return nil, err
 	}
-	far, err := r.virtualScenario("vip-remote", "task to virtual IP, server on another host", "far", shoalServices[2],
+	far, err := r.virtualScenario("vip-remote", "task to virtual IP, server on another host", "far", serviceNamed("far"),
 		"s2", "t2", addresses{plainNet.addr(22).String(), rawVIPFar, swarmVIPFar}, proxyFar)
 	if err != nil {
 		return nil, err
@@ -189,8 +189,8 @@ func (r *rig) scenarios(services int) ([]scenario, error) {
 			portServer),
 	)
 	all := []scenario{near, far,
-		r.portScenario("port-local", "outside to published port, server on the host that was reached", 0),
-		r.portScenario("port-remote", "outside to published port, server on another host", 1),
+		r.portScenario("port-local", "outside to published port, server on the host that was reached", "near-port"),
+		r.portScenario("port-remote", "outside to published port, server on another host", "far-port"),
 		r.sixScenario(), r.udpScenario(),
 		r.servicesScenario(services),
 	}
@@ -261,8 +261,12 @@ func (r *rig) virtualScenario(
 }
 
 // portScenario has the server on the host that was reached, 0, or on the other, 1.
-func (r *rig) portScenario(name, what string, far int) scenario {
-	addr := netip.MustParseAddr
+// portScenario compares the ways to a published port with that to one of Shoal's services.
+func (r *rig) portScenario(name, what, to string) scenario {
+	addr, one, far := netip.MustParseAddr, serviceNamed(to), 0
+	if one.host != "h1" {
+		far = 1
+	}
 	plain := []string{underlay(plainHost1), underlay(plainHost2)}[far]
 	raw := []string{"b1", "h2"}[far]
 	s := scenario{Name: name, What: what, contenders: []contender{
@@ -273,17 +277,17 @@ func (r *rig) portScenario(name, what string, far int) scenario {
 			proxyNear+far, r.proxies["h1"]),
 		r.way(nameSwarm, "Docker Swarm's routing mesh, "+swarmWords(), "out", []string{"t1", "t2"}[far],
 			addr(underlay(swarmHost1)), swarmNear+far),
-		r.published(r.shoal, far),
+		r.published(r.shoal, one),
 	}}
 	if r.ebpf != nil {
-		s.contenders = append(s.contenders, renamed([]contender{r.published(r.ebpf, far)})...)
+		s.contenders = append(s.contenders, renamed([]contender{r.published(r.ebpf, one)})...)
 	}
 	return s
 }
 
 // sixScenario is the published port with the server on another host over IPv6, which Swarm's mesh does not have.
 func (r *rig) sixScenario() scenario {
-	s := r.portScenario("port-ipv6", "outside to published port over IPv6, server on another host", 1)
+	s := r.portScenario("port-ipv6", "outside to published port over IPv6, server on another host", "far-port")
 	s.contenders = slices.DeleteFunc(s.contenders, func(c contender) bool { return c.Name == nameSwarm })
 	at := map[string]string{nameDirect: underlay6(plainHost2), nameRaw: rawVIPLAN6, nameProxy: underlay6(plainHost1),
 		nameShoal: r.shoal.lab.Hosts()[0].Address6.String()}
@@ -302,16 +306,16 @@ func (r *rig) sixScenario() scenario {
 
 // udpScenario is the same with datagrams over IPv4, which HAProxy does not pass on.
 func (r *rig) udpScenario() scenario {
-	s := r.portScenario("port-udp", "outside to published port over UDP, server on another host", 1)
+	s := r.portScenario("port-udp", "outside to published port over UDP, server on another host", "udp-port")
 	s.contenders = slices.DeleteFunc(s.contenders, func(c contender) bool { return c.Name == nameProxy })
 	s.udp = true
 	return s
 }
 
 // published is the way over a published port of one of Shoal's clusters.
-func (r *rig) published(h *shoal, far int) contender {
-	return r.way(nameShoal, "Shoal's routing mesh", h.outside(), h.name+[]string{"/near-port", "/far-port"}[far],
-		h.published(shoalNear).Addr(), shoalNear+far)
+func (r *rig) published(h *shoal, one service) contender {
+	return r.way(nameShoal, "Shoal's routing mesh", h.outside(), h.name+"/"+one.name, h.lab.Hosts()[0].Address,
+		int(one.port))
 }
 
 func rawWords() string {

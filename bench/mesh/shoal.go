@@ -3,13 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
@@ -36,6 +34,7 @@ var (
 
 const (
 	shoalNear, shoalFar = 8301, 8302
+	shoalUDP            = 8303
 	shoalNetwork        = "bench"
 	encryptedNetwork    = "encrypted"
 )
@@ -55,6 +54,7 @@ type service struct {
 	host    string
 	network string // or
 	port    uint32 // published
+	udp     bool   // the port's protocol is not TCP
 	role    string
 }
 
@@ -66,12 +66,17 @@ var (
 		{name: "far", host: "h2", network: shoalNetwork, role: roleServe},
 		{name: "near-port", host: "h1", port: shoalNear, role: roleServe},
 		{name: "far-port", host: "h2", port: shoalFar, role: roleServe},
+		{name: "udp-port", host: "h2", port: shoalUDP, udp: true, role: roleServe},
 	}
 	encryptedServices = []service{
 		{name: "encrypted-client", host: "h1", network: encryptedNetwork, role: roleAgent},
 		{name: "encrypted-far", host: "h2", network: encryptedNetwork, role: roleServe},
 	}
 )
+
+func serviceNamed(name string) service {
+	return shoalServices[slices.IndexFunc(shoalServices, func(s service) bool { return s.name == name })]
+}
 
 // shoalUp brings the hosts up with the services on them.
 func shoalUp(s *site, o options, c cluster) (*shoal, error) {
@@ -172,9 +177,9 @@ func (h *shoal) define(one service) swarm.ServiceSpec {
 	spec := lab.Service(one.name, 1, lab.On(one.host), way)
 	if one.port != 0 {
 		spec.EndpointSpec.Ports[0].TargetPort = portServer
-		udp := spec.EndpointSpec.Ports[0]
-		udp.Protocol = network.UDP
-		spec.EndpointSpec.Ports = append(spec.EndpointSpec.Ports, udp)
+	}
+	if one.udp {
+		spec.EndpointSpec.Ports[0].Protocol = network.UDP
 	}
 	// The servers come later than the tasks, at whatever time.
 	spec.Labels = map[string]string{api.LabelReady: "started"}
@@ -222,12 +227,6 @@ func (h *shoal) own(one service) (netip.Addr, error) {
 		return netip.Addr{}, fmt.Errorf("the task of %s has no address on %s", one.name, one.network)
 	}
 	return task.NetworksAttachments[0].Addresses[0].Addr(), nil
-}
-
-// published is a published port of the host that clients enter by.
-func (h *shoal) published(port int) netip.AddrPort {
-	at := net.JoinHostPort(h.lab.Hosts()[0].Address.String(), strconv.Itoa(port))
-	return netip.MustParseAddrPort(at)
 }
 
 func (h *shoal) down(ctx context.Context) error {

@@ -194,7 +194,8 @@ func (n node) remove() {
 func (s *state) self(number int) plan.Self {
 	return plan.Self{ID: fmt.Sprint("h", number), Number: uint32(number),
 		VTEP: netip.AddrFrom4([4]byte{192, 0, 2, byte(number)}), Ports: new(api.Cluster).Ports(), MTU: 1500,
-		GatewayMTU: 1500, NamespaceDir: fmt.Sprint(s.dir, "/netns", number), FastPath: number == 1}
+		GatewayMTU: 1500, NamespaceDir: fmt.Sprint(s.dir, "/netns", number), FastPath: number == 1,
+		Untracked: true}
 }
 
 func (s *state) fastPath() fastpath.Config {

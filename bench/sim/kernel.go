@@ -232,6 +232,14 @@ func (t translator) Apply(_ context.Context, desired hostfirewall.Firewall) (int
 	return 1, nil
 }
 
+// Tracks implements netsync.Firewall.
+func (t translator) Tracks(namespace string) (bool, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f, there := t.translations[namespace]
+	return there && !f.Untracked, nil
+}
+
 // PortMappings implements netsync.Firewall.
 func (t translator) PortMappings(_ context.Context, namespace string) ([]hostfirewall.PortMapping, error) {
 	return t.forwards(namespace), nil

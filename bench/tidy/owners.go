@@ -15,7 +15,7 @@ var owners = map[string][]string{
 		"dataplane/socklb",
 	},
 	"github.com/vishvananda/netlink":   {"overlay/rtnl", "dataplane/ipvs", "dataplane/netfilter"},
-	"github.com/cilium/ebpf":           {"dataplane/socklb", "overlay/bpffs", "overlay/fastpath"},
+	"github.com/cilium/ebpf":           {"dataplane/socklb", "dataplane/returnpath", "overlay/bpffs", "overlay/fastpath"},
 	"github.com/containerd/containerd": {"node/runtime/containerd", "node/runtime/logwriter"},
 	"github.com/docker/docker/daemon":  {"node/runtime/logwriter", "control/api"},
 	"github.com/hashicorp/raft":        {"control/fsm", "control/raftnode", "control/raftstore", "control/rpc"},

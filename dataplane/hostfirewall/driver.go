@@ -5,6 +5,8 @@
 //   - anti-spoofing: a task sends from its own addresses only (antispoof.go)
 //   - return path: replies go back by the node at which the client entered (return.go)
 //
+// Most tasks need only a redirect and the return path, and get both without connection tracking (untracked.go).
+//
 // A Firewall is the whole desired state. The driver computes from it what each of Shoal's tables should contain, and
 // compares that with what the kernel has: sets by their elements, everything else by the rules themselves. It does so
 // unless nftables reports that nobody has changed a table since the last comparison. It changes only what differs, in
@@ -21,6 +23,7 @@ import (
 
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
+	"shoal/dataplane/returnpath"
 )
 
 // Driver programs firewalls with nftables. Its methods may be called concurrently. Calls for the same namespace are
@@ -35,7 +38,12 @@ func New() *Driver { return &Driver{} }
 
 // tables returns what each table of the namespace should contain. The first one has the translation.
 func (f Firewall) tables() []netfilter.Table {
-	return append([]netfilter.Table{natTable(f), antiSpoofTable(f.BridgePorts)}, returnTables(f.ReturnPath)...)
+	var redirects []Redirect
+	if f.Untracked {
+		redirects, f = f.Redirects, Firewall{}
+	}
+	return append([]netfilter.Table{natTable(f), redirectTable(redirects), antiSpoofTable(f.BridgePorts)},
+		returnTables(f.ReturnPath)...)
 }
 
 // Differences describes the changes that would make the namespace's firewall equal to f.
@@ -60,7 +68,11 @@ func (d *Driver) Differences(ctx context.Context, f Firewall) (out []string, err
 		}
 		out = append(out, describe(t, differs)...)
 	}
-	return out, nil
+	if f.ReplyOnlyLink == "" {
+		return out, nil
+	}
+	programs, err := returnpath.Differences(f.Namespace, f.ReplyOnlyLink, f.Untracked)
+	return append(out, programs...), err
 }
 
 // Apply makes the namespace's firewall equal to f and returns how many objects changed. Each table changes in one
@@ -71,6 +83,14 @@ func (d *Driver) Apply(ctx context.Context, f Firewall) (changed int, err error)
 		return 0, err
 	}
 	defer d.locks.Lock(f.Namespace)()
+	if changed, err = d.applyChangedTables(ctx, f); err != nil {
+		return changed, err
+	}
+	programs, err := applyPrograms(ctx, f)
+	return changed + programs, err
+}
+
+func (d *Driver) applyChangedTables(ctx context.Context, f Firewall) (changed int, err error) {
 	if last, _, ok := d.memory.Get(f.Namespace); ok && reflect.DeepEqual(last, f) {
 		return 0, routeLoopback(f)
 	}

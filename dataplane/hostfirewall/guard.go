@@ -60,7 +60,8 @@ func isolateBridges(l *netfilter.Layout, t Firewall) {
 const refused = "refused"
 
 // replyOnly refuses packets that leave by the link and are not replies. The return path, if there is one, drops those
-// that are not rejected.
+// that are not rejected. The sockets of a namespace that was untracked have the mark of replies, although connection
+// tracking does not know them.
 func replyOnly(l *netfilter.Layout, link string, r *ReturnPath) {
 	original := []byte{0} // IP_CT_DIR_ORIGINAL
 	chain := netfilter.RefuseSent(refused, unix.NFT_REJECT_ICMPX_HOST_UNREACH)
@@ -76,6 +77,6 @@ func replyOnly(l *netfilter.Layout, link string, r *ReturnPath) {
 				netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, link),
 				[]expr.Any{
 					&expr.Ct{Key: expr.CtKeyDIRECTION, Register: netfilter.Reg1},
-					&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: original},
-					&expr.Verdict{Kind: expr.VerdictGoto, Chain: refused}})}}})
+					&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: original}},
+				notReply(), []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: refused}})}}})
 }

@@ -39,6 +39,10 @@ type Firewall struct {
 	// ReturnPath sends replies back through the neighbour that the flow came from; nil leaves them to the
 	// routes.
 	ReturnPath *ReturnPath `json:"Return"`
+	// Untracked makes a task's namespace do without connection tracking, and without a packet filter anywhere but on
+	// loopback. It may then have only Redirects between ports of one loopback address, and a ReplyOnlyLink, which has
+	// a return path for TCP.
+	Untracked bool `json:",omitempty"`
 }
 
 // BridgePort is a port of a bridge with exactly one endpoint behind it.

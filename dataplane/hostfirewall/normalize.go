@@ -18,6 +18,11 @@ import (
 func (t Firewall) normalize() (Firewall, error) {
 	out := Firewall{Namespace: t.Namespace, PortMappings: slices.Clone(t.PortMappings),
 		Masquerade: slices.Clone(t.Masquerade), Redirects: slices.Clone(t.Redirects)}
+	if out.Untracked = t.Untracked; t.Untracked {
+		if err := checkUntracked(t); err != nil {
+			return out, err
+		}
+	}
 	if len(t.ReplyOnlyLink) > 15 {
 		return out, fmt.Errorf("reply-only link %q: that is no link's name", t.ReplyOnlyLink)
 	}

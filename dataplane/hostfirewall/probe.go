@@ -2,10 +2,13 @@ package hostfirewall
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 
+	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
+	"shoal/dataplane/returnpath"
 	"shoal/overlay/netns"
 )
 
@@ -28,6 +31,13 @@ func ProbeReturn(ctx context.Context) error {
 	with.UDPSources = []netip.Addr{loopback4.Addr(), loopback6.Addr()}
 	return probe(ctx, "lead replies back to the node that a client entered by", Firewall{ReturnPath: &path},
 		Firewall{ReturnPath: &with})
+}
+
+// ProbeUntracked returns nil, or why tasks cannot do without connection tracking under this kernel.
+func ProbeUntracked(ctx context.Context) error {
+	from, to := netip.AddrPortFrom(loopback4.Addr(), 1), netip.AddrPortFrom(loopback4.Addr(), 2)
+	return errors.Join(returnpath.Probe(), probe(ctx, "change ports on loopback",
+		Firewall{Untracked: true, Redirects: []Redirect{{lb.UDP, from, to}}}))
 }
 
 // probe writes the tables of the firewalls in a temporary namespace.

@@ -120,6 +120,13 @@ func matchReturnMark(load expr.Any) []expr.Any {
 			Data: binaryutil.NativeEndian.PutUint32(netfilter.MarkReply)}}
 }
 
+// notReply matches packets without the mark of replies.
+func notReply() []expr.Any {
+	match := matchReturnMark(packetMark())
+	match[len(match)-1].(*expr.Cmp).Op = expr.CmpOpNeq
+	return match
+}
+
 // datagramsOf returns the address of the family from which unconnected sockets answer. It is invalid if there is
 // none.
 func datagramsOf(r ReturnPath, f netfilter.Family) netip.Addr {
@@ -187,10 +194,8 @@ func datagramRule(r ReturnPath, f netfilter.Family, to netip.Addr) netfilter.Rul
 }
 
 func replyOnlyRule(r ReturnPath, f netfilter.Family) netfilter.Rule {
-	notOurs := matchReturnMark(packetMark())
-	notOurs[len(notOurs)-1].(*expr.Cmp).Op = expr.CmpOpNeq
 	return netfilter.Rule{Comment: "only replies leave here, IPv" + f.Suffix, Exprs: netfilter.Join(
-		netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, r.Interface), f.Is(), notOurs,
+		netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, r.Interface), f.Is(), notReply(),
 		outside(f, f.LoadDest(netfilter.Reg1), r.DirectSources),
 		[]expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: refused}})}
 }

@@ -33,7 +33,7 @@ const (
 //
 //	mark, mark_out  before IPVS: set the mark of flows to a frontend, and that of packets
 //	                to a frontend of every port
-//	ping            answers echo requests to a frontend, because IPVS ignores them
+//	ping            answers echo requests to a frontend that has a backend, because IPVS ignores them
 //	self            after IPVS: sends packets over the loopback link if the server is the client itself
 //	refuse          after IPVS: refuses connections that still have a frontend as destination, because
 //	                it has no server or because the flow's server is gone
@@ -118,14 +118,6 @@ func idleRule(f netfilter.Family) netfilter.Rule {
 			&expr.Verdict{Kind: expr.VerdictAccept}})}
 }
 
-// icmp returns the family's control protocol and its echo request type.
-func icmp(f netfilter.Family) (proto, echo byte) {
-	if f.Proto == unix.NFPROTO_IPV4 {
-		return unix.IPPROTO_ICMP, 8
-	}
-	return unix.IPPROTO_ICMPV6, 128
-}
-
 // hairpinRule changes the mark of packets that IPVS sends to the namespace itself. IPVS leaves them on the route to the
 // frontend, and a changed mark in a chain of type route makes the kernel look up the route again.
 func hairpinRule() netfilter.Rule {
@@ -140,12 +132,9 @@ func hairpinRule() netfilter.Rule {
 }
 
 func pingRule(f netfilter.Family) netfilter.Rule {
-	proto, echo := icmp(f)
 	return netfilter.Rule{Comment: "pings of fronts, IPv" + f.Suffix, Exprs: netfilter.Join(
-		lookupMark(f), netfilter.Proto(proto), []expr.Any{
-			&expr.Payload{DestRegister: netfilter.Reg1, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 1},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: []byte{echo}},
-			&expr.Redir{}})}
+		f.IsPing(), lookupMark(f), []expr.Any{f.LoadDest(netfilter.Reg1),
+			&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: idleSet + f.Suffix, Invert: true}, &expr.Redir{}})}
 }
 
 func refuseRules(f netfilter.Family) []netfilter.Rule {

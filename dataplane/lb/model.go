@@ -71,6 +71,8 @@ type Desired struct {
 	Namespace string
 	// FromSockets means that only sockets in the namespace itself send to the frontends: it forwards nothing.
 	FromSockets bool `json:"-"`
+	// Untracked means that nothing else in such a namespace uses connection tracking.
+	Untracked bool `json:"-"`
 	// TrackedLink is a link of such a namespace on which others need connection tracking, "" for none.
 	TrackedLink string `json:"-"`
 	// TrackedUDPLink is the link by which the routes lead answers of UDP to clients that came by TrackedLink. They are

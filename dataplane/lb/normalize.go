@@ -38,8 +38,8 @@ func (b Backend) String() string {
 // services and backends sorted. It returns an error for what no kernel could balance: a duplicate frontend or
 // backend, mixed address families, or a port without a protocol.
 func (d Desired) Normalize() (Desired, error) {
-	out := Desired{Namespace: d.Namespace, FromSockets: d.FromSockets, TrackedLink: d.TrackedLink,
-		TrackedUDPLink: d.TrackedUDPLink}
+	out := Desired{Namespace: d.Namespace, FromSockets: d.FromSockets, Untracked: d.Untracked,
+		TrackedLink: d.TrackedLink, TrackedUDPLink: d.TrackedUDPLink}
 	var err error
 	if out.MasqueradeFrom, err = normalizeSources(d.MasqueradeFrom); err != nil {
 		return Desired{}, err

@@ -31,12 +31,14 @@ type Family struct {
 	Addr         nftables.SetDatatype
 	// Second and Third are the registers that follow an address in Reg1.
 	Second, Third uint32
+	// ICMP is the number of the control protocol, EchoRequest and EchoReply are types of its messages.
+	ICMP, EchoRequest, EchoReply byte
 }
 
 // The two families.
 var (
-	IPv4 = Family{unix.NFPROTO_IPV4, "4", 4, 12, 16, nftables.TypeIPAddr, Word1, Word2}
-	IPv6 = Family{unix.NFPROTO_IPV6, "6", 16, 8, 24, nftables.TypeIP6Addr, Word4, Word5}
+	IPv4 = Family{unix.NFPROTO_IPV4, "4", 4, 12, 16, nftables.TypeIPAddr, Word1, Word2, unix.IPPROTO_ICMP, 8, 0}
+	IPv6 = Family{unix.NFPROTO_IPV6, "6", 16, 8, 24, nftables.TypeIP6Addr, Word4, Word5, unix.IPPROTO_ICMPV6, 128, 129}
 )
 
 // Families has both.
@@ -56,6 +58,13 @@ func (f Family) Is() []expr.Any {
 		&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: Reg1},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: Reg1, Data: []byte{f.Proto}},
 	}
+}
+
+// IsPing matches echo requests of the family. Most packets fail the first comparison.
+func (f Family) IsPing() []expr.Any {
+	return Join(Proto(f.ICMP), f.Is(), []expr.Any{
+		&expr.Payload{DestRegister: Reg1, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: Reg1, Data: []byte{f.EchoRequest}}})
 }
 
 // LoadDest loads the destination address.

@@ -8,7 +8,7 @@ package netfilter
 //	programs  N  30-27              address's number      flows
 //	ipvs     H          address's number                  packets
 //	ipvs                    M   B                         flows
-//	replies      0x5        0       0   0xea   neighbour  both
+//	replies      0x5     port's choice  0xea   neighbour  both, and sockets
 //	lost         0x5        0       0   0xeb   0          packets
 //	programs     0x5        0       0   0xec   0          packets
 //
@@ -42,6 +42,8 @@ const (
 	// neighbour's number: the last two bytes of its hardware address.
 	MarkReply     = 0x50ea0000
 	MarkReplyMask = 0xffff0000
+	// MarkPortChoice are bits that dataplane/returnpath sets there if the task knows a client by another port.
+	MarkPortChoice = 0x0f000000
 
 	// MarkLost marks what leaves by a link where the namespace may only answer.
 	MarkLost = 0x50eb0000

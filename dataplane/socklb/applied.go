@@ -21,20 +21,18 @@ type applied struct {
 
 // others is the state of the packets that do not pass the hooks.
 type others struct {
-	done       bool      // they have been balanced like all others
-	late       bool      // they are balanced as before the last change
-	links      [2]string // the tracked links at that time
-	generation uint32    // that of nftables when nothing had to be changed, or else 0
+	done       bool     // they have been balanced like all others
+	late       bool     // they are balanced as before the last change
+	tracking   tracking // at that time
+	generation uint32   // that of nftables when nothing had to be changed, or else 0
 }
 
 // isRead reports whether the table has just been read.
 func (a *applied) isRead() bool { return a.entries != nil || a.kernel == nil }
 
-func linksOf(d lb.Desired) [2]string { return [2]string{d.TrackedLink, d.TrackedUDPLink} }
-
 // isCurrent reports whether nothing has to be changed for the packets that do not pass the hooks.
 func (o others) isCurrent(desired lb.Desired) bool {
-	if o.late || o.generation == 0 || o.links != linksOf(desired) {
+	if o.late || o.generation == 0 || o.tracking != trackingOf(desired) {
 		return false
 	}
 	now, err := netfilter.Generation(desired.Namespace)
@@ -42,7 +40,7 @@ func (o others) isCurrent(desired lb.Desired) bool {
 }
 
 // mayWait reports whether these packets can be balanced as before until the next comparison.
-func (o others) mayWait(desired lb.Desired) bool { return o.done && o.links == linksOf(desired) }
+func (o others) mayWait(desired lb.Desired) bool { return o.done && o.tracking == trackingOf(desired) }
 
 // appliedMax is the number of namespaces that are remembered. A driver does not learn when a namespace is deleted, so
 // it forgets all of them at this number.

@@ -5,7 +5,7 @@
 // backend's own address: nothing translates or tracks them. socklb.c has the programs.
 //
 // This works only for sockets of TCP and UDP that are in the namespace that balances (lb.Desired.FromSockets). A table
-// of nftables leads pings, SCTP and raw packets to one backend. For namespaces that forward, lb.Selector chooses
+// of nftables answers pings, and leads SCTP to one backend. For namespaces that forward, lb.Selector chooses
 // another driver.
 //
 // The programs and their tables are pinned in a file system of the driver's own, so they go on while no process of
@@ -57,7 +57,7 @@ func (d *Driver) Name() string { return Name }
 func (d *Driver) Tables() lb.Tables {
 	const table, others = "bpf tables", "inet " + Table + " " + othersMap
 	return lb.Tables{OnePort: [2]string{table, table}, EveryPort: [2]string{table, table},
-		Others: [2]string{others + "4", others + "6"}}
+		Ping: "inet " + Table + " ping", Others: [2]string{others + "4", others + "6"}}
 }
 
 // Traits says that the hooks see sockets, and no packets.
@@ -112,7 +112,7 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 	removed := 0
 	if len(desired.Services) == 0 {
 		// The next driver needs connection tracking, so the table that switches it off goes before the hooks.
-		if removed, _, err = applyOthers(ctx, desired); err != nil {
+		if removed, _, err = applyOthers(ctx, desired, tracking{}); err != nil {
 			return removed, err
 		}
 	}
@@ -139,11 +139,12 @@ func (o *others) apply(ctx context.Context, desired lb.Desired) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	changed, final, err := applyOthers(ctx, desired)
+	needs := trackingOf(desired)
+	changed, final, err := applyOthers(ctx, desired, needs)
 	if err != nil {
 		return changed, err
 	}
-	*o = others{done: true, links: linksOf(desired)}
+	*o = others{done: true, tracking: needs}
 	if final && changed == 0 {
 		o.generation = generation
 	}

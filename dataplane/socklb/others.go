@@ -18,45 +18,86 @@ import (
 // Table is the name of the table for packets that do not pass the hooks.
 const Table = "shoal_sockets"
 
-// othersMap is the map from the address of a frontend to that of a backend. The family's suffix is appended.
-const othersMap = "others"
+// The names of its sets. The family's suffix is appended.
+const (
+	pingSet   = "answered" // the addresses of frontends that have a backend
+	othersMap = "others"   // from the address of a frontend to that of a backend
+)
+
+// tracking is what in a namespace needs connection tracking, besides the balancer's own table.
+type tracking struct {
+	untracked bool      // nothing
+	links     [2]string // as in lb.Desired
+	sctp      bool      // the kernel has SCTP, whose sockets pass no hook
+}
+
+func trackingOf(d lb.Desired) tracking {
+	return tracking{d.Untracked, [2]string{d.TrackedLink, d.TrackedUDPLink}, hasSCTP()}
+}
+
+// hasSCTP reports whether programs can have sockets of SCTP now. Most kernels load it when the first one is opened.
+var hasSCTP = func() bool { return unix.Access("/proc/net/sctp", unix.F_OK) == nil }
 
 // othersLayout returns the table of a namespace whose sockets the hooks balance. Its chains:
 //
-//	output    sends what is neither TCP nor UDP, such as pings, to one backend of the frontend
+//	ping      answers echo requests to a frontend
+//	output    sends SCTP to one backend of the frontend; only if the kernel has SCTP
 //	received  does not track TCP and UDP, because nothing translates them
 //	sent      does the same for what the namespace sends
 //
-// The loopback link is tracked, because the tasks' name server is behind a redirect there, and so are the links on
-// which others need it. If tracked is true, everything is, and the last two chains are missing.
-func othersLayout(desired lb.Desired, tracked bool) netfilter.Layout {
+// The last two are missing if nothing in the namespace uses connection tracking, and if everything must be tracked.
+// They leave out loopback, because the tasks' name server may be behind a redirect there, and the links on which others
+// need it.
+func othersLayout(t tracking, trackAll bool) netfilter.Layout {
 	l := netfilter.Layout{Table: Table}
+	ping := netfilter.Chain{Name: "ping", Type: nftables.ChainTypeRoute, Hook: nftables.ChainHookOutput,
+		Priority: nftables.ChainPriorityRaw}
 	output := netfilter.NATChain("output", nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
 	for _, f := range netfilter.Families {
-		l.Sets = append(l.Sets,
+		l.Sets = append(l.Sets, nftables.Set{Name: pingSet + f.Suffix, KeyType: f.Addr},
 			nftables.Set{Name: othersMap + f.Suffix, IsMap: true, KeyType: f.Addr, DataType: f.Addr})
+		ping.Rules = append(ping.Rules, pingRule(f))
 		output.Rules = append(output.Rules, netfilter.Rule{Comment: "to one backend, IPv" + f.Suffix,
 			Exprs: netfilter.Join(f.Is(), []expr.Any{f.LoadDest(netfilter.Reg1),
 				&expr.Lookup{SourceRegister: netfilter.Reg1, DestRegister: netfilter.Reg1, IsDestRegSet: true,
 					SetName: othersMap + f.Suffix},
 				&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(f.Proto), RegAddrMin: netfilter.Reg1}})})
 	}
-	l.Chains = append(l.Chains, output)
-	if !tracked {
+	l.Chains = append(l.Chains, ping)
+	if t.sctp || trackAll { // flows are translated only while there is such a chain
+		l.Chains = append(l.Chains, output)
+	}
+	if !trackAll && (t.sctp || !t.untracked) {
 		l.Chains = append(l.Chains,
-			untracked("received", nftables.ChainHookPrerouting, expr.MetaKeyIIF, expr.MetaKeyIIFNAME, desired),
-			untracked("sent", nftables.ChainHookOutput, expr.MetaKeyOIF, expr.MetaKeyOIFNAME, desired))
+			untracked("received", nftables.ChainHookPrerouting, expr.MetaKeyIIF, expr.MetaKeyIIFNAME, t),
+			untracked("sent", nftables.ChainHookOutput, expr.MetaKeyOIF, expr.MetaKeyOIFNAME, t))
 	}
 	return l
 }
 
+// pingRule makes an echo request to a frontend its own reply. Since the addresses change places, the kernel routes it
+// again, to the sender.
+func pingRule(f netfilter.Family) netfilter.Rule {
+	const checksum = 2 // its offset
+	write := func(register, offset uint32) expr.Any {
+		return &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: register,
+			Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: f.Bytes}
+	}
+	return netfilter.Rule{Comment: "pings, IPv" + f.Suffix, Exprs: netfilter.Join(f.IsPing(), []expr.Any{
+		f.LoadDest(netfilter.Reg1), &expr.Lookup{SourceRegister: netfilter.Reg1, SetName: pingSet + f.Suffix},
+		f.LoadSource(netfilter.Reg2), write(netfilter.Reg1, f.Source), write(netfilter.Reg2, f.Dest),
+		&expr.Immediate{Register: netfilter.Reg1, Data: []byte{f.EchoReply, 0}},
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1,
+			Base: expr.PayloadBaseTransportHeader, Len: 2, CsumType: expr.CsumTypeInet, CsumOffset: checksum}})}
+}
+
 // untracked returns the chain that does not track what arrives or leaves by links other than loopback and the tracked
 // ones. Every packet passes it, so TCP comes first, and ends there.
-func untracked(name string, hook *nftables.ChainHook, index, link expr.MetaKey, desired lb.Desired) netfilter.Chain {
+func untracked(name string, hook *nftables.ChainHook, index, link expr.MetaKey, t tracking) netfilter.Chain {
 	c := netfilter.Chain{Name: name, Type: nftables.ChainTypeFilter, Hook: hook, Priority: nftables.ChainPriorityRaw}
 	for _, p := range []lb.Protocol{lb.TCP, lb.UDP} {
 		match := netfilter.Join(netfilter.Proto(p.Number()), netfilter.NotLoopback(index))
-		for _, name := range trackedLinks(desired, p) {
+		for _, name := range t.linksFor(p) {
 			match = append(match, netfilter.Interface(link, expr.CmpOpNeq, name)...)
 		}
 		c.Rules = append(c.Rules, netfilter.Rule{Comment: string(p),
@@ -65,28 +106,34 @@ func untracked(name string, hook *nftables.ChainHook, index, link expr.MetaKey, 
 	return c
 }
 
-// trackedLinks returns the names of the links on which the protocol is tracked, besides loopback.
-func trackedLinks(desired lb.Desired, p lb.Protocol) []string {
-	names := []string{desired.TrackedLink}
+// linksFor returns the names of the links on which the protocol is tracked, besides loopback.
+func (t tracking) linksFor(p lb.Protocol) []string {
+	names := []string{t.links[0]}
 	if p == lb.UDP {
-		names = append(names, desired.TrackedUDPLink)
+		names = append(names, t.links[1])
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 }
 
-// othersElements returns the backend of each frontend of every port. It stays the same as long as it takes new flows.
-func othersElements(desired lb.Desired) map[string][]nftables.SetElement {
+// othersElements returns the frontends of every port that have a backend, and with sctp one backend of each. That stays
+// the same as long as it takes new flows.
+func othersElements(desired lb.Desired, sctp bool) map[string][]nftables.SetElement {
 	out := map[string][]nftables.SetElement{}
 	for _, s := range desired.Services {
 		eligible := s.Eligible()
 		if s.Protocol != lb.Any || len(eligible) == 0 {
 			continue
 		}
+		suffix := netfilter.FamilyOf(s.Addr).Suffix
+		out[pingSet+suffix] = append(out[pingSet+suffix], nftables.SetElement{Key: s.Addr.AsSlice()})
+		if !sctp {
+			continue
+		}
 		b := slices.MaxFunc(eligible, func(a, b lb.Backend) int {
 			return int(rank(desired.Namespace, a.Addr)) - int(rank(desired.Namespace, b.Addr))
 		})
-		name := othersMap + netfilter.FamilyOf(s.Addr).Suffix
-		out[name] = append(out[name], nftables.SetElement{Key: s.Addr.AsSlice(), Val: b.Addr.AsSlice()})
+		out[othersMap+suffix] = append(out[othersMap+suffix],
+			nftables.SetElement{Key: s.Addr.AsSlice(), Val: b.Addr.AsSlice()})
 	}
 	return out
 }
@@ -100,7 +147,7 @@ func rank(namespace string, backend netip.Addr) uint32 {
 
 // applyOthers makes the namespace have that table if the hooks balance it, and returns how many objects changed. final
 // is false as long as the table must still track everything.
-func applyOthers(ctx context.Context, desired lb.Desired) (changed int, final bool, err error) {
+func applyOthers(ctx context.Context, desired lb.Desired, needs tracking) (changed int, final bool, err error) {
 	c, err := netfilter.Open(desired.Namespace)
 	if err != nil {
 		return 0, false, err
@@ -108,13 +155,13 @@ func applyOthers(ctx context.Context, desired lb.Desired) (changed int, final bo
 	defer c.Close()
 	t := netfilter.Table{Layout: netfilter.Layout{Table: Table}}
 	if len(desired.Services) > 0 {
-		t.Layout, t.Elements = othersLayout(desired, false), othersElements(desired)
+		t.Layout, t.Elements = othersLayout(needs, false), othersElements(desired, needs.sctp)
 	}
 	differs, err := c.Compare(ctx, t)
 	var busy bool
 	if err == nil && len(differs.Fixed) > 0 && len(t.Chains) > 0 {
 		if busy, err = translates(desired); busy {
-			t.Layout = othersLayout(desired, true)
+			t.Layout = othersLayout(needs, true)
 			differs, err = c.Compare(ctx, t)
 		}
 	}

@@ -110,8 +110,11 @@ func (t *tracer) send(w walk) {
 	}
 	for _, r := range w.at.Firewall.Redirects {
 		if r.Protocol == w.proto && r.From == w.dst {
-			w = w.addHop(natMap("redirect", r.To.Addr()), fmt.Sprintf("redirect %s/%s", r.From, r.Protocol),
-				"to "+r.To.String())
+			table := natMap("redirect", r.To.Addr())
+			if w.at.Firewall.Untracked {
+				table = "netdev " + hostfirewall.RedirectTable
+			}
+			w = w.addHop(table, fmt.Sprintf("redirect %s/%s", r.From, r.Protocol), "to "+r.To.String())
 			w.dst = r.To
 			break
 		}
@@ -176,13 +179,13 @@ func (t *tracer) balance(w walk) {
 	}
 	rule := "front " + s.Frontend.String() + named(s.Name)
 	table := cmp.Or(w.at.Tables.Frontend(s.Frontend, w.proto), w.at.Balancer)
-	if w.proto == Ping && w.at.Tables.Ping != "" {
+	eligible := s.Eligible()
+	if w.proto == Ping && w.at.Tables.Ping != "" && len(eligible) > 0 {
 		w = w.addHop(w.at.Tables.Ping, rule, "answers pings itself")
 		w.dst = netip.AddrPortFrom(loopback(w.dst.Addr()), 0)
 		t.end(w, Delivered, "a ping reaches the front, and none of its tasks")
 		return
 	}
-	eligible := s.Eligible()
 	if len(eligible) == 0 {
 		reason := fmt.Sprintf("service %s has no backend", s.Frontend)
 		if n := len(s.Backends); n > 0 {

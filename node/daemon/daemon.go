@@ -142,6 +142,9 @@ func Run(ctx context.Context, cfg Config) error {
 	if why := host.Unsupported.FrameFilter; why != nil {
 		cfg.Logger.Warn("tasks can take over each other's traffic", "why", why)
 	}
+	if why := host.Unsupported.Untracked; why != nil {
+		cfg.Logger.Warn("all tasks need connection tracking, which makes their connections slower", "why", why)
+	}
 	return New(cfg, host).Run(ctx)
 }
 
@@ -185,7 +188,7 @@ func openHost(ctx context.Context, cfg Config) (host Host, done func(), err erro
 		Devices: rt.Devices,
 	}
 	if fast != nil {
-		host.FastPath = fast
+		host.FastPath, host.Unsupported.Untracked = fast, hostfirewall.ProbeUntracked(ctx)
 	}
 	return host, done, nil
 }

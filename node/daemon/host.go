@@ -49,6 +49,7 @@ type Host struct {
 type Unsupported struct {
 	ClientAddrs error // keep the addresses of clients of published ports
 	FrameFilter error // stop tasks from sending frames with other tasks' addresses
+	Untracked   error // let tasks do without connection tracking
 	Encryption  error // encrypt networks
 }
 

@@ -169,6 +169,7 @@ func (n *clusterNetwork) openKernel(cluster *api.Cluster, self *api.Node) (err e
 		ID: m.state.NodeID, Number: self.Number, Ports: cluster.Ports(), Probes: true,
 		NamespaceDir: filepath.Join(m.d.cfg.ExecDir, "netns"),
 		FastPath:     m.d.host.FastPath != nil,
+		Untracked:    m.d.host.FastPath != nil && missing.Untracked == nil,
 		// "netfilter: nf_nat: undo erroneous tcp edemux lookup after port clash"
 		EarlyDemux:   isSince(kernelRelease(), 6, 7),
 		RequiresSNAT: missing.ClientAddrs != nil, NoBridgeFilter: missing.FrameFilter != nil,

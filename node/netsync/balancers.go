@@ -55,8 +55,8 @@ func (s *Syncer) applyBalancers(ctx context.Context, out plan.Output, full bool)
 	var changes []balancerChange
 	for _, d := range out.Balancers {
 		old, known := s.applied.balancers[d.Namespace]
-		same := known && d.TrackedLink == old.TrackedLink && d.TrackedUDPLink == old.TrackedUDPLink &&
-			slices.Equal(d.MasqueradeFrom, old.MasqueradeFrom) &&
+		same := known && d.Untracked == old.Untracked && d.TrackedLink == old.TrackedLink &&
+			d.TrackedUDPLink == old.TrackedUDPLink && slices.Equal(d.MasqueradeFrom, old.MasqueradeFrom) &&
 			(lb.SameList(d.Services, old.Services) || slices.Equal(d.Services, old.Services))
 		s.changed = s.changed || !same
 		if !full && same {

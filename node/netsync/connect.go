@@ -22,12 +22,16 @@ func (s *Syncer) Adopt(t *api.Task) error {
 	if err := s.Self().CheckNetworks(t); err != nil {
 		return err
 	}
-	if !s.cfg.Namespaces.Exists(path) {
-		if err := s.cfg.Namespaces.Create(path); err != nil {
-			return err
-		}
-	}
 	l := &local{Local: plan.Local{Task: t, Namespace: path}}
+	var err error
+	if !s.cfg.Namespaces.Exists(path) {
+		err = s.cfg.Namespaces.Create(path)
+	} else if s.Self().Untracked {
+		l.Tracked, err = s.cfg.Firewall.Tracks(path)
+	}
+	if err != nil {
+		return err
+	}
 	if needsGateway(t) {
 		addr, err := s.addresses.take(t.ID)
 		if err != nil {
@@ -38,7 +42,7 @@ func (s *Syncer) Adopt(t *api.Task) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if old := s.locals[t.ID]; old != nil {
-		l.dnsConfig, l.DNSPort, l.Live = old.dnsConfig, old.DNSPort, old.Live
+		l.dnsConfig, l.DNSPort, l.Live, l.Tracked = old.dnsConfig, old.DNSPort, old.Live, old.Tracked
 	}
 	s.locals[t.ID] = l
 	return nil

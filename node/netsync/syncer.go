@@ -47,6 +47,8 @@ type Firewall interface {
 	Differences(ctx context.Context, f hostfirewall.Firewall) ([]string, error)
 	// Apply makes the namespace's firewall equal to f and returns how many objects changed.
 	Apply(ctx context.Context, f hostfirewall.Firewall) (changed int, err error)
+	// Tracks reports whether the namespace has a firewall that uses connection tracking.
+	Tracks(namespace string) (bool, error)
 	// PortMappings returns the port mappings that the namespace has.
 	PortMappings(ctx context.Context, namespace string) ([]hostfirewall.PortMapping, error)
 }

@@ -131,6 +131,12 @@ func (t translator) Apply(_ context.Context, desired hostfirewall.Firewall) (int
 	return 1, nil
 }
 
+func (t translator) Tracks(ns string) (bool, error) {
+	defer t.lock()()
+	f, there := t.translations[ns]
+	return there && !f.Untracked, nil
+}
+
 func (t translator) PortMappings(_ context.Context, ns string) ([]hostfirewall.PortMapping, error) {
 	defer t.lock()()
 	return t.translations[ns].PortMappings, t.refuse["ports"]

@@ -51,11 +51,27 @@ func (c *compiler) mayPublish(p swarm.PortConfig) bool {
 // taskBalancers returns the balancer of each local task, without its services.
 func (c *compiler) taskBalancers() (out []lb.Desired) {
 	for _, l := range c.in.Local {
-		mesh, answers := c.meshLinks(l)
-		out = append(out, lb.Desired{
-			Namespace: l.Namespace, FromSockets: !mayRoute(l.Task), TrackedLink: mesh, TrackedUDPLink: answers})
+		d := lb.Desired{Namespace: l.Namespace, FromSockets: !mayRoute(l.Task), Untracked: c.untracked(l)}
+		if !d.Untracked {
+			d.TrackedLink, d.TrackedUDPLink = c.meshLinks(l)
+		}
+		out = append(out, d)
 	}
 	return out
+}
+
+// untracked reports whether the task's namespace does without connection tracking. Ports of the routing mesh other than
+// TCP need it: a task has no socket for each of their clients, and their packets may come in fragments.
+func (c *compiler) untracked(l Local) bool {
+	if !c.in.Self.Untracked || c.in.Self.RequiresSNAT || l.Tracked || mayRoute(l.Task) {
+		return false
+	}
+	needsTracking := func(p swarm.PortConfig) bool {
+		return p.PublishMode != swarm.PortConfigPublishModeHost && lb.Protocol(p.Protocol) != lb.TCP
+	}
+	s := c.services[l.Task.ServiceID]
+	return !slices.ContainsFunc(l.Task.Ports, needsTracking) &&
+		(s == nil || !slices.ContainsFunc(s.Endpoint.Ports, needsTracking))
 }
 
 // mayRoute reports whether the task's programs may set up links, routes and packet filter rules. Then others may send
@@ -231,7 +247,10 @@ func (c *compiler) firewalls() []hostfirewall.Firewall {
 	out[0].BridgePorts = ports[""]
 	for _, l := range c.in.Local {
 		// Tasks use the ingress network for clients from outside, not to reach each other.
-		t := hostfirewall.Firewall{Namespace: l.Namespace, ReturnPath: c.returnPath(l), ReplyOnlyLink: c.meshLink(l)}
+		t := hostfirewall.Firewall{Namespace: l.Namespace, ReplyOnlyLink: c.meshLink(l), Untracked: c.untracked(l)}
+		if !t.Untracked {
+			t.ReturnPath = c.returnPath(l)
+		}
 		if l.DNSPort != 0 {
 			for _, proto := range []lb.Protocol{lb.TCP, lb.UDP} {
 				t.Redirects = append(t.Redirects, hostfirewall.Redirect{

@@ -153,6 +153,7 @@ func subnets(n *api.Network) []netip.Prefix {
 // sandbox returns a task's interfaces: its networks in the order that the managers gave, then the gateway bridge.
 func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 	s, nameOf := vxlan.Sandbox{ID: l.Task.ID, Namespace: l.Namespace}, interfaceNames(l.Task)
+	s.Untracked = c.untracked(l)
 	for _, a := range l.Task.NetworksAttachments {
 		n, addrs := c.networks[a.Network.ID], c.in.Self.SupportedAddrs(a.Addresses)
 		if n == nil || n.VNI == 0 || len(addrs) == 0 || c.blocked[n.ID] != "" {
@@ -239,9 +240,13 @@ var (
 )
 
 // addReturn routes marked replies out of the interface on the ingress network, in each address family that it has. A
-// task without a gateway also gets a default route there, because the kernel looks up a route before the reply has
-// its mark. The return path drops everything else that takes this route.
+// task with connection tracking and without a gateway also gets a default route there, because the kernel looks up a
+// route before a datagram has its mark. The return path drops everything else that takes this route.
 func (c *compiler) addReturn(s *vxlan.Sandbox, iface *vxlan.Interface, gateways []netip.Prefix) {
+	mask := uint32(netfilter.MarkReplyMask)
+	if s.Untracked {
+		mask &^= netfilter.MarkPortChoice
+	}
 	for _, way := range []returnRoute{returnRoute4, returnRoute6} {
 		same := func(p netip.Prefix) bool { return p.Addr().Is6() == way.six }
 		if !slices.ContainsFunc(iface.Addrs, same) {
@@ -252,11 +257,10 @@ func (c *compiler) addReturn(s *vxlan.Sandbox, iface *vxlan.Interface, gateways 
 			continue
 		}
 		iface.Neighbors = append(iface.Neighbors, vxlan.Neighbor{Addr: way.via, MAC: MAC(returnVia)})
-		s.Rules = append(s.Rules, vxlan.Rule{
-			Mark: netfilter.MarkReply, Mask: netfilter.MarkReplyMask, Table: returnTable, Six: way.six})
+		s.Rules = append(s.Rules, vxlan.Rule{Mark: netfilter.MarkReply, Mask: mask, Table: returnTable, Six: way.six})
 		s.Routes = append(s.Routes,
 			vxlan.SandboxRoute{Dst: way.anywhere, Via: way.via, Interface: iface.Name, Table: returnTable})
-		if !slices.ContainsFunc(gateways, same) {
+		if !s.Untracked && !slices.ContainsFunc(gateways, same) {
 			s.Routes = append(s.Routes, vxlan.SandboxRoute{Dst: way.anywhere, Via: way.via, Interface: iface.Name})
 		}
 	}

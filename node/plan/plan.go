@@ -62,6 +62,8 @@ type Self struct {
 	// EarlyDemux is set if the kernel may look sockets up before it has translated a packet's addresses, because it
 	// drops what it found if that was wrong.
 	EarlyDemux bool
+	// Untracked is set if tasks may do without connection tracking.
+	Untracked bool
 	// NoBridgeFilter is set if the kernel cannot filter frames on bridges.
 	NoBridgeFilter bool
 	// NoIPv6 is the reason why the node's tasks have no IPv6 at all. NoIPv6Outside is the reason why they have it
@@ -79,6 +81,9 @@ type Local struct {
 	DNSPort uint16
 	// Live is set while the task's process runs and accepts traffic on its host ports.
 	Live bool
+	// Tracked is set if the namespace used connection tracking when the node found it. It goes on with that, because
+	// open connections may depend on it.
+	Tracked bool
 }
 
 // Output is the desired state of the node's network.

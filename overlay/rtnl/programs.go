@@ -16,22 +16,15 @@ const filterPriority = 8300
 func (k *Kernel) Program(namespace string, link int) (id int, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	var f netlink.BpfFilter
 	s, err := k.open(namespace)
+	if err == nil {
+		f, err = s.filter(link, netlink.HANDLE_MIN_INGRESS)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("find the program at link %d of namespace %q: %w", link, namespace, err)
 	}
-	filters, err := s.netlink.FilterList(&netlink.Dummy{LinkAttrs: netlink.LinkAttrs{Index: link}},
-		netlink.HANDLE_MIN_INGRESS)
-	// The link has no filters, or is gone.
-	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENODEV) {
-		return 0, fmt.Errorf("list the filters of link %d in namespace %q: %w", link, namespace, err)
-	}
-	for _, f := range filters {
-		if b, is := f.(*netlink.BpfFilter); is && b.Priority == filterPriority {
-			id = b.Id
-		}
-	}
-	return id, nil
+	return f.Id, nil
 }
 
 // SetProgram makes a program run for the frames that arrive at a link, by its file descriptor. It replaces the one
@@ -44,27 +37,103 @@ func (k *Kernel) SetProgram(namespace string, link, program int) error {
 		k.drop(namespace) // or else it would live on with its open sockets
 		return nil
 	}
-	if err != nil {
-		return fmt.Errorf("set the program at link %d of namespace %q: %w", link, namespace, err)
-	}
-	f := &netlink.BpfFilter{Fd: program, Name: "shoal", DirectAction: true, FilterAttrs: netlink.FilterAttrs{
-		LinkIndex: link, Parent: netlink.HANDLE_MIN_INGRESS, Handle: 1, Protocol: unix.ETH_P_ALL,
-		Priority: filterPriority}}
-	if program < 0 {
-		err = s.netlink.FilterDel(f)
-		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.EINVAL) {
-			err = nil
-		}
-	} else {
-		// Filters need this queueing discipline, which queues nothing. Others may have added it.
-		err = s.netlink.QdiscAdd(&netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
-			LinkIndex: link, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}})
-		if err == nil || errors.Is(err, unix.EEXIST) {
-			err = s.netlink.FilterReplace(f)
-		}
+	if err == nil {
+		err = s.setFilter(link, netlink.HANDLE_MIN_INGRESS, program)
 	}
 	if err != nil {
 		return fmt.Errorf("set the program at link %d of namespace %q: %w", link, namespace, err)
 	}
 	return nil
+}
+
+// Filters are Shoal's programs for the frames that a link receives and sends.
+type Filters struct{ Ingress, Egress Filter }
+
+// Filter is a program at a link. It is zero if there is none.
+type Filter struct {
+	// Program is loaded by this process. ReadFilters leaves it nil.
+	Program interface{ FD() int }
+	// Tag is the kernel's hash of its instructions.
+	Tag string
+}
+
+func (f Filter) fd() int {
+	if f.Program == nil {
+		return -1
+	}
+	return f.Program.FD()
+}
+
+// ReadFilters returns the programs at a link, none if there is no such link. Unlike a Kernel, it keeps nothing open in
+// the namespace.
+func ReadFilters(namespace, link string) (f Filters, err error) {
+	err = withLink(namespace, link, func(s *nsConn, index int) error {
+		in, inErr := s.filter(index, netlink.HANDLE_MIN_INGRESS)
+		out, outErr := s.filter(index, netlink.HANDLE_MIN_EGRESS)
+		f = Filters{Filter{Tag: in.Tag}, Filter{Tag: out.Tag}}
+		return errors.Join(inErr, outErr)
+	})
+	if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
+		return f, fmt.Errorf("find the programs at %s in namespace %q: %w", link, namespace, err)
+	}
+	return f, nil
+}
+
+// SetFilters is SetProgram for both directions of a link. It keeps nothing open in the namespace.
+func SetFilters(namespace, link string, f Filters) error {
+	err := withLink(namespace, link, func(s *nsConn, index int) error {
+		return errors.Join(s.setFilter(index, netlink.HANDLE_MIN_EGRESS, f.Egress.fd()),
+			s.setFilter(index, netlink.HANDLE_MIN_INGRESS, f.Ingress.fd()))
+	})
+	if err != nil {
+		return fmt.Errorf("set the programs at %s in namespace %q: %w", link, namespace, err)
+	}
+	return nil
+}
+
+func withLink(namespace, name string, f func(s *nsConn, index int) error) error {
+	s, err := openConn(namespace)
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	link, err := s.netlink.LinkByName(name)
+	if err != nil {
+		return err
+	}
+	return f(s, link.Attrs().Index)
+}
+
+// filter returns Shoal's filter in one direction of a link. It is zero if there is none.
+func (s *nsConn) filter(link int, direction uint32) (found netlink.BpfFilter, err error) {
+	filters, err := s.netlink.FilterList(&netlink.Dummy{LinkAttrs: netlink.LinkAttrs{Index: link}}, direction)
+	// The link has no filters, or is gone.
+	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENODEV) {
+		return found, err
+	}
+	for _, f := range filters {
+		if b, is := f.(*netlink.BpfFilter); is && b.Priority == filterPriority {
+			found = *b
+		}
+	}
+	return found, nil
+}
+
+func (s *nsConn) setFilter(link int, direction uint32, program int) error {
+	f := &netlink.BpfFilter{Fd: program, Name: "shoal", DirectAction: true, FilterAttrs: netlink.FilterAttrs{
+		LinkIndex: link, Parent: direction, Handle: 1, Protocol: unix.ETH_P_ALL, Priority: filterPriority}}
+	if program < 0 {
+		err := s.netlink.FilterDel(f)
+		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.EINVAL) {
+			return nil
+		}
+		return err
+	}
+	// Filters need this queueing discipline, which queues nothing. Others may have added it.
+	err := s.netlink.QdiscAdd(&netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
+		LinkIndex: link, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}})
+	if err != nil && !errors.Is(err, unix.EEXIST) {
+		return err
+	}
+	return s.netlink.FilterReplace(f)
 }

@@ -26,6 +26,7 @@ type wantedNamespace struct {
 	rules   []Rule
 	// published is set for a task with an interface on the network that has the balancer of published ports.
 	published bool
+	untracked bool // as in Sandbox
 }
 
 // desired holds Desired in the form of Actual: namespaces and links in the order of their creation. It does not
@@ -182,7 +183,8 @@ func (w *desired) sandbox(s Sandbox, masters map[string]LinkID) {
 	published := slices.ContainsFunc(s.Interfaces, func(iface Interface) bool {
 		return w.byName[LinkID{masters[iface.NetworkID].Namespace, BalancerLink}] != nil
 	})
-	w.spaces = append(w.spaces, wantedNamespace{path: s.Namespace, rules: s.Rules, published: published})
+	w.spaces = append(w.spaces,
+		wantedNamespace{path: s.Namespace, rules: s.Rules, published: published, untracked: s.Untracked})
 	w.add(&wantedLink{LinkID: LinkID{s.Namespace, "lo"}, Link: Link{Kind: KindLoopback}})
 	for _, iface := range s.Interfaces {
 		master, ok := masters[iface.NetworkID]

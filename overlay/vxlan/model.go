@@ -134,6 +134,8 @@ type Sandbox struct {
 	Routes []SandboxRoute
 	// Rules select another routing table than the main one for marked packets.
 	Rules []Rule
+	// Untracked is set if the namespace does without connection tracking.
+	Untracked bool `json:"-"`
 }
 
 // Rule is a policy routing rule for IPv4, or for IPv6 if Six is set. It applies Table to packets whose mark, ANDed

@@ -142,7 +142,7 @@ func sandboxSysctls(s wantedNamespace, earlyDemux bool) []SetSysctl {
 		out = append(out, publishedSysctls(path)...)
 	}
 	if s.published && !earlyDemux {
-		out = append(out, lateDemux(path)...)
+		out = append(out, lateDemux(s)...)
 	}
 	return out
 }
@@ -160,9 +160,13 @@ func publishedSysctls(path string) []SetSysctl {
 
 // lateDemux makes the namespace look sockets up only after address translation. If two clients' flows look alike until
 // one is translated, an earlier lookup finds the wrong socket. It is off only where needed, since it saves each packet
-// of an open connection a route lookup.
-func lateDemux(path string) []SetSysctl {
-	return []SetSysctl{{path, "net.ipv4.tcp_early_demux", "0"}, {path, "net.ipv4.udp_early_demux", "0"}}
+// of an open connection a route lookup: in an untracked namespace, segments are translated before that.
+func lateDemux(s wantedNamespace) []SetSysctl {
+	out := []SetSysctl{{s.path, "net.ipv4.udp_early_demux", "0"}}
+	if !s.untracked {
+		out = append(out, SetSysctl{s.path, "net.ipv4.tcp_early_demux", "0"})
+	}
+	return out
 }
 
 // flowTimeouts returns for how long, in seconds, a namespace that translates addresses remembers a silent flow. Once

@@ -1,0 +1,96 @@
+package hostfirewall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"shoal/dataplane/lb"
+	"shoal/dataplane/netfilter"
+	"shoal/dataplane/returnpath"
+)
+
+// RedirectTable is the name of the table, of the netdev family, that has the redirects of an untracked namespace.
+const RedirectTable = "shoal_redirect"
+
+// checkUntracked returns an error if the firewall has something that needs connection tracking.
+func checkUntracked(f Firewall) error {
+	for _, r := range f.Redirects {
+		if !r.From.Addr().Is4() || !r.From.Addr().IsLoopback() || r.From.Addr() != r.To.Addr() {
+			return fmt.Errorf("redirect %s to %s: needs connection tracking", r.From, r.To)
+		}
+	}
+	f.Redirects = nil
+	if !reflect.DeepEqual(f, Firewall{Namespace: f.Namespace, ReplyOnlyLink: f.ReplyOnlyLink, Untracked: true}) {
+		return errors.New("a firewall without connection tracking has only redirects and a reply-only link")
+	}
+	return nil
+}
+
+// redirectTable returns the table that changes the port of each packet that loopback receives, and that of each answer.
+// Packets of other links do not pass it. It is empty without redirects.
+func redirectTable(redirects []Redirect) netfilter.Table {
+	l := netfilter.Layout{Table: RedirectTable, Family: nftables.TableFamilyNetdev}
+	if len(redirects) == 0 {
+		return netfilter.Table{Layout: l}
+	}
+	const sourcePort, destPort = 0, 2 // offsets
+	f := netfilter.IPv4
+	chain := netfilter.Chain{Name: "loopback", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookIngress,
+		Priority: nftables.ChainPriorityFilter}
+	for _, r := range redirects {
+		rule := func(comment string, addr expr.Any, offset uint32, before, after uint16) netfilter.Rule {
+			return netfilter.Rule{Comment: fmt.Sprintf("%s %s/%s", comment, r.From, r.Protocol), Exprs: netfilter.Join(
+				frameIs(unix.ETH_P_IP),
+				[]expr.Any{addr, &expr.Cmp{Register: netfilter.Reg1, Data: r.From.Addr().AsSlice()}},
+				netfilter.Proto(r.Protocol.Number()), replacePort(offset, before, after))}
+		}
+		chain.Rules = append(chain.Rules, rule("to", f.LoadDest(netfilter.Reg1), destPort, r.From.Port(), r.To.Port()),
+			rule("from", f.LoadSource(netfilter.Reg1), sourcePort, r.To.Port(), r.From.Port()))
+	}
+	l.Device, l.Chains = "lo", []netfilter.Chain{chain}
+	return netfilter.Table{Layout: l}
+}
+
+// replacePort matches a port at an offset of the transport header, and writes another one there. Packets on loopback
+// have no checksum yet.
+func replacePort(offset uint32, before, after uint16) []expr.Any {
+	const length, header = 2, expr.PayloadBaseTransportHeader
+	return []expr.Any{
+		&expr.Payload{DestRegister: netfilter.Reg1, Base: header, Offset: offset, Len: length},
+		&expr.Cmp{Register: netfilter.Reg1, Data: netfilter.PortKey(before)[:length]},
+		&expr.Immediate{Register: netfilter.Reg1, Data: netfilter.PortKey(after)[:length]},
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1, Base: header, Offset: offset,
+			Len: length, CsumFlags: unix.NFT_PAYLOAD_L4CSUM_PSEUDOHDR}}
+}
+
+// applyPrograms attaches the programs of the return path to an untracked namespace's ReplyOnlyLink, and detaches them
+// from that of another one.
+func applyPrograms(ctx context.Context, f Firewall) (changed int, err error) {
+	if f.ReplyOnlyLink == "" {
+		return 0, nil
+	}
+	changes, err := returnpath.Apply(f.Namespace, f.ReplyOnlyLink, f.Untracked)
+	lb.ReportDrift(ctx, changes...)
+	if err == nil && len(changes) > 0 && !f.Untracked { // as overlay/vxlan does where a new namespace needs it
+		_, err = netfilter.Sysctl(f.Namespace, "net.ipv4.tcp_early_demux", "0")
+	}
+	return len(changes), err
+}
+
+// Tracks reports whether a namespace has a firewall that uses connection tracking. Its connections may then depend on
+// that.
+func (d *Driver) Tracks(namespace string) (bool, error) {
+	defer d.locks.Lock(namespace)()
+	c, err := netfilter.Open(namespace)
+	if err != nil {
+		return false, err
+	}
+	defer c.Close()
+	return c.HasTable(netfilter.Layout{Table: NATTable})
+}
