@@ -249,6 +249,7 @@ func TestDataPath(t *testing.T) {
 		p.converge()
 		p.prober = selftest.New(
 			selftest.Config{
+				UseDirect:            func([]netip.Addr) {},
 				Targets:              p.targets,
 				UseSoftwareChecksums: p.soften,
 				Report:               p.report,

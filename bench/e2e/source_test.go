@@ -14,7 +14,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,6 +45,8 @@ func TestSource(t *testing.T) {
 		{"Hidden", sourceHidden},
 		{"InternalOnly", internalOnly},
 		{"Trampled", returnTrampled},
+		{"Untracked", untracked},
+		{"DirectReturn", directReturn},
 		{"HostPowerCut", sourceAfterPowerCut},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -197,11 +198,7 @@ table netdev %[1]s {
 // clear returns how many packets of the port left the host for the client as they are.
 func (w *world) clear(h lab.Host) int {
 	w.Helper()
-	out, err := w.lab.LANCommand(w.Context(), "nft", "list", "table", "netdev", h.Name).CombinedOutput()
-	if err != nil {
-		w.Fatalf("%v: %s", err, out)
-	}
-	_, after, _ := strings.Cut(string(out), "packets ")
+	_, after, _ := strings.Cut(w.onLAN("list table netdev %s", h.Name), "packets ")
 	number, _, _ := strings.Cut(after, " ")
 	n, err := strconv.Atoi(number)
 	w.must(err)
@@ -230,17 +227,8 @@ func (w *world) quiet() {
 func replyByEntry(w *world) {
 	w.start("entry", 1, published(8213, network.TCP), on("h2"))
 	for _, h := range w.lab.Hosts() {
-		cmd := w.lab.LANCommand(w.Context(), "nft", "-f", "-")
-		cmd.Stdin = strings.NewReader(fmt.Sprintf(counters, h.Name, w.lab.Outside(), w.lab.Outside6()))
-		if out, err := cmd.CombinedOutput(); err != nil {
-			w.Fatalf("%v: %s", err, out)
-		}
-		defer func() {
-			if out, err := w.lab.LANCommand(
-				context.Background(), "nft", "delete", "table", "netdev", h.Name).CombinedOutput(); err != nil {
-				w.Errorf("%v: %s", err, out)
-			}
-		}()
+		w.onLAN(counters, h.Name, w.lab.Outside(), w.lab.Outside6())
+		defer w.onLAN("delete table netdev %s", h.Name)
 	}
 	entries := append(w.lab.Hosts(), six(w.lab.Hosts())...)
 	for _, entry := range entries {
@@ -450,6 +438,8 @@ func internalOnly(w *world) {
 	)
 	w.networks = append(w.networks, made.ID)
 	tasks := w.web("inner", 8225, attached(made.ID))
+	onlyTCP := w.start("inner-tcp", 1, published(8226, network.TCP), attached(made.ID), on("h2"))
+	w.answered(askKept, append(w.lab.Hosts(), six(w.lab.Hosts())...), 8226, 3, "node", []string{"h2"})
 	var names []string
 	for _, task := range tasks {
 		names = append(names, "inner."+task.NodeID)
@@ -458,13 +448,19 @@ func internalOnly(w *world) {
 		w.answered(how, w.lab.Hosts(), 8225, 12, "task", names)
 		w.answered(how, six(w.lab.Hosts()), 8225, 12, "task", names)
 	}
+	w.hasNoWayOut(tasks[0])
+	w.hasNoWayOut(onlyTCP[0])
+	w.undrifted()
+}
+
+func (w *world) hasNoWayOut(task swarm.Task) {
 	// Over IPv6 the kernel heeds the refusal of the second try, after a second.
 	for world, within := range map[netip.Addr]time.Duration{
 		w.lab.Outside(): time.Second, w.lab.Outside6(): 3 * time.Second} {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(w.Context(), labtest.Within(5*time.Second))
 		defer cancel()
-		c, err := netns.Dial(ctx, fmt.Sprintf("/proc/%d/ns/net", pid(tasks[0])), "tcp",
+		c, err := netns.Dial(ctx, fmt.Sprintf("/proc/%d/ns/net", pid(task)), "tcp",
 			netip.AddrPortFrom(world, 9).String())
 		if err == nil {
 			c.Close()
@@ -474,38 +470,38 @@ func internalOnly(w *world) {
 			w.Errorf("a task without a way out reached for the world: %v after %s", err, time.Since(began))
 		}
 	}
-	w.undrifted()
 }
 
-// returnTrampled: what leads replies back heals when it is deleted by hand.
+// returnTrampled: what leads replies back heals when it is deleted by hand, with connection tracking and without.
 func returnTrampled(w *world) {
-	task := w.start("heal", 1, published(8227, network.TCP), on("h2"))[0]
-	works := func(after string) {
-		w.Helper()
-		w.eventually(10*time.Second, "the mesh keeps the source after: "+after, func() error {
-			_, err := answers(askKept, w.host(1), 8227, 5, "node")
+	const port, tracked = 8227, 8228
+	w.trample(w.start("heal-udp", 1, published(tracked, network.TCP), also(80, tracked, network.UDP), on("h2"))[0],
+		tracked, "nft delete table inet shoal_return", "nft delete table netdev shoal_return",
+		"nft flush chain inet shoal_return $(nft list table inet shoal_return | grep -o -m1 'zone_[0-9a-f]*')",
+		"nft flush chain netdev shoal_return address")
+	task := w.start("heal", 1, published(port, network.TCP), on("h2"))[0]
+	if w.inTask(task, "tc filter show dev eth0 egress") != "" {
+		w.trample(task, port, "tc filter del dev eth0 ingress", "tc qdisc del dev eth0 clsact")
+	}
+	w.trample(task, port, "ip rule del pref 8300", "ip route flush table 8300",
+		"ip neigh del 169.254.64.0 dev eth0", "ip link set eth0 down",
+		"ip -6 rule del pref 8300", "ip -6 route flush table 8300", "ip neigh del fd53:686f:616c:2::ffff dev eth0",
+		"ip -6 addr flush dev eth0 scope global")
+}
+
+// trample runs one command after the other in a task's namespace. Its published port must work again after each.
+func (w *world) trample(task swarm.Task, port int, damages ...string) {
+	w.Helper()
+	for _, damage := range append([]string{"true"}, damages...) {
+		w.inTask(task, damage)
+		w.eventually(10*time.Second, "the mesh keeps the source after: "+damage, func() error {
+			_, err := answers(askKept, w.host(1), port, 5, "node")
 			if err == nil {
-				_, err = answers(askKept, six(w.lab.Hosts())[0], 8227, 5, "node")
+				_, err = answers(askKept, six(w.lab.Hosts())[0], port, 5, "node")
 			}
 			return err
 		})
 		w.undrifted()
-	}
-	works("start")
-	for _, damage := range []string{
-		"nft delete table inet shoal_return", "nft delete table netdev shoal_return",
-		"nft flush chain inet shoal_return $(nft list table inet shoal_return | grep -o -m1 'zone_[0-9a-f]*')",
-		"nft flush chain netdev shoal_return address", "ip rule del pref 8300", "ip route flush table 8300",
-		"ip neigh del 169.254.64.0 dev eth0", "ip link set eth0 down",
-		"ip -6 rule del pref 8300", "ip -6 route flush table 8300", "ip neigh del fd53:686f:616c:2::ffff dev eth0",
-		"ip -6 addr flush dev eth0 scope global",
-	} {
-		in := exec.CommandContext(w.Context(), "nsenter", "-t", strconv.Itoa(pid(task)), "-n", "sh", "-c", damage)
-		if out, err := in.CombinedOutput(); err != nil {
-			w.Errorf("%s: %v: %s", damage, err, out)
-			continue
-		}
-		works(damage)
 	}
 }
 

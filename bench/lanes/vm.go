@@ -27,7 +27,7 @@ type selection struct{ path, run, skip string }
 var machines = []machine{
 	{"SHOAL_LAB_BALANCER=ipvs", []selection{
 		{"./bench/e2e",
-			"^TestLab$/^(Mesh|VIPSourceAddress|SourceKept|ReplyByEntry|Encrypted|Policy|CountsConnections)$", ""}}},
+			"^TestLab$/^(Mesh|VIPSourceAddress|SourceKept|Encrypted|Policy|CountsConnections)$", ""}}},
 	{"", []selection{{"./dataplane/ipvs", "^TestLab", ""}}},
 	// For nftables the kernel's version makes little difference between the families; the lab lane has both.
 	{"", []selection{{"./dataplane/nft", "^TestLab", "^TestLabSuite$/^packets$/^IPv6$"}}},

@@ -36,16 +36,18 @@ type scenario struct {
 
 // Contenders that more than one scenario has.
 const (
-	nameDirect  = "direct"
-	nameRaw     = "raw"
-	nameProxy   = "haproxy"
-	nameSwarm   = "swarm"
-	nameShoal   = "shoal"
-	nameOverlay = "shoal, task's address"
-	nameHosts   = "underlay"
-	nameOne     = "shoal, one service"
-	nameMany    = "shoal, many services"
-	nameTunnel  = "wireguard"
+	nameDirect   = "direct"
+	nameRaw      = "raw"
+	nameProxy    = "haproxy"
+	nameSwarm    = "swarm"
+	nameShoal    = "shoal"
+	nameOverlay  = "shoal, task's address"
+	nameHosts    = "underlay"
+	nameOne      = "shoal, one service"
+	nameMany     = "shoal, many services"
+	nameTunnel   = "wireguard"
+	nameReturn   = "shoal, direct return"
+	nameHostMode = "shoal, host mode"
 )
 
 // rig is everything that was built.
@@ -173,13 +175,13 @@ func (r *rig) way(name, what, client, server string, addr netip.Addr, port int, 
 }
 
 func (r *rig) scenarios(services int) ([]scenario, error) {
-	near, err := r.virtualScenario("vip-local", "task to virtual IP, server on the same host", "near", serviceNamed("near"),
-		"s1", "t1", addresses{plainNet.addr(21).String(), rawVIPNear, swarmVIPNear}, proxyNear)
+	near, err := r.virtualScenario("vip-local", "task to virtual IP, server on the same host", "near",
+		serviceNamed("near"), "s1", "t1", addresses{plainNet.addr(21).String(), rawVIPNear, swarmVIPNear}, proxyNear)
 	if err != nil {
 		return nil, err
 	}
-	far, err := r.virtualScenario("vip-remote", "task to virtual IP, server on another host", "far", serviceNamed("far"),
-		"s2", "t2", addresses{plainNet.addr(22).String(), rawVIPFar, swarmVIPFar}, proxyFar)
+	far, err := r.virtualScenario("vip-remote", "task to virtual IP, server on another host", "far",
+		serviceNamed("far"), "s2", "t2", addresses{plainNet.addr(22).String(), rawVIPFar, swarmVIPFar}, proxyFar)
 	if err != nil {
 		return nil, err
 	}
@@ -189,8 +191,10 @@ func (r *rig) scenarios(services int) ([]scenario, error) {
 			portServer),
 	)
 	all := []scenario{near, far,
-		r.portScenario("port-local", "outside to published port, server on the host that was reached", "near-port"),
-		r.portScenario("port-remote", "outside to published port, server on another host", "far-port"),
+		r.with(r.portScenario("port-local", "outside to published port, server on the host that was reached",
+			"near-port"), nameHostMode, "A port of Shoal in host mode", "host-port"),
+		r.with(r.portScenario("port-remote", "outside to published port, server on another host", "far-port"),
+			nameReturn, "Shoal's routing mesh with direct return", "direct-port"),
 		r.sixScenario(), r.udpScenario(),
 		r.servicesScenario(services),
 	}
@@ -281,6 +285,16 @@ func (r *rig) portScenario(name, what, to string) scenario {
 	}}
 	if r.ebpf != nil {
 		s.contenders = append(s.contenders, renamed([]contender{r.published(r.ebpf, one)})...)
+	}
+	return s
+}
+
+// with adds the way to another service's port, with eBPF.
+func (r *rig) with(s scenario, name, what, to string) scenario {
+	if r.ebpf != nil {
+		c := r.published(r.ebpf, serviceNamed(to))
+		c.Name, c.What = name, what
+		s.contenders = append(s.contenders, renamed([]contender{c})...)
 	}
 	return s
 }

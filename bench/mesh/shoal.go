@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -16,6 +17,7 @@ import (
 	"shoal/bench/lab"
 	"shoal/control/api"
 	"shoal/dataplane/socklb"
+	"shoal/node/netview"
 )
 
 // cluster is two hosts of Shoal, with a client on their lan.
@@ -33,10 +35,11 @@ var (
 )
 
 const (
-	shoalNear, shoalFar = 8301, 8302
-	shoalUDP            = 8303
-	shoalNetwork        = "bench"
-	encryptedNetwork    = "encrypted"
+	shoalNear, shoalFar   = 8301, 8302
+	shoalUDP, shoalDirect = 8303, 8304
+	shoalHost             = 8305
+	shoalNetwork          = "bench"
+	encryptedNetwork      = "encrypted"
 )
 
 // shoal is Shoal's contender: services of the sample image, in whose tasks'
@@ -50,12 +53,14 @@ type shoal struct {
 
 // service is one that the comparison needs.
 type service struct {
-	name    string
-	host    string
-	network string // or
-	port    uint32 // published
-	udp     bool   // the port's protocol is not TCP
-	role    string
+	name     string
+	host     string
+	network  string // or
+	port     uint32 // published
+	udp      bool   // the port's protocol is not TCP
+	hostMode bool
+	direct   bool // the task's node answers the clients itself
+	role     string
 }
 
 // shoalServices are on every kernel, encryptedServices where it has WireGuard.
@@ -66,7 +71,9 @@ var (
 		{name: "far", host: "h2", network: shoalNetwork, role: roleServe},
 		{name: "near-port", host: "h1", port: shoalNear, role: roleServe},
 		{name: "far-port", host: "h2", port: shoalFar, role: roleServe},
+		{name: "host-port", host: "h1", port: shoalHost, hostMode: true, role: roleServe},
 		{name: "udp-port", host: "h2", port: shoalUDP, udp: true, role: roleServe},
+		{name: "direct-port", host: "h2", port: shoalDirect, direct: true, role: roleServe},
 	}
 	encryptedServices = []service{
 		{name: "encrypted-client", host: "h1", network: encryptedNetwork, role: roleAgent},
@@ -148,7 +155,22 @@ func (h *shoal) fill(patience time.Duration) error {
 			return err
 		}
 	}
+	if h.name == ebpfCluster.name {
+		return errors.Join(h.settle(), h.awaitDirect(patience))
+	}
 	return h.settle()
+}
+
+// awaitDirect waits until the first host allows direct return, if its data path has that.
+func (h *shoal) awaitDirect(patience time.Duration) error {
+	return lab.WaitFor(h.site.ctx, patience, "direct return", func(ctx context.Context) error {
+		var path netview.DataPath
+		err := h.lab.Hosts()[0].Call(ctx, http.MethodGet, "/shoal/datapath", nil, &path)
+		if err == nil && path.Driver == "ebpf" && len(path.DirectNodes) == 0 {
+			return errors.New("no node has passed the test")
+		}
+		return err
+	})
 }
 
 // settle does for the hosts and overlays what is done for every namespace.
@@ -178,11 +200,17 @@ func (h *shoal) define(one service) swarm.ServiceSpec {
 	if one.port != 0 {
 		spec.EndpointSpec.Ports[0].TargetPort = portServer
 	}
+	if one.hostMode {
+		spec.EndpointSpec.Ports[0].PublishMode = swarm.PortConfigPublishModeHost
+	}
 	if one.udp {
 		spec.EndpointSpec.Ports[0].Protocol = network.UDP
 	}
 	// The servers come later than the tasks, at whatever time.
 	spec.Labels = map[string]string{api.LabelReady: "started"}
+	if one.direct {
+		spec.Labels[api.LabelReturn] = string(api.ReturnDirect)
+	}
 	return spec
 }
 

@@ -22,7 +22,7 @@ import (
 const servedPort = 80
 
 // serve has a task answer each datagram, and each line of a connection, with its name and the client that it sees.
-// After the line "echo" it sends everything back. After "wait" it answers again when the test sends to greet.
+// After the line "echo" it sends everything back. After "wait" it answers again when the test sends to speak.
 func (n node) serve(task string) {
 	var l net.Listener
 	var p net.PacketConn
@@ -59,7 +59,7 @@ func (n node) converse(task string, c net.Conn) {
 			_, _ = io.Copy(c, lines) // the client notices what is lost
 			return
 		case "wait\n":
-			<-n.greet
+			<-n.speak
 			fmt.Fprintln(c, task, c.RemoteAddr())
 		}
 	}

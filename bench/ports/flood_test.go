@@ -95,7 +95,7 @@ func sendSYNs(from byte, count uint16, to netip.AddrPort) error {
 // BenchmarkNewConnections makes one connection after the other, each from the next client address to the next published
 // port, with one question.
 func BenchmarkNewConnections(b *testing.B) {
-	n := newNode(b)
+	n := newNodeWith(b, true)
 	for _, size := range []struct{ clients, ports int }{{1, 1}, {10_000, 1000}, {100_000, 1000}} {
 		ports := make([]uint16, size.ports)
 		for i := range ports {

@@ -71,7 +71,7 @@ func TestLabHandOver(t *testing.T) {
 			first := n.say(flow, "?")
 			defer event(n, open)()
 			for range open {
-				n.greet <- struct{}{}
+				n.speak <- struct{}{}
 			}
 			for _, c := range open {
 				_, err := c.hear()

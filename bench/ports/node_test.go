@@ -67,6 +67,7 @@ type node struct {
 // state is what a test and its subtests share.
 type state struct {
 	dir, lan, h2 string
+	untracked    bool // the tasks do without connection tracking, and cannot answer datagrams
 	links        *rtnl.Kernel
 	programs     *fastpath.Kernel
 	syncer       *netsync.Syncer
@@ -75,7 +76,7 @@ type state struct {
 	nodes        []*api.Node
 	table        *endpoint.Table
 	seq          uint64
-	greet        chan struct{} // has a task greet a client that waits
+	speak        chan struct{} // has a task speak to a client that waits
 
 	mu        sync.Mutex
 	services  []*api.Service
@@ -92,7 +93,9 @@ var (
 	lasts  = map[string]int{"near": 11, "beside": 12, "far": 13}
 )
 
-func newNode(t testing.TB) node {
+func newNode(t testing.TB) node { return newNodeWith(t, false) }
+
+func newNodeWith(t testing.TB, untracked bool) node {
 	if os.Getenv(insideVariable) == "" {
 		need.Feature(t, "netns", errors.New("not root"))
 	}
@@ -100,7 +103,7 @@ func newNode(t testing.TB) node {
 	need.Feature(t, "fast-path", fastpath.Probe(t.Context()))
 	dir := t.TempDir()
 	n := node{t, &state{dir: dir, lan: dir + "/lan", h2: dir + "/h2", table: endpoint.New("h1", 1),
-		greet: make(chan struct{})}}
+		untracked: untracked, speak: make(chan struct{})}}
 	n.ingress = &api.Network{VNI: 4096}
 	n.ingress.ID, n.ingress.Spec.Name, n.ingress.Spec.Ingress = "ingress", "ingress", true
 	n.ingress.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{
@@ -195,7 +198,7 @@ func (s *state) self(number int) plan.Self {
 	return plan.Self{ID: fmt.Sprint("h", number), Number: uint32(number),
 		VTEP: netip.AddrFrom4([4]byte{192, 0, 2, byte(number)}), Ports: new(api.Cluster).Ports(), MTU: 1500,
 		GatewayMTU: 1500, NamespaceDir: fmt.Sprint(s.dir, "/netns", number), FastPath: number == 1,
-		Untracked: true}
+		Untracked: s.untracked}
 }
 
 func (s *state) fastPath() fastpath.Config {
@@ -234,11 +237,11 @@ func (n node) resume() {
 	var running sync.WaitGroup
 	running.Go(func() { n.syncer.Run(ctx) })
 	n.stop = func() { cancel(); running.Wait() }
-	n.settle()
+	n.sync()
 }
 
-// settle waits until the kernel has all that the test has changed.
-func (n node) settle() {
+// sync waits until the kernel has all that the test has changed.
+func (n node) sync() {
 	n.Helper()
 	want := n.revision.Add(1)
 	n.syncer.Trigger()
@@ -330,7 +333,7 @@ func (n node) publish(tasks []string, labels map[string]string, ports ...uint16)
 	n.mu.Lock()
 	n.services = []*api.Service{s}
 	n.mu.Unlock()
-	n.settle()
+	n.sync()
 }
 
 // The state is the syncer's Source.
@@ -383,7 +386,7 @@ func (n node) changeRules(script string, args ...any) {
 	n.Helper()
 	n.sh("", script, args...)
 	(*n.changed.Load())()
-	n.settle()
+	n.sync()
 }
 
 // names stand for the name server, which is a process of its own.

@@ -37,6 +37,8 @@ func TestLabConnections(t *testing.T) {
 	n.each("transfer", transfer)
 	n.each("hashes", hashes)
 	n.each("shares", shares)
+	n.each("sticky", sticky)
+	n.each("host mode", hostMode)
 	n.each("one port of a client", onePort)
 	n.each("chosen addresses", chosenAddresses)
 	n.each("masqueraded", masqueraded)
@@ -164,32 +166,79 @@ func hashes(n node, six bool) {
 	}
 }
 
-// shares: tasks get the shares that the labels say, whoever decides.
+// shares: the programs give tasks the shares that the labels say.
 func shares(n node, six bool) {
 	const port = 8083
 	for _, row := range []struct {
-		labels   map[string]string
-		want     map[string]int
-		programs bool
+		labels map[string]string
+		want   map[string]int
 	}{
-		{nil, map[string]int{"near": 4, "beside": 4, "far": 4}, true},
+		{nil, map[string]int{"near": 4, "beside": 4, "far": 4}},
 		{map[string]string{api.LabelAlgorithm: "wrr", api.LabelWeight: "h2=4"},
-			map[string]int{"near": 2, "beside": 2, "far": 8}, true},
-		{map[string]string{api.LabelPrefer: "local"}, map[string]int{"near": 6, "beside": 6}, true},
-		{map[string]string{api.LabelSticky: "1m"}, nil, false},
+			map[string]int{"near": 2, "beside": 2, "far": 8}},
+		{map[string]string{api.LabelPrefer: "local"}, map[string]int{"near": 6, "beside": 6}},
 	} {
 		n.publish(all, row.labels, port)
 		packets, got, from := n.watch(port), map[string]int{}, newClient(six).Addr()
 		for i := range uint16(12) {
 			got[n.ask("udp", netip.AddrPortFrom(from, 2000+i), at(six, port)).task]++
 		}
-		if row.want == nil && len(got) != 1 || row.want != nil && !maps.Equal(got, row.want) {
+		if !maps.Equal(got, row.want) {
 			n.Errorf("%v: %v", row.labels, got)
 		}
-		if seen := packets(); (seen == 0) != row.programs {
+		if seen := packets(); seen > 0 {
 			n.Errorf("%v: the packet filter saw %d packets", row.labels, seen)
 		}
 	}
+}
+
+// sticky: the balancer chooses a client's task, and the programs repeat that: while the task takes new connections, and
+// for so short a time that the balancer does not forget the client.
+func sticky(n node, six bool) {
+	const port = 8091
+	n.publish(all, map[string]string{api.LabelSticky: "168h"}, port)
+	packets, from := n.watch(port), netip.AddrPortFrom(newClient(six).Addr(), 2000)
+	ask := func(protocol string) string {
+		from = netip.AddrPortFrom(from.Addr(), from.Port()+1)
+		return n.ask(protocol, from, at(six, port)).task
+	}
+	for _, protocol := range protocols {
+		first := ask(protocol)
+		for i := range len(all) {
+			if again := ask(protocol); again != first {
+				n.Errorf("%s: a client gets %s and then %s", protocol, first, again)
+			} else if flows := n.flowsAt(from); protocol == "tcp" && (len(flows) != 1 || !flows[0].Unseen) {
+				n.Errorf("the programs have not opened connection %d: %+v", i+2, flows)
+			}
+		}
+	}
+	first := ask("udp")
+	if packets(); ask("udp") != first || packets() > 0 {
+		n.Errorf("the programs do not repeat the choice of %s", first)
+	}
+	n.setTask(first, service, endpoint.Draining)
+	n.sync()
+	if next := ask("udp"); next == first || ask("udp") != next {
+		n.Errorf("%s drains, and its client gets %s", first, next)
+	}
+	n.publish(all, map[string]string{api.LabelSticky: "10s"}, port+1)
+	from, packets = newClient(six), n.watch(port+1)
+	first = n.ask("udp", from, at(six, port+1)).task
+	packets()
+	n.eventually("the balancer sees the client again", func() error {
+		if again := n.ask("udp", from, at(six, port+1)).task; again != first {
+			n.Fatalf("a client gets %s and then %s", first, again)
+		}
+		if packets() == 0 {
+			return errors.New("the programs still repeat its choice")
+		}
+		return nil
+	})
+}
+
+func (n node) flowsAt(client netip.AddrPort) []netfilter.Tracked {
+	return slices.DeleteFunc(n.flowsFrom(n.mesh(), client.Addr()),
+		func(f netfilter.Tracked) bool { return f.Source != client })
 }
 
 // onePort: a client uses one port for several connections to the same task at once, and again when they are closed.
@@ -286,7 +335,7 @@ func taskGoes(n node, six bool) {
 	n.say(idle, "?")
 	n.setTask("near", service, endpoint.Ready)
 	n.setTask("far", service, endpoint.Draining)
-	n.settle()
+	n.sync()
 	for range 3 {
 		if old, fresh := n.say(c, "?"), n.ask("tcp", newClient(six), at(six, port)); old.task != "far" ||
 			fresh.task != "near" {

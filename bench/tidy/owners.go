@@ -14,8 +14,10 @@ var owners = map[string][]string{
 		"dataplane/netfilter", "dataplane/nft", "dataplane/ipvs", "dataplane/hostfirewall", "dataplane/hostrules",
 		"dataplane/socklb",
 	},
-	"github.com/vishvananda/netlink":   {"overlay/rtnl", "dataplane/ipvs", "dataplane/netfilter"},
-	"github.com/cilium/ebpf":           {"dataplane/socklb", "dataplane/returnpath", "overlay/bpffs", "overlay/fastpath"},
+	"github.com/vishvananda/netlink": {"overlay/rtnl", "dataplane/ipvs", "dataplane/netfilter"},
+	"github.com/cilium/ebpf": {
+		"dataplane/socklb", "dataplane/returnpath", "overlay/bpffs", "overlay/fastpath",
+	},
 	"github.com/containerd/containerd": {"node/runtime/containerd", "node/runtime/logwriter"},
 	"github.com/docker/docker/daemon":  {"node/runtime/logwriter", "control/api"},
 	"github.com/hashicorp/raft":        {"control/fsm", "control/raftnode", "control/raftstore", "control/rpc"},

@@ -151,6 +151,10 @@ func printDataPath(w io.Writer, d netview.DataPath) {
 		fmt.Fprintf(w, "frames for %s: the way there is without Ethernet or with IPsec, so the kernel carries them\n",
 			strings.Join(d.SlowNodes, ", "))
 	}
+	if len(d.DirectNodes) > 0 {
+		fmt.Fprintf(w, "direct return: tasks on %s answer this node's clients themselves\n",
+			strings.Join(d.DirectNodes, ", "))
+	}
 	for _, filtered := range []struct {
 		format string
 		list   []string

@@ -131,6 +131,8 @@ func addFlags(f *pflag.FlagSet, cfg *daemon.Config, file *settingsFile, dns *[]s
 	f.StringArrayVar(&cfg.DNS.Options, "dns-opt", nil, "option in /etc/resolv.conf for tasks that name none")
 	f.StringVar(&cfg.Balancer, "balancer", "auto", "load balancer: auto, ebpf, ipvs or nft")
 	f.StringVar(&cfg.DataPath, "datapath", "auto", "what carries the frames of overlay networks: auto, ebpf or kernel")
+	f.StringVar(&cfg.MeshReturn, "mesh-return", string(api.ReturnByEntry),
+		"who answers clients of published ports: the entry node, or with direct the task's node (flat networks)")
 	f.DurationVar(&cfg.Election, "raft-election-timeout", 0,
 		"how long managers wait for a leader's sign of life (0: 300ms)")
 	f.Uint16Var(&cfg.GossipPort, "gossip-port", api.DefaultGossipPort,

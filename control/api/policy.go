@@ -23,6 +23,9 @@ const (
 	// LabelSource with the value "nat" hides the clients of published ports behind the entry node. With "client", the
 	// default, tasks see the client's address.
 	LabelSource = "shoal.mesh.source"
+	// LabelReturn with the value "direct" lets the node of a task answer the clients of published ports itself. With
+	// "entry", answers return through the node that the client has called. The default is each node's own.
+	LabelReturn = "shoal.mesh.return"
 	// LabelPublish lists the addresses and interfaces at which published ports answer. With ".PORT" or
 	// ".PORT/PROTOCOL" at its end it applies to that published port alone.
 	LabelPublish = "shoal.publish.addr"
@@ -39,6 +42,23 @@ const (
 	// have a dockerd.
 	LabelSocket = "shoal.socket"
 )
+
+// MeshReturn is the way of answers to clients of the routing mesh.
+type MeshReturn string
+
+// The values of LabelReturn.
+const (
+	ReturnByEntry MeshReturn = "entry"
+	ReturnDirect  MeshReturn = "direct"
+)
+
+// ParseMeshReturn parses the value of LabelReturn.
+func ParseMeshReturn(text string) (MeshReturn, error) {
+	if way := MeshReturn(text); way == ReturnByEntry || way == ReturnDirect {
+		return way, nil
+	}
+	return "", Errorf(Invalid, "unknown way %q: choose entry or direct", text)
+}
 
 // OwnSocket is the only value of LabelSocket.
 const OwnSocket = "own"
@@ -76,6 +96,8 @@ type Policy struct {
 	PreferLocal bool
 	// SNAT: tasks see the entry node instead of the client.
 	SNAT bool
+	// Return is "" if each node's own setting holds.
+	Return MeshReturn
 	// ReadyWhenStarted: a task is ready once its process runs, even if it does not accept connections yet.
 	ReadyWhenStarted bool
 	ReadyTimeout     time.Duration
@@ -145,6 +167,11 @@ func PolicyRules(r *Refusals, labels map[string]string) Policy {
 			r.Add("label "+label, labels[label], Errorf(Invalid, "label %s: %w", label, err))
 		}
 	}
+	if p.SNAT && p.Return == ReturnDirect {
+		p.Return = ""
+		r.Add("label "+LabelReturn, labels[LabelReturn]+labels[LabelSource], Errorf(Invalid, "label %s: a task's node "+
+			"cannot answer a client that %s=nat hides from it: leave one of them out", LabelReturn, LabelSource))
+	}
 	return p
 }
 
@@ -182,6 +209,7 @@ var serviceLabels = []struct {
 	{LabelSticky, (*Policy).readSticky},
 	{LabelPrefer, (*Policy).readPrefer},
 	{LabelSource, (*Policy).readSource},
+	{LabelReturn, func(p *Policy, value string) (err error) { p.Return, err = ParseMeshReturn(value); return err }},
 	{LabelPublish, func(p *Policy, value string) error { return p.readPublish("", value) }},
 	{LabelReady, (*Policy).readReady},
 	{LabelReadyTimeout, (*Policy).readReadyTimeout},

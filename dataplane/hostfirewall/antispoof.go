@@ -44,7 +44,7 @@ var filterBridged = nftables.ChainPriorityRef(-200)
 // listed port passes only if a rule of the chain "own" accepts it: IPv4, IPv6 and ARP from the
 // hardware and IP addresses of the port, and neighbour advertisements of its own
 // address. Everything else is dropped and counted, whatever its protocol.
-func antiSpoofTable(ports []BridgePort) netfilter.Table {
+func antiSpoofTable(ports []BridgePort, entryPrefix [4]byte) netfilter.Table {
 	if len(ports) == 0 {
 		return netfilter.Table{Layout: netfilter.Layout{Table: AntiSpoofTable, Family: nftables.TableFamilyBridge}}
 	}
@@ -84,10 +84,10 @@ func antiSpoofTable(ports []BridgePort) netfilter.Table {
 			Chains: []netfilter.Chain{icmpv6, own, {
 				Name: "prerouting", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookPrerouting,
 				Priority: filterBridged,
-				Rules: []netfilter.Rule{{Comment: "frames of tasks", Exprs: []expr.Any{
+				Rules: append(toEntryRules(entryPrefix), netfilter.Rule{Comment: "frames of tasks", Exprs: []expr.Any{
 					&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: netfilter.Reg1},
 					&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: filteredPorts},
-					&expr.Verdict{Kind: expr.VerdictGoto, Chain: own.Name}}}},
+					&expr.Verdict{Kind: expr.VerdictGoto, Chain: own.Name}}}),
 			}}}}
 }
 

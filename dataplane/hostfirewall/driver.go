@@ -42,8 +42,8 @@ func (f Firewall) tables() []netfilter.Table {
 	if f.Untracked {
 		redirects, f = f.Redirects, Firewall{}
 	}
-	return append([]netfilter.Table{natTable(f), redirectTable(redirects), antiSpoofTable(f.BridgePorts)},
-		returnTables(f.ReturnPath)...)
+	return append([]netfilter.Table{natTable(f), redirectTable(redirects),
+		antiSpoofTable(f.BridgePorts, f.EntryPrefix)}, returnTables(f.ReturnPath)...)
 }
 
 // Differences describes the changes that would make the namespace's firewall equal to f.
@@ -68,10 +68,7 @@ func (d *Driver) Differences(ctx context.Context, f Firewall) (out []string, err
 		}
 		out = append(out, describe(t, differs)...)
 	}
-	if f.ReplyOnlyLink == "" {
-		return out, nil
-	}
-	programs, err := returnpath.Differences(f.Namespace, f.ReplyOnlyLink, f.Untracked)
+	programs, err := programDifferences(f)
 	return append(out, programs...), err
 }
 
@@ -83,11 +80,18 @@ func (d *Driver) Apply(ctx context.Context, f Firewall) (changed int, err error)
 		return 0, err
 	}
 	defer d.locks.Lock(f.Namespace)()
-	if changed, err = d.applyChangedTables(ctx, f); err != nil {
+	programs, err := programDifferences(f)
+	if err == nil && len(programs) > 0 && !f.Untracked {
+		err = prepareTracking(ctx, f)
+	}
+	if err == nil {
+		changed, err = d.applyChangedTables(ctx, f)
+	}
+	if err != nil || len(programs) == 0 {
 		return changed, err
 	}
-	programs, err := applyPrograms(ctx, f)
-	return changed + programs, err
+	lb.ReportDrift(ctx, programs...)
+	return changed + len(programs), returnpath.Apply(f.Namespace, f.ReplyOnlyLink, f.Untracked)
 }
 
 func (d *Driver) applyChangedTables(ctx context.Context, f Firewall) (changed int, err error) {

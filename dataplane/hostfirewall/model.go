@@ -36,6 +36,9 @@ type Firewall struct {
 	// BridgePorts lists the ports of the namespace's bridges that have exactly one endpoint behind them. Frames that
 	// such a port receives from another sender's address are dropped.
 	BridgePorts []BridgePort
+	// EntryPrefix has the first four bytes of the hardware addresses of entry nodes, if they are on the bridge of
+	// BridgePorts. Frames for them lose netfilter.MayAnswer there, so that they arrive.
+	EntryPrefix [4]byte `json:"-"`
 	// ReturnPath sends replies back through the neighbour that the flow came from; nil leaves them to the
 	// routes.
 	ReturnPath *ReturnPath `json:"Return"`

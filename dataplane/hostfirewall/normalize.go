@@ -26,7 +26,7 @@ func (t Firewall) normalize() (Firewall, error) {
 	if len(t.ReplyOnlyLink) > 15 {
 		return out, fmt.Errorf("reply-only link %q: that is no link's name", t.ReplyOnlyLink)
 	}
-	out.ReplyOnlyLink = t.ReplyOnlyLink
+	out.ReplyOnlyLink, out.EntryPrefix = t.ReplyOnlyLink, t.EntryPrefix
 	var err error
 	if out.ReturnPath, err = normalizeReturn(t.ReturnPath); err != nil {
 		return out, err

@@ -45,7 +45,8 @@ func returnTables(r *ReturnPath) []netfilter.Table {
 //	closed     refuses packets that leave by this link for other networks and are not replies, in the chain refused
 func returnLayout(r ReturnPath) netfilter.Layout {
 	mangle, raw := nftables.ChainPriorityMangle, nftables.ChainPriorityRaw
-	zone := netfilter.ZoneChain(netfilter.Rule{Comment: "one zone a neighbour", Exprs: []expr.Any{loadNeighbor()}})
+	zone := netfilter.ZoneChain(netfilter.Rule{Comment: "one zone a neighbour", Exprs: []expr.Any{loadNeighbor(),
+		withoutMayAnswer()}})
 	enter := netfilter.Chain{Name: "enter", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookPrerouting,
 		Priority: raw}
 	keep := netfilter.Chain{Name: "keep"}
@@ -173,6 +174,29 @@ func outside(f netfilter.Family, load expr.Any, prefixes []netip.Prefix) (out []
 // loadNeighbor loads the last two bytes of the sender's hardware address. The rest of the register becomes zero.
 func loadNeighbor() expr.Any {
 	return &expr.Payload{DestRegister: netfilter.Reg1, Base: expr.PayloadBaseLLHeader, Offset: srcMACTail, Len: 2}
+}
+
+// withoutMayAnswer clears netfilter.MayAnswer in the last two bytes of a hardware address, which have been loaded.
+func withoutMayAnswer() expr.Any {
+	return &expr.Bitwise{SourceRegister: netfilter.Reg1, DestRegister: netfilter.Reg1, Len: 2,
+		Mask: []byte{^byte(netfilter.MayAnswer), 0xff}, Xor: []byte{0, 0}}
+}
+
+// toEntryRules returns the rules of a bridge that address an answer to its entry node, if no program has sent it to the
+// client. There are none without a prefix.
+func toEntryRules(prefix [4]byte) []netfilter.Rule {
+	if prefix == [4]byte{} {
+		return nil
+	}
+	const link = expr.PayloadBaseLLHeader
+	return []netfilter.Rule{{Comment: "answers by the entry node", Exprs: []expr.Any{
+		&expr.Payload{DestRegister: netfilter.Reg1, Base: link, Len: 4},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: prefix[:]},
+		&expr.Payload{DestRegister: netfilter.Reg1, Base: link, Offset: dstMACTail, Len: 2},
+		&expr.Cmp{Op: expr.CmpOpGte, Register: netfilter.Reg1, Data: []byte{netfilter.MayAnswer}},
+		withoutMayAnswer(),
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1, Base: link, Offset: dstMACTail,
+			Len: 2}}}}
 }
 
 func keepRule(r ReturnPath, f netfilter.Family) netfilter.Rule {

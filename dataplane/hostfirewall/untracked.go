@@ -10,7 +10,6 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
 	"shoal/dataplane/returnpath"
 )
@@ -69,18 +68,32 @@ func replacePort(offset uint32, before, after uint16) []expr.Any {
 			Len: length, CsumFlags: unix.NFT_PAYLOAD_L4CSUM_PSEUDOHDR}}
 }
 
-// applyPrograms attaches the programs of the return path to an untracked namespace's ReplyOnlyLink, and detaches them
-// from that of another one.
-func applyPrograms(ctx context.Context, f Firewall) (changed int, err error) {
+// programDifferences describes what is wrong with the programs of the return path. They belong at the ReplyOnlyLink of
+// an untracked namespace, and nowhere else.
+func programDifferences(f Firewall) ([]string, error) {
 	if f.ReplyOnlyLink == "" {
-		return 0, nil
+		return nil, nil
 	}
-	changes, err := returnpath.Apply(f.Namespace, f.ReplyOnlyLink, f.Untracked)
-	lb.ReportDrift(ctx, changes...)
-	if err == nil && len(changes) > 0 && !f.Untracked { // as overlay/vxlan does where a new namespace needs it
-		_, err = netfilter.Sysctl(f.Namespace, "net.ipv4.tcp_early_demux", "0")
+	return returnpath.Differences(f.Namespace, f.ReplyOnlyLink, f.Untracked)
+}
+
+// prepareTracking makes an untracked namespace ready for the tables of a return path, while its connections go on. The
+// kernel begins to track as soon as it has the rule that sets a zone, which needs a transaction of its own. A flow that
+// it found before the other rules would collide with itself in its zone, so nothing is tracked until they are there.
+func prepareTracking(ctx context.Context, f Firewall) error {
+	c, err := netfilter.Open(f.Namespace)
+	if err != nil {
+		return err
 	}
-	return len(changes), err
+	defer c.Close()
+	_, err = write(ctx, c, netfilter.Table{Layout: netfilter.Layout{Table: ReturnTable, Chains: []netfilter.Chain{{
+		Name: "enter", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookPrerouting,
+		Priority: nftables.ChainPriorityRaw, Rules: []netfilter.Rule{{Comment: "not yet", Exprs: append(
+			netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpEq, f.ReplyOnlyLink), &expr.Notrack{})}}}}}})
+	if err == nil { // as overlay/vxlan does where a new namespace needs it
+		_, err = netfilter.Sysctl(f.Namespace, "net/ipv4/tcp_early_demux", "0")
+	}
+	return err
 }
 
 // Tracks reports whether a namespace has a firewall that uses connection tracking. Its connections may then depend on

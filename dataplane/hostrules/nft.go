@@ -26,7 +26,7 @@ func isOwnChain(ch *nftables.Chain) bool {
 // families has the families whose tables see packets of IP, as nft(8) writes them.
 var families = map[nftables.TableFamily]string{
 	nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6",
-	nftables.TableFamilyNetdev: "netdev",
+	nftables.TableFamilyNetdev: "netdev", nftables.TableFamilyBridge: "bridge",
 }
 
 // flagOwner is NFT_TABLE_F_OWNER: only the program that made the table can change it.
@@ -94,7 +94,11 @@ func hookOf(ch *nftables.Chain) ruleset.Hook {
 		return ""
 	}
 	hook := hooks[*ch.Hooknum]
-	switch {
+	switch bridge := ch.Table.Family == nftables.TableFamilyBridge; {
+	case bridge && (hook == ruleset.Forward || isOwnChain(ch)): // the programs check what Shoal's own rules do
+		return ""
+	case bridge:
+		return ruleset.Bridge
 	case ch.Table.Family == nftables.TableFamilyNetdev && *ch.Hooknum == *nftables.ChainHookIngress:
 		return ruleset.Ingress
 	case ch.Table.Family == nftables.TableFamilyNetdev,

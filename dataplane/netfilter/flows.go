@@ -29,6 +29,8 @@ type Tracked struct {
 	// Unseen means that a program has entered a TCP connection, and the kernel has seen none of its segments. It takes
 	// all but the client's SYN and plain ACKs as invalid.
 	Unseen bool
+	// Carried means that programs may carry its packets past the namespace's stack.
+	Carried bool
 }
 
 // Traffic counts packets, and bytes with their IP headers.
@@ -168,7 +170,10 @@ func parseFlow(msg []byte) (t Tracked, err error) {
 			t.Unseen = isTCP && state == tcpNone
 		case ctaMark:
 			const closed = MarkClosedByClient | MarkClosedByServer
-			t.Ended = t.Ended || len(data) == 4 && binary.BigEndian.Uint32(data)&closed == closed
+			if len(data) == 4 {
+				mark := binary.BigEndian.Uint32(data)
+				t.Ended, t.Carried = t.Ended || mark&closed == closed, mark&MarkCarried != 0
+			}
 		}
 	})
 	if !whole {
@@ -303,6 +308,12 @@ func EstablishChained(outer, inner string) error {
 	return errors.Join(
 		establish(outer, func(t Tracked) bool { return unseen[[2]netip.AddrPort{t.Source, t.Server}] }),
 		establish(inner, func(t Tracked) bool { return unseen[[2]netip.AddrPort{t.Source, t.Dest}] }))
+}
+
+// EstablishCarried makes the kernel take those open connections as established that are Unseen in a namespace, and that
+// programs lead from there straight to their server.
+func EstablishCarried(namespace string) error {
+	return establish(namespace, func(t Tracked) bool { return t.Carried && !t.Ended })
 }
 
 // establish makes the kernel take the namespace's Unseen connections that match as established.

@@ -35,13 +35,20 @@ const (
 	MarkClosedByClient = 1 << 28
 	MarkClosedByServer = 1 << 29
 
-	// overlay/fastpath also uses bits 27 and 30 there, for flows of which its programs carry one direction or both.
-	// Where it has set bit 31 (N), the low bits have the number of the host's address that the client connected to.
+	// MarkCarried are set by overlay/fastpath for flows of which its programs carry one direction or both. For ports in
+	// host mode it has these four bits in the host's namespace.
+	MarkCarried = 1<<27 | 1<<30
+
+	// Where overlay/fastpath has set bit 31 (N), the low bits have the number of the host's address that the client
+	// connected to.
 
 	// MarkReply marks what is answered through the neighbour that it came from. The bits outside MarkReplyMask are the
 	// neighbour's number: the last two bytes of its hardware address.
 	MarkReply     = 0x50ea0000
 	MarkReplyMask = 0xffff0000
+	// MayAnswer is a bit of the first of these two bytes. An entry node sets it to allow direct return, and it is
+	// no part of the node's number.
+	MayAnswer = 0x80
 	// MarkPortChoice are bits that dataplane/returnpath sets there if the task knows a client by another port.
 	MarkPortChoice = 0x0f000000
 

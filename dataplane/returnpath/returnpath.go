@@ -43,39 +43,36 @@ func filterOf(p *ebpf.Program) (rtnl.Filter, error) {
 
 // Probe returns nil, or why this kernel cannot run the programs.
 func Probe() error {
-	return netns.WithTemporary(func(path string) error {
-		_, err := Apply(path, "lo", true)
-		return err
-	})
+	return netns.WithTemporary(func(path string) error { return Apply(path, "lo", true) })
 }
 
 // Differences describes what Apply would change.
 func Differences(namespace, link string, attached bool) ([]string, error) {
-	_, changes, err := compare(namespace, link, attached)
-	return changes, err
-}
-
-// Apply makes a link have this version's programs, or none, and describes what it changed. It replaces those of another
-// version in one step each.
-func Apply(namespace, link string, attached bool) ([]string, error) {
-	want, changes, err := compare(namespace, link, attached)
-	if err != nil || len(changes) == 0 {
+	want, err := filters(attached)
+	if err != nil {
 		return nil, err
 	}
-	return changes, rtnl.SetFilters(namespace, link, want)
+	switch have, err := rtnl.ReadFilters(namespace, link); {
+	case err != nil || have.Ingress.Tag == want.Ingress.Tag && have.Egress.Tag == want.Egress.Tag:
+		return nil, err
+	case attached:
+		return []string{"attach the programs of the return path to " + link}, nil
+	}
+	return []string{"detach the programs of the return path from " + link}, nil
 }
 
-func compare(namespace, link string, attached bool) (want rtnl.Filters, changes []string, err error) {
-	verb := "detach the programs of the return path from "
-	if attached {
-		verb = "attach the programs of the return path to "
-		if want, err = load(); err != nil {
-			return want, nil, err
-		}
+// Apply makes a link have this version's programs, or none. It replaces those that are there in one step each.
+func Apply(namespace, link string, attached bool) error {
+	want, err := filters(attached)
+	if err != nil {
+		return err
 	}
-	have, err := rtnl.ReadFilters(namespace, link)
-	if err != nil || have.Ingress.Tag == want.Ingress.Tag && have.Egress.Tag == want.Egress.Tag {
-		return want, nil, err
+	return rtnl.SetFilters(namespace, link, want)
+}
+
+func filters(attached bool) (rtnl.Filters, error) {
+	if !attached {
+		return rtnl.Filters{}, nil
 	}
-	return want, []string{verb + link}, nil
+	return load()
 }

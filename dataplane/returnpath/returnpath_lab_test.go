@@ -98,8 +98,7 @@ func newSite(t *testing.T) site {
 		s.sh(s.client(i), `ip link set eth0 up; ip addr add 198.18.0.1/24 dev eth0; ip addr add 2001:db8::1/64 dev eth0
 			ip route add default via 198.18.0.9; ip route add default via 2001:db8::9`)
 	}
-	_, err := Apply(s.task(), "eth0", true)
-	s.must(err)
+	s.must(Apply(s.task(), "eth0", true))
 	var l net.Listener
 	s.must(netns.Do(s.task(), func() (err error) { l, err = net.Listen("tcp", "[::]:80"); return err }))
 	t.Cleanup(func() { l.Close() })
@@ -184,8 +183,8 @@ func (s site) echo(c net.Conn) {
 	}
 }
 
-// openAll connects from one port through all entry nodes. The task must know the first connection by that port, and each
-// by a port of its own that stays the same.
+// openAll connects from one port through all entry nodes. The task must know the first connection by that port, and
+// each by a port of its own that stays the same.
 func (s site) openAll(from uint16) (open []net.Conn) {
 	s.Helper()
 	seen := map[uint16]bool{}
@@ -299,8 +298,7 @@ func onlyAnswers(s site) {
 	defer l.Close()
 	s.sh(s.task(), "ip neigh replace %s lladdr 02:42:a9:fe:40:01 dev eth0", to.Addr())
 	for _, attached := range []bool{true, false} {
-		_, err := Apply(s.task(), "eth0", attached)
-		s.must(err)
+		s.must(Apply(s.task(), "eth0", attached))
 		c, err := netns.Dial(s.Context(), s.task(), "udp", to.String())
 		s.must(err)
 		fmt.Fprint(c, attached)
@@ -312,10 +310,9 @@ func onlyAnswers(s site) {
 		s.Errorf("the first datagram that arrives says %q, %v", b[:n], err)
 	}
 	for _, want := range []int{1, 0} {
-		differences, err := Differences(s.task(), "eth0", true)
-		changes, failed := Apply(s.task(), "eth0", true)
-		if err != nil || failed != nil || len(differences) != want || len(changes) != want {
-			s.Errorf("differences %q, %v; changes %q, %v; want %d", differences, err, changes, failed, want)
+		if differences, err := Differences(s.task(), "eth0", true); err != nil || len(differences) != want {
+			s.Errorf("differences %q, %v; want %d", differences, err, want)
 		}
+		s.must(Apply(s.task(), "eth0", true))
 	}
 }

@@ -21,6 +21,7 @@ const (
 	Ingress     Hook = "ingress"     // packets as a link receives them
 	Prerouting  Hook = "prerouting"  // packets that arrive, before it is known where they go
 	Postrouting Hook = "postrouting" // packets that leave
+	Bridge      Hook = "bridge"      // frames between the host and a port of one of its bridges
 )
 
 // Table identifies a table of rules.
@@ -50,7 +51,7 @@ func (t Table) sees(p Packet) bool {
 		family = "ip6 "
 	}
 	return strings.HasPrefix(t.Name, family) || strings.HasPrefix(t.Name, "inet ") ||
-		strings.HasPrefix(t.Name, "netdev ")
+		strings.HasPrefix(t.Name, "netdev ") || strings.HasPrefix(t.Name, "bridge ")
 }
 
 // Chain is one chain with its rules.

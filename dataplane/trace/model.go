@@ -39,6 +39,15 @@ type Namespace struct {
 	Listens []Listen
 	// Rules are the packet filter rules of other programs in the node's own namespace, and the user's.
 	Rules []ruleset.Chain `json:",omitempty"`
+	// Direct is for the ingress namespace of the node that traces.
+	Direct Direct `json:"-"`
+}
+
+// Direct says which clients of published ports the node of their task answers itself: those that call one of these
+// frontends, if the task is on one of the nodes.
+type Direct struct {
+	Frontends []lb.Frontend
+	VTEPs     []netip.Addr
 }
 
 // Interface is a link with its addresses.

@@ -29,6 +29,7 @@ func Trace(w World, p Packet) []Path {
 	}
 	start.at = from
 	if p.FromOutside {
+		start.called = lb.Frontend{Addr: p.Dst.Addr(), Port: p.Dst.Port(), Protocol: p.Protocol}
 		t.arrive(start)
 	} else {
 		t.send(start)
@@ -50,6 +51,7 @@ type walk struct {
 	in         string         // the link by which it entered the namespace; "" from the outside or an overlay network
 	by         string         // the same, for the outside too if it is known
 	entry      netip.AddrPort // dst before this namespace forwarded it, if it did
+	called     lb.Frontend    // what a client outside has called
 	hops       []Hop
 	balanced   bool // a backend was chosen in this namespace
 	masquerade bool // the balanced flow gets the namespace's own source address
@@ -266,7 +268,7 @@ func (t *tracer) forward(w walk) {
 	if t.filtered(&w, ruleset.Forward, link.Name) {
 		return
 	}
-	w = w.applyMasquerade(link, route)
+	w = t.applyMasquerade(w, link, route)
 	next := w.dst.Addr()
 	if route.Via.IsValid() {
 		next = route.Via
@@ -282,8 +284,22 @@ func (t *tracer) forward(w walk) {
 	t.forwardOverlay(w, link, next)
 }
 
+// answersItself returns the node of the task that the packet goes to, if that uses direct return.
+func (t *tracer) answersItself(w walk, link Interface) (node string, direct bool) {
+	if !slices.Contains(w.at.Direct.Frontends, w.called) {
+		return "", false
+	}
+	for _, n := range t.world.Networks {
+		at := slices.IndexFunc(n.Peers, func(p Peer) bool { return p.Addr == w.dst.Addr() })
+		if n.Node == w.at.Node && n.ID == link.Network && at >= 0 {
+			return n.Peers[at].VTEPNode, slices.Contains(w.at.Direct.VTEPs, n.Peers[at].VTEP)
+		}
+	}
+	return "", false
+}
+
 // applyMasquerade replaces the source address if the namespace masquerades the packet.
-func (w walk) applyMasquerade(link Interface, route Route) walk {
+func (t *tracer) applyMasquerade(w walk, link Interface, route Route) walk {
 	why, table := "", natTable+" postrouting"
 	switch {
 	case w.masquerade:
@@ -303,6 +319,9 @@ func (w walk) applyMasquerade(link Interface, route Route) walk {
 		source := "the client's source"
 		if w.src.IsValid() {
 			source = "source " + w.src.String()
+		}
+		if node, direct := t.answersItself(w, link); direct {
+			return w.addHop("", source+" is kept", node+" answers the client itself (direct return)")
 		}
 		return w.addHop("", source+" is kept", "the reply returns by "+w.at.Node)
 	}

@@ -31,7 +31,7 @@ type clusterNetwork struct {
 func (n *clusterNetwork) targets() selftest.Targets {
 	_, _, nodes := n.AssignedObjects()
 	t := plan.ProbeTargets(n.Syncer().Self(), nodes, n.Table().View().Down)
-	t.DroppedBy = n.Syncer().DataPathDroppedBy()
+	t.DroppedBy, t.Direct = n.Syncer().DataPathDroppedBy(), n.Syncer().DirectTargets()
 	return t
 }
 

@@ -69,6 +69,8 @@ type Config struct {
 	Balancer string
 	// DataPath is auto, ebpf or kernel.
 	DataPath string
+	// MeshReturn is entry or direct: the value of api.LabelReturn for services without that label. "" is entry.
+	MeshReturn string
 	// Election is the managers' election timeout, 0 for the default.
 	Election time.Duration
 	// GossipScale multiplies the intervals of gossip on slow machines. 0 means 1.

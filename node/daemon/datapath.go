@@ -1,11 +1,13 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
 
+	"shoal/control/api"
 	"shoal/node/netsync"
 	"shoal/overlay/fastpath"
 	"shoal/overlay/rtnl"
@@ -25,6 +27,9 @@ func (cfg Config) fastPathDir() string { return filepath.Join(cfg.ExecDir, "fast
 func openDataPath(ctx context.Context, cfg Config) (_ *dataPath, why string, err error) {
 	programs, why, err := chooseDataPath(ctx, cfg.DataPath)
 	if err != nil {
+		return nil, "", err
+	}
+	if err := checkMeshReturn(cfg.MeshReturn, programs, why); err != nil {
 		return nil, "", err
 	}
 	namespaces := filepath.Join(cfg.ExecDir, "netns")
@@ -56,6 +61,19 @@ func chooseDataPath(ctx context.Context, desired string) (programs bool, why str
 		return true, "the best that this kernel has", nil
 	}
 	return false, "", fmt.Errorf("unknown data path %q: choose auto, ebpf or kernel", desired)
+}
+
+// checkMeshReturn refuses a value of --mesh-return that the node cannot carry out. why is the reason for its data path.
+func checkMeshReturn(text string, programs bool, why string) error {
+	way, err := api.ParseMeshReturn(cmp.Or(text, string(api.ReturnByEntry)))
+	switch {
+	case err != nil:
+		return fmt.Errorf("--mesh-return: %w", err)
+	case way == api.ReturnDirect && !programs:
+		return fmt.Errorf("--mesh-return direct needs the data path ebpf, and this node has the kernel's (%s): leave "+
+			"the flag out", why)
+	}
+	return nil
 }
 
 // close releases what the process holds. The programs go on.

@@ -147,7 +147,8 @@ func (m *member) startNetwork(cluster *api.Cluster, self *api.Node, epoch uint64
 	n.setEpochs(cluster.TunnelKeys)
 	n.prober = selftest.New(selftest.Config{
 		Targets: n.targets, UseSoftwareChecksums: n.Syncer().FillChecksums, Logger: m.d.cfg.Logger,
-		Report: func(messages []string) { m.d.capabilities.setMessages("data path", messages) },
+		UseDirect: n.Syncer().SetDirectNodes,
+		Report:    func(messages []string) { m.d.capabilities.setMessages("data path", messages) },
 	})
 	n.peerServer = peer.NewServer(m.d.peerRouter(), n.Admit, m.d.cfg.Logger)
 	if err := n.startGossip(cluster); err != nil {
@@ -170,6 +171,7 @@ func (n *clusterNetwork) openKernel(cluster *api.Cluster, self *api.Node) (err e
 		NamespaceDir: filepath.Join(m.d.cfg.ExecDir, "netns"),
 		FastPath:     m.d.host.FastPath != nil,
 		Untracked:    m.d.host.FastPath != nil && missing.Untracked == nil,
+		DirectReturn: api.MeshReturn(m.d.cfg.MeshReturn) == api.ReturnDirect,
 		// "netfilter: nf_nat: undo erroneous tcp edemux lookup after port clash"
 		EarlyDemux:   isSince(kernelRelease(), 6, 7),
 		RequiresSNAT: missing.ClientAddrs != nil, NoBridgeFilter: missing.FrameFilter != nil,

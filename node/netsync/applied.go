@@ -23,8 +23,9 @@ type appliedState struct {
 	// carried is what the fast path follows, and carriedLinks the overlay of that time, nil if the last change failed.
 	carried      fastpath.Desired
 	carriedLinks *vxlan.Desired
-	// frontends are what the programs were told of the published ports last.
+	// frontends and hostMode are what the programs were told of the published ports last.
 	frontends frontends
+	hostMode  []*fastpath.Frontend
 	// inspectLinks makes the next change of the fast path look at all links: some have been made again, which gave them
 	// other indexes, or putting programs there has failed.
 	inspectLinks bool

@@ -86,12 +86,16 @@ func (f frontends) follow(services []*lb.Service) frontends {
 	return next
 }
 
+// repeatShare is the part of a sticky service's time for which the programs repeat the balancer's choice. The balancer
+// does not see these connections, so it may forget a client that much too early.
+const repeatShare = 100
+
 // frontendOf returns how the programs balance a published port. It has no slots if only the balancer can, which
-// alone masquerades, counts connections and remembers sticky clients.
+// alone masquerades and counts connections.
 func frontendOf(s *lb.Service) *fastpath.Frontend {
 	f := &fastpath.Frontend{Protocol: s.Protocol.Number(), At: netip.AddrPortFrom(s.Addr, s.Port),
-		Hashed: s.Algorithm.Hashes()}
-	if s.Masquerade || s.Sticky > 0 || s.Algorithm == lb.LeastConn || s.Algorithm == lb.WeightedLeastConn {
+		Hashed: s.Algorithm.Hashes(), Repeat: s.Sticky / repeatShare}
+	if s.Masquerade || s.Algorithm == lb.LeastConn || s.Algorithm == lb.WeightedLeastConn {
 		return f
 	}
 	canonical, err := lb.Desired{Services: []*lb.Service{s}}.Normalize()
@@ -115,7 +119,22 @@ func (s *Syncer) balanceMesh(d lb.Desired) {
 		d.Services = nil // it would not know of the programs' connections
 	}
 	s.applied.frontends = s.applied.frontends.follow(d.Services)
-	s.noteStopped(s.cfg.FastPath.Balance(s.applied.frontends.programs))
+	s.balancePrograms()
+}
+
+// balanceHostMode is balanceMesh for the ports in host mode, whose connections the host's firewall cuts.
+func (s *Syncer) balanceHostMode(host hostfirewall.Firewall) {
+	if s.cfg.FastPath == nil {
+		return
+	}
+	if now := plan.HostModeFrontends(host); !reflect.DeepEqual(now, s.applied.hostMode) {
+		s.applied.hostMode = now
+		s.balancePrograms()
+	}
+}
+
+func (s *Syncer) balancePrograms() {
+	s.noteStopped(s.cfg.FastPath.Balance(slices.Concat(s.applied.frontends.programs, s.applied.hostMode)))
 }
 
 // meshLease is for how long the programs decide about new connections after a step. A rule that somebody adds after
@@ -156,6 +175,6 @@ func HandOver(namespaceDir string) func() error {
 		for _, namespace := range networks {
 			err = errors.Join(err, netfilter.EstablishChained("", namespace))
 		}
-		return err
+		return errors.Join(err, netfilter.EstablishCarried(""))
 	}
 }

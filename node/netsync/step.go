@@ -107,6 +107,9 @@ func (s *Syncer) applyTables(ctx context.Context, out plan.Output, full bool) er
 			continue
 		}
 		delete(s.applied.firewalls, t.Namespace)
+		if t.Namespace == "" && !same {
+			s.balanceHostMode(t)
+		}
 		if _, err := s.cfg.Firewall.Apply(
 			s.recordRepairs(ctx, PartFirewall, t.Namespace, full && same), t); err != nil {
 			errs = append(errs, firewallError(err, t.Namespace))

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"path/filepath"
 	"sync"
 	"time"
@@ -119,6 +120,8 @@ type Syncer struct {
 
 	mu     sync.Mutex
 	locals map[string]*local
+	// directNodes are those that SetDirectNodes was given last.
+	directNodes []netip.Addr
 
 	// stepping is acquired while a step runs and while a namespace is deleted, since a step that still had it
 	// in its plan would create it again.

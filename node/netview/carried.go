@@ -2,32 +2,37 @@ package netview
 
 import (
 	"net/netip"
+	"slices"
 
 	"shoal/dataplane/lb"
+	"shoal/overlay/vxlan"
 )
 
-// carried returns the traffic that programs have carried past the balancer of published ports. Connection tracking has
-// counted these connections, but not what passed over them.
-func (s *Sources) carried() (out []lb.FlowCount, err error) {
-	if s.FastPath == nil {
+// carried returns the traffic that programs have carried to and from published ports. Connection tracking has counted
+// these connections, but not what passed over them.
+func (s *Sources) carried(spaces map[string]*flowOwners) (out []lb.FlowCount, err error) {
+	networks := s.Syncer.Desired().Overlay.Networks
+	at := slices.IndexFunc(networks, func(n vxlan.Network) bool { return n.Balancer != nil })
+	if s.FastPath == nil || at < 0 {
 		return nil, nil
 	}
 	traffic, err := s.FastPath.Traffic()
-	for _, n := range s.Syncer.Desired().Overlay.Networks {
-		if n.Balancer == nil {
-			continue
+	peers := networks[at].Balancer.PeerAddrs
+	for _, t := range traffic {
+		entry := peers[0].Addr() // IPv4 comes first
+		if t.Server.Addr().Is6() {
+			entry = peers[len(peers)-1].Addr()
 		}
-		for _, t := range traffic {
-			entry := n.Balancer.PeerAddrs[0].Addr() // IPv4 comes first
-			if t.Server.Addr().Is6() {
-				entry = n.Balancer.PeerAddrs[len(n.Balancer.PeerAddrs)-1].Addr()
-			}
-			out = append(out, lb.FlowCount{
-				Namespace: n.Namespace, Sent: lb.Traffic{Packets: t.PacketsIn, Bytes: t.BytesIn},
-				Received: lb.Traffic{Packets: t.PacketsOut, Bytes: t.BytesOut},
-				Flow: lb.Flow{Protocol: lb.ProtocolOf(t.Protocol), Dest: netip.AddrPortFrom(entry, t.Entry),
-					Server: t.Server}})
+		c := lb.FlowCount{Namespace: networks[at].Namespace,
+			Sent:     lb.Traffic{Packets: t.PacketsIn, Bytes: t.BytesIn},
+			Received: lb.Traffic{Packets: t.PacketsOut, Bytes: t.BytesOut},
+			Flow: lb.Flow{Protocol: lb.ProtocolOf(t.Protocol), Dest: netip.AddrPortFrom(entry, t.Entry),
+				Server: t.Server}}
+		server := lb.Frontend{Addr: t.Server.Addr(), Port: t.Server.Port(), Protocol: c.Protocol}
+		if host := spaces[""]; host != nil && host.hosted[server] != (usageKey{}) {
+			c.Namespace = ""
 		}
+		out = append(out, c)
 	}
 	return out, err
 }

@@ -25,8 +25,10 @@ type DataPath struct {
 	FilteredNewClients []string `json:",omitempty"`
 	// SlowNodes lists the nodes for which the kernel carries the frames of tasks although the driver is ebpf, because
 	// this node reaches them without Ethernet or with IPsec.
-	SlowNodes []string       `json:",omitempty"`
-	Peers     []DataPathPeer `json:"Ways"`
+	SlowNodes []string `json:",omitempty"`
+	// DirectNodes lists the nodes that answer this node's clients themselves, for the ports that ask for that.
+	DirectNodes []string       `json:",omitempty"`
+	Peers       []DataPathPeer `json:"Ways"`
 }
 
 // DataPathPeer is the data path to one node.
@@ -66,6 +68,9 @@ func (s *Sources) dataPath(ctx context.Context, test bool) (DataPath, error) {
 	for _, w := range s.Prober.Status() {
 		if slices.Contains(slow, w.VTEP) {
 			out.SlowNodes = append(out.SlowNodes, w.Name)
+		}
+		if w.Direct {
+			out.DirectNodes = append(out.DirectNodes, w.Name)
 		}
 		out.Peers = append(out.Peers,
 			DataPathPeer{Node: w.Name, VTEP: w.VTEP, Tested: w.Tested, MTU: w.MTU, Trouble: w.Problem})

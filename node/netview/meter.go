@@ -111,7 +111,7 @@ func (m *Meter) look(s *Sources) (Top, error) {
 		return Top{}, err
 	}
 	counts, err := lb.FlowCounts(s.Balancer)
-	carried, failed := s.carried()
+	carried, failed := s.carried(spaces)
 	if err = errors.Join(err, failed); err != nil {
 		return Top{}, err
 	}

@@ -27,7 +27,7 @@ const (
 type flowOwners struct {
 	own      map[netip.Addr]bool
 	fronts   map[lb.Frontend]front
-	hosted   map[lb.Frontend]usageKey // ports of the task to which host ports are forwarded
+	hosted   map[lb.Frontend]usageKey // in the host's namespace: the ports of tasks to which it forwards
 	backends map[netip.Addr]usageKey
 }
 
@@ -43,7 +43,7 @@ var protocols = map[byte]lb.Protocol{unix.IPPROTO_TCP: lb.TCP, unix.IPPROTO_UDP:
 // of returns the total to which a flow belongs, false if it belongs to no service.
 func (s *flowOwners) of(f netfilter.Tracked) (usageKey, bool) {
 	at := lb.Frontend{Addr: f.Dest.Addr(), Port: f.Dest.Port(), Protocol: protocols[f.Protocol]}
-	if key, ok := s.hosted[at]; ok {
+	if key, ok := s.hosted[lb.Frontend{Addr: f.Server.Addr(), Port: f.Server.Port(), Protocol: at.Protocol}]; ok {
 		return key, true
 	}
 	if s.own[f.Dest.Addr()] && s.fronts[at].service == "" {
@@ -72,7 +72,8 @@ func (s *flowOwners) services(known map[string]bool) {
 	}
 }
 
-// spaces returns the namespaces in which flows to services are counted: those of tasks, and the ingress namespace.
+// spaces returns the namespaces in which flows to services are counted: those of tasks, the ingress namespace, and
+// the host's if it has ports in host mode.
 func (s *Sources) spaces() map[string]*flowOwners {
 	desired := s.Syncer.Desired()
 	out := map[string]*flowOwners{}
@@ -112,21 +113,26 @@ func (s *Sources) spaces() map[string]*flowOwners {
 				sp.own[p.Addr()] = true
 			}
 		}
-		s.host(sp, l, desired)
+		for at, key := range hostPorts(l, desired) {
+			get("").hosted[at] = key
+		}
 	}
 	return out
 }
 
-// host adds the host ports that lead to a task.
-func (s *Sources) host(sp *flowOwners, l plan.Local, desired plan.Output) {
-	for _, t := range desired.Firewalls {
-		for _, f := range t.PortMappings {
-			if t.Namespace == "" && l.Gateway.IsValid() && f.To.Addr() == l.Gateway.Addr() {
-				at := lb.Frontend{Addr: f.To.Addr(), Port: f.To.Port(), Protocol: f.Protocol}
-				sp.hosted[at] = usageKey{l.Task.ServiceName, viaHostPort, plan.TaskName(l.Task), f.To.Addr().String()}
-			}
+// hostPorts returns the ports of a task to which ports in host mode lead.
+func hostPorts(l plan.Local, desired plan.Output) map[lb.Frontend]usageKey {
+	out := map[lb.Frontend]usageKey{}
+	if len(desired.Firewalls) == 0 || len(l.Task.Ports) == 0 {
+		return out
+	}
+	for _, f := range desired.Firewalls[0].PortMappings { // the host's
+		if l.IsGateway(f.To.Addr()) {
+			at := lb.Frontend{Addr: f.To.Addr(), Port: f.To.Port(), Protocol: f.Protocol}
+			out[at] = usageKey{l.Task.ServiceName, viaHostPort, plan.TaskName(l.Task), f.To.Addr().String()}
 		}
 	}
+	return out
 }
 
 // backends maps the tasks' own addresses to their totals.

@@ -160,7 +160,13 @@ func (b *worldBuilder) addNetwork(node string, n vxlan.Network) {
 	}
 	b.w.Networks = append(b.w.Networks, t)
 	if n.Balancer != nil {
-		b.w.Namespaces = append(b.w.Namespaces, b.meshNamespace(node, n.Namespace, n, n.Balancer.Addrs))
+		mesh, direct := b.meshNamespace(node, n.Namespace, n, n.Balancer.Addrs), b.s.Syncer.Direct()
+		mesh.Direct.VTEPs = direct.Nodes
+		for _, p := range direct.Ports {
+			mesh.Direct.Frontends = append(mesh.Direct.Frontends,
+				lb.Frontend{Addr: n.Local.Unmap(), Port: p.Port, Protocol: lb.ProtocolOf(p.Protocol)})
+		}
+		b.w.Namespaces = append(b.w.Namespaces, mesh)
 	}
 }
 

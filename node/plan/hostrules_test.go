@@ -73,6 +73,7 @@ func TestUntouched(t *testing.T) {
 			{Protocol: lb.TCP, Port: 80, To: netip.MustParseAddrPort("[fd53:686f:616c:3::2]:80")},
 		},
 		ProtectedPrefixes: []hostfirewall.ProtectedPrefix{{Prefix: meshHost.Masked(), Link: "sl1"}},
+		Masquerade:        []hostfirewall.Egress{{Source: GatewayPrefix.Masked(), Bridge: GatewayBridge}},
 	}
 	for _, row := range []struct {
 		name string
@@ -80,18 +81,22 @@ func TestUntouched(t *testing.T) {
 		free int
 		want string
 	}{
-		{"another link", on(ruleset.OutLink, ruleset.Link("docker0")), 3, ""},
+		{"another link", on(ruleset.OutLink, ruleset.Link("docker0")), 4, ""},
+		{"the gateway bridge", on(ruleset.OutLink, ruleset.Link(GatewayBridge)), 3,
+			`82/tcp: rule "oifname shoal_gw drop"` + inForward + " could match"},
 		{"the second link", on(ruleset.InLink, ruleset.Link("eth1")), 1,
 			`80/tcp: rule "iifname eth1 drop"` + inForward + " could match\n" +
-				`81/tcp: rule "iifname eth1 drop"` + inForward + " could match"},
-		{"a port", on(ruleset.EntryPort, ruleset.Port(81)), 2,
+				`81/tcp: rule "iifname eth1 drop"` + inForward + " could match\n" +
+				`82/tcp: rule "iifname eth1 drop"` + inForward + " could match"},
+		{"a port", on(ruleset.EntryPort, ruleset.Port(81)), 3,
 			`81/tcp: rule "ct original proto-dst 81 drop"` + inForward + " could match"},
-		{"a port of the service, or of a client", on(ruleset.DestPort, ruleset.Port(81)), 2,
+		{"a port of the service, or of a client", on(ruleset.DestPort, ruleset.Port(81)), 3,
 			`81/tcp: rule "dport 81 drop"` + inForward + " could match"},
 		{"most clients", ruleset.Condition{Field: ruleset.DestPort, In: []ruleset.Range{{Low: ruleset.Port(1024)}}}, 1,
 			`80/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers\n" +
-				`81/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers"},
-		{"some clients", on(ruleset.Source, []byte{192, 0, 2, 1}), 3,
+				`81/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers\n" +
+				`82/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers"},
+		{"some clients", on(ruleset.Source, []byte{192, 0, 2, 1}), 4,
 			`192.0.2.1/32: rule "saddr 192.0.2.1 drop"` + inForward + " could match"},
 	} {
 		r := HostRules{ClientLinks: []string{"eth0", "eth1"}, Chains: []ruleset.Chain{base(ruleset.Forward, true,

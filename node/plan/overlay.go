@@ -92,6 +92,10 @@ func (c *compiler) sandboxes() (all []vxlan.Sandbox, gateway *vxlan.Gateway) {
 				Filtered: c.in.Self.BridgesFiltered}
 		}
 	}
+	if gateway != nil {
+		gateway.Counted = slices.ContainsFunc(c.in.Local,
+			func(l Local) bool { return slices.ContainsFunc(l.Task.Ports, inHostMode) })
+	}
 	if gateway != nil && c.in.Self.routesIPv6() {
 		gateway.Addrs = append(gateway.Addrs, gatewayPrefix6)
 	}

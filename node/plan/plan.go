@@ -16,6 +16,7 @@ import (
 	"shoal/dataplane/lb"
 	"shoal/dns/zone"
 	"shoal/overlay/endpoint"
+	"shoal/overlay/fastpath"
 	"shoal/overlay/vxlan"
 )
 
@@ -49,6 +50,9 @@ type Self struct {
 	SoftwareChecksums bool
 	// FastPath is set if programs carry the frames of tasks past the bridges.
 	FastPath bool
+	// DirectReturn is set if the nodes of tasks answer clients of the routing mesh themselves, unless a service says
+	// otherwise.
+	DirectReturn bool
 	// Addrs are the node's own addresses by link. They are needed only if some port is published on chosen addresses.
 	Addrs map[string][]netip.Addr
 	// NamespaceDir is the directory in which namespaces are mounted.
@@ -92,6 +96,8 @@ type Output struct {
 	Balancers []lb.Desired
 	Firewalls []hostfirewall.Firewall
 	Zone      zone.Model
+	// Direct has the ports for which direct return is wanted, without nodes.
+	Direct fastpath.Direct
 	// TunnelEpoch is the newest epoch of keys under which this node already sends to all of its partners.
 	TunnelEpoch uint64
 	// Blocked has the reason for each network that the node does not carry, by network id.
@@ -203,7 +209,8 @@ func (c *compiler) setLocal(addrs map[string][]netip.Addr, local []Local) bool {
 	c.in.Local = slices.SortedFunc(slices.Values(local),
 		func(a, b Local) int { return cmp.Compare(a.Task.ID, b.Task.ID) })
 	c.findUsed()
-	c.local = Output{Overlay: c.overlay(), Balancers: c.taskBalancers(), Firewalls: c.firewalls(), Blocked: c.blocked}
+	c.local = Output{Overlay: c.overlay(), Balancers: c.taskBalancers(), Firewalls: c.firewalls(),
+		Direct: c.direct(), Blocked: c.blocked}
 	c.partnersChanged = true
 	return slices.Equal(c.used, used)
 }

@@ -60,7 +60,7 @@ func ProbeTargets(self Self, nodes []*api.Node, silent func(nodeID string) bool)
 	t := selftest.Targets{
 		Namespace: self.ProbeNamespace(), Addr: probeAddr(self.Number).Addr(), MTU: self.OverlayMTU(),
 		Overhead: self.MTU - self.OverlayMTU(),
-		Port:     self.Ports.DataPath, SoftwareChecksums: self.SoftwareChecksums,
+		VTEP:     self.VTEP.Unmap(), Port: self.Ports.DataPath, SoftwareChecksums: self.SoftwareChecksums,
 	}
 	for _, n := range nodes {
 		away := n.ID == self.ID || n.Status.State == swarm.NodeStateDown || silent != nil && silent(n.ID)

@@ -52,6 +52,11 @@ func gateway6(gateway netip.Prefix) netip.Prefix {
 	return netip.PrefixFrom(addrInPrefix(gatewayPrefix6, number), gatewayPrefix6.Bits())
 }
 
+// IsGateway reports whether an address is one of the task's on the gateway bridge.
+func (l Local) IsGateway(a netip.Addr) bool {
+	return l.Gateway.IsValid() && (a == l.Gateway.Addr() || a == gateway6(l.Gateway).Addr())
+}
+
 // gateways returns the task's addresses on the gateway bridge, IPv4 first.
 func (c *compiler) gateways(l Local) []netip.Prefix {
 	switch {

@@ -13,7 +13,7 @@ import (
 	"shoal/overlay/fastpath"
 )
 
-// Untouched says which connections to the routing mesh may pass the host without its packet filter. Open ones may if no
+// Untouched says which connections to published ports may pass the host without its packet filter. Open ones may if no
 // rule of others could drop, log, mark or change one of their packets. New ones may if that is so for their first
 // packets, too, and no policy could drop these.
 type Untouched struct {
@@ -44,7 +44,7 @@ type analysis struct {
 	bounds []int // of portBounds
 	// rules has those for open and for new connections, by a mapping that stands for all that no rule tells from it.
 	rules               map[hostfirewall.PortMapping][2]string
-	ports               map[fastpath.ClientPort]bool
+	ports               map[fastpath.ProtocolPort]bool
 	clients, newClients map[netip.Prefix]string
 }
 
@@ -59,7 +59,7 @@ func (a *analysis) rulesFor(m hostfirewall.PortMapping) (open, first string) {
 		maps.Copy(a.clients, open.clients)
 		maps.Copy(a.newClients, first.clients)
 		for _, port := range slices.Concat(open.ports, first.ports) {
-			a.ports[fastpath.ClientPort{Protocol: m.Protocol.Number(), Port: port}] = true
+			a.ports[fastpath.ProtocolPort{Protocol: m.Protocol.Number(), Port: port}] = true
 		}
 	}
 	return a.rules[like][0], a.rules[like][1]
@@ -69,7 +69,7 @@ func (a *analysis) rulesFor(m hostfirewall.PortMapping) (open, first string) {
 func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 	u := Untouched{Mesh: fastpath.Mesh{ClientLinks: r.ClientLinks, Addrs: r.ClientAddrs, HashSeed: lb.HashSeed}}
 	a := analysis{r, host, portBounds(r.Chains), map[hostfirewall.PortMapping][2]string{},
-		map[fastpath.ClientPort]bool{}, map[netip.Prefix]string{}, map[netip.Prefix]string{}}
+		map[fastpath.ProtocolPort]bool{}, map[netip.Prefix]string{}, map[netip.Prefix]string{}}
 	said := map[string]bool{} // both families often have the same rule
 	say := func(list *[]string, m hostfirewall.PortMapping, rule string) {
 		if text := fmt.Sprintf("%d/%s: %s", m.Port, m.Protocol, rule); rule != "" && !said[text] {
@@ -80,7 +80,7 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 		var ports []fastpath.Port
 		touched := false
 		for _, m := range same {
-			if isMesh(m) {
+			if isMesh(m) || isHostMode(m, same) {
 				open, first := a.rulesFor(m)
 				say(&u.Touched.Ports, m, open)
 				say(&u.Touched.NewPorts, m, first)
@@ -91,7 +91,7 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 			u.Ports = append(u.Ports, ports...)
 		}
 	}
-	u.KernelPorts = slices.SortedFunc(maps.Keys(a.ports), func(x, y fastpath.ClientPort) int {
+	u.KernelPorts = slices.SortedFunc(maps.Keys(a.ports), func(x, y fastpath.ProtocolPort) int {
 		return cmp.Or(cmp.Compare(x.Protocol, y.Protocol), cmp.Compare(x.Port, y.Port))
 	})
 	maps.DeleteFunc(a.newClients, func(p netip.Prefix, _ string) bool { return a.clients[p] != "" })
@@ -103,6 +103,29 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 func isMesh(m hostfirewall.PortMapping) bool {
 	return (m.Protocol == lb.TCP || m.Protocol == lb.UDP) &&
 		(m.To.Addr() == meshPeer.Addr() || m.To.Addr() == meshPeer6.Addr())
+}
+
+// isHostMode reports whether the mapping leads to a task behind the gateway bridge, as all of its port do.
+func isHostMode(m hostfirewall.PortMapping, same []hostfirewall.PortMapping) bool {
+	return (m.Protocol == lb.TCP || m.Protocol == lb.UDP) && behindGateway(m) &&
+		!slices.ContainsFunc(same, func(o hostfirewall.PortMapping) bool { return o.To != m.To && !o.LeavesPort() })
+}
+
+func behindGateway(m hostfirewall.PortMapping) bool {
+	return !m.LeavesPort() && (GatewayPrefix.Contains(m.To.Addr()) || gatewayPrefix6.Contains(m.To.Addr()))
+}
+
+// HostModeFrontends returns the ports in host mode that the programs may open connections to, each with its task.
+func HostModeFrontends(host hostfirewall.Firewall) (out []*fastpath.Frontend) {
+	mappings := slices.DeleteFunc(slices.Clone(host.PortMappings),
+		func(m hostfirewall.PortMapping) bool { return !behindGateway(m) })
+	for _, same := range samePorts(mappings) {
+		if m := same[0]; isHostMode(m, same) {
+			out = append(out, &fastpath.Frontend{Protocol: m.Protocol.Number(), HostMode: true,
+				At: netip.AddrPortFrom(m.To.Addr(), m.Port), Slots: []netip.AddrPort{m.To}})
+		}
+	}
+	return out
 }
 
 // samePorts returns the mappings by protocol, port and family. Services may share a port at different addresses.
@@ -123,8 +146,8 @@ func samePorts(mappings []hostfirewall.PortMapping) (out [][]hostfirewall.PortMa
 	return out
 }
 
-// portsOf returns where the host leads connections to the balancer by a mapping. same has all mappings of its port. One
-// for a single address wins over that for all.
+// portsOf returns where the host leads connections to the balancer or a task by a mapping. same has all mappings of its
+// port. One for a single address wins over that for all.
 func (r HostRules) portsOf(m hostfirewall.PortMapping, same []hostfirewall.PortMapping, isNew bool) (
 	out []fastpath.Port) {
 	addrs := []netip.Addr{m.ListenAddr}
@@ -139,8 +162,13 @@ func (r HostRules) portsOf(m hostfirewall.PortMapping, same []hostfirewall.PortM
 	default:
 		addrs[0] = netip.IPv6Unspecified()
 	}
+	p := fastpath.Port{Protocol: m.Protocol.Number(), New: isNew}
+	if behindGateway(m) {
+		p.Task = m.To.Addr()
+	}
 	for _, a := range addrs {
-		out = append(out, fastpath.Port{Protocol: m.Protocol.Number(), At: netip.AddrPortFrom(a, m.Port), New: isNew})
+		p.At = netip.AddrPortFrom(a, m.Port)
+		out = append(out, p)
 	}
 	return out
 }
@@ -224,8 +252,8 @@ func (p passage) describe(rule ruleset.Stop) string {
 // addrsMax bounds the node's addresses for which passages has packets of their own.
 const addrsMax = 8
 
-// passages returns the packets in a state that pass the host between a client and the link to the balancer. clientPort
-// is the client's port, nil for any.
+// passages returns the packets in a state that pass the host between a client and the link that a mapping leads to.
+// clientPort is the client's port, nil for any.
 func (r HostRules) passages(m hostfirewall.PortMapping, to string, clientPort []byte, state uint32) (out []passage) {
 	both := r.packet(m.To.Addr(), state)
 	both[ruleset.Status] = ruleset.Bits(ruleset.StatusDNAT)
@@ -241,6 +269,11 @@ func (r HostRules) passages(m hostfirewall.PortMapping, to string, clientPort []
 		out = append(out, passage{ruleset.Forward, request, ruleset.Source},
 			passage{ruleset.Postrouting, request, ruleset.Source},
 			passage{ruleset.Prerouting, with(request, ruleset.Packet{ruleset.OutLink: nil}), ruleset.Source})
+		if to == GatewayBridge { // the names of its ports are not known here
+			unknown := ruleset.Packet{ruleset.InLink: nil, ruleset.OutLink: nil}
+			out = append(out, passage{ruleset.Bridge, with(request, unknown), ruleset.Source},
+				passage{ruleset.Bridge, with(answer, unknown), ruleset.Dest})
+		}
 		if state == ruleset.StateNew {
 			arriving[ruleset.Status] = nil // depends on the chain's priority
 		} else {

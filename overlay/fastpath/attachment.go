@@ -87,7 +87,7 @@ func (k *Kernel) attachNew(h hook, p *ebpf.Program) (_ attachment, change string
 		return tcxAttachment{l, pin}, change, nil
 	}
 	f := filterAttachment{links: k.cfg.Links, namespace: h.namespace, index: h.index}
-	if h.network == nil {
+	if h.program == fromWire {
 		f.pin = pin
 		if err := k.noteCard(p, pin); err != nil {
 			return nil, "", err

@@ -13,21 +13,26 @@ import (
 	"shoal/overlay/bpffs"
 )
 
-// Frontend is a port of the routing mesh in one address family, with the tasks that get its new connections. It is
+// Frontend is a published port in one address family, with the tasks that get its new connections. It is
 // shared: whoever has it does not modify it.
 type Frontend struct {
 	Protocol uint8
-	// At is where the balancer accepts the connections. Its port is the published one.
+	// At has the published port, and any address of the family.
 	At netip.AddrPort
+	// HostMode is set if the port is not one of the routing mesh.
+	HostMode bool
 	// Slots has the ports of the tasks, each as often as its share is. The programs leave new connections to the kernel
 	// if there are none.
 	Slots []netip.AddrPort
 	// Hashed is set if the client's address chooses the slot. Otherwise the slots take turns.
 	Hashed bool
+	// Repeat is set if only the balancer may choose, because it remembers clients: the programs then give a client the
+	// same task for so long after it has, in whole milliseconds, as long as that is in Slots.
+	Repeat time.Duration
 }
 
 // These bound the frontends, and the slots of all of them together. The kernel decides for those that are left. The
-// maps have twice the room, because entries are added before others are removed.
+// maps are twice as large, because entries are added before others are removed.
 const frontendsMax, slotsMax = 1 << 13, 1 << 16
 
 // balancer is the content of the maps that Balance writes, without the turns that the programs count.
@@ -43,12 +48,17 @@ func newBalancer(frontends ...*Frontend) balancer {
 			continue
 		}
 		key, front := publishedAt(f.Protocol, f.At), programFrontend{Slots: uint32(len(f.Slots))}
-		if f.Hashed {
+		if f.HostMode {
+			key.Kind += inHostMode4
+		}
+		if front.Sticky = uint32(f.Repeat.Milliseconds()); f.Hashed {
 			front.Hashed = 1
 		}
 		b.frontends[key] = front
 		for i, to := range f.Slots {
-			key.Number = uint32(i)
+			if key.Number = uint32(i); f.Repeat > 0 {
+				key.Number = numberOf(to.Addr())
+			}
 			b.slots[key] = programBackend{Address: toAddress(to.Addr()), Port: toPort(to.Port())}
 		}
 	}
@@ -80,8 +90,8 @@ func changedFrontends(before, now []*Frontend) (old, changed []*Frontend) {
 }
 
 // Balance tells the programs which tasks get new connections to the ports that Mesh lets them decide about. No two
-// frontends may have the same protocol, family and port. When it returns, no other task gets one. It writes only the
-// frontends that are other pointers than in the last call, and returns the same errors as Apply.
+// frontends may have the same protocol, family, port and mode. When it returns, no other task gets one. It writes
+// only the frontends that are other pointers than in the last call, and returns the same errors as Apply.
 func (k *Kernel) Balance(frontends []*Frontend) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -30,7 +30,7 @@ func TestLabConntrack(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer k.Close()
-	for _, name := range []string{fromTask, fromBridge, toTask, fromWire, toWire} {
+	for _, name := range []string{fromTask, fromGateway, fromBridge, toTask, fromWire, toWire} {
 		if _, err := k.load(settings{program: name, mesh: anyMesh}); err != nil {
 			t.Errorf("%s: %v", name, err)
 			if refused, ok := errors.AsType[*ebpf.VerifierError](err); ok {

@@ -383,7 +383,7 @@ func TestLabHeals(t *testing.T) { each(t, testHeals) }
 
 func testHeals(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
-	pins := h[0].bpf() + "/3/"
+	pins := h[0].bpf() + "/4/"
 	for what, damage := range map[string]func(){
 		"the shortcut": func() { h[0].run(h[0].space, "ip link del %s", vxlan.ShortcutPort(network)) },
 		"a pin":        func() { h[0].run(h[0].space, "rm %sfrom_wire_*", pins) },
@@ -492,7 +492,7 @@ func TestLabForeignMaps(t *testing.T) { each(t, testForeignMaps) }
 
 func testForeignMaps(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
-	pin := h[0].bpf() + "/3/hosts"
+	pin := h[0].bpf() + "/4/hosts"
 	h[0].must(os.Remove(pin))
 	other, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1})
 	h[0].must(err)

@@ -97,7 +97,7 @@ func New(cfg Config) *Kernel {
 }
 
 // layout is the name of the directory that has the pins. A change of the maps in bpf/ needs another name.
-const layout = "3"
+const layout = "4"
 
 func (k *Kernel) dir() string { return filepath.Join(k.cfg.Dir, layout) }
 
@@ -292,18 +292,24 @@ func (k *Kernel) write(want tables, hooks []hook, full bool) (changes []string, 
 	return append(changes, attached...), err
 }
 
-// served returns the tables without the ways of networks that lack a program at their shortcut: it would lead frames to
-// where nobody takes them.
+// served returns the tables without the ways of networks that lack a program at their shortcut, and without those to
+// ports of the gateway bridge that lack theirs: nobody would take the frames, or their answers.
 func (k *Kernel) served(want tables, hooks []hook) tables {
-	lacking := map[uint32]bool{}
+	networks, ports := map[uint32]bool{}, map[uint32]bool{}
 	for _, h := range hooks {
-		if a, there := k.attached[h.pin()]; h.relays() && !(there && a.fits(h)) {
-			lacking[toVNI(h.network.VNI)] = true
+		switch a, there := k.attached[h.pin()]; {
+		case !h.relays() || there && a.fits(h):
+		case h.network == nil:
+			ports[uint32(h.index)] = true
+		default:
+			networks[toVNI(h.network.VNI)] = true
 		}
 	}
-	if len(lacking) > 0 {
+	if len(networks)+len(ports) > 0 {
 		want.ways = maps.Clone(want.ways)
-		maps.DeleteFunc(want.ways, func(s programEndpoint, _ programDestination) bool { return lacking[s.Vni] })
+		maps.DeleteFunc(want.ways, func(e programEndpoint, to programDestination) bool {
+			return networks[e.Vni] || e.Vni == gatewayVNI && ports[to.Port]
+		})
 	}
 	return want
 }
@@ -379,6 +385,9 @@ func wantedLinks(d Desired) map[string][]string {
 			out[""] = append(out[""], vxlan.ShortcutPort(n.ID))
 			out[n.Namespace] = append(out[n.Namespace], vxlan.ShortcutLink, vxlan.BridgeName)
 		}
+	}
+	for _, i := range hostModeInterfaces(d) {
+		out[""] = append(out[""], vxlan.TaskPort(i.task, i.Interface))
 	}
 	for _, s := range d.Sandboxes {
 		for _, i := range s.Interfaces {

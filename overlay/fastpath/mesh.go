@@ -17,7 +17,7 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// Mesh says which connections to ports of the routing mesh the programs may carry past the host's packet filter.
+// Mesh says which connections to published ports the programs may carry past the host's packet filter.
 type Mesh struct {
 	// ClientLinks has the host's Ethernet links by which the clients come. What comes by a fifth one is left to the
 	// kernel.
@@ -26,19 +26,22 @@ type Mesh struct {
 	Addrs []netip.Addr
 	Ports []Port
 	// KernelPorts has ports of clients. The kernel handles their packets, whatever the published port.
-	KernelPorts []ClientPort
+	KernelPorts []ProtocolPort
 	// KernelClients has the clients whose connections the kernel carries, and KernelOpens those whose new connections
 	// it decides about. If a list has more than 4,096 entries, the kernel carries all.
 	KernelClients, KernelOpens []netip.Prefix
 	// HashSeed is that with which the balancer hashes the address of a client.
 	HashSeed uint32
+	// GatewayMTU is that of the bridge behind which ports in host mode are, in bytes.
+	GatewayMTU int
+	Direct     Direct
 }
 
 func (m Mesh) equal(o Mesh) bool {
 	return slices.Equal(m.ClientLinks, o.ClientLinks) && slices.Equal(m.Addrs, o.Addrs) &&
 		slices.Equal(m.Ports, o.Ports) && slices.Equal(m.KernelPorts, o.KernelPorts) &&
 		slices.Equal(m.KernelClients, o.KernelClients) && slices.Equal(m.KernelOpens, o.KernelOpens) &&
-		m.HashSeed == o.HashSeed
+		m.HashSeed == o.HashSeed && m.GatewayMTU == o.GatewayMTU && m.Direct.equal(o.Direct)
 }
 
 // Port is a published port whose open connections the programs may carry, in the family of its address.
@@ -48,19 +51,21 @@ type Port struct {
 	At netip.AddrPort
 	// New is set if the programs may also decide about new connections there, by the port's Frontend.
 	New bool
+	// Task is the address on the gateway bridge to which a port in host mode leads, invalid for the routing mesh.
+	Task netip.Addr
 }
 
-// ClientPort is a source port.
-type ClientPort struct {
+// ProtocolPort is a port of TCP or UDP.
+type ProtocolPort struct {
 	Protocol uint8
 	Port     uint16
 }
 
 // These are as in bpf/tables.h and bpf/connections.h.
 const (
-	published4, published6, ofClients      = 0, 1, 2    // kinds of ports
-	byClient, decides, byAddress, byPrefix = 1, 2, 4, 8 // flags of published ones
-	numbered                               = 1 << 31
+	published4, published6, ofClients, inHostMode4           = 0, 1, 2, 3         // kinds of ports
+	byClient, decides, byAddress, byPrefix, hostMode, direct = 1, 2, 4, 8, 16, 32 // flags of published ones
+	numbered                                                 = 1 << 31
 
 	clientLinksMax = 4
 	addrsMax       = 4096
@@ -70,17 +75,18 @@ const (
 // mesh has the settings with which the host's programs carry connections to published ports. It is zero if the kernel
 // carries them.
 type mesh struct {
-	vni, mtu  uint32
-	namespace int32 // id of the ingress network's namespace
-	mac       [6]uint8
-	addrs     [2]programAddress      // to which the host leads published ports: IPv4, IPv6
-	links     [clientLinksMax]uint32 // indexes of those by which the clients come
-	seed, hz  uint32
-	timeouts  [len(timeouts)]uint32 // in seconds
+	vni, mtu   uint32
+	gatewayMTU uint32
+	namespace  int32 // id of the ingress network's namespace
+	mac        [6]uint8
+	addrs      [2]programAddress      // to which the host leads published ports: IPv4, IPv6
+	links      [clientLinksMax]uint32 // indexes of those by which the clients come
+	seed, hz   uint32
+	timeouts   [len(timeouts)]uint32 // in seconds
 }
 
 // anyMesh has settings with which the kernel checks all instructions of the programs.
-var anyMesh = mesh{vni: 1, mtu: 1450, namespace: 1, links: [clientLinksMax]uint32{1}, hz: 100}
+var anyMesh = mesh{vni: 1, mtu: 1450, gatewayMTU: 1500, namespace: 1, links: [clientLinksMax]uint32{1}, hz: 100}
 
 // timeouts has the programs' constants that are settings of the host's connection tracking.
 var timeouts = [...]struct{ constant, setting string }{
@@ -92,7 +98,7 @@ func (m mesh) set(spec *ebpf.CollectionSpec) error {
 	v := spec.Variables
 	err := errors.Join(v["mesh_vni"].Set(m.vni), v["mesh_mtu"].Set(m.mtu), v["mesh_namespace"].Set(m.namespace),
 		v["mesh_mac"].Set(m.mac), v["mesh_addr"].Set(m.addrs), v["mesh_links"].Set(m.links),
-		v["mesh_seed"].Set(m.seed), v["hz"].Set(m.hz))
+		v["mesh_seed"].Set(m.seed), v["hz"].Set(m.hz), v["gateway_mtu"].Set(m.gatewayMTU))
 	for i, t := range timeouts {
 		err = errors.Join(err, v[t.constant].Set(m.timeouts[i]))
 	}
@@ -123,7 +129,7 @@ func (k *Kernel) meshOf(d Desired) (m mesh, err error) {
 		return m, fmt.Errorf("find the rate of the kernel's timer: %w", err)
 	}
 	m = mesh{vni: balancer.Vni, mtu: uint32(n.MTU), namespace: int32(id), mac: balancer.Mac, seed: d.Mesh.HashSeed,
-		hz: uint32((int64(time.Second) + tick.Nano()/2) / tick.Nano())}
+		gatewayMTU: uint32(d.Mesh.GatewayMTU), hz: uint32((int64(time.Second) + tick.Nano()/2) / tick.Nano())}
 	for _, p := range n.Balancer.PeerAddrs {
 		m.addrs[kindOf(p.Addr())] = toAddress(p.Addr())
 	}
@@ -200,6 +206,9 @@ func (t tables) addMesh(n vxlan.Network, shortcut uint32, m Mesh) {
 		key := publishedAt(p.Protocol, p.At)
 		if t.ports[key] |= flagsOf[p.Protocol]; len(m.KernelClients) > 0 {
 			t.ports[key] |= byPrefix
+		}
+		if p.Task.IsValid() {
+			t.ports[key] |= hostMode
 		}
 		switch {
 		case !p.New:

@@ -34,10 +34,8 @@ type hook struct {
 }
 
 // relays reports whether other programs depend on this one: it takes frames at a network's shortcut, or the answers
-// that reach the balancer.
-func (h hook) relays() bool {
-	return h.program == toWire || h.program == toTask || h.program == fromBridge
-}
+// that reach the balancer or the gateway bridge.
+func (h hook) relays() bool { return h.program != fromTask && h.program != fromWire }
 
 // pin returns the name of the file that keeps the program attached.
 func (h hook) pin() string {
@@ -74,8 +72,12 @@ func plan(d Desired, at indexes, routes map[netip.Addr]vxlan.Underlay) (tables, 
 		hooks = append(hooks, t.addTasks(n, interfaces[n.ID], at[n.Namespace], uint32(outer))...)
 		if bridge := at[n.Namespace][vxlan.BridgeName]; n.Balancer != nil && bridge != 0 {
 			t.addMesh(n, uint32(outer), d.Mesh)
+			t.addDirect(toVNI(n.VNI), d.Mesh.Direct)
 			hooks = append(hooks, hook{fromBridge, n.Namespace, bridge, &n})
 		}
+	}
+	if len(t.ports) > 0 {
+		hooks = append(hooks, t.addGatewayPorts(hostModeInterfaces(d), at[""])...)
 	}
 	for _, node := range d.Nodes {
 		if link := routes[node].Link; link != 0 && len(hooks) > 0 {

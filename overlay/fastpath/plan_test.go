@@ -27,7 +27,7 @@ func TestPlanMesh(t *testing.T) {
 	}{
 		{"ports", func(*Desired) {}, 1, 2},
 		{"a client's port", func(d *Desired) {
-			d.Mesh.KernelPorts = []ClientPort{{Protocol: 6, Port: 80}}
+			d.Mesh.KernelPorts = []ProtocolPort{{Protocol: 6, Port: 80}}
 		}, 1, 3},
 		{"none", func(d *Desired) { d.Mesh.Ports = nil }, 0, 0},
 		{"another network", func(d *Desired) { d.Networks[0].Balancer = nil }, 0, 0},
@@ -162,8 +162,8 @@ func TestLeavesConnections(t *testing.T) {
 	four, six := netip.MustParseAddrPort("0.0.0.0:80"), netip.MustParseAddrPort("[::]:80")
 	clients := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 	with := func(change func(*Mesh)) tables {
-		m := Mesh{Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, KernelPorts: []ClientPort{{6, 22}},
-			Ports: []Port{{6, four, true}, {6, six, true}}}
+		m := Mesh{Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, KernelPorts: []ProtocolPort{{6, 22}},
+			Ports: []Port{{Protocol: 6, At: four, New: true}, {Protocol: 6, At: six, New: true}}}
 		change(&m)
 		t := newTables()
 		t.addMesh(n, 3, m)
@@ -175,10 +175,10 @@ func TestLeavesConnections(t *testing.T) {
 	}{
 		"nothing":                   {func(*Mesh) {}, false},
 		"a port less":               {func(m *Mesh) { m.Ports = m.Ports[:1] }, true},
-		"a port more":               {func(m *Mesh) { m.Ports = append(m.Ports, Port{17, four, true}) }, false},
+		"a port more":               {func(m *Mesh) { m.Ports = append(m.Ports, Port{Protocol: 17, At: four}) }, false},
 		"the kernel decides":        {func(m *Mesh) { m.Ports[0].New = false }, false},
 		"an address less":           {func(m *Mesh) { m.Addrs = nil }, true},
-		"a port of clients more":    {func(m *Mesh) { m.KernelPorts = append(m.KernelPorts, ClientPort{6, 23}) }, true},
+		"a port of clients more":    {func(m *Mesh) { m.KernelPorts = []ProtocolPort{{6, 22}, {6, 23}} }, true},
 		"a prefix of clients more":  {func(m *Mesh) { m.KernelClients = clients }, true},
 		"the kernel opens for more": {func(m *Mesh) { m.KernelOpens = clients }, false},
 		"a port of clients is free": {func(m *Mesh) { m.KernelPorts = nil }, false},

@@ -38,7 +38,7 @@ func probe(dir string) error {
 		return err
 	}
 	defer k.Close()
-	for _, name := range []string{fromTask, fromBridge, toTask, fromWire, toWire} {
+	for _, name := range []string{fromTask, fromGateway, fromBridge, toTask, fromWire, toWire} {
 		if _, err := k.load(settings{program: name}); err != nil {
 			return err
 		}

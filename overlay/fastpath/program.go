@@ -7,9 +7,10 @@ package fastpath
 
 // These are the names of the programs.
 const (
-	fromTask   = "from_task"
-	fromBridge = "from_bridge"
-	toTask     = "to_task"
-	fromWire   = "from_wire"
-	toWire     = "to_wire"
+	fromTask    = "from_task"
+	fromGateway = "from_gateway"
+	fromBridge  = "from_bridge"
+	toTask      = "to_task"
+	fromWire    = "from_wire"
+	toWire      = "to_wire"
 )

@@ -25,6 +25,12 @@ type programBackend struct {
 	Pad     uint16
 }
 
+type programChoice struct {
+	_     structs.HostLayout
+	Task  programAddress
+	Until uint64
+}
+
 type programDestination struct {
 	_        structs.HostLayout
 	Vtep     uint32
@@ -44,6 +50,7 @@ type programFrontend struct {
 	Slots  uint32
 	Hashed uint32
 	Turn   uint32
+	Sticky uint32
 }
 
 type programHop struct {
@@ -90,11 +97,11 @@ type programServer struct {
 }
 
 type programSource struct {
-	_   structs.HostLayout
-	Ip4 uint32
-	Ip6 [4]uint32
-	Mac [6]uint8
-	Pad uint16
+	_      structs.HostLayout
+	Ip4    uint32
+	Ip6    [4]uint32
+	Mac    [6]uint8
+	Direct uint16
 }
 
 type programTaskport struct {
@@ -107,6 +114,12 @@ type programTraffic struct {
 	_       structs.HostLayout
 	Packets [2]uint64
 	Bytes   [2]uint64
+}
+
+type programVisitor struct {
+	_      structs.HostLayout
+	Client programAddress
+	At     programPublished
 }
 
 // loadProgram returns the embedded CollectionSpec for program.
@@ -151,11 +164,12 @@ type programSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type programProgramSpecs struct {
-	FromBridge *ebpf.ProgramSpec `ebpf:"from_bridge"`
-	FromTask   *ebpf.ProgramSpec `ebpf:"from_task"`
-	FromWire   *ebpf.ProgramSpec `ebpf:"from_wire"`
-	ToTask     *ebpf.ProgramSpec `ebpf:"to_task"`
-	ToWire     *ebpf.ProgramSpec `ebpf:"to_wire"`
+	FromBridge  *ebpf.ProgramSpec `ebpf:"from_bridge"`
+	FromGateway *ebpf.ProgramSpec `ebpf:"from_gateway"`
+	FromTask    *ebpf.ProgramSpec `ebpf:"from_task"`
+	FromWire    *ebpf.ProgramSpec `ebpf:"from_wire"`
+	ToTask      *ebpf.ProgramSpec `ebpf:"to_task"`
+	ToWire      *ebpf.ProgramSpec `ebpf:"to_wire"`
 }
 
 // programMapSpecs contains maps before they are loaded into the kernel.
@@ -164,6 +178,9 @@ type programProgramSpecs struct {
 type programMapSpecs struct {
 	Addresses     *ebpf.MapSpec `ebpf:"addresses"`
 	Carried       *ebpf.MapSpec `ebpf:"carried"`
+	Choices       *ebpf.MapSpec `ebpf:"choices"`
+	DirectHosts   *ebpf.MapSpec `ebpf:"direct_hosts"`
+	DirectPorts   *ebpf.MapSpec `ebpf:"direct_ports"`
 	Frontends     *ebpf.MapSpec `ebpf:"frontends"`
 	Hops          *ebpf.MapSpec `ebpf:"hops"`
 	Hosts         *ebpf.MapSpec `ebpf:"hosts"`
@@ -184,11 +201,15 @@ type programVariableSpecs struct {
 	AddressesKey       *ebpf.VariableSpec `ebpf:"addresses_key"`
 	AddressesValue     *ebpf.VariableSpec `ebpf:"addresses_value"`
 	Bridge             *ebpf.VariableSpec `ebpf:"bridge"`
-	CarriedKey         *ebpf.VariableSpec `ebpf:"carried_key"`
 	CarriedValue       *ebpf.VariableSpec `ebpf:"carried_value"`
 	ClosedTcp          *ebpf.VariableSpec `ebpf:"closed_tcp"`
+	DirectHostsKey     *ebpf.VariableSpec `ebpf:"direct_hosts_key"`
+	DirectHostsValue   *ebpf.VariableSpec `ebpf:"direct_hosts_value"`
+	DirectPortsKey     *ebpf.VariableSpec `ebpf:"direct_ports_key"`
+	DirectPortsValue   *ebpf.VariableSpec `ebpf:"direct_ports_value"`
 	FrontendsKey       *ebpf.VariableSpec `ebpf:"frontends_key"`
 	FrontendsValue     *ebpf.VariableSpec `ebpf:"frontends_value"`
+	GatewayMtu         *ebpf.VariableSpec `ebpf:"gateway_mtu"`
 	HostsKey           *ebpf.VariableSpec `ebpf:"hosts_key"`
 	HostsValue         *ebpf.VariableSpec `ebpf:"hosts_value"`
 	Hz                 *ebpf.VariableSpec `ebpf:"hz"`
@@ -247,6 +268,9 @@ func (o *programObjects) Close() error {
 type programMaps struct {
 	Addresses     *ebpf.Map `ebpf:"addresses"`
 	Carried       *ebpf.Map `ebpf:"carried"`
+	Choices       *ebpf.Map `ebpf:"choices"`
+	DirectHosts   *ebpf.Map `ebpf:"direct_hosts"`
+	DirectPorts   *ebpf.Map `ebpf:"direct_ports"`
 	Frontends     *ebpf.Map `ebpf:"frontends"`
 	Hops          *ebpf.Map `ebpf:"hops"`
 	Hosts         *ebpf.Map `ebpf:"hosts"`
@@ -264,6 +288,9 @@ func (m *programMaps) Close() error {
 	return _ProgramClose(
 		m.Addresses,
 		m.Carried,
+		m.Choices,
+		m.DirectHosts,
+		m.DirectPorts,
 		m.Frontends,
 		m.Hops,
 		m.Hosts,
@@ -285,11 +312,15 @@ type programVariables struct {
 	AddressesKey       *ebpf.Variable `ebpf:"addresses_key"`
 	AddressesValue     *ebpf.Variable `ebpf:"addresses_value"`
 	Bridge             *ebpf.Variable `ebpf:"bridge"`
-	CarriedKey         *ebpf.Variable `ebpf:"carried_key"`
 	CarriedValue       *ebpf.Variable `ebpf:"carried_value"`
 	ClosedTcp          *ebpf.Variable `ebpf:"closed_tcp"`
+	DirectHostsKey     *ebpf.Variable `ebpf:"direct_hosts_key"`
+	DirectHostsValue   *ebpf.Variable `ebpf:"direct_hosts_value"`
+	DirectPortsKey     *ebpf.Variable `ebpf:"direct_ports_key"`
+	DirectPortsValue   *ebpf.Variable `ebpf:"direct_ports_value"`
 	FrontendsKey       *ebpf.Variable `ebpf:"frontends_key"`
 	FrontendsValue     *ebpf.Variable `ebpf:"frontends_value"`
+	GatewayMtu         *ebpf.Variable `ebpf:"gateway_mtu"`
 	HostsKey           *ebpf.Variable `ebpf:"hosts_key"`
 	HostsValue         *ebpf.Variable `ebpf:"hosts_value"`
 	Hz                 *ebpf.Variable `ebpf:"hz"`
@@ -330,16 +361,18 @@ type programVariables struct {
 //
 // It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type programPrograms struct {
-	FromBridge *ebpf.Program `ebpf:"from_bridge"`
-	FromTask   *ebpf.Program `ebpf:"from_task"`
-	FromWire   *ebpf.Program `ebpf:"from_wire"`
-	ToTask     *ebpf.Program `ebpf:"to_task"`
-	ToWire     *ebpf.Program `ebpf:"to_wire"`
+	FromBridge  *ebpf.Program `ebpf:"from_bridge"`
+	FromGateway *ebpf.Program `ebpf:"from_gateway"`
+	FromTask    *ebpf.Program `ebpf:"from_task"`
+	FromWire    *ebpf.Program `ebpf:"from_wire"`
+	ToTask      *ebpf.Program `ebpf:"to_task"`
+	ToWire      *ebpf.Program `ebpf:"to_wire"`
 }
 
 func (p *programPrograms) Close() error {
 	return _ProgramClose(
 		p.FromBridge,
+		p.FromGateway,
 		p.FromTask,
 		p.FromWire,
 		p.ToTask,

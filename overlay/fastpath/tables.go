@@ -28,12 +28,15 @@ type tables struct {
 	ports         table[programPublished, uint8]
 	kernelClients table[programPrefix, uint8]
 	kernelOpens   table[programPrefix, uint8]
+	directHosts   table[uint32, uint8]
+	directPorts   table[programServer, uint16]
 }
 
 func newTables() tables {
 	return tables{table[programEndpoint, programDestination]{}, table[programTaskport, programSource]{},
 		table[uint32, uint32]{}, table[programAddress, programEndpoint]{}, table[uint32, programAddress]{},
-		table[programPublished, uint8]{}, table[programPrefix, uint8]{}, table[programPrefix, uint8]{}}
+		table[programPublished, uint8]{}, table[programPrefix, uint8]{}, table[programPrefix, uint8]{},
+		table[uint32, uint8]{}, table[programServer, uint16]{}}
 }
 
 // waysMap is the map without whose entries the programs of every layout do nothing.
@@ -43,7 +46,8 @@ const waysMap = "ways"
 func (m *programMaps) byName() map[string]*ebpf.Map {
 	return map[string]*ebpf.Map{waysMap: m.Ways, "sources": m.Sources, "hosts": m.Hosts, "neighbors": m.Neighbors,
 		"addresses": m.Addresses, "ports": m.Ports, "kernel_clients": m.KernelClients, "kernel_opens": m.KernelOpens,
-		"frontends": m.Frontends, "slots": m.Slots, "lease": m.Lease, "hops": m.Hops, "carried": m.Carried}
+		"frontends": m.Frontends, "slots": m.Slots, "lease": m.Lease, "hops": m.Hops, "carried": m.Carried,
+		"choices": m.Choices, "direct_hosts": m.DirectHosts, "direct_ports": m.DirectPorts}
 }
 
 // openMaps opens the maps that are pinned in dir, or makes them.
@@ -109,7 +113,8 @@ func (k *Kernel) readTables() (t tables, err error) {
 	m, t := k.maps, newTables()
 	return t, errors.Join(t.ways.read(m.Ways), t.sources.read(m.Sources), t.hosts.read(m.Hosts),
 		t.neighbors.read(m.Neighbors), t.addresses.read(m.Addresses), t.ports.read(m.Ports),
-		t.kernelClients.read(m.KernelClients), t.kernelOpens.read(m.KernelOpens))
+		t.kernelClients.read(m.KernelClients), t.kernelOpens.read(m.KernelOpens),
+		t.directHosts.read(m.DirectHosts), t.directPorts.read(m.DirectPorts))
 }
 
 // add writes the entries that are missing or different. Those come last by which the programs begin to take packets.
@@ -118,12 +123,14 @@ func (m *programMaps) add(have, want tables) error {
 		want.neighbors.put(m.Neighbors, have.neighbors), want.ways.put(m.Ways, have.ways),
 		want.kernelClients.put(m.KernelClients, have.kernelClients),
 		want.kernelOpens.put(m.KernelOpens, have.kernelOpens), want.addresses.put(m.Addresses, have.addresses),
+		want.directHosts.put(m.DirectHosts, have.directHosts), want.directPorts.put(m.DirectPorts, have.directPorts),
 		want.ports.put(m.Ports, have.ports))
 }
 
 // remove deletes the entries that are not wanted, in the opposite order.
 func (m *programMaps) remove(have, want tables) error {
-	return errors.Join(want.ports.drop(m.Ports, have.ports), want.addresses.drop(m.Addresses, have.addresses),
+	return errors.Join(want.ports.drop(m.Ports, have.ports), want.directPorts.drop(m.DirectPorts, have.directPorts),
+		want.directHosts.drop(m.DirectHosts, have.directHosts), want.addresses.drop(m.Addresses, have.addresses),
 		want.kernelOpens.drop(m.KernelOpens, have.kernelOpens),
 		want.kernelClients.drop(m.KernelClients, have.kernelClients), want.ways.drop(m.Ways, have.ways),
 		want.neighbors.drop(m.Neighbors, have.neighbors), want.sources.drop(m.Sources, have.sources),
@@ -145,7 +152,9 @@ func differences(have, want tables) (out []string) {
 		want.addresses.describe("%d addresses of the host", have.addresses),
 		want.ports.describe("%d published ports", have.ports),
 		want.kernelClients.describe("%d prefixes of clients", have.kernelClients),
-		want.kernelOpens.describe("%d prefixes of new clients", have.kernelOpens))
+		want.kernelOpens.describe("%d prefixes of new clients", have.kernelOpens),
+		want.directHosts.describe("%d nodes for direct return", have.directHosts),
+		want.directPorts.describe("%d ports for direct return", have.directPorts))
 }
 
 // String returns the hardware address and the network.
@@ -241,7 +250,7 @@ func (t table[K, V]) drop(m *ebpf.Map, have table[K, V]) error {
 // Traffic is what the programs have carried between clients of one published port and one task.
 type Traffic struct {
 	Protocol uint8
-	// Entry is the port at which the balancer accepts the connections, and Server where it sends them.
+	// Entry is the published port, and Server where it leads.
 	Entry  uint16
 	Server netip.AddrPort
 	// In is towards the task, Out from it. Bytes include the IP headers.

@@ -17,10 +17,13 @@ type listener struct {
 	at   netip.AddrPort
 	conn net.PacketConn
 	done sync.WaitGroup
+	// direct answers a peer's question for direct return.
+	direct func(from netip.Addr, question []byte)
 }
 
-func newListener(ctx context.Context, namespace string, id netns.ID, at netip.AddrPort) (*listener, error) {
-	l := &listener{id: id, at: at}
+func newListener(ctx context.Context, namespace string, id netns.ID, at netip.AddrPort,
+	direct func(netip.Addr, []byte)) (*listener, error) {
+	l := &listener{id: id, at: at, direct: direct}
 	c := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error { return set(raw, true) }}
 	err := netns.Do(namespace, func() (err error) {
 		l.conn, err = c.ListenPacket(ctx, "udp4", at.String())
@@ -39,6 +42,9 @@ func (l *listener) serve() {
 		n, from, err := l.conn.ReadFrom(b)
 		if err != nil && !refused(err) {
 			return
+		}
+		if peer, is := from.(*net.UDPAddr); err == nil && is && isDirectMessage(b[:n]) {
+			l.direct(peer.AddrPort().Addr().Unmap(), b[:n])
 		}
 		if nonce, isAnswer, ok := parse(b[:n]); err == nil && ok && !isAnswer {
 			l.conn.WriteTo(answer(nonce), from) // after a lost answer the peer asks again

@@ -29,6 +29,8 @@ type Path struct {
 	ChecksumOffloadWorks bool
 	// MTU is the size in bytes of the largest packet that arrives in one piece, at most the tested size.
 	MTU int
+	// Direct reports whether the peer can send with this node's address, if DirectTested is set.
+	Direct, DirectTested bool
 }
 
 // check tests the path from a namespace to a peer's address. mtu is the size in bytes of the largest packet that

@@ -31,14 +31,17 @@ type Targets struct {
 	// Namespace is the namespace of this node on the probe network, Addr its address there.
 	Namespace string
 	Addr      netip.Addr
+	// VTEP is this node's address on the underlay.
+	VTEP netip.Addr
 	// MTU is the size in bytes that must pass. Overhead is the number of bytes that the tunnel adds.
 	MTU, Overhead int
-	// port is the tunnel's UDP port. It is only shown in messages.
+	// Port is the tunnel's UDP port.
 	Port uint16
 	// SoftwareChecksums is set if the kernel already fills in the checksums.
 	SoftwareChecksums bool
 	// DroppedBy names the rule of this node's own firewall that drops the peers' datagrams, "" if there is none.
 	DroppedBy string
+	Direct    Direct
 	Peers     []Peer
 }
 
@@ -48,6 +51,8 @@ type Config struct {
 	Targets func() Targets
 	// UseSoftwareChecksums makes the kernel fill in the checksums of tunnelled packets.
 	UseSoftwareChecksums func()
+	// UseDirect receives the VTEPs of the peers that may use direct return, after every round.
+	UseDirect func(vteps []netip.Addr)
 	// Report receives the complete list of problems whenever it changes.
 	Report func(messages []string)
 	Logger *slog.Logger
@@ -193,7 +198,7 @@ func (p *Prober) round(ctx context.Context) error {
 		}
 		return err
 	}
-	if t.MTU != p.tested.MTU || t.SoftwareChecksums != p.tested.SoftwareChecksums {
+	if t.MTU != p.tested.MTU || t.SoftwareChecksums != p.tested.SoftwareChecksums || t.Direct != p.tested.Direct {
 		p.forget()
 	}
 	p.tested = t
@@ -227,7 +232,12 @@ func (p *Prober) test(ctx context.Context, t Targets, peers []Peer) {
 		var all sync.WaitGroup
 		for i, peer := range some {
 			all.Go(func() {
-				paths[i], errs[i] = check(ctx, t.Namespace, netip.AddrPortFrom(peer.Addr, port), t.MTU)
+				at, path := netip.AddrPortFrom(peer.Addr, port), &paths[i]
+				*path, errs[i] = check(ctx, t.Namespace, at, t.MTU)
+				path.DirectTested = errs[i] == nil && path.Answers && t.Direct.Wanted && t.Direct.Unable == ""
+				if path.DirectTested {
+					path.Direct, errs[i] = checkDirect(ctx, t.Namespace, at)
+				}
 			})
 		}
 		all.Wait()
@@ -255,6 +265,9 @@ func (w *pathState) note(t Targets, path Path) {
 	if t.healthy(path) {
 		w.bad, w.path, w.known = 0, path, true
 		w.due = now.Add(retestGood*3/4 + rand.N(retestGood/2))
+		if path.DirectTested && !path.Direct {
+			w.due = now.Add(retestDirect)
+		}
 		return
 	}
 	w.bad++
@@ -290,7 +303,14 @@ func (p *Prober) report(t Targets) {
 	p.mu.Lock()
 	p.status = ways
 	p.mu.Unlock()
-	now := t.messages(ways)
+	var direct []netip.Addr
+	for _, way := range ways {
+		if way.Direct {
+			direct = append(direct, way.VTEP)
+		}
+	}
+	p.cfg.UseDirect(direct)
+	now := append(t.messages(ways), t.directMessages(ways)...)
 	if slices.Equal(now, p.reported) {
 		return
 	}
@@ -310,7 +330,11 @@ func (p *Prober) listen(ctx context.Context, t Targets) error {
 		return nil
 	}
 	p.close()
-	l, err := newListener(ctx, t.Namespace, id, at)
+	l, err := newListener(ctx, t.Namespace, id, at, func(from netip.Addr, question []byte) {
+		if err := p.cfg.Targets().answerDirect(from, question); err != nil {
+			p.cfg.Logger.Warn("a node's test of direct return is not answered", "error", err)
+		}
+	})
 	p.listener = l
 	return err
 }

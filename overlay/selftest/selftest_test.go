@@ -80,7 +80,7 @@ func TestWords(t *testing.T) {
 func TestNoListener(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "net-probe")
 	p := New(Config{Targets: func() Targets { return Targets{Namespace: missing, Peers: make([]Peer, 1)} },
-		Logger: slog.New(slog.DiscardHandler)})
+		UseDirect: func([]netip.Addr) {}, Logger: slog.New(slog.DiscardHandler)})
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { p.Run(ctx) })

@@ -60,6 +60,8 @@ type Gateway struct {
 	// bridge isolates its ports. Isolated ports would drop a connection from one task to another's forwarded port,
 	// because such frames are bridged too after their address translation.
 	Filtered bool
+	// Counted is set if the host's connection tracking is to count the traffic of each flow, for ports that lead here.
+	Counted bool `json:"-"`
 }
 
 // Network is one overlay network on this node.

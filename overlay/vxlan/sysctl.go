@@ -21,7 +21,7 @@ const Forwarding6 = "net.ipv6.conf.all.forwarding"
 
 // HostSysctls returns the settings of the node's own namespace that Plan compares.
 func HostSysctls() []string {
-	return append([]string{forward4, Forwarding6}, keysOf(append(flowTimeouts(""), bypassed("")...))...)
+	return append([]string{forward4, Forwarding6, conntrackAcct}, keysOf(append(flowTimeouts(""), bypassed("")...))...)
 }
 
 // OverlaySysctls returns the settings of an overlay namespace that Plan compares.
@@ -63,6 +63,9 @@ func forwarding(d Desired) []SetSysctl {
 			out = append(out, bypassed("")...)
 		}
 		six = six || n.Balancer != nil && slices.ContainsFunc(n.Balancer.HostAddrs, is6)
+	}
+	if d.Gateway != nil && d.Gateway.Counted {
+		out = append(out, SetSysctl{Key: conntrackAcct, Value: "1"})
 	}
 	if six {
 		out = append(out, SetSysctl{Key: Forwarding6, Value: "1"})

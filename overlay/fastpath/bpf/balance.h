@@ -34,14 +34,45 @@ static __always_inline struct published port_of(__u8 proto, __be16 number, bool 
 	return (struct published){.port = number, .proto = proto, .kind = six ? PUBLISHED6 : PUBLISHED4};
 }
 
-// pick returns the backend for a new connection, null if the programs know none.
-static __always_inline struct backend *pick(__u8 proto, const struct flow *f, bool six)
+// A program cannot read the balancer's memory of sticky clients. So the programs leave a client's connection to the kernel, note
+// which task answers, and repeat that choice for a short time. The next connection renews the balancer's memory.
+
+// note_choice is for the first answer on a connection that the kernel has opened.
+static __always_inline void note_choice(const struct connection *c, bool six)
 {
-	struct published key = port_of(proto, f->dest_port, six);
+	struct visitor key = {c->outer.source, port_of(c->proto, c->outer.dest_port, six)};
+	struct frontend *front = bpf_map_lookup_elem(&frontends, &key.at);
+	if (!front || !front->sticky)
+		return;
+	struct choice choice = {c->inner.dest, bpf_ktime_get_coarse_ns() + front->sticky * (SECOND / 1000)};
+	bpf_map_update_elem(&choices, &key, &choice, BPF_ANY);
+}
+
+// repeat_choice returns the backend that the balancer has just given the client, if that still takes new connections.
+static __always_inline struct backend *repeat_choice(struct published *at, const struct address *client)
+{
+	struct visitor key = {*client, *at};
+	struct choice *last = bpf_map_lookup_elem(&choices, &key);
+	if (!last || bpf_ktime_get_coarse_ns() >= last->until)
+		return 0;
+	at->number = number_of(&last->task);
+	struct backend *same = bpf_map_lookup_elem(&slots, at);
+	return same && same_address(&same->address, &last->task) ? same : 0;
+}
+
+// pick returns the backend for a new connection, null if the programs know none.
+static __always_inline struct backend *pick(const struct connection *c, bool six)
+{
+	const struct flow *f = &c->outer;
+	struct published key = port_of(c->proto, f->dest_port, six);
+	if (c->host_mode)
+		key.kind = six ? IN_HOST_MODE6 : IN_HOST_MODE4;
 	struct frontend *front = bpf_map_lookup_elem(&frontends, &key);
 	__u32 count = front ? front->slots : 0;
 	if (!count)
 		return 0;
+	if (front->sticky)
+		return repeat_choice(&key, &f->source);
 	if (front->hashed)
 		key.number = (__u64)hash_client(&f->source, six) * count >> 32;
 	else

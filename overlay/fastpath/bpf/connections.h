@@ -1,6 +1,7 @@
 // Connections to published ports, in the kernel's connection tracking (linux/netfilter/nf_conntrack*.h). Each has two entries:
 // the host's leads it to the balancer, and that of the ingress network's namespace to a task. The programs look the second
-// one up for each packet. They touch the first when the time for which both are remembered changes.
+// one up for each packet. They touch the first when the time for which both are remembered changes. A connection to a
+// port in host mode has only the host's entry, which leads it to its task.
 
 // These are the parts of the kernel's structures that are read here. The loader finds out where they are.
 #pragma clang attribute push(__attribute__((preserve_access_index)), apply_to = record)
@@ -90,7 +91,7 @@ enum { UNSEEN = 0, ESTABLISHED = 3 };
 // side is which end of a connection sent a packet. The kernel numbers an entry's directions in the same way.
 enum side { CLIENT, SERVER };
 
-// Bits of an entry's mark in the ingress network's namespace. dataplane/netfilter has all marks. Two processors may see the
+// Bits of the mark of the entry that leads to the task. dataplane/netfilter has all marks. Two processors may see the
 // two ends of one connection at the same time, so bits are only set and cleared atomically.
 #define CARRIED(side) ((side) == CLIENT ? 1u << 27 : 1u << 30) // the programs can carry what this end sends
 #define CARRIED_BOTH (CARRIED(CLIENT) | CARRIED(SERVER))
@@ -98,6 +99,7 @@ enum side { CLIENT, SERVER };
 #define CLOSED_BOTH (CLOSED(CLIENT) | CLOSED(SERVER))
 #define NUMBERED (1u << 31) // NUMBER has the number of the host's address, which is all that the host's entry translates
 #define NUMBER ((1u << 24) - 1)
+#define FOREIGN (~(CARRIED_BOTH | CLOSED_BOTH)) // for a port in host mode: these bits belong to the host's routes or rules
 
 // number_of returns the number of one of the host's addresses.
 static __always_inline __u32 number_of(const struct address *a) { return spread(a) >> 8; }
@@ -113,18 +115,25 @@ static __always_inline bool is_own(const struct address *a)
 struct connection {
 	struct flow outer, inner;
 	__u8 proto;
+	bool host_mode;
 };
 
-// between returns the flow of the client's packets between the host and the balancer.
+// between returns the flow of the client's packets as they reach the entry that leads to the task: in the routing mesh, between
+// the host and the balancer.
 static __always_inline void between(struct flow *f, const struct connection *c, bool six)
 {
 	*f = c->outer;
+	if (c->host_mode)
+		return;
 #pragma unroll
 	for (int i = 0; i < 4; i++)
 		f->dest.ip[i] = mesh_addr[six].ip[i];
 }
 
 #define HOST (-1) // the network namespace that the program is in
+
+// namespace_of returns the namespace of the entry that leads to the task.
+static __always_inline __s32 namespace_of(const struct connection *c) { return c->host_mode ? HOST : mesh_namespace; }
 
 // to_tuple writes a flow, or its answers, as the kernel takes it, and returns the size.
 static __always_inline __u32 to_tuple(struct bpf_sock_tuple *t, const struct flow *f, bool answers, bool six)
@@ -222,10 +231,12 @@ static __always_inline bool insert(struct __sk_buff *skb, __s32 namespace, __u8 
 	return true;
 }
 
-// track makes both entries of a new connection. If it returns false, there is none, and the kernel finds another source port
+// track makes the entries of a new connection. If it returns false, there is none, and the kernel finds another source port
 // or makes room.
 static __always_inline bool track(struct __sk_buff *skb, const struct connection *c, bool six)
 {
+	if (c->host_mode)
+		return insert(skb, HOST, c->proto, &c->outer, &c->inner, CARRIED_BOTH, six);
 	struct flow middle;
 	between(&middle, c, six);
 	if (!insert(skb, HOST, c->proto, &c->outer, &middle, 0, six))
@@ -259,17 +270,19 @@ static __always_inline __u32 take_over(struct __sk_buff *skb, struct nf_conn *ct
 	return mark;
 }
 
-// read_connection reads the connection of an entry in the ingress network's namespace. It returns false if the kernel must
-// handle its packets.
+// read_connection reads the connection of the entry that leads to the task. It returns false if the kernel must handle its
+// packets.
 static __always_inline bool read_connection(struct __sk_buff *skb, struct nf_conn *ct, struct connection *c, bool six)
 {
-	if (!is_plain(ct))
-		return false;
 	struct flow answers;
 	read_flow(&answers, &ct->tuplehash[SERVER].tuple, six);
 	reverse(&c->inner, &answers);
 	read_flow(&c->outer, &ct->tuplehash[CLIENT].tuple, six);
+	if (!is_plain(ct))
+		return false;
 	__u32 mark = ct->mark;
+	if (c->host_mode)
+		return mark ? !(mark & FOREIGN) : (ct->status & OPEN) == OPEN && has_lease();
 	if (!(mark & NUMBERED))
 		mark = take_over(skb, ct, c, six);
 	__u32 number = mark & NUMBER;
@@ -305,34 +318,36 @@ static __always_inline bool is_due(struct nf_conn *ct, __u32 seconds)
 	return passed > (seconds < 4 ? whole / 2 : 2 * hz);
 }
 
-static __always_inline void keep_entry(struct nf_conn *ct, __u32 status, __u32 seconds)
+// keep_entry has an entry remembered for so many seconds from now on, with further bits of status. ct is the one that leads to
+// the task.
+static __always_inline void keep_entry(struct nf_conn *entry, struct nf_conn *ct, __u32 status, __u32 seconds)
 {
-	if (status & ~ct->status)
-		bpf_ct_change_status(ct, ct->status | status);
-	bpf_ct_change_timeout(ct, seconds * 1000);
+	if (status & ~entry->status)
+		bpf_ct_change_status(entry, entry->status | status);
+	bpf_ct_change_timeout(entry, seconds * 1000);
+	// Another processor may have seen the last end close meanwhile.
+	if (closed_both(*(volatile __u32 *)&ct->mark) && seconds != closed_tcp)
+		bpf_ct_change_timeout(entry, closed_tcp * 1000);
 }
 
-// keep has both entries remembered for so many seconds from now on, with further bits of status. It returns false if the
-// host's entry has gone or changed. The kernel must then handle the packet.
+// keep is keep_entry for all entries of a connection. It returns false if the host's entry has gone or changed. The kernel must
+// then handle the packet.
 static __always_inline bool keep(struct __sk_buff *skb, struct nf_conn *ct, const struct connection *c, __u32 status,
 				 __u32 seconds, bool six)
 {
-	bool forward, kept = false;
-	struct nf_conn *host = look_up_host(skb, c, &forward, six);
-	if (host) {
-		kept = forward && is_plain(host) && !host->mark;
-		if (kept) {
-			keep_entry(host, status, seconds);
-			keep_entry(ct, status, seconds);
+	bool forward, kept = c->host_mode;
+	if (!kept) {
+		struct nf_conn *host = look_up_host(skb, c, &forward, six);
+		if (host) {
+			kept = forward && is_plain(host) && !host->mark;
+			if (kept)
+				keep_entry(host, ct, status, seconds);
+			bpf_ct_release(host);
 		}
-		// Another processor may have seen the last end close meanwhile.
-		if (kept && c->proto == IPPROTO_TCP && closed_both(*(volatile __u32 *)&ct->mark) && seconds != closed_tcp) {
-			keep_entry(host, 0, closed_tcp);
-			keep_entry(ct, 0, closed_tcp);
-		}
-		bpf_ct_release(host);
 	}
-	if (!kept)
+	if (kept)
+		keep_entry(ct, ct, status, seconds);
+	else
 		__sync_fetch_and_and(&ct->mark, ~NUMBERED);
 	return kept;
 }

@@ -2,11 +2,9 @@
 
 // honest reports whether the task sends with its own addresses. Other frames are the bridge's, which filters them. So is
 // IPv6 other than TCP and UDP, since neighbour discovery says in the packet whose address it is about.
-static __always_inline bool honest(struct __sk_buff *skb, const struct ethhdr *eth, void *end)
+static __always_inline bool honest(const struct source *own, const struct ethhdr *eth, void *end)
 {
-	struct taskport key = {vni, skb->ifindex};
-	struct source *own = bpf_map_lookup_elem(&sources, &key);
-	if (!own || !same_mac(eth->h_source, own->mac))
+	if (!same_mac(eth->h_source, own->mac))
 		return false;
 	if (eth->h_proto == bpf_htons(ETH_P_IP)) {
 		const struct iphdr *ip = (void *)(eth + 1);
@@ -24,15 +22,31 @@ static __always_inline bool honest(struct __sk_buff *skb, const struct ethhdr *e
 	       (from[0] | from[1] | from[2] | from[3]);
 }
 
-SEC("tc") int from_task(struct __sk_buff *skb)
+// sender returns the task at the port, null unless the frame is honest.
+static __always_inline struct source *sender(struct __sk_buff *skb)
 {
 	void *end = (void *)(long)skb->data_end;
 	struct ethhdr *eth = (void *)(long)skb->data;
 	// A VLAN tag is not in the frame any more, but beside it.
-	if ((void *)(eth + 1) > end || skb->vlan_present || !honest(skb, eth, end))
+	if ((void *)(eth + 1) > end || skb->vlan_present)
+		return 0;
+	struct taskport key = {vni, skb->ifindex};
+	struct source *own = bpf_map_lookup_elem(&sources, &key);
+	return own && honest(own, eth, end) ? own : 0;
+}
+
+SEC("tc") int from_task(struct __sk_buff *skb)
+{
+	struct source *own = sender(skb);
+	struct ethhdr *frame = (void *)(long)skb->data;
+	if (!own || (void *)(frame + 1) > (void *)(long)skb->data_end)
 		return NEXT;
-	struct destination *to = find(vni, eth->h_dest);
-	if (!to)
+	struct ethhdr eth = *frame;
+	bool direct = allows_direct(eth.h_dest);
+	if (direct)
+		eth.h_dest[4] &= ~MAY_ANSWER;
+	struct destination *to = find(vni, eth.h_dest);
+	if (!to || (direct && !to->vtep))
 		return NEXT;
 	if (!to->vtep) {
 		if (!to->port)
@@ -42,7 +56,7 @@ SEC("tc") int from_task(struct __sk_buff *skb)
 	}
 	__u32 vtep = to->vtep;
 	// A task may have changed its own MTU. The VXLAN device has larger frames fragmented.
-	if (!bpf_map_lookup_elem(&hosts, &vtep) || !fits(skb, ETH_HLEN, mtu, eth->h_proto == ether_type(true)))
+	if (!bpf_map_lookup_elem(&hosts, &vtep) || !fits(skb, ETH_HLEN, mtu, eth.h_proto == ether_type(true)))
 		return NEXT;
-	return wrap(skb, *eth, vtep, vni) ? bpf_redirect_peer(shortcut, 0) : NEXT;
+	return (direct && own->direct) || wrap(skb, eth, vtep, vni) ? bpf_redirect_peer(shortcut, 0) : NEXT;
 }

@@ -18,7 +18,7 @@ static __always_inline int from_node(struct __sk_buff *skb)
 	    (h->ip.tos & CONGESTED) == CONGESTED)
 		return NEXT;
 	__u32 vtep = h->ip.saddr, *link = bpf_map_lookup_elem(&hosts, &vtep);
-	if (h->flags != HAS_VNI || !link || *link != skb->ifindex)
+	if (h->flags != HAS_VNI || h->vni == GATEWAY || !link || *link != skb->ifindex)
 		return NEXT; // the firewall drops what does not come from a node of the cluster
 	struct ethhdr inner = h->inner;
 	bool six = inner.h_proto == ether_type(true);

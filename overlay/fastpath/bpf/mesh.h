@@ -50,15 +50,16 @@ static __always_inline __u8 *passes(__u8 proto, const struct flow *f, bool six)
 	return bpf_map_lookup_elem(&ports, &key) ? 0 : flags;
 }
 
-// task is how frames reach a task of the ingress network: by a link of the host to its node, or by the shortcut if vtep is 0.
+// task is how frames reach a task: by a link of the host to its node, or if vtep is 0 by the shortcut or the task's own link.
 struct task {
 	struct ethhdr eth;
 	__u32 vtep, link;
 };
 
-// find_task returns false if the programs know no way to the task with an address.
-static __always_inline bool find_task(struct task *t, const struct address *at, bool six)
+// find_task returns false if the programs know no way to the task of a connection.
+static __always_inline bool find_task(struct task *t, const struct connection *c, bool six)
 {
+	const struct address *at = &c->inner.dest;
 	t->eth = (struct ethhdr){.h_proto = ether_type(six), .h_dest = {0x02, 0x42}};
 	write_mesh_mac(t->eth.h_source);
 	if (six) {
@@ -69,7 +70,7 @@ static __always_inline bool find_task(struct task *t, const struct address *at, 
 	} else {
 		__builtin_memcpy(t->eth.h_dest + 2, &at->ip[3], sizeof(__u32)); // as node/plan does
 	}
-	struct destination *to = find(mesh_vni, t->eth.h_dest);
+	struct destination *to = find(c->host_mode ? GATEWAY : mesh_vni, t->eth.h_dest);
 	if (!to)
 		return false;
 	t->vtep = to->vtep;
@@ -82,10 +83,16 @@ static __always_inline bool find_task(struct task *t, const struct address *at, 
 	return link;
 }
 
+static __always_inline __u32 mtu_of(const struct connection *c) { return c->host_mode ? gateway_mtu : mesh_mtu; }
+
 static __always_inline struct hop *hop_to_client(struct __sk_buff *skb, const struct connection *c, bool six)
 {
-	return find_hop(skb, &c->outer.dest, &c->outer.source, c->proto, mesh_mtu, six);
+	return find_hop(skb, &c->outer.dest, &c->outer.source, c->proto, mtu_of(c), six);
 }
+
+// MAY_ANSWER is a bit in the fifth byte of the entry node's hardware address, in a connection's first frame. It lets the task's
+// node answer the client itself: see direct.h.
+#define MAY_ANSWER 0x80
 
 // decide chooses the task for the first packet of a connection, and makes the connection's entries. It returns false if the
 // kernel must do that. So it is where answers would leave by another link, for which the host may check the source address,
@@ -97,14 +104,18 @@ static __always_inline bool decide(struct __sk_buff *skb, const struct packet *p
 		return false;
 	c->outer = c->inner = p->flow;
 	struct hop *back = hop_to_client(skb, c, six);
-	if (!back || back->link != skb->ifindex || back->mtu < mesh_mtu)
+	if (!back || back->link != skb->ifindex || back->mtu < mtu_of(c))
 		return false;
-	struct backend *chosen = pick(p->proto, &p->flow, six);
+	struct backend *chosen = pick(c, six);
 	if (!chosen)
 		return false;
 	c->inner.dest = chosen->address;
 	c->inner.dest_port = chosen->port;
-	return find_task(t, &c->inner.dest, six) && track(skb, c, six);
+	if (!find_task(t, c, six) || !track(skb, c, six))
+		return false;
+	if (!six && flags & DIRECT && c->outer.dest.ip[3] == self && bpf_map_lookup_elem(&direct_hosts, &t->vtep))
+		t->eth.h_source[4] |= MAY_ANSWER;
+	return true;
 }
 
 // find_connection finds the connection of a client's packet and its task, or makes one. It returns false if the kernel must
@@ -116,18 +127,19 @@ static __always_inline bool find_connection(struct __sk_buff *skb, const struct 
 	c->outer = p->flow;
 	between(&middle, c, six);
 	bool forward;
-	struct nf_conn *ct = look_up(skb, mesh_namespace, p->proto, &middle, CLIENT, &forward, six);
+	struct nf_conn *ct = look_up(skb, namespace_of(c), p->proto, &middle, CLIENT, &forward, six);
 	if (ct) {
 		enum verdict verdict = LEAVE;
 		// A client may use one port towards two of the host's addresses. To the host's rules, datagrams are those of a
 		// new connection until one has been answered.
 		if (forward && read_connection(skb, ct, c, six) && same_address(&c->outer.dest, &p->flow.dest) &&
 		    (p->proto == IPPROTO_TCP || ct->status & SEEN_REPLY || may_decide(p->proto, &p->flow, flags, six)))
-			verdict = follow(skb, ct, c, CLIENT, p->flags, find_task(t, &c->inner.dest, six), six);
+			verdict = follow(skb, ct, c, CLIENT, p->flags, find_task(t, c, six), six);
 		bpf_ct_release(ct);
 		if (verdict != REOPEN)
 			return verdict == CARRY;
-		forget(skb, mesh_namespace, p->proto, &middle, six);
+		if (!c->host_mode)
+			forget(skb, mesh_namespace, p->proto, &middle, six);
 		forget(skb, HOST, p->proto, &p->flow, six);
 	} else if (p->flags & (FIN | RST)) {
 		forget_cut(skb, &p->flow, six);
@@ -142,10 +154,13 @@ static __always_inline int enter(struct __sk_buff *skb, bool six)
 	if (!read_packet(skb, ETH_HLEN, &p, six))
 		return NEXT;
 	__u8 *flags = passes(p.proto, &p.flow, six);
-	struct connection c = {.proto = p.proto};
-	struct task to = {};
-	if (!flags || !fits(skb, ETH_HLEN, mesh_mtu, six) || !find_connection(skb, &p, *flags, &c, &to, six))
+	if (!flags)
 		return NEXT;
+	struct connection c = {.proto = p.proto, .host_mode = *flags & HOST_MODE};
+	struct task to = {};
+	if (!fits(skb, ETH_HLEN, mtu_of(&c), six) || !find_connection(skb, &p, *flags, &c, &to, six))
+		return NEXT;
+	p.hops -= c.host_mode;
 	__u32 bytes = skb->len - ETH_HLEN;
 	if (!to.vtep) {
 		if (!translate(skb, ETH_HLEN, &p, &c.inner, six) || bpf_skb_store_bytes(skb, 0, &to.eth, sizeof(to.eth), 0))
@@ -162,23 +177,28 @@ static __always_inline int enter(struct __sk_buff *skb, bool six)
 }
 
 // answer sends a task's packet to the client. The packet's IP header is at an offset, behind VXLAN headers or none.
-static __always_inline int answer(struct __sk_buff *skb, __u32 at, bool six)
+static __always_inline int answer(struct __sk_buff *skb, __u32 at, bool host_mode, bool six)
 {
 	struct packet p;
 	if (!read_packet(skb, at, &p, six))
 		return NEXT;
-	struct connection c = {.proto = p.proto};
+	p.hops -= host_mode;
+	struct connection c = {.proto = p.proto, .host_mode = host_mode};
 	reverse(&c.inner, &p.flow);
 	bool forward;
-	struct nf_conn *ct = look_up(skb, mesh_namespace, p.proto, &c.inner, SERVER, &forward, six);
+	struct nf_conn *ct = look_up(skb, namespace_of(&c), p.proto, &c.inner, SERVER, &forward, six);
 	if (!ct)
 		return NEXT;
 	struct hop *hop = 0;
 	enum verdict verdict = LEAVE;
-	if (forward && read_connection(skb, ct, &c, six) && passes(p.proto, &c.outer, six)) {
-		hop = hop_to_client(skb, &c, six);
-		bool able = hop && leads_to_clients(hop->link) && fits(skb, at, hop->mtu, six);
-		verdict = follow(skb, ct, &c, SERVER, p.flags, able, six);
+	if (forward && read_connection(skb, ct, &c, six)) {
+		if (passes(p.proto, &c.outer, six)) {
+			hop = hop_to_client(skb, &c, six);
+			bool able = hop && leads_to_clients(hop->link) && fits(skb, at, hop->mtu, six);
+			verdict = follow(skb, ct, &c, SERVER, p.flags, able, six);
+		}
+	} else if (forward && !host_mode && !(ct->status & SEEN_REPLY)) {
+		note_choice(&c, six);
 	}
 	bpf_ct_release(ct);
 	if (verdict != CARRY || !hop || (at > ETH_HLEN && !unwrap(skb, true, six)))
@@ -194,8 +214,8 @@ static __always_inline int answer(struct __sk_buff *skb, __u32 at, bool six)
 // Each of these has a stack of its own, which may have 512 bytes together with its caller's.
 static __noinline int enter4(struct __sk_buff *skb) { return enter(skb, false); }
 static __noinline int enter6(struct __sk_buff *skb) { return enter(skb, true); }
-static __noinline int answer4(struct __sk_buff *skb, __u32 at) { return answer(skb, at, false); }
-static __noinline int answer6(struct __sk_buff *skb, __u32 at) { return answer(skb, at, true); }
+static __noinline int answer4(struct __sk_buff *skb, __u32 at) { return answer(skb, at, false, false); }
+static __noinline int answer6(struct __sk_buff *skb, __u32 at) { return answer(skb, at, false, true); }
 
 // answer_frame is answer for a frame of any type.
 static __always_inline int answer_frame(struct __sk_buff *skb, __u32 at, __be16 type)

@@ -6,8 +6,10 @@
 //	task ── veth ── [from_task] ── veth ── task                                    both are on this host
 //	network card ── [from_wire] ── network card                                    a client and a task on another host
 //	bridge ── [from_bridge] ── shortcut ── [to_wire] ── network card               an answer that the kernel has carried so far
+//	network card ── [from_wire] ── veth ── task                                    a client calls a port in host mode
+//	task ── veth ── [from_gateway] ── network card                                 and gets its answer
 //
-// from_task, from_bridge and to_task are attached in the network's namespace, to_wire and from_wire in the host's. The
+// from_task, from_bridge and to_task are attached in the network's namespace, the others in the host's. The
 // shortcut is a veth pair between the two. Addresses and ports are in network byte order.
 #include <linux/bpf.h>
 #include <linux/if_ether.h>
@@ -33,8 +35,10 @@ char _license[] SEC("license") = "GPL";
 #include "connections.h"
 #include "balance.h"
 #include "mesh.h"
+#include "direct.h"
 
 #include "from_task.h"
+#include "from_gateway.h"
 #include "from_bridge.h"
 #include "to_wire.h"
 #include "from_wire.h"

@@ -22,6 +22,7 @@ volatile const __u8 mesh_mac[6];            // of the balancer
 volatile const struct address mesh_addr[2]; // to which the host leads published ports: IPv4, IPv6
 volatile const __u32 mesh_links[4];         // indexes of the host's links by which the clients come
 volatile const __u32 mesh_seed;             // of the balancer's hash of a client's address
+volatile const __u32 gateway_mtu;           // of the gateway bridge, behind which ports in host mode are
 volatile const __u32 hz;                    // ticks of the kernel's timer in a second
 // For how many seconds the host remembers a silent connection that is being opened, is open, or has been closed.
 volatile const __u32 opening_tcp, idle_tcp, closed_tcp, opening_udp, idle_udp;
@@ -39,6 +40,8 @@ volatile const __u32 opening_tcp, idle_tcp, closed_tcp, opening_udp, idle_udp;
 		__type(value, value_type);                      \
 	} name SEC(".maps")
 
+#define GATEWAY 0 // stands for the gateway bridge where others have a VNI
+
 // endpoint is a hardware address of a network.
 struct endpoint {
 	__u32 vni;
@@ -47,7 +50,8 @@ struct endpoint {
 };
 
 // destination is where frames for an endpoint go: to the VTEP, or on this host by the shortcut to the network's
-// namespace and there to the task's port. Both are indexes of links. The balancer of the routing mesh has no port.
+// namespace and there to the task's port. Both are indexes of links. The balancer of the routing mesh has no port, and a
+// port of the gateway bridge is its own shortcut.
 struct destination {
 	__u32 vtep;
 	__u32 shortcut;
@@ -74,7 +78,7 @@ struct source {
 	__u32 ip4;
 	__u32 ip6[4];
 	__u8 mac[6];
-	__u16 pad;
+	__u16 direct; // direct_ports has one of its ports
 };
 
 TABLE(sources, BPF_MAP_TYPE_HASH, 65536, struct taskport, struct source);
@@ -82,16 +86,20 @@ TABLE(sources, BPF_MAP_TYPE_HASH, 65536, struct taskport, struct source);
 // hosts has the cluster's other nodes by VTEP, each with the host's link that led to it when the tables were written.
 TABLE(hosts, BPF_MAP_TYPE_HASH, 65536, __u32, __u32);
 
-// neighbors has the endpoints of the ingress network by their IPv6 addresses. An IPv4 address is a part of the hardware
-// address.
+// direct_hosts has those that may answer this node's clients themselves.
+TABLE(direct_hosts, BPF_MAP_TYPE_HASH, 65536, __u32, __u8);
+
+// neighbors has the endpoints of the ingress network and of the gateway bridge by their IPv6 addresses. An IPv4 address is a
+// part of the hardware address.
 TABLE(neighbors, BPF_MAP_TYPE_HASH, 65536, struct address, struct endpoint);
 
 // addresses has the host's own addresses by their numbers, see number_of.
 TABLE(addresses, BPF_MAP_TYPE_HASH, 4096, __u32, struct address);
 
-enum port_kind { PUBLISHED4, PUBLISHED6, OF_CLIENTS };
+// Ports in host mode have kinds of their own in frontends and slots only: the routing mesh may have the same port.
+enum port_kind { PUBLISHED4, PUBLISHED6, OF_CLIENTS, IN_HOST_MODE4, IN_HOST_MODE6 };
 
-// published is a port of the routing mesh or of its clients. number is 0, or says more: see the maps.
+// published is a published port, or one of its clients. number is 0, or says more: see the maps.
 struct published {
 	__u16 port;
 	__u8 proto;
@@ -105,6 +113,8 @@ enum {
 	DECIDES = 2,    // no rule of the host could match a new connection either
 	BY_ADDRESS = 4, // that is so at some of the host's addresses
 	BY_PREFIX = 8,  // kernel_clients has entries
+	HOST_MODE = 16, // the host leads it to a task behind the gateway bridge, not to the balancer
+	DIRECT = 32,    // the task's node may answer the client itself
 };
 
 // ports has the published ports whose open connections no rule of the host's packet filter could match, with their flags.
@@ -131,6 +141,7 @@ struct frontend {
 	__u32 slots;  // how many
 	__u32 hashed; // the client's address chooses the slot. Otherwise they take turns
 	__u32 turn;
+	__u32 sticky; // for how many ms the programs repeat the balancer's choice for a client. Then they never choose
 };
 
 TABLE(frontends, BPF_MAP_TYPE_HASH, 16384, struct published, struct frontend);
@@ -142,8 +153,26 @@ struct backend {
 	__u16 pad;
 };
 
-// slots has the backends of each frontend, by the slot's number.
+// slots has the backends of each frontend, by the slot's number. For a sticky one that is the number of the backend's address.
 TABLE(slots, BPF_MAP_TYPE_HASH, 131072, struct published, struct backend);
+
+struct visitor {
+	struct address client;
+	struct published at;
+};
+
+// choice is the task that the balancer has given a client, and until when that holds, in ns since the machine's start.
+struct choice {
+	struct address task;
+	__u64 until;
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 16384);
+	__type(key, struct visitor);
+	__type(value, struct choice);
+} choices SEC(".maps");
 
 // lease has the time until which the programs may take on further connections, in ns since the machine's start. Without a
 // shoald that renews it, nobody would tell them of a new rule in the host's packet filter.
@@ -170,13 +199,16 @@ struct server {
 	__u8 pad[3];
 };
 
+// direct_ports has the published port that leads to a port of a task on this host, if the host may answer the clients of other
+// nodes itself. entry is 0 in its keys.
+TABLE(direct_ports, BPF_MAP_TYPE_HASH, 65536, struct server, __u16);
+
 // traffic is what passed the balancer here, from clients and to them. Bytes include the IP headers.
 struct traffic {
 	__u64 packets[2];
 	__u64 bytes[2];
 };
 
-const struct server *carried_key __attribute__((unused));
 const struct traffic *carried_value __attribute__((unused));
 
 struct {

@@ -144,9 +144,10 @@ struct packet {
 	struct flow flow;
 	__u8 proto;
 	__u8 flags; // 0 for UDP
+	__u8 hops;  // how many it would make on the kernel's way
 };
 
-#define HOPS 2 // the host and the ingress network's namespace each count one
+#define HOPS 2 // of the routing mesh: the host and the ingress network's namespace each count one
 
 // read_packet reads the packet whose IP header is at an offset. It returns false if only the kernel can handle the packet:
 // other protocols, fragments, those with options or extension headers, damaged ones, and those whose hops are used up.
@@ -177,6 +178,7 @@ static __always_inline bool read_packet(struct __sk_buff *skb, __u32 at, struct 
 	p->flow.source_port = ports->source;
 	p->flow.dest_port = ports->dest;
 	p->flags = 0;
+	p->hops = HOPS;
 	if (p->proto != IPPROTO_TCP)
 		return p->proto == IPPROTO_UDP;
 	__u8 *segment = headers(skb, l4 + sizeof(struct tcphdr));
@@ -188,25 +190,25 @@ static __always_inline bool read_packet(struct __sk_buff *skb, __u32 at, struct 
 
 // rewrite_ip6 gives the header at an offset other addresses. The kernel may have a sum of all bytes of the packet
 // (CHECKSUM_COMPLETE), which it corrects here. In IPv4 the header's own checksum makes up for the change.
-static __always_inline bool rewrite_ip6(struct __sk_buff *skb, __u32 at, const struct flow *to)
+static __always_inline bool rewrite_ip6(struct __sk_buff *skb, __u32 at, const struct flow *to, __u8 made)
 {
 	struct ipv6hdr *ip = (void *)(long)skb->data + at;
 	if ((void *)(ip + 1) > (void *)(long)skb->data_end)
 		return false;
-	__u8 hops[2] = {ip->nexthdr, ip->hop_limit - HOPS};
+	__u8 hops[2] = {ip->nexthdr, ip->hop_limit - made};
 	return !bpf_skb_store_bytes(skb, at + offsetof(struct ipv6hdr, nexthdr), hops, sizeof(hops), BPF_F_RECOMPUTE_CSUM) &&
 	       !bpf_skb_store_bytes(skb, at + offsetof(struct ipv6hdr, saddr), to, 2 * sizeof(struct address),
 				    BPF_F_RECOMPUTE_CSUM);
 }
 
-static __always_inline bool rewrite_ip4(struct __sk_buff *skb, __u32 at, const struct flow *to)
+static __always_inline bool rewrite_ip4(struct __sk_buff *skb, __u32 at, const struct flow *to, __u8 made)
 {
 	struct iphdr *ip = (void *)(long)skb->data + at;
 	if ((void *)(ip + 1) > (void *)(long)skb->data_end)
 		return false;
 	ip->saddr = to->source.ip[3];
 	ip->daddr = to->dest.ip[3];
-	ip->ttl -= HOPS;
+	ip->ttl -= made;
 	ip->check = 0;
 	ip->check = checksum(ip);
 	return true;
@@ -243,5 +245,5 @@ static __always_inline bool translate(struct __sk_buff *skb, __u32 at, const str
 		ports->source = to->source_port;
 		ports->dest = to->dest_port;
 	}
-	return six ? rewrite_ip6(skb, at, to) : rewrite_ip4(skb, at, to);
+	return six ? rewrite_ip6(skb, at, to, p->hops) : rewrite_ip4(skb, at, to, p->hops);
 }

@@ -1,0 +1,53 @@
+package plan
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/dataplane/lb"
+	"shoal/overlay/fastpath"
+)
+
+// direct returns the ports of the routing mesh whose answers may go straight to the client, and the local tasks behind
+// them.
+func (c *compiler) direct() (d fastpath.Direct) {
+	if c.ingress == nil {
+		return d
+	}
+	tasks := map[string][]netip.Addr{} // by service
+	for _, l := range c.in.Local {
+		for _, a := range l.Task.NetworksAttachments {
+			if a.Network.ID == c.ingress.ID && len(a.Addresses) > 0 && a.Addresses[0].Addr().Is4() {
+				tasks[l.Task.ServiceID] = append(tasks[l.Task.ServiceID], a.Addresses[0].Addr())
+			}
+		}
+	}
+	for _, p := range c.meshPorts {
+		if !c.returnsDirectly(p) {
+			continue
+		}
+		port := fastpath.ProtocolPort{Protocol: lb.Protocol(p.port.Protocol).Number(),
+			Port: uint16(p.port.PublishedPort)}
+		d.Ports = append(d.Ports, port)
+		for _, addr := range tasks[p.service.ID] {
+			d.Tasks = append(d.Tasks,
+				fastpath.DirectTask{Published: port, At: netip.AddrPortFrom(addr, uint16(p.port.TargetPort))})
+		}
+	}
+	return d
+}
+
+// returnsDirectly reports whether direct return is wanted for a port, and possible. The task's node must be able to
+// tell the published port from the task's own.
+func (c *compiler) returnsDirectly(p meshPort) bool {
+	policy, protocol := c.policy(p.service), lb.Protocol(p.port.Protocol)
+	wanted := policy.Return == api.ReturnDirect || policy.Return == "" && c.in.Self.DirectReturn
+	return wanted && !policy.SNAT && protocol != lb.SCTP &&
+		!slices.ContainsFunc(c.meshPortsOf(p.service), func(o swarm.PortConfig) bool {
+			return o.Protocol == p.port.Protocol && o.TargetPort == p.port.TargetPort &&
+				o.PublishedPort != p.port.PublishedPort
+		})
+}
