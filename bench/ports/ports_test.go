@@ -221,14 +221,10 @@ func sticky(n node, six bool) {
 	if next := ask("udp"); next == first || ask("udp") != next {
 		n.Errorf("%s drains, and its client gets %s", first, next)
 	}
-	n.publish(all, map[string]string{api.LabelSticky: "10s"}, port+1)
-	from, packets = newClient(six), n.watch(port+1)
-	first = n.ask("udp", from, at(six, port+1)).task
+	n.publish(all, map[string]string{api.LabelSticky: "10s"}, port)
 	packets()
-	n.eventually("the balancer sees the client again", func() error {
-		if again := n.ask("udp", from, at(six, port+1)).task; again != first {
-			n.Fatalf("a client gets %s and then %s", first, again)
-		}
+	n.eventually("with a shorter time the balancer sees the client again", func() error {
+		ask("udp")
 		if packets() == 0 {
 			return errors.New("the programs still repeat its choice")
 		}

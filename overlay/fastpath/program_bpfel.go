@@ -26,9 +26,9 @@ type programBackend struct {
 }
 
 type programChoice struct {
-	_     structs.HostLayout
-	Task  programAddress
-	Until uint64
+	_    structs.HostLayout
+	Task programAddress
+	Made uint64
 }
 
 type programDestination struct {

@@ -44,16 +44,17 @@ static __always_inline void note_choice(const struct connection *c, bool six)
 	struct frontend *front = bpf_map_lookup_elem(&frontends, &key.at);
 	if (!front || !front->sticky)
 		return;
-	struct choice choice = {c->inner.dest, bpf_ktime_get_coarse_ns() + front->sticky * (SECOND / 1000)};
+	struct choice choice = {c->inner.dest, bpf_ktime_get_coarse_ns()};
 	bpf_map_update_elem(&choices, &key, &choice, BPF_ANY);
 }
 
-// repeat_choice returns the backend that the balancer has just given the client, if that still takes new connections.
-static __always_inline struct backend *repeat_choice(struct published *at, const struct address *client)
+// repeat_choice returns the backend that the balancer has given the client within so many ms, if that still takes new
+// connections.
+static __always_inline struct backend *repeat_choice(struct published *at, const struct address *client, __u32 ms)
 {
 	struct visitor key = {*client, *at};
 	struct choice *last = bpf_map_lookup_elem(&choices, &key);
-	if (!last || bpf_ktime_get_coarse_ns() >= last->until)
+	if (!last || bpf_ktime_get_coarse_ns() - last->made >= ms * (SECOND / 1000))
 		return 0;
 	at->number = number_of(&last->task);
 	struct backend *same = bpf_map_lookup_elem(&slots, at);
@@ -72,7 +73,7 @@ static __always_inline struct backend *pick(const struct connection *c, bool six
 	if (!count)
 		return 0;
 	if (front->sticky)
-		return repeat_choice(&key, &f->source);
+		return repeat_choice(&key, &f->source, front->sticky);
 	if (front->hashed)
 		key.number = (__u64)hash_client(&f->source, six) * count >> 32;
 	else

@@ -161,10 +161,10 @@ struct visitor {
 	struct published at;
 };
 
-// choice is the task that the balancer has given a client, and until when that holds, in ns since the machine's start.
+// choice is the task that the balancer has given a client, and when, in ns since the machine's start.
 struct choice {
 	struct address task;
-	__u64 until;
+	__u64 made;
 };
 
 struct {
