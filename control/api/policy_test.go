@@ -56,6 +56,7 @@ func TestPolicyRefusals(t *testing.T) {
 			"0": "from 1s to 168h", "10ms": "from 1s", "1y": "not a duration", "200h": "to 168h"},
 		LabelPrefer:       {"remote": "choose local"},
 		LabelSource:       {"task": "choose client or nat"},
+		LabelReturn:       {"dsr": "choose entry or direct"},
 		LabelReady:        {"healthy": "choose accepts or started"},
 		LabelReadyTimeout: {"2h": "to 1h", "forever": "not a duration"},
 		LabelPublish: {
@@ -109,4 +110,11 @@ func FuzzPolicy(f *testing.F) {
 			t.Errorf("%q=%q: %+v %v", label, value, p, err)
 		}
 	})
+}
+
+func TestDirectReturnNeedsTheClient(t *testing.T) {
+	p, err := ParsePolicy(map[string]string{LabelReturn: "direct", LabelSource: "nat"})
+	if err == nil || !strings.Contains(err.Error(), "leave one of them out") || p.Return != "" || !p.SNAT {
+		t.Errorf("%+v, %v", p, err)
+	}
 }

@@ -1,0 +1,22 @@
+package daemon
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestMeshReturnFlag(t *testing.T) {
+	for _, row := range []struct {
+		value    string
+		programs bool
+		want     string
+	}{
+		{"", false, "<nil>"}, {"entry", false, "<nil>"}, {"direct", true, "<nil>"},
+		{"direct", false, "needs the data path ebpf"}, {"dsr", true, "choose entry or direct"},
+	} {
+		if got := fmt.Sprint(checkMeshReturn(row.value, row.programs, "chosen")); !strings.Contains(got, row.want) {
+			t.Errorf("%+v: %s", row, got)
+		}
+	}
+}
