@@ -42,7 +42,7 @@ func TestShort(t *testing.T) {
 	for _, s := range r.Scenarios {
 		contenders[s.Name] = len(s.Contenders)
 	}
-	want := map[string]int{"vip-local": 8, "vip-remote": 9, "port-local": 6, "port-remote": 6, "port-ipv6": 5,
+	want := map[string]int{"vip-local": 8, "vip-remote": 9, "port-local": 7, "port-remote": 7, "port-ipv6": 5,
 		"port-udp": 5, "services": 6}
 	if hasWireGuard() {
 		want["encrypted"] = 3

@@ -34,7 +34,8 @@ func TestLabelRefusals(t *testing.T) {
 			"unknown",
 			"label shoal.foo: no such label: there are shoal.lb.algorithm, shoal.lb.weight, shoal.lb.sticky, "+
 				"shoal.lb.prefer, "+
-				"shoal.mesh.source, shoal.publish.addr[.PORT[/PROTOCOL]], shoal.ready, shoal.ready.timeout, "+
+				"shoal.mesh.source, shoal.mesh.return, shoal.publish.addr[.PORT[/PROTOCOL]], "+
+				"shoal.ready, shoal.ready.timeout, "+
 				"shoal.depends-on, shoal.schedule, shoal.schedule.timezone, shoal.schedule.overlap, shoal.devices, "+
 				"shoal.remote, shoal.socket",
 			labelled(map[string]string{"shoal.foo": "1"}),

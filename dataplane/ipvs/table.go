@@ -33,7 +33,7 @@ const (
 //
 //	mark, mark_out  before IPVS: set the mark of flows to a frontend, and that of packets
 //	                to a frontend of every port
-//	ping            answers echo requests to a frontend that has a backend, because IPVS ignores them
+//	ping            answers echo requests to a frontend, because IPVS ignores them
 //	self            after IPVS: sends packets over the loopback link if the server is the client itself
 //	refuse          after IPVS: refuses connections that still have a frontend as destination, because
 //	                it has no server or because the flow's server is gone
@@ -133,8 +133,7 @@ func hairpinRule() netfilter.Rule {
 
 func pingRule(f netfilter.Family) netfilter.Rule {
 	return netfilter.Rule{Comment: "pings of fronts, IPv" + f.Suffix, Exprs: netfilter.Join(
-		f.IsPing(), lookupMark(f), []expr.Any{f.LoadDest(netfilter.Reg1),
-			&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: idleSet + f.Suffix, Invert: true}, &expr.Redir{}})}
+		f.IsPing(), lookupMark(f), []expr.Any{&expr.Redir{}})}
 }
 
 func refuseRules(f netfilter.Family) []netfilter.Rule {

@@ -132,6 +132,8 @@ type Tables struct {
 	Masquerade string    // what masquerades balanced flows
 	// Ping is what answers pings to a frontend in place of the backends, "" if pings are balanced.
 	Ping string
+	// PingNeedsBackend is set if it answers only for frontends that take new flows.
+	PingNeedsBackend bool `json:"-"`
 	// Others are frontends of every port for what is neither TCP nor UDP, "" if these are in EveryPort too.
 	Others [2]string `json:",omitzero"`
 }

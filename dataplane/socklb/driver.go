@@ -57,7 +57,7 @@ func (d *Driver) Name() string { return Name }
 func (d *Driver) Tables() lb.Tables {
 	const table, others = "bpf tables", "inet " + Table + " " + othersMap
 	return lb.Tables{OnePort: [2]string{table, table}, EveryPort: [2]string{table, table},
-		Ping: "inet " + Table + " ping", Others: [2]string{others + "4", others + "6"}}
+		Ping: "inet " + Table + " ping", PingNeedsBackend: true, Others: [2]string{others + "4", others + "6"}}
 }
 
 // Traits says that the hooks see sockets, and no packets.

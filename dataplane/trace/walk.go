@@ -182,7 +182,7 @@ func (t *tracer) balance(w walk) {
 	rule := "front " + s.Frontend.String() + named(s.Name)
 	table := cmp.Or(w.at.Tables.Frontend(s.Frontend, w.proto), w.at.Balancer)
 	eligible := s.Eligible()
-	if w.proto == Ping && w.at.Tables.Ping != "" && len(eligible) > 0 {
+	if w.proto == Ping && w.at.Tables.Ping != "" && (len(eligible) > 0 || !w.at.Tables.PingNeedsBackend) {
 		w = w.addHop(w.at.Tables.Ping, rule, "answers pings itself")
 		w.dst = netip.AddrPortFrom(loopback(w.dst.Addr()), 0)
 		t.end(w, Delivered, "a ping reaches the front, and none of its tasks")

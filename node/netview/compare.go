@@ -42,8 +42,9 @@ func (l *Live) matches(p trace.Path) bool {
 			func(at Sighting) bool { return at.Where == p.At && at.Dst == p.Dst && at.VNI == 0 }) {
 			return true
 		}
-		// If the sender's own kernel refuses the packet, no link sees it.
-		return p.Verdict == trace.Refused && len(l.Sightings) == 0 && l.Outcome == string(livetrace.Refused)
+		// If the sender's own kernel refuses the packet, or answers a ping, no link sees it.
+		return len(l.Sightings) == 0 && (p.Verdict == trace.Refused && l.Outcome == string(livetrace.Refused) ||
+			p.Dst.Addr().IsLoopback() && l.Outcome == string(livetrace.Answered))
 	case trace.NoRoute, trace.Dropped:
 		return l.Outcome == string(livetrace.NoRoute) || l.Outcome == string(livetrace.NoAnswer)
 	}
