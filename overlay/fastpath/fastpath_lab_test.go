@@ -405,9 +405,9 @@ func testHeals(t *testing.T, noTCX bool) {
 		}
 	}
 	left, err := os.ReadDir(pins)
-	want := 13 + 4 + 1 // maps; two tasks, both ends of the shortcut, the network card
+	want := 16 + 4 + 1 // maps; two tasks, both ends of the shortcut, the network card
 	if noTCX {
-		want = 13 + 1
+		want = 16 + 1
 	}
 	if h[0].must(err); len(left) != want {
 		t.Errorf("pins: %v", left)
