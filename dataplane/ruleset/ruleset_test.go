@@ -255,6 +255,28 @@ func TestDropsNamesTheRule(t *testing.T) {
 	}
 }
 
+// TestReturn: a packet that may return from a chain may reach the rules behind the jump, and may miss those behind the
+// return.
+func TestReturn(t *testing.T) {
+	p := Packet{Family: {IPv4}, DestPort: Port(80)}
+	with := func(last, behind Action) []Chain {
+		return []Chain{chain("base", Forward, false, rule(Jump, "called"), rule(behind, "")),
+			chain("called", "", false, rule(Return, "", Condition{Text: "-m addrtype …"}), rule(last, ""))}
+	}
+	for _, row := range []struct {
+		last, behind Action
+		droppedIn    string
+	}{{Drop, Accept, ""}, {Accept, Drop, ""}, {Drop, Reject, "base"}} {
+		chains := with(row.last, row.behind)
+		if stop, _ := Drops(chains, Forward, p); stop.Chain.Name != row.droppedIn {
+			t.Errorf("%+v: dropped by %s", row, stop)
+		}
+		if _, found := touches(chains, Forward, p); !found {
+			t.Errorf("%+v: no rule wants to see the packet", row)
+		}
+	}
+}
+
 func TestConditions(t *testing.T) {
 	net10 := Condition{Field: Source, In: []Range{Is([]byte{10})}}
 	masked := Condition{Field: Source, Mask: []byte{255, 255, 0, 0}, In: []Range{Is([]byte{10, 1, 0, 0})}}
@@ -324,8 +346,8 @@ func TestInterestsFindWhatDrops(t *testing.T) {
 					Mask: rapid.SampledFrom([][]byte{nil, {255, 255, 254, 0}, {255, 0, 255, 255}}).Draw(t, "mask")}
 				size := rapid.IntRange(1, 4).Draw(t, "size")
 				when.In = []Range{{Low: addr.Draw(t, "low")[:size], High: addr.Draw(t, "high")[:size]}}
-				out = append(out, Rule{If: []Condition{when}, Action: rapid.SampledFrom(actions).Draw(t, "action"),
-					Target: "called"})
+				out = append(out, Rule{If: []Condition{when}[:rapid.IntRange(0, 1).Draw(t, "conditions")],
+					Action: rapid.SampledFrom(actions).Draw(t, "action"), Target: "called"})
 			}
 			return out
 		}

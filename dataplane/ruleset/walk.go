@@ -25,7 +25,8 @@ func (s Stop) String() string {
 }
 
 // Drops returns where a packet is dropped at the hook. Rules of which it is unknown whether they match are skipped, so
-// a packet that some of its kind share with others is dropped only if all of them are.
+// a packet that some of its kind share with others is dropped only if all of them are. So is the rest of a chain
+// behind a rule that returns for a reason that this model does not have, as ufw's does for the host's own addresses.
 func Drops(chains []Chain, at Hook, p Packet) (Stop, bool) {
 	all := newIndex(chains)
 	for _, base := range bases(chains, at) {
@@ -43,8 +44,7 @@ func MayDrop(chains []Chain, at Hook, p Packet) (Stop, bool) {
 	for _, base := range bases(chains, at) {
 		for _, s := range all.steps(base, p) {
 			r := s.rule
-			unknown := slices.ContainsFunc(r.If, func(c Condition) bool { return c.Field == Unknown })
-			if r.Opaque || unknown && (r.Action == Drop || r.Action == Reject) {
+			if r.Opaque || r.hasUnknown() && (r.Action == Drop || r.Action == Reject) {
 				return Stop{Chain: *s.chain, Rule: r}, true
 			}
 		}
@@ -54,11 +54,14 @@ func MayDrop(chains []Chain, at Hook, p Packet) (Stop, bool) {
 
 // pass follows a packet through a base chain.
 func (i index) pass(base Chain, p Packet) (Stop, bool) {
+	mayReturn := map[*step]bool{} // jumps from which the packet may come back early
 	for _, s := range i.steps(base, p) {
 		switch {
-		case s.unread:
+		case s.unread, s.certain && s.rule.Action == Accept:
 			return Stop{}, false
-		case !s.certain:
+		case s.rule.Action == Return && s.rule.hasUnknown() && s.caller != nil && !s.policyDrops:
+			mayReturn[s.caller] = true
+		case !s.certain, s.isCalledBy(mayReturn):
 		case s.policyDrops:
 			return Stop{Chain: base}, true
 		case s.rule.Action == Drop, s.rule.Action == Reject:
@@ -66,6 +69,16 @@ func (i index) pass(base Chain, p Packet) (Stop, bool) {
 		}
 	}
 	return Stop{}, false
+}
+
+// isCalledBy reports whether one of the jumps leads to the step's chain.
+func (s *step) isCalledBy(jumps map[*step]bool) bool {
+	return s.caller != nil && (jumps[s.caller] || s.caller.isCalledBy(jumps))
+}
+
+// hasUnknown reports whether the rule depends on something that this model does not have.
+func (r Rule) hasUnknown() bool {
+	return slices.ContainsFunc(r.If, func(c Condition) bool { return c.Field == Unknown })
 }
 
 // Interest is a rule or a policy that could do something with a packet, other than count or accept it.
@@ -163,6 +176,7 @@ type walker struct {
 // follow adds the steps of a chain, and of those that it calls, to the walker's. at is the end of the chain. follow
 // reports whether the chain decides about every packet.
 func (w *walker) follow(at step, depth int) (decided bool) {
+	returned := false // some packets may have left the chain
 	for i := range at.chain.Rules {
 		r := &at.chain.Rules[i]
 		if w.read++; w.read > stepsMax {
@@ -182,8 +196,9 @@ func (w *walker) follow(at step, depth int) (decided bool) {
 			decided = w.follow(step{chain: &called, caller: s, certain: s.certain,
 				policyDrops: at.policyDrops && r.Action == Goto}, depth+1)
 		}
-		if matches == yes && (decided || r.Action == Goto || r.Action == Return) {
-			return decided
+		returns := !decided && (r.Action == Goto || r.Action == Return)
+		if returned = returned || returns; matches == yes && (decided || returns) {
+			return !returned
 		}
 	}
 	at.index, at.rule = len(at.chain.Rules), &Rule{}
