@@ -58,8 +58,9 @@ func Remove(dir string) error {
 	return nil
 }
 
-// batchSize is how many entries are read with one system call.
-const batchSize = 4096
+// batchSize is how many entries are read with one system call. More save little time, and each read of a map allocates
+// room for so many.
+const batchSize = 256
 
 // ReadAll calls f with every entry of a map.
 func ReadAll[K, V any](m *ebpf.Map, f func(K, V)) error {

@@ -17,15 +17,17 @@ var errSnapshot = errors.New("not a table's memory, or damaged")
 // the others, it uses these records. Changes need not wait for it: it locks the table for one owner at a time.
 func (t *Table) Snapshot() []byte {
 	own := t.View().Owner(t.self)
-	var sets []Set
-	for _, id := range t.Owners() {
+	parts := [][]byte{[]byte(snapshotHeader), make([]byte, 8)} // the hash of the rest goes there
+	var buffer []byte
+	for _, id := range t.Owners() { // one at a time: what a large table allocates here delays changes of the kernel
 		if s, ok := t.setForSnapshot(id); ok {
-			sets = append(sets, s)
+			buffer = AppendSets(buffer[:0], []Set{s}, 1)
+			parts = append(parts, bytes.Clone(buffer))
 		}
 	}
-	body := AppendSets(nil, sets, 1)
-	body = appendRecords(append(body, 0), own)
-	return append(binary.BigEndian.AppendUint64([]byte(snapshotHeader), hashBytes(body)), body...)
+	out := bytes.Join(append(parts, appendRecords([]byte{0}, own)), nil)
+	binary.BigEndian.PutUint64(out[len(snapshotHeader):], hashBytes(out[len(snapshotHeader)+8:]))
+	return out
 }
 
 // setForSnapshot returns the records of another owner. It returns false for an unreachable one, because clients are not

@@ -3,6 +3,7 @@ package endpoint
 import (
 	"crypto/ed25519"
 	"crypto/sha256"
+	"slices"
 	"sort"
 )
 
@@ -227,6 +228,9 @@ func (o *ownerState) adopt(s Set) {
 // set returns the records that a peer needs if it has every write up to since.
 func (o *ownerState) set(owner string, since uint64) Set {
 	s := Set{Owner: owner, Epoch: o.epoch, Done: o.done, Since: since, SignedState: o.signedState}
+	if since == 0 {
+		s.Records = slices.Grow(s.Records, len(o.live)+len(o.tombs))
+	}
 	for seq := range o.ahead {
 		s.Ahead = append(s.Ahead, seq)
 	}
@@ -244,8 +248,8 @@ func (o *ownerState) set(owner string, since uint64) Set {
 		}
 	}
 	sort.Slice(s.Records, func(i, j int) bool { return s.Records[i].Seq < s.Records[j].Seq })
-	sort.Slice(s.Live, func(i, j int) bool { return s.Live[i] < s.Live[j] })
-	sort.Slice(s.Ahead, func(i, j int) bool { return s.Ahead[i] < s.Ahead[j] })
+	slices.Sort(s.Live)
+	slices.Sort(s.Ahead)
 	return s
 }
 
