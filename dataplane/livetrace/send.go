@@ -121,6 +121,9 @@ func connect(ctx context.Context, dst netip.AddrPort, mark uint32) (Outcome, err
 	return "", err
 }
 
+// pollEvery is the interval at which a socket checks whether ctx has ended.
+const pollEvery = 50 * time.Millisecond
+
 // ready waits until the socket has one of the events. It returns false if ctx ends first.
 func ready(ctx context.Context, fd int, events int16) bool {
 	for ctx.Err() == nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/mdlayher/socket"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
@@ -28,9 +29,6 @@ type Sighting struct {
 // timestampDelay is the time that the kernel may need to begin to record when packets arrive. It begins only after the
 // first socket asks for it.
 const timestampDelay = 20 * time.Millisecond
-
-// pollEvery is the interval at which a socket checks whether ctx has ended.
-const pollEvery = 50 * time.Millisecond
 
 // Watch calls seen for every packet with the mark in the namespaces until ctx ends. It returns when all sockets are
 // open; wait returns when all are closed. Calls of seen do not overlap. Watch skips namespaces that it cannot open,
@@ -53,7 +51,7 @@ func Watch(ctx context.Context, namespaces []string, p lb.Protocol, mark uint32,
 		}
 		opened++
 		done.Go(func() {
-			defer unix.Close(s.fd)
+			defer s.Close()
 			s.read(ctx, func(b []byte, sighting Sighting) {
 				packet, isProbe := parse(b, p, mark, vxlan)
 				if !isProbe {
@@ -77,51 +75,38 @@ func Watch(ctx context.Context, namespaces []string, p lb.Protocol, mark uint32,
 	return func() { done.Wait(); cancel() }, nil
 }
 
-// socket receives every packet of a namespace that its filter accepts.
-type socket struct {
-	fd    int
+// tap receives every packet of a namespace that its filter accepts.
+type tap struct {
+	*socket.Conn
 	path  string
 	links map[int]string
 }
 
-func open(path string, program []bpf.RawInstruction) (*socket, error) {
-	s := &socket{fd: -1, path: path, links: map[int]string{}}
-	err := netns.Do(path, func() (err error) {
-		// The socket has no protocol at first, so that nothing arrives before the filter is attached.
-		if s.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0); err != nil {
-			return err
-		}
+func open(path string, program []bpf.RawInstruction) (*tap, error) {
+	s := &tap{path: path, links: map[int]string{}}
+	err := netns.Do(path, func() error {
 		links, err := net.Interfaces()
 		for _, l := range links {
 			s.links[l.Index] = l.Name
 		}
-		return err
-	})
-	if err == nil {
-		err = s.prepare(program)
-	}
-	if err != nil {
-		if s.fd >= 0 {
-			unix.Close(s.fd)
+		if err != nil {
+			return err
 		}
+		// The socket has no protocol at first, so that nothing arrives before the filter is attached.
+		if s.Conn, err = socket.Socket(unix.AF_PACKET, unix.SOCK_DGRAM, 0, "packets", nil); err != nil {
+			return err
+		}
+		err = errors.Join(s.SetBPF(program), s.SetsockoptInt(unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1),
+			s.Bind(&unix.SockaddrLinklayer{Protocol: bigEndian(unix.ETH_P_ALL)}))
+		if err != nil {
+			return errors.Join(err, s.Close())
+		}
+		return nil
+	})
+	if err != nil {
 		return nil, fmt.Errorf("watch packets in namespace %q: %w", path, err)
 	}
 	return s, nil
-}
-
-func (s *socket) prepare(program []bpf.RawInstruction) error {
-	code := make([]unix.SockFilter, len(program))
-	for i, in := range program {
-		code[i] = unix.SockFilter{Code: in.Op, Jt: in.Jt, Jf: in.Jf, K: in.K}
-	}
-	every := unix.NsecToTimeval(int64(pollEvery))
-	return errors.Join(
-		unix.SetsockoptSockFprog(s.fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
-			&unix.SockFprog{Len: uint16(len(code)), Filter: &code[0]}),
-		unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1),
-		unix.SetsockoptTimeval(s.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &every),
-		unix.Bind(s.fd, &unix.SockaddrLinklayer{Protocol: bigEndian(unix.ETH_P_ALL)}),
-	)
 }
 
 func bigEndian(v uint16) uint16 { return v<<8 | v>>8 }
@@ -130,15 +115,12 @@ func bigEndian(v uint16) uint16 { return v<<8 | v>>8 }
 const snapLen = 256
 
 // read calls seen for every packet until ctx ends.
-func (s *socket) read(ctx context.Context, seen func([]byte, Sighting)) {
+func (s *tap) read(ctx context.Context, seen func([]byte, Sighting)) {
 	b, oob := make([]byte, snapLen), make([]byte, 128)
-	for ctx.Err() == nil {
-		n, oobn, _, from, err := unix.Recvmsg(s.fd, b, oob, 0)
-		if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR) {
-			continue
-		}
+	for {
+		n, oobn, _, from, err := s.Recvmsg(ctx, b, oob, 0)
 		if err != nil {
-			return // the namespace is gone
+			return // ctx has ended, or the namespace is gone
 		}
 		at := Sighting{Namespace: s.path, At: timestamp(oob[:oobn])}
 		if link, ok := from.(*unix.SockaddrLinklayer); ok {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mdlayher/socket"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 )
@@ -70,7 +71,7 @@ func checkDirect(ctx context.Context, namespace string, peer netip.AddrPort) (bo
 
 // watchFor returns a packet socket that gets the datagrams with a nonce that reach the host. No other socket would: the
 // kernel drops packets from its own address.
-func watchFor(nonce uint64) (*os.File, error) {
+func watchFor(nonce uint64) (*socket.Conn, error) {
 	const at = packetOverhead + 8
 	program, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: at, Size: 4}, bpf.JumpIf{Val: uint32(nonce >> 32), SkipFalse: 3},
@@ -79,25 +80,16 @@ func watchFor(nonce uint64) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	filter := make([]unix.SockFilter, len(program))
-	for i, in := range program {
-		filter[i] = unix.SockFilter{Code: in.Op, Jt: in.Jt, Jf: in.Jf, K: in.K}
-	}
 	// It receives nothing until it is bound to a protocol.
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+	c, err := socket.Socket(unix.AF_PACKET, unix.SOCK_DGRAM, 0, "packets", nil)
 	if err != nil {
 		return nil, err
 	}
-	err = unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
-		&unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
-	if err == nil {
-		ip := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_IP))
-		err = unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: ip})
+	ip := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_IP))
+	if err := errors.Join(c.SetBPF(program), c.Bind(&unix.SockaddrLinklayer{Protocol: ip})); err != nil {
+		return nil, errors.Join(err, c.Close())
 	}
-	if err != nil {
-		return nil, errors.Join(err, unix.Close(fd))
-	}
-	return os.NewFile(uintptr(fd), "packets"), nil
+	return c, nil
 }
 
 // answerDirect sends the question of a peer back to the peer's VTEP, from that same address. It goes to the tunnel's
