@@ -124,7 +124,7 @@ func checkNodePort(name string, p swarm.PortConfig) error {
 	case name == api.NetworkNone:
 		return api.Errorf(api.Invalid, "%s cannot be published: nothing leads to tasks on the network none; leave out "+
 			"--publish or --network none", asked)
-	case p.PublishMode != swarm.PortConfigPublishModeHost:
+	case !api.InHostMode(p):
 		return api.Errorf(api.Invalid, "%s cannot be published in ingress mode: the routing mesh sends to addresses "+
 			"of tasks, and tasks on the network host have none; leave out --publish, for what they listen on is open "+
 			"on their node, or publish it with mode=host,published=%d", asked, p.TargetPort)

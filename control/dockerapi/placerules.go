@@ -93,9 +93,7 @@ func whyNoGateway(v *store.View, spec *swarm.ServiceSpec) string {
 	if nodeNetworkOf(spec) == api.NetworkNone {
 		return "they have no network"
 	}
-	if e := spec.EndpointSpec; e != nil && slices.ContainsFunc(e.Ports, func(p swarm.PortConfig) bool {
-		return p.PublishMode == swarm.PortConfigPublishModeHost
-	}) {
+	if e := spec.EndpointSpec; e != nil && slices.ContainsFunc(e.Ports, api.InHostMode) {
 		return ""
 	}
 	for _, a := range spec.TaskTemplate.Networks {

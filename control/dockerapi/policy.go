@@ -23,9 +23,23 @@ func labelRules(r *api.Refusals, spec *swarm.ServiceSpec) {
 	}
 	policy := api.PolicyRules(r, spec.Labels)
 	deviceRules(r, policy.Devices, spec.TaskTemplate.Resources)
+	if policy.Return == api.ReturnDirect && spec.EndpointSpec != nil {
+		directReturnRules(r, spec.EndpointSpec.Ports)
+	}
 	for _, label := range unpublishedPortLabels(spec) {
 		r.Add("unpublished port", []string{label, spec.Labels[label]}, api.Errorf(api.Invalid,
 			"label %s: the service does not publish that port", label))
+	}
+}
+
+// directReturnRules refuses ports of a service that asks for direct return, if they cannot have it.
+func directReturnRules(r *api.Refusals, ports []swarm.PortConfig) {
+	for _, p := range ports {
+		if err := api.CheckDirectReturn(p, ports); err != nil {
+			r.Add(api.LabelReturn, p, api.Errorf(api.Invalid, "label %s: %w: leave the label out, or publish that "+
+				"port by another service", api.LabelReturn, err))
+			return
+		}
 	}
 }
 

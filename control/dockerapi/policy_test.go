@@ -21,6 +21,13 @@ func containerLabelled(labels map[string]string) func(*swarm.ServiceSpec) {
 	return func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Labels = labels }
 }
 
+// directly makes a service publish ports with direct return.
+func directly(ports ...swarm.PortConfig) func(*swarm.ServiceSpec) {
+	return func(s *swarm.ServiceSpec) {
+		s.Labels, s.EndpointSpec = map[string]string{api.LabelReturn: "direct"}, &swarm.EndpointSpec{Ports: ports}
+	}
+}
+
 func TestLabelRefusals(t *testing.T) {
 	c := newManager(t)
 	row := func(name, text string, changes ...func(*swarm.ServiceSpec)) refusal {
@@ -43,6 +50,12 @@ func TestLabelRefusals(t *testing.T) {
 		row("on the container", "label shoal.schedule: it has no effect on a container: make it a label of the "+
 			"service (--label, in a stack file deploy.labels)", containerLabelled(map[string]string{
 			"traefik.enable": "true", api.LabelSchedule: "@daily"})),
+		row("direct return, SCTP", "label shoal.mesh.return: answers over SCTP (port 80) always return through the "+
+			"node that the client has called: leave the label out, or publish that port by another service",
+			directly(swarm.PortConfig{Protocol: "sctp", TargetPort: 80})),
+		row("direct return, twice", "label shoal.mesh.return: 2 published ports lead to port 80/tcp, and a task's "+
+			"node cannot tell which one a client has called: leave the label out, or publish that port by another "+
+			"service", directly(swarm.PortConfig{TargetPort: 80}, swarm.PortConfig{TargetPort: 80, PublishedPort: 81})),
 		row("ready", `label shoal.ready: unknown moment "soon": choose accepts or started`,
 			labelled(map[string]string{api.LabelReady: "soon"})),
 		row("bad address", `label shoal.publish.addr: "10.0.0" is neither an address nor the name of an interface`,

@@ -67,7 +67,7 @@ func openPortRules(r *api.Refusals, v *store.View, wanted map[api.PortKey]swarm.
 	}
 	for _, t := range v.Tasks() {
 		for _, p := range t.Ports {
-			if t.ServiceID != self && t.Alive() && p.PublishMode == swarm.PortConfigPublishModeHost &&
+			if t.ServiceID != self && t.Alive() && api.InHostMode(p) &&
 				open[api.PortKeyOf(p)] {
 				r.Add("open ports", p.PublishedPort, api.Errorf(api.Invalid,
 					"port '%d' is already in use by service '%s' (%s) as a host-published port",

@@ -122,7 +122,7 @@ func reservations(spec *swarm.TaskSpec) swarm.Resources {
 func hostPorts(ports []swarm.PortConfig) []api.PortKey {
 	var fixed []api.PortKey
 	for _, p := range ports {
-		if p.PublishMode == swarm.PortConfigPublishModeHost && p.PublishedPort != 0 {
+		if api.InHostMode(p) && p.PublishedPort != 0 {
 			fixed = append(fixed, api.PortKeyOf(p))
 		}
 	}

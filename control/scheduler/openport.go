@@ -31,7 +31,7 @@ func (n *node) openPorts(
 		taken[p] = true
 	}
 	for i, p := range ports {
-		if p.PublishMode != swarm.PortConfigPublishModeHost || p.PublishedPort != 0 {
+		if !api.InHostMode(p) || p.PublishedPort != 0 {
 			continue
 		}
 		if &out[0] == &ports[0] {

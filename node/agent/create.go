@@ -55,7 +55,7 @@ func (w *worker) makePending(ctx context.Context) bool {
 // hostPorts returns the ports that the task publishes on this host only, for the task's status.
 func hostPorts(t *api.Task) (ports []swarm.PortConfig) {
 	for _, p := range t.Ports {
-		if p.PublishMode == swarm.PortConfigPublishModeHost {
+		if api.InHostMode(p) {
 			ports = append(ports, p)
 		}
 	}

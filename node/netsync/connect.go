@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal/control/api"
 	"shoal/node/plan"
 )
@@ -91,11 +89,8 @@ func needsGateway(t *api.Task) bool {
 			return true
 		}
 	}
-	return internal == 0 || slices.ContainsFunc(t.Ports, onThisHost)
+	return internal == 0 || slices.ContainsFunc(t.Ports, api.InHostMode)
 }
-
-// onThisHost reports whether a port is published in host mode.
-func onThisHost(p swarm.PortConfig) bool { return p.PublishMode == swarm.PortConfigPublishModeHost }
 
 // SetLive sets whether the task's process runs and accepts traffic on its host ports.
 func (s *Syncer) SetLive(taskID string, live bool) {

@@ -81,7 +81,7 @@ func (s *Syncer) yieldPorts(host *hostfirewall.Firewall) {
 // CheckHostPorts returns an error if a program has a port that the task publishes on this host only. Call it before the
 // task starts.
 func (s *Syncer) CheckHostPorts(t *api.Task) error {
-	if !slices.ContainsFunc(t.Ports, onThisHost) {
+	if !slices.ContainsFunc(t.Ports, api.InHostMode) {
 		return nil
 	}
 	listeners, err := s.cfg.Namespaces.Listeners("")

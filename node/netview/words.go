@@ -56,7 +56,7 @@ func (s *Sources) serviceWithoutBackend(p trace.Path) *api.Service {
 			}
 		}
 		for _, port := range svc.Endpoint.Ports {
-			mesh := port.PublishMode != swarm.PortConfigPublishModeHost
+			mesh := !api.InHostMode(port)
 			if mesh && p.Dst.Addr().IsLinkLocalUnicast() && port.PublishedPort == uint32(p.Dst.Port()) {
 				return svc
 			}

@@ -33,14 +33,12 @@ func (c *compiler) findMeshPorts() []meshPort {
 
 func (c *compiler) meshPortsOf(s *api.Service) (out []swarm.PortConfig) {
 	for _, p := range s.Endpoint.Ports {
-		if !inHostMode(p) && c.mayPublish(p) {
+		if !api.InHostMode(p) && c.mayPublish(p) {
 			out = append(out, p)
 		}
 	}
 	return out
 }
-
-func inHostMode(p swarm.PortConfig) bool { return p.PublishMode == swarm.PortConfigPublishModeHost }
 
 // mayPublish reports whether a published port may lead to tasks. It must have a number, and must not be a port that
 // the nodes use among themselves. Managers refuse such ports, but those of earlier versions did not.
@@ -69,7 +67,7 @@ func (c *compiler) untracked(l Local) bool {
 		return false
 	}
 	needsTracking := func(p swarm.PortConfig) bool {
-		return !inHostMode(p) && lb.Protocol(p.Protocol) != lb.TCP
+		return !api.InHostMode(p) && lb.Protocol(p.Protocol) != lb.TCP
 	}
 	s := c.services[l.Task.ServiceID]
 	return !slices.ContainsFunc(l.Task.Ports, needsTracking) &&
@@ -295,7 +293,7 @@ func (c *compiler) hostFirewall() hostfirewall.Firewall {
 		}
 		gateway = true
 		for _, p := range l.Task.Ports {
-			if l.Live && inHostMode(p) && c.mayPublish(p) {
+			if l.Live && api.InHostMode(p) && c.mayPublish(p) {
 				for _, m := range c.hostPortForwards(l, p) {
 					if !slices.ContainsFunc(t.PortMappings, m.SamePort) { // the routing mesh has it
 						t.PortMappings = append(t.PortMappings, m)

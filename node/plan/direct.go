@@ -2,9 +2,6 @@ package plan
 
 import (
 	"net/netip"
-	"slices"
-
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/dataplane/lb"
@@ -40,14 +37,9 @@ func (c *compiler) direct() (d fastpath.Direct) {
 	return d
 }
 
-// returnsDirectly reports whether direct return is wanted for a port, and possible. The task's node must be able to
-// tell the published port from the task's own.
+// returnsDirectly reports whether direct return is wanted for a port, and possible.
 func (c *compiler) returnsDirectly(p meshPort) bool {
-	policy, protocol := c.policy(p.service), lb.Protocol(p.port.Protocol)
+	policy := c.policy(p.service)
 	wanted := policy.Return == api.ReturnDirect || policy.Return == "" && c.in.Self.DirectReturn
-	return wanted && !policy.SNAT && protocol != lb.SCTP &&
-		!slices.ContainsFunc(c.meshPortsOf(p.service), func(o swarm.PortConfig) bool {
-			return o.Protocol == p.port.Protocol && o.TargetPort == p.port.TargetPort &&
-				o.PublishedPort != p.port.PublishedPort
-		})
+	return wanted && !policy.SNAT && api.CheckDirectReturn(p.port, c.meshPortsOf(p.service)) == nil
 }

@@ -4,8 +4,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
@@ -76,7 +74,7 @@ func (s Self) HostPortTaken(t *api.Task, listeners []Listener) (taken Yielded, f
 	c := &compiler{in: Input{Self: s}}
 	policy, _ := api.ParsePolicy(t.ServiceLabels) // the managers refuse invalid labels
 	for _, p := range t.Ports {
-		if p.PublishMode != swarm.PortConfigPublishModeHost || p.PublishedPort == 0 {
+		if !api.InHostMode(p) || p.PublishedPort == 0 {
 			continue
 		}
 		for _, anywhere := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {

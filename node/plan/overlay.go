@@ -94,7 +94,7 @@ func (c *compiler) sandboxes() (all []vxlan.Sandbox, gateway *vxlan.Gateway) {
 	}
 	if gateway != nil {
 		gateway.Counted = slices.ContainsFunc(c.in.Local,
-			func(l Local) bool { return slices.ContainsFunc(l.Task.Ports, inHostMode) })
+			func(l Local) bool { return slices.ContainsFunc(l.Task.Ports, api.InHostMode) })
 	}
 	if gateway != nil && c.in.Self.routesIPv6() {
 		gateway.Addrs = append(gateway.Addrs, gatewayPrefix6)

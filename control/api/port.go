@@ -1,0 +1,34 @@
+package api
+
+import (
+	"fmt"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// InHostMode reports whether a port is published on its tasks' nodes, and not by the routing mesh.
+func InHostMode(p swarm.PortConfig) bool { return p.PublishMode == swarm.PortConfigPublishModeHost }
+
+// CheckDirectReturn returns why the node of a task cannot answer the clients of one of a service's ports itself, nil if
+// it can. It always does in host mode.
+func CheckDirectReturn(p swarm.PortConfig, all []swarm.PortConfig) error {
+	if InHostMode(p) {
+		return nil
+	}
+	if p.Protocol == network.SCTP {
+		return fmt.Errorf("answers over SCTP (port %d) always return through the node that the client has called",
+			p.TargetPort)
+	}
+	leading := 0
+	for _, o := range all {
+		if !InHostMode(o) && o.Protocol == p.Protocol && o.TargetPort == p.TargetPort {
+			leading++
+		}
+	}
+	if leading > 1 {
+		return fmt.Errorf("%d published ports lead to port %d/%s, and a task's node cannot tell which one a client "+
+			"has called", leading, p.TargetPort, p.Protocol)
+	}
+	return nil
+}
