@@ -8,11 +8,15 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
+	"github.com/moby/moby/api/types/network"
 	"golang.org/x/sys/unix"
 
 	"shoal/bench/need"
@@ -93,32 +97,69 @@ func sendSYNs(from byte, count uint16, to netip.AddrPort) error {
 }
 
 // BenchmarkNewConnections makes one connection after the other, each from the next client address to the next published
-// port, with one question.
+// port, with one question. An operation has one from each client, and 10,000 at least.
 func BenchmarkNewConnections(b *testing.B) {
 	n := newNodeWith(b, true)
-	for _, size := range []struct{ clients, ports int }{{1, 1}, {10_000, 1000}, {100_000, 1000}} {
+	n.protocols = []network.IPProtocol{network.TCP}
+	for _, size := range []struct{ clients, ports int }{{1, 1}, {10_000, 1000}, {100_000, 1000}, {100_000, 10_000}} {
 		ports := make([]uint16, size.ports)
 		for i := range ports {
 			ports[i] = uint16(10_000 + i)
 		}
+		began := time.Now()
 		n.publish([]string{"near", "far"}, nil, ports...)
-		for who, rule := range map[string]string{"programs": "true", "kernel": marks} {
-			b.Run(fmt.Sprintf("clients=%d/ports=%d/decided=%s", size.clients, size.ports, who), func(b *testing.B) {
-				n.changeRules("%s", rule)
+		published := time.Since(began)
+		for _, by := range []struct{ who, rule string }{{"programs", "true"}, {"kernel", marks}} {
+			name := fmt.Sprintf("clients=%d/ports=%d/decided=%s", size.clients, size.ports, by.who)
+			b.Run(name, func(b *testing.B) {
+				n.changeRules("%s", by.rule)
 				defer n.changeRules("nft 'table inet x; delete table inet x'; conntrack -F 2>/dev/null")
 				defer n.sh(n.mesh(), "conntrack -F 2>/dev/null")
-				i, began := 0, time.Now()
-				n.must(netns.Do(n.lan, func() (err error) {
-					for ; err == nil && b.Loop(); i++ {
-						c := i % size.clients
-						err = connectOnce([4]byte{198, 18 + byte(c>>16), byte(c >> 8), byte(c)}, ports[i%len(ports)])
-					}
-					return err
-				}))
-				b.ReportMetric(float64(i)/time.Since(began).Seconds(), "connections/s")
+				each := max(size.clients, 10_000)
+				for b.Loop() {
+					n.must(netns.Do(n.lan, func() (err error) {
+						for i := 0; err == nil && i < each; i++ {
+							c := i % size.clients
+							from := [4]byte{198, 18 + byte(c>>16), byte(c >> 8), byte(c)}
+							err = connectOnce(from, ports[i%len(ports)])
+						}
+						return err
+					}))
+				}
+				b.ReportMetric(float64(b.N*each)/b.Elapsed().Seconds(), "connections/s")
+				b.ReportMetric(published.Seconds(), "s-to-publish")
+				n.reportMemory(b)
 			})
 		}
 	}
+}
+
+// reportMemory reports what the node's connection tracking, its programs' maps and the process take.
+func (n node) reportMemory(b *testing.B) {
+	const mebibyte = 1 << 20
+	number := func(namespace, command string) float64 {
+		v, err := strconv.ParseFloat(strings.TrimSpace(n.sh(namespace, "%s", command)), 64)
+		n.must(err)
+		return v
+	}
+	entries := number("", "conntrack -C") + number(n.mesh(), "conntrack -C")
+	b.ReportMetric(entries*number("", "cat /sys/kernel/slab/nf_conntrack/slab_size")/mebibyte, "MiB-conntrack")
+	pins, err := filepath.Glob(filepath.Join(n.fastPath().Dir, "*", "*"))
+	n.must(err)
+	var inMaps uint64
+	for _, pin := range pins {
+		if m, err := ebpf.LoadPinnedMap(pin, nil); err == nil { // the others keep programs
+			info, err := m.Info()
+			n.must(errors.Join(err, m.Close()))
+			size, _ := info.Memlock()
+			inMaps += size
+		}
+	}
+	b.ReportMetric(float64(inMaps)/mebibyte, "MiB-maps")
+	var heap runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&heap)
+	b.ReportMetric(float64(heap.HeapAlloc)/mebibyte, "MiB-heap")
 }
 
 // connectOnce asks a published port from an address of the thread's namespace, and resets the connection.

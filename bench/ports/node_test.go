@@ -67,7 +67,8 @@ type node struct {
 // state is what a test and its subtests share.
 type state struct {
 	dir, lan, h2 string
-	untracked    bool // the tasks do without connection tracking, and cannot answer datagrams
+	untracked    bool                 // the tasks do without connection tracking, and cannot answer datagrams
+	protocols    []network.IPProtocol // of published ports
 	links        *rtnl.Kernel
 	programs     *fastpath.Kernel
 	syncer       *netsync.Syncer
@@ -103,7 +104,7 @@ func newNodeWith(t testing.TB, untracked bool) node {
 	need.Feature(t, "fast-path", fastpath.Probe(t.Context()))
 	dir := t.TempDir()
 	n := node{t, &state{dir: dir, lan: dir + "/lan", h2: dir + "/h2", table: endpoint.New("h1", 1),
-		untracked: untracked, speak: make(chan struct{})}}
+		untracked: untracked, protocols: []network.IPProtocol{network.TCP, network.UDP}, speak: make(chan struct{})}}
 	n.ingress = &api.Network{VNI: 4096}
 	n.ingress.ID, n.ingress.Spec.Name, n.ingress.Spec.Ingress = "ingress", "ingress", true
 	n.ingress.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{
@@ -312,13 +313,13 @@ func (n node) setTask(name, service string, state endpoint.State) {
 // service is the id of the only service.
 const service = "web"
 
-// publish makes the service have these tasks, labels and ports, for TCP and UDP. They lead to servedPort.
+// publish makes the service have these tasks, labels and ports. They lead to servedPort.
 func (n node) publish(tasks []string, labels map[string]string, ports ...uint16) {
 	n.Helper()
 	s := &api.Service{}
 	s.ID, s.Spec.Name, s.Spec.Labels = service, service, labels
 	for _, port := range ports {
-		for _, protocol := range []network.IPProtocol{network.TCP, network.UDP} {
+		for _, protocol := range n.protocols {
 			s.Endpoint.Ports = append(s.Endpoint.Ports, swarm.PortConfig{Protocol: protocol, TargetPort: servedPort,
 				PublishedPort: uint32(port), PublishMode: swarm.PortConfigPublishModeIngress})
 		}
