@@ -28,6 +28,7 @@ const usage = `usage: figures [-dir DIR] COMMAND
                        cut the power of the hosts N times under writes; needs a lab with disks (labctl up -disk xfs)
   stopped [-for DURATION] [-host HOST] [-alone]
                        stop and then kill the daemon of a host for a while under requests and lookups; none may be lost
+  damage [-host HOST]  detach each program of a host's data path and empty each map under requests
 `
 
 func main() {
@@ -95,25 +96,29 @@ func run(ctx context.Context, dir string, args []string) error {
 			return err
 		}
 		return chaos(ctx, l, *kills, *cuts, *seed)
-	case "stopped":
-		away := flags.Duration("for", time.Minute, "how long the daemon is away each time")
-		host := flags.String("host", "h2", "whose daemon")
-		alone := flags.Bool("alone", false, "all tasks of the service are on that host")
-		if err := parse(); err != nil {
-			return err
-		}
-		return stopOne(ctx, l, *host, *away, *alone)
+	case "stopped", "damage":
+		return onHost(ctx, l, flags, parse)
 	}
 	return fmt.Errorf("unknown command %q", args[0])
 }
 
-// stopOne calls stopped for the host with the name.
-func stopOne(ctx context.Context, l *lab.Lab, host string, away time.Duration, alone bool) error {
-	victim, err := l.Host(host)
+// onHost runs a command that does harm to one host.
+func onHost(ctx context.Context, l *lab.Lab, flags *flag.FlagSet, parse func() error) error {
+	host := flags.String("host", "h2", "which host")
+	harm := damage
+	if flags.Name() == "stopped" {
+		away := flags.Duration("for", time.Minute, "how long the daemon is away each time")
+		alone := flags.Bool("alone", false, "all tasks of the service are on that host")
+		harm = func(ctx context.Context, l *lab.Lab, h lab.Host) error { return stopped(ctx, l, h, *away, *alone) }
+	}
+	if err := parse(); err != nil {
+		return err
+	}
+	victim, err := l.Host(*host)
 	if err != nil {
 		return err
 	}
-	return stopped(ctx, l, victim, away, alone)
+	return harm(ctx, l, victim)
 }
 
 func distribution(values []time.Duration) string {

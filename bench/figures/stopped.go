@@ -13,8 +13,8 @@ import (
 const (
 	stoppedReplicas = 6
 	stoppedRate     = 400
-	// settled is the time of normal operation before the daemon ends and after it is back.
-	settled = 5 * time.Second
+	// undisturbed is the time of normal operation before the daemon ends and after it is back.
+	undisturbed = 5 * time.Second
 )
 
 // stopped ends one host's daemon for a while, first with a stop and then with a kill. Meanwhile clients use the
@@ -39,16 +39,10 @@ func stopped(ctx context.Context, l *lab.Lab, victim lab.Host, away time.Duratio
 				&load.Route{Name: inside(h.Name) + ", lookups of " + name, Ask: load.Lookup(name, s.dialer(h.Name))})
 		}
 	}
-	for _, r := range routes {
-		if err := awaitAnswer(ctx, r.Name, r.Ask); err != nil {
-			return err
-		}
-	}
-	s.ask(ctx, stoppedRate, routes)
-	defer s.prober.Stop()
-	if err := wait.Sleep(ctx, settled); err != nil {
+	if err := s.askOnceAnswered(ctx, routes); err != nil {
 		return err
 	}
+	defer s.prober.Stop()
 	for _, way := range []struct {
 		name string
 		end  func(context.Context, lab.Host) error
@@ -68,7 +62,7 @@ func stopped(ctx context.Context, l *lab.Lab, victim lab.Host, away time.Duratio
 		if _, err := s.running(ctx, sceneWeb, stoppedReplicas); err != nil {
 			return err
 		}
-		if err := wait.Sleep(ctx, settled); err != nil {
+		if err := wait.Sleep(ctx, undisturbed); err != nil {
 			return err
 		}
 		if err := s.prober.WaitEnded(ctx, time.Now()); err != nil {
@@ -82,4 +76,15 @@ func stopped(ctx context.Context, l *lab.Lab, victim lab.Host, away time.Duratio
 	}
 	s.prober.Stop()
 	return account(s.prober)
+}
+
+// askOnceAnswered waits until every route answers, starts a load over them, and lets it run undisturbed for a while.
+func (s *testbed) askOnceAnswered(ctx context.Context, routes []*load.Route) error {
+	for _, r := range routes {
+		if err := awaitAnswer(ctx, r.Name, r.Ask); err != nil {
+			return err
+		}
+	}
+	s.ask(ctx, stoppedRate, routes)
+	return wait.Sleep(ctx, undisturbed)
 }
