@@ -39,7 +39,7 @@ type options struct {
 	services, nice  int
 	slice           time.Duration
 	only            string
-	hold            bool
+	hold, profile   bool
 	patience        time.Duration
 	balancer        string
 }
@@ -74,6 +74,7 @@ func flags() options {
 	flag.DurationVar(&o.slice, "slice", 200*time.Millisecond, "how long one measurement takes")
 	flag.StringVar(&o.only, "only", "", "one scenario")
 	flag.BoolVar(&o.hold, "hold", false, "build everything, measure nothing, and wait for an interrupt: to look around")
+	flag.BoolVar(&o.profile, "profile", false, "print where the time of a request goes, by perf, instead of measuring")
 	flag.DurationVar(&o.patience, "patience", time.Minute, "how long the hosts of Shoal may take to come up")
 	flag.StringVar(&o.balancer, "balancer", "nft", "what Shoal without eBPF balances with: ipvs or nft")
 	flag.Parse()
@@ -132,6 +133,9 @@ func run(ctx context.Context, o options) error {
 		show(scenarios)
 		<-ctx.Done()
 		return down()
+	}
+	if o.profile {
+		return errors.Join(profileAll(ctx, o, scenarios), down())
 	}
 	rounds, err := measureAll(ctx, o, scenarios)
 	if err := errors.Join(err, down()); err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -64,5 +65,21 @@ func TestGoalsCompareWhatIsAdded(t *testing.T) {
 	}
 	if rounds[0].values[cpu(nameSwarm)] != 30 {
 		t.Error("the rounds have changed")
+	}
+}
+
+// TestShares: a sample belongs to the innermost part of its stack, and the sockets are the measure of all.
+func TestShares(t *testing.T) {
+	stack := func(times int, functions string) string {
+		return strings.Repeat("\tffff "+strings.ReplaceAll(functions, " ", "\n\tffff ")+"\n\n", times)
+	}
+	got, err := shares([]byte(stack(150, "tcp_ack tcp_v4_rcv process_backlog") + stack(50, "main.ask") +
+		stack(20, "htab_lookup bpf_prog_12ab_from_wire process_backlog tcp_sendmsg") +
+		stack(10, "nft_do_chain nf_hook_slow __ip_queue_xmit") + stack(40, "veth_xmit __dev_queue_xmit tcp_sendmsg")))
+	if want := []float64{10, 5, 100, 20, 135}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("%v, %v, want %v", got, err, want)
+	}
+	if _, err := shares([]byte(stack(3, "main.ask"))); err == nil {
+		t.Error("three samples make a profile")
 	}
 }

@@ -156,9 +156,9 @@ func (h *shoal) fill(patience time.Duration) error {
 		}
 	}
 	if h.name == ebpfCluster.name {
-		return errors.Join(h.settle(), h.awaitDirect(patience))
+		return errors.Join(h.tune(), h.awaitDirect(patience))
 	}
-	return h.settle()
+	return h.tune()
 }
 
 // awaitDirect waits until the first host allows direct return, if its data path has that.
@@ -173,16 +173,16 @@ func (h *shoal) awaitDirect(patience time.Duration) error {
 	})
 }
 
-// settle does for the hosts and overlays what is done for every namespace.
-func (h *shoal) settle() error {
+// tune does for the hosts and overlays what is done for every namespace.
+func (h *shoal) tune() error {
 	for _, host := range h.lab.Hosts() {
-		h.site.settle(filepath.Join(netnsDir, host.Namespace))
+		h.site.tune(filepath.Join(netnsDir, host.Namespace))
 		overlays, err := filepath.Glob(filepath.Join(h.dir, host.Name, "exec", "netns", "net-*"))
 		if err != nil {
 			return fmt.Errorf("list the overlays of %s: %w", host.Name, err)
 		}
 		for _, at := range overlays {
-			h.site.settle(at)
+			h.site.tune(at)
 		}
 	}
 	return h.site.err
@@ -236,7 +236,7 @@ func (h *shoal) occupy(one service, patience time.Duration) error {
 		return err
 	}
 	name := h.name + "/" + one.name
-	h.site.settle(at)
+	h.site.tune(at)
 	if one.role == roleAgent {
 		h.site.client(name, at)
 	} else {

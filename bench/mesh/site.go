@@ -77,14 +77,14 @@ func (s *site) sysctl(name string, pairs ...string) {
 func (s *site) namespace(name string) {
 	s.run("ip", "netns", "add", prefix+name)
 	s.ip(name, "link set lo up\n")
-	s.settle(path(name))
+	s.tune(path(name))
 }
 
-// settle sets what every namespace of the comparison has: ports that wait after
+// tune sets what every namespace of the comparison has: ports that wait after
 // their connections have ended are used again, so that no client runs out of them,
 // and what a measurement leaves in the connection table, which all namespaces
 // share, is gone before it weighs on the next.
-func (s *site) settle(namespace string) {
+func (s *site) tune(namespace string) {
 	s.run("nsenter", "--net="+namespace, "--", "sysctl", "-qew", "net.ipv4.tcp_tw_reuse=1",
 		"net.ipv4.ip_local_port_range=10240 65000", "net.netfilter.nf_conntrack_tcp_timeout_time_wait=1",
 		"net.netfilter.nf_conntrack_tcp_timeout_close=1", "net.netfilter.nf_conntrack_tcp_timeout_last_ack=1",
