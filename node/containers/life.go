@@ -280,17 +280,6 @@ func (s *Store) ContainerSpec(t *api.Task) (swarm.TaskSpec, bool) {
 	return swarm.TaskSpec{ContainerSpec: &r.Spec, Resources: r.Limits, LogDriver: r.LogDriver}, true
 }
 
-// Customize implements agent.Serviceless.
-func (s *Store) Customize(containerID string, c *runtime.Container) {
-	r, known := s.Get(containerID)
-	if known && r.Request.Host != nil {
-		c.CgroupnsMode = r.Request.Host.CgroupnsMode
-	}
-	if r.ImageID != "" {
-		c.Image, c.ImageID = r.ImageName, r.ImageID
-	}
-}
-
 // RunsAs implements agent.Serviceless.
 func (s *Store) RunsAs(containerID, taskID string) bool {
 	r, known := s.Get(containerID)

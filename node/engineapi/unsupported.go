@@ -20,7 +20,7 @@ type unsupported struct {
 
 // checkSupported returns an error for the first unsupported option of a request. docs/commands.md lists all of them.
 func checkSupported(c *container.Config, h *container.HostConfig) error {
-	for _, no := range slices.Concat(unsupportedForService(c, h), unsupportedPrivileges(h),
+	for _, no := range slices.Concat(unsupportedForService(c, h), unsupportedPrivileges(c, h),
 		unsupportedLimits(&h.Resources)) {
 		if no.asked {
 			return api.Errorf(api.Invalid, "%s", no.why)
@@ -36,27 +36,12 @@ func hides(asked, hidden []string) bool {
 		func(path string) bool { return !slices.Contains(hidden, path) })
 }
 
-// unsupportedForService lists what only services can have, and what networks and volumes do instead.
-func unsupportedForService(c *container.Config, h *container.HostConfig) []unsupported {
-	return []unsupported{
-		{len(h.PortBindings) > 0 || h.PublishAllPorts,
-			"ports of a container outside services cannot be published: publish those of a service (docker service " +
-				"create -p)"},
-		{!h.RestartPolicy.IsNone() || h.RestartPolicy.MaximumRetryCount != 0,
-			"a container outside services is never restarted: restart policy \"" + string(h.RestartPolicy.Name) +
-				"\" needs a service (docker service create)"},
-		{examined(c.Healthcheck), "a container outside services is not examined: health checks need a service"},
-		{len(h.Links) > 0, "--link is not supported: containers on one network reach each other by name"},
-		{len(h.VolumesFrom) > 0, "--volumes-from is not supported: mount volumes by name"},
-		{c.NetworkDisabled, textNoNetwork},
-		{c.Domainname != "", "--domainname is not supported: give the whole name as --hostname"},
-	}
-}
-
 // unsupportedPrivileges lists what would give a container more of its node, or another environment than runc's usual
 // one.
-func unsupportedPrivileges(h *container.HostConfig) []unsupported {
+func unsupportedPrivileges(c *container.Config, h *container.HostConfig) []unsupported {
 	return []unsupported{
+		{len(h.VolumesFrom) > 0, "--volumes-from is not supported: mount volumes by name"},
+		{c.Domainname != "", "--domainname is not supported: give the whole name as --hostname"},
 		{h.Privileged, "--privileged is not supported: name the capabilities with --cap-add"},
 		{len(h.Devices)+len(h.DeviceRequests)+len(h.DeviceCgroupRules) > 0,
 			"--device, --device-cgroup-rule and --gpus are not supported: a service gets devices by its label " +
@@ -99,12 +84,6 @@ func unsupportedLimits(r *container.Resources) []unsupported {
 			"--cpu-count, --cpu-percent, --io-maxbandwidth and --io-maxiops are for Windows nodes: --cpus limits " +
 				"processors"},
 	}
-}
-
-// examined reports whether a client wants a health check, or the image's one with other times.
-func examined(h *container.HealthConfig) bool {
-	return h != nil && !slices.Equal(h.Test, []string{"NONE"}) &&
-		(len(h.Test) > 0 || h.Retries != 0 || h.Interval|h.Timeout|h.StartPeriod|h.StartInterval != 0)
 }
 
 // privilegesOf reads --security-opt, whose options are NAME=VALUE, or NAME:VALUE as people once wrote them.
