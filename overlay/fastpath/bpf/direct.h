@@ -27,6 +27,8 @@ static __always_inline int answer_directly(struct __sk_buff *skb, __u32 entry)
 	c.outer = c.inner;
 	c.outer.dest = mapped(entry);
 	c.outer.dest_port = *published;
+	if (!passes(p.proto, &c.outer, false)) // a rule of this host could match the packet that it would send
+		return NEXT;
 	struct hop *hop = hop_to_client(skb, &c, false);
 	if (!hop || !leads_to_clients(hop->link) || !fits(skb, ETH_HLEN, hop->mtu, false))
 		return NEXT;
