@@ -37,6 +37,23 @@ func Drops(chains []Chain, at Hook, p Packet) (Stop, bool) {
 	return Stop{}, false
 }
 
+// natPriority is where the hook Prerouting translates destinations.
+const natPriority = -100
+
+// AroundNAT returns the chains twice. In the first, the hook Prerouting calls only those that see the destination that
+// the client has written, and in the second only the others.
+func AroundNAT(chains []Chain) (before, after []Chain) {
+	before, after = slices.Clone(chains), slices.Clone(chains)
+	for i, c := range chains {
+		if c.Hook == Prerouting && c.Priority < natPriority {
+			after[i].Hook = ""
+		} else if c.Hook == Prerouting {
+			before[i].Hook = ""
+		}
+	}
+	return before, after
+}
+
 // MayDrop returns the first rule on a packet's way that drops it, or has it decided elsewhere, depending on something
 // that this model does not have.
 func MayDrop(chains []Chain, at Hook, p Packet) (Stop, bool) {

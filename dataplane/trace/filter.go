@@ -11,8 +11,8 @@ import (
 // filtered reports whether a rule of other programs on the host, or of the user, drops the packet at the hook. The
 // packet's way then ends there. A rule that cannot be judged becomes a hop.
 // out is the link by which a forwarded packet leaves.
-func (t *tracer) filtered(w *walk, at ruleset.Hook, out string) bool {
-	if w.sent || len(w.at.Rules) == 0 {
+func (t *tracer) filtered(w *walk, chains []ruleset.Chain, at ruleset.Hook, out string) bool {
+	if w.sent || len(chains) == 0 {
 		return false
 	}
 	p := packet(w.src, w.dst, w.proto)
@@ -31,10 +31,10 @@ func (t *tracer) filtered(w *walk, at ruleset.Hook, out string) bool {
 	if out != "" {
 		p[ruleset.OutLink] = ruleset.Link(out)
 	}
-	if t.dropped(*w, at, p) {
+	if t.dropped(*w, chains, at, p) {
 		return true
 	}
-	if stop, unsure := ruleset.MayDrop(w.at.Rules, at, p); unsure {
+	if stop, unsure := ruleset.MayDrop(chains, at, p); unsure {
 		*w = w.addHop(stop.Chain.Table.String()+" "+stop.Chain.Name, stop.Rule.String(),
 			"may drop it: the rule looks at more than a trace knows")
 	}
@@ -57,12 +57,12 @@ func (t *tracer) tunnelFiltered(w walk, to Peer, port uint16) bool {
 	p[ruleset.State], p[ruleset.Status] = ruleset.Bits(ruleset.StateUntracked), ruleset.Bits(0)
 	p[ruleset.InLink] = ruleset.Link(in)
 	w.at = far
-	return t.dropped(w, ruleset.Input, p)
+	return t.dropped(w, far.Rules, ruleset.Input, p)
 }
 
 // dropped ends the way if the rules of the present namespace drop p.
-func (t *tracer) dropped(w walk, at ruleset.Hook, p ruleset.Packet) bool {
-	stop, dropped := ruleset.Drops(w.at.Rules, at, p)
+func (t *tracer) dropped(w walk, chains []ruleset.Chain, at ruleset.Hook, p ruleset.Packet) bool {
+	stop, dropped := ruleset.Drops(chains, at, p)
 	if !dropped {
 		return false
 	}

@@ -139,7 +139,9 @@ func (t *tracer) arrive(w walk) {
 		t.end(w.addHop(natTable+" guard", rule, "dropped"), Dropped, reason)
 		return
 	}
-	t.translate(w)
+	if arriving, _ := ruleset.AroundNAT(w.at.Rules); !t.filtered(&w, arriving, ruleset.Prerouting, "") {
+		t.translate(w)
+	}
 }
 
 // translate applies forwarded ports, then passes the packet to the balancer.
@@ -253,8 +255,11 @@ func (n *Namespace) service(dst netip.AddrPort, p lb.Protocol) (lb.Service, bool
 
 // forward delivers the packet if the address is the namespace's own, or else follows the route.
 func (t *tracer) forward(w walk) {
+	if _, translated := ruleset.AroundNAT(w.at.Rules); t.filtered(&w, translated, ruleset.Prerouting, "") {
+		return
+	}
 	if w.at.owns(w.dst.Addr()) {
-		if !t.filtered(&w, ruleset.Input, "") {
+		if !t.filtered(&w, w.at.Rules, ruleset.Input, "") {
 			t.deliver(w)
 		}
 		return
@@ -265,7 +270,7 @@ func (t *tracer) forward(w walk) {
 			fmt.Sprintf("%s has no route to %s", w.at.where(), w.dst.Addr()))
 		return
 	}
-	if t.filtered(&w, ruleset.Forward, link.Name) {
+	if t.filtered(&w, w.at.Rules, ruleset.Forward, link.Name) {
 		return
 	}
 	w = t.applyMasquerade(w, link, route)

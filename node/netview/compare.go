@@ -56,7 +56,9 @@ func (l *Live) difference(p trace.Path, blind []string) string {
 	last := ""
 	for _, h := range p.Hops {
 		node, _, _ := strings.Cut(h.Where, "/")
-		if h.Where == last || slices.Contains(blind, node) || len(l.Sightings) == 0 {
+		// The programs of the data path ebpf do the work of the routing mesh without its namespace.
+		passed := p.Verdict == trace.Delivered && h.Where == node+"/"+meshName
+		if h.Where == last || passed || slices.Contains(blind, node) || len(l.Sightings) == 0 {
 			continue
 		}
 		last = h.Where
@@ -94,3 +96,6 @@ func verdictDiffers(p trace.Path, outcome string) string {
 	}
 	return fmt.Sprintf("expected was %q, but the sender learnt %q", p.Verdict, outcome)
 }
+
+// meshName is the name of the namespace that balances published ports, in paths and sightings.
+const meshName = "routing mesh"

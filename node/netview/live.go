@@ -242,7 +242,7 @@ func (s *Sources) watch(ctx context.Context, p lb.Protocol, mark uint32, seen fu
 	for _, n := range desired.Overlay.Networks {
 		vxlan, names[n.Namespace] = n.Port, node+"/network "+s.network(n.ID)
 		if n.Balancer != nil {
-			names[n.Namespace] = node + "/routing mesh"
+			names[n.Namespace] = node + "/" + meshName
 		}
 	}
 	for _, l := range s.Syncer.Locals() {

@@ -113,7 +113,7 @@ func (b *worldBuilder) joinMesh(host *trace.Namespace, path string) {
 func (b *worldBuilder) meshNamespace(node, path string, n vxlan.Network, own []netip.Prefix) trace.Namespace {
 	driver := lb.DriverIn(b.s.Balancer, n.Namespace)
 	ns := trace.Namespace{
-		Node: node, Path: path, Name: "routing mesh", Balance: b.balance[n.Namespace],
+		Node: node, Path: path, Name: meshName, Balance: b.balance[n.Namespace],
 		Balancer: driver.Name(), Tables: driver.Tables(), Listens: []trace.Listen{},
 		Interfaces: []trace.Interface{
 			{Name: "br0", Addrs: own, Network: n.ID},

@@ -48,6 +48,7 @@ func (r HostRules) over(p ruleset.Packet, field ruleset.Field, link string) {
 func (r HostRules) Denied(host hostfirewall.Firewall) (out []string) {
 	var rules []string
 	ports := map[string][]string{}
+	before, after := ruleset.AroundNAT(r.Chains)
 	for _, m := range host.PortMappings {
 		link := linkBehind(host, m.To.Addr())
 		if link == "" || m.LeavesPort() {
@@ -59,7 +60,15 @@ func (r HostRules) Denied(host hostfirewall.Firewall) (out []string) {
 		p[ruleset.Status] = ruleset.Bits(ruleset.StatusDNAT)
 		p[ruleset.Protocol], p[ruleset.Dest] = []byte{m.Protocol.Number()}, m.To.Addr().AsSlice()
 		p[ruleset.DestPort], p[ruleset.EntryPort] = ruleset.Port(m.To.Port()), ruleset.Port(m.Port)
-		if stop, dropped := ruleset.Drops(r.Chains, ruleset.Forward, p); dropped {
+		stop, dropped := ruleset.Drops(before, ruleset.Prerouting, with(p, ruleset.Packet{ruleset.OutLink: nil,
+			ruleset.Status: ruleset.Bits(0), ruleset.Dest: m.ListenAddr.AsSlice(), ruleset.DestPort: ruleset.Port(m.Port)}))
+		if !dropped {
+			stop, dropped = ruleset.Drops(after, ruleset.Prerouting, with(p, ruleset.Packet{ruleset.OutLink: nil}))
+		}
+		if !dropped {
+			stop, dropped = ruleset.Drops(r.Chains, ruleset.Forward, p)
+		}
+		if dropped {
 			rule, port := stop.String(), fmt.Sprintf("%d/%s", m.Port, m.Protocol)
 			if !slices.Contains(rules, rule) {
 				rules = append(rules, rule)

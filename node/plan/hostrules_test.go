@@ -293,3 +293,24 @@ func BenchmarkUntouched(b *testing.B) {
 		}
 	}
 }
+
+// TestDeniedOnArrival: rules ahead of the translation see the published port, and those behind it the task's.
+func TestDeniedOnArrival(t *testing.T) {
+	host := hostfirewall.Firewall{
+		PortMappings: []hostfirewall.PortMapping{
+			{Protocol: lb.TCP, Port: 443, To: netip.MustParseAddrPort("172.18.0.2:8443")}},
+		Masquerade: []hostfirewall.Egress{{Source: GatewayPrefix.Masked(), Bridge: GatewayBridge}},
+	}
+	for _, row := range []struct {
+		priority int
+		port     uint16
+		denied   bool
+	}{{-300, 443, true}, {-300, 8443, false}, {0, 443, false}, {0, 8443, true}} {
+		rules := HostRules{Uplink: "eth0", Chains: []ruleset.Chain{{Table: ruleset.Table{Name: "inet x"},
+			Hook: ruleset.Prerouting, Priority: row.priority, Rules: []ruleset.Rule{
+				{If: []ruleset.Condition{on(ruleset.DestPort, ruleset.Port(row.port))}, Action: ruleset.Drop}}}}}
+		if got := rules.Denied(host); len(got) > 0 != row.denied {
+			t.Errorf("%+v: %q", row, got)
+		}
+	}
+}
