@@ -87,16 +87,21 @@ func profileOne(ctx context.Context, o options, s scenario, c contender) ([]floa
 	for _, pid := range c.busy {
 		pids = append(pids, fmt.Sprint(pid))
 	}
-	record := exec.CommandContext(ctx, "perf", "record", "-qgBN", "-e", "cpu-clock", "-o", file,
-		"-c", fmt.Sprint(samplePeriod.Nanoseconds()), "-p", strings.Join(pids, ","))
-	if err := record.Start(); err != nil {
+	// perf takes samples for as long as cat runs.
+	record := exec.CommandContext(ctx, "perf", "record", "-qgBN", "-m", "16M", "-e", "cpu-clock", "-o", file,
+		"-c", fmt.Sprint(samplePeriod.Nanoseconds()), "-p", strings.Join(pids, ","), "--", "sh", "-c", "echo; exec cat")
+	record.Stderr = os.Stderr
+	in, inErr := record.StdinPipe()
+	out, outErr := record.StdoutPipe()
+	if err := errors.Join(inErr, outErr, record.Start()); err != nil {
 		return nil, fmt.Errorf("%w: install linux-perf", err)
 	}
-	_, err := c.client.do(ctx, load.Job{Kind: load.Ask, Target: c.target, UDP: s.udp, Conns: o.conns,
-		Length: profileSlice})
-	err = errors.Join(err, record.Process.Signal(os.Interrupt))
-	_ = record.Wait() // it ends by the signal. What it has written tells whether it worked
-	if err != nil {
+	_, err := out.Read(make([]byte, 1))
+	if err == nil {
+		_, err = c.client.do(ctx,
+			load.Job{Kind: load.Ask, Target: c.target, UDP: s.udp, Conns: o.conns, Length: profileSlice})
+	}
+	if err := errors.Join(err, in.Close(), record.Wait()); err != nil {
 		return nil, err
 	}
 	stacks, err := exec.CommandContext(ctx, "perf", "script", "-i", file, "-F", "ip,sym").Output()

@@ -107,7 +107,10 @@ func BenchmarkNewConnections(b *testing.B) {
 			ports[i] = uint16(10_000 + i)
 		}
 		began := time.Now()
-		n.publish([]string{"near", "far"}, nil, ports...)
+		for some := 0; some < len(ports); { // as many at a time as a service may have
+			some = min(some+1000, len(ports))
+			n.publish([]string{"near", "far"}, nil, ports[:some]...)
+		}
 		published := time.Since(began)
 		for _, by := range []struct{ who, rule string }{{"programs", "true"}, {"kernel", marks}} {
 			name := fmt.Sprintf("clients=%d/ports=%d/decided=%s", size.clients, size.ports, by.who)
