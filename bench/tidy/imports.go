@@ -28,7 +28,7 @@ var layers = map[string]int{
 	"dataplane/sockdiag": 2, "dataplane/hostrules": 2, "dataplane/socklb": 2, "dataplane/returnpath": 2,
 	"dns/server": 2, "dataplane/netfilter/netfiltertest": 2, "node/runtime": 2,
 	"node/settings": 2,
-	"node/volume":   2, "node/csi": 2,
+	"node/volume":   2, "node/csi": 2, "node/bridges": 2,
 	"control/leader": 3, "control/dispatch": 3, "control/join": 3, "control/bootstrap": 3, "control/backup": 3,
 	"control/dockerapi": 3,
 	"node/engineapi":    3, "node/plan": 3, "node/resolver": 3,

@@ -134,6 +134,8 @@ type Task struct {
 	StartedAt time.Time `json:"StartedAt,omitzero"`
 	// RegistryAuth is the service's RegistryAuth as it was when the task was made.
 	RegistryAuth string `json:"RegistryAuth,omitempty"`
+	// OnNode is nil for the task of a service, and on managers.
+	OnNode *OnNode `json:"-"`
 }
 
 // Network is a cluster network. The VNI and the addresses are stored where Docker stores them (DriverState options,

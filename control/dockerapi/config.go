@@ -40,11 +40,15 @@ type Lifecycle interface {
 	Info() swarm.Info
 }
 
-// LocalNetworks has the networks of this node that are not in the store: bridge, host and none, and on a worker those
-// of the cluster that it takes part in (ShowAssigned).
+// LocalNetworks has the networks of this node that are not in the store: bridge, host, none and its
+// own bridges, and on a worker those of the cluster that it takes part in (ShowAssigned).
 type LocalNetworks interface {
 	// List returns the networks in the form that inspect shows.
 	List() []network.Inspect
+	// Create makes a bridge network that has its id and its specification.
+	Create(ctx context.Context, n *api.Network) error
+	// Remove removes one. The error is of kind api.Forbidden if containers are on it.
+	Remove(ctx context.Context, id string) error
 }
 
 // Config has what the API needs from other packages. All fields but LocalNetworks, ResolveError and Logs are required.

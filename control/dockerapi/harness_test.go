@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -167,6 +168,18 @@ func (c *cluster) List() []network.Inspect {
 	var n network.Inspect
 	n.Name, n.ID, n.Scope, n.Driver = "bridge", "b0b0", "local", "bridge"
 	return append([]network.Inspect{n}, c.known...)
+}
+
+// Create makes a network of the node.
+func (c *cluster) Create(_ context.Context, n *api.Network) error {
+	c.known = append(c.known, ShowBridge(n, nil))
+	return nil
+}
+
+// Remove removes a network of the node.
+func (c *cluster) Remove(_ context.Context, id string) error {
+	c.known = slices.DeleteFunc(c.known, func(n network.Inspect) bool { return n.ID == id })
+	return nil
 }
 
 // Propose commits the operations as a log entry would.

@@ -158,7 +158,7 @@ func networkFits(f wire.Filters, n network.Inspect) bool {
 // use.
 func (a *API) dangling(n network.Inspect) bool {
 	if n.Scope != scopeSwarm {
-		return !slices.Contains(nodeNetworkNames, n.Name)
+		return !slices.Contains(nodeNetworkNames, n.Name) && len(n.Containers) == 0
 	}
 	if notManager(a.cfg.Lifecycle.Info()) != nil {
 		return false

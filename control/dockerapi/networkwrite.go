@@ -23,13 +23,28 @@ func (a *API) createNetwork(w http.ResponseWriter, r *http.Request, _ map[string
 	if err := wire.ReadJSON(r, &req); err != nil {
 		return err
 	}
+	if a.isForBridge(req) {
+		req.Driver = api.DriverBridge
+	}
 	spec, err := networkSpec(req)
 	if err != nil {
 		return err
 	}
+	if req.Driver == api.DriverBridge && a.cfg.LocalNetworks != nil {
+		n := &api.Network{NoIPv4: withoutIPv4(req), Reserved: reservedAddresses(req)}
+		n.Spec = *spec
+		id, err := a.createBridge(r.Context(), n)
+		if err != nil {
+			return err
+		}
+		return wire.WriteJSON(w, http.StatusCreated, network.CreateResponse{ID: id})
+	}
 	// Docker answers this with status 403 here, and with 503 on all other routes.
 	if err := notManager(a.cfg.Lifecycle.Info()); err != nil {
 		return api.Errorf(api.Forbidden, "%w", err)
+	}
+	if slices.ContainsFunc(a.networks(), func(n network.Inspect) bool { return n.Name == req.Name }) {
+		return api.Errorf(api.Conflict, "network with name %s already exists", req.Name)
 	}
 	id := api.NewID()
 	err = a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
@@ -110,11 +125,10 @@ func checkRequest(req network.CreateRequest) error {
 			api.PredefinedLabel)
 	}
 	switch {
-	case req.Driver != "" && req.Driver != driverOverlay:
-		return api.Errorf(api.Unimplemented,
-			"networks of driver %q are not supported by this version: only overlay networks can be created, with "+
-				"--attachable also for containers outside services", req.Driver)
-	case req.Scope != "" && req.Scope != scopeSwarm:
+	case req.Driver != "" && req.Driver != driverOverlay && req.Driver != api.DriverBridge:
+		return api.Errorf(api.Unimplemented, "networks of driver %q are not supported by this version: there are "+
+			"bridge for the containers of one node, and overlay", req.Driver)
+	case req.Scope != "" && req.Scope != scopeSwarm && req.Driver != api.DriverBridge:
 		return api.Errorf(api.Invalid, "overlay networks have the scope swarm, not %q: leave --scope out",
 			req.Scope)
 	case req.ConfigOnly || req.ConfigFrom != nil && req.ConfigFrom.Network != "":
@@ -131,7 +145,11 @@ func checkRequest(req network.CreateRequest) error {
 	if err := api.CheckForeignLabels("network", req.Labels); err != nil {
 		return err
 	}
-	if err := checkNetworkOptions(req); err != nil {
+	checkOptions := checkNetworkOptions
+	if req.Driver == api.DriverBridge {
+		checkOptions = checkBridge
+	}
+	if err := checkOptions(req); err != nil {
 		return err
 	}
 	_, err := api.NetworkMTU(req.Options, wantsIPv6(req))
@@ -169,16 +187,17 @@ func (a *API) removeNetwork(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
-	if found.Scope != scopeSwarm {
-		if slices.Contains(nodeNetworkNames, found.Name) {
-			return api.Errorf(api.Forbidden, "%s is a pre-defined network and cannot be removed", found.Name)
+	switch {
+	case found.Scope != scopeSwarm && slices.Contains(nodeNetworkNames, found.Name):
+		err = api.Errorf(api.Forbidden, "%s is a pre-defined network and cannot be removed", found.Name)
+	case found.Scope != scopeSwarm:
+		err = a.cfg.LocalNetworks.Remove(r.Context(), found.ID)
+	default:
+		if err = notManager(a.cfg.Lifecycle.Info()); err == nil {
+			err = a.deleteNetwork(r.Context(), found.ID)
 		}
-		return api.Errorf(api.Forbidden, "network %s belongs to this node and cannot be removed", found.Name)
 	}
-	if err := notManager(a.cfg.Lifecycle.Info()); err != nil {
-		return err
-	}
-	if err := a.deleteNetwork(r.Context(), found.ID); err != nil {
+	if err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -254,7 +273,7 @@ func asksFor(spec *swarm.ServiceSpec, n *api.Network) bool {
 	})
 }
 
-// pruneNetworks removes the cluster's networks that nothing uses. It keeps a network that gets a user meanwhile.
+// pruneNetworks removes the networks that nothing uses. It keeps a network that gets a user meanwhile.
 func (a *API) pruneNetworks(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	f, err := wire.ParseFilters(r, "label", "label!", "until")
 	if err != nil {
@@ -264,14 +283,20 @@ func (a *API) pruneNetworks(w http.ResponseWriter, r *http.Request, _ map[string
 	if err != nil {
 		return err
 	}
-	report := network.PruneReport{NetworksDeleted: []string{}}
-	if notManager(a.cfg.Lifecycle.Info()) != nil { // docker system prune works on workers, which have no networks
+	passes := func(n network.Network) bool {
+		return n.Created.Before(until) && f.Labels("label", n.Labels) && !(f.Has("label!") && f.Labels("label!", n.Labels))
+	}
+	bridges, err := a.pruneBridges(r.Context(), passes)
+	if err != nil {
+		return err
+	}
+	report := network.PruneReport{NetworksDeleted: append([]string{}, bridges...)}
+	if notManager(a.cfg.Lifecycle.Info()) != nil {
 		return wire.WriteJSON(w, http.StatusOK, report)
 	}
 	v := a.store().View()
 	for _, n := range v.Networks() {
-		if !prunable(v, n) || !n.CreatedAt.Before(until) || !f.Labels("label", n.Spec.Labels) ||
-			f.Has("label!") && f.Labels("label!", n.Spec.Labels) {
+		if !prunable(v, n) || !passes(showNetwork(n).Network) {
 			continue
 		}
 		err := a.cfg.Proposer.Propose(r.Context(), []api.Op{api.Delete(n)})

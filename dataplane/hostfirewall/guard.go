@@ -24,6 +24,16 @@ func protectedRules(t Firewall) (rules []netfilter.Rule) {
 			[]expr.Any{&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictDrop}})})
 	}
 	for _, e := range t.Masquerade {
+		if e.Routed { // the answers have the task's address
+			continue
+		}
+		if f := netfilter.FamilyOf(e.Source.Addr()); e.Open && len(t.ForwardedLinks) > 0 {
+			rules = append(rules, netfilter.Rule{Comment: "own address in " + e.Source.String(), Exprs: netfilter.Join(
+				f.Is(), f.Within(f.LoadDest(netfilter.Reg1), e.Source), netfilter.DestinationIsLocal(),
+				[]expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: netfilter.Reg1},
+					&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: forwardedLinkSet},
+					&expr.Verdict{Kind: expr.VerdictAccept}})})
+		}
 		add("inner to the bridge ", e.Source, e.Bridge)
 	}
 	for _, i := range t.ProtectedPrefixes {
@@ -34,26 +44,35 @@ func protectedRules(t Firewall) (rules []netfilter.Rule) {
 
 // isolateBridges separates the tasks on a masqueraded bridge: packets from the bridge are not forwarded back to it,
 // except to a forwarded port. On hosts where bridged frames do not pass the packet filter, the isolation of the
-// bridge's ports separates them.
+// bridge's ports separates them. It also keeps packets on an internal bridge.
 func isolateBridges(l *netfilter.Layout, t Firewall) {
-	var bridges []string
-	for _, e := range t.Masquerade {
-		if !slices.Contains(bridges, e.Bridge) {
-			bridges = append(bridges, e.Bridge)
-		}
-	}
-	if len(bridges) == 0 {
-		return
-	}
 	chain := netfilter.Chain{Name: "apart", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookForward,
 		Priority: hookPriority}
-	for _, b := range bridges {
-		chain.Rules = append(chain.Rules, netfilter.Rule{Comment: "nobody meets over " + b, Exprs: netfilter.Join(
-			netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpEq, b),
-			netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, b),
-			netfilter.ConnStatusUnset(statusDestNAT), []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}})})
+	drop := func(comment, bridge string, back expr.CmpOp, more []expr.Any) {
+		if !slices.ContainsFunc(chain.Rules, func(r netfilter.Rule) bool { return r.Comment == comment+bridge }) {
+			chain.Rules = append(chain.Rules, netfilter.Rule{Comment: comment + bridge, Exprs: netfilter.Join(
+				netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpEq, bridge),
+				netfilter.Interface(expr.MetaKeyOIFNAME, back, bridge), more,
+				[]expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}})})
+		}
 	}
-	l.Chains = append(l.Chains, chain)
+	for _, e := range t.Masquerade {
+		if !e.Open {
+			drop("nobody meets over ", e.Bridge, expr.CmpOpEq, netfilter.ConnStatusUnset(statusDestNAT))
+		}
+		if e.Routed {
+			chain.Rules = append(chain.Rules, netfilter.Rule{Comment: "only answers enter " + e.Source.String(),
+				Exprs: netfilter.Join(netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, e.Bridge),
+					netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpNeq, e.Bridge), isOriginal(),
+					netfilter.ConnStatusUnset(statusDestNAT), []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}})})
+		}
+		if e.Internal {
+			drop("nothing leaves ", e.Bridge, expr.CmpOpNeq, nil)
+		}
+	}
+	if len(chain.Rules) > 0 {
+		l.Chains = append(l.Chains, chain)
+	}
 }
 
 // refused is the chain that refuses what the namespace itself must not send.
@@ -63,7 +82,6 @@ const refused = "refused"
 // that are not rejected. The sockets of a namespace that was untracked have the mark of replies, although connection
 // tracking does not know them.
 func replyOnly(l *netfilter.Layout, link string, r *ReturnPath) {
-	original := []byte{0} // IP_CT_DIR_ORIGINAL
 	chain := netfilter.RefuseSent(refused, unix.NFT_REJECT_ICMPX_HOST_UNREACH)
 	if r == nil {
 		chain.Rules = []netfilter.Rule{{Comment: "everything", Exprs: []expr.Any{
@@ -75,8 +93,11 @@ func replyOnly(l *netfilter.Layout, link string, r *ReturnPath) {
 		Rules: []netfilter.Rule{{Comment: "answers alone leave by " + link,
 			Exprs: netfilter.Join(
 				netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, link),
-				[]expr.Any{
-					&expr.Ct{Key: expr.CtKeyDIRECTION, Register: netfilter.Reg1},
-					&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: original}},
-				notReply(), []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: refused}})}}})
+				isOriginal(), notReply(), []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: refused}})}}})
+}
+
+// isOriginal matches packets of the side that has opened their connection.
+func isOriginal() []expr.Any {
+	return []expr.Any{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: netfilter.Reg1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: []byte{0}}} // IP_CT_DIR_ORIGINAL
 }

@@ -122,6 +122,11 @@ func (f PortMapping) String() string {
 type Egress struct {
 	Source netip.Prefix
 	Bridge string
+	// Open lets the tasks on the bridge reach each other, and those behind other ForwardedLinks reach the namespace's
+	// own address there.
+	Open bool `json:",omitempty"`
+	// Routed leaves the source as it is. Internal drops what would leave the bridge.
+	Routed, Internal bool `json:",omitempty"`
 }
 
 // ProtectedPrefix is a prefix of addresses behind a link of the namespace.

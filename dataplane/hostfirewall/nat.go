@@ -189,9 +189,11 @@ func postrouting(t Firewall) netfilter.Chain {
 	for _, e := range t.Masquerade {
 		f := netfilter.FamilyOf(e.Source.Addr())
 		from := netfilter.Join(f.Is(), f.Within(f.LoadSource(netfilter.Reg1), e.Source))
+		if !e.Routed {
+			rules = append(rules, netfilter.Rule{Comment: "egress " + e.Source.String() + " " + e.Bridge,
+				Exprs: netfilter.Join(from, netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpNeq, e.Bridge), masq)})
+		}
 		rules = append(rules,
-			netfilter.Rule{Comment: "egress " + e.Source.String() + " " + e.Bridge, Exprs: netfilter.Join(
-				from, netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpNeq, e.Bridge), masq)},
 			netfilter.Rule{Comment: "hairpin " + e.Source.String() + " " + e.Bridge, Exprs: netfilter.Join(
 				from, netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, e.Bridge),
 				netfilter.ConnStatus(statusDestNAT), masq)})

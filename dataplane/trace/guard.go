@@ -15,6 +15,9 @@ func (w walk) dropRule() (rule, reason string) {
 	t := w.at.Firewall
 	inner := slices.Clone(t.ProtectedPrefixes)
 	for _, e := range t.Masquerade {
+		if e.Open && w.at.owns(w.dst.Addr()) && slices.Contains(t.ForwardedLinks, w.in) {
+			continue
+		}
 		inner = append(inner, hostfirewall.ProtectedPrefix{Prefix: e.Source, Link: e.Bridge})
 	}
 	for _, i := range inner {

@@ -47,6 +47,8 @@ type Network interface {
 	UnreadConnections(taskID string) (int, error)
 	// Trigger makes the network follow a change of assignments or statuses soon.
 	Trigger()
+	// Sync waits until the host's own namespace has followed all changes so far.
+	Sync(ctx context.Context) error
 }
 
 // HostFiles provides the content of files in a task's /etc.
@@ -74,7 +76,7 @@ type Endpoints interface {
 	AwaitWithdrawn(ctx context.Context) (missing []string)
 }
 
-// Config of an Agent. All fields are required except Serviceless, Scale, Defaults, Socket and
+// Config of an Agent. All fields are required except Endpoints, Serviceless, Scale, Defaults, Socket and
 // EmitNetwork.
 type Config struct {
 	Self     plan.Self
@@ -86,7 +88,8 @@ type Config struct {
 	// ClusterVolumes has the volumes of storage drivers.
 	ClusterVolumes ClusterVolumes
 	Network        Network
-	Endpoints      Endpoints
+	// Endpoints is nil on a node outside a swarm. The agent then runs local tasks only, and gets no assignments.
+	Endpoints Endpoints
 	// Serviceless has the containers that belong to no service. It may be nil on a node without any.
 	Serviceless Serviceless
 	HostFiles   HostFiles
@@ -160,8 +163,15 @@ func (a *Agent) Run(ctx context.Context, started chan<- struct{}) error {
 	a.syncWorkers()
 	a.earlierWorkers = slices.Collect(maps.Values(a.workers))
 	a.mu.Unlock()
+	if a.cfg.Endpoints == nil {
+		a.removeUnassigned()
+	}
 	close(started) // the workers of an earlier run's tasks exist, see AwaitRestored
 	defer a.wg.Wait()
+	if a.cfg.Endpoints == nil {
+		<-ctx.Done()
+		return nil
+	}
 	a.wg.Go(func() { a.confirmEndedTasks(ctx) })
 	for {
 		select {
@@ -201,16 +211,22 @@ func (a *Agent) Apply(m api.Assignment) error {
 // syncWorkers starts a worker for every new task, and hands every worker the newest version of its task, or nil if
 // the task is no longer assigned. It is called with mu held.
 func (a *Agent) syncWorkers() {
-	for id, t := range a.assigned.Tasks {
-		t = a.withContainerSpec(t)
-		if a.workers[id] == nil {
-			a.startWorker(newWorker(a, id, t))
+	var local map[string]*api.Task
+	if a.cfg.Serviceless != nil {
+		local = a.cfg.Serviceless.LocalTasks()
+	}
+	for _, tasks := range []map[string]*api.Task{a.assigned.Tasks, local} {
+		for id, t := range tasks {
+			t = a.withContainerSpec(t)
+			if a.workers[id] == nil {
+				a.startWorker(newWorker(a, id, t))
+			}
+			a.workers[id].set(t)
 		}
-		a.workers[id].set(t)
 	}
 	for id, w := range a.workers {
-		if a.assigned.Tasks[id] == nil {
-			a.applied.taskEnding(id)
+		if a.assigned.Tasks[id] == nil && local[id] == nil {
+			w.holdRevision()
 			w.set(nil)
 		}
 	}
@@ -342,7 +358,7 @@ func (a *Agent) Unreported() []api.TaskReport {
 	defer a.mu.Unlock()
 	out := make([]api.TaskReport, 0, len(a.dirty))
 	for id := range a.dirty {
-		if w := a.workers[id]; w != nil {
+		if w := a.workers[id]; w != nil && !w.isLocal {
 			out = append(out, api.TaskReport{TaskID: id, Status: w.status()})
 		}
 	}
@@ -372,7 +388,7 @@ func (a *Agent) AllReports() []api.TaskReport {
 	a.mu.Unlock()
 	var out []api.TaskReport
 	for _, w := range workers {
-		if s := w.status(); s.State != "" {
+		if s := w.status(); s.State != "" && !w.isLocal {
 			out = append(out, api.TaskReport{TaskID: w.id, Status: s})
 		}
 	}

@@ -185,8 +185,11 @@ func (a *Agent) removeUnassigned() {
 	defer a.mu.Unlock()
 	for _, e := range entries {
 		if a.workers[e.Name()] == nil {
-			a.applied.taskEndedBefore(e.Name())
-			a.startWorker(newWorker(a, e.Name(), nil))
+			w := newWorker(a, e.Name(), nil)
+			if !w.isLocal {
+				a.applied.taskEndedBefore(w.id)
+			}
+			a.startWorker(w)
 		}
 	}
 }

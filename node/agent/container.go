@@ -165,7 +165,7 @@ func (w *worker) endpoint(t *api.Task) endpoint.Value {
 		for _, p := range w.a.cfg.Self.SupportedAddrs(a.Addresses) {
 			at.Addrs = append(at.Addrs, p.Addr())
 		}
-		if len(at.Addrs) > 0 {
+		if len(at.Addrs) > 0 && !api.IsBridge(&a.Network) { // no other node has such a network
 			at.MAC = plan.MAC(at.Addrs[0])
 			v.Attachments = append(v.Attachments, at)
 		}
@@ -223,7 +223,9 @@ func hostEntry(t *api.Task, line string) string {
 		return line
 	}
 	addr := plan.GatewayPrefix.Addr()
-	if t.OnHost() {
+	if a := plan.WayOut(t.NetworksAttachments); a != nil {
+		addr = plan.GatewayOf(&a.Network, a.Addresses[0].Addr())
+	} else if t.OnHost() {
 		addr = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}
 	return addr.String() + " " + names

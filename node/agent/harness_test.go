@@ -127,6 +127,8 @@ func (n *network) Disconnect(_ context.Context, id string) error {
 	return nil
 }
 
+func (n *network) Sync(context.Context) error { return nil }
+
 func (n *network) Accepts(_ context.Context, t *api.Task, ports []uint16) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

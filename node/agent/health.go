@@ -121,10 +121,9 @@ func (h *health) addResult(c *healthCheck, r container.HealthcheckResult) {
 	}
 }
 
-// runHealthChecks runs the health check until ctx ends or the task is unhealthy, and sends every change of the health
-// to changed.
+// runHealthChecks runs the health check until ctx ends or the task of a service is unhealthy, and sends every change of
+// the health to changed.
 func (w *worker) runHealthChecks(ctx context.Context, c *healthCheck, h health, changed chan<- container.HealthStatus) {
-	w.setHealth(h)
 	for {
 		if wait.Sleep(ctx, h.pause(c, time.Now())) != nil {
 			return
@@ -147,7 +146,7 @@ func (w *worker) runHealthChecks(ctx context.Context, c *healthCheck, h health, 
 		case <-ctx.Done():
 			return
 		}
-		if h.Status == container.Unhealthy {
+		if h.Status == container.Unhealthy && !w.isServiceless() {
 			return
 		}
 	}

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,7 +28,7 @@ func (w *worker) publish(t *api.Task, s endpoint.State) {
 	if v.State = s; w.stopping && s == endpoint.Ready {
 		v.State = endpoint.Draining
 	}
-	w.a.cfg.Endpoints.Publish(w.id, v)
+	w.endpoints.Publish(w.id, v)
 }
 
 // withdraw removes the task's endpoint for good.
@@ -35,7 +36,7 @@ func (w *worker) withdraw() {
 	w.publishing.Lock()
 	defer w.publishing.Unlock()
 	w.withdrawn = true
-	w.a.cfg.Endpoints.Withdraw(w.id)
+	w.endpoints.Withdraw(w.id)
 }
 
 // Stop stops the container of a service's task for a user, with a signal or "" for its own stop signal. As when its
@@ -104,10 +105,10 @@ func (w *worker) recordRunning(t *api.Task) {
 // awaitApplied waits until every live node has applied the task's newest endpoint, and returns the nodes that did not
 // confirm in time. The timeout starts once this node announces its endpoints.
 func (w *worker) awaitApplied(ctx context.Context) (missing []string) {
-	w.a.cfg.Endpoints.AwaitAnnounced(ctx)
+	w.endpoints.AwaitAnnounced(ctx)
 	ctx, cancel := context.WithTimeout(ctx, w.a.cfg.scaleTimeout(appliedTimeout))
 	defer cancel()
-	return w.a.cfg.Endpoints.AwaitApplied(ctx, w.id)
+	return w.endpoints.AwaitApplied(ctx, w.id)
 }
 
 // awaitUnread checks a stopping task for unread connections every unreadPause, for at most unreadTimeout.
@@ -134,7 +135,7 @@ func (w *worker) drain(ctx context.Context, t *api.Task) {
 	if w.a.usesDNSRR(t) {
 		wait.Sleep(ctx, w.a.cfg.NameTTL)
 	}
-	if !t.OnHost() { // the node's network also holds sockets of other programs, and Shoal sends no clients there
+	if !t.OnHost() && !w.isLocal { // the node's network also has sockets of other programs; Shoal sends no clients there
 		w.awaitUnread(ctx)
 	}
 }
@@ -166,10 +167,19 @@ func (w *worker) awaitUnread(ctx context.Context) {
 // does neither.
 func (w *worker) emitNetworks(action events.Action) {
 	_, t := w.current()
-	if w.a.cfg.EmitNetwork == nil || t == nil || w.status().ContainerStatus == nil {
+	if t == nil || w.status().ContainerStatus == nil {
 		return
 	}
-	for _, at := range t.NetworksAttachments {
+	w.emitAttachments(action, t.NetworksAttachments, nil)
+}
+
+// emitAttachments is emitNetworks for those of some networks that are not among others.
+func (w *worker) emitAttachments(action events.Action, some, others []swarm.NetworkAttachment) {
+	for _, at := range some {
+		same := func(o swarm.NetworkAttachment) bool { return o.Network.ID == at.Network.ID }
+		if w.a.cfg.EmitNetwork == nil || slices.ContainsFunc(others, same) {
+			continue
+		}
 		w.a.cfg.EmitNetwork(action, at.Network.ID, map[string]string{
 			"name": at.Network.Spec.Name, "type": at.Network.DriverState.Name, "container": w.containerID(),
 		})
@@ -181,4 +191,19 @@ func (w *worker) emitHealth(s container.HealthStatus) {
 	if c, err := w.a.cfg.Runtime.Get(w.a.ctx, w.containerID()); err == nil {
 		w.a.cfg.Runtime.Emit(events.Action(string(events.ActionHealthStatus)+": "+string(s)), c, nil)
 	}
+}
+
+// ownNode is the Endpoints of a local task. Only its own node has to know of it, which plans from the task itself.
+type ownNode struct{ Network }
+
+func (ownNode) Publish(string, endpoint.Value)          {}
+func (ownNode) Withdraw(string)                         {}
+func (ownNode) AwaitAnnounced(context.Context)          {}
+func (ownNode) AwaitWithdrawn(context.Context) []string { return nil }
+
+func (n ownNode) AwaitApplied(ctx context.Context, _ string) (missing []string) {
+	if err := n.Sync(ctx); err != nil {
+		return []string{err.Error()}
+	}
+	return nil
 }

@@ -1,11 +1,11 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"path/filepath"
+	"reflect"
 
-	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
@@ -13,21 +13,22 @@ import (
 	"shoal/overlay/endpoint"
 )
 
-// Serviceless manages the containers of this node that belong to no service. The managers know only which networks
-// such a container is on. Workers call the methods concurrently.
+// Serviceless manages the containers of this node that belong to no service. The managers know only which overlay
+// networks such a container is on, and nothing of one that is on none. Workers call the methods concurrently.
 type Serviceless interface {
-	// ContainerSpec returns the specification of the task's container, with its resources and its log driver. ok is
-	// false if the container must not run as that task.
-	ContainerSpec(t *api.Task) (spec swarm.TaskSpec, ok bool)
+	// LocalTasks returns the tasks of the containers that the managers know nothing of, by id, as far as the managers
+	// would make them.
+	LocalTasks() map[string]*api.Task
+	// Complete returns a copy of the task with all that the node knows of its container, nil if the container must not
+	// run as that task.
+	Complete(t *api.Task) *api.Task
 	// Customize adds to the container's specification what no service can ask for.
 	Customize(containerID string, c *runtime.Container)
 	// RunsAs reports whether the container now runs as that task. It may run as a newer task, or be removed.
 	RunsAs(containerID, taskID string) bool
-	// Name returns the container's name, which may have changed since the managers made the task.
-	Name(containerID string) string
 	// Exists reports whether the container must stay when its task is gone.
 	Exists(containerID string) bool
-	// StatusChanged is called with every new status of such a task.
+	// StatusChanged is called with every new status of such a task, and when it has followed a change.
 	StatusChanged(taskID string, status swarm.TaskStatus)
 }
 
@@ -42,19 +43,16 @@ func (a *Agent) withContainerSpec(t *api.Task) *api.Task {
 	if !t.Serviceless() {
 		return t
 	}
-	whole := *t
-	whole.Spec.ContainerSpec = &swarm.ContainerSpec{}
+	var whole *api.Task
 	if a.cfg.Serviceless != nil {
-		if spec, ok := a.cfg.Serviceless.ContainerSpec(t); ok {
-			own := *spec.ContainerSpec
-			own.Healthcheck = &container.HealthConfig{Test: []string{"NONE"}}
-			whole.Spec.ContainerSpec = &own
-			whole.Spec.Resources, whole.Spec.LogDriver = spec.Resources, spec.LogDriver
-			whole.Name = cmp.Or(a.cfg.Serviceless.Name(containerOf(t)), t.Name)
-		}
+		whole = a.cfg.Serviceless.Complete(t)
+	}
+	if whole == nil {
+		whole = new(*t)
+		whole.Spec.ContainerSpec = &swarm.ContainerSpec{}
 	}
 	whole.ServiceLabels = map[string]string{api.LabelReady: "started"}
-	return &whole
+	return whole
 }
 
 // Refresh makes the workers follow a change of the containers outside services.
@@ -64,16 +62,23 @@ func (a *Agent) Refresh() {
 	a.syncWorkers()
 }
 
-// renamed returns the newest version of the worker's task. If its container has got another name, renamed publishes
-// that.
-func (w *worker) renamed(t *api.Task) *api.Task {
+// follow returns the newest version of a running task. If its container has got another name or other networks, follow
+// makes that true.
+func (w *worker) follow(ctx context.Context, t *api.Task) *api.Task {
 	now, _ := w.current()
-	if now == nil || now.Name == t.Name {
+	if now == nil || now.OnNode == nil || now.Spec.ContainerSpec.Image == "" || now.Name == t.Name &&
+		reflect.DeepEqual(now.NetworksAttachments, t.NetworksAttachments) && reflect.DeepEqual(now.OnNode, t.OnNode) {
 		return t
 	}
+	if _, err := w.a.cfg.Network.Connect(ctx, now); err != nil && ctx.Err() == nil {
+		w.a.cfg.Logger.Error("a container does not have its new networks yet", "task", w.id, "error", err)
+	}
+	w.emitAttachments(events.ActionConnect, now.NetworksAttachments, t.NetworksAttachments)
+	w.emitAttachments(events.ActionDisconnect, t.NetworksAttachments, now.NetworksAttachments)
 	if w.status().State == swarm.TaskStateRunning {
 		w.publish(now, endpoint.Ready)
 	}
+	w.a.cfg.Serviceless.StatusChanged(w.id, w.status())
 	return now
 }
 

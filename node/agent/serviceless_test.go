@@ -1,6 +1,7 @@
 package agent_test
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
@@ -44,12 +45,19 @@ func (s *serviceless) drop(id string) {
 	delete(s.owner, id)
 }
 
-func (s *serviceless) ContainerSpec(t *api.Task) (swarm.TaskSpec, bool) {
+func (*serviceless) LocalTasks() map[string]*api.Task { return nil }
+
+func (s *serviceless) Complete(t *api.Task) *api.Task {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id := t.Spec.NetworkAttachmentSpec.ContainerID
 	spec, known := s.specs[id]
-	return swarm.TaskSpec{ContainerSpec: &spec}, known && s.owner[id] == t.ID
+	if !known || s.owner[id] != t.ID {
+		return nil
+	}
+	whole := *t
+	whole.Name, whole.Spec.ContainerSpec, whole.OnNode = cmp.Or(s.names[id], t.Name), &spec, &api.OnNode{}
+	return &whole
 }
 
 func (s *serviceless) Customize(string, *runtime.Container) {}
@@ -59,12 +67,6 @@ func (s *serviceless) RunsAs(id, taskID string) bool {
 	defer s.mu.Unlock()
 	owner, known := s.owner[id]
 	return !known || owner == taskID
-}
-
-func (s *serviceless) Name(id string) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.names[id]
 }
 
 func (s *serviceless) Exists(id string) bool {

@@ -195,7 +195,7 @@ func (w *worker) watch(ctx context.Context, t *api.Task) {
 		case s := <-health:
 			w.emitHealth(s)
 			switch {
-			case w.unwanted():
+			case w.unwanted(), t.Serviceless(): // as in Docker, the health of such a container is only shown
 			case s == container.Healthy:
 				applied = w.publishReady(inner, &helpers, t)
 			case s == container.Unhealthy:
@@ -207,7 +207,7 @@ func (w *worker) watch(ctx context.Context, t *api.Task) {
 			if w.unwanted() {
 				return
 			}
-			t = w.renamed(t)
+			t = w.follow(ctx, t)
 		}
 	}
 }
@@ -224,7 +224,7 @@ func (w *worker) awaitReady(ctx context.Context, helpers *sync.WaitGroup,
 		if err != nil || st.State == runtime.Running { // otherwise Runtime.Wait reports the exit
 			close(ready)
 		}
-	case check == nil:
+	case check == nil, t.Serviceless():
 		helpers.Go(func() {
 			if w.awaitAccept(ctx, t); ctx.Err() == nil {
 				close(ready)
@@ -234,8 +234,9 @@ func (w *worker) awaitReady(ctx context.Context, helpers *sync.WaitGroup,
 	if check == nil {
 		return nil
 	}
-	changes := make(chan container.HealthStatus)
-	helpers.Go(func() { w.runHealthChecks(ctx, check, w.healthNow(ctx, running), changes) })
+	changes, now := make(chan container.HealthStatus), w.healthNow(ctx, running)
+	w.setHealth(now) // whoever learns that the task runs also sees that it is checked
+	helpers.Go(func() { w.runHealthChecks(ctx, check, now, changes) })
 	return changes
 }
 

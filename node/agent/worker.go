@@ -28,6 +28,9 @@ import (
 type worker struct {
 	a  *Agent
 	id string
+	// isLocal is set if no other node knows of the task. It has no endpoint record, and is not reported.
+	isLocal   bool
+	endpoints Endpoints
 
 	// publishing is held while the task's endpoint changes. stopping is true once a user stops the task.
 	publishing          sync.Mutex
@@ -81,6 +84,10 @@ func newWorker(a *Agent, id string, t *api.Task) *worker {
 	w := &worker{
 		a: a, id: id, task: t, lastTask: t, local: local{Container: containerOf(t)},
 		changed: make(chan struct{}, 1), restored: make(chan struct{}), adopted: make(chan struct{}),
+	}
+	w.isLocal, w.endpoints = t.IsLocal() || a.cfg.Endpoints == nil, a.cfg.Endpoints
+	if w.isLocal {
+		w.endpoints = ownNode{a.cfg.Network}
 	}
 	w.awaitExit = func(ctx context.Context) (runtime.Status, error) { return a.cfg.Runtime.Wait(ctx, w.containerID()) }
 	w.restoreDone = sync.OnceFunc(func() { close(w.restored) })
@@ -256,6 +263,13 @@ func (w *worker) removed(ctx context.Context) bool {
 	return true
 }
 
+// holdRevision keeps the managers from giving the addresses of a task that ends to another one.
+func (w *worker) holdRevision() {
+	if !w.isLocal {
+		w.a.applied.taskEnding(w.id)
+	}
+}
+
 // advance sets and reports a new state.
 func (w *worker) advance(s swarm.TaskState, message string) {
 	w.update(func(st *swarm.TaskStatus) { st.State, st.Message, st.Err = s, message, "" })
@@ -281,7 +295,7 @@ func (w *worker) update(change func(*swarm.TaskStatus)) {
 	}
 	st.Timestamp = time.Now()
 	if api.Terminal(st.State) {
-		w.a.applied.taskEnding(w.id) // before the new state can be reported
+		w.holdRevision() // before the new state can be reported
 	}
 	w.local.Status = st
 	w.mu.Unlock()
@@ -316,7 +330,7 @@ func (w *worker) load() error {
 	if err != nil {
 		return fmt.Errorf("the task's state of an earlier run: %w", err)
 	}
-	if api.Terminal(l.Status.State) {
+	if api.Terminal(l.Status.State) && !w.isLocal {
 		w.a.applied.taskEndedBefore(w.id)
 	}
 	w.mu.Lock()

@@ -16,7 +16,6 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/mount"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/node/runtime"
@@ -148,7 +147,8 @@ func TestConnect(t *testing.T) {
 	w := newWorld(t)
 	ctx := t.Context()
 	id := w.create(w.request("box"))
-	open := swarm.NetworkAttachmentConfig{Target: "open", Aliases: []string{"shop"}}
+	open := on("open")
+	open.Aliases = []string{"shop"}
 	if err := w.store.Connect(ctx, id, open); api.KindOf(err) != api.Invalid {
 		t.Errorf("connected twice: %v", err)
 	}
@@ -161,7 +161,7 @@ func TestConnect(t *testing.T) {
 	if err := w.store.Start(ctx, id); err == nil {
 		t.Error("started without a network")
 	}
-	shut := swarm.NetworkAttachmentConfig{Target: "shut"}
+	shut := on("shut")
 	if err := w.store.Connect(ctx, id, shut); api.KindOf(err) != api.Forbidden {
 		t.Errorf("connected to a network for services: %v", err)
 	}

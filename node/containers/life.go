@@ -39,14 +39,28 @@ func (s *Store) Start(ctx context.Context, id string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout)
 	defer cancel()
-	if err = s.start(ctx, e); err != nil {
+	s.mu.Lock()
+	e.restarting, e.pause = "", 0
+	s.mu.Unlock()
+	return s.run(ctx, e, 0)
+}
+
+// run starts a container and watches it. restarts is 0 for a user's start. The caller holds opMu.
+func (s *Store) run(ctx context.Context, e *entry, restarts int) error {
+	err := s.start(ctx, e, restarts)
+	s.mu.Lock()
+	e.starting = false
+	taskID := e.record.TaskID
+	s.mu.Unlock()
+	if err != nil && s.ctx.Err() == nil { // or else the next daemon finds out what has become of it
 		last, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 		defer cancel()
-		return errors.Join(err, s.undoStart(last, e))
+		return errors.Join(err, s.undoStart(last, e, restarts))
 	}
-	taskID := s.record(e).TaskID
-	s.wg.Go(func() { s.watchExit(e, taskID) })
-	return nil
+	if err == nil {
+		s.wg.Go(func() { s.watchExit(e, taskID) })
+	}
+	return err
 }
 
 // errAlreadyRuns is what Start returns for a running container.
@@ -55,29 +69,51 @@ var errAlreadyRuns = errors.New("the container runs already")
 // AlreadyRuns reports whether Start failed because the container already runs.
 func AlreadyRuns(err error) bool { return errors.Is(err, errAlreadyRuns) }
 
-// start asks the managers for a task on the container's networks, and waits until the agent has started it.
-func (s *Store) start(ctx context.Context, e *entry) error {
-	cluster := s.cfg.Cluster()
-	if cluster == nil {
-		return api.Errorf(api.Unavailable,
-			"this node is in no swarm: nobody gives the container a place on its networks")
+// start makes a task for the container, or asks the managers for one if it is on overlay networks, and waits until the
+// agent has started it.
+func (s *Store) start(ctx context.Context, e *entry, restarts int) error {
+	cluster, began := s.cfg.Cluster(), time.Now()
+	if cluster == nil && len(overlaysOf(s.record(e).Request.Networks)) > 0 {
+		return errNoSwarm()
 	}
-	taskID, began := api.NewID(), time.Now()
-	err := s.change(e, func(r *Record) { r.TaskID, r.Wanted, r.Attachments = taskID, true, nil })
+	node, err := s.cfg.Node()
 	if err != nil {
 		return err
 	}
-	s.mu.Lock()
-	e.status = swarm.TaskStatus{}
-	r := e.record
-	s.mu.Unlock()
-	_, err = cluster.Attach(ctx, api.AttachRequest{
-		TaskID: taskID, ContainerID: r.ID, Name: r.Name, Networks: r.Request.Networks,
-	})
+	r, err := s.want(ctx, node, e, restarts)
 	if err != nil {
+		return err
+	}
+	if r.Place.Local {
+		s.cfg.Refresh()
+	} else if _, err = cluster.Attach(ctx, api.AttachRequest{
+		TaskID: r.TaskID, ContainerID: r.ID, Name: r.Name, Networks: overlaysOf(r.Request.Networks),
+	}); err != nil {
 		return err
 	}
 	return s.awaitStart(ctx, e, began)
+}
+
+// want gives the container its place, and records that it is to run there as a new task.
+func (s *Store) want(ctx context.Context, node Node, e *entry, restarts int) (r Record, err error) {
+	s.placing.Lock()
+	defer s.placing.Unlock()
+	r, others := s.record(e), s.placed(ctx, e)
+	r.Request.Networks = s.withRemade(r)
+	if r.Place, err = s.place(ctx, r, Place{}, others); err != nil {
+		return r, err
+	}
+	if r.Place.Bindings, err = s.bindPorts(ctx, node, r, others); err != nil {
+		return r, err
+	}
+	r.TaskID = api.NewID()
+	s.mu.Lock()
+	e.status, e.starting = swarm.TaskStatus{}, true
+	s.mu.Unlock()
+	return r, s.change(e, func(now *Record) {
+		now.TaskID, now.Wanted, now.Attachments, now.Place = r.TaskID, true, nil, r.Place
+		now.Request.Networks, now.Stopped, now.Restarts = r.Request.Networks, false, restarts
+	})
 }
 
 // awaitStart waits until the container runs, or has run since the start began. Otherwise it returns the reason.
@@ -105,11 +141,12 @@ func (s *Store) awaitStart(ctx context.Context, e *entry, began time.Time) error
 }
 
 // undoStart cleans up after a failed start.
-func (s *Store) undoStart(ctx context.Context, e *entry) error {
-	errs := []error{s.change(e, func(r *Record) { r.Wanted = false })}
+func (s *Store) undoStart(ctx context.Context, e *entry, restarts int) error {
+	errs := []error{s.change(e, func(r *Record) { r.Wanted, r.Stopped, r.Restarts = false, restarts == 0, restarts })}
+	s.cfg.Refresh()
 	s.cfg.Runtime.EndWaiting(e.id)
 	r := s.record(e)
-	if cluster := s.cfg.Cluster(); cluster != nil && r.TaskID != "" {
+	if cluster := s.cfg.Cluster(); cluster != nil && r.TaskID != "" && !r.Place.Local {
 		if err := cluster.Detach(ctx, r.TaskID); err != nil {
 			// The agent refuses the task once it is assigned, which ends it too.
 			s.cfg.Logger.Warn("the managers still have a container that did not start", "container", e.id, "error", err)
@@ -123,25 +160,38 @@ func (s *Store) undoStart(ctx context.Context, e *entry) error {
 
 // resume goes on with a container that an earlier run of the daemon has started. If that run died before the container
 // ran, the start has failed: the client that wanted it is gone, and the agent must not go on with it.
-func (s *Store) resume(e *entry, taskID string) {
+func (s *Store) resume(e *entry, r Record) {
 	st, err := s.cfg.Runtime.Get(s.ctx, e.id)
-	if err == nil && st.State != runtime.Created {
-		s.wg.Go(func() { s.watchExit(e, taskID) })
+	if p := r.policy(); p.IsAlways() && !st.StartedAt.IsZero() { // a user's stop holds until the daemon starts
+		s.mu.Lock()
+		e.record.Stopped = false
+		s.mu.Unlock()
+	}
+	if err == nil && st.State != runtime.Created && r.Wanted {
+		s.wg.Go(func() { s.watchExit(e, r.TaskID) })
 		return
 	}
-	s.recordEnd(e, taskID)
-	s.wg.Go(func() { s.autoRemove(e) })
+	if r.Wanted {
+		s.recordEnd(e, r.TaskID)
+	}
+	s.wg.Go(func() {
+		s.autoRemove(e)
+		s.restart(e, r.TaskID, st)
+	})
 }
 
-// watchExit waits until a container that runs as a task exits, and then removes the container if it has
-// AutoRemove. The container may be started again before watchExit has learned of the end: then it runs as another task.
+// watchExit waits until a container that runs as a task exits, and then removes or restarts it if its client wants
+// that. The container may be started again before watchExit has learned of the end: then it runs as another task.
 func (s *Store) watchExit(e *entry, taskID string) {
-	_, _ = s.cfg.Runtime.Wait(s.ctx, e.id) // fails if the container is removed
+	last, err := s.cfg.Runtime.Wait(s.ctx, e.id) // fails if the container is removed
 	if s.ctx.Err() != nil {
 		return
 	}
 	s.recordEnd(e, taskID)
-	s.autoRemove(e)
+	s.cfg.Refresh()
+	if s.autoRemove(e); err == nil {
+		s.restart(e, taskID, last)
+	}
 }
 
 // recordEnd records that a container does not run as the task any more.
@@ -209,38 +259,39 @@ func (s *Store) remove(ctx context.Context, e *entry, volumes bool) error {
 		return err
 	}
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	delete(s.entries, e.id)
+	s.mu.Unlock()
+	s.cfg.Refresh()
 	return err
 }
 
 // detach takes the container's task back from the managers, so that a client that has seen the container go can remove
 // its networks at once. Without an answer they learn it from the agent's next report.
 func (s *Store) detach(ctx context.Context, e *entry) {
-	cluster, task := s.cfg.Cluster(), s.record(e).TaskID
-	if cluster == nil || task == "" {
+	cluster, r := s.cfg.Cluster(), s.record(e)
+	if cluster == nil || r.TaskID == "" || r.Place.Local {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, detachTimeout)
 	defer cancel()
-	if err := cluster.Detach(ctx, task); err != nil {
+	if err := cluster.Detach(ctx, r.TaskID); err != nil {
 		s.cfg.Logger.Warn("the networks of a removed container are in use for a moment longer", "container", e.id,
 			"error", err)
 	}
 }
 
-// RemoveAll removes all containers. The node calls it when it leaves the swarm, because their networks belong to the
-// swarm.
-func (s *Store) RemoveAll(ctx context.Context) error {
-	s.mu.Lock()
-	ids := make([]string, 0, len(s.entries))
-	for id := range s.entries {
-		ids = append(ids, id)
-	}
-	s.mu.Unlock()
+// RemoveAttached removes the containers on overlay networks. The node calls it when it leaves the swarm, because these
+// networks belong to the swarm. Containers whose task the managers have made for another network stop.
+func (s *Store) RemoveAttached(ctx context.Context) error {
 	var errs []error
-	for _, id := range ids {
-		if err := s.Remove(ctx, id, true, false); api.KindOf(err) != api.NotFound {
+	for _, r := range s.Records() {
+		var err error
+		if len(overlaysOf(r.Request.Networks)) > 0 {
+			err = s.Remove(ctx, r.ID, true, false)
+		} else if r.Wanted && !r.Place.Local {
+			err = s.cfg.Runtime.End(ctx, r.ID)
+		}
+		if api.KindOf(err) != api.NotFound {
 			errs = append(errs, err)
 		}
 	}
@@ -262,34 +313,10 @@ func (s *Store) RemoveUnstarted(ctx context.Context, id string) error {
 	return s.remove(ctx, e, true)
 }
 
-// ContainerSpec implements agent.Serviceless.
-func (s *Store) ContainerSpec(t *api.Task) (swarm.TaskSpec, bool) {
-	at := t.Spec.NetworkAttachmentSpec
-	if at == nil {
-		return swarm.TaskSpec{}, false
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e := s.entries[at.ContainerID]
-	if e == nil || e.record.TaskID != t.ID || !e.record.Wanted {
-		return swarm.TaskSpec{}, false
-	}
-	e.record.Attachments = t.NetworksAttachments
-	r := e.record.Request
-	r.Spec.Image = e.record.image()
-	return swarm.TaskSpec{ContainerSpec: &r.Spec, Resources: r.Limits, LogDriver: r.LogDriver}, true
-}
-
 // RunsAs implements agent.Serviceless.
 func (s *Store) RunsAs(containerID, taskID string) bool {
 	r, known := s.Get(containerID)
 	return !known || r.TaskID == taskID
-}
-
-// Name implements agent.Serviceless.
-func (s *Store) Name(containerID string) string {
-	r, _ := s.Get(containerID)
-	return r.Name
 }
 
 // Exists implements agent.Serviceless.
@@ -305,6 +332,7 @@ func (s *Store) StatusChanged(taskID string, status swarm.TaskStatus) {
 	for _, e := range s.entries {
 		if e.record.TaskID == taskID {
 			e.status = status
+			e.followed++
 			e.notify()
 		}
 	}

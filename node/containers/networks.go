@@ -2,70 +2,271 @@ package containers
 
 import (
 	"context"
+	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/alloc"
 	"shoal/control/api"
 	"shoal/node/runtime"
 )
 
-// Connect puts a container that does not run on one more network, from its next start on. It returns api.Invalid if
-// the managers refuse the network for the container.
-func (s *Store) Connect(ctx context.Context, id string, to swarm.NetworkAttachmentConfig) error {
-	return s.whileStopped(ctx, id, func(e *entry) error {
-		networks := append(slices.Clone(s.record(e).Request.Networks), to)
-		reply, err := s.checkNetworks(ctx, networks)
-		if err != nil {
-			return err
+func isOverlay(n Network) bool {
+	return !n.Bridge && api.PredefinedNetwork(n.Target) == nil && !strings.HasPrefix(n.Target, SharePrefix)
+}
+
+func overlaysOf(networks []Network) (out []swarm.NetworkAttachmentConfig) {
+	for _, n := range networks {
+		if isOverlay(n) {
+			out = append(out, n.NetworkAttachmentConfig)
 		}
-		return s.change(e, func(r *Record) { r.setNetworks(networks, reply) })
+	}
+	return out
+}
+
+func errNoSwarm() error {
+	return api.Errorf(api.Unavailable, "this node is in no swarm: nobody gives the container a place on its overlay "+
+		"networks")
+}
+
+// resolve returns a copy of the networks with their ids, and their names, if they accept the container. For one that
+// does not exist it returns api.Invalid, because after api.NotFound the Docker client would pull the image and try
+// again.
+func (s *Store) resolve(ctx context.Context, asked []Network) (out []Network, names []string, err error) {
+	out, names = slices.Clone(asked), make([]string, len(asked))
+	for i := range out {
+		if names[i], err = s.resolveLocal(ctx, &out[i]); err != nil {
+			return nil, nil, err
+		}
+		if n := out[i]; !n.Bridge && !isOverlay(n) && len(out) > 1 {
+			return nil, nil, api.Errorf(api.Invalid, "a container on the network %s is on no other", names[i])
+		}
+		if out[i].Bridge && slices.Contains(names[:i], names[i]) {
+			return nil, nil, api.Errorf(api.Forbidden, "the container is already attached to network %s", names[i])
+		}
+	}
+	found, err := s.resolveOverlays(ctx, overlaysOf(out))
+	if err != nil {
+		return nil, nil, err
+	}
+	for i, n := range out {
+		if isOverlay(n) {
+			out[i].Target, names[i], found = found[0].ID, found[0].Name, found[1:]
+		}
+		if err := checkChoices(out[i], names[i]); err != nil {
+			return nil, nil, err
+		}
+	}
+	return out, names, nil
+}
+
+// resolveLocal gives a network its id and returns its name, unless only the managers can know it.
+func (s *Store) resolveLocal(ctx context.Context, n *Network) (name string, err error) {
+	if predefined := api.PredefinedNetwork(n.Target); predefined != nil {
+		n.Target = predefined.ID
+		return predefined.Spec.Name, nil
+	}
+	if ref, shares := strings.CutPrefix(n.Target, SharePrefix); shares {
+		other, err := s.findContainer(ctx, ref)
+		n.Target = SharePrefix + other.ID
+		return n.Target, err
+	}
+	bridge, err := s.cfg.Bridges.Find(n.Target)
+	if api.KindOf(err) == api.NotFound && !n.Bridge {
+		return "", nil
+	}
+	if err != nil {
+		return "", api.Errorf(api.Invalid, "%w", err)
+	}
+	n.Target, n.Bridge = bridge.ID, true
+	n.Links = slices.Clone(n.Links)
+	for i, link := range n.Links { // as in Docker, the other one may be created later
+		ref, alias := ParseLink(link)
+		if other, err := s.findContainer(ctx, ref); err == nil {
+			n.Links[i] = other.Name + ":" + alias
+		} else if bridge.ID == api.PredefinedNetworkID(api.DriverBridge) {
+			return "", err
+		}
+	}
+	_, err = alloc.LocalAddresses(bridge, n.Addrs, func(netip.Addr) bool { return false })
+	return bridge.Spec.Name, err
+}
+
+// findContainer returns a container that a request names. The error is api.Invalid, for the reason that resolve has.
+func (s *Store) findContainer(ctx context.Context, ref string) (runtime.Status, error) {
+	all, err := s.cfg.Runtime.List(ctx)
+	if err != nil {
+		return runtime.Status{}, err
+	}
+	var named, begin []runtime.Status
+	for _, c := range all {
+		if c.Name == strings.TrimPrefix(ref, "/") {
+			named = append(named, c)
+		} else if ref != "" && strings.HasPrefix(c.ID, ref) {
+			begin = append(begin, c)
+		}
+	}
+	c, err := api.Pick("container", ref, nil, named, begin)
+	if err != nil {
+		err = api.Errorf(api.Invalid, "%w", err)
+	}
+	return c, err
+}
+
+func (s *Store) resolveOverlays(ctx context.Context, networks []swarm.NetworkAttachmentConfig) (
+	[]api.AttachedNetwork, error) {
+	if len(networks) == 0 {
+		return nil, nil
+	}
+	cluster := s.cfg.Cluster()
+	if cluster == nil {
+		return nil, api.Errorf(api.Invalid, "network %s not found", networks[0].Target)
+	}
+	reply, err := cluster.Attach(ctx, api.AttachRequest{Networks: networks})
+	if api.KindOf(err) == api.NotFound {
+		err = api.Errorf(api.Invalid, "%w", err)
+	}
+	if err == nil && len(reply.Networks) != len(networks) {
+		err = fmt.Errorf("asked about %d networks, told of %d", len(networks), len(reply.Networks))
+	}
+	return reply.Networks, err
+}
+
+// checkChoices refuses what a client can choose on bridge networks only.
+func checkChoices(n Network, name string) error {
+	switch {
+	case n.Bridge:
+	case len(n.Addrs) > 0:
+		return api.Errorf(api.Invalid, "addresses on network %s cannot be chosen: --ip and --ip6 are for bridge "+
+			"networks, use --network-alias", name)
+	case n.MAC != "":
+		return api.Errorf(api.Invalid,
+			"hardware addresses on network %s follow from the addresses: leave --mac-address out", name)
+	case len(n.Links) > 0:
+		return api.Errorf(api.Invalid, "links on network %s are not supported: leave --link out, containers on one "+
+			"network reach each other by name", name)
+	}
+	return nil
+}
+
+// withRemade returns the record's networks. In place of a bridge that has been removed it has the one that has its name
+// now, as after docker compose has made its networks again.
+func (s *Store) withRemade(r Record) []Network {
+	out := slices.Clone(r.Request.Networks)
+	for i, n := range out {
+		if !n.Bridge {
+			continue
+		}
+		out[i].Target = r.NetworkNames[i] // for the error, if there is none
+		if now, err := s.cfg.Bridges.Find(r.NetworkNames[i]); err == nil {
+			out[i].Target = now.ID
+		}
+	}
+	return out
+}
+
+// Connect puts a container on one more network. It returns api.Invalid if the network refuses the container.
+func (s *Store) Connect(ctx context.Context, id string, to Network) error {
+	return s.changeNetworks(ctx, id, func(r Record) ([]Network, []string, error) {
+		return s.resolve(ctx, append(s.withRemade(r), to))
 	})
 }
 
-// Disconnect takes a container that does not run off a network: a name, an id, or the beginning of an id. A container
-// without any network cannot be started.
+// Disconnect takes a container off a network: a name, an id, or the beginning of an id.
 func (s *Store) Disconnect(ctx context.Context, id, network string) error {
-	return s.whileStopped(ctx, id, func(e *entry) error {
-		r := s.record(e)
+	return s.changeNetworks(ctx, id, func(r Record) ([]Network, []string, error) {
 		i := slices.Index(r.NetworkNames, network)
 		if i < 0 && network != "" {
-			i = slices.IndexFunc(r.Request.Networks,
-				func(at swarm.NetworkAttachmentConfig) bool { return strings.HasPrefix(at.Target, network) })
+			i = slices.IndexFunc(r.Request.Networks, func(n Network) bool { return strings.HasPrefix(n.Target, network) })
 		}
 		if i < 0 {
-			return api.Errorf(api.Invalid, "container %s is not connected to network %s", r.Name, network)
+			return nil, nil, api.Errorf(api.Invalid, "container %s is not connected to network %s", r.Name, network)
 		}
-		return s.change(e, func(r *Record) {
-			r.Request.Networks = slices.Delete(slices.Clone(r.Request.Networks), i, i+1)
-			r.NetworkNames = slices.Delete(slices.Clone(r.NetworkNames), i, i+1)
-		})
+		return slices.Delete(slices.Clone(r.Request.Networks), i, i+1), slices.Delete(slices.Clone(r.NetworkNames), i, i+1),
+			nil
 	})
 }
 
-// whileStopped calls change unless the container runs. No start and no removal happens meanwhile. A running container
-// keeps its networks, because they belong to the task that stands for it.
-func (s *Store) whileStopped(ctx context.Context, id string, change func(*entry) error) error {
+// changeNetworks gives a container the networks that next returns. One that runs has them when it returns.
+func (s *Store) changeNetworks(ctx context.Context, id string, next func(Record) ([]Network, []string, error)) error {
 	e, err := s.find(id)
 	if err != nil {
 		return err
 	}
 	e.opMu.Lock()
 	defer e.opMu.Unlock()
-	if st, err := s.cfg.Runtime.Get(ctx, id); err == nil && st.State == runtime.Running {
-		name := s.record(e).Name
-		return api.Errorf(api.Unimplemented, "the networks of a running container cannot be changed by this version: "+
-			"docker stop %s, change them, and docker start %s", name, name)
+	networks, names, err := next(s.record(e))
+	if err != nil {
+		return err
 	}
-	return change(e)
+	if st, err := s.cfg.Runtime.Get(ctx, id); err != nil || st.State != runtime.Running {
+		return s.change(e, func(r *Record) { r.Request.Networks, r.NetworkNames = networks, names })
+	}
+	if _, err := s.cfg.Node(); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	followed := e.followed
+	s.mu.Unlock()
+	if err := s.rewire(ctx, e, networks, names); err != nil {
+		return err
+	}
+	s.cfg.Refresh()
+	return s.awaitFollowed(ctx, e, followed)
 }
 
-// setNetworks stores the networks as the managers know them.
-func (r *Record) setNetworks(networks []swarm.NetworkAttachmentConfig, reply api.AttachReply) {
-	r.Request.Networks, r.NetworkNames = networks, nil
-	for i, n := range reply.Networks {
-		r.Request.Networks[i].Target = n.ID
-		r.NetworkNames = append(r.NetworkNames, n.Name)
+// rewire records other bridge networks for a container that runs. Its overlay networks belong to the managers' task.
+func (s *Store) rewire(ctx context.Context, e *entry, networks []Network, names []string) error {
+	s.placing.Lock()
+	defer s.placing.Unlock()
+	r := s.record(e)
+	others := func(list []Network) int {
+		return len(slices.DeleteFunc(slices.Clone(list), func(n Network) bool { return n.Bridge }))
 	}
+	if others(networks) != others(r.Request.Networks) {
+		return api.Errorf(api.Unimplemented, "of a running container only bridge networks can be changed: docker stop "+
+			"%s, change the others, and docker start %s", r.Name, r.Name)
+	}
+	r.Request.Networks = networks
+	p, err := s.place(ctx, r, r.Place, s.placed(ctx, e))
+	if err != nil {
+		return err
+	}
+	p.Bindings = r.Place.Bindings
+	return s.change(e, func(r *Record) { r.Request.Networks, r.NetworkNames, r.Place = networks, names, p })
+}
+
+// awaitFollowed waits until the agent has told of the container's task more than so many times.
+func (s *Store) awaitFollowed(ctx context.Context, e *entry, times int) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	for {
+		s.mu.Lock()
+		news, done := e.changed, e.followed > times
+		s.mu.Unlock()
+		if done {
+			return nil
+		}
+		select {
+		case <-news:
+		case <-ctx.Done():
+			return api.Errorf(api.Unavailable, "the container does not have its new networks yet: %w", ctx.Err())
+		}
+	}
+}
+
+// UnlessOn calls f while no container starts or connects, unless one runs on a bridge network.
+func (s *Store) UnlessOn(ctx context.Context, n *api.Network, f func() error) error {
+	s.placing.Lock()
+	defer s.placing.Unlock()
+	for _, r := range s.placed(ctx, nil) {
+		if slices.ContainsFunc(r.Place.Attachments, func(a swarm.NetworkAttachment) bool { return a.Network.ID == n.ID }) {
+			return api.Errorf(api.Forbidden, "error while removing network: network %s has active endpoints: stop or "+
+				"disconnect container %s", n.Spec.Name, r.Name)
+		}
+	}
+	return f()
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"time"
@@ -22,7 +23,7 @@ type Request struct {
 	Limits *swarm.ResourceRequirements
 	// LogDriver says what is kept of the container's output, nil for the node's default.
 	LogDriver *swarm.Driver `json:",omitempty"`
-	Networks  []swarm.NetworkAttachmentConfig
+	Networks  []Network
 	// AutoRemove removes the container when it has exited. StdinOnce closes its standard input when the input of the
 	// first client ends.
 	AutoRemove, StdinOnce bool
@@ -30,6 +31,20 @@ type Request struct {
 	Config *container.Config
 	Host   *container.HostConfig
 }
+
+// Network is a container's place on a network. Its Target is SharePrefix and another container if it has that one's.
+type Network struct {
+	swarm.NetworkAttachmentConfig
+	// Bridge is set if the network is one of the node's own. Only there can a client choose the rest.
+	Bridge bool         `json:",omitempty"`
+	Addrs  []netip.Addr `json:",omitempty"`
+	MAC    string       `json:",omitempty"`
+	// Links are other containers, each as NAME or NAME:ALIAS.
+	Links []string `json:",omitempty"`
+}
+
+// SharePrefix begins the network mode of a container that shares the network of another one.
+const SharePrefix = "container:"
 
 // Record is what the node stores of a container.
 type Record struct {
@@ -51,6 +66,12 @@ type Record struct {
 	Wanted bool   `json:",omitempty"`
 	// Attachments are the container's current addresses, or its last ones.
 	Attachments []swarm.NetworkAttachment `json:",omitempty"`
+	// Place is what the node has given that task.
+	Place Place `json:",omitzero"`
+	// Stopped is true if a user has stopped the container since its last start. Restarts counts the starts that its
+	// restart policy has made since a user's last one.
+	Stopped  bool `json:",omitempty"`
+	Restarts int  `json:",omitempty"`
 }
 
 // image returns the reference by which the runtime finds the container's image.

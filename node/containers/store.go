@@ -1,13 +1,13 @@
-// Package containers manages the containers of a node that belong to no service: those that users start by hand on
-// attachable networks. It stores what each container runs, across restarts of the node, asks the managers to attach
-// the container to its networks, and removes it in the end. It runs nothing itself: the managers make a task for each
-// start of a container, and node/agent runs that task.
+// Package containers manages the containers of a node that belong to no service: those that users start by hand. It
+// stores what each container runs, across restarts of the node, gives it addresses on the node's own networks and ports
+// of the host, asks the managers for those on overlay networks, restarts it, and removes it in the end. It runs nothing
+// itself: each start of a container is a task, made here or by the managers, and node/agent runs that task.
 package containers
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"os"
@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -34,6 +35,19 @@ type Cluster interface {
 	Detach(ctx context.Context, taskID string) error
 }
 
+// Bridges has the networks that the node has by itself. *bridges.Store implements it.
+type Bridges interface {
+	// Find returns a network by its id or name, or an error of kind api.NotFound.
+	Find(ref string) (*api.Network, error)
+}
+
+// Node is the node's network while it runs.
+type Node interface {
+	// BindingCheck returns a function that tells why a container cannot have a port of the host, other than that
+	// another container has it. The error is of kind api.Conflict if another port would do.
+	BindingCheck() (func(api.Binding) error, error)
+}
+
 // Config of a Store. All fields are required.
 type Config struct {
 	// Dir has a directory for each container, with its record, its log and its files for /etc.
@@ -42,7 +56,10 @@ type Config struct {
 	Volumes Volumes
 	// Cluster returns nil on a node that is in no swarm.
 	Cluster func() Cluster
-	// Refresh makes the agent look at the containers again: one that runs has another name.
+	Bridges Bridges
+	// Node starts the node's network and its agent unless they run, or returns why they cannot.
+	Node func() (Node, error)
+	// Refresh makes the agent look at the containers again, if it runs.
 	Refresh func()
 	Logger  *slog.Logger
 }
@@ -56,6 +73,10 @@ type Store struct {
 
 	// write is durable.WriteJSON. Every reader needs mu, so nobody calls write with mu held.
 	write func(path string, record any) error
+
+	// placing is held from the look at the places of all containers until a new one is in a record.
+	placing sync.Mutex
+	begun   chan struct{} // closed by Begin
 
 	mu      sync.Mutex
 	entries map[string]*entry
@@ -73,6 +94,14 @@ type entry struct {
 	// status is the newest status of the record's task. changed is closed and replaced with every change.
 	status  swarm.TaskStatus
 	changed chan struct{}
+	// followed counts how often the agent has told of that task.
+	followed int
+	// starting is true from when the task has its place until it runs.
+	starting bool
+	// restarting is the task after which the restart policy is to start the container, "" for none. pause is how long
+	// the policy has waited last.
+	restarting string
+	pause      time.Duration
 	// removed is true once no operation on the container is allowed any more.
 	removed bool
 }
@@ -82,15 +111,16 @@ func newEntry(r *Record) *entry { return &entry{id: r.ID, record: *r, changed: m
 // Open returns a Store with the containers of an earlier run. It watches those that still run, and also records the
 // exits that happened meanwhile. The agent must not run yet.
 func Open(cfg Config) (*Store, error) {
-	s := &Store{cfg: cfg, write: durable.WriteJSON, entries: map[string]*entry{}, claimed: map[string]bool{}}
+	s := &Store{cfg: cfg, write: durable.WriteJSON, entries: map[string]*entry{}, claimed: map[string]bool{},
+		begun: make(chan struct{})}
 	s.ctx, s.end = context.WithCancel(context.Background())
 	if err := s.load(); err != nil {
 		return nil, err
 	}
 	s.restore(s.ctx)
 	for _, e := range slices.Collect(maps.Values(s.entries)) {
-		if r := s.record(e); r.TaskID != "" && (r.Wanted || r.Request.AutoRemove) {
-			s.resume(e, r.TaskID)
+		if r := s.record(e); r.TaskID != "" {
+			s.resume(e, r)
 		}
 	}
 	return s, nil
@@ -114,14 +144,16 @@ func (s *Store) Create(ctx context.Context, w Request) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	reply, err := s.checkNetworks(ctx, w.Networks)
-	if err != nil {
+	var names []string
+	if w.Networks, names, err = s.resolve(ctx, w.Networks); err != nil {
 		return "", err
 	}
-	r := &Record{ID: runtime.NewID(), Name: w.Name, CreatedAt: time.Now(), Request: w,
+	if err := s.checkRequest(ctx, &w); err != nil {
+		return "", err
+	}
+	r := &Record{ID: runtime.NewID(), Name: w.Name, CreatedAt: time.Now(), Request: w, NetworkNames: names,
 		ImageID: image.ID, ImageName: image.NameFor(w.Spec.Image),
 		Command: runtime.Container{Entrypoint: w.Spec.Command, Args: w.Spec.Args}.WithImage(image).Command()}
-	r.setNetworks(w.Networks, reply)
 	release, err := s.claimName(ctx, r.Name)
 	if err != nil {
 		return "", err
@@ -139,25 +171,26 @@ func (s *Store) Create(ctx context.Context, w Request) (string, error) {
 	return r.ID, nil
 }
 
-// checkNetworks checks whether the networks accept a container. If a network does not exist, it returns api.Invalid,
-// because after api.NotFound the Docker client would pull the image and try again.
-func (s *Store) checkNetworks(ctx context.Context, networks []swarm.NetworkAttachmentConfig) (api.AttachReply, error) {
-	cluster := s.cfg.Cluster()
-	if cluster == nil {
-		return api.AttachReply{}, api.Errorf(
-			api.Unavailable,
-			"containers run on attachable overlay networks only, and this node is in no swarm yet: docker swarm init "+
-				"or docker swarm join",
-		)
+// checkRequest refuses ports and a restart policy that the container cannot have. One in the network of another
+// container gets that one's host name.
+func (s *Store) checkRequest(ctx context.Context, w *Request) error {
+	if w.Host == nil {
+		return nil
 	}
-	reply, err := cluster.Attach(ctx, api.AttachRequest{Networks: networks})
-	if api.KindOf(err) == api.NotFound {
-		err = api.Errorf(api.Invalid, "%w", err)
+	if _, err := portRequests(w.Host, nil); err != nil {
+		return err
 	}
-	if err == nil && len(reply.Networks) != len(networks) {
-		err = fmt.Errorf("asked about %d networks, told of %d", len(networks), len(reply.Networks))
+	if w.Host.NetworkMode.IsContainer() {
+		id := strings.TrimPrefix(w.Networks[0].Target, SharePrefix)
+		spec, err := s.cfg.Runtime.Spec(ctx, id)
+		if err != nil {
+			return err
+		}
+		other, _ := s.Get(id)
+		w.Spec.Hostname = cmp.Or(spec.Hostname, other.Request.Spec.Hostname, id[:12])
+		w.Config.Hostname, w.Host.NetworkMode = w.Spec.Hostname, container.NetworkMode(SharePrefix+id)
 	}
-	return reply, err
+	return CheckRestartPolicy(w.Host)
 }
 
 // add stores a new record.
@@ -206,6 +239,16 @@ func (s *Store) Get(id string) (Record, bool) {
 		return e.record, true
 	}
 	return Record{}, false
+}
+
+// Records returns the records of all containers, in no order.
+func (s *Store) Records() (out []Record) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.entries {
+		out = append(out, e.record)
+	}
+	return out
 }
 
 func (s *Store) find(id string) (*entry, error) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,6 +22,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/node/agent"
+	"shoal/node/bridges"
 	"shoal/node/runtime"
 	"shoal/node/runtime/fake"
 	"shoal/node/volume"
@@ -38,6 +40,8 @@ type world struct {
 	containers *agent.Containers
 	store      *Store
 	volumes    *volume.Store
+	bridges    *bridges.Store
+	local      sync.Map // the ids of the local tasks that were started
 
 	mu      sync.Mutex
 	refuse  error  // the managers' answer to a new task
@@ -66,6 +70,11 @@ func (w *world) open() {
 		w.t.Fatal(err)
 	}
 	w.volumes = volumes
+	w.bridges, err = bridges.Open(bridges.Config{Dir: filepath.Join(w.dir, "bridges"), Logger: slog.New(slog.DiscardHandler),
+		InUse: func() (_, _ []netip.Prefix, _ error) { return nil, nil, nil }})
+	if err != nil {
+		w.t.Fatal(err)
+	}
 	w.containers = agent.NewContainers(w.runtime, func(a events.Action, _ string, _ map[string]string) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -79,12 +88,16 @@ func (w *world) open() {
 			}
 			return w
 		},
-		Refresh: func() {}, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
+		Bridges: w.bridges, Node: func() (Node, error) { return w, nil },
+		Refresh: w.refresh, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
 	})
 	if err != nil {
 		w.t.Fatal(err)
 	}
+	w.mu.Lock()
 	w.store = s
+	w.mu.Unlock()
+	s.Begin()
 }
 
 // Attach acts as the managers, and then as the agent.
@@ -120,12 +133,12 @@ func (w *world) Attach(ctx context.Context, r api.AttachRequest) (reply api.Atta
 func (w *world) run(ctx context.Context, r api.AttachRequest, fails string) error {
 	task := &api.Task{}
 	task.ID, task.Spec.NetworkAttachmentSpec = r.TaskID, &swarm.NetworkAttachmentSpec{ContainerID: r.ContainerID}
-	asked, ok := w.store.ContainerSpec(task)
-	spec := asked.ContainerSpec
-	if !ok || fails != "" {
+	whole := w.store.Complete(task)
+	if whole == nil || fails != "" {
 		w.store.StatusChanged(r.TaskID, swarm.TaskStatus{State: swarm.TaskStateRejected, Err: fails})
 		return nil
 	}
+	spec := whole.Spec.ContainerSpec
 	c := runtime.Container{ID: r.ContainerID, Name: r.Name, Image: spec.Image, Args: spec.Args,
 		OpenStdin: spec.OpenStdin}
 	w.store.Customize(c.ID, &c)
@@ -147,10 +160,46 @@ func (w *world) Detach(_ context.Context, taskID string) error {
 	return nil
 }
 
+func on(network string) Network {
+	return Network{NetworkAttachmentConfig: swarm.NetworkAttachmentConfig{Target: network}}
+}
+
+// BindingCheck acts as the host, whose port 22 is taken.
+func (*world) BindingCheck() (func(api.Binding) error, error) {
+	return func(b api.Binding) error {
+		if b.Published == 22 {
+			return b.TakenError("sshd")
+		}
+		return nil
+	}, nil
+}
+
+// refresh acts as the agent for the tasks that the store makes.
+func (w *world) refresh() {
+	w.mu.Lock()
+	store := w.store
+	w.mu.Unlock()
+	if store == nil {
+		return
+	}
+	for id, t := range store.LocalTasks() {
+		r := api.AttachRequest{TaskID: id, ContainerID: t.Spec.NetworkAttachmentSpec.ContainerID}
+		if _, known := w.local.LoadOrStore(id, true); known {
+			store.StatusChanged(id, swarm.TaskStatus{State: swarm.TaskStateRunning})
+			continue
+		}
+		record, _ := store.Get(r.ContainerID)
+		r.Name = record.Name
+		if err := w.run(context.Background(), r, ""); err != nil {
+			w.t.Error(err)
+		}
+	}
+}
+
 func (w *world) request(name string, args ...string) Request {
 	return Request{
 		Name: name, Spec: swarm.ContainerSpec{Image: "web:1", Args: args},
-		Networks: []swarm.NetworkAttachmentConfig{{Target: "open"}},
+		Networks: []Network{on("open")},
 		Config:   &container.Config{}, Host: &container.HostConfig{},
 	}
 }
@@ -437,7 +486,7 @@ func TestRestartDuringAStart(t *testing.T) {
 		w.open()
 		task := &api.Task{}
 		task.ID, task.Spec.NetworkAttachmentSpec = "t1", &swarm.NetworkAttachmentSpec{ContainerID: id}
-		if _, wanted := w.store.ContainerSpec(task); wanted {
+		if w.store.Complete(task) != nil {
 			t.Error("the agent may go on with the start")
 		}
 		if autoRemove {
@@ -552,7 +601,7 @@ func TestRestart(t *testing.T) {
 	if r, _ := w.store.Get(box); !r.Wanted || r.Name != "box" || !slices.Equal(w.left(), []string{box}) {
 		t.Errorf("found %+v, left %v", r, w.left())
 	}
-	if err := w.store.RemoveAll(t.Context()); err != nil || len(w.left()) != 0 {
+	if err := w.store.RemoveAttached(t.Context()); err != nil || len(w.left()) != 0 {
 		t.Errorf("after all: %v %v", w.left(), err)
 	}
 }

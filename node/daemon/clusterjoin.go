@@ -59,6 +59,9 @@ func (d *Daemon) end(m *member) {
 	d.busy = false
 	d.member = m
 	d.mu.Unlock()
+	if m == nil {
+		d.resumeAlone()
+	}
 }
 
 // Init creates a cluster with this node as its first manager.

@@ -21,13 +21,13 @@ const (
 )
 
 // Leave implements dockerapi.Lifecycle. It informs the other nodes if possible, removes the node's tasks and network,
-// and deletes the cluster's files. A node that takes no part in its cluster has both from an earlier run.
+// and deletes the cluster's files. A node that takes no part in its cluster has both from an earlier run. Its own
+// containers and networks go on.
 func (d *Daemon) Leave(ctx context.Context, force bool) error {
 	m, err := d.beginLeave(force)
 	if err != nil {
 		return err
 	}
-	defer d.end(nil)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	if m != nil {
@@ -37,8 +37,18 @@ func (d *Daemon) Leave(ctx context.Context, force bool) error {
 		m.goodbye(ctx)
 		d.stopMember()
 	}
-	return errors.Join(d.removeTasks(ctx), d.serviceless.RemoveAll(ctx), d.sweepVolumes(ctx),
-		d.clusterVolumes.Clear(ctx), d.clearNetwork(ctx), d.forget())
+	err = errors.Join(d.removeTasks(ctx), d.serviceless.RemoveAttached(ctx), d.sweepVolumes(ctx),
+		d.clusterVolumes.Clear(ctx))
+	if !d.hasLocal() {
+		d.pauseAlone() // if the node has never reached its managers
+		err = errors.Join(err, d.clearNetwork(ctx))
+	}
+	err = errors.Join(err, d.forget())
+	d.end(nil)
+	if r := d.running.Load(); r != nil { // its first step takes the cluster's network away
+		err = errors.Join(err, r.syncer.Sync(ctx))
+	}
+	return err
 }
 
 // beginLeave marks the node as busy, so that it cannot join another cluster whose files Leave would then delete. The

@@ -214,11 +214,14 @@ func (m *member) bringUp(ctx context.Context, cluster *api.Cluster, self *api.No
 	if err := m.d.saveJoinState(&state); err != nil {
 		return err
 	}
+	m.d.switching.Lock()
+	defer m.d.switching.Unlock()
+	m.d.stopAlone()
 	n, err := m.startNetwork(cluster, self, state.Epoch)
 	if err != nil {
 		return err
 	}
-	a, err := m.newAgent(n)
+	a, err := m.d.newAgent(n.self, n.Syncer(), n.Membership)
 	if err != nil {
 		return errors.Join(err, n.close())
 	}
@@ -229,6 +232,8 @@ func (m *member) bringUp(ctx context.Context, cluster *api.Cluster, self *api.No
 	started := make(chan struct{})
 	m.goRun(func() error { return a.Run(ctx, started) })
 	<-started
+	m.d.running.Store(&running{agent: a, syncer: n.Syncer(), membership: n.Membership, meter: n.meter})
+	a.Refresh() // a container may have started since the agent has looked
 	m.goRun(func() error { n.Run(ctx, n.prober.Run); return nil })
 	select {
 	case <-m.obstacle: // of an earlier attempt, which nobody has read
@@ -246,6 +251,7 @@ func (m *member) close() error {
 	m.wg.Wait()
 	var errs []error
 	if m.net != nil {
+		m.d.running.Store(nil)
 		errs = append(errs, m.net.close())
 	}
 	errs = append(errs, m.closeManager())

@@ -127,7 +127,7 @@ func (d *Daemon) requestReport() {
 	}
 }
 
-// agent returns the agent, which runs this node's tasks. It is nil outside a cluster, and before the first
+// agent returns the agent that runs the cluster's tasks on this node. It is nil outside a cluster, and before the first
 // assignment.
 func (d *Daemon) agent() *agent.Agent {
 	if m := d.current(); m != nil {
@@ -138,15 +138,15 @@ func (d *Daemon) agent() *agent.Agent {
 
 // refreshContainers makes the agent follow a change of the containers outside services.
 func (d *Daemon) refreshContainers() {
-	if a := d.agent(); a != nil {
-		a.Refresh()
+	if r := d.running.Load(); r != nil {
+		r.agent.Refresh()
 	}
 }
 
-// tasks returns the agent for the API, nil as agent does.
+// tasks returns the agent for the API, nil while none runs.
 func (d *Daemon) tasks() engineapi.Tasks {
-	if a := d.agent(); a != nil {
-		return a
+	if r := d.running.Load(); r != nil {
+		return r.agent
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -68,13 +69,18 @@ func (d *Daemon) saveJoinState(m *joinState) error {
 }
 
 // clusterPaths are the files and directories below the state directory that belong to a cluster.
-var clusterPaths = []string{membershipFile, "certificates", "raft", damagedRaft, "agent", "network"}
+var clusterPaths = []string{membershipFile, "certificates", "raft", damagedRaft, "agent/assigned.json", "network"}
 
 // forget deletes everything that belongs to the cluster. The membership file goes first: after a crash in between,
 // the node is outside the cluster and not half in it.
 func (d *Daemon) forget() error {
+	d.pauseAlone()
+	paths := clusterPaths
+	if !d.hasLocal() { // or else the next agent removes what is left of the cluster's tasks
+		paths = append(slices.Clip(paths), "agent")
+	}
 	var errs []error
-	for _, p := range clusterPaths {
+	for _, p := range paths {
 		errs = append(errs, durable.RemoveAll(d.path(p)))
 	}
 	return errors.Join(append(errs, d.autolock.SetKey(nil))...)

@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/activation"
@@ -30,6 +31,7 @@ import (
 	"shoal/dataplane/hostrules"
 	"shoal/dns/resolvconf"
 	"shoal/node/agent"
+	"shoal/node/bridges"
 	"shoal/node/containers"
 	"shoal/node/csi"
 	"shoal/node/images"
@@ -96,6 +98,7 @@ type Daemon struct {
 	// containers are all but those of plugins. serviceless manages those outside services.
 	containers  *agent.Containers
 	serviceless *containers.Store
+	bridges     *bridges.Store
 	volumes     *volume.Store
 	// installed has the volume plugins that came as images.
 	installed *plugins.Store
@@ -113,6 +116,10 @@ type Daemon struct {
 	// taskLogs and remote answer managers that ask for this node's containers.
 	taskLogs logs.Node
 	remote   remote.Server
+
+	// running is nil while no agent runs. switching is held while one starts.
+	running   atomic.Pointer[running]
+	switching sync.Mutex
 
 	mu       sync.Mutex
 	busy     bool // a join, init or leave is under way
@@ -224,6 +231,9 @@ func (d *Daemon) Run(ctx context.Context) error {
 		return err
 	}
 	defer d.stopMember()
+	defer d.pauseAlone()
+	d.resumeAlone()
+	d.serviceless.Begin()
 	remote, err := listenRemote(d.cfg.Remote)
 	if err != nil {
 		return err

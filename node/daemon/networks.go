@@ -1,22 +1,40 @@
 package daemon
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/control/dockerapi"
 	"shoal/node/agent"
+	"shoal/node/bridges"
 	"shoal/node/plan"
+	"shoal/node/runtime"
 )
 
-// localNetworks lists the networks that every Docker node has, and on a worker also those of the cluster that the
-// managers sent to it.
+// localNetworks has the networks that every Docker node has and the node's own bridges, and on a worker also those of
+// the cluster that the managers sent to it.
 type localNetworks struct{ d *Daemon }
 
 // List implements dockerapi.LocalNetworks.
 func (l localNetworks) List() []network.Inspect {
-	out := l.assigned()
+	out, tasks := l.assigned(), l.containerTasks()
+	usual := network.Inspect{}
+	for _, n := range l.d.bridges.List() {
+		if n.ID == bridges.DefaultID {
+			usual = dockerapi.ShowBridge(n, tasks)
+		} else {
+			out = append(out, dockerapi.ShowBridge(n, tasks))
+		}
+	}
 	for _, n := range [][2]string{{"bridge", "bridge"}, {"host", "host"}, {"none", "null"}} {
 		out = append(out, network.Inspect{
 			Network: network.Network{
@@ -27,13 +45,93 @@ func (l localNetworks) List() []network.Inspect {
 			Containers: map[string]network.EndpointResource{},
 		})
 		if n[0] == network.NetworkBridge {
-			l.describeBridge(&out[len(out)-1])
+			bridge := &out[len(out)-1]
+			bridge.Created, bridge.IPAM.Config = usual.Created, usual.IPAM.Config
+			maps.Copy(bridge.Containers, usual.Containers)
+			l.describeBridge(bridge)
 		}
 	}
 	return out
 }
 
-// describeBridge adds the addresses of the node's bridge, and the containers of the tasks that are on no other network.
+// containerTasks returns the tasks of the containers outside services that run.
+func (l localNetworks) containerTasks() (tasks []*api.Task) {
+	for _, r := range l.d.serviceless.Records() {
+		if st, err := l.d.containers.Get(l.d.base, r.ID); err == nil && st.State == runtime.Running {
+			t := &api.Task{}
+			t.ID, t.Name, t.Spec.Runtime = r.TaskID, r.Name, swarm.RuntimeNetworkAttachment
+			t.NetworksAttachments, t.Status.ContainerStatus = r.Attachments, &swarm.ContainerStatus{ContainerID: r.ID}
+			tasks = append(tasks, t)
+		}
+	}
+	return tasks
+}
+
+// Create implements dockerapi.LocalNetworks. The bridge is there when it returns.
+func (l localNetworks) Create(ctx context.Context, n *api.Network) error {
+	r, err := l.d.node()
+	if err != nil {
+		return err
+	}
+	if why := cmp.Or(r.syncer.Self().NoIPv6, r.syncer.Self().NoIPv6Outside); why != "" && n.Spec.IPv6Enabled {
+		return api.Errorf(api.Invalid, "network %s cannot have IPv6: %s", n.Spec.Name, why)
+	}
+	if err := l.d.bridges.Create(n); err != nil {
+		return err
+	}
+	if err := r.syncer.Sync(ctx); err != nil {
+		defer r.syncer.Trigger()
+		return errors.Join(err, l.d.bridges.Remove(n.ID))
+	}
+	l.d.emitNetwork(events.ActionCreate, n.ID, map[string]string{"name": n.Spec.Name, "type": api.DriverBridge})
+	return nil
+}
+
+// Remove implements dockerapi.LocalNetworks.
+func (l localNetworks) Remove(ctx context.Context, id string) error {
+	n, err := l.d.bridges.Find(id)
+	if err != nil {
+		return err
+	}
+	if err := l.d.serviceless.UnlessOn(ctx, n, func() error { return l.d.bridges.Remove(id) }); err != nil {
+		return err
+	}
+	l.d.emitNetwork(events.ActionDestroy, id, map[string]string{"name": n.Spec.Name, "type": api.DriverBridge})
+	if r := l.d.running.Load(); r != nil {
+		return r.syncer.Sync(ctx)
+	}
+	return nil
+}
+
+// subnetsInUse returns the subnets of the overlay networks that this node knows, and the destinations of the host's
+// routes.
+func (d *Daemon) subnetsInUse() (overlays, routes []netip.Prefix, err error) {
+	var networks []*api.Network
+	if s := d.store(); s != nil {
+		networks = s.View().Networks()
+	} else if a := d.agent(); a != nil {
+		networks, _, _ = a.Lists()
+	}
+	for _, n := range networks {
+		for _, c := range cmp.Or(n.IPAMOptions, &swarm.IPAMOptions{}).Configs {
+			overlays = append(overlays, c.Subnet)
+		}
+	}
+	self := d.self()
+	kernel, err := d.openKernel(&self)
+	if err != nil {
+		return nil, nil, err
+	}
+	links, err := kernel.HostLinks()
+	for _, l := range links {
+		// A VPN that takes all traffic has routes to the two halves of the address space.
+		routes = append(routes, slices.DeleteFunc(l.Routes, func(p netip.Prefix) bool { return p.Bits() < 8 })...)
+	}
+	return overlays, routes, errors.Join(err, kernel.Close())
+}
+
+// describeBridge adds the addresses of the gateway bridge, and the containers of the tasks that are on no other network.
+// Docker has these on its default bridge.
 func (l localNetworks) describeBridge(bridge *network.Inspect) {
 	bridge.IPAM.Config = append(bridge.IPAM.Config,
 		network.IPAMConfig{Subnet: plan.GatewayPrefix.Masked(), Gateway: plan.GatewayPrefix.Addr()})

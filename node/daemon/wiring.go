@@ -23,12 +23,14 @@ import (
 	"shoal/control/rpc"
 	"shoal/dns/server"
 	"shoal/node/agent"
+	"shoal/node/bridges"
 	"shoal/node/containers"
 	"shoal/node/csi"
 	"shoal/node/engineapi"
 	"shoal/node/logs"
 	"shoal/node/membership"
 	"shoal/node/metrics"
+	"shoal/node/netsync"
 	"shoal/node/netview"
 	"shoal/node/peer"
 	"shoal/node/plan"
@@ -73,9 +75,13 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 		Dir: filepath.Join(d.cfg.ExecDir, "csi"), Kernel: kernel, Changed: d.requestReport,
 		Logger: d.cfg.Logger,
 	})
+	d.bridges, err = bridges.Open(bridges.Config{Dir: d.path("bridges"), InUse: d.subnetsInUse, Logger: d.cfg.Logger})
+	if err != nil {
+		return nil, err
+	}
 	d.serviceless, err = containers.Open(containers.Config{
 		Dir: agent.ServicelessDir(d.path("agent")), Volumes: d.volumes, Runtime: d.containers,
-		Cluster: d.session, Refresh: d.refreshContainers, Logger: d.cfg.Logger,
+		Cluster: d.session, Bridges: d.bridges, Node: d.containerNode, Refresh: d.refreshContainers, Logger: d.cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
@@ -159,41 +165,62 @@ func (m *member) startNetwork(cluster *api.Cluster, self *api.Node, epoch uint64
 	return n, nil
 }
 
-// openKernel opens the kernel and describes the node for the plan of its network.
+// self describes the node for the plan of its network, as far as that does not depend on a cluster.
+func (d *Daemon) self() plan.Self {
+	missing := d.host.Unsupported
+	self := plan.Self{
+		NamespaceDir: filepath.Join(d.cfg.ExecDir, "netns"),
+		FastPath:     d.host.FastPath != nil,
+		Untracked:    d.host.FastPath != nil && missing.Untracked == nil,
+		DirectReturn: api.MeshReturn(d.cfg.MeshReturn) == api.ReturnDirect,
+		// "netfilter: nf_nat: undo erroneous tcp edemux lookup after port clash"
+		EarlyDemux:   isSince(kernelRelease(), 6, 7),
+		RequiresSNAT: missing.ClientAddrs != nil, NoBridgeFilter: missing.FrameFilter != nil,
+	}
+	self.NoIPv6, self.NoIPv6Outside = d.noIPv6()
+	return self
+}
+
+// openKernel opens the kernel, and adds the MTUs of the host's links to self.
+func (d *Daemon) openKernel(self *plan.Self) (Kernel, error) {
+	if err := os.MkdirAll(self.NamespaceDir, 0o755); err != nil {
+		return nil, err
+	}
+	kernel, err := d.host.OpenKernel(self.NamespaceDir)
+	if err != nil {
+		return nil, err
+	}
+	links, err := kernel.HostLinks()
+	if err == nil {
+		self.MTU, self.GatewayMTU, err = links.MTUs(self.VTEP)
+	}
+	if err != nil {
+		return nil, errors.Join(err, kernel.Close())
+	}
+	return kernel, nil
+}
+
+// openKernel opens the kernel and describes the node as a member of its cluster.
 func (n *clusterNetwork) openKernel(cluster *api.Cluster, self *api.Node) (err error) {
 	m := n.m
 	if self.Number == 0 {
 		return errors.New("the managers gave this node no number")
 	}
-	missing := m.d.host.Unsupported
-	n.self = plan.Self{
-		ID: m.state.NodeID, Number: self.Number, Ports: cluster.Ports(), Probes: true,
-		NamespaceDir: filepath.Join(m.d.cfg.ExecDir, "netns"),
-		FastPath:     m.d.host.FastPath != nil,
-		Untracked:    m.d.host.FastPath != nil && missing.Untracked == nil,
-		DirectReturn: api.MeshReturn(m.d.cfg.MeshReturn) == api.ReturnDirect,
-		// "netfilter: nf_nat: undo erroneous tcp edemux lookup after port clash"
-		EarlyDemux:   isSince(kernelRelease(), 6, 7),
-		RequiresSNAT: missing.ClientAddrs != nil, NoBridgeFilter: missing.FrameFilter != nil,
-	}
-	n.self.NoIPv6, n.self.NoIPv6Outside = m.d.noIPv6()
+	n.self = m.d.self()
+	n.self.ID, n.self.Number, n.self.Ports, n.self.Probes = m.state.NodeID, self.Number, cluster.Ports(), true
 	if n.self.VTEP, err = netip.ParseAddr(m.state.DataPathAddr); err != nil {
 		return fmt.Errorf("data path address: %w", err)
 	}
-	if err := os.MkdirAll(n.self.NamespaceDir, 0o755); err != nil {
-		return err
-	}
-	if n.kernel, err = m.d.host.OpenKernel(n.self.NamespaceDir); err != nil {
-		return err
-	}
-	links, err := n.kernel.HostLinks()
-	if err == nil {
-		n.self.MTU, n.self.GatewayMTU, err = links.MTUs(n.self.VTEP)
-	}
-	if err != nil {
-		return errors.Join(err, n.kernel.Close())
-	}
-	return nil
+	n.kernel, err = m.d.openKernel(&n.self)
+	return err
+}
+
+// syncerConfig returns what a syncer needs with and without a cluster.
+func (d *Daemon) syncerConfig(kernel Kernel, self plan.Self, names Names) netsync.Config {
+	cfg := d.host.syncerDrivers(kernel, self)
+	cfg.Names, cfg.DNSSettings, cfg.Bridges = names, d.files.dnsSettings, d.bridges.List
+	cfg.Report, cfg.Programmed = d.capabilities.setMessages, d.metrics.Programmed
+	return cfg
 }
 
 // newMembership creates the endpoint table and the syncer with the node's drivers.
@@ -205,9 +232,8 @@ func (n *clusterNetwork) newMembership(epoch uint64) (err error) {
 	if n.names, err = host.StartNames(); err != nil {
 		return err
 	}
-	drivers := host.syncerDrivers(n.kernel, n.self)
-	drivers.Tunnels, drivers.Names, drivers.DNSSettings = n.tunnels.plan, n.names, m.d.files.dnsSettings
-	drivers.Report, drivers.Programmed = m.d.capabilities.setMessages, m.d.metrics.Programmed
+	drivers := m.d.syncerConfig(n.kernel, n.self, n.names)
+	drivers.Tunnels = n.tunnels.plan
 	n.Membership, err = membership.New(membership.Config{
 		Self: n.self, Hostname: m.d.cfg.Hostname, Epoch: epoch, Key: m.endpointKey, Dir: dir, Syncer: drivers,
 		ManagerFailed: m.session.Abandon, Converged: m.d.metrics.Converged, Logger: m.d.cfg.Logger,
@@ -252,33 +278,33 @@ func (s gossipSockets) Listen(network, addr string) (net.Listener, error) {
 	return connlimit.Listen(l, connlimit.Limits{PerNode: gossipStreams}, nil), nil
 }
 
-// newAgent creates the agent, which runs the node's tasks on its network.
-func (m *member) newAgent(n *clusterNetwork) (*agent.Agent, error) {
+// newAgent creates the agent, which runs the node's tasks on its network. endpoints is nil outside a cluster.
+func (d *Daemon) newAgent(self plan.Self, syncer *netsync.Syncer, endpoints agent.Endpoints) (*agent.Agent, error) {
 	return agent.New(agent.Config{
-		Self: n.self, Hostname: m.d.cfg.Hostname, Dir: m.d.path("agent"), Volumes: m.d.volumes,
-		ClusterVolumes: m.d.clusterVolumes,
-		Runtime:        m.d.containers, Network: n.Syncer(), Endpoints: n.Membership, Serviceless: m.d.serviceless,
-		HostFiles: m.d.files, NameTTL: server.AnswerLifetime, Scale: m.d.cfg.GossipScale, Logger: m.d.cfg.Logger,
-		Defaults: m.d.defaults, EmitNetwork: m.d.emitNetwork, Socket: m.d.cfg.Socket,
+		Self: self, Hostname: d.cfg.Hostname, Dir: d.path("agent"), Volumes: d.volumes, ClusterVolumes: d.clusterVolumes,
+		Runtime: d.containers, Network: syncer, Endpoints: endpoints, Serviceless: d.serviceless,
+		HostFiles: d.files, NameTTL: server.AnswerLifetime, Scale: d.cfg.GossipScale, Logger: d.cfg.Logger,
+		Defaults: d.defaults, EmitNetwork: d.emitNetwork, Socket: d.cfg.Socket,
 	})
 }
 
-// sources returns the sources of the views, nil outside a cluster.
+// sources returns the sources of the views, nil while the node has no network.
 func (d *Daemon) sources() *netview.Sources {
-	n, a := d.network(), d.agent()
-	if n == nil || a == nil {
+	r, missing := d.running.Load(), d.host.Unsupported
+	if r == nil {
 		return nil
 	}
-	assigned, missing := a.Assigned(), d.host.Unsupported
+	assigned := r.agent.Assigned()
 	s := &netview.Sources{
-		Membership: n.Membership, NodeID: n.self.ID, Syncer: n.Syncer(), Prober: n.prober,
+		Membership: r.membership, NodeID: r.syncer.Self().ID, Syncer: r.syncer, Meter: r.meter,
 		Cluster: assigned.Cluster, Networks: assigned.Networks, Services: assigned.Services, Nodes: assigned.Nodes,
 		Balancer: d.host.Balancer, Why: d.host.Why, WhyDataPath: d.host.WhyDataPath, SNAT: missing.ClientAddrs,
-		FastPath:     d.host.FastPath,
-		NoEncryption: missing.Encryption,
-		Peers:        n.peerClient, Meter: n.meter,
+		FastPath: d.host.FastPath, NoEncryption: missing.Encryption,
 	}
-	if mgr := n.m.manager(); mgr != nil {
+	if n := d.network(); n != nil {
+		s.Prober, s.Peers = n.prober, n.peerClient
+	}
+	if mgr := d.manager(); mgr != nil {
 		s.Manager = mgr.View()
 		s.Cluster = cmp.Or(s.Manager.Cluster(), s.Cluster)
 	}

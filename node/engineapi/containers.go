@@ -1,6 +1,7 @@
 package engineapi
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -56,7 +57,7 @@ func (a *API) listContainers(w http.ResponseWriter, r *http.Request, _ map[strin
 	all := wire.Bool(r, "all") || limit > 0 || filters.Has("status") || filters.Has("exited")
 	out := []container.Summary{}
 	for _, c := range list {
-		if !all && c.State != runtime.Running || !matches(c) {
+		if !all && c.State != runtime.Running && !a.restarting(c) || !matches(c) {
 			continue
 		}
 		if limit > 0 && len(out) == limit {
@@ -114,6 +115,10 @@ func (a *API) summary(c runtime.Status, image runtime.Image) container.Summary {
 		Ports: portsOf(a.hostPorts(c), a.exposedBy(c, image)), Mounts: mountPoints(c),
 		NetworkSettings: &container.NetworkSettingsSummary{Networks: a.endpointsOf(c)},
 	}
+	if a.restarting(c) {
+		s.State = container.StateRestarting
+		s.Status = fmt.Sprintf("Restarting (%d) %s ago", c.ExitCode, units.HumanDuration(time.Since(c.FinishedAt)))
+	}
 	s.HostConfig.NetworkMode = string(a.networkMode(c))
 	if h := a.health(c); h.Status != container.NoHealthcheck {
 		s.Health = &container.HealthSummary{Status: h.Status, FailingStreak: h.FailingStreak}
@@ -143,6 +148,20 @@ func stateName(c runtime.Status) string {
 	return string(c.State)
 }
 
+// restarting reports whether a container waits for its restart policy.
+func (a *API) restarting(c runtime.Status) bool {
+	_, own := a.record(c.ID)
+	return own && c.State == runtime.Exited && a.cfg.Serviceless.Restarting(c.ID)
+}
+
+// addRestarts adds what the restart policy of a container outside services has done, and is about to do.
+func (a *API) addRestarts(out *container.InspectResponse, c runtime.Status) {
+	r, _ := a.record(c.ID)
+	if out.RestartCount = r.Restarts; a.restarting(c) {
+		out.State.Status, out.State.Restarting, out.State.Running = container.StateRestarting, true, true
+	}
+}
+
 // statusText returns the status column of docker ps.
 func (a *API) statusText(c runtime.Status) string {
 	switch c.State {
@@ -160,7 +179,8 @@ func (a *API) statusText(c runtime.Status) string {
 // health returns the container's health by its task's health check. A container that does not run has none.
 func (a *API) health(c runtime.Status) container.Health {
 	if tasks := a.cfg.Tasks(); tasks != nil && c.State == runtime.Running {
-		if h := tasks.Health(c.Labels[runtime.LabelTask]); h != nil {
+		r, _ := a.record(c.ID)
+		if h := tasks.Health(cmp.Or(r.TaskID, c.Labels[runtime.LabelTask])); h != nil {
 			return *h
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -25,6 +26,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/node/bridges"
 	"shoal/node/containers"
 	"shoal/node/runtime"
 )
@@ -142,6 +144,7 @@ const openID = "id-open-with-a-long-id"
 type managers struct {
 	h     *host
 	store func() *containers.Store
+	local *sync.Map // the ids of the local tasks that were started
 }
 
 func (m managers) Attach(ctx context.Context, r api.AttachRequest) (reply api.AttachReply, err error) {
@@ -166,8 +169,30 @@ func (m managers) Attach(ctx context.Context, r api.AttachRequest) (reply api.At
 	at := swarm.NetworkAttachment{Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.9/24")}}
 	at.Network.ID = openID
 	task.NetworksAttachments = []swarm.NetworkAttachment{at}
-	asked, _ := m.store().ContainerSpec(task)
-	spec := asked.ContainerSpec
+	return reply, m.run(ctx, task)
+}
+
+// refresh starts the containers whose tasks the node has made.
+func (m managers) refresh() {
+	for _, task := range m.store().LocalTasks() {
+		c, err := m.h.runtime.Get(context.Background(), task.Spec.NetworkAttachmentSpec.ContainerID)
+		if _, known := m.local.LoadOrStore(task.ID, true); !known && err == nil && c.State != runtime.Running {
+			err = m.run(context.Background(), task)
+		}
+		if err != nil {
+			m.store().StatusChanged(task.ID, swarm.TaskStatus{State: swarm.TaskStateFailed, Err: err.Error()})
+		}
+	}
+}
+
+func (managers) BindingCheck() (func(api.Binding) error, error) {
+	return func(api.Binding) error { return nil }, nil
+}
+
+func (m managers) run(ctx context.Context, task *api.Task) error {
+	task = m.store().Complete(task)
+	spec := task.Spec.ContainerSpec
+	r := api.AttachRequest{TaskID: task.ID, ContainerID: task.Spec.NetworkAttachmentSpec.ContainerID, Name: task.Name}
 	c := runtime.Container{
 		ID: r.ContainerID, Name: r.Name, Image: spec.Image, Args: spec.Args, Labels: spec.Labels,
 		OpenStdin: spec.OpenStdin,
@@ -175,13 +200,13 @@ func (m managers) Attach(ctx context.Context, r api.AttachRequest) (reply api.At
 	}
 	m.store().Customize(c.ID, &c)
 	if err := m.h.runtime.Recreate(ctx, c); err != nil {
-		return reply, err
+		return err
 	}
 	if _, err := m.h.containers.Start(ctx, r.ContainerID); err != nil {
-		return reply, err
+		return err
 	}
 	m.store().StatusChanged(r.TaskID, swarm.TaskStatus{State: swarm.TaskStateRunning})
-	return reply, nil
+	return nil
 }
 
 func (managers) Detach(context.Context, string) error { return nil }
@@ -190,10 +215,17 @@ func (managers) Detach(context.Context, string) error { return nil }
 func withContainers(t *testing.T) *host {
 	h := newHost(t)
 	var store *containers.Store
-	store, err := containers.Open(containers.Config{
+	m := managers{h, func() *containers.Store { return store }, &sync.Map{}}
+	networks, err := bridges.Open(bridges.Config{Dir: filepath.Join(h.dir, "bridges"), Logger: slog.New(slog.DiscardHandler),
+		InUse: func() (_, _ []netip.Prefix, _ error) { return nil, nil, nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	store, err = containers.Open(containers.Config{
 		Dir: filepath.Join(h.dir, "standalone"), Volumes: h.api.cfg.Volumes, Runtime: h.containers,
-		Cluster: func() containers.Cluster { return managers{h, func() *containers.Store { return store }} },
-		Refresh: func() {}, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
+		Cluster: func() containers.Cluster { return m }, Bridges: networks,
+		Node:    func() (containers.Node, error) { return m, nil },
+		Refresh: m.refresh, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -1,27 +1,31 @@
 package engineapi
 
 import (
+	"cmp"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/node/containers"
 )
 
-// textNoNetwork says which networks a container outside services can use.
-const textNoNetwork = "a container outside services runs on an attachable overlay network: name one with --network " +
-	"(docker network create -d overlay --attachable makes one), or say host for the node's own network, or none"
-
-// networksOf returns the networks of the request with the container's aliases on them. The network that the network
+// networksOf returns the networks of the request, each with what the client chooses there. The network that the network
 // mode names comes first. Some clients leave the mode out and name their networks only as endpoints.
-func networksOf(req container.CreateRequest) ([]swarm.NetworkAttachmentConfig, error) {
+func networksOf(req container.CreateRequest) (out []containers.Network, err error) {
 	mode, ends := string(req.HostConfig.NetworkMode), map[string]*network.EndpointSettings{}
 	if req.NetworkingConfig != nil {
 		maps.Copy(ends, req.NetworkingConfig.EndpointsConfig)
+	}
+	if e, is := ends[network.NetworkDefault]; is {
+		delete(ends, network.NetworkDefault)
+		ends[network.NetworkBridge] = e
 	}
 	names := slices.Sorted(maps.Keys(ends))
 	for _, name := range names { // the mode has the network's id if that is what the client once gave
@@ -29,72 +33,79 @@ func networksOf(req container.CreateRequest) ([]swarm.NetworkAttachmentConfig, e
 			mode = name
 		}
 	}
-	if (mode == "" || mode == network.NetworkDefault) && len(names) > 0 {
+	switch {
+	case req.NetworkDisabled:
+		mode, names = network.NetworkNone, nil
+	case mode != "" && mode != network.NetworkDefault:
+	case len(names) == 0 || slices.Contains(names, network.NetworkBridge):
+		mode, req.HostConfig.NetworkMode = network.NetworkBridge, network.NetworkBridge
+	default:
 		mode = names[0]
 	}
-	switch {
-	case mode == "" || mode == network.NetworkDefault || mode == network.NetworkBridge:
-		return nil, api.Errorf(api.Invalid, "%s", textNoNetwork)
-	case strings.HasPrefix(mode, "container:"):
-		return nil, api.Errorf(api.Invalid, "a container cannot share the network of another one: %s", textNoNetwork)
-	}
-	names = append([]string{mode}, slices.DeleteFunc(names, func(n string) bool { return n == mode })...)
-	var out []swarm.NetworkAttachmentConfig
-	for _, name := range names {
+	var configs []swarm.NetworkAttachmentConfig
+	for _, name := range append([]string{mode}, slices.DeleteFunc(names, func(n string) bool { return n == mode })...) {
 		at, err := attachmentOf(name, ends[name])
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, at)
+		out, configs = append(out, at), append(configs, at.NetworkAttachmentConfig)
 	}
-	_, err := api.InterfaceNames(out)
+	out[0].Links = slices.Concat(out[0].Links, req.HostConfig.Links)
+	_, err = api.InterfaceNames(configs)
 	return out, err
 }
 
-func attachmentOf(name string, e *network.EndpointSettings) (at swarm.NetworkAttachmentConfig, err error) {
+func attachmentOf(name string, e *network.EndpointSettings) (at containers.Network, err error) {
 	at.Target = name
 	if e == nil {
 		return at, nil
 	}
-	switch ip := e.IPAMConfig; {
-	case ip != nil && (ip.IPv4Address.IsValid() || ip.IPv6Address.IsValid() || len(ip.LinkLocalIPs) > 0):
-		return at, api.Errorf(api.Invalid,
-			"addresses on network %s are given by the managers: --ip, --ip6 and --link-local-ip are not supported, "+
-				"use --network-alias",
-			name)
-	case len(e.MacAddress) > 0 && !followsFromAddress(e):
-		return at, api.Errorf(api.Invalid,
-			"hardware addresses on network %s follow from the addresses: leave --mac-address out", name)
+	ip := cmp.Or(e.IPAMConfig, &network.EndpointIPAMConfig{})
+	switch mac := e.MacAddress; {
+	case len(ip.LinkLocalIPs) > 0:
+		return at, api.Errorf(api.Invalid, "--link-local-ip is not supported: give network %s a subnet that has the "+
+			"address, and use --ip", name)
+	case ip.IPv4Address.Is6() && !ip.IPv4Address.Is4In6() || ip.IPv6Address.Is4():
+		return at, api.Errorf(api.Invalid, "an address on network %s is of the other family: --ip takes IPv4, and --ip6 "+
+			"IPv6", name)
+	case len(mac) > 0 && (len(mac) != 6 || mac[0]&1 != 0 || slices.Max(mac) == 0):
+		return at, api.Errorf(api.Invalid, "no interface can have the hardware address %s: give six bytes, of which the "+
+			"first is even", mac)
 	case e.GwPriority != 0:
-		return at, api.Errorf(api.Invalid,
-			"the way out of a container is its node's, whatever its networks: leave gw-priority on network %s out",
-			name)
-	case len(e.Links) > 0 || api.HasOtherOptions(e.DriverOpts):
-		return at, api.Errorf(api.Invalid, "links and driver options on network %s are not supported: leave --link "+
-			"and driver-opt out, containers on one network reach each other by name; %s alone names the interface",
-			name, api.InterfaceNameOption)
+		return at, api.Errorf(api.Invalid, "the way out of a container is its first bridge network that is not "+
+			"internal: name that one first, and leave gw-priority on network %s out", name)
+	case api.HasOtherOptions(e.DriverOpts):
+		return at, api.Errorf(api.Invalid, "driver options on network %s are not supported: leave driver-opt out; %s "+
+			"alone names the interface", name, api.InterfaceNameOption)
+	case len(mac) > 0 && !followsFromAddress(e):
+		at.MAC = mac.String()
 	}
-	at.Aliases, at.DriverOpts = e.Aliases, e.DriverOpts
+	at.Aliases, at.DriverOpts, at.Links = e.Aliases, e.DriverOpts, e.Links
+	at.Addrs = slices.DeleteFunc([]netip.Addr{ip.IPv4Address.Unmap(), ip.IPv6Address},
+		func(a netip.Addr) bool { return !a.IsValid() })
 	return at, nil
 }
 
-// unsupportedForService lists what only services can have, and what networks and volumes do instead.
+// unsupportedForService lists what contradicts a container's network mode, and health checks that cannot run.
 func unsupportedForService(c *container.Config, h *container.HostConfig) []unsupported {
+	shares, check := h.NetworkMode.IsContainer(), cmp.Or(c.Healthcheck, &container.HealthConfig{})
+	short := func(d time.Duration) bool { return d != 0 && d < container.MinimumDuration }
 	return []unsupported{
-		{len(h.PortBindings) > 0 || h.PublishAllPorts,
-			"ports of a container outside services cannot be published: publish those of a service (docker service " +
-				"create -p)"},
-		{!h.RestartPolicy.IsNone() || h.RestartPolicy.MaximumRetryCount != 0,
-			"a container outside services is never restarted: restart policy \"" + string(h.RestartPolicy.Name) +
-				"\" needs a service (docker service create)"},
-		{examined(c.Healthcheck), "a container outside services is not examined: health checks need a service"},
-		{len(h.Links) > 0, "--link is not supported: containers on one network reach each other by name"},
-		{c.NetworkDisabled, textNoNetwork},
+		{shares && (len(h.PortBindings) > 0 || h.PublishAllPorts),
+			"conflicting options: port publishing and the container type network mode: publish the ports of the other " +
+				"container"},
+		{shares && len(h.DNS) > 0, "conflicting options: dns and the network mode: the container has the name server " +
+			"of the other one"},
+		{slices.ContainsFunc([]time.Duration{check.Interval, check.Timeout, check.StartPeriod, check.StartInterval}, short),
+			"the times of a health check cannot be less than 1ms"},
+		{check.Retries < 0, "the retries of a health check cannot be negative"},
 	}
 }
 
-// examined reports whether a client wants a health check, or the image's one with other times.
-func examined(h *container.HealthConfig) bool {
-	return h != nil && !slices.Equal(h.Test, []string{"NONE"}) &&
-		(len(h.Test) > 0 || h.Retries != 0 || h.Interval|h.Timeout|h.StartPeriod|h.StartInterval != 0)
+// networkWarnings returns a warning if the client publishes ports of a container that has no address of its own.
+func networkWarnings(h *container.HostConfig) []string {
+	if h == nil || len(h.PortBindings) == 0 && !h.PublishAllPorts || !h.NetworkMode.IsHost() && !h.NetworkMode.IsNone() {
+		return nil
+	}
+	return []string{"Published ports are discarded when using " + string(h.NetworkMode) + " network mode"}
 }

@@ -1,9 +1,11 @@
 package engineapi
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
@@ -52,19 +54,41 @@ func taskEndpoints(t *api.Task, c runtime.Status) map[string]*network.EndpointSe
 func ownEndpoints(r containers.Record) map[string]*network.EndpointSettings {
 	out := map[string]*network.EndpointSettings{}
 	for i, n := range r.Request.Networks {
-		e := &network.EndpointSettings{NetworkID: n.Target, Aliases: n.Aliases}
-		if api.PredefinedNetwork(n.Target) == nil { // containers have no DNS names on the networks host and none
-			e.DNSNames = names(r.Name, n.Aliases, r.ID, r.Request.Spec.Hostname)
+		if strings.HasPrefix(n.Target, containers.SharePrefix) {
+			continue
+		}
+		e := &network.EndpointSettings{NetworkID: n.Target, Aliases: n.Aliases, IPAMConfig: chosenOn(n)}
+		if container.NetworkMode(r.NetworkNames[i]).IsUserDefined() { // containers have no DNS names on the others
+			e.DNSNames, e.Links = names(r.Name, n.Aliases, r.ID, r.Request.Spec.Hostname), n.Links
 		}
 		for _, at := range r.Attachments {
 			if at.Network.ID == n.Target && r.Wanted {
 				addressesOf(e, at.Addresses)
 				e.EndpointID = r.TaskID
+				if n.Bridge && !at.Network.Spec.Internal {
+					e.Gateway = plan.GatewayOf(&at.Network, e.IPAddress)
+					e.IPv6Gateway = plan.GatewayOf(&at.Network, e.GlobalIPv6Address)
+				}
 			}
+		}
+		if mac, err := net.ParseMAC(n.MAC); err == nil {
+			e.MacAddress = network.HardwareAddr(mac)
 		}
 		out[r.NetworkNames[i]] = e
 	}
 	return out
+}
+
+// chosenOn returns the addresses that the client has chosen on a network, nil for none.
+func chosenOn(n containers.Network) (chosen *network.EndpointIPAMConfig) {
+	for _, a := range n.Addrs {
+		if chosen = cmp.Or(chosen, &network.EndpointIPAMConfig{}); a.Is4() {
+			chosen.IPv4Address = a
+		} else {
+			chosen.IPv6Address = a
+		}
+	}
+	return chosen
 }
 
 func addressesOf(e *network.EndpointSettings, addrs []netip.Prefix) {

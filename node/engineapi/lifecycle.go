@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -101,7 +102,7 @@ func (a *API) removeContainer(w http.ResponseWriter, r *http.Request, vars map[s
 		return err
 	}
 	if wire.Bool(r, "link") {
-		return api.Errorf(api.Invalid, "containers have no links: leave --link out, and the container is removed")
+		return api.Errorf(api.Invalid, "a link ends with its container: leave --link out, and the container is removed")
 	}
 	if err := a.remove(r.Context(), c, wire.Bool(r, "force"), wire.Bool(r, "v")); err != nil {
 		return err
@@ -196,6 +197,11 @@ func (a *API) killContainer(w http.ResponseWriter, r *http.Request, vars map[str
 	if signal == "" {
 		signal = "SIGKILL"
 	}
+	if spec := a.containerSpec(c); spec != nil && endsWith(signal, spec.StopSignal) {
+		if err := a.keepStopped(c); err != nil {
+			return err
+		}
+	}
 	if err := a.cfg.Runtime.Kill(r.Context(), c.ID, signal); err != nil {
 		return err
 	}
@@ -208,7 +214,7 @@ func (a *API) stopContainer(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
-	if c.State != runtime.Running {
+	if _, own := a.record(c.ID); c.State != runtime.Running && !(own && a.cfg.Serviceless.Restarting(c.ID)) {
 		return wire.Statusf(http.StatusNotModified, "container %s is already stopped", c.ID)
 	}
 	if err := a.stop(r, c); err != nil {
@@ -218,6 +224,21 @@ func (a *API) stopContainer(w http.ResponseWriter, r *http.Request, vars map[str
 	return nil
 }
 
+// keepStopped keeps the restart policy of a container outside services from undoing what a user is about to do.
+func (a *API) keepStopped(c runtime.Status) error {
+	if _, own := a.record(c.ID); !own {
+		return nil
+	}
+	return a.cfg.Serviceless.KeepStopped(c.ID)
+}
+
+// endsWith reports whether a user means to end a container with a signal, and not only to tell it something.
+func endsWith(signal, stopSignal string) bool {
+	sent, err := runtime.ParseSignal(signal)
+	stop, _ := runtime.ParseSignal(cmp.Or(stopSignal, "SIGTERM")) // 0 if an earlier version has accepted a wrong one
+	return err == nil && (sent == syscall.SIGKILL || sent == stop)
+}
+
 // stop ends a container with the signal of a request, or else its own stop signal, and kills it after the grace period.
 func (a *API) stop(r *http.Request, c runtime.Status) error {
 	grace, err := a.stopGrace(r, c)
@@ -225,6 +246,12 @@ func (a *API) stop(r *http.Request, c runtime.Status) error {
 		return err
 	}
 	signal := r.URL.Query().Get("signal")
+	if _, err := runtime.ParseSignal(cmp.Or(signal, "SIGTERM")); err != nil {
+		return err
+	}
+	if err := a.keepStopped(c); err != nil {
+		return err
+	}
 	if tasks, id := a.cfg.Tasks(), c.Labels[runtime.LabelTask]; tasks != nil && id != "" && !a.serviceless(c) {
 		return tasks.Stop(r.Context(), id, signal, grace)
 	}

@@ -8,19 +8,25 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
-	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/api"
 	"shoal/node/runtime"
 )
 
 // hostPorts returns the ports of this host that lead to a container, none while it does not run.
-func (a *API) hostPorts(c runtime.Status) []swarm.PortConfig {
+func (a *API) hostPorts(c runtime.Status) (out []api.Binding) {
 	tasks := a.cfg.Tasks()
-	if tasks == nil || c.State != runtime.Running {
+	if c.State != runtime.Running {
 		return nil
 	}
+	if r, own := a.record(c.ID); own || tasks == nil {
+		return r.Place.Bindings
+	}
 	status, _ := tasks.Status(c.Labels[runtime.LabelTask])
-	return status.PortStatus.Ports
+	for _, p := range status.PortStatus.Ports {
+		out = append(out, api.Binding{Protocol: p.Protocol, Published: uint16(p.PublishedPort), Target: uint16(p.TargetPort)})
+	}
+	return out
 }
 
 // exposedBy returns the ports that a container's program listens on, as its image or the client's --expose says.
@@ -40,37 +46,37 @@ func (a *API) exposedBy(c runtime.Status, image runtime.Image) []network.Port {
 }
 
 // portsOf returns the ports column of docker ps: first the ports of the host, then those that are only exposed.
-func portsOf(published []swarm.PortConfig, exposed []network.Port) []container.PortSummary {
+func portsOf(published []api.Binding, exposed []network.Port) []container.PortSummary {
 	out := []container.PortSummary{}
 	for _, p := range published {
 		out = append(out, container.PortSummary{
-			IP: netip.IPv4Unspecified(), PrivatePort: uint16(p.TargetPort),
-			PublicPort: uint16(p.PublishedPort), Type: string(p.Protocol),
+			IP: cmp.Or(p.Addr, netip.IPv4Unspecified()), PrivatePort: p.Target,
+			PublicPort: p.Published, Type: string(p.Protocol),
 		})
 	}
 	for _, p := range exposed {
-		if !slices.ContainsFunc(published, func(q swarm.PortConfig) bool { return leadsTo(q, p) }) {
+		if !slices.ContainsFunc(published, func(q api.Binding) bool { return leadsTo(q, p) }) {
 			out = append(out, container.PortSummary{PrivatePort: p.Num(), Type: string(p.Proto())})
 		}
 	}
 	return out
 }
 
-func leadsTo(q swarm.PortConfig, p network.Port) bool {
-	return q.TargetPort == uint32(p.Num()) && string(q.Protocol) == string(p.Proto())
+func leadsTo(q api.Binding, p network.Port) bool {
+	return q.Target == p.Num() && string(q.Protocol) == string(p.Proto())
 }
 
 // portMapOf returns the ports as docker inspect has them: by the container's port, with those of the host that lead to
 // it.
-func portMapOf(published []swarm.PortConfig, exposed []network.Port) network.PortMap {
+func portMapOf(published []api.Binding, exposed []network.Port) network.PortMap {
 	out := network.PortMap{}
 	for _, p := range exposed {
 		out[p] = nil
 	}
 	for _, q := range published {
-		if p, ok := network.PortFrom(uint16(q.TargetPort), network.IPProtocol(q.Protocol)); ok {
+		if p, ok := network.PortFrom(q.Target, q.Protocol); ok {
 			out[p] = append(out[p], network.PortBinding{
-				HostIP: netip.IPv4Unspecified(), HostPort: strconv.Itoa(int(q.PublishedPort)),
+				HostIP: cmp.Or(q.Addr, netip.IPv4Unspecified()), HostPort: strconv.Itoa(int(q.Published)),
 			})
 		}
 	}

@@ -21,15 +21,12 @@ const swarmLabels = "com.docker.swarm."
 // ingressNetwork is the name that the routing mesh's network has in Docker.
 const ingressNetwork = "ingress"
 
-// textNotExamined is the warning for a copy of a task's container that had a health check.
-const textNotExamined = "a container outside services is not examined: the health check is left out"
-
 // copyOfTask turns a request that has what inspect shows of the container of a service's task into one for a container
 // outside services. Other requests stay as they are. It refuses the task's own name: the service has already replaced
 // the task, and another container with its work would never be updated.
 func copyOfTask(name string, req *container.CreateRequest) (warnings []string, err error) {
 	if req.Config == nil || req.Labels[runtime.LabelTask] == "" {
-		return nil, nil
+		return networkWarnings(req.HostConfig), nil
 	}
 	service := req.Labels[runtime.LabelServiceName]
 	if strings.HasSuffix(name, "."+req.Labels[runtime.LabelTask]) {
@@ -40,9 +37,6 @@ func copyOfTask(name string, req *container.CreateRequest) (warnings []string, e
 	config := *req.Config
 	config.Labels = maps.Clone(config.Labels)
 	maps.DeleteFunc(config.Labels, func(label, _ string) bool { return strings.HasPrefix(label, swarmLabels) })
-	if examined(config.Healthcheck) {
-		config.Healthcheck, warnings = nil, []string{textNotExamined}
-	}
 	req.Config = &config
 	if req.NetworkingConfig != nil {
 		networks := maps.Clone(req.NetworkingConfig.EndpointsConfig)

@@ -29,11 +29,12 @@ type substituted struct {
 // input collects the input of the plan, without the endpoint records.
 func (s *Syncer) input(v *endpoint.View) plan.Input {
 	networks, services, nodes := s.cfg.Source.AssignedObjects()
+	bridges := s.cfg.Bridges()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	in := plan.Input{
 		Self: s.cfg.Self, Networks: networks, Services: services, Nodes: nodes, FailedNodes: map[string]bool{},
-		Tunnels: s.cfg.Tunnels(),
+		Tunnels: s.cfg.Tunnels(), Bridges: bridges,
 	}
 	in.Tunnels.Live = s.livePeers
 	for _, owner := range v.Owners() {
@@ -68,6 +69,9 @@ func (s *Syncer) compile(view *endpoint.View) plan.Output {
 	p.locals = in.Local
 	out.Firewalls = slices.Clone(out.Firewalls) // yieldPorts changes one
 	s.yieldPorts(&out.Firewalls[0])             // the host's
+	if !slices.Equal(out.Displaced, s.Desired().Displaced) {
+		s.cfg.Report("ports of containers", out.Displaced)
+	}
 	s.current.Lock()
 	s.current.out = out
 	s.current.Unlock()

@@ -11,9 +11,10 @@ import (
 )
 
 // Adopt adds the task to the desired state and creates its namespace if it does not exist. It does not wait for a
-// step, and does not disturb a task that is connected already. Tasks on the host's network are ignored.
+// step, and does not disturb a task that is connected already. One that is known gets the networks that it has now.
+// Tasks in the namespace of the host or of another container are ignored.
 func (s *Syncer) Adopt(t *api.Task) error {
-	if t.OnHost() {
+	if _, shared := sharedNamespace(t); shared {
 		return nil
 	}
 	path := s.NamespacePath(t.ID)
@@ -53,10 +54,10 @@ const attachPatience = 30 * time.Second
 // Connect creates the task's namespace, connects it, and returns its path once that namespace, those of its networks
 // and the host's are in the desired state. Errors in other namespaces do not matter. If many tasks wait at the same
 // time, there is no limit for the wait in the queue: moving the task to another node would not be faster. For a task
-// on the host's network it does nothing and returns "".
+// on the host's network it does nothing and returns "", and for one that shares another container's it returns that.
 func (s *Syncer) Connect(ctx context.Context, t *api.Task) (string, error) {
-	if t.OnHost() {
-		return "", nil
+	if path, shared := sharedNamespace(t); shared {
+		return path, nil
 	}
 	path := s.NamespacePath(t.ID)
 	if err := s.Adopt(t); err != nil {
@@ -73,10 +74,27 @@ func (s *Syncer) Connect(ctx context.Context, t *api.Task) (string, error) {
 	return path, s.awaitEncryption(ctx, t)
 }
 
-// needsGateway reports whether the task gets an interface on the gateway bridge. Tasks without any network get none.
+// sharedNamespace returns the namespace of a task that has none of its own, "" for the host's.
+func sharedNamespace(t *api.Task) (path string, shared bool) {
+	if t.OnNode != nil && t.OnNode.Namespace != "" {
+		return t.OnNode.Namespace, true
+	}
+	return "", t.OnHost()
+}
+
+// Sync waits until the host's namespace has all that has changed before the call, or until ctx ends.
+func (s *Syncer) Sync(ctx context.Context) error {
+	return s.loop.wait(ctx, s.loop.Trigger(), syncPatience, func(err error) bool { return !affects(err, []string{""}) })
+}
+
+// syncPatience bounds how long Sync waits while changes of the host's namespace fail.
+const syncPatience = 2 * time.Second
+
+// needsGateway reports whether the task gets an interface on the gateway bridge. Tasks without any network get none,
+// and neither do those that have a way out by a bridge network.
 // Tasks whose networks are all internal get one only if they publish a host port.
 func needsGateway(t *api.Task) bool {
-	if t.OnNone() {
+	if t.OnNone() || plan.WayOut(t.NetworksAttachments) != nil {
 		return false
 	}
 	internal := 0
@@ -89,7 +107,7 @@ func needsGateway(t *api.Task) bool {
 			return true
 		}
 	}
-	return internal == 0 || slices.ContainsFunc(t.Ports, api.InHostMode)
+	return internal == 0 || plan.HasHostPorts(t)
 }
 
 // SetLive sets whether the task's process runs and accepts traffic on its host ports.

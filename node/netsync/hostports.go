@@ -3,7 +3,10 @@ package netsync
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
@@ -84,6 +87,14 @@ func (s *Syncer) CheckHostPorts(t *api.Task) error {
 	if !slices.ContainsFunc(t.Ports, api.InHostMode) {
 		return nil
 	}
+	for _, l := range s.Locals() {
+		for _, b := range l.Task.Bindings() {
+			if slices.ContainsFunc(t.Ports, func(p swarm.PortConfig) bool { return api.InHostMode(p) && has(p, b) }) {
+				return fmt.Errorf("host-mode port %d/%s: address already in use by container %s", b.Published,
+					b.Protocol, l.Task.Name)
+			}
+		}
+	}
 	listeners, err := s.cfg.Namespaces.Listeners("")
 	if err != nil {
 		return err
@@ -93,4 +104,63 @@ func (s *Syncer) CheckHostPorts(t *api.Task) error {
 			s.cfg.Namespaces.Program(y.By.Inode))
 	}
 	return nil
+}
+
+func has(p swarm.PortConfig, b api.Binding) bool {
+	return p.Protocol == b.Protocol && p.PublishedPort == uint32(b.Published)
+}
+
+// BindingCheck returns a function that tells why a container cannot have a port of the host now: a program, a service
+// or the swarm has it, or the host lacks its address. It does not know of other containers.
+func (s *Syncer) BindingCheck() (func(api.Binding) error, error) {
+	listeners, err := s.cfg.Namespaces.Listeners("")
+	if err != nil {
+		return nil, err
+	}
+	links, err := s.cfg.HostLinks.HostLinks()
+	if err != nil {
+		return nil, err
+	}
+	holders := s.portHolders()
+	return func(b api.Binding) error {
+		if a := b.Addr; a.IsValid() && !a.IsUnspecified() && !a.IsLoopback() && links.With(a) == nil {
+			return api.Errorf(api.Invalid, "Bind for %s failed: this host does not have that address: name one of its "+
+				"own, or none", b)
+		}
+		if holder := holders[api.PortKey{Protocol: b.Protocol, Port: uint32(b.Published)}]; holder != "" {
+			return b.TakenError(holder)
+		}
+		for _, l := range listeners {
+			both := l.At.Addr() == netip.IPv6Unspecified() // such a socket takes IPv4 too
+			if string(l.Protocol) == string(b.Protocol) && l.At.Port() == b.Published && (both || b.Covers(l.At.Addr())) {
+				return b.TakenError(s.cfg.Namespaces.Program(l.Inode))
+			}
+		}
+		return nil
+	}, nil
+}
+
+// portHolders names who has the ports of this host that services publish, and those that the swarm uses.
+func (s *Syncer) portHolders() map[api.PortKey]string {
+	holders := map[api.PortKey]string{}
+	_, services, nodes := s.cfg.Source.AssignedObjects()
+	if len(nodes) > 0 {
+		for _, p := range api.ReservedPorts(s.Self().Ports, nodes) {
+			holders[p.Key()] = "the swarm, for " + p.For
+		}
+	}
+	add := func(service string, ports []swarm.PortConfig, hostMode bool) {
+		for _, p := range ports {
+			if api.InHostMode(p) == hostMode {
+				holders[api.PortKey{Protocol: p.Protocol, Port: p.PublishedPort}] = "service " + service
+			}
+		}
+	}
+	for _, one := range services {
+		add(one.Spec.Name, one.Endpoint.Ports, false)
+	}
+	for _, l := range s.Locals() {
+		add(l.Task.ServiceName, l.Task.Ports, true)
+	}
+	return holders
 }

@@ -53,7 +53,7 @@ func (s *Syncer) openNameServers(ctx context.Context, wired []plan.Local, full b
 	return opened, errors.Join(errs...)
 }
 
-// nameServer returns the configuration of a task's name server. A task without an interface on the gateway bridge
+// nameServer returns the configuration of a task's name server. A task without a way out
 // must not reach the outside through it.
 func (s *Syncer) nameServer(l *local) resolver.Task {
 	desired := resolver.Task{ID: l.Task.ID, Namespace: l.Namespace}
@@ -61,7 +61,11 @@ func (s *Syncer) nameServer(l *local) resolver.Task {
 		desired.Task = s.cfg.DNSSettings(l.Task)
 	}
 	desired.Service = l.Task.ServiceName
-	desired.NoMachineServers = desired.NoMachineServers || !l.Gateway.IsValid()
+	desired.NoMachineServers = desired.NoMachineServers ||
+		!l.Gateway.IsValid() && plan.WayOut(l.Task.NetworksAttachments) == nil
+	if own := l.Task.OnNode; own != nil && len(own.Links) > 0 {
+		desired.Networks = []string{plan.LinksNetwork(l.Task.ID)}
+	}
 	for _, a := range l.Task.NetworksAttachments {
 		desired.Networks = append(desired.Networks, a.Network.ID)
 	}

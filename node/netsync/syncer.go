@@ -76,13 +76,15 @@ type Source interface {
 	Applied(v *endpoint.View, revision uint64, held ...string)
 }
 
-// Config of a Syncer. These fields are optional: HostLinks, HostRules, Tunnels, Namespaces, DNSSettings,
+// Config of a Syncer. These fields are optional: Bridges, HostLinks, HostRules, Tunnels, Namespaces, DNSSettings,
 // Report, Programmed and Resync.
 type Config struct {
 	Dir     string // the syncer's own directory
 	Self    plan.Self
 	Source  Source
 	Overlay Overlay
+	// Bridges returns the networks that the node has by itself, sorted by id. A changed one is another pointer.
+	Bridges func() []*api.Network
 	// HostLinks replaces the values in Self. Without it, ports that are published on chosen addresses only are not
 	// published at all.
 	HostLinks HostLinks
@@ -174,6 +176,9 @@ func New(cfg Config) (*Syncer, error) {
 	}
 	if cfg.Tunnels == nil {
 		cfg.Tunnels = func() plan.Tunnels { return plan.Tunnels{Unavailable: "it has no tunnels"} }
+	}
+	if cfg.Bridges == nil {
+		cfg.Bridges = func() []*api.Network { return nil }
 	}
 	if cfg.Report == nil {
 		cfg.Report = func(string, []string) {}

@@ -1,6 +1,7 @@
 package netview
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"net/url"
@@ -123,13 +124,14 @@ func (s *Sources) spaces() map[string]*flowOwners {
 // hostPorts returns the ports of a task to which ports in host mode lead.
 func hostPorts(l plan.Local, desired plan.Output) map[lb.Frontend]usageKey {
 	out := map[lb.Frontend]usageKey{}
-	if len(desired.Firewalls) == 0 || len(l.Task.Ports) == 0 {
+	if len(desired.Firewalls) == 0 || !plan.HasHostPorts(l.Task) {
 		return out
 	}
 	for _, f := range desired.Firewalls[0].PortMappings { // the host's
-		if l.IsGateway(f.To.Addr()) {
+		if l.IsBehindHost(f.To.Addr()) {
 			at := lb.Frontend{Addr: f.To.Addr(), Port: f.To.Port(), Protocol: f.Protocol}
-			out[at] = usageKey{l.Task.ServiceName, viaHostPort, plan.TaskName(l.Task), f.To.Addr().String()}
+			out[at] = usageKey{cmp.Or(l.Task.ServiceName, l.Task.Name), viaHostPort, plan.TaskName(l.Task),
+				f.To.Addr().String()}
 		}
 	}
 	return out

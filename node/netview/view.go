@@ -34,11 +34,12 @@ type Membership interface {
 	GossipStep() uint64
 }
 
-// Sources has what the views read. It is nil on a node outside a cluster.
+// Sources has what the views read. It is nil on a node without a network.
 type Sources struct {
 	Membership
 	NodeID string
 	Syncer *netsync.Syncer
+	// Prober is nil outside a cluster.
 	Prober *selftest.Prober
 	// Cluster, Networks, Services and Nodes are the objects that the managers sent to this node.
 	Cluster  *api.Cluster
@@ -301,6 +302,9 @@ func (s *Sources) clients() string {
 				" cannot lead replies back to it"
 		}
 	}
+	if d := s.Syncer.Direct(); len(d.Ports) > 0 && len(d.Nodes) > 0 {
+		return "keep their address, replies return by the entry node, or directly where netctl trace says so"
+	}
 	return "keep their address, replies return by the entry node"
 }
 
@@ -332,7 +336,7 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 		rt.Handle(http.MethodGet, "/shoal/"+path,
 			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 				s := sources()
-				if s == nil {
+				if s == nil || s.Prober == nil && (path == "datapath" || path == "gossip") {
 					return api.Errorf(api.Unavailable, "this node is in no cluster, so it has no network to show")
 				}
 				other, err := s.targetNode(r.URL.Query())

@@ -19,6 +19,9 @@ func (c *compiler) bridgePorts() map[string][]hostfirewall.BridgePort {
 	for _, l := range c.in.Local {
 		s := c.sandbox(l)
 		for _, iface := range s.Interfaces {
+			if iface.Bridge != "" { // as in Docker, a container there may route for others
+				continue
+			}
 			namespace := ""
 			if iface.NetworkID != "" {
 				namespace = c.in.Self.NamespacePath(iface.NetworkID)

@@ -309,6 +309,7 @@ func (c *compiler) hostFirewall() hostfirewall.Firewall {
 		t.Masquerade = append(t.Masquerade, hostfirewall.Egress{Source: gatewayPrefix6.Masked(), Bridge: GatewayBridge})
 	}
 	c.protectOverlay(&t)
+	c.addBridgeRules(&t)
 	return t
 }
 

@@ -89,3 +89,8 @@ func (s Self) HostPortTaken(t *api.Task, listeners []Listener) (taken Yielded, f
 	}
 	return taken, false
 }
+
+// HasHostPorts reports whether ports of the task's own host lead to it.
+func HasHostPorts(t *api.Task) bool {
+	return len(t.Bindings()) > 0 || slices.ContainsFunc(t.Ports, api.InHostMode)
+}

@@ -71,7 +71,7 @@ func (s Self) NamespacePath(networkID string) string {
 }
 
 func (c *compiler) overlay() vxlan.Desired {
-	d := vxlan.Desired{EarlyDemux: c.in.Self.EarlyDemux}
+	d := vxlan.Desired{EarlyDemux: c.in.Self.EarlyDemux, Bridges: c.bridges()}
 	for _, n := range c.used {
 		d.Networks = append(d.Networks, c.network(n))
 	}
@@ -94,7 +94,7 @@ func (c *compiler) sandboxes() (all []vxlan.Sandbox, gateway *vxlan.Gateway) {
 	}
 	if gateway != nil {
 		gateway.Counted = slices.ContainsFunc(c.in.Local,
-			func(l Local) bool { return slices.ContainsFunc(l.Task.Ports, api.InHostMode) })
+			func(l Local) bool { return HasHostPorts(l.Task) })
 	}
 	if gateway != nil && c.in.Self.routesIPv6() {
 		gateway.Addrs = append(gateway.Addrs, gatewayPrefix6)
@@ -158,7 +158,11 @@ func subnets(n *api.Network) []netip.Prefix {
 func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 	s, nameOf := vxlan.Sandbox{ID: l.Task.ID, Namespace: l.Namespace}, interfaceNames(l.Task)
 	s.Untracked = c.untracked(l)
-	for _, a := range l.Task.NetworksAttachments {
+	for i, a := range l.Task.NetworksAttachments {
+		if api.IsBridge(&a.Network) {
+			c.addBridgeInterface(&s, l.Task, &l.Task.NetworksAttachments[i], nameOf(&api.Network{Network: a.Network}))
+			continue
+		}
 		n, addrs := c.networks[a.Network.ID], c.in.Self.SupportedAddrs(a.Addresses)
 		if n == nil || n.VNI == 0 || len(addrs) == 0 || c.blocked[n.ID] != "" {
 			continue

@@ -26,7 +26,9 @@ type Input struct {
 	Networks []*api.Network
 	Services []*api.Service
 	Nodes    []*api.Node
-	Local    []Local
+	// Bridges are the networks that the node has by itself, sorted by id.
+	Bridges []*api.Network
+	Local   []Local
 	// Records are all live endpoint records, including the node's own. Nobody modifies them.
 	Records []*endpoint.Record
 	// FailedNodes contains the nodes that gossip counts as failed.
@@ -102,6 +104,8 @@ type Output struct {
 	TunnelEpoch uint64
 	// Blocked has the reason for each network that the node does not carry, by network id.
 	Blocked map[string]string
+	// Displaced describes the ports of services that are not published here, because containers have them.
+	Displaced []string
 }
 
 // Compile computes the desired state from the input. The order of the input's lists does not matter.
@@ -210,7 +214,8 @@ func (c *compiler) setLocal(addrs map[string][]netip.Addr, local []Local) bool {
 		func(a, b Local) int { return cmp.Compare(a.Task.ID, b.Task.ID) })
 	c.findUsed()
 	c.local = Output{Overlay: c.overlay(), Balancers: c.taskBalancers(), Firewalls: c.firewalls(),
-		Direct: c.direct(), Blocked: c.blocked}
+		Direct: c.direct(), Blocked: c.blocked, Zone: zone.Model{Networks: c.bridgeNames()}}
+	c.local.Displaced = c.addContainerPorts(&c.local.Firewalls[0])
 	c.partnersChanged = true
 	return slices.Equal(c.used, used)
 }
@@ -250,7 +255,7 @@ func (c *compiler) output() Output {
 			out.Overlay.Networks[i].Peers = l.peers
 		}
 	}
-	out.Balancers = nil
+	out.Balancers, out.Zone.Networks = nil, slices.Clip(out.Zone.Networks)
 	for _, n := range c.used {
 		l := c.lists[n.ID]
 		if n == c.ingress {

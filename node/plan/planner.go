@@ -93,6 +93,7 @@ func (in Input) sameLocal(o Input) bool {
 func (in Input) sameCluster(o Input) bool {
 	o.Self.Addrs = in.Self.Addrs
 	return slices.Equal(in.Services, o.Services) && slices.Equal(in.Networks, o.Networks) &&
+		slices.Equal(in.Bridges, o.Bridges) &&
 		slices.Equal(in.Nodes, o.Nodes) && reflect.DeepEqual(in.Self, o.Self) && in.Tunnels.equal(o.Tunnels)
 }
 

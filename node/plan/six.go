@@ -52,9 +52,13 @@ func gateway6(gateway netip.Prefix) netip.Prefix {
 	return netip.PrefixFrom(addrInPrefix(gatewayPrefix6, number), gatewayPrefix6.Bits())
 }
 
-// IsGateway reports whether an address is one of the task's on the gateway bridge.
-func (l Local) IsGateway(a netip.Addr) bool {
-	return l.Gateway.IsValid() && (a == l.Gateway.Addr() || a == gateway6(l.Gateway).Addr())
+// IsBehindHost reports whether an address is one of the task's on a bridge of the host.
+func (l Local) IsBehindHost(a netip.Addr) bool {
+	return l.Gateway.IsValid() && (a == l.Gateway.Addr() || a == gateway6(l.Gateway).Addr()) ||
+		slices.ContainsFunc(l.Task.NetworksAttachments, func(at swarm.NetworkAttachment) bool {
+			return api.IsBridge(&at.Network) &&
+				slices.ContainsFunc(at.Addresses, func(p netip.Prefix) bool { return p.Addr() == a })
+		})
 }
 
 // gateways returns the task's addresses on the gateway bridge, IPv4 first.

@@ -57,8 +57,11 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 			addrsOf[a.LinkIndex] = append(addrsOf[a.LinkIndex], ip)
 		}
 	}
+	routesOf := map[int][]netip.Prefix{}
 	for _, r := range routes {
-		if r.Dst == nil || prefix(*r.Dst).Bits() == 0 {
+		if r.Dst != nil && prefix(*r.Dst).Bits() > 0 {
+			routesOf[r.LinkIndex] = append(routesOf[r.LinkIndex], prefix(*r.Dst))
+		} else {
 			outward[r.LinkIndex] = true
 		}
 	}
@@ -68,7 +71,8 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 		out = append(out, vxlan.HostLink{
 			Name: a.Name, MTU: min(a.MTU, maxMTU), Up: a.Flags&net.FlagUp != 0, Loopback: a.Flags&net.FlagLoopback != 0,
 			Ethernet: a.EncapType == "ether", DefaultRoute: outward[a.Index], Inner: inner[a.Index],
-			Addrs: addrsOf[a.Index],
+			Addrs:  addrsOf[a.Index],
+			Routes: routesOf[a.Index],
 		})
 	}
 	return out, nil

@@ -32,8 +32,8 @@ type wantedNamespace struct {
 // desired holds Desired in the form of Actual: namespaces and links in the order of their creation. It does not
 // change after newDesired.
 type desired struct {
-	// filtered is Gateway.Filtered.
-	filtered   bool
+	// bridges has those of the node's own namespace, by Interface.Bridge.
+	bridges    map[string]Gateway
 	earlyDemux bool
 	spaces     []wantedNamespace
 	links      []*wantedLink
@@ -53,9 +53,6 @@ func newDesired(d Desired) *desired {
 		w.wireGuard(d.WireGuard)
 	}
 	masters := map[string]LinkID{}
-	if d.Gateway != nil {
-		masters[""] = LinkID{"", d.Gateway.Name}
-	}
 	for _, n := range d.Networks {
 		masters[n.ID] = LinkID{n.Namespace, BridgeName}
 		w.network(n)
@@ -79,13 +76,15 @@ func (w *desired) host(d Desired) {
 		host.sysctls = forwarding(d)
 	}
 	w.spaces = append(w.spaces, host)
-	if d.Gateway == nil {
-		return
+	w.bridges = map[string]Gateway{}
+	for _, b := range d.hostBridges() {
+		w.bridges[b.Name] = b
+		w.add(&wantedLink{LinkID: LinkID{"", b.Name},
+			Link: Link{Kind: KindBridge, MTU: b.MTU, MAC: b.MAC, Addrs: b.Addrs}})
 	}
-	w.filtered = d.Gateway.Filtered
-	w.add(&wantedLink{LinkID: LinkID{"", d.Gateway.Name}, Link: Link{
-		Kind: KindBridge, MTU: d.Gateway.MTU, Addrs: d.Gateway.Addrs,
-	}})
+	if d.Gateway != nil {
+		w.bridges[""] = *d.Gateway
+	}
 }
 
 func (w *desired) wireGuard(d wireguard.Desired) {
@@ -188,17 +187,19 @@ func (w *desired) sandbox(s Sandbox, masters map[string]LinkID) {
 	w.add(&wantedLink{LinkID: LinkID{s.Namespace, "lo"}, Link: Link{Kind: KindLoopback}})
 	for _, iface := range s.Interfaces {
 		master, ok := masters[iface.NetworkID]
+		outer := Link{Kind: KindVeth, MTU: iface.MTU}
+		if b, there := w.bridges[iface.Bridge]; there && iface.NetworkID == "" {
+			master, ok = LinkID{"", b.Name}, true
+			outer.Port = Port{Learning: b.Open, Flood: b.Open, Isolated: !b.Filtered && !b.Open, Hairpin: b.Filtered}
+		}
 		if !ok {
 			continue
 		}
-		inner := LinkID{s.Namespace, iface.Name}
-		port := Port{}
-		if iface.NetworkID == "" {
-			port.Isolated, port.Hairpin = !w.filtered, w.filtered
+		if outer.Master = master.Name; !outer.Port.Learning {
+			outer.Static = w.static(master, iface)
 		}
-		w.add(&wantedLink{LinkID: LinkID{master.Namespace, TaskPort(s.ID, iface)}, inner: inner, Link: Link{
-			Kind: KindVeth, MTU: iface.MTU, Master: master.Name, Port: port, Static: w.static(master, iface),
-		}})
+		inner := LinkID{s.Namespace, iface.Name}
+		w.add(&wantedLink{LinkID: LinkID{master.Namespace, TaskPort(s.ID, iface)}, inner: inner, Link: outer})
 		w.add(&wantedLink{LinkID: inner, Link: Link{
 			Kind: KindVeth, MTU: iface.MTU, MAC: iface.MAC, Addrs: iface.Addrs, Routes: routes(s.Routes, iface.Name),
 			Neighbors: neighbors(iface.Neighbors),

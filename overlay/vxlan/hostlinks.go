@@ -20,6 +20,8 @@ type HostLink struct {
 	Inner bool
 	// Addrs are its addresses: IPv4 first, each family in the kernel's order, without IPv6 link-local addresses.
 	Addrs []netip.Addr
+	// Routes are the destinations of its routes, without the default route.
+	Routes []netip.Prefix
 }
 
 // HostLinks are all links of the node's own namespace.
@@ -35,9 +37,13 @@ func (h HostLinks) With(addr netip.Addr) *HostLink {
 }
 
 // MTUs returns two MTUs in bytes: that of the link with the data path's address, and the smallest of the links with
-// default routes. Without a default route both are equal.
+// default routes. Without a default route both are equal. A node outside a swarm has no data path, and Ethernet's MTU
+// for it.
 func (h HostLinks) MTUs(dataPath netip.Addr) (path, egress int, err error) {
-	link := h.With(dataPath)
+	link := &HostLink{MTU: 1500}
+	if dataPath.IsValid() {
+		link = h.With(dataPath)
+	}
 	if link == nil {
 		return 0, 0, fmt.Errorf("no interface has the data path's address %s", dataPath)
 	}

@@ -31,7 +31,9 @@ import (
 // empty path is the node's own.
 type Desired struct {
 	// Gateway is nil if no task needs access to outside networks.
-	Gateway   *Gateway
+	Gateway *Gateway
+	// Bridges are the networks that the node has by itself.
+	Bridges   []Gateway `json:",omitempty"`
 	Networks  []Network
 	Sandboxes []Sandbox
 	// WireGuard is the namespace that holds the sockets of encrypted networks.
@@ -44,14 +46,22 @@ type Desired struct {
 // SameLinks reports whether two states differ at most in the peers of their networks and in the WireGuard namespace.
 func (d Desired) SameLinks(o Desired) bool {
 	return d.EarlyDemux == o.EarlyDemux && reflect.DeepEqual(d.Gateway, o.Gateway) &&
-		reflect.DeepEqual(d.Sandboxes, o.Sandboxes) &&
+		reflect.DeepEqual(d.Bridges, o.Bridges) && reflect.DeepEqual(d.Sandboxes, o.Sandboxes) &&
 		slices.EqualFunc(d.Networks, o.Networks, func(x, y Network) bool {
 			x.Peers, y.Peers = nil, nil
 			return reflect.DeepEqual(x, y)
 		})
 }
 
-// Gateway is the bridge through which tasks reach outside networks.
+// hostBridges returns the gateway bridge, if there is one, and Bridges.
+func (d Desired) hostBridges() []Gateway {
+	if d.Gateway == nil {
+		return d.Bridges
+	}
+	return append([]Gateway{*d.Gateway}, d.Bridges...)
+}
+
+// Gateway is a bridge in the node's own namespace, through which tasks reach outside networks.
 type Gateway struct {
 	Name  string         // link name, at most 15 bytes, starting with gatewayPrefix
 	Addrs []netip.Prefix // the bridge's own addresses with prefix length, one of a family
@@ -60,6 +70,10 @@ type Gateway struct {
 	// bridge isolates its ports. Isolated ports would drop a connection from one task to another's forwarded port,
 	// because such frames are bridged too after their address translation.
 	Filtered bool
+	// Open is set if the tasks reach each other over the bridge, with any hardware address.
+	Open bool `json:",omitempty"`
+	// MAC is "" for any.
+	MAC string `json:",omitempty"`
 	// Counted is set if the host's connection tracking is to count the traffic of each flow, for ports that lead here.
 	Counted bool `json:"-"`
 }
@@ -151,11 +165,13 @@ type Rule struct {
 // Interface is one network interface of a sandbox.
 type Interface struct {
 	Name string // eth0, eth1, … in the sandbox
-	// NetworkID is the id of the overlay network, "" for the gateway bridge.
+	// NetworkID is the id of the overlay network, "" for a bridge in the node's own namespace.
 	NetworkID string
-	MAC       string
-	Addrs     []netip.Prefix
-	MTU       int
+	// Bridge is the name of one of Desired.Bridges, "" for an overlay network and for the gateway bridge.
+	Bridge string `json:",omitempty"`
+	MAC    string
+	Addrs  []netip.Prefix
+	MTU    int
 	// Neighbors holds permanent entries. The task may have further ones.
 	Neighbors []Neighbor
 }

@@ -38,12 +38,19 @@ const (
 func TunnelName(vni uint32) string { return "vx" + strconv.FormatUint(uint64(vni), 10) }
 
 // TaskPort returns the name of the outer end of a task's interface. That end is in the overlay namespace, or in the
-// host's for an interface on the gateway bridge.
+// host's for an interface on one of its bridges.
 func TaskPort(taskID string, iface Interface) string {
 	if iface.NetworkID == "" {
-		return hashed(prefixGateway, taskID, iface.Name)
+		return hashed(prefixGateway, taskID, iface.Bridge+iface.Name)
 	}
 	return hashed(prefixTask, taskID, iface.Name)
+}
+
+// HostBridge returns the name of the bridge of a network that the node has by itself. It has as much of the network's
+// id as fits.
+func HostBridge(networkID string) string {
+	name := gatewayPrefix + strings.TrimPrefix(networkID, "shoal")
+	return name[:min(len(name), 15)]
 }
 
 // BalancerPort returns the name of the host's end of the veth pair to a Balancer's namespace.

@@ -48,7 +48,7 @@ func needsForwarding(d Desired) bool {
 			return true
 		}
 	}
-	return d.Gateway != nil
+	return len(d.hostBridges()) > 0
 }
 
 // forwarding returns the settings that make the node forward packets of its tasks, and remember their flows. It enables
@@ -57,14 +57,14 @@ func needsForwarding(d Desired) bool {
 func forwarding(d Desired) []SetSysctl {
 	out := append([]SetSysctl{{Key: forward4, Value: "1"}}, flowTimeouts("")...)
 	is6 := func(p netip.Prefix) bool { return p.Addr().Is6() }
-	six := d.Gateway != nil && slices.ContainsFunc(d.Gateway.Addrs, is6)
+	six := slices.ContainsFunc(d.hostBridges(), func(b Gateway) bool { return slices.ContainsFunc(b.Addrs, is6) })
 	for _, n := range d.Networks {
 		if n.Balancer != nil && n.Shortcut {
 			out = append(out, bypassed("")...)
 		}
 		six = six || n.Balancer != nil && slices.ContainsFunc(n.Balancer.HostAddrs, is6)
 	}
-	if d.Gateway != nil && d.Gateway.Counted {
+	if slices.ContainsFunc(d.hostBridges(), func(b Gateway) bool { return b.Counted }) {
 		out = append(out, SetSysctl{Key: conntrackAcct, Value: "1"})
 	}
 	if six {

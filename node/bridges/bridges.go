@@ -1,0 +1,182 @@
+// Package bridges keeps the networks that a node has by itself: the default bridge, and those that users make with the
+// driver bridge. It stores them and gives them their subnets. It touches no kernel, and does not know who is on them.
+package bridges
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/alloc"
+	"shoal/control/api"
+	"shoal/control/durable"
+)
+
+// networksMax bounds the networks of a node. Each adds rules that the packets of all containers pass.
+const networksMax = 1000
+
+// DefaultID is the id of the default bridge.
+var DefaultID = api.PredefinedNetworkID(network.NetworkBridge)
+
+// usualSubnet is the first of the pools. It is kept for the default bridge, where people expect it.
+var usualSubnet = netip.MustParsePrefix("172.17.0.0/16")
+
+// Config of a Store. All fields are required.
+type Config struct {
+	// Dir has a file for each network.
+	Dir string
+	// InUse returns the subnets of the node's overlay networks, and the destinations of the host's routes.
+	InUse  func() (overlays, routes []netip.Prefix, err error)
+	Logger *slog.Logger
+}
+
+// Store has the networks. It is safe for concurrent use.
+type Store struct {
+	cfg Config
+
+	writing sync.Mutex
+	mu      sync.Mutex
+	list    []*api.Network // by id; replaced and never changed, as its items
+}
+
+// Open returns a Store with the networks of an earlier run. It leaves out those whose file is damaged.
+func Open(cfg Config) (*Store, error) {
+	entries, err := os.ReadDir(cfg.Dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("list the node's networks: %w", err)
+	}
+	s := &Store{cfg: cfg}
+	for _, e := range entries {
+		id, is := strings.CutSuffix(e.Name(), ".json")
+		if !is {
+			continue
+		}
+		n := &api.Network{}
+		err := durable.ReadJSON(s.path(id), n, func() error {
+			if n.ID != id || n.IPAMOptions == nil || len(n.IPAMOptions.Configs) == 0 {
+				return errors.New("it is not that of the network")
+			}
+			return nil
+		})
+		if err != nil {
+			cfg.Logger.Error("a network is lost: create it again with its name, and its containers start",
+				"file", s.path(id), "error", err)
+			continue
+		}
+		s.list = append(s.list, n)
+	}
+	return s, nil
+}
+
+func (s *Store) path(id string) string { return filepath.Join(s.cfg.Dir, id+".json") }
+
+// List returns the networks, sorted by id. The default bridge is missing until a container has asked for it. The caller
+// must not change them.
+func (s *Store) List() []*api.Network {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.list
+}
+
+// Find returns the network with an id, a name or the unique beginning of an id. It makes the default bridge when that
+// is first asked for.
+func (s *Store) Find(ref string) (*api.Network, error) {
+	n, err := s.find(ref)
+	if api.KindOf(err) != api.NotFound || ref != network.NetworkBridge && ref != DefaultID {
+		return n, err
+	}
+	n = &api.Network{}
+	n.ID, n.Spec.Name = DefaultID, network.NetworkBridge
+	if err := s.Create(n); err != nil && api.KindOf(err) != api.Conflict { // or else another caller was faster
+		return nil, err
+	}
+	return s.find(ref)
+}
+
+func (s *Store) find(ref string) (*api.Network, error) {
+	var exact, named, begin []*api.Network
+	for _, n := range s.List() {
+		switch {
+		case n.ID == ref:
+			exact = append(exact, n)
+		case n.Spec.Name == ref:
+			named = append(named, n)
+		case len(ref) >= shortID && strings.HasPrefix(n.ID, ref): // a shorter one may be the name of an overlay
+			begin = append(begin, n)
+		}
+	}
+	return api.Pick("network", ref, exact, named, begin)
+}
+
+// shortID is how much of an id docker network ls shows.
+const shortID = 12
+
+// Create gives a network its subnets and stores it. The network has its id and its specification, and belongs to the
+// store from then on.
+func (s *Store) Create(n *api.Network) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	list := s.List()
+	if len(list) >= networksMax {
+		return api.Errorf(api.Invalid, "this node has %d networks, as many as it may: docker network prune removes "+
+			"those without containers", len(list))
+	}
+	taken, routes, err := s.cfg.InUse()
+	if err != nil {
+		return fmt.Errorf("find the subnets that are in use: %w", err)
+	}
+	for _, other := range list {
+		if other.Spec.Name == n.Spec.Name {
+			return api.Errorf(api.Conflict, "network with name %s already exists", n.Spec.Name)
+		}
+		for _, c := range other.IPAMOptions.Configs {
+			taken = append(taken, c.Subnet)
+		}
+	}
+	if n.ID != DefaultID {
+		routes = append(routes, usualSubnet)
+	}
+	configs, err := alloc.LocalSubnets(n, taken, routes)
+	if err != nil {
+		return err
+	}
+	n.CreatedAt, n.Spec.Scope, n.DriverState.Name = time.Now(), api.ScopeLocal, api.DriverBridge
+	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}, Configs: configs}
+	if d := n.Spec.DriverConfiguration; d != nil {
+		n.DriverState.Options = d.Options
+	}
+	if err := errors.Join(durable.MkdirAll(s.cfg.Dir, 0o700), durable.WriteJSON(s.path(n.ID), n)); err != nil {
+		return fmt.Errorf("record of network %s: %w", n.Spec.Name, err)
+	}
+	s.replace(append(slices.Clone(list), n))
+	return nil
+}
+
+// Remove removes the network with an id. One that is not there is no error.
+func (s *Store) Remove(id string) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	if err := durable.RemoveAll(s.path(id)); err != nil {
+		return fmt.Errorf("record of network %s: %w", id, err)
+	}
+	s.replace(slices.DeleteFunc(slices.Clone(s.List()), func(n *api.Network) bool { return n.ID == id }))
+	return nil
+}
+
+func (s *Store) replace(list []*api.Network) {
+	slices.SortFunc(list, func(a, b *api.Network) int { return strings.Compare(a.ID, b.ID) })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.list = list
+}

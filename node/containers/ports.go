@@ -1,0 +1,173 @@
+package containers
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+)
+
+// Ports that a client leaves to the node are among those that Linux gives to sockets, as in Docker. bindingsMax bounds
+// the ports of one container; servers for telephony publish 10,000.
+const (
+	firstOpenPort, lastOpenPort = 32768, 60999
+	bindingsMax                 = 16384
+)
+
+// portRequest is a binding that may have any port of the host from its own up to last.
+type portRequest struct {
+	api.Binding
+	last uint16
+}
+
+// portRequests returns what a client wants published, sorted. exposed are the ports that --publish-all means.
+func portRequests(h *container.HostConfig, exposed []network.Port) (out []portRequest, err error) {
+	asked := network.PortMap{}
+	for _, p := range exposed {
+		if h.PublishAllPorts {
+			asked[p] = []network.PortBinding{{}}
+		}
+	}
+	for p, bindings := range h.PortBindings {
+		if asked[p] = bindings; len(bindings) == 0 {
+			asked[p] = []network.PortBinding{{}}
+		}
+	}
+	for _, p := range slices.SortedFunc(maps.Keys(asked), func(x, y network.Port) int {
+		return cmp.Or(cmp.Compare(x.Num(), y.Num()), cmp.Compare(x.Proto(), y.Proto()))
+	}) {
+		for _, b := range asked[p] {
+			r, err := portRequestOf(p, b)
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, r)
+		}
+	}
+	if len(out) > bindingsMax {
+		return nil, api.Errorf(api.Invalid, "%d published ports are more than the %d that a container may have: run it "+
+			"with --network host", len(out), bindingsMax)
+	}
+	return out, nil
+}
+
+func portRequestOf(p network.Port, b network.PortBinding) (portRequest, error) {
+	r := portRequest{api.Binding{Addr: b.HostIP.Unmap(), Protocol: p.Proto(), Published: firstOpenPort, Target: p.Num()},
+		lastOpenPort}
+	switch {
+	case p.Num() == 0 || !slices.Contains([]network.IPProtocol{network.TCP, network.UDP, network.SCTP}, p.Proto()):
+		return r, api.Errorf(api.Invalid, "port %s cannot be published: give a number from 1 to 65535, and tcp, udp or "+
+			"sctp", p)
+	case r.Addr == netip.IPv6Loopback():
+		return r, api.Errorf(api.Invalid, "port %s cannot be published at ::1, from which the kernel routes nothing: "+
+			"use 127.0.0.1", p)
+	case b.HostPort == "" || b.HostPort == "0":
+		return r, nil
+	}
+	ports, err := network.ParsePortRange(b.HostPort)
+	if err != nil || ports.Start() == 0 {
+		return r, api.Errorf(api.Invalid, "invalid port specification: %q: give a number from 1 to 65535, or a range "+
+			"of these", b.HostPort)
+	}
+	r.Published, r.last = ports.Start(), ports.End()
+	return r, nil
+}
+
+// bindPorts gives the container the ports of the host that its client has asked for.
+func (s *Store) bindPorts(ctx context.Context, node Node, r Record, others []Record) ([]api.Binding, error) {
+	if !publishes(r.Request) {
+		return nil, nil
+	}
+	image, err := s.cfg.Runtime.Image(ctx, r.image())
+	if err != nil {
+		return nil, err
+	}
+	requests, err := portRequests(r.Request.Host,
+		slices.AppendSeq(image.Ports(), maps.Keys(r.Request.Config.ExposedPorts)))
+	if err != nil {
+		return nil, err
+	}
+	if err := fitToNetwork(requests, r.Place); err != nil {
+		return nil, err
+	}
+	check, err := node.BindingCheck()
+	if err != nil {
+		return nil, err
+	}
+	return choosePorts(requests, others, check)
+}
+
+// publishes reports whether a client wants ports published, of a container that has addresses of its own.
+func publishes(r Request) bool {
+	return r.Host != nil && (len(r.Host.PortBindings) > 0 || r.Host.PublishAllPorts) &&
+		slices.ContainsFunc(r.Networks, func(n Network) bool { return n.Bridge || isOverlay(n) })
+}
+
+// fitToNetwork gives the requests without an address that of the network by which clients come, and refuses those that
+// cannot reach the container there.
+func fitToNetwork(requests []portRequest, p Place) error {
+	i := slices.IndexFunc(p.Attachments, func(a swarm.NetworkAttachment) bool { return !a.Network.Spec.Internal })
+	if i < 0 && p.Local && len(requests) > 0 {
+		return api.Errorf(api.Invalid, "no port can be published of a container that is on internal networks only: "+
+			"put it on another network too, or leave the ports out")
+	}
+	if i < 0 {
+		return nil // clients come by the gateway bridge
+	}
+	at := p.Attachments[i]
+	usual, _ := netip.ParseAddr(at.Network.DriverState.Options[api.BindingOption]) // invalid without the option
+	for i := range requests {
+		r := &requests[i]
+		r.Addr = cmp.Or(r.Addr, usual)
+		if r.Addr.IsValid() &&
+			!slices.ContainsFunc(at.Addresses, func(own netip.Prefix) bool { return own.Addr().Is4() == r.Addr.Is4() }) {
+			return api.Errorf(api.Invalid, "port %d cannot be published at %s: network %s has no addresses of that "+
+				"family: create one that has (--ipv6), or leave the address out", r.Target, r.Addr, at.Network.Spec.Name)
+		}
+	}
+	return nil
+}
+
+// choosePorts returns a binding for each request that overlaps none of the others, and that check accepts. Requests for
+// one certain port come first.
+func choosePorts(requests []portRequest, others []Record, check func(api.Binding) error) (out []api.Binding, err error) {
+	type holder struct {
+		api.Binding
+		name string
+	}
+	held := map[uint16][]holder{}
+	for _, o := range others {
+		for _, b := range o.Place.Bindings {
+			held[b.Published] = append(held[b.Published], holder{b, "container " + o.Name})
+		}
+	}
+	refusal := func(b api.Binding) error {
+		if i := slices.IndexFunc(held[b.Published], func(h holder) bool { return h.Overlaps(b) }); i >= 0 {
+			return b.TakenError(held[b.Published][i].name)
+		}
+		return check(b)
+	}
+	slices.SortStableFunc(requests, func(x, y portRequest) int { return cmp.Compare(x.last-x.Published, y.last-y.Published) })
+	next := map[portRequest]uint16{} // where the last search for the same ports has ended
+	for _, r := range requests {
+		b, ports := r.Binding, r
+		ports.Target = 0
+		b.Published = max(b.Published, next[ports])
+		for err = refusal(b); api.KindOf(err) == api.Conflict && b.Published < r.last; err = refusal(b) {
+			b.Published++
+		}
+		if err != nil {
+			return nil, err
+		}
+		next[ports] = b.Published
+		held[b.Published], out = append(held[b.Published], holder{b, "this container itself"}), append(out, b)
+	}
+	return out, nil
+}

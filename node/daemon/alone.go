@@ -1,0 +1,154 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"os"
+	"sync"
+
+	"shoal/control/api"
+	"shoal/node/agent"
+	"shoal/node/containers"
+	"shoal/node/netsync"
+	"shoal/node/netview"
+	"shoal/overlay/endpoint"
+	"shoal/overlay/gossip"
+)
+
+// A node has one agent and one syncer at a time. A member of a cluster runs them with gossip and assignments. Outside a
+// cluster they run alone, once the node has a container or a network of its own. One pair follows the other as after a
+// restart of the daemon: it adopts the containers that run, with their networks.
+
+// running is the agent and the syncer that run now.
+type running struct {
+	agent  *agent.Agent
+	syncer *netsync.Syncer
+	// membership and meter are for the views.
+	membership netview.Membership
+	meter      *netview.Meter
+	// stop ends those that run alone. It is nil for those of a member.
+	stop func()
+}
+
+// node returns the agent and the syncer. Outside a cluster it starts them unless they run.
+func (d *Daemon) node() (*running, error) {
+	d.switching.Lock()
+	defer d.switching.Unlock()
+	if r := d.running.Load(); r != nil {
+		return r, nil
+	}
+	d.mu.Lock()
+	member, busy, excluded := d.member != nil, d.busy, d.excluded
+	d.mu.Unlock()
+	switch {
+	case excluded != nil: // the swarm's tasks may still run, and a syncer that does not know them would cut them off
+		return nil, api.Errorf(api.Unavailable, "the node starts no containers: %w", excluded)
+	case busy:
+		return nil, errBusy()
+	case member:
+		return nil, api.Errorf(api.Unavailable, "the node starts no containers until it has reached a manager")
+	case d.base == nil || d.base.Err() != nil:
+		return nil, api.Errorf(api.Unavailable, "shoald is stopping")
+	}
+	r, err := d.startAlone()
+	if err == nil {
+		d.running.Store(r)
+		r.agent.Refresh() // a container may have ended since the agent has looked
+	}
+	return r, err
+}
+
+// containerNode is node for the containers outside services.
+func (d *Daemon) containerNode() (containers.Node, error) {
+	r, err := d.node()
+	if err != nil {
+		return nil, err
+	}
+	return r.syncer, nil
+}
+
+// hasLocal reports whether the node has containers or networks of its own.
+func (d *Daemon) hasLocal() bool {
+	return d.serviceless != nil && len(d.serviceless.Records())+len(d.bridges.List()) > 0
+}
+
+// resumeAlone starts the agent and the syncer of a node that is in no cluster, if it has work for them.
+func (d *Daemon) resumeAlone() {
+	if !d.hasLocal() {
+		return
+	}
+	if _, err := d.node(); err != nil && api.KindOf(err) != api.Unavailable {
+		d.cfg.Logger.Error("the node's own containers have nobody to care for them", "error", err)
+	}
+}
+
+// stopAlone ends the agent and the syncer that run alone. Containers and networks go on. The caller holds switching.
+func (d *Daemon) stopAlone() {
+	if r := d.running.Load(); r != nil && r.stop != nil {
+		d.running.Store(nil)
+		r.stop()
+	}
+}
+
+// pauseAlone is stopAlone for callers that do not hold switching.
+func (d *Daemon) pauseAlone() {
+	d.switching.Lock()
+	defer d.switching.Unlock()
+	d.stopAlone()
+}
+
+func (d *Daemon) startAlone() (*running, error) {
+	self := d.self()
+	self.ID = d.cfg.Hostname // for the views
+	kernel, err := d.openKernel(&self)
+	if err != nil {
+		return nil, err
+	}
+	names, err := d.host.StartNames()
+	if err != nil {
+		return nil, errors.Join(err, kernel.Close())
+	}
+	nobody := noCluster{endpoint.New("", 1)}
+	cfg, r := d.syncerConfig(kernel, self, names), &running{membership: nobody, meter: &netview.Meter{}}
+	cfg.Dir, cfg.Logger, cfg.Source = d.path("network"), d.cfg.Logger, nobody
+	if err = os.MkdirAll(cfg.Dir, 0o700); err == nil {
+		r.syncer, err = netsync.New(cfg)
+	}
+	if err == nil {
+		r.agent, err = d.newAgent(self, r.syncer, nil)
+	}
+	if err != nil {
+		names.Close()
+		return nil, errors.Join(err, kernel.Close())
+	}
+	ctx, cancel := context.WithCancel(d.base)
+	var loops sync.WaitGroup
+	started := make(chan struct{})
+	loops.Go(func() { _ = r.agent.Run(ctx, started) }) // it fails only to save assignments
+	<-started
+	loops.Go(func() {
+		r.agent.AwaitAdopted(ctx)
+		r.syncer.Run(ctx)
+	})
+	r.stop = func() {
+		cancel()
+		loops.Wait()
+		names.Close()
+		r.meter.Close()
+		if err := kernel.Close(); err != nil {
+			d.cfg.Logger.Warn("the node's network did not end cleanly", "error", err)
+		}
+	}
+	return r, nil
+}
+
+// noCluster is the netsync.Source and the netview.Membership of a node that is in no cluster. Its table stays empty.
+type noCluster struct{ *endpoint.Table }
+
+func (noCluster) AssignedObjects() ([]*api.Network, []*api.Service, []*api.Node) {
+	return nil, nil, nil
+}
+func (noCluster) Revision() uint64                          { return 0 }
+func (noCluster) Applied(*endpoint.View, uint64, ...string) {}
+func (noCluster) GossipStats() gossip.Stats                 { return gossip.Stats{} }
+func (noCluster) GossipStep() uint64                        { return 0 }

@@ -1,0 +1,231 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/dataplane/hostfirewall"
+	"shoal/dataplane/lb"
+	"shoal/dns/zone"
+	"shoal/overlay/vxlan"
+)
+
+// This file plans the networks that the node has by itself. All that is on them is local, so nothing here depends on
+// endpoint records.
+
+// bridgeAddrs returns the host's addresses on a bridge network, without those that the node cannot route.
+func (s Self) bridgeAddrs(n *swarm.Network) (addrs []netip.Prefix) {
+	for _, c := range n.IPAMOptions.Configs {
+		if c.Gateway.Is4() || s.routesIPv6() {
+			addrs = append(addrs, netip.PrefixFrom(c.Gateway, c.Subnet.Bits()))
+		}
+	}
+	return addrs
+}
+
+func (s Self) bridgeMTU(n *swarm.Network) int {
+	return cmp.Or((&api.Network{Network: *n}).MTU(), s.GatewayMTU)
+}
+
+// bridges returns a link for each of the node's own networks.
+func (c *compiler) bridges() (out []vxlan.Gateway) {
+	self := c.in.Self
+	counted := slices.ContainsFunc(c.in.Local, func(l Local) bool { return len(l.Task.Bindings()) > 0 })
+	for _, n := range c.in.Bridges {
+		out = append(out, vxlan.Gateway{Name: vxlan.HostBridge(n.ID), Addrs: self.bridgeAddrs(&n.Network),
+			MAC: MAC(n.IPAMOptions.Configs[0].Gateway), // or else it would change with the ports
+			MTU: self.bridgeMTU(&n.Network), Filtered: self.BridgesFiltered, Counted: counted,
+			Open: api.Enables(&n.Network, api.ICCOption)})
+	}
+	return out
+}
+
+// addBridgeRules adds the node's own networks to the host's firewall.
+func (c *compiler) addBridgeRules(t *hostfirewall.Firewall) {
+	for _, n := range c.in.Bridges {
+		name := vxlan.HostBridge(n.ID)
+		t.ForwardedLinks = append(t.ForwardedLinks, name)
+		for _, p := range c.in.Self.bridgeAddrs(&n.Network) {
+			t.Masquerade = append(t.Masquerade, hostfirewall.Egress{Source: p.Masked(), Bridge: name,
+				Open: api.Enables(&n.Network, api.ICCOption), Routed: !api.Enables(&n.Network, api.MasqueradeOption),
+				Internal: n.Spec.Internal})
+		}
+	}
+	slices.Sort(t.ForwardedLinks)
+}
+
+// WayOut returns the bridge network by which a task reaches the outside and gets the clients of its published ports,
+// nil if it is on none but internal ones.
+func WayOut(attachments []swarm.NetworkAttachment) *swarm.NetworkAttachment {
+	for i := range attachments {
+		if a := &attachments[i]; api.IsBridge(&a.Network) && !a.Network.Spec.Internal {
+			return a
+		}
+	}
+	return nil
+}
+
+// GatewayOf returns the host's address in the subnet of a task's address on a bridge network.
+func GatewayOf(n *swarm.Network, addr netip.Addr) netip.Addr {
+	for _, c := range n.IPAMOptions.Configs {
+		if c.Subnet.Contains(addr) {
+			return c.Gateway
+		}
+	}
+	return netip.Addr{}
+}
+
+// addBridgeInterface adds a task's interface on a bridge network. That of WayOut has the default routes.
+func (c *compiler) addBridgeInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.NetworkAttachment, name string) {
+	self := c.in.Self
+	iface := vxlan.Interface{Name: name, Bridge: vxlan.HostBridge(a.Network.ID), MTU: self.bridgeMTU(&a.Network),
+		MAC: cmp.Or(t.OnNode.MACs[a.Network.ID], MAC(a.Addresses[0].Addr())), Addrs: self.SupportedAddrs(a.Addresses)}
+	s.Interfaces = append(s.Interfaces, iface)
+	s.Routes = append(s.Routes, otherSubnets(&api.Network{Network: a.Network}, iface)...)
+	if a != WayOut(t.NetworksAttachments) {
+		return
+	}
+	for _, p := range self.routedAddrs(a.Addresses) {
+		anywhere := defaultRoute4
+		if p.Addr().Is6() {
+			anywhere = defaultRoute6
+		}
+		s.Routes = append(s.Routes,
+			vxlan.SandboxRoute{Dst: anywhere, Via: GatewayOf(&a.Network, p.Addr()), Interface: name})
+	}
+}
+
+// routedAddrs returns those of the addresses whose family the host routes.
+func (s Self) routedAddrs(of []netip.Prefix) []netip.Prefix {
+	if s.routesIPv6() {
+		return of
+	}
+	return onlyIPv4(of, netip.Prefix.Addr)
+}
+
+// containerPorts returns the port mappings of the containers outside services that run.
+func (c *compiler) containerPorts() (out []hostfirewall.PortMapping) {
+	taken := map[hostfirewall.PortMapping]bool{} // a container that has ended may be here beside the next one
+	for _, l := range c.in.Local {
+		addrs := c.gateways(l)
+		if a := WayOut(l.Task.NetworksAttachments); a != nil {
+			addrs = c.in.Self.routedAddrs(a.Addresses)
+		}
+		for _, b := range l.Task.Bindings() {
+			for _, p := range addrs {
+				m := hostfirewall.PortMapping{Protocol: lb.Protocol(b.Protocol), Port: b.Published}
+				if !b.Addr.IsUnspecified() {
+					m.ListenAddr = b.Addr
+				}
+				key := m
+				key.To = netip.AddrPortFrom(netip.PrefixFrom(p.Addr(), 0).Masked().Addr(), 0) // the family
+				if l.Live && b.Covers(key.To.Addr()) && !taken[key] {
+					m.To, m.Name, taken[key] = netip.AddrPortFrom(p.Addr(), b.Target), l.Task.Name, true
+					out = append(out, m)
+				}
+			}
+		}
+	}
+	return out
+}
+
+// addContainerPorts puts the ports of containers in place of those of services that have the same number: a node
+// refuses to start a container whose port a service has, so the container was there first. It returns a message for
+// each port that a service does not get.
+func (c *compiler) addContainerPorts(t *hostfirewall.Firewall) (messages []string) {
+	own := c.containerPorts()
+	if len(own) == 0 {
+		return nil
+	}
+	type port struct {
+		lb.Protocol
+		number uint16
+	}
+	holders := map[port]string{}
+	for _, m := range own {
+		holders[port{m.Protocol, m.Port}] = m.Name
+	}
+	t.PortMappings = append(slices.DeleteFunc(t.PortMappings, func(m hostfirewall.PortMapping) bool {
+		name, taken := holders[port{m.Protocol, m.Port}]
+		if taken {
+			messages = append(messages, fmt.Sprintf("port %d/%s of %s is not published here: container %s has it",
+				m.Port, m.Protocol, m.Name, name))
+		}
+		return taken
+	}), own...)
+	return slices.Compact(messages)
+}
+
+// LinksNetwork returns the id under which the names are that only one task knows: those of its links.
+func LinksNetwork(taskID string) string { return "links-" + taskID }
+
+// bridgeNames returns the names of containers on the node's own networks, and those of their links. As in Docker, they
+// have none on the default bridge.
+func (c *compiler) bridgeNames() (out []zone.Network) {
+	byNetwork, byName := map[string][]*zone.Service{}, map[string]*api.Task{}
+	for _, l := range c.in.Local {
+		byName[l.Task.Name] = l.Task
+		for _, a := range l.Task.NetworksAttachments {
+			if api.IsBridge(&a.Network) && a.Network.Spec.Name != network.NetworkBridge {
+				byNetwork[a.Network.ID] = append(byNetwork[a.Network.ID], c.containerNames(l.Task, a))
+			}
+		}
+	}
+	for _, n := range c.in.Bridges {
+		if names := byNetwork[n.ID]; len(names) > 0 {
+			out = append(out, zone.Network{ID: n.ID, Name: n.Spec.Name, Services: names})
+		}
+	}
+	for _, l := range c.in.Local {
+		if l.Task.OnNode != nil && len(l.Task.OnNode.Links) > 0 {
+			out = append(out, zone.Network{ID: LinksNetwork(l.Task.ID), Services: c.links(l.Task, byName)})
+		}
+	}
+	return out
+}
+
+func (c *compiler) containerNames(t *api.Task, a swarm.NetworkAttachment) *zone.Service {
+	s := &zone.Service{Name: t.ID, Aliases: []string{t.Name}}
+	for _, asked := range t.Spec.Networks {
+		if asked.Target == a.Network.ID {
+			s.Aliases = append(s.Aliases, asked.Aliases...)
+		}
+	}
+	slices.Sort(s.Aliases)
+	s.Aliases = slices.Compact(s.Aliases)
+	s.Tasks = []zone.Task{{Name: t.Name, FullName: t.Name, ContainerID: t.Spec.NetworkAttachmentSpec.ContainerID,
+		Hostname: t.Spec.ContainerSpec.Hostname, Addrs: c.addrsIn(a)}}
+	return s
+}
+
+func (c *compiler) addrsIn(a swarm.NetworkAttachment) (addrs []netip.Addr) {
+	for _, p := range c.in.Self.SupportedAddrs(a.Addresses) {
+		addrs = append(addrs, p.Addr())
+	}
+	return addrs
+}
+
+// links returns the aliases of the containers that a task links to, with their addresses on the first network that it
+// shares with each.
+func (c *compiler) links(t *api.Task, byName map[string]*api.Task) (out []*zone.Service) {
+	shared := func(a swarm.NetworkAttachment) bool {
+		return slices.ContainsFunc(t.NetworksAttachments,
+			func(own swarm.NetworkAttachment) bool { return own.Network.ID == a.Network.ID })
+	}
+	for _, alias := range slices.Sorted(maps.Keys(t.OnNode.Links)) {
+		if other := byName[t.OnNode.Links[alias]]; other != nil {
+			if i := slices.IndexFunc(other.NetworksAttachments, shared); i >= 0 {
+				out = append(out, &zone.Service{Name: alias, Tasks: []zone.Task{
+					{Name: alias, FullName: alias, Addrs: c.addrsIn(other.NetworksAttachments[i])}}})
+			}
+		}
+	}
+	return out
+}
