@@ -27,6 +27,7 @@ type Container struct {
 	Env              []string // KEY=value, overrides the image's
 	WorkingDir, User string
 	Hostname         string
+	Domainname       string `json:",omitempty"`
 	Groups           []string
 	TTY, OpenStdin   bool
 	ReadOnly         bool
@@ -42,12 +43,39 @@ type Container struct {
 	NoNewPrivileges bool
 	// SeccompUnconfined lifts the filter of system calls.
 	SeccompUnconfined bool
+	// SeccompProfile is a filter of system calls in Docker's JSON, "" for the default one.
+	SeccompProfile string `json:",omitempty"`
 	// AppArmorUnconfined is set for a container without the node's AppArmor profile.
 	AppArmorUnconfined bool `json:",omitempty"`
 	Sysctls            map[string]string
 	// CgroupnsMode says whose cgroup namespace the container has. Empty is Docker's default: its own with cgroup v2,
 	// the node's with v1.
 	CgroupnsMode container.CgroupnsMode `json:",omitempty"`
+	// PIDMode, IPCMode and UTSMode say whose namespaces the container has; empty is its own. Another container is named
+	// by its id, and must run when this one starts.
+	PIDMode container.PidMode `json:",omitempty"`
+	IPCMode container.IpcMode `json:",omitempty"`
+	UTSMode container.UTSMode `json:",omitempty"`
+	// ShmBytes is the size of a /dev/shm that is the container's own, 0 for DefaultShmBytes.
+	ShmBytes int64 `json:",omitempty"`
+	// DiskBytes limits what the container writes outside its mounts, 0 is no limit. It counts when the container gets
+	// its file system.
+	DiskBytes int64 `json:",omitempty"`
+	// CgroupParent is the control group below which the container has its own, "" for that of the runtime.
+	CgroupParent string `json:",omitempty"`
+	// Annotations are for runc and its hooks.
+	Annotations map[string]string `json:",omitempty"`
+	// Privileged gives the container all devices of the node, and lets it write to /sys and to its control groups. Its
+	// capabilities and its confinement are as the other fields say.
+	Privileged bool `json:",omitempty"`
+	// MaskedPaths and ReadonlyPaths replace the variables of these names unless they are nil. See SystemPaths.
+	MaskedPaths, ReadonlyPaths []string `json:",omitzero"`
+	// NodeDevices are devices of the node, or directories with devices. DeviceRules let the container use others that
+	// it finds or makes, see ParseDeviceRule.
+	NodeDevices []container.DeviceMapping `json:",omitempty"`
+	DeviceRules []string                  `json:",omitempty"`
+	// DeviceRequests ask for more Devices, see RequestedDevices.
+	DeviceRequests []container.DeviceRequest `json:",omitempty"`
 	// Devices are names of the Container Device Interface, such as vendor.com/gpu=0.
 	Devices     []string
 	Ulimits     []Ulimit
@@ -70,15 +98,6 @@ type File struct {
 	Mode     uint32 // permission bits
 	// Data is not in the records that runtimes keep.
 	Data []byte `json:"-"`
-}
-
-// Limits bound a container. Zero is unlimited.
-type Limits struct {
-	NanoCPUs    int64 // 1e-9 CPUs
-	MemoryBytes int64
-	Pids        int64
-	// SwapBytes is the swap space beside MemoryBytes, -1 for no limit. Nil is as much as MemoryBytes.
-	SwapBytes *int64 `json:",omitempty"`
 }
 
 // Ulimit is one resource limit.

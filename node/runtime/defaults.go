@@ -61,3 +61,42 @@ var (
 	}
 	ReadonlyPaths = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
 )
+
+// SystemPaths returns the container's masked and read-only paths. A privileged one has none by default.
+func (c *Container) SystemPaths() (masked, readonly []string) {
+	masked, readonly = c.MaskedPaths, c.ReadonlyPaths
+	if masked == nil && !c.Privileged {
+		masked = MaskedPaths
+	}
+	if readonly == nil && !c.Privileged {
+		readonly = ReadonlyPaths
+	}
+	return masked, readonly
+}
+
+// Privilege returns a flag of docker run by which the container has more of its node than a service's task can ask for,
+// "" if there is none.
+func (c *Container) Privilege() string {
+	masked, readonly := c.SystemPaths()
+	switch {
+	case c.Privileged:
+		return "--privileged"
+	case len(c.NodeDevices) > 0:
+		return "--device"
+	case len(c.DeviceRules) > 0:
+		return "--device-cgroup-rule"
+	case c.PIDMode != "":
+		return "--pid"
+	case c.IPCMode.IsHost() || c.IPCMode.IsContainer():
+		return "--ipc"
+	case c.UTSMode.IsHost():
+		return "--uts"
+	case !hasAll(masked, MaskedPaths) || !hasAll(readonly, ReadonlyPaths):
+		return "--security-opt systempaths"
+	}
+	return ""
+}
+
+func hasAll(list, wanted []string) bool {
+	return !slices.ContainsFunc(wanted, func(entry string) bool { return !slices.Contains(list, entry) })
+}

@@ -5,7 +5,12 @@ import (
 	"encoding/hex"
 	"path"
 	"regexp"
+	"slices"
+	"strings"
 	"syscall"
+
+	"github.com/moby/profiles/seccomp"
+	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"shoal/control/api"
 )
@@ -52,7 +57,57 @@ func Validate(c Container) error {
 			return Invalid("a file cannot be mounted at %q", f.Target)
 		}
 	}
+	if err := c.ValidateOptions(); err != nil {
+		return err
+	}
+	if err := c.findNodeDevices(); err != nil {
+		return err
+	}
 	return c.checkEtc()
+}
+
+// ValidateOptions is the part of Validate about limits, namespaces, devices and confinement. It needs neither an id nor
+// an image, nor that the devices are there yet.
+func (c *Container) ValidateOptions() error {
+	for _, check := range []func() error{c.Limits.Validate, c.checkNamespaces, c.checkDevices, c.checkSeccomp} {
+		if err := check(); err != nil {
+			return err
+		}
+	}
+	for _, p := range slices.Concat(c.MaskedPaths, c.ReadonlyPaths) {
+		if !path.IsAbs(p) {
+			return Invalid("masked and read-only paths are absolute, and %q is not", p)
+		}
+	}
+	if _, unnamed := c.Annotations[""]; unnamed {
+		return Invalid("an annotation needs a name: write --annotation NAME=VALUE")
+	}
+	if slices.Contains(strings.Split(c.CgroupParent, "/"), "..") {
+		return Invalid("--cgroup-parent %s: write the path from the root of the control groups, without ..",
+			c.CgroupParent)
+	}
+	return nil
+}
+
+func (c *Container) checkSeccomp() error {
+	if c.SeccompProfile == "" {
+		return nil
+	}
+	_, err := c.Seccomp(nil)
+	return err
+}
+
+// Seccomp returns the filter that SeccompProfile describes for a process with the capabilities.
+func (c *Container) Seccomp(capabilities []string) (*specs.LinuxSeccomp, error) {
+	filter, err := seccomp.LoadProfile(c.SeccompProfile,
+		&specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: capabilities}}})
+	switch {
+	case err != nil:
+		return nil, Invalid("--security-opt seccomp is unconfined, builtin, or a profile in JSON: %v", err)
+	case filter == nil || filter.DefaultAction == "":
+		return nil, Invalid("the seccomp profile has no defaultAction: give it one, or say seccomp=unconfined")
+	}
+	return filter, nil
 }
 
 // ParseSignal is api.ParseSignal. Its error is errdefs.ErrInvalidArgument too.

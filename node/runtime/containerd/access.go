@@ -1,9 +1,12 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -118,6 +121,49 @@ func addBlockDevices(s *specs.Spec, mounts []runtime.Mount) error {
 		s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, specs.LinuxDeviceCgroup{
 			Allow: true, Type: device.Type, Major: &device.Major, Minor: &device.Minor, Access: access,
 		})
+	}
+	return nil
+}
+
+// addAllDevices gives a container its devices, in whichever way it names them.
+func (r *Runtime) addAllDevices(ctx context.Context, s *specs.Spec, c *runtime.Container) error {
+	requested, err := runtime.RequestedDevices(c.DeviceRequests, r.Devices())
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.addDevices(s, slices.Concat(c.Devices, requested)), addBlockDevices(s, c.Mounts),
+		addNodeDevices(ctx, s, c))
+}
+
+// addNodeDevices gives a container the devices that it names by their paths or numbers, and a privileged one all others
+// too.
+func addNodeDevices(ctx context.Context, s *specs.Spec, c *runtime.Container) error {
+	for _, d := range c.NodeDevices {
+		source, err := filepath.EvalSymlinks(d.PathOnHost) // the names below /dev/serial/by-id are links
+		if err == nil {
+			target, access := cmp.Or(d.PathInContainer, d.PathOnHost), cmp.Or(d.CgroupPermissions, "rwm")
+			err = oci.WithDevices(source, target, access)(ctx, nil, nil, s)
+		}
+		if err != nil {
+			return runtime.Invalid("--device %s: %v", d.PathOnHost, err)
+		}
+	}
+	for _, text := range c.DeviceRules {
+		rule, err := runtime.ParseDeviceRule(text)
+		if err != nil {
+			return err
+		}
+		s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, rule)
+	}
+	if !c.Privileged {
+		return nil
+	}
+	for _, apply := range []oci.SpecOpts{
+		oci.WithHostDevices, oci.WithAllDevicesAllowed, oci.WithWriteableSysfs, oci.WithWriteableCgroupfs,
+	} {
+		if err := apply(ctx, nil, nil, s); err != nil {
+			return fmt.Errorf("give a privileged container the devices of the node: %w", err)
+		}
 	}
 	return nil
 }

@@ -178,6 +178,9 @@ func (r *Runtime) build(ctx context.Context, c *container, image *image) error {
 		if rootfs, err = r.prepare(ctx, id, image, label); err != nil {
 			return err
 		}
+		if err := limitSize(rootfs, c.rec.Spec.DiskBytes); err != nil {
+			return err
+		}
 		described.Snapshotter, described.SnapshotKey = r.snapshotter, id
 	}
 	if described.Spec, err = r.encodeSpec(ctx, c, rootfs); err != nil {

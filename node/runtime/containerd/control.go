@@ -1,6 +1,7 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -63,6 +64,9 @@ func (r *Runtime) setPaused(c *container, paused bool) error {
 
 // UpdateLimits changes the limits of a container at once, and for its next start.
 func (r *Runtime) UpdateLimits(ctx context.Context, id string, limits runtime.Limits) error {
+	if err := limits.Validate(); err != nil {
+		return err
+	}
 	c, err := r.find(id)
 	if err != nil {
 		return err
@@ -87,14 +91,15 @@ func (r *Runtime) applyLimits(ctx context.Context, id string, limits runtime.Lim
 	return errdefs.FromGRPC(err)
 }
 
-// updatedResources returns limits in the form that also lifts those that a container had before.
+// updatedResources returns limits in the form that also lifts the quota, and the limits on memory and processes, that a
+// container had before.
 func updatedResources(limits runtime.Limits) *specs.LinuxResources {
 	unlimited := int64(-1)
 	resources := &specs.LinuxResources{
-		CPU: &specs.LinuxCPU{Quota: &unlimited}, Memory: &specs.LinuxMemory{Limit: &unlimited},
-		Pids: &specs.LinuxPids{Limit: unlimited},
+		CPU: &specs.LinuxCPU{}, Memory: &specs.LinuxMemory{Limit: &unlimited}, Pids: &specs.LinuxPids{Limit: unlimited},
 	}
 	setLimits(resources, limits, cgroup.Supported().Swap)
+	resources.CPU.Quota = cmp.Or(resources.CPU.Quota, &unlimited)
 	return resources
 }
 

@@ -25,7 +25,7 @@ import (
 func baseMounts(defaults []specs.Mount, c *runtime.Container) []specs.Mount {
 	mounts := make([]specs.Mount, 0, len(defaults)+1)
 	for _, m := range defaults {
-		replaced := c.MountAt(m.Destination) != nil ||
+		replaced := c.MountAt(m.Destination) != nil || m.Destination == runtime.ShmPath && !hasDefaultShm(c) ||
 			strings.HasPrefix(m.Destination, "/dev/") && c.MountAt("/dev") != nil
 		if m.Destination != "/run" && !replaced {
 			mounts = append(mounts, m)
@@ -56,7 +56,7 @@ func (r *Runtime) bindMounts(c *runtime.Container) ([]specs.Mount, error) {
 			Destination: f.Target, Type: "bind", Source: f.Source, Options: []string{"rbind", "rprivate"},
 		})
 	}
-	mounts = append(mounts, r.cfg.fileMounts(c)...)
+	mounts = slices.Concat(mounts, r.cfg.fileMounts(c), r.cfg.shmMounts(c))
 	slices.SortStableFunc(mounts, func(a, b specs.Mount) int { return depth(a) - depth(b) })
 	return mounts, nil
 }

@@ -6,8 +6,10 @@ import (
 	"debug/elf"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
+	"path"
 	"slices"
 	"strings"
 
@@ -45,7 +47,7 @@ func (r *Runtime) spec(ctx context.Context, c *runtime.Container, rootfs []mount
 		if err != nil {
 			return nil, err
 		}
-		args = append([]string{initTarget, "--"}, args...)
+		args = slices.Concat(initCommand(c), args)
 		mounts = append(mounts, specs.Mount{
 			Destination: initTarget, Type: "bind", Source: program, Options: []string{"rbind", "ro", "rprivate"},
 		})
@@ -61,20 +63,21 @@ func (r *Runtime) spec(ctx context.Context, c *runtime.Container, rootfs []mount
 	s.Process.OOMScoreAdj = &c.OomScoreAdj
 	s.Process.Rlimits = rlimits(c.Ulimits)
 	s.Root.Path, s.Root.Readonly = cmp.Or(c.RootFS, s.Root.Path), c.ReadOnly
-	s.Hostname = c.Hostname
+	s.Annotations = maps.Clone(c.Annotations)
 	s.Mounts = append(baseMounts(s.Mounts, c), mounts...)
-	s.Linux.CgroupsPath = r.cfg.cgroupPath(c.ID)
-	s.Linux.MaskedPaths, s.Linux.ReadonlyPaths = runtime.MaskedPaths, runtime.ReadonlyPaths
+	s.Linux.CgroupsPath = r.cfg.cgroupOf(c)
+	s.Linux.MaskedPaths, s.Linux.ReadonlyPaths = c.SystemPaths()
 	setCgroupNamespace(s, c.CgroupnsMode)
 	setNetwork(s, c, r.cfg.NetNS)
+	setNamespaces(s, c)
 	setLimits(s.Linux.Resources, c.Limits, cgroup.Supported().Swap)
-	if err := setPropagation(s.Linux, c); err != nil {
+	if err := errors.Join(setDiskLimits(s.Linux.Resources, c.Limits), setPropagation(s.Linux, c)); err != nil {
 		return nil, err
 	}
 	if err := setUser(ctx, s, c.User, c.Groups, rootfs); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(r.addDevices(s, c.Devices), addBlockDevices(s, c.Mounts)); err != nil {
+	if err := r.addAllDevices(ctx, s, c); err != nil {
 		return nil, err
 	}
 	if err := grant(ctx, s, c.Access); err != nil {
@@ -100,7 +103,14 @@ func (r *Runtime) confine(s *oci.Spec, c *runtime.Container) error {
 		return err
 	}
 	s.Process.Capabilities = capabilitySets(caps, s.Process.User.UID == 0)
-	if r.seccomp && !c.SeccompUnconfined {
+	switch {
+	case c.SeccompProfile != "" && !r.seccomp:
+		return runtime.Invalid("the kernel of this node has no seccomp: leave the profile out")
+	case c.SeccompProfile != "":
+		if s.Linux.Seccomp, err = c.Seccomp(caps); err != nil {
+			return err
+		}
+	case r.seccomp && !c.SeccompUnconfined:
 		s.Linux.Seccomp = seccomp.DefaultProfile(s)
 	}
 	if name := r.AppArmorProfile(); name != "" && !c.AppArmorUnconfined {
@@ -199,6 +209,32 @@ func rlimits(ulimits []runtime.Ulimit) []specs.POSIXRlimit {
 		})
 	}
 	return limits
+}
+
+// cgroupOf returns the path of a container's cgroup below the cgroup hierarchies. A parent such as a-b.slice is where
+// systemd has that slice, so that the limits of the slice hold for the container.
+func (c *Config) cgroupOf(spec *runtime.Container) string {
+	if spec.CgroupParent == "" {
+		return c.cgroupPath(spec.ID)
+	}
+	above := "/"
+	if name, slice := strings.CutSuffix(spec.CgroupParent, ".slice"); slice && !strings.Contains(name, "/") {
+		for i, letter := range name {
+			if letter == '-' && i > 0 {
+				above = path.Join(above, name[:i]+".slice")
+			}
+		}
+	}
+	return path.Join(above, spec.CgroupParent, spec.ID)
+}
+
+// initCommand returns what comes before the command of a container with an init process. In a PID namespace of others
+// that is not process 1, and must ask for the orphans that it is to reap.
+func initCommand(c *runtime.Container) []string {
+	if c.PIDMode != "" {
+		return []string{initTarget, "-s", "--"}
+	}
+	return []string{initTarget, "--"}
 }
 
 // initPrograms are the names under which machines have tini, which reaps child processes and forwards signals.

@@ -76,10 +76,20 @@ func (r *Runtime) launch(ctx context.Context, c *container) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+	joined, err := r.joinOthers(ctx, &c.rec.Spec)
+	if err != nil {
+		return 0, err
+	}
+	if err := r.mountShm(&c.rec.Spec); err != nil {
+		return 0, err
+	}
 	service := r.client.TaskService()
 	made, err := r.makeTask(ctx, c, request)
 	if err != nil {
 		return 0, err
+	}
+	if err := r.checkJoined(ctx, joined); err != nil {
+		return 0, errors.Join(err, r.killTask(context.WithoutCancel(ctx), request.ContainerID))
 	}
 	if err := r.connectWaiting(c); err != nil {
 		r.log.Warn("whoever waits for a container's output will not have it",

@@ -55,6 +55,8 @@ type Config struct {
 	Images, Registry []string
 	// Plugins can be pulled as plugins.
 	Plugins map[string]Plugin
+	// Devices are the sorted names of the devices that containers can request.
+	Devices []string
 	// Users holds the passwords of the registries' users. If there are any, the registries give images only to them.
 	Users map[string]string
 	// Run returns what a container does. If it is nil, every container runs until it gets a signal.
@@ -137,6 +139,12 @@ func (f *Runtime) Create(_ context.Context, spec runtime.Container) error {
 	if len(spec.Command()) == 0 {
 		return runtime.Invalid("no command specified")
 	}
+	if _, err := runtime.RequestedDevices(spec.DeviceRequests, f.cfg.Devices); err != nil {
+		return err
+	}
+	if spec.DiskBytes > 0 {
+		return runtime.Invalid("--storage-opt size needs project quotas, and the fake has none: leave the option out")
+	}
 	f.containers[spec.ID] = &container{
 		spec: spec, image: image.ID, done: make(chan struct{}), attached: map[*attached]struct{}{},
 		status: runtime.Status{
@@ -179,6 +187,9 @@ func (f *Runtime) Start(_ context.Context, id string) (int, error) {
 	case runtime.Exited:
 		return 0, runtime.NotRunning(id)
 	}
+	if err := c.spec.CheckJoin(f.other); err != nil {
+		return 0, runtime.StartFailed(err)
+	}
 	c.process = f.cfg.Run(c.spec)
 	if c.process.StartError != nil {
 		return 0, runtime.StartFailed(c.process.StartError)
@@ -195,6 +206,14 @@ func (f *Runtime) Start(_ context.Context, id string) (int, error) {
 		f.end(c, c.process.Exit)
 	}
 	return pid, nil
+}
+
+// other returns a container whose namespaces another one asks for. It is called with mu held.
+func (f *Runtime) other(id string) (spec runtime.Container, runs bool) {
+	if c := f.containers[id]; c != nil {
+		return c.spec, c.status.State == runtime.Running
+	}
+	return spec, false
 }
 
 // end is called with mu held on a running container.

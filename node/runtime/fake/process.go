@@ -240,6 +240,9 @@ func (f *Runtime) Unpause(_ context.Context, id string) error {
 
 // UpdateLimits keeps the limits.
 func (f *Runtime) UpdateLimits(_ context.Context, id string, limits runtime.Limits) error {
+	if err := limits.Validate(); err != nil {
+		return err
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c, err := f.find(id)

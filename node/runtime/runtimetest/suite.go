@@ -188,6 +188,7 @@ func Suite(t *testing.T, open func(t *testing.T) runtime.Runtime) {
 		{"exec outlives nothing", testExecEnds}, {"copy from image", testCopyFromImage}, {"root directory", testRootFS},
 		{"process", testProcess}, {"process left", testProcessLeft}, {"process refusals", testProcessRefusals},
 		{"pause", testPause}, {"stats", testStats}, {"rename", testRename},
+		{"join", testJoin}, {"option refusals", testOptionRefusals},
 		{"file system", testFileSystem}, {"files stay inside", testFilesStayInside},
 	} {
 		t.Run(strings.ReplaceAll(test.name, " ", "-"), func(t *testing.T) { test.run(&Case{T: t, Runtime: r}) })
