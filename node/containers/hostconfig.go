@@ -1,11 +1,19 @@
 package containers
 
 import (
+	"cmp"
 	"context"
+	"maps"
+	"reflect"
 	goruntime "runtime"
+	"slices"
+	"strings"
 
+	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/blkiodev"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
@@ -14,13 +22,64 @@ import (
 
 // Customize implements agent.Serviceless.
 func (s *Store) Customize(containerID string, c *runtime.Container) {
-	r, known := s.Get(containerID)
-	if known && r.Request.Host != nil {
-		c.CgroupnsMode = r.Request.Host.CgroupnsMode
-	}
+	r, _ := s.Get(containerID)
+	r.Request.Customize(c)
 	if r.ImageID != "" {
 		c.Image, c.ImageID = r.ImageName, r.ImageID
 	}
+}
+
+// Customize sets those options of the request that Spec and Limits have no fields for.
+func (w *Request) Customize(c *runtime.Container) {
+	if w.Config != nil {
+		c.Domainname = w.Config.Domainname
+	}
+	if p := w.Spec.Privileges; p != nil && p.Seccomp != nil {
+		c.SeccompProfile = string(p.Seccomp.Profile)
+	}
+	h := w.Host
+	if h == nil {
+		return
+	}
+	c.CgroupnsMode, c.PIDMode, c.IPCMode, c.UTSMode = h.CgroupnsMode, h.PidMode, h.IpcMode, h.UTSMode
+	c.Privileged, c.MaskedPaths, c.ReadonlyPaths = h.Privileged, h.MaskedPaths, h.ReadonlyPaths
+	c.NodeDevices, c.DeviceRules, c.DeviceRequests = h.Devices, h.DeviceCgroupRules, h.DeviceRequests
+	c.CgroupParent, c.Annotations, c.Limits = h.CgroupParent, h.Annotations, runtimeLimits(h)
+	if h.ShmSize != runtime.DefaultShmBytes { // inspect shows it, and programs send that back
+		c.ShmBytes = h.ShmSize
+	}
+	c.DiskBytes, _ = diskBytes(h) // CheckOptions has accepted it
+}
+
+// CheckOptions refuses the options of Customize that this node cannot carry out. The devices need not be there yet.
+func (w *Request) CheckOptions() error {
+	if _, err := diskBytes(w.Host); err != nil {
+		return err
+	}
+	var c runtime.Container
+	for _, m := range w.Spec.Mounts {
+		if m.Type == mount.TypeTmpfs {
+			c.Mounts = append(c.Mounts, runtime.Mount{Type: string(m.Type), Target: m.Target})
+		}
+	}
+	w.Customize(&c)
+	return c.ValidateOptions()
+}
+
+// diskBytes reads --storage-opt. It returns 0 for no limit.
+func diskBytes(h *container.HostConfig) (size int64, err error) {
+	if h == nil {
+		return 0, nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(h.StorageOpt)) {
+		if !strings.EqualFold(name, "size") {
+			return 0, api.Errorf(api.Invalid, "--storage-opt %s is not supported: there is size", name)
+		}
+		if size, err = units.RAMInBytes(h.StorageOpt[name]); err != nil || size < 0 {
+			return 0, api.Errorf(api.Invalid, "--storage-opt size is a size such as 10g, not %q", h.StorageOpt[name])
+		}
+	}
+	return size, nil
 }
 
 // Update changes the limits of a container at once, and for its next starts. Limits that are 0 stay as they are.
@@ -32,34 +91,92 @@ func (s *Store) Update(ctx context.Context, id string, change container.Resource
 	e.opMu.Lock()
 	defer e.opMu.Unlock()
 	host := *s.record(e).Request.Host
-	if change.NanoCPUs != 0 {
-		host.NanoCPUs = change.NanoCPUs
+	if err := checkUnchanged(&host.Resources, &change); err != nil {
+		return err
 	}
-	if change.Memory != 0 {
-		host.Memory = change.Memory
-	}
-	if change.MemorySwap != 0 {
-		host.MemorySwap = change.MemorySwap
-	}
-	if change.PidsLimit != nil {
-		host.PidsLimit = change.PidsLimit
-	}
+	host.Resources = updated(host.Resources, &change)
 	if err := CheckLimits(&host); err != nil {
 		return err
 	}
-	limits := LimitsOf(&host)
-	err = s.cfg.Runtime.UpdateLimits(ctx, id, runtime.Limits{
-		NanoCPUs: limits.Limits.NanoCPUs, MemoryBytes: limits.Limits.MemoryBytes, Pids: limits.Limits.Pids,
-		SwapBytes: limits.SwapBytes,
-	})
-	if err != nil {
+	if err := s.cfg.Runtime.UpdateLimits(ctx, id, runtimeLimits(&host)); err != nil {
 		return err
 	}
-	if err := s.change(e, func(r *Record) { r.Request.Host, r.Request.Limits = &host, limits }); err != nil {
+	if err := s.change(e, func(r *Record) { r.Request.Host, r.Request.Limits = &host, LimitsOf(&host) }); err != nil {
 		return err
 	}
 	s.emit(ctx, events.ActionUpdate, id, nil)
 	return nil
+}
+
+// updated returns the limits after a change. --cpus and the pair of --cpu-period and --cpu-quota say the same thing, so
+// either replaces the other.
+func updated(r container.Resources, change *container.Resources) container.Resources {
+	switch {
+	case change.NanoCPUs != 0:
+		r.CPUPeriod, r.CPUQuota = 0, 0
+	case change.CPUQuota != 0:
+		r.NanoCPUs = 0
+	}
+	r.NanoCPUs, r.CPUShares = cmp.Or(change.NanoCPUs, r.NanoCPUs), cmp.Or(change.CPUShares, r.CPUShares)
+	r.CPUPeriod, r.CPUQuota = cmp.Or(change.CPUPeriod, r.CPUPeriod), cmp.Or(change.CPUQuota, r.CPUQuota)
+	r.CpusetCpus, r.CpusetMems = cmp.Or(change.CpusetCpus, r.CpusetCpus), cmp.Or(change.CpusetMems, r.CpusetMems)
+	r.Memory, r.MemorySwap = cmp.Or(change.Memory, r.Memory), cmp.Or(change.MemorySwap, r.MemorySwap)
+	r.MemoryReservation = cmp.Or(change.MemoryReservation, r.MemoryReservation)
+	r.PidsLimit, r.BlkioWeight = cmp.Or(change.PidsLimit, r.PidsLimit), cmp.Or(change.BlkioWeight, r.BlkioWeight)
+	return r
+}
+
+// checkUnchanged refuses a change of what runc sets only when it makes a container. Some clients send it as it is.
+func checkUnchanged(has, change *container.Resources) error {
+	what := ""
+	switch {
+	case change.CgroupParent != "" && change.CgroupParent != has.CgroupParent:
+		what = "parent control group"
+	case differs(has.Devices, change.Devices) || differs(has.DeviceCgroupRules, change.DeviceCgroupRules) ||
+		differs(has.DeviceRequests, change.DeviceRequests):
+		what = "devices"
+	case differs(diskLimits(has), diskLimits(change)):
+		what = "limits on single disks"
+	case differs(has.Ulimits, change.Ulimits):
+		what = "ulimits"
+	default:
+		return nil
+	}
+	return api.Errorf(api.Invalid, "the %s of a container cannot be changed: create it anew", what)
+}
+
+// differs reports whether a client asks for another list than a container has.
+func differs[T any](has, asked []T) bool { return len(asked) > 0 && !reflect.DeepEqual(has, asked) }
+
+// runtimeLimits returns all limits of a container.
+func runtimeLimits(h *container.HostConfig) runtime.Limits {
+	common := LimitsOf(h)
+	return runtime.Limits{
+		NanoCPUs: h.NanoCPUs, MemoryBytes: h.Memory, Pids: common.Limits.Pids, SwapBytes: common.SwapBytes,
+		ReservedBytes: h.MemoryReservation, CPUShares: h.CPUShares, CPUPeriod: h.CPUPeriod, CPUQuota: h.CPUQuota,
+		CPUs: h.CpusetCpus, Mems: h.CpusetMems, DiskWeight: h.BlkioWeight, Disks: diskLimits(&h.Resources),
+	}
+}
+
+func diskLimits(r *container.Resources) (limits []runtime.DiskLimit) {
+	for _, d := range r.BlkioWeightDevice {
+		if d != nil {
+			limits = append(limits,
+				runtime.DiskLimit{Kind: runtime.WeightOnDisk, Path: d.Path, Value: uint64(d.Weight)})
+		}
+	}
+	rates := func(kind runtime.DiskLimitKind, disks []*blkiodev.ThrottleDevice) {
+		for _, d := range disks {
+			if d != nil {
+				limits = append(limits, runtime.DiskLimit{Kind: kind, Path: d.Path, Value: d.Rate})
+			}
+		}
+	}
+	rates(runtime.ReadBytes, r.BlkioDeviceReadBps)
+	rates(runtime.WriteBytes, r.BlkioDeviceWriteBps)
+	rates(runtime.Reads, r.BlkioDeviceReadIOps)
+	rates(runtime.Writes, r.BlkioDeviceWriteIOps)
+	return limits
 }
 
 // minMemory is the least limit on memory, in bytes. runc itself needs some to start a container.
@@ -81,7 +198,7 @@ func CheckLimits(h *container.HostConfig) error {
 		return api.Errorf(api.Invalid, "Minimum memoryswap limit should be larger than memory limit: --memory-swap "+
 			"counts memory and swap space together")
 	}
-	return nil
+	return runtimeLimits(h).Validate()
 }
 
 // LimitsOf returns the limits that a client wants for a container.

@@ -38,12 +38,15 @@ func (a *API) createContainer(w http.ResponseWriter, r *http.Request, _ map[stri
 	if err := api.CheckForeignLabels("container outside services", ownLabels(req.Labels, image.Labels)); err != nil {
 		return err
 	}
+	if err := a.useOthers(r.Context(), &desired); err != nil {
+		return err
+	}
 	id, err := a.cfg.Serviceless.Create(r.Context(), desired)
 	if err != nil {
 		return err
 	}
 	return wire.WriteJSON(w, http.StatusCreated, container.CreateResponse{
-		ID: id, Warnings: append([]string{}, warnings...),
+		ID: id, Warnings: append(warningsOf(desired.Host), warnings...),
 	})
 }
 
@@ -81,14 +84,30 @@ func requestOf(name string, req container.CreateRequest) (w containers.Request, 
 	if w.Spec.Privileges, err = privilegesOf(req.HostConfig.SecurityOpt); err != nil {
 		return w, err
 	}
+	if req.HostConfig.Privileged {
+		makePrivileged(&w.Spec)
+	}
 	if w.Spec.Command, w.Spec.Args, err = programOf(req.Config); err != nil {
 		return w, err
 	}
 	if w.Spec.Mounts, err = mountsOf(req.Config, req.HostConfig); err != nil {
 		return w, err
 	}
+	if err := w.CheckOptions(); err != nil {
+		return w, err
+	}
 	w.Spec.Hosts, err = hostsOf(req.HostConfig.ExtraHosts)
 	return w, err
+}
+
+// warningsOf returns what has no effect in a request, and is too common to be refused. It is never nil.
+func warningsOf(h *container.HostConfig) []string {
+	ownShm := h.IpcMode.IsEmpty() || h.IpcMode.IsPrivate() || h.IpcMode.IsShareable()
+	if !ownShm && h.ShmSize != 0 && h.ShmSize != shmSize {
+		return []string{"--shm-size has no effect: with --ipc " + string(h.IpcMode) + " the container has no " +
+			"/dev/shm of its own"}
+	}
+	return []string{}
 }
 
 // setsNetwork reports whether one of the sysctls belongs to the network namespace.

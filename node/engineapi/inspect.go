@@ -99,7 +99,9 @@ func (a *API) configOf(c runtime.Status, spec runtime.Container, image runtime.I
 	if r, own := a.record(c.ID); own {
 		asked := *r.Request.Config
 		out = &asked
-		out.Hostname = a.hostnameOf(r)
+		if !r.Request.Host.UTSMode.IsHost() { // or create would refuse what inspect shows
+			out.Hostname = a.hostnameOf(r)
+		}
 	} else if t := a.task(c); t != nil && t.Spec.ContainerSpec != nil {
 		out.Healthcheck = cmp.Or(t.Spec.ContainerSpec.Healthcheck, image.Healthcheck)
 		seconds := int(cmp.Or(t.Spec.ContainerSpec.StopGracePeriod, new(api.DefaultStopGrace)).Seconds())
@@ -139,7 +141,12 @@ func (a *API) hostnameOf(r containers.Record) string {
 // specification has it.
 func (a *API) hostConfigOf(c runtime.Status, spec runtime.Container) *container.HostConfig {
 	if r, own := a.record(c.ID); own {
-		return a.withDefaults(*r.Request.Host)
+		h := r.Request.Host
+		out := a.withDefaults(*h)
+		if h.Privileged { // by default it has none
+			out.MaskedPaths, out.ReadonlyPaths = h.MaskedPaths, h.ReadonlyPaths
+		}
+		return out
 	}
 	out := container.HostConfig{
 		NetworkMode: a.networkMode(c), CapAdd: spec.CapAdd, CapDrop: spec.CapDrop, GroupAdd: spec.Groups,

@@ -18,7 +18,7 @@ import (
 	"shoal/node/volume"
 )
 
-// mountsOf merges the mounts that a request has in Mounts, Binds, Tmpfs, ShmSize and Volumes.
+// mountsOf merges the mounts that a request has in Mounts, Binds, Tmpfs and Volumes.
 func mountsOf(c *container.Config, h *container.HostConfig) ([]mount.Mount, error) {
 	if err := api.CheckMounts(h.Mounts); err != nil {
 		return nil, err
@@ -48,11 +48,6 @@ func mountsOf(c *container.Config, h *container.HostConfig) ([]mount.Mount, erro
 			return nil, err
 		}
 		mounts = append(mounts, m)
-	}
-	atShm := func(m mount.Mount) bool { return path.Clean(m.Target) == "/dev/shm" }
-	if h.ShmSize > 0 && h.ShmSize != shmSize && !slices.ContainsFunc(mounts, atShm) {
-		mounts = append(mounts, mount.Mount{Type: mount.TypeTmpfs, Target: "/dev/shm",
-			TmpfsOptions: &mount.TmpfsOptions{SizeBytes: h.ShmSize}})
 	}
 	named := len(mounts)
 	mounts = volume.WithDeclared(mounts, slices.Sorted(maps.Keys(c.Volumes)))

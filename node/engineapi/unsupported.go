@@ -1,6 +1,7 @@
 package engineapi
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -8,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/node/runtime"
 )
 
 // unsupported is something that a client asks for and that a container outside services cannot have. why names the
@@ -29,33 +29,15 @@ func checkSupported(c *container.Config, h *container.HostConfig) error {
 	return nil
 }
 
-// hides reports whether a container has the list of hidden paths that a client asks for: it sends none, or what inspect
-// shows. An empty one would hide nothing.
-func hides(asked, hidden []string) bool {
-	return asked == nil || len(asked) > 0 && !slices.ContainsFunc(asked,
-		func(path string) bool { return !slices.Contains(hidden, path) })
-}
-
-// unsupportedPrivileges lists what would give a container more of its node, or another environment than runc's usual
-// one.
+// unsupportedPrivileges lists what would give a container another environment than runc can make.
 func unsupportedPrivileges(c *container.Config, h *container.HostConfig) []unsupported {
 	return []unsupported{
-		{len(h.VolumesFrom) > 0, "--volumes-from is not supported: mount volumes by name"},
-		{c.Domainname != "", "--domainname is not supported: give the whole name as --hostname"},
-		{h.Privileged, "--privileged is not supported: name the capabilities with --cap-add"},
-		{len(h.Devices)+len(h.DeviceRequests)+len(h.DeviceCgroupRules) > 0,
-			"--device, --device-cgroup-rule and --gpus are not supported: a service gets devices by its label " +
-				api.LabelDevices},
-		{h.PidMode != "" || h.UTSMode != "" || h.UsernsMode != "" || !h.IpcMode.IsEmpty() && !h.IpcMode.IsPrivate(),
-			"a container has namespaces of its own: leave --pid, --uts, --userns and --ipc out"},
+		{!h.UsernsMode.Valid(), "invalid USER mode: containers have the users of their node: --userns is host"},
+		{h.UTSMode.IsHost() && c.Hostname != "",
+			"conflicting options: hostname and the UTS mode: with --uts host leave --hostname out"},
 		{!h.CgroupnsMode.Valid(), "invalid CGROUP mode: --cgroupns is private or host"},
-		{!hides(h.MaskedPaths, runtime.MaskedPaths) || !hides(h.ReadonlyPaths, runtime.ReadonlyPaths),
-			"--security-opt systempaths is not supported: what a container must not see of the node stays hidden"},
-		{h.CgroupParent != "" || h.Cgroup != "",
-			"--cgroup-parent is not supported: the node has one control group for all containers"},
-		{len(h.Annotations) > 0, "--annotation is not supported: runc uses none; --label describes a container"},
+		{h.Cgroup != "", "a container cannot use the control group of another one: give both one --cgroup-parent"},
 		{h.Umask != nil, "the umask of a container cannot be chosen: let its program set it"},
-		{len(h.StorageOpt) > 0, "--storage-opt is not supported: a container's file system has the room of its node"},
 		{h.Runtime != "" && h.Runtime != "runc",
 			"runtime \"" + h.Runtime + "\" is not supported: containers run with runc"},
 		{h.NetworkMode.IsHost() && setsNetwork(h.Sysctls),
@@ -67,19 +49,15 @@ func unsupportedPrivileges(c *container.Config, h *container.HostConfig) []unsup
 // unsupportedLimits lists the limits that nodes do not enforce. docker update asks for the same ones.
 func unsupportedLimits(r *container.Resources) []unsupported {
 	return []unsupported{
-		{r.CPUShares|r.CPUPeriod|r.CPUQuota|r.CPURealtimePeriod|r.CPURealtimeRuntime != 0 ||
-			r.CpusetCpus+r.CpusetMems != "",
-			"of limits on processors only --cpus is supported"},
-		{r.MemoryReservation != 0, "--memory-reservation is not supported: --memory limits a container's memory"},
+		{r.CPURealtimePeriod|r.CPURealtimeRuntime != 0,
+			"--cpu-rt-period and --cpu-rt-runtime are not supported, because cgroup v2 has no such settings: " +
+				"--cpu-shares prefers a container"},
 		{r.MemorySwappiness != nil && *r.MemorySwappiness != -1, // -1 is "not set"
 			"--memory-swappiness is not supported, because cgroup v2 has no such setting: set vm.swappiness on the " +
 				"node"},
 		{r.OomKillDisable != nil && *r.OomKillDisable,
 			"--oom-kill-disable is not supported, because cgroup v2 has no such setting: --oom-score-adj protects a " +
 				"container"},
-		{r.BlkioWeight != 0 || len(r.BlkioWeightDevice)+len(r.BlkioDeviceReadBps)+len(r.BlkioDeviceReadIOps)+
-			len(r.BlkioDeviceWriteBps)+len(r.BlkioDeviceWriteIOps) > 0,
-			"limits on disks are not supported: leave --blkio-weight, --device-read-bps and the like out"},
 		{r.CPUCount|r.CPUPercent != 0 || r.IOMaximumIOps|r.IOMaximumBandwidth != 0,
 			"--cpu-count, --cpu-percent, --io-maxbandwidth and --io-maxiops are for Windows nodes: --cpus limits " +
 				"processors"},
@@ -93,7 +71,11 @@ func privilegesOf(options []string) (*swarm.Privileges, error) {
 	}
 	p := &swarm.Privileges{}
 	for _, option := range options {
-		switch strings.Replace(option, ":", "=", 1) {
+		if at := strings.IndexAny(option, "=:"); at >= 0 {
+			option = option[:at] + "=" + option[at+1:]
+		}
+		name, value, _ := strings.Cut(option, "=")
+		switch option {
 		case "no-new-privileges", "no-new-privileges=true":
 			p.NoNewPrivileges = true
 		case "no-new-privileges=false":
@@ -102,12 +84,26 @@ func privilegesOf(options []string) (*swarm.Privileges, error) {
 			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined}
 		case "apparmor=unconfined":
 			p.AppArmor = &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled}
-		case "seccomp=builtin", "label=disable": // as it is anyway
+		case "seccomp=builtin":
+			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeDefault}
+		case "label=disable": // as it is anyway
 		default:
-			name, _, _ := strings.Cut(option, "=")
-			return nil, api.Errorf(api.Invalid, "--security-opt %s is not supported with that value: there are "+
-				"no-new-privileges, seccomp=unconfined, apparmor=unconfined and label=disable", name)
+			if name != "seccomp" || value == "" {
+				return nil, api.Errorf(api.Invalid, "--security-opt %s is not supported with that value: there are "+
+					"no-new-privileges, seccomp, systempaths=unconfined, apparmor=unconfined and label=disable", name)
+			}
+			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte(value)}
 		}
 	}
 	return p, nil
+}
+
+// makePrivileged gives a container all capabilities, and lifts the confinement that it has not asked for by name.
+// Whoever plans its network sees by the capabilities that it can change its own routes.
+func makePrivileged(spec *swarm.ContainerSpec) {
+	spec.CapabilityAdd = append([]string{api.AllCapabilities}, spec.CapabilityAdd...)
+	p := cmp.Or(spec.Privileges, &swarm.Privileges{})
+	p.Seccomp = cmp.Or(p.Seccomp, &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined})
+	p.AppArmor = &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled}
+	spec.Privileges = p
 }
