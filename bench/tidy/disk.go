@@ -17,6 +17,7 @@ var otherWriters = map[string]string{
 	"overlay/rtnl/apply.go":                "settings of the kernel",
 	"overlay/netns/netns.go":               "namespaces are mounted on empty files",
 	"node/engineapi/eventrecord.go":        "what happened last may be missing",
+	"node/runtime/cgroup/reserve.go":       "settings of the kernel",
 	"node/runtime/containerd/files.go":     "the files are in memory",
 	"node/runtime/containerd/filegroup.go": "settings of the kernel",
 	"node/runtime/containerd/marker.go":    "the file is empty",

@@ -27,18 +27,13 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 	if err := api.LimitName.Check("the host name of task "+t.ID, int64(len(hostname))); err != nil {
 		return runtime.Container{}, err
 	}
-	resolv, hosts, name, err := w.writeEtcFiles(t, hostname)
-	if err != nil {
-		return runtime.Container{}, fmt.Errorf("files of task %s: %w", t.ID, err)
-	}
 	out := runtime.Container{
 		ID: w.containerID(), Name: containerName(t), Image: image.NameFor(c.Image),
 		Labels: w.labels(t), Entrypoint: c.Command, Args: c.Args, WorkingDir: c.Dir, User: c.User,
 		Hostname: hostname, Groups: c.Groups, TTY: c.TTY, OpenStdin: c.OpenStdin, ReadOnly: c.ReadOnly,
 		Init: c.Init != nil && *c.Init, StopSignal: c.StopSignal, StopGrace: grace(t), Limits: limits(t),
 		CapAdd: c.CapabilityAdd, CapDrop: c.CapabilityDrop, Sysctls: c.Sysctls, OomScoreAdj: int(c.OomScoreAdj),
-		NetNS: namespace, LogPath: filepath.Join(w.filesDir(), "log"), ResolvConf: resolv, Hosts: hosts,
-		HostnameFile: name,
+		NetNS: namespace, LogPath: filepath.Join(w.filesDir(), "log"),
 	}
 	setPrivileges(&out, t)
 	if !t.Serviceless() {
@@ -54,6 +49,10 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 	w.a.cfg.setDefaults(&out, t)
 	if w.isServiceless() {
 		w.a.cfg.Serviceless.Customize(out.ID, &out)
+	}
+	var err error
+	if out.ResolvConf, out.Hosts, out.HostnameFile, err = w.writeEtcFiles(t, hostname, out.Domainname); err != nil {
+		return out, fmt.Errorf("files of task %s: %w", t.ID, err)
 	}
 	if out.Devices, err = devices(t); err != nil {
 		return out, err

@@ -110,7 +110,7 @@ func EtcDir(filesDir, containerID string) string {
 }
 
 // writeEtcFiles writes the files that are mounted over the container's /etc/resolv.conf, /etc/hosts and /etc/hostname.
-func (w *worker) writeEtcFiles(t *api.Task, hostname string) (resolv, hosts, name string, err error) {
+func (w *worker) writeEtcFiles(t *api.Task, hostname, domain string) (resolv, hosts, name string, err error) {
 	dir := EtcDir(w.filesDir(), w.containerID())
 	err = os.MkdirAll(dir, 0o700)
 	write := func(file, content string) string {
@@ -121,7 +121,11 @@ func (w *worker) writeEtcFiles(t *api.Task, hostname string) (resolv, hosts, nam
 		return path
 	}
 	resolv = write("resolv.conf", w.a.cfg.HostFiles.ResolvConf(t))
-	hosts = write("hosts", w.hostsFile(t, hostname))
+	names := hostname
+	if domain != "" { // hostname -f prints the first one
+		names = hostname + "." + domain + " " + hostname
+	}
+	hosts = write("hosts", w.hostsFile(t, names))
 	name = write("hostname", hostname+"\n")
 	return resolv, hosts, name, err
 }

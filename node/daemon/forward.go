@@ -49,7 +49,7 @@ func (d *Daemon) clusterLogs() *logs.Cluster {
 func (d *Daemon) forwarder(api http.Handler, engine *engineapi.API) *remote.Forwarder {
 	own := wire.NewRouter(d.cfg.Logger)
 	engine.Mount(own)
-	d.remote = remote.Server{API: own, Listed: d.lists, Logger: d.cfg.Logger}
+	d.remote = remote.Server{API: remote.Guard(own, engine), Listed: d.lists, Logger: d.cfg.Logger}
 	return &remote.Forwarder{
 		API: api, Find: engine.Find, Store: d.shownStore, Self: d.nodeID, Logger: d.cfg.Logger,
 		Missed: func(nodeID string) bool { n := d.network(); return n != nil && n.View().Down(nodeID) },

@@ -105,10 +105,9 @@ func TestRequestRefusals(t *testing.T) {
 		"the network of another one": func(r *container.CreateRequest) { r.HostConfig.NetworkMode = "container:x" },
 		"docker service create -p":   func(r *container.CreateRequest) { r.HostConfig.PublishAllPorts = true },
 		"is never restarted":         func(r *container.CreateRequest) { r.HostConfig.RestartPolicy.Name = "always" },
-		"--cap-add":                  func(r *container.CreateRequest) { r.HostConfig.Privileged = true },
 		"reach each other by name":   func(r *container.CreateRequest) { r.HostConfig.Links = []string{"a:b"} },
-		"namespaces of its own":      func(r *container.CreateRequest) { r.HostConfig.PidMode = "host" },
-		"only --cpus":                func(r *container.CreateRequest) { r.HostConfig.CPUShares = 5 },
+		"invalid PID mode":           func(r *container.CreateRequest) { r.HostConfig.PidMode = "mine" },
+		"--cpu-shares is from":       func(r *container.CreateRequest) { r.HostConfig.CPUShares = 1 },
 		"set the Memory limit":       func(r *container.CreateRequest) { r.HostConfig.MemorySwap = 5 },
 		"health checks need": func(r *container.CreateRequest) {
 			r.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "x"}}

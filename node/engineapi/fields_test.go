@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"shoal/control/api/apitest"
+	"shoal/node/runtime"
 )
 
 // unread has the fields of a request that rightly change nothing about a container, and why.
@@ -79,8 +80,11 @@ func runOf(t *testing.T, change func(*container.CreateRequest)) string {
 	if err != nil {
 		return err.Error()
 	}
+	var c runtime.Container
+	w.Customize(&c)
+	from := w.Host.VolumesFrom  // see TestVolumesFrom
 	w.Config, w.Host = nil, nil // what docker inspect shows
-	raw, err := json.Marshal(w)
+	raw, err := json.Marshal(map[string]any{"request": w, "container": c, "from": from})
 	if err != nil {
 		t.Fatal(err)
 	}

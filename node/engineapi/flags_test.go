@@ -144,7 +144,7 @@ func TestPrivilegesOf(t *testing.T) {
 			t.Errorf("%s: %+v %v", option, got, err)
 		}
 	}
-	for _, option := range []string{"seccomp={}", "apparmor=mine", "label=level:s0", "odd"} {
+	for _, option := range []string{"seccomp=", "apparmor=mine", "label=level:s0", "odd"} {
 		if _, err := privilegesOf([]string{option}); api.KindOf(err) != api.Invalid {
 			t.Errorf("%s: %v", option, err)
 		}
@@ -155,16 +155,13 @@ func TestPrivilegesOf(t *testing.T) {
 func TestLimitsOfRequests(t *testing.T) {
 	w, err := requestOf("", asked(func(r *container.CreateRequest) {
 		r.StopTimeout = new(-1)
-		r.HostConfig.ShmSize, r.HostConfig.Memory, r.HostConfig.MemorySwap = 1<<20, 1<<26, 3<<26
+		r.HostConfig.Memory, r.HostConfig.MemorySwap = 1<<26, 3<<26
 	}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if *w.Spec.StopGracePeriod != time.Duration(math.MaxInt64) || *w.Limits.SwapBytes != 2<<26 {
 		t.Errorf("grace %v, swap %d", *w.Spec.StopGracePeriod, *w.Limits.SwapBytes)
-	}
-	if m := w.Spec.Mounts; len(m) != 1 || m[0].Target != "/dev/shm" || m[0].TmpfsOptions.SizeBytes != 1<<20 {
-		t.Errorf("mounts %+v", m)
 	}
 	for text, change := range map[string]func(*container.HostConfig){
 		"memory and swap space together": func(h *container.HostConfig) { h.Memory, h.MemorySwap = 1<<26, 1<<25 },

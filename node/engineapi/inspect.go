@@ -43,6 +43,7 @@ func (a *API) inspectContainer(w http.ResponseWriter, r *http.Request, vars map[
 			SandboxKey: spec.NetNS, Ports: portMapOf(published, exposed), Networks: a.endpointsOf(c),
 		},
 	}
+	a.addRestarts(&out, c)
 	if wire.VersionOf(r).Less(plainAliases) {
 		addIDAliases(&out)
 	}

@@ -93,6 +93,9 @@ func (c *Config) fileMounts(spec *runtime.Container) (mounts []specs.Mount) {
 
 // removeFiles removes the files of a container that has ended.
 func (c *Config) removeFiles(id string) error {
+	if err := c.unmountShm(id); err != nil {
+		return err
+	}
 	if err := os.RemoveAll(filepath.Join(c.MemoryDir, id)); err != nil {
 		return fmt.Errorf("remove the files of container %s from memory: %w", id, err)
 	}

@@ -61,7 +61,7 @@ func (r *Runtime) awaitEnd(id string) (code int, at time.Time, ended bool) {
 // recordExit records the exit and deletes the task in containerd. If the record cannot be written, the task is kept, so
 // that the exit can still be read there.
 func (r *Runtime) recordExit(c *container, code int, at time.Time) {
-	oom := outOfMemory(r.cfg.cgroupPath(c.rec.Spec.ID))
+	oom := outOfMemory(r.cfg.cgroupOf(&c.rec.Spec))
 	r.mu.Lock()
 	c.rec.State, c.rec.PID, c.rec.Paused = runtime.Exited, 0, false
 	c.rec.ExitCode, c.rec.FinishedAt, c.rec.OOMKilled = code, at, oom
