@@ -10,6 +10,7 @@ import (
 
 	"shoal/bench/lab"
 	"shoal/bench/lab/labtest"
+	"shoal/overlay/fastpath"
 )
 
 // TestHost runs the scripts of testdata/host one after the other, on a host that is in no swarm when each begins.
@@ -20,6 +21,10 @@ func TestHost(t *testing.T) {
 	if err := l.Hosts()[0].Call(t.Context(), "POST", "/swarm/leave?force=1", nil, nil); err != nil {
 		t.Fatal(err)
 	}
+	if out, err := l.Hosts()[0].Command(t.Context(), "ip", "route", "add", "default", "via", l.Outside().String()).
+		CombinedOutput(); err != nil { // it tells by which link clients come
+		t.Fatalf("%v: %s", err, out)
+	}
 	p := params(l, cli, map[string]string{
 		"CLIENTS": filepath.Join(labtest.Cache(t), "clients"), "NETNS": l.Hosts()[0].Namespace,
 	})
@@ -29,6 +34,7 @@ func TestHost(t *testing.T) {
 		env.Setenv("PATH", env.Getenv("BIN")+":"+env.Getenv("PATH"))
 		return err
 	}
+	p.Condition = func(string) (bool, error) { return fastpath.Probe(t.Context()) == nil, nil } // [fast-path]
 	p.Dir = filepath.Join("testdata", "host")
 	testscript.RunT(labtest.OneByOne{T: t}, p)
 }

@@ -37,7 +37,7 @@ func TestStartAfterStop(t *testing.T) {
 			}
 		}
 		// The record changes right after the event, so the next change waits for it.
-		if err := w.store.Update(t.Context(), id, container.Resources{Memory: 1 << 26}); err != nil {
+		if err := w.store.Update(t.Context(), id, container.Resources{Memory: 1 << 26}, samePolicy); err != nil {
 			t.Fatal(err)
 		}
 		if r, _ := w.store.Get(id); !r.Wanted {
@@ -75,14 +75,14 @@ func TestRenameAndUpdate(t *testing.T) {
 			}
 		}
 		limits := container.Resources{Memory: 1 << 26, MemorySwap: 1 << 27, NanoCPUs: 5e8}
-		if err := w.store.Update(t.Context(), id, limits); err != nil {
+		if err := w.store.Update(t.Context(), id, limits, samePolicy); err != nil {
 			t.Fatal(err)
 		}
 		if r, _ := w.store.Get(id); r.Request.Host.Memory != 1<<26 || r.Request.Limits.Limits.NanoCPUs != 5e8 ||
 			*r.Request.Limits.SwapBytes != 1<<26 {
 			t.Errorf("updated %+v", r.Request.Limits)
 		}
-		err := w.store.Update(t.Context(), id, container.Resources{Memory: 1 << 28})
+		err := w.store.Update(t.Context(), id, container.Resources{Memory: 1 << 28}, samePolicy)
 		if api.KindOf(err) != api.Invalid {
 			t.Errorf("more memory than memory and swap space together: %v", err)
 		}
@@ -158,8 +158,12 @@ func TestConnect(t *testing.T) {
 	if err := w.store.Disconnect(ctx, id, "id-op"); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.store.Start(ctx, id); err == nil {
-		t.Error("started without a network")
+	w.start(id) // without a network
+	if r, _ := w.store.Get(id); len(r.Attachments) != 1 || r.Attachments[0].Network.Spec.Name != api.NetworkNone {
+		t.Errorf("it is on %+v", r.Attachments)
+	}
+	if err := w.containers.End(ctx, id); err != nil {
+		t.Fatal(err)
 	}
 	shut := on("shut")
 	if err := w.store.Connect(ctx, id, shut); api.KindOf(err) != api.Forbidden {
@@ -213,3 +217,6 @@ func TestAutoRemoveAgain(t *testing.T) {
 		t.Errorf("code %d, refused before: %v", code, busy.refused.Load())
 	}
 }
+
+// samePolicy leaves the restart policy as it is.
+var samePolicy container.RestartPolicy

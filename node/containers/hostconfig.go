@@ -83,7 +83,8 @@ func diskBytes(h *container.HostConfig) (size int64, err error) {
 }
 
 // Update changes the limits of a container at once, and for its next starts. Limits that are 0 stay as they are.
-func (s *Store) Update(ctx context.Context, id string, change container.Resources) error {
+func (s *Store) Update(ctx context.Context, id string, change container.Resources,
+	policy container.RestartPolicy) error {
 	e, err := s.find(id)
 	if err != nil {
 		return err
@@ -95,7 +96,8 @@ func (s *Store) Update(ctx context.Context, id string, change container.Resource
 		return err
 	}
 	host.Resources = updated(host.Resources, &change)
-	if err := CheckLimits(&host); err != nil {
+	host.RestartPolicy = cmp.Or(policy, host.RestartPolicy)
+	if err := cmp.Or(CheckLimits(&host), CheckRestartPolicy(&host)); err != nil {
 		return err
 	}
 	if err := s.cfg.Runtime.UpdateLimits(ctx, id, runtimeLimits(&host)); err != nil {

@@ -171,7 +171,7 @@ func (s *Store) Create(ctx context.Context, w Request) (string, error) {
 	return r.ID, nil
 }
 
-// checkRequest refuses ports and a restart policy that the container cannot have. One in the network of another
+// checkRequest refuses ports that the container cannot have. One in the network of another
 // container gets that one's host name.
 func (s *Store) checkRequest(ctx context.Context, w *Request) error {
 	if w.Host == nil {
@@ -190,7 +190,7 @@ func (s *Store) checkRequest(ctx context.Context, w *Request) error {
 		w.Spec.Hostname = cmp.Or(spec.Hostname, other.Request.Spec.Hostname, id[:12])
 		w.Config.Hostname, w.Host.NetworkMode = w.Spec.Hostname, container.NetworkMode(SharePrefix+id)
 	}
-	return CheckRestartPolicy(w.Host)
+	return nil
 }
 
 // add stores a new record.

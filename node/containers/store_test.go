@@ -275,7 +275,7 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 	w.outside = true
-	if _, err := w.store.Create(t.Context(), w.request("a5")); api.KindOf(err) != api.Unavailable {
+	if _, err := w.store.Create(t.Context(), w.request("a5")); api.KindOf(err) != api.Invalid {
 		t.Errorf("in no swarm: %v", err)
 	}
 	if after := len(w.left()); after != before {

@@ -15,6 +15,8 @@ import (
 	"shoal/control/raftnode"
 	"shoal/dns/resolvconf"
 	"shoal/dns/server"
+	"shoal/node/bridges"
+	"shoal/node/containers"
 )
 
 func TestWithPort(t *testing.T) {
@@ -116,7 +118,7 @@ func TestResolvConfInTheNodesOwnNetwork(t *testing.T) {
 
 // TestNodeNetworks: the listed ids are those with which services refer to these networks.
 func TestNodeNetworks(t *testing.T) {
-	d := &Daemon{}
+	d := &Daemon{serviceless: &containers.Store{}, bridges: &bridges.Store{}}
 	for _, n := range (localNetworks{d}).List() {
 		if known := api.PredefinedNetwork(n.Name); n.Name != "bridge" &&
 			(known == nil || known.ID != n.ID || known.Spec.DriverConfiguration.Name != n.Driver) {

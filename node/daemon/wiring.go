@@ -301,7 +301,8 @@ func (d *Daemon) sources() *netview.Sources {
 		Balancer: d.host.Balancer, Why: d.host.Why, WhyDataPath: d.host.WhyDataPath, SNAT: missing.ClientAddrs,
 		FastPath: d.host.FastPath, NoEncryption: missing.Encryption,
 	}
-	if n := d.network(); n != nil {
+	n := d.network()
+	if s.Alone = n == nil; n != nil {
 		s.Prober, s.Peers = n.prober, n.peerClient
 	}
 	if mgr := d.manager(); mgr != nil {

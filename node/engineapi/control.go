@@ -86,7 +86,7 @@ func (a *API) updateContainer(w http.ResponseWriter, r *http.Request, vars map[s
 	if err := checkUpdate(&req); err != nil {
 		return err
 	}
-	if err := a.cfg.Serviceless.Update(r.Context(), c.ID, req.Resources); err != nil {
+	if err := a.cfg.Serviceless.Update(r.Context(), c.ID, req.Resources, req.RestartPolicy); err != nil {
 		return err
 	}
 	return wire.WriteJSON(w, http.StatusOK, container.UpdateResponse{Warnings: []string{}})
@@ -94,9 +94,7 @@ func (a *API) updateContainer(w http.ResponseWriter, r *http.Request, vars map[s
 
 // checkUpdate refuses the limits that a container cannot be created with either.
 func checkUpdate(req *container.UpdateConfig) error {
-	return checkSupported(&container.Config{}, &container.HostConfig{
-		Resources: req.Resources, RestartPolicy: req.RestartPolicy,
-	})
+	return checkSupported(&container.Config{}, &container.HostConfig{Resources: req.Resources})
 }
 
 // pruneContainers removes the containers that do not run, those of ended tasks too.

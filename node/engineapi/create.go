@@ -23,10 +23,10 @@ func (a *API) createContainer(w http.ResponseWriter, r *http.Request, _ map[stri
 		return err
 	}
 	name := r.URL.Query().Get("name")
-	warnings, err := copyOfTask(name, &req)
-	if err != nil {
+	if err := copyOfTask(name, &req); err != nil {
 		return err
 	}
+	warnings := networkWarnings(req.HostConfig)
 	desired, err := requestOf(name, req)
 	if err != nil {
 		return err
@@ -59,6 +59,9 @@ func requestOf(name string, req container.CreateRequest) (w containers.Request, 
 		req.HostConfig = &container.HostConfig{}
 	}
 	if err := checkSupported(req.Config, req.HostConfig); err != nil {
+		return w, err
+	}
+	if err := containers.CheckRestartPolicy(req.HostConfig); err != nil {
 		return w, err
 	}
 	if err := containers.CheckLimits(req.HostConfig); err != nil {

@@ -96,21 +96,18 @@ func TestRequestOf(t *testing.T) {
 
 func TestRequestRefusals(t *testing.T) {
 	for text, change := range map[string]func(*container.CreateRequest){
-		"config cannot be empty":     func(r *container.CreateRequest) { r.Image = "" },
-		"name one with --network":    func(r *container.CreateRequest) { r.HostConfig.NetworkMode = "default" },
-		"attachable overlay network": func(r *container.CreateRequest) { r.HostConfig.NetworkMode = "bridge" },
+		"config cannot be empty": func(r *container.CreateRequest) { r.Image = "" },
 		"would be the node's own": func(r *container.CreateRequest) {
 			r.HostConfig.NetworkMode, r.HostConfig.Sysctls = "host", map[string]string{"net.core.somaxconn": "9"}
 		},
-		"the network of another one": func(r *container.CreateRequest) { r.HostConfig.NetworkMode = "container:x" },
-		"docker service create -p":   func(r *container.CreateRequest) { r.HostConfig.PublishAllPorts = true },
-		"is never restarted":         func(r *container.CreateRequest) { r.HostConfig.RestartPolicy.Name = "always" },
-		"reach each other by name":   func(r *container.CreateRequest) { r.HostConfig.Links = []string{"a:b"} },
-		"invalid PID mode":           func(r *container.CreateRequest) { r.HostConfig.PidMode = "mine" },
-		"--cpu-shares is from":       func(r *container.CreateRequest) { r.HostConfig.CPUShares = 1 },
-		"set the Memory limit":       func(r *container.CreateRequest) { r.HostConfig.MemorySwap = 5 },
-		"health checks need": func(r *container.CreateRequest) {
-			r.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "x"}}
+		"port publishing and the container type": func(r *container.CreateRequest) {
+			r.HostConfig.NetworkMode, r.HostConfig.PublishAllPorts = "container:x", true
+		},
+		"invalid PID mode":     func(r *container.CreateRequest) { r.HostConfig.PidMode = "mine" },
+		"--cpu-shares is from": func(r *container.CreateRequest) { r.HostConfig.CPUShares = 1 },
+		"set the Memory limit": func(r *container.CreateRequest) { r.HostConfig.MemorySwap = 5 },
+		"less than 1ms": func(r *container.CreateRequest) {
+			r.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "x"}, Interval: 5}
 		},
 		"mount path must be absolute": func(r *container.CreateRequest) { r.HostConfig.Binds = []string{"data:v"} },
 		"no effect on a volume": func(r *container.CreateRequest) {
@@ -123,9 +120,9 @@ func TestRequestRefusals(t *testing.T) {
 		"invalid volume":          func(r *container.CreateRequest) { r.HostConfig.Binds = []string{"data"} },
 		"bad format for add-host": func(r *container.CreateRequest) { r.HostConfig.ExtraHosts = []string{"far"} },
 		"no command specified":    func(r *container.CreateRequest) { r.Entrypoint = []string{""} },
-		"given by the managers": func(r *container.CreateRequest) {
+		"of the other family": func(r *container.CreateRequest) {
 			r.NetworkingConfig = &network.NetworkingConfig{EndpointsConfig: map[string]*network.EndpointSettings{
-				"open": {IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: netip.MustParseAddr("10.0.1.9")}},
+				"open": {IPAMConfig: &network.EndpointIPAMConfig{IPv6Address: netip.MustParseAddr("10.0.1.9")}},
 			}}
 		},
 	} {

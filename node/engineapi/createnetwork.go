@@ -86,8 +86,8 @@ func attachmentOf(name string, e *network.EndpointSettings) (at containers.Netwo
 	return at, nil
 }
 
-// unsupportedForService lists what contradicts a container's network mode, and health checks that cannot run.
-func unsupportedForService(c *container.Config, h *container.HostConfig) []unsupported {
+// unsupportedInNetwork lists what contradicts a container's network mode, and health checks that cannot run.
+func unsupportedInNetwork(c *container.Config, h *container.HostConfig) []unsupported {
 	shares, check := h.NetworkMode.IsContainer(), cmp.Or(c.Healthcheck, &container.HealthConfig{})
 	short := func(d time.Duration) bool { return d != 0 && d < container.MinimumDuration }
 	return []unsupported{

@@ -82,9 +82,11 @@ func runOf(t *testing.T, change func(*container.CreateRequest)) string {
 	}
 	var c runtime.Container
 	w.Customize(&c)
-	from := w.Host.VolumesFrom  // see TestVolumesFrom
-	w.Config, w.Host = nil, nil // what docker inspect shows
-	raw, err := json.Marshal(map[string]any{"request": w, "container": c, "from": from})
+	// node/containers reads these at each start. The rest is what docker inspect shows.
+	later := []any{w.Host.VolumesFrom, w.Host.PortBindings, w.Host.PublishAllPorts, w.Host.RestartPolicy,
+		w.Config.Healthcheck}
+	w.Config, w.Host = nil, nil
+	raw, err := json.Marshal(map[string]any{"request": w, "container": c, "later": later})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,13 +24,13 @@ const ingressNetwork = "ingress"
 // copyOfTask turns a request that has what inspect shows of the container of a service's task into one for a container
 // outside services. Other requests stay as they are. It refuses the task's own name: the service has already replaced
 // the task, and another container with its work would never be updated.
-func copyOfTask(name string, req *container.CreateRequest) (warnings []string, err error) {
+func copyOfTask(name string, req *container.CreateRequest) error {
 	if req.Config == nil || req.Labels[runtime.LabelTask] == "" {
-		return networkWarnings(req.HostConfig), nil
+		return nil
 	}
 	service := req.Labels[runtime.LabelServiceName]
 	if strings.HasSuffix(name, "."+req.Labels[runtime.LabelTask]) {
-		return nil, api.Errorf(api.Conflict, "container %s is for a task of service %s, which runs another task "+
+		return api.Errorf(api.Conflict, "container %s is for a task of service %s, which runs another task "+
 			"instead: docker service update --force --image %s %s gives all its tasks the image",
 			strings.TrimPrefix(name, "/"), service, req.Image, service)
 	}
@@ -43,7 +43,7 @@ func copyOfTask(name string, req *container.CreateRequest) (warnings []string, e
 		delete(networks, ingressNetwork) // which has the way to published ports, and those are the service's
 		req.NetworkingConfig = &network.NetworkingConfig{EndpointsConfig: networks}
 	}
-	return warnings, nil
+	return nil
 }
 
 // followsFromAddress reports whether the hardware address of an endpoint is the one that it has because of its IP

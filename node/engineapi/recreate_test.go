@@ -205,14 +205,14 @@ func TestCopyOfTask(t *testing.T) {
 		t.Errorf("under its own name: %d %s", code, text)
 	}
 	code, text = h.post("/containers/create?name=copy", again(c))
-	if code != http.StatusCreated || !strings.Contains(text, textNotExamined) {
+	if code != http.StatusCreated {
 		t.Fatalf("under another name: %d %s", code, text)
 	}
 	copied := h.inspect("", "copy")
 	if labels := copied.Config.Labels; labels[runtime.LabelTask] != "" || labels["route"] != "shop" {
 		t.Errorf("labels %v", labels)
 	}
-	copied.Name, copied.Config.Labels, copied.Config.Healthcheck = c.Name, c.Config.Labels, c.Config.Healthcheck
+	copied.Name, copied.Config.Labels = c.Name, c.Config.Labels
 	copied.HostConfig.NetworkMode = c.HostConfig.NetworkMode
 	delete(c.NetworkSettings.Networks, ingressNetwork)
 	if old, now := lasting(t, c), lasting(t, copied); old != now {

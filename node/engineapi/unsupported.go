@@ -20,7 +20,7 @@ type unsupported struct {
 
 // checkSupported returns an error for the first unsupported option of a request. docs/commands.md lists all of them.
 func checkSupported(c *container.Config, h *container.HostConfig) error {
-	for _, no := range slices.Concat(unsupportedForService(c, h), unsupportedPrivileges(c, h),
+	for _, no := range slices.Concat(unsupportedInNetwork(c, h), unsupportedPrivileges(c, h),
 		unsupportedLimits(&h.Resources)) {
 		if no.asked {
 			return api.Errorf(api.Invalid, "%s", no.why)

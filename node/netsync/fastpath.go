@@ -42,7 +42,7 @@ func (s *Syncer) FastPathLimits() (why string, nodes []netip.Addr) {
 	switch {
 	case s.cfg.FastPath == nil:
 		return "", nil
-	case !self.VTEP.Unmap().Is4():
+	case self.VTEP.Unmap().Is6():
 		return "the nodes talk over IPv6, and ebpf carries frames over IPv4 only", nil
 	case self.SoftwareChecksums:
 		return "the network card spoils checksums, and ebpf cannot compute them", nil

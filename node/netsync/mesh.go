@@ -147,9 +147,10 @@ func (s *Syncer) leaseMesh(out plan.Output) {
 		return
 	}
 	_, translates := s.applied.firewalls[""]
-	_, balances := s.applied.balancers[meshBalancer(out).Namespace]
+	mesh := meshBalancer(out).Namespace
+	_, balances := s.applied.balancers[mesh]
 	lease := meshLease
-	if !translates || !balances {
+	if !translates || !balances && mesh != "" {
 		lease = 0
 	}
 	s.noteStopped(s.cfg.FastPath.Lease(lease))

@@ -39,7 +39,8 @@ type Sources struct {
 	Membership
 	NodeID string
 	Syncer *netsync.Syncer
-	// Prober is nil outside a cluster.
+	// Alone is set outside a cluster, where there is no Prober.
+	Alone  bool
 	Prober *selftest.Prober
 	// Cluster, Networks, Services and Nodes are the objects that the managers sent to this node.
 	Cluster  *api.Cluster
@@ -336,7 +337,7 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 		rt.Handle(http.MethodGet, "/shoal/"+path,
 			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 				s := sources()
-				if s == nil || s.Prober == nil && (path == "datapath" || path == "gossip") {
+				if s == nil || s.Alone && (path == "datapath" || path == "gossip") {
 					return api.Errorf(api.Unavailable, "this node is in no cluster, so it has no network to show")
 				}
 				other, err := s.targetNode(r.URL.Query())

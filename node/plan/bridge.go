@@ -42,7 +42,7 @@ func (c *compiler) bridges() (out []vxlan.Gateway) {
 		out = append(out, vxlan.Gateway{Name: vxlan.HostBridge(n.ID), Addrs: self.bridgeAddrs(&n.Network),
 			MAC: MAC(n.IPAMOptions.Configs[0].Gateway), // or else it would change with the ports
 			MTU: self.bridgeMTU(&n.Network), Filtered: self.BridgesFiltered, Counted: counted,
-			Open: api.Enables(&n.Network, api.ICCOption)})
+			Bypassed: counted && self.FastPath, Open: api.Enables(&n.Network, api.ICCOption)})
 	}
 	return out
 }

@@ -95,6 +95,7 @@ func (c *compiler) sandboxes() (all []vxlan.Sandbox, gateway *vxlan.Gateway) {
 	if gateway != nil {
 		gateway.Counted = slices.ContainsFunc(c.in.Local,
 			func(l Local) bool { return HasHostPorts(l.Task) })
+		gateway.Bypassed = gateway.Counted && c.in.Self.FastPath
 	}
 	if gateway != nil && c.in.Self.routesIPv6() {
 		gateway.Addrs = append(gateway.Addrs, gatewayPrefix6)

@@ -80,7 +80,7 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 		var ports []fastpath.Port
 		touched := false
 		for _, m := range same {
-			if isMesh(m) || isHostMode(m, same) {
+			if isMesh(m) || isHostMode(host, m, same) {
 				open, first := a.rulesFor(m)
 				say(&u.Touched.Ports, m, open)
 				say(&u.Touched.NewPorts, m, first)
@@ -105,22 +105,23 @@ func isMesh(m hostfirewall.PortMapping) bool {
 		(m.To.Addr() == meshPeer.Addr() || m.To.Addr() == meshPeer6.Addr())
 }
 
-// isHostMode reports whether the mapping leads to a task behind the gateway bridge, as all of its port do.
-func isHostMode(m hostfirewall.PortMapping, same []hostfirewall.PortMapping) bool {
-	return (m.Protocol == lb.TCP || m.Protocol == lb.UDP) && behindGateway(m) &&
+// isHostMode reports whether the mapping leads to a task behind a bridge of the host, as all of its port do.
+func isHostMode(host hostfirewall.Firewall, m hostfirewall.PortMapping, same []hostfirewall.PortMapping) bool {
+	return (m.Protocol == lb.TCP || m.Protocol == lb.UDP) && behindBridge(host, m) &&
 		!slices.ContainsFunc(same, func(o hostfirewall.PortMapping) bool { return o.To != m.To && !o.LeavesPort() })
 }
 
-func behindGateway(m hostfirewall.PortMapping) bool {
-	return !m.LeavesPort() && (GatewayPrefix.Contains(m.To.Addr()) || gatewayPrefix6.Contains(m.To.Addr()))
+func behindBridge(host hostfirewall.Firewall, m hostfirewall.PortMapping) bool {
+	return !m.LeavesPort() &&
+		slices.ContainsFunc(host.Masquerade, func(e hostfirewall.Egress) bool { return e.Source.Contains(m.To.Addr()) })
 }
 
 // HostModeFrontends returns the ports in host mode that the programs may open connections to, each with its task.
 func HostModeFrontends(host hostfirewall.Firewall) (out []*fastpath.Frontend) {
 	mappings := slices.DeleteFunc(slices.Clone(host.PortMappings),
-		func(m hostfirewall.PortMapping) bool { return !behindGateway(m) })
+		func(m hostfirewall.PortMapping) bool { return !behindBridge(host, m) })
 	for _, same := range samePorts(mappings) {
-		if m := same[0]; isHostMode(m, same) {
+		if m := same[0]; isHostMode(host, m, same) {
 			out = append(out, &fastpath.Frontend{Protocol: m.Protocol.Number(), HostMode: true,
 				At: netip.AddrPortFrom(m.To.Addr(), m.Port), Slots: []netip.AddrPort{m.To}})
 		}
@@ -163,7 +164,7 @@ func (r HostRules) portsOf(m hostfirewall.PortMapping, same []hostfirewall.PortM
 		addrs[0] = netip.IPv6Unspecified()
 	}
 	p := fastpath.Port{Protocol: m.Protocol.Number(), New: isNew}
-	if behindGateway(m) {
+	if !isMesh(m) {
 		p.Task = m.To.Addr()
 	}
 	for _, a := range addrs {
@@ -269,7 +270,7 @@ func (r HostRules) passages(m hostfirewall.PortMapping, to string, clientPort []
 		out = append(out, passage{ruleset.Forward, request, ruleset.Source},
 			passage{ruleset.Postrouting, request, ruleset.Source},
 			passage{ruleset.Prerouting, with(request, ruleset.Packet{ruleset.OutLink: nil}), ruleset.Source})
-		if to == GatewayBridge { // the names of its ports are not known here
+		if !isMesh(m) { // it leads to a bridge; the names of its ports are not known here
 			unknown := ruleset.Packet{ruleset.InLink: nil, ruleset.OutLink: nil}
 			out = append(out, passage{ruleset.Bridge, with(request, unknown), ruleset.Source},
 				passage{ruleset.Bridge, with(answer, unknown), ruleset.Dest})

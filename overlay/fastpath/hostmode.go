@@ -10,7 +10,8 @@ import (
 // gatewayVNI stands for the gateway bridge in the maps, as in bpf/tables.h.
 const gatewayVNI = 0
 
-// hostModeInterfaces returns the interfaces on the gateway bridge to which ports in host mode lead.
+// hostModeInterfaces returns the interfaces on the bridges of the host to which ports in host mode lead. The programs know
+// one MTU for all of them.
 func hostModeInterfaces(d Desired) (out []taskInterface) {
 	tasks := map[netip.Addr]bool{}
 	for _, p := range d.Mesh.Ports {
@@ -22,7 +23,8 @@ func hostModeInterfaces(d Desired) (out []taskInterface) {
 		return nil
 	}
 	return slices.DeleteFunc(interfacesOf(d.Sandboxes)[""], func(i taskInterface) bool {
-		return !slices.ContainsFunc(i.Addrs, func(p netip.Prefix) bool { return tasks[p.Addr()] })
+		return i.Bridge != "" && i.MTU != d.Mesh.GatewayMTU ||
+			!slices.ContainsFunc(i.Addrs, func(p netip.Prefix) bool { return tasks[p.Addr()] })
 	})
 }
 

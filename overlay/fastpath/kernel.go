@@ -244,7 +244,7 @@ func needed(d Desired) bool {
 			return true
 		}
 	}
-	return false
+	return d.onlyHostMode()
 }
 
 // write removes entries that are not wanted, and adds others. With full it attaches the programs, too. A frame without

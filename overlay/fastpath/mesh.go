@@ -51,7 +51,7 @@ type Port struct {
 	At netip.AddrPort
 	// New is set if the programs may also decide about new connections there, by the port's Frontend.
 	New bool
-	// Task is the address on the gateway bridge to which a port in host mode leads, invalid for the routing mesh.
+	// Task is the address on a bridge of the host to which a port in host mode leads, invalid for the routing mesh.
 	Task netip.Addr
 }
 
@@ -105,34 +105,27 @@ func (m mesh) set(spec *ebpf.CollectionSpec) error {
 	return err
 }
 
-// meshOf returns the settings for the network that has the balancer of published ports. They are zero as long as the
-// programs cannot use connection tracking: before Linux 6.1, and before the kernel has translated the first connection.
+// meshOf returns the settings for published ports. They are zero as long as the programs cannot use connection tracking:
+// before Linux 6.1, and before the kernel has translated the first connection.
 func (k *Kernel) meshOf(d Desired) (m mesh, err error) {
 	at := slices.IndexFunc(d.Networks, func(n vxlan.Network) bool { return n.Balancer != nil && n.Shortcut })
-	if at < 0 || len(d.Mesh.ClientLinks) == 0 || !k.probeConntrack() {
+	if at < 0 && !d.onlyHostMode() || len(d.Mesh.ClientLinks) == 0 || !k.probeConntrack() {
 		return m, nil
 	}
 	if encrypted, err := k.cfg.Links.Encrypts(); err != nil || encrypted {
 		return m, err
 	}
-	n := d.Networks[at]
-	balancer, err := endpointOf(n.VNI, n.Balancer.MAC)
-	if err != nil {
-		return m, err
-	}
-	id, err := k.cfg.Links.IDOf(n.Namespace)
-	if err != nil {
-		return m, fmt.Errorf("find the id of %s: %w", n.Namespace, err)
+	if m = noBalancer; at >= 0 {
+		if m, err = k.balancerOf(d.Networks[at]); err != nil {
+			return m, err
+		}
 	}
 	var tick unix.Timespec // the coarse clock advances with the kernel's timer
 	if err := unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &tick); err != nil {
 		return m, fmt.Errorf("find the rate of the kernel's timer: %w", err)
 	}
-	m = mesh{vni: balancer.Vni, mtu: uint32(n.MTU), namespace: int32(id), mac: balancer.Mac, seed: d.Mesh.HashSeed,
-		gatewayMTU: uint32(d.Mesh.GatewayMTU), hz: uint32((int64(time.Second) + tick.Nano()/2) / tick.Nano())}
-	for _, p := range n.Balancer.PeerAddrs {
-		m.addrs[kindOf(p.Addr())] = toAddress(p.Addr())
-	}
+	m.seed, m.gatewayMTU = d.Mesh.HashSeed, uint32(d.Mesh.GatewayMTU)
+	m.hz = uint32((int64(time.Second) + tick.Nano()/2) / tick.Nano())
 	for i, name := range d.Mesh.ClientLinks[:min(len(d.Mesh.ClientLinks), clientLinksMax)] {
 		m.links[i] = uint32(k.at[""][name])
 	}
@@ -143,6 +136,32 @@ func (k *Kernel) meshOf(d Desired) (m mesh, err error) {
 		return err
 	})
 	return m, err
+}
+
+// noBalancer has the settings of a node that has no routing mesh. No frame has its VNI.
+var noBalancer = mesh{vni: 1<<32 - 1, mac: [6]uint8{0x02, 0x42, 169, 254, 64, 0}}
+
+// onlyHostMode reports whether the node has ports in host mode, and no routing mesh.
+func (d Desired) onlyHostMode() bool {
+	return len(d.Mesh.Ports) > 0 && !slices.ContainsFunc(d.Mesh.Ports, func(p Port) bool { return !p.Task.IsValid() }) &&
+		!slices.ContainsFunc(d.Networks, func(n vxlan.Network) bool { return n.Balancer != nil })
+}
+
+// balancerOf returns the settings that belong to the network with the balancer of published ports.
+func (k *Kernel) balancerOf(n vxlan.Network) (m mesh, err error) {
+	balancer, err := endpointOf(n.VNI, n.Balancer.MAC)
+	if err != nil {
+		return m, err
+	}
+	id, err := k.cfg.Links.IDOf(n.Namespace)
+	if err != nil {
+		return m, fmt.Errorf("find the id of %s: %w", n.Namespace, err)
+	}
+	m = mesh{vni: balancer.Vni, mtu: uint32(n.MTU), namespace: int32(id), mac: balancer.Mac}
+	for _, p := range n.Balancer.PeerAddrs {
+		m.addrs[kindOf(p.Addr())] = toAddress(p.Addr())
+	}
+	return m, nil
 }
 
 // probeConntrack reports whether the kernel has the functions that bpf/connections.h declares. It asks again until they
@@ -191,11 +210,18 @@ func numberOf(a netip.Addr) uint32 {
 
 // addMesh adds the network's balancer, and the ports for which the programs may carry its connections.
 func (t tables) addMesh(n vxlan.Network, shortcut uint32, m Mesh) {
-	key, err := endpointOf(n.VNI, n.Balancer.MAC)
-	if err != nil || len(m.Ports) == 0 || max(len(m.KernelClients), len(m.KernelOpens)) > prefixesMax {
+	if key, err := endpointOf(n.VNI, n.Balancer.MAC); err == nil {
+		if t.addPorts(m); len(t.ports) > 0 {
+			t.ways[key] = programDestination{Shortcut: shortcut}
+		}
+	}
+}
+
+// addPorts adds the ports whose connections the programs may carry.
+func (t tables) addPorts(m Mesh) {
+	if len(m.Ports) == 0 || max(len(m.KernelClients), len(m.KernelOpens)) > prefixesMax {
 		return
 	}
-	t.ways[key] = programDestination{Shortcut: shortcut}
 	t.addAddresses(m.Addrs)
 	flagsOf := map[uint8]uint8{} // by protocol
 	for _, p := range m.KernelPorts {

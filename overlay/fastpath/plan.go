@@ -76,6 +76,9 @@ func plan(d Desired, at indexes, routes map[netip.Addr]vxlan.Underlay) (tables, 
 			hooks = append(hooks, hook{fromBridge, n.Namespace, bridge, &n})
 		}
 	}
+	if d.onlyHostMode() {
+		t.addPorts(d.Mesh)
+	}
 	if len(t.ports) > 0 {
 		hooks = append(hooks, t.addGatewayPorts(hostModeInterfaces(d), at[""])...)
 	}

@@ -76,6 +76,8 @@ type Gateway struct {
 	MAC string `json:",omitempty"`
 	// Counted is set if the host's connection tracking is to count the traffic of each flow, for ports that lead here.
 	Counted bool `json:"-"`
+	// Bypassed is set if programs may carry these flows past it.
+	Bypassed bool `json:"-"`
 }
 
 // Network is one overlay network on this node.

@@ -58,11 +58,13 @@ func forwarding(d Desired) []SetSysctl {
 	out := append([]SetSysctl{{Key: forward4, Value: "1"}}, flowTimeouts("")...)
 	is6 := func(p netip.Prefix) bool { return p.Addr().Is6() }
 	six := slices.ContainsFunc(d.hostBridges(), func(b Gateway) bool { return slices.ContainsFunc(b.Addrs, is6) })
+	passed := slices.ContainsFunc(d.hostBridges(), func(b Gateway) bool { return b.Bypassed })
 	for _, n := range d.Networks {
-		if n.Balancer != nil && n.Shortcut {
-			out = append(out, bypassed("")...)
-		}
+		passed = passed || n.Balancer != nil && n.Shortcut
 		six = six || n.Balancer != nil && slices.ContainsFunc(n.Balancer.HostAddrs, is6)
+	}
+	if passed {
+		out = append(out, bypassed("")...)
 	}
 	if slices.ContainsFunc(d.hostBridges(), func(b Gateway) bool { return b.Counted }) {
 		out = append(out, SetSysctl{Key: conntrackAcct, Value: "1"})
