@@ -17,7 +17,8 @@ import (
 func TestHost(t *testing.T) {
 	t.Parallel()
 	cli := clients(t)[0]
-	l := labtest.Up(t, lab.Config{Dir: "/run/shoal-host", Prefix: "shst", Subnet: "10.88.7.0/24", Hosts: 1}, "whoami.tar")
+	l := labtest.Up(t, lab.Config{Dir: "/run/shoal-host", Prefix: "shst", Subnet: "10.88.7.0/24", Hosts: 1},
+		"whoami.tar")
 	if err := l.Hosts()[0].Call(t.Context(), "POST", "/swarm/leave?force=1", nil, nil); err != nil {
 		t.Fatal(err)
 	}

@@ -53,21 +53,24 @@ func TestLocalSubnets(t *testing.T) {
 func TestLocalAddresses(t *testing.T) {
 	n := &api.Network{Reserved: map[string]netip.Addr{"router": netip.MustParseAddr("10.1.0.4")}}
 	n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{
-		{Subnet: prefixList("10.1.0.0/24")[0], Range: prefixList("10.1.0.4/30")[0], Gateway: netip.MustParseAddr("10.1.0.1")},
+		{Subnet: prefixList("10.1.0.0/24")[0], Range: prefixList("10.1.0.4/30")[0],
+			Gateway: netip.MustParseAddr("10.1.0.1")},
 		complete(swarm.IPAMConfig{Subnet: prefixList("fd00::/64")[0]})}}
 	for _, row := range []struct{ chosen, taken, want string }{
 		{"", "", "[10.1.0.5/24 fd00::2/64]"},
 		{"", "10.1.0.5 fd00::2", "[10.1.0.6/24 fd00::3/64]"},
 		{"", "10.1.0.5 10.1.0.6 10.1.0.7", "no address left"},
 		{"10.1.0.200", "10.1.0.5 10.1.0.6 10.1.0.7", "[10.1.0.200/24 fd00::2/64]"},
-		{"10.1.0.1", "", "keeps for itself"}, {"10.1.0.4", "", "keeps for itself"}, {"10.1.0.255", "", "keeps for itself"},
+		{"10.1.0.1", "", "keeps for itself"}, {"10.1.0.4", "", "keeps for itself"},
+		{"10.1.0.255", "", "keeps for itself"},
 		{"10.2.0.2", "", "no configured subnet"},
 	} {
 		var chosen []netip.Addr
 		if row.chosen != "" {
 			chosen = append(chosen, netip.MustParseAddr(row.chosen))
 		}
-		got, err := LocalAddresses(n, chosen, func(a netip.Addr) bool { return strings.Contains(row.taken, a.String()) })
+		got, err := LocalAddresses(n, chosen,
+			func(a netip.Addr) bool { return strings.Contains(row.taken, a.String()) })
 		if !strings.Contains(fmt.Sprint(got, err), row.want) {
 			t.Errorf("%+v: %v, %v", row, got, err)
 		}

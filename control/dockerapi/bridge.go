@@ -59,8 +59,8 @@ func checkBridge(req network.CreateRequest) error {
 			return api.Errorf(api.Unimplemented, "option %s is not supported: the link of a bridge network is named "+
 				"shoal_ and the first nine digits of its id", name)
 		case !known:
-			return api.Errorf(api.Unimplemented, "option %q of bridge networks is not supported by this version: there "+
-				"are %s", name, strings.Join(slices.Sorted(maps.Keys(bridgeOptions)), ", "))
+			return api.Errorf(api.Unimplemented, "option %q of bridge networks is not supported by this version: "+
+				"there are %s", name, strings.Join(slices.Sorted(maps.Keys(bridgeOptions)), ", "))
 		case !option.valid(req.Options[name]):
 			return api.Errorf(api.Invalid, "option %s: %q is not %s", name, req.Options[name], option.want)
 		}

@@ -284,7 +284,8 @@ func (a *API) pruneNetworks(w http.ResponseWriter, r *http.Request, _ map[string
 		return err
 	}
 	passes := func(n network.Network) bool {
-		return n.Created.Before(until) && f.Labels("label", n.Labels) && !(f.Has("label!") && f.Labels("label!", n.Labels))
+		return n.Created.Before(until) && f.Labels("label", n.Labels) &&
+			!(f.Has("label!") && f.Labels("label!", n.Labels))
 	}
 	bridges, err := a.pruneBridges(r.Context(), passes)
 	if err != nil {

@@ -451,12 +451,13 @@ func TestOtherRefusals(t *testing.T) {
 		{"predefined removed", "DELETE", "/networks/bridge", nil, 403,
 			"bridge is a pre-defined network and cannot be removed"},
 		{"driver", "POST", "/networks/create", network.CreateRequest{Name: "x", Driver: "weave"}, 501,
-			`networks of driver "weave" are not supported by this version: there are bridge for the containers of one ` +
-				`node, and overlay`},
+			`networks of driver "weave" are not supported by this version: there are bridge for the containers of ` +
+				`one node, and overlay`},
 		{"option of a bridge", "POST", "/networks/create",
 			network.CreateRequest{Name: "x", Driver: "bridge", Options: map[string]string{api.ICCOption: "never"}}, 400,
 			`option com.docker.network.bridge.enable_icc: "never" is not true or false`},
-		{"scope of a bridge", "POST", "/networks/create", network.CreateRequest{Name: "x", Driver: "bridge", Scope: "swarm"},
+		{"scope of a bridge", "POST", "/networks/create",
+			network.CreateRequest{Name: "x", Driver: "bridge", Scope: "swarm"},
 			501, "bridge networks belong to one node: leave --scope out, or use the driver overlay"},
 		{"range", "POST", "/networks/create",
 			`{"Name":"x","IPAM":{"Config":[{"Subnet":"10.1.0.0/24","IPRange":"10.2.0.0/25"}]}}`, 400,

@@ -135,7 +135,8 @@ func (w *worker) drain(ctx context.Context, t *api.Task) {
 	if w.a.usesDNSRR(t) {
 		wait.Sleep(ctx, w.a.cfg.NameTTL)
 	}
-	if !t.OnHost() && !w.isLocal { // the node's network also has sockets of other programs; Shoal sends no clients there
+	// the node's network also has sockets of other programs; Shoal sends no clients there
+	if !t.OnHost() && !w.isLocal {
 		w.awaitUnread(ctx)
 	}
 }

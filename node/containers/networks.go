@@ -180,12 +180,14 @@ func (s *Store) Disconnect(ctx context.Context, id, network string) error {
 	return s.changeNetworks(ctx, id, func(r Record) ([]Network, []string, error) {
 		i := slices.Index(r.NetworkNames, network)
 		if i < 0 && network != "" {
-			i = slices.IndexFunc(r.Request.Networks, func(n Network) bool { return strings.HasPrefix(n.Target, network) })
+			i = slices.IndexFunc(r.Request.Networks,
+				func(n Network) bool { return strings.HasPrefix(n.Target, network) })
 		}
 		if i < 0 {
 			return nil, nil, api.Errorf(api.Invalid, "container %s is not connected to network %s", r.Name, network)
 		}
-		return slices.Delete(slices.Clone(r.Request.Networks), i, i+1), slices.Delete(slices.Clone(r.NetworkNames), i, i+1),
+		return slices.Delete(slices.Clone(r.Request.Networks), i, i+1),
+			slices.Delete(slices.Clone(r.NetworkNames), i, i+1),
 			nil
 	})
 }
@@ -263,7 +265,8 @@ func (s *Store) UnlessOn(ctx context.Context, n *api.Network, f func() error) er
 	s.placing.Lock()
 	defer s.placing.Unlock()
 	for _, r := range s.placed(ctx, nil) {
-		if slices.ContainsFunc(r.Place.Attachments, func(a swarm.NetworkAttachment) bool { return a.Network.ID == n.ID }) {
+		if slices.ContainsFunc(r.Place.Attachments,
+			func(a swarm.NetworkAttachment) bool { return a.Network.ID == n.ID }) {
 			return api.Errorf(api.Forbidden, "error while removing network: network %s has active endpoints: stop or "+
 				"disconnect container %s", n.Spec.Name, r.Name)
 		}

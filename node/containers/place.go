@@ -80,8 +80,8 @@ func (s *Store) place(ctx context.Context, r Record, before Place, others []Reco
 func (s *Store) share(ctx context.Context, id string) (Place, error) {
 	st, err := s.cfg.Runtime.Get(ctx, id)
 	if err != nil || st.State != runtime.Running {
-		return Place{}, api.Errorf(api.Conflict, "cannot join network namespace of container %.12s: it is not running: "+
-			"start it first", id)
+		return Place{}, api.Errorf(api.Conflict, "cannot join network namespace of container %.12s: it is not "+
+			"running: start it first", id)
 	}
 	spec, err := s.cfg.Runtime.Spec(ctx, id)
 	p := Place{Local: true, Namespace: spec.NetNS}
@@ -122,8 +122,8 @@ func (s *Store) attachment(n Network, before Place, others []Record) (at swarm.N
 	return at, err
 }
 
-// chosenAddresses returns the addresses that users have chosen on a network, also for containers that do not run. Docker
-// gives these to whoever starts first.
+// chosenAddresses returns the addresses that users have chosen on a network, also for containers that do not run.
+// Docker gives these to whoever starts first.
 func (s *Store) chosenAddresses(networkID string) map[netip.Addr]bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

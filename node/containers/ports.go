@@ -52,19 +52,20 @@ func portRequests(h *container.HostConfig, exposed []network.Port) (out []portRe
 		}
 	}
 	if len(out) > bindingsMax {
-		return nil, api.Errorf(api.Invalid, "%d published ports are more than the %d that a container may have: run it "+
-			"with --network host", len(out), bindingsMax)
+		return nil, api.Errorf(api.Invalid, "%d published ports are more than the %d that a container may have: run "+
+			"it with --network host", len(out), bindingsMax)
 	}
 	return out, nil
 }
 
 func portRequestOf(p network.Port, b network.PortBinding) (portRequest, error) {
-	r := portRequest{api.Binding{Addr: b.HostIP.Unmap(), Protocol: p.Proto(), Published: firstOpenPort, Target: p.Num()},
+	r := portRequest{api.Binding{Addr: b.HostIP.Unmap(), Protocol: p.Proto(), Published: firstOpenPort,
+		Target: p.Num()},
 		lastOpenPort}
 	switch {
 	case p.Num() == 0 || !slices.Contains([]network.IPProtocol{network.TCP, network.UDP, network.SCTP}, p.Proto()):
-		return r, api.Errorf(api.Invalid, "port %s cannot be published: give a number from 1 to 65535, and tcp, udp or "+
-			"sctp", p)
+		return r, api.Errorf(api.Invalid, "port %s cannot be published: give a number from 1 to 65535, and tcp, udp "+
+			"or sctp", p)
 	case r.Addr == netip.IPv6Loopback():
 		return r, api.Errorf(api.Invalid, "port %s cannot be published at ::1, from which the kernel routes nothing: "+
 			"use 127.0.0.1", p)
@@ -127,9 +128,11 @@ func fitToNetwork(requests []portRequest, p Place) error {
 		r := &requests[i]
 		r.Addr = cmp.Or(r.Addr, usual)
 		if r.Addr.IsValid() &&
-			!slices.ContainsFunc(at.Addresses, func(own netip.Prefix) bool { return own.Addr().Is4() == r.Addr.Is4() }) {
+			!slices.ContainsFunc(at.Addresses,
+				func(own netip.Prefix) bool { return own.Addr().Is4() == r.Addr.Is4() }) {
 			return api.Errorf(api.Invalid, "port %d cannot be published at %s: network %s has no addresses of that "+
-				"family: create one that has (--ipv6), or leave the address out", r.Target, r.Addr, at.Network.Spec.Name)
+				"family: create one that has (--ipv6), or leave the address out", r.Target, r.Addr,
+				at.Network.Spec.Name)
 		}
 	}
 	return nil
@@ -137,7 +140,8 @@ func fitToNetwork(requests []portRequest, p Place) error {
 
 // choosePorts returns a binding for each request that overlaps none of the others, and that check accepts. Requests for
 // one certain port come first.
-func choosePorts(requests []portRequest, others []Record, check func(api.Binding) error) (out []api.Binding, err error) {
+func choosePorts(requests []portRequest, others []Record,
+	check func(api.Binding) error) (out []api.Binding, err error) {
 	type holder struct {
 		api.Binding
 		name string
@@ -154,7 +158,8 @@ func choosePorts(requests []portRequest, others []Record, check func(api.Binding
 		}
 		return check(b)
 	}
-	slices.SortStableFunc(requests, func(x, y portRequest) int { return cmp.Compare(x.last-x.Published, y.last-y.Published) })
+	slices.SortStableFunc(requests,
+		func(x, y portRequest) int { return cmp.Compare(x.last-x.Published, y.last-y.Published) })
 	next := map[portRequest]uint16{} // where the last search for the same ports has ended
 	for _, r := range requests {
 		b, ports := r.Binding, r

@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -28,10 +29,9 @@ func nextPause(last, ran time.Duration) time.Duration {
 
 // CheckRestartPolicy refuses a restart policy that a container cannot have.
 func CheckRestartPolicy(h *container.HostConfig) error {
-	if h.RestartPolicy.Name == "" && h.RestartPolicy.MaximumRetryCount == 0 {
-		return nil
-	}
-	if err := container.ValidateRestartPolicy(h.RestartPolicy); err != nil {
+	p := h.RestartPolicy
+	p.Name = cmp.Or(p.Name, container.RestartPolicyDisabled)
+	if err := container.ValidateRestartPolicy(p); err != nil {
 		return api.Errorf(api.Invalid, "%w", err)
 	}
 	if h.AutoRemove && !h.RestartPolicy.IsNone() {

@@ -70,8 +70,9 @@ func (w *world) open() {
 		w.t.Fatal(err)
 	}
 	w.volumes = volumes
-	w.bridges, err = bridges.Open(bridges.Config{Dir: filepath.Join(w.dir, "bridges"), Logger: slog.New(slog.DiscardHandler),
-		InUse: func() (_, _ []netip.Prefix, _ error) { return nil, nil, nil }})
+	w.bridges, err = bridges.Open(bridges.Config{Dir: filepath.Join(w.dir, "bridges"),
+		Logger: slog.New(slog.DiscardHandler),
+		InUse:  func() (_, _ []netip.Prefix, _ error) { return nil, nil, nil }})
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -130,8 +130,8 @@ func (d *Daemon) subnetsInUse() (overlays, routes []netip.Prefix, err error) {
 	return overlays, routes, errors.Join(err, kernel.Close())
 }
 
-// describeBridge adds the addresses of the gateway bridge, and the containers of the tasks that are on no other network.
-// Docker has these on its default bridge.
+// describeBridge adds the addresses of the gateway bridge, and the containers of the tasks that are on no other
+// network. Docker has these on its default bridge.
 func (l localNetworks) describeBridge(bridge *network.Inspect) {
 	bridge.IPAM.Config = append(bridge.IPAM.Config,
 		network.IPAMConfig{Subnet: plan.GatewayPrefix.Masked(), Gateway: plan.GatewayPrefix.Addr()})

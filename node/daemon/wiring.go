@@ -81,7 +81,8 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	}
 	d.serviceless, err = containers.Open(containers.Config{
 		Dir: agent.ServicelessDir(d.path("agent")), Volumes: d.volumes, Runtime: d.containers,
-		Cluster: d.session, Bridges: d.bridges, Node: d.containerNode, Refresh: d.refreshContainers, Logger: d.cfg.Logger,
+		Cluster: d.session, Bridges: d.bridges, Node: d.containerNode, Refresh: d.refreshContainers,
+		Logger: d.cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
@@ -281,8 +282,9 @@ func (s gossipSockets) Listen(network, addr string) (net.Listener, error) {
 // newAgent creates the agent, which runs the node's tasks on its network. endpoints is nil outside a cluster.
 func (d *Daemon) newAgent(self plan.Self, syncer *netsync.Syncer, endpoints agent.Endpoints) (*agent.Agent, error) {
 	return agent.New(agent.Config{
-		Self: self, Hostname: d.cfg.Hostname, Dir: d.path("agent"), Volumes: d.volumes, ClusterVolumes: d.clusterVolumes,
-		Runtime: d.containers, Network: syncer, Endpoints: endpoints, Serviceless: d.serviceless,
+		Self: self, Hostname: d.cfg.Hostname, Dir: d.path("agent"), Volumes: d.volumes,
+		ClusterVolumes: d.clusterVolumes,
+		Runtime:        d.containers, Network: syncer, Endpoints: endpoints, Serviceless: d.serviceless,
 		HostFiles: d.files, NameTTL: server.AnswerLifetime, Scale: d.cfg.GossipScale, Logger: d.cfg.Logger,
 		Defaults: d.defaults, EmitNetwork: d.emitNetwork, Socket: d.cfg.Socket,
 	})

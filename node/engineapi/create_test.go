@@ -212,8 +212,9 @@ func withContainers(t *testing.T) *host {
 	h := newHost(t)
 	var store *containers.Store
 	m := managers{h, func() *containers.Store { return store }, &sync.Map{}}
-	networks, err := bridges.Open(bridges.Config{Dir: filepath.Join(h.dir, "bridges"), Logger: slog.New(slog.DiscardHandler),
-		InUse: func() (_, _ []netip.Prefix, _ error) { return nil, nil, nil }})
+	networks, err := bridges.Open(bridges.Config{Dir: filepath.Join(h.dir, "bridges"),
+		Logger: slog.New(slog.DiscardHandler),
+		InUse:  func() (_, _ []netip.Prefix, _ error) { return nil, nil, nil }})
 	if err != nil {
 		t.Fatal(err)
 	}

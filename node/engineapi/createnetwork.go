@@ -66,11 +66,11 @@ func attachmentOf(name string, e *network.EndpointSettings) (at containers.Netwo
 		return at, api.Errorf(api.Invalid, "--link-local-ip is not supported: give network %s a subnet that has the "+
 			"address, and use --ip", name)
 	case ip.IPv4Address.Is6() && !ip.IPv4Address.Is4In6() || ip.IPv6Address.Is4():
-		return at, api.Errorf(api.Invalid, "an address on network %s is of the other family: --ip takes IPv4, and --ip6 "+
-			"IPv6", name)
+		return at, api.Errorf(api.Invalid, "an address on network %s is of the other family: --ip takes IPv4, and "+
+			"--ip6 IPv6", name)
 	case len(mac) > 0 && (len(mac) != 6 || mac[0]&1 != 0 || slices.Max(mac) == 0):
-		return at, api.Errorf(api.Invalid, "no interface can have the hardware address %s: give six bytes, of which the "+
-			"first is even", mac)
+		return at, api.Errorf(api.Invalid, "no interface can have the hardware address %s: give six bytes, of which "+
+			"the first is even", mac)
 	case e.GwPriority != 0:
 		return at, api.Errorf(api.Invalid, "the way out of a container is its first bridge network that is not "+
 			"internal: name that one first, and leave gw-priority on network %s out", name)
@@ -92,11 +92,12 @@ func unsupportedInNetwork(c *container.Config, h *container.HostConfig) []unsupp
 	short := func(d time.Duration) bool { return d != 0 && d < container.MinimumDuration }
 	return []unsupported{
 		{shares && (len(h.PortBindings) > 0 || h.PublishAllPorts),
-			"conflicting options: port publishing and the container type network mode: publish the ports of the other " +
-				"container"},
+			"conflicting options: port publishing and the container type network mode: publish the ports of the " +
+				"other container"},
 		{shares && len(h.DNS) > 0, "conflicting options: dns and the network mode: the container has the name server " +
 			"of the other one"},
-		{slices.ContainsFunc([]time.Duration{check.Interval, check.Timeout, check.StartPeriod, check.StartInterval}, short),
+		{slices.ContainsFunc([]time.Duration{check.Interval, check.Timeout, check.StartPeriod, check.StartInterval},
+			short),
 			"the times of a health check cannot be less than 1ms"},
 		{check.Retries < 0, "the retries of a health check cannot be negative"},
 	}
@@ -104,7 +105,8 @@ func unsupportedInNetwork(c *container.Config, h *container.HostConfig) []unsupp
 
 // networkWarnings returns a warning if the client publishes ports of a container that has no address of its own.
 func networkWarnings(h *container.HostConfig) []string {
-	if h == nil || len(h.PortBindings) == 0 && !h.PublishAllPorts || !h.NetworkMode.IsHost() && !h.NetworkMode.IsNone() {
+	if h == nil || len(h.PortBindings) == 0 && !h.PublishAllPorts || !h.NetworkMode.IsHost() &&
+		!h.NetworkMode.IsNone() {
 		return nil
 	}
 	return []string{"Published ports are discarded when using " + string(h.NetworkMode) + " network mode"}

@@ -24,7 +24,8 @@ func (a *API) hostPorts(c runtime.Status) (out []api.Binding) {
 	}
 	status, _ := tasks.Status(c.Labels[runtime.LabelTask])
 	for _, p := range status.PortStatus.Ports {
-		out = append(out, api.Binding{Protocol: p.Protocol, Published: uint16(p.PublishedPort), Target: uint16(p.TargetPort)})
+		out = append(out, api.Binding{Protocol: p.Protocol, Published: uint16(p.PublishedPort),
+			Target: uint16(p.TargetPort)})
 	}
 	return out
 }

@@ -132,7 +132,8 @@ func (s *Syncer) BindingCheck() (func(api.Binding) error, error) {
 		}
 		for _, l := range listeners {
 			both := l.At.Addr() == netip.IPv6Unspecified() // such a socket takes IPv4 too
-			if string(l.Protocol) == string(b.Protocol) && l.At.Port() == b.Published && (both || b.Covers(l.At.Addr())) {
+			if string(l.Protocol) == string(b.Protocol) && l.At.Port() == b.Published &&
+				(both || b.Covers(l.At.Addr())) {
 				return b.TakenError(s.cfg.Namespaces.Program(l.Inode))
 			}
 		}

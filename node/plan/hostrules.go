@@ -61,7 +61,8 @@ func (r HostRules) Denied(host hostfirewall.Firewall) (out []string) {
 		p[ruleset.Protocol], p[ruleset.Dest] = []byte{m.Protocol.Number()}, m.To.Addr().AsSlice()
 		p[ruleset.DestPort], p[ruleset.EntryPort] = ruleset.Port(m.To.Port()), ruleset.Port(m.Port)
 		stop, dropped := ruleset.Drops(before, ruleset.Prerouting, with(p, ruleset.Packet{ruleset.OutLink: nil,
-			ruleset.Status: ruleset.Bits(0), ruleset.Dest: m.ListenAddr.AsSlice(), ruleset.DestPort: ruleset.Port(m.Port)}))
+			ruleset.Status: ruleset.Bits(0), ruleset.Dest: m.ListenAddr.AsSlice(),
+			ruleset.DestPort: ruleset.Port(m.Port)}))
 		if !dropped {
 			stop, dropped = ruleset.Drops(after, ruleset.Prerouting, with(p, ruleset.Packet{ruleset.OutLink: nil}))
 		}

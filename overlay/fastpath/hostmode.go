@@ -10,8 +10,8 @@ import (
 // gatewayVNI stands for the gateway bridge in the maps, as in bpf/tables.h.
 const gatewayVNI = 0
 
-// hostModeInterfaces returns the interfaces on the bridges of the host to which ports in host mode lead. The programs know
-// one MTU for all of them.
+// hostModeInterfaces returns the interfaces on the bridges of the host to which ports in host mode lead. The programs
+// know one MTU for all of them.
 func hostModeInterfaces(d Desired) (out []taskInterface) {
 	tasks := map[netip.Addr]bool{}
 	for _, p := range d.Mesh.Ports {

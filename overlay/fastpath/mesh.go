@@ -105,8 +105,8 @@ func (m mesh) set(spec *ebpf.CollectionSpec) error {
 	return err
 }
 
-// meshOf returns the settings for published ports. They are zero as long as the programs cannot use connection tracking:
-// before Linux 6.1, and before the kernel has translated the first connection.
+// meshOf returns the settings for published ports. They are zero as long as the programs cannot use connection
+// tracking: before Linux 6.1, and before the kernel has translated the first connection.
 func (k *Kernel) meshOf(d Desired) (m mesh, err error) {
 	at := slices.IndexFunc(d.Networks, func(n vxlan.Network) bool { return n.Balancer != nil && n.Shortcut })
 	if at < 0 && !d.onlyHostMode() || len(d.Mesh.ClientLinks) == 0 || !k.probeConntrack() {
@@ -143,7 +143,8 @@ var noBalancer = mesh{vni: 1<<32 - 1, mac: [6]uint8{0x02, 0x42, 169, 254, 64, 0}
 
 // onlyHostMode reports whether the node has ports in host mode, and no routing mesh.
 func (d Desired) onlyHostMode() bool {
-	return len(d.Mesh.Ports) > 0 && !slices.ContainsFunc(d.Mesh.Ports, func(p Port) bool { return !p.Task.IsValid() }) &&
+	return len(d.Mesh.Ports) > 0 && !slices.ContainsFunc(d.Mesh.Ports,
+		func(p Port) bool { return !p.Task.IsValid() }) &&
 		!slices.ContainsFunc(d.Networks, func(n vxlan.Network) bool { return n.Balancer != nil })
 }
 
