@@ -1,6 +1,7 @@
 package engineapi
 
 import (
+	"cmp"
 	"time"
 
 	dockerspec "github.com/moby/docker-image-spec/specs-go/v1"
@@ -40,8 +41,9 @@ func inspectedImageOf(i runtime.Image, names image.Summary) inspectedImage {
 	out := inspectedImage{
 		InspectResponse: image.InspectResponse{
 			ID: i.ID, RepoTags: names.RepoTags, RepoDigests: names.RepoDigests,
-			Created: i.Created.Format(time.RFC3339Nano), Architecture: goArch, Os: goOS, Variant: i.Platform.Variant,
-			Size: i.Size, Descriptor: &i.Target, RootFS: image.RootFS{Type: "layers"},
+			Created: i.Created.Format(time.RFC3339Nano), Size: i.Size, Descriptor: &i.Target,
+			Architecture: cmp.Or(i.Platform.Architecture, goArch), Variant: i.Platform.Variant,
+			Os: cmp.Or(i.Platform.OS, goOS), RootFS: image.RootFS{Type: "layers"},
 		},
 		Config: cfg, ContainerConfig: cfg, Comment: i.Comment, Author: i.Author, VirtualSize: i.Size,
 		GraphDriver: storage.DriverData{Name: graphDriver, Data: map[string]string{}},

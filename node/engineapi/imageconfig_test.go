@@ -11,7 +11,10 @@ import (
 
 	dockerspec "github.com/moby/docker-image-spec/specs-go/v1"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/image"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"shoal/node/runtime"
 	"shoal/node/runtime/runtimetest"
 )
 
@@ -75,5 +78,13 @@ func TestPlatform(t *testing.T) {
 		if err := checkPlatform(r); (err == nil) != ok {
 			t.Errorf("%q: %v", text, err)
 		}
+	}
+}
+
+// TestImagePlatform: an image that was built for another platform is shown with that one.
+func TestImagePlatform(t *testing.T) {
+	i := runtime.Image{Platform: ocispec.Platform{OS: "linux", Architecture: "s390x"}}
+	if got := inspectedImageOf(i, image.Summary{}); got.Architecture != "s390x" {
+		t.Errorf("architecture %q", got.Architecture)
 	}
 }

@@ -322,7 +322,7 @@ func (a *API) checkOneRepository(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
-	if !isIDOf(i, ref) {
+	if !i.HasID(ref) {
 		return nil
 	}
 	all, err := a.names(ctx, i)
@@ -340,11 +340,6 @@ func (a *API) checkOneRepository(ctx context.Context, ref string) error {
 			"multiple repositories", ref)
 	}
 	return nil
-}
-
-// isIDOf reports whether ref is the image's id or the beginning of it, and not a name.
-func isIDOf(i runtime.Image, ref string) bool {
-	return strings.HasPrefix(strings.TrimPrefix(i.ID, "sha256:"), strings.TrimPrefix(ref, "sha256:"))
 }
 
 // deleteImage removes a name, or a whole image if ref is its id, and returns what has gone.

@@ -71,9 +71,9 @@ func New(cfg Config) *Exchange {
 	return &Exchange{Runtime: cfg.Runtime, cfg: cfg, transfers: make(chan struct{}, transfersMax)}
 }
 
-// EnsureImage returns an image, and gets it first if it is not present. If the reference names a digest, the other
-// nodes are asked before the registry: whoever has the image has the right one. Otherwise they are asked only if the
-// registry does not give it. A registry that is slow to answer gets more time once nobody else has the image.
+// EnsureImage returns an image, and gets it first if it is not present. If the reference is a digest or id, the
+// other nodes are asked before the registry: whoever has the image has the right one. Otherwise they are asked only if
+// the registry does not give it. A registry that is slow to answer gets more time once nobody else has the image.
 func (e *Exchange) EnsureImage(ctx context.Context, ref, auth string) (runtime.Image, error) {
 	cluster := e.cfg.Cluster()
 	if cluster == nil {
@@ -81,7 +81,7 @@ func (e *Exchange) EnsureImage(ctx context.Context, ref, auth string) (runtime.I
 	}
 	near, far := inOrder(cluster.Peers())
 	var peerErr error // why nodes that have the image did not send it
-	if runtime.Pinned(ref) {
+	if _, isID := runtime.ImageID(ref); isID || runtime.Pinned(ref) {
 		if have, err := e.Runtime.Image(ctx, ref); err == nil {
 			return have, nil
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal/control/api"
+	"shoal/node/runtime"
 )
 
 const (
@@ -184,6 +185,34 @@ func TestNeededImages(t *testing.T) {
 	manager.down = true
 	if needed, err := worker.NeededImages(t.Context(), all); api.KindOf(err) != api.Unavailable {
 		t.Errorf("without a manager: %v, %v", needed, err)
+	}
+}
+
+// TestByID: a service may name an image by its id. Other nodes get it, and it counts as needed.
+func TestByID(t *testing.T) {
+	c := newCluster(t, 4)
+	manager := c.nodes[0]
+	digest := manager.load("shop/web:1", "a", 1)
+	image, err := manager.Image(t.Context(), digest)
+	if err != nil {
+		t.Fatal(err)
+	}
+	short := image.ID[7:19] + ":latest"
+	for _, ref := range []string{image.ID, digest, short} {
+		if told, err := manager.Resolve(t.Context(), ref, ""); err != nil || told.Descriptor.Digest.String() != digest {
+			t.Errorf("%s stands for %v: %v", ref, told.Descriptor.Digest, err)
+		}
+	}
+	for n, ref := range []string{image.ID + "@" + digest, short + "@" + digest, image.ID} {
+		worker := c.nodes[n+1]
+		got, err := worker.EnsureImage(t.Context(), ref, "")
+		if err != nil || got.ID != image.ID || got.Name != "" {
+			t.Errorf("%s: %+v, %v", ref, got, err)
+		}
+		manager.tasks = map[string]bool{Key(ref): true}
+		if needed, err := worker.NeededImages(t.Context(), []runtime.Image{got}); err != nil || !needed[image.ID] {
+			t.Errorf("%s is not needed: %v", ref, err)
+		}
 	}
 }
 

@@ -14,9 +14,12 @@ import (
 // neededAtOnce is about how many images one request asks a manager.
 const neededAtOnce = 20
 
-// Key returns what Cluster.Needs calls the image that a reference stands for: its digest, or a whole name if the
-// reference has none. It returns "" for what is no reference.
+// Key returns what Cluster.Needs calls the image that a reference stands for: its digest, else its short id or its
+// whole name. It returns "" for what is no reference.
 func Key(ref string) string {
+	if hex, ok := runtime.ImageID(ref); ok {
+		return hex[:min(len(hex), 12)]
+	}
 	name, err := runtime.NormalizeRef(ref)
 	if err != nil {
 		return ""
@@ -55,7 +58,7 @@ func (e *Exchange) NeededImages(ctx context.Context, all []runtime.Image) (map[s
 
 // keysOf returns what services may call an image with one of its names.
 func keysOf(i runtime.Image) []string {
-	keys := []string{i.Digest}
+	keys := []string{i.Digest, Key(i.ID), Key(i.Digest)}
 	if i.HasTag() {
 		keys = append(keys, i.Name)
 	}

@@ -2,6 +2,7 @@ package images
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +16,9 @@ import (
 // Resolve returns the digest and platforms of the image that a name stands for: in its registry, or if that does not
 // tell, on this node, or else in the cluster. Clients pin services to it.
 func (e *Exchange) Resolve(ctx context.Context, ref, auth string) (registry.DistributionInspect, error) {
+	if have, err := e.byID(ctx, ref); err == nil {
+		return inspect(have.Target, have.Platform), nil
+	}
 	told, err := e.Runtime.Resolve(runtime.InHurry(ctx), ref, auth)
 	if err == nil || ctx.Err() != nil || errdefs.IsInvalidArgument(err) {
 		return told, err
@@ -42,6 +46,15 @@ func (e *Exchange) Resolve(ctx context.Context, ref, auth string) (registry.Dist
 	}
 	e.resolveErrors.add(name, missing)
 	return told, missing
+}
+
+// byID returns the image of this node whose id a client has taken for a name. The client adds a tag to a short id.
+func (e *Exchange) byID(ctx context.Context, ref string) (runtime.Image, error) {
+	id := strings.TrimSuffix(ref, ":latest")
+	if _, ok := runtime.ImageID(id); !ok {
+		return runtime.Image{}, runtime.NoSuchImage(ref)
+	}
+	return e.Runtime.Image(ctx, id)
 }
 
 // inspect describes an image that a node has. Of an image for several platforms the node knows its own only, so it

@@ -19,7 +19,7 @@ type Content interface {
 	OpenBlob(ctx context.Context, image, blob string) (Blob, error)
 	// Fetch makes an image present under the name ref. Its content comes from the source instead of a registry. An
 	// image of which something is missing or wrong never becomes present. If the content of a blob does not match its
-	// digest, the error is ErrDataLoss.
+	// digest, the error is ErrDataLoss. If ref is Nameless, the image gets no name.
 	Fetch(ctx context.Context, ref string, from Source) (Image, error)
 	// NeededImages returns the ids of those images, of a list that Images returned, that something still needs.
 	NeededImages(ctx context.Context, images []Image) (ids map[string]bool, err error)

@@ -79,6 +79,9 @@ func (r *Runtime) Fetch(ctx context.Context, ref string, from runtime.Source) (r
 	}
 	ctx = r.scope(ctx)
 	s := &source{Source: from, name: name}
+	if runtime.Nameless(name) {
+		s.name = untagged + from.Target.Digest.String()
+	}
 	fetched, err := r.client.Pull(ctx, name, ctrd.WithResolver(s), ctrd.WithPullUnpack,
 		ctrd.WithPullSnapshotter(r.snapshotter), ctrd.WithMaxConcurrentDownloads(blobsAtOnce),
 		markPrivate(from.Private))

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 
 	ctrd "github.com/containerd/containerd"
@@ -29,7 +30,7 @@ func (r *Runtime) Save(ctx context.Context, refs []string, w io.Writer) error {
 			return err
 		}
 		var names []string
-		if !isID(ref, found) {
+		if !isID(ref, found) && !strings.HasPrefix(found.name, untagged) {
 			names = append(names, found.name)
 		}
 		stored, err := r.client.ImageService().Get(ctx, found.name)

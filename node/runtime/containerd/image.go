@@ -110,9 +110,9 @@ func (r *Runtime) facts(ctx context.Context, target ocispec.Descriptor) (*facts,
 		return f, nil
 	}
 	store := r.client.ContentStore()
-	manifest, err := images.Manifest(ctx, store, target, platforms.Default())
+	manifest, err := r.manifest(ctx, target)
 	if err != nil {
-		return nil, fmt.Errorf("manifest of image %s: %w", target.Digest, err)
+		return nil, err
 	}
 	raw, err := content.ReadBlob(ctx, store, manifest.Config)
 	if err != nil {
@@ -135,6 +135,19 @@ func (r *Runtime) facts(ctx context.Context, target ocispec.Descriptor) (*facts,
 	return f, nil
 }
 
+// manifest returns an image's manifest for this node's platform. Of an image that was built for other platforms only,
+// it returns the first one.
+func (r *Runtime) manifest(ctx context.Context, target ocispec.Descriptor) (ocispec.Manifest, error) {
+	manifest, err := images.Manifest(ctx, r.client.ContentStore(), target, platforms.Default())
+	if errdefs.IsNotFound(err) {
+		manifest, err = images.Manifest(ctx, r.client.ContentStore(), target, platforms.All)
+	}
+	if err != nil {
+		return manifest, fmt.Errorf("manifest of image %s: %w", target.Digest, err)
+	}
+	return manifest, nil
+}
+
 func (r *Runtime) withFacts(ctx context.Context, found images.Image) (*image, error) {
 	f, err := r.facts(ctx, found.Target)
 	if err != nil {
@@ -147,7 +160,7 @@ func (r *Runtime) withFacts(ctx context.Context, found images.Image) (*image, er
 
 // localImage finds an image that is present by name, by digest or by id.
 func (r *Runtime) localImage(ctx context.Context, ref string) (*image, error) {
-	if id, ok := imageID(ref); ok {
+	if id, ok := runtime.ImageID(ref); ok {
 		if found, err := r.imageByID(ctx, id); found != nil || err != nil {
 			return found, err
 		}
@@ -166,7 +179,8 @@ func (r *Runtime) localImage(ctx context.Context, ref string) (*image, error) {
 	return r.withFacts(ctx, found)
 }
 
-// imageByDigest finds repository@digest among the tags of the repository.
+// imageByDigest finds repository@digest among the names of the repository, and among the images without a name. An id
+// in the place of the repository stands for every repository.
 func (r *Runtime) imageByDigest(ctx context.Context, ref, name string) (*image, error) {
 	named, err := reference.ParseNormalizedNamed(name)
 	pinned, ok := named.(reference.Digested)
@@ -179,21 +193,12 @@ func (r *Runtime) imageByDigest(ctx context.Context, ref, name string) (*image, 
 	}
 	for _, candidate := range all {
 		have, err := reference.ParseNormalizedNamed(candidate.Name)
-		if err == nil && have.Name() == named.Name() {
+		if err == nil && have.Name() == named.Name() || strings.HasPrefix(candidate.Name, untagged) ||
+			runtime.Nameless(name) {
 			return r.withFacts(ctx, candidate)
 		}
 	}
 	return nil, runtime.NoSuchImage(runtime.FamiliarRef(ref))
-}
-
-// imageID reports whether a reference can be the id of an image, which may be shortened: sha256:… or at least 12 hex
-// digits. It returns the hex digits.
-func imageID(ref string) (string, bool) {
-	hex, prefixed := strings.CutPrefix(ref, "sha256:")
-	if strings.Trim(hex, "0123456789abcdef") != "" || len(hex) > 64 {
-		return "", false
-	}
-	return hex, prefixed && hex != "" || len(hex) >= 12
 }
 
 func (r *Runtime) imageByID(ctx context.Context, hex string) (*image, error) {
@@ -204,8 +209,14 @@ func (r *Runtime) imageByID(ctx context.Context, hex string) (*image, error) {
 	var match *image
 	for _, candidate := range all {
 		have, err := r.withFacts(ctx, candidate)
+		if errdefs.IsNotFound(err) { // it was removed meanwhile
+			continue
+		}
 		if err != nil {
 			return nil, err
+		}
+		if have.target.Encoded() == hex { // see Image.HasID
+			return have, nil
 		}
 		if !strings.HasPrefix(have.id.Encoded(), hex) {
 			continue
@@ -280,6 +291,9 @@ func (r *Runtime) Images(ctx context.Context) ([]runtime.Image, error) {
 			continue
 		}
 		found, err := r.withFacts(ctx, i)
+		if errdefs.IsNotFound(err) { // it was removed meanwhile
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}

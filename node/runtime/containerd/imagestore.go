@@ -170,22 +170,21 @@ func (r *Runtime) namesOf(ctx context.Context, i *image) (names []images.Image, 
 	return names, nil
 }
 
-func isID(ref string, found *image) bool {
-	hex, ok := imageID(ref)
-	return ok && strings.HasPrefix(found.id.Encoded(), hex)
-}
+func isID(ref string, found *image) bool { return found.public().HasID(ref) }
 
 // namesToRemove returns all names if all is true. Otherwise it returns name, and with the last tag of a repository
-// also the repository's names by digest.
+// also the repository's names by digest. The record from when the image had no name goes with the last tag of all.
 func namesToRemove(name string, names []images.Image, all bool) []string {
 	var same, digests []string
-	tags := 0
+	tags, allTags := 0, 0
 	for _, n := range names {
 		same = append(same, n.Name)
 		if strings.Contains(n.Name, "@") {
 			digests = append(digests, n.Name)
-		} else if n.Name != name && repository(n.Name) == repository(name) {
-			tags++
+		} else if n.Name != name {
+			if allTags++; repository(n.Name) == repository(name) {
+				tags++
+			}
 		}
 	}
 	if all {
@@ -193,7 +192,8 @@ func namesToRemove(name string, names []images.Image, all bool) []string {
 	}
 	remove := []string{name}
 	for _, d := range digests {
-		if d != name && tags == 0 && repository(d) == repository(name) {
+		unnamed := allTags == 0 && strings.HasPrefix(d, untagged)
+		if d != name && (unnamed || tags == 0 && repository(d) == repository(name)) {
 			remove = append(remove, d)
 		}
 	}

@@ -36,7 +36,7 @@ func (r *Runtime) EnsureImage(ctx context.Context, ref, auth string) (runtime.Im
 	if err != nil && !errdefs.IsNotFound(err) {
 		return runtime.Image{}, err
 	}
-	if _, id := imageID(ref); have != nil && (id || runtime.Pinned(ref)) {
+	if _, id := runtime.ImageID(ref); have != nil && (id || runtime.Pinned(ref)) {
 		return have.public(), nil
 	}
 	name, err := runtime.NormalizeRef(ref)

@@ -123,7 +123,7 @@ func TestImageID(t *testing.T) {
 		"sha256:ab": true, "abcdefabcdef": true, "abc": false, "cafe": false, "web": false, "sha256:": false,
 		strings.Repeat("a", 65): false,
 	} {
-		if _, got := imageID(ref); got != want {
+		if _, got := runtime.ImageID(ref); got != want {
 			t.Errorf("%q: %v", ref, got)
 		}
 	}

@@ -28,7 +28,9 @@ func (f *Runtime) describe(i runtime.Image, content string) runtime.Image {
 	i.Target = ocispec.Descriptor{
 		MediaType: ocispec.MediaTypeImageManifest, Digest: godigest.Digest(i.Digest), Size: int64(len(content)),
 	}
-	i.Platform = ocispec.Platform{Architecture: "amd64", OS: "linux"}
+	if i.Platform.OS == "" {
+		i.Platform = ocispec.Platform{Architecture: "amd64", OS: "linux"}
+	}
 	f.blobs[i.Digest] = content
 	return i
 }
@@ -95,6 +97,10 @@ func (f *Runtime) addContent(name, content string, private bool) (runtime.Image,
 		image = loaded(s, origin)
 	}
 	image.Name, image.Private = name, private
-	f.put(f.describe(image, content))
-	return f.images[name], nil
+	if runtime.Nameless(name) {
+		image.Name = ""
+	}
+	image = f.describe(image, content)
+	f.put(image)
+	return image, nil
 }

@@ -28,7 +28,7 @@ func (f *Runtime) Save(_ context.Context, refs []string, w io.Writer) error {
 			content = `{}`
 		}
 		entry := archived{Config: digest(content)[len("sha256:"):] + ".json"}
-		if !strings.HasPrefix(found.ID, "sha256:"+strings.TrimPrefix(ref, "sha256:")) {
+		if !found.HasID(ref) && found.Name != "" {
 			entry.RepoTags = []string{runtime.FamiliarRef(found.Name)}
 		}
 		index = append(index, entry)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/distribution/reference"
 	dockercontainer "github.com/moby/moby/api/types/container"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal/node/runtime"
 	"shoal/node/runtime/logfile"
@@ -43,8 +44,15 @@ func (f *Runtime) add(ref string) runtime.Image {
 	return image
 }
 
+// untagged begins the key in images of an image without a name. Its digest follows.
+const untagged = "untagged@"
+
 // put gives the image its name. Another one that had it keeps a name by its digest. It is called with mu held.
 func (f *Runtime) put(i runtime.Image) {
+	if i.Name == "" {
+		f.images[untagged+i.Digest] = i
+		return
+	}
 	if old, taken := f.images[i.Name]; taken && old.Digest != i.Digest {
 		named, err := reference.ParseNormalizedNamed(old.Name)
 		if err != nil {
@@ -74,9 +82,8 @@ func digest(content string) string {
 
 // image finds an image by name, digest or id. It is called with mu held.
 func (f *Runtime) image(ref string) (runtime.Image, error) {
-	hex := strings.TrimPrefix(ref, "sha256:")
 	for _, i := range f.images {
-		if len(hex) >= 12 && strings.HasPrefix(i.ID, "sha256:"+hex) {
+		if i.HasID(ref) {
 			return i, nil
 		}
 	}
@@ -89,6 +96,9 @@ func (f *Runtime) image(ref string) (runtime.Image, error) {
 	}
 	for _, i := range f.images {
 		if named, err := reference.ParseNormalizedNamed(i.Name); err == nil && named.Name()+"@"+i.Digest == name {
+			return i, nil
+		}
+		if strings.HasSuffix(name, "@"+i.Digest) && (i.Name == "" || runtime.Nameless(name)) {
 			return i, nil
 		}
 	}
@@ -122,7 +132,7 @@ func (f *Runtime) Images(context.Context) ([]runtime.Image, error) {
 		tagged[i.Digest] = tagged[i.Digest] || !strings.Contains(name, "@")
 	}
 	return slices.DeleteFunc(slices.Collect(maps.Values(f.images)), func(i runtime.Image) bool {
-		return strings.Contains(i.Name, "@") && tagged[i.Digest]
+		return !i.HasTag() && tagged[i.Digest]
 	}), nil
 }
 
@@ -152,10 +162,10 @@ func (f *Runtime) RemoveImage(_ context.Context, ref string) error {
 	lastTag := !slices.ContainsFunc(all, func(name string) bool {
 		return name != found.Name && tagOf(name) != "" && repository(name) == repository(found.Name)
 	})
-	byID := strings.HasPrefix(found.ID, "sha256:"+strings.TrimPrefix(ref, "sha256:"))
+	lastOfAll := !slices.ContainsFunc(all, func(name string) bool { return name != found.Name && tagOf(name) != "" })
 	for _, name := range all {
 		digest := lastTag && tagOf(name) == "" && repository(name) == repository(found.Name)
-		if byID || name == found.Name || digest {
+		if found.HasID(ref) || name == found.Name || digest || lastOfAll && strings.HasPrefix(name, untagged) {
 			remove = append(remove, name)
 		}
 	}
@@ -225,6 +235,7 @@ type archived struct {
 }
 
 type settings struct {
+	ocispec.Platform
 	Created time.Time
 	Config  struct {
 		Env, Cmd, Entrypoint         []string
@@ -255,19 +266,21 @@ func (f *Runtime) Load(_ context.Context, stream io.Reader) ([]string, error) {
 		if err := json.Unmarshal(documents[entry.Config], &s); err != nil {
 			return nil, fmt.Errorf("load images: %s: %w", entry.Config, err)
 		}
+		content := string(documents[entry.Config])
+		image := f.describe(loaded(s, content), manifestPrefix+content)
+		if image.Size = size; len(files) > 0 { // what Save writes has none
+			f.files[image.ID] = files
+		}
+		if len(entry.RepoTags) == 0 {
+			f.put(image)
+			names = append(names, image.ID)
+		}
 		for _, tag := range entry.RepoTags {
-			name, err := runtime.NormalizeRef(tag)
-			if err != nil {
+			if image.Name, err = runtime.NormalizeRef(tag); err != nil {
 				return nil, err
 			}
-			content := string(documents[entry.Config])
-			image := loaded(s, content)
-			image.Name, image.Size = name, size
-			f.put(f.describe(image, manifestPrefix+content))
-			if len(files) > 0 { // what Save writes has none
-				f.files[image.ID] = files
-			}
-			names = append(names, runtime.FamiliarRef(name))
+			f.put(image)
+			names = append(names, runtime.FamiliarRef(image.Name))
 		}
 	}
 	return names, nil
@@ -281,7 +294,8 @@ func loaded(s settings, content string) runtime.Image {
 		StopSignal: s.Config.StopSignal, Labels: s.Config.Labels,
 		ExposedPorts: slices.Sorted(maps.Keys(s.Config.ExposedPorts)), Healthcheck: s.Config.Healthcheck,
 		Shell: s.Config.Shell, Volumes: slices.Sorted(maps.Keys(s.Config.Volumes)),
-		Layers: []runtime.Layer{{DiffID: digest("layer " + content), Size: int64(len(content))}},
+		Layers:   []runtime.Layer{{DiffID: digest("layer " + content), Size: int64(len(content))}},
+		Platform: s.Platform,
 	}
 }
 

@@ -136,6 +136,39 @@ func testMovedTag(c *Case) {
 	}
 }
 
+// testNoName has an image without a name, as a build leaves it. It is found in every way that clients call it.
+func testNoName(c *Case) {
+	var archive bytes.Buffer
+	c.must(WriteImage(&archive, fstest.MapFS{"data": {Data: []byte("no name")}}, dockerspec.DockerOCIImageConfig{}))
+	ids, err := c.Runtime.Load(c.Ctx(), &archive)
+	if err != nil || len(ids) != 1 {
+		c.Fatalf("loaded %v: %v", ids, err)
+	}
+	image, err := c.Runtime.Image(c.Ctx(), ids[0])
+	c.must(err)
+	pinned, content := image.ID+"@"+image.Digest, c.blobs(image)
+	c.must(c.Runtime.RemoveImage(c.Ctx(), image.Digest))
+	_, err = c.Runtime.Fetch(c.Ctx(), pinned, runtime.Source{Target: image.Target, Open: content.open})
+	c.must(err)
+	all, err := c.Runtime.Images(c.Ctx())
+	c.must(err)
+	if !slices.ContainsFunc(all, func(i runtime.Image) bool { return i.ID == image.ID && i.Name == "" }) {
+		c.Errorf("it is not listed without a name: %+v", all)
+	}
+	for _, ref := range []string{
+		image.ID, image.Digest, pinned, image.ID[7:19] + ":latest@" + image.Digest, "docker.io/library/" + image.ID,
+		"shoal/before:v1@" + image.Digest,
+	} {
+		if found, err := c.Runtime.Image(c.Ctx(), ref); err != nil || found.ID != image.ID {
+			c.Errorf("%s: %+v %v", ref, found, err)
+		}
+	}
+	c.must(c.Runtime.Tag(c.Ctx(), image.ID, "shoal/named:v1"))
+	c.must(c.Runtime.RemoveImage(c.Ctx(), "shoal/named:v1"))
+	_, err = c.Runtime.Image(c.Ctx(), image.ID)
+	c.refused(err, errdefs.ErrNotFound, api.NotFound) // it went with its last tag
+}
+
 // loadFiles loads an image with the name whose only file has the text, and returns it.
 func (c *Case) loadFiles(name, text string) runtime.Image {
 	c.Helper()
