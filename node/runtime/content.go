@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/containerd/errdefs"
+	dockerspec "github.com/moby/docker-image-spec/specs-go/v1"
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/api/types/registry"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -23,6 +24,27 @@ type Content interface {
 	Fetch(ctx context.Context, ref string, from Source) (Image, error)
 	// NeededImages returns the ids of those images, of a list that Images returned, that something still needs.
 	NeededImages(ctx context.Context, images []Image) (ids map[string]bool, err error)
+	// MarkUsed sets LastUsed of the images with the ids to now. It ignores ids of images that are not present.
+	MarkUsed(ctx context.Context, ids []string) error
+	// ImageSpace measures the file system that has the images.
+	ImageSpace(ctx context.Context) (Space, error)
+	// Derive makes an image of one that is present and one more layer. It is private if that one is.
+	Derive(ctx context.Context, d Derived) (Image, error)
+}
+
+// Space is the room on a file system, in bytes.
+type Space struct{ Free, Size int64 }
+
+// Derived is an image that Derive is to make.
+type Derived struct {
+	// Base is the image below. Name is "" for an image without a name.
+	Base, Name string
+	// Layer is a tar stream that is not compressed, as WriteLayer writes it.
+	Layer io.Reader
+	// Config replaces that of Base.
+	Config dockerspec.DockerOCIImageConfig
+	// Step is added to the history. The image has its time and author.
+	Step ocispec.History
 }
 
 // Source is where Fetch gets an image.

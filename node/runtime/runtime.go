@@ -129,6 +129,11 @@ type Image struct {
 	Layers []Layer
 	// Private is set if the image was pulled with credentials.
 	Private bool
+	// Pulled is set if the image came under this name from a registry, or by its digest from other nodes. It is not set
+	// for what may exist nowhere else: an image that was loaded, built, committed or tagged here.
+	Pulled bool
+	// LastUsed is when the image got this name, or was last given to MarkUsed.
+	LastUsed time.Time
 	// Created is zero for an image without a date.
 	Created              time.Time
 	Author, Comment      string
@@ -144,6 +149,8 @@ type Image struct {
 	// does.
 	Healthcheck *container.HealthConfig
 	Shell       []string
+	// OnBuild are the instructions for builds that begin with the image.
+	OnBuild []string
 }
 
 // Ports returns the ports that the image exposes.

@@ -84,7 +84,7 @@ func (r *Runtime) Fetch(ctx context.Context, ref string, from runtime.Source) (r
 	}
 	fetched, err := r.client.Pull(ctx, name, ctrd.WithResolver(s), ctrd.WithPullUnpack,
 		ctrd.WithPullSnapshotter(r.snapshotter), ctrd.WithMaxConcurrentDownloads(blobsAtOnce),
-		markPrivate(from.Private))
+		mark(from.Private, runtime.Pinned(ref)))
 	if err != nil {
 		return runtime.Image{}, errors.Join(s.failure(err), r.abort(context.WithoutCancel(ctx), s.unchecked))
 	}
@@ -105,14 +105,21 @@ func (r *Runtime) abort(ctx context.Context, refs []string) error {
 	return nil
 }
 
-// privateLabel marks an image that was pulled with credentials.
-const privateLabel = "shoal.private"
+// The labels of an image's names in containerd. They become Image.Private and Image.Pulled.
+const (
+	privateLabel = "shoal.private"
+	pulledLabel  = "shoal.pulled"
+)
 
-// markPrivate returns the option that marks the pulled image, or removes the mark of an earlier one with the same name.
-func markPrivate(private bool) ctrd.RemoteOpt {
+// mark returns the option that labels the new image, and removes the labels of an earlier one with the same name.
+func mark(private, pulled bool) ctrd.RemoteOpt {
 	return func(_ *ctrd.Client, c *ctrd.RemoteContext) error {
+		c.Labels = map[string]string{}
 		if private {
-			c.Labels = map[string]string{privateLabel: "true"}
+			c.Labels[privateLabel] = "true"
+		}
+		if pulled {
+			c.Labels[pulledLabel] = "true"
 		}
 		return nil
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	ctrd "github.com/containerd/containerd"
 	"github.com/containerd/containerd/content"
@@ -28,9 +30,11 @@ const untagged = "untagged@"
 
 // image is an image and the facts from its content.
 type image struct {
-	name    string
-	target  digest.Digest
-	private bool
+	name     string
+	target   digest.Digest
+	private  bool
+	pulled   bool
+	lastUsed time.Time
 	*facts
 }
 
@@ -48,8 +52,8 @@ type facts struct {
 // dockerConfig has the settings of Docker's images that the OCI specification lacks.
 type dockerConfig struct {
 	Config struct {
-		Healthcheck *dockercontainer.HealthConfig
-		Shell       []string
+		Healthcheck    *dockercontainer.HealthConfig
+		Shell, OnBuild []string
 	} `json:"config"`
 }
 
@@ -59,6 +63,8 @@ type imageCache struct {
 	facts map[digest.Digest]*facts
 	// blobs holds what the images consist of that other nodes have asked for.
 	blobs map[digest.Digest]map[digest.Digest]ocispec.Descriptor
+	// dir is where containerd has the images, nil until somebody asks.
+	dir atomic.Pointer[string]
 }
 
 func (c *imageCache) get(target digest.Digest) *facts {
@@ -155,6 +161,7 @@ func (r *Runtime) withFacts(ctx context.Context, found images.Image) (*image, er
 	}
 	return &image{
 		name: found.Name, target: found.Target.Digest, private: found.Labels[privateLabel] != "", facts: f,
+		pulled: found.Labels[pulledLabel] != "", lastUsed: found.UpdatedAt,
 	}, nil
 }
 
@@ -233,9 +240,9 @@ func (i *image) public() runtime.Image {
 	c := i.config.Config
 	out := runtime.Image{
 		Name: i.name, ID: i.id.String(), Digest: i.target.String(), Size: i.size,
-		Target: i.descriptor, Platform: i.config.Platform, Private: i.private,
+		Target: i.descriptor, Platform: i.config.Platform, Private: i.private, Pulled: i.pulled, LastUsed: i.lastUsed,
 		Env: c.Env, Cmd: c.Cmd, Entrypoint: c.Entrypoint, User: c.User, WorkingDir: c.WorkingDir,
-		StopSignal: c.StopSignal, Labels: c.Labels,
+		StopSignal: c.StopSignal, Labels: c.Labels, OnBuild: i.docker.Config.OnBuild,
 		Healthcheck: i.docker.Config.Healthcheck, Shell: i.docker.Config.Shell, Author: i.config.Author,
 	}
 	for n, diffID := range i.config.RootFS.DiffIDs {

@@ -107,20 +107,24 @@ func (r *Runtime) Tag(ctx context.Context, ref, newRef string) error {
 	if err != nil {
 		return err
 	}
-	store := r.client.ImageService()
-	source, err := store.Get(ctx, found.name)
+	source, err := r.client.ImageService().Get(ctx, found.name)
 	if err != nil {
 		return fmt.Errorf("find image %s: %w", ref, err)
 	}
-	tagged := images.Image{Name: name, Target: source.Target, Labels: source.Labels}
-	_, err = store.Create(ctx, tagged)
-	if errdefs.IsAlreadyExists(err) {
-		_, err = store.Update(ctx, tagged, "target", "labels")
-	}
-	if err != nil {
+	delete(source.Labels, pulledLabel) // no registry need have the new name
+	if err := r.setName(ctx, images.Image{Name: name, Target: source.Target, Labels: source.Labels}); err != nil {
 		return fmt.Errorf("tag image %s as %s: %w", ref, newRef, err)
 	}
 	return nil
+}
+
+// setName creates a name, or takes it from the image that has it.
+func (r *Runtime) setName(ctx context.Context, named images.Image) error {
+	_, err := r.names.Create(ctx, named)
+	if errdefs.IsAlreadyExists(err) {
+		_, err = r.names.Update(ctx, named, "target", "labels")
+	}
+	return err
 }
 
 // RemoveImage removes a name, or all names of the image if ref is its id. The image goes with its last name.
@@ -267,6 +271,9 @@ func (n *imageNames) Update(ctx context.Context, next images.Image, fields ...st
 		if _, err := n.Create(ctx, kept); err != nil && !errdefs.IsAlreadyExists(err) {
 			return old, fmt.Errorf("keep the image that was %s: %w", old.Name, err)
 		}
+	}
+	if slices.Equal(fields, []string{"target"}) { // a load: what has the name now was not pulled
+		fields = []string{"target", "labels." + pulledLabel}
 	}
 	return n.Store.Update(ctx, next, fields...)
 }

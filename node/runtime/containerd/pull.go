@@ -116,7 +116,7 @@ func (r *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 	before, _ := r.client.ImageService().Get(ctx, name)
 	pulled, err := r.client.Pull(ctx, name,
 		ctrd.WithResolver(resolver), ctrd.WithPullUnpack, ctrd.WithPullSnapshotter(r.snapshotter),
-		ctrd.WithImageHandler(images.HandlerFunc(tell.layer)), markPrivate(runtime.HasCredentials(auth)),
+		ctrd.WithImageHandler(images.HandlerFunc(tell.layer)), mark(runtime.HasCredentials(auth), true),
 		ctrd.WithMaxConcurrentDownloads(r.cfg.Registries().MaxDownloads),
 	)
 	r.registries.note(registryOf(name), err)

@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
+	"time"
 
 	godigest "github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -58,6 +60,35 @@ func (f *Runtime) NeededImages(context.Context, []runtime.Image) (map[string]boo
 	return ids, nil
 }
 
+// MarkUsed sets the time of the last use on every name of the images.
+func (f *Runtime) MarkUsed(_ context.Context, ids []string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for name, i := range f.images {
+		if slices.Contains(ids, i.ID) {
+			i.LastUsed = time.Now()
+			f.images[name] = i
+		}
+	}
+	return nil
+}
+
+// diskSize is the size of the file system that has the images, in bytes.
+const diskSize = 1 << 40
+
+// ImageSpace returns the room that the images leave.
+func (f *Runtime) ImageSpace(context.Context) (runtime.Space, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	space, counted := runtime.Space{Free: diskSize, Size: diskSize}, map[string]bool{}
+	for _, i := range f.images {
+		if !counted[i.ID] {
+			space.Free, counted[i.ID] = space.Free-i.Size, true
+		}
+	}
+	return space, nil
+}
+
 // Fetch makes an image present whose only blob comes from the source.
 func (f *Runtime) Fetch(ctx context.Context, ref string, from runtime.Source) (runtime.Image, error) {
 	name, err := runtime.NormalizeRef(ref)
@@ -96,7 +127,7 @@ func (f *Runtime) addContent(name, content string, private bool) (runtime.Image,
 	if json.Unmarshal([]byte(origin), &s) == nil {
 		image = loaded(s, origin)
 	}
-	image.Name, image.Private = name, private
+	image.Name, image.Private, image.Pulled = name, private, runtime.Pinned(name)
 	if runtime.Nameless(name) {
 		image.Name = ""
 	}

@@ -104,5 +104,8 @@ func (f file) write(to string) error {
 	if err == nil {
 		err = os.Chmod(to, f.header.FileInfo().Mode())
 	}
+	if err == nil { // or it would count as changed
+		err = os.Chtimes(to, f.header.ModTime, f.header.ModTime)
+	}
 	return err
 }

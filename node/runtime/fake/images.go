@@ -30,7 +30,7 @@ func (f *Runtime) AddImage(ref string, exposed ...string) runtime.Image {
 	defer f.mu.Unlock()
 	i := f.add(ref)
 	i.ExposedPorts = exposed
-	f.images[i.Name] = i
+	f.put(i)
 	return i
 }
 
@@ -49,7 +49,7 @@ const untagged = "untagged@"
 
 // put gives the image its name. Another one that had it keeps a name by its digest. It is called with mu held.
 func (f *Runtime) put(i runtime.Image) {
-	if i.Name == "" {
+	if i.LastUsed = time.Now(); i.Name == "" {
 		f.images[untagged+i.Digest] = i
 		return
 	}
@@ -205,7 +205,7 @@ func (f *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 		return runtime.Image{}, runtime.PullDenied(strings.Split(runtime.FamiliarRef(name), ":")[0])
 	}
 	image := f.add(name)
-	image.Private = runtime.HasCredentials(auth)
+	image.Private, image.Pulled = runtime.HasCredentials(auth), true
 	f.put(image)
 	_, err = fmt.Fprintf(progress, "{\"status\":\"Status: Downloaded newer image for %s\"}\n",
 		runtime.FamiliarRef(name))
@@ -224,7 +224,7 @@ func (f *Runtime) Tag(_ context.Context, ref, newRef string) error {
 	if err != nil {
 		return err
 	}
-	found.Name = name
+	found.Name, found.Pulled = name, false
 	f.put(found)
 	return nil
 }
@@ -243,7 +243,7 @@ type settings struct {
 		ExposedPorts                 map[string]struct{}
 		Labels                       map[string]string
 		Healthcheck                  *dockercontainer.HealthConfig
-		Shell                        []string
+		Shell, OnBuild               []string
 		Volumes                      map[string]struct{}
 	}
 }
@@ -295,7 +295,7 @@ func loaded(s settings, content string) runtime.Image {
 		ExposedPorts: slices.Sorted(maps.Keys(s.Config.ExposedPorts)), Healthcheck: s.Config.Healthcheck,
 		Shell: s.Config.Shell, Volumes: slices.Sorted(maps.Keys(s.Config.Volumes)),
 		Layers:   []runtime.Layer{{DiffID: digest("layer " + content), Size: int64(len(content))}},
-		Platform: s.Platform,
+		Platform: s.Platform, OnBuild: s.Config.OnBuild,
 	}
 }
 

@@ -173,7 +173,7 @@ func Suite(t *testing.T, open func(t *testing.T) runtime.Runtime) {
 		run  func(*Case)
 	}{
 		{"version", testVersion}, {"images", testImages}, {"tags", testTags}, {"moved tag", testMovedTag},
-		{"save", testSave}, {"no name", testNoName},
+		{"save", testSave}, {"no name", testNoName}, {"commit", testCommit}, {"image use", testImageUse},
 		{"a damaged image leaves no name", testDamagedImage},
 		{"missing image", testMissingImage},
 		{"fetch", testFetch},

@@ -1,0 +1,72 @@
+package containerd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/containerd/errdefs"
+	"golang.org/x/sys/unix"
+
+	"shoal/node/runtime"
+)
+
+// usedLabel has the time of an image's last use. Writing it sets the record's UpdatedAt, which is Image.LastUsed.
+const usedLabel = "shoal.used"
+
+// MarkUsed sets the time of the last use on every name of the images.
+func (r *Runtime) MarkUsed(ctx context.Context, ids []string) error {
+	ctx = r.scope(ctx)
+	all, err := r.client.ImageService().List(ctx)
+	if err != nil {
+		return fmt.Errorf("list the images: %w", err)
+	}
+	for _, named := range all {
+		if f, err := r.facts(ctx, named.Target); err != nil || !slices.Contains(ids, f.id.String()) {
+			continue
+		}
+		named.Labels = map[string]string{usedLabel: time.Now().UTC().Format(time.RFC3339)}
+		if _, err := r.names.Store.Update(ctx, named, "labels."+usedLabel); err != nil && !errdefs.IsNotFound(err) {
+			return fmt.Errorf("note the use of image %s: %w", named.Name, err)
+		}
+	}
+	return nil
+}
+
+// ImageSpace measures the file system on which containerd has unpacked the images.
+func (r *Runtime) ImageSpace(ctx context.Context) (runtime.Space, error) {
+	dir, err := r.imageDir(ctx)
+	if err != nil {
+		return runtime.Space{}, err
+	}
+	var fs unix.Statfs_t
+	if err := unix.Statfs(dir, &fs); err != nil {
+		return runtime.Space{}, fmt.Errorf("free space of %s: %w", dir, err)
+	}
+	block := uint64(fs.Bsize)
+	return runtime.Space{Free: int64(fs.Bavail * block), Size: int64(fs.Blocks * block)}, nil
+}
+
+// imageDir asks containerd once for the snapshotter's directory. Old versions name only that of the content, which is
+// beside it.
+func (r *Runtime) imageDir(ctx context.Context) (string, error) {
+	if dir := r.images.dir.Load(); dir != nil {
+		return *dir, nil
+	}
+	for _, plugin := range []string{
+		"type==io.containerd.snapshotter.v1,id==" + r.snapshotter, "type==io.containerd.content.v1",
+	} {
+		answer, err := r.client.IntrospectionService().Plugins(ctx, []string{plugin})
+		if err != nil {
+			return "", fmt.Errorf("ask containerd where it has the images: %w", err)
+		}
+		for _, p := range answer.Plugins {
+			if dir := p.Exports["root"]; dir != "" {
+				r.images.dir.Store(&dir)
+				return dir, nil
+			}
+		}
+	}
+	return "", fmt.Errorf("containerd does not say where it has the images")
+}
