@@ -79,6 +79,7 @@ func (a *API) Mount(rt *wire.Router) {
 	rt.Handle(http.MethodGet, "/images/{name...}/history", a.imageHistory)
 	rt.Handle(http.MethodPost, "/images/{name...}/push", a.pushImage)
 	rt.Handle(http.MethodPost, "/images/prune", a.pruneImages)
+	rt.Handle(http.MethodPost, "/commit", a.commitContainer)
 	rt.Handle(http.MethodGet, "/system/df", a.diskUsage)
 	rt.Handle(http.MethodPost, "/build/prune", a.pruneBuildCache)
 	rt.Handle(http.MethodGet, "/images/{name...}/json", a.inspectImage)

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 	dockervolume "github.com/moby/moby/api/types/volume"
 
+	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
 )
@@ -98,20 +99,26 @@ func (u *diskUsage) dropItems() {
 	}
 }
 
+// imageUsage counts as reclaimable what docker image prune --all would free now: nothing that a service needs, and
+// nothing at all while no manager says what that is.
 func (a *API) imageUsage(ctx context.Context, containers []runtime.Status) (*image.DiskUsage, error) {
 	images, err := a.cfg.Runtime.Images(ctx)
 	if err != nil {
 		return nil, err
 	}
-	u, active := image.DiskUsage{Items: summariesOf(images, containers)}, map[string]bool{}
+	needed, err := a.cfg.Runtime.NeededImages(ctx, images)
+	if err != nil && api.KindOf(err) != api.Unavailable {
+		return nil, err
+	}
+	u, size := image.DiskUsage{Items: summariesOf(images, containers)}, usageOf(images, needed)
 	for _, s := range u.Items {
-		if u.TotalCount++; s.Containers > 0 {
+		if u.TotalCount++; s.Containers > 0 || needed[s.ID] {
 			u.ActiveCount++
-			active[s.ID] = true
 		}
 	}
-	size := usageOf(images, active)
-	u.TotalSize, u.Reclaimable = size.total, size.total-size.active
+	if u.TotalSize = size.total; err == nil {
+		u.Reclaimable = size.total - size.active
+	}
 	return &u, nil
 }
 
@@ -122,7 +129,7 @@ func (a *API) containerUsage(ctx context.Context, containers []runtime.Status) *
 		s.SizeRw, _ = a.cfg.Runtime.DiskUsage(ctx, c.ID) // one that was never started, or is just gone, has none
 		u.Items = append(u.Items, s)
 		u.TotalCount, u.TotalSize = u.TotalCount+1, u.TotalSize+s.SizeRw
-		if c.State == runtime.Running {
+		if !a.ended(c) {
 			u.ActiveCount++
 		} else {
 			u.Reclaimable += s.SizeRw

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/distribution/reference"
@@ -161,8 +162,9 @@ func (a *API) pruneImages(w http.ResponseWriter, r *http.Request, _ map[string]s
 	if err != nil {
 		return err
 	}
-	report := image.PruneReport{ImagesDeleted: []image.DeleteResponse{}}
+	report, left := image.PruneReport{ImagesDeleted: []image.DeleteResponse{}}, map[string]bool{}
 	for _, i := range byImage(images) {
+		left[i.ID] = true
 		if needed[i.ID] || i.tagged && (dangling || !given) ||
 			!i.Created.Before(until) || filters.Has("until") && i.Created.IsZero() ||
 			!filters.Labels("label", i.Labels) || filters.Has("label!") && filters.Labels("label!", i.Labels) {
@@ -176,9 +178,14 @@ func (a *API) pruneImages(w http.ResponseWriter, r *http.Request, _ map[string]s
 				return err
 			}
 			report.ImagesDeleted = append(report.ImagesDeleted, deleted...)
-			report.SpaceReclaimed += uint64(i.Size)
+			left[i.ID] = false
 		}
 	}
+	size := usageOf(images, left)
+	report.SpaceReclaimed = uint64(size.total - size.active)
+	a.cfg.Events.Emit(events.ImageEventType, events.ActionPrune, "", map[string]string{
+		"reclaimed": strconv.FormatUint(report.SpaceReclaimed, 10),
+	})
 	return wire.WriteJSON(w, http.StatusOK, report)
 }
 

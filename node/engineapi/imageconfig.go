@@ -64,7 +64,7 @@ func imageConfigOf(i runtime.Image) *imageConfig {
 			},
 		},
 		User: i.User, Env: i.Env, Entrypoint: i.Entrypoint, Cmd: i.Cmd, WorkingDir: i.WorkingDir, Labels: i.Labels,
-		Volumes: setOf(i.Volumes),
+		Volumes: setOf(i.Volumes), OnBuild: i.OnBuild,
 	}
 }
 

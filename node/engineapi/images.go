@@ -342,6 +342,12 @@ func (a *API) checkOneRepository(ctx context.Context, ref string) error {
 	return nil
 }
 
+// RemoveImage removes the image with an id as docker rmi does, with the same events.
+func (a *API) RemoveImage(ctx context.Context, id string) error {
+	_, err := a.deleteImage(ctx, id)
+	return err
+}
+
 // deleteImage removes a name, or a whole image if ref is its id, and returns what has gone.
 func (a *API) deleteImage(ctx context.Context, ref string) ([]image.DeleteResponse, error) {
 	i, err := a.cfg.Runtime.Image(ctx, ref)

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"compress/bzip2"
 	"compress/gzip"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -33,10 +32,8 @@ func (a *API) importImage(w http.ResponseWriter, r *http.Request) error {
 	now := time.Now().UTC()
 	image := dockerspec.DockerOCIImage{}
 	image.Created, image.History = &now, []ocispec.History{{Created: &now, Comment: q.Get("message")}}
-	for _, change := range q["changes"] {
-		if err := applyChange(&image.Config.ImageConfig, change); err != nil {
-			return err
-		}
+	if err := applyChanges(&image.Config, q["changes"]); err != nil {
+		return err
 	}
 	var names []string
 	if name := q.Get("repo"); name != "" {
@@ -112,72 +109,4 @@ func decompress(r io.Reader) (io.Reader, error) {
 		return nil, errors.New("the archive is compressed with xz or zstd: unpack it, and import the tar file")
 	}
 	return buffered, nil
-}
-
-// applyChange carries out one instruction of a Dockerfile.
-func applyChange(c *ocispec.ImageConfig, line string) error {
-	name, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
-	rest = strings.TrimSpace(rest)
-	if rest == "" {
-		return api.Errorf(api.Invalid, "--change %q has no value", line)
-	}
-	switch strings.ToUpper(name) {
-	case "CMD":
-		c.Cmd = words(rest)
-	case "ENTRYPOINT":
-		c.Entrypoint = words(rest)
-	case "ENV":
-		key, value, equals := strings.Cut(rest, "=")
-		if !equals {
-			key, value, _ = strings.Cut(rest, " ")
-		}
-		c.Env = append(c.Env, key+"="+strings.Trim(value, `"`))
-	case "LABEL":
-		key, value, _ := strings.Cut(rest, "=")
-		if c.Labels == nil {
-			c.Labels = map[string]string{}
-		}
-		c.Labels[key] = strings.Trim(value, `"`)
-	case "EXPOSE":
-		c.ExposedPorts = add(c.ExposedPorts, strings.Fields(rest), "/tcp")
-	case "VOLUME":
-		var paths []string
-		if json.Unmarshal([]byte(rest), &paths) != nil {
-			paths = strings.Fields(rest)
-		}
-		c.Volumes = add(c.Volumes, paths, "")
-	case "USER":
-		c.User = rest
-	case "WORKDIR":
-		c.WorkingDir = rest
-	case "STOPSIGNAL":
-		c.StopSignal = rest
-	default:
-		return api.Errorf(api.Unimplemented, "--change %q is not supported by this version: CMD, ENTRYPOINT, ENV, "+
-			"EXPOSE, LABEL, STOPSIGNAL, USER, VOLUME and WORKDIR are", line)
-	}
-	return nil
-}
-
-// words returns a command as a Dockerfile has it: a list in JSON, or a line for the shell.
-func words(text string) []string {
-	var list []string
-	if json.Unmarshal([]byte(text), &list) == nil {
-		return list
-	}
-	return []string{"/bin/sh", "-c", text}
-}
-
-// add adds names to a set. A name without a slash gets the suffix.
-func add(set map[string]struct{}, names []string, suffix string) map[string]struct{} {
-	if set == nil {
-		set = map[string]struct{}{}
-	}
-	for _, name := range names {
-		if !strings.Contains(name, "/") {
-			name += suffix
-		}
-		set[name] = struct{}{}
-	}
-	return set
 }
