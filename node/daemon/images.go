@@ -5,13 +5,17 @@ import (
 	"io"
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/store"
 	"shoal/node/agent"
+	"shoal/node/engineapi"
 	"shoal/node/images"
 	"shoal/node/runtime"
+	"shoal/node/settings"
 )
 
 // imagePeers implements images.Cluster.
@@ -65,7 +69,7 @@ func (p imagePeers) Uses(nodeID, image string) (uses, known bool) {
 
 // Needs implements images.Cluster.
 func (p imagePeers) Needs(asked []string) (needed []string, known bool) {
-	state := p.d.shownStore()
+	state := p.d.currentStore()
 	if state == nil {
 		return nil, false
 	}
@@ -84,6 +88,37 @@ func (p imagePeers) Needs(asked []string) (needed []string, known bool) {
 		add(&t.Spec)
 	}
 	return slices.DeleteFunc(slices.Clone(asked), func(image string) bool { return !used[image] }), true
+}
+
+// currentPatience bounds how long currentStore waits for the leader. Nodes wait two seconds for a manager's answer.
+const currentPatience = time.Second
+
+// currentStore returns this manager's state, nil on a worker and if the state may lack services: after the manager's
+// start, and while it has no leader.
+func (d *Daemon) currentStore() *store.Store {
+	mgr := d.manager()
+	if mgr == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(d.base, currentPatience)
+	defer cancel()
+	if mgr.AwaitCaughtUp(ctx) != nil {
+		return nil
+	}
+	mgr.AwaitLatest(ctx)
+	if state, stale := mgr.DisplayStore(); !stale {
+		return state
+	}
+	return nil
+}
+
+// imageCollector returns the loop that removes unused images.
+func (d *Daemon) imageCollector(engine *engineapi.API) func(context.Context) {
+	c := &images.Collector{
+		Images: d.images, Remove: engine.RemoveImage,
+		Settings: func() settings.ImageGC { return d.cfg.Settings().ImageGC() },
+	}
+	return c.Run
 }
 
 func usesImage(t *api.Task, image string) bool {

@@ -1,7 +1,7 @@
 // Package images lets the nodes of a cluster get container images from each other, so that a cluster needs no registry.
 // A node asks the others only when it needs an image. It reads an image from several nodes at once, and the runtime
 // checks every part by its digest. An image that was pulled with credentials goes only to a node that has a task for
-// it, which a manager confirms.
+// it, which a manager confirms. A Collector removes the images that nothing needs any more.
 //
 // The package opens no socket: the caller passes the requests on, with both sides authenticated.
 package images
@@ -40,7 +40,7 @@ type Cluster interface {
 	// on a worker.
 	Uses(nodeID, image string) (uses, known bool)
 	// Needs returns, on a manager, which of the images a task, a service or its previous specification names. Each is
-	// as Key returns it. known is false on a worker.
+	// as Key returns it. known is false on a worker, and on a manager whose state may be outdated.
 	Needs(images []string) (needed []string, known bool)
 }
 
@@ -60,6 +60,7 @@ type Exchange struct {
 	cfg     Config
 	fetches singleflight.Group
 	granted grants
+	used    uses
 	// resolveErrors holds what ResolveError returns.
 	resolveErrors resolveErrors
 	// transfers has a slot for every part of an image that is being sent.
@@ -75,6 +76,14 @@ func New(cfg Config) *Exchange {
 // other nodes are asked before the registry: whoever has the image has the right one. Otherwise they are asked only if
 // the registry does not give it. A registry that is slow to answer gets more time once nobody else has the image.
 func (e *Exchange) EnsureImage(ctx context.Context, ref, auth string) (runtime.Image, error) {
+	image, err := e.ensureImage(ctx, ref, auth)
+	if err == nil {
+		e.used.add(image.ID)
+	}
+	return image, err
+}
+
+func (e *Exchange) ensureImage(ctx context.Context, ref, auth string) (runtime.Image, error) {
 	cluster := e.cfg.Cluster()
 	if cluster == nil {
 		return e.Runtime.EnsureImage(ctx, ref, auth)

@@ -94,7 +94,7 @@ func (e *Exchange) serveNeeds(w http.ResponseWriter, r *http.Request, _ map[stri
 	}
 	used, known := cluster.Needs(r.URL.Query()["image"])
 	if !known {
-		return api.Errorf(api.Unavailable, "this node is no manager")
+		return api.Errorf(api.Unavailable, "this node is no manager that knows the state of the cluster")
 	}
 	return wire.WriteJSON(w, http.StatusOK, used)
 }

@@ -53,6 +53,7 @@ var setters = map[string]setter{
 	"registry-mirrors":         decode(setMirrors),
 	"insecure-registries":      decode(setInsecure),
 	"max-concurrent-downloads": decode(setMaxDownloads),
+	"image-gc":                 decode(setImageGC),
 	"default-ulimits":          decode(setUlimits),
 	"log-driver":               decode(setLogDriver),
 	"log-opts":                 decode(setLogOptions),

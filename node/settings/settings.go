@@ -65,7 +65,7 @@ func (s *Settings) NeedRestart(next *Settings) (keys []string) {
 // reloadable are the keys of Reloadable.
 var reloadable = []string{
 	"debug", "log-level", "labels", "node-generic-resources", "registry-mirrors", "insecure-registries",
-	"max-concurrent-downloads", "default-ulimits", "log-driver", "log-opts", "no-new-privileges", "init",
+	"max-concurrent-downloads", "default-ulimits", "log-driver", "log-opts", "no-new-privileges", "init", "image-gc",
 }
 
 // Remote are the ports on which the API answers other machines, and the files that say who may ask.
@@ -103,6 +103,9 @@ type Reloadable struct {
 	Ulimits               []Ulimit
 	Log                   *swarm.Driver
 	NoNewPrivileges, Init bool
+
+	// imageGC is nil without the key.
+	imageGC *ImageGC
 }
 
 // Ulimit is one resource limit.
