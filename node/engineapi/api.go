@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -50,6 +51,8 @@ type Config struct {
 	// Settings returns the node's settings, for info.
 	Settings func() settings.Reloadable
 	Events   *Events
+	// BuildCache returns what the build cache takes of the disk. It may be nil.
+	BuildCache func(context.Context) (*build.DiskUsage, error)
 }
 
 // API serves the node's routes.

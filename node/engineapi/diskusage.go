@@ -52,6 +52,11 @@ func (a *API) diskUsage(w http.ResponseWriter, r *http.Request, _ map[string]str
 	}
 	if wanted(system.BuildCacheObject) {
 		out.BuildCacheUsage = &build.DiskUsage{}
+		if a.cfg.BuildCache != nil {
+			if out.BuildCacheUsage, err = a.cfg.BuildCache(r.Context()); err != nil {
+				return err
+			}
+		}
 	}
 	if old {
 		out = out.asLists(wire.VersionOf(r))
@@ -64,8 +69,8 @@ func (a *API) diskUsage(w http.ResponseWriter, r *http.Request, _ map[string]str
 	return wire.WriteJSON(w, http.StatusOK, out)
 }
 
-// pruneBuildCache reports that it freed nothing, since nodes build no images. docker system prune asks for it last, and
-// would fail without an answer.
+// pruneBuildCache reports that it freed nothing, on a node without a build cache; otherwise node/builder answers.
+// docker system prune asks for it last, and would fail without an answer.
 func (a *API) pruneBuildCache(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 	return wire.WriteJSON(w, http.StatusOK, build.CachePruneReport{})
 }
@@ -82,7 +87,7 @@ func (u diskUsage) asLists(v wire.Version) (out diskUsage) {
 		out.Volumes = append([]dockervolume.Volume{}, u.VolumeUsage.Items...)
 	}
 	if u.BuildCacheUsage != nil {
-		out.BuildCache = []build.CacheRecord{}
+		out.BuildCache = append([]build.CacheRecord{}, u.BuildCacheUsage.Items...)
 	}
 	return out
 }
@@ -96,6 +101,9 @@ func (u *diskUsage) dropItems() {
 	}
 	if u.VolumeUsage != nil {
 		u.VolumeUsage.Items = nil
+	}
+	if u.BuildCacheUsage != nil {
+		u.BuildCacheUsage.Items = nil
 	}
 }
 
