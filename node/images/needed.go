@@ -78,7 +78,8 @@ func (e *Exchange) usedInCluster(ctx context.Context, keys []string) (used []str
 		}
 	}
 	return nil, api.Errorf(api.Unavailable, "no manager says which images the services of the swarm need, so none is "+
-		"removed: try again when docker info shows this node as active, and all managers have this version")
+		"removed: try again when docker info shows this node as active, the swarm has a leader, and all managers have "+
+		"this version")
 }
 
 func askNeeds(ctx context.Context, cluster Cluster, manager Peer, keys []string, used *[]string) error {

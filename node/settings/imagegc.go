@@ -81,7 +81,8 @@ func (g *ImageGC) set(key string, raw json.RawMessage) (err error) {
 	case "min-free-space":
 		g.MinFreeBytes, g.MinFreePercent, err = parseSpace(value)
 	case "local-images":
-		if g.Local = LocalImages(value); !slices.Contains([]LocalImages{KeepLocal, RemoveUntagged, RemoveLocal}, g.Local) {
+		g.Local = LocalImages(value)
+		if !slices.Contains([]LocalImages{KeepLocal, RemoveUntagged, RemoveLocal}, g.Local) {
 			return fmt.Errorf("%q is unknown: choose %s, %s or %s", value, KeepLocal, RemoveUntagged, RemoveLocal)
 		}
 	default:

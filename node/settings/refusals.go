@@ -53,7 +53,7 @@ func isUnset(value any) bool {
 // Reasons that several keys share.
 const (
 	noBridge = "tasks and containers are on the networks that they name, and Shoal has no default bridge: leave it out"
-	noBuild  = "the build cache has fixed limits, see docs/build.md: leave it out"
+	noBuild  = "Shoal builds no images: leave it out"
 	noInit   = "shoald looks for docker-init and tini in the PATH: leave it out"
 	onlyRunc = "tasks run with runc: leave it out"
 	realTime = "tasks get no real-time processor time: leave it out"
