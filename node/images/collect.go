@@ -133,7 +133,8 @@ func unused(names []runtime.Image, needed map[string]bool) []runtime.Image {
 			newest[i.ID] = i
 		}
 	}
-	return slices.SortedFunc(maps.Values(newest), func(a, b runtime.Image) int { return a.LastUsed.Compare(b.LastUsed) })
+	byUse := func(a, b runtime.Image) int { return a.LastUsed.Compare(b.LastUsed) }
+	return slices.SortedFunc(maps.Values(newest), byUse)
 }
 
 // reason says why an image goes that has been unused for age, "" if it stays.

@@ -31,7 +31,8 @@ func TestImageGC(t *testing.T) {
 		`"enabled": "off"`:         "neither true nor false",
 		`"maxAge": "1h"`:           "maxAge: unknown key: enabled, max-unused-age",
 	} {
-		if _, err := Parse([]byte(`{"image-gc": {` + values + `}}`)); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := Parse([]byte(`{"image-gc": {` + values + `}}`))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", values, err, want)
 		}
 	}
