@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 	dockervolume "github.com/moby/moby/api/types/volume"
 
+	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
 )
@@ -51,6 +52,11 @@ func (a *API) diskUsage(w http.ResponseWriter, r *http.Request, _ map[string]str
 	}
 	if wanted(system.BuildCacheObject) {
 		out.BuildCacheUsage = &build.DiskUsage{}
+		if a.cfg.BuildCache != nil {
+			if out.BuildCacheUsage, err = a.cfg.BuildCache(r.Context()); err != nil {
+				return err
+			}
+		}
 	}
 	if old {
 		out = out.asLists(wire.VersionOf(r))
@@ -63,8 +69,8 @@ func (a *API) diskUsage(w http.ResponseWriter, r *http.Request, _ map[string]str
 	return wire.WriteJSON(w, http.StatusOK, out)
 }
 
-// pruneBuildCache reports that it freed nothing, since nodes build no images. docker system prune asks for it last, and
-// would fail without an answer.
+// pruneBuildCache reports that it freed nothing, on a node without a build cache; otherwise node/builder answers.
+// docker system prune asks for it last, and would fail without an answer.
 func (a *API) pruneBuildCache(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 	return wire.WriteJSON(w, http.StatusOK, build.CachePruneReport{})
 }
@@ -81,7 +87,7 @@ func (u diskUsage) asLists(v wire.Version) (out diskUsage) {
 		out.Volumes = append([]dockervolume.Volume{}, u.VolumeUsage.Items...)
 	}
 	if u.BuildCacheUsage != nil {
-		out.BuildCache = []build.CacheRecord{}
+		out.BuildCache = append([]build.CacheRecord{}, u.BuildCacheUsage.Items...)
 	}
 	return out
 }
@@ -96,22 +102,31 @@ func (u *diskUsage) dropItems() {
 	if u.VolumeUsage != nil {
 		u.VolumeUsage.Items = nil
 	}
+	if u.BuildCacheUsage != nil {
+		u.BuildCacheUsage.Items = nil
+	}
 }
 
+// imageUsage counts as reclaimable what docker image prune --all would free now: nothing that a service needs, and
+// nothing at all while no manager says what that is.
 func (a *API) imageUsage(ctx context.Context, containers []runtime.Status) (*image.DiskUsage, error) {
 	images, err := a.cfg.Runtime.Images(ctx)
 	if err != nil {
 		return nil, err
 	}
-	u, active := image.DiskUsage{Items: summariesOf(images, containers)}, map[string]bool{}
+	needed, err := a.cfg.Runtime.NeededImages(ctx, images)
+	if err != nil && api.KindOf(err) != api.Unavailable {
+		return nil, err
+	}
+	u, size := image.DiskUsage{Items: summariesOf(images, containers)}, usageOf(images, needed)
 	for _, s := range u.Items {
-		if u.TotalCount++; s.Containers > 0 {
+		if u.TotalCount++; s.Containers > 0 || needed[s.ID] {
 			u.ActiveCount++
-			active[s.ID] = true
 		}
 	}
-	size := usageOf(images, active)
-	u.TotalSize, u.Reclaimable = size.total, size.total-size.active
+	if u.TotalSize = size.total; err == nil {
+		u.Reclaimable = size.total - size.active
+	}
 	return &u, nil
 }
 
@@ -122,7 +137,7 @@ func (a *API) containerUsage(ctx context.Context, containers []runtime.Status) *
 		s.SizeRw, _ = a.cfg.Runtime.DiskUsage(ctx, c.ID) // one that was never started, or is just gone, has none
 		u.Items = append(u.Items, s)
 		u.TotalCount, u.TotalSize = u.TotalCount+1, u.TotalSize+s.SizeRw
-		if c.State == runtime.Running {
+		if !a.ended(c) {
 			u.ActiveCount++
 		} else {
 			u.Reclaimable += s.SizeRw

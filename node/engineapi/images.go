@@ -322,7 +322,7 @@ func (a *API) checkOneRepository(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
-	if !isIDOf(i, ref) {
+	if !i.HasID(ref) {
 		return nil
 	}
 	all, err := a.names(ctx, i)
@@ -342,9 +342,10 @@ func (a *API) checkOneRepository(ctx context.Context, ref string) error {
 	return nil
 }
 
-// isIDOf reports whether ref is the image's id or the beginning of it, and not a name.
-func isIDOf(i runtime.Image, ref string) bool {
-	return strings.HasPrefix(strings.TrimPrefix(i.ID, "sha256:"), strings.TrimPrefix(ref, "sha256:"))
+// RemoveImage removes the image with an id as docker rmi does, with the same events.
+func (a *API) RemoveImage(ctx context.Context, id string) error {
+	_, err := a.deleteImage(ctx, id)
+	return err
 }
 
 // deleteImage removes a name, or a whole image if ref is its id, and returns what has gone.

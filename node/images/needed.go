@@ -14,9 +14,12 @@ import (
 // neededAtOnce is about how many images one request asks a manager.
 const neededAtOnce = 20
 
-// Key returns what Cluster.Needs calls the image that a reference stands for: its digest, or a whole name if the
-// reference has none. It returns "" for what is no reference.
+// Key returns what Cluster.Needs calls the image that a reference stands for: its digest, else its short id or its
+// whole name. It returns "" for what is no reference.
 func Key(ref string) string {
+	if hex, ok := runtime.ImageID(ref); ok {
+		return hex[:min(len(hex), 12)]
+	}
 	name, err := runtime.NormalizeRef(ref)
 	if err != nil {
 		return ""
@@ -55,7 +58,7 @@ func (e *Exchange) NeededImages(ctx context.Context, all []runtime.Image) (map[s
 
 // keysOf returns what services may call an image with one of its names.
 func keysOf(i runtime.Image) []string {
-	keys := []string{i.Digest}
+	keys := []string{i.Digest, Key(i.ID), Key(i.Digest)}
 	if i.HasTag() {
 		keys = append(keys, i.Name)
 	}
@@ -75,7 +78,8 @@ func (e *Exchange) usedInCluster(ctx context.Context, keys []string) (used []str
 		}
 	}
 	return nil, api.Errorf(api.Unavailable, "no manager says which images the services of the swarm need, so none is "+
-		"removed: try again when docker info shows this node as active, and all managers have this version")
+		"removed: try again when docker info shows this node as active, the swarm has a leader, and all managers have "+
+		"this version")
 }
 
 func askNeeds(ctx context.Context, cluster Cluster, manager Peer, keys []string, used *[]string) error {
@@ -91,7 +95,7 @@ func (e *Exchange) serveNeeds(w http.ResponseWriter, r *http.Request, _ map[stri
 	}
 	used, known := cluster.Needs(r.URL.Query()["image"])
 	if !known {
-		return api.Errorf(api.Unavailable, "this node is no manager")
+		return api.Errorf(api.Unavailable, "this node is no manager that knows the state of the cluster")
 	}
 	return wire.WriteJSON(w, http.StatusOK, used)
 }
