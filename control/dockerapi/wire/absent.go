@@ -21,10 +21,6 @@ var unsupported = []struct{ method, pattern, what, instead string }{
 		"nodes do not keep them; docker buildx imagetools inspect reads them in the registry"},
 	{"GET", "/images/search", "docker search", "look for images on the web page of their registry"},
 	{"POST", "/commit", "docker commit", insteadBuild},
-	{"POST", "/build", "docker build", insteadBuild},
-	{"POST", "/build/cancel", "docker build", insteadBuild},
-	{"POST", "/session", "building with BuildKit", insteadBuild},
-	{"POST", "/grpc", "building with BuildKit", insteadBuild},
 
 	{"POST", "/plugins/create", "docker plugin create", insteadPlugin},
 	{"POST", "/plugins/{name...}/push", "docker plugin push", insteadPlugin},
@@ -39,7 +35,15 @@ const (
 		"that the nodes reach"
 )
 
-// unsupportedRouter returns a router that answers the routes in unsupported with their errors.
+// buildRoutes are the paths that node/builder serves for POST while shoal-build is installed.
+var buildRoutes = []string{"/build", "/build/cancel", "/session", "/grpc"}
+
+func refuseBuild(http.ResponseWriter, *http.Request, map[string]string) error {
+	return api.Errorf(api.Unimplemented, "docker build is not supported without the program shoal-build beside "+
+		"shoald: install Shoal's package, which has it, or copy bin/shoal-build there after make builder")
+}
+
+// unsupportedRouter returns a router that answers the routes in unsupported and buildRoutes with their errors.
 var unsupportedRouter = sync.OnceValue(func() *Router {
 	rt := NewRouter(nil)
 	for _, a := range unsupported {
@@ -48,6 +52,9 @@ var unsupportedRouter = sync.OnceValue(func() *Router {
 			err = api.Errorf(api.Unimplemented, "%w: %s", err, a.instead)
 		}
 		rt.Handle(a.method, a.pattern, func(http.ResponseWriter, *http.Request, map[string]string) error { return err })
+	}
+	for _, path := range buildRoutes {
+		rt.Handle(http.MethodPost, path, refuseBuild)
 	}
 	return rt
 })

@@ -24,6 +24,7 @@ func TestAbsentRoutes(t *testing.T) {
 			"showing attestations of an image is not supported by this version: "},
 		{"GET", "/images/search", 501, "docker search is not supported by this version"},
 		{"GET", "/containers/c/checkpoints", 501, "docker checkpoint is not supported by this version"},
+		{"POST", "/build", 501, "docker build is not supported without the program shoal-build beside shoald: "},
 		{"GET", "/volumes/v", 204, ""},
 		{"POST", "/v1.60/build", 400, "client version 1.60 is too new. "},
 		{"PATCH", "/volumes/v", 404, "page not found"},
@@ -51,7 +52,7 @@ func TestAbsentSentences(t *testing.T) {
 			t.Errorf("%s %s: %q: %q", a.method, a.pattern, a.what, a.instead)
 		}
 	}
-	if len(UnsupportedRoutes()) != len(unsupported) {
-		t.Errorf("%d routes of %d", len(UnsupportedRoutes()), len(unsupported))
+	if len(UnsupportedRoutes()) != len(unsupported)+len(buildRoutes) {
+		t.Errorf("%d routes of %d", len(UnsupportedRoutes()), len(unsupported)+len(buildRoutes))
 	}
 }

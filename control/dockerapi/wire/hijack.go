@@ -104,9 +104,6 @@ func TakeOver(w http.ResponseWriter) (*Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("take over the client's connection: %w", err)
 	}
-	if t, ok := w.(*startedWriter); ok {
-		t.started = true
-	}
 	return NewConn(conn, buf.Reader), nil
 }
 

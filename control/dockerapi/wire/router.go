@@ -1,7 +1,9 @@
 package wire
 
 import (
+	"bufio"
 	"log/slog"
+	"net"
 	"net/http"
 	"regexp"
 	"slices"
@@ -55,6 +57,22 @@ func (rt *Router) Handle(method, pattern string, h Handler) {
 	}
 	path := regexp.MustCompile("^" + variables.Replace(regexp.QuoteMeta(pattern)) + "$")
 	rt.routes = slices.Insert(rt.routes, at, route{method, pattern, path, h})
+}
+
+// Wrap replaces the handler of a route by what wrap makes of it. For a route of Docker that the router does not serve,
+// wrap gets the handler that refuses it. Any other route panics.
+func (rt *Router) Wrap(method, pattern string, wrap func(Handler) Handler) {
+	same := func(r route) bool { return r.method == method && r.pattern == pattern }
+	if at := slices.IndexFunc(rt.routes, same); at >= 0 {
+		rt.routes[at].handler = wrap(rt.routes[at].handler)
+		return
+	}
+	refused := unsupportedRouter().routes
+	at := slices.IndexFunc(refused, same)
+	if at < 0 {
+		panic("wire: no route to wrap: " + method + " " + pattern)
+	}
+	rt.Handle(method, pattern, wrap(refused[at].handler))
 }
 
 // ServeHTTP implements http.Handler.
@@ -140,5 +158,12 @@ func (t *startedWriter) Write(b []byte) (int, error) {
 	return t.ResponseWriter.Write(b)
 }
 
-// Unwrap lets http.ResponseController reach Flush and Hijack.
+// Hijack implements http.Hijacker. Whoever takes the connection over answers on it.
+func (t *startedWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, buf, err := http.NewResponseController(t.ResponseWriter).Hijack()
+	t.started = t.started || err == nil
+	return conn, buf, err
+}
+
+// Unwrap lets http.ResponseController reach Flush.
 func (t *startedWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }

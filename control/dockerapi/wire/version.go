@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"net/http"
@@ -124,12 +125,16 @@ func swarmHeader(info swarm.Info) string {
 	return "active/worker"
 }
 
+// BuilderVersion is the header of /_ping that is 2 if the node has BuildKit. Who wraps the route may set it.
+const BuilderVersion = "Builder-Version"
+
 // ping returns the handler of GET and HEAD /_ping, which clients call first on every run. info must not block.
 func ping(info func() swarm.Info) Handler {
 	return func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		h := w.Header()
 		h.Set("Docker-Experimental", "false")
-		h.Set("Builder-Version", "1") // no BuildKit: clients use /build, whose error explains what to do
+		// Without BuildKit clients use /build, whose error explains what to do.
+		h.Set(BuilderVersion, cmp.Or(h.Get(BuilderVersion), "1"))
 		h.Set("Swarm", swarmHeader(info()))
 		h.Set("Cache-Control", "no-cache, no-store, must-revalidate")
 		h.Set("Pragma", "no-cache")
