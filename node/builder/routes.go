@@ -1,0 +1,102 @@
+package builder
+
+import (
+	"cmp"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httputil"
+	"slices"
+
+	"shoal/control/api"
+	"shoal/control/dockerapi/wire"
+)
+
+// Mount lets shoal-build answer the routes for building while it is installed. Otherwise the router answers them as
+// before, so it must have its other routes already.
+func (b *Builder) Mount(rt *wire.Router) {
+	for _, path := range []string{"/build", "/build/cancel", "/session", "/grpc"} {
+		rt.Wrap(http.MethodPost, path, b.passIf(b.installed, path, true))
+	}
+	rt.Wrap(http.MethodPost, "/build/prune", b.passIf(b.hasCache, "/build/prune", false))
+	rt.Wrap(http.MethodPost, "/build", checked)
+	rt.Wrap(http.MethodGet, "/_ping", b.announce)
+	rt.Wrap(http.MethodHead, "/_ping", b.announce)
+}
+
+// announce tells clients that they may build with BuildKit.
+func (b *Builder) announce(ping wire.Handler) wire.Handler {
+	return func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+		if b.installed() {
+			w.Header().Set(wire.BuilderVersion, "2")
+		}
+		return ping(w, r, vars)
+	}
+}
+
+// checked refuses the options of POST /build that BuildKit does not have.
+func checked(next wire.Handler) wire.Handler {
+	return func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+		if err := checkOptions(r); err != nil {
+			_, _ = io.Copy(io.Discard, r.Body) // docker-py reads no answer before it has sent the whole context
+			return err
+		}
+		return next(w, r, vars)
+	}
+}
+
+func checkOptions(r *http.Request) error {
+	q := r.URL.Query()
+	refuse := func(what, instead string) error {
+		return api.Errorf(api.Invalid, "docker build %s is not supported: %s", what, instead)
+	}
+	switch network := q.Get("networkmode"); {
+	case wire.Bool(r, "squash"):
+		return refuse("--squash", "end the Dockerfile with FROM scratch and COPY --from=STAGE / /")
+	case q.Get("securityopt") != "":
+		return refuse("--security-opt", "RUN steps are confined as containers are by default, so leave it out")
+	case cmp.Or(q.Get("isolation"), "default") != "default":
+		return refuse("--isolation", "Linux has the default only, so leave it out")
+	case !slices.Contains([]string{"", "default", "bridge", "host", "none"}, network):
+		return refuse("--network "+network, "choose default, host or none")
+	case q.Get("remote") == "upload-request":
+		return refuse("with an archive from stdin and DOCKER_BUILDKIT=1",
+			"install buildx, or set DOCKER_BUILDKIT=0")
+	}
+	return nil
+}
+
+// passIf returns a wrapper that passes requests to a path of the program while the condition holds.
+func (b *Builder) passIf(condition func() bool, path string, builds bool) func(wire.Handler) wire.Handler {
+	return func(otherwise wire.Handler) wire.Handler {
+		return func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+			if !condition() {
+				return otherwise(w, r, vars)
+			}
+			release, err := b.acquire(r.Context(), builds)
+			if err != nil {
+				return err
+			}
+			defer release()
+			return b.pass(w, r, path)
+		}
+	}
+}
+
+// pass returns when the answer has ended, or for /session and /grpc the upgraded connection. No error has the query or
+// the headers, in which clients send build arguments and logins.
+func (b *Builder) pass(w http.ResponseWriter, r *http.Request, path string) (failed error) {
+	proxy := httputil.ReverseProxy{
+		Transport: b.transport, FlushInterval: -1,
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.URL.Path, p.Out.URL.RawPath = "http", ProgramName, path, ""
+		},
+		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) {
+			failed = api.Errorf(api.Unavailable, "%s does not answer, and the log of shoald may say why: %w",
+				ProgramName, err)
+		},
+		ErrorLog: slog.NewLogLogger(b.cfg.Logger.Handler(), slog.LevelDebug),
+	}
+	proxy.ServeHTTP(w, r)
+	return failed
+}
