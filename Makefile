@@ -5,12 +5,13 @@ export RUN
 HOSTS ?= 3
 VERSION := 0.1.0
 LDFLAGS := -s -w -X main.version=$(VERSION)
+LINTERS := $(CURDIR)/.cache/linters
 
-.PHONY: help build deb demo test lab lab-down lab-heal vm machine sim stacks bench bench-vm setup
+.PHONY: help build builder deb demo test test-builder lab lab-down lab-heal vm machine sim stacks bench bench-vm setup
 .DEFAULT_GOAL := help
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
 
 setup:
 	@bench/setup/packages run
@@ -24,7 +25,11 @@ build: ## shoald and netctl, static, into bin/
 	go run ./bench/image -bin bin/whoami -tag shoal/whoami:latest -o bin/whoami.tar
 	go run ./bench/image -bin bin/whoami-v2 -tag shoal/whoami:v2 -o bin/whoami-v2.tar
 
-deb: build ## a Debian package of both programs: bin/shoal_*.deb
+builder: ## shoal-build, for docker build, into bin/; it has BuildKit in it, and takes minutes the first time
+	@mkdir -p bin
+	go build -C cmd/shoal-build -ldflags '-s -w' -o ../../bin/ .
+
+deb: build builder ## a Debian package of shoald, netctl and shoal-build: bin/shoal_*.deb
 	packaging/deb $(VERSION)
 
 demo: setup build ## three hosts on this machine run one service, and survive
@@ -45,6 +50,15 @@ test: setup build ## every lane: tidy, unit, lab, e2e, vm, conformance, upgrade,
 	@bench/setup/packages bench
 	@bench/setup/packages bpf
 	go run ./bench/lanes
+
+test-builder: setup build builder ## what make test leaves out of docker build: linters, unit tests, scripts on labs
+	@bench/setup/packages conformance
+	@bench/setup/packages builder
+	go build -modfile=bench/tidy/tools/go.mod -o $(LINTERS)/ tool
+	cd cmd/shoal-build && go vet ./... && go vet -vettool=$(LINTERS)/go-errorlint ./... && $(LINTERS)/staticcheck ./...
+	$(LINTERS)/revive -config bench/tidy/revive.toml ./cmd/shoal-build/...
+	go test -C cmd/shoal-build ./...
+	SHOAL_REQUIRE=shoal-build go test -tags lab -count=1 -run '^TestBuild' ./bench/conformance
 
 vm: setup ## run RUN="command" under a kernel that has IPVS
 	@bench/setup/packages vm

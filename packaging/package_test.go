@@ -13,8 +13,8 @@ import (
 	"shoal/bench/need"
 )
 
-// program stands in for shoald and netctl. The package asks them for their manual pages and completion, systemd starts
-// the daemon.
+// program stands in for the package's programs. The package asks shoald and netctl for their manual pages and
+// completion, systemd starts the daemon.
 const program = `#!/bin/sh
 case $1 in
 man) mkdir -p "$2" && echo page >"$2/page" ;;
@@ -41,7 +41,7 @@ func newTree(t *testing.T) string {
 	if err := os.Mkdir(filepath.Join(tree, "bin"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"shoald", "netctl"} {
+	for _, name := range []string{"shoald", "netctl", "shoal-build"} {
 		if err := os.WriteFile(filepath.Join(tree, "bin", name), []byte(program), 0o755); err != nil {
 			t.Fatal(err)
 		}

@@ -1,0 +1,122 @@
+// Command shoal-build is BuildKit, with its builder for Dockerfiles, on the node's own containerd. shoald starts it for
+// a client that builds and passes that client's requests on; the package protocol says how. It makes no network and
+// reads none of the node's settings: it asks shoald for both.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"shoal/cmd/shoal-build/protocol"
+)
+
+// endPatience is how long builds may take to end before the program exits without them.
+const endPatience = 10 * time.Second
+
+func main() {
+	if input, err := os.Stdin.Stat(); len(os.Args) > 1 || err != nil || input.Mode()&fs.ModeNamedPipe == 0 {
+		fmt.Fprintln(os.Stderr, "shoal-build takes no commands: shoald starts it when somebody runs docker build")
+		os.Exit(2)
+	}
+	// Below errors, BuildKit logs the commands of steps, which have build arguments in them.
+	logrus.SetLevel(logrus.ErrorLevel)
+	logrus.SetFormatter(&logrus.TextFormatter{DisableTimestamp: true})
+	// A message to a shoald that has died must not kill this program before it has ended the steps.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	if err := run(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func run() error {
+	var start protocol.Start
+	if err := json.NewDecoder(os.Stdin).Decode(&start); err != nil {
+		return fmt.Errorf("read what shoald says: %w", err)
+	}
+	if start.Version != protocol.Version {
+		return errors.New("shoald and shoal-build are of different versions: install both anew, and restart shoald")
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin) // however it ends
+		stop()
+	}()
+	context.AfterFunc(ctx, func() {
+		time.Sleep(endPatience)
+		fmt.Fprintln(os.Stderr, "builds did not end in time")
+		os.Exit(1)
+	})
+	// systemd protects shoald from the OOM killer, and builds must not inherit that. Raising it needs no privilege.
+	if err := os.WriteFile("/proc/self/oom_score_adj", []byte("0"), 0); err != nil && !os.IsPermission(err) {
+		return err
+	}
+	lock, err := lockDir(start.StateDir)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	return serve(ctx, start)
+}
+
+// lockDir waits for the shoal-build of an earlier shoald, which ends within endPatience.
+func lockDir(path string) (*os.File, error) {
+	dir, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX); err != nil {
+		return nil, errors.Join(fmt.Errorf("lock %s: %w", path, err), dir.Close())
+	}
+	return dir, nil
+}
+
+// serve answers shoald until ctx ends.
+func serve(ctx context.Context, start protocol.Start) error {
+	if err := sweep(start); err != nil {
+		return err
+	}
+	e, err := newEngine(ctx, start)
+	if err != nil {
+		return err
+	}
+	listener, err := listen(filepath.Join(start.ExecDir, protocol.BuilderSocket))
+	if err != nil {
+		return errors.Join(err, e.close())
+	}
+	server := &http.Server{Handler: e.routes(), ReadHeaderTimeout: time.Minute}
+	context.AfterFunc(ctx, func() { _ = server.Close() }) // Serve returns the reason
+	fmt.Print(protocol.Ready)
+	if err = server.Serve(listener); errors.Is(err, http.ErrServerClosed) {
+		err = nil
+	}
+	return errors.Join(err, e.close(), sweep(start))
+}
+
+func listen(path string) (net.Listener, error) {
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Chmod(path, 0o600); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return l, nil
+}
