@@ -36,7 +36,8 @@ type imageExporter struct {
 	node *node
 }
 
-func (x imageExporter) Resolve(ctx context.Context, id int, asked map[string]string) (exporter.ExporterInstance, error) {
+func (x imageExporter) Resolve(ctx context.Context, id int, asked map[string]string) (
+	exporter.ExporterInstance, error) {
 	attrs := map[string]string{
 		string(exptypes.OptKeyUnpack): "true",
 		// As node/runtime/containerd names an image without a tag.
@@ -130,7 +131,8 @@ func (s nodeImages) Update(ctx context.Context, next images.Image, fields ...str
 		return old, err
 	}
 	if named, err := reference.ParseNormalizedNamed(old.Name); err == nil && old.Target.Digest != next.Target.Digest {
-		kept := images.Image{Name: named.Name() + "@" + old.Target.Digest.String(), Target: old.Target, Labels: old.Labels}
+		name := named.Name() + "@" + old.Target.Digest.String()
+		kept := images.Image{Name: name, Target: old.Target, Labels: old.Labels}
 		if _, err := s.Create(ctx, kept); err != nil && !errdefs.IsAlreadyExists(err) {
 			return old, fmt.Errorf("keep the image that was %s: %w", old.Name, err)
 		}

@@ -33,13 +33,23 @@ func main() {
 	}
 	// Below errors, BuildKit logs the commands of steps, which have build arguments in them.
 	logrus.SetLevel(logrus.ErrorLevel)
-	logrus.SetFormatter(&logrus.TextFormatter{DisableTimestamp: true})
+	logrus.SetFormatter(logFormat{&logrus.TextFormatter{DisableTimestamp: true}})
 	// A message to a shoald that has died must not kill this program before it has ended the steps.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	if err := run(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
+}
+
+// logFormat leaves out the error by which BuildKit notices that a client has closed its session, as each one does.
+type logFormat struct{ logrus.Formatter }
+
+func (f logFormat) Format(e *logrus.Entry) ([]byte, error) {
+	if e.Message == "healthcheck failed fatally" {
+		return nil, nil
+	}
+	return f.Formatter.Format(e)
 }
 
 func run() error {

@@ -73,7 +73,9 @@ func TestLoginsGoToTheirRegistryOnly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for host, want := range map[string]string{"registry-1.docker.io": "anna:hub", "registry:5000": ":own", "registry": ":"} {
+	for host, want := range map[string]string{
+		"registry-1.docker.io": "anna:hub", "registry:5000": ":own", "registry": ":",
+	} {
 		c, err := l.Credentials(t.Context(), &auth.CredentialsRequest{Host: host})
 		if got := c.GetUsername() + ":" + c.GetSecret(); err != nil || got != want {
 			t.Errorf("%s gets %s, want %s: %v", host, got, want, err)

@@ -23,6 +23,11 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"shoal/control/dockerapi/wire"
 	"shoal/node/builder/protocol"
@@ -273,6 +278,26 @@ func TestNothingStartsUntilSomebodyBuilds(t *testing.T) {
 	}
 	if files, _ := os.ReadDir(filepath.Dir(n.cfg.Program)); len(files) != 1 || n.running() != nil {
 		t.Errorf("the node has the files %v and the process %v", files, n.running())
+	}
+}
+
+func TestBuildxReadsTheRefusal(t *testing.T) {
+	n := newNode(t, func(*Config) {})
+	client, err := grpc.NewClient("passthrough:///shoald", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+			answer, _ := n.post("/grpc", "", "Connection", "Upgrade", "Upgrade", "h2c")
+			near, far := net.Pipe()
+			go io.Copy(far, answer.Body)
+			go io.Copy(answer.Body.(io.Writer), far)
+			return near, nil
+		}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	err = client.Invoke(t.Context(), "/moby.buildkit.v1.Control/ListWorkers", &emptypb.Empty{}, &emptypb.Empty{})
+	if status.Code(err) != codes.FailedPrecondition || !strings.HasSuffix(err.Error(), "after make builder") {
+		t.Error(err)
 	}
 }
 

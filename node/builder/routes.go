@@ -15,6 +15,7 @@ import (
 // Mount lets shoal-build answer the routes for building while it is installed. Otherwise the router answers them as
 // before, so it must have its other routes already.
 func (b *Builder) Mount(rt *wire.Router) {
+	rt.Wrap(http.MethodPost, "/grpc", refuseInGRPC)
 	for _, path := range []string{"/build", "/build/cancel", "/session", "/grpc"} {
 		rt.Wrap(http.MethodPost, path, b.passIf(b.installed, path, true))
 	}

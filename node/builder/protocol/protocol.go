@@ -35,6 +35,7 @@ const (
 	NodeSocket = "node.sock"
 )
 
+// The paths on the sockets.
 const (
 	// UsagePath answers GET with the records of the build cache, as Docker's API has them.
 	UsagePath = "/usage"
