@@ -3,7 +3,6 @@ package builder
 import (
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"net"
 	"net/http"
@@ -21,7 +20,7 @@ import (
 )
 
 // serveNode answers the program's questions on protocol.NodeSocket until the result is closed.
-func (b *Builder) serveNode() (io.Closer, error) {
+func (b *Builder) serveNode() (*nodeServer, error) {
 	path := filepath.Join(b.cfg.Start.ExecDir, protocol.NodeSocket)
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -44,7 +43,7 @@ func (b *Builder) serveNode() (io.Closer, error) {
 		defer close(served)
 		_ = server.Serve(l) // ends with Close
 	}()
-	return nodeServer{server, served}, nil
+	return &nodeServer{server, served}, nil
 }
 
 type nodeServer struct {
@@ -53,7 +52,7 @@ type nodeServer struct {
 }
 
 // Close returns once the socket is removed, so that the next server's is not.
-func (s nodeServer) Close() error {
+func (s *nodeServer) Close() error {
 	defer func() { <-s.served }()
 	return s.server.Close()
 }

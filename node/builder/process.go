@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -28,7 +27,7 @@ const (
 // process is one run of the program. The builder's lock guards the fields that change.
 type process struct {
 	cmd   *exec.Cmd
-	input io.Closer
+	input *os.File
 	// ready is closed when the program listens. ended is closed when it has ended, and err then says how.
 	ready, ended chan struct{}
 	err          error
@@ -140,18 +139,20 @@ func (b *Builder) start() (*process, error) {
 	p.cmd.Stdout, p.cmd.Stderr, p.cmd.WaitDelay = &readiness{ready: p.ready}, complaints, time.Second
 	p.cmd.Dir = "/"
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C in a terminal is for shoald alone
-	input, err := p.cmd.StdinPipe()
-	if err == nil {
-		err = p.cmd.Start()
-	}
+	theirs, input, err := os.Pipe()
 	if err != nil {
 		return nil, errors.Join(err, node.Close())
 	}
-	p.input = input
+	defer theirs.Close()
+	p.cmd.Stdin, p.input = theirs, input
+	if err := p.cmd.Start(); err != nil {
+		return nil, errors.Join(err, input.Close(), node.Close())
+	}
 	_ = json.NewEncoder(input).Encode(b.cfg.Start) // fails if the program has ended, which Wait reports
 	b.cfg.Logger.Debug("the builder has started", "pid", p.cmd.Process.Pid)
 	go p.killUnless(p.ready)
 	go func() {
+		defer input.Close()
 		err := p.cmd.Wait()
 		b.finish(p, errors.Join(err, node.Close()), complaints.last)
 	}()
