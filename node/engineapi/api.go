@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -50,6 +51,8 @@ type Config struct {
 	// Settings returns the node's settings, for info.
 	Settings func() settings.Reloadable
 	Events   *Events
+	// BuildCache returns what the build cache takes of the disk. It may be nil.
+	BuildCache func(context.Context) (*build.DiskUsage, error)
 }
 
 // API serves the node's routes.
@@ -79,6 +82,7 @@ func (a *API) Mount(rt *wire.Router) {
 	rt.Handle(http.MethodGet, "/images/{name...}/history", a.imageHistory)
 	rt.Handle(http.MethodPost, "/images/{name...}/push", a.pushImage)
 	rt.Handle(http.MethodPost, "/images/prune", a.pruneImages)
+	rt.Handle(http.MethodPost, "/commit", a.commitContainer)
 	rt.Handle(http.MethodGet, "/system/df", a.diskUsage)
 	rt.Handle(http.MethodPost, "/build/prune", a.pruneBuildCache)
 	rt.Handle(http.MethodGet, "/images/{name...}/json", a.inspectImage)
