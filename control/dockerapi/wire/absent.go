@@ -20,7 +20,6 @@ var unsupported = []struct{ method, pattern, what, instead string }{
 	{"GET", "/images/{name...}/attestations", "showing attestations of an image",
 		"nodes do not keep them; docker buildx imagetools inspect reads them in the registry"},
 	{"GET", "/images/search", "docker search", "look for images on the web page of their registry"},
-	{"POST", "/commit", "docker commit", insteadBuild},
 
 	{"POST", "/plugins/create", "docker plugin create", insteadPlugin},
 	{"POST", "/plugins/{name...}/push", "docker plugin push", insteadPlugin},
@@ -31,8 +30,6 @@ const (
 	insteadPlugin = "make it with Docker, push it to a registry, and install it from there; or run its program on " +
 		"each node, with its socket in /run/docker/plugins"
 	insteadCheckpoint = "docker pause holds a container's processes, and docker export keeps its files"
-	insteadBuild      = "build the image elsewhere, then docker load it on one node, or push it to a registry " +
-		"that the nodes reach"
 )
 
 // buildRoutes are the paths that node/builder serves for POST while shoal-build is installed.

@@ -18,11 +18,10 @@ func TestAbsentRoutes(t *testing.T) {
 		code         int
 		message      string
 	}{
-		{"POST", "/commit", 501, "docker commit is not supported by this version: build the image elsewhere"},
-		{"POST", "/v1.41/commit", 501, "docker commit is not supported by this version: "},
+		{"GET", "/images/search", 501, "docker search is not supported by this version: look for images"},
+		{"GET", "/v1.41/images/search", 501, "docker search is not supported by this version: "},
 		{"GET", "/images/reg:5000/a/b:c/attestations", 501,
 			"showing attestations of an image is not supported by this version: "},
-		{"GET", "/images/search", 501, "docker search is not supported by this version"},
 		{"GET", "/containers/c/checkpoints", 501, "docker checkpoint is not supported by this version"},
 		{"POST", "/build", 501, "docker build is not supported without the program shoal-build beside shoald: "},
 		{"GET", "/volumes/v", 204, ""},
