@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/docker/client"
+	"github.com/spf13/cobra"
+
+	"shoal/cmd/netctl/adopt"
+	"shoal/control/input"
+)
+
+// adoption is what the flags of netctl adopt say.
+type adoption struct {
+	adopt.Choice
+	dockerd      string
+	back, dryRun bool
+	wait         time.Duration
+}
+
+// adoptCommand moves containers from a dockerd of this machine to Shoal, and back.
+func adoptCommand(docker command.Cli) *cobra.Command {
+	var o adoption
+	cmd := &cobra.Command{
+		Use: "adopt [OPTIONS] [CONTAINER...]", Short: "Move containers from this machine's dockerd to Shoal, or back",
+		Long: "Move containers from this machine's dockerd to Shoal, with their files, volumes, networks and images.\n" +
+			"Without a container and without --all, say what would move and what would differ, and change nothing.",
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, names []string) error {
+			for _, name := range names {
+				o.Names = append(o.Names, input.Trim(name))
+			}
+			if len(names) == 0 && !o.All {
+				o.All, o.dryRun = true, true
+			}
+			return o.run(cmd.Context(), docker)
+		},
+	}
+	f := cmd.Flags()
+	f.BoolVarP(&o.All, "all", "a", false, "move all but privileged containers, and unused volumes, networks and images")
+	f.BoolVar(&o.back, "back", false, "move from Shoal to dockerd; with --all, the containers that came from there")
+	f.BoolVar(&o.dryRun, "dry-run", false, "say what would move and what would differ, and change nothing")
+	f.StringVar(&o.dockerd, "dockerd", "unix:///var/run/docker.sock", "socket of dockerd")
+	f.DurationVar(&o.wait, "wait", 2*time.Minute, "time for the containers to run, and to be healthy if they were")
+	return cmd
+}
+
+func (o *adoption) run(ctx context.Context, docker command.Cli) error {
+	if o.wait < 0 {
+		return fmt.Errorf("--wait %s is negative: give a time such as 2m", o.wait)
+	}
+	// A terminal or a pipe that closes must not end the program while containers are stopped.
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGPIPE)
+	defer stop()
+	host := input.Trim(o.dockerd)
+	if strings.HasPrefix(host, "/") {
+		host = "unix://" + host
+	}
+	other, err := client.NewClientWithOpts(client.WithHost(host), client.WithAPIVersionNegotiation())
+	if err != nil {
+		return fmt.Errorf("--dockerd is a socket such as unix:///var/run/docker.sock: %w", err)
+	}
+	defer other.Close()
+	from, to := client.APIClient(other), docker.Client()
+	source, target, err := readBoth(ctx, from, to)
+	if err != nil {
+		return err
+	}
+	if o.back {
+		from, to, source, target = to, from, target, source
+	}
+	plan, err := adopt.Decide(source, target, o.Choice)
+	if err != nil {
+		return err
+	}
+	if err := plan.Print(docker.Out()); err != nil {
+		return err
+	}
+	staying := strings.Join(plan.Staying(), ", ")
+	switch {
+	case o.dryRun:
+		_, err := fmt.Fprintln(docker.Out(), "nothing was changed: name containers or give --all, without --dry-run")
+		return err
+	case staying != "" && !o.All:
+		return fmt.Errorf("nothing has moved, because these cannot: %s", staying)
+	}
+	if err := plan.Apply(ctx, from, to, o.wait, docker.Out()); err != nil || staying == "" {
+		return err
+	}
+	return fmt.Errorf("these stay with %s: %s", source.Name, staying)
+}
+
+// readBoth reads the two daemons, and checks that each is what it should be.
+func readBoth(ctx context.Context, dockerd, shoald client.APIClient) (theirs, own *adopt.Host, err error) {
+	if theirs, err = adopt.Read(ctx, dockerd); err != nil {
+		return nil, nil, err
+	}
+	if theirs.IsShoal() {
+		return nil, nil, fmt.Errorf("%s is a socket of Shoal: give that of dockerd with --dockerd", theirs.Socket)
+	}
+	if own, err = adopt.Read(ctx, shoald); err == nil && !own.IsShoal() {
+		err = errors.New(own.Socket + " is no socket of Shoal: unset DOCKER_HOST, or give Shoal's with --host")
+	}
+	return theirs, own, err
+}

@@ -1,0 +1,180 @@
+// Package adopt moves containers between a dockerd and a shoald of one machine, in either direction, as a client of
+// their Docker APIs. Read asks a daemon what it has, Decide makes a plan of two such answers without asking anything,
+// and Apply carries the plan out or takes it back. The package never deletes a volume, an image or a container that
+// has run, and opens no file of either daemon.
+package adopt
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/docker/api/types/container"
+	"github.com/docker/docker/api/types/image"
+	"github.com/docker/docker/api/types/network"
+	"github.com/docker/docker/api/types/volume"
+	"github.com/docker/docker/client"
+)
+
+const (
+	// readTimeout limits the reading of one daemon.
+	readTimeout = 5 * time.Minute
+	// containersMax bounds the containers of one daemon.
+	containersMax = 10000
+	// shoal and dockerd are what users read for the two daemons. The first is also what shoald calls its platform.
+	shoal, dockerd = "Shoal", "dockerd"
+)
+
+// Host is what one daemon has.
+type Host struct {
+	// Name is Shoal or dockerd.
+	Name string
+	// Socket is the path of the daemon's socket.
+	Socket string
+	// Remapped is set if the daemon's containers do not have the users of the machine.
+	Remapped   bool
+	Containers []container.InspectResponse
+	Networks   []network.Inspect
+	Volumes    []*volume.Volume
+	// Tags has the ids of images by name, such as nginx:latest.
+	Tags map[string]string
+	// Entrypoints says by the id of a container's image whether the image has an entry point.
+	Entrypoints map[string]bool
+}
+
+// IsShoal reports whether the daemon is a shoald.
+func (h *Host) IsShoal() bool { return h.Name == shoal }
+
+// Read asks a daemon what it has. It changes nothing.
+func Read(ctx context.Context, c client.APIClient) (*Host, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	socket, local := strings.CutPrefix(c.DaemonHost(), "unix://")
+	if !local {
+		return nil, fmt.Errorf("host %s: volumes stay where they are, so both daemons must run on this machine: give "+
+			"it as unix:///path", c.DaemonHost())
+	}
+	h := &Host{Name: dockerd, Socket: socket, Tags: map[string]string{}, Entrypoints: map[string]bool{}}
+	for _, read := range []func(context.Context, client.APIClient) error{h.readDaemon, h.readObjects, h.readContainers} {
+		if err := read(ctx, c); err != nil {
+			return nil, fmt.Errorf("read the daemon at %s: %w", c.DaemonHost(), err)
+		}
+	}
+	return h, nil
+}
+
+func (h *Host) readDaemon(ctx context.Context, c client.APIClient) error {
+	version, err := c.ServerVersion(ctx)
+	if err != nil {
+		return err
+	}
+	if version.Platform.Name == shoal {
+		h.Name = shoal
+	}
+	info, err := c.Info(ctx)
+	h.Remapped = slices.Contains(info.SecurityOptions, "name=userns") ||
+		slices.Contains(info.SecurityOptions, "name=rootless")
+	return err
+}
+
+func (h *Host) readObjects(ctx context.Context, c client.APIClient) (err error) {
+	if h.Networks, err = c.NetworkList(ctx, network.ListOptions{}); err != nil {
+		return err
+	}
+	volumes, err := c.VolumeList(ctx, volume.ListOptions{})
+	if err != nil {
+		return err
+	}
+	h.Volumes = slices.DeleteFunc(volumes.Volumes, func(v *volume.Volume) bool { return v == nil })
+	slices.SortFunc(h.Volumes, func(x, y *volume.Volume) int { return strings.Compare(x.Name, y.Name) })
+	slices.SortFunc(h.Networks, func(x, y network.Inspect) int { return strings.Compare(x.Name, y.Name) })
+	images, err := c.ImageList(ctx, image.ListOptions{})
+	for _, i := range images {
+		for _, tag := range i.RepoTags {
+			if tag = tagOf(tag); tag != "" {
+				h.Tags[tag] = i.ID
+			}
+		}
+	}
+	return err
+}
+
+func (h *Host) readContainers(ctx context.Context, c client.APIClient) error {
+	list, err := c.ContainerList(ctx, container.ListOptions{All: true})
+	if err != nil {
+		return err
+	}
+	if len(list) > containersMax {
+		return fmt.Errorf("it has %d containers, and %d can be read: remove those that have ended", len(list),
+			containersMax)
+	}
+	for _, summary := range list {
+		one, err := inspect(ctx, c, summary.ID)
+		if errdefs.IsNotFound(err) {
+			continue // it was removed meanwhile
+		}
+		if err != nil {
+			return err
+		}
+		h.Containers = append(h.Containers, one)
+		if _, known := h.Entrypoints[one.Image]; known {
+			continue
+		}
+		i, err := c.ImageInspect(ctx, one.Image)
+		if err == nil {
+			h.Entrypoints[one.Image] = i.Config != nil && len(i.Config.Entrypoint) > 0
+		} else if !errdefs.IsNotFound(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// inspect returns a container whose parts are all there.
+func inspect(ctx context.Context, c client.APIClient, id string) (container.InspectResponse, error) {
+	one, err := c.ContainerInspect(ctx, id)
+	if err == nil && (one.ContainerJSONBase == nil || one.State == nil || one.Config == nil || one.HostConfig == nil ||
+		one.NetworkSettings == nil) {
+		err = fmt.Errorf("the daemon shows only a part of container %s", id)
+	}
+	return one, err
+}
+
+func nameOf(c container.InspectResponse) string { return strings.TrimPrefix(c.Name, "/") }
+
+// container finds a container by its name, its id, or a beginning that only its id has.
+func (h *Host) container(ref string) (found container.InspectResponse, ok bool) {
+	matches := 0
+	for _, c := range h.Containers {
+		if nameOf(c) == strings.TrimPrefix(ref, "/") {
+			return c, true
+		}
+		if ref != "" && strings.HasPrefix(c.ID, ref) {
+			found = c
+			matches++
+		}
+	}
+	return found, matches == 1
+}
+
+// has reports whether a container has the name.
+func (h *Host) has(name string) bool {
+	return slices.ContainsFunc(h.Containers, func(c container.InspectResponse) bool { return nameOf(c) == name })
+}
+
+func (h *Host) network(name string) *network.Inspect {
+	if i := slices.IndexFunc(h.Networks, func(n network.Inspect) bool { return n.Name == name }); i >= 0 {
+		return &h.Networks[i]
+	}
+	return nil
+}
+
+func (h *Host) volume(name string) *volume.Volume {
+	if i := slices.IndexFunc(h.Volumes, func(v *volume.Volume) bool { return v.Name == name }); i >= 0 {
+		return h.Volumes[i]
+	}
+	return nil
+}

@@ -1,0 +1,258 @@
+package adopt
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/docker/docker/api/types/container"
+	"github.com/docker/docker/api/types/network"
+
+	"shoal/control/api"
+)
+
+// networkMove is the plan for a network that the other daemon lacks.
+type networkMove struct {
+	old    network.Inspect
+	create network.CreateOptions
+	// handOver is set if the network keeps its subnets. A host can route a subnet to one bridge only, so the old
+	// network is removed first.
+	handOver bool
+}
+
+// gatewaySubnet is the subnet of Shoal's gateway bridge, which no network of Shoal may overlap.
+var gatewaySubnet = netip.MustParsePrefix("172.18.0.0/16")
+
+var (
+	predefined    = []string{network.NetworkBridge, network.NetworkHost, network.NetworkNone}
+	bridgeOptions = []string{api.ICCOption, api.MasqueradeOption, api.BindingOption, api.MTUOption}
+)
+
+func (p *planner) networks(m *move) {
+	mode := m.host.NetworkMode
+	m.config.MacAddress = "" //lint:ignore SA1019 older daemons have the address only here
+	if mode.IsHost() || mode.IsContainer() || m.host.UTSMode.IsHost() {
+		m.config.Hostname, m.config.Domainname = "", "" // inspect shows those of the host or the other container
+	}
+	if mode.IsContainer() {
+		m.config.ExposedPorts = nil
+	}
+	if mode.IsHost() || mode.IsContainer() || mode.IsNone() {
+		return
+	}
+	closed := true
+	for i, name := range networkNames(m.old) {
+		n := p.from.network(name)
+		if n == nil {
+			m.say(refused, "its network %s is gone: create that again, or disconnect the container from it", name)
+			continue
+		}
+		closed = closed && n.Internal
+		m.endpoints = append(m.endpoints, endpoint{name, m.settingsOn(name, i == 0)})
+		p.join(m, n)
+	}
+	m.host.NetworkMode = network.NetworkNone
+	if len(m.endpoints) > 0 {
+		m.host.NetworkMode = container.NetworkMode(m.endpoints[0].network)
+	}
+	if closed && (len(m.host.PortBindings) > 0 || m.host.PublishAllPorts) {
+		m.say(differs, "its published ports are left out: they have no effect without a network that leads outside")
+		m.host.PortBindings, m.host.PublishAllPorts = nil, false
+	}
+}
+
+// networkNames returns the networks of a container, that of its network mode first.
+func networkNames(c container.InspectResponse) []string {
+	mode := c.HostConfig.NetworkMode.NetworkName()
+	if c.HostConfig.NetworkMode.IsDefault() {
+		mode = network.NetworkBridge
+	}
+	names := slices.Sorted(maps.Keys(c.NetworkSettings.Networks))
+	for i, name := range names {
+		if e := c.NetworkSettings.Networks[name]; name == mode || e != nil && e.NetworkID == mode {
+			return append([]string{name}, slices.Delete(names, i, i+1)...)
+		}
+	}
+	return names
+}
+
+// chosenOn returns what the user has chosen for a container on a network.
+func chosenOn(c container.InspectResponse, name string) network.EndpointSettings {
+	e := cmp.Or(c.NetworkSettings.Networks[name], &network.EndpointSettings{})
+	out := network.EndpointSettings{IPAMConfig: e.IPAMConfig, DriverOpts: e.DriverOpts, GwPriority: e.GwPriority}
+	if name != network.NetworkBridge { // where dockerd refuses them
+		out.Aliases, out.Links = e.Aliases, e.Links
+	}
+	return out
+}
+
+func (m *move) settingsOn(name string, first bool) network.EndpointSettings {
+	out := chosenOn(m.old, name)
+	if e := m.old.NetworkSettings.Networks[name]; e != nil && !strings.HasPrefix(e.MacAddress, "02:42:") {
+		out.MacAddress = e.MacAddress // with that beginning it follows from the IP address
+	}
+	if first {
+		//lint:ignore SA1019 older daemons have the address only here
+		out.MacAddress = cmp.Or(m.old.Config.MacAddress, out.MacAddress)
+	}
+	if out.GwPriority != 0 {
+		out.GwPriority = 0
+		m.say(differs, "gw-priority on network %s is left out: its first network that is not internal leads outside",
+			name)
+	}
+	return out
+}
+
+// fixedOn returns the addresses that --ip and --ip6 give a container on a network.
+func fixedOn(c container.InspectResponse, name string) (addrs []netip.Addr) {
+	if ip := chosenOn(c, name).IPAMConfig; ip != nil {
+		for _, text := range []string{ip.IPv4Address, ip.IPv6Address} {
+			if a, err := netip.ParseAddr(text); err == nil {
+				addrs = append(addrs, a)
+			}
+		}
+	}
+	return addrs
+}
+
+func subnetsOf(n *network.Inspect) (subnets []netip.Prefix) {
+	for _, c := range n.IPAM.Config {
+		if s, err := netip.ParsePrefix(c.Subnet); err == nil {
+			subnets = append(subnets, s)
+		}
+	}
+	return subnets
+}
+
+// join plans a container's place on one network.
+func (p *planner) join(m *move, n *network.Inspect) {
+	there, fixed := p.to.network(n.Name), fixedOn(m.old, n.Name)
+	switch {
+	case n.Name == network.NetworkBridge:
+		m.say(differs, "it gets another address, on the default bridge of %s", p.to.Name)
+		if n.Options[api.ICCOption] == "false" {
+			m.say(differs, "containers on that bridge reach each other: --icc=false does not move")
+		}
+	case there == nil:
+		made := p.network(&m.report, n)
+		if made == nil {
+			return
+		}
+		m.networks = append(m.networks, made)
+		if len(fixed) > 0 && !made.handOver {
+			m.say(refused, "it has the fixed address %s on network %s, whose subnet cannot move: %s", fixed[0], n.Name,
+				p.whyNotSubnet(n))
+		}
+	case there.Driver != n.Driver || there.Internal != n.Internal:
+		m.say(refused, "%s has a network %s with another driver, or only one of the two is internal: remove that one",
+			p.to.Name, n.Name)
+	default:
+		m.say(differs, "it joins the network %s that %s has already, %v", n.Name, p.to.Name, subnetsOf(there))
+		for _, a := range fixed {
+			if !slices.ContainsFunc(subnetsOf(there), func(s netip.Prefix) bool { return s.Contains(a) }) {
+				m.say(refused, "the network %s of %s does not have its fixed address %s: remove that network, or "+
+					"connect the container anew without --ip", n.Name, p.to.Name, a)
+			}
+		}
+	}
+	if left := p.stayingOn(n.Name); len(left) > 0 {
+		m.say(differs, "on network %s it is cut off from those that stay: %s", n.Name, strings.Join(left, ", "))
+	}
+}
+
+func (p *planner) stayingOn(name string) (names []string) {
+	for _, c := range p.staying() {
+		if _, on := c.NetworkSettings.Networks[name]; on {
+			names = append(names, nameOf(c))
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// network returns how the other daemon gets a network, nil if it cannot.
+func (p *planner) network(r *report, n *network.Inspect) *networkMove {
+	if n.Driver != network.NetworkBridge || cmp.Or(n.IPAM.Driver, "default") != "default" {
+		r.say(refused, "network %s has the driver %s and the IPAM driver %s, and only plain bridges move: use a "+
+			"bridge, or create the network on %s first", n.Name, n.Driver, n.IPAM.Driver, p.to.Name)
+		return nil
+	}
+	made := &networkMove{old: *n, create: optionsOf(n)}
+	made.create.Options = map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(n.Options)) {
+		if slices.Contains(bridgeOptions, name) {
+			made.create.Options[name] = n.Options[name]
+		} else if !strings.HasPrefix(name, "com.docker.network.enable_ipv") { // which repeat fields of the network
+			r.say(differs, "network %s loses its option %s", n.Name, name)
+		}
+	}
+	switch why := p.whyNotSubnet(n); {
+	case !p.subnetMatters(n):
+		r.say(differs, "network %s gets another subnet than %v; names and aliases stay", n.Name, subnetsOf(n))
+	case why != "":
+		r.say(differs, "network %s gets another subnet than %v: %s", n.Name, subnetsOf(n), why)
+	default:
+		r.say(same, "network %s with %v, fixed addresses and aliases; %s's is removed, which frees the subnet",
+			n.Name, subnetsOf(n), p.from.Name)
+		made.handOver = true
+		return made
+	}
+	made.create.IPAM = nil
+	return made
+}
+
+// optionsOf returns the request that makes a network as it is.
+func optionsOf(n *network.Inspect) network.CreateOptions {
+	o := network.CreateOptions{Driver: n.Driver, Internal: n.Internal, Attachable: n.Attachable, Options: n.Options,
+		Labels: n.Labels, IPAM: &network.IPAM{Config: n.IPAM.Config}, EnableIPv6: new(n.EnableIPv6)}
+	if len(n.IPAM.Config) > 0 && !slices.ContainsFunc(subnetsOf(n), func(s netip.Prefix) bool { return s.Addr().Is4() }) {
+		o.EnableIPv4 = new(false)
+	}
+	return o
+}
+
+// subnetMatters reports whether a user has chosen a network's subnet or an address in it. Inspect does not say who
+// chose a subnet, but daemons take theirs from known pools.
+func (p *planner) subnetMatters(n *network.Inspect) bool {
+	pools := map[int]string{16: "172.16.0.0/12", 20: "192.168.0.0/16", 64: "fd53:686f:616c::/48"}
+	for _, s := range subnetsOf(n) {
+		if pool, is := pools[s.Bits()]; !is || !netip.MustParsePrefix(pool).Contains(s.Addr()) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(p.from.Containers, func(c container.InspectResponse) bool {
+		return p.moving[nameOf(c)] && len(fixedOn(c, n.Name)) > 0
+	})
+}
+
+// whyNotSubnet says why a network cannot take its subnets along, "" if it can.
+func (p *planner) whyNotSubnet(n *network.Inspect) string {
+	if p.to.IsShoal() && slices.ContainsFunc(subnetsOf(n), gatewaySubnet.Overlaps) {
+		return "Shoal keeps " + gatewaySubnet.String() + " for itself; give the network another one"
+	}
+	for _, other := range p.to.Networks {
+		for _, s := range subnetsOf(&other) {
+			if slices.ContainsFunc(subnetsOf(n), s.Overlaps) {
+				return "network " + other.Name + " of " + p.to.Name + " overlaps it; remove that one"
+			}
+		}
+	}
+	if left := p.stayingOn(n.Name); len(left) > 0 {
+		return "others still need it; move " + strings.Join(left, ", ") + " too"
+	}
+	return ""
+}
+
+func (p *planner) unusedNetworks(plan *Plan) {
+	for _, n := range p.from.Networks {
+		if slices.Contains(predefined, n.Name) || n.Ingress || n.Name == "docker_gwbridge" ||
+			p.to.network(n.Name) != nil || len(p.stayingOn(n.Name)) > 0 || plan.networks[n.Name] != nil {
+			continue
+		}
+		if made := p.network(&plan.rest, &n); made != nil {
+			plan.networks[n.Name] = made
+		}
+	}
+}

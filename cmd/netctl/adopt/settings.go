@@ -1,0 +1,230 @@
+package adopt
+
+import (
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+)
+
+// container plans one container, given those that move with it. It changes nothing that the Host has.
+func (p *planner) container(c container.InspectResponse) *move {
+	m := &move{old: c, name: nameOf(c), config: *c.Config, host: *c.HostConfig}
+	m.host.ContainerIDFile = ""
+	m.say(same, "name, command, environment, labels, limits, and the files that it wrote outside volumes")
+	if policy := m.host.RestartPolicy; !policy.IsNone() {
+		m.say(same, "restart policy %s", policy.Name)
+	}
+	p.refusals(m)
+	p.image(m)
+	p.others(m)
+	p.mounts(m)
+	p.networks(m)
+	m.ports()
+	if p.to.IsShoal() {
+		m.fitToShoal()
+	}
+	m.privileges()
+	if c.State.Running {
+		m.say(differs, "it is stopped and started again: memory, tmpfs mounts and connections are lost")
+	} else {
+		m.say(differs, "it does not run, and is not started: its state is created")
+	}
+	m.say(differs, "it gets a new id; its logs stay with %s, in the stopped container %s", p.from.Name, movedName(c))
+	return m
+}
+
+func (p *planner) refusals(m *move) {
+	state := m.old.State
+	switch service := m.config.Labels["com.docker.swarm.service.name"]; {
+	case service != "":
+		m.say(refused, "it is a task of service %s: deploy the service on %s", service, p.to.Name)
+	case leftBehind.MatchString(m.name):
+		m.say(refused, "an earlier move has left it behind: docker rename makes it a container like others")
+	case p.to.has(m.name):
+		m.say(refused, "%s has a container of that name: rename one of them", p.to.Name)
+	case m.host.AutoRemove:
+		m.say(refused, "it was started with --rm, so stopping it would delete its files: start it anew on %s",
+			p.to.Name)
+	case state.Paused:
+		m.say(refused, "it is paused: docker unpause it first")
+	case state.Restarting:
+		m.say(refused, "it ends and is restarted again and again: docker stop it first")
+	case state.Dead || state.Status == container.StateRemoving:
+		m.say(refused, "it is being removed: create it anew on %s", p.to.Name)
+	case m.host.Privileged && !p.named[m.name]:
+		m.say(refused, "it is privileged, and moves only when it is named: add %s to the command", m.name)
+	}
+}
+
+const sharePrefix = "container:"
+
+// needs returns the names or ids of the containers without which one cannot start.
+func needs(c container.InspectResponse) (refs []string) {
+	h := c.HostConfig
+	for _, mode := range []string{string(h.NetworkMode), string(h.PidMode), string(h.IpcMode)} {
+		if ref, shares := strings.CutPrefix(mode, sharePrefix); shares {
+			refs = append(refs, ref)
+		}
+	}
+	for _, link := range h.Links {
+		ref, _, _ := strings.Cut(link, ":")
+		refs = append(refs, ref)
+	}
+	return refs
+}
+
+// others keeps containers together that share a namespace or have a link, and names them in a way that the other
+// daemon understands.
+func (p *planner) others(m *move) {
+	for _, ref := range needs(m.old) {
+		if other, ok := p.from.container(ref); !ok {
+			m.say(refused, "it needs container %s, which is gone: create it anew", ref)
+		} else if !p.moving[nameOf(other)] {
+			m.say(refused, "it has a link to %s or shares a namespace with it: move both together", nameOf(other))
+		}
+	}
+	for _, other := range p.staying() {
+		if slices.ContainsFunc(needs(other), func(ref string) bool { return p.nameFor(ref) == m.name }) {
+			m.say(refused, "%s has a link to it or shares a namespace with it: move both together", nameOf(other))
+		}
+	}
+	byName := func(mode string) string {
+		if ref, shares := strings.CutPrefix(mode, sharePrefix); shares {
+			return sharePrefix + p.nameFor(ref)
+		}
+		return mode
+	}
+	h := &m.host
+	h.NetworkMode = container.NetworkMode(byName(string(h.NetworkMode)))
+	h.PidMode, h.IpcMode = container.PidMode(byName(string(h.PidMode))), container.IpcMode(byName(string(h.IpcMode)))
+	h.Links = nil
+	for _, link := range m.old.HostConfig.Links { // dockerd shows /db:/web/alias
+		ref, alias, named := strings.Cut(link, ":")
+		if !named {
+			alias = ref
+		}
+		h.Links = append(h.Links, p.nameFor(ref)+":"+path.Base(alias))
+		if p.to.IsShoal() {
+			m.say(differs, "the link to %s gives the name %s, and no environment variables", p.nameFor(ref),
+				path.Base(alias))
+		}
+	}
+}
+
+func (p *planner) nameFor(ref string) string {
+	if c, ok := p.from.container(ref); ok {
+		return nameOf(c)
+	}
+	return ref
+}
+
+// staying returns the containers that do not move, without those that earlier moves have left.
+func (p *planner) staying() []container.InspectResponse {
+	return slices.DeleteFunc(slices.Clone(p.from.Containers), func(c container.InspectResponse) bool {
+		return p.moving[nameOf(c)] || leftBehind.MatchString(c.Name)
+	})
+}
+
+func (m *move) ports() {
+	for _, port := range slices.Sorted(maps.Keys(m.host.PortBindings)) {
+		for _, b := range m.host.PortBindings[port] {
+			switch {
+			case b.HostIP == "::1":
+				m.say(refused, "Shoal publishes no port at ::1: create it anew with 127.0.0.1 for port %s", port)
+			case b.HostPort == "" || b.HostPort == "0" || strings.Contains(b.HostPort, "-"):
+				m.say(differs, "port %s gets its port of the host anew, as at every start", port)
+			default:
+				m.say(same, "port %s is published at %s", port, strings.TrimPrefix(b.HostIP+":"+b.HostPort, ":"))
+			}
+		}
+	}
+	if m.host.PublishAllPorts {
+		m.say(differs, "exposed ports get their ports of the host anew, as at every start")
+	}
+}
+
+// fitToShoal leaves out the tuning that Shoal does not have. It refuses a container that would be less confined.
+func (m *move) fitToShoal() {
+	h := &m.host
+	if h.Runtime != "" && h.Runtime != "runc" && h.Runtime != "io.containerd.runc.v2" {
+		m.say(refused, "it runs with %s, and Shoal has runc only: create it anew without --runtime", h.Runtime)
+	}
+	h.Runtime = ""
+	if h.CPURealtimePeriod|h.CPURealtimeRuntime != 0 {
+		m.say(refused, "Shoal has no real-time limits: create it anew without --cpu-rt-period and --cpu-rt-runtime")
+	}
+	if h.OomKillDisable != nil && *h.OomKillDisable {
+		m.say(differs, "--oom-kill-disable is left out: cgroup v2 has no such setting")
+	}
+	if h.MemorySwappiness != nil && *h.MemorySwappiness != -1 {
+		m.say(differs, "--memory-swappiness is left out: cgroup v2 has no such setting")
+	}
+	h.OomKillDisable, h.MemorySwappiness = nil, nil
+	if _, err := api.LogLimitsOf(&swarm.Driver{Name: h.LogConfig.Type, Options: h.LogConfig.Config}); err != nil {
+		m.say(differs, "its output goes to Shoal's usual log files: Shoal lacks the log driver %s, or one of its "+
+			"options", h.LogConfig.Type)
+		h.LogConfig = container.LogConfig{}
+	}
+	h.SecurityOpt = nil
+	for _, option := range m.old.HostConfig.SecurityOpt {
+		switch name, value := splitOption(option); {
+		case name == "apparmor" && value == "docker-default": // Shoal has its own profile for that
+		case name == "no-new-privileges", name == "seccomp", name == "apparmor" && value == "unconfined",
+			name == "label" && value == "disable":
+			h.SecurityOpt = append(h.SecurityOpt, option)
+		default:
+			m.say(refused, "Shoal does not have its --security-opt %s: create it anew without", name)
+		}
+	}
+}
+
+// splitOption reads a --security-opt, which is NAME=VALUE or NAME:VALUE.
+func splitOption(option string) (name, value string) {
+	if at := strings.IndexAny(option, "=:"); at >= 0 {
+		return option[:at], option[at+1:]
+	}
+	return option, ""
+}
+
+// privileges names all that lets a container do more than others, apart from its mounts.
+func (m *move) privileges() {
+	h := &m.host
+	for _, p := range []struct {
+		has  bool
+		text string
+	}{
+		{h.Privileged, "--privileged: all capabilities and all devices, as root of the host"},
+		{h.NetworkMode.IsHost(), "--network host"}, {h.PidMode.IsHost(), "--pid host"},
+		{h.IpcMode.IsHost(), "--ipc host"}, {h.UTSMode.IsHost(), "--uts host"},
+		{h.UsernsMode.IsHost(), "--userns host"},
+		{h.NetworkMode.IsContainer(), "--network " + string(h.NetworkMode)},
+		{h.PidMode.IsContainer(), "--pid " + string(h.PidMode)},
+		{h.IpcMode.IsContainer(), "--ipc " + string(h.IpcMode)},
+		{len(h.CapAdd) > 0, "--cap-add " + strings.Join(h.CapAdd, ",")},
+		{len(h.DeviceRequests) > 0, "--gpus, or other devices that a driver chooses"},
+		{h.MaskedPaths != nil && len(h.MaskedPaths) == 0 && !h.Privileged, "--security-opt systempaths=unconfined"},
+	} {
+		if p.has {
+			m.say(privilege, "%s", p.text)
+		}
+	}
+	for _, d := range h.Devices {
+		m.say(privilege, "--device %s", d.PathOnHost)
+	}
+	for _, rule := range h.DeviceCgroupRules {
+		m.say(privilege, "--device-cgroup-rule %s", rule)
+	}
+	for _, option := range h.SecurityOpt {
+		if name, value := splitOption(option); value == "unconfined" || value == "disable" {
+			m.say(privilege, "--security-opt %s=%s", name, value)
+		} else if name == "seccomp" && value != "builtin" {
+			m.say(privilege, "--security-opt seccomp with a profile of its own")
+		}
+	}
+}
