@@ -70,8 +70,9 @@ func (w *world) open() {
 		w.t.Fatal(err)
 	}
 	w.volumes = volumes
-	w.bridges, err = bridges.Open(bridges.Config{Dir: filepath.Join(w.dir, "bridges"), Logger: slog.New(slog.DiscardHandler),
-		InUse: func() (_, _ []netip.Prefix, _ error) { return nil, nil, nil }})
+	w.bridges, err = bridges.Open(bridges.Config{Dir: filepath.Join(w.dir, "bridges"),
+		Logger: slog.New(slog.DiscardHandler),
+		InUse:  func() (_, _ []netip.Prefix, _ error) { return nil, nil, nil }})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -275,7 +276,7 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 	w.outside = true
-	if _, err := w.store.Create(t.Context(), w.request("a5")); api.KindOf(err) != api.Unavailable {
+	if _, err := w.store.Create(t.Context(), w.request("a5")); api.KindOf(err) != api.Invalid {
 		t.Errorf("in no swarm: %v", err)
 	}
 	if after := len(w.left()); after != before {
