@@ -30,7 +30,7 @@ func adoptCommand(docker command.Cli) *cobra.Command {
 	var o adoption
 	cmd := &cobra.Command{
 		Use: "adopt [OPTIONS] [CONTAINER...]", Short: "Move containers from this machine's dockerd to Shoal, or back",
-		Long: "Move containers from this machine's dockerd to Shoal, with their files, volumes, networks and images.\n" +
+		Long: "Move containers from this machine's dockerd to Shoal, with files, volumes, networks and images.\n" +
 			"Without a container and without --all, say what would move and what would differ, and change nothing.",
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, names []string) error {

@@ -57,6 +57,9 @@ func (p *Plan) Apply(ctx context.Context, from, to client.APIClient, patience ti
 		a.summary()
 		return nil
 	}
+	if ctx.Err() != nil {
+		err = errors.New("interrupted")
+	}
 	var failed []error
 	for _, step := range slices.Backward(a.undo) {
 		if err := whole(ctx, step.do); err != nil {
@@ -188,7 +191,8 @@ func (a *applier) makeNetworks(ctx context.Context, handOver bool) error {
 				if err := a.from.NetworkRemove(ctx, n.old.ID); err != nil {
 					return err
 				}
-				a.onFailure("create network "+name+" again", func(ctx context.Context) error { return a.remake(ctx, n) })
+				a.onFailure("create network "+name+" again",
+					func(ctx context.Context) error { return a.remake(ctx, n) })
 			}
 			made, err := a.to.NetworkCreate(ctx, name, n.create)
 			if err == nil {
@@ -373,7 +377,8 @@ func (a *applier) summary() {
 	}
 	inPlace := slices.ContainsFunc(a.plan.from.Volumes, func(v *volume.Volume) bool {
 		there := a.plan.to.volume(v.Name)
-		return a.plan.volumes[v.Name].DriverOpts["device"] == v.Mountpoint || there != nil && directoryOf(there) == v.Mountpoint
+		return a.plan.volumes[v.Name].DriverOpts["device"] == v.Mountpoint ||
+			there != nil && directoryOf(there) == v.Mountpoint
 	})
 	if inPlace {
 		a.tell("%s still has the data of volumes. Its stopped containers *.moved-* hold them against docker volume "+

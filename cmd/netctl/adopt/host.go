@@ -58,7 +58,8 @@ func Read(ctx context.Context, c client.APIClient) (*Host, error) {
 			"it as unix:///path", c.DaemonHost())
 	}
 	h := &Host{Name: dockerd, Socket: socket, Tags: map[string]string{}, Entrypoints: map[string]bool{}}
-	for _, read := range []func(context.Context, client.APIClient) error{h.readDaemon, h.readObjects, h.readContainers} {
+	parts := []func(context.Context, client.APIClient) error{h.readDaemon, h.readObjects, h.readContainers}
+	for _, read := range parts {
 		if err := read(ctx, c); err != nil {
 			return nil, fmt.Errorf("read the daemon at %s: %w", c.DaemonHost(), err)
 		}

@@ -207,7 +207,8 @@ func (p *planner) network(r *report, n *network.Inspect) *networkMove {
 func optionsOf(n *network.Inspect) network.CreateOptions {
 	o := network.CreateOptions{Driver: n.Driver, Internal: n.Internal, Attachable: n.Attachable, Options: n.Options,
 		Labels: n.Labels, IPAM: &network.IPAM{Config: n.IPAM.Config}, EnableIPv6: new(n.EnableIPv6)}
-	if len(n.IPAM.Config) > 0 && !slices.ContainsFunc(subnetsOf(n), func(s netip.Prefix) bool { return s.Addr().Is4() }) {
+	is4 := func(s netip.Prefix) bool { return s.Addr().Is4() }
+	if len(n.IPAM.Config) > 0 && !slices.ContainsFunc(subnetsOf(n), is4) {
 		o.EnableIPv4 = new(false)
 	}
 	return o

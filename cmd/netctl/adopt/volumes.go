@@ -161,10 +161,10 @@ func (p *planner) volume(r *report, v *volume.Volume) *volume.CreateOptions {
 }
 
 func (p *planner) unusedVolumes(plan *Plan) {
-	used := map[string]bool{}
+	used, held := map[string]bool{}, map[string]bool{}
 	for _, c := range p.from.Containers {
 		for _, x := range c.Mounts {
-			used[x.Name] = true
+			used[x.Name], held[x.Name] = used[x.Name] || c.Config.Image != holderImage, true
 		}
 	}
 	for _, v := range p.from.Volumes {
@@ -173,7 +173,7 @@ func (p *planner) unusedVolumes(plan *Plan) {
 		}
 		if create := p.volume(&plan.rest, v); create != nil {
 			plan.volumes[v.Name] = *create
-			if directoryOf(v) == v.Mountpoint {
+			if directoryOf(v) == v.Mountpoint && !held[v.Name] {
 				plan.unheld = append(plan.unheld, v.Name)
 			}
 		}
