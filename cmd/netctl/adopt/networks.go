@@ -158,7 +158,7 @@ func (p *planner) join(m *move, n *network.Inspect) {
 		}
 	}
 	if left := p.stayingOn(n.Name); len(left) > 0 {
-		m.say(differs, "on network %s it is cut off from those that stay: %s", n.Name, strings.Join(left, ", "))
+		m.say(differs, "on network %s it no longer finds those that stay: %s", n.Name, strings.Join(left, ", "))
 	}
 }
 

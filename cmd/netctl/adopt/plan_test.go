@@ -67,9 +67,13 @@ var cases = []struct {
 	names, stay, text string
 }{
 	{func(world) {}, "", "", "differs network app gets another subnet"},
-	{func(world) {}, "web", "", "cut off from those that stay: db"},
+	{func(world) {}, "web", "", "no longer finds those that stay: db"},
 	{func(w world) { w.db.HostConfig.Privileged = true }, "", "db", "moves only when it is named"},
 	{func(w world) { w.db.HostConfig.Privileged = true }, "111", "", "privilege --privileged"},
+	{func(w world) { w.from.Volumes[0].Labels = map[string]string{"com.docker.compose.version": "1.29.2"} }, "", "",
+		"external: true"},
+	{func(w world) { w.db.Config.Labels = map[string]string{"com.docker.compose.image": imageID} }, "", "",
+		"compose up may create it anew"},
 	{func(w world) { w.db.HostConfig.AutoRemove = true }, "db", "db", "--rm"},
 	{func(w world) { w.db.State.Paused = true }, "db", "db", "docker unpause"},
 	{func(w world) { w.db.Config.Labels = map[string]string{"com.docker.swarm.service.name": "s"} },

@@ -30,6 +30,9 @@ func (p *planner) container(c container.InspectResponse) *move {
 		m.fitToShoal()
 	}
 	m.privileges()
+	if m.config.Labels["com.docker.compose.image"] != "" { // a digest, and the daemons show different ones
+		m.say(differs, "the next docker compose up may create it anew, with its volumes and without its other files")
+	}
 	if c.State.Running {
 		m.say(differs, "it is stopped and started again: memory, tmpfs mounts and connections are lost")
 	} else {

@@ -156,6 +156,10 @@ func (p *planner) volume(r *report, v *volume.Volume) *volume.CreateOptions {
 	delete(create.Labels, anonymousLabel)
 	if dir != "" && !isBind(v) {
 		create.DriverOpts = map[string]string{"type": "none", "o": "bind", "device": dir}
+		if strings.HasPrefix(v.Labels["com.docker.compose.version"], "1.") {
+			r.say(differs, "volume %s gets options, which docker-compose 1 refuses: give it external: true and its "+
+				"name in the file, or use docker compose", v.Name)
+		}
 	}
 	return create
 }
