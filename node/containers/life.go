@@ -108,7 +108,7 @@ func (s *Store) want(ctx context.Context, node Node, e *entry, restarts int) (r 
 	}
 	r.TaskID = api.NewID()
 	s.mu.Lock()
-	e.status, e.starting = swarm.TaskStatus{}, true
+	e.starting = true
 	s.mu.Unlock()
 	return r, s.change(e, func(now *Record) {
 		now.TaskID, now.Wanted, now.Attachments, now.Place = r.TaskID, true, nil, r.Place
@@ -120,7 +120,7 @@ func (s *Store) want(ctx context.Context, node Node, e *entry, restarts int) (r 
 func (s *Store) awaitStart(ctx context.Context, e *entry, began time.Time) error {
 	for {
 		s.mu.Lock()
-		news, status := e.changed, e.status
+		news, status := e.changed, e.taskStatus()
 		s.mu.Unlock()
 		if status.State == swarm.TaskStateRunning {
 			return nil
@@ -236,10 +236,14 @@ func (s *Store) Remove(ctx context.Context, id string, force, volumes bool) erro
 	e.opMu.Lock()
 	defer e.opMu.Unlock()
 	st, err := s.cfg.Runtime.Get(ctx, id)
-	if err == nil && st.State == runtime.Running && !force {
+	state := "running"
+	if s.Restarting(id) {
+		state = "restarting"
+	}
+	if err == nil && (st.State == runtime.Running || state == "restarting") && !force {
 		return api.Errorf(api.Conflict,
-			"cannot remove container \"/%s\": container is running: stop the container before removing or force remove",
-			s.record(e).Name)
+			"cannot remove container \"/%s\": container is %s: stop the container before removing or force remove",
+			s.record(e).Name, state)
 	}
 	return s.remove(ctx, e, volumes)
 }
@@ -331,7 +335,7 @@ func (s *Store) StatusChanged(taskID string, status swarm.TaskStatus) {
 	defer s.mu.Unlock()
 	for _, e := range s.entries {
 		if e.record.TaskID == taskID {
-			e.status = status
+			e.status, e.statusOf = status, taskID
 			e.followed++
 			e.notify()
 		}

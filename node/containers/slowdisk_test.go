@@ -84,3 +84,24 @@ func TestRemovedWhileSaved(t *testing.T) {
 		t.Errorf("its directory is still there: %v", err)
 	}
 }
+
+// TestEndOfTheTaskBefore: the agent may tell of the end of a container's last task while the record of the next one
+// waits for the disk. That is not the answer to the new start.
+func TestEndOfTheTaskBefore(t *testing.T) {
+	w := newWorld(t)
+	e, err := w.store.find(w.create(w.request("box")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, taskID := range []string{"before", "next"} {
+		w.store.StatusChanged("before", swarm.TaskStatus{State: swarm.TaskStateShutdown})
+		if err := w.store.change(e, func(r *Record) { r.TaskID = taskID }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := w.store.awaitStart(ctx, e, time.Now()); api.KindOf(err) != api.Unavailable {
+		t.Errorf("the start does not wait for its own task: %v", err)
+	}
+}

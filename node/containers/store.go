@@ -91,9 +91,11 @@ type entry struct {
 	opMu   sync.Mutex
 	saveMu sync.Mutex
 	record Record
-	// status is the newest status of the record's task. changed is closed and replaced with every change.
-	status  swarm.TaskStatus
-	changed chan struct{}
+	// status is the newest status of the task statusOf, which may be the one before the record's. changed is closed and
+	// replaced with every change.
+	status   swarm.TaskStatus
+	statusOf string
+	changed  chan struct{}
 	// followed counts how often the agent has told of that task.
 	followed int
 	// starting is true from when the task has its place until it runs.
@@ -292,6 +294,15 @@ func (s *Store) removeFiles(e *entry) error {
 	e.saveMu.Lock()
 	defer e.saveMu.Unlock()
 	return os.RemoveAll(s.dir(e.id))
+}
+
+// taskStatus returns the status of the record's task, which is zero until the agent has told of it. It is called with
+// mu held.
+func (e *entry) taskStatus() swarm.TaskStatus {
+	if e.statusOf != e.record.TaskID {
+		return swarm.TaskStatus{}
+	}
+	return e.status
 }
 
 // notify wakes the goroutines that wait for a change. It is called with mu held.

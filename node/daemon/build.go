@@ -14,7 +14,6 @@ import (
 	"shoal/node/builder"
 	"shoal/node/builder/protocol"
 	"shoal/node/engineapi"
-	"shoal/node/netsync"
 	"shoal/node/plan"
 	"shoal/node/runtime"
 )
@@ -62,30 +61,21 @@ func (d *Daemon) emitBuilt(ctx context.Context, to *engineapi.Events, built prot
 // gateway bridge.
 type stepNetwork struct{ d *Daemon }
 
-// syncer returns nil while the node has no network.
-func (n stepNetwork) syncer() *netsync.Syncer {
-	if network := n.d.network(); network != nil {
-		return network.Syncer()
-	}
-	return nil
-}
-
 // Connect implements builder.Network.
 func (n stepNetwork) Connect(ctx context.Context, id string) (string, error) {
-	s := n.syncer()
-	if s == nil {
-		return "", api.Errorf(api.Unavailable, "RUN steps have a network of their own only in a swarm: run docker "+
-			"swarm init, or build with --network host or none")
+	r, err := n.d.node()
+	if err != nil {
+		return "", err
 	}
 	t := &api.Task{}
 	t.ID, t.Name, t.Spec.Runtime = id, id, swarm.RuntimeNetworkAttachment // netctl shows such a task by its name
-	return s.Connect(ctx, t)
+	return r.syncer.Connect(ctx, t)
 }
 
 // Disconnect implements builder.Network.
 func (n stepNetwork) Disconnect(ctx context.Context, id string) error {
-	if s := n.syncer(); s != nil {
-		return s.Disconnect(ctx, id)
+	if r := n.d.running.Load(); r != nil {
+		return r.syncer.Disconnect(ctx, id)
 	}
 	return nil // the namespace has gone with the node's network
 }

@@ -113,6 +113,8 @@ type Daemon struct {
 	emitNetwork   func(action events.Action, id string, attributes map[string]string)
 	followCluster func(ctx context.Context)
 	saveEvents    func(ctx context.Context)
+	// collectImages removes unused images until ctx ends.
+	collectImages func(ctx context.Context)
 	// taskLogs and remote answer managers that ask for this node's containers.
 	taskLogs logs.Node
 	remote   remote.Server
@@ -248,6 +250,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	defer stop()
 	following.Go(func() { d.followCluster(ctx) })
 	following.Go(func() { d.saveEvents(ctx) })
+	following.Go(func() { d.collectImages(ctx) })
 	server := &http.Server{
 		Handler:           handler,
 		ReadHeaderTimeout: 10 * time.Second,

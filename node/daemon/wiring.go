@@ -87,13 +87,21 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	if err != nil {
 		return nil, err
 	}
+	builds, err := d.newBuilder(events)
+	if err != nil {
+		return nil, err
+	}
 	engine := engineapi.New(engineapi.Config{
 		Runtime: d.containers, Serviceless: d.serviceless, Tasks: d.tasks, Swarm: d.Info,
 		Volumes: d.volumes, ClusterVolumes: cluster, Plugins: d.installed, Events: events,
 		Hostname: d.cfg.Hostname, Version: d.cfg.Version, StateDir: d.cfg.StateDir, Settings: d.cfg.Settings,
+		BuildCache: builds.Usage,
 	})
+	d.collectImages = d.imageCollector(engine)
 	d.taskLogs = logs.Node{Containers: engine.Containers, Logger: d.cfg.Logger}
-	return d.whenCaughtUp(d.forwarder(d.routes(engine, cluster), engine)), nil
+	routes := d.routes(engine, cluster)
+	builds.Mount(routes)
+	return d.whenCaughtUp(d.forwarder(routes, engine)), nil
 }
 
 // newMember creates the member and, on a manager, starts the manager. Both need no answer of another node.

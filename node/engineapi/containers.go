@@ -112,7 +112,7 @@ func (a *API) summary(c runtime.Status, image runtime.Image) container.Summary {
 		ID: c.ID, Names: []string{"/" + c.Name}, Image: familiar(c.Image), ImageID: c.ImageID,
 		Command: strings.Join(c.Command, " "), Created: c.CreatedAt.Unix(),
 		Labels: c.Labels, State: container.ContainerState(stateName(c)), Status: a.statusText(c),
-		Ports: portsOf(a.hostPorts(c), a.exposedBy(c, image)), Mounts: mountPoints(c),
+		Ports: portsOf(a.hostPorts(c), a.exposedBy(c, image)), Mounts: a.mountPoints(c, image),
 		NetworkSettings: &container.NetworkSettingsSummary{Networks: a.endpointsOf(c)},
 	}
 	if a.restarting(c) {

@@ -34,7 +34,7 @@ func (a *API) inspectContainer(w http.ResponseWriter, r *http.Request, vars map[
 		ID: c.ID, Name: "/" + c.Name, Created: stamp(c.CreatedAt), Image: cmp.Or(c.ImageID, c.Image),
 		LogPath: c.LogPath, ResolvConfPath: spec.ResolvConf, HostsPath: spec.Hosts, HostnamePath: spec.HostnameFile,
 		ExecIDs: a.execs.of(c.ID),
-		State:   a.stateOf(c), Driver: graphDriver, Platform: goOS, Mounts: mountPoints(c),
+		State:   a.stateOf(c), Driver: graphDriver, Platform: goOS, Mounts: a.mountPoints(c, image),
 		Storage: &storage.Storage{
 			RootFS: &storage.RootFSStorage{Snapshot: &storage.RootFSStorageSnapshot{Name: graphDriver}},
 		},

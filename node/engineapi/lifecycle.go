@@ -3,6 +3,7 @@ package engineapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"net/http"
 	"slices"
@@ -202,10 +203,34 @@ func (a *API) killContainer(w http.ResponseWriter, r *http.Request, vars map[str
 			return err
 		}
 	}
-	if err := a.cfg.Runtime.Kill(r.Context(), c.ID, signal); err != nil {
+	if err := a.kill(r.Context(), c.ID, signal); err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+// killPatience bounds the wait for a container that got SIGKILL: a process that waits for a dead file server outlives it.
+const killPatience = 10 * time.Second
+
+// kill sends a signal. After SIGKILL it waits for the end, so that the client's next command finds the container ended.
+func (a *API) kill(ctx context.Context, id, signal string) error {
+	if sent, _ := runtime.ParseSignal(signal); sent != syscall.SIGKILL {
+		return a.cfg.Runtime.Kill(ctx, id, signal)
+	}
+	ended, err := a.cfg.Runtime.Await(ctx, id, container.WaitConditionNotRunning)
+	if err != nil {
+		return err
+	}
+	if err := a.cfg.Runtime.Kill(ctx, id, signal); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, killPatience)
+	defer cancel()
+	if _, err := ended(ctx); errors.Is(err, context.DeadlineExceeded) {
+		return api.Errorf(api.Unavailable, "container %s still runs %s after SIGKILL: look for what its processes wait "+
+			"for in the kernel, such as a file server", id, killPatience)
+	}
 	return nil
 }
 

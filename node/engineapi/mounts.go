@@ -149,9 +149,13 @@ func tmpfsOf(target, options string) (mount.Mount, error) {
 }
 
 // mountPoints describes the mounts of a container, sorted by target.
-func mountPoints(c runtime.Status) []container.MountPoint {
-	points := make([]container.MountPoint, 0, len(c.Mounts))
-	for _, m := range c.Mounts {
+func (a *API) mountPoints(c runtime.Status, image runtime.Image) []container.MountPoint {
+	mounts := c.Mounts
+	if r, own := a.record(c.ID); own && len(mounts) == 0 { // the runtime learns them with the first start
+		mounts = a.mountsToCome(c.ID, volume.WithDeclared(r.Request.Spec.Mounts, image.Volumes))
+	}
+	points := make([]container.MountPoint, 0, len(mounts))
+	for _, m := range mounts {
 		p := container.MountPoint{
 			Type: mount.Type(m.Type), Source: m.Source, Destination: m.Target, RW: !m.ReadOnly,
 			Propagation: mount.Propagation(m.Propagation),
@@ -163,4 +167,20 @@ func mountPoints(c runtime.Status) []container.MountPoint {
 	}
 	slices.SortFunc(points, func(a, b container.MountPoint) int { return cmp.Compare(a.Destination, b.Destination) })
 	return points
+}
+
+// mountsToCome returns what a container will have mounted once it is started. Compose reads there which anonymous
+// volumes to give to the container that replaces it.
+func (a *API) mountsToCome(id string, asked []mount.Mount) (mounts []runtime.Mount) {
+	for _, m := range asked {
+		out := runtime.Mount{Type: string(m.Type), Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly}
+		if m.Type == mount.TypeVolume {
+			v := a.cfg.Volumes.Referred(volume.SpecOf(m), id, m.Target)
+			out.Source, out.Volume, out.VolumeDriver = v.Path, v.Name, v.Driver
+		} else if m.BindOptions != nil {
+			out.Propagation = string(m.BindOptions.Propagation)
+		}
+		mounts = append(mounts, out)
+	}
+	return mounts
 }

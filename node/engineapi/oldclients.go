@@ -1,9 +1,12 @@
 package engineapi
 
 import (
+	"cmp"
+	"net"
 	"net/http"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
@@ -24,8 +27,8 @@ func (k kernelMemory) check() error {
 // the field was only an answer.
 var endpointHardwareAddr = wire.Version{Major: 1, Minor: 44}
 
-// readCreate reads a request for a new container. Docker's types lack what only old clients send, so readCreate refuses
-// that.
+// readCreate reads a request for a new container. Docker's types lack what only old clients send, so readCreate
+// translates or refuses that.
 func readCreate(r *http.Request) (container.CreateRequest, error) {
 	var body struct {
 		container.CreateRequest
@@ -38,10 +41,6 @@ func readCreate(r *http.Request) (container.CreateRequest, error) {
 	if err := wire.ReadJSON(r, &body); err != nil {
 		return body.CreateRequest, err
 	}
-	if body.MacAddress != "" {
-		return body.CreateRequest, api.Errorf(api.Invalid,
-			"hardware addresses of containers follow from their addresses: leave --mac-address out")
-	}
 	if config := body.NetworkingConfig; config != nil && wire.VersionOf(r).Less(endpointHardwareAddr) {
 		for _, e := range config.EndpointsConfig {
 			if e != nil {
@@ -49,11 +48,38 @@ func readCreate(r *http.Request) (container.CreateRequest, error) {
 			}
 		}
 	}
-	if body.HostConfig == nil {
-		return body.CreateRequest, nil
+	if body.HostConfig != nil {
+		body.CreateRequest.HostConfig = &body.HostConfig.HostConfig
+		if err := body.HostConfig.check(); err != nil {
+			return body.CreateRequest, err
+		}
 	}
-	body.CreateRequest.HostConfig = &body.HostConfig.HostConfig
-	return body.CreateRequest, body.HostConfig.check()
+	return withHardwareAddr(body.CreateRequest, body.MacAddress)
+}
+
+// withHardwareAddr gives the one network of an old client's container the hardware address, unless that is "".
+func withHardwareAddr(req container.CreateRequest, text string) (container.CreateRequest, error) {
+	if text == "" {
+		return req, nil
+	}
+	mac, err := net.ParseMAC(text)
+	if err != nil {
+		return req, api.Errorf(api.Invalid, "%q is no hardware address: write it like 02:00:00:00:00:07", text)
+	}
+	req.NetworkingConfig = cmp.Or(req.NetworkingConfig, &network.NetworkingConfig{})
+	ends := req.NetworkingConfig.EndpointsConfig
+	name := cmp.Or(string(cmp.Or(req.HostConfig, &container.HostConfig{}).NetworkMode), network.NetworkDefault)
+	for only := range ends {
+		if len(ends) == 1 {
+			name = only
+		}
+	}
+	if ends == nil {
+		ends = map[string]*network.EndpointSettings{}
+	}
+	ends[name] = cmp.Or(ends[name], &network.EndpointSettings{})
+	ends[name].MacAddress, req.NetworkingConfig.EndpointsConfig = network.HardwareAddr(mac), ends
+	return req, nil
 }
 
 // readUpdate reads a request for other limits of a container, as readCreate does.

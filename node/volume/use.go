@@ -173,6 +173,18 @@ func (s *Store) referOnce(ctx context.Context, spec Spec, container, target stri
 	return err
 }
 
+// Referred returns the volume that Refer has noted with the same arguments. Its Path is "" if only a plugin knows it.
+func (s *Store) Referred(spec Spec, container, target string) Mounted {
+	m := Mounted{Name: s.named(spec, container, target).Name}
+	if r := s.record(m.Name); r != nil {
+		m.Driver = r.Driver
+	}
+	if m.Driver == api.LocalVolumeDriver {
+		m.Path = s.local.data(m.Name)
+	}
+	return m
+}
+
 // Adopt notes that a container of an earlier run of the node uses a volume by its name. Earlier versions did not note
 // that.
 func (s *Store) Adopt(ctx context.Context, name, container string) error {
