@@ -210,7 +210,7 @@ func (a *API) killContainer(w http.ResponseWriter, r *http.Request, vars map[str
 	return nil
 }
 
-// killPatience bounds the wait for a container that got SIGKILL: a process that waits for a dead file server outlives it.
+// killPatience bounds the wait for a container that got SIGKILL, which a process that waits for a disk outlives.
 const killPatience = 10 * time.Second
 
 // kill sends a signal. After SIGKILL it waits for the end, so that the client's next command finds the container ended.
@@ -228,8 +228,8 @@ func (a *API) kill(ctx context.Context, id, signal string) error {
 	ctx, cancel := context.WithTimeout(ctx, killPatience)
 	defer cancel()
 	if _, err := ended(ctx); errors.Is(err, context.DeadlineExceeded) {
-		return api.Errorf(api.Unavailable, "container %s still runs %s after SIGKILL: look for what its processes wait "+
-			"for in the kernel, such as a file server", id, killPatience)
+		return api.Errorf(api.Unavailable, "container %s still runs %s after SIGKILL: look for what its processes "+
+			"wait for in the kernel, such as a file server", id, killPatience)
 	}
 	return nil
 }
