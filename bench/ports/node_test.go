@@ -69,6 +69,7 @@ type state struct {
 	dir, lan, h2 string
 	untracked    bool                 // the tasks do without connection tracking, and cannot answer datagrams
 	protocols    []network.IPProtocol // of published ports
+	extraWait    time.Duration        // for the node to follow a change
 	links        *rtnl.Kernel
 	programs     *fastpath.Kernel
 	syncer       *netsync.Syncer
@@ -160,7 +161,7 @@ func (n node) sh(namespace, script string, args ...any) string {
 // eventually waits until check returns nil.
 func (n node) eventually(what string, check func() error) {
 	n.Helper()
-	deadline := time.Now().Add(labtest.Within(20 * time.Second))
+	deadline := time.Now().Add(labtest.Within(20*time.Second + n.extraWait))
 	for err := check(); err != nil; err = check() {
 		if time.Now().After(deadline) {
 			n.Fatalf("%s: %v", what, err)

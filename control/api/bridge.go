@@ -9,10 +9,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// DriverBridge is the driver of the networks that one node has by itself, and ScopeLocal their scope.
+// The drivers of the networks that one node has by itself, and their scope.
 const (
-	DriverBridge = "bridge"
-	ScopeLocal   = "local"
+	DriverBridge  = "bridge"
+	DriverMacvlan = "macvlan"
+	ScopeLocal    = "local"
 )
 
 // The options of bridge networks, besides MTUOption.
@@ -24,6 +25,18 @@ const (
 	// BindingOption is the address for published ports that name none.
 	BindingOption = "com.docker.network.bridge.host_binding_ipv4"
 )
+
+// The options of macvlan networks: the link of the host on whose segment the containers are, and the kernel's mode.
+const (
+	ParentOption      = "parent"
+	MacvlanModeOption = "macvlan_mode"
+)
+
+// IsLocalDriver reports whether a driver is for networks that one node has by itself.
+func IsLocalDriver(name string) bool { return name == DriverBridge || name == DriverMacvlan }
+
+// IsLocalNetwork reports whether one node has the network by itself.
+func IsLocalNetwork(n *swarm.Network) bool { return IsLocalDriver(n.DriverState.Name) }
 
 // IsBridge reports whether the network is a bridge of one node.
 func IsBridge(n *swarm.Network) bool { return n.DriverState.Name == DriverBridge }

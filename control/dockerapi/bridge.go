@@ -1,11 +1,13 @@
 package dockerapi
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"maps"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,6 +36,18 @@ func (a *API) createBridge(ctx context.Context, n *api.Network) (string, error) 
 	}
 	n.ID = hex.EncodeToString(id)
 	return n.ID, a.cfg.LocalNetworks.Create(ctx, n)
+}
+
+// localName is what Docker's users may call a network of one node. Unlike an overlay's name it may have dots, and be
+// long: Compose puts the name of the project's directory in front.
+var localName = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,252}$`)
+
+func checkLocalName(name string) error {
+	if !localName.MatchString(name) {
+		return api.Errorf(api.Invalid, "a network cannot be called %.300q: use up to 253 letters, digits and "+
+			"_.-, and do not begin with . or -", name)
+	}
+	return nil
 }
 
 // bridgeOptions are the options of bridge networks, each with what tells whether a value is valid, and what it must be.
@@ -65,9 +79,35 @@ func checkBridge(req network.CreateRequest) error {
 			return api.Errorf(api.Invalid, "option %s: %q is not %s", name, req.Options[name], option.want)
 		}
 	}
+	return checkLocal(req)
+}
+
+// macvlanModes are the values of api.MacvlanModeOption.
+var macvlanModes = []string{"bridge", "private", "vepa", "passthru"}
+
+func checkMacvlan(req network.CreateRequest) error {
+	options := []string{api.ParentOption, api.MacvlanModeOption, api.MTUOption}
+	for _, name := range slices.Sorted(maps.Keys(req.Options)) {
+		if !slices.Contains(options, name) {
+			return api.Errorf(api.Unimplemented, "option %q of macvlan networks is not supported by this version: "+
+				"there are %s", name, strings.Join(options, ", "))
+		}
+	}
+	mode := req.Options[api.MacvlanModeOption]
+	return cmp.Or(checkLocal(req), refuse(
+		setting{req.Options[api.ParentOption] == "",
+			"a macvlan network is on the segment of one of the host's links: name it, as in -o parent=eth0"},
+		setting{mode != "" && !slices.Contains(macvlanModes, mode),
+			"option macvlan_mode is one of " + strings.Join(macvlanModes, ", ")},
+		setting{req.IPAM == nil || len(req.IPAM.Config) == 0, "a macvlan network has the addresses of its segment: " +
+			"name them with --subnet and --gateway, and those that containers may get with --ip-range"}))
+}
+
+// checkLocal refuses what no network of one node can have.
+func checkLocal(req network.CreateRequest) error {
 	return refuse(
 		setting{req.Scope != "" && req.Scope != api.ScopeLocal,
-			"bridge networks belong to one node: leave --scope out, or use the driver overlay"},
+			req.Driver + " networks belong to one node: leave --scope out, or use the driver overlay"},
 		setting{req.IPAM != nil && len(req.IPAM.Options) > 0,
 			"options of the default IPAM driver are not supported, it has none: leave --ipam-opt out"},
 		setting{req.Ingress, "the ingress network is an overlay: use the driver overlay"})

@@ -23,14 +23,14 @@ func (a *API) createNetwork(w http.ResponseWriter, r *http.Request, _ map[string
 	if err := wire.ReadJSON(r, &req); err != nil {
 		return err
 	}
-	if a.isForBridge(req) {
+	if req.Driver != api.DriverMacvlan && a.isForBridge(req) {
 		req.Driver = api.DriverBridge
 	}
 	spec, err := networkSpec(req)
 	if err != nil {
 		return err
 	}
-	if req.Driver == api.DriverBridge && a.cfg.LocalNetworks != nil {
+	if api.IsLocalDriver(req.Driver) && a.cfg.LocalNetworks != nil {
 		n := &api.Network{NoIPv4: withoutIPv4(req), Reserved: reservedAddresses(req)}
 		n.Spec = *spec
 		id, err := a.createBridge(r.Context(), n)
@@ -116,6 +116,13 @@ func networkSpec(req network.CreateRequest) (*swarm.NetworkSpec, error) {
 }
 
 func checkRequest(req network.CreateRequest) error {
+	checkName, checkOptions := checkName, checkNetworkOptions
+	switch req.Driver {
+	case api.DriverBridge:
+		checkName, checkOptions = checkLocalName, checkBridge
+	case api.DriverMacvlan:
+		checkName, checkOptions = checkLocalName, checkMacvlan
+	}
 	if err := checkName(req.Name); err != nil {
 		return err
 	}
@@ -125,10 +132,10 @@ func checkRequest(req network.CreateRequest) error {
 			api.PredefinedLabel)
 	}
 	switch {
-	case req.Driver != "" && req.Driver != driverOverlay && req.Driver != api.DriverBridge:
+	case req.Driver != "" && req.Driver != driverOverlay && !api.IsLocalDriver(req.Driver):
 		return api.Errorf(api.Unimplemented, "networks of driver %q are not supported by this version: there are "+
-			"bridge for the containers of one node, and overlay", req.Driver)
-	case req.Scope != "" && req.Scope != scopeSwarm && req.Driver != api.DriverBridge:
+			"bridge and macvlan for the containers of one node, and overlay", req.Driver)
+	case req.Scope != "" && req.Scope != scopeSwarm && !api.IsLocalDriver(req.Driver):
 		return api.Errorf(api.Invalid, "overlay networks have the scope swarm, not %q: leave --scope out",
 			req.Scope)
 	case req.ConfigOnly || req.ConfigFrom != nil && req.ConfigFrom.Network != "":
@@ -144,10 +151,6 @@ func checkRequest(req network.CreateRequest) error {
 	}
 	if err := api.CheckForeignLabels("network", req.Labels); err != nil {
 		return err
-	}
-	checkOptions := checkNetworkOptions
-	if req.Driver == api.DriverBridge {
-		checkOptions = checkBridge
 	}
 	if err := checkOptions(req); err != nil {
 		return err

@@ -52,7 +52,7 @@ func (w walk) dropRule() (rule, reason string) {
 func (n *Namespace) externalLink(a netip.Addr) (link string, ok bool) {
 	for _, i := range n.Interfaces {
 		for _, p := range i.Addrs {
-			if i.Network == "" && p.Addr() == a {
+			if i.Network == "" && i.Parent == "" && p.Addr() == a {
 				return i.Name, true
 			}
 		}

@@ -282,6 +282,10 @@ func (t *tracer) forward(w walk) {
 		t.crossLink(w.addHop(routes, route.String(), "to the other end"), link)
 		return
 	}
+	if link.Parent != "" {
+		t.forwardMacvlan(w, link, route, next)
+		return
+	}
 	if link.Network == "" {
 		t.forwardOutside(w, route, next)
 		return

@@ -164,7 +164,7 @@ func (w *worker) endpoint(t *api.Task) endpoint.Value {
 		for _, p := range w.a.cfg.Self.SupportedAddrs(a.Addresses) {
 			at.Addrs = append(at.Addrs, p.Addr())
 		}
-		if len(at.Addrs) > 0 && !api.IsBridge(&a.Network) { // no other node has such a network
+		if len(at.Addrs) > 0 && !api.IsLocalNetwork(&a.Network) { // no other node has such a network
 			at.MAC = plan.MAC(at.Addrs[0])
 			v.Attachments = append(v.Attachments, at)
 		}
@@ -222,7 +222,7 @@ func hostEntry(t *api.Task, line string) string {
 		return line
 	}
 	addr := plan.GatewayPrefix.Addr()
-	if a := plan.WayOut(t.NetworksAttachments); a != nil {
+	if a := plan.WayOut(t.NetworksAttachments); a != nil && api.IsBridge(&a.Network) {
 		addr = plan.GatewayOf(&a.Network, a.Addresses[0].Addr())
 	} else if t.OnHost() {
 		addr = netip.AddrFrom4([4]byte{127, 0, 0, 1})

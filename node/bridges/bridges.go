@@ -1,5 +1,6 @@
 // Package bridges keeps the networks that a node has by itself: the default bridge, and those that users make with the
-// driver bridge. It stores them and gives them their subnets. It touches no kernel, and does not know who is on them.
+// drivers bridge and macvlan. It stores them and gives them their subnets. It touches no kernel, and does not know who
+// is on them.
 package bridges
 
 import (
@@ -154,7 +155,7 @@ func (s *Store) Create(n *api.Network) error {
 	n.CreatedAt, n.Spec.Scope, n.DriverState.Name = time.Now(), api.ScopeLocal, api.DriverBridge
 	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}, Configs: configs}
 	if d := n.Spec.DriverConfiguration; d != nil {
-		n.DriverState.Options = d.Options
+		n.DriverState = *d
 	}
 	if err := errors.Join(durable.MkdirAll(s.cfg.Dir, 0o700), durable.WriteJSON(s.path(n.ID), n)); err != nil {
 		return fmt.Errorf("record of network %s: %w", n.Spec.Name, err)

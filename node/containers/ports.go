@@ -114,7 +114,14 @@ func publishes(r Request) bool {
 // fitToNetwork gives the requests without an address that of the network by which clients come, and refuses those that
 // cannot reach the container there.
 func fitToNetwork(requests []portRequest, p Place) error {
-	i := slices.IndexFunc(p.Attachments, func(a swarm.NetworkAttachment) bool { return !a.Network.Spec.Internal })
+	open := func(a swarm.NetworkAttachment) bool { return !a.Network.Spec.Internal }
+	i := slices.IndexFunc(p.Attachments, func(a swarm.NetworkAttachment) bool {
+		return open(a) && a.Network.DriverState.Name != api.DriverMacvlan
+	})
+	if j := slices.IndexFunc(p.Attachments, open); i < 0 && j >= 0 && len(requests) > 0 {
+		return api.Errorf(api.Invalid, "clients reach the container at its own address on the macvlan network %s: "+
+			"leave the published ports out, or put it on a bridge network too", p.Attachments[j].Network.Spec.Name)
+	}
 	if i < 0 && p.Local && len(requests) > 0 {
 		return api.Errorf(api.Invalid, "no port can be published of a container that is on internal networks only: "+
 			"put it on another network too, or leave the ports out")

@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
@@ -73,7 +76,14 @@ func (l localNetworks) Create(ctx context.Context, n *api.Network) error {
 	if err != nil {
 		return err
 	}
-	if why := cmp.Or(r.syncer.Self().NoIPv6, r.syncer.Self().NoIPv6Outside); why != "" && n.Spec.IPv6Enabled {
+	why := cmp.Or(r.syncer.Self().NoIPv6, r.syncer.Self().NoIPv6Outside)
+	if d := n.Spec.DriverConfiguration; d.Name == api.DriverMacvlan {
+		if err := checkParent(d.Options[api.ParentOption]); err != nil {
+			return err
+		}
+		why = r.syncer.Self().NoIPv6 // the host routes nothing for it
+	}
+	if why != "" && n.Spec.IPv6Enabled {
 		return api.Errorf(api.Invalid, "network %s cannot have IPv6: %s", n.Spec.Name, why)
 	}
 	if err := l.d.bridges.Create(n); err != nil {
@@ -83,8 +93,21 @@ func (l localNetworks) Create(ctx context.Context, n *api.Network) error {
 		defer r.syncer.Trigger()
 		return errors.Join(err, l.d.bridges.Remove(n.ID))
 	}
-	l.d.emitNetwork(events.ActionCreate, n.ID, map[string]string{"name": n.Spec.Name, "type": api.DriverBridge})
+	l.d.emitNetwork(events.ActionCreate, n.ID, map[string]string{"name": n.Spec.Name, "type": n.DriverState.Name})
 	return nil
+}
+
+// checkParent refuses a parent of a macvlan network that the host lacks. Docker makes a VLAN's link itself.
+func checkParent(name string) error {
+	if _, err := net.InterfaceByName(name); err == nil {
+		return nil
+	}
+	instead := "ip link lists those that it has"
+	if link, vlan, is := strings.Cut(name, "."); is {
+		instead = fmt.Sprintf("add the VLAN to the host's network settings, or for now by ip link add %s up link %s "+
+			"type vlan id %s", name, link, vlan)
+	}
+	return api.Errorf(api.Invalid, "the parent %q is no link of this host: %s", name, instead)
 }
 
 // Remove implements dockerapi.LocalNetworks.
@@ -96,7 +119,7 @@ func (l localNetworks) Remove(ctx context.Context, id string) error {
 	if err := l.d.serviceless.UnlessOn(ctx, n, func() error { return l.d.bridges.Remove(id) }); err != nil {
 		return err
 	}
-	l.d.emitNetwork(events.ActionDestroy, id, map[string]string{"name": n.Spec.Name, "type": api.DriverBridge})
+	l.d.emitNetwork(events.ActionDestroy, id, map[string]string{"name": n.Spec.Name, "type": n.DriverState.Name})
 	if r := l.d.running.Load(); r != nil {
 		return r.syncer.Sync(ctx)
 	}

@@ -151,7 +151,7 @@ func stateName(c runtime.Status) string {
 // restarting reports whether a container waits for its restart policy.
 func (a *API) restarting(c runtime.Status) bool {
 	_, own := a.record(c.ID)
-	return own && c.State == runtime.Exited && a.cfg.Serviceless.Restarting(c.ID)
+	return own && c.State != runtime.Running && a.cfg.Serviceless.Restarting(c.ID)
 }
 
 // addRestarts adds what the restart policy of a container outside services has done, and is about to do.

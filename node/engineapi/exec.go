@@ -100,7 +100,7 @@ func (a *API) startExec(w http.ResponseWriter, r *http.Request, vars map[string]
 		}
 		return program.Close()
 	}
-	conn, err := wire.Hijack(w, r, e.request.Tty)
+	conn, err := wire.Hijack(w, r, req.Tty)
 	if err != nil {
 		a.execs.end(e, exitNotStarted, time.Now())
 		return err
@@ -109,7 +109,7 @@ func (a *API) startExec(w http.ResponseWriter, r *http.Request, vars map[string]
 		conn: conn, tty: e.request.Tty, stdinOnce: true, keys: e.keys,
 		stdin: e.request.AttachStdin, stdout: e.request.AttachStdout, stderr: e.request.AttachStderr,
 	}
-	if !s.tty {
+	if !req.Tty { // what the client expects to read, whether or not the program has a terminal
 		s.frames = wire.NewFrames(conn)
 	}
 	if s.streams, err = a.runExec(conn.Client(), c, e, process); err != nil {

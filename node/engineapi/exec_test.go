@@ -150,6 +150,16 @@ func TestExecEndsFirst(t *testing.T) {
 	}
 }
 
+// TestExecFrames: the request that starts a program says whether its output comes in frames, also from a terminal.
+func TestExecFrames(t *testing.T) {
+	h := newHost(t)
+	h.container("aaaa", "web.1.x", nil)
+	id := h.exec("aaaa", func(r *container.ExecCreateRequest) { r.Tty = true }, "echo", "a")
+	if kind, text, err := h.begin(id).frame(); err != nil || kind != 1 || strings.TrimSpace(text) != "a" {
+		t.Errorf("heard %d %q %v", kind, text, err)
+	}
+}
+
 // TestExecDetach: the keys end the session at a terminal, and the program goes on.
 func TestExecDetach(t *testing.T) {
 	h := newHost(t)

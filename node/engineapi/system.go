@@ -104,7 +104,7 @@ func (a *API) info(w http.ResponseWriter, r *http.Request, _ map[string]string) 
 		Images:            len(byImage(images)), Driver: graphDriver,
 		DriverStatus: [][2]string{{"driver-type", "io.containerd.snapshotter.v1"}},
 		Plugins: system.PluginsInfo{
-			Volume: a.cfg.Volumes.Drivers(ctx), Network: []string{"bridge", "host", "null", "overlay"},
+			Volume: a.cfg.Volumes.Drivers(ctx), Network: []string{"bridge", "host", "macvlan", "null", "overlay"},
 			Log: append(api.LogDrivers(), "none"),
 		},
 		MemoryLimit: limits.Memory, SwapLimit: limits.Swap, PidsLimit: limits.Pids, CPUCfsPeriod: limits.CPU,

@@ -179,7 +179,8 @@ func (b *worldBuilder) addSandbox(node string, sb vxlan.Sandbox) {
 		Firewall: b.translation[sb.Namespace], Listens: b.o.listens[sb.Namespace],
 	}
 	for _, i := range sb.Interfaces {
-		ns.Interfaces = append(ns.Interfaces, trace.Interface{Name: i.Name, Addrs: i.Addrs, Network: i.NetworkID})
+		ns.Interfaces = append(ns.Interfaces, trace.Interface{Name: i.Name, Addrs: i.Addrs, Network: i.NetworkID,
+			Parent: i.Macvlan.Parent, Bridged: i.Macvlan.Mode == "bridge"})
 	}
 	for _, r := range sb.Routes {
 		if r.Table != 0 {

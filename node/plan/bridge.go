@@ -34,11 +34,14 @@ func (s Self) bridgeMTU(n *swarm.Network) int {
 	return cmp.Or((&api.Network{Network: *n}).MTU(), s.GatewayMTU)
 }
 
-// bridges returns a link for each of the node's own networks.
+// bridges returns a link for each of the node's bridge networks.
 func (c *compiler) bridges() (out []vxlan.Gateway) {
 	self := c.in.Self
 	counted := slices.ContainsFunc(c.in.Local, func(l Local) bool { return len(l.Task.Bindings()) > 0 })
 	for _, n := range c.in.Bridges {
+		if !api.IsBridge(&n.Network) {
+			continue
+		}
 		out = append(out, vxlan.Gateway{Name: vxlan.HostBridge(n.ID), Addrs: self.bridgeAddrs(&n.Network),
 			MAC: MAC(n.IPAMOptions.Configs[0].Gateway), // or else it would change with the ports
 			MTU: self.bridgeMTU(&n.Network), Filtered: self.BridgesFiltered, Counted: counted,
@@ -50,6 +53,9 @@ func (c *compiler) bridges() (out []vxlan.Gateway) {
 // addBridgeRules adds the node's own networks to the host's firewall.
 func (c *compiler) addBridgeRules(t *hostfirewall.Firewall) {
 	for _, n := range c.in.Bridges {
+		if !api.IsBridge(&n.Network) {
+			continue
+		}
 		name := vxlan.HostBridge(n.ID)
 		t.ForwardedLinks = append(t.ForwardedLinks, name)
 		for _, p := range c.in.Self.bridgeAddrs(&n.Network) {
@@ -61,12 +67,14 @@ func (c *compiler) addBridgeRules(t *hostfirewall.Firewall) {
 	slices.Sort(t.ForwardedLinks)
 }
 
-// WayOut returns the bridge network by which a task reaches the outside and gets the clients of its published ports,
-// nil if it is on none but internal ones.
+// WayOut returns the network of the node by which a task reaches the outside, nil if it is on none but internal ones.
+// A bridge comes before a macvlan network, because the clients of published ports come by that way too.
 func WayOut(attachments []swarm.NetworkAttachment) *swarm.NetworkAttachment {
-	for i := range attachments {
-		if a := &attachments[i]; api.IsBridge(&a.Network) && !a.Network.Spec.Internal {
-			return a
+	for _, fits := range []func(*swarm.Network) bool{api.IsBridge, api.IsLocalNetwork} {
+		for i := range attachments {
+			if a := &attachments[i]; fits(&a.Network) && !a.Network.Spec.Internal {
+				return a
+			}
 		}
 	}
 	return nil
@@ -82,17 +90,23 @@ func GatewayOf(n *swarm.Network, addr netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// addBridgeInterface adds a task's interface on a bridge network. That of WayOut has the default routes.
-func (c *compiler) addBridgeInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.NetworkAttachment, name string) {
+// addLocalInterface adds a task's interface on a network of the node. That of WayOut has the default routes.
+func (c *compiler) addLocalInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.NetworkAttachment, name string) {
 	self := c.in.Self
 	iface := vxlan.Interface{Name: name, Bridge: vxlan.HostBridge(a.Network.ID), MTU: self.bridgeMTU(&a.Network),
 		MAC: cmp.Or(t.OnNode.MACs[a.Network.ID], MAC(a.Addresses[0].Addr())), Addrs: self.SupportedAddrs(a.Addresses)}
+	routed := self.routedAddrs(a.Addresses)
+	if options := a.Network.DriverState.Options; !api.IsBridge(&a.Network) {
+		iface.Bridge, iface.MTU, routed = "", (&api.Network{Network: a.Network}).MTU(), iface.Addrs
+		iface.Macvlan = vxlan.Macvlan{
+			Parent: options[api.ParentOption], Mode: cmp.Or(options[api.MacvlanModeOption], "bridge")}
+	}
 	s.Interfaces = append(s.Interfaces, iface)
 	s.Routes = append(s.Routes, otherSubnets(&api.Network{Network: a.Network}, iface)...)
 	if a != WayOut(t.NetworksAttachments) {
 		return
 	}
-	for _, p := range self.routedAddrs(a.Addresses) {
+	for _, p := range routed {
 		anywhere := defaultRoute4
 		if p.Addr().Is6() {
 			anywhere = defaultRoute6
@@ -173,7 +187,7 @@ func (c *compiler) bridgeNames() (out []zone.Network) {
 	for _, l := range c.in.Local {
 		byName[l.Task.Name] = l.Task
 		for _, a := range l.Task.NetworksAttachments {
-			if api.IsBridge(&a.Network) && a.Network.Spec.Name != network.NetworkBridge {
+			if api.IsLocalNetwork(&a.Network) && a.Network.Spec.Name != network.NetworkBridge {
 				byNetwork[a.Network.ID] = append(byNetwork[a.Network.ID], c.containerNames(l.Task, a))
 			}
 		}

@@ -160,8 +160,8 @@ func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 	s, nameOf := vxlan.Sandbox{ID: l.Task.ID, Namespace: l.Namespace}, interfaceNames(l.Task)
 	s.Untracked = c.untracked(l)
 	for i, a := range l.Task.NetworksAttachments {
-		if api.IsBridge(&a.Network) {
-			c.addBridgeInterface(&s, l.Task, &l.Task.NetworksAttachments[i], nameOf(&api.Network{Network: a.Network}))
+		if api.IsLocalNetwork(&a.Network) {
+			c.addLocalInterface(&s, l.Task, &l.Task.NetworksAttachments[i], nameOf(&api.Network{Network: a.Network}))
 			continue
 		}
 		n, addrs := c.networks[a.Network.ID], c.in.Self.SupportedAddrs(a.Addresses)

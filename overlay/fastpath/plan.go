@@ -110,7 +110,9 @@ func interfacesOf(all []vxlan.Sandbox) map[string][]taskInterface {
 	out := map[string][]taskInterface{}
 	for _, s := range all {
 		for _, i := range s.Interfaces {
-			out[i.NetworkID] = append(out[i.NetworkID], taskInterface{i, s.ID})
+			if i.Macvlan.Parent == "" { // its frames do not pass the host
+				out[i.NetworkID] = append(out[i.NetworkID], taskInterface{i, s.ID})
+			}
 		}
 	}
 	return out

@@ -75,6 +75,8 @@ func (k *Kernel) apply(ctx context.Context, op vxlan.Op) error {
 		return k.addWireGuard(o)
 	case vxlan.AddVeth:
 		return k.addVeth(o)
+	case vxlan.AddMacvlan:
+		return k.addMacvlan(o)
 	case vxlan.SetLink:
 		return k.withLink(o.LinkID, func(s *nsConn, index int) error { return k.setLink(s, o, index) })
 	case vxlan.SetSoftwareChecksums:

@@ -110,7 +110,7 @@ func (r *reader) readLinks(of place) error {
 		if a.Flags&net.FlagLoopback != 0 {
 			name = vxlan.KindLoopback
 		}
-		if !owns(name, a.Name) {
+		if !owns(name, a.Name) || of.kind == sandbox && name == vxlan.KindMacvlan && a.Group != macvlanGroup {
 			continue
 		}
 		converted := convert(link, name)

@@ -10,6 +10,7 @@ import (
 const (
 	KindBridge    = "bridge"
 	KindLoopback  = "loopback"
+	KindMacvlan   = "macvlan"
 	KindVeth      = "veth"
 	KindVXLAN     = "vxlan"
 	KindWireGuard = "wireguard"
@@ -67,6 +68,9 @@ type Link struct {
 	// Peers holds the other nodes that a WireGuard device knows.
 	Peers []wireguard.Peer `json:",omitempty"`
 }
+
+// connects reports whether the link is of a kind by which a task is on a network.
+func (l Link) connects() bool { return l.Kind == KindVeth || l.Kind == KindMacvlan }
 
 // Tunnel holds the settings of a vxlan link or a WireGuard device that stay as they were at its creation. A device has
 // a Port and a Key.

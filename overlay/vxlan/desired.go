@@ -16,6 +16,7 @@ type wantedLink struct {
 	inner LinkID
 	// private is the key of a WireGuard device.
 	private wireguard.Private
+	macvlan Macvlan
 }
 
 // wantedNamespace is a wanted namespace.
@@ -186,6 +187,15 @@ func (w *desired) sandbox(s Sandbox, masters map[string]LinkID) {
 		wantedNamespace{path: s.Namespace, rules: s.Rules, published: published, untracked: s.Untracked})
 	w.add(&wantedLink{LinkID: LinkID{s.Namespace, "lo"}, Link: Link{Kind: KindLoopback}})
 	for _, iface := range s.Interfaces {
+		inner := &wantedLink{LinkID: LinkID{s.Namespace, iface.Name}, macvlan: iface.Macvlan, Link: Link{
+			Kind: KindVeth, MTU: iface.MTU, MAC: iface.MAC, Addrs: iface.Addrs, Routes: routes(s.Routes, iface.Name),
+			Neighbors: neighbors(iface.Neighbors),
+		}}
+		if iface.Macvlan.Parent != "" {
+			inner.Kind = KindMacvlan
+			w.add(inner)
+			continue
+		}
 		master, ok := masters[iface.NetworkID]
 		outer := Link{Kind: KindVeth, MTU: iface.MTU}
 		if b, there := w.bridges[iface.Bridge]; there && iface.NetworkID == "" {
@@ -198,12 +208,8 @@ func (w *desired) sandbox(s Sandbox, masters map[string]LinkID) {
 		if outer.Master = master.Name; !outer.Port.Learning {
 			outer.Static = w.static(master, iface)
 		}
-		inner := LinkID{s.Namespace, iface.Name}
-		w.add(&wantedLink{LinkID: LinkID{master.Namespace, TaskPort(s.ID, iface)}, inner: inner, Link: outer})
-		w.add(&wantedLink{LinkID: inner, Link: Link{
-			Kind: KindVeth, MTU: iface.MTU, MAC: iface.MAC, Addrs: iface.Addrs, Routes: routes(s.Routes, iface.Name),
-			Neighbors: neighbors(iface.Neighbors),
-		}})
+		w.add(&wantedLink{LinkID: LinkID{master.Namespace, TaskPort(s.ID, iface)}, inner: inner.LinkID, Link: outer})
+		w.add(inner)
 	}
 }
 

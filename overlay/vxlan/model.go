@@ -171,12 +171,18 @@ type Interface struct {
 	NetworkID string
 	// Bridge is the name of one of Desired.Bridges, "" for an overlay network and for the gateway bridge.
 	Bridge string `json:",omitempty"`
-	MAC    string
-	Addrs  []netip.Prefix
-	MTU    int
+	// Macvlan is set for an interface that is on no bridge, but on the segment of one of the host's links.
+	Macvlan Macvlan `json:",omitzero"`
+	MAC     string
+	Addrs   []netip.Prefix
+	MTU     int
 	// Neighbors holds permanent entries. The task may have further ones.
 	Neighbors []Neighbor
 }
+
+// Macvlan says how an interface shares the link Parent of the node's own namespace. Mode is one of the kernel's:
+// bridge, private, vepa or passthru.
+type Macvlan struct{ Parent, Mode string }
 
 // SandboxRoute is one route of a sandbox through Interface. Via is invalid if the destination is on the link itself.
 type SandboxRoute struct {

@@ -98,8 +98,9 @@ func OwnsOverlayLink(kind, _ string) bool {
 }
 
 // OwnsSandboxLink reports whether a link of a task's namespace is Shoal's. Links that the task itself created are
-// not. wanted has the interfaces that the task should have, whose names it may have chosen.
+// not. wanted has the interfaces that the task should have, whose names it may have chosen. A macvlan link may be:
+// its name does not tell, so whoever makes it marks it.
 func OwnsSandboxLink(kind, name string, wanted []Interface) bool {
-	return kind == KindLoopback || kind == KindVeth && (sandboxLink.MatchString(name) ||
+	return kind == KindLoopback || kind == KindMacvlan || kind == KindVeth && (sandboxLink.MatchString(name) ||
 		slices.ContainsFunc(wanted, func(iface Interface) bool { return iface.Name == name }))
 }

@@ -59,6 +59,12 @@ type AddVeth struct {
 	PeerMAC string
 }
 
+// AddMacvlan creates a macvlan link in a namespace.
+type AddMacvlan struct {
+	LinkID
+	Macvlan
+}
+
 // SetLink changes the fields that are not zero. It cannot set a link down.
 type SetLink struct {
 	LinkID
@@ -160,6 +166,10 @@ func (o AddVXLAN) String() string {
 func (o AddWireGuard) String() string {
 	return line("ip link add", o.Name, "netns", o.Namespace, "mtu", o.MTU, "type wireguard") + " && " +
 		in(o.Namespace, "wg set", o.Name, "listen-port", o.Port, "private-key", o.Private)
+}
+
+func (o AddMacvlan) String() string {
+	return line("ip link add link", o.Parent, "name", o.Name, "netns", o.Namespace, "type macvlan mode", o.Mode)
 }
 
 func (o AddVeth) String() string {

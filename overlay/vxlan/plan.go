@@ -23,7 +23,7 @@ func Plan(desired Desired, actual Actual) []Op {
 	p.findTunnels()
 	p.findLost()
 	p.deleteObstacles()
-	p.findVeths()
+	p.findConnected()
 	p.namespaces()
 	p.links(func(w *wantedLink) bool { return w.Kind != KindVeth })
 	p.links(func(w *wantedLink) bool { return w.Kind == KindVeth })
@@ -65,11 +65,11 @@ type planner struct {
 	// rerouted marks the links whose routes the kernel drops during the plan.
 	first, ops, last []Op
 	rerouted         map[LinkID]bool
-	// tunnels holds the existing vxlan links and WireGuard devices in a fixed order. hasVeth marks the namespaces that
-	// contain a veth link. lostPeers marks the wanted inner ends whose outer ends are in a namespace that could not be
-	// read.
+	// tunnels holds the existing vxlan links and WireGuard devices in a fixed order. connected marks the namespaces
+	// that contain a veth or macvlan link. lostPeers marks the wanted inner ends whose outer ends are in a namespace
+	// that could not be read.
 	tunnels   []LinkID
-	hasVeth   map[string]bool
+	connected map[string]bool
 	lostPeers map[LinkID]bool
 }
 
@@ -81,11 +81,11 @@ func (p *planner) findTunnels() {
 	}
 }
 
-func (p *planner) findVeths() {
-	p.hasVeth = map[string]bool{}
+func (p *planner) findConnected() {
+	p.connected = map[string]bool{}
 	for at, link := range p.have {
-		if link.Kind == KindVeth {
-			p.hasVeth[at.Namespace] = true
+		if link.connects() {
+			p.connected[at.Namespace] = true
 		}
 	}
 }
@@ -187,7 +187,7 @@ func (p *planner) namespaces() {
 				p.do(set)
 			}
 		}
-		if s.path != "" && !s.overlay && !p.hasVeth[s.path] {
+		if s.path != "" && !s.overlay && !p.connected[s.path] {
 			p.sandboxSettings(s)
 		}
 	}
@@ -195,7 +195,7 @@ func (p *planner) namespaces() {
 
 func (p *planner) sandboxSettings(s wantedNamespace) {
 	for _, w := range p.desired.links {
-		if w.Namespace == s.path && w.Kind == KindVeth {
+		if w.Namespace == s.path && w.connects() {
 			for _, set := range sandboxSysctls(s, p.desired.earlyDemux) {
 				p.do(set)
 			}
