@@ -59,6 +59,12 @@ func TestBuild(t *testing.T) {
 	p.Cmds["keep"], p.Cmds["killbuilder"], p.Cmds["nameserver"] = keep, s.killbuilder, s.nameserver
 	testscript.RunT(labtest.OneByOne{T: t}, p)
 	nothingLeft(t, l)
+
+	if err := l.Hosts()[0].Call(t.Context(), "POST", "/swarm/leave?force=1", nil, nil); err != nil {
+		t.Fatal(err)
+	}
+	p.Dir = filepath.Join(p.Dir, "alone")
+	testscript.RunT(labtest.OneByOne{T: t}, p)
 }
 
 // buildxPlugin starts buildx. That of conda-forge does not know its version, and Compose wants 0.17 at least.

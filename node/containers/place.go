@@ -101,6 +101,11 @@ func (s *Store) attachment(n Network, before Place, others []Record) (at swarm.N
 	if err != nil {
 		return at, err
 	}
+	if d := bridge.DriverState; d.Name == api.DriverMacvlan { // the agent would wait for it
+		if err := CheckParent(d.Options[api.ParentOption]); err != nil {
+			return at, err
+		}
+	}
 	holders := map[netip.Addr]string{}
 	for _, o := range others {
 		if i := slices.IndexFunc(o.Place.Attachments, on); i >= 0 {

@@ -4,12 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
@@ -19,6 +16,7 @@ import (
 	"shoal/control/dockerapi"
 	"shoal/node/agent"
 	"shoal/node/bridges"
+	"shoal/node/containers"
 	"shoal/node/plan"
 	"shoal/node/runtime"
 )
@@ -78,7 +76,7 @@ func (l localNetworks) Create(ctx context.Context, n *api.Network) error {
 	}
 	why := cmp.Or(r.syncer.Self().NoIPv6, r.syncer.Self().NoIPv6Outside)
 	if d := n.Spec.DriverConfiguration; d.Name == api.DriverMacvlan {
-		if err := checkParent(d.Options[api.ParentOption]); err != nil {
+		if err := containers.CheckParent(d.Options[api.ParentOption]); err != nil {
 			return err
 		}
 		why = r.syncer.Self().NoIPv6 // the host routes nothing for it
@@ -95,19 +93,6 @@ func (l localNetworks) Create(ctx context.Context, n *api.Network) error {
 	}
 	l.d.emitNetwork(events.ActionCreate, n.ID, map[string]string{"name": n.Spec.Name, "type": n.DriverState.Name})
 	return nil
-}
-
-// checkParent refuses a parent of a macvlan network that the host lacks. Docker makes a VLAN's link itself.
-func checkParent(name string) error {
-	if _, err := net.InterfaceByName(name); err == nil {
-		return nil
-	}
-	instead := "ip link lists those that it has"
-	if link, vlan, is := strings.Cut(name, "."); is {
-		instead = fmt.Sprintf("add the VLAN to the host's network settings, or for now by ip link add %s up link %s "+
-			"type vlan id %s", name, link, vlan)
-	}
-	return api.Errorf(api.Invalid, "the parent %q is no link of this host: %s", name, instead)
 }
 
 // Remove implements dockerapi.LocalNetworks.
