@@ -81,6 +81,7 @@ func (f *settingsFile) load(cfg *daemon.Config) error {
 	cfg.Socket, cfg.ResolvConf = cmp.Or(s.Socket, cfg.Socket), cmp.Or(s.ResolvConf, cfg.ResolvConf)
 	cfg.Containerd, cfg.Remote = cmp.Or(s.Containerd, cfg.Containerd), s.Remote
 	cfg.ContainerdNamespace = cmp.Or(s.ContainerdNamespace, cfg.ContainerdNamespace)
+	cfg.BridgeAddr = s.BridgeAddr
 	cfg.AddressPools, cfg.SubnetSize, cfg.AdvertiseAddr = s.AddressPools, s.SubnetSize, s.AdvertiseAddr
 	cfg.DeviceDirs = s.DeviceDirs
 	cfg.DNS.Servers = slices.Concat(cfg.DNS.Servers, s.DNS.Servers) // only one of the two has any

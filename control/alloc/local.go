@@ -12,21 +12,31 @@ import (
 
 // The networks of one node are not in the store. The node gives their subnets and addresses by these functions.
 
-// localPools are Docker's: a /16 of 172.16.0.0/12 while there is one, and then a /20 of 192.168.0.0/16. For IPv6 they
+// LocalPool is a range of addresses that a node cuts into subnets of Bits bits.
+type LocalPool struct {
+	Within netip.Prefix
+	Bits   int
+	// FromEnd gives the last subnet away first. The managers take those of overlay networks from the beginning of the
+	// same pool, and do not know of a node's own.
+	FromEnd bool
+}
+
+// localPools are Docker's: a /16 of 172.16.0.0/12, but for the first, and then a /20 of 192.168.0.0/16. For IPv6 they
 // are a part of the prefix that nodes use themselves.
-var localPools = []struct {
-	first  netip.Prefix
-	within netip.Prefix
-}{
-	{netip.MustParsePrefix("172.17.0.0/16"), netip.MustParsePrefix("172.16.0.0/12")},
-	{netip.MustParsePrefix("192.168.0.0/20"), netip.MustParsePrefix("192.168.0.0/16")},
-	{netip.MustParsePrefix("fd53:686f:616c:100::/64"), netip.MustParsePrefix("fd53:686f:616c:100::/56")},
+var localPools = []LocalPool{
+	{Within: netip.MustParsePrefix("172.17.0.0/16"), Bits: 16},
+	{Within: netip.MustParsePrefix("172.18.0.0/15"), Bits: 16},
+	{Within: netip.MustParsePrefix("172.20.0.0/14"), Bits: 16},
+	{Within: netip.MustParsePrefix("172.24.0.0/13"), Bits: 16},
+	{Within: netip.MustParsePrefix("192.168.0.0/16"), Bits: 20},
+	{Within: netip.MustParsePrefix("fd53:686f:616c:100::/56"), Bits: 64},
 }
 
 // LocalSubnets returns the subnets of a new network of one node, IPv4 first, each with its gateway. taken are those of
 // the node's other networks, which none may overlap. routed are the host's routes, which only a subnet may overlap that
-// the network names.
-func LocalSubnets(n *api.Network, taken, routed []netip.Prefix) (configs []swarm.IPAMConfig, err error) {
+// the network names. Docker's pools serve a family of which pools has none.
+func LocalSubnets(n *api.Network, pools []LocalPool, taken, routed []netip.Prefix) (
+	configs []swarm.IPAMConfig, err error) {
 	if n.Spec.IPAMOptions != nil {
 		if err := cmp.Or(checkConfigs(n), checkReserved(n), checkOverlap(n, taken)); err != nil {
 			return nil, err
@@ -41,7 +51,7 @@ func LocalSubnets(n *api.Network, taken, routed []netip.Prefix) (configs []swarm
 		if !wanted || slices.ContainsFunc(configs, named) {
 			continue
 		}
-		subnet, found := freeLocalSubnet(six, used)
+		subnet, found := freeLocalSubnet(pools, six, used)
 		if !found {
 			return nil, api.Errorf(api.Invalid, "all predefined address pools have been fully subnetted: name a "+
 				"subnet for network %s with --subnet, or remove networks with docker network prune", n.Spec.Name)
@@ -54,16 +64,37 @@ func LocalSubnets(n *api.Network, taken, routed []netip.Prefix) (configs []swarm
 	return configs, nil
 }
 
-func freeLocalSubnet(six bool, used []netip.Prefix) (subnet netip.Prefix, found bool) {
-	for _, pool := range localPools {
-		for p := pool.first; p.Addr().Is6() == six && pool.within.Contains(p.Addr()); {
-			if !slices.ContainsFunc(used, p.Overlaps) {
-				return p, true
-			}
-			p = netip.PrefixFrom(lastAddress(p).Next(), p.Bits())
+func freeLocalSubnet(pools []LocalPool, six bool, used []netip.Prefix) (subnet netip.Prefix, found bool) {
+	ofFamily := func(p LocalPool) bool { return p.Within.Addr().Is6() == six }
+	if !slices.ContainsFunc(pools, ofFamily) {
+		pools = localPools
+	}
+	for _, pool := range pools {
+		if ofFamily(pool) && !found {
+			subnet, found = pool.free(used)
 		}
 	}
-	return subnet, false
+	return subnet, found
+}
+
+// free returns a subnet that overlaps none of used. It takes a step for each of those at most.
+func (pool LocalPool) free(used []netip.Prefix) (subnet netip.Prefix, found bool) {
+	at := pool.Within.Masked().Addr()
+	if pool.FromEnd {
+		at = lastAddress(pool.Within)
+	}
+	for pool.Within.Contains(at) {
+		subnet = netip.PrefixFrom(at, max(pool.Bits, pool.Within.Bits())).Masked()
+		i := slices.IndexFunc(used, subnet.Overlaps)
+		if i < 0 {
+			return subnet, true
+		}
+		skipped := netip.PrefixFrom(at, min(subnet.Bits(), used[i].Bits())).Masked()
+		if at = lastAddress(skipped).Next(); pool.FromEnd {
+			at = skipped.Addr().Prev()
+		}
+	}
+	return netip.Prefix{}, false
 }
 
 // LocalAddresses returns one address of each family of a node's network, IPv4 first: the one among chosen, or else the

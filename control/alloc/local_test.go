@@ -20,13 +20,16 @@ func prefixList(text string) (out []netip.Prefix) {
 
 func TestLocalSubnets(t *testing.T) {
 	for _, row := range []struct {
-		name, asked, taken, routed string
-		six                        bool
-		want                       string
+		name, asked, taken, routed, pool string
+		six                              bool
+		want                             string
 	}{
 		{name: "the first", want: "172.17.0.1 in 172.17.0.0/16"},
 		{name: "beside dockerd and the gateway bridge", routed: "172.17.0.0/16", want: "172.19.0.1 in 172.19.0.0/16"},
 		{name: "the second pool", taken: "172.16.0.0/12", routed: "192.168.1.0/24", want: "192.168.16.0/20"},
+		{name: "an own pool", pool: "10.8.0.0/16", routed: "10.8.252.0/22", want: "10.8.251.1 in 10.8.251.0/24"},
+		{name: "none left in an own pool", pool: "10.8.0.0/16", routed: "10.0.0.0/8", want: "fully subnetted"},
+		{name: "IPv6 beside an own pool", pool: "10.8.0.0/16", six: true, want: "fd53:686f:616c:100::/64"},
 		{name: "none left", taken: "172.16.0.0/12 192.168.0.0/16", want: "fully subnetted"},
 		{name: "IPv6 too", asked: "10.1.0.0/24", six: true,
 			want: "10.1.0.1 in 10.1.0.0/24 fd53:686f:616c:100::1 in fd53:686f:616c:100::/64"},
@@ -39,7 +42,11 @@ func TestLocalSubnets(t *testing.T) {
 		for _, p := range prefixList(row.asked) {
 			n.Spec.IPAMOptions.Configs = append(n.Spec.IPAMOptions.Configs, swarm.IPAMConfig{Subnet: p})
 		}
-		configs, err := LocalSubnets(n, prefixList(row.taken), prefixList(row.routed))
+		var pools []LocalPool
+		for _, p := range prefixList(row.pool) {
+			pools = append(pools, LocalPool{Within: p, Bits: 24, FromEnd: true})
+		}
+		configs, err := LocalSubnets(n, pools, prefixList(row.taken), prefixList(row.routed))
 		got := fmt.Sprint(err)
 		for _, c := range configs {
 			got += fmt.Sprint(" ", c.Gateway, " in ", c.Subnet)

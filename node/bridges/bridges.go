@@ -33,13 +33,16 @@ var DefaultID = api.PredefinedNetworkID(network.NetworkBridge)
 // usualSubnet is the first of the pools. It is kept for the default bridge, where people expect it.
 var usualSubnet = netip.MustParsePrefix("172.17.0.0/16")
 
-// Config of a Store. All fields are required.
+// Config of a Store.
 type Config struct {
 	// Dir has a file for each network.
 	Dir string
 	// InUse returns the subnets of the node's overlay networks, and the destinations of the host's routes.
 	InUse  func() (overlays, routes []netip.Prefix, err error)
 	Logger *slog.Logger
+	// DefaultAddr is the host's address on the default bridge, invalid for any. Pools are nil for Docker's.
+	DefaultAddr netip.Prefix
+	Pools       []alloc.LocalPool
 }
 
 // Store has the networks. It is safe for concurrent use.
@@ -99,10 +102,26 @@ func (s *Store) Find(ref string) (*api.Network, error) {
 	}
 	n = &api.Network{}
 	n.ID, n.Spec.Name = DefaultID, network.NetworkBridge
+	if a := s.cfg.DefaultAddr; a.IsValid() {
+		n.Spec.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: a.Masked(), Gateway: a.Addr()}}}
+	}
 	if err := s.Create(n); err != nil && api.KindOf(err) != api.Conflict { // or else another caller was faster
 		return nil, err
 	}
 	return s.find(ref)
+}
+
+// OutdatedDefault returns the default bridge if it has another address than DefaultAddr, else nil. Once it is removed,
+// Find makes it again.
+func (s *Store) OutdatedDefault() *api.Network {
+	n, err := s.find(DefaultID)
+	if err != nil || !s.cfg.DefaultAddr.IsValid() {
+		return nil
+	}
+	if c := n.IPAMOptions.Configs[0]; netip.PrefixFrom(c.Gateway, c.Subnet.Bits()) == s.cfg.DefaultAddr {
+		return nil
+	}
+	return n
 }
 
 func (s *Store) find(ref string) (*api.Network, error) {
@@ -145,10 +164,14 @@ func (s *Store) Create(n *api.Network) error {
 			taken = append(taken, c.Subnet)
 		}
 	}
-	if n.ID != DefaultID {
+	switch {
+	case n.ID == DefaultID:
+	case s.cfg.DefaultAddr.IsValid():
+		taken = append(taken, s.cfg.DefaultAddr.Masked())
+	case len(s.cfg.Pools) == 0:
 		routes = append(routes, usualSubnet)
 	}
-	configs, err := alloc.LocalSubnets(n, taken, routes)
+	configs, err := alloc.LocalSubnets(n, s.cfg.Pools, taken, routes)
 	if err != nil {
 		return err
 	}

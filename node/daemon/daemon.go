@@ -79,7 +79,10 @@ type Config struct {
 	GossipScale float64
 	// GossipPort is the gossip port of a cluster that is made here, 0 for the default.
 	GossipPort uint16
-	// AddressPools, cut into subnets of SubnetSize bits, are for a cluster that is made here without any.
+	// BridgeAddr is the host's address on the default bridge, invalid for any.
+	BridgeAddr netip.Prefix
+	// AddressPools, cut into subnets of SubnetSize bits, are for the node's own networks, and for a cluster that is
+	// made here without any.
 	AddressPools []netip.Prefix
 	SubnetSize   uint32
 	// AdvertiseAddr is for a node that makes or joins a cluster without naming one.

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/alloc"
 	"shoal/control/api"
 	"shoal/control/dockerapi"
 	"shoal/node/agent"
@@ -175,4 +176,27 @@ func (l localNetworks) assigned() []network.Inspect {
 		}
 	}
 	return dockerapi.ShowAssigned(agent.List(known.Networks), tasks)
+}
+
+func (d *Daemon) openBridges() (*bridges.Store, error) {
+	cfg := bridges.Config{
+		Dir: d.path("bridges"), InUse: d.subnetsInUse, Logger: d.cfg.Logger, DefaultAddr: d.cfg.BridgeAddr}
+	for _, p := range d.cfg.AddressPools {
+		cfg.Pools = append(cfg.Pools,
+			alloc.LocalPool{Within: p, Bits: int(cmp.Or(d.cfg.SubnetSize, 24)), FromEnd: true})
+	}
+	return bridges.Open(cfg)
+}
+
+// renumberDefaultBridge follows a change of the setting bip, unless that would cut containers off.
+func (d *Daemon) renumberDefaultBridge() {
+	n := d.bridges.OutdatedDefault()
+	if n == nil {
+		return
+	}
+	err := d.serviceless.UnlessOn(context.Background(), n, func() error { return d.bridges.Remove(n.ID) })
+	if err != nil {
+		d.cfg.Logger.Warn("bip has no effect yet: stop the containers on the default bridge, and restart shoald",
+			"error", err)
+	}
 }

@@ -23,7 +23,6 @@ import (
 	"shoal/control/rpc"
 	"shoal/dns/server"
 	"shoal/node/agent"
-	"shoal/node/bridges"
 	"shoal/node/containers"
 	"shoal/node/csi"
 	"shoal/node/engineapi"
@@ -75,7 +74,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 		Dir: filepath.Join(d.cfg.ExecDir, "csi"), Kernel: kernel, Changed: d.requestReport,
 		Logger: d.cfg.Logger,
 	})
-	d.bridges, err = bridges.Open(bridges.Config{Dir: d.path("bridges"), InUse: d.subnetsInUse, Logger: d.cfg.Logger})
+	d.bridges, err = d.openBridges()
 	if err != nil {
 		return nil, err
 	}
@@ -87,6 +86,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	if err != nil {
 		return nil, err
 	}
+	d.renumberDefaultBridge()
 	builds, err := d.newBuilder(events)
 	if err != nil {
 		return nil, err

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/alloc"
+	"shoal/control/api"
 )
 
 // setter reads the value of one key.
@@ -38,6 +39,7 @@ var setters = map[string]setter{
 	"log-format":                   decode(setLogFormat),
 	"proxies":                      decode(setProxies),
 	"default-address-pools":        decode(setAddressPools),
+	"bip":                          decode(setBridgeAddr),
 	"dns":                          decode(setDNS),
 	"dns-search": decode(func(s *Settings, list []string) error {
 		s.DNS.Search = list
@@ -177,6 +179,22 @@ func setDNS(s *Settings, servers []netip.Addr) error {
 type addressPool struct {
 	Base netip.Prefix `json:"base"`
 	Size uint32       `json:"size"`
+}
+
+func setBridgeAddr(s *Settings, text string) error {
+	if text == "" {
+		return nil
+	}
+	p, err := netip.ParsePrefix(text)
+	if err != nil || !p.Addr().Is4() || p.Bits() > 30 || p == p.Masked() {
+		return fmt.Errorf("%q is no address of a host in an IPv4 subnet: write it like 172.26.0.1/16", text)
+	}
+	n := &api.Network{}
+	n.Spec.Name = "bridge"
+	n.Spec.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: p.Masked(), Gateway: p.Addr()}}}
+	s.BridgeAddr = p
+	_, err = alloc.LocalSubnets(n, nil, nil, nil)
+	return err
 }
 
 func setAddressPools(s *Settings, pools []addressPool) error {

@@ -52,8 +52,7 @@ func isUnset(value any) bool {
 
 // Reasons that several keys share.
 const (
-	noBridge = "tasks and containers are on the networks that they name, and Shoal has no default bridge: leave it out"
-	noBuild  = "Shoal builds no images: leave it out"
+	noBridge = "of the default bridge only bip can be set: make a network as you need it with `docker network create`"
 	noInit   = "shoald looks for docker-init and tini in the PATH: leave it out"
 	onlyRunc = "tasks run with runc: leave it out"
 	realTime = "tasks get no real-time processor time: leave it out"
@@ -65,7 +64,6 @@ const (
 // refusals has the keys that are not carried out.
 var refusals = map[string]refusal{
 	"allow-direct-routing": {instead: noBridge},
-	"bip":                  {instead: noBridge},
 	"bip6":                 {instead: noBridge},
 	"bridge":               {instead: noBridge, same: []string{`"none"`}},
 	"bridge-accept-fwmark": {instead: noBridge},
@@ -140,8 +138,8 @@ var refusals = map[string]refusal{
 		"package sets to shoal-tasks.service: limit that one"},
 	"containerd-plugin-namespace": {instead: "plugins have no namespace of their own: leave it out"},
 	"cri-containerd":              {instead: "shoald uses the containerd that runs on the node: set it up there"},
-	"builder":                     {instead: noBuild},
-	"max-concurrent-uploads":      {instead: "nodes push no images: leave it out"},
+	"builder":                     {instead: "the build cache has a tenth of the disk, 20 GB at most: leave it out"},
+	"max-concurrent-uploads":      {instead: "containerd decides how many layers go at a time: leave it out"},
 	"max-download-attempts": {
 		instead: "a task whose image cannot be pulled is tried again by its restart policy",
 	},
@@ -162,7 +160,7 @@ var refusals = map[string]refusal{
 	"userns-remap":          {instead: "tasks share the node's users: leave it out"},
 	"rootless":              {instead: "shoald makes network namespaces and mounts, and needs root"},
 
-	"allow-nondistributable-artifacts": {instead: "nodes push no images: leave it out"},
+	"allow-nondistributable-artifacts": {instead: dropped},
 	"cluster-advertise":                {instead: dropped},
 	"cluster-store":                    {instead: dropped},
 	"cluster-store-opts":               {instead: dropped},

@@ -36,8 +36,10 @@ type Settings struct {
 	DeviceDirs []string
 	// LogFormat is text or json.
 	LogFormat string
-	// AddressPools are the pools of a cluster that is made on this node without any, cut into subnets of SubnetSize
-	// bits.
+	// BridgeAddr is bip: the host's address on the default bridge.
+	BridgeAddr netip.Prefix
+	// AddressPools are for the node's own networks, and for a cluster that is made on this node without any. They are
+	// cut into subnets of SubnetSize bits.
 	AddressPools []netip.Prefix
 	SubnetSize   uint32
 	// AdvertiseAddr is for nodes that join or make a cluster without naming one.

@@ -10,7 +10,8 @@ import (
 
 // TestMacvlan: a task's macvlan link is made once, also if it is the only link, and goes when it is not wanted.
 func TestMacvlan(t *testing.T) {
-	d := vxlan.Desired{Gateway: example().Gateway, Sandboxes: []vxlan.Sandbox{{ID: "t", Namespace: "/run/shoal/task-t"}}}
+	d := vxlan.Desired{Gateway: example().Gateway,
+		Sandboxes: []vxlan.Sandbox{{ID: "t", Namespace: "/run/shoal/task-t"}}}
 	k := kernel(t, d)
 	task := &d.Sandboxes[0]
 	task.Interfaces = []vxlan.Interface{{Name: "lan", MAC: "02:00:00:00:00:53", Addrs: prefixes("192.0.2.53/24"),
