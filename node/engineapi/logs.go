@@ -14,6 +14,9 @@ import (
 // logPoll is the pause between two reads of a followed log.
 const logPoll = 100 * time.Millisecond
 
+// writerPatience bounds the wait for the last output of a container that has ended.
+const writerPatience = 2 * time.Second
+
 // containerLogs sends a container's log. With follow=1 it also sends new output until the container exits.
 func (a *API) containerLogs(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	options, err := logs.ParseOptions(r)
@@ -23,6 +26,9 @@ func (a *API) containerLogs(w http.ResponseWriter, r *http.Request, vars map[str
 	c, err := a.Find(r.Context(), vars["id"])
 	if err != nil {
 		return err
+	}
+	if c.State == runtime.Exited {
+		logfile.AwaitWriter(c.LogPath, writerPatience)
 	}
 	log := logfile.NewReader(c.LogPath)
 	defer log.Close()
@@ -41,7 +47,7 @@ func (a *API) containerLogs(w http.ResponseWriter, r *http.Request, vars map[str
 func (a *API) followLog(r *http.Request, c runtime.Status, log *logfile.Reader, out *logs.Writer) error {
 	tick := time.NewTicker(logPoll)
 	defer tick.Stop()
-	for endedBefore := false; ; {
+	for {
 		select {
 		case <-r.Context().Done():
 			return nil
@@ -49,10 +55,12 @@ func (a *API) followLog(r *http.Request, c runtime.Status, log *logfile.Reader, 
 		}
 		now, err := a.cfg.Runtime.Get(r.Context(), c.ID)
 		ended := err != nil || now.State == runtime.Exited
-		if sendNew(log, out) != nil || out.Over() || ended && endedBefore {
+		if ended {
+			logfile.AwaitWriter(c.LogPath, writerPatience)
+		}
+		if sendNew(log, out) != nil || out.Over() || ended {
 			return nil // the log, the client or the container has gone
 		}
-		endedBefore = ended // the log's writer may end a moment after the container
 	}
 }
 

@@ -162,6 +162,8 @@ func (a *API) mountPoints(c runtime.Status, image runtime.Image) []container.Mou
 		}
 		if m.Volume != "" {
 			p.Type, p.Name, p.Driver = mount.TypeVolume, m.Volume, m.VolumeDriver
+		} else if p.Type == mount.TypeBind {
+			p.Propagation = cmp.Or(p.Propagation, mount.PropagationRPrivate)
 		}
 		points = append(points, p)
 	}

@@ -188,3 +188,19 @@ func (l *Listener) Next() (stream byte, p []byte, err error) {
 
 // Close stops listening.
 func (l *Listener) Close() error { return l.conn.Close() }
+
+// AwaitWriter returns when the log at path has no writer, or after patience. A writer ends a moment after its
+// container, and only then writes a last line that has no newline.
+func AwaitWriter(path string, patience time.Duration) {
+	_ = withShortPath(socketPath(path), func(short string) error { // it fails if the writer has gone
+		conn, err := net.DialTimeout("unix", short, patience)
+		if err != nil {
+			return err
+		}
+		err = conn.SetReadDeadline(time.Now().Add(patience))
+		if err == nil {
+			_, err = io.Copy(io.Discard, conn)
+		}
+		return errors.Join(err, conn.Close())
+	})
+}

@@ -43,3 +43,24 @@ func TestTapClosesDespiteASilentListener(t *testing.T) {
 	}
 	<-sent
 }
+
+// TestAwaitWriter: it returns with the end of the writer, and at once without one.
+func TestAwaitWriter(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "log")
+	AwaitWriter(path, time.Hour)
+	tap, err := OpenTap(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	returned := make(chan struct{})
+	go func() { AwaitWriter(path, time.Hour); close(returned) }()
+	select {
+	case <-returned:
+		t.Error("it returns while the writer runs")
+	case <-time.After(20 * time.Millisecond):
+	}
+	if err := tap.Close(); err != nil {
+		t.Error(err)
+	}
+	<-returned
+}
