@@ -15,7 +15,7 @@ func CheckParent(name string) error {
 	}
 	instead := "ip link lists those that it has"
 	if link, vlan, is := strings.Cut(name, "."); is {
-		instead = fmt.Sprintf("add the VLAN to the host's network settings, or for now by ip link add %s up link %s "+
+		instead = fmt.Sprintf("add the VLAN to the host's network settings, or run ip link add %s up link %s "+
 			"type vlan id %s", name, link, vlan)
 	}
 	return api.Errorf(api.Invalid, "the parent %q of the macvlan network is no link of this host: %s",
