@@ -11,8 +11,8 @@ import (
 	"shoal/bench/lab"
 )
 
-// TestPowerCutsAreNamed: whoever asks for a container of a node without power, or starts one while most managers have
-// none, reads the reason within a few seconds instead of waiting.
+// TestPowerCutsAreNamed: whoever asks for a container of a node without power, or wants one on an overlay while most
+// managers have none, reads the reason within a few seconds instead of waiting.
 func TestPowerCutsAreNamed(t *testing.T) {
 	seed := seed(t)
 	c := newCluster(t, Config{
@@ -29,7 +29,7 @@ func TestPowerCutsAreNamed(t *testing.T) {
 	refused(t, hosts[0], "/containers/agent."+hosts[2].nodeID()+"/exec", `{"Cmd":["hostname"]}`,
 		"node "+hosts[2].name+" is down: docker service ps")
 	hosts[1].PowerCut()
-	refused(t, hosts[0], "/containers/create", `{"Image":"shoal/whoami","HostConfig":{"NetworkMode":"none"}}`,
+	refused(t, hosts[0], "/containers/create", `{"Image":"shoal/whoami","HostConfig":{"NetworkMode":"ingress"}}`,
 		"the cluster has no quorum: 1 of 3 managers answer")
 }
 

@@ -26,7 +26,7 @@ import (
 
 const (
 	entries  = 3
-	patience = 20 * time.Second
+	patience = time.Minute
 )
 
 // site is a task and some entry nodes on one bridge. Each entry node routes for a client of its own, and all of these
@@ -153,6 +153,7 @@ func (s site) open(entry int, from uint16) net.Conn {
 // say sends a line, and returns the port by which the task knows the client.
 func (s site) say(c net.Conn, line string) uint16 {
 	s.Helper()
+	s.must(c.SetDeadline(time.Now().Add(patience))) // commands in between take long in an emulated machine
 	fmt.Fprintln(c, line)
 	answer, err := bufio.NewReader(c).ReadString('\n')
 	s.must(err)
