@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -14,6 +15,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
@@ -132,8 +134,16 @@ func counted(w *world, client swarm.Task) {
 	look := func(h lab.Host, via string) uint64 { return w.usage(h, "sight-web", via).Total.Connections }
 	mesh, virtual := look(h1, "mesh"), look(h3, "virtual IP")
 	const n = 20
-	if _, err := answers(ask, h1, 8260, n, "task"); err != nil {
-		w.Error(err)
+	// The ports are below those that the kernel gives away, which the meter may still know from earlier connections.
+	for port, made := 21000, 0; made < n; port++ {
+		d := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: 20 * time.Second}
+		c, err := d.Dial("tcp", target(h1, 8260))
+		if errors.Is(err, syscall.EADDRINUSE) {
+			continue
+		}
+		w.must(err)
+		w.must(c.Close())
+		made++
 	}
 	if _, err := inside(client, "get", "-n", strconv.Itoa(n), "http://sight-web/"); err != nil {
 		w.Error(err)

@@ -26,6 +26,7 @@ const (
 // Meter counts the traffic of a node's balanced flows. It reads the kernel only on request, and each namespace's
 // table once, whatever the number of services. Flows that only the balancer sees are counted by that (lb.FlowCounter).
 // If two readings are more than about two minutes apart, it misses tracked flows that began and ended between them.
+// It also misses one that replaces a closed flow with the same ports, and has at least as many packets.
 type Meter struct {
 	// Flows reads a namespace's connection table. If nil, it is read from the kernel.
 	Flows func(namespace string) ([]netfilter.Tracked, error)
