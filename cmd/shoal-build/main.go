@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/http"
 	"os"
 	"os/signal"
@@ -104,7 +103,7 @@ func serve(ctx context.Context, start protocol.Start) error {
 	if err != nil {
 		return err
 	}
-	listener, err := listen(filepath.Join(start.ExecDir, protocol.BuilderSocket))
+	listener, err := protocol.Listen(filepath.Join(start.ExecDir, protocol.BuilderSocket))
 	if err != nil {
 		return errors.Join(err, e.close())
 	}
@@ -115,18 +114,4 @@ func serve(ctx context.Context, start protocol.Start) error {
 		err = nil
 	}
 	return errors.Join(err, e.close(), sweep(start))
-}
-
-func listen(path string) (net.Listener, error) {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	l, err := net.Listen("unix", path)
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(err, l.Close())
-	}
-	return l, nil
 }

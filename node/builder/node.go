@@ -2,9 +2,6 @@ package builder
 
 import (
 	"context"
-	"errors"
-	"io/fs"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -21,16 +18,9 @@ import (
 
 // serveNode answers the program's questions on protocol.NodeSocket until the result is closed.
 func (b *Builder) serveNode() (*nodeServer, error) {
-	path := filepath.Join(b.cfg.Start.ExecDir, protocol.NodeSocket)
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	l, err := net.Listen("unix", path)
+	l, err := protocol.Listen(filepath.Join(b.cfg.Start.ExecDir, protocol.NodeSocket))
 	if err != nil {
 		return nil, err
-	}
-	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(err, l.Close())
 	}
 	rt := wire.NewRouter(b.cfg.Logger)
 	rt.Handle(http.MethodGet, protocol.RegistriesPath, b.registries)

@@ -1,0 +1,1 @@
+../../../node/builder/protocol/listen.go
