@@ -51,7 +51,7 @@ func (r *Runtime) thaw(ctx context.Context, c *container) error {
 		return nil
 	}
 	_, err := r.client.TaskService().Resume(r.scope(ctx), &tasks.ResumeTaskRequest{ContainerID: id})
-	if err = errdefs.FromGRPC(err); err != nil && !errdefs.IsNotFound(err) {
+	if err = errdefs.FromGRPC(err); err != nil && !errdefs.IsNotFound(err) && !c.endsSoon(ctx) {
 		return fmt.Errorf("unpause container %s: %w", id, err)
 	}
 	return r.setPaused(c, false)

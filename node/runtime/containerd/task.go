@@ -52,6 +52,7 @@ func (r *Runtime) Start(ctx context.Context, id string) (int, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.scope(ctx), r.startPatience)
 	defer cancel()
+	began := time.Now().UTC() // not later than its first output: clients ask for the log since then
 	pid, err := r.launch(ctx, c)
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) && err != nil {
 		err = fmt.Errorf("it did not start within %v, maybe because of a pipe where a file such as /etc/passwd should "+
@@ -61,7 +62,7 @@ func (r *Runtime) Start(ctx context.Context, id string) (int, error) {
 		return 0, runtime.StartFailed(err)
 	}
 	err = r.change(c, func(rec *record) {
-		rec.State, rec.PID, rec.StartedAt = runtime.Running, pid, time.Now().UTC()
+		rec.State, rec.PID, rec.StartedAt = runtime.Running, pid, began
 	})
 	if err != nil {
 		return 0, errors.Join(err, r.killTask(context.WithoutCancel(ctx), id))
@@ -231,7 +232,7 @@ func (r *Runtime) Kill(ctx context.Context, id, name string) error {
 		return runtime.NotRunning(id)
 	}
 	if err := r.signal(r.scope(ctx), id, s); err != nil {
-		if errdefs.IsNotFound(err) {
+		if errdefs.IsNotFound(err) || c.endsSoon(ctx) {
 			return runtime.NotRunning(id)
 		}
 		return err
@@ -268,7 +269,7 @@ func (r *Runtime) Stop(ctx context.Context, id, signal string, grace time.Durati
 	if ended, err := c.awaitExit(ctx, grace); ended || err != nil {
 		return err
 	}
-	if err := r.signalAwake(ctx, c, syscall.SIGKILL); err != nil {
+	if err := r.signalAwake(ctx, c, syscall.SIGKILL); err != nil && !c.endsSoon(ctx) {
 		return err
 	}
 	if ended, err := c.awaitExit(ctx, killPatience); ended || err != nil {
@@ -288,6 +289,13 @@ func (r *Runtime) signalAwake(ctx context.Context, c *container, s syscall.Signa
 		err = nil
 	}
 	return errors.Join(err, r.thaw(ctx, c))
+}
+
+// endsSoon reports whether the container exits within lostSignalGrace. Requests fail in many ways while a container
+// ends and its shim goes away.
+func (c *container) endsSoon(ctx context.Context) bool {
+	ended, _ := c.awaitExit(ctx, lostSignalGrace) // the caller has an error of its own
+	return ended
 }
 
 // awaitExit waits until the container exits, for at most patience, and reports whether it has exited.
