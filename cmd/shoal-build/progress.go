@@ -42,6 +42,12 @@ func (p *progress) once(step, line string) {
 // image of FROM, which docker-py would take for the id of what was built.
 var stepName = regexp.MustCompile(`(?s)^\[(?:\S+ )* *(\d+/\d+)\] (?:(FROM [^@]*)@.*|(.*))`)
 
+// asUsuallyWritten takes from a FROM what BuildKit has added to the image's name.
+func asUsuallyWritten(from string) string {
+	from = strings.NewReplacer("FROM docker.io/library/", "FROM ", "FROM docker.io/", "FROM ").Replace(from)
+	return strings.TrimSuffix(from, ":latest")
+}
+
 func (p *progress) report(s *controlapi.StatusResponse) {
 	if p.buildkit {
 		if raw, err := proto.Marshal(s); err == nil {
@@ -57,7 +63,7 @@ func (p *progress) report(s *controlapi.StatusResponse) {
 		if m == nil || v.Started == nil {
 			continue
 		}
-		p.once(v.Digest, "Step "+m[1]+" : "+m[2]+m[3])
+		p.once(v.Digest, "Step "+m[1]+" : "+asUsuallyWritten(m[2])+m[3])
 		if v.Cached && m[2] == "" {
 			p.once(v.Digest, " ---> Using cache")
 		}

@@ -57,15 +57,17 @@ type Config struct {
 
 // API serves the node's routes.
 type API struct {
-	cfg   Config
-	execs *execs
+	cfg       Config
+	execs     *execs
+	followers followers
 	// starts has an entry for each program that is being started for a client.
 	starts chan struct{}
 }
 
 // New returns the API.
 func New(cfg Config) *API {
-	return &API{cfg: cfg, execs: newExecs(), starts: make(chan struct{}, startsMax)}
+	return &API{cfg: cfg, execs: newExecs(), starts: make(chan struct{}, startsMax),
+		followers: followers{done: map[chan struct{}]follower{}}}
 }
 
 // Mount adds the node's routes to a router.

@@ -95,10 +95,15 @@ func sendTar(w http.ResponseWriter, stream io.Reader) error {
 
 func (a *API) putArchive(_ http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	return a.withFiles(r, vars["id"], func(c runtime.Status, at runtime.FilePath) error {
-		err := a.cfg.Runtime.WritePath(r.Context(), at, r.Body, runtime.WriteOptions{
-			KeepTypes: wire.Bool(r, "noOverwriteDirNonDir"), ChownToUser: wire.Bool(r, "copyUIDGID"),
-		})
-		if err != nil {
+		how := runtime.WriteOptions{KeepTypes: wire.Bool(r, "noOverwriteDirNonDir")}
+		if wire.Bool(r, "copyUIDGID") { // as in Docker, the archive's owners stay unless a user is named
+			image, spec, err := a.contentsOf(r.Context(), c)
+			if err != nil {
+				return err
+			}
+			how.ChownToUser = spec.WithImage(image).User != ""
+		}
+		if err := a.cfg.Runtime.WritePath(r.Context(), at, r.Body, how); err != nil {
 			return err
 		}
 		a.cfg.Runtime.Emit(events.ActionExtractToDir, c, nil)

@@ -14,6 +14,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
+	"shoal/node/runtime/logfile"
 )
 
 // attachContainer connects a client to a container's streams. If the container has not been started yet, the client
@@ -25,7 +26,7 @@ func (a *API) attachContainer(w http.ResponseWriter, r *http.Request, vars map[s
 	}
 	conn, err := wire.Hijack(w, r, c.TTY)
 	if err != nil {
-		return errors.Join(err, s.streams.Close())
+		return errors.Join(err, s.close())
 	}
 	s.conn = conn
 	if !c.TTY {
@@ -43,14 +44,6 @@ func (a *API) openAttach(r *http.Request, ref string) (s *attachSession, c runti
 	if c, err = a.Find(r.Context(), ref); err != nil {
 		return nil, c, err
 	}
-	switch {
-	case wire.Bool(r, "logs"):
-		return nil, c, api.Errorf(api.Invalid,
-			"attach gives what comes from now on: docker logs gives what was before")
-	case !wire.Bool(r, "stream"):
-		return nil, c, api.Errorf(api.Invalid,
-			"attach without stream=1 has nothing to give: docker logs gives what was before")
-	}
 	s = &attachSession{
 		tty: c.TTY, stdin: wire.Bool(r, "stdin"), stdout: wire.Bool(r, "stdout"), stderr: wire.Bool(r, "stderr"),
 	}
@@ -58,7 +51,15 @@ func (a *API) openAttach(r *http.Request, ref string) (s *attachSession, c runti
 		return nil, c, err
 	}
 	record, own := a.record(c.ID)
+	if wire.Bool(r, "logs") {
+		s.logPath = c.LogPath
+	}
+	if c.State == runtime.Exited && s.logPath != "" {
+		logfile.AwaitWriter(c.LogPath, writerPatience)
+	}
 	switch {
+	case !wire.Bool(r, "stream"):
+		return s, c, nil
 	case c.Paused:
 		return nil, c, runtime.Paused(c.ID)
 	case !own && c.State == runtime.Exited: // a service's task never starts again
@@ -68,6 +69,7 @@ func (a *API) openAttach(r *http.Request, ref string) (s *attachSession, c runti
 	if s.streams, err = a.cfg.Runtime.Attach(r.Context(), c.ID); err != nil {
 		return nil, c, err
 	}
+	s.began = time.Now()
 	a.cfg.Runtime.Emit(events.ActionAttach, c, nil)
 	return s, c, nil
 }
@@ -96,7 +98,11 @@ type clientConn interface {
 
 // attachSession is one client that is attached to one container, or to a program that it runs there.
 type attachSession struct {
+	// streams is nil if the client wants only what was before.
 	streams runtime.Attached
+	// logPath is the log that the client gets first, up to when the streams began; "" if it wants none.
+	logPath string
+	began   time.Time
 	conn    clientConn
 	// frames keep the output streams apart. Without them, the client gets both as they come.
 	frames                *wire.Frames
@@ -109,6 +115,12 @@ type attachSession struct {
 // run returns when the output ends or the client disconnects. It reports whether the client has typed the detach keys.
 // The caller must finish the connection.
 func (s *attachSession) run() (detached bool) {
+	if s.logPath != "" {
+		s.replay()
+	}
+	if s.streams == nil {
+		return false
+	}
 	stop := context.AfterFunc(s.conn.Client(), func() { _ = s.streams.Close() }) // ends output
 	defer stop()
 	var wg sync.WaitGroup
@@ -118,6 +130,32 @@ func (s *attachSession) run() (detached bool) {
 	_ = s.conn.SetReadDeadline(time.Now()) // ends input
 	wg.Wait()
 	return detached
+}
+
+func (s *attachSession) close() error {
+	if s.streams == nil {
+		return nil
+	}
+	return s.streams.Close()
+}
+
+// replay copies the container's log to the client.
+func (s *attachSession) replay() {
+	log := logfile.NewReader(s.logPath)
+	defer log.Close()
+	for {
+		e, err := log.Next()
+		if err != nil || s.streams != nil && e.Time.After(s.began) {
+			return
+		}
+		stream := runtime.Stdout
+		if e.Stream == "stderr" {
+			stream = runtime.Stderr
+		}
+		if s.give(stream, []byte(e.Log)) != nil {
+			return // the client has gone
+		}
+	}
 }
 
 // output copies the container's output to the client.

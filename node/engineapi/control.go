@@ -40,6 +40,9 @@ func (a *API) pause(action events.Action) wire.Handler {
 		if c.State != runtime.Running {
 			return runtime.NotRunning(c.ID)
 		}
+		if c.Paused && action == events.ActionPause {
+			return api.Errorf(api.Conflict, "Container %s is already paused", c.ID)
+		}
 		if err := do(r.Context(), c.ID); err != nil {
 			return err
 		}

@@ -60,7 +60,7 @@ func TestControlOfTasks(t *testing.T) {
 		{http.MethodPost, "/containers/job.1/restart", nil, http.StatusConflict, "docker service update --force job"},
 		{http.MethodDelete, "/containers/web.1", nil, http.StatusConflict, "stop the container before removing"},
 		{http.MethodPost, "/containers/web.1/pause", nil, http.StatusNoContent, ""},
-		{http.MethodPost, "/containers/web.1/pause", nil, http.StatusConflict, "is paused"},
+		{http.MethodPost, "/containers/web.1/pause", nil, http.StatusConflict, "is already paused"},
 		{http.MethodPost, "/containers/web.1/unpause", nil, http.StatusNoContent, ""},
 		{http.MethodPost, "/containers/web.1/restart", nil, http.StatusNoContent, ""},
 		{http.MethodPost, "/containers/aaaa/restart", nil, http.StatusConflict, "docker service update --force web"},

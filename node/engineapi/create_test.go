@@ -319,8 +319,6 @@ func TestServicelessRoutes(t *testing.T) {
 		{http.MethodDelete, "/containers/nobody", http.StatusNotFound, "No such container: nobody"},
 		{http.MethodPost, "/containers/box/wait?condition=odd", http.StatusBadRequest, "invalid condition"},
 		{http.MethodPost, "/containers/box/resize?h=x&w=1", http.StatusBadRequest, "size of a terminal"},
-		{http.MethodPost, "/containers/box/attach?logs=1&stream=1", http.StatusBadRequest, "docker logs"},
-		{http.MethodPost, "/containers/box/attach", http.StatusBadRequest, "docker logs"},
 	} {
 		if code, message := h.call(c.method, c.path, nil); code != c.code || !strings.Contains(message, c.text) {
 			t.Errorf("%s %s: %d %s", c.method, c.path, code, message)

@@ -159,7 +159,13 @@ func (a *API) streamEvents(w http.ResponseWriter, r *http.Request, _ map[string]
 		case <-ctx.Done():
 			return nil
 		case m := <-news:
-			if matches(filters, m) && stream.Send(shownTo(m, old)) != nil {
+			if !matches(filters, m) {
+				continue
+			}
+			if m.Action == events.ActionDie {
+				a.followers.await(ctx, m.Actor.ID, time.Unix(0, m.TimeNano))
+			}
+			if stream.Send(shownTo(m, old)) != nil {
 				return nil
 			}
 		}

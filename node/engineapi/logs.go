@@ -1,10 +1,14 @@
 package engineapi
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
+	"sync"
 	"time"
+
+	"github.com/moby/moby/api/types/container"
 
 	"shoal/node/logs"
 	"shoal/node/runtime"
@@ -27,6 +31,7 @@ func (a *API) containerLogs(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
+	defer a.followers.add(c.ID)()
 	if c.State == runtime.Exited {
 		logfile.AwaitWriter(c.LogPath, writerPatience)
 	}
@@ -41,25 +46,80 @@ func (a *API) containerLogs(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil || sendNew(log, out) != nil || !options.Follow {
 		return nil //nolint:nilerr // the client or the log has gone, or all is sent
 	}
-	return a.followLog(r, c, log, out)
+	a.followLog(r, c, log, out)
+	return nil
 }
 
-func (a *API) followLog(r *http.Request, c runtime.Status, log *logfile.Reader, out *logs.Writer) error {
+// followLog sends new entries until the container exits, also if it is restarted at once.
+func (a *API) followLog(r *http.Request, c runtime.Status, log *logfile.Reader, out *logs.Writer) {
+	running, end := context.WithCancel(r.Context())
+	defer end()
+	exit, err := a.cfg.Runtime.Await(running, c.ID, container.WaitConditionNextExit)
+	if now, gone := a.cfg.Runtime.Get(running, c.ID); err != nil || gone != nil || now.State == runtime.Exited {
+		end()
+	} else {
+		go func() { _, _ = exit(running); end() }()
+	}
 	tick := time.NewTicker(logPoll)
 	defer tick.Stop()
-	for {
+	for ended := false; !ended; {
 		select {
-		case <-r.Context().Done():
-			return nil
+		case <-running.Done():
+			if ended = true; r.Context().Err() == nil {
+				logfile.AwaitWriter(c.LogPath, writerPatience)
+			}
 		case <-tick.C:
 		}
-		now, err := a.cfg.Runtime.Get(r.Context(), c.ID)
-		ended := err != nil || now.State == runtime.Exited
-		if ended {
-			logfile.AwaitWriter(c.LogPath, writerPatience)
+		if sendNew(log, out) != nil || out.Over() {
+			return // the log or the client has gone
 		}
-		if sendNew(log, out) != nil || out.Over() || ended {
-			return nil // the log, the client or the container has gone
+	}
+}
+
+// followers has the requests that follow logs. Clients such as Compose stop reading a log when they hear of the
+// container's exit, so they hear of it after the last line.
+type followers struct {
+	mu sync.Mutex
+	// done has a channel for each request, which is closed with its end.
+	done map[chan struct{}]follower
+}
+
+type follower struct {
+	container string
+	since     time.Time
+}
+
+// add notes a request until end is called.
+func (f *followers) add(containerID string) (end func()) {
+	done := make(chan struct{})
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.done[done] = follower{containerID, time.Now()}
+	return func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		delete(f.done, done)
+		close(done)
+	}
+}
+
+// await returns when the requests have ended that followed a container at its exit. It waits no longer than
+// writerPatience after the exit, since a client may have stopped reading.
+func (f *followers) await(ctx context.Context, containerID string, exit time.Time) {
+	f.mu.Lock()
+	var open []chan struct{}
+	for done, of := range f.done {
+		if of.container == containerID && of.since.Before(exit) {
+			open = append(open, done)
+		}
+	}
+	f.mu.Unlock()
+	ctx, cancel := context.WithDeadline(ctx, exit.Add(writerPatience))
+	defer cancel()
+	for _, done := range open {
+		select {
+		case <-done:
+		case <-ctx.Done():
 		}
 	}
 }

@@ -2,13 +2,17 @@ package engineapi
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -105,3 +109,55 @@ func TestLogsFollow(t *testing.T) {
 		t.Errorf("followed %q, want %q", got, want)
 	}
 }
+
+// TestAttachWithLogs: a client that asks for the log gets it before what comes, and without stream=1 nothing else.
+func TestAttachWithLogs(t *testing.T) {
+	h := newHost(t)
+	h.container("aaaa", "web.1.x", nil, "before")
+	for query, want := range map[string]string{
+		"logs=1&stdout=1": "before\n", "logs=1&stdout=1&stream=1": "before\n", "logs=1&stderr=1": "", "stdout=1": "",
+	} {
+		s, _ := h.attach("aaaa", query)
+		if _, text, err := s.frame(); text != want {
+			t.Errorf("%s: heard %q, %v", query, text, err)
+		}
+		if !strings.Contains(query, "stream") {
+			if _, text, err := s.frame(); !errors.Is(err, io.EOF) {
+				t.Errorf("%s goes on: %q, %v", query, text, err)
+			}
+		}
+		s.Close()
+	}
+	if err := h.runtime.Exit("aaaa", 0); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestLastLinesBeforeExit: a client that follows a log has all of it when it hears of the container's exit.
+func TestLastLinesBeforeExit(t *testing.T) {
+	h := newHost(t)
+	h.container("aaaa", "web", nil)
+	stream := h.eventStream(`?filters={"event":["die"]}`)
+	log := httptest.NewRecorder()
+	answered := &firstFlush{ResponseRecorder: log, flushed: make(chan struct{})}
+	router := wire.NewRouter(slog.New(slog.DiscardHandler))
+	h.api.Mount(router)
+	go router.ServeHTTP(answered, httptest.NewRequest("GET", "/containers/aaaa/logs?stdout=1&follow=1", nil))
+	<-answered.flushed
+	h.write("aaaa", `{"log":"last\n","stream":"stdout","time":"2026-01-02T12:00:00Z"}`+"\n")
+	if err := errors.Join(h.runtime.Exit("aaaa", 1), stream.Decode(new(any))); err != nil {
+		t.Fatal(err)
+	}
+	if got := frames(t, log.Body); !slices.Equal(got, []string{"1:last\n"}) {
+		t.Errorf("at the exit the client has %q", got)
+	}
+}
+
+// firstFlush tells when an answer has begun.
+type firstFlush struct {
+	*httptest.ResponseRecorder
+	once    sync.Once
+	flushed chan struct{}
+}
+
+func (f *firstFlush) Flush() { f.once.Do(func() { close(f.flushed) }) }

@@ -37,7 +37,7 @@ func (a *API) attachWebSocket(w http.ResponseWriter, r *http.Request, vars map[s
 		_ = socket.Close() // says goodbye, which fails if the client has gone
 	}}.ServeHTTP(upgrade, r)
 	if s.conn == nil { // the client did not ask for a WebSocket
-		err = s.streams.Close()
+		err = s.close()
 	}
 	return errors.Join(err, upgrade.conn.Finish())
 }
