@@ -22,8 +22,8 @@ type machine struct {
 type selection struct{ path, run, skip string }
 
 // machines lists the lab tests that also run under Debian's kernel: those that need what this machine's kernel lacks
-// (IPVS, SCTP, WireGuard, NFS), and those that show whether an older kernel takes what Shoal gives it. The machine that
-// takes longest comes first.
+// (IPVS, ipvlan, SCTP, WireGuard, NFS), and those that show whether an older kernel takes what Shoal gives it. The
+// machine that takes longest comes first.
 var machines = []machine{
 	{"SHOAL_LAB_BALANCER=ipvs", []selection{
 		{"./bench/e2e",
@@ -111,7 +111,7 @@ func (m machine) name() string {
 // takes no real time. Only the machine has a time limit; the tests have none, because the clock's jumps would count
 // against it.
 func (m machine) run(programs map[string]string) Result {
-	require := "SHOAL_REQUIRE=root,netns,vxlan,nft,bridge,ipvs,sctp,wireguard,nfs,socket-hooks,fast-path"
+	require := "SHOAL_REQUIRE=root,netns,vxlan,nft,bridge,ipvs,ipvlan,sctp,wireguard,nfs,socket-hooks,fast-path"
 	args := []string{"--count", "--timeout", "2400", "--env", "SHOAL_LAB_PATIENCE=5", "--env", require}
 	if m.env != "" {
 		args = append(args, "--env", m.env)

@@ -13,6 +13,7 @@ import (
 const (
 	DriverBridge  = "bridge"
 	DriverMacvlan = "macvlan"
+	DriverIPvlan  = "ipvlan"
 	ScopeLocal    = "local"
 )
 
@@ -24,16 +25,24 @@ const (
 	MasqueradeOption = "com.docker.network.bridge.enable_ip_masquerade"
 	// BindingOption is the address for published ports that name none.
 	BindingOption = "com.docker.network.bridge.host_binding_ipv4"
+	// BridgeNameOption is the name of the network's link on the host.
+	BridgeNameOption = "com.docker.network.bridge.name"
 )
 
-// The options of macvlan networks: the link of the host on whose segment the containers are, and the kernel's mode.
+// The options of macvlan and ipvlan networks: the link of the host on whose segment the containers are, and the
+// kernel's modes.
 const (
 	ParentOption      = "parent"
 	MacvlanModeOption = "macvlan_mode"
+	IPvlanModeOption  = "ipvlan_mode"
+	IPvlanFlagOption  = "ipvlan_flag"
 )
 
 // IsLocalDriver reports whether a driver is for networks that one node has by itself.
-func IsLocalDriver(name string) bool { return name == DriverBridge || name == DriverMacvlan }
+func IsLocalDriver(name string) bool { return name == DriverBridge || HasParent(name) }
+
+// HasParent reports whether a driver puts containers on the segment of one of the host's links.
+func HasParent(driver string) bool { return driver == DriverMacvlan || driver == DriverIPvlan }
 
 // IsLocalNetwork reports whether one node has the network by itself.
 func IsLocalNetwork(n *swarm.Network) bool { return IsLocalDriver(n.DriverState.Name) }
@@ -47,6 +56,31 @@ func Enables(n *swarm.Network, option string) bool {
 	return on || err != nil
 }
 
+// WayOut returns the network of the node by which a task reaches the outside, nil if it is on none but internal ones:
+// that with the highest of the priorities, which are by network id. Of equal ones a bridge comes first, because the
+// clients of published ports come by that way too.
+func WayOut(attachments []swarm.NetworkAttachment, priorities map[string]int) (best *swarm.NetworkAttachment) {
+	for i := range attachments {
+		n := &attachments[i].Network
+		if !IsLocalNetwork(n) || n.Spec.Internal {
+			continue
+		}
+		if best == nil || priorities[n.ID] > priorities[best.Network.ID] ||
+			priorities[n.ID] == priorities[best.Network.ID] && IsBridge(n) && !IsBridge(&best.Network) {
+			best = &attachments[i]
+		}
+	}
+	return best
+}
+
+// WayOut returns the element of NetworksAttachments that the function WayOut chooses.
+func (t *Task) WayOut() *swarm.NetworkAttachment {
+	if t.OnNode == nil {
+		return nil
+	}
+	return WayOut(t.NetworksAttachments, t.OnNode.GwPriorities)
+}
+
 // OnNode is what only its node knows of the task of a container outside services.
 type OnNode struct {
 	// Local is set if the node has made the task itself. No other node knows of it.
@@ -54,6 +88,8 @@ type OnNode struct {
 	Bindings []Binding
 	// MACs has the hardware addresses that the user has chosen, by network id.
 	MACs map[string]string
+	// GwPriorities has the user's --gw-priority, by network id.
+	GwPriorities map[string]int `json:",omitempty"`
 	// Links has the names of other containers, by the alias that this one knows each by.
 	Links map[string]string
 	// Namespace is the path of another container's network namespace that this one shares, "" if it has its own.

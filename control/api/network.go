@@ -191,7 +191,7 @@ func InterfaceNames(networks []swarm.NetworkAttachmentConfig) (map[string]string
 		if name == "" {
 			continue
 		}
-		if !isInterfaceName(name) {
+		if !IsInterfaceName(name) {
 			return nil, Errorf(Invalid, "network %s: an interface cannot be named %q: choose 1 to %d letters, digits, "+
 				"dots, hyphens or underscores, and not lo, all or default", n.Target, name, interfaceNameMax)
 		}
@@ -204,9 +204,9 @@ func InterfaceNames(networks []swarm.NetworkAttachmentConfig) (map[string]string
 	return names, nil
 }
 
-// isInterfaceName reports whether a task's interface can have the name. The kernel has settings for all and default,
+// IsInterfaceName reports whether an interface can have the name. The kernel has settings for all and default,
 // and an interface of the name would hide them.
-func isInterfaceName(name string) bool {
+func IsInterfaceName(name string) bool {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_"
 	switch name {
 	case "", ".", "..", "lo", "all", "default":

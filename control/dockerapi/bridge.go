@@ -1,7 +1,6 @@
 package dockerapi
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -50,67 +49,60 @@ func checkLocalName(name string) error {
 	return nil
 }
 
-// bridgeOptions are the options of bridge networks, each with what tells whether a value is valid, and what it must be.
-var bridgeOptions = map[string]struct {
+// option tells whether a value of a network's option is valid, and what it must be.
+type option struct {
 	valid func(string) bool
 	want  string
-}{
-	api.ICCOption:        {isBool, "true or false"},
-	api.MasqueradeOption: {isBool, "true or false"},
-	api.BindingOption:    {func(v string) bool { _, err := netip.ParseAddr(v); return err == nil }, "an address"},
-	api.MTUOption:        {func(string) bool { return true }, ""}, // api.NetworkMTU checks it
 }
 
-func isBool(v string) bool { _, err := strconv.ParseBool(v); return err == nil }
+func oneOf(values ...string) option {
+	return option{func(v string) bool { return v == "" || slices.Contains(values, v) },
+		"one of " + strings.Join(values, ", ")}
+}
 
-// bridgeNameOption is Docker's option for the name of a bridge's link.
-const bridgeNameOption = "com.docker.network.bridge.name"
+var (
+	boolOption = option{func(v string) bool { _, err := strconv.ParseBool(v); return err == nil }, "true or false"}
+	// checkedLater is for the MTU and the parent, which api.NetworkMTU and the node check.
+	checkedLater = option{valid: func(string) bool { return true }}
+)
 
-func checkBridge(req network.CreateRequest) error {
+// localOptions are the options of the networks of one node, by driver.
+var localOptions = map[string]map[string]option{
+	api.DriverBridge: {
+		api.ICCOption: boolOption, api.MasqueradeOption: boolOption, api.MTUOption: checkedLater,
+		api.BindingOption:    {func(v string) bool { _, err := netip.ParseAddr(v); return err == nil }, "an address"},
+		api.BridgeNameOption: {api.IsInterfaceName, "the name of a link: 1 to 15 letters, digits and _.-"},
+	},
+	api.DriverMacvlan: {api.ParentOption: checkedLater, api.MTUOption: checkedLater,
+		api.MacvlanModeOption: oneOf("bridge", "private", "vepa", "passthru")},
+	api.DriverIPvlan: {api.ParentOption: checkedLater, api.MTUOption: checkedLater,
+		api.IPvlanModeOption: oneOf("l2", "l3", "l3s"), api.IPvlanFlagOption: oneOf("bridge", "private", "vepa")},
+}
+
+// checkLocalOptions refuses what a network of one node cannot have.
+func checkLocalOptions(req network.CreateRequest) error {
+	options := localOptions[req.Driver]
 	for _, name := range slices.Sorted(maps.Keys(req.Options)) {
-		switch option, known := bridgeOptions[name]; {
-		case name == bridgeNameOption:
-			return api.Errorf(api.Unimplemented, "option %s is not supported: the link of a bridge network is named "+
-				"shoal_ and the first nine digits of its id", name)
+		switch option, known := options[name]; {
 		case !known:
-			return api.Errorf(api.Unimplemented, "option %q of bridge networks is not supported by this version: "+
-				"there are %s", name, strings.Join(slices.Sorted(maps.Keys(bridgeOptions)), ", "))
+			return api.Errorf(api.Unimplemented, "option %q of %s networks is not supported by this version: "+
+				"there are %s", name, req.Driver, strings.Join(slices.Sorted(maps.Keys(options)), ", "))
 		case !option.valid(req.Options[name]):
 			return api.Errorf(api.Invalid, "option %s: %q is not %s", name, req.Options[name], option.want)
 		}
 	}
-	return checkLocal(req)
-}
-
-// macvlanModes are the values of api.MacvlanModeOption.
-var macvlanModes = []string{"bridge", "private", "vepa", "passthru"}
-
-func checkMacvlan(req network.CreateRequest) error {
-	options := []string{api.ParentOption, api.MacvlanModeOption, api.MTUOption}
-	for _, name := range slices.Sorted(maps.Keys(req.Options)) {
-		if !slices.Contains(options, name) {
-			return api.Errorf(api.Unimplemented, "option %q of macvlan networks is not supported by this version: "+
-				"there are %s", name, strings.Join(options, ", "))
-		}
-	}
-	mode := req.Options[api.MacvlanModeOption]
-	return cmp.Or(checkLocal(req), refuse(
-		setting{req.Options[api.ParentOption] == "",
-			"a macvlan network is on the segment of one of the host's links: name it, as in -o parent=eth0"},
-		setting{mode != "" && !slices.Contains(macvlanModes, mode),
-			"option macvlan_mode is one of " + strings.Join(macvlanModes, ", ")},
-		setting{req.IPAM == nil || len(req.IPAM.Config) == 0, "a macvlan network has the addresses of its segment: " +
-			"name them with --subnet and --gateway, and those that containers may get with --ip-range"}))
-}
-
-// checkLocal refuses what no network of one node can have.
-func checkLocal(req network.CreateRequest) error {
+	shares := api.HasParent(req.Driver)
 	return refuse(
 		setting{req.Scope != "" && req.Scope != api.ScopeLocal,
 			req.Driver + " networks belong to one node: leave --scope out, or use the driver overlay"},
 		setting{req.IPAM != nil && len(req.IPAM.Options) > 0,
 			"options of the default IPAM driver are not supported, it has none: leave --ipam-opt out"},
-		setting{req.Ingress, "the ingress network is an overlay: use the driver overlay"})
+		setting{req.Ingress, "the ingress network is an overlay: use the driver overlay"},
+		setting{shares && req.Options[api.ParentOption] == "",
+			req.Driver + " networks are on the segment of one of the host's links: name it, as in -o parent=eth0"},
+		setting{shares && (req.IPAM == nil || len(req.IPAM.Config) == 0),
+			req.Driver + " networks have the addresses of their segment: name them with --subnet and --gateway, and " +
+				"those that containers may get with --ip-range"})
 }
 
 // ShowBridge returns a bridge network in the form that inspect shows, with the containers of the tasks that are on it.

@@ -23,7 +23,7 @@ func (a *API) createNetwork(w http.ResponseWriter, r *http.Request, _ map[string
 	if err := wire.ReadJSON(r, &req); err != nil {
 		return err
 	}
-	if req.Driver != api.DriverMacvlan && a.isForBridge(req) {
+	if !api.HasParent(req.Driver) && a.isForBridge(req) {
 		req.Driver = api.DriverBridge
 	}
 	spec, err := networkSpec(req)
@@ -117,11 +117,8 @@ func networkSpec(req network.CreateRequest) (*swarm.NetworkSpec, error) {
 
 func checkRequest(req network.CreateRequest) error {
 	checkName, checkOptions := checkName, checkNetworkOptions
-	switch req.Driver {
-	case api.DriverBridge:
-		checkName, checkOptions = checkLocalName, checkBridge
-	case api.DriverMacvlan:
-		checkName, checkOptions = checkLocalName, checkMacvlan
+	if api.IsLocalDriver(req.Driver) {
+		checkName, checkOptions = checkLocalName, checkLocalOptions
 	}
 	if err := checkName(req.Name); err != nil {
 		return err
@@ -134,7 +131,7 @@ func checkRequest(req network.CreateRequest) error {
 	switch {
 	case req.Driver != "" && req.Driver != driverOverlay && !api.IsLocalDriver(req.Driver):
 		return api.Errorf(api.Unimplemented, "networks of driver %q are not supported by this version: there are "+
-			"bridge and macvlan for the containers of one node, and overlay", req.Driver)
+			"bridge, macvlan and ipvlan for the containers of one node, and overlay", req.Driver)
 	case req.Scope != "" && req.Scope != scopeSwarm && !api.IsLocalDriver(req.Driver):
 		return api.Errorf(api.Invalid, "overlay networks have the scope swarm, not %q: leave --scope out",
 			req.Scope)

@@ -451,8 +451,8 @@ func TestOtherRefusals(t *testing.T) {
 		{"predefined removed", "DELETE", "/networks/bridge", nil, 403,
 			"bridge is a pre-defined network and cannot be removed"},
 		{"driver", "POST", "/networks/create", network.CreateRequest{Name: "x", Driver: "weave"}, 501,
-			`networks of driver "weave" are not supported by this version: there are bridge and macvlan for the ` +
-				`containers of one node, and overlay`},
+			`networks of driver "weave" are not supported by this version: there are bridge, macvlan and ipvlan for ` +
+				`the containers of one node, and overlay`},
 		{"option of a bridge", "POST", "/networks/create",
 			network.CreateRequest{Name: "x", Driver: "bridge", Options: map[string]string{api.ICCOption: "never"}}, 400,
 			`option com.docker.network.bridge.enable_icc: "never" is not true or false`},

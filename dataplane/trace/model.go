@@ -60,8 +60,8 @@ type Interface struct {
 	// only if HasPeer is true.
 	Peer    string
 	HasPeer bool
-	// Parent is the host's link on whose segment a macvlan link is, "" for other links. Bridged is set if the kernel
-	// itself passes frames between it and others of that parent.
+	// Parent is the host's link on whose segment a macvlan or ipvlan link is, "" for other links. Bridged is set if the
+	// kernel itself passes frames between it and others of that parent.
 	Parent  string
 	Bridged bool
 }

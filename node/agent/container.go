@@ -222,7 +222,7 @@ func hostEntry(t *api.Task, line string) string {
 		return line
 	}
 	addr := plan.GatewayPrefix.Addr()
-	if a := plan.WayOut(t.NetworksAttachments); a != nil && api.IsBridge(&a.Network) {
+	if a := t.WayOut(); a != nil && api.IsBridge(&a.Network) {
 		addr = plan.GatewayOf(&a.Network, a.Addresses[0].Addr())
 	} else if t.OnHost() {
 		addr = netip.AddrFrom4([4]byte{127, 0, 0, 1})

@@ -1,9 +1,10 @@
 // Package bridges keeps the networks that a node has by itself: the default bridge, and those that users make with the
-// drivers bridge and macvlan. It stores them and gives them their subnets. It touches no kernel, and does not know who
-// is on them.
+// drivers bridge, macvlan and ipvlan. It stores them and gives them their subnets. It touches no kernel, and does not
+// know who is on them.
 package bridges
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -160,6 +161,11 @@ func (s *Store) Create(n *api.Network) error {
 		if other.Spec.Name == n.Spec.Name {
 			return api.Errorf(api.Conflict, "network with name %s already exists", n.Spec.Name)
 		}
+		if d := n.Spec.DriverConfiguration; d != nil && excludes(*d, other.DriverState) {
+			return api.Errorf(api.Conflict, "the %s network %s has the parent %s, and the kernel gives a parent one "+
+				"driver and one mode of ipvlan: choose the same, or another parent", other.DriverState.Name,
+				other.Spec.Name, d.Options[api.ParentOption])
+		}
 		for _, c := range other.IPAMOptions.Configs {
 			taken = append(taken, c.Subnet)
 		}
@@ -185,6 +191,15 @@ func (s *Store) Create(n *api.Network) error {
 	}
 	s.replace(append(slices.Clone(list), n))
 	return nil
+}
+
+// excludes reports whether two networks want one parent in ways that it cannot serve both.
+func excludes(a, b swarm.Driver) bool {
+	differs := func(option, usual string) bool {
+		return cmp.Or(a.Options[option], usual) != cmp.Or(b.Options[option], usual)
+	}
+	return api.HasParent(a.Name) && !differs(api.ParentOption, "") &&
+		(a.Name != b.Name || differs(api.IPvlanModeOption, "l2") || differs(api.IPvlanFlagOption, "bridge"))
 }
 
 // Remove removes the network with an id. One that is not there is no error.

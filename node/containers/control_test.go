@@ -149,8 +149,11 @@ func TestConnect(t *testing.T) {
 	id := w.create(w.request("box"))
 	open := on("open")
 	open.Aliases = []string{"shop"}
-	if err := w.store.Connect(ctx, id, open); api.KindOf(err) != api.Invalid {
+	if err := w.store.Connect(ctx, id, open); err != nil {
 		t.Errorf("connected twice: %v", err)
+	}
+	if r, _ := w.store.Get(id); len(r.Request.Networks) != 1 || len(r.Request.Networks[0].Aliases) != 1 {
+		t.Errorf("connected twice, it has %+v", r.Request.Networks)
 	}
 	if err := w.store.Disconnect(ctx, id, "other"); api.KindOf(err) != api.Invalid {
 		t.Errorf("disconnected from a network that it is not on: %v", err)

@@ -19,6 +19,8 @@ var _ agent.Serviceless = (*Store)(nil)
 const (
 	// startTimeout bounds a start: the managers assign addresses, then the agent starts the container.
 	startTimeout = time.Minute
+	// usualStart is longer than a start takes that waits for nobody.
+	usualStart = 5 * time.Second
 	// detachTimeout bounds how long the removal of a container waits for the managers.
 	detachTimeout = 3 * time.Second
 	// cleanupTimeout bounds a cleanup that no client waits for.
@@ -40,7 +42,7 @@ func (s *Store) Start(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout)
 	defer cancel()
 	s.mu.Lock()
-	e.restarting, e.pause = "", 0
+	e.pause = 0
 	s.mu.Unlock()
 	return s.run(ctx, e, 0)
 }
@@ -50,6 +52,7 @@ func (s *Store) run(ctx context.Context, e *entry, restarts int) error {
 	err := s.start(ctx, e, restarts)
 	s.mu.Lock()
 	e.starting = false
+	e.notify()
 	taskID := e.record.TaskID
 	s.mu.Unlock()
 	if err != nil && s.ctx.Err() == nil { // or else the next daemon finds out what has become of it
@@ -61,6 +64,28 @@ func (s *Store) run(ctx context.Context, e *entry, restarts int) error {
 		s.wg.Go(func() { s.watchExit(e, taskID) })
 	}
 	return err
+}
+
+// AwaitStart waits while a container is being started, for at most usualStart, and reports whether it has waited.
+// Docker shows no container in the middle of its start, and clients that share one rely on that.
+func (s *Store) AwaitStart(ctx context.Context, id string) (waited bool) {
+	ctx, cancel := context.WithTimeout(ctx, usualStart)
+	defer cancel()
+	for ; ctx.Err() == nil; waited = true {
+		s.mu.Lock()
+		e := s.entries[id]
+		if e == nil || !e.starting {
+			s.mu.Unlock()
+			break
+		}
+		news := e.changed
+		s.mu.Unlock()
+		select {
+		case <-news:
+		case <-ctx.Done():
+		}
+	}
+	return waited
 }
 
 // errAlreadyRuns is what Start returns for a running container.
@@ -237,7 +262,7 @@ func (s *Store) Remove(ctx context.Context, id string, force, volumes bool) erro
 	defer e.opMu.Unlock()
 	st, err := s.cfg.Runtime.Get(ctx, id)
 	state := "running"
-	if s.Restarting(id) {
+	if s.Restarting(st) {
 		state = "restarting"
 	}
 	if err == nil && (st.State == runtime.Running || state == "restarting") && !force {

@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -81,6 +82,10 @@ func (s *Store) resolveLocal(ctx context.Context, n *Network) (name string, err 
 	if err != nil {
 		return "", api.Errorf(api.Invalid, "%w", err)
 	}
+	if n.MAC != "" && bridge.DriverState.Name == api.DriverIPvlan {
+		return "", api.Errorf(api.Invalid, "containers on the ipvlan network %s have the hardware address of its "+
+			"parent: leave --mac-address out, or use macvlan", bridge.Spec.Name)
+	}
 	n.Target, n.Bridge = bridge.ID, true
 	n.Links = slices.Clone(n.Links)
 	for i, link := range n.Links { // as in Docker, the other one may be created later
@@ -145,6 +150,8 @@ func checkChoices(n Network, name string) error {
 	case n.MAC != "":
 		return api.Errorf(api.Invalid,
 			"hardware addresses on network %s follow from the addresses: leave --mac-address out", name)
+	case n.GwPriority != 0:
+		return api.Errorf(api.Invalid, "network %s is no way out by itself: leave its gw-priority out", name)
 	case len(n.Links) > 0:
 		return api.Errorf(api.Invalid, "links on network %s are not supported: leave --link out, containers on one "+
 			"network reach each other by name", name)
@@ -168,11 +175,39 @@ func (s *Store) withRemade(r Record) []Network {
 	return out
 }
 
-// Connect puts a container on one more network. It returns api.Invalid if the network refuses the container.
+// Connect puts a container on one more network. It returns api.Invalid if the network refuses the container. One that
+// does not run may be on the network already: then the new choices are added to the old ones.
 func (s *Store) Connect(ctx context.Context, id string, to Network) error {
 	return s.changeNetworks(ctx, id, func(r Record) ([]Network, []string, error) {
-		return s.resolve(ctx, append(s.withRemade(r), to))
+		networks := s.withRemade(r)
+		if i := r.networkIndex(to.Target); i >= 0 && !r.Wanted {
+			networks[i].add(to)
+			return s.resolve(ctx, networks)
+		}
+		return s.resolve(ctx, append(networks, to))
 	})
+}
+
+// networkIndex returns the index of a network by its name, its id or the beginning of that, -1 if the container is not
+// on it.
+func (r *Record) networkIndex(ref string) int {
+	if i := slices.Index(r.NetworkNames, ref); i >= 0 || len(ref) < 12 { // a shorter one may be another network's name
+		return i
+	}
+	return slices.IndexFunc(r.Request.Networks, func(n Network) bool { return strings.HasPrefix(n.Target, ref) })
+}
+
+// add takes over what a client has chosen in more.
+func (n *Network) add(more Network) {
+	n.Aliases = slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.Aliases, more.Aliases))))
+	n.Links = slices.Concat(n.Links, more.Links)
+	n.MAC, n.GwPriority = cmp.Or(more.MAC, n.MAC), cmp.Or(more.GwPriority, n.GwPriority)
+	if len(more.Addrs) > 0 {
+		n.Addrs = more.Addrs
+	}
+	if len(more.DriverOpts) > 0 {
+		n.DriverOpts = more.DriverOpts
+	}
 }
 
 // Disconnect takes a container off a network: a name, an id, or the beginning of an id.

@@ -73,7 +73,26 @@ func (s *Store) place(ctx context.Context, r Record, before Place, others []Reco
 		p.Attachments = []swarm.NetworkAttachment{{Network: api.PredefinedNetwork(api.NetworkNone).Network}}
 	}
 	p.Interfaces = nameInterfaces(r.Request.Networks, before.Interfaces)
-	return p, nil
+	return p, checkWayOut(r.Request, p)
+}
+
+func gwPriorities(networks []Network) map[string]int {
+	priorities := map[string]int{}
+	for _, n := range networks {
+		priorities[n.Target] = n.GwPriority
+	}
+	return priorities
+}
+
+// checkWayOut refuses published ports whose answers would not pass the host.
+func checkWayOut(r Request, p Place) error {
+	out := api.WayOut(p.Attachments, gwPriorities(r.Networks))
+	if out == nil || api.IsBridge(&out.Network) || !publishes(r) {
+		return nil
+	}
+	return api.Errorf(api.Invalid, "clients reach the container at its own address on the %s network %s: leave the "+
+		"published ports out, or put it on a bridge network too, with no lower gw-priority",
+		out.Network.DriverState.Name, out.Network.Spec.Name)
 }
 
 // share returns the place of a container in the network of another one.
@@ -101,10 +120,8 @@ func (s *Store) attachment(n Network, before Place, others []Record) (at swarm.N
 	if err != nil {
 		return at, err
 	}
-	if d := bridge.DriverState; d.Name == api.DriverMacvlan { // the agent would wait for it
-		if err := CheckParent(d.Options[api.ParentOption]); err != nil {
-			return at, err
-		}
+	if err := checkParent(bridge.DriverState); err != nil { // the agent would wait for it
+		return at, err
 	}
 	holders := map[netip.Addr]string{}
 	for _, o := range others {
@@ -206,7 +223,7 @@ func (s *Store) Complete(t *api.Task) *api.Task {
 	whole.Name, whole.NetworksAttachments = r.Name, r.Attachments
 	whole.Spec.ContainerSpec, whole.Spec.Resources, whole.Spec.LogDriver = &spec, r.Request.Limits, r.Request.LogDriver
 	whole.OnNode = &api.OnNode{Local: r.Place.Local, Bindings: r.Place.Bindings, Namespace: r.Place.Namespace,
-		MACs: map[string]string{}, Links: map[string]string{}}
+		MACs: map[string]string{}, Links: map[string]string{}, GwPriorities: gwPriorities(r.Request.Networks)}
 	whole.Spec.Networks = nil
 	for _, n := range r.Request.Networks {
 		if n.Bridge {

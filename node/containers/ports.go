@@ -9,7 +9,6 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 )
@@ -95,7 +94,7 @@ func (s *Store) bindPorts(ctx context.Context, node Node, r Record, others []Rec
 	if err != nil {
 		return nil, err
 	}
-	if err := fitToNetwork(requests, r.Place); err != nil {
+	if err := fitToNetwork(requests, r); err != nil {
 		return nil, err
 	}
 	check, err := node.BindingCheck()
@@ -113,23 +112,15 @@ func publishes(r Request) bool {
 
 // fitToNetwork gives the requests without an address that of the network by which clients come, and refuses those that
 // cannot reach the container there.
-func fitToNetwork(requests []portRequest, p Place) error {
-	open := func(a swarm.NetworkAttachment) bool { return !a.Network.Spec.Internal }
-	i := slices.IndexFunc(p.Attachments, func(a swarm.NetworkAttachment) bool {
-		return open(a) && a.Network.DriverState.Name != api.DriverMacvlan
-	})
-	if j := slices.IndexFunc(p.Attachments, open); i < 0 && j >= 0 && len(requests) > 0 {
-		return api.Errorf(api.Invalid, "clients reach the container at its own address on the macvlan network %s: "+
-			"leave the published ports out, or put it on a bridge network too", p.Attachments[j].Network.Spec.Name)
-	}
-	if i < 0 && p.Local && len(requests) > 0 {
+func fitToNetwork(requests []portRequest, r Record) error {
+	at := api.WayOut(r.Place.Attachments, gwPriorities(r.Request.Networks))
+	if at == nil && r.Place.Local && len(requests) > 0 {
 		return api.Errorf(api.Invalid, "no port can be published of a container that is on internal networks only: "+
 			"put it on another network too, or leave the ports out")
 	}
-	if i < 0 {
+	if at == nil {
 		return nil // clients come by the gateway bridge
 	}
-	at := p.Attachments[i]
 	usual, _ := netip.ParseAddr(at.Network.DriverState.Options[api.BindingOption]) // invalid without the option
 	for i := range requests {
 		r := &requests[i]

@@ -39,6 +39,8 @@ type Network struct {
 	Bridge bool         `json:",omitempty"`
 	Addrs  []netip.Addr `json:",omitempty"`
 	MAC    string       `json:",omitempty"`
+	// GwPriority is higher on the network that is to lead outside.
+	GwPriority int `json:",omitempty"`
 	// Links are other containers, each as NAME or NAME:ALIAS.
 	Links []string `json:",omitempty"`
 }

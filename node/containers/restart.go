@@ -72,23 +72,31 @@ func (s *Store) KeepStopped(id string) error {
 	return s.change(e, func(r *Record) { r.Stopped = true })
 }
 
-// Restarting reports whether a container that does not run is about to be started by its restart policy.
-func (s *Store) Restarting(id string) bool {
+// Restarting reports whether a container does not run, and is about to be started by its restart policy.
+func (s *Store) Restarting(c runtime.Status) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.entries[id]
-	return e != nil && e.restarting != "" && !e.record.Stopped
+	e := s.entries[c.ID]
+	if e == nil || c.State == runtime.Running || e.record.TaskID == "" {
+		return false
+	}
+	if e.starting {
+		return e.record.Restarts > 0
+	}
+	return e.record.restartsAfter(c.ExitCode)
 }
 
 // restart starts a container again that has ended as a task, if its policy says so. It goes on after a start that
 // fails, because what was missing may come: the managers, a file system, another container.
 func (s *Store) restart(e *entry, taskID string, last runtime.Status) {
-	defer func() { s.pauseFor(e, taskID, false, 0) }()
 	for code, ran := last.ExitCode, last.FinishedAt.Sub(last.StartedAt); ; code, ran = -1, 0 {
 		if r := s.record(e); r.TaskID != taskID || !r.restartsAfter(code) {
 			return
 		}
-		pause := s.pauseFor(e, taskID, true, ran)
+		s.mu.Lock()
+		e.pause = nextPause(e.pause, ran)
+		pause := e.pause
+		s.mu.Unlock()
 		select {
 		case <-s.begun:
 		case <-s.ctx.Done():
@@ -103,19 +111,6 @@ func (s *Store) restart(e *entry, taskID string, last runtime.Status) {
 		s.cfg.Logger.Warn("a container is not restarted yet", "container", e.id, "error", err)
 		taskID = failed
 	}
-}
-
-// pauseFor notes that the container waits for the restart after a task, and returns for how long; or that it no longer
-// does.
-func (s *Store) pauseFor(e *entry, taskID string, waits bool, ran time.Duration) time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if waits {
-		e.restarting, e.pause = taskID, nextPause(e.pause, ran)
-	} else if e.restarting == taskID {
-		e.restarting = ""
-	}
-	return e.pause
 }
 
 // startAgain starts the container unless a user has started, stopped or removed it since the task. It returns the

@@ -100,10 +100,8 @@ type entry struct {
 	followed int
 	// starting is true from when the task has its place until it runs.
 	starting bool
-	// restarting is the task after which the restart policy is to start the container, "" for none. pause is how long
-	// the policy has waited last.
-	restarting string
-	pause      time.Duration
+	// pause is how long the restart policy has waited last.
+	pause time.Duration
 	// removed is true once no operation on the container is allowed any more.
 	removed bool
 }

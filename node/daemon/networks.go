@@ -20,6 +20,7 @@ import (
 	"shoal/node/containers"
 	"shoal/node/plan"
 	"shoal/node/runtime"
+	"shoal/overlay/rtnl"
 )
 
 // localNetworks has the networks that every Docker node has and the node's own bridges, and on a worker also those of
@@ -76,9 +77,13 @@ func (l localNetworks) Create(ctx context.Context, n *api.Network) error {
 		return err
 	}
 	why := cmp.Or(r.syncer.Self().NoIPv6, r.syncer.Self().NoIPv6Outside)
-	if d := n.Spec.DriverConfiguration; d.Name == api.DriverMacvlan {
-		if err := containers.CheckParent(d.Options[api.ParentOption]); err != nil {
-			return err
+	driver := *n.Spec.DriverConfiguration
+	if err := containers.CheckLinks(driver); err != nil {
+		return err
+	}
+	if api.HasParent(driver.Name) {
+		if err := rtnl.CheckKind(driver.Name); err != nil {
+			return api.Errorf(api.Unimplemented, "%w: load its module, or use another driver", err)
 		}
 		why = r.syncer.Self().NoIPv6 // the host routes nothing for it
 	}

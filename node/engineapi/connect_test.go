@@ -46,7 +46,7 @@ func TestConnectRoutes(t *testing.T) {
 		{"/networks/open/disconnect", `{"Container":"aaaa"}`, http.StatusConflict,
 			"docker service update --network-rm open web"},
 		{"/networks/open/connect", `{"Container":"nobody"}`, http.StatusNotFound, "No such container: nobody"},
-		{"/networks/open/connect", `{"Container":"box"}`, http.StatusBadRequest, "network open is named twice"},
+		{"/networks/open/connect", `{"Container":"box"}`, http.StatusOK, ""},
 		{"/networks/open/disconnect", `{"Container":"box"}`, http.StatusOK, ""},
 		{"/networks/open/disconnect", `{"Container":"box"}`, http.StatusBadRequest, "not connected to network open"},
 		{"/networks/open/connect", `{"Container":"box","EndpointConfig":{"Links":["a:b"]}}`, http.StatusBadRequest,

@@ -115,6 +115,9 @@ func (a *API) summary(c runtime.Status, image runtime.Image) container.Summary {
 		Ports: portsOf(a.hostPorts(c), a.exposedBy(c, image)), Mounts: a.mountPoints(c, image),
 		NetworkSettings: &container.NetworkSettingsSummary{Networks: a.endpointsOf(c)},
 	}
+	if r, own := a.record(c.ID); own {
+		s.Image = cmp.Or(r.Request.Config.Image, s.Image) // as it was typed
+	}
 	if a.restarting(c) {
 		s.State = container.StateRestarting
 		s.Status = fmt.Sprintf("Restarting (%d) %s ago", c.ExitCode, units.HumanDuration(time.Since(c.FinishedAt)))
@@ -151,7 +154,7 @@ func stateName(c runtime.Status) string {
 // restarting reports whether a container waits for its restart policy.
 func (a *API) restarting(c runtime.Status) bool {
 	_, own := a.record(c.ID)
-	return own && c.State != runtime.Running && a.cfg.Serviceless.Restarting(c.ID)
+	return own && a.cfg.Serviceless.Restarting(c)
 }
 
 // addRestarts adds what the restart policy of a container outside services has done, and is about to do.

@@ -57,7 +57,8 @@ func ownEndpoints(r containers.Record) map[string]*network.EndpointSettings {
 		if strings.HasPrefix(n.Target, containers.SharePrefix) {
 			continue
 		}
-		e := &network.EndpointSettings{NetworkID: n.Target, Aliases: n.Aliases, IPAMConfig: chosenOn(n)}
+		e := &network.EndpointSettings{NetworkID: n.Target, Aliases: n.Aliases, IPAMConfig: chosenOn(n),
+			GwPriority: n.GwPriority}
 		if container.NetworkMode(r.NetworkNames[i]).IsUserDefined() { // containers have no DNS names on the others
 			e.DNSNames, e.Links = names(r.Name, n.Aliases, r.ID, r.Request.Spec.Hostname), n.Links
 		}
@@ -65,6 +66,9 @@ func ownEndpoints(r containers.Record) map[string]*network.EndpointSettings {
 			if at.Network.ID == n.Target && r.Wanted {
 				addressesOf(e, at.Addresses)
 				e.EndpointID = r.TaskID
+				if at.Network.DriverState.Name == api.DriverIPvlan {
+					e.MacAddress = nil // it has the parent's
+				}
 				if n.Bridge && !at.Network.Spec.Internal {
 					e.Gateway = plan.GatewayOf(&at.Network, e.IPAddress)
 					e.IPv6Gateway = plan.GatewayOf(&at.Network, e.GlobalIPv6Address)

@@ -25,6 +25,11 @@ func (a *API) inspectContainer(w http.ResponseWriter, r *http.Request, vars map[
 	if err != nil {
 		return err
 	}
+	if _, own := a.record(c.ID); own && a.cfg.Serviceless.AwaitStart(r.Context(), c.ID) {
+		if c, err = a.Find(r.Context(), c.ID); err != nil {
+			return err
+		}
+	}
 	image, spec, err := a.contentsOf(r.Context(), c)
 	if err != nil {
 		return err

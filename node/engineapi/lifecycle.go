@@ -239,7 +239,7 @@ func (a *API) stopContainer(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
-	if _, own := a.record(c.ID); c.State != runtime.Running && !(own && a.cfg.Serviceless.Restarting(c.ID)) {
+	if _, own := a.record(c.ID); c.State != runtime.Running && !(own && a.cfg.Serviceless.Restarting(c)) {
 		return wire.Statusf(http.StatusNotModified, "container %s is already stopped", c.ID)
 	}
 	if err := a.stop(r, c); err != nil {

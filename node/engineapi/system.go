@@ -104,8 +104,9 @@ func (a *API) info(w http.ResponseWriter, r *http.Request, _ map[string]string) 
 		Images:            len(byImage(images)), Driver: graphDriver,
 		DriverStatus: [][2]string{{"driver-type", "io.containerd.snapshotter.v1"}},
 		Plugins: system.PluginsInfo{
-			Volume: a.cfg.Volumes.Drivers(ctx), Network: []string{"bridge", "host", "macvlan", "null", "overlay"},
-			Log: append(api.LogDrivers(), "none"),
+			Volume:  a.cfg.Volumes.Drivers(ctx),
+			Network: []string{"bridge", "host", "ipvlan", "macvlan", "null", "overlay"},
+			Log:     append(api.LogDrivers(), "none"),
 		},
 		MemoryLimit: limits.Memory, SwapLimit: limits.Swap, PidsLimit: limits.Pids, CPUCfsPeriod: limits.CPU,
 		CPUCfsQuota: limits.CPU, CPUShares: limits.CPU, CPUSet: limits.Cpuset, IPv4Forwarding: true,

@@ -94,7 +94,7 @@ const syncPatience = 2 * time.Second
 // and neither do those that have a way out by a bridge network.
 // Tasks whose networks are all internal get one only if they publish a host port.
 func needsGateway(t *api.Task) bool {
-	if t.OnNone() || plan.WayOut(t.NetworksAttachments) != nil {
+	if t.OnNone() || t.WayOut() != nil {
 		return false
 	}
 	internal := 0

@@ -180,7 +180,7 @@ func (b *worldBuilder) addSandbox(node string, sb vxlan.Sandbox) {
 	}
 	for _, i := range sb.Interfaces {
 		ns.Interfaces = append(ns.Interfaces, trace.Interface{Name: i.Name, Addrs: i.Addrs, Network: i.NetworkID,
-			Parent: i.Macvlan.Parent, Bridged: i.Macvlan.Mode == "bridge"})
+			Parent: i.Sub.Parent, Bridged: i.Sub.Mode == "bridge"})
 	}
 	for _, r := range sb.Routes {
 		if r.Table != 0 {

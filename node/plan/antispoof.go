@@ -19,7 +19,7 @@ func (c *compiler) bridgePorts() map[string][]hostfirewall.BridgePort {
 	for _, l := range c.in.Local {
 		s := c.sandbox(l)
 		for _, iface := range s.Interfaces {
-			if iface.Bridge != "" || iface.Macvlan.Parent != "" { // as in Docker, these may route for others
+			if iface.Bridge != "" || iface.Sub.Parent != "" { // as in Docker, these may route for others
 				continue
 			}
 			namespace := ""

@@ -30,6 +30,11 @@ func (s Self) bridgeAddrs(n *swarm.Network) (addrs []netip.Prefix) {
 	return addrs
 }
 
+// BridgeLink returns the name of a bridge network's link on the host.
+func BridgeLink(n *swarm.Network) string {
+	return cmp.Or(n.DriverState.Options[api.BridgeNameOption], vxlan.HostBridge(n.ID))
+}
+
 func (s Self) bridgeMTU(n *swarm.Network) int {
 	return cmp.Or((&api.Network{Network: *n}).MTU(), s.GatewayMTU)
 }
@@ -42,7 +47,7 @@ func (c *compiler) bridges() (out []vxlan.Gateway) {
 		if !api.IsBridge(&n.Network) {
 			continue
 		}
-		out = append(out, vxlan.Gateway{Name: vxlan.HostBridge(n.ID), Addrs: self.bridgeAddrs(&n.Network),
+		out = append(out, vxlan.Gateway{Name: BridgeLink(&n.Network), Addrs: self.bridgeAddrs(&n.Network),
 			MAC: MAC(n.IPAMOptions.Configs[0].Gateway), // or else it would change with the ports
 			MTU: self.bridgeMTU(&n.Network), Filtered: self.BridgesFiltered, Counted: counted,
 			Bypassed: counted && self.FastPath, Open: api.Enables(&n.Network, api.ICCOption)})
@@ -56,7 +61,7 @@ func (c *compiler) addBridgeRules(t *hostfirewall.Firewall) {
 		if !api.IsBridge(&n.Network) {
 			continue
 		}
-		name := vxlan.HostBridge(n.ID)
+		name := BridgeLink(&n.Network)
 		t.ForwardedLinks = append(t.ForwardedLinks, name)
 		for _, p := range c.in.Self.bridgeAddrs(&n.Network) {
 			t.Masquerade = append(t.Masquerade, hostfirewall.Egress{Source: p.Masked(), Bridge: name,
@@ -65,19 +70,6 @@ func (c *compiler) addBridgeRules(t *hostfirewall.Firewall) {
 		}
 	}
 	slices.Sort(t.ForwardedLinks)
-}
-
-// WayOut returns the network of the node by which a task reaches the outside, nil if it is on none but internal ones.
-// A bridge comes before a macvlan network, because the clients of published ports come by that way too.
-func WayOut(attachments []swarm.NetworkAttachment) *swarm.NetworkAttachment {
-	for _, fits := range []func(*swarm.Network) bool{api.IsBridge, api.IsLocalNetwork} {
-		for i := range attachments {
-			if a := &attachments[i]; fits(&a.Network) && !a.Network.Spec.Internal {
-				return a
-			}
-		}
-	}
-	return nil
 }
 
 // GatewayOf returns the host's address in the subnet of a task's address on a bridge network.
@@ -93,17 +85,18 @@ func GatewayOf(n *swarm.Network, addr netip.Addr) netip.Addr {
 // addLocalInterface adds a task's interface on a network of the node. That of WayOut has the default routes.
 func (c *compiler) addLocalInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.NetworkAttachment, name string) {
 	self := c.in.Self
-	iface := vxlan.Interface{Name: name, Bridge: vxlan.HostBridge(a.Network.ID), MTU: self.bridgeMTU(&a.Network),
+	iface := vxlan.Interface{Name: name, Bridge: BridgeLink(&a.Network), MTU: self.bridgeMTU(&a.Network),
 		MAC: cmp.Or(t.OnNode.MACs[a.Network.ID], MAC(a.Addresses[0].Addr())), Addrs: self.SupportedAddrs(a.Addresses)}
 	routed := self.routedAddrs(a.Addresses)
-	if options := a.Network.DriverState.Options; !api.IsBridge(&a.Network) {
+	if !api.IsBridge(&a.Network) {
 		iface.Bridge, iface.MTU, routed = "", (&api.Network{Network: a.Network}).MTU(), iface.Addrs
-		iface.Macvlan = vxlan.Macvlan{
-			Parent: options[api.ParentOption], Mode: cmp.Or(options[api.MacvlanModeOption], "bridge")}
+		if iface.Sub = subinterfaceOn(a.Network.DriverState); iface.Sub.Kind == vxlan.KindIPvlan {
+			iface.MAC = "" // it has the parent's
+		}
 	}
 	s.Interfaces = append(s.Interfaces, iface)
 	s.Routes = append(s.Routes, otherSubnets(&api.Network{Network: a.Network}, iface)...)
-	if a != WayOut(t.NetworksAttachments) {
+	if a != t.WayOut() {
 		return
 	}
 	for _, p := range routed {
@@ -111,9 +104,22 @@ func (c *compiler) addLocalInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.Net
 		if p.Addr().Is6() {
 			anywhere = defaultRoute6
 		}
-		s.Routes = append(s.Routes,
-			vxlan.SandboxRoute{Dst: anywhere, Via: GatewayOf(&a.Network, p.Addr()), Interface: name})
+		route := vxlan.SandboxRoute{Dst: anywhere, Interface: name}
+		if !iface.Sub.Routed() {
+			route.Via = GatewayOf(&a.Network, p.Addr())
+		}
+		s.Routes = append(s.Routes, route)
 	}
+}
+
+// subinterfaceOn returns how the interfaces on a macvlan or ipvlan network share its parent.
+func subinterfaceOn(d swarm.Driver) vxlan.Subinterface {
+	sub := vxlan.Subinterface{Kind: vxlan.KindMacvlan, Parent: d.Options[api.ParentOption],
+		Mode: cmp.Or(d.Options[api.MacvlanModeOption], d.Options[api.IPvlanFlagOption], "bridge")}
+	if d.Name == api.DriverIPvlan {
+		sub.Kind, sub.Layer = vxlan.KindIPvlan, cmp.Or(d.Options[api.IPvlanModeOption], "l2")
+	}
+	return sub
 }
 
 // routedAddrs returns those of the addresses whose family the host routes.
@@ -129,7 +135,7 @@ func (c *compiler) containerPorts() (out []hostfirewall.PortMapping) {
 	taken := map[hostfirewall.PortMapping]bool{} // a container that has ended may be here beside the next one
 	for _, l := range c.in.Local {
 		addrs := c.gateways(l)
-		if a := WayOut(l.Task.NetworksAttachments); a != nil {
+		if a := l.Task.WayOut(); a != nil {
 			addrs = c.in.Self.routedAddrs(a.Addresses)
 		}
 		for _, b := range l.Task.Bindings() {

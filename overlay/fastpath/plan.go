@@ -110,7 +110,7 @@ func interfacesOf(all []vxlan.Sandbox) map[string][]taskInterface {
 	out := map[string][]taskInterface{}
 	for _, s := range all {
 		for _, i := range s.Interfaces {
-			if i.Macvlan.Parent == "" { // its frames do not pass the host
+			if i.Sub.Parent == "" { // its frames do not pass the host
 				out[i.NetworkID] = append(out[i.NetworkID], taskInterface{i, s.ID})
 			}
 		}

@@ -75,8 +75,8 @@ func (k *Kernel) apply(ctx context.Context, op vxlan.Op) error {
 		return k.addWireGuard(o)
 	case vxlan.AddVeth:
 		return k.addVeth(o)
-	case vxlan.AddMacvlan:
-		return k.addMacvlan(o)
+	case vxlan.AddSubinterface:
+		return k.addSubinterface(o)
 	case vxlan.SetLink:
 		return k.withLink(o.LinkID, func(s *nsConn, index int) error { return k.setLink(s, o, index) })
 	case vxlan.SetSoftwareChecksums:
@@ -207,7 +207,11 @@ func (k *Kernel) addBridge(o vxlan.AddBridge) error {
 		return err
 	}
 	snooping := false
-	return s.netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs(o.Name, 0), MulticastSnooping: &snooping})
+	bridge := &netlink.Bridge{LinkAttrs: attrs(o.Name, 0), MulticastSnooping: &snooping}
+	if o.Namespace == "" && !vxlan.OwnsHostLink(vxlan.KindBridge, o.Name) {
+		bridge.Group = ownGroup
+	}
+	return s.netlink.LinkAdd(bridge)
 }
 
 // addVXLAN retries for vniWait if the kernel reports that the VNI is taken, because the kernel may still be

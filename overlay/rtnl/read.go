@@ -93,6 +93,9 @@ func (k *Kernel) namer(own string, s *nsConn) func(id int) (string, error) {
 	}
 }
 
+// ownGroup is the group of those links that Shoal has made whose names do not tell so.
+const ownGroup = 0x53686f6d
+
 func (r *reader) readLinks(of place) error {
 	links, err := dump(r.netlink.LinkList)
 	if err != nil {
@@ -110,7 +113,11 @@ func (r *reader) readLinks(of place) error {
 		if a.Flags&net.FlagLoopback != 0 {
 			name = vxlan.KindLoopback
 		}
-		if !owns(name, a.Name) || of.kind == sandbox && name == vxlan.KindMacvlan && a.Group != macvlanGroup {
+		own := owns(name, a.Name)
+		if of.kind == sandbox && vxlan.IsSubinterface(name) || of.kind == host && name == vxlan.KindBridge && !own {
+			own = a.Group == ownGroup
+		}
+		if !own {
 			continue
 		}
 		converted := convert(link, name)

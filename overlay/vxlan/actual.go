@@ -9,6 +9,7 @@ import (
 // The kernel's names for the kinds of links.
 const (
 	KindBridge    = "bridge"
+	KindIPvlan    = "ipvlan"
 	KindLoopback  = "loopback"
 	KindMacvlan   = "macvlan"
 	KindVeth      = "veth"
@@ -70,7 +71,10 @@ type Link struct {
 }
 
 // connects reports whether the link is of a kind by which a task is on a network.
-func (l Link) connects() bool { return l.Kind == KindVeth || l.Kind == KindMacvlan }
+func (l Link) connects() bool { return l.Kind == KindVeth || IsSubinterface(l.Kind) }
+
+// IsSubinterface reports whether links of a kind share a parent.
+func IsSubinterface(kind string) bool { return kind == KindMacvlan || kind == KindIPvlan }
 
 // Tunnel holds the settings of a vxlan link or a WireGuard device that stay as they were at its creation. A device has
 // a Port and a Key.

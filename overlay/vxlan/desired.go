@@ -16,7 +16,7 @@ type wantedLink struct {
 	inner LinkID
 	// private is the key of a WireGuard device.
 	private wireguard.Private
-	macvlan Macvlan
+	sub     Subinterface
 }
 
 // wantedNamespace is a wanted namespace.
@@ -187,12 +187,12 @@ func (w *desired) sandbox(s Sandbox, masters map[string]LinkID) {
 		wantedNamespace{path: s.Namespace, rules: s.Rules, published: published, untracked: s.Untracked})
 	w.add(&wantedLink{LinkID: LinkID{s.Namespace, "lo"}, Link: Link{Kind: KindLoopback}})
 	for _, iface := range s.Interfaces {
-		inner := &wantedLink{LinkID: LinkID{s.Namespace, iface.Name}, macvlan: iface.Macvlan, Link: Link{
+		inner := &wantedLink{LinkID: LinkID{s.Namespace, iface.Name}, sub: iface.Sub, Link: Link{
 			Kind: KindVeth, MTU: iface.MTU, MAC: iface.MAC, Addrs: iface.Addrs, Routes: routes(s.Routes, iface.Name),
 			Neighbors: neighbors(iface.Neighbors),
 		}}
-		if iface.Macvlan.Parent != "" {
-			inner.Kind = KindMacvlan
+		if iface.Sub.Parent != "" {
+			inner.Kind = iface.Sub.Kind
 			w.add(inner)
 			continue
 		}

@@ -65,7 +65,7 @@ func (f *Failed) Add(op Op, err error) {
 // lose notes what is not as later operations need it, because an operation was not executed.
 func (f *Failed) lose(op Op) {
 	switch o := op.(type) {
-	case AddNamespace, AddBridge, AddVXLAN, AddWireGuard, AddMacvlan, SetLink:
+	case AddNamespace, AddBridge, AddVXLAN, AddWireGuard, AddSubinterface, SetLink:
 		f.objects[op.changes()[0]] = true
 	case AddVeth:
 		f.objects[o.LinkID], f.objects[o.Peer] = true, true

@@ -37,8 +37,8 @@ func (p *planner) create(w *wantedLink) Link {
 	case w.Kind == KindWireGuard:
 		p.do(AddWireGuard{w.LinkID, w.MTU, w.Tunnel.Port, w.private})
 		start.MTU = w.MTU
-	case w.Kind == KindMacvlan:
-		p.do(AddMacvlan{w.LinkID, w.macvlan})
+	case IsSubinterface(w.Kind):
+		p.do(AddSubinterface{w.LinkID, w.sub})
 	case w.inner != (LinkID{}):
 		inner := p.desired.byName[w.inner]
 		p.do(AddVeth{w.LinkID, w.MTU, w.inner, inner.MAC})

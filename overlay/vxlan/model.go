@@ -171,18 +171,27 @@ type Interface struct {
 	NetworkID string
 	// Bridge is the name of one of Desired.Bridges, "" for an overlay network and for the gateway bridge.
 	Bridge string `json:",omitempty"`
-	// Macvlan is set for an interface that is on no bridge, but on the segment of one of the host's links.
-	Macvlan Macvlan `json:",omitzero"`
-	MAC     string
-	Addrs   []netip.Prefix
-	MTU     int
+	// Sub is set for an interface that is on no bridge, but on the segment of one of the host's links.
+	Sub   Subinterface `json:",omitzero"`
+	MAC   string
+	Addrs []netip.Prefix
+	MTU   int
 	// Neighbors holds permanent entries. The task may have further ones.
 	Neighbors []Neighbor
 }
 
-// Macvlan says how an interface shares the link Parent of the node's own namespace. Mode is one of the kernel's:
-// bridge, private, vepa or passthru.
-type Macvlan struct{ Parent, Mode string }
+// Subinterface says how an interface shares the link Parent of the node's own namespace.
+type Subinterface struct {
+	// Kind is KindMacvlan or KindIPvlan.
+	Kind, Parent string
+	// Mode says how it reaches the others of the parent: bridge, private, vepa, or for macvlan passthru.
+	Mode string
+	// Layer is where ipvlan takes packets: l2, l3 or l3s.
+	Layer string
+}
+
+// Routed reports whether the parent's namespace routes the interface's packets, so that it has no neighbors.
+func (s Subinterface) Routed() bool { return s.Layer == "l3" || s.Layer == "l3s" }
 
 // SandboxRoute is one route of a sandbox through Interface. Via is invalid if the destination is on the link itself.
 type SandboxRoute struct {

@@ -74,7 +74,8 @@ var (
 )
 
 // OwnsHostLink reports whether a link of the node's own namespace is or may be Shoal's. A vxlan link with a matching
-// name belongs in an overlay namespace, so Plan deletes it only if it occupies a wanted VNI.
+// name belongs in an overlay namespace, so Plan deletes it only if it occupies a wanted VNI. A bridge whose name a user
+// has chosen is not known by it, so whoever makes it marks it.
 func OwnsHostLink(kind, name string) bool {
 	switch kind {
 	case KindBridge:
@@ -98,9 +99,9 @@ func OwnsOverlayLink(kind, _ string) bool {
 }
 
 // OwnsSandboxLink reports whether a link of a task's namespace is Shoal's. Links that the task itself created are
-// not. wanted has the interfaces that the task should have, whose names it may have chosen. A macvlan link may be:
+// not. wanted has the interfaces that the task should have, whose names it may have chosen. A subinterface may be:
 // its name does not tell, so whoever makes it marks it.
 func OwnsSandboxLink(kind, name string, wanted []Interface) bool {
-	return kind == KindLoopback || kind == KindMacvlan || kind == KindVeth && (sandboxLink.MatchString(name) ||
+	return kind == KindLoopback || IsSubinterface(kind) || kind == KindVeth && (sandboxLink.MatchString(name) ||
 		slices.ContainsFunc(wanted, func(iface Interface) bool { return iface.Name == name }))
 }

@@ -59,10 +59,10 @@ type AddVeth struct {
 	PeerMAC string
 }
 
-// AddMacvlan creates a macvlan link in a namespace.
-type AddMacvlan struct {
+// AddSubinterface creates a macvlan or ipvlan link in a namespace.
+type AddSubinterface struct {
 	LinkID
-	Macvlan
+	Subinterface
 }
 
 // SetLink changes the fields that are not zero. It cannot set a link down.
@@ -168,8 +168,9 @@ func (o AddWireGuard) String() string {
 		in(o.Namespace, "wg set", o.Name, "listen-port", o.Port, "private-key", o.Private)
 }
 
-func (o AddMacvlan) String() string {
-	return line("ip link add link", o.Parent, "name", o.Name, "netns", o.Namespace, "type macvlan mode", o.Mode)
+func (o AddSubinterface) String() string {
+	return line("ip link add link", o.Parent, "name", o.Name, "netns", o.Namespace, "type", o.Kind, "mode",
+		strings.TrimSpace(o.Layer+" "+o.Mode))
 }
 
 func (o AddVeth) String() string {

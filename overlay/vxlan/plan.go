@@ -66,8 +66,8 @@ type planner struct {
 	first, ops, last []Op
 	rerouted         map[LinkID]bool
 	// tunnels holds the existing vxlan links and WireGuard devices in a fixed order. connected marks the namespaces
-	// that contain a veth or macvlan link. lostPeers marks the wanted inner ends whose outer ends are in a namespace
-	// that could not be read.
+	// that contain a veth link or a subinterface. lostPeers marks the wanted inner ends whose outer ends are in a
+	// namespace that could not be read.
 	tunnels   []LinkID
 	connected map[string]bool
 	lostPeers map[LinkID]bool

@@ -97,11 +97,6 @@ func (m *move) settingsOn(name string, first bool) network.EndpointSettings {
 		//lint:ignore SA1019 older daemons have the address only here
 		out.MacAddress = cmp.Or(m.old.Config.MacAddress, out.MacAddress)
 	}
-	if out.GwPriority != 0 {
-		out.GwPriority = 0
-		m.say(differs, "gw-priority on network %s is left out: its first network that is not internal leads outside",
-			name)
-	}
 	return out
 }
 

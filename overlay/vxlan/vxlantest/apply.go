@@ -36,7 +36,7 @@ func (k *Kernel) apply(op vxlan.Op) error {
 		return k.set(o)
 	case vxlan.Del:
 		return k.del(o)
-	case vxlan.AddBridge, vxlan.AddVXLAN, vxlan.AddWireGuard, vxlan.AddVeth, vxlan.AddMacvlan:
+	case vxlan.AddBridge, vxlan.AddVXLAN, vxlan.AddWireGuard, vxlan.AddVeth, vxlan.AddSubinterface:
 		return k.add(op)
 	case vxlan.DelLink:
 		if l, err := k.find(o.LinkID); err == nil {
@@ -101,12 +101,12 @@ func (k *Kernel) add(op vxlan.Op) error {
 		}
 		k.addLink(o.LinkID, vxlan.Link{
 			Kind: vxlan.KindWireGuard, MTU: o.MTU, Tunnel: vxlan.Tunnel{Port: o.Port, Key: public}})
-	case vxlan.AddMacvlan:
+	case vxlan.AddSubinterface:
 		parent, err := k.find(vxlan.LinkID{Name: o.Parent})
 		if err = errors.Join(err, k.checkNewName(o.LinkID)); err != nil {
 			return err
 		}
-		k.addLink(o.LinkID, vxlan.Link{Kind: vxlan.KindMacvlan, MTU: parent.MTU, MAC: "02:00:00:00:00:04"})
+		k.addLink(o.LinkID, vxlan.Link{Kind: o.Kind, MTU: parent.MTU, MAC: "02:00:00:00:00:04"})
 	case vxlan.AddVeth:
 		err := errors.Join(k.checkNewName(o.LinkID), k.checkNewName(o.Peer))
 		if err != nil {

@@ -15,7 +15,7 @@ func TestMacvlan(t *testing.T) {
 	k := kernel(t, d)
 	task := &d.Sandboxes[0]
 	task.Interfaces = []vxlan.Interface{{Name: "lan", MAC: "02:00:00:00:00:53", Addrs: prefixes("192.0.2.53/24"),
-		Macvlan: vxlan.Macvlan{Parent: d.Gateway.Name, Mode: "bridge"}}}
+		Sub: vxlan.Subinterface{Kind: vxlan.KindMacvlan, Parent: d.Gateway.Name, Mode: "bridge"}}}
 	task.Routes = []vxlan.SandboxRoute{
 		{Dst: netip.MustParsePrefix("0.0.0.0/0"), Via: netip.MustParseAddr("192.0.2.1"), Interface: "lan"}}
 	made := text(next(t, k, d))
