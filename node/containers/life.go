@@ -34,6 +34,8 @@ func (s *Store) Start(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
+	s.countStarts(e, 1)
+	defer s.countStarts(e, -1)
 	e.opMu.Lock()
 	defer e.opMu.Unlock()
 	if st, err := s.cfg.Runtime.Get(ctx, id); err == nil && st.State == runtime.Running {
@@ -52,7 +54,6 @@ func (s *Store) run(ctx context.Context, e *entry, restarts int) error {
 	err := s.start(ctx, e, restarts)
 	s.mu.Lock()
 	e.starting = false
-	e.notify()
 	taskID := e.record.TaskID
 	s.mu.Unlock()
 	if err != nil && s.ctx.Err() == nil { // or else the next daemon finds out what has become of it
@@ -66,17 +67,24 @@ func (s *Store) run(ctx context.Context, e *entry, restarts int) error {
 	return err
 }
 
-// AwaitStart waits while a container is being started, for at most usualStart, and reports whether it has waited.
-// Docker shows no container in the middle of its start, and clients that share one rely on that.
-func (s *Store) AwaitStart(ctx context.Context, id string) (waited bool) {
+func (s *Store) countStarts(e *entry, more int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e.starts += more
+	e.notify()
+}
+
+// AwaitStart waits while a client starts a container, for at most usualStart. Docker shows no container in the middle
+// of its start, and clients that share one rely on that.
+func (s *Store) AwaitStart(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(ctx, usualStart)
 	defer cancel()
-	for ; ctx.Err() == nil; waited = true {
+	for ctx.Err() == nil {
 		s.mu.Lock()
 		e := s.entries[id]
-		if e == nil || !e.starting {
+		if e == nil || e.starts == 0 {
 			s.mu.Unlock()
-			break
+			return
 		}
 		news := e.changed
 		s.mu.Unlock()
@@ -85,7 +93,6 @@ func (s *Store) AwaitStart(ctx context.Context, id string) (waited bool) {
 		case <-ctx.Done():
 		}
 	}
-	return waited
 }
 
 // errAlreadyRuns is what Start returns for a running container.

@@ -98,6 +98,8 @@ type entry struct {
 	changed  chan struct{}
 	// followed counts how often the agent has told of that task.
 	followed int
+	// starts counts the calls of Start that are under way.
+	starts int
 	// starting is true from when the task has its place until it runs.
 	starting bool
 	// pause is how long the restart policy has waited last.

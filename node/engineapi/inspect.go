@@ -25,7 +25,8 @@ func (a *API) inspectContainer(w http.ResponseWriter, r *http.Request, vars map[
 	if err != nil {
 		return err
 	}
-	if _, own := a.record(c.ID); own && a.cfg.Serviceless.AwaitStart(r.Context(), c.ID) {
+	if _, own := a.record(c.ID); own && c.State != runtime.Running {
+		a.cfg.Serviceless.AwaitStart(r.Context(), c.ID)
 		if c, err = a.Find(r.Context(), c.ID); err != nil {
 			return err
 		}
