@@ -1,6 +1,10 @@
 // Command scale measures how long one node takes from a change in the endpoint table until its kernel has it, with few
 // and with many services, and for one and for several client tasks on their network. It also measures what the node
-// costs while nothing changes. Everything runs in a network namespace of its own, which ends with the program.
+// costs while nothing changes.
+//
+// "scale cluster" measures whole clusters: three managers in a lab, and up to thousands of hollow workers.
+//
+// Everything runs in a network namespace of its own, which ends with the program.
 package main
 
 import (
@@ -46,7 +50,12 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var err error
-	if flag.NArg() > 0 {
+	measure := func() error { return run(ctx, o) }
+	if flag.Arg(0) == "cluster" {
+		var of clusterOptions
+		of, err = parseCluster(flag.Args()[1:])
+		measure = func() error { return runClusters(ctx, of) }
+	} else if flag.NArg() > 0 {
 		err = fmt.Errorf("unexpected argument %q", flag.Arg(0))
 	} else if o.services, err = numbers(*services); err == nil {
 		o.clients, err = numbers(*clients)
@@ -54,7 +63,7 @@ func main() {
 	if err == nil && os.Getenv(insideVariable) == "" {
 		err = enter(ctx)
 	} else if err == nil {
-		err = run(ctx, o)
+		err = measure()
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "scale:", err)

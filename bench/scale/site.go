@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -39,10 +40,15 @@ const (
 
 // addUnderlay makes the link with the node's own address.
 func addUnderlay() error {
-	out, err := exec.Command("sh", "-ec", `ip link set lo up; ip link add under type bridge
-		ip addr add 192.0.2.1/24 dev under; ip link set under up`).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("make the underlay: %w: %s", err, out)
+	return ip("link set lo up", "link add under type bridge", "addr add 192.0.2.1/24 dev under", "link set under up")
+}
+
+// ip runs ip(8) with each line of arguments.
+func ip(lines ...string) error {
+	for _, line := range lines {
+		if out, err := exec.Command("ip", strings.Fields(line)...).CombinedOutput(); err != nil {
+			return fmt.Errorf("ip %s: %w: %s", line, err, out)
+		}
 	}
 	return nil
 }

@@ -57,6 +57,8 @@ type Client struct {
 	// WhyNoLeader returns the error for a request for which no leader was found, nil if this node does not know more
 	// than the managers that it asked. It may be nil.
 	WhyNoLeader func(ctx context.Context) error
+	// Decode reads a message of the leader; nil means json.Unmarshal. Many clients in one process can share that work.
+	Decode func(line []byte, into *api.Assignment) error
 
 	mu sync.Mutex
 	// heartbeats is a client with its own connections; it is set while Run runs.
@@ -153,7 +155,7 @@ func (c *Client) serveSession(
 	}
 	defer stream.Close()
 	var first api.Assignment // the first piece is enough: heartbeats start while the rest arrives
-	if err := stream.Next(&first); err != nil {
+	if err := c.next(stream, &first); err != nil {
 		return false, err
 	}
 	if !first.Full {
@@ -168,7 +170,7 @@ func (c *Client) serveSession(
 	raised := make(chan struct{}, 1)
 	group.Go(func() error { return c.sendHeartbeats(inner, addr, period, source) })
 	group.Go(func() error { return c.sendReports(inner, addr, period, source, raised) })
-	group.Go(func() error { return receive(stream, first, watchVersion(onAssignment, raised)) })
+	group.Go(func() error { return c.receive(stream, first, watchVersion(onAssignment, raised)) })
 	return true, group.Wait()
 }
 
@@ -186,16 +188,27 @@ func (c *Client) open(ctx context.Context, addr string) (*rpc.Stream, error) {
 	return nil, fmt.Errorf("manager %s did not answer within %s: %w", addr, openTimeout, context.DeadlineExceeded)
 }
 
-func receive(stream *rpc.Stream, message api.Assignment, onAssignment func(api.Assignment) error) error {
+func (c *Client) next(stream *rpc.Stream, into *api.Assignment) error {
+	if c.Decode == nil {
+		return stream.Next(into)
+	}
+	line, err := stream.NextRaw()
+	if err != nil {
+		return err
+	}
+	return c.Decode(line, into)
+}
+
+func (c *Client) receive(stream *rpc.Stream, message api.Assignment, onAssignment func(api.Assignment) error) error {
 	for {
-		if err := readPieces(stream, &message); err != nil {
+		if err := c.readPieces(stream, &message); err != nil {
 			return err
 		}
 		if err := onAssignment(message); err != nil {
 			return fmt.Errorf("take assignment of revision %d: %w", message.Revision, err)
 		}
 		message = api.Assignment{}
-		if err := stream.Next(&message); err != nil {
+		if err := c.next(stream, &message); err != nil {
 			return err
 		}
 	}

@@ -283,10 +283,10 @@ func sendPieces(lines *rpc.LineWriter, whole api.Assignment, inPieces bool) erro
 }
 
 // readPieces reads the remaining pieces of an assignment and appends them to whole.
-func readPieces(stream *rpc.Stream, whole *api.Assignment) error {
+func (c *Client) readPieces(stream *rpc.Stream, whole *api.Assignment) error {
 	for whole.More {
 		var piece api.Assignment
-		if err := stream.Next(&piece); err != nil {
+		if err := c.next(stream, &piece); err != nil {
 			return err
 		}
 		whole.Ops, whole.More = append(whole.Ops, piece.Ops...), piece.More

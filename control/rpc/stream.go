@@ -72,20 +72,29 @@ func newStream(what string, body io.ReadCloser) *Stream {
 // Next decodes the next line into v. The error is io.EOF if the other side ended the stream, and api.Unavailable if
 // the connection broke.
 func (s *Stream) Next(v any) error {
-	if !s.scan.Scan() {
-		err := s.scan.Err()
-		switch {
-		case err == nil:
-			return io.EOF
-		case errors.Is(err, bufio.ErrTooLong):
-			return fmt.Errorf("%s: line is longer than %d bytes", s.what, maxBody)
-		}
-		return unavailable(s.what, err)
+	line, err := s.NextRaw()
+	if err != nil {
+		return err
 	}
-	if err := json.Unmarshal(s.scan.Bytes(), v); err != nil {
+	if err := json.Unmarshal(line, v); err != nil {
 		return fmt.Errorf("%s: decode line: %w", s.what, err)
 	}
 	return nil
+}
+
+// NextRaw is Next without decoding. The line is valid until the next call.
+func (s *Stream) NextRaw() ([]byte, error) {
+	if s.scan.Scan() {
+		return s.scan.Bytes(), nil
+	}
+	switch err := s.scan.Err(); {
+	case err == nil:
+		return nil, io.EOF
+	case errors.Is(err, bufio.ErrTooLong):
+		return nil, fmt.Errorf("%s: line is longer than %d bytes", s.what, maxBody)
+	default:
+		return nil, unavailable(s.what, err)
+	}
 }
 
 // Close ends the stream.

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// usage is what a process has taken: processor time since its start, and resident memory now.
+type usage struct {
+	cpu time.Duration
+	mb  int
+}
+
+// usageOf reads proc_pid_stat(5). A process that has gone has taken nothing.
+func usageOf(pid int) usage {
+	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		return usage{}
+	}
+	fields := strings.Fields(string(raw[strings.LastIndexByte(string(raw), ')')+1:]))
+	field := func(number int) int {
+		n, _ := strconv.Atoi(fields[number-3]) // the kernel writes numbers there
+		return n
+	}
+	const tick = 10 * time.Millisecond
+	return usage{time.Duration(field(14)+field(15)) * tick, field(24) * os.Getpagesize() >> 20}
+}
+
+// usages returns the usage of each manager, and that of all workers under the name "".
+func (c *cluster) usages() map[string]usage {
+	all := map[string]usage{"": usageOf(os.Getpid())}
+	for _, h := range c.lab.Hosts() {
+		if pid, runs := c.lab.DaemonPid(h); runs {
+			all[h.Name] = usageOf(pid)
+		}
+	}
+	return all
+}
+
+// timed prints how long something takes, and what it costs: the share of one core and the memory of the leader, of the
+// busier follower and of all workers together, and the load of the machine in the last minute.
+func (c *cluster) timed(ctx context.Context, what string, do func() error) error {
+	before, began := c.usages(), time.Now()
+	received, streams := c.fleet.Received.Load(), c.fleet.GossipStreams.Load()
+	if err := do(); err != nil {
+		return err
+	}
+	took, after := time.Since(began), c.usages()
+	leader, err := c.lab.Leader(ctx)
+	if err != nil {
+		return err
+	}
+	share := func(name string) float64 { return 100 * float64(after[name].cpu-before[name].cpu) / float64(took) }
+	follower := ""
+	for name := range after {
+		if name != "" && name != leader.Name && (follower == "" || share(name) > share(follower)) {
+			follower = name
+		}
+	}
+	cost := func(name string) string { return fmt.Sprintf("%.0f %% %d MB", share(name), after[name].mb) }
+	load, err := os.ReadFile("/proc/loadavg")
+	if err != nil {
+		return err
+	}
+	fmt.Printf("  %-26s %5.1f s: leader %s, follower %s, workers %s; %d kB to workers, %d gossip streams; load %s\n",
+		what, took.Seconds(), cost(leader.Name), cost(follower), cost(""), (c.fleet.Received.Load()-received)/1000,
+		c.fleet.GossipStreams.Load()-streams, strings.Fields(string(load))[0])
+	return nil
+}
