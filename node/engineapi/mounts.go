@@ -165,10 +165,26 @@ func (a *API) mountPoints(c runtime.Status, image runtime.Image) []container.Mou
 		} else if p.Type == mount.TypeBind {
 			p.Propagation = cmp.Or(p.Propagation, mount.PropagationRPrivate)
 		}
+		p.Mode = a.mountMode(c.ID, p)
 		points = append(points, p)
 	}
 	slices.SortFunc(points, func(a, b container.MountPoint) int { return cmp.Compare(a.Destination, b.Destination) })
 	return points
+}
+
+// mountMode returns the options of a mount as they were typed with -v. Without any, Docker shows z for local volumes.
+func (a *API) mountMode(id string, p container.MountPoint) string {
+	if r, own := a.record(id); own {
+		for _, bind := range r.Request.Host.Binds {
+			if parts := strings.Split(bind, ":"); len(parts) == 3 && parts[1] == p.Destination {
+				return parts[2]
+			}
+		}
+	}
+	if p.Driver == "local" {
+		return "z"
+	}
+	return ""
 }
 
 // mountsToCome returns what a container will have mounted once it is started. Compose reads there which anonymous

@@ -186,15 +186,12 @@ func setNetwork(s *oci.Spec, c *runtime.Container, own string) {
 	}
 }
 
-// setCgroupNamespace gives the container a cgroup namespace of its own, or that of the node. The specification has
-// Docker's default.
+// setCgroupNamespace gives the container a cgroup namespace of its own, or that of the node. With cgroup v2 it needs its
+// own to find its limits at /sys/fs/cgroup.
 func setCgroupNamespace(s *oci.Spec, mode dockercontainer.CgroupnsMode) {
-	if mode.IsEmpty() {
-		return
-	}
 	s.Linux.Namespaces = slices.DeleteFunc(s.Linux.Namespaces,
 		func(ns specs.LinuxNamespace) bool { return ns.Type == specs.CgroupNamespace })
-	if mode.IsPrivate() {
+	if mode.IsPrivate() || mode.IsEmpty() && cgroup.Supported().Version == "2" {
 		s.Linux.Namespaces = append(s.Linux.Namespaces, specs.LinuxNamespace{Type: specs.CgroupNamespace})
 	}
 }
