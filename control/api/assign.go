@@ -17,6 +17,10 @@ type Assignment struct {
 	// Revision is the index of the store's state that the assignment brings the node to.
 	Revision uint64
 	Ops      []Op
+	// Sums has for each of Ops the sum of its object, 0 for a deletion. Kept lists the buckets whose objects a Full
+	// assignment leaves out, because the node has them. Both are for nodes that send SessionRequest.Has.
+	Sums []uint64 `json:",omitempty"`
+	Kept []byte   `json:",omitempty"`
 	// More is set if the next message continues this one: the node applies them together. Only nodes that asked for
 	// pieces get them, see SessionRequest.
 	More bool `json:",omitempty"`
@@ -30,6 +34,9 @@ type Assignment struct {
 type SessionRequest struct {
 	// Pieces is set if the node can put together an assignment that comes in several messages.
 	Pieces bool `json:",omitempty"`
+	// Has says what the node has from earlier sessions: for each bucket of objects, the total of their sums. A leader
+	// that does not know the field sends everything.
+	Has []uint64 `json:",omitempty"`
 }
 
 // Report is a node's heartbeat to the managers, with everything that has changed on the node.

@@ -96,6 +96,13 @@ func (o Op) MarshalJSON() ([]byte, error) {
 	return json.Marshal(opJSON{o.Action, o.IfVersion, o.Part, o.Object.ObjectKind(), raw})
 }
 
+// AppendJSON appends what MarshalJSON writes for an op without a condition or a part, given the JSON of its object.
+func (o Op) AppendJSON(b, object []byte) []byte {
+	b = append(append(b, `{"Action":"`...), o.Action...)
+	b = append(append(b, `","Kind":"`...), o.Object.ObjectKind()...)
+	return append(append(append(b, `","Object":`...), object...), '}')
+}
+
 // UnmarshalJSON reads what MarshalJSON wrote.
 func (o *Op) UnmarshalJSON(b []byte) error {
 	var w opJSON

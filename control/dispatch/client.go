@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -12,13 +13,14 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/rpc"
+	"shoal/control/wait"
 )
 
 const (
 	// reportWindow is how long statuses are collected into one report.
 	reportWindow = 10 * time.Millisecond
 	// answerTimeout bounds the wait for the answer to a heartbeat, which the leader sends at once. openTimeout bounds
-	// the wait for the first message of a session, which is large.
+	// the wait for the beginning of a session.
 	answerTimeout = 2 * time.Second
 	openTimeout   = 4 * time.Second
 	// commitTimeout bounds one report. The leader answers once the report is committed, which takes long while there
@@ -59,6 +61,8 @@ type Client struct {
 	WhyNoLeader func(ctx context.Context) error
 	// Decode reads a message of the leader; nil means json.Unmarshal. Many clients in one process can share that work.
 	Decode func(line []byte, into *api.Assignment) error
+
+	received received // only Run uses it
 
 	mu sync.Mutex
 	// heartbeats is a client with its own connections; it is set while Run runs.
@@ -125,6 +129,7 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 		c.logger().Debug("session with a manager ended", "manager", addr, "error", err)
 		if began {
 			search.Reset()
+			_ = wait.Sleep(ctx, rand.N(returnDelay(c.received.nodes)+1)) // the loop sees the end of ctx
 		}
 		if !search.Follow(addr, err, time.Now()) {
 			search.Pause(ctx)
@@ -132,6 +137,9 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 	}
 	return ctx.Err()
 }
+
+// returnDelay is the longest time for which a node of a cluster waits after a session before it looks for the leader.
+func returnDelay(nodes int) time.Duration { return time.Duration(nodes) * returnDelayPerNode }
 
 func (c *Client) logger() *slog.Logger {
 	if c.Logger == nil {
@@ -178,7 +186,7 @@ func (c *Client) serveSession(
 func (c *Client) open(ctx context.Context, addr string) (*rpc.Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	late := time.AfterFunc(openTimeout, cancel)
-	stream, err := c.RPC.Stream(ctx, addr, sessionPath, api.SessionRequest{Pieces: true})
+	stream, err := c.RPC.Stream(ctx, addr, sessionPath, api.SessionRequest{Pieces: true, Has: c.received.totals[:]})
 	if late.Stop() {
 		return stream, err
 	}
@@ -204,7 +212,7 @@ func (c *Client) receive(stream *rpc.Stream, message api.Assignment, onAssignmen
 		if err := c.readPieces(stream, &message); err != nil {
 			return err
 		}
-		if err := onAssignment(message); err != nil {
+		if err := onAssignment(c.received.complete(message)); err != nil {
 			return fmt.Errorf("take assignment of revision %d: %w", message.Revision, err)
 		}
 		message = api.Assignment{}
@@ -212,6 +220,20 @@ func (c *Client) receive(stream *rpc.Stream, message api.Assignment, onAssignmen
 			return err
 		}
 	}
+}
+
+// readPieces reads the remaining pieces of an assignment and puts them together in whole. The last one has the say
+// about all but the operations.
+func (c *Client) readPieces(stream *rpc.Stream, whole *api.Assignment) error {
+	for whole.More {
+		var piece api.Assignment
+		if err := c.next(stream, &piece); err != nil {
+			return err
+		}
+		piece.Ops, piece.Sums = append(whole.Ops, piece.Ops...), append(whole.Sums, piece.Sums...)
+		*whole = piece
+	}
+	return nil
 }
 
 // leaderPatience bounds how long a request looks for the leader. With the last attempt, and the question who is

@@ -69,6 +69,8 @@ type leadership struct {
 	heartbeats *heartbeats
 	applied    *appliedRevisions
 	reports    chan *pendingReport
+	// turn is held while a first assignment is put together.
+	turn chan struct{}
 }
 
 // Run serves nodes until ctx ends, and then returns nil. The caller must end ctx when this manager no longer leads.
@@ -76,14 +78,14 @@ type leadership struct {
 func (d *Dispatcher) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	group, ctx := errgroup.WithContext(ctx)
 	t := d.begin(ctx)
 	defer func() {
 		d.mu.Lock()
 		d.leadership = nil
 		d.mu.Unlock()
 	}()
-	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return t.hub.follow(ctx, d.cfg.Store) })
+	group.Go(t.hub.follow)
 	group.Go(func() error { return t.batchReports(ctx) })
 	group.Go(func() error { return t.watchHeartbeats(ctx) })
 	group.Go(func() error { return t.watchRelease(ctx) })
@@ -96,8 +98,8 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 
 func (d *Dispatcher) begin(ctx context.Context) *leadership {
 	t := &leadership{
-		Dispatcher: d, ctx: ctx, hub: newHub(), heartbeats: newHeartbeats(), applied: newAppliedRevisions(),
-		reports: make(chan *pendingReport, reportQueue),
+		Dispatcher: d, ctx: ctx, hub: newHub(ctx, d.cfg.Store), heartbeats: newHeartbeats(),
+		applied: newAppliedRevisions(), reports: make(chan *pendingReport, reportQueue), turn: make(chan struct{}, 1),
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -166,8 +168,7 @@ func (d *Dispatcher) Register(mux *rpc.Mux) {
 	), swarm.NodeRoleManager, swarm.NodeRoleWorker)
 }
 
-// serveSession starts its response only with the first message, so that an earlier refusal still reaches the node as
-// an error.
+// serveSession starts its response only once it has accepted the node, so that a refusal reaches it as an error.
 func (d *Dispatcher) serveSession(w http.ResponseWriter, r *http.Request) error {
 	peer, _ := rpc.PeerFrom(r.Context())
 	d.heard(peer.NodeID)
@@ -177,15 +178,18 @@ func (d *Dispatcher) serveSession(w http.ResponseWriter, r *http.Request) error 
 			return err
 		}
 	}
-	var lines *rpc.LineWriter
-	err := d.Session(r.Context(), peer.NodeID, func(message api.Assignment) (err error) {
-		if lines == nil {
-			if lines, err = rpc.NewLineWriter(w); err != nil {
-				return err
-			}
-		}
-		return sendPieces(lines, message, asked.Pieces)
-	})
+	t, err := d.admit(peer.NodeID)
+	if err != nil {
+		return err
+	}
+	lines, err := rpc.NewLineWriter(w)
+	if err == nil && len(asked.Has) > 0 { // with this empty piece the node begins its heartbeats, before its turn
+		err = lines.Write(api.Assignment{Full: true, More: true, Heartbeat: d.heartbeat(d.cfg.Store.View())})
+	}
+	if err != nil {
+		return err
+	}
+	err = t.session(r.Context(), peer.NodeID, func(m message) error { return m.write(lines, asked) })
 	if errors.Is(err, rpc.ErrTooLong) {
 		d.cfg.Logger.Error(
 			"a node cannot be told what to do: it runs a version of shoald that takes no assignment in pieces; "+

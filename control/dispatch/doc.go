@@ -1,6 +1,6 @@
 // Package dispatch connects the leader with the nodes. The leader streams to each node the objects it needs (see
-// api.Assignment): first all of them, then the differences. Nodes report the status of their tasks, which the leader
-// commits in batches, and send heartbeats. The leader declares a node down when they stop. The package holds both
+// api.Assignment): first those that it lacks, then the differences. Nodes report the status of their tasks, which the
+// leader commits in batches, and send heartbeats. The leader declares a node down when they stop. The package holds both
 // ends: Dispatcher on the leader and Client on the node.
 //
 // It does not decide what runs or where. It writes the status of nodes and of their tasks, creates the tasks that
@@ -16,6 +16,12 @@ const (
 	missedMax = 3
 	// collectWindow is how long changes are collected before they are sent to a node.
 	collectWindow = 20 * time.Millisecond
+	// newsDelayPerNode is how long a change of a worker may wait before the others hear of it, for each node. It bounds
+	// such messages at a thousand a second.
+	newsDelayPerNode = time.Millisecond
+	// returnDelayPerNode is the time, for each node, over which nodes spread their return after a session has ended.
+	// Each costs a manager some handshakes, and a new leader must go on answering meanwhile.
+	returnDelayPerNode = 4 * time.Millisecond
 	// batchWindow and batchSize bound how long and how many status operations
 	// are collected into one proposal.
 	batchWindow = 20 * time.Millisecond

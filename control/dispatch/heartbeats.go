@@ -22,6 +22,8 @@ type heartbeats struct {
 	// extended is by how much extendDeadlines has moved each node's deadline since its last report.
 	extended     map[string]time.Duration
 	halfReported bool // half of the live nodes have reported to this leader
+	// awaited has the nodes that this leader found alive and has not heard yet. It is nil before the first look.
+	awaited map[string]bool
 	// nextDeaths is the earliest time at which more nodes may be declared down.
 	nextDeaths time.Time
 }
@@ -34,21 +36,32 @@ func newHeartbeats() *heartbeats {
 	}
 }
 
-// heard extends the node's deadline after a report.
+// heard extends the node's deadline after a report. While nodes keep coming to a new leader, none is declared down: the
+// silent ones may be waiting for their handshakes.
 func (p *heartbeats) heard(nodeID string, now time.Time, period time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.deadlines[nodeID] = now.Add(missedMax * period)
 	p.reported[nodeID] = true
 	delete(p.extended, nodeID)
+	if p.awaited[nodeID] {
+		delete(p.awaited, nodeID)
+		if until := now.Add(returnDelay(len(p.deadlines))); until.After(p.nextDeaths) {
+			p.nextDeaths = until
+		}
+	}
 }
 
-// streamBroke brings the node's deadline one heartbeat closer.
+// streamBroke brings the node's deadline one heartbeat closer, apart from the time that it may wait before it returns.
 func (p *heartbeats) streamBroke(nodeID string, now time.Time, period time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if soon := now.Add((missedMax - 1) * period); p.deadlines[nodeID].After(soon) {
-		p.deadlines[nodeID] = soon
+	until, known := p.deadlines[nodeID]
+	if soon := now.Add((missedMax - 1) * period); until.After(soon) {
+		until = soon
+	}
+	if known && until.After(now) {
+		p.deadlines[nodeID] = until.Add(returnDelay(len(p.deadlines)))
 	}
 }
 
@@ -81,15 +94,20 @@ func (p *heartbeats) expired(
 ) []*api.Node {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.awaited == nil {
+		p.awaited = map[string]bool{}
+		for _, node := range nodes {
+			p.awaited[node.ID] = !p.reported[node.ID]
+		}
+	}
 	var overdue []*api.Node
 	up := 0
-	deadlines := make(map[string]time.Time, len(nodes))
 	for _, node := range nodes {
 		until, known := p.deadlines[node.ID]
 		if !known {
-			until = now.Add(2 * missedMax * period)
+			until = now.Add(2*missedMax*period + returnDelay(len(nodes)))
+			p.deadlines[node.ID] = until
 		}
-		deadlines[node.ID] = until
 		if node.Status.State == swarm.NodeStateDown {
 			continue
 		}
@@ -99,20 +117,35 @@ func (p *heartbeats) expired(
 			liveness(node.ID) // starts to ask the other nodes, so that their answer is there at the deadline
 		}
 	}
-	p.deadlines = deadlines // forgets nodes that were removed
-	maps.DeleteFunc(p.reported, func(id string, _ bool) bool { _, there := deadlines[id]; return !there })
-	maps.DeleteFunc(p.extended, func(id string, _ time.Duration) bool { _, there := deadlines[id]; return !there })
-	p.shortenDeadlines(nodes, now.Add((missedMax-1)*period))
+	if len(p.deadlines) > len(nodes) {
+		p.forgetOthers(nodes)
+	}
+	if !p.halfReported {
+		p.shortenDeadlines(nodes, now.Add((missedMax-1)*period+returnDelay(len(nodes))))
+	}
 	many := len(overdue) > 1 && 2*len(overdue) > up
 	dead := slices.DeleteFunc(overdue, func(node *api.Node) bool {
 		more := extraHeartbeats(liveness(node.ID), many && p.reported[node.ID])
-		return !now.After(deadlines[node.ID].Add(time.Duration(more) * period))
+		return !now.After(p.deadlines[node.ID].Add(time.Duration(more) * period))
 	})
 	if len(dead) == 0 || now.Before(p.nextDeaths) {
 		return nil
 	}
 	p.nextDeaths = now.Add(period)
 	return dead[:min(len(dead), max(1, up/maxDownShare))]
+}
+
+// forgetOthers forgets nodes that were removed.
+func (p *heartbeats) forgetOthers(nodes []*api.Node) {
+	gone := maps.Clone(p.deadlines)
+	for _, node := range nodes {
+		delete(gone, node.ID)
+	}
+	for id := range gone {
+		delete(p.deadlines, id)
+		delete(p.reported, id)
+		delete(p.extended, id)
+	}
 }
 
 // shortenDeadlines caps the deadlines of silent nodes once half of the live nodes have reported to this
@@ -128,7 +161,7 @@ func (p *heartbeats) shortenDeadlines(nodes []*api.Node, then time.Time) {
 			silent = append(silent, node.ID)
 		}
 	}
-	if p.halfReported || 2*len(silent) > alive {
+	if 2*len(silent) > alive {
 		return
 	}
 	p.halfReported = true
@@ -186,7 +219,7 @@ func (p *heartbeats) setPeriod(now time.Time, period time.Duration) {
 	defer p.mu.Unlock()
 	for id, until := range p.deadlines {
 		if !now.After(until) {
-			p.deadlines[id] = now.Add(2 * missedMax * period)
+			p.deadlines[id] = now.Add(2*missedMax*period + returnDelay(len(p.deadlines)))
 		}
 	}
 	clear(p.extended) // it was measured against the old period

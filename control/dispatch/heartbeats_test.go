@@ -142,3 +142,26 @@ func TestLatenessIsBounded(t *testing.T) {
 	}
 	t.Error("never down")
 }
+
+// TestSlowReturn: a new leader that takes a minute to greet a thousand nodes declares only the dead one down.
+func TestSlowReturn(t *testing.T) {
+	all := make([]*api.Node, 1000)
+	for i := range all {
+		all[i] = &api.Node{}
+		all[i].ID, all[i].Status.State = fmt.Sprint("n", i), swarm.NodeStateReady
+	}
+	p, began := newHeartbeats(), time.Unix(1000, 0)
+	for second := range 70 {
+		now := began.Add(time.Duration(second) * time.Second)
+		for _, node := range all[:min(17*second, len(all)-1)] {
+			p.heard(node.ID, now, time.Second)
+		}
+		if gone := p.expired(all, now, time.Second, unknown); len(gone) > 0 {
+			if len(gone) != 1 || gone[0] != all[len(all)-1] {
+				t.Errorf("after %d s %d nodes are down", second, len(gone))
+			}
+			return
+		}
+	}
+	t.Error("the dead node is never down")
+}

@@ -2,8 +2,8 @@ package dispatch
 
 import (
 	"context"
+	"maps"
 	"reflect"
-	"slices"
 	"sync"
 	"time"
 
@@ -17,96 +17,147 @@ import (
 // stream of its node. For a changed service or network the hub checks every stream, and marks those whose nodes use
 // it.
 type hub struct {
-	mu          sync.Mutex
+	ctx   context.Context
+	store *store.Store
+
+	mu      sync.Mutex
+	batches <-chan store.Batch
+	// view is the state after the last commit for which streams were marked.
+	view        *store.View
 	streams     map[string]*nodeStream
+	common      *common
 	trimmed     map[api.Key]*trimmed
 	confirmFrom uint64 // the revision that every node must confirm
+	// news wakes all streams for changes of other nodes. It is nil while none wait.
+	news *time.Timer
 }
 
-// trimmed is the form of an object that nodes receive. All streams share it.
+// trimmed is the form of an object that some nodes receive.
 type trimmed struct {
-	source api.Object // the stored object from which view was made
-	view   api.Object
+	source api.Object // the stored object from which form was made
+	form   *form
 	// change is the store version of the last change that matters to a node.
 	change uint64
 }
 
-func newHub() *hub {
-	return &hub{streams: map[string]*nodeStream{}, trimmed: map[api.Key]*trimmed{}}
+// newHub returns a hub that gets the store's commits until ctx ends.
+func newHub(ctx context.Context, s *store.Store) *hub {
+	h := &hub{ctx: ctx, store: s, streams: map[string]*nodeStream{}, common: newCommon(),
+		trimmed: map[api.Key]*trimmed{}}
+	h.subscribe()
+	return h
 }
 
-// follow applies the store's commits until ctx ends. When it has missed commits, it starts over and has every stream
-// compare all objects.
-func (h *hub) follow(ctx context.Context, s *store.Store) error {
+// follow applies the store's commits until the hub's context ends.
+func (h *hub) follow() error {
 	for {
-		inner, cancel := context.WithCancel(ctx)
-		batches := s.Subscribe(inner, subscription)
-		view := s.View()
-		h.reset(view)
-		for batch := range batches {
-			if batch.Err == nil && batch.Index > view.Index() {
-				h.applyCommit(s.View(), batch.Changes)
-			}
-		}
-		cancel()
-		if ctx.Err() != nil {
+		changed := h.store.Changed()
+		h.mu.Lock()
+		h.catchUp()
+		h.mu.Unlock()
+		select {
+		case <-changed:
+		case <-h.ctx.Done():
 			return context.Canceled
 		}
 	}
 }
 
-// reset forgets the objects that are gone and marks every stream completely dirty.
-func (h *hub) reset(view *store.View) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for k := range h.trimmed {
-		if view.Object(k) == nil {
-			delete(h.trimmed, k)
+// catchUp marks the streams for all commits so far. The caller holds mu.
+func (h *hub) catchUp() {
+	for h.ctx.Err() == nil {
+		select {
+		case batch, open := <-h.batches:
+			if !open {
+				h.subscribe()
+			} else if batch.Err == nil && batch.Index > h.view.Index() {
+				h.applyCommit(batch)
+			}
+		default:
+			return
 		}
 	}
+}
+
+// subscribe starts over from the store's state, as after missed commits: every stream compares all objects.
+func (h *hub) subscribe() {
+	h.batches = h.store.Subscribe(h.ctx, subscription)
+	h.view = h.store.View()
+	h.common.noteAll(h.view)
+	maps.DeleteFunc(h.trimmed, func(k api.Key, _ *trimmed) bool { return h.view.Object(k) == nil })
 	for _, stream := range h.streams {
-		stream.mark(func(d *dirtySet) { d.all = true })
+		stream.mark(func(d *dirtySet) { d.assignments, d.services = true, true })
 	}
 }
 
-// applyCommit marks the streams that the changes of one commit concern. view has the commit, and maybe later ones.
-func (h *hub) applyCommit(view *store.View, changes []store.Change) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, change := range changes {
-		h.markAffected(view, change)
-		if change.New == nil {
-			delete(h.trimmed, api.KeyOf(change.Old))
+// applyCommit marks the streams that the changes of one commit concern.
+func (h *hub) applyCommit(batch store.Batch) {
+	if h.view.Index() < h.confirmFrom {
+		h.wakeAll()
+	}
+	h.view = batch.View
+	for _, change := range batch.Changes {
+		h.markAffected(change)
+		if change.New != nil {
+			continue
+		}
+		delete(h.trimmed, api.KeyOf(change.Old))
+		if r, is := change.Old.(*api.PendingRelease); is && r.Network != nil {
+			delete(h.trimmed, api.KeyOf(r.Network))
 		}
 	}
 }
 
-func (h *hub) markAffected(view *store.View, change store.Change) {
+func (h *hub) markAffected(change store.Change) {
 	k := api.KeyOf(newOrOld(change))
-	switch k.Kind {
-	case api.KindTask:
+	switch {
+	case k.Kind == api.KindTask:
 		h.markTaskChange(change)
-	case api.KindService:
-		h.markServiceChange(view, change)
-	case api.KindNetwork:
+	case k.Kind == api.KindService:
+		h.markServiceChange(change)
+	case k.Kind == api.KindNetwork:
 		h.markNetworkChange(change)
-	case api.KindVolume:
+	case k.Kind == api.KindVolume:
 		h.markRecipients(k)
 		h.markVolumeChange(change)
-	default:
+	case k.Kind.Info().SentTo == api.NodesUsingIt:
 		h.markRecipients(k)
+	case k.Kind.Info().SentTo == api.AllNodes && h.common.note(h.view, k):
+		h.markCommonChange(change)
 	}
 }
 
-// markRecipients marks every stream if all nodes get the object, else those whose nodes have it. The others get it with
-// the first task that uses it.
-func (h *hub) markRecipients(k api.Key) {
-	to := k.Kind.Info().SentTo
-	if to == api.ManagersOnly {
+// markCommonChange wakes all streams, for a change of a worker not at once: each node hears of each other one, so the
+// more there are, the longer such news waits for more. It goes with any earlier message.
+func (h *hub) markCommonChange(change store.Change) {
+	node, _ := change.New.(*api.Node)
+	if node == nil || node.RaftAddr != "" {
+		h.wakeAll()
 		return
 	}
+	if own := h.streams[node.ID]; own != nil {
+		own.wakeUp()
+	}
+	if h.news == nil {
+		h.news = time.AfterFunc(time.Duration(len(h.streams))*newsDelayPerNode, func() {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			h.news = nil
+			h.wakeAll()
+		})
+	}
+}
+
+func (h *hub) wakeAll() {
 	for _, stream := range h.streams {
-		if _, has := stream.sent[k]; has || to == api.AllNodes {
+		stream.wakeUp()
+	}
+}
+
+// markRecipients marks the streams whose nodes have the object. The others get it with the first task that uses it.
+func (h *hub) markRecipients(k api.Key) {
+	for _, stream := range h.streams {
+		if _, has := stream.sent[k.Kind][k.ID]; has {
 			stream.mark(func(d *dirtySet) { d.objects[k] = true })
 		}
 	}
@@ -145,17 +196,12 @@ func (h *hub) markVolumeChange(change store.Change) {
 	}
 }
 
-func (h *hub) markServiceChange(view *store.View, change store.Change) {
-	inMesh, networks := false, []string(nil)
-	for _, obj := range []api.Object{change.Old, change.New} {
-		if service, ok := obj.(*api.Service); ok {
-			inMesh = inMesh || api.InRoutingMesh(service.Spec.EndpointSpec)
-			networks = append(networks, networksOfService(view, service)...)
-		}
-	}
+// markServiceChange marks the streams of the nodes that have the service, or must be able to reach it now.
+func (h *hub) markServiceChange(change store.Change) {
+	k, reach := api.KeyOf(newOrOld(change)), reachOf(h.view, change.New)
 	for _, stream := range h.streams {
-		if inMesh || slices.ContainsFunc(networks, func(id string) bool { return stream.networks[id] }) {
-			stream.mark(func(d *dirtySet) { d.assignments = true })
+		if _, has := stream.sent[k.Kind][k.ID]; has || reach.includes(stream.networks) {
+			stream.mark(func(d *dirtySet) { d.objects[k] = true })
 		}
 	}
 }
@@ -165,13 +211,13 @@ func (h *hub) markNetworkChange(change store.Change) {
 	network := newOrOld(change).(*api.Network)
 	for _, stream := range h.streams {
 		if network.Spec.Ingress || stream.networks[network.ID] {
-			stream.mark(func(d *dirtySet) { d.assignments = true })
+			stream.mark(func(d *dirtySet) { d.assignments, d.services = true, true })
 		}
 	}
 }
 
 // trimmedOf returns the shared trimmed form of a stored object. It updates change only if the difference matters to a
-// node. The caller holds mu, and must not pass an object from an older view than in earlier calls.
+// node. The caller holds mu.
 func (h *hub) trimmedOf(obj api.Object) *trimmed {
 	k := api.KeyOf(obj)
 	known := h.trimmed[k]
@@ -182,11 +228,11 @@ func (h *hub) trimmedOf(obj api.Object) *trimmed {
 	if known.source == obj {
 		return known
 	}
-	view := obj.ObjectKind().Info().ForNodes(obj)
-	if known.view == nil || !sameForNodes(known.view, view) {
+	next := newForm(obj.ObjectKind().Info().ForNodes(obj))
+	if known.form == nil || !sameForNodes(known.form.Object, next.Object) {
 		known.change = obj.ObjectMeta().Version.Index
 	}
-	known.source, known.view = obj, view
+	known.source, known.form = obj, next
 	return known
 }
 

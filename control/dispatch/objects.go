@@ -10,14 +10,13 @@ import (
 	"shoal/control/store"
 )
 
-// nodeObjects holds the objects that one node needs, apart from those that every node gets.
+// nodeObjects holds the objects that one node needs, apart from services and those that every node gets.
 type nodeObjects struct {
 	objects  map[api.Key]api.Object
 	networks map[string]bool
 }
 
-// objectsOf returns the objects that a node needs: its tasks, what these use, and the services that it must be able to
-// reach. Its cost grows with the number of these.
+// objectsOf returns a node's tasks and what these use. Its cost grows with the number of these.
 func objectsOf(view *store.View, nodeID string) nodeObjects {
 	w := nodeObjects{objects: map[api.Key]api.Object{}, networks: map[string]bool{}}
 	if ingress := view.IngressNetwork(); ingress != nil {
@@ -47,14 +46,35 @@ func objectsOf(view *store.View, nodeID string) nodeObjects {
 		if network := networkOf(view, id); network != nil {
 			w.add(network)
 		}
-		for _, service := range view.ServicesByNetwork(id) {
-			w.add(service)
-		}
-	}
-	for _, service := range view.ServicesInRoutingMesh() {
-		w.add(service)
 	}
 	return w
+}
+
+// servicesFor returns the services that a node with tasks on the networks must be able to reach, some of them twice.
+func servicesFor(view *store.View, networks map[string]bool) []*api.Service {
+	services := view.ServicesInRoutingMesh()
+	for id := range networks {
+		services = append(services, view.ServicesByNetwork(id)...)
+	}
+	return services
+}
+
+// reach says from where a service can be reached: from everywhere, or from some networks.
+type reach struct {
+	everywhere bool
+	networks   []string
+}
+
+// reachOf is servicesFor the other way round. The object may be nil.
+func reachOf(view *store.View, o api.Object) (r reach) {
+	if s, is := o.(*api.Service); is {
+		r = reach{api.InRoutingMesh(s.Spec.EndpointSpec), networksOfService(view, s)}
+	}
+	return r
+}
+
+func (r reach) includes(networks map[string]bool) bool {
+	return r.everywhere || slices.ContainsFunc(r.networks, func(id string) bool { return networks[id] })
 }
 
 // addUsed adds what the task uses. Networks are only noted: the node also needs their services.

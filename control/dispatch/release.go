@@ -170,7 +170,5 @@ func (h *hub) requestConfirmation(revision uint64) {
 		return
 	}
 	h.confirmFrom = revision
-	for _, s := range h.streams {
-		s.mark(func(*dirtySet) {})
-	}
+	h.wakeAll()
 }

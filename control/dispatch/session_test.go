@@ -201,9 +201,8 @@ func TestDiffsAddUp(t *testing.T) {
 		for range steps {
 			step(rt, f)
 		}
-		term, _ := f.currentLeadership()
 		for id, r := range replicas {
-			waitFor(rt, func() bool { return r.count() > 0 && reflect.DeepEqual(essences(r), fresh(term.hub, f, id)) })
+			waitFor(rt, func() bool { return r.count() > 0 && reflect.DeepEqual(essences(r), fresh(ctx, f, id)) })
 			if len(r.errors) > 0 {
 				rt.Errorf("node %s: %v", id, r.errors)
 			}
@@ -219,13 +218,20 @@ func TestDiffsAddUp(t *testing.T) {
 }
 
 // fresh returns the objects that a new session of the node would receive.
-func fresh(h *hub, f *fixture, nodeID string) map[api.Key]api.Object {
-	s := &nodeStream{nodeID: nodeID, sent: map[api.Key]uint64{}, dirty: dirtySet{all: true}}
+func fresh(ctx context.Context, f *fixture, nodeID string) map[api.Key]api.Object {
 	r := &replica{}
-	m, _ := h.flush(s, f.store)
-	m.Full = true
-	r.apply(m)
+	r.apply(firstMessage(ctx, f, nodeID).whole())
 	return essences(r)
+}
+
+// firstMessage returns what a new leader has for a node.
+func firstMessage(ctx context.Context, f *fixture, nodeID string) message {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	h := newHub(ctx, f.store)
+	m, _ := h.flush(h.open(nodeID, nil))
+	m.Full = true
+	return m
 }
 
 func essences(r *replica) map[api.Key]api.Object {

@@ -64,7 +64,7 @@ func (s *Store) Commit(index uint64, now time.Time, ops []api.Op) error {
 // publish makes the committed state the current view, and notifies those who wait for it.
 func (s *Store) publish(index uint64, now time.Time, changes []Change) {
 	view := &View{txn: s.db.Txn(false), index: index}
-	s.watch.publish(func() { s.view.Store(view) }, index, now, changes)
+	s.watch.publish(func() { s.view.Store(view) }, view, now, changes)
 }
 
 // View returns the state after the last commit. It is free and never blocks.

@@ -36,6 +36,8 @@ type Batch struct {
 	// At is the time that the objects of the commit have.
 	At      time.Time
 	Changes []Change
+	// View is the state just after the commit.
+	View *View
 	// Err is set in the last batch if the subscription ends early: ErrSlow or ErrReplaced. The reader must then
 	// subscribe again and start over from a View.
 	Err error

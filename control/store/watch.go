@@ -72,7 +72,7 @@ func (s *Store) WaitIndex(ctx context.Context, index uint64) error {
 }
 
 // publish calls swap, which sets the new view, and notifies all watchers of the changes.
-func (w *watch) publish(swap func(), index uint64, now time.Time, changes []Change) {
+func (w *watch) publish(swap func(), view *View, now time.Time, changes []Change) {
 	w.Lock()
 	defer w.Unlock()
 	swap()
@@ -82,8 +82,8 @@ func (w *watch) publish(swap func(), index uint64, now time.Time, changes []Chan
 		return
 	}
 	for sub := range w.subs {
-		if !sub.trySend(Batch{Index: index, At: now, Changes: changes}) {
-			w.end(sub, Batch{Index: index, Err: ErrSlow})
+		if !sub.trySend(Batch{Index: view.index, At: now, Changes: changes, View: view}) {
+			w.end(sub, Batch{Index: view.index, Err: ErrSlow})
 		}
 	}
 }
