@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"shoal/control/api"
 	"shoal/dataplane/lb"
 	"shoal/node/plan"
 	"shoal/overlay/endpoint"
@@ -15,6 +16,7 @@ type planned struct {
 	plan.Planner
 	view     *endpoint.View // nil before the first
 	locals   []plan.Local
+	services []*api.Service
 	findings []string // of substitute
 	// substitutes are the services that substitute made last. It uses them again, so that they are the same pointers.
 	substitutes map[substituted]*lb.Service
@@ -48,8 +50,8 @@ func (s *Syncer) input(v *endpoint.View) plan.Input {
 	return in
 }
 
-// compile computes the desired state from the current input. If only endpoint records have changed, it compiles only
-// the services that they belong to.
+// compile computes the desired state from the current input. If only services and endpoint records have changed, it
+// compiles only those services.
 func (s *Syncer) compile(view *endpoint.View) plan.Output {
 	in, p := s.input(view), &s.planned
 	var out plan.Output
@@ -63,10 +65,11 @@ func (s *Syncer) compile(view *endpoint.View) plan.Output {
 		out = p.Compile(in)
 	}
 	// Only labels and local tasks decide about algorithms.
-	if !updated || len(p.findings) > 0 || !slices.Equal(p.locals, in.Local) {
+	if !updated || len(p.findings) > 0 || !slices.Equal(p.locals, in.Local) ||
+		!slices.Equal(p.services, in.Services) {
 		s.substitute(&out)
 	}
-	p.locals = in.Local
+	p.locals, p.services = in.Local, in.Services
 	out.Firewalls = slices.Clone(out.Firewalls) // yieldPorts changes one
 	s.yieldPorts(&out.Firewalls[0])             // the host's
 	if !slices.Equal(out.Displaced, s.Desired().Displaced) {

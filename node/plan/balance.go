@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -23,7 +25,9 @@ type meshPort struct {
 // findMeshPorts lists the ports of the routing mesh, sorted by service name.
 func (c *compiler) findMeshPorts() []meshPort {
 	var out []meshPort
-	for _, s := range c.in.Services {
+	for _, s := range slices.SortedFunc(maps.Values(c.publishing), func(a, b *api.Service) int {
+		return cmp.Or(cmp.Compare(a.Spec.Name, b.Spec.Name), cmp.Compare(a.ID, b.ID))
+	}) {
 		for _, p := range c.meshPortsOf(s) {
 			out = append(out, meshPort{s, p})
 		}

@@ -113,21 +113,24 @@ func Compile(in Input) Output { return new(Planner).Compile(in) }
 
 // compiler has what the output is compiled from, indexed, and the parts of the output that outlast a change of records.
 type compiler struct {
-	in        Input // without records, local tasks by id
-	networks  map[string]*api.Network
-	nodes     map[string]*api.Node
-	policies  map[string]api.Policy // parsed labels of services, by id; filled on demand
-	services  map[string]*api.Service
-	aliases   map[serviceOnNetwork][]string // of the services that have names on a network
-	used      []*api.Network                // the networks this node takes part in, by id
-	ingress   *api.Network
-	deadNodes map[string]bool    // other nodes that are down for the managers
-	meshPorts []meshPort         // the ports of the routing mesh, by service name
-	reserved  []api.ReservedPort // ports of the nodes themselves, which services may not use
-	others    []*api.Node        // the other nodes, by number
-	numbers   map[string]uint32
-	encrypted []*api.Network // the used networks that are encrypted
-	blocked   map[string]string
+	in       Input // without records and services, local tasks by id
+	networks map[string]*api.Network
+	nodes    map[string]*api.Node
+	policies map[string]api.Policy // parsed labels of services, by id; filled on demand
+	// assigned has the services of the input by id, services the same as this node can serve them, and publishing
+	// those of these with ports.
+	assigned, services, publishing map[string]*api.Service
+	named                          map[string]string             // network ids by name
+	aliases                        map[serviceOnNetwork][]string // of the services that have names on a network
+	used                           []*api.Network                // the networks this node takes part in, by id
+	ingress                        *api.Network
+	deadNodes                      map[string]bool    // other nodes that are down for the managers
+	meshPorts                      []meshPort         // the ports of the routing mesh, by service name
+	reserved                       []api.ReservedPort // ports of the nodes themselves, which services may not use
+	others                         []*api.Node        // the other nodes, by number
+	numbers                        map[string]uint32
+	encrypted                      []*api.Network // the used networks that are encrypted
+	blocked                        map[string]string
 
 	claims    map[addressOnNetwork]claim
 	endpoints map[serviceOnNetwork][]endpointAt // those of nodes that are not down; without a service id: containers
@@ -153,7 +156,8 @@ func newCompiler(in Input) *compiler {
 		numbers: map[string]uint32{}, claims: make(map[addressOnNetwork]claim, len(in.Records)),
 		endpoints: make(map[serviceOnNetwork][]endpointAt, len(in.Services)),
 		starting:  map[serviceOnNetwork][]endpointAt{},
-		partners:  map[string]int{}, lists: map[string]*networkLists{},
+		partners:  map[string]int{}, lists: map[string]*networkLists{}, named: map[string]string{},
+		assigned: map[string]*api.Service{}, publishing: map[string]*api.Service{},
 	}
 	c.in.Records = nil
 	for _, n := range in.Networks {
@@ -179,30 +183,40 @@ func newCompiler(in Input) *compiler {
 	return c
 }
 
-// indexServices lists the aliases of services by the networks of their tasks.
 func (c *compiler) indexServices() {
-	named := map[string]string{} // network ids by name
 	for id, n := range c.networks {
 		if !n.Removed {
-			named[n.Spec.Name] = id
+			c.named[n.Spec.Name] = id
 		}
 	}
-	c.in.Services = slices.SortedFunc(slices.Values(c.in.Services), func(a, b *api.Service) int {
-		return cmp.Or(cmp.Compare(a.Spec.Name, b.Spec.Name), cmp.Compare(a.ID, b.ID))
-	})
 	for _, s := range c.in.Services {
-		c.services[s.ID] = s
-		for _, t := range s.Spec.TaskTemplate.Networks {
-			id := t.Target
-			if c.networks[id] == nil {
-				id = named[t.Target]
-			}
-			at := serviceOnNetwork{s.ID, id}
-			if _, listed := c.aliases[at]; id != "" && !listed {
-				c.aliases[at] = t.Aliases
-			}
+		c.addService(s)
+	}
+	c.in.Services = nil
+}
+
+// addService lists a service, and its aliases by the networks of its tasks.
+func (c *compiler) addService(s *api.Service) {
+	if c.assigned[s.ID] = s; c.in.Self.NoIPv6 != "" {
+		s = serviceWithoutIPv6(s)
+	}
+	c.services[s.ID] = s
+	if len(s.Endpoint.Ports) > 0 {
+		c.publishing[s.ID] = s
+	}
+	for _, t := range slices.Backward(s.Spec.TaskTemplate.Networks) { // the first counts
+		if id := c.networkID(t.Target); id != "" {
+			c.aliases[serviceOnNetwork{s.ID, id}] = t.Aliases
 		}
 	}
+}
+
+// networkID returns the id of the network with an id or a name, "" if there is none.
+func (c *compiler) networkID(ref string) string {
+	if c.networks[ref] != nil {
+		return ref
+	}
+	return c.named[ref]
 }
 
 // setLocal replaces the host's addresses and the local tasks, and compiles what depends on them and not on endpoints.

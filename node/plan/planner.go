@@ -62,16 +62,19 @@ func reuse[T any](list, earlier []*T, compare func(a, b *T) int) []*T {
 }
 
 // Update returns what Compile would. The input needs no records, but the changes since the last input: also all records
-// of the nodes that are, or are no longer, failed. ok is false if more differs than records, local tasks on the same
-// networks and the host's addresses: then the caller must call Compile.
+// of the nodes that are, or are no longer, failed. ok is false if more differs than records, services, local tasks on the
+// same networks and the host's addresses: then the caller must call Compile.
 func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bool) {
 	c := p.last
-	if p.last = nil; c == nil || !in.sameCluster(p.input) ||
-		!in.sameLocal(p.input) && !c.setLocal(in.Self.Addrs, in.Local) {
+	if p.last = nil; c == nil || !in.sameCluster(p.input) {
+		return Output{}, false
+	}
+	u := newUpdate(c)
+	portsChanged := !slices.Equal(in.Services, p.input.Services) && u.setServices(in.Services)
+	if (portsChanged || !in.sameLocal(p.input)) && !c.setLocal(in.Self.Addrs, in.Local) {
 		return Output{}, false
 	}
 	c.in.FailedNodes = in.FailedNodes
-	u := newUpdate(c)
 	for _, change := range changes {
 		u.removeRecord(change.Before)
 	}
@@ -83,17 +86,76 @@ func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bo
 	return c.output(), true
 }
 
+// setServices replaces the services that differ from those in a list. It reports whether any of them has ports, before
+// or after.
+func (u *update) setServices(list []*api.Service) (portsChanged bool) {
+	var come []*api.Service
+	stay := 0
+	for _, s := range list {
+		if u.assigned[s.ID] == s {
+			stay++
+		} else {
+			come = append(come, s)
+		}
+	}
+	for _, s := range come {
+		portsChanged = u.removeService(s.ID) || portsChanged || len(s.Endpoint.Ports) > 0
+	}
+	if len(u.assigned) > stay {
+		gone := maps.Clone(u.assigned)
+		for _, s := range list {
+			delete(gone, s.ID)
+		}
+		for id := range gone {
+			portsChanged = u.removeService(id) || portsChanged
+		}
+	}
+	for _, s := range come {
+		u.addService(s)
+		for _, change := range u.changes {
+			change.services[s.ID], change.services[""] = true, true // containers yield their names to services
+		}
+	}
+	if portsChanged {
+		u.meshPorts = u.findMeshPorts()
+	}
+	return portsChanged
+}
+
+// removeService takes a service out of the compiler and its lists, if it is there. It reports whether it had ports.
+func (u *update) removeService(id string) (hadPorts bool) {
+	s := u.services[id]
+	if s == nil {
+		return false
+	}
+	for _, n := range u.used {
+		at, change := serviceOnNetwork{id, n.ID}, u.changes[n.ID]
+		change.goneBalanced = append(change.goneBalanced, u.balancedOn(n, s)...)
+		if _, attached := u.aliases[at]; attached {
+			change.goneNamed, change.services[""] = append(change.goneNamed, &zone.Service{Name: s.Spec.Name}), true
+		}
+		change.services[id] = true
+	}
+	for _, t := range s.Spec.TaskTemplate.Networks {
+		delete(u.aliases, serviceOnNetwork{id, u.networkID(t.Target)})
+	}
+	for _, index := range []map[string]*api.Service{u.assigned, u.services, u.publishing} {
+		delete(index, id)
+	}
+	delete(u.policies, id)
+	return len(s.Endpoint.Ports) > 0
+}
+
 // sameLocal reports whether two inputs have the same local tasks and addresses of the host.
 func (in Input) sameLocal(o Input) bool {
 	return slices.Equal(in.Local, o.Local) && maps.EqualFunc(in.Self.Addrs, o.Self.Addrs, slices.Equal)
 }
 
-// sameCluster reports whether two inputs differ at most in what sameLocal compares, records and failed nodes. It
-// compares objects of the managers by their pointers, because these are replaced and never changed.
+// sameCluster reports whether two inputs differ at most in what sameLocal compares, services, records and failed
+// nodes. It compares objects of the managers by their pointers, because these are replaced and never changed.
 func (in Input) sameCluster(o Input) bool {
 	o.Self.Addrs = in.Self.Addrs
-	return slices.Equal(in.Services, o.Services) && slices.Equal(in.Networks, o.Networks) &&
-		slices.Equal(in.Bridges, o.Bridges) &&
+	return slices.Equal(in.Networks, o.Networks) && slices.Equal(in.Bridges, o.Bridges) &&
 		slices.Equal(in.Nodes, o.Nodes) && reflect.DeepEqual(in.Self, o.Self) && in.Tunnels.equal(o.Tunnels)
 }
 
@@ -122,6 +184,9 @@ type update struct {
 type networkChange struct {
 	services map[string]bool // ids of those to compile, "" for containers outside services
 	peers    []peerChange    // in the order in which they happened
+	// goneBalanced and goneNamed are of services as they were before they changed or went.
+	goneBalanced []*lb.Service
+	goneNamed    []*zone.Service
 }
 
 // peerChange is an endpoint of another node that comes or goes.
@@ -159,12 +224,13 @@ func (p *Planner) compile(u *update) {
 	p.Compiled = 0
 	for id, change := range u.changes {
 		p.Compiled += len(change.services)
-		u.compileServices(u.networks[id], change.services)
+		u.compileServices(u.networks[id], change)
 		u.compilePeers(u.lists[id], change.peers)
 	}
 }
 
-func (u *update) compileServices(n *api.Network, ids map[string]bool) {
+func (u *update) compileServices(n *api.Network, change *networkChange) {
+	ids := change.services
 	var balanced []*lb.Service
 	var named []*zone.Service
 	for id := range ids {
@@ -179,8 +245,9 @@ func (u *update) compileServices(n *api.Network, ids map[string]bool) {
 		}
 	}
 	l := u.lists[n.ID]
-	l.balanced = edited(l.balanced, nil, balanced, compareFrontends)
-	l.services = edited(l.services, nil, named, func(a, b *zone.Service) int { return cmp.Compare(a.Name, b.Name) })
+	l.balanced = edited(l.balanced, change.goneBalanced, balanced, compareFrontends)
+	l.services = edited(l.services, change.goneNamed, named,
+		func(a, b *zone.Service) int { return cmp.Compare(a.Name, b.Name) })
 	if ids[""] {
 		l.others = u.containers(n.ID, l.services)
 	}
@@ -208,9 +275,14 @@ func (u *update) compilePeers(l *networkLists, changes []peerChange) {
 	l.peers = edited(l.peers, gone, come, vxlan.ComparePeers)
 }
 
-// edited returns a sorted list without some items, and with others in place of those that compare equal. If that
-// changes nothing, it returns the same list.
+// edited returns a sorted list without the items of gone, and with those of come in place of those that compare equal.
+// If that changes nothing, it returns the same list.
 func edited[T any](list, gone, come []*T, compare func(a, b *T) int) []*T {
+	slices.SortFunc(come, compare)
+	gone = slices.DeleteFunc(gone, func(item *T) bool {
+		_, replaced := slices.BinarySearchFunc(come, item, compare)
+		return replaced
+	})
 	come = slices.DeleteFunc(come, func(item *T) bool {
 		i, found := slices.BinarySearchFunc(list, item, compare)
 		return found && reflect.DeepEqual(list[i], item)
@@ -218,7 +290,6 @@ func edited[T any](list, gone, come []*T, compare func(a, b *T) int) []*T {
 	if len(gone)+len(come) == 0 {
 		return list
 	}
-	slices.SortFunc(come, compare)
 	out := make([]*T, 0, len(list)+len(come))
 	for _, item := range come {
 		i, found := slices.BinarySearchFunc(list, item, compare)

@@ -14,8 +14,8 @@ import (
 	"shoal/overlay/endpoint"
 )
 
-// TestUpdateIsCompile changes records and failed nodes in any order. After each change, the updated state must be the
-// one that Compile makes of everything, and the states before must stay as they were.
+// TestUpdateIsCompile changes records, services and failed nodes in any order. After each change, the updated state
+// must be the one that Compile makes of everything, and the states before must stay as they were.
 func TestUpdateIsCompile(t *testing.T) {
 	updates := 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -33,12 +33,15 @@ func TestUpdateIsCompile(t *testing.T) {
 			in.Self.NoIPv6 = "it is off"
 		}
 		var p Planner
-		out := p.Compile(in)
+		out, first := p.Compile(in), in.Services
 		for range rapid.IntRange(1, 8).Draw(t, "steps") {
 			before, copied := out, Compile(in)
 			changes := changeRecords(t, &in)
 			if rapid.Bool().Draw(t, "other local tasks") {
 				changeLocal(t, &in)
+			}
+			for range rapid.IntRange(0, 2).Draw(t, "changes of services") {
+				changeService(t, &in, first)
 			}
 			next, ok := p.Update(in, changes)
 			if ok {
@@ -58,6 +61,31 @@ func TestUpdateIsCompile(t *testing.T) {
 	if updates == 0 {
 		t.Error("every change was left to Compile")
 	}
+}
+
+// changeService removes one of the first services, or puts it there in another form.
+func changeService(t *rapid.T, in *Input, first []*api.Service) {
+	if len(first) == 0 {
+		return
+	}
+	s := rapid.SampledFrom(first).Draw(t, "service").Copy()
+	in.Services = slices.DeleteFunc(slices.Clone(in.Services),
+		func(o *api.Service) bool { return o.Spec.Name == s.Spec.Name })
+	switch rapid.IntRange(0, 6).Draw(t, "how") {
+	case 0:
+		return
+	case 1:
+		s.Endpoint.VirtualIPs = nil
+	case 2:
+		s.Endpoint.Ports = nil
+	case 3:
+		s.Spec.TaskTemplate.Networks = nil
+	case 4:
+		s.Spec.Labels = map[string]string{api.LabelAlgorithm: "mh"}
+	case 5:
+		s.ID += "-again"
+	}
+	in.Services = append(in.Services, s)
 }
 
 // changeLocal changes the tasks of this node.
@@ -182,7 +210,20 @@ func TestUpdateCompilesOneService(t *testing.T) {
 	}
 }
 
-// TestCompileSharesWhatStays: a changed service has the whole state compiled again. All others stay the same values.
+// TestChangedServiceIsCompiledAlone: a service that changes, comes or goes costs the same among few and many.
+func TestChangedServiceIsCompiledAlone(t *testing.T) {
+	in := many(500, 5, 2)
+	var p Planner
+	p.Compile(in)
+	all := in.Services
+	for _, in.Services = range [][]*api.Service{all[1:], all, append(slices.Clone(all[1:]), all[0].Copy())} {
+		if _, ok := p.Update(in, nil); !ok || p.Compiled > 2*len(in.Networks) { // itself, and containers
+			t.Errorf("%d services were compiled, %v", p.Compiled, ok)
+		}
+	}
+}
+
+// TestCompileSharesWhatStays: if the whole state is compiled again, services without a change stay the same values.
 func TestCompileSharesWhatStays(t *testing.T) {
 	in := many(20, 5, 2)
 	var p Planner
@@ -218,6 +259,26 @@ func BenchmarkUpdate(b *testing.B) {
 					b.Fatal("left to Compile")
 				}
 				now = &next
+			}
+		})
+	}
+}
+
+// BenchmarkServiceChange changes one service among many.
+func BenchmarkServiceChange(b *testing.B) {
+	in := many(10_000, 5, 10)
+	lists := [][]*api.Service{in.Services, slices.Clone(in.Services)}
+	lists[1][7] = lists[1][7].Copy()
+	lists[1][7].Spec.Labels = map[string]string{api.LabelAlgorithm: "mh"}
+	for name, compile := range map[string]func(*Planner){
+		"alone": func(p *Planner) { p.Update(in, nil) }, "all": func(p *Planner) { p.Compile(in) },
+	} {
+		b.Run(name, func(b *testing.B) {
+			var p Planner
+			p.Compile(in)
+			for i := 1; b.Loop(); i++ {
+				in.Services = lists[i%2]
+				compile(&p)
 			}
 		})
 	}

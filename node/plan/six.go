@@ -122,8 +122,8 @@ func onlyIPv4[T any](list []T, addr func(T) netip.Addr) []T {
 	return slices.DeleteFunc(slices.Clone(list), func(x T) bool { return !addr(x).Is4() })
 }
 
-// withoutIPv6 returns the input without IPv6 subnets and virtual IPs, for a node whose kernel lacks IPv6: every change
-// with them would fail.
+// withoutIPv6 returns the input without IPv6 subnets, for a node whose kernel lacks IPv6: every change with them would
+// fail.
 func withoutIPv6(in Input) Input {
 	in.Networks = slices.Clone(in.Networks)
 	for i, n := range in.Networks {
@@ -135,12 +135,12 @@ func withoutIPv6(in Input) Input {
 			in.Networks[i] = &c
 		}
 	}
-	in.Services = slices.Clone(in.Services)
-	for i, s := range in.Services {
-		c := *s
-		c.Endpoint.VirtualIPs = onlyIPv4(s.Endpoint.VirtualIPs,
-			func(v swarm.EndpointVirtualIP) netip.Addr { return v.Addr.Addr() })
-		in.Services[i] = &c
-	}
 	return in
+}
+
+func serviceWithoutIPv6(s *api.Service) *api.Service {
+	c := *s
+	c.Endpoint.VirtualIPs = onlyIPv4(s.Endpoint.VirtualIPs,
+		func(v swarm.EndpointVirtualIP) netip.Addr { return v.Addr.Addr() })
+	return &c
 }
