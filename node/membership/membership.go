@@ -197,27 +197,33 @@ func (p *Membership) AssignedObjects() (networks []*api.Network, services []*api
 // ApplyAssignment applies an assignment to the gossip, after the agent has applied it: the nodes to gossip with, the
 // gossip keys, and the removed nodes.
 func (p *Membership) ApplyAssignment(a api.Assignment) {
-	nodes := p.assigned.Load().Assigned().Nodes
-	gone := p.setMembers(nodes)
-	p.table.Trust(signers(nodes))
-	if a.Full {
-		gone = append(gone, p.removedMembers(nodes)...)
-	}
-	for _, id := range gone {
-		p.forget(id)
-	}
 	for _, op := range a.Ops {
 		if c, ok := op.Object.(*api.Cluster); ok {
 			p.setKeys(c)
 		}
 	}
+	if slices.ContainsFunc(a.Ops, func(op api.Op) bool { return op.Object.ObjectKind() == api.KindNode }) {
+		p.followNodes(a.Full)
+	}
+	p.publishSelf()
+}
+
+func (p *Membership) followNodes(full bool) {
+	nodes := p.assigned.Load().Assigned().Nodes
+	gone := p.setMembers(nodes)
+	p.table.Trust(signers(nodes))
+	if full {
+		gone = append(gone, p.removedMembers(nodes)...)
+	}
+	for _, id := range gone {
+		p.forget(id)
+	}
 	var peers []string
-	for _, n := range agent.List(nodes) {
+	for _, n := range nodes {
 		if n.ID != p.cfg.Self.ID && n.Status.Addr != "" {
 			peers = append(peers, n.Status.Addr)
 		}
 	}
-	p.publishSelf()
 	if len(peers) > 0 {
 		p.gossip.Join(peers)
 	}

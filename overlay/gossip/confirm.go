@@ -22,6 +22,11 @@ var errNotApplied = errors.New("not yet applied")
 // sorted ids of the nodes that have not confirmed, and err wraps ctx's error.
 func (g *Gossip) Confirm(ctx context.Context, r endpoint.Record) (missing []string, err error) {
 	confirmed := map[string]bool{}
+	if all := g.unconfirmed(confirmed); len(all) > directMax { // what relays leave open is asked directly
+		for _, id := range g.askRelays(ctx, all, r) {
+			confirmed[id] = true
+		}
+	}
 	for {
 		missing = g.unconfirmed(confirmed)
 		if len(missing) == 0 {
@@ -92,8 +97,13 @@ func (g *Gossip) askAppliedOne(ctx context.Context, id string, r endpoint.Record
 // askReached asks a node how far it has applied an owner's writes. The node answers when it has applied the write at
 // the given position, except on lagging networks, or after a quarter of a StreamTimeout.
 func (g *Gossip) askReached(ctx context.Context, id, owner string, at endpoint.Position) (appliedPosition, error) {
-	req := appliedRequest{Owner: owner, At: at, Wait: g.pace.StreamTimeout / 4}
-	kind, body, err := g.call(ctx, id, kindApplied, req.encode())
+	return g.requestApplied(ctx, id, kindApplied, owner, at)
+}
+
+func (g *Gossip) requestApplied(ctx context.Context, id string, kind byte, about string, at endpoint.Position) (
+	appliedPosition, error) {
+	req := appliedRequest{Owner: about, At: at, Wait: g.pace.StreamTimeout / 4}
+	kind, body, err := g.call(ctx, id, kind, req.encode())
 	if err != nil {
 		return appliedPosition{}, err
 	}

@@ -9,7 +9,7 @@
 //
 // Events are fast but unreliable: they may be lost, repeated, reordered or dropped from a full queue. A lost event
 // shows as a gap in an owner's sequence numbers or as a difference between digests. Nodes compare digests with each
-// new member, and every SyncInterval with a random one.
+// new member, and every SyncInterval with a random one. In a large cluster relays stand between them, see relay.go.
 //
 // A certificate proves that a node was admitted once. Config.Admit decides whether it still belongs to the cluster;
 // the package calls it again for each request. A refused node is not a member, and its streams are not served. A node

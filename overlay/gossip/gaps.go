@@ -19,6 +19,7 @@ type gapPlan struct {
 type gapTry struct {
 	at    time.Time
 	delay time.Duration
+	pulls int // so far
 }
 
 // next receives the owners with missing writes. Those in urgent skip the first wait. It returns the owners to pull
@@ -31,11 +32,11 @@ func (p *gapPlan) next(now time.Time, behind []string, urgent map[string]bool) (
 			try = gapTry{at: now.Add(p.first), delay: p.first}
 		}
 		if urgent[owner] && (!ok || try.at.Sub(now) > p.first) {
-			try = gapTry{at: now, delay: p.first}
+			try.at, try.delay = now, p.first
 		}
 		if !try.at.After(now) {
 			ask = append(ask, owner)
-			try.at = now.Add(try.delay)
+			try.at, try.pulls = now.Add(try.delay), try.pulls+1
 			try.delay = min(2*try.delay, p.most)
 		}
 		due[owner] = try
@@ -46,6 +47,9 @@ func (p *gapPlan) next(now time.Time, behind []string, urgent map[string]bool) (
 	p.due = due
 	return ask, sleep
 }
+
+// relayPulls is how often a node asks its relay for missing writes before it asks their owner.
+const relayPulls = 3
 
 // gapLoop pulls missing writes.
 func (g *Gossip) gapLoop() {
@@ -69,7 +73,7 @@ func (g *Gossip) gapLoop() {
 		}
 		var ask []string
 		ask, sleep = plan.next(time.Now(), g.table.IncompleteOwners(), g.takeUrgent())
-		g.closeGaps(ask)
+		g.closeGaps(ask, func(owner string) bool { return plan.due[owner].pulls <= relayPulls })
 	}
 }
 

@@ -44,11 +44,16 @@ type Gossip struct {
 
 	mu sync.Mutex
 	// seeds holds all addresses ever given to Join.
-	seeds []string
+	seeds map[string]bool
+	// missedSince holds since when addresses that should be members are none.
+	missedSince map[string]time.Time
 	// known holds the addresses of all members ever seen, by node id.
 	known map[string]string
 	// alive holds the addresses of the live members at the last look, by node id.
 	alive map[string]string
+	// relays holds the live members that can be relays, and group those of this node's group.
+	relays map[string]bool
+	group  []string
 	// down is the last list given to table.SetDown.
 	down []string
 	// epochs holds the epochs that the live members announced.
@@ -114,7 +119,7 @@ func Start(cfg Config) (*Gossip, error) {
 		events: make(chan serf.Event, eventsQueued), eventsEnd: make(chan struct{}),
 		membersKick: make(chan struct{}, 1), gapKick: make(chan struct{}, 1),
 		publishKick: make(chan struct{}, 1), joinKick: make(chan struct{}, 1),
-		known: map[string]string{}, alive: map[string]string{}, initialSync: map[string]struct{}{},
+		seeds: map[string]bool{}, known: map[string]string{}, alive: map[string]string{}, initialSync: map[string]struct{}{},
 		urgent: map[string]bool{}, reached: map[appliedKey]*remoteApplied{}, pings: map[string]*pingState{},
 		appliedWake: make(chan struct{}), compared: make(chan struct{}),
 	}
@@ -189,7 +194,8 @@ func (g *Gossip) serfConfig() *serf.Config {
 
 	conf := serf.DefaultConfig()
 	conf.NodeName = g.cfg.NodeID
-	conf.Tags = map[string]string{nameTag: g.cfg.Name, epochTag: strconv.FormatUint(g.table.At().Epoch, 10)}
+	conf.Tags = map[string]string{nameTag: g.cfg.Name, epochTag: strconv.FormatUint(g.table.At().Epoch, 10),
+		relayTag: "1"}
 	conf.MemberlistConfig = ml
 	conf.EventCh = g.events
 	conf.Logger = ml.Logger

@@ -38,9 +38,9 @@ func (g *Gossip) syncOnce() {
 // their records soon enough.
 const fewOwners = 4
 
-// closeGaps pulls the missing writes of the owners: from the first fewOwners themselves if they are live members, for
-// the rest from a random member.
-func (g *Gossip) closeGaps(owners []string) {
+// closeGaps pulls the missing writes of the owners: for the first fewOwners that are live members from themselves, or
+// early on from their relays; for the rest from a random member.
+func (g *Gossip) closeGaps(owners []string, early func(owner string) bool) {
 	members := g.others()
 	if len(owners) == 0 || len(members) == 0 {
 		return
@@ -50,11 +50,15 @@ func (g *Gossip) closeGaps(owners []string) {
 	for i, owner := range owners {
 		hinted[owner] = g.table.HintedPosition(owner)
 		_, live := members[owner]
-		if !live || i >= fewOwners || g.pull(g.ctx, owner, []string{owner}) != nil {
-			rest = append(rest, owner)
-			continue
+		source := owner
+		if early(owner) {
+			source = g.sourceOf(owner)
 		}
-		g.table.DropHints(owner, hinted[owner])
+		if !live || i >= fewOwners || g.pull(g.ctx, source, []string{owner}) != nil {
+			rest = append(rest, owner)
+		} else if source == owner {
+			g.table.DropHints(owner, hinted[owner])
+		}
 	}
 	if len(rest) == 0 {
 		return

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,8 +11,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/serf/serf"
+
+	"shoal/overlay/endpoint"
 )
 
 // MemberState is the state of a member.
@@ -36,6 +40,8 @@ type Member struct {
 	State MemberState
 	// Epoch is the epoch of the member's records when it started its gossip, 0 if it announced none.
 	Epoch uint64
+
+	relays bool
 }
 
 // The tags that a member announces about itself.
@@ -53,8 +59,8 @@ func (g *Gossip) Members() []Member {
 			continue
 		}
 		epoch, _ := strconv.ParseUint(m.Tags[epochTag], 10, 64) // 0 if missing or invalid
-		out = append(out,
-			Member{NodeID: m.Name, Name: m.Tags[nameTag], Addr: memberAddr(m), State: stateOf(m.Status), Epoch: epoch})
+		out = append(out, Member{NodeID: m.Name, Name: m.Tags[nameTag], Addr: memberAddr(m), State: stateOf(m.Status),
+			Epoch: epoch, relays: m.Tags[relayTag] != ""})
 	}
 	slices.SortFunc(out, func(a, b Member) int { return strings.Compare(a.NodeID, b.NodeID) })
 	return out
@@ -100,7 +106,7 @@ func (g *Gossip) membersLoop() {
 
 // lookAtMembers updates the live members and reports whether they changed.
 func (g *Gossip) lookAtMembers() bool {
-	alive, epochs := map[string]string{}, map[string]uint64{}
+	alive, epochs, relays := map[string]string{}, map[string]uint64{}, map[string]bool{}
 	members := g.Members()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -109,16 +115,16 @@ func (g *Gossip) lookAtMembers() bool {
 			continue
 		}
 		if m.State == Alive {
-			alive[m.NodeID], epochs[m.NodeID] = m.Addr, m.Epoch
+			alive[m.NodeID], epochs[m.NodeID], relays[m.NodeID] = m.Addr, m.Epoch, m.relays
 		}
 		g.known[m.NodeID] = m.Addr
 		delete(g.unseenOwners, m.NodeID)
 	}
-	g.epochs = epochs
+	g.epochs, g.relays = epochs, relays
 	if maps.Equal(alive, g.alive) {
 		return false
 	}
-	g.alive = alive
+	g.alive, g.group = alive, ownGroup(g.cfg.NodeID, alive)
 	return true
 }
 
@@ -170,15 +176,31 @@ func (g *Gossip) syncNewMembers() {
 	g.mu.Lock()
 	var met []string
 	for id := range g.initialSync {
-		if _, ok := g.alive[id]; ok && len(met) < initialSyncMax {
+		if _, ok := g.alive[id]; !ok {
+			continue
+		}
+		if len(met) < initialSyncMax {
 			met = append(met, id)
+		}
+		if len(g.group) > 0 { // gapLoop goes on if the relay lacks them too
+			g.table.Hint(id, endpoint.Position{Epoch: g.epochs[id], Seq: 1})
+			wakeUp(g.gapKick)
 		}
 	}
 	clear(g.initialSync)
 	g.mu.Unlock()
 	for _, id := range met {
-		g.wg.Go(func() { _ = g.syncWith(g.ctx, id) }) // failures are in Stats; syncLoop tries again
+		g.wg.Go(func() { g.syncAbout(id) })
 	}
+}
+
+// syncAbout gets a new member's records. Failures are in Stats, and syncLoop tries again.
+func (g *Gossip) syncAbout(id string) {
+	source := g.sourceOf(id)
+	if source != id && !g.wait(g.pace.GapDelay) { // for the relay to get them
+		return
+	}
+	_ = g.syncWith(g.ctx, source)
 }
 
 // Join tries to reach the cluster at the given addresses until it succeeds, and again whenever no member is alive. An
@@ -189,8 +211,8 @@ func (g *Gossip) Join(addrs []string) {
 		if _, _, err := net.SplitHostPort(a); err != nil {
 			a = net.JoinHostPort(strings.Trim(a, "[]"), strconv.Itoa(int(g.Addr().Port())))
 		}
-		if a != g.Addr().String() && !slices.Contains(g.seeds, a) {
-			g.seeds = append(g.seeds, a)
+		if a != g.Addr().String() {
+			g.seeds[a] = true
 		}
 	}
 	g.mu.Unlock()
@@ -221,30 +243,42 @@ const rejoinMax = 5
 // was never seen: memberlist announces a new member only a few times, so nodes that join at the same moment can miss
 // each other.
 func (g *Gossip) rejoinTargets() []string {
-	if due := g.admission.takeAdmitted(); len(due) > 0 {
-		return pick(due, rejoinMax) // each of them announces the others
+	admitted, members := g.admission.takeAdmitted(), g.Members()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(admitted) > 0 && len(g.group) == 0 {
+		return pick(admitted, rejoinMax) // each of them announces the others
 	}
-	missing, seen := map[string]bool{}, map[string]bool{}
-	for _, m := range g.Members() {
-		seen[m.Addr] = true
-		if m.State == Failed {
+	for _, a := range admitted {
+		g.seeds[a] = true
+	}
+	missing := maps.Clone(g.seeds)
+	if len(g.alive) == 0 {
+		for _, a := range g.known {
+			missing[a] = true
+		}
+		return pick(slices.Collect(maps.Keys(missing)), rejoinMax)
+	}
+	for _, m := range members {
+		if delete(missing, m.Addr); m.State == Failed {
 			missing[m.Addr] = true
 		}
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.alive) > 0 {
-		for _, a := range g.seeds {
-			if !seen[a] {
-				missing[a] = true
-			}
-		}
-		return pick(slices.Collect(maps.Keys(missing)), 1)
+	return g.inTurn(missing)
+}
+
+// inTurn returns one of the missing addresses, or none. In a large cluster few members go to a newcomer, which comes by
+// itself; the longer an address is missing, the more do. The caller holds mu.
+func (g *Gossip) inTurn(missing map[string]bool) []string {
+	since, now := make(map[string]time.Time, len(missing)), time.Now()
+	for a := range missing {
+		since[a] = cmp.Or(g.missedSince[a], now)
 	}
-	all := slices.Clone(g.seeds)
-	all = slices.AppendSeq(all, maps.Values(g.known))
-	slices.Sort(all)
-	return pick(slices.Compact(all), rejoinMax)
+	g.missedSince = since
+	return slices.DeleteFunc(pick(slices.Collect(maps.Keys(missing)), 1), func(a string) bool {
+		rounds := min(now.Sub(since[a])/g.pace.RejoinInterval, 20)
+		return len(g.group) > 0 && rand.IntN(len(g.alive)) >= 1<<rounds
+	})
 }
 
 // joinAll joins through each address that answers. Serf tries addresses one by one and would wait for a dead one, so
@@ -293,7 +327,7 @@ func (g *Gossip) Forget(ctx context.Context, nodeID string) error {
 	g.admission.remove(nodeID)
 	g.mu.Lock()
 	gone := g.known[nodeID]
-	g.seeds = slices.DeleteFunc(g.seeds, func(a string) bool { return a == gone })
+	delete(g.seeds, gone)
 	delete(g.known, nodeID)
 	g.mu.Unlock()
 	wakeUp(g.membersKick)

@@ -21,8 +21,8 @@ type peers struct {
 	closed bool
 }
 
-// idleMax bounds the idle streams kept.
-const idleMax = 64
+// idleMax bounds the idle streams kept. It is enough for the relays and the group of a node in the largest cluster.
+const idleMax = 256
 
 func newPeers(t *transport, timeout time.Duration) *peers {
 	return &peers{net: t, timeout: timeout, idle: map[string]net.Conn{}}

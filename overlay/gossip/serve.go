@@ -67,6 +67,8 @@ func (g *Gossip) answer(w io.Writer, peer string, kind byte, body []byte) error 
 		return writeFrame(w, kindMerged, nil)
 	case kindApplied:
 		return g.answerApplied(w, peer, body)
+	case kindRelay:
+		return g.answerRelay(w, peer, body)
 	}
 	return fmt.Errorf("%w: kind %d", errFrame, kind)
 }
@@ -92,17 +94,22 @@ func (g *Gossip) answerDigest(w io.Writer, body []byte) error {
 	return writeFrame(w, kindSets, a.encode())
 }
 
-// answerApplied waits until this node has applied the position, except on lagging networks, at most for the requested
-// time and half a StreamTimeout. Then it answers how far each network is.
+// answerApplied answers how far this node has applied an owner's writes on each network.
 func (g *Gossip) answerApplied(w io.Writer, peer string, body []byte) error {
 	req, err := decodeAppliedRequest(body)
 	if err != nil {
 		return fmt.Errorf("applied: %w", err)
 	}
-	if req.Owner == peer && g.hint(req.Owner, req.At) { // only the owner itself is a reliable source
+	return writeFrame(w, kindReached, g.awaitAsked(req, peer == req.Owner || peer == g.sourceOf(req.Owner)).encode())
+}
+
+// awaitAsked waits until this node has applied the position, except on lagging networks, at most for the requested time
+// and half a StreamTimeout. If the request is from a source of the records, the node pulls those that it lacks.
+func (g *Gossip) awaitAsked(req appliedRequest, fromSource bool) appliedPosition {
+	if fromSource && g.hint(req.Owner, req.At) {
 		wakeUp(g.gapKick)
 	}
 	ctx, cancel := context.WithTimeout(g.ctx, min(req.Wait, g.pace.StreamTimeout/2))
 	defer cancel()
-	return writeFrame(w, kindReached, g.waitApplied(ctx, req.Owner, req.At, []string{}).encode())
+	return g.waitApplied(ctx, req.Owner, req.At, []string{})
 }

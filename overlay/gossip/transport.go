@@ -23,7 +23,7 @@ const (
 	// handshakesMax bounds the incoming streams in their TLS handshake, streamsMax the streams that are served at the
 	// same time.
 	handshakesMax = 1024
-	streamsMax    = 256
+	streamsMax    = 2 * idleMax
 )
 
 // transport carries memberlist's packets over UDP. On the same port it carries memberlist's and this package's

@@ -26,6 +26,7 @@ const (
 	kindApplied                 // request: answer when a position has been applied
 	kindReached                 // answer: the applied position, and those of lagging networks
 	kindRefused                 // answer to any request: the reason why the server refuses this client, as text
+	kindRelay                   // request: kindApplied of the client's writes, for a group of members
 )
 
 const (
@@ -55,6 +56,8 @@ func bodyMax(kind byte) int {
 		return 8
 	case kindApplied:
 		return 1 << 10
+	case kindRelay:
+		return 16 << 10
 	case kindDigest:
 		return 4 << 20 // enough for all owners that a table can have
 	}
