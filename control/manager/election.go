@@ -2,7 +2,9 @@ package manager
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"syscall"
 
 	"shoal/control/raftnode"
 )
@@ -18,6 +20,15 @@ func (m *Manager) peerMissesLeader(
 		return raftnode.SuspicionReply{}
 	}
 	return answer
+}
+
+// refuses reports whether nothing listens at a manager's address.
+func (m *Manager) refuses(ctx context.Context, addr string) bool {
+	conn, err := m.cfg.Dial.OrDefault()(ctx, "tcp", addr)
+	if err == nil {
+		_ = conn.Close() // nothing was written
+	}
+	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
 func (m *Manager) serveMisses(

@@ -39,6 +39,9 @@ type Config struct {
 	// zero SuspicionReply if the manager does not answer. If AskSuspicion is nil, a dead leader is replaced only after
 	// Raft's own, longer timeout, unless this manager is the only voter.
 	AskSuspicion func(ctx context.Context, addr string, q SuspicionRequest) SuspicionReply
+	// Refuses reports whether the machine at a manager's address answers that nothing listens there. The default is
+	// false, so that a leader whose process has died is replaced only as soon as one whose machine has.
+	Refuses func(ctx context.Context, addr string) bool
 	// JoinGroup is called with the number of this member's group before Raft starts: only members of that group may
 	// connect. The default does nothing.
 	JoinGroup func(group uint64)
@@ -92,6 +95,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.AskSuspicion == nil {
 		c.AskSuspicion = func(context.Context, string, SuspicionRequest) SuspicionReply { return SuspicionReply{} }
+	}
+	if c.Refuses == nil {
+		c.Refuses = func(context.Context, string) bool { return false }
 	}
 	if c.Name == nil {
 		c.Name = func(id string) string { return id }

@@ -67,9 +67,11 @@ func (n *Node) SuspectsLeader(q SuspicionRequest) SuspicionReply {
 		return SuspicionReply{}
 	}
 	last := n.raft.LastIndex()
-	if n.raft.State() == raft.Follower && (last > q.LastIndex || last == q.LastIndex && n.cfg.ID < q.Candidate) {
-		l.campaignUntil = now.Add(n.cfg.ElectionTimeout)
-		return SuspicionReply{Suspects: true, Campaigns: true}
+	follows := n.raft.State() == raft.Follower
+	if last > q.LastIndex || last == q.LastIndex && follows && n.cfg.ID < q.Candidate {
+		// A candidate cannot stand again before Raft's long timeout. The other one's attempt makes it a follower.
+		l.campaignUntil, l.yieldUntil = now.Add(n.cfg.ElectionTimeout), time.Time{}
+		return SuspicionReply{Suspects: true, Campaigns: follows}
 	}
 	l.yieldUntil = now.Add(n.cfg.ElectionTimeout)
 	return SuspicionReply{Suspects: true}
@@ -88,11 +90,26 @@ func (n *Node) monitorLeader(ctx context.Context) {
 		case <-tick.C:
 		}
 		heard := n.lastHeard()
+		n.probeLeader(ctx, heard, pause/2)
 		if leader, overdue := n.checkLeader(heard, pause); overdue && n.majoritySuspects(ctx, leader) &&
 			n.lastHeard().Equal(heard) {
 			n.campaign(leader)
 		}
 	}
+}
+
+// probeLeader finds out whether the process of a silent leader has ended.
+func (n *Node) probeLeader(ctx context.Context, heard time.Time, patience time.Duration) {
+	_, addr := n.Leader()
+	l, ended := &n.leaderMonitor, false
+	if addr != "" && !n.IsLeader() && time.Since(heard) > n.cfg.ElectionTimeout/endedFactor {
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		ended = n.cfg.Refuses(ctx, addr)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.ended = ended
 }
 
 // checkLeader records the leader's silence. It returns the leader's id, and whether this member should try to replace
@@ -170,6 +187,8 @@ const (
 	suspicionFactor = 4
 	// maxTimeoutFactor bounds that: a silence of so many times the minimum is always suspicious.
 	maxTimeoutFactor = 4
+	// endedFactor is how many times shorter than the minimum the silence of a leader is whose process has ended.
+	endedFactor = 4
 	// usualFades is how long it takes to forget a long silence.
 	usualFades = 30 * time.Second
 )
@@ -184,6 +203,8 @@ type failureDetector struct {
 	usualDelay time.Duration
 	// checkedAt is when observe was called last, contactAt is when the leader had last been heard by then.
 	checkedAt, contactAt time.Time
+	// ended is set while nothing listens at the leader's address: then it is not merely busy.
+	ended bool
 }
 
 // observe records at the time now that the leader was last heard at heard. pause is the planned time between two calls;
@@ -206,6 +227,9 @@ func (s *failureDetector) observe(now, heard time.Time, pause time.Duration) {
 
 // timeout returns the silence after which the leader counts as dead.
 func (s *failureDetector) timeout() time.Duration {
+	if s.ended {
+		return s.minTimeout / endedFactor
+	}
 	return min(max(s.minTimeout, suspicionFactor*s.usualDelay), maxTimeoutFactor*s.minTimeout)
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // TestSilence simulates a look every 50 ms at a leader that is heard regularly until it falls silent for good.
@@ -118,5 +120,45 @@ func TestOneStandsForElection(t *testing.T) {
 		g.until(tt.name, func() bool {
 			return n.SuspectsLeader(tt.q) == SuspicionReply{Suspects: true, Campaigns: tt.first}
 		})
+	}
+}
+
+// TestAnEndedLeaderIsNotWaitedFor: where nothing listens, the leader's silence need not be long, however busy it was.
+func TestAnEndedLeaderIsNotWaitedFor(t *testing.T) {
+	g := newGroup(t, Config{}, "a", "b", "c")
+	n := g.follower()
+	n.stopListening()
+	n.watches.Wait()
+	for _, refuses := range []bool{true, false} {
+		n.cfg.Refuses = func(context.Context, string) bool { return refuses }
+		n.leaderMonitor.usualDelay = time.Minute
+		g.until("the leader is probed", func() bool {
+			n.probeLeader(g.ctx(), time.Now().Add(-time.Minute), time.Second)
+			return n.leaderMonitor.timeout() < n.cfg.ElectionTimeout == refuses
+		})
+	}
+	n.cfg.Refuses = func(context.Context, string) bool { return true }
+	if n.probeLeader(g.ctx(), time.Now().Add(time.Minute), time.Second); n.leaderMonitor.ended {
+		t.Error("a leader that is heard counts as ended")
+	}
+}
+
+// TestTheLongerLogDoesNotYield: a manager with the longer log comes first also while it is a candidate that has lost.
+func TestTheLongerLogDoesNotYield(t *testing.T) {
+	g := newGroup(t, Config{}, "a", "b", "c")
+	n := g.follower()
+	for _, id := range []string{"a", "b", "c"} {
+		if id != n.cfg.ID {
+			g.stop(id)
+		}
+	}
+	g.until("it is a candidate", func() bool { return n.raft.State() == raft.Candidate })
+	if got := n.SuspectsLeader(SuspicionRequest{Candidate: "0"}); got != (SuspicionReply{Suspects: true}) {
+		t.Errorf("it answers %+v", got)
+	}
+	n.leaderMonitor.mu.Lock()
+	defer n.leaderMonitor.mu.Unlock()
+	if l := &n.leaderMonitor; !l.yieldUntil.IsZero() || l.campaignUntil.IsZero() {
+		t.Errorf("it yields until %v, and stands until %v", l.yieldUntil, l.campaignUntil)
 	}
 }

@@ -43,7 +43,7 @@ func NewJoinClient(token ca.Token, dial DialFunc) *Client {
 }
 
 func newClient(source *ca.Source, joins *tls.Config, dial DialFunc) *Client {
-	c := &Client{dial: dial.orDefault(), source: source, joins: joins}
+	c := &Client{dial: dial.OrDefault(), source: source, joins: joins}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }

@@ -61,7 +61,7 @@ func (r *RaftStream) Dial(address raft.ServerAddress, timeout time.Duration) (ne
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	raw, err := r.server.cfg.Dial.orDefault()(ctx, "tcp", string(address))
+	raw, err := r.server.cfg.Dial.OrDefault()(ctx, "tcp", string(address))
 	if err != nil {
 		return nil, fmt.Errorf("dial manager %s for raft: %w", address, err)
 	}

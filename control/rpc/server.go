@@ -42,7 +42,8 @@ type Config struct {
 // DialFunc opens a connection, as net.Dialer.DialContext does.
 type DialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
-func (d DialFunc) orDefault() DialFunc {
+// OrDefault returns that of a net.Dialer in place of nil.
+func (d DialFunc) OrDefault() DialFunc {
 	if d == nil {
 		return (&net.Dialer{}).DialContext
 	}
