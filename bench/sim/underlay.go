@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"time"
 
 	"shoal/overlay/gossip"
 )
@@ -23,8 +24,10 @@ type Underlay struct {
 	conns   map[*stream]struct{}
 	changed chan struct{} // closed and replaced when hosts can meet again
 	loss    float64
-	rng     *rand.Rand
-	flushes sync.WaitGroup
+	// streamLoss is the share of writes to streams that arrive only after retransmitTime.
+	streamLoss float64
+	rng        *rand.Rand
+	flushes    sync.WaitGroup
 }
 
 // stalledBytes is what a stream takes while nobody hears it: beyond it the
@@ -85,6 +88,22 @@ func (u *Underlay) SetLoss(share float64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.loss = share
+}
+
+// retransmitTime is the least that a lost segment costs a stream on Linux.
+const retransmitTime = 200 * time.Millisecond
+
+// SetStreamLoss makes a share of all writes to streams, 0 to 1, as late as if their first packet had vanished.
+func (u *Underlay) SetStreamLoss(share float64) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.streamLoss = share
+}
+
+func (u *Underlay) losesSegment() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.streamLoss > 0 && u.rng.Float64() < u.streamLoss
 }
 
 // Off takes a host off the network; with reset its peers are told at once.
@@ -195,6 +214,9 @@ type stream struct {
 func (s *stream) Write(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.u.losesSegment() {
+		time.Sleep(retransmitTime)
+	}
 	if len(s.pending) == 0 && s.u.Reachable(s.own, s.peer) {
 		return s.Conn.Write(b)
 	}
