@@ -161,7 +161,7 @@ func (l *Lab) Heal(ctx context.Context) error {
 	if l.cfg.Shoald == "" {
 		return nil
 	}
-	if err := l.startDaemons(ctx); err != nil {
+	if err := l.startDaemons(ctx); err != nil || l.cfg.NoCluster {
 		return err
 	}
 	return l.Ready(ctx)

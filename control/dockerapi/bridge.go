@@ -17,11 +17,13 @@ import (
 )
 
 // isForBridge reports whether a request is for a network of this node alone. One without a driver is, unless the node
-// can make an overlay.
+// can make an overlay and the request has no option of bridges.
 func (a *API) isForBridge(req network.CreateRequest) bool {
+	ofBridges := func(name string) bool { return strings.HasPrefix(name, "com.docker.network.bridge.") }
 	return a.cfg.LocalNetworks != nil && (req.Driver == api.DriverBridge ||
-		isForContainers(req) && req.Scope != scopeSwarm &&
-			(req.Scope == api.ScopeLocal || notManager(a.cfg.Lifecycle.Info()) != nil))
+		isForContainers(req) && req.Scope != scopeSwarm && (req.Scope == api.ScopeLocal ||
+			notManager(a.cfg.Lifecycle.Info()) != nil ||
+			slices.ContainsFunc(slices.Collect(maps.Keys(req.Options)), ofBridges)))
 }
 
 // createBridge makes a network of this node, and returns its id, which has the form of Docker's.

@@ -183,6 +183,10 @@ func (a *API) inspectNetwork(w http.ResponseWriter, r *http.Request, vars map[st
 	scope := r.URL.Query().Get("scope")
 	n, err := pickNetwork(a.networks(), vars["id"], scope)
 	if api.KindOf(err) == api.NotFound && scope == scopeSwarm && notManager(a.cfg.Lifecycle.Info()) == nil {
+		if own, missing := pickNetwork(a.networks(), vars["id"], api.ScopeLocal); missing == nil {
+			err = api.Errorf(api.NotFound, "%w in the swarm: the %s network of that name belongs to this node alone, "+
+				"and services need one with --driver overlay", err, own.Driver)
+		}
 		n, err = inspectNodeNetwork(vars["id"], err)
 	}
 	if err != nil {

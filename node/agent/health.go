@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,21 +40,24 @@ type healthCheck struct {
 	Retries                                       int
 }
 
+// MergeHealth fills in what a container's health check leaves to that of its image. Either may be nil.
+func MergeHealth(own, image *container.HealthConfig) *container.HealthConfig {
+	if own == nil || image == nil {
+		return cmp.Or(own, image)
+	}
+	h := *own
+	if len(h.Test) == 0 {
+		h.Test = image.Test
+	}
+	h.Interval, h.Timeout = firstPositive(h.Interval, image.Interval), firstPositive(h.Timeout, image.Timeout)
+	h.StartPeriod, h.Retries = firstPositive(h.StartPeriod, image.StartPeriod), firstPositive(h.Retries, image.Retries)
+	h.StartInterval = firstPositive(h.StartInterval, image.StartInterval)
+	return &h
+}
+
 // newHealthCheck merges the service's health check with that of the image. It returns nil if there is none.
 func newHealthCheck(own *container.HealthConfig, image runtime.Image) *healthCheck {
-	var h container.HealthConfig
-	if own != nil {
-		h = *own
-	}
-	if i := image.Healthcheck; i != nil {
-		if len(h.Test) == 0 {
-			h.Test = i.Test
-		}
-		h.Interval, h.Timeout = firstPositive(h.Interval, i.Interval), firstPositive(h.Timeout, i.Timeout)
-		h.StartPeriod, h.StartInterval = firstPositive(h.StartPeriod,
-			i.StartPeriod), firstPositive(h.StartInterval, i.StartInterval)
-		h.Retries = firstPositive(h.Retries, i.Retries)
-	}
+	h := cmp.Or(MergeHealth(own, image.Healthcheck), &container.HealthConfig{})
 	args := checkArgs(h.Test, image.Shell)
 	if len(args) == 0 {
 		return nil

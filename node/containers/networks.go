@@ -146,7 +146,7 @@ func checkChoices(n Network, name string) error {
 	case n.Bridge:
 	case len(n.Addrs) > 0:
 		return api.Errorf(api.Invalid, "addresses on network %s cannot be chosen: --ip and --ip6 are for bridge "+
-			"networks, use --network-alias", name)
+			"networks: use --network-alias, or make the network with the driver bridge", name)
 	case n.MAC != "":
 		return api.Errorf(api.Invalid,
 			"hardware addresses on network %s follow from the addresses: leave --mac-address out", name)
@@ -265,7 +265,7 @@ func (s *Store) rewire(ctx context.Context, e *entry, networks []Network, names 
 	}
 	if others(networks) != others(r.Request.Networks) {
 		return api.Errorf(api.Unimplemented, "of a running container only bridge networks can be changed: docker stop "+
-			"%s, change the others, and docker start %s", r.Name, r.Name)
+			"%s, change the others, and docker start %s; or make the network with the driver bridge", r.Name, r.Name)
 	}
 	r.Request.Networks = networks
 	p, err := s.place(ctx, r, r.Place, s.placed(ctx, e))

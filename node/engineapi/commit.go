@@ -20,6 +20,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/durable"
+	"shoal/node/agent"
 	"shoal/node/runtime"
 )
 
@@ -120,7 +121,7 @@ func configToKeep(c container.Config, base runtime.Image) (out dockerspec.Docker
 // mergeConfig lays the settings of a container over those of an image, by the rules of docker run.
 func mergeConfig(to *dockerspec.DockerOCIImageConfig, c *container.Config) {
 	to.User, to.WorkingDir = cmp.Or(c.User, to.User), cmp.Or(c.WorkingDir, to.WorkingDir)
-	to.StopSignal, to.Healthcheck = cmp.Or(c.StopSignal, to.StopSignal), mergeHealth(to.Healthcheck, c.Healthcheck)
+	to.StopSignal, to.Healthcheck = cmp.Or(c.StopSignal, to.StopSignal), agent.MergeHealth(c.Healthcheck, to.Healthcheck)
 	if c.Entrypoint != nil {
 		to.Entrypoint = c.Entrypoint
 	}
@@ -142,22 +143,6 @@ func mergeConfig(to *dockerspec.DockerOCIImageConfig, c *container.Config) {
 		to.Volumes = setKey(to.Volumes, path, struct{}{})
 	}
 	to.OnBuild = append(to.OnBuild, c.OnBuild...)
-}
-
-// mergeHealth fills in what a container's health check leaves to that of its image. Either may be nil.
-func mergeHealth(image, own *container.HealthConfig) *container.HealthConfig {
-	if image == nil || own == nil {
-		return cmp.Or(own, image)
-	}
-	out := container.HealthConfig{
-		Test: own.Test, Interval: cmp.Or(own.Interval, image.Interval), Timeout: cmp.Or(own.Timeout, image.Timeout),
-		StartPeriod: cmp.Or(own.StartPeriod, image.StartPeriod), Retries: cmp.Or(own.Retries, image.Retries),
-		StartInterval: cmp.Or(own.StartInterval, image.StartInterval),
-	}
-	if len(out.Test) == 0 {
-		out.Test = image.Test
-	}
-	return &out
 }
 
 // writeLayer writes a container's changes to a file. With pause, a running container stands still meanwhile.

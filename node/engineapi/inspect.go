@@ -16,6 +16,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
+	"shoal/node/agent"
 	"shoal/node/containers"
 	"shoal/node/runtime"
 )
@@ -101,7 +102,6 @@ func (a *API) stateOf(c runtime.Status) *container.State {
 func (a *API) configOf(c runtime.Status, spec runtime.Container, image runtime.Image) *container.Config {
 	out := &container.Config{
 		Image: familiar(c.Image), Hostname: spec.Hostname, Tty: spec.TTY, OpenStdin: spec.OpenStdin,
-		Healthcheck: image.Healthcheck,
 	}
 	if r, own := a.record(c.ID); own {
 		asked := *r.Request.Config
@@ -110,13 +110,13 @@ func (a *API) configOf(c runtime.Status, spec runtime.Container, image runtime.I
 			out.Hostname = a.hostnameOf(r)
 		}
 	} else if t := a.task(c); t != nil && t.Spec.ContainerSpec != nil {
-		out.Healthcheck = cmp.Or(t.Spec.ContainerSpec.Healthcheck, image.Healthcheck)
+		out.Healthcheck = t.Spec.ContainerSpec.Healthcheck
 		seconds := int(cmp.Or(t.Spec.ContainerSpec.StopGracePeriod, new(api.DefaultStopGrace)).Seconds())
 		out.StopTimeout = &seconds
 	}
 	out.Entrypoint, out.Cmd, out.Env = spec.Entrypoint, spec.Args, append([]string{}, spec.Env...)
 	out.WorkingDir, out.User, out.Labels = spec.WorkingDir, cmp.Or(out.User, spec.User), spec.Labels
-	out.StopSignal = spec.StopSignal
+	out.StopSignal, out.Healthcheck = spec.StopSignal, agent.MergeHealth(out.Healthcheck, image.Healthcheck)
 	out.ExposedPorts = maps.Clone(out.ExposedPorts)
 	for _, p := range image.Ports() {
 		if out.ExposedPorts == nil {
