@@ -1,10 +1,10 @@
 // Command mesh compares ways from a client to a server in one run: direct, a raw
 // balancer, HAProxy, the path of Docker Swarm, and Shoal, towards a virtual IP and
-// a published port, with the server on the same host and on another one. It
-// builds every way in network namespaces of its own, measures them in turn, in
-// another order each round, and writes medians of paired ratios with their
-// intervals as JSON, a table and a picture. It takes away what it made, also
-// after a failure.
+// a published port, with the server on the same host and on another one; and a
+// port of docker run -p on dockerd with one on Shoal. It builds every way in
+// network namespaces of its own, measures them in turn, in another order each
+// round, and writes medians of paired ratios with their intervals as JSON, a
+// table and a picture. It takes away what it made, also after a failure.
 package main
 
 import (
@@ -16,7 +16,9 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -42,6 +44,12 @@ type options struct {
 	hold, profile   bool
 	patience        time.Duration
 	balancer        string
+	dockerd         string
+}
+
+// wants reports whether a scenario is to be measured.
+func (o options) wants(scenario string) bool {
+	return o.only == "" || slices.Contains(strings.Split(o.only, ","), scenario)
 }
 
 func main() {
@@ -65,6 +73,7 @@ func flags() options {
 	short := flag.Bool("short", false, "one short round: shows that every contender answers, not how fast")
 	flag.StringVar(&o.out, "out", ".cache/bench", "the directory for the results")
 	flag.StringVar(&o.bin, "bin", "bin", "where shoald and the image are (make build)")
+	flag.StringVar(&o.dockerd, "dockerd", ".cache/docker/20.10", "where dockerd and docker-proxy are")
 	flag.StringVar(&o.title, "title", "mesh", "the results' file name")
 	flag.IntVar(&o.rounds, "rounds", 15, "how often everything is measured")
 	flag.IntVar(&o.conns, "conns", 16, "connections of a client at a time")
@@ -72,7 +81,7 @@ func flags() options {
 	flag.IntVar(&o.nice, "nice", -10,
 		"priority of clients, servers and proxies, as of nice(1), against what else the machine does")
 	flag.DurationVar(&o.slice, "slice", 200*time.Millisecond, "how long one measurement takes")
-	flag.StringVar(&o.only, "only", "", "one scenario")
+	flag.StringVar(&o.only, "only", "", "these scenarios only, with commas between them")
 	flag.BoolVar(&o.hold, "hold", false, "build everything, measure nothing, and wait for an interrupt: to look around")
 	flag.BoolVar(&o.profile, "profile", false, "print where the time of a request goes, by perf, instead of measuring")
 	flag.DurationVar(&o.patience, "patience", time.Minute, "how long the hosts of Shoal may take to come up")
@@ -120,6 +129,9 @@ func run(ctx context.Context, o options) error {
 	defer lock.Close()
 	if o.bin, err = filepath.Abs(o.bin); err != nil {
 		return fmt.Errorf("find the programs: %w", err)
+	}
+	if o.dockerd, err = filepath.Abs(o.dockerd); err != nil {
+		return fmt.Errorf("find dockerd: %w", err)
 	}
 	if err := os.MkdirAll(o.out, 0o755); err != nil {
 		return fmt.Errorf("make the directory of the results: %w", err)

@@ -23,10 +23,12 @@ func TestShort(t *testing.T) {
 	_, missing := exec.LookPath("haproxy")
 	need.Feature(t, "haproxy", missing)
 	need.Feature(t, "socket-hooks", socklb.Probe(t.Context()))
+	dockerd := filepath.Join(labtest.Cache(t), "docker", "20.10")
+	need.Feature(t, "dockerd", findDockerd(dockerd))
 	out := t.TempDir()
 	program := labtest.Program(t, "mesh")
 	text, err := exec.CommandContext(t.Context(), program, "-short", "-bin", filepath.Dir(program), "-out", out,
-		"-patience", labtest.Within(time.Minute).String()).CombinedOutput()
+		"-dockerd", dockerd, "-patience", labtest.Within(time.Minute).String()).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, text)
 	}
@@ -43,7 +45,7 @@ func TestShort(t *testing.T) {
 		contenders[s.Name] = len(s.Contenders)
 	}
 	want := map[string]int{"vip-local": 8, "vip-remote": 9, "port-local": 7, "port-remote": 7, "port-ipv6": 5,
-		"port-udp": 5, "services": 6}
+		"port-udp": 5, "services": 6, runOutside: 4, runLoopback: 4}
 	if hasWireGuard() {
 		want["encrypted"] = 3
 	}

@@ -188,19 +188,24 @@ func cpuTime(pids []int) (time.Duration, error) {
 
 // packetThreads are the kernel's threads that take over packets when there are many.
 func packetThreads() ([]int, error) {
-	comms, err := filepath.Glob("/proc/[0-9]*/comm")
+	return processes("comm", func(name string) bool { return strings.HasPrefix(name, "ksoftirqd/") })
+}
+
+// processes returns those processes in whose directory of /proc the text of a file matches.
+func processes(file string, match func(text string) bool) ([]int, error) {
+	paths, err := filepath.Glob("/proc/[0-9]*/" + file)
 	if err != nil {
 		return nil, fmt.Errorf("list the processes: %w", err)
 	}
 	var found []int
-	for _, comm := range comms {
-		raw, err := os.ReadFile(comm)
-		if err != nil || !strings.HasPrefix(string(raw), "ksoftirqd/") {
+	for _, at := range paths {
+		raw, err := os.ReadFile(at)
+		if err != nil || !match(string(raw)) {
 			continue
 		}
-		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(comm)))
+		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(at)))
 		if err != nil {
-			return nil, fmt.Errorf("process number in %s: %w", comm, err)
+			return nil, fmt.Errorf("process number in %s: %w", at, err)
 		}
 		found = append(found, pid)
 	}

@@ -36,7 +36,7 @@ var parts = []part{
 const samplePeriod, profileSlice = 250 * time.Microsecond, time.Second
 
 // profileAll prints where the time of a request goes, for the first contender of each scenario, the raw balancer and
-// Shoal with eBPF. It needs perf.
+// Shoal with eBPF, and for all contenders of a scenario with dockerd. It needs perf.
 func profileAll(ctx context.Context, o options, scenarios []scenario) error {
 	fmt.Print("| scenario | contender |")
 	for _, p := range parts {
@@ -44,8 +44,9 @@ func profileAll(ctx context.Context, o options, scenarios []scenario) error {
 	}
 	fmt.Print(" all |\n|---|---|", strings.Repeat("---|", len(parts)+1), "\n")
 	for _, s := range scenarios {
+		all := slices.ContainsFunc(s.contenders, func(c contender) bool { return c.Name == nameDockerd })
 		contenders := slices.DeleteFunc(slices.Clone(s.contenders), func(c contender) bool {
-			return c.Name != s.contenders[0].Name && c.Name != nameRaw && c.Name != nameHosts &&
+			return !all && c.Name != s.contenders[0].Name && c.Name != nameRaw && c.Name != nameHosts &&
 				!strings.Contains(c.Name, "ebpf")
 		})
 		rounds := make([][][]float64, len(contenders))

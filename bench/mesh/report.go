@@ -177,6 +177,14 @@ var aims = []struct{ name, what, scenario, of, to, value string }{
 	{"G6", "the same, one connection", "vip-remote", nameHosts, nameOverlay, valueP50},
 	{"G6", "Shoal's overlay against a plain one, one connection", "vip-remote", nameDirect, nameOverlay, valueP50},
 	{"G6", "Shoal's overlay against a plain one: throughput", "vip-remote", nameOverlay, nameDirect, valueThroughput},
+	{"run", "docker run -p against dockerd's, from outside: requests, at least 1", runOutside, nameShoal, nameDockerd,
+		valueRequests},
+	{"run", "the same: new connections, at least 1", runOutside, nameShoal, nameDockerd, valueConnects},
+	{"run", "the same: throughput, at least 1", runOutside, nameShoal, nameDockerd, valueThroughput},
+	{"run", "docker run -p against docker-proxy, at 127.0.0.1: requests, at least 1", runLoopback, nameShoal,
+		nameDockerd, valueRequests},
+	{"run", "the same: new connections, at least 1", runLoopback, nameShoal, nameDockerd, valueConnects},
+	{"run", "the same: throughput, at least 1", runLoopback, nameShoal, nameDockerd, valueThroughput},
 }
 
 // goals compares for Shoal without eBPF and, where the kernel has what it needs, with it.

@@ -40,6 +40,7 @@ const (
 	nameRaw      = "raw"
 	nameProxy    = "haproxy"
 	nameSwarm    = "swarm"
+	nameDockerd  = "dockerd"
 	nameShoal    = "shoal"
 	nameOverlay  = "shoal, task's address"
 	nameHosts    = "underlay"
@@ -54,7 +55,8 @@ const (
 type rig struct {
 	site    *site
 	shoal   *shoal
-	ebpf    *shoal // nil if the kernel cannot run the programs
+	ebpf    *shoal   // nil if the kernel cannot run the programs
+	dockerd *dockerd // nil if it is not installed or no scenario needs it
 	proxies map[string]int
 	packets []int
 }
@@ -68,9 +70,8 @@ func build(ctx context.Context, o options) ([]scenario, func() error, error) {
 	}
 	r := &rig{site: newSite(ctx, dir, o.nice)}
 	down := func() error {
-		// The context of the run may be over.
-		return errors.Join(r.site.down(), r.shoal.down(context.WithoutCancel(ctx)),
-			r.ebpf.down(context.WithoutCancel(ctx)), os.RemoveAll(dir))
+		ctx := context.WithoutCancel(ctx) // the context of the run may be over
+		return errors.Join(r.dockerd.down(ctx), r.site.down(), r.shoal.down(ctx), r.ebpf.down(ctx), os.RemoveAll(dir))
 	}
 	if err := errors.Join(sweep(), programs()); err != nil {
 		return nil, down, err
@@ -107,11 +108,19 @@ func build(ctx context.Context, o options) ([]scenario, func() error, error) {
 		}
 	}
 	say("Shoal is up")
+	if missing := findDockerd(o.dockerd); missing != nil {
+		say("dockerd is left out: " + missing.Error())
+	} else if o.wants(runOutside) || o.wants(runLoopback) {
+		if r.dockerd, err = dockerdUp(r.site, o); err != nil {
+			return nil, down, err
+		}
+		say("dockerd is up")
+	}
 	scenarios, err := r.scenarios(o.services)
 	if err != nil {
 		return nil, down, err
 	}
-	scenarios = slices.DeleteFunc(scenarios, func(s scenario) bool { return o.only != "" && s.Name != o.only })
+	scenarios = slices.DeleteFunc(scenarios, func(s scenario) bool { return !o.wants(s.Name) })
 	return scenarios, down, r.answering(scenarios, o.patience)
 }
 
@@ -198,6 +207,7 @@ func (r *rig) scenarios(services int) ([]scenario, error) {
 		r.sixScenario(), r.udpScenario(),
 		r.servicesScenario(services),
 	}
+	all = append(all, r.containerScenarios()...)
 	if !hasWireGuard() {
 		return all, nil
 	}
@@ -264,7 +274,6 @@ func (r *rig) virtualScenario(
 	}, own...)}, nil
 }
 
-// portScenario has the server on the host that was reached, 0, or on the other, 1.
 // portScenario compares the ways to a published port with that to one of Shoal's services.
 func (r *rig) portScenario(name, what, to string) scenario {
 	addr, one, far := netip.MustParseAddr, serviceNamed(to), 0

@@ -155,6 +155,9 @@ func (h *shoal) fill(patience time.Duration) error {
 			return err
 		}
 	}
+	if err := h.publish(); err != nil {
+		return err
+	}
 	if h.name == ebpfCluster.name {
 		return errors.Join(h.tune(), h.awaitDirect(patience))
 	}
