@@ -3,6 +3,7 @@
 package machine
 
 import (
+	"archive/tar"
 	"bytes"
 	"context"
 	"errors"
@@ -23,7 +24,7 @@ import (
 // The ports of the machine that answer on a port of this host's loopback.
 const (
 	sshPort       = 22
-	publishedPort = 8080 // of a service
+	publishedPort = 8080 // of Shoal
 	dockerPort    = 8081 // of a container of dockerd
 )
 
@@ -35,10 +36,13 @@ type machine struct {
 	files string // its disk, kernel and key
 	own   string // for the socket of the SSH connection that all commands share
 	ports map[int]int
+	// session gets what the scripts type and what the machine answers.
+	session *os.File
 }
 
 // start boots the machine. Its disk is as bench/machine/image has made it; what the machine writes is lost in the end.
-func start(t *testing.T) *machine {
+// It gets files of this host, by their paths below its root directory.
+func start(t *testing.T, files map[string]string) *machine {
 	t.Helper()
 	m := &machine{files: filepath.Join(labtest.Cache(t), "machine"), own: t.TempDir(), ports: map[int]int{}}
 	if _, err := os.Stat(filepath.Join(m.files, "stamp")); err != nil {
@@ -56,6 +60,7 @@ func start(t *testing.T) *machine {
 		"-kernel", filepath.Join(m.files, "vmlinux"), "-initrd", filepath.Join(m.files, "initrd"),
 		"-append", "console=ttyS0 root=/dev/vda rw mitigations=off tsc=reliable", "-device", "virtio-rng-pci",
 		"-drive", "if=virtio,format=raw,snapshot=on,file="+filepath.Join(m.files, "disk"),
+		"-drive", "if=virtio,format=raw,readonly=on,file="+pack(t, files),
 		"-netdev", forward, "-device", "virtio-net-pci,netdev=net")
 	var complaints bytes.Buffer
 	cmd.Stderr = &complaints
@@ -70,7 +75,36 @@ func start(t *testing.T) *machine {
 		}
 	})
 	m.awaitBoot(t.Context(), t.Fatalf)
+	if err := m.run(t.Context(), "tar -xf /dev/vdb -C /", nil, os.Stderr, os.Stderr); err != nil {
+		t.Fatalf("unpack the files on the machine: %v", err)
+	}
 	return m
+}
+
+// pack writes files into an archive that serves as a second disk: SSH would take minutes for them under emulation.
+func pack(t *testing.T, files map[string]string) string {
+	t.Helper()
+	disk, err := os.Create(filepath.Join(t.TempDir(), "files.tar"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	archive := tar.NewWriter(disk)
+	for to, from := range files {
+		content, err := os.ReadFile(from)
+		if err == nil {
+			err = archive.WriteHeader(&tar.Header{Name: to, Mode: 0o755, Size: int64(len(content))})
+		}
+		if err == nil {
+			_, err = archive.Write(content)
+		}
+		if err != nil {
+			t.Fatalf("pack %s: %v", from, err)
+		}
+	}
+	if err := errors.Join(archive.Close(), disk.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return disk.Name()
 }
 
 // freePort returns a port on which nothing listens.
