@@ -19,6 +19,8 @@ var _ agent.Serviceless = (*Store)(nil)
 const (
 	// startTimeout bounds a start: the managers assign addresses, then the agent starts the container.
 	startTimeout = time.Minute
+	// usualStart is longer than a start takes that waits for nobody.
+	usualStart = 5 * time.Second
 	// detachTimeout bounds how long the removal of a container waits for the managers.
 	detachTimeout = 3 * time.Second
 	// cleanupTimeout bounds a cleanup that no client waits for.
@@ -32,6 +34,8 @@ func (s *Store) Start(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
+	s.countStarts(e, 1)
+	defer s.countStarts(e, -1)
 	e.opMu.Lock()
 	defer e.opMu.Unlock()
 	if st, err := s.cfg.Runtime.Get(ctx, id); err == nil && st.State == runtime.Running {
@@ -40,7 +44,7 @@ func (s *Store) Start(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout)
 	defer cancel()
 	s.mu.Lock()
-	e.restarting, e.pause = "", 0
+	e.pause = 0
 	s.mu.Unlock()
 	return s.run(ctx, e, 0)
 }
@@ -61,6 +65,34 @@ func (s *Store) run(ctx context.Context, e *entry, restarts int) error {
 		s.wg.Go(func() { s.watchExit(e, taskID) })
 	}
 	return err
+}
+
+func (s *Store) countStarts(e *entry, more int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e.starts += more
+	e.notify()
+}
+
+// AwaitStart waits while a client starts a container, for at most usualStart. Docker shows no container in the middle
+// of its start, and clients that share one rely on that.
+func (s *Store) AwaitStart(ctx context.Context, id string) {
+	ctx, cancel := context.WithTimeout(ctx, usualStart)
+	defer cancel()
+	for ctx.Err() == nil {
+		s.mu.Lock()
+		e := s.entries[id]
+		if e == nil || e.starts == 0 {
+			s.mu.Unlock()
+			return
+		}
+		news := e.changed
+		s.mu.Unlock()
+		select {
+		case <-news:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // errAlreadyRuns is what Start returns for a running container.
@@ -237,7 +269,7 @@ func (s *Store) Remove(ctx context.Context, id string, force, volumes bool) erro
 	defer e.opMu.Unlock()
 	st, err := s.cfg.Runtime.Get(ctx, id)
 	state := "running"
-	if s.Restarting(id) {
+	if s.Restarting(st) {
 		state = "restarting"
 	}
 	if err == nil && (st.State == runtime.Running || state == "restarting") && !force {

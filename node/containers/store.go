@@ -98,12 +98,12 @@ type entry struct {
 	changed  chan struct{}
 	// followed counts how often the agent has told of that task.
 	followed int
+	// starts counts the calls of Start that are under way.
+	starts int
 	// starting is true from when the task has its place until it runs.
 	starting bool
-	// restarting is the task after which the restart policy is to start the container, "" for none. pause is how long
-	// the policy has waited last.
-	restarting string
-	pause      time.Duration
+	// pause is how long the restart policy has waited last.
+	pause time.Duration
 	// removed is true once no operation on the container is allowed any more.
 	removed bool
 }
