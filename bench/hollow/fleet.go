@@ -30,8 +30,10 @@ type Config struct {
 	Token    string
 	// FirstAddr is the address of the first node. The others have the next ones, which must all be local.
 	FirstAddr netip.Addr
-	// Gossip makes the nodes take part in the gossip. Two cores carry about 100 of them.
-	Gossip bool
+	// Gossip makes the nodes take part in the gossip, whose times GossipScale multiplies. Two cores carry about 100 of
+	// them at a quarter of the usual pace.
+	Gossip      bool
+	GossipScale float64
 	// Sockets returns the sockets of the node at an address. nil means those of the system.
 	Sockets func(own netip.Addr) gossip.Sockets
 }

@@ -41,11 +41,12 @@ func (n *node) followInGossip(c *api.Cluster, peers []string) (err error) {
 const gossipPort = 7946
 
 func (n *node) startGossip(c *api.Cluster) error {
-	f := n.fleet
+	f, pace := n.fleet, gossip.DefaultProfile()
+	pace.Scale = f.cfg.GossipScale
 	g, err := gossip.Start(gossip.Config{
 		NodeID: n.id, Name: n.name, Table: n.table, Bind: netip.AddrPortFrom(n.addr, gossipPort), Keys: c.GossipKeys,
 		ServerTLS: ca.MutualServerConfig(n.source), ClientTLS: ca.MutualClientConfig(n.source), Admit: n.admit,
-		Sockets: countedSockets{n.sockets, &f.GossipStreams},
+		Sockets: countedSockets{n.sockets, &f.GossipStreams}, Profile: pace,
 	})
 	if err != nil {
 		return err

@@ -24,6 +24,7 @@ type clusterOptions struct {
 	nodes          []int
 	shoald, steps  string
 	gossipUpTo     int
+	gossipScale    float64
 	rest, patience time.Duration
 }
 
@@ -39,6 +40,7 @@ func parseCluster(args []string) (o clusterOptions, err error) {
 	flags.StringVar(&o.shoald, "shoald", "bin/shoald", "the program of the managers")
 	flags.StringVar(&o.steps, "steps", "rest,kill", "what to measure, in this order: rest, kill, change, tasks, assign")
 	flags.IntVar(&o.gossipUpTo, "gossip", 100, "the largest cluster whose workers gossip")
+	flags.Float64Var(&o.gossipScale, "gossip-scale", 4, "multiplies the times of gossip where workers take part")
 	flags.DurationVar(&o.rest, "rest", 10*time.Second, "how long to measure a cluster at rest")
 	flags.DurationVar(&o.patience, "patience", 3*time.Minute, "how long to wait for a cluster")
 	if err := flags.Parse(args); err != nil {
@@ -83,8 +85,12 @@ type cluster struct {
 
 func measureCluster(ctx context.Context, o clusterOptions, size int) (err error) {
 	name := fmt.Sprint("scale", os.Getpid())
+	cfg := hollow.Config{FirstAddr: hollowNet.Addr().Next(), GossipScale: 1}
+	if cfg.Gossip = size > lab.Managers && size <= o.gossipUpTo; cfg.Gossip {
+		cfg.GossipScale = o.gossipScale
+	}
 	l, err := lab.New(lab.Config{Hosts: lab.Managers, Dir: "/run/" + name, Prefix: name, Subnet: "10.86.0.0/24",
-		Shoald: o.shoald})
+		Shoald: o.shoald, DaemonFlags: []string{fmt.Sprint("--gossip-scale=", cfg.GossipScale)}})
 	if err != nil {
 		return err
 	}
@@ -96,7 +102,7 @@ func measureCluster(ctx context.Context, o clusterOptions, size int) (err error)
 	if err := l.Call(ctx, http.MethodGet, "/swarm", nil, &info); err != nil {
 		return err
 	}
-	cfg := hollow.Config{Token: info.JoinTokens.Worker, FirstAddr: hollowNet.Addr().Next(), Gossip: size <= o.gossipUpTo}
+	cfg.Token = info.JoinTokens.Worker
 	for _, h := range l.Hosts() {
 		cfg.Managers = append(cfg.Managers, h.ClusterAddr.String()+":2377")
 		if err := ip(fmt.Sprintf("-n %s route add %s via %s", h.Namespace, hollowNet, l.Outside())); err != nil {

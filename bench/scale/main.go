@@ -45,7 +45,7 @@ func main() {
 	flag.IntVar(&o.changes, "changes", 1000, "changes of each kind that are measured for each pair of numbers, at most")
 	flag.DurationVar(&o.pause, "pause", 5*time.Millisecond, "the pause between two changes")
 	flag.DurationVar(&o.idle, "idle", 10*time.Second, "how long to measure without changes, 0 for not at all")
-	flag.StringVar(&o.profile, "profile", "", "a file for a CPU profile of the changes")
+	flag.StringVar(&o.profile, "profile", "", "a file for a CPU profile of this program")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -63,7 +63,7 @@ func main() {
 	if err == nil && os.Getenv(insideVariable) == "" {
 		err = enter(ctx)
 	} else if err == nil {
-		err = measure()
+		err = profiled(o.profile, measure)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "scale:", err)
@@ -96,20 +96,26 @@ func enter(ctx context.Context) error {
 	return cmd.Run()
 }
 
+// profiled calls do, and writes a CPU profile of it to a file unless the path is "".
+func profiled(path string, do func() error) error {
+	if path == "" {
+		return do()
+	}
+	file, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if err := pprof.StartCPUProfile(file); err != nil {
+		return err
+	}
+	defer pprof.StopCPUProfile()
+	return do()
+}
+
 func run(ctx context.Context, o options) error {
 	if err := addUnderlay(); err != nil {
 		return err
-	}
-	if o.profile != "" {
-		file, err := os.Create(o.profile)
-		if err != nil {
-			return err
-		}
-		defer file.Close()
-		if err := pprof.StartCPUProfile(file); err != nil {
-			return err
-		}
-		defer pprof.StopCPUProfile()
 	}
 	r := report{balancer: o.balancer}
 	r.head()

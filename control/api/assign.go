@@ -138,7 +138,7 @@ func nodeForNodes(o Object) Object {
 	out.Spec = n.Spec
 	out.Description.Hostname = n.Description.Hostname
 	out.Description = WithVersion(out.Description, n.ProtocolVersion())
-	out.Status = n.Status
+	out.Status.State, out.Status.Addr = n.Status.State, n.Status.Addr
 	out.ManagerStatus = n.ManagerStatus
 	return out
 }

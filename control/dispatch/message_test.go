@@ -99,7 +99,7 @@ func TestOnlyNewsOfOthersWaits(t *testing.T) {
 	} {
 		h.flush(other)
 		changed := f.store.View().Node("w0").Copy()
-		changed.Status.Message += "x"
+		changed.Description.Hostname += "x"
 		f.must(api.Status(changed))
 		if h.catchUp(); len(s.wake) > 0 || len(other.wake) == 0 {
 			t.Fatalf("news of w0 woke n1: %t, itself: %t", len(s.wake) > 0, len(other.wake) > 0)

@@ -320,7 +320,7 @@ func changeNode(rt *rapid.T, f *fixture, id string) {
 		return
 	}
 	next := extra.Copy()
-	next.Status.Message = rapid.SampledFrom([]string{"", "m"}).Draw(rt, "message")
+	next.Description.Hostname = rapid.SampledFrom([]string{"a", "b"}).Draw(rt, "host name")
 	next.Description.Resources.NanoCPUs++
 	f.commit(api.Status(next))
 }

@@ -184,6 +184,9 @@ func (g *Gossip) serfConfig() *serf.Config {
 	ml.PushPullInterval = 2 * p.SyncInterval // repairs missed membership updates
 	ml.TCPTimeout = p.StreamTimeout
 	ml.UDPBufferSize = packetBytes
+	// Ids, keys and signatures do not shrink, and trying took a seventh of the gossip's time. Members that compress are
+	// understood all the same.
+	ml.EnableCompression = false
 	ml.HandoffQueueDepth = packetsQueued
 	// Accept a restarted node with a new address at once.
 	ml.DeadNodeReclaimTime = time.Nanosecond
@@ -336,10 +339,17 @@ func (g *Gossip) handleDelta(payload []byte) error {
 // noteEvent counts refused data of an event. It counts nothing before the first full comparison of tables, because
 // Serf replays old events to a new member, also those from before their owner began to sign.
 func (g *Gossip) noteEvent(refused []endpoint.Refusal) {
+	if g.hasCompared() {
+		g.stats.noteRefused(AnyNode, refused)
+	}
+}
+
+func (g *Gossip) hasCompared() bool {
 	select {
 	case <-g.compared:
-		g.stats.noteRefused(AnyNode, refused)
+		return true
 	default:
+		return false
 	}
 }
 

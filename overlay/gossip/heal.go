@@ -39,7 +39,7 @@ func (g *Gossip) syncOnce() {
 const fewOwners = 4
 
 // closeGaps pulls the missing writes of the owners: for the first fewOwners that are live members from themselves, or
-// early on from their relays; for the rest from a random member.
+// early on from their relays; for the rest from a random neighbor.
 func (g *Gossip) closeGaps(owners []string, early func(owner string) bool) {
 	members := g.others()
 	if len(owners) == 0 || len(members) == 0 {
@@ -63,7 +63,7 @@ func (g *Gossip) closeGaps(owners []string, early func(owner string) bool) {
 	if len(rest) == 0 {
 		return
 	}
-	for _, id := range pick(slices.Collect(maps.Keys(members)), 1) {
+	for _, id := range pick(g.neighbors(), 1) {
 		err := g.pull(g.ctx, id, rest)
 		g.stats.notePull(id, err)
 		for _, owner := range rest {

@@ -179,18 +179,17 @@ func (g *Gossip) syncNewMembers() {
 		if _, ok := g.alive[id]; !ok {
 			continue
 		}
-		if len(met) < initialSyncMax {
-			met = append(met, id)
-		}
-		if len(g.group) > 0 { // gapLoop goes on if the relay lacks them too
-			g.table.Hint(id, endpoint.Position{Epoch: g.epochs[id], Seq: 1})
+		// In a large cluster, gapLoop gets the records of a newcomer, unless this node is one itself.
+		if len(g.group) > 0 && g.table.Hint(id, endpoint.Position{Epoch: g.epochs[id], Seq: 1}) && g.hasCompared() {
 			wakeUp(g.gapKick)
+		} else if len(met) < initialSyncMax {
+			met = append(met, id)
 		}
 	}
 	clear(g.initialSync)
 	g.mu.Unlock()
 	for _, id := range met {
-		g.wg.Go(func() { g.syncAbout(id) })
+		g.wg.Go(func() { g.syncAbout(id); wakeUp(g.gapKick) })
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
+	"maps"
 	"math/bits"
 	"slices"
 	"strings"
@@ -62,7 +63,17 @@ func (g *Gossip) sourceOf(owner string) string {
 	return owner
 }
 
-// ownGroup returns the live members of this node's group with itself, nil in a small cluster.
+// neighbors returns the live members that this node speaks with anyway: its group, or in a small cluster all.
+func (g *Gossip) neighbors() []string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.group) < 2 {
+		return slices.Collect(maps.Keys(g.alive))
+	}
+	return slices.Clone(g.group[:len(g.group)-1])
+}
+
+// ownGroup returns the live members of this node's group, with itself last, and nil in a small cluster.
 func ownGroup(self string, alive map[string]string) (group []string) {
 	members := len(alive) + 1
 	if members <= directMax {
