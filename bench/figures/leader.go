@@ -91,7 +91,7 @@ func (w *writer) gap(since time.Time) time.Duration {
 			longest, last = max(longest, t.Sub(last)), t
 		}
 	}
-	return longest
+	return max(longest, time.Since(last))
 }
 
 func leader(ctx context.Context, l *lab.Lab, kills int) error {
@@ -126,21 +126,32 @@ func leader(ctx context.Context, l *lab.Lab, kills int) error {
 		w.mu.Lock()
 		w.avoid = ""
 		w.mu.Unlock()
+		if err := w.verify(ctx); err != nil { // a swarm does not take all the networks at once
+			return err
+		}
 	}
 	stop()
 	<-done
 	fmt.Println("gap in acknowledged writes:", distribution(gaps))
-	return verify(ctx, l, w)
+	if err := w.verify(ctx); err != nil {
+		return err
+	}
+	fmt.Printf("%d writes acknowledged, each of them is on every manager; %d refused\n", len(w.times), w.failed)
+	return nil
 }
 
 // lag is the time that a follower may need to apply the newest commit, which the leader announces with its next
 // heartbeat.
 const lag = time.Second
 
-// verify checks that every manager has every acknowledged write, then removes them.
-func verify(ctx context.Context, l *lab.Lab, w *writer) error {
+// verify checks that every manager has every write that was acknowledged since the last call, then removes them.
+func (w *writer) verify(ctx context.Context) error {
+	w.mu.Lock()
+	acked := w.acked
+	w.acked = nil
+	w.mu.Unlock()
 	time.Sleep(lag)
-	for _, h := range l.Hosts()[:lab.Managers] {
+	for _, h := range w.l.Hosts()[:lab.Managers] {
 		var list []network.Summary
 		if err := h.Call(ctx, http.MethodGet, "/networks", nil, &list); err != nil {
 			return err
@@ -150,17 +161,16 @@ func verify(ctx context.Context, l *lab.Lab, w *writer) error {
 			have[n.Name] = true
 		}
 		lost := 0
-		for _, name := range w.acked {
+		for _, name := range acked {
 			if !have[name] {
 				lost++
 			}
 		}
-		fmt.Printf("%s: %d writes acknowledged, %d of them lost, %d refused\n", h.Name, len(w.acked), lost, w.failed)
 		if lost > 0 {
 			return fmt.Errorf("%d acknowledged writes are lost on %s", lost, h.Name)
 		}
 	}
-	return remove(ctx, l.Hosts()[0], w.acked)
+	return remove(ctx, w.l.Hosts()[0], acked)
 }
 
 // remove deletes the networks, 32 at a time.

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"shoal/bench/lab"
 )
 
 // usage is what a process has taken: processor time since its start, and resident memory now.
@@ -50,8 +52,11 @@ func (c *cluster) timed(ctx context.Context, what string, do func() error) error
 		return err
 	}
 	took, after := time.Since(began), c.usages()
-	leader, err := c.lab.Leader(ctx)
-	if err != nil {
+	var leader lab.Host
+	if err := c.until(ctx, "a manager leads that runs", func() bool {
+		leader, _ = c.lab.Leader(ctx) // without a name if there is none
+		return leader.Name != "" && after[leader.Name].mb > 0
+	}); err != nil {
 		return err
 	}
 	share := func(name string) float64 { return 100 * float64(after[name].cpu-before[name].cpu) / float64(took) }

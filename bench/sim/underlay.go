@@ -214,10 +214,9 @@ type stream struct {
 func (s *stream) Write(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.u.losesSegment() {
-		time.Sleep(retransmitTime)
-	}
-	if len(s.pending) == 0 && s.u.Reachable(s.own, s.peer) {
+	if len(s.pending) == 0 && s.u.losesSegment() {
+		time.AfterFunc(retransmitTime, s.flush)
+	} else if len(s.pending) == 0 && s.u.Reachable(s.own, s.peer) {
 		return s.Conn.Write(b)
 	}
 	if len(s.pending)+len(b) > stalledBytes {

@@ -29,7 +29,7 @@ func newCommon() *common { return &common{forms: map[api.Key]*form{}, newest: &c
 func (c *common) note(view *store.View, k api.Key) bool {
 	before, next := c.forms[k], remove(k)
 	if o := view.Object(k); o != nil {
-		if o = k.Kind.Info().ForNodes(o); before != nil && sameForNodes(before.Object, o) {
+		if o = k.Kind.Info().ForNodes(o); before != nil && sameForNodes(before.object, o) {
 			return false
 		}
 		c.forms[k] = newForm(o)

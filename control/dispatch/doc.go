@@ -1,7 +1,7 @@
 // Package dispatch connects the leader with the nodes. The leader streams to each node the objects it needs (see
 // api.Assignment): first those that it lacks, then the differences. Nodes report the status of their tasks, which the
-// leader commits in batches, and send heartbeats. The leader declares a node down when they stop. The package holds both
-// ends: Dispatcher on the leader and Client on the node.
+// leader commits in batches, and send heartbeats. The leader declares a node down when they stop. The package holds
+// both ends: Dispatcher on the leader and Client on the node.
 //
 // It does not decide what runs or where. It writes the status of nodes and of their tasks, creates the tasks that
 // stand for containers outside services (see Dispatcher.Attach), and frees addresses that no node uses any more.

@@ -229,7 +229,7 @@ func (h *hub) trimmedOf(obj api.Object) *trimmed {
 		return known
 	}
 	next := newForm(obj.ObjectKind().Info().ForNodes(obj))
-	if known.form == nil || !sameForNodes(known.form.Object, next.Object) {
+	if known.form == nil || !sameForNodes(known.form.object, next.object) {
 		known.change = obj.ObjectMeta().Version.Index
 	}
 	known.source, known.form = obj, next

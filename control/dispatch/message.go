@@ -16,7 +16,7 @@ import (
 
 // form is an object as nodes get it. All streams share it, and with it the work of encoding.
 type form struct {
-	api.Object
+	object api.Object
 	bucket byte
 	encode func() ([]byte, error)
 	// sum is the same on every manager for objects that are the same for nodes.
@@ -24,7 +24,7 @@ type form struct {
 }
 
 func newForm(o api.Object) *form {
-	f := &form{Object: o, bucket: bucketOf(api.KeyOf(o)), encode: func() ([]byte, error) { return json.Marshal(o) }}
+	f := &form{object: o, bucket: bucketOf(api.KeyOf(o)), encode: func() ([]byte, error) { return json.Marshal(o) }}
 	if o.ObjectKind() != api.KindTask { // only one node gets it
 		f.encode = sync.OnceValues(f.encode)
 	}
@@ -48,8 +48,8 @@ type change struct {
 	form *form
 }
 
-func create(f *form) change   { return change{api.Create(f.Object), f} }
-func update(f *form) change   { return change{api.ForceUpdate(f.Object), f} }
+func create(f *form) change   { return change{api.Create(f.object), f} }
+func update(f *form) change   { return change{api.ForceUpdate(f.object), f} }
 func remove(k api.Key) change { return change{Op: api.DeleteByKey(k)} }
 
 // message is an assignment whose operations are in changes.

@@ -121,7 +121,8 @@ func TestAnotherHeartbeat(t *testing.T) {
 	}
 	term.heartbeats.mu.Lock()
 	defer term.heartbeats.mu.Unlock()
-	if left := time.Until(term.heartbeats.deadlines["n1"]); left > 6*time.Second+returnDelay(2) || left < 2*time.Second {
+	left := time.Until(term.heartbeats.deadlines["n1"]) - returnDelay(2)
+	if left > 6*time.Second || left < 2*time.Second {
 		t.Errorf("the node counts as alive for %s more", left)
 	}
 }

@@ -18,8 +18,8 @@ type received struct {
 }
 
 type summed struct {
-	api.Object
-	sum uint64
+	object api.Object
+	sum    uint64
 }
 
 // complete notes an assignment, and returns it with the objects that the leader has left out.
@@ -56,7 +56,7 @@ func (r *received) complete(a api.Assignment) api.Assignment {
 	if len(a.Kept) > 0 {
 		a.Ops = make([]api.Op, 0, len(r.objects))
 		for _, k := range slices.SortedFunc(maps.Keys(r.objects), compareKeys) {
-			a.Ops = append(a.Ops, api.Create(r.objects[k].Object))
+			a.Ops = append(a.Ops, api.Create(r.objects[k].object))
 		}
 	}
 	a.Sums, a.Kept = nil, nil

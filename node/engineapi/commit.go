@@ -121,7 +121,8 @@ func configToKeep(c container.Config, base runtime.Image) (out dockerspec.Docker
 // mergeConfig lays the settings of a container over those of an image, by the rules of docker run.
 func mergeConfig(to *dockerspec.DockerOCIImageConfig, c *container.Config) {
 	to.User, to.WorkingDir = cmp.Or(c.User, to.User), cmp.Or(c.WorkingDir, to.WorkingDir)
-	to.StopSignal, to.Healthcheck = cmp.Or(c.StopSignal, to.StopSignal), agent.MergeHealth(c.Healthcheck, to.Healthcheck)
+	to.StopSignal = cmp.Or(c.StopSignal, to.StopSignal)
+	to.Healthcheck = agent.MergeHealth(c.Healthcheck, to.Healthcheck)
 	if c.Entrypoint != nil {
 		to.Entrypoint = c.Entrypoint
 	}

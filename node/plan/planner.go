@@ -62,8 +62,8 @@ func reuse[T any](list, earlier []*T, compare func(a, b *T) int) []*T {
 }
 
 // Update returns what Compile would. The input needs no records, but the changes since the last input: also all records
-// of the nodes that are, or are no longer, failed. ok is false if more differs than records, services, local tasks on the
-// same networks and the host's addresses: then the caller must call Compile.
+// of the nodes that are, or are no longer, failed. ok is false if more differs than records, services, local tasks on
+// the same networks and the host's addresses: then the caller must call Compile.
 func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bool) {
 	c := p.last
 	if p.last = nil; c == nil || !in.sameCluster(p.input) {

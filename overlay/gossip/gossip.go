@@ -119,9 +119,9 @@ func Start(cfg Config) (*Gossip, error) {
 		events: make(chan serf.Event, eventsQueued), eventsEnd: make(chan struct{}),
 		membersKick: make(chan struct{}, 1), gapKick: make(chan struct{}, 1),
 		publishKick: make(chan struct{}, 1), joinKick: make(chan struct{}, 1),
-		seeds: map[string]bool{}, known: map[string]string{}, alive: map[string]string{}, initialSync: map[string]struct{}{},
+		known: map[string]string{}, alive: map[string]string{}, initialSync: map[string]struct{}{},
 		urgent: map[string]bool{}, reached: map[appliedKey]*remoteApplied{}, pings: map[string]*pingState{},
-		appliedWake: make(chan struct{}), compared: make(chan struct{}),
+		appliedWake: make(chan struct{}), compared: make(chan struct{}), seeds: map[string]bool{},
 	}
 	g.unseenOwners = map[string]bool{}
 	for _, id := range cfg.Table.Owners() {

@@ -53,7 +53,8 @@ func TestLabSubinterfaces(t *testing.T) {
 			}
 			run(t, in(h.sandbox(i), "bash -c 'echo >/dev/udp/"+other.vtep.String()+"/9'"))
 			_ = listener.SetReadDeadline(time.Now().Add(10 * time.Second))
-			if _, from, err := listener.ReadFrom(make([]byte, 9)); err != nil || !strings.HasPrefix(from.String(), own) {
+			_, from, err := listener.ReadFrom(make([]byte, 9))
+			if err != nil || !strings.HasPrefix(from.String(), own) {
 				t.Errorf("a datagram came from %v: %v", from, err)
 			}
 		})

@@ -186,8 +186,8 @@ func setNetwork(s *oci.Spec, c *runtime.Container, own string) {
 	}
 }
 
-// setCgroupNamespace gives the container a cgroup namespace of its own, or that of the node. With cgroup v2 it needs its
-// own to find its limits at /sys/fs/cgroup.
+// setCgroupNamespace gives the container a cgroup namespace of its own, or that of the node. With cgroup v2 it needs
+// its own to find its limits at /sys/fs/cgroup.
 func setCgroupNamespace(s *oci.Spec, mode dockercontainer.CgroupnsMode) {
 	s.Linux.Namespaces = slices.DeleteFunc(s.Linux.Namespaces,
 		func(ns specs.LinuxNamespace) bool { return ns.Type == specs.CgroupNamespace })
