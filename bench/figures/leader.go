@@ -18,23 +18,21 @@ import (
 const (
 	writeEvery   = 10 * time.Millisecond
 	writeTimeout = 5 * time.Second
-	settleTime   = 2 * time.Second // between a heal and the next kill
+	settleTime   = 2 * time.Second // before and after a kill
 )
 
 // writer writes every 10 ms through running managers, and records the time at which each write was acknowledged.
 type writer struct {
-	l *lab.Lab
+	l     *lab.Lab
+	avoid string // the host that is killed; a real client would use another address
 
 	mu     sync.Mutex
-	avoid  string // the host that is being killed; a real client would use another address
 	acked  []string
 	times  []time.Time
 	failed int
 }
 
 func (w *writer) host(n int) lab.Host {
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	hosts := w.l.Hosts()[:lab.Managers]
 	h := hosts[n%len(hosts)]
 	if h.Name == w.avoid {
@@ -95,61 +93,55 @@ func (w *writer) gap(since time.Time) time.Duration {
 }
 
 func leader(ctx context.Context, l *lab.Lab, kills int) error {
-	w := &writer{l: l}
-	writing, stop := context.WithCancel(ctx)
-	done := make(chan struct{})
-	go func() { defer close(done); w.run(writing) }()
-	defer func() { stop(); <-done }()
 	var gaps []time.Duration
+	acked, failed := 0, 0
 	for i := 1; i <= kills; i++ {
-		if err := wait.Sleep(ctx, settleTime); err != nil {
-			return err
-		}
 		h, err := l.Leader(ctx)
 		if err != nil {
 			return err
 		}
-		w.mu.Lock()
-		w.avoid = h.Name
-		w.mu.Unlock()
-		time.Sleep(100 * time.Millisecond)
-		killed := time.Now()
-		if err := l.KillDaemon(ctx, h); err != nil {
+		w := &writer{l: l, avoid: h.Name}
+		gap, err := w.outlive(ctx, h)
+		if err != nil {
 			return err
 		}
-		time.Sleep(settleTime)
-		gaps = append(gaps, w.gap(killed))
-		fmt.Printf("kill %2d: leader %s, longest gap %d ms\n", i, h.Name, gaps[i-1].Milliseconds())
+		fmt.Printf("kill %2d: leader %s, longest gap %d ms\n", i, h.Name, gap.Milliseconds())
+		gaps, acked, failed = append(gaps, gap), acked+len(w.acked), failed+w.failed
 		if err := l.Heal(ctx); err != nil {
 			return err
 		}
-		w.mu.Lock()
-		w.avoid = ""
-		w.mu.Unlock()
-		if err := w.verify(ctx); err != nil { // a swarm does not take all the networks at once
+		if err := w.verify(ctx); err != nil {
 			return err
 		}
 	}
-	stop()
-	<-done
 	fmt.Println("gap in acknowledged writes:", distribution(gaps))
-	if err := w.verify(ctx); err != nil {
-		return err
-	}
-	fmt.Printf("%d writes acknowledged, each of them is on every manager; %d refused\n", len(w.times), w.failed)
+	fmt.Printf("%d writes acknowledged, each of them is on every manager; %d refused\n", acked, failed)
 	return nil
+}
+
+// outlive writes while the daemon of a host is killed, and returns the longest gap after that.
+func (w *writer) outlive(ctx context.Context, h lab.Host) (time.Duration, error) {
+	writing, stop := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() { defer close(done); w.run(writing) }()
+	defer func() { stop(); <-done }()
+	if err := wait.Sleep(ctx, settleTime); err != nil {
+		return 0, err
+	}
+	killed := time.Now()
+	if err := w.l.KillDaemon(ctx, h); err != nil {
+		return 0, err
+	}
+	err := wait.Sleep(ctx, settleTime)
+	return w.gap(killed), err
 }
 
 // lag is the time that a follower may need to apply the newest commit, which the leader announces with its next
 // heartbeat.
 const lag = time.Second
 
-// verify checks that every manager has every write that was acknowledged since the last call, then removes them.
+// verify checks that every manager has every write that was acknowledged, then removes them.
 func (w *writer) verify(ctx context.Context) error {
-	w.mu.Lock()
-	acked := w.acked
-	w.acked = nil
-	w.mu.Unlock()
 	time.Sleep(lag)
 	for _, h := range w.l.Hosts()[:lab.Managers] {
 		var list []network.Summary
@@ -161,7 +153,7 @@ func (w *writer) verify(ctx context.Context) error {
 			have[n.Name] = true
 		}
 		lost := 0
-		for _, name := range acked {
+		for _, name := range w.acked {
 			if !have[name] {
 				lost++
 			}
@@ -170,7 +162,7 @@ func (w *writer) verify(ctx context.Context) error {
 			return fmt.Errorf("%d acknowledged writes are lost on %s", lost, h.Name)
 		}
 	}
-	return remove(ctx, w.l.Hosts()[0], acked)
+	return remove(ctx, w.l.Hosts()[0], w.acked)
 }
 
 // remove deletes the networks, 32 at a time.

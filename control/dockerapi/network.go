@@ -30,7 +30,10 @@ func (a *API) mountNetworks(rt *wire.Router) {
 var nodeNetworkNames = []string{network.NetworkBridge, network.NetworkHost, network.NetworkNone, network.NetworkDefault}
 
 // networks returns this node's own networks and, on a manager, the cluster's.
-func (a *API) networks() []network.Inspect {
+func (a *API) networks() []network.Inspect { return a.networksLike("") }
+
+// networksLike is networks without those of the cluster that ref cannot mean, since there may be thousands.
+func (a *API) networksLike(ref string) []network.Inspect {
 	var all []network.Inspect
 	if a.cfg.LocalNetworks != nil {
 		for _, n := range a.cfg.LocalNetworks.List() {
@@ -42,7 +45,7 @@ func (a *API) networks() []network.Inspect {
 	}
 	if notManager(a.cfg.Lifecycle.Info()) == nil {
 		for _, n := range a.store().View().Networks() {
-			if !n.Predefined {
+			if !n.Predefined && (n.Spec.Name == ref || strings.HasPrefix(n.ID, ref)) {
 				all = append(all, showNetwork(n))
 			}
 		}
@@ -181,9 +184,9 @@ func (a *API) inspectNetwork(w http.ResponseWriter, r *http.Request, vars map[st
 		return err
 	}
 	scope := r.URL.Query().Get("scope")
-	n, err := pickNetwork(a.networks(), vars["id"], scope)
+	n, err := pickNetwork(a.networksLike(vars["id"]), vars["id"], scope)
 	if api.KindOf(err) == api.NotFound && scope == scopeSwarm && notManager(a.cfg.Lifecycle.Info()) == nil {
-		if own, missing := pickNetwork(a.networks(), vars["id"], api.ScopeLocal); missing == nil {
+		if own, missing := pickNetwork(a.networksLike(vars["id"]), vars["id"], api.ScopeLocal); missing == nil {
 			err = api.Errorf(api.NotFound, "%w in the swarm: the %s network of that name belongs to this node alone, "+
 				"and services need one with --driver overlay", err, own.Driver)
 		}

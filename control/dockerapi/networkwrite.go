@@ -43,7 +43,7 @@ func (a *API) createNetwork(w http.ResponseWriter, r *http.Request, _ map[string
 	if err := notManager(a.cfg.Lifecycle.Info()); err != nil {
 		return api.Errorf(api.Forbidden, "%w", err)
 	}
-	if slices.ContainsFunc(a.networks(), func(n network.Inspect) bool { return n.Name == req.Name }) {
+	if slices.ContainsFunc(a.networksLike(req.Name), func(n network.Inspect) bool { return n.Name == req.Name }) {
 		return api.Errorf(api.Conflict, "network with name %s already exists", req.Name)
 	}
 	id := api.NewID()
@@ -183,7 +183,7 @@ func checkNewNetwork(v *store.View, n *api.Network) error {
 }
 
 func (a *API) removeNetwork(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	found, err := pickNetwork(a.networks(), vars["id"], "")
+	found, err := pickNetwork(a.networksLike(vars["id"]), vars["id"], "")
 	if err != nil {
 		return err
 	}
