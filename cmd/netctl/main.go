@@ -134,7 +134,8 @@ func clusterCommands(docker command.Cli) []*cobra.Command {
 	return []*cobra.Command{
 		swarm.NewSwarmCommand(docker), withMessages(docker, node.NewNodeCommand(docker)),
 		service.NewServiceCommand(docker),
-		stack.NewStackCommand(docker), network.NewNetworkCommand(docker), volume.NewVolumeCommand(docker),
+		withComposeFiles(docker, stack.NewStackCommand(docker)),
+		network.NewNetworkCommand(docker), volume.NewVolumeCommand(docker),
 		secret.NewSecretCommand(docker), config.NewConfigCommand(docker),
 		container.NewContainerCommand(docker), container.NewPsCommand(docker), container.NewRunCommand(docker),
 		container.NewExecCommand(docker), container.NewLogsCommand(docker), container.NewCopyCommand(docker),
