@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
+
 	"shoal/control/dockerapi/wire"
 )
 
@@ -145,8 +147,12 @@ func TestLastLinesBeforeExit(t *testing.T) {
 	go router.ServeHTTP(answered, httptest.NewRequest("GET", "/containers/aaaa/logs?stdout=1&follow=1", nil))
 	<-answered.flushed
 	h.write("aaaa", `{"log":"last\n","stream":"stdout","time":"2026-01-02T12:00:00Z"}`+"\n")
-	if err := errors.Join(h.runtime.Exit("aaaa", 1), stream.Decode(new(any))); err != nil {
+	exit, err := h.containers.Await(t.Context(), "aaaa", container.WaitConditionNextExit) // as its worker does
+	if err = errors.Join(err, h.runtime.Exit("aaaa", 1)); err != nil {
 		t.Fatal(err)
+	}
+	if _, err := exit(t.Context()); errors.Join(err, stream.Decode(new(any))) != nil {
+		t.Fatal("no event of the exit", err)
 	}
 	if got := frames(t, log.Body); !slices.Equal(got, []string{"1:last\n"}) {
 		t.Errorf("at the exit the client has %q", got)

@@ -9,14 +9,17 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"shoal/node/runtime"
+	"shoal/node/runtime/cgroup"
 )
 
-// TestCgroupNamespace: a container has the cgroup namespace that its user chose, whatever the default of the node is.
+// TestCgroupNamespace: a container has the cgroup namespace that its user chose, or else Docker's default, whatever
+// containerd's is.
 func TestCgroupNamespace(t *testing.T) {
 	own, others := specs.LinuxNamespace{Type: specs.CgroupNamespace}, specs.LinuxNamespace{Type: specs.PIDNamespace}
+	docker := map[string][]specs.LinuxNamespace{"1": {others}, "2": {others, own}}[cgroup.Supported().Version]
 	for _, byDefault := range [][]specs.LinuxNamespace{{others}, {others, own}} {
 		for mode, want := range map[dockercontainer.CgroupnsMode][]specs.LinuxNamespace{
-			"": byDefault, "host": {others}, "private": {others, own},
+			"": docker, "host": {others}, "private": {others, own},
 		} {
 			s := &specs.Spec{Linux: &specs.Linux{Namespaces: slices.Clone(byDefault)}}
 			if setCgroupNamespace(s, mode); !slices.Equal(s.Linux.Namespaces, want) {
