@@ -2,6 +2,7 @@ package manager
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"time"
 
@@ -43,7 +44,11 @@ func (m *Manager) catchUp(ctx context.Context) {
 // AwaitLatest waits until this manager's store holds every write that any manager had acknowledged before the call. It
 // returns at once when no leader answers: the write that follows then fails with a better error message.
 func (m *Manager) AwaitLatest(ctx context.Context) {
-	if index, err := m.leaderIndex(ctx, indexRequest{}); err == nil {
+	index, err := m.leaderIndex(ctx, indexRequest{})
+	if errors.As(err, new(*rpc.NotLeaderError)) { // another one may lead by now
+		index, err = m.leaderIndex(ctx, indexRequest{})
+	}
+	if err == nil {
 		_ = m.raft.WaitApplied(ctx, index) // an error means that ctx has ended, and the request with it
 	}
 }
@@ -61,8 +66,13 @@ func (m *Manager) leaderIndex(ctx context.Context, ask indexRequest) (uint64, er
 	if addr == "" {
 		return 0, &rpc.NotLeaderError{}
 	}
+	leads, end := m.whileLeads(ctx, addr)
+	defer end()
 	var reply accepted
-	err := m.client.Call(ctx, addr, http.MethodPost, indexPath, ask, &reply)
+	err := m.client.Call(leads, addr, http.MethodPost, indexPath, ask, &reply)
+	if err != nil && leads.Err() != nil && ctx.Err() == nil {
+		return 0, &rpc.NotLeaderError{Leader: m.leader()}
+	}
 	return reply.Index, err
 }
 

@@ -98,9 +98,31 @@ func (m *Manager) proposeOnce(ctx context.Context, p proposal) (uint64, error) {
 	if !errors.As(err, &elsewhere) {
 		return index, err
 	}
+	leads, end := m.whileLeads(ctx, elsewhere.Leader)
+	defer end()
 	var reply accepted
-	err = m.client.Call(ctx, elsewhere.Leader, http.MethodPost, proposePath, p, &reply)
+	err = m.client.CallUnless(ctx, leads, elsewhere.Leader, http.MethodPost, proposePath, p, &reply)
 	return reply.Index, err
+}
+
+// whileLeads returns a context that ends once another manager than that at addr is known to lead. A request to a
+// machine without power would otherwise wait for seconds.
+func (m *Manager) whileLeads(ctx context.Context, addr string) (context.Context, context.CancelFunc) {
+	ctx, end := context.WithCancel(ctx)
+	go func() {
+		defer end()
+		for ctx.Err() == nil {
+			changed := m.raft.Changed()
+			if _, now := m.raft.Leader(); now != "" && now != addr {
+				return
+			}
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return ctx, end
 }
 
 // safeToRetry reports whether the operations certainly reached no leader, because the leader has changed or is gone.

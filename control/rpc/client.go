@@ -10,7 +10,9 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -88,6 +90,25 @@ func (c *Client) Call(ctx context.Context, addr, method, path string, in, out an
 		return fmt.Errorf("%s: decode answer: %w", what, err)
 	}
 	return nil
+}
+
+// CallUnless is Call, but gives up with a NotSentError if moot ends while there is no connection yet. A machine without
+// power would keep the caller waiting for dialTimeout.
+func (c *Client) CallUnless(ctx, moot context.Context, addr, method, path string, in, out any) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var connected atomic.Bool
+	defer context.AfterFunc(moot, func() {
+		if !connected.Load() {
+			cancel()
+		}
+	})()
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	err := c.Call(httptrace.WithClientTrace(ctx, trace), addr, method, path, in, out)
+	if err != nil && moot.Err() != nil && !connected.Load() {
+		return &NotSentError{unavailable(method+" "+path+" at "+addr, err)}
+	}
+	return err
 }
 
 // Stream calls a route that answers with a stream of JSON lines. The caller must end it, by ending ctx or with the
