@@ -54,6 +54,9 @@ func parseCluster(args []string) (o clusterOptions, err error) {
 			return o, fmt.Errorf("no step %q: choose rest, kill, change, tasks or assign", step)
 		}
 	}
+	if o.rest <= 0 || o.gossipScale <= 0 {
+		return o, errors.New("-rest and -gossip-scale must be above 0")
+	}
 	if o.nodes, err = numbers(*nodes); err == nil && slices.Min(o.nodes) < lab.Managers {
 		err = fmt.Errorf("a cluster has at least its %d managers", lab.Managers)
 	}

@@ -56,7 +56,7 @@ func main() {
 		of, err = parseCluster(flag.Args()[1:])
 		measure = func() error { return runClusters(ctx, of) }
 	} else if flag.NArg() > 0 {
-		err = fmt.Errorf("unexpected argument %q", flag.Arg(0))
+		err = fmt.Errorf("unexpected argument %q: the only command is cluster", flag.Arg(0))
 	} else if o.services, err = numbers(*services); err == nil {
 		o.clients, err = numbers(*clients)
 	}

@@ -10,12 +10,15 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	composecli "github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/types"
 	oldloader "github.com/docker/cli/cli/compose/loader"
 	oldtypes "github.com/docker/cli/cli/compose/types"
+	"github.com/sirupsen/logrus"
 
 	"shoal/control/input"
 )
@@ -82,6 +85,11 @@ func Load(ctx context.Context, from Source) (*Stack, error) {
 		})
 	var stack *Stack
 	if err == nil {
+		known := append(project.AllServices().GetProfiles(), "*")
+		if i := slices.IndexFunc(from.Profiles, func(p string) bool { return !slices.Contains(known, p) }); i >= 0 {
+			return nil, fmt.Errorf("no service has the profile %s: choose %s", from.Profiles[i],
+				strings.Join(slices.Sorted(slices.Values(known)), ", "))
+		}
 		stack, err = translate(project.WithoutUnnecessaryResources())
 	}
 	switch {
@@ -94,13 +102,15 @@ func Load(ctx context.Context, from Source) (*Stack, error) {
 		return nil, stack.refusal()
 	}
 	for _, what := range stack.impossible {
-		stack.Notes = append(stack.Notes, "left out: "+what)
+		stack.Notes = append(stack.Notes, "deployed without this, as by docker stack deploy: "+what)
 	}
 	return stack, nil
 }
 
 // loadOld reads the files as docker stack deploy does.
 func loadOld(details types.ConfigDetails) (*oldtypes.Config, error) {
+	defer logrus.SetLevel(logrus.GetLevel())
+	logrus.SetLevel(logrus.ErrorLevel) // it warns of what it leaves out, such as the address of a port
 	old := oldtypes.ConfigDetails{WorkingDir: details.WorkingDir, Environment: details.Environment}
 	for _, f := range details.ConfigFiles {
 		content, err := oldloader.ParseYAML(f.Content)

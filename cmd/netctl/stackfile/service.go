@@ -50,7 +50,7 @@ var waysOut = map[string][]string{
 	"limit it with cpus and mem_limit": {"blkio_config", "cpu_count", "cpu_percent", "cpu_period", "cpu_quota",
 		"cpu_rt_period", "cpu_rt_runtime", "cpu_shares", "cpuset", "memswap_limit", "mem_swappiness",
 		"oom_kill_disable", "storage_opt"},
-	"leave it out, or run the container with docker compose": {"annotations", "cgroup", "cgroup_parent", "domainname",
+	"only docker compose can give a container that": {"annotations", "cgroup", "cgroup_parent", "domainname",
 		"ipc", "mac_address", "pid", "runtime", "userns_mode", "uts"},
 }
 
@@ -99,7 +99,9 @@ func (s *service) order() {
 		if _, there := s.project.Services[name]; !there { // it is optional, and its profile is off
 			continue
 		}
-		first = append(first, name)
+		if first = append(first, name); s.config.DependsOn[name].Restart && len(s.config.Links) == 0 {
+			s.note("it is not restarted with %s", name)
+		}
 		if s.config.DependsOn[name].Condition == types.ServiceConditionCompletedSuccessfully {
 			s.top.at("services", name, "deploy").setDefault("mode", "replicated-job")
 		}

@@ -150,10 +150,13 @@ func TestWaysOutAreKeys(t *testing.T) {
 
 func TestProfilesAndFilesAsSaved(t *testing.T) {
 	text := "\ufeff" + strings.ReplaceAll(beside("profiles: [debug]"), "\n", "\r\n")
-	for profile, want := range map[string]int{"other": 1, "debug": 2} {
-		if s, err := load(t, text, profile); err != nil || len(s.Config.Services) != want {
-			t.Errorf("with the profile %s: %+v, %v", profile, s, err)
+	for more, profiles := range [][]string{nil, {"debug"}} {
+		if s, err := load(t, text, profiles...); err != nil || len(s.Config.Services) != 1+more {
+			t.Errorf("with the profiles %v: %+v, %v", profiles, s, err)
 		}
+	}
+	if _, err := load(t, text, "debgu"); err == nil || !strings.Contains(err.Error(), "debug") {
+		t.Errorf("a profile that is not there: %v", err)
 	}
 }
 
