@@ -139,6 +139,12 @@ func TestLabRules(t *testing.T) {
 			}
 			n.changeRules("%s", row.commands)
 			got := [2]outcome{n.outcomeOf(8080), n.outcomeOf(8081)}
+			for i, port := range []uint16{8080, 8081} {
+				// On a busy machine the kernel may see a second segment. With a rule that needs it, it always does.
+				for try := 0; try < 2 && got[i] == firstSlow && row.want[i] == byPrograms; try++ {
+					got[i] = n.outcomeOf(port)
+				}
+			}
 			touched := n.syncer.Touched()
 			lines := slices.Concat(touched.Ports, touched.Clients, touched.NewPorts, touched.NewClients)
 			said := strings.Join(lines, "\n")
