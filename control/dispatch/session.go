@@ -199,9 +199,7 @@ func (h *hub) toCompare(s *nodeStream) map[api.Key]api.Object {
 	todo, wanted := s.dirty, map[api.Key]api.Object{}
 	s.dirty = dirtySet{objects: map[api.Key]bool{}}
 	for k := range todo.objects {
-		if wanted[k] = h.view.Object(k); k.Kind == api.KindService && !reachOf(h.view, wanted[k]).includes(s.networks) {
-			wanted[k] = nil
-		}
+		wanted[k] = h.view.Object(k)
 	}
 	if todo.assignments {
 		for kind := range s.sent {
@@ -213,6 +211,11 @@ func (h *hub) toCompare(s *nodeStream) map[api.Key]api.Object {
 		maps.Copy(wanted, used.objects)
 		todo.services = todo.services || !maps.Equal(s.networks, used.networks)
 		s.networks = used.networks
+	}
+	for k := range todo.objects { // by the networks that the node has now
+		if k.Kind == api.KindService && !reachOf(h.view, wanted[k]).includes(s.networks) {
+			wanted[k] = nil
+		}
 	}
 	if todo.services {
 		s.doubt(api.KindService, wanted)

@@ -217,6 +217,28 @@ func TestDiffsAddUp(t *testing.T) {
 	})
 }
 
+// TestDiffsAddUpWheneverTheyAreSent is TestDiffsAddUp without goroutines: the test draws when a message is made.
+func TestDiffsAddUpWheneverTheyAreSent(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		f, r := newFixture(), &replica{}
+		found(f)
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		h := newHub(ctx, f.store)
+		s := h.open("n1", nil)
+		for range 20 {
+			m, _ := h.flush(s)
+			m.Full = r.count() == 0
+			if r.apply(m.whole()); len(r.errors) > 0 || !reflect.DeepEqual(essences(r), fresh(ctx, f, "n1")) {
+				rt.Fatalf("the node has\n%v\nand a new one\n%v\n%v", essences(r), fresh(ctx, f, "n1"), r.errors)
+			}
+			for range rapid.IntRange(1, 10).Draw(rt, "steps") {
+				step(rt, f)
+			}
+		}
+	})
+}
+
 // fresh returns the objects that a new session of the node would receive.
 func fresh(ctx context.Context, f *fixture, nodeID string) map[api.Key]api.Object {
 	r := &replica{}
