@@ -25,6 +25,11 @@ type adoption struct {
 	wait         time.Duration
 }
 
+// moveCommands returns the commands that move work from dockerd to Shoal.
+func moveCommands(docker command.Cli) []*cobra.Command {
+	return []*cobra.Command{adoptCommand(docker)}
+}
+
 // adoptCommand moves containers from a dockerd of this machine to Shoal, and back.
 func adoptCommand(docker command.Cli) *cobra.Command {
 	var o adoption
