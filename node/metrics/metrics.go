@@ -87,8 +87,8 @@ func (m *Metrics) Converged(took time.Duration, missing int) {
 	m.converged.Observe(took.Seconds())
 }
 
-// scrapesAtOnce bounds the scrapes that run at the same time.
-const scrapesAtOnce = 2
+// scrapesAtOnce bounds the scrapes that run at the same time. Those that overlap share their reading of the kernel.
+const scrapesAtOnce = 8
 
 // Handler serves scrapes. It leaves out values that cannot be read, and reports them in shoal_scrape_failures.
 func (m *Metrics) Handler() http.Handler {

@@ -33,7 +33,7 @@ type Meter struct {
 
 	mu     sync.Mutex
 	since  time.Time // start of the totals
-	at     time.Time // time of the last reading
+	at     time.Time // end of the last reading
 	last   map[flowKey]netfilter.Tracked
 	counts map[countKey]Traffic // the most that the balancer has counted so far
 	totals map[usageKey]Traffic
@@ -98,14 +98,28 @@ type Top struct {
 	Notes []string `json:",omitempty"`
 }
 
-// look reads the flows and returns the totals. It repeats the last result if that is newer than meterFresh.
+// look reads the flows and returns the totals.
 func (m *Meter) look(s *Sources) (Top, error) {
+	return m.shared(func(now time.Time) (Top, error) { return m.total(now, s) })
+}
+
+// shared calls read, unless a reading has ended within meterFresh. So those who have waited for a slow reading share
+// it: if each made one more, a busy node that several servers scrape would answer none of them in time.
+func (m *Meter) shared(read func(now time.Time) (Top, error)) (Top, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now := time.Now()
-	if !m.at.IsZero() && now.Sub(m.at) < meterFresh {
+	if time.Since(m.at) < meterFresh {
 		return m.shown, nil
 	}
+	top, err := read(time.Now())
+	if err == nil {
+		m.shown, m.at = top, time.Now()
+	}
+	return top, err
+}
+
+// total is called with mu held.
+func (m *Meter) total(now time.Time, s *Sources) (Top, error) {
 	spaces := s.spaces()
 	flows, err := m.read(slices.Sorted(maps.Keys(spaces)))
 	if err != nil {
@@ -119,13 +133,13 @@ func (m *Meter) look(s *Sources) (Top, error) {
 	if m.totals == nil {
 		m.since, m.totals = now, map[usageKey]Traffic{}
 	}
-	m.shown = m.account(flows, append(counts, carried...), spaces)
-	m.shown.Node, m.shown.At, m.shown.Since, m.at = s.node(s.NodeID), now, m.since, now
+	top := m.account(flows, append(counts, carried...), spaces)
+	top.Node, top.At, top.Since = s.node(s.NodeID), now, m.since
 	if m.forget == nil {
 		m.forget = time.AfterFunc(meterIdle, m.drop)
 	}
 	m.forget.Reset(meterIdle)
-	return m.shown, nil
+	return top, nil
 }
 
 // drop forgets the flows after meterIdle without a reading.

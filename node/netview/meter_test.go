@@ -4,7 +4,9 @@ import (
 	"io/fs"
 	"net/netip"
 	"net/url"
+	"sync"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -185,5 +187,26 @@ func TestTopOfTheCluster(t *testing.T) {
 	top, err := s.Top(t.Context(), url.Values{"cluster": {"1"}})
 	if err != nil || top.Node != "" || len(p.asked) != 1 || len(top.Notes) != 0 {
 		t.Errorf("%+v %v, asked %v", top, err, p.asked)
+	}
+}
+
+func TestThoseWhoWaitShareASlowReading(t *testing.T) {
+	var m Meter
+	var askers sync.WaitGroup
+	readings := 0
+	for range 3 {
+		askers.Go(func() {
+			_, err := m.shared(func(time.Time) (Top, error) {
+				readings++
+				time.Sleep(meterFresh + meterFresh/10)
+				return Top{}, nil
+			})
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if askers.Wait(); readings != 1 {
+		t.Errorf("three callers at once made %d readings", readings)
 	}
 }
