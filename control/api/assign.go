@@ -49,6 +49,8 @@ type Report struct {
 	Node *NodeReport `json:",omitempty"`
 	// Tasks holds the newest status of each task that changed.
 	Tasks []TaskReport `json:",omitempty"`
+	// Usage is the node's last sample of the services that scale by their load.
+	Usage []Usage `json:",omitempty"`
 	AppliedRevision
 }
 
@@ -76,12 +78,15 @@ type ReportedState struct {
 	EndpointKey []byte `json:",omitempty"`
 	// VolumeResults are the outcomes of the calls to storage drivers that the managers want, see ClusterVolume.CallsOn.
 	VolumeResults []VolumeResult `json:",omitempty"`
+	// Busy is set while the machine uses nearly all of its processors or its memory, for tasks or anything else.
+	Busy bool `json:",omitempty"`
 }
 
 // TaskReport is the status of one task.
 type TaskReport struct {
-	TaskID string
-	Status swarm.TaskStatus
+	TaskID   string
+	Status   swarm.TaskStatus
+	Observed Observed `json:"Observed,omitzero"`
 }
 
 // AttachRequest asks the leader to attach a container outside services, one that belongs to no service, to networks.
@@ -132,8 +137,8 @@ func nodeForNodes(o Object) Object {
 		Number: n.Number, DataPathAddr: n.DataPathAddr, RaftAddr: n.RaftAddr, DownSince: n.DownSince,
 		ReportedState: n.ReportedState,
 	}
-	out.Capabilities.Messages = nil                                        // only shown to users
-	out.Tunnel.SendingEpoch, out.GossipStep, out.VolumeResults = 0, 0, nil // only used by managers
+	out.Capabilities.Messages = nil                                                         // only shown to users
+	out.Tunnel.SendingEpoch, out.GossipStep, out.VolumeResults, out.Busy = 0, 0, nil, false // only used by managers
 	out.ID, out.Meta = n.ID, n.Meta
 	out.Spec = n.Spec
 	out.Description.Hostname = n.Description.Hostname

@@ -101,7 +101,7 @@ func totalRule(r *Refusals, l *Limit, what string, copies int64, v any) {
 
 // productRules checks the limits on products of two fields of a service.
 func productRules(r *Refusals, s *Service) {
-	replicas := int64(min(s.Replicas(), uint64(LimitReplicas.Most)))
+	replicas := int64(min(s.MostReplicas(), uint64(LimitReplicas.Most)))
 	if replicas == 0 {
 		return
 	}

@@ -50,6 +50,12 @@ func PredefinedNetwork(ref string) *Network {
 // OnHost reports whether the task runs in its node's own network namespace.
 func (t *Task) OnHost() bool { return t.on(NetworkHost) }
 
+// OnHostNetwork is Task.OnHost for a stored specification, which has the ids of its networks.
+func OnHostNetwork(spec *swarm.TaskSpec) bool {
+	return slices.ContainsFunc(spec.Networks,
+		func(n swarm.NetworkAttachmentConfig) bool { return n.Target == PredefinedNetworkID(NetworkHost) })
+}
+
 // OnNone reports whether the task runs in a network namespace that has no link except loopback.
 func (t *Task) OnNone() bool { return t.on(NetworkNone) }
 

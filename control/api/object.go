@@ -114,6 +114,8 @@ type Service struct {
 	// Rotated holds the last FileVersion.Generation that the service was given of each of its secrets and configs, by
 	// FileRef.Key. The leader gives a service each generation once, so that a rollback lasts.
 	Rotated map[string]uint64 `json:"Rotated,omitempty"`
+	// Scaled is set while the service has LabelScale.
+	Scaled *Scaled `json:"Scaled,omitempty"`
 }
 
 // Task is one attempt to run one slot of a service on one node.
@@ -133,7 +135,11 @@ type Task struct {
 	// StartedAt is when the task was first reported as running; zero before.
 	StartedAt time.Time `json:"StartedAt,omitzero"`
 	// RegistryAuth is the service's RegistryAuth as it was when the task was made.
-	RegistryAuth string `json:"RegistryAuth,omitempty"`
+	RegistryAuth string   `json:"RegistryAuth,omitempty"`
+	Move         Move     `json:"Move,omitzero"`
+	Observed     Observed `json:"Observed,omitzero"`
+	// Standby is set if the task was made to wait for the first client of a service that has scaled to zero.
+	Standby bool `json:"Standby,omitempty"`
 	// OnNode is nil for the task of a service, and on managers.
 	OnNode *OnNode `json:"-"`
 }

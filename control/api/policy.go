@@ -107,6 +107,7 @@ type Policy struct {
 	// Devices are the devices that each task gets.
 	Devices  []Device
 	schedule Schedule
+	Scale    ScalePolicy
 }
 
 // PublishAddr is where a published port answers: one address, or all addresses of an interface.
@@ -218,8 +219,18 @@ var serviceLabels = []struct {
 	{LabelScheduleZone, (*Policy).readScheduleZone},
 	{LabelScheduleOverlap, (*Policy).readScheduleOverlap},
 	{LabelDevices, func(p *Policy, value string) (err error) { p.Devices, err = parseDevices(value); return err }},
-	{LabelRemote, func(_ *Policy, value string) error { return checkRemote(value) }},
+	{LabelRemote, func(_ *Policy, value string) error { return checkOnOff(value) }},
 	{LabelSocket, func(_ *Policy, value string) error { return checkSocket(value) }},
+	{LabelMove, func(_ *Policy, value string) error { return checkMove(value) }},
+	{LabelRebalance, func(_ *Policy, value string) error { return checkOnOff(value) }},
+	{LabelScale, (*Policy).readScale},
+	{LabelScaleCPU, (*Policy).readScaleCPU},
+	{LabelScaleMemory, (*Policy).readScaleMemory},
+	{LabelScaleConnections, (*Policy).readScaleConnections},
+	{LabelScaleQuery, (*Policy).readScaleQuery},
+	{LabelScaleQueryURL, (*Policy).readScaleQueryURL},
+	{LabelScaleQueryTarget, (*Policy).readScaleQueryTarget},
+	{LabelScaleCooldown, (*Policy).readScaleCooldown},
 }
 
 func (p *Policy) read(label, value string) error {
@@ -359,15 +370,15 @@ func parseWeights(text string) (map[string]uint32, error) {
 	return out, nil
 }
 
-func checkRemote(value string) error {
-	if value != remoteOff && value != "on" {
+func checkOnOff(value string) error {
+	if value != labelOff && value != "on" {
 		return Errorf(Invalid, "%q is neither on nor off", value)
 	}
 	return nil
 }
 
-// NodeLabelRules refuses LabelWeight on a node unless it is a weight, LabelRemote unless it is on or off, and every
-// other label that begins like those of Shoal, since a misspelt one would do nothing.
+// NodeLabelRules refuses invalid values of the labels of a node, and every other label that begins like those of Shoal,
+// since a misspelt one would do nothing.
 func NodeLabelRules(r *Refusals, labels map[string]string) {
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
 		if !IsPolicyLabel(label) {
@@ -377,10 +388,13 @@ func NodeLabelRules(r *Refusals, labels map[string]string) {
 		switch label {
 		case LabelWeight:
 			_, err = ParseWeight(labels[label])
-		case LabelRemote:
-			err = checkRemote(strings.TrimSpace(labels[label]))
+		case LabelRemote, LabelRebalance:
+			err = checkOnOff(strings.TrimSpace(labels[label]))
+		case LabelDrain:
+			err = checkDrain(strings.TrimSpace(labels[label]))
 		default:
-			err = Errorf(Invalid, "no such label: on a node there is %s and %s", LabelWeight, LabelRemote)
+			err = Errorf(Invalid, "no such label: on a node there is %s, %s, %s and %s", LabelWeight, LabelRemote,
+				LabelRebalance, LabelDrain)
 		}
 		if err != nil {
 			r.Add("label "+label, labels[label], Errorf(Invalid, "label %s: %w", label, err))

@@ -6,8 +6,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// remoteOff is the value of LabelRemote that forbids.
-const remoteOff = "off"
+// labelOff is the value of LabelRemote and LabelRebalance that forbids.
+const labelOff = "off"
 
 // CheckRemote returns a Forbidden error if LabelRemote, on the node or on the service, forbids other nodes to read the
 // output of the service's containers on that node and to act on them. The node's own settings count too (labels in
@@ -23,7 +23,7 @@ func CheckRemote(n *Node, s *Service) error {
 	return nil
 }
 
-func off(labels map[string]string) bool { return strings.TrimSpace(labels[LabelRemote]) == remoteOff }
+func off(labels map[string]string) bool { return strings.TrimSpace(labels[LabelRemote]) == labelOff }
 
 // CheckUp returns an Unavailable error if the managers have declared the node down. n may be nil.
 func CheckUp(n *Node) error {

@@ -25,6 +25,8 @@ func (s *Service) Replicas() uint64 {
 	switch m := s.Spec.Mode; {
 	case s.PerNode():
 		return 0
+	case s.Scaled != nil:
+		return s.Scaled.Replicas
 	case m.Replicated != nil && m.Replicated.Replicas != nil:
 		return *m.Replicated.Replicas
 	case m.ReplicatedJob != nil && m.ReplicatedJob.TotalCompletions != nil:
@@ -33,11 +35,30 @@ func (s *Service) Replicas() uint64 {
 	return 1
 }
 
+// MostReplicas returns how many tasks the service may ask for without a change of its specification.
+func (s *Service) MostReplicas() uint64 { return max(s.Replicas(), ScaleOf(s.Spec.Labels).Max) }
+
+// followScale keeps the number of replicas when the specification has changed, as far as its LabelScale allows. had is
+// the number before. Without the label the specification has the number.
+func (s *Service) followScale(had uint64) {
+	p := ScaleOf(s.Spec.Labels)
+	switch {
+	case p.Max == 0:
+		s.Scaled = nil
+	case s.Scaled == nil || p.Clamp(had) != had:
+		s.Scaled = &Scaled{Replicas: p.Clamp(had)}
+	}
+}
+
+// BeginScale gives a new service that has LabelScale its first number of replicas.
+func (s *Service) BeginScale() { s.followScale(s.Replicas()) }
+
 // SetSpec gives the service another specification, to which the leader then updates its tasks. An update that has not
 // ended goes on with the new specification, even if that leaves it nothing to do, such as one without replicas: clients
 // wait for its end.
 func (s *Service) SetSpec(next swarm.ServiceSpec) {
-	goesOn := s.updating() || s.AwaitsUpdate()
+	goesOn := s.Updating() || s.AwaitsUpdate()
+	defer s.followScale(s.Replicas())
 	previous := s.Spec
 	s.PreviousSpec, s.Spec, s.UpdateStatus = &previous, next, nil
 	s.PreviousRegistryAuth = s.RegistryAuth
@@ -49,6 +70,7 @@ func (s *Service) SetSpec(next swarm.ServiceSpec) {
 // RollBack swaps the specification and the previous one, which must exist, with all that belongs to them. The message
 // tells users why.
 func (s *Service) RollBack(now time.Time, message string) {
+	defer s.followScale(s.Replicas())
 	current := s.Spec
 	s.Spec, s.PreviousSpec = *s.PreviousSpec, &current
 	s.SpecVersion, s.PreviousSpecVersion = s.PreviousSpecVersion, s.SpecVersion
@@ -67,8 +89,8 @@ func (s *Service) AwaitsUpdate() bool {
 		!reflect.DeepEqual(before.EndpointSpec, s.Spec.EndpointSpec))
 }
 
-// updating reports whether an update or a rollback is under way.
-func (s *Service) updating() bool {
+// Updating reports whether an update or a rollback is under way.
+func (s *Service) Updating() bool {
 	st := s.UpdateStatus
 	return st != nil && (st.State == swarm.UpdateStateUpdating || st.State == swarm.UpdateStateRollbackStarted)
 }

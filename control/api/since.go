@@ -40,6 +40,12 @@ var additions = withKinds(map[string]addition{
 	"service.Spec.Mode.GlobalJob":     {2, "jobs"},
 	"service.Job":                     {2, "jobs"},
 	"service.Rotated":                 {2, "secrets and configs with the label " + LabelRotate},
+
+	"service.Scaled": {3, "services with the label " + LabelScale},
+	"task.Standby":   {StandbyVersion, "services that scale to zero"},
+	"task.Move":      {MoveVersion, "tasks that start before they move"},
+	"task.Observed":  {3, "observations of tasks"},
+	"node.Busy":      {3, "limits of what nodes use"},
 })
 
 // withKinds adds the kinds of object that version 1 did not have.

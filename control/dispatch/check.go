@@ -20,6 +20,8 @@ const (
 	aliasesMax = 64
 	// resourceMax is more than any machine has of a resource, and small enough that sums cannot overflow.
 	resourceMax = 1 << 53
+	// usageMax is the same for the load of a service on one node, which is summed over all nodes.
+	usageMax = 1 << 48
 	// refusalLogPause is the minimum time between two log messages about refusals of one node.
 	refusalLogPause = 10 * time.Second
 )
@@ -36,6 +38,12 @@ var reportedStates = []swarm.TaskState{
 // checkStatus checks one by one.
 func checkReport(r api.Report) error {
 	r.Tasks = nil
+	for _, u := range r.Usage {
+		amounts := []int64{int64(u.Tasks), u.NanoCPUs, u.MemoryBytes, u.Connections}
+		if slices.Min(amounts) < 0 || slices.Max(amounts) > usageMax {
+			return api.Errorf(api.Invalid, "no tasks of service %.64q have a load of %v", u.ServiceID, amounts)
+		}
+	}
 	if r.Node != nil { // long messages are shortened, not refused: they may quote other programs
 		node := *r.Node
 		node.Message, node.Capabilities.Messages, node.Capabilities.Missing = "", nil, nil

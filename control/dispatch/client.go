@@ -59,6 +59,8 @@ type Client struct {
 	// WhyNoLeader returns the error for a request for which no leader was found, nil if this node does not know more
 	// than the managers that it asked. It may be nil.
 	WhyNoLeader func(ctx context.Context) error
+	// Usage returns the node's last sample of the services that scale by their load. It may be nil.
+	Usage func() []api.Usage
 	// Decode reads a message of the leader; nil means json.Unmarshal. Many clients in one process can share that work.
 	Decode func(line []byte, into *api.Assignment) error
 

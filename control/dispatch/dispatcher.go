@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal/control/api"
+	"shoal/control/autoscale"
 	"shoal/control/rpc"
 	"shoal/control/store"
 	"shoal/control/wait"
@@ -69,6 +70,7 @@ type leadership struct {
 	heartbeats *heartbeats
 	applied    *appliedRevisions
 	reports    chan *pendingReport
+	scaler     *autoscale.Scaler
 	// turn is held while a first assignment is put together.
 	turn chan struct{}
 }
@@ -89,6 +91,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	group.Go(func() error { return t.batchReports(ctx) })
 	group.Go(func() error { return t.watchHeartbeats(ctx) })
 	group.Go(func() error { return t.watchRelease(ctx) })
+	group.Go(func() error { return t.scaler.Run(ctx) })
 	err := group.Wait()
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		return nil
@@ -100,6 +103,7 @@ func (d *Dispatcher) begin(ctx context.Context) *leadership {
 	t := &leadership{
 		Dispatcher: d, ctx: ctx, hub: newHub(ctx, d.cfg.Store), heartbeats: newHeartbeats(),
 		applied: newAppliedRevisions(), reports: make(chan *pendingReport, reportQueue), turn: make(chan struct{}, 1),
+		scaler: autoscale.New(d.cfg.Store, d.cfg.Propose, d.cfg.Logger),
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -49,6 +49,7 @@ func (d *Dispatcher) Report(ctx context.Context, nodeID string, r api.Report) er
 		t.applied.set(nodeID, r.AppliedRevision)
 	}
 	t.heartbeats.heard(nodeID, time.Now(), d.heartbeat(view))
+	t.scaler.Report(time.Now(), nodeID, r.Usage)
 	if op != nil {
 		ops = append(ops, *op)
 	}
@@ -130,13 +131,14 @@ func (t *leadership) taskOps(view *store.View, nodeID string, r api.Report) ([]a
 			t.logRefusal(nodeID, api.Errorf(api.Invalid, "status of task %s: %w", task.ID, err))
 			continue
 		}
-		if !api.CanFollow(task.Status.State, status.State) || api.EqualExceptTime(status, task.Status) {
+		news := task.Observed.With(report.Observed) != task.Observed && view.Cluster().AgreedVersion().Managers >= api.MoveVersion
+		if !api.CanFollow(task.Status.State, status.State) || api.EqualExceptTime(status, task.Status) && !news {
 			continue // the store keeps the time of the first report
 		}
 		status.Timestamp = clock.toLeaderTime(status.Timestamp, task.Status.Timestamp)
 		said := &api.Task{}
 		said.ID = task.ID
-		said.Status = status
+		said.Status, said.Observed = status, report.Observed
 		ops = append(ops, api.Status(said))
 	}
 	return ops, nil

@@ -125,7 +125,11 @@ func overloaded(err error) bool {
 }
 
 func (c *Client) newReport(source Source) api.Report {
-	return api.Report{NodeID: c.NodeID, AppliedRevision: source.AppliedRevision()}
+	r := api.Report{NodeID: c.NodeID, AppliedRevision: source.AppliedRevision()}
+	if c.Usage != nil {
+		r.Usage = c.Usage()
+	}
+	return r
 }
 
 func (c *Client) call(ctx context.Context, by *rpc.Client, patience time.Duration, addr string, r api.Report) error {

@@ -75,6 +75,10 @@ func eventOf(c store.Change, committed time.Time) (m events.Message, ok bool) {
 	}
 	m.Time, m.TimeNano = at.Unix(), at.UnixNano()
 	m.Actor.ID = newest.ObjectID()
+	if t, ok := c.New.(*api.Task); ok && t.Move.Replaces != "" {
+		old, _ := c.Old.(*api.Task)
+		return moveEvent(m, old, t)
+	}
 	if m.Type = newest.ObjectKind().Info().Event; m.Type == "" {
 		return m, false
 	}
@@ -97,6 +101,16 @@ func eventOf(c store.Change, committed time.Time) (m events.Message, ok bool) {
 	return m, m.Type != ""
 }
 
+// moveEvent returns an update of the task's service if a task that takes the place of one on another node begins to
+// run.
+func moveEvent(m events.Message, old, t *api.Task) (_ events.Message, ok bool) {
+	m.Type, m.Actor.ID = events.ServiceEventType, t.ServiceID
+	m.Actor.Attributes = attributes{
+		"name": t.ServiceName, "task.old": t.Move.Replaces, "task.new": t.ID, "reason": "moved: " + t.Move.Reason,
+	}
+	return m, old != nil && old.StartedAt.IsZero() && !t.StartedAt.IsZero()
+}
+
 type attributes map[string]string
 
 // changed adds a value that differs. If there was no value before, it adds only the new one.
@@ -117,6 +131,12 @@ func serviceAttributes(old, s *api.Service) attributes {
 	}
 	a.changed("image", imageOf(old), imageOf(s))
 	a.changed("replicas", replicasOf(old), replicasOf(s))
+	if was, is := old.Scaled, s.Scaled; was != nil && is != nil {
+		if is.Reason != "" && !is.At.Equal(was.At) {
+			a["reason"] = is.Reason
+		}
+		a.changed("problem", was.Problem, is.Problem)
+	}
 	if s.UpdateStatus != nil {
 		a.changed("updatestate", updateState(old), updateState(s))
 	}
@@ -131,8 +151,8 @@ func imageOf(s *api.Service) string {
 }
 
 func replicasOf(s *api.Service) string {
-	if m := s.Spec.Mode.Replicated; m != nil && m.Replicas != nil {
-		return strconv.FormatUint(*m.Replicas, 10)
+	if s.Spec.Mode.Replicated != nil {
+		return strconv.FormatUint(s.Replicas(), 10)
 	}
 	return ""
 }
@@ -152,6 +172,7 @@ func nodeAttributes(old, n *api.Node) attributes {
 	a.changed("availability", string(old.Spec.Availability), string(n.Spec.Availability))
 	a.changed("role", string(old.Spec.Role), string(n.Spec.Role))
 	a.changed("state", string(old.Status.State), string(n.Status.State))
+	a.changed("busy", strconv.FormatBool(old.Busy), strconv.FormatBool(n.Busy))
 	if was, is := old.ManagerStatus, n.ManagerStatus; was != nil && is != nil {
 		a.changed("leader", strconv.FormatBool(was.Leader), strconv.FormatBool(is.Leader))
 		a.changed("reachability", string(was.Reachability), string(is.Reachability))

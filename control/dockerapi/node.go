@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"maps"
 	"net/http"
 	"time"
 
@@ -114,6 +115,10 @@ func updatedNode(v *store.View, ref string, version uint64, spec swarm.NodeSpec)
 	}
 	next = old.Copy()
 	next.Spec = spec
+	if old.Spec.Availability == swarm.NodeAvailabilityDrain && spec.Availability != swarm.NodeAvailabilityDrain {
+		next.Spec.Labels = maps.Clone(spec.Labels)
+		delete(next.Spec.Labels, api.LabelDrain) // the emergency is over: the next drain waits again
+	}
 	return old, next, nil
 }
 

@@ -44,7 +44,9 @@ func TestLabelRefusals(t *testing.T) {
 				"shoal.mesh.source, shoal.mesh.return, shoal.publish.addr[.PORT[/PROTOCOL]], "+
 				"shoal.ready, shoal.ready.timeout, "+
 				"shoal.depends-on, shoal.schedule, shoal.schedule.timezone, shoal.schedule.overlap, shoal.devices, "+
-				"shoal.remote, shoal.socket",
+				"shoal.remote, shoal.socket, shoal.move, shoal.rebalance, shoal.scale, shoal.scale.cpu, "+
+				"shoal.scale.memory, shoal.scale.connections, shoal.scale.query, shoal.scale.query.url, "+
+				"shoal.scale.query.target, shoal.scale.cooldown",
 			labelled(map[string]string{"shoal.foo": "1"}),
 		),
 		row("on the container", "label shoal.schedule: it has no effect on a container: make it a label of the "+

@@ -89,9 +89,7 @@ func serviceStatus(v *store.View, s *api.Service) *swarm.ServiceStatus {
 	}
 	var st swarm.ServiceStatus
 	global := s.Spec.Mode.Global != nil
-	if m := s.Spec.Mode.Replicated; m != nil && m.Replicas != nil {
-		st.DesiredTasks = *m.Replicas
-	}
+	st.DesiredTasks = s.Replicas()
 	for _, t := range v.TasksByService(s.ID) {
 		n, desired := v.Node(t.NodeID), shownDesired(v, t)
 		replaced := desired != swarm.TaskStateRunning && n != nil && n.Status.State == swarm.NodeStateDown
@@ -110,6 +108,9 @@ func showService(s *api.Service) swarm.Service {
 	out := s.Service
 	if s.IsJob() {
 		out.UpdateStatus = showJob(s)
+	}
+	if s.Scaled != nil {
+		out.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(s.Replicas())}
 	}
 	showSpec(&out.Spec)
 	if out.PreviousSpec != nil {

@@ -60,6 +60,7 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 			return nil, err
 		}
 		s.NoteGenerations(v.Object)
+		s.BeginScale()
 		if v.ServiceByName(s.Spec.Name) != nil {
 			return nil, api.Errorf(api.Conflict, "name conflicts with an existing object: service %s already exists",
 				s.Spec.Name)

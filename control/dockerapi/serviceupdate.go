@@ -38,8 +38,12 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	if err := u.readOptions(r); err != nil {
 		return err
 	}
+	var warnings []string
 	err = a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
 		s, auth, err := a.updatedService(v, u)
+		if err == nil && !u.rollback {
+			warnings, err = scaleByHand(time.Now(), s, v.Service(s.ID), askedReplicas(&spec))
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -48,7 +52,8 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
-	return wire.WriteJSON(w, http.StatusOK, swarm.ServiceUpdateResponse{Warnings: nodeNetworkWarnings(&spec)})
+	warnings = append(warnings, nodeNetworkWarnings(&spec)...)
+	return wire.WriteJSON(w, http.StatusOK, swarm.ServiceUpdateResponse{Warnings: warnings})
 }
 
 func (u *specUpdate) readOptions(r *http.Request) error {

@@ -33,7 +33,7 @@ func (a *API) mountTasks(rt *wire.Router) {
 		filters: []string{"name", "id", "label", "service", "node", "desired-state", "runtime", "_up-to-date"},
 		list:    listTasks, find: findTask,
 		inspect: func(v *store.View, _ *http.Request, t *api.Task) (any, error) {
-			return taskViewer{view: v, now: time.Now(), waits: map[string]string{}}.task(t), nil
+			return newTaskViewer(v).task(t), nil
 		},
 	}.mount(a, rt)
 	rt.Handle("GET", "/tasks/{id}/logs", a.onManager(a.taskLogs))
@@ -43,7 +43,8 @@ func listTasks(v *store.View, _ *http.Request, f wire.Filters) ([]any, error) {
 	if err := resolveTaskFilters(v, f); err != nil {
 		return nil, err
 	}
-	show := taskViewer{view: v, now: time.Now(), waits: map[string]string{}, forProgress: f.Has("_up-to-date")}
+	show := newTaskViewer(v)
+	show.forProgress = f.Has("_up-to-date")
 	fits := func(t *api.Task) bool { return taskFits(v, f, t) && upToDate(v, f, t) }
 	return listed(candidateTasks(v, f), fits, func(t *api.Task) any { return show.task(t) }), nil
 }
@@ -141,7 +142,7 @@ func upToDate(v *store.View, f wire.Filters, t *api.Task) bool {
 	if s != nil && s.IsJob() {
 		return ofNewestRun(s, t)
 	}
-	return s != nil && !orchestrate.IsDirty(s, t, v.Node(t.NodeID))
+	return s != nil && !t.StandsBy() && !orchestrate.IsDirty(s, t, v.Node(t.NodeID))
 }
 
 // nonNil returns an empty map for nil, because clients distinguish {} from null.
@@ -172,9 +173,15 @@ type taskViewer struct {
 	now  time.Time
 	// waits caches what each service waits for, by its id.
 	waits map[string]string
+	// slots caches the slots of services, by their ids.
+	slots map[string][]*orchestrate.Slot
 	// forProgress is set for the CLI's progress display, which counts the tasks of a replicated job from 0. Everything
 	// else shows a task 0 as one of a global service.
 	forProgress bool
+}
+
+func newTaskViewer(v *store.View) taskViewer {
+	return taskViewer{view: v, now: time.Now(), waits: map[string]string{}, slots: map[string][]*orchestrate.Slot{}}
 }
 
 func (v taskViewer) task(t *api.Task) swarm.Task {
@@ -191,7 +198,35 @@ func (v taskViewer) task(t *api.Task) swarm.Task {
 		out.Status.Err == "" {
 		out.Status.Err = v.waitsFor(t.ServiceID)
 	}
+	if out.Status.Err == "" && t.ShouldRun() && !v.forProgress {
+		out.Status.Err = v.note(t)
+	}
 	return out
+}
+
+// note says why a task is still on its drained node, or why its service has scaled; the latter at one task only. The
+// error is the only text of a task that `docker service ps` shows.
+func (v taskViewer) note(t *api.Task) string {
+	s := v.view.Service(t.ServiceID)
+	if s == nil {
+		return ""
+	}
+	leaves, note := orchestrate.Leaves(v.view, s, t), scaleNote(v.now, s)
+	if !leaves && note == "" || t.StandsBy() {
+		return note
+	}
+	slots, known := v.slots[s.ID]
+	if !known {
+		slots = orchestrate.Slots(s, v.view.TasksByService(s.ID))
+		v.slots[s.ID] = slots
+	}
+	switch {
+	case leaves:
+		return orchestrate.LeavesAfter(v.view, s, t, slots)
+	case len(slots) > 0 && slots[0].Newest() == t && !s.Asleep():
+		return note
+	}
+	return ""
 }
 
 // shownDesired returns the desired state as Docker has it: tasks of jobs are to complete, and those of global services

@@ -46,6 +46,7 @@ func (s *storm) checkNothingForgotten() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	fresh := newReconciler(s.s.Config, s.store.Subscribe(ctx, 1))
+	clear(fresh.arrivals) // a new leader can only guess them
 	ops := slices.DeleteFunc(fresh.round(s.now), s.onlyExplains)
 	if len(ops) > 0 {
 		s.r.Fatalf("a new leader finds something to do: %s", describe(ops))
@@ -73,7 +74,8 @@ func (s *storm) prepare() {
 	for _, n := range s.view().Nodes() {
 		s.node(n.ID, func(n *api.Node) {
 			n.Description.CSIInfo = []swarm.NodeCSIInfo{{PluginName: "disks", NodeID: "disks-" + n.ID}}
-			n.Description.Engine.Plugins = []swarm.PluginDescription{{Type: api.PluginCSIController, Name: "disks"}}
+			n.Description.Engine.Plugins = append(n.Description.Engine.Plugins,
+				swarm.PluginDescription{Type: api.PluginCSIController, Name: "disks"})
 			n.Description.Resources.GenericResources = gpus(3)
 		})
 	}

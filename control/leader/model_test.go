@@ -59,7 +59,7 @@ func (m *model) join(number int) {
 	n.ID, n.Number = fmt.Sprintf("n%d", number), uint32(m.joined)
 	n.Spec.Availability, n.Spec.Role = swarm.NodeAvailabilityActive, swarm.NodeRoleWorker
 	n.Status.State = swarm.NodeStateReady
-	n.Description.Hostname = n.ID
+	n.Description = api.WithVersion(swarm.NodeDescription{Hostname: n.ID}, api.ProtocolVersion)
 	n.Description.Resources = swarm.Resources{NanoCPUs: 64e9, MemoryBytes: 64 << 30}
 	m.commit(api.Create(n))
 }
@@ -126,11 +126,15 @@ func (m *model) plan() {
 
 func (m *model) view() *store.View { return m.store.View() }
 
+// imageWithVolume is the one image that declares a volume.
+const imageWithVolume = "postgres"
+
 // report stores a task's state as a report of its node does.
 func (m *model) report(t *api.Task, state swarm.TaskState) {
 	m.t.Helper()
 	c := *t
 	c.Status.State, c.Status.Timestamp, c.Status.Message = state, m.now, string(state)
+	c.Observed.ImageHasNoVolume = t.Spec.ContainerSpec != nil && t.Spec.ContainerSpec.Image != imageWithVolume
 	m.commit(api.Status(&c))
 }
 
@@ -222,6 +226,7 @@ func (m *model) create(spec swarm.ServiceSpec) string {
 	m.t.Helper()
 	s := &api.Service{}
 	s.ID, s.Spec = spec.Name+"-id", spec
+	s.BeginScale()
 	if s.IsJob() && s.Schedule() == nil {
 		s.StartRun(m.now, true)
 	}
@@ -399,10 +404,11 @@ func TestDeadNodesTasksRunElsewhere(t *testing.T) {
 	m.mustRun(every, 3)
 }
 
-// TestDrainedTaskEndsFirst: a task that leaves a drained node runs on the next one only when it has ended.
+// TestDrainedTaskEndsFirst: a task with a volume that leaves a drained node runs on the next one only when it has ended.
 func TestDrainedTaskEndsFirst(t *testing.T) {
-	m := newModel(t, 2)
-	id := m.create(replicatedSpec("db", 1))
+	m, spec := newModel(t, 2), replicatedSpec("db", 1)
+	withMount(dataMount)(&spec)
+	id := m.create(spec)
 	m.settle(time.Minute)
 	old := m.running(id)[0]
 	m.node(old.NodeID, func(n *api.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })

@@ -37,9 +37,9 @@ func (s *reconciler) apply(d *plannedView, k api.Key, p orchestrate.Plan) {
 	}
 }
 
-// planService runs the orchestrators on one service, in this order: give it new secrets and configs, create and remove
-// tasks for the wanted replicas or the runs of a job, update tasks to the current spec, restart tasks that ended, and
-// delete old task history.
+// planService runs the orchestrators on one service, in this order: give it new secrets and configs, wake it, create
+// and remove tasks for the wanted replicas or the runs of a job, update tasks to the current spec, move tasks off
+// drained nodes, restart tasks that ended, and delete old task history.
 func (s *reconciler) planService(d *plannedView, k api.Key) {
 	waits := false // for other services
 	apply := func(p orchestrate.Plan) {
@@ -57,12 +57,15 @@ func (s *reconciler) planService(d *plannedView, k api.Key) {
 		if waits = orchestrate.WaitsFor(d, service) != ""; waits {
 			s.dependents[k.ID] = orchestrate.DependencyNames(service)
 		}
+		apply(orchestrate.PlanStandby(s.now, d, service, s.NewID))
+		service = d.Service(k.ID)
 		apply(orchestrate.PlanReplicated(s.now, d, service, s.NewID))
 		apply(orchestrate.PlanGlobal(s.now, d, service, s.NewID))
 		apply(orchestrate.PlanJob(s.now, d, service, s.NewID))
 		apply(orchestrate.PlanUpdate(s.now, d, service, s.NewID))
 		// The store sets the new spec version when it commits a rollback, so restarts have to wait for that commit.
 		if d.Service(k.ID).SpecVersion == service.SpecVersion {
+			apply(orchestrate.PlanMoves(s.now, d, d.Service(k.ID), s.NewID))
 			apply(orchestrate.PlanRestarts(s.now, d, d.Service(k.ID), s.NewID))
 		}
 	}
@@ -75,9 +78,10 @@ func (s *reconciler) planCluster(d *plannedView, k api.Key) {
 	s.logPending(d)
 }
 
-// planNode plans the tasks on the node that belong to no service.
+// planNode plans the tasks on the node that belong to no service, and those that move to it.
 func (s *reconciler) planNode(d *plannedView, k api.Key) {
 	s.apply(d, k, orchestrate.PlanServiceless(d, d.TasksByNode(k.ID)))
+	s.apply(d, k, s.planRebalance(d, k.ID))
 }
 
 func (s *reconciler) planVolume(d *plannedView, k api.Key) {

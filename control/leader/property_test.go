@@ -92,7 +92,7 @@ func (s *storm) someTask(do func(*api.Task)) {
 }
 
 func (s *storm) event() {
-	switch rapid.IntRange(0, 15).Draw(s.r, "event") {
+	switch rapid.IntRange(0, 18).Draw(s.r, "event") {
 	case 0:
 		s.newService()
 	case 1:
@@ -150,8 +150,26 @@ func (s *storm) event() {
 		s.replaceNode()
 	case 15:
 		s.commit(api.ReleaseUpTo(rapid.Uint64Range(1, s.index).Draw(s.r, "release")))
+	case 16, 17:
+		s.someService(s.scaleByLoad)
+	case 18:
+		s.settle(2 * settleTime)
 	case 13:
 		s.now = s.now.Add(time.Duration(rapid.IntRange(0, 10).Draw(s.r, "seconds")) * time.Second)
+	}
+}
+
+// scaleByLoad makes a replicated service scale, changes its load, or lets a client wake it.
+func (s *storm) scaleByLoad(id string) {
+	switch service, standbys := s.view().Service(id), s.standbys(id); {
+	case service.Spec.Mode.Replicated == nil:
+	case service.Scaled == nil:
+		s.update(id, withLabel(api.LabelScale, "0..9"))
+		s.autoscale(id, 0)
+	case len(standbys) > 0 && rapid.Bool().Draw(s.r, "call"):
+		s.call(standbys[0])
+	default:
+		s.autoscale(id, rapid.Uint64Range(0, 3).Draw(s.r, "load"))
 	}
 }
 
@@ -199,8 +217,11 @@ func (s *storm) checkConverged() {
 			continue
 		}
 		want := len(s.view().Nodes())
-		if r := service.Spec.Mode.Replicated; r != nil {
-			want = int(*r.Replicas)
+		if service.Spec.Mode.Replicated != nil {
+			want = int(service.Replicas())
+		}
+		if got := len(s.standbys(id)); got > 1 || got == 1 != service.Asleep() {
+			s.r.Fatalf("%d tasks stand by:\n%s", got, s.dump(id))
 		}
 		s.mustRun(id, want)
 		slots := map[string]bool{}

@@ -25,6 +25,8 @@ type reconciler struct {
 	globals map[string]bool
 	// dependents holds the services that wait for others, by their ids, with the names that those may have.
 	dependents map[string][]string
+	// arrivals holds the nodes that are getting their share of the running tasks, by their ids.
+	arrivals map[string]*arrival
 	// loggedErrors holds the allocator's errors that were already logged.
 	loggedErrors map[api.Key]string
 	// loggedGossipPhase and loggedCAPhase are the start times of the last phases of a change for which logPending has
@@ -43,7 +45,9 @@ func newReconciler(c Config, changes <-chan store.Batch) *reconciler {
 		alloc: alloc.Load(v), sched: scheduler.Load(v),
 		queue:   queue{positions: map[api.Key]uint64{}, wake: map[api.Key]time.Time{}},
 		globals: map[string]bool{}, dependents: map[string][]string{}, loggedErrors: map[api.Key]string{},
+		arrivals: map[string]*arrival{},
 	}
+	s.findArrivals(v)
 	s.sched.PortTaken = s.alloc.PortTaken
 	for _, p := range planners {
 		for _, o := range v.Objects(p.kind) {

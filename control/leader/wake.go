@@ -31,6 +31,7 @@ func (s *reconciler) wakeCluster(c store.Change) {
 func (s *reconciler) wakeNode(c store.Change) {
 	switch o := cmp.Or(c.New, c.Old).(type) {
 	case *api.Node:
+		s.noteArrival(c)
 		s.queue.add(api.KeyOf(o))
 	case *api.Task:
 		if o.Serviceless() {
@@ -94,12 +95,13 @@ func sameForOrchestrators(a, b *api.Node) bool {
 }
 
 // taskChanged queues the task's service, unless the task only moved from one state before running to another. A task
-// that is prepared to replace another one counts: that one can stop now.
+// that is prepared to replace another one counts: that one can stop now. So does any change of a successor, which may
+// have been refused.
 func (s *reconciler) taskChanged(c store.Change) {
 	before, _ := c.Old.(*api.Task)
 	after, _ := c.New.(*api.Task)
 	if before != nil && after != nil && before.DesiredState == after.DesiredState && before.NodeID == after.NodeID &&
-		preparing(before) && preparing(after) {
+		preparing(before) && preparing(after) && after.Move.Replaces == "" {
 		return
 	}
 	t := cmp.Or(before, after)

@@ -75,7 +75,7 @@ func unmet(v View, s *api.Service) string {
 	case s.IsJob():
 		return unmetJob(s)
 	case slices.ContainsFunc(v.TasksByService(s.ID), func(t *api.Task) bool {
-		return t.Status.State == swarm.TaskStateRunning && t.ShouldRun() && mayRun(v, t)
+		return t.Status.State == swarm.TaskStateRunning && t.ShouldRun() && mayRun(v, t) || standsReady(v, t)
 	}):
 		return ""
 	}

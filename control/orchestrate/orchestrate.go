@@ -1,8 +1,8 @@
 // Package orchestrate decides which tasks each service has, and in which desired states. Each planner (PlanReplicated,
-// PlanGlobal, PlanJob, PlanUpdate, PlanRestarts, PlanSecrets, PlanHistory, PlanServiceless) is a pure function from
-// (now, view) to operations and the time at which it must be called again. They share slots, the creation of tasks, and
-// the rules for when a task no longer matches its service and when a node may not keep it. They never place a task,
-// allocate an address, read a clock or write.
+// PlanGlobal, PlanJob, PlanStandby, PlanMoves, PlanUpdate, PlanRestarts, PlanSecrets, PlanHistory, PlanServiceless) is
+// a pure function from (now, view) to operations and the time at which it must be called again. They share slots, the
+// creation of tasks, and the rules for when a task no longer matches its service and when a node may not keep it. They
+// never place a task, allocate an address, read a clock or write.
 package orchestrate
 
 import (
@@ -48,10 +48,11 @@ func (p *Plan) Full() bool {
 // Add appends operations.
 func (p *Plan) Add(ops ...api.Op) { p.Ops = append(p.Ops, ops...) }
 
-// Hold makes the plan prepare its new tasks without starting them. PlanRestarts starts them later.
+// Hold makes the plan prepare its new tasks without starting them. PlanRestarts starts them later. A task that
+// only moves starts all the same.
 func (p *Plan) Hold() {
 	for _, op := range p.Ops {
-		if t, ok := op.Object.(*api.Task); ok && op.Action == api.ActionCreate && t.ShouldRun() {
+		if t, ok := op.Object.(*api.Task); ok && op.Action == api.ActionCreate && t.ShouldRun() && t.Move.Replaces == "" {
 			t.DesiredState = swarm.TaskStateReady
 		}
 	}
@@ -193,7 +194,10 @@ func Constraints(spec *swarm.TaskSpec) []string {
 
 // Eligible reports whether a global service may start a task on the node.
 func Eligible(s *api.Service, n *api.Node) bool {
-	return n != nil && n.Status.State == swarm.NodeStateReady &&
-		n.Spec.Availability == swarm.NodeAvailabilityActive &&
-		constraint.MatchExpressions(Constraints(&s.Spec.TaskTemplate), n)
+	return Available(n) && constraint.MatchExpressions(Constraints(&s.Spec.TaskTemplate), n)
+}
+
+// Available reports whether the node, which may be nil, is ready and active.
+func Available(n *api.Node) bool {
+	return n != nil && n.Status.State == swarm.NodeStateReady && n.Spec.Availability == swarm.NodeAvailabilityActive
 }

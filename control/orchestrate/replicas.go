@@ -19,11 +19,12 @@ func PlanReplicated(now time.Time, v View, s *api.Service, newID func() string) 
 	if s.Spec.Mode.Replicated == nil {
 		return p
 	}
-	slots, replicas := Slots(s, v.TasksByService(s.ID)), int(s.Replicas())
-	keep := slots
+	tasks := v.TasksByService(s.ID)
+	slots := Slots(s, tasks)
+	keep, replicas := slots, wantedSlots(v, s, tasks, len(slots))
 	if extra := len(slots) - replicas; extra > 0 {
 		var drop []*Slot
-		drop, keep = slotsToRemove(slots, min(extra, MaxPlanOps))
+		drop, keep = slotsToRemove(v, slots, min(extra, MaxPlanOps))
 		for _, slot := range drop {
 			p.Add(removeSlot(now, slot)...)
 		}
@@ -88,15 +89,15 @@ func removeSlot(now time.Time, slot *Slot) (ops []api.Op) {
 	return ops
 }
 
-// stopMisplaced stops the slot's tasks that may not stay on their nodes. An update moves the tasks of a replicated
-// service: until it has reached one, that task's own constraints apply.
+// stopMisplaced stops the slot's tasks that may not stay on their nodes, except those that PlanMoves sees to. An update
+// moves the tasks of a replicated service: until it has reached one, that task's own constraints apply.
 func stopMisplaced(now time.Time, v View, s *api.Service, slot *Slot, compared *Comparison) (ops []api.Op) {
 	for _, t := range slot.Live() {
 		n, spec := v.Node(t.NodeID), &s.Spec.TaskTemplate
 		if !s.PerNode() && compared.IsDirty(t, n) {
 			spec = &t.Spec
 		}
-		if mustLeave(s, t, n, spec) {
+		if mustLeave(s, t, n, spec) && !Leaves(v, s, t) {
 			ops = append(ops, SetDesiredState(now, t, swarm.TaskStateShutdown))
 		}
 	}
@@ -111,17 +112,22 @@ func mustLeave(s *api.Service, t *api.Task, n *api.Node, spec *swarm.TaskSpec) b
 }
 
 // slotsToRemove selects as many slots as count of a service that is scaled down: first those without a running task,
-// then always one from the node that has the most, and among equals the one with the highest number.
-func slotsToRemove(slots []*Slot, count int) (drop, keep []*Slot) {
+// then those on drained nodes, then always one from the node that has the most, and among equals the one with the
+// highest number.
+func slotsToRemove(v View, slots []*Slot, count int) (drop, keep []*Slot) {
 	byNode := map[string][]*Slot{}
-	var idle []*Slot
+	var idle, drained []*Slot
 	for _, s := range slots {
-		if t := s.Running(); t != nil {
-			byNode[t.NodeID] = append(byNode[t.NodeID], s)
-		} else {
+		switch t := s.Running(); {
+		case t == nil:
 			idle = append(idle, s)
+		case v.Node(t.NodeID) != nil && Drained(v.Node(t.NodeID)):
+			drained = append(drained, s)
+		default:
+			byNode[t.NodeID] = append(byNode[t.NodeID], s)
 		}
 	}
+	idle = append(drained, idle...)
 	for ; count > 0 && len(idle) > 0; count-- {
 		drop = append(drop, idle[len(idle)-1])
 		idle = idle[:len(idle)-1]

@@ -120,9 +120,11 @@ func ended(t *api.Task) bool {
 // ranOnce reports whether the restart policy none forbids another task because last has started, even if its node was
 // lost or drained since: a migration must not run twice. Jobs promise the opposite, that each of their tasks completes.
 func ranOnce(s *api.Service, last *api.Task) bool {
-	policy := last.Spec.RestartPolicy
-	return !s.IsJob() && policy != nil && policy.Condition == swarm.RestartPolicyConditionNone &&
-		!last.StartedAt.IsZero() && last.SpecVersion == s.SpecVersion
+	return !s.IsJob() && neverRestarts(last) && !last.StartedAt.IsZero() && last.SpecVersion == s.SpecVersion
+}
+
+func neverRestarts(t *api.Task) bool {
+	return t.Spec.RestartPolicy != nil && t.Spec.RestartPolicy.Condition == swarm.RestartPolicyConditionNone
 }
 
 // RestartAllowed reports whether the restart policy allows another task after last, which ended by itself. It counts

@@ -22,12 +22,12 @@ type Slot struct {
 }
 
 // Slots groups the tasks of a service into slots, sorted by number or node. It leaves out tasks whose desired state
-// is remove, and slots that have no others.
+// is remove, standby tasks, and slots that have no others.
 func Slots(s *api.Service, tasks []*api.Task) []*Slot {
 	index := make(map[slotKey]*Slot, len(tasks))
 	slots := make([]*Slot, 0, len(tasks))
 	for _, t := range tasks {
-		if t.DesiredState == swarm.TaskStateRemove {
+		if t.DesiredState == swarm.TaskStateRemove || t.StandsBy() {
 			continue
 		}
 		k := slotOf(s, t)
@@ -143,9 +143,9 @@ func (s *Slot) stopping(v View) bool {
 // mayRun reports whether the task may run now: it has not ended, and its node is there and not down.
 func mayRun(v View, t *api.Task) bool { return t.Alive() && !Down(v.Node(t.NodeID)) }
 
-// StopSurplus shuts down surplus tasks of the slot. An update with start-first order, or a leader that died half-way,
-// can leave several live tasks. Once the best of them runs, all others are surplus; of several tasks of one version
-// one is enough.
+// StopSurplus shuts down surplus tasks of the slot. An update with start-first order, a move, or a leader that died
+// half-way, can leave several live tasks. Once the best of them runs, all others are surplus; of several tasks of one
+// version one is enough, unless one is the successor of the other.
 func (s *Slot) StopSurplus(now time.Time, v View, with *Comparison) []api.Op {
 	live := s.Live()
 	if len(live) < 2 {
@@ -162,13 +162,19 @@ func (s *Slot) StopSurplus(now time.Time, v View, with *Comparison) []api.Op {
 		if x, y := api.Rank(a.Status.State), api.Rank(b.Status.State); x != y {
 			return x > y
 		}
+		if a.Move.Replaces == b.ID || b.Move.Replaces == a.ID {
+			return a.Move.Replaces == b.ID && mayRun(v, a) || b.Move.Replaces == a.ID && !mayRun(v, b)
+		}
 		return newer(b, a)
 	}
 	sort.SliceStable(live, func(i, j int) bool { return better(live[i], live[j]) })
 	best := live[0]
 	var ops []api.Op
 	for _, t := range live[1:] {
-		same := t.SpecVersion == best.SpecVersion
+		if t.Move.Replaces == best.ID && (!with.IsDirty(t, v.Node(t.NodeID)) || with.IsDirty(best, v.Node(best.NodeID))) {
+			continue
+		}
+		same := t.SpecVersion == best.SpecVersion && best.Move.Replaces != t.ID
 		if same || best.Status.State == swarm.TaskStateRunning {
 			ops = append(ops, SetDesiredState(now, t, swarm.TaskStateShutdown))
 		} else {

@@ -147,7 +147,7 @@ func (r *updateRound) clean(slot *Slot) *api.Task {
 func (r *updateRound) blocked(slot *Slot, t *api.Task) bool {
 	old := slot.Running()
 	return r.config.Order != swarm.UpdateOrderStartFirst && t.DesiredState == swarm.TaskStateRunning &&
-		t.NodeID == "" && old != nil && r.isDirty(old) && !Down(r.view.Node(old.NodeID))
+		t.NodeID == "" && t.Move.Replaces == "" && old != nil && r.isDirty(old) && !Down(r.view.Node(old.NodeID))
 }
 
 // needsUpdate reports whether the updater must give a new task to a slot that has no clean live one. It must if the

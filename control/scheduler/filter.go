@@ -34,11 +34,18 @@ type request struct {
 	// clusterMounts are the mounts that need a cluster volume, and volumes tells who has one.
 	clusterMounts []volumeMount
 	volumes       *volumes
+	// writesMounts is set if the task may find its data on a node that has had a task of its service.
+	writesMounts bool
+	// takesBusy is set once only busy nodes are left. A task on such a node is better than none.
+	takesBusy bool
 }
 
 func (s *Scheduler) newRequest(t *api.Task) request {
 	r := request{serviceID: t.ServiceID, reserve: reservations(&t.Spec), ports: hostPorts(t.Ports),
-		serviceless: t.Serviceless(), volumes: s.volumes}
+		serviceless: t.Serviceless(), volumes: s.volumes, writesMounts: api.WritesMounts(&t.Spec)}
+	if t.Standby {
+		r.version = api.StandbyVersion
+	}
 	if p := t.Spec.Placement; p != nil {
 		parsed, err := constraint.Parse(p.Constraints)
 		r.constraints, r.invalidConstraints = parsed, err != nil
@@ -83,6 +90,15 @@ var filters = []filter{
 	{maxReplicas, "max replicas per node limit exceed", "max replicas per node limit exceed", nil},
 	{clusterVolumes, "cannot fulfill requested volumes on 1 node", "cannot fulfill requested volumes on %d nodes",
 		noClusterVolume},
+	{hasRoom, "1 node is busy", "%d nodes are busy", nil},
+}
+
+// busyFilter is the index of hasRoom in filters. It comes last, so it counts only nodes that fit otherwise.
+var busyFilter = len(filters) - 1
+
+// hasRoom refuses nodes that are at their limit. It does not send a task away from its data.
+func hasRoom(r *request, n *node) bool {
+	return !n.Busy || r.takesBusy || r.writesMounts && n.had[r.serviceID] > 0
 }
 
 func ready(r *request, n *node) bool {

@@ -33,11 +33,12 @@ func (s *Scheduler) groups() []*group {
 	type key struct {
 		version
 		nodeID, taskID string
+		standby        bool
 	}
 	index := map[key]*group{}
 	var groups []*group
 	for _, t := range waiting {
-		k := key{version: version{t.ServiceID, t.SpecVersion}, nodeID: t.NodeID}
+		k := key{version: version{t.ServiceID, t.SpecVersion}, nodeID: t.NodeID, standby: t.Standby}
 		if t.Serviceless() || len(api.ClusterMounts(t.Spec.ContainerSpec)) > 0 {
 			// It has requirements of its own, or takes a volume from all nodes.
 			k.taskID = t.ID
@@ -79,7 +80,13 @@ func (g *group) assignTasks(now time.Time, s *Scheduler, most int) []*api.Task {
 			break
 		}
 		n := root.best()
+		if n == nil && !g.takesBusy && refused[busyFilter].count > 0 {
+			g.takesBusy, refused = true, make(refusals, len(filters))
+			root = g.tree(now, s, refused)
+			n = root.best()
+		}
 		if n == nil {
+			g.takesBusy = true
 			return append(changed, g.takeOverOrRefuse(now, s, g.tasks[i:], refused.explain(), most-len(changed))...)
 		}
 		c := s.assign(now, t, n)
@@ -110,9 +117,11 @@ func (g *group) takeOverOrRefuse(now time.Time, s *Scheduler, tasks []*api.Task,
 		if len(changed) >= most {
 			break
 		}
-		c := s.takeOverNode(now, g, t)
-		if c == nil {
-			c = s.takeOverVolumes(now, g, t)
+		var c *api.Task
+		if t.Move.Replaces == "" { // a task that moves stops only after its successor has started
+			if c = s.takeOverNode(now, g, t); c == nil {
+				c = s.takeOverVolumes(now, g, t)
+			}
 		}
 		if c == nil {
 			c = refuse(now, t, reason)

@@ -30,7 +30,7 @@ func slotOf(t *api.Task) slot {
 }
 
 // slots holds the live tasks of every slot. A running task whose slot has a task with the desired state ready is
-// outgoing: it stops once that one, its successor, is prepared.
+// outgoing: it stops once that one, its successor, is prepared. So is one that moves.
 type slots struct {
 	tasks    map[slot][]*api.Task
 	outgoing map[string]bool
@@ -65,8 +65,10 @@ func (s *Scheduler) dropFromSlot(t *api.Task) {
 // just like tasks that are stopping.
 func (s *Scheduler) markOutgoing(k slot) {
 	tasks := s.slots.tasks[k]
-	replaced := slices.ContainsFunc(tasks, func(t *api.Task) bool { return t.DesiredState == swarm.TaskStateReady })
 	for _, t := range tasks {
+		replaced := slices.ContainsFunc(tasks, func(next *api.Task) bool {
+			return next.DesiredState == swarm.TaskStateReady || next.Move.Replaces == t.ID && next.ShouldRun()
+		})
 		is := replaced && t.DesiredState == swarm.TaskStateRunning && t.Status.State == swarm.TaskStateRunning
 		if is != s.slots.outgoing[t.ID] {
 			s.setOutgoing(t, is)

@@ -25,6 +25,8 @@ type node struct {
 	*api.Node
 	// known counts the tasks on the node, including ended ones.
 	known int
+	// had counts the same tasks by service.
+	had map[string]int
 	// total and services count tasks that are meant to run and have not ended, without outgoing ones (see slots).
 	total    int
 	services map[string]int
@@ -42,7 +44,7 @@ type node struct {
 func newNode() *node {
 	return &node{
 		services: map[string]int{}, generic: map[genericClaim]int64{}, ports: map[api.PortKey]int{},
-		failures: map[version]map[string]time.Time{},
+		had: map[string]int{}, failures: map[version]map[string]time.Time{},
 	}
 }
 
@@ -52,6 +54,9 @@ func (n *node) remove(t *api.Task) { n.count(t, -1) }
 // count adds the task to the node's load, or removes it if sign is -1.
 func (n *node) count(t *api.Task, sign int) {
 	n.known += sign
+	if n.had[t.ServiceID] += sign; n.had[t.ServiceID] == 0 {
+		delete(n.had, t.ServiceID)
+	}
 	if !t.Alive() {
 		n.fail(t, sign)
 		return

@@ -10,6 +10,9 @@ import (
 // IngressNetwork returns the network of the routing mesh, nil if there is none.
 func (v *View) IngressNetwork() *api.Network { return one[*api.Network](v, byIngress, ingressKey) }
 
+// ScaledServices returns the services that scale by their load.
+func (v *View) ScaledServices() []*api.Service { return list[*api.Service](v.txn, byScaled, byScaled) }
+
 // ServicesInRoutingMesh returns the services with a port in the routing mesh.
 func (v *View) ServicesInRoutingMesh() []*api.Service {
 	return list[*api.Service](v.txn, byIngress, ingressKey)

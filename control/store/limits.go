@@ -130,5 +130,5 @@ func tasksOf(s *api.Service, nodes int) int64 {
 	case s.PerNode():
 		return int64(nodes)
 	}
-	return int64(min(s.Replicas(), uint64(api.LimitReplicas.Most)))
+	return int64(min(s.MostReplicas(), uint64(api.LimitReplicas.Most)))
 }

@@ -22,6 +22,7 @@ const (
 	byVNI         = "vni"         // network, pending release: unique
 	byIngress     = "ingress"     // network: unique, the ingress network; service: those with ports in the routing mesh
 	byNetwork     = "network"     // pending release: unique, the removed network
+	byScaled      = "scaled"      // service: those that scale by their load
 	byIngressPort = "ingressport" // service: unique
 	byHostPort    = "hostport"    // service
 	byAddress     = "address"     // service: virtual IPs, unique; task: live tasks only, unique; pending release
@@ -47,6 +48,7 @@ var ownIndexes = map[api.Kind][]*memdb.IndexSchema{
 	},
 	api.KindService: {
 		index(byIngress, false, serviceIngress),
+		index(byScaled, false, serviceScaled),
 		index(byIngressPort, true,
 			func(s *api.Service) []string { return ports(s, swarm.PortConfigPublishModeIngress) }),
 		index(byHostPort, false, func(s *api.Service) []string { return ports(s, swarm.PortConfigPublishModeHost) }),
@@ -203,6 +205,13 @@ func taskNetworks(t *api.Task) []string { return usedBy(t, api.KindNetwork.Info(
 func serviceIngress(s *api.Service) []string {
 	if api.InRoutingMesh(s.Spec.EndpointSpec) {
 		return []string{ingressKey}
+	}
+	return nil
+}
+
+func serviceScaled(s *api.Service) []string {
+	if s.Scaled != nil {
+		return []string{byScaled}
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func (t *txn) taskStatus(old, report *api.Task) *api.Task {
 		return nil
 	}
 	next := *old
-	next.Status = report.Status
+	next.Status, next.Observed = report.Status, old.Observed.With(report.Observed)
 	if next.StartedAt.IsZero() {
 		next.StartedAt = report.StartedAt
 	}
@@ -46,7 +46,7 @@ func (t *txn) taskStatus(old, report *api.Task) *api.Task {
 	// Times are compared as instants, since the in-memory form of a time zone differs between a decoded entry and a
 	// restored snapshot.
 	if next.StartedAt.Equal(old.StartedAt) && next.Status.Timestamp.Equal(old.Status.Timestamp) &&
-		api.EqualExceptTime(next.Status, old.Status) {
+		api.EqualExceptTime(next.Status, old.Status) && next.Observed == old.Observed {
 		return nil
 	}
 	return &next

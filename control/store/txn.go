@@ -132,6 +132,7 @@ func keepStatus(old, next *api.Task) {
 	if next.StartedAt.IsZero() {
 		next.StartedAt = old.StartedAt
 	}
+	next.Observed = next.Observed.With(old.Observed)
 }
 
 // setSpecVersion sets the version at which the spec last changed, from which planners learn which spec a task was made

@@ -1,0 +1,94 @@
+package api
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// Labels that tell how running tasks go from one node to another.
+const (
+	// LabelMove on a service is start-first or stop-first: whether a task that leaves a drained node runs until its
+	// successor does. See Service.StartsFirst for the default.
+	LabelMove = "shoal.move"
+	// LabelRebalance with the value "off" keeps the tasks of a service from moving to nodes that come back or join.
+	// On a node it keeps all tasks from moving there for that reason.
+	LabelRebalance = "shoal.rebalance"
+	// LabelDrain with the value DrainNow on a drained node stops its tasks without waiting for their successors.
+	LabelDrain = "shoal.drain"
+)
+
+// DrainNow is the only value of LabelDrain.
+const DrainNow = "now"
+
+// MoveVersion is the ProtocolVersion since which tasks have a Move.
+const MoveVersion = 3
+
+// Move is set on a task that starts beside a running one of the same slot, in order to take its place on another node.
+type Move struct {
+	// Replaces is the id of the task that stops once this one runs.
+	Replaces string `json:",omitempty"`
+	// Reason says why, for users.
+	Reason string `json:",omitempty"`
+}
+
+// Observed is what a node has found out about a task, beside its status. No field that is true becomes false again.
+type Observed struct {
+	// ImageHasNoVolume is set if the task's image declares no volume. The managers do not see images.
+	ImageHasNoVolume bool `json:",omitempty"`
+	// Called is set once a client has tried to connect to a standby task.
+	Called bool `json:",omitempty"`
+}
+
+// With returns what either of two reports has observed.
+func (o Observed) With(p Observed) Observed {
+	return Observed{o.ImageHasNoVolume || p.ImageHasNoVolume, o.Called || p.Called}
+}
+
+// StartsFirst reports whether two tasks of a slot may run at a time while one moves. Unless LabelMove decides, they
+// may if the tasks have neither data nor ports on their nodes. The order of updates has no say: Docker stores
+// stop-first for every service whose user has not chosen.
+func (s *Service) StartsFirst() bool {
+	if order := swarm.UpdateOrder(strings.TrimSpace(s.Spec.Labels[LabelMove])); checkMove(string(order)) == nil {
+		return order == swarm.UpdateOrderStartFirst
+	}
+	return !WritesMounts(&s.Spec.TaskTemplate) && !UsesHostPorts(&s.Spec)
+}
+
+// WritesMounts reports whether tasks may write to a volume or a bind mount. A cluster volume counts even if it is
+// read-only, since only one node at a time may be able to mount it.
+func WritesMounts(spec *swarm.TaskSpec) bool {
+	return spec.ContainerSpec != nil && slices.ContainsFunc(spec.ContainerSpec.Mounts, func(m mount.Mount) bool {
+		return m.Type == mount.TypeCluster || m.Type != mount.TypeTmpfs && !m.ReadOnly
+	})
+}
+
+// UsesHostPorts reports whether clients reach the tasks at their own nodes only: in host mode or on the host's network.
+func UsesHostPorts(spec *swarm.ServiceSpec) bool {
+	return OnHostNetwork(&spec.TaskTemplate) ||
+		spec.EndpointSpec != nil && slices.ContainsFunc(spec.EndpointSpec.Ports, InHostMode)
+}
+
+// Rebalances reports whether the labels of a service or a node allow rebalancing.
+func Rebalances(labels map[string]string) bool {
+	return strings.TrimSpace(labels[LabelRebalance]) != labelOff
+}
+
+// DrainsNow reports whether the node has LabelDrain.
+func (n *Node) DrainsNow() bool { return strings.TrimSpace(n.Spec.Labels[LabelDrain]) == DrainNow }
+
+func checkMove(value string) error {
+	if o := swarm.UpdateOrder(value); o != swarm.UpdateOrderStartFirst && o != swarm.UpdateOrderStopFirst {
+		return Errorf(Invalid, "unknown order %q: choose start-first or stop-first", value)
+	}
+	return nil
+}
+
+func checkDrain(value string) error {
+	if value != DrainNow {
+		return Errorf(Invalid, "%q: say %s, or leave the label out", value, DrainNow)
+	}
+	return nil
+}

@@ -1,0 +1,99 @@
+package dockerapi
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/store"
+)
+
+func scaling(labels ...string) func(*swarm.ServiceSpec) {
+	return func(s *swarm.ServiceSpec) {
+		s.Labels = map[string]string{}
+		for _, label := range labels {
+			name, value, _ := strings.Cut(label, "=")
+			s.Labels[name] = value
+		}
+	}
+}
+
+func withReplicas(n *uint64) func(*swarm.ServiceSpec) {
+	return func(s *swarm.ServiceSpec) { s.Mode.Replicated = &swarm.ReplicatedService{Replicas: n} }
+}
+
+func TestLabelsForScalingAreDoneOrRefused(t *testing.T) {
+	c := newManager(t)
+	const some, zero = "shoal.scale=2..10", "shoal.scale=0..10"
+	volume := func(s *swarm.ServiceSpec) {
+		s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/v"}}
+	}
+	global := func(s *swarm.ServiceSpec) { s.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}} }
+	for want, s := range map[string]swarm.ServiceSpec{
+		`"10..2" is not the least`:     spec("x", scaling("shoal.scale=10..2")),
+		`"0..0" is not the least`:      spec("x", scaling("shoal.scale=0..0")),
+		`"2-10" is not the least`:      spec("x", scaling("shoal.scale=2-10")),
+		`"" is not the least`:          spec("x", scaling("shoal.scale=")),
+		"no effect without the range":  spec("x", scaling("shoal.scale.cpu=1")),
+		`"NaN" is not an amount`:       spec("x", scaling(some, "shoal.scale.cpu=NaN")),
+		`"0" is not an amount`:         spec("x", scaling(some, "shoal.scale.memory=0%")),
+		"a percentage needs":           spec("x", scaling(some, "shoal.scale.memory=70%")),
+		"a query needs all of":         spec("x", scaling(some, "shoal.scale.query=up")),
+		"not the address of":           spec("x", scaling(some, "shoal.scale.query.url=prometheus:9090")),
+		"would read the password":      spec("x", scaling(some, "shoal.scale.query.url=http://a:b@c")),
+		"from 10s to 24h":              spec("x", scaling(some, "shoal.scale.cooldown=5")),
+		"only a service of the mode":   spec("x", scaling(some), global),
+		"connections look like all":    spec("x", scaling(some, "shoal.scale.connections=5"), attach("host")),
+		"the ports of one node":        spec("x", scaling(zero), attach("host")),
+		"shoal.move=start-first":       spec("x", scaling(zero), volume),
+		"publishes a port of udp":      spec("x", scaling(zero), publish(swarm.PortConfig{TargetPort: 53, Protocol: "udp"})),
+		"choose start-first or stop-f": spec("x", scaling("shoal.move=never")),
+	} {
+		if code, body := c.do("POST", "/services/create", s); code != 400 ||
+			!strings.Contains(strings.ReplaceAll(body, `\"`, `"`), want) {
+			t.Errorf("%v: %d %s, want %s", s.Labels, code, body, want)
+		}
+	}
+	c.create(spec("typed", scaling("shoal.scale= 0 .. 3\r", "shoal.scale.cpu= 50 %", "shoal.scale.memory=1g",
+		"shoal.move=start-first "), volume))
+}
+
+func TestADeployDoesNotResetTheReplicas(t *testing.T) {
+	c, label := newManager(t), scaling("shoal.scale=2..10")
+	id := c.create(spec("web", label, withReplicas(new(uint64(3)))))
+	before := c.store.View().Service(id)
+	grown := before.Copy()
+	grown.Scaled = &api.Scaled{Replicas: 7, At: time.Now(), Reason: "scaled from 3 to 7: load"}
+	c.commit(api.Update(grown))
+	m, _ := eventOf(store.Change{Old: before, New: c.store.View().Service(id)}, time.Now())
+	if a := m.Actor.Attributes; a["replicas.new"] != "7" || a["reason"] != grown.Scaled.Reason {
+		t.Errorf("the event says %v", a)
+	}
+	for _, step := range []struct {
+		what, query string
+		spec        swarm.ServiceSpec
+		answer      string
+		want        uint64
+	}{
+		{"the same file", "", spec("web", label, withReplicas(new(uint64(3)))), "web keeps its 7 replicas", 7},
+		{"service update", "", spec("web", label, withReplicas(new(uint64(7)))), "null", 7},
+		{"the file after that", "", spec("web", label, withReplicas(new(uint64(3)))), "web keeps its 7 replicas", 7},
+		{"a file without replicas", "", spec("web", label, withReplicas(nil)), "null", 7},
+		{"a rollback", "&rollback=previous", spec("web"), "null", 7},
+		{"service scale", "", spec("web", label, withReplicas(new(uint64(9)))), "null", 9},
+		{"beyond the range", "", spec("web", label, withReplicas(new(uint64(0)))), "cannot have 0 replicas", 9},
+		{"another range", "", spec("web", scaling("shoal.scale=1..5"), withReplicas(new(uint64(9)))), "null", 5},
+		{"no label", "", spec("web", withReplicas(new(uint64(5)))), "null", 5},
+	} {
+		_, body := c.do("POST", "/services/web/update?version="+version(c.store.View().Service(id))+step.query, step.spec)
+		var shown swarm.Service
+		c.get("/services/web", &shown)
+		if got := *shown.Spec.Mode.Replicated.Replicas; got != step.want || !strings.Contains(body, step.answer) {
+			t.Errorf("%s: %d replicas, want %d; the answer: %s", step.what, got, step.want, body)
+		}
+	}
+}
