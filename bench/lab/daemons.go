@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -9,6 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"sync"
 	"syscall"
 )
 
@@ -100,15 +103,35 @@ func (l *Lab) StartDaemon(ctx context.Context, h Host) error {
 
 // shoald returns a command of a host's shoald, with the flags of its node.
 func (l *Lab) shoald(ctx context.Context, h Host, command string) *exec.Cmd {
-	args := append([]string{
-		cmp.Or(l.cfg.Upgraded[h.Name], l.cfg.Shoald), command,
+	program := cmp.Or(l.cfg.Upgraded[h.Name], l.cfg.Shoald)
+	args := slices.Concat([]string{
+		program, command,
 		"--state-dir", h.State, "--exec-dir", filepath.Join(h.Dir, "exec"), "--socket", h.Socket, "--hostname", h.Name,
 		"--containerd", l.containerdSocket(), "--containerd-namespace", h.Namespace,
-	}, l.cfg.DaemonFlags...)
+	}, neverBusy(ctx, program), l.cfg.DaemonFlags)
 	if _, err := os.Stat(h.settingsFile()); err == nil {
 		args = append(args, "--config-file", h.settingsFile())
 	}
 	return h.Command(ctx, args...)
+}
+
+// busyFlags caches the results of neverBusy, by program.
+var busyFlags sync.Map
+
+// neverBusy returns the flags that keep a host from being busy, none for a build from before such limits. All hosts
+// share one machine, so its use tells nothing about one of them.
+func neverBusy(ctx context.Context, program string) (flags []string) {
+	if known, ok := busyFlags.Load(program); ok {
+		return known.([]string)
+	}
+	help, err := exec.CommandContext(ctx, program, "run", "--help").Output()
+	if bytes.Contains(help, []byte("--busy-at")) {
+		flags = []string{"--busy-at", "off"}
+	}
+	if err == nil { // otherwise the start fails too, and says why
+		busyFlags.Store(program, flags)
+	}
+	return flags
 }
 
 // Halt stops a host's shoald and its containers, and takes its network away, as the removal of the package does.

@@ -45,7 +45,24 @@ func UnreadConnections(path string) (count int, err error) {
 	return countUnread(sockets), nil
 }
 
-func countUnread(sockets []Socket) (count int) {
+func countUnread(sockets []Socket) int {
+	return countAccepted(sockets, func(s Socket) bool { return s.Fresh })
+}
+
+// Clients counts the open connections to listening TCP sockets in the namespace at path, without those from the
+// namespace itself, such as its health checks.
+func Clients(path string) (int, error) {
+	sockets, err := list(path, listening|accepted, unix.IPPROTO_TCP)
+	if err != nil {
+		return 0, fmt.Errorf("list tcp sockets in network namespace %q: %w", path, err)
+	}
+	return countAccepted(sockets, func(s Socket) bool {
+		return !s.listens && !s.Peer.Addr().IsLoopback() && s.Peer.Addr() != s.Local.Addr()
+	}), nil
+}
+
+// countAccepted counts the sockets that have the port of a listener, and match.
+func countAccepted(sockets []Socket, match func(Socket) bool) (count int) {
 	listeners := map[uint16]bool{}
 	for _, s := range sockets {
 		if s.listens {
@@ -53,7 +70,7 @@ func countUnread(sockets []Socket) (count int) {
 		}
 	}
 	for _, s := range sockets {
-		if s.Fresh && listeners[s.Local.Port()] {
+		if listeners[s.Local.Port()] && match(s) {
 			count++
 		}
 	}

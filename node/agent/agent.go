@@ -76,7 +76,7 @@ type Endpoints interface {
 	AwaitWithdrawn(ctx context.Context) (missing []string)
 }
 
-// Config of an Agent. All fields are required except Endpoints, Serviceless, Scale, Defaults, Socket and
+// Config of an Agent. All fields are required except Door, Endpoints, Serviceless, Scale, Defaults, Socket and
 // EmitNetwork.
 type Config struct {
 	Self     plan.Self
@@ -88,6 +88,8 @@ type Config struct {
 	// ClusterVolumes has the volumes of storage drivers.
 	ClusterVolumes ClusterVolumes
 	Network        Network
+	// Door is nil on a node that cannot have standby tasks.
+	Door Door
 	// Endpoints is nil on a node outside a swarm. The agent then runs local tasks only, and gets no assignments.
 	Endpoints Endpoints
 	// Serviceless has the containers that belong to no service. It may be nil on a node without any.
@@ -359,7 +361,7 @@ func (a *Agent) Unreported() []api.TaskReport {
 	out := make([]api.TaskReport, 0, len(a.dirty))
 	for id := range a.dirty {
 		if w := a.workers[id]; w != nil && !w.isLocal {
-			out = append(out, api.TaskReport{TaskID: id, Status: w.status()})
+			out = append(out, w.report())
 		}
 	}
 	clear(a.dirty)
@@ -388,8 +390,8 @@ func (a *Agent) AllReports() []api.TaskReport {
 	a.mu.Unlock()
 	var out []api.TaskReport
 	for _, w := range workers {
-		if s := w.status(); s.State != "" && !w.isLocal {
-			out = append(out, api.TaskReport{TaskID: w.id, Status: s})
+		if r := w.report(); r.Status.State != "" && !w.isLocal {
+			out = append(out, r)
 		}
 	}
 	return out

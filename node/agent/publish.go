@@ -74,6 +74,9 @@ func (w *worker) drainForUser(ctx context.Context) {
 // this, because an update may then stop another task. The returned channel is closed at that time. It is nil if the
 // task counts as running already.
 func (w *worker) publishReady(ctx context.Context, helpers *sync.WaitGroup, t *api.Task) (applied <-chan struct{}) {
+	if t.Standby {
+		w.letClientsIn(ctx)
+	}
 	w.a.cfg.Network.SetLive(w.id, true)
 	w.publish(t, endpoint.Ready)
 	w.restoreDone()

@@ -38,7 +38,12 @@ func (w *worker) prepare(ctx context.Context, t *api.Task) {
 	if api.Rank(w.status().State) < api.Rank(swarm.TaskStatePreparing) { // after a restart the state may be higher
 		w.advance(swarm.TaskStatePreparing, "preparing")
 	}
-	err := w.interruptible(ctx, func(ctx context.Context) error { return w.createContainer(ctx, t, auth) })
+	err := w.interruptible(ctx, func(ctx context.Context) error {
+		if err := w.createContainer(ctx, t, auth); err != nil || !t.StandsBy() {
+			return err
+		}
+		return w.takeClients(ctx, t)
+	})
 	switch {
 	case ctx.Err() != nil || w.unwanted():
 	case err != nil:
@@ -77,7 +82,7 @@ func (w *worker) createContainer(ctx context.Context, t *api.Task, auth string) 
 	}
 	w.mu.Lock()
 	w.local.Check, w.local.Exposed = newHealthCheck(c.Healthcheck, image), exposedPorts(image)
-	w.local.NamesInterfaces = true
+	w.local.NamesInterfaces, w.local.Observed.ImageHasNoVolume = true, len(image.Volumes) == 0
 	w.mu.Unlock()
 	if w.create = nil; api.Rank(t.DesiredState) < api.Rank(swarm.TaskStateRunning) && hasVolumes(c.Mounts) {
 		w.create = func(ctx context.Context) error { return w.makeContainer(ctx, t, image, spec) }
@@ -452,6 +457,11 @@ func (w *worker) awaitContainerStatus(ctx context.Context) (runtime.Status, erro
 
 // interruptible runs f with a context that also ends when the task is no longer wanted.
 func (w *worker) interruptible(ctx context.Context, f func(context.Context) error) error {
+	return w.interruptibleBy(ctx, w.unwanted, f)
+}
+
+// interruptibleBy runs f with a context that also ends when over returns true after a change of the task.
+func (w *worker) interruptibleBy(ctx context.Context, over func() bool, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	go func() { done <- f(ctx) }()
@@ -461,7 +471,7 @@ func (w *worker) interruptible(ctx context.Context, f func(context.Context) erro
 		case err := <-done:
 			return err
 		case <-w.changed:
-			if w.unwanted() {
+			if over() {
 				cancel()
 				return <-done
 			}

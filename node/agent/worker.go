@@ -72,7 +72,8 @@ type local struct {
 	// ignored these, and the interfaces of a running task keep their names.
 	NamesInterfaces bool `json:",omitempty"`
 	// Exposed are the TCP ports that the image exposes.
-	Exposed []uint16 `json:",omitempty"`
+	Exposed  []uint16     `json:",omitempty"`
+	Observed api.Observed `json:"Observed,omitzero"`
 	// Last is the status of a container that has ended, in files of earlier versions. restoreContainer hands it to the
 	// runtime.
 	Last *runtime.Status `json:",omitempty"`
@@ -128,6 +129,12 @@ func (w *worker) status() swarm.TaskStatus {
 	return w.local.Status
 }
 
+func (w *worker) report() api.TaskReport {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return api.TaskReport{TaskID: w.id, Status: w.local.Status, Observed: w.local.Observed}
+}
+
 func (w *worker) dir() string { return filepath.Join(w.a.cfg.Dir, "tasks", w.id) }
 
 // run makes one transition after another until the task is cleaned up or ctx ends.
@@ -172,6 +179,8 @@ func (w *worker) step(ctx context.Context, t *api.Task) {
 		w.accept(t)
 	case api.Rank(state) < api.Rank(swarm.TaskStateStarting) && !w.prepared:
 		w.prepare(ctx, t)
+	case t.StandsBy() && !w.local.Observed.Called:
+		w.standBy(ctx)
 	case api.Rank(state) < api.Rank(swarm.TaskStateStarting):
 		if api.Rank(t.DesiredState) < api.Rank(swarm.TaskStateRunning) {
 			w.wait(ctx)

@@ -16,6 +16,7 @@ import (
 	"shoal/control/rpc"
 	"shoal/node/agent"
 	"shoal/node/membership"
+	"shoal/node/usage"
 )
 
 // member is a running node's part in its cluster.
@@ -28,6 +29,8 @@ type member struct {
 	session    *dispatch.Client
 	endSession func()
 	part       atomic.Pointer[managerPart] // nil on a worker
+	// sampler is nil before the first assignment.
+	sampler atomic.Pointer[usage.Sampler]
 	// endpointKey signs the node's endpoint records.
 	endpointKey ed25519.PrivateKey
 
@@ -235,6 +238,10 @@ func (m *member) bringUp(ctx context.Context, cluster *api.Cluster, self *api.No
 	m.d.running.Store(&running{agent: a, syncer: n.Syncer(), membership: n.Membership, meter: n.meter})
 	a.Refresh() // a container may have started since the agent has looked
 	m.goRun(func() error { n.Run(ctx, n.prober.Run); return nil })
+	if sampler := m.d.newSampler(a, n.Syncer()); sampler != nil {
+		m.sampler.Store(sampler)
+		m.goRun(func() error { sampler.Run(ctx); return nil })
+	}
 	select {
 	case <-m.obstacle: // of an earlier attempt, which nobody has read
 	default:

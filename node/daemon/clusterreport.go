@@ -27,7 +27,7 @@ func (s source) agent() *agent.Agent {
 func (s source) Node() api.NodeReport {
 	state := s.m.joinState()
 	r := s.m.d.report(&state, s.m.source.Current())
-	r.VolumeResults = s.m.d.clusterVolumes.Results()
+	r.VolumeResults, r.Busy = s.m.d.clusterVolumes.Results(), s.m.sampler.Load().Busy()
 	r.EndpointKey = s.m.endpointKey.Public().(ed25519.PublicKey)
 	if n := s.m.network(); n != nil {
 		n.describe(&r)

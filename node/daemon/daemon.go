@@ -41,6 +41,7 @@ import (
 	"shoal/node/remote"
 	"shoal/node/runtime/containerd"
 	"shoal/node/settings"
+	"shoal/node/usage"
 	"shoal/node/volume"
 	"shoal/overlay/gossip"
 	"shoal/overlay/netns"
@@ -73,6 +74,8 @@ type Config struct {
 	DataPath string
 	// MeshReturn is entry or direct: the value of api.LabelReturn for services without that label. "" is entry.
 	MeshReturn string
+	// BusyAt tells from which use of the machine new tasks go to other nodes.
+	BusyAt usage.Limits
 	// Election is the managers' election timeout, 0 for the default.
 	Election time.Duration
 	// GossipScale multiplies the intervals of gossip on slow machines. 0 means 1.

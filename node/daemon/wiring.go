@@ -117,7 +117,7 @@ func (d *Daemon) newMember(state *joinState, creds *ca.Credentials) (*member, er
 	}
 	m.client = rpc.NewClient(m.source, d.host.Underlay.Dial)
 	m.session = &dispatch.Client{RPC: m.client, NodeID: state.NodeID, Managers: m.Managers, Logger: d.cfg.Logger,
-		WhyNoLeader: m.whyNoLeader}
+		WhyNoLeader: m.whyNoLeader, Usage: func() []api.Usage { return m.sampler.Load().Usage() }}
 	if state.Role != swarm.NodeRoleManager {
 		return m, d.forgetState() // files that only managers may have
 	}
@@ -294,7 +294,7 @@ func (d *Daemon) newAgent(self plan.Self, syncer *netsync.Syncer, endpoints agen
 		ClusterVolumes: d.clusterVolumes,
 		Runtime:        d.containers, Network: syncer, Endpoints: endpoints, Serviceless: d.serviceless,
 		HostFiles: d.files, NameTTL: server.AnswerLifetime, Scale: d.cfg.GossipScale, Logger: d.cfg.Logger,
-		Defaults: d.defaults, EmitNetwork: d.emitNetwork, Socket: d.cfg.Socket,
+		Defaults: d.defaults, EmitNetwork: d.emitNetwork, Socket: d.cfg.Socket, Door: d.newDoor(syncer),
 	})
 }
 

@@ -1,0 +1,92 @@
+//go:build lab
+
+package doorbell
+
+import (
+	"context"
+	"net"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"shoal/dataplane/sockdiag"
+	"shoal/overlay/netns"
+)
+
+// pair returns two namespaces on one link: the task has the addresses that end in 2.
+func pair(t *testing.T) (client, task string) {
+	client, task = filepath.Join(t.TempDir(), "client"), filepath.Join(t.TempDir(), "task")
+	for _, path := range []string{client, task} {
+		must(t, netns.Create(path))
+		t.Cleanup(func() { must(t, netns.Delete(path)) })
+	}
+	up := func(end string) string {
+		return "ip addr add 192.0.2." + end + "/24 dev eth0 && ip addr add 2001:db8::" + end + "/64 dev eth0 nodad && " +
+			"ip link set eth0 up && ip link set lo up"
+	}
+	for _, step := range [][2]string{{client, "ip link add eth0 type veth peer name eth0 netns " + task + " && " +
+		up("1")}, {task, up("2")}} {
+		if out, err := exec.Command("nsenter", "--net="+step[0], "sh", "-c", step[1]).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+	}
+	return client, task
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestLabAClientWaitsAndIsAnswered(t *testing.T) {
+	for _, addr := range []string{"192.0.2.2:80", "[2001:db8::2]:80"} {
+		client, task := pair(t)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		dial := func(from, to string) error {
+			conn, err := netns.Dial(ctx, from, "tcp", to)
+			if err == nil {
+				t.Cleanup(func() { conn.Close() })
+			}
+			return err
+		}
+		must(t, Hold(ctx, task))
+		must(t, Hold(ctx, task))
+		bell, err := Listen(task)
+		must(t, err)
+		defer bell.Close()
+		connected := make(chan error, 1)
+		go func() { connected <- dial(client, addr) }()
+		must(t, bell.Wait(ctx))
+		l, err := netns.Listen(ctx, task, "tcp", "[::]:80")
+		must(t, err)
+		defer l.Close()
+		must(t, dial(task, addr)) // as the agent does, to see whether the task is ready
+		must(t, Release(ctx, task))
+		must(t, Release(ctx, task))
+		must(t, <-connected)
+		if rang, err := bell.Rang(); !rang || err != nil {
+			t.Errorf("%s: the bell has not rung: %v", addr, err)
+		}
+		callOut(ctx, t, task, client)
+		must(t, dial(task, "127.0.0.1:80"))
+		if rang, err := bell.Rang(); rang || err != nil {
+			t.Errorf("%s: the task's own connections ring its bell: %v", addr, err)
+		}
+		if n, err := sockdiag.Clients(task); n != 1 || err != nil {
+			t.Errorf("%s: %d clients: %v", addr, n, err)
+		}
+	}
+}
+
+// callOut opens a connection from the task to the client's namespace.
+func callOut(ctx context.Context, t *testing.T, task, client string) {
+	l, err := netns.Listen(ctx, client, "tcp", "0.0.0.0:81")
+	must(t, err)
+	conn, err := netns.Dial(ctx, task, "tcp", net.JoinHostPort("192.0.2.1", "81"))
+	must(t, err)
+	t.Cleanup(func() { conn.Close(); l.Close() })
+}

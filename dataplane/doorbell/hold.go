@@ -1,0 +1,64 @@
+// Package doorbell lets a network namespace in which nothing listens yet keep its clients waiting, and tells when one
+// has come. Hold drops the first packet of each TCP connection, so that the client sends it again: after a second, and
+// then at growing intervals. A Bell notices such packets, held or not.
+//
+// The package accepts no connection and copies no data: after Release the client talks to the program itself.
+package doorbell
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"shoal/dataplane/netfilter"
+)
+
+// Table is the name of the table, of the inet family, that holds connections.
+const Table = "shoal_hold"
+
+// The flags of a TCP header are in the byte at flagsOffset. The first packet of a connection has syn without ack.
+const (
+	flagsOffset = 13
+	syn, ack    = 0x02, 0x10
+)
+
+// Hold makes TCP connections from outside the namespace at path wait until Release. It outlasts this process, and may
+// be repeated.
+func Hold(ctx context.Context, path string) error {
+	return write(ctx, path, netfilter.Chain{
+		Name: "input", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookInput,
+		Priority: nftables.ChainPriorityFilter,
+		Rules: []netfilter.Rule{{Comment: "until the task listens", Exprs: netfilter.Join(
+			netfilter.NotLoopback(expr.MetaKeyIIF), netfilter.Proto(unix.IPPROTO_TCP), []expr.Any{
+				&expr.Payload{
+					DestRegister: netfilter.Reg1, Base: expr.PayloadBaseTransportHeader, Offset: flagsOffset, Len: 1},
+				&expr.Bitwise{SourceRegister: netfilter.Reg1, DestRegister: netfilter.Reg1, Len: 1,
+					Mask: []byte{syn | ack}, Xor: []byte{0}},
+				&expr.Cmp{Register: netfilter.Reg1, Data: []byte{syn}},
+				&expr.Verdict{Kind: expr.VerdictDrop},
+			})}},
+	})
+}
+
+// Release undoes Hold. It does nothing in a namespace that holds no connections.
+func Release(ctx context.Context, path string) error { return write(ctx, path) }
+
+func write(ctx context.Context, path string, chains ...netfilter.Chain) error {
+	c, err := netfilter.Open(path)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	table := netfilter.Table{Layout: netfilter.Layout{Table: Table, Chains: chains}}
+	differs, err := c.Compare(ctx, table)
+	if err == nil && differs.Len() > 0 {
+		err = c.Write(table, differs)
+	}
+	if err != nil {
+		return fmt.Errorf("table %s in namespace %q: %w", Table, path, err)
+	}
+	return nil
+}

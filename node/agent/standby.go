@@ -1,0 +1,66 @@
+package agent
+
+import (
+	"context"
+	"errors"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/wait"
+	"shoal/overlay/endpoint"
+)
+
+// Door keeps the clients of a standby task waiting, and notices them. Every method may be repeated.
+type Door interface {
+	// Hold makes connections to the task wait, also while the daemon is away. Release lets them in.
+	Hold(ctx context.Context, taskID string) error
+	Release(ctx context.Context, taskID string) error
+	// AwaitCall waits until a client tries to connect, or ctx ends.
+	AwaitCall(ctx context.Context, taskID string) error
+}
+
+// takeClients makes all nodes send the clients of its service to a standby task that is prepared. The task counts as
+// ready only then, because the managers stop the last running task for it.
+func (w *worker) takeClients(ctx context.Context, t *api.Task) error {
+	if w.a.cfg.Door == nil {
+		return errors.New("this node cannot make connections wait for a task")
+	}
+	if err := w.a.cfg.Door.Hold(ctx, w.id); err != nil {
+		return err
+	}
+	w.publish(t, endpoint.Ready)
+	if missing := w.awaitApplied(ctx); len(missing) > 0 && ctx.Err() == nil {
+		w.a.cfg.Logger.Warn("a task stands by although not every node confirmed that it knows it",
+			"task", w.id, "silent", missing)
+	}
+	return nil
+}
+
+// standBy tells the managers of the task's first client. It returns then, or when the task no longer stands by.
+func (w *worker) standBy(ctx context.Context) {
+	over := func() bool { t, _ := w.current(); return t == nil || !t.StandsBy() }
+	err := w.interruptibleBy(ctx, over, func(ctx context.Context) error { return w.a.cfg.Door.AwaitCall(ctx, w.id) })
+	switch {
+	case ctx.Err() != nil || over():
+	case err != nil:
+		w.fail(swarm.TaskStateFailed, err)
+	default:
+		w.mu.Lock()
+		w.local.Observed.Called = true
+		w.mu.Unlock()
+		w.a.markUnreported(w.id)
+	}
+}
+
+// letClientsIn ends the wait of the clients of a standby task that has started.
+func (w *worker) letClientsIn(ctx context.Context) {
+	for w.a.cfg.Door != nil {
+		err := w.a.cfg.Door.Release(ctx, w.id)
+		if err == nil || w.unwanted() || ctx.Err() != nil {
+			return
+		}
+		w.a.cfg.Logger.Error("the clients of a task that has started still wait", "task", w.id, "error", err)
+		wait.Sleep(ctx, retryDelay)
+	}
+}

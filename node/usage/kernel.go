@@ -1,0 +1,47 @@
+package usage
+
+import (
+	"errors"
+
+	"github.com/prometheus/procfs"
+
+	"shoal/dataplane/doorbell"
+	"shoal/dataplane/sockdiag"
+)
+
+// Kernel is the Machine on which this process runs.
+type Kernel struct {
+	// NamespacePath returns where the network namespace of a task is mounted.
+	NamespacePath func(taskID string) string
+}
+
+// Totals implements Machine.
+func (Kernel) Totals() (Totals, error) {
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return Totals{}, err
+	}
+	stat, err := proc.Stat()
+	if err != nil {
+		return Totals{}, err
+	}
+	memory, err := proc.Meminfo()
+	if err != nil {
+		return Totals{}, err
+	}
+	if memory.MemTotal == nil || memory.MemAvailable == nil || *memory.MemTotal == 0 {
+		return Totals{}, errors.New("/proc/meminfo lacks MemTotal or MemAvailable")
+	}
+	cpu := stat.CPUTotal
+	busy := cpu.User + cpu.System + cpu.IRQ + cpu.SoftIRQ + cpu.Steal
+	return Totals{
+		BusySeconds: busy, AllSeconds: busy + cpu.Nice + cpu.Idle + cpu.Iowait,
+		MemoryUsed: 1 - float64(*memory.MemAvailable)/float64(*memory.MemTotal),
+	}, nil
+}
+
+// Clients implements Machine.
+func (k Kernel) Clients(taskID string) (int, error) { return sockdiag.Clients(k.NamespacePath(taskID)) }
+
+// Listen implements Machine.
+func (k Kernel) Listen(taskID string) (Bell, error) { return doorbell.Listen(k.NamespacePath(taskID)) }

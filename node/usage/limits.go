@@ -1,0 +1,103 @@
+package usage
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Limits are the percentages of its processors and of its memory from which a node is busy; 0 for never. It implements
+// pflag.Value.
+type Limits struct{ CPU, Memory int }
+
+// DefaultLimits leave a busy node room for what runs there already.
+var DefaultLimits = Limits{CPU: 90, Memory: 90}
+
+// String returns the limits as Set reads them.
+func (l *Limits) String() string {
+	var parts []string
+	if l.CPU > 0 {
+		parts = append(parts, fmt.Sprintf("cpu=%d%%", l.CPU))
+	}
+	if l.Memory > 0 {
+		parts = append(parts, fmt.Sprintf("memory=%d%%", l.Memory))
+	}
+	if len(parts) == 0 {
+		return "off"
+	}
+	return strings.Join(parts, ",")
+}
+
+// Type names the value in the help.
+func (*Limits) Type() string { return "limits" }
+
+// Set reads cpu=90%,memory=90%, one of the two, or off.
+func (l *Limits) Set(text string) error {
+	var next Limits
+	if text = strings.ToLower(strings.TrimSpace(text)); text != "off" {
+		for part := range strings.SplitSeq(text, ",") {
+			name, value, _ := strings.Cut(part, "=")
+			limit := map[string]*int{"cpu": &next.CPU, "memory": &next.Memory}[strings.TrimSpace(name)]
+			percent, err := strconv.Atoi(strings.Trim(value, " %"))
+			if limit == nil || *limit != 0 || err != nil || percent < 1 || percent > 100 {
+				return fmt.Errorf("%q is not a limit from 1%% to 100%%: write cpu=90%%,memory=90%%, or off", part)
+			}
+			*limit = percent
+		}
+	}
+	*l = next
+	return nil
+}
+
+// Totals is what a whole machine uses.
+type Totals struct {
+	// BusySeconds and AllSeconds are the time of all processors since the machine started. Time that programs of low
+	// priority have used is not busy: they give way.
+	BusySeconds, AllSeconds float64
+	// MemoryUsed is the part of the memory that the kernel cannot make available, 0 to 1.
+	MemoryUsed float64
+}
+
+const (
+	// cpuSamples is over how many samples the use of the processors is averaged: a minute. Deploys and builds use all
+	// of them for a moment.
+	cpuSamples = 12
+	// leaveFactor is the part of its limit below which a busy node is not busy any more. Each change is an entry of
+	// the Raft log.
+	leaveFactor = 0.9
+)
+
+// load tells from a machine's totals whether it is at its limits.
+type load struct {
+	// totals are the last ones, the oldest first.
+	totals              []Totals
+	cpuFull, memoryFull bool
+}
+
+func (l *load) add(t Totals, limits Limits) {
+	l.totals = append(l.totals[max(len(l.totals)-cpuSamples, 0):], t)
+	l.memoryFull = reaches(t.MemoryUsed, limits.Memory, l.memoryFull)
+	if first := l.totals[0]; len(l.totals) > cpuSamples && t.AllSeconds > first.AllSeconds {
+		l.cpuFull = reaches((t.BusySeconds-first.BusySeconds)/(t.AllSeconds-first.AllSeconds), limits.CPU, l.cpuFull)
+	}
+}
+
+func reaches(used float64, percent int, reached bool) bool {
+	limit := float64(percent) / 100
+	if reached {
+		limit *= leaveFactor
+	}
+	return percent > 0 && used >= limit
+}
+
+// messages returns a sentence for each limit that the machine has reached.
+func (l *load) messages(limits Limits) (messages []string) {
+	const text = "busy: it has reached %d%% of its %s, so new tasks go to other nodes if they can"
+	if l.cpuFull {
+		messages = append(messages, fmt.Sprintf(text, limits.CPU, "processors"))
+	}
+	if l.memoryFull {
+		messages = append(messages, fmt.Sprintf(text, limits.Memory, "memory"))
+	}
+	return messages
+}
