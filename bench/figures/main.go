@@ -28,6 +28,10 @@ const usage = `usage: figures [-dir DIR] COMMAND
                        cut the power of the hosts N times under writes; needs a lab with disks (labctl up -disk xfs)
   stopped [-for DURATION] [-host HOST] [-alone]
                        stop and then kill the daemon of a host for a while under requests and lookups; none may be lost
+  calm [-rate N]       drain a host, take it back, update and scale out under load; no request may be lost
+  autoscale [-picture FILE]
+                       let a service follow a load that rises, falls and jumps, for four minutes
+  wake [-rounds N]     let a service scale to zero N times, and measure its first request
   damage [-host HOST]  detach each program of a host's data path and empty each map under requests
 `
 
@@ -96,10 +100,32 @@ func run(ctx context.Context, dir string, args []string) error {
 			return err
 		}
 		return chaos(ctx, l, *kills, *cuts, *seed)
+	case "calm", "autoscale", "wake":
+		return byLoad(ctx, l, flags, parse)
 	case "stopped", "damage":
 		return onHost(ctx, l, flags, parse)
 	}
 	return fmt.Errorf("unknown command %q", args[0])
+}
+
+// byLoad runs a command in which tasks come, go and move by themselves.
+func byLoad(ctx context.Context, l *lab.Lab, flags *flag.FlagSet, parse func() error) error {
+	var do func() error
+	switch flags.Name() {
+	case "calm":
+		rate := flags.Int("rate", 200, "requests a second, 1 or more")
+		do = func() error { return calm(ctx, l, max(*rate, 1)) }
+	case "autoscale":
+		picture := flags.String("picture", "autoscale.svg", "where the picture goes")
+		do = func() error { return autoscale(ctx, l, *picture) }
+	default:
+		rounds := flags.Int("rounds", 10, "how often the service wakes, 1 or more")
+		do = func() error { return wake(ctx, l, max(*rounds, 1)) }
+	}
+	if err := parse(); err != nil {
+		return err
+	}
+	return do()
 }
 
 // onHost runs a command that does harm to one host.

@@ -9,8 +9,9 @@ import (
 )
 
 // withMessages has the command "node ls" print what the nodes report of themselves below its table, such as ports that
-// their firewall closes.
+// their firewall closes. It also adds the command "node drain".
 func withMessages(docker command.Cli, cmd *cobra.Command) *cobra.Command {
+	cmd.AddCommand(drainCommand(docker))
 	for _, sub := range cmd.Commands() {
 		if sub.Name() != "ls" {
 			continue

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/bench/lab"
+	"shoal/bench/load"
+	"shoal/control/api"
+)
+
+// calmReplicas is a multiple of the three hosts of a lab, so that each has the same share.
+const calmReplicas = 9
+
+// calm drains a host, takes it back, updates the service and lets it scale out, under rate requests a second.
+func calm(ctx context.Context, l *lab.Lab, rate int) error {
+	s, err := open(ctx, l, calmReplicas)
+	if s != nil {
+		defer s.close(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	host := l.Hosts()[1].Name
+	routes := slices.DeleteFunc(slices.Concat(s.routes(", one-shot", load.Asker), s.routes(", keep-alive", load.KeepAlive)),
+		func(r *load.Route) bool { // the drain ends the client on that host
+			return r.Name == inside(host)+", one-shot" || r.Name == inside(host)+", keep-alive"
+		})
+	s.ask(ctx, rate, routes)
+	defer s.prober.Stop()
+	for _, step := range []struct {
+		name string
+		do   func() error
+	}{
+		{"drain " + host, func() error { return s.makeHold(ctx, host, swarm.NodeAvailabilityDrain, 0) }},
+		{host + " is back", func() error {
+			return s.makeHold(ctx, host, swarm.NodeAvailabilityActive, calmReplicas/len(l.Hosts()))
+		}},
+		{"update", func() error { return s.update(ctx, 1) }},
+		{"scale out", func() error { return s.scaleOut(ctx) }},
+	} {
+		began := time.Now()
+		if err := step.do(); err != nil {
+			return fmt.Errorf("%s: %w", step.name, err)
+		}
+		fmt.Printf("%s: %s\n", step.name, load.Round(time.Since(began)))
+		if err := printEvents(ctx, l.Hosts()[0], began); err != nil {
+			return err
+		}
+	}
+	s.prober.Stop()
+	return account(s.prober)
+}
+
+// makeHold sets the availability of a host, and waits until as many tasks of the service run there as want, and no more
+// than its replicas anywhere.
+func (s *testbed) makeHold(ctx context.Context, host string, to swarm.NodeAvailability, want int) error {
+	var n swarm.Node
+	if err := s.l.Call(ctx, http.MethodGet, "/nodes/"+host, nil, &n); err != nil {
+		return err
+	}
+	n.Spec.Availability = to
+	path := "/nodes/" + n.ID + "/update?version=" + strconv.FormatUint(n.Version.Index, 10)
+	if err := s.l.Call(ctx, http.MethodPost, path, n.Spec, nil); err != nil {
+		return err
+	}
+	return lab.WaitFor(ctx, 3*scenePatience, "the tasks on "+host, func(ctx context.Context) error {
+		tasks, err := lab.Running(ctx, s.l, sceneWeb, calmReplicas)
+		there := slices.DeleteFunc(tasks, func(t swarm.Task) bool { return t.NodeID != n.ID })
+		if err == nil && len(there) != want {
+			return fmt.Errorf("%d run there", len(there))
+		}
+		return err
+	})
+}
+
+// scaleOut gives the service a target that its load exceeds, and waits until it has grown to its most.
+func (s *testbed) scaleOut(ctx context.Context) error {
+	var found swarm.Service
+	if err := s.l.Call(ctx, http.MethodGet, "/services/"+sceneWeb, nil, &found); err != nil {
+		return err
+	}
+	found.Spec.Labels = map[string]string{api.LabelScale: "9..12", api.LabelScaleConnections: "0.2"}
+	path := "/services/" + found.ID + "/update?version=" + strconv.FormatUint(found.Version.Index, 10)
+	if err := s.l.Call(ctx, http.MethodPost, path, found.Spec, nil); err != nil {
+		return err
+	}
+	_, err := s.running(ctx, sceneWeb, 12)
+	return err
+}
+
+// printEvents prints what the events of the service have said since then.
+func printEvents(ctx context.Context, h lab.Host, since time.Time) error {
+	unix := func(t time.Time) string { return fmt.Sprintf("%d.%09d", t.Unix(), t.Nanosecond()) }
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		"http://shoal/events?since="+unix(since)+"&until="+unix(time.Now()), nil)
+	if err != nil {
+		return err
+	}
+	response, err := h.Client().Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	lines := bufio.NewScanner(response.Body)
+	for lines.Scan() {
+		var m events.Message
+		if err := json.Unmarshal(lines.Bytes(), &m); err != nil {
+			return err
+		}
+		if a := m.Actor.Attributes; a["name"] == sceneWeb && a["reason"]+a["updatestate.new"] != "" {
+			fmt.Printf("  %8s  %s%s\n", load.Round(time.Unix(0, m.TimeNano).Sub(since)), a["reason"], a["updatestate.new"])
+		}
+	}
+	return lines.Err()
+}

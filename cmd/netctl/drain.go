@@ -1,0 +1,123 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/command/node"
+	"github.com/docker/docker/api/types/filters"
+	"github.com/docker/docker/api/types/swarm"
+	"github.com/docker/docker/client"
+	"github.com/spf13/cobra"
+
+	"shoal/control/api"
+	"shoal/control/input"
+	"shoal/control/wait"
+)
+
+// drainPoll is the time between two looks at the tasks of a node that is being drained.
+const drainPoll = 250 * time.Millisecond
+
+// drainCommand drains a node as `node update --availability drain` does, and follows it to its end.
+func drainCommand(docker command.Cli) *cobra.Command {
+	var now, detach bool
+	cmd := &cobra.Command{
+		Use: "drain [OPTIONS] NODE", Short: "Move the tasks off a node, and show what that waits for",
+		Long: "Move the tasks off a node, show what that waits for, and return when none runs there any more.\n" +
+			"`netctl node update --availability active NODE` takes the node back into service.",
+		Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			n, err := drain(cmd.Context(), docker.Client(), input.Trim(args[0]), now)
+			if err != nil || detach {
+				return err
+			}
+			return followDrain(cmd.Context(), docker.Client(), docker.Out(), n.ID)
+		},
+	}
+	cmd.Flags().BoolVar(&now, "now", false, "Stop all tasks at once, without waiting for their successors")
+	cmd.Flags().BoolVarP(&detach, "detach", "d", false, "Return at once")
+	return cmd
+}
+
+func drain(ctx context.Context, c client.APIClient, ref string, now bool) (swarm.Node, error) {
+	id, err := node.Reference(ctx, c, ref)
+	if err != nil {
+		return swarm.Node{}, err
+	}
+	n, _, err := c.NodeInspectWithRaw(ctx, id)
+	if err != nil {
+		return n, err
+	}
+	n.Spec.Availability = swarm.NodeAvailabilityDrain
+	if now {
+		labels := map[string]string{}
+		maps.Copy(labels, n.Spec.Labels)
+		labels[api.LabelDrain], n.Spec.Labels = api.DrainNow, labels
+	}
+	return n, c.NodeUpdate(ctx, n.ID, n.Version, n.Spec)
+}
+
+// followDrain prints each change of what the node's tasks wait for, until none is left.
+func followDrain(ctx context.Context, c client.APIClient, out io.Writer, nodeID string) error {
+	said, names := map[string]string{}, map[string]string{}
+	for {
+		n, _, err := c.NodeInspectWithRaw(ctx, nodeID)
+		switch host := n.Description.Hostname; {
+		case err != nil:
+			return err
+		case n.Spec.Availability != swarm.NodeAvailabilityDrain:
+			return fmt.Errorf("somebody has set the availability of %s to %s", host, n.Spec.Availability)
+		case n.Status.State == swarm.NodeStateDown:
+			fmt.Fprintf(out, "%s is drained and down: it stops its tasks when it is back\n", host)
+			return nil
+		}
+		tasks, err := c.TaskList(ctx, swarm.TaskListOptions{Filters: filters.NewArgs(filters.Arg("node", nodeID))})
+		if err != nil {
+			return err
+		}
+		if tasks = slices.DeleteFunc(tasks, hasEnded); len(tasks) == 0 {
+			fmt.Fprintf(out, "%s is drained: no task of a service runs there\n", n.Description.Hostname)
+			return nil
+		}
+		for _, t := range tasks {
+			if text := drainState(t); said[t.ID] != text {
+				said[t.ID] = text
+				fmt.Fprintf(out, "%s: %s\n", shortTaskName(ctx, c, names, t), text)
+			}
+		}
+		if wait.Sleep(ctx, drainPoll) != nil {
+			return fmt.Errorf("%s goes on draining", n.Description.Hostname)
+		}
+	}
+}
+
+func hasEnded(t swarm.Task) bool {
+	return !slices.Contains([]swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateAccepted,
+		swarm.TaskStatePreparing, swarm.TaskStateReady, swarm.TaskStateStarting, swarm.TaskStateRunning}, t.Status.State)
+}
+
+func drainState(t swarm.Task) string {
+	if t.DesiredState == swarm.TaskStateRunning && t.Status.Err != "" {
+		return t.Status.Err
+	}
+	return "stops"
+}
+
+// shortTaskName returns the name that `service ps` shows. names caches those of the services.
+func shortTaskName(ctx context.Context, c client.APIClient, names map[string]string, t swarm.Task) string {
+	if names[t.ServiceID] == "" {
+		names[t.ServiceID] = t.ServiceID // if the service was removed
+		if s, _, err := c.ServiceInspectWithRaw(ctx, t.ServiceID, swarm.ServiceInspectOptions{}); err == nil {
+			names[t.ServiceID] = s.Spec.Name
+		}
+	}
+	if t.Slot == 0 {
+		return names[t.ServiceID]
+	}
+	return fmt.Sprintf("%s.%d", names[t.ServiceID], t.Slot)
+}
