@@ -56,6 +56,9 @@ func (f *settingsFile) read() (settings.Settings, error) {
 	}
 	var twice []string
 	for _, key := range s.Keys() {
+		if key == "hosts" && s.Socket == "" {
+			continue // it has only ports, which no flag sets
+		}
 		if flag := flagOf[key]; flag != "" && f.flags.Changed(flag) {
 			twice = append(twice, fmt.Sprintf("%s (--%s)", key, flag))
 		}
