@@ -96,6 +96,11 @@ var Kinds = []*KindInfo{
 		Kind: KindPendingRelease, New: func() Object { return &PendingRelease{} },
 		SentTo: ManagersOnly,
 	},
+	{
+		Kind: KindUser, New: func() Object { return &User{} }, Since: 3, SentTo: ManagersOnly,
+		Limit: &Limit{"users", 0, 1_000, Count, "a client's certificate is compared with those of all users",
+			"remove some"},
+	},
 }
 
 func always(Object) bool { return true }
