@@ -1,0 +1,125 @@
+// Package access decides what a user's role allows: which routes, which objects, and which fields and labels in them.
+// Every rule is a list of what is allowed, so that a route, field or label that is added later is refused to readers
+// and deployers until it is listed here.
+//
+// It only decides. node/gate finds out who asks and applies the rules for routes; control/dockerapi applies those for
+// lists and for changes.
+package access
+
+import (
+	"bytes"
+	"context"
+	"crypto/subtle"
+	"slices"
+	"strings"
+
+	"shoal/control/api"
+	"shoal/control/store"
+)
+
+// Root is the name of whoever uses the API socket.
+const Root = "root"
+
+// Caller is the sender of a request.
+type Caller struct {
+	// UserSpec has only a name and the role admin for a caller who is no user: root, or a client with a certificate of
+	// the node's own authority.
+	api.UserSpec
+	// Record notes the changes that the caller has proposed, with the reason if they failed. It may be nil.
+	Record func(ops []api.Op, err error)
+}
+
+// Admin returns a caller who is no user, and may do everything.
+func Admin(name string) Caller {
+	return Caller{UserSpec: api.UserSpec{Name: name, Role: api.RoleAdmin}}
+}
+
+type callerKey struct{}
+
+// WithCaller returns the context for the caller's request.
+func WithCaller(ctx context.Context, c Caller) context.Context {
+	return context.WithValue(ctx, callerKey{}, c)
+}
+
+// CallerOf returns the sender of a request. One that has not passed the gate is the node's own, and so root's.
+func CallerOf(ctx context.Context) Caller {
+	if c, ok := ctx.Value(callerKey{}).(Caller); ok {
+		return c
+	}
+	return Admin(Root)
+}
+
+// UserByCertificate returns the user who has the certificate, which is DER; nil if there is none.
+func UserByCertificate(v *store.View, der []byte) *api.User {
+	return userWith(v, func(u *api.UserSpec) bool { return len(der) > 0 && bytes.Equal(u.Certificate, der) })
+}
+
+// UserByToken returns the user whose token has the digest, nil if there is none.
+func UserByToken(v *store.View, digest string) *api.User {
+	return userWith(v, func(u *api.UserSpec) bool {
+		return digest != "" && subtle.ConstantTimeCompare([]byte(u.TokenDigest), []byte(digest)) == 1
+	})
+}
+
+func userWith(v *store.View, has func(*api.UserSpec) bool) *api.User {
+	for _, u := range store.All[*api.User](v) {
+		if has(&u.Spec) {
+			return u
+		}
+	}
+	return nil
+}
+
+// Sees reports whether lists and inspect show the object to the caller.
+func (c Caller) Sees(v *store.View, k api.Key) bool {
+	if c.Role != api.RoleDeployer {
+		return c.Role == api.RoleAdmin || c.Role == api.RoleReader
+	}
+	switch o := v.Object(k).(type) {
+	case *api.Node:
+		return true // the docker CLI needs them to show where tasks run
+	case *api.Network:
+		return c.mayJoin(o)
+	default:
+		return c.owns(v, o)
+	}
+}
+
+// owns reports whether the object is part of one of the caller's stacks. o may be nil.
+func (c Caller) owns(v *store.View, o api.Object) bool {
+	switch o := o.(type) {
+	case *api.Service:
+		return c.hasStack(o.Spec.Labels)
+	case *api.Network:
+		return c.hasStack(o.Spec.Labels)
+	case api.FileObject:
+		return c.hasStack(o.Content().Labels)
+	case *api.Task:
+		s := v.Service(o.ServiceID)
+		return s != nil && c.hasStack(s.Spec.Labels)
+	}
+	return false
+}
+
+func (c Caller) hasStack(labels map[string]string) bool {
+	return slices.Contains(c.Stacks, labels[api.LabelStack])
+}
+
+// mayJoin reports whether a deployer's services may be on the network.
+func (c Caller) mayJoin(n *api.Network) bool {
+	if n.Predefined {
+		return n.Spec.Name == api.NetworkNone
+	}
+	return c.hasStack(n.Spec.Labels) || slices.Contains(c.Networks, n.Spec.Name)
+}
+
+// refusef returns the error for something that only an admin may do. The format continues "user anna may not".
+func (c Caller) refusef(format string, args ...any) error {
+	return api.Errorf(api.Forbidden, "user %s may not "+format, append([]any{c.Name}, args...)...)
+}
+
+// notOwn returns the error for an object outside the caller's stacks.
+func (c Caller) notOwn(kind api.Kind, name string) error {
+	return c.refusef("use %s %s: it is in none of the user's stacks (%s); ask an admin", kind, name,
+		strings.Join(c.Stacks, ", "))
+}
