@@ -21,7 +21,11 @@ type API struct {
 }
 
 // New returns the API; cfg must be complete.
-func New(cfg Config) *API { return &API{cfg, store.New()} }
+func New(cfg Config) *API {
+	a := &API{cfg, store.New()}
+	a.cfg.Proposer = checkedProposer{cfg.Proposer, a.store}
+	return a
+}
 
 func (a *API) store() *store.Store {
 	if s := a.cfg.Store(); s != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 )
@@ -127,7 +128,11 @@ func (a *API) listNetworks(w http.ResponseWriter, r *http.Request, _ map[string]
 	}
 	named, identified, old := f.Expressions("name"), f.Expressions("id"), wire.VersionOf(r).Less(plainSummaries)
 	out := []any{}
+	caller, v := access.CallerOf(r.Context()), a.store().View()
 	for _, n := range a.networks() {
+		if !caller.Sees(v, api.Key{Kind: api.KindNetwork, ID: n.ID}) {
+			continue
+		}
 		if named(n.Name) && identified(n.ID) && networkFits(f, n) && (!useDangling || a.dangling(n) == dangling) {
 			out = append(out, summaryOf(n, old))
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/access"
 	"shoal/control/alloc"
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
@@ -28,6 +29,10 @@ func (a *API) createNetwork(w http.ResponseWriter, r *http.Request, _ map[string
 	}
 	spec, err := networkSpec(req)
 	if err != nil {
+		return err
+	}
+	// The node's own networks are made without a proposal, so checkedProposer does not see them.
+	if err := access.CallerOf(r.Context()).CheckNewNetwork(spec); err != nil {
 		return err
 	}
 	if api.IsLocalDriver(req.Driver) && a.cfg.LocalNetworks != nil {

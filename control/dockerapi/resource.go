@@ -38,11 +38,12 @@ func (s resource[T]) mount(a *API, rt *wire.Router) {
 		if err != nil {
 			return err
 		}
-		out, err := s.list(a.store().View(), r, f)
+		v := a.store().View()
+		out, err := s.list(v, r, f)
 		if err != nil {
 			return err
 		}
-		return wire.WriteJSON(w, http.StatusOK, out)
+		return wire.WriteJSON(w, http.StatusOK, visible[T](r, v, out))
 	}))
 	one := s.path + "/{id}"
 	rt.Handle("GET", one, a.onManager(func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {

@@ -81,23 +81,47 @@ func (rt *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Server", server)
 	h.Set("Api-Version", Max.String())
 	h.Set("Ostype", "linux")
-	path, version, err := splitVersion(r.URL.Path)
+	m, err := rt.Match(r)
 	if err != nil {
 		WriteError(w, err)
 		return
 	}
+	rt.serve(m.handler, w, withVersion(r, m.version), m.Vars)
+}
+
+// Match is the route of a request.
+type Match struct {
+	// Route is in the form of Routes.
+	Route string
+	// Vars holds the parts of the path that the route's pattern names.
+	Vars    map[string]string
+	version Version
+	handler Handler
+}
+
+// Path returns the request's path with another value for the variable id.
+func (m Match) Path(id string) string {
+	_, pattern, _ := strings.Cut(m.Route, " ")
+	return "/v" + m.version.String() + strings.Replace(pattern, "{id}", id, 1)
+}
+
+// Match returns the route that ServeHTTP takes for the request, or the error that it answers with.
+func (rt *Router) Match(r *http.Request) (Match, error) {
+	path, version, err := splitVersion(r.URL.Path)
+	if err != nil {
+		return Match{}, err
+	}
 	if len(path) > 1 {
 		path = strings.TrimSuffix(path, "/") // as in Docker, for some clients ask for /networks/
 	}
-	handler, vars := rt.find(r.Method, path)
-	if handler == nil {
-		handler, vars = unsupportedRouter().find(r.Method, path)
+	found, vars := rt.find(r.Method, path)
+	if found == nil {
+		found, vars = unsupportedRouter().find(r.Method, path)
 	}
-	if handler == nil {
-		WriteError(w, api.Errorf(api.NotFound, "page not found"))
-		return
+	if found == nil {
+		return Match{}, api.Errorf(api.NotFound, "page not found")
 	}
-	rt.serve(handler, w, withVersion(r, version), vars)
+	return Match{found.method + " " + found.pattern, vars, version, found.handler}, nil
 }
 
 func (rt *Router) serve(handler Handler, w http.ResponseWriter, r *http.Request, vars map[string]string) {
@@ -117,8 +141,8 @@ func (rt *Router) serve(handler Handler, w http.ResponseWriter, r *http.Request,
 	}
 }
 
-func (rt *Router) find(method, path string) (Handler, map[string]string) {
-	for _, route := range rt.routes {
+func (rt *Router) find(method, path string) (*route, map[string]string) {
+	for at, route := range rt.routes {
 		literal, _, _ := strings.Cut(route.pattern, "{") // comparing that first spares most expressions
 		if route.method != method || !strings.HasPrefix(path, literal) {
 			continue
@@ -128,7 +152,7 @@ func (rt *Router) find(method, path string) (Handler, map[string]string) {
 			for i, part := range parts[1:] {
 				vars[route.path.SubexpNames()[i+1]] = part
 			}
-			return route.handler, vars
+			return &rt.routes[at], vars
 		}
 	}
 	return nil, nil
