@@ -34,6 +34,7 @@ import (
 	"shoal/node/bridges"
 	"shoal/node/containers"
 	"shoal/node/csi"
+	"shoal/node/gate"
 	"shoal/node/images"
 	"shoal/node/logs"
 	"shoal/node/metrics"
@@ -124,6 +125,8 @@ type Daemon struct {
 	// taskLogs and remote answer managers that ask for this node's containers.
 	taskLogs logs.Node
 	remote   remote.Server
+	// remoteTLS has the certificates of the ports for other machines, nil without such ports.
+	remoteTLS *remoteTLS
 
 	// running is nil while no agent runs. switching is held while one starts.
 	running   atomic.Pointer[running]
@@ -242,7 +245,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	defer d.pauseAlone()
 	d.resumeAlone()
 	d.serviceless.Begin()
-	remote, err := listenRemote(d.cfg.Remote)
+	remote, err := d.listenRemote()
 	if err != nil {
 		return err
 	}
@@ -259,6 +262,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	following.Go(func() { d.collectImages(ctx) })
 	server := &http.Server{
 		Handler:           handler,
+		ConnContext:       gate.WithConn,
 		ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog:          slog.NewLogLogger(d.cfg.Logger.Handler(), slog.LevelWarn),
 	}
@@ -374,7 +378,7 @@ func awaitState(r *http.Request, m *manager.Manager) error {
 
 // aboutCluster matches the routes that answer from the cluster's state.
 var aboutCluster = regexp.MustCompile(
-	`^(/v[0-9.]+)?/(services|nodes|tasks|networks|secrets|configs|swarm$|swarm/(update|unlockkey))`)
+	`^(/v[0-9.]+)?/(services|nodes|tasks|networks|secrets|configs|swarm$|swarm/(update|unlockkey)|shoal/users)`)
 
 // lockNode keeps other processes from working with the node's state until the file is closed or this process ends. It
 // fails at once if another one does.

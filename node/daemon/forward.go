@@ -9,6 +9,7 @@ import (
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 	"shoal/node/engineapi"
+	"shoal/node/gate"
 	"shoal/node/logs"
 	"shoal/node/remote"
 )
@@ -45,12 +46,13 @@ func (d *Daemon) clusterLogs() *logs.Cluster {
 	}
 }
 
-// forwarder returns api with the containers of all nodes. It also sets what answers the managers for those of this one.
-func (d *Daemon) forwarder(api http.Handler, engine *engineapi.API) *remote.Forwarder {
+// forwarder returns api with the containers of all nodes, behind the gate that holds users to their roles. It also sets
+// what answers the managers for the containers of this node.
+func (d *Daemon) forwarder(api *wire.Router, engine *engineapi.API) http.Handler {
 	own := wire.NewRouter(d.cfg.Logger)
 	engine.Mount(own)
 	d.remote = remote.Server{API: remote.Guard(own, engine), Listed: d.lists, Logger: d.cfg.Logger}
-	return &remote.Forwarder{
+	all := &remote.Forwarder{
 		API: api, Find: engine.Find, Store: d.shownStore, Self: d.nodeID, Logger: d.cfg.Logger,
 		Missed: func(nodeID string) bool { n := d.network(); return n != nil && n.View().Down(nodeID) },
 		Peers: func() http.RoundTripper {
@@ -60,4 +62,18 @@ func (d *Daemon) forwarder(api http.Handler, engine *engineapi.API) *remote.Forw
 			return nil
 		},
 	}
+	return &gate.Gate{
+		Next: all, Routes: api, Current: d.currentStore, Known: d.knownStore, OfAuthority: d.ofAuthority,
+		Logger: d.cfg.Logger,
+	}
+}
+
+// knownStore returns this manager's copy of the cluster's state while a leader keeps it up to date, otherwise nil.
+func (d *Daemon) knownStore() *store.Store {
+	if mgr := d.manager(); mgr != nil {
+		if state, stale := mgr.DisplayStore(); !stale {
+			return state
+		}
+	}
+	return nil
 }

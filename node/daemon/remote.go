@@ -5,11 +5,16 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
 	"os"
+	"slices"
 
+	"shoal/control/access"
+	"shoal/control/api"
+	"shoal/control/ca"
 	"shoal/control/connlimit"
 	"shoal/control/input"
 	"shoal/node/settings"
@@ -19,15 +24,16 @@ import (
 const clientStreams = 256
 
 // listenRemote opens the ports on which the API answers other machines. Whoever connects must have a certificate of the
-// authority that the settings name.
-func listenRemote(r settings.Remote) (listeners []net.Listener, err error) {
+// authority that the settings name, or that of a user.
+func (d *Daemon) listenRemote() (listeners []net.Listener, err error) {
+	r := d.cfg.Remote
 	if len(r.Addrs) == 0 {
 		return nil, nil
 	}
-	config, err := remoteTLS(r)
-	if err != nil {
+	if d.remoteTLS, err = readRemoteTLS(r); err != nil {
 		return nil, fmt.Errorf("API for other machines: %w", err)
 	}
+	config := d.remoteTLS.config(d.isUser)
 	for _, addr := range r.Addrs {
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
@@ -42,7 +48,35 @@ func listenRemote(r settings.Remote) (listeners []net.Listener, err error) {
 	return listeners, nil
 }
 
-func remoteTLS(r settings.Remote) (*tls.Config, error) {
+// isUser reports whether a user has the certificate. It does not ask the leader, since anybody can begin a handshake:
+// the gate does that for each request.
+func (d *Daemon) isUser(cert *x509.Certificate) bool {
+	state := d.shownStore()
+	return state != nil && access.UserByCertificate(state.View(), cert.Raw) != nil
+}
+
+// ofAuthority reports whether a client's certificate is of the authority that the settings name.
+func (d *Daemon) ofAuthority(shown []*x509.Certificate) bool {
+	return d.remoteTLS != nil && d.remoteTLS.verify(shown) == nil
+}
+
+// entrance tells a new user how to reach this manager.
+func (d *Daemon) entrance() (api.CreatedUser, error) {
+	if d.remoteTLS == nil {
+		return api.CreatedUser{}, api.Errorf(api.Invalid, "users need a manager that answers other machines: add "+
+			"tcp://0.0.0.0:2376 to hosts in daemon.json, with tlsverify, tlscacert, tlscert and tlskey, or ask a "+
+			"manager that has them")
+	}
+	return api.CreatedUser{Authority: d.remoteTLS.serverAuthority(), Addrs: d.cfg.Remote.Addrs}, nil
+}
+
+// remoteTLS has the files that the settings name.
+type remoteTLS struct {
+	own       tls.Certificate
+	authority *x509.CertPool
+}
+
+func readRemoteTLS(r settings.Remote) (*remoteTLS, error) {
 	var files [3][]byte
 	for i, path := range []string{r.Cert, r.Key, r.Authority} {
 		raw, err := os.ReadFile(path)
@@ -55,12 +89,26 @@ func remoteTLS(r settings.Remote) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("tlscert and tlskey: %w", err)
 	}
-	clients := x509.NewCertPool()
-	if !clients.AppendCertsFromPEM(files[2]) {
+	authority := x509.NewCertPool()
+	if !authority.AppendCertsFromPEM(files[2]) {
 		return nil, fmt.Errorf("tlscacert: %s has no certificate", r.Authority)
 	}
+	return &remoteTLS{own, authority}, nil
+}
+
+// config returns the configuration of the ports. crypto/tls checks that a client has the key of its certificate, and
+// leaves the certificate itself to VerifyConnection: those of users are self-signed.
+func (t *remoteTLS) config(isUser func(*x509.Certificate) bool) *tls.Config {
+	admit := func(s tls.ConnectionState) error {
+		err := t.verify(s.PeerCertificates)
+		if err != nil && isUser(s.PeerCertificates[0]) {
+			return nil
+		}
+		return err
+	}
 	config := &tls.Config{
-		Certificates: []tls.Certificate{own}, ClientCAs: clients, ClientAuth: tls.RequireAndVerifyClientCert,
+		Certificates: []tls.Certificate{t.own}, ClientAuth: tls.RequireAnyClientCert, VerifyConnection: admit,
+		ClientCAs:  ca.WithUserIssuer(t.authority),
 		MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}, // attaching needs connections of its own
 	}
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -71,10 +119,45 @@ func remoteTLS(r settings.Remote) (*tls.Config, error) {
 		own := config.Clone()
 		own.GetConfigForClient = nil
 		own.VerifyConnection = func(s tls.ConnectionState) error {
+			if err := admit(s); err != nil {
+				return err
+			}
 			sum := sha256.Sum256(s.PeerCertificates[0].Raw)
 			return conn.Admit(hex.EncodeToString(sum[:]))
 		}
 		return own, nil
 	}
-	return config, nil
+	return config
+}
+
+// verify checks the certificates that a client has shown, one at least, as crypto/tls does.
+func (t *remoteTLS) verify(shown []*x509.Certificate) error {
+	_, err := t.root(shown, x509.ExtKeyUsageClientAuth)
+	return err
+}
+
+// root returns the certificate of the authority at which a chain ends.
+func (t *remoteTLS) root(chain []*x509.Certificate, usage x509.ExtKeyUsage) (*x509.Certificate, error) {
+	between := x509.NewCertPool()
+	for _, cert := range chain[1:] {
+		between.AddCert(cert)
+	}
+	chains, err := chain[0].Verify(
+		x509.VerifyOptions{Roots: t.authority, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{usage}})
+	if err != nil {
+		return nil, fmt.Errorf("certificate of %.64q: %w", chain[0].Subject.CommonName, err)
+	}
+	return chains[0][len(chains[0])-1], nil
+}
+
+// serverAuthority returns the certificate, PEM, with which clients verify this node: that in tlscacert which has issued
+// the node's own, otherwise the last one in tlscert.
+func (t *remoteTLS) serverAuthority() string {
+	der := t.own.Certificate[len(t.own.Certificate)-1]
+	if chain, err := x509.ParseCertificates(slices.Concat(t.own.Certificate...)); err == nil {
+		if root, err := t.root(chain, x509.ExtKeyUsageServerAuth); err == nil {
+			der = root.Raw
+		}
+	}
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }

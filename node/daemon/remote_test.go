@@ -13,11 +13,14 @@ import (
 	"math/big"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"shoal/control/ca"
 	"shoal/node/settings"
 )
 
@@ -114,10 +117,11 @@ func TestRemoteAPI(t *testing.T) {
 	for _, name := range []string{"ca.pem", "server.pem", "server-key.pem"} {
 		ours.saveOnWindows(name)
 	}
-	listeners, err := listenRemote(settings.Remote{
+	d := &Daemon{cfg: Config{Remote: settings.Remote{
 		Addrs: []string{"127.0.0.1:0"}, Authority: ours.file("ca.pem"), Cert: ours.file("server.pem"),
 		Key: ours.file("server-key.pem"),
-	})
+	}}}
+	listeners, err := d.listenRemote()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,5 +154,56 @@ func TestRemoteAPI(t *testing.T) {
 	resp, err := http.Get("http" + url[len("https"):]) //nolint:noctx // the server is in this process
 	if err == nil && resp.StatusCode == http.StatusOK {
 		t.Error("an answer without TLS")
+	}
+}
+
+// TestPortsAdmitUsers: a user's certificate opens the port while the user exists, and is never taken for the
+// authority's.
+func TestPortsAdmitUsers(t *testing.T) {
+	ours := newAuthority(t, "ca")
+	ours.issue("server")
+	files, err := readRemoteTLS(settings.Remote{
+		Authority: ours.file("ca.pem"), Cert: ours.file("server.pem"), Key: ours.file("server-key.pem")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	der, cert, key, err := ca.NewUserCertificate("anna", time.Now(), time.Now().Add(time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := ca.CheckUserCertificate(der); err != nil {
+		t.Error(err)
+	}
+	for _, other := range [][]byte{ours.cert.Raw, files.own.Certificate[0], der[1:]} {
+		if ca.CheckUserCertificate(other) == nil {
+			t.Error("a user may have a certificate of the authority, or a damaged one")
+		}
+	}
+	own, err := tls.X509KeyPair(cert, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := &Daemon{remoteTLS: files}
+	if d.ofAuthority([]*x509.Certificate{own.Leaf}) || d.ofAuthority([]*x509.Certificate{own.Leaf, ours.cert}) {
+		t.Error("a user's certificate counts as one of the authority")
+	}
+	var exists atomic.Bool
+	server := httptest.NewUnstartedServer(http.NotFoundHandler())
+	server.TLS = files.config(func(c *x509.Certificate) bool { return exists.Load() && bytes.Equal(c.Raw, der) })
+	server.StartTLS()
+	defer server.Close()
+	config := &tls.Config{Certificates: []tls.Certificate{own}, RootCAs: x509.NewCertPool(),
+		ClientSessionCache: tls.NewLRUClientSessionCache(1)}
+	config.RootCAs.AppendCertsFromPEM([]byte(files.serverAuthority()))
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
+	for _, want := range []bool{false, true, false} { // the last one resumes a session
+		exists.Store(want)
+		resp, err := client.Get(server.URL) //nolint:noctx // the server is in this process
+		if err == nil {
+			resp.Body.Close()
+		}
+		if (err == nil) != want {
+			t.Errorf("the user exists: %v, and the error is %v", want, err)
+		}
 	}
 }

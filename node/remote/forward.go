@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -41,7 +40,8 @@ type Forwarder struct {
 	Missed func(nodeID string) bool
 	Logger *slog.Logger
 
-	execs execs
+	// execs has the nodes on which this manager made exec instances.
+	execs Execs
 }
 
 // ServeHTTP implements http.Handler.
@@ -75,7 +75,7 @@ func (f *Forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // find returns the node that has the container or exec instance, "" for this one, and the id by which it knows it.
 func (f *Forwarder) find(ctx context.Context, v *store.View, req *request) (nodeID, id string, err error) {
 	if req.kind == "exec" {
-		return f.execs.node(req.id), req.id, nil
+		return f.execs.Get(req.id), req.id, nil
 	}
 	if _, err := f.Find(ctx, req.id); err == nil || api.KindOf(err) == api.Invalid {
 		return "", req.id, nil // it has the container, or several that could be meant
@@ -183,7 +183,7 @@ func (f *Forwarder) check(res *http.Response, node string, req *request) error {
 	if err := json.Unmarshal(raw, &made); err != nil {
 		return fmt.Errorf("answer of node %s: %w", node, err)
 	}
-	f.execs.add(made.ID, node)
+	f.execs.Add(made.ID, node)
 	res.Body = restored{bytes.NewReader(raw), res.Body}
 	return nil
 }
@@ -214,37 +214,6 @@ func (f *Forwarder) checkRestart(ctx context.Context, v *store.View, ref string)
 		return nil // the node refuses the rest, such as a job
 	}
 	return runtime.NotRestartable(ref, s.Spec.Name)
-}
-
-// execsMax bounds the exec instances on other nodes that a manager remembers. The oldest are forgotten first.
-const execsMax = 4096
-
-// execs remembers on which nodes this manager made exec instances, since later requests have only their ids.
-type execs struct {
-	mu    sync.Mutex
-	nodes map[string]string // the node's id by that of the instance
-	order []string          // from the oldest on
-}
-
-func (e *execs) add(id, nodeID string) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.nodes == nil {
-		e.nodes = map[string]string{}
-	}
-	if len(e.order) == execsMax {
-		delete(e.nodes, e.order[0])
-		e.order = e.order[1:]
-	}
-	e.nodes[id] = nodeID
-	e.order = append(e.order, id)
-}
-
-// node returns the node's id, "" for an instance that this manager did not make on another node.
-func (e *execs) node(id string) string {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.nodes[id]
 }
 
 // watchedWriter ends a request when its client has gone after an upgrade of the connection. httputil.ReverseProxy sees

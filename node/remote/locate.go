@@ -50,6 +50,14 @@ func locate(v *store.View, ref string) (*api.Task, error) {
 	return t, err
 }
 
+// Locate returns the task whose container a user means, and the id of that container.
+func Locate(v *store.View, ref string) (t *api.Task, container string, err error) {
+	if t, err = locate(v, ref); err != nil {
+		return nil, "", err
+	}
+	return t, containerID(t), nil
+}
+
 // notFound returns the error for a name that no container has. If a service has it, the error names one of its tasks.
 func notFound(v *store.View, ref string) error {
 	if s := v.ServiceByName(ref); s != nil {

@@ -1,0 +1,212 @@
+// Package gate stands before the node's API: it finds out who sends a request, refuses what that caller's role does not
+// allow, ends the requests of a user who is removed, and logs who changes what. The rules are those of control/access.
+package gate
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"time"
+
+	"shoal/control/access"
+	"shoal/control/api"
+	"shoal/control/dockerapi/wire"
+	"shoal/control/input"
+	"shoal/control/store"
+	"shoal/node/remote"
+)
+
+// Gate passes the requests that their callers may make on to Next. All fields are required.
+type Gate struct {
+	Next http.Handler
+	// Routes has the routes that Next serves.
+	Routes *wire.Router
+	// Current returns the cluster's state with every change that a manager has acknowledged, nil on a worker and while
+	// there is no leader. Known returns nil then too, but does not ask the leader.
+	Current, Known func() *store.Store
+	// OfAuthority reports whether a client's certificates are of the node's own authority, whose clients are admins.
+	OfAuthority func(shown []*x509.Certificate) bool
+	// Logger gets who asks for what. It never gets parameters, bodies or tokens.
+	Logger *slog.Logger
+
+	// execs has the ids of the deployers who created exec instances.
+	execs remote.Execs
+}
+
+type connKey struct{}
+
+// WithConn is the ConnContext of the server that a Gate is in. Only closing a connection ends every kind of request.
+func WithConn(ctx context.Context, conn net.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, conn)
+}
+
+// session is a caller with the proof of who it is.
+type session struct {
+	access.Caller
+	// users are those whom the request depends on: the caller last, and before it the proxy that has sent its token.
+	// Callers who are no users have none, and no state.
+	users []*api.User
+	state *store.Store
+}
+
+// ServeHTTP implements http.Handler.
+func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s, err := g.identify(r)
+	log := g.Logger.With("user", s.Name)
+	if r.TLS != nil {
+		log = log.With("from", r.RemoteAddr)
+	}
+	s.Record = func(ops []api.Op, err error) { record(log, ops, err) }
+	r = r.WithContext(access.WithCaller(r.Context(), s.Caller))
+	if err == nil && r.TLS == nil && s.state == nil { // root
+		g.Next.ServeHTTP(w, r)
+		return
+	}
+	request := fmt.Sprintf("%.16s %.256s", r.Method, r.URL.Path)
+	if err == nil {
+		err = g.serve(w, r, s, func() { log.Info("a user asks", "request", request) })
+	}
+	if err == nil {
+		return
+	}
+	if kind := api.KindOf(err); kind == api.Forbidden || kind == api.Unauthorized {
+		log.Info("a user is refused", "request", request)
+	}
+	wire.WriteError(w, err)
+}
+
+// serve passes the request on, unless it returns an error. Before a request that does more than read it calls note.
+func (g *Gate) serve(w http.ResponseWriter, r *http.Request, s session, note func()) error {
+	m, err := g.Routes.Match(r)
+	if err != nil {
+		g.Routes.ServeHTTP(w, r) // it answers with that error, and with the headers that clients expect
+		return nil
+	}
+	rule := access.RuleOf(m.Route, r.URL.Query())
+	if err := s.CheckRoute(m.Route, rule); err != nil {
+		return err
+	}
+	if s.Role == api.RoleDeployer {
+		if w, r, err = g.confine(w, r, s, m, rule); err != nil {
+			return err
+		}
+	}
+	if !rule.Reads {
+		note()
+	}
+	if s.state != nil && r.Method != http.MethodDelete { // admins who remove themselves get their answer
+		ctx, done := context.WithCancel(r.Context())
+		defer done()
+		go g.closeWhenInvalid(ctx, s)
+	}
+	g.Next.ServeHTTP(w, r)
+	return nil
+}
+
+// identify returns the caller of a request. With an error it returns as much as is known.
+func (g *Gate) identify(r *http.Request) (s session, err error) {
+	switch {
+	case r.TLS == nil:
+		s.Caller = access.Admin(access.Root)
+	case g.OfAuthority(r.TLS.PeerCertificates): // no user's name has a colon
+		s.Caller = access.Admin(fmt.Sprintf("certificate:%.64s", r.TLS.PeerCertificates[0].Subject.CommonName))
+	default:
+		err = g.become(&s, "certificate", func(v *store.View) *api.User {
+			return access.UserByCertificate(v, r.TLS.PeerCertificates[0].Raw)
+		})
+	}
+	tokens := r.Header.Values(api.TokenHeader)
+	if err != nil || len(tokens) == 0 {
+		return s, err
+	}
+	if s.Role != api.RoleAdmin && s.Role != api.RoleProxy {
+		return s, api.Errorf(api.Forbidden, "user %s may not send tokens: leave the header %s out, or use the "+
+			"certificate of a proxy", s.Name, api.TokenHeader)
+	}
+	if len(tokens) > 1 { // a proxy has added its own to that of its client
+		return s, api.Errorf(api.Unauthorized, "the request has %d headers %s: send one", len(tokens), api.TokenHeader)
+	}
+	err = g.become(&s, "token", func(v *store.View) *api.User {
+		return access.UserByToken(v, api.TokenDigest(input.Key(tokens[0])))
+	})
+	return s, err
+}
+
+// become makes the user whom find returns the caller. proof names what the client has shown.
+func (g *Gate) become(s *session, proof string, find func(*store.View) *api.User) error {
+	if s.state == nil {
+		if s.state = g.Current(); s.state == nil {
+			return api.Errorf(api.Unavailable, "only a manager of a swarm that has a leader knows the users: try "+
+				"again, or ask another manager")
+		}
+	}
+	u := find(s.state.View())
+	if u == nil {
+		return api.Errorf(api.Unauthorized, "no user has this %s: ask an admin for a new one", proof)
+	}
+	s.Caller, s.users = access.Caller{UserSpec: u.Spec}, append(s.users, u)
+	if !time.Now().Before(u.Spec.Expires) {
+		return api.Errorf(api.Unauthorized, "the %s of user %s has expired at %s: ask an admin for a new one", proof,
+			u.Spec.Name, u.Spec.Expires.UTC().Format(time.RFC3339))
+	}
+	return nil
+}
+
+// recheckPause is the time between two looks at whether a lasting request may go on. A removal does not wait for it.
+const recheckPause = time.Second
+
+// closeWhenInvalid closes the request's connection once one of its users is removed or has expired, or once this node
+// would not learn of a removal any more. It returns when ctx ends.
+func (g *Gate) closeWhenInvalid(ctx context.Context, s session) {
+	ticker := time.NewTicker(recheckPause)
+	defer ticker.Stop()
+	for {
+		changed := s.state.Changed(api.KindUser)
+		if g.Known() != s.state || !s.valid() {
+			break
+		}
+		select {
+		case <-changed:
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+	if conn, ok := ctx.Value(connKey{}).(net.Conn); ok {
+		_ = wire.Socket(conn).Close() // fails if the client has gone; TLS would wait for one that does not read
+	}
+}
+
+func (s session) valid() bool {
+	for _, u := range s.users {
+		if store.Get[*api.User](s.state.View(), u.ID) == nil || !time.Now().Before(u.Spec.Expires) {
+			return false
+		}
+	}
+	return true
+}
+
+// record logs the changes that a caller has proposed, unless they failed for a reason such as a name that is taken.
+func record(log *slog.Logger, ops []api.Op, err error) {
+	message := "a user has made a change"
+	switch {
+	case api.KindOf(err) == api.Forbidden:
+		message = "a user's change is refused"
+	case api.KindOf(err) == api.Unavailable:
+		message = "a user's change may not have been made" // a leader may have committed it and gone
+	case err != nil:
+		return
+	}
+	for _, op := range ops {
+		action, name := op.Action, op.Object.ObjectName()
+		if f, ok := op.Object.(api.FileObject); ok {
+			if name = f.Content().Name; f.FileState().Former == api.FileRemoved {
+				action = api.ActionDelete
+			}
+		}
+		log.Info(message, "action", action, "kind", op.Object.ObjectKind(), "name", name, "id", op.Object.ObjectID())
+	}
+}
