@@ -1,0 +1,204 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal/control/access"
+	"shoal/control/api"
+	"shoal/control/ca"
+	"shoal/control/durable"
+	"shoal/control/input"
+)
+
+// userCommand manages who may use the swarm from other machines.
+func userCommand(docker command.Cli) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "user COMMAND", Short: "Let people read the swarm, or deploy their own stacks", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(createUserCommand(docker),
+		showUsers(docker, "ls", "List the users", "users", func(w io.Writer, users []api.User) {
+			printUserHeader(w)
+			for _, u := range users {
+				printUser(w, u.Spec)
+			}
+		}),
+		showUsers(docker, "whoami", "Show who the swarm takes you for", "whoami", func(w io.Writer, u api.UserSpec) {
+			printUserHeader(w)
+			printUser(w, u)
+		}),
+		&cobra.Command{
+			Use: "rm NAME [NAME...]", Aliases: []string{"remove"}, Args: cobra.MinimumNArgs(1),
+			Short: "Remove users, and close their connections; their stacks stay",
+			RunE: func(cmd *cobra.Command, names []string) (err error) {
+				for _, name := range names {
+					err = errors.Join(err, removeUser(cmd.Context(), docker, name))
+				}
+				return err
+			},
+		})
+	return cmd
+}
+
+func removeUser(ctx context.Context, docker command.Cli, name string) error {
+	var removed api.User
+	if err := call(ctx, docker, http.MethodDelete, "users/"+url.PathEscape(name), nil, &removed); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(docker.Out(), removed.Spec.Name)
+	return err
+}
+
+func showUsers[T any](docker command.Cli, name, short, path string, table func(io.Writer, T)) *cobra.Command {
+	var o options
+	cmd := &cobra.Command{
+		Use: name + " [OPTIONS]", Short: short, Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, err := fetch(cmd, docker, path, nil, o, table)
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&o.format, "format", "table", `"table" or "json"`)
+	return cmd
+}
+
+func printUserHeader(w io.Writer) { row(w, "NAME", "ROLE", "STACKS", "NETWORKS", "PROOF", "EXPIRES") }
+
+func printUser(w io.Writer, u api.UserSpec) {
+	proof, expires := "certificate", u.Expires.UTC().Format(time.RFC3339)
+	switch {
+	case u.Expires.IsZero(): // root, or a client of the node's own authority
+		proof, expires = "-", "-"
+	case u.TokenDigest != "":
+		proof = "token"
+	}
+	row(w, u.Name, u.Role, list(u.Stacks), list(u.Networks), proof, expires)
+}
+
+// newUser is what the flags of user create say.
+type newUser struct {
+	spec   api.UserSpec
+	expiry time.Duration
+	token  bool
+	dir    string
+}
+
+func createUserCommand(docker command.Cli) *cobra.Command {
+	var u newUser
+	cmd := &cobra.Command{
+		Use: "create [OPTIONS] NAME", Short: "Create a user, with the files that the docker CLI needs",
+		Args: cobra.ExactArgs(1),
+		Long: "Create a user, and write ca.pem, cert.pem and key.pem into a new directory, for DOCKER_CERT_PATH.\n" +
+			"Key and token are made here: the swarm never has them, and cannot show them again.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			u.spec.Name, u.spec.Expires = args[0], time.Now().Add(u.expiry).Truncate(time.Second)
+			input.Fields(&u.spec)
+			if u.token {
+				return u.createWithToken(cmd.Context(), docker)
+			}
+			return u.createWithCertificate(cmd.Context(), docker)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar((*string)(&u.spec.Role), "role", string(api.RoleReader), "reader, deployer, admin or proxy")
+	f.StringSliceVar(&u.spec.Stacks, "stack", nil, "a stack that the deployer owns")
+	f.StringSliceVar(&u.spec.Networks, "network", nil, "a network outside these stacks that their services may be on")
+	f.DurationVar(&u.expiry, "expiry", 365*24*time.Hour, "how long the user is accepted")
+	f.StringVarP(&u.dir, "output", "o", "", "the directory to make for the user's files (default NAME)")
+	f.BoolVar(&u.token, "token", false, "print a token for a proxy to send, in place of a certificate")
+	cmd.MarkFlagsMutuallyExclusive("token", "output")
+	return cmd
+}
+
+// tokenPrefix lets people, and programs that look for leaked secrets, recognize a token.
+const tokenPrefix = "SHOALUSR-"
+
+func (u *newUser) createWithToken(ctx context.Context, docker command.Cli) error {
+	token := tokenPrefix + rand.Text()
+	u.spec.TokenDigest = api.TokenDigest(token)
+	if _, err := u.create(ctx, docker); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(docker.Out(), token)
+	return err
+}
+
+// createWithCertificate writes the key before it creates the user, so that there is no user whose key is lost.
+func (u *newUser) createWithCertificate(ctx context.Context, docker command.Cli) error {
+	der, cert, key, err := ca.NewUserCertificate(u.spec.Name, time.Now(), u.spec.Expires)
+	if err != nil {
+		return err
+	}
+	u.spec.Certificate = der
+	if err := access.CheckUser(&u.spec, time.Now()); err != nil { // the name is about to be a directory's
+		return err
+	}
+	dir := cmp.Or(input.Trim(u.dir), u.spec.Name)
+	if err := os.Mkdir(dir, 0o700); errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("%s exists already: name a new directory for the user's files with --output", dir)
+	} else if err != nil {
+		return fmt.Errorf("directory for the user's files: %w", err)
+	}
+	save := func(name string, content []byte) error {
+		return durable.WritePlain(filepath.Join(dir, name), content, 0o600)
+	}
+	var created api.CreatedUser
+	if err = errors.Join(save("cert.pem", cert), save("key.pem", key)); err == nil {
+		created, err = u.create(ctx, docker)
+	}
+	if err != nil {
+		return errors.Join(err, os.RemoveAll(dir))
+	}
+	if err := save("ca.pem", []byte(created.Authority)); err != nil {
+		return fmt.Errorf("user %s was created without ca.pem; remove it and try again: %w", u.spec.Name, err)
+	}
+	_, err = fmt.Fprintf(docker.Out(), "Give the directory %s to %s, and keep no copy of key.pem. In it:\n\n"+
+		"    export DOCKER_HOST=tcp://%s DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=\"$PWD\"\n",
+		dir, u.spec.Name, reachedAt(created.Addrs))
+	return err
+}
+
+// jsonBody is a body that ask declares as JSON.
+type jsonBody struct{ io.Reader }
+
+func (u *newUser) create(ctx context.Context, docker command.Cli) (created api.CreatedUser, err error) {
+	raw, err := json.Marshal(u.spec)
+	if err != nil {
+		return created, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	resp, err := ask(ctx, docker, http.MethodPost, "users", nil, jsonBody{strings.NewReader(string(raw))})
+	if err != nil {
+		return created, err
+	}
+	defer resp.Body.Close()
+	err = decode(resp, &created)
+	return created, err
+}
+
+// reachedAt returns the first address of a manager, with MANAGER for a host that stands for all its addresses.
+func reachedAt(addrs []string) string {
+	host, port, _ := net.SplitHostPort(cmp.Or(addrs...)) // the manager listens there
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host = "MANAGER"
+	}
+	return net.JoinHostPort(host, port)
+}
