@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	stackoptions "github.com/docker/cli/cli/command/stack/options"
 	stackswarm "github.com/docker/cli/cli/command/stack/swarm"
@@ -16,13 +17,25 @@ import (
 	"shoal/cmd/netctl/stackfile"
 )
 
-// withComposeFiles makes deploy of the command stack read the Compose specification.
+// withComposeFiles makes deploy and config of the command stack read the Compose specification.
 func withComposeFiles(docker command.Cli, stack *cobra.Command) *cobra.Command {
-	deploy, _, _ := stack.Find([]string{"deploy"}) // docker/cli has it
-	from, flags := stackfile.Source{}, deploy.Flags()
-	flags.StringSliceVar(&from.Profiles, "profile", nil, "Deploy the services of this profile too")
-	flags.StringArrayVar(&from.EnvFiles, "env-file", nil, "Read variables from this file in place of .env")
-	usual := deploy.RunE
+	deploy, _, _ := stack.Find([]string{"deploy"}) // docker/cli has both
+	config, _, _ := stack.Find([]string{"config"})
+	extendDeploy(docker, deploy)
+	extendConfig(docker, config)
+	return stack
+}
+
+// sourceOf adds the flags that say how files are read.
+func sourceOf(cmd *cobra.Command) *stackfile.Source {
+	from := &stackfile.Source{}
+	cmd.Flags().StringSliceVar(&from.Profiles, "profile", nil, "Include the services of this profile")
+	cmd.Flags().StringArrayVar(&from.EnvFiles, "env-file", nil, "Read variables from this file in place of .env")
+	return from
+}
+
+func extendDeploy(docker command.Cli, deploy *cobra.Command) {
+	from, flags, usual := sourceOf(deploy), deploy.Flags(), deploy.RunE
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
 		o := stackoptions.Deploy{Namespace: args[0]}
 		var errs [6]error
@@ -40,16 +53,52 @@ func withComposeFiles(docker command.Cli, stack *cobra.Command) *cobra.Command {
 		}
 		logrus.SetFormatter(plainWarnings{})
 		from.Name, from.Files, from.Stdin = o.Namespace, o.Composefiles, docker.In()
-		s, err := stackfile.Load(cmd.Context(), from)
+		s, err := stackfile.Load(cmd.Context(), *from)
 		if err != nil {
 			return err
 		}
-		for _, note := range s.Notes {
-			fmt.Fprintln(docker.Err(), note)
-		}
-		return stackswarm.RunDeploy(cmd.Context(), s.CLI(docker, o.Namespace), flags, &o, s.Config)
+		printNotes(docker, s.Notes)
+		return stackswarm.RunDeploy(cmd.Context(), s.CLI(docker), flags, &o, s.Config)
 	}
-	return stack
+}
+
+func extendConfig(docker command.Cli, config *cobra.Command) {
+	from, flags := sourceOf(config), config.Flags()
+	config.Use, config.Args = "config [OPTIONS] [STACK]", cli.RequiresMaxArgs(1)
+	config.Short = "Print the Compose file of a running stack, or with -c files as they are merged for a deployment"
+	config.RunE = func(cmd *cobra.Command, args []string) error {
+		names, err := flags.GetStringSlice("compose-file")
+		asWritten, err2 := flags.GetBool("skip-interpolation")
+		if err := errors.Join(err, err2); err != nil {
+			return err
+		}
+		logrus.SetFormatter(plainWarnings{})
+		var file []byte
+		var notes []string
+		from.Name, from.Files, from.Stdin = strings.Join(args, ""), names, docker.In()
+		switch {
+		case len(names) > 0:
+			file, notes, err = stackfile.Merge(cmd.Context(), *from, !asWritten)
+		case len(args) == 0:
+			return errors.New("name a running stack, or a Compose file with -c")
+		case len(from.Profiles)+len(from.EnvFiles) > 0 || asWritten:
+			return errors.New("--profile, --env-file and --skip-interpolation are for files: name one with -c")
+		default:
+			file, notes, err = stackfile.Write(cmd.Context(), docker.Client(), args[0])
+		}
+		if err != nil {
+			return err
+		}
+		_, err = docker.Out().Write(file)
+		printNotes(docker, notes)
+		return err
+	}
+}
+
+func printNotes(docker command.Cli, notes []string) {
+	for _, note := range notes {
+		fmt.Fprintln(docker.Err(), note)
+	}
 }
 
 // plainWarnings prints what compose-go warns of, such as a variable that is not set, as a line for people. Stack files

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/docker/docker/api/types/mount"
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/go-units"
@@ -19,24 +20,21 @@ import (
 func (s *service) mounts() {
 	for i, m := range s.items("volumes") {
 		v := s.config.Volumes[i]
-		if v.Bind != nil && bool(v.Bind.CreateHostPath) {
-			s.amendMount(v.Target, func(m *mount.Mount) {
-				m.BindOptions = cmp.Or(m.BindOptions, &mount.BindOptions{})
-				m.BindOptions.CreateMountpoint = true
-			})
+		if v.Type == types.VolumeTypeImage {
+			s.cannot("volumes: %s is of the type image: copy its files into the service's image or a volume", v.Target)
+		}
+		if v.Bind != nil {
+			s.bind(v)
+		}
+		if v.Volume != nil {
+			s.volume(v)
 		}
 		if v.Tmpfs != nil {
 			s.amendMount(v.Target, func(m *mount.Mount) {
 				m.TmpfsOptions = &mount.TmpfsOptions{SizeBytes: int64(v.Tmpfs.Size), Mode: os.FileMode(v.Tmpfs.Mode)}
 			})
 		}
-		m.take("tmpfs")
-		m.at("bind").take("create_host_path", "selinux") // nodes label no files
-		for _, options := range []string{"bind", "volume"} {
-			if len(m.at(options)) == 0 {
-				m.take(options)
-			}
-		}
+		m.take("tmpfs", "bind", "volume", "image")
 	}
 	s.take("tmpfs")
 	for _, text := range s.config.Tmpfs {
@@ -45,6 +43,35 @@ func (s *service) mounts() {
 	if s.take("shm_size") {
 		s.tmpfs(fmt.Sprint("/dev/shm:size=", int64(s.config.ShmSize)))
 	}
+}
+
+func (s *service) bind(v types.ServiceVolumeConfig) {
+	if v.Bind.SELinux != "" {
+		s.note("z and Z (selinux) have no effect on volumes: nodes give files no SELinux label")
+	}
+	options := mount.BindOptions{
+		Propagation: mount.Propagation(v.Bind.Propagation), CreateMountpoint: bool(v.Bind.CreateHostPath),
+		NonRecursive: v.Bind.Recursive == "disabled", ReadOnlyNonRecursive: v.Bind.Recursive == "writable",
+		ReadOnlyForceRecursive: v.Bind.Recursive == "readonly",
+	}
+	if v.Type == types.VolumeTypeBind {
+		s.amendMount(v.Target, func(m *mount.Mount) { m.BindOptions = &options })
+	} else if v.Bind.Propagation != "" || v.Bind.Recursive != "" {
+		s.cannot("volumes: %s is no bind: leave its propagation and recursive out", v.Target)
+	}
+}
+
+func (s *service) volume(v types.ServiceVolumeConfig) {
+	if !v.Volume.NoCopy && v.Volume.Subpath == "" && len(v.Volume.Labels) == 0 {
+		return
+	}
+	s.amendMount(v.Target, func(m *mount.Mount) { // the managers refuse these for other types
+		m.VolumeOptions = cmp.Or(m.VolumeOptions, &mount.VolumeOptions{})
+		m.VolumeOptions.NoCopy, m.VolumeOptions.Subpath = v.Volume.NoCopy, v.Volume.Subpath
+		if len(v.Volume.Labels) > 0 {
+			m.VolumeOptions.Labels = v.Volume.Labels.Clone().Merge(m.VolumeOptions.Labels)
+		}
+	})
 }
 
 func (s *service) amendMount(target string, change func(*mount.Mount)) {
@@ -82,21 +109,6 @@ func (s *service) tmpfs(text string) {
 	s.amend(func(c *swarm.ContainerSpec) { c.Mounts = append(c.Mounts, m) })
 }
 
-// files gives the modes of secrets and configs the form of numbers.
-func (s *service) files() {
-	for i, m := range s.items("secrets") {
-		if mode := s.config.Secrets[i].Mode; mode != nil {
-			m["mode"] = int(*mode)
-		}
-		m["target"] = strings.TrimPrefix(s.config.Secrets[i].Target, "/run/secrets/") // as the older format has it
-	}
-	for i, m := range s.items("configs") {
-		if mode := s.config.Configs[i].Mode; mode != nil {
-			m["mode"] = int(*mode)
-		}
-	}
-}
-
 func (s *service) privileges() {
 	s.take("security_opt", "devices")
 	for _, option := range s.config.SecurityOpt {
@@ -126,16 +138,32 @@ func (s *service) privileges() {
 	for _, d := range s.config.Devices {
 		if strings.HasPrefix(d.Source, "/") {
 			s.cannot("devices: %s: describe it for the Container Device Interface, and give that name", d.Source)
+		} else if d.Target != "" && d.Target != d.Source || d.Permissions != "" && d.Permissions != "rwm" {
+			s.cannot("devices: %s: its description has the path and the permissions, so give the name alone", d.Source)
 		} else {
 			devices = append(devices, d.Source)
 		}
 	}
 	if len(devices) > 0 {
-		s.label(api.LabelDevices, strings.Join(devices, ","))
+		s.label("devices", api.LabelDevices, strings.Join(devices, ","))
 	}
 }
 
+// unsetKey lists variables that a service has without a value. In environment they would get the value of whoever
+// deploys the file, so a file that Write has made could pass that user's passwords to the service of another.
+const unsetKey = "x-shoal-unset"
+
 func (s *service) process() {
+	names, _ := s.mapping[unsetKey].([]any)
+	for _, name := range names {
+		s.at("environment").setDefault(fmt.Sprint(name), nil)
+	}
+	if s.mapping[unsetKey] != nil && names == nil {
+		s.cannot("%s: write a list of names", unsetKey)
+	}
+	if s.take("oom_score_adj") { // docker/cli accepts it, and drops it
+		s.amend(func(c *swarm.ContainerSpec) { c.OomScoreAdj = s.config.OomScoreAdj })
+	}
 	if s.take("group_add") {
 		s.amend(func(c *swarm.ContainerSpec) { c.Groups = s.config.GroupAdd })
 	}
@@ -153,5 +181,21 @@ func (s *service) process() {
 			}
 		}
 		s.mapping["extra_hosts"] = hosts
+	}
+}
+
+// command does what an empty entrypoint or command means. In a service they would leave those of the image in place.
+func (s *service) command() {
+	entrypoint, command := s.config.Entrypoint, s.config.Command
+	switch {
+	case entrypoint != nil && len(entrypoint) == 0 && len(command) > 0:
+		s.amend(func(c *swarm.ContainerSpec) { c.Command, c.Args = command, nil })
+	case entrypoint != nil && len(entrypoint) == 0:
+		s.cannot("an empty entrypoint: name the program in command")
+	case entrypoint == nil && command != nil && len(command) == 0:
+		s.note("an empty command leaves that of the image in place: name the entrypoint to run without it")
+	}
+	if check := s.config.HealthCheck; check != nil && check.Disable {
+		s.mapping["healthcheck"] = map[string]any{"disable": true} // the older format refuses a test beside it
 	}
 }

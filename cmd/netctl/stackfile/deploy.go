@@ -1,18 +1,24 @@
 package stackfile
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"io"
+	"slices"
 	"strings"
 
+	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/compose/convert"
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
 )
 
-// CLI returns a command.Cli whose requests have what Config lacks, for the code that deploys Config under a name.
-func (s *Stack) CLI(docker command.Cli, name string) command.Cli {
-	return amendingCLI{docker, amending{docker.Client(), s, name + "_"}}
+// CLI returns a command.Cli whose requests have what Config lacks, for the code that deploys Config.
+func (s *Stack) CLI(docker command.Cli) command.Cli {
+	return amendingCLI{docker, amending{docker.Client(), s, docker.Err()}}
 }
 
 type amendingCLI struct {
@@ -26,73 +32,174 @@ func (c amendingCLI) Client() client.APIClient { return c.client }
 // amending completes the requests of docker stack deploy.
 type amending struct {
 	client.APIClient
-	stack  *Stack
-	prefix string
+	stack    *Stack
+	warnings io.Writer
 }
 
-// named returns what a map has for an object of the stack, which has a name of its own or the stack's prefix.
-func named[T any](m map[string]T, name, prefix string) T {
-	if value, has := m[strings.TrimPrefix(name, prefix)]; has {
-		return value
-	}
-	return m[name]
-}
-
-func (a amending) service(spec swarm.ServiceSpec) swarm.ServiceSpec {
-	for _, amend := range named(a.stack.amendments, spec.Name, a.prefix) {
+func (s *Stack) amended(spec swarm.ServiceSpec) swarm.ServiceSpec {
+	for _, amend := range s.amendments[spec.Name] {
 		amend(&spec)
 	}
 	return spec
 }
 
-func (a amending) content(section, name string, fromFile []byte) []byte {
-	if len(fromFile) > 0 {
-		return fromFile
+// pin does the client's query of the registry for a service with a platform, and reports whether the client is still to
+// ask. The client would replace that platform by all those of the image.
+func (a amending) pin(ctx context.Context, spec swarm.ServiceSpec, query bool, auth string) bool {
+	if !query || len(spec.TaskTemplate.Placement.Platforms) == 0 {
+		return query
 	}
-	return named(a.stack.contents[section], name, a.prefix)
+	c := spec.TaskTemplate.ContainerSpec
+	found, err := a.DistributionInspect(ctx, c.Image, auth)
+	if err == nil && !strings.Contains(c.Image, "@") {
+		c.Image = tagged(c.Image) + "@" + found.Descriptor.Digest.String()
+	}
+	return err != nil // the client fails too, and has the warning for it
 }
+
+// keep returns the specification that a service has, or its template of tasks, where that means the same as the new
+// one. The managers compare field by field, so they would replace tasks for a default that is spelled out, or for
+// another order of variables.
+func (a amending) keep(ctx context.Context, id string, next swarm.ServiceSpec) (swarm.ServiceSpec, error) {
+	current, have, err := inspect(ctx, a.APIClient, id, map[string]network.Inspect{})
+	if err != nil {
+		return next, err
+	}
+	changed, err := differences(have, next)
+	if err != nil {
+		return next, nil // it has a wrong value, such as a name for an address, and the managers say which
+	}
+	below := func(part string) bool {
+		return slices.ContainsFunc(changed, func(field string) bool { return strings.HasPrefix(field, part) })
+	}
+	if !below("EndpointSpec.") {
+		next.EndpointSpec = current.Spec.EndpointSpec
+	}
+	if !below("TaskTemplate.") {
+		next.TaskTemplate = current.Spec.TaskTemplate
+	}
+	if len(changed) == 0 && isImageOf(current.Spec.Labels[convert.LabelImage], have.TaskTemplate.ContainerSpec.Image) {
+		return current.Spec, nil
+	}
+	return next, nil
+}
+
+// isImageOf reports whether an image is what a deployment has made of the name in a file.
+func isImageOf(name, image string) bool { return strings.HasPrefix(image+"@", tagged(name)+"@") }
 
 // ServiceCreate implements client.APIClient.
 func (a amending) ServiceCreate(ctx context.Context, spec swarm.ServiceSpec, o swarm.ServiceCreateOptions) (
 	swarm.ServiceCreateResponse, error) {
-	return a.APIClient.ServiceCreate(ctx, a.service(spec), o)
+	spec = a.stack.amended(spec)
+	o.QueryRegistry = a.pin(ctx, spec, o.QueryRegistry, o.EncodedRegistryAuth)
+	return a.APIClient.ServiceCreate(ctx, spec, o)
 }
 
 // ServiceUpdate implements client.APIClient.
 func (a amending) ServiceUpdate(ctx context.Context, id string, v swarm.Version, spec swarm.ServiceSpec,
 	o swarm.ServiceUpdateOptions) (swarm.ServiceUpdateResponse, error) {
-	return a.APIClient.ServiceUpdate(ctx, id, v, a.service(spec), o)
+	spec = a.stack.amended(spec)
+	o.QueryRegistry = a.pin(ctx, spec, o.QueryRegistry, o.EncodedRegistryAuth)
+	spec, err := a.keep(ctx, id, spec)
+	if err != nil {
+		return swarm.ServiceUpdateResponse{}, err
+	}
+	return a.APIClient.ServiceUpdate(ctx, id, v, spec, o)
 }
 
 // SecretCreate implements client.APIClient.
 func (a amending) SecretCreate(ctx context.Context, spec swarm.SecretSpec) (swarm.SecretCreateResponse, error) {
-	spec.Data = a.content("secrets", spec.Name, spec.Data)
+	spec.Data = a.stack.contents["secrets"][spec.Name]
 	return a.APIClient.SecretCreate(ctx, spec)
 }
 
 // SecretUpdate implements client.APIClient.
 func (a amending) SecretUpdate(ctx context.Context, id string, v swarm.Version, spec swarm.SecretSpec) error {
-	spec.Data = a.content("secrets", spec.Name, spec.Data)
+	spec.Data = a.stack.contents["secrets"][spec.Name]
 	return a.APIClient.SecretUpdate(ctx, id, v, spec)
 }
 
 // ConfigCreate implements client.APIClient.
 func (a amending) ConfigCreate(ctx context.Context, spec swarm.ConfigSpec) (swarm.ConfigCreateResponse, error) {
-	spec.Data = a.content("configs", spec.Name, spec.Data)
+	spec.Data = a.stack.contents["configs"][spec.Name]
 	return a.APIClient.ConfigCreate(ctx, spec)
 }
 
 // ConfigUpdate implements client.APIClient.
 func (a amending) ConfigUpdate(ctx context.Context, id string, v swarm.Version, spec swarm.ConfigSpec) error {
-	spec.Data = a.content("configs", spec.Name, spec.Data)
+	spec.Data = a.stack.contents["configs"][spec.Name]
 	return a.APIClient.ConfigUpdate(ctx, id, v, spec)
 }
 
 // NetworkCreate implements client.APIClient.
 func (a amending) NetworkCreate(ctx context.Context, name string, o network.CreateOptions) (
 	network.CreateResponse, error) {
-	if named(a.stack.withIPv6, name, a.prefix) {
-		o.EnableIPv6 = new(true)
+	n := a.stack.networks[name]
+	o.EnableIPv4, o.EnableIPv6 = n.EnableIPv4, n.EnableIPv6
+	if n.Ipam.Driver != "" || len(n.Ipam.Config) > 0 {
+		o.IPAM = &network.IPAM{Driver: n.Ipam.Driver, Config: poolsOf(n)}
 	}
 	return a.APIClient.NetworkCreate(ctx, name, o)
+}
+
+func poolsOf(n types.NetworkConfig) (pools []network.IPAMConfig) {
+	for _, p := range n.Ipam.Config {
+		pools = append(pools, network.IPAMConfig{
+			Subnet: p.Subnet, IPRange: p.IPRange, Gateway: p.Gateway, AuxAddress: p.AuxiliaryAddresses})
+	}
+	return pools
+}
+
+// NetworkList implements client.APIClient. docker stack deploy passes over the networks that it finds in this list, so
+// this is the place to say that one is not as the files have it.
+func (a amending) NetworkList(ctx context.Context, o network.ListOptions) ([]network.Summary, error) {
+	list, err := a.APIClient.NetworkList(ctx, o)
+	for _, have := range list {
+		if key := unmet(a.stack.networks[have.Name], have); key != "" {
+			fmt.Fprintf(a.warnings, "network %s exists, and its %s cannot be changed: remove the stack and deploy it "+
+				"again, or give the network another name\n", have.Name, key)
+		}
+	}
+	return list, err
+}
+
+// unmet returns a key of the files that a network does not fulfil, or nothing.
+func unmet(want types.NetworkConfig, have network.Summary) string {
+	if want.Name == "" || want.External {
+		return ""
+	}
+	lacksPool := slices.ContainsFunc(poolsOf(want), func(w network.IPAMConfig) bool {
+		return !slices.ContainsFunc(have.IPAM.Config, func(h network.IPAMConfig) bool {
+			return h.Subnet == w.Subnet && h.IPRange == w.IPRange && h.Gateway == cmp.Or(w.Gateway, h.Gateway) &&
+				within(w.AuxAddress, h.AuxAddress)
+		})
+	})
+	switch {
+	case want.Driver != "" && want.Driver != "bridge" && want.Driver != have.Driver:
+		return "driver"
+	case want.Internal != have.Internal:
+		return "internal"
+	case want.Attachable && !have.Attachable:
+		return "attachable"
+	case want.EnableIPv4 != nil && *want.EnableIPv4 != have.EnableIPv4:
+		return "enable_ipv4"
+	case want.EnableIPv6 != nil && *want.EnableIPv6 != have.EnableIPv6:
+		return "enable_ipv6"
+	case !within(want.DriverOpts, have.Options):
+		return "driver_opts"
+	case !within(want.Labels, have.Labels):
+		return "labels"
+	case lacksPool:
+		return "ipam"
+	}
+	return ""
+}
+
+func within(some, all map[string]string) bool {
+	for key, want := range some {
+		if value, has := all[key]; !has || value != want {
+			return false
+		}
+	}
+	return true
 }

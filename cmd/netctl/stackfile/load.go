@@ -1,26 +1,26 @@
 // Package stackfile deploys files of the Compose specification as stacks. compose-go reads them, and the code of docker
 // stack deploy sends them, which knows an older format only. This package translates between the two, and adds to the
-// requests what the older format cannot say.
+// requests what the older format cannot say. It also writes the file of a running stack. It never builds or pulls.
 package stackfile
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	composecli "github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/loader"
+	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/types"
 	oldloader "github.com/docker/cli/cli/compose/loader"
 	oldtypes "github.com/docker/cli/cli/compose/types"
 	"github.com/sirupsen/logrus"
-
-	"shoal/control/input"
 )
 
 // Source says where a stack comes from.
@@ -35,71 +35,145 @@ type Source struct {
 	Profiles, EnvFiles []string
 }
 
-// fileBytesMax bounds one of the files that a user names.
-const fileBytesMax = 16 << 20
-
-func (s Source) read() (details types.ConfigDetails, err error) {
-	for _, name := range s.Files {
-		from := io.NopCloser(s.Stdin)
-		if name != "-" {
-			if from, err = os.Open(name); err != nil {
-				return details, err
-			}
-		}
-		raw, err := io.ReadAll(io.LimitReader(from, fileBytesMax+1))
-		if err := cmp.Or(err, from.Close()); err != nil {
-			return details, err
-		}
-		if len(raw) > fileBytesMax {
-			return details, fmt.Errorf("%s is larger than %d MiB: make several stacks of it", name, fileBytesMax>>20)
-		}
-		details.ConfigFiles = append(details.ConfigFiles, types.ConfigFile{Filename: name, Content: input.File(raw)})
+func (s Source) readOne(name string) (raw []byte, err error) {
+	if name == "-" {
+		raw, err = readAtMost(s.Stdin, name, composeBytesMax)
+	} else {
+		raw, err = readFile(name, composeBytesMax)
 	}
-	if details.WorkingDir, err = filepath.Abs(filepath.Dir(s.Files[0])); err != nil {
-		return details, err
-	}
-	options, err := composecli.NewProjectOptions(nil, composecli.WithWorkingDirectory(details.WorkingDir),
-		composecli.WithOsEnv, composecli.WithEnvFiles(s.EnvFiles...), composecli.WithDotEnv)
 	if err != nil {
-		return details, err
+		return nil, err
 	}
-	details.Environment = options.Environment
-	return details, nil
+	return plainText(name, raw)
+}
+
+// files are those that a user names, read and found to be within the limits.
+type files struct {
+	Source
+	details types.ConfigDetails
+	survey  *survey
+}
+
+func (s Source) read() (f files, err error) {
+	f.Source = s
+	for _, name := range s.Files {
+		text, err := s.readOne(name)
+		if err != nil {
+			return f, err
+		}
+		f.details.ConfigFiles = append(f.details.ConfigFiles, types.ConfigFile{Filename: name, Content: text})
+	}
+	if f.details.WorkingDir, err = filepath.Abs(filepath.Dir(s.Files[0])); err != nil {
+		return f, err
+	}
+	if f.details.Environment, err = s.variables(f.details.WorkingDir); err != nil {
+		return f, err
+	}
+	f.survey, err = surveyOf(f.details)
+	return f, err
+}
+
+func (s Source) variables(dir string) (types.Mapping, error) {
+	options, err := composecli.NewProjectOptions(nil, composecli.WithWorkingDirectory(dir), composecli.WithOsEnv,
+		composecli.WithEnvFiles(s.EnvFiles...))
+	if err != nil {
+		return nil, err
+	}
+	vars := map[string]string{}
+	for _, name := range options.EnvFiles {
+		raw, err := readFile(name, smallBytesMax)
+		if err != nil {
+			return nil, err
+		}
+		if err := parseVariables(bytes.NewReader(raw), name, vars, options.Environment.Resolve); err != nil {
+			return nil, err
+		}
+	}
+	return options.Environment.Merge(vars), nil
+}
+
+func (f files) projectName() string { return cmp.Or(loader.NormalizeProjectName(f.Name), "stack") }
+
+// model merges the files.
+func (f files) model(ctx context.Context, option func(*loader.Options)) (_ mapping, err error) {
+	defer explainPanic(&err)
+	inserted := meter{limit: composeBytesMax}
+	model, err := loader.LoadModelWithContext(ctx, f.details, option, func(o *loader.Options) {
+		o.SetProjectName(f.projectName(), true)
+		o.Interpolate.Substitute = func(text string, lookup template.Mapping) (string, error) {
+			return template.Substitute(text, inserted.of(lookup))
+		}
+	})
+	if err != nil {
+		err = fmt.Errorf("%w%s", err, f.survey.hint)
+	}
+	return model, cmp.Or(inserted.check("the Compose files"), err)
+}
+
+// explainPanic makes an error of it when compose-go meets a value of a type that it has not checked.
+func explainPanic(err *error) {
+	if cause := recover(); cause != nil {
+		*err = fmt.Errorf("a key of the files has the wrong kind of value, such as a list for a text: %v", cause)
+	}
+}
+
+// project returns the files as compose-go understands them. s gets to know what compose-go drops on the way.
+func (f files) project(ctx context.Context, s *Stack) (_ *types.Project, err error) {
+	defer explainPanic(&err)
+	model, err := f.model(ctx, func(*loader.Options) {})
+	if err != nil {
+		return nil, err
+	}
+	s.prepare(model)
+	options := loader.Options{Profiles: f.Profiles}
+	if len(f.Profiles) == 0 {
+		options.Profiles = splitList(f.details.Environment["COMPOSE_PROFILES"])
+	}
+	options.SetProjectName(f.projectName(), true)
+	loader.WithDiscardEnvFiles(&options)
+	project, err := loader.ModelToProject(model, &options, f.details)
+	if err != nil {
+		return nil, err
+	}
+	known := append(project.AllServices().GetProfiles(), "*")
+	if i := slices.IndexFunc(f.Profiles, func(p string) bool { return !slices.Contains(known, p) }); i >= 0 {
+		return nil, finalf("no service has the profile %s: choose %s", f.Profiles[i],
+			strings.Join(slices.Sorted(slices.Values(known)), ", "))
+	}
+	return project, nil
 }
 
 // Load reads a stack. It returns an error for what a service cannot do, unless docker stack deploy takes the files too
 // and leaves that out: those have worked before, so Stack.Notes tells of it.
 func Load(ctx context.Context, from Source) (*Stack, error) {
-	details, err := from.read()
+	f, err := from.read()
 	if err != nil {
 		return nil, err
 	}
-	old, notOld := loadOld(details)
-	profiles := from.Profiles
-	if len(profiles) == 0 {
-		profiles = splitList(details.Environment["COMPOSE_PROFILES"])
-	}
-	project, err := loader.LoadWithContext(ctx, details, loader.WithDiscardEnvFiles, loader.WithProfiles(profiles),
-		func(o *loader.Options) {
-			o.SetProjectName(cmp.Or(loader.NormalizeProjectName(from.Name), "stack"), true)
-		})
-	var stack *Stack
-	if err == nil {
-		known := append(project.AllServices().GetProfiles(), "*")
-		if i := slices.IndexFunc(from.Profiles, func(p string) bool { return !slices.Contains(known, p) }); i >= 0 {
-			return nil, fmt.Errorf("no service has the profile %s: choose %s", from.Profiles[i],
-				strings.Join(slices.Sorted(slices.Values(known)), ", "))
-		}
-		stack, err = translate(project.WithoutUnnecessaryResources())
-	}
-	switch {
-	case err != nil && notOld == nil:
-		note := "the files are read as docker stack deploy reads them, which leaves some keys out, because: "
-		return &Stack{Config: old, Notes: []string{note + err.Error()}}, nil
-	case err != nil:
+	stack, err := f.load(ctx)
+	if err != nil {
 		return nil, err
-	case len(stack.impossible) > 0 && notOld != nil:
-		return nil, stack.refusal()
+	}
+	return stack, stack.readContents()
+}
+
+func (f files) load(ctx context.Context) (*Stack, error) {
+	stack := newStack(f.Name)
+	stack.Notes = f.survey.notes
+	if name := f.survey.name; name != "" && name != f.Name && !strings.Contains(name, "$") {
+		stack.Notes = append(stack.Notes, fmt.Sprintf("name: the stack is called %s, not %s", f.Name, name))
+	}
+	project, err := f.project(ctx, stack)
+	if err == nil {
+		err = stack.translate(project)
+	}
+	if err != nil {
+		return f.fallBack(err)
+	}
+	if len(stack.impossible) > 0 {
+		if _, notOld := loadOld(f.details); notOld != nil {
+			return nil, stack.refusal()
+		}
 	}
 	for _, what := range stack.impossible {
 		stack.Notes = append(stack.Notes, "deployed without this, as by docker stack deploy: "+what)
@@ -107,8 +181,23 @@ func Load(ctx context.Context, from Source) (*Stack, error) {
 	return stack, nil
 }
 
+// fallBack returns the stack as docker stack deploy reads it, or else the cause for which compose-go has refused it.
+func (f files) fallBack(cause error) (*Stack, error) {
+	if errors.As(cause, new(finalError)) {
+		return nil, cause
+	}
+	old, notOld := loadOld(f.details)
+	if notOld != nil {
+		return nil, cause
+	}
+	stack := newStack(f.Name)
+	stack.Config, stack.Notes = old, []string{
+		"the files are read as docker stack deploy reads them, which leaves some keys out, because: " + cause.Error()}
+	return stack, nil
+}
+
 // loadOld reads the files as docker stack deploy does.
-func loadOld(details types.ConfigDetails) (*oldtypes.Config, error) {
+func loadOld(details types.ConfigDetails, options ...func(*oldloader.Options)) (*oldtypes.Config, error) {
 	defer logrus.SetLevel(logrus.GetLevel())
 	logrus.SetLevel(logrus.ErrorLevel) // it warns of what it leaves out, such as the address of a port
 	old := oldtypes.ConfigDetails{WorkingDir: details.WorkingDir, Environment: details.Environment}
@@ -119,7 +208,7 @@ func loadOld(details types.ConfigDetails) (*oldtypes.Config, error) {
 		}
 		old.ConfigFiles = append(old.ConfigFiles, oldtypes.ConfigFile{Filename: f.Filename, Config: content})
 	}
-	config, err := oldloader.Load(old)
+	config, err := oldloader.Load(old, options...)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package stackfile
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +21,8 @@ type service struct {
 	config  types.ServiceConfig
 	project *types.Project
 	top     mapping
+	// noted has the services for each note, so that fifty services with the same key make one line.
+	noted map[string][]string
 }
 
 func (s *service) cannot(format string, args ...any) {
@@ -27,21 +30,32 @@ func (s *service) cannot(format string, args ...any) {
 }
 
 func (s *service) note(format string, args ...any) {
-	s.Notes = append(s.Notes, "service "+s.config.Name+": "+fmt.Sprintf(format, args...))
+	if text := fmt.Sprintf(format, args...); !slices.Contains(s.noted[text], s.config.Name) {
+		s.noted[text] = append(s.noted[text], s.config.Name)
+	}
+}
+
+func (s *service) amendSpec(change func(*swarm.ServiceSpec)) {
+	name := s.nameOf(s.config.Name, "")
+	s.amendments[name] = append(s.amendments[name], change)
 }
 
 func (s *service) amend(change func(*swarm.ContainerSpec)) {
-	s.amendments[s.config.Name] = append(s.amendments[s.config.Name],
-		func(spec *swarm.ServiceSpec) { change(spec.TaskTemplate.ContainerSpec) })
+	s.amendSpec(func(spec *swarm.ServiceSpec) { change(spec.TaskTemplate.ContainerSpec) })
 }
 
-func (s *service) label(name, value string) { s.at("deploy", "labels").setDefault(name, value) }
+// label says with a label what the file says with a key, unless the file has that label too.
+func (s *service) label(key, name, value string) {
+	labels := s.at("deploy", "labels")
+	if labels.setDefault(name, value); labels[name] != value {
+		s.note("the label %s counts in place of %s", name, key)
+	}
+}
 
 // waysOut has the keys that no service can have, by what to do instead.
 var waysOut = map[string][]string{
 	"give it the capabilities that it needs with cap_add": {"privileged"},
 	"mount the same volumes in both services":             {"volumes_from"},
-	"name the driver at the volume":                       {"volume_driver"},
 	"put both on one external network":                    {"external_links"},
 	"name its devices in the label " + api.LabelDevices:   {"gpus", "device_cgroup_rules"},
 	"let its entrypoint do that":                          {"post_start", "pre_stop"},
@@ -55,6 +69,7 @@ var waysOut = map[string][]string{
 }
 
 func (s *service) translate() {
+	inOlderForms(s.mapping, s.config)
 	for _, instead := range sorted(waysOut) {
 		for _, key := range waysOut[instead] {
 			if s.take(key) {
@@ -63,9 +78,12 @@ func (s *service) translate() {
 		}
 	}
 	// These have had their effect when the file was read, or have none: on a network all ports are open.
-	s.take("profiles", "label_file", "expose", "attach")
-	for _, step := range []func(){s.image, s.order, s.restart, s.resources, s.networks, s.ports, s.mounts, s.files,
-		s.privileges, s.process} {
+	s.take("label_file", "expose")
+	if s.take("attach") {
+		s.note("attach is for docker compose up; netctl service logs shows the output")
+	}
+	for _, step := range []func(){s.image, s.order, s.restart, s.resources, s.networks, s.ports, s.mounts,
+		s.privileges, s.process, s.command} {
 		step()
 	}
 }
@@ -84,8 +102,11 @@ func (s *service) image() {
 	}
 	if s.take("platform") {
 		system, rest, _ := strings.Cut(s.config.Platform, "/")
-		processor, _, _ := strings.Cut(rest, "/")
-		s.amendments[s.config.Name] = append(s.amendments[s.config.Name], func(spec *swarm.ServiceSpec) {
+		processor, variant, _ := strings.Cut(rest, "/")
+		if variant != "" {
+			s.note("platform: it runs on every node with %s/%s, be it a %s or not", system, processor, variant)
+		}
+		s.amendSpec(func(spec *swarm.ServiceSpec) {
 			spec.TaskTemplate.Placement.Platforms = []swarm.Platform{{OS: system, Architecture: processor}}
 		})
 	}
@@ -99,20 +120,36 @@ func (s *service) order() {
 		if _, there := s.project.Services[name]; !there { // it is optional, and its profile is off
 			continue
 		}
-		if first = append(first, name); s.config.DependsOn[name].Restart && len(s.config.Links) == 0 {
+		if first = append(first, name); s.config.DependsOn[name].Restart && !linksTo(s.config, name) {
 			s.note("it is not restarted with %s", name)
 		}
 		if s.config.DependsOn[name].Condition == types.ServiceConditionCompletedSuccessfully {
-			s.top.at("services", name, "deploy").setDefault("mode", "replicated-job")
+			other := s.top.at("services", name, "deploy")
+			if other.setDefault("mode", "replicated-job"); !strings.HasSuffix(other.text("mode"), "-job") {
+				s.note("it waits until %s runs, which never completes in the mode %s: make that a job", name,
+					other["mode"])
+			}
+		}
+		if !s.config.DependsOn[name].Required {
+			s.note("it waits for %s in spite of required: false, because that is deployed too", name)
 		}
 	}
 	if len(first) > 0 {
-		s.label(api.LabelDependsOn, strings.Join(first, ","))
+		s.label("depends_on", api.LabelDependsOn, strings.Join(first, ","))
 	}
 }
 
+// linksTo reports whether links names a service. compose-go makes a dependency with restart of each link.
+func linksTo(config types.ServiceConfig, name string) bool {
+	return slices.ContainsFunc(config.Links, func(link string) bool { return strings.HasPrefix(link+":", name+":") })
+}
+
 func (s *service) restart() {
-	if !s.take("restart") || s.at("deploy")["restart_policy"] != nil {
+	if !s.take("restart") {
+		return
+	}
+	if s.at("deploy")["restart_policy"] != nil {
+		s.note("deploy.restart_policy counts in place of restart")
 		return
 	}
 	condition, attempts, _ := strings.Cut(s.config.Restart, ":")
@@ -125,6 +162,8 @@ func (s *service) restart() {
 		policy["condition"] = condition
 		if n, err := strconv.Atoi(attempts); err == nil {
 			policy["max_attempts"] = n
+		} else if attempts != "" {
+			s.cannot("restart: %s: write a number of attempts, as in on-failure:3", s.config.Restart)
 		}
 	default:
 		s.at("deploy").take("restart_policy")
@@ -133,6 +172,9 @@ func (s *service) restart() {
 }
 
 func (s *service) resources() {
+	if s.mapping["cpus"] != nil {
+		s.mapping["cpus"] = fmt.Sprint(s.mapping["cpus"])
+	}
 	for key, to := range map[string][]string{
 		"scale": {"replicas"}, "cpus": {"resources", "limits", "cpus"}, "mem_limit": {"resources", "limits", "memory"},
 		"pids_limit": {"resources", "limits", "pids"}, "mem_reservation": {"resources", "reservations", "memory"},
@@ -143,9 +185,6 @@ func (s *service) resources() {
 	}
 	for _, kind := range []string{"limits", "reservations"} {
 		r, _ := s.at("deploy", "resources")[kind].(map[string]any)
-		if r["cpus"] != nil {
-			r["cpus"] = fmt.Sprint(r["cpus"])
-		}
 		if mapping(r).take("devices") {
 			s.cannot("deploy.resources.%s.devices: name them in the label %s", kind, api.LabelDevices)
 		}
@@ -162,7 +201,9 @@ func (s *service) networks() {
 		s.cannot("network_mode: %s: put the services on one network, where they reach each other by name", mode)
 	}
 	if s.take("container_name") {
-		s.addAlias(s.config.Name, s.config.ContainerName)
+		if s.addAlias(s.config.Name, s.config.ContainerName); len(s.config.Networks) == 0 {
+			s.note("container_name has no effect without a network")
+		}
 	}
 	s.take("links")
 	for _, link := range s.config.Links {
@@ -197,10 +238,14 @@ func (s *service) ports() {
 	addrs := map[string][]string{}
 	for i, m := range s.items("ports") {
 		p := s.config.Ports[i]
-		m.take("name", "app_protocol", "host_ip") // the first two are for people
-		if number, err := strconv.Atoi(p.Published); err == nil {
-			m["published"] = number
-		} else if m.take("published") {
+		if m.take("app_protocol") {
+			s.note("app_protocol has no effect: ports are balanced by connection")
+		}
+		if m.take("name") {
+			s.namePort(p)
+		}
+		m.take("host_ip")
+		if m.text("published") != "" && m.take("published") {
 			s.cannot("ports: %s for the one port %d: choose one of them", p.Published, p.Target)
 		}
 		if p.HostIP != "" && p.HostIP != "0.0.0.0" && p.HostIP != "::" {
@@ -209,7 +254,27 @@ func (s *service) ports() {
 			}
 		}
 	}
-	for port, list := range addrs {
-		s.label(api.LabelPublish+"."+port, strings.Join(slices.Compact(list), ","))
+	for _, port := range sorted(addrs) {
+		s.label("the address in ports", api.LabelPublish+"."+port, strings.Join(slices.Compact(addrs[port]), ","))
 	}
+	var once []any // a port at two addresses is one port
+	for _, m := range s.items("ports") {
+		if !slices.ContainsFunc(once, func(other any) bool { return maps.Equal(m, other.(map[string]any)) }) {
+			once = append(once, map[string]any(m))
+		}
+	}
+	if once != nil {
+		s.mapping["ports"] = once
+	}
+}
+
+func (s *service) namePort(p types.ServicePortConfig) {
+	s.amendSpec(func(spec *swarm.ServiceSpec) {
+		for i, port := range spec.EndpointSpec.Ports {
+			if port.TargetPort == p.Target && string(port.Protocol) == p.Protocol &&
+				fmt.Sprint(port.PublishedPort) == cmp.Or(p.Published, "0") {
+				spec.EndpointSpec.Ports[i].Name = p.Name
+			}
+		}
+	})
 }

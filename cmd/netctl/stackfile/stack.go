@@ -1,11 +1,14 @@
 package stackfile
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -21,13 +24,23 @@ type Stack struct {
 	// Notes tell the user what is done in another way than the files say.
 	Notes []string
 
+	name       string
 	impossible []string
-	// amendments has the rest for services, contents that of secrets and configs without a file, and withIPv6 that of
-	// networks; all by the key or the name that they have in the files.
+	// amendments has the rest for services, contents that of secrets and configs, and networks that of networks; all
+	// by their names in the swarm.
 	amendments map[string][]func(*swarm.ServiceSpec)
 	contents   map[string]map[string][]byte // by section first
-	withIPv6   map[string]bool
+	networks   map[string]types.NetworkConfig
 }
+
+func newStack(name string) *Stack {
+	return &Stack{name: name, amendments: map[string][]func(*swarm.ServiceSpec){},
+		networks: map[string]types.NetworkConfig{},
+		contents: map[string]map[string][]byte{"secrets": {}, "configs": {}}}
+}
+
+// nameOf returns the name of an object in the swarm, from its key and the name that the files give it, if any.
+func (s *Stack) nameOf(key, name string) string { return cmp.Or(name, s.name+"_"+key) }
 
 func (s *Stack) refusal() error {
 	return errors.New("nothing is deployed, because a stack cannot have this:\n  " + strings.Join(s.impossible, "\n  "))
@@ -57,11 +70,32 @@ func (m mapping) take(keys ...string) (had bool) {
 	return had
 }
 
+// takeEmpty removes keys whose mappings are empty.
+func (m mapping) takeEmpty(keys ...string) {
+	for _, key := range keys {
+		if below, _ := m[key].(map[string]any); len(below) == 0 {
+			delete(m, key)
+		}
+	}
+}
+
 // setDefault sets a key unless it has a value.
 func (m mapping) setDefault(key string, value any) {
 	if m[key] == nil {
 		m[key] = value
 	}
+}
+
+// text returns the value of a key if it is a text.
+func (m mapping) text(key string) string {
+	text, _ := m[key].(string)
+	return text
+}
+
+// add appends an item to the list of a key.
+func (m mapping) add(key string, item any) {
+	list, _ := m[key].([]any)
+	m[key] = append(list, item)
 }
 
 // items returns the mappings in the list of a key.
@@ -81,48 +115,185 @@ func splitList(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-func translate(p *types.Project) (*Stack, error) {
-	text, err := p.MarshalYAML()
+// sections are the kinds of objects that services use.
+var sections = []string{"networks", "volumes", "secrets", "configs"}
+
+// prepare changes the merged files where compose-go's types would lose something of them.
+func (s *Stack) prepare(model mapping) {
+	for _, name := range sorted(model.at("services")) {
+		m := model.at("services", name)
+		for _, file := range m.items("env_file") {
+			file.setDefault("format", asSaved)
+		}
+		for _, key := range []string{"mem_limit", "mem_reservation", "shm_size"} {
+			if size, is := m[key].(float64); is { // it would become 0
+				m[key] = strconv.FormatFloat(size, 'f', 0, 64)
+			}
+		}
+		if m["mem_swappiness"] != nil { // 0 is a choice too
+			m["mem_swappiness"] = 1
+		}
+		if m.take("pull_refresh_after") { // the types lack it
+			m.setDefault("pull_policy", types.PullPolicyRefresh)
+		}
+		deploy, _ := m["deploy"].(map[string]any)
+		keepKeys(m, "environment")
+		keepKeys(m, "labels")
+		keepKeys(deploy, "labels")
+	}
+	for _, section := range sections {
+		objects, _ := model[section].(map[string]any)
+		for _, key := range sorted(objects) {
+			m := mapping(objects).at(key)
+			keepKeys(m, "labels")
+			if ipam, _ := m["ipam"].(map[string]any); mapping(ipam).take("options") {
+				s.impossible = append(s.impossible, "network "+key+": ipam.options: there are none, so leave them out")
+			}
+		}
+	}
+}
+
+// keepKeys makes a list of a mapping in which a key begins with x-, which compose-go would take for an extension.
+func keepKeys(m mapping, key string) {
+	pairs, _ := m[key].(map[string]any)
+	if !slices.ContainsFunc(sorted(pairs), func(name string) bool { return strings.HasPrefix(name, "x-") }) {
+		return
+	}
+	var list []any
+	for name, value := range pairs {
+		if value != nil {
+			name += "=" + fmt.Sprint(value)
+		}
+		list = append(list, name)
+	}
+	m[key] = list
+}
+
+// mappingOf returns a project as a file. Objects keep a name only if the files have given them one.
+func mappingOf(p *types.Project) (mapping, error) {
+	text, err := p.MarshalJSON() // as YAML, a text of several lines that begins with a tab cannot be read again
 	if err != nil {
 		return nil, err
 	}
-	file, err := oldloader.ParseYAML(text)
-	if err != nil {
+	var top mapping
+	if err := json.Unmarshal(text, &top); err != nil {
 		return nil, err
 	}
-	s := &Stack{amendments: map[string][]func(*swarm.ServiceSpec){}, contents: map[string]map[string][]byte{},
-		withIPv6: map[string]bool{}}
-	top := mapping(file)
+	wholeNumbers(map[string]any(top))
 	top.take("name")
-	if top.take("models") {
-		s.impossible = append(s.impossible, "models: run the model's server as a service")
+	for name, service := range p.Services {
+		m := top.at("services", name)
+		maps.DeleteFunc(m, func(_ string, value any) bool { return value == nil })
+		maps.Copy(m, service.Extensions)
+		deploy, _ := m["deploy"].(map[string]any)
+		mapping(deploy).takeEmpty("resources", "placement")
 	}
-	for _, section := range []string{"networks", "volumes", "secrets", "configs"} {
+	for key := range p.Networks {
+		top.at("networks", key).takeEmpty("ipam")
+	}
+	for _, section := range sections {
 		for key := range top.at(section) {
 			if m := top.at(section, key); m["name"] == p.Name+"_"+key && m["external"] == nil {
 				m.take("name") // the stack's name may have letters that a project's has not
 			}
 		}
 	}
+	return top, nil
+}
+
+// wholeNumbers makes an int of each number that is one, as a reader of YAML does.
+func wholeNumbers(value any) any {
+	switch value := value.(type) {
+	case float64:
+		if value == float64(int(value)) {
+			return int(value)
+		}
+	case []any:
+		for i := range value {
+			value[i] = wholeNumbers(value[i])
+		}
+	case map[string]any:
+		for key := range value {
+			value[key] = wholeNumbers(value[key])
+		}
+	}
+	return value
+}
+
+// used returns a project without the objects that none of its services uses.
+func used(p *types.Project) *types.Project {
+	out := p.WithoutUnnecessaryResources()
+	for _, service := range p.Services {
+		for _, v := range service.Volumes {
+			if volume, has := p.Volumes[v.Source]; has && v.Type == types.VolumeTypeCluster {
+				out.Volumes[v.Source] = volume
+			}
+		}
+	}
+	return out
+}
+
+func (s *Stack) noteUnused(p *types.Project) {
+	all := *p
+	all.Services = p.AllServices()
+	kept := used(&all)
+	unused := slices.Concat(missing("network", p.Networks, kept.Networks), missing("volume", p.Volumes, kept.Volumes),
+		missing("secret", p.Secrets, kept.Secrets), missing("config", p.Configs, kept.Configs))
+	if len(unused) > 0 {
+		s.Notes = append(s.Notes, "left out, because no service uses them: "+strings.Join(unused, ", "))
+	}
+}
+
+func missing[T any](kind string, all, kept map[string]T) (names []string) {
+	for _, key := range sorted(all) {
+		if _, has := kept[key]; !has {
+			names = append(names, kind+" "+key)
+		}
+	}
+	return names
+}
+
+func (s *Stack) translate(p *types.Project) error {
+	s.noteUnused(p)
+	if len(p.Models) > 0 {
+		s.impossible = append(s.impossible, "models: run the model's server as a service")
+	}
+	p = used(p)
+	top, err := mappingOf(p)
+	if err != nil {
+		return err
+	}
 	s.translateNetworks(p, top.at("networks"))
-	for key, secret := range p.Secrets {
-		s.translateContent(top, "secrets", key, types.FileObjectConfig(secret))
+	for _, key := range sorted(p.Secrets) {
+		s.translateContent(top, "secrets", key, types.FileObjectConfig(p.Secrets[key]))
 	}
-	for key, config := range p.Configs {
-		s.translateContent(top, "configs", key, types.FileObjectConfig(config))
+	for _, key := range sorted(p.Configs) {
+		s.translateContent(top, "configs", key, types.FileObjectConfig(p.Configs[key]))
 	}
+	noted := map[string][]string{}
 	for _, name := range sorted(p.Services) {
-		one := service{Stack: s, project: p, top: top, config: p.Services[name], mapping: top.at("services", name)}
+		if strings.Contains(name, ".") {
+			return finalf("service %s: a dot cannot be in the name of a service: rename it, and list %[1]s in the "+
+				"aliases of its networks", name)
+		}
+		one := service{Stack: s, project: p, top: top, config: p.Services[name], mapping: top.at("services", name),
+			noted: noted}
 		one.translate()
 	}
+	for _, text := range sorted(noted) {
+		s.Notes = append(s.Notes, "service "+strings.Join(noted[text], ", ")+": "+text)
+	}
 	s.Config, err = oldloader.Load(oldtypes.ConfigDetails{
-		WorkingDir: p.WorkingDir, ConfigFiles: []oldtypes.ConfigFile{{Config: file}},
+		WorkingDir: p.WorkingDir, ConfigFiles: []oldtypes.ConfigFile{{Config: top}},
 	}, func(o *oldloader.Options) { o.SkipInterpolation = true })
 	if err != nil {
-		return nil, fmt.Errorf("a stack cannot have this, so leave it out: %w", err)
+		return fmt.Errorf("a stack cannot have this, so leave it out: %w", err)
 	}
-	return s, nil
+	return nil
 }
+
+// ipv6Option is how dockerd stores enable_ipv6. Files from before that key have it in driver_opts.
+const ipv6Option = "com.docker.network.enable_ipv6"
 
 func (s *Stack) translateNetworks(p *types.Project, networks mapping) {
 	for _, key := range sorted(p.Networks) {
@@ -131,33 +302,60 @@ func (s *Stack) translateNetworks(p *types.Project, networks mapping) {
 			m.take("driver")
 			s.Notes = append(s.Notes, "network "+key+": it is an overlay in place of a bridge, so it spans the nodes")
 		}
-		if m.take("enable_ipv6") && *n.EnableIPv6 {
-			s.withIPv6[nameIn(m, key)] = true
+		if on, err := strconv.ParseBool(n.DriverOpts[ipv6Option]); err == nil {
+			n.EnableIPv6 = cmp.Or(n.EnableIPv6, &on)
+			delete(n.DriverOpts, ipv6Option)
+			m.at("driver_opts").take(ipv6Option)
 		}
-		if len(m.at("ipam")) == 0 {
-			m.take("ipam")
+		if strings.Contains(key, ".") && m["name"] == nil {
+			m["name"] = s.nameOf(strings.ReplaceAll(key, ".", "-"), "")
+			s.Notes = append(s.Notes, fmt.Sprintf("network %s: it is called %s, without dots", key, m["name"]))
 		}
+		m.take("enable_ipv4", "enable_ipv6", "ipam")
+		s.networks[s.nameOf(key, m.text("name"))] = n
 	}
-}
-
-// nameIn returns the name that a file gives an object, or else its key.
-func nameIn(m mapping, key string) string {
-	if name, has := m["name"].(string); has {
-		return name
-	}
-	return key
 }
 
 // translateContent keeps what a secret or config has from the file itself or from a variable. It is written to no disk.
 func (s *Stack) translateContent(top mapping, section, key string, o types.FileObjectConfig) {
-	if m := top.at(section, key); m.take("content", "environment") {
-		if s.contents[section] == nil {
-			s.contents[section] = map[string][]byte{}
-		}
-		if o.Content == "" {
-			s.impossible = append(s.impossible, fmt.Sprintf("%s.%s is empty: set the variable %s", section, key,
-				o.Environment))
-		}
-		m["file"], s.contents[section][nameIn(m, key)] = os.DevNull, []byte(o.Content)
+	m := top.at(section, key)
+	if m.take("driver", "driver_opts") {
+		s.impossible = append(s.impossible, section+"."+key+": driver, driver_opts: give its content with file alone")
 	}
+	if m.take("content", "environment") || o.File == "" && !bool(o.External) {
+		if o.Content == "" {
+			s.impossible = append(s.impossible, fmt.Sprintf("%s.%s is empty: set %s", section, key,
+				cmp.Or(o.Environment, "its content")))
+		}
+		m["file"], s.contents[section][s.nameOf(key, m.text("name"))] = os.DevNull, []byte(o.Content)
+	}
+}
+
+// readContents reads the files of secrets and configs byte for byte, and up to a limit: docker/cli knows none.
+func (s *Stack) readContents() error {
+	if len(s.Config.Secrets)+len(s.Config.Configs) > readsMax {
+		return fmt.Errorf("the stack has more than %d secrets and configs: make several stacks of it", readsMax)
+	}
+	return cmp.Or(readFiles(s, "secrets", s.Config.Secrets), readFiles(s, "configs", s.Config.Configs))
+}
+
+func readFiles[T oldtypes.SecretConfig | oldtypes.ConfigObjConfig](s *Stack, section string, all map[string]T) error {
+	total := 0
+	for _, key := range sorted(all) {
+		o := oldtypes.FileObjectConfig(all[key])
+		if o.External.External || o.Driver != "" || o.File == os.DevNull {
+			continue
+		}
+		raw, err := readFile(o.File, smallBytesMax)
+		if err != nil {
+			return fmt.Errorf("%s.%s: %w", section, key, err)
+		}
+		if total += len(raw); total > textMax {
+			return fmt.Errorf("the %s have more than %d MiB: put the data into an image or a volume", section,
+				textMax>>20)
+		}
+		o.File, s.contents[section][s.nameOf(key, o.Name)] = os.DevNull, raw
+		all[key] = T(o)
+	}
+	return nil
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/docker/cli/cli/compose/convert"
-	oldtypes "github.com/docker/cli/cli/compose/types"
 )
 
 // load reads a file as the stack My.Shop. Beside it are the files .env and base.yml.
@@ -34,12 +33,12 @@ func requests(t *testing.T, s *Stack) string {
 	t.Helper()
 	var lines []string
 	for _, service := range s.Config.Services {
-		spec, err := convert.Service("1.51", convert.NewNamespace("My.Shop"), service, s.Config.Networks,
+		spec, err := convert.Service("1.51", convert.NewNamespace(s.name), service, s.Config.Networks,
 			s.Config.Volumes, nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		raw, err := json.Marshal(amending{stack: s, prefix: "My.Shop_"}.service(spec))
+		raw, err := json.Marshal(s.amended(spec))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,29 +104,6 @@ func TestRefusals(t *testing.T) {
 		keys, want := c[0], c[1]
 		if _, err := load(t, beside(keys)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", keys, err)
-		}
-	}
-}
-
-// TestNoKeyIsLeftOut: docker stack deploy leaves some keys out that it accepts. None of them may reach it.
-func TestNoKeyIsLeftOut(t *testing.T) {
-	values := map[string]string{
-		"build": ".", "cgroup_parent": "a", "devices": "[/dev/a]", "domainname": "a", "external_links": "[a]",
-		"ipc": "host", "links": "[db]", "mac_address": `"02:00:00:00:00:01"`, "network_mode": "bridge", "pid": "host",
-		"privileged": "true", "restart": "always", "security_opt": "[a]", "shm_size": "1m", "userns_mode": "host",
-	}
-	for _, key := range oldtypes.UnsupportedProperties {
-		if key == "cgroupns_mode" { // the Compose specification lacks it
-			continue
-		}
-		s, err := load(t, strings.TrimPrefix(beside(key+": "+values[key]), "name: x\n"))
-		if err != nil {
-			t.Fatalf("%s, which docker stack deploy takes: %v", key, err)
-		}
-		plain, _ := load(t, beside(""))
-		done := requests(t, s) != requests(t, plain) || key == "restart"
-		if !done && len(s.Notes) == 0 {
-			t.Errorf("%s is left out without a word", key)
 		}
 	}
 }

@@ -1,0 +1,206 @@
+package stackfile
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/docker/cli/cli/compose/convert"
+	"github.com/docker/docker/api/types/filters"
+	"github.com/docker/docker/api/types/network"
+	oldswarm "github.com/docker/docker/api/types/swarm"
+	"github.com/docker/docker/client"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+)
+
+// running is a stack as the managers have it.
+type running struct {
+	name string
+	// services are as meaning returns them.
+	services []swarm.ServiceSpec
+	// networks and configs are those that the services use, by name.
+	networks map[string]network.Inspect
+	configs  map[string]oldswarm.ConfigSpec
+	cluster  oldswarm.ClusterInfo
+}
+
+// Write returns the Compose file of a running stack. The warnings name what the file does not say.
+func Write(ctx context.Context, c client.APIClient, name string) (file []byte, warnings []string, err error) {
+	stack, err := readStack(ctx, c, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	w := writer{running: stack, top: mapping{}, keys: map[[2]string]string{}}
+	for _, spec := range stack.services {
+		w.service(spec)
+	}
+	if n, has := w.top.at("networks")["default"].(always); has && isEmpty(n.Value) {
+		w.top.at("networks").take("default")
+	}
+	if file, err = (style{short: true, escaped: true}).encode(w.top); err != nil {
+		return nil, nil, err
+	}
+	if len(w.outside) > 0 {
+		warnings = append(warnings, "these must exist where the file is deployed: "+strings.Join(w.outside, ", "))
+	}
+	lost, err := stack.compare(ctx, c, file)
+	if err != nil {
+		lost = []string{"the file cannot be deployed as it is: " + err.Error()}
+	}
+	return file, append(warnings, lost...), nil
+}
+
+func readStack(ctx context.Context, c client.APIClient, name string) (running, error) {
+	r := running{name: name, networks: map[string]network.Inspect{}, configs: map[string]oldswarm.ConfigSpec{}}
+	list, err := c.ServiceList(ctx, oldswarm.ServiceListOptions{
+		Filters: filters.NewArgs(filters.Arg("label", convert.LabelNamespace+"="+name))})
+	if err != nil {
+		return r, err
+	}
+	if len(list) == 0 {
+		return r, fmt.Errorf("there is no stack %s: netctl stack ls lists the stacks, and -c names a file", name)
+	}
+	cluster, err := c.SwarmInspect(ctx)
+	if err != nil {
+		return r, err
+	}
+	r.cluster = cluster.ClusterInfo
+	sortBy(list, func(s oldswarm.Service) string { return s.Spec.Name })
+	for _, service := range list {
+		_, spec, err := inspect(ctx, c, service.ID, r.networks)
+		if err != nil {
+			return r, err
+		}
+		if spec, err = meaning(spec); err != nil {
+			return r, err
+		}
+		r.services = append(r.services, spec)
+		for _, ref := range spec.TaskTemplate.ContainerSpec.Configs {
+			config, _, err := c.ConfigInspectWithRaw(ctx, ref.ConfigID)
+			if err != nil {
+				return r, fmt.Errorf("service %s: %w", spec.Name, err)
+			}
+			r.configs[ref.ConfigName] = config.Spec
+		}
+	}
+	return r, nil
+}
+
+// compare reads a file as a deployment does, and names the fields in which it differs from the services. So no list of
+// what a file cannot say has to be kept.
+func (r running) compare(ctx context.Context, c client.APIClient, file []byte) (warnings []string, err error) {
+	f := files{Source: Source{Name: r.name}, details: types.ConfigDetails{WorkingDir: "/", Environment: types.Mapping{},
+		ConfigFiles: []types.ConfigFile{{Filename: r.name, Content: file}}}}
+	if f.survey, err = surveyOf(f.details); err != nil {
+		return nil, err
+	}
+	stack, err := f.load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	specs, err := convert.Services(ctx, convert.NewNamespace(r.name), stack.Config, c)
+	if err != nil {
+		return nil, err
+	}
+	warnings = stack.Notes
+	for _, have := range r.services {
+		fields, err := differences(have, stack.amended(specs[r.key(have.Name)]))
+		if err != nil {
+			return nil, err
+		}
+		if len(fields) > 0 {
+			warnings = append(warnings, fmt.Sprintf("service %s: the file cannot say this, so deploying it changes "+
+				"the service: %s", have.Name, strings.Join(fields, ", ")))
+		}
+	}
+	return warnings, nil
+}
+
+// key returns a name without the stack's.
+func (r running) key(name string) string { return cmp.Or(strings.TrimPrefix(name, r.name+"_"), name) }
+
+func (r running) owns(labels map[string]string) bool { return labels[convert.LabelNamespace] == r.name }
+
+// writer makes the file of a stack. It sets every key: encode leaves out those without a value.
+type writer struct {
+	running
+	top  mapping
+	keys map[[2]string]string // by section and name
+	// outside lists the objects that the file only refers to.
+	outside []string
+}
+
+// declare adds an object to its section unless it is there, and returns its key. Without a body it is external.
+func (w *writer) declare(section, name string, body mapping) string {
+	if key, has := w.keys[[2]string{section, name}]; has {
+		return key
+	}
+	key := w.key(name)
+	for w.top.at(section)[key] != nil {
+		key += "_"
+	}
+	usual := w.name + "_" + key
+	if body == nil {
+		body, usual = mapping{"external": true}, key
+		w.outside = append(w.outside, strings.TrimSuffix(section, "s")+" "+name)
+	}
+	if name != usual {
+		body["name"] = name
+	}
+	w.top.at(section)[key], w.keys[[2]string{section, name}] = always{body}, key
+	return key
+}
+
+func (w *writer) network(name string) string {
+	n := w.networks[name]
+	if !w.owns(n.Labels) {
+		return w.declare("networks", name, nil)
+	}
+	options := maps.Clone(n.Options)
+	delete(options, api.VNIOption) // the managers have chosen it, and it is free in this swarm only
+	omit(&n.Driver, "overlay")
+	body := mapping{"driver": n.Driver, "driver_opts": options, "internal": n.Internal, "attachable": n.Attachable,
+		"enable_ipv6": n.EnableIPv6, "labels": withoutStackLabels(n.Labels)}
+	if !n.EnableIPv4 {
+		body["enable_ipv4"] = always{false}
+	}
+	var pools []any
+	for _, p := range n.IPAM.Config {
+		if subnet, err := netip.ParsePrefix(p.Subnet); err == nil {
+			omit(&p.Gateway, subnet.Addr().Next().String())
+			if w.assigns(subnet) && p.Gateway+p.IPRange == "" && len(p.AuxAddress) == 0 {
+				continue
+			}
+		}
+		pools = append(pools, mapping{"subnet": p.Subnet, "ip_range": p.IPRange, "gateway": p.Gateway,
+			"aux_addresses": p.AuxAddress})
+	}
+	body["ipam"] = mapping{"config": pools}
+	return w.declare("networks", name, body)
+}
+
+// assigns reports whether a subnet is like those that the managers choose. They do not record whether they have.
+func (r running) assigns(subnet netip.Prefix) bool {
+	return slices.ContainsFunc(r.cluster.DefaultAddrPool, func(text string) bool {
+		pool, err := netip.ParsePrefix(text)
+		return err == nil && pool.Contains(subnet.Addr()) && subnet.Bits() == int(r.cluster.SubnetSize)
+	})
+}
+
+// config puts the content of a config into the file if it is the stack's and a text.
+func (w *writer) config(name string) string {
+	c := w.configs[name]
+	if !w.owns(c.Labels) || !utf8.Valid(c.Data) || slices.Contains(c.Data, 0) {
+		return w.declare("configs", name, nil)
+	}
+	return w.declare("configs", name, mapping{"content": string(c.Data), "labels": withoutStackLabels(c.Labels),
+		"template_driver": filled(&c.Templating).Name})
+}
