@@ -21,8 +21,8 @@ var layers = map[string]int{
 	"dataplane/netfilter": 1, "dataplane/ruleset": 1, "dns/zone": 1, "dns/resolvconf": 1,
 	"control/seal": 1, "control/raftstore": 2, "control/fsm": 2, "control/raftnode": 2, "control/ca": 2,
 	"control/rpc":            2,
-	"control/dockerapi/wire": 2,
-	"overlay/gossip":         2, "overlay/rtnl": 2, "overlay/selftest": 2, "overlay/fastpath": 2,
+	"control/dockerapi/wire": 2, "control/access": 2,
+	"overlay/gossip": 2, "overlay/rtnl": 2, "overlay/selftest": 2, "overlay/fastpath": 2,
 	"dataplane/ipvs": 2,
 	"dataplane/nft":  2, "dataplane/hostfirewall": 2, "dataplane/trace": 2, "dataplane/livetrace": 2,
 	"dataplane/sockdiag": 2, "dataplane/hostrules": 2, "dataplane/socklb": 2, "dataplane/returnpath": 2,
@@ -37,7 +37,7 @@ var layers = map[string]int{
 	"node/builder":    3,
 	"node/usage":      3,
 	"node/containers": 3, "node/netsync": 3, "node/peer": 3, "node/images": 3, "node/logs": 3,
-	"node/remote":     4,
+	"node/remote": 4, "node/gate": 4,
 	"control/manager": 4, "node/netview": 4, "node/metrics": 4, "node/membership": 4, "node/daemon": 5,
 	"cmd": 6, "bench": 7,
 }
@@ -62,6 +62,7 @@ var sameLayer = map[string][]string{
 	"node/builder":           {"node/builder"},
 	"node/containers":        {"node/agent"},
 	"node/engineapi":         {"node/agent", "node/plan", "node/plugins", "node/containers", "node/logs"},
+	"node/gate":              {"node/remote"},
 	"node/logs":              {"node/peer"},
 	"node/metrics":           {"node/netview"},
 }

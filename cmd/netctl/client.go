@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"time"
@@ -17,7 +18,7 @@ import (
 // requestTimeout limits one request to the daemon.
 const requestTimeout = 20 * time.Second
 
-// get fetches one of Shoal's own views, which docker's client cannot request, over the daemon's socket.
+// get fetches one of Shoal's own views, which docker's client cannot request.
 func get(ctx context.Context, docker command.Cli, path string, query url.Values, out any) error {
 	return call(ctx, docker, http.MethodGet, path, query, out)
 }
@@ -42,15 +43,6 @@ func ask(
 	query url.Values,
 	body io.Reader,
 ) (*http.Response, error) {
-	host := docker.DockerEndpoint().Host
-	target, err := url.Parse(host)
-	if err != nil {
-		return nil, fmt.Errorf("host %q: %w", host, err)
-	}
-	if target.Scheme != "unix" {
-		return nil, fmt.Errorf("host %s: this command talks to a node's own socket; give it as --host unix:///path",
-			host)
-	}
 	for _, values := range query {
 		for i := range values {
 			values[i] = input.Trim(values[i])
@@ -60,9 +52,19 @@ func ask(
 	if err != nil {
 		return nil, err
 	}
-	resp, err := docker.Client().HTTPClient().Do(req)
+	for name, value := range docker.ConfigFile().HTTPHeaders { // such as a user's token
+		req.Header.Set(name, value)
+	}
+	if _, is := body.(jsonBody); is {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	dial := docker.Client().Dialer() // it knows the socket, TLS and SSH
+	resp, err := (&http.Transport{
+		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+		DisableKeepAlives: true,
+	}).RoundTrip(req)
 	if err != nil {
-		return nil, fmt.Errorf("cannot reach shoald at %s: %w", host, err)
+		return nil, fmt.Errorf("cannot reach shoald at %s: %w", docker.DockerEndpoint().Host, err)
 	}
 	return resp, nil
 }
