@@ -15,7 +15,9 @@ type Lane struct {
 	Background bool
 	// Beside lanes run at the same time as the lane before them: both mostly wait, and neither measures time.
 	Beside bool
-	Run    func() Result
+	// OnRequest lanes run only if they are named.
+	OnRequest bool
+	Run       func() Result
 }
 
 func lanes() []Lane {
@@ -24,7 +26,10 @@ func lanes() []Lane {
 		{Name: "unit", What: "planners, properties, decoders", Run: unit},
 		{Name: "lab", What: "hosts as network namespaces on this kernel", Run: lab},
 		{Name: "e2e", What: "whole clusters, while things fail", Beside: true, Run: e2e},
-		{Name: "vm", What: "the same under a kernel that has IPVS", Background: true, Run: vm},
+		{Name: "vm", What: "the same under a kernel that has IPVS", Background: true,
+			Run: func() Result { return vm(machines) }},
+		{Name: "kernel", What: "more tests under that kernel", Background: true, OnRequest: true,
+			Run: func() Result { return vm(moreMachines) }},
 		{Name: "upgrade", What: "clusters under load, from each released version to this one, node by node",
 			Run: upgrade},
 		{Name: "conformance", What: "the docker CLI and other clients against a lab", Run: conformance},

@@ -25,7 +25,7 @@ func main() {
 		fail(err)
 	}
 	os.Exit(summary(runAll(slices.DeleteFunc(lanes(), func(l Lane) bool {
-		return !wanted(*only, l.Name) || *short && l.Background
+		return !wanted(*only, l.Name) || *short && l.Background || l.OnRequest && *only == ""
 	}))))
 }
 

@@ -25,15 +25,11 @@ type selection struct{ path, run, skip string }
 // (IPVS, ipvlan, SCTP, WireGuard, NFS), and those that show whether an older kernel takes what Shoal gives it. The
 // machine that takes longest comes first.
 var machines = []machine{
-	{"SHOAL_LAB_BALANCER=ipvs", []selection{
-		{"./bench/e2e",
-			"^TestLab$/^(Mesh|VIPSourceAddress|SourceKept|Encrypted|Policy|CountsConnections)$", ""}}},
-	{"", []selection{{"./dataplane/ipvs", "^TestLab", ""}}},
-	// For nftables the kernel's version makes little difference between the families; the lab lane has both.
-	{"", []selection{{"./dataplane/nft", "^TestLab", "^TestLabSuite$/^packets$/^IPv6$"}}},
+	{"SHOAL_LAB_BALANCER=ipvs", []selection{{"./bench/e2e", "^TestLab$/^(Mesh|Encrypted|CountsConnections)$", ""}}},
 	{"", []selection{
 		{"./dataplane/hostfirewall", "^TestLab", ""},
 		{"./dataplane/returnpath", "^TestLab", ""},
+		{"./dataplane/doorbell", "^TestLab", ""},
 		{"./overlay/rtnl", ".", "^TestCost"},
 		{"./overlay/fastpath", "^TestLabFrames$/^filters$/^programs_at_both$", ""},
 		{"./overlay/fastpath", "^TestLabConntrack$", ""},
@@ -41,15 +37,23 @@ var machines = []machine{
 		{"./dataplane/sockdiag", "InTheKernel$", ""},
 		{"./node/volume", "^TestLab", ""},
 	}},
+	{"", []selection{{"./dataplane/ipvs", "^TestLab", ""}}},
+}
+
+// moreMachines are those of make test-kernel. The lanes lab and e2e run the same tests under this machine's kernel.
+var moreMachines = []machine{
+	{"SHOAL_LAB_BALANCER=ipvs", []selection{{"./bench/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|Policy)$", ""}}},
+	// For nftables the kernel's version makes little difference between the families.
+	{"", []selection{{"./dataplane/nft", "^TestLab", "^TestLabSuite$/^packets$/^IPv6$"}}},
 }
 
 // vm runs lab tests in virtual machines with IPVS. Each machine keeps one processor busy, so there are as many at a
 // time as processors. If this machine's kernel has IPVS, the lab lane covers these tests.
-func vm() Result {
+func vm(machines []machine) Result {
 	if _, err := os.Stat("/proc/net/ip_vs"); err == nil {
 		return Result{Passed: 1}
 	}
-	programs, built := guestPrograms()
+	programs, built := guestPrograms(machines)
 	if built.Failed > 0 {
 		return built
 	}
@@ -74,7 +78,7 @@ func vm() Result {
 const eventWriter = "cmd/test2json"
 
 // guestPrograms builds the tests of all machines and eventWriter. It returns the programs by their packages.
-func guestPrograms() (map[string]string, Result) {
+func guestPrograms(machines []machine) (map[string]string, Result) {
 	path, err := filepath.Abs(filepath.Join(workDir, "test2json"))
 	if err != nil {
 		return nil, Result{Failed: 1, Failures: []string{err.Error()}}
