@@ -1,0 +1,172 @@
+// The answers of Shoal's own routes, as docs/netctl-json.md lists them. Times are RFC 3339. A field that is empty may
+// be left out.
+
+/** One line of GET /shoal/overview?follow=1. The first has Full and every row, later ones the rows that have changed. */
+export interface Overview {
+  Full?: boolean;
+  Nodes?: NodeRow[];
+  Services?: ServiceRow[];
+  Tasks?: TaskRow[];
+  Problems?: Problem[];
+  /** The ids of the rows, of any kind, that are gone. */
+  Removed?: string[];
+}
+
+export interface NodeRow {
+  ID: string;
+  Hostname: string;
+  Addr?: string;
+  Role: "manager" | "worker";
+  Leader?: boolean;
+  State: "ready" | "down" | "unknown" | "disconnected";
+  Availability: "active" | "pause" | "drain";
+  Busy?: boolean;
+  NanoCPUs?: number;
+  MemoryBytes?: number;
+}
+
+export interface ServiceRow {
+  ID: string;
+  Name: string;
+  Stack?: string;
+  Image: string;
+  Mode: "replicated" | "global" | "replicated-job" | "global-job";
+  Running?: number;
+  Desired?: number;
+  /** The index of the service's version: when it changes, GET /services/ID has news. */
+  Version: number;
+  Ports?: { Protocol: string; TargetPort: number; PublishedPort?: number; PublishMode: "ingress" | "host" }[];
+  /** The label shoal.scale, and why the service has scaled last. */
+  Scale?: string;
+  ScaleReason?: string;
+  Update?: { State: string; Message?: string; StartedAt?: string };
+}
+
+export interface TaskRow {
+  ID: string;
+  /** As docker service ps shows it: web.3, or for a global service web.NODEID. */
+  Name: string;
+  ServiceID: string;
+  NodeID?: string;
+  ContainerID?: string;
+  Image: string;
+  State: string;
+  DesiredState: string;
+  /** When it came to its state. */
+  Since: string;
+  /** The column ERROR of docker service ps. */
+  Err?: string;
+  /** Set if it is of an earlier version of its service, and an update would replace it. */
+  Outdated?: boolean;
+  /** Set if a drain would start its successor before it stops. */
+  StartsFirst?: boolean;
+}
+
+/** Something that is not as declared. */
+export interface Problem {
+  ID: string;
+  /** An error needs somebody; a notice passes by itself, or has passed. */
+  Severity: "error" | "notice";
+  Kind: "unplaced" | "crashing" | "waiting" | "update-paused" | "scaling" | "node-down" | "node" | "drain" | "managers";
+  /** What is wrong, in one short sentence; why, as the cluster knows it; what a person can do. */
+  Title: string;
+  Reason?: string;
+  Advice?: string;
+  Since?: string;
+  ServiceID?: string;
+  NodeID?: string;
+  /** The task whose last lines of output tell more. */
+  TaskID?: string;
+  /** The one step that mends it, if there is one. */
+  Remedy?: "rollback" | "restart" | "activate" | "drain-now" | "remove-node";
+}
+
+/** GET /shoal/usage?cluster=1: the last sample of every node and task. */
+export interface Usage {
+  Nodes?: { NodeID: string; CPUPercent?: number; MemoryPercent?: number; DiskPercent?: number }[];
+  Tasks?: { TaskID: string; ServiceID: string; NanoCPUs?: number; MemoryBytes?: number }[];
+  /** What could not be read. */
+  Notes?: string[];
+}
+
+/** GET /shoal/usage/SERVICE: the sums over the service's tasks on all nodes, for the last hour, the oldest first. */
+export interface History {
+  Points?: {
+    At: string;
+    Tasks?: number;
+    NanoCPUs?: number;
+    MemoryBytes?: number;
+    /** Open TCP connections, and those that the tasks have accepted in a second. */
+    Connections?: number;
+    AcceptedPerSecond?: number;
+    BytesInPerSecond?: number;
+    BytesOutPerSecond?: number;
+  }[];
+  Notes?: string[];
+}
+
+/** GET /shoal/talks?cluster=1: who talks to whom. Totals only rise, so two answers give rates. */
+export interface Talks {
+  At: string;
+  Talks?: {
+    /** The client's service, "" for clients outside the cluster. To is a service. */
+    From?: string;
+    To: string;
+    Via: string;
+    /** What netctl trace takes for one such connection, such as web.3 and db:5432. */
+    TraceFrom: string;
+    TraceTo: string;
+    Open?: number;
+    /** Connections that have got no answer, or were refused. */
+    Failed?: number;
+    Total: { Connections?: number; BytesIn?: number; BytesOut?: number };
+  }[];
+  Notes?: string[];
+}
+
+/** GET /shoal/trace. */
+export interface Trace {
+  Name?: string;
+  Paths?: {
+    Hops?: { Where: string; Table: string; Rule: string; Result: string }[];
+    Verdict: string;
+    Reason?: string;
+    At?: string;
+  }[];
+  Notes?: string[];
+}
+
+/** GET /ui/session. */
+export interface Session {
+  /** Set if the page was started with --write, and the user's role may change something. */
+  Write?: boolean;
+  User: string;
+  Role: "reader" | "deployer" | "admin";
+  /** The stacks of a deployer. */
+  Stacks?: string[];
+}
+
+/** POST /ui/stacks/NAME/plan with {File}: what a deployment would change. */
+export interface Plan {
+  Changes?: {
+    Kind: "service" | "network" | "secret" | "config";
+    Name: string;
+    Action: "create" | "update" | "keep" | "leave";
+    /** Set if the update replaces the service's tasks. */
+    Restarts?: boolean;
+    /** The object in the form of a Compose file. Op is "+", "-" or " ". */
+    Lines?: { Op: string; Text: string }[];
+  }[];
+  Notes?: string[];
+}
+
+/** POST /ui/stacks/NAME/deploy with {File}. */
+export interface Deployed {
+  Output?: string[];
+}
+
+/** GET /ui/stacks/NAME/file and GET /ui/services/ID/file. */
+export interface ComposeFile {
+  File: string;
+  Notes?: string[];
+}
