@@ -1,0 +1,95 @@
+// The page of netctl ui. Whatever users have written reaches the document as text nodes and attribute values only.
+
+import "@xterm/xterm/css/xterm.css";
+import "uplot/dist/uPlot.min.css";
+import "./app.css";
+import "./screens.css";
+import { render } from "preact";
+import { useEffect, useRef } from "preact/hooks";
+import { known, lost, session, watchCluster } from "./cluster";
+import { Confirmation } from "./confirm";
+import { Events } from "./events";
+import { Health, problems } from "./health";
+import { Network } from "./network";
+import { ClusterPicture, NodeScreen } from "./nodes";
+import { link, route } from "./route";
+import { ServiceScreen, Services } from "./services";
+import { StackScreen, Stacks } from "./stacks";
+import { Heading } from "./widgets";
+
+const screens = {
+  "": "Health",
+  cluster: "Cluster",
+  services: "Services",
+  network: "Network",
+  stacks: "Stacks",
+  events: "Events",
+};
+
+function Screen() {
+  const [screen = "", name = "", tab = ""] = route.value.parts;
+  switch (screen) {
+    case "":
+      return <Health />;
+    case "cluster":
+      return name ? <NodeScreen id={name} /> : <ClusterPicture />;
+    case "services":
+      return name ? <ServiceScreen name={name} tab={tab} /> : <Services />;
+    case "network":
+      return <Network />;
+    case "stacks":
+      return name ? <StackScreen name={name} /> : <Stacks />;
+    case "events":
+      return <Events />;
+  }
+  return <Heading title="No such screen" />;
+}
+
+function Errors() {
+  const errors = problems((p) => p.Severity === "error").length;
+  return errors > 0 ? <span class="badge bad">{errors}</span> : null;
+}
+
+function App() {
+  const [screen = "", name = ""] = route.value.parts;
+  const main = useRef<HTMLElement>(null);
+  // A screen reader begins at the new screen, as it would after a link to another document.
+  useEffect(() => main.current?.focus({ preventScroll: true }), [screen, name]);
+  const who = session.value;
+  return (
+    <>
+      <header class="top">
+        <a class="brand" href={link([])}>
+          <img src="icon.svg" alt="" width={24} height={24} /> Shoal
+        </a>
+        <nav aria-label="Screens">
+          {Object.entries(screens)
+            .filter(([to]) => to !== "network" || who?.Role !== "deployer")
+            .map(([to, label]) => (
+              <a key={to} href={link([to])} aria-current={to === screen ? "page" : undefined}>
+                {label} {to === "" && <Errors />}
+              </a>
+            ))}
+        </nav>
+        {who && (
+          <span class="who quiet" title={who.Write ? undefined : "netctl ui --write can change things"}>
+            {who.User}
+            {!who.Write && " · read-only"}
+          </span>
+        )}
+      </header>
+      {lost.value && (
+        <p class="lost-banner" role="alert">
+          {lost.value} {known.value && "What you see may be old."} The page keeps trying.
+        </p>
+      )}
+      <main ref={main} tabIndex={-1}>
+        {known.value && <Screen />}
+      </main>
+      <Confirmation />
+    </>
+  );
+}
+
+watchCluster();
+render(<App />, document.body);

@@ -1,0 +1,47 @@
+// The parts of Docker's types that the page reads.
+
+export interface UpdateConfig {
+  Parallelism?: number;
+  /** In nanoseconds. */
+  Delay?: number;
+  Order?: string;
+  FailureAction?: string;
+}
+
+export interface ServiceSpec {
+  Labels?: Record<string, string>;
+  Mode: { Replicated?: { Replicas?: number } };
+  UpdateConfig?: UpdateConfig;
+  RollbackConfig?: UpdateConfig;
+  TaskTemplate: {
+    ForceUpdate?: number;
+    Placement?: { Constraints?: string[] };
+    ContainerSpec: {
+      Image: string;
+      TTY?: boolean;
+      Env?: string[];
+      Mounts?: { Type: string; Source?: string; Target: string; ReadOnly?: boolean }[];
+      Secrets?: { SecretName: string; File?: { Name: string } }[];
+      Configs?: { ConfigName: string; File?: { Name: string } }[];
+    };
+  };
+}
+
+export interface Service {
+  ID: string;
+  Version: { Index: number };
+  Spec: ServiceSpec;
+  PreviousSpec?: ServiceSpec;
+}
+
+export interface Node {
+  Version: { Index: number };
+  Spec: { Availability: string; Labels?: Record<string, string> };
+}
+
+export interface DockerEvent {
+  Type: string;
+  Action: string;
+  Actor: { ID: string; Attributes?: Record<string, string> };
+  time: number;
+}

@@ -1,0 +1,98 @@
+// The first screen: is all well?
+
+import { activate, drainNow, removeNode, restart, rollBack } from "./actions";
+import { cluster, lost, nodes, services } from "./cluster";
+import { Act } from "./confirm";
+import { count } from "./format";
+import { LastLines } from "./logs";
+import { link } from "./route";
+import type { Problem } from "./types";
+import { Age, Heading, NodeLink, ServiceLink } from "./widgets";
+
+/** Only the first problems show output, since each asks a node for it. */
+const withOutput = 10;
+const problemsShown = 200;
+
+/** Returns the problems, the errors first, and of those the oldest: it may have caused the others. */
+export function problems(about: (p: Problem) => boolean = () => true): Problem[] {
+  const since = (p: Problem) => Date.parse(p.Since ?? "") || 0;
+  return [...cluster.value.problems.values()]
+    .filter(about)
+    .sort((a, b) => a.Severity.localeCompare(b.Severity) || since(a) - since(b) || a.ID.localeCompare(b.ID));
+}
+
+export function Health() {
+  const all = problems();
+  const errors = all.filter((p) => p.Severity === "error").length;
+  const running = services.value.reduce((sum, s) => sum + (s.Running ?? 0), 0);
+  const [tone, title] = lost.value
+    ? ["warn", "Not known"]
+    : errors > 0
+      ? ["bad", `${count(errors, "thing")} ${errors === 1 ? "needs" : "need"} you`]
+      : ["good", all.length > 0 ? "Nothing needs you" : "All is well"];
+  return (
+    <>
+      <section class={`verdict ${tone} ${all.length === 0 ? "alone" : ""}`} aria-live="polite">
+        <Heading title={title} />
+        <p aria-live="off">
+          <a href={link(["services"])}>{count(services.value.length, "service")}</a> with {count(running, "task")} on{" "}
+          <a href={link(["cluster"])}>{count(nodes.value.length, "node")}</a>
+        </p>
+      </section>
+      <Problems list={all} />
+    </>
+  );
+}
+
+export function Problems({ list }: { list: Problem[] }) {
+  return (
+    <>
+      {list.slice(0, problemsShown).map((p, i) => (
+        <Card key={p.ID} problem={p} output={i < withOutput} />
+      ))}
+      {list.length > problemsShown && <p>netctl status lists the other {list.length - problemsShown}.</p>}
+    </>
+  );
+}
+
+function Card({ problem: p, output }: { problem: Problem; output: boolean }) {
+  const service = cluster.value.services.get(p.ServiceID ?? "");
+  return (
+    <article class={`problem ${p.Severity}`}>
+      <header>
+        <h2>{p.Title}</h2>
+        {p.Since && (
+          <span class="quiet">
+            for <Age of={p.Since} />
+          </span>
+        )}
+      </header>
+      {p.Reason && <p class="reason">{p.Reason}</p>}
+      {output && p.TaskID && <LastLines taskID={p.TaskID} />}
+      {p.Advice && <p>{p.Advice}</p>}
+      <footer>
+        <Remedy problem={p} />
+        {service && <ServiceLink name={service.Name} />}
+        <NodeLink id={p.NodeID} />
+      </footer>
+    </article>
+  );
+}
+
+function Remedy({ problem: p }: { problem: Problem }) {
+  const service = cluster.value.services.get(p.ServiceID ?? "");
+  const node = cluster.value.nodes.get(p.NodeID ?? "");
+  switch (p.Remedy) {
+    case "rollback":
+      return service ? <Act main label="Roll back" action={() => rollBack(service)} /> : null;
+    case "restart":
+      return service ? <Act main label="Restart" action={() => restart(service)} /> : null;
+    case "activate":
+      return node ? <Act main admin label={`Activate ${node.Hostname}`} action={() => activate(node)} /> : null;
+    case "drain-now":
+      return node ? <Act admin label="Stop them now" action={() => drainNow(node)} /> : null;
+    case "remove-node":
+      return node ? <Act admin label={`Remove ${node.Hostname}`} action={() => removeNode(node)} /> : null;
+  }
+  return null;
+}

@@ -1,0 +1,45 @@
+import { signal } from "@preact/signals";
+import { useEffect, useState } from "preact/hooks";
+import { message } from "./api";
+import { visible } from "./cluster";
+
+/** The time in milliseconds, to the second. */
+export const now = signal(Date.now());
+
+setInterval(() => {
+  if (visible.peek()) now.value = Date.now();
+}, 1000);
+
+export interface Loaded<T> {
+  value?: T;
+  error?: string;
+}
+
+/**
+ * Loads something, anew when the key changes, and with everyMs again and again while the page can be seen. The last
+ * answer stays until the next one is there, so nothing flickers.
+ */
+export function useLoad<T>(key: string, load: () => Promise<T>, everyMs = 0): Loaded<T> {
+  const [loaded, setLoaded] = useState<Loaded<T>>({});
+  const paused = everyMs > 0 && !visible.value;
+  useEffect(() => {
+    if (paused) return;
+    let timer = 0;
+    let wanted = true;
+    const ask = async () => {
+      try {
+        const value = await load();
+        if (wanted) setLoaded({ value });
+      } catch (error) {
+        if (wanted) setLoaded(({ value }) => ({ value, error: message(error) }));
+      }
+      if (wanted && everyMs > 0) timer = setTimeout(ask, everyMs);
+    };
+    ask();
+    return () => {
+      wanted = false;
+      clearTimeout(timer);
+    };
+  }, [key, paused]);
+  return loaded;
+}

@@ -1,0 +1,166 @@
+// Who talks to whom, and the way of one packet.
+
+import { useRef } from "preact/hooks";
+import { get } from "./api";
+import { phase, serviceNamed, services, tasksOf } from "./cluster";
+import { bytes, count, number } from "./format";
+import { useLoad } from "./hooks";
+import { link, parameter } from "./route";
+import type { Talks, Trace } from "./types";
+import { Failure, Heading, Notes, ServiceLink, Table } from "./widgets";
+
+export const outside = "outside";
+
+/** All that one service, or the outside, says to another. The rates are for a second. */
+export interface Edge {
+  id: string;
+  /** "" for the outside. */
+  from: string;
+  to: string;
+  via: Set<string>;
+  open: number;
+  failed: number;
+  connections: number;
+  bytes: number;
+  /** The address of its trace. */
+  href: string;
+}
+
+type Talk = NonNullable<Talks["Talks"]>[number];
+
+/** Adds up the talks of each two services. Their rates come from the answer before, if there is one. */
+function edges(now: Talks, before?: Talks): Edge[] {
+  const key = (t: Talk) => JSON.stringify([t.From, t.To, t.Via]);
+  const sum = (talks: Talk[] = [], of: (t: Talk) => number) => talks.reduce((n, t) => n + of(t), 0);
+  const earlier = Map.groupBy(before?.Talks ?? [], key);
+  const seconds = before ? (Date.parse(now.At) - Date.parse(before.At)) / 1000 : 0;
+  const all = new Map<string, Edge>();
+  for (const [k, talks] of Map.groupBy(now.Talks ?? [], key)) {
+    const { From: from = "", To: to, Via, TraceFrom, TraceTo } = talks[0] as Talk;
+    const id = JSON.stringify([from, to]);
+    const href = link(["network"], { from: TraceFrom, to: TraceTo });
+    const e = all.get(id) ?? { id, from, to, href, via: new Set(), open: 0, failed: 0, connections: 0, bytes: 0 };
+    const rate = (of: (t: Talk) => number) =>
+      seconds > 0 ? Math.max(sum(talks, of) - sum(earlier.get(k), of), 0) / seconds : 0;
+    e.via.add(Via);
+    e.open += sum(talks, (t) => t.Open ?? 0);
+    e.failed += rate((t) => t.Failed ?? 0);
+    e.connections += rate((t) => t.Total.Connections ?? 0);
+    e.bytes += rate((t) => (t.Total.BytesIn ?? 0) + (t.Total.BytesOut ?? 0));
+    all.set(id, e);
+  }
+  return [...all.values()].sort((a, b) => a.id.localeCompare(b.id));
+}
+
+export function Network() {
+  const graph = useLoad("", () => import("./graph"));
+  const last = useRef<Talks | undefined>(undefined);
+  const { value, error } = useLoad(
+    "",
+    async () => {
+      const [before, now] = [last.current, await get<Talks>("api/shoal/talks", { cluster: 1 })];
+      last.current = now;
+      return { edges: edges(now, before), notes: now.Notes };
+    },
+    3000,
+  );
+  const [from, to] = [parameter("from"), parameter("to")];
+  return (
+    <>
+      <Heading title="Network" />
+      <Question key={`${from} ${to}`} from={from} to={to} />
+      {from && to && <Way key={`way ${from} ${to}`} from={from} to={to} />}
+      <Failure text={error ?? graph.error} />
+      {graph.value && value?.edges.length ? <graph.value.Graph edges={value.edges} /> : null}
+      {value && (
+        <Table
+          caption="Who talks to whom"
+          rows={value.edges}
+          id={(e) => e.id}
+          none="No service has had a connection since this screen was opened."
+          columns={{
+            From: (e) => (e.from ? <ServiceLink name={e.from} /> : outside),
+            To: (e) => <ServiceLink name={e.to} />,
+            By: (e) => [...e.via].join(", "),
+            Open: (e) => e.open,
+            New: (e) => `${number(e.connections)}/s`,
+            Failed: (e) => e.failed > 0 && <span class="badge bad">{number(e.failed)}/s</span>,
+            Traffic: (e) => `${bytes(e.bytes)}/s`,
+            Way: (e) => <a href={e.href}>Trace</a>,
+          }}
+        />
+      )}
+      <Notes notes={value?.notes} />
+    </>
+  );
+}
+
+function Question({ from, to }: { from: string; to: string }) {
+  const ask = (e: Event) => {
+    e.preventDefault();
+    const data = new FormData(e.currentTarget as HTMLFormElement);
+    location.hash = link(["network"], { from: String(data.get("from")).trim(), to: String(data.get("to")).trim() });
+  };
+  return (
+    <form class="question" onSubmit={ask}>
+      <label class="field">
+        Can
+        <input name="from" required list="services" defaultValue={from} placeholder="web, web.3 or outside" />
+      </label>
+      <label class="field">
+        reach
+        <input name="to" required list="services" defaultValue={to} placeholder="db:5432" />
+      </label>
+      <button type="submit" class="main">
+        Trace
+      </button>
+      <datalist id="services">
+        {services.value.map((s) => (
+          <option key={s.ID} value={s.Name} />
+        ))}
+      </datalist>
+    </form>
+  );
+}
+
+/** netctl trace begins at a task, so a service stands for one of its running tasks. */
+function sender(from: string): string {
+  const service = serviceNamed(from);
+  const task = service && tasksOf(service.ID).find((t) => phase(t) === "running");
+  if (service && !task) throw new Error(`${from} has no running task that could ask.`);
+  return task?.ID ?? from;
+}
+
+function Way({ from, to }: { from: string; to: string }) {
+  const { value, error } = useLoad("", async () => get<Trace>("api/shoal/trace", { from: sender(from), to }));
+  const failedFirst = (value?.Paths ?? []).toSorted(
+    (a, b) => Number(a.Verdict === "delivered") - Number(b.Verdict === "delivered"),
+  );
+  return (
+    <section class="trace" aria-live="polite">
+      <Failure text={error} />
+      {value?.Name && <p class="quiet">{value.Name}</p>}
+      {failedFirst.map((way, i) => (
+        <details key={`${i} ${way.At}`} open={i === 0}>
+          <summary>
+            <span class={`badge ${["delivered", "left"].includes(way.Verdict) ? "good" : "bad"}`}>{way.Verdict}</span>{" "}
+            {way.At && `at ${way.At}`}
+            {way.At && way.Reason && ": "}
+            {way.Reason} <span class="quiet">({count(way.Hops?.length ?? 0, "hop")})</span>
+          </summary>
+          <ol>
+            {way.Hops?.map((hop, n) => (
+              <li key={`${n} ${hop.Where}`}>
+                <b>{hop.Where}</b> {hop.Result}
+                <code>
+                  {hop.Table}: {hop.Rule}
+                </code>
+              </li>
+            ))}
+          </ol>
+        </details>
+      ))}
+      <Notes notes={value?.Notes} />
+    </section>
+  );
+}

@@ -1,0 +1,176 @@
+// The cluster as a picture, and one node.
+
+import { activate, drain, drainNow, removeNode } from "./actions";
+import { get } from "./api";
+import { alive, cluster, nodes, type Phase, phase, services, session, sorted, taskName, tasksOn } from "./cluster";
+import { Act } from "./confirm";
+import { bytes, colour, count, matches, number } from "./format";
+import { Problems, problems } from "./health";
+import { now, useLoad } from "./hooks";
+import { link, parameter } from "./route";
+import type { NodeRow, TaskRow, Usage } from "./types";
+import { Failure, Heading, Meter, Notes, Search, ServiceLink, Table, taskColumns } from "./widgets";
+
+/** Up to this many tasks on the fullest node, tasks have their names; above, they are dots. */
+const namedUpTo = 12;
+const legendUpTo = 40;
+/** How long the picture shows a task that has failed. */
+const failureShownMs = 60_000;
+
+/** Returns the last samples. A deployer may not have those of the nodes. */
+function useUsage() {
+  const may = session.value !== undefined && session.value.Role !== "deployer";
+  return useLoad<Usage>(String(may), async () => (may ? get<Usage>("api/shoal/usage", { cluster: 1 }) : {}), 5000);
+}
+
+function shownOn(nodeID: string): TaskRow[] {
+  const recent = (t: TaskRow) => phase(t) === "failed" && now.value - Date.parse(t.Since) < failureShownMs;
+  return sorted(
+    tasksOn(nodeID).filter((t) => alive(t) || recent(t)),
+    (t) => t.Name + t.ID,
+  );
+}
+
+const phases: Phase[] = ["running", "starting", "standby", "stopping", "failed", "lost"];
+
+export function ClusterPicture() {
+  const usage = useUsage();
+  const used = new Map(usage.value?.Nodes?.map((u) => [u.NodeID, u]));
+  const search = parameter("q");
+  const all = nodes.value.map((node) => ({ node, tasks: shownOn(node.ID) }));
+  const dense = all.some(({ tasks }) => tasks.length > namedUpTo);
+  const unplaced = shownOn("");
+  const found = all.filter(({ node, tasks }) =>
+    [{ Name: "" }, ...tasks].some((t) => matches(search, node.Hostname, t.Name)),
+  );
+  return (
+    <>
+      <Heading title="Cluster">
+        <Search what="Find a node or service" />
+      </Heading>
+      <div class={dense ? "nodes dense" : "nodes"}>
+        {unplaced.length > 0 && (
+          <section class="node nowhere">
+            <h2>
+              <a href={link([])}>Without a node</a>
+            </h2>
+            <Tasks tasks={unplaced} search={search} host="" />
+          </section>
+        )}
+        {found.map(({ node, tasks }) => (
+          <section key={node.ID} class={`node ${node.State} ${node.Availability}`} aria-label={node.Hostname}>
+            <header>
+              <h2>
+                <a href={link(["cluster", node.ID])}>{node.Hostname}</a>
+              </h2>
+              <Badges node={node} />
+            </header>
+            {usage.value?.Nodes && (
+              <div class="meters">
+                <Meter label="CPU" percent={used.has(node.ID) ? (used.get(node.ID)?.CPUPercent ?? 0) : undefined} />
+                <Meter label="Memory" percent={used.get(node.ID)?.MemoryPercent} />
+              </div>
+            )}
+            <Tasks tasks={tasks} search={search} host={node.Hostname} />
+          </section>
+        ))}
+      </div>
+      {found.length === 0 && <p class="quiet">No node and no task has such a name.</p>}
+      <div class="legend">
+        {phases.map((p) => (
+          <span key={p}>
+            <i class={`task ${p}`} /> {p}
+          </span>
+        ))}
+      </div>
+      <div class="legend">
+        {dense && services.value.slice(0, legendUpTo).map((s) => <ServiceLink key={s.ID} name={s.Name} />)}
+      </div>
+      <Failure text={usage.error} />
+    </>
+  );
+}
+
+function Badges({ node }: { node: NodeRow }) {
+  return (
+    <span class="badges">
+      {node.State !== "ready" && <span class="badge bad">{node.State}</span>}
+      {node.Availability !== "active" && <span class="badge warn">{node.Availability}</span>}
+      {node.Busy && <span class="badge warn">busy</span>}
+      {node.Role === "manager" && <span class="badge">{node.Leader ? "leader" : "manager"}</span>}
+    </span>
+  );
+}
+
+/** A keyboard and a screen reader get one sentence, not a thousand links: the node's own screen has a table. */
+function Tasks({ tasks, search, host }: { tasks: TaskRow[]; search: string; host: string }) {
+  const running = tasks.filter((t) => phase(t) === "running").length;
+  return (
+    <div class="tasks" role="img" aria-label={`${count(tasks.length, "task")}, ${running} running`}>
+      {tasks.map((t) => {
+        const service = cluster.value.services.get(t.ServiceID)?.Name ?? "";
+        return (
+          <a
+            key={t.ID}
+            class={`task ${phase(t)} ${matches(search, host, t.Name) ? "" : "faded"}`}
+            style={colour(service)}
+            href={link(["services", service])}
+            tabIndex={-1}
+            title={`${taskName(t)}: ${phase(t)}${t.Err ? `\n${t.Err}` : ""}`}
+          >
+            <span>{t.Name.endsWith(t.NodeID ?? " ") ? service : t.Name}</span>
+          </a>
+        );
+      })}
+    </div>
+  );
+}
+
+export function NodeScreen({ id }: { id: string }) {
+  const usage = useUsage();
+  const node = cluster.value.nodes.get(id);
+  if (!node) return <Heading title="No such node" />;
+  const used = usage.value?.Nodes?.find((u) => u.NodeID === id);
+  const samples = new Map(usage.value?.Tasks?.map((u) => [u.TaskID, u]));
+  const tasks = shownOn(id);
+  const { Node: _, ...columns } = taskColumns;
+  return (
+    <>
+      <Heading title={node.Hostname}>
+        <Badges node={node} />
+        <div class="buttons">
+          {node.Availability !== "drain" && <Act admin label="Drain" action={() => drain(node)} />}
+          {node.Availability === "drain" && tasks.some((t) => phase(t) === "running") && (
+            <Act admin label="Stop them now" action={() => drainNow(node)} />
+          )}
+          {node.Availability !== "active" && <Act admin label="Activate" action={() => activate(node)} />}
+          {node.State === "down" && <Act admin label="Remove" action={() => removeNode(node)} />}
+        </div>
+      </Heading>
+      <p class="quiet">
+        {node.Addr} · {count((node.NanoCPUs ?? 0) / 1e9, "processor")} · {bytes(node.MemoryBytes)}
+      </p>
+      <Problems list={problems((p) => p.NodeID === id)} />
+      {used && (
+        <div class="meters wide">
+          <Meter label="CPU" percent={used.CPUPercent ?? 0} />
+          <Meter label="Memory" percent={used.MemoryPercent} />
+          <Meter label="Disk" percent={used.DiskPercent} />
+        </div>
+      )}
+      <Search what="Find a task" />
+      <Table
+        caption="Tasks"
+        rows={tasks.filter((t) => matches(parameter("q"), t.Name, t.Image, t.State))}
+        id={(t) => t.ID}
+        none="No task of a service is here."
+        columns={{
+          ...columns,
+          CPU: (t) => samples.has(t.ID) && `${number((samples.get(t.ID)?.NanoCPUs ?? 0) / 1e7)}%`,
+          Memory: (t) => samples.has(t.ID) && bytes(samples.get(t.ID)?.MemoryBytes),
+        }}
+      />
+      <Notes notes={usage.value?.Notes} />
+    </>
+  );
+}

@@ -1,0 +1,94 @@
+// The last hour of a service. It is loaded only when somebody opens one.
+
+import { useEffect, useRef } from "preact/hooks";
+import uPlot from "uplot";
+import { get, path } from "./api";
+import { bytes, number } from "./format";
+import { useLoad } from "./hooks";
+import type { History } from "./types";
+import { Failure, Notes } from "./widgets";
+
+type Point = NonNullable<History["Points"]>[number];
+
+interface Kind {
+  title: string;
+  value: (p: Point) => number;
+  words: (n: number) => string;
+}
+
+const kinds: Kind[] = [
+  { title: "New connections", value: (p) => p.AcceptedPerSecond ?? 0, words: (n) => `${number(n)}/s` },
+  { title: "Open connections", value: (p) => p.Connections ?? 0, words: number },
+  { title: "CPU", value: (p) => (p.NanoCPUs ?? 0) / 1e7, words: (n) => `${number(n)}%` },
+  { title: "Memory", value: (p) => p.MemoryBytes ?? 0, words: bytes },
+];
+
+export function Plots({ serviceID }: { serviceID: string }) {
+  const { value, error } = useLoad(serviceID, () => get<History>(path("api", "shoal", "usage", serviceID)), 10_000);
+  return (
+    <>
+      {kinds.map((kind) => (
+        <Plot key={kind.title} kind={kind} points={value?.Points} />
+      ))}
+      <Failure text={error} />
+      <Notes notes={value?.Notes} />
+    </>
+  );
+}
+
+const height = 110;
+/** The time axis covers at least this many seconds, so that two points are no dramatic slope. */
+const leastSpan = 300;
+
+function options(kind: Kind, width: number): uPlot.Options {
+  // These colours have enough contrast on a light and on a dark page.
+  const axis = {
+    stroke: "#7d8894",
+    grid: { stroke: "#7d889426", width: 1 },
+    ticks: { show: false },
+    font: "11px sans-serif",
+  };
+  const clock = (seconds: number) => new Date(seconds * 1000).toTimeString().slice(0, 5);
+  return {
+    width,
+    height,
+    legend: { show: false },
+    cursor: { show: false },
+    scales: {
+      x: { range: (_, from, to) => [Math.min(from, to - leastSpan), to] },
+      y: { range: (_, __, most) => [0, most * 1.1 || 1] },
+    },
+    axes: [
+      { ...axis, size: 24, space: 60, incrs: [60, 120, 300, 600, 1200, 1800], values: (_, all) => all.map(clock) },
+      { ...axis, size: 64, space: 28, values: (_, all) => all.map(kind.words) },
+    ],
+    series: [{}, { stroke: "#2592b8", fill: "#2592b826", width: 1.5, points: { show: false } }],
+  };
+}
+
+function Plot({ kind, points }: { kind: Kind; points?: Point[] }) {
+  const box = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot | undefined>(undefined);
+  useEffect(() => {
+    const element = box.current as HTMLDivElement;
+    const made = new uPlot(options(kind, element.clientWidth), [[], []], element);
+    const resize = new ResizeObserver(() => made.setSize({ width: element.clientWidth, height }));
+    resize.observe(element);
+    plot.current = made;
+    return () => {
+      resize.disconnect();
+      made.destroy();
+    };
+  }, []);
+  const values = points?.map(kind.value) ?? [];
+  useEffect(() => plot.current?.setData([points?.map((p) => Date.parse(p.At) / 1000) ?? [], values]), [points]);
+  const last = values.at(-1);
+  return (
+    <figure>
+      <figcaption>
+        {kind.title} <b>{last === undefined ? "not measured yet" : kind.words(last)}</b>
+      </figcaption>
+      <div ref={box} role="img" aria-label={`At most ${kind.words(Math.max(0, ...values))} in the last hour`} />
+    </figure>
+  );
+}

@@ -1,0 +1,245 @@
+// The list of services, and one service.
+
+import type { ComponentChildren } from "preact";
+import { changeImage, inspect, restart, rollBack, scale } from "./actions";
+import { get, path } from "./api";
+import { alive, nodes, phase, serviceNamed, services, session, sorted, taskName, tasksOf } from "./cluster";
+import { Act } from "./confirm";
+import type { ServiceSpec } from "./docker";
+import { count, image, matches } from "./format";
+import { Problems, problems } from "./health";
+import { useLoad } from "./hooks";
+import { Logs } from "./logs";
+import { link, parameter } from "./route";
+import type { ComposeFile, ServiceRow, TaskRow } from "./types";
+import { Age, Failure, Heading, Notes, Replicas, Search, ServiceLink, Table, taskColumns } from "./widgets";
+
+export function ServiceTable({ rows }: { rows: ServiceRow[] }) {
+  return (
+    <Table
+      caption="Services"
+      rows={rows}
+      id={(s) => s.ID}
+      none="No services."
+      columns={{
+        Service: (s) => <ServiceLink name={s.Name} />,
+        Tasks: (s) => <Replicas service={s} />,
+        Image: (s) => image(s.Image),
+        Ports: (s) => (s.Ports?.length ? <Ports service={s} /> : null),
+        Note: (s) => problems((p) => p.ServiceID === s.ID)[0]?.Title ?? (underWay(s) ? s.Update?.Message : ""),
+      }}
+    />
+  );
+}
+
+export function Services() {
+  return (
+    <>
+      <Heading title="Services">
+        <Search what="Find a service or image" />
+      </Heading>
+      <ServiceTable rows={services.value.filter((s) => matches(parameter("q"), s.Name, image(s.Image)))} />
+    </>
+  );
+}
+
+const portsShown = 8;
+
+/** Links each port of TCP to a node that has it. */
+function Ports({ service }: { service: ServiceRow }) {
+  const own = new Set(tasksOf(service.ID).flatMap((t) => (phase(t) === "running" ? [t.NodeID] : [])));
+  const ports = service.Ports ?? [];
+  return (
+    <span class="ports">
+      {ports.slice(0, portsShown).map((p) => {
+        const text = `${p.PublishedPort ?? "*"}→${p.TargetPort}${p.Protocol === "tcp" ? "" : `/${p.Protocol}`}`;
+        const addr = nodes.value.find((n) => n.State === "ready" && (p.PublishMode !== "host" || own.has(n.ID)))?.Addr;
+        if (p.Protocol !== "tcp" || !p.PublishedPort || !addr) return <span key={text}>{text}</span>;
+        const scheme = String(p.TargetPort).endsWith("443") ? "https" : "http";
+        const host = addr.includes(":") ? `[${addr}]` : addr;
+        return (
+          <a key={text} href={`${scheme}://${host}:${p.PublishedPort}/`} target="_blank" rel="noreferrer">
+            {text}
+          </a>
+        );
+      })}
+      {ports.length > portsShown && `and ${ports.length - portsShown} more`}
+    </span>
+  );
+}
+
+const underWay = (s: ServiceRow) => s.Update !== undefined && !s.Update.State.endsWith("completed");
+
+const tabs = { "": "Tasks", logs: "Logs", settings: "Settings", file: "File" };
+
+export function ServiceScreen({ name, tab }: { name: string; tab: string }) {
+  const s = serviceNamed(name);
+  if (!s) return <Heading title={`No service is called ${name}`} />;
+  return (
+    <>
+      <Heading title={s.Name}>
+        <Replicas service={s} />
+        <div class="buttons">
+          {s.Mode === "replicated" && <Act label="Scale" action={() => scale(s)} />}
+          <Act label="Update image" action={() => changeImage(s)} />
+          <Act label="Restart" action={() => restart(s)} />
+          <Act label="Roll back" action={() => rollBack(s)} />
+        </div>
+      </Heading>
+      <p class="quiet facts">
+        <span>{image(s.Image)}</span>
+        <span>{s.Scale ? `scales ${s.Scale}` : s.Mode}</span>
+        {s.Stack && <a href={link(["stacks", s.Stack])}>stack {s.Stack}</a>}
+        <Ports service={s} />
+      </p>
+      <Problems list={problems((p) => p.ServiceID === s.ID)} />
+      <Progress service={s} />
+      <nav class="tabs" aria-label="Service">
+        {Object.entries(tabs).map(([to, label]) => (
+          <a key={to} href={link(["services", name, to])} aria-current={to === tab ? "page" : undefined}>
+            {label}
+          </a>
+        ))}
+      </nav>
+      <Tab key={s.ID} service={s} tab={tab} />
+    </>
+  );
+}
+
+function Tab({ service, tab }: { service: ServiceRow; tab: string }) {
+  switch (tab) {
+    case "logs":
+      return <Logs service={service} />;
+    case "settings":
+      return <Settings service={service} />;
+    case "file":
+      return <File service={service} />;
+    case "shell":
+      return <ShellTab key={parameter("task")} task={tasksOf(service.ID).find((t) => t.ID === parameter("task"))} />;
+  }
+  return <Tasks service={service} />;
+}
+
+function Progress({ service: s }: { service: ServiceRow }) {
+  if (!s.Update || !underWay(s)) return null;
+  const done = tasksOf(s.ID).filter((t) => phase(t) === "running" && !t.Outdated).length;
+  return (
+    <label class="progress">
+      <span>
+        {s.Update.Message || s.Update.State}: {done} of {count(s.Desired ?? 0, "task")}
+        {s.Update.StartedAt && (
+          <span class="quiet">
+            {" "}
+            · for <Age of={s.Update.StartedAt} />
+          </span>
+        )}
+      </span>
+      <progress max={s.Desired || 1} value={done} />
+    </label>
+  );
+}
+
+function Tasks({ service }: { service: ServiceRow }) {
+  const plots = useLoad("", () => import("./plots"));
+  const found = tasksOf(service.ID).filter((t) => matches(parameter("q"), taskName(t), t.State, t.Err));
+  const earlier = found.filter((t) => !alive(t)).sort((a, b) => Date.parse(b.Since) - Date.parse(a.Since));
+  const shell = (t: TaskRow) =>
+    phase(t) === "running" && (
+      <a href={link(["services", service.Name, "shell"], { task: t.ID })} aria-label={`Shell into ${taskName(t)}`}>
+        Open
+      </a>
+    );
+  return (
+    <>
+      <div class="plots">{plots.value && <plots.value.Plots serviceID={service.ID} />}</div>
+      <Failure text={plots.error} />
+      {service.ScaleReason && <p class="quiet">Last {service.ScaleReason}</p>}
+      <Search what="Find a task" />
+      <Table
+        caption="Tasks now"
+        rows={sorted(found.filter(alive), (t) => t.Name + t.ID)}
+        id={(t) => t.ID}
+        none="No task runs or starts."
+        columns={session.value?.Write ? { ...taskColumns, Shell: shell } : taskColumns}
+      />
+      {earlier.length > 0 && (
+        <details>
+          <summary>{count(earlier.length, "earlier task")}</summary>
+          <Table caption="Earlier tasks" rows={earlier} id={(t) => t.ID} none="" columns={taskColumns} />
+        </details>
+      )}
+    </>
+  );
+}
+
+function ShellTab({ task }: { task?: TaskRow }) {
+  const shell = useLoad("", () => import("./shell"));
+  if (!task?.ContainerID) return <p>That task is gone.</p>;
+  return (
+    <>
+      {shell.value && <shell.value.Shell container={task.ContainerID} name={taskName(task)} />}
+      <Failure text={shell.error} />
+    </>
+  );
+}
+
+/** Values that may be secret are folded away: pages are shown to others, and photographed. */
+const secretLike = /pass|secret|token|key|credential|:\/\/[^/]*:[^/]*@/i;
+
+function settings(spec: ServiceSpec): Record<string, [string, ComponentChildren][]> {
+  const c = spec.TaskTemplate.ContainerSpec;
+  const variable = (text: string): [string, ComponentChildren] => {
+    const [, name = "", value = ""] = /^([^=]*)=?(.*)$/s.exec(text) ?? [];
+    const folded = (
+      <details>
+        <summary>Show</summary>
+        {value}
+      </details>
+    );
+    return [name, secretLike.test(text) ? folded : value];
+  };
+  return {
+    Environment: (c.Env ?? []).map(variable),
+    Mounts: (c.Mounts ?? []).map((m) => [m.Target, `${m.Type} ${m.Source ?? ""}${m.ReadOnly ? ", read-only" : ""}`]),
+    Secrets: (c.Secrets ?? []).map((s) => [s.File?.Name ?? "", s.SecretName]),
+    Configs: (c.Configs ?? []).map((s) => [s.File?.Name ?? "", s.ConfigName]),
+    Labels: Object.entries(spec.Labels ?? {}),
+    Placement: (spec.TaskTemplate.Placement?.Constraints ?? []).map((text) => ["constraint", text]),
+  };
+}
+
+function Settings({ service }: { service: ServiceRow }) {
+  const { value, error } = useLoad(String(service.Version), () => inspect(service));
+  return (
+    <>
+      <Failure text={error} />
+      {Object.entries(value ? settings(value.Spec) : {}).map(([title, rows]) => (
+        <section key={title} class="settings">
+          <h2>{title}</h2>
+          {rows.length === 0 && <p class="quiet">None.</p>}
+          <dl>
+            {rows.map(([name, text], i) => (
+              <div key={`${i} ${name}`}>
+                <dt>{name}</dt>
+                <dd>{text}</dd>
+              </div>
+            ))}
+          </dl>
+        </section>
+      ))}
+    </>
+  );
+}
+
+function File({ service }: { service: ServiceRow }) {
+  const { value, error } = useLoad(String(service.Version), () =>
+    get<ComposeFile>(path("ui", "services", service.ID, "file")),
+  );
+  return (
+    <>
+      <Failure text={error} />
+      {value && <pre class="file">{value.File}</pre>}
+      <Notes notes={value?.Notes} />
+    </>
+  );
+}

@@ -1,0 +1,197 @@
+// Stacks: their services, and a file's way from the editor to the cluster.
+
+import { useState } from "preact/hooks";
+import { call, get, message, path } from "./api";
+import { services, session, sorted } from "./cluster";
+import { count, matches } from "./format";
+import { Problems, problems } from "./health";
+import { link, parameter } from "./route";
+import { ServiceTable } from "./services";
+import type { ComposeFile, Deployed, Plan } from "./types";
+import { Failure, Heading, Notes, Search, Table } from "./widgets";
+
+export function Stacks() {
+  const stacks = [...Map.groupBy(services.value, (s) => s.Stack ?? "")].filter(
+    ([name]) => name !== "" && matches(parameter("q"), name),
+  );
+  return (
+    <>
+      <Heading title="Stacks">
+        <Search what="Find a stack" />
+      </Heading>
+      <Table
+        caption="Stacks"
+        rows={sorted(stacks, ([name]) => name)}
+        id={([name]) => name}
+        none="No stacks."
+        columns={{
+          Stack: ([name]) => <a href={link(["stacks", name])}>{name}</a>,
+          Services: ([, own]) => own.length,
+          State: ([, own]) => {
+            const errors = problems((p) => p.Severity === "error" && own.some((s) => s.ID === p.ServiceID)).length;
+            return <span class={`badge ${errors ? "bad" : "good"}`}>{errors ? count(errors, "problem") : "well"}</span>;
+          },
+        }}
+      />
+      <h2>Deploy a file</h2>
+      <Editor />
+    </>
+  );
+}
+
+export function StackScreen({ name }: { name: string }) {
+  const own = services.value.filter((s) => s.Stack === name);
+  return (
+    <>
+      <Heading title={name} />
+      <Problems list={problems((p) => own.some((s) => s.ID === p.ServiceID))} />
+      <ServiceTable rows={own} />
+      <h2>Change it</h2>
+      <Editor key={name} stack={name} />
+    </>
+  );
+}
+
+const fileBytes = 4 << 20;
+
+/** Returns the text of a file as editors save it: UTF-8, or with a byte order mark UTF-16. */
+async function textOf(file: File): Promise<string> {
+  if (file.size > fileBytes) throw new Error(`${file.name} has more than 4 MiB: is it a Compose file?`);
+  const data = new Uint8Array(await file.arrayBuffer());
+  const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[data.subarray(0, 2).join()] ?? "utf-8";
+  try {
+    return new TextDecoder(encoding, { fatal: true }).decode(data);
+  } catch {
+    throw new Error(`${file.name} is not text in UTF-8: save it as that.`);
+  }
+}
+
+interface Outcome {
+  plan?: Plan;
+  output?: string[];
+  notes?: string[];
+  error?: string;
+  busy?: boolean;
+}
+
+function Editor({ stack }: { stack?: string }) {
+  const [typed, setTyped] = useState("");
+  const [text, setText] = useState("");
+  const [outcome, setOutcome] = useState<Outcome>({});
+  const name = stack ?? typed.trim();
+  const attempt = async (step: () => Promise<Outcome>) => {
+    setOutcome({ busy: true });
+    setOutcome(await step().catch((error) => ({ error: message(error) })));
+  };
+  const edit = (file: string, notes?: string[]): Outcome => {
+    setText(file);
+    return { notes }; // without the plan: it was made for other text
+  };
+  const open = (file?: File | null) => file && attempt(async () => edit(await textOf(file)));
+  const running = () =>
+    attempt(() => get<ComposeFile>(path("ui", "stacks", name, "file")).then((f) => edit(f.File, f.Notes)));
+  const send = <T,>(step: string) => call<T>("POST", path("ui", "stacks", name, step), {}, { File: text });
+  const plan = (e: Event) => {
+    e.preventDefault();
+    attempt(async () => ({ plan: await send<Plan>("plan") }));
+  };
+  const deploy = () => attempt(async () => ({ output: (await send<Deployed>("deploy")).Output ?? [] }));
+  const dropped = (e: DragEvent) => {
+    if (open(e.dataTransfer?.files[0])) e.preventDefault();
+  };
+  const rename = (to: string) => {
+    setTyped(to);
+    setOutcome({});
+  };
+  return (
+    <form class="editor" onSubmit={plan}>
+      {stack === undefined && (
+        <label class="field">
+          Name of the stack
+          <input
+            name="stack"
+            required
+            readOnly={outcome.busy}
+            value={typed}
+            onInput={(e) => rename(e.currentTarget.value)}
+          />
+        </label>
+      )}
+      <label class="field">
+        Compose file
+        <textarea
+          required
+          rows={12}
+          spellcheck={false}
+          readOnly={outcome.busy}
+          placeholder="Paste a file here, or drop one"
+          value={text}
+          onInput={(e) => setOutcome(edit(e.currentTarget.value))}
+          onDrop={dropped}
+        />
+      </label>
+      <div class="buttons">
+        <button type="submit" class={outcome.plan ? "" : "main"} disabled={outcome.busy}>
+          Show what would change
+        </button>
+        {stack !== undefined && (
+          <button type="button" onClick={running}>
+            Begin with what runs
+          </button>
+        )}
+        <input type="file" aria-label="Open a Compose file" onChange={(e) => open(e.currentTarget.files?.[0])} />
+      </div>
+      <div aria-live="polite">
+        <Failure text={outcome.error} />
+        <Notes notes={outcome.notes} />
+        {outcome.plan && <Changes plan={outcome.plan} deploy={deploy} />}
+        {outcome.output && (
+          <>
+            <pre class="output">{outcome.output.join("\n")}</pre>
+            <p>
+              <a href={link(["stacks", name])}>{name}</a> is deployed. Its tasks start now.
+            </p>
+          </>
+        )}
+      </div>
+    </form>
+  );
+}
+
+const effects = {
+  create: ["good", "is created"],
+  update: ["warn", "changes"],
+  keep: ["", "stays as it is"],
+  leave: ["", "is not in the file, and stays"],
+};
+
+function Changes({ plan, deploy }: { plan: Plan; deploy: () => void }) {
+  return (
+    <>
+      {plan.Changes?.map((c) => (
+        <section key={`${c.Kind} ${c.Name}`} class="change">
+          <h3>
+            {c.Kind} {c.Name} <span class={`badge ${effects[c.Action][0]}`}>{effects[c.Action][1]}</span>{" "}
+            {c.Restarts && <span class="badge warn">its tasks are replaced</span>}
+          </h3>
+          {c.Lines?.some((line) => line.Op !== " ") && (
+            <pre class="diff">
+              {c.Lines.map((line, i) => {
+                const Tag = line.Op === "+" ? "ins" : line.Op === "-" ? "del" : "span";
+                return <Tag key={`${i} ${line.Op}`}>{`${line.Op} ${line.Text}\n`}</Tag>;
+              })}
+            </pre>
+          )}
+        </section>
+      ))}
+      <Notes notes={plan.Notes} />
+      {session.value?.Write ? (
+        <button type="button" class="main" onClick={deploy}>
+          Deploy
+        </button>
+      ) : (
+        <p class="quiet">This page only reads. netctl ui --write can deploy.</p>
+      )}
+    </>
+  );
+}
