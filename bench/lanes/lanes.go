@@ -34,11 +34,12 @@ func lanes() []Lane {
 			Run: upgrade},
 		{Name: "conformance", What: "the docker CLI and other clients against a lab", Run: conformance},
 		{Name: "sim", What: "many nodes in one process, with faults", Beside: true, Run: sim},
+		{Name: "page", What: "netctl ui in Chromium against a lab", Run: page},
 	}
 }
 
 func tidy() Result {
-	return sum(command("go", "vet", "-tags", "lab", "./..."), lint(),
+	return sum(command("go", "vet", "-tags", "lab", "./..."), lint(), command("cmd/netctl/ui/web/build", "check"),
 		goTest([]string{"SHOAL_REQUIRE=clang"}, "-count=1", "./bench/tidy"))
 }
 
@@ -74,7 +75,8 @@ func labPackages() []string {
 	all, plain := tests("lab"), tests("")
 	maps.DeleteFunc(all, func(pkg, files string) bool {
 		return files == plain[pkg] || slices.Contains(
-			[]string{endToEnd, "shoal/bench/conformance", "shoal/bench/figures", "shoal/bench/machine"}, pkg)
+			[]string{endToEnd, "shoal/bench/conformance", "shoal/bench/figures", "shoal/bench/machine",
+				"shoal/bench/page"}, pkg)
 	})
 	return slices.Sorted(maps.Keys(all))
 }
@@ -120,6 +122,11 @@ func conformance() Result {
 	require := "SHOAL_REQUIRE=root,netns,vxlan,nft,containerd,docker-cli,docker-registry,docker-clients"
 	return goTest([]string{require}, "-tags", "lab", "-count=1", "-parallel", "8", "-timeout", "15m",
 		"-skip", "^Test(Stacks|NFS)$", "./bench/conformance")
+}
+
+func page() Result {
+	require := "SHOAL_REQUIRE=root,netns,vxlan,nft,containerd,busybox,browser"
+	return goTest([]string{require}, "-tags", "lab", "-count=1", "-timeout", "8m", "./bench/page")
 }
 
 func upgrade() Result {

@@ -31,14 +31,15 @@ type clusterOptions struct {
 // steps are what the command cluster can measure once all nodes have joined.
 var steps = map[string]func(*cluster, context.Context) error{
 	"rest": (*cluster).atRest, "kill": (*cluster).killLeader, "change": (*cluster).changeEndpoints,
-	"tasks": (*cluster).growServices, "assign": (*cluster).assignMany,
+	"tasks": (*cluster).growServices, "assign": (*cluster).assignMany, "page": (*cluster).watchPage,
 }
 
 func parseCluster(args []string) (o clusterOptions, err error) {
 	flags := flag.NewFlagSet("cluster", flag.ExitOnError)
 	nodes := flags.String("nodes", "3,100,300,1000", "sizes of clusters, with their three managers")
 	flags.StringVar(&o.shoald, "shoald", "bin/shoald", "the program of the managers")
-	flags.StringVar(&o.steps, "steps", "rest,kill", "what to measure, in this order: rest, kill, change, tasks, assign")
+	flags.StringVar(&o.steps, "steps", "rest,kill",
+		"what to measure, in this order: rest, kill, change, tasks, assign, page")
 	flags.IntVar(&o.gossipUpTo, "gossip", 100, "the largest cluster whose workers gossip")
 	flags.Float64Var(&o.gossipScale, "gossip-scale", 4, "multiplies the times of gossip where workers take part")
 	flags.DurationVar(&o.rest, "rest", 10*time.Second, "how long to measure a cluster at rest")
@@ -51,7 +52,7 @@ func parseCluster(args []string) (o clusterOptions, err error) {
 	}
 	for step := range strings.SplitSeq(o.steps, ",") {
 		if steps[step] == nil {
-			return o, fmt.Errorf("no step %q: choose rest, kill, change, tasks or assign", step)
+			return o, fmt.Errorf("no step %q: choose rest, kill, change, tasks, assign or page", step)
 		}
 	}
 	if o.rest <= 0 || o.gossipScale <= 0 {

@@ -1,0 +1,34 @@
+services:
+  web:
+    image: shoal/whoami
+    ports: ["8080:80"]
+    environment:
+      GREETING: <img src=x onerror=alert(1)>
+      DB_PASSWORD: hunter2
+    deploy:
+      replicas: 6
+      update_config: { parallelism: 2, delay: 1s, monitor: 1s, order: start-first }
+  db:
+    image: shoal/whoami
+    volumes: ["data:/data"]
+  worker:
+    image: busybox
+    init: true
+    command:
+      - sh
+      - -c
+      - |
+        echo "<img src=x onerror=alert(2)> has started"
+        while sleep 1; do
+          wget -qO /dev/null http://web && wget -qO /dev/null http://db && echo "order $$((n=n+1)) is done"
+        done
+    deploy: { mode: global }
+  mail:
+    image: busybox
+    command: [sh, -c, 'echo "reading /etc/mail.conf"; echo "fatal: SMTP_HOST is not set"; exit 1']
+  report:
+    image: shoal/whoami
+    deploy:
+      placement: { constraints: [node.labels.disk == ssd] }
+volumes:
+  data:

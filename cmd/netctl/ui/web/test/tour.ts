@@ -1,0 +1,198 @@
+// A person's day with the page, on a lab of three nodes. bench/page runs it.
+
+import assert from "node:assert/strict";
+import type { Page } from "playwright-core";
+import { netctl, pictures, setting, withPage } from "./browser";
+
+const hostile = "<img src=x onerror=alert(3)>/?#%";
+
+const go = (page: Page, screen: string) => page.getByLabel("Screens").getByRole("link", { name: screen }).click();
+const press = (page: Page, name: string) => page.getByRole("button", { name, exact: true }).last().click();
+const see = (page: Page, text: string | RegExp) => page.getByText(text).first().waitFor();
+
+async function openService(page: Page, name: string) {
+  await go(page, "Services");
+  await page.getByRole("link", { name, exact: true }).click();
+}
+
+/** Confirms the dialog, once it says what will happen. */
+async function confirm(page: Page, effect: string | RegExp, verb: string) {
+  await page.getByRole("dialog").getByText(effect).waitFor();
+  await press(page, verb);
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+}
+
+async function deploy(page: Page) {
+  await see(page, "All is well");
+  await go(page, "Stacks");
+  await page.getByLabel("Name of the stack").fill("shop");
+  await page.getByLabel("Open a Compose file").setInputFiles("test/shop.yml");
+  await page.waitForFunction(() => document.querySelector("textarea")?.value);
+  await press(page, "Show what would change");
+  await page.locator("ins").getByText("replicas: 6").waitFor();
+  assert.equal(await netctl("service", "ls", "-q"), "");
+  await press(page, "Deploy");
+  await see(page, "is deployed");
+}
+
+async function findOutWhatIsBroken(page: Page) {
+  await go(page, "Health");
+  await page
+    .locator(".problem.error", { hasText: "shop_report" })
+    .getByText(/node\.labels\.disk/)
+    .first()
+    .waitFor();
+  await page.locator(".problem.error", { hasText: "shop_mail" }).getByText("SMTP_HOST is not set").waitFor();
+  await see(page, "2 things need you");
+  await pictures(page, "health");
+}
+
+async function readLogs(page: Page) {
+  await openService(page, "shop_worker");
+  await page.getByRole("link", { name: "Logs" }).click();
+  await page.getByRole("searchbox").fill("onerror");
+  for (const host of ["h1", "h2", "h3"]) await see(page, `@${host} <img src=x onerror=alert(2)> has started`);
+  assert.equal(await page.locator(".logs > div").count(), 3);
+  await page.reload(); // the address has the filter
+  await page.locator(".logs > div").nth(2).waitFor();
+  assert.equal(await page.getByRole("searchbox").inputValue(), "onerror");
+  await page.getByRole("searchbox").fill("");
+  await see(page, "order 3 is done");
+  await pictures(page, "logs");
+}
+
+async function openShell(page: Page) {
+  await page.goBack();
+  await page.getByRole("link", { name: "Shell into shop_worker.h3" }).click();
+  await page.locator(".xterm-rows").getByText("#").waitFor();
+  await page.keyboard.type("echo $((6 * 7)) orders\n");
+  await page.locator(".xterm-rows").getByText("42 orders").waitFor();
+  await pictures(page, "shell");
+  await page.keyboard.type("exit\n");
+  await page.getByRole("status").getByText("ended").waitFor();
+}
+
+async function followPackets(page: Page) {
+  await go(page, "Network");
+  await page.getByRole("row", { name: /outside shop_web/ }).waitFor();
+  await page.getByRole("row", { name: /shop_worker shop_db .*[1-9][\d.]* (Ki)?B\/s/ }).waitFor();
+  await pictures(page, "network");
+  await page.locator('.edge[href*="shop_db"] text').click();
+  await page.locator(".trace summary").getByText("delivered").first().waitFor();
+  await page.getByLabel("Can").fill("shop_web");
+  await page.getByLabel("reach").fill("shop_db:5432");
+  await press(page, "Trace");
+  await page.locator(".trace .bad").getByText("refused").waitFor();
+  await pictures(page, "trace");
+}
+
+async function watchUpdate(page: Page) {
+  await openService(page, "shop_web");
+  await page.getByRole("link", { name: "Settings" }).click();
+  await see(page, "<img src=x onerror=alert(1)>");
+  assert(!(await page.innerText("main")).includes("hunter2"));
+  await page.getByRole("link", { name: "File" }).click();
+  await see(page, "replicas: 6");
+  await page.getByRole("link", { name: "Tasks" }).click();
+  await page.locator("figcaption", { hasText: /Memory .*iB/ }).waitFor();
+  assert.match((await page.getByRole("link", { name: "8080→80" }).getAttribute("href")) ?? "", /^http:.*:8080\/$/);
+  await press(page, "Update image");
+  await page.getByRole("textbox", { name: "Image" }).fill("shoal/whoami:v2");
+  await confirm(page, "6 tasks will be replaced, 2 at a time", "Update");
+  await see(page, /update in progress.*: [1-5] of 6 tasks/);
+  await pictures(page, "service");
+  await page.getByRole("progressbar").waitFor({ state: "detached" });
+  await page.getByLabel("Tasks now").getByText("shoal/whoami:v2").nth(5).waitFor();
+  await see(page, "6 earlier tasks");
+}
+
+async function drainNode(page: Page) {
+  await go(page, "Cluster");
+  await page.getByRole("link", { name: "h2", exact: true }).click();
+  await press(page, "Drain");
+  await confirm(page, /Will serve until a successor runs.*shop_web/, "Drain");
+  await page.goBack();
+  await page
+    .getByRole("region", { name: "h2" })
+    .getByRole("img", { name: /, 0 running/ })
+    .waitFor();
+  await page.getByRole("region", { name: "h1" }).getByText(/\d%/).first().waitFor();
+  await pictures(page, "cluster");
+  await go(page, "Events");
+  await see(page, "moved: h2 is drained");
+  await see(page, "availability: active → drain");
+  await pictures(page, "events");
+}
+
+async function changeStack(page: Page) {
+  await go(page, "Stacks");
+  await page.getByRole("link", { name: "shop", exact: true }).click();
+  await press(page, "Begin with what runs");
+  await page.waitForFunction(() => document.querySelector("textarea")?.value);
+  const file = page.getByRole("textbox", { name: "Compose file" });
+  await file.fill((await file.inputValue()).replace("disk == ssd", "disk != hdd"));
+  await press(page, "Show what would change");
+  await page.locator("ins").getByText("disk != hdd").waitFor();
+  assert.equal(await page.locator("ins").count(), 1);
+  await page.getByRole("button", { name: "Deploy" }).scrollIntoViewIfNeeded();
+  await pictures(page, "stack");
+  await press(page, "Deploy");
+  await openService(page, "shop_mail");
+  await press(page, "Scale");
+  await page.getByLabel("Replicas").fill("0");
+  await confirm(page, "1 task will stop", "Scale");
+  await go(page, "Health");
+  await see(page, /All is well|Nothing needs you/);
+}
+
+async function meetHostileNames(page: Page) {
+  const stack = `com.docker.stack.namespace=${hostile}`;
+  const constraint = "node.labels.x==img src x onerror alert(4)";
+  await netctl("service", "create", "-d", "--name", "constructor", "-l", stack, "--constraint", constraint, "busybox");
+  await see(page, "onerror alert(4)");
+  await go(page, "Stacks");
+  await page.getByRole("link", { name: hostile }).click();
+  await page.getByRole("heading", { name: hostile }).waitFor();
+  await page.getByRole("row", { name: /constructor/ }).waitFor();
+  assert.equal(await page.locator("main img").count(), 0);
+}
+
+async function onlyRead(page: Page) {
+  await openService(page, "shop_web");
+  await see(page, "read-only");
+  await page.getByLabel("Tasks now").waitFor();
+  assert.equal(await page.getByRole("button").count(), 0);
+  assert.equal(await page.getByRole("link", { name: /Shell/ }).count(), 0);
+}
+
+// Visitors from outside, for the picture of the network. The port is not there before the stack is.
+const visitors = setInterval(() => {
+  fetch(`http://${setting("H1")}:8080/`, { headers: { Connection: "close" } })
+    .then((answer) => answer.text())
+    .catch(() => {});
+}, 200);
+
+const steps = [
+  deploy,
+  findOutWhatIsBroken,
+  readLogs,
+  openShell,
+  followPackets,
+  watchUpdate,
+  drainNode,
+  changeStack,
+  meetHostileNames,
+];
+
+try {
+  await withPage(["--write"], async (page) => {
+    for (const step of steps) {
+      const began = performance.now();
+      await step(page);
+      console.log(`${step.name}: ${((performance.now() - began) / 1000).toFixed(1)} s`);
+    }
+  });
+  await withPage([], onlyRead);
+} finally {
+  clearInterval(visitors);
+}
