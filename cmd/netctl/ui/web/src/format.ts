@@ -30,10 +30,17 @@ export function matches(search: string, ...texts: (string | undefined)[]): boole
     .every((word) => all.includes(word));
 }
 
-/** Returns the style that gives a name its colour, the same on every screen and for everybody. */
+const hues = new Map<string, number>();
+const huesKept = 20_000;
+const goldenRatio = 0.618034;
+
+/**
+ * Returns the style that gives a name its colour, the same on every screen. Each new name gets the hue that is farthest
+ * from those before it; a hash would give two of five services nearly the same. Red is kept for what fails.
+ */
 export function colour(name: string): Record<string, string> {
-  let hash = 2166136261;
-  for (const c of name) hash = Math.imul(hash ^ (c.codePointAt(0) ?? 0), 16777619);
-  hash = Math.imul(hash ^ (hash >>> 15), 2246822519) >>> 0;
-  return { "--hue": String(55 + ((hash >>> 8) % 285)) }; // red is kept for what fails
+  if (hues.size > huesKept) hues.clear();
+  const hue = hues.get(name) ?? 60 + Math.round(280 * ((0.6 + hues.size * goldenRatio) % 1));
+  hues.set(name, hue);
+  return { "--hue": String(hue) };
 }

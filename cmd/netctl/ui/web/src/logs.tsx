@@ -102,8 +102,9 @@ export function Logs({ service }: { service: ServiceRow }) {
     const task = cluster.value.tasks.get(id);
     return task ? taskName(task) : id.slice(0, 12);
   };
+  const source = (l: Line) => name(l.taskID) + (service.Mode.startsWith("global") ? "" : `@${hostname(l.nodeID)}`);
   const search = parameter("q");
-  const found = search ? lines.filter((l) => matches(search, l.text, name(l.taskID), hostname(l.nodeID))) : lines;
+  const found = search ? lines.filter((l) => matches(search, l.text, source(l))) : lines;
   const box = useRef<HTMLDivElement>(null);
   const atEnd = useRef(true);
   useLayoutEffect(() => {
@@ -127,7 +128,7 @@ export function Logs({ service }: { service: ServiceRow }) {
         {found.slice(-linesShown).map((l) => (
           <div key={l.number}>
             <time dateTime={l.time}>{l.time && new Date(l.time).toTimeString().slice(0, 8)}</time>{" "}
-            <b style={colour(l.taskID)}>{`${name(l.taskID)}@${hostname(l.nodeID)}`}</b> {l.text}
+            <b style={colour(l.taskID)}>{source(l)}</b> {l.text}
           </div>
         ))}
         {found.length === 0 && <span class="quiet">{search ? "No line has that." : "No output so far."}</span>}

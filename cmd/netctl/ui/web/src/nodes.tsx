@@ -25,10 +25,11 @@ function useUsage() {
 
 function shownOn(nodeID: string): TaskRow[] {
   const recent = (t: TaskRow) => phase(t) === "failed" && now.value - Date.parse(t.Since) < failureShownMs;
-  return sorted(
-    tasksOn(nodeID).filter((t) => alive(t) || recent(t)),
-    (t) => t.Name + t.ID,
-  );
+  const failures = tasksOn(nodeID)
+    .filter(recent)
+    .sort((a, b) => Date.parse(a.Since) - Date.parse(b.Since));
+  const lastOfEachSlot = new Map(failures.map((t) => [t.Name, t])).values();
+  return sorted([...tasksOn(nodeID).filter(alive), ...lastOfEachSlot], (t) => `${t.Name} ${t.ID}`);
 }
 
 const phases: Phase[] = ["running", "starting", "standby", "stopping", "failed", "lost"];

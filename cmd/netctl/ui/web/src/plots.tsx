@@ -16,11 +16,14 @@ interface Kind {
   words: (n: number) => string;
 }
 
+// Memory is drawn in this unit, so that the axis has round numbers.
+const mebibyte = 1 << 20;
+
 const kinds: Kind[] = [
   { title: "New connections", value: (p) => p.AcceptedPerSecond ?? 0, words: (n) => `${number(n)}/s` },
   { title: "Open connections", value: (p) => p.Connections ?? 0, words: number },
   { title: "CPU", value: (p) => (p.NanoCPUs ?? 0) / 1e7, words: (n) => `${number(n)}%` },
-  { title: "Memory", value: (p) => p.MemoryBytes ?? 0, words: bytes },
+  { title: "Memory", value: (p) => (p.MemoryBytes ?? 0) / mebibyte, words: (n) => bytes(n * mebibyte) },
 ];
 
 export function Plots({ serviceID }: { serviceID: string }) {

@@ -157,7 +157,7 @@ function Tasks({ service }: { service: ServiceRow }) {
       <Search what="Find a task" />
       <Table
         caption="Tasks now"
-        rows={sorted(found.filter(alive), (t) => t.Name + t.ID)}
+        rows={sorted(found.filter(alive), (t) => `${taskName(t)} ${t.ID}`)}
         id={(t) => t.ID}
         none="No task runs or starts."
         columns={session.value?.Write ? { ...taskColumns, Shell: shell } : taskColumns}

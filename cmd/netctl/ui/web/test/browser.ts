@@ -59,9 +59,9 @@ async function obstacles(page: Page): Promise<string[]> {
 
 /** Takes pictures of the screen, light and dark, wide and on a phone, and checks that each can be used. */
 export async function pictures(page: Page, name: string) {
-  for (const [size, viewport] of Object.entries({ phone, wide })) {
+  for (const [size, viewport] of Object.entries({ wide, phone })) {
     await page.setViewportSize(viewport);
-    for (const colorScheme of ["dark", "light"] as const) {
+    for (const colorScheme of ["light", "dark"] as const) {
       await page.emulateMedia({ colorScheme });
       await page.screenshot({ path: `${setting("PICTURES")}/${name}-${size}-${colorScheme}.png` });
       if ((size === "wide") === (colorScheme === "light")) assert.deepEqual(await obstacles(page), [], name);
@@ -69,4 +69,5 @@ export async function pictures(page: Page, name: string) {
     const width = await page.evaluate(() => document.documentElement.scrollWidth);
     assert(width <= viewport.width, `${name} is ${width} pixels wide on a screen of ${viewport.width}`);
   }
+  await page.setViewportSize(wide);
 }

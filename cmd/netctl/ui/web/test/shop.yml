@@ -7,7 +7,7 @@ services:
       DB_PASSWORD: hunter2
     deploy:
       replicas: 6
-      update_config: { parallelism: 2, delay: 1s, monitor: 1s, order: start-first }
+      update_config: { parallelism: 2, delay: 3s, monitor: 1s, order: start-first }
   db:
     image: shoal/whoami
     volumes: ["data:/data"]
