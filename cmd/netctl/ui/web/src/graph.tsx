@@ -51,7 +51,10 @@ export function Graph({ edges }: { edges: Edge[] }) {
   const { size, boxes, lines } = useMemo(() => layout(drawn), [drawn.map((e) => e.id).join()]);
   return (
     <div class="graph">
-      <svg style={{ width: `clamp(${0.7 * size.width}px, 100%, ${1.3 * size.width}px)` }} viewBox={`0 0 ${size.width} ${size.height}`}>
+      <svg
+        style={{ width: `clamp(${0.7 * size.width}px, 100%, ${1.3 * size.width}px)` }}
+        viewBox={`0 0 ${size.width} ${size.height}`}
+      >
         <title>Who talks to whom. The table below has the same.</title>
         <marker
           id="arrow"

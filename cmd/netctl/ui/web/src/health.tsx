@@ -13,12 +13,15 @@ import { Age, Heading, NodeLink, ServiceLink } from "./widgets";
 const withOutput = 10;
 const problemsShown = 200;
 
-/** Returns the problems, the errors first, and of those the oldest: it may have caused the others. */
+/** The kinds of problem, those first that may cause the others. */
+const kinds = "managers node-down node update-paused crashing unplaced drain scaling waiting".split(" ");
+
+/** Returns the problems, the errors first. */
 export function problems(about: (p: Problem) => boolean = () => true): Problem[] {
-  const since = (p: Problem) => Date.parse(p.Since ?? "") || 0;
+  const rank = (p: Problem) => kinds.indexOf(p.Kind);
   return [...cluster.value.problems.values()]
     .filter(about)
-    .sort((a, b) => a.Severity.localeCompare(b.Severity) || since(a) - since(b) || a.ID.localeCompare(b.ID));
+    .sort((a, b) => a.Severity.localeCompare(b.Severity) || rank(a) - rank(b) || a.ID.localeCompare(b.ID));
 }
 
 export function Health() {

@@ -103,11 +103,11 @@ function Badges({ node }: { node: NodeRow }) {
   );
 }
 
-/** A keyboard and a screen reader get one sentence, not a thousand links: the node's own screen has a table. */
+/** The key Tab passes over these links, of which there may be a thousand: the node's own screen has a table. */
 function Tasks({ tasks, search, host }: { tasks: TaskRow[]; search: string; host: string }) {
   const running = tasks.filter((t) => phase(t) === "running").length;
   return (
-    <div class="tasks" role="img" aria-label={`${count(tasks.length, "task")}, ${running} running`}>
+    <nav class="tasks" aria-label={`${count(tasks.length, "task")}, ${running} running`}>
       {tasks.map((t) => {
         const service = cluster.value.services.get(t.ServiceID)?.Name ?? "";
         return (
@@ -123,7 +123,7 @@ function Tasks({ tasks, search, host }: { tasks: TaskRow[]; search: string; host
           </a>
         );
       })}
-    </div>
+    </nav>
   );
 }
 

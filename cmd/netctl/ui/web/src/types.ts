@@ -33,6 +33,7 @@ export interface ServiceRow {
   Mode: "replicated" | "global" | "replicated-job" | "global-job";
   Running?: number;
   Desired?: number;
+  Completed?: number;
   /** The index of the service's version: when it changes, GET /services/ID has news. */
   Version: number;
   Ports?: { Protocol: string; TargetPort: number; PublishedPort?: number; PublishMode: "ingress" | "host" }[];

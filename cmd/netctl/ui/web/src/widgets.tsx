@@ -74,7 +74,7 @@ export function NodeLink({ id }: { id?: string }) {
 export function Replicas({ service: s }: { service: ServiceRow }) {
   const [running, desired] = [s.Running ?? 0, s.Desired ?? 0];
   if (s.Scale && desired === 0) return <span class="badge">asleep</span>;
-  if (s.Mode.endsWith("job")) return <span class="badge">job, {running} running</span>;
+  if (s.Mode.endsWith("job")) return <span class="badge">{`${running} running, ${s.Completed ?? 0} complete`}</span>;
   return <span class={`badge ${running < desired ? "warn" : "good"}`}>{`${running}/${desired}`}</span>;
 }
 

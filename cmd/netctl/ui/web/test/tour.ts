@@ -51,7 +51,8 @@ async function readLogs(page: Page) {
   await openService(page, "shop_worker");
   await page.getByRole("link", { name: "Logs" }).click();
   await page.getByRole("searchbox").fill("onerror");
-  for (const host of ["h1", "h2", "h3"]) await see(page, `shop_worker.${host} <img src=x onerror=alert(2)> has started`);
+  for (const host of ["h1", "h2", "h3"])
+    await see(page, `shop_worker.${host} <img src=x onerror=alert(2)> has started`);
   assert.equal(await page.locator(".logs > div").count(), 3);
   await page.reload(); // the address has the filter
   await page.locator(".logs > div").nth(2).waitFor();
@@ -114,7 +115,7 @@ async function drainNode(page: Page) {
   await page.goBack();
   await page
     .getByRole("region", { name: "h2" })
-    .getByRole("img", { name: /, 0 running/ })
+    .getByRole("navigation", { name: /, 0 running/ })
     .waitFor();
   await page.getByRole("region", { name: "h1" }).getByText(/\d%/).first().waitFor();
   await pictures(page, "cluster");
