@@ -45,7 +45,7 @@ var everybody = []string{"GET /_ping", "HEAD /_ping", "GET /version", "GET /shoa
 var routes = map[Rule][]string{
 	{true, Open}: append([]string{
 		"GET /info", "GET /nodes", "GET /nodes/{id}", "GET /services", "GET /tasks", "GET /networks", "GET /secrets",
-		"GET /configs",
+		"GET /configs", "GET /shoal/overview",
 	}, everybody...),
 	{true, OwnObject}: {
 		"GET /services/{id}", "GET /services/{id}/logs", "GET /tasks/{id}", "GET /tasks/{id}/logs",

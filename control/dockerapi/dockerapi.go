@@ -18,11 +18,12 @@ type API struct {
 	cfg Config
 	// none is an empty store, for requests that arrive just after the node ceased to be a manager.
 	none *store.Store
+	hub  overviewHub
 }
 
 // New returns the API; cfg must be complete.
 func New(cfg Config) *API {
-	a := &API{cfg, store.New()}
+	a := &API{cfg: cfg, none: store.New(), hub: overviewHub{store: cfg.Store, lifecycle: cfg.Lifecycle}}
 	a.cfg.Proposer = checkedProposer{cfg.Proposer, a.store}
 	return a
 }
@@ -44,6 +45,7 @@ func (a *API) Mount(rt *wire.Router) {
 	mountFiles[*api.Secret](a, rt)
 	mountFiles[*api.Config](a, rt)
 	rt.Handle("PUT", "/volumes/{name...}", a.onManager(a.updateVolume))
+	rt.Handle("GET", "/shoal/overview", a.onManager(a.serveOverview))
 }
 
 // Error texts of a node that cannot answer for the cluster.

@@ -1,0 +1,124 @@
+package dockerapi
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"time"
+
+	"shoal/control/access"
+	"shoal/control/api"
+	"shoal/control/dockerapi/wire"
+	"shoal/control/overview"
+)
+
+const (
+	// overviewKeepAlive is the longest time between two lines of a stream.
+	overviewKeepAlive = 15 * time.Second
+	// overviewWriteTimeout is how long a client may take to read one line. Then its place is free for another.
+	overviewWriteTimeout = time.Minute
+)
+
+// serveOverview answers with the rows that the caller sees. With follow=1 it goes on with those that change.
+func (a *API) serveOverview(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	follow, err := wire.StrictBool(r, "follow")
+	if err != nil {
+		return err
+	}
+	to := &overviewReader{caller: access.CallerOf(r.Context())}
+	if !follow {
+		line, _ := to.line(a.hub.once(a.store().View()))
+		return wire.WriteJSON(w, http.StatusOK, line)
+	}
+	user := to.caller.Name
+	if to.caller.Role == api.RoleAdmin {
+		user = ""
+	}
+	f, err := a.hub.join(user, a.store())
+	if err != nil {
+		return err
+	}
+	defer a.hub.leave(f)
+	return to.stream(w, r, f.updates)
+}
+
+// overviewReader is one client of the overview.
+type overviewReader struct {
+	caller access.Caller
+	// has holds the ids of the rows that the client has, so that it learns of the removal of no others.
+	has map[string]bool
+}
+
+// stream sends lines until the client goes or updates is closed.
+func (c *overviewReader) stream(w http.ResponseWriter, r *http.Request, updates <-chan boardUpdate) error {
+	stream, err := wire.NewJSONStream(w)
+	if err != nil {
+		return err
+	}
+	// Deadlines fail only where there is no connection, or where the next write fails too.
+	setDeadline := http.NewResponseController(w).SetWriteDeadline
+	defer func() { _ = setDeadline(time.Time{}) }()
+	quiet := time.NewTimer(overviewKeepAlive)
+	defer quiet.Stop()
+	for {
+		var line overview.Overview
+		select {
+		case <-r.Context().Done():
+			return nil
+		case <-quiet.C:
+		case u, ok := <-updates:
+			if !ok {
+				return nil
+			}
+			if line, ok = c.line(u); !ok {
+				continue
+			}
+		}
+		_ = setDeadline(time.Now().Add(overviewWriteTimeout))
+		if stream.Send(line) != nil {
+			return nil // the client has gone
+		}
+		quiet.Reset(overviewKeepAlive)
+	}
+}
+
+// line returns what the client gets of an update; news is false if that is nothing.
+func (c *overviewReader) line(u boardUpdate) (out overview.Overview, news bool) {
+	if out.Full = u.full; u.full {
+		c.has = map[string]bool{}
+	}
+	var owner api.Key
+	sees := false
+	for _, e := range u.entries {
+		if e.owner != owner {
+			owner, sees = e.owner, c.caller.Sees(u.view, e.owner)
+		}
+		switch {
+		case sees && e.row != nil:
+			c.has[e.id], news = true, true
+			addRow(&out, e.row)
+		case c.has[e.id]:
+			delete(c.has, e.id)
+			out.Removed, news = append(out.Removed, e.id), true
+		}
+	}
+	slices.SortFunc(out.Nodes, func(a, b overview.NodeRow) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(out.Services, func(a, b overview.ServiceRow) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(out.Tasks, func(a, b overview.TaskRow) int { return cmp.Compare(a.ID, b.ID) })
+	slices.Sort(out.Removed)
+	overview.Sort(out.Problems)
+	return out, news || u.full
+}
+
+func addRow(to *overview.Overview, row any) {
+	switch row := row.(type) {
+	case overview.NodeRow:
+		to.Nodes = append(to.Nodes, row)
+	case overview.ServiceRow:
+		to.Services = append(to.Services, row)
+	case overview.TaskRow:
+		to.Tasks = append(to.Tasks, row)
+	case overview.Problem:
+		to.Problems = append(to.Problems, row)
+	}
+}

@@ -1,0 +1,224 @@
+package dockerapi
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/orchestrate"
+	"shoal/control/overview"
+	"shoal/control/store"
+)
+
+// entry is a row of the overview.
+type entry struct {
+	id string
+	// owner is the service or node that the row belongs to. Whoever sees the owner sees the row.
+	owner api.Key
+	// row is one of the row types of package overview, or a Problem; nil if the row is gone.
+	row any
+}
+
+// boardUpdate has the rows that have changed up to a view, or all rows. Nobody changes it.
+type boardUpdate struct {
+	full    bool
+	view    *store.View
+	entries []entry
+}
+
+// board holds the rows of the overview by their owners, and makes anew only those of owners that a change concerns.
+type board struct {
+	view *store.View
+	info swarm.Info
+	rows map[api.Key]map[string]any
+	// stale has the owners whose rows may be out of date.
+	stale map[api.Key]bool
+	// moved has the services that have changed their stack, and so who sees their rows.
+	moved map[api.Key]bool
+	// wakes, readNodes and awaits hold what overview.Findings says of the owners that have such a dependency.
+	wakes     map[api.Key]time.Time
+	readNodes map[api.Key]bool
+	awaits    map[api.Key][]string
+}
+
+func nodeKey(id string) api.Key    { return api.Key{Kind: api.KindNode, ID: id} }
+func serviceKey(id string) api.Key { return api.Key{Kind: api.KindService, ID: id} }
+
+// newBoard returns a board whose rows are all stale.
+func newBoard(v *store.View) *board {
+	b := &board{view: v, rows: map[api.Key]map[string]any{}, stale: map[api.Key]bool{}, moved: map[api.Key]bool{},
+		wakes: map[api.Key]time.Time{}, readNodes: map[api.Key]bool{}, awaits: map[api.Key][]string{}}
+	b.markAll(api.KindNode)
+	b.markAll(api.KindService)
+	return b
+}
+
+func (b *board) markAll(kind api.Kind) {
+	for _, o := range b.view.Objects(kind) {
+		b.stale[api.KeyOf(o)] = true
+	}
+}
+
+// setInfo tells the board whether there is a leader.
+func (b *board) setInfo(info swarm.Info) {
+	if info.Error != b.info.Error {
+		b.markAll(api.KindNode)
+	}
+	b.info = info
+}
+
+// note marks the owners that a commit concerns. It skips commits that the board's view has already.
+func (b *board) note(batch store.Batch) {
+	if batch.Index <= b.view.Index() {
+		return
+	}
+	b.view = batch.View
+	for _, c := range batch.Changes {
+		newest := c.New
+		if newest == nil {
+			newest = c.Old
+		}
+		switch o := newest.(type) {
+		case *api.Task:
+			if !o.Serviceless() {
+				b.markService(o.ServiceID, o.ServiceName)
+			}
+		case *api.Service:
+			b.markService(o.ID, o.Spec.Name)
+			if old, ok := c.Old.(*api.Service); ok && old.Spec.Labels[api.LabelStack] != o.Spec.Labels[api.LabelStack] {
+				b.moved[api.KeyOf(o)] = true
+			}
+		case *api.Node:
+			old, _ := c.Old.(*api.Node)
+			b.markNode(o.ID, c.New == nil || old == nil || !sameForServices(old, o))
+		case *api.Cluster:
+			if old, ok := c.Old.(*api.Cluster); ok && old.AgreedVersion() != o.AgreedVersion() {
+				b.markAll(api.KindService) // whether tasks start first depends on it
+			}
+		}
+	}
+}
+
+// markService marks a service, and those whose tasks wait for it.
+func (b *board) markService(id, name string) {
+	b.stale[serviceKey(id)] = true
+	for other, names := range b.awaits {
+		if slices.Contains(names, name) {
+			b.stale[other] = true
+		}
+	}
+}
+
+// markNode marks a node, and if the change matters to services, those that have tasks there or look for a node.
+func (b *board) markNode(id string, matters bool) {
+	b.stale[nodeKey(id)] = true
+	if !matters {
+		return
+	}
+	maps.Copy(b.stale, b.readNodes)
+	for _, t := range b.view.TasksByNode(id) {
+		if !t.Serviceless() {
+			b.markService(t.ServiceID, t.ServiceName)
+		}
+	}
+}
+
+// sameForServices reports whether two versions of a node agree in all that the rows of services and tasks read.
+func sameForServices(a, b *api.Node) bool {
+	return a.Status.State == b.Status.State && a.Status.Addr == b.Status.Addr && reflect.DeepEqual(a.Spec, b.Spec) &&
+		reflect.DeepEqual(a.Description, b.Description)
+}
+
+// refresh makes the rows of stale owners anew, and of those whose time has come. It returns the rows that differ.
+func (b *board) refresh(now time.Time) boardUpdate {
+	for owner, at := range b.wakes {
+		if !now.Before(at) {
+			b.stale[owner] = true
+		}
+	}
+	u := boardUpdate{view: b.view}
+	for owner := range b.stale {
+		rows, found := b.rowsOf(now, owner)
+		for _, p := range found.Problems {
+			if was, ok := b.rows[owner][p.ID].(overview.Problem); ok {
+				p.Since = was.Since // the tasks that told it leave the history
+			}
+			rows[p.ID] = p
+		}
+		u.entries = append(u.entries, b.differences(owner, rows)...)
+		setOrDelete(b.rows, owner, rows, len(rows) > 0)
+		setOrDelete(b.wakes, owner, found.Wake, !found.Wake.IsZero())
+		setOrDelete(b.readNodes, owner, true, found.ReadsNodes)
+		setOrDelete(b.awaits, owner, found.Awaits, len(found.Awaits) > 0)
+	}
+	b.stale, b.moved = map[api.Key]bool{}, map[api.Key]bool{} // a cleared map would still take its old time to walk
+	return u
+}
+
+func setOrDelete[V any](m map[api.Key]V, k api.Key, value V, set bool) {
+	if set {
+		m[k] = value
+	} else {
+		delete(m, k)
+	}
+}
+
+// rowsOf returns the rows of an owner by their ids, none if it is gone, and its problems.
+func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found overview.Findings) {
+	switch o := b.view.Object(owner).(type) {
+	case *api.Node:
+		found = overview.OfNode(now, o)
+		if b.info.Error != "" && o.ID == b.info.NodeID { // every role sees the rows of a node
+			found.Problems = append(found.Problems, overview.NoLeader(now, b.info.Error))
+		}
+		return map[string]any{o.ID: nodeRow(o, b.info)}, found
+	case *api.Service:
+		tasks, maker := b.view.TasksByService(o.ID), newTaskRows(now, b.view, o)
+		rows = make(map[string]any, len(tasks)+1)
+		rows[o.ID] = serviceRow(b.view, o)
+		for _, t := range tasks {
+			rows[t.ID] = maker.row(t)
+		}
+		found = overview.OfService(now, b.view, o, tasks)
+		found.Wake = orchestrate.Earlier(found.Wake, maker.wake(tasks))
+	}
+	return rows, found
+}
+
+// differences compares the owner's new rows with those that the board has.
+func (b *board) differences(owner api.Key, rows map[string]any) (entries []entry) {
+	old, moved := b.rows[owner], b.moved[owner]
+	for id, row := range rows {
+		if moved || !sameRow(row, old[id]) {
+			entries = append(entries, entry{id, owner, row})
+		}
+	}
+	for id := range old {
+		if rows[id] == nil {
+			entries = append(entries, entry{id: id, owner: owner})
+		}
+	}
+	return entries
+}
+
+func sameRow(a, b any) bool {
+	if _, hasLists := a.(overview.ServiceRow); hasLists {
+		return reflect.DeepEqual(a, b)
+	}
+	return a == b
+}
+
+// all returns every row.
+func (b *board) all() boardUpdate {
+	u := boardUpdate{full: true, view: b.view}
+	for owner, rows := range b.rows {
+		for id, row := range rows {
+			u.entries = append(u.entries, entry{id, owner, row})
+		}
+	}
+	return u
+}

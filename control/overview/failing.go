@@ -1,0 +1,225 @@
+package overview
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/orchestrate"
+)
+
+// A slot has recovered once its task has run twice as long as those that failed in a row before it, but at least for
+// leastUptime. A task that has run for soundUptime ends a row of failures.
+const (
+	leastUptime = 30 * time.Second
+	soundUptime = 10 * time.Minute
+)
+
+// streak is a row of failures in one slot, or the sum of those of several.
+type streak struct {
+	slots int
+	// repeats is set if a slot has failed more than once, or if its history cannot tell.
+	repeats bool
+	since   time.Time
+	// last is the task that has failed last, nil if the history keeps none.
+	last *api.Task
+}
+
+func (s *streak) merge(o streak) {
+	s.slots, s.repeats, s.since = s.slots+o.slots, s.repeats || o.repeats, orchestrate.Earlier(s.since, o.since)
+	if s.last == nil || o.last != nil && o.last.Status.Timestamp.After(s.last.Status.Timestamp) {
+		s.last = o.last
+	}
+}
+
+// problem returns the problem with what the streak knows of it.
+func (s streak) problem(p Problem) Problem {
+	p.Since, p.Reason = s.since, "the swarm keeps no ended tasks: docker swarm update --task-history-limit 5"
+	if s.last != nil {
+		p.Reason, p.TaskID = whyEnded(s.last), s.last.ID
+	}
+	return p
+}
+
+// failed reports whether the task has ended by itself, and was not meant to.
+func (c *survey) failed(t *api.Task) bool {
+	switch t.Status.State {
+	case swarm.TaskStateFailed, swarm.TaskStateRejected:
+		return true
+	case swarm.TaskStateComplete:
+		policy := t.Spec.RestartPolicy
+		return !c.s.IsJob() && (policy == nil || policy.Condition == "" ||
+			policy.Condition == swarm.RestartPolicyConditionAny)
+	}
+	return false
+}
+
+func whyEnded(t *api.Task) string {
+	if t.Status.State == swarm.TaskStateComplete {
+		return "its program has ended with status 0"
+	}
+	return cmp.Or(t.Status.Err, t.Status.Message, string(t.Status.State))
+}
+
+// failing reports the slots whose tasks fail, and returns the others.
+func (c *survey) failing() (others []*orchestrate.Slot) {
+	var crashing, givenUp, draining streak
+	drained := ""
+	for _, slot := range c.slots {
+		if c.excused(slot) {
+			continue
+		}
+		row, running := c.streakOf(slot), slot.Running()
+		switch {
+		case row.slots == 0:
+			others = append(others, slot)
+		case row.last != nil && c.ofFailedUpdate(row.last): // the update's problem has it
+		case running != nil && orchestrate.Leaves(c.view, c.s, running) && row.last != nil &&
+			row.last.Move.Replaces == running.ID:
+			draining.merge(row)
+			drained = cmp.Or(drained, running.NodeID)
+		case running != nil && slot.Newest() == row.last && (row.last.Move.Replaces != "" || c.outdated(row.last)):
+			// The move or the update was given up, and the task that was to be replaced still runs.
+		case len(slot.Live()) == 0 && row.last != nil && !orchestrate.RestartAllowed(c.now, row.last, slot.Tasks):
+			givenUp.merge(row)
+		default:
+			crashing.merge(row)
+		}
+	}
+	c.crashing(crashing)
+	c.givenUp(givenUp)
+	c.stuckDrain(draining, drained)
+	return others
+}
+
+// excused reports whether the slot needs no task: its part of a job is done, or its node is not to have one now.
+func (c *survey) excused(slot *orchestrate.Slot) bool {
+	if c.s.IsJob() && slot.Newest().Status.State == swarm.TaskStateComplete {
+		return true
+	}
+	if !c.s.PerNode() {
+		return false
+	}
+	n := c.view.Node(slot.NodeID)
+	return orchestrate.Down(n) || len(slot.Live()) == 0 && !orchestrate.Eligible(c.s, n)
+}
+
+// streakOf returns the slot's last failures, unless it has recovered from them. Those from before an update do not
+// count.
+func (c *survey) streakOf(slot *orchestrate.Slot) (row streak) {
+	var longest time.Duration
+	var running *api.Task
+	outdated := c.outdated(slot.Newest())
+	for i, t := range slot.Tasks {
+		if c.outdated(t) != outdated {
+			break
+		}
+		if c.failed(t) {
+			row = streak{1, row.last != nil, t.Status.Timestamp, cmp.Or(row.last, t)}
+		} else if t.Status.State == swarm.TaskStateRunning && t.ShouldRun() && row.last == nil {
+			running = t
+		} else if !t.StartedAt.IsZero() && (row.last != nil || c.uptime(t) >= leastUptime) {
+			break
+		}
+		if t != running && c.uptime(t) >= soundUptime {
+			break
+		}
+		if c.failed(t) {
+			longest = max(longest, c.uptime(t))
+		}
+		if i == len(slot.Tasks)-1 && !t.StartAfter.IsZero() { // only a restart has a delay
+			row = streak{1, true, t.CreatedAt, row.last}
+		}
+	}
+	if !row.repeats {
+		longest = 0
+	}
+	if row.slots > 0 && running != nil && c.passed(running.StartedAt.Add(min(max(2*longest, leastUptime), soundUptime))) {
+		return streak{}
+	}
+	return row
+}
+
+// uptime returns for how long the task has run.
+func (c *survey) uptime(t *api.Task) time.Duration {
+	switch {
+	case t.StartedAt.IsZero():
+		return 0
+	case t.Alive():
+		return c.now.Sub(t.StartedAt)
+	}
+	return t.Status.Timestamp.Sub(t.StartedAt)
+}
+
+func (c *survey) crashing(row streak) {
+	if row.slots == 0 {
+		return
+	}
+	p := row.problem(Problem{Severity: Error, Kind: KindCrashing})
+	p.Title, p.Advice = c.some(row.slots, "keeps failing", "keep failing"), c.adviceFor(row.last)
+	switch {
+	case !row.repeats:
+		p.Severity = Notice
+		p.Title = c.some(row.slots, "has failed and is restarted", "have failed and are restarted")
+	case row.last != nil && row.last.Status.State == swarm.TaskStateRejected:
+		p.Title = c.some(row.slots, "cannot start", "cannot start")
+	}
+	if row.repeats && row.last != nil {
+		p.Remedy = c.undo(row.last)
+	}
+	c.add("", p)
+}
+
+func (c *survey) givenUp(row streak) {
+	if row.slots > 0 && !c.s.IsJob() { // a job's run fails
+		c.add("/stopped", row.problem(Problem{
+			Severity: Error, Kind: KindCrashing, Remedy: Restart,
+			Title: c.some(row.slots, "has failed and is not restarted", "have failed and are not restarted"),
+			Advice: "Its restart policy allows no further attempt. " + c.adviceFor(row.last) + " To start it again: " +
+				c.forceCommand(),
+		}))
+	}
+}
+
+func (c *survey) stuckDrain(row streak, nodeID string) {
+	if row.slots > 0 {
+		name := c.view.Node(nodeID).Description.Hostname
+		c.add("", row.problem(Problem{
+			Severity: Error, Kind: KindDrain, NodeID: nodeID, Remedy: DrainNow,
+			Title: "The drain of " + name + " waits: " + c.name + " fails on other nodes",
+			Advice: c.adviceFor(row.last) + " To stop the node's tasks without successors: netctl node drain --now " +
+				nodeID,
+		}))
+	}
+}
+
+// adviceFor says what helps against the failure of a task, which may be nil.
+func (c *survey) adviceFor(t *api.Task) string {
+	logs := "Its output may say why (docker service logs " + c.name + ")."
+	if t == nil {
+		return logs
+	}
+	says := func(words ...string) bool {
+		return slices.ContainsFunc(words, func(w string) bool { return strings.Contains(t.Status.Err, w) })
+	}
+	switch rejected := t.Status.State == swarm.TaskStateRejected; {
+	case t.Status.State == swarm.TaskStateComplete:
+		return "The program of a service must stay in the foreground. One that is meant to end needs the restart " +
+			"condition on-failure, or the mode replicated-job."
+	case rejected && says("mount", "bind source"):
+		return "Check the service's mounts: the source of a bind mount must exist on every node that may run it."
+	case rejected && says("image", "registry", "pull"):
+		return "Check the image's name and tag. A private image needs docker login, and --with-registry-auth."
+	case rejected:
+		return "Its node refuses the task before its program starts: change the service, or that node."
+	case says("unhealthy"):
+		return "Its health check fails: check that command, and give a slow program a longer start period. " + logs
+	case says("memory"):
+		return "Give it a higher memory limit, or make it use less."
+	}
+	return logs
+}

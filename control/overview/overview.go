@@ -1,0 +1,162 @@
+// Package overview has the answer of GET /shoal/overview, and decides which problems a cluster has: what is not as
+// declared, since when, why, and what helps.
+//
+// It only decides, for one service or one node at a time. control/dockerapi follows the store and sends the rows.
+package overview
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// Overview is the whole answer, or one line of its stream.
+type Overview struct {
+	// Full is set if the rows replace all earlier ones. Otherwise they are those that are new or have changed.
+	Full     bool         `json:",omitempty"`
+	Nodes    []NodeRow    `json:",omitempty"`
+	Services []ServiceRow `json:",omitempty"`
+	Tasks    []TaskRow    `json:",omitempty"`
+	Problems []Problem    `json:",omitempty"`
+	// Removed has the ids of the rows, of any kind, that are gone.
+	Removed []string `json:",omitempty"`
+}
+
+// NodeRow is a node.
+type NodeRow struct {
+	ID           string
+	Hostname     string
+	Addr         string `json:",omitempty"`
+	Role         swarm.NodeRole
+	Leader       bool `json:",omitempty"`
+	State        swarm.NodeState
+	Availability swarm.NodeAvailability
+	Busy         bool  `json:",omitempty"`
+	NanoCPUs     int64 `json:",omitempty"`
+	MemoryBytes  int64 `json:",omitempty"`
+}
+
+// ServiceRow is a service.
+type ServiceRow struct {
+	ID    string
+	Name  string
+	Stack string `json:",omitempty"`
+	Image string
+	Mode  string
+	// Running, Desired and Completed count tasks as `docker service ls` does.
+	Running   uint64 `json:",omitempty"`
+	Desired   uint64 `json:",omitempty"`
+	Completed uint64 `json:",omitempty"`
+	Version   uint64
+	Ports     []Port `json:",omitempty"`
+	// Scale is the label api.LabelScale.
+	Scale       string  `json:",omitempty"`
+	ScaleReason string  `json:",omitempty"`
+	Update      *Update `json:",omitempty"`
+}
+
+// Port is a published port.
+type Port struct {
+	Protocol      string
+	TargetPort    uint32
+	PublishedPort uint32 `json:",omitempty"`
+	PublishMode   swarm.PortConfigPublishMode
+}
+
+// Update is the status of a service's last update or rollback.
+type Update struct {
+	State     swarm.UpdateState
+	Message   string     `json:",omitempty"`
+	StartedAt *time.Time `json:",omitempty"`
+}
+
+// TaskRow is a task of a service. It may have ended.
+type TaskRow struct {
+	ID           string
+	Name         string
+	ServiceID    string
+	NodeID       string `json:",omitempty"`
+	ContainerID  string `json:",omitempty"`
+	Image        string
+	State        swarm.TaskState
+	DesiredState swarm.TaskState
+	Since        time.Time
+	// Err is the column ERROR of `docker service ps`.
+	Err string `json:",omitempty"`
+	// Outdated is set if the task does not match its service's specification.
+	Outdated bool `json:",omitempty"`
+	// StartsFirst is set if a drain would start the task's successor before it stops the task.
+	StartsFirst bool `json:",omitempty"`
+}
+
+// Problem is one cause of something that is not as declared.
+type Problem struct {
+	// ID stays the same while the problem lasts.
+	ID       string
+	Severity Severity
+	Kind     Kind
+	// Title says what is wrong, Reason why, and Advice what a person can do.
+	Title     string
+	Reason    string    `json:",omitempty"`
+	Advice    string    `json:",omitempty"`
+	Since     time.Time `json:",omitzero"`
+	ServiceID string    `json:",omitempty"`
+	NodeID    string    `json:",omitempty"`
+	// TaskID names the task whose output tells more.
+	TaskID string `json:",omitempty"`
+	Remedy Remedy `json:",omitempty"`
+}
+
+// Severity says whether a problem needs a person.
+type Severity string
+
+// An error needs a person. A notice passes by itself, has passed, or follows from another problem.
+const (
+	Error  Severity = "error"
+	Notice Severity = "notice"
+)
+
+// Kind classes problems.
+type Kind string
+
+// The kinds of problems.
+const (
+	KindManagers     Kind = "managers"
+	KindNodeDown     Kind = "node-down"
+	KindNode         Kind = "node"
+	KindUpdatePaused Kind = "update-paused"
+	KindCrashing     Kind = "crashing"
+	KindUnplaced     Kind = "unplaced"
+	KindDrain        Kind = "drain"
+	KindScaling      Kind = "scaling"
+	KindWaiting      Kind = "waiting"
+)
+
+// causesFirst lists each kind before those that it may cause.
+var causesFirst = []Kind{
+	KindManagers, KindNodeDown, KindNode, KindUpdatePaused, KindCrashing, KindUnplaced, KindDrain, KindScaling,
+	KindWaiting,
+}
+
+// Remedy is the one step that mends a problem.
+type Remedy string
+
+// The first two remedies apply to the problem's service, the others to its node.
+const (
+	Rollback   Remedy = "rollback"
+	Restart    Remedy = "restart"
+	Activate   Remedy = "activate"
+	DrainNow   Remedy = "drain-now"
+	RemoveNode Remedy = "remove-node"
+)
+
+// Sort puts errors before notices, causes before their effects, and then older problems first.
+func Sort(problems []Problem) {
+	slices.SortFunc(problems, func(a, b Problem) int {
+		return cmp.Or(cmp.Compare(a.Severity, b.Severity),
+			slices.Index(causesFirst, a.Kind)-slices.Index(causesFirst, b.Kind), a.Since.Compare(b.Since),
+			cmp.Compare(a.ID, b.ID))
+	})
+}

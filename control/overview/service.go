@@ -1,0 +1,174 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/orchestrate"
+)
+
+// rollbackShown is for how long an update that has rolled itself back is a notice.
+const rollbackShown = 15 * time.Minute
+
+// View is the state that problems are read from.
+type View interface {
+	orchestrate.View
+	Task(id string) *api.Task
+}
+
+// survey is one look at a service.
+type survey struct {
+	Findings
+	view     View
+	s        *api.Service
+	name     string
+	tasks    []*api.Task
+	slots    []*orchestrate.Slot
+	compared *orchestrate.Comparison
+}
+
+// OfService returns the problems of a service, which has the tasks. It finds one for each cause, however many tasks
+// have it.
+func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Findings {
+	c := &survey{Findings: Findings{now: now}, view: v, s: s, name: s.Spec.Name, tasks: tasks,
+		compared: orchestrate.Compare(s)}
+	if s.IsJob() {
+		tasks = slices.DeleteFunc(slices.Clone(tasks), func(t *api.Task) bool {
+			return t.JobIteration == nil || s.RunOver(t.JobIteration.Index)
+		})
+	}
+	c.slots = orchestrate.Slots(s, tasks)
+	c.update()
+	c.failedRun()
+	c.waiting(c.failing())
+	c.nowhere()
+	c.scaling()
+	return c.Findings
+}
+
+// add adds a problem of the service. key tells it from others of its kind.
+func (c *survey) add(key string, p Problem) {
+	p.ID, p.ServiceID = string(p.Kind)+"/"+c.s.ID+key, c.s.ID
+	c.Problems = append(c.Problems, p)
+}
+
+func (c *survey) outdated(t *api.Task) bool {
+	return t.SpecVersion != c.s.SpecVersion && c.compared.IsDirty(t, c.view.Node(t.NodeID))
+}
+
+// undo returns Rollback if the task has come with an update that is still under way.
+func (c *survey) undo(t *api.Task) Remedy {
+	st := c.s.UpdateStatus
+	if st != nil && st.State == swarm.UpdateStateUpdating && c.s.PreviousSpec != nil && !c.s.IsJob() && !c.outdated(t) {
+		return Rollback
+	}
+	return ""
+}
+
+// update reports an update or rollback that is paused, or an update that has rolled itself back.
+func (c *survey) update() {
+	st := c.s.UpdateStatus
+	if st == nil || c.s.IsJob() {
+		return
+	}
+	p := Problem{Severity: Error, Kind: KindUpdatePaused, Reason: st.Message, Since: c.s.UpdatedAt,
+		Advice: "Mend the cause and update the service again."}
+	switch {
+	case st.State == swarm.UpdateStatePaused:
+		p.Title = "The update of " + c.name + " is paused"
+		if c.s.PreviousSpec != nil {
+			p.Remedy = Rollback
+			p.Advice = "Mend the cause and update the service again, or go back: docker service rollback " + c.name
+		}
+	case st.State == swarm.UpdateStateRollbackPaused:
+		p.Title = "The rollback of " + c.name + " is paused"
+	case c.rolledBack() && (st.CompletedAt == nil || !c.passed(st.CompletedAt.Add(rollbackShown))):
+		p.Severity, p.Title = Notice, "The update of "+c.name+" has failed and was rolled back"
+		p.Since = *cmp.Or(st.StartedAt, &p.Since)
+	default:
+		return
+	}
+	if t := c.lastFailed(c.ofFailedUpdate); t != nil {
+		p.Reason, p.TaskID = whyEnded(t), t.ID
+	}
+	c.add("", p)
+}
+
+// rolledBack reports whether the leader has rolled the service back. A user's rollback leaves a previous specification.
+func (c *survey) rolledBack() bool {
+	st := c.s.UpdateStatus
+	return st != nil && c.s.PreviousSpec == nil &&
+		(st.State == swarm.UpdateStateRollbackStarted || st.State == swarm.UpdateStateRollbackCompleted)
+}
+
+// ofFailedUpdate reports whether the task is of the version that has paused an update, or was rolled back.
+func (c *survey) ofFailedUpdate(t *api.Task) bool {
+	if orchestrate.Paused(c.s) {
+		return !c.outdated(t)
+	}
+	return c.rolledBack() && c.outdated(t)
+}
+
+// lastFailed returns the task that has failed last among those that fit, nil if none has.
+func (c *survey) lastFailed(fits func(*api.Task) bool) (last *api.Task) {
+	for _, t := range c.tasks {
+		if c.failed(t) && fits(t) && (last == nil || t.Status.Timestamp.After(last.Status.Timestamp)) {
+			last = t
+		}
+	}
+	return last
+}
+
+// failedRun reports a job whose last run has failed. With a schedule that lasts until a run completes, so that the
+// problem does not go with the start of each run.
+func (c *survey) failedRun() {
+	var last *api.JobRun
+	var since time.Time
+	for _, r := range slices.Backward(c.s.Job.Runs) {
+		if r.Result == api.RunComplete || r.EndedAt.IsZero() && c.s.Schedule() == nil {
+			break
+		}
+		if r.Result == api.RunFailed {
+			last, since = cmp.Or(last, &r), r.EndedAt
+		}
+	}
+	if last == nil {
+		return
+	}
+	p := Problem{Severity: Error, Kind: KindCrashing, Title: "Job " + c.name + " has failed", Reason: last.Reason,
+		Since: since, Remedy: Restart, Advice: "Mend the cause, then run it again: " + c.forceCommand()}
+	if t := c.lastFailed(func(t *api.Task) bool {
+		return t.JobIteration != nil && t.JobIteration.Index == last.Iteration
+	}); t != nil {
+		p.Reason, p.TaskID = whyEnded(t), t.ID
+	}
+	c.add("/run", p)
+}
+
+func (c *survey) forceCommand() string { return "docker service update --force " + c.name }
+
+func (c *survey) scaling() {
+	if c.s.Scaled != nil && c.s.Scaled.Problem != "" {
+		c.add("", Problem{
+			Severity: Error, Kind: KindScaling, Title: c.name + " cannot scale by its query", Reason: c.s.Scaled.Problem,
+			Since: c.s.UpdatedAt, Advice: "It does not shrink meanwhile. Check the label " + api.LabelScaleQuery +
+				", and that the leader's machine reaches the address in " + api.LabelScaleQueryURL + ".",
+		})
+	}
+}
+
+// some returns the subject of a title about count tasks of the service, with the form of the verb that fits.
+func (c *survey) some(count int, one, many string) string {
+	switch {
+	case count >= len(c.slots):
+		return c.name + " " + one
+	case count == 1:
+		return "1 task of " + c.name + " " + one
+	}
+	return fmt.Sprintf("%d tasks of %s %s", count, c.name, many)
+}

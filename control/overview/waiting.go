@@ -1,0 +1,154 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/orchestrate"
+)
+
+// How long a task may wait until that is a problem. In a normal deploy each of these waits is shorter.
+const (
+	nodePatience       = 3 * time.Second
+	dependencyPatience = 10 * time.Second
+	addressPatience    = 30 * time.Second
+	startPatience      = 30 * time.Second
+	// startLimit is how long after the start period of its health check a slow start becomes an error.
+	startLimit = 10 * time.Minute
+)
+
+// queue holds the tasks that wait for the same thing.
+type queue struct {
+	count int
+	// first has waited longest, from since on.
+	first *api.Task
+	since time.Time
+}
+
+// enqueue adds the task if it has waited for longer than patience.
+func (c *survey) enqueue(q *queue, t *api.Task, since time.Time, patience time.Duration) {
+	if !c.passed(since.Add(patience)) {
+		return
+	}
+	if q.count++; q.first == nil || since.Before(q.since) {
+		q.first, q.since = t, since
+	}
+}
+
+// waiting reports the tasks that do not get to run. Of slots that fail it reports only tasks without a node or an
+// address; sound are the others.
+func (c *survey) waiting(sound []*orchestrate.Slot) {
+	var node, address, dependency, start queue
+	for _, t := range c.tasks {
+		switch {
+		case !t.ShouldRun() || t.Status.Err == "" || api.Rank(t.Status.State) > api.Rank(swarm.TaskStatePending):
+		case c.s.PerNode() && !orchestrate.Available(c.view.Node(t.NodeID)):
+		case t.Status.State == swarm.TaskStatePending:
+			c.enqueue(&node, t, t.CreatedAt, nodePatience)
+		default:
+			c.enqueue(&address, t, t.CreatedAt, addressPatience)
+		}
+	}
+	awaited := c.awaited()
+	for _, slot := range sound {
+		switch t := slot.Newest(); {
+		case !t.ShouldRun() || api.Rank(t.Status.State) >= api.Rank(swarm.TaskStateRunning):
+		case api.Rank(t.Status.State) < api.Rank(swarm.TaskStateAssigned):
+		case t.DesiredState == swarm.TaskStateReady && awaited != "":
+			c.enqueue(&dependency, t, t.CreatedAt, dependencyPatience)
+		case t.Status.State == swarm.TaskStateReady: // it waits for its predecessor to stop, or for a restart delay
+		case !orchestrate.Down(c.view.Node(t.NodeID)):
+			c.enqueue(&start, t, t.Status.Timestamp, startPatience)
+		}
+	}
+	if !c.makesRoom(node.first) {
+		c.unplaced(node)
+	}
+	c.noAddress(address)
+	c.dependent(dependency, awaited)
+	c.slowStart(start)
+}
+
+// makesRoom reports whether tasks of the service that were told to stop before t was refused may still hold the port or
+// the memory that it needs. t may be nil.
+func (c *survey) makesRoom(t *api.Task) bool {
+	return t != nil && t.Move.Replaces == "" && slices.ContainsFunc(c.tasks, func(old *api.Task) bool {
+		return !old.ShouldRun() && old.Alive() && orchestrate.Available(c.view.Node(old.NodeID))
+	})
+}
+
+// awaited says which other services the prepared tasks wait for, "" for none.
+func (c *survey) awaited() string {
+	if !slices.ContainsFunc(c.tasks, func(t *api.Task) bool {
+		return t.DesiredState == swarm.TaskStateReady && t.Alive()
+	}) {
+		return ""
+	}
+	c.Awaits = orchestrate.DependencyNames(c.s)
+	return orchestrate.WaitsFor(c.view, c.s)
+}
+
+func (c *survey) noAddress(q queue) {
+	if q.count > 0 {
+		c.add("/address", Problem{
+			Severity: Error, Kind: KindWaiting, Since: q.since, Reason: q.first.Status.Err,
+			Title:  c.some(q.count, "gets no address", "get no address"),
+			Advice: "Run fewer tasks on that network, or move the service to one with a larger subnet.",
+		})
+	}
+}
+
+// dependent reports tasks that wait for other services. That is a notice if those exist and are to run: they are
+// starting, or have a problem of their own.
+func (c *survey) dependent(q queue, why string) {
+	if q.count == 0 {
+		return
+	}
+	p := Problem{Severity: Notice, Kind: KindWaiting, Since: q.since, Reason: why,
+		Title: c.name + " waits for another service", Advice: "It starts by itself once that one is ready."}
+	for _, written := range orchestrate.Dependencies(c.s) {
+		switch other := orchestrate.Dependency(c.view, c.s, written); {
+		case other == nil:
+			p.Severity = Error
+			p.Advice = fmt.Sprintf("Create the service %s, or take it out of the label %s.", written, api.LabelDependsOn)
+		case other.Spec.Mode.Replicated != nil && other.Replicas() == 0 && !other.Asleep():
+			p.Severity, p.Advice = Error, written+" has 0 replicas: scale it up."
+		}
+	}
+	c.add("/dependency", p)
+}
+
+func (c *survey) slowStart(q queue) {
+	if q.count == 0 {
+		return
+	}
+	t := q.first
+	p := Problem{Severity: Notice, Kind: KindWaiting, Since: q.since, NodeID: t.NodeID,
+		Title:  c.some(q.count, "is slow to start", "are slow to start"),
+		Reason: cmp.Or(t.Status.Err, "its state is still "+string(t.Status.State)),
+		Advice: "Its node may still be getting the image, or mounting a volume."}
+	if t.Status.State == swarm.TaskStateStarting {
+		p.TaskID, p.Advice = t.ID, "Its program runs, but its health check has not succeeded yet."
+	}
+	if strings.Contains(t.Status.Err, "takes no requests yet") {
+		p.Advice = "Check that its program listens on that port, and not on 127.0.0.1 only."
+	}
+	limit := startLimit
+	if spec := t.Spec.ContainerSpec; spec != nil && spec.Healthcheck != nil {
+		limit += spec.Healthcheck.StartPeriod
+	}
+	if c.passed(q.since.Add(limit)) {
+		p.Severity, p.Remedy = Error, c.undo(t)
+	}
+	if from := c.view.Task(t.Move.Replaces); from != nil && orchestrate.Leaves(c.view, c.s, from) {
+		p.Kind, p.NodeID, p.Remedy = KindDrain, from.NodeID, DrainNow
+		p.Title = "The drain of " + c.view.Node(from.NodeID).Description.Hostname + " waits: " + p.Title
+	}
+	c.add("/start", p)
+}
