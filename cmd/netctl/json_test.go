@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/control/overview"
 	"shoal/node/netview"
 )
 
@@ -20,6 +21,7 @@ var answers = map[string]any{
 	"tunnels": netview.Tunnels{}, "gossip": netview.Gossip{}, "datapath": netview.DataPath{}, "drift": netview.Drift{},
 	"drift --healed": netview.RepairLog{},
 	"top":            sample{}, "trace": netview.Route{},
+	"status": overview.Overview{},
 }
 
 var asText = reflect.TypeFor[encoding.TextMarshaler]()

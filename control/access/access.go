@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/events"
+
 	"shoal/control/api"
 	"shoal/control/store"
 )
@@ -85,20 +87,36 @@ func (c Caller) Sees(v *store.View, k api.Key) bool {
 	}
 }
 
+// SeesEvent reports whether the caller gets an event. A deployer gets those of the cluster's nodes and of its own
+// stacks, and none of a node's own: their attributes are labels that anybody may choose.
+func (c Caller) SeesEvent(m events.Message) bool {
+	if c.Role != api.RoleDeployer {
+		return c.Role == api.RoleAdmin || c.Role == api.RoleReader
+	}
+	return m.Scope == "swarm" && (m.Type == events.NodeEventType || c.hasStack(m.Actor.Attributes))
+}
+
 // owns reports whether the object is part of one of the caller's stacks. o may be nil.
 func (c Caller) owns(v *store.View, o api.Object) bool {
+	stack := StackOf(v, o)
+	return stack != "" && slices.Contains(c.Stacks, stack)
+}
+
+// StackOf returns the stack that the object is part of, "" for none. o may be nil.
+func StackOf(v *store.View, o api.Object) string {
 	switch o := o.(type) {
 	case *api.Service:
-		return c.hasStack(o.Spec.Labels)
+		return o.Spec.Labels[api.LabelStack]
 	case *api.Network:
-		return c.hasStack(o.Spec.Labels)
+		return o.Spec.Labels[api.LabelStack]
 	case api.FileObject:
-		return c.hasStack(o.Content().Labels)
+		return o.Content().Labels[api.LabelStack]
 	case *api.Task:
-		s := v.Service(o.ServiceID)
-		return s != nil && c.hasStack(s.Spec.Labels)
+		if s := v.Service(o.ServiceID); s != nil {
+			return StackOf(v, s)
+		}
 	}
-	return false
+	return ""
 }
 
 func (c Caller) hasStack(labels map[string]string) bool {

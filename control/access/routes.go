@@ -45,7 +45,7 @@ var everybody = []string{"GET /_ping", "HEAD /_ping", "GET /version", "GET /shoa
 var routes = map[Rule][]string{
 	{true, Open}: append([]string{
 		"GET /info", "GET /nodes", "GET /nodes/{id}", "GET /services", "GET /tasks", "GET /networks", "GET /secrets",
-		"GET /configs", "GET /shoal/overview",
+		"GET /configs", "GET /events", "GET /shoal/overview",
 	}, everybody...),
 	{true, OwnObject}: {
 		"GET /services/{id}", "GET /services/{id}/logs", "GET /tasks/{id}", "GET /tasks/{id}/logs",
@@ -56,7 +56,7 @@ var routes = map[Rule][]string{
 		"GET /containers/{id}/top",
 	},
 	{true, Closed}: {
-		"GET /events", "GET /metrics", "GET /system/df", "GET /containers/json", "GET /images/json",
+		"GET /metrics", "GET /system/df", "GET /containers/json", "GET /images/json",
 		"GET /images/{name...}/json", "GET /images/{name...}/history", "GET /volumes", "GET /volumes/{name...}",
 		"GET /shoal/datapath", "GET /shoal/dns", "GET /shoal/drift", "GET /shoal/endpoints", "GET /shoal/gossip",
 		"GET /shoal/healed", "GET /shoal/lb", "GET /shoal/overlay", "GET /shoal/part", "GET /shoal/tasks",

@@ -1,12 +1,14 @@
 package dockerapi
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/store"
 )
@@ -52,11 +54,20 @@ func (a *API) follow(ctx context.Context, s *store.Store, check <-chan time.Time
 			}
 			for _, c := range batch.Changes {
 				if m, ok := eventOf(c, batch.At); ok {
-					send(m)
+					send(withStack(m, c, batch.View))
 				}
 			}
 		}
 	}
+}
+
+// withStack adds the stack of the event's object to its attributes, which decides whether a deployer gets the event.
+// The object may be gone when the event is read.
+func withStack(m events.Message, c store.Change, v *store.View) events.Message {
+	if stack := access.StackOf(v, cmp.Or(c.New, c.Old)); stack != "" {
+		m.Actor.Attributes[api.LabelStack] = stack
+	}
+	return m
 }
 
 // eventOf returns the event for a change; ok is false for changes that have no event in Docker. A removed object has

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/access"
@@ -178,7 +179,10 @@ func TestOverviewProblemsFollowTimeAndOtherObjects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(epoch))
 		c := newManager(t)
-		web := c.create(spec("web", withLabel(api.LabelDependsOn, "db")))
+		web := c.create(spec("web"))
+		s := c.store.View().Service(web).Copy()
+		s.Spec.Labels = map[string]string{api.LabelDependsOn: "db"}
+		c.commit(api.Update(s))
 		task := c.addTask(web, c.self().ID, 1, func(t *api.Task) {
 			t.DesiredState, t.Status.State = swarm.TaskStateReady, swarm.TaskStateReady
 		})
@@ -280,6 +284,26 @@ func TestOverviewLimitsFollowers(t *testing.T) {
 		first.close()
 		if synctest.Wait(); refused(root) {
 			t.Error("the place of a follower who has left is not free")
+		}
+	})
+}
+
+func TestEventsNameTheirStack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, seen := newManager(t), make(chan string, 10)
+		go c.api.Events(t.Context(), func(m events.Message) {
+			if deployer("shop").SeesEvent(m) {
+				seen <- fmt.Sprint(m.Action, " ", m.Actor.Attributes["name"])
+			}
+		})
+		synctest.Wait()
+		own := c.create(spec("shop_web", withLabel(api.LabelStack, "shop")))
+		c.create(spec("shop_db_main", withLabel(api.LabelStack, "shop_db")))
+		c.create(spec("shop_plain"))
+		c.commit(api.Delete(c.store.View().Service(own)))
+		synctest.Wait()
+		if len(seen) != 2 || <-seen != "create shop_web" || <-seen != "remove shop_web" {
+			t.Error("a deployer does not get exactly the events of its own service")
 		}
 	})
 }

@@ -39,7 +39,7 @@ func serviceRow(v *store.View, s *api.Service) overview.ServiceRow {
 		row.ScaleReason = s.Scaled.Reason
 	}
 	if u := showService(s).UpdateStatus; u != nil {
-		row.Update = &overview.Update{State: u.State, Message: u.Message, StartedAt: u.StartedAt}
+		row.Update = &overview.Update{State: u.State, Message: u.Message, StartedAt: *cmp.Or(u.StartedAt, &time.Time{})}
 	}
 	return row
 }

@@ -98,10 +98,13 @@ var messageClasses = []struct {
 	title, advice string
 }{
 	{"busy:", Notice, "is busy", "If that lasts, add a node, or limit the services that use the most."},
-	{"repaired", Notice, "has repaired its network",
+	{"repair", Notice, "has repaired its network",
 		"Another program changes its network. netctl drift --healed shows what was repaired."},
-	{"disk", Error, "runs out of disk space", "Free space there. docker system df shows what uses it."},
+	{"disk nearly full", Error, "runs out of disk space", "Free space there. docker system df shows what uses it."},
 	{"slower", Notice, "has a slow network", "netctl datapath on that node tells more."},
+	{"is balanced by", Notice, "balances a service in another way", "netctl lb on that node tells more."},
+	{"is not published here", Error, "cannot publish a port", "Stop that program, or publish another port."},
+	{"data path", Error, "does not reach other nodes", "netctl datapath on that node tells more."},
 	{"IPv6 here", Notice, "has no IPv6", ipv6Advice},
 	{"no IPv6 to", Notice, "has no IPv6 to the outside", ipv6Advice},
 	{"firewall", Error, "has a firewall in the way", "Allow these packets. netctl drift on that node shows the rules."},

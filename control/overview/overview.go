@@ -68,8 +68,8 @@ type Port struct {
 // Update is the status of a service's last update or rollback.
 type Update struct {
 	State     swarm.UpdateState
-	Message   string     `json:",omitempty"`
-	StartedAt *time.Time `json:",omitempty"`
+	Message   string    `json:",omitempty"`
+	StartedAt time.Time `json:",omitzero"`
 }
 
 // TaskRow is a task of a service. It may have ended.

@@ -48,6 +48,7 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	c.waiting(c.failing())
 	c.nowhere()
 	c.scaling()
+	c.noStandby()
 	return c.Findings
 }
 
@@ -160,6 +161,22 @@ func (c *survey) scaling() {
 				", and that the leader's machine reaches the address in " + api.LabelScaleQueryURL + ".",
 		})
 	}
+}
+
+// noStandby reports a service that has scaled to zero and has no task at which clients can wait. The leader keeps no
+// history of standby tasks, so their failures cannot be counted.
+func (c *survey) noStandby() {
+	if !c.s.Asleep() || len(c.Problems) > 0 || slices.ContainsFunc(c.tasks, func(t *api.Task) bool {
+		return t.ShouldRun() && t.Alive() && api.Rank(t.Status.State) >= api.Rank(swarm.TaskStateReady)
+	}) || !c.passed(c.s.UpdatedAt.Add(startPatience)) {
+		return
+	}
+	p := Problem{Severity: Notice, Kind: KindCrashing, Since: c.now, Title: c.name + " cannot wake up yet",
+		Reason: "its standby task is not prepared"}
+	if t := c.lastFailed(func(t *api.Task) bool { return t.Standby }); t != nil {
+		p.Severity, p.Title, p.Reason, p.Advice = Error, c.name+" cannot wake up", whyEnded(t), c.adviceFor(t)
+	}
+	c.add("/standby", p)
 }
 
 // some returns the subject of a title about count tasks of the service, with the form of the verb that fits.

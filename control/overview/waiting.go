@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -45,10 +46,16 @@ func (c *survey) enqueue(q *queue, t *api.Task, since time.Time, patience time.D
 // address; sound are the others.
 func (c *survey) waiting(sound []*orchestrate.Slot) {
 	var node, address, dependency, start queue
+	stopping := map[string]bool{}
+	for _, t := range c.tasks {
+		if !t.ShouldRun() && t.Alive() && !orchestrate.Down(c.view.Node(t.NodeID)) {
+			stopping[slotName(t)] = true
+		}
+	}
 	for _, t := range c.tasks {
 		switch {
 		case !t.ShouldRun() || t.Status.Err == "" || api.Rank(t.Status.State) > api.Rank(swarm.TaskStatePending):
-		case c.s.PerNode() && !orchestrate.Available(c.view.Node(t.NodeID)):
+		case c.s.PerNode() && !orchestrate.Available(c.view.Node(t.NodeID)), awaitsRoom(t, stopping):
 		case t.Status.State == swarm.TaskStatePending:
 			c.enqueue(&node, t, t.CreatedAt, nodePatience)
 		default:
@@ -67,20 +74,23 @@ func (c *survey) waiting(sound []*orchestrate.Slot) {
 			c.enqueue(&start, t, t.Status.Timestamp, startPatience)
 		}
 	}
-	if !c.makesRoom(node.first) {
-		c.unplaced(node)
-	}
+	c.unplaced(node)
 	c.noAddress(address)
 	c.dependent(dependency, awaited)
 	c.slowStart(start)
 }
 
-// makesRoom reports whether tasks of the service that were told to stop before t was refused may still hold the port or
-// the memory that it needs. t may be nil.
-func (c *survey) makesRoom(t *api.Task) bool {
-	return t != nil && t.Move.Replaces == "" && slices.ContainsFunc(c.tasks, func(old *api.Task) bool {
-		return !old.ShouldRun() && old.Alive() && orchestrate.Available(c.view.Node(old.NodeID))
-	})
+// awaitsRoom reports whether a task that t replaces still stops, and so may hold the port or the memory that t needs.
+// stopping has the slots with such a task.
+func awaitsRoom(t *api.Task, stopping map[string]bool) bool {
+	return t.Move.Replaces == "" && stopping[slotName(t)]
+}
+
+func slotName(t *api.Task) string {
+	if t.Slot == 0 {
+		return t.NodeID
+	}
+	return strconv.Itoa(t.Slot)
 }
 
 // awaited says which other services the prepared tasks wait for, "" for none.

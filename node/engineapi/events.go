@@ -9,6 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
+	"shoal/control/access"
 	"shoal/control/dockerapi/wire"
 )
 
@@ -146,8 +147,10 @@ func (a *API) streamEvents(w http.ResponseWriter, r *http.Request, _ map[string]
 		return err
 	}
 	old := wire.VersionOf(r).Less(plainEvents)
+	caller := access.CallerOf(ctx)
+	wanted := func(m events.Message) bool { return caller.SeesEvent(m) && matches(filters, m) }
 	for _, m := range past {
-		if !until.IsZero() && m.TimeNano > until.UnixNano() || !matches(filters, m) {
+		if !until.IsZero() && m.TimeNano > until.UnixNano() || !wanted(m) {
 			continue
 		}
 		if stream.Send(shownTo(m, old)) != nil {
@@ -159,7 +162,7 @@ func (a *API) streamEvents(w http.ResponseWriter, r *http.Request, _ map[string]
 		case <-ctx.Done():
 			return nil
 		case m := <-news:
-			if !matches(filters, m) {
+			if !wanted(m) {
 				continue
 			}
 			if m.Action == events.ActionDie {

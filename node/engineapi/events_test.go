@@ -4,18 +4,21 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/access"
 	"shoal/control/api"
 )
 
@@ -32,6 +35,32 @@ func actions(list []events.Message) (out []string) {
 		out = append(out, action)
 	}
 	return out
+}
+
+func TestEventsOfDeployer(t *testing.T) {
+	e := NewEvents()
+	add := func(id, scope string, kind events.Type, stack string) {
+		e.Add(events.Message{Type: kind, Scope: scope, TimeNano: time.Now().UnixNano(),
+			Actor: events.Actor{ID: id, Attributes: map[string]string{api.LabelStack: stack}}})
+	}
+	addAll := func() {
+		add("own", "swarm", events.ServiceEventType, "shop")
+		add("other", "swarm", events.ServiceEventType, "bank")
+		add("other", localScope, events.ContainerEventType, "shop")
+		add("node", "swarm", events.NodeEventType, "")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		addAll()
+		anna := access.Caller{UserSpec: api.UserSpec{Role: api.RoleDeployer, Stacks: []string{"shop"}}}
+		ctx, cancel := context.WithTimeout(access.WithCaller(t.Context(), anna), time.Minute)
+		defer cancel()
+		time.AfterFunc(time.Second, addAll)
+		w, a := httptest.NewRecorder(), &API{cfg: Config{Events: e}}
+		err := a.streamEvents(w, httptest.NewRequestWithContext(ctx, "GET", "/events?since=1", nil), nil)
+		if got := w.Body.String(); err != nil || strings.Count(got, "\n") != 4 || strings.Contains(got, "other") {
+			t.Errorf("past and new events are %s, %v", got, err)
+		}
+	})
 }
 
 // TestContainerEventsAreAlike: every event of a container has its name, image and labels, whoever sends it, and the

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/go-units"
+	"github.com/spf13/cobra"
+
+	"shoal/control/overview"
+)
+
+// statusCommand prints the problems of the cluster.
+func statusCommand(docker command.Cli) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:   "status [OPTIONS]",
+		Short: "Whether all is well in the swarm, and if not, why",
+		Long: `Whether all is well in the swarm, and if not, why.
+
+An error needs somebody, and makes the exit status 1. A notice passes by
+itself, has passed, or follows from another problem.`,
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var all overview.Overview
+			if err := get(cmd.Context(), docker, "overview", url.Values{}, &all); err != nil {
+				return err
+			}
+			if err := write(docker.Out(), format, overview.Overview{Problems: all.Problems}, printStatus); err != nil {
+				return err
+			}
+			if slices.ContainsFunc(all.Problems, func(p overview.Problem) bool { return p.Severity == overview.Error }) {
+				return cli.StatusError{StatusCode: 1}
+			}
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&format, "format", "table", `"table" or "json"`)
+	return cmd
+}
+
+func printStatus(w io.Writer, o overview.Overview) {
+	if len(o.Problems) == 0 {
+		fmt.Fprintln(w, "all is well")
+	}
+	for _, p := range o.Problems {
+		title := string(p.Severity) + ": " + p.Title
+		if !p.Since.IsZero() {
+			title += " (" + strings.ToLower(units.HumanDuration(time.Since(p.Since))) + ")"
+		}
+		fmt.Fprintln(w, oneLine(title))
+		for _, text := range []string{p.Reason, p.Advice} {
+			if text != "" {
+				fmt.Fprintln(w, " ", oneLine(text))
+			}
+		}
+	}
+}
+
+// oneLine replaces what a terminal would not print as text. Reasons quote the output of tasks.
+func oneLine(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return ' '
+	}, text)
+}

@@ -1,0 +1,30 @@
+package main
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+)
+
+func TestStatus(t *testing.T) {
+	const (
+		notice = `{"Problems":[{"Severity":"notice","Title":"h2 is busy"}]}`
+		broken = `{"Tasks":[{"ID":"t"}],"Problems":[{"Severity":"error","Title":"web fails",` +
+			`"Reason":"a\u001b[2J\nerror:\u202eb","Advice":"Mend it."}]}`
+	)
+	for _, row := range []struct {
+		args, answer, prints string
+		fails                bool
+	}{
+		{"status", `{"Full":true}`, "all is well\n", false},
+		{"status", notice, "notice: h2 is busy\n", false},
+		{"status", broken, "error: web fails\n  a [2J error: b\n  Mend it.\n", true},
+		{"--format json status", `{"Full":true,"Tasks":[{"ID":"t"}]}`, "{}\n", false},
+	} {
+		d := &daemon{status: http.StatusOK, answer: row.answer}
+		out, err := d.netctl(t, strings.Fields(row.args)...)
+		if out != row.prints || (err != nil) != row.fails || err != nil && (exitCode(err) != 1 || err.Error() != "") {
+			t.Errorf("%s of %s prints %q and returns %v", row.args, row.answer, out, err)
+		}
+	}
+}
