@@ -19,6 +19,10 @@ const (
 	soundUptime = 10 * time.Minute
 )
 
+// periodicDelay is the restart delay from which a program that ends with status 0 counts as meant to. Users of Docker
+// run programs periodically that way.
+const periodicDelay = time.Minute
+
 // streak is a row of failures in one slot, or the sum of those of several.
 type streak struct {
 	slots int
@@ -51,11 +55,15 @@ func (c *survey) failed(t *api.Task) bool {
 	case swarm.TaskStateFailed, swarm.TaskStateRejected:
 		return true
 	case swarm.TaskStateComplete:
-		policy := t.Spec.RestartPolicy
-		return !c.s.IsJob() && (policy == nil || policy.Condition == "" ||
-			policy.Condition == swarm.RestartPolicyConditionAny)
+		condition := cmp.Or(t.Spec.RestartPolicy, &swarm.RestartPolicy{}).Condition
+		return !c.s.IsJob() && !periodic(t) && (condition == "" || condition == swarm.RestartPolicyConditionAny)
 	}
 	return false
+}
+
+func periodic(t *api.Task) bool {
+	policy := t.Spec.RestartPolicy
+	return policy != nil && policy.Delay != nil && *policy.Delay >= periodicDelay
 }
 
 func whyEnded(t *api.Task) string {
@@ -65,7 +73,7 @@ func whyEnded(t *api.Task) string {
 	return cmp.Or(t.Status.Err, t.Status.Message, string(t.Status.State))
 }
 
-// failing reports the slots whose tasks fail, and returns the others.
+// failing reports the slots whose tasks fail, and returns those whose waiting task no error covers.
 func (c *survey) failing() (others []*orchestrate.Slot) {
 	var crashing, givenUp, draining streak
 	drained := ""
@@ -88,6 +96,9 @@ func (c *survey) failing() (others []*orchestrate.Slot) {
 			givenUp.merge(row)
 		default:
 			crashing.merge(row)
+			if !row.repeats { // a notice must not hide a replacement that never starts
+				others = append(others, slot)
+			}
 		}
 	}
 	c.crashing(crashing)
@@ -118,7 +129,8 @@ func (c *survey) streakOf(slot *orchestrate.Slot) (row streak) {
 		if c.outdated(t) != outdated {
 			break
 		}
-		if c.failed(t) {
+		failed := c.failed(t) && (i == 0 || !endedLate(t, slot.Tasks[i-1]))
+		if failed {
 			row = streak{1, row.last != nil, t.Status.Timestamp, cmp.Or(row.last, t)}
 		} else if t.Status.State == swarm.TaskStateRunning && t.ShouldRun() && row.last == nil {
 			running = t
@@ -128,10 +140,11 @@ func (c *survey) streakOf(slot *orchestrate.Slot) (row streak) {
 		if t != running && c.uptime(t) >= soundUptime {
 			break
 		}
-		if c.failed(t) {
+		if failed {
 			longest = max(longest, c.uptime(t))
 		}
-		if i == len(slot.Tasks)-1 && !t.StartAfter.IsZero() { // only a restart has a delay
+		// Only a restart has a delay, so a task has ended before the oldest that the history keeps.
+		if i == len(slot.Tasks)-1 && !t.StartAfter.IsZero() && !periodic(t) {
 			row = streak{1, true, t.CreatedAt, row.last}
 		}
 	}
@@ -142,6 +155,12 @@ func (c *survey) streakOf(slot *orchestrate.Slot) (row streak) {
 		return streak{}
 	}
 	return row
+}
+
+// endedLate reports whether the task was replaced before it ended. That happens when its node is lost, and reports the
+// end once it is back. The margin allows for the conversion of the node's time.
+func endedLate(t, successor *api.Task) bool {
+	return t.Status.Timestamp.After(successor.CreatedAt.Add(2 * time.Second))
 }
 
 // uptime returns for how long the task has run.

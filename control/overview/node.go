@@ -17,10 +17,11 @@ import (
 // removeAfter is how long a worker must be down until its removal is offered. A reboot takes less.
 const removeAfter = 15 * time.Minute
 
-// NoLeader returns the problem of a manager that knows no leader. why is what `docker info` says of it.
-func NoLeader(now time.Time, why string) Problem {
+// NoLeader returns the problem of a manager that knows no leader.
+func NoLeader(now time.Time) Problem {
 	return Problem{
-		ID: "managers", Severity: Error, Kind: KindManagers, Since: now, Title: "The swarm has no leader", Reason: why,
+		ID: "managers", Severity: Error, Kind: KindManagers, Since: now, Title: "The swarm has no leader",
+		Reason: "this manager reaches no majority of the managers, and shows the last state that it knows",
 		Advice: "Tasks go on, but none is replaced and nothing can be changed. Bring more than half of the managers " +
 			"back. If they are lost for good, run docker swarm init --force-new-cluster on one that is left.",
 	}

@@ -197,6 +197,7 @@ var failures = []serviceCase{
 		w.crashed(1, 480, 3).Status.State = swarm.TaskStateShutdown
 		w.runs(1, 2)
 	}, ""},
+	{"lost with two nodes", func(w *world) { w.crashed(1, 200, 5); w.crashed(1, 100, 5); w.runs(1, 20) }, ""},
 	{"mended by an update", func(w *world) { old(w.crashed(1, 20, 19)); old(w.crashed(1, 10, 9)); w.runs(1, 1) }, ""},
 	{"no history", func(w *world) { w.prepared(1, 2).StartAfter = ago(-3) },
 		"error crashing for 2s: web keeps failing: the swarm keeps no ended tasks…"},
@@ -211,6 +212,14 @@ var failures = []serviceCase{
 		w.restarts(swarm.RestartPolicyConditionOnFailure)
 		w.task(1, swarm.TaskStateComplete, 9, "")
 	}, ""},
+	{"runs every hour", func(w *world) {
+		w.web.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Delay: new(time.Hour)}
+		w.task(1, swarm.TaskStateComplete, 3700, "").StartAfter = ago(3701)
+		w.task(1, swarm.TaskStateComplete, 100, "")
+		w.prepared(1, 99).StartAfter = ago(-3500)
+	}, ""},
+	{"its replacement hangs", func(w *world) { w.crashed(1, 9000, 700); w.task(1, swarm.TaskStateStarting, 690, "") },
+		"notice crashing … | error waiting …"},
 	{"given up", func(w *world) { w.restarts(swarm.RestartPolicyConditionNone); w.crashed(1, 9000, 3600) },
 		"error crashing for 1h0m0s: web has failed and is not restarted: exit 1 [t1 restart]"},
 	{"global, failed on a node that is drained since", func(w *world) {

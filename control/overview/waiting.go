@@ -42,9 +42,9 @@ func (c *survey) enqueue(q *queue, t *api.Task, since time.Time, patience time.D
 	}
 }
 
-// waiting reports the tasks that do not get to run. Of slots that fail it reports only tasks without a node or an
-// address; sound are the others.
-func (c *survey) waiting(sound []*orchestrate.Slot) {
+// waiting reports the tasks that do not get to run. Outside the given slots it reports only those without a node or an
+// address.
+func (c *survey) waiting(slots []*orchestrate.Slot) {
 	var node, address, dependency, start queue
 	stopping := map[string]bool{}
 	for _, t := range c.tasks {
@@ -63,7 +63,7 @@ func (c *survey) waiting(sound []*orchestrate.Slot) {
 		}
 	}
 	awaited := c.awaited()
-	for _, slot := range sound {
+	for _, slot := range slots {
 		switch t := slot.Newest(); {
 		case !t.ShouldRun() || api.Rank(t.Status.State) >= api.Rank(swarm.TaskStateRunning):
 		case api.Rank(t.Status.State) < api.Rank(swarm.TaskStateAssigned):
