@@ -36,7 +36,8 @@ itself, has passed, or follows from another problem.`,
 			if err := write(docker.Out(), format, overview.Overview{Problems: all.Problems}, printStatus); err != nil {
 				return err
 			}
-			if slices.ContainsFunc(all.Problems, func(p overview.Problem) bool { return p.Severity == overview.Error }) {
+			isError := func(p overview.Problem) bool { return p.Severity == overview.Error }
+			if slices.ContainsFunc(all.Problems, isError) {
 				return cli.StatusError{StatusCode: 1}
 			}
 			return nil

@@ -137,7 +137,8 @@ func TestOverviewSendsOnlyChanges(t *testing.T) {
 		p.want("full=false nodes=0 services=0 tasks=0 problems=0 removed=1")
 
 		began := time.Now()
-		if o := p.within(time.Minute); !reflect.DeepEqual(o, overview.Overview{}) || time.Since(began) != 15*time.Second {
+		o = p.within(time.Minute)
+		if !reflect.DeepEqual(o, overview.Overview{}) || time.Since(began) != 15*time.Second {
 			t.Errorf("the sign of life is %+v after %s", o, time.Since(began))
 		}
 		p.close()

@@ -25,7 +25,7 @@ const (
 	overviewRest  = 3
 )
 
-// overviewHub keeps one board for all followers of the overview. While there is none it has neither board nor goroutine.
+// overviewHub keeps one board for all followers of the overview. Without any it has neither board nor goroutine.
 type overviewHub struct {
 	store     func() *store.Store
 	lifecycle Lifecycle

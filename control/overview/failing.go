@@ -151,7 +151,8 @@ func (c *survey) streakOf(slot *orchestrate.Slot) (row streak) {
 	if !row.repeats {
 		longest = 0
 	}
-	if row.slots > 0 && running != nil && c.passed(running.StartedAt.Add(min(max(2*longest, leastUptime), soundUptime))) {
+	proof := min(max(2*longest, leastUptime), soundUptime)
+	if row.slots > 0 && running != nil && c.passed(running.StartedAt.Add(proof)) {
 		return streak{}
 	}
 	return row

@@ -109,7 +109,7 @@ var messageClasses = []struct {
 	{"IPv6 here", Notice, "has no IPv6", ipv6Advice},
 	{"no IPv6 to", Notice, "has no IPv6 to the outside", ipv6Advice},
 	{"firewall", Error, "has a firewall in the way", "Allow these packets. netctl drift on that node shows the rules."},
-	{"", Error, "reports a fault", "netctl drift and netctl datapath on that node tell more, as does the log of shoald."},
+	{"", Error, "reports a fault", "netctl drift and netctl datapath there tell more, as does the log of shoald."},
 }
 
 const ipv6Advice = "This matters only to services that use IPv6."

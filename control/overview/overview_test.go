@@ -206,8 +206,10 @@ var failures = []serviceCase{
 		w.task(1, swarm.TaskStateRejected, 9, "no image")
 		w.task(1, swarm.TaskStateRejected, 4, "no image")
 	}, "error crashing for 9s: web cannot start: no image [t2 rollback]"},
-	{"ends with 0", func(w *world) { w.task(1, swarm.TaskStateComplete, 9, ""); w.task(1, swarm.TaskStateComplete, 4, "") },
-		"error crashing for 9s: web keeps failing: its program has ended with status 0 [t2]"},
+	{"ends with 0", func(w *world) {
+		w.task(1, swarm.TaskStateComplete, 9, "")
+		w.task(1, swarm.TaskStateComplete, 4, "")
+	}, "error crashing for 9s: web keeps failing: its program has ended with status 0 [t2]"},
 	{"is meant to end", func(w *world) {
 		w.restarts(swarm.RestartPolicyConditionOnFailure)
 		w.task(1, swarm.TaskStateComplete, 9, "")
@@ -279,7 +281,7 @@ var waits = []serviceCase{
 		w.constrain("node.hostname==h1", "node.labels.ssd==true")
 		w.refused(1, 9, "x")
 		w.refused(2, 8, "x")
-	}, "error unplaced for 9s: web fits on no node: no node satisfies the constraint node.labels.ssd==true; no suit…[]"},
+	}, "error unplaced for 9s: web fits on no node: no node satisfies the constraint node.labels.ssd==true; …[]"},
 	{"constraints together", func(w *world) { w.constrain("node.id==h1", "node.id==h2"); w.refused(1, 9, "x") },
 		"error unplaced …together: node.id==h1, node.id==h2; …"},
 	{"its node is drained", func(w *world) {
@@ -324,7 +326,8 @@ var waits = []serviceCase{
 	{"starts", func(w *world) { w.task(1, swarm.TaskStateStarting, 10, "") }, "again in 20s"},
 	{"does not listen", func(w *world) { w.task(1, swarm.TaskStateStarting, 60, "takes no requests yet") },
 		"notice waiting for 1m0s: web is slow to start: takes no requests yet [t1 h1] | again in 9m0s"},
-	{"never starts", func(w *world) { w.task(1, swarm.TaskStatePreparing, 601, "") }, "error waiting …still preparing…"},
+	{"never starts", func(w *world) { w.task(1, swarm.TaskStatePreparing, 601, "") },
+		"error waiting …still preparing…"},
 	{"slow drain", func(w *world) {
 		w.h1.Spec.Availability = swarm.NodeAvailabilityDrain
 		w.runs(1, 9000)
@@ -344,7 +347,8 @@ func TestNodes(t *testing.T) {
 		{func(n *api.Node) { down(n, 60) }, "error node-down for 1m0s: Node h1 is down:  [h1] | again in 14m0s"},
 		{func(n *api.Node) { down(n, 900) }, "error node-down …[h1 remove-node]"},
 		{func(n *api.Node) { down(n, 900); n.Spec.Availability = swarm.NodeAvailabilityDrain }, "notice node-down …"},
-		{func(n *api.Node) { down(n, 900); n.ManagerStatus = unreachable }, "error node-down …Manager h1 is down:  [h1]"},
+		{func(n *api.Node) { down(n, 900); n.ManagerStatus = unreachable },
+			"error node-down …Manager h1 is down:  [h1]"},
 		{func(n *api.Node) { n.ManagerStatus = unreachable }, "error managers …"},
 		{func(n *api.Node) {
 			n.Capabilities.Messages = []string{"busy: 90%", "busy: 95%", "disk nearly full: a; b"}

@@ -156,8 +156,9 @@ func (c *survey) forceCommand() string { return "docker service update --force "
 func (c *survey) scaling() {
 	if c.s.Scaled != nil && c.s.Scaled.Problem != "" {
 		c.add("", Problem{
-			Severity: Error, Kind: KindScaling, Title: c.name + " cannot scale by its query", Reason: c.s.Scaled.Problem,
-			Since: c.s.UpdatedAt, Advice: "It does not shrink meanwhile. Check the label " + api.LabelScaleQuery +
+			Severity: Error, Kind: KindScaling, Title: c.name + " cannot scale by its query",
+			Reason: c.s.Scaled.Problem, Since: c.s.UpdatedAt,
+			Advice: "It does not shrink meanwhile. Check the label " + api.LabelScaleQuery +
 				", and that the leader's machine reaches the address in " + api.LabelScaleQueryURL + ".",
 		})
 	}

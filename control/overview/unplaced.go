@@ -52,8 +52,8 @@ func (c *survey) nowhere() {
 	}
 	c.ReadsNodes = true
 	if _, why := satisfying(c.view.Nodes(), orchestrate.Constraints(&c.s.Spec.TaskTemplate)); why != "" {
-		c.add("", Problem{Severity: Notice, Kind: KindUnplaced, Since: c.s.UpdatedAt, Title: c.name + " runs on no node",
-			Reason: why, Advice: constraintAdvice})
+		c.add("", Problem{Severity: Notice, Kind: KindUnplaced, Since: c.s.UpdatedAt,
+			Title: c.name + " runs on no node", Reason: why, Advice: constraintAdvice})
 	}
 }
 
@@ -79,13 +79,14 @@ func satisfying(nodes []*api.Node, constraints []string) (allowed []*api.Node, w
 // unavailable completes the problem of a task whose constraints allow only nodes that take no tasks, and says why.
 func unavailable(p *Problem, allowed []*api.Node) (why string) {
 	n := allowed[0]
-	if i := slices.IndexFunc(allowed, func(n *api.Node) bool { return n.Status.State == swarm.NodeStateReady }); i >= 0 {
+	ready := func(n *api.Node) bool { return n.Status.State == swarm.NodeStateReady }
+	if i := slices.IndexFunc(allowed, ready); i >= 0 {
 		n = allowed[i]
 	}
 	name, state := n.Description.Hostname, string(n.Status.State)
 	p.NodeID, p.Advice = n.ID, "It starts by itself once "+name+" is back and active."
 	switch {
-	case n.Status.State == swarm.NodeStateReady:
+	case ready(n):
 		state = "set to " + string(n.Spec.Availability)
 		p.Remedy, p.Advice = Activate, "Let that node take tasks: docker node update --availability active "+n.ID
 	case orchestrate.Down(n) && !orchestrate.Drained(n):
@@ -125,7 +126,8 @@ func lacks(t *api.Task, usable []*api.Node) (why, advice string) {
 	if len(want.GenericResources) > 0 && fits {
 		return "it reserves generic resources", advice
 	}
-	why = "each task reserves " + amount(want, want) + ", and the nodes that may run it have at most " + amount(most, want)
+	why = "each task reserves " + amount(want, want) + ", and the nodes that may run it have at most " +
+		amount(most, want)
 	if !fits {
 		return why, "Reserve less, or add a larger node."
 	}

@@ -126,7 +126,7 @@ func (c *survey) dependent(q queue, why string) {
 		switch other := orchestrate.Dependency(c.view, c.s, written); {
 		case other == nil:
 			p.Severity = Error
-			p.Advice = fmt.Sprintf("Create the service %s, or take it out of the label %s.", written, api.LabelDependsOn)
+			p.Advice = fmt.Sprintf("Create the service %s, or remove it from the label %s.", written, api.LabelDependsOn)
 		case other.Spec.Mode.Replicated != nil && other.Replicas() == 0 && !other.Asleep():
 			p.Severity, p.Advice = Error, written+" has 0 replicas: scale it up."
 		}
