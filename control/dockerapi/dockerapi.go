@@ -45,7 +45,6 @@ func (a *API) Mount(rt *wire.Router) {
 	mountFiles[*api.Secret](a, rt)
 	mountFiles[*api.Config](a, rt)
 	rt.Handle("PUT", "/volumes/{name...}", a.onManager(a.updateVolume))
-	rt.Handle("GET", "/shoal/overview", a.onManager(a.serveOverview))
 }
 
 // Error texts of a node that cannot answer for the cluster.

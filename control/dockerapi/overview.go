@@ -19,6 +19,10 @@ const (
 	overviewWriteTimeout = time.Minute
 )
 
+func (a *API) mountOverview(rt *wire.Router) {
+	rt.Handle("GET", "/shoal/overview", a.onManager(a.serveOverview))
+}
+
 // serveOverview answers with the rows that the caller sees. With follow=1 it goes on with those that change.
 func (a *API) serveOverview(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	follow, err := wire.StrictBool(r, "follow")

@@ -2,7 +2,6 @@ package overview
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -126,7 +125,7 @@ func (c *survey) dependent(q queue, why string) {
 		switch other := orchestrate.Dependency(c.view, c.s, written); {
 		case other == nil:
 			p.Severity = Error
-			p.Advice = fmt.Sprintf("Create the service %s, or remove it from the label %s.", written, api.LabelDependsOn)
+			p.Advice = "Create the service " + written + ", or remove it from the label " + api.LabelDependsOn + "."
 		case other.Spec.Mode.Replicated != nil && other.Replicas() == 0 && !other.Asleep():
 			p.Severity, p.Advice = Error, written+" has 0 replicas: scale it up."
 		}
