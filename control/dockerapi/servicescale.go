@@ -33,8 +33,8 @@ func scaleByHand(now time.Time, s, old *api.Service, asked *uint64) (warnings []
 		return []string{fmt.Sprintf("%s keeps its %d replicas: it scales by its load (%s)", s.Spec.Name, s.Replicas(),
 			label)}, nil
 	case p.Clamp(*asked) != *asked:
-		return nil, api.Errorf(api.Invalid, "service %s scales by its load (%s), so it cannot have %d replicas: change "+
-			"that label, or remove it", s.Spec.Name, label, *asked)
+		return nil, api.Errorf(api.Invalid, "service %s scales by its load (%s), so it cannot have %d replicas: "+
+			"change that label, or remove it", s.Spec.Name, label, *asked)
 	default:
 		s.Scaled = &api.Scaled{Replicas: *asked, At: now,
 			Reason: fmt.Sprintf("scaled from %d to %d: a user has asked for it", old.Replicas(), *asked)}

@@ -34,23 +34,24 @@ func TestLabelsForScalingAreDoneOrRefused(t *testing.T) {
 	}
 	global := func(s *swarm.ServiceSpec) { s.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}} }
 	for want, s := range map[string]swarm.ServiceSpec{
-		`"10..2" is not the least`:     spec("x", scaling("shoal.scale=10..2")),
-		`"0..0" is not the least`:      spec("x", scaling("shoal.scale=0..0")),
-		`"2-10" is not the least`:      spec("x", scaling("shoal.scale=2-10")),
-		`"" is not the least`:          spec("x", scaling("shoal.scale=")),
-		"no effect without the range":  spec("x", scaling("shoal.scale.cpu=1")),
-		`"NaN" is not an amount`:       spec("x", scaling(some, "shoal.scale.cpu=NaN")),
-		`"0" is not an amount`:         spec("x", scaling(some, "shoal.scale.memory=0%")),
-		"a percentage needs":           spec("x", scaling(some, "shoal.scale.memory=70%")),
-		"a query needs all of":         spec("x", scaling(some, "shoal.scale.query=up")),
-		"not the address of":           spec("x", scaling(some, "shoal.scale.query.url=prometheus:9090")),
-		"would read the password":      spec("x", scaling(some, "shoal.scale.query.url=http://a:b@c")),
-		"from 10s to 24h":              spec("x", scaling(some, "shoal.scale.cooldown=5")),
-		"only a service of the mode":   spec("x", scaling(some), global),
-		"connections look like all":    spec("x", scaling(some, "shoal.scale.connections=5"), attach("host")),
-		"the ports of one node":        spec("x", scaling(zero), attach("host")),
-		"shoal.move=start-first":       spec("x", scaling(zero), volume),
-		"publishes a port of udp":      spec("x", scaling(zero), publish(swarm.PortConfig{TargetPort: 53, Protocol: "udp"})),
+		`"10..2" is not the least`:    spec("x", scaling("shoal.scale=10..2")),
+		`"0..0" is not the least`:     spec("x", scaling("shoal.scale=0..0")),
+		`"2-10" is not the least`:     spec("x", scaling("shoal.scale=2-10")),
+		`"" is not the least`:         spec("x", scaling("shoal.scale=")),
+		"no effect without the range": spec("x", scaling("shoal.scale.cpu=1")),
+		`"NaN" is not an amount`:      spec("x", scaling(some, "shoal.scale.cpu=NaN")),
+		`"0" is not an amount`:        spec("x", scaling(some, "shoal.scale.memory=0%")),
+		"a percentage needs":          spec("x", scaling(some, "shoal.scale.memory=70%")),
+		"a query needs all of":        spec("x", scaling(some, "shoal.scale.query=up")),
+		"not the address of":          spec("x", scaling(some, "shoal.scale.query.url=prometheus:9090")),
+		"would read the password":     spec("x", scaling(some, "shoal.scale.query.url=http://a:b@c")),
+		"from 10s to 24h":             spec("x", scaling(some, "shoal.scale.cooldown=5")),
+		"only a service of the mode":  spec("x", scaling(some), global),
+		"connections look like all":   spec("x", scaling(some, "shoal.scale.connections=5"), attach("host")),
+		"the ports of one node":       spec("x", scaling(zero), attach("host")),
+		"shoal.move=start-first":      spec("x", scaling(zero), volume),
+		"publishes a port of udp": spec("x", scaling(zero),
+			publish(swarm.PortConfig{TargetPort: 53, Protocol: "udp"})),
 		"choose start-first or stop-f": spec("x", scaling("shoal.move=never")),
 	} {
 		if code, body := c.do("POST", "/services/create", s); code != 400 ||
@@ -89,7 +90,8 @@ func TestADeployDoesNotResetTheReplicas(t *testing.T) {
 		{"another range", "", spec("web", scaling("shoal.scale=1..5"), withReplicas(new(uint64(9)))), "null", 5},
 		{"no label", "", spec("web", withReplicas(new(uint64(5)))), "null", 5},
 	} {
-		_, body := c.do("POST", "/services/web/update?version="+version(c.store.View().Service(id))+step.query, step.spec)
+		_, body := c.do("POST", "/services/web/update?version="+version(c.store.View().Service(id))+step.query,
+			step.spec)
 		var shown swarm.Service
 		c.get("/services/web", &shown)
 		if got := *shown.Spec.Mode.Replicated.Replicas; got != step.want || !strings.Contains(body, step.answer) {
