@@ -2,13 +2,16 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
 	"shoal/dataplane/doorbell"
 	"shoal/node/agent"
 	"shoal/node/netsync"
+	"shoal/node/runtime"
 	"shoal/node/usage"
 )
 
@@ -21,27 +24,45 @@ func (d *Daemon) newSampler(a *agent.Agent, syncer *netsync.Syncer) *usage.Sampl
 		return nil
 	}
 	return usage.New(usage.Config{
-		Machine: usage.Kernel{NamespacePath: syncer.NamespacePath}, Stats: d.host.Runtime.Stats,
-		Tasks: func() []usage.Task { return scalingTasks(a) }, Limits: d.cfg.BusyAt, Logger: d.cfg.Logger,
+		Machine: usage.Kernel{NamespacePath: syncer.NamespacePath}, Disk: d.diskUsed, Limits: d.cfg.BusyAt,
+		Tasks: func(ctx context.Context) []usage.Task { return d.runningTasks(ctx, a) }, Logger: d.cfg.Logger,
 		Changed: func(messages []string) { d.capabilities.setMessages("usage", messages); a.RequestReport() },
 	})
 }
 
-// scalingTasks returns the running tasks whose services scale by their load.
-func scalingTasks(a *agent.Agent) (tasks []usage.Task) {
+// runningTasks returns the running tasks of services.
+func (d *Daemon) runningTasks(ctx context.Context, a *agent.Agent) (tasks []usage.Task) {
 	assigned := a.Assigned()
 	for id, t := range assigned.Tasks {
-		s := assigned.Services[t.ServiceID]
-		if s == nil || !t.ShouldRun() || s.Spec.Labels[api.LabelScale] == "" {
+		if status, _ := a.Status(id); t.Serviceless() || status.State != swarm.TaskStateRunning {
 			continue
 		}
-		if status, _ := a.Status(id); status.State == swarm.TaskStateRunning {
-			tasks = append(tasks, usage.Task{
-				ID: id, ServiceID: s.ID, ContainerID: agent.ContainerID(id), Policy: api.ScaleOf(s.Spec.Labels),
-			})
+		c, err := d.host.Runtime.Get(ctx, agent.ContainerID(id))
+		if err != nil || c.State != runtime.Running {
+			continue // it has just ended
 		}
+		task := usage.Task{ID: id, ServiceID: t.ServiceID, ContainerID: c.ID, PID: c.PID}
+		if s := assigned.Services[t.ServiceID]; s != nil && t.ShouldRun() && s.Spec.Labels[api.LabelScale] != "" {
+			task.Policy = new(api.ScaleOf(s.Spec.Labels))
+		}
+		tasks = append(tasks, task)
 	}
 	return tasks
+}
+
+// diskUsed returns the part that is not available of the fuller one of the file systems with the node's state and
+// with containerd's, 0 to 1.
+func (d *Daemon) diskUsed(ctx context.Context) (float64, error) {
+	images, err := d.host.Runtime.ImageSpace(ctx)
+	if err != nil {
+		return 0, err
+	}
+	var state unix.Statfs_t
+	if err := unix.Statfs(d.cfg.StateDir, &state); err != nil {
+		return 0, fmt.Errorf("free space of %s: %w", d.cfg.StateDir, err)
+	}
+	used := func(free, size float64) float64 { return (size - free) / max(size, 1) } // some tell no size
+	return max(used(float64(images.Free), float64(images.Size)), used(float64(state.Bavail), float64(state.Blocks))), nil
 }
 
 // newDoor returns what holds the clients of standby tasks, nil if the node's kernel is not the machine's.

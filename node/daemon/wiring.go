@@ -314,6 +314,9 @@ func (d *Daemon) sources() *netview.Sources {
 	n := d.network()
 	if s.Alone = n == nil; n != nil {
 		s.Prober, s.Peers = n.prober, n.peerClient
+		if sampler := n.m.sampler.Load(); sampler != nil {
+			s.Sampler = sampler
+		}
 	}
 	if mgr := d.manager(); mgr != nil {
 		s.Manager = mgr.View()

@@ -2,16 +2,17 @@ package usage
 
 import (
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 )
 
-// Limits are the percentages of its processors and of its memory from which a node is busy; 0 for never. It implements
-// pflag.Value.
-type Limits struct{ CPU, Memory int }
+// Limits are the percentages of its processors and of its memory from which a node is busy, and that of a disk from
+// which it warns; 0 for never. It implements pflag.Value.
+type Limits struct{ CPU, Memory, Disk int }
 
 // DefaultLimits leave a busy node room for what runs there already.
-var DefaultLimits = Limits{CPU: 90, Memory: 90}
+var DefaultLimits = Limits{CPU: 90, Memory: 90, Disk: 90}
 
 // String returns the limits as Set reads them.
 func (l *Limits) String() string {
@@ -22,6 +23,9 @@ func (l *Limits) String() string {
 	if l.Memory > 0 {
 		parts = append(parts, fmt.Sprintf("memory=%d%%", l.Memory))
 	}
+	if l.Disk > 0 {
+		parts = append(parts, fmt.Sprintf("disk=%d%%", l.Disk))
+	}
 	if len(parts) == 0 {
 		return "off"
 	}
@@ -31,16 +35,18 @@ func (l *Limits) String() string {
 // Type names the value in the help.
 func (*Limits) Type() string { return "limits" }
 
-// Set reads cpu=90%,memory=90%, one of the two, or off.
+// Set reads cpu=90%,memory=90%,disk=90%, some of them, or off.
 func (l *Limits) Set(text string) error {
 	var next Limits
+	limits := map[string]*int{"cpu": &next.CPU, "memory": &next.Memory, "disk": &next.Disk}
 	if text = strings.ToLower(strings.TrimSpace(text)); text != "off" {
 		for part := range strings.SplitSeq(text, ",") {
 			name, value, _ := strings.Cut(part, "=")
-			limit := map[string]*int{"cpu": &next.CPU, "memory": &next.Memory}[strings.TrimSpace(name)]
+			limit := limits[strings.TrimSpace(name)]
 			percent, err := strconv.Atoi(strings.Trim(value, " %"))
 			if limit == nil || *limit != 0 || err != nil || percent < 1 || percent > 100 {
-				return fmt.Errorf("%q is not a limit from 1%% to 100%%: write cpu=90%%,memory=90%%, or off", part)
+				return fmt.Errorf("%q is not a limit from 1%% to 100%%: write cpu=90%%,memory=90%%,disk=90%%, or off",
+					part)
 			}
 			*limit = percent
 		}
@@ -58,6 +64,14 @@ type Totals struct {
 	MemoryUsed float64
 }
 
+// busySince returns the busy part of the processors' time since earlier totals, 0 to 1.
+func (t Totals) busySince(before Totals) float64 {
+	if t.AllSeconds <= before.AllSeconds {
+		return 0
+	}
+	return min((t.BusySeconds-before.BusySeconds)/(t.AllSeconds-before.AllSeconds), 1)
+}
+
 const (
 	// cpuSamples is over how many samples the use of the processors is averaged: a minute. Deploys and builds use all
 	// of them for a moment.
@@ -65,27 +79,41 @@ const (
 	// leaveFactor is the part of its limit below which a busy node is not busy any more. Each change is an entry of
 	// the Raft log.
 	leaveFactor = 0.9
+	// diskLeaveFactor is the same for a disk, whose use changes slowly.
+	diskLeaveFactor = 0.98
 )
 
 // load tells from a machine's totals whether it is at its limits.
 type load struct {
 	// totals are the last ones, the oldest first.
-	totals              []Totals
-	cpuFull, memoryFull bool
+	totals                        []Totals
+	disk                          float64
+	cpuFull, memoryFull, diskFull bool
 }
 
 func (l *load) add(t Totals, limits Limits) {
 	l.totals = append(l.totals[max(len(l.totals)-cpuSamples, 0):], t)
-	l.memoryFull = reaches(t.MemoryUsed, limits.Memory, l.memoryFull)
+	l.memoryFull = reaches(t.MemoryUsed, limits.Memory, l.memoryFull, leaveFactor)
 	if first := l.totals[0]; len(l.totals) > cpuSamples && t.AllSeconds > first.AllSeconds {
-		l.cpuFull = reaches((t.BusySeconds-first.BusySeconds)/(t.AllSeconds-first.AllSeconds), limits.CPU, l.cpuFull)
+		l.cpuFull = reaches(t.busySince(first), limits.CPU, l.cpuFull, leaveFactor)
 	}
 }
 
-func reaches(used float64, percent int, reached bool) bool {
+func (l *load) setDisk(used float64, limits Limits) {
+	l.disk, l.diskFull = used, reaches(used, limits.Disk, l.diskFull, diskLeaveFactor)
+}
+
+// sample returns the last figures. There must be totals.
+func (l *load) sample() NodeSample {
+	percent := func(part float64) float64 { return math.Round(part*1000) / 10 }
+	last, before := l.totals[len(l.totals)-1], l.totals[max(len(l.totals)-2, 0)]
+	return NodeSample{percent(last.busySince(before)), percent(last.MemoryUsed), percent(l.disk)}
+}
+
+func reaches(used float64, percent int, reached bool, leave float64) bool {
 	limit := float64(percent) / 100
 	if reached {
-		limit *= leaveFactor
+		limit *= leave
 	}
 	return percent > 0 && used >= limit
 }
@@ -98,6 +126,10 @@ func (l *load) messages(limits Limits) (messages []string) {
 	}
 	if l.memoryFull {
 		messages = append(messages, fmt.Sprintf(text, limits.Memory, "memory"))
+	}
+	if l.diskFull {
+		messages = append(messages, fmt.Sprintf("disk nearly full: the file system of its state or of its images has "+
+			"reached %d%%; docker system df there shows what takes the space", limits.Disk))
 	}
 	return messages
 }

@@ -1,11 +1,12 @@
-// Package usage samples what a node and its tasks use: processors, memory and connections. It tells the managers when
-// the node is at its limit, and the load of the services that scale by it. It keeps the last sample only, and reads
-// nothing of tasks whose services do not scale.
+// Package usage samples what a node and the tasks of its services use: processors, memory, disks and connections. It
+// tells the managers when the node is at its limit, and the load of the services that scale by it. For people it keeps
+// the last sample of each task and the last hour of each service, in memory.
 //
 // The package decides nothing about tasks: control/autoscale and control/scheduler do.
 package usage
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -13,24 +14,28 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moby/moby/api/types/container"
-
 	"shoal/control/api"
 )
 
-// Period is the time between two samples.
+// Period is the time between two samples of the node, and of a task whose service scales. Other tasks are sampled once
+// in a Step.
 const Period = 5 * time.Second
 
-// Task is a running task whose service scales.
+// Task is a running task of a service.
 type Task struct {
 	ID, ServiceID, ContainerID string
-	Policy                     api.ScalePolicy
+	// PID is the id of its first process on the node.
+	PID int
+	// Policy is nil unless its service scales by its load.
+	Policy *api.ScalePolicy
 }
 
 // Machine reads the kernel.
 type Machine interface {
 	// Totals returns what the whole machine uses.
 	Totals() (Totals, error)
+	// Find looks up where the task's counters are, and returns the function that reads them.
+	Find(t Task) (read func() (Counters, error), err error)
 	// Clients counts the open TCP connections that others have made to the task.
 	Clients(taskID string) (int, error)
 	// Listen begins to notice new connections to the task.
@@ -48,9 +53,9 @@ type Bell interface {
 type Config struct {
 	Machine Machine
 	// Tasks returns the tasks to measure now.
-	Tasks func() []Task
-	// Stats reads what a container uses.
-	Stats  func(ctx context.Context, containerID string) (container.StatsResponse, error)
+	Tasks func(ctx context.Context) []Task
+	// Disk returns the used part of the fullest file system that the node needs, 0 to 1.
+	Disk   func(ctx context.Context) (float64, error)
 	Limits Limits
 	// Changed is called with the sentences for users when the node has reached a limit, or has left it.
 	Changed func(messages []string)
@@ -60,17 +65,37 @@ type Config struct {
 // Sampler takes the samples of one node.
 type Sampler struct {
 	cfg Config
-	// meters and load are used by Run alone.
+	// meters, load and step are used by Run alone. step is the beginning of the last Step that has its points.
 	meters map[string]*meter
 	load   load
+	step   time.Time
 
-	mu    sync.Mutex
-	usage []api.Usage
-	busy  bool
+	mu      sync.Mutex
+	usage   []api.Usage
+	busy    bool
+	node    NodeSample
+	tasks   []TaskSample
+	history history
+}
+
+// NodeSample is what a machine uses, in percent.
+type NodeSample struct {
+	// CPUPercent is of all processors during the last Period, without programs of low priority.
+	CPUPercent, MemoryPercent float64
+	// DiskPercent is of the fullest file system that the node needs.
+	DiskPercent float64
+}
+
+// TaskSample is what a task uses.
+type TaskSample struct {
+	TaskID, ServiceID string
+	// NanoCPUs is the average between its last two samples, 0 after the first. 1e9 is one processor.
+	NanoCPUs    int64
+	MemoryBytes int64
 }
 
 // New returns a Sampler. It has no sample before Run.
-func New(cfg Config) *Sampler { return &Sampler{cfg: cfg} }
+func New(cfg Config) *Sampler { return &Sampler{cfg: cfg, history: history{}} }
 
 // Usage returns the last sample of each service that scales, by their ids. s may be nil.
 func (s *Sampler) Usage() []api.Usage {
@@ -92,6 +117,20 @@ func (s *Sampler) Busy() bool {
 	return s.busy
 }
 
+// Last returns the last samples of the node and of its tasks. The caller must not change them.
+func (s *Sampler) Last() (NodeSample, []TaskSample) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.node, s.tasks
+}
+
+// History returns the points of the service's tasks on this node, the oldest first.
+func (s *Sampler) History(serviceID string) []Point {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.history[serviceID])
+}
+
 // Run takes a sample every Period until ctx ends.
 func (s *Sampler) Run(ctx context.Context) {
 	defer func() { s.forget(s.meters); s.cfg.Changed(nil) }()
@@ -102,46 +141,70 @@ func (s *Sampler) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
-			s.sampleNode()
+			s.sampleNode(ctx)
 			s.sampleTasks(ctx, now)
 		}
 	}
 }
 
-func (s *Sampler) sampleNode() {
+// diskPatience bounds the wait for containerd, which knows where its file system is.
+const diskPatience = time.Second
+
+func (s *Sampler) sampleNode(ctx context.Context) {
 	totals, err := s.cfg.Machine.Totals()
 	if err != nil {
 		s.cfg.Logger.Warn("what the machine uses is not known", "error", err)
 		return
 	}
+	ctx, cancel := context.WithTimeout(ctx, diskPatience)
+	defer cancel()
 	before := s.load.messages(s.cfg.Limits)
 	s.load.add(totals, s.cfg.Limits)
+	if used, err := s.cfg.Disk(ctx); err != nil {
+		s.cfg.Logger.Debug("the disks are not measured", "error", err) // mostly containerd is away
+	} else {
+		s.load.setDisk(used, s.cfg.Limits)
+	}
+	s.mu.Lock()
+	s.node, s.busy = s.load.sample(), s.load.cpuFull || s.load.memoryFull
+	s.mu.Unlock()
 	if messages := s.load.messages(s.cfg.Limits); !slices.Equal(before, messages) {
-		s.mu.Lock()
-		s.busy = len(messages) > 0
-		s.mu.Unlock()
 		s.cfg.Changed(messages)
 	}
 }
 
-// sampleTasks takes no longer than Period. A task that is not measured is left out, and the managers count it so.
+// sampleTasks reads the tasks that are new or scale, and at the first call in a Step all. It takes no longer than
+// Period. A task that is not measured is left out, and the managers count it so.
 func (s *Sampler) sampleTasks(ctx context.Context, now time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, Period)
 	defer cancel()
-	sums, gone := map[string]api.Usage{}, s.meters
-	s.meters = map[string]*meter{}
-	for _, t := range s.cfg.Tasks() {
+	step := now.Truncate(Step)
+	all, gone := !step.Equal(s.step), s.meters
+	s.step, s.meters = step, map[string]*meter{}
+	sums, points := map[string]api.Usage{}, map[string]Point{}
+	var tasks []TaskSample
+	for _, t := range scalingFirst(s.cfg.Tasks(ctx)) {
 		m := gone[t.ID]
-		if delete(gone, t.ID); m == nil {
+		if m == nil || m.bell != nil && t.Policy == nil { // a service that no longer scales needs no bell
 			m = &meter{used: now}
+		} else {
+			delete(gone, t.ID)
 		}
 		s.meters[t.ID] = m
-		u, err := m.read(ctx, now, s.cfg, t)
-		if err != nil {
-			s.cfg.Logger.Debug("a task is not measured", "task", t.ID, "error", err) // mostly it has just ended
-		} else if u.Tasks > 0 {
-			sums[t.ServiceID] = sums[t.ServiceID].Plus(u)
+		if all || t.Policy != nil || m.last.At.IsZero() {
+			u, err := m.read(ctx, now, s.cfg.Machine, t)
+			if err != nil {
+				s.cfg.Logger.Debug("a task is not measured", "task", t.ID, "error", err) // mostly it has just ended
+				continue
+			}
+			if u.Tasks > 0 {
+				sums[t.ServiceID] = sums[t.ServiceID].Plus(u)
+			}
 		}
+		if all {
+			points[t.ServiceID] = points[t.ServiceID].plus(m.point())
+		}
+		tasks = append(tasks, TaskSample{t.ID, t.ServiceID, m.nanoCPUs, m.last.MemoryBytes})
 	}
 	s.forget(gone)
 	var usage []api.Usage
@@ -150,7 +213,19 @@ func (s *Sampler) sampleTasks(ctx context.Context, now time.Time) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.usage = usage
+	s.usage, s.tasks = usage, tasks
+	if all {
+		s.history.add(step, points)
+	}
+}
+
+// scalingFirst sorts tasks so that those that scale are measured even if the time does not suffice for all.
+func scalingFirst(tasks []Task) []Task {
+	rank := map[bool]int{false: 1}
+	slices.SortFunc(tasks, func(a, b Task) int {
+		return cmp.Or(rank[a.Policy != nil]-rank[b.Policy != nil], cmp.Compare(a.ID, b.ID))
+	})
+	return tasks
 }
 
 func (s *Sampler) forget(meters map[string]*meter) {
@@ -162,68 +237,4 @@ func (s *Sampler) forget(meters map[string]*meter) {
 			s.cfg.Logger.Warn("the connections to a task are still watched", "task", id, "error", err)
 		}
 	}
-}
-
-// meter holds what the next sample of a task is compared with.
-type meter struct {
-	// cpu is the processor time that the task had used at cpuAt.
-	cpu   time.Duration
-	cpuAt time.Time
-	// bell is nil unless the service may scale to zero. used is when the task last had a client.
-	bell Bell
-	used time.Time
-}
-
-// read returns the load on the task. The first time it has no task in it: a rate needs two readings, and a program's
-// start is no load.
-func (m *meter) read(ctx context.Context, now time.Time, cfg Config, t Task) (api.Usage, error) {
-	u := api.Usage{ServiceID: t.ServiceID}
-	if t.Policy.Connections > 0 || t.Policy.Min == 0 {
-		clients, err := cfg.Machine.Clients(t.ID)
-		if err != nil {
-			return u, err
-		}
-		u.Connections = int64(clients)
-	}
-	if t.Policy.Min == 0 {
-		if err := m.listen(now, cfg.Machine, t.ID, u.Connections > 0); err != nil {
-			return u, err
-		}
-		u.Idle = now.Sub(m.used)
-	}
-	stats, err := cfg.Stats(ctx, t.ContainerID)
-	if err != nil {
-		return u, err
-	}
-	cpu, passed := time.Duration(stats.CPUStats.CPUUsage.TotalUsage), stats.Read.Sub(m.cpuAt)
-	if !m.cpuAt.IsZero() && passed > 0 && cpu >= m.cpu {
-		u.Tasks, u.NanoCPUs = 1, int64(1e9*float64(cpu-m.cpu)/float64(passed))
-	}
-	m.cpu, m.cpuAt, u.MemoryBytes = cpu, stats.Read, workingSet(stats.MemoryStats)
-	return u, nil
-}
-
-// listen notes whether the task has had a client since the last sample. Before the bell is there, it may have had one.
-func (m *meter) listen(now time.Time, machine Machine, taskID string, connected bool) error {
-	if m.bell == nil {
-		bell, err := machine.Listen(taskID)
-		if err == nil {
-			m.bell, m.used = bell, now
-		}
-		return err
-	}
-	rang, err := m.bell.Rang()
-	if rang || connected || err != nil {
-		m.used = now
-	}
-	return err
-}
-
-// workingSet returns the memory that `docker stats` shows: without cached files that are not in use.
-func workingSet(m container.MemoryStats) int64 {
-	inactive, v1 := m.Stats["total_inactive_file"]
-	if !v1 {
-		inactive = m.Stats["inactive_file"]
-	}
-	return int64(m.Usage - min(inactive, m.Usage))
 }

@@ -8,19 +8,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moby/moby/api/types/container"
-
 	"shoal/control/api"
 )
 
-// machine is a node whose tasks each use half a processor and 1,000 bytes, 300 of them for files that nobody uses.
+// machine is a node whose tasks each use half a processor and 700 bytes, and accept two connections a second.
 type machine struct {
 	now      time.Time
 	totals   Totals
+	disk     float64
 	tasks    []Task
 	clients  int
 	rang     bool
 	bells    int
+	readings int
 	messages [][]string
 }
 
@@ -34,33 +34,39 @@ func (m *machine) Rang() (rang bool, _ error) {
 	return rang, nil
 }
 
-func (m *machine) stats(_ context.Context, id string) (s container.StatsResponse, err error) {
-	if id == "ended" {
-		return s, errors.New("not running")
+func (m *machine) Find(t Task) (func() (Counters, error), error) {
+	if t.ContainerID == "ended" {
+		return nil, errors.New("not running")
 	}
-	s.Read, s.CPUStats.CPUUsage.TotalUsage = m.now, uint64(m.now.UnixNano()/2)
-	s.MemoryStats = container.MemoryStats{Usage: 1000, Stats: map[string]uint64{"inactive_file": 300}}
-	return s, nil
+	return func() (Counters, error) {
+		m.readings++
+		return Counters{
+			At: m.now, CPU: time.Duration(m.now.UnixNano() / 2), MemoryBytes: 700, Connections: 3,
+			Accepted: 2 * m.now.Unix(), BytesIn: 10 * m.now.Unix(), BytesOut: 20 * m.now.Unix(),
+		}, nil
+	}, nil
 }
 
 func newSampler(t *testing.T, tasks ...Task) (*machine, func() []api.Usage, *Sampler) {
 	m := &machine{now: time.Unix(1000, 0), tasks: tasks}
 	s := New(Config{
-		Machine: m, Tasks: func() []Task { return m.tasks }, Stats: m.stats, Limits: DefaultLimits,
+		Machine: m, Tasks: func(context.Context) []Task { return m.tasks }, Limits: DefaultLimits,
+		Disk:    func(context.Context) (float64, error) { return m.disk, nil },
 		Changed: func(messages []string) { m.messages = append(m.messages, messages) },
 		Logger:  slog.New(slog.DiscardHandler),
 	})
 	return m, func() []api.Usage {
 		m.now = m.now.Add(Period)
-		s.sampleNode()
+		s.sampleNode(t.Context())
 		s.sampleTasks(t.Context(), m.now)
 		return s.Usage()
 	}, s
 }
 
 func TestTasksAddUpFromTheirSecondSample(t *testing.T) {
-	p := api.ScalePolicy{Min: 1, Max: 5, Connections: 1}
-	m, sample, _ := newSampler(t, Task{"a", "web", "a", p}, Task{"b", "web", "b", p}, Task{"c", "web", "ended", p})
+	p := &api.ScalePolicy{Min: 1, Max: 5, Connections: 1}
+	m, sample, _ := newSampler(t, Task{"a", "web", "a", 1, p}, Task{"b", "web", "b", 2, p},
+		Task{"c", "web", "ended", 3, p}, Task{"d", "db", "d", 4, nil})
 	m.clients = 7
 	if got := sample(); got != nil {
 		t.Errorf("the first sample is %+v", got)
@@ -72,7 +78,7 @@ func TestTasksAddUpFromTheirSecondSample(t *testing.T) {
 }
 
 func TestIdleEndsWithEveryClient(t *testing.T) {
-	m, sample, _ := newSampler(t, Task{"a", "web", "a", api.ScalePolicy{Max: 5}})
+	m, sample, _ := newSampler(t, Task{"a", "web", "a", 1, &api.ScalePolicy{Max: 5}})
 	sample()
 	for i, step := range []struct {
 		rang    bool
@@ -112,10 +118,41 @@ func TestANodeIsBusyForLongOrNotAtAll(t *testing.T) {
 	}
 }
 
+func TestAFullDiskIsSaidOnce(t *testing.T) {
+	m, sample, s := newSampler(t)
+	for i, step := range []struct {
+		used float64
+		said int
+	}{{0.89, 0}, {0.9, 1}, {0.97, 1}, {0.89, 1}, {0.88, 2}} {
+		m.disk = step.used
+		sample()
+		if node, _ := s.Last(); len(m.messages) != step.said || s.Busy() || node.DiskPercent != 100*step.used {
+			t.Fatalf("step %d: %+v, busy is %t, the managers were told %q", i, node, s.Busy(), m.messages)
+		}
+	}
+	if len(m.messages[0]) != 1 || m.messages[1] != nil {
+		t.Errorf("the managers were told %q", m.messages)
+	}
+	s.cfg.Limits, m.disk = Limits{}, 1
+	if sample(); len(m.messages) != 2 {
+		t.Errorf("without limits the managers were told %q", m.messages[2:])
+	}
+}
+
+func TestAServiceThatStopsScalingLosesItsBells(t *testing.T) {
+	m, sample, _ := newSampler(t, Task{"a", "web", "a", 1, &api.ScalePolicy{Max: 5}})
+	sample()
+	m.tasks[0].Policy = nil
+	if got := sample(); got != nil || m.bells != 0 {
+		t.Errorf("%+v with %d bells", got, m.bells)
+	}
+}
+
 func TestLimitsAsTyped(t *testing.T) {
 	for text, want := range map[string]string{
 		"cpu=80%,memory=95%": "cpu=80%,memory=95%", " Memory = 5 % \r": "memory=5%", "cpu=1": "cpu=1%", "OFF": "off",
-		"": "", "cpu=0%": "", "cpu=101%": "", "disk=9%": "", "cpu=5%,cpu=6%": "", "cpu=0.9": "",
+		"disk=9%,cpu=8%": "cpu=8%,disk=9%",
+		"":               "", "cpu=0%": "", "cpu=101%": "", "swap=9%": "", "cpu=5%,cpu=6%": "", "cpu=0.9": "",
 	} {
 		var l Limits
 		if err := l.Set(text); (err != nil) != (want == "") || err == nil && l.String() != want {
