@@ -10,6 +10,8 @@ type FlowCount struct {
 	Open int
 	// Total is the number of flows so far. A balancer may forget it, and then begins at 0 again.
 	Total uint64
+	// Failed is the number of TCP connections so far that were refused, or given up before they were established.
+	Failed uint64
 	// Sent counts what the client sent over TCP, and Received what it got. While a connection is being closed, they may
 	// lack it.
 	Sent, Received Traffic

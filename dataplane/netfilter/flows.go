@@ -31,7 +31,13 @@ type Tracked struct {
 	Unseen bool
 	// Carried means that programs may carry its packets past the namespace's stack.
 	Carried bool
+	// Opening means that the kernel has seen nothing of a TCP connection but the client's SYN.
+	Opening bool
 }
+
+// Unanswered reports whether the client of a TCP connection has had to repeat its SYN, and still has no answer. A
+// refused connection is never seen so: the kernel forgets it with the reset.
+func (t Tracked) Unanswered() bool { return t.Opening && !t.Carried && t.Sent.Packets > 1 }
 
 // Traffic counts packets, and bytes with their IP headers.
 type Traffic struct{ Packets, Bytes uint64 }
@@ -51,8 +57,8 @@ const (
 
 	ctChange, ctGet, ctDelete = 0, 1, 2 // IPCTNL_MSG_CT_NEW, IPCTNL_MSG_CT_GET, IPCTNL_MSG_CT_DELETE
 
-	tcpNone, tcpEstablished         = 0, 3 // enum tcp_conntrack
-	tcpLastAck, tcpTimeWait, tcpEnd = 6, 7, 8
+	tcpNone, tcpSynSent, tcpEstablished = 0, 1, 3 // enum tcp_conntrack
+	tcpLastAck, tcpTimeWait, tcpEnd     = 6, 7, 8
 )
 
 // Flows returns the tracked flows of a namespace, of both families, with one dump of the table. It reads no table if
@@ -167,7 +173,7 @@ func parseFlow(msg []byte) (t Tracked, err error) {
 		case ctaProtoInfo:
 			state, isTCP := tcpState(data)
 			t.Ended = t.Ended || state == tcpLastAck || state == tcpTimeWait || state == tcpEnd
-			t.Unseen = isTCP && state == tcpNone
+			t.Unseen, t.Opening = isTCP && state == tcpNone, state == tcpSynSent
 		case ctaMark:
 			const closed = MarkClosedByClient | MarkClosedByServer
 			if len(data) == 4 {

@@ -85,6 +85,7 @@ func (c *counter) read(h *hooks) error {
 				sockdiag.Traffic{Packets: t.PacketsReceived, Bytes: t.BytesReceived})
 		}),
 		bpffs.ReadAll(h.programs.Opened, func(f programFlow, total uint64) { c.of(f).Total = total }),
+		bpffs.ReadAll(h.programs.Failed, func(f programFlow, failed uint64) { c.of(f).Failed = failed }),
 		bpffs.ReadAll(h.programs.Connections, func(socket uint64, f programFlow) {
 			if f.Protocol != unix.IPPROTO_UDP {
 				c.setOpen(socket, stream{flow: f, old: true})

@@ -34,7 +34,7 @@ func (m *meter) start(h *hooks) error {
 		return nil
 	}
 	if err := errors.Join(empty[uint64, programFlow](h.programs.Streams),
-		empty[programFlow, programTraffic](h.programs.Ended)); err != nil {
+		empty[programFlow, programTraffic](h.programs.Ended), empty[programFlow, uint64](h.programs.Failed)); err != nil {
 		return err
 	}
 	l, err := link.AttachCgroup(link.CgroupOptions{

@@ -137,6 +137,7 @@ type programMapSpecs struct {
 	Connections *ebpf.MapSpec `ebpf:"connections"`
 	Datagrams   *ebpf.MapSpec `ebpf:"datagrams"`
 	Ended       *ebpf.MapSpec `ebpf:"ended"`
+	Failed      *ebpf.MapSpec `ebpf:"failed"`
 	Older       *ebpf.MapSpec `ebpf:"older"`
 	Opened      *ebpf.MapSpec `ebpf:"opened"`
 	Paths       *ebpf.MapSpec `ebpf:"paths"`
@@ -175,6 +176,7 @@ type programMaps struct {
 	Connections *ebpf.Map `ebpf:"connections"`
 	Datagrams   *ebpf.Map `ebpf:"datagrams"`
 	Ended       *ebpf.Map `ebpf:"ended"`
+	Failed      *ebpf.Map `ebpf:"failed"`
 	Older       *ebpf.Map `ebpf:"older"`
 	Opened      *ebpf.Map `ebpf:"opened"`
 	Paths       *ebpf.Map `ebpf:"paths"`
@@ -187,6 +189,7 @@ func (m *programMaps) Close() error {
 		m.Connections,
 		m.Datagrams,
 		m.Ended,
+		m.Failed,
 		m.Older,
 		m.Opened,
 		m.Paths,

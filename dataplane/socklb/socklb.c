@@ -133,6 +133,15 @@ struct {
 	__type(value, struct traffic);
 } ended SEC(".maps");
 
+// failed counts the TCP connections that were never established, by what became of their address: those that had no
+// backend, and of the others those that account has followed.
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 4096);
+	__type(key, struct flow);
+	__type(value, __u64);
+} failed SEC(".maps");
+
 #define PEERS 8
 
 // peers has the flows of a datagram socket to the frontends that it has used last. It goes with the socket.
@@ -243,12 +252,13 @@ static __always_inline struct entry *pick_sticky(void *table, struct key *k, str
 	return backend;
 }
 
-static __always_inline void count(const struct flow *flow)
+// count adds one to the flow's entry in opened or failed.
+static __always_inline void count(void *counts, const struct flow *flow)
 {
-	__u64 none = 0, *flows = bpf_map_lookup_elem(&opened, flow);
+	__u64 none = 0, *flows = bpf_map_lookup_elem(counts, flow);
 	if (!flows) {
-		bpf_map_update_elem(&opened, flow, &none, BPF_NOEXIST);
-		flows = bpf_map_lookup_elem(&opened, flow);
+		bpf_map_update_elem(counts, flow, &none, BPF_NOEXIST);
+		flows = bpf_map_lookup_elem(counts, flow);
 	}
 	if (flows)
 		__sync_fetch_and_add(flows, 1);
@@ -272,7 +282,7 @@ static __always_inline enum result balance(void *table, __u8 protocol, struct fl
 	flow->number = to->number;
 	if (!flow->backend.port)
 		flow->backend.port = flow->dest.port;
-	count(flow);
+	count(&opened, flow);
 	return TRANSLATED;
 }
 
@@ -379,6 +389,7 @@ static __always_inline bool connect(struct bpf_sock_addr *ctx, struct flow *flow
 		return true;
 	enum result result = balance(table, protocol, flow);
 	if (result == NOBODY && protocol == IPPROTO_TCP) {
+		count(&failed, flow);
 		bpf_set_retval(-ECONNREFUSED);
 		return false;
 	}
@@ -389,7 +400,7 @@ static __always_inline bool connect(struct bpf_sock_addr *ctx, struct flow *flow
 		return true;
 	}
 	if (result == PASS)
-		count(flow);
+		count(&opened, flow);
 	bpf_map_update_elem(&connections, &socket, flow, BPF_ANY);
 	if (protocol == IPPROTO_UDP)
 		note_peer(ctx, flow);
@@ -560,6 +571,8 @@ static __always_inline void add_traffic(struct bpf_sock_ops *ctx)
 	if (!flow)
 		return;
 	struct flow key = *flow;
+	if (ctx->args[0] == BPF_TCP_SYN_SENT)
+		count(&failed, &key);
 	struct traffic none = {}, *sum = bpf_map_lookup_elem(&ended, &key);
 	if (!sum) {
 		bpf_map_update_elem(&ended, &key, &none, BPF_NOEXIST);
