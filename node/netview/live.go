@@ -62,6 +62,8 @@ const (
 	// watchedMax bounds the namespaces that are watched, sightingsMax the sightings of each node, and watchesMax the
 	// watches that one node runs at the same time.
 	watchedMax, sightingsMax, watchesMax = 256, 256, 4
+	// watchersMax bounds the nodes that watch for one packet.
+	watchersMax = 32
 )
 
 // watches has one entry for each running watch.
@@ -122,7 +124,7 @@ func (s *Sources) nodesOn(paths []trace.Path) []string {
 			}
 		}
 	}
-	return out[:min(len(out), peersAtOnce)]
+	return out[:min(len(out), watchersMax)]
 }
 
 // watchers collects sightings from the nodes of a plan.

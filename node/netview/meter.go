@@ -37,6 +37,7 @@ type Meter struct {
 	last   map[flowKey]netfilter.Tracked
 	counts map[countKey]Traffic // the most that the balancer has counted so far
 	totals map[usageKey]Traffic
+	talks  talkTotals
 	shown  Top
 	forget *time.Timer
 }
@@ -61,10 +62,12 @@ type Traffic struct {
 	// In is towards the tasks, Out from them. Bytes include the IP headers.
 	BytesIn, BytesOut     uint64
 	PacketsIn, PacketsOut uint64
+	// Failed counts TCP connections that were refused or got no answer, as far as the kernel tells.
+	Failed uint64 `json:",omitempty"`
 }
 
 func (t *Traffic) add(o Traffic) {
-	t.Connections += o.Connections
+	t.Connections, t.Failed = t.Connections+o.Connections, t.Failed+o.Failed
 	t.BytesIn, t.BytesOut = t.BytesIn+o.BytesIn, t.BytesOut+o.BytesOut
 	t.PacketsIn, t.PacketsOut = t.PacketsIn+o.PacketsIn, t.PacketsOut+o.PacketsOut
 }
@@ -96,6 +99,9 @@ type Top struct {
 	Cut bool `json:",omitempty"`
 	// Notes list what could not be read.
 	Notes []string `json:",omitempty"`
+
+	// talks has the same reading by the clients' services.
+	talks Talks
 }
 
 // look reads the flows and returns the totals.
@@ -134,6 +140,7 @@ func (m *Meter) total(now time.Time, s *Sources) (Top, error) {
 		m.since, m.totals = now, map[usageKey]Traffic{}
 	}
 	top := m.account(flows, append(counts, carried...), spaces)
+	top.talks = m.talks.finish(now, spaces, s.entryName())
 	top.Node, top.At, top.Since = s.node(s.NodeID), now, m.since
 	if m.forget == nil {
 		m.forget = time.AfterFunc(meterIdle, m.drop)
@@ -190,15 +197,16 @@ func (m *Meter) account(flows map[string][]netfilter.Tracked, counts []lb.FlowCo
 			if !ok {
 				continue
 			}
-			if !f.Ended {
-				open[key]++
-			}
-			total := m.totals[key]
+			u := use{port: port{f.Dest.Port(), protocols[f.Protocol]}}
 			id := flowKey{ns, f.Protocol, f.Source, f.Dest, f.Zone}
-			if m.last != nil {
-				total.add(since(m.last, id, f))
+			if !f.Ended {
+				u.open = 1
 			}
-			m.totals[key] = total
+			if m.last != nil {
+				u.more = since(m.last, id, f)
+			}
+			open[key] += u.open
+			m.add(spaces[ns], key, u)
 			if len(next) < flowsMax {
 				next[id] = f
 			} else {
@@ -213,6 +221,22 @@ func (m *Meter) account(flows map[string][]netfilter.Tracked, counts []lb.FlowCo
 			Open: open[key], Total: m.totals[key]})
 	}
 	return top
+}
+
+// use is what a reading has found of a flow, or of the flows that a balancer counts together.
+type use struct {
+	port
+	open int
+	// more is the traffic since the last reading.
+	more Traffic
+}
+
+// add adds a use in the namespace to the totals of its backend and of its client.
+func (m *Meter) add(in *flowOwners, key usageKey, u use) {
+	total := m.totals[key]
+	total.add(u.more)
+	m.totals[key] = total
+	m.talks.add(talkKey{in.client, key.service, key.via}, u)
 }
 
 // countKey identifies what a balancer counts.
@@ -238,13 +262,12 @@ func (m *Meter) addCounts(counts []lb.FlowCount, spaces map[string]*flowOwners) 
 		id := countKey{c.Namespace, c.Flow}
 		open[key] += c.Open
 		more, most := countedSince(m.counts[id],
-			Traffic{c.Total, c.Sent.Bytes, c.Received.Bytes, c.Sent.Packets, c.Received.Packets})
+			Traffic{c.Total, c.Sent.Bytes, c.Received.Bytes, c.Sent.Packets, c.Received.Packets, c.Failed})
 		next[id] = most
-		total := m.totals[key]
-		if m.counts != nil {
-			total.add(more)
+		if m.counts == nil {
+			more = Traffic{}
 		}
-		m.totals[key] = total
+		m.add(sp, key, use{port{c.Dest.Port(), c.Protocol}, c.Open, more})
 	}
 	m.counts = next
 	return open
@@ -257,9 +280,9 @@ func countedSince(last, now Traffic) (more, most Traffic) {
 		last = Traffic{}
 	}
 	most = Traffic{now.Connections, max(now.BytesIn, last.BytesIn), max(now.BytesOut, last.BytesOut),
-		max(now.PacketsIn, last.PacketsIn), max(now.PacketsOut, last.PacketsOut)}
+		max(now.PacketsIn, last.PacketsIn), max(now.PacketsOut, last.PacketsOut), max(now.Failed, last.Failed)}
 	return Traffic{most.Connections - last.Connections, most.BytesIn - last.BytesIn, most.BytesOut - last.BytesOut,
-		most.PacketsIn - last.PacketsIn, most.PacketsOut - last.PacketsOut}, most
+		most.PacketsIn - last.PacketsIn, most.PacketsOut - last.PacketsOut, most.Failed - last.Failed}, most
 }
 
 // usagesMax bounds the number of separate totals.
@@ -291,11 +314,16 @@ func (m *Meter) prune(open map[usageKey]int, spaces map[string]*flowOwners) {
 // addresses.
 func since(last map[flowKey]netfilter.Tracked, id flowKey, f netfilter.Tracked) Traffic {
 	old, seen := last[id]
+	var t Traffic
 	if !seen || f.Sent.Packets < old.Sent.Packets || f.Received.Packets < old.Received.Packets {
-		return Traffic{1, f.Sent.Bytes, f.Received.Bytes, f.Sent.Packets, f.Received.Packets}
+		old, t.Connections = netfilter.Tracked{}, 1
 	}
-	return Traffic{0, f.Sent.Bytes - old.Sent.Bytes, f.Received.Bytes - old.Received.Bytes,
-		f.Sent.Packets - old.Sent.Packets, f.Received.Packets - old.Received.Packets}
+	t.BytesIn, t.BytesOut = f.Sent.Bytes-old.Sent.Bytes, f.Received.Bytes-old.Received.Bytes
+	t.PacketsIn, t.PacketsOut = f.Sent.Packets-old.Sent.Packets, f.Received.Packets-old.Received.Packets
+	if f.Unanswered() && !old.Unanswered() {
+		t.Failed = 1
+	}
+	return t
 }
 
 func compareUsage(a, b usageKey) int {

@@ -90,14 +90,14 @@ func TestMeterCounts(t *testing.T) {
 		return flow("10.0.1.9:4000", "10.0.1.2:80", "10.0.1.3:80", in, out)
 	}
 	check("the first look", look(a(1000, 5000)), 1, Traffic{})
-	check("more bytes", look(a(1500, 9000)), 1, Traffic{0, 500, 4000, 5, 40})
+	check("more bytes", look(a(1500, 9000)), 1, Traffic{0, 500, 4000, 5, 40, 0})
 	ended := flow("10.0.1.9:4001", "10.0.1.2:80", "10.0.1.3:80", 200, 300)
 	ended.Ended = true
-	check("one that came and went", look(a(1500, 9000), ended), 1, Traffic{1, 700, 4300, 7, 43})
-	check("the same ports again", look(a(100, 100)), 1, Traffic{2, 800, 4400, 8, 44})
-	check("all gone", look(), 0, Traffic{2, 800, 4400, 8, 44})
+	check("one that came and went", look(a(1500, 9000), ended), 1, Traffic{1, 700, 4300, 7, 43, 0})
+	check("the same ports again", look(a(100, 100)), 1, Traffic{2, 800, 4400, 8, 44, 0})
+	check("all gone", look(), 0, Traffic{2, 800, 4400, 8, 44, 0})
 	m.drop()
-	check("after a pause", look(a(7000, 7000)), 1, Traffic{2, 800, 4400, 8, 44})
+	check("after a pause", look(a(7000, 7000)), 1, Traffic{2, 800, 4400, 8, 44, 0})
 	spaces["ns"] = &flowOwners{}
 	if got := look(); got != (Usage{}) {
 		t.Errorf("a service that is gone shows %+v", got)

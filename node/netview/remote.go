@@ -2,6 +2,8 @@ package netview
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -26,8 +28,12 @@ const (
 	forwarded = "relayed"
 	// peerPatience bounds how long a view waits for one other node.
 	peerPatience = 3 * time.Second
+	// gatherPatience bounds how long a view of the whole cluster waits for all other nodes.
+	gatherPatience = 2 * time.Second
 	// peersAtOnce bounds the number of nodes that one view queries.
-	peersAtOnce = 32
+	peersAtOnce = 128
+	// silentMax bounds the nodes without an answer that a view names.
+	silentMax = 8
 )
 
 // nodeID returns the id of the node with the given id or host name.
@@ -111,6 +117,9 @@ func (s *Sources) part(ctx context.Context) (nodeState, error) {
 	return nodeState{b.w.Namespaces, b.w.Networks}, nil
 }
 
+// lateError is the error of a node that has not answered in time.
+type lateError struct{ error }
+
 // ask queries nodes in parallel, each for at most peerPatience. Answers and errors are keyed by node id.
 func ask[T any](
 	ctx context.Context,
@@ -130,6 +139,9 @@ func ask[T any](
 			err := p.Get(ctx, id, path, forwardedQuery(query), &out)
 			mu.Lock()
 			defer mu.Unlock()
+			if err != nil && ctx.Err() != nil {
+				err = lateError{err}
+			}
 			if err != nil {
 				errs[id] = err
 				return
@@ -144,6 +156,43 @@ func ask[T any](
 	}
 	return answers, errs
 }
+
+// gather asks all other nodes. It returns their answers in the order of their ids, and notes on those that have given
+// none within gatherPatience.
+func gather[T any](ctx context.Context, s *Sources, path string, q url.Values) (out []T, notes []string) {
+	if s.Peers == nil {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, gatherPatience)
+	defer cancel()
+	answers, errs := ask[T](ctx, s.Peers, s.others(), path, q)
+	for _, id := range mapKeys(answers) {
+		out = append(out, answers[id])
+	}
+	view := s.View()
+	for id := range s.Nodes {
+		if id != s.NodeID && view.Down(id) {
+			errs[id] = errors.New("it is down")
+		}
+	}
+	for _, id := range mapKeys(errs)[:min(len(errs), silentMax)] {
+		why := errs[id].Error()
+		switch {
+		case api.KindOf(errs[id]) == api.NotFound: // the route
+			why = "its shoald is too old to tell"
+		case errors.As(errs[id], new(lateError)):
+			why = "no answer within " + gatherPatience.String()
+		}
+		notes = append(notes, "without "+s.node(id)+": "+why)
+	}
+	if len(errs) > silentMax {
+		notes = append(notes, fmt.Sprintf("without %d more nodes", len(errs)-silentMax))
+	}
+	return out, notes
+}
+
+// ofCluster reports whether the query asks this node for the figures of all nodes.
+func ofCluster(q url.Values) bool { return q.Has("cluster") && !q.Has(forwarded) }
 
 // shortID shortens an id for display.
 func shortID(id string) string { return id[:min(len(id), 12)] }

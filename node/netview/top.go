@@ -26,10 +26,13 @@ const (
 
 // flowOwners maps the flows of one namespace to services.
 type flowOwners struct {
-	own      map[netip.Addr]bool
-	fronts   map[lb.Frontend]front
-	hosted   map[lb.Frontend]usageKey // in the host's namespace: the ports of tasks to which it forwards
-	backends map[netip.Addr]usageKey
+	// client is the service of the namespace's task, or the name of its container. It is "" where clients from outside
+	// enter. task is the task's name.
+	client, task string
+	own          map[netip.Addr]bool
+	fronts       map[lb.Frontend]front
+	hosted       map[lb.Frontend]usageKey // in the host's namespace: the ports of tasks to which it forwards
+	backends     map[netip.Addr]usageKey
 }
 
 // front is a balanced service with the names of its tasks, by address.
@@ -53,6 +56,9 @@ func (s *flowOwners) of(f netfilter.Tracked) (usageKey, bool) {
 	server := f.Server.Addr()
 	for _, at := range []lb.Frontend{at, {Addr: at.Addr}} {
 		if front, ok := s.fronts[at]; ok {
+			if f.Server == f.Dest && front.tasks[server] == "" { // the service had no backend
+				return usageKey{service: front.service, via: front.via}, true
+			}
 			return usageKey{front.service, front.via, front.tasks[server], server.String()}, true
 		}
 	}
@@ -109,6 +115,7 @@ func (s *Sources) spaces() map[string]*flowOwners {
 	for _, l := range s.Syncer.Locals() {
 		sp := get(l.Namespace)
 		sp.backends = backends
+		sp.client, sp.task = cmp.Or(l.Task.ServiceName, l.Task.Name), plan.TaskName(l.Task)
 		for _, a := range l.Task.NetworksAttachments {
 			for _, p := range a.Addresses {
 				sp.own[p.Addr()] = true
@@ -160,7 +167,7 @@ func (s *Sources) Top(ctx context.Context, q url.Values) (Top, error) {
 	if err != nil {
 		return top, err
 	}
-	if q.Has("cluster") && !q.Has(forwarded) && s.Peers != nil {
+	if ofCluster(q) && s.Peers != nil {
 		top = s.cluster(ctx, top)
 	}
 	top.Usage = sum(top.Usage, q.Get("by") == "backend")
@@ -169,16 +176,12 @@ func (s *Sources) Top(ctx context.Context, q url.Values) (Top, error) {
 
 // cluster adds the totals of the other nodes.
 func (s *Sources) cluster(ctx context.Context, own Top) Top {
-	answers, errs := ask[Top](ctx, s.Peers, s.others(), "/shoal/top", url.Values{"by": {"backend"}})
+	answers, notes := gather[Top](ctx, s, "/shoal/top", url.Values{"by": {"backend"}})
 	out := own
-	out.Node, out.Usage, out.Notes = "", slices.Clone(own.Usage), slices.Clone(own.Notes)
-	for _, id := range mapKeys(answers) {
-		a := answers[id]
+	out.Node, out.Usage, out.Notes = "", slices.Clone(own.Usage), slices.Concat(own.Notes, notes)
+	for _, a := range answers {
 		out.Usage, out.Cut = append(out.Usage, a.Usage...), out.Cut || a.Cut
 		out.Since = latest(out.Since, a.Since)
-	}
-	for _, id := range mapKeys(errs) {
-		out.Notes = append(out.Notes, "without "+s.node(id)+": "+errs[id].Error())
 	}
 	return out
 }

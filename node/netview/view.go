@@ -1,6 +1,6 @@
 // Package netview shows the state of a node's network: endpoints, balancer tables, names, forwarding entries, gossip,
-// differences between desired state and kernel, and the path of a packet. It changes nothing. netctl prints its
-// answers.
+// differences between desired state and kernel, the path of a packet, and what services use. It changes nothing.
+// netctl prints its answers.
 package netview
 
 import (
@@ -61,6 +61,8 @@ type Sources struct {
 	Peers Peers
 	// Meter counts the use of services. It lives longer than the Sources, which are made for each request.
 	Meter *Meter
+	// Sampler has what the node and its tasks use. It is nil outside a cluster.
+	Sampler Sampler
 }
 
 // Endpoint is one endpoint on one network.
@@ -355,6 +357,7 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 			})
 	}
 	mountWatch(rt, sources)
+	mountHistory(rt, sources)
 	view("endpoints", func(_ *http.Request, s *Sources) (any, error) { return s.endpoints(), nil })
 	view("lb", func(r *http.Request, s *Sources) (any, error) { return s.balancers(r.Context()) })
 	view("dns", func(_ *http.Request, s *Sources) (any, error) { return s.names(), nil })
@@ -369,6 +372,8 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 		return Drift{Loop: s.Syncer.Status(), Differences: differences, Denied: s.Syncer.Denied()}, err
 	})
 	view("top", func(r *http.Request, s *Sources) (any, error) { return s.Top(r.Context(), r.URL.Query()) })
+	view("talks", func(r *http.Request, s *Sources) (any, error) { return s.talks(r.Context(), r.URL.Query()) })
+	view("usage", func(r *http.Request, s *Sources) (any, error) { return s.samples(r.Context(), r.URL.Query()) })
 	view("healed", func(_ *http.Request, s *Sources) (any, error) { return s.healed(), nil })
 	view("trace", func(r *http.Request, s *Sources) (any, error) { return s.Trace(r.Context(), r.URL.Query()) })
 	view("tasks", func(r *http.Request, s *Sources) (any, error) {

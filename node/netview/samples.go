@@ -1,0 +1,148 @@
+package netview
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+
+	"shoal/control/api"
+	"shoal/control/dockerapi/wire"
+	"shoal/control/store"
+	"shoal/node/netsync"
+	"shoal/node/usage"
+)
+
+// repairsFor is for how long a repair counts in NodeSample.Repairs.
+const repairsFor = 10 * time.Minute
+
+// errNoSampler is the answer of a node that takes no samples.
+var errNoSampler = api.Errorf(api.Unavailable, "this node is in no cluster, so it does not measure what it uses")
+
+// Sampler has what a node and its tasks use. usage.Sampler implements it.
+type Sampler interface {
+	Last() (usage.NodeSample, []usage.TaskSample)
+	History(serviceID string) []usage.Point
+}
+
+// Samples has the last sample of nodes, and of the running tasks of services.
+type Samples struct {
+	Nodes []NodeSample
+	Tasks []TaskSample
+	// Notes list what could not be read.
+	Notes []string `json:",omitempty"`
+}
+
+// NodeSample is what a node uses.
+type NodeSample struct {
+	NodeID, Hostname string
+	usage.NodeSample
+	// Repairs counts the changes to the kernel by somebody else that the node has undone in the last ten minutes, up
+	// to the length of RepairLog.Last. LastRepair is the time of the last of them.
+	Repairs    int       `json:",omitempty"`
+	LastRepair time.Time `json:",omitzero"`
+}
+
+// TaskSample is what a task uses.
+type TaskSample struct {
+	usage.TaskSample
+	// Service is the name of its service.
+	Service string
+	NodeID  string
+}
+
+// History has the last hour of a service.
+type History struct {
+	// Points are the sums over its tasks on all nodes, one for each usage.Step, the oldest first.
+	Points []usage.Point
+	// Notes list what could not be read.
+	Notes []string `json:",omitempty"`
+}
+
+// samples returns the last samples of this node, or with cluster those of all nodes.
+func (s *Sources) samples(ctx context.Context, q url.Values) (Samples, error) {
+	if s.Sampler == nil {
+		return Samples{}, errNoSampler
+	}
+	node, tasks := s.Sampler.Last()
+	own := NodeSample{NodeID: s.NodeID, Hostname: s.node(s.NodeID), NodeSample: node}
+	repairs, _ := s.Syncer.Repairs()
+	own.Repairs, own.LastRepair = recentRepairs(repairs, time.Now())
+	out := Samples{Nodes: []NodeSample{own}, Tasks: []TaskSample{}}
+	for _, t := range tasks {
+		name := t.ServiceID
+		if service := s.Services[t.ServiceID]; service != nil {
+			name = service.Spec.Name
+		}
+		out.Tasks = append(out.Tasks, TaskSample{t, name, s.NodeID})
+	}
+	if ofCluster(q) {
+		var others []Samples
+		others, out.Notes = gather[Samples](ctx, s, "/shoal/usage", nil)
+		for _, o := range others {
+			out.Nodes, out.Tasks = append(out.Nodes, o.Nodes...), append(out.Tasks, o.Tasks...)
+		}
+	}
+	return out, nil
+}
+
+// recentRepairs counts the repairs of the last repairsFor, and returns the time of the last one.
+func recentRepairs(repairs []netsync.Repair, now time.Time) (count int, last time.Time) {
+	for _, r := range repairs {
+		if now.Sub(r.At) < repairsFor {
+			count, last = count+1, latest(last, r.At)
+		}
+	}
+	return count, last
+}
+
+// mountHistory adds the route of history. Unlike other views it is always of the whole cluster, so it takes no node.
+func mountHistory(rt *wire.Router, sources func() *Sources) {
+	rt.Handle(http.MethodGet, "/shoal/usage/{id}",
+		func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+			s := sources()
+			if s == nil || s.Sampler == nil {
+				return errNoSampler
+			}
+			out, err := s.history(r.Context(), vars["id"], r.URL.Query())
+			if err != nil {
+				return err
+			}
+			return wire.WriteJSON(w, http.StatusOK, out)
+		})
+}
+
+// history returns the last hour of the service with that name or id. Another node names it by its id, and gets the
+// points of this node alone.
+func (s *Sources) history(ctx context.Context, ref string, q url.Values) (History, error) {
+	if q.Has(forwarded) {
+		return History{Points: s.Sampler.History(ref)}, nil
+	}
+	service, err := s.findService(ref)
+	if err != nil {
+		return History{}, err
+	}
+	now := time.Now() // before any node is read: a point that one adds meanwhile must not count
+	others, notes := gather[History](ctx, s, "/shoal/usage/"+service.ID, nil)
+	points := [][]usage.Point{s.Sampler.History(service.ID)}
+	for _, o := range others {
+		points = append(points, o.Points)
+	}
+	return History{Points: usage.Sum(now, points...), Notes: notes}, nil
+}
+
+// findService returns the service with that name or id. A worker knows only those that its tasks can reach.
+func (s *Sources) findService(ref string) (*api.Service, error) {
+	if s.Manager != nil {
+		return store.Find[*api.Service](s.Manager, ref)
+	}
+	if service := s.Services[ref]; service != nil {
+		return service, nil
+	}
+	for _, service := range s.Services {
+		if service.Spec.Name == ref {
+			return service, nil
+		}
+	}
+	return nil, api.Errorf(api.NotFound, "this worker knows no service %s: ask a manager", ref)
+}

@@ -1,0 +1,220 @@
+package netview
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"time"
+
+	"shoal/dataplane/lb"
+)
+
+const (
+	// talksMax bounds the talks that a node counts.
+	talksMax = 4096
+	// failedFor is for how long a failed connection counts in Talk.Failed.
+	failedFor = time.Minute
+)
+
+// Talks tells which service talks to which.
+type Talks struct {
+	At    time.Time
+	Talks []Talk
+	// Notes list what could not be read.
+	Notes []string `json:",omitempty"`
+}
+
+// Talk is the use of a service by the tasks of another one, through one kind of address.
+type Talk struct {
+	// From is the name of the clients' service, or of a container outside services. It is "" for clients of published
+	// ports. To is the name of a service, and Via is as in Usage.
+	From    string `json:",omitempty"`
+	To, Via string
+	// TraceFrom, TraceTo and TraceProtocol are what Trace takes as from, to and protocol for one such connection.
+	TraceFrom, TraceTo string
+	TraceProtocol      string `json:",omitempty"`
+	// Open is the number of current connections, and Failed the part of Total.Failed from the last minute.
+	Open   int
+	Failed uint64
+	// Total decreases only in a sum from which a node is missing, or whose shoald has restarted.
+	Total Traffic
+}
+
+// talkKey identifies a Talk.
+type talkKey struct{ from, to, via string }
+
+func compareTalks(a, b talkKey) int {
+	return cmp.Or(cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to), cmp.Compare(a.via, b.via))
+}
+
+// port is the port that a client has asked for. It is zero for a protocol without ports.
+type port struct {
+	number   uint16
+	protocol lb.Protocol
+}
+
+// talkTotals counts the talks of a node's clients. A reading calls add for each flow, and then finish.
+type talkTotals struct {
+	all map[talkKey]*talkTotal
+	// cut is set if this reading has found more than talksMax.
+	cut bool
+}
+
+type talkTotal struct {
+	total Traffic
+	// port is the example for a trace: the lowest one in use, at the last reading that found one in use.
+	port port
+	// failures has an entry for each reading of the last failedFor that found some.
+	failures []failures
+	// open, failed and inUse belong to this reading. inUse is set once it has chosen port.
+	open   int
+	failed uint64
+	inUse  bool
+}
+
+type failures struct {
+	at    time.Time
+	count uint64
+}
+
+func (t *talkTotals) add(key talkKey, u use) {
+	if t.all == nil {
+		t.all = map[talkKey]*talkTotal{}
+	}
+	talk := t.all[key]
+	if talk == nil {
+		if len(t.all) == talksMax {
+			t.cut = true
+			return
+		}
+		talk = &talkTotal{port: u.port}
+		t.all[key] = talk
+	}
+	talk.total.add(u.more)
+	talk.open, talk.failed = talk.open+u.open, talk.failed+u.more.Failed
+	inUse := u.open > 0 || u.more.Connections > 0 || u.more.Failed > 0
+	if inUse && u.number != 0 && (!talk.inUse || u.number < talk.port.number) {
+		talk.port, talk.inUse = u.port, true
+	}
+}
+
+// finish ends a reading and returns the talks. It forgets those whose client has no task any more, or whose service is
+// gone. entry is the name of this node.
+func (t *talkTotals) finish(now time.Time, spaces map[string]*flowOwners, entry string) Talks {
+	out, known, senders := Talks{At: now}, map[string]bool{}, sendersOf(spaces)
+	for _, sp := range spaces {
+		sp.services(known)
+	}
+	for key, talk := range t.all {
+		if senders[key.from] == "" || !known[key.to] {
+			delete(t.all, key)
+			continue
+		}
+		out.Talks = append(out.Talks, Talk{
+			From: key.from, To: key.to, Via: key.via, Open: talk.open, Failed: talk.recent(now), Total: talk.total,
+			TraceFrom: senders[key.from], TraceTo: traceTo(key, talk.port, entry),
+			TraceProtocol: string(talk.port.protocol),
+		})
+		talk.open, talk.failed, talk.inUse = 0, 0, false
+	}
+	if t.cut {
+		out.Notes, t.cut = []string{fmt.Sprintf("node %s counts no more than %d talks", entry, talksMax)}, false
+	}
+	return out
+}
+
+// recent notes the failed connections of this reading, and returns those of the last failedFor.
+func (t *talkTotal) recent(now time.Time) (count uint64) {
+	t.failures = slices.DeleteFunc(t.failures, func(f failures) bool { return now.Sub(f.at) >= failedFor })
+	if t.failed > 0 {
+		t.failures = append(t.failures, failures{now, t.failed})
+	}
+	for _, f := range t.failures {
+		count += f.count
+	}
+	return count
+}
+
+// sendersOf returns the sender of a trace for each client: one of its tasks, of this node if there is one.
+func sendersOf(spaces map[string]*flowOwners) map[string]string {
+	anywhere, here := map[string]string{}, map[string]string{}
+	choose := func(senders map[string]string, client, task string) {
+		senders[client] = min(task, cmp.Or(senders[client], task))
+	}
+	for _, sp := range spaces {
+		if len(anywhere) == 0 { // all namespaces of tasks have the same backends
+			for _, b := range sp.backends {
+				choose(anywhere, b.service, b.task)
+			}
+		}
+		choose(here, sp.client, sp.task)
+	}
+	maps.Copy(anywhere, here)
+	anywhere[""] = "outside"
+	return anywhere
+}
+
+// traceTo returns the destination of a trace. It is a name, which outlasts the tasks' addresses.
+func traceTo(key talkKey, p port, entry string) string {
+	host := key.to
+	switch key.via {
+	case viaMesh, viaHostPort:
+		host = entry
+	case viaDirect:
+		host = "tasks." + key.to
+	}
+	if p.number == 0 {
+		return host
+	}
+	return fmt.Sprintf("%s:%d", host, p.number)
+}
+
+// entryName returns this node's host name, or its id if another node has that name too.
+func (s *Sources) entryName() string {
+	if _, err := s.nodeID(s.node(s.NodeID)); err != nil {
+		return s.NodeID
+	}
+	return s.node(s.NodeID)
+}
+
+// talks returns the talks of this node's clients, or with cluster those of all nodes.
+func (s *Sources) talks(ctx context.Context, q url.Values) (Talks, error) {
+	top, err := s.Meter.look(s)
+	if err != nil {
+		return Talks{}, err
+	}
+	all, notes := []Talks{top.talks}, []string(nil)
+	if ofCluster(q) {
+		var others []Talks
+		others, notes = gather[Talks](ctx, s, "/shoal/talks", nil)
+		all = append(all, others...)
+	}
+	out := sumTalks(all)
+	out.Notes = append(out.Notes, notes...)
+	return out, nil
+}
+
+// sumTalks adds up the talks of nodes, with the time of the first. A trace is that of the node with most failures.
+func sumTalks(nodes []Talks) Talks {
+	out, parts := Talks{At: nodes[0].At, Talks: []Talk{}}, map[talkKey][]Talk{}
+	for _, n := range nodes {
+		out.Notes = append(out.Notes, n.Notes...)
+		for _, t := range n.Talks {
+			key := talkKey{t.From, t.To, t.Via}
+			parts[key] = append(parts[key], t)
+		}
+	}
+	for _, key := range slices.SortedFunc(maps.Keys(parts), compareTalks) {
+		sum := slices.MaxFunc(parts[key], func(a, b Talk) int { return cmp.Compare(a.Failed, b.Failed) })
+		sum.Open, sum.Failed, sum.Total = 0, 0, Traffic{}
+		for _, t := range parts[key] {
+			sum.Open, sum.Failed = sum.Open+t.Open, sum.Failed+t.Failed
+			sum.Total.add(t.Total)
+		}
+		out.Talks = append(out.Talks, sum)
+	}
+	return out
+}

@@ -1,0 +1,60 @@
+package netview
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"shoal/dataplane/lb"
+	"shoal/dataplane/netfilter"
+)
+
+func TestTalksOfAClient(t *testing.T) {
+	edge, host := aSpace(), &flowOwners{hosted: aSpace().hosted}
+	edge.client, edge.task = "edge", "edge.2"
+	spaces := map[string]*flowOwners{"ns": edge, "": host}
+	m, now := &Meter{totals: map[usageKey]Traffic{}}, time.Unix(0, 0)
+	look := func(after time.Duration, flows map[string][]netfilter.Tracked, counts ...lb.FlowCount) []Talk {
+		m.account(flows, counts, spaces)
+		now = now.Add(after)
+		return sumTalks([]Talks{m.talks.finish(now, spaces, "h1")}).Talks
+	}
+	silent := flow("10.0.1.9:4001", "10.0.1.7:5432", "10.0.1.7:5432", 200, 0)
+	silent.Opening = true
+	flows := map[string][]netfilter.Tracked{
+		"ns": {flow("10.0.1.9:4000", "10.0.1.7:9187", "10.0.1.7:9187", 100, 100), silent},
+		"":   {flow("192.0.2.7:4000", "192.0.2.1:8080", "172.18.0.4:80", 100, 200)},
+	}
+	vip := netip.MustParseAddrPort("10.0.1.2:80")
+	refused := lb.FlowCount{Namespace: "ns", Flow: lb.Flow{Protocol: lb.TCP, Dest: vip, Server: vip}, Failed: 4}
+	look(0, nil)
+	look(time.Second, flows, refused)
+	want := []Talk{
+		{"", "edge", viaHostPort, "outside", "h1:8080", "tcp", 1, 0, Traffic{1, 100, 200, 1, 2, 0}},
+		{"edge", "db", viaDirect, "edge.2", "tasks.db:5432", "tcp", 2, 1, Traffic{2, 300, 100, 3, 1, 1}},
+		{"edge", "web", viaVirtualIP, "edge.2", "web:80", "tcp", 0, 4, Traffic{Failed: 4}},
+	}
+	if got := look(time.Second, flows, refused); !slices.Equal(got, want) {
+		t.Fatalf("%+v, want %+v", got, want)
+	}
+	delete(spaces, "ns")
+	spaces["other"] = aSpace()
+	got := look(failedFor, nil)
+	if len(got) != 3 || got[1].Failed != 0 || got[1].Total != want[1].Total || got[1].TraceFrom != "edge.1" {
+		t.Errorf("a minute after the client has moved to another node: %+v", got)
+	}
+	delete(spaces["other"].backends, netip.MustParseAddr("10.0.1.9"))
+	if got := look(time.Second, nil); len(got) != 1 {
+		t.Errorf("without a task of the client: %+v", got)
+	}
+}
+
+func TestTalksOfNodesAddUp(t *testing.T) {
+	well := Talk{From: "web", To: "db", TraceFrom: "web.1", Open: 1, Total: Traffic{Connections: 5}}
+	badly := Talk{From: "web", To: "db", TraceFrom: "web.2", Open: 2, Failed: 1, Total: Traffic{Connections: 1}}
+	want := Talk{From: "web", To: "db", TraceFrom: "web.2", Open: 3, Failed: 1, Total: Traffic{Connections: 6}}
+	if got := sumTalks([]Talks{{Talks: []Talk{well}}, {Talks: []Talk{badly}}}); !slices.Equal(got.Talks, []Talk{want}) {
+		t.Errorf("%+v, want %+v", got, want)
+	}
+}
