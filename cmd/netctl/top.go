@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -18,9 +19,9 @@ import (
 // topOptions holds the flags of top.
 type topOptions struct {
 	options
-	backends, cluster bool
-	interval          time.Duration
-	count             int
+	backends, clients, cluster bool
+	interval                   time.Duration
+	count                      int
 }
 
 // usageRates holds a service's traffic in two consecutive samples.
@@ -53,24 +54,39 @@ Counted are the clients on the node, and those who enter the cluster by it.`,
 			if o.interval < time.Second {
 				return fmt.Errorf("--interval %s: at least 1s", o.interval)
 			}
-			return watch(cmd.Context(), docker, o, cmd.Flags().Changed("count"))
+			counted := cmd.Flags().Changed("count")
+			if o.clients {
+				return watch(cmd.Context(), docker, o, counted, screen[netview.Talks, talksSample]{
+					"talks", talksBetween, printTalks})
+			}
+			return watch(cmd.Context(), docker, o, counted, screen[netview.Top, sample]{
+				"top", ratesBetween, printTop(o.backends)})
 		},
 	}
 	o.flags(cmd)
 	cmd.Flags().BoolVar(&o.backends, "backends", false, "one line for each backend")
+	cmd.Flags().BoolVar(&o.clients, "clients", false, "one line for each service that talks to another")
+	cmd.MarkFlagsMutuallyExclusive("backends", "clients")
 	cmd.Flags().BoolVar(&o.cluster, "cluster", false, "all nodes together")
 	cmd.Flags().DurationVar(&o.interval, "interval", 2*time.Second, "between two looks")
 	cmd.Flags().IntVar(&o.count, "count", 0, "end after so many screens (default: none on a terminal, else 1)")
 	return cmd
 }
 
+// screen says how two answers of a view, of type V, become a sample S, and how that is printed.
+type screen[V, S any] struct {
+	view    string
+	between func(before, now V) S
+	table   func(io.Writer, S)
+}
+
 // watch prints a screen at each interval. If the output is not a terminal, the default is one screen.
-func watch(ctx context.Context, docker command.Cli, o topOptions, counted bool) error {
+func watch[V, S any](ctx context.Context, docker command.Cli, o topOptions, counted bool, s screen[V, S]) error {
 	live := docker.Out().IsTerminal() && o.format == "table"
 	if !counted && !live {
 		o.count = 1
 	}
-	before, err := look(ctx, docker, o)
+	before, err := look[V](ctx, docker, s.view, o)
 	if err != nil {
 		return err
 	}
@@ -78,14 +94,14 @@ func watch(ctx context.Context, docker command.Cli, o topOptions, counted bool) 
 		if wait.Sleep(ctx, o.interval) != nil {
 			return nil
 		}
-		now, err := look(ctx, docker, o)
+		now, err := look[V](ctx, docker, s.view, o)
 		if err != nil {
 			return err
 		}
 		if live {
 			fmt.Fprint(docker.Out(), "\x1b[H\x1b[2J")
 		}
-		if err := write(docker.Out(), o.format, ratesBetween(before, now), printTop(o.backends)); err != nil {
+		if err := write(docker.Out(), o.format, s.between(before, now), s.table); err != nil {
 			return err
 		}
 		if n == o.count {
@@ -95,7 +111,7 @@ func watch(ctx context.Context, docker command.Cli, o topOptions, counted bool) 
 	}
 }
 
-func look(ctx context.Context, docker command.Cli, o topOptions) (out netview.Top, err error) {
+func look[V any](ctx context.Context, docker command.Cli, view string, o topOptions) (out V, err error) {
 	q := url.Values{}
 	if o.node != "" {
 		q.Set("node", o.node)
@@ -106,7 +122,7 @@ func look(ctx context.Context, docker command.Cli, o topOptions) (out netview.To
 	if o.cluster {
 		q.Set("cluster", "1")
 	}
-	err = get(ctx, docker, "top", q, &out)
+	err = get(ctx, docker, view, q, &out)
 	return out, err
 }
 
@@ -120,19 +136,69 @@ func ratesBetween(before, now netview.Top) sample {
 	}
 	for _, u := range now.Usage {
 		was := old[key{u.Service, u.Via, u.Task, u.Backend}]
-		rate := func(now, was uint64) float64 {
-			if now < was || s.Seconds <= 0 {
-				return 0 // the daemon has restarted
-			}
-			return float64(now-was) / s.Seconds
-		}
-		s.Usage = append(s.Usage, usageRates{u, rates{
-			rate(u.Total.Connections, was.Connections), rate(u.Total.BytesIn, was.BytesIn),
-			rate(u.Total.BytesOut, was.BytesOut),
-			rate(u.Total.PacketsIn, was.PacketsIn), rate(u.Total.PacketsOut, was.PacketsOut),
-		}})
+		s.Usage = append(s.Usage, usageRates{u, ratesOf(was, u.Total, s.Seconds)})
 	}
 	return s
+}
+
+func ratesOf(was, now netview.Traffic, seconds float64) rates {
+	rate := func(now, was uint64) float64 {
+		if now < was || seconds <= 0 {
+			return 0 // the daemon has restarted
+		}
+		return float64(now-was) / seconds
+	}
+	return rates{
+		rate(now.Connections, was.Connections), rate(now.BytesIn, was.BytesIn), rate(now.BytesOut, was.BytesOut),
+		rate(now.PacketsIn, was.PacketsIn), rate(now.PacketsOut, was.PacketsOut),
+	}
+}
+
+// talksSample holds the content of one screen with --clients.
+type talksSample struct {
+	At    time.Time
+	Talks []talkRates
+	Notes []string `json:",omitempty"`
+	// Seconds is the time between the two samples.
+	Seconds float64
+}
+
+type talkRates struct {
+	netview.Talk
+	PerSecond rates
+}
+
+// talksBetween returns the rates between two samples.
+func talksBetween(before, now netview.Talks) talksSample {
+	s := talksSample{At: now.At, Notes: now.Notes, Seconds: now.At.Sub(before.At).Seconds(), Talks: []talkRates{}}
+	old := map[[3]string]netview.Traffic{}
+	for _, t := range before.Talks {
+		old[[3]string{t.From, t.To, t.Via}] = t.Total
+	}
+	for _, t := range now.Talks {
+		s.Talks = append(s.Talks, talkRates{t, ratesOf(old[[3]string{t.From, t.To, t.Via}], t.Total, s.Seconds)})
+	}
+	return s
+}
+
+func printTalks(w io.Writer, s talksSample) {
+	fmt.Fprintf(w, "at %s, over %.1f s\n", s.At.Format("15:04:05"), s.Seconds)
+	row(w, "CLIENT", "SERVICE", "VIA", "OPEN", "NEW/S", "IN/S", "OUT/S", "FAILED/MIN", "TRACE")
+	for _, t := range s.Talks {
+		trace := t.TraceFrom + " " + t.TraceTo
+		if t.TraceProtocol != "" && t.TraceProtocol != "tcp" {
+			trace += " --protocol " + t.TraceProtocol
+		}
+		row(w, cmp.Or(t.From, "(outside)"), t.To, t.Via, t.Open, fmt.Sprintf("%.1f", t.PerSecond.Connections),
+			bytes(t.PerSecond.BytesIn), bytes(t.PerSecond.BytesOut), t.Failed, trace)
+	}
+	noteLines(w, s.Notes)
+}
+
+func noteLines(w io.Writer, notes []string) {
+	for _, note := range notes {
+		fmt.Fprintln(w, "note:", note)
+	}
 }
 
 func printTop(backends bool) func(io.Writer, sample) {
@@ -161,9 +227,7 @@ func printTop(backends bool) func(io.Writer, sample) {
 		if s.Cut {
 			fmt.Fprintln(w, "note: there are more flows than are counted")
 		}
-		for _, note := range s.Notes {
-			fmt.Fprintln(w, "note:", note)
-		}
+		noteLines(w, s.Notes)
 	}
 }
 

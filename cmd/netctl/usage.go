@@ -1,0 +1,83 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal/control/input"
+	"shoal/node/netview"
+	"shoal/node/usage"
+)
+
+func usageCommand(docker command.Cli) *cobra.Command {
+	var o options
+	cmd := &cobra.Command{
+		Use:   "usage [OPTIONS] [SERVICE]",
+		Short: "What nodes and tasks use now, or a service's last hour",
+		Args:  cli.RequiresMaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			switch {
+			case len(args) == 0 && o.node == "":
+				_, err = fetch(cmd, docker, "usage", url.Values{"cluster": {"1"}}, o, printSamples)
+			case len(args) == 0:
+				_, err = fetch(cmd, docker, "usage", url.Values{}, o, printSamples)
+			case o.node != "":
+				err = errors.New("a service's last hour is the sum over all nodes: leave out --node")
+			case input.Trim(args[0]) == "":
+				err = errors.New("the name of the service is empty")
+			default:
+				_, err = fetch(cmd, docker, "usage/"+url.PathEscape(input.Trim(args[0])), url.Values{}, o, printHistory)
+			}
+			return err
+		},
+	}
+	o.flags(cmd)
+	cmd.Flags().Lookup("node").Usage = "only this node, by name or id (default all)"
+	return cmd
+}
+
+func printSamples(w io.Writer, s netview.Samples) {
+	hostnames := map[string]string{}
+	slices.SortFunc(s.Nodes, func(a, b netview.NodeSample) int { return cmp.Compare(a.Hostname, b.Hostname) })
+	row(w, "NODE", "CPU", "MEMORY", "DISK", "REPAIRS")
+	for _, n := range s.Nodes {
+		hostnames[n.NodeID] = n.Hostname
+		row(w, n.Hostname, percent(n.CPUPercent), percent(n.MemoryPercent), percent(n.DiskPercent), n.Repairs)
+	}
+	slices.SortStableFunc(s.Tasks, func(a, b netview.TaskSample) int {
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(hostnames[a.NodeID], hostnames[b.NodeID]))
+	})
+	row(w)
+	row(w, "SERVICE", "TASK", "NODE", "CPUS", "MEMORY")
+	for _, t := range s.Tasks {
+		row(w, t.Service, fmt.Sprintf("%.12s", t.TaskID), hostnames[t.NodeID], processors(t.NanoCPUs),
+			bytes(float64(t.MemoryBytes)))
+	}
+	noteLines(w, s.Notes)
+}
+
+func printHistory(w io.Writer, h netview.History) {
+	row(w, "TIME", "TASKS", "CPUS", "MEMORY", "OPEN", "ACCEPTED/S", "IN/S", "OUT/S")
+	for _, p := range h.Points {
+		row(w, p.At.Local().Format(time.TimeOnly), p.Tasks, processors(p.NanoCPUs), bytes(float64(p.MemoryBytes)),
+			p.Connections, fmt.Sprintf("%.1f", p.AcceptedPerSecond), bytes(p.BytesInPerSecond),
+			bytes(p.BytesOutPerSecond))
+	}
+	if len(h.Points) == 0 {
+		fmt.Fprintf(w, "note: no task has been measured in the last hour; nodes do that every %s\n", usage.Step)
+	}
+	noteLines(w, h.Notes)
+}
+
+func percent(n float64) string { return fmt.Sprintf("%.0f%%", n) }
+
+func processors(nanoCPUs int64) string { return fmt.Sprintf("%.3f", float64(nanoCPUs)/1e9) }
