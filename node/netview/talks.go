@@ -65,8 +65,9 @@ type talkTotals struct {
 
 type talkTotal struct {
 	total Traffic
-	// port is the example for a trace: the lowest one in use, at the last reading that found one in use.
-	port port
+	// port is the example for a trace: the lowest one in use, at the last reading that found one in use. While there
+	// are failures the example is failedPort, that of the last one.
+	port, failedPort port
 	// failures has an entry for each reading of the last failedFor that found some.
 	failures []failures
 	// open, failed and inUse belong to this reading. inUse is set once it has chosen port.
@@ -95,7 +96,10 @@ func (t *talkTotals) add(key talkKey, u use) {
 	}
 	talk.total.add(u.more)
 	talk.open, talk.failed = talk.open+u.open, talk.failed+u.more.Failed
-	inUse := u.open > 0 || u.more.Connections > 0 || u.more.Failed > 0
+	if u.more.Failed > 0 {
+		talk.failedPort = u.port
+	}
+	inUse := u.open > 0 || u.more.Connections > 0
 	if inUse && u.number != 0 && (!talk.inUse || u.number < talk.port.number) {
 		talk.port, talk.inUse = u.port, true
 	}
@@ -113,10 +117,13 @@ func (t *talkTotals) finish(now time.Time, spaces map[string]*flowOwners, entry 
 			delete(t.all, key)
 			continue
 		}
+		failed, example := talk.recent(now), talk.port
+		if failed > 0 {
+			example = talk.failedPort
+		}
 		out.Talks = append(out.Talks, Talk{
-			From: key.from, To: key.to, Via: key.via, Open: talk.open, Failed: talk.recent(now), Total: talk.total,
-			TraceFrom: senders[key.from], TraceTo: traceTo(key, talk.port, entry),
-			TraceProtocol: string(talk.port.protocol),
+			From: key.from, To: key.to, Via: key.via, Open: talk.open, Failed: failed, Total: talk.total,
+			TraceFrom: senders[key.from], TraceTo: traceTo(key, example, entry), TraceProtocol: string(example.protocol),
 		})
 		talk.open, talk.failed, talk.inUse = 0, 0, false
 	}

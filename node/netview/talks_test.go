@@ -23,7 +23,7 @@ func TestTalksOfAClient(t *testing.T) {
 	silent := flow("10.0.1.9:4001", "10.0.1.7:5432", "10.0.1.7:5432", 200, 0)
 	silent.Opening = true
 	flows := map[string][]netfilter.Tracked{
-		"ns": {flow("10.0.1.9:4000", "10.0.1.7:9187", "10.0.1.7:9187", 100, 100), silent},
+		"ns": {flow("10.0.1.9:4000", "10.0.1.7:80", "10.0.1.7:80", 100, 100), silent},
 		"":   {flow("192.0.2.7:4000", "192.0.2.1:8080", "172.18.0.4:80", 100, 200)},
 	}
 	vip := netip.MustParseAddrPort("10.0.1.2:80")
@@ -41,7 +41,8 @@ func TestTalksOfAClient(t *testing.T) {
 	delete(spaces, "ns")
 	spaces["other"] = aSpace()
 	got := look(failedFor, nil)
-	if len(got) != 3 || got[1].Failed != 0 || got[1].Total != want[1].Total || got[1].TraceFrom != "edge.1" {
+	if len(got) != 3 || got[1].Failed != 0 || got[1].Total != want[1].Total || got[1].TraceFrom != "edge.1" ||
+		got[1].TraceTo != "tasks.db:80" {
 		t.Errorf("a minute after the client has moved to another node: %+v", got)
 	}
 	delete(spaces["other"].backends, netip.MustParseAddr("10.0.1.9"))
