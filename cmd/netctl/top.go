@@ -183,7 +183,7 @@ func talksBetween(before, now netview.Talks) talksSample {
 
 func printTalks(w io.Writer, s talksSample) {
 	fmt.Fprintf(w, "at %s, over %.1f s\n", s.At.Format("15:04:05"), s.Seconds)
-	row(w, "CLIENT", "SERVICE", "VIA", "OPEN", "NEW/S", "IN/S", "OUT/S", "FAILED/MIN", "TRACE")
+	row(w, "CLIENT", "SERVICE", "VIA", "OPEN", "NEW/S", "IN/S", "OUT/S", "TOTAL FAILED", "TRACE")
 	for _, t := range s.Talks {
 		trace := t.TraceFrom + " " + t.TraceTo
 		if t.TraceProtocol != "" && t.TraceProtocol != "tcp" {

@@ -31,13 +31,10 @@ type Tracked struct {
 	Unseen bool
 	// Carried means that programs may carry its packets past the namespace's stack.
 	Carried bool
-	// Opening means that the kernel has seen nothing of a TCP connection but the client's SYN.
+	// Opening means that the kernel has seen nothing of a TCP connection but the client's SYN. A refused one is
+	// never listed so: the kernel forgets it with the reset.
 	Opening bool
 }
-
-// Unanswered reports whether the client of a TCP connection has had to repeat its SYN, and still has no answer. A
-// refused connection is never seen so: the kernel forgets it with the reset.
-func (t Tracked) Unanswered() bool { return t.Opening && !t.Carried && t.Sent.Packets > 1 }
 
 // Traffic counts packets, and bytes with their IP headers.
 type Traffic struct{ Packets, Bytes uint64 }

@@ -34,7 +34,7 @@ type Meter struct {
 	mu     sync.Mutex
 	since  time.Time // start of the totals
 	at     time.Time // end of the last reading
-	last   map[flowKey]netfilter.Tracked
+	last   map[flowKey]lastFlow
 	counts map[countKey]Traffic // the most that the balancer has counted so far
 	totals map[usageKey]Traffic
 	talks  talkTotals
@@ -48,6 +48,12 @@ type flowKey struct {
 	protocol     byte
 	source, dest netip.AddrPort
 	zone         uint16
+}
+
+// lastFlow is a flow at the last reading. failed is set once it has counted as failed.
+type lastFlow struct {
+	netfilter.Tracked
+	failed bool
 }
 
 // usageKey identifies a total.
@@ -190,7 +196,7 @@ func (m *Meter) account(flows map[string][]netfilter.Tracked, counts []lb.FlowCo
 	spaces map[string]*flowOwners) Top {
 	var top Top
 	open := m.addCounts(counts, spaces)
-	next := map[flowKey]netfilter.Tracked{}
+	next := map[flowKey]lastFlow{}
 	for ns, list := range flows {
 		for _, f := range list {
 			key, ok := spaces[ns].of(f)
@@ -202,13 +208,14 @@ func (m *Meter) account(flows map[string][]netfilter.Tracked, counts []lb.FlowCo
 			if !f.Ended {
 				u.open = 1
 			}
+			more, remember := since(m.last, id, f)
 			if m.last != nil {
-				u.more = since(m.last, id, f)
+				u.more = more
 			}
 			open[key] += u.open
 			m.add(spaces[ns], key, u)
 			if len(next) < flowsMax {
-				next[id] = f
+				next[id] = remember
 			} else {
 				top.Cut = true
 			}
@@ -310,20 +317,21 @@ func (m *Meter) prune(open map[usageKey]int, spaces map[string]*flowOwners) {
 	}
 }
 
-// since returns a flow's traffic since the last reading. Counters lower than before mean a new flow with the same
-// addresses.
-func since(last map[flowKey]netfilter.Tracked, id flowKey, f netfilter.Tracked) Traffic {
+// since returns a flow's traffic since the last reading, and what to remember of it. Counters lower than before mean a
+// new flow with the same addresses. A connection has failed if two readings find its SYN unanswered: the kernel does
+// not count a repeated SYN, and does not see the answers to connections that programs carry.
+func since(last map[flowKey]lastFlow, id flowKey, f netfilter.Tracked) (t Traffic, next lastFlow) {
 	old, seen := last[id]
-	var t Traffic
 	if !seen || f.Sent.Packets < old.Sent.Packets || f.Received.Packets < old.Received.Packets {
-		old, t.Connections = netfilter.Tracked{}, 1
+		old, t.Connections = lastFlow{}, 1
 	}
 	t.BytesIn, t.BytesOut = f.Sent.Bytes-old.Sent.Bytes, f.Received.Bytes-old.Received.Bytes
 	t.PacketsIn, t.PacketsOut = f.Sent.Packets-old.Sent.Packets, f.Received.Packets-old.Received.Packets
-	if f.Unanswered() && !old.Unanswered() {
+	next = lastFlow{f, old.Opening && f.Opening && !f.Carried}
+	if next.failed && !old.failed {
 		t.Failed = 1
 	}
-	return t
+	return t, next
 }
 
 func compareUsage(a, b usageKey) int {

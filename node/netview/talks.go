@@ -15,7 +15,7 @@ import (
 const (
 	// talksMax bounds the talks that a node counts.
 	talksMax = 4096
-	// failedFor is for how long a failed connection counts in Talk.Failed.
+	// failedFor is for how long the port of a failed connection is the example for a trace.
 	failedFor = time.Minute
 )
 
@@ -36,7 +36,7 @@ type Talk struct {
 	// TraceFrom, TraceTo and TraceProtocol are what Trace takes as from, to and protocol for one such connection.
 	TraceFrom, TraceTo string
 	TraceProtocol      string `json:",omitempty"`
-	// Open is the number of current connections, and Failed the part of Total.Failed from the last minute.
+	// Open is the number of current connections. Failed is the same as Total.Failed.
 	Open   int
 	Failed uint64
 	// Total decreases only in a sum from which a node is missing, or whose shoald has restarted.
@@ -56,6 +56,14 @@ type port struct {
 	protocol lb.Protocol
 }
 
+// before reports whether p is the better example: TCP first, then the lower number.
+func (p port) before(o port) bool {
+	if (p.protocol == lb.TCP) != (o.protocol == lb.TCP) {
+		return p.protocol == lb.TCP
+	}
+	return p.number < o.number
+}
+
 // talkTotals counts the talks of a node's clients. A reading calls add for each flow, and then finish.
 type talkTotals struct {
 	all map[talkKey]*talkTotal
@@ -65,20 +73,13 @@ type talkTotals struct {
 
 type talkTotal struct {
 	total Traffic
-	// port is the example for a trace: the lowest one in use, at the last reading that found one in use. While there
-	// are failures the example is failedPort, that of the last one.
+	// port is the example for a trace: the lowest one in use, at the last reading that found one in use. For failedFor
+	// after failedAt the example is failedPort.
 	port, failedPort port
-	// failures has an entry for each reading of the last failedFor that found some.
-	failures []failures
+	failedAt         time.Time
 	// open, failed and inUse belong to this reading. inUse is set once it has chosen port.
-	open   int
-	failed uint64
-	inUse  bool
-}
-
-type failures struct {
-	at    time.Time
-	count uint64
+	open          int
+	failed, inUse bool
 }
 
 func (t *talkTotals) add(key talkKey, u use) {
@@ -95,12 +96,12 @@ func (t *talkTotals) add(key talkKey, u use) {
 		t.all[key] = talk
 	}
 	talk.total.add(u.more)
-	talk.open, talk.failed = talk.open+u.open, talk.failed+u.more.Failed
+	talk.open += u.open
 	if u.more.Failed > 0 {
-		talk.failedPort = u.port
+		talk.failedPort, talk.failed = u.port, true
 	}
 	inUse := u.open > 0 || u.more.Connections > 0
-	if inUse && u.number != 0 && (!talk.inUse || u.number < talk.port.number) {
+	if inUse && u.number != 0 && (!talk.inUse || u.before(talk.port)) {
 		talk.port, talk.inUse = u.port, true
 	}
 }
@@ -117,15 +118,13 @@ func (t *talkTotals) finish(now time.Time, spaces map[string]*flowOwners, entry 
 			delete(t.all, key)
 			continue
 		}
-		failed, example := talk.recent(now), talk.port
-		if failed > 0 {
-			example = talk.failedPort
-		}
+		example := talk.example(now)
 		out.Talks = append(out.Talks, Talk{
-			From: key.from, To: key.to, Via: key.via, Open: talk.open, Failed: failed, Total: talk.total,
-			TraceFrom: senders[key.from], TraceTo: traceTo(key, example, entry), TraceProtocol: string(example.protocol),
+			From: key.from, To: key.to, Via: key.via, Open: talk.open, Failed: talk.total.Failed, Total: talk.total,
+			TraceFrom: senders[key.from], TraceTo: traceTo(key, example, entry),
+			TraceProtocol: string(example.protocol),
 		})
-		talk.open, talk.failed, talk.inUse = 0, 0, false
+		talk.open, talk.failed, talk.inUse = 0, false, false
 	}
 	if t.cut {
 		out.Notes, t.cut = []string{fmt.Sprintf("node %s counts no more than %d talks", entry, talksMax)}, false
@@ -133,16 +132,15 @@ func (t *talkTotals) finish(now time.Time, spaces map[string]*flowOwners, entry 
 	return out
 }
 
-// recent notes the failed connections of this reading, and returns those of the last failedFor.
-func (t *talkTotal) recent(now time.Time) (count uint64) {
-	t.failures = slices.DeleteFunc(t.failures, func(f failures) bool { return now.Sub(f.at) >= failedFor })
-	if t.failed > 0 {
-		t.failures = append(t.failures, failures{now, t.failed})
+// example returns the port for a trace at the end of a reading.
+func (t *talkTotal) example(now time.Time) port {
+	if t.failed {
+		t.failedAt = now
 	}
-	for _, f := range t.failures {
-		count += f.count
+	if now.Sub(t.failedAt) < failedFor {
+		return t.failedPort
 	}
-	return count
+	return t.port
 }
 
 // sendersOf returns the sender of a trace for each client: one of its tasks, of this node if there is one.

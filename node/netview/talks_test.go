@@ -29,6 +29,9 @@ func TestTalksOfAClient(t *testing.T) {
 	vip := netip.MustParseAddrPort("10.0.1.2:80")
 	refused := lb.FlowCount{Namespace: "ns", Flow: lb.Flow{Protocol: lb.TCP, Dest: vip, Server: vip}, Failed: 4}
 	look(0, nil)
+	if got := look(time.Second, flows, refused); got[1].Failed != 0 {
+		t.Errorf("a connection that has just begun has failed: %+v", got[1])
+	}
 	look(time.Second, flows, refused)
 	want := []Talk{
 		{"", "edge", viaHostPort, "outside", "h1:8080", "tcp", 1, 0, Traffic{1, 100, 200, 1, 2, 0}},
@@ -41,7 +44,7 @@ func TestTalksOfAClient(t *testing.T) {
 	delete(spaces, "ns")
 	spaces["other"] = aSpace()
 	got := look(failedFor, nil)
-	if len(got) != 3 || got[1].Failed != 0 || got[1].Total != want[1].Total || got[1].TraceFrom != "edge.1" ||
+	if len(got) != 3 || got[1].Total != want[1].Total || got[1].TraceFrom != "edge.1" ||
 		got[1].TraceTo != "tasks.db:80" {
 		t.Errorf("a minute after the client has moved to another node: %+v", got)
 	}
