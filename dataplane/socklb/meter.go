@@ -34,7 +34,8 @@ func (m *meter) start(h *hooks) error {
 		return nil
 	}
 	if err := errors.Join(empty[uint64, programFlow](h.programs.Streams),
-		empty[programFlow, programTraffic](h.programs.Ended), empty[programFlow, uint64](h.programs.Failed)); err != nil {
+		empty[programFlow, programTraffic](h.programs.Ended),
+		empty[programFlow, uint64](h.programs.Failed)); err != nil {
 		return err
 	}
 	l, err := link.AttachCgroup(link.CgroupOptions{

@@ -62,7 +62,8 @@ func (d *Daemon) diskUsed(ctx context.Context) (float64, error) {
 		return 0, fmt.Errorf("free space of %s: %w", d.cfg.StateDir, err)
 	}
 	used := func(free, size float64) float64 { return (size - free) / max(size, 1) } // some tell no size
-	return max(used(float64(images.Free), float64(images.Size)), used(float64(state.Bavail), float64(state.Blocks))), nil
+	return max(used(float64(images.Free), float64(images.Size)),
+		used(float64(state.Bavail), float64(state.Blocks))), nil
 }
 
 // newDoor returns what holds the clients of standby tasks, nil if the node's kernel is not the machine's.
