@@ -21,7 +21,7 @@ var layers = map[string]int{
 	"dataplane/netfilter": 1, "dataplane/ruleset": 1, "dns/zone": 1, "dns/resolvconf": 1,
 	"control/seal": 1, "control/raftstore": 2, "control/fsm": 2, "control/raftnode": 2, "control/ca": 2,
 	"control/rpc":            2,
-	"control/dockerapi/wire": 2, "control/access": 2,
+	"control/dockerapi/wire": 2, "control/access": 2, "control/overview": 2,
 	"overlay/gossip": 2, "overlay/rtnl": 2, "overlay/selftest": 2, "overlay/fastpath": 2,
 	"dataplane/ipvs": 2,
 	"dataplane/nft":  2, "dataplane/hostfirewall": 2, "dataplane/trace": 2, "dataplane/livetrace": 2,

@@ -14,7 +14,7 @@ import (
 var purePackages = []string{
 	"control/store", "control/fsm", "control/alloc", "control/scheduler", "control/orchestrate", "control/template",
 	"control/bootstrap",
-	"control/backup", "control/access",
+	"control/backup", "control/access", "control/overview",
 	"overlay/endpoint", "overlay/vxlan", "overlay/wireguard", "dataplane/lb", "dataplane/ruleset", "dataplane/trace",
 	"dns/zone",
 	"dns/resolvconf", "node/plan", "node/settings",

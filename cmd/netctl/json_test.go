@@ -21,7 +21,8 @@ var answers = map[string]any{
 	"tunnels": netview.Tunnels{}, "gossip": netview.Gossip{}, "datapath": netview.DataPath{}, "drift": netview.Drift{},
 	"drift --healed": netview.RepairLog{},
 	"top":            sample{}, "trace": netview.Route{},
-	"status": overview.Overview{},
+	"status":        overview.Overview{},
+	"top --clients": talksSample{}, "usage": netview.Samples{}, "usage of a service": netview.History{},
 }
 
 var asText = reflect.TypeFor[encoding.TextMarshaler]()

@@ -31,7 +31,7 @@ func networkCommands(docker command.Cli) []*cobra.Command {
 		show(docker, "gossip", "Members of the gossip and how well tables agree", printGossip),
 		dataPath(docker),
 		drift(docker),
-		top(docker),
+		top(docker), usageCommand(docker),
 		traceCommand(docker), treeCommand(docker),
 	}
 }

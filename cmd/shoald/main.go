@@ -135,7 +135,8 @@ func addFlags(f *pflag.FlagSet, cfg *daemon.Config, file *settingsFile, dns *[]s
 	f.StringVar(&cfg.MeshReturn, "mesh-return", string(api.ReturnByEntry),
 		"who answers clients of published ports: the entry node, or with direct the task's node (flat networks)")
 	cfg.BusyAt = usage.DefaultLimits
-	f.Var(&cfg.BusyAt, "busy-at", "the use of the machine from which new tasks go to other nodes, or off")
+	f.Var(&cfg.BusyAt, "busy-at",
+		"the use of the machine from which new tasks go to other nodes, and of a disk from which it warns; or off")
 	f.DurationVar(&cfg.Election, "raft-election-timeout", 0,
 		"how long managers wait for a leader's sign of life (0: 300ms)")
 	f.Uint16Var(&cfg.GossipPort, "gossip-port", api.DefaultGossipPort,

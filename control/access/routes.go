@@ -37,6 +37,9 @@ type Rule struct {
 // CreateExec is the route that makes an exec instance.
 const CreateExec = "POST /containers/{id}/exec"
 
+// serviceUsage is the route for the last hour of a service.
+const serviceUsage = "GET /shoal/usage/{id}"
+
 // everybody lists the routes that every role may call.
 var everybody = []string{"GET /_ping", "HEAD /_ping", "GET /version", "GET /shoal/whoami"}
 
@@ -49,7 +52,7 @@ var routes = map[Rule][]string{
 	}, everybody...),
 	{true, OwnObject}: {
 		"GET /services/{id}", "GET /services/{id}/logs", "GET /tasks/{id}", "GET /tasks/{id}/logs",
-		"GET /networks/{id}", "GET /secrets/{id}", "GET /configs/{id}",
+		"GET /networks/{id}", "GET /secrets/{id}", "GET /configs/{id}", serviceUsage,
 	},
 	{true, OwnContainer}: {
 		"GET /containers/{id}/json", "GET /containers/{id}/logs", "GET /containers/{id}/stats",
@@ -60,7 +63,7 @@ var routes = map[Rule][]string{
 		"GET /images/{name...}/json", "GET /images/{name...}/history", "GET /volumes", "GET /volumes/{name...}",
 		"GET /shoal/datapath", "GET /shoal/dns", "GET /shoal/drift", "GET /shoal/endpoints", "GET /shoal/gossip",
 		"GET /shoal/healed", "GET /shoal/lb", "GET /shoal/overlay", "GET /shoal/part", "GET /shoal/tasks",
-		"GET /shoal/top", "GET /shoal/trace", "GET /shoal/tunnels",
+		"GET /shoal/talks", "GET /shoal/top", "GET /shoal/trace", "GET /shoal/tunnels", "GET /shoal/usage",
 	},
 	{false, Open}: {
 		"POST /services/create", "POST /networks/create", "POST /secrets/create", "POST /configs/create",
@@ -144,7 +147,11 @@ func (c Caller) CheckRoute(route string, rule Rule) error {
 // Object returns the id of the object that a deployer means by ref on a route of the scope OwnObject.
 func (c Caller) Object(v *store.View, route, ref string) (id string, err error) {
 	var o api.Object
-	switch strings.Split(route, "/")[1] {
+	kind := strings.Split(route, "/")[1]
+	if route == serviceUsage {
+		kind = "services"
+	}
+	switch kind {
 	case "services":
 		o, err = store.Find[*api.Service](v, ref)
 	case "tasks":

@@ -13,9 +13,9 @@ import (
 	"shoal/control/store"
 )
 
-// MountUsers adds the routes that Docker does not have: for users, and the overview. entrance returns the answer for
+// MountOwn adds the routes that Docker does not have: for users, and the overview. entrance returns the answer for
 // a new user without its id, or says why no user could reach this manager.
-func (a *API) MountUsers(rt *wire.Router, entrance func() (api.CreatedUser, error)) {
+func (a *API) MountOwn(rt *wire.Router, entrance func() (api.CreatedUser, error)) {
 	a.mountOverview(rt)
 	rt.Handle("GET", "/shoal/users", a.onManager(a.listUsers))
 	rt.Handle("DELETE", "/shoal/users/{name}", a.onManager(a.removeUser))

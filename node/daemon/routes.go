@@ -15,7 +15,7 @@ func (d *Daemon) routes(engine *engineapi.API, cluster *dockerapi.API) *wire.Rou
 	rt := wire.NewRouter(d.cfg.Logger)
 	engine.Mount(rt)
 	cluster.Mount(rt)
-	cluster.MountUsers(rt, d.entrance)
+	cluster.MountOwn(rt, d.entrance)
 	d.mountViews(rt)
 	rt.Handle(http.MethodPost, "/shoal/rotate", d.rotate)
 	rt.Handle(http.MethodGet, snapshotPath, d.saveSnapshot)

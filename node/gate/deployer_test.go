@@ -203,8 +203,12 @@ func TestOtherStacksAreHidden(t *testing.T) {
 	if list := dora.ok("GET /tasks", nil); !strings.Contains(list, own.ID) || strings.Contains(list, other.ID) {
 		t.Errorf("the tasks are %s", list)
 	}
+	if path := dora.ok("GET /shoal/usage/shop_x", nil); !strings.HasSuffix(path, "/usage/"+own.ServiceID) {
+		t.Errorf("the usage of the own service is asked for at %s", path)
+	}
 	for _, request := range []string{
 		"GET /tasks/" + other.ID, "GET /tasks/" + other.ID + "/logs", "GET /services/bank_x/logs",
+		"GET /shoal/usage/bank_x",
 		"GET /containers/bank_x.1/logs", "GET /containers/" + other.ID + "/archive", "POST /containers/bank_x.1/exec",
 		"POST /secrets/bank_x/update?version=1", // the answer would tell whether a guess is the content
 	} {

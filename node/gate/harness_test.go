@@ -49,7 +49,7 @@ func newManager(t *testing.T) *manager {
 	rt := wire.NewRouter(log)
 	cluster := dockerapi.New(dockerapi.Config{Store: m.current, Proposer: m, Lifecycle: m, LocalNetworks: m})
 	cluster.Mount(rt)
-	cluster.MountUsers(rt, func() (api.CreatedUser, error) { return api.CreatedUser{}, nil })
+	cluster.MountOwn(rt, func() (api.CreatedUser, error) { return api.CreatedUser{}, nil })
 	mountContainers(rt)
 	m.gate = &Gate{
 		Next: rt, Routes: rt, Current: m.current, Known: m.current, Logger: log,
@@ -78,7 +78,7 @@ func mountContainers(rt *wire.Router) {
 	for _, route := range []string{
 		"GET /containers/{id}/logs", "GET /containers/{id}/archive", "GET /containers/{id}/attach/ws",
 		"GET /containers/{id}/export", "POST /containers/create", "POST /exec/{id}/start", "GET /shoal/snapshot",
-		"GET /shoal/trace", "GET /shoal/later", "GET /_ping",
+		"GET /shoal/trace", "GET /shoal/later", "GET /_ping", "GET /shoal/usage/{id}",
 	} {
 		method, pattern, _ := strings.Cut(route, " ")
 		rt.Handle(method, pattern, echo)
