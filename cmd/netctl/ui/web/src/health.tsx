@@ -1,9 +1,10 @@
 // The first screen: is all well?
 
 import { activate, drainNow, removeNode, restart, rollBack } from "./actions";
-import { cluster, lost, nodes, services } from "./cluster";
+import { cluster, hostname, lost, nodes, services } from "./cluster";
 import { Act } from "./confirm";
 import { count } from "./format";
+import { useUsage } from "./hooks";
 import { LastLines } from "./logs";
 import { link } from "./route";
 import type { Problem } from "./types";
@@ -24,8 +25,23 @@ export function problems(about: (p: Problem) => boolean = () => true): Problem[]
     .sort((a, b) => a.Severity.localeCompare(b.Severity) || rank(a) - rank(b) || a.ID.localeCompare(b.ID));
 }
 
+/** Returns the nodes that have lately put their network right. The managers do not know of that: it has passed. */
+function useRepairs(): Problem[] {
+  return (useUsage(30_000).value?.Nodes ?? [])
+    .filter((n) => n.Repairs)
+    .map((n) => ({
+      ID: `repairs ${n.NodeID}`,
+      Severity: "notice",
+      Kind: "node",
+      NodeID: n.NodeID,
+      Title: `${hostname(n.NodeID)} has repaired its network`,
+      Reason: `It has undone ${count(n.Repairs ?? 0, "change")} by another program in the last ten minutes.`,
+      Advice: `netctl drift --healed --node ${hostname(n.NodeID)} lists them.`,
+    }));
+}
+
 export function Health() {
-  const all = problems();
+  const all = [...problems(), ...useRepairs()];
   const errors = all.filter((p) => p.Severity === "error").length;
   const running = services.value.reduce((sum, s) => sum + (s.Running ?? 0), 0);
   const [tone, title] = lost.value

@@ -1,7 +1,8 @@
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { message } from "./api";
-import { visible } from "./cluster";
+import { get, message } from "./api";
+import { session, visible } from "./cluster";
+import type { Usage } from "./types";
 
 /** The time in milliseconds, to the second. */
 export const now = signal(Date.now());
@@ -42,4 +43,10 @@ export function useLoad<T>(key: string, load: () => Promise<T>, everyMs = 0): Lo
     };
   }, [key, paused]);
   return loaded;
+}
+
+/** Returns the last samples of all nodes. A deployer may not have them. */
+export function useUsage(everyMs: number): Loaded<Usage> {
+  const may = session.value !== undefined && session.value.Role !== "deployer";
+  return useLoad<Usage>(String(may), async () => (may ? get("api/shoal/usage", { cluster: 1 }) : {}), everyMs);
 }

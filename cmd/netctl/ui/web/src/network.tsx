@@ -36,9 +36,9 @@ function edges(now: Talks, before?: Talks): Edge[] {
   const seconds = before ? (Date.parse(now.At) - Date.parse(before.At)) / 1000 : 0;
   const all = new Map<string, Edge>();
   for (const [k, talks] of Map.groupBy(now.Talks ?? [], key)) {
-    const { From: from = "", To: to, Via, TraceFrom, TraceTo } = talks[0] as Talk;
+    const { From: from = "", To: to, Via, TraceFrom, TraceTo, TraceProtocol = "" } = talks[0] as Talk;
     const id = JSON.stringify([from, to]);
-    const href = link(["network"], { from: TraceFrom, to: TraceTo });
+    const href = link(["network"], { from: TraceFrom, to: TraceTo, protocol: TraceProtocol });
     const e = all.get(id) ?? { id, from, to, href, via: new Set(), open: 0, failed: 0, connections: 0, bytes: 0 };
     const rate = (of: (t: Talk) => number) =>
       seconds > 0 ? Math.max(sum(talks, of) - sum(earlier.get(k), of), 0) / seconds : 0;
@@ -132,7 +132,9 @@ function sender(from: string): string {
 }
 
 function Way({ from, to }: { from: string; to: string }) {
-  const { value, error } = useLoad("", async () => get<Trace>("api/shoal/trace", { from: sender(from), to }));
+  const { value, error } = useLoad("", async () =>
+    get<Trace>("api/shoal/trace", { from: sender(from), to, protocol: parameter("protocol") }),
+  );
   const failedFirst = (value?.Paths ?? []).toSorted(
     (a, b) => Number(a.Verdict === "delivered") - Number(b.Verdict === "delivered"),
   );

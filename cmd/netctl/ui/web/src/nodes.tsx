@@ -1,14 +1,13 @@
 // The cluster as a picture, and one node.
 
 import { activate, drain, drainNow, removeNode } from "./actions";
-import { get } from "./api";
-import { alive, cluster, nodes, type Phase, phase, services, session, sorted, taskName, tasksOn } from "./cluster";
+import { alive, cluster, nodes, type Phase, phase, services, sorted, taskName, tasksOn } from "./cluster";
 import { Act } from "./confirm";
 import { bytes, colour, count, matches, number } from "./format";
 import { Problems, problems } from "./health";
-import { now, useLoad } from "./hooks";
+import { now, useUsage } from "./hooks";
 import { link, parameter } from "./route";
-import type { NodeRow, TaskRow, Usage } from "./types";
+import type { NodeRow, TaskRow } from "./types";
 import { Failure, Heading, Meter, Notes, Search, ServiceLink, Table, taskColumns } from "./widgets";
 
 /** Up to this many tasks on the fullest node, tasks have their names; above, they are dots. */
@@ -16,12 +15,6 @@ const namedUpTo = 12;
 const legendUpTo = 40;
 /** How long the picture shows a task that has failed. */
 const failureShownMs = 60_000;
-
-/** Returns the last samples. A deployer may not have those of the nodes. */
-function useUsage() {
-  const may = session.value !== undefined && session.value.Role !== "deployer";
-  return useLoad<Usage>(String(may), async () => (may ? get<Usage>("api/shoal/usage", { cluster: 1 }) : {}), 5000);
-}
 
 function shownOn(nodeID: string): TaskRow[] {
   const recent = (t: TaskRow) => phase(t) === "failed" && now.value - Date.parse(t.Since) < failureShownMs;
@@ -35,7 +28,7 @@ function shownOn(nodeID: string): TaskRow[] {
 const phases: Phase[] = ["running", "starting", "standby", "stopping", "failed", "lost"];
 
 export function ClusterPicture() {
-  const usage = useUsage();
+  const usage = useUsage(5000);
   const used = new Map(usage.value?.Nodes?.map((u) => [u.NodeID, u]));
   const search = parameter("q");
   const all = nodes.value.map((node) => ({ node, tasks: shownOn(node.ID) }));
@@ -128,7 +121,7 @@ function Tasks({ tasks, search, host }: { tasks: TaskRow[]; search: string; host
 }
 
 export function NodeScreen({ id }: { id: string }) {
-  const usage = useUsage();
+  const usage = useUsage(5000);
   const node = cluster.value.nodes.get(id);
   if (!node) return <Heading title="No such node" />;
   const used = usage.value?.Nodes?.find((u) => u.NodeID === id);

@@ -84,7 +84,15 @@ export interface Problem {
 
 /** GET /shoal/usage?cluster=1: the last sample of every node and task. */
 export interface Usage {
-  Nodes?: { NodeID: string; CPUPercent?: number; MemoryPercent?: number; DiskPercent?: number }[];
+  Nodes?: {
+    NodeID: string;
+    CPUPercent?: number;
+    MemoryPercent?: number;
+    DiskPercent?: number;
+    /** How many changes of its kernel by somebody else the node has undone in ten minutes, and when the last. */
+    Repairs?: number;
+    LastRepair?: string;
+  }[];
   Tasks?: { TaskID: string; ServiceID: string; NanoCPUs?: number; MemoryBytes?: number }[];
   /** What could not be read. */
   Notes?: string[];
@@ -117,6 +125,7 @@ export interface Talks {
     /** What netctl trace takes for one such connection, such as web.3 and db:5432. */
     TraceFrom: string;
     TraceTo: string;
+    TraceProtocol?: string;
     Open?: number;
     /** Connections that have got no answer, or were refused. */
     Failed?: number;

@@ -23,7 +23,7 @@ async function confirm(page: Page, effect: string | RegExp, verb: string) {
 }
 
 async function deploy(page: Page) {
-  await see(page, "All is well");
+  await see(page, /All is well|Nothing needs you/);
   await go(page, "Stacks");
   await page.getByLabel("Name of the stack").fill("shop");
   await page.getByLabel("Open a Compose file").setInputFiles("test/shop.yml");
