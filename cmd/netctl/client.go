@@ -52,19 +52,40 @@ func ask(
 	if err != nil {
 		return nil, err
 	}
-	for name, value := range docker.ConfigFile().HTTPHeaders { // such as a user's token
-		req.Header.Set(name, value)
-	}
 	if _, is := body.(jsonBody); is {
 		req.Header.Set("Content-Type", "application/json")
 	}
+	req.Close = true
+	return keptTransport(docker).RoundTrip(req)
+}
+
+// daemonTransport carries requests to the daemon that netctl is connected to, whatever host they name.
+type daemonTransport struct {
+	*http.Transport
+	docker command.Cli
+}
+
+// keptTransport returns a transport that keeps connections for further requests: each new one may be a run of ssh.
+func keptTransport(docker command.Cli) daemonTransport {
 	dial := docker.Client().Dialer() // it knows the socket, TLS and SSH
-	resp, err := (&http.Transport{
-		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
-		DisableKeepAlives: true,
-	}).RoundTrip(req)
+	return daemonTransport{&http.Transport{
+		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+		MaxIdleConnsPerHost: 8,
+		IdleConnTimeout:     10 * time.Minute,
+	}, docker}
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t daemonTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	req = req.Clone(req.Context())
+	for name, value := range t.docker.ConfigFile().HTTPHeaders { // such as a user's token
+		if req.Header.Get(name) == "" {
+			req.Header.Set(name, value)
+		}
+	}
+	resp, err := t.Transport.RoundTrip(req)
 	if err != nil {
-		return nil, fmt.Errorf("cannot reach shoald at %s: %w", docker.DockerEndpoint().Host, err)
+		return nil, fmt.Errorf("cannot reach shoald at %s: %w", t.docker.DockerEndpoint().Host, err)
 	}
 	return resp, nil
 }

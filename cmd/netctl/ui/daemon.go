@@ -1,0 +1,164 @@
+package ui
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/coder/websocket"
+
+	"shoal/control/api"
+)
+
+// readingRoutes are the daemon's routes that the page may call below /api. Not every GET belongs here: /swarm has the
+// join tokens, attach/ws types into a task, and archive reads its files.
+var readingRoutes = []string{
+	"GET /info", "GET /version", "GET /events", "GET /nodes", "GET /nodes/{id}", "GET /networks", "GET /networks/{id}",
+	"GET /services", "GET /services/{id}", "GET /services/{id}/logs",
+	"GET /tasks", "GET /tasks/{id}", "GET /tasks/{id}/logs",
+	"GET /shoal/overview", "GET /shoal/usage", "GET /shoal/usage/{service}", "GET /shoal/talks", "GET /shoal/healed",
+	"GET /shoal/trace", "GET /shoal/whoami",
+}
+
+// writingRoutes are those that --write adds. The last one makes the node call a registry.
+var writingRoutes = []string{
+	"POST /services/{id}/update", "DELETE /services/{id}", "POST /nodes/{id}/update", "DELETE /nodes/{id}",
+	"GET /distribution/{name...}",
+}
+
+// errorBytesMax bounds what is read of the daemon's refusal.
+const errorBytesMax = 64 << 10
+
+// daemon sends requests with the rights of one person.
+type daemon struct {
+	transport http.RoundTripper
+	token     string // empty for netctl's own rights
+}
+
+// RoundTrip implements http.RoundTripper.
+func (d daemon) RoundTrip(r *http.Request) (*http.Response, error) {
+	if d.token != "" {
+		r = r.Clone(r.Context())
+		r.Header.Set(api.TokenHeader, d.token)
+	}
+	resp, err := d.transport.RoundTrip(r)
+	if err != nil {
+		return nil, outcome{http.StatusBadGateway, err.Error()}
+	}
+	return resp, nil
+}
+
+// request has nothing of the browser's request: no cookie, no token and no login of a registry.
+func request(ctx context.Context, method, path string, query url.Values, body []byte) *http.Request {
+	r, _ := http.NewRequestWithContext(ctx, method, "http://shoal", bytes.NewReader(body)) // methods are those of routes
+	r.URL.Path, r.URL.RawQuery = path, query.Encode()
+	if len(body) > 0 {
+		r.Header.Set("Content-Type", "application/json")
+	}
+	return r
+}
+
+// do returns the answer to a request, or its refusal as an error. The caller closes the body.
+func (d daemon) do(r *http.Request) (*http.Response, error) {
+	resp, err := d.RoundTrip(r)
+	if err != nil || resp.StatusCode < http.StatusMultipleChoices {
+		return resp, err
+	}
+	defer resp.Body.Close()
+	var no outcome
+	if json.NewDecoder(io.LimitReader(resp.Body, errorBytesMax)).Decode(&no) != nil || no.Message == "" {
+		no.Message = "shoald answered " + resp.Status
+	}
+	return nil, outcome{resp.StatusCode, no.Message}
+}
+
+// call sends a request, and decodes the answer unless out is nil.
+func (d daemon) call(r *http.Request, out any) error {
+	resp, err := d.do(r)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if out == nil {
+		return nil
+	}
+	return json.NewDecoder(io.LimitReader(resp.Body, bodyBytesMax)).Decode(out)
+}
+
+func (d daemon) whoami(ctx context.Context) (user api.UserSpec, err error) {
+	err = d.call(request(ctx, http.MethodGet, "/shoal/whoami", nil, nil), &user)
+	return user, err
+}
+
+// pass hands a request of the list to the daemon, and the answer to the browser as it comes.
+func pass(w http.ResponseWriter, r *http.Request, d daemon) error {
+	path, query := strings.TrimPrefix(r.URL.Path, "/api"), r.URL.Query()
+	if strings.HasPrefix(path, "/distribution/") && !strings.HasSuffix(path, "/json") {
+		return noRoute(r)
+	}
+	if path == "/shoal/trace" && query.Has("live") {
+		return api.Errorf(api.Forbidden, "the page sends no packets: use netctl trace --live")
+	}
+	body, err := readBody(r)
+	if err != nil {
+		return err
+	}
+	if isSocket(r) {
+		withSocket(w, r, func(ctx context.Context, s socket) {
+			ctx = s.CloseRead(ctx)
+			stream(ctx, s, d, request(ctx, r.Method, path, query, nil))
+		})
+		return nil
+	}
+	resp, err := d.do(request(r.Context(), r.Method, path, query, body))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	w.Header().Set("Content-Type", inertType(resp.Header.Get("Content-Type")))
+	w.WriteHeader(resp.StatusCode)
+	out := flushing{w}
+	_, _ = out.Write(nil) // a stream may begin with silence
+	if _, err := io.Copy(out, resp.Body); err != nil {
+		panic(http.ErrAbortHandler) // or the browser would take a part for the whole
+	}
+	return nil
+}
+
+// inertType returns a media type that no browser shows as a page.
+func inertType(daemons string) string {
+	switch kind, _, _ := strings.Cut(daemons, ";"); kind {
+	case "application/json", "application/x-ndjson", "application/vnd.docker.raw-stream",
+		"application/vnd.docker.multiplexed-stream":
+		return kind
+	}
+	return "application/octet-stream"
+}
+
+type flushing struct{ http.ResponseWriter }
+
+// Write implements io.Writer.
+func (f flushing) Write(p []byte) (int, error) {
+	n, err := f.ResponseWriter.Write(p)
+	if err != nil {
+		return n, err
+	}
+	return n, http.NewResponseController(f.ResponseWriter).Flush()
+}
+
+// stream sends an answer through a WebSocket, which does not count against a browser's six connections to a host.
+func stream(ctx context.Context, s socket, d daemon, r *http.Request) {
+	resp, err := d.do(r)
+	if err != nil {
+		_ = s.say(ctx, outcomeOf(err))
+		return
+	}
+	defer resp.Body.Close()
+	if s.say(ctx, outcome{Status: resp.StatusCode}) == nil && s.copyFrom(ctx, resp.Body) != nil {
+		_ = s.Close(websocket.StatusBadGateway, "the answer of shoald broke off")
+	}
+}
