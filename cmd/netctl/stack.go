@@ -36,6 +36,7 @@ func sourceOf(cmd *cobra.Command) *stackfile.Source {
 
 func extendDeploy(docker command.Cli, deploy *cobra.Command) {
 	from, flags, usual := sourceOf(deploy), deploy.Flags(), deploy.RunE
+	dryRun := flags.Bool("dry-run", false, "Print what would change, line by line, and change nothing")
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
 		o := stackoptions.Deploy{Namespace: args[0]}
 		var errs [6]error
@@ -57,9 +58,31 @@ func extendDeploy(docker command.Cli, deploy *cobra.Command) {
 		if err != nil {
 			return err
 		}
+		if *dryRun {
+			plan, err := s.Plan(cmd.Context(), docker, o)
+			printPlan(docker, plan)
+			return err
+		}
 		printNotes(docker, s.Notes)
 		return stackswarm.RunDeploy(cmd.Context(), s.CLI(docker), flags, &o, s.Config)
 	}
+}
+
+func printPlan(docker command.Cli, plan stackfile.Plan) {
+	for _, c := range plan.Changes {
+		fmt.Fprint(docker.Out(), c.Action, " ", c.Kind, " ", c.Name)
+		if c.Restarts {
+			fmt.Fprint(docker.Out(), ", and replace its tasks")
+		}
+		if len(c.Fields) > 0 {
+			fmt.Fprint(docker.Out(), ": ", strings.Join(c.Fields, ", "))
+		}
+		fmt.Fprintln(docker.Out())
+		for _, line := range c.Lines {
+			fmt.Fprintln(docker.Out(), line.Op, line.Text)
+		}
+	}
+	printNotes(docker, plan.Notes)
 }
 
 func extendConfig(docker command.Cli, config *cobra.Command) {

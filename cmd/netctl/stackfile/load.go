@@ -1,6 +1,7 @@
 // Package stackfile deploys files of the Compose specification as stacks. compose-go reads them, and the code of docker
 // stack deploy sends them, which knows an older format only. This package translates between the two, and adds to the
-// requests what the older format cannot say. It also writes the file of a running stack. It never builds or pulls.
+// requests what the older format cannot say. It also plans a deployment, and writes the file of a running stack.
+// It never builds or pulls.
 package stackfile
 
 import (
@@ -98,12 +99,12 @@ func (f files) projectName() string { return cmp.Or(loader.NormalizeProjectName(
 func (f files) model(ctx context.Context, option func(*loader.Options)) (_ mapping, err error) {
 	defer explainPanic(&err)
 	inserted := meter{limit: composeBytesMax}
-	model, err := loader.LoadModelWithContext(ctx, f.details, option, func(o *loader.Options) {
+	model, err := loader.LoadModelWithContext(ctx, f.details, func(o *loader.Options) {
 		o.SetProjectName(f.projectName(), true)
 		o.Interpolate.Substitute = func(text string, lookup template.Mapping) (string, error) {
 			return template.Substitute(text, inserted.of(lookup))
 		}
-	})
+	}, option)
 	if err != nil {
 		err = fmt.Errorf("%w%s", err, f.survey.hint)
 	}
@@ -120,7 +121,12 @@ func explainPanic(err *error) {
 // project returns the files as compose-go understands them. s gets to know what compose-go drops on the way.
 func (f files) project(ctx context.Context, s *Stack) (_ *types.Project, err error) {
 	defer explainPanic(&err)
-	model, err := f.model(ctx, func(*loader.Options) {})
+	var model mapping
+	if f.survey.sealed {
+		model, err = f.sealedModel(ctx)
+	} else {
+		model, err = f.model(ctx, func(*loader.Options) {})
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -157,16 +163,22 @@ func Load(ctx context.Context, from Source) (*Stack, error) {
 	return stack, stack.readContents()
 }
 
-func (f files) load(ctx context.Context) (*Stack, error) {
+// translated returns the stack as compose-go reads it.
+func (f files) translated(ctx context.Context) (*Stack, error) {
 	stack := newStack(f.Name)
 	stack.Notes = f.survey.notes
 	if name := f.survey.name; name != "" && name != f.Name && !strings.Contains(name, "$") {
 		stack.Notes = append(stack.Notes, fmt.Sprintf("name: the stack is called %s, not %s", f.Name, name))
 	}
 	project, err := f.project(ctx, stack)
-	if err == nil {
-		err = stack.translate(project)
+	if err != nil {
+		return nil, err
 	}
+	return stack, stack.translate(project)
+}
+
+func (f files) load(ctx context.Context) (*Stack, error) {
+	stack, err := f.translated(ctx)
 	if err != nil {
 		return f.fallBack(err)
 	}

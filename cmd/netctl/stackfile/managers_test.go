@@ -9,15 +9,12 @@ import (
 	"testing"
 
 	"github.com/containerd/errdefs"
-	"github.com/docker/cli/cli/command"
 	stackoptions "github.com/docker/cli/cli/command/stack/options"
-	stackswarm "github.com/docker/cli/cli/command/stack/swarm"
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/registry"
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/api/types/system"
 	"github.com/docker/docker/client"
-	"github.com/spf13/pflag"
 )
 
 // managers keeps what a deployment sends. The id of each object is its name. Networks, secrets and configs whose names
@@ -39,34 +36,17 @@ func newManagers() *managers {
 func (m *managers) deploy(t *testing.T, s *Stack, resolve string) string {
 	t.Helper()
 	var out strings.Builder
-	docker, err := command.NewDockerCli(command.WithAPIClient(m), command.WithCombinedStreams(&out))
-	if err != nil {
-		t.Fatal(err)
-	}
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	o := stackoptions.Deploy{Namespace: s.name, ResolveImage: resolve, Detach: true}
-	if err := stackswarm.RunDeploy(t.Context(), s.CLI(withClient{docker, m}), flags, &o, s.Config); err != nil {
+	if err := s.Deploy(t.Context(), Client(m, &out), stackoptions.Deploy{ResolveImage: resolve}); err != nil {
 		t.Fatal(err)
 	}
 	return out.String()
 }
 
-// withClient keeps docker/cli from reading the settings of the user who runs the test.
-type withClient struct {
-	command.Cli
-	client client.APIClient
-}
-
-func (c withClient) Client() client.APIClient { return c.client }
-
 func (*managers) ClientVersion() string { return "1.51" }
 
 func (*managers) Info(context.Context) (system.Info, error) {
-	return system.Info{Swarm: swarm.Info{ControlAvailable: true}}, nil
-}
-
-func (*managers) SwarmInspect(context.Context) (swarm.Swarm, error) {
-	return swarm.Swarm{ClusterInfo: swarm.ClusterInfo{DefaultAddrPool: []string{"10.0.0.0/8"}, SubnetSize: 24}}, nil
+	return system.Info{Swarm: swarm.Info{ControlAvailable: true,
+		Cluster: &swarm.ClusterInfo{DefaultAddrPool: []string{"10.0.0.0/8"}, SubnetSize: 24}}}, nil
 }
 
 const digest = "sha256:0123456789012345678901234567890123456789012345678901234567890123"

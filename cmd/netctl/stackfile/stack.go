@@ -343,7 +343,8 @@ func readFiles[T oldtypes.SecretConfig | oldtypes.ConfigObjConfig](s *Stack, sec
 	total := 0
 	for _, key := range sorted(all) {
 		o := oldtypes.FileObjectConfig(all[key])
-		if o.External.External || o.Driver != "" || o.File == os.DevNull {
+		_, inFile := s.contents[section][s.nameOf(key, o.Name)]
+		if o.External.External || o.Driver != "" || o.File == os.DevNull || inFile { // Windows' NUL has got a directory
 			continue
 		}
 		raw, err := readFile(o.File, smallBytesMax)

@@ -39,6 +39,8 @@ type survey struct {
 	notes         []string
 	// hint is what pasted has found first, to be added to an error of compose-go.
 	hint string
+	// sealed is set for a pasted file: the survey opens no other.
+	sealed bool
 }
 
 // place is where a file stands: the directory of its relative paths, its variables, and the files that led to it.
@@ -57,21 +59,26 @@ func (p place) behind(name string) (place, error) {
 }
 
 func surveyOf(details types.ConfigDetails) (*survey, error) {
-	s := &survey{inserted: meter{limit: composeBytesMax}}
+	s := &survey{}
+	return s, s.measure(details)
+}
+
+func (s *survey) measure(details types.ConfigDetails) error {
+	s.inserted.limit = composeBytesMax
 	for _, f := range details.ConfigFiles {
 		documents, err := s.parse(f.Filename, f.Content)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		for _, m := range documents {
 			s.name, s.version = cmp.Or(m.text("name"), s.name), cmp.Or(m.text("version"), s.version)
 		}
 		at := place{dir: details.WorkingDir, env: details.Environment, chain: []string{f.Filename}}
 		if err := s.follow(at, documents); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return s, nil
+	return nil
 }
 
 // expand returns a value with its variables inserted, or nothing if it is no text.
@@ -104,6 +111,9 @@ func (s *survey) paths(at place, value any) (names []string) {
 func (s *survey) read(name string, limit int) ([]byte, error) {
 	if s.reads++; s.reads > readsMax {
 		return nil, finalf("%s: the stack reads files more than %d times: make several stacks of it", name, readsMax)
+	}
+	if s.sealed {
+		return nil, nil
 	}
 	info, err := os.Stat(name)
 	if err != nil || info.IsDir() || name == os.DevNull {

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/docker/docker/api/types/filters"
 	"github.com/docker/docker/api/types/network"
@@ -34,11 +35,43 @@ type running struct {
 
 // Write returns the Compose file of a running stack. The warnings name what the file does not say.
 func Write(ctx context.Context, c client.APIClient, name string) (file []byte, warnings []string, err error) {
-	stack, err := readStack(ctx, c, name)
+	list, err := listServices(ctx, c, name)
 	if err != nil {
 		return nil, nil, err
 	}
-	w := writer{running: stack, top: mapping{}, keys: map[[2]string]string{}}
+	if len(list) == 0 {
+		return nil, nil, errdefs.ErrNotFound.WithMessage(
+			"there is no stack " + name + ": netctl stack ls lists the stacks, and -c names a file")
+	}
+	return write(ctx, c, name, list)
+}
+
+// WriteService is Write for one service, which need not be in a stack.
+func WriteService(ctx context.Context, c client.APIClient, id string) (file []byte, warnings []string, err error) {
+	service, _, err := c.ServiceInspectWithRaw(ctx, id, oldswarm.ServiceInspectOptions{})
+	if err != nil {
+		return nil, nil, err
+	}
+	name := service.Spec.Labels[convert.LabelNamespace]
+	if file, warnings, err = write(ctx, c, name, []oldswarm.Service{service}); name == "" {
+		warnings = append(warnings, "the service is in no stack: deploying the file makes a second one, STACK_"+
+			service.Spec.Name)
+	}
+	return file, warnings, err
+}
+
+func listServices(ctx context.Context, c client.APIClient, stack string) ([]oldswarm.Service, error) {
+	return c.ServiceList(ctx, oldswarm.ServiceListOptions{
+		Filters: filters.NewArgs(filters.Arg("label", convert.LabelNamespace+"="+stack))})
+}
+
+func write(ctx context.Context, c client.APIClient, name string, list []oldswarm.Service) (
+	file []byte, warnings []string, err error) {
+	stack, err := readStack(ctx, c, name, list)
+	if err != nil {
+		return nil, nil, err
+	}
+	w := newWriter(stack)
 	for _, spec := range stack.services {
 		w.service(spec)
 	}
@@ -58,21 +91,13 @@ func Write(ctx context.Context, c client.APIClient, name string) (file []byte, w
 	return file, append(warnings, lost...), nil
 }
 
-func readStack(ctx context.Context, c client.APIClient, name string) (running, error) {
+func readStack(ctx context.Context, c client.APIClient, name string, list []oldswarm.Service) (running, error) {
 	r := running{name: name, networks: map[string]network.Inspect{}, configs: map[string]oldswarm.ConfigSpec{}}
-	list, err := c.ServiceList(ctx, oldswarm.ServiceListOptions{
-		Filters: filters.NewArgs(filters.Arg("label", convert.LabelNamespace+"="+name))})
+	info, err := c.Info(ctx) // GET /swarm has the join tokens, and is for admins
 	if err != nil {
 		return r, err
 	}
-	if len(list) == 0 {
-		return r, fmt.Errorf("there is no stack %s: netctl stack ls lists the stacks, and -c names a file", name)
-	}
-	cluster, err := c.SwarmInspect(ctx)
-	if err != nil {
-		return r, err
-	}
-	r.cluster = cluster.ClusterInfo
+	r.cluster = *filled(&info.Swarm.Cluster)
 	sortBy(list, func(s oldswarm.Service) string { return s.Spec.Name })
 	for _, service := range list {
 		_, spec, err := inspect(ctx, c, service.ID, r.networks)
@@ -116,6 +141,11 @@ func (r running) compare(ctx context.Context, c client.APIClient, file []byte) (
 		if err != nil {
 			return nil, err
 		}
+		if r.name == "" { // each stack gives its services names and networks of its own
+			fields = slices.DeleteFunc(fields, func(field string) bool {
+				return field == "Name" || strings.HasPrefix(field, "TaskTemplate.Networks")
+			})
+		}
 		if len(fields) > 0 {
 			warnings = append(warnings, fmt.Sprintf("service %s: the file cannot say this, so deploying it changes "+
 				"the service: %s", have.Name, strings.Join(fields, ", ")))
@@ -127,7 +157,9 @@ func (r running) compare(ctx context.Context, c client.APIClient, file []byte) (
 // key returns a name without the stack's.
 func (r running) key(name string) string { return cmp.Or(strings.TrimPrefix(name, r.name+"_"), name) }
 
-func (r running) owns(labels map[string]string) bool { return labels[convert.LabelNamespace] == r.name }
+func (r running) owns(labels map[string]string) bool {
+	return r.name != "" && labels[convert.LabelNamespace] == r.name
+}
 
 // writer makes the file of a stack. It sets every key: encode leaves out those without a value.
 type writer struct {
@@ -136,6 +168,10 @@ type writer struct {
 	keys map[[2]string]string // by section and name
 	// outside lists the objects that the file only refers to.
 	outside []string
+}
+
+func newWriter(stack running) writer {
+	return writer{running: stack, top: mapping{}, keys: map[[2]string]string{}}
 }
 
 // declare adds an object to its section unless it is there, and returns its key. Without a body it is external.
@@ -201,6 +237,10 @@ func (w *writer) config(name string) string {
 	if !w.owns(c.Labels) || !utf8.Valid(c.Data) || slices.Contains(c.Data, 0) {
 		return w.declare("configs", name, nil)
 	}
-	return w.declare("configs", name, mapping{"content": string(c.Data), "labels": withoutStackLabels(c.Labels),
-		"template_driver": filled(&c.Templating).Name})
+	return w.declare("configs", name, configBody(c))
+}
+
+func configBody(c oldswarm.ConfigSpec) mapping {
+	return mapping{"content": string(c.Data), "labels": withoutStackLabels(c.Labels),
+		"template_driver": filled(&c.Templating).Name}
 }

@@ -1,0 +1,224 @@
+package stackfile
+
+//lint:file-ignore SA1019 docker/cli deploys stacks for other programs in no other way.
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/aymanbagabas/go-udiff"
+	"github.com/docker/cli/cli/command"
+	stackoptions "github.com/docker/cli/cli/command/stack/options"
+	stackswarm "github.com/docker/cli/cli/command/stack/swarm"
+	"github.com/docker/cli/cli/streams"
+	"github.com/docker/docker/api/types/network"
+	"github.com/docker/docker/api/types/swarm"
+	"github.com/docker/docker/client"
+	"github.com/spf13/pflag"
+
+	"shoal/control/api"
+)
+
+// Plan is what a deployment would change.
+type Plan struct {
+	// Changes are sorted by name, the services first.
+	Changes []Change `json:",omitempty"`
+	Notes   []string `json:",omitempty"`
+}
+
+// Change is what becomes of one object.
+type Change struct {
+	// Kind is service, network, secret or config. Action is create, update or keep; for a service that the files lack
+	// it is leave, or with pruning remove.
+	Kind, Name, Action string
+	// Restarts is set if the update replaces the service's tasks. Fields are those of its specification that differ.
+	Restarts bool     `json:",omitempty"`
+	Fields   []string `json:",omitempty"`
+	// Lines have the whole object in the form of a Compose file, and never the content of a secret.
+	Lines []Line `json:",omitempty"`
+}
+
+// Line is one line of a difference. Op is "+", "-" or " ".
+type Line struct{ Op, Text string }
+
+// Client returns a command.Cli with no settings and no logins of registries, which prints to out.
+func Client(c client.APIClient, out io.Writer) command.Cli { return redirected{client: c, out: out} }
+
+// redirected has all that a deployment uses of a command.Cli, unless it sends logins.
+type redirected struct {
+	command.Cli
+	client client.APIClient
+	out    io.Writer
+}
+
+// Client implements command.Cli.
+func (c redirected) Client() client.APIClient { return c.client }
+
+// Out implements command.Cli.
+func (c redirected) Out() *streams.Out { return streams.NewOut(c.out) }
+
+// Err implements command.Cli.
+func (c redirected) Err() *streams.Out { return streams.NewOut(c.out) }
+
+// Deploy sends the stack, and does not wait for its tasks.
+func (s *Stack) Deploy(ctx context.Context, docker command.Cli, o stackoptions.Deploy) error {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.BoolVar(&o.Detach, "detach", true, "")
+	if err := flags.Set("detach", "true"); err != nil { // or docker/cli advises to give the flag
+		return err
+	}
+	o.Namespace = s.name
+	return stackswarm.RunDeploy(ctx, s.CLI(docker), flags, &o, s.Config)
+}
+
+// Plan returns what Deploy would change. It only reads, so the managers may still refuse a part of it.
+func (s *Stack) Plan(ctx context.Context, docker command.Cli, o stackoptions.Deploy) (Plan, error) {
+	r := &rehearsal{APIClient: docker.Client(), stack: s.name, plan: Plan{Notes: slices.Clone(s.Notes)}}
+	var warnings strings.Builder
+	if err := s.Deploy(ctx, silenced{redirected{docker, r, &warnings}}, o); err != nil {
+		return Plan{}, err
+	}
+	r.plan.Notes = append(r.plan.Notes, strings.FieldsFunc(warnings.String(), func(r rune) bool { return r == '\n' })...)
+	running, err := listServices(ctx, r, s.name)
+	if err != nil {
+		return Plan{}, err
+	}
+	for _, service := range running {
+		c := Change{Kind: "service", Name: service.Spec.Name, Action: "leave"}
+		if o.Prune {
+			c.Action = "remove"
+		}
+		if !slices.ContainsFunc(r.plan.Changes, func(o Change) bool { return o.Kind == c.Kind && o.Name == c.Name }) {
+			r.plan.add(c, "", "")
+		}
+	}
+	sortBy(r.plan.Changes, func(c Change) string {
+		return fmt.Sprint(slices.Index([]string{"service", "network", "secret", "config"}, c.Kind), c.Name)
+	})
+	return r.plan, nil
+}
+
+// silenced keeps the warnings, and drops lines such as "Creating service".
+type silenced struct{ redirected }
+
+// Out implements command.Cli.
+func (silenced) Out() *streams.Out { return streams.NewOut(io.Discard) }
+
+func (p *Plan) add(c Change, before, after string) {
+	if c.Action != "keep" {
+		c.Lines = linesOf(before, after)
+	}
+	p.Changes = append(p.Changes, c)
+}
+
+// linesOf returns all lines of two texts that end with a line end.
+func linesOf(before, after string) (lines []Line) {
+	add := func(op, text string) {
+		for line := range strings.Lines(text) {
+			lines = append(lines, Line{op, strings.TrimSuffix(line, "\n")})
+		}
+	}
+	done := 0
+	for _, edit := range udiff.Lines(before, after) {
+		add(" ", before[done:edit.Start])
+		add("-", before[edit.Start:edit.End])
+		add("+", edit.New)
+		done = edit.End
+	}
+	add(" ", before[done:])
+	return lines
+}
+
+func (r *rehearsal) writer() writer { return newWriter(running{name: r.stack}) }
+
+func textOf(m mapping) (string, error) {
+	text, err := style{short: true, escaped: true}.encode(m)
+	return string(text), err
+}
+
+// serviceText returns a service as in a file, and the volumes that it declares: their options are part of the service.
+func (r *rehearsal) serviceText(spec any) (service, volumes string, err error) {
+	s, err := meaning(spec)
+	if err != nil {
+		return "", "", err
+	}
+	w := r.writer()
+	w.service(s)
+	if service, err = textOf(w.top.at("services")); err == nil && w.top["volumes"] != nil {
+		volumes, err = textOf(mapping{"volumes": w.top["volumes"]})
+	}
+	return service, volumes, err
+}
+
+func (r *rehearsal) compareService(have any, next swarm.ServiceSpec) error {
+	fields, err := differences(have, next)
+	if err != nil {
+		return fmt.Errorf("a value has the wrong form: %w", err)
+	}
+	before, volumesBefore, err := r.serviceText(have)
+	if err != nil {
+		return err
+	}
+	after, volumesAfter, err := r.serviceText(next)
+	if volumesBefore != volumesAfter {
+		before, after = before+volumesBefore, after+volumesAfter
+	}
+	c := Change{Kind: "service", Name: next.Name, Action: "keep", Fields: fields}
+	for _, field := range fields {
+		c.Action = "update"
+		if field == "TaskTemplate.Placement.Constraints" {
+			r.plan.Notes = append(r.plan.Notes, "service "+c.Name+": tasks move if their node fails the new constraints")
+		} else if strings.HasPrefix(field, "TaskTemplate.") || strings.HasPrefix(field, "EndpointSpec.Ports") {
+			c.Restarts = true
+		}
+	}
+	if next.Mode.ReplicatedJob != nil || next.Mode.GlobalJob != nil {
+		r.plan.Notes = append(r.plan.Notes, "service "+c.Name+": it is a job, and runs again with each deployment")
+	}
+	r.plan.add(c, before, after)
+	return err
+}
+
+func (r *rehearsal) networkText(n network.Inspect) (string, error) {
+	w := r.writer()
+	w.networks = map[string]network.Inspect{n.Name: n}
+	w.network(n.Name)
+	return textOf(w.top.at("networks"))
+}
+
+// compareFile adds a config, or a secret without its content. have is nil for a new one.
+func (r *rehearsal) compareFile(kind string, have *swarm.ConfigSpec, next swarm.ConfigSpec) (err error) {
+	c, before := Change{Kind: kind, Name: next.Name, Action: "create"}, ""
+	if have != nil {
+		c.Action = "update"
+		if before, err = r.fileText(*have); err != nil {
+			return err
+		}
+	}
+	after, err := r.fileText(next)
+	if before == after {
+		c.Action = "keep"
+	}
+	r.plan.add(c, before, after)
+	return err
+}
+
+func (r *rehearsal) fileText(c swarm.ConfigSpec) (string, error) {
+	if !utf8.Valid(c.Data) || slices.Contains(c.Data, 0) {
+		c.Data = fmt.Appendf(nil, "%d bytes that are no text, with the SHA-256 %x", len(c.Data), sha256.Sum256(c.Data))
+	}
+	return textOf(mapping{r.writer().key(c.Name): always{configBody(c)}})
+}
+
+// otherContent says what the managers do with new content for a secret or config.
+func otherContent(labels map[string]string) string {
+	if labels[api.LabelRotate] == "true" {
+		return "the services that use it are updated"
+	}
+	return "the deployment fails: give it another name, or the label " + api.LabelRotate + "=true"
+}
