@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/pkg/browser"
+	"github.com/sirupsen/logrus"
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/ui"
@@ -22,6 +24,7 @@ const defaultPagePort = 7462
 type pageOptions struct {
 	write, noBrowser bool
 	port             int
+	team             ui.TeamOptions
 }
 
 func uiCommand(docker command.Cli) *cobra.Command {
@@ -31,19 +34,43 @@ func uiCommand(docker command.Cli) *cobra.Command {
 		Short: "See the cluster in a browser",
 		Args:  cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.servePersonal(cmd.Context(), docker, cmd.Flags().Changed("port"))
+			logrus.SetFormatter(plainWarnings{})
+			transport, portGiven := keptTransport(docker), cmd.Flags().Changed("port")
+			defer transport.CloseIdleConnections()
+			switch {
+			case o.team == ui.TeamOptions{}:
+				return o.servePersonal(cmd.Context(), docker, transport, portGiven)
+			case portGiven:
+				return errors.New("--port is for one person's page: with --listen, write the port there")
+			}
+			return o.serveTeam(cmd.Context(), docker, transport)
 		},
 	}
 	flags := cmd.Flags()
 	flags.BoolVar(&o.write, "write", false, "Let the page change services and nodes, deploy stacks and open shells")
 	flags.BoolVar(&o.noBrowser, "no-browser", false, "Print the address, and open no browser")
 	flags.IntVar(&o.port, "port", defaultPagePort, "Port on loopback; a free one with 0, or if the default is taken")
+	flags.StringVar(&o.team.Listen, "listen", "", "Serve a team's proxy at this address, by mutual TLS")
+	flags.StringVar(&o.team.Origin, "origin", "", "With --listen: where browsers find the page, as https://HOST")
+	flags.StringVar(&o.team.Cert, "tls-cert", "", "With --listen: the page's certificate")
+	flags.StringVar(&o.team.Key, "tls-key", "", "With --listen: the page's key")
+	flags.StringVar(&o.team.ClientCA, "tls-client-ca", "", "With --listen: the proxy's certificate, or its authority")
+	flags.StringVar(&o.team.UserHeader, "user-header", "", "With --listen: the header in which the proxy names a person")
+	flags.StringVar(&o.team.Tokens, "tokens", "", "With --listen: the directory with a file NAME.token for each person")
 	return cmd
 }
 
-func (o pageOptions) servePersonal(ctx context.Context, docker command.Cli, portGiven bool) error {
-	transport := keptTransport(docker)
-	defer transport.CloseIdleConnections()
+func (o pageOptions) serveTeam(ctx context.Context, docker command.Cli, transport daemonTransport) error {
+	gate, err := ui.ListenTeam(ctx, o.team, transport)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(docker.Out(), "Serving %s to the proxy at %s\n", o.team.Origin, gate.Listener.Addr())
+	return ui.New(gate, transport, o.write).Serve(ctx, docker.Err(), gate.Listener)
+}
+
+func (o pageOptions) servePersonal(ctx context.Context, docker command.Cli, transport daemonTransport,
+	portGiven bool) error {
 	// The terminal is the place to learn of a wrong host, and for ssh to ask for a password.
 	if _, err := docker.Client().Ping(ctx); err != nil {
 		return err
@@ -65,6 +92,7 @@ func (o pageOptions) servePersonal(ctx context.Context, docker command.Cli, port
 	if !o.noBrowser && hasScreen() {
 		go openBrowser(gate, docker.Err())
 	}
+	readInBackground()
 	go func() {
 		for lines := bufio.NewScanner(docker.In()); lines.Scan(); {
 			fmt.Fprintln(docker.Out(), gate.NewAddress())

@@ -101,7 +101,7 @@ func pass(w http.ResponseWriter, r *http.Request, d daemon) error {
 		return noRoute(r)
 	}
 	if path == "/shoal/trace" && query.Has("live") {
-		return api.Errorf(api.Forbidden, "the page sends no packets: use netctl trace --live")
+		return refusef(http.StatusForbidden, "the page sends no packets: use netctl trace --live")
 	}
 	body, err := readBody(r)
 	if err != nil {

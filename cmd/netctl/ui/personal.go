@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/rand"
 	"crypto/subtle"
-	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -13,8 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-
-	"shoal/control/api"
 )
 
 // browsersMax bounds the cookies that are valid. One more ends the oldest.
@@ -101,7 +98,7 @@ func (p *Personal) dropToken() {
 func (*Personal) origin(host string) (string, error) {
 	name := (&url.URL{Host: host}).Hostname()
 	if name != "127.0.0.1" && name != "::1" && !strings.HasSuffix("."+name, ".localhost") {
-		return "", api.Errorf(api.Forbidden, "the page is not at %s: open the address that netctl ui has printed", host)
+		return "", refusef(http.StatusForbidden, "the page is not at %s: open the address that netctl ui has printed", host)
 	}
 	return "http://" + host, nil
 }
@@ -139,7 +136,7 @@ func (p *Personal) admit(w http.ResponseWriter, r *http.Request) (string, bool) 
 		if p.knows(r) {
 			return "", true
 		}
-		text := fmt.Sprint("this browser is not signed in: ", advice)
+		text := "this browser is not signed in: " + advice
 		if isData(r) {
 			refuse(w, r, outcome{http.StatusUnauthorized, text})
 		} else { // a strict cookie is not sent with a link from another site, and is with one from here

@@ -16,10 +16,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/containerd/errdefs/pkg/errhttp"
 	"golang.org/x/net/netutil"
 
 	"shoal/control/api"
-	"shoal/control/dockerapi/wire"
+	"shoal/control/wait"
 )
 
 // The limits of the server.
@@ -59,6 +60,7 @@ type Server struct {
 	daemon http.RoundTripper
 	write  bool
 	routes *http.ServeMux
+	turns  *wait.Semaphores[string] // for work on Compose files, by the person's token
 
 	mu   sync.Mutex
 	open map[string]int // requests by the person's token
@@ -69,7 +71,8 @@ type handler func(w http.ResponseWriter, r *http.Request, d daemon) error
 
 // New returns a server that reaches the daemon through a transport. Unless write is set, it changes nothing.
 func New(gate Gate, transport http.RoundTripper, write bool) *Server {
-	s := &Server{gate: gate, daemon: transport, write: write, routes: http.NewServeMux(), open: map[string]int{}}
+	s := &Server{gate: gate, daemon: transport, write: write, routes: http.NewServeMux(), open: map[string]int{},
+		turns: wait.NewSemaphores[string](1)}
 	for _, route := range readingRoutes {
 		s.handle(strings.Replace(route, " ", " /api", 1), pass)
 	}
@@ -77,6 +80,11 @@ func New(gate Gate, transport http.RoundTripper, write bool) *Server {
 		s.handle(strings.Replace(route, " ", " /api", 1), s.writing(pass))
 	}
 	s.handle("GET /ui/session", answer(s.session))
+	s.handle("GET /ui/stacks/{name}/file", answer(s.inTurn(stackFile)))
+	s.handle("GET /ui/services/{id}/file", answer(s.inTurn(serviceFile)))
+	s.handle("POST /ui/stacks/{name}/plan", answer(s.inTurn(s.plan)))
+	s.handle("POST /ui/stacks/{name}/deploy", s.writing(answer(s.inTurn(deploy))))
+	s.handle("GET /ui/shell/{id}", s.writing(shell))
 	s.handle("/", func(_ http.ResponseWriter, r *http.Request, _ daemon) error { return noRoute(r) })
 	return s
 }
@@ -134,7 +142,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if s.count(token, 1) > requestsMax {
-		fail(w, r, api.Errorf(api.Unavailable, "you have more than %d requests open: close some tabs", requestsMax))
+		fail(w, r, refusef(http.StatusTooManyRequests, "you have more than %d requests open: close some tabs", requestsMax))
 		s.count(token, -1)
 		return
 	}
@@ -172,9 +180,9 @@ func (s *Server) checkSource(r *http.Request) error {
 	case r.Method == http.MethodGet && r.URL.Path == "/" && r.Header.Get("Sec-Fetch-Dest") == "document":
 		return nil // a link, the file with the token, or the way back from a proxy's sign-in
 	case origin != "" && origin != own, origin == "" && isSocket(r), site != "" && site != "same-origin" && site != "none":
-		return api.Errorf(api.Forbidden, "this request is not from the page at %s: open that", own)
+		return refusef(http.StatusForbidden, "this request is not from the page at %s: open that", own)
 	case isData(r) && !isSocket(r) && r.Header.Get(pageHeader) != "1":
-		return api.Errorf(api.Forbidden, "this route is for the page, which sends the header %s: 1", pageHeader)
+		return refusef(http.StatusForbidden, "this route is for the page, which sends the header %s: 1", pageHeader)
 	}
 	return nil
 }
@@ -188,7 +196,7 @@ func (s *Server) handle(pattern string, h handler) {
 }
 
 func noRoute(r *http.Request) error {
-	return api.Errorf(api.NotFound, "the page has no route %s %s: use netctl for it", r.Method, r.URL.Path)
+	return refusef(http.StatusNotFound, "the page has no route %s %s: use netctl for it", r.Method, r.URL.Path)
 }
 
 // writing guards a route that does more than read.
@@ -197,7 +205,7 @@ func (s *Server) writing(h handler) handler {
 		return h
 	}
 	return func(http.ResponseWriter, *http.Request, daemon) error {
-		return api.Errorf(api.Forbidden, "the page is read-only: start it with netctl ui --write")
+		return refusef(http.StatusForbidden, "the page is read-only: start it with netctl ui --write")
 	}
 }
 
@@ -229,8 +237,12 @@ type outcome struct {
 // Error implements error.
 func (o outcome) Error() string { return o.Message }
 
+func refusef(status int, format string, args ...any) error {
+	return outcome{status, fmt.Sprintf(format, args...)}
+}
+
 func outcomeOf(err error) outcome {
-	o := outcome{Status: wire.StatusOf(err)}
+	o := outcome{Status: errhttp.ToHTTP(err)} // for the errors of docker's client
 	errors.As(err, &o)
 	return outcome{o.Status, err.Error()}
 }
@@ -257,8 +269,8 @@ func fail(w http.ResponseWriter, r *http.Request, err error) {
 func readBody(r *http.Request) ([]byte, error) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, bodyBytesMax+1))
 	if len(body) > bodyBytesMax {
-		return nil, outcome{http.StatusRequestEntityTooLarge,
-			fmt.Sprintf("the page takes at most %d MiB: use netctl for more", bodyBytesMax>>20)}
+		return nil, refusef(http.StatusRequestEntityTooLarge, "the page takes at most %d MiB: use netctl for more",
+			bodyBytesMax>>20)
 	}
 	return body, err
 }
