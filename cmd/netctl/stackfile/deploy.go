@@ -65,6 +65,11 @@ func (a amending) keep(ctx context.Context, id string, next swarm.ServiceSpec) (
 	if err != nil {
 		return next, err
 	}
+	// The client copies the platforms from the image only when it looks the digest up.
+	image, placement := have.TaskTemplate.ContainerSpec.Image, filled(&next.TaskTemplate.Placement)
+	if strings.Contains(image, "@") && image == next.TaskTemplate.ContainerSpec.Image && len(placement.Platforms) == 0 {
+		placement.Platforms = cmp.Or(current.Spec.TaskTemplate.Placement, placement).Platforms
+	}
 	changed, err := differences(have, next)
 	if err != nil {
 		return next, nil // it has a wrong value, such as a name for an address, and the managers say which
@@ -78,7 +83,7 @@ func (a amending) keep(ctx context.Context, id string, next swarm.ServiceSpec) (
 	if !below("TaskTemplate.") {
 		next.TaskTemplate = current.Spec.TaskTemplate
 	}
-	if len(changed) == 0 && isImageOf(current.Spec.Labels[convert.LabelImage], have.TaskTemplate.ContainerSpec.Image) {
+	if len(changed) == 0 && isImageOf(current.Spec.Labels[convert.LabelImage], image) {
 		return current.Spec, nil
 	}
 	return next, nil

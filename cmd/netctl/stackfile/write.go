@@ -43,7 +43,7 @@ func Write(ctx context.Context, c client.APIClient, name string) (file []byte, w
 		return nil, nil, errdefs.ErrNotFound.WithMessage(
 			"there is no stack " + name + ": netctl stack ls lists the stacks, and -c names a file")
 	}
-	return write(ctx, c, name, list)
+	return writeServices(ctx, c, name, list)
 }
 
 // WriteService is Write for one service, which need not be in a stack.
@@ -53,7 +53,7 @@ func WriteService(ctx context.Context, c client.APIClient, id string) (file []by
 		return nil, nil, err
 	}
 	name := service.Spec.Labels[convert.LabelNamespace]
-	if file, warnings, err = write(ctx, c, name, []oldswarm.Service{service}); name == "" {
+	if file, warnings, err = writeServices(ctx, c, name, []oldswarm.Service{service}); name == "" {
 		warnings = append(warnings, "the service is in no stack: deploying the file makes a second one, STACK_"+
 			service.Spec.Name)
 	}
@@ -65,7 +65,7 @@ func listServices(ctx context.Context, c client.APIClient, stack string) ([]olds
 		Filters: filters.NewArgs(filters.Arg("label", convert.LabelNamespace+"="+stack))})
 }
 
-func write(ctx context.Context, c client.APIClient, name string, list []oldswarm.Service) (
+func writeServices(ctx context.Context, c client.APIClient, name string, list []oldswarm.Service) (
 	file []byte, warnings []string, err error) {
 	stack, err := readStack(ctx, c, name, list)
 	if err != nil {
