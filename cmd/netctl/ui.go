@@ -55,7 +55,7 @@ func uiCommand(docker command.Cli) *cobra.Command {
 	flags.StringVar(&o.team.Cert, "tls-cert", "", "With --listen: the page's certificate")
 	flags.StringVar(&o.team.Key, "tls-key", "", "With --listen: the page's key")
 	flags.StringVar(&o.team.ClientCA, "tls-client-ca", "", "With --listen: the proxy's certificate, or its authority")
-	flags.StringVar(&o.team.UserHeader, "user-header", "", "With --listen: the header in which the proxy names a person")
+	flags.StringVar(&o.team.UserHeader, "user-header", "", "With --listen: the proxy's header with a person's name")
 	flags.StringVar(&o.team.Tokens, "tokens", "", "With --listen: the directory with a file NAME.token for each person")
 	return cmd
 }
@@ -71,8 +71,7 @@ func (o pageOptions) serveTeam(ctx context.Context, docker command.Cli, transpor
 
 func (o pageOptions) servePersonal(ctx context.Context, docker command.Cli, transport daemonTransport,
 	portGiven bool) error {
-	// The terminal is the place to learn of a wrong host, and for ssh to ask for a password.
-	if _, err := docker.Client().Ping(ctx); err != nil {
+	if _, err := docker.Client().Ping(ctx); err != nil { // the terminal is the place to learn of a wrong host
 		return err
 	}
 	gate, err := ui.ListenPersonal(o.port)

@@ -83,7 +83,9 @@ func (s *Stack) Plan(ctx context.Context, docker command.Cli, o stackoptions.Dep
 	if err := s.Deploy(ctx, silenced{redirected{docker, r, &warnings}}, o); err != nil {
 		return Plan{}, err
 	}
-	r.plan.Notes = append(r.plan.Notes, strings.FieldsFunc(warnings.String(), func(r rune) bool { return r == '\n' })...)
+	for line := range strings.Lines(warnings.String()) {
+		r.plan.Notes = append(r.plan.Notes, strings.TrimSpace(line))
+	}
 	running, err := listServices(ctx, r, s.name)
 	if err != nil {
 		return Plan{}, err
@@ -172,7 +174,7 @@ func (r *rehearsal) compareService(have any, next swarm.ServiceSpec) error {
 	for _, field := range fields {
 		c.Action = "update"
 		if field == "TaskTemplate.Placement.Constraints" {
-			r.plan.Notes = append(r.plan.Notes, "service "+c.Name+": tasks move if their node fails the new constraints")
+			r.plan.Notes = append(r.plan.Notes, "service "+c.Name+": tasks move if their node no longer fits")
 		} else if strings.HasPrefix(field, "TaskTemplate.") || strings.HasPrefix(field, "EndpointSpec.Ports") {
 			c.Restarts = true
 		}

@@ -54,7 +54,7 @@ func (d daemon) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // request has nothing of the browser's request: no cookie, no token and no login of a registry.
 func request(ctx context.Context, method, path string, query url.Values, body []byte) *http.Request {
-	r, _ := http.NewRequestWithContext(ctx, method, "http://shoal", bytes.NewReader(body)) // methods are those of routes
+	r, _ := http.NewRequestWithContext(ctx, method, "http://shoal", bytes.NewReader(body)) // the method is a route's
 	r.URL.Path, r.URL.RawQuery = path, query.Encode()
 	if len(body) > 0 {
 		r.Header.Set("Content-Type", "application/json")

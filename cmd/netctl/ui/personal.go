@@ -98,7 +98,7 @@ func (p *Personal) dropToken() {
 func (*Personal) origin(host string) (string, error) {
 	name := (&url.URL{Host: host}).Hostname()
 	if name != "127.0.0.1" && name != "::1" && !strings.HasSuffix("."+name, ".localhost") {
-		return "", refusef(http.StatusForbidden, "the page is not at %s: open the address that netctl ui has printed", host)
+		return "", refusef(http.StatusForbidden, "the page is not at %s: open the address that netctl ui prints", host)
 	}
 	return "http://" + host, nil
 }
@@ -112,7 +112,9 @@ func (p *Personal) knows(r *http.Request) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.ContainsFunc(r.CookiesNamed(cookieName(r)), func(c *http.Cookie) bool {
-		return slices.ContainsFunc(p.browsers, func(b browser) bool { return b.host == r.Host && same(b.cookie, c.Value) })
+		return slices.ContainsFunc(p.browsers, func(b browser) bool {
+			return b.host == r.Host && same(b.cookie, c.Value)
+		})
 	})
 }
 

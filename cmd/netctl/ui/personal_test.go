@@ -51,7 +51,7 @@ func TestOtherSitesCanDoNothing(t *testing.T) {
 	b.with("Origin", b.origin, "Sec-Fetch-Site", "same-origin").expect("DELETE /api/services/web", 200, "")
 	for _, route := range []string{"GET /api/nodes", "DELETE /api/services/web", "POST /ui/stacks/a/deploy",
 		"OPTIONS /api/nodes"} {
-		for _, origin := range []string{"http://other.example", "http://" + name + ":1", "https://" + gate.host, "null"} {
+		for _, origin := range []string{"http://a.example", "http://" + name + ":1", "https://" + gate.host, "null"} {
 			b.with("Origin", origin).refused(route, 403, "not from the page")
 		}
 		for _, site := range []string{"cross-site", "same-site"} {

@@ -141,12 +141,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		serveFile(w, r)
 		return
 	}
+	defer s.count(token, -1)
 	if s.count(token, 1) > requestsMax {
-		fail(w, r, refusef(http.StatusTooManyRequests, "you have more than %d requests open: close some tabs", requestsMax))
-		s.count(token, -1)
+		fail(w, r, refusef(http.StatusTooManyRequests, "you have %d requests open: close some tabs", requestsMax))
 		return
 	}
-	defer s.count(token, -1)
 	r.URL.RawPath = "" // the daemon takes %2F for a slash, so the list of routes must too
 	if path.Clean(r.URL.Path) != r.URL.Path {
 		fail(w, r, noRoute(r))
@@ -179,7 +178,8 @@ func (s *Server) checkSource(r *http.Request) error {
 	switch {
 	case r.Method == http.MethodGet && r.URL.Path == "/" && r.Header.Get("Sec-Fetch-Dest") == "document":
 		return nil // a link, the file with the token, or the way back from a proxy's sign-in
-	case origin != "" && origin != own, origin == "" && isSocket(r), site != "" && site != "same-origin" && site != "none":
+	case origin != "" && origin != own, origin == "" && isSocket(r),
+		site != "" && site != "same-origin" && site != "none":
 		return refusef(http.StatusForbidden, "this request is not from the page at %s: open that", own)
 	case isData(r) && !isSocket(r) && r.Header.Get(pageHeader) != "1":
 		return refusef(http.StatusForbidden, "this route is for the page, which sends the header %s: 1", pageHeader)

@@ -87,7 +87,8 @@ func TestOnlyDataPasses(t *testing.T) {
 		r.Header.Get("X-Registry-Auth") != "" {
 		t.Errorf("the daemon got %s %v", r.URL, r.Header)
 	}
-	if resp, text := b.send("POST /api/services/web/update", strings.Repeat("a", bodyBytesMax+1)); resp.StatusCode != 413 {
+	resp, text = b.send("POST /api/services/web/update", strings.Repeat("a", bodyBytesMax+1))
+	if resp.StatusCode != 413 {
 		t.Errorf("a large body: %s %.80s", resp.Status, text)
 	}
 }
