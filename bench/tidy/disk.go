@@ -12,6 +12,7 @@ var writingCalls = []string{"Rename", "WriteFile", "Create", "CreateTemp", "Open
 
 // otherWriters lists the files that may write without control/durable, with the reason.
 var otherWriters = map[string]string{
+	"cmd/netctl/ui/personal.go":            "the file is of no use once netctl has ended",
 	"cmd/shoal-build/main.go":              "settings of the kernel",
 	"control/durable/durable.go":           "it is the one way",
 	"dataplane/netfilter/sysctl.go":        "settings of the kernel",

@@ -97,8 +97,10 @@ func followDrain(ctx context.Context, c client.APIClient, out io.Writer, nodeID 
 }
 
 func hasEnded(t swarm.Task) bool {
-	return !slices.Contains([]swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateAccepted,
-		swarm.TaskStatePreparing, swarm.TaskStateReady, swarm.TaskStateStarting, swarm.TaskStateRunning}, t.Status.State)
+	return !slices.Contains([]swarm.TaskState{
+		swarm.TaskStateAssigned, swarm.TaskStateAccepted, swarm.TaskStatePreparing, swarm.TaskStateReady,
+		swarm.TaskStateStarting, swarm.TaskStateRunning,
+	}, t.Status.State)
 }
 
 func drainState(t swarm.Task) string {

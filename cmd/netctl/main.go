@@ -85,7 +85,7 @@ func run(ctx context.Context, args []string, opts ...command.CLIOption) error {
 	top := cli.NewTopLevelCommand(root, docker, global, root.Flags())
 	root.AddCommand(clusterCommands(docker)...)
 	root.AddCommand(completeViews(docker, networkCommands(docker))...)
-	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker))
+	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker))
 	root.AddCommand(moveCommands(docker)...)
 	cli.DisableFlagsInUseLine(root) // the usage lines already contain [OPTIONS]
 	top.SetArgs(withoutLineEnd(root, args))

@@ -49,6 +49,8 @@ export function socket(to: string, query?: Query): WebSocket {
   return ws;
 }
 
+const closedNormally = 1000;
+
 /**
  * Follows a long answer, and returns the function that ends that. It comes over a WebSocket, because a browser has only
  * six connections of HTTP to a server, for all its tabs. ended gets the reason, or "" if the answer is complete.
@@ -60,7 +62,7 @@ export function follow(to: string, query: Query, chunk: (data: Uint8Array) => vo
     if (typeof data === "string") why = JSON.parse(data).message ?? "";
     else chunk(new Uint8Array(data));
   };
-  ws.onclose = () => ended(why);
+  ws.onclose = ({ code }) => ended(why || (code === closedNormally ? "" : "The answer has broken off."));
   return () => {
     ws.onclose = ws.onmessage = null;
     ws.close();

@@ -52,11 +52,11 @@ export function StackScreen({ name }: { name: string }) {
   );
 }
 
-const fileBytes = 4 << 20;
+const fileBytes = 1 << 20;
 
 /** Returns the text of a file as editors save it: UTF-8, or with a byte order mark UTF-16. */
 async function textOf(file: File): Promise<string> {
-  if (file.size > fileBytes) throw new Error(`${file.name} has more than 4 MiB: is it a Compose file?`);
+  if (file.size > fileBytes) throw new Error(`${file.name} has more than 1 MiB: is it a Compose file?`);
   const data = new Uint8Array(await file.arrayBuffer());
   const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[data.subarray(0, 2).join()] ?? "utf-8";
   try {
