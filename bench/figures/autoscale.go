@@ -97,7 +97,8 @@ func wake(ctx context.Context, l *lab.Lab, rounds int) error {
 	var took []time.Duration
 	var err error
 	for i := 0; i < rounds && err == nil; i++ {
-		if err = await(ctx, "a standby task alone", func(ctx context.Context) error { return asleep(ctx, l) }); err == nil {
+		err = await(ctx, "a standby task alone", func(ctx context.Context) error { return asleep(ctx, l) })
+		if err == nil {
 			h, began := l.Hosts()[i%len(l.Hosts())], time.Now()
 			address := net.JoinHostPort(h.Address.String(), strconv.Itoa(scenePort))
 			_, err = load.AskerWithin(scenePatience, address, nil)(ctx)

@@ -31,10 +31,10 @@ func calm(ctx context.Context, l *lab.Lab, rate int) error {
 		return err
 	}
 	host := l.Hosts()[1].Name
-	routes := slices.DeleteFunc(slices.Concat(s.routes(", one-shot", load.Asker), s.routes(", keep-alive", load.KeepAlive)),
-		func(r *load.Route) bool { // the drain ends the client on that host
-			return r.Name == inside(host)+", one-shot" || r.Name == inside(host)+", keep-alive"
-		})
+	routes := slices.Concat(s.routes(", one-shot", load.Asker), s.routes(", keep-alive", load.KeepAlive))
+	routes = slices.DeleteFunc(routes, func(r *load.Route) bool { // the drain ends the client on that host
+		return r.Name == inside(host)+", one-shot" || r.Name == inside(host)+", keep-alive"
+	})
 	s.ask(ctx, rate, routes)
 	defer s.prober.Stop()
 	for _, step := range []struct {
@@ -118,7 +118,8 @@ func printEvents(ctx context.Context, h lab.Host, since time.Time) error {
 			return err
 		}
 		if a := m.Actor.Attributes; a["name"] == sceneWeb && a["reason"]+a["updatestate.new"] != "" {
-			fmt.Printf("  %8s  %s%s\n", load.Round(time.Unix(0, m.TimeNano).Sub(since)), a["reason"], a["updatestate.new"])
+			after := load.Round(time.Unix(0, m.TimeNano).Sub(since))
+			fmt.Printf("  %8s  %s%s\n", after, a["reason"], a["updatestate.new"])
 		}
 	}
 	return lines.Err()

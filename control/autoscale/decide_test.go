@@ -62,11 +62,14 @@ func TestRules(t *testing.T) {
 		want []uint64
 	}{
 		"within the tolerance above": {newRun(4, "shoal.scale=2..10", byConnections), connections(440), time.Hour, nil},
-		"within the tolerance below": {newRun(20, "shoal.scale=2..30", byConnections), connections(1800), time.Hour, nil},
-		"above":                      {newRun(4, "shoal.scale=2..10", byConnections), connections(441), period, []uint64{5}},
+		"within the tolerance below": {
+			newRun(20, "shoal.scale=2..30", byConnections), connections(1800), time.Hour, nil},
+		"above": {
+			newRun(4, "shoal.scale=2..10", byConnections), connections(441), period, []uint64{5}},
 		"doubles, up to the most": {
 			newRun(2, "shoal.scale=2..10", byConnections), connections(1e9), 35 * time.Second, []uint64{4, 8, 10}},
-		"not down within five minutes": {newRun(8, "shoal.scale=2..10", byConnections), connections(0), 5 * time.Minute, nil},
+		"not down within five minutes": {
+			newRun(8, "shoal.scale=2..10", byConnections), connections(0), 5 * time.Minute, nil},
 		"down to the least": {
 			newRun(8, "shoal.scale=2..10", byConnections), connections(0), 5*time.Minute + period, []uint64{2}},
 		"70% of a processor by default": {
@@ -75,7 +78,8 @@ func TestRules(t *testing.T) {
 			reading{Usage: api.Usage{MemoryBytes: 350 << 20}}, time.Hour, []uint64{4}},
 		"tasks that are not measured stay": {newRun(8, "shoal.scale=1..10", byConnections),
 			reading{Usage: api.Usage{Tasks: 1, Connections: 50}}, time.Hour, nil},
-		"to zero": {newRun(3, "shoal.scale=0..10", "shoal.scale.memory=100M"), reading{Usage: idle}, time.Hour, []uint64{0}},
+		"to zero": {
+			newRun(3, "shoal.scale=0..10", "shoal.scale.memory=100M"), reading{Usage: idle}, time.Hour, []uint64{0}},
 		"a client keeps the last task": {
 			newRun(3, "shoal.scale=0..10"), reading{Usage: api.Usage{Idle: time.Minute}}, time.Hour, []uint64{1}},
 		"work keeps the last task": {
@@ -95,7 +99,8 @@ func TestRules(t *testing.T) {
 func TestTheReasonNamesLoadAndTarget(t *testing.T) {
 	r := newRun(2, "shoal.scale=2..10", "shoal.scale.connections=100")
 	r.under(connections(300), period)
-	if got, want := r.service.Scaled.Reason, "scaled from 2 to 3: connections 150 for each task, target 100"; got != want {
+	const want = "scaled from 2 to 3: connections 150 for each task, target 100"
+	if got := r.service.Scaled.Reason; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

@@ -1,6 +1,6 @@
-// Package autoscale sets the replicas of services that have the label shoal.scale, by their load. It runs on the leader,
-// which hears the load from the nodes with their heartbeats, or asks a Prometheus. The load stays in memory: only a
-// change of the replicas is written to the Raft log.
+// Package autoscale sets the replicas of services that have the label shoal.scale, by their load. It runs on the
+// leader, which hears the load from the nodes with their heartbeats, or asks a Prometheus. The load stays in memory:
+// only a change of the replicas is written to the Raft log.
 //
 // The package creates no task, and does not wake a service for its first client: control/orchestrate does both.
 package autoscale
@@ -138,7 +138,8 @@ func ask(ctx context.Context, services []*api.Service) []answer {
 		}
 		queries.Go(func() (err error) {
 			if answers[i].value, err = query(ctx, p.QueryURL, p.Query); err != nil {
-				answers[i] = answer{math.NaN(), api.SanitizeMessage("label " + api.LabelScaleQuery + ": " + err.Error())}
+				problem := "label " + api.LabelScaleQuery + ": " + err.Error()
+				answers[i] = answer{math.NaN(), api.SanitizeMessage(problem)}
 			}
 			return nil
 		})

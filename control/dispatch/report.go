@@ -131,7 +131,8 @@ func (t *leadership) taskOps(view *store.View, nodeID string, r api.Report) ([]a
 			t.logRefusal(nodeID, api.Errorf(api.Invalid, "status of task %s: %w", task.ID, err))
 			continue
 		}
-		news := task.Observed.With(report.Observed) != task.Observed && view.Cluster().AgreedVersion().Managers >= api.MoveVersion
+		news := task.Observed.With(report.Observed) != task.Observed &&
+			view.Cluster().AgreedVersion().Managers >= api.MoveVersion
 		if !api.CanFollow(task.Status.State, status.State) || api.EqualExceptTime(status, task.Status) && !news {
 			continue // the store keeps the time of the first report
 		}

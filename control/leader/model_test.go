@@ -404,7 +404,7 @@ func TestDeadNodesTasksRunElsewhere(t *testing.T) {
 	m.mustRun(every, 3)
 }
 
-// TestDrainedTaskEndsFirst: a task with a volume that leaves a drained node runs on the next one only when it has ended.
+// TestDrainedTaskEndsFirst: a task with a volume runs on the next node only when it has ended on the drained one.
 func TestDrainedTaskEndsFirst(t *testing.T) {
 	m, spec := newModel(t, 2), replicatedSpec("db", 1)
 	withMount(dataMount)(&spec)

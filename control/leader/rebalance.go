@@ -117,7 +117,8 @@ func (s *reconciler) nextMove(d *plannedView, a *arrival, to *api.Node) []api.Op
 		if service == nil {
 			continue
 		}
-		if old := s.sched.Surplus(s.now, orchestrate.Movable(d, service, a.since), to.ID, a.steps[0].inAll); old != nil {
+		movable := orchestrate.Movable(d, service, a.since)
+		if old := s.sched.Surplus(s.now, movable, to.ID, a.steps[0].inAll); old != nil {
 			t := orchestrate.NewSuccessor(s.now, d, s.NewID(), service, old, to.Description.Hostname+" gets its share")
 			t.NodeID = to.ID
 			return []api.Op{api.Create(t)}

@@ -52,7 +52,8 @@ func (p *Plan) Add(ops ...api.Op) { p.Ops = append(p.Ops, ops...) }
 // only moves starts all the same.
 func (p *Plan) Hold() {
 	for _, op := range p.Ops {
-		if t, ok := op.Object.(*api.Task); ok && op.Action == api.ActionCreate && t.ShouldRun() && t.Move.Replaces == "" {
+		t, ok := op.Object.(*api.Task)
+		if ok && op.Action == api.ActionCreate && t.ShouldRun() && t.Move.Replaces == "" {
 			t.DesiredState = swarm.TaskStateReady
 		}
 	}

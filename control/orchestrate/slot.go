@@ -151,8 +151,9 @@ func (s *Slot) StopSurplus(now time.Time, v View, with *Comparison) []api.Op {
 	if len(live) < 2 {
 		return nil
 	}
+	dirty := func(t *api.Task) bool { return with.IsDirty(t, v.Node(t.NodeID)) }
 	better := func(a, b *api.Task) bool {
-		aDirty, bDirty := with.IsDirty(a, v.Node(a.NodeID)), with.IsDirty(b, v.Node(b.NodeID))
+		aDirty, bDirty := dirty(a), dirty(b)
 		if aDirty != bDirty {
 			return bDirty
 		}
@@ -171,8 +172,8 @@ func (s *Slot) StopSurplus(now time.Time, v View, with *Comparison) []api.Op {
 	best := live[0]
 	var ops []api.Op
 	for _, t := range live[1:] {
-		if t.Move.Replaces == best.ID && (!with.IsDirty(t, v.Node(t.NodeID)) || with.IsDirty(best, v.Node(best.NodeID))) {
-			continue
+		if t.Move.Replaces == best.ID && (!dirty(t) || dirty(best)) {
+			continue // best stops once its successor runs
 		}
 		same := t.SpecVersion == best.SpecVersion && best.Move.Replaces != t.ID
 		if same || best.Status.State == swarm.TaskStateRunning {

@@ -22,8 +22,8 @@ func pair(t *testing.T) (client, task string) {
 		t.Cleanup(func() { must(t, netns.Delete(path)) })
 	}
 	up := func(end string) string {
-		return "ip addr add 192.0.2." + end + "/24 dev eth0 && ip addr add 2001:db8::" + end + "/64 dev eth0 nodad && " +
-			"ip link set eth0 up && ip link set lo up"
+		return "ip addr add 192.0.2." + end + "/24 dev eth0 && ip addr add 2001:db8::" + end + "/64 dev eth0 nodad" +
+			" && ip link set eth0 up && ip link set lo up"
 	}
 	for _, step := range [][2]string{{client, "ip link add eth0 type veth peer name eth0 netns " + task + " && " +
 		up("1")}, {task, up("2")}} {
