@@ -27,7 +27,7 @@ type adoption struct {
 
 // moveCommands returns the commands that move work from dockerd to Shoal.
 func moveCommands(docker command.Cli) []*cobra.Command {
-	return []*cobra.Command{adoptCommand(docker)}
+	return []*cobra.Command{adoptCommand(docker), migrateCommand(docker), migrateHelperCommand()}
 }
 
 // adoptCommand moves containers from a dockerd of this machine to Shoal, and back.
@@ -64,13 +64,9 @@ func (o *adoption) run(ctx context.Context, docker command.Cli) error {
 	// A terminal or a pipe that closes must not end the program while containers are stopped.
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGPIPE)
 	defer stop()
-	host := input.Trim(o.dockerd)
-	if strings.HasPrefix(host, "/") {
-		host = "unix://" + host
-	}
-	other, err := client.NewClientWithOpts(client.WithHost(host), client.WithAPIVersionNegotiation())
+	other, err := dockerdAt(o.dockerd)
 	if err != nil {
-		return fmt.Errorf("--dockerd is a socket such as unix:///var/run/docker.sock: %w", err)
+		return err
 	}
 	defer other.Close()
 	from, to := client.APIClient(other), docker.Client()
@@ -100,6 +96,19 @@ func (o *adoption) run(ctx context.Context, docker command.Cli) error {
 		return err
 	}
 	return fmt.Errorf("these stay with %s: %s", source.Name, staying)
+}
+
+// dockerdAt returns a client for the value of --dockerd.
+func dockerdAt(socket string) (*client.Client, error) {
+	host := input.Trim(socket)
+	if strings.HasPrefix(host, "/") {
+		host = "unix://" + host
+	}
+	c, err := client.NewClientWithOpts(client.WithHost(host), client.WithAPIVersionNegotiation())
+	if err != nil {
+		return nil, fmt.Errorf("--dockerd is a socket such as unix:///var/run/docker.sock: %w", err)
+	}
+	return c, nil
 }
 
 // readBoth reads the two daemons, and checks that each is what it should be.

@@ -41,6 +41,8 @@ type applier struct {
 	made map[string]string
 	// started has the names of the new containers that may have run.
 	started map[string]bool
+	// holder is a program that keeps the container for unheld volumes running, nil to leave that stopped.
+	holder []byte
 }
 
 type undoStep struct {
@@ -57,6 +59,11 @@ func (p *Plan) Apply(ctx context.Context, from, to client.APIClient, patience ti
 		a.summary()
 		return nil
 	}
+	return a.takeBack(ctx, err, "nothing has moved: the containers are with "+p.from.Name+" as before")
+}
+
+// takeBack takes back the steps so far after err. It returns err with the outcome, or with what is left to do.
+func (a *applier) takeBack(ctx context.Context, err error, outcome string) error {
 	if ctx.Err() != nil {
 		err = errors.New("interrupted")
 	}
@@ -69,7 +76,7 @@ func (p *Plan) Apply(ctx context.Context, from, to client.APIClient, patience ti
 	if len(failed) > 0 {
 		return errors.Join(append([]error{err}, failed...)...)
 	}
-	return fmt.Errorf("%w\nnothing has moved: the containers are with %s as before", err, p.from.Name)
+	return fmt.Errorf("%w\n%s", err, outcome)
 }
 
 // whole runs a step to its end even if ctx ends. The daemon would go on with it, and undoing it must come after that.
@@ -161,23 +168,36 @@ func (a *applier) makeVolumes(ctx context.Context) error {
 	return nil
 }
 
-// hold gives the volumes without a container one, so that docker volume prune leaves them.
-func (a *applier) hold(ctx context.Context) error {
+// holderPrefix begins the name of a container that holds volumes.
+const holderPrefix = "volumes.moved-"
+
+// hold gives the volumes without a container one, so that docker volume prune leaves them. One that runs also outlasts
+// docker system prune.
+func (a *applier) hold(ctx context.Context) (err error) {
 	if len(a.plan.unheld) == 0 {
 		return nil
-	}
-	if err := a.makeHolderImage(ctx); err != nil {
-		return err
 	}
 	host := &container.HostConfig{NetworkMode: network.NetworkNone}
 	for _, name := range a.plan.unheld {
 		host.Mounts = append(host.Mounts, mount.Mount{Type: mount.TypeVolume, Source: name, Target: "/" + name,
 			ReadOnly: true, VolumeOptions: &mount.VolumeOptions{NoCopy: true}})
 	}
-	name := "volumes.moved-" + short(digestOf([]byte(strings.Join(a.plan.unheld, " "))))
-	_, err := a.from.ContainerCreate(ctx, &container.Config{Image: holderImage, Cmd: []string{"holds-volumes"}}, host,
-		nil, nil, name)
-	return err
+	name := holderPrefix + short(digestOf([]byte(strings.Join(a.plan.unheld, " "))))
+	config := &container.Config{Image: holderImage, Cmd: []string{"holds-volumes"}}
+	if a.holder == nil {
+		if err = a.makeHolderImage(ctx); err == nil {
+			_, err = a.from.ContainerCreate(ctx, config, host, nil, nil, name)
+		}
+		return err
+	}
+	if config.Image, err = programImage(ctx, a.from, a.holder); err != nil {
+		return err
+	}
+	config.Cmd, host.RestartPolicy.Name = []string{programPath, HelperCommand, "wait"}, container.RestartPolicyAlways
+	if _, err := a.from.ContainerCreate(ctx, config, host, nil, nil, name); err != nil && !errdefs.IsConflict(err) {
+		return err
+	}
+	return a.from.ContainerStart(ctx, name, container.StartOptions{})
 }
 
 func (a *applier) makeNetworks(ctx context.Context, handOver bool) error {

@@ -2,6 +2,9 @@
 // their Docker APIs. Read asks a daemon what it has, Decide makes a plan of two such answers without asking anything,
 // and Apply carries the plan out or takes it back. The package never deletes a volume, an image or a container that
 // has run, and opens no file of either daemon.
+//
+// ReadSwarm, DecideMigration and Migration.Apply do the same for the services of two swarms on the same machines. They
+// use the parts for containers on each machine, which they reach through the courier.
 package adopt
 
 import (
@@ -15,6 +18,7 @@ import (
 	"github.com/docker/docker/api/types/container"
 	"github.com/docker/docker/api/types/image"
 	"github.com/docker/docker/api/types/network"
+	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/api/types/volume"
 	"github.com/docker/docker/client"
 )
@@ -43,6 +47,8 @@ type Host struct {
 	Tags map[string]string
 	// Entrypoints says by the id of a container's image whether the image has an entry point.
 	Entrypoints map[string]bool
+	// Swarm is the daemon's part in a swarm.
+	Swarm swarm.Info
 }
 
 // IsShoal reports whether the daemon is a shoald.
@@ -76,6 +82,7 @@ func (h *Host) readDaemon(ctx context.Context, c client.APIClient) error {
 		h.Name = shoal
 	}
 	info, err := c.Info(ctx)
+	h.Swarm = info.Swarm
 	h.Remapped = slices.Contains(info.SecurityOptions, "name=userns") ||
 		slices.Contains(info.SecurityOptions, "name=rootless")
 	return err

@@ -62,6 +62,7 @@ type endpoint struct {
 // The first words of a report's lines.
 const (
 	same      = "same"
+	better    = "better"
 	differs   = "differs"
 	privilege = "privilege"
 	refused   = "stays"
@@ -79,6 +80,17 @@ func (r *report) say(kind, format string, args ...any) {
 
 func (r report) stays() bool {
 	return slices.ContainsFunc(r, func(l line) bool { return l.kind == refused })
+}
+
+// write writes the lines of the kinds, kind by kind.
+func (r report) write(b *strings.Builder, kinds ...string) {
+	for _, kind := range kinds {
+		for _, l := range r {
+			if l.kind == kind {
+				fmt.Fprintf(b, "  %-10s %s\n", l.kind, printable(l.text))
+			}
+		}
+	}
 }
 
 // leftBehind matches the names of the stopped containers that a move leaves.
@@ -256,30 +268,21 @@ func (p *Plan) Staying() (names []string) {
 // Print writes the plan for people.
 func (p *Plan) Print(w io.Writer) error {
 	var b strings.Builder
-	lines := func(r report, kinds ...string) {
-		for _, kind := range kinds {
-			for _, l := range r {
-				if l.kind == kind {
-					fmt.Fprintf(&b, "  %-10s %s\n", l.kind, printable(l.text))
-				}
-			}
-		}
-	}
 	for _, m := range p.containers {
 		if m.stays() {
 			fmt.Fprintf(&b, "%s stays with %s\n", printable(m.name), p.from.Name)
-			lines(m.report, refused, privilege)
+			m.write(&b, refused, privilege)
 			continue
 		}
 		fmt.Fprintf(&b, "%s moves to %s\n", printable(m.name), p.to.Name)
-		lines(m.report, same, differs, privilege)
+		m.write(&b, same, differs, privilege)
 	}
 	if len(p.containers) == 0 {
 		fmt.Fprintf(&b, "%s has no container to move\n", p.from.Name)
 	}
 	if len(p.rest) > 0 {
 		b.WriteString("without a container that moves\n")
-		lines(p.rest, same, differs, refused)
+		p.rest.write(&b, same, differs, refused)
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -1,0 +1,149 @@
+package adopt
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/docker/docker/api/types/mount"
+	"github.com/docker/docker/api/types/network"
+	"github.com/docker/docker/api/types/swarm"
+)
+
+func aSwarm(name string) *Swarm {
+	s := &Swarm{Host: &Host{Name: name}}
+	for _, host := range []string{"h1", "h2", "h3"} {
+		n := swarm.Node{ID: name + host, Description: swarm.NodeDescription{Hostname: host}}
+		n.Status.State, n.Spec.Availability = swarm.NodeStateReady, swarm.NodeAvailabilityActive
+		s.Nodes = append(s.Nodes, n)
+	}
+	return s
+}
+
+// run adds a service with a task on each of the hosts.
+func (s *Swarm) run(name string, hosts ...string) *swarm.ServiceSpec {
+	service := swarm.Service{ID: s.Name + name}
+	service.Spec.Name, service.Spec.TaskTemplate.ContainerSpec = name, &swarm.ContainerSpec{Image: "box:1"}
+	service.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64(len(hosts)))}
+	for _, host := range hosts {
+		s.Tasks = append(s.Tasks, swarm.Task{ServiceID: service.ID, NodeID: s.Name + host,
+			DesiredState: swarm.TaskStateRunning, Status: swarm.TaskStatus{State: swarm.TaskStateRunning}})
+	}
+	s.Services = append(s.Services, service)
+	return &s.Services[len(s.Services)-1].Spec
+}
+
+func withVolume(spec *swarm.ServiceSpec, name string) *swarm.ServiceSpec {
+	spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: name, Target: "/data"}}
+	return spec
+}
+
+func (s *Swarm) join(spec *swarm.ServiceSpec, name, driver, subnet string) {
+	if s.network(name) == nil {
+		s.Networks = append(s.Networks, network.Inspect{ID: name + "id", Name: name, Driver: driver,
+			IPAM: network.IPAM{Config: []network.IPAMConfig{{Subnet: subnet}}}})
+	}
+	spec.TaskTemplate.Networks = append(spec.TaskTemplate.Networks, swarm.NetworkAttachmentConfig{Target: name + "id"})
+}
+
+func decided(t *testing.T, from, to *Swarm) (*Migration, string) {
+	t.Helper()
+	p, err := DecideMigration(from, to, ServiceChoice{})
+	var out strings.Builder
+	if err != nil || p.Print(&out) != nil {
+		t.Fatal(err)
+	}
+	return p, out.String()
+}
+
+func TestMigrationReport(t *testing.T) {
+	for want, arrange := range map[string]func(old, own *Swarm){
+		"gets the constraint node.hostname==h2": func(old, _ *Swarm) { withVolume(old.run("db", "h2"), "v") },
+		"gets the constraint node.hostname!=h2": func(old, _ *Swarm) { withVolume(old.run("db", "h1", "h3"), "v") },
+		"stays      its mount v{{.Task.Slot}} belongs to a slot": func(old, _ *Swarm) {
+			withVolume(old.run("db", "h1", "h3"), "v{{.Task.Slot}}")
+		},
+		"stays      the name of its mount": func(old, _ *Swarm) { withVolume(old.run("db", "h1"), "{{.Node.ID}}") },
+		"stays      a task is on a node that is down": func(old, _ *Swarm) {
+			withVolume(old.run("db", "h1"), "v")
+			old.Nodes[0].Status.State = swarm.NodeStateDown
+		},
+		"stays      only 1 of its 2 tasks run": func(old, _ *Swarm) {
+			withVolume(old.run("db", "h1"), "v").Mode.Replicated.Replicas = new(uint64(2))
+		},
+		"stays      it could not run on h3": func(old, own *Swarm) {
+			withVolume(old.run("db", "h3"), "v")
+			own.Nodes = own.Nodes[:2]
+		},
+		"stays      Shoal has a service of that name": func(old, own *Swarm) { old.run("db"); own.run("db") },
+		`stays      netctl does not know its field "Colour"`: func(old, _ *Swarm) {
+			old.run("db")
+			old.Unknown = map[string]string{"db": unknownField([]byte(`{"Spec": {"TaskTemplate": {"Colour": 1}}}`))}
+		},
+		"stays      network lan has the driver macvlan": func(old, _ *Swarm) {
+			old.join(old.run("db"), "lan", "macvlan", "")
+		},
+		"network app gets other subnets": func(old, own *Swarm) {
+			old.join(old.run("db"), "app", overlayDriver, "10.0.0.0/16")
+			own.join(own.run("web"), "ingress", overlayDriver, "10.0.0.0/24")
+		},
+		"stays      secret key has a driver or is a template": func(old, _ *Swarm) {
+			old.Secrets = []swarm.Secret{{Spec: swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"},
+				Templating: &swarm.Driver{Name: "golang"}}}}
+		},
+		"stays      dockerd's network docker_gwbridge has addresses": func(old, own *Swarm) {
+			old.join(new(swarm.ServiceSpec), "docker_gwbridge", "bridge", "172.18.0.0/16")
+			own.join(new(swarm.ServiceSpec), "bridge", "bridge", "172.18.0.0/16")
+		},
+	} {
+		old, own := aSwarm(dockerd), aSwarm(shoal)
+		arrange(old, own)
+		if _, out := decided(t, old, own); !strings.Contains(out, want) {
+			t.Errorf("no %q in\n%s", want, out)
+		}
+	}
+}
+
+func TestGroups(t *testing.T) {
+	old := aSwarm(dockerd)
+	old.join(old.run("a"), "one", overlayDriver, "10.0.1.0/24")
+	old.join(old.run("b"), "two", overlayDriver, "10.0.2.0/24")
+	old.run("c")
+	both := old.run("d")
+	old.join(both, "one", "", "")
+	old.join(both, "two", "", "")
+	p, _ := decided(t, old, aSwarm(shoal))
+	var got [][]string
+	for i, group := range p.groups() {
+		got = append(got, nil)
+		for _, m := range group {
+			got[i] = append(got[i], m.name)
+		}
+	}
+	if fmt.Sprint(got) != "[[a d b] [c]]" {
+		t.Error(got)
+	}
+}
+
+// TestWayBack: a parked service returns with its definition and its chosen port, to the node that has its data now.
+func TestWayBack(t *testing.T) {
+	old, own := aSwarm(dockerd), aSwarm(shoal)
+	spec := withVolume(old.run("db", "h1"), "v")
+	spec.Labels = map[string]string{"a": "b"}
+	spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}}}
+	old.Services[0].Endpoint.Ports = []swarm.PortConfig{{TargetPort: 80, PublishedPort: 30001}}
+	want := withPorts(*spec, old.Services[0].Endpoint.Ports)
+	*spec, old.Tasks = parked(withChosenPorts(old.Services[0]), []string{"h1"}), nil
+	if *spec.Mode.Replicated.Replicas != 0 || len(portsOf(*spec)) != 0 {
+		t.Fatalf("parked: %+v", spec)
+	}
+	for _, host := range []string{"h1", "h2"} { // at first Shoal has no such service
+		p, out := decided(t, own, old)
+		if m := p.services[0]; !m.stopFirst ||
+			!reflect.DeepEqual(m.spec, withConstraints(want, []string{"node.hostname==" + host})) {
+			t.Errorf("%+v\n%s", m.spec, out)
+		}
+		own.run("db", "h2")
+	}
+}

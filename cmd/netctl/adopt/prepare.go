@@ -1,0 +1,231 @@
+package adopt
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/docker/api/types/container"
+	"github.com/docker/docker/api/types/image"
+	"github.com/docker/docker/api/types/mount"
+	"github.com/docker/docker/api/types/volume"
+)
+
+// serviceLabel names the service of a task's container, in both swarms.
+const serviceLabel = "com.docker.swarm.service.name"
+
+// site is one machine, as the mover of containers sees it: its plan has what both daemons had a moment ago.
+type site struct {
+	*applier
+	name string
+}
+
+// sitesOf reads the machines on which the service runs, or all if it has no task.
+func (a *migrator) sitesOf(ctx context.Context, m *serviceMove) (sites []site, err error) {
+	names := distinct(m.nodes)
+	if len(names) == 0 {
+		names = sortedKeys(a.machines)
+	}
+	for _, name := range names {
+		node := a.machines[name]
+		if node == nil && m.bound == "" {
+			continue
+		}
+		if node == nil {
+			return nil, fmt.Errorf("%s is not an active node of both swarms: see to that", name)
+		}
+		s := site{&applier{plan: &Plan{}, from: node.dockerd, to: node.shoal, out: a.out, holder: a.Program}, name}
+		if s.plan.from, s.plan.to, err = node.read(ctx); err != nil {
+			return nil, fmt.Errorf("node %s: %w", name, err)
+		}
+		if !a.plan.to.IsShoal() {
+			s.from, s.to, s.plan.from, s.plan.to = s.to, s.from, s.plan.to, s.plan.from
+		}
+		sites = append(sites, s)
+	}
+	return sites, nil
+}
+
+// prepare gives the other swarm's nodes the volumes and the image of a service, while it runs.
+func (a *migrator) prepare(ctx context.Context, m *serviceMove) error {
+	sites, err := a.sitesOf(ctx, m)
+	if err != nil {
+		return err
+	}
+	for _, s := range sites {
+		var r report
+		s.plan.planVolumesOf(m, &r)
+		for _, l := range r {
+			if l.kind == refused {
+				return fmt.Errorf("node %s: %s", s.name, l.text)
+			}
+			a.tell("%s on %s: %s", m.name, s.name, l.text)
+		}
+		if err := s.makeVolumes(ctx); err != nil {
+			return fmt.Errorf("node %s: %w", s.name, err)
+		}
+	}
+	if !a.plan.to.IsShoal() {
+		return nil
+	}
+	c := *m.spec.TaskTemplate.ContainerSpec
+	if c.Image, err = a.bringImage(ctx, m, sites); err != nil {
+		return fmt.Errorf("image %s: %w", m.spec.TaskTemplate.ContainerSpec.Image, err)
+	}
+	m.spec.TaskTemplate.ContainerSpec = &c
+	return nil
+}
+
+func (h *Host) tasksOf(service string) []container.InspectResponse {
+	return slices.DeleteFunc(slices.Clone(h.Containers), func(c container.InspectResponse) bool {
+		return c.Config.Labels[serviceLabel] != service || !c.State.Running
+	})
+}
+
+// planVolumesOf plans the volumes that a service has on one machine.
+func (p *Plan) planVolumesOf(m *serviceMove, r *report) {
+	named, mounts := map[string]bool{}, m.mounts()
+	for _, x := range mounts {
+		if x.Type == mount.TypeVolume {
+			named[x.Source] = true
+		}
+	}
+	for _, c := range p.from.tasksOf(m.name) {
+		for _, has := range c.Mounts { // these have the names that templates stand for
+			named[has.Name] = named[has.Name] || slices.ContainsFunc(mounts, func(x mount.Mount) bool {
+				return x.Source != "" && path.Clean(x.Target) == path.Clean(has.Destination)
+			})
+		}
+	}
+	p.volumes = map[string]volume.CreateOptions{}
+	for _, name := range sortedKeys(named) {
+		v := p.from.volume(name)
+		switch {
+		case v == nil || !named[name] && p.from.IsShoal():
+			continue
+		case !named[name]:
+			r.say(differs, "a new task does not get the volume %s, which its service does not name; dockerd keeps it",
+				name)
+		default:
+			if create := (&planner{from: p.from, to: p.to}).volume(r, v); create != nil {
+				p.volumes[name] = *create
+			}
+		}
+		if directoryOf(v) == v.Mountpoint && !p.from.holds(name) {
+			p.unheld = append(p.unheld, name)
+		}
+	}
+}
+
+// holds reports whether a running container is there to hold the volume.
+func (h *Host) holds(name string) bool {
+	return slices.ContainsFunc(h.Containers, func(c container.InspectResponse) bool {
+		return strings.HasPrefix(nameOf(c), holderPrefix) && c.State.Running &&
+			slices.ContainsFunc(c.Mounts, func(x container.MountPoint) bool { return x.Name == name })
+	})
+}
+
+// bringImage returns the name by which Shoal finds the image that the tasks run. The nodes of a service that will be
+// away get it now, so that its pause is short.
+func (a *migrator) bringImage(ctx context.Context, m *serviceMove, sites []site) (string, error) {
+	ref := m.spec.TaskTemplate.ContainerSpec.Image
+	name, _, digested := strings.Cut(ref, "@")
+	login, err := a.Login(ref)
+	if err != nil {
+		return "", err
+	}
+	source, id := a.imageOn(m, sites, tagOf(name))
+	if digested || id == "" { // without a digest the registry may have a newer image than the tasks
+		_, err := a.Shoal.DistributionInspect(ctx, ref, login)
+		if err == nil {
+			return ref, pullAhead(ctx, m, sites, login)
+		}
+		if id == "" {
+			return "", fmt.Errorf("no node has it, and its registry does not give it: %w: docker login may help", err)
+		}
+	}
+	if !m.stopFirst {
+		sites = []site{source}
+	}
+	if name, err = freeName(ctx, source, id, tagOf(name), sites); err != nil {
+		return "", err
+	}
+	for _, s := range sites {
+		copier := applier{from: source.from, to: s.to, out: a.out}
+		if err := copier.copyImage(ctx, id, name, nil); err != nil {
+			return "", fmt.Errorf("copy it to Shoal on %s: %w", s.name, err)
+		}
+	}
+	return pinned(ctx, source.to, name)
+}
+
+// imageOn finds the image of a service's tasks, or else one with the tag. id is "" if no machine has either.
+func (a *migrator) imageOn(m *serviceMove, sites []site, tag string) (source site, id string) {
+	for _, s := range sites {
+		for _, c := range s.plan.from.tasksOf(m.name) {
+			if id == "" {
+				source, id = s, c.Image
+			} else if id != c.Image {
+				a.tell("%s runs another image on %s than on %s: all tasks get the latter", m.name, s.name, source.name)
+			}
+		}
+	}
+	for _, s := range sites {
+		if id == "" {
+			source, id = s, s.plan.from.Tags[tag]
+		}
+	}
+	return source, id
+}
+
+// freeName returns the tag, unless one of the machines has another image of that name on Shoal.
+func freeName(ctx context.Context, source site, id, tag string, sites []site) (string, error) {
+	own := ownImages + short(id)
+	if tag == "" {
+		return own, nil
+	}
+	want, err := source.from.ImageInspect(ctx, id)
+	if err != nil {
+		return "", err
+	}
+	for _, s := range sites {
+		// The daemons may give one image different ids.
+		has, err := s.to.ImageInspect(ctx, tag)
+		if err == nil && !sameImage(has, want) {
+			return own, nil
+		}
+		if err != nil && !errdefs.IsNotFound(err) {
+			return "", err
+		}
+	}
+	return tag, nil
+}
+
+func sameImage(x, y image.InspectResponse) bool {
+	return slices.Equal(x.RootFS.Layers, y.RootFS.Layers) && x.Config != nil && y.Config != nil &&
+		slices.Equal(x.Config.Env, y.Config.Env) && slices.Equal(x.Config.Cmd, y.Config.Cmd) &&
+		slices.Equal(x.Config.Entrypoint, y.Config.Entrypoint) && x.Config.User == y.Config.User &&
+		x.Config.WorkingDir == y.Config.WorkingDir
+}
+
+func pullAhead(ctx context.Context, m *serviceMove, sites []site, login string) error {
+	if !m.stopFirst || len(m.nodes) == 0 {
+		return nil
+	}
+	var errs []error
+	for _, s := range sites {
+		answer, err := s.to.ImagePull(ctx, m.spec.TaskTemplate.ContainerSpec.Image,
+			image.PullOptions{RegistryAuth: login})
+		if err == nil {
+			err = awaitMessages(answer)
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("pull it on %s: %w", s.name, err))
+		}
+	}
+	return errors.Join(errs...)
+}

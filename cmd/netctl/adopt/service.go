@@ -1,0 +1,299 @@
+package adopt
+
+import (
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/docker/api/types/mount"
+	"github.com/docker/docker/api/types/network"
+	"github.com/docker/docker/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/scheduler/constraint"
+)
+
+// serviceMove is the plan for one service.
+type serviceMove struct {
+	report
+	name string
+	// there is set if the service is in the other swarm already.
+	there bool
+	// old is the service that gives way. It is nil on the way back if Shoal does not run it.
+	old *swarm.Service
+	// spec is the definition for the other swarm. For Shoal it has names in place of ids.
+	spec swarm.ServiceSpec
+	// nodes has a host name for each task that runs, sorted.
+	nodes []string
+	// networks names its overlay networks.
+	networks []string
+	// stopFirst is set if it must never run in both swarms at once.
+	stopFirst bool
+	// bound says what ties its tasks to their nodes, "" if nothing does.
+	bound string
+	// seen says by their ids since when new tasks have been running.
+	seen map[string]time.Time
+}
+
+// forth plans the move of one of dockerd's services to Shoal.
+func (p *Migration) forth(m *serviceMove, s swarm.Service) {
+	twin := p.to.service(m.name)
+	switch mode := s.Spec.Mode; {
+	case isParked(&s) && twin != nil && !isParked(twin):
+		m.there = true
+	case isParked(&s):
+		m.say(refused, "it is parked, and Shoal does not run it: netctl migrate --undo %s starts it again", m.name)
+	case twin != nil && !isParked(twin) && !inHandover(twin):
+		m.say(refused, "Shoal has a service of that name: remove one of the two")
+	case s.Spec.TaskTemplate.ContainerSpec == nil:
+		m.say(refused, "it runs a plugin: install that on each node with docker plugin install")
+	case mode.ReplicatedJob != nil || mode.GlobalJob != nil:
+		m.say(refused, "it is a job, which would run again: create it on Shoal when it is due")
+	case p.from.Unknown[m.name] != "":
+		m.say(refused, "netctl does not know its field %s, and would lose it: deploy it on Shoal from its file",
+			p.from.Unknown[m.name])
+	case s.UpdateStatus != nil && (s.UpdateStatus.State == swarm.UpdateStateUpdating ||
+		s.UpdateStatus.State == swarm.UpdateStateRollbackStarted):
+		m.say(refused, "it is being updated: wait until that has ended")
+	default:
+		m.old, m.spec, m.nodes = &s, withChosenPorts(s), p.from.running(p.from.Tasks, s.ID)
+		m.say(same, "command, environment, labels, limits, health check, and the rules for restarts and updates")
+		m.say(same, "image %s, from its registry or else from a node that has it",
+			strings.Split(s.Spec.TaskTemplate.ContainerSpec.Image, "@")[0])
+		p.references(m)
+		p.handover(m)
+		m.gains()
+		m.say(differs, "tasks get new ids and addresses; their logs and the files outside volumes are gone")
+	}
+}
+
+// back plans the return of a service to dockerd, which still has its definition.
+func (p *Migration) back(m *serviceMove, s swarm.Service) {
+	twin := p.from.service(m.name)
+	if m.there = !isParked(&s) && !inHandover(twin); m.there {
+		return
+	}
+	m.spec, m.nodes, m.networks = s.Spec, p.to.running(p.to.Tasks, s.ID), p.to.sharedNetworks(s.Spec)
+	if isParked(&s) {
+		var err error
+		if m.spec, m.nodes, err = unparked(s.Spec); err != nil {
+			m.say(refused, "%v: remove the service from Shoal, and deploy it on dockerd from its file", err)
+			return
+		}
+	}
+	if twin != nil && !isParked(twin) {
+		m.old = twin
+		if now := p.from.running(p.from.Tasks, twin.ID); len(now) > 0 && isParked(&s) {
+			m.nodes = now
+		}
+	}
+	m.say(differs, "it gets the definition that it had on dockerd, without the changes that were made on Shoal")
+	p.handover(m)
+}
+
+// references puts names in place of the ids that only dockerd's swarm knows.
+func (p *Migration) references(m *serviceMove) {
+	networks := slices.Clone(attachments(m.spec))
+	m.networks = p.from.sharedNetworks(m.spec)
+	for i, a := range networks {
+		n := p.from.networkOf(a.Target)
+		if networks[i].Target = n.Name; n.Name != network.NetworkHost {
+			p.planNetwork(&m.report, n)
+		}
+	}
+	m.spec.TaskTemplate.Networks = networks
+	m.spec.Networks = nil //lint:ignore SA1019 services of old clients have them here
+	c := m.spec.TaskTemplate.ContainerSpec
+	for _, ref := range c.Secrets {
+		p.planSecret(&m.report, ref.SecretName)
+	}
+	for _, ref := range c.Configs {
+		p.planConfig(&m.report, ref.ConfigName)
+	}
+	constraints := constraintsOf(m.spec)
+	for i, text := range constraints {
+		parsed, err := constraint.Parse([]string{text})
+		if err != nil || !strings.EqualFold(parsed[0].Key, "node.id") {
+			continue
+		}
+		if name := p.from.hostnameOf(parsed[0].Value); name != "" {
+			constraints[i] = onNode(name, !parsed[0].Not)
+			m.say(differs, "its constraint %s becomes %s: nodes have other ids", text, constraints[i])
+			m.spec = withConstraints(m.spec, constraints)
+		}
+	}
+}
+
+func onNode(name string, wanted bool) string {
+	if wanted {
+		return "node.hostname==" + name
+	}
+	return "node.hostname!=" + name
+}
+
+// handover decides whether the service may run in both swarms for a moment, and where its tasks must be.
+func (p *Migration) handover(m *serviceMove) {
+	m.stopFirst = p.choice.StopFirst
+	for _, port := range portsOf(m.spec) {
+		if port.PublishMode == swarm.PortConfigPublishModeHost {
+			m.bound = "its ports are"
+		}
+		if port.PublishedPort == 0 {
+			m.say(differs, "port %d/%s is published at new numbers", port.TargetPort, port.Protocol)
+		} else {
+			m.say(same, "port %d/%s is published at %d", port.TargetPort, port.Protocol, port.PublishedPort)
+		}
+	}
+	if slices.ContainsFunc(attachments(m.spec), func(a swarm.NetworkAttachmentConfig) bool {
+		n := p.dockerd().networkOf(a.Target)
+		return a.Target == network.NetworkHost || n != nil && n.Name == network.NetworkHost
+	}) {
+		m.stopFirst, m.bound = true, "its ports are" // two programs cannot listen on one port of the host
+	}
+	for _, x := range m.mounts() {
+		p.mount(m, x)
+	}
+	if m.stopFirst {
+		m.say(differs, "it is away for a moment: it starts on %s once it has stopped on %s", p.to.Name, p.from.Name)
+		p.checkTasks(m)
+	} else {
+		m.say(same, "it stays in service: it runs in both swarms for some seconds, and then its ports change hands")
+	}
+	p.place(m)
+}
+
+// mounts returns the mounts of the service in either swarm, one for each path.
+func (m *serviceMove) mounts() []mount.Mount {
+	all := slices.Clone(m.spec.TaskTemplate.ContainerSpec.Mounts)
+	if m.old != nil {
+		for _, x := range m.old.Spec.TaskTemplate.ContainerSpec.Mounts {
+			if !slices.ContainsFunc(all, func(y mount.Mount) bool { return x.Target == y.Target }) {
+				all = append(all, x)
+			}
+		}
+	}
+	return all
+}
+
+// byID matches templates whose value is another in the other swarm.
+var byID = regexp.MustCompile(`\.(Node\.ID|Service\.ID|Task\.ID|Task\.Name)\b`)
+
+func (p *Migration) mount(m *serviceMove, x mount.Mount) {
+	switch {
+	case x.Type == mount.TypeTmpfs:
+	case x.Type == mount.TypeCluster:
+		m.say(refused, "%s is a cluster volume: create that on Shoal, and deploy the service there", x.Target)
+	case byID.MatchString(x.Source):
+		m.say(refused, "the name of its mount %s has an id in it, which changes: use {{.Node.Hostname}} or "+
+			"{{.Service.Name}}", x.Source)
+	case strings.Contains(x.Source, ".Task.Slot") && len(distinct(m.nodes)) > 1:
+		m.say(refused, "its mount %s belongs to a slot, and slots may get other nodes: make a service of each slot",
+			x.Source)
+	case x.Type == mount.TypeBind && path.Base(x.Source) == "docker.sock":
+		m.say(privilege, "mounts %s, and so commands the host: it sees dockerd while that runs, and with the label "+
+			"%s=%s Shoal", x.Source, api.LabelSocket, api.OwnSocket)
+	case x.Type == mount.TypeBind && x.ReadOnly:
+		m.say(privilege, "mounts %s of the host at %s, read-only", x.Source, x.Target)
+	case x.Type == mount.TypeBind:
+		m.stopFirst, m.bound = true, "its data are"
+		m.say(privilege, "mounts %s of the host at %s, to write", x.Source, x.Target)
+	case x.Source == "":
+		m.say(differs, "its volume at %s has no name, and begins empty as in every new task", x.Target)
+	case isRemote(x):
+		m.stopFirst = m.stopFirst || !x.ReadOnly
+		m.say(same, "volume %s, with its driver and options", x.Source)
+	default:
+		m.stopFirst, m.bound = m.stopFirst || !x.ReadOnly, "its data are"
+		m.say(same, "volume %s, in place on its nodes", x.Source)
+	}
+}
+
+// isRemote reports whether a volume is surely the same on all nodes.
+func isRemote(x mount.Mount) bool {
+	return x.VolumeOptions != nil && x.VolumeOptions.DriverConfig != nil &&
+		slices.Contains([]string{"nfs", "nfs4", "cifs", "ceph"}, x.VolumeOptions.DriverConfig.Options["type"])
+}
+
+// checkTasks refuses a service of which nobody knows whether it still writes, or where its data are.
+func (p *Migration) checkTasks(m *serviceMove) {
+	if m.old == nil {
+		return
+	}
+	if slices.ContainsFunc(p.from.Tasks, func(t swarm.Task) bool {
+		return t.ServiceID == m.old.ID && alive(t) && p.from.hostnameOf(t.NodeID) == ""
+	}) {
+		m.say(refused, "a task is on a node that is down, and may still write: start that node, or remove it")
+	}
+	if r := m.spec.Mode.Replicated; p.to.IsShoal() && m.bound != "" && r != nil && r.Replicas != nil &&
+		uint64(len(m.nodes)) < *r.Replicas {
+		m.say(refused, "only %d of its %d tasks run, so it is not known where %s: repair it, or scale it down",
+			len(m.nodes), *r.Replicas, m.bound)
+	}
+}
+
+func distinct(sorted []string) []string { return slices.Compact(slices.Clone(sorted)) }
+
+// eligible returns the nodes of the other swarm on which the service may run.
+func (p *Migration) eligible(spec swarm.ServiceSpec) (names []string) {
+	for _, n := range p.nodes {
+		var x api.Node
+		x.ID, x.Description.Hostname, x.Status.Addr, x.Spec.Labels = n.ID, hostname(n), n.Status.Addr, n.Spec.Labels
+		x.Description.Platform.OS = n.Description.Platform.OS
+		x.Description.Platform.Architecture = n.Description.Platform.Architecture
+		x.Description.Engine.Labels = n.Description.Engine.Labels
+		convert(&x.Spec.Role, n.Spec.Role)
+		if n.Spec.Availability == swarm.NodeAvailabilityActive && constraint.MatchExpressions(constraintsOf(spec), &x) {
+			names = append(names, hostname(n))
+		}
+	}
+	return names
+}
+
+// convert sets a text whose type is that of another version of Docker's API.
+func convert[To, From ~string](to *To, from From) { *to = To(from) }
+
+// place keeps the tasks on the nodes that have their data or their ports.
+func (p *Migration) place(m *serviceMove) {
+	may, has := p.eligible(m.spec), distinct(m.nodes)
+	if len(has) == 0 {
+		if m.bound != "" {
+			m.say(differs, "no task runs: before one does, constrain it to the nodes where %s", m.bound)
+		}
+		return
+	}
+	lacking := slices.DeleteFunc(slices.Clone(has), func(n string) bool { return slices.Contains(may, n) })
+	global := m.spec.Mode.Global != nil
+	if len(may) == 0 || len(lacking) > 0 && (m.bound != "" || global) {
+		m.say(refused, "it could not run on %s with %s: see that the node is ready and active there, and has the role "+
+			"and the labels for %v", strings.Join(lacking, ", "), p.to.Name, constraintsOf(m.spec))
+		return
+	}
+	if m.bound == "" || global || len(may) == len(has) {
+		return
+	}
+	added := []string{onNode(has[0], true)}
+	if len(has) > 1 { // constraints have no "or"
+		added = nil
+		for _, name := range slices.DeleteFunc(may, func(n string) bool { return slices.Contains(has, n) }) {
+			added = append(added, onNode(name, false))
+		}
+	}
+	m.spec = withConstraints(m.spec, append(constraintsOf(m.spec), added...))
+	m.say(differs, "it gets the constraint %s, because %s on %s: write that into its stack file too",
+		strings.Join(added, " and "), m.bound, strings.Join(has, ", "))
+}
+
+// gains says what Shoal does for the service that dockerd did not.
+func (m *serviceMove) gains() {
+	ports := portsOf(m.spec)
+	if slices.ContainsFunc(ports, func(p swarm.PortConfig) bool {
+		return p.PublishMode != swarm.PortConfigPublishModeHost
+	}) {
+		m.say(better, "it sees the addresses of its clients; the label %s=nat hides them as before", api.LabelSource)
+	}
+	if len(ports) > 0 && m.spec.TaskTemplate.ContainerSpec.Healthcheck == nil {
+		m.say(better, "a new task gets traffic only once it accepts connections")
+	}
+}

@@ -1,0 +1,175 @@
+package adopt
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/docker/docker/api/types/network"
+	"github.com/docker/docker/api/types/swarm"
+	"github.com/docker/docker/client"
+)
+
+// servicesMax bounds the services of one swarm. It is also Shoal's limit.
+const servicesMax = 10000
+
+// Swarm is what a manager knows: its own machine, and the objects of its swarm.
+type Swarm struct {
+	*Host
+	Services []swarm.Service
+	Tasks    []swarm.Task
+	Nodes    []swarm.Node
+	Secrets  []swarm.Secret
+	Configs  []swarm.Config
+	// Unknown says by a service's name which of its fields this program does not know, and so would lose.
+	Unknown map[string]string
+	// predefined has the networks host and bridge, with the ids by which services know them.
+	predefined []network.Inspect
+}
+
+// ReadSwarm asks a manager what its swarm has. It changes nothing.
+func ReadSwarm(ctx context.Context, c client.APIClient, h *Host) (*Swarm, error) {
+	if !h.Swarm.ControlAvailable {
+		return nil, fmt.Errorf("%s at %s is no manager of a swarm: run the command on a machine that is a manager of "+
+			"both swarms", h.Name, h.Socket)
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	s := &Swarm{Host: h, Unknown: map[string]string{}}
+	var errs [5]error
+	s.Nodes, errs[0] = c.NodeList(ctx, swarm.NodeListOptions{})
+	s.Tasks, errs[1] = c.TaskList(ctx, swarm.TaskListOptions{})
+	s.Secrets, errs[2] = c.SecretList(ctx, swarm.SecretListOptions{})
+	s.Configs, errs[3] = c.ConfigList(ctx, swarm.ConfigListOptions{})
+	errs[4] = s.readServices(ctx, c)
+	if err := errors.Join(errs[:]...); err != nil {
+		return nil, fmt.Errorf("read the swarm of %s: %w", h.Name, err)
+	}
+	slices.SortFunc(s.Nodes, func(x, y swarm.Node) int { return strings.Compare(hostname(x), hostname(y)) })
+	slices.SortFunc(s.Services, func(x, y swarm.Service) int { return strings.Compare(x.Spec.Name, y.Spec.Name) })
+	slices.SortFunc(s.Secrets, func(x, y swarm.Secret) int { return strings.Compare(x.Spec.Name, y.Spec.Name) })
+	slices.SortFunc(s.Configs, func(x, y swarm.Config) int { return strings.Compare(x.Spec.Name, y.Spec.Name) })
+	return s, nil
+}
+
+func (s *Swarm) readServices(ctx context.Context, c client.APIClient) error {
+	list, err := c.ServiceList(ctx, swarm.ServiceListOptions{})
+	if err != nil {
+		return err
+	}
+	if len(list) > servicesMax {
+		return fmt.Errorf("it has %d services, and %d can be read: remove some", len(list), servicesMax)
+	}
+	for _, listed := range list {
+		one, raw, err := c.ServiceInspectWithRaw(ctx, listed.ID, swarm.ServiceInspectOptions{})
+		if err != nil {
+			return err
+		}
+		s.Services, s.Unknown[one.Spec.Name] = append(s.Services, one), unknownField(raw)
+		for _, a := range attachments(one.Spec) {
+			if s.networkOf(a.Target) != nil {
+				continue
+			}
+			// Services know the networks host and bridge by ids that the list does not have.
+			n, err := c.NetworkInspect(ctx, a.Target, network.InspectOptions{})
+			if err != nil {
+				return err
+			}
+			n.ID = a.Target
+			s.predefined = append(s.predefined, n)
+		}
+	}
+	return nil
+}
+
+// unknownField returns the name of a field in a service's definition that Docker's types lack here, "" for none.
+func unknownField(service []byte) string {
+	var raw struct{ Spec json.RawMessage }
+	err := json.Unmarshal(service, &raw)
+	if err == nil {
+		decoder := json.NewDecoder(bytes.NewReader(raw.Spec))
+		decoder.DisallowUnknownFields()
+		err = decoder.Decode(new(swarm.ServiceSpec))
+	}
+	if err == nil {
+		return ""
+	}
+	return strings.TrimPrefix(err.Error(), "json: unknown field ")
+}
+
+func attachments(spec swarm.ServiceSpec) []swarm.NetworkAttachmentConfig {
+	if len(spec.TaskTemplate.Networks) > 0 {
+		return spec.TaskTemplate.Networks
+	}
+	return spec.Networks //lint:ignore SA1019 services of old clients have them only here
+}
+
+func hostname(n swarm.Node) string { return n.Description.Hostname }
+
+// find returns the first element that matches, nil if none does.
+func find[T any](list []T, matches func(T) bool) *T {
+	if i := slices.IndexFunc(list, matches); i >= 0 {
+		return &list[i]
+	}
+	return nil
+}
+
+func (s *Swarm) networkOf(id string) *network.Inspect {
+	return find(slices.Concat(s.Networks, s.predefined), func(n network.Inspect) bool { return n.ID == id })
+}
+
+func (s *Swarm) service(name string) *swarm.Service {
+	return find(s.Services, func(x swarm.Service) bool { return x.Spec.Name == name })
+}
+
+func (s *Swarm) secret(name string) *swarm.Secret {
+	return find(s.Secrets, func(x swarm.Secret) bool { return x.Spec.Name == name })
+}
+
+func (s *Swarm) config(name string) *swarm.Config {
+	return find(s.Configs, func(x swarm.Config) bool { return x.Spec.Name == name })
+}
+
+func (s *Swarm) readyNodes() []swarm.Node {
+	return slices.DeleteFunc(slices.Clone(s.Nodes),
+		func(n swarm.Node) bool { return n.Status.State != swarm.NodeStateReady })
+}
+
+// node finds a ready node by its host name. A machine that has joined again also has a node that is down.
+func (s *Swarm) node(name string) *swarm.Node {
+	return find(s.readyNodes(), func(n swarm.Node) bool { return hostname(n) == name })
+}
+
+// hostnameOf returns the host name of a node that is ready, "" for any other.
+func (s *Swarm) hostnameOf(id string) string {
+	n := find(s.Nodes, func(n swarm.Node) bool { return n.ID == id && n.Status.State == swarm.NodeStateReady })
+	if n == nil {
+		return ""
+	}
+	return hostname(*n)
+}
+
+// running returns a host name for each of the tasks that runs as it should, sorted.
+func (s *Swarm) running(tasks []swarm.Task, serviceID string) (nodes []string) {
+	for _, t := range tasks {
+		if t.ServiceID != serviceID || t.DesiredState != swarm.TaskStateRunning ||
+			t.Status.State != swarm.TaskStateRunning {
+			continue
+		}
+		if name := s.hostnameOf(t.NodeID); name != "" {
+			nodes = append(nodes, name)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+// alive reports whether a task may have a process now or soon.
+func alive(t swarm.Task) bool {
+	return slices.Contains([]swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateAccepted, swarm.TaskStatePreparing,
+		swarm.TaskStateReady, swarm.TaskStateStarting, swarm.TaskStateRunning}, t.Status.State)
+}
