@@ -7,7 +7,7 @@ VERSION := 0.1.0
 LDFLAGS := -s -w -X main.version=$(VERSION)
 LINTERS := $(CURDIR)/.cache/linters
 
-.PHONY: help build builder deb demo test test-builder lab lab-down lab-heal vm machine sim stacks bench bench-vm setup
+.PHONY: help build builder deb demo test test-builder lab lab-down lab-heal vm machine sim stacks migration bench bench-vm setup
 .DEFAULT_GOAL := help
 
 help: ## this list
@@ -80,6 +80,15 @@ stacks: setup build ## WordPress and Prometheus on a lab; a database that moves,
 	go test -tags lab -c -o .cache/conformance.test ./bench/conformance
 	bench/vm/run --count --timeout 1800 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=stack-images,nfs \
 		-- .cache/conformance.test -test.v -test.run '^TestNFS$$'
+
+migration: setup build ## a swarm of three dockerds moves to Shoal under load, and back
+	@bench/setup/packages vm
+	@bench/setup/packages migration
+	bench/stacks/build mysql
+	SHOAL_REQUIRE=migration go test -tags lab -count=1 -v -timeout 30m -run '^TestMigration$$' ./bench/migrate
+	go test -tags lab -c -o .cache/migrate.test ./bench/migrate
+	bench/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=migration,ipvs \
+		-- .cache/migrate.test -test.v -test.run '^TestRoutingMesh$$'
 
 bench: setup build ## compare direct, raw balancer, HAProxy, Swarm's path and Shoal: .cache/bench
 	@bench/setup/packages bench
