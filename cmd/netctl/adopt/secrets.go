@@ -16,6 +16,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -152,7 +153,7 @@ func (a *migrator) copySecrets(ctx context.Context) error {
 		for _, name := range names {
 			secrets = append(secrets, a.plan.secrets[name])
 		}
-		a.tell("copying %d secrets", len(secrets))
+		a.tell("copying the secrets %s", strings.Join(names, ", "))
 		files, err := a.fetch(ctx, secrets)
 		if err := errors.Join(err, whole(ctx, a.removeSender)); err != nil {
 			return fmt.Errorf("copy secrets: %w", err)

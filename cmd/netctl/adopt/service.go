@@ -10,6 +10,7 @@ import (
 	"github.com/docker/docker/api/types/mount"
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
+	apiswarm "github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/control/scheduler/constraint"
@@ -243,16 +244,13 @@ func (p *Migration) eligible(spec swarm.ServiceSpec) (names []string) {
 		x.Description.Platform.OS = n.Description.Platform.OS
 		x.Description.Platform.Architecture = n.Description.Platform.Architecture
 		x.Description.Engine.Labels = n.Description.Engine.Labels
-		convert(&x.Spec.Role, n.Spec.Role)
+		x.Spec.Role = apiswarm.NodeRole(n.Spec.Role)
 		if n.Spec.Availability == swarm.NodeAvailabilityActive && constraint.MatchExpressions(constraintsOf(spec), &x) {
 			names = append(names, hostname(n))
 		}
 	}
 	return names
 }
-
-// convert sets a text whose type is that of another version of Docker's API.
-func convert[To, From ~string](to *To, from From) { *to = To(from) }
 
 // place keeps the tasks on the nodes that have their data or their ports.
 func (p *Migration) place(m *serviceMove) {
