@@ -91,18 +91,22 @@ func TestRoutingMesh(t *testing.T) {
 	need.Feature(t, "ipvs", err)
 	s := newSite(t, "2")
 	s.want(formDockerd)
-	s.want("d 1 service create -d --no-resolve-image --name mesh --constraint node.hostname==h2 -p 8082:80 shoal/whoami")
+	s.want(`d 1 service create -d --no-resolve-image --name mesh --constraint node.hostname==h2 -p 8082:80 \
+		shoal/whoami`)
+	s.eventually("dockerd's mesh answers", "for h in $HOSTS; do timeout 5 busybox wget -qO- 10.91.0.$h:8082; done")
+	t.Log("dockerd's mesh answers")
 	s.want(formShoal)
-	s.eventually("dockerd's mesh answers", "for h in $HOSTS; do busybox wget -qO- http://10.91.0.$h:8082; done")
 	targets := []target{{"mesh", 8082, false}}
 	s.underLoad("it moves", targets, func() { s.logSteps(s.want("migrate --apply")) })
-	s.want("busybox wget -qO- http://10.91.0.1:8082", "10.91.0.254") // only Shoal shows the client
+	const seesClient = "busybox wget -qO- http://10.91.0.1:8082 | grep 10.91.0.254" // only behind Shoal's mesh
+	s.want(seesClient)
 	s.underLoad("it moves back", targets, func() { s.logSteps(s.want("migrate --undo")) })
-	s.want("! busybox wget -qO- http://10.91.0.1:8082 | grep 10.91.0.254")
+	s.want("! " + seesClient)
 }
 
 func report(s site, _ []target) {
-	const versions = "d 1 service inspect -f '{{.Version.Index}}' $(d 1 service ls -q); s 1 network ls -q; s 1 image ls -q"
+	const versions = `d 1 service inspect -f '{{.Version.Index}}' $(d 1 service ls -q)
+		s 1 network ls -q; s 1 image ls -q`
 	before, began := s.want(versions), time.Now()
 	out := s.want("migrate", "^shop_db moves to Shoal", "^once stays with dockerd\n +stays +it is a job",
 		"^tuned stays with dockerd\n +stays +sysctl 'vm.max_map_count' is not allowed", "h3, with the labels disk",
@@ -156,7 +160,8 @@ func forth(s site, targets []target) {
 	s.underLoad("one service moves", targets[:2], func() { s.logSteps(s.want("migrate --apply shop_web")) })
 	s.want("in_d shop_worker wget -qO- http://10.91.0.2:8080; in_s shop_web /whoami get http://10.91.0.3:8083")
 	s.underLoad("all others move", targets, func() {
-		s.logSteps(s.want("! migrate --apply", "^shop_web is with Shoal already", "^these have not moved: once, tuned$"))
+		s.logSteps(s.want("! migrate --apply", "^shop_web is with Shoal already",
+			"^these have not moved: once, tuned$"))
 	})
 	works(s, "s", "2")
 	s.eventually("dockerd runs nothing", "d"+replicas, noneRuns)
@@ -170,9 +175,14 @@ func forth(s site, targets []target) {
 	s.want(`! grep -rl $MYSQL_PWD $DIR/h?/log $DIR/h?/docker/containers $LAB/h?/*.log $DIR/out`)
 	s.want("for h in 1 2 3; do d $h system prune -f --volumes; done")
 	// The stack's file still fits, and changes no task.
+	const tasks = "s 1 stack ps -q shop | sort"
+	before := s.want(tasks)
 	s.want(`H2_ID=$(s 2 info -f '{{.Swarm.NodeID}}') docker -H unix://$LAB/h1/shoal.sock stack deploy \
 		--resolve-image never -c testdata/shop.yml shop`)
 	works(s, "s", "2")
+	if s.want(tasks) != before {
+		s.Errorf("the deploy has replaced tasks:\n%s", s.want("s 1 stack ps shop"))
+	}
 }
 
 func back(s site, targets []target) {

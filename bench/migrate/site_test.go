@@ -19,9 +19,11 @@ import (
 	"shoal/bench/need"
 )
 
-// startDockerd runs in a host's network, with its name, and with processes and mounts of its own.
+// startDockerd runs in a host's network, with its name, and with processes and mounts of its own. Its routing mesh
+// expects to inherit forwarding from the machine's first namespace, which a lab leaves alone.
 const startDockerd = `hostname $HOST; mount -t tmpfs none /run; mkdir $DIR/$HOST
 cd $DIR/$HOST; mkdir etc work; mount -t overlay -o lowerdir=/etc,upperdir=etc,workdir=work none /etc
+until nsenter --net=/run/docker/netns/ingress_sbox sysctl -w net.ipv4.ip_forward=1; do sleep 2; done >/dev/null 2>&1 &
 exec dockerd --data-root $DIR/$HOST/docker -H unix://$DIR/$HOST/d.sock --storage-driver overlay2 \
 	--init-path /usr/bin/tini-static --insecure-registry $REGISTRY >$DIR/$HOST/log 2>&1`
 

@@ -26,7 +26,7 @@ services:
     image: shoal/whoami
     networks: [front]
     ports: ["8082:80"]
-    deploy: {replicas: 2}
+    deploy: {replicas: 2, restart_policy: {condition: on-failure}}
   files:
     image: box:1
     command: sh -c 'test -e /data/index.html || hostname >/data/index.html; exec httpd -f -h /data'

@@ -126,8 +126,8 @@ func (p *Migration) groups() (groups [][]*serviceMove) {
 		left = left[1:]
 		for i := 0; i < len(group); i++ {
 			left = slices.DeleteFunc(left, func(o *serviceMove) bool {
-				joins := len(p.choice.Names) > 0 ||
-					slices.ContainsFunc(o.networks, func(n string) bool { return slices.Contains(group[i].networks, n) })
+				shared := func(n string) bool { return slices.Contains(group[i].networks, n) }
+				joins := len(p.choice.Names) > 0 || slices.ContainsFunc(o.networks, shared)
 				if joins {
 					group = append(group, o)
 				}

@@ -59,7 +59,7 @@ func (p *Migration) forth(m *serviceMove, s swarm.Service) {
 		s.UpdateStatus.State == swarm.UpdateStateRollbackStarted):
 		m.say(refused, "it is being updated: wait until that has ended")
 	default:
-		m.old, m.spec, m.nodes = &s, withChosenPorts(s), p.from.running(p.from.Tasks, s.ID)
+		m.old, m.spec, m.nodes = &s, asWritten(withChosenPorts(s)), p.from.running(p.from.Tasks, s.ID)
 		m.say(same, "command, environment, labels, limits, health check, and the rules for restarts and updates")
 		m.say(same, "image %s, from its registry or else from a node that has it",
 			strings.Split(s.Spec.TaskTemplate.ContainerSpec.Image, "@")[0])
@@ -68,6 +68,20 @@ func (p *Migration) forth(m *serviceMove, s swarm.Service) {
 		m.gains()
 		m.say(differs, "tasks get new ids and addresses; their logs and the files outside volumes are gone")
 	}
+}
+
+// asWritten takes out the defaults that dockerd shows although no stack file had them. With them, the next deploy of
+// the same file would replace every task.
+func asWritten(spec swarm.ServiceSpec) swarm.ServiceSpec {
+	c := *spec.TaskTemplate.ContainerSpec
+	if c.Isolation.IsDefault() {
+		c.Isolation = ""
+	}
+	spec.TaskTemplate.ContainerSpec = &c
+	if r := spec.TaskTemplate.RestartPolicy; r != nil && r.MaxAttempts != nil && *r.MaxAttempts == 0 {
+		spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: r.Condition, Delay: r.Delay, Window: r.Window}
+	}
+	return spec
 }
 
 // back plans the return of a service to dockerd, which still has its definition.
@@ -279,8 +293,8 @@ func (p *Migration) place(m *serviceMove) {
 		}
 	}
 	m.spec = withConstraints(m.spec, append(constraintsOf(m.spec), added...))
-	m.say(differs, "it gets the constraint %s, because %s on %s: write that into its stack file too",
-		strings.Join(added, " and "), m.bound, strings.Join(has, ", "))
+	m.say(differs, "it gets the constraint %s, because %s on %s: write that into its stack file before you "+
+		"deploy", strings.Join(added, " and "), m.bound, strings.Join(has, ", "))
 }
 
 // gains says what Shoal does for the service that dockerd did not.
