@@ -134,7 +134,7 @@ func (w *worker) hostsFile(t *api.Task, hostname string) string {
 		}
 	}
 	for _, h := range t.Spec.ContainerSpec.Hosts { // "address name [alias…]" as hosts(5) has it
-		b.WriteString(hostEntry(t, h) + "\n")
+		b.WriteString(w.hostEntry(t, h) + "\n")
 	}
 	return b.String()
 }
@@ -216,12 +216,12 @@ func limits(t *api.Task) runtime.Limits {
 
 // hostEntry returns a line of the service, "address name [alias…]", as the task's /etc/hosts needs it: with an address
 // of the task's node in place of api.HostGateway.
-func hostEntry(t *api.Task, line string) string {
+func (w *worker) hostEntry(t *api.Task, line string) string {
 	names, found := strings.CutPrefix(line, api.HostGateway+" ")
 	if !found {
 		return line
 	}
-	addr := plan.GatewayPrefix.Addr()
+	addr := w.a.cfg.Self.Gateway().Addr()
 	if a := t.WayOut(); a != nil && api.IsBridge(&a.Network) {
 		addr = plan.GatewayOf(&a.Network, a.Addresses[0].Addr())
 	} else if t.OnHost() {

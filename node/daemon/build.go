@@ -14,7 +14,6 @@ import (
 	"shoal/node/builder"
 	"shoal/node/builder/protocol"
 	"shoal/node/engineapi"
-	"shoal/node/plan"
 	"shoal/node/runtime"
 )
 
@@ -28,7 +27,7 @@ func (d *Daemon) newBuilder(nodeEvents *engineapi.Events) (*builder.Builder, err
 		StateDir: d.path("build"), ExecDir: filepath.Join(d.cfg.ExecDir, "build"),
 		Containerd: d.cfg.Containerd, Namespace: d.cfg.ContainerdNamespace,
 		CgroupParent: filepath.Join(cmp.Or(d.cfg.CgroupParent, "/shoal"), d.cfg.ContainerdNamespace),
-		AppArmor:     d.host.Runtime.AppArmorProfile() != "", HostGateway: plan.GatewayPrefix.Addr().String(),
+		AppArmor:     d.host.Runtime.AppArmorProfile() != "", HostGateway: d.gateway().Addr().String(),
 	}
 	if rt, ok := d.images.Runtime.(interface{ Snapshotter() string }); ok {
 		start.Snapshotter = rt.Snapshotter()

@@ -83,6 +83,8 @@ type Config struct {
 	GossipScale float64
 	// GossipPort is the gossip port of a cluster that is made here, 0 for the default.
 	GossipPort uint16
+	// GatewaySubnet is the part of plan.GatewayPrefix that the gateway bridge has, invalid for all of it.
+	GatewaySubnet netip.Prefix
 	// BridgeAddr is the host's address on the default bridge, invalid for any.
 	BridgeAddr netip.Prefix
 	// AddressPools, cut into subnets of SubnetSize bits, are for the node's own networks, and for a cluster that is

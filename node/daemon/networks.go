@@ -144,11 +144,17 @@ func (d *Daemon) subnetsInUse() (overlays, routes []netip.Prefix, err error) {
 	return overlays, routes, errors.Join(err, kernel.Close())
 }
 
+// gateway returns the address of the gateway bridge.
+func (d *Daemon) gateway() netip.Prefix {
+	return plan.Self{GatewaySubnet: d.cfg.GatewaySubnet}.Gateway()
+}
+
 // describeBridge adds the addresses of the gateway bridge, and the containers of the tasks that are on no other
 // network. Docker has these on its default bridge.
 func (l localNetworks) describeBridge(bridge *network.Inspect) {
+	gateway := l.d.gateway()
 	bridge.IPAM.Config = append(bridge.IPAM.Config,
-		network.IPAMConfig{Subnet: plan.GatewayPrefix.Masked(), Gateway: plan.GatewayPrefix.Addr()})
+		network.IPAMConfig{Subnet: gateway.Masked(), Gateway: gateway.Addr()})
 	a := l.d.agent()
 	if a == nil {
 		return

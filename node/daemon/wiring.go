@@ -178,10 +178,11 @@ func (m *member) startNetwork(cluster *api.Cluster, self *api.Node, epoch uint64
 func (d *Daemon) self() plan.Self {
 	missing := d.host.Unsupported
 	self := plan.Self{
-		NamespaceDir: filepath.Join(d.cfg.ExecDir, "netns"),
-		FastPath:     d.host.FastPath != nil,
-		Untracked:    d.host.FastPath != nil && missing.Untracked == nil,
-		DirectReturn: api.MeshReturn(d.cfg.MeshReturn) == api.ReturnDirect,
+		NamespaceDir:  filepath.Join(d.cfg.ExecDir, "netns"),
+		FastPath:      d.host.FastPath != nil,
+		Untracked:     d.host.FastPath != nil && missing.Untracked == nil,
+		DirectReturn:  api.MeshReturn(d.cfg.MeshReturn) == api.ReturnDirect,
+		GatewaySubnet: d.cfg.GatewaySubnet,
 		// "netfilter: nf_nat: undo erroneous tcp edemux lookup after port clash"
 		EarlyDemux:   isSince(kernelRelease(), 6, 7),
 		RequiresSNAT: missing.ClientAddrs != nil, NoBridgeFilter: missing.FrameFilter != nil,

@@ -43,7 +43,7 @@ func taskEndpoints(t *api.Task, c runtime.Status) map[string]*network.EndpointSe
 			addressesOf(e, at.Addresses)
 			e.EndpointID = t.ID
 			if at.Network.Spec.Name == network.NetworkBridge {
-				e.Gateway = plan.GatewayPrefix.Addr()
+				e.Gateway = plan.Self{GatewaySubnet: netip.PrefixFrom(e.IPAddress, e.IPPrefixLen)}.Gateway().Addr()
 			}
 		}
 		out[at.Network.Spec.Name] = e

@@ -9,7 +9,6 @@ import (
 	"sync"
 
 	"shoal/control/durable"
-	"shoal/node/plan"
 )
 
 // GatewayAddr returns a task's address on the gateway bridge, the zero value if it has none there.
@@ -27,6 +26,8 @@ func (s *Syncer) GatewayAddr(taskID string) netip.Prefix {
 // after all others.
 type addresses struct {
 	path string
+	// bridge is the address of the gateway bridge.
+	bridge netip.Prefix
 
 	mu    sync.Mutex
 	Next  netip.Addr
@@ -35,20 +36,20 @@ type addresses struct {
 
 // loadAddresses reads the addresses of an earlier run. With an error it returns an empty list, and every task gets a
 // new address. That is safe after a power cut, because no task with an old address runs any more.
-func loadAddresses(path string) (*addresses, error) {
-	a := &addresses{path: path}
+func loadAddresses(path string, bridge netip.Prefix) (*addresses, error) {
+	a := &addresses{path: path, bridge: bridge}
 	err := durable.ReadJSON(path, a, a.check)
 	if errors.Is(err, fs.ErrNotExist) {
-		return noAddresses(path), nil
+		return noAddresses(path, bridge), nil
 	}
 	if err != nil {
-		return noAddresses(path), fmt.Errorf("gateway addresses: %w", err)
+		return noAddresses(path, bridge), fmt.Errorf("gateway addresses: %w", err)
 	}
 	return a, nil
 }
 
-func noAddresses(path string) *addresses {
-	return &addresses{path: path, Taken: map[string]netip.Addr{}}
+func noAddresses(path string, bridge netip.Prefix) *addresses {
+	return &addresses{path: path, bridge: bridge, Taken: map[string]netip.Addr{}}
 }
 
 // check returns an error if save cannot have written these addresses.
@@ -58,7 +59,7 @@ func (a *addresses) check() error {
 	}
 	owners := make(map[netip.Addr]string, len(a.Taken))
 	for id, addr := range a.Taken {
-		if other, twice := owners[addr]; twice || !usable(addr) {
+		if other, twice := owners[addr]; twice || !a.usable(addr) {
 			return fmt.Errorf("address %s of task %s is not its own (%q)", addr, id, other)
 		}
 		owners[addr] = id
@@ -68,16 +69,15 @@ func (a *addresses) check() error {
 
 // usable reports whether a task may have the address. The bridge's own, the network and the broadcast address are not
 // usable.
-func usable(addr netip.Addr) bool {
-	return addr.IsValid() && plan.GatewayPrefix.Contains(addr) && plan.GatewayPrefix.Contains(addr.Next()) &&
-		plan.GatewayPrefix.Addr().Less(addr)
+func (a *addresses) usable(addr netip.Addr) bool {
+	return addr.IsValid() && a.bridge.Contains(addr) && a.bridge.Contains(addr.Next()) && a.bridge.Addr().Less(addr)
 }
 
 // take returns the task's address, and assigns one if it has none. The task keeps it until free.
 func (a *addresses) take(taskID string) (netip.Prefix, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	bits := plan.GatewayPrefix.Bits()
+	bits := a.bridge.Bits()
 	if addr, ok := a.Taken[taskID]; ok {
 		return netip.PrefixFrom(addr, bits), nil
 	}
@@ -94,10 +94,10 @@ func (a *addresses) take(taskID string) (netip.Prefix, error) {
 }
 
 func (a *addresses) nextFree(used map[netip.Addr]bool) (netip.Addr, error) {
-	first := plan.GatewayPrefix.Addr().Next()
+	first := a.bridge.Addr().Next()
 	addr := a.Next
-	for range 1 << (32 - plan.GatewayPrefix.Bits()) {
-		if !usable(addr) {
+	for range 1 << (32 - a.bridge.Bits()) {
+		if !a.usable(addr) {
 			addr = first
 		}
 		if !used[addr] {
@@ -105,7 +105,7 @@ func (a *addresses) nextFree(used map[netip.Addr]bool) (netip.Addr, error) {
 		}
 		addr = addr.Next()
 	}
-	return netip.Addr{}, fmt.Errorf("no address left on the gateway bridge (%s)", plan.GatewayPrefix.Masked())
+	return netip.Addr{}, fmt.Errorf("no address left on the gateway bridge (%s)", a.bridge.Masked())
 }
 
 func (a *addresses) free(taskID string) error {

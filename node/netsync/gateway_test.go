@@ -13,7 +13,7 @@ import (
 
 func TestAddressesOutliveARestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "gateway.json")
-	a, err := loadAddresses(path)
+	a, err := loadAddresses(path, plan.GatewayPrefix)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -21,7 +21,7 @@ func TestAddressesOutliveARestart(t *testing.T) {
 	if err != nil || one.String() != "172.18.0.2/16" {
 		t.Fatal(one, err)
 	}
-	if a, err = loadAddresses(path); err != nil {
+	if a, err = loadAddresses(path, plan.GatewayPrefix); err != nil {
 		t.Fatal(err)
 	}
 	if again, err := a.take("t1"); err != nil || again != one {
@@ -36,7 +36,7 @@ func TestAddressesOutliveARestart(t *testing.T) {
 }
 
 func TestAddressesEnd(t *testing.T) {
-	a := &addresses{path: filepath.Join(t.TempDir(), "gateway.json"), Taken: map[string]netip.Addr{}}
+	a := noAddresses(filepath.Join(t.TempDir(), "gateway.json"), plan.GatewayPrefix)
 	a.Next = netip.MustParseAddr("172.18.255.254")
 	for _, want := range []string{"172.18.255.254/16", "172.18.0.2/16"} { // the last one is the broadcast address
 		if got, err := a.take(want); err != nil || got.String() != want {
@@ -53,7 +53,7 @@ func TestAddressesEnd(t *testing.T) {
 
 func TestAddressesDiffer(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		a := &addresses{path: filepath.Join(t.TempDir(), "gateway.json"), Taken: map[string]netip.Addr{}}
+		a := noAddresses(filepath.Join(t.TempDir(), "gateway.json"), plan.GatewayPrefix)
 		for range 20 {
 			id := rapid.SampledFrom([]string{"a", "b", "c", "d"}).Draw(rt, "task")
 			if rapid.Bool().Draw(rt, "free") {
@@ -85,7 +85,7 @@ func FuzzLoadAddresses(f *testing.F) {
 		if err := os.WriteFile(path, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		a, err := loadAddresses(path)
+		a, err := loadAddresses(path, plan.GatewayPrefix)
 		if err != nil {
 			return
 		}
@@ -93,4 +93,23 @@ func FuzzLoadAddresses(f *testing.F) {
 			t.Errorf("gave %s", got)
 		}
 	})
+}
+
+// TestGatewaySubnet: beside dockerd's docker_gwbridge, a node has addresses and rules for its own part only.
+func TestGatewaySubnet(t *testing.T) {
+	b := newBed(t)
+	part := netip.MustParsePrefix("172.18.128.0/17")
+	cfg := b.cfg
+	cfg.Self.GatewaySubnet = part
+	var err error
+	if b.Syncer, err = New(cfg); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.attach(t, aTask("t1", "10.0.1.3/24")); err != nil {
+		t.Fatal(err)
+	}
+	masquerade := b.kernel.translations[""].Masquerade
+	if got := b.GatewayAddr("t1"); got.String() != "172.18.128.2/17" || masquerade[0].Source != part {
+		t.Errorf("the task has %s, and the host masquerades %v", got, masquerade)
+	}
 }

@@ -183,7 +183,7 @@ func New(cfg Config) (*Syncer, error) {
 	if cfg.Report == nil {
 		cfg.Report = func(string, []string) {}
 	}
-	a, err := loadAddresses(filepath.Join(cfg.Dir, "gateway.json"))
+	a, err := loadAddresses(filepath.Join(cfg.Dir, "gateway.json"), cfg.Self.Gateway())
 	if err != nil {
 		cfg.Logger.Warn("tasks get new addresses on the gateway bridge", "error", err)
 	}

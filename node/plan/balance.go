@@ -307,7 +307,7 @@ func (c *compiler) hostFirewall() hostfirewall.Firewall {
 		}
 	}
 	if gateway {
-		t.Masquerade = []hostfirewall.Egress{{Source: GatewayPrefix.Masked(), Bridge: GatewayBridge}}
+		t.Masquerade = []hostfirewall.Egress{{Source: c.in.Self.Gateway().Masked(), Bridge: GatewayBridge}}
 	}
 	if gateway && c.in.Self.routesIPv6() {
 		t.Masquerade = append(t.Masquerade, hostfirewall.Egress{Source: gatewayPrefix6.Masked(), Bridge: GatewayBridge})

@@ -15,9 +15,17 @@ import (
 	"shoal/overlay/wireguard"
 )
 
-// GatewayPrefix is the address of the gateway bridge. Each node assigns its tasks' gateway addresses from the same
-// prefix.
+// GatewayPrefix is the address of the gateway bridge, unless the node has chosen a part of it. Each node assigns its
+// tasks' gateway addresses from the same prefix.
 var GatewayPrefix = netip.MustParsePrefix("172.18.0.1/16")
+
+// Gateway returns the address of this node's gateway bridge.
+func (s Self) Gateway() netip.Prefix {
+	if !s.GatewaySubnet.IsValid() {
+		return GatewayPrefix
+	}
+	return netip.PrefixFrom(s.GatewaySubnet.Masked().Addr().Next(), s.GatewaySubnet.Bits())
+}
 
 // GatewayBridge is the name of the bridge through which tasks reach the outside.
 const GatewayBridge = "shoal_gw"
@@ -88,7 +96,7 @@ func (c *compiler) sandboxes() (all []vxlan.Sandbox, gateway *vxlan.Gateway) {
 		all = append(all, c.sandbox(l))
 		if l.Gateway.IsValid() {
 			gateway = &vxlan.Gateway{
-				Name: GatewayBridge, Addrs: []netip.Prefix{GatewayPrefix}, MTU: c.in.Self.GatewayMTU,
+				Name: GatewayBridge, Addrs: []netip.Prefix{c.in.Self.Gateway()}, MTU: c.in.Self.GatewayMTU,
 				Filtered: c.in.Self.BridgesFiltered}
 		}
 	}
@@ -185,7 +193,7 @@ func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 		}
 		s.Interfaces = append(s.Interfaces, iface)
 		s.Routes = append(s.Routes,
-			vxlan.SandboxRoute{Dst: defaultRoute4, Via: GatewayPrefix.Addr(), Interface: iface.Name})
+			vxlan.SandboxRoute{Dst: defaultRoute4, Via: c.in.Self.Gateway().Addr(), Interface: iface.Name})
 		if len(gateways) > 1 {
 			s.Routes = append(s.Routes,
 				vxlan.SandboxRoute{Dst: defaultRoute6, Via: gatewayPrefix6.Addr(), Interface: iface.Name})

@@ -59,6 +59,8 @@ type Self struct {
 	Addrs map[string][]netip.Addr
 	// NamespaceDir is the directory in which namespaces are mounted.
 	NamespaceDir string
+	// GatewaySubnet is the part of GatewayPrefix that the gateway bridge has, invalid for all of it.
+	GatewaySubnet netip.Prefix `json:"-"`
 	// GatewayMTU is the MTU of the gateway bridge, in bytes.
 	GatewayMTU int
 	// BridgesFiltered is set if frames on the host's bridges pass its IP filters.
