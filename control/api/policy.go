@@ -41,7 +41,23 @@ const (
 	// LabelSocket with the value OwnSocket gives tasks that mount Docker's socket that of Shoal, also on nodes that
 	// have a dockerd.
 	LabelSocket = "shoal.socket"
+	// LabelHandover says which published ports the service takes although another program of the host listens on
+	// them. netctl migrate sets it while ports change hands between dockerd and Shoal.
+	LabelHandover = "shoal.handover"
 )
+
+// The values of LabelHandover. With TakeNoPorts a program also gets a port that was published before it listened.
+const (
+	TakeNoPorts   = "none"
+	TakeHostPorts = "host"
+	TakeAllPorts  = "all"
+)
+
+// ClaimsPorts reports whether every node must know the service for its ports: they are in the routing mesh, or they
+// change hands.
+func ClaimsPorts(s *Service) bool {
+	return InRoutingMesh(s.Spec.EndpointSpec) || s.Spec.Labels[LabelHandover] != ""
+}
 
 // MeshReturn is the way of answers to clients of the routing mesh.
 type MeshReturn string
@@ -221,6 +237,7 @@ var serviceLabels = []struct {
 	{LabelDevices, func(p *Policy, value string) (err error) { p.Devices, err = parseDevices(value); return err }},
 	{LabelRemote, func(_ *Policy, value string) error { return checkOnOff(value) }},
 	{LabelSocket, func(_ *Policy, value string) error { return checkSocket(value) }},
+	{LabelHandover, func(_ *Policy, value string) error { return checkHandover(value) }},
 	{LabelMove, func(_ *Policy, value string) error { return checkMove(value) }},
 	{LabelRebalance, func(_ *Policy, value string) error { return checkOnOff(value) }},
 	{LabelScale, (*Policy).readScale},
@@ -300,6 +317,13 @@ func (p *Policy) readReadyTimeout(value string) error {
 func checkSocket(value string) error {
 	if value != OwnSocket {
 		return Errorf(Invalid, "%q: say %s, or leave the label out", value, OwnSocket)
+	}
+	return nil
+}
+
+func checkHandover(value string) error {
+	if value != TakeNoPorts && value != TakeHostPorts && value != TakeAllPorts {
+		return Errorf(Invalid, "%q: say none, host or all, or leave the label out", value)
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func objectsOf(view *store.View, nodeID string) nodeObjects {
 // servicesFor returns the services that a node with tasks on the networks must be able to reach, some of them twice.
 // Every node also gets those that scale: it measures their tasks as their labels say now.
 func servicesFor(view *store.View, networks map[string]bool) []*api.Service {
-	services := append(view.ServicesInRoutingMesh(), view.ScaledServices()...)
+	services := append(view.ServicesClaimingPorts(), view.ScaledServices()...)
 	for id := range networks {
 		services = append(services, view.ServicesByNetwork(id)...)
 	}
@@ -69,7 +69,7 @@ type reach struct {
 // reachOf is servicesFor the other way round. The object may be nil.
 func reachOf(view *store.View, o api.Object) (r reach) {
 	if s, is := o.(*api.Service); is {
-		r = reach{api.InRoutingMesh(s.Spec.EndpointSpec) || s.Scaled != nil, networksOfService(view, s)}
+		r = reach{api.ClaimsPorts(s) || s.Scaled != nil, networksOfService(view, s)}
 	}
 	return r
 }

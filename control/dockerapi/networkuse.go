@@ -20,7 +20,7 @@ func usersOf(v *store.View, n *api.Network) []*api.Service {
 	if !n.Spec.Ingress {
 		return v.ServicesByNetwork(n.ID)
 	}
-	return slices.DeleteFunc(v.ServicesInRoutingMesh(), func(s *api.Service) bool { return !needsIngress(&s.Spec) })
+	return slices.DeleteFunc(v.ServicesClaimingPorts(), func(s *api.Service) bool { return !needsIngress(&s.Spec) })
 }
 
 // describeUse adds the nodes that take part in the network, and the containers on it that run on this node, self. If

@@ -13,8 +13,8 @@ func (v *View) IngressNetwork() *api.Network { return one[*api.Network](v, byIng
 // ScaledServices returns the services that scale by their load.
 func (v *View) ScaledServices() []*api.Service { return list[*api.Service](v.txn, byScaled, byScaled) }
 
-// ServicesInRoutingMesh returns the services with a port in the routing mesh.
-func (v *View) ServicesInRoutingMesh() []*api.Service {
+// ServicesClaimingPorts returns the services for which api.ClaimsPorts holds.
+func (v *View) ServicesClaimingPorts() []*api.Service {
 	return list[*api.Service](v.txn, byIngress, ingressKey)
 }
 

@@ -203,7 +203,7 @@ func usedBy(user api.Object, kind *api.KindInfo) (keys []string) {
 func taskNetworks(t *api.Task) []string { return usedBy(t, api.KindNetwork.Info()) }
 
 func serviceIngress(s *api.Service) []string {
-	if api.InRoutingMesh(s.Spec.EndpointSpec) {
+	if api.ClaimsPorts(s) {
 		return []string{ingressKey}
 	}
 	return nil

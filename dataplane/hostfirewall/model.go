@@ -20,6 +20,9 @@ type Firewall struct {
 	// published at one address. They apply to packets of the namespace's own processes and, on a host, to arriving
 	// ones.
 	Redirects []Redirect
+	// Ahead translates PortMappings before the rules of other programs do. Without it the kernel asks the table first
+	// that was made last.
+	Ahead bool `json:"-"`
 	// ForwardedLinks lists links of the namespace. Packets that are forwarded to or from one of them
 	// pass the user's chain first, and their TCP segments are clamped to the route's MTU. A namespace
 	// with such links keeps the user's chain whatever else changes.

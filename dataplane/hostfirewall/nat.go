@@ -79,6 +79,9 @@ func natLayout(t Firewall) netfilter.Layout {
 	}
 	out.Rules = append(out.Rules, loopbackRule(t))
 	l.Chains = []netfilter.Chain{pre, out, postrouting(t)}
+	if t.Ahead {
+		l.Chains = append(l.Chains, ahead(pre), ahead(out))
+	}
 	if guard {
 		l.Chains = append(l.Chains, guardChain(t))
 	}
@@ -93,6 +96,11 @@ func natLayout(t Firewall) netfilter.Layout {
 		replyOnly(&l, t.ReplyOnlyLink, t.ReturnPath)
 	}
 	return l
+}
+
+// ahead returns a copy of a chain that the kernel calls before the chains of iptables' table nat.
+func ahead(c netfilter.Chain) netfilter.Chain {
+	return netfilter.NATChain(c.Name+"_ahead", c.Hook, nftables.ChainPriorityRef(*c.Priority-1), c.Rules...)
 }
 
 // guardChain returns the chain of the guard. Each rule first tests the condition that the fewest packets meet.

@@ -3,9 +3,12 @@ package netsync
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
@@ -24,6 +27,46 @@ type hostPorts struct {
 	listeners []plan.Listener
 	yielded   []plan.Yielded
 	err       error // of the last look at the sockets
+	// handovers has the ports of services with api.LabelHandover: true for one that is taken from a program that
+	// listens on it, false for one that is left to it.
+	handovers map[api.PortKey]bool
+}
+
+// noteHandovers reads which ports change hands.
+func (h *hostPorts) noteHandovers(in plan.Input) {
+	now := map[api.PortKey]bool{}
+	for _, service := range in.Services {
+		label := strings.TrimSpace(service.Spec.Labels[api.LabelHandover])
+		if label == "" {
+			continue
+		}
+		for _, p := range service.Endpoint.Ports {
+			if label != api.TakeHostPorts || api.InHostMode(p) {
+				now[api.PortKey{Protocol: p.Protocol, Port: p.PublishedPort}] = label != api.TakeNoPorts
+			}
+		}
+	}
+	if !maps.Equal(now, h.handovers) {
+		h.handovers, h.wanted = now, nil
+	}
+}
+
+// kept returns the mappings that stay although a program listens on their port.
+func (h *hostPorts) kept() []hostfirewall.PortMapping {
+	handover := func(m hostfirewall.PortMapping) (take, found bool) {
+		take, found = h.handovers[api.PortKey{Protocol: network.IPProtocol(m.Protocol), Port: uint32(m.Port)}]
+		return take, found
+	}
+	kept := slices.DeleteFunc(slices.Clone(h.mapped), func(m hostfirewall.PortMapping) bool {
+		_, found := handover(m)
+		return found
+	})
+	for _, m := range h.wanted {
+		if take, _ := handover(m); take {
+			kept = append(kept, m)
+		}
+	}
+	return kept
 }
 
 // readHostPorts reads the port mappings of an earlier run, so that they keep their ports, and with full the sockets of
@@ -51,6 +94,7 @@ func (s *Syncer) readListeners() {
 
 // yieldPorts removes from the host's firewall the ports on which other programs listen, and reports them.
 func (s *Syncer) yieldPorts(host *hostfirewall.Firewall) {
+	host.Ahead = len(s.ports.handovers) > 0
 	if !s.ports.known {
 		return // a port of an earlier run must not go to a program that came later
 	}
@@ -60,11 +104,11 @@ func (s *Syncer) yieldPorts(host *hostfirewall.Firewall) {
 	}
 	s.ports.wanted = host.PortMappings
 	isNew := func(m hostfirewall.PortMapping) bool { return !plan.IsMapped(m, s.ports.mapped) }
-	if slices.ContainsFunc(host.PortMappings, isNew) {
+	if host.Ahead || slices.ContainsFunc(host.PortMappings, isNew) {
 		s.readListeners()
 	}
 	before := s.ports.yielded
-	host.PortMappings, s.ports.yielded = plan.YieldPorts(host.PortMappings, s.ports.mapped, s.ports.listeners)
+	host.PortMappings, s.ports.yielded = plan.YieldPorts(host.PortMappings, s.ports.kept(), s.ports.listeners)
 	s.ports.mapped = host.PortMappings
 	if slices.Equal(before, s.ports.yielded) {
 		return
@@ -94,6 +138,9 @@ func (s *Syncer) CheckHostPorts(t *api.Task) error {
 					b.Protocol, l.Task.Name)
 			}
 		}
+	}
+	if label := strings.TrimSpace(t.ServiceLabels[api.LabelHandover]); label != "" && label != api.TakeNoPorts {
+		return nil
 	}
 	listeners, err := s.cfg.Namespaces.Listeners("")
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/api"
 	"shoal/dataplane/lb"
 	"shoal/node/plan"
 )
@@ -64,4 +65,33 @@ func TestPortInUse(t *testing.T) {
 	}
 	delete(b.kernel.refuse, "ports")
 	mapped("after a restart", true)
+}
+
+// TestHandover: a label takes a port from a program that listens on it, and gives it back.
+func TestHandover(t *testing.T) {
+	b := newBed(t)
+	b.kernel.listeners = []plan.Listener{{Protocol: lb.TCP, At: netip.MustParseAddrPort("0.0.0.0:8080"), Inode: 12}}
+	task := aTask("t1", "10.0.1.3/24")
+	task.ServiceLabels = map[string]string{api.LabelHandover: api.TakeHostPorts}
+	task.Ports = []swarm.PortConfig{
+		{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080, PublishMode: swarm.PortConfigPublishModeHost}}
+	if err := errors.Join(b.CheckHostPorts(task), b.attach(t, task)); err != nil {
+		t.Fatal(err)
+	}
+	b.SetLive("t1", true)
+	for i, step := range []struct {
+		label  string
+		mapped bool
+	}{{"", false}, {"host", true}, {"", true}, {"none", false}, {"", false}, {"all", true}} {
+		web := *b.services[0]
+		web.Spec.Labels, web.Endpoint.Ports = map[string]string{api.LabelHandover: step.label}, task.Ports
+		b.services = []*api.Service{&web}
+		if err := b.step(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		host := b.kernel.translations[""]
+		if got := len(host.PortMappings) > 0; got != step.mapped || got && host.Ahead != (step.label != "") {
+			t.Errorf("step %d, label %q: mapped %t, ahead %t", i, step.label, got, host.Ahead)
+		}
+	}
 }
