@@ -76,6 +76,19 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 	return wire.WriteJSON(w, http.StatusCreated, created)
 }
 
+// checkService refuses what creating the service would, or updating the one of that name. It changes nothing.
+func (a *API) checkService(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	spec, err := a.readSpec(r)
+	if err != nil {
+		return err
+	}
+	v := a.store().View()
+	if err := checkNewSpec(v, &spec, v.ServiceByName(spec.Name)); err != nil {
+		return err
+	}
+	return wire.WriteJSON(w, http.StatusOK, struct{}{})
+}
+
 // copySpec returns a deep copy. It uses the Copy method of api.Service.
 func copySpec(spec swarm.ServiceSpec) swarm.ServiceSpec {
 	s := api.Service{}
