@@ -7,7 +7,7 @@ VERSION := 0.1.0
 LDFLAGS := -s -w -X main.version=$(VERSION)
 LINTERS := $(CURDIR)/.cache/linters
 
-.PHONY: help build builder deb demo test test-builder lab lab-down lab-heal vm machine sim stacks migration bench bench-vm setup
+.PHONY: help build builder deb demo test pictures test-builder lab lab-down lab-heal vm machine sim stacks migration bench bench-vm setup
 .DEFAULT_GOAL := help
 
 help: ## this list
@@ -44,12 +44,19 @@ lab-down: ## take the lab away
 lab-heal: ## start again whatever of the lab was killed or cut
 	bin/labctl heal
 
-test: setup build ## every lane: tidy, unit, lab, e2e, vm, conformance, upgrade, short sim
+test: setup build ## every lane: tidy, unit, lab, e2e, vm, conformance, upgrade, short sim, page
 	@bench/setup/packages vm
 	@bench/setup/packages conformance
 	@bench/setup/packages bench
 	@bench/setup/packages bpf
+	@bench/setup/packages page
 	go run ./bench/lanes
+
+pictures: setup build ## the pictures of netctl ui in docs/ui
+	@bench/setup/packages page
+	go run ./bench/lanes -only page
+	go run ./bench/scale cluster -nodes 50 -gossip 0 -steps page
+	cp .cache/page/*.png docs/ui/
 
 test-builder: setup build builder ## what make test leaves out of docker build: linters, unit tests, scripts on labs
 	@bench/setup/packages conformance

@@ -76,7 +76,7 @@ func labPackages() []string {
 	maps.DeleteFunc(all, func(pkg, files string) bool {
 		return files == plain[pkg] || slices.Contains(
 			[]string{endToEnd, "shoal/bench/conformance", "shoal/bench/figures", "shoal/bench/machine",
-				"shoal/bench/page"}, pkg)
+				"shoal/bench/migrate", "shoal/bench/page"}, pkg)
 	})
 	return slices.Sorted(maps.Keys(all))
 }

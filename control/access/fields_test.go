@@ -83,7 +83,8 @@ func TestUnknownFieldsAreRefused(t *testing.T) {
 // TestEveryLabelIsClassed fails when control/api gets a label that nobody has allowed or refused to deployers.
 func TestEveryLabelIsClassed(t *testing.T) {
 	refused := func(label string) bool {
-		return label == api.LabelDevices || label == api.LabelSocket || strings.HasPrefix(label, "shoal.scale.query")
+		return strings.HasPrefix(label, api.LabelScaleQuery) ||
+			slices.Contains([]string{api.LabelDevices, api.LabelSocket, api.LabelHandover, api.LabelDrain}, label)
 	}
 	files, err := filepath.Glob("../api/*.go")
 	if err != nil {

@@ -85,7 +85,7 @@ var routes = map[Rule][]string{
 		"GET /swarm/unlockkey", "POST /swarm/init", "POST /swarm/join", "POST /swarm/leave", "POST /swarm/unlock",
 		"POST /swarm/update", "POST /nodes/{id}/update", "DELETE /nodes/{id}",
 		"GET /shoal/snapshot", "POST /shoal/snapshot", "POST /shoal/rotate", "GET /shoal/watch",
-		"GET /shoal/users", "POST /shoal/users", "DELETE /shoal/users/{name}",
+		"GET /shoal/users", "POST /shoal/users", "DELETE /shoal/users/{name}", "POST /shoal/services/check",
 		"GET /debug/pprof/profile", "GET /debug/pprof/trace", "GET /debug/pprof/{name}",
 		"POST /containers/create", "POST /containers/prune", "DELETE /containers/{id}", "POST /containers/{id}/start",
 		"POST /containers/{id}/pause", "POST /containers/{id}/unpause", "POST /containers/{id}/rename",

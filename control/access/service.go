@@ -14,13 +14,13 @@ import (
 )
 
 // serviceLabels are the labels of Shoal's own that a deployer's service may have. Left out are those that give it
-// devices or the API socket, and those that make the leader call a URL.
+// devices, the API socket or the ports of a node's programs, and those that make the leader call a URL.
 var serviceLabels = []string{
 	api.LabelAlgorithm, api.LabelWeight, api.LabelSticky, api.LabelPrefer, api.LabelSource, api.LabelReturn,
 	api.LabelPublish, api.LabelReady, api.LabelReadyTimeout, api.LabelDependsOn, api.LabelRemote,
 	api.LabelSchedule, api.LabelScheduleZone, api.LabelScheduleOverlap,
-	"shoal.scale", "shoal.scale.cpu", "shoal.scale.memory", "shoal.scale.connections", "shoal.scale.cooldown",
-	"shoal.move", "shoal.rebalance",
+	api.LabelScale, api.LabelScaleCPU, api.LabelScaleMemory, api.LabelScaleConnections, api.LabelScaleCooldown,
+	api.LabelMove, api.LabelRebalance,
 }
 
 // What a deployer's service may choose. The other log drivers, and their options, make the node read its own files and
