@@ -7,7 +7,7 @@ VERSION := 0.1.0
 LDFLAGS := -s -w -X main.version=$(VERSION)
 LINTERS := $(CURDIR)/.cache/linters
 
-.PHONY: help build builder deb demo test pictures test-builder lab lab-down lab-heal vm machine sim stacks migration bench bench-vm setup
+.PHONY: help build clients builder deb demo test pictures test-builder lab lab-down lab-heal vm machine sim stacks migration bench bench-vm setup
 .DEFAULT_GOAL := help
 
 help: ## this list
@@ -24,6 +24,10 @@ build: ## shoald and netctl, static, into bin/
 	go build -o bin/ ./bench/lab/labctl ./bench/load/underload ./bench/mesh
 	go run ./bench/image -bin bin/whoami -tag shoal/whoami:latest -o bin/whoami.tar
 	go run ./bench/image -bin bin/whoami-v2 -tag shoal/whoami:v2 -o bin/whoami-v2.tar
+
+clients: ## netctl for macOS and Windows, into bin/; GOARCH=arm64 for Apple's processors; minutes the first time
+	GOOS=darwin go build -ldflags '$(LDFLAGS)' -o bin/darwin/ ./cmd/netctl
+	GOOS=windows go build -ldflags '$(LDFLAGS)' -o bin/windows/ ./cmd/netctl
 
 builder: ## shoal-build, for docker build, into bin/; it has BuildKit in it, and takes minutes the first time
 	@mkdir -p bin

@@ -14,6 +14,7 @@ var writingCalls = []string{"Rename", "WriteFile", "Create", "CreateTemp", "Open
 var otherWriters = map[string]string{
 	"cmd/netctl/ui/personal.go":            "the file is of no use once netctl has ended",
 	"cmd/shoal-build/main.go":              "settings of the kernel",
+	"control/durable/durable_linux.go":     "it is the one way",
 	"control/durable/durable.go":           "it is the one way",
 	"dataplane/netfilter/sysctl.go":        "settings of the kernel",
 	"overlay/rtnl/apply.go":                "settings of the kernel",

@@ -220,3 +220,7 @@ func IsInterfaceName(name string) bool {
 	}
 	return len(name) <= interfaceNameMax && strings.Trim(name, letters) == ""
 }
+
+// ProbeNetwork is the id of the network on which nodes test the data path between them. For the kernel it is an
+// ordinary network, but it has no tasks.
+const ProbeNetwork = "probe"

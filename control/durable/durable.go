@@ -16,11 +16,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // ErrDamaged means that a file does not hold what was written to it.
@@ -29,8 +29,8 @@ var ErrDamaged = errors.New("the file is damaged")
 // RefusedBySystem reports whether the error means that the system does not allow an operation at the moment, for
 // example because the disk is full. The files are not damaged then.
 func RefusedBySystem(err error) bool {
-	reasons := []error{unix.ENOSPC, unix.EDQUOT, unix.EROFS, unix.EMFILE, unix.ENFILE, unix.ENOMEM, unix.EACCES,
-		unix.EPERM}
+	reasons := []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EMFILE, syscall.ENFILE,
+		syscall.ENOMEM, syscall.EACCES, syscall.EPERM}
 	return slices.ContainsFunc(reasons, func(reason error) bool { return errors.Is(err, reason) })
 }
 
@@ -56,49 +56,6 @@ const (
 // that leaves the old content or the new.
 func Write(path string, content []byte) error {
 	return replace(path, withTrailer(content), 0o600, true, time.Time{})
-}
-
-// spareSuffix ends the name of the second file that WriteInPlace keeps beside the first.
-const spareSuffix = ".spare"
-
-// WriteInPlace is Write for a small file that must be replaced even on a full disk. It keeps the previous content in
-// a second file, overwrites that, and exchanges the names. So it needs no more disk space after the first call, as long
-// as the content does not grow.
-func WriteInPlace(path string, content []byte) error {
-	lock := lockOf(path)
-	lock.Lock()
-	defer lock.Unlock()
-	spare := path + spareSuffix
-	err := overwrite(spare, withTrailer(content))
-	if err == nil {
-		err = unix.Renameat2(unix.AT_FDCWD, spare, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE)
-		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.EINVAL) {
-			// On the first write, or if the file system cannot exchange names.
-			if err = os.Rename(spare, path); err == nil {
-				err = overwrite(spare, withTrailer(content)) // disk space for the next write
-			}
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	return SyncDir(filepath.Dir(path))
-}
-
-// overwrite writes into the disk blocks that the file already has.
-func overwrite(path string, content []byte) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if err == nil {
-		err = f.Truncate(int64(len(content)))
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
 }
 
 // Rewrite is Write for the same content in another form: the file keeps its modification time.
@@ -251,7 +208,7 @@ func MkdirAll(path string, perm fs.FileMode) error {
 // RemoveAll removes the path and everything below it. If the path is a mount point, the empty directory stays.
 func RemoveAll(path string) error {
 	err := os.RemoveAll(path)
-	if !errors.Is(err, unix.EBUSY) {
+	if !errors.Is(err, syscall.EBUSY) {
 		return err
 	}
 	if left, listed := os.ReadDir(path); listed != nil || len(left) > 0 {
@@ -276,7 +233,7 @@ func SetAside(dir, to string) error {
 		return err
 	}
 	err := Rename(dir, to)
-	if !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.EXDEV) {
+	if !errors.Is(err, syscall.EBUSY) && !errors.Is(err, syscall.EXDEV) {
 		return err
 	}
 	to = filepath.Join(dir, filepath.Base(to))
@@ -300,30 +257,14 @@ func SetAside(dir, to string) error {
 
 // SyncDir makes durable which files were created, renamed and removed in the directory.
 func SyncDir(path string) error {
+	if runtime.GOOS == "windows" { // it syncs no directory
+		return nil
+	}
 	d, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	return errors.Join(d.Sync(), d.Close())
-}
-
-// ErrLocked is returned by Lock while another process has the lock.
-var ErrLocked = errors.New("another process uses the directory")
-
-// Lock keeps other processes from using the directory. They would wait for its files forever or, worse, write to them.
-// The lock ends when the file is closed or this process ends.
-func Lock(dir string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		if errors.Is(err, unix.EWOULDBLOCK) {
-			err = ErrLocked
-		}
-		return nil, errors.Join(fmt.Errorf("lock %s: %w", f.Name(), err), f.Close())
-	}
-	return f, nil
 }
 
 // Scratch returns an empty file without a name, on the file system of dir. It goes when it is closed, also if the

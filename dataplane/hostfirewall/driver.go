@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package hostfirewall owns the firewall and the address translation of a namespace besides balancing. Its four jobs:
 //
 //   - port mapping: published ports, redirects and masquerading (nat.go)

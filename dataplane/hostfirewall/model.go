@@ -1,6 +1,7 @@
 package hostfirewall
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 
@@ -145,4 +146,17 @@ func (p ProtectedPrefix) String() string { return fmt.Sprintf("inner %s behind %
 type Redirect struct {
 	Protocol lb.Protocol
 	From, To netip.AddrPort
+}
+
+// NATTable is the name of the table that translates, and that filters what the namespace forwards.
+const NATTable = "shoal_nat"
+
+// RedirectTable is the name of the table, of the netdev family, that has the redirects of an untracked namespace.
+const RedirectTable = "shoal_redirect"
+
+// comparePortMappings orders by what identifies a forward: protocol, port, address family, and the address at which the
+// port is forwarded.
+func comparePortMappings(a, b PortMapping) int {
+	return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port),
+		cmp.Compare(a.To.Addr().BitLen(), b.To.Addr().BitLen()), a.ListenAddr.Compare(b.ListenAddr))
 }

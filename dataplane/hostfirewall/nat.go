@@ -1,3 +1,5 @@
+//go:build linux
+
 package hostfirewall
 
 import (
@@ -11,9 +13,6 @@ import (
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
 )
-
-// NATTable is the name of the table that translates, and that filters what the namespace forwards.
-const NATTable = "shoal_nat"
 
 // The maps of the translation table; the family's suffix is appended.
 const (

@@ -1,3 +1,5 @@
+//go:build linux
+
 package hostfirewall
 
 import (
@@ -86,13 +88,6 @@ func normalizeRedirects(redirects []Redirect) error {
 		}
 	}
 	return nil
-}
-
-// comparePortMappings orders by what identifies a forward: protocol, port, address family, and the address at which the
-// port is forwarded.
-func comparePortMappings(a, b PortMapping) int {
-	return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port),
-		cmp.Compare(a.To.Addr().BitLen(), b.To.Addr().BitLen()), a.ListenAddr.Compare(b.ListenAddr))
 }
 
 func compareRedirects(a, b Redirect) int {

@@ -1,3 +1,5 @@
+//go:build linux
+
 package hostfirewall
 
 import (
@@ -13,9 +15,6 @@ import (
 	"shoal/dataplane/netfilter"
 	"shoal/dataplane/returnpath"
 )
-
-// RedirectTable is the name of the table, of the netdev family, that has the redirects of an untracked namespace.
-const RedirectTable = "shoal_redirect"
 
 // checkUntracked returns an error if the firewall has something that needs connection tracking.
 func checkUntracked(f Firewall) error {

@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package livetrace follows one real packet. It sends a packet with a unique mark in a place where the kernel would put
 // a random number, and reports on which links of which namespaces packets with that mark pass. It changes nothing in
 // the kernel: it only opens sockets, which are closed at the latest when the process ends.

@@ -1,3 +1,5 @@
+//go:build linux
+
 package livetrace
 
 import (
@@ -12,18 +14,6 @@ import (
 
 	"shoal/dataplane/lb"
 	"shoal/overlay/netns"
-)
-
-// Outcome is what happened to a packet, as its sender sees it.
-type Outcome string
-
-// The outcomes.
-const (
-	Connected Outcome = "connected" // TCP only
-	Answered  Outcome = "answered"  // a datagram or a ping came back
-	Refused   Outcome = "refused"
-	NoRoute   Outcome = "no route"
-	NoAnswer  Outcome = "no answer"
 )
 
 // text follows the mark in the data of a datagram or an echo request.

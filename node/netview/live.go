@@ -1,3 +1,5 @@
+//go:build linux
+
 package netview
 
 import (
@@ -8,7 +10,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -23,34 +24,6 @@ import (
 	"shoal/dataplane/livetrace"
 	"shoal/dataplane/trace"
 )
-
-// Live is the result of sending one real packet.
-type Live struct {
-	// Outcome is the sender's result: "connected", "answered", "refused", "no route" or "no answer".
-	Outcome string
-	// PathNumber is the number of the planned path that the packet took, counted from 1, or 0 for none.
-	PathNumber int `json:"Way"`
-	// Differs describes the first difference from that path, "" if there is none.
-	Differs   string     `json:",omitempty"`
-	Sightings []Sighting `json:"Seen"`
-	// Notes list what could not be observed.
-	Notes []string `json:",omitempty"`
-}
-
-// Sighting is one observation of the packet on a link.
-type Sighting struct {
-	Node string
-	// Where is the namespace as in trace.Hop, or the network of the bridge.
-	Where, Link string
-	// Out is true if the packet left through the link, false if it arrived.
-	Out      bool
-	Src, Dst netip.AddrPort
-	// VNI and VTEP are set if the packet was inside VXLAN.
-	VNI  uint32     `json:",omitempty"`
-	VTEP netip.Addr `json:",omitzero"`
-	// At is the time by the node's clock.
-	At time.Time
-}
 
 const (
 	// followPatience bounds the wait for an answer to the packet. watchMax bounds how long a node watches on behalf

@@ -1,3 +1,5 @@
+//go:build linux
+
 package netview
 
 import (
@@ -61,53 +63,10 @@ type usageKey struct {
 	service, via, task, backend string
 }
 
-// Traffic is the traffic of flows to a service.
-type Traffic struct {
-	// Connections counts new flows of any protocol.
-	Connections uint64
-	// In is towards the tasks, Out from them. Bytes include the IP headers.
-	BytesIn, BytesOut     uint64
-	PacketsIn, PacketsOut uint64
-	// Failed counts TCP connections that were refused or got no answer, as far as the kernel tells.
-	Failed uint64 `json:",omitempty"`
-}
-
 func (t *Traffic) add(o Traffic) {
 	t.Connections, t.Failed = t.Connections+o.Connections, t.Failed+o.Failed
 	t.BytesIn, t.BytesOut = t.BytesIn+o.BytesIn, t.BytesOut+o.BytesOut
 	t.PacketsIn, t.PacketsOut = t.PacketsIn+o.PacketsIn, t.PacketsOut+o.PacketsOut
-}
-
-// Usage is the use of one backend of a service through one kind of address. It is counted on the node of the client,
-// or on the entry node for clients from outside.
-type Usage struct {
-	Service string
-	// Via is "virtual IP", "mesh", "host port", or "direct" for clients that
-	// connect to a task's own address.
-	Via string
-	// Task and Backend (its address) are "" in sums over all backends.
-	Task    string `json:",omitempty"`
-	Backend string `json:",omitempty"`
-	// Open is the number of current connections, without TCP connections that have ended.
-	Open int
-	// Total is the traffic since Top.Since. It never decreases.
-	Total Traffic
-}
-
-// Top has the use of all services.
-type Top struct {
-	// Node is the node that counted, "" for the sum over the cluster.
-	Node string
-	// At is the time of the reading and Since the start of Total, by the node's clock.
-	At, Since time.Time
-	Usage     []Usage
-	// Cut is set if there were more than flowsMax flows, so that the totals are too low.
-	Cut bool `json:",omitempty"`
-	// Notes list what could not be read.
-	Notes []string `json:",omitempty"`
-
-	// talks has the same reading by the clients' services.
-	talks Talks
 }
 
 // look reads the flows and returns the totals.

@@ -1,3 +1,5 @@
+//go:build linux
+
 package netview
 
 import (
@@ -23,40 +25,6 @@ var errNoSampler = api.Errorf(api.Unavailable, "this node is in no cluster, so i
 type Sampler interface {
 	Last() (usage.NodeSample, []usage.TaskSample)
 	History(serviceID string) []usage.Point
-}
-
-// Samples has the last sample of nodes, and of the running tasks of services.
-type Samples struct {
-	Nodes []NodeSample
-	Tasks []TaskSample
-	// Notes list what could not be read.
-	Notes []string `json:",omitempty"`
-}
-
-// NodeSample is what a node uses.
-type NodeSample struct {
-	NodeID, Hostname string
-	usage.NodeSample
-	// Repairs counts the changes to the kernel by somebody else that the node has undone in the last ten minutes, up
-	// to the length of RepairLog.Last. LastRepair is the time of the last of them.
-	Repairs    int       `json:",omitempty"`
-	LastRepair time.Time `json:",omitzero"`
-}
-
-// TaskSample is what a task uses.
-type TaskSample struct {
-	usage.TaskSample
-	// Service is the name of its service.
-	Service string
-	NodeID  string
-}
-
-// History has the last hour of a service.
-type History struct {
-	// Points are the sums over its tasks on all nodes, one for each usage.Step, the oldest first.
-	Points []usage.Point
-	// Notes list what could not be read.
-	Notes []string `json:",omitempty"`
 }
 
 // samples returns the last samples of this node, or with cluster those of all nodes.

@@ -1,3 +1,5 @@
+//go:build linux
+
 package netview
 
 import (
@@ -18,30 +20,6 @@ const (
 	// failedFor is for how long the port of a failed connection is the example for a trace.
 	failedFor = time.Minute
 )
-
-// Talks tells which service talks to which.
-type Talks struct {
-	At    time.Time
-	Talks []Talk
-	// Notes list what could not be read.
-	Notes []string `json:",omitempty"`
-}
-
-// Talk is the use of a service by the tasks of another one, through one kind of address.
-type Talk struct {
-	// From is the name of the clients' service, or of a container outside services. It is "" for clients of published
-	// ports. To is the name of a service, and Via is as in Usage.
-	From    string `json:",omitempty"`
-	To, Via string
-	// TraceFrom, TraceTo and TraceProtocol are what Trace takes as from, to and protocol for one such connection.
-	TraceFrom, TraceTo string
-	TraceProtocol      string `json:",omitempty"`
-	// Open is the number of current connections. Failed is the same as Total.Failed.
-	Open   int
-	Failed uint64
-	// Total decreases only in a sum from which a node is missing, or whose shoald has restarted.
-	Total Traffic
-}
 
 // talkKey identifies a Talk.
 type talkKey struct{ from, to, via string }

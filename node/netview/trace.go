@@ -1,3 +1,5 @@
+//go:build linux
+
 package netview
 
 import (
@@ -18,22 +20,6 @@ import (
 	"shoal/dns/zone"
 	"shoal/node/plan"
 )
-
-// Route is the answer to a trace: the query, the resolved name, and every path that the packet may take.
-type Route struct {
-	// Node is the name of the node on which the packet starts or enters the cluster.
-	Node     string
-	From, To string
-	// Protocol is "tcp", "udp", "sctp", or "ping".
-	Protocol string
-	// Name tells how the destination's name was resolved, "" if it was an address.
-	Name  string `json:",omitempty"`
-	Paths []trace.Path
-	// Notes list what could not be read.
-	Notes []string `json:",omitempty"`
-	// Live is the result of the real packet, if one was requested.
-	Live *Live `json:",omitempty"`
-}
 
 // ping is the protocol name of a packet without ports.
 const ping = "ping"

@@ -1,3 +1,5 @@
+//go:build linux
+
 package netview
 
 import (
@@ -9,41 +11,6 @@ import (
 	"shoal/overlay/vxlan"
 	"shoal/overlay/wireguard"
 )
-
-// Tunnels is the state of the node's tunnels for encrypted networks.
-type Tunnels struct {
-	// Missing is the reason why the node cannot encrypt, "" if it can.
-	Missing string
-	// Epoch and OldestEpoch are the newest and the oldest valid epochs of keys in the cluster.
-	Epoch       uint64
-	OldestEpoch uint64 `json:"Floor"`
-	// SendingEpoch is the newest epoch under which this node already sends to all of its partners.
-	SendingEpoch uint64 `json:"Settled"`
-	// Waiting lists the nodes that do not send under the newest keys yet.
-	Waiting []string
-	Devices []Device
-}
-
-// Device is the kernel's state of one WireGuard device.
-type Device struct {
-	Name   string
-	Port   uint16 // UDP
-	Public wireguard.Key
-	MTU    int // bytes
-	Up     bool
-	Peers  []TunnelPeer
-}
-
-// TunnelPeer is another node on a WireGuard device.
-type TunnelPeer struct {
-	Node     string
-	Public   wireguard.Key
-	Addr     netip.Addr     // in the tunnel
-	Endpoint netip.AddrPort // on the underlay, from which it sent last
-	// Partner is set if both nodes are on an encrypted network, Live if the peer has answered on this device lately,
-	// and Sends if this node sends to the peer through this device.
-	Partner, Live, Sends bool
-}
 
 // tunnels returns the state of the node's encrypted tunnels.
 func (s *Sources) tunnels() (Tunnels, error) {

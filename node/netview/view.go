@@ -1,6 +1,5 @@
-// Package netview shows the state of a node's network: endpoints, balancer tables, names, forwarding entries, gossip,
-// differences between desired state and kernel, the path of a packet, and what services use. It changes nothing.
-// netctl prints its answers.
+//go:build linux
+
 package netview
 
 import (
@@ -11,12 +10,10 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
-	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/node/netsync"
 	"shoal/node/plan"
@@ -63,93 +60,6 @@ type Sources struct {
 	Meter *Meter
 	// Sampler has what the node and its tasks use. It is nil outside a cluster.
 	Sampler Sampler
-}
-
-// Endpoint is one endpoint on one network.
-type Endpoint struct {
-	Network, Service, Task, State string
-	Addrs                         []netip.Addr
-	MAC, Node                     string
-	VTEP                          netip.Addr
-	Epoch, Seq                    uint64
-	// Down is set if gossip counts the node as failed.
-	Down bool
-}
-
-// Balancer has the kernel's balancer tables of all namespaces.
-type Balancer struct {
-	Driver, Why string
-	// Clients tells whether tasks see the addresses of clients of published ports, and if not, why.
-	Clients    string
-	Namespaces []Namespace
-}
-
-// Namespace has the tables of one namespace.
-type Namespace struct {
-	// Owner is the owner of the namespace: the node, the routing mesh or a task.
-	Owner string `json:"Of"`
-	// Driver is the name of the balancer in this namespace.
-	Driver string `json:",omitempty"`
-	lb.Desired
-	PortMappings []hostfirewall.PortMapping `json:"Forwards,omitempty"`
-}
-
-// Name is one name on one network.
-type Name struct {
-	Network, Name string
-	Addrs         []netip.Addr
-}
-
-// Drift has the differences between desired state and kernel, and the status of the loop.
-type Drift struct {
-	Loop        netsync.LoopStatus
-	Differences []string
-	// Denied describes which of Shoal's packets the rules of other firewalls on the host drop, or the user's.
-	Denied []string `json:",omitempty"`
-}
-
-// RepairLog has the changes to the kernel by somebody else that this node has undone.
-type RepairLog struct {
-	// Total counts them since the daemon's start, by part of the network.
-	Total map[string]uint64
-	// Last has the latest ones, newest first.
-	Last []Repair
-}
-
-// Repair is one change that was undone.
-type Repair struct {
-	At   time.Time
-	Part string
-	// Owner is the owner of the namespace, "" if Change names the namespace.
-	Owner  string `json:"In"`
-	Change string
-}
-
-// Overlay is one overlay network on this node.
-type Overlay struct {
-	ID, Name string
-	VNI      uint32
-	Local    netip.Addr
-	Port     uint16
-	MTU      int // bytes
-	// Encrypted is set if the frames go through tunnels. Blocked is the reason why the node does not carry the
-	// network, "" if it does.
-	Encrypted bool
-	Blocked   string `json:",omitempty"`
-	Subnets   []netip.Prefix
-	Peers     []Peer
-}
-
-// SelfTest reports whether this is the probe network, on which nodes test the data path and which has no tasks.
-func (o Overlay) SelfTest() bool { return o.ID == plan.ProbeNetwork }
-
-// Peer is an endpoint on another node, with the addresses of its forwarding and neighbour entries.
-type Peer struct {
-	Task  string
-	Addrs []netip.Addr
-	MAC   string
-	VTEP  netip.Addr
-	Node  string
 }
 
 // endpoints lists the endpoint table.
@@ -369,7 +279,8 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 	view("gossip", func(_ *http.Request, s *Sources) (any, error) { return s.gossipTables(), nil })
 	view("drift", func(r *http.Request, s *Sources) (any, error) {
 		differences, err := s.Syncer.Drift(r.Context())
-		return Drift{Loop: s.Syncer.Status(), Differences: differences, Denied: s.Syncer.Denied()}, err
+		return Drift{Loop: LoopStatus(s.Syncer.Status()), Differences: differences,
+			Denied: s.Syncer.Denied()}, err
 	})
 	view("top", func(r *http.Request, s *Sources) (any, error) { return s.Top(r.Context(), r.URL.Query()) })
 	view("talks", func(r *http.Request, s *Sources) (any, error) { return s.talks(r.Context(), r.URL.Query()) })

@@ -97,7 +97,7 @@ func TestOverlays(t *testing.T) {
 			ID:    "net",
 			VNI:   4097,
 			Peers: peer("02:42:0a:00:01:03"),
-		}, {ID: plan.ProbeNetwork, VNI: api.ProbeVNI, Peers: peer("02:42:a9:fe:c0:01")},
+		}, {ID: api.ProbeNetwork, VNI: api.ProbeVNI, Peers: peer("02:42:a9:fe:c0:01")},
 	}
 	desired.Blocked = map[string]string{"sealed": "this node cannot encrypt"}
 	got := s.overlays(desired)

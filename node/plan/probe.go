@@ -12,10 +12,6 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// ProbeNetwork is the id of the network on which nodes test the data path between them. For the kernel it is an
-// ordinary network, but it has no tasks.
-const ProbeNetwork = "probe"
-
 // probePrefix contains the nodes' addresses on the probe network.
 var probePrefix = netip.MustParsePrefix("169.254.192.0/18")
 
@@ -28,7 +24,7 @@ func probeAddr(number uint32) netip.Prefix {
 }
 
 // ProbeNamespace returns the path of the probe network's namespace.
-func (s Self) ProbeNamespace() string { return s.NamespacePath(ProbeNetwork) }
+func (s Self) ProbeNamespace() string { return s.NamespacePath(api.ProbeNetwork) }
 
 // probe returns the probe network with the nodes that the managers list as peers. ok is false if there are no others.
 func (c *compiler) probe() (n vxlan.Network, ok bool) {
@@ -38,7 +34,7 @@ func (c *compiler) probe() (n vxlan.Network, ok bool) {
 	}
 	own := probeAddr(self.Number)
 	n = vxlan.Network{
-		ID: ProbeNetwork, Namespace: self.ProbeNamespace(), VNI: api.ProbeVNI, Local: self.VTEP,
+		ID: api.ProbeNetwork, Namespace: self.ProbeNamespace(), VNI: api.ProbeVNI, Local: self.VTEP,
 		Port: self.Ports.DataPath,
 		MTU:  self.OverlayMTU(), Addrs: []netip.Prefix{own}, MAC: MAC(own.Addr()),
 		SoftwareChecksums: self.SoftwareChecksums,
