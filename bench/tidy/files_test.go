@@ -13,7 +13,8 @@ import (
 const fileMax = 1 << 20
 
 // TestFiles refuses large files, and files that are not text: programs that somebody has built, archives, dumps. The
-// programs for the kernel are the exception, since users have no compiler for them.
+// programs for the kernel are the exception, since users have no compiler for them, and so are the manual's
+// pictures.
 func TestFiles(t *testing.T) {
 	out, err := exec.Command("git", "-C", "../..", "ls-files", "-z").Output()
 	if err != nil {
@@ -43,6 +44,7 @@ func unwanted(name string, content []byte) string {
 	switch {
 	case len(content) > fileMax:
 		return "is larger than 1 MB"
+	case strings.HasPrefix(name, "docs/") && bytes.HasPrefix(content, []byte("\x89PNG")):
 	case bytes.IndexByte(content, 0) >= 0 && !strings.HasSuffix(name, "_bpfel.o"):
 		return "is not text"
 	}

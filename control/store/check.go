@@ -128,9 +128,11 @@ func (t *txn) checkNetwork(next *api.Network) error {
 // count: they keep a removed network until they have stopped, see addPendingRelease.
 func (t *txn) checkUnused(o api.Object) error {
 	if n, ok := o.(*api.Network); ok && n.Spec.Ingress {
-		if s := t.first(api.KindService, byIngress, ingressKey); s != nil {
-			return api.Errorf(api.Invalid, "ingress network cannot be removed because service %s depends on it",
-				s.ObjectName())
+		for _, s := range list[*api.Service](t.Txn, byIngress, ingressKey) {
+			if api.InRoutingMesh(s.Spec.EndpointSpec) { // the index has more, and all versions must refuse the same
+				return api.Errorf(api.Invalid, "ingress network cannot be removed because service %s depends on it",
+					s.ObjectName())
+			}
 		}
 	}
 	kind, name := o.ObjectKind(), cmp.Or(o.ObjectName(), o.ObjectID())

@@ -154,7 +154,9 @@ func TestRoutesOfDocker(t *testing.T) {
 	dockerapi.New(dockerapi.Config{}).Mount(rt)
 	var known []string
 	for _, route := range slices.Concat(rt.Routes(), wire.UnsupportedRoutes()) {
-		known = append(known, variable.ReplaceAllString(route, "{}"))
+		if !strings.Contains(route, " /shoal/") { // those are Shoal's own
+			known = append(known, variable.ReplaceAllString(route, "{}"))
+		}
 	}
 	slices.Sort(known)
 	want := strings.Split(strings.TrimSpace(dockerRoutes), "\n")

@@ -26,12 +26,13 @@ const kinds: Kind[] = [
   { title: "Memory", value: (p) => (p.MemoryBytes ?? 0) / mebibyte, words: (n) => bytes(n * mebibyte) },
 ];
 
+/** One point draws no line, and has no rates yet. */
 export function Plots({ serviceID }: { serviceID: string }) {
-  const { value, error } = useLoad(serviceID, () => get<History>(path("api", "shoal", "usage", serviceID)), 10_000);
+  const { value, error } = useLoad(serviceID, () => get<History>(path("api", "shoal", "usage", serviceID)), 5000);
   return (
     <>
       {kinds.map((kind) => (
-        <Plot key={kind.title} kind={kind} points={value?.Points} />
+        <Plot key={kind.title} kind={kind} points={value?.Points?.[1] && value.Points} />
       ))}
       <Failure text={error} />
       <Notes notes={value?.Notes} />

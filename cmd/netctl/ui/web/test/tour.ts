@@ -95,7 +95,7 @@ async function watchUpdate(page: Page) {
   await page.getByRole("link", { name: "File" }).click();
   await see(page, "replicas: 6");
   await page.getByRole("link", { name: "Tasks" }).click();
-  await page.locator("figcaption", { hasText: /Memory .*iB/ }).waitFor();
+  await page.locator("figcaption", { hasText: /New connections [1-9]/ }).waitFor();
   assert.match((await page.getByRole("link", { name: "8080→80" }).getAttribute("href")) ?? "", /^http:.*:8080\/$/);
   await press(page, "Update image");
   await page.getByRole("textbox", { name: "Image" }).fill("shoal/whoami:v2");
