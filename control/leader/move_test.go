@@ -301,3 +301,22 @@ func TestABusyNodeGetsOnlyWhatFitsNowhereElse(t *testing.T) {
 		}
 	}
 }
+
+// TestAnUpdateLeavesATaskWithItsData: on an emptier node the database would begin with an empty volume.
+func TestAnUpdateLeavesATaskWithItsData(t *testing.T) {
+	m, db := newModel(t, 3), replicatedSpec("db", 1)
+	withMount(dataMount)(&db)
+	id := m.create(db)
+	m.settle(time.Minute)
+	home, others := m.running(id)[0].NodeID, replicatedSpec("others", 3)
+	others.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname == " + home}}
+	m.create(others)
+	m.settle(time.Minute)
+	m.update(id, func(s *swarm.ServiceSpec) { s.TaskTemplate.ForceUpdate++ })
+	m.settle(time.Minute)
+	m.report(m.running(id)[0], swarm.TaskStateFailed)
+	m.settle(time.Minute)
+	if slices.ContainsFunc(m.view().TasksByService(id), func(t *api.Task) bool { return t.NodeID != home }) {
+		t.Errorf("it has left %s:\n%s", home, m.dump(id))
+	}
+}

@@ -98,8 +98,11 @@ var busyFilter = len(filters) - 1
 
 // hasRoom refuses nodes that are at their limit. It does not send a task away from its data.
 func hasRoom(r *request, n *node) bool {
-	return !n.Busy || r.takesBusy || r.writesMounts && n.had[r.serviceID] > 0
+	return !n.Busy || r.takesBusy || r.mayHaveData(n)
 }
+
+// mayHaveData reports whether an earlier task of the service, as far as its history goes, may have left files there.
+func (r *request) mayHaveData(n *node) bool { return r.writesMounts && n.had[r.serviceID] > 0 }
 
 func ready(r *request, n *node) bool {
 	return n.Status.State == swarm.NodeStateReady &&

@@ -1,7 +1,7 @@
 // Package scheduler assigns tasks to nodes. Filters decide which nodes may take a task, and give the reason if none
 // may. A busy node takes a task only if no other may. Among the nodes that are left, the scheduler prefers those on
-// which the service does not keep failing, then those with the fewest tasks of the service, then those with the fewest
-// tasks.
+// which the service does not keep failing, then those with the fewest tasks of the service, then those that may have
+// its data, then those with the fewest tasks.
 //
 // Load fills a Scheduler, and SetNode, SetTask, DropNode and DropTask keep it current, so a round costs as much as
 // has changed. The package reads no clock and writes nothing.

@@ -22,6 +22,7 @@ type candidate struct {
 	node    *node
 	failing bool
 	service int
+	hasData bool
 	total   int
 	turn    int
 }
@@ -30,7 +31,9 @@ type candidate struct {
 func (b *branch) insert(now time.Time, g *group, n *node, keys []string) {
 	b.tasks += n.services[g.serviceID]
 	if len(keys) == 0 {
-		heap.Push(&b.leaf, &candidate{n, n.failing(now, g.version), n.services[g.serviceID], n.total, len(b.leaf)})
+		heap.Push(&b.leaf, &candidate{
+			n, n.failing(now, g.version), n.services[g.serviceID], g.mayHaveData(n), n.total, len(b.leaf),
+		})
 		return
 	}
 	if b.index == nil {
@@ -138,6 +141,9 @@ func (h candidateHeap) Less(i, j int) bool {
 	}
 	if a.service != b.service {
 		return a.service < b.service
+	}
+	if a.hasData != b.hasData {
+		return a.hasData
 	}
 	if a.total != b.total {
 		return a.total < b.total
