@@ -114,7 +114,7 @@ func dockerdAt(socket string) (*client.Client, error) {
 // readBoth reads the two daemons, and checks that each is what it should be.
 func readBoth(ctx context.Context, dockerd, shoald client.APIClient) (theirs, own *adopt.Host, err error) {
 	if theirs, err = adopt.Read(ctx, dockerd); err != nil {
-		return nil, nil, err
+		return nil, nil, fmt.Errorf("dockerd, whose socket --dockerd names: %w", err)
 	}
 	if theirs.IsShoal() {
 		return nil, nil, fmt.Errorf("%s is a socket of Shoal: give that of dockerd with --dockerd", theirs.Socket)

@@ -2,15 +2,18 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/command/node"
 	"github.com/docker/docker/api/types/filters"
+	"github.com/docker/docker/api/types/mount"
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
 	"github.com/spf13/cobra"
@@ -82,7 +85,7 @@ func followDrain(ctx context.Context, c client.APIClient, out io.Writer, nodeID 
 		}
 		if tasks = slices.DeleteFunc(tasks, hasEnded); len(tasks) == 0 {
 			fmt.Fprintf(out, "%s is drained: no task of a service runs there\n", n.Description.Hostname)
-			return nil
+			return checkPlaced(ctx, c, names)
 		}
 		for _, t := range tasks {
 			if text := drainState(t); said[t.ID] != text {
@@ -104,10 +107,32 @@ func hasEnded(t swarm.Task) bool {
 }
 
 func drainState(t swarm.Task) string {
-	if t.DesiredState == swarm.TaskStateRunning && t.Status.Err != "" {
+	if t.DesiredState == swarm.TaskStateRunning && strings.HasPrefix(t.Status.Err, "stays") {
 		return t.Status.Err
 	}
-	return "stops"
+	text := "stops"
+	for _, m := range t.Spec.ContainerSpec.Mounts {
+		local := m.VolumeOptions == nil || m.VolumeOptions.DriverConfig == nil
+		if t.Slot != 0 && m.Type == mount.TypeVolume && m.Source != "" && local {
+			text += fmt.Sprintf("; the data of volume %s stay on this node", m.Source)
+		}
+	}
+	return text
+}
+
+// checkPlaced returns an error for the tasks of the services that fit on no node, so that a script stops before it
+// takes the machine away. names has the services' names by their ids.
+func checkPlaced(ctx context.Context, c client.APIClient, names map[string]string) error {
+	tasks, err := c.TaskList(ctx, swarm.TaskListOptions{
+		Filters: filters.NewArgs(filters.Arg("desired-state", "running"), filters.Arg("desired-state", "ready")),
+	})
+	errs := []error{err}
+	for _, t := range tasks {
+		if names[t.ServiceID] != "" && t.Status.State == swarm.TaskStatePending && t.Status.Err != "" {
+			errs = append(errs, fmt.Errorf("%s runs nowhere: %s", shortTaskName(ctx, c, names, t), t.Status.Err))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // shortTaskName returns the name that `service ps` shows. names caches those of the services.

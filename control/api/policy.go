@@ -177,6 +177,9 @@ func ParsePolicy(labels map[string]string) (Policy, error) {
 func PolicyRules(r *Refusals, labels map[string]string) Policy {
 	p := Policy{Algorithm: Algorithms[0], ReadyTimeout: DefaultReadyTimeout}
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
+		if lower := strings.ToLower(label); lower != label && strings.HasPrefix(lower, LabelScale) {
+			r.Add("label "+label, labels[label], Errorf(Invalid, "label %s: write it in lower case, %s", label, lower))
+		}
 		if !IsPolicyLabel(label) {
 			continue
 		}

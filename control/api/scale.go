@@ -37,6 +37,8 @@ const (
 	defaultCooldown   = 5 * time.Minute
 	minCooldown       = 10 * time.Second
 	maxCooldown       = 24 * time.Hour
+	// Beyond these, a unit or a percent sign is missing.
+	minMemoryTarget, likelyCPUs = 1 << 20, 16
 	// Targets stay within these bounds, so that no quotient overflows.
 	minTarget, maxTarget = 1e-3, 1e15
 )
@@ -223,7 +225,8 @@ func ScaleRules(r *Refusals, spec *swarm.ServiceSpec) {
 	has := func(label string) bool { _, ok := spec.Labels[label]; return ok }
 	for _, l := range serviceLabels {
 		if strings.HasPrefix(l.name, LabelScale+".") && has(l.name) && !has(LabelScale) {
-			refuse(l.name, "it has no effect without the range of replicas: add a label such as %s=2..10", LabelScale)
+			refuse(l.name, "it has no effect without the range of replicas, such as %s=2..10: add that, or remove "+
+				"both", LabelScale)
 		}
 	}
 	p := ScaleOf(spec.Labels)
@@ -237,8 +240,17 @@ func ScaleRules(r *Refusals, spec *swarm.ServiceSpec) {
 		refuse(LabelScaleQuery, "a query needs all of %s, %s and %s", LabelScaleQuery, LabelScaleQueryURL,
 			LabelScaleQueryTarget)
 	}
-	if _, bytes := p.Targets(&spec.TaskTemplate); p.Memory.Percent && bytes == 0 {
+	switch _, bytes := p.Targets(&spec.TaskTemplate); {
+	case p.Memory.Percent && bytes == 0:
 		refuse(LabelScaleMemory, "a percentage needs --reserve-memory or --limit-memory: add one, or write a size")
+	case bytes > 0 && bytes < minMemoryTarget:
+		refuse(LabelScaleMemory, "%.0f bytes for each task are less than any program uses: write a unit, as in 512M",
+			bytes)
+	}
+	whole, _ := ScalePolicy{CPU: Target{100, true}}.Targets(&spec.TaskTemplate)
+	if !p.CPU.Percent && p.CPU.Value > max(whole, likelyCPUs) {
+		refuse(LabelScaleCPU, "%g processors for each task would never be reached: write %[1]g%% for a percentage, or "+
+			"reserve that many", p.CPU.Value)
 	}
 	if p.Connections > 0 && OnHostNetwork(&spec.TaskTemplate) {
 		refuse(LabelScaleConnections, "on the network host a task's connections look like all others: scale by %s",

@@ -66,7 +66,14 @@ func demands(s *api.Service, p api.ScalePolicy, r reading) (all []demand) {
 	return all
 }
 
-func number(n float64) string { return strconv.FormatFloat(math.Round(n*100)/100, 'f', -1, 64) }
+// number returns n with two decimal places at most, or three below 0.1.
+func number(n float64) string {
+	unit := 100.0
+	if n < 0.1 {
+		unit = 1000
+	}
+	return strconv.FormatFloat(math.Round(n*unit)/unit, 'f', -1, 64)
+}
 
 // replicas returns how many tasks the load needs if there are some now. A task that was not measured is taken to be
 // idle before the service grows, and at its target before it shrinks: ignorance changes nothing.

@@ -52,6 +52,7 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 		spec.Name = randomName(func(name string) bool { return v.ServiceByName(name) != nil })
 	}
 	id := api.NewID()
+	var warnings []string
 	err = a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
 		s := &api.Service{}
 		s.ID = id
@@ -61,6 +62,7 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 		}
 		s.NoteGenerations(v.Object)
 		s.BeginScale()
+		warnings = otherReplicas(s, askedReplicas(&spec))
 		if v.ServiceByName(s.Spec.Name) != nil {
 			return nil, api.Errorf(api.Conflict, "name conflicts with an existing object: service %s already exists",
 				s.Spec.Name)
@@ -72,7 +74,7 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 	if err != nil {
 		return err
 	}
-	created := swarm.ServiceCreateResponse{ID: id, Warnings: nodeNetworkWarnings(&spec)}
+	created := swarm.ServiceCreateResponse{ID: id, Warnings: append(warnings, nodeNetworkWarnings(&spec)...)}
 	return wire.WriteJSON(w, http.StatusCreated, created)
 }
 

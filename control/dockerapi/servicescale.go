@@ -17,29 +17,40 @@ func askedReplicas(spec *swarm.ServiceSpec) *uint64 {
 	return spec.Mode.Replicated.Replicas
 }
 
-// scaleByHand gives s, the update of old, the replicas that the user has asked for, if both scale by their load. A
-// request always has the whole specification, so a number counts only if it is new: `docker service update` repeats
-// the number that it has read, and `docker stack deploy` that of the file. scaleByHand returns warnings for the user.
-func scaleByHand(now time.Time, s, old *api.Service, asked *uint64) (warnings []string, err error) {
-	if s.Scaled == nil || asked == nil {
-		return nil, nil
-	}
-	written, p := askedReplicas(&old.Spec), api.ScaleOf(s.Spec.Labels)
-	label := api.LabelScale + "=" + s.Spec.Labels[api.LabelScale]
+// edits reports whether the client has read the service as it is now, and sends it back changed, as `docker service
+// scale` does. `docker stack deploy` makes its request from a file, and so lacks the runtime, which showSpec adds.
+func (u specUpdate) edits(old *api.Service) bool {
+	return u.spec.TaskTemplate.Runtime != "" && u.version == old.Version.Index
+}
+
+// scaleByHand gives s, the update of old, the replicas that a user has asked for, if s scales by its load. The number
+// in a file is only where a service begins. scaleByHand returns warnings for the user.
+func (u specUpdate) scaleByHand(now time.Time, s, old *api.Service) (warnings []string, err error) {
+	asked := askedReplicas(&u.spec)
 	switch {
-	case *asked == old.Replicas():
-		s.Spec.Mode.Replicated.Replicas = written
-	case written != nil && *asked == *written:
-		return []string{fmt.Sprintf("%s keeps its %d replicas: it scales by its load (%s)", s.Spec.Name, s.Replicas(),
-			label)}, nil
-	case p.Clamp(*asked) != *asked:
-		return nil, api.Errorf(api.Invalid, "service %s scales by its load (%s), so it cannot have %d replicas: "+
-			"change that label, or remove it", s.Spec.Name, label, *asked)
+	case s.Scaled == nil && old.Asleep() && s.Replicas() == 0:
+		return []string{fmt.Sprintf("%s has no replicas, and no connection wakes it any more: give it some with "+
+			"docker service scale", s.Spec.Name)}, nil
+	case s.Scaled == nil || asked == nil || *asked == old.Replicas():
+	case !u.edits(old):
+		return otherReplicas(s, asked), nil
+	case api.ScaleOf(s.Spec.Labels).Clamp(*asked) != *asked:
+		return nil, api.Errorf(api.Invalid, "service %s scales by its load (%s=%s), so it cannot have %d replicas: "+
+			"change that label, or remove it", s.Spec.Name, api.LabelScale, s.Spec.Labels[api.LabelScale], *asked)
 	default:
 		s.Scaled = &api.Scaled{Replicas: *asked, At: now,
 			Reason: fmt.Sprintf("scaled from %d to %d: a user has asked for it", old.Replicas(), *asked)}
 	}
 	return nil, nil
+}
+
+// otherReplicas returns a warning if the service does not get the replicas that were asked for.
+func otherReplicas(s *api.Service, asked *uint64) []string {
+	if s.Scaled == nil || asked == nil || *asked == s.Replicas() {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s has %d replicas, not %d: it scales by its load (%s=%s)", s.Spec.Name, s.Replicas(),
+		*asked, api.LabelScale, s.Spec.Labels[api.LabelScale])}
 }
 
 // reasonShown is for how long `docker service ps` says why a service has scaled.

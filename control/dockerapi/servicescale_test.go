@@ -38,6 +38,9 @@ func TestLabelsForScalingAreDoneOrRefused(t *testing.T) {
 		`"0..0" is not the least`:     spec("x", scaling("shoal.scale=0..0")),
 		`"2-10" is not the least`:     spec("x", scaling("shoal.scale=2-10")),
 		`"" is not the least`:         spec("x", scaling("shoal.scale=")),
+		"70 processors for each task": spec("x", scaling(some, "shoal.scale.cpu=70")),
+		"512 bytes for each task":     spec("x", scaling(some, "shoal.scale.memory=512")),
+		"in lower case":               spec("x", scaling("Shoal.scale=1..3")),
 		"no effect without the range": spec("x", scaling("shoal.scale.cpu=1")),
 		`"NaN" is not an amount`:      spec("x", scaling(some, "shoal.scale.cpu=NaN")),
 		`"0" is not an amount`:        spec("x", scaling(some, "shoal.scale.memory=0%")),
@@ -74,21 +77,34 @@ func TestADeployDoesNotResetTheReplicas(t *testing.T) {
 	if a := m.Actor.Attributes; a["replicas.new"] != "7" || a["reason"] != grown.Scaled.Reason {
 		t.Errorf("the event says %v", a)
 	}
+	file := func(label func(*swarm.ServiceSpec), replicas uint64) swarm.ServiceSpec {
+		return spec("web", label, withReplicas(&replicas))
+	}
+	edit := func(label func(*swarm.ServiceSpec), replicas uint64) swarm.ServiceSpec {
+		var shown swarm.Service
+		c.get("/services/web", &shown)
+		label(&shown.Spec)
+		withReplicas(&replicas)(&shown.Spec)
+		return shown.Spec
+	}
+	zero := scaling("shoal.scale=0..5")
 	for _, step := range []struct {
 		what, query string
 		spec        swarm.ServiceSpec
 		answer      string
 		want        uint64
 	}{
-		{"the same file", "", spec("web", label, withReplicas(new(uint64(3)))), "web keeps its 7 replicas", 7},
-		{"service update", "", spec("web", label, withReplicas(new(uint64(7)))), "null", 7},
-		{"the file after that", "", spec("web", label, withReplicas(new(uint64(3)))), "web keeps its 7 replicas", 7},
+		{"the same file", "", file(label, 3), "web has 7 replicas, not 3", 7},
+		{"service update", "", edit(label, 7), "null", 7},
 		{"a file without replicas", "", spec("web", label, withReplicas(nil)), "null", 7},
 		{"a rollback", "&rollback=previous", spec("web"), "null", 7},
-		{"service scale", "", spec("web", label, withReplicas(new(uint64(9)))), "null", 9},
-		{"beyond the range", "", spec("web", label, withReplicas(new(uint64(0)))), "cannot have 0 replicas", 9},
-		{"another range", "", spec("web", scaling("shoal.scale=1..5"), withReplicas(new(uint64(9)))), "null", 5},
-		{"no label", "", spec("web", withReplicas(new(uint64(5)))), "null", 5},
+		{"service scale to the file's number", "", edit(label, 3), "null", 3},
+		{"service scale", "", edit(label, 9), "null", 9},
+		{"the file after that", "", file(label, 3), "web has 9 replicas, not 3", 9},
+		{"beyond the range", "", edit(label, 0), "cannot have 0 replicas", 9},
+		{"another range", "", edit(zero, 9), "null", 5},
+		{"to zero by hand", "", edit(zero, 0), "null", 0},
+		{"no label", "", edit(scaling(), 0), "no connection wakes it any more", 0},
 	} {
 		_, body := c.do("POST", "/services/web/update?version="+version(c.store.View().Service(id))+step.query,
 			step.spec)

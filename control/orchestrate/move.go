@@ -165,7 +165,7 @@ func LeavesAfter(v View, s *api.Service, t *api.Task, slots []*Slot) string {
 	case next == nil && ended(last):
 		return "stays until its successor runs; the last one has failed: " + cmp.Or(last.Status.Err, "it has ended")
 	case next == nil:
-		return "stays until other tasks of the service have moved"
+		return "stays until it has a successor; a few tasks of a service move at a time"
 	case !assigned(next):
 		return fmt.Sprintf("stays for up to %s, until its successor has a node: %s", RoomPatience,
 			cmp.Or(next.Status.Err, "it is new"))

@@ -37,6 +37,8 @@ type Namespace struct {
 	// Listens has the ports on which processes listen. nil means that they are not known; every packet that arrives
 	// then counts as delivered.
 	Listens []Listen
+	// StandsBy is set for a task that starts with its first connection of TCP.
+	StandsBy bool `json:",omitempty"`
 	// Rules are the packet filter rules of other programs in the node's own namespace, and the user's.
 	Rules []ruleset.Chain `json:",omitempty"`
 	// Direct is for the ingress namespace of the node that traces.

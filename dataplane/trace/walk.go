@@ -353,6 +353,9 @@ func (t *tracer) deliver(w walk) {
 	case w.proto == Ping:
 		end("answers pings", Delivered, "")
 		return
+	case w.at.StandsBy && w.proto == lb.TCP:
+		end("wakes the task, and waits until it listens", Delivered, "")
+		return
 	case w.at.Listens == nil || slices.ContainsFunc(w.at.Listens,
 		func(l Listen) bool { return l.takes(w.dst, w.proto) }):
 		end("delivered to "+w.dst.String(), Delivered, "")

@@ -64,7 +64,8 @@ func (d *Daemon) ofAuthority(shown []*x509.Certificate) bool {
 func (d *Daemon) entrance() (api.CreatedUser, error) {
 	if d.remoteTLS == nil {
 		return api.CreatedUser{}, api.Errorf(api.Invalid, "users need a manager that answers other machines: add "+
-			"tcp://0.0.0.0:2376 to hosts in daemon.json, with tlsverify, tlscacert, tlscert and tlskey, or ask a "+
+			"tcp://0.0.0.0:2376 to hosts in /etc/shoal/daemon.json, with tlsverify, tlscacert, tlscert and tlskey, "+
+			"and restart shoald; or ask a "+
 			"manager that has them")
 	}
 	return api.CreatedUser{Authority: d.remoteTLS.serverAuthority(), Addrs: d.cfg.Remote.Addrs}, nil

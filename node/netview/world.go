@@ -179,6 +179,8 @@ func (b *worldBuilder) addSandbox(node string, sb vxlan.Sandbox) {
 		Node: node, Path: sb.Namespace, Name: b.taskName(sb.ID), Balance: b.balance[sb.Namespace],
 		Balancer: driver.Name(), Tables: driver.Tables(),
 		Firewall: b.translation[sb.Namespace], Listens: b.o.listens[sb.Namespace],
+		StandsBy: slices.ContainsFunc(b.s.Syncer.Locals(),
+			func(l plan.Local) bool { return l.Task.ID == sb.ID && l.Task.StandsBy() }),
 	}
 	for _, i := range sb.Interfaces {
 		ns.Interfaces = append(ns.Interfaces, trace.Interface{Name: i.Name, Addrs: i.Addrs, Network: i.NetworkID,

@@ -70,6 +70,9 @@ func (a amending) keep(ctx context.Context, id string, next swarm.ServiceSpec) (
 	if strings.Contains(image, "@") && image == next.TaskTemplate.ContainerSpec.Image && len(placement.Platforms) == 0 {
 		placement.Platforms = cmp.Or(current.Spec.TaskTemplate.Placement, placement).Platforms
 	}
+	if scales(next.Labels) && next.Mode.Replicated != nil && current.Spec.Mode.Replicated != nil {
+		next.Mode = current.Spec.Mode // the managers would take the file's number beside a kept template for a wish
+	}
 	changed, err := differences(have, next)
 	if err != nil {
 		return next, nil // it has a wrong value, such as a name for an address, and the managers say which

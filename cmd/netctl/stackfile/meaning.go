@@ -70,6 +70,9 @@ func meaning(spec any) (s swarm.ServiceSpec, err error) {
 		return s, err
 	}
 	s.Labels = withoutStackLabels(s.Labels)
+	if scales(s.Labels) && s.Mode.Replicated != nil {
+		s.Mode.Replicated.Replicas = nil
+	}
 	modeMeaning(&s.Mode)
 	s.UpdateConfig, s.RollbackConfig = updateMeaning(s.UpdateConfig), updateMeaning(s.RollbackConfig)
 	e := filled(&s.EndpointSpec)
@@ -242,3 +245,6 @@ func holdsStructs(list reflect.Type) bool {
 	return item.Kind() == reflect.Pointer ||
 		item.Kind() == reflect.Struct && !item.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
+
+// scales reports whether the load of a service with these labels decides its replicas, and not its file.
+func scales(labels map[string]string) bool { return labels[api.LabelScale] != "" }

@@ -8,6 +8,8 @@ import (
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
+
+	"shoal/control/api"
 )
 
 // rehearsal is a client that reads from the managers, and notes what docker stack deploy would send to them. So a plan
@@ -23,6 +25,9 @@ type rehearsal struct {
 // ServiceCreate implements client.APIClient.
 func (r *rehearsal) ServiceCreate(_ context.Context, spec swarm.ServiceSpec, _ swarm.ServiceCreateOptions) (
 	swarm.ServiceCreateResponse, error) {
+	if _, err := api.ParsePolicy(spec.Labels); err != nil {
+		return swarm.ServiceCreateResponse{}, err
+	}
 	text, _, err := r.serviceText(spec)
 	r.plan.add(Change{Kind: "service", Name: spec.Name, Action: "create"}, "", text)
 	return swarm.ServiceCreateResponse{ID: spec.Name}, err
@@ -32,7 +37,11 @@ func (r *rehearsal) ServiceCreate(_ context.Context, spec swarm.ServiceSpec, _ s
 func (r *rehearsal) ServiceUpdate(ctx context.Context, id string, _ swarm.Version, spec swarm.ServiceSpec,
 	o swarm.ServiceUpdateOptions) (none swarm.ServiceUpdateResponse, _ error) {
 	networks := map[string]network.Inspect{}
-	_, have, err := inspect(ctx, r.APIClient, id, networks)
+	current, have, err := inspect(ctx, r.APIClient, id, networks)
+	if err == nil {
+		err = api.CheckChange(func(r *api.Refusals, labels map[string]string) { api.PolicyRules(r, labels) },
+			spec.Labels, current.Spec.Labels)
+	}
 	if err != nil {
 		return none, err
 	}
