@@ -5,6 +5,7 @@ import { alive, cluster, taskName, tasksOf, tasksOn } from "./cluster";
 import type { Action } from "./confirm";
 import type { Node, Service, ServiceSpec, UpdateConfig } from "./docker";
 import { count, duration, image } from "./format";
+import { link } from "./route";
 import type { NodeRow, ServiceRow, TaskRow } from "./types";
 
 export const inspect = (row: ServiceRow) => get<Service>(path("api", "services", row.ID));
@@ -13,12 +14,18 @@ export const inspect = (row: ServiceRow) => get<Service>(path("api", "services",
 async function update(s: Service, change: (spec: ServiceSpec) => void, query = {}) {
   change(s.Spec);
   const to = path("api", "services", s.ID, "update");
-  return (await call<{ Warnings?: string[] }>("POST", to, { version: s.Version.Index, ...query }, s.Spec)).Warnings;
+  try {
+    return (await call<{ Warnings?: string[] }>("POST", to, { version: s.Version.Index, ...query }, s.Spec)).Warnings;
+  } catch (error) {
+    if (!message(error).includes("out of sequence")) throw error;
+    throw new Error("The service has changed since this dialog was opened. Close it, and look again.");
+  }
 }
 
 function rollout(row: ServiceRow, config: UpdateConfig = {}): string[] {
   if (row.Mode.endsWith("job")) return ["The job runs again."];
   const tasks = tasksOf(row.ID).filter(alive).length;
+  if (tasks === 0) return ["No task runs now. New ones will start."];
   const { Parallelism: atOnce = 1, Delay: delay, Order: order, FailureAction: onFailure } = config;
   const pace = `${atOnce === 0 ? "all at once" : `${atOnce} at a time`}${delay ? `, ${duration(delay / 1e9)} apart` : ""}`;
   const away = atOnce === 0 || atOnce >= tasks ? ", so the service is away for a moment" : "";
@@ -87,28 +94,57 @@ export async function restart(row: ServiceRow): Promise<Action> {
   };
 }
 
+/** Names the fields in which two specifications differ, as far down as those of the container. */
+function differing(a: object = {}, b: object = {}): string[] {
+  const [was, is] = [new Map(Object.entries(a)), new Map(Object.entries(b))];
+  return [...new Set([...was.keys(), ...is.keys()])].flatMap((key) => {
+    if (key === "TaskTemplate" || key === "ContainerSpec") return differing(was.get(key), is.get(key));
+    return JSON.stringify(was.get(key)) === JSON.stringify(is.get(key)) ? [] : [key];
+  });
+}
+
 export async function rollBack(row: ServiceRow): Promise<Action> {
   const s = await inspect(row);
   const before = s.PreviousSpec;
   if (!before) throw new Error(`${row.Name} has no earlier version to go back to.`);
-  const [was, is] = [before, s.Spec].map((spec) => spec.Mode.Replicated?.Replicas);
-  const sameTasks = JSON.stringify(before.TaskTemplate) === JSON.stringify(s.Spec.TaskTemplate);
-  const updated = tasksOf(row.ID).filter((t) => alive(t) && !t.Outdated).length;
+  const changed = differing(before, s.Spec);
+  const replicas = count(before.Mode.Replicated?.Replicas ?? 0, "replica");
+  const sameTasks = differing(before.TaskTemplate, s.Spec.TaskTemplate).length === 0;
   return {
     title: `Roll ${row.Name} back`,
     verb: "Roll back",
     effect: () => [
-      `It goes back to the version before its last change, with the image ${image(before.TaskTemplate.ContainerSpec.Image)}.`,
-      ...(was !== is && !row.Scale ? [`That had ${count(was ?? 0, "replica")}; it has ${is} now.`] : []),
-      ...(sameTasks ? [] : [`${count(updated, "task")} of the present version will be replaced.`]),
+      row.Update?.State.startsWith("rollback")
+        ? "Its last change was a rollback: this brings back the version that was given up."
+        : "It goes back to the version before its last change.",
+      `What differs: ${changed.join(", ") || "nothing"}.`,
+      ...(changed.includes("Image") ? [`The image will be ${image(before.TaskTemplate.ContainerSpec.Image)}.`] : []),
+      ...(changed.includes("Mode") && !row.Scale ? [`It will have ${replicas}.`] : []),
+      sameTasks ? "No task is replaced." : "Tasks that are not of that version will be replaced.",
     ],
     run: () => update(s, () => {}, { rollback: "previous" }),
   };
 }
 
-async function changeNode(row: NodeRow, availability: string, labels = {}): Promise<undefined> {
+export function removeService(row: ServiceRow): Action {
+  return {
+    title: `Remove ${row.Name}`,
+    verb: "Remove",
+    effect: () => [
+      `${count(tasksOf(row.ID).filter(alive).length, "task")} will stop, and the service's logs go. Its volumes stay.`,
+      "This cannot be rolled back.",
+    ],
+    run: async () => {
+      await call("DELETE", path("api", "services", row.ID));
+      location.hash = link(["services"]);
+      return [];
+    },
+  };
+}
+
+async function changeNode(row: NodeRow, change: Partial<Node["Spec"]>): Promise<undefined> {
   const n = await get<Node>(path("api", "nodes", row.ID));
-  const spec = { ...n.Spec, Availability: availability, Labels: { ...n.Spec.Labels, ...labels } };
+  const spec = { ...n.Spec, ...change, Labels: { ...n.Spec.Labels, ...change.Labels } };
   await call("POST", path("api", "nodes", row.ID, "update"), { version: n.Version.Index }, spec);
 }
 
@@ -122,7 +158,7 @@ export function drain(row: NodeRow): Action {
   const tasks = tasksOn(row.ID).filter(alive);
   const global = (t: TaskRow) => cluster.value.services.get(t.ServiceID)?.Mode.startsWith("global");
   const kinds: [TaskRow[], string][] = [
-    [tasks.filter((t) => t.StartsFirst), "Will serve until a successor runs on another node"],
+    [tasks.filter((t) => t.StartsFirst), "Will serve until a successor runs, or for 30 s if no other node fits"],
     [tasks.filter((t) => !t.StartsFirst && !global(t)), "Will stop first, and leave volumes of this node behind"],
     [tasks.filter(global), "Will stop until the node is back"],
   ];
@@ -133,7 +169,7 @@ export function drain(row: NodeRow): Action {
       "The node gets no new tasks.",
       ...kinds.filter(([some]) => some.length > 0).map(([some, what]) => `${what}: ${named(some)}.`),
     ],
-    run: () => changeNode(row, "drain"),
+    run: () => changeNode(row, { Availability: "drain" }),
   };
 }
 
@@ -142,7 +178,7 @@ export function drainNow(row: NodeRow): Action {
     title: `Stop the tasks of ${row.Hostname} now`,
     verb: "Stop them",
     effect: () => [`Will stop without waiting for a successor: ${named(tasksOn(row.ID).filter(alive))}.`],
-    run: () => changeNode(row, "drain", { "shoal.drain": "now" }),
+    run: () => changeNode(row, { Availability: "drain", Labels: { "shoal.drain": "now" } }),
   };
 }
 
@@ -151,17 +187,23 @@ export function activate(row: NodeRow): Action {
     title: `Take ${row.Hostname} back into service`,
     verb: "Activate",
     effect: () => ["The node gets new tasks at once, and after a minute its share of those that can move."],
-    run: () => changeNode(row, "active"),
+    run: () => changeNode(row, { Availability: "active" }),
   };
 }
 
 export function removeNode(row: NodeRow): Action {
+  const manager = row.Role === "manager";
   return {
     title: `Remove ${row.Hostname}`,
     verb: "Remove",
     effect: () => [
       "Do this only if the machine is gone for good. To come back, it must leave the swarm and join anew.",
+      ...(manager ? ["It is demoted first, so the swarm has one manager less. Promote another node then."] : []),
     ],
-    run: () => call("DELETE", path("api", "nodes", row.ID)),
+    run: async () => {
+      if (manager) await changeNode(row, { Role: "worker" });
+      await call("DELETE", path("api", "nodes", row.ID));
+      return [];
+    },
   };
 }

@@ -32,7 +32,7 @@ function Screen() {
     case "":
       return <Health />;
     case "cluster":
-      return name ? <NodeScreen id={name} /> : <ClusterPicture />;
+      return name ? <NodeScreen name={name} /> : <ClusterPicture />;
     case "services":
       return name ? <ServiceScreen name={name} tab={tab} /> : <Services />;
     case "network":
@@ -80,7 +80,7 @@ function App() {
       </header>
       {lost.value && (
         <p class="lost-banner" role="alert">
-          {lost.value} {known.value && "What you see may be old."} The page keeps trying.
+          {lost.value.replace(/[^.?]$/, "$&.")} {known.value && "What you see may be old."} The page keeps trying.
         </p>
       )}
       <main ref={main} tabIndex={-1}>

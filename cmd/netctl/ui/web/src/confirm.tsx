@@ -19,6 +19,11 @@ export interface Action {
 
 const asked = signal<Action | undefined>(undefined);
 
+addEventListener("hashchange", () => (asked.value = undefined));
+
+/** How long a button says why it has nothing to offer. */
+const errorShownMs = 6000;
+
 /** A button that asks before it acts. A page that may only read has none; nor has a deployer's for what admins do. */
 export function Act(props: { label: string; action: () => Action | Promise<Action>; admin?: boolean; main?: boolean }) {
   const [error, setError] = useState("");
@@ -29,6 +34,7 @@ export function Act(props: { label: string; action: () => Action | Promise<Actio
       setError("");
     } catch (e) {
       setError(message(e));
+      setTimeout(setError, errorShownMs, "");
     }
   };
   return (

@@ -15,6 +15,7 @@ export interface ServiceSpec {
   RollbackConfig?: UpdateConfig;
   TaskTemplate: {
     ForceUpdate?: number;
+    Resources?: Record<string, { NanoCPUs?: number; MemoryBytes?: number }>;
     Placement?: { Constraints?: string[] };
     ContainerSpec: {
       Image: string;
@@ -36,7 +37,7 @@ export interface Service {
 
 export interface Node {
   Version: { Index: number };
-  Spec: { Availability: string; Labels?: Record<string, string> };
+  Spec: { Role: string; Availability: string; Labels?: Record<string, string> };
 }
 
 export interface DockerEvent {

@@ -30,17 +30,23 @@ export function matches(search: string, ...texts: (string | undefined)[]): boole
     .every((word) => all.includes(word));
 }
 
+// Red and amber are kept for what goes wrong.
+const palette = [120, 150, 180, 210, 240, 268, 296, 322, 345];
 const hues = new Map<string, number>();
 const huesKept = 20_000;
-const goldenRatio = 0.618034;
 
 /**
- * Returns the style that gives a name its colour, the same on every screen. Each new name gets the hue that is farthest
- * from those before it; a hash would give two of five services nearly the same. Red is kept for what fails.
+ * Returns the style that gives a name its colour. A hash chooses it, so it is the same for everybody, unless one of the
+ * first few names has it already: two of five services would often look alike.
  */
 export function colour(name: string): Record<string, string> {
-  if (hues.size > huesKept) hues.clear();
-  const hue = hues.get(name) ?? 60 + Math.round(280 * ((0.6 + hues.size * goldenRatio) % 1));
-  hues.set(name, hue);
-  return { "--hue": String(hue) };
+  if (!hues.has(name)) {
+    if (hues.size > huesKept) hues.clear();
+    let hash = 0;
+    for (const c of name) hash = (Math.imul(hash, 31) + (c.codePointAt(0) ?? 0)) >>> 0;
+    const choices = palette.map((_, i) => palette[(hash + 4 * i) % palette.length] ?? 0);
+    const taken = hues.size < palette.length ? [...hues.values()] : [];
+    hues.set(name, choices.find((hue) => !taken.includes(hue)) ?? 0);
+  }
+  return { "--hue": String(hues.get(name)) };
 }

@@ -82,7 +82,7 @@ function Card({ problem: p, output }: { problem: Problem; output: boolean }) {
         <h2>{p.Title}</h2>
         {p.Since && (
           <span class="quiet">
-            for <Age of={p.Since} />
+            for at least <Age of={p.Since} />
           </span>
         )}
       </header>
@@ -92,6 +92,7 @@ function Card({ problem: p, output }: { problem: Problem; output: boolean }) {
       <footer>
         <Remedy problem={p} />
         {service && <ServiceLink name={service.Name} />}
+        {service && p.TaskID && <a href={link(["services", service.Name, "logs"])}>Its logs</a>}
         <NodeLink id={p.NodeID} />
       </footer>
     </article>

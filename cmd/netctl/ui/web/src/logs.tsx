@@ -3,7 +3,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { follow, lines, path } from "./api";
 import { cluster, hostname, taskName, tasksOf, visible } from "./cluster";
-import { colour, matches } from "./format";
+import { colour } from "./format";
 import { link, parameter } from "./route";
 import type { ServiceRow } from "./types";
 import { Failure, Search } from "./widgets";
@@ -90,7 +90,9 @@ function useLines(from: string, tail: number, following: boolean) {
 
 export function LastLines({ taskID }: { taskID: string }) {
   const { lines } = useLines(path("api", "tasks", taskID, "logs"), 8, false);
-  return lines.length > 0 ? <pre class="output">{lines.map((line) => line.text).join("\n")}</pre> : null;
+  return lines.length > 0 ? (
+    <pre class="output">{lines.map((line) => line.text.replace(/(.{300}).+/s, "$1…")).join("\n")}</pre>
+  ) : null;
 }
 
 export function Logs({ service }: { service: ServiceRow }) {
@@ -103,8 +105,8 @@ export function Logs({ service }: { service: ServiceRow }) {
     return task ? taskName(task) : id.slice(0, 12);
   };
   const source = (l: Line) => name(l.taskID) + (service.Mode.startsWith("global") ? "" : `@${hostname(l.nodeID)}`);
-  const search = parameter("q");
-  const found = search ? lines.filter((l) => matches(search, l.text, source(l))) : lines;
+  const search = parameter("q").toLowerCase();
+  const found = search ? lines.filter((l) => `${source(l)} ${l.text}`.toLowerCase().includes(search)) : lines;
   const box = useRef<HTMLDivElement>(null);
   const atEnd = useRef(true);
   useLayoutEffect(() => {

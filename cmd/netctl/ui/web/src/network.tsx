@@ -2,7 +2,7 @@
 
 import { useRef } from "preact/hooks";
 import { get } from "./api";
-import { phase, serviceNamed, services, tasksOf } from "./cluster";
+import { nodes, phase, serviceNamed, services, tasksOf } from "./cluster";
 import { bytes, count, number } from "./format";
 import { useLoad } from "./hooks";
 import { link, parameter } from "./route";
@@ -131,9 +131,15 @@ function sender(from: string): string {
   return task?.ID ?? from;
 }
 
+/** Clients outside reach a service at any node. */
+function target(from: string, to: string): string {
+  const entry = nodes.value.find((n) => n.State === "ready");
+  return to.replace(/^[^:]+/, (name) => (from === outside && entry && serviceNamed(name) ? entry.Hostname : name));
+}
+
 function Way({ from, to }: { from: string; to: string }) {
   const { value, error } = useLoad("", async () =>
-    get<Trace>("api/shoal/trace", { from: sender(from), to, protocol: parameter("protocol") }),
+    get<Trace>("api/shoal/trace", { from: sender(from), to: target(from, to), protocol: parameter("protocol") }),
   );
   const failedFirst = (value?.Paths ?? []).toSorted(
     (a, b) => Number(a.Verdict === "delivered") - Number(b.Verdict === "delivered"),

@@ -120,10 +120,11 @@ function Tasks({ tasks, search, host }: { tasks: TaskRow[]; search: string; host
   );
 }
 
-export function NodeScreen({ id }: { id: string }) {
+export function NodeScreen({ name }: { name: string }) {
   const usage = useUsage(5000);
-  const node = cluster.value.nodes.get(id);
+  const node = cluster.value.nodes.get(name) ?? nodes.value.find((n) => n.Hostname === name);
   if (!node) return <Heading title="No such node" />;
+  const id = node.ID;
   const used = usage.value?.Nodes?.find((u) => u.NodeID === id);
   const samples = new Map(usage.value?.Tasks?.map((u) => [u.TaskID, u]));
   const tasks = shownOn(id);

@@ -1,12 +1,12 @@
 // The list of services, and one service.
 
 import type { ComponentChildren } from "preact";
-import { changeImage, inspect, restart, rollBack, scale } from "./actions";
+import { changeImage, inspect, removeService, restart, rollBack, scale } from "./actions";
 import { get, path } from "./api";
 import { alive, nodes, phase, serviceNamed, services, session, sorted, taskName, tasksOf } from "./cluster";
 import { Act } from "./confirm";
 import type { ServiceSpec } from "./docker";
-import { count, image, matches } from "./format";
+import { bytes, count, image, matches } from "./format";
 import { Problems, problems } from "./health";
 import { useLoad } from "./hooks";
 import { Logs } from "./logs";
@@ -84,6 +84,7 @@ export function ServiceScreen({ name, tab }: { name: string; tab: string }) {
           <Act label="Update image" action={() => changeImage(s)} />
           <Act label="Restart" action={() => restart(s)} />
           <Act label="Roll back" action={() => rollBack(s)} />
+          <Act label="Remove" action={() => removeService(s)} />
         </div>
       </Heading>
       <p class="quiet facts">
@@ -203,6 +204,10 @@ function settings(spec: ServiceSpec): Record<string, [string, ComponentChildren]
     Mounts: (c.Mounts ?? []).map((m) => [m.Target, `${m.Type} ${m.Source ?? ""}${m.ReadOnly ? ", read-only" : ""}`]),
     Secrets: (c.Secrets ?? []).map((s) => [s.File?.Name ?? "", s.SecretName]),
     Configs: (c.Configs ?? []).map((s) => [s.File?.Name ?? "", s.ConfigName]),
+    Resources: Object.entries(spec.TaskTemplate.Resources ?? {}).flatMap(([kind, r]): [string, string][] => {
+      const amounts = [r?.NanoCPUs && count(r.NanoCPUs / 1e9, "processor"), r?.MemoryBytes && bytes(r.MemoryBytes)];
+      return amounts.some(Boolean) ? [[kind, amounts.filter(Boolean).join(", ")]] : [];
+    }),
     Labels: Object.entries(spec.Labels ?? {}),
     Placement: (spec.TaskTemplate.Placement?.Constraints ?? []).map((text) => ["constraint", text]),
   };

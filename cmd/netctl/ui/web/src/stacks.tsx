@@ -45,8 +45,8 @@ export function StackScreen({ name }: { name: string }) {
     <>
       <Heading title={name} />
       <Problems list={problems((p) => own.some((s) => s.ID === p.ServiceID))} />
-      <ServiceTable rows={own} />
-      <h2>Change it</h2>
+      {own.length > 0 ? <ServiceTable rows={own} /> : <p>There is no such stack yet.</p>}
+      <h2>{own.length > 0 ? "Change it" : "Deploy it"}</h2>
       <Editor key={name} stack={name} />
     </>
   );
@@ -74,9 +74,13 @@ interface Outcome {
   busy?: boolean;
 }
 
+/** What was typed for each stack, and for a new one. It outlasts a look at another screen. */
+const drafts = new Map<string | undefined, { typed: string; text: string }>();
+
 function Editor({ stack }: { stack?: string }) {
-  const [typed, setTyped] = useState("");
-  const [text, setText] = useState("");
+  const [typed, setTyped] = useState(drafts.get(stack)?.typed ?? "");
+  const [text, setText] = useState(drafts.get(stack)?.text ?? "");
+  drafts.set(stack, { typed, text });
   const [outcome, setOutcome] = useState<Outcome>({});
   const name = stack ?? typed.trim();
   const attempt = async (step: () => Promise<Outcome>) => {
@@ -95,7 +99,19 @@ function Editor({ stack }: { stack?: string }) {
     e.preventDefault();
     attempt(async () => ({ plan: await send<Plan>("plan") }));
   };
-  const deploy = () => attempt(async () => ({ output: (await send<Deployed>("deploy")).Output ?? [] }));
+  const deploy = () =>
+    attempt(async () => {
+      const plan = await send<Plan>("plan");
+      if (JSON.stringify(plan) !== JSON.stringify(outcome.plan)) {
+        return { plan, error: "Somebody has changed the stack meanwhile, so nothing was deployed. Look again." };
+      }
+      return send<Deployed>("deploy").then(
+        ({ Output: output = [] }) => ({ output }),
+        (error) => ({
+          error: `${message(error)}\nOther services of the file may be deployed: mend it, and deploy again.`,
+        }),
+      );
+    });
   const dropped = (e: DragEvent) => {
     if (open(e.dataTransfer?.files[0])) e.preventDefault();
   };
@@ -185,6 +201,7 @@ function Changes({ plan, deploy }: { plan: Plan; deploy: () => void }) {
         </section>
       ))}
       <Notes notes={plan.Notes} />
+      <p class="quiet">The managers check the rest when they get it, such as ports that are taken.</p>
       {session.value?.Write ? (
         <button type="button" class="main" onClick={deploy}>
           Deploy

@@ -75,7 +75,10 @@ export function Replicas({ service: s }: { service: ServiceRow }) {
   const [running, desired] = [s.Running ?? 0, s.Desired ?? 0];
   if (s.Scale && desired === 0) return <span class="badge">asleep</span>;
   if (s.Mode.endsWith("job")) return <span class="badge">{`${running} running, ${s.Completed ?? 0} complete`}</span>;
-  return <span class={`badge ${running < desired ? "warn" : "good"}`}>{`${running}/${desired}`}</span>;
+  const broken = () => [...cluster.value.problems.values()].some((p) => p.ServiceID === s.ID && p.Severity === "error");
+  return (
+    <span class={`badge ${running >= desired ? "good" : broken() ? "bad" : "warn"}`}>{`${running}/${desired}`}</span>
+  );
 }
 
 export function Meter({ label, percent }: { label: string; percent?: number }) {

@@ -137,7 +137,12 @@ async function changeStack(page: Page) {
   assert.equal(await page.locator("ins").count(), 1);
   await page.getByRole("button", { name: "Deploy" }).scrollIntoViewIfNeeded();
   await pictures(page, "stack");
+  await netctl("service", "update", "-d", "--label-add", "by=colleague", "shop_db");
   await press(page, "Deploy");
+  await see(page, "nothing was deployed");
+  await page.locator("del").getByText("colleague").waitFor();
+  await press(page, "Deploy");
+  await see(page, "is deployed");
   await openService(page, "shop_mail");
   await press(page, "Scale");
   await page.getByLabel("Replicas").fill("0");
@@ -156,6 +161,10 @@ async function meetHostileNames(page: Page) {
   await page.getByRole("heading", { name: hostile }).waitFor();
   await page.getByRole("row", { name: /constructor/ }).waitFor();
   assert.equal(await page.locator("main img").count(), 0);
+  await page.getByRole("row").getByRole("link", { name: "constructor" }).click();
+  await press(page, "Remove");
+  await confirm(page, "cannot be rolled back", "Remove");
+  assert.equal(await netctl("service", "ls", "-q", "-f", "name=constructor"), "");
 }
 
 async function onlyRead(page: Page) {
