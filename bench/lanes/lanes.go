@@ -15,6 +15,8 @@ type Lane struct {
 	Background bool
 	// Beside lanes run at the same time as the lane before them: both mostly wait, and neither measures time.
 	Beside bool
+	// Next lanes begin when the lane before them has ended, even if others still run.
+	Next bool
 	// OnRequest lanes run only if they are named.
 	OnRequest bool
 	Run       func() Result
@@ -34,7 +36,7 @@ func lanes() []Lane {
 			Run: upgrade},
 		{Name: "conformance", What: "the docker CLI and other clients against a lab", Run: conformance},
 		{Name: "sim", What: "many nodes in one process, with faults", Beside: true, Run: sim},
-		{Name: "page", What: "netctl ui in Chromium against a lab", Run: page},
+		{Name: "page", What: "netctl ui in Chromium against a lab", Next: true, Run: page},
 	}
 }
 

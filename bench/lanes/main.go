@@ -39,14 +39,19 @@ func runAll(lanes []Lane) []Result {
 		}
 	}
 	var running sync.WaitGroup
+	var ended chan struct{} // of the lane before
 	for i, lane := range lanes {
 		if lane.Background {
 			continue
 		}
-		if !lane.Beside {
+		if lane.Next && ended != nil {
+			<-ended
+		} else if !lane.Beside {
 			running.Wait()
 		}
-		running.Go(func() { results[i] = lane.run() })
+		own := make(chan struct{})
+		ended = own
+		running.Go(func() { defer close(own); results[i] = lane.run() })
 	}
 	running.Wait()
 	if err := endBackground(); err != nil {

@@ -60,6 +60,11 @@ func TestLabFirewalls(t *testing.T) {
 	if err == nil {
 		_, err = os.Stat(filepath.Join(docker, "dockerd"))
 	}
+	for _, program := range []string{"ufw", "firewalld"} { // dockerd alone also comes with the benchmarks
+		if err == nil {
+			_, err = exec.LookPath(program)
+		}
+	}
 	need.Feature(t, "firewalls", err)
 	for _, f := range firewalls {
 		t.Run(f.name, func(t *testing.T) {
