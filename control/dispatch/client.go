@@ -129,6 +129,9 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 			break
 		}
 		c.logger().Debug("session with a manager ended", "manager", addr, "error", err)
+		if rpc.TimedOut(err) {
+			search.Reset() // the attempt was pause enough, and a new leader may be waiting for this node
+		}
 		if began {
 			search.Reset()
 			_ = wait.Sleep(ctx, rand.N(returnDelay(c.received.nodes)+1)) // the loop sees the end of ctx

@@ -22,8 +22,9 @@ const (
 	// avoidTimedOut is how long a search avoids a manager that did not answer in time, if it knows other managers. It
 	// does so even if those still name that manager as the leader: another attempt would take as long again.
 	avoidTimedOut = 2 * time.Second
-	// avoidFailed is the same for a manager that failed otherwise. It is shorter than the time within which a node must
-	// report after its stream broke, so that a healthy leader does not declare the node down.
+	// avoidFailed is the same for a manager that failed otherwise, and that others name as the leader. It is shorter
+	// than the time within which a node must report after its stream broke, so that a healthy leader does not declare
+	// the node down.
 	avoidFailed = 500 * time.Millisecond
 )
 
@@ -88,6 +89,9 @@ type LeaderSearch struct {
 	backoff  time.Duration
 	avoid    string // the manager that failed last; avoided until the time below
 	until    time.Time
+	// skipUntil is how long that manager has no turn, unless another one names it as the leader. If it is dead, an
+	// attempt takes as long as a new leader waits for a node.
+	skipUntil time.Time
 }
 
 // Next returns the address of the manager to call, "" when no manager is known.
@@ -99,7 +103,7 @@ func (s *LeaderSearch) Next(now time.Time) string {
 	list := s.Managers()
 	for range list {
 		s.turn++
-		if addr := list[s.turn%len(list)]; !s.avoided(addr, now) {
+		if addr := list[s.turn%len(list)]; addr != s.avoid || !now.Before(s.skipUntil) {
 			return addr
 		}
 	}
@@ -126,7 +130,7 @@ func (s *LeaderSearch) Follow(from string, err error, now time.Time) bool {
 func (s *LeaderSearch) redirected(from string, err error, now time.Time) bool {
 	var elsewhere *NotLeaderError
 	if !errors.As(err, &elsewhere) {
-		s.avoid, s.until = from, now.Add(avoidFailed)
+		s.avoid, s.until, s.skipUntil = from, now.Add(avoidFailed), now.Add(avoidTimedOut)
 		if TimedOut(err) {
 			s.until = now.Add(avoidTimedOut)
 		}

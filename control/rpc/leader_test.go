@@ -75,3 +75,16 @@ func TestSearchAvoidsWhoJustDied(t *testing.T) {
 		t.Error("a manager out of nothing")
 	}
 }
+
+// TestSearchDoesNotCallTheDeadLeaderUnasked: its machine may be silent, and the new leader does not wait that long.
+func TestSearchDoesNotCallTheDeadLeaderUnasked(t *testing.T) {
+	now := time.Now()
+	s := &LeaderSearch{Managers: func() []string { return []string{"a", "b", "c"} }}
+	s.Follow("a", io.EOF, now)
+	for at := now; at.Before(now.Add(avoidTimedOut)); at = at.Add(100 * time.Millisecond) {
+		next := s.Next(at)
+		if s.Follow(next, &NotLeaderError{}, at); next == "a" {
+			t.Fatalf("it is called after %s, while the others elect", at.Sub(now))
+		}
+	}
+}
