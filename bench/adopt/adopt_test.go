@@ -167,7 +167,7 @@ func interrupt(m machine) {
 	healthy()
 	m.want("! adopt --wait 1s sick", "it is not healthy on Shoal", "nothing has moved")
 	healthy()
-	m.want(`$NETCTL -H unix://$SHOAL adopt --dockerd $DIR/d.sock sick >$DIR/out 2>&1 &
+	m.want(`: >$DIR/out; $NETCTL -H unix://$SHOAL adopt --dockerd $DIR/d.sock sick >$DIR/out 2>&1 &
 		while kill -0 $! && ! grep -q ^starting $DIR/out; do sleep 0.1; done; kill -HUP $!; wait; cat $DIR/out`,
 		"^interrupted\nnothing has moved")
 	healthy()

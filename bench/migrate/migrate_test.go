@@ -131,7 +131,7 @@ func failure(s site, targets []target) {
 	})
 	s.want("in_d picky cat /v/runs; d 1 service rm picky; s 1 service rm picky", `\Arun\nrun\n`)
 	s.underLoad("a move that is interrupted", targets[:1], func() {
-		s.want(`$MIGRATE --apply shop_web >$DIR/out 2>&1 &
+		s.want(`: >$DIR/out; $MIGRATE --apply shop_web >$DIR/out 2>&1 &
 			while kill -0 $! && ! grep -q '^stopping shop_web' $DIR/out; do sleep 0.05; done
 			kill -HUP $!; wait; cat $DIR/out`, "^interrupted\nwith dockerd as before: shop_web")
 	})
@@ -193,7 +193,7 @@ func back(s site, targets []target) {
 
 // again moves all a second time, from a manager that takes no tasks, after a move was killed. Then dockerd leaves.
 func again(s site, _ []target) {
-	s.want(`$MIGRATE --apply shop_files >$DIR/out 2>&1 &
+	s.want(`: >$DIR/out; $MIGRATE --apply shop_files >$DIR/out 2>&1 &
 		while kill -0 $! && ! grep -q '^starting shop_files' $DIR/out; do sleep 0.05; done; kill -KILL $!; wait`)
 	s.want("! migrate --undo shop_files", "run netctl service rm netctl-migrate")
 	s.want("s 1 service rm netctl-migrate; migrate --undo shop_files", "^moved to dockerd .*: shop_files")
