@@ -170,6 +170,10 @@ func TestEndlessHeaders(t *testing.T) {
 			t.Fatal(err)
 		}
 		conn.SetDeadline(time.Now().Add(20 * time.Second))
+		// The kernel would grow this buffer to 4 MiB, and what waits there would count as taken.
+		if err := conn.NetConn().(*net.TCPConn).SetWriteBuffer(64 << 10); err != nil {
+			t.Fatal(err)
+		}
 		sent, err := writeEndlessHeaders(conn)
 		conn.Close()
 		var late net.Error
