@@ -79,6 +79,17 @@ func Rebalances(labels map[string]string) bool {
 // DrainsNow reports whether the node has LabelDrain.
 func (n *Node) DrainsNow() bool { return strings.TrimSpace(n.Spec.Labels[LabelDrain]) == DrainNow }
 
+// MoveRules refuses start-first for a service whose tasks never get a successor while they run.
+func MoveRules(r *Refusals, spec *swarm.ServiceSpec) {
+	m, restart := spec.Mode, spec.TaskTemplate.RestartPolicy
+	stopsAtOnce := m.Global != nil || m.GlobalJob != nil || m.ReplicatedJob != nil ||
+		restart != nil && restart.Condition == swarm.RestartPolicyConditionNone
+	if order := strings.TrimSpace(spec.Labels[LabelMove]); stopsAtOnce && order == string(swarm.UpdateOrderStartFirst) {
+		r.Add("label "+LabelMove+" without effect", order, Errorf(Invalid, "label %s: the tasks of a global service, "+
+			"of a job and with the restart condition none stop at once in a drain: leave the label out", LabelMove))
+	}
+}
+
 func checkMove(value string) error {
 	if o := swarm.UpdateOrder(value); o != swarm.UpdateOrderStartFirst && o != swarm.UpdateOrderStopFirst {
 		return Errorf(Invalid, "unknown order %q: choose start-first or stop-first", value)

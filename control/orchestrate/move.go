@@ -33,7 +33,7 @@ func PlanMoves(now time.Time, v View, s *api.Service, newID func() string) Plan 
 		return p
 	}
 	var waiting []*Slot
-	room := movesAtOnce(s)
+	free := movesAtOnce(s)
 	for _, slot := range Slots(s, v.TasksByService(s.ID)) {
 		old, next := slot.moving()
 		switch {
@@ -43,11 +43,11 @@ func PlanMoves(now time.Time, v View, s *api.Service, newID func() string) Plan 
 		case next == nil:
 			waiting = append(waiting, slot)
 		case assigned(next):
-			room--
+			free--
 		case now.Before(next.CreatedAt.Add(RoomPatience)):
 			p.WakeAt(next.CreatedAt.Add(RoomPatience))
 			if next.Status.Err == "" { // the scheduler has not seen it yet
-				room--
+				free--
 			}
 		default:
 			p.Add(SetDesiredState(now, old, swarm.TaskStateShutdown))
@@ -57,7 +57,7 @@ func PlanMoves(now time.Time, v View, s *api.Service, newID func() string) Plan 
 		old, last := slot.Running(), slot.Newest()
 		if due := last.Status.Timestamp.Add(movePause); ended(last) && now.Before(due) {
 			p.WakeAt(due)
-		} else if room--; room >= 0 && !p.Full() {
+		} else if free--; free >= 0 && !p.Full() {
 			reason := v.Node(old.NodeID).Description.Hostname + " is drained"
 			p.Add(api.Create(NewSuccessor(now, v, newID(), s, old, reason)))
 		}

@@ -71,7 +71,7 @@ func (a amending) keep(ctx context.Context, id string, next swarm.ServiceSpec) (
 		placement.Platforms = cmp.Or(current.Spec.TaskTemplate.Placement, placement).Platforms
 	}
 	if scales(next.Labels) && next.Mode.Replicated != nil && current.Spec.Mode.Replicated != nil {
-		next.Mode = current.Spec.Mode // the managers would take the file's number beside a kept template for a wish
+		next.Mode = current.Spec.Mode // with a kept template, another number would count as `service scale`
 	}
 	changed, err := differences(have, next)
 	if err != nil {
