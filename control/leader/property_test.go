@@ -239,6 +239,12 @@ func (s *storm) checkConverged() {
 	}
 }
 
+// spreadOfReplicas returns how many tasks of replicated services run on each node.
+func (s *storm) spreadOfReplicas() map[string]int {
+	return s.spread(slices.DeleteFunc(slices.Clone(s.services),
+		func(id string) bool { return s.view().Service(id).Spec.Mode.Replicated == nil })...)
+}
+
 // checkFollowed checks that the scheduler, which received every change one by one, has the same state as one that is
 // loaded from the store.
 func (s *storm) checkFollowed() {
@@ -265,7 +271,12 @@ func TestStorm(t *testing.T) {
 		s.checkConverged()
 		s.checkFollowed()
 		s.elect()
-		if ops := s.s.round(s.now); len(ops) > 0 {
+		// A new leader cannot know whether an empty node has had its share, see findArrivals.
+		movesToEmptyNode := func(op api.Op) bool {
+			t, is := op.Object.(*api.Task)
+			return is && t.Move.Replaces != "" && s.spreadOfReplicas()[t.NodeID] == 0
+		}
+		if ops := slices.DeleteFunc(s.s.round(s.now), movesToEmptyNode); len(ops) > 0 {
 			r.Fatalf("a new leader finds something to do at rest: %s", describe(ops))
 		}
 	})
