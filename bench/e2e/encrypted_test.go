@@ -273,23 +273,21 @@ func (l *wire) open(addr netip.Addr) error {
 	if l.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, all); err != nil {
 		return err
 	}
-	wait := unix.NsecToTimeval((100 * time.Millisecond).Nanoseconds())
 	return errors.Join(unix.SetsockoptInt(l.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 8<<20),
-		unix.SetsockoptTimeval(l.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &wait),
 		unix.Bind(l.fd, &unix.SockaddrLinklayer{Protocol: all, Ifindex: index}))
 }
 
 func (l *wire) run() {
 	defer close(l.stopped)
-	buf, flags := make([]byte, 1<<16), 0
+	buf, patience := make([]byte, 1<<16), 100*time.Millisecond
 	for {
 		select {
 		case <-l.stop:
-			flags = unix.MSG_DONTWAIT
+			patience = 0
 		default:
 		}
-		n, _, err := unix.Recvfrom(l.fd, buf, flags)
-		if err != nil && flags != 0 {
+		n, _, err := netnstest.Receive(l.fd, buf, patience)
+		if err != nil && patience == 0 {
 			return
 		} else if err != nil {
 			continue // nothing came for a while

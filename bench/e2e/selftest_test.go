@@ -24,6 +24,7 @@ import (
 	"shoal/control/api"
 	"shoal/node/plan"
 	"shoal/overlay/netns"
+	"shoal/overlay/netns/netnstest"
 	"shoal/overlay/rtnl"
 	"shoal/overlay/selftest"
 	"shoal/overlay/vxlan"
@@ -83,10 +84,6 @@ func newMiddle(t *testing.T, ns string, links ...string) *middle {
 			if err := unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1); err != nil {
 				return err
 			}
-			if err := unix.SetsockoptTimeval(
-				fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 100_000}); err != nil {
-				return err
-			}
 		}
 		return nil
 	})
@@ -117,8 +114,8 @@ func linkIndex(fd int, name string) (int, error) {
 func (m *middle) carry(ctx context.Context, from, to int) {
 	frame := make([]byte, 1<<16)
 	for ctx.Err() == nil {
-		n, addr, err := unix.Recvfrom(from, frame, 0)
-		if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR) {
+		n, addr, err := netnstest.Receive(from, frame, 100*time.Millisecond)
+		if errors.Is(err, unix.EAGAIN) {
 			continue
 		}
 		if err != nil {

@@ -95,6 +95,21 @@ func Threads(files []File) (complaints []string) {
 	return complaints
 }
 
+// SocketTimeouts reports the options SO_RCVTIMEO and SO_SNDTIMEO. The kernel restarts no call on such a socket after a
+// signal, so that it fails now and then with EINTR: Go's runtime signals its own threads.
+func SocketTimeouts(files []File) (complaints []string) {
+	for _, f := range files {
+		ast.Inspect(f.Syntax, func(n ast.Node) bool {
+			if sel, ok := n.(*ast.SelectorExpr); ok && (sel.Sel.Name == "SO_RCVTIMEO" || sel.Sel.Name == "SO_SNDTIMEO") {
+				complaints = append(complaints, fmt.Sprintf("%s:%d: %s lets signals fail calls: set a deadline, or use "+
+					"netnstest.Receive", f.Path, f.Set.Position(sel.Pos()).Line, sel.Sel.Name))
+			}
+			return true
+		})
+	}
+	return complaints
+}
+
 // unfinished lists words that announce unfinished work.
 var unfinished = []string{"TODO", "FIXME", "XXX", "not implemented", "placeholder", "for now"}
 

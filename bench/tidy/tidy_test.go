@@ -28,6 +28,8 @@ var rules = []struct {
 	{"pure: disk", Pure, "overlay/vxlan/x.go", "package vxlan\nimport \"os\"\nvar f, _ = os.Open(\"/\")\n"},
 	{"threads", Threads, "overlay/rtnl/x.go",
 		"package rtnl\nimport \"runtime\"\nfunc f() { runtime.LockOSThread() }\n"},
+	{"socket timeouts", SocketTimeouts, "dataplane/socklb/x_test.go",
+		"package socklb\nimport \"golang.org/x/sys/unix\"\nconst option = unix.SO_RCVTIMEO\n"},
 	{"disk: write", Disk, "node/agent/x.go", "package agent\nimport \"os\"\nvar err = os.WriteFile(\"x\", nil, 0)\n"},
 	{"disk: rename", Disk, "control/ca/x.go", "package ca\nimport \"os\"\nvar err = os.Rename(\"x\", \"y\")\n"},
 	{"disk: open", Disk, "overlay/gossip/x.go",

@@ -37,7 +37,7 @@ func TestLabTakesOver(t *testing.T) {
 		if _, err := unix.Write(datagram, []byte("?")); err != nil {
 			t.Errorf("send a datagram: %v", err)
 		}
-		if _, err := unix.Read(datagram, make([]byte, 8)); err != nil {
+		if _, _, err := receive(datagram, make([]byte, 8)); err != nil {
 			t.Errorf("no answer to a datagram: %v", err)
 		}
 	}

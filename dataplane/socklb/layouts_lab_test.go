@@ -65,14 +65,14 @@ func TestLabOtherLayout(t *testing.T) {
 	if got, err := unix.Getpeername(stream); err != nil || addrOf(got) != frontend4 {
 		t.Errorf("the peer is %v, %v; want %s", addrOf(got), err, frontend4)
 	}
-	if _, from, err := unix.Recvfrom(datagram, make([]byte, 8), 0); err != nil || addrOf(from) != frontend4 {
+	if _, from, err := receive(datagram, make([]byte, 8)); err != nil || addrOf(from) != frontend4 {
 		t.Errorf("the answer comes from %v, %v; want %s", addrOf(from), err, frontend4)
 	}
 	if _, err := next.Apply(t.Context(), lb.Desired{Namespace: ns, FromSockets: true, Services: []*lb.Service{
 		{Frontend: lb.Frontend{Addr: frontend4}}}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := unix.Read(stream, make([]byte, 8)); !errors.Is(err, unix.ECONNABORTED) {
+	if _, _, err := receive(stream, make([]byte, 8)); !errors.Is(err, unix.ECONNABORTED) {
 		t.Errorf("the connection to a backend that is gone: %v", err)
 	}
 }

@@ -112,7 +112,7 @@ func TestLabPeerAddresses(t *testing.T) {
 				if err := unix.Sendto(fd, []byte("?"), 0, sockaddr(tt.family, tt.to)); err != nil {
 					t.Fatal(err)
 				}
-				if _, from, err := unix.Recvfrom(fd, make([]byte, 8), 0); err != nil || addrOf(from) != tt.to {
+				if _, from, err := receive(fd, make([]byte, 8)); err != nil || addrOf(from) != tt.to {
 					t.Errorf("the answer comes from %v, %v; want %s", addrOf(from), err, tt.to)
 				}
 			}
@@ -120,13 +120,11 @@ func TestLabPeerAddresses(t *testing.T) {
 	}
 }
 
-// open opens a socket in the namespace that waits for answers for five seconds.
+// open opens a socket in the namespace.
 func open(t *testing.T, ns string, family, kind int) (fd int) {
 	t.Helper()
 	err := netns.Do(ns, func() (err error) {
-		if fd, err = unix.Socket(family, kind|unix.SOCK_CLOEXEC, 0); err == nil {
-			err = unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 5})
-		}
+		fd, err = unix.Socket(family, kind|unix.SOCK_CLOEXEC, 0)
 		return err
 	})
 	if err != nil {
@@ -134,6 +132,10 @@ func open(t *testing.T, ns string, family, kind int) (fd int) {
 	}
 	t.Cleanup(func() { unix.Close(fd) })
 	return fd
+}
+
+func receive(fd int, b []byte) (n int, from unix.Sockaddr, err error) {
+	return netnstest.Receive(fd, b, 5*time.Second)
 }
 
 func sockaddr(family int, a netip.Addr) unix.Sockaddr {
@@ -307,9 +309,6 @@ func TestLabPing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer unix.Close(fd)
-	if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 5}); err != nil {
-		t.Fatal(err)
-	}
 	const request, header = 8, 20
 	echo := []byte{request, 0, 255 - request, 255, 0, 0, 0, 0} // type, code, checksum, identifier, number
 	if err := unix.Sendto(fd, echo, 0, &unix.SockaddrInet4{Addr: frontend4.As4()}); err != nil {
@@ -317,7 +316,7 @@ func TestLabPing(t *testing.T) {
 	}
 	for {
 		b := make([]byte, 128)
-		n, from, err := unix.Recvfrom(fd, b, 0)
+		n, from, err := receive(fd, b)
 		if err != nil {
 			t.Fatalf("no answer: %v", err)
 		}
@@ -436,7 +435,7 @@ func TestLabManyFrontends(t *testing.T) {
 		}
 		for range count {
 			b := make([]byte, 8)
-			n, from, err := unix.Recvfrom(fd, b, 0)
+			n, from, err := receive(fd, b)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -482,7 +481,7 @@ func TestLabBackendByItself(t *testing.T) {
 		if err := unix.Sendto(fd, []byte("?"), 0, sockaddr(unix.AF_INET, to)); err != nil {
 			t.Fatal(err)
 		}
-		if _, from, err := unix.Recvfrom(fd, make([]byte, 8), 0); err != nil || addrOf(from) != to {
+		if _, from, err := receive(fd, make([]byte, 8)); err != nil || addrOf(from) != to {
 			t.Errorf("%s was asked, and the answer comes from %v, %v", to, addrOf(from), err)
 		}
 	}

@@ -1,11 +1,16 @@
 package lbtest
 
 import (
+	"context"
+	"errors"
+	"io"
 	"net/netip"
 	"os/exec"
-	"strings"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/mdlayher/socket"
 	"golang.org/x/sys/unix"
 
 	"shoal/dataplane/lb"
@@ -22,74 +27,67 @@ func SCTP() error {
 	return err
 }
 
-// sctp opens a socket in the host's namespace that times out after the suite's patience.
-func (h *host) sctp() (fd int, err error) {
+// sctp opens a socket in the host's namespace, at its address and the port.
+func (h *host) sctp(port uint16) (c *socket.Conn, err error) {
 	err = netns.Do(h.ns, func() (err error) {
-		if fd, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, unix.IPPROTO_SCTP); err != nil {
-			return err
-		}
-		wait := unix.NsecToTimeval(h.n.s.patience().Nanoseconds())
-		for _, option := range []int{unix.SO_RCVTIMEO, unix.SO_SNDTIMEO} {
-			if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, option, &wait); err != nil {
-				return err
-			}
-		}
-		return nil
+		c, err = socket.Socket(unix.AF_INET, unix.SOCK_STREAM, unix.IPPROTO_SCTP, "sctp", nil)
+		return err
 	})
-	return fd, err
+	if err != nil {
+		return nil, err
+	}
+	if err := c.Bind(&unix.SockaddrInet4{Port: int(port), Addr: h.addr(false).As4()}); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
 }
 
 // serveSCTP answers each association on a port with the host's name.
 func (h *host) serveSCTP(port uint16) {
-	h.n.t.Helper()
-	fd, err := h.sctp()
+	t := h.n.t
+	t.Helper()
+	l, err := h.sctp(port)
 	if err == nil {
-		err = unix.Bind(fd, &unix.SockaddrInet4{Port: int(port), Addr: h.addr(false).As4()})
-	}
-	if err == nil {
-		err = unix.Listen(fd, 16)
+		err = l.Listen(16)
 	}
 	if err != nil {
-		h.n.t.Fatal(err)
+		t.Fatal(err)
 	}
-	done := make(chan struct{})
-	h.n.t.Cleanup(func() {
-		unix.Shutdown(fd, unix.SHUT_RDWR)
-		unix.Close(fd)
-		<-done
+	var served sync.WaitGroup
+	t.Cleanup(func() {
+		l.Close()
+		served.Wait()
 	})
-	go func() {
-		defer close(done)
+	served.Go(func() {
 		for {
-			c, _, err := unix.Accept(fd)
-			if err == unix.EAGAIN || err == unix.EINTR {
-				continue
-			}
+			c, _, err := l.Accept(context.Background(), 0)
 			if err != nil {
 				return
 			}
-			unix.Write(c, []byte(h.name))
-			unix.Close(c)
+			c.Write([]byte(h.name))
+			c.SetReadDeadline(time.Now().Add(h.n.s.patience()))
+			io.Copy(io.Discard, c) // Connect fails if the association has ended before it returns
+			c.Close()
 		}
-	}()
+	})
 }
 
 // askSCTP makes an association and returns the server's name.
 func (h *host) askSCTP(to netip.AddrPort) (string, error) {
-	fd, err := h.sctp()
+	c, err := h.sctp(0)
 	if err != nil {
 		return "", err
 	}
-	defer unix.Close(fd)
-	if err := unix.Bind(fd, &unix.SockaddrInet4{Addr: h.addr(false).As4()}); err != nil {
-		return "", err
-	}
-	if err := unix.Connect(fd, &unix.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()}); err != nil {
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), h.n.s.patience())
+	defer cancel()
+	_, err = c.Connect(ctx, &unix.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()})
+	if err != nil {
 		return "", err
 	}
 	b := make([]byte, 64)
-	n, err := unix.Read(fd, b)
-	return strings.TrimSpace(string(b[:max(n, 0)])), err
+	n, err := c.ReadContext(ctx, b)
+	return string(b[:max(n, 0)]), err
 }
 
 // sctp balances SCTP with a frontend of one port and one of every port, beside TCP and UDP on the same ports.

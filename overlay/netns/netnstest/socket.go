@@ -3,8 +3,12 @@ package netnstest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"shoal/overlay/netns"
 )
@@ -20,4 +24,21 @@ func ListenPacket(ctx context.Context, path, network, address string) (conn net.
 		return nil, fmt.Errorf("listen at %s in namespace %q: %w", address, path, err)
 	}
 	return conn, nil
+}
+
+// Receive reads from a socket as recvfrom(2) does, and fails with EAGAIN if nothing comes within patience. Unlike a
+// read with SO_RCVTIMEO it goes on after a signal, and Go's runtime sends its threads signals at any time.
+func Receive(fd int, b []byte, patience time.Duration) (n int, from unix.Sockaddr, err error) {
+	end := time.Now().Add(patience)
+	for {
+		n, from, err = unix.Recvfrom(fd, b, unix.MSG_DONTWAIT)
+		left := time.Until(end)
+		if !errors.Is(err, unix.EAGAIN) || left <= 0 {
+			return n, from, err
+		}
+		_, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(left.Milliseconds())+1)
+		if err != nil && !errors.Is(err, unix.EINTR) {
+			return 0, nil, err
+		}
+	}
 }
