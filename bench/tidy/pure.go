@@ -100,9 +100,9 @@ func Threads(files []File) (complaints []string) {
 func SocketTimeouts(files []File) (complaints []string) {
 	for _, f := range files {
 		ast.Inspect(f.Syntax, func(n ast.Node) bool {
-			if sel, ok := n.(*ast.SelectorExpr); ok && (sel.Sel.Name == "SO_RCVTIMEO" || sel.Sel.Name == "SO_SNDTIMEO") {
-				complaints = append(complaints, fmt.Sprintf("%s:%d: %s lets signals fail calls: set a deadline, or use "+
-					"netnstest.Receive", f.Path, f.Set.Position(sel.Pos()).Line, sel.Sel.Name))
+			if id, ok := n.(*ast.Ident); ok && (id.Name == "SO_RCVTIMEO" || id.Name == "SO_SNDTIMEO") {
+				complaints = append(complaints, fmt.Sprintf("%s:%d: %s lets signals fail calls: set a deadline, or "+
+					"use netnstest.Receive", f.Path, f.Set.Position(id.Pos()).Line, id.Name))
 			}
 			return true
 		})
