@@ -13,7 +13,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/fstest"
 
 	"github.com/miekg/dns"
 	dockerspec "github.com/moby/docker-image-spec/specs-go/v1"
@@ -22,7 +21,6 @@ import (
 	"shoal/bench/lab"
 	"shoal/bench/lab/labtest"
 	"shoal/bench/need"
-	"shoal/node/runtime/runtimetest"
 	"shoal/overlay/netns/netnstest"
 )
 
@@ -41,7 +39,8 @@ func TestBuild(t *testing.T) {
 	}
 	// The disks have 1 GiB, so the build cache has a limit that a test can reach.
 	l := labtest.Up(t, lab.Config{
-		Dir: "/run/shoal-builds", Prefix: "sbld", Subnet: "10.76.0.0/24", Disk: "ext4", Images: []string{baseImage(t)},
+		Dir: "/run/shoal-builds", Prefix: "sbld", Subnet: "10.76.0.0/24", Disk: "ext4",
+		Images: []string{labtest.Busybox(t, "base:latest", dockerspec.DockerOCIImageConfig{})},
 	})
 	open := l.Hosts()[0].Address.String() + ":5001"
 	(&registry{url: "http://" + open}).start(t, l, open, "", "")
@@ -79,26 +78,6 @@ func addPlugins(dir, from string) error {
 	buildx := fmt.Appendf(nil, buildxPlugin, filepath.Join(from, "docker-buildx"))
 	return errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, "docker-buildx"), buildx, 0o755),
 		os.Symlink(filepath.Join(from, "docker-compose"), filepath.Join(dir, "docker-compose")))
-}
-
-// baseImage returns an archive of the image base: Debian's busybox, with a shell that has its commands.
-func baseImage(t *testing.T) string {
-	path, err := exec.LookPath("busybox")
-	need.Feature(t, "busybox", err)
-	program, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	file, err := os.Create(filepath.Join(t.TempDir(), "base.tar"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer file.Close()
-	files := fstest.MapFS{"bin/sh": {Data: program, Mode: 0o755}, "bin/busybox": {Data: program, Mode: 0o755}}
-	if err := runtimetest.WriteImage(file, files, dockerspec.DockerOCIImageConfig{}, "base:latest"); err != nil {
-		t.Fatal(err)
-	}
-	return file.Name()
 }
 
 // keep NAME sets a variable to the output of the last command.
