@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -104,27 +105,34 @@ func compatibleOps(table map[string]addition, ops []Op, version int, nodes func(
 
 // errNeedsUpgrade returns the error for an addition that some managers do not understand. It names those managers.
 func errNeedsUpgrade(a addition, nodes []*Node) error {
+	old := cmp.Or(olderNodes(nodes, a.since, (*Node).isManager), "the last one has just been upgraded, try again")
+	return Errorf(Unavailable, "%s need every manager to run version %d of Shoal's protocol or newer; %s",
+		a.what, a.since, old)
+}
+
+// olderNodes says which of the nodes that count have a version below since: "h2 and h3 run version 1". It returns ""
+// if there are none.
+func olderNodes(nodes []*Node, since int, counts func(*Node) bool) string {
 	var behind []string
 	versions := map[int]bool{}
 	for _, n := range nodes {
-		if v := n.ProtocolVersion(); n.isManager() && v < a.since {
+		if v := n.ProtocolVersion(); counts(n) && v < since {
 			behind, versions[v] = append(behind, n.displayName()), true
 		}
 	}
-	needs := fmt.Sprintf("%s need every manager to run version %d of Shoal's protocol or newer", a.what, a.since)
 	if len(behind) == 0 {
-		return Errorf(Unavailable, "%s; the last one has just been upgraded, try again", needs)
+		return ""
 	}
 	slices.Sort(behind)
 	what := "older ones"
 	if len(versions) == 1 {
 		what = fmt.Sprintf("version %d", slices.Collect(maps.Keys(versions))[0])
 	}
-	if len(behind) == 1 {
-		return Errorf(Unavailable, "%s; %s runs %s", needs, behind[0], what)
-	}
 	last := len(behind) - 1
-	return Errorf(Unavailable, "%s; %s and %s run %s", needs, strings.Join(behind[:last], ", "), behind[last], what)
+	if last == 0 {
+		return fmt.Sprintf("%s runs %s", behind[0], what)
+	}
+	return fmt.Sprintf("%s and %s run %s", strings.Join(behind[:last], ", "), behind[last], what)
 }
 
 // decoded returns the object as its JSON says it.

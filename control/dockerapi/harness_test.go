@@ -72,6 +72,15 @@ func newManager(t testing.TB) *cluster {
 	return c
 }
 
+// upgrade gives the manager, which has version 1 at first, and its cluster this version of the protocol.
+func (c *cluster) upgrade() {
+	self, agreed := c.self().Copy(), c.store.View().Cluster().Copy()
+	self.Description = api.WithVersion(self.Description, api.ProtocolVersion)
+	c.commit(api.Update(self))
+	agreed.RaiseVersion([]*api.Node{self})
+	c.commit(api.Update(agreed))
+}
+
 func (c *cluster) Info() swarm.Info {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -59,6 +59,7 @@ func TestDockerCLIWithSchedule(t *testing.T) {
 	// The clock of a bubble stands at 2000-01-01 00:00 UTC while it talks to a client outside.
 	synctest.Test(t, func(t *testing.T) {
 		d := newCLI(t, newManager(t))
+		d.upgrade()
 		d.must("service", "create", "--no-resolve-image", "--name", "backup", "--mode", "replicated-job", "-l",
 			"shoal.schedule=0 3 * * *", "-l", "shoal.schedule.timezone=Asia/Tokyo", "shoal/whoami")
 		run := func() *api.Service { return d.store.View().ServiceByName("backup") }
@@ -117,12 +118,7 @@ func TestDependsOn(t *testing.T) {
 	if code, body := c.do("POST", "/services/create", spec("web", dependsOn("db", ""))); code != 503 {
 		t.Errorf("with managers that do not know the label: %d %s", code, body)
 	}
-	self := c.self().Copy()
-	self.Description = api.WithVersion(self.Description, dependsSince)
-	c.commit(api.Update(self))
-	agreed := c.store.View().Cluster().Copy()
-	agreed.ClusterVersion = api.ClusterVersion{Managers: dependsSince, Nodes: dependsSince}
-	c.commit(api.Update(agreed))
+	c.upgrade()
 
 	web := c.create(spec("s_web", dependsOn("db", "s")))
 	c.create(spec("s_db", dependsOn("s_cache", "s")))

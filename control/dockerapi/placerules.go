@@ -107,9 +107,6 @@ func whyNoGateway(v *store.View, spec *swarm.ServiceSpec) string {
 	return "all its networks are internal"
 }
 
-// dependsSince is the protocol version whose leaders heed api.LabelDependsOn.
-const dependsSince = 2
-
 // checkDependencies refuses a service that would wait for itself, directly or through others. A service that does not
 // exist is accepted: a stack creates its services one by one.
 func checkDependencies(v *store.View, spec *swarm.ServiceSpec) error {
@@ -117,10 +114,6 @@ func checkDependencies(v *store.View, spec *swarm.ServiceSpec) error {
 	s.Spec = *spec
 	if len(orchestrate.Dependencies(s)) == 0 {
 		return nil
-	}
-	if c := v.Cluster(); c != nil && c.AgreedVersion().Managers < dependsSince {
-		return api.Errorf(api.Unavailable, "label %s needs every manager to run version %d of Shoal's protocol or "+
-			"newer", api.LabelDependsOn, dependsSince)
 	}
 	if loop := findLoop(withService{v, s}, s, []string{spec.Name}, map[string]bool{}); loop != nil {
 		return api.Errorf(api.Invalid, "label %s: no task would ever start, for %s", api.LabelDependsOn,

@@ -143,6 +143,7 @@ func stateRules(v *store.View, self string) func(*api.Refusals, *swarm.ServiceSp
 			missing := missingFiles(v, c, kind)
 			r.Add(string(kind), missing, errMissingFiles(kind, missing))
 		}
+		api.LabelVersionRules(r, spec.Labels, v.Cluster(), v.Nodes)
 		r.Add(api.LabelDependsOn, spec.Labels[api.LabelDependsOn], checkDependencies(v, spec))
 		algorithm := algorithmOf(spec)
 		r.Add(api.LabelAlgorithm, algorithm, checkBalancers(v, algorithm))

@@ -28,6 +28,7 @@ func withReplicas(n *uint64) func(*swarm.ServiceSpec) {
 
 func TestLabelsForScalingAreDoneOrRefused(t *testing.T) {
 	c := newManager(t)
+	c.upgrade()
 	const some, zero = "shoal.scale=2..10", "shoal.scale=0..10"
 	volume := func(s *swarm.ServiceSpec) {
 		s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/v"}}
@@ -69,6 +70,7 @@ func TestLabelsForScalingAreDoneOrRefused(t *testing.T) {
 
 func TestADeployDoesNotResetTheReplicas(t *testing.T) {
 	c, label := newManager(t), scaling("shoal.scale=2..10")
+	c.upgrade()
 	id := c.create(spec("web", label, withReplicas(new(uint64(3)))))
 	before := c.store.View().Service(id)
 	grown := before.Copy()

@@ -63,7 +63,8 @@ func newManager(t *testing.T) *manager {
 	ops, err := bootstrap.InitialOps(swarm.InitRequest{}, bootstrap.Params{
 		ClusterID: api.NewID(), NodeID: api.NewID(), IngressID: api.NewID(), RootCertPEM: []byte("x"),
 		RootKeyPEM: []byte("x"), GossipKey: make([]byte, 32), Tokens: swarm.JoinTokens{Worker: "w", Manager: "m"},
-		Report: api.NodeReport{Addr: "192.0.2.1", DataPathAddr: "192.0.2.1", RaftAddr: "192.0.2.1:2377"},
+		Report: api.NodeReport{Addr: "192.0.2.1", DataPathAddr: "192.0.2.1", RaftAddr: "192.0.2.1:2377",
+			Description: api.WithVersion(swarm.NodeDescription{}, api.ProtocolVersion)},
 	})
 	m.check(err)
 	m.check(m.Propose(t.Context(), ops))
