@@ -36,7 +36,8 @@ type Runtime interface {
 	Images(ctx context.Context) ([]Image, error)
 	Image(ctx context.Context, ref string) (Image, error)
 	RemoveImage(ctx context.Context, ref string) error
-	// Pull pulls an image from its registry. progress gets JSON lines in the format of docker pull.
+	// Pull pulls an image from its registry. progress gets JSON lines in the format of docker pull, but none
+	// before the registry has found the image: until the first line the API can answer an error with its status.
 	Pull(ctx context.Context, ref, auth string, progress io.Writer) (Image, error)
 	// Resolve asks the registry of an image for its digest and platforms. auth is as in EnsureImage.
 	Resolve(ctx context.Context, ref, auth string) (registry.DistributionInspect, error)

@@ -112,11 +112,10 @@ func (r *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 	}
 	ctx = r.scope(ctx)
 	tell := &pullProgress{w: progress}
-	tell.pulling(name)
 	before, _ := r.client.ImageService().Get(ctx, name)
 	pulled, err := r.client.Pull(ctx, name,
 		ctrd.WithResolver(resolver), ctrd.WithPullUnpack, ctrd.WithPullSnapshotter(r.snapshotter),
-		ctrd.WithImageHandler(images.HandlerFunc(tell.layer)), mark(runtime.HasCredentials(auth), true),
+		ctrd.WithImageHandler(tell.fetching(name)), mark(runtime.HasCredentials(auth), true),
 		ctrd.WithMaxConcurrentDownloads(r.cfg.Registries().MaxDownloads),
 	)
 	r.registries.note(registryOf(name), err)
@@ -167,17 +166,25 @@ func (t *pullProgress) pulling(name string) {
 	t.line("Pulling from "+reference.Path(named), version)
 }
 
-// layer is called for everything that a pull fetches.
-func (t *pullProgress) layer(_ context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
-	if !images.IsLayerType(d.MediaType) {
+// fetching returns the handler for everything that a pull fetches. containerd calls it only after the registry has
+// found the name, so a pull of a missing or forbidden image writes nothing.
+func (t *pullProgress) fetching(name string) images.HandlerFunc {
+	begin := sync.OnceFunc(func() { t.pulling(name) })
+	return func(_ context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
+		begin()
+		if images.IsLayerType(d.MediaType) {
+			t.layer(d)
+		}
 		return nil, nil
 	}
+}
+
+func (t *pullProgress) layer(d ocispec.Descriptor) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	short := d.Digest.Encoded()[:12]
 	t.layers = append(t.layers, short)
 	t.line("Pulling fs layer", short)
-	return nil, nil
 }
 
 func (t *pullProgress) pulled(name, digest string, same bool) {

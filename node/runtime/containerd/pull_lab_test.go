@@ -140,18 +140,22 @@ func TestPull(t *testing.T) {
 	if _, err := b.r.EnsureImage(b.ctx(), ref, ""); err != nil {
 		t.Errorf("an image that is here and refused there: %v", err)
 	}
+	progress.Reset()
 	for missing, text := range map[string]string{
 		host + "/team/app:v9": "manifest for " + host + "/team/app:v9 not found",
 		host + "/team/none":   "manifest for " + host + "/team/none:latest not found",
 	} {
-		if _, err := b.r.Pull(b.ctx(), missing, auth, io.Discard); !errdefs.IsNotFound(err) ||
+		if _, err := b.r.Pull(b.ctx(), missing, auth, &progress); !errdefs.IsNotFound(err) ||
 			!strings.Contains(err.Error(), text) {
 			t.Errorf("%s: %v", missing, err)
 		}
 	}
-	_, err = b.r.Pull(b.ctx(), host+"/team/secret", "", io.Discard)
+	_, err = b.r.Pull(b.ctx(), host+"/team/secret", "", &progress)
 	if !errdefs.IsNotFound(err) || !strings.Contains(fmt.Sprint(err), "pull access denied for "+host+"/team/secret") {
 		t.Errorf("without a password: %v", err)
+	}
+	if progress.Len() > 0 { // the API would have answered 200
+		t.Errorf("pulls that the registry refused have written %s", &progress)
 	}
 }
 
