@@ -220,7 +220,7 @@ func (a *API) loadImage(w http.ResponseWriter, r *http.Request, _ map[string]str
 	}
 	names, err := a.cfg.Runtime.Load(r.Context(), r.Body)
 	if err != nil {
-		return api.Errorf(api.Invalid, "load images: %w", err)
+		return api.Errorf(api.Invalid, "%w", err)
 	}
 	stream, err := wire.NewJSONStream(w)
 	if err != nil {
