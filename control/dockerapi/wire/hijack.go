@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -23,6 +24,7 @@ type Conn struct {
 	inputBegun, inputEnded atomic.Bool
 	client                 context.Context
 	close                  context.CancelFunc
+	outputBegun            sync.Once
 }
 
 // NewConn returns the connection that an HTTP server has handed out, with what the server had already read. The caller
@@ -47,6 +49,21 @@ func (c *Conn) Read(p []byte) (int, error) {
 	}
 	return n, err
 }
+
+// Write sends output. The first waits until the client has read the head of the answer: Docker's Python SDK reads the
+// head through a buffer and the output past it, so it loses what has come along with the head.
+func (c *Conn) Write(p []byte) (int, error) {
+	c.outputBegun.Do(func() {
+		end := time.Now().Add(headPatience)
+		for pause := 50 * time.Microsecond; untaken(c.Conn) && time.Now().Before(end); pause += pause / 2 {
+			time.Sleep(pause)
+		}
+	})
+	return c.Conn.Write(p)
+}
+
+// headPatience is about how long output waits for a client that does not read the head.
+const headPatience = time.Second
 
 // Close closes the connection.
 func (c *Conn) Close() error {
@@ -90,7 +107,7 @@ func Hijack(w http.ResponseWriter, r *http.Request, tty bool) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := io.WriteString(conn, hijackHead(r, tty)); err != nil {
+	if _, err := io.WriteString(conn.Conn, hijackHead(r, tty)); err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("answer the upgrade of %s: %w", r.URL.Path, err)
 	}
@@ -161,21 +178,31 @@ func (c *Conn) watch(end context.CancelFunc) {
 // hungUp reports whether the other end of a socket was closed altogether, and not only for sending, and how many bytes
 // from there nobody has read. Of a TCP connection it shows once the other end has sent a reset.
 func hungUp(conn net.Conn) (gone bool, unread int) {
-	socket, ok := Socket(conn).(syscall.Conn)
-	if !ok {
-		return false, 0
-	}
-	raw, err := socket.SyscallConn()
-	if err != nil {
-		return false, 0
-	}
-	_ = raw.Control(func(fd uintptr) { // fails if this end is closed
+	withSocket(conn, func(fd int) {
 		state := []unix.PollFd{{Fd: int32(fd)}}
 		n, err := unix.Poll(state, 0)
 		gone = err == nil && n > 0 && state[0].Revents&(unix.POLLHUP|unix.POLLERR) != 0
-		unread, _ = unix.IoctlGetInt(int(fd), unix.TIOCINQ) // fails only for what is no socket
+		unread, _ = unix.IoctlGetInt(fd, unix.TIOCINQ) // fails only for what is no socket
 	})
 	return gone, unread
+}
+
+// untaken reports whether the other end of a Unix socket has yet to read what was sent. TCP does not tell that.
+func untaken(conn net.Conn) bool {
+	queued := 0
+	if conn.LocalAddr().Network() == "unix" {
+		withSocket(conn, func(fd int) { queued, _ = unix.IoctlGetInt(fd, unix.TIOCOUTQ) }) // every socket answers
+	}
+	return queued > 0
+}
+
+// withSocket calls use unless the connection has no socket, or is closed.
+func withSocket(conn net.Conn, use func(fd int)) {
+	if socket, ok := Socket(conn).(syscall.Conn); ok {
+		if raw, err := socket.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { use(int(fd)) }) // fails if this end is closed
+		}
+	}
 }
 
 // Socket returns the connection on which TLS and other layers stand.
