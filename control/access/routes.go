@@ -91,7 +91,7 @@ var routes = map[Rule][]string{
 		"POST /containers/{id}/pause", "POST /containers/{id}/unpause", "POST /containers/{id}/rename",
 		"POST /containers/{id}/update", "POST /commit",
 		"GET /containers/{id}/checkpoints", "POST /containers/{id}/checkpoints",
-		"DELETE /containers/{id}/checkpoints/{name}",
+		"DELETE /containers/{id}/checkpoints/{name}", "DELETE /containers/{id}/{link}",
 		"POST /networks/prune", "POST /networks/{id}/connect", "POST /networks/{id}/disconnect",
 		"POST /volumes/create", "POST /volumes/prune", "PUT /volumes/{name...}", "DELETE /volumes/{name...}",
 		"GET /images/get", "GET /images/{name...}/get", "GET /images/search", "GET /images/{name...}/attestations",

@@ -32,6 +32,7 @@ GET /containers/json
 POST /containers/create
 POST /containers/prune
 DELETE /containers/{}
+DELETE /containers/{}/{}
 GET /containers/{}/archive
 HEAD /containers/{}/archive
 PUT /containers/{}/archive

@@ -16,6 +16,7 @@ var unsupported = []struct{ method, pattern, what, instead string }{
 	{"GET", "/containers/{id}/checkpoints", "docker checkpoint", insteadCheckpoint},
 	{"POST", "/containers/{id}/checkpoints", "docker checkpoint", insteadCheckpoint},
 	{"DELETE", "/containers/{id}/checkpoints/{name}", "docker checkpoint", insteadCheckpoint},
+	{"DELETE", "/containers/{id}/{link}", "docker rm --link", "a link ends with its container: remove that"},
 
 	{"GET", "/images/{name...}/attestations", "showing attestations of an image",
 		"nodes do not keep them; docker buildx imagetools inspect reads them in the registry"},
