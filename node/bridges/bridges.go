@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -37,13 +38,38 @@ var usualSubnet = netip.MustParsePrefix("172.17.0.0/16")
 // Config of a Store.
 type Config struct {
 	// Dir has a file for each network.
-	Dir string
-	// InUse returns the subnets of the node's overlay networks, and the destinations of the host's routes.
-	InUse  func() (overlays, routes []netip.Prefix, err error)
+	Dir    string
+	InUse  func() (InUse, error)
 	Logger *slog.Logger
 	// DefaultAddr is the host's address on the default bridge, invalid for any. Pools are nil for Docker's.
 	DefaultAddr netip.Prefix
 	Pools       []alloc.LocalPool
+}
+
+// InUse is what a new network must leave alone.
+type InUse struct {
+	// Overlays are the subnets of the node's overlay networks, Routes the destinations of the host's routes.
+	Overlays, Routes []netip.Prefix
+	// Hosts has the addresses by which others reach this host, and those of the other nodes, each with whose it is:
+	// "node h2".
+	Hosts map[netip.Addr]string
+}
+
+// check refuses a bridge whose subnet would take the route to one of Hosts. A network with a parent has no route.
+func (u InUse) check(n *api.Network) error {
+	if d := n.Spec.DriverConfiguration; n.Spec.IPAMOptions == nil || d != nil && api.HasParent(d.Name) {
+		return nil
+	}
+	for _, addr := range slices.SortedFunc(maps.Keys(u.Hosts), netip.Addr.Compare) {
+		for _, c := range n.Spec.IPAMOptions.Configs {
+			if c.Subnet.Contains(addr) {
+				return api.Errorf(api.Invalid, "subnet %s of network %s has the address %s of %s, which a bridge "+
+					"would cut off: choose another subnet, or put containers on that segment with -d macvlan",
+					c.Subnet, n.Spec.Name, addr, u.Hosts[addr])
+			}
+		}
+	}
+	return nil
 }
 
 // Store has the networks. It is safe for concurrent use.
@@ -153,10 +179,11 @@ func (s *Store) Create(n *api.Network) error {
 		return api.Errorf(api.Invalid, "this node has %d networks, as many as it may: docker network prune removes "+
 			"those without containers", len(list))
 	}
-	taken, routes, err := s.cfg.InUse()
+	used, err := s.cfg.InUse()
 	if err != nil {
 		return fmt.Errorf("find the subnets that are in use: %w", err)
 	}
+	taken, routes := used.Overlays, used.Routes
 	for _, other := range list {
 		if other.Spec.Name == n.Spec.Name {
 			return api.Errorf(api.Conflict, "network with name %s already exists", n.Spec.Name)
@@ -178,7 +205,7 @@ func (s *Store) Create(n *api.Network) error {
 		routes = append(routes, usualSubnet)
 	}
 	configs, err := alloc.LocalSubnets(n, s.cfg.Pools, taken, routes)
-	if err != nil {
+	if err = cmp.Or(err, used.check(n)); err != nil {
 		return err
 	}
 	n.CreatedAt, n.Spec.Scope, n.DriverState.Name = time.Now(), api.ScopeLocal, api.DriverBridge

@@ -3,15 +3,18 @@ package bridges
 import (
 	"log/slog"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
 )
 
 // TestDefaultAddr: the default bridge keeps its address until another one is configured.
 func TestDefaultAddr(t *testing.T) {
 	cfg := Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler),
-		InUse: func() (overlays, routes []netip.Prefix, err error) { return nil, nil, nil }}
+		InUse: func() (InUse, error) { return InUse{}, nil }}
 	for _, step := range []struct {
 		configured, want string
 		outdated         bool
@@ -56,6 +59,31 @@ func TestNetworksOfOneParent(t *testing.T) {
 	} {
 		if excludes(c.a, c.b) != c.want || excludes(c.b, c.a) != c.want {
 			t.Errorf("%v and %v: want %v", c.a, c.b, c.want)
+		}
+	}
+}
+
+func TestNoBridgeCutsAHostOff(t *testing.T) {
+	used := InUse{Hosts: map[netip.Addr]string{
+		netip.MustParseAddr("192.168.1.5"): "eth0", netip.MustParseAddr("192.168.1.200"): "node h2",
+		netip.MustParseAddr("2001:db8::5"): "eth1"}}
+	for _, c := range []struct{ driver, subnet, want string }{
+		{"bridge", "192.168.1.0/24", "has the address 192.168.1.5 of eth0"},
+		{"bridge", "192.168.1.128/25", "has the address 192.168.1.200 of node h2"},
+		{"bridge", "2001:db8::/64", "has the address 2001:db8::5 of eth1"},
+		{"bridge", "192.168.2.0/24", ""},
+		{"macvlan", "192.168.1.0/24", ""},
+	} {
+		s, err := Open(Config{Dir: t.TempDir(), InUse: func() (InUse, error) { return used, nil }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n, subnet := &api.Network{}, netip.MustParsePrefix(c.subnet)
+		n.ID, n.Spec.Name, n.Spec.IPv6Enabled = api.NewID(), "lan", subnet.Addr().Is6()
+		n.Spec.DriverConfiguration = &swarm.Driver{Name: c.driver}
+		n.Spec.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: subnet}}}
+		if err := s.Create(n); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s with %s: %v, want %q", c.driver, c.subnet, err, c.want)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -72,7 +71,7 @@ func (w *world) open() {
 	w.volumes = volumes
 	w.bridges, err = bridges.Open(bridges.Config{Dir: filepath.Join(w.dir, "bridges"),
 		Logger: slog.New(slog.DiscardHandler),
-		InUse:  func() (_, _ []netip.Prefix, _ error) { return nil, nil, nil }})
+		InUse:  func() (bridges.InUse, error) { return bridges.InUse{}, nil }})
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -117,31 +117,43 @@ func (l localNetworks) Remove(ctx context.Context, id string) error {
 	return nil
 }
 
-// subnetsInUse returns the subnets of the overlay networks that this node knows, and the destinations of the host's
-// routes.
-func (d *Daemon) subnetsInUse() (overlays, routes []netip.Prefix, err error) {
+// subnetsInUse implements bridges.Config.InUse.
+func (d *Daemon) subnetsInUse() (used bridges.InUse, err error) {
 	var networks []*api.Network
+	var nodes []*api.Node
 	if s := d.store(); s != nil {
-		networks = s.View().Networks()
+		networks, nodes = s.View().Networks(), s.View().Nodes()
 	} else if a := d.agent(); a != nil {
-		networks, _, _ = a.Lists()
+		networks, _, nodes = a.Lists()
 	}
 	for _, n := range networks {
 		for _, c := range cmp.Or(n.IPAMOptions, &swarm.IPAMOptions{}).Configs {
-			overlays = append(overlays, c.Subnet)
+			used.Overlays = append(used.Overlays, c.Subnet)
+		}
+	}
+	used.Hosts = map[netip.Addr]string{}
+	for _, n := range nodes {
+		if addr, err := netip.ParseAddr(n.Status.Addr); err == nil {
+			used.Hosts[addr.Unmap()] = "node " + cmp.Or(n.Description.Hostname, n.ID)
 		}
 	}
 	self := d.self()
 	kernel, err := d.openKernel(&self)
 	if err != nil {
-		return nil, nil, err
+		return used, err
 	}
 	links, err := kernel.HostLinks()
 	for _, l := range links {
 		// A VPN that takes all traffic has routes to the two halves of the address space.
-		routes = append(routes, slices.DeleteFunc(l.Routes, func(p netip.Prefix) bool { return p.Bits() < 8 })...)
+		used.Routes = append(used.Routes,
+			slices.DeleteFunc(l.Routes, func(p netip.Prefix) bool { return p.Bits() < 8 })...)
+		for _, addr := range l.Addrs {
+			if !l.Inner { // netctl adopt gives a network the subnet that a bridge of dockerd still has
+				used.Hosts[addr] = "this host's link " + l.Name
+			}
+		}
 	}
-	return overlays, routes, errors.Join(err, kernel.Close())
+	return used, errors.Join(err, kernel.Close())
 }
 
 // gateway returns the address of the gateway bridge.

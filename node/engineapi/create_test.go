@@ -214,7 +214,7 @@ func withContainers(t *testing.T) *host {
 	m := managers{h, func() *containers.Store { return store }, &sync.Map{}}
 	networks, err := bridges.Open(bridges.Config{Dir: filepath.Join(h.dir, "bridges"),
 		Logger: slog.New(slog.DiscardHandler),
-		InUse:  func() (_, _ []netip.Prefix, _ error) { return nil, nil, nil }})
+		InUse:  func() (bridges.InUse, error) { return bridges.InUse{}, nil }})
 	if err != nil {
 		t.Fatal(err)
 	}
