@@ -1,6 +1,7 @@
 package api
 
 import (
+	"path"
 	"slices"
 	"strings"
 	"syscall"
@@ -63,4 +64,12 @@ func ParseSignal(name string) (syscall.Signal, error) {
 			maxSignal)
 	}
 	return s, nil
+}
+
+// CheckWorkingDir refuses a relative working directory. "" is that of the image.
+func CheckWorkingDir(dir string) error {
+	if dir != "" && !path.IsAbs(dir) {
+		return Errorf(Invalid, "the working directory '%s' is invalid, it needs to be an absolute path", dir)
+	}
+	return nil
 }

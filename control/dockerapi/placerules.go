@@ -2,7 +2,6 @@ package dockerapi
 
 import (
 	"net/netip"
-	"path"
 	"slices"
 	"strings"
 
@@ -26,10 +25,7 @@ func nodeRules(r *api.Refusals, s *swarm.ServiceSpec) {
 		r.Add("Hostname", c.Hostname, api.Errorf(api.Invalid, "ContainerSpec: the host name %s has %d bytes or more, "+
 			"Linux allows %d: choose a shorter one", c.Hostname, len(hostname), maxHostname))
 	}
-	if c.Dir != "" && !path.IsAbs(c.Dir) {
-		r.Add("Dir", c.Dir, api.Errorf(api.Invalid, "the working directory '%s' is invalid, it needs to be an "+
-			"absolute path", c.Dir))
-	}
+	r.Add("Dir", c.Dir, api.CheckWorkingDir(c.Dir))
 	for _, variable := range c.Env {
 		if strings.HasPrefix(variable, "=") {
 			r.Add("Env", variable,

@@ -59,7 +59,7 @@ func (s *Store) run(ctx context.Context, e *entry, restarts int) error {
 	if err != nil && s.ctx.Err() == nil { // or else the next daemon finds out what has become of it
 		last, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 		defer cancel()
-		return errors.Join(err, s.undoStart(last, e, restarts))
+		return errors.Join(err, s.undoStart(last, e, restarts, err))
 	}
 	if err == nil {
 		s.wg.Go(func() { s.watchExit(e, taskID) })
@@ -118,9 +118,19 @@ func (s *Store) start(ctx context.Context, e *entry, restarts int) error {
 	}
 	if r.Place.Local {
 		s.cfg.Refresh()
-	} else if _, err = cluster.Attach(ctx, api.AttachRequest{
-		TaskID: r.TaskID, ContainerID: r.ID, Name: r.Name, Networks: overlaysOf(r.Request.Networks),
-	}); err != nil {
+		return s.awaitStart(ctx, e, began)
+	}
+	attach := func(r Record) error {
+		_, err := cluster.Attach(ctx, api.AttachRequest{
+			TaskID: r.TaskID, ContainerID: r.ID, Name: r.Name, Networks: overlaysOf(r.Request.Networks)})
+		return err
+	}
+	if err = attach(r); api.KindOf(err) == api.NotFound {
+		if r, err = s.followRemade(ctx, e); err == nil {
+			err = attach(r)
+		}
+	}
+	if err != nil {
 		return err
 	}
 	return s.awaitStart(ctx, e, began)
@@ -144,7 +154,7 @@ func (s *Store) want(ctx context.Context, node Node, e *entry, restarts int) (r 
 	s.mu.Unlock()
 	return r, s.change(e, func(now *Record) {
 		now.TaskID, now.Wanted, now.Attachments, now.Place = r.TaskID, true, nil, r.Place
-		now.Request.Networks, now.Stopped, now.Restarts = r.Request.Networks, false, restarts
+		now.Request.Networks, now.Stopped, now.Restarts, now.StartError = r.Request.Networks, false, restarts, ""
 	})
 }
 
@@ -173,8 +183,10 @@ func (s *Store) awaitStart(ctx context.Context, e *entry, began time.Time) error
 }
 
 // undoStart cleans up after a failed start.
-func (s *Store) undoStart(ctx context.Context, e *entry, restarts int) error {
-	errs := []error{s.change(e, func(r *Record) { r.Wanted, r.Stopped, r.Restarts = false, restarts == 0, restarts })}
+func (s *Store) undoStart(ctx context.Context, e *entry, restarts int, why error) error {
+	errs := []error{s.change(e, func(r *Record) {
+		r.Wanted, r.Stopped, r.Restarts, r.StartError = false, restarts == 0, restarts, why.Error()
+	})}
 	s.cfg.Refresh()
 	s.cfg.Runtime.EndWaiting(e.id)
 	r := s.record(e)

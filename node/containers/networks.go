@@ -153,8 +153,8 @@ func checkChoices(n Network, name string) error {
 	case n.GwPriority != 0:
 		return api.Errorf(api.Invalid, "network %s is no way out by itself: leave its gw-priority out", name)
 	case len(n.Links) > 0:
-		return api.Errorf(api.Invalid, "links on network %s are not supported: leave --link out, containers on one "+
-			"network reach each other by name", name)
+		return api.Errorf(api.Invalid, "links on network %s are not supported: make it with the driver bridge, or "+
+			"leave the links out: containers on one network reach each other by name and alias", name)
 	}
 	return nil
 }
@@ -173,6 +173,28 @@ func (s *Store) withRemade(r Record) []Network {
 		}
 	}
 	return out
+}
+
+// followRemade is withRemade for overlay networks, whose ids only the managers know. It returns the new record.
+func (s *Store) followRemade(ctx context.Context, e *entry) (Record, error) {
+	r := s.record(e)
+	networks := slices.Clone(r.Request.Networks)
+	for i, n := range networks {
+		if isOverlay(n) {
+			networks[i].Target = r.NetworkNames[i]
+		}
+	}
+	found, err := s.resolveOverlays(ctx, overlaysOf(networks))
+	if err != nil {
+		return r, fmt.Errorf("%w: make it again, or take the container off it with docker network disconnect", err)
+	}
+	for i, n := range networks {
+		if isOverlay(n) {
+			networks[i].Target, found = found[0].ID, found[1:]
+		}
+	}
+	r.Request.Networks = networks
+	return r, s.change(e, func(now *Record) { now.Request.Networks = networks })
 }
 
 // Connect puts a container on one more network. It returns api.Invalid if the network refuses the container. One that

@@ -74,6 +74,8 @@ type Record struct {
 	// restart policy has made since a user's last one.
 	Stopped  bool `json:",omitempty"`
 	Restarts int  `json:",omitempty"`
+	// StartError is why the last start has failed, "" if it has not.
+	StartError string `json:",omitempty"`
 }
 
 // image returns the reference by which the runtime finds the container's image.

@@ -84,6 +84,9 @@ func requestOf(name string, req container.CreateRequest) (w containers.Request, 
 		return w, err
 	}
 	w.Spec = specOf(req.Config, req.HostConfig)
+	if err := api.CheckWorkingDir(w.Spec.Dir); err != nil {
+		return w, err
+	}
 	if w.Spec.Privileges, err = privilegesOf(req.HostConfig.SecurityOpt); err != nil {
 		return w, err
 	}

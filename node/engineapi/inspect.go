@@ -92,6 +92,9 @@ func (a *API) stateOf(c runtime.Status) *container.State {
 		Pid: c.PID, ExitCode: c.ExitCode, OOMKilled: c.OOMKilled,
 		StartedAt: stamp(c.StartedAt), FinishedAt: stamp(c.FinishedAt),
 	}
+	if r, own := a.record(c.ID); own {
+		s.Error = r.StartError
+	}
 	if h := a.health(c); h.Status != container.NoHealthcheck {
 		s.Health = &h
 	}

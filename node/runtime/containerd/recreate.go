@@ -53,7 +53,7 @@ func (r *Runtime) Recreate(ctx context.Context, spec runtime.Container) error {
 		err = r.cfg.save(&next.rec)
 	}
 	if err != nil {
-		return fmt.Errorf("renew container %s: %w", spec.ID, err)
+		return fmt.Errorf("prepare the start of container %.12s: %w", spec.ID, err)
 	}
 	old.handWaiting(next)
 	r.mu.Lock()
