@@ -122,10 +122,15 @@ func newRoot() *cobra.Command {
 		SilenceErrors:    true,
 		TraverseChildren: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return fmt.Errorf("netctl: unknown command %q; netctl --help lists the commands", args[0])
+			if len(args) == 0 {
+				return cmd.Help()
 			}
-			return cmd.Help()
+			for _, group := range []string{"container", "image"} { // docker has short forms of some of these
+				if found, rest, err := cmd.Find([]string{group, args[0]}); err == nil && len(rest) == 0 {
+					return fmt.Errorf("netctl: unknown command %q; there is %s", args[0], found.CommandPath())
+				}
+			}
+			return fmt.Errorf("netctl: unknown command %q; netctl --help lists the commands", args[0])
 		},
 	}
 }

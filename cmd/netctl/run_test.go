@@ -75,6 +75,7 @@ func TestFlagsBeforeTheCommand(t *testing.T) {
 		{"drift -H unix:///x", "", "", "", "--host stands before the command: netctl --host ... drift"},
 		{"drift --bogus", "", "", "", "unknown flag: --bogus"},
 		{"--format json nosuch", "", "", "", `unknown command "nosuch"`},
+		{"restart web", "", "", "", `unknown command "restart"; there is netctl container restart`},
 	} {
 		d := &daemon{status: http.StatusOK, answer: row.answer}
 		out, err := d.netctl(t, strings.Fields(row.args)...)

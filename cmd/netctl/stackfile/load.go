@@ -188,7 +188,7 @@ func (f files) load(ctx context.Context) (*Stack, error) {
 		}
 	}
 	for _, what := range stack.impossible {
-		stack.Notes = append(stack.Notes, "deployed without this, as by docker stack deploy: "+what)
+		stack.Notes = append(stack.Notes, "left out, as docker stack deploy does: "+what)
 	}
 	return stack, nil
 }
