@@ -6,9 +6,15 @@ import { netctl, pictures, setting, withPage } from "./browser";
 
 const hostile = "<img src=x onerror=alert(3)>/?#%";
 
-const go = (page: Page, screen: string) => page.getByLabel("Screens").getByRole("link", { name: screen }).click();
 const press = (page: Page, name: string) => page.getByRole("button", { name, exact: true }).last().click();
 const see = (page: Page, text: string | RegExp) => page.getByText(text).first().waitFor();
+
+/** Opens another screen. The one before is still drawn when the click returns, and may have links of the same names. */
+async function go(page: Page, screen: string) {
+  const screens = page.getByLabel("Screens");
+  await screens.getByRole("link", { name: screen }).click();
+  await screens.locator("[aria-current=page]", { hasText: screen }).waitFor();
+}
 
 async function openService(page: Page, name: string) {
   await go(page, "Services");
@@ -50,6 +56,7 @@ async function findOutWhatIsBroken(page: Page) {
 async function readLogs(page: Page) {
   await openService(page, "shop_worker");
   await page.getByRole("link", { name: "Logs" }).click();
+  await page.locator(".logs > div").first().waitFor();
   await page.getByRole("searchbox").fill("onerror");
   for (const host of ["h1", "h2", "h3"])
     await see(page, `shop_worker.${host} <img src=x onerror=alert(2)> has started`);
