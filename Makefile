@@ -14,16 +14,16 @@ help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
 
 setup:
-	@bench/setup/packages run
+	@test/tools/setup/packages run
 
 build: ## shoald and netctl, static, into bin/
 	@mkdir -p bin
 	go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoald ./cmd/netctl
 	go build -ldflags '-s -w -X main.version=v1' -o bin/whoami ./cmd/whoami
 	go build -ldflags '-s -w -X main.version=v2' -o bin/whoami-v2 ./cmd/whoami
-	go build -o bin/ ./bench/lab/labctl ./bench/load/underload ./bench/mesh
-	go run ./bench/image -bin bin/whoami -tag shoal/whoami:latest -o bin/whoami.tar
-	go run ./bench/image -bin bin/whoami-v2 -tag shoal/whoami:v2 -o bin/whoami-v2.tar
+	go build -o bin/ ./test/tools/labctl ./test/tools/underload ./bench/mesh
+	go run ./test/tools/image -bin bin/whoami -tag shoal/whoami:latest -o bin/whoami.tar
+	go run ./test/tools/image -bin bin/whoami-v2 -tag shoal/whoami:v2 -o bin/whoami-v2.tar
 
 clients: ## netctl for macOS and Windows, into bin/; GOARCH=arm64 for Apple's processors; minutes the first time
 	GOOS=darwin go build -ldflags '$(LDFLAGS)' -o bin/darwin/ ./cmd/netctl
@@ -37,7 +37,7 @@ deb: build builder ## a Debian package of shoald, netctl and shoal-build: bin/sh
 	packaging/deb $(VERSION)
 
 demo: setup build ## three hosts on this machine run one service, and survive
-	bench/demo/run
+	test/tools/demo/run
 
 lab: setup build ## bring up HOSTS=3 hosts and leave them
 	bin/labctl up --hosts $(HOSTS)
@@ -49,64 +49,64 @@ lab-heal: ## start again whatever of the lab was killed or cut
 	bin/labctl heal
 
 test: setup build ## every lane: tidy, unit, lab, e2e, vm, conformance, upgrade, short sim, page
-	@bench/setup/packages vm
-	@bench/setup/packages conformance
-	@bench/setup/packages bench
-	@bench/setup/packages bpf
-	@bench/setup/packages page
-	go run ./bench/lanes
+	@test/tools/setup/packages vm
+	@test/tools/setup/packages conformance
+	@test/tools/setup/packages bench
+	@test/tools/setup/packages bpf
+	@test/tools/setup/packages page
+	go run ./test/tools/runner
 
 pictures: setup build ## the pictures of netctl ui in docs/ui
-	@bench/setup/packages page
-	go run ./bench/lanes -only page
+	@test/tools/setup/packages page
+	go run ./test/tools/runner -only page
 	go run ./bench/scale cluster -nodes 50 -gossip 0 -steps page
 	cp .cache/page/*.png docs/ui/
 
 test-builder: setup build builder ## what make test leaves out of docker build: linters, unit tests, scripts on labs
-	@bench/setup/packages conformance
-	@bench/setup/packages builder
-	go build -modfile=bench/tidy/tools/go.mod -o $(LINTERS)/ tool
+	@test/tools/setup/packages conformance
+	@test/tools/setup/packages builder
+	go build -modfile=test/lint/tools/go.mod -o $(LINTERS)/ tool
 	cd cmd/shoal-build && go vet ./... && go vet -vettool=$(LINTERS)/go-errorlint ./... && $(LINTERS)/staticcheck ./...
-	$(LINTERS)/revive -config bench/tidy/revive.toml -exclude cmd/shoal-build/protocol ./cmd/shoal-build/...
+	$(LINTERS)/revive -config test/lint/revive.toml -exclude cmd/shoal-build/protocol ./cmd/shoal-build/...
 	go test -C cmd/shoal-build ./...
-	SHOAL_REQUIRE=shoal-build go test -tags lab -count=1 -run '^TestBuild' ./bench/conformance
+	SHOAL_REQUIRE=shoal-build go test -tags lab -count=1 -run '^TestBuild' ./test/conformance
 
 vm: setup ## run RUN="command" under a kernel that has IPVS
-	@bench/setup/packages vm
-	bench/vm/run -- sh -c "$$RUN"
+	@test/tools/setup/packages vm
+	test/tools/vm/run -- sh -c "$$RUN"
 
 sim: ## the long simulation
-	go test -count=1 -timeout 30m ./bench/sim
+	go test -count=1 -timeout 30m ./test/sim
 
 machine: setup deb ## install the package on a Debian with systemd, dockerd and ufw, in QEMU
-	@bench/setup/packages machine
-	bench/machine/image
-	SHOAL_REQUIRE=machine go test -tags lab -count=1 -v -timeout 60m ./bench/machine
+	@test/tools/setup/packages machine
+	test/system/machine/image
+	SHOAL_REQUIRE=machine go test -tags lab -count=1 -v -timeout 60m ./test/system/machine
 
 stacks: setup build ## WordPress and Prometheus on a lab; a database that moves, with its files on NFS
-	@bench/setup/packages vm
-	@bench/setup/packages conformance
-	bench/stacks/build
-	SHOAL_REQUIRE=stack-images go test -tags lab -count=1 -v -run '^TestStacks$$' ./bench/conformance
-	go test -tags lab -c -o .cache/conformance.test ./bench/conformance
-	bench/vm/run --count --timeout 1800 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=stack-images,nfs \
+	@test/tools/setup/packages vm
+	@test/tools/setup/packages conformance
+	test/system/stacks/build
+	SHOAL_REQUIRE=stack-images go test -tags lab -count=1 -v -run '^TestStacks$$' ./test/conformance
+	go test -tags lab -c -o .cache/conformance.test ./test/conformance
+	test/tools/vm/run --count --timeout 1800 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=stack-images,nfs \
 		-- .cache/conformance.test -test.v -test.run '^TestNFS$$'
 
 migration: setup build ## a swarm of three dockerds moves to Shoal under load, and back
-	@bench/setup/packages vm
-	@bench/setup/packages migration
-	bench/stacks/build mysql
-	SHOAL_REQUIRE=migration go test -tags lab -count=1 -v -timeout 30m -run '^TestMigration$$' ./bench/migrate
-	go test -tags lab -c -o .cache/migrate.test ./bench/migrate
-	bench/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=migration,ipvs \
+	@test/tools/setup/packages vm
+	@test/tools/setup/packages migration
+	test/system/stacks/build mysql
+	SHOAL_REQUIRE=migration go test -tags lab -count=1 -v -timeout 30m -run '^TestMigration$$' ./test/system/migrate
+	go test -tags lab -c -o .cache/migrate.test ./test/system/migrate
+	test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=migration,ipvs \
 		-- .cache/migrate.test -test.v -test.run '^TestRoutingMesh$$'
 
 bench: setup build ## compare direct, raw balancer, HAProxy, Swarm's path and Shoal: .cache/bench
-	@bench/setup/packages bench
+	@test/tools/setup/packages bench
 	bin/mesh $(BENCH)
 
 bench-vm: setup build ## the same, with fewer rounds, under a kernel that has IPVS
-	@bench/setup/packages vm
-	@bench/setup/packages bench
+	@test/tools/setup/packages vm
+	@test/tools/setup/packages bench
 	@mkdir -p .cache/bench
-	bench/vm/run --count --timeout 1500 --rw .cache/bench -- bin/mesh -title vm -rounds 6 -slice 50ms -services 1000 -patience 5m $(BENCH)
+	test/tools/vm/run --count --timeout 1500 --rw .cache/bench -- bin/mesh -title vm -rounds 6 -slice 50ms -services 1000 -patience 5m $(BENCH)

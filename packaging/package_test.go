@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"shoal/bench/need"
+	"shoal/test/framework/need"
 )
 
 // program stands in for the package's programs. The package asks shoald and netctl for their manual pages and

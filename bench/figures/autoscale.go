@@ -14,10 +14,11 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/bench/lab"
-	"shoal/bench/load"
 	"shoal/bench/stats"
 	"shoal/control/api"
+	"shoal/test/framework/lab"
+	"shoal/test/framework/load"
+	"shoal/test/framework/testbed"
 )
 
 // beat is how long the load stays the same, and what one point of the picture covers.
@@ -36,17 +37,17 @@ type point struct {
 // autoscale lets a service follow the rates, and writes the picture to a file. Each task may use a tenth of a
 // processor, so that a few tasks are too few on any machine.
 func autoscale(ctx context.Context, l *lab.Lab, picture string) error {
-	s, err := open(ctx, l, 1, func(s *swarm.ServiceSpec) {
+	s, err := testbed.Open(ctx, l, 1, func(s *swarm.ServiceSpec) {
 		s.Labels = map[string]string{api.LabelScale: "1..10", api.LabelScaleCPU: "40%", api.LabelScaleCooldown: "30s"}
 		s.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{NanoCPUs: 1e8}}
 	})
 	if s != nil {
-		defer s.close(ctx)
+		defer s.Close(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	routes := s.routes("", func(address string, dial load.Dialer) load.Ask {
+	routes := s.Routes("", func(address string, dial load.Dialer) load.Ask {
 		return load.AskerWithin(2*beat-time.Second, address, dial)
 	})
 	began, points, probers := time.Now(), make([]point, len(rates)), make([]*load.Prober, len(rates))
@@ -54,7 +55,7 @@ func autoscale(ctx context.Context, l *lab.Lab, picture string) error {
 		probers[i] = load.Start(ctx, time.Second/time.Duration(rate), routes...)
 		time.Sleep(time.Until(began.Add(time.Duration(i+1) * beat)))
 		go probers[i].Stop() // the next beat does not wait for slow answers
-		tasks, err := lab.List[swarm.Task](ctx, l, "/tasks", map[string][]string{"service": {sceneWeb}})
+		tasks, err := lab.List[swarm.Task](ctx, l, "/tasks", map[string][]string{"service": {testbed.Web}})
 		if err != nil {
 			return err
 		}
@@ -89,7 +90,7 @@ func (p *point) measure(samples []load.Sample) (lost int) {
 
 // wake lets a service scale to zero again and again, and measures its first request, through each host in turn.
 func wake(ctx context.Context, l *lab.Lab, rounds int) error {
-	spec := lab.Service(sceneWeb, 0, lab.Published(scenePort, network.TCP))
+	spec := lab.Service(testbed.Web, 0, lab.Published(testbed.Port, network.TCP))
 	spec.Labels = map[string]string{api.LabelScale: "0..1", api.LabelScaleCooldown: "10s"}
 	if err := l.Call(ctx, http.MethodPost, "/services/create", spec, nil); err != nil {
 		return err
@@ -97,22 +98,22 @@ func wake(ctx context.Context, l *lab.Lab, rounds int) error {
 	var took []time.Duration
 	var err error
 	for i := 0; i < rounds && err == nil; i++ {
-		err = await(ctx, "a standby task alone", func(ctx context.Context) error { return asleep(ctx, l) })
+		err = testbed.Await(ctx, "a standby task alone", func(ctx context.Context) error { return asleep(ctx, l) })
 		if err == nil {
 			h, began := l.Hosts()[i%len(l.Hosts())], time.Now()
-			address := net.JoinHostPort(h.Address.String(), strconv.Itoa(scenePort))
-			_, err = load.AskerWithin(scenePatience, address, nil)(ctx)
+			address := net.JoinHostPort(h.Address.String(), strconv.Itoa(testbed.Port))
+			_, err = load.AskerWithin(testbed.Timeout, address, nil)(ctx)
 			took = append(took, time.Since(began))
 		}
 	}
 	if err == nil {
 		fmt.Println("the first request:", distribution(took))
 	}
-	return errors.Join(err, l.Call(context.WithoutCancel(ctx), http.MethodDelete, "/services/"+sceneWeb, nil, nil))
+	return errors.Join(err, l.Call(context.WithoutCancel(ctx), http.MethodDelete, "/services/"+testbed.Web, nil, nil))
 }
 
 func asleep(ctx context.Context, l *lab.Lab) error {
-	tasks, err := lab.List[swarm.Task](ctx, l, "/tasks", map[string][]string{"service": {sceneWeb}})
+	tasks, err := lab.List[swarm.Task](ctx, l, "/tasks", map[string][]string{"service": {testbed.Web}})
 	if err == nil && (len(tasks) != 1 || tasks[0].DesiredState != swarm.TaskStateReady ||
 		tasks[0].Status.State != swarm.TaskStateReady) {
 		return fmt.Errorf("it has %d tasks, or one that does not stand by", len(tasks))

@@ -12,8 +12,9 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/bench/lab"
-	"shoal/bench/load"
+	"shoal/test/framework/lab"
+	"shoal/test/framework/load"
+	"shoal/test/framework/testbed"
 )
 
 const (
@@ -29,30 +30,30 @@ const (
 
 // chaos kills random tasks and cuts random hosts' power while clients use the service.
 func chaos(ctx context.Context, l *lab.Lab, kills, cuts int, seed uint64) error {
-	s, err := open(ctx, l, chaosReplicas)
+	s, err := testbed.Open(ctx, l, chaosReplicas)
 	if s != nil {
-		defer s.close(ctx)
+		defer s.Close(ctx)
 	}
 	if err != nil {
 		return err
 	}
 	fmt.Printf("seed %d, %d requests/s through %d hosts and from a task on each\n", seed, chaosRate, len(l.Hosts()))
-	s.ask(ctx, chaosRate, s.routes("", load.Asker))
-	defer s.prober.Stop()
+	s.StartLoad(ctx, chaosRate, s.Routes("", load.Asker))
+	defer s.Prober.Stop()
 	random := rand.New(rand.NewPCG(seed, seed))
 	tasks, hosts := &deathStats{name: "task", late: late}, &deathStats{name: "host", late: lateHost}
 	for i := range kills {
-		if err := s.killTask(ctx, random, tasks, i+1); err != nil {
+		if err := killTask(ctx, s, random, tasks, i+1); err != nil {
 			return err
 		}
 	}
 	for i := range cuts {
-		if err := s.cutHost(ctx, random, hosts, i+1); err != nil {
+		if err := cutHost(ctx, s, random, hosts, i+1); err != nil {
 			return err
 		}
 	}
-	s.prober.Stop()
-	taken := s.prober.Samples()
+	s.Prober.Stop()
+	taken := s.Prober.Samples()
 	unexplained := slices.Concat(tasks.report(taken), hosts.report(taken))
 	other := outsideAll(taken, slices.Concat(tasks.deaths, hosts.deaths))
 	unexplained = append(unexplained, other...)
@@ -65,8 +66,8 @@ func chaos(ctx context.Context, l *lab.Lab, kills, cuts int, seed uint64) error 
 	return nil
 }
 
-func (s *testbed) killTask(ctx context.Context, random *rand.Rand, t *deathStats, number int) error {
-	list, err := s.running(ctx, sceneWeb, chaosReplicas)
+func killTask(ctx context.Context, s *testbed.Testbed, random *rand.Rand, t *deathStats, number int) error {
+	list, err := s.Running(ctx, testbed.Web, chaosReplicas)
 	if err != nil {
 		return err
 	}
@@ -75,11 +76,11 @@ func (s *testbed) killTask(ctx context.Context, random *rand.Rand, t *deathStats
 	if err := syscall.Kill(lab.Pid(victim), syscall.SIGKILL); err != nil {
 		return fmt.Errorf("kill task %s: %w", victim.ID, err)
 	}
-	if err := s.replaced(ctx, func(other swarm.Task) bool { return other.ID != victim.ID }); err != nil {
+	if err := replaced(ctx, s, func(other swarm.Task) bool { return other.ID != victim.ID }); err != nil {
 		return err
 	}
 	if number%10 == 0 {
-		fmt.Printf("kill %3d: %s.%d is replaced after %s\n", number, sceneWeb, victim.Slot,
+		fmt.Printf("kill %3d: %s.%d is replaced after %s\n", number, testbed.Web, victim.Slot,
 			load.Round(time.Since(d.at)))
 	}
 	time.Sleep(time.Until(d.at.Add(watched)))
@@ -89,9 +90,9 @@ func (s *testbed) killTask(ctx context.Context, random *rand.Rand, t *deathStats
 }
 
 // replaced waits until all tasks run and accept returns true for each.
-func (s *testbed) replaced(ctx context.Context, accept func(swarm.Task) bool) error {
-	return await(ctx, "the replacement", func(ctx context.Context) error {
-		list, err := s.running(ctx, sceneWeb, chaosReplicas)
+func replaced(ctx context.Context, s *testbed.Testbed, accept func(swarm.Task) bool) error {
+	return testbed.Await(ctx, "the replacement", func(ctx context.Context) error {
+		list, err := s.Running(ctx, testbed.Web, chaosReplicas)
 		if err != nil {
 			return err
 		}
@@ -102,46 +103,46 @@ func (s *testbed) replaced(ctx context.Context, accept func(swarm.Task) bool) er
 	})
 }
 
-func (s *testbed) cutHost(ctx context.Context, random *rand.Rand, t *deathStats, number int) error {
-	victim := s.l.Hosts()[random.IntN(len(s.l.Hosts()))]
-	names, err := lab.Hostnames(ctx, s.l)
+func cutHost(ctx context.Context, s *testbed.Testbed, random *rand.Rand, t *deathStats, number int) error {
+	victim := s.Lab.Hosts()[random.IntN(len(s.Lab.Hosts()))]
+	names, err := lab.Hostnames(ctx, s.Lab)
 	if err != nil {
 		return err
 	}
-	list, err := s.running(ctx, sceneWeb, chaosReplicas)
+	list, err := s.Running(ctx, testbed.Web, chaosReplicas)
 	if err != nil {
 		return err
 	}
 	elsewhere := func(t swarm.Task) bool { return names[t.NodeID] != victim.Name }
 	d := death{
 		at:  time.Now(),
-		off: []string{outside(victim.Name), inside(victim.Name)},
+		off: []string{testbed.Outside(victim.Name), testbed.Inside(victim.Name)},
 		all: !slices.ContainsFunc(list, elsewhere),
 	}
-	if err := s.l.PowerCut(ctx, victim); err != nil {
+	if err := s.Lab.PowerCut(ctx, victim); err != nil {
 		return err
 	}
 	for _, route := range d.off {
-		if err := s.prober.Use(ctx, route, false); err != nil {
+		if err := s.Prober.Use(ctx, route, false); err != nil {
 			return err
 		}
 	}
-	if err := s.replaced(ctx, elsewhere); err != nil {
+	if err := replaced(ctx, s, elsewhere); err != nil {
 		return err
 	}
 	took := time.Since(d.at)
 	time.Sleep(watched)
 	d.until = time.Now()
 	t.deaths = append(t.deaths, d)
-	if err := s.l.Heal(ctx); err != nil {
+	if err := s.Lab.Heal(ctx); err != nil {
 		return err
 	}
-	if err := s.learnClients(ctx, len(s.l.Hosts())); err != nil {
+	if err := s.LearnClients(ctx, len(s.Lab.Hosts())); err != nil {
 		return err
 	}
 	fmt.Printf("cut %2d: the tasks of %s run elsewhere after %s\n", number, victim.Name, load.Round(took))
 	for _, route := range d.off {
-		if err := s.prober.Use(ctx, route, true); err != nil {
+		if err := s.Prober.Use(ctx, route, true); err != nil {
 			return err
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/bench/load"
+	"shoal/test/framework/load"
 )
 
 var zero = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)

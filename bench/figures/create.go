@@ -19,7 +19,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/bench/lab"
+	"shoal/test/framework/lab"
+	"shoal/test/framework/testbed"
 )
 
 const (
@@ -30,10 +31,10 @@ const (
 
 // create measures the creation of one service at a time. A round starts when no task of the previous one is left.
 func create(ctx context.Context, l *lab.Lab, rounds int) error {
-	s := &testbed{l: l}
+	s := &testbed.Testbed{Lab: l}
 	var took []time.Duration
 	for i := range rounds {
-		d, err := s.createOnce(ctx, i)
+		d, err := createOnce(ctx, s, i)
 		if err != nil {
 			return err
 		}
@@ -45,20 +46,20 @@ func create(ctx context.Context, l *lab.Lab, rounds int) error {
 	return footprint(l)
 }
 
-func (s *testbed) createOnce(ctx context.Context, round int) (took time.Duration, err error) {
+func createOnce(ctx context.Context, s *testbed.Testbed, round int) (took time.Duration, err error) {
 	port := uint32(firstPort + round)
 	spec := lab.Service(fmt.Sprintf("figure-%d", round), replicas, lab.Published(port, network.TCP))
 	began := time.Now()
 	var made swarm.ServiceCreateResponse
-	if err := s.l.Call(ctx, http.MethodPost, "/services/create", spec, &made); err != nil {
+	if err := s.Lab.Call(ctx, http.MethodPost, "/services/create", spec, &made); err != nil {
 		return 0, err
 	}
-	defer func() { err = errors.Join(err, s.removeWhole(context.WithoutCancel(ctx), made.ID)) }()
+	defer func() { err = errors.Join(err, removeWhole(context.WithoutCancel(ctx), s, made.ID)) }()
 	waiting, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	errs := make([]error, len(s.l.Hosts()))
+	errs := make([]error, len(s.Lab.Hosts()))
 	var wg sync.WaitGroup
-	for i, h := range s.l.Hosts() {
+	for i, h := range s.Lab.Hosts() {
 		wg.Go(func() { errs[i] = allAnswer(waiting, h, port) })
 	}
 	wg.Wait()
@@ -66,12 +67,12 @@ func (s *testbed) createOnce(ctx context.Context, round int) (took time.Duration
 }
 
 // removeWhole removes a service and waits until no task of it is left.
-func (s *testbed) removeWhole(ctx context.Context, id string) error {
-	if err := s.l.Call(ctx, http.MethodDelete, "/services/"+id, nil, nil); err != nil {
+func removeWhole(ctx context.Context, s *testbed.Testbed, id string) error {
+	if err := s.Lab.Call(ctx, http.MethodDelete, "/services/"+id, nil, nil); err != nil {
 		return err
 	}
-	return await(ctx, "the end of the service's tasks", func(ctx context.Context) error {
-		list, err := lab.List[swarm.Task](ctx, s.l, "/tasks", nil)
+	return testbed.Await(ctx, "the end of the service's tasks", func(ctx context.Context) error {
+		list, err := lab.List[swarm.Task](ctx, s.Lab, "/tasks", nil)
 		if slices.ContainsFunc(list, func(t swarm.Task) bool { return t.ServiceID == id }) {
 			err = errors.New("some are left")
 		}

@@ -13,9 +13,10 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 
-	"shoal/bench/lab"
-	"shoal/bench/load"
 	"shoal/control/wait"
+	"shoal/test/framework/lab"
+	"shoal/test/framework/load"
+	"shoal/test/framework/testbed"
 )
 
 // repairTime is the time that damage gives a node: it compares its kernel every two seconds.
@@ -27,17 +28,17 @@ var ofLink = regexp.MustCompile(`^((?:from|to)_[a-z]+)_.*`)
 // damage detaches the programs of one host's data path, one kind after the other, and empties each of their maps.
 // Meanwhile clients use a service from outside and from a task on every host. The host must repair each by itself.
 func damage(ctx context.Context, l *lab.Lab, victim lab.Host) error {
-	s, err := open(ctx, l, stoppedReplicas)
+	s, err := testbed.Open(ctx, l, stoppedReplicas)
 	if s != nil {
-		defer s.close(ctx)
+		defer s.Close(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	if err := s.askOnceAnswered(ctx, s.routes("", load.Asker)); err != nil {
+	if err := askOnceAnswered(ctx, s, s.Routes("", load.Asker)); err != nil {
 		return err
 	}
-	defer s.prober.Stop()
+	defer s.Prober.Stop()
 	pins, err := filepath.Glob(filepath.Join(victim.Dir, "exec", "fastpath", "*", "*"))
 	if err != nil || len(pins) == 0 {
 		return errors.Join(err, fmt.Errorf("%s does not have the data path ebpf", victim.Name))
@@ -48,16 +49,16 @@ func damage(ctx context.Context, l *lab.Lab, victim lab.Host) error {
 		kinds[name] = append(kinds[name], pin)
 	}
 	for _, name := range slices.Sorted(maps.Keys(kinds)) {
-		if err := s.damageOne(ctx, name, kinds[name]); err != nil {
+		if err := damageOne(ctx, s, name, kinds[name]); err != nil {
 			return err
 		}
 	}
-	s.prober.Stop()
-	return account(s.prober)
+	s.Prober.Stop()
+	return testbed.Account(s.Prober)
 }
 
 // damageOne damages what the pins keep, and prints what that costs.
-func (s *testbed) damageOne(ctx context.Context, name string, pins []string) error {
+func damageOne(ctx context.Context, s *testbed.Testbed, name string, pins []string) error {
 	began, removed := time.Now(), 0
 	for _, pin := range pins {
 		n, err := detachOrEmpty(pin)
@@ -68,10 +69,10 @@ func (s *testbed) damageOne(ctx context.Context, name string, pins []string) err
 	if removed == 0 {
 		return nil
 	}
-	if err := errors.Join(wait.Sleep(ctx, repairTime), s.prober.WaitEnded(ctx, time.Now())); err != nil {
+	if err := errors.Join(wait.Sleep(ctx, repairTime), s.Prober.WaitEnded(ctx, time.Now())); err != nil {
 		return err
 	}
-	got := load.Measure(s.prober.Samples(), began, began.Add(repairTime), time.Now()).During
+	got := load.Measure(s.Prober.Samples(), began, began.Add(repairTime), time.Now()).During
 	fmt.Printf("%-14s %3d removed: %d of %d requests lost\n", name, removed, len(got.Failures), got.Requests)
 	return nil
 }

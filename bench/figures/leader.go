@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"golang.org/x/sync/errgroup"
 
-	"shoal/bench/lab"
 	"shoal/control/wait"
+	"shoal/test/framework/lab"
 )
 
 // The interval between writes, and the time after which a write counts as failed.

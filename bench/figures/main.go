@@ -11,8 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"shoal/bench/lab"
 	"shoal/bench/stats"
+	"shoal/test/framework/lab"
 )
 
 const usage = `usage: figures [-dir DIR] COMMAND

@@ -6,8 +6,8 @@ import (
 	"flag"
 	"os"
 
-	"shoal/bench/lab"
-	"shoal/bench/powercut"
+	"shoal/test/framework/lab"
+	"shoal/test/integration/powercut"
 )
 
 // powerCuts cuts the power of the named hosts at the same moment.

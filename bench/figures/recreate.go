@@ -15,8 +15,9 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/bench/lab"
 	"shoal/overlay/netns"
+	"shoal/test/framework/lab"
+	"shoal/test/framework/testbed"
 )
 
 const (
@@ -30,21 +31,21 @@ var againSubnet = netip.MustParsePrefix("10.250.250.0/24")
 // recreate removes a service with its network and creates both again at once, with the same names and the same port,
 // many times.
 func recreate(ctx context.Context, l *lab.Lab, rounds int) (err error) {
-	s := &testbed{l: l}
-	defer func() { err = errors.Join(err, s.again(context.WithoutCancel(ctx), true)) }()
+	s := &testbed.Testbed{Lab: l}
+	defer func() { err = errors.Join(err, again(context.WithoutCancel(ctx), s, true)) }()
 	var reached, answered []time.Duration
 	for i := range rounds + 1 {
 		removing := time.Now()
-		if err := s.again(ctx, i == 0); err != nil {
+		if err := again(ctx, s, i == 0); err != nil {
 			return err
 		}
 		creating := time.Now()
-		id, err := s.createAgain(ctx, i%2 == 0)
+		id, err := createAgain(ctx, s, i%2 == 0)
 		if err != nil {
 			return err
 		}
 		created := time.Now()
-		if err := s.reachedEverywhere(ctx, id); err != nil {
+		if err := reachedEverywhere(ctx, s, id); err != nil {
 			return fmt.Errorf("round %d: %w", i, err)
 		}
 		if i == 0 { // the first round replaces nothing
@@ -60,49 +61,49 @@ func recreate(ctx context.Context, l *lab.Lab, rounds int) (err error) {
 }
 
 // again removes the service and the network. With missing it is no error if they do not exist.
-func (s *testbed) again(ctx context.Context, missing bool) error {
+func again(ctx context.Context, s *testbed.Testbed, missing bool) error {
 	for _, path := range []string{"/services/", "/networks/"} {
-		if err := s.l.Call(ctx, http.MethodDelete, path+againName, nil, nil); err != nil && !missing {
+		if err := s.Lab.Call(ctx, http.MethodDelete, path+againName, nil, nil); err != nil && !missing {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *testbed) createAgain(ctx context.Context, named bool) (serviceID string, err error) {
+func createAgain(ctx context.Context, s *testbed.Testbed, named bool) (serviceID string, err error) {
 	req := network.CreateRequest{Name: againName, Driver: "overlay"}
 	if named {
 		req.IPAM = &network.IPAM{Config: []network.IPAMConfig{{Subnet: againSubnet}}}
 	}
-	if err := s.l.Call(ctx, http.MethodPost, "/networks/create", req, nil); err != nil {
+	if err := s.Lab.Call(ctx, http.MethodPost, "/networks/create", req, nil); err != nil {
 		return "", err
 	}
 	spec := lab.Service(againName, 0, lab.Global, lab.Attached(againName), lab.Published(againPort, network.TCP))
 	var made swarm.ServiceCreateResponse
-	err = s.l.Call(ctx, http.MethodPost, "/services/create", spec, &made)
+	err = s.Lab.Call(ctx, http.MethodPost, "/services/create", spec, &made)
 	return made.ID, err
 }
 
 // reachedEverywhere waits until the new service answers on every host: at its published port, and by its name from
 // the task there. Answers of the removed service's tasks do not count.
-func (s *testbed) reachedEverywhere(ctx context.Context, serviceID string) error {
-	tasks, err := s.running(ctx, serviceID, len(s.l.Hosts()))
+func reachedEverywhere(ctx context.Context, s *testbed.Testbed, serviceID string) error {
+	tasks, err := s.Running(ctx, serviceID, len(s.Lab.Hosts()))
 	if err != nil {
 		return err
 	}
 	var wg sync.WaitGroup
 	errs := make([]error, 2*len(tasks))
-	for i, h := range s.l.Hosts() {
+	for i, h := range s.Lab.Hosts() {
 		wg.Go(func() {
 			address := net.JoinHostPort(h.Address.String(), strconv.Itoa(againPort))
-			errs[2*i] = await(ctx, "an answer at "+address, func(ctx context.Context) error {
+			errs[2*i] = testbed.Await(ctx, "an answer at "+address, func(ctx context.Context) error {
 				return answers(ctx, tasks, address, (&net.Dialer{}).DialContext)
 			})
 		})
 	}
 	for i, t := range tasks {
 		wg.Go(func() {
-			errs[2*i+1] = await(ctx, "an answer to "+againName+" in task "+t.ID,
+			errs[2*i+1] = testbed.Await(ctx, "an answer to "+againName+" in task "+t.ID,
 				func(ctx context.Context) error { return answersByName(ctx, tasks, t) })
 		})
 	}

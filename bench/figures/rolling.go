@@ -2,17 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"slices"
-	"strconv"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
-	"shoal/bench/lab"
-	"shoal/bench/load"
+	"shoal/test/framework/lab"
+	"shoal/test/framework/load"
+	"shoal/test/framework/testbed"
 )
 
 const rollingReplicas = 8
@@ -20,91 +16,26 @@ const rollingReplicas = 8
 // rolling updates a service repeatedly, with the orders stop-first and start-first in turn. Meanwhile clients send
 // rate requests a second, over new and over persistent connections.
 func rolling(ctx context.Context, l *lab.Lab, updates, rate int) error {
-	s, err := open(ctx, l, rollingReplicas)
+	s, err := testbed.Open(ctx, l, rollingReplicas)
 	if s != nil {
-		defer s.close(ctx)
+		defer s.Close(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	s.ask(ctx, rate, slices.Concat(s.routes(", one-shot", load.Asker), s.routes(", keep-alive", load.KeepAlive)))
-	defer s.prober.Stop()
+	s.StartLoad(ctx, rate, slices.Concat(s.Routes(", one-shot", load.Asker), s.Routes(", keep-alive", load.KeepAlive)))
+	defer s.Prober.Stop()
 	var took []time.Duration
 	for i := range updates {
 		began := time.Now()
-		if err := s.update(ctx, i); err != nil {
+		if err := s.Update(ctx, i); err != nil {
 			return err
 		}
 		took = append(took, time.Since(began))
 		fmt.Printf("update %2d: completed after %s, %d requests so far\n", i+1, load.Round(took[i]),
-			len(s.prober.Samples()))
+			len(s.Prober.Samples()))
 	}
-	s.prober.Stop()
+	s.Prober.Stop()
 	fmt.Println("an update of", rollingReplicas, "tasks:", distribution(took))
-	return account(s.prober)
-}
-
-// update replaces every task once, two at a time, and returns when that is done.
-func (s *testbed) update(ctx context.Context, turn int) error {
-	var found swarm.Service
-	if err := s.l.Call(ctx, http.MethodGet, "/services/"+sceneWeb, nil, &found); err != nil {
-		return err
-	}
-	order := []swarm.UpdateOrder{swarm.UpdateOrderStopFirst, swarm.UpdateOrderStartFirst}[turn%2]
-	found.Spec.TaskTemplate.ForceUpdate++
-	found.Spec.UpdateConfig = &swarm.UpdateConfig{
-		Parallelism:   2,
-		Monitor:       time.Second,
-		FailureAction: swarm.UpdateFailureActionPause,
-		Order:         order,
-	}
-	since := time.Now()
-	version := strconv.FormatUint(found.Version.Index, 10)
-	if err := s.l.Call(ctx, http.MethodPost, "/services/"+found.ID+"/update?version="+version, found.Spec,
-		nil); err != nil {
-		return err
-	}
-	return await(ctx, "the update", func(ctx context.Context) error {
-		if err := s.l.Call(ctx, http.MethodGet, "/services/"+found.ID, nil, &found); err != nil {
-			return err
-		}
-		st := found.UpdateStatus
-		if st == nil || st.StartedAt == nil || st.StartedAt.Before(since) {
-			return errors.New("it has not begun")
-		}
-		if st.State != swarm.UpdateStateCompleted {
-			return fmt.Errorf("it is %s: %s", st.State, st.Message)
-		}
-		return nil
-	})
-}
-
-// account prints the number of requests of each route. It returns an error if one was lost.
-func account(p *load.Prober) error {
-	type count struct{ all, lost int }
-	routes := map[string]*count{}
-	var lost []load.Sample
-	all := p.Samples()
-	for _, sample := range all {
-		c := routes[sample.Route]
-		if c == nil {
-			c = &count{}
-			routes[sample.Route] = c
-		}
-		c.all++
-		if sample.Failed != "" {
-			c.lost++
-			lost = append(lost, sample)
-		}
-	}
-	for _, name := range sortedKeys(routes) {
-		fmt.Printf("%-36s %7d requests, %d lost\n", name, routes[name].all, routes[name].lost)
-	}
-	fmt.Printf("all: %d requests, %d lost; %d turns left out because too many requests were in flight\n", len(all),
-		len(lost), p.Skipped())
-	if len(lost) == 0 {
-		return nil
-	}
-	fmt.Print(load.Details(lost, all[0].Began))
-	return fmt.Errorf("%d requests were lost", len(lost))
+	return testbed.Account(s.Prober)
 }

@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"shoal/bench/lab"
-	"shoal/bench/load"
 	"shoal/control/wait"
+	"shoal/test/framework/lab"
+	"shoal/test/framework/load"
+	"shoal/test/framework/testbed"
 )
 
 const (
@@ -25,24 +26,24 @@ func stopped(ctx context.Context, l *lab.Lab, victim lab.Host, away time.Duratio
 	if alone {
 		options = append(options, lab.On(victim.Name))
 	}
-	s, err := open(ctx, l, stoppedReplicas, options...)
+	s, err := testbed.Open(ctx, l, stoppedReplicas, options...)
 	if s != nil {
-		defer s.close(ctx)
+		defer s.Close(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	routes := s.routes(", requests", load.Asker)
+	routes := s.Routes(", requests", load.Asker)
 	for _, h := range l.Hosts() {
-		for _, name := range []string{sceneWeb, "tasks." + sceneWeb} {
+		for _, name := range []string{testbed.Web, "tasks." + testbed.Web} {
 			routes = append(routes,
-				&load.Route{Name: inside(h.Name) + ", lookups of " + name, Ask: load.Lookup(name, s.dialer(h.Name))})
+				&load.Route{Name: testbed.Inside(h.Name) + ", lookups of " + name, Ask: load.Lookup(name, s.Dialer(h.Name))})
 		}
 	}
-	if err := s.askOnceAnswered(ctx, routes); err != nil {
+	if err := askOnceAnswered(ctx, s, routes); err != nil {
 		return err
 	}
-	defer s.prober.Stop()
+	defer s.Prober.Stop()
 	for _, way := range []struct {
 		name string
 		end  func(context.Context, lab.Host) error
@@ -59,32 +60,32 @@ func stopped(ctx context.Context, l *lab.Lab, victim lab.Host, away time.Duratio
 			return err
 		}
 		ready := time.Now()
-		if _, err := s.running(ctx, sceneWeb, stoppedReplicas); err != nil {
+		if _, err := s.Running(ctx, testbed.Web, stoppedReplicas); err != nil {
 			return err
 		}
 		if err := wait.Sleep(ctx, undisturbed); err != nil {
 			return err
 		}
-		if err := s.prober.WaitEnded(ctx, time.Now()); err != nil {
+		if err := s.Prober.WaitEnded(ctx, time.Now()); err != nil {
 			return err
 		}
-		bill := load.Measure(s.prober.Samples(), began, back, time.Now())
+		bill := load.Measure(s.Prober.Samples(), began, back, time.Now())
 		fmt.Printf("shoald on %s %s for %s, back %s after its start: away %d of %d lost; from its start on %d of %d\n",
 			victim.Name, way.name, load.Round(back.Sub(began)), load.Round(ready.Sub(back)), len(bill.During.Failures),
 			bill.During.Requests, len(bill.After.Failures), bill.After.Requests)
 		fmt.Print(load.Details(bill.During.Failures, began), load.Details(bill.After.Failures, back))
 	}
-	s.prober.Stop()
-	return account(s.prober)
+	s.Prober.Stop()
+	return testbed.Account(s.Prober)
 }
 
 // askOnceAnswered waits until every route answers, starts a load over them, and lets it run undisturbed for a while.
-func (s *testbed) askOnceAnswered(ctx context.Context, routes []*load.Route) error {
+func askOnceAnswered(ctx context.Context, s *testbed.Testbed, routes []*load.Route) error {
 	for _, r := range routes {
-		if err := awaitAnswer(ctx, r.Name, r.Ask); err != nil {
+		if err := testbed.AwaitAnswer(ctx, r.Name, r.Ask); err != nil {
 			return err
 		}
 	}
-	s.ask(ctx, stoppedRate, routes)
+	s.StartLoad(ctx, stoppedRate, routes)
 	return wait.Sleep(ctx, undisturbed)
 }

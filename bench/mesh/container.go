@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
-	"shoal/bench/lab"
+	"shoal/test/framework/lab"
 )
 
 // The scenarios with a port of docker run -p.
@@ -46,7 +46,7 @@ type dockerd struct {
 func findDockerd(dir string) error {
 	for _, name := range []string{"dockerd", "docker-proxy"} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
-			return fmt.Errorf("%w: bench/setup/packages bench installs it", err)
+			return fmt.Errorf("%w: test/tools/setup/packages bench installs it", err)
 		}
 	}
 	return nil

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"shoal/bench/lab/labtest"
-	"shoal/bench/need"
 	"shoal/dataplane/socklb"
+	"shoal/test/framework/labtest"
+	"shoal/test/framework/need"
 )
 
 // TestShort: every contender answers, and the table is whole. How fast they are

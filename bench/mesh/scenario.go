@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"shoal/bench/lab"
 	"shoal/dataplane/socklb"
 	"shoal/overlay/fastpath"
+	"shoal/test/framework/lab"
 )
 
 // contender is one way from a client to a server.
@@ -135,7 +135,7 @@ func programs() error {
 	}
 	for _, name := range want {
 		if _, err := exec.LookPath(name); err != nil {
-			return fmt.Errorf("%w: bench/setup/packages bench installs it", err)
+			return fmt.Errorf("%w: test/tools/setup/packages bench installs it", err)
 		}
 	}
 	return nil

@@ -14,10 +14,10 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/bench/lab"
 	"shoal/control/api"
 	"shoal/dataplane/socklb"
 	"shoal/node/netview"
+	"shoal/test/framework/lab"
 )
 
 // cluster is two hosts of Shoal, with a client on their lan.

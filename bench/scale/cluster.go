@@ -14,9 +14,9 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/bench/hollow"
-	"shoal/bench/lab"
 	"shoal/control/wait"
+	"shoal/test/framework/hollow"
+	"shoal/test/framework/lab"
 )
 
 // clusterOptions are the flags of the command cluster.

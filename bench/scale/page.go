@@ -10,7 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"shoal/bench/lab"
+	"shoal/test/framework/lab"
 )
 
 // watchPage measures the page of netctl ui with 1,000 tasks: how soon it shows a change, and what it costs the leader.

@@ -16,10 +16,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
-	"shoal/bench/hollow"
-	"shoal/bench/lab"
 	"shoal/bench/stats"
 	"shoal/control/wait"
+	"shoal/test/framework/hollow"
+	"shoal/test/framework/lab"
 )
 
 // killLeader measures the death of the leader's daemon, and starts it again.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal/bench/lab"
+	"shoal/test/framework/lab"
 )
 
 // usage is what a process has taken: processor time since its start, and resident memory now.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/bench/need"
 	"shoal/control/api"
+	"shoal/test/framework/need"
 )
 
 // cli runs the stock docker client against the cluster's API on a unix socket.

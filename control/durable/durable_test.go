@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
+	"shoal/test/framework/need"
 )
 
 func TestWriteAndRead(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"testing"
 
-	"shoal/bench/need"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/test/framework/need"
 )
 
 // TestLabBoundForwards checks that a port which is forwarded at chosen addresses is closed at the others.

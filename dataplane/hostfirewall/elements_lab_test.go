@@ -11,10 +11,10 @@ import (
 
 	"github.com/google/nftables"
 
-	"shoal/bench/need"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // TestLabPortsComeAndGo publishes ports and removes them. Every client of a port that stays must get through, and no

@@ -14,10 +14,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // askAs is like ask, but sends from one of several addresses of the namespace and has a short timeout.

@@ -7,9 +7,9 @@ import (
 	"net/netip"
 	"testing"
 
-	"shoal/bench/need"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/test/framework/need"
 )
 
 // TestLabKeptPort: a port that is forwarded at every address can be left to the program that listens at one of them.

@@ -17,11 +17,11 @@ import (
 	"testing"
 	"time"
 
-	"shoal/bench/need"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/overlay/netns"
 	"shoal/overlay/netns/netnstest"
+	"shoal/test/framework/need"
 )
 
 // newNamespace creates a namespace for the test.

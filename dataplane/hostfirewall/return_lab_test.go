@@ -12,10 +12,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"shoal/bench/need"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/netfilter"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // TestLabReturnPath checks that a return path is made, that applying it again changes nothing, that a

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"shoal/bench/need"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter/netfiltertest"
 	"shoal/dataplane/nft"
+	"shoal/test/framework/need"
 )
 
 // TestLabOtherVersion checks that a rule which another version of the program writes differently, or which somebody

@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"shoal/bench/need"
 	"shoal/dataplane/hostrules"
 	"shoal/dataplane/ruleset"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // bed is a host that forwards between the outside and a task:

@@ -10,12 +10,12 @@ import (
 	"os/exec"
 	"testing"
 
-	"shoal/bench/need"
 	"shoal/dataplane/ipvs"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/lb/lbtest"
 	"shoal/dataplane/netfilter/netfiltertest"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // slow returns the factor by which an emulated machine needs more time.

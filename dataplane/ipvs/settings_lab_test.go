@@ -15,10 +15,10 @@ import (
 
 	mobyipvs "github.com/moby/ipvs"
 
-	"shoal/bench/need"
 	"shoal/dataplane/ipvs"
 	"shoal/dataplane/lb"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // TestLabSettings checks that idle connections outlive IPVS's default of 15 minutes, that flows to dead servers are

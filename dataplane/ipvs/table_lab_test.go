@@ -7,11 +7,11 @@ import (
 	"slices"
 	"testing"
 
-	"shoal/bench/need"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // TestLabTable writes the table that marks packets for IPVS, which needs no IPVS, and reads it back.

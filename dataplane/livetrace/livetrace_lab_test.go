@@ -16,10 +16,10 @@ import (
 	"testing"
 	"time"
 
-	"shoal/bench/need"
 	"shoal/dataplane/lb"
 	"shoal/overlay/netns"
 	"shoal/overlay/netns/netnstest"
+	"shoal/test/framework/need"
 )
 
 // pair makes two namespaces, 10.99.0.1 and 10.99.0.2, joined by a cable.

@@ -10,8 +10,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
-	"shoal/bench/need"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // TestLabWrite writes each table over each other one. The kernel must then have exactly the new one, and still the

@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"shoal/bench/need"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/lb/lbtest"
 	"shoal/dataplane/nft"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // slow returns the factor by which an emulated machine needs more time.

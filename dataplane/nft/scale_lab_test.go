@@ -11,10 +11,10 @@ import (
 	"slices"
 	"testing"
 
-	"shoal/bench/need"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/nft"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // BenchmarkOneBackend changes one backend of one service among many.

@@ -19,9 +19,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
 	"shoal/dataplane/netfilter"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"shoal/bench/need"
 	"shoal/dataplane/lb"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // many returns services with five backends each.

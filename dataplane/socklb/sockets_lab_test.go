@@ -16,12 +16,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/nft"
 	"shoal/overlay/bpffs"
 	"shoal/overlay/netns"
 	"shoal/overlay/netns/netnstest"
+	"shoal/test/framework/need"
 )
 
 // The backends are on the loopback link. Packets to the IPv4 frontend go there too, where nobody has that address.

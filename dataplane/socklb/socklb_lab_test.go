@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"testing"
 
-	"shoal/bench/need"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/lb/lbtest"
 	"shoal/dataplane/nft"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // newDriver returns a driver that the test removes.

@@ -18,7 +18,7 @@ import (
 	"shoal/overlay/gossip"
 )
 
-// Host has what a node needs from its machine. Run uses this machine's kernel and containerd. bench/sim runs the same
+// Host has what a node needs from its machine. Run uses this machine's kernel and containerd. test/sim runs the same
 // node on a kernel and a runtime in memory.
 type Host struct {
 	Runtime runtime.Runtime
@@ -93,7 +93,7 @@ func New(cfg Config, host Host) *Daemon {
 	return d
 }
 
-// Parts are the components of a running node, for bench/sim to inspect. Manager is nil on a worker. Membership and
+// Parts are the components of a running node, for test/sim to inspect. Manager is nil on a worker. Membership and
 // Agent are nil until the managers have sent the first assignment. All are nil outside a cluster.
 type Parts struct {
 	NodeID     string

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/bench/need"
+	"shoal/test/framework/need"
 )
 
 // docker runs the stock client against the node and returns what it printed.

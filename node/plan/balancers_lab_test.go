@@ -15,12 +15,12 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/bench/need"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/nft"
 	"shoal/dataplane/socklb"
 	"shoal/overlay/netns"
 	"shoal/overlay/netns/netnstest"
+	"shoal/test/framework/need"
 )
 
 // withBalancers runs a test with each balancer that a task's namespace may have. Alice may set up links and rules.

@@ -20,10 +20,10 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/bench/need"
 	"shoal/control/api"
 	"shoal/dataplane/nft"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // serve adds two services on the network "app": "bob", which also publishes port 8080, and "nobody", which has no task.

@@ -21,7 +21,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
@@ -32,6 +31,7 @@ import (
 	"shoal/overlay/netns/netnstest"
 	"shoal/overlay/rtnl"
 	"shoal/overlay/vxlan"
+	"shoal/test/framework/need"
 )
 
 // forgery is two hosts with the networks "app" and "ingress". Mallory and alice are

@@ -21,12 +21,12 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
 	"shoal/dns/resolvconf"
 	"shoal/dns/server"
 	"shoal/dns/zone"
 	"shoal/overlay/netns"
 	"shoal/overlay/netns/netnstest"
+	"shoal/test/framework/need"
 )
 
 // TestMain also runs the name server's process.

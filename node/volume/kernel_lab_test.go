@@ -19,7 +19,7 @@ import (
 	"github.com/willscott/go-nfs/helpers/memfs"
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
+	"shoal/test/framework/need"
 )
 
 // newLab returns a store on this machine's kernel.

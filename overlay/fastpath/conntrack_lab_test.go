@@ -10,8 +10,8 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"shoal/bench/need"
 	"shoal/overlay/bpffs"
+	"shoal/test/framework/need"
 )
 
 // TestLabConntrack loads the programs as they look connections up. If a kernel refused them, nobody would notice: it

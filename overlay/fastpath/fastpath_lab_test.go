@@ -18,11 +18,11 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"shoal/bench/need"
 	"shoal/overlay/fastpath"
 	"shoal/overlay/netns"
 	"shoal/overlay/rtnl"
 	"shoal/overlay/vxlan"
+	"shoal/test/framework/need"
 )
 
 // host is a node with two tasks on one network, in namespaces of its own.

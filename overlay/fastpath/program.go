@@ -1,7 +1,7 @@
 package fastpath
 
 // The generated files hold the programs. After a change in bpf/, `go generate ./overlay/fastpath` makes them
-// anew, with Debian's clang (`bench/setup/packages bpf`). TestGenerated compares them with the source.
+// anew, with Debian's clang (`test/tools/setup/packages bpf`). TestGenerated compares them with the source.
 //
 //go:generate ./generate
 

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
+	"shoal/test/framework/need"
 )
 
 // namespace creates a namespace that is deleted at the end of the test.

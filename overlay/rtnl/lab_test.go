@@ -13,9 +13,9 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/bench/need"
 	"shoal/overlay/netns"
 	"shoal/overlay/vxlan"
+	"shoal/test/framework/need"
 )
 
 // node simulates a host: a namespace that is connected to a common bridge, with its own Kernel and tasks.

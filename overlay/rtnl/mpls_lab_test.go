@@ -6,8 +6,8 @@ import (
 	"errors"
 	"testing"
 
-	"shoal/bench/need"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // TestLabRoutesOfMPLS checks that routes of MPLS are left out wherever IP routes are read.

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
 	"shoal/overlay/netns"
+	"shoal/test/framework/need"
 )
 
 // TestLabProgramsLetNamespacesGo: after the programs of a deleted namespace have been removed, nothing keeps it alive.

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"shoal/bench/need"
 	"shoal/overlay/netns"
 	"shoal/overlay/netns/netnstest"
 	"shoal/overlay/vxlan"
+	"shoal/test/framework/need"
 )
 
 // TestLabSubinterfaces: a task on the segment of its host's link has a link of the kind that it wants, made once, by

@@ -16,12 +16,12 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
 	"shoal/overlay/netns"
 	"shoal/overlay/netns/netnstest"
 	"shoal/overlay/rtnl"
 	"shoal/overlay/vxlan"
 	"shoal/overlay/wireguard"
+	"shoal/test/framework/need"
 )
 
 // node is a host with a WireGuard namespace.

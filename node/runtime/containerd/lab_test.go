@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
 	"shoal/node/runtime"
 	"shoal/node/runtime/runtimetest"
+	"shoal/test/framework/need"
 )
 
 // TestMain is also the program that the containers run, and their log writer.

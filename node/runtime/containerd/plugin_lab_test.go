@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
 	shoal "shoal/node/runtime"
 	"shoal/node/runtime/runtimetest"
+	"shoal/test/framework/need"
 )
 
 // TestPluginContainer runs what plugins need: a container whose file system is a directory, which outlives the daemon,

@@ -14,7 +14,7 @@ import (
 	"github.com/containerd/containerd/mount"
 	"golang.org/x/sys/unix"
 
-	"shoal/bench/need"
+	"shoal/test/framework/need"
 )
 
 // newXFS mounts a new file system with the options. It skips the test if the feature is missing.

@@ -1,4 +1,4 @@
-// A person's day with the page, on a lab of three nodes. bench/page runs it.
+// A person's day with the page, on a lab of three nodes. test/integration/webui runs it.
 
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
