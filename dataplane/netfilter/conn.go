@@ -19,6 +19,8 @@ import (
 type Conn struct {
 	*nftables.Conn
 	ns *os.File
+	// lastSetID is the ID of the set that was queued last.
+	lastSetID uint32
 }
 
 // Open connects to the namespace at path, "" for the process's own.
@@ -54,6 +56,14 @@ func widen(c *netlink.Conn) error {
 		return fmt.Errorf("widen the receive buffer: %w", err)
 	}
 	return nil
+}
+
+// AddSet queues the creation of a named set. It assigns the set's ID, which the kernel uses only within one
+// transaction. Without an ID, the library would increment a global counter that has no lock.
+func (c *Conn) AddSet(s *nftables.Set, elements []nftables.SetElement) error {
+	c.lastSetID++
+	s.ID = c.lastSetID
+	return c.Conn.AddSet(s, elements)
 }
 
 // Close closes the connection and discards queued changes.
