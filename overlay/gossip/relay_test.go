@@ -3,10 +3,14 @@ package gossip
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"shoal/overlay/endpoint"
 )
 
 // TestGroups: in clusters of any size an owner has about as many relays as a group has members, and a node can keep
@@ -32,6 +36,10 @@ func TestConfirmByRelays(t *testing.T) {
 		cfg := c.config(fmt.Sprint("node", i), netip.AddrFrom4([4]byte{127, 0, 77, byte(i + 1)}), 1, 0)
 		cfg.Profile.ProbeInterval, cfg.Profile.ProbeTimeout = time.Minute, time.Second // nobody fails on a busy machine
 		cfg.Profile.SyncInterval = 3 * time.Second
+		// An owner asks the members directly when a relay exceeds this timeout. Only node 0 may do that.
+		if i > 0 {
+			cfg.Profile.StreamTimeout = 2 * time.Minute
+		}
 		c.start(cfg)
 	}
 	eventually(t, time.Minute, "all know each other", func() bool {
@@ -50,6 +58,7 @@ func TestConfirmByRelays(t *testing.T) {
 		t.Errorf("the owner has asked %d of %d members", asked, len(c.nodes))
 	}
 
+	owner = c.nodes[0]
 	r = owner.write("u", "web")
 	eventually(t, time.Minute, "all have the next record", func() bool { return agree(c.nodes) })
 	for _, n := range c.nodes {
@@ -57,11 +66,38 @@ func TestConfirmByRelays(t *testing.T) {
 			n.apply(t, r)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	if missing, _ := owner.Confirm(ctx, r); !slices.Equal(missing, []string{late.cfg.NodeID}) {
+	result := make(chan []string, 1)
+	go func() {
+		missing, _ := owner.Confirm(ctx, r)
+		result <- missing
+	}()
+	eventually(t, time.Minute, "the owner has a reply for every other member", func() bool {
+		return len(confirmedMembers(owner.Gossip, r)) >= len(c.nodes)-2
+	})
+	cancel()
+	if missing := <-result; !slices.Equal(missing, []string{late.cfg.NodeID}) {
 		t.Errorf("missing are %v", missing)
 	}
+}
+
+// confirmedMembers returns the members that g knows to have applied r, from their own replies or from relays.
+func confirmedMembers(g *Gossip, r endpoint.Record) map[string]bool {
+	g.mu.Lock()
+	replies := maps.Clone(g.reached)
+	g.mu.Unlock()
+	members := map[string]bool{}
+	for key, reply := range replies {
+		reply.mu.Lock()
+		if key.owner == r.Owner && reply.got.covers(r.At(), networksOf(r)) {
+			for _, id := range strings.Fields(key.node) {
+				members[id] = true
+			}
+		}
+		reply.mu.Unlock()
+	}
+	return members
 }
 
 // TestFewGoToANewcomer: of a thousand members few join an address that has just turned up, and all one that stays
