@@ -112,7 +112,9 @@ func (l *Lab) shoald(ctx context.Context, h Host, command string) *exec.Cmd {
 	if _, err := os.Stat(h.settingsFile()); err == nil {
 		args = append(args, "--config-file", h.settingsFile())
 	}
-	return h.Command(ctx, args...)
+	cmd := h.Command(ctx, args...)
+	cmd.Env = append(os.Environ(), "GORACE=log_path="+l.raceReportPrefix())
+	return cmd
 }
 
 // busyFlags caches the results of neverBusy, by program.

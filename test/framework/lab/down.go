@@ -22,7 +22,7 @@ import (
 const runcState = "/run/containerd/runc"
 
 // Down ends the lab's processes and removes everything that the lab created. It continues after a failure and returns
-// all errors.
+// all errors, including the data races that the daemons reported.
 func (l *Lab) Down(ctx context.Context) error {
 	// Stop containerd first. It would clean up after every killed shim and create files again that are removed here.
 	errs := []error{l.stopContainerd(ctx)}
@@ -43,7 +43,23 @@ func (l *Lab) Down(ctx context.Context) error {
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("take the lab down: %w", err)
 	}
-	return remove(l.cfg.Dir)
+	l.cfg.Upgraded = nil
+	return errors.Join(l.raceReports(), remove(l.cfg.Dir))
+}
+
+// raceReportPrefix returns the start of the paths to which processes built with -race write their reports. The race
+// detector appends the process ID.
+func (l *Lab) raceReportPrefix() string { return filepath.Join(l.cfg.Dir, "race-report") }
+
+// raceReports returns an error with the text of each report of the race detector.
+func (l *Lab) raceReports() error {
+	paths, err := filepath.Glob(l.raceReportPrefix() + ".*")
+	errs := []error{err}
+	for _, path := range paths {
+		report, err := os.ReadFile(path)
+		errs = append(errs, err, fmt.Errorf("the race detector wrote %s:\n%s", filepath.Base(path), report))
+	}
+	return errors.Join(errs...)
 }
 
 func remove(dir string) error {

@@ -4,11 +4,11 @@ package labtest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -61,6 +61,12 @@ func Program(t testing.TB, name string) string {
 	return path
 }
 
+// Daemon returns the path of the shoald under test: SHOAL_LAB_DAEMON, or the built one.
+func Daemon(t testing.TB) string {
+	t.Helper()
+	return cmp.Or(os.Getenv("SHOAL_LAB_DAEMON"), Program(t, "shoald"))
+}
+
 // Cache returns the repository's directory for files that tests download or build.
 func Cache(t testing.TB) string {
 	t.Helper()
@@ -94,7 +100,7 @@ func Up(t testing.TB, cfg lab.Config, images ...string) *lab.Lab {
 	t.Helper()
 	Features(t)
 	if cfg.Shoald == "" {
-		cfg.Shoald = Program(t, "shoald")
+		cfg.Shoald = Daemon(t)
 	}
 	for _, name := range images {
 		cfg.Images = append(cfg.Images, Program(t, name))
@@ -114,10 +120,12 @@ func Up(t testing.TB, cfg lab.Config, images ...string) *lab.Lab {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lockDir(t, cfg.Dir)
+	lock := reserve(t, cfg.Dir)
+	reserve(t, "shoal-lab/"+cfg.Subnet)
 	if err := sweep(t, cfg.Dir); err != nil {
 		t.Fatal(err)
 	}
+	removeAtExit(t, cfg.Dir, lock)
 	if err := l.Up(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -125,17 +133,14 @@ func Up(t testing.TB, cfg lab.Config, images ...string) *lab.Lab {
 	return l
 }
 
-// lockDir waits until no other test run has a lab in the directory, and reserves the directory until the test ends. The
-// lock is an abstract socket, so the kernel releases it when the process ends.
-func lockDir(t testing.TB, dir string) {
+// Reset replaces a lab with a new lab of the same configuration. Tests that share a lab call it after a failure,
+// because the failed test may have left the cluster in any state.
+func Reset(t testing.TB, l *lab.Lab) {
 	t.Helper()
-	Eventually(t, 10*time.Minute, "the lab of another run in "+dir+" ends", func() error {
-		lock, err := net.Listen("unix", "@"+dir)
-		if err == nil {
-			t.Cleanup(func() { _ = lock.Close() }) // an abstract socket needs no further cleanup
-		}
-		return err
-	})
+	down(t, l)
+	if err := l.Up(t.Context()); err != nil {
+		t.Fatalf("re-create the lab after a failed test: %v", err)
+	}
 }
 
 // sweep removes the lab of an earlier test run that was killed.
@@ -161,13 +166,18 @@ func down(t testing.TB, l *lab.Lab) {
 	}
 }
 
-// logs copies the daemons' logs of a failed run to the directory SHOAL_LAB_LOGS, if it is set.
+// logLines is the number of lines of each daemon's log that a failed test shows.
+const logLines = 25
+
+// logs shows the end of each daemon's log, and copies the logs to the directory SHOAL_LAB_LOGS if it is set.
 func logs(t testing.TB, l *lab.Lab) {
 	for _, h := range l.Hosts() {
 		raw, err := os.ReadFile(h.LogFile())
 		if err != nil {
 			raw = []byte(err.Error())
 		}
+		lines := bytes.SplitAfter(raw, []byte("\n"))
+		t.Logf("the log of %s ends with:\n%s", h.Name, bytes.Join(lines[max(0, len(lines)-logLines):], nil))
 		saveArtifact(t, h.Namespace+".log", raw)
 	}
 }

@@ -1,5 +1,5 @@
 // Package need lets a test say which kernel feature or program it cannot do
-// without. A test may be skipped only through this package, and a lane that
+// without. A test may be skipped only through this package, and a suite that
 // lists the feature in SHOAL_REQUIRE turns the skip into a failure.
 package need
 
@@ -18,7 +18,7 @@ func Feature(t testing.TB, name string, have error) {
 	}
 	for _, required := range strings.Split(os.Getenv("SHOAL_REQUIRE"), ",") {
 		if required == name {
-			t.Fatalf("the lane requires %s: %v", name, have)
+			t.Fatalf("the suite requires %s: %v", name, have)
 		}
 	}
 	t.Skipf("needs %s: %v", name, have)
