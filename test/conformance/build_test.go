@@ -43,7 +43,8 @@ func TestBuild(t *testing.T) {
 		Images: []string{labtest.Busybox(t, "base:latest", dockerspec.DockerOCIImageConfig{})},
 	})
 	open := l.Hosts()[0].Address.String() + ":5001"
-	(&registry{url: "http://" + open}).start(t, l, open, "", "")
+	startPlain := func() { (&registry{url: "http://" + open}).start(t, l, open, "", "") }
+	startPlain()
 	p := params(l, client{dir: plugins}, map[string]string{
 		"PRIVATE": privateRegistry(t, l), "PLAIN": open, "OLD": filepath.Join(cache, "docker", "20.10", "docker"),
 		"STATE": l.Hosts()[0].State, "EXEC": filepath.Join(l.Hosts()[0].Dir, "exec"), "PATIENCE": "90s",
@@ -56,7 +57,10 @@ func TestBuild(t *testing.T) {
 	}
 	s := scripts{lab: l}
 	p.Cmds["keep"], p.Cmds["killbuilder"], p.Cmds["nameserver"] = keep, s.killbuilder, s.nameserver
-	testscript.RunT(labtest.OneByOne{T: t}, p)
+	runInOrder(t, l, p, func() {
+		privateRegistry(t, l)
+		startPlain()
+	})
 	nothingLeft(t, l)
 
 	if err := l.Hosts()[0].Call(t.Context(), "POST", "/swarm/leave?force=1", nil, nil); err != nil {

@@ -41,7 +41,9 @@ func TestClients(t *testing.T) {
 		return setup(env)
 	}
 	p.Cmds["needs"] = needs
-	t.Run("all", func(t *testing.T) { testscript.Run(t, p) })
+	if !t.Run("all", func(t *testing.T) { testscript.Run(t, p) }) {
+		labtest.Reset(t, l)
+	}
 	t.Run("newest", func(t *testing.T) {
 		newer := filepath.Join(cache, "clients", "conda", "bin")
 		_, err := exec.LookPath(filepath.Join(newer, "docker-compose"))

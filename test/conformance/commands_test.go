@@ -42,12 +42,21 @@ type scripts struct{ lab *lab.Lab }
 // docker runs the CLI against h1. Where failure is expected, the exit code must
 // be the one that the CLI ends with when the daemon refuses: 1.
 func (s scripts) docker(ts *testscript.TestScript, neg bool, args []string) {
-	check(ts, neg, args, ts.Exec("docker", args...))
+	check(ts, neg, args, execWithTimeout(ts, "docker", args))
 }
 
 // netctl runs Shoal's own tool against h1.
 func (s scripts) netctl(ts *testscript.TestScript, neg bool, args []string) {
-	check(ts, neg, args, ts.Exec(filepath.Join(ts.Getenv("BIN"), "netctl"), args...))
+	check(ts, neg, args, execWithTimeout(ts, filepath.Join(ts.Getenv("BIN"), "netctl"), args))
+}
+
+// commandTimeout ends a command that hangs, for example while it waits for a service that never converges. Otherwise
+// the timeout of go test would end all scripts.
+const commandTimeout = 4 * time.Minute
+
+func execWithTimeout(ts *testscript.TestScript, program string, args []string) error {
+	seconds := fmt.Sprintf("%.0f", labtest.Within(commandTimeout).Seconds())
+	return ts.Exec("timeout", append([]string{"--foreground", "--kill-after=5", seconds, program}, args...)...)
 }
 
 func check(ts *testscript.TestScript, neg bool, args []string, err error) {

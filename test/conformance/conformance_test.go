@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -24,62 +23,91 @@ import (
 	"shoal/test/framework/need"
 )
 
-// TestScripts runs every script with every docker CLI that is there. Scripts in
-// testdata/together have names and ports of their own and run side by side; those
-// in testdata/alone change nodes or count what is there, so each has the lab for
-// itself.
+// TestScripts runs the scripts of testdata/together with each docker CLI. Each script uses its own names and ports, so
+// the scripts run concurrently.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	clis := clients(t)
 	l := labtest.Up(t, lab.Config{Dir: "/run/shoal-conf", Prefix: "sconf", Subnet: "10.79.0.0/24"}, "whoami.tar",
 		"whoami-v2.tar")
-	registries := map[string]string{"REGISTRY": openRegistry(t, l), "PRIVATE": privateRegistry(t, l)}
-	for i, c := range clis {
-		t.Run(c.version, func(t *testing.T) {
+	var registries map[string]string
+	fresh, failed := true, false
+	parent := t // the registries serve all subtests
+	for _, c := range clis {
+		t.Run(c.name, func(t *testing.T) {
+			if failed {
+				labtest.Reset(t, l)
+				fresh = true
+			}
+			if fresh {
+				registries = startRegistries(parent, l)
+			}
+			defer func() { fresh, failed = false, t.Failed() }()
 			p := params(l, c, registries)
-			p.Condition = func(name string) (bool, error) { return condition(name, i == 0, c) }
-			t.Run("together", func(t *testing.T) {
-				p.Dir = filepath.Join("testdata", "together")
-				testscript.Run(t, p)
-			})
-			t.Run("alone", func(t *testing.T) {
-				if i > 0 {
-					return // these are about nodes, and take their time; what differs between CLIs is in the others
-				}
-				p.Dir = filepath.Join("testdata", "alone")
-				testscript.RunT(labtest.OneByOne{T: t}, p)
-			})
-			t.Run("left", func(t *testing.T) { nothingLeft(t, l) })
+			p.Condition = func(name string) (bool, error) { return condition(name, fresh, c) }
+			p.Dir = filepath.Join("testdata", "together")
+			if t.Run("together", func(t *testing.T) { testscript.Run(t, p) }) {
+				nothingLeft(t, l)
+			}
 		})
 	}
 }
 
-// client is one docker CLI.
-type client struct{ version, dir string }
+// TestNodeScripts runs the scripts of testdata/alone one after the other. They change nodes or count objects, so each
+// script needs the whole lab. They do not depend on the version of the CLI.
+func TestNodeScripts(t *testing.T) {
+	t.Parallel()
+	cli := clients(t)[0]
+	l := labtest.Up(t, lab.Config{Dir: "/run/shoal-nodes", Prefix: "snod", Subnet: "10.79.1.0/24"}, "whoami.tar",
+		"whoami-v2.tar")
+	p := params(l, cli, map[string]string{"REGISTRY": openRegistry(t, l), "LAB": filepath.Dir(l.Hosts()[0].Dir)})
+	p.Dir = filepath.Join("testdata", "alone")
+	runInOrder(t, l, p, func() { openRegistry(t, l) })
+	nothingLeft(t, l)
+}
 
-// clients finds the docker of PATH and those that test/tools/setup/packages has made: Debian's, and the newest.
+// runInOrder runs scripts one after the other. After a failed script it re-creates the lab and calls prepare, so that
+// the failure cannot affect later scripts.
+func runInOrder(t *testing.T, l *lab.Lab, p testscript.Params, prepare func()) {
+	testscript.RunT(labtest.OneByOne{T: t, AfterFailure: func() {
+		labtest.Reset(t, l)
+		prepare()
+	}}, p)
+}
+
+// startRegistries starts the open and the private registry, and returns the variables with their addresses.
+func startRegistries(t *testing.T, l *lab.Lab) map[string]string {
+	return map[string]string{"REGISTRY": openRegistry(t, l), "PRIVATE": privateRegistry(t, l)}
+}
+
+// client is one docker CLI. Its name is the name of its subtest.
+type client struct{ name, version, dir string }
+
+// clients returns the docker CLIs that exist: the newest and Debian's, which test/tools/setup/packages provides, and
+// the CLI in PATH.
 func clients(t *testing.T) []client {
 	t.Helper()
-	var found []client
-	if path, err := exec.LookPath("docker"); err == nil {
-		found = append(found, client{dir: filepath.Dir(path)})
-	}
 	cache := filepath.Join(labtest.Cache(t), "docker")
-	for _, version := range []string{"29", "20.10"} {
-		if _, err := os.Stat(filepath.Join(cache, version, "docker")); err == nil {
-			found = append(found, client{dir: filepath.Join(cache, version)})
+	var found []client
+	for _, c := range []struct{ name, program string }{
+		{"newest", filepath.Join(cache, "29", "docker")},
+		{"installed", "docker"},
+		{"debian", filepath.Join(cache, "20.10", "docker")},
+	} {
+		path, err := exec.LookPath(c.program)
+		if err != nil {
+			continue
 		}
+		// Without a daemon the client prints its version and fails.
+		out, err := exec.Command(path, "version", "--format", "{{.Client.Version}}").Output()
+		version := strings.TrimSpace(string(out))
+		if version == "" {
+			t.Fatalf("%s does not print its version: %v", path, err)
+		}
+		found = append(found, client{name: c.name, version: version, dir: filepath.Dir(path)})
 	}
 	if len(found) == 0 {
 		need.Feature(t, "docker-cli", errors.New("no docker in PATH and none below "+cache))
-	}
-	for i := range found {
-		out, err := exec.Command(
-			filepath.Join(found[i].dir, "docker"), "version", "--format", "{{.Client.Version}}").Output()
-		// Without a daemon the client prints its version and fails.
-		if found[i].version = strings.TrimSpace(string(out)); found[i].version == "" {
-			t.Fatalf("docker in %s does not know its version: %v", found[i].dir, err)
-		}
 	}
 	return found
 }
@@ -129,8 +157,7 @@ func condition(name string, first bool, c client) (bool, error) {
 	return false, fmt.Errorf("unknown condition %q", name)
 }
 
-// nothingLeft checks that scripts removed what they made, and removes what a
-// failed one left, so that the next CLI starts with the lab that the first had.
+// nothingLeft checks that the scripts removed the objects that they created.
 func nothingLeft(t *testing.T, l *lab.Lab) {
 	h := l.Hosts()[0]
 	type object struct{ ID, Name string }
@@ -138,18 +165,14 @@ func nothingLeft(t *testing.T, l *lab.Lab) {
 		err = h.Call(t.Context(), http.MethodGet, path, nil, &left)
 		return slices.DeleteFunc(left, func(o object) bool { return o.Name == "ingress" }), err
 	}
-	for kind, list := range map[string]string{"/services/": "/services",
-		"/networks/": "/networks?" + url.Values{"filters": {`{"driver":{"overlay":true}}`}}.Encode(),
-		"/secrets/":  "/secrets", "/configs/": "/configs"} {
+	overlays := "/networks?" + url.Values{"filters": {`{"driver":{"overlay":true}}`}}.Encode()
+	for _, list := range []string{"/services", overlays, "/secrets", "/configs"} {
 		left, err := made(list)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, o := range left {
-			t.Errorf("scripts left %+v", o)
-			labtest.Eventually(t, 30*time.Second, "remove it", func() error {
-				return h.Call(t.Context(), http.MethodDelete, kind+o.ID, nil, nil)
-			})
+		if len(left) > 0 {
+			t.Fatalf("the scripts left %+v in %s", left, list)
 		}
 	}
 	labtest.Eventually(t, 30*time.Second, "no task is left", func() error {

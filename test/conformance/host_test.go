@@ -19,13 +19,7 @@ func TestHost(t *testing.T) {
 	cli := clients(t)[0]
 	l := labtest.Up(t, lab.Config{Dir: "/run/shoal-host", Prefix: "shst", Subnet: "10.88.7.0/24", Hosts: 1},
 		"whoami.tar")
-	if err := l.Hosts()[0].Call(t.Context(), "POST", "/swarm/leave?force=1", nil, nil); err != nil {
-		t.Fatal(err)
-	}
-	if out, err := l.Hosts()[0].Command(t.Context(), "ip", "route", "add", "default", "via", l.Outside().String()).
-		CombinedOutput(); err != nil { // it tells by which link clients come
-		t.Fatalf("%v: %s", err, out)
-	}
+	makeStandalone(t, l)
 	p := params(l, cli, map[string]string{
 		"CLIENTS": filepath.Join(labtest.Cache(t), "clients"), "NETNS": l.Hosts()[0].Namespace,
 	})
@@ -37,5 +31,18 @@ func TestHost(t *testing.T) {
 	}
 	p.Condition = func(string) (bool, error) { return fastpath.Probe(t.Context()) == nil, nil } // [fast-path]
 	p.Dir = filepath.Join("testdata", "host")
-	testscript.RunT(labtest.OneByOne{T: t}, p)
+	runInOrder(t, l, p, func() { makeStandalone(t, l) })
+}
+
+// makeStandalone removes the first host from its swarm, and adds the default route that identifies its uplink.
+func makeStandalone(t *testing.T, l *lab.Lab) {
+	t.Helper()
+	h := l.Hosts()[0]
+	if err := h.Call(t.Context(), "POST", "/swarm/leave?force=1", nil, nil); err != nil {
+		t.Fatal(err)
+	}
+	route := h.Command(t.Context(), "ip", "route", "add", "default", "via", l.Outside().String())
+	if out, err := route.CombinedOutput(); err != nil {
+		t.Fatalf("add the default route: %v: %s", err, out)
+	}
 }

@@ -69,7 +69,7 @@ func TestRefusals(t *testing.T) {
 	t.Parallel()
 	cli := newestCLI(t)
 	rows, commands := flagRows(t), flagsOf(t, cli)
-	l := labtest.Up(t, lab.Config{Hosts: 1, Dir: "/run/shoal-flags", Prefix: "sflg", Subnet: "10.94.0.0/24"},
+	l := labtest.Up(t, lab.Config{Hosts: 1, Dir: "/run/shoal-refusals", Prefix: "sref", Subnet: "10.94.0.0/24"},
 		"whoami.tar")
 	dir := buildContext(t)
 	docker := func(args ...string) (string, error) {

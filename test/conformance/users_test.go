@@ -30,10 +30,11 @@ func TestUsers(t *testing.T) {
 	dir := t.TempDir()
 	cfg.DaemonFlags = []string{"--config-file", filepath.Join(dir, "daemon.json")}
 	writeRemoteSettings(t, dir, cfg)
-	p := params(labtest.Up(t, cfg, "whoami.tar"), cli, map[string]string{"AUTHORITY": dir})
+	l := labtest.Up(t, cfg, "whoami.tar")
+	p := params(l, cli, map[string]string{"AUTHORITY": dir})
 	p.Cmds["as"], p.Cmds["token"] = as, token
 	p.Dir = filepath.Join("testdata", "users")
-	testscript.RunT(labtest.OneByOne{T: t}, p)
+	runInOrder(t, l, p, func() {})
 }
 
 // writeRemoteSettings writes daemon.json, and one certificate that is the authority, that of all hosts, and that of a

@@ -24,7 +24,7 @@ import (
 // state, and leaves nothing behind.
 func TestAddresses(t *testing.T) {
 	l := labtest.Up(t,
-		lab.Config{Hosts: 1, Dir: "/run/shoal-addresses", Prefix: "sadr", Subnet: "10.86.0.0/24", NoCluster: true})
+		lab.Config{Hosts: 1, Dir: "/run/shoal-addresses", Prefix: "sadr", Subnet: "10.86.1.0/24", NoCluster: true})
 	h := l.Hosts()[0]
 	w := &world{T: t, lab: l, api: h}
 	w.must(h.LoadImage(t.Context(), labtest.Program(t, "whoami.tar")))

@@ -98,14 +98,18 @@ type labTest struct {
 	run  func(*world)
 }
 
-// runAll runs the tests one after the other. Each must leave the lab as it found it.
+// runAll runs the tests one after the other. Each must leave the lab as it found it. After a failed
+// test, the next test gets a new lab.
 func runAll(t *testing.T, l *lab.Lab, tests []labTest) {
 	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
+		passed := t.Run(test.name, func(t *testing.T) {
 			w := &world{T: t, lab: l, api: l.Hosts()[0]}
 			defer w.recover()
 			test.run(w)
 		})
+		if !passed {
+			labtest.Reset(t, l)
+		}
 	}
 }
 

@@ -36,10 +36,7 @@ import (
 // TestLab/ReplyByEntry show. It has a lab of its own.
 func TestSource(t *testing.T) {
 	l := labtest.Up(t, lab.Config{Dir: "/run/shoal-source", Prefix: "ssrc", Subnet: "10.81.0.0/24"}, "whoami.tar")
-	for _, test := range []struct {
-		name string
-		run  func(*world)
-	}{
+	runAll(t, l, []labTest{
 		{"OnePortManyHosts", onePortManyHosts},
 		{"Transfer", transfer},
 		{"Hidden", sourceHidden},
@@ -48,13 +45,7 @@ func TestSource(t *testing.T) {
 		{"Untracked", untracked},
 		{"DirectReturn", directReturn},
 		{"HostPowerCut", sourceAfterPowerCut},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			w := &world{T: t, lab: l, api: l.Hosts()[0]}
-			defer w.recover()
-			test.run(w)
-		})
-	}
+	})
 }
 
 // web is the service of these tests: a task on every host, its port 80 published

@@ -1,4 +1,4 @@
-// The newest docker CLI, for the conformance lane.
+// The newest docker CLI, for the conformance tests.
 module shoal/test/conformance/cli
 
 go 1.26.0

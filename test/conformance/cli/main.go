@@ -1,4 +1,4 @@
-// Command cli is the newest docker CLI, for the conformance lane: docker's own commands with a small main, because its
+// Command cli is the newest docker CLI, for the conformance tests: docker's own commands with a small main, because its
 // module has no go.mod from which docker's could be built.
 package main
 

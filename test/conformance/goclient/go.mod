@@ -1,4 +1,4 @@
-// The newest Go client of Docker, for the conformance lane.
+// The newest Go client of Docker, for the conformance tests.
 module shoal/test/conformance/goclient
 
 go 1.26.0

@@ -1,4 +1,4 @@
-// Watchtower, for the conformance lane: it replaces containers whose image has a newer version.
+// Watchtower, for the conformance tests: it replaces containers whose image has a newer version.
 module shoal/test/conformance/watchtower
 
 go 1.26.0

@@ -91,7 +91,7 @@ type node struct {
 // TestEveryFile damages every file of a node that is a manager and runs a service and a
 // container.
 func TestEveryFile(t *testing.T) {
-	l := labtest.Up(t, lab.Config{Hosts: 1, Dir: "/run/shoal-damage", Prefix: "damage", Subnet: "10.97.0.0/24"},
+	l := labtest.Up(t, lab.Config{Hosts: 1, Dir: "/run/shoal-damage", Prefix: "damage", Subnet: "10.97.1.0/24"},
 		"whoami.tar")
 	n := &node{t, l, l.Hosts()[0], classes(t)}
 	n.fill()

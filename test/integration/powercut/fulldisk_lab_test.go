@@ -23,7 +23,7 @@ import (
 func TestFullDisks(t *testing.T) {
 	need.Feature(t, "ext4", lab.HaveDisk("ext4"))
 	l := labtest.Up(t, lab.Config{
-		Hosts: 3, Disk: "ext4", Dir: "/run/shoal-full", Prefix: "full", Subnet: "10.97.0.0/24"},
+		Hosts: 3, Disk: "ext4", Dir: "/run/shoal-full", Prefix: "full", Subnet: "10.97.2.0/24"},
 		"whoami.tar")
 	for _, h := range l.Hosts() {
 		fill(t, filepath.Join(h.State, "full"))

@@ -19,13 +19,13 @@ func TestPowerCuts(t *testing.T) {
 			need.Feature(t, disk, lab.HaveDisk(disk))
 			t.Run("of many", func(t *testing.T) {
 				l := labtest.Up(t, lab.Config{
-					Hosts: 4, Disk: disk, Dir: "/run/shoal-cuts", Prefix: "cuts", Subnet: "10.96.0.0/24"},
+					Hosts: 4, Disk: disk, Dir: "/run/shoal-cuts", Prefix: "cuts", Subnet: "10.97.3.0/24"},
 					"whoami.tar")
 				cut(t, l, "h2", "h4")
 			})
 			t.Run("alone", func(t *testing.T) {
 				l := labtest.Up(t, lab.Config{
-					Hosts: 1, Disk: disk, Dir: "/run/shoal-cuts", Prefix: "cuts", Subnet: "10.96.0.0/24"},
+					Hosts: 1, Disk: disk, Dir: "/run/shoal-cuts", Prefix: "cuts", Subnet: "10.97.3.0/24"},
 					"whoami.tar")
 				cut(t, l, "h1")
 			})
