@@ -37,7 +37,8 @@ func stopped(ctx context.Context, l *lab.Lab, victim lab.Host, away time.Duratio
 	for _, h := range l.Hosts() {
 		for _, name := range []string{testbed.Web, "tasks." + testbed.Web} {
 			routes = append(routes,
-				&load.Route{Name: testbed.Inside(h.Name) + ", lookups of " + name, Ask: load.Lookup(name, s.Dialer(h.Name))})
+				&load.Route{Name: testbed.Inside(h.Name) + ", lookups of " + name,
+					Ask: load.Lookup(name, s.Dialer(h.Name))})
 		}
 	}
 	if err := askOnceAnswered(ctx, s, routes); err != nil {

@@ -2,8 +2,6 @@
 // progress bars. Its own commands show the state of the network.
 package main
 
-//lint:file-ignore SA1019 docker/cli offers its commands in no other way.
-
 import (
 	"cmp"
 	"context"

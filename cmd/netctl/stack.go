@@ -1,7 +1,5 @@
 package main
 
-//lint:file-ignore SA1019 docker/cli deploys stacks for other programs in no other way.
-
 import (
 	"errors"
 	"fmt"

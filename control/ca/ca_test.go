@@ -235,7 +235,7 @@ func TestNothingPrintsSecrets(t *testing.T) {
 	root := must(NewRoot(time.Now()))
 	c := credentials(root, manager("n"), time.Now(), 0)
 	token := NewToken(root.Cert)
-	//lint:ignore SA1019 The raw numbers are what must not be printed.
+	//nolint:staticcheck // The raw numbers are what must not be printed.
 	rootKey, nodeKey := root.key.(*ecdsa.PrivateKey).D, c.key.D
 	for _, format := range []string{"%v", "%+v", "%#v", "%s"} {
 		out := fmt.Sprintf(format+format+format+format, root, c, token, []any{token, struct{ T Token }{token}})

@@ -174,7 +174,8 @@ func skipsIn(f File, kind *ast.FuncType, body *ast.BlockStmt) (complaints []stri
 		}
 		if x, ok := sel.X.(*ast.Ident); ok && tests[x.Name] {
 			complaints = append(complaints,
-				fmt.Sprintf("%s:%d: a test is skipped without test/framework/need", f.Path, f.Set.Position(sel.Pos()).Line))
+				fmt.Sprintf("%s:%d: a test is skipped without test/framework/need",
+					f.Path, f.Set.Position(sel.Pos()).Line))
 		}
 		return true
 	})

@@ -278,7 +278,7 @@ func (a *applier) create(ctx context.Context, m *move) error {
 	if len(m.endpoints) > 0 { // older daemons take one network at first
 		e := m.endpoints[0]
 		if versions.LessThan(a.to.ClientVersion(), "1.44") {
-			//lint:ignore SA1019 older daemons have the address only here
+			//nolint:staticcheck // older daemons have the address only here
 			config.MacAddress, e.settings.MacAddress = e.settings.MacAddress, ""
 		}
 		first.EndpointsConfig = map[string]*network.EndpointSettings{e.network: &e.settings}

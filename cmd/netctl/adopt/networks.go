@@ -32,7 +32,7 @@ var (
 
 func (p *planner) networks(m *move) {
 	mode := m.host.NetworkMode
-	m.config.MacAddress = "" //lint:ignore SA1019 older daemons have the address only here
+	m.config.MacAddress = "" //nolint:staticcheck // older daemons have the address only here
 	if mode.IsHost() || mode.IsContainer() || m.host.UTSMode.IsHost() {
 		m.config.Hostname, m.config.Domainname = "", "" // inspect shows those of the host or the other container
 	}
@@ -94,7 +94,7 @@ func (m *move) settingsOn(name string, first bool) network.EndpointSettings {
 		out.MacAddress = e.MacAddress // with that beginning it follows from the IP address
 	}
 	if first {
-		//lint:ignore SA1019 older daemons have the address only here
+		//nolint:staticcheck // older daemons have the address only here
 		out.MacAddress = cmp.Or(m.old.Config.MacAddress, out.MacAddress)
 	}
 	return out

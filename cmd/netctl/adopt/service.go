@@ -119,7 +119,7 @@ func (p *Migration) references(m *serviceMove) {
 		}
 	}
 	m.spec.TaskTemplate.Networks = networks
-	m.spec.Networks = nil //lint:ignore SA1019 services of old clients have them here
+	m.spec.Networks = nil //nolint:staticcheck // services of old clients have them here
 	c := m.spec.TaskTemplate.ContainerSpec
 	for _, ref := range c.Secrets {
 		p.planSecret(&m.report, ref.SecretName)

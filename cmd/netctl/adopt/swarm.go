@@ -105,7 +105,7 @@ func attachments(spec swarm.ServiceSpec) []swarm.NetworkAttachmentConfig {
 	if len(spec.TaskTemplate.Networks) > 0 {
 		return spec.TaskTemplate.Networks
 	}
-	return spec.Networks //lint:ignore SA1019 services of old clients have them only here
+	return spec.Networks //nolint:staticcheck // services of old clients have them only here
 }
 
 func hostname(n swarm.Node) string { return n.Description.Hostname }

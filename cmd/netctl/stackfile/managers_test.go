@@ -1,7 +1,5 @@
 package stackfile
 
-//lint:file-ignore SA1019 docker/cli deploys stacks for other programs in no other way.
-
 import (
 	"context"
 	"encoding/json"

@@ -1,7 +1,7 @@
 // Package lint contains the project's own rules as code: which packages may import which, which packages must be pure,
 // who may lock threads and write files, and that every package has one comment. Each rule is a pure function from
 // parsed files to complaints. Each has a test with code that it must reject, so that a rule cannot silently stop
-// working. Everything that a common linter checks is left to the linters, see revive.toml and test/tools/runner.
+// working. Everything that a common linter checks is left to the linters, see .golangci.yml.
 package lint
 
 import (
