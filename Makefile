@@ -5,16 +5,19 @@ export RUN
 HOSTS ?= 3
 VERSION := 0.1.0
 LDFLAGS := -s -w -X main.version=$(VERSION)
-LINTERS := $(CURDIR)/.cache/linters
+PACKAGES := test/tools/setup/packages
+RUNNER := go run ./test/tools/runner
+GOLANGCI := .cache/tools/golangci-lint
 
-.PHONY: help build clients builder deb demo test pictures test-builder lab lab-down lab-heal vm machine sim stacks migration bench bench-vm setup
+.PHONY: help setup build build-race clients builder deb demo lab lab-down lab-heal pictures bench bench-vm
+.PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim stacks migration
 .DEFAULT_GOAL := help
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
 
 setup:
-	@test/tools/setup/packages run
+	@$(PACKAGES) run
 
 build: ## shoald and netctl, static, into bin/
 	@mkdir -p bin
@@ -24,6 +27,10 @@ build: ## shoald and netctl, static, into bin/
 	go build -o bin/ ./test/tools/labctl ./test/tools/underload ./bench/mesh
 	go run ./test/tools/image -bin bin/whoami -tag shoal/whoami:latest -o bin/whoami.tar
 	go run ./test/tools/image -bin bin/whoami-v2 -tag shoal/whoami:v2 -o bin/whoami-v2.tar
+
+build-race: ## shoald with the race detector, into bin/race/
+	@$(PACKAGES) race
+	CGO_ENABLED=1 go build -race -ldflags '-X main.version=$(VERSION)' -o bin/race/ ./cmd/shoald
 
 clients: ## netctl for macOS and Windows, into bin/; GOARCH=arm64 for Apple's processors; minutes the first time
 	GOOS=darwin go build -ldflags '$(LDFLAGS)' -o bin/darwin/ ./cmd/netctl
@@ -36,8 +43,8 @@ builder: ## shoal-build, for docker build, into bin/; it has BuildKit in it, and
 deb: build builder ## a Debian package of shoald, netctl and shoal-build: bin/shoal_*.deb
 	packaging/deb $(VERSION)
 
-demo: setup build ## three hosts on this machine run one service, and survive
-	test/tools/demo/run
+demo: setup build $(if $(RACE),build-race) ## three hosts run a service through failures; RACE=1 adds the race detector
+	test/tools/demo/run $(if $(RACE),-shoald $(CURDIR)/bin/race/shoald)
 
 lab: setup build ## bring up HOSTS=3 hosts and leave them
 	bin/labctl up --hosts $(HOSTS)
@@ -48,44 +55,64 @@ lab-down: ## take the lab away
 lab-heal: ## start again whatever of the lab was killed or cut
 	bin/labctl heal
 
-test: setup build ## every lane: tidy, unit, lab, e2e, vm, conformance, upgrade, short sim, page
-	@test/tools/setup/packages vm
-	@test/tools/setup/packages conformance
-	@test/tools/setup/packages bench
-	@test/tools/setup/packages bpf
-	@test/tools/setup/packages page
-	go run ./test/tools/runner
+$(GOLANGCI): test/lint/tools/go.mod test/lint/tools/go.sum
+	go build -C test/lint/tools -ldflags '-s -w' -o $(CURDIR)/$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
+	@touch $@
 
-pictures: setup build ## the pictures of netctl ui in docs/ui
-	@test/tools/setup/packages page
-	go run ./test/tools/runner -only page
+lint: $(GOLANGCI) ## golangci-lint and the project's own rules
+	$(RUNNER) lint
+	go test ./test/lint/...
+
+test-unit: ## the unit tests; needs only Go
+	$(RUNNER) unit
+
+test: setup build $(GOLANGCI) ## linters, unit tests, and a cluster of three hosts driven by the docker CLI
+	@$(PACKAGES) cli
+	$(RUNNER) lint unit cli
+
+test-race: setup build build-race ## the concurrent packages and a cluster under the race detector
+	$(RUNNER) race
+
+test-e2e: setup build ## clusters driven by the docker CLI, and clusters under traffic while components fail
+	@$(PACKAGES) cli bench
+	$(RUNNER) cli e2e
+
+test-long: setup build build-race $(GOLANGCI) ## what CI runs after make test; installs QEMU, Chromium and clang
+	@$(PACKAGES) vm conformance bench bpf page
+	$(RUNNER) lint-extra builder race e2e conformance upgrade webui integration vm
+
+test-all: ## every suite, including those that CI leaves out
+	$(MAKE) test
+	@$(PACKAGES) firewalls
+	$(MAKE) test-long
+	$(RUNNER) vm-extra
+	$(MAKE) -j1 sim test-builder stacks migration machine
+
+pictures: setup build ## the screenshots of netctl ui in docs/ui
+	@$(PACKAGES) page
+	$(RUNNER) webui
 	go run ./bench/scale cluster -nodes 50 -gossip 0 -steps page
 	cp .cache/page/*.png docs/ui/
 
-test-builder: setup build builder ## what make test leaves out of docker build: linters, unit tests, scripts on labs
-	@test/tools/setup/packages conformance
-	@test/tools/setup/packages builder
-	go build -modfile=test/lint/tools/go.mod -o $(LINTERS)/ tool
-	cd cmd/shoal-build && go vet ./... && go vet -vettool=$(LINTERS)/go-errorlint ./... && $(LINTERS)/staticcheck ./...
-	$(LINTERS)/revive -config test/lint/revive.toml -exclude cmd/shoal-build/protocol ./cmd/shoal-build/...
-	go test -C cmd/shoal-build ./...
+test-builder: setup build builder $(GOLANGCI) ## linters and tests of shoal-build, and docker build on a lab
+	@$(PACKAGES) conformance builder
+	$(RUNNER) builder
 	SHOAL_REQUIRE=shoal-build go test -tags lab -count=1 -run '^TestBuild' ./test/conformance
 
 vm: setup ## run RUN="command" under a kernel that has IPVS
-	@test/tools/setup/packages vm
+	@$(PACKAGES) vm
 	test/tools/vm/run -- sh -c "$$RUN"
 
 sim: ## the long simulation
-	go test -count=1 -timeout 30m ./test/sim
+	SHOAL_SIM_LONG=1 go test -count=1 -timeout 30m ./test/sim
 
 machine: setup deb ## install the package on a Debian with systemd, dockerd and ufw, in QEMU
-	@test/tools/setup/packages machine
+	@$(PACKAGES) machine
 	test/system/machine/image
 	SHOAL_REQUIRE=machine go test -tags lab -count=1 -v -timeout 60m ./test/system/machine
 
 stacks: setup build ## WordPress and Prometheus on a lab; a database that moves, with its files on NFS
-	@test/tools/setup/packages vm
-	@test/tools/setup/packages conformance
+	@$(PACKAGES) vm conformance
 	test/system/stacks/build
 	SHOAL_REQUIRE=stack-images go test -tags lab -count=1 -v -run '^TestStacks$$' ./test/conformance
 	go test -tags lab -c -o .cache/conformance.test ./test/conformance
@@ -93,8 +120,7 @@ stacks: setup build ## WordPress and Prometheus on a lab; a database that moves,
 		-- .cache/conformance.test -test.v -test.run '^TestNFS$$'
 
 migration: setup build ## a swarm of three dockerds moves to Shoal under load, and back
-	@test/tools/setup/packages vm
-	@test/tools/setup/packages migration
+	@$(PACKAGES) vm migration
 	test/system/stacks/build mysql
 	SHOAL_REQUIRE=migration go test -tags lab -count=1 -v -timeout 30m -run '^TestMigration$$' ./test/system/migrate
 	go test -tags lab -c -o .cache/migrate.test ./test/system/migrate
@@ -102,11 +128,10 @@ migration: setup build ## a swarm of three dockerds moves to Shoal under load, a
 		-- .cache/migrate.test -test.v -test.run '^TestRoutingMesh$$'
 
 bench: setup build ## compare direct, raw balancer, HAProxy, Swarm's path and Shoal: .cache/bench
-	@test/tools/setup/packages bench
+	@$(PACKAGES) bench
 	bin/mesh $(BENCH)
 
 bench-vm: setup build ## the same, with fewer rounds, under a kernel that has IPVS
-	@test/tools/setup/packages vm
-	@test/tools/setup/packages bench
+	@$(PACKAGES) vm bench
 	@mkdir -p .cache/bench
 	test/tools/vm/run --count --timeout 1500 --rw .cache/bench -- bin/mesh -title vm -rounds 6 -slice 50ms -services 1000 -patience 5m $(BENCH)

@@ -1,128 +1,133 @@
-// Command runner runs the project's test lanes one after another; lanes that do not depend on real time run in the
-// background. It prints the number of tests in each lane, the failures, and the kernel features that skipped tests
-// need. Exit status 0 means that every lane passed.
+// Command runner runs test suites, and prints a summary with the command that repeats each failure. The Makefile
+// installs and builds what the suites need, so the runner never does. It exits with status 0 only if every test
+// passed and no process was left behind.
 package main
 
 import (
-	"flag"
+	"context"
 	"fmt"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
+	"syscall"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 )
 
+// workDir contains the output of each step, and the test binaries for the virtual machines.
+var workDir = filepath.Join(".cache", "test")
+
+// slots is the number of steps that run concurrently. Tests on a lab wait for most of their time.
+const slots = 3
+
 func main() {
-	only := flag.String("only", "", "comma separated lanes to run (all)")
-	short := flag.Bool("short", false, "leave out the lane that boots a virtual machine")
-	flag.Parse()
-	if flag.NArg() > 0 {
-		fail(fmt.Errorf("unexpected argument %q: lanes are named by -only", flag.Arg(0)))
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	passed, err := run(ctx, os.Args[1:])
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "runner:", err)
 	}
-	if err := os.MkdirAll(workDir, 0o755); err != nil {
-		fail(err)
+	if !passed {
+		os.Exit(1)
 	}
-	os.Exit(summary(runAll(slices.DeleteFunc(lanes(), func(l Lane) bool {
-		return !wanted(*only, l.Name) || *short && l.Background || l.OnRequest && *only == ""
-	}))))
 }
 
-// runAll returns the results in the order of lanes.
-func runAll(lanes []Lane) []Result {
-	results := make([]Result, len(lanes))
-	var background sync.WaitGroup
-	for i, lane := range lanes {
-		if lane.Background {
-			background.Go(func() { results[i] = lane.run() })
-		}
+func run(ctx context.Context, names []string) (passed bool, err error) {
+	steps, err := stepsOf(names)
+	if err != nil {
+		return false, err
 	}
-	var running sync.WaitGroup
-	var ended chan struct{} // of the lane before
-	for i, lane := range lanes {
-		if lane.Background {
+	if err := os.MkdirAll(workDir, 0o755); err != nil {
+		return false, err
+	}
+	began := time.Now()
+	results := runSteps(ctx, steps)
+	if ctx.Err() != nil {
+		fmt.Println("interrupted: waiting for the removal of the labs")
+	}
+	left, err := killLeftovers(runMarker, exitTimeout)
+	if err != nil {
+		return false, err
+	}
+	if ctx.Err() != nil {
+		return false, nil
+	}
+	return summarize(os.Stdout, results, left, time.Since(began)), nil
+}
+
+// stepsOf returns the steps of the named suites, in the order of suites.
+func stepsOf(names []string) (steps []Step, err error) {
+	usage := "usage: runner SUITE...\n"
+	unknown := slices.Clone(names)
+	for _, suite := range suites {
+		usage += fmt.Sprintf("\n  %-12s %s", suite.Name, suite.Description)
+		unknown = slices.DeleteFunc(unknown, func(name string) bool { return name == suite.Name })
+	}
+	if len(unknown) > 0 {
+		return nil, fmt.Errorf("unknown suite %q\n%s", unknown[0], usage)
+	}
+	if len(names) == 0 {
+		return nil, fmt.Errorf("name at least one suite\n%s", usage)
+	}
+	for _, suite := range suites {
+		if !slices.Contains(names, suite.Name) {
 			continue
 		}
-		if lane.Next && ended != nil {
-			<-ended
-		} else if !lane.Beside {
-			running.Wait()
+		own, err := suite.Steps()
+		if err != nil {
+			return nil, fmt.Errorf("list the steps of suite %s: %w", suite.Name, err)
 		}
-		own := make(chan struct{})
-		ended = own
-		running.Go(func() { defer close(own); results[i] = lane.run() })
+		for _, step := range own {
+			step.Suite = suite.Name
+			steps = append(steps, step)
+		}
 	}
-	running.Wait()
-	if err := endBackground(); err != nil {
-		fmt.Println("lanes:", err) // the background lanes take longer
+	return steps, nil
+}
+
+// runSteps starts the steps in order, as slots become free, and returns their results in the same order.
+func runSteps(ctx context.Context, steps []Step) []Result {
+	results := make([]Result, len(steps))
+	var foreground, background sync.WaitGroup
+	var priorities backgroundGroups
+	var output sync.Mutex
+	runStep := func(i int) {
+		results[i] = steps[i].run(ctx, &priorities)
+		output.Lock()
+		defer output.Unlock()
+		if ctx.Err() == nil {
+			fmt.Print(results[i].Output, results[i].progress())
+		}
+	}
+	for i, step := range steps {
+		if step.Background {
+			background.Go(func() { runStep(i) })
+		}
+	}
+	free := semaphore.NewWeighted(slots)
+	for i, step := range steps {
+		if step.Background {
+			continue
+		}
+		needed := int64(1)
+		if step.Exclusive {
+			needed = slots
+		}
+		if free.Acquire(ctx, needed) != nil {
+			break // interrupted
+		}
+		foreground.Go(func() {
+			defer free.Release(needed)
+			runStep(i)
+		})
+	}
+	foreground.Wait()
+	if err := priorities.restore(); err != nil {
+		fmt.Println("failed to raise the priority of the virtual machines, so they may take longer:", err)
 	}
 	background.Wait()
 	return results
 }
-
-func (l Lane) run() Result {
-	fmt.Printf("\n=== %s: %s\n", l.Name, l.What)
-	began := time.Now()
-	r := l.Run()
-	r.Lane, r.Took = l.Name, time.Since(began)
-	fmt.Println(r.line())
-	return r
-}
-
-func wanted(only, lane string) bool {
-	if only == "" {
-		return true
-	}
-	for _, name := range strings.Split(only, ",") {
-		if name == lane {
-			return true
-		}
-	}
-	return false
-}
-
-// summary prints the results and returns the exit status.
-func summary(results []Result) int {
-	var total Result
-	fmt.Println("\n=== lanes")
-	for _, r := range results {
-		fmt.Println(r.line())
-		total.Passed += r.Passed
-		total.Failed += r.Failed
-		total.Skipped += r.Skipped
-	}
-	for _, r := range results {
-		for _, line := range r.Figures {
-			fmt.Printf("measured in %s: %s\n", r.Lane, line)
-		}
-	}
-	for _, r := range results {
-		for _, test := range r.slowest() {
-			fmt.Printf("slow in %s: %s\n", r.Lane, test)
-		}
-	}
-	for _, r := range results {
-		for reason, n := range r.Reasons {
-			fmt.Printf("skipped in %s: %s (%d)\n", r.Lane, reason, n)
-		}
-	}
-	for _, r := range results {
-		for _, f := range r.Failures {
-			fmt.Printf("FAILED in %s: %s\n", r.Lane, f)
-		}
-	}
-	fmt.Printf("%d passed, %d failed, %d skipped\n", total.Passed, total.Failed, total.Skipped)
-	if total.Failed > 0 || total.Passed == 0 {
-		return 1
-	}
-	return 0
-}
-
-func fail(err error) {
-	fmt.Fprintln(os.Stderr, "lanes:", err)
-	os.Exit(1)
-}
-
-// workDir contains the programs that lanes build. It is not under version control.
-var workDir = filepath.Join(".cache", "lanes")

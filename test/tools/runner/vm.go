@@ -3,16 +3,14 @@ package main
 import (
 	"fmt"
 	"os"
-	"os/exec"
+	"path"
 	"path/filepath"
-	"runtime"
 	"strings"
-	"sync"
-	"time"
 )
 
 // machine is a virtual machine and the lab tests that it runs one after the other.
 type machine struct {
+	name string
 	// env is an environment variable of all its tests, or empty.
 	env   string
 	tests []selection
@@ -22,11 +20,12 @@ type machine struct {
 type selection struct{ path, run, skip string }
 
 // machines lists the lab tests that also run under Debian's kernel: those that need what this machine's kernel lacks
-// (IPVS, ipvlan, SCTP, WireGuard, NFS), and those that show whether an older kernel takes what Shoal gives it. The
-// machine that takes longest comes first.
+// (IPVS, ipvlan, SCTP, WireGuard, NFS), and those that show whether an older kernel takes what Shoal gives it.
 var machines = []machine{
-	{"SHOAL_LAB_BALANCER=ipvs", []selection{{"./test/e2e", "^TestLab$/^(Mesh|Encrypted|CountsConnections)$", ""}}},
-	{"", []selection{
+	{"cluster", "SHOAL_LAB_BALANCER=ipvs", []selection{
+		{"./test/e2e", "^TestLab$/^(Mesh|Encrypted|CountsConnections)$", ""},
+	}},
+	{"packages", "", []selection{
 		{"./dataplane/hostfirewall", "^TestLab", ""},
 		{"./dataplane/returnpath", "^TestLab", ""},
 		{"./dataplane/doorbell", "^TestLab", ""},
@@ -37,93 +36,61 @@ var machines = []machine{
 		{"./dataplane/sockdiag", "InTheKernel$", ""},
 		{"./node/volume", "^TestLab", ""},
 	}},
-	{"", []selection{{"./dataplane/ipvs", "^TestLab", ""}}},
+	{"ipvs", "", []selection{{"./dataplane/ipvs", "^TestLab", ""}}},
 }
 
-// moreMachines are those of make test-kernel. The lanes lab and e2e run the same tests under this machine's kernel.
+// moreMachines run outside CI. The suites integration and e2e run the same tests on this machine's kernel.
 var moreMachines = []machine{
-	{"SHOAL_LAB_BALANCER=ipvs", []selection{{"./test/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|Policy)$", ""}}},
+	{"source", "SHOAL_LAB_BALANCER=ipvs", []selection{
+		{"./test/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|Policy)$", ""},
+	}},
 	// For nftables the kernel's version makes little difference between the families.
-	{"", []selection{{"./dataplane/nft", "^TestLab", "^TestLabSuite$/^packets$/^IPv6$"}}},
+	{"nftables", "", []selection{{"./dataplane/nft", "^TestLab", "^TestLabSuite$/^packets$/^IPv6$"}}},
 }
 
-// vm runs lab tests in virtual machines with IPVS. Each machine keeps one processor busy, so there are as many at a
-// time as processors. If this machine's kernel has IPVS, the lab lane covers these tests.
-func vm(machines []machine) Result {
+// vmSteps returns one step for each machine. If this machine's kernel has IPVS, the other suites cover these tests.
+func vmSteps(machines []machine) (steps []Step, err error) {
 	if _, err := os.Stat("/proc/net/ip_vs"); err == nil {
-		return Result{Passed: 1}
-	}
-	programs, built := guestPrograms(machines)
-	if built.Failed > 0 {
-		return built
-	}
-	all := make([]Result, len(machines))
-	var running sync.WaitGroup
-	free := make(chan struct{}, runtime.NumCPU())
-	for i, m := range machines {
-		free <- struct{}{}
-		running.Go(func() {
-			defer func() { <-free }()
-			began := time.Now()
-			all[i] = m.run(programs)
-			// The clock in the machine says nothing about how long the lane takes.
-			all[i].Seconds = map[string]float64{m.name(): time.Since(began).Seconds()}
-		})
-	}
-	running.Wait()
-	return sum(all...)
-}
-
-// eventWriter is the program that turns the output of tests into the events of go test -json.
-const eventWriter = "cmd/test2json"
-
-// guestPrograms builds the tests of all machines and eventWriter. It returns the programs by their packages.
-func guestPrograms(machines []machine) (map[string]string, Result) {
-	path, err := filepath.Abs(filepath.Join(workDir, "test2json"))
-	if err != nil {
-		return nil, Result{Failed: 1, Failures: []string{err.Error()}}
-	}
-	programs := map[string]string{eventWriter: path}
-	if built := command("go", "build", "-o", path, eventWriter); built.Failed > 0 {
-		return nil, built
+		return nil, nil
 	}
 	for _, m := range machines {
-		for _, s := range m.tests {
-			if programs[s.path] != "" {
-				continue
-			}
-			program, built := compile(s.path)
-			if built.Failed > 0 {
-				return nil, built
-			}
-			programs[s.path] = program
+		repeat := func(pkg, test string) string {
+			return machine{m.name, m.env, []selection{{relative(pkg), testPattern(test), ""}}}.command(false)
+		}
+		steps = append(steps, Step{Name: m.name, Command: m.command(true), Repeat: repeat, Background: true})
+	}
+	return steps, nil
+}
+
+// vmFeatures lists what Debian's kernel must provide.
+const vmFeatures = "root,netns,vxlan,nft,bridge,ipvs,ipvlan,sctp,wireguard,nfs,socket-hooks,fast-path"
+
+// command returns the shell command that builds the tests and runs them in a virtual machine, with the output of go
+// test -json or with plain output. The machine's clock counts instructions, so a busy host does not slow the tests
+// down, and waiting takes no real time. Only the machine has a timeout, because the clock's jumps would count against
+// the timeout of a test.
+func (m machine) command(events bool) string {
+	dir := filepath.Join(workDir, m.name)
+	build := []string{"CGO_ENABLED=0 go test -c -tags lab -o " + dir + "/"}
+	var script []string
+	for _, s := range m.tests {
+		build = append(build, s.path)
+		program := filepath.Join(dir, path.Base(s.path)+".test")
+		if events {
+			program = fmt.Sprintf("%s/test2json -p shoal/%s %s -test.v=test2json", dir, path.Clean(s.path), program)
+		}
+		script = append(script, fmt.Sprintf(`%s -test.timeout 0 -test.run "%s"`, program, s.run))
+		if s.skip != "" {
+			script[len(script)-1] += fmt.Sprintf(` -test.skip "%s"`, s.skip)
 		}
 	}
-	return programs, Result{}
-}
-
-// name says in which machine tests take long.
-func (m machine) name() string {
-	paths := make([]string, len(m.tests))
-	for i, s := range m.tests {
-		paths[i] = s.path
+	if events {
+		build = append(build, "&& go build -o "+dir+"/ cmd/test2json")
 	}
-	return "machine for " + strings.Join(paths, " ")
-}
-
-// run runs the tests in a machine whose clock counts instructions. So a busy host does not slow it down, and waiting
-// takes no real time. Only the machine has a time limit; the tests have none, because the clock's jumps would count
-// against it.
-func (m machine) run(programs map[string]string) Result {
-	require := "SHOAL_REQUIRE=root,netns,vxlan,nft,bridge,ipvs,ipvlan,sctp,wireguard,nfs,socket-hooks,fast-path"
-	args := []string{"--count", "--timeout", "2400", "--env", "SHOAL_LAB_PATIENCE=5", "--env", require}
+	vm := "test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=" + vmFeatures
 	if m.env != "" {
-		args = append(args, "--env", m.env)
+		vm += " --env " + m.env
 	}
-	script := "status=0\n"
-	for _, s := range m.tests {
-		script += fmt.Sprintf("'%s' -p '%s' '%s' -test.v=test2json -test.timeout 0 -test.run '%s' -test.skip '%s' || "+
-			"status=1\n", programs[eventWriter], s.path, programs[s.path], s.run, s.skip)
-	}
-	return runInBackground(exec.Command("test/tools/vm/run", append(args, "--", "sh", "-c", script+"exit $status")...))
+	guest := "status=0; " + strings.Join(script, " || status=1; ") + " || status=1; exit $status"
+	return words(words(build...), "&&", vm, "-- sh -c", quote(guest))
 }

@@ -1,0 +1,134 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// event is a line of go test -json.
+type event struct {
+	Action, Package, Test, Output string
+	Key, Value                    string // of an attribute
+}
+
+// testID identifies a test, or a package if the name is empty.
+type testID struct{ pkg, name string }
+
+// contains reports whether other is a subtest of the test, or a test of the package.
+func (id testID) contains(other testID) bool {
+	return id != other && id.pkg == other.pkg && (id.name == "" || strings.HasPrefix(other.name, id.name+"/"))
+}
+
+// collector counts the events of one step. It keeps the output of failed tests only.
+type collector struct {
+	passed int
+	skips  map[string]int
+	failed []testID
+	// running has the output of the tests that have not ended.
+	running map[testID][]string
+	// shown is the output of the failed tests, and other is the output that belongs to no test.
+	shown, other strings.Builder
+	attributes   []string
+	sawEvent     bool
+}
+
+func newCollector() *collector {
+	return &collector{skips: map[string]int{}, running: map[testID][]string{}}
+}
+
+// maxLine is the size limit of one line of output, in bytes.
+const maxLine = 16 << 20
+
+func (c *collector) read(r io.Reader) error {
+	lines := bufio.NewScanner(r)
+	lines.Buffer(nil, maxLine)
+	for lines.Scan() {
+		var e event
+		if json.Unmarshal(lines.Bytes(), &e) != nil || e.Action == "" {
+			fmt.Fprintln(&c.other, lines.Text())
+			continue
+		}
+		c.sawEvent = true
+		c.add(e)
+	}
+	return lines.Err()
+}
+
+func (c *collector) add(e event) {
+	id := testID{e.Package, e.Test}
+	switch e.Action {
+	case "attr":
+		c.attributes = append(c.attributes, fmt.Sprintf("%s %s: %s", e.Test, e.Key, e.Value))
+	case "build-output":
+		c.other.WriteString(e.Output)
+	case "output":
+		c.running[id] = append(c.running[id], e.Output)
+	case "pass":
+		if e.Test != "" {
+			c.passed++
+		}
+		delete(c.running, id)
+	case "skip":
+		if e.Test != "" {
+			c.skips[missingFeature(c.running[id])]++
+		}
+		delete(c.running, id)
+	case "fail":
+		c.fail(id)
+	}
+}
+
+// fail records a failure. A test that is still running when its package fails has hung or crashed, so it fails too.
+func (c *collector) fail(id testID) {
+	unfinished := slices.SortedFunc(maps.Keys(c.running), func(x, y testID) int { return cmp.Compare(y.name, x.name) })
+	unfinished = slices.DeleteFunc(unfinished, func(other testID) bool { return id.name != "" || !id.contains(other) })
+	for _, each := range append(unfinished, id) {
+		c.shown.WriteString(strings.Join(c.running[each], ""))
+		delete(c.running, each)
+		if !slices.ContainsFunc(c.failed, each.contains) { // the innermost failure is the most precise
+			c.failed = append(c.failed, each)
+		}
+	}
+}
+
+// missingFeature returns the feature that test/framework/need names in the output of a skipped test.
+func missingFeature(output []string) string {
+	for _, line := range output {
+		if _, rest, found := strings.Cut(line, ": needs "); found {
+			feature, _, _ := strings.Cut(rest, ":")
+			return feature
+		}
+	}
+	return "no reason given"
+}
+
+// result returns the result of a step whose command ended with err.
+func (c *collector) result(s Step, err error) Result {
+	r := Result{Suite: s.Suite, Step: s.Name, Passed: c.passed, Skips: c.skips, Attributes: c.attributes}
+	for _, id := range c.failed {
+		repeat := s.Command
+		if s.Repeat != nil {
+			repeat = s.Repeat(id.pkg, id.name)
+		}
+		r.Failures = append(r.Failures, Failure{Name: words(relative(id.pkg), id.name), Repeat: repeat})
+	}
+	switch {
+	case len(r.Failures) > 0:
+	case err != nil:
+		r.Failures = []Failure{{Name: fmt.Sprintf("%s: %v", s.Name, err), Repeat: s.Command}}
+	case !c.sawEvent:
+		r.Passed = 1
+	case r.Passed+r.skipped() == 0:
+		r.Failures = []Failure{{Name: s.Name + ": no test ran", Repeat: s.Command}}
+	}
+	if len(r.Failures) > 0 {
+		r.Output = c.other.String() + c.shown.String() + "complete output: " + s.logFile() + "\n"
+	}
+	return r
+}

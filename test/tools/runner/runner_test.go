@@ -1,0 +1,106 @@
+package main
+
+import (
+	"errors"
+	"os/exec"
+	"reflect"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestResult(t *testing.T) {
+	step := goTest{Flags: "-tags lab", Packages: []string{"./p"}}.step("p")
+	const repeat = "CGO_ENABLED=0 go test -count=1 -tags lab -run "
+	exit := errors.New("exit status 1")
+	for name, row := range map[string]struct {
+		output   string
+		err      error
+		passed   int
+		failures []Failure
+		shown    string
+	}{
+		"a command without events is one test": {output: "0 issues.", passed: 1},
+		"a failed command shows its output": {
+			output: "x.go:1: unused", err: exit, failures: []Failure{{"p: exit status 1", step.Command}},
+			shown: "unused",
+		},
+		"a pattern that matches no test fails": {
+			output: `{"Action":"pass","Package":"shoal/p"}`, failures: []Failure{{"p: no test ran", step.Command}},
+		},
+		"only the innermost failure is listed": {
+			output: `{"Action":"output","Package":"shoal/p","Test":"TestA/it's_1.2","Output":"wrong\n"}
+				{"Action":"fail","Package":"shoal/p","Test":"TestA/it's_1.2"}
+				{"Action":"pass","Package":"shoal/p","Test":"TestA/other"}
+				{"Action":"fail","Package":"shoal/p","Test":"TestA"}
+				{"Action":"fail","Package":"shoal/p"}`,
+			err: exit, passed: 1, shown: "wrong",
+			failures: []Failure{{"./p TestA/it's_1.2", repeat + `'^TestA$/^it'\''s_1\.2$' ./p`}},
+		},
+		"a test that hangs fails with its package": {
+			output: `{"Action":"output","Package":"shoal/p","Test":"TestHangs","Output":"goroutine 1\n"}
+				{"Action":"fail","Package":"shoal/p"}`,
+			err: exit, failures: []Failure{{"./p TestHangs", repeat + "'^TestHangs$' ./p"}}, shown: "goroutine 1",
+		},
+		"a package that does not compile shows the error": {
+			output: `{"Action":"build-output","ImportPath":"shoal/p","Output":"undefined: x\n"}
+				{"Action":"fail","Package":"shoal/p"}`,
+			err: exit, failures: []Failure{{"./p", repeat + "'.' ./p"}}, shown: "undefined: x",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCollector()
+			if err := c.read(strings.NewReader(row.output)); err != nil {
+				t.Fatal(err)
+			}
+			r := c.result(step, row.err)
+			if r.Passed != row.passed || !reflect.DeepEqual(r.Failures, row.failures) {
+				t.Errorf("%d passed and %q failed, want %d and %q", r.Passed, r.Failures, row.passed, row.failures)
+			}
+			if !strings.Contains(r.Output, row.shown) {
+				t.Errorf("the output %q lacks %q", r.Output, row.shown)
+			}
+			var summary strings.Builder
+			if passed := summarize(&summary, []Result{r}, nil, time.Second); passed != (row.failures == nil) {
+				t.Errorf("the run passed: %t\n%s", passed, &summary)
+			}
+			for _, f := range row.failures {
+				if !strings.Contains(summary.String(), f.Repeat) {
+					t.Errorf("the summary lacks the command %s:\n%s", f.Repeat, &summary)
+				}
+			}
+		})
+	}
+}
+
+func TestUnknownSuiteIsRejected(t *testing.T) {
+	for _, names := range [][]string{nil, {"unit", "uint"}} {
+		if steps, err := stepsOf(names); err == nil {
+			t.Errorf("%q selects %d steps", names, len(steps))
+		}
+	}
+}
+
+func TestLeftoverProcessIsKilledAndFailsTheRun(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", "echo; read -r _")
+	cmd.Env = []string{runMarker}
+	_, inputErr := cmd.StdinPipe()
+	output, outputErr := cmd.StdoutPipe()
+	if err := errors.Join(inputErr, outputErr, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := output.Read(make([]byte, 1)); err != nil { // the process has its environment now
+		t.Fatal(err)
+	}
+	killed, err := killLeftovers(runMarker, 0)
+	if err != nil || len(killed) != 1 || !strings.HasPrefix(killed[0], strconv.Itoa(cmd.Process.Pid)+" ") {
+		t.Fatalf("killed %q: %v", killed, err)
+	}
+	if err := cmd.Wait(); err == nil || !strings.Contains(err.Error(), "killed") {
+		t.Errorf("the process ended with %v", err)
+	}
+	if summarize(new(strings.Builder), []Result{{Passed: 1}}, killed, time.Second) {
+		t.Error("the run passed")
+	}
+}

@@ -1,0 +1,127 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Step is one shell command of a suite.
+type Step struct {
+	Suite, Name string
+	// Command may print the events of go test -json. A command that prints no event counts as one test.
+	Command string
+	// Repeat returns the command that runs one test again. Without it, the summary shows Command.
+	Repeat func(pkg, test string) string
+	// Exclusive steps use every CPU, so no other foreground step runs at the same time.
+	Exclusive bool
+	// Background steps start first, with the lowest priority. Their tests must not depend on real time.
+	Background bool
+}
+
+// goTest describes a run of go test.
+type goTest struct {
+	// Env and Flags select how the tests are built and run, so they are part of the command that repeats a test.
+	Env, Flags string
+	// Require lists the features whose absence fails a test instead of skipping it.
+	Require string
+	// Run and Skip are the patterns of the flags -run and -skip.
+	Run, Skip string
+	Packages  []string
+}
+
+func (g goTest) step(name string) Step {
+	command := []string{g.Env}
+	if g.Require != "" {
+		command = append(command, "SHOAL_REQUIRE="+g.Require)
+	}
+	command = append(command, "go test -json -count=1 -vet=off -timeout 15m", g.Flags)
+	if g.Run != "" {
+		command = append(command, "-run", quote(g.Run))
+	}
+	if g.Skip != "" {
+		command = append(command, "-skip", quote(g.Skip))
+	}
+	return Step{Name: name, Command: words(append(command, g.Packages...)...), Repeat: func(pkg, test string) string {
+		env := g.Env
+		if !strings.Contains(env, "CGO_ENABLED") {
+			env = words("CGO_ENABLED=0", env)
+		}
+		return words(env, "go test -count=1", g.Flags, "-run", quote(testPattern(test)), relative(pkg))
+	}}
+}
+
+// words joins the parts of a command that are not empty.
+func words(parts ...string) string {
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), " ")
+}
+
+// quote returns text as one word of a shell command.
+func quote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+
+// relative returns the directory of a package of this module.
+func relative(pkg string) string { return "./" + strings.TrimPrefix(pkg, "shoal/") }
+
+// testPattern returns the value of -run that selects exactly one test, or every test if the name is empty.
+func testPattern(test string) string {
+	if test == "" {
+		return "."
+	}
+	levels := strings.Split(test, "/")
+	for i, level := range levels {
+		levels[i] = "^" + regexp.QuoteMeta(level) + "$"
+	}
+	return strings.Join(levels, "/")
+}
+
+// logFile returns the file with the complete output of the step.
+func (s Step) logFile() string {
+	return filepath.Join(workDir, s.Suite+"-"+strings.NewReplacer("/", "-", " ", "-").Replace(s.Name)+".log")
+}
+
+func (s Step) run(ctx context.Context, priorities *backgroundGroups) Result {
+	began := time.Now()
+	events := newCollector()
+	err := s.execute(ctx, priorities)
+	log, openErr := os.Open(s.logFile())
+	if openErr == nil {
+		defer log.Close()
+		openErr = events.read(log)
+	}
+	r := events.result(s, errors.Join(err, openErr))
+	r.Elapsed = time.Since(began)
+	return r
+}
+
+// execute runs the command in its own process group, and writes its output to the log file. With a file instead of a
+// pipe, a process that a test leaves behind cannot block the runner.
+func (s Step) execute(ctx context.Context, priorities *backgroundGroups) error {
+	log, err := os.Create(s.logFile())
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	cmd := exec.CommandContext(ctx, "sh", "-ec", s.Command)
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", runMarker)
+	cmd.Stdout, cmd.Stderr = log, log
+	// The kernel may share the CPUs between sessions, so only a session of its own can have a lower priority.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	if s.Background {
+		if err := priorities.lower(cmd.Process.Pid); err != nil {
+			fmt.Printf("failed to lower the priority of %s: %v\n", s.Name, err)
+		}
+	}
+	return cmd.Wait()
+}

@@ -1,0 +1,166 @@
+package main
+
+import (
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+)
+
+// Suite is a named group of steps.
+type Suite struct {
+	Name, Description string
+	Steps             func() ([]Step, error)
+}
+
+// suites lists the suites in the order in which their steps start. The longest steps on labs come first, so that the
+// short steps fill the slots at the end.
+var suites = []Suite{
+	{"lint", "golangci-lint on the main module", fixed(lintSteps("."))},
+	{"lint-extra", "linters that need npm or clang", fixed(extraLintSteps())},
+	{"builder", "linters and unit tests of the module cmd/shoal-build", fixed(builderSteps())},
+	{"unit", "go test ./...", fixed(unitSteps())},
+	{"race", "the race detector on the concurrent packages and on a cluster", fixed(raceSteps())},
+	{"cli", "a cluster of three hosts, driven by the docker CLI", fixed(cliSteps())},
+	{"e2e", "clusters that serve traffic while their components fail", fixed(e2eSteps())},
+	{"conformance", "older docker CLIs and other API clients", fixed(conformanceSteps())},
+	{"upgrade", "rolling upgrades under load from each released version", fixed(upgradeSteps())},
+	{"webui", "the web UI in Chromium", fixed(webUISteps())},
+	{"integration", "packages on the real kernel and containerd", integrationSteps},
+	{"vm", "tests that need IPVS or WireGuard, in QEMU", func() ([]Step, error) { return vmSteps(machines) }},
+	{"vm-extra", "more tests in QEMU", func() ([]Step, error) { return vmSteps(moreMachines) }},
+}
+
+func fixed(steps []Step) func() ([]Step, error) { return func() ([]Step, error) { return steps, nil } }
+
+func exclusive(s Step) Step {
+	s.Exclusive = true
+	return s
+}
+
+// errcheckBase is the last commit before errcheck was added. errcheck reports only lines that changed since then.
+const errcheckBase = "b7263ec9"
+
+// lintSteps runs golangci-lint, which the Makefile builds, on the module in a directory.
+func lintSteps(dir string) []Step {
+	lint := `CGO_ENABLED=0 "$(git rev-parse --show-toplevel)/.cache/tools/golangci-lint" run`
+	if dir != "." {
+		lint = "cd " + dir + " && " + lint
+	}
+	return []Step{
+		{Name: "golangci-lint " + dir, Command: "(" + lint + ")", Exclusive: true},
+		{Name: "errcheck " + dir, Command: "(" + lint + " --enable-only errcheck --new-from-rev " + errcheckBase + ")",
+			Exclusive: true},
+	}
+}
+
+func extraLintSteps() []Step {
+	return []Step{
+		{Name: "web UI", Command: "cmd/netctl/ui/web/build check"},
+		goTest{Require: "clang", Run: "^TestGenerated$", Packages: []string{"./test/lint"}}.step("eBPF objects"),
+	}
+}
+
+func builderSteps() []Step {
+	tests := Step{Name: "unit tests", Command: "CGO_ENABLED=0 go test -C cmd/shoal-build -json -count=1 -vet=off ./..."}
+	return append(lintSteps("cmd/shoal-build"), exclusive(tests))
+}
+
+func unitSteps() []Step {
+	return []Step{exclusive(goTest{Packages: []string{"./..."}}.step("packages"))}
+}
+
+// labFeatures lists what every test on a lab needs.
+const labFeatures = "root,netns,vxlan,nft,containerd"
+
+// labTest describes the tests of one package that have the build tag lab. They require labFeatures and features.
+func labTest(pkg, features string) goTest {
+	return goTest{Flags: "-tags lab", Require: strings.Trim(labFeatures+","+features, ","), Packages: []string{pkg}}
+}
+
+func (g goTest) only(pattern string) goTest {
+	g.Run = pattern
+	return g
+}
+
+func (g goTest) except(pattern string) goTest {
+	g.Skip = pattern
+	return g
+}
+
+func (g goTest) with(env string) goTest {
+	g.Env = env
+	return g
+}
+
+// concurrentPackages lists the packages that run under the race detector.
+var concurrentPackages = []string{}
+
+func raceSteps() []Step {
+	packages := goTest{Env: "CGO_ENABLED=1", Flags: "-race", Packages: concurrentPackages}
+	cluster := labTest("./test/e2e", "").with(`SHOAL_LAB_DAEMON="$PWD/bin/race/shoald" SHOAL_LAB_PATIENCE=3`)
+	return []Step{
+		exclusive(packages.step("packages")),
+		cluster.only("^TestLab$/^(Mesh|Names|ScaleUpDown|LeaderKilled)$").step("cluster"),
+	}
+}
+
+// cliTests are the conformance tests of the suite cli.
+const cliTests = "^TestScripts$/^newest$|^TestNodeScripts$"
+
+func conformanceTest(features string) goTest {
+	g := labTest("./test/conformance", "docker-cli,docker-registry,"+features)
+	g.Flags += " -parallel 8"
+	return g
+}
+
+func cliSteps() []Step { return []Step{conformanceTest("").only(cliTests).step("scripts")} }
+
+// conformanceSteps leaves out the tests that make stacks and make test-builder run.
+func conformanceSteps() []Step {
+	rest := conformanceTest("docker-clients")
+	return []Step{
+		rest.only("^TestScripts$").except(cliTests).step("older CLIs"),
+		rest.except("^Test(Scripts|NodeScripts|Stacks|NFS|Build)$").step("clients"),
+	}
+}
+
+// kernelFeatures lists what the suites e2e and integration require of the machine.
+const kernelFeatures = "bridge,haproxy,xfs,ext4,socket-hooks,fast-path"
+
+func e2eSteps() []Step {
+	e2e := labTest("./test/e2e", kernelFeatures)
+	return []Step{e2e.only("^TestLab$").step("shared lab"), e2e.except("^TestLab$").step("special labs")}
+}
+
+func upgradeSteps() []Step { return []Step{labTest("./test/upgrade", "").step("releases")} }
+
+func webUISteps() []Step {
+	return []Step{labTest("./test/integration/webui", "busybox,browser").step("tour")}
+}
+
+// ownSuite lists the packages with lab tests that another suite or a make target runs.
+var ownSuite = []string{
+	"./test/e2e", "./test/conformance", "./test/upgrade", "./test/integration/webui", "./test/system/machine",
+	"./test/system/migrate",
+}
+
+// integrationSteps returns one step for each other package that has tests with the build tag lab.
+func integrationSteps() (steps []Step, err error) {
+	const format = "{{.ImportPath}} {{.TestGoFiles}}{{.XTestGoFiles}}"
+	var listed [2][]string
+	for i, tag := range []string{"", "lab"} {
+		out, err := exec.Command("go", "list", "-tags", tag, "-f", format, "shoal/...").Output()
+		if err != nil {
+			return nil, fmt.Errorf("list the packages: %w", err)
+		}
+		listed[i] = strings.Split(strings.TrimSpace(string(out)), "\n")
+	}
+	for _, line := range listed[1] {
+		pkg, _, _ := strings.Cut(line, " ")
+		if dir := relative(pkg); !slices.Contains(listed[0], line) && !slices.Contains(ownSuite, dir) {
+			steps = append(steps, labTest(dir, kernelFeatures).step(dir[2:]))
+		}
+	}
+	return steps, nil
+}
