@@ -131,3 +131,21 @@ func TestLabFollow(t *testing.T) {
 		}
 	}
 }
+
+// TestLabCancelBeforeDeadline checks that a watch ends when it is canceled, even if its context has a later deadline.
+func TestLabCancelBeforeDeadline(t *testing.T) {
+	a, b := pair(t)
+	const timeout = 20 * time.Second
+	deadline := time.Now().Add(timeout)
+	ctx, cancel := context.WithDeadline(t.Context(), deadline)
+	defer cancel()
+	wait, err := Watch(ctx, []string{a, b}, Ping, 1, 4789, func(Sighting) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	cancel()
+	wait()
+	if !time.Now().Before(deadline) {
+		t.Errorf("the canceled watch ran until its deadline of %s", timeout)
+	}
+}

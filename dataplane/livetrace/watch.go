@@ -118,9 +118,13 @@ const snapLen = 256
 
 // read calls seen for every packet until ctx ends.
 func (s *tap) read(ctx context.Context, seen func([]byte, Sighting)) {
+	// Recvmsg ignores the cancellation of a context that has a deadline, so it is given a context without a deadline.
+	reading, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
 	b, oob := make([]byte, snapLen), make([]byte, 128)
 	for {
-		n, oobn, _, from, err := s.Recvmsg(ctx, b, oob, 0)
+		n, oobn, _, from, err := s.Recvmsg(reading, b, oob, 0)
 		if err != nil {
 			return // ctx has ended, or the namespace is gone
 		}
