@@ -185,8 +185,8 @@ type Driver interface {
 type Option int
 
 const (
-	// Incremental tells the driver that the namespace is as its last call left it. It need not read the kernel then,
-	// and may leave what is not urgent to the next call without this option. The caller must make such a call soon.
+	// Incremental tells the driver that the namespace is as its last call left it. It need not read the kernel then.
+	// The whole change is still in effect when the call returns.
 	Incremental Option = iota
 	// KeepFlows leaves the flows of removed backends alone, because another driver balances them from now on.
 	KeepFlows

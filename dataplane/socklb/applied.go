@@ -21,10 +21,10 @@ type applied struct {
 
 // others is the state of the packets that do not pass the hooks.
 type others struct {
-	done       bool     // they have been balanced like all others
-	late       bool     // they are balanced as before the last change
-	tracking   tracking // at that time
-	generation uint32   // that of nftables when nothing had to be changed, or else 0
+	done       bool       // they have been balanced like all others
+	balances   lb.Desired // the state that was written last
+	tracking   tracking   // at that time
+	generation uint32     // that of nftables when nothing had to be changed, or else 0
 }
 
 // isRead reports whether the table has just been read.
@@ -32,15 +32,17 @@ func (a *applied) isRead() bool { return a.entries != nil || a.kernel == nil }
 
 // isCurrent reports whether nothing has to be changed for the packets that do not pass the hooks.
 func (o others) isCurrent(desired lb.Desired) bool {
-	if o.late || o.generation == 0 || o.tracking != trackingOf(desired) {
+	if o.generation == 0 || o.tracking != trackingOf(desired) {
 		return false
 	}
 	now, err := netfilter.Generation(desired.Namespace)
 	return err == nil && now == o.generation
 }
 
-// mayWait reports whether these packets can be balanced as before until the next comparison.
-func (o others) mayWait(desired lb.Desired) bool { return o.done && o.tracking == trackingOf(desired) }
+// hasLayout reports whether the nftables table already has the chains and sets that the desired state requires.
+func (o others) hasLayout(desired lb.Desired) bool {
+	return o.done && o.tracking == trackingOf(desired) && (len(o.balances.Services) > 0) == (len(desired.Services) > 0)
+}
 
 // appliedMax is the number of namespaces that are remembered. A driver does not learn when a namespace is deleted, so
 // it forgets all of them at this number.

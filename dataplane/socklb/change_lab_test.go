@@ -3,6 +3,7 @@
 package socklb
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"shoal/dataplane/lb"
+	"shoal/dataplane/netfilter"
 	"shoal/overlay/netns"
 	"shoal/test/framework/need"
 )
@@ -30,7 +32,7 @@ func many(ns string, services int) lb.Desired {
 }
 
 // TestLabChange makes changes one after the other without reading the kernel. The table must then be as if it had been
-// read, and what the other driver has to catch up with must not look like a change by somebody else.
+// read, and so must the nftables table that answers pings.
 func TestLabChange(t *testing.T) {
 	need.Feature(t, "socket-hooks", Probe(t.Context()))
 	ns := filepath.Join(t.TempDir(), "ns")
@@ -55,20 +57,70 @@ func TestLabChange(t *testing.T) {
 		if ops := lb.Plan(want, have); err != nil || len(ops) > 0 {
 			t.Fatalf("change %d leaves %v, %v", i, ops, err)
 		}
+		requireOthers(t, desired)
 	}
 	desired.Services = all[:8]
 	if _, err := d.Apply(t.Context(), desired, lb.Incremental); err != nil {
 		t.Fatal(err)
 	}
-	if own, others := asApplied(d, desired); !own || others {
+	ctx := lb.WithDriftReport(t.Context(), func(text string) { t.Errorf("a change of ours is reported: %s", text) })
+	if n, err := d.Apply(ctx, desired); err != nil || n > 0 {
+		t.Errorf("read again: %d objects, %v", n, err)
+	}
+	if own, others := asApplied(d, desired); !own || !others {
 		t.Errorf("after a change the hooks' table is right: %t, and what does not pass them: %t", own, others)
 	}
-	ctx := lb.WithDriftReport(t.Context(), func(text string) { t.Errorf("a change of ours is reported: %s", text) })
-	for i, want := range []bool{true, false} {
-		if n, err := d.Apply(ctx, desired); err != nil || n > 0 != want {
-			t.Errorf("read again %d: %d objects, %v", i, n, err)
+}
+
+// requireOthers fails the test unless the nftables table has the set elements of the desired state.
+func requireOthers(t *testing.T, desired lb.Desired) {
+	t.Helper()
+	want := netfilter.Table{Layout: netfilter.Layout{Table: Table}}
+	if len(desired.Services) > 0 {
+		want.Layout, want.Elements = othersLayout(trackingOf(desired), false), othersElements(desired, hasSCTP())
+	}
+	c, err := netfilter.Open(desired.Namespace)
+	if err != nil {
+		t.Fatal(err)
+	}
+	differs, err := c.Compare(t.Context(), want)
+	if err = errors.Join(err, c.Close()); err != nil || differs.Len() > 0 {
+		t.Fatalf("table %s differs in %d objects: %v", Table, differs.Len(), err)
+	}
+}
+
+// TestLabPingAndSCTPFollowBackends checks that an incremental change of backends applies to pings and SCTP
+// immediately. The node confirms the change when Apply returns, and the task is then reported as running or stopped.
+func TestLabPingAndSCTPFollowBackends(t *testing.T) {
+	first, d := newNamespace(t)
+	second, _ := newNamespace(t)
+	before := hasSCTP
+	hasSCTP = func() bool { return true }
+	t.Cleanup(func() { hasSCTP = before })
+	services := many("", 2).Services
+	all := services[0].Backends
+	apply := func(backends []lb.Backend) {
+		t.Helper()
+		list := []*lb.Service{{Frontend: services[0].Frontend, Backends: backends}, services[1]}
+		for _, ns := range []string{first, second} {
+			desired := lb.Desired{Namespace: ns, FromSockets: true, Services: list}
+			if _, err := d.Apply(t.Context(), desired, lb.Incremental); err != nil {
+				t.Fatal(err)
+			}
+			requireOthers(t, desired)
 		}
 	}
+	apply(nil)
+	apply(all[:1])
+	apply(all)
+	for i := range all {
+		apply(append([]lb.Backend{{Addr: all[i].Addr, Draining: true}}, all[i+1:]...))
+		apply(all[i+1:])
+	}
+	if err := netns.Do(first, deleteTable); err != nil {
+		t.Fatal(err)
+	}
+	apply(all) // repairs the deleted table
 }
 
 // BenchmarkOneBackend drains one backend of one service among many, as the syncer does between two looks at the kernel,

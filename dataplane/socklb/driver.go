@@ -94,8 +94,7 @@ func (d *Driver) Read(_ context.Context, namespace string) (lb.Desired, error) {
 }
 
 // Apply makes the namespace balance the desired state and returns how many objects changed. It ends the flows to
-// servers that are no longer backends of their frontend, and keeps those to draining ones. With lb.Incremental it
-// leaves what does not pass the hooks to the next call.
+// servers that are no longer backends of their frontend, and keeps those to draining ones.
 func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Option) (int, error) {
 	defer d.locks.Lock(desired.Namespace)()
 	if !desired.FromSockets && len(desired.Services) > 0 {
@@ -122,15 +121,36 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 		return changed, fmt.Errorf("balance sockets in namespace %q: %w", desired.Namespace, err)
 	}
 	defer func() { d.remember(a) }()
-	a.others.late = a.others.late || changed > 0
-	if compare && a.others.isCurrent(desired) || !compare && a.others.mayWait(desired) {
-		return changed, nil
+	if a.others.hasLayout(desired) {
+		// The update fails if another process has changed the table. The table is then read and repaired below.
+		err := a.others.update(&d.last, desired, slices.Contains(options, lb.KeepFlows))
+		if err == nil && (!compare || a.others.isCurrent(desired)) {
+			return changed, nil
+		}
 	}
-	if a.others.done && a.others.late { // because of an earlier call, not because of somebody else
-		ctx = lb.WithDriftReport(ctx, func(string) {})
-	}
+	a.others = others{}
 	others, err := a.others.apply(ctx, desired)
 	return max(changed, others), err
+}
+
+// update writes the set elements of the services that have changed, without reading the table. Most changes of
+// backends change no element, and then update does not access nftables.
+func (o *others) update(last *lastChange, desired lb.Desired, keepFlows bool) error {
+	if len(desired.Services) == 0 { // the table does not exist
+		return nil
+	}
+	c, err := last.between(o.balances, desired)
+	if err != nil {
+		return err
+	}
+	if err := writeOthersChange(desired.Namespace, c.Change, o.tracking.sctp); err != nil {
+		return err
+	}
+	o.balances = desired
+	if o.tracking.sctp && !keepFlows && removesBackend(c.Ops) {
+		return forgetOthers(desired)
+	}
+	return nil
 }
 
 // apply makes nftables balance what does not pass the hooks, and nothing else.
@@ -144,7 +164,7 @@ func (o *others) apply(ctx context.Context, desired lb.Desired) (int, error) {
 	if err != nil {
 		return changed, err
 	}
-	*o = others{done: true, tracking: needs}
+	*o = others{done: true, balances: desired, tracking: needs}
 	if final && changed == 0 {
 		o.generation = generation
 	}

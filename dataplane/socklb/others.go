@@ -2,6 +2,7 @@ package socklb
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"net/netip"
@@ -49,13 +50,11 @@ var hasSCTP = func() bool { return unix.Access("/proc/net/sctp", unix.F_OK) == n
 // They leave out loopback, because the tasks' name server may be behind a redirect there, and the links on which others
 // need it.
 func othersLayout(t tracking, trackAll bool) netfilter.Layout {
-	l := netfilter.Layout{Table: Table}
+	l := othersSets()
 	ping := netfilter.Chain{Name: "ping", Type: nftables.ChainTypeRoute, Hook: nftables.ChainHookOutput,
 		Priority: nftables.ChainPriorityRaw}
 	output := netfilter.NATChain("output", nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
 	for _, f := range netfilter.Families {
-		l.Sets = append(l.Sets, nftables.Set{Name: pingSet + f.Suffix, KeyType: f.Addr},
-			nftables.Set{Name: othersMap + f.Suffix, IsMap: true, KeyType: f.Addr, DataType: f.Addr})
 		ping.Rules = append(ping.Rules, pingRule(f))
 		output.Rules = append(output.Rules, netfilter.Rule{Comment: "to one backend, IPv" + f.Suffix,
 			Exprs: netfilter.Join(f.Is(), []expr.Any{f.LoadDest(netfilter.Reg1),
@@ -71,6 +70,16 @@ func othersLayout(t tracking, trackAll bool) netfilter.Layout {
 		l.Chains = append(l.Chains,
 			untracked("received", nftables.ChainHookPrerouting, expr.MetaKeyIIF, expr.MetaKeyIIFNAME, t),
 			untracked("sent", nftables.ChainHookOutput, expr.MetaKeyOIF, expr.MetaKeyOIFNAME, t))
+	}
+	return l
+}
+
+// othersSets returns the table's layout without its chains.
+func othersSets() netfilter.Layout {
+	l := netfilter.Layout{Table: Table}
+	for _, f := range netfilter.Families {
+		l.Sets = append(l.Sets, nftables.Set{Name: pingSet + f.Suffix, KeyType: f.Addr},
+			nftables.Set{Name: othersMap + f.Suffix, IsMap: true, KeyType: f.Addr, DataType: f.Addr})
 	}
 	return l
 }
@@ -173,6 +182,29 @@ func applyOthers(ctx context.Context, desired lb.Desired, needs tracking) (chang
 		return 0, false, fmt.Errorf("balance other protocols in namespace %q: %w", desired.Namespace, err)
 	}
 	return 1, !busy, forgetOthers(desired)
+}
+
+// writeOthersChange writes the set elements that differ between the two states of a change.
+func writeOthersChange(namespace string, change lb.Change, sctp bool) error {
+	table := func(state lb.Desired) netfilter.Table {
+		state.Namespace = namespace // namespaces with the same services share one change
+		return netfilter.Table{Layout: othersSets(), Elements: othersElements(state, sctp)}
+	}
+	after := table(change.After)
+	differs := netfilter.Compare(table(change.Before), after)
+	if differs.Len() == 0 {
+		return nil
+	}
+	c, err := netfilter.Open(namespace)
+	if err != nil {
+		return err
+	}
+	return errors.Join(c.Write(after, differs), c.Close())
+}
+
+// removesBackend reports whether one of the operations removes a backend from a service.
+func removesBackend(ops []lb.Op) bool {
+	return slices.ContainsFunc(ops, func(op lb.Op) bool { return op.Kind == lb.RemoveBackend })
 }
 
 // overSockets reports whether the flow has a protocol that the hooks balance.

@@ -76,12 +76,9 @@ func untracked(w *world) {
 	w.found(plain, "plain", true)
 	vip, err := lab.VirtualIP(w.Context(), w.lab, "plain", "plain-net")
 	w.must(err)
-	w.eventually(10*time.Second, "the virtual IP answers a ping", func() error {
-		if live := w.trace(w.host(2), "plain.1", vip.String(), "ping", true).Live; live.Outcome != "answered" {
-			return fmt.Errorf("%+v", live)
-		}
-		return nil
-	})
+	if live := w.trace(w.host(2), "plain.1", vip.String(), "ping", true).Live; live.Outcome != "answered" {
+		w.Errorf("the virtual IP of a running task does not answer the first ping: %+v", live)
+	}
 	for _, row := range []struct {
 		task   swarm.Task
 		tracks bool
