@@ -19,6 +19,8 @@ type API struct {
 	// none is an empty store, for requests that arrive just after the node ceased to be a manager.
 	none *store.Store
 	hub  overviewHub
+	// shown has the replicas that clients have read of autoscaled services.
+	shown shownReplicas
 }
 
 // New returns the API; cfg must be complete.

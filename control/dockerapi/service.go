@@ -50,7 +50,7 @@ var statusSince = wire.Version{Major: 1, Minor: 41}
 func (a *API) mountServices(rt *wire.Router) {
 	resource[*api.Service]{
 		path: "/services", filters: []string{"name", "id", "label", "mode", "runtime"},
-		list: listServices, inspect: inspectService,
+		list: listServices, inspect: a.inspectService,
 		remove: func(_ *store.View, _ *http.Request, s *api.Service) ([]api.Op, error) {
 			return []api.Op{api.Delete(s)}, nil
 		},
@@ -130,7 +130,8 @@ func showSpec(s *swarm.ServiceSpec) {
 	s.TaskTemplate.Runtime = cmp.Or(s.TaskTemplate.Runtime, swarm.RuntimeContainer)
 }
 
-func inspectService(_ *store.View, r *http.Request, s *api.Service) (any, error) {
+func (a *API) inspectService(_ *store.View, r *http.Request, s *api.Service) (any, error) {
+	a.shown.record(s)
 	out := showService(s)
 	defaults, err := wire.StrictBool(r, "insertDefaults")
 	if defaults {

@@ -2,6 +2,7 @@ package dockerapi
 
 import (
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -17,22 +18,67 @@ func askedReplicas(spec *swarm.ServiceSpec) *uint64 {
 	return spec.Mode.Replicated.Replicas
 }
 
-// edits reports whether the client has read the service as it is now, and sends it back changed, as `docker service
-// scale` does. `docker stack deploy` makes its request from a file, and so lacks the runtime, which showSpec adds.
-func (u specUpdate) edits(old *api.Service) bool {
-	return u.spec.TaskTemplate.Runtime != "" && u.version == old.Version.Index
+// editsReplicas reports whether the client has read the service and sends it back with another number of replicas, as
+// `docker service scale` does. `docker stack deploy` builds its request from a file, and so lacks the runtime, which
+// showSpec adds. `docker service update` sends back the number that it has read, which may be outdated.
+func (u specUpdate) editsReplicas(shown *shownReplicas, old *api.Service, asked uint64) bool {
+	read, known := old.Replicas(), true
+	if u.version != old.Version.Index {
+		read, known = shown.at(old.ID, u.version)
+	}
+	return u.spec.TaskTemplate.Runtime != "" && known && asked != read
+}
+
+// shownReplicasMax bounds each of the two maps of shownReplicas.
+const shownReplicasMax = 4096
+
+// shownReplicas records the replicas of autoscaled services in recent inspect responses. The leader writes to a service
+// at any time, so the version that a client has read may no longer be in the store when its update arrives. It is safe
+// for concurrent use.
+type shownReplicas struct {
+	mu sync.Mutex
+	// recent replaces older when it is full.
+	recent, older map[serviceVersion]uint64
+}
+
+type serviceVersion struct {
+	id      string
+	version uint64
+}
+
+func (r *shownReplicas) record(s *api.Service) {
+	if s.Scaled == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.recent == nil || len(r.recent) >= shownReplicasMax {
+		r.older, r.recent = r.recent, map[serviceVersion]uint64{}
+	}
+	r.recent[serviceVersion{s.ID, s.Version.Index}] = s.Replicas()
+}
+
+// at returns the replicas that were shown with a version of a service.
+func (r *shownReplicas) at(id string, version uint64) (replicas uint64, known bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	key := serviceVersion{id, version}
+	if replicas, known = r.recent[key]; !known {
+		replicas, known = r.older[key]
+	}
+	return replicas, known
 }
 
 // scaleByHand gives s, the update of old, the replicas that a user has asked for, if s scales by its load. The number
 // in a file is only where a service begins. scaleByHand returns warnings for the user.
-func (u specUpdate) scaleByHand(now time.Time, s, old *api.Service) (warnings []string, err error) {
+func (u specUpdate) scaleByHand(now time.Time, shown *shownReplicas, s, old *api.Service) ([]string, error) {
 	asked := askedReplicas(&u.spec)
 	switch {
 	case s.Scaled == nil && old.Asleep() && s.Replicas() == 0:
 		return []string{fmt.Sprintf("%s has no replicas, and no connection wakes it any more: give it some with "+
 			"docker service scale", s.Spec.Name)}, nil
 	case s.Scaled == nil || asked == nil || *asked == old.Replicas():
-	case !u.edits(old):
+	case !u.editsReplicas(shown, old, *asked):
 		return otherReplicas(s, asked), nil
 	case api.ScaleOf(s.Spec.Labels).Clamp(*asked) != *asked:
 		return nil, api.Errorf(api.Invalid, "service %s scales by its load (%s=%s), so it cannot have %d replicas: "+

@@ -118,3 +118,50 @@ func TestADeployDoesNotResetTheReplicas(t *testing.T) {
 		}
 	}
 }
+
+// TestScaleWhileTheLeaderWrites lets the leader write to an autoscaled service between a client's read and its update.
+func TestScaleWhileTheLeaderWrites(t *testing.T) {
+	finishUpdate := func(s *api.Service) { s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateCompleted} }
+	autoscale := func(s *api.Service) { s.Scaled = &api.Scaled{Replicas: 7, At: time.Now(), Reason: "load"} }
+	for _, row := range []struct {
+		name        string
+		write       func(*api.Service)
+		asked, want uint64
+	}{
+		{"scale while an update completes", finishUpdate, 2, 2},
+		{"scale while the autoscaler scales", autoscale, 2, 2},
+		{"update while the autoscaler scales", autoscale, 3, 7},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			c := newManager(t)
+			c.upgrade()
+			id := c.create(spec("web", scaling("shoal.scale=2..10"), withReplicas(new(uint64(3)))))
+			var read swarm.Service
+			c.get("/services/web", &read)
+			readVersion := version(c.store.View().Service(id))
+			written := c.store.View().Service(id).Copy()
+			row.write(written)
+			c.commit(api.Update(written))
+			c.get("/services/web", new(swarm.Service)) // another client reads the newer version
+			withReplicas(&row.asked)(&read.Spec)
+			code, body := c.do("POST", "/services/web/update?version="+readVersion, read.Spec)
+			if got := c.store.View().Service(id).Replicas(); code != 200 || got != row.want {
+				t.Errorf("%d replicas, want %d; the response: %d %s", got, row.want, code, body)
+			}
+		})
+	}
+}
+
+func TestShownReplicasAreBounded(t *testing.T) {
+	var shown shownReplicas
+	s := &api.Service{Scaled: &api.Scaled{Replicas: 3}}
+	const last = 2*shownReplicasMax + 1
+	for s.Version.Index = 1; s.Version.Index <= last; s.Version.Index++ {
+		shown.record(s)
+	}
+	for version, want := range map[uint64]bool{1: false, last - shownReplicasMax: true, last: true} {
+		if _, known := shown.at(s.ID, version); known != want {
+			t.Errorf("version %d is known: %t, want %t", version, known, want)
+		}
+	}
+}

@@ -42,7 +42,7 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	err = a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
 		s, auth, err := a.updatedService(v, u)
 		if err == nil && !u.rollback {
-			warnings, err = u.scaleByHand(time.Now(), s, v.Service(s.ID))
+			warnings, err = u.scaleByHand(time.Now(), &a.shown, s, v.Service(s.ID))
 		}
 		if err != nil {
 			return nil, err
