@@ -29,6 +29,16 @@ func (m *Manager) AwaitCaughtUp(ctx context.Context) error {
 	}
 }
 
+// CaughtUp reports whether AwaitCaughtUp would return nil immediately.
+func (m *Manager) CaughtUp() bool {
+	select {
+	case <-m.caughtUp:
+		return true
+	default:
+		return false
+	}
+}
+
 // catchUp asks the leader for the commit index, waits until this manager has applied it, and closes caughtUp.
 func (m *Manager) catchUp(ctx context.Context) {
 	for ctx.Err() == nil {
@@ -100,18 +110,18 @@ func (m *Manager) serveIndex(ctx context.Context, _ string, ask indexRequest) (a
 // under a second.
 const staleAfter = 4 * time.Second
 
+// Stale reports whether this manager has been without a leader for longer than an election takes.
+func (m *Manager) Stale() bool {
+	return m.leader() == "" && time.Since(m.lastLeaderContact()) > staleAfter
+}
+
 // DisplayStore returns the store to display the cluster from. That is this manager's own store once it holds
 // everything that was committed before the manager started. Until then, if no manager leads, it is the last state on
 // this manager's disk. stale reports whether the state may be outdated. Callers must not base decisions on it.
 func (m *Manager) DisplayStore() (s *store.Store, stale bool) {
-	stale = m.leader() == "" && time.Since(m.lastLeaderContact()) > staleAfter
-	select {
-	case <-m.caughtUp:
+	stale = m.Stale()
+	if !stale || m.CaughtUp() {
 		return m.store, stale
-	default:
-	}
-	if !stale {
-		return m.store, false
 	}
 	m.lastKnown.Do(func() {
 		known, err := m.raft.LastKnown()

@@ -92,6 +92,14 @@ func (a *Autolock) On() bool {
 	return a.wrappedKey != nil || a.unlockKey != nil
 }
 
+// HasKey reports whether the next process needs this unlock key or, if it is empty, no key. It waits for a running
+// SetKey. It is false before Unlock.
+func (a *Autolock) HasKey(unlockKey []byte) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.wrappedKey == nil && bytes.Equal(unlockKey, a.unlockKey)
+}
+
 // Unlock makes the files readable until the process ends. If the files were locked with another key, it returns
 // ErrWrongKey.
 func (a *Autolock) Unlock(unlockKey []byte) error {

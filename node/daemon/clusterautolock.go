@@ -1,8 +1,10 @@
 package daemon
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -17,6 +19,7 @@ import (
 	"shoal/control/raftnode"
 	"shoal/control/rpc"
 	"shoal/control/seal"
+	"shoal/control/wait"
 )
 
 // autolockFile holds the encrypted key of a locked manager's files.
@@ -25,9 +28,12 @@ const autolockFile = "autolock.json"
 // relockRetry is the time between two tries to apply the cluster's unlock key to this manager's disk.
 const relockRetry = 30 * time.Second
 
-// relockWait bounds how long `docker swarm unlock` waits for the newest unlock key. If all managers are locked, the
-// first ones to be unlocked have no leader that could send it.
-const relockWait = 2 * time.Second
+const (
+	// relockTimeout bounds how long `docker swarm unlock` waits for a manager that has a leader to catch up with it.
+	relockTimeout = 30 * time.Second
+	// relockPoll is the interval at which it checks whether the manager still has a leader.
+	relockPoll = 20 * time.Millisecond
+)
 
 // errLocked is the reason why a locked manager takes no part until somebody enters the unlock key. Its tasks keep
 // running.
@@ -63,19 +69,50 @@ func (d *Daemon) Unlock(ctx context.Context, unlockKey string) error {
 	d.mu.Lock()
 	d.busy, d.member, d.excluded = false, m, held
 	d.mu.Unlock()
-	if err == nil {
-		m.relockSoon(ctx)
+	if err != nil {
+		return err
 	}
-	return err
+	if err := m.relockAfterUnlock(ctx); err != nil {
+		return api.Errorf(api.Unavailable, "this manager is unlocked, but failed to store the swarm's current unlock "+
+			"key and keeps trying, so keep the key that you entered: %w", err)
+	}
+	return nil
 }
 
-// relockSoon waits up to relockWait until a manager that was away has locked its disk with the newest unlock key, so
-// that the next restart needs that key. Without a leader or after an error, keepLocked does it later.
-func (m *member) relockSoon(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, relockWait)
+// relockAfterUnlock waits until the manager has caught up, and locks its disk with the current unlock key, which may
+// have been rotated while the manager was down. It returns nil without doing so if there is no leader, as when most
+// managers are still locked. keepLocked stores the key later in that case, and after an error.
+func (m *member) relockAfterUnlock(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, relockTimeout)
 	defer cancel()
-	if mgr := m.manager(); mgr != nil && mgr.AwaitCaughtUp(ctx) == nil {
-		_ = m.relock(mgr)
+	mgr := m.manager()
+	for mgr != nil && m.manager() == mgr {
+		if mgr.CaughtUp() {
+			return m.relock(mgr)
+		}
+		if mgr.Stale() {
+			m.d.cfg.Logger.Warn("failed to check for a newer unlock key: the swarm has no leader")
+			return nil
+		}
+		if err := wait.Sleep(ctx, relockPoll); err != nil {
+			return fmt.Errorf("catch up with the leader: %w", err)
+		}
+	}
+	return nil // the node is a worker now
+}
+
+// relockBeforeRequest stores a new unlock key before the manager serves a request from the state that contains the key.
+// Otherwise a client could see the change before keepLocked has written it. A failed write does not fail the request:
+// keepLocked reports the error and retries, so the user must be able to read the key that it is going to store.
+func (m *member) relockBeforeRequest(mgr *manager.Manager) {
+	if !mgr.CaughtUp() {
+		return // the store may still have an older key
+	}
+	if cluster := mgr.View().Cluster(); cluster == nil || m.d.autolock.HasKey(cluster.UnlockKey) {
+		return
+	}
+	if err := m.relock(mgr); err != nil {
+		m.d.cfg.Logger.Debug("failed to store the unlock key before a request", "error", err)
 	}
 }
 
@@ -219,9 +256,22 @@ func (m *member) proposeLocked(ctx context.Context, mgr *manager.Manager, ops []
 		func(op api.Op) bool { return op.Object != nil && op.Object.ObjectKind() == api.KindCluster }) {
 		return nil
 	}
+	if lacksProposedKey(mgr.View().Cluster(), ops) {
+		return api.Errorf(api.Unavailable, "the swarm's unlock key has changed, but this manager has not received "+
+			`the change yet: keep the previous key, and run "docker swarm unlock-key" on another manager`)
+	}
 	if err := m.relock(mgr); err != nil {
 		return api.Errorf(api.Internal,
 			"the swarm is changed, but this manager's disk is not locked as it says; shoald tries again: %w", err)
 	}
 	return nil
+}
+
+// lacksProposedKey reports whether the committed operations change the unlock key, and the manager's own cluster object
+// does not include them yet. Propose returns in that state if the manager is cut off from the leader after the commit.
+func lacksProposedKey(own *api.Cluster, ops []api.Op) bool {
+	return own != nil && slices.ContainsFunc(ops, func(op api.Op) bool {
+		proposed, ok := op.Object.(*api.Cluster)
+		return ok && own.Version.Index <= op.IfVersion && !bytes.Equal(own.UnlockKey, proposed.UnlockKey)
+	})
 }

@@ -349,12 +349,16 @@ func (d *Daemon) whenCaughtUp(h http.Handler) http.Handler {
 // meanwhile, because the new manager must catch up too.
 func (d *Daemon) awaitManager(r *http.Request) error {
 	for {
-		mgr := d.manager()
-		if mgr == nil {
+		m, mgr := d.current(), d.manager()
+		if m == nil || mgr == nil {
 			return nil
 		}
-		if err := awaitState(r, mgr); err != nil || d.manager() == mgr {
+		if err := awaitState(r, mgr); err != nil {
 			return err
+		}
+		if d.manager() == mgr {
+			m.relockBeforeRequest(mgr)
+			return nil
 		}
 	}
 }
