@@ -46,7 +46,6 @@ func (s *storm) checkNothingForgotten() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	fresh := newReconciler(s.s.Config, s.store.Subscribe(ctx, 1))
-	clear(fresh.arrivals) // a new leader can only guess them
 	ops := slices.DeleteFunc(fresh.round(s.now), s.onlyExplains)
 	if len(ops) > 0 {
 		s.r.Fatalf("a new leader finds something to do: %s", describe(ops))

@@ -65,8 +65,10 @@ func Run(ctx context.Context, c Config) error {
 		c.Logger = slog.Default()
 	}
 	var back backoff
+	var last *reconciler
 	for {
-		err := planLoop(ctx, c, &back)
+		var err error
+		last, err = planLoop(ctx, c, &back, last)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -96,13 +98,24 @@ var errResync = errors.New("changes were missed")
 var barrier = []api.Op{api.Status(&api.Task{Task: swarm.Task{ID: "none"}})}
 
 // planLoop reads the whole state, then plans and follows the changes until an error makes another full read necessary.
-func planLoop(ctx context.Context, c Config, back *backoff) error {
+// previous is the result of the last call, nil for the first call. The result is the newest reconciler.
+func planLoop(ctx context.Context, c Config, back *backoff, previous *reconciler) (*reconciler, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if err := c.Propose(ctx, time.Now().UTC(), barrier); err != nil {
-		return fmt.Errorf("wait for earlier proposals: %w", err)
+		return previous, fmt.Errorf("wait for earlier proposals: %w", err)
 	}
 	s := newReconciler(c, c.Store.Subscribe(ctx, subscription))
+	if previous == nil {
+		s.findArrivals(time.Now())
+	} else {
+		s.keepArrivals(previous)
+	}
+	return s, s.run(ctx, back)
+}
+
+// run plans and proposes until an error occurs.
+func (s *reconciler) run(ctx context.Context, back *backoff) error {
 	for {
 		ops := s.round(time.Now().UTC())
 		if len(ops) == 0 {

@@ -76,6 +76,7 @@ func (m *model) elect() {
 		NewID:  func() string { m.ids++; return fmt.Sprintf("t%05d", m.ids) },
 		NewKey: func() []byte { m.ids++; return fmt.Appendf(nil, "key %d", m.ids) },
 	}, m.store.Subscribe(ctx, subscription))
+	m.s.findArrivals(m.now)
 }
 
 // commit applies operations as Raft does: it encodes and decodes them first.

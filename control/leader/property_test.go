@@ -239,10 +239,20 @@ func (s *storm) checkConverged() {
 	}
 }
 
-// spreadOfReplicas returns how many tasks of replicated services run on each node.
-func (s *storm) spreadOfReplicas() map[string]int {
-	return s.spread(slices.DeleteFunc(slices.Clone(s.services),
-		func(id string) bool { return s.view().Service(id).Spec.Mode.Replicated == nil })...)
+// checkElectionAtRest checks that a new leader has nothing to do. Once every node has been unchanged for settleTime, a
+// new leader must not change a task later either.
+func (s *storm) checkElectionAtRest() {
+	s.elect()
+	if ops := s.s.round(s.now); len(ops) > 0 {
+		s.r.Fatalf("a new leader finds something to do at rest: %s", describe(ops))
+	}
+	tasks := s.view().Tasks()
+	s.now = s.now.Add(settleTime)
+	s.elect()
+	s.settle(time.Hour)
+	if !slices.Equal(tasks, s.view().Tasks()) {
+		s.r.Fatalf("a new leader changes tasks within an hour after an election at rest")
+	}
 }
 
 // checkFollowed checks that the scheduler, which received every change one by one, has the same state as one that is
@@ -270,15 +280,7 @@ func TestStorm(t *testing.T) {
 		s.calm()
 		s.checkConverged()
 		s.checkFollowed()
-		s.elect()
-		// A new leader cannot know whether an empty node has had its share, see findArrivals.
-		movesToEmptyNode := func(op api.Op) bool {
-			t, is := op.Object.(*api.Task)
-			return is && t.Move.Replaces != "" && s.spreadOfReplicas()[t.NodeID] == 0
-		}
-		if ops := slices.DeleteFunc(s.s.round(s.now), movesToEmptyNode); len(ops) > 0 {
-			r.Fatalf("a new leader finds something to do at rest: %s", describe(ops))
-		}
+		s.checkElectionAtRest()
 	})
 }
 

@@ -55,12 +55,29 @@ func (s *reconciler) arrive(n *api.Node) {
 	s.arrivals[n.ID] = &arrival{since: n.UpdatedAt, next: n.UpdatedAt.Add(settleTime)}
 }
 
-// findArrivals stands in for the memory of the previous leader: a node that has no task of a replicated service may
-// still wait for its share.
-func (s *reconciler) findArrivals(v *store.View) {
+// findArrivals is called once by a new leader, which does not know the arrivals of the previous leader. The state does
+// not record when a node became available, only when the node last changed. A node counts as arrived if it changed
+// less than settleTime ago and has no task of a replicated service. Any other empty node has already been considered,
+// or became empty for a reason that does not start rebalancing, and an election must not restart tasks for it.
+func (s *reconciler) findArrivals(now time.Time) {
 	replica := func(t *api.Task) bool { return t.Slot != 0 && t.ShouldRun() }
-	for _, n := range v.Nodes() {
-		if takesShare(n) && !slices.ContainsFunc(v.TasksByNode(n.ID), replica) {
+	for _, n := range s.view.Nodes() {
+		if takesShare(n) && now.Sub(n.UpdatedAt) < settleTime &&
+			!slices.ContainsFunc(s.view.TasksByNode(n.ID), replica) {
+			s.arrive(n)
+		}
+	}
+}
+
+// keepArrivals is called when the same leader reads the whole state again, for example after a rejected proposal. It
+// continues the arrivals of the previous reconciler, and adds the nodes that became available after its last view.
+func (s *reconciler) keepArrivals(previous *reconciler) {
+	for _, n := range s.view.Nodes() {
+		switch a := previous.arrivals[n.ID]; {
+		case !takesShare(n):
+		case a != nil:
+			s.arrivals[n.ID] = a
+		case !takesShare(previous.view.Node(n.ID)):
 			s.arrive(n)
 		}
 	}

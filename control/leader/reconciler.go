@@ -47,7 +47,6 @@ func newReconciler(c Config, changes <-chan store.Batch) *reconciler {
 		globals: map[string]bool{}, dependents: map[string][]string{}, loggedErrors: map[api.Key]string{},
 		arrivals: map[string]*arrival{},
 	}
-	s.findArrivals(v)
 	s.sched.PortTaken = s.alloc.PortTaken
 	for _, p := range planners {
 		for _, o := range v.Objects(p.kind) {
