@@ -39,6 +39,9 @@ func (s *Syncer) withdraw(ctx context.Context, desired []lb.Desired) {
 // should drain. The bool reports whether anything changed. Services that end stay as they are, because the step itself
 // removes them. So does a service that would lose its last usable backend although new ones are coming, until these are
 // added: a few connections to a dead backend are better for its clients than a refusal.
+//
+// A published port can pass to another service between two steps. The result then describes the new service. The old
+// service has not lost its backends, and its tasks may still be running.
 func reduce(now, desired []*lb.Service) (out []*lb.Service, less bool) {
 	out = now
 	for i, s := range now {
@@ -59,6 +62,9 @@ func reduce(now, desired []*lb.Service) (out []*lb.Service, less bool) {
 			out, less = slices.Clone(now), true
 		}
 		reduced := *s
+		if s.Name != w.Name {
+			reduced = *w
+		}
 		reduced.Backends = backends
 		if out[i] = &reduced; reflect.DeepEqual(&reduced, w) {
 			out[i] = w

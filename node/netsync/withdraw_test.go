@@ -47,3 +47,28 @@ func TestReduce(t *testing.T) {
 		t.Error("a service that ends is not reduced")
 	}
 }
+
+// TestReduceReassignedFrontend covers a published port that passes to another service between two steps.
+func TestReduceReassignedFrontend(t *testing.T) {
+	front := lb.Frontend{Addr: netip.MustParseAddr("169.254.128.2"), Port: 8080, Protocol: lb.TCP}
+	oldTask := lb.Backend{Addr: netip.MustParseAddr("10.0.0.3"), Port: 80}
+	newTask := lb.Backend{Addr: netip.MustParseAddr("10.0.0.4"), Port: 80}
+	draining := lb.Backend{Addr: newTask.Addr, Port: 80, Draining: true}
+	removed := &lb.Service{Frontend: front, Name: "old", Backends: []lb.Backend{oldTask}}
+	empty := &lb.Service{Frontend: front, Name: "new"}
+	for _, tt := range []struct {
+		name     string
+		backends []lb.Backend // of the new service
+		want     *lb.Service
+	}{
+		{"no task yet", nil, empty},
+		{"only a draining task", []lb.Backend{draining}, empty},
+		{"a ready task", []lb.Backend{newTask}, removed},
+	} {
+		desired := []*lb.Service{{Frontend: front, Name: "new", Backends: tt.backends}}
+		if got, _ := reduce([]*lb.Service{removed}, desired); !reflect.DeepEqual(got[0], tt.want) {
+			t.Errorf("%s: got service %s with backends %v, want service %s with backends %v",
+				tt.name, got[0].Name, got[0].Backends, tt.want.Name, tt.want.Backends)
+		}
+	}
+}

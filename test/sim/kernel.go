@@ -44,6 +44,8 @@ type machine struct {
 	translations map[string]hostfirewall.Firewall
 	// broken are the namespaces in which no balancer can be changed.
 	broken map[string]bool
+	// beforeApply, if set, is called before every update of a balancer. It may block to delay the reconcile loop.
+	beforeApply func()
 }
 
 // host is the machine as the daemon takes it.
@@ -182,8 +184,11 @@ func (b balancer) Apply(ctx context.Context, desired lb.Desired, options ...lb.O
 		return 0, err
 	}
 	b.mu.Lock()
-	broken := b.broken[desired.Namespace]
+	broken, beforeApply := b.broken[desired.Namespace], b.beforeApply
 	b.mu.Unlock()
+	if beforeApply != nil {
+		beforeApply()
+	}
 	if broken {
 		return 0, fmt.Errorf("change the balancer in %s: %w", desired.Namespace, syscall.ENOMEM)
 	}

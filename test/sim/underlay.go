@@ -21,6 +21,7 @@ type Underlay struct {
 	mu      sync.Mutex
 	side    map[netip.Addr]int
 	off     map[netip.Addr]bool
+	cut     map[[2]netip.Addr]bool // pairs of hosts, in both orders
 	conns   map[*stream]struct{}
 	changed chan struct{} // closed and replaced when hosts can meet again
 	loss    float64
@@ -40,13 +41,13 @@ var errUnreachable = errors.New("the host cannot be reached")
 func NewUnderlay(rng *rand.Rand) *Underlay {
 	return &Underlay{
 		side: map[netip.Addr]int{}, off: map[netip.Addr]bool{}, conns: map[*stream]struct{}{},
-		changed: make(chan struct{}), rng: rng,
+		cut: map[[2]netip.Addr]bool{}, changed: make(chan struct{}), rng: rng,
 	}
 }
 
 // cutLocked says whether nothing gets from one host to the other.
 func (u *Underlay) cutLocked(a, b netip.Addr) bool {
-	return u.off[a] || u.off[b] || u.side[a] != u.side[b]
+	return u.off[a] || u.off[b] || u.side[a] != u.side[b] || u.cut[[2]netip.Addr{a, b}]
 }
 
 // Reachable says whether two hosts hear each other.
@@ -65,11 +66,19 @@ func (u *Underlay) Split(side int, hosts ...netip.Addr) {
 	}
 }
 
+// Cut disconnects two hosts from each other until Heal is called. Both still reach all other hosts.
+func (u *Underlay) Cut(a, b netip.Addr) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.cut[[2]netip.Addr{a, b}], u.cut[[2]netip.Addr{b, a}] = true, true
+}
+
 // Heal brings all sides together; what stalled goes on.
 func (u *Underlay) Heal() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	clear(u.side)
+	clear(u.cut)
 	u.wakeLocked()
 }
 
