@@ -7,4 +7,7 @@
 //
 // The seed replays the choice of faults, not the scheduler's: what fails with a
 // seed fails again with some probability, not surely.
+//
+// By default the tests use small clusters and inject each fault once. Set
+// SHOAL_SIM_LONG=1 for larger clusters and more rounds.
 package sim

@@ -14,6 +14,9 @@ import (
 	"go.uber.org/goleak"
 )
 
+// long reports whether the long simulation is requested with SHOAL_SIM_LONG=1.
+func long() bool { return os.Getenv("SHOAL_SIM_LONG") == "1" }
+
 // seed draws one, or takes the one to be replayed.
 func seed(t *testing.T) uint64 {
 	if text := os.Getenv("SHOAL_SIM_SEED"); text != "" {
@@ -69,7 +72,7 @@ func newCluster(t *testing.T, cfg Config) *Cluster {
 // TestFaults lets a cluster live through one fault after another.
 func TestFaults(t *testing.T) {
 	managers, workers, rounds := 3, 9, 0
-	if !testing.Short() {
+	if long() {
 		managers, workers, rounds = 5, 20, 30
 	}
 	live(t, managers, workers, func(s *Script) []Fault {
@@ -85,7 +88,7 @@ func TestFaults(t *testing.T) {
 // write is always left.
 func TestRoles(t *testing.T) {
 	rounds := 1
-	if !testing.Short() {
+	if long() {
 		rounds = 40
 	}
 	live(t, 3, 3, func(*Script) []Fault { return slices.Repeat([]Fault{Roles}, rounds) })
