@@ -106,20 +106,20 @@ func (s *Script) restWithout(ctx context.Context) error {
 }
 
 func killLeader(ctx context.Context, s *Script) (func(context.Context) error, error) {
-	if err := s.led(ctx); err != nil {
+	h, err := s.leader(ctx)
+	if err != nil {
 		return nil, err
 	}
-	h := s.c.Leader()
 	s.Log("kill -9 of the leader %s", h.name)
 	h.Kill()
 	return start(h), s.led(ctx)
 }
 
 func powerCutLeader(ctx context.Context, s *Script) (func(context.Context) error, error) {
-	if err := s.led(ctx); err != nil {
+	h, err := s.leader(ctx)
+	if err != nil {
 		return nil, err
 	}
-	h := s.c.Leader()
 	s.Log("power cut of the leader %s", h.name)
 	h.PowerCut()
 	return start(h), s.knownDown(ctx, h)

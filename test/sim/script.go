@@ -27,6 +27,8 @@ type Script struct {
 	c   *Cluster
 	op  *Operator
 	rng *rand.Rand
+	// seed and phases determine the state of rng at the start of each phase, see nextPhase.
+	seed, phases uint64
 	// Rest bounds how long the cluster has to come to rest after each round.
 	Rest time.Duration
 	// Log is told of every step.
@@ -37,7 +39,17 @@ type Script struct {
 // NewScript returns a script for a cluster.
 func NewScript(c *Cluster, seed uint64, log func(string, ...any)) *Script {
 	op := NewOperator(c, rand.New(rand.NewPCG(seed, 2)))
-	return &Script{c: c, op: op, rng: rand.New(rand.NewPCG(seed, 3)), Rest: time.Minute, Log: log}
+	s := &Script{c: c, op: op, seed: seed, Rest: time.Minute, Log: log}
+	s.nextPhase()
+	return s
+}
+
+// nextPhase starts a new sequence of random numbers. How many numbers a fault draws can depend on where the scheduler
+// placed the tasks. With a single sequence, the same seed would then select different writes and faults afterwards.
+func (s *Script) nextPhase() {
+	const firstStream = 3 // the underlay and the operator use streams 1 and 2
+	s.rng = rand.New(rand.NewPCG(s.seed, firstStream+s.phases))
+	s.phases++
 }
 
 // spec draws a service.
@@ -98,7 +110,9 @@ func (c *Cluster) owned() (out complaints) {
 func (s *Script) Round(ctx context.Context, f Fault) error {
 	s.Log("fault: %s", f.Name)
 	stop := s.count(ctx)
+	s.nextPhase()
 	undo, err := f.Do(ctx, s)
+	s.nextPhase()
 	for range 1 + s.rng.IntN(2) {
 		err = errors.Join(err, s.write(ctx))
 	}
@@ -218,7 +232,17 @@ func (s *Script) knownDown(ctx context.Context, hosts ...*Host) error {
 
 // led waits until some manager leads.
 func (s *Script) led(ctx context.Context) error {
-	return s.until(ctx, "no manager leads", func() bool { return s.c.Leader() != nil })
+	_, err := s.leader(ctx)
+	return err
+}
+
+// leader waits until a manager leads, and returns its host.
+func (s *Script) leader(ctx context.Context) (h *Host, err error) {
+	err = s.until(ctx, "no manager leads", func() bool {
+		h = s.c.Leader()
+		return h != nil
+	})
+	return h, err
 }
 
 // some draws a host.

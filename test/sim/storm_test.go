@@ -59,9 +59,10 @@ func TestStorm(t *testing.T) {
 	made := map[string]bool{}
 	ctx, stop := context.WithCancel(t.Context())
 	followed := make(chan struct{})
+	batches := managerOf(c.hosts[0]).Store().Subscribe(ctx, 1<<16) // before the first task can be created
 	go func() {
 		defer close(followed)
-		for b := range managerOf(c.hosts[0]).Store().Subscribe(ctx, 1<<16) {
+		for b := range batches {
 			for _, change := range b.Changes {
 				if change.Kind() == api.KindTask && change.Old == nil {
 					made[change.New.ObjectID()] = true
