@@ -17,9 +17,9 @@ import (
 // change any more. That host cannot confirm what happens on the task's network; it
 // confirms what happens on others, and what is given up there is soon free.
 func TestABrokenPlaceHoldsUpItsNetworkAlone(t *testing.T) {
+	parallel(t)
 	seed := seed(t)
-	c := newCluster(t, Config{
-		Managers: 1, Workers: 2, Election: 2 * time.Second, Heartbeat: time.Second, GossipScale: 1, Seed: seed})
+	c := newCluster(t, Config{Managers: 1, Workers: 2, Heartbeat: time.Second, GossipScale: 1, Seed: seed})
 	s := NewScript(c, seed, t.Logf)
 	for _, name := range []string{"front", "back"} {
 		if err := s.op.CreateNetwork(t.Context(), name); err != nil {

@@ -24,7 +24,7 @@ type Config struct {
 	Managers, Workers int
 	// Dir holds the hosts' disks.
 	Dir string
-	// Base is the first 24 bits of the hosts' addresses, inside 127.0.0.0/8.
+	// Base is the subnet of the hosts' addresses, inside 127.0.0.0/8.
 	Base netip.Prefix
 	// Election, Heartbeat and GossipScale are the pace, stretched for machines
 	// that many tests share.
@@ -56,6 +56,9 @@ func NewCluster(ctx context.Context, cfg Config) (*Cluster, error) {
 	addr := cfg.Base.Addr()
 	for i := range cfg.Managers + cfg.Workers {
 		addr = addr.Next()
+		if !cfg.Base.Contains(addr) {
+			return nil, fmt.Errorf("subnet %s is too small for %d hosts", cfg.Base, cfg.Managers+cfg.Workers)
+		}
 		name := fmt.Sprintf("m%d", i+1)
 		if i >= cfg.Managers {
 			name = fmt.Sprintf("w%d", i+1-cfg.Managers)

@@ -62,7 +62,7 @@ func TestLarge(t *testing.T) {
 	seed := seed(t)
 	t.Logf("SHOAL_SIM_SEED=%d", seed)
 	l.Cluster = newCluster(t, Config{Managers: 3, Seed: seed, Logger: slog.New(l)})
-	own := base().Addr().As4()
+	own := l.cfg.Base.Addr().As4()
 	l.fleet = hollow.New(hollow.Config{
 		Managers: []string{l.hosts[0].control()}, Token: l.tokens.Worker,
 		FirstAddr: netip.AddrFrom4([4]byte{127, 192 + own[2]%60, 0, 1}),

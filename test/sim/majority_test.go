@@ -14,6 +14,7 @@ import (
 // TestPowerCutsAreNamed: whoever asks for a container of a node without power, or wants one on an overlay while most
 // managers have none, reads the reason within a few seconds instead of waiting.
 func TestPowerCutsAreNamed(t *testing.T) {
+	parallel(t)
 	seed := seed(t)
 	c := newCluster(t, Config{
 		Managers: 3, Election: 2 * time.Second, Heartbeat: time.Second, GossipScale: 1, Seed: seed})

@@ -15,6 +15,7 @@ import (
 // changes in a single step, while the node that runs the old task has not yet learned of the removal. The watch fails
 // the test if a balancer contains the removed service without backends at any moment.
 func TestPortOfRemovedServiceIsReused(t *testing.T) {
+	parallel(t)
 	const port = 8080
 	ctx, seed := t.Context(), seed(t)
 	c := newCluster(t, Config{Managers: 1, Workers: 2, Seed: seed})
@@ -42,13 +43,6 @@ func TestPortOfRemovedServiceIsReused(t *testing.T) {
 	}
 	c.underlay.Heal()
 	must(t, s.AtRest(ctx))
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // backdate makes the watch treat a task as if all hosts had known it for the settled time. It returns false if the

@@ -10,6 +10,7 @@ import (
 
 // TestSeedReplaysWrites checks that the writes of a round do not depend on how many random numbers its fault used.
 func TestSeedReplaysWrites(t *testing.T) {
+	parallel(t)
 	writes := func(draws int) (log []string) {
 		c := newCluster(t, Config{Managers: 1})
 		defer func() { must(t, c.Close()) }()
