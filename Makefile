@@ -79,7 +79,7 @@ test-e2e: setup build ## clusters driven by the docker CLI, and clusters under t
 
 test-long: setup build build-race $(GOLANGCI) ## what CI runs after make test; installs QEMU, Chromium and clang
 	@$(PACKAGES) vm conformance bench bpf page
-	$(RUNNER) lint-extra builder race e2e conformance upgrade webui integration vm
+	$(RUNNER) lint-extra builder race e2e conformance upgrade sim webui integration vm
 
 test-all: ## every suite, including those that CI leaves out
 	$(MAKE) test
@@ -104,7 +104,7 @@ vm: setup ## run RUN="command" under a kernel that has IPVS
 	test/tools/vm/run -- sh -c "$$RUN"
 
 sim: ## the long simulation
-	SHOAL_SIM_LONG=1 go test -count=1 -timeout 30m ./test/sim
+	SHOAL_SIM=long go test -count=1 -timeout 30m ./test/sim
 
 machine: setup deb ## install the package on a Debian with systemd, dockerd and ufw, in QEMU
 	@$(PACKAGES) machine

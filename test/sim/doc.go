@@ -8,6 +8,7 @@
 // The seed replays the choice of faults, not the scheduler's: what fails with a
 // seed fails again with some probability, not surely.
 //
-// By default the tests use small clusters and inject each fault once. Set
-// SHOAL_SIM_LONG=1 for larger clusters and more rounds.
+// The simulation takes minutes, so its tests are skipped by default. SHOAL_SIM=short
+// injects each fault once into small clusters. SHOAL_SIM=long uses larger clusters
+// and more rounds.
 package sim

@@ -52,7 +52,7 @@ func (l *large) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// TestLarge: a cluster of 60 nodes, or 1,000 with SHOAL_SIM_LONG=1, loses packets, leaders and parts of its network.
+// TestLarge: a cluster of 60 nodes, or 1,000 with SHOAL_SIM=long, loses packets, leaders and parts of its network.
 // No node that lives and can reach the majority is declared down, and no acknowledged write is lost.
 func TestLarge(t *testing.T) {
 	l := &large{t: t, size: 60, down: map[string]int{}, mayGoDown: map[string]bool{}}

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"shoal/test/framework/need"
 )
 
 // TestMain reports the leaked goroutines that findLeaks cannot attribute to a test, such as those that a timer started.
@@ -29,8 +31,16 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// long reports whether the long simulation is requested with SHOAL_SIM_LONG=1.
-func long() bool { return os.Getenv("SHOAL_SIM_LONG") == "1" }
+// long reports whether the long simulation is requested with SHOAL_SIM=long.
+func long() bool { return os.Getenv("SHOAL_SIM") == "long" }
+
+// requested returns an error unless a simulation is requested.
+func requested() error {
+	if os.Getenv("SHOAL_SIM") == "short" || long() {
+		return nil
+	}
+	return errors.New("it takes minutes; set SHOAL_SIM=short or SHOAL_SIM=long to run it")
+}
 
 // seed draws one, or takes the one to be replayed.
 func seed(t *testing.T) uint64 {
@@ -113,6 +123,7 @@ func TestFindLeaks(t *testing.T) {
 // newCluster starts a cluster that is shut down when the test ends. The test fails if it leaks a goroutine.
 func newCluster(t *testing.T, cfg Config) *Cluster {
 	t.Helper()
+	need.Feature(t, "simulation", requested())
 	cfg.Base = <-subnets
 	stopLabeling := labelGoroutines(t.Name())
 	t.Cleanup(func() {

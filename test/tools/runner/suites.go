@@ -25,6 +25,7 @@ var suites = []Suite{
 	{"e2e", "clusters that serve traffic while their components fail", fixed(e2eSteps())},
 	{"conformance", "older docker CLIs and other API clients", fixed(conformanceSteps())},
 	{"upgrade", "rolling upgrades under load from each released version", fixed(upgradeSteps())},
+	{"sim", "many nodes in one process, with faults", fixed(simSteps())},
 	{"webui", "the web UI in Chromium", fixed(webUISteps())},
 	{"integration", "packages on the real kernel and containerd", integrationSteps},
 	{"vm", "tests that need IPVS or WireGuard, in QEMU", func() ([]Step, error) { return vmSteps(machines) }},
@@ -134,6 +135,10 @@ func e2eSteps() []Step {
 }
 
 func upgradeSteps() []Step { return []Step{labTest("./test/upgrade", "").step("releases")} }
+
+func simSteps() []Step {
+	return []Step{goTest{Env: "SHOAL_SIM=short", Require: "simulation", Packages: []string{"./test/sim"}}.step("short")}
+}
 
 func webUISteps() []Step {
 	return []Step{labTest("./test/integration/webui", "busybox,browser").step("tour")}
