@@ -67,7 +67,8 @@ func (g *group) show(id string) *tls.Config {
 }
 
 func (a attacker) client(t *testing.T) *http.Client {
-	tr := &http.Transport{TLSClientConfig: a.tls, Protocols: new(http.Protocols)}
+	// A transport modifies its TLS configuration.
+	tr := &http.Transport{TLSClientConfig: a.tls.Clone(), Protocols: new(http.Protocols)}
 	tr.Protocols.SetHTTP2(true)
 	if a.from != "" {
 		tr.DialContext = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(a.from)}}).DialContext

@@ -65,11 +65,13 @@ func (b *syncBuffer) Write(p []byte) (int, error) {
 	return b.Builder.Write(p)
 }
 
-func (b *syncBuffer) has(text string) bool {
+func (b *syncBuffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return strings.Contains(b.String(), text)
+	return b.Builder.String()
 }
+
+func (b *syncBuffer) has(text string) bool { return strings.Contains(b.String(), text) }
 
 func newGroup(t testing.TB, base Config, ids ...string) *group {
 	t.Helper()

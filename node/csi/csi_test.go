@@ -328,7 +328,8 @@ func TestAccessModes(t *testing.T) {
 			d, err := n.drivers.get("disks")
 			return err == nil && d.countsWriters && d.nodeCountsWriters
 		})
-		c.volume.Spec.AccessMode.Sharing = sharing
+		c.volume = c.volume.Copy() // the node still reads the previous object
+		c.volume.Spec.AccessMode = &volume.AccessMode{Scope: volume.ScopeSingleNode, Sharing: sharing}
 		c.run("t1", "n1")
 		if _, err := c.mount("t1", "n1"); err != nil {
 			t.Errorf("%s: %v", sharing, err)
