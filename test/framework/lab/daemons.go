@@ -113,7 +113,7 @@ func (l *Lab) shoald(ctx context.Context, h Host, command string) *exec.Cmd {
 		args = append(args, "--config-file", h.settingsFile())
 	}
 	cmd := h.Command(ctx, args...)
-	cmd.Env = append(os.Environ(), "GORACE=log_path="+l.raceReportPrefix())
+	cmd.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0 log_path="+l.raceReportPrefix())
 	return cmd
 }
 

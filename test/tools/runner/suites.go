@@ -68,7 +68,8 @@ func builderSteps() []Step {
 }
 
 func unitSteps() []Step {
-	return []Step{exclusive(goTest{Packages: []string{"./..."}}.step("packages"))}
+	tests := goTest{Env: fixedSeed, Flags: "-p 4", Packages: []string{"./..."}}
+	return []Step{exclusive(tests.step("packages"))}
 }
 
 // labFeatures lists what every test on a lab needs.
@@ -95,10 +96,27 @@ func (g goTest) with(env string) goTest {
 }
 
 // concurrentPackages lists the packages that run under the race detector.
-var concurrentPackages = []string{}
+var concurrentPackages = []string{
+	"./control/connlimit", "./control/dispatch", "./control/dockerapi", "./control/leader", "./control/manager",
+	"./control/raftnode", "./control/rpc", "./control/store", "./dataplane/netfilter", "./dns/server", "./node/agent",
+	"./node/builder", "./node/containers", "./node/csi", "./node/daemon", "./node/engineapi", "./node/images",
+	"./node/logs", "./node/membership", "./node/netsync", "./node/resolver", "./node/runtime/containerd",
+	"./node/runtime/logfile", "./node/volume", "./overlay/endpoint", "./overlay/gossip",
+}
+
+// bulkTests matches tests of size limits. The race detector makes them ten times slower, and they exercise no
+// concurrency that other tests lack. The suite unit runs them.
+const bulkTests = "^Test(AssignmentOfAnySize|ExecsAreBounded|FullNetwork|LargeEntriesAreBounded|LargestService|" +
+	"LimitsOfStoredObjects|RestoreInBatches|StoredValuesStay)$"
+
+// fixedSeed gives the property tests the same inputs in every run, unless the caller sets another seed.
+const fixedSeed = "RAPID_SEED=${RAPID_SEED:-1}"
 
 func raceSteps() []Step {
-	packages := goTest{Env: "CGO_ENABLED=1", Flags: "-race", Packages: concurrentPackages}
+	packages := goTest{
+		Env:   "CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 RAPID_CHECKS=5 " + fixedSeed,
+		Flags: "-race -p 3", Skip: bulkTests, Packages: concurrentPackages,
+	}
 	cluster := labTest("./test/e2e", "").with(`SHOAL_LAB_DAEMON="$PWD/bin/race/shoald" SHOAL_LAB_PATIENCE=3`)
 	return []Step{
 		exclusive(packages.step("packages")),
@@ -137,7 +155,8 @@ func e2eSteps() []Step {
 func upgradeSteps() []Step { return []Step{labTest("./test/upgrade", "").step("releases")} }
 
 func simSteps() []Step {
-	return []Step{goTest{Env: "SHOAL_SIM=short", Require: "simulation", Packages: []string{"./test/sim"}}.step("short")}
+	tests := goTest{Require: "simulation", Packages: []string{"./test/sim"}}
+	return []Step{tests.with("SHOAL_SIM=short SHOAL_SIM_SEED=${SHOAL_SIM_SEED:-1}").step("short")}
 }
 
 func webUISteps() []Step {
