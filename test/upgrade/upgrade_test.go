@@ -3,6 +3,7 @@
 package upgrade
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
@@ -52,13 +53,15 @@ func upgradeFrom(t *testing.T, old version) {
 	}
 }
 
-// build builds the shoald of a commit. It fetches the commit if the clone does not have it.
+// build builds the shoald of a commit. It fetches the commit if the clone does not have it. All clones share one
+// directory for the source, because Go's build cache applies only to the same path.
 func build(t *testing.T, commit string) string {
 	t.Helper()
-	source, err := filepath.Abs(filepath.Join(labtest.Cache(t), "upgrade", commit))
+	cache, err := os.UserCacheDir()
 	if err != nil {
 		t.Fatal(err)
 	}
+	source := filepath.Join(cache, "shoal", "releases", commit)
 	script := `set -eu
 git cat-file -e "$1^{commit}" 2>/dev/null || git fetch --quiet --unshallow
 if [ ! -e "$2/go.mod" ]; then

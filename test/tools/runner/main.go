@@ -126,7 +126,7 @@ func runSteps(ctx context.Context, steps []Step) []Result {
 	}
 	foreground.Wait()
 	if err := priorities.restore(); err != nil {
-		fmt.Println("failed to raise the priority of the virtual machines, so they may take longer:", err)
+		fmt.Println("failed to raise the priority of the background steps, so they may take longer:", err)
 	}
 	background.Wait()
 	return results

@@ -23,7 +23,7 @@ type Step struct {
 	Repeat func(pkg, test string) string
 	// Exclusive steps use every CPU, so no other foreground step runs at the same time.
 	Exclusive bool
-	// Background steps start first, with the lowest priority. Their tests must not depend on real time.
+	// Background steps start first, with the lowest priority. Their result must not depend on real time.
 	Background bool
 }
 

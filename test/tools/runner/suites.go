@@ -16,7 +16,7 @@ type Suite struct {
 // suites lists the suites in the order in which their steps start. The longest steps on labs come first, so that the
 // short steps fill the slots at the end.
 var suites = []Suite{
-	{"lint", "golangci-lint on the main module", fixed(lintSteps("."))},
+	{"lint", "golangci-lint on the main module", fixed([]Step{lintStep(".")})},
 	{"lint-extra", "linters that need npm or clang", fixed(extraLintSteps())},
 	{"builder", "linters and unit tests of the module cmd/shoal-build", fixed(builderSteps())},
 	{"unit", "go test ./...", fixed(unitSteps())},
@@ -42,17 +42,11 @@ func exclusive(s Step) Step {
 // errcheckBase is the last commit before errcheck was added. errcheck reports only lines that changed since then.
 const errcheckBase = "b7263ec9"
 
-// lintSteps runs golangci-lint, which the Makefile builds, on the module in a directory.
-func lintSteps(dir string) []Step {
-	lint := `CGO_ENABLED=0 "$(git rev-parse --show-toplevel)/.cache/tools/golangci-lint" run`
-	if dir != "." {
-		lint = "cd " + dir + " && " + lint
-	}
-	return []Step{
-		{Name: "golangci-lint " + dir, Command: "(" + lint + ")", Exclusive: true},
-		{Name: "errcheck " + dir, Command: "(" + lint + " --enable-only errcheck --new-from-rev " + errcheckBase + ")",
-			Exclusive: true},
-	}
+// lintStep runs golangci-lint, which the Makefile builds, on the module in a directory.
+func lintStep(dir string) Step {
+	const lint = `GOGC=400 CGO_ENABLED=0 "$(git rev-parse --show-toplevel)/.cache/tools/golangci-lint" run`
+	command := fmt.Sprintf("(cd %s && %s && %[2]s --enable-only errcheck --new-from-rev %s)", dir, lint, errcheckBase)
+	return Step{Name: "golangci-lint", Command: command, Background: true}
 }
 
 func extraLintSteps() []Step {
@@ -63,8 +57,8 @@ func extraLintSteps() []Step {
 }
 
 func builderSteps() []Step {
-	tests := Step{Name: "unit tests", Command: "CGO_ENABLED=0 go test -C cmd/shoal-build -json -count=1 -vet=off ./..."}
-	return append(lintSteps("cmd/shoal-build"), exclusive(tests))
+	const tests = "CGO_ENABLED=0 go test -C cmd/shoal-build -json -count=1 -vet=off ./..."
+	return []Step{lintStep("cmd/shoal-build"), {Name: "unit tests", Command: tests, Background: true}}
 }
 
 func unitSteps() []Step {
