@@ -30,26 +30,20 @@ func TestScripts(t *testing.T) {
 	clis := clients(t)
 	l := labtest.Up(t, lab.Config{Dir: "/run/shoal-conf", Prefix: "sconf", Subnet: "10.79.0.0/24"}, "whoami.tar",
 		"whoami-v2.tar")
-	var registries map[string]string
-	fresh, failed := true, false
-	parent := t // the registries serve all subtests
-	for _, c := range clis {
-		t.Run(c.name, func(t *testing.T) {
-			if failed {
-				labtest.Reset(t, l)
-				fresh = true
-			}
-			if fresh {
-				registries = startRegistries(parent, l)
-			}
-			defer func() { fresh, failed = false, t.Failed() }()
+	registries := startRegistries(t, l)
+	for i, c := range clis {
+		passed := t.Run(c.name, func(t *testing.T) {
 			p := params(l, c, registries)
-			p.Condition = func(name string) (bool, error) { return condition(name, fresh, c) }
+			p.Condition = func(name string) (bool, error) { return condition(name, i == 0, c) }
 			p.Dir = filepath.Join("testdata", "together")
 			if t.Run("together", func(t *testing.T) { testscript.Run(t, p) }) {
 				nothingLeft(t, l)
 			}
 		})
+		if !passed && i+1 < len(clis) {
+			labtest.Reset(t, l)
+			startRegistries(t, l)
+		}
 	}
 }
 
@@ -91,8 +85,8 @@ func clients(t *testing.T) []client {
 	var found []client
 	for _, c := range []struct{ name, program string }{
 		{"newest", filepath.Join(cache, "29", "docker")},
-		{"installed", "docker"},
 		{"debian", filepath.Join(cache, "20.10", "docker")},
+		{"installed", "docker"},
 	} {
 		path, err := exec.LookPath(c.program)
 		if err != nil {

@@ -23,7 +23,7 @@ var suites = []Suite{
 	{"race", "the race detector on the concurrent packages and on a cluster", fixed(raceSteps())},
 	{"cli", "a cluster of three hosts, driven by the docker CLI", fixed(cliSteps())},
 	{"e2e", "clusters that serve traffic while their components fail", fixed(e2eSteps())},
-	{"conformance", "older docker CLIs and other API clients", fixed(conformanceSteps())},
+	{"conformance", "an old docker CLI and other API clients", fixed(conformanceSteps())},
 	{"upgrade", "rolling upgrades under load from each released version", fixed(upgradeSteps())},
 	{"sim", "many nodes in one process, with faults", fixed(simSteps())},
 	{"webui", "the web UI in Chromium", fixed(webUISteps())},
@@ -129,11 +129,12 @@ func conformanceTest(features string) goTest {
 
 func cliSteps() []Step { return []Step{conformanceTest("").only(cliTests).step("scripts")} }
 
-// conformanceSteps leaves out the tests that make stacks and make test-builder run.
+// conformanceSteps leaves out the tests that make stacks and make test-builder run. It also leaves out the CLI in
+// PATH, which differs between machines. The newest and the oldest CLI together run every line of the scripts.
 func conformanceSteps() []Step {
 	rest := conformanceTest("docker-clients")
 	return []Step{
-		rest.only("^TestScripts$").except(cliTests).step("older CLIs"),
+		rest.only("^TestScripts$/^debian$").step("docker 20.10"),
 		rest.except("^Test(Scripts|NodeScripts|Stacks|NFS|Build)$").step("clients"),
 	}
 }
