@@ -96,11 +96,14 @@ func (w *world) driversOf(h lab.Host, want ...string) error {
 // startTasks lets the clients ask the address, each time over a new connection, until end is called. Requests take the
 // routes too.
 func (w *world) startTasks(address string, clients []swarm.Task, routes ...*load.Route) (end func() load.Tally) {
+	// On a busy machine, the tasks may not receive enough CPU time for the full rate. The limit keeps their accept
+	// queues short, so that a timeout means a lost request.
+	const inFlight = 32
 	for _, client := range clients {
 		ask := load.AskerWithin(labtest.Within(3*time.Second), address, fromTask(client))
 		routes = append(routes, &load.Route{Name: "from " + w.hostname(client.NodeID), Ask: ask})
 	}
-	began, prober := time.Now(), load.Start(w.Context(), 2*time.Millisecond, routes...)
+	began, prober := time.Now(), load.StartLimited(w.Context(), 2*time.Millisecond, inFlight, routes...)
 	return func() load.Tally {
 		prober.Stop()
 		return load.Measure(prober.Samples(), began, time.Now(), time.Now()).During

@@ -107,6 +107,8 @@ type Prober struct {
 	samples  []Sample
 	inFlight map[int]Sample
 	number   int
+	// limit is the largest number of requests in flight.
+	limit int
 	// skipped counts the requests that were not sent because too many were in flight.
 	skipped  int
 	requests sync.WaitGroup
@@ -117,7 +119,15 @@ type Prober struct {
 
 // Start sends one request every pause, until Stop or the end of ctx.
 func Start(ctx context.Context, pause time.Duration, routes ...*Route) *Prober {
+	return StartLimited(ctx, pause, inFlightMax, routes...)
+}
+
+// StartLimited is like Start, but sends no request while limit requests are in flight. With a small limit, the rate
+// drops to what the servers can handle. Without it, requests to servers that receive too little CPU time queue up until
+// they time out, although the network has lost nothing.
+func StartLimited(ctx context.Context, pause time.Duration, limit int, routes ...*Route) *Prober {
 	p := newProber(pause, routes...)
+	p.limit = min(limit, inFlightMax)
 	ctx, p.stop = context.WithCancel(ctx)
 	go p.run(ctx)
 	return p
@@ -130,7 +140,8 @@ func (p *Prober) Stop() {
 }
 
 func newProber(pause time.Duration, routes ...*Route) *Prober {
-	return &Prober{pause: pause, routes: routes, inFlight: map[int]Sample{}, ended: make(chan struct{})}
+	return &Prober{pause: pause, routes: routes, limit: inFlightMax, inFlight: map[int]Sample{},
+		ended: make(chan struct{})}
 }
 
 func (p *Prober) run(ctx context.Context) {
@@ -156,7 +167,7 @@ func (p *Prober) next(ctx context.Context, turn int) {
 	if r.off {
 		return
 	}
-	if len(p.inFlight) >= inFlightMax {
+	if len(p.inFlight) >= p.limit {
 		p.skipped++
 		return
 	}

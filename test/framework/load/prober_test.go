@@ -9,8 +9,11 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -84,6 +87,48 @@ func TestProberIsBounded(t *testing.T) {
 	p.requests.Wait()
 	if err := p.WaitEnded(t.Context(), time.Now()); err != nil {
 		t.Error(err)
+	}
+}
+
+// slowServer returns an Ask for a server that handles 100 requests per second, in order. A request times out after
+// three seconds.
+func slowServer() Ask {
+	var mu sync.Mutex
+	var idleAt time.Time
+	return func(context.Context) (string, error) {
+		const serviceTime, timeout = 10 * time.Millisecond, 3 * time.Second
+		mu.Lock()
+		wait := max(time.Until(idleAt), 0) + serviceTime
+		idleAt = time.Now().Add(wait)
+		mu.Unlock()
+		time.Sleep(min(wait, timeout))
+		if wait > timeout {
+			return "", context.DeadlineExceeded
+		}
+		return "web.1", nil
+	}
+}
+
+func TestLimitedProberReportsOnlyLostRequests(t *testing.T) {
+	for _, lost := range []int{0, 1} {
+		synctest.Test(t, func(t *testing.T) {
+			serve := slowServer()
+			var sent atomic.Int64
+			route := &Route{Name: "slow", Ask: func(ctx context.Context) (string, error) {
+				if sent.Add(1) == 500 && lost > 0 {
+					time.Sleep(3 * time.Second)
+					return "", context.DeadlineExceeded
+				}
+				return serve(ctx)
+			}}
+			began, p := time.Now(), StartLimited(t.Context(), 2*time.Millisecond, 32, route)
+			time.Sleep(10 * time.Second)
+			p.Stop()
+			got := Measure(p.Samples(), began, time.Now(), time.Now()).During
+			if len(got.Failures) != lost || got.Requests < 1000 {
+				t.Errorf("%d of %d requests failed, want %d of at least 1000", len(got.Failures), got.Requests, lost)
+			}
+		})
 	}
 }
 
