@@ -8,10 +8,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"shoal/node/runtime"
@@ -75,6 +77,32 @@ func (d *daemon) stop(t *testing.T) {
 	_ = d.cmd.Wait() // killed on purpose
 }
 
+// awaitNoShims waits until the shims of the daemon have exited. A shim outlives containerd, so stopping containerd
+// earlier would leave it behind. A shim that does not exit fails the test and is killed.
+func (d *daemon) awaitNoShims(t *testing.T) {
+	t.Helper()
+	var shims procfs.Procs
+	for end := time.Now().Add(runtimetest.Patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+		all, err := procfs.AllProcs()
+		if err != nil {
+			t.Fatal(err)
+		}
+		shims = slices.DeleteFunc(all, func(p procfs.Proc) bool {
+			args, err := p.CmdLine() // fails for a process that has exited
+			return err != nil || !slices.Contains(args, d.socket())
+		})
+		if len(shims) == 0 {
+			return
+		}
+	}
+	for _, shim := range shims {
+		t.Errorf("shim %d is left behind", shim.PID)
+		if err := unix.Kill(shim.PID, unix.SIGKILL); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 func newDaemon(t *testing.T, disabled ...string) *daemon {
 	t.Helper()
 	_, err := exec.LookPath("containerd")
@@ -98,6 +126,7 @@ func newDaemon(t *testing.T, disabled ...string) *daemon {
 	}
 	d.start(t)
 	t.Cleanup(func() {
+		d.awaitNoShims(t)
 		d.stop(t)
 		if t.Failed() {
 			raw, _ := os.ReadFile(filepath.Join(dir, "log"))
