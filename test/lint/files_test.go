@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"shoal/test/framework/need"
 )
 
 // fileMax is the size in bytes above which no file belongs in the repository.
@@ -16,6 +18,7 @@ const fileMax = 1 << 20
 // programs for the kernel are the exception, since users have no compiler for them, and so are the manual's
 // pictures.
 func TestFiles(t *testing.T) {
+	need.Feature(t, "git", exec.Command("git", "-C", "../..", "rev-parse", "--git-dir").Run())
 	out, err := exec.Command("git", "-C", "../..", "ls-files", "-z").Output()
 	if err != nil {
 		t.Fatalf("list the repository's files: %v", err)
