@@ -88,7 +88,6 @@ func (m machine) command(events bool) string {
 		build = append(build, "&& go build -o "+dir+"/ cmd/test2json")
 	}
 	vm := "test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=" + vmFeatures
-	vm += " --env GOGC=400" // garbage collection is expensive on an emulated CPU, and memory is plentiful
 	if m.env != "" {
 		vm += " --env " + m.env
 	}
