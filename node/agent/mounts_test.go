@@ -15,6 +15,7 @@ import (
 	"shoal/control/api"
 	"shoal/node/runtime"
 	"shoal/node/runtime/runtimetest"
+	"shoal/test/framework/need"
 )
 
 // withMounts returns a worker whose task has the mounts.
@@ -144,6 +145,7 @@ func TestMountSettings(t *testing.T) {
 
 // An empty volume gets the files that the image has there, unless NoCopy is set.
 func TestImageFilesInVolumes(t *testing.T) {
+	need.Root(t)
 	var image bytes.Buffer
 	files := fstest.MapFS{"data/seed": {Data: []byte("x"), Mode: 0o644}}
 	err := runtimetest.WriteImage(&image, files, dockerspec.DockerOCIImageConfig{}, "seeded:latest")

@@ -19,6 +19,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/node/runtime"
+	"shoal/test/framework/need"
 )
 
 // TestStartAfterStop: the end of a run, of which the store learns late, does not undo the next start.
@@ -100,6 +101,7 @@ func TestRenameAndUpdate(t *testing.T) {
 // TestFilesBeforeStart: what a client copies into a container that was never started is there when it starts, on its
 // volumes too.
 func TestFilesBeforeStart(t *testing.T) {
+	need.Root(t)
 	w := newWorld(t)
 	desired := w.request("box")
 	socket := mount.Mount{Type: mount.TypeBind, Source: "/var/run/docker.sock", Target: "/socket",

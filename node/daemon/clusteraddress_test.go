@@ -10,6 +10,7 @@ import (
 	"shoal/control/api"
 	"shoal/overlay/rtnl"
 	"shoal/overlay/vxlan"
+	"shoal/test/framework/need"
 )
 
 func addrs(texts ...string) (out []netip.Addr) {
@@ -105,6 +106,7 @@ func TestChosenAddresses(t *testing.T) {
 // TestEveryChoiceIsReached: each combination of options on this machine is either refused, or results in a listener
 // that accepts connections at the advertised address.
 func TestEveryChoiceIsReached(t *testing.T) {
+	need.Root(t)
 	links, err := rtnl.HostLinks()
 	if err != nil {
 		t.Fatal(err)

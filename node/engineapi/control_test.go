@@ -19,6 +19,7 @@ import (
 	"shoal/control/api"
 	"shoal/node/runtime"
 	"shoal/node/runtime/fake"
+	"shoal/test/framework/need"
 )
 
 // taskOf adds a running container of a service's task to the host.
@@ -122,6 +123,7 @@ func TestProcessesOf(t *testing.T) {
 }
 
 func TestArchive(t *testing.T) {
+	need.Root(t)
 	h := withContainers(t)
 	h.made("box", func(*container.CreateRequest) {})
 	var packed bytes.Buffer

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/http"
 	"net/netip"
+	"os/exec"
 	"reflect"
 	"slices"
 	"strings"
@@ -16,6 +17,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/apitest"
+	"shoal/test/framework/need"
 )
 
 // empty has how moby writes the lists and objects that are empty for most containers, where that is not null.
@@ -28,6 +30,8 @@ var empty = map[string]string{
 // TestShapes: every answer about containers has all fields that Docker's types for that API version always have, and
 // what is empty in it is written as moby writes it.
 func TestShapes(t *testing.T) {
+	_, err := exec.LookPath("ps") // for the route top
+	need.Feature(t, "procps", err)
 	h := withContainers(t)
 	h.made("box", func(*container.CreateRequest) {})
 	h.made("ran", func(*container.CreateRequest) {})

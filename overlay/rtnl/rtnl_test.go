@@ -10,9 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/overlay/vxlan"
+	"shoal/test/framework/need"
 )
 
 func TestHostLinks(t *testing.T) {
+	need.Root(t)
 	links, err := HostLinks()
 	if err != nil {
 		t.Fatal(err)

@@ -2,6 +2,7 @@ package fake_test
 
 import (
 	"errors"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"shoal/node/runtime"
 	"shoal/node/runtime/fake"
 	"shoal/node/runtime/runtimetest"
+	"shoal/test/framework/need"
 )
 
 // program behaves like the suite's program with the same arguments.
@@ -72,7 +74,12 @@ func process(c runtime.Container) fake.Process {
 
 func TestSuite(t *testing.T) {
 	defer goleak.VerifyNone(t)
-	runtimetest.Suite(t, func(*testing.T) runtime.Runtime { return fake.New(fake.Config{Run: program}) })
+	runtimetest.Suite(t, func(t *testing.T) runtime.Runtime {
+		if slices.Contains([]string{"commit", "file-system", "files-stay-inside"}, path.Base(t.Name())) {
+			need.Root(t) // the fake gives the files of an image their owners
+		}
+		return fake.New(fake.Config{Run: program})
+	})
 }
 
 func TestProgrammedEnds(t *testing.T) {

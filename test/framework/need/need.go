@@ -4,6 +4,7 @@
 package need
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -22,4 +23,12 @@ func Feature(t testing.TB, name string, have error) {
 		}
 	}
 	t.Skipf("needs %s: %v", name, have)
+}
+
+// Root is Feature for a test that only root can run, for example because it changes the owner of a file.
+func Root(t testing.TB) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		Feature(t, "root", errors.New("the user is not root"))
+	}
 }
