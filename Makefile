@@ -14,7 +14,7 @@ GOLANGCI := .cache/tools/golangci-lint
 .DEFAULT_GOAL := help
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
 
 setup:
 	@$(PACKAGES) run
@@ -43,8 +43,8 @@ builder: ## shoal-build, for docker build, into bin/; it has BuildKit in it, and
 deb: build builder ## a Debian package of shoald, netctl and shoal-build: bin/shoal_*.deb
 	packaging/deb $(VERSION)
 
-demo: setup build $(if $(RACE),build-race) ## three hosts run a service through failures; RACE=1 adds the race detector
-	test/tools/demo/run $(if $(RACE),-shoald $(CURDIR)/bin/race/shoald)
+demo: setup build $(if $(filter 1,$(RACE)),build-race) ## three hosts run a service through failures; RACE=1 adds the race detector
+	test/tools/demo/run $(if $(filter 1,$(RACE)),-shoald $(CURDIR)/bin/race/shoald)
 
 lab: setup build ## bring up HOSTS=3 hosts and leave them
 	bin/labctl up --hosts $(HOSTS)
@@ -60,8 +60,7 @@ $(GOLANGCI): test/lint/tools/go.mod test/lint/tools/go.sum
 	@touch $@
 
 lint: $(GOLANGCI) ## golangci-lint and the project's own rules
-	$(RUNNER) lint
-	go test ./test/lint/...
+	$(RUNNER) lint rules
 
 test-unit: ## the unit tests; needs only Go
 	$(RUNNER) unit

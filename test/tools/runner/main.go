@@ -46,7 +46,7 @@ func run(ctx context.Context, names []string) (passed bool, err error) {
 	began := time.Now()
 	results := runSteps(ctx, steps)
 	if ctx.Err() != nil {
-		fmt.Println("interrupted: waiting for the removal of the labs")
+		fmt.Println("interrupted: waiting for the tests to clean up")
 	}
 	left, err := killLeftovers(runMarker, exitTimeout)
 	if err != nil {

@@ -39,11 +39,14 @@ type goTest struct {
 }
 
 func (g goTest) step(name string) Step {
-	command := []string{g.Env}
+	env := g.Env
 	if g.Require != "" {
-		command = append(command, "SHOAL_REQUIRE="+g.Require)
+		env = words(env, "SHOAL_REQUIRE="+g.Require)
 	}
-	command = append(command, "go test -json -count=1 -vet=off -timeout 15m", g.Flags)
+	if !strings.Contains(env, "CGO_ENABLED") {
+		env = words("CGO_ENABLED=0", env)
+	}
+	command := []string{env, "go test -json -count=1 -vet=off -timeout 15m", g.Flags}
 	if g.Run != "" {
 		command = append(command, "-run", quote(g.Run))
 	}
@@ -51,10 +54,6 @@ func (g goTest) step(name string) Step {
 		command = append(command, "-skip", quote(g.Skip))
 	}
 	return Step{Name: name, Command: words(append(command, g.Packages...)...), Repeat: func(pkg, test string) string {
-		env := g.Env
-		if !strings.Contains(env, "CGO_ENABLED") {
-			env = words("CGO_ENABLED=0", env)
-		}
 		return words(env, "go test -count=1", g.Flags, "-run", quote(testPattern(test)), relative(pkg))
 	}}
 }

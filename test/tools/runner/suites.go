@@ -17,6 +17,7 @@ type Suite struct {
 // short steps fill the slots at the end.
 var suites = []Suite{
 	{"lint", "golangci-lint on the main module", fixed([]Step{lintStep(".")})},
+	{"rules", "the project's own rules, which the suite unit also runs", fixed(ruleSteps())},
 	{"lint-extra", "linters that need npm or clang", fixed(extraLintSteps())},
 	{"builder", "linters and unit tests of the module cmd/shoal-build", fixed(builderSteps())},
 	{"unit", "go test ./...", fixed(unitSteps())},
@@ -28,8 +29,8 @@ var suites = []Suite{
 	{"sim", "many nodes in one process, with faults", fixed(simSteps())},
 	{"webui", "the web UI in Chromium", fixed(webUISteps())},
 	{"integration", "packages on the real kernel and containerd", integrationSteps},
-	{"vm", "tests that need IPVS or WireGuard, in QEMU", func() ([]Step, error) { return vmSteps(machines) }},
-	{"vm-extra", "more tests in QEMU", func() ([]Step, error) { return vmSteps(moreMachines) }},
+	{"vm", "tests that need IPVS or WireGuard, in QEMU", fixed(vmSteps(machines))},
+	{"vm-extra", "more tests in QEMU", fixed(vmSteps(moreMachines))},
 }
 
 func fixed(steps []Step) func() ([]Step, error) { return func() ([]Step, error) { return steps, nil } }
@@ -39,14 +40,13 @@ func exclusive(s Step) Step {
 	return s
 }
 
-// errcheckBase is the last commit before errcheck was added. errcheck reports only lines that changed since then.
-const errcheckBase = "b7263ec9"
-
-// lintStep runs golangci-lint, which the Makefile builds, on the module in a directory.
+// lintStep runs golangci-lint on the module in a directory.
 func lintStep(dir string) Step {
-	const lint = `GOGC=400 CGO_ENABLED=0 "$(git rev-parse --show-toplevel)/.cache/tools/golangci-lint" run`
-	command := fmt.Sprintf("(cd %s && %s && %[2]s --enable-only errcheck --new-from-rev %s)", dir, lint, errcheckBase)
-	return Step{Name: "golangci-lint", Command: command, Background: true}
+	return Step{Name: "golangci-lint", Command: "test/lint/golangci " + dir, Background: true}
+}
+
+func ruleSteps() []Step {
+	return []Step{goTest{Packages: []string{"./test/lint/..."}}.step("architecture and names")}
 }
 
 func extraLintSteps() []Step {

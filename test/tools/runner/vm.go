@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"path"
 	"path/filepath"
 	"strings"
@@ -48,18 +47,15 @@ var moreMachines = []machine{
 	{"nftables", "", []selection{{"./dataplane/nft", "^TestLab", "^TestLabSuite$/^packets$/^IPv6$"}}},
 }
 
-// vmSteps returns one step for each machine. If this machine's kernel has IPVS, the other suites cover these tests.
-func vmSteps(machines []machine) (steps []Step, err error) {
-	if _, err := os.Stat("/proc/net/ip_vs"); err == nil {
-		return nil, nil
-	}
+// vmSteps returns one step for each machine.
+func vmSteps(machines []machine) (steps []Step) {
 	for _, m := range machines {
 		repeat := func(pkg, test string) string {
 			return machine{m.name, m.env, []selection{{relative(pkg), testPattern(test), ""}}}.command(false)
 		}
 		steps = append(steps, Step{Name: m.name, Command: m.command(true), Repeat: repeat, Background: true})
 	}
-	return steps, nil
+	return steps
 }
 
 // vmFeatures lists what Debian's kernel must provide.
