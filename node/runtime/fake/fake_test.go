@@ -2,7 +2,6 @@ package fake_test
 
 import (
 	"errors"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -73,13 +72,9 @@ func process(c runtime.Container) fake.Process {
 }
 
 func TestSuite(t *testing.T) {
+	need.Root(t) // the fake gives the files of an image their owners
 	defer goleak.VerifyNone(t)
-	runtimetest.Suite(t, func(t *testing.T) runtime.Runtime {
-		if slices.Contains([]string{"commit", "file-system", "files-stay-inside"}, path.Base(t.Name())) {
-			need.Root(t) // the fake gives the files of an image their owners
-		}
-		return fake.New(fake.Config{Run: program})
-	})
+	runtimetest.Suite(t, func(*testing.T) runtime.Runtime { return fake.New(fake.Config{Run: program}) })
 }
 
 func TestProgrammedEnds(t *testing.T) {
