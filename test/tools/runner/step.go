@@ -21,7 +21,7 @@ type Step struct {
 	Command string
 	// Repeat returns the command that runs one test again. Without it, the summary shows Command.
 	Repeat func(pkg, test string) string
-	// Exclusive steps use every CPU, so no other foreground step runs at the same time.
+	// Exclusive steps run while no other foreground step does, usually because they use every CPU.
 	Exclusive bool
 	// Background steps start first, with the lowest priority. Their result must not depend on real time.
 	Background bool

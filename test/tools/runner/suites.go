@@ -114,7 +114,8 @@ func raceSteps() []Step {
 	cluster := labTest("./test/e2e", "").with(`SHOAL_LAB_DAEMON="$PWD/bin/race/shoald" SHOAL_LAB_PATIENCE=3`)
 	return []Step{
 		exclusive(packages.step("packages")),
-		cluster.only("^TestLab$/^(Mesh|Names|ScaleUpDown|LeaderKilled)$").step("cluster"),
+		// The suite e2e uses the same lab, so one of the two steps would only wait in its slot.
+		exclusive(cluster.only("^TestLab$/^(Mesh|Names|ScaleUpDown|LeaderKilled)$").step("cluster")),
 	}
 }
 
