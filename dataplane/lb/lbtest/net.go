@@ -164,11 +164,28 @@ func (h *host) talk(c net.Conn) {
 	}
 }
 
+var udpFlows atomic.Int64
+
+// nextUDPPort returns a source port that no recent flow has used. The kernel picks UDP ports at random, and a new
+// socket with the port of a closed socket would continue its tracked flow instead of being balanced.
+func nextUDPPort() int {
+	const first, count = 10000, 20000 // below the ephemeral ports
+	return first + int(udpFlows.Add(1)%count)
+}
+
 // dial connects from the host. It fails after the suite's patience.
 func (h *host) dial(proto string, to netip.AddrPort) (*client, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), h.n.s.patience())
 	defer cancel()
-	c, err := netns.Dial(ctx, h.ns, proto, to.String())
+	var dialer net.Dialer
+	if proto == "udp" {
+		dialer.LocalAddr = &net.UDPAddr{Port: nextUDPPort()}
+	}
+	var c net.Conn
+	err := netns.Do(h.ns, func() (err error) {
+		c, err = dialer.DialContext(ctx, proto, to.String())
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
