@@ -20,8 +20,9 @@ import (
 // workDir contains the output of each step, and the test binaries for the virtual machines.
 var workDir = filepath.Join(".cache", "test")
 
-// slots is the number of steps that run concurrently. Tests on a lab wait for most of their time.
-const slots = 3
+// slots is the number of steps that run concurrently. The containers of all labs share the CPU weight of one cgroup,
+// while each daemon may have its own. More labs would starve the containers, and would not be faster on two CPUs.
+const slots = 2
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)

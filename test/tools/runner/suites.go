@@ -22,11 +22,11 @@ var suites = []Suite{
 	{"builder", "linters and unit tests of the module cmd/shoal-build", fixed(builderSteps())},
 	{"unit", "go test ./...", fixed(unitSteps())},
 	{"race", "the race detector on the concurrent packages and on a cluster", fixed(raceSteps())},
+	{"upgrade", "rolling upgrades under load from each released version", fixed(upgradeSteps())},
 	{"cli", "a cluster of three hosts, driven by the docker CLI", fixed(cliSteps())},
 	{"e2e", "clusters that serve traffic while their components fail", fixed(e2eSteps())},
-	{"conformance", "an old docker CLI and other API clients", fixed(conformanceSteps())},
-	{"upgrade", "rolling upgrades under load from each released version", fixed(upgradeSteps())},
 	{"sim", "many nodes in one process, with faults", fixed(simSteps())},
+	{"conformance", "an old docker CLI and other API clients", fixed(conformanceSteps())},
 	{"webui", "the web UI in Chromium", fixed(webUISteps())},
 	{"integration", "packages on the real kernel and containerd", integrationSteps},
 	{"vm", "tests that need IPVS or WireGuard, in QEMU", fixed(vmSteps(machines))},
@@ -148,7 +148,9 @@ func e2eSteps() []Step {
 	return []Step{e2e.only("^TestLab$").step("shared lab"), e2e.except("^TestLab$").step("special labs")}
 }
 
-func upgradeSteps() []Step { return []Step{labTest("./test/upgrade", "").step("releases")} }
+// upgradeSteps runs alone. No request may be lost, and a stopping task has only one second to accept its last
+// connections.
+func upgradeSteps() []Step { return []Step{exclusive(labTest("./test/upgrade", "").step("releases"))} }
 
 func simSteps() []Step {
 	tests := goTest{Require: "simulation", Packages: []string{"./test/sim"}}
