@@ -16,8 +16,10 @@ import (
 func TestPowerCutsAreNamed(t *testing.T) {
 	parallel(t)
 	seed := seed(t)
+	// The node must be declared down, after three heartbeats, before the connection attempt to it times out. The
+	// gossip scale raises that timeout from 3 s to 12 s.
 	c := newCluster(t, Config{
-		Managers: 3, Election: 2 * time.Second, Heartbeat: time.Second, GossipScale: 1, Seed: seed})
+		Managers: 3, Election: 2 * time.Second, Heartbeat: time.Second, GossipScale: 4, Seed: seed})
 	s := NewScript(c, seed, t.Logf)
 	if err := s.op.CreateService(t.Context(), s.spec("agent", 0, lab.Global)); err != nil {
 		t.Fatal(err)
