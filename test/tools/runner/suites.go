@@ -98,10 +98,10 @@ var concurrentPackages = []string{
 	"./node/runtime/logfile", "./node/volume", "./overlay/endpoint", "./overlay/gossip",
 }
 
-// bulkTests matches tests of size limits. The race detector makes them ten times slower, and they exercise no
-// concurrency that other tests lack. The suite unit runs them.
-const bulkTests = "^Test(AssignmentOfAnySize|ExecsAreBounded|FullNetwork|LargeEntriesAreBounded|LargestService|" +
-	"LimitsOfStoredObjects|RestoreInBatches|StoredValuesStay)$"
+// bulkTests matches tests of size and load limits. The race detector makes them about ten times slower, so they would
+// measure the detector. The suite unit runs them.
+const bulkTests = "^Test(AFloodOfBodiesIsCheap|AssignmentOfAnySize|ExecsAreBounded|FullNetwork|" +
+	"LargeEntriesAreBounded|LargestService|LimitsOfStoredObjects|RestoreInBatches|StoredValuesStay)$"
 
 // fixedSeed gives the property tests the same inputs in every run, unless the caller sets another seed.
 const fixedSeed = "RAPID_SEED=${RAPID_SEED:-1}"
