@@ -18,7 +18,7 @@ type Suite struct {
 var suites = []Suite{
 	{"lint", "golangci-lint on the main module", fixed([]Step{lintStep(".")})},
 	{"rules", "the project's own rules, which the suite unit also runs", fixed(ruleSteps())},
-	{"lint-extra", "linters that need npm or clang", fixed(extraLintSteps())},
+	{"lint-extra", "linters for the web UI, eBPF and the test clients", fixed(extraLintSteps())},
 	{"builder", "linters and unit tests of the module cmd/shoal-build", fixed(builderSteps())},
 	{"unit", "go test ./...", fixed(unitSteps())},
 	{"race", "the race detector on the concurrent packages and on a cluster", fixed(raceSteps())},
@@ -53,6 +53,9 @@ func extraLintSteps() []Step {
 	return []Step{
 		{Name: "web UI", Command: "cmd/netctl/ui/web/build check"},
 		goTest{Require: "clang", Run: "^TestGenerated$", Packages: []string{"./test/lint"}}.step("eBPF objects"),
+		lintStep("test/conformance/goclient"),
+		// The module has only a main function around the docker CLI, which takes minutes to analyze.
+		{Name: "gofmt", Command: "! gofmt -l test/conformance/cli | grep ."},
 	}
 }
 
