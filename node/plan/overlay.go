@@ -15,8 +15,8 @@ import (
 	"shoal/overlay/wireguard"
 )
 
-// GatewayPrefix is the address of the gateway bridge, unless the node has chosen a part of it. Each node assigns its
-// tasks' gateway addresses from the same prefix.
+// GatewayPrefix is the usual address of the gateway bridge. No network of a cluster overlaps it, so all nodes can
+// assign their tasks' gateway addresses from it.
 var GatewayPrefix = netip.MustParsePrefix("172.18.0.1/16")
 
 // Gateway returns the address of this node's gateway bridge.
@@ -26,6 +26,10 @@ func (s Self) Gateway() netip.Prefix {
 	}
 	return netip.PrefixFrom(s.GatewaySubnet.Masked().Addr().Next(), s.GatewaySubnet.Bits())
 }
+
+// gatewayMAC returns the MAC address of the gateway bridge. A bridge without its own MAC address uses the lowest one
+// of its ports, which changes as tasks start and stop.
+func (s Self) gatewayMAC() string { return MAC(s.Gateway().Addr()) }
 
 // GatewayBridge is the name of the bridge through which tasks reach the outside.
 const GatewayBridge = "shoal_gw"
@@ -97,7 +101,7 @@ func (c *compiler) sandboxes() (all []vxlan.Sandbox, gateway *vxlan.Gateway) {
 		if l.Gateway.IsValid() {
 			gateway = &vxlan.Gateway{
 				Name: GatewayBridge, Addrs: []netip.Prefix{c.in.Self.Gateway()}, MTU: c.in.Self.GatewayMTU,
-				Filtered: c.in.Self.BridgesFiltered}
+				MAC: c.in.Self.gatewayMAC(), Filtered: c.in.Self.BridgesFiltered}
 		}
 	}
 	if gateway != nil {
@@ -186,20 +190,29 @@ func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 		s.Routes = append(s.Routes, otherSubnets(n, iface)...)
 		s.Interfaces = append(s.Interfaces, iface)
 	}
-	if gateways := c.gateways(l); len(gateways) > 0 {
-		iface := vxlan.Interface{
-			Name: nameOf(nil), MAC: MAC(l.Gateway.Addr()),
-			Addrs: gateways, MTU: c.in.Self.GatewayMTU,
-		}
-		s.Interfaces = append(s.Interfaces, iface)
-		s.Routes = append(s.Routes,
-			vxlan.SandboxRoute{Dst: defaultRoute4, Via: c.in.Self.Gateway().Addr(), Interface: iface.Name})
-		if len(gateways) > 1 {
-			s.Routes = append(s.Routes,
-				vxlan.SandboxRoute{Dst: defaultRoute6, Via: gatewayPrefix6.Addr(), Interface: iface.Name})
-		}
+	if addrs := c.gateways(l); len(addrs) > 0 {
+		c.addGatewayInterface(&s, nameOf(nil), addrs)
 	}
 	return s
+}
+
+// addGatewayInterface adds a task's interface on the gateway bridge, with a default route for each of its addresses.
+//
+// The gateway's neighbour entry is permanent, so that a running task follows the bridge's MAC address when an upgrade
+// changes it. A learned entry might never expire: connections to a port in host mode bypass the bridge on the eBPF
+// datapath, and their acknowledgements keep confirming the entry.
+func (c *compiler) addGatewayInterface(s *vxlan.Sandbox, name string, addrs []netip.Prefix) {
+	self := c.in.Self
+	iface := vxlan.Interface{Name: name, MAC: MAC(addrs[0].Addr()), Addrs: addrs, MTU: self.GatewayMTU}
+	for _, addr := range addrs {
+		route := vxlan.SandboxRoute{Dst: defaultRoute4, Via: self.Gateway().Addr(), Interface: name}
+		if addr.Addr().Is6() {
+			route.Dst, route.Via = defaultRoute6, gatewayPrefix6.Addr()
+		}
+		s.Routes = append(s.Routes, route)
+		iface.Neighbors = append(iface.Neighbors, vxlan.Neighbor{Addr: route.Via, MAC: self.gatewayMAC()})
+	}
+	s.Interfaces = append(s.Interfaces, iface)
 }
 
 // interfaceNames returns a function that names a task's interfaces, one after the other: as the task chose for the

@@ -290,7 +290,8 @@ func TestSandbox(t *testing.T) {
 				Neighbors: []vxlan.Neighbor{{Addr: netip.MustParseAddr("169.254.64.0"), MAC: "02:42:a9:fe:40:00"}}},
 			{Name: "eth1", NetworkID: "net", MAC: "02:42:0a:00:01:09", Addrs: prefixes("10.0.1.9/24"), MTU: 1450},
 			{Name: "eth2", MAC: "02:42:ac:12:00:05", Addrs: prefixes("172.18.0.5/16", "fd53:686f:616c:1::ac12:5/64"),
-				MTU: 1500},
+				MTU: 1500, Neighbors: []vxlan.Neighbor{{Addr: GatewayPrefix.Addr(), MAC: "02:42:ac:12:00:01"},
+					{Addr: gatewayPrefix6.Addr(), MAC: "02:42:ac:12:00:01"}}},
 		},
 		Routes: []vxlan.SandboxRoute{
 			{Dst: netip.MustParsePrefix("169.254.64.0/18"), Interface: "eth0"},

@@ -14,6 +14,7 @@ import (
 	"shoal/control/api"
 	"shoal/dns/zone"
 	"shoal/overlay/endpoint"
+	"shoal/overlay/vxlan"
 )
 
 // drawn is a random cluster of a few nodes, networks and services. Two records may claim the same address, as happens
@@ -198,5 +199,26 @@ func BenchmarkCompile(b *testing.B) {
 				Compile(in)
 			}
 		})
+	}
+}
+
+// TestGatewayMACIsStable checks that no bridge with an IP address leaves its MAC address to the kernel, which would
+// change it with the bridge's ports, and that tasks have a permanent entry for each gateway.
+func TestGatewayMACIsStable(t *testing.T) {
+	in := world()
+	in.Local = []Local{localTask("l1", "net", "10.0.1.100/24")}
+	in.Local[0].Gateway = netip.MustParsePrefix("172.18.0.5/16")
+	overlay := Compile(in).Overlay
+	for _, bridge := range append(overlay.Bridges, *overlay.Gateway) {
+		if bridge.MAC == "" {
+			t.Errorf("bridge %s has no fixed MAC address", bridge.Name)
+		}
+	}
+	sandbox := overlay.Sandboxes[0]
+	iface := sandbox.Interfaces[len(sandbox.Interfaces)-1]
+	for _, gateway := range overlay.Gateway.Addrs {
+		if !slices.Contains(iface.Neighbors, vxlan.Neighbor{Addr: gateway.Addr(), MAC: overlay.Gateway.MAC}) {
+			t.Errorf("the task has no permanent entry for %s: %v", gateway.Addr(), iface.Neighbors)
+		}
 	}
 }
