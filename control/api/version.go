@@ -8,9 +8,9 @@ import (
 )
 
 // ProtocolVersion is the version of what this build writes to the Raft log and sends to other nodes. It rises by one
-// when a release adds something that the release before does not understand. Version 3 adds the test of direct
-// return between nodes, and frames that allow it.
-const ProtocolVersion = 3
+// when a release adds something that the release before does not understand. additions and labelNeeds list what
+// each version added to the cluster's objects.
+const ProtocolVersion = 4
 
 // firstVersion is the version of builds that report none.
 const firstVersion = 1

@@ -22,6 +22,7 @@ type version struct {
 var released = []version{
 	{"7184fe73aaff948602e7b20d099e7031bf632e7f", false},
 	{"eccac446dc3b6c5b899f3c2c9ae91d3d0a433beb", true},
+	{"b7263ec97a15d19244530c3f4af603f1707e626a", true},
 }
 
 // upgradeRate is the number of requests and lookups a second.
