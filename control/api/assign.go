@@ -27,6 +27,7 @@ type Assignment struct {
 	// Confirm asks the node to report its AppliedRevision as soon as it has applied this revision.
 	Confirm bool `json:",omitempty"`
 	// Heartbeat is the interval at which the node must report. After three missed heartbeats it is declared down.
+	// It is set in the first assignment of a session, and when it changes.
 	Heartbeat time.Duration `json:",omitempty"`
 }
 

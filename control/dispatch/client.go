@@ -180,8 +180,9 @@ func (c *Client) serveSession(
 	}
 	group, inner := errgroup.WithContext(ctx)
 	defer context.AfterFunc(inner, cancel)() // ends the stream when sending heartbeats or reports fails
-	raised := make(chan struct{}, 1)
-	group.Go(func() error { return c.sendHeartbeats(inner, addr, period, source) })
+	raised, periods := make(chan struct{}, 1), make(chan time.Duration, 1)
+	onAssignment = watchPeriod(onAssignment, periods)
+	group.Go(func() error { return c.sendHeartbeats(inner, addr, period, periods, source) })
 	group.Go(func() error { return c.sendReports(inner, addr, period, source, raised) })
 	group.Go(func() error { return c.receive(stream, first, watchVersion(onAssignment, raised)) })
 	return true, group.Wait()

@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -189,9 +188,9 @@ func (t *leadership) watchHeartbeats(ctx context.Context) error {
 		pause := period / 4
 		now := time.Now()
 		if period != before {
-			before = period
 			t.heartbeats.setPeriod(now, period)
-			t.hub.endAll(errNewPeriod)
+			t.hub.announcePeriod(period < before)
+			before = period
 		}
 		if late := now.Sub(looked) - pause; late > pause/10 {
 			t.heartbeats.extendDeadlines(late, now, period)
@@ -210,17 +209,13 @@ func (t *leadership) watchHeartbeats(ctx context.Context) error {
 	}
 }
 
-// errNewPeriod ends all sessions after the heartbeat period has changed: a new session starts with the new period.
-var errNewPeriod = errors.New("the heartbeat has changed")
-
-// setPeriod gives every node that is not overdue enough time to learn the new heartbeat period.
+// setPeriod gives every node enough time to learn the new heartbeat period. That includes overdue nodes: they may only
+// seem overdue because this leader is late, and their next heartbeat may already follow the new period.
 func (p *heartbeats) setPeriod(now time.Time, period time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for id, until := range p.deadlines {
-		if !now.After(until) {
-			p.deadlines[id] = now.Add(2*missedMax*period + returnDelay(len(p.deadlines)))
-		}
+	for id := range p.deadlines {
+		p.deadlines[id] = now.Add(2*missedMax*period + returnDelay(len(p.deadlines)))
 	}
 	clear(p.extended) // it was measured against the old period
 }

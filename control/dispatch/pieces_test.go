@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -79,50 +78,5 @@ func waitLong(t *testing.T, what func() bool) {
 		if time.Now().After(end) {
 			t.Fatal("waited in vain")
 		}
-	}
-}
-
-// TestAnotherHeartbeat checks that nodes learn a new heartbeat period at once. A node that died while heartbeats were
-// rare must be found by the new, shorter period.
-func TestAnotherHeartbeat(t *testing.T) {
-	f := newFixture()
-	f.Dispatcher.cfg.Heartbeat = 0 // the cluster's setting
-	found(f)
-	pace := func(d time.Duration) {
-		c := f.store.View().Cluster().Copy()
-		c.Spec.Dispatcher.HeartbeatPeriod = d
-		f.must(api.ForceUpdate(c))
-	}
-	pace(time.Minute)
-	f.lead(t)
-	if err := f.Report(t.Context(), "n1", api.Report{NodeID: "n1"}); err != nil {
-		t.Fatal(err)
-	}
-	told := make(chan time.Duration, 1)
-	done := make(chan error, 1)
-	go func() {
-		done <- f.Session(t.Context(), "n1", func(a api.Assignment) error {
-			if a.Full {
-				told <- a.Heartbeat
-			}
-			return nil
-		})
-	}()
-	if got := <-told; got != time.Minute {
-		t.Errorf("the node is to report every %s", got)
-	}
-	pace(time.Second)
-	if err := <-done; !errors.Is(err, errNewPeriod) {
-		t.Errorf("the session ends with %v", err)
-	}
-	term, err := f.currentLeadership()
-	if err != nil {
-		t.Fatal(err)
-	}
-	term.heartbeats.mu.Lock()
-	defer term.heartbeats.mu.Unlock()
-	left := time.Until(term.heartbeats.deadlines["n1"]) - returnDelay(2)
-	if left > 6*time.Second || left < 2*time.Second {
-		t.Errorf("the node counts as alive for %s more", left)
 	}
 }

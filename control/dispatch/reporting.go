@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"reflect"
 	"time"
 
@@ -15,21 +16,52 @@ import (
 // sendHeartbeats sends a heartbeat to the leader every period. Heartbeats have their own connection and goroutine,
 // and the leader answers them without a commit, so they never wait for reports. On the wire a heartbeat is a report
 // without statuses. The function returns an error when the leader does not answer in time twice in a row, and at once
-// for any other failure.
-func (c *Client) sendHeartbeats(ctx context.Context, addr string, period time.Duration, source Source) error {
+// for any other failure. periods delivers changes of the period.
+func (c *Client) sendHeartbeats(
+	ctx context.Context,
+	addr string,
+	period time.Duration,
+	periods <-chan time.Duration,
+	source Source,
+) error {
 	tick := time.NewTicker(period)
 	defer tick.Stop()
-	for late := false; ; {
+	for late, changed := false, false; ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
+		case next := <-periods:
+			// The next heartbeat satisfies both periods. It is sent at a random time, because all nodes learn of the
+			// change together.
+			tick.Reset(rand.N(min(period, next)) + 1)
+			period, changed = next, true
+			continue
 		case <-tick.C:
+		}
+		if changed {
+			tick.Reset(period)
+			changed = false
 		}
 		err := c.call(ctx, c.heartbeats, answerTimeout, addr, c.newReport(source))
 		if err != nil && (late || !rpc.TimedOut(err)) {
 			return fmt.Errorf("heartbeat: %w", err)
 		}
 		late = err != nil
+	}
+}
+
+// watchPeriod wraps onAssignment. It sends each change of the heartbeat period during a session to periods, which must
+// have room for one value. A newer period replaces one that was not received yet.
+func watchPeriod(onAssignment func(api.Assignment) error, periods chan time.Duration) func(api.Assignment) error {
+	return func(message api.Assignment) error {
+		if !message.Full && message.Heartbeat > 0 {
+			select {
+			case <-periods:
+			default:
+			}
+			periods <- message.Heartbeat
+		}
+		return onAssignment(message)
 	}
 }
 

@@ -92,9 +92,12 @@ func (t *leadership) stream(ctx context.Context, s *nodeStream, send func(messag
 	}
 	m, removed := t.hub.flush(s)
 	<-t.turn
-	m.Full, m.Heartbeat = true, t.heartbeat(t.cfg.Store.View())
-	for ; !removed; m, removed = t.hub.flush(s) {
-		if m.Full || m.Confirm || len(m.changes) > 0 {
+	m.Full = true
+	for told := time.Duration(0); !removed; m, removed = t.hub.flush(s) {
+		if period := t.heartbeat(t.cfg.Store.View()); period != told {
+			m.Heartbeat, told = period, period
+		}
+		if m.Full || m.Confirm || m.Heartbeat != 0 || len(m.changes) > 0 {
 			if err := send(m); err != nil {
 				return err
 			}
@@ -129,12 +132,23 @@ func (h *hub) open(nodeID string, end context.CancelCauseFunc) *nodeStream {
 	return s
 }
 
-// endAll ends every session; the nodes open new ones.
-func (h *hub) endAll(cause error) {
+// periodUpdateVersion is the protocol version since which nodes accept a new heartbeat period during a session.
+const periodUpdateVersion = 4
+
+// errNewPeriod ends the session of an older node, which reads the heartbeat period only when a session starts.
+var errNewPeriod = errors.New("the heartbeat has changed")
+
+// announcePeriod wakes all streams, which then send the new heartbeat period. Sessions stay open, because a leader
+// that all nodes reconnect to at the same time is too busy to receive their heartbeats. An older node must reconnect
+// only if the period is shorter. Otherwise it merely reports more often than required.
+func (h *hub) announcePeriod(shorter bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, s := range h.streams {
-		s.end(cause)
+		if shorter && s.version < periodUpdateVersion {
+			s.end(errNewPeriod)
+		}
+		s.wakeUp()
 	}
 }
 
