@@ -20,7 +20,7 @@ var serviceLabels = []string{
 	api.LabelPublish, api.LabelReady, api.LabelReadyTimeout, api.LabelDependsOn, api.LabelRemote,
 	api.LabelSchedule, api.LabelScheduleZone, api.LabelScheduleOverlap,
 	api.LabelScale, api.LabelScaleCPU, api.LabelScaleMemory, api.LabelScaleConnections, api.LabelScaleCooldown,
-	api.LabelMove, api.LabelRebalance,
+	api.LabelMove, api.LabelFailoverDelay, api.LabelRebalance,
 }
 
 // What a deployer's service may choose. The other log drivers, and their options, make the node read its own files and

@@ -15,14 +15,15 @@ type labelNeed struct {
 // labelNeeds has the labels that were added after version 1, but for those that need another label and those that
 // switch off what older versions do not have.
 var labelNeeds = map[string]labelNeed{
-	LabelDependsOn: {since: 2},
-	LabelDevices:   {since: 2},
-	LabelSchedule:  {since: 2},
-	LabelSocket:    {since: 2, workers: true},
-	LabelMove:      {since: MoveVersion},
-	LabelReturn:    {since: 3, workers: true},
-	LabelHandover:  {since: 3, workers: true},
-	LabelScale:     {since: 3, workers: true},
+	LabelDependsOn:     {since: 2},
+	LabelDevices:       {since: 2},
+	LabelSchedule:      {since: 2},
+	LabelSocket:        {since: 2, workers: true},
+	LabelMove:          {since: MoveVersion},
+	LabelReturn:        {since: 3, workers: true},
+	LabelHandover:      {since: 3, workers: true},
+	LabelFailoverDelay: {since: 4},
+	LabelScale:         {since: 3, workers: true},
 }
 
 // LabelVersionRules refuses the labels of a service that a member of the cluster is too old to heed, and names those

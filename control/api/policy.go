@@ -242,6 +242,7 @@ var serviceLabels = []struct {
 	{LabelSocket, func(_ *Policy, value string) error { return checkSocket(value) }},
 	{LabelHandover, func(_ *Policy, value string) error { return checkHandover(value) }},
 	{LabelMove, func(_ *Policy, value string) error { return checkMove(value) }},
+	{LabelFailoverDelay, func(_ *Policy, value string) error { _, err := parseFailoverDelay(value); return err }},
 	{LabelRebalance, func(_ *Policy, value string) error { return checkOnOff(value) }},
 	{LabelScale, (*Policy).readScale},
 	{LabelScaleCPU, (*Policy).readScaleCPU},

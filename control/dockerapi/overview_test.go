@@ -206,7 +206,11 @@ func TestOverviewProblemsFollowTimeAndOtherObjects(t *testing.T) {
 		down := *h2
 		down.Status.State, down.DownSince = swarm.NodeStateDown, time.Now()
 		c.commit(api.NodeStatus(api.PartState, &down))
-		o = p.want("full=false nodes=1 services=0 tasks=1 problems=2 removed=0")
+		o = p.want("full=false nodes=1 services=1 tasks=2 problems=2 removed=0")
+		waits := func(t overview.TaskRow) bool { return strings.HasPrefix(t.Err, "waits for node h2") }
+		if o.Services[0].Running != 0 || !slices.ContainsFunc(o.Tasks, waits) {
+			t.Errorf("the task on the node that is down: %+v, %+v", o.Services, o.Tasks)
+		}
 		if o.Problems[0].Kind != overview.KindNodeDown {
 			t.Errorf("the cause is not first: %+v", o.Problems)
 		}

@@ -83,7 +83,7 @@ func serviceFits(f wire.Filters, s *api.Service) bool {
 }
 
 // serviceStatus counts the tasks of a service as `docker service ls` shows them. Tasks whose node is down do not count
-// once they are replaced, and those of a global service at once, although they may still run there.
+// as running, although they may still run there.
 func serviceStatus(v *store.View, s *api.Service) *swarm.ServiceStatus {
 	if s.IsJob() {
 		return jobStatus(v, s)
@@ -93,8 +93,8 @@ func serviceStatus(v *store.View, s *api.Service) *swarm.ServiceStatus {
 	st.DesiredTasks = s.Replicas()
 	for _, t := range v.TasksByService(s.ID) {
 		n, desired := v.Node(t.NodeID), shownDesired(v, t)
-		replaced := desired != swarm.TaskStateRunning && n != nil && n.Status.State == swarm.NodeStateDown
-		if t.Status.State == swarm.TaskStateRunning && !replaced {
+		down := n != nil && n.Status.State == swarm.NodeStateDown
+		if t.Status.State == swarm.TaskStateRunning && !down {
 			st.RunningTasks++
 		}
 		if global && desired == swarm.TaskStateRunning {

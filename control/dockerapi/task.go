@@ -204,12 +204,15 @@ func (v taskViewer) task(t *api.Task) swarm.Task {
 	return out
 }
 
-// note says why a task is still on its drained node, or why its service has scaled; the latter at one task only. The
-// error is the only text of a task that `docker service ps` shows.
+// note says why a task is still on a node that is down or drained, or why its service has scaled; the latter at one
+// task only. The error is the only text of a task that `docker service ps` shows.
 func (v taskViewer) note(t *api.Task) string {
 	s := v.view.Service(t.ServiceID)
 	if s == nil {
 		return ""
+	}
+	if note := orchestrate.FailoverNote(v.now, v.view, s, t); note != "" {
+		return note
 	}
 	leaves, note := orchestrate.Leaves(v.view, s, t), scaleNote(v.now, s)
 	if !leaves && note == "" || t.StandsBy() {

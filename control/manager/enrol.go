@@ -151,16 +151,13 @@ func (m *Manager) leaveOnce(ctx context.Context) error {
 // promoted, or was removed while it restarted. It can get the state only from this manager.
 func (m *Manager) awaitSuccessor() error {
 	for _, n := range m.store.View().Nodes() {
-		if n.ID != m.cfg.NodeID && n.Spec.Role == swarm.NodeRoleManager && n.Status.Message != messageLeft {
+		if n.ID != m.cfg.NodeID && n.Spec.Role == swarm.NodeRoleManager && n.Status.Message != api.MessageLeft {
 			return api.Errorf(api.Unavailable, "node %s is to be a manager and does not have the swarm's state yet",
 				m.hostname(n.ID))
 		}
 	}
 	return nil
 }
-
-// messageLeft is the status message of a node that has left the cluster for good.
-const messageLeft = "node left the swarm"
 
 // rejoinPause is how long Rejoin waits between two attempts.
 const rejoinPause = time.Second

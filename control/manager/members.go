@@ -285,11 +285,11 @@ func (m *Manager) letLeave(ctx context.Context, nodeID string, in leaving) error
 func (m *Manager) markLeft(ctx context.Context, id string) error {
 	view := m.store.View()
 	n, cluster := view.Node(id), view.Cluster()
-	if n == nil || cluster == nil || n.Status.Message == messageLeft {
+	if n == nil || cluster == nil || n.Status.Message == api.MessageLeft {
 		return nil
 	}
 	n = n.Copy()
-	n.Status.State, n.Status.Message, n.DownSince = swarm.NodeStateDown, messageLeft, time.Now()
+	n.Status.State, n.Status.Message, n.DownSince = swarm.NodeStateDown, api.MessageLeft, time.Now()
 	return m.proposeHere(ctx, []api.Op{api.NodeStatus(api.PartState, n), api.Update(cluster.Copy())})
 }
 

@@ -35,7 +35,7 @@ func PlanReplicated(now time.Time, v View, s *api.Service, newID func() string) 
 			return p
 		}
 		p.Add(slot.StopSurplus(now, v, compared)...)
-		p.Add(stopMisplaced(now, v, s, slot, compared)...)
+		stopMisplaced(&p, now, v, s, slot, compared)
 	}
 	for _, number := range FreeNumbers(slots, min(replicas-len(slots), MaxPlanOps)) {
 		if p.Full() {
@@ -62,7 +62,7 @@ func PlanGlobal(now time.Time, v View, s *api.Service, newID func() string) Plan
 			p.Add(removeSlot(now, slot)...)
 		default:
 			p.Add(slot.StopSurplus(now, v, compared)...)
-			p.Add(stopMisplaced(now, v, s, slot, compared)...)
+			stopMisplaced(&p, now, v, s, slot, compared)
 		}
 	}
 	for _, n := range nodesWithout(v, s, slots) {
@@ -89,19 +89,19 @@ func removeSlot(now time.Time, slot *Slot) (ops []api.Op) {
 	return ops
 }
 
-// stopMisplaced stops the slot's tasks that may not stay on their nodes, except those that PlanMoves sees to. An update
-// moves the tasks of a replicated service: until it has reached one, that task's own constraints apply.
-func stopMisplaced(now time.Time, v View, s *api.Service, slot *Slot, compared *Comparison) (ops []api.Op) {
+// stopMisplaced stops the slot's tasks that may not stay on their nodes, except those that PlanMoves sees to and those
+// that wait for their node. An update moves the tasks of a replicated service: until it has reached one, that task's
+// own constraints apply.
+func stopMisplaced(p *Plan, now time.Time, v View, s *api.Service, slot *Slot, compared *Comparison) {
 	for _, t := range slot.Live() {
 		n, spec := v.Node(t.NodeID), &s.Spec.TaskTemplate
 		if !s.PerNode() && compared.IsDirty(t, n) {
 			spec = &t.Spec
 		}
-		if mustLeave(s, t, n, spec) && !Leaves(v, s, t) {
-			ops = append(ops, SetDesiredState(now, t, swarm.TaskStateShutdown))
+		if mustLeave(s, t, n, spec) && !Leaves(v, s, t) && !p.awaitsNode(now, s, t, n) {
+			p.Add(SetDesiredState(now, t, swarm.TaskStateShutdown))
 		}
 	}
-	return ops
 }
 
 // mustLeave reports whether the task may not stay on its node n: because that was removed or drained, does not satisfy

@@ -1,0 +1,45 @@
+package orchestrate
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+)
+
+// failoverAt returns the time until which a task waits for its node n, which may be nil. It returns the zero time if
+// the task does not wait: the node is not down, the node will not get the task back, or the task has no data there yet.
+func failoverAt(s *api.Service, t *api.Task, n *api.Node) time.Time {
+	if n == nil || !Down(n) || Drained(n) || n.Status.Message == api.MessageLeft || s.PerNode() ||
+		api.Rank(t.Status.State) < api.Rank(swarm.TaskStateStarting) {
+		return time.Time{}
+	}
+	delay := s.FailoverDelay(t)
+	if delay == 0 {
+		return time.Time{}
+	}
+	return n.DownSince.Add(delay)
+}
+
+// awaitsNode reports whether a task still waits for its node to return. If so, it wakes the plan when the wait ends.
+func (p *Plan) awaitsNode(now time.Time, s *api.Service, t *api.Task, n *api.Node) bool {
+	due := failoverAt(s, t, n)
+	if !now.Before(due) {
+		return false
+	}
+	p.WakeAt(due)
+	return true
+}
+
+// FailoverNote tells users that a task waits for its node, and until when. It returns "" if the task does not wait.
+func FailoverNote(now time.Time, v View, s *api.Service, t *api.Task) string {
+	n := v.Node(t.NodeID)
+	due := failoverAt(s, t, n)
+	if !t.ShouldRun() || !t.Alive() || !now.Before(due) {
+		return ""
+	}
+	return fmt.Sprintf("waits for node %s, which is down, until %s UTC (%s): drain the node to replace the task now",
+		n.Description.Hostname, due.UTC().Format(time.TimeOnly), api.LabelFailoverDelay)
+}
