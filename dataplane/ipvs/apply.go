@@ -15,12 +15,13 @@ import (
 
 // sysctls are the settings of a namespace that balances. Conntrack tracks the packets of IPVS, which masquerading
 // needs. A client that reuses a source port may keep its server. Flows whose server is gone are balanced anew with
-// their next packet.
+// their next packet. A reply keeps the route that was selected by its incoming link.
 var sysctls = map[string]string{
 	"net/ipv4/vs/conntrack":                 "1",
 	"net/ipv4/vs/conn_reuse_mode":           "0",
 	"net/ipv4/vs/expire_nodest_conn":        "1",
 	"net/ipv4/vs/expire_quiescent_template": "1",
+	"net/ipv4/vs/snat_reroute":              "0",
 }
 
 // timeouts let an idle TCP connection live as long as connection tracking does, which is five days, also when the

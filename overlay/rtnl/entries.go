@@ -89,7 +89,7 @@ func rule(r vxlan.Rule) *netlink.Rule {
 	if r.Six {
 		out.Family = netlink.FAMILY_V6
 	}
-	out.Mark, out.Mask, out.Table = r.Mark, &mask, int(r.Table)
+	out.Mark, out.Mask, out.IifName, out.Table = r.Mark, &mask, r.From, int(r.Table)
 	return out
 }
 

@@ -43,7 +43,7 @@ func (k *Kernel) read(path string, of place) (vxlan.Namespace, bool, error) {
 	for index, link := range r.links {
 		ns.Links[r.names[index]] = *link
 	}
-	if of.kind == sandbox {
+	if of.kind == sandbox || of.kind == overlay {
 		if ns.Rules, err = s.rules(); err != nil {
 			return vxlan.Namespace{}, false, err
 		}
@@ -320,10 +320,14 @@ func (s *nsConn) rules() (out []vxlan.Rule, err error) {
 			return nil, err
 		}
 		for _, r := range rules {
-			if r.Protocol == protocol && r.Mask != nil {
-				out = append(out, vxlan.Rule{
-					Mark: r.Mark, Mask: *r.Mask, Table: uint32(r.Table), Six: family == netlink.FAMILY_V6})
+			if r.Protocol != protocol || r.Mask == nil && r.IifName == "" {
+				continue
 			}
+			rule := vxlan.Rule{Mark: r.Mark, From: r.IifName, Table: uint32(r.Table), Six: family == netlink.FAMILY_V6}
+			if r.Mask != nil {
+				rule.Mask = *r.Mask
+			}
+			out = append(out, rule)
 		}
 	}
 	return out, nil

@@ -110,7 +110,8 @@ func (w *desired) wireGuard(d wireguard.Desired) {
 func (w *desired) network(n Network) {
 	ns := n.Namespace
 	w.encrypted[ns] = n.Underlay != ""
-	w.spaces = append(w.spaces, wantedNamespace{path: ns, overlay: true, sysctls: overlaySysctls(n)})
+	w.spaces = append(w.spaces,
+		wantedNamespace{path: ns, overlay: true, sysctls: overlaySysctls(n), rules: replyRules(n.Balancer)})
 	w.add(&wantedLink{LinkID: LinkID{ns, "lo"}, Link: Link{Kind: KindLoopback}})
 	bridge := &wantedLink{LinkID: LinkID{ns, BridgeName}, Link: Link{Kind: KindBridge, MTU: n.MTU}}
 	w.add(bridge)
@@ -172,9 +173,25 @@ func (w *desired) balancer(n Network, b Balancer) {
 	}})
 	end := &wantedLink{LinkID: inner, Link: Link{Kind: KindVeth, MTU: n.MTU, Addrs: b.PeerAddrs}}
 	for _, host := range b.HostAddrs {
-		end.Routes = append(end.Routes, Route{Dst: defaultDst(host.Addr()), Via: host.Addr()})
+		end.Routes = append(end.Routes, Route{Dst: defaultDst(host.Addr()), Via: host.Addr()},
+			Route{Dst: defaultDst(host.Addr()), Via: host.Addr(), Table: replyTable})
 	}
 	w.add(end)
+}
+
+// replyTable is the routing table of the ingress namespace that has only the default routes to the host.
+const replyTable = 8301
+
+// replyRules returns the rules that forward all packets from tasks to the host. The main table would send a reply back
+// into the overlay if the client has an address in the ingress subnet. b may be nil.
+func replyRules(b *Balancer) (rules []Rule) {
+	if b == nil {
+		return nil
+	}
+	for _, host := range b.HostAddrs {
+		rules = append(rules, Rule{From: BridgeName, Table: replyTable, Six: host.Addr().Is6()})
+	}
+	return rules
 }
 
 // sandbox adds a task's interfaces. It leaves out interfaces whose network or gateway is not in Desired, because

@@ -160,8 +160,10 @@ type Sandbox struct {
 // with Mask, is Mark.
 type Rule struct {
 	Mark, Mask uint32
-	Table      uint32
-	Six        bool `json:",omitempty"`
+	// From is the name of the link by which the packet arrived. A rule has either a mark or a link.
+	From  string `json:",omitempty"`
+	Table uint32
+	Six   bool `json:",omitempty"`
 }
 
 // Interface is one network interface of a sandbox.

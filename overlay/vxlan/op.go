@@ -270,6 +270,9 @@ func (r Rule) Command(verb, _ string) string {
 	if verb == replace {
 		verb = "add"
 	}
+	if r.From != "" {
+		return line(ip, "rule", verb, "pref", RulePriority, "iif", r.From, "lookup", r.Table)
+	}
 	return line(ip, "rule", verb, "pref", RulePriority, "fwmark", fmt.Sprintf("%#x/%#x", r.Mark, r.Mask),
 		"lookup", r.Table)
 }
