@@ -19,7 +19,6 @@ import (
 	"shoal/control/api"
 	"shoal/control/input"
 	"shoal/node/daemon"
-	"shoal/node/plan"
 	"shoal/node/resolver"
 	"shoal/node/runtime/containerd"
 	"shoal/node/usage"
@@ -142,25 +141,10 @@ func addFlags(f *pflag.FlagSet, cfg *daemon.Config, file *settingsFile, dns *[]s
 		"how long managers wait for a leader's sign of life (0: 300ms)")
 	f.Uint16Var(&cfg.GossipPort, "gossip-port", api.DefaultGossipPort,
 		"TCP and UDP port of gossip in a cluster that is made here")
-	f.Func("gateway-subnet", "part of 172.18.0.0/16 through which tasks reach the outside, beside docker_gwbridge",
-		func(text string) error { return gatewaySubnet(cfg, text) })
+	f.Func("gateway-subnet", "private `subnet` through which tasks reach external networks (default: a free one)",
+		func(text string) (err error) { cfg.GatewaySubnet, err = daemon.ParseGatewaySubnet(text); return err })
 	f.Float64Var(&cfg.GossipScale, "gossip-scale", 1, "stretches the pace of gossip on slow machines")
 	f.StringVar(level, "log-level", "info", "debug, info, warn or error")
-}
-
-// smallestGateway is the length of a prefix that still has addresses for the tasks of a node.
-const smallestGateway = 24
-
-// gatewaySubnet reads --gateway-subnet. Only within plan.GatewayPrefix is a subnet free of the cluster's networks.
-func gatewaySubnet(cfg *daemon.Config, text string) error {
-	p, err := netip.ParsePrefix(text)
-	if err != nil || p != p.Masked() || !plan.GatewayPrefix.Contains(p.Addr()) ||
-		p.Bits() < plan.GatewayPrefix.Bits() || p.Bits() > smallestGateway {
-		return fmt.Errorf("give a subnet of %s, /%d or larger, such as 172.18.128.0/17", plan.GatewayPrefix.Masked(),
-			smallestGateway)
-	}
-	cfg.GatewaySubnet = p
-	return nil
 }
 
 // logWriterCommand returns the command that containerd's shims start for every container, so that its output is

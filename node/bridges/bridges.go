@@ -48,7 +48,8 @@ type Config struct {
 
 // InUse is what a new network must leave alone.
 type InUse struct {
-	// Overlays are the subnets of the node's overlay networks, Routes the destinations of the host's routes.
+	// Overlays are the subnets of the node's overlay networks and of its gateway bridge. Routes are the destinations of
+	// the host's routes.
 	Overlays, Routes []netip.Prefix
 	// Hosts has the addresses by which others reach this host, and those of the other nodes, each with whose it is:
 	// "node h2".

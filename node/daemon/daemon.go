@@ -83,7 +83,7 @@ type Config struct {
 	GossipScale float64
 	// GossipPort is the gossip port of a cluster that is made here, 0 for the default.
 	GossipPort uint16
-	// GatewaySubnet is the part of plan.GatewayPrefix that the gateway bridge has, invalid for all of it.
+	// GatewaySubnet is the subnet of the gateway bridge. If it is invalid, the node selects a free one.
 	GatewaySubnet netip.Prefix
 	// BridgeAddr is the host's address on the default bridge, invalid for any.
 	BridgeAddr netip.Prefix
@@ -109,6 +109,8 @@ type Daemon struct {
 	serviceless *containers.Store
 	bridges     *bridges.Store
 	volumes     *volume.Store
+	// gatewaySubnet is the subnet of the gateway bridge. It does not change after the start.
+	gatewaySubnet netip.Prefix
 	// installed has the volume plugins that came as images.
 	installed *plugins.Store
 	// clusterVolumes has the volumes of storage drivers.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"maps"
 	"net/netip"
-	"slices"
 
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
@@ -137,28 +136,22 @@ func (d *Daemon) subnetsInUse() (used bridges.InUse, err error) {
 			used.Hosts[addr.Unmap()] = "node " + cmp.Or(n.Description.Hostname, n.ID)
 		}
 	}
-	self := d.self()
-	kernel, err := d.openKernel(&self)
-	if err != nil {
-		return used, err
-	}
-	links, err := kernel.HostLinks()
+	used.Overlays = append(used.Overlays, d.gatewaySubnet)
+	links, err := d.hostLinks()
 	for _, l := range links {
-		// A VPN that takes all traffic has routes to the two halves of the address space.
-		used.Routes = append(used.Routes,
-			slices.DeleteFunc(l.Routes, func(p netip.Prefix) bool { return p.Bits() < 8 })...)
+		used.Routes = append(used.Routes, l.Prefixes()...)
 		for _, addr := range l.Addrs {
 			if !l.Inner { // netctl adopt gives a network the subnet that a bridge of dockerd still has
 				used.Hosts[addr] = "this host's link " + l.Name
 			}
 		}
 	}
-	return used, errors.Join(err, kernel.Close())
+	return used, err
 }
 
 // gateway returns the address of the gateway bridge.
 func (d *Daemon) gateway() netip.Prefix {
-	return plan.Self{GatewaySubnet: d.cfg.GatewaySubnet}.Gateway()
+	return plan.Self{GatewaySubnet: d.gatewaySubnet}.Gateway()
 }
 
 // describeBridge adds the addresses of the gateway bridge, and the containers of the tasks that are on no other

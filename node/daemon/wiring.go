@@ -78,6 +78,9 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := d.selectGateway(); err != nil {
+		return nil, err
+	}
 	d.serviceless, err = containers.Open(containers.Config{
 		Dir: agent.ServicelessDir(d.path("agent")), Volumes: d.volumes, Runtime: d.containers,
 		Cluster: d.session, Bridges: d.bridges, Node: d.containerNode, Refresh: d.refreshContainers,
@@ -182,7 +185,7 @@ func (d *Daemon) self() plan.Self {
 		FastPath:      d.host.FastPath != nil,
 		Untracked:     d.host.FastPath != nil && missing.Untracked == nil,
 		DirectReturn:  api.MeshReturn(d.cfg.MeshReturn) == api.ReturnDirect,
-		GatewaySubnet: d.cfg.GatewaySubnet,
+		GatewaySubnet: d.gatewaySubnet,
 		// "netfilter: nf_nat: undo erroneous tcp edemux lookup after port clash"
 		EarlyDemux:   isSince(kernelRelease(), 6, 7),
 		RequiresSNAT: missing.ClientAddrs != nil, NoBridgeFilter: missing.FrameFilter != nil,

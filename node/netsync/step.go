@@ -50,6 +50,7 @@ func (s *Syncer) step(ctx context.Context) error {
 	namesErr := s.applyNames(ctx, out.Zone, full)
 	s.applied.dropRemoved(out)
 	if full {
+		s.reportOverlaps(out)
 		s.fullSync = time.Now()
 	}
 	err := errors.Join(selfErr, portsErr, overlayErr, fastErr, serversErr, tablesErr, rulesErr, namesErr)

@@ -138,6 +138,7 @@ type Syncer struct {
 	failing  map[string]int
 	// hostLinks are the host's links as they were read last. unmeasured is set while that fails.
 	hostLinks  vxlan.HostLinks
+	overlaps   []string // as reportOverlaps reported them last
 	unmeasured bool
 	livePeers  map[string]map[wireguard.Key]bool
 	changed    bool // this step changes the desired state

@@ -160,7 +160,11 @@ func (c *compiler) masqueradeFrom() []netip.Prefix {
 	if c.in.Self.RequiresSNAT || c.snatNodes > 0 {
 		return []netip.Prefix{defaultRoute4, defaultRoute6}
 	}
-	out := append(c.directSources(), meshHost.Masked(), GatewayPrefix.Masked())
+	gateway := c.in.Self.Gateway().Masked()
+	if GatewayPrefix.Contains(gateway.Addr()) && gateway.Bits() > GatewayPrefix.Bits() {
+		gateway = GatewayPrefix.Masked() // other nodes may use the rest of it
+	}
+	out := append(c.directSources(), meshHost.Masked(), gateway)
 	if c.mesh6() {
 		out = append(out, meshHost6.Masked(), gatewayPrefix6.Masked())
 	}

@@ -59,7 +59,7 @@ type Self struct {
 	Addrs map[string][]netip.Addr
 	// NamespaceDir is the directory in which namespaces are mounted.
 	NamespaceDir string
-	// GatewaySubnet is the part of GatewayPrefix that the gateway bridge has, invalid for all of it.
+	// GatewaySubnet is the subnet of the gateway bridge. If it is invalid, that of GatewayPrefix applies.
 	GatewaySubnet netip.Prefix `json:"-"`
 	// GatewayMTU is the MTU of the gateway bridge, in bytes.
 	GatewayMTU int

@@ -94,9 +94,14 @@ func (s Self) SupportedAddrs(of []netip.Prefix) []netip.Prefix {
 }
 
 // CheckNetworks returns an error if the node cannot connect a task to all of its networks: a network with IPv6 only
-// needs a kernel that supports it.
+// needs a kernel that supports it, and no network may overlap the gateway subnet.
 func (s Self) CheckNetworks(t *api.Task) error {
 	for _, a := range t.NetworksAttachments {
+		if i := slices.IndexFunc(a.Addresses, s.Gateway().Overlaps); i >= 0 {
+			return api.Errorf(api.Unavailable, "subnet %s of network %s overlaps the gateway subnet %s of node %s: "+
+				"re-create the network with another --subnet, or start shoald with another --gateway-subnet",
+				a.Addresses[i].Masked(), a.Network.Spec.Name, s.Gateway().Masked(), s.ID)
+		}
 		if len(a.Addresses) > 0 && len(s.SupportedAddrs(a.Addresses)) == 0 {
 			return api.Errorf(api.Unavailable, "network %s has IPv6 addresses only, and node %s gives tasks none: %s",
 				a.Network.Spec.Name, s.ID, s.NoIPv6)

@@ -24,6 +24,16 @@ type HostLink struct {
 	Routes []netip.Prefix
 }
 
+// Prefixes returns the destinations of the link's routes, and its addresses. It leaves out routes that are shorter than
+// 8 bits, which a VPN uses in place of a default route.
+func (l HostLink) Prefixes() []netip.Prefix {
+	out := slices.DeleteFunc(slices.Clone(l.Routes), func(p netip.Prefix) bool { return p.Bits() < 8 })
+	for _, addr := range l.Addrs {
+		out = append(out, netip.PrefixFrom(addr, addr.BitLen()))
+	}
+	return out
+}
+
 // HostLinks are all links of the node's own namespace.
 type HostLinks []HostLink
 

@@ -69,7 +69,7 @@ func newSite(t *testing.T, workers ...string) site {
 		t.Fatal(err)
 	}
 	l := labtest.Up(t, lab.Config{Dir: labDir, Prefix: "mig", Subnet: "10.91.0.0/24", Hosts: 1 + len(workers),
-		NoCluster: true, DaemonFlags: []string{"--gossip-port=7956", "--gateway-subnet=172.18.128.0/17",
+		NoCluster: true, DaemonFlags: []string{"--gossip-port=7956",
 			"--config-file", settings}})
 	s := site{t, l.Hosts(), dir, append(os.Environ(), "PATH="+docker+":"+os.Getenv("PATH"), "DIR="+dir, "LAB="+labDir,
 		"NETCTL="+labtest.Program(t, "netctl"), "WHOAMI="+labtest.Program(t, "whoami.tar"), "MYSQL="+mysql,

@@ -1,0 +1,154 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"slices"
+
+	"shoal/control/alloc"
+	"shoal/control/durable"
+	"shoal/node/plan"
+	"shoal/overlay/vxlan"
+)
+
+// gatewayFile stores the subnet that the node has selected for its gateway bridge.
+const gatewayFile = "gateway-subnet.json"
+
+// smallestGateway is the length of the longest prefix that has enough addresses for the tasks of a node.
+const smallestGateway = 24
+
+// ParseGatewaySubnet parses the value of --gateway-subnet.
+func ParseGatewaySubnet(text string) (netip.Prefix, error) {
+	p, err := netip.ParsePrefix(text)
+	if err != nil || !isGatewaySubnet(p) {
+		return netip.Prefix{}, fmt.Errorf("specify a private IPv4 subnet, /%d or larger, such as 172.30.0.0/16",
+			smallestGateway)
+	}
+	return p, nil
+}
+
+// privateRanges are those of RFC 1918, RFC 6598 and RFC 2544.
+var privateRanges = []netip.Prefix{
+	netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"),
+	netip.MustParsePrefix("192.168.0.0/16"), netip.MustParsePrefix("100.64.0.0/10"),
+	netip.MustParsePrefix("198.18.0.0/15"),
+}
+
+func isGatewaySubnet(p netip.Prefix) bool {
+	return p == p.Masked() && p.Bits() <= smallestGateway && slices.ContainsFunc(privateRanges,
+		func(r netip.Prefix) bool { return r.Contains(p.Addr()) && r.Bits() <= p.Bits() })
+}
+
+// gatewayChoice is the input for the selection of the gateway subnet. Prefixes that do not apply are invalid.
+type gatewayChoice struct {
+	// configured is the value of --gateway-subnet, and remembered the selection of an earlier start.
+	configured, remembered netip.Prefix
+	links                  vxlan.HostLinks
+	// reserved lists what else must be avoided: the node's own networks and the host's DNS servers.
+	reserved []netip.Prefix
+}
+
+// subnet selects the gateway subnet. It prefers the configured subnet, then the one that running tasks use, then the
+// remembered one.
+func (c gatewayChoice) subnet() (netip.Prefix, error) {
+	if c.configured.IsValid() {
+		if link, addr := c.owner(c.configured); link != "" {
+			return netip.Prefix{}, fmt.Errorf("--gateway-subnet %s contains the address %s of interface %s: specify "+
+				"another subnet, or remove the flag", c.configured, addr, link)
+		}
+		return c.configured, nil
+	}
+	used := slices.Clone(c.reserved)
+	for _, l := range c.links {
+		if l.Name != plan.GatewayBridge {
+			used = append(used, l.Prefixes()...)
+			continue
+		}
+		// Another subnet would break the connections of the running tasks. That is the lesser harm only if the bridge
+		// cuts the host off.
+		if i := slices.IndexFunc(l.Routes, isGatewaySubnet); i >= 0 {
+			if link, _ := c.owner(l.Routes[i]); link == "" {
+				return l.Routes[i], nil
+			}
+		}
+	}
+	if c.remembered.IsValid() && !slices.ContainsFunc(used, c.remembered.Overlaps) {
+		return c.remembered, nil
+	}
+	subnet, found := alloc.FreeGatewaySubnet(used)
+	if !found {
+		return subnet, errors.New("the host has routes to all subnets that the gateway bridge can use: specify an " +
+			"unused subnet with --gateway-subnet")
+	}
+	return subnet, nil
+}
+
+// owner returns an external interface of the host that has an address in the subnet, or "".
+func (c gatewayChoice) owner(subnet netip.Prefix) (link string, addr netip.Addr) {
+	for _, l := range c.links {
+		if i := slices.IndexFunc(l.Addrs, subnet.Contains); i >= 0 && !l.Inner && l.Name != plan.GatewayBridge {
+			return l.Name, l.Addrs[i]
+		}
+	}
+	return "", netip.Addr{}
+}
+
+// selectGateway sets and stores the subnet of the gateway bridge. It must run before a syncer starts.
+func (d *Daemon) selectGateway() error {
+	links, err := d.hostLinks()
+	if err != nil {
+		return fmt.Errorf("select the gateway subnet: %w", err)
+	}
+	choice := gatewayChoice{configured: d.cfg.GatewaySubnet, remembered: d.rememberedGateway(), links: links}
+	if d.cfg.BridgeAddr.IsValid() {
+		choice.reserved = append(choice.reserved, d.cfg.BridgeAddr.Masked())
+	}
+	for _, n := range d.bridges.List() {
+		for _, c := range n.IPAMOptions.Configs {
+			choice.reserved = append(choice.reserved, c.Subnet)
+		}
+	}
+	resolver, _ := d.files.read()
+	for _, server := range slices.Concat(resolver.Servers, d.cfg.DNS.Servers) {
+		choice.reserved = append(choice.reserved, netip.PrefixFrom(server, server.BitLen()))
+	}
+	if d.gatewaySubnet, err = choice.subnet(); err != nil || d.gatewaySubnet == choice.remembered {
+		return err
+	}
+	d.cfg.Logger.Info("selected the gateway subnet", "subnet", d.gatewaySubnet)
+	if err := durable.WriteJSON(d.path(gatewayFile), d.gatewaySubnet); err != nil {
+		// A full disk must not keep the node from starting. The next start selects again.
+		d.cfg.Logger.Warn("failed to save the gateway subnet", "error", err)
+	}
+	return nil
+}
+
+// rememberedGateway returns the subnet that an earlier start selected. It is invalid if there is none.
+func (d *Daemon) rememberedGateway() (subnet netip.Prefix) {
+	err := durable.ReadJSON(d.path(gatewayFile), &subnet, func() error {
+		if !isGatewaySubnet(subnet) {
+			return fmt.Errorf("%s is not a gateway subnet", subnet)
+		}
+		return nil
+	})
+	if err == nil {
+		return subnet
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		d.cfg.Logger.Warn("failed to read the gateway subnet, selecting it again", "error", err)
+	}
+	return netip.Prefix{}
+}
+
+// hostLinks returns the interfaces of the host's network namespace.
+func (d *Daemon) hostLinks() (vxlan.HostLinks, error) {
+	self := d.self()
+	kernel, err := d.openKernel(&self)
+	if err != nil {
+		return nil, err
+	}
+	links, err := kernel.HostLinks()
+	return links, errors.Join(err, kernel.Close())
+}

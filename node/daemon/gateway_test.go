@@ -1,0 +1,76 @@
+package daemon
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"shoal/node/plan"
+	"shoal/overlay/vxlan"
+)
+
+// hostLink returns an interface with an address, the route to its subnet, and further routes.
+func hostLink(name, addr string, routes ...string) vxlan.HostLink {
+	own := netip.MustParsePrefix(addr)
+	l := vxlan.HostLink{Name: name, Addrs: []netip.Addr{own.Addr()}, Inner: name != "eth0" && name != "tun0"}
+	if !own.IsSingleIP() {
+		l.Routes = append(l.Routes, own.Masked())
+	}
+	for _, r := range routes {
+		l.Routes = append(l.Routes, netip.MustParsePrefix(r))
+	}
+	return l
+}
+
+func TestGatewaySubnetSelection(t *testing.T) {
+	type links = vxlan.HostLinks
+	prefix := netip.MustParsePrefix
+	home, clashing := hostLink("eth0", "192.168.1.20/24"), hostLink("eth0", "172.18.0.11/16")
+	vpn := func(routes ...string) vxlan.HostLink { return hostLink("tun0", "10.8.0.6/32", routes...) }
+	for name, tt := range map[string]struct {
+		gatewayChoice
+		want string // the subnet, or a part of the error
+	}{
+		"usual":            {gatewayChoice{links: links{home}}, "172.18.0.0/16"},
+		"LAN":              {gatewayChoice{links: links{clashing}}, "172.19.0.0/16"},
+		"small LAN":        {gatewayChoice{links: links{hostLink("eth0", "172.18.200.3/28")}}, "172.19.0.0/16"},
+		"single address":   {gatewayChoice{links: links{hostLink("eth0", "172.18.0.11/32")}}, "172.19.0.0/16"},
+		"full-tunnel VPN":  {gatewayChoice{links: links{vpn("0.0.0.0/1", "128.0.0.0/1")}}, "172.18.0.0/16"},
+		"VPN to 172.16/12": {gatewayChoice{links: links{home, vpn("172.16.0.0/12")}}, "192.168.240.0/20"},
+		"VPN to all private ranges": {
+			gatewayChoice{links: links{vpn("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")}}, "198.18.0.0/16"},
+		"nothing free": {
+			gatewayChoice{links: links{vpn("172.16.0.0/12", "192.168.0.0/16", "198.18.0.0/15")}}, "--gateway-subnet"},
+		"dockerd": {gatewayChoice{links: links{home, hostLink("docker_gwbridge", "172.18.0.1/16"),
+			hostLink("br-1f2e", "172.19.0.1/16")}}, "172.20.0.0/16"},
+		"DNS server": {gatewayChoice{reserved: []netip.Prefix{prefix("172.18.0.2/32")}}, "172.19.0.0/16"},
+		"remembered": {gatewayChoice{remembered: prefix("172.21.0.0/16"), links: links{home}}, "172.21.0.0/16"},
+		"remembered, but now the LAN": {
+			gatewayChoice{remembered: prefix("172.18.0.0/16"), links: links{clashing}}, "172.19.0.0/16"},
+		"in use by running tasks": {gatewayChoice{links: links{home, vpn("172.16.0.0/12"),
+			hostLink(plan.GatewayBridge, "172.18.0.1/16", "fe80::/64")}}, "172.18.0.0/16"},
+		"in use, and cuts the host off": {
+			gatewayChoice{links: links{hostLink(plan.GatewayBridge, "172.18.0.1/16"), clashing}}, "172.19.0.0/16"},
+		"configured": {gatewayChoice{configured: prefix("172.18.128.0/17"), remembered: prefix("172.21.0.0/16"),
+			links: links{hostLink("docker_gwbridge", "172.18.0.1/16")}}, "172.18.128.0/17"},
+		"configured, but the LAN": {gatewayChoice{configured: prefix("172.18.0.0/20"), links: links{clashing}},
+			"address 172.18.0.11 of interface eth0"},
+	} {
+		subnet, err := tt.subnet()
+		if err == nil && subnet.String() != tt.want || err != nil && !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%s: got %s, %v; want %s", name, subnet, err, tt.want)
+		}
+	}
+}
+
+func TestParseGatewaySubnet(t *testing.T) {
+	for text, valid := range map[string]bool{
+		"172.18.128.0/17": true, "10.200.0.0/16": true, "192.168.77.0/24": true, "100.100.0.0/16": true,
+		"172.18.0.1/16": false, "172.18.0.0/25": false, "172.0.0.0/8": false, "8.8.8.0/24": false,
+		"169.254.0.0/16": false, "fd00::/16": false, "": false,
+	} {
+		if _, err := ParseGatewaySubnet(text); (err == nil) != valid {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}

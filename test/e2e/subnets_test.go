@@ -1,0 +1,117 @@
+//go:build lab
+
+package e2e
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"shoal/overlay/netns"
+	"shoal/test/framework/lab"
+)
+
+// lanClient is a client in the LAN's namespace whose address is not in the LAN's subnet.
+type lanClient struct {
+	w    *world
+	addr netip.Addr
+}
+
+// ipOn runs the command ip on a host.
+func (w *world) ipOn(h lab.Host, format string, args ...any) {
+	w.Helper()
+	command := strings.Fields("ip " + fmt.Sprintf(format, args...))
+	if out, err := h.Command(w.Context(), command...).CombinedOutput(); err != nil {
+		w.Fatalf("%s on %s: %v: %s", command, h.Name, err, out)
+	}
+}
+
+// lan returns the LAN's namespace as a host.
+func (w *world) lan() lab.Host {
+	h := w.host(1)
+	return lab.Host{Name: "lan", Namespace: strings.TrimSuffix(h.Namespace, h.Name) + "lan"}
+}
+
+// expectReplies checks that a published port of the host replies over TCP and UDP, often enough to reach every task.
+func (c lanClient) expectReplies(h lab.Host, port int) {
+	c.w.Helper()
+	ask := func(proto string) error {
+		conn, err := netns.Dial(c.w.Context(), "/run/netns/"+c.w.lan().Namespace, proto, target(h, port))
+		if err != nil {
+			return err
+		}
+		defer func() { _ = conn.Close() }()
+		caller := newCaller(conn, proto)
+		for range 3 { // eBPF programs may take over after the first exchange
+			if _, err := caller.ask(); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for _, proto := range []string{"tcp", "udp"} {
+		for range 6 {
+			if err := ask(proto); err != nil {
+				c.w.Fatalf("client %s, %s to %s: %v", c.addr, proto, h.Name, err)
+			}
+		}
+	}
+}
+
+// clientsInIngressSubnet checks that published ports serve clients whose addresses are in the ingress subnet, even the
+// address of a task, and that the node reports its route to them.
+func clientsInIngressSubnet(w *world) {
+	const port = 8291
+	tasks, h := w.web("colliding", port), w.host(2)
+	var ofTask netip.Prefix
+	for _, a := range tasks[0].NetworksAttachments {
+		if a.Network.Spec.Ingress {
+			ofTask = a.Addresses[0]
+		}
+	}
+	unused := ofTask.Masked().Addr().As4()
+	unused[3] = 250
+	for _, addr := range []netip.Addr{netip.AddrFrom4(unused), ofTask.Addr()} {
+		w.ipOn(w.lan(), "addr add %s peer %s dev br0", addr, h.Address)
+		w.ipOn(h, "route add %s dev eth0", addr)
+		lanClient{w, addr}.expectReplies(h, port)
+		if addr != ofTask.Addr() {
+			w.expectMessage(h, "of network ingress overlaps "+addr.String()+"/32 on interface eth0")
+		}
+		w.ipOn(h, "route del %s dev eth0", addr)
+		w.ipOn(w.lan(), "addr del %s peer %s dev br0", addr, h.Address)
+	}
+	w.undrifted()
+}
+
+// expectMessage waits until the cluster's overview has a message of the host.
+func (w *world) expectMessage(h lab.Host, text string) {
+	w.Helper()
+	w.eventually(20*time.Second, h.Name+" reports "+text, func() error {
+		var overview any
+		if err := w.api.Call(w.Context(), "GET", "/shoal/overview", nil, &overview); err != nil {
+			return err
+		}
+		if got := fmt.Sprint(overview); !strings.Contains(got, text) {
+			return fmt.Errorf("the overview is %s", got)
+		}
+		return nil
+	})
+}
+
+// lanInGatewaySubnet checks that a host whose LAN is 172.18.0.0/16 stays reachable when it runs a task. The host keeps
+// its new gateway subnet, so this test must be the last one of its lab.
+func lanInGatewaySubnet(w *world) {
+	const port = 8292
+	h, client := w.host(3), netip.MustParseAddr("172.18.0.2")
+	w.must(w.lab.StopDaemon(w.Context(), h))
+	w.ipOn(h, "addr add 172.18.0.11/16 dev eth0")
+	w.ipOn(w.lan(), "addr add %s/16 dev br0", client)
+	w.must(w.lab.StartDaemon(w.Context(), h))
+	w.must(w.lab.Ready(w.Context()))
+	w.web("lan", port)
+	h.Address = netip.MustParseAddr("172.18.0.11")
+	lanClient{w, client}.expectReplies(h, port)
+	w.undrifted()
+}
