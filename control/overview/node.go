@@ -98,6 +98,8 @@ var messageClasses = []struct {
 	severity      Severity
 	title, advice string
 }{
+	{"cannot connect to hosts in that subnet", Notice, "has a route that overlaps an overlay network",
+		"This matters only to tasks that connect to those hosts."},
 	{"busy:", Notice, "is busy", "If that lasts, add a node, or limit the services that use the most."},
 	{"repair", Notice, "has repaired its network",
 		"Another program changes its network. netctl drift --healed shows what was repaired."},

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"shoal/overlay/netns"
 	"shoal/test/framework/lab"
+	"shoal/test/framework/labtest"
 )
 
 // lanClient is a client in the LAN's namespace whose address is not in the LAN's subnet.
@@ -37,7 +39,9 @@ func (w *world) lan() lab.Host {
 func (c lanClient) expectReplies(h lab.Host, port int) {
 	c.w.Helper()
 	ask := func(proto string) error {
-		conn, err := netns.Dial(c.w.Context(), "/run/netns/"+c.w.lan().Namespace, proto, target(h, port))
+		ctx, cancel := context.WithTimeout(c.w.Context(), labtest.Within(askPatience))
+		defer cancel()
+		conn, err := netns.Dial(ctx, "/run/netns/"+c.w.lan().Namespace, proto, target(h, port))
 		if err != nil {
 			return err
 		}
