@@ -32,7 +32,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/grpc"
 
-	"shoal/cmd/shoal-build/protocol"
+	"shoal/node/builder/protocol"
 )
 
 // The databases in cacheDir: which step has which result, and the last builds.

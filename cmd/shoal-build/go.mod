@@ -1,4 +1,4 @@
-// BuildKit needs containerd 2, beside which the containerd 1.7 of shoald does not compile. So this is a module of its own.
+// This is a separate module, so that BuildKit and its dependencies stay out of shoald.
 module shoal/cmd/shoal-build
 
 go 1.26.8
@@ -6,7 +6,6 @@ go 1.26.8
 require (
 	github.com/containerd/containerd/v2 v2.4.2
 	github.com/containerd/errdefs v1.0.0
-	github.com/containerd/platforms v1.0.0-rc.5
 	github.com/distribution/reference v0.6.0
 	github.com/moby/buildkit v0.35.1
 	github.com/moby/go-archive v0.2.0
@@ -18,6 +17,8 @@ require (
 	google.golang.org/grpc v1.85.0
 	google.golang.org/protobuf v1.36.12
 )
+
+require github.com/containerd/platforms v1.0.0-rc.5 // indirect
 
 require (
 	cyphar.com/go-pathrs v0.2.5 // indirect
@@ -167,6 +168,9 @@ require (
 	google.golang.org/genproto/googleapis/api v0.0.0-20261012220534-4341edf3f941 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20261012220534-4341edf3f941 // indirect
 	k8s.io/klog/v2 v2.140.0 // indirect
+	shoal v0.0.0
 	tags.cncf.io/container-device-interface v1.1.1 // indirect
 	tags.cncf.io/container-device-interface/specs-go v1.1.1 // indirect
 )
+
+replace shoal => ../..

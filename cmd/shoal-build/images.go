@@ -16,7 +16,7 @@ import (
 	"github.com/moby/buildkit/exporter/containerimage/exptypes"
 	"github.com/moby/buildkit/session"
 
-	"shoal/cmd/shoal-build/protocol"
+	"shoal/node/builder/protocol"
 )
 
 // mobyExporter is the exporter that Docker's clients ask for. It is BuildKit's for images, with the node's defaults.

@@ -19,7 +19,7 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"shoal/cmd/shoal-build/protocol"
+	"shoal/node/builder/protocol"
 )
 
 // endPatience is how long builds may take to end before the program exits without them.

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/moby/buildkit/session/auth"
-
-	"shoal/cmd/shoal-build/protocol"
 )
 
 func query(t *testing.T, text string) url.Values {
@@ -79,35 +77,6 @@ func TestLoginsGoToTheirRegistryOnly(t *testing.T) {
 		c, err := l.Credentials(t.Context(), &auth.CredentialsRequest{Host: host})
 		if got := c.GetUsername() + ":" + c.GetSecret(); err != nil || got != want {
 			t.Errorf("%s gets %s, want %s: %v", host, got, want, err)
-		}
-	}
-}
-
-func TestMirrorsAreForDockersRegistryOnly(t *testing.T) {
-	certificateDirs = nil
-	settings := protocol.Registries{Mirrors: []string{"http://mirror.example:5000/hub"}}
-	for registry, want := range map[string]string{
-		"docker.io":        "[http://mirror.example:5000/hub/v2 https://registry-1.docker.io/v2]",
-		"registry.example": "[https://registry.example/v2]",
-	} {
-		hosts, err := hostsOf(t.Context(), registry, settings)
-		var got []string
-		for _, h := range hosts {
-			got = append(got, h.Scheme+"://"+h.Host+h.Path)
-		}
-		if err != nil || fmt.Sprint(got) != want {
-			t.Errorf("%s: %s, want %s: %v", registry, got, want, err)
-		}
-	}
-}
-
-func TestInsecure(t *testing.T) {
-	list := []string{"10.1.0.0/16", "10.2.0.1:5000", "10.3.0.1"}
-	for host, want := range map[string]bool{
-		"10.1.2.3:443": true, "10.2.0.1:5000": true, "10.2.0.1:5001": false, "10.3.0.1:1": true, "[fd00::1]:1": false,
-	} {
-		if insecure(t.Context(), host, list) != want {
-			t.Errorf("%s is not taken for insecure = %t", host, want)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/moby/buildkit/util/resolver"
 
-	"shoal/cmd/shoal-build/protocol"
+	"shoal/node/builder/protocol"
 )
 
 func (e *engine) routes() http.Handler {

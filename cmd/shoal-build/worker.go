@@ -20,7 +20,7 @@ import (
 	"github.com/moby/buildkit/worker/label"
 	"golang.org/x/sync/semaphore"
 
-	"shoal/cmd/shoal-build/protocol"
+	"shoal/node/builder/protocol"
 )
 
 const (

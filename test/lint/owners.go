@@ -18,11 +18,13 @@ var owners = map[string][]string{
 	"github.com/cilium/ebpf": {
 		"dataplane/socklb", "dataplane/returnpath", "overlay/bpffs", "overlay/fastpath",
 	},
-	"github.com/containerd/containerd": {"node/runtime/containerd", "node/runtime/logwriter", "cmd/shoal-build"},
-	"github.com/docker/docker/daemon":  {"node/runtime/logwriter", "control/api"},
-	"github.com/hashicorp/raft":        {"control/fsm", "control/raftnode", "control/raftstore", "control/rpc"},
-	"github.com/hashicorp/serf":        {"overlay/gossip"},
-	"github.com/hashicorp/memberlist":  {"overlay/gossip"},
+	"github.com/containerd/containerd": {
+		"node/runtime/containerd", "node/runtime/logwriter", "node/runtime/registryhosts", "cmd/shoal-build",
+	},
+	"github.com/docker/docker/daemon": {"node/runtime/logwriter", "control/api"},
+	"github.com/hashicorp/raft":       {"control/fsm", "control/raftnode", "control/raftstore", "control/rpc"},
+	"github.com/hashicorp/serf":       {"overlay/gossip"},
+	"github.com/hashicorp/memberlist": {"overlay/gossip"},
 }
 
 // Owners reports imports of a library outside the packages that own its use.

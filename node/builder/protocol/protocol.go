@@ -1,5 +1,4 @@
-// Package protocol has what shoald and shoal-build say to each other. The two programs are in different Go modules, and
-// both compile this file: cmd/shoal-build/protocol has a symbolic link to it. So it imports nothing.
+// Package protocol has what shoald and shoal-build say to each other.
 //
 // shoald starts shoal-build and writes Start to its standard input, as JSON. shoal-build listens on BuilderSocket and
 // writes Ready to its standard output. It ends when its standard input does, so it never outlives shoald for long.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/api/types/task"
-	"github.com/containerd/containerd/errdefs"
-	"github.com/containerd/containerd/snapshots"
+	"github.com/containerd/containerd/v2/core/snapshots"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 
 	"shoal/node/runtime"
 )
@@ -53,7 +53,7 @@ func (r *Runtime) leftovers(ctx context.Context) (*leftovers, error) {
 	found := &leftovers{map[string]*task.Process{}, map[string]bool{}, map[string]bool{}}
 	running, err := r.client.TaskService().List(ctx, &tasks.ListTasksRequest{})
 	if err != nil {
-		return nil, fmt.Errorf("list the tasks: %w", errdefs.FromGRPC(err))
+		return nil, fmt.Errorf("list the tasks: %w", errgrpc.ToNative(err))
 	}
 	for _, t := range running.Tasks {
 		found.tasks[t.ID] = t

@@ -10,7 +10,8 @@ import (
 	"sync"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
-	"github.com/containerd/containerd/errdefs"
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 	"golang.org/x/sys/unix"
 
 	"shoal/node/runtime"
@@ -215,7 +216,7 @@ func (a *attached) CloseStdin(ctx context.Context) error {
 	}
 	id := a.c.rec.Spec.ID
 	_, err := a.r.client.TaskService().CloseIO(a.r.scope(ctx), &tasks.CloseIORequest{ContainerID: id, Stdin: true})
-	if err = errdefs.FromGRPC(err); err != nil && !errdefs.IsNotFound(err) {
+	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
 		return fmt.Errorf("close the input of container %s: %w", id, err)
 	}
 	if err := a.r.closeStdin(a.c); err != nil {
@@ -249,7 +250,7 @@ func (r *Runtime) Resize(ctx context.Context, id string, width, height uint32) e
 	}
 	_, err = r.client.TaskService().ResizePty(r.scope(ctx),
 		&tasks.ResizePtyRequest{ContainerID: id, Width: width, Height: height})
-	if err = errdefs.FromGRPC(err); errdefs.IsNotFound(err) {
+	if err = errgrpc.ToNative(err); errdefs.IsNotFound(err) {
 		return runtime.NotRunning(id)
 	} else if err != nil {
 		return fmt.Errorf("resize the terminal of container %s: %w", id, err)

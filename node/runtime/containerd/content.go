@@ -8,10 +8,10 @@ import (
 	"io"
 	"sync"
 
-	ctrd "github.com/containerd/containerd"
-	"github.com/containerd/containerd/errdefs"
-	"github.com/containerd/containerd/images"
-	"github.com/containerd/containerd/remotes"
+	ctrd "github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/remotes"
+	"github.com/containerd/errdefs"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -83,7 +83,7 @@ func (r *Runtime) Fetch(ctx context.Context, ref string, from runtime.Source) (r
 		s.name = untagged + from.Target.Digest.String()
 	}
 	fetched, err := r.client.Pull(ctx, name, ctrd.WithResolver(s), ctrd.WithPullUnpack,
-		ctrd.WithPullSnapshotter(r.snapshotter), ctrd.WithMaxConcurrentDownloads(blobsAtOnce),
+		ctrd.WithPullSnapshotter(r.snapshotter), limitDownloads(blobsAtOnce),
 		mark(from.Private, runtime.Pinned(ref)))
 	if err != nil {
 		return runtime.Image{}, errors.Join(s.failure(err), r.abort(context.WithoutCancel(ctx), s.unchecked))

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
-	"github.com/containerd/containerd/errdefs"
-	"github.com/containerd/containerd/protobuf"
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/containerd/typeurl/v2"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
@@ -24,7 +24,7 @@ func (r *Runtime) Pause(ctx context.Context, id string) error {
 	c.lock()
 	defer c.mu.Unlock()
 	_, err = r.client.TaskService().Pause(r.scope(ctx), &tasks.PauseTaskRequest{ContainerID: id})
-	if err = errdefs.FromGRPC(err); errdefs.IsNotFound(err) {
+	if err = errgrpc.ToNative(err); errdefs.IsNotFound(err) {
 		return runtime.NotRunning(id)
 	} else if err != nil {
 		return fmt.Errorf("pause container %s: %w", id, err)
@@ -51,7 +51,7 @@ func (r *Runtime) thaw(ctx context.Context, c *container) error {
 		return nil
 	}
 	_, err := r.client.TaskService().Resume(r.scope(ctx), &tasks.ResumeTaskRequest{ContainerID: id})
-	if err = errdefs.FromGRPC(err); err != nil && !errdefs.IsNotFound(err) && !c.endsSoon(ctx) {
+	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) && !c.endsSoon(ctx) {
 		return fmt.Errorf("unpause container %s: %w", id, err)
 	}
 	return r.setPaused(c, false)
@@ -87,8 +87,8 @@ func (r *Runtime) applyLimits(ctx context.Context, id string, limits runtime.Lim
 		return fmt.Errorf("encode the limits: %w", err)
 	}
 	_, err = r.client.TaskService().Update(r.scope(ctx),
-		&tasks.UpdateTaskRequest{ContainerID: id, Resources: protobuf.FromAny(raw)})
-	return errdefs.FromGRPC(err)
+		&tasks.UpdateTaskRequest{ContainerID: id, Resources: typeurl.MarshalProto(raw)})
+	return errgrpc.ToNative(err)
 }
 
 // updatedResources returns limits in the form that also lifts the quota, and the limits on memory and processes, that a
@@ -96,7 +96,7 @@ func (r *Runtime) applyLimits(ctx context.Context, id string, limits runtime.Lim
 func updatedResources(limits runtime.Limits) *specs.LinuxResources {
 	unlimited := int64(-1)
 	resources := &specs.LinuxResources{
-		CPU: &specs.LinuxCPU{}, Memory: &specs.LinuxMemory{Limit: &unlimited}, Pids: &specs.LinuxPids{Limit: unlimited},
+		CPU: &specs.LinuxCPU{}, Memory: &specs.LinuxMemory{Limit: &unlimited}, Pids: &specs.LinuxPids{Limit: &unlimited},
 	}
 	setLimits(resources, limits, cgroup.Supported().Swap)
 	resources.CPU.Quota = cmp.Or(resources.CPU.Quota, &unlimited)
@@ -113,7 +113,7 @@ func (r *Runtime) PIDs(ctx context.Context, id string) ([]int, error) {
 		return nil, runtime.NotRunning(id)
 	}
 	answer, err := r.client.TaskService().ListPids(r.scope(ctx), &tasks.ListPidsRequest{ContainerID: id})
-	if err = errdefs.FromGRPC(err); errdefs.IsNotFound(err) {
+	if err = errgrpc.ToNative(err); errdefs.IsNotFound(err) {
 		return nil, runtime.NotRunning(id)
 	} else if err != nil {
 		return nil, fmt.Errorf("list the processes of container %s: %w", id, err)

@@ -8,9 +8,9 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/containerd/containerd/errdefs"
-	"github.com/containerd/containerd/mount"
+	"github.com/containerd/containerd/v2/core/mount"
 	continuity "github.com/containerd/continuity/fs"
+	"github.com/containerd/errdefs"
 	"golang.org/x/sys/unix"
 
 	"shoal/node/runtime"

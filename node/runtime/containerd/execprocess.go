@@ -14,8 +14,9 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
-	"github.com/containerd/containerd/cio"
-	"github.com/containerd/containerd/errdefs"
+	"github.com/containerd/containerd/v2/pkg/cio"
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 	"golang.org/x/sys/unix"
 
 	"shoal/control/wait"
@@ -78,7 +79,7 @@ func (r *Runtime) forget(ctx context.Context, e execProcess) error {
 	defer cancel()
 	_, err := r.client.TaskService().DeleteProcess(ctx,
 		&tasks.DeleteProcessRequest{ContainerID: e.container, ExecID: e.id})
-	if err = errdefs.FromGRPC(err); err != nil && !errdefs.IsNotFound(err) {
+	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
 		return fmt.Errorf("delete a process of container %s: %w", e.container, err)
 	}
 	return os.RemoveAll(e.dir)
@@ -170,7 +171,7 @@ func (r *Runtime) adoptProcesses() error {
 func (r *Runtime) awaitProcess(e execProcess) (int, error) {
 	for {
 		ended, err := r.client.TaskService().Wait(r.ctx, &tasks.WaitRequest{ContainerID: e.container, ExecID: e.id})
-		err = errdefs.FromGRPC(err)
+		err = errgrpc.ToNative(err)
 		switch {
 		case err == nil:
 			return int(ended.ExitStatus), nil
@@ -202,7 +203,7 @@ func (r *Runtime) killProcess(ctx context.Context, e execProcess) (ran bool, err
 			ran = true
 			_, err = service.Wait(ctx, &tasks.WaitRequest{ContainerID: e.container, ExecID: e.id})
 		}
-		if err = errdefs.FromGRPC(err); err == nil || errdefs.IsNotFound(err) {
+		if err = errgrpc.ToNative(err); err == nil || errdefs.IsNotFound(err) {
 			return ran, nil
 		}
 		pause := killRetry

@@ -12,8 +12,9 @@ import (
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/api/types/task"
-	"github.com/containerd/containerd/errdefs"
-	"github.com/containerd/containerd/mount"
+	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 	dockercontainer "github.com/moby/moby/api/types/container"
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
@@ -60,7 +61,7 @@ func (r *Runtime) openRoot(ctx context.Context, c *container) (*os.File, error) 
 	root := os.NewFile(uintptr(fd), name)
 	// If the process still runs now, nobody else had its number when the directory was opened.
 	now, err := r.client.TaskService().Get(ctx, &tasks.GetRequest{ContainerID: id})
-	if err = errdefs.FromGRPC(err); err != nil && !errdefs.IsNotFound(err) {
+	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
 		return nil, errors.Join(fmt.Errorf("look at container %s: %w", id, err), root.Close())
 	}
 	if err != nil || int(now.Process.Pid) != pid || now.Process.Status == task.Status_STOPPED {

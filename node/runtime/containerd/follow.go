@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/containerd/containerd/cio"
+	"github.com/containerd/containerd/v2/pkg/cio"
 
 	"shoal/node/runtime"
 )

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"sync"
 
-	ctrd "github.com/containerd/containerd"
-	"github.com/containerd/containerd/errdefs"
-	"github.com/containerd/containerd/images"
+	ctrd "github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/moby/go-archive/compression"
 	"github.com/opencontainers/go-digest"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/containerd/containerd/errdefs"
+	"github.com/containerd/errdefs"
 	"golang.org/x/sys/unix"
 
 	"shoal/node/runtime"
@@ -57,7 +57,7 @@ func (r *Runtime) imageDir(ctx context.Context) (string, error) {
 	for _, plugin := range []string{
 		"type==io.containerd.snapshotter.v1,id==" + r.snapshotter, "type==io.containerd.content.v1",
 	} {
-		answer, err := r.client.IntrospectionService().Plugins(ctx, []string{plugin})
+		answer, err := r.client.IntrospectionService().Plugins(ctx, plugin)
 		if err != nil {
 			return "", fmt.Errorf("ask containerd where it has the images: %w", err)
 		}

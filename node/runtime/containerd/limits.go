@@ -38,7 +38,7 @@ func setLimits(resources *specs.LinuxResources, limits runtime.Limits, swap bool
 		resources.BlockIO = &specs.LinuxBlockIO{Weight: &limits.DiskWeight}
 	}
 	if limits.Pids > 0 {
-		resources.Pids = &specs.LinuxPids{Limit: min(limits.Pids, maxPids)}
+		resources.Pids = &specs.LinuxPids{Limit: new(min(limits.Pids, maxPids))}
 	}
 }
 

@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
-	"github.com/containerd/containerd/cio"
-	"github.com/containerd/containerd/errdefs"
-	"github.com/containerd/containerd/oci"
-	"github.com/containerd/containerd/protobuf"
+	"github.com/containerd/containerd/v2/pkg/cio"
+	"github.com/containerd/containerd/v2/pkg/oci"
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/containerd/typeurl/v2"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
@@ -146,7 +146,7 @@ func (r *Runtime) startProgram(ctx context.Context, id string, process *specs.Pr
 	}
 	started := newProgram(r, e, streams)
 	request := &tasks.ExecProcessRequest{
-		ContainerID: id, ExecID: e.id, Terminal: process.Terminal, Spec: protobuf.FromAny(raw),
+		ContainerID: id, ExecID: e.id, Terminal: process.Terminal, Spec: typeurl.MarshalProto(raw),
 		Stdin: fifos.Stdin, Stdout: fifos.Stdout, Stderr: fifos.Stderr,
 	}
 	if process.Terminal {
@@ -158,7 +158,7 @@ func (r *Runtime) startProgram(ctx context.Context, id string, process *specs.Pr
 		running, err = r.client.TaskService().Start(ctx, &tasks.StartRequest{ContainerID: id, ExecID: e.id})
 	}
 	if err != nil {
-		err = errors.Join(errdefs.FromGRPC(err), started.closeStreams())
+		err = errors.Join(errgrpc.ToNative(err), started.closeStreams())
 		e.goesOn = false // if ctx has ended, it may start all the same
 		r.release(ctx, e)
 		return nil, err
@@ -222,7 +222,7 @@ func (p *program) CloseStdin(ctx context.Context) error {
 	err := p.streams.Stdin.Close()
 	_, closed := p.r.client.TaskService().CloseIO(p.r.scope(ctx),
 		&tasks.CloseIORequest{ContainerID: p.process.container, ExecID: p.process.id, Stdin: true})
-	if closed = errdefs.FromGRPC(closed); closed != nil && !errdefs.IsNotFound(closed) {
+	if closed = errgrpc.ToNative(closed); closed != nil && !errdefs.IsNotFound(closed) {
 		err = errors.Join(err, closed)
 	}
 	if err != nil {
@@ -256,7 +256,7 @@ func (p *program) Resize(ctx context.Context, width, height uint32) error {
 	_, err := p.r.client.TaskService().ResizePty(p.r.scope(ctx), &tasks.ResizePtyRequest{
 		ContainerID: p.process.container, ExecID: p.process.id, Width: width, Height: height,
 	})
-	if err = errdefs.FromGRPC(err); err != nil && !errdefs.IsNotFound(err) { // it may have exited
+	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) { // it may have exited
 		return fmt.Errorf("resize the terminal of a program in container %s: %w", p.process.container, err)
 	}
 	return nil

@@ -13,14 +13,15 @@ import (
 	"sync"
 	"time"
 
-	ctrd "github.com/containerd/containerd"
-	"github.com/containerd/containerd/errdefs"
-	"github.com/containerd/containerd/images"
-	"github.com/containerd/containerd/remotes/docker"
-	remoteerrors "github.com/containerd/containerd/remotes/errors"
+	ctrd "github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/remotes/docker"
+	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
+	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sync/semaphore"
 
 	"shoal/node/runtime"
 )
@@ -116,7 +117,7 @@ func (r *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 	pulled, err := r.client.Pull(ctx, name,
 		ctrd.WithResolver(resolver), ctrd.WithPullUnpack, ctrd.WithPullSnapshotter(r.snapshotter),
 		ctrd.WithImageHandler(tell.fetching(name)), mark(runtime.HasCredentials(auth), true),
-		ctrd.WithMaxConcurrentDownloads(r.cfg.Registries().MaxDownloads),
+		limitDownloads(r.cfg.Registries().MaxDownloads),
 	)
 	r.registries.note(registryOf(name), err)
 	if err != nil {
@@ -128,6 +129,23 @@ func (r *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 		return runtime.Image{}, err
 	}
 	return found.public(), tell.failed()
+}
+
+// limitDownloads bounds the number of layers that a pull downloads concurrently. 0 means no limit. The client's
+// WithMaxConcurrentDownloads does not do that: it sets the number of parallel requests for one layer.
+func limitDownloads(limit int) ctrd.RemoteOpt {
+	slots := semaphore.NewWeighted(int64(limit))
+	return ctrd.WithImageHandlerWrapper(func(next images.Handler) images.Handler {
+		return images.HandlerFunc(func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
+			if limit > 0 && images.IsLayerType(d.MediaType) {
+				if err := slots.Acquire(ctx, 1); err != nil {
+					return nil, err
+				}
+				defer slots.Release(1)
+			}
+			return next.Handle(ctx, d)
+		})
+	})
 }
 
 // pullProgress writes progress in the format of docker pull: one JSON object per line.

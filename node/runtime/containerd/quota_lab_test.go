@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/containerd/containerd/mount"
+	"github.com/containerd/containerd/v2/core/mount"
 	"golang.org/x/sys/unix"
 
 	"shoal/test/framework/need"

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/containerd/containerd/containers"
-	"github.com/containerd/containerd/errdefs"
+	"github.com/containerd/containerd/v2/core/containers"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 
 	"shoal/node/runtime"
 )
@@ -74,7 +74,7 @@ func (r *Runtime) updateSpec(ctx context.Context, c *container) error {
 		return err
 	}
 	_, err = r.client.ContainerService().Update(ctx, containers.Container{ID: id, Spec: raw}, "spec")
-	if err = errdefs.FromGRPC(err); err != nil {
+	if err = errgrpc.ToNative(err); err != nil {
 		return fmt.Errorf("tell containerd: %w", err)
 	}
 	return nil

@@ -9,11 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/containerd/containerd/remotes"
-	"github.com/containerd/containerd/remotes/docker"
+	"github.com/containerd/containerd/v2/core/remotes"
+	"github.com/containerd/containerd/v2/core/remotes/docker"
 	"github.com/distribution/reference"
 
 	"shoal/node/runtime"
+	"shoal/node/runtime/registryhosts"
 )
 
 const (
@@ -34,7 +35,7 @@ const (
 
 // registries connects to registries, and remembers which of them could not be reached.
 type registries struct {
-	// dirs are certificateDirs, or others in tests.
+	// dirs are registryhosts.CertificateDirs, or others in tests.
 	dirs []string
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
 
@@ -46,8 +47,8 @@ type registries struct {
 
 func newRegistries(settings func() Registries) *registries {
 	return &registries{
-		dirs: certificateDirs, dial: (&net.Dialer{Timeout: dialTimeout}).DialContext, settings: settings,
-		down: map[string]time.Time{},
+		dirs: registryhosts.CertificateDirs, dial: (&net.Dialer{Timeout: dialTimeout}).DialContext,
+		settings: settings, down: map[string]time.Time{},
 	}
 }
 

@@ -263,18 +263,6 @@ func TestDownRegistriesAreForgotten(t *testing.T) {
 	}
 }
 
-func TestInsecure(t *testing.T) {
-	list := []string{"r.test:5000", "bare.test", "10.1.0.0/16"}
-	for host, want := range map[string]bool{
-		"r.test:5000": true, "r.test": false, "bare.test": true, "bare.test:1": true, "10.1.2.3:5000": true,
-		"10.2.0.1": false,
-	} {
-		if got := insecure(host, list); got != want {
-			t.Errorf("%s: %v", host, got)
-		}
-	}
-}
-
 func TestParseCredentials(t *testing.T) {
 	token := registrytypes.AuthConfig{IdentityToken: "long", ServerAddress: "http://r.test/v1/"}
 	for _, tt := range []struct {

@@ -14,15 +14,16 @@ import (
 	"sync"
 	"time"
 
-	ctrd "github.com/containerd/containerd"
 	imagesapi "github.com/containerd/containerd/api/services/images/v1"
-	"github.com/containerd/containerd/namespaces"
-	hostapparmor "github.com/containerd/containerd/pkg/apparmor"
+	ctrd "github.com/containerd/containerd/v2/client"
+	hostapparmor "github.com/containerd/containerd/v2/pkg/apparmor"
+	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/log"
 	"golang.org/x/sync/singleflight"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"tags.cncf.io/container-device-interface/pkg/cdi"
 
-	"shoal/control/wait"
 	"shoal/node/runtime"
 )
 
@@ -135,22 +136,24 @@ func New(ctx context.Context, cfg Config) (*Runtime, error) {
 
 // connect waits for containerd, which may start at the same time as the node. The client's images go through names.
 func connect(ctx context.Context, cfg Config, names *imageNames) (*ctrd.Client, error) {
-	deadline := time.Now().Add(connectPatience)
-	for {
-		client, err := ctrd.New(cfg.Address, ctrd.WithDefaultNamespace(cfg.Namespace),
-			ctrd.WithTimeout(connectPatience), ctrd.WithServices(ctrd.WithImageStore(names)))
-		if err == nil {
-			names.Store = ctrd.NewImageStoreFromClient(imagesapi.NewImagesClient(client.Conn()))
-			return client, nil
-		}
-		err = fmt.Errorf("connect to containerd at %s: %w", cfg.Address, err)
-		if time.Now().After(deadline) {
-			return nil, err
-		}
-		if wait.Sleep(ctx, connectPause) != nil {
-			return nil, errors.Join(err, ctx.Err())
-		}
+	client, err := ctrd.New(cfg.Address, ctrd.WithDefaultNamespace(cfg.Namespace),
+		ctrd.WithServices(ctrd.WithImageStore(names)), ctrd.WithExtraDialOpts([]grpc.DialOption{
+			grpc.WithConnectParams(grpc.ConnectParams{
+				Backoff:           backoff.Config{BaseDelay: connectPause, Multiplier: 1.6, MaxDelay: time.Second},
+				MinConnectTimeout: connectPatience,
+			}),
+		}))
+	if err != nil {
+		return nil, fmt.Errorf("connect to containerd at %s: %w", cfg.Address, err)
 	}
+	ctx, cancel := context.WithTimeout(ctx, connectPatience)
+	defer cancel()
+	// The client connects on its first call. IsServing waits for the connection.
+	if _, err := client.IsServing(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("connect to containerd at %s: %w", cfg.Address, err), client.Close())
+	}
+	names.Store = ctrd.NewImageStoreFromClient(imagesapi.NewImagesClient(client.Conn().(*grpc.ClientConn)))
+	return client, nil
 }
 
 func (c *Config) complete() error {
@@ -234,7 +237,7 @@ func (r *Runtime) scope(ctx context.Context) context.Context {
 // probeSnapshotter chooses overlayfs if containerd could load it, else native. containerd loads overlayfs only after
 // it has mounted a test overlay in its own directory.
 func (r *Runtime) probeSnapshotter(ctx context.Context) (string, error) {
-	answer, err := r.client.IntrospectionService().Plugins(ctx, []string{"type==io.containerd.snapshotter.v1"})
+	answer, err := r.client.IntrospectionService().Plugins(ctx, "type==io.containerd.snapshotter.v1")
 	if err != nil {
 		return "", fmt.Errorf("list containerd's snapshotters: %w", err)
 	}

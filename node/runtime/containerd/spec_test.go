@@ -70,7 +70,7 @@ func TestExtremeLimits(t *testing.T) {
 	var resources specs.LinuxResources
 	setLimits(&resources, runtime.Limits{NanoCPUs: 1e6, Pids: math.MaxInt64}, true)
 	if *resources.CPU.Quota < 1000 || float64(*resources.CPU.Quota)/float64(*resources.CPU.Period) != 0.001 ||
-		resources.Pids.Limit != maxPids {
-		t.Errorf("quota %d of %d µs, %d processes", *resources.CPU.Quota, *resources.CPU.Period, resources.Pids.Limit)
+		*resources.Pids.Limit != maxPids {
+		t.Errorf("quota %d of %d µs, %d processes", *resources.CPU.Quota, *resources.CPU.Period, *resources.Pids.Limit)
 	}
 }

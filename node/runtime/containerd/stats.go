@@ -7,7 +7,8 @@ import (
 	cgroup1 "github.com/containerd/cgroups/v3/cgroup1/stats"
 	cgroup2 "github.com/containerd/cgroups/v3/cgroup2/stats"
 	"github.com/containerd/containerd/api/services/tasks/v1"
-	"github.com/containerd/containerd/errdefs"
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/containerd/typeurl/v2"
 	dockercontainer "github.com/moby/moby/api/types/container"
 
@@ -24,7 +25,7 @@ func (r *Runtime) Stats(ctx context.Context, id string) (out dockercontainer.Sta
 		return out, runtime.NotRunning(id)
 	}
 	answer, err := r.client.TaskService().Metrics(r.scope(ctx), &tasks.MetricsRequest{Filters: []string{"id==" + id}})
-	if err = errdefs.FromGRPC(err); err != nil && !errdefs.IsNotFound(err) {
+	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
 		return out, fmt.Errorf("read what container %s uses: %w", id, err)
 	}
 	if err != nil || len(answer.Metrics) != 1 || answer.Metrics[0].Data == nil {

@@ -14,8 +14,9 @@ import (
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/api/types"
-	"github.com/containerd/containerd/cio"
-	"github.com/containerd/containerd/errdefs"
+	"github.com/containerd/containerd/v2/pkg/cio"
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 
 	"shoal/node/runtime"
 	"shoal/node/runtime/logfile"
@@ -98,7 +99,7 @@ func (r *Runtime) launch(ctx context.Context, c *container) (int, error) {
 	}
 	if _, err := service.Start(ctx, &tasks.StartRequest{ContainerID: request.ContainerID}); err != nil {
 		undo := r.killTask(context.WithoutCancel(ctx), request.ContainerID)
-		return 0, errors.Join(fmt.Errorf("failed to start task: %w", errdefs.FromGRPC(err)), undo)
+		return 0, errors.Join(fmt.Errorf("failed to start task: %w", errgrpc.ToNative(err)), undo)
 	}
 	return int(made.Pid), nil
 }
@@ -115,7 +116,7 @@ func (r *Runtime) makeTask(ctx context.Context, c *container,
 	}
 	made, err = r.client.TaskService().Create(ctx, request)
 	if err != nil {
-		return nil, fmt.Errorf("failed to create task: %w", errdefs.FromGRPC(err))
+		return nil, fmt.Errorf("failed to create task: %w", errgrpc.ToNative(err))
 	}
 	if open == nil {
 		return made, nil
@@ -202,7 +203,7 @@ func (r *Runtime) killTask(ctx context.Context, id string) error {
 	}
 	_, _ = service.Resume(ctx, &tasks.ResumeTaskRequest{ContainerID: id}) // it fails unless the task is paused
 	_, err := service.Wait(ctx, &tasks.WaitRequest{ContainerID: id})
-	if err = errdefs.FromGRPC(err); err != nil && !errdefs.IsNotFound(err) {
+	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
 		return fmt.Errorf("wait for the end of task %s: %w", id, err)
 	}
 	return r.deleteTask(ctx, id)
@@ -213,7 +214,7 @@ func (r *Runtime) killTask(ctx context.Context, id string) error {
 func (r *Runtime) signal(ctx context.Context, id string, s syscall.Signal) error {
 	_, err := r.client.TaskService().Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(s)})
 	if err != nil {
-		return fmt.Errorf("send signal %d to container %s: %w", s, id, errdefs.FromGRPC(err))
+		return fmt.Errorf("send signal %d to container %s: %w", s, id, errgrpc.ToNative(err))
 	}
 	return nil
 }

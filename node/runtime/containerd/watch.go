@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
-	"github.com/containerd/containerd/errdefs"
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 
 	"shoal/control/wait"
 	"shoal/node/runtime"
@@ -40,7 +41,7 @@ func (r *Runtime) awaitEnd(id string) (code int, at time.Time, ended bool) {
 	complained := false
 	for {
 		answer, err := r.client.TaskService().Wait(r.ctx, &tasks.WaitRequest{ContainerID: id})
-		err = errdefs.FromGRPC(err)
+		err = errgrpc.ToNative(err)
 		switch {
 		case err == nil:
 			return int(answer.ExitStatus), answer.ExitedAt.AsTime(), true

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/containerd/containerd/runtime/v2/logging"
+	"github.com/containerd/containerd/v2/core/runtime/v2/logging"
 
 	"shoal/node/runtime/logfile"
 )

@@ -1,1 +1,0 @@
-../../../node/builder/protocol/protocol.go

@@ -1,0 +1,63 @@
+package registryhosts
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestCertificatesAsSaved: a registry's certificate that containerd would not find is named, with the cause.
+func TestCertificatesAsSaved(t *testing.T) {
+	const block = "-----BEGIN CERTIFICATE-----\r\nAAAA\r\n-----END CERTIFICATE-----\r\n"
+	for text, fine := range map[string]bool{
+		block: true, "# ours\n" + block: true, "": true, "\ufeff" + block: false, "  " + block: false,
+	} {
+		root := t.TempDir()
+		dir := filepath.Join(root, "registry.example")
+		if err := os.Mkdir(dir, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, "ca.crt"), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		got, err := (Config{Dirs: []string{root}}).registryDir("registry.example")
+		if got != dir || (err == nil) != fine || !fine && !strings.Contains(err.Error(), "ca.crt begins") {
+			t.Errorf("%q: %s, %v", text, got, err)
+		}
+	}
+	if dir, err := (Config{Dirs: []string{t.TempDir()}}).registryDir("registry.example"); dir != "" || err != nil {
+		t.Errorf("without a directory: %s, %v", dir, err)
+	}
+}
+
+func TestInsecure(t *testing.T) {
+	list := []string{"r.test:5000", "bare.test", "10.1.0.0/16"}
+	for host, want := range map[string]bool{
+		"r.test:5000": true, "r.test": false, "bare.test": true, "bare.test:1": true, "10.1.2.3:5000": true,
+		"10.2.0.1": false,
+	} {
+		if got := insecure(host, list); got != want {
+			t.Errorf("%s: %v", host, got)
+		}
+	}
+}
+
+func TestMirrorsAreForDockersRegistryOnly(t *testing.T) {
+	settings := Config{Transport: func(*http.Transport) {}, Mirrors: []string{"http://mirror.example:5000/hub"}}
+	for registry, want := range map[string]string{
+		"docker.io":        "[http://mirror.example:5000/hub/v2 https://registry-1.docker.io/v2]",
+		"registry.example": "[https://registry.example/v2]",
+	} {
+		hosts, err := settings.Hosts()(registry)
+		var got []string
+		for _, h := range hosts {
+			got = append(got, h.Scheme+"://"+h.Host+h.Path)
+		}
+		if err != nil || fmt.Sprint(got) != want {
+			t.Errorf("%s: %s, want %s: %v", registry, got, want, err)
+		}
+	}
+}
