@@ -60,6 +60,13 @@ func NoSuchManifest(ref string) error {
 		"manifest for %s not found: manifest unknown: manifest unknown", ref)
 }
 
+// IncompleteImage is the error for an image with a missing blob.
+func IncompleteImage(ref, blob string) error {
+	return classify(api.Conflict, errdefs.ErrFailedPrecondition,
+		"image %s is incomplete, because blob %s is missing: pull or load the image again from a complete source",
+		ref, blob)
+}
+
 // NoPlatform is the error for an image that has no variant for the machine's platform.
 func NoPlatform(ref, platform string) error {
 	why := "no matching manifest for " + platform

@@ -88,6 +88,7 @@ func (r *Runtime) Fetch(ctx context.Context, ref string, from runtime.Source) (r
 	if err != nil {
 		return runtime.Image{}, errors.Join(s.failure(err), r.abort(context.WithoutCancel(ctx), s.unchecked))
 	}
+	r.images.forget(fetched.Target().Digest)
 	found, err := r.withFacts(ctx, fetched.Metadata())
 	if err != nil {
 		return runtime.Image{}, err

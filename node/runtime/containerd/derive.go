@@ -12,7 +12,6 @@ import (
 	"io"
 	"slices"
 
-	ctrd "github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/content"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/errdefs"
@@ -51,7 +50,7 @@ func (r *Runtime) Derive(ctx context.Context, d runtime.Derived) (_ runtime.Imag
 	if base.private { // it has all layers of the base
 		made.Labels = map[string]string{privateLabel: "true"}
 	}
-	if err := r.unpackImage(ctx, ctrd.NewImage(r.client, made)); err != nil {
+	if err := r.unpackImage(ctx, made); err != nil {
 		return runtime.Image{}, err
 	}
 	if err := r.setName(ctx, made); err != nil {

@@ -20,10 +20,15 @@ import (
 )
 
 // Save writes images to w, in the format of docker save and of OCI at once. Of an image for several platforms it
-// writes that for this node.
+// writes the platform that the node uses. It also writes the index, which preserves the image's digest, unless the
+// images are for different platforms.
 func (r *Runtime) Save(ctx context.Context, refs []string, w io.Writer) error {
 	ctx = r.scope(ctx)
-	opts := []imagearchive.ExportOpt{imagearchive.WithPlatform(platforms.Default())}
+	var (
+		opts []imagearchive.ExportOpt
+		// The exporter applies one platform to all indexes.
+		platform platforms.MatchComparer
+	)
 	for _, ref := range refs {
 		found, err := r.localImage(ctx, ref)
 		if err != nil {
@@ -37,7 +42,23 @@ func (r *Runtime) Save(ctx context.Context, refs []string, w io.Writer) error {
 		if err != nil {
 			return fmt.Errorf("find image %s: %w", ref, err)
 		}
-		target := stored.Target
+		target, err := r.completeManifest(ctx, stored)
+		if err != nil {
+			return err
+		}
+		if images.IsIndexType(stored.Target.MediaType) {
+			if platform == nil {
+				platform = platforms.OnlyStrict(*target.Platform)
+				opts = append(opts, imagearchive.WithPlatform(platform))
+			}
+			keepIndex, err := r.selectsOnly(ctx, platform, stored.Target, target)
+			if err != nil {
+				return err
+			}
+			if keepIndex {
+				target = stored.Target
+			}
+		}
 		target.Annotations = nil // they may have the name under which the image was loaded
 		opts = append(opts, imagearchive.WithManifest(target, names...))
 	}
@@ -99,26 +120,13 @@ func (r *Runtime) Push(ctx context.Context, ref, auth string, progress io.Writer
 	return tell.pushed(name, target)
 }
 
-// pushable returns the whole image if all of it is present, or else what this node's platform needs.
+// pushable returns the whole image if all of it is present, or else the manifest that the node uses.
 func (r *Runtime) pushable(ctx context.Context, target ocispec.Descriptor) (ocispec.Descriptor, error) {
-	if !images.IsIndexType(target.MediaType) {
-		return target, nil
+	missing, err := r.missingBlobs(ctx, target)
+	if err != nil || len(missing) == 0 {
+		return target, err
 	}
-	store := r.client.ContentStore()
-	_, _, _, missing, err := images.Check(ctx, store, target, platforms.All)
-	if err == nil && len(missing) == 0 {
-		return target, nil
-	}
-	parts, err := images.Children(ctx, store, target)
-	if err != nil {
-		return target, fmt.Errorf("read the index of the image: %w", err)
-	}
-	for _, part := range parts {
-		if part.Platform != nil && platforms.Default().Match(*part.Platform) {
-			return part, nil
-		}
-	}
-	return target, runtime.Invalid("the image has nothing for this node's platform, and not all of it is on this node")
+	return r.localManifest(ctx, target)
 }
 
 // pushError converts the error of a failed push to one with Docker's text.

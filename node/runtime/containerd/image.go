@@ -15,7 +15,6 @@ import (
 	"github.com/containerd/containerd/v2/core/content"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	dockercontainer "github.com/moby/moby/api/types/container"
 	"github.com/opencontainers/go-digest"
@@ -38,7 +37,7 @@ type image struct {
 	*facts
 }
 
-// facts are read from an image's content, so they never change for a digest.
+// facts are read from an image's content, so they change only when another platform of an index is added.
 type facts struct {
 	descriptor ocispec.Descriptor
 	id         digest.Digest
@@ -97,6 +96,14 @@ func (c *imageCache) putBlobs(target digest.Digest, blobs map[digest.Digest]ocis
 	c.blobs[target] = blobs
 }
 
+// forget removes what is known of an image that has received more content, such as another platform.
+func (c *imageCache) forget(target digest.Digest) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.facts, target)
+	delete(c.blobs, target)
+}
+
 // keep removes what is known of images that are no longer present.
 func (c *imageCache) keep(present map[digest.Digest]bool) {
 	c.mu.Lock()
@@ -141,13 +148,13 @@ func (r *Runtime) facts(ctx context.Context, target ocispec.Descriptor) (*facts,
 	return f, nil
 }
 
-// manifest returns an image's manifest for this node's platform. Of an image that was built for other platforms only,
-// it returns the first one.
+// manifest reads the manifest that localManifest selects.
 func (r *Runtime) manifest(ctx context.Context, target ocispec.Descriptor) (ocispec.Manifest, error) {
-	manifest, err := images.Manifest(ctx, r.client.ContentStore(), target, platforms.Default())
-	if errdefs.IsNotFound(err) {
-		manifest, err = images.Manifest(ctx, r.client.ContentStore(), target, platforms.All)
+	selected, err := r.localManifest(ctx, target)
+	if err != nil {
+		return ocispec.Manifest{}, err
 	}
+	manifest, err := images.Manifest(ctx, r.client.ContentStore(), selected, nil)
 	if err != nil {
 		return manifest, fmt.Errorf("manifest of image %s: %w", target.Digest, err)
 	}
@@ -311,16 +318,19 @@ func (r *Runtime) Images(ctx context.Context) ([]runtime.Image, error) {
 
 // unpack unpacks the image's layers, so that containers can use them.
 func (r *Runtime) unpack(ctx context.Context, name string) error {
-	found, err := r.client.GetImage(ctx, name)
+	found, err := r.client.ImageService().Get(ctx, name)
 	if err != nil {
 		return fmt.Errorf("find image %s: %w", name, err)
 	}
 	return r.unpackImage(ctx, found)
 }
 
-func (r *Runtime) unpackImage(ctx context.Context, i ctrd.Image) error {
-	if err := i.Unpack(ctx, r.snapshotter); err != nil {
-		return fmt.Errorf("unpack image %s: %w", i.Name(), err)
+func (r *Runtime) unpackImage(ctx context.Context, i images.Image) (err error) {
+	if i.Target, err = r.completeManifest(ctx, i); err != nil {
+		return err
+	}
+	if err := ctrd.NewImage(r.client, i).Unpack(ctx, r.snapshotter); err != nil {
+		return fmt.Errorf("unpack image %s: %w", i.Name, err)
 	}
 	return nil
 }

@@ -39,6 +39,8 @@ func (r *Runtime) Load(ctx context.Context, tar io.Reader) ([]string, error) {
 		return nil, fmt.Errorf("list the images: %w", err)
 	}
 	imported, err := r.client.Import(ctx, plain,
+		// An index may list platforms that the archive omits. unpackImage checks the platform that is used.
+		ctrd.WithAllPlatforms(true), ctrd.WithSkipMissing(),
 		ctrd.WithImageRefTranslator(archiveName),
 		ctrd.WithDigestRef(func(d digest.Digest) string { return untagged + d.String() }),
 		ctrd.WithSkipDigestRef(func(name string) bool { return name != "" }),
@@ -48,8 +50,9 @@ func (r *Runtime) Load(ctx context.Context, tar io.Reader) ([]string, error) {
 	}
 	names := make([]string, 0, len(imported))
 	for _, i := range imported {
-		if err := r.unpackImage(ctx, ctrd.NewImage(r.client, i)); err != nil {
-			return nil, errors.Join(err, r.undoNames(ctx, imported, before))
+		r.images.forget(i.Target.Digest)
+		if err := r.unpackImage(ctx, i); err != nil {
+			return nil, errors.Join(err, r.undoNames(context.WithoutCancel(ctx), imported, before))
 		}
 		found, err := r.withFacts(ctx, i)
 		if err != nil {

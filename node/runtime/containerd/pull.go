@@ -124,6 +124,7 @@ func (r *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 		return runtime.Image{}, pullError(name, err)
 	}
 	tell.pulled(name, pulled.Target().Digest.String(), before.Target.Digest == pulled.Target().Digest)
+	r.images.forget(pulled.Target().Digest)
 	found, err := r.withFacts(ctx, pulled.Metadata())
 	if err != nil {
 		return runtime.Image{}, err
