@@ -86,11 +86,8 @@ func (a *API) getArchive(w http.ResponseWriter, r *http.Request, vars map[string
 func sendTar(w http.ResponseWriter, stream io.Reader) error {
 	w.Header().Set("Content-Type", "application/x-tar")
 	w.WriteHeader(http.StatusOK)
-	if _, err := io.Copy(w, stream); err != nil {
-		// The status is sent: only a broken connection tells the client that something is missing.
-		panic(http.ErrAbortHandler)
-	}
-	return nil
+	_, err := io.Copy(w, stream)
+	return err
 }
 
 func (a *API) putArchive(_ http.ResponseWriter, r *http.Request, vars map[string]string) error {

@@ -145,6 +145,10 @@ func (s *attachSession) replay() {
 	defer log.Close()
 	for {
 		e, err := log.Next()
+		if err != nil && !errors.Is(err, io.EOF) && s.frames != nil {
+			// The write fails only if the client has disconnected.
+			_ = s.frames.Write(wire.SystemErr, []byte("failed to read the log: "+err.Error()+"\n"))
+		}
 		if err != nil || s.streams != nil && e.Time.After(s.began) {
 			return
 		}

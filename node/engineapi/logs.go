@@ -43,15 +43,20 @@ func (a *API) containerLogs(w http.ResponseWriter, r *http.Request, vars map[str
 		}
 	}
 	out, err := logs.NewWriter(w, r, options, c.TTY)
-	if err != nil || sendNew(log, out) != nil || !options.Follow {
-		return nil //nolint:nilerr // the client or the log has gone, or all is sent
+	if err != nil {
+		return err
 	}
-	a.followLog(r, c, log, out)
+	if err = sendNew(log, out); err == nil && options.Follow {
+		err = a.followLog(r, c, log, out)
+	}
+	if err != nil {
+		return out.Fail(err)
+	}
 	return nil
 }
 
 // followLog sends new entries until the container exits, also if it is restarted at once.
-func (a *API) followLog(r *http.Request, c runtime.Status, log *logfile.Reader, out *logs.Writer) {
+func (a *API) followLog(r *http.Request, c runtime.Status, log *logfile.Reader, out *logs.Writer) error {
 	running, end := context.WithCancel(r.Context())
 	defer end()
 	exit, err := a.cfg.Runtime.Await(running, c.ID, container.WaitConditionNextExit)
@@ -70,10 +75,11 @@ func (a *API) followLog(r *http.Request, c runtime.Status, log *logfile.Reader, 
 			}
 		case <-tick.C:
 		}
-		if sendNew(log, out) != nil || out.Over() {
-			return // the log or the client has gone
+		if err := sendNew(log, out); err != nil || out.Over() {
+			return err
 		}
 	}
+	return nil
 }
 
 // followers has the requests that follow logs. Clients such as Compose stop reading a log when they hear of the

@@ -42,8 +42,11 @@ func (a *API) statsContainer(w http.ResponseWriter, r *http.Request, vars map[st
 	}
 	for wait.Sleep(r.Context(), statsPause) == nil {
 		now, err := a.readStats(r.Context(), c)
+		if errdefs.IsNotFound(err) && stream {
+			return nil // the stream ends when the container is removed
+		}
 		if err != nil {
-			return err // the container has gone
+			return err
 		}
 		now.PreCPUStats, now.PreRead = last.CPUStats, last.Read
 		last = now

@@ -61,9 +61,14 @@ func (w *Writer) Write(e logfile.Entry, details string) error {
 	return w.write(wire.Stdout, text)
 }
 
-// Fail tells the client that something is missing. The stock CLI then ends with exit code 1.
+// Fail tells the client that something is missing. The stock CLI then ends with exit code 1. The output of a
+// terminal has no frame for errors, so Fail then returns err, with which the handler aborts the response.
 func (w *Writer) Fail(err error) error {
-	return w.write(wire.SystemErr, "Error grabbing logs: "+err.Error()+"\n")
+	writeErr := w.write(wire.SystemErr, "Error grabbing logs: "+err.Error()+"\n")
+	if w.raw != nil {
+		return err
+	}
+	return writeErr
 }
 
 func (w *Writer) write(s wire.Stream, text string) error {

@@ -15,8 +15,9 @@ import (
 // server is the value of the Server header. Clients show it and some parse it.
 const server = "Docker/28.2.2 (linux)"
 
-// Handler serves one route. If it returns an error before it has written anything, that error is the answer. vars
-// holds the parts of the path that the pattern names.
+// Handler serves one route. If it returns an error before it has written anything, that error is the answer. An
+// error after that aborts the response, so that the client cannot mistake it for a complete one. vars holds the parts
+// of the path that the pattern names.
 type Handler func(w http.ResponseWriter, r *http.Request, vars map[string]string) error
 
 // Router sends requests to handlers by method and path, with or without a version prefix. For a route of Docker that
@@ -35,8 +36,7 @@ type route struct {
 	handler Handler
 }
 
-// NewRouter returns a router without routes. It logs errors with status 500 to log, and at debug level errors of
-// handlers that had already begun to answer.
+// NewRouter returns a router without routes. It logs errors with status 500, and errors that abort a response.
 func NewRouter(log *slog.Logger) *Router {
 	return &Router{log: log}
 }
@@ -131,8 +131,14 @@ func (rt *Router) serve(handler Handler, w http.ResponseWriter, r *http.Request,
 	case err == nil && !tracked.started:
 		// As net/http does, but before the body's content type is guessed.
 		w.WriteHeader(http.StatusOK)
+	case err != nil && tracked.hijacked:
+		rt.log.Debug("hijacked connection failed", "method", r.Method, "path", r.URL.Path, "error", err)
 	case err != nil && tracked.started:
-		rt.log.Debug("answer broken off", "method", r.Method, "path", r.URL.Path, "error", err)
+		// Without the flush, a client that has not received the header yet may repeat the request.
+		if http.NewResponseController(w).Flush() == nil && r.Context().Err() == nil {
+			rt.log.Warn("failed to complete a response", "method", r.Method, "path", r.URL.Path, "error", err)
+		}
+		panic(http.ErrAbortHandler)
 	case err != nil:
 		if StatusOf(err) == http.StatusInternalServerError {
 			rt.log.Info("request failed", "method", r.Method, "path", r.URL.Path, "error", err)
@@ -169,7 +175,7 @@ func (rt *Router) Routes() (all []string) {
 // startedWriter records whether an answer has begun, so that a later error is not written into the middle of it.
 type startedWriter struct {
 	http.ResponseWriter
-	started bool
+	started, hijacked bool
 }
 
 func (t *startedWriter) WriteHeader(code int) {
@@ -185,7 +191,9 @@ func (t *startedWriter) Write(b []byte) (int, error) {
 // Hijack implements http.Hijacker. Whoever takes the connection over answers on it.
 func (t *startedWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, buf, err := http.NewResponseController(t.ResponseWriter).Hijack()
-	t.started = t.started || err == nil
+	if err == nil {
+		t.started, t.hijacked = true, true
+	}
 	return conn, buf, err
 }
 

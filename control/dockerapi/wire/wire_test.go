@@ -111,13 +111,20 @@ func TestErrors(t *testing.T) {
 }
 
 func TestErrorAfterTheAnswerBegan(t *testing.T) {
-	rt := newRouter()
+	rt := NewRouter(slog.New(slog.DiscardHandler))
 	rt.Handle("GET", "/half", func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
-		io.WriteString(w, "half")
-		return errors.New("broken")
+		_, err := io.WriteString(w, "half")
+		return errors.Join(err, errors.New("late"))
 	})
-	if w := ask(rt, "GET", "/half"); w.Code != 200 || w.Body.String() != "half" {
-		t.Errorf("%d %q", w.Code, w.Body)
+	server := httptest.NewServer(rt)
+	defer server.Close()
+	response, err := server.Client().Get(server.URL + "/half")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if body, err := io.ReadAll(response.Body); string(body) != "half" || !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("the client read %q: %v", body, err)
 	}
 }
 

@@ -88,12 +88,34 @@ func (r *Runtime) Fetch(ctx context.Context, ref string, from runtime.Source) (r
 	if err != nil {
 		return runtime.Image{}, errors.Join(s.failure(err), r.abort(context.WithoutCancel(ctx), s.unchecked))
 	}
+	// The image can run without these layers, and a node that pulled it with an earlier release may not have them.
+	if err := r.fetchUnpackedLayers(ctx, s); err != nil {
+		r.log.Warn("failed to fetch a layer that is needed to save or push the image", "image", name, "error", err)
+	}
 	r.images.forget(fetched.Target().Digest)
 	found, err := r.withFacts(ctx, fetched.Metadata())
 	if err != nil {
 		return runtime.Image{}, err
 	}
 	return found.public(), nil
+}
+
+// fetchUnpackedLayers fetches the layers that a pull skipped because they were already unpacked from other blobs.
+func (r *Runtime) fetchUnpackedLayers(ctx context.Context, s *source) error {
+	manifest, err := r.localManifest(ctx, s.Target)
+	if err != nil {
+		return err
+	}
+	missing, err := r.missingBlobs(ctx, manifest)
+	if err != nil {
+		return err
+	}
+	for _, layer := range missing {
+		if err := remotes.Fetch(ctx, r.client.ContentStore(), s, layer); err != nil && !errdefs.IsAlreadyExists(err) {
+			return errors.Join(err, r.abort(context.WithoutCancel(ctx), []string{remotes.MakeRefKey(ctx, layer)}))
+		}
+	}
+	return nil
 }
 
 // abort deletes unfinished blobs, so that the next transfer of them begins anew.

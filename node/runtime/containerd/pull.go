@@ -117,6 +117,8 @@ func (r *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 	pulled, err := r.client.Pull(ctx, name,
 		ctrd.WithResolver(resolver), ctrd.WithPullUnpack, ctrd.WithPullSnapshotter(r.snapshotter),
 		ctrd.WithImageHandler(tell.fetching(name)), mark(runtime.HasCredentials(auth), true),
+		// A layer that is already unpacked from another blob is still needed to save, push and serve the image.
+		ctrd.WithUnpackOpts([]ctrd.UnpackOpt{ctrd.WithUnpackFetchAllContent()}),
 		limitDownloads(r.cfg.Registries().MaxDownloads),
 	)
 	r.registries.note(registryOf(name), err)

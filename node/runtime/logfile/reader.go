@@ -2,6 +2,7 @@ package logfile
 
 import (
 	"bufio"
+	"cmp"
 	"compress/gzip"
 	"encoding/json"
 	"errors"
@@ -59,7 +60,7 @@ func (r *Reader) Next() (Entry, error) {
 			}
 		default:
 			if moved, err := r.advance(); err != nil || !moved {
-				return e, errors.Join(err, io.EOF)
+				return e, cmp.Or(err, io.EOF)
 			}
 		}
 	}
