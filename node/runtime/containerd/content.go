@@ -77,7 +77,11 @@ func (r *Runtime) Fetch(ctx context.Context, ref string, from runtime.Source) (r
 	if err != nil {
 		return runtime.Image{}, err
 	}
-	ctx = r.scope(ctx)
+	ctx, release, err := r.withLease(r.scope(ctx))
+	if err != nil {
+		return runtime.Image{}, fmt.Errorf("lease for image %s: %w", ref, err)
+	}
+	defer release()
 	s := &source{Source: from, name: name}
 	if runtime.Nameless(name) {
 		s.name = untagged + from.Target.Digest.String()

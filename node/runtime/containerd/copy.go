@@ -24,11 +24,11 @@ func (r *Runtime) CopyFromImage(ctx context.Context, ref, path, dir string) erro
 		return err
 	}
 	// The lease protects the view from containerd's garbage collector, and ends with it if the node is killed.
-	ctx, done, err := r.client.WithLease(ctx)
+	ctx, release, err := r.withLease(ctx)
 	if err != nil {
 		return fmt.Errorf("lease for the files of image %s: %w", ref, err)
 	}
-	defer done(context.WithoutCancel(ctx))
+	defer release()
 	key := "copy-" + rand.Text()
 	view, err := r.view(ctx, key, image)
 	if err != nil {

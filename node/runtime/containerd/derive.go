@@ -32,11 +32,11 @@ func (r *Runtime) Derive(ctx context.Context, d runtime.Derived) (_ runtime.Imag
 		}
 	}
 	// The lease protects the content from the garbage collector until the name refers to it.
-	ctx, done, err := r.client.WithLease(r.scope(ctx))
+	ctx, release, err := r.withLease(r.scope(ctx))
 	if err != nil {
 		return runtime.Image{}, fmt.Errorf("lease for a new image: %w", err)
 	}
-	defer done(context.WithoutCancel(ctx))
+	defer release()
 	base, err := r.localImage(ctx, d.Base)
 	if err != nil {
 		return runtime.Image{}, err

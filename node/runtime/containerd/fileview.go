@@ -189,11 +189,11 @@ func (r *Runtime) madeFiles(ctx context.Context, id string) (paths []string, err
 // withImageFiles mounts the files that a container had in the beginning.
 func (r *Runtime) withImageFiles(ctx context.Context, id string, use func(root string) error) error {
 	// The lease protects the view from containerd's garbage collector, and ends with it if the node is killed.
-	ctx, done, err := r.client.WithLease(ctx)
+	ctx, release, err := r.withLease(ctx)
 	if err != nil {
 		return fmt.Errorf("lease for the files of the image: %w", err)
 	}
-	defer done(context.WithoutCancel(ctx))
+	defer release()
 	snapshotter, key := r.client.SnapshotService(r.snapshotter), "compare-"+rand.Text()
 	info, err := snapshotter.Stat(ctx, id)
 	if err != nil {

@@ -329,6 +329,11 @@ func (r *Runtime) unpackImage(ctx context.Context, i images.Image) (err error) {
 	if i.Target, err = r.completeManifest(ctx, i); err != nil {
 		return err
 	}
+	ctx, release, err := r.withLease(ctx)
+	if err != nil {
+		return fmt.Errorf("lease for image %s: %w", i.Name, err)
+	}
+	defer release()
 	if err := ctrd.NewImage(r.client, i).Unpack(ctx, r.snapshotter); err != nil {
 		return fmt.Errorf("unpack image %s: %w", i.Name, err)
 	}

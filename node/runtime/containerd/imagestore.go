@@ -24,11 +24,11 @@ import (
 func (r *Runtime) Load(ctx context.Context, tar io.Reader) ([]string, error) {
 	ctx = r.scope(ctx)
 	// The lease protects the content from the garbage collector until it is unpacked.
-	ctx, done, err := r.client.WithLease(ctx)
+	ctx, release, err := r.withLease(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("lease for loading images: %w", err)
 	}
-	defer done(context.WithoutCancel(ctx))
+	defer release()
 	plain, err := compression.DecompressStream(tar)
 	if err != nil {
 		return nil, fmt.Errorf("load images: %w", err)

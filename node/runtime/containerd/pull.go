@@ -111,7 +111,11 @@ func (r *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 	if err != nil {
 		return runtime.Image{}, err
 	}
-	ctx = r.scope(ctx)
+	ctx, release, err := r.withLease(r.scope(ctx))
+	if err != nil {
+		return runtime.Image{}, fmt.Errorf("lease for image %s: %w", ref, err)
+	}
+	defer release()
 	tell := &pullProgress{w: progress}
 	before, _ := r.client.ImageService().Get(ctx, name)
 	pulled, err := r.client.Pull(ctx, name,

@@ -195,7 +195,7 @@ func (r *Runtime) begin(ctx context.Context) error {
 	if r.snapshotter, err = r.probeSnapshotter(ctx); err != nil {
 		return err
 	}
-	if err := errors.Join(r.adopt(ctx), r.adoptProcesses()); err != nil {
+	if err := errors.Join(r.adopt(ctx), r.adoptProcesses(), r.sweepLeases(ctx)); err != nil {
 		return err
 	}
 	return r.sweepFiles()
