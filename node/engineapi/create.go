@@ -15,9 +15,6 @@ import (
 )
 
 func (a *API) createContainer(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-	if err := checkPlatform(r); err != nil {
-		return err
-	}
 	req, err := readCreate(r)
 	if err != nil {
 		return err
@@ -31,10 +28,11 @@ func (a *API) createContainer(w http.ResponseWriter, r *http.Request, _ map[stri
 	if err != nil {
 		return err
 	}
-	image, err := a.cfg.Runtime.Image(r.Context(), desired.Spec.Image)
+	image, err := a.imageFor(r, desired.Spec.Image)
 	if err != nil {
 		return err
 	}
+	warnings = append(warnings, platformWarnings(r, image)...)
 	if err := api.CheckForeignLabels("container outside services", ownLabels(req.Labels, image.Labels)); err != nil {
 		return err
 	}

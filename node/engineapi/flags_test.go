@@ -81,8 +81,8 @@ func TestServicelessDetails(t *testing.T) {
 func TestParametersOfContainers(t *testing.T) {
 	h := withContainers(t)
 	other := "/containers/create?name=x&platform=linux%2Fs390x"
-	if code, text := h.post(other, asked(func(*container.CreateRequest) {})); code != http.StatusBadRequest ||
-		!strings.Contains(text, "leave --platform out") {
+	if code, text := h.post(other, asked(func(*container.CreateRequest) {})); code != http.StatusNotFound ||
+		!strings.Contains(text, "does not match the specified platform (linux/s390x)") {
 		t.Errorf("another platform: %d %s", code, text)
 	}
 	h.made("box", func(*container.CreateRequest) {})

@@ -20,9 +20,6 @@ import (
 )
 
 func (a *API) saveImages(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	if err := checkPlatform(r); err != nil {
-		return err
-	}
 	refs := r.URL.Query()["names"]
 	if name := vars["name"]; name != "" {
 		refs = []string{name}
@@ -39,7 +36,7 @@ func (a *API) saveImages(w http.ResponseWriter, r *http.Request, vars map[string
 		all = append(all, namesToSave(ref, images)...)
 	}
 	for _, ref := range all {
-		if _, err := a.cfg.Runtime.Image(r.Context(), ref); err != nil {
+		if _, err := a.imageFor(r, ref); err != nil {
 			return err
 		}
 	}
@@ -74,10 +71,7 @@ func namesToSave(ref string, images []runtime.Image) (names []string) {
 }
 
 func (a *API) imageHistory(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	if err := checkPlatform(r); err != nil {
-		return err
-	}
-	i, err := a.cfg.Runtime.Image(r.Context(), vars["name"])
+	i, err := a.imageFor(r, vars["name"])
 	if err != nil {
 		return err
 	}
@@ -103,9 +97,6 @@ func (a *API) imageHistory(w http.ResponseWriter, r *http.Request, vars map[stri
 }
 
 func (a *API) pushImage(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	if err := checkPlatform(r); err != nil {
-		return err
-	}
 	refs := []string{vars["name"] + ":" + r.URL.Query().Get("tag")}
 	if r.URL.Query().Get("tag") == "" {
 		images, err := a.cfg.Runtime.Images(r.Context())
@@ -113,6 +104,11 @@ func (a *API) pushImage(w http.ResponseWriter, r *http.Request, vars map[string]
 			return err
 		}
 		refs = namesToSave(vars["name"], images)
+	}
+	for _, ref := range refs {
+		if _, err := a.imageFor(r, ref); err != nil && r.URL.Query().Has("platform") {
+			return err
+		}
 	}
 	stream := &progress{w: w}
 	for _, ref := range refs {

@@ -3,17 +3,14 @@ package engineapi
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/image"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
@@ -42,28 +39,6 @@ func withoutDigest(name string) string {
 		}
 	}
 	return reference.FamiliarString(short)
-}
-
-// checkPlatform refuses a request for an image of another platform than the node's, whose images are all that it has.
-func checkPlatform(r *http.Request) error {
-	for _, text := range append(r.URL.Query()["platform"], r.URL.Query()["platforms"]...) {
-		if text = strings.TrimSpace(text); text == "" {
-			continue
-		}
-		var p ocispec.Platform
-		if json.Unmarshal([]byte(text), &p) != nil {
-			var err error
-			if p, err = platforms.Parse(text); err != nil {
-				return api.Errorf(api.Invalid, "platform %q is none, such as %s/%s: %w", text, goOS, goArch, err)
-			}
-		}
-		p = platforms.Normalize(p) // x86_64 is amd64
-		if p.OS != "" && p.OS != goOS || p.Architecture != "" && p.Architecture != goArch {
-			return api.Errorf(api.Invalid, "platform %s/%s: this node has images for %s/%s only: leave --platform out",
-				p.OS, p.Architecture, goOS, goArch)
-		}
-	}
-	return nil
 }
 
 // manifestsOf describes what an image consists of: on a node, that for its own platform.
@@ -192,10 +167,7 @@ func addNames(s *image.Summary, i runtime.Image) {
 }
 
 func (a *API) inspectImage(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	if err := checkPlatform(r); err != nil {
-		return err
-	}
-	i, err := a.cfg.Runtime.Image(r.Context(), vars["name"])
+	i, err := a.imageFor(r, vars["name"])
 	if err != nil {
 		return err
 	}
@@ -240,12 +212,20 @@ func (a *API) loadImage(w http.ResponseWriter, r *http.Request, _ map[string]str
 }
 
 func (a *API) pullImage(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-	if err := checkPlatform(r); err != nil {
+	wanted, err := requestedPlatforms(r)
+	if err != nil {
 		return err
+	}
+	ctx := r.Context()
+	if len(wanted) > 0 {
+		ctx = runtime.WithPlatform(ctx, wanted[0])
 	}
 	q := r.URL.Query()
 	ref := q.Get("fromImage")
 	if ref == "" {
+		if err := checkPlatform(r); err != nil {
+			return err
+		}
 		return a.importImage(w, r)
 	}
 	if tag := q.Get("tag"); strings.HasPrefix(tag, "sha256:") {
@@ -258,7 +238,7 @@ func (a *API) pullImage(w http.ResponseWriter, r *http.Request, _ map[string]str
 			"--all-tags out, and name each tag")
 	}
 	stream := &progress{w: w}
-	i, err := a.cfg.Runtime.Pull(r.Context(), ref, r.Header.Get("X-Registry-Auth"), stream)
+	i, err := a.cfg.Runtime.Pull(ctx, ref, r.Header.Get("X-Registry-Auth"), stream)
 	if err == nil {
 		name := familiar(i.Name)
 		a.cfg.Events.Emit(events.ImageEventType, events.ActionPull, name, map[string]string{"name": name})
@@ -301,7 +281,7 @@ func (a *API) tagImage(w http.ResponseWriter, r *http.Request, vars map[string]s
 }
 
 func (a *API) removeImage(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	if err := checkPlatform(r); err != nil {
+	if _, err := a.imageFor(r, vars["name"]); err != nil {
 		return err
 	}
 	if !wire.Bool(r, "force") {

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/containerd/platforms"
 	"golang.org/x/sync/singleflight"
 
 	"shoal/node/runtime"
@@ -133,7 +134,10 @@ func (e *Exchange) Pull(ctx context.Context, ref, auth string, progress io.Write
 	}
 	peerErr := runtime.NoSuchImage(ref)
 	_, missing := e.Runtime.Image(ctx, ref)
-	if cluster := e.cfg.Cluster(); cluster != nil && errdefs.IsNotFound(missing) {
+	// Other nodes serve the platform that they use, so a request for another platform needs the registry.
+	p, requested := runtime.RequestedPlatform(ctx)
+	native := !requested || runtime.Satisfies(p, platforms.DefaultSpec())
+	if cluster := e.cfg.Cluster(); cluster != nil && errdefs.IsNotFound(missing) && native {
 		near, far := inOrder(cluster.Peers())
 		var got runtime.Image
 		if got, peerErr = e.fetchOnce(ctx, cluster, append(near, far...), ref); peerErr == nil {

@@ -38,6 +38,7 @@ type Runtime interface {
 	RemoveImage(ctx context.Context, ref string) error
 	// Pull pulls an image from its registry. progress gets JSON lines in the format of docker pull, but none
 	// before the registry has found the image: until the first line the API can answer an error with its status.
+	// WithPlatform selects the platform.
 	Pull(ctx context.Context, ref, auth string, progress io.Writer) (Image, error)
 	// Resolve asks the registry of an image for its digest and platforms. auth is as in EnsureImage.
 	Resolve(ctx context.Context, ref, auth string) (registry.DistributionInspect, error)

@@ -14,12 +14,14 @@ import (
 	"time"
 
 	ctrd "github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/content"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/jsonstream"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/semaphore"
 
@@ -101,7 +103,7 @@ func (r *Runtime) recheckRegistry(name, auth string) {
 	})
 }
 
-// Pull fetches and unpacks the image for this machine's platform.
+// Pull fetches and unpacks the image for the requested platform, by default the node's.
 func (r *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer) (runtime.Image, error) {
 	name, err := runtime.NormalizeRef(ref)
 	if err != nil {
@@ -117,10 +119,14 @@ func (r *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 	}
 	defer release()
 	tell := &pullProgress{w: progress}
+	if platform, requested := runtime.RequestedPlatform(ctx); requested {
+		resolver = platformResolver{resolver, platform}
+	}
+	resolver = reportingResolver{resolver, tell}
 	before, _ := r.client.ImageService().Get(ctx, name)
 	pulled, err := r.client.Pull(ctx, name,
 		ctrd.WithResolver(resolver), ctrd.WithPullUnpack, ctrd.WithPullSnapshotter(r.snapshotter),
-		ctrd.WithImageHandler(tell.fetching(name)), mark(runtime.HasCredentials(auth), true),
+		ctrd.WithImageHandler(tell.fetching(name, r.client.ContentStore())), mark(runtime.HasCredentials(auth), true),
 		// A layer that is already unpacked from another blob is still needed to save, push and serve the image.
 		ctrd.WithUnpackOpts([]ctrd.UnpackOpt{ctrd.WithUnpackFetchAllContent()}),
 		limitDownloads(r.cfg.Registries().MaxDownloads),
@@ -166,11 +172,19 @@ type pullProgress struct {
 type progressLine struct {
 	Status string `json:"status"`
 	ID     string `json:"id,omitempty"`
+	// Detail is never nil in a line about a layer: the docker CLI updates a line in place only if it has this field.
+	Detail *jsonstream.Progress `json:"progressDetail,omitempty"`
 }
 
-func (t *pullProgress) line(status, id string) {
+func (t *pullProgress) line(status, id string) { t.send(progressLine{Status: status, ID: id}) }
+
+func (t *pullProgress) layerLine(status, id string) {
+	t.send(progressLine{status, id, &jsonstream.Progress{}})
+}
+
+func (t *pullProgress) send(line progressLine) {
 	if t.err == nil {
-		t.err = json.NewEncoder(t.w).Encode(progressLine{status, id})
+		t.err = json.NewEncoder(t.w).Encode(line)
 	}
 }
 
@@ -193,30 +207,36 @@ func (t *pullProgress) pulling(name string) {
 
 // fetching returns the handler for everything that a pull fetches. containerd calls it only after the registry has
 // found the name, so a pull of a missing or forbidden image writes nothing.
-func (t *pullProgress) fetching(name string) images.HandlerFunc {
+func (t *pullProgress) fetching(name string, store content.InfoProvider) images.HandlerFunc {
 	begin := sync.OnceFunc(func() { t.pulling(name) })
-	return func(_ context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
+	return func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		begin()
-		if images.IsLayerType(d.MediaType) {
-			t.layer(d)
+		if !images.IsLayerType(d.MediaType) {
+			return nil, nil
 		}
-		return nil, nil
+		present, err := content.Exists(ctx, store, d)
+		t.layer(d, present)
+		return nil, err
 	}
 }
 
-func (t *pullProgress) layer(d ocispec.Descriptor) {
+func (t *pullProgress) layer(d ocispec.Descriptor, present bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	short := d.Digest.Encoded()[:12]
+	if present {
+		t.layerLine("Already exists", short)
+		return
+	}
 	t.layers = append(t.layers, short)
-	t.line("Pulling fs layer", short)
+	t.layerLine("Pulling fs layer", short)
 }
 
 func (t *pullProgress) pulled(name, digest string, same bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, short := range t.layers {
-		t.line("Pull complete", short)
+		t.layerLine("Pull complete", short)
 	}
 	t.line("Digest: "+digest, "")
 	if same {
@@ -240,6 +260,9 @@ func pullError(name string, err error) error {
 	named, parseErr := reference.ParseNormalizedNamed(name)
 	if parseErr != nil {
 		return fmt.Errorf("pull %s: %w", name, err)
+	}
+	if rejected, ok := errors.AsType[platformError](err); ok {
+		return rejected.error
 	}
 	ref, text := runtime.FamiliarRef(name), err.Error()
 	switch {

@@ -24,6 +24,9 @@ type blob struct{ *bytes.Reader }
 // Close implements runtime.Blob.
 func (blob) Close() error { return nil }
 
+// registryPlatform is the only platform of the images in the fake registry.
+var registryPlatform = ocispec.Platform{Architecture: "amd64", OS: "linux"}
+
 // describe adds the manifest's descriptor and the platform to an image that consists of content.
 func (f *Runtime) describe(i runtime.Image, content string) runtime.Image {
 	i.Digest = digest(content)
@@ -31,7 +34,7 @@ func (f *Runtime) describe(i runtime.Image, content string) runtime.Image {
 		MediaType: ocispec.MediaTypeImageManifest, Digest: godigest.Digest(i.Digest), Size: int64(len(content)),
 	}
 	if i.Platform.OS == "" {
-		i.Platform = ocispec.Platform{Architecture: "amd64", OS: "linux"}
+		i.Platform = registryPlatform
 	}
 	f.blobs[i.Digest] = content
 	return i

@@ -204,6 +204,9 @@ func (f *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 	if !f.hasInRegistry(name) || !f.admits(auth) {
 		return runtime.Image{}, runtime.PullDenied(strings.Split(runtime.FamiliarRef(name), ":")[0])
 	}
+	if p, ok := runtime.RequestedPlatform(ctx); ok && !runtime.Satisfies(registryPlatform, p) {
+		return runtime.Image{}, runtime.NoPlatform(runtime.FamiliarRef(name), p.OS+"/"+p.Architecture)
+	}
 	image := f.add(name)
 	image.Private, image.Pulled = runtime.HasCredentials(auth), true
 	f.put(image)

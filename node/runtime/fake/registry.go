@@ -36,7 +36,7 @@ func (f *Runtime) Resolve(ctx context.Context, ref, auth string) (registry.Distr
 	out.Descriptor = ocispec.Descriptor{
 		MediaType: ocispec.MediaTypeImageManifest, Digest: godigest.Digest(manifestDigest(name)), Size: manifestSize,
 	}
-	out.Platforms = []ocispec.Platform{{Architecture: "amd64", OS: "linux"}}
+	out.Platforms = []ocispec.Platform{registryPlatform}
 	return out, nil
 }
 
