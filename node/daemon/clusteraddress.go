@@ -38,7 +38,7 @@ func chooseAddrs(listen, advertise, dataPath string) (*joinState, error) {
 type hostLinks vxlan.HostLinks
 
 // choose returns the node's addresses, or an error that explains which option to change. It makes sure that a manager
-// listens on the address that the other nodes are told.
+// listens on the address that the other nodes are told, or on the address to which 1:1 NAT forwards.
 func (h hostLinks) choose(listen, advertise, dataPath string) (*joinState, error) {
 	listenHost, listenPort, err := splitAddr(listen)
 	if err != nil {
@@ -55,21 +55,14 @@ func (h hostLinks) choose(listen, advertise, dataPath string) (*joinState, error
 			return nil, err
 		}
 	}
-	addr, err := h.advertised(advertiseHost, at)
+	addr, local, err := h.advertisedAndLocal(advertiseHost, at)
 	if err != nil {
 		return nil, err
 	}
-	if len(at) > 0 && !slices.Contains(at, addr) {
-		return nil, api.Errorf(
-			api.Invalid,
+	if len(at) > 0 && !slices.Contains(at, local) {
+		return nil, api.Errorf(api.Invalid,
 			"the other nodes are told to connect to %s (%s), but %s %s takes no connection there: leave %s out, or "+
-				"give both the same address",
-			addr,
-			advertiseFlag,
-			listenFlag,
-			listen,
-			listenFlag,
-		)
+				"give both the same address", addr, advertiseFlag, listenFlag, listen, listenFlag)
 	}
 	if advertisePort != 0 && advertisePort != listenPort {
 		return nil, api.Errorf(
@@ -87,7 +80,7 @@ func (h hostLinks) choose(listen, advertise, dataPath string) (*joinState, error
 	if err != nil {
 		return nil, err
 	}
-	listenAt := addr.String()
+	listenAt := local.String()
 	switch {
 	case len(at) == 0 && addr.Is4() && listenHost != "::":
 		listenAt = "0.0.0.0"
@@ -95,10 +88,48 @@ func (h hostLinks) choose(listen, advertise, dataPath string) (*joinState, error
 		listenAt = "::" // accepts IPv4 too
 	}
 	port := strconv.Itoa(listenPort)
-	return &joinState{
+	state := &joinState{
 		ListenAddr: net.JoinHostPort(listenAt, port), AdvertiseAddr: net.JoinHostPort(addr.String(), port),
 		DataPathAddr: data.String(),
-	}, nil
+	}
+	if local != addr {
+		state.PrivateAddr = local
+	}
+	return state, nil
+}
+
+// advertisedAndLocal returns the address that other nodes are told, and the host's address at which their packets
+// arrive. The addresses differ behind 1:1 NAT. The user selects NAT by advertising an address that the host does not
+// have and listening on a specific address, so a mistyped --advertise-addr alone is still rejected.
+func (h hostLinks) advertisedAndLocal(host string, listens []netip.Addr) (addr, local netip.Addr, err error) {
+	public, _ := netip.ParseAddr(host) // invalid for the name of an interface
+	if public = public.Unmap(); !public.IsGlobalUnicast() || vxlan.HostLinks(h).With(public) != nil {
+		addr, err = h.advertised(host, listens)
+		return addr, addr, err
+	}
+	for _, private := range listens {
+		if private.Is4() == public.Is4() && !private.IsLoopback() {
+			return public, private, nil
+		}
+	}
+	return addr, local, api.Errorf(api.Invalid,
+		"%s: address %s is not one of this node's: give one that it has (%s), or the name of an interface. If the "+
+			"node is behind 1:1 NAT, add %s with its private address", advertiseFlag, public, h, listenFlag)
+}
+
+// local returns the host's own address for an address that the node advertises: the private address behind 1:1 NAT,
+// and otherwise the same address.
+func (m *joinState) local(advertised netip.Addr) netip.Addr {
+	if m.PrivateAddr.IsValid() && advertised == hostOf(m.AdvertiseAddr) {
+		return m.PrivateAddr
+	}
+	return advertised
+}
+
+// hostOf returns the IP address of a host:port, the zero value if it has none.
+func hostOf(address string) netip.Addr {
+	at, _ := netip.ParseAddrPort(address)
+	return at.Addr()
 }
 
 func isAnyAddr(host string) bool {
@@ -129,7 +160,7 @@ func (h hostLinks) advertised(host string, listens []netip.Addr) (netip.Addr, er
 
 // dataPath returns the address that overlay networks use between the nodes.
 func (h hostLinks) dataPath(text string, advertised netip.Addr) (netip.Addr, error) {
-	if text == "" {
+	if text == "" || trimBrackets(text) == advertised.String() {
 		return advertised, nil
 	}
 	if _, port, err := splitAddr(text); err != nil || port != 0 {

@@ -80,6 +80,16 @@ func TestChosenAddresses(t *testing.T) {
 				"192.0.2.1"},
 		{"listening at another's address", all, "203.0.113.1", "eth0", "",
 			"--listen-addr: address 203.0.113.1 is not one of this node's"},
+		{"1:1 NAT", all, "192.0.2.2", "203.0.113.1", "", "192.0.2.2:2377 203.0.113.1:2377 203.0.113.1"},
+		{"1:1 NAT to an interface", all, "eth1:99", "203.0.113.1", "203.0.113.1",
+			"198.51.100.1:99 203.0.113.1:99 203.0.113.1"},
+		{"1:1 NAT with a private data path", all, "eth0", "203.0.113.1", "eth1",
+			"192.0.2.1:2377 203.0.113.1:2377 198.51.100.1"},
+		{"1:1 NAT over IPv6", all, "eth0", "2001:db8::1", "", "[fd00::1]:2377 [2001:db8::1]:2377 2001:db8::1"},
+		{"NAT without a private address", all, "0.0.0.0:2377", "203.0.113.1", "", "add --listen-addr"},
+		{"NAT to loopback", all, "lo", "203.0.113.1", "", "add --listen-addr"},
+		{"NAT between families", all, "fd00::1", "203.0.113.1", "", "add --listen-addr"},
+		{"NAT between ports", all, "eth0", "203.0.113.1:99", "", "listens at port 2377"},
 		{"link-local", all, "", "fe80::1%eth0", "", "means something on one link alone"},
 		{"no such interface", all, "", "nosuch0", "", "--advertise-addr: there is no interface nosuch0"},
 		{"no such listener", all, "nosuch0:99", "eth0", "", "--listen-addr: there is no interface nosuch0"},
@@ -143,7 +153,7 @@ func TestEveryChoiceIsReached(t *testing.T) {
 				}
 				if !slices.ContainsFunc(links,
 					func(l vxlan.HostLink) bool {
-						return slices.Contains(l.Addrs, netip.MustParseAddr(m.DataPathAddr))
+						return slices.Contains(l.Addrs, m.local(netip.MustParseAddr(m.DataPathAddr)))
 					}) {
 					t.Errorf("%+v: the data path's address is another's", m)
 				}
@@ -162,7 +172,8 @@ func (m *joinState) reached(t *testing.T) {
 		return
 	}
 	defer l.Close()
-	c, err := net.Dial("tcp", m.AdvertiseAddr)
+	afterNAT := netip.AddrPortFrom(m.local(hostOf(m.AdvertiseAddr)), portOf(m.AdvertiseAddr))
+	c, err := net.Dial("tcp", afterNAT.String())
 	if err != nil {
 		t.Errorf("%+v: %v", m, err)
 		return

@@ -103,6 +103,7 @@ func recoveredAddresses(old *joinState, req swarm.InitRequest) (*joinState, erro
 	}
 	state := *old
 	state.ListenAddr, state.AdvertiseAddr, state.DataPathAddr = next.ListenAddr, next.AdvertiseAddr, next.DataPathAddr
+	state.PrivateAddr = next.PrivateAddr
 	state.Managers = []string{state.AdvertiseAddr}
 	return &state, nil
 }

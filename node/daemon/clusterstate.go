@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"path/filepath"
 	"slices"
 
@@ -20,6 +21,8 @@ type joinState struct {
 	// ListenAddr and AdvertiseAddr are host:port of the control port. A worker does not listen, but keeps them.
 	ListenAddr, AdvertiseAddr string
 	DataPathAddr              string
+	// PrivateAddr is the host's address to which 1:1 NAT forwards the advertised address. It is zero without NAT.
+	PrivateAddr netip.Addr `json:",omitzero"`
 	// Managers are the control addresses of the known managers.
 	Managers []string
 	// Epoch counts the starts of this node's network. Endpoint records carry it.

@@ -118,7 +118,7 @@ func (d *Daemon) newMember(state *joinState, creds *ca.Credentials) (*member, er
 		obstacle:    make(chan error, 1),
 		desiredRole: newLatest[swarm.NodeRole](), authority: newLatest[*api.Cluster](),
 	}
-	m.client = rpc.NewClient(m.source, d.host.Underlay.Dial)
+	m.client = rpc.NewClient(m.source, m.dial)
 	m.session = &dispatch.Client{RPC: m.client, NodeID: state.NodeID, Managers: m.Managers, Logger: d.cfg.Logger,
 		WhyNoLeader: m.whyNoLeader, Usage: func() []api.Usage { return m.sampler.Load().Usage() }}
 	if state.Role != swarm.NodeRoleManager {
@@ -142,7 +142,7 @@ func (m *member) startManager(alone bool) error {
 	}
 	mgr, err := manager.Start(manager.Config{
 		NodeID: state.NodeID, Node: m, Dir: m.d.path("raft"), Autolock: m.d.autolock,
-		Listener: listener, Advertise: state.AdvertiseAddr, Dial: m.d.host.Underlay.Dial,
+		Listener: listener, Advertise: state.AdvertiseAddr, Dial: m.dial,
 		Source: m.source, Client: m.client, Election: m.d.cfg.Election, Logger: m.d.cfg.Logger,
 		WasMember: state.restarted, Recover: alone,
 	})
@@ -205,7 +205,7 @@ func (d *Daemon) openKernel(self *plan.Self) (Kernel, error) {
 	}
 	links, err := kernel.HostLinks()
 	if err == nil {
-		self.MTU, self.GatewayMTU, err = links.MTUs(self.VTEP)
+		self.MTU, self.GatewayMTU, err = links.MTUs(self.LocalVTEP())
 	}
 	if err != nil {
 		return nil, errors.Join(err, kernel.Close())
@@ -223,6 +223,9 @@ func (n *clusterNetwork) openKernel(cluster *api.Cluster, self *api.Node) (err e
 	n.self.ID, n.self.Number, n.self.Ports, n.self.Probes = m.state.NodeID, self.Number, cluster.Ports(), true
 	if n.self.VTEP, err = netip.ParseAddr(m.state.DataPathAddr); err != nil {
 		return fmt.Errorf("data path address: %w", err)
+	}
+	if local := m.state.local(n.self.VTEP); local != n.self.VTEP {
+		n.self.PrivateVTEP = local
 	}
 	n.kernel, err = m.d.openKernel(&n.self)
 	return err
@@ -265,9 +268,9 @@ func (n *clusterNetwork) startGossip(cluster *api.Cluster) error {
 	}
 	profile := gossip.DefaultProfile()
 	profile.Scale = m.d.cfg.GossipScale
-	at := netip.AddrPortFrom(addr.Addr(), cluster.Ports().Gossip)
+	at := netip.AddrPortFrom(m.state.local(addr.Addr()), cluster.Ports().Gossip)
 	err = n.Start(gossip.Config{
-		Bind: at, Keys: cluster.GossipKeys, Profile: profile,
+		Bind: at, Advertise: addr.Addr(), Keys: cluster.GossipKeys, Profile: profile,
 		ServerTLS: connlimit.TLS(ca.MutualServerConfig(m.source)), ClientTLS: ca.MutualClientConfig(m.source),
 		Sockets:  gossipSockets{m.d.host.Underlay},
 		Handlers: map[string]func(*tls.Conn){peer.Protocol: n.peerServer.ServeConn},

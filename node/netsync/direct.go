@@ -35,6 +35,8 @@ func (s *Syncer) DirectTargets() selftest.Direct {
 	switch why, _ := s.FastPathLimits(); {
 	case s.cfg.FastPath == nil:
 		d.Unable = "it needs the data path ebpf"
+	case self.PrivateVTEP.IsValid():
+		d.Unable = "the node is behind NAT"
 	case self.NoBridgeFilter || self.RequiresSNAT:
 		d.Unable = "it needs a newer kernel"
 	default:

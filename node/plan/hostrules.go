@@ -157,13 +157,13 @@ func (r HostRules) DataPathDropped(self Self, nodes []*api.Node) string {
 func (r HostRules) closedTo(self Self, port api.ReservedPort, peers []peer) map[string][]string {
 	out := map[string][]string{}
 	for _, peer := range peers {
-		p := r.packet(self.VTEP, ruleset.StateNew)
+		p := r.packet(self.LocalVTEP(), ruleset.StateNew)
 		if lb.Protocol(port.Protocol) == lb.UDP && port.Port == uint32(self.Ports.DataPath) {
 			p[ruleset.State] = ruleset.Bits(ruleset.StateUntracked) // see hostfirewall.AllowedVTEPs
 		}
 		r.over(p, ruleset.InLink, r.Uplink)
 		p[ruleset.Protocol] = []byte{lb.Protocol(port.Protocol).Number()}
-		p[ruleset.Source], p[ruleset.Dest] = peer.addr.AsSlice(), self.VTEP.AsSlice()
+		p[ruleset.Source], p[ruleset.Dest] = peer.addr.AsSlice(), self.LocalVTEP().AsSlice()
 		p[ruleset.DestPort] = ruleset.Port(uint16(port.Port))
 		if stop, dropped := ruleset.Drops(r.Chains, ruleset.Input, p); dropped {
 			out[stop.String()] = append(out[stop.String()], peer.name)

@@ -1,6 +1,10 @@
 package plan
 
-import "shoal/control/api"
+import (
+	"net/netip"
+
+	"shoal/control/api"
+)
 
 // VXLAN adds these bytes to a packet (RFC 7348): the outer IP header (20, or 40 for IPv6), UDP (8), VXLAN (8) and the
 // inner Ethernet header (14).
@@ -33,4 +37,13 @@ func (s Self) networkMTU(n *api.Network) int {
 		mtu = max(mtu, api.MinMTUIPv6)
 	}
 	return mtu
+}
+
+// LocalVTEP returns the host's own address on the data path. Behind 1:1 NAT it differs from VTEP, to which the other
+// nodes send.
+func (s Self) LocalVTEP() netip.Addr {
+	if s.PrivateVTEP.IsValid() {
+		return s.PrivateVTEP
+	}
+	return s.VTEP
 }

@@ -120,7 +120,7 @@ func (c *compiler) network(n *api.Network) vxlan.Network {
 	self := c.in.Self
 	out := vxlan.Network{
 		ID: n.ID, Namespace: self.NamespacePath(n.ID), VNI: n.VNI,
-		Local: self.VTEP, Port: self.Ports.DataPath, MTU: self.networkMTU(n), Subnets: subnets(n),
+		Local: self.LocalVTEP(), Port: self.Ports.DataPath, MTU: self.networkMTU(n), Subnets: subnets(n),
 		SoftwareChecksums: self.SoftwareChecksums,
 		Shortcut:          self.FastPath && !self.SoftwareChecksums && self.VTEP.Unmap().Is4() && !n.Encrypted(),
 	}
@@ -150,7 +150,7 @@ func (c *compiler) peer(n *api.Network, r endpointAt) *vxlan.Peer {
 	if n.Encrypted() {
 		vtep = c.tunnelAddr(r.Owner)
 	}
-	if !vtep.IsValid() {
+	if !vtep.IsValid() || vtep == c.in.Self.VTEP {
 		return nil
 	}
 	return &vxlan.Peer{Addrs: r.attachment.Addrs, MAC: r.attachment.MAC, VTEP: vtep}

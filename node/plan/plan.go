@@ -44,6 +44,8 @@ type Self struct {
 	// VTEP is the node's data path address, and MTU that of its link, in bytes.
 	VTEP netip.Addr
 	MTU  int
+	// PrivateVTEP is the host's address to which 1:1 NAT forwards VTEP. It is zero without NAT.
+	PrivateVTEP netip.Addr
 	// Ports are those of the swarm.
 	Ports api.Ports
 	// Probes is set if the node tests the data path, which needs the probe network.

@@ -34,7 +34,7 @@ func (c *compiler) probe() (n vxlan.Network, ok bool) {
 	}
 	own := probeAddr(self.Number)
 	n = vxlan.Network{
-		ID: api.ProbeNetwork, Namespace: self.ProbeNamespace(), VNI: api.ProbeVNI, Local: self.VTEP,
+		ID: api.ProbeNetwork, Namespace: self.ProbeNamespace(), VNI: api.ProbeVNI, Local: self.LocalVTEP(),
 		Port: self.Ports.DataPath,
 		MTU:  self.OverlayMTU(), Addrs: []netip.Prefix{own}, MAC: MAC(own.Addr()),
 		SoftwareChecksums: self.SoftwareChecksums,

@@ -35,9 +35,10 @@ type Config struct {
 	NodeID string
 	// Name is the node's host name, for log and status output.
 	Name string
-	// Bind is the address and port, UDP and TCP, on which the node listens and which it advertises. Port 0 selects a
-	// free one; see Gossip.Addr.
+	// Bind is the address and port, UDP and TCP, on which the node listens. Port 0 selects a free one; see Gossip.Addr.
 	Bind netip.AddrPort
+	// Advertise is the address at which other nodes reach Bind's port. The default is Bind's address.
+	Advertise netip.Addr
 	// Keys encrypt the packets: 32 bytes each, at least one, the primary first.
 	Keys [][]byte
 	// ServerTLS and ClientTLS must verify that the other side is a node of this cluster. This package sets
@@ -139,6 +140,9 @@ func (c *Config) check() error {
 }
 
 func (c *Config) fill() {
+	if !c.Advertise.IsValid() {
+		c.Advertise = c.Bind.Addr()
+	}
 	if c.Profile == (Profile{}) {
 		c.Profile = DefaultProfile()
 	}

@@ -166,7 +166,7 @@ func (g *Gossip) open() error {
 	return nil
 }
 
-// Addr returns the address on which the node listens and which it advertises.
+// Addr returns the address that the node advertises.
 func (g *Gossip) Addr() netip.AddrPort { return g.net.addr }
 
 func (g *Gossip) serfConfig() *serf.Config {

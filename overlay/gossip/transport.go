@@ -92,16 +92,17 @@ func (t *transport) listenOnce() error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("parse gossip listener's address %s: %w", streams.Addr(), err), streams.Close())
 	}
-	t.addr = netip.AddrPortFrom(t.cfg.Bind.Addr(), bound.Port())
-	t.packets, err = t.cfg.Sockets.ListenPacket(t.addr)
+	local := netip.AddrPortFrom(t.cfg.Bind.Addr(), bound.Port())
+	t.addr = netip.AddrPortFrom(t.cfg.Advertise, bound.Port())
+	t.packets, err = t.cfg.Sockets.ListenPacket(local)
 	if err != nil {
-		return errors.Join(fmt.Errorf("listen for gossip packets at %s: %w", t.addr, err), streams.Close())
+		return errors.Join(fmt.Errorf("listen for gossip packets at %s: %w", local, err), streams.Close())
 	}
 	t.streams = streams
 	return nil
 }
 
-// FinalAdvertiseAddr returns the address the transport is bound to.
+// FinalAdvertiseAddr returns the address at which other nodes reach the transport.
 func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return net.IP(t.addr.Addr().Unmap().AsSlice()), int(t.addr.Port()), nil
 }
