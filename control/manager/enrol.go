@@ -66,11 +66,12 @@ func (m *Manager) StopEnrolment() (resume func()) {
 }
 
 // askForVote asks the leader to make this manager a Raft voter whenever it is not one: because it is new, because it
-// was a worker for a moment, or because the other managers have removed it.
+// was a worker for a moment, or because the other managers have removed it. The same request updates the address of a
+// voter that has moved.
 func (m *Manager) askForVote(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := m.raft.Changed()
-		if m.raft.IsVoter() {
+		if m.raft.IsVoter() && !m.raft.HasMoved() {
 			var late <-chan time.Time
 			if m.leader() == "" {
 				late = time.After(leaderless)

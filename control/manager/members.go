@@ -215,7 +215,7 @@ func (m *Manager) AdmitVoter(ctx context.Context, id, addr string, last *uint64)
 	if last != nil && !known {
 		return m.raft.AddNonvoter(ctx, id, addr)
 	}
-	if last != nil && !m.raft.CaughtUp(*last) {
+	if last != nil && !member.Voter && !m.raft.CaughtUp(*last) { // a voter that has moved cannot catch up before
 		return nil
 	}
 	// syncMembers notices the new voter and records it in the node's ManagerStatus.

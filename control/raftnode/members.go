@@ -91,6 +91,13 @@ func (n *Node) IsVoter() bool {
 	})
 }
 
+// HasMoved reports whether the newest list of managers has this member at an address other than its current one.
+func (n *Node) HasMoved() bool {
+	return slices.ContainsFunc(n.servers(), func(s raft.Server) bool {
+		return string(s.ID) == n.cfg.ID && string(s.Address) != n.cfg.AdvertiseAddr
+	})
+}
+
 // Changed returns a channel that is closed when the leader, the list of managers or the reachability of a manager may
 // have changed. Get the channel before reading any of them.
 func (n *Node) Changed() <-chan struct{} { return n.peers.changed() }

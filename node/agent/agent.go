@@ -92,6 +92,9 @@ type Config struct {
 	Door Door
 	// Endpoints is nil on a node outside a swarm. The agent then runs local tasks only, and gets no assignments.
 	Endpoints Endpoints
+	// Suspended is set without Endpoints if the node belongs to a swarm that it cannot resume. The agent then ignores
+	// the stored assignments, and leaves the swarm's tasks for the agent that runs after the node has resumed.
+	Suspended bool
 	// Serviceless has the containers that belong to no service. It may be nil on a node without any.
 	Serviceless Serviceless
 	HostFiles   HostFiles
@@ -147,6 +150,9 @@ func New(cfg Config) (*Agent, error) {
 	if err != nil {
 		cfg.Logger.Warn("the managers must tell this node again what it runs", "error", err)
 	}
+	if cfg.Suspended {
+		assigned = newAssigned()
+	}
 	a := &Agent{
 		cfg: cfg, assigned: assigned, workers: map[string]*worker{},
 		dirty: map[string]bool{}, wake: make(chan struct{}, 1), saves: make(chan struct{}, 1),
@@ -165,7 +171,7 @@ func (a *Agent) Run(ctx context.Context, started chan<- struct{}) error {
 	a.syncWorkers()
 	a.earlierWorkers = slices.Collect(maps.Values(a.workers))
 	a.mu.Unlock()
-	if a.cfg.Endpoints == nil {
+	if a.cfg.Endpoints == nil && !a.cfg.Suspended {
 		a.removeUnassigned()
 	}
 	close(started) // the workers of an earlier run's tasks exist, see AwaitRestored

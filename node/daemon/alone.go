@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"shoal/node/containers"
 	"shoal/node/netsync"
 	"shoal/node/netview"
+	"shoal/node/runtime"
 	"shoal/overlay/endpoint"
 	"shoal/overlay/gossip"
 )
@@ -41,21 +43,47 @@ func (d *Daemon) node() (*running, error) {
 	member, busy, excluded := d.member != nil, d.busy, d.excluded
 	d.mu.Unlock()
 	switch {
-	case excluded != nil: // the swarm's tasks may still run, and a syncer that does not know them would cut them off
-		return nil, api.Errorf(api.Unavailable, "the node starts no containers: %w", excluded)
 	case busy:
 		return nil, errBusy()
-	case member:
-		return nil, api.Errorf(api.Unavailable, "the node starts no containers until it has reached a manager")
 	case d.base == nil || d.base.Err() != nil:
 		return nil, api.Errorf(api.Unavailable, "shoald is stopping")
 	}
-	r, err := d.startAlone()
+	suspended := member || excluded != nil
+	if suspended {
+		if err := d.checkNoClusterContainers(cmp.Or(excluded, errNoAssignment)); err != nil {
+			return nil, err
+		}
+	}
+	r, err := d.startAlone(suspended)
 	if err == nil {
 		d.running.Store(r)
 		r.agent.Refresh() // a container may have ended since the agent has looked
 	}
 	return r, err
+}
+
+// errNoAssignment is why a member has no agent yet.
+var errNoAssignment = errors.New("it has not reached a manager")
+
+// checkNoClusterContainers returns an error if a container of the swarm is still running, as after a restart of only
+// the daemon. A syncer without the cluster's state would disconnect that container. why is the reason why the node
+// takes no part in its swarm.
+func (d *Daemon) checkNoClusterContainers(why error) error {
+	list, err := d.containers.List(d.base)
+	if err != nil {
+		return err
+	}
+	attached := map[string]bool{}
+	for _, r := range d.serviceless.Records() {
+		attached[r.ID] = r.Wanted && !r.Place.Local
+	}
+	for _, c := range list {
+		if c.State == runtime.Running && (c.Labels[runtime.LabelTask] != "" || attached[c.ID]) {
+			return api.Errorf(api.Unavailable,
+				"the node starts no containers while tasks of its swarm run without it: %w", why)
+		}
+	}
+	return nil
 }
 
 // containerNode is node for the containers outside services.
@@ -72,7 +100,7 @@ func (d *Daemon) hasLocal() bool {
 	return d.serviceless != nil && len(d.serviceless.Records())+len(d.bridges.List()) > 0
 }
 
-// resumeAlone starts the agent and the syncer of a node that is in no cluster, if it has work for them.
+// resumeAlone starts the agent and the syncer of a node that takes no part in a cluster, if it has work for them.
 func (d *Daemon) resumeAlone() {
 	if !d.hasLocal() {
 		return
@@ -97,7 +125,9 @@ func (d *Daemon) pauseAlone() {
 	d.stopAlone()
 }
 
-func (d *Daemon) startAlone() (*running, error) {
+// startAlone starts an agent and a syncer without a cluster. suspended is set if the node belongs to a cluster in which
+// it takes no part now.
+func (d *Daemon) startAlone(suspended bool) (*running, error) {
 	self := d.self()
 	self.ID = d.cfg.Hostname // for the views
 	kernel, err := d.openKernel(&self)
@@ -115,7 +145,7 @@ func (d *Daemon) startAlone() (*running, error) {
 		r.syncer, err = netsync.New(cfg)
 	}
 	if err == nil {
-		r.agent, err = d.newAgent(self, r.syncer, nil)
+		r.agent, err = d.newAgent(self, r.syncer, nil, suspended)
 	}
 	if err != nil {
 		names.Close()

@@ -76,7 +76,7 @@ const textStale = "the swarm has no leader: what is shown is the last known stat
 // Info implements dockerapi.Lifecycle.
 func (d *Daemon) Info() swarm.Info {
 	d.mu.Lock()
-	m, busy, held := d.member, d.busy, d.excluded
+	m, busy, held, addrErr := d.member, d.busy, d.excluded, d.addrErr
 	d.mu.Unlock()
 	info := swarm.Info{LocalNodeState: swarm.LocalNodeStateInactive}
 	if m == nil && held != nil {
@@ -91,6 +91,9 @@ func (d *Daemon) Info() swarm.Info {
 	info.LocalNodeState = swarm.LocalNodeStateActive
 	state, mgr := m.joinState(), m.manager()
 	info.NodeID = state.NodeID
+	if addrErr != nil {
+		info.Error = addrErr.Error()
+	}
 	info.NodeAddr = d.report(&state, m.source.Current()).Addr
 	info.ControlAvailable = mgr != nil
 	for _, addr := range m.Managers() {
@@ -100,7 +103,7 @@ func (d *Daemon) Info() swarm.Info {
 		return info
 	}
 	shown, stale := mgr.DisplayStore()
-	if stale {
+	if stale && addrErr == nil {
 		info.Error = textStale
 	}
 	view := shown.View()

@@ -92,8 +92,12 @@ func (h hostLinks) choose(listen, advertise, dataPath string) (*joinState, error
 		ListenAddr: net.JoinHostPort(listenAt, port), AdvertiseAddr: net.JoinHostPort(addr.String(), port),
 		DataPathAddr: data.String(),
 	}
+	state.Options = addrOptions{Listen: listen, Advertise: advertise, DataPath: dataPath}
 	if local != addr {
 		state.PrivateAddr = local
+	}
+	if advertise == "" && len(at) == 0 {
+		state.Options.Advertise = h.interfaceOf(addr)
 	}
 	return state, nil
 }
@@ -115,6 +119,14 @@ func (h hostLinks) advertisedAndLocal(host string, listens []netip.Addr) (addr, 
 	return addr, local, api.Errorf(api.Invalid,
 		"%s: address %s is not one of this node's: give one that it has (%s), or the name of an interface. If the "+
 			"node is behind 1:1 NAT, add %s with its private address", advertiseFlag, public, h, listenFlag)
+}
+
+// interfaceOf returns the name of the interface that has an address. It returns the address if no interface has it.
+func (h hostLinks) interfaceOf(addr netip.Addr) string {
+	if link := vxlan.HostLinks(h).With(addr); link != nil && !link.Loopback {
+		return link.Name
+	}
+	return addr.String()
 }
 
 // local returns the host's own address for an address that the node advertises: the private address behind 1:1 NAT,

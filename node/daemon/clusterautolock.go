@@ -70,6 +70,7 @@ func (d *Daemon) Unlock(ctx context.Context, unlockKey string) error {
 	d.busy, d.member, d.excluded = false, m, held
 	d.mu.Unlock()
 	if err != nil {
+		d.resumeAlone()
 		return err
 	}
 	if err := m.relockAfterUnlock(ctx); err != nil {
@@ -162,6 +163,9 @@ func (d *Daemon) unlock(text string) (m *member, held, err error) {
 	var lost *damagedError
 	if errors.As(err, &lost) {
 		return nil, lost, err
+	}
+	if errors.As(err, new(*addressError)) {
+		return nil, err, err // the disk stays unlocked, and supervise resumes the node
 	}
 	return nil, errLocked, err
 }

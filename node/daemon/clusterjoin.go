@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -19,6 +20,7 @@ import (
 	"shoal/control/join"
 	"shoal/control/manager"
 	"shoal/control/seal"
+	"shoal/overlay/rtnl"
 )
 
 // joinTimeout bounds a join, as Docker's clients expect.
@@ -57,7 +59,7 @@ func (d *Daemon) begin() error {
 func (d *Daemon) end(m *member) {
 	d.mu.Lock()
 	d.busy = false
-	d.member = m
+	d.member, d.addrErr = m, nil
 	d.mu.Unlock()
 	if m == nil {
 		d.resumeAlone()
@@ -222,10 +224,7 @@ func (d *Daemon) enter(ctx context.Context, req swarm.JoinRequest) (*member, err
 	if err != nil {
 		return nil, err
 	}
-	if req.AdvertiseAddr == "" {
-		req.AdvertiseAddr = source
-	}
-	state, err := chooseAddrs(req.ListenAddr, d.advertise(req.ListenAddr, req.AdvertiseAddr), req.DataPathAddr)
+	state, err := joinAddrs(req, source)
 	if err == nil {
 		err = state.reachableFrom(source, remotes[0])
 	}
@@ -266,6 +265,20 @@ func (d *Daemon) enter(ctx context.Context, req swarm.JoinRequest) (*member, err
 		err = fmt.Errorf("this node is in the swarm now, but cannot take part yet, and keeps trying: %w", err)
 	}
 	return m, err
+}
+
+// joinAddrs chooses the addresses of a joining node. By default the node advertises source, its address on the route to
+// the manager, and follows the interface with that address.
+func joinAddrs(req swarm.JoinRequest, source string) (*joinState, error) {
+	links, err := rtnl.HostLinks()
+	if err != nil {
+		return nil, err
+	}
+	state, err := hostLinks(links).choose(req.ListenAddr, cmp.Or(req.AdvertiseAddr, source), req.DataPathAddr)
+	if err == nil && req.AdvertiseAddr == "" {
+		state.Options.Advertise = hostLinks(links).interfaceOf(hostOf(state.AdvertiseAddr))
+	}
+	return state, err
 }
 
 // awaitReady waits until the managers have sent the first assignment and, on a manager, until it is part of the Raft

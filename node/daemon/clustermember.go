@@ -224,7 +224,7 @@ func (m *member) bringUp(ctx context.Context, cluster *api.Cluster, self *api.No
 	if err != nil {
 		return err
 	}
-	a, err := m.d.newAgent(n.self, n.Syncer(), n.Membership)
+	a, err := m.d.newAgent(n.self, n.Syncer(), n.Membership, false)
 	if err != nil {
 		return errors.Join(err, n.close())
 	}

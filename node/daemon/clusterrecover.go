@@ -1,7 +1,10 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -16,11 +19,20 @@ const defaultListen = "0.0.0.0:2377"
 // --force-new-cluster`). It is for clusters that have lost a majority of managers for good. Tasks keep running on all
 // nodes.
 func (d *Daemon) forceNewCluster(ctx context.Context, req swarm.InitRequest) (string, error) {
-	m, state, err := d.beginRecovery(req)
+	resumed, err := d.resumeAt(req)
 	if err != nil {
 		return "", err
 	}
-	moved := state.DataPathAddr != m.joinState().DataPathAddr
+	m, state, err := d.beginRecovery(req)
+	if err != nil && resumed {
+		return "", fmt.Errorf("this manager has resumed at its new address without creating a new cluster: %w", err)
+	}
+	if err != nil {
+		return "", err
+	}
+	old := m.joinState()
+	moved := !slices.Equal(state.localAddrs(), old.localAddrs()) || state.DataPathAddr != old.DataPathAddr ||
+		hostOf(state.AdvertiseAddr) != hostOf(old.AdvertiseAddr)
 	err = m.recoverAlone(ctx, state)
 	if err == nil && moved {
 		m, err = d.restart(m, state)
@@ -32,6 +44,51 @@ func (d *Daemon) forceNewCluster(ctx context.Context, req swarm.InitRequest) (st
 	}
 	d.cfg.Logger.Warn("this manager was made the only one of its cluster", "address", state.AdvertiseAddr)
 	return state.NodeID, nil
+}
+
+// resumeAt starts a manager that failed to resume, with the addresses in the request. It does nothing on other nodes.
+func (d *Daemon) resumeAt(req swarm.InitRequest) (resumed bool, err error) {
+	d.mu.Lock()
+	excluded := d.excluded
+	d.mu.Unlock()
+	if excluded == nil {
+		return false, nil
+	}
+	if needsUser(excluded) {
+		return false, api.Errorf(api.Unavailable, "%w", excluded)
+	}
+	if !d.beginResume(nil) {
+		return false, errBusy()
+	}
+	if err := d.saveRequestedAddrs(req); err != nil {
+		d.end(nil)
+		return false, err
+	}
+	d.resume()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.excluded == nil, d.excluded
+}
+
+// saveRequestedAddrs replaces the stored addresses of a manager that is not running.
+func (d *Daemon) saveRequestedAddrs(req swarm.InitRequest) error {
+	old, err := d.loadJoinState()
+	if err != nil {
+		return err
+	}
+	if old == nil || old.Role != swarm.NodeRoleManager {
+		return errNoManager()
+	}
+	state, err := recoveredAddresses(old, req)
+	if err != nil {
+		return err
+	}
+	return d.saveJoinState(state)
+}
+
+func errNoManager() error {
+	return api.Errorf(api.Unavailable,
+		"this node is a worker and does not have the swarm's state: use --force-new-cluster on a manager")
 }
 
 // beginRecovery checks whether the recovery is allowed, marks the node as busy, and returns the new state to store.
@@ -50,8 +107,7 @@ func (d *Daemon) beginRecovery(req swarm.InitRequest) (*member, *joinState, erro
 				"to start a new swarm, or bring back a backup with `netctl snapshot restore FILE`",
 		)
 	case m.manager() == nil:
-		return nil, nil, api.Errorf(api.Unavailable,
-			"this node is a worker and does not have the swarm's state: use --force-new-cluster on a manager")
+		return nil, nil, errNoManager()
 	}
 	if err := majorityLost(managers); err != nil {
 		return nil, nil, err
@@ -61,6 +117,7 @@ func (d *Daemon) beginRecovery(req swarm.InitRequest) (*member, *joinState, erro
 	if err != nil {
 		return nil, nil, err
 	}
+	state.Managers = []string{state.AdvertiseAddr}
 	d.busy = true
 	return m, state, nil
 }
@@ -83,29 +140,23 @@ func majorityLost(members []raftnode.Member) error {
 
 // recoveredAddresses returns the node's previous addresses, replaced by those in the request.
 func recoveredAddresses(old *joinState, req swarm.InitRequest) (*joinState, error) {
-	advertise, dataPath := req.AdvertiseAddr, req.DataPathAddr
-	if advertise == "" {
-		advertise = old.AdvertiseAddr
-		if dataPath == "" {
-			dataPath = old.DataPathAddr
+	previous := cmp.Or(old.Options,
+		addrOptions{Listen: old.ListenAddr, Advertise: old.AdvertiseAddr, DataPath: old.DataPathAddr})
+	options := addrOptions{Listen: req.ListenAddr, Advertise: req.AdvertiseAddr, DataPath: req.DataPathAddr}
+	if req.AdvertiseAddr == "" {
+		options.Advertise, options.DataPath = previous.Advertise, cmp.Or(req.DataPathAddr, previous.DataPath)
+		if req.ListenAddr == defaultListen { // docker's client sends the default if the user gave none
+			options.Listen = previous.Listen
 		}
 	}
-	listen := req.ListenAddr
-	if listen == defaultListen {
-		listen = old.ListenAddr // docker's client sends the default if the user gave none
+	if options == previous {
+		return currentAddrs(old) // an interface may have several addresses, and the node keeps the one that it uses
 	}
-	if req.AdvertiseAddr != "" && listen == old.ListenAddr {
-		listen = defaultListen // the old listen address may no longer exist
-	}
-	next, err := chooseAddrs(listen, advertise, dataPath)
+	chosen, err := chooseAddrs(options.Listen, options.Advertise, options.DataPath)
 	if err != nil {
 		return nil, err
 	}
-	state := *old
-	state.ListenAddr, state.AdvertiseAddr, state.DataPathAddr = next.ListenAddr, next.AdvertiseAddr, next.DataPathAddr
-	state.PrivateAddr = next.PrivateAddr
-	state.Managers = []string{state.AdvertiseAddr}
-	return &state, nil
+	return old.withAddrs(chosen), nil
 }
 
 // recoverAlone restarts this node's manager as the only one. Tasks, the network and the search for a leader continue.

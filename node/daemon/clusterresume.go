@@ -1,17 +1,20 @@
 package daemon
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
-	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/ca"
 	"shoal/control/durable"
 	"shoal/control/raftstore"
+	"shoal/control/wait"
 )
 
 // damagedRaft is the directory in which a manager keeps its damaged log for inspection until it is demoted. Only a
@@ -36,26 +39,98 @@ func (e *damagedError) Error() string {
 
 func (e *damagedError) Unwrap() error { return e.err }
 
-// resume returns the node to its cluster after a restart.
-func (d *Daemon) resume() error {
-	d.autolock = d.newAutolock()
+const (
+	// superviseInterval is the time between two checks of the node's addresses.
+	superviseInterval = time.Second
+	// resumeRetry is the time between two attempts to resume after an error other than a missing address.
+	resumeRetry = 5 * time.Second
+)
+
+// resume returns the node to its cluster after a restart. If that fails, the daemon runs without its cluster and
+// `docker info` shows the reason. The caller has marked the node as busy, or the API is not being served yet.
+func (d *Daemon) resume() {
 	m, err := d.rejoin()
-	if errors.Is(err, errLocked) {
-		d.cfg.Logger.Warn("the node takes no part in its swarm until it is unlocked", "error", err)
-		d.excluded = err
-		return nil
+	if m != nil {
+		d.mu.Lock()
+		d.member = m
+		d.mu.Unlock()
+		if err = m.run(); err != nil {
+			d.stopMember()
+		}
 	}
-	var lost *damagedError
-	if errors.As(err, &lost) && !durable.RefusedBySystem(err) {
-		d.cfg.Logger.Error("the node takes no part in its swarm", "error", err)
-		d.excluded = lost
-		return nil
+	if err != nil && !needsUser(err) && !errors.As(err, new(*addressError)) {
+		err = fmt.Errorf(`failed to resume this node's swarm: %w. shoald tries again every %s. To abandon the swarm, `+
+			`run "docker swarm leave --force"`, err, resumeRetry)
 	}
-	if m == nil || err != nil {
-		return err
+	d.mu.Lock()
+	previous := d.excluded
+	d.busy, d.excluded, d.addrErr = false, err, nil
+	d.mu.Unlock()
+	if err != nil && (previous == nil || previous.Error() != err.Error()) {
+		level := slog.LevelError
+		if errors.Is(err, errLocked) {
+			level = slog.LevelWarn
+		}
+		d.cfg.Logger.Log(d.base, level, "the node takes no part in its swarm", "error", err)
 	}
-	d.member = m
-	return m.run()
+	d.resumeAlone()
+}
+
+// needsUser reports whether resuming cannot succeed until the user unlocks the node or restores a file.
+func needsUser(err error) bool {
+	return errors.Is(err, errLocked) || errors.As(err, new(*damagedError)) && !durable.RefusedBySystem(err)
+}
+
+// supervise follows changes of the host's addresses and retries a failed resume, until ctx ends.
+func (d *Daemon) supervise(ctx context.Context) {
+	attempted := time.Now()
+	for wait.Sleep(ctx, superviseInterval) == nil {
+		d.mu.Lock()
+		m, excluded := d.member, d.excluded
+		d.mu.Unlock()
+		var due bool
+		var missing *addressError
+		switch {
+		case m != nil:
+			due = d.hasMoved(m)
+		case errors.As(excluded, &missing):
+			_, err := currentAddrs(missing.state)
+			due = err == nil
+		case excluded != nil:
+			due = !needsUser(excluded) && time.Since(attempted) >= resumeRetry
+		}
+		if due && d.beginResume(m) {
+			d.stopMember()
+			d.resume()
+			attempted = time.Now()
+		}
+	}
+}
+
+// hasMoved reports whether the member must restart with other addresses. A member whose address is missing without a
+// replacement keeps running, because the address may return. `docker info` shows the problem meanwhile.
+func (d *Daemon) hasMoved(m *member) bool {
+	state := m.joinState()
+	current, err := currentAddrs(&state)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err != nil && d.addrErr == nil {
+		d.cfg.Logger.Error("failed to find the node's address", "error", err)
+	}
+	d.addrErr = err
+	return err == nil && !current.sameAddrs(&state)
+}
+
+// beginResume marks the node as busy, unless a user's request has changed its membership. m is the expected member, nil
+// for a node that failed to resume.
+func (d *Daemon) beginResume(m *member) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.busy || d.member != m || m == nil && d.excluded == nil {
+		return false
+	}
+	d.busy = true
+	return true
 }
 
 // rejoin returns nil if the node is in no cluster.
@@ -67,21 +142,33 @@ func (d *Daemon) rejoin() (*member, error) {
 	if state == nil {
 		return nil, d.checkOutside()
 	}
-	if err := d.openAutolock(); err != nil {
-		return nil, err
+	if unlocked := d.autolock.On() && !d.autolock.Locked(); !unlocked {
+		if err := d.openAutolock(); err != nil {
+			return nil, err
+		}
 	}
 	return d.restoreMember(state)
 }
 
 // restoreMember creates the member from the node's files, which must be readable.
-func (d *Daemon) restoreMember(state *joinState) (*member, error) {
+func (d *Daemon) restoreMember(stored *joinState) (*member, error) {
 	creds, err := ca.LoadIdentity(d.path("certificates"), d.autolock)
 	if err != nil {
 		return nil, &damagedError{"this node cannot prove any more who it is", err}
 	}
-	state.Role = creds.Identity.Role // a change of the role may have been interrupted
+	stored.Role = creds.Identity.Role // a change of the role may have been interrupted
+	state, err := currentAddrs(stored)
+	if err != nil {
+		return nil, err
+	}
+	if !state.sameAddrs(stored) {
+		d.cfg.Logger.Warn("the node's address has changed", "from", stored.localAddrs(), "to", state.localAddrs())
+		if err := d.saveJoinState(state); err != nil {
+			return nil, err
+		}
+	}
 	m, err := d.newMember(state, creds)
-	alone := !slices.ContainsFunc(state.Managers, func(addr string) bool { return addr != state.AdvertiseAddr })
+	alone := state.onlyManager()
 	if errors.Is(err, raftstore.ErrDamaged) && !alone {
 		d.cfg.Logger.Error("this manager begins anew with what the others have; its damaged log is kept", "directory",
 			d.path(damagedRaft), "error", err)

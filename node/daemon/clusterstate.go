@@ -23,6 +23,9 @@ type joinState struct {
 	DataPathAddr              string
 	// PrivateAddr is the host's address to which 1:1 NAT forwards the advertised address. It is zero without NAT.
 	PrivateAddr netip.Addr `json:",omitzero"`
+	// Options are the options from which the addresses were chosen. They are zero if a release before protocol version
+	// 4 wrote the file.
+	Options addrOptions `json:",omitzero"`
 	// Managers are the control addresses of the known managers.
 	Managers []string
 	// Epoch counts the starts of this node's network. Endpoint records carry it.

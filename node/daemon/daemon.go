@@ -140,6 +140,7 @@ type Daemon struct {
 	busy     bool // a join, init or leave is under way
 	member   *member
 	excluded error // why the node takes no part in its cluster, nil if it does
+	addrErr  error // why the running member has no usable address, nil if it has one
 	// autolock encrypts the keys that a manager keeps on disk.
 	autolock *seal.Autolock
 	base     context.Context
@@ -242,12 +243,10 @@ func (d *Daemon) Run(ctx context.Context) error {
 	if err := d.sweepVolumes(ctx); err != nil {
 		d.cfg.Logger.Warn("volumes may seem to be in use by containers that are gone", "error", err)
 	}
-	if err := d.resume(); err != nil {
-		return err
-	}
+	d.autolock = d.newAutolock()
+	d.resume()
 	defer d.stopMember()
 	defer d.pauseAlone()
-	d.resumeAlone()
 	d.serviceless.Begin()
 	remote, err := d.listenRemote()
 	if err != nil {
@@ -262,6 +261,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	following.Go(func() { d.followCluster(ctx) })
+	following.Go(func() { d.supervise(ctx) })
 	following.Go(func() { d.saveEvents(ctx) })
 	following.Go(func() { d.collectImages(ctx) })
 	server := &http.Server{

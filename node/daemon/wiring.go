@@ -122,9 +122,11 @@ func (d *Daemon) newMember(state *joinState, creds *ca.Credentials) (*member, er
 	m.session = &dispatch.Client{RPC: m.client, NodeID: state.NodeID, Managers: m.Managers, Logger: d.cfg.Logger,
 		WhyNoLeader: m.whyNoLeader, Usage: func() []api.Usage { return m.sampler.Load().Usage() }}
 	if state.Role != swarm.NodeRoleManager {
-		return m, d.forgetState() // files that only managers may have
+		err = d.forgetState() // files that only managers may have
+	} else {
+		err = m.startManager(false)
 	}
-	if err := m.startManager(false); err != nil {
+	if err != nil {
 		m.client.Close()
 		return nil, err
 	}
@@ -295,11 +297,13 @@ func (s gossipSockets) Listen(network, addr string) (net.Listener, error) {
 }
 
 // newAgent creates the agent, which runs the node's tasks on its network. endpoints is nil outside a cluster.
-func (d *Daemon) newAgent(self plan.Self, syncer *netsync.Syncer, endpoints agent.Endpoints) (*agent.Agent, error) {
+func (d *Daemon) newAgent(
+	self plan.Self, syncer *netsync.Syncer, endpoints agent.Endpoints, suspended bool,
+) (*agent.Agent, error) {
 	return agent.New(agent.Config{
 		Self: self, Hostname: d.cfg.Hostname, Dir: d.path("agent"), Volumes: d.volumes,
-		ClusterVolumes: d.clusterVolumes,
-		Runtime:        d.containers, Network: syncer, Endpoints: endpoints, Serviceless: d.serviceless,
+		ClusterVolumes: d.clusterVolumes, Suspended: suspended,
+		Runtime: d.containers, Network: syncer, Endpoints: endpoints, Serviceless: d.serviceless,
 		HostFiles: d.files, NameTTL: server.AnswerLifetime, Scale: d.cfg.GossipScale, Logger: d.cfg.Logger,
 		Defaults: d.defaults, EmitNetwork: d.emitNetwork, Socket: d.cfg.Socket, Door: d.newDoor(syncer),
 	})

@@ -218,6 +218,11 @@ func (p *Membership) followNodes(full bool) {
 	for _, id := range gone {
 		p.forget(id)
 	}
+	p.joinNodes(nodes)
+}
+
+// joinNodes makes the gossip contact the other nodes.
+func (p *Membership) joinNodes(nodes map[string]*api.Node) {
 	var peers []string
 	for _, n := range nodes {
 		if n.ID != p.cfg.Self.ID && n.Status.Addr != "" {

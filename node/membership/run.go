@@ -11,6 +11,7 @@ import (
 // their end.
 func (p *Membership) Run(ctx context.Context, beside ...func(context.Context)) {
 	p.publishSelf() // the agent has the ingress network from the earlier run
+	p.announceMove()
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	helpers.Go(func() { p.restore(ctx) })
