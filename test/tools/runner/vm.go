@@ -43,6 +43,8 @@ var moreMachines = []machine{
 	{"source", "SHOAL_LAB_BALANCER=ipvs", []selection{
 		{"./test/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|Policy)$", ""},
 	}},
+	// This machine adds an encrypted network behind NAT and inside a VPN.
+	{"underlays", "", []selection{{"./test/e2e", "^TestUnderlays$", ""}}},
 	// For nftables the kernel's version makes little difference between the families.
 	{"nftables", "", []selection{{"./dataplane/nft", "^TestLab", "^TestLabSuite$/^packets$/^IPv6$"}}},
 }
