@@ -19,6 +19,7 @@ import (
 	"github.com/docker/docker/api/types/image"
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
+	"github.com/docker/docker/api/types/versions"
 	"github.com/docker/docker/api/types/volume"
 	"github.com/docker/docker/client"
 )
@@ -45,6 +46,10 @@ type Host struct {
 	Volumes    []*volume.Volume
 	// Tags has the ids of images by name, such as nginx:latest.
 	Tags map[string]string
+	// Images has the tagged images by ID.
+	Images map[string]image.InspectResponse
+	// RandomMACs is set if the daemon generates random MAC addresses, as dockerd does since version 28.
+	RandomMACs bool
 	// Entrypoints says by the id of a container's image whether the image has an entry point.
 	Entrypoints map[string]bool
 	// Swarm is the daemon's part in a swarm.
@@ -63,8 +68,10 @@ func Read(ctx context.Context, c client.APIClient) (*Host, error) {
 		return nil, fmt.Errorf("host %s: volumes stay where they are, so both daemons must run on this machine: give "+
 			"it as unix:///path", c.DaemonHost())
 	}
-	h := &Host{Name: dockerd, Socket: socket, Tags: map[string]string{}, Entrypoints: map[string]bool{}}
-	parts := []func(context.Context, client.APIClient) error{h.readDaemon, h.readObjects, h.readContainers}
+	h := &Host{Name: dockerd, Socket: socket, Tags: map[string]string{}, Entrypoints: map[string]bool{},
+		Images: map[string]image.InspectResponse{}}
+	parts := []func(context.Context, client.APIClient) error{h.readDaemon, h.readObjects, h.readImages,
+		h.readContainers}
 	for _, read := range parts {
 		if err := read(ctx, c); err != nil {
 			return nil, fmt.Errorf("read the daemon at %s: %w", c.DaemonHost(), err)
@@ -81,6 +88,7 @@ func (h *Host) readDaemon(ctx context.Context, c client.APIClient) error {
 	if version.Platform.Name == shoal {
 		h.Name = shoal
 	}
+	h.RandomMACs = !h.IsShoal() && versions.GreaterThanOrEqualTo(version.APIVersion, "1.48")
 	info, err := c.Info(ctx)
 	h.Swarm = info.Swarm
 	h.Remapped = slices.Contains(info.SecurityOptions, "name=userns") ||
@@ -99,15 +107,32 @@ func (h *Host) readObjects(ctx context.Context, c client.APIClient) (err error) 
 	h.Volumes = slices.DeleteFunc(volumes.Volumes, func(v *volume.Volume) bool { return v == nil })
 	slices.SortFunc(h.Volumes, func(x, y *volume.Volume) int { return strings.Compare(x.Name, y.Name) })
 	slices.SortFunc(h.Networks, func(x, y network.Inspect) int { return strings.Compare(x.Name, y.Name) })
+	return nil
+}
+
+func (h *Host) readImages(ctx context.Context, c client.APIClient) error {
 	images, err := c.ImageList(ctx, image.ListOptions{})
+	if err != nil {
+		return err
+	}
 	for _, i := range images {
+		if len(i.RepoTags) == 0 {
+			continue
+		}
+		h.Images[i.ID], err = c.ImageInspect(ctx, i.ID)
+		if errdefs.IsNotFound(err) {
+			continue // it was removed meanwhile
+		}
+		if err != nil {
+			return err
+		}
 		for _, tag := range i.RepoTags {
 			if tag = tagOf(tag); tag != "" {
 				h.Tags[tag] = i.ID
 			}
 		}
 	}
-	return err
+	return nil
 }
 
 func (h *Host) readContainers(ctx context.Context, c client.APIClient) error {

@@ -3,6 +3,7 @@ package adopt
 import (
 	"cmp"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -50,7 +51,12 @@ func (p *planner) networks(m *move) {
 			continue
 		}
 		closed = closed && n.Internal
-		m.endpoints = append(m.endpoints, endpoint{name, m.settingsOn(name, i == 0)})
+		settings := chosenOn(m.old, name)
+		settings.MacAddress = p.chosenMAC(m, name, i == 0)
+		if p.to.IsShoal() {
+			m.checkEndpoint(n, settings)
+		}
+		m.endpoints = append(m.endpoints, endpoint{name, settings})
 		p.join(m, n)
 	}
 	m.host.NetworkMode = network.NetworkNone
@@ -88,16 +94,47 @@ func chosenOn(c container.InspectResponse, name string) network.EndpointSettings
 	return out
 }
 
-func (m *move) settingsOn(name string, first bool) network.EndpointSettings {
-	out := chosenOn(m.old, name)
-	if e := m.old.NetworkSettings.Networks[name]; e != nil && !strings.HasPrefix(e.MacAddress, "02:42:") {
-		out.MacAddress = e.MacAddress // with that beginning it follows from the IP address
+// chosenMAC returns the MAC address that the user chose for a container on a network, "" for a generated address.
+// first is set for the network of the container's network mode.
+func (p *planner) chosenMAC(m *move, name string, first bool) string {
+	//nolint:staticcheck // only this field distinguishes a chosen address from a generated address
+	if chosen := m.old.Config.MacAddress; first && chosen != "" {
+		return chosen
 	}
-	if first {
-		//nolint:staticcheck // older daemons have the address only here
-		out.MacAddress = cmp.Or(m.old.Config.MacAddress, out.MacAddress)
+	shown := cmp.Or(m.old.NetworkSettings.Networks[name], &network.EndpointSettings{}).MacAddress
+	mac, err := net.ParseMAC(shown)
+	const locallyAdministered = 0x02 // set in the first byte of every generated address
+	switch {
+	case err != nil || strings.HasPrefix(shown, "02:42:"): // derived from the IP address
+		return ""
+	case !p.from.RandomMACs || mac[0]&locallyAdministered == 0:
+		return shown
+	case name != m.old.HostConfig.NetworkMode.NetworkName(): // dockerd fills Config.MacAddress for no other network
+		m.say(differs, "it gets another MAC address on network %s: dockerd does not report whether %s was chosen",
+			name, shown)
 	}
-	return out
+	return ""
+}
+
+// checkEndpoint rejects the endpoint options that Shoal would reject when it creates the container.
+func (m *move) checkEndpoint(n *network.Inspect, e network.EndpointSettings) {
+	ip, overlay := cmp.Or(e.IPAMConfig, &network.EndpointIPAMConfig{}), n.Driver == overlayDriver
+	for _, option := range []struct {
+		rejected bool
+		name     string
+	}{
+		{len(ip.LinkLocalIPs) > 0, "--link-local-ip"},
+		{api.HasOtherOptions(e.DriverOpts), "a driver-opt other than " + api.InterfaceNameOption},
+		{overlay && ip.IPv4Address+ip.IPv6Address != "", "--ip or --ip6"},
+		{overlay && e.MacAddress != "", "--mac-address"},
+		{overlay && e.GwPriority != 0, "gw-priority"},
+		{overlay && len(e.Links) > 0, "--link"},
+	} {
+		if option.rejected {
+			m.say(refused, "Shoal does not support %s on the %s network %s: reconnect the container without that "+
+				"option", option.name, n.Driver, n.Name)
+		}
+	}
 }
 
 // fixedOn returns the addresses that --ip and --ip6 give a container on a network.

@@ -218,6 +218,13 @@ func tagOf(ref string) string {
 // ownImages is the repository of images that cannot have their name. Nobody can publish one of that name.
 const ownImages = "localhost/adopted:"
 
+// bothHave reports whether a tag names the same image on both daemons. The IDs can differ: with the containerd image
+// store, dockerd uses the digest of the manifest or index, and not the digest of the configuration.
+func (p *planner) bothHave(tag string) bool {
+	from, to := p.from.Tags[tag], p.to.Tags[tag]
+	return from == to || sameImage(p.from.Images[from], p.to.Images[to])
+}
+
 func (p *planner) image(m *move) {
 	id, tag := m.old.Image, tagOf(m.config.Image)
 	hasEntrypoint, there := p.from.Entrypoints[id]
@@ -227,7 +234,7 @@ func (p *planner) image(m *move) {
 	switch {
 	case !there:
 		m.say(refused, "its image %s is gone: create the container anew", m.config.Image)
-	case p.from.Tags[tag] == id && cmp.Or(p.to.Tags[tag], id) == id:
+	case p.from.Tags[tag] == id && (p.to.Tags[tag] == "" || p.bothHave(tag)):
 		m.say(same, "image %s", m.config.Image)
 	default:
 		m.say(differs, "its image is named %s: %s is no tag of it, or %s has another image of that name",
@@ -240,7 +247,7 @@ func (p *planner) unusedImages(plan *Plan) {
 	for _, tag := range slices.Sorted(maps.Keys(p.from.Tags)) {
 		used := slices.ContainsFunc(plan.moves(), func(m *move) bool { return tagOf(m.config.Image) == tag })
 		switch id := p.from.Tags[tag]; {
-		case used || p.to.Tags[tag] == id || tag == holderImage:
+		case used || p.bothHave(tag) || tag == holderImage:
 		case p.to.Tags[tag] != "":
 			plan.rest.say(refused, "image %s: %s has another image of that name: give one of them another tag", tag,
 				p.to.Name)

@@ -86,19 +86,43 @@ func (s *Swarm) readServices(ctx context.Context, c client.APIClient) error {
 	return nil
 }
 
-// unknownField returns the name of a field in a service's definition that Docker's types lack here, "" for none.
+// unknownField returns the name of a field that is set in a service's definition and that Docker's types lack here,
+// "" for none.
 func unknownField(service []byte) string {
-	var raw struct{ Spec json.RawMessage }
-	err := json.Unmarshal(service, &raw)
-	if err == nil {
-		decoder := json.NewDecoder(bytes.NewReader(raw.Spec))
-		decoder.DisallowUnknownFields()
-		err = decoder.Decode(new(swarm.ServiceSpec))
+	var raw struct{ Spec any }
+	decoder := json.NewDecoder(bytes.NewReader(service))
+	decoder.UseNumber()
+	if err := decoder.Decode(&raw); err != nil {
+		return err.Error()
 	}
-	if err == nil {
-		return ""
+	dropUnset(raw.Spec)
+	spec, err := json.Marshal(raw.Spec)
+	if err != nil {
+		return err.Error()
 	}
-	return strings.TrimPrefix(err.Error(), "json: unknown field ")
+	decoder = json.NewDecoder(bytes.NewReader(spec))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(new(swarm.ServiceSpec)); err != nil {
+		return strings.TrimPrefix(err.Error(), "json: unknown field ")
+	}
+	return ""
+}
+
+// dropUnset removes the fields without a value from decoded JSON. Zero is a value: SwapBytes 0 disables swap.
+func dropUnset(value any) {
+	switch value := value.(type) {
+	case []any:
+		for _, element := range value {
+			dropUnset(element)
+		}
+	case map[string]any:
+		for name, field := range value {
+			if field == nil || name == "MemorySwappiness" && field == json.Number("-1") {
+				delete(value, name)
+			}
+			dropUnset(field)
+		}
+	}
 }
 
 func attachments(spec swarm.ServiceSpec) []swarm.NetworkAttachmentConfig {

@@ -1,0 +1,103 @@
+package adopt
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/docker/docker/api/types/image"
+	"github.com/docker/docker/api/types/network"
+	dockerspec "github.com/moby/docker-image-spec/specs-go/v1"
+)
+
+// TestUnknownField checks that a field of a newer dockerd blocks a service only if the field is set.
+func TestUnknownField(t *testing.T) {
+	for resources, want := range map[string]string{
+		`{"Limits": {}, "Reservations": {}, "MemorySwappiness": null}`:       "", // Docker 29.0 and 29.1
+		`{"MemorySwappiness": -1, "SwapBytes": null}`:                        "",
+		`{"Limits": {"MemoryBytes": 9223372036854775807, "Future": null}}`:   "",
+		`{"Reservations": {"GenericResources": [{"Future": null}]}}`:         "",
+		`{"MemorySwappiness": 0}`:                                            `"MemorySwappiness"`,
+		`{"MemorySwappiness": null, "SwapBytes": -1}`:                        `"SwapBytes"`,
+		`{"Reservations": {"GenericResources": [{"Future": {"Count": 1}}]}}`: `"Future"`,
+	} {
+		service := `{"ID": "x", "Spec": {"Name": "web", "TaskTemplate": {"Resources": ` + resources + `}}}`
+		if got := unknownField([]byte(service)); got != want {
+			t.Errorf("%s: got %q, want %q", resources, got, want)
+		}
+	}
+}
+
+// TestImageWithDifferentIDs covers the containerd image store, where an ID is the digest of the manifest or index.
+func TestImageWithDifferentIDs(t *testing.T) {
+	inspected := func(layer string) image.InspectResponse {
+		return image.InspectResponse{Config: &dockerspec.DockerOCIImageConfig{},
+			RootFS: image.RootFS{Layers: []string{layer}}}
+	}
+	for layer, same := range map[string]bool{"sha256:1": true, "sha256:2": false} {
+		w := newWorld()
+		w.from.Tags["spare:1"] = imageID
+		w.from.Images = map[string]image.InspectResponse{imageID: inspected("sha256:1")}
+		w.to.Tags = map[string]string{"box:latest": "sha256:config", "spare:1": "sha256:config"}
+		w.to.Images = map[string]image.InspectResponse{"sha256:config": inspected(layer)}
+		p, text := w.plan(t)
+		if (p.containers[0].config.Image == "box") != same || strings.Contains(text, "stays image spare:1") == same {
+			t.Errorf("same image %v: %s", same, text)
+		}
+	}
+}
+
+func TestOnlyChosenMACAddressesMove(t *testing.T) {
+	const local, vendor = "9a:1f:33:c0:07:5e", "00:16:3e:00:00:01"
+	for _, c := range []struct {
+		name, network, shown, config, want string
+		random, reported                   bool
+	}{
+		{name: "derived from the IP address", network: "app", shown: "02:42:ac:14:00:02"},
+		{name: "chosen before Docker 28", network: "back", shown: local, want: local},
+		{name: "random", random: true, network: "app", shown: local},
+		{name: "chosen", random: true, network: "app", shown: local, config: local, want: local},
+		{name: "chosen and stopped", random: true, network: "app", config: local, want: local},
+		{name: "with a vendor prefix", random: true, network: "back", shown: vendor, want: vendor},
+		{name: "ambiguous", random: true, network: "back", shown: local, reported: true},
+	} {
+		w := newWorld()
+		w.from.RandomMACs, w.from.Networks = c.random, append(w.from.Networks, bridge("back", "172.21.0.0/16"))
+		w.db.NetworkSettings.Networks[c.network] = &network.EndpointSettings{MacAddress: c.shown}
+		w.db.Config.MacAddress = c.config //nolint:staticcheck // dockerd reports the chosen address only here
+		p, text := w.plan(t, "db")
+		got := find(p.containers[0].endpoints, func(e endpoint) bool { return e.network == c.network })
+		if got.settings.MacAddress != c.want || strings.Contains(text, "another MAC address") != c.reported {
+			t.Errorf("%s: got %q, want %q: %s", c.name, got.settings.MacAddress, c.want, text)
+		}
+	}
+}
+
+// TestEndpointOptions checks that the plan rejects what Shoal would reject after the container has been stopped.
+func TestEndpointOptions(t *testing.T) {
+	const prefix = "com.docker.network.endpoint."
+	type settings = network.EndpointSettings
+	for _, c := range []struct {
+		driver   string
+		endpoint settings
+		rejected string
+	}{
+		{"bridge", settings{DriverOpts: map[string]string{prefix + "ifname": "lan"}, GwPriority: 1}, ""},
+		{"bridge", settings{DriverOpts: map[string]string{prefix + "sysctls": "sesame"}}, "driver-opt"},
+		{"bridge", settings{IPAMConfig: &network.EndpointIPAMConfig{LinkLocalIPs: []string{"169.254.1.1"}}},
+			"--link-local-ip"},
+		{"overlay", settings{Aliases: []string{"store"}}, ""},
+		{"overlay", settings{IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: "172.20.0.7"}}, "--ip"},
+		{"overlay", settings{MacAddress: "00:16:3e:00:00:01"}, "--mac-address"},
+		{"overlay", settings{GwPriority: 1}, "gw-priority"},
+		{"overlay", settings{Links: []string{"web:front"}}, "--link"},
+	} {
+		w := newWorld()
+		w.from.Networks[0].Driver = c.driver
+		w.to.Networks, w.db.NetworkSettings.Networks["app"] = w.from.Networks, &c.endpoint
+		p, text := w.plan(t, "db")
+		if stays := len(p.Staying()) > 0; stays != (c.rejected != "") || !strings.Contains(text, c.rejected) ||
+			strings.Contains(text, "sesame") {
+			t.Errorf("%s %+v: %s", c.driver, c.endpoint, text)
+		}
+	}
+}
