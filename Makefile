@@ -3,13 +3,14 @@ SHELL := /bin/sh
 export CGO_ENABLED := 0
 export RUN
 HOSTS ?= 3
-VERSION := 0.1.0
+VERSION := $(shell packaging/version)
+ARCHITECTURES := amd64 arm64
 LDFLAGS := -s -w -X main.version=$(VERSION)
 PACKAGES := test/tools/setup/packages
 RUNNER := go run ./test/tools/runner
 GOLANGCI := .cache/tools/golangci-lint
 
-.PHONY: help setup build build-race clients builder deb demo lab lab-down lab-heal pictures bench bench-vm
+.PHONY: help setup build build-race clients builder deb release demo lab lab-down lab-heal pictures bench bench-vm
 .PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim stacks migration
 .DEFAULT_GOAL := help
 
@@ -42,6 +43,14 @@ builder: ## shoal-build, for docker build, into bin/; it has BuildKit in it, and
 
 deb: build builder ## a Debian package of shoald, netctl and shoal-build: bin/shoal_*.deb
 	packaging/deb $(VERSION)
+
+release: build $(ARCHITECTURES:%=programs-%) ## Debian packages and static archives for amd64 and arm64, with checksums: bin/release
+	packaging/release $(VERSION) $(ARCHITECTURES)
+
+programs-%:
+	@mkdir -p bin/linux-$*
+	GOARCH=$* go build -ldflags '$(LDFLAGS)' -o bin/linux-$*/ ./cmd/shoald ./cmd/netctl
+	GOARCH=$* go build -C cmd/shoal-build -ldflags '-s -w' -o ../../bin/linux-$*/ .
 
 demo: setup build $(if $(filter 1,$(RACE)),build-race) ## three hosts run a service through failures; RACE=1 adds the race detector
 	test/tools/demo/run $(if $(filter 1,$(RACE)),-shoald $(CURDIR)/bin/race/shoald)

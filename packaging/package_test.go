@@ -1,6 +1,5 @@
 //go:build lab
 
-// Package packaging has the files of the Debian package.
 package packaging
 
 import (
@@ -28,6 +27,10 @@ func newTree(t *testing.T) string {
 	if os.Geteuid() != 0 {
 		need.Feature(t, "root", errors.New("not root"))
 	}
+	// Compile nfpm here, where no timeout applies and the network is reachable.
+	if out, err := exec.Command("go", "tool", "-C", "tools", "nfpm", "--version").CombinedOutput(); err != nil {
+		t.Fatalf("build nfpm: %v: %s", err, out)
+	}
 	tree := t.TempDir()
 	for _, name := range []string{"packaging", "docs", "README.md"} {
 		source, err := filepath.Abs(filepath.Join("..", name))
@@ -47,6 +50,15 @@ func newTree(t *testing.T) string {
 		}
 	}
 	return tree
+}
+
+// TestRelease checks the packages, the archives and the checksums of a release.
+func TestRelease(t *testing.T) {
+	cmd := exec.Command("sh", "-eux", "packaging/testdata/release")
+	cmd.Dir = newTree(t)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("%v; the last command that is shown has failed:\n%s", err, out)
+	}
 }
 
 // TestPackageInImage installs, upgrades and removes the package in a copy of this machine in which no systemd runs,

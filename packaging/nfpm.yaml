@@ -1,0 +1,30 @@
+# The Debian package. packaging/deb sets the variables and prepares the tree.
+name: shoal
+version: ${VERSION}
+version_schema: none
+arch: ${ARCH}
+maintainer: The Shoal developers <shoal@localhost>
+section: admin
+priority: optional
+description: |-
+  orchestrator for containers that the docker CLI drives
+  Shoal does the job of Docker Swarm mode: it runs services on a group of hosts,
+  with overlay networks, a routing mesh, virtual addresses and names. shoald is
+  the daemon of a node, netctl the operator's tool, and shoal-build serves
+  docker build.
+depends: [containerd | containerd.io, runc | containerd.io, nftables, tini, iproute2, procps]
+recommends: [ca-certificates, git]
+suggests: [docker-cli | docker.io | docker-ce-cli, docker-buildx | docker-buildx-plugin]
+# Debian's netctl, a network manager, also installs /usr/bin/netctl.
+conflicts: [netctl]
+umask: 0o022
+# postinst writes /etc/default/shoald once. As a conffile, it would make dpkg prompt whenever its text changes.
+contents:
+  - {src: "${TREE}/", dst: /usr, type: tree, expand: true}
+  - {dst: /etc/shoal, type: dir, file_info: {mode: 0o755}}
+scripts:
+  postinstall: packaging/postinst
+  preremove: packaging/prerm
+  postremove: packaging/postrm
+deb:
+  compression: xz
