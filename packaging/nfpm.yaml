@@ -12,7 +12,13 @@ description: |-
   with overlay networks, a routing mesh, virtual addresses and names. shoald is
   the daemon of a node, netctl the operator's tool, and shoal-build serves
   docker build.
-depends: [containerd | containerd.io, runc | containerd.io, nftables, tini, iproute2, procps]
+depends:
+  - containerd | containerd.io
+  - runc | containerd.io
+  - nftables
+  - tini-static | tini (<< 0.19.0-6) # after Debian 13, the static program is a separate package
+  - iproute2
+  - procps
 recommends: [ca-certificates, git]
 suggests: [docker-cli | docker.io | docker-ce-cli, docker-buildx | docker-buildx-plugin]
 # Debian's netctl, a network manager, also installs /usr/bin/netctl.
