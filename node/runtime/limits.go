@@ -63,7 +63,8 @@ const (
 // Validate refuses limits that contradict each other, or that this node's kernel cannot enforce. runc would leave some
 // of those out without a word.
 func (l Limits) Validate() error {
-	for _, check := range []func() error{l.checkRanges, l.checkControllers, l.checkSets, l.checkDisks} {
+	controllers := func() error { return l.checkControllers(cgroup.Supported()) }
+	for _, check := range []func() error{l.checkRanges, controllers, l.checkSets, l.checkDisks} {
 		if err := check(); err != nil {
 			return err
 		}
@@ -97,12 +98,15 @@ func (l Limits) checkRanges() error {
 	return nil
 }
 
-func (l Limits) checkControllers() error {
+func (l Limits) checkControllers(has cgroup.Support) error {
 	switch {
-	case (l.CPUShares > 0 || l.CPUPeriod > 0 || l.CPUQuota > 0) && !cgroup.Supported().CPU:
-		return noController("cpu", "--cpu-shares, --cpu-period and --cpu-quota")
-	case l.ReservedBytes > 0 && !cgroup.Supported().Memory:
-		return noController("memory", "--memory-reservation")
+	case (l.NanoCPUs > 0 || l.CPUShares > 0 || l.CPUPeriod > 0 || l.CPUQuota > 0) && !has.CPU:
+		return noController("cpu", "--cpus (--limit-cpu), --cpu-shares, --cpu-period and --cpu-quota")
+	case (l.MemoryBytes > 0 || l.ReservedBytes > 0) && !has.Memory:
+		return Invalid("the memory cgroup controller is disabled on this node: remove --memory (--limit-memory) and " +
+			"--memory-reservation, or add cgroup_enable=memory to the kernel command line and reboot")
+	case l.Pids > 0 && !has.Pids:
+		return noController("pids", "--pids-limit (--limit-pids)")
 	case l.ReservedBytes > 0 && !cgroup.KeepsReservations():
 		return Invalid("the kernel of this node ignores reservations of memory in cgroup v1: leave " +
 			"--memory-reservation out, or boot with cgroup v2")

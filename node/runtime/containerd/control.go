@@ -82,7 +82,7 @@ func (r *Runtime) UpdateLimits(ctx context.Context, id string, limits runtime.Li
 }
 
 func (r *Runtime) applyLimits(ctx context.Context, id string, limits runtime.Limits) error {
-	raw, err := typeurl.MarshalAny(updatedResources(limits))
+	raw, err := typeurl.MarshalAny(updatedResources(limits, cgroup.Supported()))
 	if err != nil {
 		return fmt.Errorf("encode the limits: %w", err)
 	}
@@ -92,14 +92,20 @@ func (r *Runtime) applyLimits(ctx context.Context, id string, limits runtime.Lim
 }
 
 // updatedResources returns limits in the form that also lifts the quota, and the limits on memory and processes, that a
-// container had before.
-func updatedResources(limits runtime.Limits) *specs.LinuxResources {
+// container had before. It omits the controllers that the node lacks, because runc fails to write to them.
+func updatedResources(limits runtime.Limits, has cgroup.Support) *specs.LinuxResources {
 	unlimited := int64(-1)
-	resources := &specs.LinuxResources{
-		CPU: &specs.LinuxCPU{}, Memory: &specs.LinuxMemory{Limit: &unlimited}, Pids: &specs.LinuxPids{Limit: &unlimited},
+	resources := &specs.LinuxResources{CPU: &specs.LinuxCPU{}}
+	if has.Memory {
+		resources.Memory = &specs.LinuxMemory{Limit: &unlimited}
 	}
-	setLimits(resources, limits, cgroup.Supported().Swap)
-	resources.CPU.Quota = cmp.Or(resources.CPU.Quota, &unlimited)
+	if has.Pids {
+		resources.Pids = &specs.LinuxPids{Limit: &unlimited}
+	}
+	setLimits(resources, limits, has.Swap)
+	if has.CPU {
+		resources.CPU.Quota = cmp.Or(resources.CPU.Quota, &unlimited)
+	}
 	return resources
 }
 
