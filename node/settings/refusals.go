@@ -155,7 +155,7 @@ var refusals = map[string]refusal{
 		same: []string{`"64M"`}},
 	"default-ipc-mode":      {instead: "every task has its own: leave it out", same: []string{`"private"`}},
 	"default-cgroupns-mode": {instead: "it cannot be chosen: leave it out"},
-	"seccomp-profile":       {instead: "tasks have containerd's default profile", same: []string{`"builtin"`}},
+	"seccomp-profile":       {instead: "tasks have Docker's default profile", same: []string{`"builtin"`}},
 	"selinux-enabled":       {instead: "tasks get no SELinux labels: leave it out"},
 	"userns-remap":          {instead: "tasks share the node's users: leave it out"},
 	"rootless":              {instead: "shoald makes network namespaces and mounts, and needs root"},

@@ -47,12 +47,10 @@ func grant(ctx context.Context, s *oci.Spec, access *runtime.Access) error {
 	return nil
 }
 
-// capabilitySets returns the capabilities of a process. For another user than root they are only the upper bound for
-// set-uid programs.
-func capabilitySets(names []string, root bool) *specs.LinuxCapabilities {
-	if !root {
-		return &specs.LinuxCapabilities{Bounding: names}
-	}
+// capabilitySets returns the capabilities of a process before it executes its program. As in Docker, they are the same
+// for every user. For users other than root, execve keeps only the file capabilities of the program. With
+// no-new-privileges, it keeps those only if they were permitted before (capabilities(7)).
+func capabilitySets(names []string) *specs.LinuxCapabilities {
 	return &specs.LinuxCapabilities{Bounding: names, Effective: names, Permitted: names}
 }
 

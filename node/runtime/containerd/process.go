@@ -124,7 +124,7 @@ func (r *Runtime) processSpec(ctx context.Context, c *container, p runtime.Proce
 			return nil, err
 		}
 	}
-	process.Capabilities = capabilitySets(bounding, process.User.UID == 0 || p.Privileged)
+	process.Capabilities = capabilitySets(bounding)
 	return &process, nil
 }
 

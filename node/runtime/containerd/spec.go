@@ -14,11 +14,11 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/contrib/apparmor"
-	"github.com/containerd/containerd/v2/contrib/seccomp"
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/containerd/v2/pkg/oci"
 	dockercontainer "github.com/moby/moby/api/types/container"
+	"github.com/moby/profiles/seccomp"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"shoal/node/runtime"
@@ -102,7 +102,7 @@ func (r *Runtime) confine(s *oci.Spec, c *runtime.Container) error {
 	if err != nil {
 		return err
 	}
-	s.Process.Capabilities = capabilitySets(caps, s.Process.User.UID == 0)
+	s.Process.Capabilities = capabilitySets(caps)
 	switch {
 	case c.SeccompProfile != "" && !r.seccomp:
 		return runtime.Invalid("the kernel of this node has no seccomp: leave the profile out")
@@ -111,7 +111,9 @@ func (r *Runtime) confine(s *oci.Spec, c *runtime.Container) error {
 			return err
 		}
 	case r.seccomp && !c.SeccompUnconfined:
-		s.Linux.Seccomp = seccomp.DefaultProfile(s)
+		if s.Linux.Seccomp, err = seccomp.GetDefaultProfile(s); err != nil {
+			return fmt.Errorf("build the default seccomp profile: %w", err)
+		}
 	}
 	if name := r.AppArmorProfile(); name != "" && !c.AppArmorUnconfined {
 		// Whoever loads the host's profiles anew may have removed this one.

@@ -37,6 +37,7 @@ const ready = "ready"
 //	files PATH…      print files, then end
 //	own PATH…        print files with their modes and owners, then end
 //	mount PATH       mount a file system in memory, then end
+//	probe            try system calls that the confinement allows or denies, then end
 //	leave            start a program that keeps the output open, then end
 //	chatter          print a line every millisecond
 //	eat              take memory until it is killed
@@ -79,6 +80,8 @@ func Main(args []string) int {
 			fmt.Println(err)
 			return 1
 		}
+	case "probe":
+		probe()
 	case "leave":
 		child := exec.Command(Program, "run")
 		child.Stdout, child.Stderr = os.Stdout, os.Stderr
@@ -107,6 +110,20 @@ func Main(args []string) int {
 		return 2
 	}
 	return 0
+}
+
+// probe prints the error of each call. The process ends afterwards, which closes the sockets.
+func probe() {
+	for name, kind := range map[string][3]int{
+		"unix": {unix.AF_UNIX, unix.SOCK_STREAM}, "tcp": {unix.AF_INET, unix.SOCK_STREAM},
+		"netlink": {unix.AF_NETLINK, unix.SOCK_RAW}, "raw": {unix.AF_INET, unix.SOCK_RAW, unix.IPPROTO_ICMP},
+		"alg": {unix.AF_ALG, unix.SOCK_SEQPACKET},
+	} {
+		_, err := unix.Socket(kind[0], kind[1], kind[2])
+		fmt.Printf("%s: %v\n", name, err)
+	}
+	_, _, errno := unix.Syscall(unix.SYS_IO_URING_SETUP, 0, 0, 0)
+	fmt.Printf("io_uring: %v\n", errno)
 }
 
 func terminal() {
