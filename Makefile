@@ -129,9 +129,11 @@ stacks: setup build ## WordPress and Prometheus on a lab; a database that moves,
 		-- .cache/conformance.test -test.v -test.run '^TestNFS$$'
 
 migration: setup build ## a swarm of three dockerds moves to Shoal under load, and back
-	@$(PACKAGES) vm migration
+	@$(PACKAGES) vm migration forky
 	test/system/stacks/build mysql
 	SHOAL_REQUIRE=migration go test -tags lab -count=1 -v -timeout 30m -run '^TestMigration$$' ./test/system/migrate
+	SHOAL_DOCKERD=forky SHOAL_REQUIRE=migration,firewalls go test -tags lab -count=1 -v -p 1 -timeout 30m \
+		-run '^(TestMigration|TestLabAdopt)$$' ./test/system/migrate ./test/integration/adopt
 	go test -tags lab -c -o .cache/migrate.test ./test/system/migrate
 	test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=migration,ipvs \
 		-- .cache/migrate.test -test.v -test.run '^TestRoutingMesh$$'

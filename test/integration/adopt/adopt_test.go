@@ -17,7 +17,7 @@ import (
 
 // startDockerd runs in the host's network, with processes and mounts of its own.
 const startDockerd = `mount -t tmpfs none /run; cp -a /etc $DIR/etc; mount --bind $DIR/etc /etc
-exec dockerd --data-root $DIR/docker -H unix://$DIR/d.sock --storage-driver overlay2 --userland-proxy=false`
+exec dockerd --data-root $DIR/docker -H unix://$DIR/d.sock $STORE_FLAG --userland-proxy=false`
 
 // prelude defines the commands of the test: d asks dockerd, and s Shoal.
 const prelude = `d() { docker -H unix://$DIR/d.sock "$@"; }
@@ -39,7 +39,7 @@ type machine struct {
 }
 
 func newMachine(t *testing.T) machine {
-	docker := filepath.Join(labtest.Cache(t), "docker", "20.10")
+	docker, storeFlag := labtest.Dockerd(t)
 	_, err := os.Stat(filepath.Join(docker, "dockerd"))
 	need.Feature(t, "firewalls", err)
 	_, err = exec.LookPath("busybox")
@@ -49,7 +49,7 @@ func newMachine(t *testing.T) machine {
 	h := l.Hosts()[0]
 	m := machine{t, append(os.Environ(), "PATH="+docker+":"+os.Getenv("PATH"), "DIR="+dir, "SHOAL="+h.Socket,
 		"NETCTL="+labtest.Program(t, "netctl"), "H1="+h.Address.String(), "NETNS=/run/netns/"+h.Namespace,
-		"DOCKER_CONFIG="+dir)}
+		"DOCKER_CONFIG="+dir, "STORE_FLAG="+storeFlag)}
 	m.want("s swarm leave --force")
 	cmd := exec.Command("nsenter", "--net=/run/netns/"+h.Namespace, "unshare", "--pid", "--kill-child", "--mount-proc",
 		"timeout", "600", "sh", "-ec", startDockerd)
@@ -105,8 +105,9 @@ const listing = `sh -c 'cd /; find old tree swap top new www data anon run 2>/de
 xargs stat -c "%N %F %a %u:%g"; stat -c "%h %Y" new/f; cat new/f data/v anon/a; hostname; echo $SECRET'`
 
 func files(m machine) {
-	m.want(`echo outside >$DIR/file; chmod 604 $DIR/file
-		run --name web -p 8080:80 -v data:/data -v /anon -v $DIR/file:/var/run/file --restart always -e SECRET=sesame \
+	// The dockerd of forky fails every docker cp of a container with a mount below an absolute symbolic link.
+	m.want(`echo outside >$DIR/file; chmod 604 $DIR/file; at=/var/run; [ "$SHOAL_DOCKERD" != forky ] || at=/run
+		run --name web -p 8080:80 -v data:/data -v /anon -v $DIR/file:$at/file --restart always -e SECRET=sesame \
 			box:1 httpd -f -h /www
 		d exec web sh -ec 'rm -r old/a tree top swap; ln -s /data swap; mkdir new; echo one >new/f; ln new/f new/hard
 			mkfifo new/fifo; chown 5:6 new/f; chmod 4751 new/f; touch -d 2001-02-03 new/f; echo v >data/v
@@ -135,12 +136,16 @@ func failure(m machine) {
 			sh -c 'if test -e /data/fail; then rm /data/fail; echo sorry; exit 3; fi; exec httpd -f -h /www'
 		d network connect back app`)
 	m.want("! adopt db", "fixed address 10.201.0.7 .* move app too", "nothing has moved")
+	mac := "02:00:00:00:00:07"
+	if os.Getenv("SHOAL_DOCKERD") == "forky" {
+		mac = "link/ether" // Docker 28 loses the address when the failed move reconnects the container
+	}
 	for _, way := range []struct{ flag, from, to string }{{"", "d", "s"}, {"--back", "s", "d"}} {
 		works := func(on string) {
 			m.Helper()
 			m.want("get 8081; "+on+" exec app wget -qO- http://store; "+on+" exec db ip address; "+on+
 				" inspect -f '{{.HostConfig.RestartPolicy.Name}}' db",
-				"^hello\nhello$", "10.201.0.7/24", "02:00:00:00:00:07", "^unless-stopped")
+				"^hello\nhello$", "10.201.0.7/24", mac, "^unless-stopped")
 		}
 		m.want(way.from+" exec app touch /data/fail; ! adopt "+way.flag+" db app", "exit code 3", "nothing has moved")
 		works(way.from)
@@ -178,7 +183,8 @@ func interrupt(m machine) {
 func all(m machine) {
 	m.want(`d volume create spare; d run --rm -v spare:/v box:1 sh -c 'echo kept >/v/f'; d network create idle
 		d tag box:1 other:2
-		run --name one -v /shared --read-only box:1 httpd -f -h /www; d exec one sh -c 'echo both >/shared/f'
+		run --name one -v /shared --read-only --mac-address 02:00:00:00:00:08 box:1 httpd -f -h /www
+		d exec one sh -c 'echo both >/shared/f'
 		run --name linked --link one:first --volumes-from one box:1 sleep 600
 		run --name sidecar --network container:one box:1 sleep 600
 		d create --name root --privileged --network host box:1 sleep 600
@@ -189,6 +195,8 @@ func all(m machine) {
 		`\Abrief\nlinked one sidecar\n\z`)
 	m.want("s exec linked sh -c 'cat /shared/f; wget -qO- http://first'; s exec sidecar wget -qO- http://127.0.0.1",
 		`\Aboth\nhello\nhello\n\z`)
+	m.want("s inspect -f '{{.Config.Image}}' one linked sidecar | uniq", `\Abox:1\n\z`) // Shoal had this image before
+	m.want("s exec one ip address; s exec linked ip address", "ether 02:00:00:00:00:08", "ether 02:42:")
 	m.want("s cp ended:/out - | tar xO; d volume prune -f; s run --rm --network idle -v spare:/v other:2 cat /v/f",
 		"^result", "^kept")
 	m.want("adopt root; s inspect -f '{{.HostConfig.Privileged}} {{.State.Status}}' root", "^true created")

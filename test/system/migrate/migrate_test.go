@@ -150,6 +150,8 @@ func works(s site, in, starts string) {
 	s.want("in_"+in+" shop_worker cat /run/secrets/key | cmp - $DIR/blob; in_"+in+
 		" shop_worker sh -c 'stat -c %u:%a /run/secrets/key; echo $TOKEN; wget -qO- http://backend; ip -o address'",
 		"^7:400\nin-the-environment\nhello$", " 10.91.64.")
+	s.want("for h in $HOSTS; do "+in+" $h ps -qf name=shop_api -f health=healthy; done | wc -l", "^2$")
+	s.want("for h in $HOSTS; do $CLIENT udp 10.91.0.$h:8085; done")
 	s.want("in_"+in+" shop_api sh -c 'sleep 1 | nc db 3306 | grep -ac MariaDB'", `\A1\n1\n\z`)
 	s.want("in_"+in+" shop_agent grep -c started /state/starts | xargs; busybox wget -qO- http://10.91.0.3:8083 | "+
 		"cmp - $DIR/page", "^"+starts+" "+starts+" "+starts+"$")

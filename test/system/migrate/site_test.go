@@ -24,7 +24,7 @@ import (
 const startDockerd = `hostname $HOST; mount -t tmpfs none /run; mkdir $DIR/$HOST
 cd $DIR/$HOST; mkdir etc work; mount -t overlay -o lowerdir=/etc,upperdir=etc,workdir=work none /etc
 until nsenter --net=/run/docker/netns/ingress_sbox sysctl -w net.ipv4.ip_forward=1; do sleep 2; done >/dev/null 2>&1 &
-exec dockerd --data-root $DIR/$HOST/docker -H unix://$DIR/$HOST/d.sock --storage-driver overlay2 \
+exec dockerd --data-root $DIR/$HOST/docker -H unix://$DIR/$HOST/d.sock $STORE_FLAG \
 	--init-path /usr/bin/tini-static --insecure-registry $REGISTRY >$DIR/$HOST/log 2>&1`
 
 // prelude defines the commands of the test. d asks the dockerd of a host, and s its Shoal. in_d and in_s run a command
@@ -57,7 +57,7 @@ const (
 )
 
 func newSite(t *testing.T, workers ...string) site {
-	docker := filepath.Join(labtest.Cache(t), "docker", "20.10")
+	docker, storeFlag := labtest.Dockerd(t)
 	mysql := filepath.Join(labtest.Cache(t), "stacks", "mysql.tar")
 	for _, file := range []string{docker + "/dockerd", docker + "/docker-proxy", mysql, "/usr/bin/docker-registry"} {
 		_, err := os.Stat(file)
@@ -73,7 +73,8 @@ func newSite(t *testing.T, workers ...string) site {
 			"--config-file", settings}})
 	s := site{t, l.Hosts(), dir, append(os.Environ(), "PATH="+docker+":"+os.Getenv("PATH"), "DIR="+dir, "LAB="+labDir,
 		"NETCTL="+labtest.Program(t, "netctl"), "WHOAMI="+labtest.Program(t, "whoami.tar"), "MYSQL="+mysql,
-		"DOCKER_CONFIG="+dir, "REGISTRY="+registry, "MYSQL_PWD="+password,
+		"DOCKER_CONFIG="+dir, "REGISTRY="+registry, "MYSQL_PWD="+password, "STORE_FLAG="+storeFlag,
+		"CLIENT="+labtest.Program(t, "whoami"),
 		"WAIT="+labtest.Within(2*time.Minute).String(),
 		"WORKERS="+strings.Join(workers, " "), "HOSTS=1 "+strings.Join(workers, " "))}
 	for _, h := range s.hosts {

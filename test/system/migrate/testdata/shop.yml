@@ -13,6 +13,7 @@ services:
     image: box:1
     command: httpd -f -h /www
     init: true
+    healthcheck: {test: [CMD, wget, -qO-, "http://127.0.0.1"], interval: 1s, retries: 30}
     configs: [{source: page, target: /www/index.html}]
     networks: {back: {aliases: [backend]}}
     ports: [{target: 80, published: 8081, mode: host}]
@@ -20,7 +21,7 @@ services:
   web:
     image: shoal/whoami
     networks: [front]
-    ports: [{target: 80, published: 8080, mode: host}]
+    ports: [{target: 80, published: 8080, mode: host}, {target: 80, published: 8085, protocol: udp, mode: host}]
     deploy: {mode: global, endpoint_mode: dnsrr}
   mesh:
     image: shoal/whoami
