@@ -429,7 +429,8 @@ func TestNobodyCountsOnAManagerThatLeaves(t *testing.T) {
 	if err := g.all[leaves].LeaveRaft(g.ctx(10 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	if st := g.all[leader].View().Node(leaves).Status; st.State != swarm.NodeStateDown || st.Message != api.MessageLeft {
+	st := g.all[leader].View().Node(leaves).Status
+	if st.State != swarm.NodeStateDown || st.Message != api.MessageLeft {
 		t.Errorf("the node that left is %+v", st)
 	}
 	demoted := before.Node(leader).Copy()
