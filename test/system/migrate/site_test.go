@@ -68,8 +68,9 @@ func newSite(t *testing.T, workers ...string) site {
 	if err := os.WriteFile(settings, []byte(`{"insecure-registries": ["`+registry+`"]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	// Here shoald starts before dockerd creates docker_gwbridge, so it cannot avoid that subnet by itself.
 	l := labtest.Up(t, lab.Config{Dir: labDir, Prefix: "mig", Subnet: "10.91.0.0/24", Hosts: 1 + len(workers),
-		NoCluster: true, DaemonFlags: []string{"--gossip-port=7956",
+		NoCluster: true, DaemonFlags: []string{"--gossip-port=7956", "--gateway-subnet=172.18.128.0/17",
 			"--config-file", settings}})
 	s := site{t, l.Hosts(), dir, append(os.Environ(), "PATH="+docker+":"+os.Getenv("PATH"), "DIR="+dir, "LAB="+labDir,
 		"NETCTL="+labtest.Program(t, "netctl"), "WHOAMI="+labtest.Program(t, "whoami.tar"), "MYSQL="+mysql,
