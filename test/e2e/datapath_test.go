@@ -78,7 +78,7 @@ func (w *world) foundByFlags(first, second lab.Host) {
 		"subnet size":             func(r *swarm.InitRequest) { r.SubnetSize = 30 },
 		"is smaller than":         func(r *swarm.InitRequest) { r.SubnetSize = 12 },
 		"interface nope":          func(r *swarm.InitRequest) { r.DataPathAddr = "nope" },
-		"is not one of this node": func(r *swarm.InitRequest) { r.ListenAddr, r.AdvertiseAddr = "", "10.83.0.99" },
+		"is not one of this node": func(r *swarm.InitRequest) { r.ListenAddr, r.AdvertiseAddr = "0.0.0.0", "10.83.0.9" },
 	} {
 		req := init
 		bad(&req)
