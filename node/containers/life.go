@@ -150,7 +150,7 @@ func (s *Store) want(ctx context.Context, node Node, e *entry, restarts int) (r 
 	}
 	r.TaskID = api.NewID()
 	s.mu.Lock()
-	e.starting = true
+	e.starting, e.byPolicy = true, restarts > 0
 	s.mu.Unlock()
 	return r, s.change(e, func(now *Record) {
 		now.TaskID, now.Wanted, now.Attachments, now.Place = r.TaskID, true, nil, r.Place

@@ -81,7 +81,7 @@ func (s *Store) Restarting(c runtime.Status) bool {
 		return false
 	}
 	if e.starting {
-		return e.record.Restarts > 0
+		return e.byPolicy
 	}
 	return e.record.restartsAfter(c.ExitCode)
 }

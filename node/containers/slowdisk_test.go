@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/node/runtime"
 )
 
 // TestSlowDisk: while a record waits for the disk, everything that only reads goes on, and nobody else gets the name.
@@ -103,5 +104,32 @@ func TestEndOfTheTaskBefore(t *testing.T) {
 	cancel()
 	if err := w.store.awaitStart(ctx, e, time.Now()); api.KindOf(err) != api.Unavailable {
 		t.Errorf("the start does not wait for its own task: %v", err)
+	}
+}
+
+// TestRestartingWhileSaved checks the state of a container while the record of its next start waits for the disk.
+// docker stop does nothing to a container that neither runs nor restarts.
+func TestRestartingWhileSaved(t *testing.T) {
+	for _, tt := range []struct{ before, restarts int }{{0, 1}, {3, 4}, {3, 0}} {
+		w := newWorld(t)
+		e, err := w.store.find(w.create(w.request("box")))
+		if err == nil {
+			err = w.store.change(e, func(r *Record) { r.TaskID, r.Restarts = "ended", tt.before })
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		var restarting bool
+		write := w.store.write
+		w.store.write = func(path string, record any) error {
+			restarting = w.store.Restarting(runtime.Status{ID: e.id, State: runtime.Exited, ExitCode: 1})
+			return write(path, record)
+		}
+		if _, err := w.store.want(t.Context(), w, e, tt.restarts); err != nil {
+			t.Fatal(err)
+		}
+		if restarting != (tt.restarts > 0) {
+			t.Errorf("restart %d after %d restarts: restarting is %v", tt.restarts, tt.before, restarting)
+		}
 	}
 }

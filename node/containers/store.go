@@ -102,6 +102,9 @@ type entry struct {
 	starts int
 	// starting is true from when the task has its place until it runs.
 	starting bool
+	// byPolicy tells whether the restart policy made that start. The record's count of restarts follows only after it
+	// is on disk.
+	byPolicy bool
 	// pause is how long the restart policy has waited last.
 	pause time.Duration
 	// removed is true once no operation on the container is allowed any more.
