@@ -1,6 +1,9 @@
 package containerd
 
 import (
+	"context"
+	"errors"
+	"net"
 	"net/http"
 	"time"
 
@@ -31,14 +34,36 @@ func (g *registries) hosts(c credentials, hurried bool, more ...docker.Authorize
 	}.Hosts()
 	return func(registry string) ([]docker.RegistryHost, error) {
 		hosts, err := list(registry)
-		if c.RegistryToken != "" {
-			for i := range hosts {
+		for i := range hosts {
+			client := *hosts[i].Client
+			client.Transport = noRetryAfterTimeout{client.Transport}
+			hosts[i].Client = &client
+			if c.RegistryToken != "" {
 				hosts[i].Authorizer = bearer{c}
 			}
 		}
 		return hosts, err
 	}
 }
+
+// noRetryAfterTimeout keeps containerd's client from sending a request five times when it times out. A node without
+// access to the registry would wait five times as long before it uses a local image or fetches one from another node.
+type noRetryAfterTimeout struct{ next http.RoundTripper }
+
+func (t noRetryAfterTimeout) RoundTrip(r *http.Request) (*http.Response, error) {
+	response, err := t.next.RoundTrip(r)
+	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
+		err = finalTimeout{failure}
+	}
+	return response, err
+}
+
+// finalTimeout is a timeout that matches context.DeadlineExceeded, which containerd's client does not retry.
+type finalTimeout struct{ cause error }
+
+func (e finalTimeout) Error() string   { return e.cause.Error() }
+func (e finalTimeout) Unwrap() []error { return []error{e.cause, context.DeadlineExceeded} }
+func (finalTimeout) Timeout() bool     { return true }
 
 // limit bounds how long a registry may take.
 func (g *registries) limit(t *http.Transport, hurried bool) {

@@ -289,3 +289,24 @@ func TestParseCredentials(t *testing.T) {
 		}
 	}
 }
+
+// TestTimeoutIsNotRetried checks that a node without DNS or without a route to the registry waits only once.
+func TestTimeoutIsNotRetried(t *testing.T) {
+	for _, timeout := range []error{&net.DNSError{IsTimeout: true}, os.ErrDeadlineExceeded} {
+		g, dials := newRegistries(func() Registries { return Registries{} }), 0
+		g.dirs, g.dial = nil, func(context.Context, string, string) (net.Conn, error) {
+			dials++
+			return nil, &net.OpError{Op: "dial", Err: timeout}
+		}
+		const image = "registry.example/team/app:v1"
+		resolver, err := g.resolver(image, "", false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, _, err = resolver.Resolve(t.Context(), image)
+		message := pullError(image, err).Error()
+		if dials != 1 || !runtime.TimedOut(err) || !strings.Contains(message, "cannot be reached") {
+			t.Errorf("%T: %d attempts, %v", timeout, dials, err)
+		}
+	}
+}
