@@ -2,7 +2,7 @@
 
 // Package hostfirewall owns the firewall and the address translation of a namespace besides balancing. Its four jobs:
 //
-//   - port mapping: published ports, redirects and masquerading (nat.go)
+//   - port mapping: published ports, redirects and masquerading (nat.go, snat.go)
 //   - protection of the data path: which links lead to networks, and who may send VXLAN (guard.go, forwarded.go)
 //   - anti-spoofing: a task sends from its own addresses only (antispoof.go)
 //   - return path: replies go back by the node at which the client entered (return.go)
@@ -44,7 +44,7 @@ func (f Firewall) tables() []netfilter.Table {
 	if f.Untracked {
 		redirects, f = f.Redirects, Firewall{}
 	}
-	return append([]netfilter.Table{natTable(f), redirectTable(redirects),
+	return append([]netfilter.Table{natTable(f), redirectTable(redirects), snatTable(f.ClientSNAT),
 		antiSpoofTable(f.BridgePorts, f.EntryPrefix)}, returnTables(f.ReturnPath)...)
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"shoal/dataplane/lb"
 )
@@ -17,6 +18,9 @@ type Firewall struct {
 	// Masquerade gives packets from these sources the namespace's own address when they leave their bridge (egress of
 	// tasks). Packets from such a bridge are not forwarded back to it, except to a forwarded port.
 	Masquerade []Egress
+	// ClientSNAT selects flows by client and port, and gives them netfilter.MarkMasquerade. The namespace's balancer
+	// then masquerades them.
+	ClientSNAT []ClientSNAT `json:",omitempty"`
 	// Redirects replace the destination of packets to one address and port: the name server at 127.0.0.11:53, or a port
 	// published at one address. They apply to packets of the namespace's own processes and, on a host, to arriving
 	// ones.
@@ -50,6 +54,25 @@ type Firewall struct {
 	// loopback. It may then have only Redirects between ports of one loopback address, and a ReplyOnlyLink, which has
 	// a return path for TCP.
 	Untracked bool `json:",omitempty"`
+}
+
+// ClientSNAT lists the ports on which the clients in a prefix need SNAT.
+type ClientSNAT struct {
+	Clients netip.Prefix
+	Ports   []Port
+}
+
+// Port is a destination port of one protocol.
+type Port struct {
+	Protocol lb.Protocol
+	Number   uint16
+}
+
+// NeedsSNAT reports whether ClientSNAT selects the flows of a client to a port.
+func (f Firewall) NeedsSNAT(client netip.Addr, port Port) bool {
+	return slices.ContainsFunc(f.ClientSNAT, func(c ClientSNAT) bool {
+		return c.Clients.Contains(client) && slices.Contains(c.Ports, port)
+	})
 }
 
 // BridgePort is a port of a bridge with exactly one endpoint behind it.
@@ -150,6 +173,9 @@ type Redirect struct {
 
 // NATTable is the name of the table that translates, and that filters what the namespace forwards.
 const NATTable = "shoal_nat"
+
+// SNATTable is the name of the table for ClientSNAT.
+const SNATTable = "shoal_snat"
 
 // RedirectTable is the name of the table, of the netdev family, that has the redirects of an untracked namespace.
 const RedirectTable = "shoal_redirect"

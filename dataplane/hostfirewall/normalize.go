@@ -29,7 +29,11 @@ func (t Firewall) normalize() (Firewall, error) {
 		return out, fmt.Errorf("reply-only link %q: that is no link's name", t.ReplyOnlyLink)
 	}
 	out.ReplyOnlyLink, out.EntryPrefix = t.ReplyOnlyLink, t.EntryPrefix
-	var err error
+	out.ClientSNAT = t.ClientSNAT
+	err := checkClientSNAT(t.ClientSNAT)
+	if err != nil {
+		return out, err
+	}
 	if out.ReturnPath, err = normalizeReturn(t.ReturnPath); err != nil {
 		return out, err
 	}

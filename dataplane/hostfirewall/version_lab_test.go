@@ -29,6 +29,11 @@ func TestLabOtherVersion(t *testing.T) {
 			Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.2"), netip.MustParseAddr("fd30::2")},
 		},
 	}
+	ports := []hostfirewall.Port{{Protocol: lb.TCP, Number: 80}, {Protocol: lb.UDP, Number: 80}}
+	for _, clients := range []string{"10.0.1.0/24", "10.0.2.0/24", "10.8.0.0/13", "fd00:1::/64"} {
+		host.ClientSNAT = append(host.ClientSNAT,
+			hostfirewall.ClientSNAT{Clients: netip.MustParsePrefix(clients), Ports: ports})
+	}
 	server := netip.MustParseAddrPort("127.0.0.11:53")
 	task := hostfirewall.Firewall{
 		Namespace:     l.task,
@@ -58,6 +63,7 @@ func TestLabOtherVersion(t *testing.T) {
 		least            int // rules
 	}{
 		{l.node, hostfirewall.NATTable, translate(host), 30},
+		{l.node, hostfirewall.SNATTable, translate(host), 3},
 		{l.node, hostfirewall.AntiSpoofTable, translate(host), 11},
 		{l.task, hostfirewall.NATTable, translate(task), 8},
 		{l.task, hostfirewall.ReturnTable, translate(task), 10},

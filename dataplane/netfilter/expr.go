@@ -94,15 +94,17 @@ func Proto(number byte) []expr.Any {
 
 // Within matches if the address that load loads is in the prefix.
 func (f Family) Within(load expr.Any, p netip.Prefix) []expr.Any {
+	return []expr.Any{load, f.Mask(p.Bits()),
+		&expr.Cmp{Op: expr.CmpOpEq, Register: Reg1, Data: p.Masked().Addr().AsSlice()}}
+}
+
+// Mask keeps only the first bits of the address in Reg1.
+func (f Family) Mask(bits int) expr.Any {
 	mask := make([]byte, f.Bytes)
-	for i := range p.Bits() {
+	for i := range bits {
 		mask[i/8] |= 0x80 >> (i % 8)
 	}
-	return []expr.Any{
-		load,
-		&expr.Bitwise{SourceRegister: Reg1, DestRegister: Reg1, Len: f.Bytes, Mask: mask, Xor: make([]byte, f.Bytes)},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: Reg1, Data: p.Masked().Addr().AsSlice()},
-	}
+	return &expr.Bitwise{SourceRegister: Reg1, DestRegister: Reg1, Len: f.Bytes, Mask: mask, Xor: make([]byte, f.Bytes)}
 }
 
 // Interface compares the name of the link that a packet came in by or goes out by.

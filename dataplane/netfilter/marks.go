@@ -27,7 +27,8 @@ const (
 	MarkAddrMask     = 1<<28 - 1
 	MarkHairpin      = 1 << 31
 
-	// MarkMasquerade (M) is set in the marks of flows whose service masquerades.
+	// MarkMasquerade (M) marks the flows that the balancer masquerades. The balancer sets it for all clients of a
+	// service, and dataplane/hostfirewall sets it for some clients.
 	MarkMasquerade = 1 << 26
 
 	// MarkClosedByClient and MarkClosedByServer are set in the marks of flows through the routing mesh by

@@ -210,15 +210,15 @@ func (t *tracer) balance(w walk) {
 			port = b.Port
 		}
 		next.dst = netip.AddrPortFrom(b.Addr, port)
-		next.masquerade, next.balanced = masquerades(w.at.Balance, s, w.src), true
+		next.masquerade, next.balanced = masquerades(w.at, s, w.src), true
 		t.forward(next)
 	}
 }
 
 // masquerades reports whether a balanced flow gets the namespace's own source address.
-func masquerades(d lb.Desired, s lb.Service, src netip.Addr) bool {
-	return s.Masquerade || slices.ContainsFunc(d.MasqueradeFrom,
-		func(p netip.Prefix) bool { return src.IsValid() && p.Contains(src) })
+func masquerades(n *Namespace, s lb.Service, src netip.Addr) bool {
+	return s.Masquerade || n.Firewall.NeedsSNAT(src, hostfirewall.Port{Protocol: s.Protocol, Number: s.Port}) ||
+		slices.ContainsFunc(n.Balance.MasqueradeFrom, func(p netip.Prefix) bool { return p.Contains(src) })
 }
 
 func algorithm(s lb.Service) lb.Algorithm {

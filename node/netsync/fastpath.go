@@ -57,6 +57,11 @@ func (s *Syncer) carried(out plan.Output) fastpath.Desired {
 	d := fastpath.Desired{Desired: out.Overlay}
 	d.Mesh = s.untouchedMesh(out.Firewalls[0])
 	d.Mesh.KernelOpens = slices.Concat(d.Mesh.KernelOpens, meshBalancer(out).MasqueradeFrom)
+	for _, f := range out.Firewalls {
+		for _, c := range f.ClientSNAT {
+			d.Mesh.KernelOpens = append(d.Mesh.KernelOpens, c.Clients)
+		}
+	}
 	d.Mesh.GatewayMTU, d.Mesh.Direct = s.Self().GatewayMTU, s.direct(out)
 	if allowed := out.Firewalls[0].AllowedVTEPs; allowed != nil {
 		d.Nodes = allowed.Addrs

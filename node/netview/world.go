@@ -117,6 +117,7 @@ func (b *worldBuilder) meshNamespace(node, path string, n vxlan.Network, own []n
 	ns := trace.Namespace{
 		Node: node, Path: path, Name: meshName, Balance: b.balance[n.Namespace],
 		Balancer: driver.Name(), Tables: driver.Tables(), Listens: []trace.Listen{},
+		Firewall: hostfirewall.Firewall{ClientSNAT: b.translation[n.Namespace].ClientSNAT},
 		Interfaces: []trace.Interface{
 			{Name: "br0", Addrs: own, Network: n.ID},
 			{Name: "lb0", Addrs: n.Balancer.PeerAddrs, Peer: "", HasPeer: true},

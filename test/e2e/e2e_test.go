@@ -51,7 +51,7 @@ func TestLab(t *testing.T) {
 		{"DualStack", dualStack},
 		{"Mesh6", mesh6},
 		{"Hairpin", hairpin},
-		{"ClientsInIngressSubnet", clientsInIngressSubnet},
+		{"ClientsInTaskSubnets", clientsInTaskSubnets},
 		{"HostMode", hostMode},
 		{"PortInUse", portInUse},
 		{"HostNetwork", hostNetwork},
@@ -91,7 +91,7 @@ func TestKernelPath(t *testing.T) {
 		{"Mesh", mesh}, {"Names", names}, {"UDP", udp}, {"SourceKept", sourceKept}, {"Hairpin", hairpin},
 		{"HostMode", hostMode}, {"Idle", idle}, {"ScaleUpDown", scaleUpDown},
 		{"TaskKilledIsReplaced", taskKilledIsReplaced}, {"ShoaldKill9", shoaldKill9}, {"HostPowerCut", hostPowerCut},
-		{"ClientsInIngressSubnet", clientsInIngressSubnet}, {"LANInGatewaySubnet", lanInGatewaySubnet},
+		{"ClientsInTaskSubnets", clientsInTaskSubnets}, {"LANInGatewaySubnet", lanInGatewaySubnet},
 	})
 }
 

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/network"
+
 	"shoal/overlay/netns"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
@@ -36,8 +38,10 @@ func (w *world) lan() lab.Host {
 }
 
 // expectReplies checks that a published port of the host replies over TCP and UDP, often enough to reach every task.
-func (c lanClient) expectReplies(h lab.Host, port int) {
+// It returns whether every task saw the client's own address.
+func (c lanClient) expectReplies(h lab.Host, port int) (sourceKept bool) {
 	c.w.Helper()
+	sourceKept = true
 	ask := func(proto string) error {
 		ctx, cancel := context.WithTimeout(c.w.Context(), labtest.Within(askPatience))
 		defer cancel()
@@ -48,9 +52,11 @@ func (c lanClient) expectReplies(h lab.Host, port int) {
 		defer func() { _ = conn.Close() }()
 		caller := newCaller(conn, proto)
 		for range 3 { // eBPF programs may take over after the first exchange
-			if _, err := caller.ask(); err != nil {
+			r, err := caller.ask()
+			if err != nil {
 				return err
 			}
+			sourceKept = sourceKept && strings.HasPrefix(r["client"], c.addr.String()+":")
 		}
 		return nil
 	}
@@ -61,30 +67,40 @@ func (c lanClient) expectReplies(h lab.Host, port int) {
 			}
 		}
 	}
+	return sourceKept
 }
 
-// clientsInIngressSubnet checks that published ports serve clients whose addresses are in the ingress subnet, even the
-// address of a task, and that the node reports its route to them.
-func clientsInIngressSubnet(w *world) {
-	const port = 8291
-	tasks, h := w.web("colliding", port), w.host(2)
-	var ofTask netip.Prefix
-	for _, a := range tasks[0].NetworksAttachments {
-		if a.Network.Spec.Ingress {
-			ofTask = a.Addresses[0]
+// withClient runs a check with a client that has the address, and to which the host has a route.
+func (w *world) withClient(h lab.Host, addr netip.Addr, check func(lanClient)) {
+	w.Helper()
+	w.ipOn(w.lan(), "addr add %s peer %s dev br0", addr, h.Address)
+	w.ipOn(h, "route add %s dev eth0", addr)
+	check(lanClient{w, addr})
+	w.ipOn(h, "route del %s dev eth0", addr)
+	w.ipOn(w.lan(), "addr del %s peer %s dev br0", addr, h.Address)
+}
+
+// clientsInTaskSubnets checks that published ports serve clients whose addresses are in a subnet of the task, even the
+// task's own address, and that the node reports its route to them. Other services still see the client's address.
+func clientsInTaskSubnets(w *world) {
+	const port, otherPort = 8291, 8293
+	task := w.start("colliding", 1, published(port, network.TCP), also(80, port, network.UDP),
+		attached(w.network("colliding")), on("h1"))[0]
+	w.web("not-colliding", otherPort)
+	for _, a := range task.NetworksAttachments {
+		unused := a.Addresses[0].Masked().Addr().As4()
+		unused[3] = 250
+		for _, h := range []lab.Host{w.host(1), w.host(2)} { // the second host does not receive the task's network
+			w.withClient(h, a.Addresses[0].Addr(), func(c lanClient) { c.expectReplies(h, port) })
+			w.withClient(h, netip.AddrFrom4(unused), func(c lanClient) {
+				c.expectReplies(h, port)
+				if a.Network.Spec.Ingress {
+					w.expectMessage(h, "of network ingress overlaps "+c.addr.String()+"/32 on interface eth0")
+				} else if !c.expectReplies(h, otherPort) {
+					w.Errorf("through %s, a service outside the subnet did not see the address %s", h.Name, c.addr)
+				}
+			})
 		}
-	}
-	unused := ofTask.Masked().Addr().As4()
-	unused[3] = 250
-	for _, addr := range []netip.Addr{netip.AddrFrom4(unused), ofTask.Addr()} {
-		w.ipOn(w.lan(), "addr add %s peer %s dev br0", addr, h.Address)
-		w.ipOn(h, "route add %s dev eth0", addr)
-		lanClient{w, addr}.expectReplies(h, port)
-		if addr != ofTask.Addr() {
-			w.expectMessage(h, "of network ingress overlaps "+addr.String()+"/32 on interface eth0")
-		}
-		w.ipOn(h, "route del %s dev eth0", addr)
-		w.ipOn(w.lan(), "addr del %s peer %s dev br0", addr, h.Address)
 	}
 	w.undrifted()
 }
@@ -104,16 +120,13 @@ func (w *world) expectMessage(h lab.Host, text string) {
 	})
 }
 
-// lanInGatewaySubnet checks that a host whose LAN is 172.18.0.0/16 stays reachable when it runs a task. The host keeps
-// its new gateway subnet, so this test must be the last one of its lab.
+// lanInGatewaySubnet checks that a host whose LAN is 172.18.0.0/16 stays reachable when it runs a task. The address
+// arrives after the daemon has started. The host keeps its new gateway subnet, so this test must be the last of its lab.
 func lanInGatewaySubnet(w *world) {
 	const port = 8292
 	h, client := w.host(3), netip.MustParseAddr("172.18.0.2")
-	w.must(w.lab.StopDaemon(w.Context(), h))
 	w.ipOn(h, "addr add 172.18.0.11/16 dev eth0")
 	w.ipOn(w.lan(), "addr add %s/16 dev br0", client)
-	w.must(w.lab.StartDaemon(w.Context(), h))
-	w.must(w.lab.Ready(w.Context()))
 	w.web("lan", port)
 	h.Address = netip.MustParseAddr("172.18.0.11")
 	lanClient{w, client}.expectReplies(h, port)

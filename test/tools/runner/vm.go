@@ -41,7 +41,7 @@ var machines = []machine{
 // moreMachines run outside CI. The suites integration and e2e run the same tests on this machine's kernel.
 var moreMachines = []machine{
 	{"source", "SHOAL_LAB_BALANCER=ipvs", []selection{
-		{"./test/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|Policy)$", ""},
+		{"./test/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|ClientsInTaskSubnets|Policy)$", ""},
 	}},
 	// This machine adds an encrypted network behind NAT and inside a VPN.
 	{"underlays", "", []selection{{"./test/e2e", "^TestUnderlays$", ""}}},

@@ -1,0 +1,58 @@
+//go:build linux
+
+package hostfirewall
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+
+	"shoal/dataplane/netfilter"
+)
+
+// checkClientSNAT returns an error if an entry could match no packet.
+func checkClientSNAT(list []ClientSNAT) error {
+	for _, c := range list {
+		if !c.Clients.IsValid() || slices.ContainsFunc(c.Ports, func(p Port) bool { return p.Protocol.Number() == 0 }) {
+			return fmt.Errorf("SNAT for clients %s: needs a prefix, and a protocol for each port", c.Clients)
+		}
+	}
+	return nil
+}
+
+// snatTable returns the table that marks the new flows of Firewall.ClientSNAT. Its chain runs before the balancer
+// replaces the port. It has one set and one rule for each prefix length, so a new flow usually costs one lookup.
+func snatTable(list []ClientSNAT) netfilter.Table {
+	t := netfilter.Table{Layout: netfilter.Layout{Table: SNATTable}, Elements: map[string][]nftables.SetElement{}}
+	var rules []netfilter.Rule
+	for _, c := range list {
+		f := netfilter.FamilyOf(c.Clients.Addr())
+		set := fmt.Sprintf("clients%s_%d", f.Suffix, c.Clients.Bits())
+		if !slices.ContainsFunc(t.Sets, func(s nftables.Set) bool { return s.Name == set }) {
+			t.Sets = append(t.Sets, nftables.Set{Name: set, Concatenation: true,
+				KeyType: nftables.MustConcatSetType(f.Addr, nftables.TypeInetProto, nftables.TypeInetService)})
+			rules = append(rules, snatRule(c.Clients, set))
+		}
+		for _, p := range c.Ports {
+			t.Elements[set] = append(t.Elements[set], nftables.SetElement{Key: slices.Concat(
+				c.Clients.Masked().Addr().AsSlice(), netfilter.ProtoKey(p.Protocol.Number()), netfilter.PortKey(p.Number))})
+		}
+	}
+	if len(rules) > 0 {
+		prerouting := netfilter.NATChain("prerouting", nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest, rules...)
+		t.Chains = []netfilter.Chain{ahead(prerouting)}
+	}
+	return t
+}
+
+// snatRule marks a flow if the set contains its protocol, its port, and its source cut to the length of the prefix.
+func snatRule(length netip.Prefix, set string) netfilter.Rule {
+	f := netfilter.FamilyOf(length.Addr())
+	return netfilter.Rule{Comment: set, Exprs: netfilter.Join(f.Is(), []expr.Any{
+		f.LoadSource(netfilter.Reg1), f.Mask(length.Bits()), netfilter.LoadProto(f.Second), netfilter.LoadPort(f.Third),
+		&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: set},
+	}, netfilter.SetConnMark(netfilter.MarkMasquerade))}
+}
