@@ -38,7 +38,7 @@ var localPools = []LocalPool{
 func LocalSubnets(n *api.Network, pools []LocalPool, taken, routed []netip.Prefix) (
 	configs []swarm.IPAMConfig, err error) {
 	if n.Spec.IPAMOptions != nil {
-		if err := cmp.Or(checkConfigs(n), checkReserved(n), checkOverlap(n, taken)); err != nil {
+		if err := cmp.Or(checkConfigs(n, unusableOnNode), checkReserved(n), checkOverlap(n, taken)); err != nil {
 			return nil, err
 		}
 		for _, c := range n.Spec.IPAMOptions.Configs {

@@ -35,7 +35,8 @@ func TestLocalSubnets(t *testing.T) {
 			want: "10.1.0.1 in 10.1.0.0/24 fd53:686f:616c:100::1 in fd53:686f:616c:100::/64"},
 		{name: "named, and routed", asked: "10.1.0.0/24", routed: "10.0.0.0/8", want: "10.1.0.1 in"},
 		{name: "named, and taken", asked: "10.1.0.0/24", taken: "10.1.0.128/25", want: "Pool overlaps"},
-		{name: "that of the gateway bridge", asked: "172.18.0.0/24", want: "cannot have the subnet"},
+		{name: "the usual gateway subnet, which the node checks", asked: "172.18.0.0/24", want: "172.18.0.1 in"},
+		{name: "reserved", asked: "169.254.0.0/24", want: "cannot have the subnet"},
 	} {
 		n := &api.Network{}
 		n.Spec.IPv6Enabled, n.Spec.IPAMOptions = row.six, &swarm.IPAMOptions{}

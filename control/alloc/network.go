@@ -117,7 +117,7 @@ func (a *Allocator) namedConfigs(n *api.Network) (configs []swarm.IPAMConfig, er
 	if n.Spec.IPAMOptions == nil {
 		return nil, nil
 	}
-	if err := cmp.Or(checkConfigs(n), checkOverlap(n, a.allocatedSubnets(n))); err != nil {
+	if err := cmp.Or(checkConfigs(n, unusable), checkOverlap(n, a.allocatedSubnets(n))); err != nil {
 		return nil, err
 	}
 	for _, c := range n.Spec.IPAMOptions.Configs {

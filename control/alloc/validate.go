@@ -36,7 +36,7 @@ func checkRequested(v *store.View, n *api.Network) error {
 	if n.Spec.IPAMOptions == nil {
 		return nil
 	}
-	if err := checkConfigs(n); err != nil {
+	if err := checkConfigs(n, unusable); err != nil {
 		return err
 	}
 	if err := checkReserved(n); err != nil {
@@ -90,7 +90,7 @@ func effectiveSubnets(n *api.Network) []netip.Prefix {
 }
 
 // checkConfigs refuses configurations that are invalid whatever other networks there are.
-func checkConfigs(n *api.Network) error {
+func checkConfigs(n *api.Network, reserved []reservedPrefix) error {
 	var own []netip.Prefix
 	for _, c := range n.Spec.IPAMOptions.Configs {
 		switch {
@@ -117,7 +117,7 @@ func checkConfigs(n *api.Network) error {
 		case slices.ContainsFunc(own, c.Subnet.Overlaps):
 			return errOverlap()
 		}
-		if err := checkUsable(n.Spec.Name, c.Subnet); err != nil {
+		if err := checkUsable(n.Spec.Name, c.Subnet, reserved); err != nil {
 			return err
 		}
 		own = append(own, c.Subnet.Masked())
@@ -154,15 +154,21 @@ func errOverlap() error {
 // GatewayPrefix of node/plan, whose TestOwnPrefixes checks that.
 var gatewaySubnet = netip.MustParsePrefix("172.18.0.0/16")
 
-// unusable lists the prefixes in which no network of the cluster may have a subnet, with the reason.
-var unusable = []struct {
+// reservedPrefix is a prefix in which a network may not have a subnet, with the reason.
+type reservedPrefix struct {
 	prefix netip.Prefix
 	why    string
-}{
+}
+
+// unusable lists the reserved prefixes for the networks of the cluster.
+var unusable = append(slices.Clone(unusableOnNode),
+	reservedPrefix{gatewaySubnet, "tasks reach the outside through 172.18.0.0/16 on their node"})
+
+// unusableOnNode lists the reserved prefixes for the networks of one node, which knows its own gateway subnet.
+var unusableOnNode = []reservedPrefix{
 	{netip.MustParsePrefix("0.0.0.0/8"), "no host can have an address of 0.0.0.0/8 (RFC 1122)"},
 	{netip.MustParsePrefix("127.0.0.0/8"), "127.0.0.0/8 is each task's own loopback"},
 	{netip.MustParsePrefix("169.254.0.0/16"), "nodes use 169.254.0.0/16 between themselves"},
-	{gatewaySubnet, "tasks reach the outside through 172.18.0.0/16 on their node"},
 	{netip.MustParsePrefix("224.0.0.0/4"), "addresses of 224.0.0.0/4 are groups (multicast), not hosts"},
 	{netip.MustParsePrefix("255.255.255.255/32"), "255.255.255.255 is the broadcast address"},
 	{netip.MustParsePrefix("::/8"), "::/8 is kept for loopback and IPv4"},
@@ -182,8 +188,8 @@ func CheckPool(pool netip.Prefix) error {
 }
 
 // checkUsable refuses a subnet that overlaps an unusable prefix.
-func checkUsable(network string, subnet netip.Prefix) error {
-	for _, u := range unusable {
+func checkUsable(network string, subnet netip.Prefix, reserved []reservedPrefix) error {
+	for _, u := range reserved {
 		if u.prefix.Overlaps(subnet) {
 			return api.Errorf(api.Invalid,
 				"invalid network config: network %s cannot have the subnet %s: %s; choose another one, or leave out "+

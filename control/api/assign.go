@@ -209,3 +209,7 @@ func (c Capabilities) SupportsAlgorithm(algorithm string) (can bool, why string)
 	}
 	return false, c.Missing[MissingAlgorithm(algorithm)]
 }
+
+// OverlapWords are part of a node's message about an overlay network that overlaps a route of the host. The overview
+// classifies the message by them.
+const OverlapWords = "cannot connect to hosts in that subnet"

@@ -98,7 +98,7 @@ var messageClasses = []struct {
 	severity      Severity
 	title, advice string
 }{
-	{"cannot connect to hosts in that subnet", Notice, "has a route that overlaps an overlay network",
+	{api.OverlapWords, Notice, "has a route that overlaps an overlay network",
 		"This matters only to tasks that connect to those hosts."},
 	{"busy:", Notice, "is busy", "If that lasts, add a node, or limit the services that use the most."},
 	{"repair", Notice, "has repaired its network",

@@ -354,7 +354,7 @@ func TestNodes(t *testing.T) {
 			n.Capabilities.Messages = []string{"busy: 90%", "busy: 95%", "disk nearly full: a; b"}
 		},
 			"notice node …h1 is busy: busy: 90% [h1] | error node …disk space: disk nearly full: a; b [h1]"},
-		{func(n *api.Node) { n.Status.Message = "its tasks cannot connect to hosts in that subnet" },
+		{func(n *api.Node) { n.Status.Message = "its tasks " + api.OverlapWords },
 			"notice node …overlaps an overlay network…"},
 		{func(n *api.Node) { n.Status.Message = "something new" }, "error node …reports a fault: something new [h1]"},
 	} {

@@ -222,6 +222,9 @@ func (w *worker) hostEntry(t *api.Task, line string) string {
 		return line
 	}
 	addr := w.a.cfg.Self.Gateway().Addr()
+	if own := w.a.cfg.Network.GatewayAddr(t.ID); own.IsValid() { // the subnet may have changed since the agent started
+		addr = plan.Self{GatewaySubnet: own}.Gateway().Addr()
+	}
 	if a := t.WayOut(); a != nil && api.IsBridge(&a.Network) {
 		addr = plan.GatewayOf(&a.Network, a.Addresses[0].Addr())
 	} else if t.OnHost() {

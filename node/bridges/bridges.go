@@ -48,17 +48,29 @@ type Config struct {
 
 // InUse is what a new network must leave alone.
 type InUse struct {
-	// Overlays are the subnets of the node's overlay networks and of its gateway bridge. Routes are the destinations of
-	// the host's routes.
+	// Overlays are the subnets of the node's overlay networks. Routes are the destinations of the host's routes.
 	Overlays, Routes []netip.Prefix
+	// Gateway is the subnet of the gateway bridge.
+	Gateway netip.Prefix
 	// Hosts has the addresses by which others reach this host, and those of the other nodes, each with whose it is:
 	// "node h2".
 	Hosts map[netip.Addr]string
 }
 
-// check refuses a bridge whose subnet would take the route to one of Hosts. A network with a parent has no route.
+// check rejects a network that overlaps the gateway subnet, and a bridge whose subnet would take the route to one of
+// Hosts. A network with a parent has no route.
 func (u InUse) check(n *api.Network) error {
-	if d := n.Spec.DriverConfiguration; n.Spec.IPAMOptions == nil || d != nil && api.HasParent(d.Name) {
+	if n.Spec.IPAMOptions == nil {
+		return nil
+	}
+	for _, c := range n.Spec.IPAMOptions.Configs {
+		if c.Subnet.Overlaps(u.Gateway) {
+			return api.Errorf(api.Invalid, "invalid network config: network %s cannot have the subnet %s: tasks reach "+
+				"the outside through %s on this node: choose another subnet, or start shoald with another "+
+				"--gateway-subnet", n.Spec.Name, c.Subnet, u.Gateway)
+		}
+	}
+	if d := n.Spec.DriverConfiguration; d != nil && api.HasParent(d.Name) {
 		return nil
 	}
 	for _, addr := range slices.SortedFunc(maps.Keys(u.Hosts), netip.Addr.Compare) {
@@ -184,7 +196,7 @@ func (s *Store) Create(n *api.Network) error {
 	if err != nil {
 		return fmt.Errorf("find the subnets that are in use: %w", err)
 	}
-	taken, routes := used.Overlays, used.Routes
+	taken, routes := used.Overlays, append(used.Routes, used.Gateway)
 	for _, other := range list {
 		if other.Spec.Name == n.Spec.Name {
 			return api.Errorf(api.Conflict, "network with name %s already exists", n.Spec.Name)

@@ -64,7 +64,7 @@ func TestNetworksOfOneParent(t *testing.T) {
 }
 
 func TestNoBridgeCutsAHostOff(t *testing.T) {
-	used := InUse{Hosts: map[netip.Addr]string{
+	used := InUse{Gateway: netip.MustParsePrefix("172.19.0.0/16"), Hosts: map[netip.Addr]string{
 		netip.MustParseAddr("192.168.1.5"): "eth0", netip.MustParseAddr("192.168.1.200"): "node h2",
 		netip.MustParseAddr("2001:db8::5"): "eth1"}}
 	for _, c := range []struct{ driver, subnet, want string }{
@@ -73,6 +73,9 @@ func TestNoBridgeCutsAHostOff(t *testing.T) {
 		{"bridge", "2001:db8::/64", "has the address 2001:db8::5 of eth1"},
 		{"bridge", "192.168.2.0/24", ""},
 		{"macvlan", "192.168.1.0/24", ""},
+		{"macvlan", "172.18.0.0/16", ""},
+		{"macvlan", "172.19.4.0/24", "through 172.19.0.0/16 on this node"},
+		{"bridge", "172.19.4.0/24", "through 172.19.0.0/16 on this node"},
 	} {
 		s, err := Open(Config{Dir: t.TempDir(), InUse: func() (InUse, error) { return used, nil }})
 		if err != nil {

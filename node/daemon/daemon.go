@@ -109,8 +109,8 @@ type Daemon struct {
 	serviceless *containers.Store
 	bridges     *bridges.Store
 	volumes     *volume.Store
-	// gatewaySubnet is the subnet of the gateway bridge. It does not change after the start.
-	gatewaySubnet netip.Prefix
+	// gatewaySubnet is the subnet of the gateway bridge. It changes only while the bridge has no task.
+	gatewaySubnet atomic.Pointer[netip.Prefix]
 	// installed has the volume plugins that came as images.
 	installed *plugins.Store
 	// clusterVolumes has the volumes of storage drivers.

@@ -51,55 +51,47 @@ type gatewayChoice struct {
 }
 
 // subnet selects the gateway subnet. It prefers the configured subnet, then the one that running tasks use, then the
-// remembered one.
-func (c gatewayChoice) subnet() (netip.Prefix, error) {
+// remembered one. The daemon must start on every host, so a bad choice results in another subnet and a warning.
+func (c gatewayChoice) subnet() (subnet netip.Prefix, warnings []string) {
+	external := c.links.External(plan.GatewayBridge)
 	if c.configured.IsValid() {
-		if link, addr := c.owner(c.configured); link != "" {
-			return netip.Prefix{}, fmt.Errorf("--gateway-subnet %s contains the address %s of interface %s: specify "+
-				"another subnet, or remove the flag", c.configured, addr, link)
+		addr := external.AddressIn(c.configured)
+		if addr == "" {
+			return c.configured, nil
 		}
-		return c.configured, nil
+		warnings = []string{fmt.Sprintf("--gateway-subnet %s is ignored, because it contains the address %s: specify "+
+			"another subnet, or remove the flag", c.configured, addr)}
 	}
-	used := slices.Clone(c.reserved)
+	used, addrs := slices.Clone(c.reserved), slices.Clone(c.reserved)
 	for _, l := range c.links {
 		if l.Name != plan.GatewayBridge {
-			used = append(used, l.Prefixes()...)
+			used, addrs = append(used, l.Prefixes()...), append(addrs, vxlan.HostLink{Addrs: l.Addrs}.Prefixes()...)
 			continue
 		}
 		// Another subnet would break the connections of the running tasks. That is the lesser harm only if the bridge
 		// cuts the host off.
-		if i := slices.IndexFunc(l.Routes, isGatewaySubnet); i >= 0 {
-			if link, _ := c.owner(l.Routes[i]); link == "" {
-				return l.Routes[i], nil
-			}
+		if i := slices.IndexFunc(l.Routes, isGatewaySubnet); i >= 0 && external.AddressIn(l.Routes[i]) == "" {
+			return l.Routes[i], warnings
 		}
 	}
 	if c.remembered.IsValid() && !slices.ContainsFunc(used, c.remembered.Overlaps) {
-		return c.remembered, nil
+		return c.remembered, warnings
 	}
-	subnet, found := alloc.FreeGatewaySubnet(used)
-	if !found {
-		return subnet, errors.New("the host has routes to all subnets that the gateway bridge can use: specify an " +
-			"unused subnet with --gateway-subnet")
+	if subnet, found := alloc.FreeGatewaySubnet(used); found {
+		return subnet, warnings
 	}
-	return subnet, nil
+	subnet, _ = alloc.FreeGatewaySubnet(addrs)
+	return plan.Self{GatewaySubnet: subnet}.Gateway().Masked(), append(warnings,
+		"the host has routes to all subnets that the gateway bridge can use: specify an unused subnet with "+
+			"--gateway-subnet")
 }
 
-// owner returns an external interface of the host that has an address in the subnet, or "".
-func (c gatewayChoice) owner(subnet netip.Prefix) (link string, addr netip.Addr) {
-	for _, l := range c.links {
-		if i := slices.IndexFunc(l.Addrs, subnet.Contains); i >= 0 && !l.Inner && l.Name != plan.GatewayBridge {
-			return l.Name, l.Addrs[i]
-		}
-	}
-	return "", netip.Addr{}
-}
-
-// selectGateway sets and stores the subnet of the gateway bridge. It must run before a syncer starts.
-func (d *Daemon) selectGateway() error {
+// selectGateway sets, stores and returns the subnet of the gateway bridge. It runs at the start, and whenever the
+// bridge gets its first task: DHCP, a VPN or dockerd may have taken the subnet while the bridge did not exist.
+func (d *Daemon) selectGateway() (netip.Prefix, error) {
 	links, err := d.hostLinks()
 	if err != nil {
-		return fmt.Errorf("select the gateway subnet: %w", err)
+		return netip.Prefix{}, fmt.Errorf("select the gateway subnet: %w", err)
 	}
 	choice := gatewayChoice{configured: d.cfg.GatewaySubnet, remembered: d.rememberedGateway(), links: links}
 	if d.cfg.BridgeAddr.IsValid() {
@@ -114,15 +106,21 @@ func (d *Daemon) selectGateway() error {
 	for _, server := range slices.Concat(resolver.Servers, d.cfg.DNS.Servers) {
 		choice.reserved = append(choice.reserved, netip.PrefixFrom(server, server.BitLen()))
 	}
-	if d.gatewaySubnet, err = choice.subnet(); err != nil || d.gatewaySubnet == choice.remembered {
-		return err
+	subnet, warnings := choice.subnet()
+	for _, warning := range warnings {
+		d.cfg.Logger.Warn("failed to select a suitable gateway subnet", "reason", warning, "subnet", subnet)
 	}
-	d.cfg.Logger.Info("selected the gateway subnet", "subnet", d.gatewaySubnet)
-	if err := durable.WriteJSON(d.path(gatewayFile), d.gatewaySubnet); err != nil {
+	d.capabilities.setMessages("gateway", warnings)
+	d.gatewaySubnet.Store(&subnet)
+	if subnet == choice.remembered {
+		return subnet, nil
+	}
+	d.cfg.Logger.Info("selected the gateway subnet", "subnet", subnet)
+	if err := durable.WriteJSON(d.path(gatewayFile), subnet); err != nil {
 		// A full disk must not keep the node from starting. The next start selects again.
 		d.cfg.Logger.Warn("failed to save the gateway subnet", "error", err)
 	}
-	return nil
+	return subnet, nil
 }
 
 // rememberedGateway returns the subnet that an earlier start selected. It is invalid if there is none.

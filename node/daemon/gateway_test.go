@@ -29,7 +29,7 @@ func TestGatewaySubnetSelection(t *testing.T) {
 	vpn := func(routes ...string) vxlan.HostLink { return hostLink("tun0", "10.8.0.6/32", routes...) }
 	for name, tt := range map[string]struct {
 		gatewayChoice
-		want string // the subnet, or a part of the error
+		want string // the subnet, and a part of the warning
 	}{
 		"usual":            {gatewayChoice{links: links{home}}, "172.18.0.0/16"},
 		"LAN":              {gatewayChoice{links: links{clashing}}, "172.19.0.0/16"},
@@ -40,7 +40,11 @@ func TestGatewaySubnetSelection(t *testing.T) {
 		"VPN to all private ranges": {
 			gatewayChoice{links: links{vpn("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")}}, "198.18.0.0/16"},
 		"nothing free": {
-			gatewayChoice{links: links{vpn("172.16.0.0/12", "192.168.0.0/16", "198.18.0.0/15")}}, "--gateway-subnet"},
+			gatewayChoice{links: links{vpn("172.16.0.0/12", "192.168.0.0/16", "198.18.0.0/15")}},
+			"172.18.0.0/16 unused subnet with --gateway-subnet"},
+		"nothing free, and the LAN": {
+			gatewayChoice{links: links{clashing, vpn("172.16.0.0/12", "192.168.0.0/16", "198.18.0.0/15")}},
+			"172.19.0.0/16 unused subnet with --gateway-subnet"},
 		"dockerd": {gatewayChoice{links: links{home, hostLink("docker_gwbridge", "172.18.0.1/16"),
 			hostLink("br-1f2e", "172.19.0.1/16")}}, "172.20.0.0/16"},
 		"DNS server": {gatewayChoice{reserved: []netip.Prefix{prefix("172.18.0.2/32")}}, "172.19.0.0/16"},
@@ -54,11 +58,12 @@ func TestGatewaySubnetSelection(t *testing.T) {
 		"configured": {gatewayChoice{configured: prefix("172.18.128.0/17"), remembered: prefix("172.21.0.0/16"),
 			links: links{hostLink("docker_gwbridge", "172.18.0.1/16")}}, "172.18.128.0/17"},
 		"configured, but the LAN": {gatewayChoice{configured: prefix("172.18.0.0/20"), links: links{clashing}},
-			"address 172.18.0.11 of interface eth0"},
+			"172.19.0.0/16 address 172.18.0.11 on interface eth0"},
 	} {
-		subnet, err := tt.subnet()
-		if err == nil && subnet.String() != tt.want || err != nil && !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%s: got %s, %v; want %s", name, subnet, err, tt.want)
+		subnet, warnings := tt.subnet()
+		want, warning, warns := strings.Cut(tt.want, " ")
+		if subnet.String() != want || warns != (len(warnings) > 0) || warns && !strings.Contains(warnings[0], warning) {
+			t.Errorf("%s: got %s, %q; want %s", name, subnet, warnings, tt.want)
 		}
 	}
 }

@@ -136,7 +136,7 @@ func (d *Daemon) subnetsInUse() (used bridges.InUse, err error) {
 			used.Hosts[addr.Unmap()] = "node " + cmp.Or(n.Description.Hostname, n.ID)
 		}
 	}
-	used.Overlays = append(used.Overlays, d.gatewaySubnet)
+	used.Gateway = d.gateway().Masked()
 	links, err := d.hostLinks()
 	for _, l := range links {
 		used.Routes = append(used.Routes, l.Prefixes()...)
@@ -151,7 +151,11 @@ func (d *Daemon) subnetsInUse() (used bridges.InUse, err error) {
 
 // gateway returns the address of the gateway bridge.
 func (d *Daemon) gateway() netip.Prefix {
-	return plan.Self{GatewaySubnet: d.gatewaySubnet}.Gateway()
+	var self plan.Self
+	if subnet := d.gatewaySubnet.Load(); subnet != nil {
+		self.GatewaySubnet = *subnet
+	}
+	return self.Gateway()
 }
 
 // describeBridge adds the addresses of the gateway bridge, and the containers of the tasks that are on no other

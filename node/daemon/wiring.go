@@ -78,7 +78,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := d.selectGateway(); err != nil {
+	if _, err := d.selectGateway(); err != nil {
 		return nil, err
 	}
 	d.serviceless, err = containers.Open(containers.Config{
@@ -187,7 +187,7 @@ func (d *Daemon) self() plan.Self {
 		FastPath:      d.host.FastPath != nil,
 		Untracked:     d.host.FastPath != nil && missing.Untracked == nil,
 		DirectReturn:  api.MeshReturn(d.cfg.MeshReturn) == api.ReturnDirect,
-		GatewaySubnet: d.gatewaySubnet,
+		GatewaySubnet: d.gateway().Masked(),
 		// "netfilter: nf_nat: undo erroneous tcp edemux lookup after port clash"
 		EarlyDemux:   isSince(kernelRelease(), 6, 7),
 		RequiresSNAT: missing.ClientAddrs != nil, NoBridgeFilter: missing.FrameFilter != nil,
@@ -238,6 +238,7 @@ func (d *Daemon) syncerConfig(kernel Kernel, self plan.Self, names Names) netsyn
 	cfg := d.host.syncerDrivers(kernel, self)
 	cfg.Names, cfg.DNSSettings, cfg.Bridges = names, d.files.dnsSettings, d.bridges.List
 	cfg.Report, cfg.Programmed = d.capabilities.setMessages, d.metrics.Programmed
+	cfg.SelectGateway = d.selectGateway
 	return cfg
 }
 

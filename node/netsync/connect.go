@@ -18,6 +18,11 @@ func (s *Syncer) Adopt(t *api.Task) error {
 		return nil
 	}
 	path := s.NamespacePath(t.ID)
+	if needsGateway(t) {
+		if err := s.selectGateway(); err != nil {
+			return err
+		}
+	}
 	if err := s.Self().CheckNetworks(t); err != nil {
 		return err
 	}

@@ -21,17 +21,36 @@ func (s *Syncer) GatewayAddr(taskID string) netip.Prefix {
 	return netip.Prefix{}
 }
 
+// selectGateway lets the daemon select the gateway subnet again, unless a task has an address in it.
+func (s *Syncer) selectGateway() error {
+	a := s.addresses
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if s.cfg.SelectGateway == nil || len(a.Taken) > 0 {
+		return nil
+	}
+	subnet, err := s.cfg.SelectGateway()
+	if err != nil || subnet == a.bridge.Masked() {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cfg.Self.GatewaySubnet = subnet
+	a.bridge = s.cfg.Self.Gateway()
+	return nil
+}
+
 // addresses assigns the tasks' IPv4 addresses on the gateway bridge. They mean something on this node only. A file
 // keeps them, so that running tasks keep their addresses over a restart of the daemon. A freed address is reused only
 // after all others.
 type addresses struct {
 	path string
+
+	mu sync.Mutex
 	// bridge is the address of the gateway bridge.
 	bridge netip.Prefix
-
-	mu    sync.Mutex
-	Next  netip.Addr
-	Taken map[string]netip.Addr // by task id
+	Next   netip.Addr
+	Taken  map[string]netip.Addr // by task id
 }
 
 // loadAddresses reads the addresses of an earlier run. With an error it returns an empty list, and every task gets a

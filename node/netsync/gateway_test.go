@@ -113,3 +113,35 @@ func TestGatewaySubnet(t *testing.T) {
 		t.Errorf("the task has %s, and the host masquerades %v", got, masquerade)
 	}
 }
+
+// TestGatewaySubnetChangesOnlyWithoutTasks checks that the first task causes a new selection, and later tasks do not.
+func TestGatewaySubnetChangesOnlyWithoutTasks(t *testing.T) {
+	b := newBed(t)
+	cfg, third := b.cfg, byte(0)
+	cfg.SelectGateway = func() (netip.Prefix, error) {
+		third++
+		return netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 168, third, 0}), 24), nil
+	}
+	var err error
+	if b.Syncer, err = New(cfg); err != nil {
+		t.Fatal(err)
+	}
+	start := func(id, addr, want string) {
+		t.Helper()
+		if err := b.attach(t, aTask(id, addr)); err != nil {
+			t.Fatal(err)
+		}
+		got, source := b.GatewayAddr(id), b.kernel.translations[""].Masquerade[0].Source
+		if got.String() != want || source != got.Masked() {
+			t.Errorf("task %s has %s, want %s, and the host masquerades %s", id, got, want, source)
+		}
+	}
+	start("t1", "10.0.1.3/24", "192.168.1.2/24")
+	start("t2", "10.0.1.4/24", "192.168.1.3/24")
+	for _, id := range []string{"t1", "t2"} {
+		if err := b.Disconnect(t.Context(), id); err != nil {
+			t.Fatal(err)
+		}
+	}
+	start("t3", "10.0.1.5/24", "192.168.2.2/24")
+}

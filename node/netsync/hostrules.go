@@ -62,10 +62,10 @@ func (s *Syncer) applyHostRules(ctx context.Context, out plan.Output) error {
 	}
 	s.hostRules.links, s.hostRules.addrs, s.hostRules.at = host.ForwardedLinks, addrs, time.Now()
 	rules := plan.HostRules{Chains: chains}
-	if link := s.hostLinks.With(s.cfg.Self.LocalVTEP()); link != nil {
+	if link := s.hostLinks.With(s.Self().LocalVTEP()); link != nil {
 		rules.Uplink = link.Name
 	}
-	for _, link := range s.hostLinks.Uplinks(s.cfg.Self.LocalVTEP()) { // by which clients of published ports come
+	for _, link := range s.hostLinks.Uplinks(s.Self().LocalVTEP()) { // by which clients of published ports come
 		rules.ClientLinks = append(rules.ClientLinks, link.Name)
 	}
 	rules.ClientAddrs = addrs

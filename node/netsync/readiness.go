@@ -20,7 +20,7 @@ func (s *Syncer) Accepts(ctx context.Context, t *api.Task, ports []uint16) bool 
 		}
 	}
 	if t.OnHost() {
-		path, at = "", []netip.Addr{loopback, s.cfg.Self.LocalVTEP()}
+		path, at = "", []netip.Addr{loopback, s.Self().LocalVTEP()}
 	} else if len(at) == 0 {
 		at = []netip.Addr{loopback}
 	}

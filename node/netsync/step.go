@@ -78,7 +78,7 @@ func (s *Syncer) readHostLinks() error {
 			addrs[l.Name] = l.Addrs
 		}
 	}
-	path, egress, pathErr := links.MTUs(s.cfg.Self.LocalVTEP())
+	path, egress, pathErr := links.MTUs(s.Self().LocalVTEP())
 	if pathErr != nil {
 		pathErr = fmt.Errorf("find the MTU of the data path: %w", pathErr)
 	}

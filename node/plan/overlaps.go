@@ -3,8 +3,8 @@ package plan
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 
+	"shoal/control/api"
 	"shoal/overlay/vxlan"
 )
 
@@ -23,8 +23,7 @@ func FindOverlaps(self Self, networks []vxlan.Network, links vxlan.HostLinks, na
 	for _, n := range networks {
 		own = append(own, vxlan.BalancerPort(n.ID))
 	}
-	links = slices.DeleteFunc(slices.Clone(links),
-		func(l vxlan.HostLink) bool { return l.Inner || slices.Contains(own, l.Name) })
+	links = links.External(own...)
 	var out Overlaps
 	if other := overlap(self.Gateway().Masked(), links); other != "" {
 		out.Host = append(out.Host, fmt.Sprintf("the gateway subnet %s overlaps %s: drain the node, and restart "+
@@ -32,7 +31,7 @@ func FindOverlaps(self Self, networks []vxlan.Network, links vxlan.HostLinks, na
 	}
 	for _, n := range networks {
 		if n.Balancer != nil {
-			if addr := addressIn(meshHost.Masked(), links); addr != "" {
+			if addr := links.AddressIn(meshHost.Masked()); addr != "" {
 				out.Host = append(out.Host, fmt.Sprintf("the routing mesh uses %s, which contains %s: give the "+
 					"interface another address", meshHost.Masked(), addr))
 			}
@@ -42,9 +41,8 @@ func FindOverlaps(self Self, networks []vxlan.Network, links vxlan.HostLinks, na
 			if other == "" || subnet.Addr().IsLinkLocalUnicast() { // the self-test's network has no tasks
 				continue
 			}
-			out.Networks = append(out.Networks, fmt.Sprintf("subnet %s of network %s overlaps %s, so its tasks "+
-				"cannot connect to hosts in that subnet: re-create the network with another --subnet",
-				subnet, name(n.ID), other))
+			out.Networks = append(out.Networks, fmt.Sprintf("subnet %s of network %s overlaps %s, so its tasks %s: "+
+				"re-create the network with another --subnet", subnet, name(n.ID), other, api.OverlapWords))
 		}
 	}
 	return out
@@ -57,16 +55,6 @@ func overlap(subnet netip.Prefix, links vxlan.HostLinks) string {
 			if p.Overlaps(subnet) {
 				return fmt.Sprintf("%s on interface %s", p, l.Name)
 			}
-		}
-	}
-	return ""
-}
-
-// addressIn names an address of the links that is in the subnet, or returns "".
-func addressIn(subnet netip.Prefix, links vxlan.HostLinks) string {
-	for _, l := range links {
-		if i := slices.IndexFunc(l.Addrs, subnet.Contains); i >= 0 {
-			return fmt.Sprintf("%s on interface %s", l.Addrs[i], l.Name)
 		}
 	}
 	return ""

@@ -47,7 +47,8 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	routes, err := ipRoutes(s.netlink, netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
+	// Tailscale and wg-quick keep their routes in other tables than main.
+	routes, err := ipRoutes(s.netlink, netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
@@ -59,9 +60,11 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 	}
 	routesOf := map[int][]netip.Prefix{}
 	for _, r := range routes {
-		if r.Dst != nil && prefix(*r.Dst).Bits() > 0 {
+		switch {
+		case r.Table != unix.RT_TABLE_MAIN && r.Type != unix.RTN_UNICAST: // such as the entries of the table local
+		case r.Dst != nil && prefix(*r.Dst).Bits() > 0:
 			routesOf[r.LinkIndex] = append(routesOf[r.LinkIndex], prefix(*r.Dst))
-		} else {
+		case r.Table == unix.RT_TABLE_MAIN:
 			outward[r.LinkIndex] = true
 		}
 	}

@@ -75,3 +75,21 @@ func TestUplinks(t *testing.T) {
 		t.Error("a missing namespace has an id")
 	}
 }
+
+// TestRoutesOfOtherTables checks that the routes of a VPN count when they are in a table of its own, as Tailscale's
+// are, and that its default route there does not make it an uplink.
+func TestRoutesOfOtherTables(t *testing.T) {
+	h := hosts(t, 1, 1500)[0]
+	run(t, in(h.host, `sh -ec "
+		ip link add vpn type bridge; ip addr add 100.64.0.7/32 dev vpn; ip link set vpn up
+		ip route add 172.18.0.0/16 dev vpn table 52; ip route add default dev vpn table 52"`))
+	links, err := h.kernel.HostLinks()
+	if err != nil {
+		t.Fatal(err)
+	}
+	vpn := links.With(netip.MustParseAddr("100.64.0.7"))
+	routes := slices.DeleteFunc(vpn.Routes, func(p netip.Prefix) bool { return p.Addr().IsLinkLocalUnicast() })
+	if fmt.Sprint(routes) != "[172.18.0.0/16]" || vpn.DefaultRoute {
+		t.Errorf("routes %v, default route %v", routes, vpn.DefaultRoute)
+	}
+}

@@ -20,7 +20,7 @@ type HostLink struct {
 	Inner bool
 	// Addrs are its addresses: IPv4 first, each family in the kernel's order, without IPv6 link-local addresses.
 	Addrs []netip.Addr
-	// Routes are the destinations of its routes, without the default route.
+	// Routes are the destinations of its routes in all routing tables, without default routes.
 	Routes []netip.Prefix
 }
 
@@ -44,6 +44,21 @@ func (h HostLinks) With(addr netip.Addr) *HostLink {
 		return nil
 	}
 	return &h[at]
+}
+
+// External returns the links by which other machines reach the node, without the named links.
+func (h HostLinks) External(except ...string) HostLinks {
+	return slices.DeleteFunc(slices.Clone(h), func(l HostLink) bool { return l.Inner || slices.Contains(except, l.Name) })
+}
+
+// AddressIn names an address in the subnet and its interface, for a message. It returns "" if there is none.
+func (h HostLinks) AddressIn(subnet netip.Prefix) string {
+	for _, l := range h {
+		if i := slices.IndexFunc(l.Addrs, subnet.Contains); i >= 0 {
+			return fmt.Sprintf("%s on interface %s", l.Addrs[i], l.Name)
+		}
+	}
+	return ""
 }
 
 // MTUs returns two MTUs in bytes: that of the link with the data path's address, and the smallest of the links with
@@ -82,10 +97,8 @@ func (h HostLinks) Uplinks(dataPath netip.Addr) (out HostLinks) {
 
 // OuterAddrs returns the addresses at which other machines can reach the node, without those of some links.
 func (h HostLinks) OuterAddrs(except []string) (out []netip.Addr) {
-	for _, l := range h {
-		if !l.Inner && len(l.Addrs) > 0 && !slices.Contains(except, l.Name) {
-			out = append(out, l.Addrs...)
-		}
+	for _, l := range h.External(except...) {
+		out = append(out, l.Addrs...)
 	}
 	return slices.DeleteFunc(out, netip.Addr.IsLoopback)
 }

@@ -23,7 +23,7 @@ type networkMove struct {
 	handOver bool
 }
 
-// gatewaySubnet is the subnet of Shoal's gateway bridge, which no network of Shoal may overlap.
+// gatewaySubnet is the usual subnet of Shoal's gateway bridge, which no overlay network may overlap.
 var gatewaySubnet = netip.MustParsePrefix("172.18.0.0/16")
 
 var (
@@ -262,12 +262,13 @@ func (p *planner) subnetMatters(n *network.Inspect) bool {
 
 // whyNotSubnet says why a network cannot take its subnets along, "" if it can.
 func (p *planner) whyNotSubnet(n *network.Inspect) string {
-	if p.to.IsShoal() && slices.ContainsFunc(subnetsOf(n), gatewaySubnet.Overlaps) {
-		return "Shoal keeps " + gatewaySubnet.String() + " for itself; give the network another one"
-	}
 	for _, other := range p.to.Networks {
 		for _, s := range subnetsOf(&other) {
-			if slices.ContainsFunc(subnetsOf(n), s.Overlaps) {
+			switch {
+			case !slices.ContainsFunc(subnetsOf(n), s.Overlaps):
+			case p.to.IsShoal() && other.Name == network.NetworkBridge: // it shows the node's gateway subnet
+				return "Shoal keeps " + s.String() + " for itself; give the network another one"
+			default:
 				return "network " + other.Name + " of " + p.to.Name + " overlaps it; remove that one"
 			}
 		}
