@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 )
 
 // LabelFailoverDelay on a service sets how long its tasks wait for a node that is down before they are replaced on
@@ -54,6 +55,15 @@ func isWritableLocalVolume(m mount.Mount) bool {
 	}
 	driver := m.VolumeOptions.DriverConfig
 	return (driver.Name == "" || driver.Name == "local") && !slices.Contains(remoteFilesystems, driver.Options["type"])
+}
+
+// FailoverRules rejects the label on a service whose tasks never move to another node.
+func FailoverRules(r *Refusals, spec *swarm.ServiceSpec) {
+	value, set := spec.Labels[LabelFailoverDelay]
+	if set && (spec.Mode.Global != nil || spec.Mode.GlobalJob != nil) {
+		r.Add("label "+LabelFailoverDelay+" without effect", value, Errorf(Invalid, "label %s: the tasks of a global "+
+			"service or job never move to another node: remove the label", LabelFailoverDelay))
+	}
 }
 
 func parseFailoverDelay(value string) (time.Duration, error) {

@@ -24,6 +24,7 @@ func labelRules(r *api.Refusals, spec *swarm.ServiceSpec) {
 	policy := api.PolicyRules(r, spec.Labels)
 	api.ScaleRules(r, spec)
 	api.MoveRules(r, spec)
+	api.FailoverRules(r, spec)
 	deviceRules(r, policy.Devices, spec.TaskTemplate.Resources)
 	if policy.Return == api.ReturnDirect && spec.EndpointSpec != nil {
 		directReturnRules(r, spec.EndpointSpec.Ports)

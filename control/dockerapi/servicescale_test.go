@@ -57,6 +57,7 @@ func TestLabelsForScalingAreDoneOrRefused(t *testing.T) {
 		"publishes a port of udp": spec("x", scaling(zero),
 			publish(swarm.PortConfig{TargetPort: 53, Protocol: "udp"})),
 		"stop at once in a drain":      spec("x", scaling("shoal.move=start-first"), global),
+		"never move to another node":   spec("x", scaling("shoal.failover.delay=1m"), global),
 		"choose start-first or stop-f": spec("x", scaling("shoal.move=never")),
 	} {
 		if code, body := c.do("POST", "/services/create", s); code != 400 ||
