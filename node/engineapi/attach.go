@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -145,10 +146,7 @@ func (s *attachSession) replay() {
 	defer log.Close()
 	for {
 		e, err := log.Next()
-		if err != nil && !errors.Is(err, io.EOF) && s.frames != nil {
-			// The write fails only if the client has disconnected.
-			_ = s.frames.Write(wire.SystemErr, []byte("failed to read the log: "+err.Error()+"\n"))
-		}
+		s.report("read the log", err)
 		if err != nil || s.streams != nil && e.Time.After(s.began) {
 			return
 		}
@@ -167,11 +165,26 @@ func (s *attachSession) output() {
 	for {
 		stream, p, err := s.streams.Next()
 		if err != nil {
+			s.report("read the output", err)
 			return
 		}
 		if err := s.give(stream, p); err != nil {
 			return // the client has gone
 		}
+	}
+}
+
+// report tells the client that the output is incomplete, unless err is nil or the normal end of a stream. A terminal's
+// stream has no frames, so it gets the message as text.
+func (s *attachSession) report(operation string, err error) {
+	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
+		return
+	}
+	// The writes fail only if the client has disconnected.
+	if message := "failed to " + operation + ": " + err.Error(); s.frames == nil {
+		_, _ = io.WriteString(s.conn, "\r\n"+message+"\r\n")
+	} else {
+		_ = s.frames.Write(wire.SystemErr, []byte(message+"\n"))
 	}
 }
 

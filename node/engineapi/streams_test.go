@@ -47,6 +47,15 @@ func (failingStreams) ReadPath(context.Context, runtime.FilePath) (io.ReadCloser
 	return io.NopCloser(stream), container.PathStat{}, nil
 }
 
+func (f failingStreams) Attach(ctx context.Context, id string) (runtime.Attached, error) {
+	attached, err := f.Runtime.Attach(ctx, id)
+	return failingOutput{attached}, err
+}
+
+type failingOutput struct{ runtime.Attached }
+
+func (failingOutput) Next() (runtime.OutputStream, []byte, error) { return 0, nil, errMidway }
+
 func TestStreamsFailAtTheCLI(t *testing.T) {
 	_, err := exec.LookPath("docker")
 	need.Feature(t, "docker-cli", err)
@@ -73,6 +82,7 @@ func TestStreamsFailAtTheCLI(t *testing.T) {
 		"cp box:/file -": "unexpected EOF",
 		"push web:1":     errMidway.Error(), "pull far:1": errMidway.Error(),
 		"logs box": "is a directory", "logs -f box": "is a directory",
+		"attach --no-stdin box": errMidway.Error(),
 	} {
 		if out, err := h.docker(strings.Fields(command)...); err == nil || !strings.Contains(out, want) {
 			t.Errorf("docker %s: %v: %q, want a failure with %q", command, err, strings.Trim(out, "\x00"), want)

@@ -182,7 +182,9 @@ func (l *Listener) Next() (stream byte, p []byte, err error) {
 		return 0, nil, fmt.Errorf("a frame of %d bytes of the stream %d", n, head[0])
 	}
 	p = make([]byte, n)
-	_, err = io.ReadFull(l.conn, p)
+	if _, err = io.ReadFull(l.conn, p); errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF // the header announced more
+	}
 	return head[0], p, err
 }
 
