@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/images"
-	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/moby/buildkit/client"
 	"github.com/moby/buildkit/exporter"
@@ -17,6 +16,7 @@ import (
 	"github.com/moby/buildkit/session"
 
 	"shoal/node/builder/protocol"
+	"shoal/node/runtime/imagenames"
 )
 
 // mobyExporter is the exporter that Docker's clients ask for. It is BuildKit's for images, with the node's defaults.
@@ -120,22 +120,13 @@ func (x *imageExport) Export(ctx context.Context, src *exporter.Source, info exp
 	return result, finalize, held, nil
 }
 
-// nodeImages is containerd's store of images with the rules of node/runtime/containerd.
+// nodeImages is containerd's store of images with the node's rule for moving a tag.
 type nodeImages struct{ images.Store }
 
-// Update implements images.Store. BuildKit tries it before Create. The image that loses its tag keeps a name by its
-// digest, because containers, and services that may be rolled back, still need it.
+// Update implements images.Store. BuildKit tries it before Create.
 func (s nodeImages) Update(ctx context.Context, next images.Image, fields ...string) (images.Image, error) {
-	old, err := s.Get(ctx, next.Name)
-	if err != nil {
-		return old, err
-	}
-	if named, err := reference.ParseNormalizedNamed(old.Name); err == nil && old.Target.Digest != next.Target.Digest {
-		name := named.Name() + "@" + old.Target.Digest.String()
-		kept := images.Image{Name: name, Target: old.Target, Labels: old.Labels}
-		if _, err := s.Create(ctx, kept); err != nil && !errdefs.IsAlreadyExists(err) {
-			return old, fmt.Errorf("keep the image that was %s: %w", old.Name, err)
-		}
+	if err := imagenames.KeepPrevious(ctx, s.Store, next); err != nil {
+		return images.Image{}, err
 	}
 	return s.Store.Update(ctx, next, fields...)
 }

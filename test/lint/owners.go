@@ -19,7 +19,8 @@ var owners = map[string][]string{
 		"dataplane/socklb", "dataplane/returnpath", "overlay/bpffs", "overlay/fastpath",
 	},
 	"github.com/containerd/containerd": {
-		"node/runtime/containerd", "node/runtime/logwriter", "node/runtime/registryhosts", "cmd/shoal-build",
+		"node/runtime/containerd", "node/runtime/logwriter", "node/runtime/registryhosts", "node/runtime/imagenames",
+		"cmd/shoal-build",
 	},
 	"github.com/docker/docker/daemon": {"node/runtime/logwriter", "control/api"},
 	"github.com/hashicorp/raft":       {"control/fsm", "control/raftnode", "control/raftstore", "control/rpc"},

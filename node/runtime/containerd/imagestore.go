@@ -12,11 +12,11 @@ import (
 	ctrd "github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/errdefs"
-	"github.com/distribution/reference"
 	"github.com/moby/go-archive/compression"
 	"github.com/opencontainers/go-digest"
 
 	"shoal/node/runtime"
+	"shoal/node/runtime/imagenames"
 )
 
 // Load imports a docker-archive or an OCI layout from a tar stream, compressed or not. It returns the images' short
@@ -189,7 +189,7 @@ func namesToRemove(name string, names []images.Image, all bool) []string {
 		if strings.Contains(n.Name, "@") {
 			digests = append(digests, n.Name)
 		} else if n.Name != name {
-			if allTags++; repository(n.Name) == repository(name) {
+			if allTags++; imagenames.Repository(n.Name) == imagenames.Repository(name) {
 				tags++
 			}
 		}
@@ -200,19 +200,11 @@ func namesToRemove(name string, names []images.Image, all bool) []string {
 	remove := []string{name}
 	for _, d := range digests {
 		unnamed := allTags == 0 && strings.HasPrefix(d, untagged)
-		if d != name && (unnamed || tags == 0 && repository(d) == repository(name)) {
+		if d != name && (unnamed || tags == 0 && imagenames.Repository(d) == imagenames.Repository(name)) {
 			remove = append(remove, d)
 		}
 	}
 	return remove
-}
-
-func repository(name string) string {
-	named, err := reference.ParseNormalizedNamed(name)
-	if err != nil {
-		return name
-	}
-	return named.Name()
 }
 
 // NeededImages returns the ids of the images that containers were made from.
@@ -252,9 +244,7 @@ func (r *Runtime) containerUsing(i *image, names []images.Image) string {
 	return ""
 }
 
-// imageNames is containerd's store of images, which deletes an image with its last name. Whoever gives the tag of an
-// image to another one, by a pull, a load or a tag, does not mean that: containers, and services that are pinned to the
-// digest, still need the first one. So it keeps a name by its digest, such as docker.io/shop/web@sha256:….
+// imageNames is containerd's store of images, in which an image that loses its tag keeps a name by its digest.
 type imageNames struct {
 	images.Store
 	// moving is held while a name goes from one image to another.
@@ -265,21 +255,11 @@ type imageNames struct {
 func (n *imageNames) Update(ctx context.Context, next images.Image, fields ...string) (images.Image, error) {
 	n.moving.Lock()
 	defer n.moving.Unlock()
-	old, err := n.Get(ctx, next.Name)
-	if err != nil {
-		return old, err
-	}
-	if old.Target.Digest != next.Target.Digest {
-		kept := images.Image{Name: digestName(old), Target: old.Target, Labels: old.Labels}
-		if _, err := n.Create(ctx, kept); err != nil && !errdefs.IsAlreadyExists(err) {
-			return old, fmt.Errorf("keep the image that was %s: %w", old.Name, err)
-		}
+	if err := imagenames.KeepPrevious(ctx, n.Store, next); err != nil {
+		return images.Image{}, err
 	}
 	if slices.Equal(fields, []string{"target"}) { // a load: what has the name now was not pulled
 		fields = []string{"target", "labels." + pulledLabel}
 	}
 	return n.Store.Update(ctx, next, fields...)
 }
-
-// digestName returns the name by digest in the repository of the image's name.
-func digestName(i images.Image) string { return repository(i.Name) + "@" + i.Target.Digest.String() }
