@@ -62,7 +62,8 @@ func TestAnotherHeartbeat(t *testing.T) {
 		if a := <-told; a.Full || a.Heartbeat != period {
 			t.Fatalf("after a change to %s: new session %v, period %s", period, a.Full, a.Heartbeat)
 		}
-		for range 3 {
+		began := time.Now()
+		for range 4 {
 			term.heartbeats.mu.Lock()
 			delete(term.heartbeats.reported, "n1")
 			term.heartbeats.mu.Unlock()
@@ -71,6 +72,10 @@ func TestAnotherHeartbeat(t *testing.T) {
 				defer term.heartbeats.mu.Unlock()
 				return term.heartbeats.reported["n1"]
 			})
+		}
+		// The first two heartbeats may have been under way. A busy machine only makes the time longer.
+		if took := time.Since(began); took < period*3/2 {
+			t.Errorf("four heartbeats with a period of %s arrived within %s", period, took)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Dockerd returns the directory with the programs of the dockerd that SHOAL_DOCKERD selects, and the flag for its image
+// Dockerd returns the directory with the binaries of the dockerd that SHOAL_DOCKERD selects, and the flag for its image
 // store. The default is the dockerd of Debian 12. The value forky selects a dockerd with the containerd image store.
 func Dockerd(t testing.TB) (dir, storeFlag string) {
 	t.Helper()

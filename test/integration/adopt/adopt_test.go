@@ -136,16 +136,17 @@ func failure(m machine) {
 			sh -c 'if test -e /data/fail; then rm /data/fail; echo sorry; exit 3; fi; exec httpd -f -h /www'
 		d network connect back app`)
 	m.want("! adopt db", "fixed address 10.201.0.7 .* move app too", "nothing has moved")
-	mac := "02:00:00:00:00:07"
-	if os.Getenv("SHOAL_DOCKERD") == "forky" {
-		mac = "link/ether" // Docker 28 loses the address when the failed move reconnects the container
-	}
+	// Docker 28 loses the MAC address when a failed move reconnects the container.
+	keepsMAC := os.Getenv("SHOAL_DOCKERD") != "forky"
 	for _, way := range []struct{ flag, from, to string }{{"", "d", "s"}, {"--back", "s", "d"}} {
 		works := func(on string) {
 			m.Helper()
 			m.want("get 8081; "+on+" exec app wget -qO- http://store; "+on+" exec db ip address; "+on+
 				" inspect -f '{{.HostConfig.RestartPolicy.Name}}' db",
-				"^hello\nhello$", "10.201.0.7/24", mac, "^unless-stopped")
+				"^hello\nhello$", "10.201.0.7/24", "^unless-stopped")
+			if keepsMAC {
+				m.want(on+" exec db ip address", "02:00:00:00:00:07")
+			}
 		}
 		m.want(way.from+" exec app touch /data/fail; ! adopt "+way.flag+" db app", "exit code 3", "nothing has moved")
 		works(way.from)
