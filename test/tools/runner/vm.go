@@ -18,17 +18,18 @@ type machine struct {
 // selection is some tests of a package, by the patterns of go test's flags -run and -skip.
 type selection struct{ path, run, skip string }
 
+// rtnlFeatureTests matches the tests of overlay/rtnl that need WireGuard, ipvlan or MPLS.
+const rtnlFeatureTests = "^TestLab(WireGuard.*|NothingInTheClear|Subinterfaces|RoutesOfMPLS)$"
+
 // machines lists the lab tests that also run under Debian's kernel: those that need what this machine's kernel lacks
-// (IPVS, ipvlan, SCTP, WireGuard, NFS), and those that show whether an older kernel takes what Shoal gives it.
+// (IPVS, ipvlan, SCTP, WireGuard, NFS), and those that show whether an older kernel accepts the eBPF programs.
 var machines = []machine{
 	{"cluster", "SHOAL_LAB_BALANCER=ipvs", []selection{
 		{"./test/e2e", "^TestLab$/^(Mesh|Encrypted|CountsConnections)$", ""},
 	}},
 	{"packages", "", []selection{
-		{"./dataplane/hostfirewall", "^TestLab", ""},
 		{"./dataplane/returnpath", "^TestLab", ""},
-		{"./dataplane/doorbell", "^TestLab", ""},
-		{"./overlay/rtnl", ".", "^TestCost"},
+		{"./overlay/rtnl", rtnlFeatureTests, ""},
 		{"./overlay/fastpath", "^TestLabFrames$/^filters$/^programs_at_both$", ""},
 		{"./overlay/fastpath", "^TestLabConntrack$", ""},
 		{"./dataplane/socklb", "^TestLab(PeerAddresses|Suite)$/^(IPv.*|algorithms|sctp)$", ""},
@@ -42,6 +43,11 @@ var machines = []machine{
 var moreMachines = []machine{
 	{"source", "SHOAL_LAB_BALANCER=ipvs", []selection{
 		{"./test/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|ClientsInTaskSubnets|Policy)$", ""},
+	}},
+	{"links", "", []selection{
+		{"./dataplane/hostfirewall", "^TestLab", ""},
+		{"./dataplane/doorbell", "^TestLab", ""},
+		{"./overlay/rtnl", ".", "^TestCost|" + rtnlFeatureTests},
 	}},
 	// This machine adds an encrypted network behind NAT and inside a VPN.
 	{"underlays", "", []selection{{"./test/e2e", "^TestUnderlays$", ""}}},
