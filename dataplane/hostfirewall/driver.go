@@ -44,7 +44,7 @@ func (f Firewall) tables() []netfilter.Table {
 	if f.Untracked {
 		redirects, f = f.Redirects, Firewall{}
 	}
-	return append([]netfilter.Table{natTable(f), redirectTable(redirects), snatTable(f.ClientSNAT),
+	return append([]netfilter.Table{natTable(f), redirectTable(redirects), snatTable(f),
 		antiSpoofTable(f.BridgePorts, f.EntryPrefix)}, returnTables(f.ReturnPath)...)
 }
 

@@ -19,8 +19,9 @@ type Firewall struct {
 	// tasks). Packets from such a bridge are not forwarded back to it, except to a forwarded port.
 	Masquerade []Egress
 	// ClientSNAT selects flows by client and port, and gives them netfilter.MarkMasquerade. The namespace's balancer
-	// then masquerades them.
-	ClientSNAT []ClientSNAT `json:",omitempty"`
+	// then masquerades them. The firewall does that itself if a port mapping leads them to the link ClientSNATLink.
+	ClientSNAT     []ClientSNAT `json:",omitempty"`
+	ClientSNATLink string       `json:"-"`
 	// Redirects replace the destination of packets to one address and port: the name server at 127.0.0.11:53, or a port
 	// published at one address. They apply to packets of the namespace's own processes and, on a host, to arriving
 	// ones.

@@ -29,7 +29,7 @@ func (t Firewall) normalize() (Firewall, error) {
 		return out, fmt.Errorf("reply-only link %q: that is no link's name", t.ReplyOnlyLink)
 	}
 	out.ReplyOnlyLink, out.EntryPrefix = t.ReplyOnlyLink, t.EntryPrefix
-	out.ClientSNAT = t.ClientSNAT
+	out.ClientSNAT, out.ClientSNATLink = t.ClientSNAT, t.ClientSNATLink
 	err := checkClientSNAT(t.ClientSNAT)
 	if err != nil {
 		return out, err

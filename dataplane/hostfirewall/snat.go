@@ -23,12 +23,12 @@ func checkClientSNAT(list []ClientSNAT) error {
 	return nil
 }
 
-// snatTable returns the table that marks the new flows of Firewall.ClientSNAT. Its chain runs before the balancer
+// snatTable returns the table that marks the new flows of Firewall.ClientSNAT. Its chain runs before DNAT
 // replaces the port. It has one set and one rule for each prefix length, so a new flow usually costs one lookup.
-func snatTable(list []ClientSNAT) netfilter.Table {
+func snatTable(firewall Firewall) netfilter.Table {
 	t := netfilter.Table{Layout: netfilter.Layout{Table: SNATTable}, Elements: map[string][]nftables.SetElement{}}
 	var rules []netfilter.Rule
-	for _, c := range list {
+	for _, c := range firewall.ClientSNAT {
 		f := netfilter.FamilyOf(c.Clients.Addr())
 		set := fmt.Sprintf("clients%s_%d", f.Suffix, c.Clients.Bits())
 		if !slices.ContainsFunc(t.Sets, func(s nftables.Set) bool { return s.Name == set }) {
@@ -36,14 +36,23 @@ func snatTable(list []ClientSNAT) netfilter.Table {
 				KeyType: nftables.MustConcatSetType(f.Addr, nftables.TypeInetProto, nftables.TypeInetService)})
 			rules = append(rules, snatRule(c.Clients, set))
 		}
+		subnet := c.Clients.Masked().Addr().AsSlice()
 		for _, p := range c.Ports {
 			t.Elements[set] = append(t.Elements[set], nftables.SetElement{Key: slices.Concat(
-				c.Clients.Masked().Addr().AsSlice(), netfilter.ProtoKey(p.Protocol.Number()), netfilter.PortKey(p.Number))})
+				subnet, netfilter.ProtoKey(p.Protocol.Number()), netfilter.PortKey(p.Number))})
 		}
 	}
-	if len(rules) > 0 {
-		prerouting := netfilter.NATChain("prerouting", nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest, rules...)
-		t.Chains = []netfilter.Chain{ahead(prerouting)}
+	if len(rules) == 0 {
+		return t
+	}
+	t.Chains = []netfilter.Chain{
+		ahead(netfilter.NATChain("prerouting", nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest, rules...))}
+	if link := firewall.ClientSNATLink; link != "" {
+		masquerade := netfilter.Rule{Comment: "marked clients", Exprs: netfilter.Join(
+			netfilter.ConnMark(netfilter.MarkMasquerade), netfilter.ConnStatus(statusDestNAT),
+			netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, link), []expr.Any{&expr.Masq{}})}
+		t.Chains = append(t.Chains,
+			netfilter.NATChain("postrouting", nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, masquerade))
 	}
 	return t
 }
@@ -54,5 +63,5 @@ func snatRule(length netip.Prefix, set string) netfilter.Rule {
 	return netfilter.Rule{Comment: set, Exprs: netfilter.Join(f.Is(), []expr.Any{
 		f.LoadSource(netfilter.Reg1), f.Mask(length.Bits()), netfilter.LoadProto(f.Second), netfilter.LoadPort(f.Third),
 		&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: set},
-	}, netfilter.SetConnMark(netfilter.MarkMasquerade))}
+	}, netfilter.DestinationIsLocal(), netfilter.SetConnMark(netfilter.MarkMasquerade))}
 }

@@ -316,6 +316,10 @@ func (t *tracer) applyMasquerade(w walk, link Interface, route Route) walk {
 	case w.loopback && !w.dst.Addr().IsLoopback():
 		why = "loopback source"
 	}
+	published := hostfirewall.Port{Protocol: w.proto, Number: w.entry.Port()}
+	if !w.balanced && w.at.Firewall.NeedsSNAT(w.src, published) {
+		why, table = "client in a subnet of the task", "inet "+hostfirewall.SNATTable+" postrouting"
+	}
 	for _, e := range w.at.Firewall.Masquerade {
 		if e.Source.Contains(w.src) && link.Name != e.Bridge {
 			why = "egress of " + e.Source.String()

@@ -274,7 +274,7 @@ func (c *compiler) firewalls() []hostfirewall.Firewall {
 		path := c.in.Self.NamespacePath(n.ID)
 		t := hostfirewall.Firewall{Namespace: path, BridgePorts: ports[path]}
 		if n == c.ingress {
-			t.EntryPrefix, t.ClientSNAT = balancerMAC, c.clientSNAT()
+			t.EntryPrefix, t.ClientSNAT = balancerMAC, c.meshSNAT()
 		}
 		out = append(out, t)
 	}

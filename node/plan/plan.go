@@ -234,6 +234,7 @@ func (c *compiler) setLocal(addrs map[string][]netip.Addr, local []Local) bool {
 	c.local = Output{Overlay: c.overlay(), Balancers: c.taskBalancers(), Firewalls: c.firewalls(),
 		Direct: c.direct(), Blocked: c.blocked, Zone: zone.Model{Networks: c.bridgeNames()}}
 	c.local.Displaced = c.addContainerPorts(&c.local.Firewalls[0])
+	c.addHostModeSNAT(&c.local.Firewalls[0])
 	c.partnersChanged = true
 	return slices.Equal(c.used, used)
 }

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -10,19 +11,66 @@ import (
 	"shoal/dataplane/lb"
 )
 
-// clientSNAT lists, for each overlay subnet, the published ports of the services in that subnet. A task would route
-// its replies to a client with such an address into the overlay network, so the client needs SNAT on these ports.
-// On the ports of all other services, the client keeps its address.
-func (c *compiler) clientSNAT() (out []hostfirewall.ClientSNAT) {
-	ports := map[netip.Prefix][]hostfirewall.Port{}
+// A task routes its replies to a client with an address in one of the task's overlay subnets into that network. Such a
+// client therefore needs SNAT on the task's ports. On all other ports, the client keeps its address.
+
+// subnetPorts lists published ports by the overlay subnets of their tasks.
+type subnetPorts map[netip.Prefix][]hostfirewall.Port
+
+func (s subnetPorts) add(subnets []netip.Prefix, port hostfirewall.Port) {
+	for _, subnet := range subnets {
+		s[subnet] = append(s[subnet], port)
+	}
+}
+
+func (s subnetPorts) sorted() (out []hostfirewall.ClientSNAT) {
+	for _, subnet := range slices.SortedFunc(maps.Keys(s), netip.Prefix.Compare) {
+		out = append(out, hostfirewall.ClientSNAT{Clients: subnet, Ports: s[subnet]})
+	}
+	return out
+}
+
+// meshSNAT returns the clients that need SNAT on ports of the routing mesh.
+func (c *compiler) meshSNAT() []hostfirewall.ClientSNAT {
+	ports := subnetPorts{}
 	for _, p := range c.meshPorts {
-		port := hostfirewall.Port{Protocol: lb.Protocol(p.port.Protocol), Number: uint16(p.port.PublishedPort)}
-		for _, subnet := range c.serviceSubnets(p.service) {
-			ports[subnet] = append(ports[subnet], port)
+		ports.add(c.serviceSubnets(p.service),
+			hostfirewall.Port{Protocol: lb.Protocol(p.port.Protocol), Number: uint16(p.port.PublishedPort)})
+	}
+	return ports.sorted()
+}
+
+// addHostModeSNAT adds the clients that need SNAT on the ports that the host maps to tasks on the gateway bridge.
+func (c *compiler) addHostModeSNAT(host *hostfirewall.Firewall) {
+	subnetsAt := map[netip.Addr][]netip.Prefix{}
+	for _, l := range c.in.Local {
+		for _, gateway := range c.gateways(l) {
+			subnetsAt[gateway.Addr()] = taskSubnets(l.Task, gateway.Addr().Is4())
 		}
 	}
-	for _, subnet := range slices.SortedFunc(maps.Keys(ports), netip.Prefix.Compare) {
-		out = append(out, hostfirewall.ClientSNAT{Clients: subnet, Ports: ports[subnet]})
+	ports := subnetPorts{}
+	for _, m := range host.PortMappings {
+		ports.add(subnetsAt[m.To.Addr()], hostfirewall.Port{Protocol: m.Protocol, Number: m.Port})
+	}
+	for subnet, list := range ports { // a port has one mapping for each address at which it is published
+		slices.SortFunc(list, func(a, b hostfirewall.Port) int {
+			return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Number, b.Number))
+		})
+		ports[subnet] = slices.Compact(list)
+	}
+	if len(ports) > 0 {
+		host.ClientSNAT, host.ClientSNATLink = ports.sorted(), GatewayBridge
+	}
+}
+
+// taskSubnets returns the IPv4 or IPv6 subnets of the task's addresses on its networks.
+func taskSubnets(t *api.Task, ipv4 bool) (out []netip.Prefix) {
+	for _, a := range t.NetworksAttachments {
+		for _, addr := range a.Addresses {
+			if addr.Addr().Is4() == ipv4 {
+				out = append(out, addr.Masked())
+			}
+		}
 	}
 	return out
 }

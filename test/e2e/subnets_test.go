@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/overlay/netns"
 	"shoal/test/framework/lab"
@@ -80,18 +81,33 @@ func (w *world) withClient(h lab.Host, addr netip.Addr, check func(lanClient)) {
 	w.ipOn(w.lan(), "addr del %s peer %s dev br0", addr, h.Address)
 }
 
+// alsoOnHost publishes one more port in host mode, for TCP and UDP.
+func alsoOnHost(port uint32) option {
+	return func(s *swarm.ServiceSpec) {
+		for _, protocol := range []network.IPProtocol{network.TCP, network.UDP} {
+			s.EndpointSpec.Ports = append(s.EndpointSpec.Ports, swarm.PortConfig{
+				Protocol: protocol, TargetPort: 80, PublishedPort: port, PublishMode: swarm.PortConfigPublishModeHost})
+		}
+	}
+}
+
 // clientsInTaskSubnets checks that published ports serve clients whose addresses are in a subnet of the task, even the
 // task's own address, and that the node reports its route to them. Other services still see the client's address.
 func clientsInTaskSubnets(w *world) {
-	const port, otherPort = 8291, 8293
+	const port, otherPort, hostPort = 8291, 8293, 8294
 	task := w.start("colliding", 1, published(port, network.TCP), also(80, port, network.UDP),
-		attached(w.network("colliding")), on("h1"))[0]
+		alsoOnHost(hostPort), attached(w.network("colliding")), on("h1"))[0]
 	w.web("not-colliding", otherPort)
 	for _, a := range task.NetworksAttachments {
 		unused := a.Addresses[0].Masked().Addr().As4()
 		unused[3] = 250
 		for _, h := range []lab.Host{w.host(1), w.host(2)} { // the second host does not receive the task's network
-			w.withClient(h, a.Addresses[0].Addr(), func(c lanClient) { c.expectReplies(h, port) })
+			w.withClient(h, a.Addresses[0].Addr(), func(c lanClient) {
+				c.expectReplies(h, port)
+				if h.Name == "h1" {
+					c.expectReplies(h, hostPort)
+				}
+			})
 			w.withClient(h, netip.AddrFrom4(unused), func(c lanClient) {
 				c.expectReplies(h, port)
 				if a.Network.Spec.Ingress {
