@@ -213,3 +213,7 @@ func (c Capabilities) SupportsAlgorithm(algorithm string) (can bool, why string)
 // OverlapWords are part of a node's message about an overlay network that overlaps a route of the host. The overview
 // classifies the message by them.
 const OverlapWords = "cannot connect to hosts in that subnet"
+
+// TextNoLeader is the error in `docker info` while there is no leader.
+const TextNoLeader = "the swarm has no leader: what is shown is the last known state, and nothing can be changed. " +
+	"Start the managers that are missing; if a majority is lost for good, see `docker swarm init --force-new-cluster`"

@@ -223,7 +223,7 @@ func TestOverviewWithoutLeader(t *testing.T) {
 		p := c.open(deployer("shop"))
 		p.next()
 		c.mu.Lock()
-		c.info.Error = "no leader"
+		c.info.Error = api.TextNoLeader
 		c.mu.Unlock()
 		o := p.within(2 * time.Second)
 		if len(o.Problems) != 1 || o.Problems[0].Kind != overview.KindManagers {

@@ -173,7 +173,7 @@ func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found
 	case *api.Node:
 		found = overview.OfNode(now, o)
 		if b.info.Error != "" && o.ID == b.info.NodeID { // every role sees the rows of a node
-			found.Problems = append(found.Problems, overview.NoLeader(now))
+			found.Problems = append(found.Problems, overview.OfManager(now, b.info.Error))
 		}
 		return map[string]any{o.ID: nodeRow(o, b.info)}, found
 	case *api.Service:

@@ -17,8 +17,15 @@ import (
 // removeAfter is how long a worker must be down until its removal is offered. A reboot takes less.
 const removeAfter = 15 * time.Minute
 
-// NoLeader returns the problem of a manager that knows no leader.
-func NoLeader(now time.Time) Problem {
+// OfManager returns the problem for the error that `docker info` shows on this manager. A manager with a fault of its
+// own also knows no leader, but the other managers may have one, so it must not suggest a new cluster.
+func OfManager(now time.Time, infoError string) Problem {
+	if infoError != api.TextNoLeader {
+		return Problem{
+			ID: "managers", Severity: Error, Kind: KindManagers, Since: now, Reason: infoError,
+			Title: "This manager cannot take part in the swarm", Advice: "Another manager shows the current state.",
+		}
+	}
 	return Problem{
 		ID: "managers", Severity: Error, Kind: KindManagers, Since: now, Title: "The swarm has no leader",
 		Reason: "this manager reaches no majority of the managers, and shows the last state that it knows",

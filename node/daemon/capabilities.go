@@ -72,6 +72,22 @@ func (c *capabilities) setMessages(test string, messages []string) {
 	c.findings[test] = slices.Clone(messages)
 }
 
+// networkSubject starts the subjects of the messages that a syncer and its self-test report.
+const networkSubject = "network: "
+
+// setNetworkMessages is setMessages for a syncer and its self-test.
+func (c *capabilities) setNetworkMessages(subject string, messages []string) {
+	c.setMessages(networkSubject+subject, messages)
+}
+
+// clearNetworkMessages removes the messages of the previous syncer. A new syncer reports only changes, so it would
+// never withdraw them.
+func (c *capabilities) clearNetworkMessages() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.findings, func(key string, _ []string) bool { return strings.HasPrefix(key, networkSubject) })
+}
+
 // note records the features that the kernel lacks.
 func (c *capabilities) note(m Unsupported) {
 	if m.FrameFilter != nil {

@@ -69,10 +69,6 @@ func (d *Daemon) Propose(ctx context.Context, ops []api.Op) error {
 	return m.proposeLocked(ctx, mgr, ops)
 }
 
-// textStale is the error in `docker info` while there is no leader.
-const textStale = "the swarm has no leader: what is shown is the last known state, and nothing can be changed. " +
-	"Start the managers that are missing; if a majority is lost for good, see `docker swarm init --force-new-cluster`"
-
 // Info implements dockerapi.Lifecycle.
 func (d *Daemon) Info() swarm.Info {
 	d.mu.Lock()
@@ -104,7 +100,7 @@ func (d *Daemon) Info() swarm.Info {
 	}
 	shown, stale := mgr.DisplayStore()
 	if stale && addrErr == nil {
-		info.Error = textStale
+		info.Error = api.TextNoLeader
 	}
 	view := shown.View()
 	if c := view.Cluster(); c != nil {

@@ -32,7 +32,11 @@ func (e *addressError) Error() string {
 	if e.cause != nil {
 		text += fmt.Sprintf(" (%v)", e.cause)
 	}
-	text += ". The node resumes when the address returns. To use another address, run "
+	if errors.Is(e.cause, errNoOtherAddress) {
+		text += ". The node resumes when the interface has an address. To use another interface, run "
+	} else {
+		text += ". The node resumes when the address returns. To use another address, run "
+	}
 	const recovery = `"docker swarm init --force-new-cluster --advertise-addr INTERFACE"`
 	const rejoin = `"docker swarm leave --force" and join again with "--advertise-addr INTERFACE"`
 	switch {
@@ -145,6 +149,8 @@ func (h hostLinks) replacements(state *joinState) hostLinks {
 	return out
 }
 
+var errNoOtherAddress = errors.New("its interface is missing or has no other address of that family")
+
 // whyNotFollowed explains why the options select no replacement for a lost address.
 func whyNotFollowed(options addrOptions, lost netip.Addr) error {
 	for _, option := range []string{options.Listen, options.Advertise, options.DataPath} {
@@ -153,5 +159,5 @@ func whyNotFollowed(options addrOptions, lost netip.Addr) error {
 			return errors.New("it was configured as a fixed address")
 		}
 	}
-	return errors.New("its interface is missing or has no other address of that family")
+	return errNoOtherAddress
 }

@@ -22,6 +22,9 @@ const smallestGateway = 24
 // ParseGatewaySubnet parses the value of --gateway-subnet.
 func ParseGatewaySubnet(text string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(text)
+	if err == nil && p != p.Masked() && isGatewaySubnet(p.Masked()) {
+		return netip.Prefix{}, fmt.Errorf("that is a host's address: specify the subnet, %s", p.Masked())
+	}
 	if err != nil || !isGatewaySubnet(p) {
 		return netip.Prefix{}, fmt.Errorf("specify a private IPv4 subnet, /%d or larger, such as 172.30.0.0/16",
 			smallestGateway)
@@ -112,7 +115,7 @@ func (d *Daemon) selectGateway() (netip.Prefix, error) {
 	}
 	d.capabilities.setMessages("gateway", warnings)
 	d.gatewaySubnet.Store(&subnet)
-	if subnet == choice.remembered {
+	if subnet == choice.remembered || subnet == choice.configured { // removing the flag must undo it
 		return subnet, nil
 	}
 	d.cfg.Logger.Info("selected the gateway subnet", "subnet", subnet)

@@ -168,7 +168,7 @@ func (m *member) startNetwork(cluster *api.Cluster, self *api.Node, epoch uint64
 	n.prober = selftest.New(selftest.Config{
 		Targets: n.targets, UseSoftwareChecksums: n.Syncer().FillChecksums, Logger: m.d.cfg.Logger,
 		UseDirect: n.Syncer().SetDirectNodes,
-		Report:    func(messages []string) { m.d.capabilities.setMessages("data path", messages) },
+		Report:    func(messages []string) { m.d.capabilities.setNetworkMessages("data path", messages) },
 	})
 	n.peerServer = peer.NewServer(m.d.peerRouter(), n.Admit, m.d.cfg.Logger)
 	if err := n.startGossip(cluster); err != nil {
@@ -237,7 +237,8 @@ func (n *clusterNetwork) openKernel(cluster *api.Cluster, self *api.Node) (err e
 func (d *Daemon) syncerConfig(kernel Kernel, self plan.Self, names Names) netsync.Config {
 	cfg := d.host.syncerDrivers(kernel, self)
 	cfg.Names, cfg.DNSSettings, cfg.Bridges = names, d.files.dnsSettings, d.bridges.List
-	cfg.Report, cfg.Programmed = d.capabilities.setMessages, d.metrics.Programmed
+	d.capabilities.clearNetworkMessages()
+	cfg.Report, cfg.Programmed = d.capabilities.setNetworkMessages, d.metrics.Programmed
 	cfg.SelectGateway = d.selectGateway
 	return cfg
 }

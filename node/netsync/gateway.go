@@ -78,8 +78,11 @@ func (a *addresses) check() error {
 	}
 	owners := make(map[netip.Addr]string, len(a.Taken))
 	for id, addr := range a.Taken {
-		if other, twice := owners[addr]; twice || !a.usable(addr) {
-			return fmt.Errorf("address %s of task %s is not its own (%q)", addr, id, other)
+		if !a.usable(addr) {
+			return fmt.Errorf("address %s of task %s is outside the gateway subnet %s", addr, id, a.bridge.Masked())
+		}
+		if other, twice := owners[addr]; twice {
+			return fmt.Errorf("tasks %s and %s both have the address %s", id, other, addr)
 		}
 		owners[addr] = id
 	}

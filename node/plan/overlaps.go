@@ -26,8 +26,8 @@ func FindOverlaps(self Self, networks []vxlan.Network, links vxlan.HostLinks, na
 	links = links.External(own...)
 	var out Overlaps
 	if other := overlap(self.Gateway().Masked(), links); other != "" {
-		out.Host = append(out.Host, fmt.Sprintf("the gateway subnet %s overlaps %s: drain the node, and restart "+
-			"shoald with another --gateway-subnet", self.Gateway().Masked(), other))
+		out.Host = append(out.Host, fmt.Sprintf("the gateway subnet %s overlaps %s: if the node has tasks, drain it, "+
+			"and restart shoald with another --gateway-subnet", self.Gateway().Masked(), other))
 	}
 	for _, n := range networks {
 		if n.Balancer != nil {

@@ -40,6 +40,8 @@ func TestAddressChange(t *testing.T) {
 	w.followed(hosts)
 
 	t.Log("a worker gets a new address while it runs")
+	w.setAddress(&hosts[2], netip.Addr{})
+	time.Sleep(4 * time.Second) // long enough for the node to report the missing address
 	w.setAddress(&hosts[2], netip.MustParseAddr("10.86.22.13"))
 	w.followed(hosts)
 
@@ -137,6 +139,8 @@ func (w *world) followed(hosts []lab.Host) {
 				return err
 			case n.Status.State != swarm.NodeStateReady || n.Status.Addr != h.Address.String():
 				return fmt.Errorf("its status is %+v", n.Status)
+			case strings.Contains(n.Status.Message, "no interface has"):
+				return fmt.Errorf("it still reports its previous address: %s", n.Status.Message)
 			case m != nil && (m.Addr != h.Address.String()+":2377" || m.Reachability != swarm.ReachabilityReachable):
 				return fmt.Errorf("its manager status is %+v", *m)
 			}
