@@ -41,7 +41,7 @@ func (a *API) saveImages(w http.ResponseWriter, r *http.Request, vars map[string
 		}
 	}
 	w.Header().Set("Content-Type", "application/x-tar")
-	if err := a.cfg.Runtime.Save(r.Context(), all, w); err != nil {
+	if err := a.cfg.Runtime.Save(platformContext(r), all, w); err != nil {
 		return err
 	}
 	for _, ref := range all {
@@ -112,7 +112,7 @@ func (a *API) pushImage(w http.ResponseWriter, r *http.Request, vars map[string]
 	}
 	stream := &progress{w: w}
 	for _, ref := range refs {
-		err := a.cfg.Runtime.Push(r.Context(), ref, r.Header.Get("X-Registry-Auth"), stream)
+		err := a.cfg.Runtime.Push(platformContext(r), ref, r.Header.Get("X-Registry-Auth"), stream)
 		if err != nil {
 			return stream.end(err)
 		}

@@ -2,6 +2,7 @@ package engineapi
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -35,6 +36,15 @@ func requestedPlatforms(r *http.Request) (all []ocispec.Platform, err error) {
 		all = append(all, p)
 	}
 	return all, nil
+}
+
+// platformContext returns the request's context, with the platform if the request selects one. imageFor has already
+// rejected an invalid platform.
+func platformContext(r *http.Request) context.Context {
+	if wanted, err := requestedPlatforms(r); err == nil && len(wanted) > 0 {
+		return runtime.WithPlatform(r.Context(), wanted[0])
+	}
+	return r.Context()
 }
 
 // withDefaults fills in the node's operating system and architecture.

@@ -9,7 +9,8 @@ import (
 
 type platformKey struct{}
 
-// WithPlatform returns a context with which Pull gets the image for a platform, or fails with NoPlatform.
+// WithPlatform returns a context with which Pull gets the image for a platform, or fails with NoPlatform. With
+// it, Save and Push include only the platform that the node uses, which the caller has compared with the request.
 func WithPlatform(ctx context.Context, p ocispec.Platform) context.Context {
 	return context.WithValue(ctx, platformKey{}, p)
 }

@@ -20,8 +20,8 @@ import (
 )
 
 // Save writes images to w, in the format of docker save and of OCI at once. Of an image for several platforms it
-// writes the platform that the node uses. It also writes the index, which preserves the image's digest, unless the
-// images are for different platforms.
+// writes the platform that the node uses, or all platforms if every image is complete. It also writes the index, which
+// preserves the image's digest, unless the images are for different platforms.
 func (r *Runtime) Save(ctx context.Context, refs []string, w io.Writer) error {
 	ctx = r.scope(ctx)
 	var (
@@ -29,6 +29,7 @@ func (r *Runtime) Save(ctx context.Context, refs []string, w io.Writer) error {
 		// The exporter applies one platform to all indexes.
 		platform platforms.MatchComparer
 	)
+	_, onePlatform := runtime.RequestedPlatform(ctx)
 	for _, ref := range refs {
 		found, err := r.localImage(ctx, ref)
 		if err != nil {
@@ -58,9 +59,17 @@ func (r *Runtime) Save(ctx context.Context, refs []string, w io.Writer) error {
 			if keepIndex {
 				target = stored.Target
 			}
+			missing, err := r.missingBlobs(ctx, target)
+			if err != nil {
+				return err
+			}
+			onePlatform = onePlatform || len(missing) > 0
 		}
 		target.Annotations = nil // they may have the name under which the image was loaded
 		opts = append(opts, imagearchive.WithManifest(target, names...))
+	}
+	if !onePlatform {
+		opts = append(opts, imagearchive.WithAllPlatforms())
 	}
 	if err := r.client.Export(ctx, w, opts...); err != nil {
 		return fmt.Errorf("save images: %w", err)
@@ -120,10 +129,11 @@ func (r *Runtime) Push(ctx context.Context, ref, auth string, progress io.Writer
 	return tell.pushed(name, target)
 }
 
-// pushable returns the whole image if all of it is present, or else the manifest that the node uses.
+// pushable returns the whole image if all of it is present and no platform is requested, or else the manifest that
+// the node uses.
 func (r *Runtime) pushable(ctx context.Context, target ocispec.Descriptor) (ocispec.Descriptor, error) {
 	missing, err := r.missingBlobs(ctx, target)
-	if err != nil || len(missing) == 0 {
+	if _, requested := runtime.RequestedPlatform(ctx); err != nil || len(missing) == 0 && !requested {
 		return target, err
 	}
 	return r.localManifest(ctx, target)

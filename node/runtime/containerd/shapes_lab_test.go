@@ -23,6 +23,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/opencontainers/image-spec/specs-go"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"shoal/node/runtime"
 )
 
 // format is the set of media types of an image.
@@ -311,6 +313,22 @@ func TestImageShapes(t *testing.T) {
 		target := newHub(b.T)
 		ref := target.ref("all")
 		_, err := b.r.Load(b.ctx(), h.layout(ref, index))
+		b.must(err)
+		b.must(b.r.Push(runtime.WithPlatform(b.ctx(), native), ref, "", io.Discard))
+		if images.IsIndexType(target.manifests["all"].MediaType) {
+			b.Error("a push of one platform sent the index")
+		}
+		var one, all bytes.Buffer
+		b.must(b.r.Save(runtime.WithPlatform(b.ctx(), native), []string{ref}, &one))
+		b.must(b.r.Save(b.ctx(), []string{ref}, &all))
+		if one.Len() >= all.Len() {
+			b.Errorf("the archive of one platform has %d bytes, and that of all %d", one.Len(), all.Len())
+		}
+		// The push below sends the index only if the archive contained every platform.
+		loaded, err := b.r.Image(b.ctx(), ref)
+		b.must(err)
+		b.must(b.r.RemoveImage(b.ctx(), loaded.ID))
+		_, err = b.r.Load(b.ctx(), &all)
 		b.must(err)
 		b.must(b.r.Push(b.ctx(), ref, "", io.Discard))
 		if got := target.manifests["all"].Digest; got != index.Digest {
