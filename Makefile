@@ -5,12 +5,14 @@ export RUN
 HOSTS ?= 3
 VERSION := $(shell packaging/version)
 ARCHITECTURES := amd64 arm64
+MACHINES := bookworm-amd64 trixie-amd64 forky-amd64 trixie-arm64
+MACHINE_TEST := SHOAL_REQUIRE=machine go test -tags lab -count=1 -v -timeout 60m ./test/system/machine
 LDFLAGS := -s -w -X main.version=$(VERSION)
 PACKAGES := test/tools/setup/packages
 RUNNER := go run ./test/tools/runner
 GOLANGCI := .cache/tools/golangci-lint
 
-.PHONY: help setup build build-race clients builder deb release demo lab lab-down lab-heal pictures bench bench-vm
+.PHONY: help setup setup-long build build-race clients builder deb release demo lab lab-down lab-heal pictures bench bench-vm
 .PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim stacks migration
 .DEFAULT_GOAL := help
 
@@ -19,6 +21,9 @@ help: ## this list
 
 setup:
 	@$(PACKAGES) run
+
+setup-long:
+	@$(PACKAGES) vm conformance bench bpf page
 
 build: ## shoald and netctl, static, into bin/
 	@mkdir -p bin
@@ -85,8 +90,10 @@ test-e2e: setup build ## clusters driven by the docker CLI, and clusters under t
 	@$(PACKAGES) cli bench
 	$(RUNNER) cli e2e
 
-test-long: setup build build-race $(GOLANGCI) ## what CI runs after make test; installs QEMU, Chromium and clang
-	@$(PACKAGES) vm conformance bench bpf page
+# The race build and the downloads run concurrently. The compiler is installed first, because apt allows one process.
+test-long: setup build $(GOLANGCI) ## what CI runs after make test; installs QEMU, Chromium and clang
+	@$(PACKAGES) race
+	@$(MAKE) --no-print-directory -j2 build-race setup-long
 	$(RUNNER) lint-extra builder race e2e conformance upgrade sim webui integration vm
 
 test-all: ## every suite, including those that CI leaves out
@@ -115,10 +122,14 @@ vm: setup ## run RUN="command" under a kernel that has IPVS
 sim: ## the long simulation
 	SHOAL_SIM=long go test -count=1 -timeout 30m ./test/sim
 
-machine: setup deb ## install the package on a Debian with systemd, dockerd and ufw, in QEMU
+machine: $(MACHINES:%=machine-%) ## install the package on Debian 12, 13 and testing, in QEMU with systemd
+	SHOAL_MACHINE=bookworm-amd64 $(MACHINE_TEST) -run '^TestWithoutDockerd$$'
+
+machine-%: setup release
 	@$(PACKAGES) machine
-	test/system/machine/image
-	SHOAL_REQUIRE=machine go test -tags lab -count=1 -v -timeout 60m ./test/system/machine
+	test/system/machine/image $*
+	GOARCH=arm64 go build -ldflags '-s -w' -o bin/linux-arm64/ ./cmd/whoami
+	SHOAL_MACHINE=$* $(MACHINE_TEST) -run '^TestMachine$$'
 
 stacks: setup build ## WordPress and Prometheus on a lab; a database that moves, with its files on NFS
 	@$(PACKAGES) vm conformance

@@ -1,4 +1,4 @@
-// Package machine tests Shoal's Debian package on a machine as people have it: Debian 12 in QEMU, with systemd, dockerd
-// and ufw. Scripts in testdata say what somebody types there. Those of one directory run in the order of their names,
-// on one machine; those of testdata/without-dockerd begin by removing dockerd.
+// Package machine tests Shoal's Debian package on complete systems: Debian in QEMU, with systemd, cgroup v2 and
+// AppArmor. SHOAL_MACHINE selects the suite and the architecture, for example trixie-amd64. The scripts in testdata
+// contain what a user types. The scripts of one directory run on one machine, in the order of their names.
 package machine

@@ -5,6 +5,7 @@ package machine
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -31,6 +33,20 @@ const (
 // bootTime is how long the emulated machine may take until it answers.
 const bootTime = 10 * time.Minute
 
+// name is the Debian suite and the architecture of the machine under test.
+var name = cmp.Or(os.Getenv("SHOAL_MACHINE"), "bookworm-amd64")
+
+// arch is the architecture of the machine under test.
+var arch = name[strings.LastIndex(name, "-")+1:]
+
+// hardware describes how QEMU emulates each architecture. The CPUs lack features that are slow to emulate, such as
+// AVX and pointer authentication.
+var hardware = map[string]struct{ program, board, cpu, kernelFlags string }{
+	"amd64": {"qemu-system-x86_64", "q35", "max,erms=off,la57=off,smap=off,smep=off,pku=off,avx=off,avx2=off",
+		"console=ttyS0 tsc=reliable"},
+	"arm64": {"qemu-system-aarch64", "virt", "neoverse-n1", "console=ttyAMA0"},
+}
+
 // machine is a running virtual machine.
 type machine struct {
 	files string // its disk, kernel and key
@@ -45,7 +61,7 @@ type machine struct {
 // It gets files of this host, by their paths below its root directory.
 func start(t *testing.T, files map[string]string) *machine {
 	t.Helper()
-	m := &machine{files: filepath.Join(labtest.Cache(t), "machine"), own: t.TempDir(), ports: map[int]int{}}
+	m := &machine{files: filepath.Join(labtest.Cache(t), "machine", name), own: t.TempDir(), ports: map[int]int{}}
 	if _, err := os.Stat(filepath.Join(m.files, "stamp")); err != nil {
 		need.Feature(t, "machine", fmt.Errorf("%w: run make machine", err))
 	}
@@ -54,15 +70,16 @@ func start(t *testing.T, files map[string]string) *machine {
 		m.ports[port] = freePort(t)
 		forward += fmt.Sprintf(",hostfwd=tcp:127.0.0.1:%d-:%d", m.ports[port], port)
 	}
-	cmd := exec.Command("timeout", "3600", "qemu-system-x86_64", "-machine", "q35",
+	hw := hardware[arch]
+	cmd := exec.Command("timeout", "3600", hw.program, "-machine", hw.board,
 		"-accel", "tcg,thread=multi,tb-size=1024",
-		"-cpu", "max", "-smp", "2", "-m", "3072", "-nodefaults", "-display", "none", "-monitor", "none",
+		"-cpu", hw.cpu, "-smp", "2", "-m", "3072", "-nodefaults", "-display", "none", "-monitor", "none",
 		"-serial", "file:"+filepath.Join(m.files, "console"),
-		"-kernel", filepath.Join(m.files, "vmlinux"), "-initrd", filepath.Join(m.files, "initrd"),
-		"-append", "console=ttyS0 root=/dev/vda rw mitigations=off tsc=reliable", "-device", "virtio-rng-pci",
+		"-kernel", filepath.Join(m.files, "kernel"), "-initrd", filepath.Join(m.files, "initrd"),
+		"-append", "root=/dev/vda rw mitigations=off init_on_alloc=0 "+hw.kernelFlags, "-device", "virtio-rng-pci",
 		"-drive", "if=virtio,format=raw,snapshot=on,file="+filepath.Join(m.files, "disk"),
 		"-drive", "if=virtio,format=raw,readonly=on,file="+pack(t, files),
-		"-netdev", forward, "-device", "virtio-net-pci,netdev=net")
+		"-netdev", forward, "-device", "virtio-net-pci,netdev=net,romfile=")
 	var complaints bytes.Buffer
 	cmd.Stderr = &complaints
 	if err := cmd.Start(); err != nil {

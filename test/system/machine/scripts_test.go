@@ -24,8 +24,14 @@ import (
 // patience is how long a command of a script may take, and for how long until repeats one.
 const patience = 4 * time.Minute
 
-// TestMachine runs the scripts in which Shoal shares the machine with dockerd.
-func TestMachine(t *testing.T) { start(t, product(t)).play(t, "testdata") }
+// TestMachine runs the scripts in which Shoal shares the machine with dockerd. On arm64, it runs a shorter script.
+func TestMachine(t *testing.T) {
+	dir := "testdata"
+	if arch == "arm64" {
+		dir = "testdata/arm64"
+	}
+	start(t, product(t)).play(t, dir)
+}
 
 // TestWithoutDockerd runs the scripts in which Shoal is the only daemon of a machine that is in no swarm.
 func TestWithoutDockerd(t *testing.T) {
@@ -42,13 +48,16 @@ func TestWithoutDockerd(t *testing.T) {
 	start(t, files).play(t, "testdata/without-dockerd")
 }
 
-// product returns the package and the sample image, by their paths on the machine.
+// product returns the package, the sample image and the sample program for arm64, by their paths on the machine.
 func product(t *testing.T) map[string]string {
-	packages, err := filepath.Glob(filepath.Join(filepath.Dir(labtest.Program(t, "shoald")), "shoal_*.deb"))
+	packages, err := filepath.Glob(filepath.Join(labtest.Program(t, "release"), "shoal_*_"+arch+".deb"))
 	if err != nil || len(packages) != 1 {
-		t.Fatalf("packages %v, %v: run make deb", packages, err)
+		t.Fatalf("packages %v, %v: run make release", packages, err)
 	}
-	return map[string]string{"root/shoal.deb": packages[0], "root/whoami.tar": labtest.Program(t, "whoami.tar")}
+	return map[string]string{
+		"root/shoal.deb": packages[0], "root/whoami.tar": labtest.Program(t, "whoami.tar"),
+		"root/arm64/whoami": labtest.Program(t, "linux-arm64/whoami"),
+	}
 }
 
 // play runs the scripts of a directory. It writes what they type and what the machine answers to a file beside the
@@ -63,6 +72,7 @@ func (m *machine) play(t *testing.T, dir string) {
 	}
 	defer m.session.Close()
 	t.Logf("the session's text is in %s", m.session.Name())
+	defer m.diagnose(t)
 	for _, script := range scripts {
 		if t.Failed() {
 			return // the others need what this one should have left
@@ -73,6 +83,20 @@ func (m *machine) play(t *testing.T, dir string) {
 				"machine": m.machine, "until": m.until, "outside": m.outside, "reboot": m.reboot, "put": m.put,
 			},
 		})
+	}
+}
+
+// diagnose adds the machine's state to the transcript of a failed test, because the machine is discarded.
+func (m *machine) diagnose(t *testing.T) {
+	if !t.Failed() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	const line = "systemctl list-jobs --no-pager; ps -eo pid,stat,wchan:20,time,args; journalctl --no-pager -b -n 200"
+	fmt.Fprintln(m.session, "machine#", line)
+	if err := m.run(ctx, line, nil, m.session, m.session); err != nil {
+		t.Logf("failed to read the machine's state: %v", err)
 	}
 }
 
