@@ -366,7 +366,7 @@ func TestNodes(t *testing.T) {
 
 // A manager that has lost its address knows no leader either, but a new cluster would split the swarm.
 func TestOnlyAMissingLeaderSuggestsANewCluster(t *testing.T) {
-	for text, want := range map[string]bool{api.TextNoLeader: true, "this host no longer has the node's address": false} {
+	for text, want := range map[string]bool{api.TextNoLeader: true, "the address is missing": false} {
 		p := OfManager(time.Unix(0, 0), text)
 		if strings.Contains(p.Advice, "--force-new-cluster") != want || !want && p.Reason != text {
 			t.Errorf("%s: got %+v", text, p)

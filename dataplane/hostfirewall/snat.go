@@ -51,8 +51,8 @@ func snatTable(firewall Firewall) netfilter.Table {
 		masquerade := netfilter.Rule{Comment: "marked clients", Exprs: netfilter.Join(
 			netfilter.ConnMark(netfilter.MarkMasquerade), netfilter.ConnStatus(statusDestNAT),
 			netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, link), []expr.Any{&expr.Masq{}})}
-		t.Chains = append(t.Chains,
-			netfilter.NATChain("postrouting", nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, masquerade))
+		t.Chains = append(t.Chains, netfilter.NATChain("postrouting", nftables.ChainHookPostrouting,
+			nftables.ChainPriorityNATSource, masquerade))
 	}
 	return t
 }

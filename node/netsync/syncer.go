@@ -88,8 +88,8 @@ type Config struct {
 	// HostLinks replaces the values in Self. Without it, ports that are published on chosen addresses only are not
 	// published at all.
 	HostLinks HostLinks
-	// SelectGateway returns the subnet for the gateway bridge. It is called before the bridge gets its first task. If it
-	// is nil, the subnet in Self stays.
+	// SelectGateway returns the subnet for the gateway bridge. It is called before the bridge gets its first task.
+	// If it is nil, the subnet in Self stays.
 	SelectGateway func() (netip.Prefix, error)
 	// HostRules is nil on a host without other firewalls, such as a simulated one.
 	HostRules HostRules

@@ -48,7 +48,8 @@ func (h HostLinks) With(addr netip.Addr) *HostLink {
 
 // External returns the links by which other machines reach the node, without the named links.
 func (h HostLinks) External(except ...string) HostLinks {
-	return slices.DeleteFunc(slices.Clone(h), func(l HostLink) bool { return l.Inner || slices.Contains(except, l.Name) })
+	return slices.DeleteFunc(slices.Clone(h),
+		func(l HostLink) bool { return l.Inner || slices.Contains(except, l.Name) })
 }
 
 // AddressIn names an address in the subnet and its interface, for a message. It returns "" if there is none.

@@ -137,7 +137,7 @@ func (w *world) expectMessage(h lab.Host, text string) {
 }
 
 // lanInGatewaySubnet checks that a host whose LAN is 172.18.0.0/16 stays reachable when it runs a task. The address
-// arrives after the daemon has started. The host keeps its new gateway subnet, so this test must be the last of its lab.
+// arrives after the daemon has started. The host keeps its new gateway subnet, so this test must run last.
 func lanInGatewaySubnet(w *world) {
 	const port = 8292
 	h, client := w.host(3), netip.MustParseAddr("172.18.0.2")

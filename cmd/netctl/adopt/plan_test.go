@@ -99,8 +99,10 @@ var cases = []struct {
 	{func(w world) { w.fix("172.20.0.7") }, "", "", "dockerd's is removed"},
 	{func(w world) { w.fix("172.20.0.7") }, "db", "db", "move web too"},
 	{func(w world) { w.fix("172.20.0.7"); w.web.HostConfig.Privileged = true }, "", "db web", "move web too"},
-	{func(w world) { w.fix("172.20.0.7"); w.to.Networks = []network.Inspect{bridge("bridge", "172.20.0.0/16")} },
-		"", "db", "for itself"},
+	{func(w world) {
+		w.fix("172.20.0.7")
+		w.to.Networks = []network.Inspect{bridge("bridge", "172.20.0.0/16")}
+	}, "", "db", "for itself"},
 	{func(w world) {
 		w.fix("172.18.0.7")
 		w.from.Networks[0] = bridge("app", "172.18.0.0/24")
