@@ -108,7 +108,7 @@ func TestParseRefuses(t *testing.T) {
 		{`{"log-opts": {"max-size": "x"}}`, `"x" is no size`},
 		{`{"default-runtime": "nvidia"}`, "default-runtime is not supported: tasks run with runc"},
 		{`{"bip": "10.9.0.0/24"}`, "write it like 172.26.0.1/16"},
-		{`{"bip": "172.18.0.1/24"}`, "cannot have the subnet"},
+		{`{"bip": "169.254.0.1/24"}`, "cannot have the subnet"},
 		{`{"bip": "10.9.0.1/24", "userns-remap": "x"}`, "userns-remap is not supported"},
 		{`{"default-address-pools": [{"base": "127.0.0.0/8", "size": 24}]}`,
 			"address pool 127.0.0.0/8 cannot be used"},
