@@ -57,13 +57,8 @@ func TestAnotherHeartbeat(t *testing.T) {
 		defer term.hub.mu.Unlock()
 		return term.hub.streams["n1"].version == api.ProtocolVersion
 	})
-	for _, period := range []time.Duration{100 * time.Millisecond, 300 * time.Millisecond} {
-		f.setHeartbeat(period)
-		if a := <-told; a.Full || a.Heartbeat != period {
-			t.Fatalf("after a change to %s: new session %v, period %s", period, a.Full, a.Heartbeat)
-		}
-		began := time.Now()
-		for range 4 {
+	awaitHeartbeats := func(n int) {
+		for range n {
 			term.heartbeats.mu.Lock()
 			delete(term.heartbeats.reported, "n1")
 			term.heartbeats.mu.Unlock()
@@ -73,10 +68,20 @@ func TestAnotherHeartbeat(t *testing.T) {
 				return term.heartbeats.reported["n1"]
 			})
 		}
-		// The first two heartbeats may have been under way. A busy machine only makes the time longer.
-		if took := time.Since(began); took < period*3/2 {
-			t.Errorf("four heartbeats with a period of %s arrived within %s", period, took)
+	}
+	const short, long = 100 * time.Millisecond, 300 * time.Millisecond
+	for _, period := range []time.Duration{short, long} {
+		f.setHeartbeat(period)
+		if a := <-told; a.Full || a.Heartbeat != period {
+			t.Fatalf("after a change to %s: new session %v, period %s", period, a.Full, a.Heartbeat)
 		}
+		awaitHeartbeats(4) // they include the session's first reports, and the early heartbeat after a change
+	}
+	// One heartbeat may be under way and one tick may be pending. The three other heartbeats span two periods.
+	began := time.Now()
+	awaitHeartbeats(5)
+	if took := time.Since(began); took < 2*long {
+		t.Errorf("five heartbeats with a period of %s arrived within %s", long, took)
 	}
 }
 
