@@ -57,11 +57,12 @@ func snatTable(firewall Firewall) netfilter.Table {
 	return t
 }
 
-// snatRule marks a flow if the set contains its protocol, its port, and its source cut to the length of the prefix.
-func snatRule(length netip.Prefix, set string) netfilter.Rule {
-	f := netfilter.FamilyOf(length.Addr())
+// snatRule marks a flow if the set contains its protocol, its port, and its source cut to the length of clients.
+func snatRule(clients netip.Prefix, set string) netfilter.Rule {
+	f := netfilter.FamilyOf(clients.Addr())
 	return netfilter.Rule{Comment: set, Exprs: netfilter.Join(f.Is(), []expr.Any{
-		f.LoadSource(netfilter.Reg1), f.Mask(length.Bits()), netfilter.LoadProto(f.Second), netfilter.LoadPort(f.Third),
+		f.LoadSource(netfilter.Reg1), f.Mask(clients.Bits()),
+		netfilter.LoadProto(f.Second), netfilter.LoadPort(f.Third),
 		&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: set},
 	}, netfilter.DestinationIsLocal(), netfilter.SetConnMark(netfilter.MarkMasquerade))}
 }
