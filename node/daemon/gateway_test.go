@@ -1,10 +1,12 @@
 package daemon
 
 import (
+	"log/slog"
 	"net/netip"
 	"strings"
 	"testing"
 
+	"shoal/node/bridges"
 	"shoal/node/plan"
 	"shoal/overlay/vxlan"
 )
@@ -76,6 +78,38 @@ func TestParseGatewaySubnet(t *testing.T) {
 	} {
 		if _, err := ParseGatewaySubnet(text); (err == nil) != valid {
 			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+// linksKernel is a kernel that only lists the host's interfaces. Any other call panics.
+type linksKernel struct {
+	Kernel
+	links vxlan.HostLinks
+}
+
+func (k linksKernel) HostLinks() (vxlan.HostLinks, error) { return k.links, nil }
+func (linksKernel) Close() error                          { return nil }
+
+func TestGatewaySubnetAcrossRestarts(t *testing.T) {
+	home, clashing := hostLink("eth0", "192.168.1.20/24"), hostLink("eth0", "172.18.0.11/16")
+	cfg := Config{StateDir: t.TempDir(), ExecDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
+	for _, start := range []struct {
+		name       string
+		link       vxlan.HostLink
+		flag, want string
+	}{
+		{"the LAN has the default subnet", clashing, "", "172.19.0.0/16"},
+		{"the selection is remembered", home, "", "172.19.0.0/16"},
+		{"the flag overrides it", home, "10.200.0.0/16", "10.200.0.0/16"},
+		{"the flag is removed", home, "", "172.19.0.0/16"},
+	} {
+		cfg.GatewaySubnet, _ = netip.ParsePrefix(start.flag) // invalid without the flag
+		d := &Daemon{cfg: cfg, bridges: &bridges.Store{}, files: &hostFiles{},
+			capabilities: &capabilities{findings: map[string][]string{}}}
+		d.host.OpenKernel = func(string) (Kernel, error) { return linksKernel{links: vxlan.HostLinks{start.link}}, nil }
+		if subnet, err := d.selectGateway(); err != nil || subnet.String() != start.want {
+			t.Fatalf("%s: got %s, %v; want %s", start.name, subnet, err, start.want)
 		}
 	}
 }
