@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +20,9 @@ import (
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
 )
+
+// textNoAddress is in the error of a node that has lost its data path address.
+const textNoAddress = "no interface has"
 
 // TestAddressChange gives each kind of node a new address, across a reboot and while the daemon runs.
 func TestAddressChange(t *testing.T) {
@@ -41,7 +45,13 @@ func TestAddressChange(t *testing.T) {
 
 	t.Log("a worker gets a new address while it runs")
 	w.setAddress(&hosts[2], netip.Addr{})
-	time.Sleep(4 * time.Second) // long enough for the node to report the missing address
+	w.eventually(20*time.Second, "h3 notices the missing address", func() error {
+		log, err := os.ReadFile(hosts[2].LogFile())
+		if err == nil && !strings.Contains(string(log), textNoAddress) {
+			return fmt.Errorf("its log does not contain %q", textNoAddress)
+		}
+		return err
+	})
 	w.setAddress(&hosts[2], netip.MustParseAddr("10.86.22.13"))
 	w.followed(hosts)
 
@@ -139,7 +149,7 @@ func (w *world) followed(hosts []lab.Host) {
 				return err
 			case n.Status.State != swarm.NodeStateReady || n.Status.Addr != h.Address.String():
 				return fmt.Errorf("its status is %+v", n.Status)
-			case strings.Contains(n.Status.Message, "no interface has"):
+			case strings.Contains(n.Status.Message, textNoAddress):
 				return fmt.Errorf("it still reports its previous address: %s", n.Status.Message)
 			case m != nil && (m.Addr != h.Address.String()+":2377" || m.Reachability != swarm.ReachabilityReachable):
 				return fmt.Errorf("its manager status is %+v", *m)
