@@ -21,8 +21,8 @@ import (
 	"shoal/test/framework/need"
 )
 
-// patience is how long a command of a script may take, and for how long until repeats one.
-const patience = 4 * time.Minute
+// timeout is how long a command of a script may take, and for how long until repeats one.
+const timeout = 4 * time.Minute
 
 // TestMachine runs the scripts in which Shoal shares the machine with dockerd. On arm64, it runs a shorter script.
 func TestMachine(t *testing.T) {
@@ -91,7 +91,7 @@ func (m *machine) diagnose(t *testing.T) {
 	if !t.Failed() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	const line = "systemctl list-jobs --no-pager; ps -eo pid,stat,wchan:20,time,args; journalctl --no-pager -b -n 200"
 	fmt.Fprintln(m.session, "machine#", line)
@@ -105,7 +105,7 @@ func (m *machine) put(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: put FILE")
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	text := ts.ReadFile(args[0])
 	ts.Check(m.run(ctx, "install -D -m 644 /dev/stdin "+args[0], strings.NewReader(text), ts.Stdout(), ts.Stderr()))
@@ -114,7 +114,7 @@ func (m *machine) put(ts *testscript.TestScript, neg bool, args []string) {
 
 // machine COMMAND... runs a command line on the machine.
 func (m *machine) machine(ts *testscript.TestScript, neg bool, args []string) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	line := strings.Join(args, " ")
 	fmt.Fprintln(m.session, "machine#", line)
@@ -186,7 +186,7 @@ func (m *machine) reboot(ts *testscript.TestScript, _ bool, _ []string) {
 func (m *machine) repeat(ts *testscript.TestScript, pattern string, run func(context.Context, io.Writer) error) {
 	wanted, err := regexp.Compile("(?m)" + pattern)
 	ts.Check(err)
-	for end := time.Now().Add(patience); ; time.Sleep(time.Second) {
+	for end := time.Now().Add(timeout); ; time.Sleep(time.Second) {
 		var out bytes.Buffer
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		err := run(ctx, &out)
