@@ -57,7 +57,8 @@ func snatTable(firewall Firewall) netfilter.Table {
 	return t
 }
 
-// snatRule marks a flow if the set contains its protocol, its port, and its source cut to the length of clients.
+// snatRule marks a flow if the set contains its source subnet, protocol and destination port. The source subnet has the
+// same prefix length as clients.
 func snatRule(clients netip.Prefix, set string) netfilter.Rule {
 	f := netfilter.FamilyOf(clients.Addr())
 	return netfilter.Rule{Comment: set, Exprs: netfilter.Join(f.Is(), []expr.Any{

@@ -21,7 +21,7 @@ import (
 	"shoal/test/framework/need"
 )
 
-// timeout is how long a command of a script may take, and for how long until repeats one.
+// timeout limits each script command, including all attempts of the commands "until" and "outside".
 const timeout = 4 * time.Minute
 
 // TestMachine runs the scripts in which Shoal shares the machine with dockerd. On arm64, it runs a shorter script.
