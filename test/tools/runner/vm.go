@@ -23,6 +23,7 @@ const rtnlFeatureTests = "^TestLab(WireGuard.*|NothingInTheClear|Subinterfaces|R
 
 // machines lists the lab tests that also run under Debian's kernel: those that need what this machine's kernel lacks
 // (IPVS, ipvlan, SCTP, WireGuard, NFS), and those that show whether an older kernel accepts the eBPF programs.
+// A machine uses one CPU, and the machines finish last in CI. Give both a similar amount of work, so no CPU is idle.
 var machines = []machine{
 	{"cluster", "SHOAL_LAB_BALANCER=ipvs", []selection{
 		{"./test/e2e", "^TestLab$/^(Mesh|Encrypted|CountsConnections)$", ""},
@@ -35,8 +36,8 @@ var machines = []machine{
 		{"./dataplane/socklb", "^TestLab(PeerAddresses|Suite)$/^(IPv.*|algorithms|sctp)$", ""},
 		{"./dataplane/sockdiag", "InTheKernel$", ""},
 		{"./node/volume", "^TestLab", ""},
+		{"./dataplane/ipvs", "^TestLab", ""},
 	}},
-	{"ipvs", "", []selection{{"./dataplane/ipvs", "^TestLab", ""}}},
 }
 
 // moreMachines run outside CI. The suites integration and e2e run the same tests on this machine's kernel.
@@ -75,7 +76,7 @@ const vmFeatures = "root,netns,vxlan,nft,bridge,ipvs,ipvlan,sctp,wireguard,nfs,s
 // the timeout of a test.
 func (m machine) command(events bool) string {
 	dir := filepath.Join(workDir, m.name)
-	build := []string{"CGO_ENABLED=0 go test -c -tags lab -o " + dir + "/"}
+	build := []string{"CGO_ENABLED=0 go test -c -vet=off -ldflags=-w -tags lab -o " + dir + "/"}
 	var script []string
 	for _, s := range m.tests {
 		build = append(build, s.path)
