@@ -81,7 +81,7 @@ test-unit: ## the unit tests; needs only Go
 
 test: setup build $(GOLANGCI) ## linters, unit tests, and a cluster of three hosts driven by the docker CLI
 	@$(PACKAGES) cli
-	$(RUNNER) lint unit cli
+	$(RUNNER) lint cli unit
 
 test-race: setup build build-race ## the concurrent packages and a cluster under the race detector
 	$(RUNNER) race

@@ -20,10 +20,10 @@ var suites = []Suite{
 	{"rules", "the project's own rules, which the suite unit also runs", fixed(ruleSteps())},
 	{"lint-extra", "linters for the web UI, eBPF and the test clients", fixed(extraLintSteps())},
 	{"builder", "linters and unit tests of the module cmd/shoal-build", fixed(builderSteps())},
+	{"cli", "a cluster of three hosts, driven by the docker CLI", fixed(cliSteps())},
 	{"unit", "go test ./...", fixed(unitSteps())},
 	{"race", "the race detector on the concurrent packages and on a cluster", fixed(raceSteps())},
 	{"upgrade", "rolling upgrades under load from each released version", fixed(upgradeSteps())},
-	{"cli", "a cluster of three hosts, driven by the docker CLI", fixed(cliSteps())},
 	{"e2e", "clusters that serve traffic while their components fail", fixed(e2eSteps())},
 	{"sim", "many nodes in one process, with faults", fixed(simSteps())},
 	{"conformance", "an old docker CLI and other API clients", fixed(conformanceSteps())},
@@ -66,7 +66,7 @@ func builderSteps() []Step {
 
 func unitSteps() []Step {
 	tests := goTest{Env: fixedSeed, Flags: "-p 4", Packages: []string{"./..."}}
-	return []Step{exclusive(tests.step("packages"))}
+	return []Step{tests.step("packages")}
 }
 
 // labFeatures lists what every test on a lab needs.
@@ -122,16 +122,20 @@ func raceSteps() []Step {
 	}
 }
 
-// cliTests are the conformance tests of the suite cli.
-const cliTests = "^TestScripts$/^newest$|^TestNodeScripts$"
-
 func conformanceTest(features string) goTest {
 	g := labTest("./test/conformance", "docker-cli,docker-registry,"+features)
 	g.Flags += " -parallel 8"
 	return g
 }
 
-func cliSteps() []Step { return []Step{conformanceTest("").only(cliTests).step("scripts")} }
+// cliSteps has two steps, because the node scripts take longer and mostly wait. The next suite starts in the meantime.
+func cliSteps() []Step {
+	tests := conformanceTest("")
+	return []Step{
+		tests.only("^TestNodeScripts$").step("node scripts"),
+		tests.only("^TestScripts$/^newest$").step("scripts"),
+	}
+}
 
 // conformanceSteps leaves out the tests that make stacks and make test-builder run. It also leaves out the CLI in
 // PATH, which differs between machines. The newest and the oldest CLI together run every line of the scripts.
