@@ -12,22 +12,22 @@ import (
 // lowestPriority is the highest nice value.
 const lowestPriority = 19
 
-// backgroundGroups are the process groups that run with the lowest priority while foreground steps run.
+// backgroundGroups are the process groups that run with a low priority while foreground steps run.
 type backgroundGroups struct {
 	mu       sync.Mutex
 	ids      []int
 	restored bool
 }
 
-// lower gives a process group the lowest priority until restore is called.
-func (b *backgroundGroups) lower(group int) error {
+// lower gives a process group a nice value until restore is called.
+func (b *backgroundGroups) lower(group, nice int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.restored {
 		return nil
 	}
 	b.ids = append(b.ids, group)
-	return setPriority(group, lowestPriority)
+	return setPriority(group, nice)
 }
 
 // restore gives the groups the normal priority. Otherwise a busy machine would leave them no CPU time at all.

@@ -104,13 +104,13 @@ func runSteps(ctx context.Context, steps []Step) []Result {
 		}
 	}
 	for i, step := range steps {
-		if step.Background {
+		if step.Nice > 0 {
 			background.Go(func() { runStep(i) })
 		}
 	}
 	free := semaphore.NewWeighted(slots)
 	for i, step := range steps {
-		if step.Background {
+		if step.Nice > 0 {
 			continue
 		}
 		needed := int64(1)

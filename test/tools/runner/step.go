@@ -23,8 +23,9 @@ type Step struct {
 	Repeat func(pkg, test string) string
 	// Exclusive steps run while no other foreground step does, usually because they use every CPU.
 	Exclusive bool
-	// Background steps start first, with the lowest priority. Their result must not depend on real time.
-	Background bool
+	// Nice is the nice value of a background step, and 0 for all others. Background steps start first and need no
+	// slot. Their result must not depend on real time.
+	Nice int
 }
 
 // goTest describes a run of go test.
@@ -117,8 +118,8 @@ func (s Step) execute(ctx context.Context, priorities *backgroundGroups) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	if s.Background {
-		if err := priorities.lower(cmd.Process.Pid); err != nil {
+	if s.Nice > 0 {
+		if err := priorities.lower(cmd.Process.Pid, s.Nice); err != nil {
 			fmt.Printf("failed to lower the priority of %s: %v\n", s.Name, err)
 		}
 	}

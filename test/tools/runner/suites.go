@@ -42,7 +42,7 @@ func exclusive(s Step) Step {
 
 // lintStep runs golangci-lint on the module in a directory.
 func lintStep(dir string) Step {
-	return Step{Name: "golangci-lint", Command: "test/lint/golangci " + dir, Background: true}
+	return Step{Name: "golangci-lint", Command: "test/lint/golangci " + dir, Nice: lowestPriority}
 }
 
 func ruleSteps() []Step {
@@ -61,7 +61,7 @@ func extraLintSteps() []Step {
 
 func builderSteps() []Step {
 	const tests = "CGO_ENABLED=0 go test -C cmd/shoal-build -json -count=1 -vet=off ./..."
-	return []Step{lintStep("cmd/shoal-build"), {Name: "unit tests", Command: tests, Background: true}}
+	return []Step{lintStep("cmd/shoal-build"), {Name: "unit tests", Command: tests, Nice: lowestPriority}}
 }
 
 func unitSteps() []Step {

@@ -23,7 +23,7 @@ const rtnlFeatureTests = "^TestLab(WireGuard.*|NothingInTheClear|Subinterfaces|R
 
 // machines lists the lab tests that also run under Debian's kernel: those that need what this machine's kernel lacks
 // (IPVS, ipvlan, SCTP, WireGuard, NFS), and those that show whether an older kernel accepts the eBPF programs.
-// A machine uses one CPU, and the machines finish last in CI. Give both a similar amount of work, so no CPU is idle.
+// The machine with the most work comes first.
 var machines = []machine{
 	{"cluster", "SHOAL_LAB_BALANCER=ipvs", []selection{
 		{"./test/e2e", "^TestLab$/^(Mesh|Encrypted|CountsConnections)$", ""},
@@ -56,13 +56,18 @@ var moreMachines = []machine{
 	{"nftables", "", []selection{{"./dataplane/nft", "^TestLab", "^TestLabSuite$/^packets$/^IPv6$"}}},
 }
 
-// vmSteps returns one step for each machine.
+// vmSteps returns one step for each machine. The first machine receives twice the CPU time of another. Otherwise it
+// would run alone at the end, on one CPU.
 func vmSteps(machines []machine) (steps []Step) {
-	for _, m := range machines {
+	for i, m := range machines {
+		nice := lowestPriority
+		if i == 0 {
+			nice -= 3 // each level is a factor of 1.25
+		}
 		repeat := func(pkg, test string) string {
 			return machine{m.name, m.env, []selection{{relative(pkg), testPattern(test), ""}}}.command(false)
 		}
-		steps = append(steps, Step{Name: m.name, Command: m.command(true), Repeat: repeat, Background: true})
+		steps = append(steps, Step{Name: m.name, Command: m.command(true), Repeat: repeat, Nice: nice})
 	}
 	return steps
 }
