@@ -101,7 +101,7 @@ test-all: ## every suite, including those that CI leaves out
 	@$(PACKAGES) firewalls
 	$(MAKE) test-long
 	$(RUNNER) vm-extra
-	go test -tags lab -count=1 -parallel 8 -run '^TestScripts$$/^installed$$' ./test/conformance
+	go test -tags lab -count=1 -parallel 8 -run '^TestScripts$$/^(debian|installed)$$' ./test/conformance
 	$(MAKE) -j1 sim test-builder stacks migration machine
 
 pictures: setup build ## the screenshots of netctl ui in docs/ui

@@ -103,8 +103,8 @@ var concurrentPackages = []string{
 
 // bulkTests matches tests of size and load limits. The race detector makes them about ten times slower, so they would
 // measure the detector. The suite unit runs them.
-const bulkTests = "^Test(AFloodOfBodiesIsCheap|AssignmentOfAnySize|ExecsAreBounded|FullNetwork|" +
-	"LargeEntriesAreBounded|LargestService|LimitsOfStoredObjects|RestoreInBatches|StoredValuesStay)$"
+const bulkTests = "^Test(AFloodOfBodiesIsCheap|AssignmentOfAnySize|EveryRouteBoundsBodies|ExecsAreBounded|" +
+	"FullNetwork|LargeEntriesAreBounded|LargestService|LimitsOfStoredObjects|RestoreInBatches|StoredValuesStay)$"
 
 // fixedSeed gives the property tests the same inputs in every run, unless the caller sets another seed.
 const fixedSeed = "RAPID_SEED=${RAPID_SEED:-1}"
@@ -137,12 +137,16 @@ func cliSteps() []Step {
 	}
 }
 
+// behaviorScripts matches the scripts about what the daemon does with tasks. They have no line for a specific CLI, so
+// CI runs them only with the newest CLI.
+const behaviorScripts = "^TestScripts$/^debian$/^together$/^(attachable|jobs|place|rotate|scale|sight|trouble|volume)$"
+
 // conformanceSteps leaves out the tests that make stacks and make test-builder run. It also leaves out the CLI in
 // PATH, which differs between machines. The newest and the oldest CLI together run every line of the scripts.
 func conformanceSteps() []Step {
 	rest := conformanceTest("docker-clients")
 	return []Step{
-		rest.only("^TestScripts$/^debian$").step("docker 20.10"),
+		rest.only("^TestScripts$/^debian$").except(behaviorScripts).step("docker 20.10"),
 		rest.except("^Test(Scripts|NodeScripts|Stacks|NFS|Build)$").step("clients"),
 	}
 }
