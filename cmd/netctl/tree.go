@@ -17,6 +17,8 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
+
+	"shoal/control/api"
 )
 
 // treeCommand returns the command that shows services with everything that belongs to them.
@@ -95,13 +97,19 @@ func choose(all []swarm.Service, names []string) (chosen []swarm.Service, err er
 		return all, nil
 	}
 	for _, name := range names {
-		i := slices.IndexFunc(all, func(s swarm.Service) bool {
-			return s.Spec.Name == name || strings.HasPrefix(s.ID, name)
-		})
-		if i < 0 {
-			return nil, fmt.Errorf("service %s not found", name)
+		var named, prefixed []swarm.Service
+		for _, s := range all {
+			if s.Spec.Name == name {
+				named = append(named, s)
+			} else if strings.HasPrefix(s.ID, name) {
+				prefixed = append(prefixed, s)
+			}
 		}
-		chosen = append(chosen, all[i])
+		s, err := api.Pick("service", name, nil, named, prefixed)
+		if err != nil {
+			return nil, err
+		}
+		chosen = append(chosen, s)
 	}
 	return chosen, nil
 }

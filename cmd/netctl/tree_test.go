@@ -84,3 +84,14 @@ func TestChooseServices(t *testing.T) {
 		t.Error("an unknown service is found")
 	}
 }
+
+func TestChooseServicesPrefersNames(t *testing.T) {
+	app, db := swarm.Service{ID: "db7q"}, swarm.Service{ID: "d3kx"}
+	app.Spec.Name, db.Spec.Name = "app", "db"
+	if got, err := choose([]swarm.Service{app, db}, []string{"db"}); err != nil || got[0].ID != db.ID {
+		t.Errorf("the name db selects %v, %v", got, err)
+	}
+	if got, err := choose([]swarm.Service{app, db}, []string{"d"}); err == nil {
+		t.Errorf("the ambiguous prefix d selects %v", got)
+	}
+}

@@ -65,7 +65,8 @@ func (f *Forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			f.forward(w, withPath(r, prefix+req.path(id)), state, node, req)
 		}
 	}
-	if t := taskByID(state.View(), req.id); t != nil && req.what == inspectContainer {
+	// If the ID is unchanged, the request names a local container, even if a task's ID has the same prefix.
+	if t := taskByID(state.View(), req.id); t != nil && req.what == inspectContainer && id != req.id {
 		f.withTask(w, withPath(r, req.version+"/tasks/"+t.ID), serve)
 		return
 	}

@@ -38,6 +38,7 @@ type pair struct {
 	t       *testing.T
 	store   *store.Store
 	index   uint64
+	local   *fake.Runtime // of n1
 	runtime *fake.Runtime // of n2
 	log     *record       // of n2
 	url     string        // of n1's API
@@ -89,7 +90,8 @@ func newPair(t *testing.T) *pair {
 	service.ID, service.Spec.Name = "svc", "web"
 	p.commit(api.Create(service))
 	peers := p.connect(p.far())
-	near := p.engine(fake.New(fake.Config{Images: []string{"web"}}))
+	p.local = fake.New(fake.Config{Images: []string{"web"}})
+	near := p.engine(p.local)
 	router := wire.NewRouter(slog.New(slog.DiscardHandler))
 	near.Mount(router)
 	router.Handle("GET", "/tasks/{id}", func(w http.ResponseWriter, _ *http.Request, vars map[string]string) error {

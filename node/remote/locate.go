@@ -42,6 +42,9 @@ func locate(v *store.View, ref string) (*api.Task, error) {
 		return preferred(v, ref, exact)
 	case len(named) > 0:
 		return preferred(v, ref, named)
+	case v.ServiceByName(ref) != nil:
+		// IDs are random, so a short service name such as db can also be the prefix of an unrelated task's ID.
+		return nil, notFound(v, ref)
 	}
 	t, err := api.Pick("container", ref, nil, nil, begin)
 	if api.KindOf(err) == api.NotFound {
