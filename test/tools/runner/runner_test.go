@@ -2,8 +2,10 @@ package main
 
 import (
 	"errors"
+	"os"
 	"os/exec"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -102,5 +104,20 @@ func TestLeftoverProcessIsKilledAndFailsTheRun(t *testing.T) {
 	}
 	if summarize(new(strings.Builder), []Result{{Passed: 1}}, killed, time.Second) {
 		t.Error("the run passed")
+	}
+}
+
+// CI runs the behavior scripts with one CLI, so it could skip a line that has a condition.
+func TestBehaviorScriptsHaveNoConditions(t *testing.T) {
+	conditional := regexp.MustCompile(`(?m)^\[!?[a-z-]+\] .*`)
+	for name := range strings.SplitSeq(behaviorScripts, "|") {
+		archive, err := os.ReadFile("../../conformance/testdata/together/" + name + ".txtar")
+		if err != nil {
+			t.Fatal(err)
+		}
+		script, _, _ := strings.Cut(string(archive), "\n-- ")
+		if line := conditional.FindString(script); line != "" {
+			t.Errorf("%s has the conditional line %q: remove the script from behaviorScripts", name, line)
+		}
 	}
 }

@@ -137,16 +137,17 @@ func cliSteps() []Step {
 	}
 }
 
-// behaviorScripts matches the scripts about what the daemon does with tasks. They have no line for a specific CLI, so
+// behaviorScripts lists the scripts about what the daemon does with tasks. They have no line for a specific CLI, so
 // CI runs them only with the newest CLI.
-const behaviorScripts = "^TestScripts$/^debian$/^together$/^(attachable|jobs|place|rotate|scale|sight|trouble|volume)$"
+const behaviorScripts = "attachable|jobs|place|rotate|scale|sight|trouble|volume"
 
 // conformanceSteps leaves out the tests that make stacks and make test-builder run. It also leaves out the CLI in
 // PATH, which differs between machines. The newest and the oldest CLI together run every line of the scripts.
 func conformanceSteps() []Step {
 	rest := conformanceTest("docker-clients")
+	newestOnly := "^TestScripts$/^debian$/^together$/^(" + behaviorScripts + ")$"
 	return []Step{
-		rest.only("^TestScripts$/^debian$").except(behaviorScripts).step("docker 20.10"),
+		rest.only("^TestScripts$/^debian$").except(newestOnly).step("docker 20.10"),
 		rest.except("^Test(Scripts|NodeScripts|Stacks|NFS|Build)$").step("clients"),
 	}
 }
