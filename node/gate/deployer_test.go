@@ -178,7 +178,7 @@ func TestNetworksThatNeedAnAdmin(t *testing.T) {
 	dora.refused(forbidden, "an ingress network", "POST /networks/create", ingress)
 	dora.refused(forbidden, "outside the user's stacks", "POST /networks/create", overlay(in("bank", "net")))
 	dora.refused(forbidden, "none of the user's stacks", "DELETE /networks/ingress", nil)
-	dora.refused(http.StatusNotFound, "not found", "DELETE /networks/b0", nil)
+	dora.refused(http.StatusNotFound, "not found", "DELETE /networks/"+bridgeID, nil)
 	dora.refused(forbidden, "may not call", "POST /networks/prune", nil)
 }
 

@@ -116,9 +116,12 @@ func (m *manager) Propose(_ context.Context, ops []api.Op) error {
 	return m.store.Commit(m.store.View().Index()+1, time.Now(), ops)
 }
 
+// bridgeID has the length of a real ID. A short one can also be the prefix of a random ID.
+var bridgeID = strings.Repeat("b0", 32)
+
 // List, Create and Remove are for the node's own networks, which no test may reach.
 func (m *manager) List() []network.Inspect {
-	return []network.Inspect{{Network: network.Network{Name: "bridge", ID: "b0", Scope: "local"}}}
+	return []network.Inspect{{Network: network.Network{Name: "bridge", ID: bridgeID, Scope: "local"}}}
 }
 
 func (m *manager) Create(_ context.Context, n *api.Network) error {
