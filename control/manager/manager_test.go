@@ -276,7 +276,8 @@ func TestThreeManagers(t *testing.T) {
 		g.until(id+" knows who manages", func() bool { return statusOf(g.all[id], ids) })
 	}
 	old := aNetwork("of-an-earlier-version")
-	old[0].Object.(*api.Network).Spec.Labels = map[string]string{"a": strings.Repeat("x", int(api.LimitObject.Most))}
+	// Any limit will do. A label above the limit of a whole object takes seconds to replicate under the race detector.
+	old[0].Object.(*api.Network).Spec.Labels = map[string]string{"a": strings.Repeat("x", int(api.LimitText.Most)+1)}
 	if err := g.all[follower].Propose(g.ctx(5*time.Second), old); api.KindOf(err) != api.Invalid {
 		t.Errorf("a new object beyond the leader's limits: %v", err)
 	}
