@@ -32,9 +32,10 @@ const (
 	ndTarget      = 8
 )
 
-// Types of ICMPv6 messages that only routers send, or that announce an address.
+// Types of the ICMPv6 messages of neighbor discovery.
 const (
 	routerAdvertisement   = 134
+	neighborSolicitation  = 135
 	neighborAdvertisement = 136
 	redirectMessage       = 137
 )
@@ -77,20 +78,46 @@ func antiSpoofTable(ports []BridgePort, entryPrefix [4]byte) netfilter.Table {
 			accept)},
 		{Comment: "nothing else", Exprs: drop},
 	}}
+	chains := []netfilter.Chain{icmpv6}
+	if entryPrefix != [4]byte{} {
+		check, jump := destinationCheck(entryPrefix)
+		chains, own.Rules = append(chains, check), slices.Insert(own.Rules, 0, jump)
+	}
 	return netfilter.Table{Elements: portElements(ports),
 		Layout: netfilter.Layout{Table: AntiSpoofTable, Family: nftables.TableFamilyBridge,
 			Sets: []nftables.Set{
 				{Name: filteredPorts, KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian},
 				addrSet(f4), addrSet(f6),
 			},
-			Chains: []netfilter.Chain{icmpv6, own, {
+			Chains: append(chains, own, netfilter.Chain{
 				Name: "prerouting", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookPrerouting,
 				Priority: filterBridged,
 				Rules: append(toEntryRules(entryPrefix), netfilter.Rule{Comment: "frames of tasks", Exprs: []expr.Any{
 					&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: netfilter.Reg1},
 					&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: filteredPorts},
 					&expr.Verdict{Kind: expr.VerdictGoto, Chain: own.Name}}}),
-			}}}}
+			})}}
+}
+
+// destinationCheck returns a chain that drops every frame except multicast address resolution, and the rule that sends
+// frames to that chain unless they are addressed to an entry node.
+func destinationCheck(entryPrefix [4]byte) (netfilter.Chain, netfilter.Rule) {
+	multicast := []expr.Any{
+		&expr.Payload{DestRegister: netfilter.Reg1, Base: expr.PayloadBaseLLHeader, Len: 1},
+		&expr.Bitwise{SourceRegister: netfilter.Reg1, DestRegister: netfilter.Reg1, Len: 1,
+			Mask: []byte{1}, Xor: []byte{0}},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: []byte{1}}}
+	checkSource := []expr.Any{&expr.Verdict{Kind: expr.VerdictReturn}}
+	chain := netfilter.Chain{Name: "not_to_entry", Rules: []netfilter.Rule{
+		{Comment: "ARP requests", Exprs: netfilter.Join(multicast, frameIs(unix.ETH_P_ARP), checkSource)},
+		{Comment: "neighbor solicitations", Exprs: netfilter.Join(multicast, frameIs(unix.ETH_P_IPV6),
+			isICMPv6(expr.CmpOpEq), icmpv6Type(expr.CmpOpEq, neighborSolicitation), checkSource)},
+		{Comment: "frames to other tasks", Exprs: []expr.Any{&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictDrop}}},
+	}}
+	return chain, netfilter.Rule{Comment: "not to an entry node", Exprs: []expr.Any{
+		&expr.Payload{DestRegister: netfilter.Reg1, Base: expr.PayloadBaseLLHeader, Len: 4},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: netfilter.Reg1, Data: entryPrefix[:]},
+		&expr.Verdict{Kind: expr.VerdictJump, Chain: chain.Name}}}
 }
 
 func addrSet(f netfilter.Family) nftables.Set {

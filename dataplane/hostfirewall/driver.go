@@ -4,7 +4,8 @@
 //
 //   - port mapping: published ports, redirects and masquerading (nat.go, snat.go)
 //   - protection of the data path: which links lead to networks, and who may send VXLAN (guard.go, forwarded.go)
-//   - anti-spoofing: a task sends from its own addresses only (antispoof.go)
+//   - anti-spoofing: a task sends from its own addresses only (antispoof.go), and only replies on the ingress network
+//     (meshfilter.go)
 //   - return path: replies go back by the node at which the client entered (return.go)
 //
 // Most tasks need only a redirect and the return path, and get both without connection tracking (untracked.go).
@@ -44,7 +45,7 @@ func (f Firewall) tables() []netfilter.Table {
 	if f.Untracked {
 		redirects, f = f.Redirects, Firewall{}
 	}
-	return append([]netfilter.Table{natTable(f), redirectTable(redirects), snatTable(f),
+	return append([]netfilter.Table{natTable(f), redirectTable(redirects), snatTable(f), meshFilterTable(f.MeshFilter),
 		antiSpoofTable(f.BridgePorts, f.EntryPrefix)}, returnTables(f.ReturnPath)...)
 }
 

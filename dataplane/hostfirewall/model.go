@@ -46,8 +46,11 @@ type Firewall struct {
 	// such a port receives from another sender's address are dropped.
 	BridgePorts []BridgePort
 	// EntryPrefix has the first four bytes of the hardware addresses of entry nodes, if they are on the bridge of
-	// BridgePorts. Frames for them lose netfilter.MayAnswer there, so that they arrive.
+	// BridgePorts. Frames for them lose netfilter.MayAnswer there, so that they arrive. The ports may then send only to
+	// entry nodes, except for address resolution.
 	EntryPrefix [4]byte `json:"-"`
+	// MeshFilter is set in the ingress namespace.
+	MeshFilter *MeshFilter `json:"-"`
 	// ReturnPath sends replies back through the neighbour that the flow came from; nil leaves them to the
 	// routes.
 	ReturnPath *ReturnPath `json:"Return"`

@@ -34,6 +34,10 @@ func (t Firewall) normalize() (Firewall, error) {
 	if err != nil {
 		return out, err
 	}
+	out.MeshFilter = t.MeshFilter
+	if err := checkMeshFilter(t.MeshFilter); err != nil {
+		return out, err
+	}
 	if out.ReturnPath, err = normalizeReturn(t.ReturnPath); err != nil {
 		return out, err
 	}

@@ -34,6 +34,9 @@ func TestLabOtherVersion(t *testing.T) {
 		host.ClientSNAT = append(host.ClientSNAT,
 			hostfirewall.ClientSNAT{Clients: netip.MustParsePrefix(clients), Ports: ports})
 	}
+	host.EntryPrefix = [4]byte{2, 0x42, 0xa9, 0xfe}
+	host.MeshFilter = &hostfirewall.MeshFilter{Bridge: "br0",
+		Frontends: []netip.Addr{netip.MustParseAddr("169.254.128.2"), netip.MustParseAddr("fd53::2")}}
 	server := netip.MustParseAddrPort("127.0.0.11:53")
 	task := hostfirewall.Firewall{
 		Namespace:     l.task,
@@ -64,7 +67,8 @@ func TestLabOtherVersion(t *testing.T) {
 	}{
 		{l.node, hostfirewall.NATTable, translate(host), 30},
 		{l.node, hostfirewall.SNATTable, translate(host), 3},
-		{l.node, hostfirewall.AntiSpoofTable, translate(host), 11},
+		{l.node, hostfirewall.AntiSpoofTable, translate(host), 16},
+		{l.node, hostfirewall.MeshFilterTable, translate(host), 7},
 		{l.task, hostfirewall.NATTable, translate(task), 8},
 		{l.task, hostfirewall.ReturnTable, translate(task), 10},
 		{l.mesh, nft.Table, func() (int, error) { return balancer.Apply(ctx, balance) }, 15},

@@ -14,6 +14,7 @@ import (
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dns/resolvconf"
+	"shoal/overlay/vxlan"
 )
 
 // meshPort is a port that a service publishes through the routing mesh.
@@ -275,6 +276,7 @@ func (c *compiler) firewalls() []hostfirewall.Firewall {
 		t := hostfirewall.Firewall{Namespace: path, BridgePorts: ports[path]}
 		if n == c.ingress {
 			t.EntryPrefix, t.ClientSNAT = balancerMAC, c.meshSNAT()
+			t.MeshFilter = &hostfirewall.MeshFilter{Bridge: vxlan.BridgeName, Frontends: c.meshPeers()}
 		}
 		out = append(out, t)
 	}

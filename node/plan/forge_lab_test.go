@@ -447,8 +447,12 @@ func (f *forgery) send(t *testing.T, link string, ears []ear, frames []sent) map
 	number := int(link[3] - '0')
 	last, bob := f.partyOn(t, "mallory", number), f.partyOn(t, "bob", number)
 	ends := []sent{{"end", ip4Frame(everybody, last.mac, last.four, last.four)}}
+	far := bob
+	if number == 0 { // on the ingress network, tasks may send only to entry nodes
+		ends[0].frame, far = ip4Frame(entryNode(t, 1).mac, last.mac, last.four, entryNode(t, 1).four), entryNode(t, 2)
+	}
 	if number < len(f.networks) {
-		ends = append(ends, sent{"far end", ip4Frame(bob.mac, last.mac, last.four, bob.four)})
+		ends = append(ends, sent{"far end", ip4Frame(far.mac, last.mac, last.four, far.four)})
 	}
 	for _, s := range slices.Concat(frames, ends) {
 		if _, err := unix.Write(fd, append(slices.Clip(s.frame), "<mark "+s.what+">"...)); err != nil {
@@ -456,7 +460,7 @@ func (f *forgery) send(t *testing.T, link string, ears []ear, frames []sent) map
 		}
 	}
 	arrived := func() bool {
-		return len(heard["end"]) > 0 && (len(ends) == 1 || slices.Contains(heard["far end"], bob.name))
+		return len(heard["end"]) > 0 && (len(ends) == 1 || slices.Contains(heard["far end"], far.name))
 	}
 	for deadline := time.Now().Add(10 * time.Second); !arrived(); time.Sleep(time.Millisecond) {
 		for _, e := range ears {
@@ -489,13 +493,12 @@ func TestLabForgedFrames(t *testing.T) {
 		victims := []party{alice, bob,
 			{"the gateway", net.HardwareAddr{2, 0x42, 10, 0, byte(link), 1}, lastByte(m.four, 1), lastByte(m.six, 1)},
 			{"a virtual IP", net.HardwareAddr{2, 0x42, 10, 0, byte(link), 2}, lastByte(m.four, 2), lastByte(m.six, 2)}}
+		peers := []party{alice, bob}
 		if link == 0 {
-			entry := plan.BalancerAddrs(2)
-			mac, _ := net.ParseMAC(plan.MAC(entry[0].Addr()))
-			victims = append(victims, party{"the other host's ingress", mac, entry[0].Addr(), entry[1].Addr()})
+			victims, peers = append(victims, entryNode(t, 2)), append(peers, entryNode(t, 1))
 		}
 		for _, victim := range victims {
-			for _, peer := range []party{alice, bob} {
+			for _, peer := range peers {
 				frames := append(forged(m, victim, peer), strange(m, peer)...)
 				tried += len(frames)
 				for what, who := range f.send(t, name, ears, frames) {
@@ -503,7 +506,10 @@ func TestLabForgedFrames(t *testing.T) {
 				}
 			}
 		}
-		for _, peer := range []party{alice, bob} {
+		if link == 0 {
+			continue // TestLabIngressIsolation checks which frames may pass
+		}
+		for _, peer := range peers {
 			if link == 2 { // tasks reach only the bridge there, not each other
 				peer.name, peer.mac = "h1's gateway bridge", everybody
 			}

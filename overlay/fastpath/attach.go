@@ -21,6 +21,7 @@ type settings struct {
 	port          uint16
 	mtu           uint32
 	bridge        uint32
+	ingress       bool
 	mesh          mesh // of the host's own links
 }
 
@@ -45,6 +46,7 @@ func (k *Kernel) settingsOf(h hook, host settings) settings {
 	if h.program == toTask && h.network.Balancer != nil {
 		s.bridge = uint32(k.at[h.network.Namespace][vxlan.BridgeName])
 	}
+	s.ingress = h.program == fromTask && h.network.Balancer != nil
 	if h.program == fromTask || h.program == fromBridge {
 		s.shortcut = uint32(k.at[h.network.Namespace][vxlan.ShortcutLink])
 		s.mtu = uint32(h.network.MTU)
@@ -61,7 +63,7 @@ func (k *Kernel) load(s settings) (*ebpf.Program, error) {
 	spec.Programs = map[string]*ebpf.ProgramSpec{s.program: spec.Programs[s.program]}
 	err := errors.Join(spec.Variables["vni"].Set(s.vni), spec.Variables["shortcut"].Set(s.shortcut),
 		spec.Variables["self"].Set(s.self), spec.Variables["port"].Set(s.port), spec.Variables["mtu"].Set(s.mtu),
-		spec.Variables["bridge"].Set(s.bridge), s.mesh.set(spec),
+		spec.Variables["bridge"].Set(s.bridge), spec.Variables["is_ingress"].Set(s.ingress), s.mesh.set(spec),
 		spec.Variables["unwraps_ip6"].Set(k.tcx)) // a kernel with tcx (6.6) can do that too (6.3)
 	if err != nil {
 		return nil, err

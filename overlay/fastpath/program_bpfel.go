@@ -215,6 +215,7 @@ type programVariableSpecs struct {
 	Hz                 *ebpf.VariableSpec `ebpf:"hz"`
 	IdleTcp            *ebpf.VariableSpec `ebpf:"idle_tcp"`
 	IdleUdp            *ebpf.VariableSpec `ebpf:"idle_udp"`
+	IsIngress          *ebpf.VariableSpec `ebpf:"is_ingress"`
 	KernelClientsKey   *ebpf.VariableSpec `ebpf:"kernel_clients_key"`
 	KernelClientsValue *ebpf.VariableSpec `ebpf:"kernel_clients_value"`
 	KernelOpensKey     *ebpf.VariableSpec `ebpf:"kernel_opens_key"`
@@ -326,6 +327,7 @@ type programVariables struct {
 	Hz                 *ebpf.Variable `ebpf:"hz"`
 	IdleTcp            *ebpf.Variable `ebpf:"idle_tcp"`
 	IdleUdp            *ebpf.Variable `ebpf:"idle_udp"`
+	IsIngress          *ebpf.Variable `ebpf:"is_ingress"`
 	KernelClientsKey   *ebpf.Variable `ebpf:"kernel_clients_key"`
 	KernelClientsValue *ebpf.Variable `ebpf:"kernel_clients_value"`
 	KernelOpensKey     *ebpf.Variable `ebpf:"kernel_opens_key"`

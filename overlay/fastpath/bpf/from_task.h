@@ -42,6 +42,9 @@ SEC("tc") int from_task(struct __sk_buff *skb)
 	if (!own || (void *)(frame + 1) > (void *)(long)skb->data_end)
 		return NEXT;
 	struct ethhdr eth = *frame;
+	// On the ingress network, a task may send only to entry nodes. The bridge drops and counts other frames.
+	if (is_ingress && (eth.h_dest[2] != 169 || eth.h_dest[3] != 254))
+		return NEXT;
 	bool direct = allows_direct(eth.h_dest);
 	if (direct)
 		eth.h_dest[4] &= ~MAY_ANSWER;

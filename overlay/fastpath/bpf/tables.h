@@ -12,6 +12,7 @@ volatile const __u32 bridge;     // index
 volatile const __u32 self;       // the host's own VTEP
 volatile const __u16 port;       // UDP port of VXLAN
 volatile const __u32 mtu;        // of the network, in bytes, in the host's byte order
+volatile const bool is_ingress;  // the network is the ingress network
 volatile const bool unwraps_ip6; // the kernel can take headers of IPv4 off IPv6
 
 // Settings of the routing mesh, for the host's programs.
