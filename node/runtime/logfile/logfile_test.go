@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -43,6 +44,7 @@ func TestRotation(t *testing.T) {
 			}
 		}
 		all, err := filepath.Glob(path + "*")
+		all = slices.DeleteFunc(all, func(name string) bool { return name == path+previousSuffix })
 		if err != nil || len(all) != files {
 			t.Errorf("files %v %v", all, err)
 		}

@@ -115,34 +115,60 @@ func (r *Reader) advance() (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("size of the log: %w", err)
 	}
-	if !r.packed && own.Size() != r.offset { // written since the last read, or emptied
-		if own.Size() < r.offset {
-			_, err = r.file.Seek(0, io.SeekStart)
-			r.buffer.Reset(r.file)
-			r.line, r.offset = r.line[:0], 0
-		}
-		return true, err
+	name, stillNext := r.successor(own)
+	// Look at the size last: the writer may have added a line just before it rotated the file.
+	if own, err = r.file.Stat(); err != nil {
+		return false, fmt.Errorf("size of the log: %w", err)
 	}
+	switch {
+	case !r.packed && own.Size() > r.offset:
+		return true, nil
+	case !r.packed && own.Size() < r.offset: // another program has truncated the file
+		_, err = r.file.Seek(0, io.SeekStart)
+		r.buffer.Reset(r.file)
+		r.line, r.offset = r.line[:0], 0
+		return true, err
+	case stillNext == nil: // what is left begins with the oldest file
+		r.file.Close()
+		r.file, r.missed = nil, true
+		return true, nil
+	case name == "":
+		return false, nil
+	}
+	file, packed, err := openFile(name)
+	if errors.Is(err, fs.ErrNotExist) { // the writer is about to create it
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("open the log: %w", err)
+	}
+	if !stillNext() { // the writer has rotated again, so this may be a later file
+		return true, file.Close()
+	}
+	return true, r.start(file, packed)
+}
+
+// successor returns the name of the file that follows the open file, or "" if the open file is the newest. stillNext
+// reports whether the name is still right. It is nil if the following file may have been deleted.
+func (r *Reader) successor(own fs.FileInfo) (name string, stillNext func() bool) {
 	for i := range files(r.path) {
-		if !is(older(r.path, i), own) {
+		stillNext = func() bool { return is(older(r.path, i), own) }
+		if !stillNext() {
 			continue
 		}
-		if i == 0 {
-			return false, nil
+		if i > 0 {
+			name = older(r.path, i-1)
 		}
-		file, packed, err := openFile(older(r.path, i-1))
-		if errors.Is(err, fs.ErrNotExist) { // the writer is about to create it
-			return false, nil
-		}
-		if err != nil {
-			return false, fmt.Errorf("open the log: %w", err)
-		}
-		return true, r.start(file, packed)
+		return name, stillNext
 	}
-	// Rotated away: what is left begins with the oldest file.
-	r.file.Close()
-	r.file, r.missed = nil, true
-	return true, nil
+	stillNext = func() bool {
+		previous, _ := os.Readlink(r.path + previousSuffix)
+		return previous == inode(own)
+	}
+	if !stillNext() {
+		return "", nil
+	}
+	return r.path, stillNext
 }
 
 // Close closes the current file.

@@ -6,6 +6,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -101,4 +103,56 @@ func FuzzReader(f *testing.F) {
 		}
 		t.Error("the log does not end")
 	})
+}
+
+// TestReaderNeverLosesLinesSilently: for each number of files and each size of a burst, a follower returns every line
+// once and in order, or says that lines are missing. It misses none as long as a burst fits into one file.
+func TestReaderNeverLosesLinesSilently(t *testing.T) {
+	const linesPerFile = 7
+	for maxFiles := 1; maxFiles <= 3; maxFiles++ {
+		for burst := 1; burst <= 5*linesPerFile; burst++ {
+			if gaps := followBursts(t, maxFiles, burst); gaps > 0 && burst <= linesPerFile {
+				t.Errorf("%d files, bursts of %d lines: %d gaps", maxFiles, burst, gaps)
+			}
+		}
+	}
+}
+
+func followBursts(t *testing.T, maxFiles, burst int) (gaps int) {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "log")
+	w, err := Open(path, 500, maxFiles)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	r := NewReader(path)
+	defer r.Close()
+	if _, err := r.Next(); !errors.Is(err, io.EOF) {
+		t.Fatalf("empty log: %v", err)
+	}
+	written, last, announced := 0, "0000\n", false
+	for range 10 {
+		for range burst {
+			written++
+			if err := w.Write(Entry{Log: fmt.Sprintf("%04d\n", written), Stream: "stdout"}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for e, err := r.Next(); err == nil; e, err = r.Next() {
+			if e.Log == missedText {
+				gaps, announced = gaps+1, true
+				continue
+			}
+			n, _ := strconv.Atoi(strings.TrimSpace(last))
+			if e.Log <= last || !announced && e.Log != fmt.Sprintf("%04d\n", n+1) {
+				t.Fatalf("%d files, bursts of %d lines: %q follows %q", maxFiles, burst, e.Log, last)
+			}
+			last, announced = e.Log, false
+		}
+		if last != fmt.Sprintf("%04d\n", written) {
+			t.Fatalf("%d files, bursts of %d lines: the last of %d lines is %q", maxFiles, burst, written, last)
+		}
+	}
+	return gaps
 }

@@ -13,6 +13,9 @@ import (
 // Shorten deletes the beginning of a log that is no longer written, so that at most most bytes are left, and returns
 // how many are. With 0 it deletes the whole log.
 func Shorten(path string, most int64) (left int64, err error) {
+	if err := os.Remove(path + previousSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return 0, fmt.Errorf("shorten the log: %w", err)
+	}
 	var names []string
 	for i := range files(path) {
 		names = append(names, older(path, i), older(path, i)+packedSuffix)

@@ -105,7 +105,7 @@ func (w *Writer) rotate() error {
 		}
 	}
 	if w.maxFiles == 1 {
-		if err := os.Truncate(w.path, 0); err != nil {
+		if err := w.removeOnlyFile(); err != nil {
 			return fmt.Errorf("empty the log: %w", err)
 		}
 	}
@@ -117,6 +117,24 @@ func (w *Writer) rotate() error {
 		go func(result chan<- error) { result <- pack(older(w.path, 1)) }(w.packed)
 	}
 	return errors.Join(packed, full.Close())
+}
+
+// previousSuffix ends the name of a symbolic link whose target is the inode number of the file that a log with one file
+// deleted last. A follower that still has that file open learns from it that no other file came in between.
+const previousSuffix = ".previous"
+
+// removeOnlyFile deletes the full file. Truncating it would take the unread lines away from followers.
+func (w *Writer) removeOnlyFile() error {
+	// Without the link, followers only report a gap that may not exist.
+	// That must not keep a full disk from being freed.
+	_ = os.Remove(w.path + previousSuffix)
+	if info, err := w.file.Stat(); err == nil {
+		_ = os.Symlink(inode(info), w.path+previousSuffix)
+	}
+	if err := os.Remove(w.path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // awaitPacked returns the result of the last compression.

@@ -2,6 +2,7 @@ package runtimetest
 
 import (
 	"path/filepath"
+	"slices"
 	"time"
 
 	"shoal/control/api"
@@ -18,7 +19,7 @@ func testLogLimits(c *Case) {
 		c.Start(spec)
 		c.End(spec.ID)
 		for ctx := c.Ctx(); ; time.Sleep(5 * time.Millisecond) { // the log's writer may end after the container
-			files, err := filepath.Glob(filepath.Join(filepath.Dir(spec.LogPath), "*"))
+			files, err := logFiles(filepath.Join(filepath.Dir(spec.LogPath), "*"))
 			c.must(err)
 			if len(files) == want {
 				break
@@ -28,8 +29,14 @@ func testLogLimits(c *Case) {
 			}
 		}
 		c.must(c.Runtime.Remove(c.Ctx(), spec.ID))
-		if files, err := filepath.Glob(spec.LogPath + "*"); err != nil || len(files) != want {
+		if files, err := logFiles(spec.LogPath + "*"); err != nil || len(files) != want {
 			c.Errorf("of the log of a removed container there is %q %v", files, err)
 		}
 	}
+}
+
+// logFiles returns the files that match a pattern, without the link that a log with one file keeps for its followers.
+func logFiles(pattern string) ([]string, error) {
+	files, err := filepath.Glob(pattern)
+	return slices.DeleteFunc(files, func(name string) bool { return filepath.Ext(name) == ".previous" }), err
 }
