@@ -21,6 +21,7 @@ import (
 	"shoal/control/durable"
 	"shoal/node/runtime"
 	"shoal/node/runtime/filetree"
+	"shoal/overlay/netns"
 )
 
 // FilesCommand is the sub-command of Config.LogBinary that works on the files of one container. Its only argument is a
@@ -44,6 +45,8 @@ type fileRequest struct {
 	Path   string
 	// Root is the container's root directory, "" for the one that the process has open as rootDescriptor.
 	Root string `json:",omitempty"`
+	// PID is the first process of a running container.
+	PID int `json:",omitempty"`
 	// Excluded are paths whose content is not read.
 	Excluded []string `json:",omitempty"`
 	// Mounts are made below Root, for this process only. ReadOnly makes what is not on them read-only.
@@ -139,10 +142,7 @@ func (q *fileRequest) answer(tree filetree.Tree) (a fileAnswer, err error) {
 // enter makes the container's root directory that of this process.
 func (q *fileRequest) enter() error {
 	if q.Root == "" {
-		if err := unix.Fchdir(rootDescriptor); err != nil {
-			return fmt.Errorf("open the container's root directory: %w", err)
-		}
-		return changeRoot(".")
+		return q.enterRunning()
 	}
 	// The process has mounts of its own. Those of the node go on to appear here, but not the reverse.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
@@ -162,6 +162,34 @@ func (q *fileRequest) enter() error {
 		}
 	}
 	return changeRoot(q.Root)
+}
+
+// enterRunning enters the root directory of a running container. To write, it also joins the container's mount
+// namespace. From any other namespace, the kernel allows deleting a mount point, and then detaches the mount.
+func (q *fileRequest) enterRunning() error {
+	if q.Action != writeFiles {
+		return enterRootDescriptor()
+	}
+	mounts, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", q.PID))
+	if err != nil {
+		// Not %w: the caller must not conclude that a file of the container is missing.
+		return fmt.Errorf("open the container's mount namespace: %v", err)
+	}
+	defer mounts.Close()
+	if err := enterRootDescriptor(); err != nil { // for all threads
+		return err
+	}
+	if err := netns.JoinMounts(mounts); err != nil { // this goroutine unpacks the archive
+		return err
+	}
+	return enterRootDescriptor() // setns has changed the root directory
+}
+
+func enterRootDescriptor() error {
+	if err := unix.Fchdir(rootDescriptor); err != nil {
+		return fmt.Errorf("open the container's root directory: %w", err)
+	}
+	return changeRoot(".")
 }
 
 // enterBoth makes Scratch the root directory, with the container's files at /now and those of its image at /image.

@@ -46,7 +46,7 @@ func (r *Runtime) liveFiles(at runtime.FilePath) fileView {
 		if err != nil {
 			return fmt.Errorf("list the mounts of container %s: %w", at.Container, err)
 		}
-		return use(ctx, fileRequest{Excluded: excluded}, root)
+		return use(ctx, fileRequest{Excluded: excluded, PID: r.read(c).PID}, root)
 	}
 }
 
