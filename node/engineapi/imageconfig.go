@@ -46,7 +46,7 @@ func inspectedImageOf(i runtime.Image, names image.Summary) inspectedImage {
 			Os: cmp.Or(i.Platform.OS, goOS), RootFS: image.RootFS{Type: "layers"},
 		},
 		Config: cfg, ContainerConfig: cfg, Comment: i.Comment, Author: i.Author, VirtualSize: i.Size,
-		GraphDriver: storage.DriverData{Name: graphDriver, Data: map[string]string{}},
+		Parent: i.Parent, GraphDriver: storage.DriverData{Name: graphDriver, Data: map[string]string{}},
 	}
 	for _, layer := range i.Layers {
 		out.RootFS.Layers = append(out.RootFS.Layers, layer.DiffID)

@@ -127,6 +127,8 @@ type Image struct {
 	Target   ocispec.Descriptor
 	Platform ocispec.Platform
 	Size     int64 // bytes
+	// Parent is the id of the image from which Derive made this image on this node, or "".
+	Parent string `json:",omitempty"`
 	// Layers are the layers of the image, the lowest first.
 	Layers []Layer
 	// Private is set if the image was pulled with credentials.

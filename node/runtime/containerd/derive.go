@@ -23,6 +23,10 @@ import (
 	"shoal/node/runtime"
 )
 
+// parentLabel on a manifest has the id of the image from which it was derived. It is a label of containerd's content,
+// so that it stays on this node, as in Docker.
+const parentLabel = "shoal.parent"
+
 // Derive makes an image of another one and one more layer. The image gets its name last, once it is unpacked.
 func (r *Runtime) Derive(ctx context.Context, d runtime.Derived) (_ runtime.Image, err error) {
 	made := images.Image{}
@@ -43,6 +47,10 @@ func (r *Runtime) Derive(ctx context.Context, d runtime.Derived) (_ runtime.Imag
 	}
 	if made.Target, err = r.writeDerived(ctx, base, d); err != nil {
 		return runtime.Image{}, err
+	}
+	parent := content.Info{Digest: made.Target.Digest, Labels: map[string]string{parentLabel: base.id.String()}}
+	if _, err := r.client.ContentStore().Update(ctx, parent, "labels."+parentLabel); err != nil {
+		return runtime.Image{}, fmt.Errorf("record the parent of the new image: %w", err)
 	}
 	if made.Name == "" {
 		made.Name = untagged + made.Target.Digest.String()

@@ -44,6 +44,7 @@ type facts struct {
 	config     ocispec.Image
 	docker     dockerConfig
 	chainID    string
+	parent     string // see parentLabel
 	size       int64
 	layers     []int64 // the size of each, as it was fetched
 }
@@ -143,6 +144,11 @@ func (r *Runtime) facts(ctx context.Context, target ocispec.Descriptor) (*facts,
 		f.size += layer.Size
 		f.layers = append(f.layers, layer.Size)
 	}
+	info, err := store.Info(ctx, target.Digest)
+	if err != nil {
+		return nil, fmt.Errorf("labels of image %s: %w", target.Digest, err)
+	}
+	f.parent = info.Labels[parentLabel]
 	f.chainID = identity.ChainID(f.config.RootFS.DiffIDs).String()
 	r.images.put(target.Digest, f)
 	return f, nil
@@ -246,7 +252,7 @@ func (r *Runtime) imageByID(ctx context.Context, hex string) (*image, error) {
 func (i *image) public() runtime.Image {
 	c := i.config.Config
 	out := runtime.Image{
-		Name: i.name, ID: i.id.String(), Digest: i.target.String(), Size: i.size,
+		Name: i.name, ID: i.id.String(), Digest: i.target.String(), Size: i.size, Parent: i.parent,
 		Target: i.descriptor, Platform: i.config.Platform, Private: i.private, Pulled: i.pulled, LastUsed: i.lastUsed,
 		Env: c.Env, Cmd: c.Cmd, Entrypoint: c.Entrypoint, User: c.User, WorkingDir: c.WorkingDir,
 		StopSignal: c.StopSignal, Labels: c.Labels, OnBuild: i.docker.Config.OnBuild,

@@ -43,6 +43,7 @@ func (f *Runtime) Derive(_ context.Context, d runtime.Derived) (_ runtime.Image,
 	image := f.describe(loaded(s, string(content)), manifestPrefix+string(content))
 	image.Name, image.Author, image.Comment, image.Private = d.Name, d.Step.Author, d.Step.Comment, base.Private
 	image.Layers, image.Size = slices.Concat(base.Layers, image.Layers), base.Size+image.Size
+	image.Parent = base.ID
 	f.files[image.ID] = applyLayer(f.files[base.ID], layer)
 	f.put(image)
 	return image, nil

@@ -24,6 +24,9 @@ func (c *Case) derive(base, name string, layer io.Reader) runtime.Image {
 	made, err := c.Runtime.Derive(c.Ctx(), d)
 	c.must(err)
 	c.Cleanup(func() { c.must(c.Runtime.RemoveImage(context.Background(), made.ID)) })
+	if parent, err := c.Runtime.Image(c.Ctx(), base); err != nil || made.Parent != parent.ID {
+		c.Errorf("the parent is %q, want %q: %v", made.Parent, parent.ID, err)
+	}
 	return made
 }
 
