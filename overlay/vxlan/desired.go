@@ -17,6 +17,7 @@ type wantedLink struct {
 	// private is the key of a WireGuard device.
 	private wireguard.Private
 	sub     Subinterface
+	sysctls map[string]string // as in Interface
 }
 
 // wantedNamespace is a wanted namespace.
@@ -204,10 +205,11 @@ func (w *desired) sandbox(s Sandbox, masters map[string]LinkID) {
 		wantedNamespace{path: s.Namespace, rules: s.Rules, published: published, untracked: s.Untracked})
 	w.add(&wantedLink{LinkID: LinkID{s.Namespace, "lo"}, Link: Link{Kind: KindLoopback}})
 	for _, iface := range s.Interfaces {
-		inner := &wantedLink{LinkID: LinkID{s.Namespace, iface.Name}, sub: iface.Sub, Link: Link{
+		inner := &wantedLink{LinkID: LinkID{s.Namespace, iface.Name}, sub: iface.Sub, sysctls: iface.Sysctls}
+		inner.Link = Link{
 			Kind: KindVeth, MTU: iface.MTU, MAC: iface.MAC, Addrs: iface.Addrs, Routes: routes(s.Routes, iface.Name),
 			Neighbors: neighbors(iface.Neighbors),
-		}}
+		}
 		if iface.Sub.Parent != "" {
 			inner.Kind = iface.Sub.Kind
 			w.add(inner)

@@ -1,6 +1,7 @@
 package vxlan
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -45,6 +46,9 @@ func (p *planner) create(w *wantedLink) Link {
 		start.MTU = w.MTU
 	case w.Kind == KindVeth:
 		start.MTU, start.MAC = w.MTU, w.MAC
+	}
+	for _, key := range slices.Sorted(maps.Keys(w.sysctls)) {
+		p.do(SetSysctl{w.Namespace, key, w.sysctls[key]})
 	}
 	return start
 }

@@ -154,6 +154,9 @@ type Sandbox struct {
 	Rules []Rule
 	// Untracked is set if the namespace does without connection tracking.
 	Untracked bool `json:"-"`
+	// SelfManaged is set once the sandbox is configured, if a container in it has NET_ADMIN. What the container
+	// changes in the namespace is not drift.
+	SelfManaged bool `json:",omitempty"`
 }
 
 // Rule is a policy routing rule for IPv4, or for IPv6 if Six is set. It applies Table to packets whose mark, ANDed
@@ -180,6 +183,8 @@ type Interface struct {
 	MTU   int
 	// Neighbors holds permanent entries. The task may have further ones.
 	Neighbors []Neighbor
+	// Sysctls are set once, when the interface is created.
+	Sysctls map[string]string `json:",omitempty"`
 }
 
 // Subinterface says how an interface shares the link Parent of the node's own namespace.

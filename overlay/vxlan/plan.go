@@ -12,9 +12,14 @@ import (
 // could leave by what is removed. If nothing differs, Plan returns nothing.
 //
 // Plan does not change a sandbox whose path was removed while its interfaces still exist: processes run in it, and a
-// new namespace would not help them. Nor does it change namespaces that could not be read.
-func Plan(desired Desired, actual Actual) []Op {
-	p := &planner{desired: newDesired(desired), have: map[LinkID]Link{}, actual: actual, fresh: map[string]bool{}}
+// new namespace would not help them. Nor does it change namespaces that could not be read. It undoes nothing that
+// a container did in a self-managed sandbox.
+func Plan(desired Desired, actual Actual) []Op { return PlanAfter(nil, desired, actual) }
+
+// plan returns the operations for every difference, including those inside self-managed sandboxes.
+func plan(desired Desired, actual Actual) []Op {
+	p := &planner{desired: newDesired(desired), have: map[LinkID]Link{}, actual: actual, fresh: map[string]bool{},
+		selfManaged: selfManaged(desired, actual)}
 	for path, ns := range actual.Namespaces {
 		for name, link := range ns.Links {
 			p.have[LinkID{path, name}] = link
@@ -62,6 +67,8 @@ type planner struct {
 	// have holds the existing links without those that first deletes. fresh marks namespaces that the plan creates.
 	have  map[LinkID]Link
 	fresh map[string]bool
+	// selfManaged contains the paths of the sandboxes with that setting.
+	selfManaged map[string]bool
 	// rerouted marks the links whose routes the kernel drops during the plan.
 	first, ops, last []Op
 	rerouted         map[LinkID]bool
@@ -134,11 +141,14 @@ func (p *planner) clearLink(at LinkID) {
 }
 
 // paired reports whether both ends of a veth pair exist and belong together. It also returns true if the inner end
-// cannot be seen because its sandbox has lost its path.
+// cannot be seen because its sandbox has lost its path, or because its container may have renamed or moved it.
 func (p *planner) paired(w *wantedLink) bool {
 	outer, ok := p.have[w.LinkID]
 	if _, named := p.actual.Namespaces[w.inner.Namespace]; ok && !named {
 		return !p.overlay(w.inner.Namespace)
+	}
+	if ok && p.selfManaged[w.inner.Namespace] {
+		return true
 	}
 	inner, ok2 := p.have[w.inner]
 	return ok && ok2 && inner.Kind == KindVeth && outer.PeerIndex == inner.Index && inner.PeerIndex == outer.Index
