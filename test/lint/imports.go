@@ -27,7 +27,7 @@ var layers = map[string]int{
 	"dataplane/nft":  2, "dataplane/hostfirewall": 2, "dataplane/trace": 2, "dataplane/livetrace": 2,
 	"dataplane/sockdiag": 2, "dataplane/hostrules": 2, "dataplane/socklb": 2, "dataplane/returnpath": 2,
 	"dns/server": 2, "dataplane/netfilter/netfiltertest": 2, "node/runtime": 2,
-	"node/settings": 2, "control/autoscale": 2, "dataplane/doorbell": 2,
+	"node/settings": 2, "control/autoscale": 2, "dataplane/doorbell": 2, "dataplane/relay": 2,
 	"node/volume": 2, "node/csi": 2, "node/bridges": 2,
 	"control/leader": 3, "control/dispatch": 3, "control/join": 3, "control/bootstrap": 3, "control/backup": 3,
 	"control/dockerapi": 3,
@@ -44,6 +44,7 @@ var layers = map[string]int{
 
 // sameLayer lists the allowed imports between packages of the same layer.
 var sameLayer = map[string][]string{
+	"control/api":            {"control/input"},
 	"control/alloc":          {"control/store"},
 	"control/scheduler":      {"control/store", "control/scheduler"},
 	"control/orchestrate":    {"control/orchestrate", "control/scheduler", "control/template"},
