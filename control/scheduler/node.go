@@ -8,12 +8,6 @@ import (
 	"shoal/control/api"
 )
 
-// A node is the last choice for a service version that has failed on it failuresTooMany times within failuresWindow.
-const (
-	failuresTooMany = 5
-	failuresWindow  = 5 * time.Minute
-)
-
 // version identifies a version of a service's spec.
 type version struct {
 	serviceID string
@@ -39,6 +33,9 @@ type node struct {
 	lastPort uint32
 	// failures holds, by version and task id, when tasks failed on this node.
 	failures map[version]map[string]time.Time
+	// deletedFailures holds the times of the last failures whose tasks are deleted, oldest first. A new leader does not
+	// have them.
+	deletedFailures map[version][]time.Time
 }
 
 func newNode() *node {
@@ -86,34 +83,6 @@ func (n *node) occupy(t *api.Task, sign int) {
 			delete(n.ports, p)
 		}
 	}
-}
-
-func (n *node) fail(t *api.Task, sign int) {
-	if t.Status.State != swarm.TaskStateFailed && t.Status.State != swarm.TaskStateRejected {
-		return
-	}
-	v := version{t.ServiceID, t.SpecVersion}
-	if sign < 0 {
-		if delete(n.failures[v], t.ID); len(n.failures[v]) == 0 {
-			delete(n.failures, v)
-		}
-		return
-	}
-	if n.failures[v] == nil {
-		n.failures[v] = map[string]time.Time{}
-	}
-	n.failures[v][t.ID] = t.Status.Timestamp
-}
-
-// failing reports whether the version has recently failed on this node too often.
-func (n *node) failing(now time.Time, v version) bool {
-	recent := 0
-	for _, at := range n.failures[v] {
-		if now.Sub(at) < failuresWindow {
-			recent++
-		}
-	}
-	return recent >= failuresTooMany
 }
 
 func reservations(spec *swarm.TaskSpec) swarm.Resources {

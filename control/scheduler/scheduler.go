@@ -75,7 +75,7 @@ func (s *Scheduler) DropNode(id string) {
 
 // SetTask adds or replaces a task.
 func (s *Scheduler) SetTask(t *api.Task) {
-	s.DropTask(t.ID)
+	s.removeTask(t.ID)
 	s.tasks[t.ID] = t
 	switch {
 	case placed(t):
@@ -87,8 +87,15 @@ func (s *Scheduler) SetTask(t *api.Task) {
 	s.addToSlot(t)
 }
 
-// DropTask removes a task.
+// DropTask removes a task that was deleted.
 func (s *Scheduler) DropTask(id string) {
+	if t := s.tasks[id]; t != nil && placed(t) {
+		s.node(t.NodeID).rememberFailure(t)
+	}
+	s.removeTask(id)
+}
+
+func (s *Scheduler) removeTask(id string) {
 	old := s.tasks[id]
 	if old == nil {
 		return
