@@ -400,7 +400,7 @@ func TestDeadNodesTasksRunElsewhere(t *testing.T) {
 	m.mustRun(id, 6)
 	m.mustRun(every, 2)
 	m.revive("n2")
-	m.settle(time.Minute)
+	m.settle(2 * time.Minute) // includes the rebalancing
 	m.mustRun(id, 6)
 	m.mustRun(every, 3)
 }

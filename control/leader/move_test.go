@@ -93,7 +93,7 @@ func TestWhoStartsFirstInADrain(t *testing.T) {
 				n.Spec.Labels = map[string]string{api.LabelDrain: api.DrainNow}
 			}
 		})
-		m.settle(time.Second)
+		m.settle(10 * time.Second)
 		want := map[bool][2]int{true: {1, 2}, false: {0, 1}}[row.first]
 		if m.mustRun(id, 1); [2]int{*floor, *ceiling} != want || m.running(id)[0].NodeID == old.NodeID {
 			t.Errorf("%s: from %d to %d tasks ran, want %v:\n%s", name, *floor, *ceiling, want, m.dump(id))
@@ -107,10 +107,12 @@ func TestADrainMovesAFewAtATimeAndOutlivesLeaders(t *testing.T) {
 	m.settle(time.Minute)
 	floor, _ := m.watch(id)
 	m.setAvailability("n1", swarm.NodeAvailabilityDrain)
-	for m.plan(); m.obey(); m.plan() {
+	for end := m.now.Add(time.Minute); m.now.Before(end); m.now = m.now.Add(time.Second) {
+		m.plan()
 		if starting := arriving(m.view().TasksByService(id)); starting > orchestrate.MovesAtOnce {
 			t.Fatalf("%d successors start at once:\n%s", starting, m.dump(id))
 		}
+		m.obey()
 		m.elect()
 	}
 	if got := m.spread(id); *floor != 30 || !maps.Equal(got, map[string]int{"n2": 15, "n3": 15}) {

@@ -21,12 +21,15 @@ const (
 	RoomPatience = 30 * time.Second
 	// movePatience is how long a successor may take to run if the task that it replaces may as well stay.
 	movePatience = 10 * time.Minute
+	// moveMonitorMax bounds how long a task waits for the monitoring of its successor.
+	moveMonitorMax = time.Minute
 	// movePause is the least time between a successor's failure and the next one.
 	movePause = api.DefaultRestartDelay
 )
 
 // PlanMoves gives successors to the tasks that wait on drained nodes, a few at a time. StopSurplus stops such a task
-// once its successor runs. PlanMoves also gives up moves that get nowhere. newID returns the ids of new tasks.
+// once its successor has run for the monitoring period. PlanMoves also gives up moves that get nowhere. newID returns
+// the ids of new tasks.
 func PlanMoves(now time.Time, v View, s *api.Service, newID func() string) Plan {
 	var p Plan
 	if s.Spec.Mode.Replicated == nil {
@@ -65,6 +68,15 @@ func PlanMoves(now time.Time, v View, s *api.Service, newID func() string) Plan 
 	return p
 }
 
+// monitoredUntil returns the end of a successor's monitoring period, or the zero time if it has not started. If the
+// successor fails before then, the task that it replaces keeps running.
+func monitoredUntil(s *api.Service, next *api.Task) time.Time {
+	if next.StartedAt.IsZero() {
+		return time.Time{}
+	}
+	return next.StartedAt.Add(min(api.WithUpdateDefaults(s.Spec.UpdateConfig).Monitor, moveMonitorMax))
+}
+
 func movesAtOnce(s *api.Service) int {
 	parallelism := api.WithUpdateDefaults(s.Spec.UpdateConfig).Parallelism
 	return int(min(max(cmp.Or(parallelism, MaxPlanOps), MovesAtOnce), MaxPlanOps))
@@ -72,7 +84,7 @@ func movesAtOnce(s *api.Service) int {
 
 // cancelMove stops the successor of a task that may stay, if the scheduler has refused it or it does not get to run.
 func cancelMove(p *Plan, now time.Time, old, next *api.Task) {
-	if next == nil || next.Move.Replaces != old.ID {
+	if next == nil || next.Move.Replaces != old.ID || next.Status.State == swarm.TaskStateRunning {
 		return
 	}
 	if due := next.CreatedAt.Add(movePatience); now.Before(due) && (assigned(next) || next.Status.Err == "") {
@@ -96,6 +108,9 @@ func (s *Slot) moving() (old, next *api.Task) {
 		return nil, nil
 	}
 	for _, t := range s.Live() {
+		if t.ID == old.Move.Replaces { // the successor runs, and is being monitored
+			return t, old
+		}
 		if t != old {
 			return old, t
 		}
@@ -171,6 +186,9 @@ func LeavesAfter(v View, s *api.Service, t *api.Task, slots []*Slot) string {
 			cmp.Or(next.Status.Err, "it is new"))
 	}
 	text := "stays until its successor runs"
+	if next.Status.State == swarm.TaskStateRunning {
+		text = "stays while its successor is monitored"
+	}
 	if n := v.Node(next.NodeID); n != nil {
 		text += " on " + n.Description.Hostname
 	}

@@ -34,7 +34,7 @@ func PlanReplicated(now time.Time, v View, s *api.Service, newID func() string) 
 		if p.Full() {
 			return p
 		}
-		p.Add(slot.StopSurplus(now, v, compared)...)
+		slot.StopSurplus(&p, now, v, s, compared)
 		stopMisplaced(&p, now, v, s, slot, compared)
 	}
 	for _, number := range FreeNumbers(slots, min(replicas-len(slots), MaxPlanOps)) {
@@ -61,7 +61,7 @@ func PlanGlobal(now time.Time, v View, s *api.Service, newID func() string) Plan
 		case v.Node(slot.NodeID) == nil:
 			p.Add(removeSlot(now, slot)...)
 		default:
-			p.Add(slot.StopSurplus(now, v, compared)...)
+			slot.StopSurplus(&p, now, v, s, compared)
 			stopMisplaced(&p, now, v, s, slot, compared)
 		}
 	}

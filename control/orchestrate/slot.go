@@ -145,11 +145,12 @@ func mayRun(v View, t *api.Task) bool { return t.Alive() && !Down(v.Node(t.NodeI
 
 // StopSurplus shuts down surplus tasks of the slot. An update with start-first order, a move, or a leader that died
 // half-way, can leave several live tasks. Once the best of them runs, all others are surplus; of several tasks of one
-// version one is enough, unless one is the successor of the other.
-func (s *Slot) StopSurplus(now time.Time, v View, with *Comparison) []api.Op {
+// version one is enough, unless one is the successor of the other. A task that moves stays until its successor has
+// run for the monitoring period.
+func (s *Slot) StopSurplus(p *Plan, now time.Time, v View, service *api.Service, with *Comparison) {
 	live := s.Live()
 	if len(live) < 2 {
-		return nil
+		return
 	}
 	dirty := func(t *api.Task) bool { return with.IsDirty(t, v.Node(t.NodeID)) }
 	better := func(a, b *api.Task) bool {
@@ -170,17 +171,19 @@ func (s *Slot) StopSurplus(now time.Time, v View, with *Comparison) []api.Op {
 	}
 	sort.SliceStable(live, func(i, j int) bool { return better(live[i], live[j]) })
 	best := live[0]
-	var ops []api.Op
 	for _, t := range live[1:] {
 		if t.Move.Replaces == best.ID && (!dirty(t) || dirty(best)) {
 			continue // best stops once its successor runs
 		}
+		if end := monitoredUntil(service, best); best.Move.Replaces == t.ID && now.Before(end) && mayRun(v, t) {
+			p.WakeAt(end)
+			continue
+		}
 		same := t.SpecVersion == best.SpecVersion && best.Move.Replaces != t.ID
 		if same || best.Status.State == swarm.TaskStateRunning {
-			ops = append(ops, SetDesiredState(now, t, swarm.TaskStateShutdown))
+			p.Add(SetDesiredState(now, t, swarm.TaskStateShutdown))
 		} else {
 			best = t
 		}
 	}
-	return ops
 }

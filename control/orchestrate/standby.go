@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -30,6 +31,8 @@ func PlanStandby(now time.Time, v View, s *api.Service, newID func() string) Pla
 	switch {
 	case called >= 0 && (s.Asleep() || s.Replicas() > 0):
 		startStandby(&p, now, s, standbys, standbys[called], slots)
+	case s.Asleep() && Paused(s):
+		keepPausedStandby(&p, now, v, s, standbys, slots, newID)
 	case s.Asleep():
 		keepStandby(&p, now, v, s, standbys, slots, newID)
 	case ready >= 0 && s.Replicas() > 0: // a client may be on its way to it
@@ -86,6 +89,40 @@ func keepStandby(p *Plan, now time.Time, v View, s *api.Service, standbys []*api
 	removeOthers(p, now, standbys, stays)
 	t := NewTask(now, newID(), s, FreeNumbers(slots, 1)[0], "")
 	t.Standby, t.DesiredState = true, swarm.TaskStateReady
+	p.Add(api.Create(t))
+}
+
+// keepPausedStandby keeps a standby task of the version that worked while an update is paused. The standby task that
+// paused the update stays too, so that users see its error.
+func keepPausedStandby(p *Plan, now time.Time, v View, s *api.Service, standbys []*api.Task, slots []*Slot,
+	newID func() string) {
+	older := slices.DeleteFunc(slices.Clone(standbys), func(t *api.Task) bool { return t.SpecVersion == s.SpecVersion })
+	var model, stays *api.Task
+	for _, slot := range slots {
+		model = cmp.Or(slot.Running(), model)
+	}
+	for _, t := range older {
+		switch due := t.Status.Timestamp.Add(movePause); {
+		case t.Alive() && !mustLeave(s, t, v.Node(t.NodeID), &t.Spec):
+			if standsReady(v, t) {
+				removeOthers(p, now, older, t)
+			}
+			return
+		case ended(t) && now.Before(due):
+			p.WakeAt(due)
+			return
+		case standsReady(v, t):
+			stays = t
+		}
+		model = t
+	}
+	if model == nil || !IsDirty(s, model, v.Node(model.NodeID)) {
+		keepStandby(p, now, v, s, standbys, slots, newID) // no earlier version is left
+		return
+	}
+	removeOthers(p, now, older, stays)
+	t := NewReplacement(now, v, newID(), s, model)
+	t.Slot, t.Standby, t.DesiredState = FreeNumbers(slots, 1)[0], true, swarm.TaskStateReady
 	p.Add(api.Create(t))
 }
 

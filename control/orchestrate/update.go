@@ -120,6 +120,7 @@ func (r *updateRound) survey() {
 			r.follow(clean)
 		}
 	}
+	r.surveyStandbys()
 	sort.Slice(r.failed, func(i, j int) bool {
 		a, b := r.failed[i], r.failed[j]
 		if !a.Status.Timestamp.Equal(b.Status.Timestamp) {
@@ -130,6 +131,24 @@ func (r *updateRound) survey() {
 	sort.SliceStable(r.dirty, func(i, j int) bool {
 		return r.dirty[i].Running() == nil && r.dirty[j].Running() != nil
 	})
+}
+
+// surveyStandbys follows the update of a service that has scaled to zero. PlanStandby creates the new standby task, and
+// the update is in flight until that task is prepared.
+func (r *updateRound) surveyStandbys() {
+	if !r.s.Asleep() {
+		return
+	}
+	prepared, failed := false, len(r.failed)
+	for _, t := range r.view.TasksByService(r.s.ID) {
+		prepared = prepared || standsReady(r.view, t) && !r.isDirty(t)
+		if t.StandsBy() && ended(t) && r.active() && t.SpecVersion == r.s.SpecVersion {
+			r.failed = append(r.failed, t)
+		}
+	}
+	if !prepared && (len(r.failed) == failed || r.config.FailureAction != swarm.UpdateFailureActionContinue) {
+		r.inFlight++
+	}
 }
 
 // clean returns a live task of the slot that matches the spec, nil if there is none.
@@ -206,7 +225,7 @@ func (r *updateRound) failures(slot *Slot) []*api.Task {
 }
 
 func (r *updateRound) tooManyFailed() bool {
-	return len(r.failed) > 0 && float32(len(r.failed))/float32(len(r.slots)) > r.config.MaxFailureRatio
+	return len(r.failed) > 0 && float32(len(r.failed))/float32(max(len(r.slots), 1)) > r.config.MaxFailureRatio
 }
 
 // fail carries out the failure action, and reports whether the update stops.
