@@ -27,6 +27,8 @@ type Caller struct {
 	// UserSpec has only a name and the role admin for a caller who is no user: root, or a client with a certificate of
 	// the node's own authority.
 	api.UserSpec
+	// AdminPorts are the TCP ports of the API on the node that serves the request.
+	AdminPorts []uint32
 	// Record notes the changes that the caller has proposed, with the reason if they failed. It may be nil.
 	Record func(ops []api.Op, err error)
 }
@@ -86,6 +88,10 @@ func (c Caller) Sees(v *store.View, k api.Key) bool {
 		return c.owns(v, o)
 	}
 }
+
+// SeesNodeMessages reports whether the caller may read what nodes report about themselves. The messages name host
+// processes and the services of all stacks.
+func (c Caller) SeesNodeMessages() bool { return c.Role == api.RoleAdmin || c.Role == api.RoleReader }
 
 // SeesEvent reports whether the caller gets an event. A deployer gets those of the cluster's nodes and of its own
 // stacks, and none of a node's own: their attributes are labels that anybody may choose.

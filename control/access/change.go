@@ -31,6 +31,14 @@ func (c Caller) CheckOps(v *store.View, ops []api.Op) error {
 	return nil
 }
 
+// CheckOwner returns an api.Forbidden error unless the caller is an admin, or the object is in one of its stacks.
+func (c Caller) CheckOwner(v *store.View, o api.Object) error {
+	if c.Role == api.RoleAdmin || c.owns(v, o) {
+		return nil
+	}
+	return c.notOwn(o.ObjectKind(), o.ObjectName())
+}
+
 func (c Caller) checkOp(v *store.View, op api.Op) error {
 	kind, old := op.Object.ObjectKind(), v.Object(api.KeyOf(op.Object))
 	if op.Action != api.ActionCreate && !c.owns(v, old) {

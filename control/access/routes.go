@@ -68,6 +68,7 @@ var routes = map[Rule][]string{
 	{false, Open}: {
 		"POST /services/create", "POST /networks/create", "POST /secrets/create", "POST /configs/create",
 		"GET /distribution/{name...}/json", "POST /auth", // both make the node call a registry
+		"POST " + api.StackCheckPath,
 	},
 	{false, OwnObject}: {
 		"POST /services/{id}/update", "DELETE /services/{id}", "DELETE /networks/{id}",

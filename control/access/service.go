@@ -64,7 +64,7 @@ func (c Caller) checkTemplate(v *store.View, spec *swarm.ServiceSpec) error {
 		}
 	}
 	thing := cmp.Or(refusedLabel(spec.Labels, serviceLabels...), refusedLabel(t.ContainerSpec.Labels),
-		refusedValue(t.ContainerSpec), refusedLog(t.LogDriver), refusedPort(spec.EndpointSpec))
+		refusedValue(t.ContainerSpec), refusedLog(t.LogDriver), c.refusedPort(spec.EndpointSpec))
 	if thing != "" {
 		return c.needsAdmin(what, thing)
 	}
@@ -95,16 +95,16 @@ func refusedValue(c *swarm.ContainerSpec) string {
 	return ""
 }
 
-// adminPorts are those of SSH and of the API. A service that asks for one gets it when the node's program restarts, and
-// would lock the admins out.
+// adminPorts are the usual ports of SSH and of the API. A service that asks for one gets it when the node's program
+// restarts, and would lock the admins out.
 var adminPorts = []uint32{22, 2376}
 
-func refusedPort(e *swarm.EndpointSpec) string {
+func (c Caller) refusedPort(e *swarm.EndpointSpec) string {
 	if e == nil {
 		return ""
 	}
 	for _, p := range e.Ports {
-		if slices.Contains(adminPorts, p.PublishedPort) {
+		if slices.Contains(adminPorts, p.PublishedPort) || slices.Contains(c.AdminPorts, p.PublishedPort) {
 			return fmt.Sprintf("the published port %d, at which admins reach the nodes", p.PublishedPort)
 		}
 	}

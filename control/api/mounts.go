@@ -4,6 +4,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
@@ -127,9 +128,19 @@ func checkTmpfs(m mount.Mount) string {
 		switch {
 		case len(option) < 1 || len(option) > 2:
 			return "invalid option array length"
-		case len(option) == 2 || option[0] != "exec" && option[0] != "noexec":
+		case !isTmpfsOption(option):
 			return "invalid option: " + strings.Join(option, "=")
 		}
 	}
 	return ""
+}
+
+// isTmpfsOption reports whether a service's tmpfs may have an option, which is a name or a name and a value. The
+// options dev and suid are left out, because deployers may mount a tmpfs.
+func isTmpfsOption(option []string) bool {
+	if len(option) == 1 {
+		return slices.Contains([]string{"exec", "noexec", "nosuid", "nodev", "atime", "noatime", "relatime"}, option[0])
+	}
+	_, err := strconv.ParseUint(option[1], 10, 32)
+	return err == nil && slices.Contains([]string{"uid", "gid", "nr_inodes"}, option[0])
 }

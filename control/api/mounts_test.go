@@ -35,7 +35,9 @@ func TestCheckMounts(t *testing.T) {
 		{mount.Mount{Type: "tmpfs", Target: "/x/.."}, "destination can't be '/'"},
 		{mount.Mount{Type: "tmpfs", Source: "x", Target: "/b"}, "field Source must not be specified"},
 		{mount.Mount{Type: "tmpfs", Target: "/b", TmpfsOptions: &mount.TmpfsOptions{
-			Options: [][]string{{"exec"}, {"uid", "7"}}}}, "invalid option: uid=7"},
+			Options: [][]string{{"exec"}, {"uid", "7"}}}}, ""},
+		{mount.Mount{Type: "tmpfs", Target: "/b", TmpfsOptions: &mount.TmpfsOptions{
+			Options: [][]string{{"uid", "7,dev"}}}}, "invalid option: uid=7,dev"},
 		{mount.Mount{Type: "npipe", Source: "x", Target: "/b"}, "need a node with Windows"},
 		{mount.Mount{Type: "volume", Target: "/b", ReadOnly: true}, "must not set ReadOnly mode"},
 		{volume("", mount.VolumeOptions{Subpath: "x"}), "must not set Subpath"},

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"shoal/control/input"
 )
 
 // Labels of a service that configure what Docker has no flag for. LabelWeight is also a label of nodes.
@@ -269,7 +271,8 @@ func (p *Policy) read(label, value string) error {
 			names = append(names, l.name)
 		}
 	}
-	return Errorf(Invalid, "no such label: there are %s", strings.Join(names, ", "))
+	return Errorf(Invalid, "no such label%s: there are %s", input.Suggest(label, serviceLabelNames()),
+		strings.Join(names, ", "))
 }
 
 func (p *Policy) readAlgorithm(value string) error {

@@ -67,6 +67,23 @@ func (s *Service) SetSpec(next swarm.ServiceSpec) {
 	}
 }
 
+// RepeatSpec handles an update that changes nothing. It keeps the previous specification, so that a rollback still
+// undoes the last real change, and it resumes a paused update. It returns false after a rollback, where the previous
+// specification is the one that failed: then the caller uses SetSpec.
+func (s *Service) RepeatSpec() bool {
+	if s.UpdateStatus == nil {
+		return true
+	}
+	switch s.UpdateStatus.State {
+	case swarm.UpdateStatePaused:
+		s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating}
+	case swarm.UpdateStateUpdating, swarm.UpdateStateCompleted:
+	default:
+		return false
+	}
+	return true
+}
+
 // RollBack swaps the specification and the previous one, which must exist, with all that belongs to them. The message
 // tells users why.
 func (s *Service) RollBack(now time.Time, message string) {

@@ -82,6 +82,7 @@ func cluster(req swarm.InitRequest, f Params) *api.Cluster {
 	c.ID = f.ClusterID
 	c.Spec = req.Spec
 	api.SetSwarmDefaults(&c.Spec)
+	api.KeepDefaultDriver(&c.Spec, api.DriverBridge)
 	c.TLSInfo = f.TLSInfo
 	c.DefaultAddrPool, c.SubnetSize, c.DataPathPort = req.DefaultAddrPool, req.SubnetSize, req.DataPathPort
 	c.JoinTokens = f.Tokens

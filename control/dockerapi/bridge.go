@@ -17,13 +17,22 @@ import (
 )
 
 // isForBridge reports whether a request is for a network of this node alone. One without a driver is, unless the node
-// can make an overlay and the request has no option of bridges.
+// is a manager, the cluster's default driver is overlay, and the request has no option of bridges.
 func (a *API) isForBridge(req network.CreateRequest) bool {
 	ofBridges := func(name string) bool { return strings.HasPrefix(name, "com.docker.network.bridge.") }
 	return a.cfg.LocalNetworks != nil && (req.Driver == api.DriverBridge ||
 		isForContainers(req) && req.Scope != scopeSwarm && (req.Scope == api.ScopeLocal ||
-			notManager(a.cfg.Lifecycle.Info()) != nil ||
+			notManager(a.cfg.Lifecycle.Info()) != nil || a.defaultsToBridge(req) ||
 			slices.ContainsFunc(slices.Collect(maps.Keys(req.Options)), ofBridges)))
+}
+
+// defaultsToBridge reports whether the cluster's default driver is bridge, and the request has no option that only
+// overlay networks have.
+func (a *API) defaultsToBridge(req network.CreateRequest) bool {
+	_, encrypted := req.Options[api.EncryptedOption]
+	c := a.store().View().Cluster()
+	return c != nil && api.DefaultDriver(c.Spec.Labels) == api.DriverBridge && !encrypted &&
+		req.Options[api.VNIOption] == ""
 }
 
 // createBridge makes a network of this node, and returns its id, which has the form of Docker's.

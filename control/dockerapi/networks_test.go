@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"fmt"
 	"net/netip"
 	"reflect"
 	"strings"
@@ -148,9 +149,36 @@ func TestNetworkThatThePoolHasNoSubnetFor(t *testing.T) {
 	}
 }
 
+// forgetDefaultDriver makes the cluster look like one that an earlier release has created.
+func (c *cluster) forgetDefaultDriver() {
+	cluster := c.store.View().Cluster().Copy()
+	cluster.Spec.Labels = nil
+	c.commit(api.Update(cluster))
+}
+
+func TestNewClustersDefaultToBridge(t *testing.T) {
+	c := newManager(t)
+	cluster := c.store.View().Cluster().Copy()
+	cluster.Spec.Labels = map[string]string{"team": "a"} // as a client that replaces all labels
+	update := fmt.Sprint("/swarm/update?version=", cluster.Version.Index)
+	if code, text := c.do("POST", update, cluster.Spec); code != 200 {
+		t.Fatalf("%d %s", code, text)
+	}
+	for body, want := range map[string]string{
+		`{"Name":"plain"}`: "bridge", `{"Name":"numbered","Options":{"` + api.VNIOption + `":"5000"}}`: "overlay",
+	} {
+		c.do("POST", "/networks/create", body)
+		var n network.Inspect
+		if c.get("/networks/"+strings.Split(body, `"`)[3], &n); n.Driver != want {
+			t.Errorf("%s gives the driver %s, want %s", body, n.Driver, want)
+		}
+	}
+}
+
 // TestNetworkWithoutDriver: docker-compose makes its networks like that, for containers outside services.
 func TestNetworkWithoutDriver(t *testing.T) {
 	c := newManager(t)
+	c.forgetDefaultDriver()
 	for body, attachable := range map[string]bool{
 		`{"Name":"plain"}`: true, `{"Name":"services","Driver":"overlay"}`: false,
 	} {

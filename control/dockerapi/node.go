@@ -7,6 +7,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
@@ -15,12 +16,12 @@ import (
 func (a *API) mountNodes(rt *wire.Router) {
 	resource[*api.Node]{
 		path: "/nodes", filters: []string{"name", "id", "label", "node.label", "role", "membership"},
-		list: func(v *store.View, _ *http.Request, f wire.Filters) ([]any, error) {
+		list: func(v *store.View, r *http.Request, f wire.Filters) ([]any, error) {
 			fits, info := func(n *api.Node) bool { return nodeFits(f, n) }, a.cfg.Lifecycle.Info()
-			return listed(v.Nodes(), fits, func(n *api.Node) any { return showNode(n, info) }), checkNodeFilters(f)
+			return listed(v.Nodes(), fits, func(n *api.Node) any { return showNodeTo(r, n, info) }), checkNodeFilters(f)
 		},
-		inspect: func(_ *store.View, _ *http.Request, n *api.Node) (any, error) {
-			return showNode(n, a.cfg.Lifecycle.Info()), nil
+		inspect: func(_ *store.View, r *http.Request, n *api.Node) (any, error) {
+			return showNodeTo(r, n, a.cfg.Lifecycle.Info()), nil
 		},
 		remove: removeNode,
 	}.mount(a, rt)
@@ -48,6 +49,16 @@ func nodeFits(f wire.Filters, n *api.Node) bool {
 		f.Labels("node.label", n.Spec.Labels) &&
 		f.Exact("role", string(n.Spec.Role)) &&
 		f.Exact("membership", "accepted")
+}
+
+// showNodeTo is showNode without what the caller of a request may not see.
+func showNodeTo(r *http.Request, n *api.Node, info swarm.Info) swarm.Node {
+	if !access.CallerOf(r.Context()).SeesNodeMessages() {
+		hidden := *n
+		hidden.Status.Message = ""
+		n = &hidden
+	}
+	return showNode(n, info)
 }
 
 // showNode returns the node in the form that Docker shows. info has an error while there is no leader. Then no

@@ -100,7 +100,7 @@ func (c *overviewReader) line(u boardUpdate) (out overview.Overview, news bool) 
 		switch {
 		case sees && e.row != nil:
 			c.has[e.id], news = true, true
-			addRow(&out, e.row)
+			addRow(&out, c.redacted(e.row))
 		case c.has[e.id]:
 			delete(c.has, e.id)
 			out.Removed, news = append(out.Removed, e.id), true
@@ -112,6 +112,16 @@ func (c *overviewReader) line(u boardUpdate) (out overview.Overview, news bool) 
 	slices.Sort(out.Removed)
 	overview.Sort(out.Problems)
 	return out, news || u.full
+}
+
+// redacted removes a node's own message from a problem, unless the caller may read it.
+func (c *overviewReader) redacted(row any) any {
+	p, ok := row.(overview.Problem)
+	if !ok || p.Kind != overview.KindNode && p.Kind != overview.KindNodeDown || c.caller.SeesNodeMessages() {
+		return row
+	}
+	p.Reason = "only admins and readers see the details"
+	return p
 }
 
 func addRow(to *overview.Overview, row any) {

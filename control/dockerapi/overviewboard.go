@@ -130,7 +130,12 @@ func (b *board) markNode(id string, matters bool) {
 // sameForServices reports whether two versions of a node agree in all that the rows of services and tasks read.
 func sameForServices(a, b *api.Node) bool {
 	return a.Status.State == b.Status.State && a.Status.Addr == b.Status.Addr && reflect.DeepEqual(a.Spec, b.Spec) &&
-		reflect.DeepEqual(a.Description, b.Description)
+		reflect.DeepEqual(a.Description, b.Description) && slices.Equal(unpublishedPorts(a), unpublishedPorts(b))
+}
+
+func unpublishedPorts(n *api.Node) []string {
+	return slices.DeleteFunc(slices.Clone(n.Capabilities.Messages),
+		func(message string) bool { return !api.IsUnpublishedMessage(message) })
 }
 
 // refresh makes the rows of stale owners anew, and of those whose time has come. It returns the rows that differ.

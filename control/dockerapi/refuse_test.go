@@ -387,6 +387,7 @@ func TestServiceUpdateRefusals(t *testing.T) {
 
 func TestOtherRefusals(t *testing.T) {
 	c := newManager(t)
+	c.forgetDefaultDriver() // the networks without a driver below are overlays
 	app := c.createNetwork("app")
 	web := c.create(spec("web", attach("app"), publish(swarm.PortConfig{TargetPort: 80, PublishedPort: 8080})))
 	c.do("POST", "/networks/create", `{"Name":"wide","Driver":"overlay","IPAM":{"Config":[{"Subnet":"10.9.0.0/16"}]}}`)

@@ -57,6 +57,7 @@ func (a *API) mountServices(rt *wire.Router) {
 	}.mount(a, rt)
 	rt.Handle("POST", "/services/create", a.onManager(a.createService))
 	rt.Handle("POST", "/shoal/services/check", a.onManager(a.checkService))
+	rt.Handle("POST", api.StackCheckPath, a.onManager(a.checkStack))
 	rt.Handle("POST", "/services/{id}/update", a.onManager(a.updateService))
 	rt.Handle("GET", "/services/{id}/logs", a.onManager(a.serviceLogs))
 }

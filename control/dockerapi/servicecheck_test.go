@@ -2,7 +2,10 @@ package dockerapi
 
 import (
 	"net/http"
+	"strings"
 	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 )
@@ -16,4 +19,17 @@ func TestCheckService(t *testing.T) {
 	c.refuses([]refusal{{"label", "POST", "/shoal/services/check",
 		spec("x", labelled(map[string]string{api.LabelHandover: "some"})), 400,
 		`label shoal.handover: "some": say none, host or all, or leave the label out`}})
+}
+
+func TestLikelyMistakesCauseWarnings(t *testing.T) {
+	c := newManager(t)
+	code, body := c.do("POST", "/services/create", spec("x", withLabel("shaol.scale", "1..2"),
+		func(s *swarm.ServiceSpec) {
+			s.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.role==master", "node.role!=master"}}
+		}))
+	for _, want := range []string{"did you mean shoal.scale?", "matches no node", "matches every node"} {
+		if code != http.StatusCreated || !strings.Contains(body, want) {
+			t.Errorf("want %q, got %d %s", want, code, body)
+		}
+	}
 }

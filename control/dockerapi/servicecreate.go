@@ -10,6 +10,8 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
+	"shoal/control/orchestrate"
+	"shoal/control/scheduler/constraint"
 	"shoal/control/store"
 )
 
@@ -74,8 +76,20 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 	if err != nil {
 		return err
 	}
-	created := swarm.ServiceCreateResponse{ID: id, Warnings: append(warnings, nodeNetworkWarnings(&spec)...)}
+	created := swarm.ServiceCreateResponse{ID: id, Warnings: append(warnings, specWarnings(&spec)...)}
 	return wire.WriteJSON(w, http.StatusCreated, created)
+}
+
+// specWarnings returns a warning for each part of an accepted spec that has no effect.
+func specWarnings(spec *swarm.ServiceSpec) []string {
+	warnings := append(nodeNetworkWarnings(spec), api.MisspelledLabels(spec.Labels)...)
+	constraints, _ := constraint.Parse(orchestrate.Constraints(&spec.TaskTemplate)) // the spec was validated
+	for _, c := range constraints {
+		if warning := c.Warning(); warning != "" {
+			warnings = append(warnings, warning)
+		}
+	}
+	return warnings
 }
 
 // checkService refuses what creating the service would, or updating the one of that name. It changes nothing.

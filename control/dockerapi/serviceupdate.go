@@ -1,11 +1,14 @@
 package dockerapi
 
 import (
+	"bytes"
+	"encoding/json"
 	"net/http"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
@@ -17,6 +20,7 @@ type specUpdate struct {
 	version  uint64
 	spec     swarm.ServiceSpec
 	rollback bool
+	caller   access.Caller
 	// auth has the credentials for the image's registry. authFromPrevious asks for those of the previous spec instead.
 	auth             registryAuth
 	authFromPrevious bool
@@ -31,7 +35,7 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
-	u := specUpdate{ref: vars["id"], version: version, spec: spec}
+	u := specUpdate{ref: vars["id"], version: version, spec: spec, caller: access.CallerOf(r.Context())}
 	if u.auth, err = readRegistryAuth(r, &spec); err != nil {
 		return err
 	}
@@ -52,7 +56,7 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
-	warnings = append(warnings, nodeNetworkWarnings(&spec)...)
+	warnings = append(warnings, specWarnings(&spec)...)
 	return wire.WriteJSON(w, http.StatusOK, swarm.ServiceUpdateResponse{Warnings: warnings})
 }
 
@@ -103,10 +107,20 @@ func (a *API) updatedService(v *store.View, u specUpdate) (*api.Service, []api.O
 	if u.authFromPrevious {
 		kept = s.PreviousRegistryAuth
 	}
-	s.SetSpec(spec)
+	// A deployer may not keep a rollback version to which an admin has given more.
+	if !hasSpec(old, spec) || u.caller.CheckOps(v, []api.Op{api.Update(old)}) != nil || !s.RepeatSpec() {
+		s.SetSpec(spec)
+	}
 	runJob(s, old, time.Now())
 	s.NoteGenerations(v.Object)
 	return s, u.auth.assign(v, s, kept), nil
+}
+
+// hasSpec reports whether a service already has a normalized spec.
+func hasSpec(s *api.Service, spec swarm.ServiceSpec) bool {
+	have, errHave := json.Marshal(s.Spec)
+	next, errNext := json.Marshal(spec)
+	return errHave == nil && errNext == nil && bytes.Equal(have, next)
 }
 
 func checkUpdatedSpec(v *store.View, old *api.Service, spec *swarm.ServiceSpec) error {

@@ -104,7 +104,8 @@ func TestShapes(t *testing.T) {
 	}
 	_, body := c.do("GET", "/swarm", nil)
 	for _, part := range []string{`"JoinTokens":{"Worker":"<2>","Manager":"<3>"}`,
-		`"DefaultAddrPool":["10.0.0.0/8"],"SubnetSize":24,"DataPathPort":4789`, `"Name":"default","Labels":{}`} {
+		`"DefaultAddrPool":["10.0.0.0/8"],"SubnetSize":24,"DataPathPort":4789`,
+		`"Name":"default","Labels":{"shoal.network.default-driver":"bridge"}`} {
 		if !strings.Contains(named(body), part) {
 			t.Errorf("/swarm has no %s: %s", part, named(body))
 		}

@@ -69,6 +69,7 @@ func updatedCluster(v *store.View, version uint64, spec swarm.Spec, renew renewa
 	if err := checkVersion(version, old.Version, old.SpecVersion); err != nil {
 		return nil, err
 	}
+	api.KeepDefaultDriver(&spec, old.Spec.Labels[api.LabelDefaultDriver]) // some clients replace all labels
 	if err := api.CheckChange(swarmRules, &spec, &old.Spec); err != nil {
 		return nil, err
 	}

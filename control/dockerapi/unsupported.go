@@ -119,7 +119,13 @@ func swarmRules(r *api.Refusals, s *swarm.Spec) {
 		r.Add("HeartbeatPeriod", period,
 			api.Errorf(api.Invalid, "heartbeat time period cannot be a negative duration"))
 	}
-	api.ForeignLabelRules("swarm")(r, s.Labels)
+	others := maps.Clone(s.Labels)
+	delete(others, api.LabelDefaultDriver)
+	api.ForeignLabelRules("swarm")(r, others)
+	if driver, has := s.Labels[api.LabelDefaultDriver]; has && driver != api.DriverBridge && driver != driverOverlay {
+		r.Add(api.LabelDefaultDriver, driver, api.Errorf(api.Invalid,
+			"%q cannot be the default network driver: choose bridge or overlay", driver))
+	}
 	pace := []int{s.Raft.ElectionTick, s.Raft.HeartbeatTick}
 	var usual swarm.Spec
 	api.SetSwarmDefaults(&usual)

@@ -120,9 +120,11 @@ func (m *Manager) Stale() bool {
 // this manager's disk. stale reports whether the state may be outdated. Callers must not base decisions on it.
 func (m *Manager) DisplayStore() (s *store.Store, stale bool) {
 	stale = m.Stale()
-	if !stale || m.CaughtUp() {
+	// Once the last known state was shown, it stays until the replay has ended. The replay begins at an older state.
+	if m.CaughtUp() || !stale && !m.showsKnown.Load() {
 		return m.store, stale
 	}
+	m.showsKnown.Store(true)
 	m.lastKnown.Do(func() {
 		known, err := m.raft.LastKnown()
 		if err != nil {

@@ -77,10 +77,11 @@ type Manager struct {
 	leaderReady atomic.Bool
 	enrolment   enrolment
 	// changing is held while the leader reads and changes Raft's members.
-	changing  sync.Mutex
-	lastKnown sync.Once    // fills known
-	known     *store.Store // the last state on disk at the start, see DisplayStore
-	started   time.Time
+	changing   sync.Mutex
+	lastKnown  sync.Once    // fills known
+	known      *store.Store // the last state on disk at the start, see DisplayStore
+	showsKnown atomic.Bool
+	started    time.Time
 }
 
 // Start starts a manager with the state in its directory. It belongs to no cluster until Bootstrap is called or

@@ -56,7 +56,9 @@ func OfNode(now time.Time, n *api.Node) Findings {
 		})
 	}
 	for _, message := range messagesOf(n) {
-		add("/"+messageKey(message), ofMessage(n, message))
+		if !api.IsNoAddressMessage(message) {
+			add("/"+messageKey(message), ofMessage(n, message))
+		}
 	}
 	return f
 }

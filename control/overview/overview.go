@@ -132,6 +132,7 @@ const (
 	KindDrain        Kind = "drain"
 	KindScaling      Kind = "scaling"
 	KindWaiting      Kind = "waiting"
+	KindUnreachable  Kind = "unreachable"
 )
 
 // causesFirst lists each kind before those that it may cause.

@@ -49,6 +49,8 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	c.nowhere()
 	c.scaling()
 	c.noStandby()
+	c.notListening()
+	c.unpublished()
 	return c.Findings
 }
 

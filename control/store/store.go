@@ -61,6 +61,15 @@ func (s *Store) Commit(index uint64, now time.Time, ops []api.Op) error {
 	return nil
 }
 
+// Fork returns a private copy of the store, to try changes on. Its cost does not depend on the number of objects.
+func (s *Store) Fork() *Store {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	fork := &Store{db: s.db.Snapshot(), watch: newWatch()}
+	fork.view.Store(&View{txn: fork.db.Txn(false), index: s.View().Index()})
+	return fork
+}
+
 // publish makes the committed state the current view, and notifies those who wait for it.
 func (s *Store) publish(index uint64, now time.Time, changes []Change) {
 	view := &View{txn: s.db.Txn(false), index: index}

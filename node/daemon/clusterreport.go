@@ -3,6 +3,7 @@ package daemon
 import (
 	"crypto/ed25519"
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -82,8 +83,9 @@ func (d *Daemon) report(state *joinState, creds *ca.Credentials) api.NodeReport 
 		host = state.AdvertiseAddr
 	}
 	can, own := d.capabilities.report(), d.cfg.Settings()
+	shown := slices.DeleteFunc(slices.Clone(can.Messages), api.IsNoAddressMessage)
 	r := api.NodeReport{
-		Addr: host, DataPathAddr: state.DataPathAddr, Message: strings.Join(can.Messages, "; "),
+		Addr: host, DataPathAddr: state.DataPathAddr, Message: strings.Join(shown, "; "),
 		ReportedState: api.ReportedState{Capabilities: can},
 		Description: swarm.NodeDescription{
 			Hostname: d.cfg.Hostname, Platform: agent.Platform(),

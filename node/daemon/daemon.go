@@ -337,7 +337,7 @@ const catchUpPatience = 5 * time.Second
 // so that it never answers from an older state.
 func (d *Daemon) whenCaughtUp(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if aboutCluster.MatchString(r.URL.Path) {
+		if isAboutCluster(r.Method, r.URL.Path) {
 			if err := d.awaitManager(r); err != nil {
 				wire.WriteError(w, err)
 				return
@@ -384,9 +384,16 @@ func awaitState(r *http.Request, m *manager.Manager) error {
 	return err
 }
 
-// aboutCluster matches the routes that answer from the cluster's state.
-var aboutCluster = regexp.MustCompile(
-	`^(/v[0-9.]+)?/(services|nodes|tasks|networks|secrets|configs|swarm$|swarm/(update|unlockkey)|shoal/users)`)
+// isAboutCluster reports whether a route answers from the cluster's state. Only cluster volumes can be updated.
+func isAboutCluster(method, path string) bool {
+	return clusterRoutes.MatchString(path) || method == http.MethodPut && volumeRoutes.MatchString(path)
+}
+
+var (
+	clusterRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/(services|nodes|tasks|networks|secrets|configs|swarm$|` +
+		`swarm/(update|unlockkey)|shoal/(users|overview|services|stacks|snapshot|rotate))`)
+	volumeRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/volumes/`)
+)
 
 // lockNode keeps other processes from working with the node's state until the file is closed or this process ends. It
 // fails at once if another one does.

@@ -64,7 +64,7 @@ func (d *Daemon) forwarder(api *wire.Router, engine *engineapi.API) http.Handler
 	}
 	return &gate.Gate{
 		Next: all, Routes: api, Current: d.currentStore, Known: d.knownStore, OfAuthority: d.ofAuthority,
-		Logger: d.cfg.Logger,
+		Ports: d.cfg.Remote.Ports(), Logger: d.cfg.Logger,
 	}
 }
 

@@ -29,6 +29,8 @@ type Gate struct {
 	Current, Known func() *store.Store
 	// OfAuthority reports whether a client's certificates are of the node's own authority, whose clients are admins.
 	OfAuthority func(shown []*x509.Certificate) bool
+	// Ports are the TCP ports on which the node serves the API. Deployers may not publish them.
+	Ports []uint32
 	// Logger gets who asks for what. It never gets parameters, bodies or tokens.
 	Logger *slog.Logger
 
@@ -59,6 +61,7 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.TLS != nil {
 		log = log.With("from", r.RemoteAddr)
 	}
+	s.AdminPorts = g.Ports
 	s.Record = func(ops []api.Op, err error) { record(log, ops, err) }
 	r = r.WithContext(access.WithCaller(r.Context(), s.Caller))
 	if err == nil && r.TLS == nil && s.state == nil { // root

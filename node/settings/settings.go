@@ -11,6 +11,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -79,6 +80,16 @@ type Remote struct {
 	verify               bool
 }
 
+// Ports returns the port numbers of Addrs.
+func (r Remote) Ports() (ports []uint32) {
+	for _, addr := range r.Addrs {
+		if port, err := strconv.ParseUint(addr[strings.LastIndexByte(addr, ':')+1:], 10, 16); err == nil {
+			ports = append(ports, uint32(port))
+		}
+	}
+	return ports
+}
+
 // check refuses ports that would answer clients without a certificate.
 func (r Remote) check() error {
 	if len(r.Addrs) > 0 && (!r.verify || r.Authority == "" || r.Cert == "" || r.Key == "") {
@@ -133,12 +144,12 @@ func Parse(raw []byte) (Settings, error) {
 		switch {
 		case known:
 			if err := set(&s, s.file[key]); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", key, err))
+				errs = append(errs, fmt.Errorf("%s: %w", key, explainType(err)))
 			}
 		case refused:
 			errs = append(errs, instead.check(key, s.file[key]))
 		default:
-			unknown = append(unknown, key)
+			unknown = append(unknown, key+input.Suggest(key, slices.Sorted(maps.Keys(setters))))
 		}
 	}
 	if err := s.Remote.check(); err != nil {

@@ -83,11 +83,13 @@ func TestParseRefuses(t *testing.T) {
 	for _, tt := range []struct{ file, want string }{
 		{`[]`, "not a JSON object"},
 		{`{"label": ["a=b"], "debgu": true}`,
-			"the following directives don't match any configuration option: debgu, label"},
+			"the following directives don't match any configuration option: debgu (did you mean debug?), "},
 		{`{"labels": ["ssd"]}`, "labels: bad attribute format: ssd"},
 		{`{"labels": ["a=1", "a=2"]}`, "labels: conflict labels for a=2 and a=1"},
 		{`{"labels": ["shoal.balancer=x"]}`, "the node itself sets the labels that begin with shoal."},
-		{`{"labels": "a=1"}`, "labels: json: cannot unmarshal string"},
+		{`{"labels": "a=1"}`, "labels: found a JSON string: write a list in square brackets"},
+		{`{"max-concurrent-downloads": "3"}`, "found a JSON string: write a whole number, without quotes"},
+		{`{"log-opts": {"max-file": 3}}`, "found a JSON number: write a string in quotes"},
 		{`{"node-generic-resources": ["gpu"]}`, "incorrect term gpu"},
 		{`{"node-generic-resources": ["gpu=a", "gpu=1"]}`, "mixed discrete and named resources"},
 		{`{"node-generic-resources": ["gpu=-1"]}`, "negative resource gpu"},
@@ -123,6 +125,18 @@ func TestParseRefuses(t *testing.T) {
 		}
 		if err != nil && strings.Contains(err.Error(), "secret") {
 			t.Errorf("the error shows a password: %v", err)
+		}
+	}
+}
+
+func TestTypeErrorsNameNoGoTypes(t *testing.T) {
+	for key := range setters {
+		values := []string{`"3"`, `3`, `true`, `[3]`, `[{"size": "3"}]`, `{"a": 3}`, `{"a": {"Soft": "3"}}`}
+		for _, value := range values {
+			_, err := Parse([]byte(`{"` + key + `": ` + value + `}`))
+			if err != nil && strings.Contains(err.Error(), "unmarshal") {
+				t.Errorf("%s: %s: %v", key, value, err)
+			}
 		}
 	}
 }

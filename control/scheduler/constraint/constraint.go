@@ -6,12 +6,14 @@ package constraint
 import (
 	"net/netip"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/containerd/platforms"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal/control/api"
+	"shoal/control/input"
 )
 
 // Constraint is one parsed expression: KEY == VALUE or KEY != VALUE.
@@ -63,13 +65,30 @@ func parse(expression string) (Constraint, error) {
 	return Constraint{Key: key, Not: not, Value: value}, nil
 }
 
+// properties are the keys of constraints, apart from labels.
+var properties = []string{"node.id", "node.hostname", "node.role", "node.ip", "node.platform.os", "node.platform.arch"}
+
 // Check returns an Invalid error if no node has a property with the key, so that a task would wait for ever.
 func (c Constraint) Check() error {
 	if _, known := c.property(&api.Node{}); known {
 		return nil
 	}
-	return api.Errorf(api.Invalid, "constraint on %s: no node has such a property; there are node.id, node.hostname, "+
-		"node.role, node.ip, node.platform.os, node.platform.arch, node.labels.NAME and engine.labels.NAME", c.Key)
+	candidates := append(slices.Clone(properties), nodeLabels+c.Key[strings.LastIndexByte(c.Key, '.')+1:])
+	return api.Errorf(api.Invalid, "constraint on %s: no node has such a property%s; there are %s, node.labels.NAME "+
+		"and engine.labels.NAME", c.Key, input.Suggest(c.Key, candidates), strings.Join(properties, ", "))
+}
+
+// Warning describes a valid constraint that is probably a mistake, and returns "" for any other.
+func (c Constraint) Warning() string {
+	isRole := strings.EqualFold(c.Value, "manager") || strings.EqualFold(c.Value, "worker")
+	if !strings.EqualFold(c.Key, "node.role") || isRole {
+		return ""
+	}
+	matches := "no node"
+	if c.Not {
+		matches = "every node"
+	}
+	return "the constraint on node.role matches " + matches + ": the roles are manager and worker, not " + c.Value
 }
 
 // MatchExpressions reports whether the node satisfies every expression. If an expression cannot be parsed, no node

@@ -1,0 +1,23 @@
+package api
+
+import "encoding/json"
+
+// StackCheckPath is the route that validates a deployment without changing anything. Its request body has one
+// StackStep per line, and its response is a StackCheck.
+const StackCheckPath = "/shoal/stacks/check"
+
+// StackStep is one request of a deployment.
+type StackStep struct {
+	// Kind is network, secret, config or service.
+	Kind Kind
+	Name string
+	// Spec is the body of the request that creates the object. If the object exists, the step updates it. A step
+	// without a Spec removes a service. A service refers to a new secret or config by name only.
+	Spec json.RawMessage `json:",omitempty"`
+}
+
+// StackCheck is the result of validating a deployment.
+type StackCheck struct {
+	// Errors has one message for each step that would fail.
+	Errors []string `json:",omitempty"`
+}

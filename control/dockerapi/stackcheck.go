@@ -1,0 +1,168 @@
+package dockerapi
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/access"
+	"shoal/control/api"
+	"shoal/control/dockerapi/wire"
+	"shoal/control/store"
+)
+
+// The limits of one stack check. They are above those of the stack loader.
+const (
+	stackStepBytesMax = 4 << 20
+	stackBytesMax     = 256 << 20
+	stackStepsMax     = 20_000
+	// stackErrorsMax is the number of failed steps after which the check stops.
+	stackErrorsMax = 20
+)
+
+// checkStack runs the steps of a deployment against a private copy of the cluster's state. It uses the handlers of the
+// real requests, so it applies the same validation, limits and permissions.
+func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	caller := access.CallerOf(r.Context())
+	caller.Record = nil // nothing changes, so the audit log gets no changes
+	ctx, dry := access.WithCaller(r.Context(), caller), a.dryRun()
+	lines := bufio.NewScanner(http.MaxBytesReader(w, r.Body, stackBytesMax))
+	lines.Buffer(nil, stackStepBytesMax)
+	var failed []api.StackStep
+	for n := 1; len(failed) < stackErrorsMax && lines.Scan(); n++ {
+		var step api.StackStep
+		if err := json.Unmarshal(lines.Bytes(), &step); err != nil {
+			return api.Errorf(api.Invalid, "line %d is not a step of a deployment: %w", n, err)
+		}
+		if n > stackStepsMax {
+			return api.Errorf(api.Invalid, "the stack has more than %d objects: split it", stackStepsMax)
+		}
+		if dry.applyStep(ctx, step) != nil {
+			failed = append(failed, step)
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return api.Errorf(api.Invalid, "read the stack, whose limit is %d MiB, and %d MiB for each object: %w",
+			stackBytesMax>>20, stackStepBytesMax>>20, err)
+	}
+	var result api.StackCheck
+	for _, step := range failed { // a later step may have freed a port
+		if err := dry.applyStep(ctx, step); err != nil {
+			result.Errors = append(result.Errors, fmt.Sprintf("%s %s: %v", step.Kind, step.Name, err))
+		}
+	}
+	return wire.WriteJSON(w, http.StatusOK, result)
+}
+
+// dryRun returns an API whose changes reach only a private copy of the store.
+func (a *API) dryRun() *API {
+	fork, cfg := a.store().Fork(), a.cfg
+	cfg.Store, cfg.Proposer = func() *store.Store { return fork }, forkProposer{fork}
+	if cfg.LocalNetworks != nil {
+		cfg.LocalNetworks = unchangedNetworks{cfg.LocalNetworks}
+	}
+	return New(cfg)
+}
+
+type forkProposer struct{ fork *store.Store }
+
+// Propose implements Proposer.
+func (p forkProposer) Propose(_ context.Context, ops []api.Op) error {
+	return p.fork.Commit(p.fork.View().Index()+1, time.Now(), ops)
+}
+
+type unchangedNetworks struct{ LocalNetworks }
+
+// Create implements LocalNetworks.
+func (unchangedNetworks) Create(context.Context, *api.Network) error { return nil }
+
+func (a *API) applyStep(ctx context.Context, step api.StackStep) error {
+	v := a.store().View()
+	switch step.Kind {
+	case api.KindNetwork:
+		return a.serveStep(ctx, step, nil, a.createNetwork, nil)
+	case api.KindSecret:
+		f := files[*api.Secret]{a, step.Kind}
+		return a.serveStep(ctx, step, v.File(step.Kind, step.Name), f.create, f.update)
+	case api.KindConfig:
+		f := files[*api.Config]{a, step.Kind}
+		return a.serveStep(ctx, step, v.File(step.Kind, step.Name), f.create, f.update)
+	case api.KindService:
+		return a.applyServiceStep(ctx, v, step)
+	}
+	return api.Errorf(api.Invalid, "a stack has only networks, secrets, configs and services")
+}
+
+func (a *API) applyServiceStep(ctx context.Context, v *store.View, step api.StackStep) (err error) {
+	var old api.Object
+	if s := v.ServiceByName(step.Name); s != nil {
+		old = s
+	}
+	if step.Spec == nil {
+		if old == nil {
+			return nil
+		}
+		return a.change(ctx, func(*store.View) ([]api.Op, error) { return []api.Op{api.Delete(old)}, nil })
+	}
+	if step.Spec, err = withFileIDs(v, step.Spec); err != nil {
+		return err
+	}
+	return a.serveStep(ctx, step, old, a.createService, a.updateService)
+}
+
+// withFileIDs completes the references of a service to secrets and configs that have only a name.
+func withFileIDs(v *store.View, raw json.RawMessage) (json.RawMessage, error) {
+	var spec swarm.ServiceSpec
+	if err := json.Unmarshal(raw, &spec); err != nil {
+		return nil, api.Errorf(api.Invalid, "invalid JSON: %w", err)
+	}
+	if err := api.CheckNulls(&spec); err != nil || spec.TaskTemplate.ContainerSpec == nil {
+		return raw, err
+	}
+	complete := func(kind api.Kind, name string, id *string) {
+		if file := v.File(kind, name); file != nil && (*id == "" || *id == name) {
+			*id = file.ObjectID()
+		}
+	}
+	for _, ref := range spec.TaskTemplate.ContainerSpec.Secrets {
+		complete(api.KindSecret, ref.SecretName, &ref.SecretID)
+	}
+	for _, ref := range spec.TaskTemplate.ContainerSpec.Configs {
+		complete(api.KindConfig, ref.ConfigName, &ref.ConfigID)
+	}
+	return json.Marshal(spec)
+}
+
+// serveStep calls the handler that creates the step's object, or the handler that updates it if old is not nil.
+func (a *API) serveStep(ctx context.Context, step api.StackStep, old api.Object, create, update wire.Handler) error {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "/", bytes.NewReader(step.Spec))
+	if err != nil {
+		return err
+	}
+	r.Header.Set("Content-Type", "application/json")
+	if old == nil {
+		return create(discardedResponse{io.Discard}, r, nil)
+	}
+	// The gate does this check for a real request. Without it, the result would tell whether a guess equals the
+	// content of another stack's secret.
+	if err := access.CallerOf(ctx).CheckOwner(a.store().View(), old); err != nil {
+		return err
+	}
+	r.URL.RawQuery = fmt.Sprint("version=", old.ObjectMeta().Version.Index)
+	return update(discardedResponse{io.Discard}, r, map[string]string{"id": old.ObjectID()})
+}
+
+type discardedResponse struct{ io.Writer }
+
+// Header implements http.ResponseWriter.
+func (discardedResponse) Header() http.Header { return http.Header{} }
+
+// WriteHeader implements http.ResponseWriter.
+func (discardedResponse) WriteHeader(int) {}

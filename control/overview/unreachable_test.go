@@ -1,0 +1,49 @@
+package overview
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+)
+
+func TestUnreachableServices(t *testing.T) {
+	taken := api.UnpublishedPrefix(8080, "tcp", "web") + "nginx (process 7) has it"
+	noAddress, other := api.NoAddressMessage(8080, "tcp", "web"), api.NoAddressMessage(8080, "tcp", "db")
+	for name, c := range map[string]struct {
+		h1, h2, task string
+		hostMode     bool
+		want         string
+	}{
+		"reachable":                 {},
+		"wrong target port":         {task: api.NotListeningMessage + "81/tcp", want: "81/tcp"},
+		"taken on one node":         {h1: taken},
+		"taken on every node":       {h1: taken, h2: taken, want: "another process"},
+		"address of one node":       {h2: noAddress},
+		"address of no node":        {h1: noAddress, h2: noAddress, want: api.LabelPublish},
+		"taken at the only address": {h1: noAddress, h2: taken, want: "another process"},
+		"another service":           {h1: other, h2: other},
+		"host mode":                 {h1: noAddress, hostMode: true, want: api.LabelPublish},
+		"host mode, other node":     {h2: noAddress, hostMode: true},
+	} {
+		w := newWorld()
+		w.web.Endpoint.Ports = []swarm.PortConfig{{PublishedPort: 8080, TargetPort: 81}}
+		if c.hostMode {
+			w.web.Endpoint.Ports[0].PublishMode = swarm.PortConfigPublishModeHost
+		}
+		w.h1.Capabilities.Messages, w.h2.Capabilities.Messages = []string{c.h1}, []string{c.h2}
+		w.runs(1, 600).Status.Message = c.task
+		got := OfService(now, w, w.web, w.tasks).Problems
+		if c.want == "" && len(got) > 0 || c.want != "" &&
+			(len(got) != 1 || got[0].Kind != KindUnreachable || !strings.Contains(got[0].Reason, c.want)) {
+			t.Errorf("%s: got %+v, want %q", name, got, c.want)
+		}
+	}
+	n := newNode("h1")
+	n.Capabilities.Messages = []string{noAddress}
+	if got := OfNode(now, n).Problems; len(got) > 0 {
+		t.Errorf("an address of another node is a problem of this node: %+v", got)
+	}
+}
