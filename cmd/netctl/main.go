@@ -85,6 +85,7 @@ func run(ctx context.Context, args []string, opts ...command.CLIOption) error {
 	root.AddCommand(completeViews(docker, networkCommands(docker))...)
 	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker))
 	root.AddCommand(moveCommands(docker)...)
+	rejectUnknownCommands(root)
 	cli.DisableFlagsInUseLine(root) // the usage lines already contain [OPTIONS]
 	top.SetArgs(withoutLineEnd(root, args))
 	cmd, args, err := top.HandleGlobalFlags()
@@ -128,7 +129,7 @@ func newRoot() *cobra.Command {
 					return fmt.Errorf("netctl: unknown command %q; there is %s", args[0], found.CommandPath())
 				}
 			}
-			return fmt.Errorf("netctl: unknown command %q; netctl --help lists the commands", args[0])
+			return unknownCommand(cmd, args[0])
 		},
 	}
 }
@@ -139,7 +140,7 @@ func clusterCommands(docker command.Cli) []*cobra.Command {
 		swarm.NewSwarmCommand(docker), withMessages(docker, node.NewNodeCommand(docker)),
 		service.NewServiceCommand(docker),
 		withComposeFiles(docker, stack.NewStackCommand(docker)),
-		network.NewNetworkCommand(docker), volume.NewVolumeCommand(docker),
+		withDefaultDriver(docker, network.NewNetworkCommand(docker)), volume.NewVolumeCommand(docker),
 		secret.NewSecretCommand(docker), config.NewConfigCommand(docker),
 		container.NewContainerCommand(docker), container.NewPsCommand(docker), container.NewRunCommand(docker),
 		container.NewExecCommand(docker), container.NewLogsCommand(docker), container.NewCopyCommand(docker),

@@ -75,6 +75,10 @@ func TestFlagsBeforeTheCommand(t *testing.T) {
 		{"drift -H unix:///x", "", "", "", "--host stands before the command: netctl --host ... drift"},
 		{"drift --bogus", "", "", "", "unknown flag: --bogus"},
 		{"--format json nosuch", "", "", "", `unknown command "nosuch"`},
+		{"drfit", "", "", "", `unknown command "drfit" (did you mean drift?)`},
+		{"service scael web=2", "", "", "", `netctl service: unknown command "scael" (did you mean scale?)`},
+		{"user craete", "", "", "", `(did you mean create?)`},
+		{"snapshot svae", "", "", "", `(did you mean save?)`},
 		{"restart web", "", "", "", `unknown command "restart"; there is netctl container restart`},
 	} {
 		d := &daemon{status: http.StatusOK, answer: row.answer}

@@ -56,6 +56,10 @@ func extendDeploy(docker command.Cli, deploy *cobra.Command) {
 		if err != nil {
 			return err
 		}
+		if err := s.Check(cmd.Context(), docker, keptTransport(docker), o.Prune); err != nil {
+			printNotes(docker, s.Notes)
+			return err
+		}
 		if *dryRun {
 			plan, err := s.Plan(cmd.Context(), docker, o)
 			printPlan(docker, plan)

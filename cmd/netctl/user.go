@@ -95,20 +95,20 @@ func printUser(w io.Writer, u api.UserSpec) {
 // newUser is what the flags of user create say.
 type newUser struct {
 	spec   api.UserSpec
-	expiry time.Duration
+	expiry longDuration
 	token  bool
 	dir    string
 }
 
 func createUserCommand(docker command.Cli) *cobra.Command {
-	var u newUser
+	u := newUser{expiry: longDuration(365 * day)}
 	cmd := &cobra.Command{
 		Use: "create [OPTIONS] NAME", Short: "Create a user, with the files that the docker CLI needs",
 		Args: cobra.ExactArgs(1),
 		Long: "Create a user, and write ca.pem, cert.pem and key.pem into a new directory, for DOCKER_CERT_PATH.\n" +
 			"Key and token are made here: the swarm never has them, and cannot show them again.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			u.spec.Name, u.spec.Expires = args[0], time.Now().Add(u.expiry).Truncate(time.Second)
+			u.spec.Name, u.spec.Expires = args[0], time.Now().Add(time.Duration(u.expiry)).Truncate(time.Second)
 			input.Fields(&u.spec)
 			if u.token {
 				return u.createWithToken(cmd.Context(), docker)
@@ -120,7 +120,7 @@ func createUserCommand(docker command.Cli) *cobra.Command {
 	f.StringVar((*string)(&u.spec.Role), "role", string(api.RoleReader), "reader, deployer, admin or proxy")
 	f.StringSliceVar(&u.spec.Stacks, "stack", nil, "a stack that the deployer owns")
 	f.StringSliceVar(&u.spec.Networks, "network", nil, "a network outside these stacks that their services may be on")
-	f.DurationVar(&u.expiry, "expiry", 365*24*time.Hour, "how long the user is accepted")
+	f.Var(&u.expiry, "expiry", "how long the user is accepted, such as 30d or 12h")
 	f.StringVarP(&u.dir, "output", "o", "", "the directory to make for the user's files (default NAME)")
 	f.BoolVar(&u.token, "token", false, "print a token for a proxy to send, in place of a certificate")
 	cmd.MarkFlagsMutuallyExclusive("token", "output")

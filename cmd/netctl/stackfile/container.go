@@ -125,8 +125,8 @@ func (s *service) privileges() {
 			"label=disable": func(*swarm.Privileges) {}, // as it is anyway
 		}[strings.Replace(option, ":", "=", 1)]
 		if !known {
-			s.cannot("security_opt: %s: there are no-new-privileges, seccomp:unconfined and apparmor:unconfined",
-				option)
+			s.cannotDrop(restrictsProcess(option),
+				"security_opt: %s: there are no-new-privileges, seccomp:unconfined and apparmor:unconfined", option)
 			continue
 		}
 		s.amend(func(c *swarm.ContainerSpec) {

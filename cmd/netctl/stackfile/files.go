@@ -107,6 +107,9 @@ func parseVariables(from io.Reader, name string, vars map[string]string, lookup 
 	if err != nil {
 		return err
 	}
+	if err := checkRescanned(name, rescanned(string(text))); err != nil {
+		return err
+	}
 	inserted := meter{limit: smallBytesMax}
 	// compose-go misreads a last line that has a name only and no end.
 	err = dotenv.ParseWithFormat(bytes.NewReader(append(text, '\n')), name, vars,

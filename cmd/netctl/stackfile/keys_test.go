@@ -77,7 +77,7 @@ func translated(t *testing.T, all []sample, choice string) (*Stack, error) {
 		t.Fatal(err)
 	}
 	stack := newStack(f.Name)
-	stack.Notes = f.survey.notes
+	stack.Notes, stack.unsafe = f.survey.notes, f.survey.unsafe
 	project, err := f.project(t.Context(), stack)
 	if err != nil {
 		return nil, err
@@ -117,7 +117,8 @@ func TestEachKeyIsAsClassed(t *testing.T) {
 			raw, _ := json.Marshal(sent)
 			notes := slices.DeleteFunc(slices.Clone(stack.Notes),
 				func(n string) bool { return strings.HasPrefix(n, "left") })
-			return map[string]string{"done": string(raw), "warned": about(notes), "refused": about(stack.impossible)}
+			return map[string]string{"done": string(raw), "warned": about(notes),
+				"refused": about(slices.Concat(stack.impossible, stack.unsafe))}
 		}
 	}
 	for _, s := range all {

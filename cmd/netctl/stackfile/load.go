@@ -8,7 +8,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -131,6 +130,10 @@ func (f files) project(ctx context.Context, s *Stack) (_ *types.Project, err err
 		return nil, err
 	}
 	s.prepare(model)
+	dependencies, err := takeDependencies(model)
+	if err != nil {
+		return nil, err
+	}
 	options := loader.Options{Profiles: f.Profiles}
 	if len(f.Profiles) == 0 {
 		options.Profiles = splitList(f.details.Environment["COMPOSE_PROFILES"])
@@ -146,27 +149,51 @@ func (f files) project(ctx context.Context, s *Stack) (_ *types.Project, err err
 		return nil, finalf("no service has the profile %s: choose %s", f.Profiles[i],
 			strings.Join(slices.Sorted(slices.Values(known)), ", "))
 	}
+	s.addDependencies(project, dependencies)
 	return project, nil
 }
 
 // Load reads a stack. It returns an error for what a service cannot do, unless docker stack deploy takes the files too
-// and leaves that out: those have worked before, so Stack.Notes tells of it.
+// and leaves that out: those have worked before, so Stack.Notes tells of it. It never leaves out a restriction.
 func Load(ctx context.Context, from Source) (*Stack, error) {
-	f, err := from.read()
-	if err != nil {
-		return nil, err
+	return untilDone(ctx, func() (*Stack, error) {
+		f, err := from.read()
+		if err != nil {
+			return nil, err
+		}
+		stack, err := f.load(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if len(stack.unsafe) > 0 {
+			return nil, refusal(stack.unsafe)
+		}
+		return stack, stack.readContents()
+	})
+}
+
+// untilDone returns the result of work, or the context's error as soon as the context ends. compose-go and reads from a
+// terminal or pipe cannot be interrupted, so work keeps running then. The caller is a command that is about to exit.
+func untilDone[T any](ctx context.Context, work func() (T, error)) (T, error) {
+	var result, none T
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		result, err = work()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return result, err
+	case <-ctx.Done():
+		return none, fmt.Errorf("read the Compose files: %w", ctx.Err())
 	}
-	stack, err := f.load(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return stack, stack.readContents()
 }
 
 // translated returns the stack as compose-go reads it.
 func (f files) translated(ctx context.Context) (*Stack, error) {
 	stack := newStack(f.Name)
-	stack.Notes = f.survey.notes
+	stack.Notes, stack.unsafe = f.survey.notes, f.survey.unsafe
 	if name := f.survey.name; name != "" && name != f.Name && !strings.Contains(name, "$") {
 		stack.Notes = append(stack.Notes, fmt.Sprintf("name: the stack is called %s, not %s", f.Name, name))
 	}
@@ -184,27 +211,12 @@ func (f files) load(ctx context.Context) (*Stack, error) {
 	}
 	if len(stack.impossible) > 0 {
 		if _, notOld := loadOld(f.details); notOld != nil {
-			return nil, stack.refusal()
+			return nil, refusal(slices.Concat(stack.unsafe, stack.impossible))
 		}
 	}
 	for _, what := range stack.impossible {
-		stack.Notes = append(stack.Notes, "left out, as docker stack deploy does: "+what)
+		stack.Notes = append(stack.Notes, leftOut+what)
 	}
-	return stack, nil
-}
-
-// fallBack returns the stack as docker stack deploy reads it, or else the cause for which compose-go has refused it.
-func (f files) fallBack(cause error) (*Stack, error) {
-	if errors.As(cause, new(finalError)) {
-		return nil, cause
-	}
-	old, notOld := loadOld(f.details)
-	if notOld != nil {
-		return nil, cause
-	}
-	stack := newStack(f.Name)
-	stack.Config, stack.Notes = old, []string{
-		"the files are read as docker stack deploy reads them, which leaves some keys out, because: " + cause.Error()}
 	return stack, nil
 }
 

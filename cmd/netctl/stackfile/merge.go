@@ -18,6 +18,18 @@ import (
 // Merge returns files as one, which Load reads as it reads them. It does not judge whether a stack can have all of it.
 // Unless interpolate is set, the variables stay in the file.
 func Merge(ctx context.Context, from Source, interpolate bool) (file []byte, notes []string, err error) {
+	type merged struct {
+		file  []byte
+		notes []string
+	}
+	result, err := untilDone(ctx, func() (merged, error) {
+		file, notes, err := merge(ctx, from, interpolate)
+		return merged{file, notes}, err
+	})
+	return result.file, result.notes, err
+}
+
+func merge(ctx context.Context, from Source, interpolate bool) (file []byte, notes []string, err error) {
 	f, err := from.read()
 	if err != nil {
 		return nil, nil, err
@@ -50,12 +62,14 @@ func Merge(ctx context.Context, from Source, interpolate bool) (file []byte, not
 		top["version"] = f.survey.version
 	}
 	file, err = style{escaped: true}.encode(top)
-	return file, slices.Concat(notes, f.survey.notes, stack.impossible), err
+	return file, slices.Concat(notes, f.survey.notes, f.survey.unsafe, stack.impossible), err
 }
 
-// mergeAsWritten prefers the older format, because people give the result to docker stack deploy.
+// mergeAsWritten prefers the older format, because people give the result to docker stack deploy. That format
+// cannot keep the address of a port.
 func (f files) mergeAsWritten(ctx context.Context) ([]byte, error) {
-	if old, err := loadOld(f.details, func(o *oldloader.Options) { o.SkipInterpolation = true }); err == nil {
+	old, err := loadOld(f.details, func(o *oldloader.Options) { o.SkipInterpolation = true })
+	if err == nil && len(f.survey.oldLoses) == 0 {
 		return encodeOld(old, style{})
 	}
 	f.details.Environment = types.Mapping{} // or compose-go would insert the values of secrets

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/loader"
@@ -34,8 +35,8 @@ func LoadPasted(ctx context.Context, name, text string) (*Stack, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(stack.impossible) > 0 {
-		return nil, stack.refusal()
+	if all := slices.Concat(stack.unsafe, stack.impossible); len(all) > 0 {
+		return nil, refusal(all)
 	}
 	return stack, stack.readContents()
 }

@@ -74,7 +74,7 @@ func (s *Stack) Deploy(ctx context.Context, docker command.Cli, o stackoptions.D
 	return stackswarm.RunDeploy(ctx, s.CLI(docker), flags, &o, s.Config)
 }
 
-// Plan returns what Deploy would change. It only reads, so the managers may still refuse a part of it.
+// Plan returns what Deploy would change. It only reads. Check tells whether the managers would accept it.
 func (s *Stack) Plan(ctx context.Context, docker command.Cli, o stackoptions.Deploy) (Plan, error) {
 	r := &rehearsal{APIClient: docker.Client(), stack: s.name, plan: Plan{Notes: slices.Clone(s.Notes)}}
 	var warnings strings.Builder

@@ -3,7 +3,6 @@ package stackfile
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,6 +26,15 @@ type service struct {
 
 func (s *service) cannot(format string, args ...any) {
 	s.impossible = append(s.impossible, "service "+s.config.Name+": "+fmt.Sprintf(format, args...))
+}
+
+// cannotDrop is cannot for a key that may restrict access. If it does, the stack is not deployed without the key.
+func (s *service) cannotDrop(restricts bool, format string, args ...any) {
+	if !restricts {
+		s.cannot(format, args...)
+		return
+	}
+	s.unsafe = append(s.unsafe, "service "+s.config.Name+": "+fmt.Sprintf(format, args...))
 }
 
 func (s *service) note(format string, args ...any) {
@@ -117,9 +125,6 @@ func (s *service) order() {
 	s.take("depends_on")
 	var first []string
 	for _, name := range sorted(s.config.DependsOn) {
-		if _, there := s.project.Services[name]; !there { // it is optional, and its profile is off
-			continue
-		}
 		if first = append(first, name); s.config.DependsOn[name].Restart && !linksTo(s.config, name) {
 			s.note("it is not restarted with %s", name)
 		}
@@ -198,7 +203,8 @@ func (s *service) networks() {
 		s.top.at("networks")["shoal-"+mode] = map[string]any{"external": true, "name": mode}
 		s.at("networks", "shoal-"+mode)
 	default:
-		s.cannot("network_mode: %s: put the services on one network, where they reach each other by name", mode)
+		s.cannotDrop(restrictsNetwork(mode),
+			"network_mode: %s: put the services on one network, where they reach each other by name", mode)
 	}
 	if s.take("container_name") {
 		if s.addAlias(s.config.Name, s.config.ContainerName); len(s.config.Networks) == 0 {
@@ -248,9 +254,9 @@ func (s *service) ports() {
 		if m.text("published") != "" && m.take("published") {
 			s.cannot("ports: %s for the one port %d: choose one of them", p.Published, p.Target)
 		}
-		if p.HostIP != "" && p.HostIP != "0.0.0.0" && p.HostIP != "::" {
+		if restrictsPort(p.HostIP) {
 			if addrs[p.Published] = append(addrs[p.Published], p.HostIP); m["published"] == nil {
-				s.cannot("ports: %d at %s needs a published port", p.Target, p.HostIP)
+				s.cannotDrop(true, "ports: %d at %s needs a published port", p.Target, p.HostIP)
 			}
 		}
 	}
@@ -258,9 +264,10 @@ func (s *service) ports() {
 		s.label("the address in ports", api.LabelPublish+"."+port, strings.Join(slices.Compact(addrs[port]), ","))
 	}
 	var once []any // a port at two addresses is one port
+	seen := map[string]bool{}
 	for _, m := range s.items("ports") {
-		if !slices.ContainsFunc(once, func(other any) bool { return maps.Equal(m, other.(map[string]any)) }) {
-			once = append(once, map[string]any(m))
+		if key := fmt.Sprint(m); !seen[key] {
+			once, seen[key] = append(once, map[string]any(m)), true
 		}
 	}
 	if once != nil {

@@ -24,8 +24,9 @@ type Stack struct {
 	// Notes tell the user what is done in another way than the files say.
 	Notes []string
 
-	name       string
-	impossible []string
+	name string
+	// impossible and unsafe describe the keys that a stack cannot have. Leaving out an unsafe key would widen access.
+	impossible, unsafe []string
 	// amendments has the rest for services, contents that of secrets and configs, and networks that of networks; all
 	// by their names in the swarm.
 	amendments map[string][]func(*swarm.ServiceSpec)
@@ -42,8 +43,8 @@ func newStack(name string) *Stack {
 // nameOf returns the name of an object in the swarm, from its key and the name that the files give it, if any.
 func (s *Stack) nameOf(key, name string) string { return cmp.Or(name, s.name+"_"+key) }
 
-func (s *Stack) refusal() error {
-	return errors.New("nothing is deployed, because a stack cannot have this:\n  " + strings.Join(s.impossible, "\n  "))
+func refusal(reasons []string) error {
+	return errors.New("nothing is deployed, because a stack cannot have this:\n  " + strings.Join(reasons, "\n  "))
 }
 
 // mapping is a part of a file. translate changes that of the Compose specification until it has the older format.

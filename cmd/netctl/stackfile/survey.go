@@ -33,10 +33,14 @@ const (
 
 type survey struct {
 	reads, aliases, values, text int
+	ports, rescanned             int
 	inserted                     meter
 	// name and version are those in the files that the user names.
 	name, version string
-	notes         []string
+	// notes and unsafe are as in Stack.
+	notes, unsafe []string
+	// oldDrops names the keys that docker stack deploy would drop, and oldLoses the restrictions among them.
+	oldDrops, oldLoses []string
 	// hint is what pasted has found first, to be added to an error of compose-go.
 	hint string
 	// sealed is set for a pasted file: the survey opens no other.
@@ -136,7 +140,7 @@ func (s *survey) check(name string) error {
 		return finalf("%s: with its aliases and other files the stack has more than %d values or %d MiB: "+
 			"make several stacks of it", name, valuesMax, textMax>>20)
 	}
-	return nil
+	return checkRescanned(name, s.rescanned)
 }
 
 // parse returns the documents of a Compose file.
@@ -169,6 +173,7 @@ func (s *survey) expandAliases(name string, n *yaml.Node, depth int) (any, error
 		return nil, finalf("%s: line %d is nested more than %d deep, or an alias contains itself: flatten it", name,
 			n.Line, nestingMax)
 	}
+	s.rescanned += rescanned(n.Value)
 	if err := s.check(name); err != nil {
 		return nil, err
 	}
@@ -311,7 +316,11 @@ func (s *survey) service(at place, documents []mapping, name string) error {
 				return err
 			}
 		}
+		if err := s.countPorts(at, name, m["ports"]); err != nil {
+			return err
+		}
 		s.mountOptions(at, name, m["volumes"])
+		s.noteOldLosses(at, name, m)
 		if err := s.extends(at, documents, m["extends"]); err != nil {
 			return err
 		}
@@ -334,6 +343,9 @@ func (s *survey) extends(at place, documents []mapping, base any) error {
 	}
 	if files := s.paths(at, long["file"]); len(files) == 1 {
 		if documents, err = s.open(files[0]); err != nil {
+			return err
+		}
+		if err := s.countAllPorts(at, documents, name); err != nil {
 			return err
 		}
 		at.dir = filepath.Dir(files[0])
@@ -376,7 +388,12 @@ func (s *survey) mountOptions(at place, service string, volumes any) {
 			continue
 		}
 		for _, option := range splitList(parts[len(parts)-1]) {
-			if !slices.Contains(knownMountOptions, option) {
+			switch {
+			case slices.Contains(knownMountOptions, option):
+			case meansReadOnly(option):
+				s.unsafe = append(s.unsafe, fmt.Sprintf("service %s: volumes: %s would leave %s writable: write ro",
+					service, option, parts[len(parts)-2]))
+			default:
 				s.notes = append(s.notes, fmt.Sprintf("service %s: volumes: %s has no effect on %s: there are %s",
 					service, option, parts[len(parts)-2], strings.Join(knownMountOptions, ", ")))
 			}

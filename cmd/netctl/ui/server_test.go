@@ -151,7 +151,15 @@ func TestPlanOnlyReads(t *testing.T) {
 	b.daemon.HandleFunc("/{version}/info", func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, `{"Swarm": {"ControlAvailable": true}}`)
 	})
+	b.daemon.HandleFunc("POST /shoal/stacks/check", func(w http.ResponseWriter, r *http.Request) {
+		if steps, _ := io.ReadAll(r.Body); strings.Contains(string(steps), "bad_web") {
+			fmt.Fprint(w, `{"Errors": ["service bad_web: the port is taken"]}`)
+			return
+		}
+		fmt.Fprint(w, `{}`)
+	})
 	for _, c := range [][3]string{
+		{"bad", `{"File": "services: {web: {image: web}}"}`, "service bad_web: the port is taken"},
 		{"shop", `{"File": "services: {web: {image: web}}"}`, `"Name":"shop_web","Action":"create"`},
 		{"shop", `{"File": "include: [other.yaml]"}`, "netctl stack deploy"},
 		{"shop", `services:`, "the body must be"},

@@ -3,6 +3,7 @@ package ui
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -103,7 +104,23 @@ func (s *Server) plan(r *http.Request, d daemon) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := check(r.Context(), stack, d); err != nil {
+		return nil, err
+	}
 	return stack.Plan(r.Context(), stackfile.Client(c, io.Discard), pageDeployment)
+}
+
+// check lets the managers validate a stack. It changes nothing.
+func check(ctx context.Context, stack *stackfile.Stack, d daemon) error {
+	c, err := clientOf(readOnly{daemon: d})
+	if err != nil {
+		return err
+	}
+	err = stack.Check(ctx, stackfile.Client(c, io.Discard), d, pageDeployment.Prune)
+	if errors.As(err, new(stackfile.RejectedError)) {
+		return refusef(http.StatusBadRequest, "%v", err)
+	}
+	return err
 }
 
 func deploy(r *http.Request, d daemon) (any, error) {
@@ -117,6 +134,9 @@ func deploy(r *http.Request, d daemon) (any, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), answerTimeout) // a closed tab leaves no half
 	defer cancel()
+	if err := check(ctx, stack, d); err != nil {
+		return nil, err
+	}
 	var out strings.Builder
 	err = stack.Deploy(ctx, stackfile.Client(c, &out), pageDeployment)
 	if err != nil && out.Len() > 0 {

@@ -2,7 +2,7 @@
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { follow, lines, path } from "./api";
-import { cluster, hostname, taskName, tasksOf, visible } from "./cluster";
+import { cluster, hostname, lost, taskName, tasksOf, visible } from "./cluster";
 import { colour } from "./format";
 import { link, parameter } from "./route";
 import type { ServiceRow } from "./types";
@@ -21,6 +21,7 @@ const linesShown = 1000;
 const lineLength = 4000;
 /** How long new lines wait for each other before the page is drawn. */
 const batchMs = 100;
+const reconnectMs = 2000;
 const headerBytes = 8;
 
 /**
@@ -59,15 +60,20 @@ function parse(raw: string, number: number): Line {
   return { number, time, taskID: id("task"), nodeID: id("node"), text: cut };
 }
 
-/** Reads the last lines of each task at a path, and with following the new ones. */
+/**
+ * Reads the last lines of each task at a path, and with following the new ones. If a followed stream fails or the
+ * manager comes back, it reads the last lines again.
+ */
 function useLines(from: string, tail: number, following: boolean) {
   const [state, setState] = useState<{ lines: Line[]; ended?: string }>({ lines: [] });
   const paused = following && !visible.value;
+  const [attempt, setAttempt] = useState(0);
   useEffect(() => {
     if (paused) return;
     let all: Line[] = [];
     let number = 0;
     let timer = 0;
+    let retry = 0;
     const show = (ended?: string) => {
       clearTimeout(timer);
       timer = 0;
@@ -79,12 +85,17 @@ function useLines(from: string, tail: number, following: boolean) {
       timer ||= setTimeout(show, batchMs);
     });
     const query = { stdout: 1, stderr: 1, timestamps: 1, details: 1, tail, follow: Number(following) };
-    const stop = follow(from, query, frames(add), show);
+    const stop = follow(from, query, frames(add), (why) => {
+      if (all.length > 0 || !why) show(why);
+      else setState((shown) => ({ lines: attempt > 0 ? shown.lines : [], ended: why }));
+      if (following && why) retry = setTimeout(setAttempt, reconnectMs, attempt + 1);
+    });
     return () => {
       stop();
       clearTimeout(timer);
+      clearTimeout(retry);
     };
-  }, [from, paused]);
+  }, [from, paused, attempt, following && !lost.value]);
   return state;
 }
 

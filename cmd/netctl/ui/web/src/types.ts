@@ -68,7 +68,17 @@ export interface Problem {
   ID: string;
   /** An error needs somebody; a notice passes by itself, or has passed. */
   Severity: "error" | "notice";
-  Kind: "unplaced" | "crashing" | "waiting" | "update-paused" | "scaling" | "node-down" | "node" | "drain" | "managers";
+  Kind:
+    | "unplaced"
+    | "crashing"
+    | "unreachable"
+    | "waiting"
+    | "update-paused"
+    | "scaling"
+    | "node-down"
+    | "node"
+    | "drain"
+    | "managers";
   /** What is wrong, in one short sentence; why, as the cluster knows it; what a person can do. */
   Title: string;
   Reason?: string;

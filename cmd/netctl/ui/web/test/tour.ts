@@ -69,6 +69,18 @@ async function readLogs(page: Page) {
   await pictures(page, "logs");
 }
 
+/** Breaks the stream of the logs, as a restart of the daemon does. */
+async function loseLogs(page: Page) {
+  let connections = 0;
+  await page.routeWebSocket(/\/logs\?/, (ws) => {
+    if (++connections === 1) return ws.close({ code: 4000 });
+    ws.connectToServer();
+  });
+  await page.reload();
+  await see(page, "order 3 is done");
+  assert.ok(connections > 1);
+}
+
 async function openShell(page: Page) {
   await page.goBack();
   await page.getByRole("link", { name: "Shell into shop_worker.h3" }).click();
@@ -193,6 +205,7 @@ const steps = [
   deploy,
   findOutWhatIsBroken,
   readLogs,
+  loseLogs,
   openShell,
   followPackets,
   watchUpdate,

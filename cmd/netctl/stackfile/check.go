@@ -1,0 +1,147 @@
+package stackfile
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	stackoptions "github.com/docker/cli/cli/command/stack/options"
+	"github.com/docker/docker/api/types/network"
+	"github.com/docker/docker/api/types/swarm"
+
+	"shoal/control/api"
+)
+
+// checkResponseMax bounds the response to a check.
+const checkResponseMax = 4 << 20
+
+// Check lets the managers validate the whole deployment, and changes nothing. It adds a note if the daemon cannot do
+// that, because it is an older release or because the user may only read.
+func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.RoundTripper, prune bool) error {
+	r := &recorder{rehearsal: &rehearsal{APIClient: docker.Client(), stack: s.name}}
+	options := stackoptions.Deploy{ResolveImage: "never", Prune: prune}
+	if err := s.Deploy(ctx, redirected{docker, r, io.Discard}, options); err != nil {
+		return err
+	}
+	body, err := r.body()
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://shoal"+api.StackCheckPath, body)
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Content-Type", "application/x-ndjson")
+	resp, err := daemon.RoundTrip(req)
+	if err != nil {
+		return fmt.Errorf("validate the stack: %w", err)
+	}
+	defer resp.Body.Close()
+	var result struct {
+		api.StackCheck
+		Message string
+	}
+	err = json.NewDecoder(io.LimitReader(resp.Body, checkResponseMax)).Decode(&result)
+	switch {
+	case resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusForbidden:
+		s.Notes = append(s.Notes, "the managers did not validate the stack: that requires a newer shoald, "+
+			"and the role admin or deployer")
+	case resp.StatusCode != http.StatusOK:
+		return fmt.Errorf("validate the stack: %s", cmp.Or(result.Message, resp.Status))
+	case err != nil:
+		return fmt.Errorf("validate the stack: %w", err)
+	case len(result.Errors) > 0:
+		return RejectedError{errors.New("nothing is deployed, because the managers reject this:\n  " +
+			strings.Join(result.Errors, "\n  "))}
+	}
+	return nil
+}
+
+// RejectedError lists the objects of a stack that the managers reject.
+type RejectedError struct{ error }
+
+// recorder is a client that collects the changes that docker stack deploy would request.
+type recorder struct {
+	*rehearsal
+	steps []api.StackStep
+}
+
+func (r *recorder) record(kind api.Kind, name string, spec any) error {
+	raw, err := json.Marshal(spec)
+	r.steps = append(r.steps, api.StackStep{Kind: kind, Name: name, Spec: raw})
+	return err
+}
+
+// body returns the steps with the removals first, and each object before the services that use it. docker/cli sends
+// the objects of one kind in a random order.
+func (r *recorder) body() (io.Reader, error) {
+	order := []api.Kind{api.KindNetwork, api.KindSecret, api.KindConfig, api.KindService}
+	sortBy(r.steps, func(s api.StackStep) string {
+		return fmt.Sprint(s.Spec != nil, slices.Index(order, s.Kind), s.Name)
+	})
+	var body bytes.Buffer
+	for _, step := range r.steps {
+		if err := json.NewEncoder(&body).Encode(step); err != nil {
+			return nil, err
+		}
+	}
+	return &body, nil
+}
+
+// ServiceCreate implements client.APIClient.
+func (r *recorder) ServiceCreate(_ context.Context, spec swarm.ServiceSpec, _ swarm.ServiceCreateOptions) (
+	swarm.ServiceCreateResponse, error) {
+	return swarm.ServiceCreateResponse{ID: spec.Name}, r.record(api.KindService, spec.Name, spec)
+}
+
+// ServiceUpdate implements client.APIClient.
+func (r *recorder) ServiceUpdate(_ context.Context, _ string, _ swarm.Version, spec swarm.ServiceSpec,
+	_ swarm.ServiceUpdateOptions) (swarm.ServiceUpdateResponse, error) {
+	return swarm.ServiceUpdateResponse{}, r.record(api.KindService, spec.Name, spec)
+}
+
+// ServiceRemove implements client.APIClient.
+func (r *recorder) ServiceRemove(ctx context.Context, id string) error {
+	service, _, err := r.ServiceInspectWithRaw(ctx, id, swarm.ServiceInspectOptions{})
+	if err == nil {
+		r.steps = append(r.steps, api.StackStep{Kind: api.KindService, Name: service.Spec.Name})
+	}
+	return err
+}
+
+// NetworkCreate implements client.APIClient.
+func (r *recorder) NetworkCreate(_ context.Context, name string, o network.CreateOptions) (
+	network.CreateResponse, error) {
+	request := network.CreateRequest{Name: name, CreateOptions: o}
+	return network.CreateResponse{ID: name}, r.record(api.KindNetwork, name, request)
+}
+
+// SecretCreate implements client.APIClient.
+func (r *recorder) SecretCreate(ctx context.Context, spec swarm.SecretSpec) (swarm.SecretCreateResponse, error) {
+	created, err := r.rehearsal.SecretCreate(ctx, spec) // for SecretList
+	return created, cmp.Or(err, r.record(api.KindSecret, spec.Name, spec))
+}
+
+// SecretUpdate implements client.APIClient.
+func (r *recorder) SecretUpdate(_ context.Context, _ string, _ swarm.Version, spec swarm.SecretSpec) error {
+	return r.record(api.KindSecret, spec.Name, spec)
+}
+
+// ConfigCreate implements client.APIClient.
+func (r *recorder) ConfigCreate(_ context.Context, spec swarm.ConfigSpec) (swarm.ConfigCreateResponse, error) {
+	r.configs = append(r.configs, swarm.Config{ID: spec.Name, Spec: spec}) // for ConfigList
+	return swarm.ConfigCreateResponse{ID: spec.Name}, r.record(api.KindConfig, spec.Name, spec)
+}
+
+// ConfigUpdate implements client.APIClient.
+func (r *recorder) ConfigUpdate(_ context.Context, _ string, _ swarm.Version, spec swarm.ConfigSpec) error {
+	return r.record(api.KindConfig, spec.Name, spec)
+}

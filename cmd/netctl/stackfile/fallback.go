@@ -1,0 +1,92 @@
+package stackfile
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	oldtypes "github.com/docker/cli/cli/compose/types"
+)
+
+// This file handles files that compose-go rejects and docker stack deploy accepts.
+
+// fallBack returns the stack as docker stack deploy reads it. It returns the cause for which compose-go rejected the
+// files if docker stack deploy rejects them too, or would drop a restriction.
+func (f files) fallBack(cause error) (*Stack, error) {
+	if errors.As(cause, new(finalError)) {
+		return nil, cause
+	}
+	old, notOld := loadOld(f.details)
+	if notOld != nil {
+		return nil, cause
+	}
+	if lost := f.survey.oldLoses; len(lost) > 0 {
+		return nil, fmt.Errorf(
+			"%w\nFix this error. docker stack deploy ignores it, but drops these restrictions:\n  %s",
+			cause, strings.Join(lost, "\n  "))
+	}
+	stack := newStack(f.Name)
+	stack.Config, stack.unsafe = old, f.survey.unsafe
+	stack.Notes = []string{"the files are read as docker stack deploy reads them, because: " + cause.Error()}
+	for _, what := range f.survey.oldDrops {
+		stack.Notes = append(stack.Notes, leftOut+what)
+	}
+	stack.Notes = append(stack.Notes, f.survey.notes...)
+	return stack, nil
+}
+
+// leftOut begins the note about a key that is not deployed.
+const leftOut = "left out, as docker stack deploy does: "
+
+// droppedByOld lists the keys of a service that docker stack deploy accepts and does not send.
+var droppedByOld = slices.Concat(oldtypes.UnsupportedProperties,
+	[]string{"container_name", "depends_on", "oom_score_adj", "tmpfs"})
+
+// noteOldLosses records what docker stack deploy would drop of a service.
+func (s *survey) noteOldLosses(at place, service string, m mapping) {
+	for _, key := range droppedByOld {
+		if m[key] != nil {
+			s.oldDrops = append(s.oldDrops, "service "+service+": "+key)
+		}
+	}
+	lose := func(key, value string) {
+		s.oldLoses = append(s.oldLoses, fmt.Sprintf("service %s: %s: %s", service, key, value))
+	}
+	if mode := s.expand(at, m["network_mode"]); restrictsNetwork(mode) {
+		lose("network_mode", mode)
+	}
+	options, _ := m["security_opt"].([]any)
+	for _, item := range options {
+		if option := s.expand(at, item); restrictsProcess(option) {
+			lose("security_opt", option)
+		}
+	}
+	ports, _ := m["ports"].([]any)
+	for _, item := range ports {
+		port := s.expand(at, item)
+		if parts := strings.Split(port, ":"); len(parts) > 2 && restrictsPort(strings.Join(parts[:len(parts)-2], ":")) {
+			lose("ports", port)
+		}
+	}
+}
+
+// restrictsNetwork reports whether a service would reach more without its network_mode.
+func restrictsNetwork(mode string) bool { return mode == "none" || strings.Contains(mode, ":") }
+
+// restrictsProcess reports whether a container could do more without an entry of security_opt.
+func restrictsProcess(option string) bool {
+	return !slices.ContainsFunc([]string{"unconfined", "disable", "false"},
+		func(value string) bool { return strings.HasSuffix(option, value) })
+}
+
+// restrictsPort reports whether more clients would reach a published port without its host address.
+func restrictsPort(addr string) bool {
+	return !slices.Contains([]string{"", "0.0.0.0", "::"}, strings.Trim(addr, "[]"))
+}
+
+// meansReadOnly reports whether an unknown mount option is a misspelling of ro.
+func meansReadOnly(option string) bool {
+	return slices.Contains([]string{"r", "ro", "r0", "or", "read", "readonly"},
+		strings.NewReplacer("-", "", "_", "").Replace(strings.TrimSuffix(strings.ToLower(option), "=true")))
+}
