@@ -270,6 +270,11 @@ func (t *tracer) forward(w walk) {
 			fmt.Sprintf("%s has no route to %s", w.at.where(), w.dst.Addr()))
 		return
 	}
+	if link.Name != "" && link.Name == w.at.Firewall.ReplyOnlyLink {
+		t.end(w.addHop("ingress network", "only replies leave by "+link.Name, "dropped"), Dropped,
+			"tasks cannot connect over the ingress network: use a published port, or a network that both are on")
+		return
+	}
 	if t.filtered(&w, w.at.Rules, ruleset.Forward, link.Name) {
 		return
 	}

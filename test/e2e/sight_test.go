@@ -61,6 +61,9 @@ func sight(w *world) {
 	counted(w, client)
 	countedOpen(w, client, web[0], app)
 	scraped(w)
+	second := w.start("sight-second", 1, published(8262, network.TCP), attached(back), on("h1"))
+	tracedPairs(w, map[string][]swarm.Task{
+		"sight-web": web, "sight-other": other, "sight-client": clients, "sight-second": second}, 8260)
 }
 
 // followed: real packets go as planned.
