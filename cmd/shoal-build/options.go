@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/distribution/reference"
 	controlapi "github.com/moby/buildkit/api/services/control"
 	"github.com/moby/buildkit/client"
 	"github.com/moby/buildkit/util/entitlements"
@@ -47,6 +48,11 @@ func solveRequest(q url.Values, hostGateway string) (*controlapi.SolveRequest, e
 	} {
 		if text := q.Get(name); text != "" && json.Unmarshal([]byte(text), to) != nil {
 			return nil, fmt.Errorf("the parameter %s is not the JSON that Docker's API has for it", name)
+		}
+	}
+	for _, image := range o.cacheFrom {
+		if _, err := reference.ParseAnyReference(image); err != nil && image != "" {
+			return nil, fmt.Errorf("invalid --cache-from %q: name an image: %w", image, err)
 		}
 	}
 	names, err := fullNames(q["t"])

@@ -31,6 +31,7 @@ func TestSolveRequest(t *testing.T) {
 		"remote=client-session":                      "map[image-resolve-mode:local]",
 		"t=Web":                                      `invalid tag "Web"`,
 		"t=web@sha256:" + strings.Repeat("0", 64):    "leave it out",
+		`cachefrom=["Web Cache"]`:                    `invalid --cache-from "Web Cache"`,
 		"buildargs=sesame":                           "the parameter buildargs is not",
 	} {
 		r, err := solveRequest(query(t, text), "gateway")
