@@ -15,11 +15,11 @@ import (
 
 // awaitAccept waits until the task accepts connections on its ports, at most for the service's ReadyTimeout: a task
 // that never listens still becomes ready. One of a job is expected to listen only if it publishes a port, for its image
-// may be that of a server.
-func (w *worker) awaitAccept(ctx context.Context, t *api.Task) {
+// may be that of a server. It reports whether the wait timed out.
+func (w *worker) awaitAccept(ctx context.Context, t *api.Task) (timedOut bool) {
 	policy, _ := api.ParsePolicy(t.ServiceLabels) // the managers refuse invalid labels
 	if policy.ReadyWhenStarted || t.JobIteration != nil && len(t.Ports) == 0 {
-		return
+		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, policy.ReadyTimeout)
 	defer cancel()
@@ -27,13 +27,54 @@ func (w *worker) awaitAccept(ctx context.Context, t *api.Task) {
 	began, told := time.Now(), false
 	for poll := acceptPollMin; len(ports) > 0 && ctx.Err() == nil; poll = min(2*poll, acceptPollMax) {
 		if w.accepts(ctx, t, ports, all) {
-			return
+			return false
 		}
 		if !told && time.Since(began) >= acceptReasonDelay {
 			told = true
 			w.setPendingReason(notListeningReason(ports, all))
 		}
 		wait.Sleep(ctx, poll)
+	}
+	return len(ports) > 0
+}
+
+// closedPortsPoll is the longest pause between two probes of a running task whose published port is closed.
+const closedPortsPoll = 5 * time.Second
+
+// watchClosedPorts says in a running task's status message which published ports accept no connections. It returns
+// when they all do.
+func (w *worker) watchClosedPorts(ctx context.Context, t *api.Task) {
+	ports, all := w.listenPorts(t)
+	if len(t.Ports) == 0 || len(ports) == 0 || !all {
+		return
+	}
+	for poll := acceptPollMax; wait.Sleep(ctx, poll) == nil; poll = min(2*poll, closedPortsPoll) {
+		if w.status().State != swarm.TaskStateRunning {
+			continue
+		}
+		var closed []string
+		for _, port := range ports {
+			if !w.accepts(ctx, t, []uint16{port}, true) {
+				closed = append(closed, fmt.Sprintf("%d/tcp", port))
+			}
+		}
+		if w.unwanted() || ctx.Err() != nil {
+			return
+		}
+		message := startedMessage
+		if len(closed) > 0 {
+			message = api.NotListeningMessage + strings.Join(closed, ", ")
+		}
+		if message != w.status().Message {
+			w.update(func(st *swarm.TaskStatus) {
+				if st.State == swarm.TaskStateRunning {
+					st.Message = message
+				}
+			})
+		}
+		if len(closed) == 0 {
+			return
+		}
 	}
 }
 

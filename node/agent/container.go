@@ -50,10 +50,12 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 	if w.isServiceless() {
 		w.a.cfg.Serviceless.Customize(out.ID, &out)
 	}
-	var err error
-	if out.ResolvConf, out.Hosts, out.HostnameFile, err = w.writeEtcFiles(t, hostname, out.Domainname); err != nil {
+	resolv, hosts, name, err := w.writeEtcFiles(t, hostname, out.Domainname)
+	if err != nil {
 		return out, fmt.Errorf("files of task %s: %w", t.ID, err)
 	}
+	// Customize may have chosen the files of another container.
+	out.ResolvConf, out.Hosts, out.HostnameFile = cmp.Or(out.ResolvConf, resolv), cmp.Or(out.Hosts, hosts), name
 	if out.Devices, err = devices(t); err != nil {
 		return out, err
 	}
@@ -161,7 +163,7 @@ func (w *worker) endpoint(t *api.Task) endpoint.Value {
 	}
 	for _, a := range t.NetworksAttachments {
 		at := endpoint.Attachment{NetworkID: a.Network.ID, Aliases: aliases(t, a.Network)}
-		for _, p := range w.a.cfg.Self.SupportedAddrs(a.Addresses) {
+		for _, p := range plan.EnabledAddrs(t, w.a.cfg.Self.SupportedAddrs(a.Addresses)) {
 			at.Addrs = append(at.Addrs, p.Addr())
 		}
 		if len(at.Addrs) > 0 && !api.IsLocalNetwork(&a.Network) { // no other node has such a network

@@ -101,9 +101,12 @@ func (w *worker) publishReady(ctx context.Context, helpers *sync.WaitGroup, t *a
 func (w *worker) recordRunning(t *api.Task) {
 	warning := w.socketWarning(t)
 	w.update(func(st *swarm.TaskStatus) {
-		st.State, st.Message, st.Err = swarm.TaskStateRunning, "started", warning
+		st.State, st.Message, st.Err = swarm.TaskStateRunning, startedMessage, warning
 	})
 }
+
+// startedMessage is Docker's status message of a running task.
+const startedMessage = "started"
 
 // awaitApplied waits until every live node has applied the task's newest endpoint, and returns the nodes that did not
 // confirm in time. The timeout starts once this node announces its endpoints.

@@ -146,6 +146,20 @@ func TestReadyLabels(t *testing.T) {
 	}
 }
 
+func TestRunningTaskNamesItsClosedPort(t *testing.T) {
+	n := newNode(t)
+	n.network.set(func(w *network) { w.deaf["t1"] = true })
+	web := task("t1", "web", running)
+	web.ServiceLabels = map[string]string{api.LabelReadyTimeout: "20ms"}
+	n.assign(true, web)
+	says := func(message string) func() bool {
+		return func() bool { s, _ := n.agent.Status("t1"); return s.State == running && s.Message == message }
+	}
+	n.until("the port is named", says(api.NotListeningMessage+"80/tcp"))
+	n.network.set(func(w *network) { w.deaf["t1"] = false })
+	n.until("the message is withdrawn", says("started"))
+}
+
 // TestExposedPort: if a task publishes no port, the agent waits for one that its image exposes.
 func TestExposedPort(t *testing.T) {
 	n := newNode(t)

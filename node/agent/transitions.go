@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -231,10 +232,17 @@ func (w *worker) awaitReady(ctx context.Context, helpers *sync.WaitGroup,
 		}
 	case check == nil, t.Serviceless():
 		helpers.Go(func() {
-			if w.awaitAccept(ctx, t); ctx.Err() == nil {
+			timedOut := w.awaitAccept(ctx, t)
+			if ctx.Err() == nil {
 				close(ready)
 			}
+			if timedOut {
+				w.watchClosedPorts(ctx, t)
+			}
 		})
+	}
+	if !running && check != nil || strings.HasPrefix(w.status().Message, api.NotListeningMessage) {
+		helpers.Go(func() { w.watchClosedPorts(ctx, t) }) // a health check may probe another port
 	}
 	if check == nil {
 		return nil

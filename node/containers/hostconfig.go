@@ -24,6 +24,7 @@ import (
 func (s *Store) Customize(containerID string, c *runtime.Container) {
 	r, _ := s.Get(containerID)
 	r.Request.Customize(c)
+	s.shareEtcFiles(r, c)
 	if r.ImageID != "" {
 		c.Image, c.ImageID = r.ImageName, r.ImageID
 	}

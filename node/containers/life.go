@@ -64,6 +64,9 @@ func (s *Store) run(ctx context.Context, e *entry, restarts int) error {
 	if err == nil {
 		s.wg.Go(func() { s.watchExit(e, taskID) })
 	}
+	if err == nil && restarts > 0 {
+		s.restartSidecars(e.id)
+	}
 	return err
 }
 

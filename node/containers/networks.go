@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -22,6 +23,8 @@ func isOverlay(n Network) bool {
 func overlaysOf(networks []Network) (out []swarm.NetworkAttachmentConfig) {
 	for _, n := range networks {
 		if isOverlay(n) {
+			n.DriverOpts = maps.Clone(n.DriverOpts) // the managers know only the interface name
+			maps.DeleteFunc(n.DriverOpts, func(name, _ string) bool { return name != api.InterfaceNameOption })
 			out = append(out, n.NetworkAttachmentConfig)
 		}
 	}
@@ -152,9 +155,9 @@ func checkChoices(n Network, name string) error {
 			"hardware addresses on network %s follow from the addresses: leave --mac-address out", name)
 	case n.GwPriority != 0:
 		return api.Errorf(api.Invalid, "network %s is no way out by itself: leave its gw-priority out", name)
-	case len(n.Links) > 0:
-		return api.Errorf(api.Invalid, "links on network %s are not supported: make it with the driver bridge, or "+
-			"leave the links out: containers on one network reach each other by name and alias", name)
+	case len(n.Links) > 0 && !isOverlay(n):
+		return api.Errorf(api.Invalid, "links on network %s are not supported: use a bridge or overlay network, or "+
+			"leave the links out", name)
 	}
 	return nil
 }
@@ -295,6 +298,9 @@ func (s *Store) rewire(ctx context.Context, e *entry, networks []Network, names 
 		return err
 	}
 	p.Bindings = r.Place.Bindings
+	if err := checkWayOut(r.Request, p.Attachments); err != nil && len(p.Bindings) > 0 {
+		return err
+	}
 	return s.change(e, func(r *Record) { r.Request.Networks, r.NetworkNames, r.Place = networks, names, p })
 }
 

@@ -73,7 +73,7 @@ func (s *Store) place(ctx context.Context, r Record, before Place, others []Reco
 		p.Attachments = []swarm.NetworkAttachment{{Network: api.PredefinedNetwork(api.NetworkNone).Network}}
 	}
 	p.Interfaces = nameInterfaces(r.Request.Networks, before.Interfaces)
-	return p, checkWayOut(r.Request, p)
+	return p, nil
 }
 
 func gwPriorities(networks []Network) map[string]int {
@@ -84,15 +84,30 @@ func gwPriorities(networks []Network) map[string]int {
 	return priorities
 }
 
-// checkWayOut refuses published ports whose answers would not pass the host.
-func checkWayOut(r Request, p Place) error {
-	out := api.WayOut(p.Attachments, gwPriorities(r.Networks))
+// checkWayOut returns an error if published ports cannot work, because their replies would not pass the host.
+func checkWayOut(r Request, attachments []swarm.NetworkAttachment) error {
+	out := api.WayOut(attachments, gwPriorities(r.Networks))
 	if out == nil || api.IsBridge(&out.Network) || !publishes(r) {
 		return nil
 	}
-	return api.Errorf(api.Invalid, "clients reach the container at its own address on the %s network %s: leave the "+
-		"published ports out, or put it on a bridge network too, with no lower gw-priority",
+	return api.Errorf(api.Invalid, "published ports have no effect, because clients reach the container at its own "+
+		"address on the %s network %s: to publish ports, put it on a bridge network too, with no lower gw-priority",
 		out.Network.DriverState.Name, out.Network.Spec.Name)
+}
+
+// PortsWarning says why a container's ports are not published, and returns "" if they are.
+func (s *Store) PortsWarning(id string) string {
+	r, _ := s.Get(id)
+	var attachments []swarm.NetworkAttachment
+	for _, n := range r.Request.Networks {
+		if bridge, err := s.cfg.Bridges.Find(n.Target); n.Bridge && err == nil {
+			attachments = append(attachments, swarm.NetworkAttachment{Network: bridge.Network})
+		}
+	}
+	if err := checkWayOut(r.Request, attachments); err != nil {
+		return err.Error()
+	}
+	return ""
 }
 
 // share returns the place of a container in the network of another one.
@@ -227,7 +242,8 @@ func (s *Store) Complete(t *api.Task) *api.Task {
 	whole.Spec.Networks = nil
 	for _, n := range r.Request.Networks {
 		if n.Bridge {
-			n.DriverOpts = map[string]string{api.InterfaceNameOption: r.Place.Interfaces[n.Target]}
+			n.DriverOpts = map[string]string{api.InterfaceNameOption: r.Place.Interfaces[n.Target],
+				api.EndpointSysctlsOption: n.DriverOpts[api.EndpointSysctlsOption]}
 		}
 		whole.Spec.Networks = append(whole.Spec.Networks, n.NetworkAttachmentConfig)
 		whole.OnNode.MACs[n.Target] = n.MAC

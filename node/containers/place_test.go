@@ -39,8 +39,8 @@ func TestPorts(t *testing.T) {
 		{",0", "[0.0.0.0:32769/tcp 0.0.0.0:32770/tcp]"},
 		{"9000,9000", "this container itself"},
 		{"22", "already allocated by sshd"},
-		{":: 9000", "has no addresses of that family"},
-		{"::1 9000", "use 127.0.0.1"},
+		{":: 9000", "[[::]:9000/tcp]"},
+		{"::1 9000", "[[::1]:9000/tcp]"},
 		{"70000", "invalid port specification"},
 	} {
 		id, err := w.store.Create(t.Context(), w.onBridge("", strings.Split(row.published, ",")...))

@@ -65,7 +65,7 @@ func portRequestOf(p network.Port, b network.PortBinding) (portRequest, error) {
 	case p.Num() == 0 || !slices.Contains([]network.IPProtocol{network.TCP, network.UDP, network.SCTP}, p.Proto()):
 		return r, api.Errorf(api.Invalid, "port %s cannot be published: give a number from 1 to 65535, and tcp, udp "+
 			"or sctp", p)
-	case r.Addr == netip.IPv6Loopback():
+	case r.Addr == netip.IPv6Loopback() && r.Protocol == network.SCTP:
 		return r, api.Errorf(api.Invalid, "port %s cannot be published at ::1, from which the kernel routes nothing: "+
 			"use 127.0.0.1", p)
 	case b.HostPort == "" || b.HostPort == "0":
@@ -82,8 +82,8 @@ func portRequestOf(p network.Port, b network.PortBinding) (portRequest, error) {
 
 // bindPorts gives the container the ports of the host that its client has asked for.
 func (s *Store) bindPorts(ctx context.Context, node Node, r Record, others []Record) ([]api.Binding, error) {
-	if !publishes(r.Request) {
-		return nil, nil
+	if !publishes(r.Request) || checkWayOut(r.Request, r.Place.Attachments) != nil {
+		return nil, nil //nolint:nilerr // PortsWarning has told the client
 	}
 	image, err := s.cfg.Runtime.Image(ctx, r.image())
 	if err != nil {
@@ -125,7 +125,7 @@ func fitToNetwork(requests []portRequest, r Record) error {
 	for i := range requests {
 		r := &requests[i]
 		r.Addr = cmp.Or(r.Addr, usual)
-		if r.Addr.IsValid() &&
+		if r.Addr.IsValid() && r.Protocol == network.SCTP && // the daemon relays TCP and UDP
 			!slices.ContainsFunc(at.Addresses,
 				func(own netip.Prefix) bool { return own.Addr().Is4() == r.Addr.Is4() }) {
 			return api.Errorf(api.Invalid, "port %d cannot be published at %s: network %s has no addresses of that "+

@@ -28,9 +28,16 @@ func (a *API) createContainer(w http.ResponseWriter, r *http.Request, _ map[stri
 	if err != nil {
 		return err
 	}
+	warnings = append(warnings, endpointWarnings(desired.Networks)...)
 	image, err := a.imageFor(r, desired.Spec.Image)
 	if err != nil {
 		return err
+	}
+	if req.Entrypoint != nil && len(req.Entrypoint) == 0 {
+		if desired.Spec.Command, err = commandWithoutEntrypoint(req.Cmd, image.Cmd); err != nil {
+			return err
+		}
+		desired.Spec.Args = nil
 	}
 	warnings = append(warnings, platformWarnings(r, image)...)
 	if err := api.CheckForeignLabels("container outside services", ownLabels(req.Labels, image.Labels)); err != nil {
@@ -42,6 +49,9 @@ func (a *API) createContainer(w http.ResponseWriter, r *http.Request, _ map[stri
 	id, err := a.cfg.Serviceless.Create(r.Context(), desired)
 	if err != nil {
 		return err
+	}
+	if warning := a.cfg.Serviceless.PortsWarning(id); warning != "" {
+		warnings = append(warnings, warning)
 	}
 	return wire.WriteJSON(w, http.StatusCreated, container.CreateResponse{
 		ID: id, Warnings: append(warningsOf(desired.Host), warnings...),
@@ -157,6 +167,18 @@ func programOf(c *container.Config) (entrypoint, args []string, err error) {
 		return nil, nil, api.Errorf(api.Invalid, "no command specified")
 	}
 	return c.Cmd, nil, nil
+}
+
+// commandWithoutEntrypoint returns the command for the entry point [], which Compose sends. Unlike [""], it keeps the
+// image's command.
+func commandWithoutEntrypoint(own, ofImage []string) ([]string, error) {
+	if len(own) > 0 {
+		return own, nil
+	}
+	if len(ofImage) == 0 {
+		return nil, api.Errorf(api.Invalid, "no command specified")
+	}
+	return ofImage, nil
 }
 
 // hostsOf converts name:address to lines of /etc/hosts.

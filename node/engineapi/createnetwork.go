@@ -71,16 +71,13 @@ func attachmentOf(name string, e *network.EndpointSettings) (at containers.Netwo
 	case len(mac) > 0 && (len(mac) != 6 || mac[0]&1 != 0 || slices.Max(mac) == 0):
 		return at, api.Errorf(api.Invalid, "no interface can have the hardware address %s: give six bytes, of which "+
 			"the first is even", mac)
-	case api.HasOtherOptions(e.DriverOpts):
-		return at, api.Errorf(api.Invalid, "driver options on network %s are not supported: leave driver-opt out; %s "+
-			"alone names the interface", name, api.InterfaceNameOption)
 	case len(mac) > 0 && !followsFromAddress(e):
 		at.MAC = mac.String()
 	}
 	at.Aliases, at.DriverOpts, at.Links, at.GwPriority = e.Aliases, e.DriverOpts, e.Links, e.GwPriority
 	at.Addrs = slices.DeleteFunc([]netip.Addr{ip.IPv4Address.Unmap(), ip.IPv6Address},
 		func(a netip.Addr) bool { return !a.IsValid() })
-	return at, nil
+	return at, checkEndpointOptions(e.DriverOpts)
 }
 
 // unsupportedInNetwork lists what contradicts a container's network mode, and health checks that cannot run.

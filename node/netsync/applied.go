@@ -17,6 +17,8 @@ type appliedState struct {
 	zone      *zone.Model    // nil if the last change failed
 	firewalls map[string]hostfirewall.Firewall
 	balancers map[string]lb.Desired
+	// sandboxes are those of the last overlay that was applied. They outlast a change that fails.
+	sandboxes []vxlan.Sandbox
 	// wireGuard is what was applied to the WireGuard namespace last. wireGuardKnown is set if that succeeded.
 	wireGuard      wireguard.Desired
 	wireGuardKnown bool

@@ -45,7 +45,9 @@ func (s *Syncer) input(v *endpoint.View) plan.Input {
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.locals)) {
-		in.Local = append(in.Local, s.locals[id].Local)
+		l := s.locals[id].Local
+		l.SelfManaged = s.selfManaged[l.Namespace]
+		in.Local = append(in.Local, l)
 	}
 	return in
 }

@@ -14,10 +14,43 @@ import (
 // step, and does not disturb a task that is connected already. One that is known gets the networks that it has now.
 // Tasks in the namespace of the host or of another container are ignored.
 func (s *Syncer) Adopt(t *api.Task) error {
-	if _, shared := sharedNamespace(t); shared {
+	path, shared := sharedNamespace(t)
+	if !shared {
+		path = s.NamespacePath(t.ID)
+	}
+	s.mu.Lock()
+	known := s.locals[t.ID] != nil
+	s.mu.Unlock()
+	if !known && path != "" && s.cfg.Namespaces.Exists(path) { // an earlier process has configured it
+		s.markSelfManaged(t, path)
+	}
+	if shared {
 		return nil
 	}
-	path := s.NamespacePath(t.ID)
+	return s.addLocal(t, path)
+}
+
+// markSelfManaged leaves a configured namespace to a task with NET_ADMIN. It reports whether that is a change.
+func (s *Syncer) markSelfManaged(t *api.Task, path string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if path == "" || s.selfManaged[path] || !plan.MayRoute(t) {
+		return false
+	}
+	s.selfManaged[path] = true
+	return true
+}
+
+// handOver marks a namespace as self-managed. It waits for a step, because a step that is already running could still
+// undo the container's first changes.
+func (s *Syncer) handOver(ctx context.Context, t *api.Task, path string) error {
+	if !s.markSelfManaged(t, path) {
+		return nil
+	}
+	return s.loop.wait(ctx, s.loop.Trigger(), attachPatience, func(error) bool { return true })
+}
+
+func (s *Syncer) addLocal(t *api.Task, path string) error {
 	if needsGateway(t) {
 		if err := s.selectGateway(); err != nil {
 			return err
@@ -62,10 +95,10 @@ const attachPatience = 30 * time.Second
 // on the host's network it does nothing and returns "", and for one that shares another container's it returns that.
 func (s *Syncer) Connect(ctx context.Context, t *api.Task) (string, error) {
 	if path, shared := sharedNamespace(t); shared {
-		return path, nil
+		return path, s.handOver(ctx, t, path)
 	}
 	path := s.NamespacePath(t.ID)
-	if err := s.Adopt(t); err != nil {
+	if err := s.addLocal(t, path); err != nil {
 		return "", err
 	}
 	places := []string{path, ""}
@@ -76,7 +109,10 @@ func (s *Syncer) Connect(ctx context.Context, t *api.Task) (string, error) {
 		ctx, s.loop.Trigger(), attachPatience, func(err error) bool { return !affects(err, places) }); err != nil {
 		return path, err
 	}
-	return path, s.awaitEncryption(ctx, t)
+	if err := s.awaitEncryption(ctx, t); err != nil {
+		return path, err
+	}
+	return path, s.handOver(ctx, t, path)
 }
 
 // sharedNamespace returns the namespace of a task that has none of its own, "" for the host's.
@@ -137,6 +173,7 @@ func (s *Syncer) Disconnect(ctx context.Context, taskID string) error {
 	defer s.stepping.Release(1)
 	s.mu.Lock()
 	delete(s.locals, taskID)
+	delete(s.selfManaged, s.NamespacePath(taskID))
 	s.mu.Unlock()
 	if err := s.cfg.Names.Drop(ctx, taskID); err != nil {
 		// The name server closes by itself once the namespace is gone.

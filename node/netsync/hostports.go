@@ -13,6 +13,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
+	"shoal/dataplane/lb"
 	"shoal/node/plan"
 )
 
@@ -115,8 +116,8 @@ func (s *Syncer) yieldPorts(host *hostfirewall.Firewall) {
 	}
 	var messages []string
 	for _, y := range s.ports.yielded {
-		text := fmt.Sprintf("port %d/%s of %s is not published here: %s has it", y.Port, y.Protocol, y.Name,
-			s.cfg.Namespaces.Program(y.By.Inode))
+		text := api.UnpublishedPrefix(uint32(y.Port), string(y.Protocol), y.Name) +
+			s.cfg.Namespaces.Program(y.By.Inode) + " has it"
 		if !slices.Contains(messages, text) { // one for both address families
 			messages = append(messages, text)
 			s.cfg.Logger.Warn("a published port is not open on this node", "reason", text)
@@ -180,7 +181,7 @@ func (s *Syncer) BindingCheck() (func(api.Binding) error, error) {
 		for _, l := range listeners {
 			both := l.At.Addr() == netip.IPv6Unspecified() // such a socket takes IPv4 too
 			if string(l.Protocol) == string(b.Protocol) && l.At.Port() == b.Published &&
-				(both || b.Covers(l.At.Addr())) {
+				(both || b.Covers(l.At.Addr())) && !s.relays.Listens(lb.Protocol(b.Protocol), l.At) {
 				return b.TakenError(s.cfg.Namespaces.Program(l.Inode))
 			}
 		}

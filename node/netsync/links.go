@@ -30,7 +30,7 @@ func (s *Syncer) applyOverlay(ctx context.Context, desired vxlan.Desired, full b
 		err = s.compareOverlay(ctx, desired, before, full)
 	}
 	if err == nil {
-		s.applied.overlay = &desired
+		s.applied.overlay, s.applied.sandboxes = &desired, desired.Sandboxes
 	}
 	return err
 }
@@ -47,7 +47,7 @@ func (s *Syncer) compareOverlay(ctx context.Context, desired vxlan.Desired, befo
 	if err := s.EncryptionError(); err != nil {
 		actual.Unread[s.Self().WireGuardNamespace()] = err // no tunnel gets a new socket there
 	}
-	ops := vxlan.Plan(desired, actual)
+	ops := vxlan.PlanAfter(s.applied.sandboxes, desired, actual)
 	if full && before != nil && len(ops) > 0 {
 		for _, op := range vxlan.Plan(*before, actual) {
 			s.repairs.note(PartOverlay, "", op.String())

@@ -44,6 +44,7 @@ func (s *Syncer) step(ctx context.Context) error {
 		out.Overlay = links.Overlay
 	}
 	tablesErr := s.applyTables(ctx, out, full)
+	relaysErr := newNamespaceError(s.relays.Apply(out.Relays))
 	rulesErr := s.applyHostRules(ctx, out)
 	fastErr := s.applyFastPath(ctx, out, full) // frames that the programs do not know yet take the way over the bridge
 	s.leaseMesh(out)
@@ -53,7 +54,7 @@ func (s *Syncer) step(ctx context.Context) error {
 		s.reportOverlaps(out)
 		s.fullSync = time.Now()
 	}
-	err := errors.Join(selfErr, portsErr, overlayErr, fastErr, serversErr, tablesErr, rulesErr, namesErr)
+	err := errors.Join(selfErr, portsErr, overlayErr, fastErr, serversErr, tablesErr, relaysErr, rulesErr, namesErr)
 	if ctx.Err() == nil { // a cancelled step has not tried everything
 		if networks, known := laggingNetworks(err, out.Overlay); known {
 			s.cfg.Source.Applied(view, revision, networks...)

@@ -21,6 +21,7 @@ import (
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/dataplane/relay"
 	"shoal/dns/server"
 	"shoal/node/plan"
 	"shoal/node/resolver"
@@ -122,9 +123,12 @@ type Syncer struct {
 	cfg       Config
 	loop      *loop
 	addresses *addresses
+	relays    relay.Set
 
 	mu     sync.Mutex
 	locals map[string]*local
+	// selfManaged contains the paths of the configured namespaces that a container with NET_ADMIN uses.
+	selfManaged map[string]bool
 	// directNodes are those that SetDirectNodes was given last.
 	directNodes []netip.Addr
 
@@ -192,7 +196,8 @@ func New(cfg Config) (*Syncer, error) {
 		cfg.Logger.Warn("tasks get new addresses on the gateway bridge", "error", err)
 	}
 	s := &Syncer{cfg: cfg, addresses: a, locals: map[string]*local{}, stepping: semaphore.NewWeighted(1),
-		applied: newAppliedState(), failing: map[string]int{}, newLinks: make(chan struct{}, 1)}
+		applied: newAppliedState(), failing: map[string]int{}, newLinks: make(chan struct{}, 1),
+		selfManaged: map[string]bool{}}
 	s.loop = newLoop(
 		loopConfig{Name: "network", Step: s.step, Resync: cfg.Resync, Succeeded: s.reportProgrammed})
 	return s, nil
@@ -209,6 +214,7 @@ func (s *Syncer) Run(ctx context.Context) {
 		watching.Go(func() { s.attachPrograms(ctx) })
 	}
 	s.loop.Run(ctx)
+	_ = s.relays.Apply(nil) // only opening a port can fail
 }
 
 // Trigger starts a step soon. Call it when assignments or endpoint records have changed.

@@ -56,7 +56,7 @@ func (c *compiler) mayPublish(p swarm.PortConfig) bool {
 // taskBalancers returns the balancer of each local task, without its services.
 func (c *compiler) taskBalancers() (out []lb.Desired) {
 	for _, l := range c.in.Local {
-		d := lb.Desired{Namespace: l.Namespace, FromSockets: !mayRoute(l.Task), Untracked: c.untracked(l)}
+		d := lb.Desired{Namespace: l.Namespace, FromSockets: !MayRoute(l.Task), Untracked: c.untracked(l)}
 		if !d.Untracked {
 			d.TrackedLink, d.TrackedUDPLink = c.meshLinks(l)
 		}
@@ -68,7 +68,7 @@ func (c *compiler) taskBalancers() (out []lb.Desired) {
 // untracked reports whether the task's namespace does without connection tracking. Ports of the routing mesh other than
 // TCP need it: a task has no socket for each of their clients, and their packets may come in fragments.
 func (c *compiler) untracked(l Local) bool {
-	if !c.in.Self.Untracked || c.in.Self.RequiresSNAT || l.Tracked || mayRoute(l.Task) {
+	if !c.in.Self.Untracked || c.in.Self.RequiresSNAT || l.Tracked || MayRoute(l.Task) {
 		return false
 	}
 	needsTracking := func(p swarm.PortConfig) bool {
@@ -79,9 +79,9 @@ func (c *compiler) untracked(l Local) bool {
 		(s == nil || !slices.ContainsFunc(s.Endpoint.Ports, needsTracking))
 }
 
-// mayRoute reports whether the task's programs may set up links, routes and packet filter rules. Then others may send
+// MayRoute reports whether the task's programs may set up links, routes and packet filter rules. Then others may send
 // through its namespace, such as the clients of a VPN or nested containers, and its rules may need connection tracking.
-func mayRoute(t *api.Task) bool {
+func MayRoute(t *api.Task) bool {
 	c := t.Spec.ContainerSpec
 	return c != nil && slices.ContainsFunc(c.CapabilityAdd, func(name string) bool {
 		name = strings.TrimPrefix(strings.ToUpper(name), "CAP_")

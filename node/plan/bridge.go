@@ -2,8 +2,6 @@ package plan
 
 import (
 	"cmp"
-	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -82,7 +80,7 @@ func GatewayOf(n *swarm.Network, addr netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// addLocalInterface adds a task's interface on a network of the node. That of WayOut has the default routes.
+// addLocalInterface adds a task's interface on a network of the node. It has the default routes that wayOutOf gives it.
 func (c *compiler) addLocalInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.NetworkAttachment, name string) {
 	self := c.in.Self
 	iface := vxlan.Interface{Name: name, Bridge: BridgeLink(&a.Network), MTU: self.bridgeMTU(&a.Network),
@@ -94,12 +92,13 @@ func (c *compiler) addLocalInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.Net
 			iface.MAC = "" // it has the parent's
 		}
 	}
+	iface.Sysctls = endpointSysctls(t, a.Network.ID, name)
 	s.Interfaces = append(s.Interfaces, iface)
 	s.Routes = append(s.Routes, otherSubnets(&api.Network{Network: a.Network}, iface)...)
-	if a != t.WayOut() {
-		return
-	}
 	for _, p := range routed {
+		if wayOutOf(t, p.Addr().Is6()) != a.Network.ID {
+			continue
+		}
 		anywhere := defaultRoute4
 		if p.Addr().Is6() {
 			anywhere = defaultRoute6
@@ -110,6 +109,20 @@ func (c *compiler) addLocalInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.Net
 		}
 		s.Routes = append(s.Routes, route)
 	}
+}
+
+// wayOutOf returns the id of the network that has a task's default route for an address family, or "". As in Docker,
+// only the networks that have the family compete.
+func wayOutOf(t *api.Task, ipv6 bool) string {
+	withFamily := *t
+	withFamily.NetworksAttachments = slices.DeleteFunc(slices.Clone(t.NetworksAttachments),
+		func(a swarm.NetworkAttachment) bool {
+			return !slices.ContainsFunc(a.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() == ipv6 })
+		})
+	if a := withFamily.WayOut(); a != nil {
+		return a.Network.ID
+	}
+	return ""
 }
 
 // subinterfaceOn returns how the interfaces on a macvlan or ipvlan network share its parent.
@@ -134,10 +147,7 @@ func (s Self) routedAddrs(of []netip.Prefix) []netip.Prefix {
 func (c *compiler) containerPorts() (out []hostfirewall.PortMapping) {
 	taken := map[hostfirewall.PortMapping]bool{} // a container that has ended may be here beside the next one
 	for _, l := range c.in.Local {
-		addrs := c.gateways(l)
-		if a := l.Task.WayOut(); a != nil {
-			addrs = c.in.Self.routedAddrs(a.Addresses)
-		}
+		addrs := c.publishedAddrs(l)
 		for _, b := range l.Task.Bindings() {
 			for _, p := range addrs {
 				m := hostfirewall.PortMapping{Protocol: lb.Protocol(b.Protocol), Port: b.Published}
@@ -146,7 +156,7 @@ func (c *compiler) containerPorts() (out []hostfirewall.PortMapping) {
 				}
 				key := m
 				key.To = netip.AddrPortFrom(netip.PrefixFrom(p.Addr(), 0).Masked().Addr(), 0) // the family
-				if l.Live && b.Covers(key.To.Addr()) && !taken[key] {
+				if l.Live && b.Covers(key.To.Addr()) && !needsRelay(b, addrs) && !taken[key] {
 					m.To, m.Name, taken[key] = netip.AddrPortFrom(p.Addr(), b.Target), l.Task.Name, true
 					out = append(out, m)
 				}
@@ -175,23 +185,19 @@ func (c *compiler) addContainerPorts(t *hostfirewall.Firewall) (messages []strin
 	t.PortMappings = append(slices.DeleteFunc(t.PortMappings, func(m hostfirewall.PortMapping) bool {
 		name, taken := holders[port{m.Protocol, m.Port}]
 		if taken {
-			messages = append(messages, fmt.Sprintf("port %d/%s of %s is not published here: container %s has it",
-				m.Port, m.Protocol, m.Name, name))
+			messages = append(messages,
+				api.UnpublishedPrefix(uint32(m.Port), string(m.Protocol), m.Name)+"container "+name+" has it")
 		}
 		return taken
 	}), own...)
 	return slices.Compact(messages)
 }
 
-// LinksNetwork returns the id under which the names are that only one task knows: those of its links.
-func LinksNetwork(taskID string) string { return "links-" + taskID }
-
-// bridgeNames returns the names of containers on the node's own networks, and those of their links. As in Docker, they
-// have none on the default bridge.
+// bridgeNames returns the names of containers on the node's own networks. As in Docker, they have none on the
+// default bridge.
 func (c *compiler) bridgeNames() (out []zone.Network) {
-	byNetwork, byName := map[string][]*zone.Service{}, map[string]*api.Task{}
+	byNetwork := map[string][]*zone.Service{}
 	for _, l := range c.in.Local {
-		byName[l.Task.Name] = l.Task
 		for _, a := range l.Task.NetworksAttachments {
 			if api.IsLocalNetwork(&a.Network) && a.Network.Spec.Name != network.NetworkBridge {
 				byNetwork[a.Network.ID] = append(byNetwork[a.Network.ID], c.containerNames(l.Task, a))
@@ -201,11 +207,6 @@ func (c *compiler) bridgeNames() (out []zone.Network) {
 	for _, n := range c.in.Bridges {
 		if names := byNetwork[n.ID]; len(names) > 0 {
 			out = append(out, zone.Network{ID: n.ID, Name: n.Spec.Name, Services: names})
-		}
-	}
-	for _, l := range c.in.Local {
-		if l.Task.OnNode != nil && len(l.Task.OnNode.Links) > 0 {
-			out = append(out, zone.Network{ID: LinksNetwork(l.Task.ID), Services: c.links(l.Task, byName)})
 		}
 	}
 	return out
@@ -221,31 +222,13 @@ func (c *compiler) containerNames(t *api.Task, a swarm.NetworkAttachment) *zone.
 	slices.Sort(s.Aliases)
 	s.Aliases = slices.Compact(s.Aliases)
 	s.Tasks = []zone.Task{{Name: t.Name, FullName: t.Name, ContainerID: t.Spec.NetworkAttachmentSpec.ContainerID,
-		Hostname: t.Spec.ContainerSpec.Hostname, Addrs: c.addrsIn(a)}}
+		Hostname: t.Spec.ContainerSpec.Hostname, Addrs: c.addrsIn(t, a)}}
 	return s
 }
 
-func (c *compiler) addrsIn(a swarm.NetworkAttachment) (addrs []netip.Addr) {
-	for _, p := range c.in.Self.SupportedAddrs(a.Addresses) {
+func (c *compiler) addrsIn(t *api.Task, a swarm.NetworkAttachment) (addrs []netip.Addr) {
+	for _, p := range EnabledAddrs(t, c.in.Self.SupportedAddrs(a.Addresses)) {
 		addrs = append(addrs, p.Addr())
 	}
 	return addrs
-}
-
-// links returns the aliases of the containers that a task links to, with their addresses on the first network that it
-// shares with each.
-func (c *compiler) links(t *api.Task, byName map[string]*api.Task) (out []*zone.Service) {
-	shared := func(a swarm.NetworkAttachment) bool {
-		return slices.ContainsFunc(t.NetworksAttachments,
-			func(own swarm.NetworkAttachment) bool { return own.Network.ID == a.Network.ID })
-	}
-	for _, alias := range slices.Sorted(maps.Keys(t.OnNode.Links)) {
-		if other := byName[t.OnNode.Links[alias]]; other != nil {
-			if i := slices.IndexFunc(other.NetworksAttachments, shared); i >= 0 {
-				out = append(out, &zone.Service{Name: alias, Tasks: []zone.Task{
-					{Name: alias, FullName: alias, Addrs: c.addrsIn(other.NetworksAttachments[i])}}})
-			}
-		}
-	}
-	return out
 }

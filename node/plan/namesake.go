@@ -32,3 +32,33 @@ func (c *compiler) namesakes(s *api.Service, vip netip.Addr, networkID string) (
 	}
 	return out
 }
+
+// withOwnBackend returns a task's virtual IPs. While the task is starting and its service has no ready task, the
+// service's virtual IPs lead to the task itself, in its own namespace only. A health check that calls the service by
+// name could otherwise never pass. The list is shared with other tasks, so it is copied before a change.
+func (c *compiler) withOwnBackend(t *api.Task, list []*lb.Service) []*lb.Service {
+	s := c.services[t.ServiceID]
+	if s == nil {
+		return list
+	}
+	for _, v := range s.Endpoint.VirtualIPs {
+		starting := c.starting[serviceOnNetwork{s.ID, v.NetworkID}]
+		own := slices.IndexFunc(starting, func(r endpointAt) bool { return r.Key == t.ID })
+		if own < 0 {
+			continue
+		}
+		i, found := slices.BinarySearchFunc(list, &lb.Service{Frontend: lb.Frontend{Addr: v.Addr.Addr()}},
+			compareFrontends)
+		addr := starting[own].addrLike(v.Addr.Addr())
+		if !found || !addr.IsValid() || slices.ContainsFunc(list[i].Backends,
+			func(b lb.Backend) bool { return !b.Draining || b.Addr == addr }) {
+			continue
+		}
+		vip := *list[i]
+		vip.Backends = append(slices.Clip(vip.Backends), lb.Backend{Addr: addr,
+			Weight: c.weight(c.policy(s), c.in.Self.ID), Task: starting[own].Value.TaskName})
+		list = slices.Clone(list)
+		list[i] = &vip
+	}
+	return list
+}

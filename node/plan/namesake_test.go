@@ -74,3 +74,22 @@ func TestNameWithoutVirtualIP(t *testing.T) {
 		}
 	}
 }
+
+// TestStartingTaskReachesItself: the virtual IP leads a starting task to itself, and no other task to it, until a task
+// of the service is ready.
+func TestStartingTaskReachesItself(t *testing.T) {
+	one, two := rec("n1", "t1", "web", 1, "net", "10.0.1.3"), rec("n2", "t2", "web", 2, "net", "10.0.1.4")
+	for second, want := range map[endpoint.State]string{
+		endpoint.Starting: "[10.0.1.3] []", endpoint.Ready: "[10.0.1.4] [10.0.1.4]",
+	} {
+		in := world(named(one, "", endpoint.Starting), named(two, "", second))
+		own := localTask("t1", "net", "10.0.1.3/24")
+		own.Task.ServiceID = "web"
+		in.Local = append(in.Local, own)
+		out := Compile(in)
+		got := fmt.Sprint(out.Balancers[1].Services[0].Backends, out.Balancers[0].Services[0].Backends)
+		if got != want {
+			t.Errorf("the second task is %s: the backends are %s, want %s", second, got, want)
+		}
+	}
+}

@@ -170,7 +170,7 @@ func subnets(n *api.Network) []netip.Prefix {
 // sandbox returns a task's interfaces: its networks in the order that the managers gave, then the gateway bridge.
 func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 	s, nameOf := vxlan.Sandbox{ID: l.Task.ID, Namespace: l.Namespace}, interfaceNames(l.Task)
-	s.Untracked = c.untracked(l)
+	s.Untracked, s.SelfManaged = c.untracked(l), l.SelfManaged
 	for i, a := range l.Task.NetworksAttachments {
 		if api.IsLocalNetwork(&a.Network) {
 			c.addLocalInterface(&s, l.Task, &l.Task.NetworksAttachments[i], nameOf(&api.Network{Network: a.Network}))
@@ -187,12 +187,14 @@ func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 		if n == c.ingress {
 			c.addReturn(&s, &iface, c.gateways(l))
 		}
+		iface.Sysctls = endpointSysctls(l.Task, n.ID, iface.Name)
 		s.Routes = append(s.Routes, otherSubnets(n, iface)...)
 		s.Interfaces = append(s.Interfaces, iface)
 	}
 	if addrs := c.gateways(l); len(addrs) > 0 {
 		c.addGatewayInterface(&s, nameOf(nil), addrs)
 	}
+	removeDisabledIPv6(&s, l.Task)
 	return s
 }
 
@@ -237,6 +239,17 @@ func interfaceNames(t *api.Task) func(n *api.Network) string {
 			}
 		}
 	}
+}
+
+// endpointSysctls returns the sysctls that a standalone container has chosen for its interface on a network.
+func endpointSysctls(t *api.Task, networkID, iface string) map[string]string {
+	for _, n := range t.Spec.Networks {
+		if n.Target == networkID && t.OnNode != nil {
+			sysctls, _ := api.EndpointSysctls(n.DriverOpts, iface) // the API has validated them
+			return sysctls
+		}
+	}
+	return nil
 }
 
 // otherSubnets returns routes to those subnets of a network in which the interface has no address. All subnets of a

@@ -14,6 +14,7 @@ import (
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/dataplane/relay"
 	"shoal/dns/zone"
 	"shoal/overlay/endpoint"
 	"shoal/overlay/fastpath"
@@ -94,6 +95,8 @@ type Local struct {
 	// Tracked is set if the namespace used connection tracking when the node found it. It goes on with that, because
 	// open connections may depend on it.
 	Tracked bool
+	// SelfManaged is as in vxlan.Sandbox.
+	SelfManaged bool
 }
 
 // Output is the desired state of the node's network.
@@ -102,13 +105,16 @@ type Output struct {
 	Balancers []lb.Desired
 	Firewalls []hostfirewall.Firewall
 	Zone      zone.Model
+	// Relays are the published ports that the kernel cannot forward.
+	Relays []relay.Port `json:",omitempty"`
 	// Direct has the ports for which direct return is wanted, without nodes.
 	Direct fastpath.Direct
 	// TunnelEpoch is the newest epoch of keys under which this node already sends to all of its partners.
 	TunnelEpoch uint64
 	// Blocked has the reason for each network that the node does not carry, by network id.
 	Blocked map[string]string
-	// Displaced describes the ports of services that are not published here, because containers have them.
+	// Displaced describes the ports of services that are not published here, because containers have them or because
+	// the node lacks their addresses.
 	Displaced []string
 }
 
@@ -232,8 +238,8 @@ func (c *compiler) setLocal(addrs map[string][]netip.Addr, local []Local) bool {
 		func(a, b Local) int { return cmp.Compare(a.Task.ID, b.Task.ID) })
 	c.findUsed()
 	c.local = Output{Overlay: c.overlay(), Balancers: c.taskBalancers(), Firewalls: c.firewalls(),
-		Direct: c.direct(), Blocked: c.blocked, Zone: zone.Model{Networks: c.bridgeNames()}}
-	c.local.Displaced = c.addContainerPorts(&c.local.Firewalls[0])
+		Relays: c.relays(), Direct: c.direct(), Blocked: c.blocked, Zone: zone.Model{Networks: c.bridgeNames()}}
+	c.local.Displaced = append(c.addContainerPorts(&c.local.Firewalls[0]), c.unaddressed()...)
 	c.addHostModeSNAT(&c.local.Firewalls[0])
 	c.partnersChanged = true
 	return slices.Equal(c.used, used)
@@ -274,7 +280,7 @@ func (c *compiler) output() Output {
 			out.Overlay.Networks[i].Peers = l.peers
 		}
 	}
-	out.Balancers, out.Zone.Networks = nil, slices.Clip(out.Zone.Networks)
+	out.Balancers, out.Zone.Networks = nil, append(slices.Clip(out.Zone.Networks), c.linkNames()...)
 	for _, n := range c.used {
 		l := c.lists[n.ID]
 		if n == c.ingress {
@@ -285,7 +291,8 @@ func (c *compiler) output() Output {
 		out.Zone.Networks = append(out.Zone.Networks, zone.Network{ID: n.ID, Name: n.Spec.Name, Services: l.names})
 	}
 	for i, d := range c.local.Balancers {
-		d.Services = c.virtualIPsFor(c.in.Local[i].Task)
+		task := c.in.Local[i].Task
+		d.Services = c.withOwnBackend(task, c.virtualIPsFor(task))
 		out.Balancers = append(out.Balancers, d)
 	}
 	return out

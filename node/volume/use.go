@@ -122,19 +122,25 @@ func (s *Store) mountOnce(ctx context.Context, u Use) (m Mounted, err error) {
 	return m, nil
 }
 
-// refer notes that a container refers to the volume. One that asks for it by its name does not own it, so the volume is
-// anonymous no longer: it stays when the container is removed.
+// refer notes that a container refers to the volume. One that asks for it by its name does not own it, so the volume
+// stays when the container is removed. As in Docker, prune still removes it once it is unused.
 func (r *record) refer(container string, byName bool) {
 	r.Containers = with(r.Containers, container)
 	if byName && r.anonymous() {
 		r.Labels = maps.Clone(r.Labels)
-		delete(r.Labels, AnonymousLabel)
+		r.Labels[reusedLabel] = ""
 	}
 }
 
+// reusedLabel marks an anonymous volume that a container has mounted by its name, as Compose does when it re-creates a
+// container.
+const reusedLabel = "shoal.reused"
+
+// anonymous reports whether the volume is removed with its container.
 func (r *record) anonymous() bool {
 	_, labelled := r.Labels[AnonymousLabel]
-	return labelled
+	_, reused := r.Labels[reusedLabel]
+	return labelled && !reused
 }
 
 func with(list []string, id string) []string {

@@ -211,6 +211,10 @@ func TestAnonymousUsedByName(t *testing.T) {
 	if v, err := b.Get(t.Context(), "mount"); err != nil || v.Labels["team"] != "blue" {
 		t.Errorf("%+v, %v", v, err)
 	}
+	pruned, _, err := b.Prune(t.Context(), func(v Volume) bool { _, ok := v.Labels[AnonymousLabel]; return ok })
+	if err != nil || len(pruned) != len(ways) {
+		t.Errorf("pruned %q, %v", pruned, err)
+	}
 }
 
 func TestPrune(t *testing.T) {

@@ -1,0 +1,37 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+)
+
+// unaddressedMax bounds the messages that unaddressed returns. They are part of the node's report to the managers.
+const unaddressedMax = 32
+
+// unaddressed returns a message for the first port of each service that is published only at addresses which this node
+// lacks. The managers report a service if every node says that.
+func (c *compiler) unaddressed() (messages []string) {
+	if len(c.in.Self.Addrs) == 0 {
+		return nil // the host's links are not read yet
+	}
+	seen := map[string]bool{}
+	check := func(service string, policy api.Policy, p swarm.PortConfig) {
+		if addrs, everywhere := c.publishedAt(policy, p); !everywhere && len(addrs) == 0 && !seen[service] {
+			seen[service] = true
+			messages = append(messages, api.NoAddressMessage(p.PublishedPort, string(p.Protocol), service))
+		}
+	}
+	for _, p := range c.meshPorts {
+		check(p.service.Spec.Name, c.policy(p.service), p.port)
+	}
+	for _, l := range c.in.Local {
+		if i := slices.IndexFunc(l.Task.Ports, api.InHostMode); i >= 0 {
+			policy, _ := api.ParsePolicy(l.Task.ServiceLabels) // the managers reject invalid labels
+			check(l.Task.ServiceName, policy, l.Task.Ports[i])
+		}
+	}
+	return messages[:min(len(messages), unaddressedMax)]
+}
