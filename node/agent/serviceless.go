@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 	"reflect"
@@ -28,8 +29,11 @@ type Serviceless interface {
 	RunsAs(containerID, taskID string) bool
 	// Exists reports whether the container must stay when its task is gone.
 	Exists(containerID string) bool
-	// StatusChanged is called with every new status of such a task, and when it has followed a change.
+	// StatusChanged is called with every new status of such a task.
 	StatusChanged(taskID string, status swarm.TaskStatus)
+	// NetworksApplied is called when the running container is connected to the networks of t, or with the reason why
+	// it is not.
+	NetworksApplied(t *api.Task, err error)
 }
 
 // ServicelessDir returns the directory, below the agent's own one, that holds a directory of files for each container
@@ -62,23 +66,29 @@ func (a *Agent) Refresh() {
 	a.syncWorkers()
 }
 
-// follow returns the newest version of a running task. If its container has got another name or other networks, follow
-// makes that true.
+// follow applies a new name or new networks to a running standalone container, and returns the newest version of its
+// task. It returns t for the task of a service, whose networks never change.
+//
+// follow compares with the version that was connected last, not with t. A change can arrive between the connection and
+// the start of watch, for example right after a restart of the daemon.
 func (w *worker) follow(ctx context.Context, t *api.Task) *api.Task {
 	now, _ := w.current()
-	if now == nil || now.OnNode == nil || now.Spec.ContainerSpec.Image == "" || now.Name == t.Name &&
-		reflect.DeepEqual(now.NetworksAttachments, t.NetworksAttachments) && reflect.DeepEqual(now.OnNode, t.OnNode) {
+	if now == nil || now.OnNode == nil || now.Spec.ContainerSpec.Image == "" {
 		return t
 	}
-	if _, err := w.a.cfg.Network.Connect(ctx, now); err != nil && ctx.Err() == nil {
-		w.a.cfg.Logger.Error("a container does not have its new networks yet", "task", w.id, "error", err)
+	if old := cmp.Or(w.connected, t); now.Name != old.Name || !reflect.DeepEqual(now.OnNode, old.OnNode) ||
+		!reflect.DeepEqual(now.NetworksAttachments, old.NetworksAttachments) {
+		w.connected = now
+		if _, w.connectErr = w.a.cfg.Network.Connect(ctx, now); w.connectErr != nil && ctx.Err() == nil {
+			w.a.cfg.Logger.Error("failed to change the networks of a container", "task", w.id, "error", w.connectErr)
+		}
+		w.emitAttachments(events.ActionConnect, now.NetworksAttachments, old.NetworksAttachments)
+		w.emitAttachments(events.ActionDisconnect, old.NetworksAttachments, now.NetworksAttachments)
+		if w.status().State == swarm.TaskStateRunning {
+			w.publish(now, endpoint.Ready)
+		}
 	}
-	w.emitAttachments(events.ActionConnect, now.NetworksAttachments, t.NetworksAttachments)
-	w.emitAttachments(events.ActionDisconnect, t.NetworksAttachments, now.NetworksAttachments)
-	if w.status().State == swarm.TaskStateRunning {
-		w.publish(now, endpoint.Ready)
-	}
-	w.a.cfg.Serviceless.StatusChanged(w.id, w.status())
+	w.a.cfg.Serviceless.NetworksApplied(now, w.connectErr)
 	return now
 }
 

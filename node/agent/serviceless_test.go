@@ -26,6 +26,8 @@ type serviceless struct {
 	owner map[string]string // task ids by container ids
 	names map[string]string // of renamed containers
 	moved map[string][]swarm.TaskState
+	// applied is the task of the last call of NetworksApplied.
+	applied *api.Task
 }
 
 func (s *serviceless) set(id, taskID string, spec swarm.ContainerSpec) {
@@ -80,6 +82,12 @@ func (s *serviceless) StatusChanged(taskID string, st swarm.TaskStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.moved[taskID] = append(s.moved[taskID], st.State)
+}
+
+func (s *serviceless) NetworksApplied(t *api.Task, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.applied = t
 }
 
 const boxID = "b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0"
@@ -230,5 +238,28 @@ func TestServicelessRenamed(t *testing.T) {
 	n.until("the new name is published", func() bool {
 		v, _ := n.table.record("t1")
 		return v.TaskName == "tin" && v.State == endpoint.Ready
+	})
+}
+
+// A change that arrives while the agent connects the container after a restart of the daemon is applied.
+func TestServicelessChangedDuringRestart(t *testing.T) {
+	n := newNode(t)
+	n.createBox("web")
+	n.alone.set(boxID, "t1", swarm.ContainerSpec{Image: "web"})
+	n.assign(true, box("t1"))
+	n.untilState("t1", swarm.TaskStateRunning)
+	hold := make(chan struct{})
+	n.network.set(func(w *network) { w.hold = hold })
+	n.restart()
+	n.agent.AwaitAdopted(t.Context())
+	n.alone.mu.Lock()
+	n.alone.names = map[string]string{boxID: "tin"}
+	n.alone.mu.Unlock()
+	n.agent.Refresh()
+	close(hold)
+	n.until("the change is applied and confirmed", func() bool {
+		n.alone.mu.Lock()
+		defer n.alone.mu.Unlock()
+		return n.alone.applied != nil && n.alone.applied.Name == "tin"
 	})
 }

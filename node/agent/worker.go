@@ -51,6 +51,10 @@ type worker struct {
 	// leaveNetworks publishes once that the container has left its networks: as in Docker, before its exit.
 	leaveNetworks func()
 	prepared      bool // this run has created everything that a start needs
+	// connected is the version of the task that was passed to Network.Connect last. connectErr is the result, if the
+	// container was running.
+	connected  *api.Task
+	connectErr error
 	// create makes the container of a prepared task that waits for the end of another one, see makePending
 	create func(context.Context) error
 	health *container.Health // replaced, never changed; nil without a health check

@@ -383,7 +383,6 @@ func (s *Store) StatusChanged(taskID string, status swarm.TaskStatus) {
 	for _, e := range s.entries {
 		if e.record.TaskID == taskID {
 			e.status, e.statusOf = status, taskID
-			e.followed++
 			e.notify()
 		}
 	}

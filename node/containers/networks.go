@@ -270,14 +270,11 @@ func (s *Store) changeNetworks(ctx context.Context, id string, next func(Record)
 	if _, err := s.cfg.Node(); err != nil {
 		return err
 	}
-	s.mu.Lock()
-	followed := e.followed
-	s.mu.Unlock()
 	if err := s.rewire(ctx, e, networks, names); err != nil {
 		return err
 	}
 	s.cfg.Refresh()
-	return s.awaitFollowed(ctx, e, followed)
+	return s.awaitNetworks(ctx, e)
 }
 
 // rewire records other bridge networks for a container that runs. Its overlay networks belong to the managers' task.
@@ -304,23 +301,57 @@ func (s *Store) rewire(ctx context.Context, e *entry, networks []Network, names 
 	return s.change(e, func(r *Record) { r.Request.Networks, r.NetworkNames, r.Place = networks, names, p })
 }
 
-// awaitFollowed waits until the agent has told of the container's task more than so many times.
-func (s *Store) awaitFollowed(ctx context.Context, e *entry, times int) error {
+// NetworksApplied implements agent.Serviceless.
+func (s *Store) NetworksApplied(t *api.Task, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e := s.entries[t.Spec.NetworkAttachmentSpec.ContainerID]; e != nil && e.record.TaskID == t.ID {
+		e.applied, e.applyErr = t, err
+		e.notify()
+	}
+}
+
+// awaitNetworks waits until the agent has applied the networks of the container's record, or the container has exited.
+func (s *Store) awaitNetworks(ctx context.Context, e *entry) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
 		s.mu.Lock()
-		news, done := e.changed, e.followed > times
+		changed, applied, err := e.changed, isAttachedTo(e.applied, e.record.Request.Networks), e.applyErr
+		exited := api.Terminal(e.taskStatus().State)
 		s.mu.Unlock()
-		if done {
+		switch {
+		case exited:
 			return nil
+		case applied:
+			return err
 		}
 		select {
-		case <-news:
+		case <-changed:
 		case <-ctx.Done():
 			return api.Errorf(api.Unavailable, "the container does not have its new networks yet: %w", ctx.Err())
 		}
 	}
+}
+
+// isAttachedTo reports whether the task is attached to exactly these bridge and overlay networks. t may be nil.
+func isAttachedTo(t *api.Task, networks []Network) bool {
+	if t == nil {
+		return false
+	}
+	have, want := map[string]bool{}, map[string]bool{}
+	for _, at := range t.NetworksAttachments {
+		if at.Network.ID != api.PredefinedNetworkID(api.NetworkNone) &&
+			at.Network.ID != api.PredefinedNetworkID(api.NetworkHost) {
+			have[at.Network.ID] = true
+		}
+	}
+	for _, n := range networks {
+		if n.Bridge || isOverlay(n) {
+			want[n.Target] = true
+		}
+	}
+	return maps.Equal(have, want)
 }
 
 // UnlessOn calls f while no container starts or connects, unless one runs on a bridge network.

@@ -96,8 +96,9 @@ type entry struct {
 	status   swarm.TaskStatus
 	statusOf string
 	changed  chan struct{}
-	// followed counts how often the agent has told of that task.
-	followed int
+	// applied is the version of the task whose networks the agent applied last, and applyErr is the result.
+	applied  *api.Task
+	applyErr error
 	// starts counts the calls of Start that are under way.
 	starts int
 	// starting is true from when the task has its place until it runs.

@@ -185,7 +185,9 @@ func (w *world) refresh() {
 	for id, t := range store.LocalTasks() {
 		r := api.AttachRequest{TaskID: id, ContainerID: t.Spec.NetworkAttachmentSpec.ContainerID}
 		if _, known := w.local.LoadOrStore(id, true); known {
-			store.StatusChanged(id, swarm.TaskStatus{State: swarm.TaskStateRunning})
+			if whole := store.Complete(t); whole != nil {
+				store.NetworksApplied(whole, nil)
+			}
 			continue
 		}
 		record, _ := store.Get(r.ContainerID)
