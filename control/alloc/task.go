@@ -2,6 +2,7 @@ package alloc
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -15,13 +16,13 @@ import (
 // maxTasks is the most tasks that one plan changes.
 const maxTasks = 1000
 
-// needsAddresses reports whether the task is new, so that Tasks has to plan it.
-func needsAddresses(t *api.Task) bool {
-	return t.ShouldRun() && api.Rank(t.Status.State) < api.Rank(swarm.TaskStatePending)
-}
+// needsAddresses reports whether Tasks has to plan the task.
+func needsAddresses(t *api.Task) bool { return t.ShouldRun() && (isNew(t) || changesNetworks(t)) }
+
+func isNew(t *api.Task) bool { return api.Rank(t.Status.State) < api.Rank(swarm.TaskStatePending) }
 
 // Tasks assigns addresses to new tasks, in the order of creation and slot, and makes them pending. A task that cannot
-// get them stays new, with the reason in its status.
+// get them stays new, with the reason in its status. Tasks also changes the networks of running standalone containers.
 func (a *Allocator) Tasks(now time.Time) []api.Op {
 	tasks := take[*api.Task](a)
 	slices.SortFunc(tasks, func(x, y *api.Task) int {
@@ -48,8 +49,13 @@ func (a *Allocator) Tasks(now time.Time) []api.Op {
 		if next == nil { // refused, or its service is gone
 			a.todo[api.KindTask][t.ID] = true
 		}
-		if err != nil {
+		switch {
+		case err == nil, errors.Is(err, errBeingReleased):
+		case isNew(t):
 			next = refuse(now, t, err)
+		default:
+			next = new(*t)
+			next.Attach.Err = err.Error()
 		}
 		if next != nil {
 			ops = append(ops, api.ForceUpdate(next))
@@ -86,8 +92,8 @@ func withoutNumbers(text string) string {
 	}, text)
 }
 
-// allocateTask returns a copy of the task with its addresses, as pending. It returns nil if the task's service is
-// gone.
+// allocateTask returns a copy of the task with its addresses. A new task becomes pending. allocateTask returns nil if
+// the task's service is gone.
 func (a *Allocator) allocateTask(now time.Time, t *api.Task) (*api.Task, error) {
 	c := *t
 	if t.ServiceID != "" {
@@ -109,7 +115,7 @@ func (a *Allocator) allocateTask(now time.Time, t *api.Task) (*api.Task, error) 
 	}
 	c.NetworksAttachments = nil
 	for _, n := range nets {
-		attachment, err := a.attach(n)
+		attachment, err := a.attach(t, n)
 		if err != nil {
 			return nil, err
 		}
@@ -120,19 +126,25 @@ func (a *Allocator) allocateTask(now time.Time, t *api.Task) (*api.Task, error) 
 			put(&a.given.addresses, address{c.NetworksAttachments[i].Network.ID, p.Addr()}, true)
 		}
 	}
-	c.Status = swarm.TaskStatus{Timestamp: now, State: swarm.TaskStatePending, Message: "pending task scheduling"}
+	if isNew(t) {
+		c.Status = swarm.TaskStatus{Timestamp: now, State: swarm.TaskStatePending, Message: "pending task scheduling"}
+	}
 	return &c, nil
 }
 
 // attach returns an attachment with an address of each family that the network has, or without any if the network is
-// not managed here.
-func (a *Allocator) attach(n *api.Network) (swarm.NetworkAttachment, error) {
+// not managed here. A running container keeps the attachments that it has.
+func (a *Allocator) attach(t *api.Task, n *api.Network) (swarm.NetworkAttachment, error) {
+	i := slices.IndexFunc(t.NetworksAttachments, func(at swarm.NetworkAttachment) bool { return at.Network.ID == n.ID })
+	if i >= 0 && !isNew(t) {
+		return t.NetworksAttachments[i], nil
+	}
 	at := swarm.NetworkAttachment{Network: n.Network}
 	if !managed(n) {
 		return at, nil
 	}
 	for _, six := range a.poolsOf(n).families {
-		addr, err := a.freeAddress(n, six)
+		addr, err := a.taskAddress(t, n, six)
 		if err != nil {
 			return at, err
 		}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"net/netip"
 	"slices"
 	"time"
 
@@ -93,19 +94,44 @@ type TaskReport struct {
 // AttachRequest asks the leader to attach a container outside services, one that belongs to no service, to networks.
 // The leader reads from the certificate of the request which node runs the container.
 type AttachRequest struct {
-	// TaskID is the id of the task to create for the container. Repeating a request creates no second task. If it is
-	// "", the leader only checks the networks and returns them.
+	// TaskID is the id of the task to create for the container. If the task exists, the leader sets its networks, so
+	// repeating a request changes nothing. If TaskID is "", the leader only checks the networks and returns them.
 	TaskID string `json:",omitempty"`
 	// ContainerID and Name are the container's id and name.
 	ContainerID string `json:",omitempty"`
 	Name        string `json:",omitempty"`
 	// Networks lists the networks by id or name, with the container's aliases on each.
 	Networks []swarm.NetworkAttachmentConfig
+	// StaticAddrs holds the addresses of --ip and --ip6, by the Target of the network.
+	StaticAddrs map[string][]netip.Addr `json:",omitempty"`
 }
 
 // AttachReply lists the requested networks, in the order of the request.
 type AttachReply struct {
 	Networks []AttachedNetwork
+	// Version is the protocol version that all managers support. A leader older than AttachVersion sends none.
+	Version int `json:",omitempty"`
+}
+
+// AttachVersion is the ProtocolVersion since which managers assign static addresses and change the networks of a
+// running container. An older leader ignores both parts of a request.
+const AttachVersion = 4
+
+// Attach is the state of the latest AttachRequest for the task of a standalone container.
+type Attach struct {
+	// StaticAddrs holds the requested addresses by network ID.
+	StaticAddrs map[string][]netip.Addr `json:",omitempty"`
+	// Err is the reason why the allocator could not change the networks of a task that already had addresses. The
+	// task's status cannot hold it, because the node writes the status.
+	Err string `json:",omitempty"`
+}
+
+// HasRequestedNetworks reports whether a standalone container's task is attached to exactly the networks of its spec.
+func (t *Task) HasRequestedNetworks() bool {
+	return slices.EqualFunc(t.Spec.Networks, t.NetworksAttachments,
+		func(n swarm.NetworkAttachmentConfig, at swarm.NetworkAttachment) bool {
+			return n.Target == at.Network.ID
+		})
 }
 
 // AttachedNetwork is a network that the container may be attached to.

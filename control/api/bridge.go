@@ -90,6 +90,9 @@ type OnNode struct {
 	MACs map[string]string
 	// GwPriorities has the user's --gw-priority, by network id.
 	GwPriorities map[string]int `json:",omitempty"`
+	// GatewayInterface names the interface on the gateway bridge, so that it keeps its name when networks change. If it
+	// is "", the interface gets the first free name.
+	GatewayInterface string `json:",omitempty"`
 	// Links has the names of other containers, by the alias that this one knows each by.
 	Links map[string]string
 	// Namespace is the path of another container's network namespace that this one shares, "" if it has its own.

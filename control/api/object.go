@@ -139,7 +139,8 @@ type Task struct {
 	Move         Move     `json:"Move,omitzero"`
 	Observed     Observed `json:"Observed,omitzero"`
 	// Standby is set if the task was made to wait for the first client of a service that has scaled to zero.
-	Standby bool `json:"Standby,omitempty"`
+	Standby bool   `json:"Standby,omitempty"`
+	Attach  Attach `json:"Attach,omitzero"`
 	// OnNode is nil for the task of a service, and on managers.
 	OnNode *OnNode `json:"-"`
 }

@@ -47,6 +47,8 @@ var additions = withKinds(map[string]addition{
 	"task.Move":      {MoveVersion, "tasks that start before they move"},
 	"task.Observed":  {3, "observations of tasks"},
 	"node.Busy":      {3, "limits of what nodes use"},
+
+	"task.Attach": {AttachVersion, "static addresses on overlay networks"},
 })
 
 // withKinds adds the kinds of object that version 1 did not have.

@@ -2,11 +2,13 @@ package dispatch
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/alloc"
 	"shoal/control/api"
 	"shoal/control/store"
 )
@@ -15,11 +17,11 @@ import (
 const attachWait = 10 * time.Second
 
 // Attach connects a node's container outside services to networks. It creates a task that stands for the container,
-// and returns once that task has its addresses and is assigned to the node. Without a TaskID it only looks up the
-// networks.
+// and returns once that task has its addresses and is assigned to the node. If the task exists, Attach sets its
+// networks. Without a TaskID it only looks up the networks.
 //
-// A network that does not exist gives api.NotFound, one that only services may use api.Forbidden. If the task gets no
-// address, Attach deletes it and returns the reason.
+// A network that does not exist gives api.NotFound, one that only services may use api.Forbidden. If a new task gets no
+// address, Attach deletes it and returns the reason. An existing task keeps the networks that it had.
 func (d *Dispatcher) Attach(ctx context.Context, nodeID string, r api.AttachRequest) (api.AttachReply, error) {
 	t, err := d.currentLeadership()
 	if err != nil {
@@ -35,19 +37,27 @@ func (d *Dispatcher) Attach(ctx context.Context, nodeID string, r api.AttachRequ
 		return api.AttachReply{}, err
 	}
 	networks, err := attachable(view, node, r.Networks)
-	if err != nil || r.TaskID == "" {
-		return replyOf(networks), err
+	for i := 0; i < len(networks) && err == nil; i++ {
+		err = alloc.CheckStaticAddrs(networks[i], r.StaticAddrs[r.Networks[i].Target])
 	}
+	reply := replyOf(networks)
+	reply.Version = view.Cluster().AgreedVersion().Managers
+	if err != nil || r.TaskID == "" {
+		return reply, err
+	}
+	requested := attachment(time.Now(), nodeID, networks, r)
 	switch known := view.Task(r.TaskID); {
 	case known == nil:
-		err = d.createWithinShare(ctx, node, attachment(time.Now(), nodeID, networks, r), networks)
+		err = d.createWithinShare(ctx, node, requested, networks)
 	case !known.Serviceless() || known.NodeID != nodeID:
 		err = api.Errorf(api.Forbidden, "task %s is not a container of node %s", r.TaskID, nodeID)
+	case api.Rank(known.Status.State) >= api.Rank(swarm.TaskStateAssigned) && reply.Version >= api.AttachVersion:
+		return reply, t.changeNetworks(ctx, node, requested, networks)
 	}
 	if err == nil {
 		err = t.awaitAddresses(ctx, nodeID, r.TaskID)
 	}
-	return replyOf(networks), err
+	return reply, err
 }
 
 // attachment returns the task that stands for a container outside services.
@@ -60,6 +70,12 @@ func attachment(now time.Time, nodeID string, networks []*api.Network, r api.Att
 	for i, n := range networks {
 		t.Spec.Networks = append(t.Spec.Networks, swarm.NetworkAttachmentConfig{
 			Target: n.ID, Aliases: r.Networks[i].Aliases, DriverOpts: r.Networks[i].DriverOpts})
+		if addrs := r.StaticAddrs[r.Networks[i].Target]; len(addrs) > 0 {
+			if t.Attach.StaticAddrs == nil {
+				t.Attach.StaticAddrs = map[string][]netip.Addr{}
+			}
+			t.Attach.StaticAddrs[n.ID] = addrs
+		}
 	}
 	t.DesiredState = swarm.TaskStateRunning
 	t.Status = swarm.TaskStatus{Timestamp: now, State: swarm.TaskStateNew, Message: "created"}
@@ -98,14 +114,21 @@ func attachable(
 	return found, nil
 }
 
-// createWithinShare creates the task unless the node has used up its share of addresses. It handles one request of a
-// node at a time, since each must count the tasks of those before it.
+// lockAttach serializes the requests of a node, because each must count the tasks of the requests before it.
+func (d *Dispatcher) lockAttach(ctx context.Context, node *api.Node) (release func(), err error) {
+	if release, err = d.attaching.Acquire(ctx, node.ID, 1); err != nil {
+		return nil, api.Errorf(api.Unavailable, "other containers of node %s were connected first: %v",
+			node.Description.Hostname, err)
+	}
+	return release, nil
+}
+
+// createWithinShare creates the task unless the node has used up its share of addresses.
 func (d *Dispatcher) createWithinShare(ctx context.Context, node *api.Node, task *api.Task,
 	networks []*api.Network) error {
-	release, err := d.attaching.Acquire(ctx, node.ID, 1)
+	release, err := d.lockAttach(ctx, node)
 	if err != nil {
-		return api.Errorf(api.Unavailable, "other containers of node %s were connected first: %v",
-			node.Description.Hostname, err)
+		return err
 	}
 	defer release()
 	if err := checkShare(d.cfg.Store.View(), node, networks); err != nil {
@@ -130,6 +153,12 @@ func checkShare(view *store.View, node *api.Node, networks []*api.Network) error
 		return api.Errorf(api.Unavailable, "node %s has %d containers outside services, as many as one node may: "+
 			"remove some, or run them as a service", node.Description.Hostname, all)
 	}
+	return checkNetworkShare(view, node, "", networks)
+}
+
+// checkNetworkShare returns an error if the node's standalone containers, other than the one that runs as taskID, use
+// half of the addresses of a network.
+func checkNetworkShare(view *store.View, node *api.Node, taskID string, networks []*api.Network) error {
 	for _, n := range networks {
 		most := subnetSize(n) / 2
 		if n.Predefined || most == 0 {
@@ -137,7 +166,7 @@ func checkShare(view *store.View, node *api.Node, networks []*api.Network) error
 		}
 		have := 0
 		for _, t := range view.TasksByNode(node.ID) {
-			if t.Serviceless() && t.Alive() &&
+			if t.Serviceless() && t.Alive() && t.ID != taskID &&
 				slices.ContainsFunc(t.Spec.Networks,
 					func(a swarm.NetworkAttachmentConfig) bool { return a.Target == n.ID }) {
 				have++
@@ -218,10 +247,18 @@ func (t *leadership) awaitAddresses(ctx context.Context, nodeID, taskID string) 
 		case <-t.ctx.Done():
 			return t.notLeader()
 		case <-ctx.Done():
-			return t.undoAttach(ctx, nodeID, taskID,
-				api.Errorf(api.Unavailable, "the container got no address within %s", attachWait))
+			return t.undoAttach(ctx, nodeID, taskID, errNoAddress(task))
 		}
 	}
+}
+
+// errNoAddress returns the error for a task that waited attachWait for its addresses.
+func errNoAddress(t *api.Task) error {
+	if len(t.Attach.StaticAddrs) > 0 {
+		return api.Errorf(api.Unavailable, "the container's static address was not released within %s: not every node "+
+			"has confirmed that its previous owner is gone: check docker node ls, and try again", attachWait)
+	}
+	return api.Errorf(api.Unavailable, "the container got no address within %s", attachWait)
 }
 
 // undoAttach deletes the task that Attach has created, and returns reason. It does so even if ctx has ended.

@@ -223,13 +223,18 @@ func (a *Agent) syncWorkers() {
 	if a.cfg.Serviceless != nil {
 		local = a.cfg.Serviceless.LocalTasks()
 	}
+	// A task is in both maps while its container joins its first overlay network or leaves its last.
+	maps.DeleteFunc(local, func(id string, _ *api.Task) bool { return a.assigned.Tasks[id] != nil })
 	for _, tasks := range []map[string]*api.Task{a.assigned.Tasks, local} {
 		for id, t := range tasks {
 			t = a.withContainerSpec(t)
 			if a.workers[id] == nil {
 				a.startWorker(newWorker(a, id, t))
 			}
-			a.workers[id].set(t)
+			if assignedNow := a.workers[id].set(t); assignedNow {
+				a.dirty[id] = true
+				a.signal()
+			}
 		}
 	}
 	for id, w := range a.workers {
@@ -366,7 +371,7 @@ func (a *Agent) Unreported() []api.TaskReport {
 	defer a.mu.Unlock()
 	out := make([]api.TaskReport, 0, len(a.dirty))
 	for id := range a.dirty {
-		if w := a.workers[id]; w != nil && !w.isLocal {
+		if w := a.workers[id]; w != nil && !w.isLocal.Load() {
 			out = append(out, w.report())
 		}
 	}
@@ -396,7 +401,7 @@ func (a *Agent) AllReports() []api.TaskReport {
 	a.mu.Unlock()
 	var out []api.TaskReport
 	for _, w := range workers {
-		if r := w.report(); r.Status.State != "" && !w.isLocal {
+		if r := w.report(); r.Status.State != "" && !w.isLocal.Load() {
 			out = append(out, r)
 		}
 	}

@@ -186,7 +186,7 @@ func (a *Agent) removeUnassigned() {
 	for _, e := range entries {
 		if a.workers[e.Name()] == nil {
 			w := newWorker(a, e.Name(), nil)
-			if !w.isLocal {
+			if !w.isLocal.Load() {
 				a.applied.taskEndedBefore(w.id)
 			}
 			a.startWorker(w)

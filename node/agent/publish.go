@@ -28,7 +28,7 @@ func (w *worker) publish(t *api.Task, s endpoint.State) {
 	if v.State = s; w.stopping && s == endpoint.Ready {
 		v.State = endpoint.Draining
 	}
-	w.endpoints.Publish(w.id, v)
+	w.endpoints().Publish(w.id, v)
 }
 
 // withdraw removes the task's endpoint for good.
@@ -36,7 +36,7 @@ func (w *worker) withdraw() {
 	w.publishing.Lock()
 	defer w.publishing.Unlock()
 	w.withdrawn = true
-	w.endpoints.Withdraw(w.id)
+	w.endpoints().Withdraw(w.id)
 }
 
 // Stop stops the container of a service's task for a user, with a signal or "" for its own stop signal. As when its
@@ -111,10 +111,10 @@ const startedMessage = "started"
 // awaitApplied waits until every live node has applied the task's newest endpoint, and returns the nodes that did not
 // confirm in time. The timeout starts once this node announces its endpoints.
 func (w *worker) awaitApplied(ctx context.Context) (missing []string) {
-	w.endpoints.AwaitAnnounced(ctx)
+	w.endpoints().AwaitAnnounced(ctx)
 	ctx, cancel := context.WithTimeout(ctx, w.a.cfg.scaleTimeout(appliedTimeout))
 	defer cancel()
-	return w.endpoints.AwaitApplied(ctx, w.id)
+	return w.endpoints().AwaitApplied(ctx, w.id)
 }
 
 // awaitUnread checks a stopping task for unread connections every unreadPause, for at most unreadTimeout.
@@ -142,7 +142,7 @@ func (w *worker) drain(ctx context.Context, t *api.Task) {
 		wait.Sleep(ctx, w.a.cfg.NameTTL)
 	}
 	// the node's network also has sockets of other programs; Shoal sends no clients there
-	if !t.OnHost() && !w.isLocal {
+	if !t.OnHost() && !w.isLocal.Load() {
 		w.awaitUnread(ctx)
 	}
 }
@@ -198,6 +198,14 @@ func (w *worker) emitHealth(s container.HealthStatus) {
 	if c, err := w.a.cfg.Runtime.Get(w.a.ctx, w.containerID()); err == nil {
 		w.a.cfg.Runtime.Emit(events.Action(string(events.ActionHealthStatus)+": "+string(s)), c, nil)
 	}
+}
+
+// endpoints returns where the task's endpoint is published.
+func (w *worker) endpoints() Endpoints {
+	if w.isLocal.Load() {
+		return ownNode{w.a.cfg.Network}
+	}
+	return w.a.cfg.Endpoints
 }
 
 // ownNode is the Endpoints of a local task. Only its own node has to know of it, which plans from the task itself.

@@ -86,6 +86,10 @@ func (w *worker) follow(ctx context.Context, t *api.Task) *api.Task {
 		w.emitAttachments(events.ActionDisconnect, old.NetworksAttachments, now.NetworksAttachments)
 		if w.status().State == swarm.TaskStateRunning {
 			w.publish(now, endpoint.Ready)
+			if missing := w.awaitApplied(ctx); len(missing) > 0 && ctx.Err() == nil {
+				w.a.cfg.Logger.Warn("not every node confirmed the new name or networks of a container",
+					"task", w.id, "silent", missing)
+			}
 		}
 	}
 	w.a.cfg.Serviceless.NetworksApplied(now, w.connectErr)

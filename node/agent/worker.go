@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -28,9 +29,9 @@ import (
 type worker struct {
 	a  *Agent
 	id string
-	// isLocal is set if no other node knows of the task. It has no endpoint record, and is not reported.
-	isLocal   bool
-	endpoints Endpoints
+	// isLocal is set if no other node knows of the task. It has no endpoint record, and is not reported. isLocal is
+	// cleared when the container joins an overlay network, and is never set again.
+	isLocal atomic.Bool
 
 	// publishing is held while the task's endpoint changes. stopping is true once a user stops the task.
 	publishing          sync.Mutex
@@ -90,10 +91,7 @@ func newWorker(a *Agent, id string, t *api.Task) *worker {
 		a: a, id: id, task: t, lastTask: t, local: local{Container: containerOf(t)},
 		changed: make(chan struct{}, 1), restored: make(chan struct{}), adopted: make(chan struct{}),
 	}
-	w.isLocal, w.endpoints = t.IsLocal() || a.cfg.Endpoints == nil, a.cfg.Endpoints
-	if w.isLocal {
-		w.endpoints = ownNode{a.cfg.Network}
-	}
+	w.isLocal.Store(t.IsLocal() || a.cfg.Endpoints == nil)
 	w.awaitExit = func(ctx context.Context) (runtime.Status, error) { return a.cfg.Runtime.Wait(ctx, w.containerID()) }
 	w.restoreDone = sync.OnceFunc(func() { close(w.restored) })
 	w.markAdopted = sync.OnceFunc(func() { close(w.adopted) })
@@ -108,8 +106,13 @@ func ContainerID(taskID string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func (w *worker) set(t *api.Task) {
+// set hands the worker a new version of its task. It reports whether the managers have just taken over a local task, so
+// that they need its status.
+func (w *worker) set(t *api.Task) (assignedNow bool) {
 	w.mu.Lock()
+	if assignedNow = w.task.IsLocal() && t != nil && !t.IsLocal(); assignedNow {
+		w.isLocal.Store(false)
+	}
 	w.task = t
 	if t != nil && (t.Spec.ContainerSpec != nil || w.lastTask == nil) {
 		w.lastTask = t
@@ -119,6 +122,7 @@ func (w *worker) set(t *api.Task) {
 	case w.changed <- struct{}{}:
 	default:
 	}
+	return assignedNow
 }
 
 func (w *worker) current() (task, seen *api.Task) {
@@ -278,7 +282,7 @@ func (w *worker) removed(ctx context.Context) bool {
 
 // holdRevision keeps the managers from giving the addresses of a task that ends to another one.
 func (w *worker) holdRevision() {
-	if !w.isLocal {
+	if !w.isLocal.Load() {
 		w.a.applied.taskEnding(w.id)
 	}
 }
@@ -343,7 +347,7 @@ func (w *worker) load() error {
 	if err != nil {
 		return fmt.Errorf("the task's state of an earlier run: %w", err)
 	}
-	if api.Terminal(l.Status.State) && !w.isLocal {
+	if api.Terminal(l.Status.State) && !w.isLocal.Load() {
 		w.a.applied.taskEndedBefore(w.id)
 	}
 	w.mu.Lock()

@@ -187,9 +187,6 @@ func TestConnect(t *testing.T) {
 	if err := w.store.Start(ctx, id); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.store.Disconnect(ctx, id, "open"); api.KindOf(err) != api.Unimplemented {
-		t.Errorf("disconnected while it runs: %v", err)
-	}
 }
 
 // busyOnce is a runtime that cannot remove a container at first.

@@ -123,14 +123,9 @@ func (s *Store) start(ctx context.Context, e *entry, restarts int) error {
 		s.cfg.Refresh()
 		return s.awaitStart(ctx, e, began)
 	}
-	attach := func(r Record) error {
-		_, err := cluster.Attach(ctx, api.AttachRequest{
-			TaskID: r.TaskID, ContainerID: r.ID, Name: r.Name, Networks: overlaysOf(r.Request.Networks)})
-		return err
-	}
-	if err = attach(r); api.KindOf(err) == api.NotFound {
+	if _, err = cluster.Attach(ctx, attachRequest(r, r.Request.Networks)); api.KindOf(err) == api.NotFound {
 		if r, err = s.followRemade(ctx, e); err == nil {
-			err = attach(r)
+			_, err = cluster.Attach(ctx, attachRequest(r, r.Request.Networks))
 		}
 	}
 	if err != nil {
@@ -153,7 +148,7 @@ func (s *Store) want(ctx context.Context, node Node, e *entry, restarts int) (r 
 	}
 	r.TaskID = api.NewID()
 	s.mu.Lock()
-	e.starting, e.byPolicy = true, restarts > 0
+	e.starting, e.byPolicy, e.assigned, e.applied = true, restarts > 0, nil, nil
 	s.mu.Unlock()
 	return r, s.change(e, func(now *Record) {
 		now.TaskID, now.Wanted, now.Attachments, now.Place = r.TaskID, true, nil, r.Place

@@ -3,8 +3,6 @@ package containers
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -15,26 +13,6 @@ import (
 	"shoal/control/api"
 	"shoal/node/runtime"
 )
-
-func isOverlay(n Network) bool {
-	return !n.Bridge && api.PredefinedNetwork(n.Target) == nil && !strings.HasPrefix(n.Target, SharePrefix)
-}
-
-func overlaysOf(networks []Network) (out []swarm.NetworkAttachmentConfig) {
-	for _, n := range networks {
-		if isOverlay(n) {
-			n.DriverOpts = maps.Clone(n.DriverOpts) // the managers know only the interface name
-			maps.DeleteFunc(n.DriverOpts, func(name, _ string) bool { return name != api.InterfaceNameOption })
-			out = append(out, n.NetworkAttachmentConfig)
-		}
-	}
-	return out
-}
-
-func errNoSwarm() error {
-	return api.Errorf(api.Unavailable, "this node is in no swarm: nobody gives the container a place on its overlay "+
-		"networks")
-}
 
 // resolve returns a copy of the networks with their ids, and their names, if they accept the container. For one that
 // does not exist it returns api.Invalid, because after api.NotFound the Docker client would pull the image and try
@@ -52,7 +30,7 @@ func (s *Store) resolve(ctx context.Context, asked []Network) (out []Network, na
 			return nil, nil, api.Errorf(api.Forbidden, "the container is already attached to network %s", names[i])
 		}
 	}
-	found, err := s.resolveOverlays(ctx, overlaysOf(out))
+	found, err := s.resolveOverlays(ctx, out)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -124,32 +102,13 @@ func (s *Store) findContainer(ctx context.Context, ref string) (runtime.Status, 
 	return c, err
 }
 
-func (s *Store) resolveOverlays(ctx context.Context, networks []swarm.NetworkAttachmentConfig) (
-	[]api.AttachedNetwork, error) {
-	if len(networks) == 0 {
-		return nil, nil
-	}
-	cluster := s.cfg.Cluster()
-	if cluster == nil {
-		return nil, api.Errorf(api.Invalid, "network %s not found", networks[0].Target)
-	}
-	reply, err := cluster.Attach(ctx, api.AttachRequest{Networks: networks})
-	if api.KindOf(err) == api.NotFound {
-		err = api.Errorf(api.Invalid, "%w", err)
-	}
-	if err == nil && len(reply.Networks) != len(networks) {
-		err = fmt.Errorf("asked about %d networks, told of %d", len(networks), len(reply.Networks))
-	}
-	return reply.Networks, err
-}
-
 // checkChoices refuses what a client can choose on bridge networks only.
 func checkChoices(n Network, name string) error {
 	switch {
 	case n.Bridge:
-	case len(n.Addrs) > 0:
-		return api.Errorf(api.Invalid, "addresses on network %s cannot be chosen: --ip and --ip6 are for bridge "+
-			"networks: use --network-alias, or make the network with the driver bridge", name)
+	case len(n.Addrs) > 0 && !isOverlay(n):
+		return api.Errorf(api.Invalid, "network %s assigns no addresses: leave --ip and --ip6 out, or use a bridge or "+
+			"overlay network", name)
 	case n.MAC != "":
 		return api.Errorf(api.Invalid,
 			"hardware addresses on network %s follow from the addresses: leave --mac-address out", name)
@@ -176,28 +135,6 @@ func (s *Store) withRemade(r Record) []Network {
 		}
 	}
 	return out
-}
-
-// followRemade is withRemade for overlay networks, whose ids only the managers know. It returns the new record.
-func (s *Store) followRemade(ctx context.Context, e *entry) (Record, error) {
-	r := s.record(e)
-	networks := slices.Clone(r.Request.Networks)
-	for i, n := range networks {
-		if isOverlay(n) {
-			networks[i].Target = r.NetworkNames[i]
-		}
-	}
-	found, err := s.resolveOverlays(ctx, overlaysOf(networks))
-	if err != nil {
-		return r, fmt.Errorf("%w: make it again, or take the container off it with docker network disconnect", err)
-	}
-	for i, n := range networks {
-		if isOverlay(n) {
-			networks[i].Target, found = found[0].ID, found[1:]
-		}
-	}
-	r.Request.Networks = networks
-	return r, s.change(e, func(now *Record) { now.Request.Networks = networks })
 }
 
 // Connect puts a container on one more network. It returns api.Invalid if the network refuses the container. One that
@@ -250,108 +187,6 @@ func (s *Store) Disconnect(ctx context.Context, id, network string) error {
 			slices.Delete(slices.Clone(r.NetworkNames), i, i+1),
 			nil
 	})
-}
-
-// changeNetworks gives a container the networks that next returns. One that runs has them when it returns.
-func (s *Store) changeNetworks(ctx context.Context, id string, next func(Record) ([]Network, []string, error)) error {
-	e, err := s.find(id)
-	if err != nil {
-		return err
-	}
-	e.opMu.Lock()
-	defer e.opMu.Unlock()
-	networks, names, err := next(s.record(e))
-	if err != nil {
-		return err
-	}
-	if st, err := s.cfg.Runtime.Get(ctx, id); err != nil || st.State != runtime.Running {
-		return s.change(e, func(r *Record) { r.Request.Networks, r.NetworkNames = networks, names })
-	}
-	if _, err := s.cfg.Node(); err != nil {
-		return err
-	}
-	if err := s.rewire(ctx, e, networks, names); err != nil {
-		return err
-	}
-	s.cfg.Refresh()
-	return s.awaitNetworks(ctx, e)
-}
-
-// rewire records other bridge networks for a container that runs. Its overlay networks belong to the managers' task.
-func (s *Store) rewire(ctx context.Context, e *entry, networks []Network, names []string) error {
-	s.placing.Lock()
-	defer s.placing.Unlock()
-	r := s.record(e)
-	others := func(list []Network) int {
-		return len(slices.DeleteFunc(slices.Clone(list), func(n Network) bool { return n.Bridge }))
-	}
-	if others(networks) != others(r.Request.Networks) {
-		return api.Errorf(api.Unimplemented, "of a running container only bridge networks can be changed: docker stop "+
-			"%s, change the others, and docker start %s; or make the network with the driver bridge", r.Name, r.Name)
-	}
-	r.Request.Networks = networks
-	p, err := s.place(ctx, r, r.Place, s.placed(ctx, e))
-	if err != nil {
-		return err
-	}
-	p.Bindings = r.Place.Bindings
-	if err := checkWayOut(r.Request, p.Attachments); err != nil && len(p.Bindings) > 0 {
-		return err
-	}
-	return s.change(e, func(r *Record) { r.Request.Networks, r.NetworkNames, r.Place = networks, names, p })
-}
-
-// NetworksApplied implements agent.Serviceless.
-func (s *Store) NetworksApplied(t *api.Task, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if e := s.entries[t.Spec.NetworkAttachmentSpec.ContainerID]; e != nil && e.record.TaskID == t.ID {
-		e.applied, e.applyErr = t, err
-		e.notify()
-	}
-}
-
-// awaitNetworks waits until the agent has applied the networks of the container's record, or the container has exited.
-func (s *Store) awaitNetworks(ctx context.Context, e *entry) error {
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
-	for {
-		s.mu.Lock()
-		changed, applied, err := e.changed, isAttachedTo(e.applied, e.record.Request.Networks), e.applyErr
-		exited := api.Terminal(e.taskStatus().State)
-		s.mu.Unlock()
-		switch {
-		case exited:
-			return nil
-		case applied:
-			return err
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return api.Errorf(api.Unavailable, "the container does not have its new networks yet: %w", ctx.Err())
-		}
-	}
-}
-
-// isAttachedTo reports whether the task is attached to exactly these bridge and overlay networks. t may be nil.
-func isAttachedTo(t *api.Task, networks []Network) bool {
-	if t == nil {
-		return false
-	}
-	have, want := map[string]bool{}, map[string]bool{}
-	for _, at := range t.NetworksAttachments {
-		if at.Network.ID != api.PredefinedNetworkID(api.NetworkNone) &&
-			at.Network.ID != api.PredefinedNetworkID(api.NetworkHost) {
-			have[at.Network.ID] = true
-		}
-	}
-	for _, n := range networks {
-		if n.Bridge || isOverlay(n) {
-			want[n.Target] = true
-		}
-	}
-	return maps.Equal(have, want)
 }
 
 // UnlessOn calls f while no container starts or connects, unless one runs on a bridge network.

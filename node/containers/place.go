@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/netip"
@@ -19,8 +20,9 @@ import (
 type Place struct {
 	// Local is true if the container is on no overlay network, so that the node makes its task itself.
 	Local bool `json:",omitempty"`
-	// Attachments are the addresses on the node's own networks, and Interfaces the names of the links there, by network
-	// id. A link keeps its name while others come and go.
+	// Attachments are the addresses on the node's own networks. Interfaces holds the names of all interfaces, by
+	// network ID or gatewayKey, so that an interface keeps its name when networks change. Earlier releases recorded
+	// only the names on bridges.
 	Attachments []swarm.NetworkAttachment `json:",omitempty"`
 	Interfaces  map[string]string         `json:",omitempty"`
 	Bindings    []api.Binding             `json:",omitempty"`
@@ -54,7 +56,7 @@ func (s *Store) placed(ctx context.Context, except *entry) (out []Record) {
 // links that the container has at before.
 func (s *Store) place(ctx context.Context, r Record, before Place, others []Record) (p Place, err error) {
 	p.Local = len(overlaysOf(r.Request.Networks)) == 0
-	for _, n := range r.Request.Networks {
+	for i, n := range r.Request.Networks {
 		other, shares := strings.CutPrefix(n.Target, SharePrefix)
 		switch predefined := api.PredefinedNetwork(n.Target); {
 		case shares:
@@ -67,12 +69,16 @@ func (s *Store) place(ctx context.Context, r Record, before Place, others []Reco
 				return p, err
 			}
 			p.Attachments = append(p.Attachments, at)
+		default:
+			if err := checkAddrsUnused(n, r.NetworkNames[i], addressHolders(n.Target, others)); err != nil {
+				return p, err
+			}
 		}
 	}
 	if len(r.Request.Networks) == 0 {
 		p.Attachments = []swarm.NetworkAttachment{{Network: api.PredefinedNetwork(api.NetworkNone).Network}}
 	}
-	p.Interfaces = nameInterfaces(r.Request.Networks, before.Interfaces)
+	p.Interfaces = nameInterfaces(r.Request.Networks, p.Attachments, before.Interfaces)
 	return p, nil
 }
 
@@ -138,25 +144,47 @@ func (s *Store) attachment(n Network, before Place, others []Record) (at swarm.N
 	if err := checkParent(bridge.DriverState); err != nil { // the agent would wait for it
 		return at, err
 	}
-	holders := map[netip.Addr]string{}
-	for _, o := range others {
-		if i := slices.IndexFunc(o.Place.Attachments, on); i >= 0 {
-			for _, p := range o.Place.Attachments[i].Addresses {
-				holders[p.Addr()] = o.Name
-			}
-		}
-	}
-	for _, a := range n.Addrs {
-		if holders[a] != "" {
-			return at, api.Errorf(api.Conflict, "Address already in use: container %s has %s on network %s: stop it, "+
-				"or choose another address", holders[a], a, bridge.Spec.Name)
-		}
+	holders := addressHolders(n.Target, others)
+	if err := checkAddrsUnused(n, bridge.Spec.Name, holders); err != nil {
+		return at, err
 	}
 	chosen := s.chosenAddresses(n.Target)
 	at.Network = bridge.Network
 	at.Addresses, err = alloc.LocalAddresses(bridge, n.Addrs,
 		func(a netip.Addr) bool { return holders[a] != "" || chosen[a] })
 	return at, err
+}
+
+// addressHolders returns the names of the containers by their addresses on a network.
+func addressHolders(networkID string, containers []Record) map[netip.Addr]string {
+	holders := map[netip.Addr]string{}
+	for _, r := range containers {
+		for _, at := range r.Place.Attachments {
+			for _, p := range at.Addresses {
+				if at.Network.ID == networkID {
+					holders[p.Addr()] = r.Name
+				}
+			}
+		}
+		for _, at := range r.Attachments { // overlay networks; for the node's own networks, Place is more recent
+			for _, p := range at.Addresses {
+				if at.Network.ID == networkID && !api.IsLocalNetwork(&at.Network) {
+					holders[p.Addr()] = r.Name
+				}
+			}
+		}
+	}
+	return holders
+}
+
+func checkAddrsUnused(n Network, name string, holders map[netip.Addr]string) error {
+	for _, a := range n.Addrs {
+		if holders[a] != "" {
+			return api.Errorf(api.Conflict, "Address already in use: container %s has %s on network %s: stop it, "+
+				"or choose another address", holders[a], a, name)
+		}
+	}
+	return nil
 }
 
 // chosenAddresses returns the addresses that users have chosen on a network, also for containers that do not run.
@@ -175,27 +203,37 @@ func (s *Store) chosenAddresses(networkID string) map[netip.Addr]bool {
 	return chosen
 }
 
-// nameInterfaces returns the names of the links on bridge networks: the one that the client has chosen, or that the
-// link had before, or else the lowest ethN that comes after those of overlay networks.
-func nameInterfaces(networks []Network, before map[string]string) map[string]string {
-	names, taken := map[string]string{}, slices.Collect(maps.Values(before))
+// gatewayKey is the key in Place.Interfaces of the interface on the gateway bridge.
+const gatewayKey = "gateway"
+
+// nameInterfaces returns the interface names for a container with these networks and these attachments to the node's
+// own networks. An interface has the name that the client chose, or the name that it had before, or else the lowest
+// free ethN. Overlay networks come first, and the gateway bridge comes last.
+func nameInterfaces(networks []Network, local []swarm.NetworkAttachment, before map[string]string) map[string]string {
+	var overlays, bridges []string
+	chosen := map[string]string{}
 	for _, n := range networks {
-		taken = append(taken, n.DriverOpts[api.InterfaceNameOption])
-	}
-	next := len(overlaysOf(networks))
-	for _, n := range networks {
-		name := n.DriverOpts[api.InterfaceNameOption]
-		if name == "" {
-			name = before[n.Target]
+		chosen[n.Target] = n.DriverOpts[api.InterfaceNameOption]
+		if isOverlay(n) {
+			overlays = append(overlays, n.Target)
+		} else if n.Bridge {
+			bridges = append(bridges, n.Target)
 		}
-		for ; n.Bridge && name == ""; next++ {
+	}
+	keys := slices.Concat(overlays, bridges)
+	if len(overlays) > 0 && api.WayOut(local, gwPriorities(networks)) == nil {
+		keys = append(keys, gatewayKey)
+	}
+	taken := slices.AppendSeq(slices.Collect(maps.Values(before)), maps.Values(chosen))
+	names, next := map[string]string{}, 0
+	for _, key := range keys {
+		name := cmp.Or(chosen[key], before[key])
+		for ; name == ""; next++ {
 			if free := "eth" + strconv.Itoa(next); !slices.Contains(taken, free) {
 				name = free
 			}
 		}
-		if n.Bridge {
-			names[n.Target] = name
-		}
+		names[key] = name
 	}
 	return names
 }
@@ -228,7 +266,11 @@ func (s *Store) Complete(t *api.Task) *api.Task {
 	if e == nil || e.record.TaskID != t.ID || !e.record.Wanted {
 		return nil
 	}
-	e.record.Attachments = slices.Concat(t.NetworksAttachments, e.record.Place.Attachments)
+	if !slices.Equal(e.assigned, networkIDs(t.NetworksAttachments)) {
+		e.assigned = networkIDs(t.NetworksAttachments)
+		e.notify()
+	}
+	e.record.Attachments = slices.Concat(e.record.requested(t.NetworksAttachments), e.record.Place.Attachments)
 	r, whole := e.record, *t
 	spec := r.Request.Spec
 	spec.Image = r.image()
@@ -237,12 +279,13 @@ func (s *Store) Complete(t *api.Task) *api.Task {
 	}
 	whole.Name, whole.NetworksAttachments = r.Name, r.Attachments
 	whole.Spec.ContainerSpec, whole.Spec.Resources, whole.Spec.LogDriver = &spec, r.Request.Limits, r.Request.LogDriver
-	whole.OnNode = &api.OnNode{Local: r.Place.Local, Bindings: r.Place.Bindings, Namespace: r.Place.Namespace,
-		MACs: map[string]string{}, Links: map[string]string{}, GwPriorities: gwPriorities(r.Request.Networks)}
+	whole.OnNode = &api.OnNode{Local: t.IsLocal(), Bindings: r.Place.Bindings, Namespace: r.Place.Namespace,
+		MACs: map[string]string{}, Links: map[string]string{}, GwPriorities: gwPriorities(r.Request.Networks),
+		GatewayInterface: r.Place.Interfaces[gatewayKey]}
 	whole.Spec.Networks = nil
 	for _, n := range r.Request.Networks {
-		if n.Bridge {
-			n.DriverOpts = map[string]string{api.InterfaceNameOption: r.Place.Interfaces[n.Target],
+		if name := r.Place.Interfaces[n.Target]; name != "" {
+			n.DriverOpts = map[string]string{api.InterfaceNameOption: name,
 				api.EndpointSysctlsOption: n.DriverOpts[api.EndpointSysctlsOption]}
 		}
 		whole.Spec.Networks = append(whole.Spec.Networks, n.NetworkAttachmentConfig)

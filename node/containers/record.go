@@ -35,7 +35,7 @@ type Request struct {
 // Network is a container's place on a network. Its Target is SharePrefix and another container if it has that one's.
 type Network struct {
 	swarm.NetworkAttachmentConfig
-	// Bridge is set if the network is one of the node's own. Only there can a client choose the rest.
+	// Bridge is set if the network is one of the node's own. Only there can a client choose MAC and GwPriority.
 	Bridge bool         `json:",omitempty"`
 	Addrs  []netip.Addr `json:",omitempty"`
 	MAC    string       `json:",omitempty"`

@@ -96,6 +96,8 @@ type entry struct {
 	status   swarm.TaskStatus
 	statusOf string
 	changed  chan struct{}
+	// assigned holds the IDs of the networks in the managers' version of the task, as the agent received it last.
+	assigned []string
 	// applied is the version of the task whose networks the agent applied last, and applyErr is the result.
 	applied  *api.Task
 	applyErr error

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"maps"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -48,6 +50,8 @@ type world struct {
 	tasks   map[string]api.AttachRequest
 	events  []events.Action
 	outside bool // the node is in no swarm
+	// oldManagers is set if the leader is older than api.AttachVersion.
+	oldManagers bool
 }
 
 func newWorld(t *testing.T) *world {
@@ -121,19 +125,24 @@ func (w *world) Attach(ctx context.Context, r api.AttachRequest) (reply api.Atta
 			return reply, api.Errorf(api.NotFound, "network %s not found", n.Target)
 		}
 	}
+	if !w.oldManagers {
+		reply.Version = api.AttachVersion
+	}
 	if r.TaskID == "" || refuse != nil {
 		return reply, refuse
 	}
 	w.mu.Lock()
 	w.tasks[r.TaskID] = r
 	w.mu.Unlock()
+	if _, started := w.local.LoadOrStore(r.TaskID, true); started {
+		w.refresh()
+		return reply, nil
+	}
 	return reply, w.run(ctx, r, fails)
 }
 
 func (w *world) run(ctx context.Context, r api.AttachRequest, fails string) error {
-	task := &api.Task{}
-	task.ID, task.Spec.NetworkAttachmentSpec = r.TaskID, &swarm.NetworkAttachmentSpec{ContainerID: r.ContainerID}
-	whole := w.store.Complete(task)
+	whole := w.store.Complete(taskOf(r))
 	if whole == nil || fails != "" {
 		w.store.StatusChanged(r.TaskID, swarm.TaskStatus{State: swarm.TaskStateRejected, Err: fails})
 		return nil
@@ -152,8 +161,20 @@ func (w *world) run(ctx context.Context, r api.AttachRequest, fails string) erro
 	return nil
 }
 
+// taskOf returns the task that the managers create for a request.
+func taskOf(r api.AttachRequest) *api.Task {
+	task := &api.Task{}
+	task.ID, task.Spec.NetworkAttachmentSpec = r.TaskID, &swarm.NetworkAttachmentSpec{ContainerID: r.ContainerID}
+	for _, n := range r.Networks {
+		task.NetworksAttachments = append(task.NetworksAttachments, swarm.NetworkAttachment{
+			Network: swarm.Network{ID: n.Target}, Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.9/24")}})
+	}
+	return task
+}
+
 // Detach removes a task.
 func (w *world) Detach(_ context.Context, taskID string) error {
+	defer w.refresh()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.tasks, taskID)
@@ -177,12 +198,16 @@ func (*world) BindingCheck() (func(api.Binding) error, error) {
 // refresh acts as the agent for the tasks that the store makes.
 func (w *world) refresh() {
 	w.mu.Lock()
-	store := w.store
+	store, assigned := w.store, maps.Clone(w.tasks)
 	w.mu.Unlock()
 	if store == nil {
 		return
 	}
-	for id, t := range store.LocalTasks() {
+	tasks := store.LocalTasks()
+	for id, r := range assigned {
+		tasks[id] = taskOf(r)
+	}
+	for id, t := range tasks {
 		r := api.AttachRequest{TaskID: id, ContainerID: t.Spec.NetworkAttachmentSpec.ContainerID}
 		if _, known := w.local.LoadOrStore(id, true); known {
 			if whole := store.Complete(t); whole != nil {

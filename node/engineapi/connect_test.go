@@ -51,10 +51,9 @@ func TestConnectRoutes(t *testing.T) {
 		{"/networks/open/disconnect", `{"Container":"box"}`, http.StatusBadRequest, "not connected to network open"},
 		{"/networks/open/connect", `{"Container":"box","EndpointConfig":{"Links":["a:b"]}}`, http.StatusOK, ""},
 		{"/networks/open/connect", `{"Container":"box","EndpointConfig":{"IPAMConfig":{"IPv4Address":"10.0.1.9"}}}`,
-			http.StatusBadRequest, "--ip and --ip6 are for bridge networks"},
+			http.StatusOK, ""},
 		{"/networks/open/connect", `{"Container":"box","EndpointConfig":{"Aliases":["shop"]}}`, http.StatusOK, ""},
 		{"/containers/box/start", `{}`, http.StatusNoContent, ""},
-		{"/networks/open/disconnect", `{"Container":"box"}`, http.StatusNotImplemented, "docker stop box"},
 	} {
 		code, answer := h.post(c.path, json.RawMessage(c.body))
 		if code != c.code || !strings.Contains(answer, c.text) {

@@ -157,6 +157,7 @@ func (m managers) Attach(ctx context.Context, r api.AttachRequest) (reply api.At
 		}
 		reply.Networks = append(reply.Networks, api.AttachedNetwork{ID: openID, Name: "open"})
 	}
+	reply.Version = api.ProtocolVersion
 	if r.TaskID == "" {
 		return reply, nil
 	}

@@ -225,8 +225,12 @@ func interfaceNames(t *api.Task) func(n *api.Network) string {
 	if err != nil {
 		chosen = nil // an earlier version accepted this, and did nothing about it
 	}
-	taken, next := slices.Collect(maps.Values(chosen)), 0
+	gateway := cmp.Or(t.OnNode, &api.OnNode{}).GatewayInterface
+	taken, next := append(slices.Collect(maps.Values(chosen)), gateway), 0
 	return func(n *api.Network) string {
+		if n == nil && gateway != "" {
+			return gateway
+		}
 		if n != nil {
 			if name := cmp.Or(chosen[n.ID], chosen[n.Spec.Name]); name != "" {
 				return name
