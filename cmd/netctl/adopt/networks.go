@@ -124,11 +124,8 @@ func (m *move) checkEndpoint(n *network.Inspect, e network.EndpointSettings) {
 		name     string
 	}{
 		{len(ip.LinkLocalIPs) > 0, "--link-local-ip"},
-		{api.HasOtherOptions(e.DriverOpts), "a driver-opt other than " + api.InterfaceNameOption},
-		{overlay && ip.IPv4Address+ip.IPv6Address != "", "--ip or --ip6"},
 		{overlay && e.MacAddress != "", "--mac-address"},
 		{overlay && e.GwPriority != 0, "gw-priority"},
-		{overlay && len(e.Links) > 0, "--link"},
 	} {
 		if option.rejected {
 			m.say(refused, "Shoal does not support %s on the %s network %s: reconnect the container without that "+

@@ -138,8 +138,6 @@ func (m *move) ports() {
 	for _, port := range slices.Sorted(maps.Keys(m.host.PortBindings)) {
 		for _, b := range m.host.PortBindings[port] {
 			switch {
-			case b.HostIP == "::1":
-				m.say(refused, "Shoal publishes no port at ::1: create it anew with 127.0.0.1 for port %s", port)
 			case b.HostPort == "" || b.HostPort == "0" || strings.Contains(b.HostPort, "-"):
 				m.say(differs, "port %s gets its port of the host anew, as at every start", port)
 			default:

@@ -82,14 +82,14 @@ func TestEndpointOptions(t *testing.T) {
 		rejected string
 	}{
 		{"bridge", settings{DriverOpts: map[string]string{prefix + "ifname": "lan"}, GwPriority: 1}, ""},
-		{"bridge", settings{DriverOpts: map[string]string{prefix + "sysctls": "sesame"}}, "driver-opt"},
+		{"bridge", settings{DriverOpts: map[string]string{prefix + "sysctls": "sesame"}}, ""},
 		{"bridge", settings{IPAMConfig: &network.EndpointIPAMConfig{LinkLocalIPs: []string{"169.254.1.1"}}},
 			"--link-local-ip"},
 		{"overlay", settings{Aliases: []string{"store"}}, ""},
-		{"overlay", settings{IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: "172.20.0.7"}}, "--ip"},
+		{"overlay", settings{IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: "172.20.0.7"}}, ""},
 		{"overlay", settings{MacAddress: "00:16:3e:00:00:01"}, "--mac-address"},
 		{"overlay", settings{GwPriority: 1}, "gw-priority"},
-		{"overlay", settings{Links: []string{"web:front"}}, "--link"},
+		{"overlay", settings{Links: []string{"web:front"}}, ""},
 	} {
 		w := newWorld()
 		w.from.Networks[0].Driver = c.driver
