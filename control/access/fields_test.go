@@ -84,7 +84,8 @@ func TestUnknownFieldsAreRefused(t *testing.T) {
 func TestEveryLabelIsClassed(t *testing.T) {
 	refused := func(label string) bool {
 		return strings.HasPrefix(label, api.LabelScaleQuery) ||
-			slices.Contains([]string{api.LabelDevices, api.LabelSocket, api.LabelHandover, api.LabelDrain}, label)
+			slices.Contains([]string{api.LabelDevices, api.LabelSocket, api.LabelHandover, api.LabelDrain,
+				api.LabelDefaultDriver}, label)
 	}
 	files, err := filepath.Glob("../api/*.go")
 	if err != nil {
