@@ -242,15 +242,20 @@ func (c claimed) tasks(s *Service) {
 }
 
 // group lets the tasks of a service find each other from the start, because the members of a cluster may have to meet
-// before any of them is healthy.
+// before any of them is healthy. While a dnsrr service has no ready task, its own tasks also find the starting tasks by
+// the service's name, so that a health check can call that name.
 func (x *index) group(s *Service) {
 	starting := addrsOf(s, func(t Task) bool { return t.Starting })
 	if len(starting) == 0 {
 		return
 	}
 	g := group{starting: starting}
+	unreachable := len(s.VirtualIPs) == 0 && !slices.ContainsFunc(s.Tasks, isReady)
 	for _, name := range append([]string{s.Name}, s.Aliases...) {
 		g.names = append(g.names, canonical("tasks."+name))
+		if unreachable {
+			g.names = append(g.names, canonical(name))
+		}
 	}
 	x.groups[s.Name] = g
 }
