@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -34,6 +35,12 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 		Init: c.Init != nil && *c.Init, StopSignal: c.StopSignal, StopGrace: grace(t), Limits: limits(t),
 		CapAdd: c.CapabilityAdd, CapDrop: c.CapabilityDrop, Sysctls: c.Sysctls, OomScoreAdj: int(c.OomScoreAdj),
 		NetNS: namespace, LogPath: filepath.Join(w.filesDir(), "log"),
+	}
+	if slices.Equal(c.Command, []string{""}) { // Docker's way to remove the image's entry point
+		if len(c.Args) == 0 {
+			return out, errors.New("no command specified: an empty entry point requires a command")
+		}
+		out.Entrypoint, out.Args = c.Args, nil
 	}
 	setPrivileges(&out, t)
 	if !t.Serviceless() {

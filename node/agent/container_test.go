@@ -66,6 +66,19 @@ func made(t *testing.T, change func(*api.Task)) (runtime.Container, error) {
 	return specWorker(t, task).container(task, runtime.Image{Name: "docker.io/library/web:latest"}, "/run/ns/task-t1")
 }
 
+// A stack file's entrypoint: [""] removes the image's entry point, as in Swarm.
+func TestEmptyEntrypoint(t *testing.T) {
+	for _, args := range [][]string{{"sh", "-c", "true"}, nil} {
+		c, err := made(t, func(t *api.Task) {
+			t.Spec.ContainerSpec.Command, t.Spec.ContainerSpec.Args = []string{""}, args
+		})
+		got := c.WithImage(runtime.Image{Entrypoint: []string{"/init"}, Cmd: []string{"serve"}}).Command()
+		if (err != nil) != (args == nil) || err == nil && !slices.Equal(got, args) {
+			t.Errorf("with the command %q: %q, %v", args, got, err)
+		}
+	}
+}
+
 // TestPinnedImageKeepsItsTag: docker ps shows the tag of a pinned image.
 func TestPinnedImageKeepsItsTag(t *testing.T) {
 	image := runtime.Image{Name: "docker.io/library/web:latest"}
