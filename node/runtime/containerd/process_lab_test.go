@@ -89,7 +89,9 @@ func TestCopyAgainstContainer(t *testing.T) {
 	b.must(w.WriteHeader(&tar.Header{Name: "planted", Typeflag: tar.TypeReg, Mode: 0o644}))
 	b.must(w.Close())
 	at, wrote := shoal.FilePath{Container: c.ID, Path: "/place"}, 0
-	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); {
+	// A copy fails while the directory is missing. On a busy machine, three seconds allow only a few attempts.
+	end := time.Now().Add(3 * time.Second)
+	for attempts := 0; time.Now().Before(end) || wrote == 0 && attempts < 200; attempts++ {
 		if b.r.WritePath(b.ctx(), at, bytes.NewReader(packed.Bytes()), shoal.WriteOptions{}) == nil {
 			wrote++
 		}
