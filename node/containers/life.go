@@ -62,6 +62,7 @@ func (s *Store) run(ctx context.Context, e *entry, restarts int) error {
 		return errors.Join(err, s.undoStart(last, e, restarts, err))
 	}
 	if err == nil {
+		e.awaitsOwner = false
 		s.wg.Go(func() { s.watchExit(e, taskID) })
 	}
 	if err == nil && restarts > 0 {

@@ -62,7 +62,7 @@ func (s *Store) restartSidecar(id, ownerID string) error {
 	defer e.opMu.Unlock()
 	r := s.record(e)
 	now, err := s.share(s.ctx, ownerID)
-	if err != nil || r.Stopped || !r.Wanted || r.Place.Namespace == now.Namespace {
+	if err != nil || r.Stopped || !e.awaitsOwner && (!r.Wanted || r.Place.Namespace == now.Namespace) {
 		return nil //nolint:nilerr // if the owner has exited again, its next restart comes back here
 	}
 	grace := api.DefaultStopGrace
@@ -75,6 +75,7 @@ func (s *Store) restartSidecar(id, ownerID string) error {
 		return err
 	}
 	if err := s.run(ctx, e, r.Restarts+1); err != nil {
+		e.awaitsOwner = true
 		taskID := s.record(e).TaskID
 		s.wg.Go(func() { s.restart(e, taskID, runtime.Status{ExitCode: -1}) })
 		return err

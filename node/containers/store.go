@@ -110,6 +110,9 @@ type entry struct {
 	byPolicy bool
 	// pause is how long the restart policy has waited last.
 	pause time.Duration
+	// awaitsOwner is true for a sidecar that Shoal has stopped and could not start again. The next restart of its owner
+	// starts it, even if it has no restart policy. opMu guards the field.
+	awaitsOwner bool
 	// removed is true once no operation on the container is allowed any more.
 	removed bool
 }

@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -149,7 +150,7 @@ func (w *world) run(ctx context.Context, r api.AttachRequest, fails string) erro
 	}
 	spec := whole.Spec.ContainerSpec
 	c := runtime.Container{ID: r.ContainerID, Name: r.Name, Image: spec.Image, Args: spec.Args,
-		OpenStdin: spec.OpenStdin}
+		OpenStdin: spec.OpenStdin, NetNS: cmp.Or(whole.OnNode.Namespace, "/run/ns/"+r.TaskID)}
 	w.store.Customize(c.ID, &c)
 	if err := w.containers.Recreate(ctx, c); err != nil { // as the agent does
 		return err
@@ -198,7 +199,7 @@ func (*world) BindingCheck() (func(api.Binding) error, error) {
 // refresh acts as the agent for the tasks that the store makes.
 func (w *world) refresh() {
 	w.mu.Lock()
-	store, assigned := w.store, maps.Clone(w.tasks)
+	store, assigned, fails := w.store, maps.Clone(w.tasks), w.fails
 	w.mu.Unlock()
 	if store == nil {
 		return
@@ -217,7 +218,7 @@ func (w *world) refresh() {
 		}
 		record, _ := store.Get(r.ContainerID)
 		r.Name = record.Name
-		if err := w.run(context.Background(), r, ""); err != nil {
+		if err := w.run(context.Background(), r, fails); err != nil {
 			w.t.Error(err)
 		}
 	}
