@@ -19,8 +19,6 @@ var _ agent.Serviceless = (*Store)(nil)
 const (
 	// startTimeout bounds a start: the managers assign addresses, then the agent starts the container.
 	startTimeout = time.Minute
-	// usualStart is longer than a start takes that waits for nobody.
-	usualStart = 5 * time.Second
 	// detachTimeout bounds how long the removal of a container waits for the managers.
 	detachTimeout = 3 * time.Second
 	// cleanupTimeout bounds a cleanup that no client waits for.
@@ -78,11 +76,8 @@ func (s *Store) countStarts(e *entry, more int) {
 	e.notify()
 }
 
-// AwaitStart waits while a client starts a container, for at most usualStart. Docker shows no container in the middle
-// of its start, and clients that share one rely on that.
+// AwaitStart waits while a client starts a container, or until ctx ends.
 func (s *Store) AwaitStart(ctx context.Context, id string) {
-	ctx, cancel := context.WithTimeout(ctx, usualStart)
-	defer cancel()
 	for ctx.Err() == nil {
 		s.mu.Lock()
 		e := s.entries[id]

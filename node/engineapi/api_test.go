@@ -40,9 +40,11 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // host is a node's API over HTTP, with a fake runtime.
 type host struct {
-	t       *testing.T
-	api     *API
-	runtime *fake.Runtime
+	// duringStart is called in the middle of a container's start, unless it is nil.
+	duringStart func()
+	t           *testing.T
+	api         *API
+	runtime     *fake.Runtime
 	// containers is the runtime as the API has it.
 	containers *agent.Containers
 	url        string

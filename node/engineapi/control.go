@@ -33,7 +33,7 @@ func (a *API) pause(action events.Action) wire.Handler {
 		if action == events.ActionUnPause {
 			do = a.cfg.Runtime.Unpause
 		}
-		c, err := a.Find(r.Context(), vars["id"])
+		c, err := a.findStarted(r.Context(), vars["id"])
 		if err != nil {
 			return err
 		}

@@ -187,6 +187,9 @@ func (managers) BindingCheck() (func(api.Binding) error, error) {
 }
 
 func (m managers) run(ctx context.Context, task *api.Task) error {
+	if m.h.duringStart != nil {
+		m.h.duringStart()
+	}
 	task = m.store().Complete(task)
 	spec := task.Spec.ContainerSpec
 	r := api.AttachRequest{TaskID: task.ID, ContainerID: task.Spec.NetworkAttachmentSpec.ContainerID, Name: task.Name}

@@ -38,7 +38,7 @@ func (a *API) createExec(w http.ResponseWriter, r *http.Request, vars map[string
 	if err != nil {
 		return err
 	}
-	c, err := a.Find(r.Context(), vars["id"])
+	c, err := a.findStarted(r.Context(), vars["id"])
 	if err != nil {
 		return err
 	}

@@ -21,16 +21,26 @@ import (
 	"shoal/node/runtime"
 )
 
+// usualStart bounds how long inspect waits for a start. It is longer than a start that waits for no other node.
+const usualStart = 5 * time.Second
+
+// findStarted is Find, but waits while a client starts the container. Docker shows no container in the middle of its
+// start. A stop or kill that did not wait would find the container stopped, and then leave it running.
+func (a *API) findStarted(ctx context.Context, ref string) (runtime.Status, error) {
+	c, err := a.Find(ctx, ref)
+	if _, own := a.record(c.ID); err != nil || !own || c.State == runtime.Running {
+		return c, err
+	}
+	a.cfg.Serviceless.AwaitStart(ctx, c.ID)
+	return a.Find(context.WithoutCancel(ctx), c.ID)
+}
+
 func (a *API) inspectContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	c, err := a.Find(r.Context(), vars["id"])
+	ctx, cancel := context.WithTimeout(r.Context(), usualStart)
+	defer cancel()
+	c, err := a.findStarted(ctx, vars["id"])
 	if err != nil {
 		return err
-	}
-	if _, own := a.record(c.ID); own && c.State != runtime.Running {
-		a.cfg.Serviceless.AwaitStart(r.Context(), c.ID)
-		if c, err = a.Find(r.Context(), c.ID); err != nil {
-			return err
-		}
 	}
 	image, spec, err := a.contentsOf(r.Context(), c)
 	if err != nil {
@@ -51,6 +61,10 @@ func (a *API) inspectContainer(w http.ResponseWriter, r *http.Request, vars map[
 		},
 	}
 	a.addRestarts(&out, c)
+	if manifest := image.Target; manifest.Digest != "" {
+		manifest.Platform = &image.Platform
+		out.ImageManifestDescriptor = &manifest
+	}
 	if wire.VersionOf(r).Less(plainAliases) {
 		addIDAliases(&out)
 	}

@@ -68,7 +68,7 @@ func (a *API) startContainer(w http.ResponseWriter, r *http.Request, vars map[st
 }
 
 func (a *API) restartContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	c, err := a.Find(r.Context(), vars["id"])
+	c, err := a.findStarted(r.Context(), vars["id"])
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (a *API) removeUnstarted(id string) error {
 const abandonPatience = 30 * time.Second
 
 func (a *API) resizeContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	c, err := a.Find(r.Context(), vars["id"])
+	c, err := a.findStarted(r.Context(), vars["id"])
 	if err != nil {
 		return err
 	}
@@ -187,7 +187,7 @@ func terminalSize(r *http.Request) (width, height uint32, err error) {
 }
 
 func (a *API) killContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	c, err := a.Find(r.Context(), vars["id"])
+	c, err := a.findStarted(r.Context(), vars["id"])
 	if err != nil {
 		return err
 	}
@@ -235,7 +235,7 @@ func (a *API) kill(ctx context.Context, id, signal string) error {
 }
 
 func (a *API) stopContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	c, err := a.Find(r.Context(), vars["id"])
+	c, err := a.findStarted(r.Context(), vars["id"])
 	if err != nil {
 		return err
 	}
