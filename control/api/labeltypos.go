@@ -3,6 +3,7 @@ package api
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"shoal/control/input"
 )
@@ -19,9 +20,17 @@ func serviceLabelNames() (names []string) {
 func MisspelledLabels(labels map[string]string) (warnings []string) {
 	names := serviceLabelNames()
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
-		if meant := input.Closest(label, names); meant != "" && !IsPolicyLabel(label) {
+		meant := input.Closest(label, names)
+		if meant != "" && !IsPolicyLabel(label) && !hasOtherPrefix(label, meant) {
 			warnings = append(warnings, "label "+label+" has no effect in Shoal (did you mean "+meant+"?)")
 		}
 	}
 	return warnings
+}
+
+// hasOtherPrefix reports whether a label differs from a Shoal label only in a prefix that is not close to "shoal", as
+// shop.scale does.
+func hasOtherPrefix(label, shoalLabel string) bool {
+	prefix, sameRest := strings.CutSuffix(label, strings.TrimPrefix(shoalLabel, "shoal"))
+	return sameRest && input.Closest(prefix, []string{"shoal"}) == ""
 }

@@ -24,7 +24,8 @@ func TestEveryMisspelledLabelGetsASuggestion(t *testing.T) {
 			}
 		}
 	}
-	if got := MisspelledLabels(map[string]string{"traefik.enable": "true", LabelScale: "1..2"}); got != nil {
+	correct := map[string]string{"traefik.enable": "true", "shop.scale": "3", LabelScale: "1..2"}
+	if got := MisspelledLabels(correct); got != nil {
 		t.Errorf("correct labels cause the warnings %q", got)
 	}
 }

@@ -19,8 +19,10 @@ func Closest(word string, candidates []string) string {
 		if len(c) > len(word)+limit || len(c) < len(word)-limit {
 			continue
 		}
-		if d := editDistance(strings.ToLower(word), strings.ToLower(c)); d <= limit {
-			best, limit = c, d-1
+		// Of two equally close candidates, prefer the one with the word's length: statsu means status, not stats.
+		d := editDistance(strings.ToLower(word), strings.ToLower(c))
+		if d < limit || d == limit && (best == "" || len(c) == len(word) && len(best) != len(word)) {
+			best, limit = c, d
 		}
 	}
 	return best
