@@ -107,7 +107,7 @@ func (a *API) change(ctx context.Context, build func(*store.View) ([]api.Op, err
 	for try := 1; ; try++ {
 		err := a.propose(ctx, build)
 		if api.KindOf(err) != api.OutOfSequence {
-			return err
+			return hidePortOwner(ctx, a.store().View(), err)
 		}
 		if try == changeTries {
 			return errOutOfSequence()

@@ -1,8 +1,12 @@
 package dockerapi
 
 import (
+	"context"
+	"errors"
+
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/scheduler"
 	"shoal/control/store"
@@ -42,6 +46,15 @@ func portRules(r *api.Refusals, v *store.View, spec *swarm.ServiceSpec, self str
 	r.Add("taken ports", spec.EndpointSpec.Ports, v.CheckPorts(asked))
 }
 
+// hidePortOwner returns err, without the name of the service that uses a port if the caller may not see that service.
+func hidePortOwner(ctx context.Context, v *store.View, err error) error {
+	taken, is := errors.AsType[*api.PortTakenError](err)
+	if !is || access.CallerOf(ctx).Sees(v, api.Key{Kind: api.KindService, ID: taken.ServiceID}) {
+		return err
+	}
+	return api.Errorf(api.Invalid, "port '%d' is already in use by a service of another stack", taken.Port)
+}
+
 // reservedPortRules refuses the ports that the swarm itself needs on every node.
 func reservedPortRules(r *api.Refusals, v *store.View, wanted map[api.PortKey]swarm.PortConfigPublishMode) {
 	for _, p := range api.ReservedPorts(v.Cluster().Ports(), v.Nodes()) {
@@ -69,9 +82,8 @@ func openPortRules(r *api.Refusals, v *store.View, wanted map[api.PortKey]swarm.
 		for _, p := range t.Ports {
 			if t.ServiceID != self && t.Alive() && api.InHostMode(p) &&
 				open[api.PortKeyOf(p)] {
-				r.Add("open ports", p.PublishedPort, api.Errorf(api.Invalid,
-					"port '%d' is already in use by service '%s' (%s) as a host-published port",
-					p.PublishedPort, t.ServiceName, t.ServiceID))
+				r.Add("open ports", p.PublishedPort, &api.PortTakenError{Port: p.PublishedPort,
+					ServiceID: t.ServiceID, ServiceName: t.ServiceName, How: "a host-published"})
 			}
 		}
 	}

@@ -100,7 +100,7 @@ func (a *API) checkService(w http.ResponseWriter, r *http.Request, _ map[string]
 	}
 	v := a.store().View()
 	if err := checkNewSpec(v, &spec, v.ServiceByName(spec.Name)); err != nil {
-		return err
+		return hidePortOwner(r.Context(), v, err)
 	}
 	return wire.WriteJSON(w, http.StatusOK, struct{}{})
 }

@@ -157,7 +157,7 @@ func (t *txn) checkUnused(o api.Object) error {
 
 func (t *txn) checkService(next *api.Service) error {
 	if err := checkPorts(t.Txn, next); err != nil {
-		return err
+		return api.Errorf(api.Invalid, "%w", err) // the result of an entry is sent to other managers as an api.Error
 	}
 	for _, v := range next.Endpoint.VirtualIPs {
 		if err := t.checkAddress(next, v.NetworkID, v.Addr); err != nil {
@@ -204,8 +204,7 @@ func checkPorts(txn *memdb.Txn, next *api.Service) error {
 func portTaken(txn *memdb.Txn, next *api.Service, p swarm.PortConfig, index, key, how string) error {
 	for _, raw := range list[*api.Service](txn, index, key) {
 		if raw.ID != next.ID {
-			return api.Errorf(api.Invalid, "port '%d' is already in use by service '%s' (%s) as %s port",
-				p.PublishedPort, raw.Spec.Name, raw.ID, how)
+			return &api.PortTakenError{Port: p.PublishedPort, ServiceID: raw.ID, ServiceName: raw.Spec.Name, How: how}
 		}
 	}
 	return nil
