@@ -36,6 +36,7 @@ func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]st
 	lines := bufio.NewScanner(http.MaxBytesReader(w, r.Body, stackBytesMax))
 	lines.Buffer(nil, stackStepBytesMax)
 	var failed []api.StackStep
+	var result api.StackCheck
 	for n := 1; len(failed) < stackErrorsMax && lines.Scan(); n++ {
 		var step api.StackStep
 		if err := json.Unmarshal(lines.Bytes(), &step); err != nil {
@@ -46,19 +47,30 @@ func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]st
 		}
 		if dry.applyStep(ctx, step) != nil {
 			failed = append(failed, step)
+		} else if len(result.Warnings) < stackErrorsMax {
+			result.Warnings = append(result.Warnings, dry.stepWarnings(step)...)
 		}
 	}
 	if err := lines.Err(); err != nil {
 		return api.Errorf(api.Invalid, "read the stack, whose limit is %d MiB, and %d MiB for each object: %w",
 			stackBytesMax>>20, stackStepBytesMax>>20, err)
 	}
-	var result api.StackCheck
 	for _, step := range failed { // a later step may have freed a port
 		if err := dry.applyStep(ctx, step); err != nil {
 			result.Errors = append(result.Errors, fmt.Sprintf("%s %s: %v", step.Kind, step.Name, err))
 		}
 	}
 	return wire.WriteJSON(w, http.StatusOK, result)
+}
+
+// stepWarnings returns the warnings for the service of an applied step. docker/cli drops those of a new service.
+func (a *API) stepWarnings(step api.StackStep) (warnings []string) {
+	if s := a.store().View().ServiceByName(step.Name); s != nil && step.Kind == api.KindService {
+		for _, warning := range specWarnings(&s.Spec) {
+			warnings = append(warnings, "service "+step.Name+": "+warning)
+		}
+	}
+	return warnings
 }
 
 // dryRun returns an API whose changes reach only a private copy of the store.

@@ -64,6 +64,7 @@ func TestCheckStack(t *testing.T) {
 			File: &swarm.SecretReferenceFileTarget{Name: "key", UID: "0", GID: "0"}}}
 	}
 	c.create(spec("shop_old", port(81), withLabel(api.LabelStack, "shop")))
+	c.create(spec("bank_web", port(90), withLabel(api.LabelStack, "bank")))
 	c.do("POST", "/secrets/create", swarm.SecretSpec{Annotations: swarm.Annotations{Name: "other"}, Data: []byte("x")})
 	newNetwork := stackStep(t, api.KindNetwork, "shop_net",
 		network.CreateRequest{Name: "shop_net", Driver: "overlay", Labels: inShop})
@@ -74,7 +75,9 @@ func TestCheckStack(t *testing.T) {
 		"port moves":   {service("shop_a", port(81)) + service("shop_old", port(82)), ""},
 		"port pruned":  {`{"Kind":"service","Name":"shop_old"}` + "\n" + service("shop_a", port(81)), ""},
 		"label":        {service("shop_a") + service("shop_b", withLabel(api.LabelWeight, "x")), "service shop_b: "},
-		"port taken":   {service("shop_a", port(81)), "already in use"},
+		"port taken":   {service("shop_a", port(81)), "already in use by service 'shop_old'"},
+		"foreign port": {service("shop_a", port(90)), "port '90' is already in use by a service of another stack"},
+		"warning":      {service("shop_a", withLabel("shaol.scale", "1..3")), `"Warnings":["service shop_a: label`},
 		"port twice":   {service("shop_a", port(80)) + service("shop_b", port(80)), "service shop_b: "},
 		"API port":     {service("shop_a", port(4443)), "at which admins reach the nodes"},
 		"no network":   {service("shop_a", attach("shop_net")), "shop_net"},

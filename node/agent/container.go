@@ -37,10 +37,13 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 		NetNS: namespace, LogPath: filepath.Join(w.filesDir(), "log"),
 	}
 	if slices.Equal(c.Command, []string{""}) { // Docker's way to remove the image's entry point
+		out.Entrypoint, out.Args = c.Args, nil
 		if len(c.Args) == 0 {
+			out.Entrypoint = image.Cmd
+		}
+		if len(out.Entrypoint) == 0 {
 			return out, errors.New("no command specified: an empty entry point requires a command")
 		}
-		out.Entrypoint, out.Args = c.Args, nil
 	}
 	setPrivileges(&out, t)
 	if !t.Serviceless() {

@@ -68,13 +68,15 @@ func made(t *testing.T, change func(*api.Task)) (runtime.Container, error) {
 
 // A stack file's entrypoint: [""] removes the image's entry point, as in Swarm.
 func TestEmptyEntrypoint(t *testing.T) {
-	for _, args := range [][]string{{"sh", "-c", "true"}, nil} {
-		c, err := made(t, func(t *api.Task) {
-			t.Spec.ContainerSpec.Command, t.Spec.ContainerSpec.Args = []string{""}, args
+	for _, c := range []struct{ args, ofImage, want string }{{"sh", "serve", "sh"}, {"", "serve", "serve"}, {}} {
+		task := specTask(func(t *api.Task) {
+			t.Spec.ContainerSpec.Command, t.Spec.ContainerSpec.Args = []string{""}, strings.Fields(c.args)
 		})
-		got := c.WithImage(runtime.Image{Entrypoint: []string{"/init"}, Cmd: []string{"serve"}}).Command()
-		if (err != nil) != (args == nil) || err == nil && !slices.Equal(got, args) {
-			t.Errorf("with the command %q: %q, %v", args, got, err)
+		image := runtime.Image{Entrypoint: []string{"/init"}, Cmd: strings.Fields(c.ofImage)}
+		out, err := specWorker(t, task).container(task, image, "/run/ns/task-t1")
+		got := strings.Join(out.WithImage(image).Command(), " ")
+		if (err != nil) != (c.want == "") || err == nil && got != c.want {
+			t.Errorf("%+v: %q, %v", c, got, err)
 		}
 	}
 }

@@ -62,6 +62,7 @@ func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.Round
 		return RejectedError{errors.New("nothing is deployed, because the managers reject this:\n  " +
 			strings.Join(result.Errors, "\n  "))}
 	}
+	s.Notes = append(s.Notes, result.Warnings...)
 	return nil
 }
 

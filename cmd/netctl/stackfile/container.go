@@ -191,7 +191,7 @@ func (s *service) command() {
 	case entrypoint != nil && len(entrypoint) == 0 && len(command) > 0:
 		s.amend(func(c *swarm.ContainerSpec) { c.Command, c.Args = command, nil })
 	case entrypoint != nil && len(entrypoint) == 0:
-		s.cannot("an empty entrypoint: name the program in command")
+		s.amend(func(c *swarm.ContainerSpec) { c.Command = []string{""} }) // the node runs the image's command
 	case entrypoint == nil && command != nil && len(command) == 0:
 		s.note("an empty command leaves that of the image in place: name the entrypoint to run without it")
 	}

@@ -112,7 +112,11 @@ func (a amending) ServiceUpdate(ctx context.Context, id string, v swarm.Version,
 	if err != nil {
 		return swarm.ServiceUpdateResponse{}, err
 	}
-	return a.APIClient.ServiceUpdate(ctx, id, v, spec, o)
+	updated, err := a.APIClient.ServiceUpdate(ctx, id, v, spec, o)
+	updated.Warnings = slices.DeleteFunc(updated.Warnings, func(warning string) bool { // Check has reported these
+		return slices.Contains(a.stack.Notes, "service "+spec.Name+": "+warning)
+	})
+	return updated, err
 }
 
 // SecretCreate implements client.APIClient.

@@ -96,7 +96,7 @@ func TestAllFilesAsSaved(t *testing.T) {
 
 func TestPlatformSurvivesTheRegistry(t *testing.T) {
 	s, err := Load(t.Context(), saved(t, map[string]string{
-		"compose.yml": "services: {web: {image: web, platform: linux/arm64, ports: ['127.0.0.1:1:1', '[::1]:1:1']}}"}))
+		"compose.yml": "services: {web: {image: web, platform: linux/arm64, ports: ['127.0.0.1:1:1', '[f::1]:1:1']}}"}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -254,7 +254,9 @@ func (s *service) ports() {
 		if m.text("published") != "" && m.take("published") {
 			s.cannot("ports: %s for the one port %d: choose one of them", p.Published, p.Target)
 		}
-		if restrictsPort(p.HostIP) {
+		if strings.Trim(p.HostIP, "[]") == "::1" {
+			s.cannotDrop(true, "ports: a service cannot publish a port at [::1]: use 127.0.0.1")
+		} else if restrictsPort(p.HostIP) {
 			if addrs[p.Published] = append(addrs[p.Published], p.HostIP); m["published"] == nil {
 				s.cannotDrop(true, "ports: %d at %s needs a published port", p.Target, p.HostIP)
 			}
