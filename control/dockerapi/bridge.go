@@ -106,8 +106,6 @@ func checkLocalOptions(req network.CreateRequest) error {
 	return refuse(
 		setting{req.Scope != "" && req.Scope != api.ScopeLocal,
 			req.Driver + " networks belong to one node: leave --scope out, or use the driver overlay"},
-		setting{req.IPAM != nil && len(req.IPAM.Options) > 0,
-			"options of the default IPAM driver are not supported, it has none: leave --ipam-opt out"},
 		setting{req.Ingress, "the ingress network is an overlay: use the driver overlay"},
 		setting{shares && req.Options[api.ParentOption] == "",
 			req.Driver + " networks are on the segment of one of the host's links: name it, as in -o parent=eth0"},

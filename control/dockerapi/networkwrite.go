@@ -42,7 +42,7 @@ func (a *API) createNetwork(w http.ResponseWriter, r *http.Request, _ map[string
 		if err != nil {
 			return err
 		}
-		return wire.WriteJSON(w, http.StatusCreated, network.CreateResponse{ID: id})
+		return wire.WriteJSON(w, http.StatusCreated, network.CreateResponse{ID: id, Warning: createWarning(req)})
 	}
 	// Docker answers this with status 403 here, and with 503 on all other routes.
 	if err := notManager(a.cfg.Lifecycle.Info()); err != nil {
@@ -69,6 +69,9 @@ func (a *API) createNetwork(w http.ResponseWriter, r *http.Request, _ map[string
 // createWarning returns a warning about an option that was accepted but does not have its full effect, "" without
 // one.
 func createWarning(req network.CreateRequest) string {
+	if req.IPAM != nil && len(req.IPAM.Options) > 0 {
+		return "the default IPAM driver has no options: they are stored and have no effect"
+	}
 	if vnis := req.Options[api.VNIOption]; strings.Contains(vnis, ",") {
 		return "a network of several subnets has one VXLAN identifier: the first of " + vnis + " is used"
 	}

@@ -223,6 +223,9 @@ func (s *Store) Create(n *api.Network) error {
 	}
 	n.CreatedAt, n.Spec.Scope, n.DriverState.Name = time.Now(), api.ScopeLocal, api.DriverBridge
 	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}, Configs: configs}
+	if n.Spec.IPAMOptions != nil {
+		n.IPAMOptions.Driver.Options = n.Spec.IPAMOptions.Driver.Options
+	}
 	if d := n.Spec.DriverConfiguration; d != nil {
 		n.DriverState = *d
 	}
