@@ -9,6 +9,9 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/go-archive/compression"
@@ -22,16 +25,35 @@ import (
 // StatPath describes a file of a container.
 func (r *Runtime) StatPath(ctx context.Context, at runtime.FilePath) (dockercontainer.PathStat, error) {
 	answer, err := r.askFiles(ctx, r.liveFiles(at), fileRequest{Action: statFile, Path: at.Path}, nil)
+	if r.mayBeBelowTmpfs(at, err) {
+		answer, err = r.askFiles(ctx, r.ownFiles(at.Container), fileRequest{Action: statFile, Path: at.Path}, nil)
+	}
 	return answer.Stat, fileError(at, err)
 }
 
 // ReadPath returns a file or directory of a container as a tar stream.
 func (r *Runtime) ReadPath(ctx context.Context, at runtime.FilePath) (io.ReadCloser, dockercontainer.PathStat, error) {
 	stream, answer, err := r.streamFiles(ctx, r.liveFiles(at), fileRequest{Action: readFiles, Path: at.Path})
+	if r.mayBeBelowTmpfs(at, err) {
+		stream, answer, err = r.streamFiles(ctx, r.ownFiles(at.Container),
+			fileRequest{Action: readFiles, Path: at.Path})
+	}
 	if err != nil {
 		return nil, answer.Stat, fileError(at, err)
 	}
 	return stream, answer.Stat, nil
+}
+
+// mayBeBelowTmpfs reports whether a file was not found on a tmpfs mount. Docker ignores these mounts, so a client that
+// copied the file there before the start expects to read it from the container's own file system.
+func (r *Runtime) mayBeBelowTmpfs(at runtime.FilePath, err error) bool {
+	c, missing := r.find(at.Container)
+	if missing != nil || !errors.Is(err, errMissing) {
+		return false
+	}
+	return slices.ContainsFunc(r.read(c).Spec.Mounts, func(m runtime.Mount) bool {
+		return m.Type == "tmpfs" && strings.HasPrefix(path.Join("/", at.Path), path.Clean(m.Target)+"/")
+	})
 }
 
 // WritePath unpacks a tar stream into a directory of a container. It is decompressed here: the file process would run
