@@ -104,11 +104,11 @@ test-all: ## every suite, including those that CI leaves out
 	go test -tags lab -count=1 -parallel 8 -run '^TestScripts$$/^(debian|installed)$$' ./test/conformance
 	$(MAKE) -j1 sim test-builder stacks migration machine
 
-pictures: setup build ## the screenshots of netctl ui in docs/ui
+pictures: setup build ## the screenshots of netctl ui in docs/images
 	@$(PACKAGES) page
 	$(RUNNER) webui
 	go run ./bench/scale cluster -nodes 50 -gossip 0 -steps page
-	cp .cache/page/*.png docs/ui/
+	cp .cache/page/*.png docs/images/
 
 test-builder: setup build builder $(GOLANGCI) ## linters and tests of shoal-build, and docker build on a lab
 	@$(PACKAGES) conformance builder

@@ -93,7 +93,7 @@ func join(path, name string) string {
 
 // TestJSONIsDocumented checks that the documentation lists exactly the fields of the JSON output.
 func TestJSONIsDocumented(t *testing.T) {
-	raw, err := os.ReadFile("../../docs/netctl-json.md")
+	raw, err := os.ReadFile("../../docs/reference/json.md")
 	if err != nil {
 		t.Fatal(err)
 	}

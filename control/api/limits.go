@@ -16,7 +16,7 @@ const (
 )
 
 // Limit bounds one value that users can set. Managers can store, plan, show and remove everything that is within all
-// limits. docs/limits.md lists them for users.
+// limits. docs/reference/limits.md lists them for users.
 type Limit struct {
 	// What names the value that is bounded.
 	What string

@@ -14,7 +14,7 @@ import (
 
 // TestLimitsPage: the page for users lists exactly the limits in the code, in the same order.
 func TestLimitsPage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/limits.md")
+	page, err := os.ReadFile("../../docs/reference/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func TestLimitsPage(t *testing.T) {
 		fmt.Fprintf(&want, "| %s | %s | %s | %s |\n", l.What, l.Unit.Text(l.Least), l.Unit.Text(l.Most), l.Why)
 	}
 	if strings.TrimSpace(table) != strings.TrimSpace(want.String()) {
-		t.Errorf("docs/limits.md must have this table:\n%s", want.String())
+		t.Errorf("docs/reference/limits.md must have this table:\n%s", want.String())
 	}
 }
 

@@ -23,7 +23,7 @@ type Limits struct {
 	PerNode int
 }
 
-// The defaults. docs/security.md says what they add up to.
+// The defaults. docs/operations/security.md says what they add up to.
 const (
 	DefaultUnknown = 512
 	DefaultBytes   = 64 << 10

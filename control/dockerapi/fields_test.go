@@ -25,7 +25,7 @@ import (
 
 // fieldsPage tells users what becomes of every field that they can write. TestFields holds it against Docker's types
 // and against the answers of this package.
-const fieldsPage = "../../docs/fields.md"
+const fieldsPage = "../../docs/reference/api-fields.md"
 
 // fieldRow is a row of the page: what becomes of a field, or of the field with one value.
 type fieldRow struct {

@@ -12,7 +12,7 @@ import (
 	"shoal/control/ca"
 )
 
-// setting is something that a client may ask for and that Shoal does not carry out. docs/fields.md lists all of them,
+// setting is something that a client may ask for and that Shoal does not carry out. docs/reference/api-fields.md lists all of them,
 // and TestFields holds that page against the answers of this package.
 type setting struct {
 	set bool

@@ -214,7 +214,7 @@ func writeEndlessHeaders(conn net.Conn) (sent int, err error) {
 
 // TestAFloodOfBodiesIsCheap opens 250 connections without a certificate. Each sends as many concurrent requests to
 // /join as it can, with bodies that never end, and repeats them when they are refused. The manager's memory must stay
-// within the limit in docs/security.md, and it must still serve a worker.
+// within the limit in docs/operations/security.md, and it must still serve a worker.
 func TestAFloodOfBodiesIsCheap(t *testing.T) {
 	g := newGroup(t, "m1")
 	m := g.all["m1"]

@@ -18,7 +18,7 @@ type unsupported struct {
 	why   string
 }
 
-// checkSupported returns an error for the first unsupported option of a request. docs/commands.md lists all of them.
+// checkSupported returns an error for the first unsupported option of a request. docs/reference/docker-commands.md lists all of them.
 func checkSupported(c *container.Config, h *container.HostConfig) error {
 	for _, no := range slices.Concat(unsupportedInNetwork(c, h), unsupportedPrivileges(c, h),
 		unsupportedLimits(&h.Resources)) {

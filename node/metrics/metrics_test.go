@@ -140,7 +140,7 @@ func TestScrapeWithoutSources(t *testing.T) {
 
 // TestDocumented: the documentation lists exactly the exported metrics, with their types.
 func TestDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/metrics.md")
+	page, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}

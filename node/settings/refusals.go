@@ -110,7 +110,7 @@ var refusals = map[string]refusal{
 	"min-api-version": {instead: "the API answers to versions 1.24 and later: leave it out"},
 	"tls":             {instead: "clients have to prove who they are: set tlsverify"},
 	"metrics-addr": {
-		instead: "every node serves metrics on its socket and on 7946/tcp, see docs/metrics.md",
+		instead: "every node serves metrics on its socket and on 7946/tcp, see docs/reference/metrics.md",
 	},
 	"pidfile":  {instead: "systemd knows the process: `systemctl show -P MainPID shoald`"},
 	"raw-logs": {instead: "logs have no colors and full times: leave it out", same: []string{"true"}},

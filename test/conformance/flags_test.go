@@ -17,7 +17,7 @@ import (
 )
 
 // commandsPage tells users what becomes of every command and flag of the docker CLI.
-const commandsPage = "../../docs/commands.md"
+const commandsPage = "../../docs/reference/docker-commands.md"
 
 // classes are what can become of a command or flag, in the order in which the page counts them.
 var classes = []string{"same", "better", "client", "refused"}

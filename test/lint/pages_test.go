@@ -78,10 +78,10 @@ func anchorsOf(page string) map[string]bool {
 }
 
 // TestPagesAreNarrow checks that no line of text has more than 160 characters. Rows of tables may, and what programs
-// print, as do all pages below docs/bench.
+// print, as do all pages below docs/internals/bench.
 func TestPagesAreNarrow(t *testing.T) {
 	for page, text := range files(t, ".md") {
-		if strings.HasPrefix(page, filepath.Join(root, "docs/bench/")) {
+		if strings.HasPrefix(page, filepath.Join(root, "docs/internals/bench/")) {
 			continue
 		}
 		for line := range strings.Lines(fenced.ReplaceAllString(text, "")) {

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// treeCommand prints every command with its flags. It is not one of docker's: the test of docs/commands.md uses it.
+// treeCommand prints every command with its flags. It is not one of docker's: the test of docs/reference/docker-commands.md uses it.
 const treeCommand = "print-commands"
 
 // printTree writes a line for each command below cmd that docker's help shows to clients of a Linux daemon without

@@ -1,4 +1,4 @@
-// The answers of Shoal's own routes, as docs/netctl-json.md lists them. Times are RFC 3339. A field that is empty may
+// The answers of Shoal's own routes, as docs/reference/json.md lists them. Times are RFC 3339. A field that is empty may
 // be left out.
 
 /** One line of GET /shoal/overview?follow=1. The first has Full and every row, later ones the rows that have changed. */
