@@ -32,7 +32,7 @@ linters:
     rules:
       # netctl reuses the commands of the docker CLI, whose constructors are deprecated and have no replacement.
       - {linters: [staticcheck], path: ^cmd/netctl/, text: 'SA1019: github\.com/docker/cli/'}
-      # Code that writes files uses control/durable, which checks the result of Close.
+      # Code that writes files uses internal/durable, which checks the result of Close.
       - {linters: [errcheck], text: 'Error return value of `.*\.Close` is not checked'}
 
 formatters:

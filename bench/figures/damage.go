@@ -13,7 +13,7 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/load"
 	"shoal/test/framework/testbed"

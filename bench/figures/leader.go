@@ -10,7 +10,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"golang.org/x/sync/errgroup"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/test/framework/lab"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/load"
 	"shoal/test/framework/testbed"

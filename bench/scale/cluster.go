@@ -14,7 +14,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/test/framework/hollow"
 	"shoal/test/framework/lab"
 )

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal/bench/stats"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/test/framework/hollow"
 	"shoal/test/framework/lab"
 )

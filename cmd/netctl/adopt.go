@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/adopt"
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // adoption is what the flags of netctl adopt say.

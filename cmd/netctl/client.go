@@ -12,7 +12,7 @@ import (
 
 	"github.com/docker/cli/cli/command"
 
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // requestTimeout limits one request to the daemon.

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal/control/api"
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // withDefaultDriver adds the subcommand default-driver to the command network.

@@ -19,8 +19,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal/control/api"
-	"shoal/control/input"
-	"shoal/control/wait"
+	"shoal/internal/input"
+	"shoal/internal/wait"
 )
 
 // drainPoll is the time between two looks at the tasks of a node that is being drained.

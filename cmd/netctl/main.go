@@ -29,7 +29,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/manual"
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // defaultHost is the daemon's socket, unless DOCKER_HOST or a flag selects another one.

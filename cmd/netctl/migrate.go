@@ -20,7 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/adopt"
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // migration is what the flags of netctl migrate say.

@@ -13,7 +13,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // snapshotTimeout limits the transfer of the cluster's state, which may have some gigabytes.

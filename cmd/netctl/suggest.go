@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // unknownCommand returns the error for a word that is not a subcommand of cmd.

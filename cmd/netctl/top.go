@@ -12,7 +12,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/netview"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
-	"shoal/control/input"
+	"shoal/internal/input"
 	"shoal/node/netview"
 	"shoal/node/usage"
 )

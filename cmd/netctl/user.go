@@ -23,8 +23,8 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/ca"
-	"shoal/control/durable"
-	"shoal/control/input"
+	"shoal/internal/durable"
+	"shoal/internal/input"
 )
 
 // userCommand manages who may use the swarm from other machines.

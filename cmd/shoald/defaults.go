@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // defaultsFile has the flags with which systemd starts shoald.

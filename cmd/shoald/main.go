@@ -17,7 +17,7 @@ import (
 
 	"shoal/cmd/manual"
 	"shoal/control/api"
-	"shoal/control/input"
+	"shoal/internal/input"
 	"shoal/node/daemon"
 	"shoal/node/resolver"
 	"shoal/node/runtime/containerd"

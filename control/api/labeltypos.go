@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 func serviceLabelNames() (names []string) {

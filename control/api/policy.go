@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // Labels of a service that configure what Docker has no flag for. LabelWeight is also a label of nodes.

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"shoal/control/durable"
 	"shoal/control/seal"
+	"shoal/internal/durable"
 )
 
 // identityFile holds key, certificate and root together, so that one rename

@@ -19,7 +19,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/rpc"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"shoal/control/autoscale"
 	"shoal/control/rpc"
 	"shoal/control/store"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // Config configures a Dispatcher.

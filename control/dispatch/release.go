@@ -11,7 +11,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/store"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/store"
-	"shoal/control/xeddsa"
+	"shoal/internal/xeddsa"
 )
 
 // pendingReport is a report that waits for its batch.

@@ -16,7 +16,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/rpc"
-	"shoal/control/xeddsa"
+	"shoal/internal/xeddsa"
 )
 
 func state(f *fixture, id string) swarm.NodeState { return f.store.View().Node(id).Status.State }

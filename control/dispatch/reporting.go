@@ -10,7 +10,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/rpc"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // sendHeartbeats sends a heartbeat to the leader every period. Heartbeats have their own connection and goroutine,

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // nodeStream is the stream of assignments to one node. The hub's mu protects all fields except wake and end.

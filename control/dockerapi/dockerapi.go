@@ -10,7 +10,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // API serves the routes of the cluster.

@@ -15,9 +15,9 @@ import (
 	"shoal/control/alloc"
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
-	"shoal/control/input"
 	"shoal/control/raftnode"
 	"shoal/control/store"
+	"shoal/internal/input"
 )
 
 func (a *API) mountSwarm(rt *wire.Router) {

@@ -12,9 +12,9 @@ import (
 	"shoal/control/api"
 	"shoal/control/ca"
 	"shoal/control/dockerapi/wire"
-	"shoal/control/input"
 	"shoal/control/seal"
 	"shoal/control/store"
+	"shoal/internal/input"
 )
 
 // renewals says which tokens and keys of the swarm a user wants to have replaced.

@@ -9,8 +9,8 @@ import (
 	"shoal/control/api"
 	"shoal/control/ca"
 	"shoal/control/dockerapi/wire"
-	"shoal/control/input"
 	"shoal/control/store"
+	"shoal/internal/input"
 )
 
 // MountOwn adds the routes that Docker does not have: for users, and the overview. entrance returns the answer for

@@ -8,7 +8,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/rpc"
 	"shoal/control/store"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // Bounds of the pause before the loop reads the whole state again after an error.

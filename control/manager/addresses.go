@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"shoal/control/connlimit"
 	"shoal/control/store"
+	"shoal/internal/connlimit"
 )
 
 // addressesFresh is how long the counted addresses are used before they are counted again.

@@ -23,8 +23,8 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/ca"
-	"shoal/control/connlimit"
 	"shoal/control/rpc"
+	"shoal/internal/connlimit"
 )
 
 // These tests attack the control port of a running manager on every registered route, so they cover new routes

@@ -9,7 +9,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/rpc"
 	"shoal/control/store"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // catchUpPause is how long a manager waits before it asks the leader again for the commit index.

@@ -11,7 +11,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/join"
 	"shoal/control/raftnode"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 const (

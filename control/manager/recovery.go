@@ -8,7 +8,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/backup"
 	"shoal/control/store"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 const (

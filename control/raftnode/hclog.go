@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // raftLogger returns a logger for the Raft library that passes its messages on to slog.

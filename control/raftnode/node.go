@@ -20,10 +20,10 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"shoal/control/api"
-	"shoal/control/durable"
 	"shoal/control/fsm"
 	"shoal/control/raftstore"
 	"shoal/control/seal"
+	"shoal/internal/durable"
 )
 
 // Node is this manager's member of the Raft group. Its methods may be called from any goroutine until Shutdown.

@@ -18,9 +18,9 @@ import (
 	"go.uber.org/goleak"
 
 	"shoal/control/api"
-	"shoal/control/durable"
 	"shoal/control/rpc"
 	"shoal/control/store"
+	"shoal/internal/durable"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -12,7 +12,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/fsm"
 	"shoal/control/rpc"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // enqueueWait bounds how long a proposal waits for room in Raft's queue.

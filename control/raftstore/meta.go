@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/raft-wal/types"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 const (

@@ -16,8 +16,8 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/types"
 
-	"shoal/control/durable"
 	"shoal/control/seal"
+	"shoal/internal/durable"
 )
 
 // ErrDamaged means that the store lacks something that was written to it, or cannot read it. The member must not go

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/hashicorp/raft-wal/migrate"
 
-	"shoal/control/durable"
 	"shoal/control/seal"
+	"shoal/internal/durable"
 )
 
 // copyBatch is about how many bytes of entries are copied at once.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/ca"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // Handler serves a route. An error it returns before it has written anything is

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/ca"
-	"shoal/control/connlimit"
+	"shoal/internal/connlimit"
 )
 
 // RaftStream is the raft.StreamLayer of the control port: it accepts the connections of other managers and dials

@@ -17,7 +17,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/ca"
-	"shoal/control/connlimit"
+	"shoal/internal/connlimit"
 )
 
 // Config configures a server. All fields but Dial, Members and Logger must be set.

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // ErrLocked is the error for a file that cannot be read before Unlock.

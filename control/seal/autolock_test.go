@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 const secret = "-----BEGIN SECRET-----"

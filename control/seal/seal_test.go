@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 func must[T any](v T, err error) T {

@@ -10,7 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // awaitAccept waits until the task accepts connections on its ports, at most for the service's ReadyTimeout: a task

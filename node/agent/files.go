@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/durable"
 	"shoal/control/template"
+	"shoal/internal/durable"
 	"shoal/node/runtime"
 )
 

@@ -19,7 +19,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/agent"
 	"shoal/node/plan"
 	"shoal/node/runtime"

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/overlay/endpoint"
 )
 

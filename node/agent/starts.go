@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
 

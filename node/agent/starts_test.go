@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 func TestStartLimiter(t *testing.T) {

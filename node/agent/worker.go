@@ -19,8 +19,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/durable"
-	"shoal/control/wait"
+	"shoal/internal/durable"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
 

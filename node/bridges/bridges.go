@@ -23,7 +23,7 @@ import (
 
 	"shoal/control/alloc"
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // networksMax bounds the networks of a node. Each adds rules that the packets of all containers pass.

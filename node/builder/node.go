@@ -12,7 +12,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/builder/protocol"
 )
 

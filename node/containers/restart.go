@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
 

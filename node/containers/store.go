@@ -21,7 +21,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/agent"
 	"shoal/node/runtime"
 )

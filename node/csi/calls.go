@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // A call that has failed is repeated after firstPause, and then after twice as long each time, up to lastPause.

@@ -22,7 +22,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // Kernel tells what is mounted.

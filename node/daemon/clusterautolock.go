@@ -13,13 +13,13 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/ca"
-	"shoal/control/durable"
 	"shoal/control/join"
 	"shoal/control/manager"
 	"shoal/control/raftnode"
 	"shoal/control/rpc"
 	"shoal/control/seal"
-	"shoal/control/wait"
+	"shoal/internal/durable"
+	"shoal/internal/wait"
 )
 
 // autolockFile holds the encrypted key of a locked manager's files.

@@ -8,7 +8,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/ca"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 const (

@@ -13,9 +13,9 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
-	"shoal/control/durable"
 	"shoal/control/orchestrate/rotation"
-	"shoal/control/xeddsa"
+	"shoal/internal/durable"
+	"shoal/internal/xeddsa"
 	"shoal/node/plan"
 	"shoal/overlay/wireguard"
 )

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"shoal/control/api"
-	"shoal/control/xeddsa"
+	"shoal/internal/xeddsa"
 )
 
 func TestTunnelKeysFollowTheEpochs(t *testing.T) {

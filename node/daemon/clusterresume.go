@@ -12,9 +12,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/ca"
-	"shoal/control/durable"
 	"shoal/control/raftstore"
-	"shoal/control/wait"
+	"shoal/internal/durable"
+	"shoal/internal/wait"
 )
 
 // damagedRaft is the directory in which a manager keeps its damaged log for inspection until it is demoted. Only a

@@ -11,7 +11,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // joinState is what a node stores to return to its cluster after a restart.

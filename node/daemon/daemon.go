@@ -24,12 +24,12 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"shoal/control/dockerapi/wire"
-	"shoal/control/durable"
 	"shoal/control/manager"
 	"shoal/control/seal"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/hostrules"
 	"shoal/dns/resolvconf"
+	"shoal/internal/durable"
 	"shoal/node/agent"
 	"shoal/node/bridges"
 	"shoal/node/containers"

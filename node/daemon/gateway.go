@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"shoal/control/alloc"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/plan"
 	"shoal/overlay/vxlan"
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/agent"
 	"shoal/node/containers"
 	"shoal/node/runtime"

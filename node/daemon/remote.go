@@ -15,8 +15,8 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/ca"
-	"shoal/control/connlimit"
-	"shoal/control/input"
+	"shoal/internal/connlimit"
+	"shoal/internal/input"
 	"shoal/node/settings"
 )
 

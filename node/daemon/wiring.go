@@ -16,12 +16,12 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/ca"
-	"shoal/control/connlimit"
 	"shoal/control/dispatch"
 	"shoal/control/dockerapi"
 	"shoal/control/manager"
 	"shoal/control/rpc"
 	"shoal/dns/server"
+	"shoal/internal/connlimit"
 	"shoal/node/agent"
 	"shoal/node/containers"
 	"shoal/node/csi"

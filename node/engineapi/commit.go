@@ -19,7 +19,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/agent"
 	"shoal/node/runtime"
 )

@@ -16,7 +16,7 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // eventRecord is the file that keeps events while the daemon is away: one JSON message a line, the newest last. What

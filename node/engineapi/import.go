@@ -18,7 +18,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/runtime"
 )
 

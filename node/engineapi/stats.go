@@ -12,7 +12,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
 

@@ -14,8 +14,8 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
-	"shoal/control/input"
 	"shoal/control/store"
+	"shoal/internal/input"
 	"shoal/node/remote"
 )
 

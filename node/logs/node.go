@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 	"shoal/node/runtime/logfile"
 )

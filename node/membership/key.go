@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // keyFile is the file with the seed of the key that signs the node's endpoint records.

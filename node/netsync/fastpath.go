@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/plan"
 	"shoal/overlay/fastpath"
 )

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"sync"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // GatewayAddr returns a task's address on the gateway bridge, the zero value if it has none there.

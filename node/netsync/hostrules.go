@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"shoal/control/wait"
 	"shoal/dataplane/ruleset"
+	"shoal/internal/wait"
 	"shoal/node/plan"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // loopConfig configures a loop. Zero durations take the defaults in parentheses.

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/overlay/endpoint"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/overlay/vxlan"
 	"shoal/overlay/wireguard"
 )

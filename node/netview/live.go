@@ -19,10 +19,10 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
-	"shoal/control/wait"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/livetrace"
 	"shoal/dataplane/trace"
+	"shoal/internal/wait"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/plugin"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/runtime"
 )
 

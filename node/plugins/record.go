@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/runtime"
 	"shoal/node/volume"
 )

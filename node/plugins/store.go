@@ -20,7 +20,7 @@ import (
 	"github.com/moby/moby/api/types/plugin"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 	"shoal/node/volume"
 )

@@ -17,8 +17,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/input"
 	"shoal/dns/resolvconf"
+	"shoal/internal/input"
 )
 
 // Settings are the settings of a file. A field without a key in the file is zero, and leaves the choice to the node.

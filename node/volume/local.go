@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // local is Docker's driver local. A volume without options is a directory of the node. With options, a file system is

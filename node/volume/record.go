@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // record is what the node keeps on disk about a volume.

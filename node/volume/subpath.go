@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // subpath returns the path of the part of a mounted volume that the container gets. That part is mounted on a path of

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // Use is a container's use of a volume.

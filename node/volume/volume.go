@@ -20,7 +20,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // AnonymousLabel marks the volumes that nobody has named. They are removed with the container that they were made for.

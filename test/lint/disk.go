@@ -9,12 +9,12 @@ import (
 // writingCalls are the functions of package os that create or replace files.
 var writingCalls = []string{"Rename", "WriteFile", "Create", "CreateTemp", "OpenFile"}
 
-// otherWriters lists the files that may write without control/durable, with the reason.
+// otherWriters lists the files that may write without internal/durable, with the reason.
 var otherWriters = map[string]string{
 	"cmd/netctl/ui/personal.go":            "the file is of no use once netctl has ended",
 	"cmd/shoal-build/main.go":              "settings of the kernel",
-	"control/durable/durable_linux.go":     "it is the one way",
-	"control/durable/durable.go":           "it is the one way",
+	"internal/durable/durable_linux.go":    "it is the one way",
+	"internal/durable/durable.go":          "it is the one way",
 	"dataplane/netfilter/sysctl.go":        "settings of the kernel",
 	"overlay/rtnl/apply.go":                "settings of the kernel",
 	"overlay/netns/netns.go":               "namespaces are mounted on empty files",
@@ -31,7 +31,7 @@ var otherWriters = map[string]string{
 	"node/csi/csitest/block.go":            "a test's disks",
 }
 
-// Disk reports files that are written without control/durable. A power cut could leave such files empty or truncated.
+// Disk reports files that are written without internal/durable. A power cut could leave such files empty or truncated.
 func Disk(files []File) (complaints []string) {
 	for _, f := range files {
 		if f.Test() || otherWriters[f.Path] != "" || testCode(f.Package()) {
@@ -45,7 +45,7 @@ func Disk(files []File) (complaints []string) {
 			if x, ok := sel.X.(*ast.Ident); ok && x.Obj == nil && x.Name == "os" &&
 				slices.Contains(writingCalls, sel.Sel.Name) {
 				complaints = append(complaints,
-					fmt.Sprintf("%s:%d: os.%s instead of control/durable", f.Path, f.Set.Position(sel.Pos()).Line,
+					fmt.Sprintf("%s:%d: os.%s instead of internal/durable", f.Path, f.Set.Position(sel.Pos()).Line,
 						sel.Sel.Name))
 			}
 			return true

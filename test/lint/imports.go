@@ -13,10 +13,10 @@ const module = "shoal"
 // layers holds the layer of each package. A package may import only packages of a lower layer. The longest matching
 // prefix counts.
 var layers = map[string]int{
-	"control/api": 0, "control/durable": 0, "control/input": 0, "control/wait": 0, "control/xeddsa": 0,
+	"control/api": 0, "internal/durable": 0, "internal/input": 0, "internal/wait": 0, "internal/xeddsa": 0,
 	"overlay/netns": 0, "overlay/bpffs": 0, "overlay/wireguard": 0,
 	"control/store": 1, "control/alloc": 1, "control/scheduler": 1, "control/orchestrate": 1,
-	"control/connlimit": 1, "control/template": 1,
+	"internal/connlimit": 1, "control/template": 1,
 	"overlay/endpoint": 1, "overlay/vxlan": 1, "dataplane/lb": 1,
 	"dataplane/netfilter": 1, "dataplane/ruleset": 1, "dns/zone": 1, "dns/resolvconf": 1,
 	"control/seal": 1, "control/raftstore": 2, "control/fsm": 2, "control/raftnode": 2, "control/ca": 2,
@@ -44,7 +44,7 @@ var layers = map[string]int{
 
 // sameLayer lists the allowed imports between packages of the same layer.
 var sameLayer = map[string][]string{
-	"control/api":            {"control/input"},
+	"control/api":            {"internal/input"},
 	"control/alloc":          {"control/store"},
 	"control/scheduler":      {"control/store", "control/scheduler"},
 	"control/orchestrate":    {"control/orchestrate", "control/scheduler", "control/template"},
@@ -70,14 +70,15 @@ var sameLayer = map[string][]string{
 
 // allowedDirs lists the top-level directories from which each of them may import.
 var allowedDirs = map[string][]string{
-	"control":   {"control"},
-	"overlay":   {"overlay"},
-	"dns":       {"dns"},
-	"dataplane": {"dataplane", "overlay"},
-	"node":      {"node", "control", "overlay", "dataplane", "dns"},
-	"cmd":       {"cmd", "node", "control", "overlay", "dataplane"},
-	"bench":     {"bench", "test", "node", "control", "overlay", "dataplane", "dns"},
-	"test":      {"test", "node", "control", "overlay", "dataplane", "dns"},
+	"control":   {"control", "internal"},
+	"overlay":   {"overlay", "internal"},
+	"dns":       {"dns", "internal"},
+	"dataplane": {"dataplane", "overlay", "internal"},
+	"internal":  {"internal"},
+	"node":      {"node", "control", "overlay", "dataplane", "dns", "internal"},
+	"cmd":       {"cmd", "node", "control", "overlay", "dataplane", "internal"},
+	"bench":     {"bench", "test", "node", "control", "overlay", "dataplane", "dns", "internal"},
+	"test":      {"test", "node", "control", "overlay", "dataplane", "dns", "internal"},
 }
 
 // banned lists the modules that Shoal replaces, by path prefix.

@@ -17,7 +17,7 @@ var waits = []string{
 	"net.Dial", "net.DialTimeout", "(*net.Dialer).Dial", "(*net.Dialer).DialContext", "net/http.Get", "net/http.Post",
 	"(*net/http.Client).Do", "(*net/http.Client).Get", "(*net/http.Client).Post",
 	"(*os/exec.Cmd).Run", "(*os/exec.Cmd).Output", "(*os/exec.Cmd).CombinedOutput", "(*os/exec.Cmd).Wait",
-	"(*sync.WaitGroup).Wait", "shoal/control/wait.Sleep",
+	"(*sync.WaitGroup).Wait", "shoal/internal/wait.Sleep",
 }
 
 // mayWait are functions that wait with mu held, and why nobody suffers from it.
@@ -72,7 +72,7 @@ func (l *locks) reason(f *types.Func) *types.Func {
 		return why
 	}
 	l.why[f] = nil
-	if f.FullName() == "shoal/control/durable.WriteCache" {
+	if f.FullName() == "shoal/internal/durable.WriteCache" {
 		return nil // it does not wait for the disk
 	}
 	if slices.Contains(waits, f.FullName()) {

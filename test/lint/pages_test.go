@@ -122,7 +122,7 @@ func TestPagesNameTestsThatAreThere(t *testing.T) {
 
 // located matches a file or a directory of the code.
 var located = regexp.MustCompile(
-	"`((?:bench|cmd|control|dataplane|dns|node|overlay|packaging|test)/[a-z0-9_/-]+(?:\\.[a-z]+)?)`")
+	"`((?:bench|cmd|control|dataplane|dns|examples|internal|node|overlay|packaging|test)/[a-z0-9_/-]+(?:\\.[a-z]+)?)`")
 
 // TestPagesNameFilesThatAreThere checks that every file and directory of the code that a page names exists.
 func TestPagesNameFilesThatAreThere(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/store"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/overlay/gossip"
 	"shoal/test/framework/hollow"
 )

@@ -18,7 +18,7 @@ import (
 	"github.com/docker/docker/api/types/volume"
 	"github.com/docker/docker/client"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 const (

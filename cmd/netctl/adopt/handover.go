@@ -16,7 +16,7 @@ import (
 	"github.com/docker/docker/client"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // settleFor is the time for all nodes to hear who has a port now, and for the old tasks to answer what they were asked.

@@ -14,7 +14,7 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // Means is what a migration works with.

@@ -8,7 +8,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // This file checks depends_on in place of compose-go, whose search for cycles takes exponential time.

@@ -14,7 +14,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/docker/cli/pkg/kvfile"
 
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // This file reads single files, as people save them.

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"shoal/control/api"
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // The limits of the server.

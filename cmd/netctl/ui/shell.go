@@ -13,7 +13,7 @@ import (
 	"github.com/coder/websocket"
 	"github.com/docker/docker/api/types/container"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"github.com/coder/websocket"
 	"github.com/coder/websocket/wsjson"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"strings"
 
 	"shoal/control/api"
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // tokenBytesMax bounds the file of a token.

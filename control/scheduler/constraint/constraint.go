@@ -13,7 +13,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal/control/api"
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // Constraint is one parsed expression: KEY == VALUE or KEY != VALUE.

@@ -19,7 +19,7 @@ import (
 	"github.com/containerd/errdefs/pkg/errgrpc"
 	"golang.org/x/sys/unix"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 )
 
 // execProcess is a process that was started in a container beside the first one. The shim keeps it and its open files

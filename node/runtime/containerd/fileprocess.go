@@ -18,7 +18,7 @@ import (
 	"github.com/moby/sys/userns"
 	"golang.org/x/sys/unix"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/runtime"
 	"shoal/node/runtime/filetree"
 	"shoal/overlay/netns"

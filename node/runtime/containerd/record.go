@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/runtime"
 )
 

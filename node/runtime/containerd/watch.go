@@ -13,7 +13,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/containerd/errdefs/pkg/errgrpc"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
 

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/runtime"
 )
 

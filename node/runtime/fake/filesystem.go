@@ -11,7 +11,7 @@ import (
 	"github.com/moby/go-archive/compression"
 	dockercontainer "github.com/moby/moby/api/types/container"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/runtime"
 	"shoal/node/runtime/filetree"
 )

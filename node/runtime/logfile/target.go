@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 )
 
 // Target is where a log writer writes and how much it keeps. The runtime passes it to the writer's process as one

@@ -11,7 +11,7 @@ import (
 	"github.com/docker/docker/daemon/logger"
 	"github.com/docker/docker/pkg/stringid"
 
-	"shoal/control/wait"
+	"shoal/internal/wait"
 	"shoal/node/runtime/logfile"
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/containerd/containerd/v2/core/remotes/docker/config"
 	"github.com/containerd/errdefs"
 
-	"shoal/control/input"
+	"shoal/internal/input"
 )
 
 // lookupTimeout bounds the DNS lookup of a registry that is compared with insecure prefixes.

@@ -12,7 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/runtime"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal/control/api"
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/node/runtime"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/durable"
+	"shoal/internal/durable"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
 )

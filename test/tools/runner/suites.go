@@ -94,7 +94,7 @@ func (g goTest) with(env string) goTest {
 
 // concurrentPackages lists the packages that run under the race detector.
 var concurrentPackages = []string{
-	"./control/connlimit", "./control/dispatch", "./control/dockerapi", "./control/leader", "./control/manager",
+	"./internal/connlimit", "./control/dispatch", "./control/dockerapi", "./control/leader", "./control/manager",
 	"./control/raftnode", "./control/rpc", "./control/store", "./dataplane/netfilter", "./dns/server", "./node/agent",
 	"./node/builder", "./node/containers", "./node/csi", "./node/daemon", "./node/engineapi", "./node/images",
 	"./node/logs", "./node/membership", "./node/netsync", "./node/resolver", "./node/runtime/containerd",
