@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/bench/stats"
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/load"
 	"shoal/test/framework/testbed"
@@ -38,7 +38,7 @@ type point struct {
 // processor, so that a few tasks are too few on any machine.
 func autoscale(ctx context.Context, l *lab.Lab, picture string) error {
 	s, err := testbed.Open(ctx, l, 1, func(s *swarm.ServiceSpec) {
-		s.Labels = map[string]string{api.LabelScale: "1..10", api.LabelScaleCPU: "40%", api.LabelScaleCooldown: "30s"}
+		s.Labels = map[string]string{labels.Scale: "1..10", labels.ScaleCPU: "40%", labels.ScaleCooldown: "30s"}
 		s.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{NanoCPUs: 1e8}}
 	})
 	if s != nil {
@@ -91,7 +91,7 @@ func (p *point) measure(samples []load.Sample) (lost int) {
 // wake lets a service scale to zero again and again, and measures its first request, through each host in turn.
 func wake(ctx context.Context, l *lab.Lab, rounds int) error {
 	spec := lab.Service(testbed.Web, 0, lab.Published(testbed.Port, network.TCP))
-	spec.Labels = map[string]string{api.LabelScale: "0..1", api.LabelScaleCooldown: "10s"}
+	spec.Labels = map[string]string{labels.Scale: "0..1", labels.ScaleCooldown: "10s"}
 	if err := l.Call(ctx, http.MethodPost, "/services/create", spec, nil); err != nil {
 		return err
 	}

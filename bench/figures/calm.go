@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/load"
 	"shoal/test/framework/testbed"
@@ -90,7 +90,7 @@ func scaleOut(ctx context.Context, s *testbed.Testbed) error {
 	if err := s.Lab.Call(ctx, http.MethodGet, "/services/"+testbed.Web, nil, &found); err != nil {
 		return err
 	}
-	found.Spec.Labels = map[string]string{api.LabelScale: "9..12", api.LabelScaleConnections: "0.2"}
+	found.Spec.Labels = map[string]string{labels.Scale: "9..12", labels.ScaleConnections: "0.2"}
 	path := "/services/" + found.ID + "/update?version=" + strconv.FormatUint(found.Version.Index, 10)
 	if err := s.Lab.Call(ctx, http.MethodPost, path, found.Spec, nil); err != nil {
 		return err

@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/socklb"
 	"shoal/node/netview"
 	"shoal/test/framework/lab"
@@ -210,9 +210,9 @@ func (h *shoal) define(one service) swarm.ServiceSpec {
 		spec.EndpointSpec.Ports[0].Protocol = network.UDP
 	}
 	// The servers come later than the tasks, at whatever time.
-	spec.Labels = map[string]string{api.LabelReady: "started"}
+	spec.Labels = map[string]string{labels.Ready: "started"}
 	if one.direct {
-		spec.Labels[api.LabelReturn] = string(api.ReturnDirect)
+		spec.Labels[labels.Return] = string(labels.ReturnDirect)
 	}
 	return spec
 }

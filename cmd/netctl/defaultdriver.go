@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/internal/input"
 )
 
@@ -31,7 +32,7 @@ func withDefaultDriver(docker command.Cli, network *cobra.Command) *cobra.Comman
 			if cluster.Spec.Labels == nil {
 				cluster.Spec.Labels = map[string]string{}
 			}
-			cluster.Spec.Labels[api.LabelDefaultDriver] = input.Trim(args[0])
+			cluster.Spec.Labels[labels.DefaultDriver] = input.Trim(args[0])
 			return docker.Client().SwarmUpdate(cmd.Context(), cluster.Version, cluster.Spec, swarm.UpdateFlags{})
 		},
 	})

@@ -18,7 +18,7 @@ import (
 	"github.com/docker/docker/client"
 	"github.com/spf13/cobra"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/internal/input"
 	"shoal/internal/wait"
 )
@@ -58,9 +58,9 @@ func drain(ctx context.Context, c client.APIClient, ref string, now bool) (swarm
 	}
 	n.Spec.Availability = swarm.NodeAvailabilityDrain
 	if now {
-		labels := map[string]string{}
-		maps.Copy(labels, n.Spec.Labels)
-		labels[api.LabelDrain], n.Spec.Labels = api.DrainNow, labels
+		set := map[string]string{}
+		maps.Copy(set, n.Spec.Labels)
+		set[labels.Drain], n.Spec.Labels = labels.DrainNow, set
 	}
 	return n, c.NodeUpdate(ctx, n.ID, n.Version, n.Spec)
 }

@@ -17,6 +17,7 @@ import (
 
 	"shoal/cmd/manual"
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/internal/input"
 	"shoal/node/daemon"
 	"shoal/node/resolver"
@@ -132,7 +133,7 @@ func addFlags(f *pflag.FlagSet, cfg *daemon.Config, file *settingsFile, dns *[]s
 	f.StringArrayVar(&cfg.DNS.Options, "dns-opt", nil, "option in /etc/resolv.conf for tasks that name none")
 	f.StringVar(&cfg.Balancer, "balancer", "auto", "load balancer: auto, ebpf, ipvs or nft")
 	f.StringVar(&cfg.DataPath, "datapath", "auto", "what carries the frames of overlay networks: auto, ebpf or kernel")
-	f.StringVar(&cfg.MeshReturn, "mesh-return", string(api.ReturnByEntry),
+	f.StringVar(&cfg.MeshReturn, "mesh-return", string(labels.ReturnByEntry),
 		"who answers clients of published ports: the entry node, or with direct the task's node (flat networks)")
 	cfg.BusyAt = usage.DefaultLimits
 	f.Var(&cfg.BusyAt, "busy-at",

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/store"
 )
 
@@ -90,13 +91,13 @@ func (c Caller) needsAdmin(what, thing string) error {
 }
 
 // refusedLabel returns the first label of Shoal's own that is not allowed, "" if there is none.
-func refusedLabel(labels map[string]string, allowed ...string) string {
-	for _, label := range slices.Sorted(maps.Keys(labels)) {
+func refusedLabel(set map[string]string, allowed ...string) string {
+	for _, label := range slices.Sorted(maps.Keys(set)) {
 		name := label
-		if strings.HasPrefix(label, api.LabelPublish+".") { // a port follows
-			name = api.LabelPublish
+		if strings.HasPrefix(label, labels.Publish+".") { // a port follows
+			name = labels.Publish
 		}
-		if api.IsPolicyLabel(label) && !slices.Contains(allowed, name) {
+		if labels.IsShoal(label) && !slices.Contains(allowed, name) {
 			return "the label " + label
 		}
 	}
@@ -111,7 +112,7 @@ func (c Caller) checkFile(v *store.View, f api.FileObject, isNew bool) error {
 	if err := c.checkStack(kind, content.Annotations, isNew && !nameTaken); err != nil {
 		return err
 	}
-	if label := refusedLabel(content.Labels, api.LabelRotate); label != "" {
+	if label := refusedLabel(content.Labels, labels.Rotate); label != "" {
 		return c.needsAdmin(what, label)
 	}
 	if nameTaken && f.FileState().Former == "" {

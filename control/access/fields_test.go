@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // TestEveryFieldIsClassed fails when Docker's types get a field that nobody has allowed or refused to deployers, and
@@ -83,15 +83,15 @@ func TestUnknownFieldsAreRefused(t *testing.T) {
 // TestEveryLabelIsClassed fails when control/api gets a label that nobody has allowed or refused to deployers.
 func TestEveryLabelIsClassed(t *testing.T) {
 	refused := func(label string) bool {
-		return strings.HasPrefix(label, api.LabelScaleQuery) ||
-			slices.Contains([]string{api.LabelDevices, api.LabelSocket, api.LabelHandover, api.LabelDrain,
-				api.LabelDefaultDriver}, label)
+		return strings.HasPrefix(label, labels.ScaleQuery) ||
+			slices.Contains([]string{labels.Devices, labels.Socket, labels.Handover, labels.Drain,
+				labels.DefaultDriver}, label)
 	}
 	files, err := filepath.Glob("../api/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var labels []string
+	var set []string
 	for _, name := range files {
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
 		if err != nil {
@@ -101,13 +101,13 @@ func TestEveryLabelIsClassed(t *testing.T) {
 			if c, ok := n.(*ast.ValueSpec); ok && len(c.Values) == 1 && strings.HasPrefix(c.Names[0].Name, "Label") {
 				if text, ok := c.Values[0].(*ast.BasicLit); ok {
 					label, _ := strconv.Unquote(text.Value)
-					labels = append(labels, label)
+					set = append(set, label)
 				}
 			}
 		}
 	}
-	if !slices.Contains(labels, api.LabelSocket) {
-		t.Fatalf("the labels of control/api were not found: %v", labels)
+	if !slices.Contains(set, labels.Socket) {
+		t.Fatalf("the labels of control/api were not found: %v", set)
 	}
 	for label, want := range map[string]bool{
 		"shoal.scale": false, "shoal.publish.addr.80/tcp": false, "traefik.enable": false,
@@ -117,9 +117,9 @@ func TestEveryLabelIsClassed(t *testing.T) {
 			t.Errorf("%s is refused: %v", label, got)
 		}
 	}
-	for _, label := range labels {
-		allowed := slices.Contains(serviceLabels, label) || label == api.LabelRotate
-		if api.IsPolicyLabel(label) && allowed == refused(label) {
+	for _, label := range set {
+		allowed := slices.Contains(serviceLabels, label) || label == labels.Rotate
+		if labels.IsShoal(label) && allowed == refused(label) {
 			t.Errorf("%s must be either in serviceLabels, or among those that this test knows as refused", label)
 		}
 	}

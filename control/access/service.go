@@ -10,17 +10,18 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/store"
 )
 
 // serviceLabels are the labels of Shoal's own that a deployer's service may have. Left out are those that give it
 // devices, the API socket or the ports of a node's programs, and those that make the leader call a URL.
 var serviceLabels = []string{
-	api.LabelAlgorithm, api.LabelWeight, api.LabelSticky, api.LabelPrefer, api.LabelSource, api.LabelReturn,
-	api.LabelPublish, api.LabelReady, api.LabelReadyTimeout, api.LabelDependsOn, api.LabelRemote,
-	api.LabelSchedule, api.LabelScheduleZone, api.LabelScheduleOverlap,
-	api.LabelScale, api.LabelScaleCPU, api.LabelScaleMemory, api.LabelScaleConnections, api.LabelScaleCooldown,
-	api.LabelMove, api.LabelFailoverDelay, api.LabelRebalance,
+	labels.Algorithm, labels.Weight, labels.Sticky, labels.Prefer, labels.Source, labels.Return,
+	labels.Publish, labels.Ready, labels.ReadyTimeout, labels.DependsOn, labels.Remote,
+	labels.Schedule, labels.ScheduleZone, labels.ScheduleOverlap,
+	labels.Scale, labels.ScaleCPU, labels.ScaleMemory, labels.ScaleConnections, labels.ScaleCooldown,
+	labels.Move, labels.FailoverDelay, labels.Rebalance,
 }
 
 // What a deployer's service may choose. The other log drivers, and their options, make the node read its own files and

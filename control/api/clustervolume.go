@@ -290,3 +290,6 @@ func (v *ClusterVolume) ObjectSpec() (any, *swarm.Version) { return &v.Spec, &v.
 func (v *ClusterVolume) UsesSecret(name string) bool {
 	return slices.ContainsFunc(v.Spec.Secrets, func(s volume.Secret) bool { return s.Secret == name })
 }
+
+// LocalVolumeDriver is the driver of volumes whose user names none.
+const LocalVolumeDriver = "local"

@@ -6,10 +6,12 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api/labels"
 )
 
 func TestDevices(t *testing.T) {
-	p, err := ParsePolicy(map[string]string{LabelDevices: "vendor.com/gpu={gpu}, vendor.com/nic=eth9"})
+	p, err := labels.Parse(map[string]string{labels.Devices: "vendor.com/gpu={gpu}, vendor.com/nic=eth9"})
 	if err != nil || len(p.Devices) != 2 {
 		t.Fatalf("%+v %v", p.Devices, err)
 	}
@@ -38,7 +40,7 @@ func TestDevices(t *testing.T) {
 		"vendor.com/gpu={}":                 "is not the name",
 		"vendor.com/gpu=0,vendor.com/gpu=0": "twice",
 	} {
-		_, err := ParsePolicy(map[string]string{LabelDevices: text})
+		_, err := labels.Parse(map[string]string{labels.Devices: text})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", text, err, want)
 		}

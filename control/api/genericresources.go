@@ -1,7 +1,6 @@
 package api
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 
@@ -42,33 +41,4 @@ func GenericEnvironment(given []swarm.GenericResource) (env []string) {
 		env = append(env, "DOCKER_RESOURCE_"+strings.ToUpper(kind)+"="+strings.Join(values[kind], ","))
 	}
 	return env
-}
-
-// GenericReservationRules refuses reservations that no node could give. Services ask for a number of each kind, and get
-// names where a node has names, or for certain names.
-func GenericReservationRules(r *Refusals, wanted []swarm.GenericResource) {
-	names := map[string][]string{} // by kind; "" stands for a number
-	for _, g := range wanted {
-		kind, name := GenericKind(g), ""
-		if g.NamedResourceSpec != nil {
-			name = g.NamedResourceSpec.Value
-		}
-		r.Add("GenericResources", g, checkGeneric(g))
-		if before := names[kind]; slices.Contains(before, name) || len(before) > 0 && (name == "" || before[0] == "") {
-			r.Add("GenericResources twice", g, Errorf(Invalid, "generic resource %s is reserved twice", kind))
-		}
-		names[kind] = append(names[kind], name)
-	}
-}
-
-func checkGeneric(g swarm.GenericResource) error {
-	switch kind := GenericKind(g); {
-	case kind == "":
-		return Errorf(Invalid, "a reservation of a generic resource names no kind: give it as KIND=NUMBER")
-	case g.NamedResourceSpec != nil && g.NamedResourceSpec.Value == "":
-		return Errorf(Invalid, "invalid argument for resource %s: give a number or a name", kind)
-	case g.DiscreteResourceSpec != nil && g.DiscreteResourceSpec.Value < 1:
-		return Errorf(Invalid, "invalid argument for resource %s: reserve at least 1, or leave it out", kind)
-	}
-	return nil
 }

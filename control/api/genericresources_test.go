@@ -2,7 +2,6 @@ package api
 
 import (
 	"reflect"
-	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -20,28 +19,5 @@ func TestGenericEnvironment(t *testing.T) {
 	got := GenericEnvironment([]swarm.GenericResource{named("gpu", "a"), named("gpu", "b"), number("SSD", 3)})
 	if want := []string{"DOCKER_RESOURCE_GPU=a,b", "DOCKER_RESOURCE_SSD=3"}; !reflect.DeepEqual(got, want) {
 		t.Errorf("%q, want %q", got, want)
-	}
-}
-
-func TestGenericReservationRules(t *testing.T) {
-	check := func(wanted []swarm.GenericResource) error { return CheckChange(GenericReservationRules, wanted) }
-	for _, right := range [][]swarm.GenericResource{
-		{number("GPU", 2), number("SSD", 1)}, {named("GPU", "a"), named("GPU", "b"), number("SSD", 1)},
-	} {
-		if err := check(right); err != nil {
-			t.Errorf("%+v: %v", right, err)
-		}
-	}
-	for want, wrong := range map[string][]swarm.GenericResource{
-		"names no kind":                        {{}},
-		"give a number or a name":              {named("GPU", "")},
-		"at least 1":                           {number("GPU", 0)},
-		"generic resource GPU is reserved twi": {number("GPU", 1), number("GPU", 1)},
-		"generic resource SSD is reserved twi": {named("SSD", "a"), named("SSD", "a")},
-		"generic resource HDD is reserved twi": {named("HDD", "a"), number("HDD", 1)},
-	} {
-		if err := check(wrong); KindOf(err) != Invalid || !strings.Contains(err.Error(), want) {
-			t.Errorf("%+v: %v, want %s", wrong, err, want)
-		}
 	}
 }

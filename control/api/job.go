@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api/labels"
 )
 
 // Job is what managers remember about the runs of a service whose tasks run to completion.
@@ -41,7 +43,7 @@ const (
 )
 
 const (
-	// MaxParallelRuns is how many runs of a job with OverlapAllow there are at a time. Further ones are skipped.
+	// MaxParallelRuns is how many runs of a job with labels.OverlapAllow there are at a time. Further ones are skipped.
 	MaxParallelRuns = 10
 	// keptRuns is how many runs are remembered after their end.
 	keptRuns = 10
@@ -55,11 +57,11 @@ func (s *Service) RunOver(iteration uint64) bool {
 }
 
 // Schedule returns when a job runs by itself, nil if it does not.
-func (s *Service) Schedule() *Schedule {
-	if !s.IsJob() || s.Spec.Labels[LabelSchedule] == "" {
+func (s *Service) Schedule() *labels.Cron {
+	if !s.IsJob() || s.Spec.Labels[labels.Schedule] == "" {
 		return nil
 	}
-	p, _ := ParsePolicy(s.Spec.Labels) // other labels may be older than the rules
+	p, _ := labels.Parse(s.Spec.Labels) // other labels may be older than the rules
 	return p.Schedule()
 }
 

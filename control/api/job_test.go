@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api/labels"
 )
 
 func aJob(labels map[string]string) *Service {
@@ -16,7 +18,7 @@ func aJob(labels map[string]string) *Service {
 }
 
 func TestNextRun(t *testing.T) {
-	s := aJob(map[string]string{LabelSchedule: "@hourly"})
+	s := aJob(map[string]string{labels.Schedule: "@hourly"})
 	at := func(hour, minute int) time.Time { return time.Date(2026, 1, 1, hour, minute, 0, 0, time.UTC) }
 	want := func(why string, next time.Time) {
 		t.Helper()

@@ -3,6 +3,9 @@ package api
 import (
 	"strconv"
 	"time"
+
+	"shoal/control/api/labels"
+	"shoal/internal/input"
 )
 
 // Unit is the unit of a Limit's numbers.
@@ -36,7 +39,7 @@ const (
 
 // Limits of the cluster as a whole, and of what one object asks for. Kinds limits the number of objects of each kind.
 var (
-	LimitReplicas = Limit{"replicas of a service", 0, 20_000, Count,
+	LimitReplicas = Limit{"replicas of a service", 0, labels.MaxReplicas, Count,
 		"every manager holds each task in memory", "make several services"}
 	LimitTasks = Limit{"tasks of all services together, a global service counting each node", 0, 50_000, Count,
 		"every manager holds each task in memory", "scale other services down, or make another swarm"}
@@ -115,7 +118,7 @@ func (l *Limit) Check(field string, value int64) error {
 func (u Unit) Text(value int64) string {
 	switch {
 	case u == Duration:
-		return short(time.Duration(value))
+		return input.FormatDuration(time.Duration(value))
 	case u == Bytes && value >= mib && value%mib == 0:
 		return strconv.FormatInt(value/mib, 10) + " MiB"
 	case u == Bytes && value >= kib && value%kib == 0:

@@ -3,13 +3,9 @@ package api
 import (
 	"fmt"
 	"os"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/moby/moby/api/types/swarm"
 )
 
 // TestLimitsPage: the page for users lists exactly the limits in the code, in the same order.
@@ -46,99 +42,6 @@ func limits() (all []*Limit) {
 		&LimitMaxAttempts, &LimitOOMScore, &LimitOrUnset, &LimitNumber)
 }
 
-// TestFieldLimits: every field that has a limit of its own exists.
-func TestFieldLimits(t *testing.T) {
-	known := map[string]bool{}
-	for _, spec := range []any{swarm.ServiceSpec{}, swarm.NetworkSpec{}, swarm.NodeSpec{}, swarm.Spec{},
-		swarm.SecretSpec{}, swarm.ConfigSpec{}} {
-		fields(reflect.TypeOf(spec), "", known)
-	}
-	for key := range fieldLimits {
-		if !known[key] {
-			t.Errorf("there is no field %s", key)
-		}
-	}
-}
-
-// fields notes the keys of a type's fields, as checkValue makes them.
-func fields(t reflect.Type, key string, known map[string]bool) {
-	known[key] = true
-	switch t.Kind() {
-	case reflect.Pointer:
-		fields(t.Elem(), key, known)
-	case reflect.Slice, reflect.Map:
-		fields(t.Elem(), key+"[]", known)
-	case reflect.Struct:
-		for i := range t.NumField() {
-			if f := t.Field(i); f.IsExported() {
-				fields(f.Type, t.Name()+"."+f.Name, known)
-			}
-		}
-	}
-}
-
-func TestCheckLimits(t *testing.T) {
-	service := func(edit func(*swarm.ServiceSpec)) error {
-		s := &Service{}
-		s.Spec.Name = "web"
-		s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{}
-		edit(&s.Spec)
-		return CheckLimits(s, nil)
-	}
-	replicas := func(s *swarm.ServiceSpec, n uint64) { s.Mode.Replicated = &swarm.ReplicatedService{Replicas: &n} }
-	text := strings.Repeat("x", 60<<10)
-	for _, row := range []struct {
-		name, want string
-		edit       func(*swarm.ServiceSpec)
-	}{
-		{"nothing", "", func(*swarm.ServiceSpec) {}},
-		{"as many as allowed", "", func(s *swarm.ServiceSpec) { replicas(s, 20_000) }},
-		{"too many", "Mode.Replicated.Replicas is 20001, at most 20000 is allowed: make several services",
-			func(s *swarm.ServiceSpec) { replicas(s, 20_001) }},
-		{
-			"more than an int64",
-			"Mode.Replicated.Replicas is 9223372036854775807, at most 20000 is allowed: make several services",
-			func(s *swarm.ServiceSpec) { replicas(s, 1<<63) }},
-		{
-			"a label",
-			`TaskTemplate.ContainerSpec.Labels["key"] is 2800000 bytes, at most 64 KiB is allowed: put it into a ` +
-				`file that tasks mount`, func(s *swarm.ServiceSpec) {
-				s.TaskTemplate.ContainerSpec.Labels = map[string]string{"key": strings.Repeat("<", 2_800_000)}
-			}},
-		{
-			"many labels",
-			"the specification of service web is 1229037 bytes, at most 1 MiB is allowed: move long texts into files " +
-				"that tasks mount", func(s *swarm.ServiceSpec) {
-				s.Labels = map[string]string{}
-				for i := range 20 {
-					s.Labels[fmt.Sprint(i)] = text
-				}
-			}},
-		{
-			"many large tasks",
-			"5000 times the task template is 307430000 bytes, at most 256 MiB is allowed: use fewer replicas, or " +
-				"move texts into files that tasks mount", func(s *swarm.ServiceSpec) {
-				s.TaskTemplate.ContainerSpec.Env = []string{text}
-				replicas(s, 5000)
-			}},
-		{"a grace period", "TaskTemplate.ContainerSpec.StopGracePeriod is -1s, at least 0s is needed",
-			func(s *swarm.ServiceSpec) {
-				d := -time.Second
-				s.TaskTemplate.ContainerSpec.StopGracePeriod = &d
-			}},
-		{"a zero byte", "TaskTemplate.ContainerSpec.Env[0] has a zero byte, which ends texts in Linux",
-			func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Env = []string{"A=\x00"} }},
-	} {
-		got := ""
-		if err := service(row.edit); err != nil {
-			got = err.Error()
-		}
-		if got != row.want {
-			t.Errorf("%s:\n got %s\nwant %s", row.name, got, row.want)
-		}
-	}
-}
-
 // TestDeleteCarriesTheIDAlone: every object can be deleted, whatever it contains, and managers of every version can
 // read the entry.
 func TestDeleteCarriesTheIDAlone(t *testing.T) {
@@ -154,17 +57,6 @@ func TestDeleteCarriesTheIDAlone(t *testing.T) {
 		var op Op
 		if err := op.UnmarshalJSON(raw); err != nil || op.Object.ObjectID() != "some-id" || op.Action != ActionDelete {
 			t.Errorf("%s: %s is read as %+v, %v", kind.Kind, raw, op, err)
-		}
-	}
-}
-
-func TestShort(t *testing.T) {
-	for d, want := range map[time.Duration]string{
-		0: "0s", 30 * time.Second: "30s", 10 * time.Minute: "10m", time.Hour: "1h", 90 * time.Minute: "1h30m",
-		20 * time.Hour: "20h", 100 * time.Millisecond: "100ms",
-	} {
-		if got := short(d); got != want {
-			t.Errorf("%s is written %s, want %s", d, got, want)
 		}
 	}
 }

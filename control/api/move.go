@@ -6,22 +6,9 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
-)
 
-// Labels that tell how running tasks go from one node to another.
-const (
-	// LabelMove on a service is start-first or stop-first: whether a task that leaves a drained node runs until its
-	// successor does. See Service.StartsFirst for the default.
-	LabelMove = "shoal.move"
-	// LabelRebalance with the value "off" keeps the tasks of a service from moving to nodes that come back or join.
-	// On a node it keeps all tasks from moving there for that reason.
-	LabelRebalance = "shoal.rebalance"
-	// LabelDrain with the value DrainNow on a drained node stops its tasks without waiting for their successors.
-	LabelDrain = "shoal.drain"
+	"shoal/control/api/labels"
 )
-
-// DrainNow is the only value of LabelDrain.
-const DrainNow = "now"
 
 // MoveVersion is the ProtocolVersion since which tasks have a Move.
 const MoveVersion = 3
@@ -47,11 +34,11 @@ func (o Observed) With(p Observed) Observed {
 	return Observed{o.ImageHasNoVolume || p.ImageHasNoVolume, o.Called || p.Called}
 }
 
-// StartsFirst reports whether two tasks of a slot may run at a time while one moves. Unless LabelMove decides, they
+// StartsFirst reports whether two tasks of a slot may run at a time while one moves. Unless labels.Move decides, they
 // may if the tasks have neither data nor ports on their nodes. The order of updates has no say: Docker stores
 // stop-first for every service whose user has not chosen.
 func (s *Service) StartsFirst() bool {
-	if order := swarm.UpdateOrder(strings.TrimSpace(s.Spec.Labels[LabelMove])); checkMove(string(order)) == nil {
+	if order := swarm.UpdateOrder(strings.TrimSpace(s.Spec.Labels[labels.Move])); labels.CheckMove(string(order)) == nil {
 		return order == swarm.UpdateOrderStartFirst
 	}
 	return !WritesMounts(&s.Spec.TaskTemplate) && !UsesHostPorts(&s.Spec)
@@ -71,35 +58,7 @@ func UsesHostPorts(spec *swarm.ServiceSpec) bool {
 		spec.EndpointSpec != nil && slices.ContainsFunc(spec.EndpointSpec.Ports, InHostMode)
 }
 
-// Rebalances reports whether the labels of a service or a node allow rebalancing.
-func Rebalances(labels map[string]string) bool {
-	return strings.TrimSpace(labels[LabelRebalance]) != labelOff
-}
-
-// DrainsNow reports whether the node has LabelDrain.
-func (n *Node) DrainsNow() bool { return strings.TrimSpace(n.Spec.Labels[LabelDrain]) == DrainNow }
-
-// MoveRules refuses start-first for a service whose tasks never get a successor while they run.
-func MoveRules(r *Refusals, spec *swarm.ServiceSpec) {
-	m, restart := spec.Mode, spec.TaskTemplate.RestartPolicy
-	stopsAtOnce := m.Global != nil || m.GlobalJob != nil || m.ReplicatedJob != nil ||
-		restart != nil && restart.Condition == swarm.RestartPolicyConditionNone
-	if order := strings.TrimSpace(spec.Labels[LabelMove]); stopsAtOnce && order == string(swarm.UpdateOrderStartFirst) {
-		r.Add("label "+LabelMove+" without effect", order, Errorf(Invalid, "label %s: the tasks of a global service, "+
-			"of a job and with the restart condition none stop at once in a drain: leave the label out", LabelMove))
-	}
-}
-
-func checkMove(value string) error {
-	if o := swarm.UpdateOrder(value); o != swarm.UpdateOrderStartFirst && o != swarm.UpdateOrderStopFirst {
-		return Errorf(Invalid, "unknown order %q: choose start-first or stop-first", value)
-	}
-	return nil
-}
-
-func checkDrain(value string) error {
-	if value != DrainNow {
-		return Errorf(Invalid, "%q: say %s, or leave the label out", value, DrainNow)
-	}
-	return nil
+// DrainsNow reports whether the node has labels.Drain.
+func (n *Node) DrainsNow() bool {
+	return strings.TrimSpace(n.Spec.Labels[labels.Drain]) == labels.DrainNow
 }

@@ -114,7 +114,7 @@ type Service struct {
 	// Rotated holds the last FileVersion.Generation that the service was given of each of its secrets and configs, by
 	// FileRef.Key. The leader gives a service each generation once, so that a rollback lasts.
 	Rotated map[string]uint64 `json:"Rotated,omitempty"`
-	// Scaled is set while the service has LabelScale.
+	// Scaled is set while the service has labels.Scale.
 	Scaled *Scaled `json:"Scaled,omitempty"`
 }
 
@@ -128,7 +128,7 @@ type Task struct {
 	ServiceName string             `json:",omitempty"`
 	Ports       []swarm.PortConfig `json:",omitempty"`
 	// ServiceLabels are the service's labels that nodes read, as they were when the task was made: those that
-	// configure its network (see IsPolicyLabel), and all if its templates may name one.
+	// configure its network (see labels.IsShoal), and all if its templates may name one.
 	ServiceLabels map[string]string `json:",omitempty"`
 	// StartAfter delays the start of the task (restart delay): until then its desired state stays ready.
 	StartAfter time.Time `json:"StartAfter,omitzero"`

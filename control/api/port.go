@@ -5,6 +5,8 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api/labels"
 )
 
 // InHostMode reports whether a port is published on its tasks' nodes, and not by the routing mesh.
@@ -31,4 +33,10 @@ func CheckDirectReturn(p swarm.PortConfig, all []swarm.PortConfig) error {
 			"has called", leading, p.TargetPort, p.Protocol)
 	}
 	return nil
+}
+
+// ClaimsPorts reports whether every node must know the service for its ports: they are in the routing mesh, or they
+// change hands.
+func ClaimsPorts(s *Service) bool {
+	return InRoutingMesh(s.Spec.EndpointSpec) || s.Spec.Labels[labels.Handover] != ""
 }

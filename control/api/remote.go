@@ -4,26 +4,25 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api/labels"
 )
 
-// labelOff is the value of LabelRemote and LabelRebalance that forbids.
-const labelOff = "off"
-
-// CheckRemote returns a Forbidden error if LabelRemote, on the node or on the service, forbids other nodes to read the
+// CheckRemote returns a Forbidden error if labels.Remote, on the node or on the service, forbids other nodes to read the
 // output of the service's containers on that node and to act on them. The node's own settings count too (labels in
 // daemon.json). s is nil for a container outside services.
 func CheckRemote(n *Node, s *Service) error {
 	if off(n.Spec.Labels) || off(n.Description.Engine.Labels) {
-		return Errorf(Forbidden, "node %s has the label %s=off: ask on that node", n.Description.Hostname, LabelRemote)
+		return Errorf(Forbidden, "node %s has the label %s=off: ask on that node", n.Description.Hostname, labels.Remote)
 	}
 	if s != nil && off(s.Spec.Labels) {
 		return Errorf(Forbidden, "service %s has the label %s=off: ask on the task's own node",
-			s.Spec.Name, LabelRemote)
+			s.Spec.Name, labels.Remote)
 	}
 	return nil
 }
 
-func off(labels map[string]string) bool { return strings.TrimSpace(labels[LabelRemote]) == labelOff }
+func off(set map[string]string) bool { return strings.TrimSpace(set[labels.Remote]) == labels.Off }
 
 // CheckUp returns an Unavailable error if the managers have declared the node down. n may be nil.
 func CheckUp(n *Node) error {

@@ -66,9 +66,6 @@ func (v *FileVersion) nameOf(name string) string {
 	return name
 }
 
-// LabelRotate on a secret or config allows to deploy other content under its name.
-const LabelRotate = "shoal.rotate"
-
 // Content implements FileObject.
 func (s *Secret) Content() swarm.SecretSpec { return s.Spec }
 

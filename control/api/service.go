@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api/labels"
 )
 
 // LabelStack names the stack of a service, secret or config. `docker stack deploy` sets it, and begins their names with
@@ -36,12 +38,12 @@ func (s *Service) Replicas() uint64 {
 }
 
 // MostReplicas returns how many tasks the service may ask for without a change of its specification.
-func (s *Service) MostReplicas() uint64 { return max(s.Replicas(), ScaleOf(s.Spec.Labels).Max) }
+func (s *Service) MostReplicas() uint64 { return max(s.Replicas(), labels.ScaleOf(s.Spec.Labels).Max) }
 
-// followScale keeps the number of replicas when the specification has changed, as far as its LabelScale allows. had is
+// followScale keeps the number of replicas when the specification has changed, as far as its labels.Scale allows. had is
 // the number before. Without the label the specification has the number.
 func (s *Service) followScale(had uint64) {
-	p := ScaleOf(s.Spec.Labels)
+	p := labels.ScaleOf(s.Spec.Labels)
 	switch {
 	case p.Max == 0:
 		s.Scaled = nil
@@ -50,7 +52,7 @@ func (s *Service) followScale(had uint64) {
 	}
 }
 
-// BeginScale gives a new service that has LabelScale its first number of replicas.
+// BeginScale gives a new service that has labels.Scale its first number of replicas.
 func (s *Service) BeginScale() { s.followScale(s.Replicas()) }
 
 // SetSpec gives the service another specification, to which the leader then updates its tasks. An update that has not

@@ -8,6 +8,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"shoal/control/api/labels"
 )
 
 // addition is something that the Raft log can contain since a certain protocol version.
@@ -40,9 +42,9 @@ var additions = withKinds(map[string]addition{
 	"service.Spec.Mode.ReplicatedJob": {2, "jobs"},
 	"service.Spec.Mode.GlobalJob":     {2, "jobs"},
 	"service.Job":                     {2, "jobs"},
-	"service.Rotated":                 {2, "secrets and configs with the label " + LabelRotate},
+	"service.Rotated":                 {2, "secrets and configs with the label " + labels.Rotate},
 
-	"service.Scaled": {3, "services with the label " + LabelScale},
+	"service.Scaled": {3, "services with the label " + labels.Scale},
 	"task.Standby":   {StandbyVersion, "services that scale to zero"},
 	"task.Move":      {MoveVersion, "tasks that start before they move"},
 	"task.Observed":  {3, "observations of tasks"},
@@ -107,14 +109,14 @@ func compatibleOps(table map[string]addition, ops []Op, version int, nodes func(
 
 // errNeedsUpgrade returns the error for an addition that some managers do not understand. It names those managers.
 func errNeedsUpgrade(a addition, nodes []*Node) error {
-	old := cmp.Or(olderNodes(nodes, a.since, (*Node).isManager), "the last one has just been upgraded, try again")
+	old := cmp.Or(OlderNodes(nodes, a.since, (*Node).IsManager), "the last one has just been upgraded, try again")
 	return Errorf(Unavailable, "%s need every manager to run version %d of Shoal's protocol or newer; %s",
 		a.what, a.since, old)
 }
 
-// olderNodes says which of the nodes that count have a version below since: "h2 and h3 run version 1". It returns ""
+// OlderNodes says which of the nodes that count have a version below since: "h2 and h3 run version 1". It returns ""
 // if there are none.
-func olderNodes(nodes []*Node, since int, counts func(*Node) bool) string {
+func OlderNodes(nodes []*Node, since int, counts func(*Node) bool) string {
 	var behind []string
 	versions := map[int]bool{}
 	for _, n := range nodes {

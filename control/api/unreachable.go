@@ -3,6 +3,8 @@ package api
 import (
 	"fmt"
 	"strings"
+
+	"shoal/control/api/labels"
 )
 
 // This file has the texts in which nodes tell the managers why clients cannot reach a service.
@@ -12,7 +14,7 @@ const NotListeningMessage = "started, but accepts no connections on "
 
 const (
 	unpublishedWords = " is not published here: "
-	noAddressWords   = "this node has no address that " + LabelPublish + " selects"
+	noAddressWords   = "this node has no address that " + labels.Publish + " selects"
 )
 
 // UnpublishedPrefix begins a node's message about a port of a service that it does not publish. The reason follows.

@@ -47,8 +47,8 @@ func WithVersion(d swarm.NodeDescription, version int) swarm.NodeDescription {
 // ProtocolVersion returns the version of the build that the node runs, as it reported last.
 func (n *Node) ProtocolVersion() int { return VersionOf(n.Description) }
 
-// isManager reports whether the node takes part in Raft, or is about to.
-func (n *Node) isManager() bool {
+// IsManager reports whether the node takes part in Raft, or is about to.
+func (n *Node) IsManager() bool {
 	return n.Spec.Role == swarm.NodeRoleManager || n.ManagerStatus != nil
 }
 
@@ -67,7 +67,7 @@ func LowestVersion(nodes []*Node) ClusterVersion {
 	for _, n := range nodes {
 		v := n.ProtocolVersion()
 		low.Nodes = min(low.Nodes, v)
-		if n.isManager() {
+		if n.IsManager() {
 			low.Managers = min(low.Managers, v)
 		}
 	}
@@ -96,7 +96,7 @@ func (c *Cluster) RaiseVersion(nodes []*Node) bool {
 // CheckVersion returns an error if the node's version is below the cluster version.
 func (c *Cluster) CheckVersion(n *Node) error {
 	has, needed, whom := n.ProtocolVersion(), c.AgreedVersion().Nodes, "node"
-	if n.isManager() {
+	if n.IsManager() {
 		needed, whom = max(needed, c.AgreedVersion().Managers), "manager"
 	}
 	if has >= needed {

@@ -10,6 +10,7 @@ import (
 	"github.com/docker/go-units"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // The rules of Kubernetes' horizontal pod autoscaler.
@@ -38,7 +39,7 @@ type demand struct {
 }
 
 // demands returns the load of each kind for which the service has a target.
-func demands(s *api.Service, p api.ScalePolicy, r reading) (all []demand) {
+func demands(s *api.Service, p labels.ScalePolicy, r reading) (all []demand) {
 	tasks, unknown := float64(max(r.Tasks, 1)), max(float64(s.Replicas())-float64(r.Tasks), 0)
 	add := func(what string, sum, target float64, show func(float64) string) *demand {
 		all = append(all, demand{sum / target, unknown, sum/target < tolerance,
@@ -95,7 +96,7 @@ type need struct {
 }
 
 // needOf returns the highest need of all kinds of load, within the range of the service.
-func needOf(now time.Time, s *api.Service, p api.ScalePolicy, r reading) need {
+func needOf(now time.Time, s *api.Service, p labels.ScalePolicy, r reading) need {
 	most, why, idle := -1.0, "", r.Idle >= p.Cooldown
 	for _, d := range demands(s, p, r) {
 		if n := d.replicas(float64(s.Replicas())); n > most {
@@ -130,7 +131,7 @@ func (h *history) add(n need, cooldown time.Duration) {
 // decide returns the next state of a service that scales. It grows at once, to twice its size at most, and shrinks to
 // the most that it has needed within its cooldown.
 func (h *history) decide(now time.Time, s *api.Service, r reading) api.Scaled {
-	p, next := api.ScaleOf(s.Spec.Labels), *s.Scaled
+	p, next := labels.ScaleOf(s.Spec.Labels), *s.Scaled
 	has := next.Replicas
 	if h.peaks == nil || h.replicas != has { // a new leader, a user or a client: their number holds for a cooldown
 		h.peaks = []need{{at: now, replicas: has}}

@@ -15,6 +15,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 	"shoal/control/store"
 )
 
@@ -132,14 +134,14 @@ func ask(ctx context.Context, services []*api.Service) []answer {
 	var queries errgroup.Group
 	queries.SetLimit(queriesAtOnce)
 	for i, service := range services {
-		p := api.ScaleOf(service.Spec.Labels)
+		p := labels.ScaleOf(service.Spec.Labels)
 		if p.Query == "" {
 			continue
 		}
 		queries.Go(func() (err error) {
 			if answers[i].value, err = query(ctx, p.QueryURL, p.Query); err != nil {
-				problem := "label " + api.LabelScaleQuery + ": " + err.Error()
-				answers[i] = answer{math.NaN(), api.SanitizeMessage(problem)}
+				problem := "label " + labels.ScaleQuery + ": " + err.Error()
+				answers[i] = answer{math.NaN(), validate.SanitizeMessage(problem)}
 			}
 			return nil
 		})

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 )
 
 // Params holds the ids, keys and description of the first node.
@@ -37,7 +38,7 @@ func InitialOps(req swarm.InitRequest, f Params) ([]api.Op, error) {
 		return nil, api.Errorf(api.Invalid, "data path address %q: %w", f.Report.DataPathAddr, err)
 	}
 	founded, first := cluster(req, f), node(req, f, dataPath)
-	if err := api.CheckLimits(founded, nil); err != nil {
+	if err := validate.Limits(founded, nil); err != nil {
 		return nil, err
 	}
 	founded.RaiseVersion([]*api.Node{first})

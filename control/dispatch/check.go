@@ -10,9 +10,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 )
 
-// Limits of what a node may send, in addition to those of api.CheckReported.
+// Limits of what a node may send, in addition to those of validate.Reported.
 const (
 	// nameMax is the maximum length in bytes of names and ids that a node chooses.
 	nameMax = 255
@@ -34,7 +35,7 @@ var reportedStates = []swarm.TaskState{
 	swarm.TaskStateRejected,
 }
 
-// checkReport refuses a report that exceeds the limits of api.CheckReported. It skips the tasks' statuses, which
+// checkReport refuses a report that exceeds the limits of validate.Reported. It skips the tasks' statuses, which
 // checkStatus checks one by one.
 func checkReport(r api.Report) error {
 	r.Tasks = nil
@@ -49,7 +50,7 @@ func checkReport(r api.Report) error {
 		node.Message, node.Capabilities.Messages, node.Capabilities.Missing = "", nil, nil
 		r.Node = &node
 	}
-	return api.CheckReported("report", r)
+	return validate.Reported("report", r)
 }
 
 // checkStatus returns the status with shortened messages, or an error if a node may not report it.
@@ -57,13 +58,13 @@ func checkStatus(s swarm.TaskStatus) (swarm.TaskStatus, error) {
 	if !slices.Contains(reportedStates, s.State) {
 		return s, api.Errorf(api.Invalid, "%.64q is no state that a node gives to a task", s.State)
 	}
-	s.Message, s.Err = api.SanitizeMessage(s.Message), api.SanitizeMessage(s.Err)
+	s.Message, s.Err = validate.SanitizeMessage(s.Message), validate.SanitizeMessage(s.Err)
 	rest := s
 	rest.Timestamp = time.Time{} // nodeClock converts it
-	if err := api.CheckReported("it", rest); err != nil {
+	if err := validate.Reported("it", rest); err != nil {
 		return s, err
 	}
-	return s, api.CheckReportedSize("it", rest)
+	return s, validate.ReportedSize("it", rest)
 }
 
 // checkNode checks a node's description and returns its data path address. It shortens the messages of the node's
@@ -92,14 +93,14 @@ func checkNode(r *api.NodeReport) (dataPath netip.Addr, err error) {
 			return dataPath, api.Errorf(api.Invalid, "data path address %s is not one machine's", dataPath)
 		}
 	}
-	r.Message, r.Capabilities = api.SanitizeMessage(r.Message), cutMessages(r.Capabilities)
-	return dataPath, api.CheckReportedSize("its description", r)
+	r.Message, r.Capabilities = validate.SanitizeMessage(r.Message), cutMessages(r.Capabilities)
+	return dataPath, validate.ReportedSize("its description", r)
 }
 
 func cutMessages(c api.Capabilities) api.Capabilities {
 	messages := slices.Clone(c.Messages[:min(len(c.Messages), aliasesMax)])
 	for i := range messages {
-		messages[i] = api.SanitizeMessage(messages[i])
+		messages[i] = validate.SanitizeMessage(messages[i])
 	}
 	c.Messages = messages
 	if c.Missing == nil {
@@ -108,7 +109,7 @@ func cutMessages(c api.Capabilities) api.Capabilities {
 	names := slices.Sorted(maps.Keys(c.Missing))
 	missing := make(map[string]string, len(names))
 	for _, name := range names[:min(len(names), aliasesMax)] {
-		missing[api.SanitizeMessage(name)] = api.SanitizeMessage(c.Missing[name])
+		missing[validate.SanitizeMessage(name)] = validate.SanitizeMessage(c.Missing[name])
 	}
 	c.Missing = missing
 	return c
@@ -138,7 +139,7 @@ func checkAttach(r api.AttachRequest) error {
 	if _, err := api.InterfaceNames(r.Networks); err != nil {
 		return err
 	}
-	return api.CheckReported("request", r)
+	return validate.Reported("request", r)
 }
 
 // logRefusal logs that the leader has refused a node's report or request, at most once per refusalLogPause and node.

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/control/store"
 	"shoal/internal/xeddsa"
 )
@@ -177,7 +178,7 @@ func describe(next *api.Node, r *api.NodeReport) error {
 		return api.Errorf(api.Invalid, "node %s: %w", next.ID, err)
 	}
 	next.Description, next.DataPathAddr = r.Description, dataPath
-	next.Status.Addr, next.Status.Message = r.Addr, api.SanitizeMessage(r.Message)
+	next.Status.Addr, next.Status.Message = r.Addr, validate.SanitizeMessage(r.Message)
 	next.RaftAddr, next.ReportedState = r.RaftAddr, r.ReportedState
 	if n := len(r.EndpointKey); n != 0 && n != ed25519.PublicKeySize {
 		return api.Errorf(api.Invalid, "the endpoint key of node %s has %d bytes, not %d", next.ID, n,

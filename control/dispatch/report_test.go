@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/control/rpc"
 	"shoal/internal/xeddsa"
 )
@@ -37,7 +38,7 @@ func large() *api.NodeReport {
 	r := described()
 	r.Description.Engine.Labels = map[string]string{}
 	for i := range 20 {
-		r.Description.Engine.Labels[fmt.Sprint(i)] = strings.Repeat("x", api.ReportedTextMax)
+		r.Description.Engine.Labels[fmt.Sprint(i)] = strings.Repeat("x", validate.ReportedTextMax)
 	}
 	return r
 }
@@ -50,7 +51,7 @@ func TestLargeStatus(t *testing.T) {
 	f.lead(t)
 	running := swarm.TaskStatus{State: swarm.TaskStateRunning, Timestamp: time.Now()}
 	full := running
-	for range api.ReportedListMax {
+	for range validate.ReportedListMax {
 		full.PortStatus.Ports = append(full.PortStatus.Ports, swarm.PortConfig{Name: strings.Repeat("x", 100)})
 	}
 	if err := f.Report(t.Context(), "n1", api.Report{Tasks: []api.TaskReport{

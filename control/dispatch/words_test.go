@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/control/fsm"
 )
 
@@ -141,7 +142,7 @@ func TestAnInvalidStatusStopsNoOther(t *testing.T) {
 			}
 			for _, id := range []string{"good", "other"} {
 				if got := v.Task(id).Status; got.State != swarm.TaskStateRunning ||
-					len(got.Err) > api.ReportedMessageMax ||
+					len(got.Err) > validate.ReportedMessageMax ||
 					got.Timestamp.Before(began) || got.Timestamp.After(time.Now()) {
 					t.Errorf("task %s: %s at %s, an error of %d bytes", id, got.State, got.Timestamp, len(got.Err))
 				}

@@ -18,8 +18,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/volume"
 
-	"shoal/control/api"
 	"shoal/control/api/apitest"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 )
 
@@ -118,7 +118,7 @@ func sections(c *cluster) []fieldsOf {
 		{"Networks", &network.CreateRequest{Name: "x", Driver: "overlay"}, post("/networks/create"), ""},
 		{"Volumes", &volume.CreateRequest{}, func(object any) (int, string) { // node/engineapi answers with the same
 			w := httptest.NewRecorder()
-			wire.WriteError(w, api.CheckVolumeRequest(object.(*volume.CreateRequest)))
+			wire.WriteError(w, validate.VolumeRequest(object.(*volume.CreateRequest)))
 			return w.Code, w.Body.String()
 		}, ""},
 		{"Secrets", &swarm.SecretSpec{Annotations: swarm.Annotations{Name: "x"}, Data: []byte("x")},

@@ -10,6 +10,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 )
@@ -83,7 +85,7 @@ func (f files[T]) create(w http.ResponseWriter, r *http.Request, _ map[string]st
 		return err
 	}
 	normalizeContent(f.kind, &content)
-	if err := api.CheckChange(contentRules(f.kind), &content); err != nil {
+	if err := validate.Change(contentRules(f.kind), &content); err != nil {
 		return err
 	}
 	id := api.NewID()
@@ -183,7 +185,7 @@ func updateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id str
 		next.Data, next.Templating, next.Driver = has.Data, has.Templating, has.Driver
 	}
 	normalizeContent(kind, &next)
-	if err := api.CheckChange(contentRules(kind), &next, &has); err != nil {
+	if err := validate.Change(contentRules(kind), &next, &has); err != nil {
 		return nil, err
 	}
 	switch {
@@ -199,9 +201,9 @@ func updateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id str
 // that use it need no change.
 func rotateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id string) ([]api.Op, error) {
 	kind := old.ObjectKind()
-	if next.Labels[api.LabelRotate] != "true" {
+	if next.Labels[labels.Rotate] != "true" {
 		return nil, api.Errorf(api.Invalid, "only updates to Labels are allowed: "+
-			"give %s %s the label %s=true to deploy other content under its name", kind, next.Name, api.LabelRotate)
+			"give %s %s the label %s=true to deploy other content under its name", kind, next.Name, labels.Rotate)
 	}
 	state := *old.FileState()
 	current := api.FileVersion{Generation: state.Generation + 1}

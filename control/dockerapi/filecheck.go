@@ -12,6 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 	"shoal/control/store"
 	"shoal/control/template"
 )
@@ -32,8 +34,8 @@ func normalizeContent(kind api.Kind, c *swarm.SecretSpec) {
 }
 
 // contentRules returns the rules for what a user specifies of a secret or config.
-func contentRules(kind api.Kind) func(*api.Refusals, *swarm.SecretSpec) {
-	return func(r *api.Refusals, c *swarm.SecretSpec) {
+func contentRules(kind api.Kind) func(*validate.Refusals, *swarm.SecretSpec) {
+	return func(r *validate.Refusals, c *swarm.SecretSpec) {
 		r.Add("Name", c.Name, checkFileName(c.Name))
 		if c.Driver != nil {
 			r.Add("Driver", c.Driver, api.Errorf(api.Unimplemented, "secret %s: secret drivers such as %q are not "+
@@ -65,13 +67,13 @@ func checkFileName(name string) error {
 	return nil
 }
 
-func fileLabelRules(r *api.Refusals, kind api.Kind, labels map[string]string) {
-	for _, label := range slices.Sorted(maps.Keys(labels)) {
-		switch value := labels[label]; {
-		case !api.IsPolicyLabel(label):
-		case label != api.LabelRotate:
+func fileLabelRules(r *validate.Refusals, kind api.Kind, set map[string]string) {
+	for _, label := range slices.Sorted(maps.Keys(set)) {
+		switch value := set[label]; {
+		case !labels.IsShoal(label):
+		case label != labels.Rotate:
 			r.Add(label, value, api.Errorf(api.Invalid, "label %s: no such label: on a %s there is %s", label, kind,
-				api.LabelRotate))
+				labels.Rotate))
 		case value != "true" && value != "false":
 			r.Add(label, value, api.Errorf(api.Invalid, "label %s: %q is neither true nor false", label, value))
 		}
@@ -129,7 +131,7 @@ func checkFileRef(r api.FileRef) error {
 }
 
 // fileTargetRules refuses two files, or a file and a mount, with the same path in the container.
-func fileTargetRules(r *api.Refusals, c *swarm.ContainerSpec) {
+func fileTargetRules(r *validate.Refusals, c *swarm.ContainerSpec) {
 	taken := map[string]api.FileRef{}
 	for _, ref := range api.FileRefs(c) {
 		at := ref.Path()

@@ -9,6 +9,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 	"shoal/control/store"
 )
 
@@ -21,7 +23,7 @@ func normalizeJob(m *swarm.ReplicatedJob) {
 }
 
 // jobRules refuses what a job cannot have, and the labels of a schedule where they would do nothing.
-func jobRules(r *api.Refusals, spec *swarm.ServiceSpec) {
+func jobRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 	s := &api.Service{}
 	s.Spec = *spec
 	if s.IsJob() && (spec.UpdateConfig != nil || spec.RollbackConfig != nil) {
@@ -29,8 +31,8 @@ func jobRules(r *api.Refusals, spec *swarm.ServiceSpec) {
 			"update config: leave update_config and rollback_config out, an update stops the tasks of a job and runs "+
 			"it again"))
 	}
-	_, scheduled := spec.Labels[api.LabelSchedule]
-	for _, label := range []string{api.LabelSchedule, api.LabelScheduleZone, api.LabelScheduleOverlap} {
+	_, scheduled := spec.Labels[labels.Schedule]
+	for _, label := range []string{labels.Schedule, labels.ScheduleZone, labels.ScheduleOverlap} {
 		value, set := spec.Labels[label]
 		switch {
 		case set && !s.IsJob():
@@ -38,7 +40,7 @@ func jobRules(r *api.Refusals, spec *swarm.ServiceSpec) {
 				"replicated-job or global-job (in a stack file deploy.mode)", label))
 		case set && !scheduled:
 			r.Add(label, value, api.Errorf(api.Invalid, "label %s: the service has no label %s", label,
-				api.LabelSchedule))
+				labels.Schedule))
 		}
 	}
 }
@@ -56,7 +58,7 @@ func runJob(s, old *api.Service, now time.Time) {
 		s.StartRun(now, true)
 		return
 	case old != nil && s.Spec.TaskTemplate.ForceUpdate != old.Spec.TaskTemplate.ForceUpdate:
-		s.StartRun(now, schedule.Overlap != api.OverlapAllow)
+		s.StartRun(now, schedule.Overlap != labels.OverlapAllow)
 		return
 	case old == nil || old.Schedule() == nil || !sameSchedule(&s.Spec, &old.Spec):
 		s.Job.ScheduledSince = now
@@ -68,8 +70,8 @@ func runJob(s, old *api.Service, now time.Time) {
 }
 
 func sameSchedule(a, b *swarm.ServiceSpec) bool {
-	return a.Labels[api.LabelSchedule] == b.Labels[api.LabelSchedule] &&
-		a.Labels[api.LabelScheduleZone] == b.Labels[api.LabelScheduleZone]
+	return a.Labels[labels.Schedule] == b.Labels[labels.Schedule] &&
+		a.Labels[labels.ScheduleZone] == b.Labels[labels.ScheduleZone]
 }
 
 // jobStatus counts the tasks of a job's newest run as `docker service ls` shows them.

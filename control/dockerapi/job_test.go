@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // complete adds a task of the job's newest run that is complete.
@@ -100,20 +101,20 @@ func TestJobRefusals(t *testing.T) {
 			"an update stops the tasks of a job and runs it again", job,
 			func(s *swarm.ServiceSpec) { s.UpdateConfig = &swarm.UpdateConfig{} }),
 		row("no job", "label shoal.schedule: only jobs run at certain times: use --mode replicated-job or global-job "+
-			"(in a stack file deploy.mode)", labelled(map[string]string{api.LabelSchedule: "@daily"})),
+			"(in a stack file deploy.mode)", labelled(map[string]string{labels.Schedule: "@daily"})),
 		row("no schedule", "label shoal.schedule.overlap: the service has no label shoal.schedule", job,
-			labelled(map[string]string{api.LabelScheduleOverlap: "skip"})),
+			labelled(map[string]string{labels.ScheduleOverlap: "skip"})),
 	})
 }
 
 func TestDependsOn(t *testing.T) {
 	c := newManager(t)
 	dependsOn := func(names, stack string) func(*swarm.ServiceSpec) {
-		labels := map[string]string{api.LabelDependsOn: names}
+		set := map[string]string{labels.DependsOn: names}
 		if stack != "" {
-			labels["com.docker.stack.namespace"] = stack
+			set["com.docker.stack.namespace"] = stack
 		}
-		return labelled(labels)
+		return labelled(set)
 	}
 	if code, body := c.do("POST", "/services/create", spec("web", dependsOn("db", ""))); code != 503 {
 		t.Errorf("with managers that do not know the label: %d %s", code, body)

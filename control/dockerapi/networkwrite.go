@@ -15,6 +15,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/alloc"
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 )
@@ -154,7 +155,7 @@ func checkRequest(req network.CreateRequest) error {
 		return api.Errorf(api.Unimplemented, "IPAM driver %q is not supported by this version: leave --ipam-driver out",
 			req.IPAM.Driver)
 	}
-	if err := api.CheckForeignLabels("network", req.Labels); err != nil {
+	if err := validate.ForeignLabels("network", req.Labels); err != nil {
 		return err
 	}
 	if err := checkOptions(req); err != nil {

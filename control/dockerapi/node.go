@@ -9,6 +9,8 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 )
@@ -121,14 +123,14 @@ func updatedNode(v *store.View, ref string, version uint64, spec swarm.NodeSpec)
 			return nil, nil, err
 		}
 	}
-	if err := api.CheckChange(api.NodeLabelRules, spec.Labels, old.Spec.Labels); err != nil {
+	if err := validate.Change(validate.NodeLabelRules, spec.Labels, old.Spec.Labels); err != nil {
 		return nil, nil, err
 	}
 	next = old.Copy()
 	next.Spec = spec
 	if old.Spec.Availability == swarm.NodeAvailabilityDrain && spec.Availability != swarm.NodeAvailabilityDrain {
 		next.Spec.Labels = maps.Clone(spec.Labels)
-		delete(next.Spec.Labels, api.LabelDrain) // the emergency is over: the next drain waits again
+		delete(next.Spec.Labels, labels.Drain) // the emergency is over: the next drain waits again
 	}
 	return old, next, nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 func hostPort(target, published uint32) swarm.PortConfig {
@@ -163,7 +164,7 @@ func TestDockerFindsTheNetworksOfTheNodes(t *testing.T) {
 func TestWarningsOnANetworkOfTheNodes(t *testing.T) {
 	s := spec("agent", attach("host"), publish(hostPort(80, 80)))
 	s.TaskTemplate.Networks[0].Aliases = []string{"a"}
-	s.Labels = map[string]string{api.LabelPublish: "eth0", api.LabelPublish + ".80": "eth0"}
+	s.Labels = map[string]string{labels.Publish: "eth0", labels.Publish + ".80": "eth0"}
 	got := strings.Join(nodeNetworkWarnings(&s), "; ")
 	want := "aliases have no effect on the network host: its tasks are in nobody's names; " +
 		"label shoal.publish.addr has no effect on the network host: the program itself chooses the addresses that " +

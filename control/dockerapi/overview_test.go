@@ -19,6 +19,7 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/overview"
 )
 
@@ -182,7 +183,7 @@ func TestOverviewProblemsFollowTimeAndOtherObjects(t *testing.T) {
 		c := newManager(t)
 		web := c.create(spec("web"))
 		s := c.store.View().Service(web).Copy()
-		s.Spec.Labels = map[string]string{api.LabelDependsOn: "db"}
+		s.Spec.Labels = map[string]string{labels.DependsOn: "db"}
 		c.commit(api.Update(s))
 		task := c.addTask(web, c.self().ID, 1, func(t *api.Task) {
 			t.DesiredState, t.Status.State = swarm.TaskStateReady, swarm.TaskStateReady

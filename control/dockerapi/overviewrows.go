@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 	"shoal/control/overview"
 	"shoal/control/store"
@@ -28,7 +29,7 @@ func serviceRow(v *store.View, s *api.Service) overview.ServiceRow {
 	row := overview.ServiceRow{
 		ID: s.ID, Name: s.Spec.Name, Stack: s.Spec.Labels[api.LabelStack], Image: imageOf(s), Mode: modeOf(s.Spec.Mode),
 		Running: status.RunningTasks, Desired: status.DesiredTasks, Completed: status.CompletedTasks,
-		Version: s.Version.Index, Scale: s.Spec.Labels[api.LabelScale],
+		Version: s.Version.Index, Scale: s.Spec.Labels[labels.Scale],
 	}
 	for _, p := range s.Endpoint.Ports {
 		p = api.WithPortDefaults(p)

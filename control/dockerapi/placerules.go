@@ -9,6 +9,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 	"shoal/control/orchestrate"
 	"shoal/control/store"
 	"shoal/control/template"
@@ -18,14 +20,14 @@ import (
 const maxHostname = 64
 
 // nodeRules refuses what every node would refuse, task by task.
-func nodeRules(r *api.Refusals, s *swarm.ServiceSpec) {
+func nodeRules(r *validate.Refusals, s *swarm.ServiceSpec) {
 	c := s.TaskTemplate.ContainerSpec
 	hostname, err := template.Shortest(s, c.Hostname)
 	if err == nil && len(hostname) > maxHostname {
 		r.Add("Hostname", c.Hostname, api.Errorf(api.Invalid, "ContainerSpec: the host name %s has %d bytes or more, "+
 			"Linux allows %d: choose a shorter one", c.Hostname, len(hostname), maxHostname))
 	}
-	r.Add("Dir", c.Dir, api.CheckWorkingDir(c.Dir))
+	r.Add("Dir", c.Dir, validate.WorkingDir(c.Dir))
 	for _, variable := range c.Env {
 		if strings.HasPrefix(variable, "=") {
 			r.Add("Env", variable,
@@ -33,11 +35,11 @@ func nodeRules(r *api.Refusals, s *swarm.ServiceSpec) {
 		}
 	}
 	for _, name := range append(c.CapabilityAdd[:len(c.CapabilityAdd):len(c.CapabilityAdd)], c.CapabilityDrop...) {
-		_, err := api.CapabilityNames([]string{name})
+		_, err := validate.CapabilityNames([]string{name})
 		r.Add("Capabilities", name, err)
 	}
 	for _, u := range c.Ulimits {
-		r.Add("Ulimits", u, api.CheckUlimit(u.Name, u.Soft, u.Hard))
+		r.Add("Ulimits", u, validate.Ulimit(u.Name, u.Soft, u.Hard))
 	}
 	for _, m := range c.Mounts {
 		r.Add("Mounts.Source", m, checkVolumeName(s, m))
@@ -53,12 +55,12 @@ func checkVolumeName(s *swarm.ServiceSpec, m mount.Mount) error {
 	if m.VolumeOptions != nil && m.VolumeOptions.DriverConfig != nil {
 		driver = m.VolumeOptions.DriverConfig.Name
 	}
-	return api.CheckVolumeName(driver, name)
+	return validate.VolumeName(driver, name)
 }
 
 // hostRules refuses additions to /etc/hosts that mean nothing there, and host-gateway where tasks cannot reach their
 // node. Each is a line of hosts(5): an address and its names.
-func hostRules(r *api.Refusals, v *store.View, spec *swarm.ServiceSpec) {
+func hostRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec) {
 	for _, line := range spec.TaskTemplate.ContainerSpec.Hosts {
 		r.Add("Hosts", line, checkHost(v, spec, line))
 	}
@@ -112,7 +114,7 @@ func checkDependencies(v *store.View, spec *swarm.ServiceSpec) error {
 		return nil
 	}
 	if loop := findLoop(withService{v, s}, s, []string{spec.Name}, map[string]bool{}); loop != nil {
-		return api.Errorf(api.Invalid, "label %s: no task would ever start, for %s", api.LabelDependsOn,
+		return api.Errorf(api.Invalid, "label %s: no task would ever start, for %s", labels.DependsOn,
 			strings.Join(loop, " waits for "))
 	}
 	return nil

@@ -10,23 +10,25 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 	"shoal/control/store"
 )
 
 // labelRules checks the labels that Shoal interprets.
-func labelRules(r *api.Refusals, spec *swarm.ServiceSpec) {
+func labelRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 	containerLabelRules(r, spec.TaskTemplate.ContainerSpec.Labels)
 	for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
 		if m.VolumeOptions != nil {
-			api.ForeignLabelRules("volume")(r, m.VolumeOptions.Labels)
+			validate.ForeignLabelRules("volume")(r, m.VolumeOptions.Labels)
 		}
 	}
-	policy := api.PolicyRules(r, spec.Labels)
-	api.ScaleRules(r, spec)
-	api.MoveRules(r, spec)
-	api.FailoverRules(r, spec)
+	policy := validate.ServiceLabelRules(r, spec.Labels)
+	validate.ScaleRules(r, spec)
+	validate.MoveRules(r, spec)
+	validate.FailoverRules(r, spec)
 	deviceRules(r, policy.Devices, spec.TaskTemplate.Resources)
-	if policy.Return == api.ReturnDirect && spec.EndpointSpec != nil {
+	if policy.Return == labels.ReturnDirect && spec.EndpointSpec != nil {
 		directReturnRules(r, spec.EndpointSpec.Ports)
 	}
 	for _, label := range unpublishedPortLabels(spec) {
@@ -36,11 +38,11 @@ func labelRules(r *api.Refusals, spec *swarm.ServiceSpec) {
 }
 
 // directReturnRules refuses ports of a service that asks for direct return, if they cannot have it.
-func directReturnRules(r *api.Refusals, ports []swarm.PortConfig) {
+func directReturnRules(r *validate.Refusals, ports []swarm.PortConfig) {
 	for _, p := range ports {
 		if err := api.CheckDirectReturn(p, ports); err != nil {
-			r.Add(api.LabelReturn, p, api.Errorf(api.Invalid, "label %s: %w: leave the label out, or publish that "+
-				"port by another service", api.LabelReturn, err))
+			r.Add(labels.Return, p, api.Errorf(api.Invalid, "label %s: %w: leave the label out, or publish that "+
+				"port by another service", labels.Return, err))
 			return
 		}
 	}
@@ -48,23 +50,23 @@ func directReturnRules(r *api.Refusals, ports []swarm.PortConfig) {
 
 // containerLabelRules refuses labels of Shoal on the containers, where they would do nothing: in a stack file, labels
 // stand there unless they are below deploy.
-func containerLabelRules(r *api.Refusals, labels map[string]string) {
-	for _, label := range slices.Sorted(maps.Keys(labels)) {
-		if api.IsPolicyLabel(label) {
-			r.Add("container label "+label, labels[label], api.Errorf(api.Invalid, "label %s: it has no effect on a "+
+func containerLabelRules(r *validate.Refusals, set map[string]string) {
+	for _, label := range slices.Sorted(maps.Keys(set)) {
+		if labels.IsShoal(label) {
+			r.Add("container label "+label, set[label], api.Errorf(api.Invalid, "label %s: it has no effect on a "+
 				"container: make it a label of the service (--label, in a stack file deploy.labels)", label))
 		}
 	}
 }
 
 // deviceRules refuses devices that are named after a generic resource that the service does not reserve.
-func deviceRules(r *api.Refusals, devices []api.Device, res *swarm.ResourceRequirements) {
+func deviceRules(r *validate.Refusals, devices []labels.Device, res *swarm.ResourceRequirements) {
 	for _, d := range devices {
 		reserved := res != nil && res.Reservations != nil && slices.ContainsFunc(res.Reservations.GenericResources,
 			func(g swarm.GenericResource) bool { return api.GenericKind(g) == d.Resource })
 		if d.Resource != "" && !reserved {
-			r.Add(api.LabelDevices, d, api.Errorf(api.Invalid, "label %s: %s takes its names from the generic "+
-				"resource %s, and the service reserves none: add --generic-resource %s=1", api.LabelDevices, d,
+			r.Add(labels.Devices, d, api.Errorf(api.Invalid, "label %s: %s takes its names from the generic "+
+				"resource %s, and the service reserves none: add --generic-resource %s=1", labels.Devices, d,
 				d.Resource, d.Resource))
 		}
 	}
@@ -72,7 +74,7 @@ func deviceRules(r *api.Refusals, devices []api.Device, res *swarm.ResourceRequi
 
 // unpublishedPortLabels returns the labels for ports that the service does not publish.
 func unpublishedPortLabels(s *swarm.ServiceSpec) []string {
-	policy, _ := api.ParsePolicy(s.Labels) // other errors in the labels are not the concern here
+	policy, _ := labels.Parse(s.Labels) // other errors in the labels are not the concern here
 	return policy.UnmatchedPublishLabels(func(number uint32, protocol string) bool {
 		if s.EndpointSpec == nil {
 			return false
@@ -103,7 +105,7 @@ func checkBalancers(v *store.View, algorithm string) error {
 	if algorithm == "lc" || algorithm == "wlc" {
 		wayOut = "load the kernel module ip_vs there and restart shoald without --balancer, or choose rr, wrr, sh or mh"
 	}
-	return api.Errorf(api.Invalid, "label %s: not every node can balance by %q: %s: %s", api.LabelAlgorithm, algorithm,
+	return api.Errorf(api.Invalid, "label %s: not every node can balance by %q: %s: %s", labels.Algorithm, algorithm,
 		nodesByReason(unable), wayOut)
 }
 
@@ -139,6 +141,6 @@ func nodesByReason(nodes map[string][]string) string {
 }
 
 func algorithmOf(spec *swarm.ServiceSpec) string {
-	policy, _ := api.ParsePolicy(spec.Labels) // the labels of an existing service may be older than the rules
+	policy, _ := labels.Parse(spec.Labels) // the labels of an existing service may be older than the rules
 	return policy.Algorithm
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 func version(o api.Object) string { return strconv.FormatUint(o.ObjectMeta().Version.Index, 10) }
@@ -24,7 +25,7 @@ func containerLabelled(labels map[string]string) func(*swarm.ServiceSpec) {
 // directly makes a service publish ports with direct return.
 func directly(ports ...swarm.PortConfig) func(*swarm.ServiceSpec) {
 	return func(s *swarm.ServiceSpec) {
-		s.Labels, s.EndpointSpec = map[string]string{api.LabelReturn: "direct"}, &swarm.EndpointSpec{Ports: ports}
+		s.Labels, s.EndpointSpec = map[string]string{labels.Return: "direct"}, &swarm.EndpointSpec{Ports: ports}
 	}
 }
 
@@ -36,7 +37,7 @@ func TestLabelRefusals(t *testing.T) {
 	worker := c.addNode("h2", swarm.NodeRoleWorker, swarm.NodeStateReady)
 	c.refuses([]refusal{
 		row("algorithm", `label shoal.lb.algorithm: unknown algorithm "best": choose one of rr, wrr, lc, wlc, sh, mh`,
-			labelled(map[string]string{api.LabelAlgorithm: "best"})),
+			labelled(map[string]string{labels.Algorithm: "best"})),
 		row(
 			"unknown",
 			"label shoal.foo: no such label: there are shoal.lb.algorithm, shoal.lb.weight, shoal.lb.sticky, "+
@@ -52,7 +53,7 @@ func TestLabelRefusals(t *testing.T) {
 		),
 		row("on the container", "label shoal.schedule: it has no effect on a container: make it a label of the "+
 			"service (--label, in a stack file deploy.labels)", containerLabelled(map[string]string{
-			"traefik.enable": "true", api.LabelSchedule: "@daily"})),
+			"traefik.enable": "true", labels.Schedule: "@daily"})),
 		row("direct return, SCTP", "label shoal.mesh.return: answers over SCTP (port 80) always return through the "+
 			"node that the client has called: leave the label out, or publish that port by another service",
 			directly(swarm.PortConfig{Protocol: "sctp", TargetPort: 80})),
@@ -60,19 +61,19 @@ func TestLabelRefusals(t *testing.T) {
 			"node cannot tell which one a client has called: leave the label out, or publish that port by another "+
 			"service", directly(swarm.PortConfig{TargetPort: 80}, swarm.PortConfig{TargetPort: 80, PublishedPort: 81})),
 		row("ready", `label shoal.ready: unknown moment "soon": choose accepts or started`,
-			labelled(map[string]string{api.LabelReady: "soon"})),
+			labelled(map[string]string{labels.Ready: "soon"})),
 		row("bad address", `label shoal.publish.addr: "10.0.0" is neither an address nor the name of an interface`,
-			labelled(map[string]string{api.LabelPublish: "10.0.0"})),
+			labelled(map[string]string{labels.Publish: "10.0.0"})),
 		row("another port", "label shoal.publish.addr.81: the service does not publish that port",
 			publish(swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}),
-			labelled(map[string]string{api.LabelPublish + ".8080/tcp": "eth0", api.LabelPublish + ".81": "eth0"})),
+			labelled(map[string]string{labels.Publish + ".8080/tcp": "eth0", labels.Publish + ".81": "eth0"})),
 		{
 			"a node's weight",
 			"POST",
 			"/nodes/h2/update?version=" + version(worker),
 			swarm.NodeSpec{Role: "worker", Availability: "active",
 				Annotations: swarm.Annotations{
-					Labels: map[string]string{api.LabelWeight: "0"},
+					Labels: map[string]string{labels.Weight: "0"},
 				}},
 			400,
 			`label shoal.lb.weight: weight "0" is not a number from 1 to 65535`,
@@ -83,26 +84,26 @@ func TestLabelRefusals(t *testing.T) {
 // TestLabelsOfUpdates: an update is refused for labels that it adds, not for those that the service had before the
 // rules existed.
 func TestLabelsOfUpdates(t *testing.T) {
-	had := map[string]string{"shoal.old": "1", api.LabelPrefer: "remote", api.LabelPublish + ".81": "eth0"}
+	had := map[string]string{"shoal.old": "1", labels.Prefer: "remote", labels.Publish + ".81": "eth0"}
 	with := func(changes map[string]string) map[string]string {
-		labels := maps.Clone(had)
-		maps.Copy(labels, changes)
-		maps.DeleteFunc(labels, func(_, value string) bool { return value == "gone" })
-		return labels
+		set := maps.Clone(had)
+		maps.Copy(set, changes)
+		maps.DeleteFunc(set, func(_, value string) bool { return value == "gone" })
+		return set
 	}
 	for name, row := range map[string]struct {
 		labels map[string]string
 		want   string
 	}{
 		"same":           {with(nil), ""},
-		"another change": {with(map[string]string{"tier": "front", api.LabelAlgorithm: "mh"}), ""},
-		"one less":       {with(map[string]string{"shoal.old": "gone", api.LabelPublish + ".81": "gone"}), ""},
+		"another change": {with(map[string]string{"tier": "front", labels.Algorithm: "mh"}), ""},
+		"one less":       {with(map[string]string{"shoal.old": "gone", labels.Publish + ".81": "gone"}), ""},
 		"unknown added":  {with(map[string]string{"shoal.foo": "1"}), "label shoal.foo: no such label"},
 		"changed":        {with(map[string]string{"shoal.old": "2"}), "label shoal.old: no such label"},
-		"mended":         {with(map[string]string{api.LabelPrefer: "local"}), ""},
-		"wrong again": {with(map[string]string{api.LabelPrefer: "far"}),
+		"mended":         {with(map[string]string{labels.Prefer: "local"}), ""},
+		"wrong again": {with(map[string]string{labels.Prefer: "far"}),
 			`label shoal.lb.prefer: unknown preference "far"`},
-		"another port": {with(map[string]string{api.LabelPublish + ".82": "eth0"}),
+		"another port": {with(map[string]string{labels.Publish + ".82": "eth0"}),
 			"label shoal.publish.addr.82: the service does not publish that port"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -127,7 +128,7 @@ func TestLabelsOfUpdates(t *testing.T) {
 // the reason, unless the service has it already or the node is down.
 func TestAlgorithmThatNodesCannotDo(t *testing.T) {
 	c := newManager(t)
-	lc := labelled(map[string]string{api.LabelAlgorithm: "lc"})
+	lc := labelled(map[string]string{labels.Algorithm: "lc"})
 	old := c.create(spec("old", lc)) // before any node has reported its capabilities
 	unable := func(name string, state swarm.NodeState) {
 		n := c.addNode(name, swarm.NodeRoleWorker, state).Copy()
@@ -148,7 +149,7 @@ func TestAlgorithmThatNodesCannotDo(t *testing.T) {
 	if code != 400 || !strings.Contains(body, want) {
 		t.Errorf("created: %d %s, want %q", code, body, want)
 	}
-	c.create(spec("weighted", labelled(map[string]string{api.LabelAlgorithm: "wrr"})))
+	c.create(spec("weighted", labelled(map[string]string{labels.Algorithm: "wrr"})))
 	s := c.store.View().Service(old)
 	if code, body := c.do("POST", "/services/old/update?version="+version(s),
 		spec("old", lc, func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = "other" })); code != 200 {

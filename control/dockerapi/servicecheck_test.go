@@ -7,7 +7,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 func TestCheckService(t *testing.T) {
@@ -17,7 +17,7 @@ func TestCheckService(t *testing.T) {
 		t.Errorf("a good service: %d %s", code, body)
 	}
 	c.refuses([]refusal{{"label", "POST", "/shoal/services/check",
-		spec("x", labelled(map[string]string{api.LabelHandover: "some"})), 400,
+		spec("x", labelled(map[string]string{labels.Handover: "some"})), 400,
 		`label shoal.handover: "some": say none, host or all, or leave the label out`}})
 }
 

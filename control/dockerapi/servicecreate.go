@@ -9,6 +9,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate"
 	"shoal/control/scheduler/constraint"
@@ -82,7 +84,7 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 
 // specWarnings returns a warning for each part of an accepted spec that has no effect.
 func specWarnings(spec *swarm.ServiceSpec) []string {
-	warnings := append(nodeNetworkWarnings(spec), api.MisspelledLabels(spec.Labels)...)
+	warnings := append(nodeNetworkWarnings(spec), labels.Misspelled(spec.Labels)...)
 	constraints, _ := constraint.Parse(orchestrate.Constraints(&spec.TaskTemplate)) // the spec was validated
 	for _, c := range constraints {
 		if warning := c.Warning(); warning != "" {
@@ -122,15 +124,15 @@ func checkNewSpec(v *store.View, spec *swarm.ServiceSpec, old *api.Service) erro
 		return err
 	}
 	if old == nil {
-		if err := api.CheckChange(specRules(v), spec); err != nil {
+		if err := validate.Change(specRules(v), spec); err != nil {
 			return err
 		}
-		return api.CheckChange(stateRules(v, ""), spec)
+		return validate.Change(stateRules(v, ""), spec)
 	}
-	if err := api.CheckChange(specRules(v), spec, acceptedSpecs(old)...); err != nil {
+	if err := validate.Change(specRules(v), spec, acceptedSpecs(old)...); err != nil {
 		return err
 	}
-	return api.CheckChange(stateRules(v, old.ID), spec, &old.Spec)
+	return validate.Change(stateRules(v, old.ID), spec, &old.Spec)
 }
 
 // acceptedSpecs returns what the service is and what it can be rolled back to, with today's defaults.
@@ -149,18 +151,18 @@ func acceptedSpecs(s *api.Service) (accepted []*swarm.ServiceSpec) {
 
 // stateRules returns the rules for what a spec needs of the cluster as it is now: a spec that was accepted can lose it,
 // so a rollback is checked too. self is the id of the service, "" for a new one.
-func stateRules(v *store.View, self string) func(*api.Refusals, *swarm.ServiceSpec) {
-	return func(r *api.Refusals, spec *swarm.ServiceSpec) {
+func stateRules(v *store.View, self string) func(*validate.Refusals, *swarm.ServiceSpec) {
+	return func(r *validate.Refusals, spec *swarm.ServiceSpec) {
 		attachmentRules(r, v, spec)
 		c := spec.TaskTemplate.ContainerSpec
 		for _, kind := range []api.Kind{api.KindSecret, api.KindConfig} {
 			missing := missingFiles(v, c, kind)
 			r.Add(string(kind), missing, errMissingFiles(kind, missing))
 		}
-		api.LabelVersionRules(r, spec.Labels, v.Cluster(), v.Nodes)
-		r.Add(api.LabelDependsOn, spec.Labels[api.LabelDependsOn], checkDependencies(v, spec))
+		validate.LabelVersionRules(r, spec.Labels, v.Cluster(), v.Nodes)
+		r.Add(labels.DependsOn, spec.Labels[labels.DependsOn], checkDependencies(v, spec))
 		algorithm := algorithmOf(spec)
-		r.Add(api.LabelAlgorithm, algorithm, checkBalancers(v, algorithm))
+		r.Add(labels.Algorithm, algorithm, checkBalancers(v, algorithm))
 		portRules(r, v, spec, self)
 		r.Add("ingress", nil, checkIngress(v, spec))
 	}
@@ -199,7 +201,7 @@ func resolveNetworks(v *store.View, spec *swarm.ServiceSpec) error {
 	return nil
 }
 
-func attachmentRules(r *api.Refusals, v *store.View, spec *swarm.ServiceSpec) {
+func attachmentRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec) {
 	for _, n := range spec.TaskTemplate.Networks {
 		network, err := networkOf(v, n.Target)
 		if err == nil && network.Spec.Ingress {

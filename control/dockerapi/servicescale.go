@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // askedReplicas returns the replicas that a request names, nil if it names none.
@@ -80,9 +81,9 @@ func (u specUpdate) scaleByHand(now time.Time, shown *shownReplicas, s, old *api
 	case s.Scaled == nil || asked == nil || *asked == old.Replicas():
 	case !u.editsReplicas(shown, old, *asked):
 		return otherReplicas(s, asked), nil
-	case api.ScaleOf(s.Spec.Labels).Clamp(*asked) != *asked:
+	case labels.ScaleOf(s.Spec.Labels).Clamp(*asked) != *asked:
 		return nil, api.Errorf(api.Invalid, "service %s scales by its load (%s=%s), so it cannot have %d replicas: "+
-			"change that label, or remove it", s.Spec.Name, api.LabelScale, s.Spec.Labels[api.LabelScale], *asked)
+			"change that label, or remove it", s.Spec.Name, labels.Scale, s.Spec.Labels[labels.Scale], *asked)
 	default:
 		s.Scaled = &api.Scaled{Replicas: *asked, At: now,
 			Reason: fmt.Sprintf("scaled from %d to %d: a user has asked for it", old.Replicas(), *asked)}
@@ -96,7 +97,7 @@ func otherReplicas(s *api.Service, asked *uint64) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("%s has %d replicas, not %d: it scales by its load (%s=%s)", s.Spec.Name, s.Replicas(),
-		*asked, api.LabelScale, s.Spec.Labels[api.LabelScale])}
+		*asked, labels.Scale, s.Spec.Labels[labels.Scale])}
 }
 
 // reasonShown is for how long `docker service ps` says why a service has scaled.

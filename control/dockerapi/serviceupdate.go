@@ -10,6 +10,7 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 )
@@ -97,7 +98,7 @@ func (a *API) updatedService(v *store.View, u specUpdate) (*api.Service, []api.O
 	if u.rollback {
 		s.RollBack(time.Now(), "manually requested rollback")
 		runJob(s, old, time.Now())
-		return s, nil, api.CheckChange(stateRules(v, s.ID), &s.Spec, &old.Spec)
+		return s, nil, validate.Change(stateRules(v, s.ID), &s.Spec, &old.Spec)
 	}
 	spec := copySpec(u.spec)
 	if err := checkUpdatedSpec(v, old, &spec); err != nil {

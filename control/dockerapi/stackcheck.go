@@ -14,6 +14,7 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 )
@@ -135,7 +136,7 @@ func withFileIDs(v *store.View, raw json.RawMessage) (json.RawMessage, error) {
 	if err := json.Unmarshal(raw, &spec); err != nil {
 		return nil, api.Errorf(api.Invalid, "invalid JSON: %w", err)
 	}
-	if err := api.CheckNulls(&spec); err != nil || spec.TaskTemplate.ContainerSpec == nil {
+	if err := validate.Nulls(&spec); err != nil || spec.TaskTemplate.ContainerSpec == nil {
 		return raw, err
 	}
 	complete := func(kind api.Kind, name string, id *string) {

@@ -13,6 +13,7 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // as sends a request with a caller's role, and returns the response body.
@@ -74,7 +75,7 @@ func TestCheckStack(t *testing.T) {
 		"update":       {service("shop_old", port(82)), ""},
 		"port moves":   {service("shop_a", port(81)) + service("shop_old", port(82)), ""},
 		"port pruned":  {`{"Kind":"service","Name":"shop_old"}` + "\n" + service("shop_a", port(81)), ""},
-		"label":        {service("shop_a") + service("shop_b", withLabel(api.LabelWeight, "x")), "service shop_b: "},
+		"label":        {service("shop_a") + service("shop_b", withLabel(labels.Weight, "x")), "service shop_b: "},
 		"port taken":   {service("shop_a", port(81)), "already in use by service 'shop_old'"},
 		"foreign port": {service("shop_a", port(90)), "port '90' is already in use by a service of another stack"},
 		"warning":      {service("shop_a", withLabel("shaol.scale", "1..3")), `"Warnings":["service shop_a: label`},

@@ -14,6 +14,7 @@ import (
 
 	"shoal/control/alloc"
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/raftnode"
 	"shoal/control/store"
@@ -94,7 +95,7 @@ func checkInit(req *swarm.InitRequest) error {
 		req.Spec.EncryptionConfig.AutoLockManagers = true
 	}
 	req.Spec.Name = cmp.Or(req.Spec.Name, "default")
-	if err := api.CheckChange(swarmRules, &req.Spec); err != nil {
+	if err := validate.Change(swarmRules, &req.Spec); err != nil {
 		return err
 	}
 	if err := checkFirstCA(req.Spec.CAConfig); err != nil {

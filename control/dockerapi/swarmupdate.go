@@ -10,6 +10,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 	"shoal/control/ca"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/seal"
@@ -69,8 +71,8 @@ func updatedCluster(v *store.View, version uint64, spec swarm.Spec, renew renewa
 	if err := checkVersion(version, old.Version, old.SpecVersion); err != nil {
 		return nil, err
 	}
-	api.KeepDefaultDriver(&spec, old.Spec.Labels[api.LabelDefaultDriver]) // some clients replace all labels
-	if err := api.CheckChange(swarmRules, &spec, &old.Spec); err != nil {
+	api.KeepDefaultDriver(&spec, old.Spec.Labels[labels.DefaultDriver]) // some clients replace all labels
+	if err := validate.Change(swarmRules, &spec, &old.Spec); err != nil {
 		return nil, err
 	}
 	c := old.Copy()

@@ -9,6 +9,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 	"shoal/control/ca"
 )
 
@@ -30,7 +32,7 @@ func refuse(settings ...setting) error {
 }
 
 // unsupportedRules refuses what no node would do for a task.
-func unsupportedRules(r *api.Refusals, t *swarm.TaskSpec) {
+func unsupportedRules(r *validate.Refusals, t *swarm.TaskSpec) {
 	privilegeRules(r, t.ContainerSpec.Privileges)
 	var chosen []any
 	for _, n := range t.Networks {
@@ -61,7 +63,7 @@ var taskSysctls = []string{
 	"kernel.shmmax", "kernel.shmmni", "kernel.shm_rmid_forced",
 }
 
-func sysctlRules(r *api.Refusals, sysctls map[string]string) {
+func sysctlRules(r *validate.Refusals, sysctls map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(sysctls)) {
 		dotted := strings.ReplaceAll(name, "/", ".")
 		if !slices.ContainsFunc(taskSysctls, func(own string) bool {
@@ -76,7 +78,7 @@ func sysctlRules(r *api.Refusals, sysctls map[string]string) {
 // refusesCredentialSpecs is the answer to credential specs, and to configs that are to be used as one.
 const refusesCredentialSpecs = "credential specs are for Windows nodes: leave --credential-spec (credential_spec) out"
 
-func privilegeRules(r *api.Refusals, p *swarm.Privileges) {
+func privilegeRules(r *validate.Refusals, p *swarm.Privileges) {
 	if p == nil {
 		return
 	}
@@ -107,7 +109,7 @@ func checkSeccomp(s *swarm.SeccompOpts) error {
 }
 
 // swarmRules refuses invalid values, and settings of a swarm that Shoal does not have, unless they are the defaults.
-func swarmRules(r *api.Refusals, s *swarm.Spec) {
+func swarmRules(r *validate.Refusals, s *swarm.Spec) {
 	if s.Name != "default" {
 		r.Add("Name", s.Name, api.Errorf(api.Invalid, `swarm spec must be named "default"`))
 	}
@@ -120,10 +122,10 @@ func swarmRules(r *api.Refusals, s *swarm.Spec) {
 			api.Errorf(api.Invalid, "heartbeat time period cannot be a negative duration"))
 	}
 	others := maps.Clone(s.Labels)
-	delete(others, api.LabelDefaultDriver)
-	api.ForeignLabelRules("swarm")(r, others)
-	if driver, has := s.Labels[api.LabelDefaultDriver]; has && driver != api.DriverBridge && driver != driverOverlay {
-		r.Add(api.LabelDefaultDriver, driver, api.Errorf(api.Invalid,
+	delete(others, labels.DefaultDriver)
+	validate.ForeignLabelRules("swarm")(r, others)
+	if driver, has := s.Labels[labels.DefaultDriver]; has && driver != api.DriverBridge && driver != driverOverlay {
+		r.Add(labels.DefaultDriver, driver, api.Errorf(api.Invalid,
 			"%q cannot be the default network driver: choose bridge or overlay", driver))
 	}
 	pace := []int{s.Raft.ElectionTick, s.Raft.HeartbeatTick}

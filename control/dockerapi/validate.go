@@ -14,6 +14,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/logopts"
+	"shoal/control/api/validate"
 	"shoal/control/scheduler/constraint"
 	"shoal/control/store"
 	"shoal/control/template"
@@ -38,8 +40,8 @@ func checkName(name string) error {
 }
 
 // specRules returns the rules for a normalized spec alone. The view only tells which networks it is on.
-func specRules(v *store.View) func(*api.Refusals, *swarm.ServiceSpec) {
-	return func(r *api.Refusals, s *swarm.ServiceSpec) {
+func specRules(v *store.View) func(*validate.Refusals, *swarm.ServiceSpec) {
+	return func(r *validate.Refusals, s *swarm.ServiceSpec) {
 		r.Add("Name", s.Name, checkName(s.Name))
 		taskRules(r, &s.TaskTemplate)
 		if m := s.Mode.Replicated; m != nil && m.Replicas != nil && int64(*m.Replicas) < 0 {
@@ -57,7 +59,7 @@ func specRules(v *store.View) func(*api.Refusals, *swarm.ServiceSpec) {
 	}
 }
 
-func taskRules(r *api.Refusals, t *swarm.TaskSpec) {
+func taskRules(r *validate.Refusals, t *swarm.TaskSpec) {
 	resourceRules(r, t.Resources)
 	restartRules(r, t.RestartPolicy)
 	if t.Placement != nil {
@@ -66,18 +68,18 @@ func taskRules(r *api.Refusals, t *swarm.TaskSpec) {
 	c := t.ContainerSpec
 	r.Add("Image", c.Image, checkImage(c.Image))
 	if c.StopSignal != "" {
-		if _, err := api.ParseSignal(c.StopSignal); err != nil {
+		if _, err := validate.ParseSignal(c.StopSignal); err != nil {
 			r.Add("StopSignal", c.StopSignal, fmt.Errorf("ContainerSpec: StopSignal: %w", err))
 		}
 	}
-	api.MountRules(r, c.Mounts)
+	validate.MountRules(r, c.Mounts)
 	unsupportedRules(r, t)
 	logRules(r, t.LogDriver)
 	fileTargetRules(r, c)
 	healthRules(r, c.Healthcheck)
 }
 
-func placementRules(r *api.Refusals, p *swarm.Placement) {
+func placementRules(r *validate.Refusals, p *swarm.Placement) {
 	for _, preference := range p.Preferences {
 		if preference.Spread == nil {
 			r.Add("Preferences", preference,
@@ -98,22 +100,22 @@ func placementRules(r *api.Refusals, p *swarm.Placement) {
 
 // logRules refuses a log driver, or else each option that the driver does not have, or else options that do not go
 // together.
-func logRules(r *api.Refusals, d *swarm.Driver) {
+func logRules(r *validate.Refusals, d *swarm.Driver) {
 	if d == nil {
 		return
 	}
-	if err := api.CheckLogDriver(d.Name); err != nil {
+	if err := logopts.CheckDriver(d.Name); err != nil {
 		r.Add("LogDriver", d.Name, err)
 		return
 	}
 	var refused error
 	for _, name := range slices.Sorted(maps.Keys(d.Options)) {
-		_, err := api.CheckLogOption(d.Name, name, d.Options[name])
+		_, err := logopts.CheckOption(d.Name, name, d.Options[name])
 		r.Add("LogDriver.Options", [3]string{d.Name, name, d.Options[name]}, err)
 		refused = errors.Join(refused, err)
 	}
 	if refused == nil {
-		_, err := api.LogLimitsOf(d)
+		_, err := logopts.LimitsOf(d)
 		r.Add("LogDriver.Options", d, err)
 	}
 }
@@ -124,7 +126,7 @@ const (
 	minMemory = 4 << 20 // bytes
 )
 
-func resourceRules(r *api.Refusals, res *swarm.ResourceRequirements) {
+func resourceRules(r *validate.Refusals, res *swarm.ResourceRequirements) {
 	if res == nil {
 		return
 	}
@@ -139,7 +141,7 @@ func resourceRules(r *api.Refusals, res *swarm.ResourceRequirements) {
 		}
 	}
 	if reserved := res.Reservations; reserved != nil {
-		api.GenericReservationRules(r, reserved.GenericResources)
+		validate.GenericReservationRules(r, reserved.GenericResources)
 		amountRules(r, "Reservations", reserved.NanoCPUs, reserved.MemoryBytes)
 	}
 }
@@ -155,7 +157,7 @@ func checkSwap(swap int64, memoryLimited bool) error {
 	return nil
 }
 
-func amountRules(r *api.Refusals, of string, cpu, memory int64) {
+func amountRules(r *validate.Refusals, of string, cpu, memory int64) {
 	if cpu != 0 && cpu < minCPU {
 		r.Add(of+".NanoCPUs", cpu,
 			api.Errorf(api.Invalid, "invalid cpu value %g: Must be at least %g", float64(cpu)/1e9, minCPU/1e9))
@@ -166,7 +168,7 @@ func amountRules(r *api.Refusals, of string, cpu, memory int64) {
 	}
 }
 
-func restartRules(r *api.Refusals, p *swarm.RestartPolicy) {
+func restartRules(r *validate.Refusals, p *swarm.RestartPolicy) {
 	if p == nil {
 		return
 	}
@@ -196,7 +198,7 @@ func checkImage(image string) error {
 // minHealthDuration is the shortest duration in a health check. Only 0, which means the default, is shorter.
 const minHealthDuration = time.Millisecond
 
-func healthRules(r *api.Refusals, h *container.HealthConfig) {
+func healthRules(r *validate.Refusals, h *container.HealthConfig) {
 	if h == nil {
 		return
 	}
@@ -216,7 +218,7 @@ func healthRules(r *api.Refusals, h *container.HealthConfig) {
 	}
 }
 
-func updateRules(r *api.Refusals, c *swarm.UpdateConfig, what string) {
+func updateRules(r *validate.Refusals, c *swarm.UpdateConfig, what string) {
 	if c == nil {
 		return
 	}
@@ -246,7 +248,7 @@ func updateRules(r *api.Refusals, c *swarm.UpdateConfig, what string) {
 // maxPort is the highest port of TCP, UDP and SCTP.
 const maxPort = 65535
 
-func endpointRules(r *api.Refusals, e *swarm.EndpointSpec) {
+func endpointRules(r *validate.Refusals, e *swarm.EndpointSpec) {
 	if e == nil {
 		return
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate/volumes"
 	"shoal/control/store"
@@ -53,7 +54,7 @@ func (a *API) CreateClusterVolume(ctx context.Context, r *volume.CreateRequest) 
 	if err := notManager(a.cfg.Lifecycle.Info()); err != nil {
 		return volume.Volume{}, err
 	}
-	spec, err := api.NewClusterVolumeSpec(r)
+	spec, err := validate.NewClusterVolumeSpec(r)
 	if err != nil {
 		return volume.Volume{}, err
 	}
@@ -135,7 +136,7 @@ func (a *API) updateVolume(_ http.ResponseWriter, r *http.Request, vars map[stri
 				return nil, err
 			}
 		}
-		return []api.Op{api.Update(next)}, api.CheckChange(api.ClusterVolumeRules, &next.Spec, &found.Spec)
+		return []api.Op{api.Update(next)}, validate.Change(validate.ClusterVolumeRules, &next.Spec, &found.Spec)
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/store"
 )
 
@@ -105,7 +106,7 @@ func (s *storm) need(spec *swarm.ServiceSpec) {
 	task := &spec.TaskTemplate
 	switch rapid.IntRange(0, 7).Draw(s.r, "need") {
 	case 0:
-		spec.Labels = map[string]string{api.LabelDependsOn: s.pick("dependency", []string{"s1", "s2", "s3", "s4"})}
+		spec.Labels = map[string]string{labels.DependsOn: s.pick("dependency", []string{"s1", "s2", "s3", "s4"})}
 	case 1:
 		port := rapid.SampledFrom([]uint32{0, 8080}).Draw(s.r, "host port")
 		spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // TestScheduleOutlivesLeaders: a job runs once at each of its times, whoever leads, and once after hours without a
@@ -14,7 +15,7 @@ import (
 func TestScheduleOutlivesLeaders(t *testing.T) {
 	m := newModel(t, 2)
 	spec := jobSpec("hourly", 2, 1)
-	spec.Labels = map[string]string{api.LabelSchedule: "0 * * * *"}
+	spec.Labels = map[string]string{labels.Schedule: "0 * * * *"}
 	id := m.create(spec)
 	m.plan()
 	if tasks := m.view().TasksByService(id); len(tasks) > 0 {
@@ -47,7 +48,7 @@ func TestScheduleOutlivesLeaders(t *testing.T) {
 func TestOrder(t *testing.T) {
 	m := newModel(t, 2)
 	web := replicatedSpec("s_web", 2)
-	web.Labels = map[string]string{"com.docker.stack.namespace": "s", api.LabelDependsOn: "db, migrate"}
+	web.Labels = map[string]string{"com.docker.stack.namespace": "s", labels.DependsOn: "db, migrate"}
 	webID := m.create(web)
 	m.settle(time.Minute)
 	m.mustRun(webID, 0)
@@ -101,7 +102,7 @@ func TestDeployMigratesFirst(t *testing.T) {
 	}
 	job := m.create(inStack(jobSpec("s_migrate", 1, 1)))
 	spec := inStack(replicatedSpec("s_web", 2))
-	spec.Labels[api.LabelDependsOn] = "migrate"
+	spec.Labels[labels.DependsOn] = "migrate"
 	web := m.create(spec)
 	m.settle(time.Minute)
 	m.mustRun(web, 2)

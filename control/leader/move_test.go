@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 )
 
@@ -71,9 +72,9 @@ func TestWhoStartsFirstInADrain(t *testing.T) {
 		}, false, false},
 		"volume, label": {func(s *swarm.ServiceSpec) {
 			withMount(dataMount)(s)
-			withLabel(api.LabelMove, "start-first")(s)
+			withLabel(labels.Move, "start-first")(s)
 		}, false, true},
-		"label":          {withLabel(api.LabelMove, "stop-first"), false, false},
+		"label":          {withLabel(labels.Move, "stop-first"), false, false},
 		"bind":           {withMount(mount.Mount{Type: mount.TypeBind, Source: "/a", Target: "/a"}), false, false},
 		"read-only bind": {withMount(mount.Mount{Type: mount.TypeBind, Target: "/a", ReadOnly: true}), false, true},
 		"tmpfs":          {withMount(mount.Mount{Type: mount.TypeTmpfs, Target: "/a"}), false, true},
@@ -90,7 +91,7 @@ func TestWhoStartsFirstInADrain(t *testing.T) {
 		floor, ceiling := m.watch(id)
 		m.node(old.NodeID, func(n *api.Node) {
 			if n.Spec.Availability = swarm.NodeAvailabilityDrain; row.now {
-				n.Spec.Labels = map[string]string{api.LabelDrain: api.DrainNow}
+				n.Spec.Labels = map[string]string{labels.Drain: labels.DrainNow}
 			}
 		})
 		m.settle(10 * time.Second)
@@ -210,15 +211,15 @@ func TestWhatIsNotRebalanced(t *testing.T) {
 	readOnly := dataMount
 	readOnly.ReadOnly = true
 	for name, change := range map[string]func(*swarm.ServiceSpec){
-		"label":            withLabel(api.LabelRebalance, "off"),
-		"stops first":      withLabel(api.LabelMove, "stop-first"),
+		"label":            withLabel(labels.Rebalance, "off"),
+		"stops first":      withLabel(labels.Move, "stop-first"),
 		"read-only volume": withMount(readOnly),
 		"volume of the image": func(s *swarm.ServiceSpec) {
 			s.TaskTemplate.ContainerSpec.Image = imageWithVolume
 		},
 		"volume, starts first": func(s *swarm.ServiceSpec) {
 			withMount(dataMount)(s)
-			withLabel(api.LabelMove, "start-first")(s)
+			withLabel(labels.Move, "start-first")(s)
 		},
 		"constraint": func(s *swarm.ServiceSpec) {
 			s.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname != n3"}}

@@ -14,6 +14,7 @@ import (
 
 	"shoal/control/alloc"
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/scheduler"
 )
 
@@ -164,7 +165,7 @@ func (s *storm) scaleByLoad(id string) {
 	switch service, standbys := s.view().Service(id), s.standbys(id); {
 	case service.Spec.Mode.Replicated == nil:
 	case service.Scaled == nil:
-		s.update(id, withLabel(api.LabelScale, "0..9"))
+		s.update(id, withLabel(labels.Scale, "0..9"))
 		s.autoscale(id, 0)
 	case len(standbys) > 0 && rapid.Bool().Draw(s.r, "call"):
 		s.call(standbys[0])

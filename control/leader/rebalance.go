@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 	"shoal/control/store"
 )
@@ -49,7 +50,9 @@ func (s *reconciler) noteArrival(c store.Change) {
 	}
 }
 
-func takesShare(n *api.Node) bool { return orchestrate.Available(n) && api.Rebalances(n.Spec.Labels) }
+func takesShare(n *api.Node) bool {
+	return orchestrate.Available(n) && labels.Rebalances(n.Spec.Labels)
+}
 
 func (s *reconciler) arrive(n *api.Node) {
 	s.arrivals[n.ID] = &arrival{since: n.UpdatedAt, next: n.UpdatedAt.Add(settleTime)}

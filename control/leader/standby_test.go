@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // autoscale sets the replicas of a service that scales, as control/autoscale does.
@@ -36,7 +37,7 @@ func (m *model) call(t *api.Task) {
 // sleeper returns a model with a service that scales to zero, and fails the test if its clients ever have no task.
 func sleeper(t *testing.T) (m *model, id string) {
 	m, spec := newModel(t, 3), replicatedSpec("web", 3)
-	withLabel(api.LabelScale, "0..5")(&spec)
+	withLabel(labels.Scale, "0..5")(&spec)
 	id = m.create(spec)
 	m.settle(time.Minute)
 	m.committed = func() {
@@ -99,7 +100,7 @@ func TestScalingIsNoUpdateAndOutlivesUpdates(t *testing.T) {
 	m.update(id, func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = "two" })
 	m.settle(time.Hour)
 	m.mustRun(id, 5)
-	m.update(id, withLabel(api.LabelScale, "1..4"))
+	m.update(id, withLabel(labels.Scale, "1..4"))
 	m.settle(time.Hour)
 	m.mustRun(id, 4)
 	m.update(id, func(s *swarm.ServiceSpec) { s.Labels = nil })

@@ -9,14 +9,15 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
-// Dependencies returns what the label api.LabelDependsOn of the service lists.
+// Dependencies returns what the label labels.DependsOn of the service lists.
 func Dependencies(s *api.Service) []string {
-	if s.Spec.Labels[api.LabelDependsOn] == "" {
+	if s.Spec.Labels[labels.DependsOn] == "" {
 		return nil
 	}
-	p, _ := api.ParsePolicy(s.Spec.Labels) // other labels may be older than the rules
+	p, _ := labels.Parse(s.Spec.Labels) // other labels may be older than the rules
 	return p.DependsOn
 }
 

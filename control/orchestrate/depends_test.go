@@ -6,21 +6,22 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/orchestratetest"
 )
 
 func TestWaitsFor(t *testing.T) {
 	type state = orchestratetest.State
-	job := func(labels map[string]string, runs ...api.JobRun) *api.Service {
+	job := func(set map[string]string, runs ...api.JobRun) *api.Service {
 		s := &api.Service{Job: api.Job{Runs: runs}}
-		s.ID, s.Spec.Name, s.Spec.Labels = "j", "job", labels
+		s.ID, s.Spec.Name, s.Spec.Labels = "j", "job", set
 		s.Spec.Mode.ReplicatedJob = &swarm.ReplicatedJob{}
 		return s
 	}
 	now := orchestratetest.New(1).Now
 	over := func(r api.RunResult) api.JobRun { return api.JobRun{EndedAt: now, Result: r, Reason: "exit 1"} }
-	daily := map[string]string{api.LabelSchedule: "@daily"}
+	daily := map[string]string{labels.Schedule: "@daily"}
 	rows := []struct {
 		name, on string
 		given    func(*state)
@@ -56,7 +57,7 @@ func TestWaitsFor(t *testing.T) {
 		web := &api.Service{}
 		web.ID, web.Spec.Name = "w", "web"
 		if row.on != "" {
-			web.Spec.Labels = map[string]string{api.LabelDependsOn: row.on}
+			web.Spec.Labels = map[string]string{labels.DependsOn: row.on}
 		}
 		if got := orchestrate.WaitsFor(s, web); got != row.want {
 			t.Errorf("%s: got %q, want %q", row.name, got, row.want)

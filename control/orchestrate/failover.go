@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // failoverAt returns the time until which a task waits for its node n, which may be nil. It returns the zero time if
@@ -41,5 +42,5 @@ func FailoverNote(now time.Time, v View, s *api.Service, t *api.Task) string {
 		return ""
 	}
 	return fmt.Sprintf("waits for node %s, which is down, until %s UTC (%s): drain the node to replace the task now",
-		n.Description.Hostname, due.UTC().Format(time.TimeOnly), api.LabelFailoverDelay)
+		n.Description.Hostname, due.UTC().Format(time.TimeOnly), labels.FailoverDelay)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/orchestratetest"
 )
@@ -26,7 +27,7 @@ func taskOnDownNode(label string, mounts ...mount.Mount) (*orchestratetest.State
 	st := orchestratetest.New(1)
 	st.S.Spec.TaskTemplate.ContainerSpec.Mounts = mounts
 	if label != "" {
-		st.S.Spec.Labels = map[string]string{api.LabelFailoverDelay: label}
+		st.S.Spec.Labels = map[string]string{labels.FailoverDelay: label}
 	}
 	task := st.Task("a", 1, "n1", swarm.TaskStateRunning, time.Hour)
 	task.Observed.ImageHasNoVolume = true

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // PlanJob runs the tasks of a job to completion: a number of them, a few at a time (replicated-job), or one on each
@@ -82,12 +83,12 @@ func (r *jobRound) startDue() {
 	overlap := r.s.Schedule().Overlap
 	r.change(func(s *api.Service) {
 		switch {
-		case overlap == api.OverlapSkip && running > 0:
+		case overlap == labels.OverlapSkip && running > 0:
 			s.SkipRun(r.now, "the run before was not over")
-		case overlap == api.OverlapAllow && running >= api.MaxParallelRuns:
+		case overlap == labels.OverlapAllow && running >= api.MaxParallelRuns:
 			s.SkipRun(r.now, fmt.Sprintf("%d runs were not over", running))
 		default:
-			s.StartRun(r.now, overlap == api.OverlapReplace)
+			s.StartRun(r.now, overlap == labels.OverlapReplace)
 			s.Detach(r.now)
 		}
 	})

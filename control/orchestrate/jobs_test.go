@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/orchestratetest"
 )
@@ -146,7 +147,7 @@ func TestSchedule(t *testing.T) {
 	}
 	for _, row := range rows {
 		s := orchestratetest.New(1)
-		s.S.Spec.Labels = map[string]string{api.LabelSchedule: "@hourly", api.LabelScheduleOverlap: row.overlap}
+		s.S.Spec.Labels = map[string]string{labels.Schedule: "@hourly", labels.ScheduleOverlap: row.overlap}
 		job(s, 1, 1)
 		s.Task("a", 1, "n1", running, 0)
 		p := orchestrate.PlanJob(s.Now, s, s.S, s.NewID)

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 const (
@@ -141,7 +142,7 @@ func mayMove(v View, s *api.Service, t *api.Task) bool {
 // that were made before, so that no task goes back and forth, and have nothing on their node. There are none while the
 // service has an update under way, or a slot that is neither running nor moving.
 func Movable(v View, s *api.Service, since time.Time) (tasks []*api.Task) {
-	if !api.Rebalances(s.Spec.Labels) || s.Updating() || s.AwaitsUpdate() || Paused(s) {
+	if !labels.Rebalances(s.Spec.Labels) || s.Updating() || s.AwaitsUpdate() || Paused(s) {
 		return nil
 	}
 	compared := Compare(s)

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/scheduler/constraint"
 	"shoal/control/template"
 )
@@ -151,7 +152,7 @@ func labelsForNodes(s *api.Service, spec *swarm.TaskSpec) map[string]string {
 	all := template.UsesLabels(spec.ContainerSpec)
 	var out map[string]string
 	for label, value := range s.Spec.Labels {
-		if all || api.IsPolicyLabel(label) {
+		if all || labels.IsShoal(label) {
 			if out == nil {
 				out = map[string]string{}
 			}

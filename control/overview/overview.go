@@ -51,7 +51,7 @@ type ServiceRow struct {
 	Completed uint64 `json:",omitempty"`
 	Version   uint64
 	Ports     []Port `json:",omitempty"`
-	// Scale is the label api.LabelScale.
+	// Scale is the label labels.Scale.
 	Scale       string  `json:",omitempty"`
 	ScaleReason string  `json:",omitempty"`
 	Update      *Update `json:",omitempty"`

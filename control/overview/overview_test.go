@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 var now = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -133,7 +134,7 @@ func (w *world) job(results ...api.RunResult) {
 func (w *world) dependsOn(replicas uint64) {
 	db := &api.Service{}
 	db.ID, db.Spec.Mode.Replicated = "db", &swarm.ReplicatedService{Replicas: &replicas}
-	w.others, w.web.Spec.Labels[api.LabelDependsOn] = append(w.others, db), "db"
+	w.others, w.web.Spec.Labels[labels.DependsOn] = append(w.others, db), "db"
 }
 
 // check compares findings with want, in which … stands for any text.
@@ -251,7 +252,7 @@ var failures = []serviceCase{
 	{"job runs again", func(w *world) { w.job(api.RunFailed, "") }, ""},
 	{"scheduled job runs again", func(w *world) {
 		w.job(api.RunFailed, "")
-		w.web.Spec.Labels[api.LabelSchedule] = "* * * * *"
+		w.web.Spec.Labels[labels.Schedule] = "* * * * *"
 	}, "error crashing for …"},
 	{"job retries", func(w *world) {
 		w.job("")

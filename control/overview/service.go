@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 )
 
@@ -160,8 +161,8 @@ func (c *survey) scaling() {
 		c.add("", Problem{
 			Severity: Error, Kind: KindScaling, Title: c.name + " cannot scale by its query",
 			Reason: c.s.Scaled.Problem, Since: c.s.UpdatedAt,
-			Advice: "It does not shrink meanwhile. Check the label " + api.LabelScaleQuery +
-				", and that the leader's machine reaches the address in " + api.LabelScaleQueryURL + ".",
+			Advice: "It does not shrink meanwhile. Check the label " + labels.ScaleQuery +
+				", and that the leader's machine reaches the address in " + labels.ScaleQueryURL + ".",
 		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 )
 
@@ -94,7 +95,7 @@ func (c *survey) unpublishedProblem(p swarm.PortConfig, message string) Problem 
 		Advice: "Publish another port, or stop that process. netctl node ls names it.",
 	}
 	if api.IsNoAddressMessage(message) {
-		problem.Reason = "no node has an address or interface that the label " + api.LabelPublish + " selects"
+		problem.Reason = "no node has an address or interface that the label " + labels.Publish + " selects"
 		problem.Advice = "Correct the label, or the address in ports. ip address lists a node's interfaces."
 	}
 	return problem

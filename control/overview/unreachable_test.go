@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 func TestUnreachableServices(t *testing.T) {
@@ -22,10 +23,10 @@ func TestUnreachableServices(t *testing.T) {
 		"taken on one node":         {h1: taken},
 		"taken on every node":       {h1: taken, h2: taken, want: "another process"},
 		"address of one node":       {h2: noAddress},
-		"address of no node":        {h1: noAddress, h2: noAddress, want: api.LabelPublish},
+		"address of no node":        {h1: noAddress, h2: noAddress, want: labels.Publish},
 		"taken at the only address": {h1: noAddress, h2: taken, want: "another process"},
 		"another service":           {h1: other, h2: other},
-		"host mode":                 {h1: noAddress, hostMode: true, want: api.LabelPublish},
+		"host mode":                 {h1: noAddress, hostMode: true, want: labels.Publish},
 		"host mode, other node":     {h2: noAddress, hostMode: true},
 	} {
 		w := newWorld()

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 )
 
@@ -125,7 +126,7 @@ func (c *survey) dependent(q queue, why string) {
 		switch other := orchestrate.Dependency(c.view, c.s, written); {
 		case other == nil:
 			p.Severity = Error
-			p.Advice = "Create the service " + written + ", or remove it from the label " + api.LabelDependsOn + "."
+			p.Advice = "Create the service " + written + ", or remove it from the label " + labels.DependsOn + "."
 		case other.Spec.Mode.Replicated != nil && other.Replicas() == 0 && !other.Asleep():
 			p.Severity, p.Advice = Error, written+" has 0 replicas: scale it up."
 		}

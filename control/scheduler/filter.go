@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/scheduler/constraint"
 )
 
@@ -28,7 +29,7 @@ type request struct {
 	encrypted bool
 	// version is the lowest api.ProtocolVersion that knows what the task uses.
 	version int
-	devices []api.Device
+	devices []labels.Device
 	// volumeDrivers are the plugins that the task's volumes need.
 	volumeDrivers []string
 	// clusterMounts are the mounts that need a cluster volume, and volumes tells who has one.
@@ -51,7 +52,7 @@ func (s *Scheduler) newRequest(t *api.Task) request {
 		r.constraints, r.invalidConstraints = parsed, err != nil
 		r.platforms, r.maxReplicas = p.Platforms, int(p.MaxReplicas)
 	}
-	policy, _ := api.ParsePolicy(t.ServiceLabels) // the managers refuse invalid labels
+	policy, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
 	r.devices = policy.Devices
 	r.volumeDrivers, r.clusterMounts = volumeDrivers(&t.Spec), s.volumes.mountsOf(t)
 	for i := range t.NetworksAttachments {

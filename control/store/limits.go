@@ -4,13 +4,14 @@ import (
 	"fmt"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 )
 
 // CheckLimits returns an error if the operations ask for more than the limits allow, for one object or for all
 // together. Proposers call it before they propose. The state machine does not check limits, since managers of another
-// version may have others. What a stored object has beyond a newer limit does not count, see api.CheckLimits.
+// version may have others. What a stored object has beyond a newer limit does not count, see validate.Limits.
 func CheckLimits(v *View, ops []api.Op) error {
-	return checkGrowth(v, nil, ops, api.CheckLimits)
+	return checkGrowth(v, nil, ops, validate.Limits)
 }
 
 // CheckRestore is CheckLimits for operations that bring back objects of the saved state. A swarm has accepted each of

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 )
 
 func TestExpand(t *testing.T) {
@@ -65,7 +66,7 @@ func TestCheck(t *testing.T) {
 			s := &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "web", Labels: map[string]string{"tier": "a"}}}
 			s.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{}
 			place(s.TaskTemplate.ContainerSpec, text)
-			if err := api.CheckChange(Rules, s); (err == nil) != good {
+			if err := validate.Change(Rules, s); (err == nil) != good {
 				t.Errorf("%s: %v", text, err)
 			}
 			if got := UsesLabels(s.TaskTemplate.ContainerSpec); got != strings.Contains(text, "Labels") {
@@ -73,7 +74,7 @@ func TestCheck(t *testing.T) {
 			}
 		}
 	}
-	if err := api.CheckChange(Rules, &swarm.ServiceSpec{}); err != nil {
+	if err := validate.Change(Rules, &swarm.ServiceSpec{}); err != nil {
 		t.Error(err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/internal/wait"
 )
 
@@ -17,7 +18,7 @@ import (
 // that never listens still becomes ready. One of a job is expected to listen only if it publishes a port, for its image
 // may be that of a server. It reports whether the wait timed out.
 func (w *worker) awaitAccept(ctx context.Context, t *api.Task) (timedOut bool) {
-	policy, _ := api.ParsePolicy(t.ServiceLabels) // the managers refuse invalid labels
+	policy, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
 	if policy.ReadyWhenStarted || t.JobIteration != nil && len(t.Ports) == 0 {
 		return false
 	}

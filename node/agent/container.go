@@ -14,6 +14,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/logopts"
 	"shoal/control/template"
 	"shoal/node/plan"
 	"shoal/node/runtime"
@@ -200,16 +202,16 @@ func setPrivileges(out *runtime.Container, t *api.Task) {
 		out.SeccompUnconfined = p.Seccomp != nil && p.Seccomp.Mode == swarm.SeccompModeUnconfined
 		out.AppArmorUnconfined = p.AppArmor != nil && p.AppArmor.Mode == swarm.AppArmorModeDisabled
 	}
-	out.LogLimits, _ = api.LogLimitsOf(t.Spec.LogDriver) // services from before the managers checked it get the default
+	out.LogLimits, _ = logopts.LimitsOf(t.Spec.LogDriver) // services from before the managers checked it get the default
 }
 
 // devices returns the names of the devices that the service's label asks for.
 func devices(t *api.Task) (all []string, err error) {
-	policy, _ := api.ParsePolicy(t.ServiceLabels) // the managers refuse invalid labels
+	policy, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
 	for _, d := range policy.Devices {
 		names, err := d.Names(t.GenericResources)
 		if err != nil {
-			return nil, err
+			return nil, api.Errorf(api.Invalid, "%w", err)
 		}
 		all = append(all, names...)
 	}
@@ -266,7 +268,7 @@ func (c Config) setDefaults(out *runtime.Container, t *api.Task) {
 	}
 	out.NoNewPrivileges = out.NoNewPrivileges || d.NoNewPrivileges
 	out.Init = out.Init || d.Init && t.Spec.ContainerSpec.Init == nil
-	out.LogLimits, _ = api.LogLimitsOf(d.logDriver(t.Spec.LogDriver)) // both were checked
+	out.LogLimits, _ = logopts.LimitsOf(d.logDriver(t.Spec.LogDriver)) // both were checked
 }
 
 // logDriver returns the task's log driver. The node's options count where the task has the same driver and does not
@@ -280,7 +282,7 @@ func (d Defaults) logDriver(own *swarm.Driver) *swarm.Driver {
 	}
 	both := swarm.Driver{Name: cmp.Or(own.Name, d.Log.Name), Options: map[string]string{}}
 	for name, value := range d.Log.Options {
-		if both.Name == d.Log.Name || strings.HasPrefix(name, api.LogCachePrefix) {
+		if both.Name == d.Log.Name || strings.HasPrefix(name, logopts.CachePrefix) {
 			both.Options[name] = value
 		}
 	}

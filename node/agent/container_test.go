@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/node/csi"
 	"shoal/node/plan"
 	"shoal/node/runtime"
@@ -261,7 +262,7 @@ func TestLargestRecord(t *testing.T) {
 			swarm.NetworkAttachmentConfig{Target: fmt.Sprint("net", i), Aliases: aliases})
 	}
 	s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "web", Hostname: `{{printf "%200000d" 1}}`}
-	if err := api.CheckLimits(s, nil); err != nil {
+	if err := validate.Limits(s, nil); err != nil {
 		t.Fatal(err)
 	}
 	task := specTask(func(task *api.Task) {

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/logopts"
 	"shoal/node/runtime"
 )
 
@@ -31,23 +32,23 @@ func TestDefaults(t *testing.T) {
 	}{
 		"a task that chooses nothing": {want: runtime.Container{
 			Ulimits: []runtime.Ulimit{files, locks}, NoNewPrivileges: true, Init: true,
-			LogLimits: api.LogLimits{MaxSize: 5e6, MaxFiles: 4},
+			LogLimits: logopts.Limits{MaxSize: 5e6, MaxFiles: 4},
 		}},
 		"a task that chooses": {
 			log: &swarm.Driver{Options: map[string]string{"max-file": "2"}}, init: &no, ulimits: []runtime.Ulimit{own},
 			want: runtime.Container{
 				Ulimits: []runtime.Ulimit{own, locks}, NoNewPrivileges: true,
-				LogLimits: api.LogLimits{MaxSize: 5e6, MaxFiles: 2},
+				LogLimits: logopts.Limits{MaxSize: 5e6, MaxFiles: 2},
 			},
 		},
 		"a task whose output goes elsewhere": {log: &swarm.Driver{Name: "syslog"}, init: &no, want: runtime.Container{
 			Ulimits: []runtime.Ulimit{files, locks}, NoNewPrivileges: true,
-			LogLimits: api.LogLimits{
+			LogLimits: logopts.Limits{
 				MaxFiles: 9, Driver: &swarm.Driver{Name: "syslog", Options: map[string]string{}},
 			},
 		}},
 		"a task with another log driver": {log: &swarm.Driver{Name: "none"}, init: &no, want: runtime.Container{
-			Ulimits: []runtime.Ulimit{files, locks}, NoNewPrivileges: true, LogLimits: api.LogLimits{Discard: true},
+			Ulimits: []runtime.Ulimit{files, locks}, NoNewPrivileges: true, LogLimits: logopts.Limits{Discard: true},
 		}},
 	} {
 		task := &api.Task{}

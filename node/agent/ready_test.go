@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/overlay/endpoint"
 )
 
@@ -131,15 +132,15 @@ func TestRestartOfTheHealthy(t *testing.T) {
 }
 
 func TestReadyLabels(t *testing.T) {
-	for name, labels := range map[string]map[string]string{
-		"when it is started": {api.LabelReady: "started", api.LabelReadyTimeout: "1h"},
-		"after a short wait": {api.LabelReadyTimeout: "20ms"},
+	for name, set := range map[string]map[string]string{
+		"when it is started": {labels.Ready: "started", labels.ReadyTimeout: "1h"},
+		"after a short wait": {labels.ReadyTimeout: "20ms"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)
 			n.network.set(func(w *network) { w.deaf["t1"] = true })
 			web := task("t1", "web", running)
-			web.ServiceLabels = labels
+			web.ServiceLabels = set
 			n.assign(true, web)
 			n.untilState("t1", running)
 		})
@@ -150,7 +151,7 @@ func TestRunningTaskNamesItsClosedPort(t *testing.T) {
 	n := newNode(t)
 	n.network.set(func(w *network) { w.deaf["t1"] = true })
 	web := task("t1", "web", running)
-	web.ServiceLabels = map[string]string{api.LabelReadyTimeout: "20ms"}
+	web.ServiceLabels = map[string]string{labels.ReadyTimeout: "20ms"}
 	n.assign(true, web)
 	says := func(message string) func() bool {
 		return func() bool { s, _ := n.agent.Status("t1"); return s.State == running && s.Message == message }

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/node/runtime"
 	"shoal/overlay/endpoint"
 )
@@ -55,7 +56,7 @@ func (a *Agent) withContainerSpec(t *api.Task) *api.Task {
 		whole = new(*t)
 		whole.Spec.ContainerSpec = &swarm.ContainerSpec{}
 	}
-	whole.ServiceLabels = map[string]string{api.LabelReady: "started"}
+	whole.ServiceLabels = map[string]string{labels.Ready: "started"}
 	return whole
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/logopts"
 )
 
 // TestPrivileges: rights, swap space and log limits of the service reach the runtime.
@@ -21,13 +22,13 @@ func TestPrivileges(t *testing.T) {
 		task.Spec.LogDriver = &swarm.Driver{Options: map[string]string{"max-size": "1m", "max-file": "2"}}
 	})
 	if err != nil || !c.NoNewPrivileges || !c.SeccompUnconfined || c.Limits.SwapBytes != &swap ||
-		c.LogLimits != (api.LogLimits{MaxSize: 1e6, MaxFiles: 2}) {
+		c.LogLimits != (logopts.Limits{MaxSize: 1e6, MaxFiles: 2}) {
 		t.Errorf("%+v %v", c, err)
 	}
 	c, err = made(t, func(task *api.Task) {
 		task.Spec.ContainerSpec.Privileges = &swarm.Privileges{Seccomp: &swarm.SeccompOpts{}}
 	})
-	if err != nil || c.NoNewPrivileges || c.SeccompUnconfined || c.LogLimits != (api.LogLimits{}) {
+	if err != nil || c.NoNewPrivileges || c.SeccompUnconfined || c.LogLimits != (logopts.Limits{}) {
 		t.Errorf("by default %+v %v", c, err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // dockerSockets are the paths at which programs look for the API of Docker.
@@ -23,7 +24,7 @@ func (w *worker) engineSocket(t *api.Task, source string) (path, warning string)
 	if w.a.cfg.Socket == "" || !IsDockerSocket(source) {
 		return source, ""
 	}
-	return chooseSocket(source, w.a.cfg.Socket, t.ServiceLabels[api.LabelSocket] == api.OwnSocket)
+	return chooseSocket(source, w.a.cfg.Socket, t.ServiceLabels[labels.Socket] == labels.OwnSocket)
 }
 
 // socketWarning returns what to tell the user of a task about the sockets that it mounts, "" for nothing.
@@ -49,5 +50,5 @@ func chooseSocket(docker, own string, wantsOwn bool) (path, warning string) {
 		return own, ""
 	}
 	return docker, fmt.Sprintf("warning: %s is the socket of another daemon of this node, and shows its containers; "+
-		"the label %s=%s on the service gives its tasks Shoal's", docker, api.LabelSocket, api.OwnSocket)
+		"the label %s=%s on the service gives its tasks Shoal's", docker, labels.Socket, labels.OwnSocket)
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/internal/wait"
 )
 
@@ -72,12 +73,12 @@ func (s *Store) attempt(ctx context.Context, call api.VolumeCall) api.VolumeResu
 		err = s.call(ctx, d, v, told, &r)
 	}
 	if err == nil { // what a driver says must not make the managers refuse the node's whole report
-		err = errors.Join(api.CheckReported("the driver's answer", r), checkSize(r))
+		err = errors.Join(validate.Reported("the driver's answer", r), checkSize(r))
 	}
 	if err != nil {
 		var answer *driverError
 		refused := call.Action == api.VolumeCreate && errors.As(err, &answer) && answer.final()
-		return api.VolumeResult{VolumeCall: call, Error: api.SanitizeMessage(err.Error()), Refused: refused}
+		return api.VolumeResult{VolumeCall: call, Error: validate.SanitizeMessage(err.Error()), Refused: refused}
 	}
 	return r
 }

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/control/orchestrate/volumes"
 	"shoal/node/csi/csitest"
 )
@@ -169,7 +170,7 @@ func (c *cluster) plan() {
 		return
 	}
 	for _, n := range c.nodes { // the managers refuse a report as a whole
-		if err := api.CheckReported("report", []any{n.Description, n.VolumeResults}); err != nil {
+		if err := validate.Reported("report", []any{n.Description, n.VolumeResults}); err != nil {
 			c.t.Error(err)
 		}
 	}

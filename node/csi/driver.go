@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 )
 
 // answerMax is the longest answer of a driver, in bytes. The interface allows 4 KiB for a map and less for any other
@@ -158,7 +159,7 @@ func (d *driver) probeNode(ctx context.Context) error {
 	if at := told.GetAccessibleTopology(); at != nil {
 		info.AccessibleTopology = &swarm.Topology{Segments: at.GetSegments()}
 	}
-	if err := api.CheckReported("what it tells about the node", info); err != nil {
+	if err := validate.Reported("what it tells about the node", info); err != nil {
 		return err
 	}
 	can, err := d.node.NodeGetCapabilities(ctx, &spec.NodeGetCapabilitiesRequest{})
@@ -184,7 +185,7 @@ func (d *driver) wrap(what string, err error) error {
 		text = s.Message()
 	}
 	return &driverError{
-		text: "the storage driver " + d.name + " does not " + what + ": " + api.SanitizeMessage(text),
+		text: "the storage driver " + d.name + " does not " + what + ": " + validate.SanitizeMessage(text),
 		code: status.Code(err),
 	}
 }

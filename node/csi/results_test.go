@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 )
 
 // TestResultsStaySmall: drivers with long answers do not make the managers refuse the node's description.
@@ -20,7 +21,7 @@ func TestResultsStaySmall(t *testing.T) {
 	}
 	all := s.Results()
 	raw, err := json.Marshal(all)
-	if err != nil || len(all) == 0 || len(raw) > api.ReportedObjectMax*3/4 {
+	if err != nil || len(all) == 0 || len(raw) > validate.ReportedObjectMax*3/4 {
 		t.Errorf("%d results have %d bytes, %v", len(all), len(raw), err)
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/internal/wait"
 )
 
@@ -88,10 +89,10 @@ func newStore(cfg Config, t timeouts) *Store {
 func (s *Store) Describe(node *swarm.NodeDescription) { s.drivers.describe(node) }
 
 // resultsMax is how many results a node reports at a time, and resultsBytes how large they may be together. The
-// managers refuse a node's description that is larger than api.ReportedObjectMax.
+// managers refuse a node's description that is larger than validate.ReportedObjectMax.
 const (
 	resultsMax   = 64
-	resultsBytes = api.ReportedObjectMax / 2
+	resultsBytes = validate.ReportedObjectMax / 2
 )
 
 // Results returns the outcome of the calls that the managers want, in a fixed order, without those that were not

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/logopts"
 	"shoal/control/ca"
 	"shoal/node/agent"
 	"shoal/node/engineapi"
@@ -113,7 +114,7 @@ func (d *Daemon) report(state *joinState, creds *ca.Credentials) api.NodeReport 
 // plugins returns what this node can use, for the scheduler and docker node inspect.
 func (d *Daemon) plugins() []swarm.PluginDescription {
 	list := []swarm.PluginDescription{{Type: "Network", Name: "overlay"}}
-	for _, name := range api.LogDrivers() {
+	for _, name := range logopts.Drivers() {
 		list = append(list, swarm.PluginDescription{Type: "Log", Name: name})
 	}
 	for _, name := range d.volumes.ReadyDrivers() {

@@ -73,7 +73,7 @@ type Config struct {
 	Balancer string
 	// DataPath is auto, ebpf or kernel.
 	DataPath string
-	// MeshReturn is entry or direct: the value of api.LabelReturn for services without that label. "" is entry.
+	// MeshReturn is entry or direct: the value of labels.Return for services without that label. "" is entry.
 	MeshReturn string
 	// BusyAt tells from which use of the machine new tasks go to other nodes.
 	BusyAt usage.Limits

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/node/netsync"
 	"shoal/overlay/fastpath"
 	"shoal/overlay/rtnl"
@@ -65,11 +65,11 @@ func chooseDataPath(ctx context.Context, desired string) (programs bool, why str
 
 // checkMeshReturn refuses a value of --mesh-return that the node cannot carry out. why is the reason for its data path.
 func checkMeshReturn(text string, programs bool, why string) error {
-	way, err := api.ParseMeshReturn(cmp.Or(text, string(api.ReturnByEntry)))
+	way, err := labels.ParseMeshReturn(cmp.Or(text, string(labels.ReturnByEntry)))
 	switch {
 	case err != nil:
 		return fmt.Errorf("--mesh-return: %w", err)
-	case way == api.ReturnDirect && !programs:
+	case way == labels.ReturnDirect && !programs:
 		return fmt.Errorf("--mesh-return direct needs the data path ebpf, and this node has the kernel's (%s): leave "+
 			"the flag out", why)
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sys/unix"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/doorbell"
 	"shoal/node/agent"
 	"shoal/node/netsync"
@@ -42,8 +42,8 @@ func (d *Daemon) runningTasks(ctx context.Context, a *agent.Agent) (tasks []usag
 			continue // it has just ended
 		}
 		task := usage.Task{ID: id, ServiceID: t.ServiceID, ContainerID: c.ID, PID: c.PID}
-		if s := assigned.Services[t.ServiceID]; s != nil && t.ShouldRun() && s.Spec.Labels[api.LabelScale] != "" {
-			task.Policy = new(api.ScaleOf(s.Spec.Labels))
+		if s := assigned.Services[t.ServiceID]; s != nil && t.ShouldRun() && s.Spec.Labels[labels.Scale] != "" {
+			task.Policy = new(labels.ScaleOf(s.Spec.Labels))
 		}
 		tasks = append(tasks, task)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/ca"
 	"shoal/control/dispatch"
 	"shoal/control/dockerapi"
@@ -186,7 +187,7 @@ func (d *Daemon) self() plan.Self {
 		NamespaceDir:  filepath.Join(d.cfg.ExecDir, "netns"),
 		FastPath:      d.host.FastPath != nil,
 		Untracked:     d.host.FastPath != nil && missing.Untracked == nil,
-		DirectReturn:  api.MeshReturn(d.cfg.MeshReturn) == api.ReturnDirect,
+		DirectReturn:  labels.MeshReturn(d.cfg.MeshReturn) == labels.ReturnDirect,
 		GatewaySubnet: d.gateway().Masked(),
 		// "netfilter: nf_nat: undo erroneous tcp edemux lookup after port clash"
 		EarlyDemux:   isSince(kernelRelease(), 6, 7),

@@ -10,6 +10,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/logopts"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/containers"
 )
@@ -40,7 +42,7 @@ func (a *API) createContainer(w http.ResponseWriter, r *http.Request, _ map[stri
 		desired.Spec.Args = nil
 	}
 	warnings = append(warnings, platformWarnings(r, image)...)
-	if err := api.CheckForeignLabels("container outside services", ownLabels(req.Labels, image.Labels)); err != nil {
+	if err := validate.ForeignLabels("container outside services", ownLabels(req.Labels, image.Labels)); err != nil {
 		return err
 	}
 	if err := a.useOthers(r.Context(), &desired); err != nil {
@@ -85,14 +87,14 @@ func requestOf(name string, req container.CreateRequest) (w containers.Request, 
 	if l := req.HostConfig.LogConfig; l.Type != "" || len(l.Config) > 0 {
 		w.LogDriver = &swarm.Driver{Name: l.Type, Options: l.Config}
 	}
-	if _, err = api.LogLimitsOf(w.LogDriver); err != nil {
+	if _, err = logopts.LimitsOf(w.LogDriver); err != nil {
 		return w, err
 	}
 	if w.Networks, err = networksOf(req); err != nil {
 		return w, err
 	}
 	w.Spec = specOf(req.Config, req.HostConfig)
-	if err := api.CheckWorkingDir(w.Spec.Dir); err != nil {
+	if err := validate.WorkingDir(w.Spec.Dir); err != nil {
 		return w, err
 	}
 	if w.Spec.Privileges, err = privilegesOf(req.HostConfig.SecurityOpt); err != nil {

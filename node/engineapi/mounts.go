@@ -14,13 +14,14 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/node/runtime"
 	"shoal/node/volume"
 )
 
 // mountsOf merges the mounts that a request has in Mounts, Binds, Tmpfs and Volumes.
 func mountsOf(c *container.Config, h *container.HostConfig) ([]mount.Mount, error) {
-	if err := api.CheckMounts(h.Mounts); err != nil {
+	if err := validate.Mounts(h.Mounts); err != nil {
 		return nil, err
 	}
 	for _, m := range h.Mounts {
@@ -29,7 +30,7 @@ func mountsOf(c *container.Config, h *container.HostConfig) ([]mount.Mount, erro
 				"volume of its node", m.Target)
 		}
 		if m.VolumeOptions != nil {
-			if err := api.CheckForeignLabels("volume", m.VolumeOptions.Labels); err != nil {
+			if err := validate.ForeignLabels("volume", m.VolumeOptions.Labels); err != nil {
 				return nil, err
 			}
 		}

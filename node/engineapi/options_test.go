@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/validate"
 )
 
 // TestPrivileged: its capabilities say so to the planner of networks, and a profile that it names still counts.
@@ -26,7 +26,7 @@ func TestPrivileged(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p := w.Spec.Privileges; !slices.Contains(w.Spec.CapabilityAdd, api.AllCapabilities) ||
+		if p := w.Spec.Privileges; !slices.Contains(w.Spec.CapabilityAdd, validate.AllCapabilities) ||
 			p.Seccomp.Mode != want || p.AppArmor.Mode != swarm.AppArmorModeDisabled {
 			t.Errorf("%s: %q %+v", option, w.Spec.CapabilityAdd, p)
 		}

@@ -15,8 +15,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
 	"shoal/control/api/apitest"
+	"shoal/control/api/labels"
 	"shoal/node/runtime"
 )
 
@@ -248,10 +248,10 @@ func TestRenameAsShown(t *testing.T) {
 
 // TestImageLabels: a label of Shoal that the container has from its image is nothing that a client asks for.
 func TestImageLabels(t *testing.T) {
-	image := map[string]string{api.LabelReady: "started", "a": "1"}
+	image := map[string]string{labels.Ready: "started", "a": "1"}
 	for _, c := range []struct{ labels, own map[string]string }{
-		{map[string]string{api.LabelReady: "started", "b": "2"}, map[string]string{"b": "2"}},
-		{map[string]string{api.LabelReady: "never", "a": "1"}, map[string]string{api.LabelReady: "never"}},
+		{map[string]string{labels.Ready: "started", "b": "2"}, map[string]string{"b": "2"}},
+		{map[string]string{labels.Ready: "never", "a": "1"}, map[string]string{labels.Ready: "never"}},
 	} {
 		if got := ownLabels(c.labels, image); fmt.Sprint(got) != fmt.Sprint(c.own) {
 			t.Errorf("%v: %v", c.labels, got)

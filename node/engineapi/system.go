@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 	"golang.org/x/sys/unix"
 
-	"shoal/control/api"
+	"shoal/control/api/logopts"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
 	"shoal/node/runtime/cgroup"
@@ -106,7 +106,7 @@ func (a *API) info(w http.ResponseWriter, r *http.Request, _ map[string]string) 
 		Plugins: system.PluginsInfo{
 			Volume:  a.cfg.Volumes.Drivers(ctx),
 			Network: []string{"bridge", "host", "ipvlan", "macvlan", "null", "overlay"},
-			Log:     append(api.LogDrivers(), "none"),
+			Log:     append(logopts.Drivers(), "none"),
 		},
 		MemoryLimit: limits.Memory, SwapLimit: limits.Swap, PidsLimit: limits.Pids, CPUCfsPeriod: limits.CPU,
 		CPUCfsQuota: limits.CPU, CPUShares: limits.CPU, CPUSet: limits.Cpuset, IPv4Forwarding: true,

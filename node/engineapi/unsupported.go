@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 )
 
 // unsupported is something that a client asks for and that a container outside services cannot have. why names the
@@ -101,7 +102,7 @@ func privilegesOf(options []string) (*swarm.Privileges, error) {
 // makePrivileged gives a container all capabilities, and lifts the confinement that it has not asked for by name.
 // Whoever plans its network sees by the capabilities that it can change its own routes.
 func makePrivileged(spec *swarm.ContainerSpec) {
-	spec.CapabilityAdd = append([]string{api.AllCapabilities}, spec.CapabilityAdd...)
+	spec.CapabilityAdd = append([]string{validate.AllCapabilities}, spec.CapabilityAdd...)
 	p := cmp.Or(spec.Privileges, &swarm.Privileges{})
 	p.Seccomp = cmp.Or(p.Seccomp, &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined})
 	p.AppArmor = &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled}

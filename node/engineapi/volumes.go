@@ -8,7 +8,7 @@ import (
 
 	dockervolume "github.com/moby/moby/api/types/volume"
 
-	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
 	"shoal/node/volume"
@@ -77,7 +77,7 @@ func (a *API) createVolume(w http.ResponseWriter, r *http.Request, _ map[string]
 	if err := wire.ReadJSON(r, &asked); err != nil {
 		return err
 	}
-	if err := api.CheckVolumeRequest(&asked); err != nil {
+	if err := validate.VolumeRequest(&asked); err != nil {
 		return err
 	}
 	if asked.ClusterVolumeSpec != nil {

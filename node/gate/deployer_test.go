@@ -11,13 +11,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/node/agent"
 )
 
 type edit = func(*swarm.ServiceSpec, *swarm.ContainerSpec)
 
 func file(a swarm.Annotations, content string) swarm.SecretSpec {
-	a.Labels[api.LabelRotate] = "true"
+	a.Labels[labels.Rotate] = "true"
 	return swarm.SecretSpec{Annotations: a, Data: []byte(content)}
 }
 
@@ -78,7 +79,7 @@ func TestOrdinaryStack(t *testing.T) {
 	conf := dora.create("POST /configs/create", file(in("shop", "conf"), "one"))
 	web := service("shop", "web", on("shop_default"), on("edge"), secret(key, "shop_key"), config(conf, "shop_conf"),
 		volume("shop_data"), volume(""), volume("{{.Service.Name}}-{{.Task.Slot}}"), mounting(mount.TypeTmpfs, "", nil),
-		label(api.LabelSticky, "1m"), logging("json-file", map[string]string{"max-size": "1m"}))
+		label(labels.Sticky, "1m"), logging("json-file", map[string]string{"max-size": "1m"}))
 	dora.ok("POST /services/create", web)
 	dora.ok("POST /services/create", service("shop", "alone", on("none")))
 	web.TaskTemplate.ContainerSpec.Image = "app:2"
@@ -126,8 +127,8 @@ func TestServicesThatNeedAnAdmin(t *testing.T) {
 		{"network bank_net", on(network[:8])},
 		{"secret bank_key", secret(key, "bank_key")},
 		{"config bank_conf", config(conf, "bank_conf")},
-		{"label shoal.devices", label(api.LabelDevices, "nvidia.com/gpu=0")},
-		{"label shoal.socket", label(api.LabelSocket, "own")},
+		{"label shoal.devices", label(labels.Devices, "nvidia.com/gpu=0")},
+		{"label shoal.socket", label(labels.Socket, "own")},
 		{"outside the user's stacks", label(api.LabelStack, "bank")},
 		{"outside the user's stacks", label(api.LabelStack, "")},
 		{"log driver syslog", logging("syslog", nil)},

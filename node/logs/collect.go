@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/logopts"
 	"shoal/control/store"
 	"shoal/node/runtime/logfile"
 )
@@ -34,7 +35,7 @@ func (c *Cluster) Serve(w http.ResponseWriter, r *http.Request, s *api.Service, 
 	if sel.Service = s.ID; t != nil {
 		sel.Task, spec = t.ID, t.Spec
 	}
-	if l, _ := api.LogLimitsOf(spec.LogDriver); l.Discard { // an invalid driver was refused
+	if l, _ := logopts.LimitsOf(spec.LogDriver); l.Discard { // an invalid driver was refused
 		return api.Errorf(api.Invalid, "nothing is kept of the output of service %s: its log driver is none",
 			s.Spec.Name)
 	}

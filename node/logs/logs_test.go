@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
 	"shoal/node/runtime/logfile"
@@ -59,7 +60,7 @@ func TestANodeIsAway(t *testing.T) {
 	s.print("t3", 102, "three")
 	s.setAway("n2", true)
 	shy := s.store.View().Node("n3").Copy()
-	shy.Spec.Labels = map[string]string{api.LabelRemote: "off"}
+	shy.Spec.Labels = map[string]string{labels.Remote: "off"}
 	s.commit(api.Update(shy))
 	got := all(s.open("", ""))
 	if len(got) != 2 || got[0] != "1:one" || !strings.HasPrefix(got[1], "3:Error grabbing logs: warning: ") ||

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/node/plan"
@@ -28,7 +29,7 @@ type hostPorts struct {
 	listeners []plan.Listener
 	yielded   []plan.Yielded
 	err       error // of the last look at the sockets
-	// handovers has the ports of services with api.LabelHandover: true for one that is taken from a program that
+	// handovers has the ports of services with labels.Handover: true for one that is taken from a program that
 	// listens on it, false for one that is left to it.
 	handovers map[api.PortKey]bool
 }
@@ -37,13 +38,13 @@ type hostPorts struct {
 func (h *hostPorts) noteHandovers(in plan.Input) {
 	now := map[api.PortKey]bool{}
 	for _, service := range in.Services {
-		label := strings.TrimSpace(service.Spec.Labels[api.LabelHandover])
+		label := strings.TrimSpace(service.Spec.Labels[labels.Handover])
 		if label == "" {
 			continue
 		}
 		for _, p := range service.Endpoint.Ports {
-			if label != api.TakeHostPorts || api.InHostMode(p) {
-				now[api.PortKey{Protocol: p.Protocol, Port: p.PublishedPort}] = label != api.TakeNoPorts
+			if label != labels.TakeHostPorts || api.InHostMode(p) {
+				now[api.PortKey{Protocol: p.Protocol, Port: p.PublishedPort}] = label != labels.TakeNoPorts
 			}
 		}
 	}
@@ -140,7 +141,7 @@ func (s *Syncer) CheckHostPorts(t *api.Task) error {
 			}
 		}
 	}
-	if label := strings.TrimSpace(t.ServiceLabels[api.LabelHandover]); label != "" && label != api.TakeNoPorts {
+	if label := strings.TrimSpace(t.ServiceLabels[labels.Handover]); label != "" && label != labels.TakeNoPorts {
 		return nil
 	}
 	listeners, err := s.cfg.Namespaces.Listeners("")

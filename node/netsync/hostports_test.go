@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/lb"
 	"shoal/node/plan"
 )
@@ -72,7 +73,7 @@ func TestHandover(t *testing.T) {
 	b := newBed(t)
 	b.kernel.listeners = []plan.Listener{{Protocol: lb.TCP, At: netip.MustParseAddrPort("0.0.0.0:8080"), Inode: 12}}
 	task := aTask("t1", "10.0.1.3/24")
-	task.ServiceLabels = map[string]string{api.LabelHandover: api.TakeHostPorts}
+	task.ServiceLabels = map[string]string{labels.Handover: labels.TakeHostPorts}
 	task.Ports = []swarm.PortConfig{
 		{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080, PublishMode: swarm.PortConfigPublishModeHost}}
 	if err := errors.Join(b.CheckHostPorts(task), b.attach(t, task)); err != nil {
@@ -84,7 +85,7 @@ func TestHandover(t *testing.T) {
 		mapped bool
 	}{{"", false}, {"host", true}, {"", true}, {"none", false}, {"", false}, {"all", true}} {
 		web := *b.services[0]
-		web.Spec.Labels, web.Endpoint.Ports = map[string]string{api.LabelHandover: step.label}, task.Ports
+		web.Spec.Labels, web.Endpoint.Ports = map[string]string{labels.Handover: step.label}, task.Ports
 		b.services = []*api.Service{&web}
 		if err := b.step(t.Context()); err != nil {
 			t.Fatal(err)

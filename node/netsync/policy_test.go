@@ -10,7 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/lb"
 )
 
@@ -23,7 +23,7 @@ func TestSubstitutes(t *testing.T) {
 			b.kernel.balancer.Unsupported = []lb.Algorithm{lb.LeastConn, lb.WeightedLeastConn}
 			var told []string
 			b.cfg.Report = func(_ string, messages []string) { told = messages }
-			b.services[0].Spec.Labels = map[string]string{api.LabelAlgorithm: desired}
+			b.services[0].Spec.Labels = map[string]string{labels.Algorithm: desired}
 			b.record("t1", "10.0.1.3")
 			b.record("t2", "10.0.1.4")
 			if err := b.attach(t, aTask("t1", "10.0.1.3/24"), aTask("t2", "10.0.1.4/24")); err != nil {
@@ -54,7 +54,7 @@ func TestPublishesAtPlaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.SetLive("t1", true)
-	task.ServiceLabels = map[string]string{api.LabelPublish: "eth0"}
+	task.ServiceLabels = map[string]string{labels.Publish: "eth0"}
 	at := func() (out []string) {
 		for _, f := range b.Desired().Firewalls[0].PortMappings {
 			out = append(out, f.ListenAddr.String())

@@ -21,6 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/lb/lbfake"
@@ -482,7 +483,7 @@ func TestNameServerOfATask(t *testing.T) {
 
 func TestUnknownAlgorithmIsRoundRobin(t *testing.T) {
 	b := newBed(t)
-	b.services[0].Spec.Labels = map[string]string{api.LabelAlgorithm: "nonsense"}
+	b.services[0].Spec.Labels = map[string]string{labels.Algorithm: "nonsense"}
 	b.record("t1", "10.0.1.3")
 	if err := b.attach(t, aTask("t1", "10.0.1.3/24")); err != nil {
 		t.Fatal(err)

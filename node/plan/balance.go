@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dns/resolvconf"
@@ -325,7 +326,7 @@ func (c *compiler) hostFirewall() hostfirewall.Firewall {
 
 // hostPortForwards forwards a port of the host to a task, once for each address family that both have.
 func (c *compiler) hostPortForwards(l Local, p swarm.PortConfig) (out []hostfirewall.PortMapping) {
-	policy, _ := api.ParsePolicy(l.Task.ServiceLabels)
+	policy, _ := labels.Parse(l.Task.ServiceLabels)
 	for _, gateway := range c.gateways(l) {
 		out = append(out, c.forwardPerAddr(policy, p, hostfirewall.PortMapping{
 			Protocol: lb.Protocol(p.Protocol), Port: uint16(p.PublishedPort),

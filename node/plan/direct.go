@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/lb"
 	"shoal/overlay/fastpath"
 )
@@ -40,6 +41,6 @@ func (c *compiler) direct() (d fastpath.Direct) {
 // returnsDirectly reports whether direct return is wanted for a port, and possible.
 func (c *compiler) returnsDirectly(p meshPort) bool {
 	policy := c.policy(p.service)
-	wanted := policy.Return == api.ReturnDirect || policy.Return == "" && c.in.Self.DirectReturn
+	wanted := policy.Return == labels.ReturnDirect || policy.Return == "" && c.in.Self.DirectReturn
 	return wanted && !policy.SNAT && api.CheckDirectReturn(p.port, c.meshPortsOf(p.service)) == nil
 }

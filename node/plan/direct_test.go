@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // meshInput has a service that publishes its port 80 at 8080, and one task of it on this node.
@@ -29,10 +30,10 @@ func TestWhoReturnsDirectly(t *testing.T) {
 		want   string
 	}{
 		{name: "nobody asks", want: "[] []"},
-		{name: "the service asks", labels: map[string]string{api.LabelReturn: "direct"}, want: one},
+		{name: "the service asks", labels: map[string]string{labels.Return: "direct"}, want: one},
 		{name: "the node asks", node: true, want: one},
-		{name: "the service declines", node: true, labels: map[string]string{api.LabelReturn: "entry"}, want: "[] []"},
-		{name: "clients are hidden", node: true, labels: map[string]string{api.LabelSource: "nat"}, want: "[] []"},
+		{name: "the service declines", node: true, labels: map[string]string{labels.Return: "entry"}, want: "[] []"},
+		{name: "clients are hidden", node: true, labels: map[string]string{labels.Source: "nat"}, want: "[] []"},
 		{name: "two published ports", node: true, twice: true, want: "[] []"},
 	} {
 		in := meshInput()

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 )
@@ -72,7 +73,7 @@ func IsMapped(m hostfirewall.PortMapping, had []hostfirewall.PortMapping) bool {
 // HostPortTaken returns the first port that the task publishes on this host only although one of the listeners has it.
 func (s Self) HostPortTaken(t *api.Task, listeners []Listener) (taken Yielded, found bool) {
 	c := &compiler{in: Input{Self: s}}
-	policy, _ := api.ParsePolicy(t.ServiceLabels) // the managers refuse invalid labels
+	policy, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
 	for _, p := range t.Ports {
 		if !api.InHostMode(p) || p.PublishedPort == 0 {
 			continue

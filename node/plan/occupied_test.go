@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 )
@@ -91,7 +91,7 @@ func TestHostPortTaken(t *testing.T) {
 	} {
 		task.ServiceLabels = map[string]string{}
 		if tt.label != "" {
-			task.ServiceLabels[api.LabelPublish] = tt.label
+			task.ServiceLabels[labels.Publish] = tt.label
 		}
 		y, taken := self.HostPortTaken(task, []Listener{listener(lb.TCP, tt.at)})
 		if taken != tt.taken || taken && (y.Port != 8080 || y.By.Inode != 7) {

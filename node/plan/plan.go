@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/relay"
@@ -126,7 +127,7 @@ type compiler struct {
 	in       Input // without records and services, local tasks by id
 	networks map[string]*api.Network
 	nodes    map[string]*api.Node
-	policies map[string]api.Policy // parsed labels of services, by id; filled on demand
+	policies map[string]labels.Settings // parsed labels of services, by id; filled on demand
 	// assigned has the services of the input by id, services the same as this node can serve them, and publishing
 	// those of these with ports.
 	assigned, services, publishing map[string]*api.Service
@@ -161,7 +162,7 @@ func newCompiler(in Input) *compiler {
 		in = withoutIPv6(in)
 	}
 	c := &compiler{
-		in: in, networks: map[string]*api.Network{}, nodes: map[string]*api.Node{}, policies: map[string]api.Policy{},
+		in: in, networks: map[string]*api.Network{}, nodes: map[string]*api.Node{}, policies: map[string]labels.Settings{},
 		services: map[string]*api.Service{}, aliases: map[serviceOnNetwork][]string{}, deadNodes: map[string]bool{},
 		numbers: map[string]uint32{}, claims: make(map[addressOnNetwork]claim, len(in.Records)),
 		endpoints: make(map[serviceOnNetwork][]endpointAt, len(in.Services)),

@@ -13,6 +13,7 @@ import (
 
 	"shoal/control/alloc"
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dns/zone"
@@ -429,7 +430,7 @@ func TestNamesOfAService(t *testing.T) {
 func TestAlgorithmOfAService(t *testing.T) {
 	in := world()
 	for label, want := range map[string]lb.Algorithm{"": lb.RoundRobin, "nonsense": lb.RoundRobin, "mh": lb.Maglev} {
-		in.Services[0].Spec.Labels = map[string]string{api.LabelAlgorithm: label}
+		in.Services[0].Spec.Labels = map[string]string{labels.Algorithm: label}
 		if got := Compile(in).Balancers[0].Services[0].Algorithm; got != want {
 			t.Errorf("label %q gives %q, want %q", label, got, want)
 		}
@@ -478,7 +479,7 @@ func TestClientsOfTheMesh(t *testing.T) {
 	}{
 		{"plain", func(*Input) {}, hidden, false, path(gateway), 1},
 		{"the service asks for it",
-			func(in *Input) { in.Services[0].Spec.Labels = map[string]string{api.LabelSource: "nat"} }, hidden, true,
+			func(in *Input) { in.Services[0].Spec.Labels = map[string]string{labels.Source: "nat"} }, hidden, true,
 			path(gateway), 1},
 		{"a task without a way out", func(in *Input) { in.Local[0].Gateway = netip.Prefix{} }, hidden, false,
 			path(netip.Prefix{}), 1},

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/overlay/endpoint"
 )
 
@@ -81,7 +82,7 @@ func changeService(t *rapid.T, in *Input, first []*api.Service) {
 	case 3:
 		s.Spec.TaskTemplate.Networks = nil
 	case 4:
-		s.Spec.Labels = map[string]string{api.LabelAlgorithm: "mh"}
+		s.Spec.Labels = map[string]string{labels.Algorithm: "mh"}
 	case 5:
 		s.ID += "-again"
 	}
@@ -229,7 +230,7 @@ func TestCompileSharesWhatStays(t *testing.T) {
 	var p Planner
 	before := p.Compile(in)
 	changed := *in.Services[7]
-	changed.Spec.Labels = map[string]string{api.LabelAlgorithm: "mh"}
+	changed.Spec.Labels = map[string]string{labels.Algorithm: "mh"}
 	in.Services = slices.Clone(in.Services)
 	in.Services[7] = &changed
 	after := p.Compile(in)
@@ -269,7 +270,7 @@ func BenchmarkServiceChange(b *testing.B) {
 	in := many(10_000, 5, 10)
 	lists := [][]*api.Service{in.Services, slices.Clone(in.Services)}
 	lists[1][7] = lists[1][7].Copy()
-	lists[1][7].Spec.Labels = map[string]string{api.LabelAlgorithm: "mh"}
+	lists[1][7].Spec.Labels = map[string]string{labels.Algorithm: "mh"}
 	for name, compile := range map[string]func(*Planner){
 		"alone": func(p *Planner) { p.Update(in, nil) }, "all": func(p *Planner) { p.Compile(in) },
 	} {

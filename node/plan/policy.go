@@ -7,16 +7,17 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 )
 
 // policy returns the parsed labels of a service. Invalid labels are ignored: managers refuse them, but the spec may
 // be older than that check.
-func (c *compiler) policy(s *api.Service) api.Policy {
+func (c *compiler) policy(s *api.Service) labels.Settings {
 	p, known := c.policies[s.ID]
 	if !known {
-		p, _ = api.ParsePolicy(s.Spec.Labels)
+		p, _ = labels.Parse(s.Spec.Labels)
 		c.policies[s.ID] = p
 	}
 	return p
@@ -25,7 +26,7 @@ func (c *compiler) policy(s *api.Service) api.Policy {
 // weight returns the weight of a service's tasks on a node: from the service's label for that node, else from the
 // node's own label. It is 1 for algorithms that ignore weights, so that a changed node label does not change their
 // balancers.
-func (c *compiler) weight(p api.Policy, nodeID string) uint32 {
+func (c *compiler) weight(p labels.Settings, nodeID string) uint32 {
 	switch lb.Algorithm(p.Algorithm) {
 	case lb.RoundRobin, lb.LeastConn:
 		return 1
@@ -40,14 +41,14 @@ func (c *compiler) weight(p api.Policy, nodeID string) uint32 {
 	if w, given := p.Weights[n.Description.Hostname]; given {
 		return w
 	}
-	if w, err := api.ParseWeight(n.Spec.Labels[api.LabelWeight]); err == nil {
+	if w, err := labels.ParseWeight(n.Spec.Labels[labels.Weight]); err == nil {
 		return w
 	}
 	return 1
 }
 
 // prefersLocal reports whether the service prefers local tasks and has one on this node that accepts new connections.
-func (c *compiler) prefersLocal(p api.Policy, endpoints []endpointAt) bool {
+func (c *compiler) prefersLocal(p labels.Settings, endpoints []endpointAt) bool {
 	if !p.PreferLocal {
 		return false
 	}
@@ -61,14 +62,14 @@ func (c *compiler) prefersLocal(p api.Policy, endpoints []endpointAt) bool {
 
 // publishedAt returns the addresses of this node on which a port is published. everywhere is true if these are all of
 // them. Addresses that this node does not have are omitted: they may belong to another node.
-func (c *compiler) publishedAt(p api.Policy, port swarm.PortConfig) (addrs []netip.Addr, everywhere bool) {
+func (c *compiler) publishedAt(p labels.Settings, port swarm.PortConfig) (addrs []netip.Addr, everywhere bool) {
 	places := p.PublishedAt(port.PublishedPort, string(port.Protocol))
 	if len(places) == 0 {
 		return nil, true
 	}
 	for link, own := range c.in.Self.Addrs {
 		for _, a := range own {
-			if slices.ContainsFunc(places, func(at api.PublishAddr) bool { return at.Link == link || at.Addr == a }) {
+			if slices.ContainsFunc(places, func(at labels.PublishAddr) bool { return at.Link == link || at.Addr == a }) {
 				addrs = append(addrs, a)
 			}
 		}
@@ -79,7 +80,7 @@ func (c *compiler) publishedAt(p api.Policy, port swarm.PortConfig) (addrs []net
 
 // forwardPerAddr returns the forward once for each address on which the port is published, or unchanged if it is
 // published on all.
-func (c *compiler) forwardPerAddr(p api.Policy, port swarm.PortConfig, f hostfirewall.PortMapping) (
+func (c *compiler) forwardPerAddr(p labels.Settings, port swarm.PortConfig, f hostfirewall.PortMapping) (
 	out []hostfirewall.PortMapping) {
 	addrs, everywhere := c.publishedAt(p, port)
 	if everywhere {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // TestPublishedPlaces: a port is published on the addresses that its service names, if the node has them.
@@ -19,22 +19,22 @@ func TestPublishedPlaces(t *testing.T) {
 		want   []string
 	}{
 		"everywhere": {nil, "ingress", []string{"forward 8080/tcp (web) to 169.254.128.2:8080"}},
-		"an address": {map[string]string{api.LabelPublish: "192.0.2.1"}, "ingress",
+		"an address": {map[string]string{labels.Publish: "192.0.2.1"}, "ingress",
 			[]string{"forward 8080/tcp at 192.0.2.1 (web) to 169.254.128.2:8080"}},
-		"of another node": {map[string]string{api.LabelPublish: "192.0.2.2"}, "ingress", nil},
+		"of another node": {map[string]string{labels.Publish: "192.0.2.2"}, "ingress", nil},
 		"an interface": {
-			map[string]string{api.LabelPublish: "eth1"}, "ingress",
+			map[string]string{labels.Publish: "eth1"}, "ingress",
 			[]string{"forward 8080/tcp at 198.51.100.1 (web) to 169.254.128.2:8080",
 				"forward 8080/tcp at 198.51.100.2 (web) to 169.254.128.2:8080"}},
-		"no such interface":   {map[string]string{api.LabelPublish: "eth7"}, "ingress", nil},
-		"of the other family": {map[string]string{api.LabelPublish: "2001:db8::1"}, "ingress", nil},
+		"no such interface":   {map[string]string{labels.Publish: "eth7"}, "ingress", nil},
+		"of the other family": {map[string]string{labels.Publish: "2001:db8::1"}, "ingress", nil},
 		"here and there": {
-			map[string]string{api.LabelPublish: "localhost, 192.0.2.1, 192.0.2.2"}, "ingress",
+			map[string]string{labels.Publish: "localhost, 192.0.2.1, 192.0.2.2"}, "ingress",
 			[]string{"forward 8080/tcp at 127.0.0.1 (web) to 169.254.128.2:8080",
 				"forward 8080/tcp at 192.0.2.1 (web) to 169.254.128.2:8080"}},
-		"one port of several": {map[string]string{api.LabelPublish: "eth1", api.LabelPublish + ".8080": "192.0.2.1"},
+		"one port of several": {map[string]string{labels.Publish: "eth1", labels.Publish + ".8080": "192.0.2.1"},
 			"ingress", []string{"forward 8080/tcp at 192.0.2.1 (web) to 169.254.128.2:8080"}},
-		"a port of the host": {map[string]string{api.LabelPublish: "192.0.2.1"}, "host",
+		"a port of the host": {map[string]string{labels.Publish: "192.0.2.1"}, "host",
 			[]string{"forward 8080/tcp at 192.0.2.1 (cli.1) to 172.18.0.5:80"}},
 		"a port of every host": {nil, "host", []string{"forward 8080/tcp (cli.1) to 172.18.0.5:80"}},
 	} {
@@ -73,7 +73,7 @@ func TestHostAddressCompilesNoService(t *testing.T) {
 	in := world(rec("n1", "cli", "web", 1, "ingress", "10.0.0.9", "net", "10.0.1.9"))
 	in.Networks = append(in.Networks, ingressNetwork())
 	publish(in.Services[0], 80, 8080, swarm.PortConfigPublishModeIngress)
-	in.Services[0].Spec.Labels = map[string]string{api.LabelPublish: "eth1"}
+	in.Services[0].Spec.Labels = map[string]string{labels.Publish: "eth1"}
 	var p Planner
 	p.Compile(in)
 	addr := netip.MustParseAddr("198.51.100.7")

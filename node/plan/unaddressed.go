@@ -6,6 +6,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // unaddressedMax bounds the messages that unaddressed returns. They are part of the node's report to the managers.
@@ -18,7 +19,7 @@ func (c *compiler) unaddressed() (messages []string) {
 		return nil // the host's links are not read yet
 	}
 	seen := map[string]bool{}
-	check := func(service string, policy api.Policy, p swarm.PortConfig) {
+	check := func(service string, policy labels.Settings, p swarm.PortConfig) {
 		if addrs, everywhere := c.publishedAt(policy, p); !everywhere && len(addrs) == 0 && !seen[service] {
 			seen[service] = true
 			messages = append(messages, api.NoAddressMessage(p.PublishedPort, string(p.Protocol), service))
@@ -29,7 +30,7 @@ func (c *compiler) unaddressed() (messages []string) {
 	}
 	for _, l := range c.in.Local {
 		if i := slices.IndexFunc(l.Task.Ports, api.InHostMode); i >= 0 {
-			policy, _ := api.ParsePolicy(l.Task.ServiceLabels) // the managers reject invalid labels
+			policy, _ := labels.Parse(l.Task.ServiceLabels) // the managers reject invalid labels
 			check(l.Task.ServiceName, policy, l.Task.Ports[i])
 		}
 	}

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"shoal/control/api"
+	"shoal/control/api/logopts"
 	"shoal/node/runtime/logfile"
 )
 
 // logLimits bound what is kept of a plugin's output. The log goes with the container, so a restart begins a new one.
-var logLimits = api.LogLimits{MaxSize: 10 << 20, MaxFiles: 2}
+var logLimits = logopts.Limits{MaxSize: 10 << 20, MaxFiles: 2}
 
 func (s *Store) logPath(r *record) string { return filepath.Join(s.dir(r.ID), "log") }
 

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/websocket"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/store"
 	"shoal/node/agent"
 	"shoal/node/runtime"
@@ -239,13 +240,13 @@ func TestWhoMayAsk(t *testing.T) {
 	}
 }
 
-// label sets api.LabelRemote of the node and of the service.
+// label sets labels.Remote of the node and of the service.
 func (p *pair) label(node string, service *string) {
 	n := p.store.View().Node("n2").Copy()
-	n.Spec.Labels = map[string]string{api.LabelRemote: node}
+	n.Spec.Labels = map[string]string{labels.Remote: node}
 	s := p.store.View().Service("svc").Copy()
 	if service != nil {
-		s.Spec.Labels = map[string]string{api.LabelRemote: *service}
+		s.Spec.Labels = map[string]string{labels.Remote: *service}
 	}
 	p.commit(api.Update(n), api.Update(s))
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
-	"shoal/control/api"
+	"shoal/control/api/logopts"
 )
 
 // Container is the specification of a container.
@@ -84,7 +84,7 @@ type Container struct {
 	NetNS string
 	// LogPath is the file that gets the container's output, one JSON object per line as in Docker's json-file.
 	LogPath   string
-	LogLimits api.LogLimits
+	LogLimits logopts.Limits
 	// ResolvConf, Hosts and HostnameFile are files on the node that are mounted over those of /etc.
 	ResolvConf, Hosts, HostnameFile string
 }

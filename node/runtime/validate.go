@@ -12,7 +12,7 @@ import (
 	"github.com/moby/profiles/seccomp"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
-	"shoal/control/api"
+	"shoal/control/api/validate"
 )
 
 // idPattern matches valid container ids, which are also used as names of files and cgroups.
@@ -110,21 +110,21 @@ func (c *Container) Seccomp(capabilities []string) (*specs.LinuxSeccomp, error) 
 	return filter, nil
 }
 
-// ParseSignal is api.ParseSignal. Its error is errdefs.ErrInvalidArgument too.
+// ParseSignal is validate.ParseSignal. Its error is errdefs.ErrInvalidArgument too.
 func ParseSignal(name string) (syscall.Signal, error) {
-	s, err := api.ParseSignal(name)
+	s, err := validate.ParseSignal(name)
 	if err != nil {
 		return 0, Invalid("%v", err)
 	}
 	return s, nil
 }
 
-// AllCapabilities is api.AllCapabilities.
-const AllCapabilities = api.AllCapabilities
+// AllCapabilities is validate.AllCapabilities.
+const AllCapabilities = validate.AllCapabilities
 
-// CapabilityNames is api.CapabilityNames. Its error is errdefs.ErrInvalidArgument too.
+// CapabilityNames is validate.CapabilityNames. Its error is errdefs.ErrInvalidArgument too.
 func CapabilityNames(names []string) ([]string, error) {
-	full, err := api.CapabilityNames(names)
+	full, err := validate.CapabilityNames(names)
 	if err != nil {
 		return nil, Invalid("%v", err)
 	}

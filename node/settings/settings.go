@@ -16,7 +16,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/logopts"
 	"shoal/dns/resolvconf"
 	"shoal/internal/input"
 )
@@ -155,7 +155,7 @@ func Parse(raw []byte) (Settings, error) {
 	if err := s.Remote.check(); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := api.LogLimitsOf(s.Log); err != nil {
+	if _, err := logopts.LimitsOf(s.Log); err != nil {
 		errs = append(errs, fmt.Errorf("log-driver and log-opts: %w", err))
 	}
 	if len(unknown) > 0 {

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 )
 
 // Period is the time between two samples of the node, and of a task whose service scales. Other tasks are sampled once
@@ -27,7 +29,7 @@ type Task struct {
 	// PID is the id of its first process on the node.
 	PID int
 	// Policy is nil unless its service scales by its load.
-	Policy *api.ScalePolicy
+	Policy *labels.ScalePolicy
 }
 
 // Machine reads the kernel.
@@ -208,7 +210,7 @@ func (s *Sampler) sampleTasks(ctx context.Context, now time.Time) {
 	}
 	s.forget(gone)
 	var usage []api.Usage
-	for _, id := range slices.Sorted(maps.Keys(sums))[:min(len(sums), api.ReportedListMax)] {
+	for _, id := range slices.Sorted(maps.Keys(sums))[:min(len(sums), validate.ReportedListMax)] {
 		usage = append(usage, sums[id])
 	}
 	s.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // machine is a node whose tasks each use half a processor and 700 bytes, and accept two connections a second.
@@ -64,7 +65,7 @@ func newSampler(t *testing.T, tasks ...Task) (*machine, func() []api.Usage, *Sam
 }
 
 func TestTasksAddUpFromTheirSecondSample(t *testing.T) {
-	p := &api.ScalePolicy{Min: 1, Max: 5, Connections: 1}
+	p := &labels.ScalePolicy{Min: 1, Max: 5, Connections: 1}
 	m, sample, _ := newSampler(t, Task{"a", "web", "a", 1, p}, Task{"b", "web", "b", 2, p},
 		Task{"c", "web", "ended", 3, p}, Task{"d", "db", "d", 4, nil})
 	m.clients = 7
@@ -78,7 +79,7 @@ func TestTasksAddUpFromTheirSecondSample(t *testing.T) {
 }
 
 func TestIdleEndsWithEveryClient(t *testing.T) {
-	m, sample, _ := newSampler(t, Task{"a", "web", "a", 1, &api.ScalePolicy{Max: 5}})
+	m, sample, _ := newSampler(t, Task{"a", "web", "a", 1, &labels.ScalePolicy{Max: 5}})
 	sample()
 	for i, step := range []struct {
 		rang    bool
@@ -140,7 +141,7 @@ func TestAFullDiskIsSaidOnce(t *testing.T) {
 }
 
 func TestAServiceThatStopsScalingLosesItsBells(t *testing.T) {
-	m, sample, _ := newSampler(t, Task{"a", "web", "a", 1, &api.ScalePolicy{Max: 5}})
+	m, sample, _ := newSampler(t, Task{"a", "web", "a", 1, &labels.ScalePolicy{Max: 5}})
 	sample()
 	m.tasks[0].Policy = nil
 	if got := sample(); got != nil || m.bells != 0 {

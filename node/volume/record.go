@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 	"shoal/internal/durable"
 )
 
@@ -47,10 +48,10 @@ func (r *record) check() error {
 	if r.Name == "" || len(dirName(r.Name)) > maxFileName {
 		return api.Errorf(api.Invalid, "the name of a volume has 1 to %d bytes", maxFileName)
 	}
-	if err := api.CheckVolumeName(r.Driver, r.Name); err != nil {
+	if err := validate.VolumeName(r.Driver, r.Name); err != nil {
 		return err
 	}
-	return api.CheckVolumeOptions(r.Driver, r.Options)
+	return validate.VolumeOptions(r.Driver, r.Options)
 }
 
 // conflict returns an error if the volume is not the one that is wanted. A request without driver or options accepts

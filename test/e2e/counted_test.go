@@ -10,7 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/ipvs"
 	"shoal/node/netview"
 	"shoal/test/framework/need"
@@ -37,7 +37,7 @@ func countsConnections(w *world) {
 		tasks[way] = r["task"]
 	}
 	end := w.startLoad(8270, w.lab.Hosts()...)
-	lc := w.start("count-lc", 2, attached(app), published(8271, network.TCP), labelled(api.LabelAlgorithm, "lc"))
+	lc := w.start("count-lc", 2, attached(app), published(8271, network.TCP), labelled(labels.Algorithm, "lc"))
 	w.answered(ask, w.lab.Hosts(), 8271, 12, "task", slots("count-lc", lc))
 	w.eventually(15*time.Second, "the virtual IP that counts",
 		func() error { return balanced(client, "count-lc", nil, slots("count-lc", lc)) })

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/netfilter"
 	"shoal/dataplane/trace"
@@ -102,8 +102,8 @@ func directReturn(w *world) {
 	w.onLAN(table+` { counter seen {}; chain c { type filter hook ingress device %s priority 0
 		ip saddr %s drop; }; }`, home.Name, entry.Address)
 	defer w.onLAN("delete " + table)
-	w.start("direct", 1, published(directPort, network.TCP), on("h2"), labelled(api.LabelReturn, "direct"))
-	w.start("direct-udp", 1, published(directPort, network.UDP), on("h2"), labelled(api.LabelReturn, "direct"))
+	w.start("direct", 1, published(directPort, network.TCP), on("h2"), labelled(labels.Return, "direct"))
+	w.start("direct-udp", 1, published(directPort, network.UDP), on("h2"), labelled(labels.Return, "direct"))
 	w.answered(askKept, w.lab.Hosts(), directPort, 3, "node", []string{"h2"})
 	w.allowsDirect(entry, "h3")
 	w.eventually(10*time.Second, "the node says why", func() error {

@@ -10,7 +10,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/test/framework/lab"
 )
 
@@ -26,10 +26,10 @@ func labelled(pairs ...string) option {
 
 // policy: the nearest task first, a client kept at its task, a port at one address.
 func policy(w *world) {
-	w.startGlobal("policy-near", published(8260, network.TCP), labelled(api.LabelPrefer, "local"))
-	w.start("policy-kept", 3, published(8261, network.TCP), labelled(api.LabelSticky, "1h"))
+	w.startGlobal("policy-near", published(8260, network.TCP), labelled(labels.Prefer, "local"))
+	w.start("policy-kept", 3, published(8261, network.TCP), labelled(labels.Sticky, "1h"))
 	w.start("policy-one", 1, published(8262, network.TCP),
-		labelled(api.LabelPublish, w.host(1).Address.String()+",localhost"))
+		labelled(labels.Publish, w.host(1).Address.String()+",localhost"))
 	for _, h := range w.lab.Hosts() {
 		w.answered(ask, []lab.Host{h}, 8260, 6, "node", []string{h.Name})
 		w.eventually(15*time.Second, "one task of "+h.Name+" for one client", func() error {
@@ -46,7 +46,7 @@ func policy(w *world) {
 			w.Errorf("%s at another address than the one that was chosen: %v", h.Name, err)
 		}
 	}
-	if err := w.call("POST", "/services/create", define("policy-bad", 1, labelled(api.LabelPrefer, "remote")),
+	if err := w.call("POST", "/services/create", define("policy-bad", 1, labelled(labels.Prefer, "remote")),
 		nil); err == nil {
 		w.Error("a preference that nobody knows is taken")
 	}

@@ -13,7 +13,8 @@ const module = "shoal"
 // layers holds the layer of each package. A package may import only packages of a lower layer. The longest matching
 // prefix counts.
 var layers = map[string]int{
-	"control/api": 0, "internal/durable": 0, "internal/input": 0, "internal/wait": 0, "internal/xeddsa": 0,
+	"control/api": 0, "control/api/labels": 0, "control/api/validate": 0, "control/api/logopts": 0,
+	"control/api/apitest": 0, "internal/durable": 0, "internal/input": 0, "internal/wait": 0, "internal/xeddsa": 0,
 	"overlay/netns": 0, "overlay/bpffs": 0, "overlay/wireguard": 0,
 	"control/store": 1, "control/alloc": 1, "control/scheduler": 1, "control/orchestrate": 1,
 	"internal/connlimit": 1, "control/template": 1,
@@ -44,7 +45,11 @@ var layers = map[string]int{
 
 // sameLayer lists the allowed imports between packages of the same layer.
 var sameLayer = map[string][]string{
-	"control/api":            {"internal/input"},
+	"control/api":            {"internal/input", "control/api/labels"},
+	"control/api/labels":     {"internal/input"},
+	"control/api/validate":   {"internal/input", "control/api", "control/api/labels"},
+	"control/api/logopts":    {"internal/input", "control/api"},
+	"control/api/apitest":    {"control/api"},
 	"control/alloc":          {"control/store"},
 	"control/scheduler":      {"control/store", "control/scheduler"},
 	"control/orchestrate":    {"control/orchestrate", "control/scheduler", "control/template"},

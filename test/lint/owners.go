@@ -22,7 +22,7 @@ var owners = map[string][]string{
 		"node/runtime/containerd", "node/runtime/logwriter", "node/runtime/registryhosts", "node/runtime/imagenames",
 		"cmd/shoal-build",
 	},
-	"github.com/docker/docker/daemon": {"node/runtime/logwriter", "control/api"},
+	"github.com/docker/docker/daemon": {"node/runtime/logwriter", "control/api/logopts"},
 	"github.com/hashicorp/raft":       {"control/fsm", "control/raftnode", "control/raftstore", "control/rpc"},
 	"github.com/hashicorp/serf":       {"overlay/gossip"},
 	"github.com/hashicorp/memberlist": {"overlay/gossip"},

@@ -19,7 +19,7 @@ import (
 	"github.com/docker/docker/client"
 	"github.com/docker/docker/pkg/stdcopy"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // Volumes and images belong to nodes, and a manager's API does not show them. The courier is a global service of Shoal
@@ -75,7 +75,7 @@ func pinned(ctx context.Context, c client.APIClient, name string) (string, error
 
 func courierSpec(image, socket string) swarm.ServiceSpec {
 	spec := swarm.ServiceSpec{Mode: swarm.ServiceMode{Global: &swarm.GlobalService{}}}
-	spec.Name, spec.Labels = courierName, map[string]string{api.LabelSocket: api.OwnSocket}
+	spec.Name, spec.Labels = courierName, map[string]string{labels.Socket: labels.OwnSocket}
 	spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: network.NetworkNone}}
 	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{
 		Image: image, Command: []string{programPath, HelperCommand, "wait"}, ReadOnly: true,

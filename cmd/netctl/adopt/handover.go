@@ -15,14 +15,14 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/internal/wait"
 )
 
 // settleFor is the time for all nodes to hear who has a port now, and for the old tasks to answer what they were asked.
 const settleFor = 3 * time.Second
 
-// handOver moves services together. Shoal's rules for a port stand before dockerd's, and api.LabelHandover says
+// handOver moves services together. Shoal's rules for a port stand before dockerd's, and labels.Handover says
 // whether Shoal has any: so a port changes hands in one step on each node, while tasks of both swarms run.
 //
 // Taken back in reverse order, the steps are those of the opposite move.
@@ -119,7 +119,7 @@ func change(ctx context.Context, c client.APIClient, name string, to func(swarm.
 // take says which of a service's ports Shoal takes from dockerd.
 func (a *migrator) take(ctx context.Context, m *serviceMove, ports string) error {
 	return change(ctx, a.Shoal, m.name,
-		func(spec swarm.ServiceSpec) swarm.ServiceSpec { return withLabel(spec, api.LabelHandover, ports) })
+		func(spec swarm.ServiceSpec) swarm.ServiceSpec { return withLabel(spec, labels.Handover, ports) })
 }
 
 // keepPorts lets Shoal keep its ports on the way back, until dockerd's tasks are ready for them.
@@ -127,9 +127,9 @@ func (a *migrator) keepPorts(ctx context.Context, m *serviceMove) error {
 	if a.plan.to.IsShoal() || m.old == nil {
 		return nil
 	}
-	a.onFailure("remove the label "+api.LabelHandover+" from "+m.name,
+	a.onFailure("remove the label "+labels.Handover+" from "+m.name,
 		func(ctx context.Context) error { return a.take(ctx, m, "") })
-	return a.take(ctx, m, api.TakeAllPorts)
+	return a.take(ctx, m, labels.TakeAllPorts)
 }
 
 func (a *migrator) park(ctx context.Context, m *serviceMove) error {
@@ -155,7 +155,7 @@ func (a *migrator) resume(ctx context.Context, m *serviceMove) error {
 		a.tell("%s: %s", m.name, l.text)
 	}
 	if a.plan.from.IsShoal() {
-		again.spec = withLabel(again.spec, api.LabelHandover, takeAtStart(m))
+		again.spec = withLabel(again.spec, labels.Handover, takeAtStart(m))
 	}
 	if err := define(ctx, a.from, again.spec, ""); err != nil {
 		return err
@@ -167,9 +167,9 @@ func (a *migrator) resume(ctx context.Context, m *serviceMove) error {
 // task accepts connections, and one of the routing mesh at once.
 func takeAtStart(m *serviceMove) string {
 	if m.stopFirst {
-		return api.TakeAllPorts
+		return labels.TakeAllPorts
 	}
-	return api.TakeHostPorts
+	return labels.TakeHostPorts
 }
 
 func (a *migrator) awaitEnd(ctx context.Context, m *serviceMove) error {
@@ -224,7 +224,7 @@ func (a *migrator) containerLeft(ctx context.Context, m *serviceMove, in *Swarm)
 func (a *migrator) launch(ctx context.Context, m *serviceMove) (err error) {
 	spec, login := m.spec, ""
 	if a.plan.to.IsShoal() {
-		if spec, err = a.withIDs(ctx, withLabel(spec, api.LabelHandover, takeAtStart(m))); err != nil {
+		if spec, err = a.withIDs(ctx, withLabel(spec, labels.Handover, takeAtStart(m))); err != nil {
 			return err
 		}
 		if login, err = a.Login(spec.TaskTemplate.ContainerSpec.Image); err != nil {
@@ -241,9 +241,9 @@ func (a *migrator) launch(ctx context.Context, m *serviceMove) (err error) {
 // recall gives the ports back to the old tasks, and parks the new service.
 func (a *migrator) recall(ctx context.Context, m *serviceMove) error {
 	if !m.stopFirst && len(portsOf(m.spec)) > 0 {
-		ports := api.TakeAllPorts
+		ports := labels.TakeAllPorts
 		if a.plan.to.IsShoal() {
-			ports = api.TakeNoPorts
+			ports = labels.TakeNoPorts
 		}
 		if err := errors.Join(a.take(ctx, m, ports), settle(ctx, m)); err != nil {
 			return err
@@ -334,12 +334,12 @@ func (m *serviceMove) steady(tasks []swarm.Task) (out []swarm.Task) {
 
 func (a *migrator) passPorts(ctx context.Context, m *serviceMove) error {
 	if a.plan.to.IsShoal() {
-		return a.take(ctx, m, api.TakeAllPorts)
+		return a.take(ctx, m, labels.TakeAllPorts)
 	}
 	if m.old == nil {
 		return nil
 	}
-	return a.take(ctx, m, api.TakeNoPorts)
+	return a.take(ctx, m, labels.TakeNoPorts)
 }
 
 // awaitPorts waits while a node of Shoal says that it has left one of the service's ports to another program.
@@ -361,6 +361,6 @@ func (a *migrator) awaitPorts(ctx context.Context, m *serviceMove) error {
 
 // finish removes the label. It writes the definition twice, so that docker service rollback does not park it again.
 func (a *migrator) finish(ctx context.Context, m *serviceMove) error {
-	plain := func(spec swarm.ServiceSpec) swarm.ServiceSpec { return withLabel(spec, api.LabelHandover, "") }
+	plain := func(spec swarm.ServiceSpec) swarm.ServiceSpec { return withLabel(spec, labels.Handover, "") }
 	return errors.Join(change(ctx, a.to, m.name, plain), change(ctx, a.to, m.name, plain))
 }

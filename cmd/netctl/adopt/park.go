@@ -8,7 +8,7 @@ import (
 
 	"github.com/docker/docker/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // A service that has moved stays in its swarm, parked: it has no task and no port, and a label says what it had. So
@@ -29,7 +29,7 @@ type parking struct {
 
 func isParked(s *swarm.Service) bool { return s != nil && s.Spec.Labels[parkedLabel] != "" }
 
-func inHandover(s *swarm.Service) bool { return s != nil && s.Spec.Labels[api.LabelHandover] != "" }
+func inHandover(s *swarm.Service) bool { return s != nil && s.Spec.Labels[labels.Handover] != "" }
 
 // withLabel returns the definition with a label, or for the value "" without it.
 func withLabel(spec swarm.ServiceSpec, label, value string) swarm.ServiceSpec {
@@ -95,7 +95,7 @@ func parked(spec swarm.ServiceSpec, nodes []string) swarm.ServiceSpec {
 		spec = withConstraints(spec, append(constraintsOf(spec), nowhere))
 	}
 	text, _ := json.Marshal(had) // numbers and texts
-	return withLabel(withLabel(withPorts(spec, nil), api.LabelHandover, ""), parkedLabel, string(text))
+	return withLabel(withLabel(withPorts(spec, nil), labels.Handover, ""), parkedLabel, string(text))
 }
 
 // unparked returns the definition that parked was given, and the nodes.

@@ -13,6 +13,7 @@ import (
 	apiswarm "github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/scheduler/constraint"
 )
 
@@ -208,7 +209,7 @@ func (p *Migration) mount(m *serviceMove, x mount.Mount) {
 			x.Source)
 	case x.Type == mount.TypeBind && path.Base(x.Source) == "docker.sock":
 		m.say(privilege, "mounts %s, and so commands the host: it sees dockerd while that runs, and with the label "+
-			"%s=%s Shoal", x.Source, api.LabelSocket, api.OwnSocket)
+			"%s=%s Shoal", x.Source, labels.Socket, labels.OwnSocket)
 	case x.Type == mount.TypeBind && x.ReadOnly:
 		m.say(privilege, "mounts %s of the host at %s, read-only", x.Source, x.Target)
 	case x.Type == mount.TypeBind:
@@ -303,7 +304,7 @@ func (m *serviceMove) gains() {
 	if slices.ContainsFunc(ports, func(p swarm.PortConfig) bool {
 		return p.PublishMode != swarm.PortConfigPublishModeHost
 	}) {
-		m.say(better, "it sees the addresses of its clients; the label %s=nat hides them as before", api.LabelSource)
+		m.say(better, "it sees the addresses of its clients; the label %s=nat hides them as before", labels.Source)
 	}
 	if len(ports) > 0 && m.spec.TaskTemplate.ContainerSpec.Healthcheck == nil {
 		m.say(better, "a new task gets traffic only once it accepts connections")

@@ -9,7 +9,7 @@ import (
 	"github.com/docker/docker/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/logopts"
 )
 
 // container plans one container, given those that move with it. It changes nothing that the Host has.
@@ -167,7 +167,7 @@ func (m *move) fitToShoal() {
 		m.say(differs, "--memory-swappiness is left out: cgroup v2 has no such setting")
 	}
 	h.OomKillDisable, h.MemorySwappiness = nil, nil
-	if _, err := api.LogLimitsOf(&swarm.Driver{Name: h.LogConfig.Type, Options: h.LogConfig.Config}); err != nil {
+	if _, err := logopts.LimitsOf(&swarm.Driver{Name: h.LogConfig.Type, Options: h.LogConfig.Config}); err != nil {
 		m.say(differs, "its output goes to Shoal's usual log files: Shoal lacks the log driver %s, or one of its "+
 			"options", h.LogConfig.Type)
 		h.LogConfig = container.LogConfig{}

@@ -12,7 +12,7 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/go-units"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // This file translates what a service says of its containers.
@@ -145,7 +145,7 @@ func (s *service) privileges() {
 		}
 	}
 	if len(devices) > 0 {
-		s.label("devices", api.LabelDevices, strings.Join(devices, ","))
+		s.label("devices", labels.Devices, strings.Join(devices, ","))
 	}
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // This file decides whether two specifications of a service mean the same. It uses the managers' types, which have more
@@ -247,4 +248,4 @@ func holdsStructs(list reflect.Type) bool {
 }
 
 // scales reports whether the load of a service with these labels decides its replicas, and not its file.
-func scales(labels map[string]string) bool { return labels[api.LabelScale] != "" }
+func scales(set map[string]string) bool { return set[labels.Scale] != "" }

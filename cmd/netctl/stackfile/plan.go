@@ -19,7 +19,7 @@ import (
 	"github.com/docker/docker/client"
 	"github.com/spf13/pflag"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // Plan is what a deployment would change.
@@ -216,9 +216,9 @@ func (r *rehearsal) fileText(c swarm.ConfigSpec) (string, error) {
 }
 
 // otherContent says what the managers do with new content for a secret or config.
-func otherContent(labels map[string]string) string {
-	if labels[api.LabelRotate] == "true" {
+func otherContent(set map[string]string) string {
+	if set[labels.Rotate] == "true" {
 		return "the services that use it are updated"
 	}
-	return "the deployment fails: give it another name, or the label " + api.LabelRotate + "=true"
+	return "the deployment fails: give it another name, or the label " + labels.Rotate + "=true"
 }

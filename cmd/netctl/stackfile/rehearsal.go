@@ -9,7 +9,8 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
 )
 
 // rehearsal is a client that reads from the managers, and notes what docker stack deploy would send to them. So a plan
@@ -25,7 +26,7 @@ type rehearsal struct {
 // ServiceCreate implements client.APIClient.
 func (r *rehearsal) ServiceCreate(_ context.Context, spec swarm.ServiceSpec, _ swarm.ServiceCreateOptions) (
 	swarm.ServiceCreateResponse, error) {
-	if _, err := api.ParsePolicy(spec.Labels); err != nil {
+	if _, err := labels.Parse(spec.Labels); err != nil {
 		return swarm.ServiceCreateResponse{}, err
 	}
 	text, _, err := r.serviceText(spec)
@@ -39,7 +40,7 @@ func (r *rehearsal) ServiceUpdate(ctx context.Context, id string, _ swarm.Versio
 	networks := map[string]network.Inspect{}
 	current, have, err := inspect(ctx, r.APIClient, id, networks)
 	if err == nil {
-		err = api.CheckChange(func(r *api.Refusals, labels map[string]string) { api.PolicyRules(r, labels) },
+		err = validate.Change(func(r *validate.Refusals, labels map[string]string) { validate.ServiceLabelRules(r, labels) },
 			spec.Labels, current.Spec.Labels)
 	}
 	if err != nil {

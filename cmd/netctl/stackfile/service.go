@@ -11,6 +11,7 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // service translates one service: it reads config, and changes mapping.
@@ -65,7 +66,7 @@ var waysOut = map[string][]string{
 	"give it the capabilities that it needs with cap_add": {"privileged"},
 	"mount the same volumes in both services":             {"volumes_from"},
 	"put both on one external network":                    {"external_links"},
-	"name its devices in the label " + api.LabelDevices:   {"gpus", "device_cgroup_rules"},
+	"name its devices in the label " + labels.Devices:     {"gpus", "device_cgroup_rules"},
 	"let its entrypoint do that":                          {"post_start", "pre_stop"},
 	"mount the socket with volumes":                       {"use_api_socket"},
 	"run it as a service with an image":                   {"provider", "models"},
@@ -140,7 +141,7 @@ func (s *service) order() {
 		}
 	}
 	if len(first) > 0 {
-		s.label("depends_on", api.LabelDependsOn, strings.Join(first, ","))
+		s.label("depends_on", labels.DependsOn, strings.Join(first, ","))
 	}
 }
 
@@ -191,7 +192,7 @@ func (s *service) resources() {
 	for _, kind := range []string{"limits", "reservations"} {
 		r, _ := s.at("deploy", "resources")[kind].(map[string]any)
 		if mapping(r).take("devices") {
-			s.cannot("deploy.resources.%s.devices: name them in the label %s", kind, api.LabelDevices)
+			s.cannot("deploy.resources.%s.devices: name them in the label %s", kind, labels.Devices)
 		}
 	}
 }
@@ -263,7 +264,7 @@ func (s *service) ports() {
 		}
 	}
 	for _, port := range sorted(addrs) {
-		s.label("the address in ports", api.LabelPublish+"."+port, strings.Join(slices.Compact(addrs[port]), ","))
+		s.label("the address in ports", labels.Publish+"."+port, strings.Join(slices.Compact(addrs[port]), ","))
 	}
 	var once []any // a port at two addresses is one port
 	seen := map[string]bool{}

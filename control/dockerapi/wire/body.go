@@ -11,6 +11,7 @@ import (
 	"reflect"
 
 	"shoal/control/api"
+	"shoal/control/api/validate"
 )
 
 // maxBody is the maximum size of a JSON body, in bytes. It is several times the largest object that a Raft entry
@@ -36,7 +37,7 @@ func ReadJSON(r *http.Request, v any) error {
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return api.Errorf(api.Invalid, "unexpected content after JSON")
 	}
-	return api.CheckNulls(v)
+	return validate.Nulls(v)
 }
 
 func checkContentType(r *http.Request) error {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal/control/api"
+	"shoal/control/api/logopts"
 	"shoal/internal/durable"
 )
 
@@ -16,7 +16,7 @@ import (
 // argument.
 type Target struct {
 	Path   string
-	Limits api.LogLimits
+	Limits logopts.Limits
 	// Container says whose output it is, if a log driver or the lines tell that.
 	Container Container `json:"Container,omitzero"`
 	// Environment are the variables of the node, as NAME=value, in which log drivers look for settings.

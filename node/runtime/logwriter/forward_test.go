@@ -22,7 +22,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sys/unix"
 
-	"shoal/control/api"
+	"shoal/control/api/logopts"
 	"shoal/node/runtime/logfile"
 )
 
@@ -34,7 +34,7 @@ func to(t *testing.T, driver string, options ...string) logfile.Target {
 		name, value, _ := strings.Cut(o, "=")
 		d.Options[name] = value
 	}
-	limits, err := api.LogLimitsOf(d)
+	limits, err := logopts.LimitsOf(d)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -301,7 +301,7 @@ var examples = map[string]string{
 // TestOptions: what the managers accept, Docker's own drivers do too.
 func TestOptions(t *testing.T) {
 	for _, driver := range []string{"awslogs", "fluentd", "gelf", "journald", "splunk", "syslog"} {
-		for _, name := range api.LogOptions(driver) {
+		for _, name := range logopts.Options(driver) {
 			if strings.HasPrefix(name, "cache-") || name == "max-size" || name == "max-file" || name == "compress" ||
 				name == "awslogs-create-stream" { // Docker's driver knows it, only its check does not
 				continue
@@ -328,7 +328,7 @@ func TestOptions(t *testing.T) {
 			if name == "max-buffer-size" {
 				options["mode"] = "non-blocking"
 			}
-			if _, err := api.LogLimitsOf(&swarm.Driver{Name: driver, Options: options}); err != nil {
+			if _, err := logopts.LimitsOf(&swarm.Driver{Name: driver, Options: options}); err != nil {
 				t.Errorf("%s %s: the managers refuse it: %v", driver, name, err)
 			}
 			if err := logger.ValidateLogOpts(driver, options); err != nil {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
+	"shoal/control/api/logopts"
 	"shoal/node/runtime/logfile"
 )
 
@@ -50,7 +50,7 @@ func TestCopy(t *testing.T) {
 	for _, buffer := range []int64{0, 1 << 20} {
 		path, began := filepath.Join(t.TempDir(), "log"), time.Now()
 		long := strings.Repeat("x", maxText+5)
-		run(t, logfile.Target{Path: path, Limits: api.LogLimits{Buffer: buffer}}, "one\n\n<\"é\">\n"+long+"\nno end")
+		run(t, logfile.Target{Path: path, Limits: logopts.Limits{Buffer: buffer}}, "one\n\n<\"é\">\n"+long+"\nno end")
 		var texts []string
 		for _, e := range kept(t, path) {
 			if e.Stream != "stdout" || e.Time.Before(began) || e.Time.After(time.Now()) {
@@ -69,7 +69,7 @@ func TestCopy(t *testing.T) {
 func TestAttributes(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	run(t, logfile.Target{
-		Path: path, Limits: api.LogLimits{Driver: &swarm.Driver{Name: "json-file", Options: map[string]string{
+		Path: path, Limits: logopts.Limits{Driver: &swarm.Driver{Name: "json-file", Options: map[string]string{
 			"labels": "team,none", "labels-regex": "^tier$", "env-regex": "^APP", "tag": "{{.Name}}/{{.ID}}",
 		}}},
 		Container: logfile.Container{

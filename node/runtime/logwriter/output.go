@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"shoal/control/api"
+	"shoal/control/api/logopts"
 	"shoal/node/runtime/logfile"
 )
 
@@ -57,7 +57,7 @@ func (o *output) forward(t logfile.Target) error {
 	}
 	f.runs, f.end = context.WithCancel(context.Background())
 	if o.files == nil {
-		buffer := &queue{max: cmp.Or(t.Limits.Buffer, api.DefaultLogBuffer)}
+		buffer := &queue{max: cmp.Or(t.Limits.Buffer, logopts.DefaultBuffer)}
 		o.follow(buffer, buffer.write, f.send).forwarder = f
 		return nil
 	}

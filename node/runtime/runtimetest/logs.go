@@ -5,13 +5,13 @@ import (
 	"slices"
 	"time"
 
-	"shoal/control/api"
+	"shoal/control/api/logopts"
 )
 
 // testLogLimits: the log has as many files as the container's limits allow, none if nothing is to be kept, and all
 // outlive the container.
 func testLogLimits(c *Case) {
-	for want, limits := range map[int]api.LogLimits{
+	for want, limits := range map[int]logopts.Limits{
 		5: {MaxSize: 500, MaxFiles: 5}, 1: {MaxSize: 500, MaxFiles: 1}, 0: {Discard: true},
 	} {
 		spec := c.Container("print", "hello", "100")

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
 	"shoal/overlay/endpoint"
@@ -144,7 +144,7 @@ var marks = nftChain("inet", forward, "ct state new meta mark set 0")
 func hashes(n node, six bool) {
 	const port = 8082
 	for _, algorithm := range []string{"sh", "mh"} {
-		n.publish(all, map[string]string{api.LabelAlgorithm: algorithm}, port)
+		n.publish(all, map[string]string{labels.Algorithm: algorithm}, port)
 		packets, chosen := n.watch(port), map[netip.AddrPort]string{}
 		for range 12 {
 			from := newClient(six)
@@ -174,9 +174,9 @@ func shares(n node, six bool) {
 		want   map[string]int
 	}{
 		{nil, map[string]int{"near": 4, "beside": 4, "far": 4}},
-		{map[string]string{api.LabelAlgorithm: "wrr", api.LabelWeight: "h2=4"},
+		{map[string]string{labels.Algorithm: "wrr", labels.Weight: "h2=4"},
 			map[string]int{"near": 2, "beside": 2, "far": 8}},
-		{map[string]string{api.LabelPrefer: "local"}, map[string]int{"near": 6, "beside": 6}},
+		{map[string]string{labels.Prefer: "local"}, map[string]int{"near": 6, "beside": 6}},
 	} {
 		n.publish(all, row.labels, port)
 		packets, got, from := n.watch(port), map[string]int{}, newClient(six).Addr()
@@ -196,7 +196,7 @@ func shares(n node, six bool) {
 // for so short a time that the balancer does not forget the client.
 func sticky(n node, six bool) {
 	const port = 8091
-	n.publish(all, map[string]string{api.LabelSticky: "168h"}, port)
+	n.publish(all, map[string]string{labels.Sticky: "168h"}, port)
 	packets, from := n.watch(port), netip.AddrPortFrom(newClient(six).Addr(), 2000)
 	ask := func(protocol string) string {
 		from = netip.AddrPortFrom(from.Addr(), from.Port()+1)
@@ -221,7 +221,7 @@ func sticky(n node, six bool) {
 	if next := ask("udp"); next == first || ask("udp") != next {
 		n.Errorf("%s drains, and its client gets %s", first, next)
 	}
-	n.publish(all, map[string]string{api.LabelSticky: "10s"}, port)
+	n.publish(all, map[string]string{labels.Sticky: "10s"}, port)
 	packets()
 	n.eventually("with a shorter time the balancer sees the client again", func() error {
 		ask("udp")
@@ -274,7 +274,7 @@ func onePort(n node, six bool) {
 // chosenAddresses: a port is not open at other addresses of the host than its label says, nor at those of other hosts.
 func chosenAddresses(n node, six bool) {
 	const port = 8086
-	n.publish([]string{"near"}, map[string]string{api.LabelPublish: second[six].String()}, port)
+	n.publish([]string{"near"}, map[string]string{labels.Publish: second[six].String()}, port)
 	packets := n.watch(port)
 	n.ask("udp", newClient(six), netip.AddrPortFrom(second[six], port))
 	if seen := packets(); seen > 0 {
@@ -311,7 +311,7 @@ func masqueraded(n node, six bool) {
 	if _, _ = askOnce(n.lan, "udp", netip.AddrPortFrom(alike, 0), at(six, port), brief()); packets() == 0 {
 		n.Errorf("the task gets a datagram from %s as it is", alike)
 	}
-	n.publish([]string{"far"}, map[string]string{api.LabelSource: "nat"}, port)
+	n.publish([]string{"far"}, map[string]string{labels.Source: "nat"}, port)
 	from := newClient(six)
 	c := n.open("tcp", from, at(six, port))
 	if a := n.say(c, "?"); a.client.Addr() == from.Addr() {

@@ -1,4 +1,4 @@
-package api
+package validate
 
 import (
 	"strings"
@@ -50,13 +50,13 @@ func TestCheckMounts(t *testing.T) {
 		{volume("v", mount.VolumeOptions{DriverConfig: &mount.Driver{
 			Name: "other", Options: map[string]string{"any": "thing"}}}), ""},
 	} {
-		err := CheckMounts([]mount.Mount{tt.mount})
+		err := Mounts([]mount.Mount{tt.mount})
 		if tt.why == "" && err != nil || tt.why != "" && (err == nil || !strings.Contains(err.Error(), tt.why)) {
 			t.Errorf("%+v: %v, not %q", tt.mount, err, tt.why)
 		}
 	}
 	twice := []mount.Mount{{Type: "tmpfs", Target: "/a"}, {Type: "tmpfs", Target: "/a/"}}
-	if err := CheckMounts(twice); err == nil || !strings.Contains(err.Error(), "duplicate mount point: /a/") {
+	if err := Mounts(twice); err == nil || !strings.Contains(err.Error(), "duplicate mount point: /a/") {
 		t.Errorf("twice: %v", err)
 	}
 }

@@ -1,10 +1,12 @@
-package api
+package validate
 
 import (
 	"encoding"
 	"fmt"
 	"reflect"
 	"strings"
+
+	"shoal/control/api"
 )
 
 // checkFunc checks one value. at is its name in errors, key its key in fieldLimits. It gets lists, maps and structs
@@ -63,16 +65,16 @@ func walkStruct(at string, v reflect.Value, check checkFunc) error {
 	return nil
 }
 
-// CheckNulls refuses a null in a list: no list of the API gives it a meaning, and whoever reads the list would have to
+// Nulls refuses a null in a list: no list of the API gives it a meaning, and whoever reads the list would have to
 // expect it.
-func CheckNulls(v any) error {
+func Nulls(v any) error {
 	return walk("", "", reflect.ValueOf(v), func(at, _ string, v reflect.Value) error {
 		if v.Kind() != reflect.Slice || v.Type().Elem().Kind() != reflect.Pointer {
 			return nil
 		}
 		for i := range v.Len() {
 			if v.Index(i).IsNil() {
-				return Errorf(Invalid, "%s[%d] is null: leave it out", at, i)
+				return api.Errorf(api.Invalid, "%s[%d] is null: leave it out", at, i)
 			}
 		}
 		return nil
@@ -91,7 +93,7 @@ func isText(v reflect.Value) bool {
 func textOf(at string, v reflect.Value) (string, error) {
 	text, err := v.Interface().(encoding.TextMarshaler).MarshalText()
 	if err != nil {
-		return "", Errorf(Invalid, "%s: %w", at, err)
+		return "", api.Errorf(api.Invalid, "%s: %w", at, err)
 	}
 	return string(text), nil
 }

@@ -1,4 +1,4 @@
-package api
+package logopts
 
 import (
 	"cmp"
@@ -13,6 +13,8 @@ import (
 
 	"github.com/docker/docker/daemon/logger/templates"
 	"github.com/docker/go-units"
+
+	"shoal/control/api"
 )
 
 // logCheck returns the value of an option as drivers take it, or what is wrong with the value.
@@ -28,8 +30,8 @@ const logNonBlocking = "non-blocking"
 
 // allLogOptions are those of every driver. The cache is what the node keeps while a driver sends the output elsewhere.
 var allLogOptions = map[string]logCheck{
-	"mode": oneOf("blocking", logNonBlocking), "max-buffer-size": memory, LogCachePrefix + "disabled": truth,
-	LogCachePrefix + "max-size": fileSize, LogCachePrefix + "max-file": fileCount, LogCachePrefix + "compress": truth,
+	"mode": oneOf("blocking", logNonBlocking), "max-buffer-size": memory, CachePrefix + "disabled": truth,
+	CachePrefix + "max-size": fileSize, CachePrefix + "max-file": fileCount, CachePrefix + "compress": truth,
 }
 
 // fileLogOptions bound the node's own files.
@@ -83,26 +85,26 @@ var logDrivers = map[string]logDriver{
 		})},
 }
 
-// CheckLogDriver refuses a log driver that Shoal does not have. "" stands for json-file.
-func CheckLogDriver(name string) error {
+// CheckDriver refuses a log driver that Shoal does not have. "" stands for json-file.
+func CheckDriver(name string) error {
 	if _, known := logDrivers[cmp.Or(name, logJSONFile)]; known || name == logNone {
 		return nil
 	}
-	return Errorf(Unimplemented, "log driver %q is not supported by this version: choose %s or none", name,
-		strings.Join(LogDrivers(), ", "))
+	return api.Errorf(api.Unimplemented, "log driver %q is not supported by this version: choose %s or none", name,
+		strings.Join(Drivers(), ", "))
 }
 
-// CheckLogOption returns the value of an option in the form in which the driver takes it. It refuses an option that the
+// CheckOption returns the value of an option in the form in which the driver takes it. It refuses an option that the
 // driver does not have, and a wrong value. The driver none has every option.
-func CheckLogOption(driver, name, value string) (string, error) {
+func CheckOption(driver, name, value string) (string, error) {
 	if driver == logNone {
 		return value, nil
 	}
 	driver = cmp.Or(driver, logJSONFile)
 	check := logDrivers[driver].options[name]
 	if check == nil {
-		return "", Errorf(Invalid, "log driver %s has no option %s: it has %s", driver, name,
-			strings.Join(LogOptions(driver), ", "))
+		return "", api.Errorf(api.Invalid, "log driver %s has no option %s: it has %s", driver, name,
+			strings.Join(Options(driver), ", "))
 	}
 	clean := strings.TrimSpace(value)
 	if clean == "" { // drivers take that for their default
@@ -110,13 +112,13 @@ func CheckLogOption(driver, name, value string) (string, error) {
 	}
 	clean, wrong := check(clean)
 	if wrong != "" {
-		return "", Errorf(Invalid, "log option %s: %q %s", name, value, wrong)
+		return "", api.Errorf(api.Invalid, "log option %s: %q %s", name, value, wrong)
 	}
 	return clean, nil
 }
 
-// LogOptions returns the names of a log driver's options, sorted.
-func LogOptions(driver string) []string { return slices.Sorted(maps.Keys(logDrivers[driver].options)) }
+// Options returns the names of a log driver's options, sorted.
+func Options(driver string) []string { return slices.Sorted(maps.Keys(logDrivers[driver].options)) }
 
 func merged(parts ...map[string]logCheck) map[string]logCheck {
 	all := map[string]logCheck{}

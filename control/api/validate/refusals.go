@@ -1,4 +1,4 @@
-package api
+package validate
 
 import (
 	"encoding/json"
@@ -6,7 +6,7 @@ import (
 )
 
 // Refusals are the reasons to refuse a specification. A rule adds each with what it has read of the specification, so
-// that CheckChange can tell whether a change has anything to do with it.
+// that Change can tell whether a change has anything to do with it.
 type Refusals []refusal
 
 type refusal struct {
@@ -28,12 +28,12 @@ func (r *Refusals) Add(rule string, read any, err error) {
 // those that change.
 type Total struct{ Value, Margin int64 }
 
-// CheckChange applies the rules to a specification and returns the error of the first refusal, nil if there is none.
+// Change applies the rules to a specification and returns the error of the first refusal, nil if there is none.
 //
 // A refusal does not count if one of the stored specifications has it as well, for the same values. Rules get stricter
 // from version to version, and what was accepted once must neither block other changes nor have to be given up for
 // them. A new object has no stored specification.
-func CheckChange[T any](rules func(*Refusals, T), next T, stored ...T) error {
+func Change[T any](rules func(*Refusals, T), next T, stored ...T) error {
 	var found, known Refusals
 	if rules(&found, next); len(found) == 0 {
 		return nil

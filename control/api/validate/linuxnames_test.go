@@ -1,8 +1,10 @@
-package api
+package validate
 
 import (
 	"syscall"
 	"testing"
+
+	"shoal/control/api"
 )
 
 func TestParseSignal(t *testing.T) {
@@ -14,8 +16,8 @@ func TestParseSignal(t *testing.T) {
 		if got != want || (err == nil) != (want != 0) {
 			t.Errorf("%q: %d, %v, want %d", name, got, err, want)
 		}
-		if err != nil && KindOf(err) != Invalid {
-			t.Errorf("%q: the error is of kind %v", name, KindOf(err))
+		if err != nil && api.KindOf(err) != api.Invalid {
+			t.Errorf("%q: the error is of kind %v", name, api.KindOf(err))
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package api
+package labels
 
 import (
 	"strings"
@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-func scheduleOf(t *testing.T, text, zone string) *Schedule {
+func scheduleOf(t *testing.T, text, zone string) *Cron {
 	t.Helper()
-	labels := map[string]string{LabelSchedule: text}
+	labels := map[string]string{Schedule: text}
 	if zone != "" {
-		labels[LabelScheduleZone] = zone
+		labels[ScheduleZone] = zone
 	}
-	p, err := ParsePolicy(labels)
+	p, err := Parse(labels)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestNextRises(t *testing.T) {
 
 func TestScheduleRefusals(t *testing.T) {
 	rows := map[string]map[string]string{
-		LabelSchedule: {
+		Schedule: {
 			"":                        "is not a schedule",
 			"0 3 * *":                 "write minute, hour, day of the month, month and day of the week",
 			"0 25 * * *":              "is not a schedule",
@@ -98,14 +98,14 @@ func TestScheduleRefusals(t *testing.T) {
 			"0 0 30 2 *":              "never comes",
 			strings.Repeat("1,", 600): "a schedule has at most 1000",
 		},
-		LabelScheduleZone:    {"Local": "is not a time zone", "": "is not", "Berlin": "write it as Europe/Berlin"},
-		LabelScheduleOverlap: {"queue": "choose skip, replace or allow"},
-		LabelDependsOn:       {"": "is not the name of a service", "db,, web": "is not", "db,db": "db is listed twice"},
+		ScheduleZone:    {"Local": "is not a time zone", "": "is not", "Berlin": "write it as Europe/Berlin"},
+		ScheduleOverlap: {"queue": "choose skip, replace or allow"},
+		DependsOn:       {"": "is not the name of a service", "db,, web": "is not", "db,db": "db is listed twice"},
 	}
 	for label, values := range rows {
 		for value, want := range values {
-			_, err := ParsePolicy(map[string]string{label: value})
-			if KindOf(err) != Invalid || !strings.Contains(err.Error(), want) {
+			_, err := Parse(map[string]string{label: value})
+			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s=%s: got %v, want ...%s...", label, value, err, want)
 			}
 		}

@@ -1,4 +1,4 @@
-package api
+package validate
 
 import (
 	"encoding/json"
@@ -6,6 +6,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"shoal/control/api"
 )
 
 // Limits on what a node may report, for every field.
@@ -21,22 +23,22 @@ const (
 	ReportedObjectMax = 256 << 10
 )
 
-// CheckReportedSize returns an Invalid error if a value that a node sent is larger than ReportedObjectMax.
-func CheckReportedSize(what string, v any) error {
+// ReportedSize returns an Invalid error if a value that a node sent is larger than ReportedObjectMax.
+func ReportedSize(what string, v any) error {
 	raw, err := json.Marshal(v)
 	if err != nil {
-		return Errorf(Invalid, "%s cannot be encoded: %w", what, err)
+		return api.Errorf(api.Invalid, "%s cannot be encoded: %w", what, err)
 	}
 	if len(raw) > ReportedObjectMax {
-		return Errorf(Invalid, "%s has %d bytes, at most %d are allowed", what, len(raw), ReportedObjectMax)
+		return api.Errorf(api.Invalid, "%s has %d bytes, at most %d are allowed", what, len(raw), ReportedObjectMax)
 	}
 	return nil
 }
 
-// CheckReported returns an Invalid error if a value that a node sent contains something that no honest node sends:
+// Reported returns an Invalid error if a value that a node sent contains something that no honest node sends:
 // strings, lists or maps beyond the limits, control characters, or times that JSON cannot hold. It checks every
 // exported field, so new fields are covered too. what is the name of the value in errors.
-func CheckReported(what string, v any) error {
+func Reported(what string, v any) error {
 	return walk(what, "", reflect.ValueOf(v), checkReported)
 }
 
@@ -57,7 +59,7 @@ func checkReported(at, _ string, v reflect.Value) error {
 			most, unit = ReportedTextMax, "bytes"
 		}
 		if v.Len() > most {
-			return Errorf(Invalid, "%s has %d %s, at most %d are allowed", at, v.Len(), unit, most)
+			return api.Errorf(api.Invalid, "%s has %d %s, at most %d are allowed", at, v.Len(), unit, most)
 		}
 	}
 	return nil
@@ -65,10 +67,10 @@ func checkReported(at, _ string, v reflect.Value) error {
 
 func reportedText(at, text string) error {
 	if len(text) > ReportedTextMax {
-		return Errorf(Invalid, "%s has %d bytes, at most %d are allowed", at, len(text), ReportedTextMax)
+		return api.Errorf(api.Invalid, "%s has %d bytes, at most %d are allowed", at, len(text), ReportedTextMax)
 	}
 	if strings.ContainsFunc(text, isForbiddenControl) {
-		return Errorf(Invalid, "%s has control characters: %.64q", at, text)
+		return api.Errorf(api.Invalid, "%s has control characters: %.64q", at, text)
 	}
 	return nil
 }

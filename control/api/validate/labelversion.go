@@ -1,8 +1,11 @@
-package api
+package validate
 
 import (
 	"maps"
 	"slices"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // labelNeed is the protocol version that heeds a label of a service. An older one would ignore it.
@@ -15,20 +18,20 @@ type labelNeed struct {
 // labelNeeds has the labels that were added after version 1, but for those that need another label and those that
 // switch off what older versions do not have.
 var labelNeeds = map[string]labelNeed{
-	LabelDependsOn:     {since: 2},
-	LabelDevices:       {since: 2},
-	LabelSchedule:      {since: 2},
-	LabelSocket:        {since: 2, workers: true},
-	LabelMove:          {since: MoveVersion},
-	LabelReturn:        {since: 3, workers: true},
-	LabelHandover:      {since: 3, workers: true},
-	LabelFailoverDelay: {since: 4},
-	LabelScale:         {since: 3, workers: true},
+	labels.DependsOn:     {since: 2},
+	labels.Devices:       {since: 2},
+	labels.Schedule:      {since: 2},
+	labels.Socket:        {since: 2, workers: true},
+	labels.Move:          {since: api.MoveVersion},
+	labels.Return:        {since: 3, workers: true},
+	labels.Handover:      {since: 3, workers: true},
+	labels.FailoverDelay: {since: 4},
+	labels.Scale:         {since: 3, workers: true},
 }
 
 // LabelVersionRules refuses the labels of a service that a member of the cluster is too old to heed, and names those
 // members. nodes is called only while the cluster's version is below what a label needs.
-func LabelVersionRules(r *Refusals, labels map[string]string, c *Cluster, nodes func() []*Node) {
+func LabelVersionRules(r *Refusals, labels map[string]string, c *api.Cluster, nodes func() []*api.Node) {
 	for _, label := range slices.Sorted(maps.Keys(labelNeeds)) {
 		need, agreed, whom := labelNeeds[label], c.AgreedVersion().Managers, "manager"
 		if need.workers {
@@ -38,9 +41,9 @@ func LabelVersionRules(r *Refusals, labels map[string]string, c *Cluster, nodes 
 			continue
 		}
 		// The cluster's version follows a moment after the last node's.
-		old := olderNodes(nodes(), need.since, func(n *Node) bool { return need.workers || n.isManager() })
+		old := api.OlderNodes(nodes(), need.since, func(n *api.Node) bool { return need.workers || n.IsManager() })
 		if old != "" {
-			r.Add("version for "+label, labels[label], Errorf(Unavailable, "label %s needs every %s to run version %d "+
+			r.Add("version for "+label, labels[label], api.Errorf(api.Unavailable, "label %s needs every %s to run version %d "+
 				"of Shoal's protocol or newer; %s", label, whom, need.since, old))
 		}
 	}

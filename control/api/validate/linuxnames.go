@@ -1,4 +1,4 @@
-package api
+package validate
 
 import (
 	"path"
@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"github.com/moby/sys/signal"
+
+	"shoal/control/api"
 )
 
 // AllCapabilities stands for every capability of Linux.
@@ -30,7 +32,7 @@ func CapabilityNames(names []string) ([]string, error) {
 		case slices.Contains(capabilityNames, bare):
 			full = append(full, "CAP_"+bare)
 		default:
-			return nil, Errorf(Invalid, "invalid capability: %q", name)
+			return nil, api.Errorf(api.Invalid, "invalid capability: %q", name)
 		}
 	}
 	return full, nil
@@ -40,13 +42,13 @@ func CapabilityNames(names []string) ([]string, error) {
 var ulimitNames = strings.Fields(`
 	as core cpu data fsize locks memlock msgqueue nice nofile nproc rss rtprio rttime sigpending stack`)
 
-// CheckUlimit refuses a limit that Linux does not have, or that it would not set; -1 is unlimited.
-func CheckUlimit(name string, soft, hard int64) error {
+// Ulimit refuses a limit that Linux does not have, or that it would not set; -1 is unlimited.
+func Ulimit(name string, soft, hard int64) error {
 	if !slices.Contains(ulimitNames, strings.ToLower(name)) {
-		return Errorf(Invalid, "invalid ulimit type: %s: choose one of %s", name, strings.Join(ulimitNames, ", "))
+		return api.Errorf(api.Invalid, "invalid ulimit type: %s: choose one of %s", name, strings.Join(ulimitNames, ", "))
 	}
 	if hard != -1 && (soft > hard || soft == -1) {
-		return Errorf(Invalid, "ulimit %s: the soft limit must be less than or equal to the hard limit: %d > %d", name,
+		return api.Errorf(api.Invalid, "ulimit %s: the soft limit must be less than or equal to the hard limit: %d > %d", name,
 			soft, hard)
 	}
 	return nil
@@ -60,16 +62,16 @@ func ParseSignal(name string) (syscall.Signal, error) {
 	// The library accepts every number, but the kernel refuses to send a signal that it does not have.
 	s, err := signal.ParseSignal(name)
 	if err != nil || s < 1 || s > maxSignal {
-		return 0, Errorf(Invalid, "invalid signal: %s: give a name such as SIGTERM, or a number from 1 to %d", name,
+		return 0, api.Errorf(api.Invalid, "invalid signal: %s: give a name such as SIGTERM, or a number from 1 to %d", name,
 			maxSignal)
 	}
 	return s, nil
 }
 
-// CheckWorkingDir refuses a relative working directory. "" is that of the image.
-func CheckWorkingDir(dir string) error {
+// WorkingDir refuses a relative working directory. "" is that of the image.
+func WorkingDir(dir string) error {
 	if dir != "" && !path.IsAbs(dir) {
-		return Errorf(Invalid, "the working directory '%s' is invalid, it needs to be an absolute path", dir)
+		return api.Errorf(api.Invalid, "the working directory '%s' is invalid, it needs to be an absolute path", dir)
 	}
 	return nil
 }

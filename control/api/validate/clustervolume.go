@@ -1,4 +1,4 @@
-package api
+package validate
 
 import (
 	"cmp"
@@ -8,14 +8,16 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/volume"
+
+	"shoal/control/api"
 )
 
 var volumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
 
 // NewClusterVolumeSpec returns what a request to create a cluster volume asks for, with Docker's defaults, or an error
 // if no driver can make such a volume. It does not look at secrets.
-func NewClusterVolumeSpec(r *volume.CreateRequest) (ClusterVolumeSpec, error) {
-	spec := ClusterVolumeSpec{
+func NewClusterVolumeSpec(r *volume.CreateRequest) (api.ClusterVolumeSpec, error) {
+	spec := api.ClusterVolumeSpec{
 		Annotations: swarm.Annotations{Name: r.Name, Labels: r.Labels}, Driver: r.Driver, Options: r.DriverOpts,
 		ClusterVolumeSpec: *r.ClusterVolumeSpec,
 	}
@@ -29,31 +31,28 @@ func NewClusterVolumeSpec(r *volume.CreateRequest) (ClusterVolumeSpec, error) {
 		mode.MountVolume = &volume.TypeMount{}
 	}
 	spec.AccessMode, spec.Availability = &mode, cmp.Or(spec.Availability, volume.AvailabilityActive)
-	return spec, spec.Check()
+	return spec, Change(ClusterVolumeRules, &spec)
 }
 
-// Check returns an Invalid error for what no driver can make.
-func (s *ClusterVolumeSpec) Check() error { return CheckChange(ClusterVolumeRules, s) }
-
 // ClusterVolumeRules refuses what no driver can make.
-func ClusterVolumeRules(r *Refusals, s *ClusterVolumeSpec) {
+func ClusterVolumeRules(r *Refusals, s *api.ClusterVolumeSpec) {
 	r.Add("AccessMode", s.AccessMode, checkAccessMode(s.AccessMode))
 	if !slices.Contains([]volume.Availability{volume.AvailabilityActive, volume.AvailabilityPause,
 		volume.AvailabilityDrain}, s.Availability) {
-		r.Add("Availability", s.Availability, Errorf(Invalid,
+		r.Add("Availability", s.Availability, api.Errorf(api.Invalid,
 			"invalid availability %q of a cluster volume: it is active, pause or drain", s.Availability))
 	}
 	if size := s.CapacityRange; size != nil && (size.RequiredBytes < 0 || size.LimitBytes < 0 ||
 		size.LimitBytes > 0 && size.LimitBytes < size.RequiredBytes) {
-		r.Add("CapacityRange", size, Errorf(Invalid, "a cluster volume of at least %d and at most %d bytes is "+
+		r.Add("CapacityRange", size, api.Errorf(api.Invalid, "a cluster volume of at least %d and at most %d bytes is "+
 			"impossible", size.RequiredBytes, size.LimitBytes))
 	}
-	if s.Driver == "" || s.Driver == LocalVolumeDriver {
-		r.Add("Driver", s.Driver, Errorf(Invalid, "a cluster volume needs a storage driver (--driver): the driver "+
+	if s.Driver == "" || s.Driver == api.LocalVolumeDriver {
+		r.Add("Driver", s.Driver, api.Errorf(api.Invalid, "a cluster volume needs a storage driver (--driver): the driver "+
 			"local keeps volumes on one node"))
 	}
 	if !volumeName.MatchString(s.Name) {
-		r.Add("Name", s.Name, Errorf(Invalid, "%q is no name for a cluster volume: only [a-zA-Z0-9][a-zA-Z0-9_.-] "+
+		r.Add("Name", s.Name, api.Errorf(api.Invalid, "%q is no name for a cluster volume: only [a-zA-Z0-9][a-zA-Z0-9_.-] "+
 			"are allowed", s.Name))
 	}
 }
@@ -61,13 +60,13 @@ func ClusterVolumeRules(r *Refusals, s *ClusterVolumeSpec) {
 func checkAccessMode(m *volume.AccessMode) error {
 	switch {
 	case !slices.Contains([]volume.Scope{volume.ScopeSingleNode, volume.ScopeMultiNode}, m.Scope):
-		return Errorf(Invalid, "invalid scope %q of a cluster volume: it is single or multi", m.Scope)
+		return api.Errorf(api.Invalid, "invalid scope %q of a cluster volume: it is single or multi", m.Scope)
 	case !slices.Contains([]volume.SharingMode{volume.SharingNone, volume.SharingReadOnly, volume.SharingOneWriter,
 		volume.SharingAll}, m.Sharing):
-		return Errorf(Invalid, "invalid sharing %q of a cluster volume: it is none, readonly, onewriter or all",
+		return api.Errorf(api.Invalid, "invalid sharing %q of a cluster volume: it is none, readonly, onewriter or all",
 			m.Sharing)
 	case m.BlockVolume != nil && m.MountVolume != nil:
-		return Errorf(Invalid, "a cluster volume has the type mount or block, not both")
+		return api.Errorf(api.Invalid, "a cluster volume has the type mount or block, not both")
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package api
+package labels
 
 import (
 	"strings"
@@ -9,14 +9,14 @@ import (
 
 // TestEveryMisspelledLabelGetsASuggestion swaps each pair of adjacent letters of each label.
 func TestEveryMisspelledLabelGetsASuggestion(t *testing.T) {
-	for _, name := range serviceLabelNames() {
+	for _, name := range ServiceNames() {
 		for i := range len(name) - 1 {
 			if name[i] == name[i+1] {
 				continue
 			}
 			labels := map[string]string{name[:i] + name[i+1:i+2] + name[i:i+1] + name[i+2:]: "x"}
-			message := strings.Join(MisspelledLabels(labels), "")
-			if _, err := ParsePolicy(labels); err != nil {
+			message := strings.Join(Misspelled(labels), "")
+			if _, err := Parse(labels); err != nil {
 				message += err.Error()
 			}
 			if !strings.Contains(message, "did you mean "+name+"?") {
@@ -24,8 +24,8 @@ func TestEveryMisspelledLabelGetsASuggestion(t *testing.T) {
 			}
 		}
 	}
-	correct := map[string]string{"traefik.enable": "true", "shop.scale": "3", LabelScale: "1..2"}
-	if got := MisspelledLabels(correct); got != nil {
+	correct := map[string]string{"traefik.enable": "true", "shop.scale": "3", Scale: "1..2"}
+	if got := Misspelled(correct); got != nil {
 		t.Errorf("correct labels cause the warnings %q", got)
 	}
 }
@@ -36,10 +36,10 @@ func TestLabelParsersRejectWithoutPanic(t *testing.T) {
 		"s", "h", "/", "=", ",",
 		".", "..", ":", "::", "{", "}", "*", "@", "-", " ", "\n", "\x00", "é", "tcp", "http://",
 		"TZ=", "@every ", "[", "]"}
-	names := append(serviceLabelNames(), LabelPublish+".80", LabelPublish+".80/tcp")
+	names := append(ServiceNames(), Publish+".80", Publish+".80/tcp")
 	parse := func(t rapid.TB, value string) {
-		for _, labels := range append(labelsWith(names, value), map[string]string{LabelPublish + "." + value: "eth0"}) {
-			if _, err := ParsePolicy(labels); err != nil && KindOf(err) != Invalid {
+		for _, labels := range append(labelsWith(names, value), map[string]string{Publish + "." + value: "eth0"}) {
+			if _, err := Parse(labels); err != nil && !strings.HasPrefix(err.Error(), "label ") {
 				t.Errorf("%q: the error is not of the kind Invalid: %v", labels, err)
 			}
 		}

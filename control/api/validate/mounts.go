@@ -1,4 +1,4 @@
-package api
+package validate
 
 import (
 	"path"
@@ -8,11 +8,13 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
+
+	"shoal/control/api"
 )
 
-// CheckMounts returns an Invalid error, with Docker's text where Docker has one, unless a node can make all mounts as
+// Mounts returns an Invalid error, with Docker's text where Docker has one, unless a node can make all mounts as
 // they are specified. Only the node checks a text with a template.
-func CheckMounts(mounts []mount.Mount) error { return CheckChange(MountRules, mounts) }
+func Mounts(mounts []mount.Mount) error { return Change(MountRules, mounts) }
 
 // MountRules refuses mounts that no node can make.
 func MountRules(r *Refusals, mounts []mount.Mount) {
@@ -21,7 +23,7 @@ func MountRules(r *Refusals, mounts []mount.Mount) {
 		r.Add("Mounts", m, checkMount(m))
 		target := path.Clean(m.Target)
 		if targets[target] {
-			r.Add("Mounts.Target", target, Errorf(Invalid, "ContainerSpec: duplicate mount point: %s", m.Target))
+			r.Add("Mounts.Target", target, api.Errorf(api.Invalid, "ContainerSpec: duplicate mount point: %s", m.Target))
 		}
 		targets[target] = true
 	}
@@ -34,9 +36,9 @@ func checkMount(m mount.Mount) error {
 	}[m.Type]
 	switch {
 	case m.Type == mount.TypeNamedPipe:
-		return Errorf(Invalid, "mounts of type npipe need a node with Windows: mount %s", m.Target)
+		return api.Errorf(api.Invalid, "mounts of type npipe need a node with Windows: mount %s", m.Target)
 	case check == nil:
-		return Errorf(Invalid, "invalid MountType: %q: choose bind, volume, tmpfs or cluster", m.Type)
+		return api.Errorf(api.Invalid, "invalid MountType: %q: choose bind, volume, tmpfs or cluster", m.Type)
 	}
 	why := checkTarget(m.Target)
 	switch {
@@ -49,11 +51,11 @@ func checkMount(m mount.Mount) error {
 		why = check(m)
 	}
 	if why != "" {
-		return Errorf(Invalid, "invalid mount config for type %q: %s", m.Type, why)
+		return api.Errorf(api.Invalid, "invalid mount config for type %q: %s", m.Type, why)
 	}
 	if o := m.VolumeOptions; o != nil && o.DriverConfig != nil && m.Type == mount.TypeVolume {
-		if err := CheckVolumeOptions(o.DriverConfig.Name, o.DriverConfig.Options); err != nil {
-			return Errorf(Invalid, "volume %s: %w", m.Source, err)
+		if err := VolumeOptions(o.DriverConfig.Name, o.DriverConfig.Options); err != nil {
+			return api.Errorf(api.Invalid, "volume %s: %w", m.Source, err)
 		}
 	}
 	return nil

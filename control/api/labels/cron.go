@@ -1,28 +1,31 @@
-package api
+package labels
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 	"time"
 	_ "time/tzdata" // a node may have no time zones on its disk
 
 	"github.com/robfig/cron/v3"
+
+	"shoal/internal/input"
 )
 
 // Labels of a job that make it run at certain times.
 const (
-	// LabelSchedule tells when the job runs: five fields as in a crontab, or @daily, @every 10m and the like.
-	LabelSchedule = "shoal.schedule"
-	// LabelScheduleZone is the time zone of LabelSchedule, such as Europe/Berlin; UTC without it.
-	LabelScheduleZone = "shoal.schedule.timezone"
-	// LabelScheduleOverlap tells what happens at a time of LabelSchedule while the run before is not over, see Overlap.
-	LabelScheduleOverlap = "shoal.schedule.overlap"
+	// Schedule tells when the job runs: five fields as in a crontab, or @daily, @every 10m and the like.
+	Schedule = "shoal.schedule"
+	// ScheduleZone is the time zone of Schedule, such as Europe/Berlin; UTC without it.
+	ScheduleZone = "shoal.schedule.timezone"
+	// ScheduleOverlap tells what happens at a time of Schedule while the run before is not over, see Overlap.
+	ScheduleOverlap = "shoal.schedule.overlap"
 )
 
 // Overlap tells what happens when a job is due while a run of it is not over.
 type Overlap string
 
-// The values of LabelScheduleOverlap.
+// The values of ScheduleOverlap.
 const (
 	// OverlapSkip leaves the new run out; the default.
 	OverlapSkip Overlap = "skip"
@@ -36,7 +39,7 @@ const (
 const minEvery = 5 * time.Second
 
 // Schedule is when a job runs.
-type Schedule struct {
+type Cron struct {
 	Overlap Overlap
 	times   cron.Schedule
 	zone    *time.Location
@@ -51,7 +54,7 @@ const everyHour = 1 << 63
 // A schedule with fixed hours follows the clock on the wall: a time that comes twice when the clock is put back counts
 // once, and a time that is left out when the clock is put forward counts as the moment at which that happens. A
 // schedule for every hour follows the time that passes.
-func (s *Schedule) Next(after time.Time) time.Time {
+func (s *Cron) Next(after time.Time) time.Time {
 	after = after.In(s.zone)
 	fields, ok := s.times.(*cron.SpecSchedule)
 	if !ok || fields.Hour&everyHour != 0 {
@@ -103,21 +106,21 @@ const maxSchedule = 1000
 
 func parseTimes(text string) (cron.Schedule, error) {
 	if strings.HasPrefix(text, "TZ=") || strings.HasPrefix(text, "CRON_TZ=") {
-		return nil, Errorf(Invalid, "a time zone does not belong here: use the label %s", LabelScheduleZone)
+		return nil, fmt.Errorf("a time zone does not belong here: use the label %s", ScheduleZone)
 	}
 	if len(text) > maxSchedule {
-		return nil, Errorf(Invalid, "%d bytes are too many: a schedule has at most %d", len(text), maxSchedule)
+		return nil, fmt.Errorf("%d bytes are too many: a schedule has at most %d", len(text), maxSchedule)
 	}
 	times, err := scheduleParser.Parse(text)
 	if err != nil {
-		return nil, Errorf(Invalid, "%q is not a schedule (%w): write minute, hour, day of the month, month and "+
+		return nil, fmt.Errorf("%q is not a schedule (%w): write minute, hour, day of the month, month and "+
 			"day of the week, as in 0 3 * * *, or @daily or @every 10m", text, err)
 	}
 	if every, ok := times.(cron.ConstantDelaySchedule); ok && every.Delay < minEvery {
-		return nil, Errorf(Invalid, "%q is too often: at least %s must be between two runs", text, short(minEvery))
+		return nil, fmt.Errorf("%q is too often: at least %s must be between two runs", text, input.FormatDuration(minEvery))
 	}
 	if times.Next(time.Date(2024, 1, 1, 0, 0, 0, 0, time.UTC)).IsZero() {
-		return nil, Errorf(Invalid, "%q never comes: there is no such day", text)
+		return nil, fmt.Errorf("%q never comes: there is no such day", text)
 	}
 	return times, nil
 }
@@ -125,18 +128,18 @@ func parseTimes(text string) (cron.Schedule, error) {
 func parseZone(text string) (*time.Location, error) {
 	zone, err := time.LoadLocation(text)
 	if err != nil || text == "" || text == "Local" {
-		return nil, Errorf(Invalid, "%q is not a time zone: write it as Europe/Berlin, or leave the label out for UTC",
+		return nil, fmt.Errorf("%q is not a time zone: write it as Europe/Berlin, or leave the label out for UTC",
 			text)
 	}
 	return zone, nil
 }
 
-func (p *Policy) readSchedule(value string) (err error) {
+func (p *Settings) readSchedule(value string) (err error) {
 	p.schedule.times, err = parseTimes(value)
 	return err
 }
 
-func (p *Policy) readScheduleZone(value string) error {
+func (p *Settings) readScheduleZone(value string) error {
 	zone, err := parseZone(value)
 	if err == nil {
 		p.schedule.zone = zone
@@ -144,17 +147,17 @@ func (p *Policy) readScheduleZone(value string) error {
 	return err
 }
 
-func (p *Policy) readScheduleOverlap(value string) error {
+func (p *Settings) readScheduleOverlap(value string) error {
 	switch o := Overlap(value); o {
 	case OverlapSkip, OverlapReplace, OverlapAllow:
 		p.schedule.Overlap = o
 		return nil
 	}
-	return Errorf(Invalid, "unknown value %q: choose skip, replace or allow", value)
+	return fmt.Errorf("unknown value %q: choose skip, replace or allow", value)
 }
 
 // Schedule returns when the job runs, nil if the labels do not say.
-func (p *Policy) Schedule() *Schedule {
+func (p *Settings) Schedule() *Cron {
 	if p.schedule.times == nil {
 		return nil
 	}

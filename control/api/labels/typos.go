@@ -1,4 +1,4 @@
-package api
+package labels
 
 import (
 	"maps"
@@ -8,20 +8,21 @@ import (
 	"shoal/internal/input"
 )
 
-func serviceLabelNames() (names []string) {
+// ServiceNames returns the names of the labels that a service can have.
+func ServiceNames() (names []string) {
 	for _, l := range serviceLabels {
 		names = append(names, l.name)
 	}
 	return names
 }
 
-// MisspelledLabels returns a warning for each label of a service that looks like a Shoal label with a misspelled
+// Misspelled returns a warning for each label of a service that looks like a Shoal label with a misspelled
 // prefix, such as shaol.scale. It is not an error, because the label may be the user's own.
-func MisspelledLabels(labels map[string]string) (warnings []string) {
-	names := serviceLabelNames()
+func Misspelled(labels map[string]string) (warnings []string) {
+	names := ServiceNames()
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
 		meant := input.Closest(label, names)
-		if meant != "" && !IsPolicyLabel(label) && !hasOtherPrefix(label, meant) {
+		if meant != "" && !IsShoal(label) && !hasOtherPrefix(label, meant) {
 			warnings = append(warnings, "label "+label+" has no effect in Shoal (did you mean "+meant+"?)")
 		}
 	}

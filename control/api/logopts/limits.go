@@ -1,4 +1,4 @@
-package api
+package logopts
 
 import (
 	"cmp"
@@ -8,11 +8,13 @@ import (
 
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
 )
 
-// LogLimits is how much of a container's output its node keeps, and where it goes besides. The zero value leaves it to
+// Limits is how much of a container's output its node keeps, and where it goes besides. The zero value leaves it to
 // the node.
-type LogLimits struct {
+type Limits struct {
 	// MaxSize is the size of one file, in bytes. The oldest of MaxFiles files goes when the newest is full.
 	MaxSize  int64 `json:",omitempty"`
 	MaxFiles int   `json:",omitempty"`
@@ -29,10 +31,10 @@ type LogLimits struct {
 }
 
 // Forwards reports whether the output also goes elsewhere.
-func (l *LogLimits) Forwards() bool { return l.Driver != nil && l.Driver.Name != logJSONFile }
+func (l *Limits) Forwards() bool { return l.Driver != nil && l.Driver.Name != logJSONFile }
 
-// LogDrivers returns the names of the log drivers, sorted.
-func LogDrivers() []string { return slices.Sorted(maps.Keys(logDrivers)) }
+// Drivers returns the names of the log drivers, sorted.
+func Drivers() []string { return slices.Sorted(maps.Keys(logDrivers)) }
 
 // Docker's log drivers that only keep files on the node. The format of the files is that of json-file: of Docker's
 // "local", only its options and defaults are promised.
@@ -45,52 +47,52 @@ const (
 const (
 	// maxLogFiles is the highest number of files that a container's log can have.
 	maxLogFiles = 100
-	// DefaultLogBuffer is Docker's size of the buffer for output, in bytes.
-	DefaultLogBuffer = 1e6
-	// LogCachePrefix begins the options of the files that a node keeps besides sending the output elsewhere.
-	LogCachePrefix = "cache-"
+	// DefaultBuffer is Docker's size of the buffer for output, in bytes.
+	DefaultBuffer = 1e6
+	// CachePrefix begins the options of the files that a node keeps besides sending the output elsewhere.
+	CachePrefix = "cache-"
 )
 
-// LogLimitsOf returns the limits that a log driver and its options stand for. d may be nil. The error is of kind
+// LimitsOf returns the limits that a log driver and its options stand for. d may be nil. The error is of kind
 // Unimplemented for a driver that Shoal does not have, and Invalid for an option.
-func LogLimitsOf(d *swarm.Driver) (LogLimits, error) {
+func LimitsOf(d *swarm.Driver) (Limits, error) {
 	if d == nil {
-		return LogLimits{}, nil
+		return Limits{}, nil
 	}
 	if d.Name == logNone {
-		return LogLimits{Discard: true}, nil
+		return Limits{Discard: true}, nil
 	}
-	if err := CheckLogDriver(d.Name); err != nil {
-		return LogLimits{}, err
+	if err := CheckDriver(d.Name); err != nil {
+		return Limits{}, err
 	}
 	driver, options := cmp.Or(d.Name, logJSONFile), map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(d.Options)) {
-		value, err := CheckLogOption(driver, name, d.Options[name])
+		value, err := CheckOption(driver, name, d.Options[name])
 		if err != nil {
-			return LogLimits{}, err
+			return Limits{}, err
 		}
 		options[name] = value
 	}
 	for _, name := range logDrivers[driver].required {
 		if options[name] == "" {
-			return LogLimits{}, Errorf(Invalid, "log driver %s needs the option %s", driver, name)
+			return Limits{}, api.Errorf(api.Invalid, "log driver %s needs the option %s", driver, name)
 		}
 	}
 	return logLimits(driver, options)
 }
 
 // logLimits takes what concerns the node's own files out of options that were checked.
-func logLimits(driver string, options map[string]string) (LogLimits, error) {
-	var l LogLimits
+func logLimits(driver string, options map[string]string) (Limits, error) {
+	var l Limits
 	take := func(name string) string {
 		value := options[name]
 		delete(options, name)
 		return value
 	}
 	size, files, compress := take("max-size"), take("max-file"), take("compress")
-	cacheSize, cacheFiles, cacheCompress := take(LogCachePrefix+"max-size"), take(LogCachePrefix+"max-file"),
-		take(LogCachePrefix+"compress")
-	noCache := take(LogCachePrefix+"disabled") == "true"
+	cacheSize, cacheFiles, cacheCompress := take(CachePrefix+"max-size"), take(CachePrefix+"max-file"),
+		take(CachePrefix+"compress")
+	noCache := take(CachePrefix+"disabled") == "true"
 	mode, buffer := take("mode"), take("max-buffer-size")
 	if driver != logJSONFile && driver != logLocal || len(options) > 0 {
 		l.Driver = &swarm.Driver{Name: driver, Options: options}
@@ -101,7 +103,7 @@ func logLimits(driver string, options map[string]string) (LogLimits, error) {
 			l.MaxFiles = 1 // as in Docker
 		}
 	case logLocal:
-		l.MaxSize, l.MaxFiles = 20*mib, 5 // as in Docker
+		l.MaxSize, l.MaxFiles = 20<<20, 5 // as in Docker
 		compress = cmp.Or(compress, strconv.FormatBool(files != "1"))
 	default:
 		l.Discard = noCache
@@ -114,13 +116,13 @@ func logLimits(driver string, options map[string]string) (LogLimits, error) {
 		l.MaxFiles, _ = strconv.Atoi(files)
 	}
 	if l.Compress = compress == "true"; l.Compress && l.MaxFiles == 1 {
-		return l, Errorf(Invalid, "log option compress: only full files are compressed, and there is one file: say "+
+		return l, api.Errorf(api.Invalid, "log option compress: only full files are compressed, and there is one file: say "+
 			"max-file=2 or more")
 	}
 	if mode == logNonBlocking {
-		l.Buffer = DefaultLogBuffer
+		l.Buffer = DefaultBuffer
 	} else if buffer != "" {
-		return l, Errorf(Invalid, "log option max-buffer-size: output waits in no buffer without mode=%s",
+		return l, api.Errorf(api.Invalid, "log option max-buffer-size: output waits in no buffer without mode=%s",
 			logNonBlocking)
 	}
 	if buffer != "" {

@@ -1,0 +1,70 @@
+package labels
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+	"tags.cncf.io/container-device-interface/pkg/parser"
+)
+
+// Devices on a service lists the devices that its tasks get, by the names of the Container Device Interface:
+// nvidia.com/gpu=0. With nvidia.com/gpu={gpu} a task gets those whose names it was given as the generic resource gpu.
+const Devices = "shoal.devices"
+
+// Device is one entry of Devices.
+type Device struct {
+	// Kind is the vendor and the class, such as nvidia.com/gpu.
+	Kind string
+	// Name is the device's name, "" if Resource is set.
+	Name string
+	// Resource is the kind of the generic resource that has the names.
+	Resource string
+}
+
+func parseDevices(text string) (devices []Device, err error) {
+	for part := range strings.SplitSeq(text, ",") {
+		kind, name, _ := strings.Cut(strings.TrimSpace(part), "=")
+		d := Device{Kind: kind, Name: name}
+		if resource, is := strings.CutPrefix(name, "{"); is && len(resource) > 1 && strings.HasSuffix(resource, "}") {
+			d = Device{Kind: kind, Resource: strings.TrimSuffix(resource, "}")}
+			name = "0"
+		}
+		if !parser.IsQualifiedName(kind + "=" + name) {
+			return nil, fmt.Errorf("%q is not the name of a device: write it as vendor.com/class=name", part)
+		}
+		if slices.Contains(devices, d) {
+			return nil, fmt.Errorf("%s is listed twice", part)
+		}
+		devices = append(devices, d)
+	}
+	return devices, nil
+}
+
+// String returns the device as Devices has it.
+func (d Device) String() string {
+	if d.Resource != "" {
+		return d.Kind + "={" + d.Resource + "}"
+	}
+	return d.Kind + "=" + d.Name
+}
+
+// Names returns the full names of the devices that the entry stands for in a task with these generic resources. Nodes
+// that only have a number of the resource have no names to give.
+func (d Device) Names(given []swarm.GenericResource) ([]string, error) {
+	if d.Resource == "" {
+		return []string{d.String()}, nil
+	}
+	var names []string
+	for _, r := range given {
+		if r.NamedResourceSpec != nil && r.NamedResourceSpec.Kind == d.Resource {
+			names = append(names, d.Kind+"="+r.NamedResourceSpec.Value)
+		}
+	}
+	if names == nil {
+		return nil, fmt.Errorf("device %s: the node has no names for %s: list them in its "+
+			"node-generic-resources", d, d.Resource)
+	}
+	return names, nil
+}

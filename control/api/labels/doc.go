@@ -1,0 +1,6 @@
+// Package labels defines the shoal.* labels, which configure the features that Docker has no flag for, and parses their
+// values: load balancing, readiness, cron schedules, autoscaling and devices.
+//
+// It reads only maps of strings and Docker's types. Package validate checks whether a label suits the rest of a
+// specification.
+package labels

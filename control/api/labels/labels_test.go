@@ -1,0 +1,101 @@
+package labels
+
+import (
+	"net/netip"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestPolicy(t *testing.T) {
+	p, err := Parse(map[string]string{
+		"tier": "front", "shoals.foo": "1", Algorithm: "mh", Weight: "h1=3, h2=1", Sticky: "1500ms",
+		Prefer: "local",
+		Source: "nat", Ready: "started", ReadyTimeout: "30s",
+		Publish: "10.0.0.5, eth1", Publish + ".8080": "localhost", Publish + ".53/udp": "[fd00::5]",
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := func(text string) []PublishAddr { return []PublishAddr{{Addr: netip.MustParseAddr(text)}} }
+	if p.Algorithm != "mh" || p.Weights["h1"] != 3 || p.Sticky != 2*time.Second || !p.PreferLocal || !p.SNAT ||
+		!p.ReadyWhenStarted || p.ReadyTimeout != 30*time.Second {
+		t.Errorf("read %+v", p)
+	}
+	for _, row := range []struct {
+		port  uint32
+		proto string
+		want  []PublishAddr
+	}{
+		{443, "tcp", []PublishAddr{{Addr: netip.MustParseAddr("10.0.0.5")}, {Link: "eth1"}}},
+		{8080, "tcp", at("127.0.0.1")}, {8080, "udp", at("127.0.0.1")}, {53, "udp", at("fd00::5")},
+		{53, "tcp", []PublishAddr{{Addr: netip.MustParseAddr("10.0.0.5")}, {Link: "eth1"}}},
+	} {
+		if got := p.PublishedAt(row.port, row.proto); !reflect.DeepEqual(got, row.want) {
+			t.Errorf("%d/%s answers at %v, want %v", row.port, row.proto, got, row.want)
+		}
+	}
+	if got := p.UnmatchedPublishLabels(func(n uint32, _ string) bool { return n == 8080 }); !reflect.DeepEqual(got,
+		[]string{Publish + ".53/udp"}) {
+		t.Errorf("unmatched labels are %v", got)
+	}
+	p, err = Parse(nil)
+	if err != nil || p.Algorithm != "rr" || p.Sticky != 0 || p.ReadyTimeout != DefaultReadyTimeout ||
+		p.PublishedAt(80, "tcp") != nil {
+		t.Errorf("without labels %+v, %v", p, err)
+	}
+}
+
+func TestPolicyRefusals(t *testing.T) {
+	for label, values := range map[string]map[string]string{
+		Algorithm: {"best": "choose one of rr, wrr, lc, wlc, sh, mh", "": "choose one of"},
+		Weight: {"3": "NODE=WEIGHT", "h1=0": "from 1 to 65535", "h1=x": "from 1",
+			"h1=1,h1=2": "two weights", "": "NODE=WEIGHT"},
+		Sticky: {
+			"0": "from 1s to 168h", "10ms": "from 1s", "1y": "not a duration", "200h": "to 168h"},
+		Prefer:       {"remote": "choose local"},
+		Source:       {"task": "choose client or nat"},
+		Return:       {"dsr": "choose entry or direct"},
+		Ready:        {"healthy": "choose accepts or started"},
+		ReadyTimeout: {"2h": "to 1h", "forever": "not a duration"},
+		Publish: {
+			"10.0.0": "neither", "0.0.0.0": "leave the label out", "224.0.0.1": "not an address", "a b": "neither",
+			"eth0,eth0": "twice", "": "neither", "::1": "127.0.0.1", "averylonglinkname": "neither"},
+		Publish + ".0":       {"eth0": "not a published port"},
+		Publish + ".80/icmp": {"eth0": "not a published port"},
+		Publish + "ess":      {"eth0": "no such label"},
+		"shoal.lb.algoritm":  {"rr": "no such label"},
+		"shoal.readyness":    {"x": ", shoal.publish.addr[.PORT[/PROTOCOL]], shoal.ready, "},
+		"shoal.foo":          {"1": "no such label: there are shoal.lb.algorithm, shoal.lb.weight, "},
+	} {
+		for value, want := range values {
+			p, err := Parse(map[string]string{label: value})
+			if err == nil || !strings.Contains(err.Error(), want) ||
+				!strings.Contains(err.Error(), label) {
+				t.Errorf("%s=%q: %v, want %q", label, value, err, want)
+			}
+			if p.Algorithm != "rr" || p.Sticky != 0 || p.PreferLocal || p.ReadyTimeout != DefaultReadyTimeout {
+				t.Errorf("%s=%q leaves %+v", label, value, p)
+			}
+		}
+	}
+}
+
+func FuzzPolicy(f *testing.F) {
+	f.Add(Publish+".80/tcp", "10.0.0.1,eth0")
+	f.Add(Weight, "h1=3")
+	f.Fuzz(func(t *testing.T, label, value string) {
+		p, err := Parse(map[string]string{label: value})
+		if p.Sticky < 0 || p.ReadyTimeout <= 0 {
+			t.Errorf("%q=%q: %+v %v", label, value, p, err)
+		}
+	})
+}
+
+func TestDirectReturnNeedsTheClient(t *testing.T) {
+	p, err := Parse(map[string]string{Return: "direct", Source: "nat"})
+	if err == nil || !strings.Contains(err.Error(), "leave one of them out") || p.Return != "" || !p.SNAT {
+		t.Errorf("%+v, %v", p, err)
+	}
+}

@@ -1,0 +1,110 @@
+package labels
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// maxLinkName is the longest name of an interface, in bytes (IFNAMSIZ without the terminating zero).
+const maxLinkName = 15
+
+// PublishAddr is where a published port answers: one address, or all addresses of an interface.
+type PublishAddr struct {
+	Addr netip.Addr // invalid for an interface
+	Link string
+}
+
+// publishedPort is the port that a Publish label applies to. The zero value stands for every port, an empty
+// protocol for every protocol.
+type publishedPort struct {
+	number   uint32
+	protocol string
+}
+
+// PublishedAt returns the addresses at which a published port answers; nil means all addresses.
+func (p Settings) PublishedAt(number uint32, protocol string) []PublishAddr {
+	for _, key := range []publishedPort{{number, protocol}, {number, ""}, {}} {
+		if places := p.publish[key]; len(places) > 0 {
+			return places
+		}
+	}
+	return nil
+}
+
+// UnmatchedPublishLabels returns the labels for single ports that the service does not have: has reports whether it
+// has one. The caller names them in an error.
+func (p Settings) UnmatchedPublishLabels(has func(number uint32, protocol string) bool) (unmatched []string) {
+	for key := range p.publish {
+		if key.number != 0 && !has(key.number, key.protocol) {
+			label := Publish + "." + strconv.Itoa(int(key.number))
+			if key.protocol != "" {
+				label += "/" + key.protocol
+			}
+			unmatched = append(unmatched, label)
+		}
+	}
+	slices.Sort(unmatched)
+	return unmatched
+}
+
+// readPublish reads Publish for a published port, "" for all.
+func (p *Settings) readPublish(port, value string) error {
+	key, err := parsePublished(port)
+	if err != nil {
+		return err
+	}
+	var places []PublishAddr
+	for part := range strings.SplitSeq(value, ",") {
+		place, err := parsePublishAddr(strings.TrimSpace(part))
+		if err != nil {
+			return err
+		}
+		if slices.Contains(places, place) {
+			return fmt.Errorf("%s is listed twice", part)
+		}
+		places = append(places, place)
+	}
+	if p.publish == nil {
+		p.publish = map[publishedPort][]PublishAddr{}
+	}
+	p.publish[key] = places
+	return nil
+}
+
+func parsePublished(text string) (publishedPort, error) {
+	if text == "" {
+		return publishedPort{}, nil
+	}
+	number, protocol, _ := strings.Cut(text, "/")
+	n, err := strconv.ParseUint(number, 10, 16)
+	if err != nil || n == 0 || protocol != "" && !slices.Contains([]string{"tcp", "udp", "sctp"}, protocol) {
+		return publishedPort{}, fmt.Errorf("%q is not a published port: write it as %s.8080 or %s.8080/tcp", text,
+			Publish, Publish)
+	}
+	return publishedPort{uint32(n), protocol}, nil
+}
+
+// parsePublishAddr parses an address or the name of an interface.
+func parsePublishAddr(text string) (PublishAddr, error) {
+	if text == "localhost" {
+		text = "127.0.0.1"
+	}
+	addr, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(text, "["), "]"))
+	switch {
+	case err == nil && addr.IsUnspecified():
+		return PublishAddr{}, fmt.Errorf("%s is every address: leave the label out for that", text)
+	case err == nil && (addr.IsMulticast() || addr.Zone() != "" || addr.Is4In6()):
+		return PublishAddr{}, fmt.Errorf("%s is not an address that a node can have", text)
+	case err == nil && addr.Is6() && addr.IsLoopback():
+		return PublishAddr{}, fmt.Errorf("%s cannot be chosen by itself: use 127.0.0.1", text)
+	case err == nil:
+		return PublishAddr{Addr: addr}, nil
+	case text == "" || len(text) > maxLinkName || strings.ContainsAny(text, ":/ \t[]") ||
+		strings.Trim(text, "0123456789.") == "":
+		return PublishAddr{}, fmt.Errorf("%q is neither an address nor the name of an interface", text)
+	}
+	return PublishAddr{Link: text}, nil
+}

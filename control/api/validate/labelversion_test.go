@@ -1,0 +1,67 @@
+package validate
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+)
+
+// TestNewLabelsStateTheirVersion fails for a new label that nodes of the version before would be given and ignore.
+func TestNewLabelsStateTheirVersion(t *testing.T) {
+	first := []string{labels.Algorithm, labels.Weight, labels.Sticky, labels.Prefer, labels.Source, labels.Publish, labels.Ready,
+		labels.ReadyTimeout}
+	switchOff := []string{labels.Remote, labels.Rebalance}
+	for _, name := range labels.ServiceNames() {
+		_, stated := labelNeeds[name]
+		needsAnother := strings.HasPrefix(name, labels.Scale+".") || strings.HasPrefix(name, labels.Schedule+".")
+		if stated == (needsAnother || slices.Contains(first, name) || slices.Contains(switchOff, name)) {
+			t.Errorf("%s must be in labelNeeds or in a list of this test, and not in both", name)
+		}
+	}
+}
+
+func TestLabelsWaitForUpgrades(t *testing.T) {
+	node := func(name string, role swarm.NodeRole, version int) *api.Node {
+		n := &api.Node{}
+		n.Spec.Role, n.Description = role, api.WithVersion(swarm.NodeDescription{Hostname: name}, version)
+		return n
+	}
+	const manager, worker = swarm.NodeRoleManager, swarm.NodeRoleWorker
+	oldWorker := []*api.Node{node("h1", manager, 3), node("h2", worker, 2)}
+	oldManagers := []*api.Node{node("h1", manager, 3), node("h2", manager, 2), node("h3", manager, 2)}
+	for _, tt := range []struct {
+		name, label string
+		nodes       []*api.Node
+		stored      bool
+		want        string
+	}{
+		{"an old worker", labels.Handover, oldWorker, false,
+			"label shoal.handover needs every node to run version 3 of Shoal's protocol or newer; h2 runs version 2"},
+		{"old managers", labels.Move, oldManagers, false, "label shoal.move needs every manager to run version 3 of " +
+			"Shoal's protocol or newer; h2 and h3 run version 2"},
+		{"workers do not count", labels.Move, oldWorker, false, ""},
+		{"new enough", labels.Socket, oldWorker, false, ""},
+		{"the service has it already", labels.Handover, oldWorker, true, ""},
+		{"the cluster's version has not followed yet", labels.Handover, oldWorker[:1], false, ""},
+	} {
+		set := map[string]string{tt.label: "x"}
+		var stored []map[string]string
+		if tt.stored {
+			stored = append(stored, set)
+		}
+		got := ""
+		if err := Change(func(r *Refusals, set map[string]string) {
+			LabelVersionRules(r, set, &api.Cluster{}, func() []*api.Node { return tt.nodes })
+		}, set, stored...); err != nil {
+			got = err.Error()
+		}
+		if got != tt.want {
+			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
