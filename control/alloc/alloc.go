@@ -15,13 +15,10 @@ import (
 	"shoal/control/store"
 )
 
-// The first and the last VXLAN identifier (24 bits, RFC 7348), and the range from which services get published ports
-// if they do not choose any.
+// The first and the last VXLAN identifier (24 bits, RFC 7348).
 const (
-	FirstVNI  = 4096
-	LastVNI   = 1<<24 - 2 // the next one is api.ProbeVNI
-	FirstPort = 30000
-	LastPort  = 32767
+	FirstVNI = 4096
+	LastVNI  = 1<<24 - 2 // the next one is api.ProbeVNI
 )
 
 // Objects are the objects of a view with the changes that are planned but not committed yet.
@@ -69,7 +66,7 @@ type address struct {
 // newAllocator returns an allocator that has given nothing yet.
 func newAllocator(v *store.View) *Allocator {
 	a := &Allocator{
-		lastVNI: FirstVNI - 1, lastPort: FirstPort - 1, pools: map[string]*pools{},
+		lastVNI: FirstVNI - 1, pools: map[string]*pools{},
 		todo:   map[api.Kind]map[string]bool{api.KindNetwork: {}, api.KindService: {}, api.KindTask: {}},
 		errors: map[api.Key]error{},
 	}

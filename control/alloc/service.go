@@ -170,7 +170,7 @@ func (a *Allocator) ports(s *api.Service, requested []swarm.PortConfig) ([]swarm
 func dynamicPorts(s *api.Service, named map[api.PortKey]bool) map[api.PortKey][]uint32 {
 	had := map[api.PortKey][]uint32{}
 	for _, old := range s.Endpoint.Ports {
-		dynamic := old.PublishedPort >= FirstPort && old.PublishedPort <= LastPort
+		dynamic := api.IngressPorts.Contains(old.PublishedPort)
 		if dynamic && api.IsIngressPort(old) && !named[api.PortKeyOf(old)] {
 			target := targetOf(old)
 			had[target] = append(had[target], old.PublishedPort)
@@ -186,17 +186,15 @@ func targetOf(p swarm.PortConfig) api.PortKey {
 
 // dynamicPort chooses a free number for a port whose number the spec leaves out.
 func (a *Allocator) dynamicPort(s *api.Service, p swarm.PortConfig, taken map[api.PortKey]bool) (uint32, error) {
-	for range LastPort - FirstPort + 1 {
-		if a.lastPort++; a.lastPort > LastPort {
-			a.lastPort = FirstPort
-		}
-		p.PublishedPort = a.lastPort
+	for port := range api.IngressPorts.After(a.lastPort) {
+		p.PublishedPort = port
 		if k := api.PortKeyOf(p); !taken[k] && !a.given.ports[k] && !a.view.PortTaken(k) {
-			return a.lastPort, nil
+			a.lastPort = port
+			return port, nil
 		}
 	}
 	return 0, api.Errorf(api.Unavailable, "no port between %d and %d left to publish port %d of service %s",
-		FirstPort, LastPort, p.TargetPort, s.Spec.Name)
+		api.IngressPorts.First, api.IngressPorts.Last, p.TargetPort, s.Spec.Name)
 }
 
 // PortTaken reports whether some service has or asks for the port, or the nodes use it among themselves.

@@ -9,7 +9,6 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/validate"
-	"shoal/control/scheduler"
 	"shoal/control/store"
 )
 
@@ -72,7 +71,7 @@ func reservedPortRules(r *validate.Refusals, v *store.View, wanted map[api.PortK
 func openPortRules(r *validate.Refusals, v *store.View, wanted map[api.PortKey]swarm.PortConfigPublishMode, self string) {
 	open := map[api.PortKey]bool{}
 	for p, mode := range wanted {
-		if mode != swarm.PortConfigPublishModeHost && scheduler.IsOpenPort(p.Port) {
+		if mode != swarm.PortConfigPublishModeHost && api.HostPorts.Contains(p.Port) {
 			open[p] = true
 		}
 	}

@@ -9,16 +9,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// The range from which ports in host mode get their number if the spec leaves it open. It is Linux's default range
-// for ephemeral ports.
-const (
-	firstOpenPort = 32768
-	lastOpenPort  = 60999
-)
-
-// IsOpenPort reports whether the scheduler may choose the port for a task.
-func IsOpenPort(number uint32) bool { return number >= firstOpenPort && number <= lastOpenPort }
-
 // openPorts returns the task's ports. Each port in host mode that the spec leaves open gets a number that is free on
 // the node, or stays open if the whole range is taken. everywhere reports whether a port is taken on all nodes; it may
 // be nil.
@@ -49,11 +39,9 @@ func (n *node) openPorts(
 // openPort returns the next free port after the one that was chosen last, so that a port is not used again soon after
 // a task has given it up.
 func (n *node) openPort(protocol network.IPProtocol, taken func(api.PortKey) bool) api.PortKey {
-	for range lastOpenPort - firstOpenPort + 1 {
-		if n.lastPort++; n.lastPort < firstOpenPort || n.lastPort > lastOpenPort {
-			n.lastPort = firstOpenPort
-		}
-		if p := (api.PortKey{Protocol: protocol, Port: n.lastPort}); !taken(p) {
+	for port := range api.HostPorts.After(n.lastPort) {
+		if p := (api.PortKey{Protocol: protocol, Port: port}); !taken(p) {
+			n.lastPort = port
 			return p
 		}
 	}

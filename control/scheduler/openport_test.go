@@ -17,13 +17,14 @@ func TestOpenPorts(t *testing.T) {
 		{PublishMode: host, Protocol: network.UDP, TargetPort: 80, PublishedPort: 5353},
 		{PublishMode: ingress, TargetPort: 82},
 	}
+	first := api.HostPorts.First
 	n := newNode()
 	n.add(&api.Task{Task: swarm.Task{ID: "other", DesiredState: swarm.TaskStateRunning}, Ports: []swarm.PortConfig{
-		{PublishMode: host, PublishedPort: firstOpenPort}}})
-	mesh := func(p api.PortKey) bool { return p == api.PortKey{Protocol: network.TCP, Port: firstOpenPort + 2} }
-	first := n.openPorts(requested, mesh)
-	want := []uint32{firstOpenPort + 1, firstOpenPort + 3, 5353, 0}
-	for i, p := range first {
+		{PublishMode: host, PublishedPort: first}}})
+	mesh := func(p api.PortKey) bool { return p == api.PortKey{Protocol: network.TCP, Port: first + 2} }
+	chosen := n.openPorts(requested, mesh)
+	want := []uint32{first + 1, first + 3, 5353, 0}
+	for i, p := range chosen {
 		if p.PublishedPort != want[i] {
 			t.Errorf("port %d is %d, want %d", i, p.PublishedPort, want[i])
 		}
@@ -31,11 +32,11 @@ func TestOpenPorts(t *testing.T) {
 	if requested[0].PublishedPort != 0 {
 		t.Error("the service's own ports were changed")
 	}
-	if next := n.openPorts(requested, mesh)[0].PublishedPort; next != firstOpenPort+4 {
+	if next := n.openPorts(requested, mesh)[0].PublishedPort; next != first+4 {
 		t.Errorf("a port is chosen again at once: %d", next)
 	}
-	n.lastPort = lastOpenPort
-	if around := n.openPorts(requested, mesh)[0].PublishedPort; around != firstOpenPort+1 {
+	n.lastPort = api.HostPorts.Last
+	if around := n.openPorts(requested, mesh)[0].PublishedPort; around != first+1 {
 		t.Errorf("after the last port comes %d", around)
 	}
 	if none := n.openPorts(requested[3:], nil); &none[0] != &requested[3] {

@@ -13,12 +13,8 @@ import (
 	"shoal/control/api"
 )
 
-// Ports that a client leaves to the node are among those that Linux gives to sockets, as in Docker. bindingsMax bounds
-// the ports of one container; servers for telephony publish 10,000.
-const (
-	firstOpenPort, lastOpenPort = 32768, 60999
-	bindingsMax                 = 16384
-)
+// bindingsMax bounds the published ports of one container. Telephony servers publish 10,000.
+const bindingsMax = 16384
 
 // portRequest is a binding that may have any port of the host from its own up to last.
 type portRequest struct {
@@ -58,9 +54,8 @@ func portRequests(h *container.HostConfig, exposed []network.Port) (out []portRe
 }
 
 func portRequestOf(p network.Port, b network.PortBinding) (portRequest, error) {
-	r := portRequest{api.Binding{Addr: b.HostIP.Unmap(), Protocol: p.Proto(), Published: firstOpenPort,
-		Target: p.Num()},
-		lastOpenPort}
+	r := portRequest{api.Binding{Addr: b.HostIP.Unmap(), Protocol: p.Proto(), Target: p.Num(),
+		Published: uint16(api.HostPorts.First)}, uint16(api.HostPorts.Last)}
 	switch {
 	case p.Num() == 0 || !slices.Contains([]network.IPProtocol{network.TCP, network.UDP, network.SCTP}, p.Proto()):
 		return r, api.Errorf(api.Invalid, "port %s cannot be published: give a number from 1 to 65535, and tcp, udp "+
@@ -162,9 +157,12 @@ func choosePorts(requests []portRequest, others []Record,
 	for _, r := range requests {
 		b, ports := r.Binding, r
 		ports.Target = 0
-		b.Published = max(b.Published, next[ports])
-		for err = refusal(b); api.KindOf(err) == api.Conflict && b.Published < r.last; err = refusal(b) {
-			b.Published++
+		left := api.PortRange{First: uint32(max(b.Published, next[ports])), Last: uint32(r.last)}
+		for port := range left.After(0) {
+			b.Published = uint16(port)
+			if err = refusal(b); api.KindOf(err) != api.Conflict {
+				break
+			}
 		}
 		if err != nil {
 			return nil, err
