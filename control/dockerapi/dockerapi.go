@@ -92,31 +92,26 @@ func (a *API) onManager(h wire.Handler) wire.Handler {
 	}
 }
 
-const (
-	// changeTries bounds how often change builds the operations again because the same object was changed first.
-	changeTries = 12
-	// firstPause is the pause after the first try. It doubles with every try, up to lastPause: about 1.5 s in all.
-	firstPause = 2 * time.Millisecond
-	lastPause  = 250 * time.Millisecond
-)
+// changeTries bounds how often change builds the operations again because the same object was changed first.
+const changeTries = 12
+
+// changeBackoff adds up to about 1.5 s over changeTries attempts.
+var changeBackoff = wait.Backoff{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
 
 // change builds operations from a fresh view and proposes them. If the view was behind (build or Propose returns
 // OutOfSequence), it starts over, because planners write to the same objects as users.
 func (a *API) change(ctx context.Context, build func(*store.View) ([]api.Op, error)) error {
-	pause := firstPause
-	for try := 1; ; try++ {
-		err := a.propose(ctx, build)
+	var err error
+	for try := range changeBackoff.Attempts(ctx) {
+		err = a.propose(ctx, build)
 		if api.KindOf(err) != api.OutOfSequence {
 			return hidePortOwner(ctx, a.store().View(), err)
 		}
 		if try == changeTries {
 			return errOutOfSequence()
 		}
-		if wait.Sleep(ctx, pause) != nil {
-			return err
-		}
-		pause = min(2*pause, lastPause)
 	}
+	return err
 }
 
 func (a *API) propose(ctx context.Context, build func(*store.View) ([]api.Op, error)) error {

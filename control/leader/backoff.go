@@ -11,11 +11,8 @@ import (
 	"shoal/internal/wait"
 )
 
-// Bounds of the pause before the loop reads the whole state again after an error.
-const (
-	minPause = 5 * time.Millisecond
-	maxPause = 2 * time.Second
-)
+// resyncBackoff is the pause before the loop reads the whole state again after an error.
+var resyncBackoff = wait.Backoff{Min: 5 * time.Millisecond, Max: 2 * time.Second}
 
 // backoff decides whether the loop may start over after an error, and how long it waits before that.
 type backoff struct {
@@ -48,6 +45,6 @@ func (b *backoff) fatal(err error) error {
 
 // wait pauses, each time in a row for twice as long.
 func (b *backoff) wait(ctx context.Context) error {
-	b.pause = min(max(2*b.pause, minPause), maxPause)
+	b.pause = resyncBackoff.Next(b.pause)
 	return wait.Sleep(ctx, b.pause)
 }

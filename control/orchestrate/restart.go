@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/internal/wait"
 )
 
 // A task that never ran, or for less than minUptime, is replaced after firstBackoff at the earliest. Each time it
@@ -27,7 +28,7 @@ func restartBackoff(now time.Time, last *api.Task) time.Duration {
 	if last.StartAfter.After(last.CreatedAt) {
 		waited = last.StartAfter.Sub(last.CreatedAt)
 	}
-	return min(max(2*waited, firstBackoff), api.DefaultRestartDelay)
+	return wait.Backoff{Min: firstBackoff, Max: api.DefaultRestartDelay}.Next(waited)
 }
 
 // PlanRestarts keeps one live task in every slot that should have one. It replaces tasks that ended by themselves as

@@ -12,13 +12,12 @@ import (
 	"shoal/internal/wait"
 )
 
+// searchBackoff bounds the pause of LeaderSearch.Pause. Up to half of each pause is random.
+var searchBackoff = wait.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
+
 const (
 	// askPause is the pause between two attempts of AskLeader.
 	askPause = 100 * time.Millisecond
-	// firstBackoff and lastBackoff bound the pause of LeaderSearch.Pause. It doubles each time, and up to half of it is
-	// random.
-	firstBackoff = 50 * time.Millisecond
-	lastBackoff  = time.Second
 	// avoidTimedOut is how long a search avoids a manager that did not answer in time, if it knows other managers. It
 	// does so even if those still name that manager as the leader: another attempt would take as long again.
 	avoidTimedOut = 2 * time.Second
@@ -154,6 +153,6 @@ func (s *LeaderSearch) Reset() { s.backoff, s.followed = 0, false }
 
 // Pause waits before the next manager is called, longer each time, or until ctx ends.
 func (s *LeaderSearch) Pause(ctx context.Context) {
-	s.backoff = min(max(2*s.backoff, firstBackoff), lastBackoff)
+	s.backoff = searchBackoff.Next(s.backoff)
 	wait.Sleep(ctx, s.backoff/2+rand.N(s.backoff/2+1))
 }

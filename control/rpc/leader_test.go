@@ -36,7 +36,7 @@ func TestSearchDoesNotSpin(t *testing.T) {
 	for range 20 {
 		s.Pause(ctx)
 	}
-	if s.backoff != lastBackoff {
+	if s.backoff != searchBackoff.Max {
 		t.Errorf("back-off %s", s.backoff)
 	}
 }

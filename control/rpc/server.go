@@ -18,6 +18,7 @@ import (
 
 	"shoal/control/ca"
 	"shoal/internal/connlimit"
+	"shoal/internal/wait"
 )
 
 // Config configures a server. All fields but Dial, Members and Logger must be set.
@@ -144,7 +145,8 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 // accept accepts connections until the listener is closed. After an error, such as too many open files, it waits and
 // tries again.
 func (s *Server) accept() {
-	wait := 5 * time.Millisecond
+	backoff := wait.Backoff{Min: 5 * time.Millisecond, Max: time.Second}
+	var pause time.Duration
 	for {
 		conn, err := s.listener.Accept()
 		if errors.Is(err, net.ErrClosed) || s.ctx.Err() != nil {
@@ -155,11 +157,11 @@ func (s *Server) accept() {
 		}
 		if err != nil {
 			s.cfg.Logger.Error("accept on the control port", "addr", s.Addr(), "error", err)
-			time.Sleep(wait)
-			wait = min(2*wait, time.Second)
+			pause = backoff.Next(pause)
+			time.Sleep(pause)
 			continue
 		}
-		wait = 5 * time.Millisecond
+		pause = 0
 		s.begin(conn)
 	}
 }

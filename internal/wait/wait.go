@@ -1,9 +1,10 @@
-// Package wait has the waits that end with a context: for time to pass, for an attempt that succeeds, and for a
-// semaphore that belongs to a key. It also tells what happens for the first time in a while from its repetitions.
+// Package wait provides waits that a context can cancel: sleeps, retries with exponential backoff, and semaphores per
+// key. It also rate-limits repeated events, such as log messages.
 package wait
 
 import (
 	"context"
+	"iter"
 	"sync"
 	"time"
 
@@ -20,17 +21,35 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// An attempt of Retry is repeated after firstPause, and then after twice as long each time, up to lastPause.
-const (
-	firstPause = 100 * time.Millisecond
-	lastPause  = 5 * time.Second
-)
+// Backoff is an exponential backoff between two delays.
+type Backoff struct{ Min, Max time.Duration }
+
+// Next returns the delay that follows the previous one: twice as long, within the bounds. Next(0) is Min.
+func (b Backoff) Next(previous time.Duration) time.Duration {
+	return min(max(2*previous, b.Min), b.Max)
+}
+
+// Attempts yields the attempt numbers 1, 2, 3 and so on, and sleeps between them. The first attempt starts immediately.
+// The sequence ends when ctx ends during a sleep.
+func (b Backoff) Attempts(ctx context.Context) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		var delay time.Duration
+		for attempt := 1; yield(attempt); attempt++ {
+			delay = b.Next(delay)
+			if Sleep(ctx, delay) != nil {
+				return
+			}
+		}
+	}
+}
+
+var retryBackoff = Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
 
 // Retry calls try until it succeeds or returns an error that again does not accept. It makes no attempt later than
 // patience after the first one, nor after the end of ctx. It returns the error of the last attempt.
 func Retry(ctx context.Context, patience time.Duration, again func(error) bool, try func() error) error {
 	began := time.Now()
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+	for pause := retryBackoff.Min; ; pause = retryBackoff.Next(pause) {
 		err := try()
 		left := patience - time.Since(began)
 		if err == nil || !again(err) || left <= 0 || Sleep(ctx, min(pause, left)) != nil {

@@ -26,7 +26,10 @@ func (w *worker) awaitAccept(ctx context.Context, t *api.Task) (timedOut bool) {
 	defer cancel()
 	ports, all := w.listenPorts(t)
 	began, told := time.Now(), false
-	for poll := acceptPollMin; len(ports) > 0 && ctx.Err() == nil; poll = min(2*poll, acceptPollMax) {
+	if len(ports) == 0 {
+		return false
+	}
+	for range (wait.Backoff{Min: acceptPollMin, Max: acceptPollMax}).Attempts(ctx) {
 		if w.accepts(ctx, t, ports, all) {
 			return false
 		}
@@ -34,9 +37,8 @@ func (w *worker) awaitAccept(ctx context.Context, t *api.Task) (timedOut bool) {
 			told = true
 			w.setPendingReason(notListeningReason(ports, all))
 		}
-		wait.Sleep(ctx, poll)
 	}
-	return len(ports) > 0
+	return true
 }
 
 // closedPortsPoll is the longest pause between two probes of a running task whose published port is closed.
@@ -49,7 +51,8 @@ func (w *worker) watchClosedPorts(ctx context.Context, t *api.Task) {
 	if len(t.Ports) == 0 || len(ports) == 0 || !all {
 		return
 	}
-	for poll := acceptPollMax; wait.Sleep(ctx, poll) == nil; poll = min(2*poll, closedPortsPoll) {
+	backoff := wait.Backoff{Min: acceptPollMax, Max: closedPortsPoll}
+	for poll := backoff.Min; wait.Sleep(ctx, poll) == nil; poll = backoff.Next(poll) {
 		if w.status().State != swarm.TaskStateRunning {
 			continue
 		}

@@ -16,11 +16,8 @@ import (
 	"shoal/internal/wait"
 )
 
-// A call that has failed is repeated after firstPause, and then after twice as long each time, up to lastPause.
-const (
-	firstPause = 100 * time.Millisecond
-	lastPause  = 10 * time.Second
-)
+// callBackoff is the pause before a failed call is repeated.
+var callBackoff = wait.Backoff{Min: 100 * time.Millisecond, Max: 10 * time.Second}
 
 // nameMax is how much of a volume's name its driver gets, in bytes. The interface allows 128 with the id behind it.
 const nameMax = 100
@@ -31,8 +28,8 @@ func (s *Store) start(ctx context.Context, call api.VolumeCall) {
 	s.running[call] = cancel
 	go func() {
 		defer cancel()
-		for pause := firstPause; ; pause = min(2*pause, lastPause) {
-			if s.note(ctx, s.attempt(ctx, call)) || wait.Sleep(ctx, pause) != nil {
+		for range callBackoff.Attempts(ctx) {
+			if s.note(ctx, s.attempt(ctx, call)) {
 				break
 			}
 		}

@@ -128,7 +128,7 @@ func (l *loop) Run(ctx context.Context) {
 		err := l.step(ctx)
 		ended := time.Now()
 		if err != nil {
-			backoff = min(max(2*backoff, backoffMin), l.cfg.BackoffMax)
+			backoff = wait.Backoff{Min: backoffMin, Max: l.cfg.BackoffMax}.Next(backoff)
 			l.backOff(ctx, backoff)
 			continue
 		}

@@ -147,7 +147,8 @@ func (s *Store) keep(r *record) {
 	s.wg.Go(func() {
 		defer close(done)
 		defer cancel()
-		for pause := minPause; ; pause = min(2*pause, maxPause) {
+		backoff := wait.Backoff{Min: minPause, Max: maxPause}
+		for pause := minPause; ; pause = backoff.Next(pause) {
 			since := time.Now()
 			st, err := s.cfg.Runtime.Wait(ctx, r.ID)
 			if ctx.Err() != nil {

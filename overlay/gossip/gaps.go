@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"shoal/internal/wait"
 	"shoal/overlay/endpoint"
 )
 
@@ -37,7 +38,7 @@ func (p *gapPlan) next(now time.Time, behind []string, urgent map[string]bool) (
 		if !try.at.After(now) {
 			ask = append(ask, owner)
 			try.at, try.pulls = now.Add(try.delay), try.pulls+1
-			try.delay = min(2*try.delay, p.most)
+			try.delay = wait.Backoff{Min: p.first, Max: p.most}.Next(try.delay)
 		}
 		due[owner] = try
 		if left := try.at.Sub(now); sleep == 0 || left < sleep {
