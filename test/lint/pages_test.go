@@ -135,7 +135,7 @@ func TestPagesNameFilesThatAreThere(t *testing.T) {
 	}
 }
 
-// placed matches a name of the code and the file that has it, such as "`additions` in `control/api/since.go`".
+// placed matches a name of the code and the file that has it, such as "`additions` in `control/api/additions.go`".
 var placed = regexp.MustCompile("`(?:[a-z]+\\.)?([A-Za-z]+)`(?:\\s+in\\s+|\\s+\\()`([a-z]+/[a-z0-9_/]+\\.go)`")
 
 // TestPagesNameCodeThatIsThere checks that a file has the name for which a page refers to it.

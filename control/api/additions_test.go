@@ -63,7 +63,7 @@ func TestEveryAdditionIsListed(t *testing.T) {
 		if !slices.Contains(old, path) && !known(path) {
 			t.Errorf(
 				"%s is new, and managers of version 1 would drop it: say since which version it exists, "+
-					"in additions (since.go) or for a whole kind in KindInfo.Since",
+					"in additions (additions.go) or for a whole kind in KindInfo.Since",
 				path)
 		}
 	}
