@@ -81,6 +81,7 @@ func handler(exit func(int)) http.Handler {
 	})
 	mux.HandleFunc("GET /show", show)
 	mux.HandleFunc("GET /slow", slow)
+	mux.HandleFunc("GET /visits", visits)
 	mux.HandleFunc("GET /exit", func(w http.ResponseWriter, r *http.Request) {
 		code, err := number(r, "code", 255)
 		if err != nil {
