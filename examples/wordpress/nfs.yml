@@ -1,4 +1,5 @@
-# Put over wordpress.yml: the database's files are on a server, and containers outside the stack may ask it.
+# An override for stack.yml that stores the database's files on the NFS server $SERVER. It runs only the database, and
+# lets standalone containers attach to its network.
 version: "3.7"
 
 services:

@@ -31,7 +31,7 @@ services:
       MYSQL_PASSWORD: wordpress
     deploy:
       placement:
-        constraints: [node.role == manager]
+        constraints: [node.role == manager] # with several managers, pin the database to one: node.hostname == NAME
 
 networks:
   wordpress:

@@ -53,7 +53,7 @@ func stackImages(t *testing.T) string {
 func runStacks(t *testing.T, l *lab.Lab, cli client, scripts, images string) {
 	tests := filepath.Join(filepath.Dir(labtest.Cache(t)), "test")
 	p := params(l, cli, map[string]string{
-		"IMAGES": images, "STACKS": filepath.Join(tests, "system", "stacks"),
+		"IMAGES": images, "STACKS": filepath.Join(filepath.Dir(tests), "examples"),
 		"PATIENCE": "3m", // nodes copy large images
 	})
 	p.Dir = filepath.Join(tests, "conformance", "testdata", scripts)
