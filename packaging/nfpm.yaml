@@ -7,11 +7,11 @@ maintainer: The Shoal developers <shoal@localhost>
 section: admin
 priority: optional
 description: |-
-  orchestrator for containers that the docker CLI drives
-  Shoal does the job of Docker Swarm mode: it runs services on a group of hosts,
-  with overlay networks, a routing mesh, virtual addresses and names. shoald is
-  the daemon of a node, netctl the operator's tool, and shoal-build serves
-  docker build.
+  container orchestrator that replaces Docker Swarm
+  Shoal runs services on a cluster of hosts, with overlay networks, a routing
+  mesh, virtual IPs and DNS. It works with the docker CLI and Compose files.
+  shoald is the daemon, netctl is the command-line tool, and shoal-build builds
+  images.
 depends:
   - containerd | containerd.io
   - runc | containerd.io

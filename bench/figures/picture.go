@@ -23,9 +23,9 @@ func drawScaling(points []point) []byte {
 		title, colour string
 		value         func(point) float64
 	}{
-		{"requests a second", "#555", func(p point) float64 { return float64(p.rate) }},
+		{"requests per second", "#555", func(p point) float64 { return float64(p.rate) }},
 		{"running tasks", "#1565c0", func(p point) float64 { return float64(p.tasks) }},
-		{"time of an answer, 99th percentile, ms", "#c62828", func(p point) float64 { return p.p99.Seconds() * 1e3 }},
+		{"response time, 99th percentile, ms", "#c62828", func(p point) float64 { return p.p99.Seconds() * 1e3 }},
 	} {
 		var values []float64
 		for _, p := range points {

@@ -54,13 +54,13 @@ func TestRun(t *testing.T) {
 		want         []string
 	}{
 		{"verdicts", played, []string{
-			`held +Three hosts`, `held +One holds +yes\n`, `DID NOT HOLD +One has other output.* no '\^yes'\n`,
-			`DID NOT HOLD +One waits .*this command failed`, `held +Nothing is left`, `\n3 of 5 held`,
+			`passed +Three hosts`, `passed +One holds +yes\n`, `FAILED +One has other output.* does not match '\^yes'\n`,
+			`FAILED +One waits .*this command failed`, `passed +No namespace`, `\n3 of 5 checks passed`,
 		}},
 		{"hangs", "# One hangs\nwhoami hang\n",
-			[]string{`DID NOT HOLD +One hangs +this command failed`, `\n2 of 3 held`}},
+			[]string{`FAILED +One hangs +this command failed`, `\n2 of 3 checks passed`}},
 		{"interrupted", "# One is not waited for\nwhoami interrupt\nwhoami too late\n", []string{
-			`DID NOT HOLD +One is not waited for +the show was broken off`, `held +Nothing is left`, `\n2 of 3 held`}},
+			`FAILED +One is not waited for +the demo was interrupted`, `passed +No namespace`, `\n2 of 3 checks passed`}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			text, err := play(t, test.script)

@@ -20,15 +20,15 @@ import (
 const usage = `usage: labctl [-dir DIR] COMMAND
 
   up [-hosts N] [-shoald PROGRAM] [-image FILE,...] [-daemon-flags FLAGS] [-prefix NAME] [-subnet CIDR] [-disk xfs|ext4]
-     [-no-cluster]      make the lab, return when all is ready
-  down                  take it away, and check that nothing is left
-  heal                  start again what was killed or cut, wait until all is ready
-  status                what runs
-  cut HOST              power cut: cable out, daemon and tasks killed
-  stop HOST, kill HOST  stop or kill the daemon, leave the tasks
-  unplug HOST, plug HOST   take the cable out, put it in
-  freeze HOST, thaw HOST   stop every process of the host, let them go on
-  exec HOST -- COMMAND  run a command in the host's network
+     [-no-cluster]         Create the lab and wait until it is ready
+  down                     Remove the lab and check that nothing is left
+  heal                     Restart failed hosts and daemons, and wait until they are ready
+  status                   List the hosts
+  cut HOST                 Cut the power: disconnect the host and kill its daemon and tasks
+  stop HOST, kill HOST     Stop or kill the daemon, and leave the tasks running
+  unplug HOST, plug HOST   Disconnect or reconnect the host's network
+  freeze HOST, thaw HOST   Pause or resume all processes of the host
+  exec HOST -- COMMAND     Run a command in the host's network namespace
 `
 
 func main() {
@@ -130,16 +130,16 @@ func up(ctx context.Context, dir string, args []string) error {
 	}
 	beside := func(name string) string { return filepath.Join(filepath.Dir(here), name) }
 	flags := flag.NewFlagSet("up", flag.ContinueOnError)
-	hosts := flags.Int("hosts", lab.DefaultHosts, "how many hosts")
-	shoald := flags.String("shoald", beside("shoald"), "the daemon's program; empty for none")
+	hosts := flags.Int("hosts", lab.DefaultHosts, "number of hosts")
+	shoald := flags.String("shoald", beside("shoald"), "path of the daemon, or empty to run no daemons")
 	images := flags.String("image", beside("whoami.tar")+","+beside("whoami-v2.tar"),
 		"archives to load on the first host")
-	more := flags.String("daemon-flags", "", "further flags of shoald, separated by blanks")
-	prefix := flags.String("prefix", lab.DefaultPrefix, "how the names of the namespaces begin")
+	more := flags.String("daemon-flags", "", "extra flags for shoald, separated by spaces")
+	prefix := flags.String("prefix", lab.DefaultPrefix, "prefix of the namespace names")
 	disk := flags.String("disk", "", "give each host a disk: xfs or ext4; cut then loses what was not synced")
 	subnet := flags.String("subnet", lab.DefaultSubnet, "a /24 for the hosts")
-	six := flags.Bool("underlay6", false, "hosts speak with each other over IPv6")
-	alone := flags.Bool("no-cluster", false, "leave out the cluster and the images")
+	six := flags.Bool("underlay6", false, "use IPv6 between the hosts")
+	alone := flags.Bool("no-cluster", false, "do not create a cluster or load images")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -179,12 +179,12 @@ func down(ctx context.Context, l *lab.Lab) error {
 	if len(left) > 0 {
 		return fmt.Errorf("left behind:\n\t%s", strings.Join(left, "\n\t"))
 	}
-	return say("%d hosts are taken away, nothing is left of them", len(l.Hosts()))
+	return say("removed %d hosts", len(l.Hosts()))
 }
 
 func status(l *lab.Lab) error {
 	for _, h := range l.Hosts() {
-		state := "shoald does not run"
+		state := "shoald is not running"
 		if pid, runs := l.DaemonPid(h); runs {
 			state = fmt.Sprintf("shoald is process %d", pid)
 		}

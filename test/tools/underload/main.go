@@ -96,7 +96,7 @@ func run(ctx context.Context, out io.Writer, tasks int, addresses, command []str
 		return err
 	}
 	impact := load.Measure(prober.Samples(), began, over, until)
-	_, err := fmt.Fprintf(out, "%s%sexactly %d tasks answer everywhere after %s\n%s\n",
+	_, err := fmt.Fprintf(out, "%s%sexactly %d tasks respond on every path after %s\n%s\n",
 		load.Details(impact.During.Failures, began), load.Details(impact.After.Failures, began),
 		tasks, load.Round(over.Sub(began)), impact)
 	return err
@@ -132,7 +132,7 @@ func allAnswer(ctx context.Context, tasks int, routes []*load.Route) error {
 			seen[task] = true
 		}
 		if len(seen) != tasks {
-			return fmt.Errorf("%s: %d tasks answer", route.Name, len(seen))
+			return fmt.Errorf("%s: %d tasks respond", route.Name, len(seen))
 		}
 	}
 	return nil

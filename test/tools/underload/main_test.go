@@ -86,8 +86,8 @@ func TestWholeWantsExactlyThatManyTasks(t *testing.T) {
 	}
 	for _, wrong := range []int{1, 3} {
 		err := whole(ctx, wrong, []*load.Route{two})
-		if err == nil || !strings.Contains(err.Error(), "2 tasks answer") {
-			t.Errorf("2 tasks answer, not %d: %v", wrong, err)
+		if err == nil || !strings.Contains(err.Error(), "2 tasks respond") {
+			t.Errorf("2 tasks respond, not %d: %v", wrong, err)
 		}
 	}
 }
