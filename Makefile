@@ -16,16 +16,16 @@ GOLANGCI := .cache/tools/golangci-lint
 .PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim stacks migration
 .DEFAULT_GOAL := help
 
-help: ## this list
+help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
 
 setup:
 	@$(PACKAGES) run
 
 setup-long:
-	@$(PACKAGES) vm conformance bench bpf page
+	@$(PACKAGES) vm conformance bench tutorial bpf page
 
-build: ## shoald and netctl, static, into bin/
+build: ## build shoald, netctl and the sample images into bin/
 	@mkdir -p bin
 	go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoald ./cmd/netctl
 	go build -ldflags '-s -w -X main.version=v1' -o bin/whoami ./cmd/whoami
@@ -34,22 +34,22 @@ build: ## shoald and netctl, static, into bin/
 	go run ./test/tools/image -bin bin/whoami -tag shoal/whoami:latest -o bin/whoami.tar
 	go run ./test/tools/image -bin bin/whoami-v2 -tag shoal/whoami:v2 -o bin/whoami-v2.tar
 
-build-race: ## shoald with the race detector, into bin/race/
+build-race: ## build shoald with the race detector into bin/race/
 	@$(PACKAGES) race
 	CGO_ENABLED=1 go build -race -ldflags '-X main.version=$(VERSION)' -o bin/race/ ./cmd/shoald
 
-clients: ## netctl for macOS and Windows, into bin/; GOARCH=arm64 for Apple's processors; minutes the first time
+clients: ## build netctl for macOS and Windows into bin/; set GOARCH=arm64 for Apple silicon
 	GOOS=darwin go build -ldflags '$(LDFLAGS)' -o bin/darwin/ ./cmd/netctl
 	GOOS=windows go build -ldflags '$(LDFLAGS)' -o bin/windows/ ./cmd/netctl
 
-builder: ## shoal-build, for docker build, into bin/; it has BuildKit in it, and takes minutes the first time
+builder: ## build shoal-build into bin/; it contains BuildKit, so the first build takes minutes
 	@mkdir -p bin
 	go build -C cmd/shoal-build -ldflags '-s -w' -o ../../bin/ .
 
-deb: build builder ## a Debian package of shoald, netctl and shoal-build: bin/shoal_*.deb
+deb: build builder ## build the Debian package bin/shoal_*.deb
 	packaging/deb $(VERSION)
 
-release: build $(ARCHITECTURES:%=programs-%) ## Debian packages and static archives for amd64 and arm64, with checksums: bin/release
+release: build $(ARCHITECTURES:%=programs-%) ## build packages and archives for amd64 and arm64 into bin/release
 	packaging/release $(VERSION) $(ARCHITECTURES)
 
 programs-%:
@@ -57,16 +57,16 @@ programs-%:
 	GOARCH=$* go build -ldflags '$(LDFLAGS)' -o bin/linux-$*/ ./cmd/shoald ./cmd/netctl
 	GOARCH=$* go build -C cmd/shoal-build -ldflags '-s -w' -o ../../bin/linux-$*/ .
 
-demo: setup build $(if $(filter 1,$(RACE)),build-race) ## three hosts run a service through failures; RACE=1 adds the race detector
+demo: setup build $(if $(filter 1,$(RACE)),build-race) ## run a three-node cluster through failures; RACE=1 adds the race detector
 	test/tools/demo/run $(if $(filter 1,$(RACE)),-shoald $(CURDIR)/bin/race/shoald)
 
-lab: setup build ## bring up HOSTS=3 hosts and leave them
+lab: setup build ## start a cluster of HOSTS=3 hosts on this machine
 	bin/labctl up --hosts $(HOSTS)
 
-lab-down: ## take the lab away
+lab-down: ## remove the lab
 	bin/labctl down
 
-lab-heal: ## start again whatever of the lab was killed or cut
+lab-heal: ## restart the failed hosts and daemons of the lab
 	bin/labctl heal
 
 $(GOLANGCI): test/lint/tools/go.mod test/lint/tools/go.sum
@@ -104,11 +104,11 @@ test-all: ## every suite, including those that CI leaves out
 	go test -tags lab -count=1 -parallel 8 -run '^TestScripts$$/^(debian|installed)$$' ./test/conformance
 	$(MAKE) -j1 sim test-builder stacks migration machine
 
-pictures: setup build ## the screenshots of netctl ui in docs/images
+pictures: setup build ## update the screenshots of the web UI in docs/images
 	@$(PACKAGES) page
 	$(RUNNER) webui
 	go run ./bench/scale cluster -nodes 50 -gossip 0 -steps page
-	cp .cache/page/*.png docs/images/
+	for image in docs/images/*.png; do cp .cache/page/$${image##*/} $$image || exit; done
 
 test-builder: setup build builder $(GOLANGCI) ## linters and tests of shoal-build, and docker build on a lab
 	@$(PACKAGES) conformance builder
@@ -149,11 +149,11 @@ migration: setup build ## a swarm of three dockerds moves to Shoal under load, a
 	test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=migration,ipvs \
 		-- .cache/migrate.test -test.v -test.run '^TestRoutingMesh$$'
 
-bench: setup build ## compare direct, raw balancer, HAProxy, Swarm's path and Shoal: .cache/bench
+bench: setup build ## compare Shoal's datapaths with their peers; the report is in .cache/bench
 	@$(PACKAGES) bench
 	bin/mesh $(BENCH)
 
-bench-vm: setup build ## the same, with fewer rounds, under a kernel that has IPVS
+bench-vm: setup build ## run a shorter benchmark in QEMU, on a kernel that has IPVS
 	@$(PACKAGES) vm bench
 	@mkdir -p .cache/bench
 	test/tools/vm/run --count --timeout 1500 --rw .cache/bench -- bin/mesh -title vm -rounds 6 -slice 50ms -services 1000 -patience 5m $(BENCH)

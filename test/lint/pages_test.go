@@ -77,13 +77,10 @@ func anchorsOf(page string) map[string]bool {
 	return found
 }
 
-// TestPagesAreNarrow checks that no line of text has more than 160 characters. Rows of tables may, and what programs
-// print, as do all pages below docs/internals/bench.
+// TestPagesAreNarrow checks that no line of text has more than 160 characters.
+// Table rows and code blocks are exempt.
 func TestPagesAreNarrow(t *testing.T) {
 	for page, text := range files(t, ".md") {
-		if strings.HasPrefix(page, filepath.Join(root, "docs/internals/bench/")) {
-			continue
-		}
 		for line := range strings.Lines(fenced.ReplaceAllString(text, "")) {
 			if n := utf8.RuneCountInString(strings.TrimSuffix(line, "\n")); n > 160 && !strings.HasPrefix(line, "|") {
 				t.Errorf("%s has a line of %d characters: %.60s...", page, n, line)

@@ -56,7 +56,7 @@ var row = regexp.MustCompile("(?m)^\\| `([^`]+)` \\| (truth|cache|output) \\|")
 // classes reads the table, in which ID and NAME stand for anything.
 func classes(t *testing.T) (out []class) {
 	t.Helper()
-	text, err := os.ReadFile("../../../docs/internals/architecture.md")
+	text, err := os.ReadFile("../../../docs/internals/state-on-disk.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func classOf(t *testing.T, list []class, path string) string {
 			return c.name
 		}
 	}
-	t.Errorf("docs/internals/architecture.md does not say what %s is", path)
+	t.Errorf("docs/internals/state-on-disk.md does not say what %s is", path)
 	return ""
 }
 

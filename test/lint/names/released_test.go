@@ -28,7 +28,7 @@ func TestReleasedStays(t *testing.T) {
 	released := strings.Split(strings.TrimSpace(string(raw)), "\n")
 	now := slices.Concat(flags(t, "netctl"), flags(t, "shoald"), labels(t),
 		rows(t, "metric", "../../../docs/reference/metrics.md", "(?m)^\\| `(shoal_[a-z_]+)` \\| ([a-z]+) \\|"),
-		rows(t, "file", "../../../docs/internals/architecture.md", "(?m)^\\| `([^`]+)` \\| (truth|cache|output) \\|"))
+		rows(t, "file", "../../../docs/internals/state-on-disk.md", "(?m)^\\| `([^`]+)` \\| (truth|cache|output) \\|"))
 	slices.Sort(now)
 	if *writeReleased {
 		all := slices.Concat(released, now)

@@ -1,0 +1,22 @@
+services:
+  web:
+    image: shoal/whoami:latest
+    ports: ["8080:80"]
+    environment:
+      REDIS_ADDR: db:6379
+    deploy:
+      replicas: 3
+      update_config:
+        order: start-first
+        failure_action: rollback
+
+  db:
+    image: redis:7-alpine
+    command: redis-server --appendonly yes --protected-mode no
+    volumes: [data:/data]
+    deploy:
+      placement:
+        constraints: [node.hostname == h1] # the volume is on this node
+
+volumes:
+  data:
