@@ -9,7 +9,9 @@ import (
 
 	"shoal/control/api"
 	"shoal/node/agent"
+	"shoal/node/cluster"
 	"shoal/node/containers"
+	"shoal/node/engineapi"
 	"shoal/node/netsync"
 	"shoal/node/netview"
 	"shoal/node/runtime"
@@ -39,12 +41,10 @@ func (d *Daemon) node() (*running, error) {
 	if r := d.running.Load(); r != nil {
 		return r, nil
 	}
-	d.mu.Lock()
-	member, busy, excluded := d.member != nil, d.busy, d.excluded
-	d.mu.Unlock()
+	member, busy, excluded := d.cluster.Status()
 	switch {
 	case busy:
-		return nil, errBusy()
+		return nil, cluster.ErrBusy
 	case d.base == nil || d.base.Err() != nil:
 		return nil, api.Errorf(api.Unavailable, "shoald is stopping")
 	}
@@ -95,14 +95,14 @@ func (d *Daemon) containerNode() (containers.Node, error) {
 	return r.syncer, nil
 }
 
-// hasLocal reports whether the node has containers or networks of its own.
-func (d *Daemon) hasLocal() bool {
+// HasStandalone reports whether the node has containers or networks of its own.
+func (d *Daemon) HasStandalone() bool {
 	return d.serviceless != nil && len(d.serviceless.Records())+len(d.bridges.List()) > 0
 }
 
-// resumeAlone starts the agent and the syncer of a node that takes no part in a cluster, if it has work for them.
-func (d *Daemon) resumeAlone() {
-	if !d.hasLocal() {
+// ResumeStandalone starts the agent and the syncer of a node that is not a running member, if it has work for them.
+func (d *Daemon) ResumeStandalone() {
+	if !d.HasStandalone() {
 		return
 	}
 	if _, err := d.node(); err != nil && api.KindOf(err) != api.Unavailable {
@@ -118,11 +118,27 @@ func (d *Daemon) stopAlone() {
 	}
 }
 
-// pauseAlone is stopAlone for callers that do not hold switching.
-func (d *Daemon) pauseAlone() {
+// StopStandalone is stopAlone for callers that do not hold switching.
+func (d *Daemon) StopStandalone() {
 	d.switching.Lock()
 	defer d.switching.Unlock()
 	d.stopAlone()
+}
+
+// ReplaceStandalone implements cluster.Daemon.
+func (d *Daemon) ReplaceStandalone(start func() error) error {
+	d.switching.Lock()
+	defer d.switching.Unlock()
+	d.stopAlone()
+	return start()
+}
+
+// SyncNetwork implements cluster.Daemon.
+func (d *Daemon) SyncNetwork(ctx context.Context) error {
+	if r := d.running.Load(); r != nil {
+		return r.syncer.Sync(ctx)
+	}
+	return nil
 }
 
 // startAlone starts an agent and a syncer without a cluster. suspended is set if the node belongs to a cluster in which
@@ -182,3 +198,18 @@ func (noCluster) Revision() uint64                          { return 0 }
 func (noCluster) Applied(*endpoint.View, uint64, ...string) {}
 func (noCluster) GossipStats() gossip.Stats                 { return gossip.Stats{} }
 func (noCluster) GossipStep() uint64                        { return 0 }
+
+// refreshContainers makes the agent follow a change of the containers outside services.
+func (d *Daemon) refreshContainers() {
+	if r := d.running.Load(); r != nil {
+		r.agent.Refresh()
+	}
+}
+
+// tasks returns the agent for the API, nil while none runs.
+func (d *Daemon) tasks() engineapi.Tasks {
+	if r := d.running.Load(); r != nil {
+		return r.agent
+	}
+	return nil
+}

@@ -1,8 +1,7 @@
 // Package daemon assembles a node: it creates the runtime, the API on its socket and, once the node is in a cluster,
 // the manager, gossip, network and agent, and connects them. It makes no decisions about tasks or networks.
 //
-// The files whose names begin with cluster are about the node's membership: how it makes or joins a cluster, comes back
-// to it after a restart, follows its role and certificates there, and leaves.
+// Package cluster manages the node's membership in a swarm.
 package daemon
 
 import (
@@ -24,14 +23,13 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"shoal/control/dockerapi/wire"
-	"shoal/control/manager"
-	"shoal/control/seal"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/hostrules"
 	"shoal/dns/resolvconf"
 	"shoal/internal/durable"
 	"shoal/node/agent"
 	"shoal/node/bridges"
+	"shoal/node/cluster"
 	"shoal/node/containers"
 	"shoal/node/csi"
 	"shoal/node/gate"
@@ -136,16 +134,11 @@ type Daemon struct {
 	running   atomic.Pointer[running]
 	switching sync.Mutex
 
-	mu       sync.Mutex
-	busy     bool // a join, init or leave is under way
-	member   *member
-	excluded error // why the node takes no part in its cluster, nil if it does
-	addrErr  error // why the running member has no usable address, nil if it has one
-	// autolock encrypts the keys that a manager keeps on disk.
-	autolock *seal.Autolock
-	base     context.Context
-	fatal    chan error
+	cluster *cluster.Node
+	base    context.Context
 }
+
+func (d *Daemon) path(name string) string { return filepath.Join(d.cfg.StateDir, name) }
 
 // Run runs a node until ctx ends. Its tasks keep running after that.
 func Run(ctx context.Context, cfg Config) error {
@@ -243,10 +236,9 @@ func (d *Daemon) Run(ctx context.Context) error {
 	if err := d.sweepVolumes(ctx); err != nil {
 		d.cfg.Logger.Warn("volumes may seem to be in use by containers that are gone", "error", err)
 	}
-	d.autolock = d.newAutolock()
-	d.resume()
-	defer d.stopMember()
-	defer d.pauseAlone()
+	d.cluster.Start(ctx)
+	defer d.cluster.Stop()
+	defer d.StopStandalone()
 	d.serviceless.Begin()
 	remote, err := d.listenRemote()
 	if err != nil {
@@ -261,7 +253,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	following.Go(func() { d.followCluster(ctx) })
-	following.Go(func() { d.supervise(ctx) })
+	following.Go(func() { d.cluster.Supervise(ctx) })
 	following.Go(func() { d.saveEvents(ctx) })
 	following.Go(func() { d.collectImages(ctx) })
 	server := &http.Server{
@@ -276,7 +268,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	}
 	select {
 	case err = <-served:
-	case err = <-d.fatal:
+	case err = <-d.cluster.Failed():
 	case <-ctx.Done():
 	}
 	return errors.Join(ignoreClosed(err), ignoreClosed(server.Close()))
@@ -330,58 +322,19 @@ func inheritedSocket(path string) (net.Listener, error) {
 	return nil, nil
 }
 
-// catchUpPatience bounds how long a request about the cluster waits for a manager that has just started.
-const catchUpPatience = 5 * time.Second
-
 // whenCaughtUp delays requests about the cluster until this manager has applied what was committed before its start,
 // so that it never answers from an older state.
 func (d *Daemon) whenCaughtUp(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if isAboutCluster(r.Method, r.URL.Path) {
-			if err := d.awaitManager(r); err != nil {
+			reads := r.Method == http.MethodGet || r.Method == http.MethodHead
+			if err := d.cluster.AwaitManager(r.Context(), reads); err != nil {
 				wire.WriteError(w, err)
 				return
 			}
 		}
 		h.ServeHTTP(w, r)
 	})
-}
-
-// awaitManager calls awaitState for this node's manager. It repeats that if the node was demoted and promoted
-// meanwhile, because the new manager must catch up too.
-func (d *Daemon) awaitManager(r *http.Request) error {
-	for {
-		m, mgr := d.current(), d.manager()
-		if m == nil || mgr == nil {
-			return nil
-		}
-		if err := awaitState(r, mgr); err != nil {
-			return err
-		}
-		if d.manager() == mgr {
-			m.relockBeforeRequest(mgr)
-			return nil
-		}
-	}
-}
-
-// awaitState waits until the manager can answer the request. Without a leader, reads are answered from the last known
-// state, which `docker info` marks with textStale.
-func awaitState(r *http.Request, m *manager.Manager) error {
-	reads := r.Method == http.MethodGet || r.Method == http.MethodHead
-	if _, stale := m.DisplayStore(); stale && reads {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), catchUpPatience)
-	defer cancel()
-	err := m.AwaitCaughtUp(ctx)
-	if _, stale := m.DisplayStore(); stale && reads {
-		return nil
-	}
-	if err == nil && !reads {
-		m.AwaitLatest(ctx) // include what another manager has just acknowledged
-	}
-	return err
 }
 
 // isAboutCluster reports whether a route answers from the cluster's state. Only cluster volumes can be updated.

@@ -15,12 +15,7 @@ import (
 )
 
 // nodeID returns this node's id, "" outside a cluster.
-func (d *Daemon) nodeID() string {
-	if m := d.current(); m != nil {
-		return m.state.NodeID
-	}
-	return ""
-}
+func (d *Daemon) nodeID() string { return d.cluster.Parts().NodeID }
 
 // lists reports whether the managers list a node as a manager.
 func (d *Daemon) lists(nodeID string) bool {
@@ -38,7 +33,7 @@ func (d *Daemon) clusterLogs() *logs.Cluster {
 	return &logs.Cluster{
 		Store: func() *store.Store { return cmp.Or(d.shownStore(), none) }, Self: d.nodeID, Local: &d.taskLogs,
 		Peers: func() logs.Peers {
-			if n := d.network(); n != nil {
+			if n := d.worker(); n != nil {
 				return n.peerClient
 			}
 			return nil
@@ -54,9 +49,9 @@ func (d *Daemon) forwarder(api *wire.Router, engine *engineapi.API) http.Handler
 	d.remote = remote.Server{API: remote.Guard(own, engine), Listed: d.lists, Logger: d.cfg.Logger}
 	all := &remote.Forwarder{
 		API: api, Find: engine.Find, Store: d.shownStore, Self: d.nodeID, Logger: d.cfg.Logger,
-		Missed: func(nodeID string) bool { n := d.network(); return n != nil && n.View().Down(nodeID) },
+		Missed: func(nodeID string) bool { n := d.worker(); return n != nil && n.View().Down(nodeID) },
 		Peers: func() http.RoundTripper {
-			if n := d.network(); n != nil {
+			if n := d.worker(); n != nil {
 				return n.peerClient
 			}
 			return nil
@@ -66,14 +61,4 @@ func (d *Daemon) forwarder(api *wire.Router, engine *engineapi.API) http.Handler
 		Next: all, Routes: api, Current: d.currentStore, Known: d.knownStore, OfAuthority: d.ofAuthority,
 		Ports: d.cfg.Remote.Ports(), Logger: d.cfg.Logger,
 	}
-}
-
-// knownStore returns this manager's copy of the cluster's state while a leader keeps it up to date, otherwise nil.
-func (d *Daemon) knownStore() *store.Store {
-	if mgr := d.manager(); mgr != nil {
-		if state, stale := mgr.DisplayStore(); !stale {
-			return state
-		}
-	}
-	return nil
 }

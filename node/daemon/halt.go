@@ -5,15 +5,11 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"shoal/control/api"
-	"shoal/control/ca"
-	"shoal/control/dispatch"
-	"shoal/control/rpc"
 	"shoal/dataplane/socklb"
 	"shoal/node/netsync"
 	"shoal/node/plan"
@@ -105,42 +101,12 @@ func (d *Daemon) clearNetwork(ctx context.Context) error {
 	return errors.Join(err, startErr, kernel.Close())
 }
 
-// haltedTimeout bounds how long a halted node looks for the leader.
-const haltedTimeout = 3 * time.Second
-
 // reportHalted tells the leader that the containers of this node have ended. Managers that do not learn of it notice
 // that heartbeats are missing, so a failure is only logged.
 func (d *Daemon) reportHalted(ctx context.Context) {
-	if err := d.tellLeader(ctx); err != nil {
+	if err := d.cluster.ReportHalted(ctx); err != nil {
 		d.cfg.Logger.Warn("the managers do not know yet that this node is halted", "error", err)
 	}
-}
-
-func (d *Daemon) tellLeader(ctx context.Context) error {
-	state, err := d.loadJoinState()
-	if err != nil || state == nil {
-		return err
-	}
-	others := slices.DeleteFunc(slices.Clone(state.Managers), func(addr string) bool {
-		return addr == state.AdvertiseAddr
-	})
-	if len(others) == 0 {
-		return nil
-	}
-	d.autolock = d.newAutolock()
-	if err := d.openAutolock(); err != nil { // a locked manager cannot prove who it is
-		return err
-	}
-	creds, err := ca.LoadIdentity(d.path("certificates"), d.autolock)
-	if err != nil {
-		return err
-	}
-	client := rpc.NewClient(ca.NewSource(creds), d.host.Underlay.Dial)
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, haltedTimeout)
-	defer cancel()
-	session := &dispatch.Client{RPC: client, NodeID: state.NodeID, Managers: func() []string { return others }}
-	return session.ReportHalted(ctx)
 }
 
 // sweepTimeout bounds how long the plugins of unused volumes hold up the node.
@@ -171,4 +137,30 @@ func (d *Daemon) sweepVolumes(ctx context.Context) error {
 	return d.volumes.Sweep(ctx, func(container string) bool {
 		return listed[container] || d.serviceless.Exists(container)
 	})
+}
+
+// RemoveClusterResources implements cluster.Daemon.
+func (d *Daemon) RemoveClusterResources(ctx context.Context) error {
+	err := errors.Join(d.removeTasks(ctx), d.serviceless.RemoveAttached(ctx), d.sweepVolumes(ctx),
+		d.clusterVolumes.Clear(ctx))
+	if !d.HasStandalone() {
+		d.StopStandalone() // if the node has never reached its managers
+		err = errors.Join(err, d.clearNetwork(ctx))
+	}
+	return err
+}
+
+// removeTasks removes every container that belongs to a task, with its anonymous volumes.
+func (d *Daemon) removeTasks(ctx context.Context) error {
+	list, err := d.containers.List(ctx)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, c := range list {
+		if c.Labels[runtime.LabelTask] != "" {
+			errs = append(errs, d.removeTask(ctx, c.ID, d.containers.Remove))
+		}
+	}
+	return errors.Join(errs...)
 }

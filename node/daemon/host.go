@@ -8,6 +8,7 @@ import (
 	"shoal/control/manager"
 	"shoal/dataplane/lb"
 	"shoal/node/agent"
+	"shoal/node/cluster"
 	"shoal/node/images"
 	"shoal/node/membership"
 	"shoal/node/metrics"
@@ -80,9 +81,13 @@ func (h Host) syncerDrivers(kernel Kernel, self plan.Self) netsync.Config {
 func New(cfg Config, host Host) *Daemon {
 	cfg.complete()
 	d := &Daemon{
-		cfg: cfg, host: host, capabilities: newCapabilities(host.Balancer), fatal: make(chan error, 1),
+		cfg: cfg, host: host, capabilities: newCapabilities(host.Balancer),
 		files: &hostFiles{path: cfg.ResolvConf, dns: cfg.DNS},
 	}
+	d.cluster = cluster.New(cluster.Config{
+		StateDir: cfg.StateDir, Hostname: cfg.Hostname, AdvertiseAddr: cfg.AdvertiseAddr, Election: cfg.Election,
+		GossipPort: cfg.GossipPort, Underlay: host.Underlay, Logger: cfg.Logger,
+	}, d)
 	d.images = images.New(images.Config{
 		Runtime: host.Runtime, Cluster: d.imageCluster, Logger: cfg.Logger,
 		Member: func() bool { return d.Info().LocalNodeState != swarm.LocalNodeStateInactive },
@@ -104,15 +109,13 @@ type Parts struct {
 
 // Parts returns the current components.
 func (d *Daemon) Parts() Parts {
-	m := d.current()
-	if m == nil {
-		return Parts{}
-	}
-	out := Parts{NodeID: m.joinState().NodeID, Manager: m.manager()}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.net != nil {
-		out.Membership, out.Agent = m.net.Membership, m.agent
+	p := d.cluster.Parts()
+	out := Parts{NodeID: p.NodeID, Manager: p.Manager}
+	if p.Worker != nil {
+		out.Membership, out.Agent = p.Worker.Network(), p.Worker.Agent()
 	}
 	return out
 }
+
+// Info returns the node's swarm status, as `docker info` shows it.
+func (d *Daemon) Info() swarm.Info { return d.cluster.Info() }

@@ -5,13 +5,10 @@ import (
 	"io"
 	"net/url"
 	"slices"
-	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/store"
-	"shoal/node/agent"
 	"shoal/node/engineapi"
 	"shoal/node/images"
 	"shoal/node/runtime"
@@ -21,14 +18,13 @@ import (
 // imagePeers implements images.Cluster.
 type imagePeers struct {
 	d *Daemon
-	n *clusterNetwork
-	a *agent.Agent
+	n *worker
 }
 
 // imageCluster returns the other nodes as sources of images, nil outside a cluster.
 func (d *Daemon) imageCluster() images.Cluster {
-	if n, a := d.network(), d.agent(); n != nil && a != nil {
-		return imagePeers{d, n, a}
+	if n := d.worker(); n != nil {
+		return imagePeers{d, n}
 	}
 	return nil
 }
@@ -37,7 +33,7 @@ func (d *Daemon) imageCluster() images.Cluster {
 func (p imagePeers) Peers() []images.Peer {
 	view := p.n.View()
 	var out []images.Peer
-	for id, n := range p.a.Assigned().Nodes {
+	for id, n := range p.n.agent.Assigned().Nodes {
 		if id == p.n.self.ID || view.Down(id) || n.Status.State == swarm.NodeStateDown {
 			continue
 		}
@@ -88,28 +84,6 @@ func (p imagePeers) Needs(asked []string) (needed []string, known bool) {
 		add(&t.Spec)
 	}
 	return slices.DeleteFunc(slices.Clone(asked), func(image string) bool { return !used[image] }), true
-}
-
-// currentPatience bounds how long currentStore waits for the leader. Nodes wait two seconds for a manager's answer.
-const currentPatience = time.Second
-
-// currentStore returns this manager's state, nil on a worker and if the state may lack services: after the manager's
-// start, and while it has no leader.
-func (d *Daemon) currentStore() *store.Store {
-	mgr := d.manager()
-	if mgr == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(d.base, currentPatience)
-	defer cancel()
-	if mgr.AwaitCaughtUp(ctx) != nil {
-		return nil
-	}
-	mgr.AwaitLatest(ctx)
-	if state, stale := mgr.DisplayStore(); !stale {
-		return state
-	}
-	return nil
 }
 
 // imageCollector returns the loop that removes unused images.

@@ -110,10 +110,7 @@ func (l localNetworks) Remove(ctx context.Context, id string) error {
 		return err
 	}
 	l.d.emitNetwork(events.ActionDestroy, id, map[string]string{"name": n.Spec.Name, "type": n.DriverState.Name})
-	if r := l.d.running.Load(); r != nil {
-		return r.syncer.Sync(ctx)
-	}
-	return nil
+	return l.d.SyncNetwork(ctx)
 }
 
 // subnetsInUse implements bridges.Config.InUse.

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"shoal/control/ca"
+	"shoal/node/cluster"
 	"shoal/node/settings"
 )
 
@@ -117,7 +118,7 @@ func TestRemoteAPI(t *testing.T) {
 	for _, name := range []string{"ca.pem", "server.pem", "server-key.pem"} {
 		ours.saveOnWindows(name)
 	}
-	d := &Daemon{cfg: Config{Remote: settings.Remote{
+	d := &Daemon{cluster: &cluster.Node{}, cfg: Config{Remote: settings.Remote{
 		Addrs: []string{"127.0.0.1:0"}, Authority: ours.file("ca.pem"), Cert: ours.file("server.pem"),
 		Key: ours.file("server-key.pem"),
 	}}}

@@ -4,24 +4,49 @@ import (
 	"net/http"
 	"net/http/pprof"
 
+	"shoal/control/backup"
 	"shoal/control/dockerapi"
 	"shoal/control/dockerapi/wire"
+	"shoal/node/cluster"
 	"shoal/node/engineapi"
 	"shoal/node/netview"
 )
 
 // routes returns the routes of the API socket.
-func (d *Daemon) routes(engine *engineapi.API, cluster *dockerapi.API) *wire.Router {
+func (d *Daemon) routes(engine *engineapi.API, swarm *dockerapi.API) *wire.Router {
 	rt := wire.NewRouter(d.cfg.Logger)
 	engine.Mount(rt)
-	cluster.Mount(rt)
-	cluster.MountOwn(rt, d.entrance)
+	swarm.Mount(rt)
+	swarm.MountOwn(rt, d.entrance)
 	d.mountViews(rt)
 	rt.Handle(http.MethodPost, "/shoal/rotate", d.rotate)
 	rt.Handle(http.MethodGet, snapshotPath, d.saveSnapshot)
 	rt.Handle(http.MethodPost, snapshotPath, d.restoreSnapshot)
 	mountProfiles(rt)
 	return rt
+}
+
+func (d *Daemon) saveSnapshot(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	view, err := d.cluster.Snapshot(r.Context())
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/gzip")
+	return backup.Write(w, view)
+}
+
+func (d *Daemon) restoreSnapshot(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	saved, err := backup.Read(r.Body)
+	if err != nil {
+		return err
+	}
+	q := r.URL.Query()
+	result, err := d.cluster.Restore(r.Context(), saved.View(),
+		cluster.AddrOptions{Listen: q.Get("listen"), Advertise: q.Get("advertise"), DataPath: q.Get("data-path")})
+	if err != nil {
+		return err
+	}
+	return wire.WriteJSON(w, http.StatusOK, result)
 }
 
 // mountViews adds the routes for netctl and Prometheus.
@@ -64,3 +89,6 @@ func mountProfiles(rt *wire.Router) {
 		},
 	)
 }
+
+// snapshotPath is the route with which netctl saves and restores the cluster's state.
+const snapshotPath = "/shoal/snapshot"

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"cmp"
 	"maps"
 	goruntime "runtime"
 
@@ -39,13 +38,4 @@ func (d *Daemon) defaults() agent.Defaults {
 		out.Ulimits = append(out.Ulimits, runtime.Ulimit{Name: l.Name, Soft: l.Soft, Hard: l.Hard})
 	}
 	return out
-}
-
-// advertise returns the address to advertise: what the user asks for, else that of the settings. The latter does not
-// count if the user names an address to listen at.
-func (d *Daemon) advertise(listen, asked string) string {
-	if host, _, err := splitAddr(listen); err == nil && !isAnyAddr(host) {
-		return asked
-	}
-	return cmp.Or(asked, d.cfg.AdvertiseAddr)
 }

@@ -3,41 +3,26 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
-	"fmt"
-	"net"
 	"net/http"
-	"net/netip"
 	"os"
 	"path/filepath"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal/control/api"
 	"shoal/control/api/labels"
-	"shoal/control/ca"
-	"shoal/control/dispatch"
 	"shoal/control/dockerapi"
-	"shoal/control/manager"
-	"shoal/control/rpc"
 	"shoal/dns/server"
-	"shoal/internal/connlimit"
 	"shoal/node/agent"
 	"shoal/node/containers"
 	"shoal/node/csi"
 	"shoal/node/engineapi"
 	"shoal/node/logs"
-	"shoal/node/membership"
 	"shoal/node/metrics"
 	"shoal/node/netsync"
 	"shoal/node/netview"
-	"shoal/node/peer"
 	"shoal/node/plan"
 	"shoal/node/plugins"
 	"shoal/node/volume"
-	"shoal/overlay/gossip"
-	"shoal/overlay/selftest"
 )
 
 // This file puts the node together: it shows which part gets what from which other. Host has what comes from the
@@ -47,7 +32,7 @@ import (
 // the containers outside services, for which the agent asks.
 func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	cluster := dockerapi.New(dockerapi.Config{
-		Store: d.shownStore, Proposer: d, Lifecycle: d, LocalNetworks: localNetworks{d},
+		Store: d.shownStore, Proposer: d.cluster, Lifecycle: d.cluster, LocalNetworks: localNetworks{d},
 		ResolveError: d.images.ResolveError, AddressPools: d.cfg.AddressPools, SubnetSize: d.cfg.SubnetSize,
 		Logs: d.clusterLogs().Serve,
 	})
@@ -108,78 +93,6 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	return d.whenCaughtUp(d.forwarder(routes, engine)), nil
 }
 
-// newMember creates the member and, on a manager, starts the manager. Both need no answer of another node.
-func (d *Daemon) newMember(state *joinState, creds *ca.Credentials) (*member, error) {
-	key, err := membership.Key(d.path("network"), d.cfg.Logger)
-	if err != nil {
-		return nil, err
-	}
-	m := &member{
-		d: d, state: state, source: ca.NewSource(creds), endpointKey: key, ready: make(chan struct{}),
-		obstacle:    make(chan error, 1),
-		desiredRole: newLatest[swarm.NodeRole](), authority: newLatest[*api.Cluster](),
-	}
-	m.client = rpc.NewClient(m.source, m.dial)
-	m.session = &dispatch.Client{RPC: m.client, NodeID: state.NodeID, Managers: m.Managers, Logger: d.cfg.Logger,
-		WhyNoLeader: m.whyNoLeader, Usage: func() []api.Usage { return m.sampler.Load().Usage() }}
-	if state.Role != swarm.NodeRoleManager {
-		err = d.forgetState() // files that only managers may have
-	} else {
-		err = m.startManager(false)
-	}
-	if err != nil {
-		m.client.Close()
-		return nil, err
-	}
-	return m, nil
-}
-
-// startManager starts the manager with the state on disk, with alone as the only one of its cluster. runManager
-// starts its loop.
-func (m *member) startManager(alone bool) error {
-	state := m.joinState()
-	listener, err := m.d.host.Underlay.Listen("tcp", state.ListenAddr)
-	if err != nil {
-		return portError(fmt.Errorf("control port: %w", err), portOf(state.ListenAddr),
-			"give this manager another one with --listen-addr and --advertise-addr")
-	}
-	mgr, err := manager.Start(manager.Config{
-		NodeID: state.NodeID, Node: m, Dir: m.d.path("raft"), Autolock: m.d.autolock,
-		Listener: listener, Advertise: state.AdvertiseAddr, Dial: m.dial,
-		Source: m.source, Client: m.client, Election: m.d.cfg.Election, Logger: m.d.cfg.Logger,
-		WasMember: state.restarted, Recover: alone,
-	})
-	if err != nil {
-		return err
-	}
-	m.part.Store(&managerPart{Manager: mgr, stop: func() {}})
-	return nil
-}
-
-// startNetwork starts the node's part of the cluster's network. The loops start later, with Run.
-func (m *member) startNetwork(cluster *api.Cluster, self *api.Node, epoch uint64) (*clusterNetwork, error) {
-	n := &clusterNetwork{m: m, meter: &netview.Meter{}}
-	if err := n.openKernel(cluster, self); err != nil {
-		return nil, err
-	}
-	if err := n.newMembership(epoch); err != nil {
-		return nil, errors.Join(err, n.kernel.Close())
-	}
-	n.setEpochs(cluster.TunnelKeys)
-	n.prober = selftest.New(selftest.Config{
-		Targets: n.targets, UseSoftwareChecksums: n.Syncer().FillChecksums, Logger: m.d.cfg.Logger,
-		UseDirect: n.Syncer().SetDirectNodes,
-		Report:    func(messages []string) { m.d.capabilities.setNetworkMessages("data path", messages) },
-	})
-	n.peerServer = peer.NewServer(m.d.peerRouter(), n.Admit, m.d.cfg.Logger)
-	if err := n.startGossip(cluster); err != nil {
-		n.names.Close()
-		return nil, errors.Join(err, n.peerServer.Close(), n.kernel.Close())
-	}
-	n.peerClient = peer.NewClient(n.Gossip().Dial)
-	return n, nil
-}
-
 // self describes the node for the plan of its network, as far as that does not depend on a cluster.
 func (d *Daemon) self() plan.Self {
 	missing := d.host.Unsupported
@@ -216,24 +129,6 @@ func (d *Daemon) openKernel(self *plan.Self) (Kernel, error) {
 	return kernel, nil
 }
 
-// openKernel opens the kernel and describes the node as a member of its cluster.
-func (n *clusterNetwork) openKernel(cluster *api.Cluster, self *api.Node) (err error) {
-	m := n.m
-	if self.Number == 0 {
-		return errors.New("the managers gave this node no number")
-	}
-	n.self = m.d.self()
-	n.self.ID, n.self.Number, n.self.Ports, n.self.Probes = m.state.NodeID, self.Number, cluster.Ports(), true
-	if n.self.VTEP, err = netip.ParseAddr(m.state.DataPathAddr); err != nil {
-		return fmt.Errorf("data path address: %w", err)
-	}
-	if local := m.state.local(n.self.VTEP); local != n.self.VTEP {
-		n.self.PrivateVTEP = local
-	}
-	n.kernel, err = m.d.openKernel(&n.self)
-	return err
-}
-
 // syncerConfig returns what a syncer needs with and without a cluster.
 func (d *Daemon) syncerConfig(kernel Kernel, self plan.Self, names Names) netsync.Config {
 	cfg := d.host.syncerDrivers(kernel, self)
@@ -242,61 +137,6 @@ func (d *Daemon) syncerConfig(kernel Kernel, self plan.Self, names Names) netsyn
 	cfg.Report, cfg.Programmed = d.capabilities.setNetworkMessages, d.metrics.Programmed
 	cfg.SelectGateway = d.selectGateway
 	return cfg
-}
-
-// newMembership creates the endpoint table and the syncer with the node's drivers.
-func (n *clusterNetwork) newMembership(epoch uint64) (err error) {
-	m, host, dir := n.m, n.m.d.host, n.m.d.path("network")
-	if n.tunnels, err = loadTunnels(filepath.Join(dir, "tunnel.json"), host.Unsupported.Encryption); err != nil {
-		m.d.cfg.Logger.Warn("the node makes new keys for encrypted networks", "error", err)
-	}
-	if n.names, err = host.StartNames(); err != nil {
-		return err
-	}
-	drivers := m.d.syncerConfig(n.kernel, n.self, n.names)
-	drivers.Tunnels = n.tunnels.plan
-	n.Membership, err = membership.New(membership.Config{
-		Self: n.self, Hostname: m.d.cfg.Hostname, Epoch: epoch, Key: m.endpointKey, Dir: dir, Syncer: drivers,
-		ManagerFailed: m.session.Abandon, Converged: m.d.metrics.Converged, Logger: m.d.cfg.Logger,
-	})
-	if err != nil {
-		n.names.Close()
-	}
-	return err
-}
-
-func (n *clusterNetwork) startGossip(cluster *api.Cluster) error {
-	m := n.m
-	addr, err := netip.ParseAddrPort(m.state.AdvertiseAddr)
-	if err != nil {
-		return fmt.Errorf("advertised address: %w", err)
-	}
-	profile := gossip.DefaultProfile()
-	profile.Scale = m.d.cfg.GossipScale
-	at := netip.AddrPortFrom(m.state.local(addr.Addr()), cluster.Ports().Gossip)
-	err = n.Start(gossip.Config{
-		Bind: at, Advertise: addr.Addr(), Keys: cluster.GossipKeys, Profile: profile,
-		ServerTLS: connlimit.TLS(ca.MutualServerConfig(m.source)), ClientTLS: ca.MutualClientConfig(m.source),
-		Sockets:  gossipSockets{m.d.host.Underlay},
-		Handlers: map[string]func(*tls.Conn){peer.Protocol: n.peerServer.ServeConn},
-	})
-	return portError(err, at.Port(), "let the whole swarm use another one, with --gossip-port where it is made")
-}
-
-// gossipStreams bounds the streams that one node may have open to the gossip port. A manager's sessions with
-// containers take 24 of them, see peer.Client.
-const gossipStreams = 48
-
-// gossipSockets limits the streams of unknown peers.
-type gossipSockets struct{ gossip.Sockets }
-
-// Listen implements gossip.Sockets.
-func (s gossipSockets) Listen(network, addr string) (net.Listener, error) {
-	l, err := s.Sockets.Listen(network, addr)
-	if err != nil {
-		return nil, err
-	}
-	return connlimit.Listen(l, connlimit.Limits{PerNode: gossipStreams}, nil), nil
 }
 
 // newAgent creates the agent, which runs the node's tasks on its network. endpoints is nil outside a cluster.
@@ -325,14 +165,14 @@ func (d *Daemon) sources() *netview.Sources {
 		Balancer: d.host.Balancer, Why: d.host.Why, WhyDataPath: d.host.WhyDataPath, SNAT: missing.ClientAddrs,
 		FastPath: d.host.FastPath, NoEncryption: missing.Encryption,
 	}
-	n := d.network()
+	n := d.worker()
 	if s.Alone = n == nil; n != nil {
 		s.Prober, s.Peers = n.prober, n.peerClient
-		if sampler := n.m.sampler.Load(); sampler != nil {
+		if sampler := n.sampler.Load(); sampler != nil {
 			s.Sampler = sampler
 		}
 	}
-	if mgr := d.manager(); mgr != nil {
+	if mgr := d.cluster.Manager(); mgr != nil {
 		s.Manager = mgr.View()
 		s.Cluster = cmp.Or(s.Manager.Cluster(), s.Cluster)
 	}
@@ -342,12 +182,12 @@ func (d *Daemon) sources() *netview.Sources {
 
 // metricSources returns the sources of the metrics, nil outside a cluster.
 func (d *Daemon) metricSources() *metrics.Sources {
-	n, s := d.network(), d.sources()
+	n, s := d.worker(), d.sources()
 	if n == nil || s == nil {
 		return nil
 	}
 	out := &metrics.Sources{Membership: n.Membership, Network: n.Syncer(), Names: n.names.Counts, Services: s.Top}
-	if mgr := n.m.manager(); mgr != nil {
+	if mgr := d.cluster.Manager(); mgr != nil {
 		out.Raft = mgr.RaftStats
 	}
 	return out

@@ -1,11 +1,9 @@
-package daemon
+package cluster
 
 import (
 	"context"
 	"log/slog"
 	"net"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"sync"
 	"testing"
@@ -35,16 +33,13 @@ func newOutdatedManager(t *testing.T) outdatedManager {
 			t.Fatal(err)
 		}
 	}
-	d := &Daemon{
-		cfg:  Config{StateDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)},
-		host: Host{Underlay: gossip.SystemSockets{}},
-	}
-	d.autolock = d.newAutolock()
-	must(d.autolock.SetKey(seal.NewUnlockKey()))
+	n := New(Config{StateDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler), Underlay: gossip.SystemSockets{}},
+		nil)
+	must(n.autolock.SetKey(seal.NewUnlockKey()))
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	must(err)
 	addr := free.Addr().String()
-	d.host.Underlay = listening{d.host.Underlay, free}
+	n.cfg.Underlay = listening{n.cfg.Underlay, free}
 	founder := bootstrap.Params{
 		ClusterID: api.NewID(), NodeID: api.NewID(), IngressID: api.NewID(), UnlockKey: seal.NewUnlockKey(),
 		Report: api.NodeReport{DataPathAddr: "127.0.0.1", RaftAddr: addr},
@@ -52,18 +47,18 @@ func newOutdatedManager(t *testing.T) outdatedManager {
 	founder.Report.Description = api.WithVersion(founder.Report.Description, api.ProtocolVersion)
 	var req swarm.InitRequest
 	req.Spec.EncryptionConfig.AutoLockManagers = true
-	creds, err := d.createCA(&founder, &req)
+	creds, err := n.createCA(&founder, &req)
 	must(err)
 	ops, err := bootstrap.InitialOps(req, founder)
 	must(err)
-	d.member, err = d.newMember(
-		&joinState{NodeID: founder.NodeID, Role: swarm.NodeRoleManager, ListenAddr: addr, AdvertiseAddr: addr}, creds)
+	n.member, err = n.newMember(
+		&State{NodeID: founder.NodeID, Role: swarm.NodeRoleManager, ListenAddr: addr, AdvertiseAddr: addr}, creds)
 	must(err)
 	var running sync.WaitGroup
-	t.Cleanup(func() { running.Wait(); must(d.member.close()) })
-	mgr := d.manager()
+	t.Cleanup(func() { running.Wait(); must(n.member.close()) })
+	mgr := n.Manager()
 	must(mgr.Bootstrap(t.Context(), ops))
-	return outdatedManager{d.member, founder.UnlockKey, func() {
+	return outdatedManager{n.member, founder.UnlockKey, func() {
 		running.Go(func() {
 			if err := mgr.Run(t.Context()); err != nil {
 				t.Error(err)
@@ -83,7 +78,7 @@ func (l listening) Listen(string, string) (net.Listener, error) { return l.liste
 // requireCurrentKey fails the test unless the manager could be unlocked with the cluster's key after a restart.
 func (m outdatedManager) requireCurrentKey(t *testing.T) {
 	t.Helper()
-	restarted := m.d.newAutolock()
+	restarted := m.node.newAutolock()
 	if err := restarted.Load(); err != nil {
 		t.Fatal(err)
 	}
@@ -95,10 +90,10 @@ func (m outdatedManager) requireCurrentKey(t *testing.T) {
 // blockKeyFile makes writes of the unlock key fail.
 func (m outdatedManager) blockKeyFile(t *testing.T) {
 	t.Helper()
-	if err := os.Remove(m.d.path(autolockFile)); err != nil {
+	if err := os.Remove(m.node.path(autolockFile)); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.MkdirAll(m.d.path(autolockFile)+"/blocked", 0o700); err != nil {
+	if err := os.MkdirAll(m.node.path(autolockFile)+"/blocked", 0o700); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -139,7 +134,7 @@ func TestRequestsWaitUntilTheKeyIsStored(t *testing.T) {
 	t.Parallel()
 	m := newOutdatedManager(t)
 	m.start()
-	if err := m.d.awaitManager(httptest.NewRequest(http.MethodGet, "/nodes", nil)); err != nil {
+	if err := m.node.AwaitManager(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
 	m.requireCurrentKey(t)
@@ -150,7 +145,7 @@ func TestTheKeyIsShownAlthoughItCannotBeStored(t *testing.T) {
 	m := newOutdatedManager(t)
 	m.blockKeyFile(t)
 	m.start()
-	if err := m.d.awaitManager(httptest.NewRequest(http.MethodGet, "/swarm/unlockkey", nil)); err != nil {
+	if err := m.node.AwaitManager(t.Context(), true); err != nil {
 		t.Error(err)
 	}
 }

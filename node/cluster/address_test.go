@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"net"
@@ -153,7 +153,7 @@ func TestEveryChoiceIsReached(t *testing.T) {
 				}
 				if !slices.ContainsFunc(links,
 					func(l vxlan.HostLink) bool {
-						return slices.Contains(l.Addrs, m.local(netip.MustParseAddr(m.DataPathAddr)))
+						return slices.Contains(l.Addrs, m.Local(netip.MustParseAddr(m.DataPathAddr)))
 					}) {
 					t.Errorf("%+v: the data path's address is another's", m)
 				}
@@ -164,7 +164,7 @@ func TestEveryChoiceIsReached(t *testing.T) {
 }
 
 // reached listens as a manager does, and connects as other nodes do.
-func (m *joinState) reached(t *testing.T) {
+func (m *State) reached(t *testing.T) {
 	t.Helper()
 	l, err := net.Listen("tcp", m.ListenAddr)
 	if err != nil {
@@ -172,7 +172,7 @@ func (m *joinState) reached(t *testing.T) {
 		return
 	}
 	defer l.Close()
-	afterNAT := netip.AddrPortFrom(m.local(hostOf(m.AdvertiseAddr)), portOf(m.AdvertiseAddr))
+	afterNAT := netip.AddrPortFrom(m.Local(hostOf(m.AdvertiseAddr)), portOf(m.AdvertiseAddr))
 	c, err := net.Dial("tcp", afterNAT.String())
 	if err != nil {
 		t.Errorf("%+v: %v", m, err)
@@ -192,7 +192,7 @@ func TestReachableFrom(t *testing.T) {
 		{"192.0.2.1:2377", "127.0.0.1", "192.0.2.1", false},
 		{"[::1]:2377", "::1", "fd00::1", false},
 	} {
-		m := joinState{AdvertiseAddr: tt.advertise, DataPathAddr: tt.dataPath}
+		m := State{AdvertiseAddr: tt.advertise, DataPathAddr: tt.dataPath}
 		if err := m.reachableFrom(tt.source, "192.0.2.9:2377"); (err == nil) != tt.good {
 			t.Errorf("%+v: %v", tt, err)
 		}

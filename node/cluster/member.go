@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"context"
@@ -16,21 +16,18 @@ import (
 	"shoal/control/rpc"
 	"shoal/node/agent"
 	"shoal/node/membership"
-	"shoal/node/usage"
 )
 
 // member is a running node's part in its cluster.
 type member struct {
-	d      *Daemon
-	state  *joinState
+	node   *Node
+	state  *State
 	source *ca.Source
 	client *rpc.Client
 	// session is the connection to the leader. endSession closes it and waits for its end.
 	session    *dispatch.Client
 	endSession func()
 	part       atomic.Pointer[managerPart] // nil on a worker
-	// sampler is nil before the first assignment.
-	sampler atomic.Pointer[usage.Sampler]
 	// endpointKey signs the node's endpoint records.
 	endpointKey ed25519.PrivateKey
 
@@ -47,17 +44,16 @@ type member struct {
 	relocking sync.Mutex
 	leaving   bool // the node leaves its cluster, and its role stays as it is
 
-	mu    sync.Mutex
-	net   *clusterNetwork // nil until the first assignment
-	agent *agent.Agent    // likewise
-	ready chan struct{}
+	mu     sync.Mutex
+	worker Worker // nil until the first assignment
+	ready  chan struct{}
 	// obstacle gets the reason why the node's network has not started. The node keeps trying.
 	obstacle chan error
 }
 
 // run starts the loops. Before it connects to the leader, it restores the assignments and tasks of the earlier run.
 func (m *member) run() error {
-	ctx, cancel := context.WithCancel(m.d.base)
+	ctx, cancel := context.WithCancel(m.node.base)
 	m.ctx, m.cancel = ctx, cancel
 	if mgr := m.manager(); mgr != nil {
 		m.runManager(ctx)
@@ -92,16 +88,16 @@ func (m *member) goRun(loop func() error) {
 	go func() {
 		defer m.wg.Done()
 		if err := loop(); err != nil && !errors.Is(err, context.Canceled) {
-			m.d.fail(err)
+			m.node.fail(err)
 		}
 	}()
 }
 
 // resume restores the tasks of an earlier run from the stored assignments.
 func (m *member) resume(ctx context.Context) error {
-	known, err := agent.LoadAssigned(m.d.path("agent"))
+	known, err := agent.LoadAssigned(m.node.path("agent"))
 	if err != nil {
-		m.d.cfg.Logger.Warn("the managers must tell this node again what it runs", "error", err)
+		m.node.cfg.Logger.Warn("the managers must tell this node again what it runs", "error", err)
 	}
 	if known.Cluster == nil || known.Nodes[m.state.NodeID] == nil {
 		return nil
@@ -111,16 +107,13 @@ func (m *member) resume(ctx context.Context) error {
 
 // assign applies one assignment of the leader. The first one also starts network and agent.
 func (m *member) assign(ctx context.Context, a api.Assignment) error {
-	m.mu.Lock()
-	up := m.agent
-	m.mu.Unlock()
-	if up == nil {
+	if m.currentWorker() == nil {
 		cluster, self, err := membership.SelfOf(a, m.state.NodeID)
 		if err != nil {
 			return err
 		}
 		if err := m.bringUp(ctx, cluster, self); err != nil {
-			m.d.cfg.Logger.Error("this node cannot take part in its cluster yet", "error", err)
+			m.node.cfg.Logger.Error("this node cannot take part in its cluster yet", "error", err)
 			select {
 			case m.obstacle <- err:
 			default:
@@ -128,7 +121,7 @@ func (m *member) assign(ctx context.Context, a api.Assignment) error {
 			return err
 		}
 	}
-	if err := m.agent.Apply(a); err != nil {
+	if err := m.worker.Agent().Apply(a); err != nil {
 		return err
 	}
 	m.followAssignment(a)
@@ -140,14 +133,11 @@ func (m *member) assign(ctx context.Context, a api.Assignment) error {
 func (m *member) followAssignment(a api.Assignment) {
 	for _, op := range a.Ops {
 		if c, ok := op.Object.(*api.Cluster); ok {
-			m.net.setEpochs(c.TunnelKeys)
 			m.authority.put(c)
 		}
 	}
-	m.net.ApplyAssignment(a)
-	known := m.agent.Assigned()
-	m.d.clusterVolumes.Assign(m.ctx, m.state.NodeID, known.ClusterVolumes, known.Secrets)
-	nodes := known.Nodes
+	m.worker.Follow(m.ctx, a)
+	nodes := m.worker.Agent().Assigned().Nodes
 	var managers []string
 	for _, n := range agent.List(nodes) {
 		if n.Spec.Role == swarm.NodeRoleManager && n.RaftAddr != "" {
@@ -170,13 +160,13 @@ func (m *member) rememberManagers(managers []string) {
 	if same || len(managers) == 0 {
 		return
 	}
-	if err := m.d.saveJoinState(&state); err != nil {
-		m.d.cfg.Logger.Error("the managers' addresses are not on disk", "error", err)
+	if err := m.node.saveJoinState(&state); err != nil {
+		m.node.cfg.Logger.Error("the managers' addresses are not on disk", "error", err)
 	}
 }
 
 // joinState returns a copy of the stored state.
-func (m *member) joinState() joinState {
+func (m *member) joinState() State {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return *m.state
@@ -195,17 +185,32 @@ func (m *member) Managers() []string {
 
 // Liveness implements manager.Node. It returns what gossip knows of a node whose heartbeats this manager misses.
 func (m *member) Liveness(nodeID string) dispatch.Liveness {
-	if n := m.network(); n != nil {
-		return n.Liveness(nodeID)
+	if w := m.currentWorker(); w != nil {
+		return w.Network().Liveness(nodeID)
 	}
 	return dispatch.Unknown
 }
 
-// network returns the node's network, nil before the first assignment.
-func (m *member) network() *clusterNetwork {
+// currentWorker returns nil before the first assignment.
+func (m *member) currentWorker() Worker {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.net
+	return m.worker
+}
+
+// agent returns nil before the first assignment.
+func (m *member) agent() *agent.Agent {
+	if w := m.currentWorker(); w != nil {
+		return w.Agent()
+	}
+	return nil
+}
+
+func (m *member) usage() []api.Usage {
+	if w := m.currentWorker(); w != nil {
+		return w.Usage()
+	}
+	return nil
 }
 
 // bringUp starts the network and the agent.
@@ -214,40 +219,28 @@ func (m *member) bringUp(ctx context.Context, cluster *api.Cluster, self *api.No
 	m.state.Epoch++
 	state := *m.state
 	m.mu.Unlock()
-	if err := m.d.saveJoinState(&state); err != nil {
+	if err := m.node.saveJoinState(&state); err != nil {
 		return err
 	}
-	m.d.switching.Lock()
-	defer m.d.switching.Unlock()
-	m.d.stopAlone()
-	n, err := m.startNetwork(cluster, self, state.Epoch)
-	if err != nil {
-		return err
-	}
-	a, err := m.d.newAgent(n.self, n.Syncer(), n.Membership, false)
-	if err != nil {
-		return errors.Join(err, n.close())
-	}
-	m.mu.Lock()
-	m.net, m.agent = n, a
-	m.mu.Unlock()
-	n.SetAgent(a)
-	started := make(chan struct{})
-	m.goRun(func() error { return a.Run(ctx, started) })
-	<-started
-	m.d.running.Store(&running{agent: a, syncer: n.Syncer(), membership: n.Membership, meter: n.meter})
-	a.Refresh() // a container may have started since the agent has looked
-	m.goRun(func() error { n.Run(ctx, n.prober.Run); return nil })
-	if sampler := m.d.newSampler(a, n.Syncer()); sampler != nil {
-		m.sampler.Store(sampler)
-		m.goRun(func() error { sampler.Run(ctx); return nil })
-	}
-	select {
-	case <-m.obstacle: // of an earlier attempt, which nobody has read
-	default:
-	}
-	close(m.ready)
-	return nil
+	return m.node.daemon.ReplaceStandalone(func() error {
+		w, err := m.node.daemon.NewWorker(WorkerConfig{
+			State: state, Cluster: cluster, Self: self, Credentials: m.source, EndpointKey: m.endpointKey,
+			Session: m.session,
+		})
+		if err != nil {
+			return err
+		}
+		m.mu.Lock()
+		m.worker = w
+		m.mu.Unlock()
+		w.Start(ctx, m.goRun)
+		select {
+		case <-m.obstacle: // of an earlier attempt, which nobody has read
+		default:
+		}
+		close(m.ready)
+		return nil
+	})
 }
 
 // close ends the loops and closes all components. Tasks keep running.
@@ -257,11 +250,36 @@ func (m *member) close() error {
 	}
 	m.wg.Wait()
 	var errs []error
-	if m.net != nil {
-		m.d.running.Store(nil)
-		errs = append(errs, m.net.close())
+	if m.worker != nil {
+		errs = append(errs, m.worker.Close())
 	}
 	errs = append(errs, m.closeManager())
 	m.client.Close()
 	return errors.Join(errs...)
+}
+
+// newMember creates the member and, on a manager, starts the manager. Both need no answer of another node.
+func (n *Node) newMember(state *State, creds *ca.Credentials) (*member, error) {
+	key, err := membership.Key(n.path("network"), n.cfg.Logger)
+	if err != nil {
+		return nil, err
+	}
+	m := &member{
+		node: n, state: state, source: ca.NewSource(creds), endpointKey: key, ready: make(chan struct{}),
+		obstacle:    make(chan error, 1),
+		desiredRole: newLatest[swarm.NodeRole](), authority: newLatest[*api.Cluster](),
+	}
+	m.client = rpc.NewClient(m.source, m.dial)
+	m.session = &dispatch.Client{RPC: m.client, NodeID: state.NodeID, Managers: m.Managers, Logger: n.cfg.Logger,
+		WhyNoLeader: m.whyNoLeader, Usage: m.usage}
+	if state.Role != swarm.NodeRoleManager {
+		err = n.forgetState() // files that only managers may have
+	} else {
+		err = m.startManager(false)
+	}
+	if err != nil {
+		m.client.Close()
+		return nil, err
+	}
+	return m, nil
 }

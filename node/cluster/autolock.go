@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"bytes"
@@ -40,20 +40,20 @@ const (
 var errLocked = errors.New(`this manager's disk is locked: use "docker swarm unlock"`)
 
 // newAutolock returns the lock, initially off, for the two files with the keys that protect all others.
-func (d *Daemon) newAutolock() *seal.Autolock {
-	return seal.NewAutolock(d.path(autolockFile), ca.IdentityFile(d.path("certificates")),
-		raftnode.KeyFile(d.path("raft")))
+func (n *Node) newAutolock() *seal.Autolock {
+	return seal.NewAutolock(n.path(autolockFile), ca.IdentityFile(n.path("certificates")),
+		raftnode.KeyFile(n.path("raft")))
 }
 
 // openAutolock reads whether this node's disk is locked. It returns errLocked if the unlock key is needed.
-func (d *Daemon) openAutolock() error {
-	if err := d.autolock.Load(); err != nil {
+func (n *Node) openAutolock() error {
+	if err := n.autolock.Load(); err != nil {
 		return &damagedError{"this node does not know what its disk is locked with", err}
 	}
-	if !d.autolock.Locked() {
+	if !n.autolock.Locked() {
 		return nil
 	}
-	creds, err := ca.LoadIdentity(d.path("certificates"), d.autolock)
+	creds, err := ca.LoadIdentity(n.path("certificates"), n.autolock)
 	if err == nil && creds.Identity.Role == swarm.NodeRoleWorker {
 		return nil // it lost power while it was being demoted: the locked files are removed next
 	}
@@ -61,16 +61,16 @@ func (d *Daemon) openAutolock() error {
 }
 
 // Unlock implements dockerapi.Lifecycle.
-func (d *Daemon) Unlock(ctx context.Context, unlockKey string) error {
-	if err := d.beginUnlock(); err != nil {
+func (n *Node) Unlock(ctx context.Context, unlockKey string) error {
+	if err := n.beginUnlock(); err != nil {
 		return err
 	}
-	m, held, err := d.unlock(unlockKey)
-	d.mu.Lock()
-	d.busy, d.member, d.excluded = false, m, held
-	d.mu.Unlock()
+	m, held, err := n.unlock(unlockKey)
+	n.mu.Lock()
+	n.busy, n.member, n.excluded = false, m, held
+	n.mu.Unlock()
 	if err != nil {
-		d.resumeAlone()
+		n.daemon.ResumeStandalone()
 		return err
 	}
 	if err := m.relockAfterUnlock(ctx); err != nil {
@@ -92,7 +92,7 @@ func (m *member) relockAfterUnlock(ctx context.Context) error {
 			return m.relock(mgr)
 		}
 		if mgr.Stale() {
-			m.d.cfg.Logger.Warn("failed to check for a newer unlock key: the swarm has no leader")
+			m.node.cfg.Logger.Warn("failed to check for a newer unlock key: the swarm has no leader")
 			return nil
 		}
 		if err := wait.Sleep(ctx, relockPoll); err != nil {
@@ -109,32 +109,32 @@ func (m *member) relockBeforeRequest(mgr *manager.Manager) {
 	if !mgr.CaughtUp() {
 		return // the store may still have an older key
 	}
-	if cluster := mgr.View().Cluster(); cluster == nil || m.d.autolock.HasKey(cluster.UnlockKey) {
+	if cluster := mgr.View().Cluster(); cluster == nil || m.node.autolock.HasKey(cluster.UnlockKey) {
 		return
 	}
 	if err := m.relock(mgr); err != nil {
-		m.d.cfg.Logger.Debug("failed to store the unlock key before a request", "error", err)
+		m.node.cfg.Logger.Debug("failed to store the unlock key before a request", "error", err)
 	}
 }
 
-func (d *Daemon) beginUnlock() error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (n *Node) beginUnlock() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	switch {
-	case d.busy:
-		return errBusy()
-	case !errors.Is(d.excluded, errLocked):
+	case n.busy:
+		return ErrBusy
+	case !errors.Is(n.excluded, errLocked):
 		return api.Errorf(api.Conflict, "swarm is not locked")
 	}
-	d.busy = true
+	n.busy = true
 	return nil
 }
 
 // unlock returns the node's new member, or in held the reason why it still takes no part.
-func (d *Daemon) unlock(text string) (m *member, held, err error) {
+func (n *Node) unlock(text string) (m *member, held, err error) {
 	key, err := seal.ParseUnlockKey(text)
 	if err == nil {
-		err = d.autolock.Unlock(key)
+		err = n.autolock.Unlock(key)
 	}
 	if errors.Is(err, seal.ErrWrongKey) {
 		return nil, errLocked, api.Errorf(
@@ -146,15 +146,15 @@ func (d *Daemon) unlock(text string) (m *member, held, err error) {
 	if err != nil {
 		return nil, errLocked, err
 	}
-	state, err := d.loadJoinState()
+	state, err := n.loadJoinState()
 	if err == nil {
-		m, err = d.restoreMember(state)
+		m, err = n.restoreMember(state)
 	}
 	if err == nil {
 		err = m.run()
 	}
 	if err == nil {
-		d.cfg.Logger.Info("this manager was unlocked")
+		n.cfg.Logger.Info("this manager was unlocked")
 		return m, nil, nil
 	}
 	if m != nil {
@@ -165,32 +165,32 @@ func (d *Daemon) unlock(text string) (m *member, held, err error) {
 		return nil, lost, err
 	}
 	if errors.As(err, new(*addressError)) {
-		return nil, err, err // the disk stays unlocked, and supervise resumes the node
+		return nil, err, err // the disk stays unlocked, and Supervise resumes the node
 	}
 	return nil, errLocked, err
 }
 
 // lockAsManagers locks the disk of a future manager with the cluster's unlock key, if there is one.
-func (d *Daemon) lockAsManagers(ctx context.Context, creds *ca.Credentials, managers []string) error {
+func (n *Node) lockAsManagers(ctx context.Context, creds *ca.Credentials, managers []string) error {
 	if creds.Identity.Role != swarm.NodeRoleManager {
 		return nil
 	}
-	client := rpc.NewClient(ca.NewSource(creds), d.host.Underlay.Dial)
+	client := rpc.NewClient(ca.NewSource(creds), n.cfg.Underlay.Dial)
 	defer client.Close()
 	key, err := join.UnlockKey(ctx, client, managers)
 	if err != nil {
 		return err
 	}
-	return d.autolock.SetKey(key)
+	return n.autolock.SetKey(key)
 }
 
 // saveIdentity writes the node's key and certificate. Those of a worker are never encrypted.
-func (d *Daemon) saveIdentity(creds *ca.Credentials) error {
-	lock := d.autolock
+func (n *Node) saveIdentity(creds *ca.Credentials) error {
+	lock := n.autolock
 	if creds.Identity.Role != swarm.NodeRoleManager {
 		lock = nil
 	}
-	return ca.SaveIdentity(d.path("certificates"), creds, lock)
+	return ca.SaveIdentity(n.path("certificates"), creds, lock)
 }
 
 // serveManager runs the manager, and keeps its disk locked with the cluster's unlock key.
@@ -213,7 +213,7 @@ func (m *member) keepLocked(ctx context.Context, mgr *manager.Manager) {
 		changed := mgr.Store().Changed(api.KindCluster)
 		var retry <-chan time.Time
 		if err := m.relock(mgr); err != nil {
-			m.d.cfg.Logger.Error("this manager's disk is not locked as the swarm says", "error", err, "again in",
+			m.node.cfg.Logger.Error("this manager's disk is not locked as the swarm says", "error", err, "again in",
 				relockRetry)
 			retry = time.After(relockRetry)
 		}
@@ -236,12 +236,12 @@ func (m *member) relock(mgr *manager.Manager) error {
 	if cluster == nil || m.manager() != mgr {
 		return nil
 	}
-	if m.d.autolock.On() != (len(cluster.UnlockKey) > 0) {
-		if err := durable.RemoveAll(m.d.path(damagedRaft)); err != nil {
+	if m.node.autolock.On() != (len(cluster.UnlockKey) > 0) {
+		if err := durable.RemoveAll(m.node.path(damagedRaft)); err != nil {
 			return err
 		}
 	}
-	return m.d.autolock.SetKey(cluster.UnlockKey)
+	return m.node.autolock.SetKey(cluster.UnlockKey)
 }
 
 // endRelocking waits for a running relock of a manager that was closed.

@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"encoding/json"
@@ -14,8 +14,8 @@ import (
 	"shoal/internal/durable"
 )
 
-// joinState is what a node stores to return to its cluster after a restart.
-type joinState struct {
+// State is what a node stores to return to its cluster after a restart.
+type State struct {
 	NodeID string
 	Role   swarm.NodeRole
 	// ListenAddr and AdvertiseAddr are host:port of the control port. A worker does not listen, but keeps them.
@@ -25,7 +25,7 @@ type joinState struct {
 	PrivateAddr netip.Addr `json:",omitzero"`
 	// Options are the options from which the addresses were chosen. They are zero if a release before protocol version
 	// 4 wrote the file.
-	Options addrOptions `json:",omitzero"`
+	Options AddrOptions `json:",omitzero"`
 	// Managers are the control addresses of the known managers.
 	Managers []string
 	// Epoch counts the starts of this node's network. Endpoint records carry it.
@@ -34,16 +34,16 @@ type joinState struct {
 	restarted bool
 }
 
-func (d *Daemon) path(parts ...string) string {
-	return filepath.Join(append([]string{d.cfg.StateDir}, parts...)...)
+func (n *Node) path(parts ...string) string {
+	return filepath.Join(append([]string{n.cfg.StateDir}, parts...)...)
 }
 
 const membershipFile = "membership.json"
 
 // loadJoinState returns nil if the node is in no cluster.
-func (d *Daemon) loadJoinState() (*joinState, error) {
-	m := new(joinState)
-	err := durable.ReadJSON(d.path(membershipFile), m, m.check)
+func (n *Node) loadJoinState() (*State, error) {
+	m := new(State)
+	err := durable.ReadJSON(n.path(membershipFile), m, m.check)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -55,7 +55,7 @@ func (d *Daemon) loadJoinState() (*joinState, error) {
 }
 
 // check returns an error if saveJoinState cannot have written this state.
-func (m *joinState) check() error {
+func (m *State) check() error {
 	if m.NodeID == "" || m.Role != swarm.NodeRoleManager && m.Role != swarm.NodeRoleWorker {
 		return fmt.Errorf("it names no node (%q) or no role (%q)", m.NodeID, m.Role)
 	}
@@ -63,12 +63,12 @@ func (m *joinState) check() error {
 }
 
 // saveJoinState replaces the file atomically.
-func (d *Daemon) saveJoinState(m *joinState) error {
+func (n *Node) saveJoinState(m *State) error {
 	raw, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
 		return err
 	}
-	if err := durable.Write(d.path(membershipFile), raw); err != nil {
+	if err := durable.Write(n.path(membershipFile), raw); err != nil {
 		return fmt.Errorf("membership: %w", err)
 	}
 	return nil
@@ -79,22 +79,22 @@ var clusterPaths = []string{membershipFile, "certificates", "raft", damagedRaft,
 
 // forget deletes everything that belongs to the cluster. The membership file goes first: after a crash in between,
 // the node is outside the cluster and not half in it.
-func (d *Daemon) forget() error {
-	d.pauseAlone()
+func (n *Node) forget() error {
+	n.daemon.StopStandalone()
 	paths := clusterPaths
-	if !d.hasLocal() { // or else the next agent removes what is left of the cluster's tasks
+	if !n.daemon.HasStandalone() { // or else the next agent removes what is left of the cluster's tasks
 		paths = append(slices.Clip(paths), "agent")
 	}
 	var errs []error
 	for _, p := range paths {
-		errs = append(errs, durable.RemoveAll(d.path(p)))
+		errs = append(errs, durable.RemoveAll(n.path(p)))
 	}
-	return errors.Join(append(errs, d.autolock.SetKey(nil))...)
+	return errors.Join(append(errs, n.autolock.SetKey(nil))...)
 }
 
 // forgetState deletes what only managers may have, and turns autolock off, since a worker's files are never
 // encrypted.
-func (d *Daemon) forgetState() error {
-	return errors.Join(durable.RemoveAll(d.path("raft")), durable.RemoveAll(d.path(damagedRaft)),
-		d.autolock.SetKey(nil))
+func (n *Node) forgetState() error {
+	return errors.Join(durable.RemoveAll(n.path("raft")), durable.RemoveAll(n.path(damagedRaft)),
+		n.autolock.SetKey(nil))
 }

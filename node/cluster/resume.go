@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"context"
@@ -48,32 +48,32 @@ const (
 
 // resume returns the node to its cluster after a restart. If that fails, the daemon runs without its cluster and
 // `docker info` shows the reason. The caller has marked the node as busy, or the API is not being served yet.
-func (d *Daemon) resume() {
-	m, err := d.rejoin()
+func (n *Node) resume() {
+	m, err := n.rejoin()
 	if m != nil {
-		d.mu.Lock()
-		d.member = m
-		d.mu.Unlock()
+		n.mu.Lock()
+		n.member = m
+		n.mu.Unlock()
 		if err = m.run(); err != nil {
-			d.stopMember()
+			n.Stop()
 		}
 	}
 	if err != nil && !needsUser(err) && !errors.As(err, new(*addressError)) {
 		err = fmt.Errorf(`failed to resume this node's swarm: %w. shoald tries again every %s. To abandon the swarm, `+
 			`run "docker swarm leave --force"`, err, resumeRetry)
 	}
-	d.mu.Lock()
-	previous := d.excluded
-	d.busy, d.excluded, d.addrErr = false, err, nil
-	d.mu.Unlock()
+	n.mu.Lock()
+	previous := n.excluded
+	n.busy, n.excluded, n.addrErr = false, err, nil
+	n.mu.Unlock()
 	if err != nil && (previous == nil || previous.Error() != err.Error()) {
 		level := slog.LevelError
 		if errors.Is(err, errLocked) {
 			level = slog.LevelWarn
 		}
-		d.cfg.Logger.Log(d.base, level, "the node takes no part in its swarm", "error", err)
+		n.cfg.Logger.Log(n.base, level, "the node takes no part in its swarm", "error", err)
 	}
-	d.resumeAlone()
+	n.daemon.ResumeStandalone()
 }
 
 // needsUser reports whether resuming cannot succeed until the user unlocks the node or restores a file.
@@ -81,27 +81,27 @@ func needsUser(err error) bool {
 	return errors.Is(err, errLocked) || errors.As(err, new(*damagedError)) && !durable.RefusedBySystem(err)
 }
 
-// supervise follows changes of the host's addresses and retries a failed resume, until ctx ends.
-func (d *Daemon) supervise(ctx context.Context) {
+// Supervise follows changes of the host's addresses and retries a failed resume, until ctx ends.
+func (n *Node) Supervise(ctx context.Context) {
 	attempted := time.Now()
 	for wait.Sleep(ctx, superviseInterval) == nil {
-		d.mu.Lock()
-		m, excluded := d.member, d.excluded
-		d.mu.Unlock()
+		n.mu.Lock()
+		m, excluded := n.member, n.excluded
+		n.mu.Unlock()
 		var due bool
 		var missing *addressError
 		switch {
 		case m != nil:
-			due = d.hasMoved(m)
+			due = n.hasMoved(m)
 		case errors.As(excluded, &missing):
 			_, err := currentAddrs(missing.state)
 			due = err == nil
 		case excluded != nil:
 			due = !needsUser(excluded) && time.Since(attempted) >= resumeRetry
 		}
-		if due && d.beginResume(m) {
-			d.stopMember()
-			d.resume()
+		if due && n.beginResume(m) {
+			n.Stop()
+			n.resume()
 			attempted = time.Now()
 		}
 	}
@@ -109,50 +109,50 @@ func (d *Daemon) supervise(ctx context.Context) {
 
 // hasMoved reports whether the member must restart with other addresses. A member whose address is missing without a
 // replacement keeps running, because the address may return. `docker info` shows the problem meanwhile.
-func (d *Daemon) hasMoved(m *member) bool {
+func (n *Node) hasMoved(m *member) bool {
 	state := m.joinState()
 	current, err := currentAddrs(&state)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if err != nil && d.addrErr == nil {
-		d.cfg.Logger.Error("failed to find the node's address", "error", err)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err != nil && n.addrErr == nil {
+		n.cfg.Logger.Error("failed to find the node's address", "error", err)
 	}
-	d.addrErr = err
+	n.addrErr = err
 	return err == nil && !current.sameAddrs(&state)
 }
 
 // beginResume marks the node as busy, unless a user's request has changed its membership. m is the expected member, nil
 // for a node that failed to resume.
-func (d *Daemon) beginResume(m *member) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.busy || d.member != m || m == nil && d.excluded == nil {
+func (n *Node) beginResume(m *member) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.busy || n.member != m || m == nil && n.excluded == nil {
 		return false
 	}
-	d.busy = true
+	n.busy = true
 	return true
 }
 
 // rejoin returns nil if the node is in no cluster.
-func (d *Daemon) rejoin() (*member, error) {
-	state, err := d.loadJoinState()
+func (n *Node) rejoin() (*member, error) {
+	state, err := n.loadJoinState()
 	if err != nil {
 		return nil, &damagedError{"this node does not know its place in the swarm any more", err}
 	}
 	if state == nil {
-		return nil, d.checkOutside()
+		return nil, n.checkOutside()
 	}
-	if unlocked := d.autolock.On() && !d.autolock.Locked(); !unlocked {
-		if err := d.openAutolock(); err != nil {
+	if unlocked := n.autolock.On() && !n.autolock.Locked(); !unlocked {
+		if err := n.openAutolock(); err != nil {
 			return nil, err
 		}
 	}
-	return d.restoreMember(state)
+	return n.restoreMember(state)
 }
 
 // restoreMember creates the member from the node's files, which must be readable.
-func (d *Daemon) restoreMember(stored *joinState) (*member, error) {
-	creds, err := ca.LoadIdentity(d.path("certificates"), d.autolock)
+func (n *Node) restoreMember(stored *State) (*member, error) {
+	creds, err := ca.LoadIdentity(n.path("certificates"), n.autolock)
 	if err != nil {
 		return nil, &damagedError{"this node cannot prove any more who it is", err}
 	}
@@ -162,20 +162,20 @@ func (d *Daemon) restoreMember(stored *joinState) (*member, error) {
 		return nil, err
 	}
 	if !state.sameAddrs(stored) {
-		d.cfg.Logger.Warn("the node's address has changed", "from", stored.localAddrs(), "to", state.localAddrs())
-		if err := d.saveJoinState(state); err != nil {
+		n.cfg.Logger.Warn("the node's address has changed", "from", stored.localAddrs(), "to", state.localAddrs())
+		if err := n.saveJoinState(state); err != nil {
 			return nil, err
 		}
 	}
-	m, err := d.newMember(state, creds)
+	m, err := n.newMember(state, creds)
 	alone := state.onlyManager()
 	if errors.Is(err, raftstore.ErrDamaged) && !alone {
-		d.cfg.Logger.Error("this manager begins anew with what the others have; its damaged log is kept", "directory",
-			d.path(damagedRaft), "error", err)
-		if err := durable.SetAside(d.path("raft"), d.path(damagedRaft)); err != nil {
+		n.cfg.Logger.Error("this manager begins anew with what the others have; its damaged log is kept", "directory",
+			n.path(damagedRaft), "error", err)
+		if err := durable.SetAside(n.path("raft"), n.path(damagedRaft)); err != nil {
 			return nil, err
 		}
-		m, err = d.newMember(state, creds)
+		m, err = n.newMember(state, creds)
 	}
 	if errors.Is(err, raftstore.ErrDamaged) {
 		return nil, &damagedError{"this manager, the only one, has lost some of the swarm's state", err}
@@ -184,21 +184,21 @@ func (d *Daemon) restoreMember(stored *joinState) (*member, error) {
 		return m, err
 	}
 	if alone {
-		err := fmt.Errorf("there is no Raft log in %s", d.path("raft"))
+		err := fmt.Errorf("there is no Raft log in %s", n.path("raft"))
 		return nil, errors.Join(&damagedError{"this manager, the only one, has lost the swarm's state", err}, m.close())
 	}
-	d.cfg.Logger.Warn("this manager has lost its log: it takes part again once the others know it as a new one")
+	n.cfg.Logger.Warn("this manager has lost its log: it takes part again once the others know it as a new one")
 	return m, nil
 }
 
 // checkOutside returns an error if the membership file is missing although the node has assignments from managers.
-func (d *Daemon) checkOutside() error {
-	_, err := os.Stat(d.path("agent", "assigned.json"))
+func (n *Node) checkOutside() error {
+	_, err := os.Stat(n.path("agent", "assigned.json"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return &damagedError{"this node does not know its place in the swarm any more",
-		fmt.Errorf("%s is missing", d.path(membershipFile))}
+		fmt.Errorf("%s is missing", n.path(membershipFile))}
 }
 
 // excludedInfo returns the `docker info` of a node that takes no part in its cluster.

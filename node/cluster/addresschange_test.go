@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"errors"
@@ -19,25 +19,25 @@ func TestFollowAddresses(t *testing.T) {
 	const moved, fixed, waiting = "0.0.0.0:2377 192.0.2.9:2377 192.0.2.9", "fixed address", "has no other address"
 	for _, tt := range []struct {
 		name    string
-		options addrOptions
+		options AddrOptions
 		now     hostLinks
 		want    string // the listen, advertise and data path addresses, or part of the error
 	}{
-		{"interface", addrOptions{Advertise: "eth0"}, host("192.0.2.9"), moved},
-		{"chosen by Shoal", addrOptions{}, host("192.0.2.9"), moved},
-		{"listen interface", addrOptions{Listen: "eth0:99"}, host("192.0.2.9"), "192.0.2.9:99 192.0.2.9:99 192.0.2.9"},
-		{"additional address", addrOptions{Advertise: "eth0"}, host("192.0.2.9", "192.0.2.1"),
+		{"interface", AddrOptions{Advertise: "eth0"}, host("192.0.2.9"), moved},
+		{"chosen by Shoal", AddrOptions{}, host("192.0.2.9"), moved},
+		{"listen interface", AddrOptions{Listen: "eth0:99"}, host("192.0.2.9"), "192.0.2.9:99 192.0.2.9:99 192.0.2.9"},
+		{"additional address", AddrOptions{Advertise: "eth0"}, host("192.0.2.9", "192.0.2.1"),
 			"0.0.0.0:2377 192.0.2.1:2377 192.0.2.1"},
-		{"data path interface", addrOptions{Advertise: "172.17.0.1", DataPath: "eth0"}, host("192.0.2.9"),
+		{"data path interface", AddrOptions{Advertise: "172.17.0.1", DataPath: "eth0"}, host("192.0.2.9"),
 			"0.0.0.0:2377 172.17.0.1:2377 192.0.2.9"},
-		{"private address behind NAT", addrOptions{Listen: "eth0", Advertise: "203.0.113.1"}, host("192.0.2.9"),
+		{"private address behind NAT", AddrOptions{Listen: "eth0", Advertise: "203.0.113.1"}, host("192.0.2.9"),
 			"192.0.2.9:2377 203.0.113.1:2377 203.0.113.1"},
-		{"fixed address", addrOptions{Advertise: "192.0.2.1"}, host("192.0.2.9"), fixed},
-		{"fixed data path", addrOptions{Advertise: "eth0", DataPath: "192.0.2.1"}, host("192.0.2.9"), fixed},
-		{"a lost address is not NAT", addrOptions{Listen: "eth0", Advertise: "192.0.2.1"}, host("192.0.2.9"), fixed},
-		{"only IPv6 so far", addrOptions{Advertise: "eth0"}, host("fd00::1"), waiting},
-		{"only link-local so far", addrOptions{Advertise: "eth0"}, host("169.254.3.4"), waiting},
-		{"no interface yet", addrOptions{Advertise: "eth0"}, host()[1:], waiting},
+		{"fixed address", AddrOptions{Advertise: "192.0.2.1"}, host("192.0.2.9"), fixed},
+		{"fixed data path", AddrOptions{Advertise: "eth0", DataPath: "192.0.2.1"}, host("192.0.2.9"), fixed},
+		{"a lost address is not NAT", AddrOptions{Listen: "eth0", Advertise: "192.0.2.1"}, host("192.0.2.9"), fixed},
+		{"only IPv6 so far", AddrOptions{Advertise: "eth0"}, host("fd00::1"), waiting},
+		{"only link-local so far", AddrOptions{Advertise: "eth0"}, host("169.254.3.4"), waiting},
+		{"no interface yet", AddrOptions{Advertise: "eth0"}, host()[1:], waiting},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			state, err := host("192.0.2.1").choose(tt.options.Listen, tt.options.Advertise, tt.options.DataPath)
@@ -74,7 +74,7 @@ func TestLostAddressNamesTheFix(t *testing.T) {
 		{swarm.NodeRoleManager, []string{own}, `run "docker swarm init --force-new-cluster`},
 		{swarm.NodeRoleManager, []string{own, other}, "demote and remove the old node"},
 	} {
-		state := &joinState{Role: tt.role, Managers: tt.managers, AdvertiseAddr: own, DataPathAddr: "192.0.2.77"}
+		state := &State{Role: tt.role, Managers: tt.managers, AdvertiseAddr: own, DataPathAddr: "192.0.2.77"}
 		if _, err := twoLinks().follow(state); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("a %s with the managers %v: the error is %v, want %q", tt.role, tt.managers, err, tt.want)
 		}

@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 // address first. The cluster's state cannot provide it: a node needs a manager to receive the state, and managers need
 // a quorum to change it.
 func (m *member) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	if n := m.network(); n != nil {
-		if moved, ok := n.MovedManager(address); ok {
+	if w := m.currentWorker(); w != nil {
+		if moved, ok := w.Network().MovedManager(address); ok {
 			if conn, err := m.dialDirect(ctx, network, moved); err == nil {
 				return conn, nil
 			}
@@ -25,7 +25,7 @@ func (m *member) dial(ctx context.Context, network, address string) (net.Conn, e
 func (m *member) dialDirect(ctx context.Context, network, address string) (net.Conn, error) {
 	if at, err := netip.ParseAddrPort(address); err == nil {
 		state := m.joinState()
-		address = netip.AddrPortFrom(state.local(at.Addr()), at.Port()).String()
+		address = netip.AddrPortFrom(state.Local(at.Addr()), at.Port()).String()
 	}
-	return m.d.host.Underlay.Dial(ctx, network, address)
+	return m.node.cfg.Underlay.Dial(ctx, network, address)
 }

@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"errors"
@@ -13,9 +13,9 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// addrOptions are --listen-addr, --advertise-addr and --data-path-addr as the user gave them. If Shoal chose the
+// AddrOptions are --listen-addr, --advertise-addr and --data-path-addr as the user gave them. If Shoal chose the
 // advertised address, Advertise is the name of its interface.
-type addrOptions struct {
+type AddrOptions struct {
 	Listen, Advertise, DataPath string
 }
 
@@ -24,7 +24,7 @@ type addressError struct {
 	lost netip.Addr
 	// cause is why the node's options select no other address. It is nil if the node has no stored options.
 	cause error
-	state *joinState
+	state *State
 }
 
 func (e *addressError) Error() string {
@@ -50,25 +50,25 @@ func (e *addressError) Error() string {
 }
 
 // onlyManager reports whether the node knows no manager other than itself.
-func (m *joinState) onlyManager() bool {
+func (m *State) onlyManager() bool {
 	return !slices.ContainsFunc(m.Managers, func(addr string) bool { return addr != m.AdvertiseAddr })
 }
 
 // localAddrs returns the addresses that the host must have for the node: that of control traffic and that of the data
 // path.
-func (m *joinState) localAddrs() []netip.Addr {
+func (m *State) localAddrs() []netip.Addr {
 	dataPath, _ := netip.ParseAddr(m.DataPathAddr) // openKernel reports an invalid address
-	return []netip.Addr{m.local(hostOf(m.AdvertiseAddr)), m.local(dataPath)}
+	return []netip.Addr{m.Local(hostOf(m.AdvertiseAddr)), m.Local(dataPath)}
 }
 
 // sameAddrs reports whether two states use the same addresses.
-func (m *joinState) sameAddrs(o *joinState) bool {
+func (m *State) sameAddrs(o *State) bool {
 	return m.ListenAddr == o.ListenAddr && m.AdvertiseAddr == o.AdvertiseAddr && m.DataPathAddr == o.DataPathAddr &&
 		m.PrivateAddr == o.PrivateAddr
 }
 
 // withAddrs returns a copy of the state with the addresses and options of chosen.
-func (m *joinState) withAddrs(chosen *joinState) *joinState {
+func (m *State) withAddrs(chosen *State) *State {
 	out := *m
 	out.ListenAddr, out.AdvertiseAddr, out.DataPathAddr = chosen.ListenAddr, chosen.AdvertiseAddr, chosen.DataPathAddr
 	out.PrivateAddr, out.Options = chosen.PrivateAddr, chosen.Options
@@ -80,7 +80,7 @@ func (m *joinState) withAddrs(chosen *joinState) *joinState {
 }
 
 // currentAddrs returns the state with the addresses that the node must use now. See hostLinks.follow.
-func currentAddrs(state *joinState) (*joinState, error) {
+func currentAddrs(state *State) (*State, error) {
 	// This runs every second, and listing addresses is much cheaper than listing all links and routes.
 	all, err := net.InterfaceAddrs()
 	if err != nil {
@@ -103,7 +103,7 @@ func currentAddrs(state *joinState) (*joinState, error) {
 }
 
 // lost returns an address of the node that the host does not have, the zero value if it has them all.
-func (h hostLinks) lost(state *joinState) netip.Addr {
+func (h hostLinks) lost(state *State) netip.Addr {
 	for _, addr := range state.localAddrs() {
 		if !addr.IsLoopback() && vxlan.HostLinks(h).With(addr) == nil {
 			return addr
@@ -114,13 +114,13 @@ func (h hostLinks) lost(state *joinState) netip.Addr {
 
 // follow returns the state unchanged while the host has the node's addresses. Otherwise it applies the node's options
 // again, so that an option that names an interface selects its new address. The error is an addressError.
-func (h hostLinks) follow(state *joinState) (*joinState, error) {
+func (h hostLinks) follow(state *State) (*State, error) {
 	lost := h.lost(state)
 	if !lost.IsValid() {
 		return state, nil
 	}
 	options := state.Options
-	if options == (addrOptions{}) {
+	if options == (AddrOptions{}) {
 		return nil, &addressError{lost: lost, state: state}
 	}
 	chosen, err := h.replacements(state).choose(options.Listen, options.Advertise, options.DataPath)
@@ -138,7 +138,7 @@ func (h hostLinks) follow(state *joinState) (*joinState, error) {
 
 // replacements returns the links with only those addresses that the node may move to. While a host waits for its DHCP
 // lease, the interface may already have an IPv6 address or an address in 169.254.0.0/16.
-func (h hostLinks) replacements(state *joinState) hostLinks {
+func (h hostLinks) replacements(state *State) hostLinks {
 	out, used := slices.Clone(h), state.localAddrs()
 	for i := range out {
 		out[i].Addrs = slices.DeleteFunc(slices.Clone(out[i].Addrs), func(a netip.Addr) bool {
@@ -152,7 +152,7 @@ func (h hostLinks) replacements(state *joinState) hostLinks {
 var errNoOtherAddress = errors.New("its interface is missing or has no other address of that family")
 
 // whyNotFollowed explains why the options select no replacement for a lost address.
-func whyNotFollowed(options addrOptions, lost netip.Addr) error {
+func whyNotFollowed(options AddrOptions, lost netip.Addr) error {
 	for _, option := range []string{options.Listen, options.Advertise, options.DataPath} {
 		host, _, _ := splitAddr(option) // choose has accepted the option
 		if addr, err := netip.ParseAddr(host); err == nil && addr.Unmap() == lost {

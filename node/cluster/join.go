@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"cmp"
@@ -26,113 +26,115 @@ import (
 // joinTimeout bounds a join, as Docker's clients expect.
 const joinTimeout = 20 * time.Second
 
-func (d *Daemon) stopMember() {
-	d.mu.Lock()
-	m := d.member
-	d.member = nil
-	d.mu.Unlock()
+// Stop ends the member's loops and closes its components. The node stays in its cluster, and its tasks keep running.
+func (n *Node) Stop() {
+	n.mu.Lock()
+	m := n.member
+	n.member = nil
+	n.mu.Unlock()
 	if m == nil {
 		return
 	}
 	if err := m.close(); err != nil {
-		d.cfg.Logger.Warn("the node did not leave its loops cleanly", "error", err)
+		n.cfg.Logger.Warn("the node did not leave its loops cleanly", "error", err)
 	}
 }
 
 // begin marks the node as busy with a change of its membership. It fails if the node is busy or in a cluster. end
 // must follow.
-func (d *Daemon) begin() error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.busy {
-		return errBusy()
+func (n *Node) begin() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.busy {
+		return ErrBusy
 	}
-	if d.member != nil || d.excluded != nil {
+	if n.member != nil || n.excluded != nil {
 		return api.Errorf(api.Unavailable,
 			"This node is already part of a swarm. "+
 				"Use \"docker swarm leave\" to leave this swarm and join another one.")
 	}
-	d.busy = true
+	n.busy = true
 	return nil
 }
 
-func (d *Daemon) end(m *member) {
-	d.mu.Lock()
-	d.busy = false
-	d.member, d.addrErr = m, nil
-	d.mu.Unlock()
+func (n *Node) end(m *member) {
+	n.mu.Lock()
+	n.busy = false
+	n.member, n.addrErr = m, nil
+	n.mu.Unlock()
 	if m == nil {
-		d.resumeAlone()
+		n.daemon.ResumeStandalone()
 	}
 }
 
 // Init creates a cluster with this node as its first manager.
-func (d *Daemon) Init(ctx context.Context, req swarm.InitRequest) (string, error) {
+func (n *Node) Init(ctx context.Context, req swarm.InitRequest) (string, error) {
 	if req.ForceNewCluster {
-		return d.forceNewCluster(ctx, req)
+		return n.forceNewCluster(ctx, req)
 	}
-	if err := d.begin(); err != nil {
+	if err := n.begin(); err != nil {
 		return "", err
 	}
-	m, err := d.initCluster(ctx, req)
+	m, err := n.initCluster(ctx, req)
 	if err != nil {
-		err = errors.Join(err, d.forget())
-		d.end(nil)
+		err = errors.Join(err, n.forget())
+		n.end(nil)
 		return "", err
 	}
-	d.end(m)
+	n.end(m)
 	return m.state.NodeID, nil
 }
 
-func (d *Daemon) initCluster(ctx context.Context, req swarm.InitRequest) (*member, error) {
-	state, err := chooseAddrs(req.ListenAddr, d.advertise(req.ListenAddr, req.AdvertiseAddr), req.DataPathAddr)
+func (n *Node) initCluster(ctx context.Context, req swarm.InitRequest) (*member, error) {
+	state, err := chooseAddrs(req.ListenAddr, n.advertise(req.ListenAddr, req.AdvertiseAddr), req.DataPathAddr)
 	if err != nil {
 		return nil, err
 	}
 	state.NodeID, state.Role, state.Managers = api.NewID(), swarm.NodeRoleManager, []string{state.AdvertiseAddr}
 	founder := bootstrap.Params{
-		ClusterID: api.NewID(), NodeID: state.NodeID, IngressID: api.NewID(), GossipPort: d.cfg.GossipPort,
+		ClusterID: api.NewID(), NodeID: state.NodeID, IngressID: api.NewID(), GossipPort: n.cfg.GossipPort,
 	}
-	creds, err := d.createCA(&founder, &req)
+	creds, err := n.createCA(&founder, &req)
 	if err != nil {
 		return nil, err
 	}
 	if req.Spec.EncryptionConfig.AutoLockManagers {
 		founder.UnlockKey = seal.NewUnlockKey()
 	}
-	if err := d.autolock.SetKey(founder.UnlockKey); err != nil {
+	if err := n.autolock.SetKey(founder.UnlockKey); err != nil {
 		return nil, err
 	}
-	founder.Report = d.firstReport(state, creds)
+	founder.Report = n.firstReport(state, creds)
 	ops, err := bootstrap.InitialOps(req, founder)
 	if err != nil {
 		return nil, err
 	}
-	return d.startFirst(ctx, state, creds, func(m *manager.Manager) error { return m.Bootstrap(ctx, ops) })
+	return n.startFirst(ctx, state, creds, func(m *manager.Manager) error { return m.Bootstrap(ctx, ops) })
 }
 
 // firstReport returns the report of a cluster's first manager. It adds the protocol version, which otherwise the
 // leader adds.
-func (d *Daemon) firstReport(state *joinState, creds *ca.Credentials) api.NodeReport {
-	r := d.report(state, creds)
+func (n *Node) firstReport(state *State, creds *ca.Credentials) api.NodeReport {
+	r := n.report(state, creds)
+	r.VolumeResults = nil // results are about the volumes of an earlier cluster
 	r.Description = api.WithVersion(r.Description, api.ProtocolVersion)
 	return r
 }
 
 // startFirst starts this node as the only manager of a cluster. bootstrap commits the cluster's first state.
-func (d *Daemon) startFirst(
+func (n *Node) startFirst(
 	ctx context.Context,
-	state *joinState,
+	state *State,
 	creds *ca.Credentials,
 	bootstrap func(*manager.Manager) error,
 ) (*member, error) {
-	m, err := d.newMember(state, creds)
+	m, err := n.newMember(state, creds)
 	if err != nil {
 		return nil, err
 	}
 	err = bootstrap(m.manager())
 	if err == nil {
-		err = errors.Join(d.saveIdentity(creds), d.saveJoinState(state))
+		err = errors.Join(n.saveIdentity(creds), n.saveJoinState(state))
 	}
 	if err == nil {
 		err = m.run()
@@ -148,7 +150,7 @@ func (d *Daemon) startFirst(
 
 // createCA creates the cluster's certificate authority, unless the user brings one, and join tokens and gossip key. The
 // spec does not keep the user's.
-func (d *Daemon) createCA(f *bootstrap.Params, req *swarm.InitRequest) (*ca.Credentials, error) {
+func (n *Node) createCA(f *bootstrap.Params, req *swarm.InitRequest) (*ca.Credentials, error) {
 	root, err := firstRoot(&req.Spec.CAConfig)
 	if err != nil {
 		return nil, err
@@ -197,22 +199,22 @@ func managerCredentials(root *ca.Root, nodeID, clusterID string, lifetime time.D
 }
 
 // Join adds the node to the cluster of another node.
-func (d *Daemon) Join(ctx context.Context, req swarm.JoinRequest) error {
-	if err := d.begin(); err != nil {
+func (n *Node) Join(ctx context.Context, req swarm.JoinRequest) error {
+	if err := n.begin(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	m, err := d.enter(ctx, req)
+	m, err := n.enter(ctx, req)
 	if m == nil {
-		err = errors.Join(err, d.forget())
+		err = errors.Join(err, n.forget())
 	}
-	d.end(m)
+	n.end(m)
 	return err
 }
 
 // enter joins the cluster. Once the node has started as a member, enter returns the member even with an error.
-func (d *Daemon) enter(ctx context.Context, req swarm.JoinRequest) (*member, error) {
+func (n *Node) enter(ctx context.Context, req swarm.JoinRequest) (*member, error) {
 	if len(req.RemoteAddrs) == 0 {
 		return nil, api.Errorf(api.Invalid, "at least 1 RemoteAddr is required to join")
 	}
@@ -236,9 +238,9 @@ func (d *Daemon) enter(ctx context.Context, req swarm.JoinRequest) (*member, err
 		return nil, err
 	}
 	creds, err := join.Join(ctx, join.Request{
-		Remotes: remotes, Token: req.JoinToken, Hostname: d.cfg.Hostname, DataPathAddr: dataPath,
+		Remotes: remotes, Token: req.JoinToken, Hostname: n.cfg.Hostname, DataPathAddr: dataPath,
 		Availability: req.Availability,
-		Dial:         d.host.Underlay.Dial,
+		Dial:         n.cfg.Underlay.Dial,
 	})
 	if err != nil {
 		return nil, err
@@ -248,13 +250,13 @@ func (d *Daemon) enter(ctx context.Context, req swarm.JoinRequest) (*member, err
 		return nil, err
 	}
 	state.NodeID, state.Role, state.Managers = id.NodeID, id.Role, remotes
-	if err := d.lockAsManagers(ctx, creds, remotes); err != nil {
+	if err := n.lockAsManagers(ctx, creds, remotes); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(d.saveIdentity(creds), d.saveJoinState(state)); err != nil {
+	if err := errors.Join(n.saveIdentity(creds), n.saveJoinState(state)); err != nil {
 		return nil, err
 	}
-	m, err := d.newMember(state, creds)
+	m, err := n.newMember(state, creds)
 	if err != nil {
 		return nil, err
 	}
@@ -269,7 +271,7 @@ func (d *Daemon) enter(ctx context.Context, req swarm.JoinRequest) (*member, err
 
 // joinAddrs chooses the addresses of a joining node. By default the node advertises source, its address on the route to
 // the manager, and follows the interface with that address.
-func joinAddrs(req swarm.JoinRequest, source string) (*joinState, error) {
+func joinAddrs(req swarm.JoinRequest, source string) (*State, error) {
 	links, err := rtnl.HostLinks()
 	if err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"context"
@@ -76,7 +76,7 @@ func (m *member) keepRole(ctx context.Context) error {
 	return m.desiredRole.follow(ctx, roleRetry, func(role swarm.NodeRole) error {
 		err := m.changeRole(ctx, role)
 		if err != nil && ctx.Err() == nil {
-			m.d.cfg.Logger.Warn("the node does not have the role yet that it was given", "role", role, "error", err)
+			m.node.cfg.Logger.Warn("the node does not have the role yet that it was given", "role", role, "error", err)
 		}
 		return err
 	})
@@ -107,7 +107,7 @@ func (m *member) changeRole(ctx context.Context, role swarm.NodeRole) error {
 		err = m.becomeWorker(creds)
 	}
 	if err == nil {
-		m.d.cfg.Logger.Info("the node has changed its role", "role", role)
+		m.node.cfg.Logger.Info("the node has changed its role", "role", role)
 	}
 	return err
 }
@@ -137,22 +137,22 @@ func (m *member) becomeManager(ctx context.Context, creds *ca.Credentials) error
 	m.mu.Lock()
 	m.state.Role = before.Identity.Role
 	m.mu.Unlock()
-	return errors.Join(err, m.closeManager(), m.d.forgetState(), m.d.saveIdentity(before))
+	return errors.Join(err, m.closeManager(), m.node.forgetState(), m.node.saveIdentity(before))
 }
 
 func (m *member) startAsManager(ctx context.Context, before, creds *ca.Credentials) error {
-	if err := m.d.forgetState(); err != nil { // left from an earlier promotion
+	if err := m.node.forgetState(); err != nil { // left from an earlier promotion
 		return err
 	}
 	m.mu.Lock()
 	m.state.restarted = false
 	m.mu.Unlock()
-	if err := m.d.lockAsManagers(ctx, creds, m.Managers()); err != nil {
+	if err := m.node.lockAsManagers(ctx, creds, m.Managers()); err != nil {
 		return err
 	}
 	// Setting the lock has also encrypted the worker's identity. Write it again unencrypted, so that the node can
 	// start as a worker after a power cut.
-	if err := m.d.saveIdentity(before); err != nil {
+	if err := m.node.saveIdentity(before); err != nil {
 		return err
 	}
 	m.source.Swap(creds)
@@ -169,13 +169,13 @@ func (m *member) startAsManager(ctx context.Context, before, creds *ca.Credentia
 // becomeWorker stops this node's manager and deletes the files that only managers may have.
 func (m *member) becomeWorker(creds *ca.Credentials) error {
 	if err := m.closeManager(); err != nil {
-		m.d.cfg.Logger.Warn("the manager did not end cleanly", "error", err)
+		m.node.cfg.Logger.Warn("the manager did not end cleanly", "error", err)
 	}
 	m.endRelocking()
 	err := m.saveRole(creds)
 	m.source.Swap(creds)
 	m.reportSoon()
-	return errors.Join(err, m.d.forgetState())
+	return errors.Join(err, m.node.forgetState())
 }
 
 // saveRole stores the role and its certificate.
@@ -184,24 +184,35 @@ func (m *member) saveRole(creds *ca.Credentials) error {
 	m.state.Role = creds.Identity.Role
 	state := *m.state
 	m.mu.Unlock()
-	return errors.Join(m.d.saveIdentity(creds), m.d.saveJoinState(&state))
+	return errors.Join(m.node.saveIdentity(creds), m.node.saveJoinState(&state))
 }
 
 // reportSoon triggers a report to the managers. What the report contains must be on disk already, because the managers
 // may rely on it.
 func (m *member) reportSoon() {
-	m.mu.Lock()
-	up := m.agent
-	m.mu.Unlock()
-	if up != nil {
-		up.RequestReport()
+	if a := m.agent(); a != nil {
+		a.RequestReport()
 	}
 }
 
-// fail ends the daemon, and its supervisor restarts it with the state on disk.
-func (d *Daemon) fail(err error) {
-	select {
-	case d.fatal <- err:
-	default:
+// startManager starts the manager with the state on disk, with alone as the only one of its cluster. runManager
+// starts its loop.
+func (m *member) startManager(alone bool) error {
+	state := m.joinState()
+	listener, err := m.node.cfg.Underlay.Listen("tcp", state.ListenAddr)
+	if err != nil {
+		return PortError(fmt.Errorf("control port: %w", err), portOf(state.ListenAddr),
+			"give this manager another one with --listen-addr and --advertise-addr")
 	}
+	mgr, err := manager.Start(manager.Config{
+		NodeID: state.NodeID, Node: m, Dir: m.node.path("raft"), Autolock: m.node.autolock,
+		Listener: listener, Advertise: state.AdvertiseAddr, Dial: m.dial,
+		Source: m.source, Client: m.client, Election: m.node.cfg.Election, Logger: m.node.cfg.Logger,
+		WasMember: state.restarted, Recover: alone,
+	})
+	if err != nil {
+		return err
+	}
+	m.part.Store(&managerPart{Manager: mgr, stop: func() {}})
+	return nil
 }

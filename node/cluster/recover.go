@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"cmp"
@@ -18,12 +18,12 @@ const defaultListen = "0.0.0.0:2377"
 // forceNewCluster makes this manager the only one of its cluster and keeps all of its state (`swarm init
 // --force-new-cluster`). It is for clusters that have lost a majority of managers for good. Tasks keep running on all
 // nodes.
-func (d *Daemon) forceNewCluster(ctx context.Context, req swarm.InitRequest) (string, error) {
-	resumed, err := d.resumeAt(req)
+func (n *Node) forceNewCluster(ctx context.Context, req swarm.InitRequest) (string, error) {
+	resumed, err := n.resumeAt(req)
 	if err != nil {
 		return "", err
 	}
-	m, state, err := d.beginRecovery(req)
+	m, state, err := n.beginRecovery(req)
 	if err != nil && resumed {
 		return "", fmt.Errorf("this manager has resumed at its new address without creating a new cluster: %w", err)
 	}
@@ -35,44 +35,44 @@ func (d *Daemon) forceNewCluster(ctx context.Context, req swarm.InitRequest) (st
 		hostOf(state.AdvertiseAddr) != hostOf(old.AdvertiseAddr)
 	err = m.recoverAlone(ctx, state)
 	if err == nil && moved {
-		m, err = d.restart(m, state)
+		m, err = n.restart(m, state)
 	}
-	d.end(m)
+	n.end(m)
 	if err != nil {
-		d.fail(err) // after the restart the node is a manager without a majority, as before
+		n.fail(err) // after the restart the node is a manager without a majority, as before
 		return "", err
 	}
-	d.cfg.Logger.Warn("this manager was made the only one of its cluster", "address", state.AdvertiseAddr)
+	n.cfg.Logger.Warn("this manager was made the only one of its cluster", "address", state.AdvertiseAddr)
 	return state.NodeID, nil
 }
 
 // resumeAt starts a manager that failed to resume, with the addresses in the request. It does nothing on other nodes.
-func (d *Daemon) resumeAt(req swarm.InitRequest) (resumed bool, err error) {
-	d.mu.Lock()
-	excluded := d.excluded
-	d.mu.Unlock()
+func (n *Node) resumeAt(req swarm.InitRequest) (resumed bool, err error) {
+	n.mu.Lock()
+	excluded := n.excluded
+	n.mu.Unlock()
 	if excluded == nil {
 		return false, nil
 	}
 	if needsUser(excluded) {
 		return false, api.Errorf(api.Unavailable, "%w", excluded)
 	}
-	if !d.beginResume(nil) {
-		return false, errBusy()
+	if !n.beginResume(nil) {
+		return false, ErrBusy
 	}
-	if err := d.saveRequestedAddrs(req); err != nil {
-		d.end(nil)
+	if err := n.saveRequestedAddrs(req); err != nil {
+		n.end(nil)
 		return false, err
 	}
-	d.resume()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.excluded == nil, d.excluded
+	n.resume()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.excluded == nil, n.excluded
 }
 
 // saveRequestedAddrs replaces the stored addresses of a manager that is not running.
-func (d *Daemon) saveRequestedAddrs(req swarm.InitRequest) error {
-	old, err := d.loadJoinState()
+func (n *Node) saveRequestedAddrs(req swarm.InitRequest) error {
+	old, err := n.loadJoinState()
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (d *Daemon) saveRequestedAddrs(req swarm.InitRequest) error {
 	if err != nil {
 		return err
 	}
-	return d.saveJoinState(state)
+	return n.saveJoinState(state)
 }
 
 func errNoManager() error {
@@ -92,14 +92,14 @@ func errNoManager() error {
 }
 
 // beginRecovery checks whether the recovery is allowed, marks the node as busy, and returns the new state to store.
-func (d *Daemon) beginRecovery(req swarm.InitRequest) (*member, *joinState, error) {
-	managers := d.voters()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	m := d.member
+func (n *Node) beginRecovery(req swarm.InitRequest) (*member, *State, error) {
+	managers := n.voters()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m := n.member
 	switch {
-	case d.busy:
-		return nil, nil, errBusy()
+	case n.busy:
+		return nil, nil, ErrBusy
 	case m == nil:
 		return nil, nil, api.Errorf(
 			api.Unavailable,
@@ -118,7 +118,7 @@ func (d *Daemon) beginRecovery(req swarm.InitRequest) (*member, *joinState, erro
 		return nil, nil, err
 	}
 	state.Managers = []string{state.AdvertiseAddr}
-	d.busy = true
+	n.busy = true
 	return m, state, nil
 }
 
@@ -139,10 +139,10 @@ func majorityLost(members []raftnode.Member) error {
 }
 
 // recoveredAddresses returns the node's previous addresses, replaced by those in the request.
-func recoveredAddresses(old *joinState, req swarm.InitRequest) (*joinState, error) {
+func recoveredAddresses(old *State, req swarm.InitRequest) (*State, error) {
 	previous := cmp.Or(old.Options,
-		addrOptions{Listen: old.ListenAddr, Advertise: old.AdvertiseAddr, DataPath: old.DataPathAddr})
-	options := addrOptions{Listen: req.ListenAddr, Advertise: req.AdvertiseAddr, DataPath: req.DataPathAddr}
+		AddrOptions{Listen: old.ListenAddr, Advertise: old.AdvertiseAddr, DataPath: old.DataPathAddr})
+	options := AddrOptions{Listen: req.ListenAddr, Advertise: req.AdvertiseAddr, DataPath: req.DataPathAddr}
 	if req.AdvertiseAddr == "" {
 		options.Advertise, options.DataPath = previous.Advertise, cmp.Or(req.DataPathAddr, previous.DataPath)
 		if req.ListenAddr == defaultListen { // docker's client sends the default if the user gave none
@@ -160,11 +160,11 @@ func recoveredAddresses(old *joinState, req swarm.InitRequest) (*joinState, erro
 }
 
 // recoverAlone restarts this node's manager as the only one. Tasks, the network and the search for a leader continue.
-func (m *member) recoverAlone(ctx context.Context, state *joinState) error {
+func (m *member) recoverAlone(ctx context.Context, state *State) error {
 	m.changing.Lock()
 	defer m.changing.Unlock()
 	if err := m.closeManager(); err != nil {
-		m.d.cfg.Logger.Warn("the manager did not end cleanly", "error", err)
+		m.node.cfg.Logger.Warn("the manager did not end cleanly", "error", err)
 	}
 	m.mu.Lock()
 	*m.state = *state
@@ -176,15 +176,15 @@ func (m *member) recoverAlone(ctx context.Context, state *joinState) error {
 		return err
 	}
 	m.runManager(m.ctx)
-	return m.d.saveJoinState(state)
+	return m.node.saveJoinState(state)
 }
 
 // restart replaces the member with a new one, because its network has another address.
-func (d *Daemon) restart(old *member, state *joinState) (*member, error) {
+func (n *Node) restart(old *member, state *State) (*member, error) {
 	if err := old.close(); err != nil {
-		d.cfg.Logger.Warn("the node did not leave its loops cleanly", "error", err)
+		n.cfg.Logger.Warn("the node did not leave its loops cleanly", "error", err)
 	}
-	m, err := d.newMember(state, old.source.Current())
+	m, err := n.newMember(state, old.source.Current())
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"cmp"
@@ -26,7 +26,7 @@ const (
 )
 
 // chooseAddrs determines the node's addresses from the options and the host's links.
-func chooseAddrs(listen, advertise, dataPath string) (*joinState, error) {
+func chooseAddrs(listen, advertise, dataPath string) (*State, error) {
 	links, err := rtnl.HostLinks()
 	if err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ type hostLinks vxlan.HostLinks
 
 // choose returns the node's addresses, or an error that explains which option to change. It makes sure that a manager
 // listens on the address that the other nodes are told, or on the address to which 1:1 NAT forwards.
-func (h hostLinks) choose(listen, advertise, dataPath string) (*joinState, error) {
+func (h hostLinks) choose(listen, advertise, dataPath string) (*State, error) {
 	listenHost, listenPort, err := splitAddr(listen)
 	if err != nil {
 		return nil, api.Errorf(api.Invalid, "%s %s: %w", listenFlag, listen, err)
@@ -88,11 +88,11 @@ func (h hostLinks) choose(listen, advertise, dataPath string) (*joinState, error
 		listenAt = "::" // accepts IPv4 too
 	}
 	port := strconv.Itoa(listenPort)
-	state := &joinState{
+	state := &State{
 		ListenAddr: net.JoinHostPort(listenAt, port), AdvertiseAddr: net.JoinHostPort(addr.String(), port),
 		DataPathAddr: data.String(),
 	}
-	state.Options = addrOptions{Listen: listen, Advertise: advertise, DataPath: dataPath}
+	state.Options = AddrOptions{Listen: listen, Advertise: advertise, DataPath: dataPath}
 	if local != addr {
 		state.PrivateAddr = local
 	}
@@ -129,9 +129,9 @@ func (h hostLinks) interfaceOf(addr netip.Addr) string {
 	return addr.String()
 }
 
-// local returns the host's own address for an address that the node advertises: the private address behind 1:1 NAT,
+// Local returns the host's own address for an address that the node advertises: the private address behind 1:1 NAT,
 // and otherwise the same address.
-func (m *joinState) local(advertised netip.Addr) netip.Addr {
+func (m *State) Local(advertised netip.Addr) netip.Addr {
 	if m.PrivateAddr.IsValid() && advertised == hostOf(m.AdvertiseAddr) {
 		return m.PrivateAddr
 	}
@@ -289,7 +289,7 @@ func splitAddr(text string) (host string, port int, err error) {
 
 // reachableFrom returns an error if the node joins a cluster on other machines but advertises a loopback address.
 // source is the node's own address on the route to remote.
-func (m *joinState) reachableFrom(source, remote string) error {
+func (m *State) reachableFrom(source, remote string) error {
 	from, err := netip.ParseAddr(source)
 	if err != nil || from.IsLoopback() {
 		return nil
@@ -306,9 +306,9 @@ func (m *joinState) reachableFrom(source, remote string) error {
 	return nil
 }
 
-// portError returns err, or if the port was taken an error that names who has it. instead says what else to do than
+// PortError returns err, or if the port was taken an error that names who has it. instead says what else to do than
 // stop that program.
-func portError(err error, port uint16, instead string) error {
+func PortError(err error, port uint16, instead string) error {
 	if !errors.Is(err, unix.EADDRINUSE) {
 		return err
 	}
@@ -328,4 +328,13 @@ func portError(err error, port uint16, instead string) error {
 func portOf(address string) uint16 {
 	at, _ := netip.ParseAddrPort(address)
 	return at.Port()
+}
+
+// advertise returns the address to advertise: what the user asks for, else that of the settings. The latter does not
+// count if the user names an address to listen at.
+func (n *Node) advertise(listen, asked string) string {
+	if host, _, err := splitAddr(listen); err == nil && !isAnyAddr(host) {
+		return asked
+	}
+	return cmp.Or(asked, n.cfg.AdvertiseAddr)
 }

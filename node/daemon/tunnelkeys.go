@@ -164,7 +164,7 @@ func (d *Daemon) rotate(w http.ResponseWriter, r *http.Request, _ map[string]str
 	}
 	next := cluster.Copy()
 	next.TunnelKeys = rotation.NextEpoch(e, time.Now().UTC())
-	if err := d.Propose(r.Context(), []api.Op{api.Update(next)}); err != nil {
+	if err := d.cluster.Propose(r.Context(), []api.Op{api.Update(next)}); err != nil {
 		return err
 	}
 	return wire.WriteJSON(w, http.StatusOK, struct{ Epoch uint64 }{next.TunnelKeys.Current})

@@ -1,26 +1,20 @@
-package daemon
+package cluster
 
 import (
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/control/backup"
 	"shoal/control/ca"
-	"shoal/control/dockerapi/wire"
 	"shoal/control/fsm"
 	"shoal/control/manager"
 	"shoal/control/store"
 )
-
-// snapshotPath is the route with which netctl saves and restores the cluster's state.
-const snapshotPath = "/shoal/snapshot"
 
 // Limits of one transaction of a restore, in operations and in bytes of JSON, unless a single operation is larger. The
 // tasks of a service belong to its transaction, up to restoreTaskBytes.
@@ -32,62 +26,56 @@ const (
 	restoreMost = fsm.MaxCommandBytes - 1<<10
 )
 
-// saveSnapshot sends the cluster's state, or without a leader the last known state.
-func (d *Daemon) saveSnapshot(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-	mgr := d.manager()
+// Snapshot returns the cluster's state, or without a leader the last known state.
+func (n *Node) Snapshot(ctx context.Context) (*store.View, error) {
+	mgr := n.Manager()
 	if mgr == nil {
-		return api.Errorf(api.Unavailable, "this node is not a manager: save the swarm's state on one")
+		return nil, api.Errorf(api.Unavailable, "this node is not a manager: save the swarm's state on one")
 	}
-	if err := awaitState(r, mgr); err != nil {
-		return err
+	if err := awaitState(ctx, mgr, true); err != nil {
+		return nil, err
 	}
-	mgr.AwaitLatest(r.Context())
+	mgr.AwaitLatest(ctx)
 	shown, _ := mgr.DisplayStore()
-	w.Header().Set("Content-Type", "application/gzip")
-	return backup.Write(w, shown.View())
+	return shown.View(), nil
 }
 
-// restoreSnapshot restores a saved state. On a manager it restores the objects that users had created. On a node
-// outside any cluster it restores the whole cluster, with this node as its only manager.
-func (d *Daemon) restoreSnapshot(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-	saved, err := backup.Read(r.Body)
-	if err != nil {
-		return err
-	}
-	m := d.current()
+// Restore restores a saved state. On a manager it restores the objects that users had created. On a node outside any
+// cluster it restores the whole cluster, with this node as its only manager at the given addresses.
+func (n *Node) Restore(ctx context.Context, saved *store.View, addrs AddrOptions) (none backup.MergeResult, _ error) {
+	m := n.current()
 	switch {
 	case m == nil:
-		if err := d.initFrom(r.Context(), saved, r.URL.Query()); err != nil {
-			return err
-		}
-		return wire.WriteJSON(w, http.StatusOK, backup.MergeResult{Unchanged: len(saved.View().Services())})
+		return backup.MergeResult{Unchanged: len(saved.Services())}, n.initFrom(ctx, saved, addrs)
 	case m.manager() == nil:
-		return api.Errorf(api.Unavailable, "this node is a worker: restore the swarm's state on a manager")
+		return none, api.Errorf(api.Unavailable, "this node is a worker: restore the swarm's state on a manager")
 	}
-	for _, option := range []string{"listen", "advertise", "data-path"} {
-		if r.URL.Query().Get(option) != "" {
-			return api.Errorf(api.Invalid,
-				"--%s-addr is for a node that is in no swarm yet: this manager keeps its addresses; leave the "+
-					"option out", option)
+	for _, option := range [][2]string{
+		{listenFlag, addrs.Listen}, {advertiseFlag, addrs.Advertise}, {dataPathFlag, addrs.DataPath},
+	} {
+		if option[1] != "" {
+			return none, api.Errorf(api.Invalid,
+				"%s is for a node that is in no swarm yet: this manager keeps its addresses; leave the "+
+					"option out", option[0])
 		}
 	}
-	if err := m.manager().AwaitCaughtUp(r.Context()); err != nil {
-		return err
+	if err := m.manager().AwaitCaughtUp(ctx); err != nil {
+		return none, err
 	}
-	ops, merged := backup.Merge(m.manager().View(), saved.View(), api.NewID)
-	if err := store.CheckRestore(m.manager().View(), saved.View(), ops); err != nil {
-		return err
+	ops, merged := backup.Merge(m.manager().View(), saved, api.NewID)
+	if err := store.CheckRestore(m.manager().View(), saved, ops); err != nil {
+		return none, err
 	}
 	transactions, err := batches(ops)
 	if err != nil {
-		return err
+		return none, err
 	}
 	for _, t := range transactions {
-		if err := m.manager().Restore(r.Context(), t); err != nil {
-			return err
+		if err := m.manager().Restore(ctx, t); err != nil {
+			return none, err
 		}
 	}
-	return wire.WriteJSON(w, http.StatusOK, merged)
+	return merged, nil
 }
 
 // batches splits the operations into transactions. It returns an error if the managers could not replicate one of the
@@ -122,20 +110,20 @@ func batches(ops []api.Op) (all [][]api.Op, err error) {
 }
 
 // initFrom makes this node the only manager of the saved cluster.
-func (d *Daemon) initFrom(ctx context.Context, saved *store.Store, query url.Values) error {
-	if err := d.begin(); err != nil {
+func (n *Node) initFrom(ctx context.Context, saved *store.View, addrs AddrOptions) error {
+	if err := n.begin(); err != nil {
 		return err
 	}
-	m, err := d.foundFrom(ctx, saved.View(), query)
+	m, err := n.foundFrom(ctx, saved, addrs)
 	if err != nil {
-		err = errors.Join(err, d.forget())
+		err = errors.Join(err, n.forget())
 	}
-	d.end(m)
+	n.end(m)
 	return err
 }
 
-func (d *Daemon) foundFrom(ctx context.Context, saved *store.View, query url.Values) (*member, error) {
-	state, err := chooseAddrs(query.Get("listen"), query.Get("advertise"), query.Get("data-path"))
+func (n *Node) foundFrom(ctx context.Context, saved *store.View, addrs AddrOptions) (*member, error) {
+	state, err := chooseAddrs(addrs.Listen, addrs.Advertise, addrs.DataPath)
 	if err != nil {
 		return nil, err
 	}
@@ -159,12 +147,12 @@ func (d *Daemon) foundFrom(ctx context.Context, saved *store.View, query url.Val
 	if err != nil {
 		return nil, err
 	}
-	if err := d.autolock.SetKey(c.UnlockKey); err != nil {
+	if err := n.autolock.SetKey(c.UnlockKey); err != nil {
 		return nil, err
 	}
-	return d.startFirst(ctx, state, creds, func(m *manager.Manager) error {
+	return n.startFirst(ctx, state, creds, func(m *manager.Manager) error {
 		return m.BootstrapFrom(ctx, saved, func(v *store.View) ([]api.Op, error) {
-			return backup.TakeOver(v, state.NodeID, d.firstReport(state, creds))
+			return backup.TakeOver(v, state.NodeID, n.firstReport(state, creds))
 		})
 	})
 }

@@ -1,15 +1,18 @@
-package daemon
+package cluster
 
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/ca"
+	"shoal/control/dispatch"
 	"shoal/control/dockerapi"
 	"shoal/control/manager"
 	"shoal/control/raftnode"
-	"shoal/node/runtime"
+	"shoal/control/rpc"
 )
 
 const (
@@ -23,8 +26,8 @@ const (
 // Leave implements dockerapi.Lifecycle. It informs the other nodes if possible, removes the node's tasks and network,
 // and deletes the cluster's files. A node that takes no part in its cluster has both from an earlier run. Its own
 // containers and networks go on.
-func (d *Daemon) Leave(ctx context.Context, force bool) error {
-	m, err := d.beginLeave(force)
+func (n *Node) Leave(ctx context.Context, force bool) error {
+	m, err := n.beginLeave(force)
 	if err != nil {
 		return err
 	}
@@ -35,60 +38,50 @@ func (d *Daemon) Leave(ctx context.Context, force bool) error {
 		m.leaving = true
 		m.changing.Unlock()
 		m.goodbye(ctx)
-		d.stopMember()
+		n.Stop()
 	}
-	err = errors.Join(d.removeTasks(ctx), d.serviceless.RemoveAttached(ctx), d.sweepVolumes(ctx),
-		d.clusterVolumes.Clear(ctx))
-	if !d.hasLocal() {
-		d.pauseAlone() // if the node has never reached its managers
-		err = errors.Join(err, d.clearNetwork(ctx))
-	}
-	err = errors.Join(err, d.forget())
-	d.end(nil)
-	if r := d.running.Load(); r != nil { // its first step takes the cluster's network away
-		err = errors.Join(err, r.syncer.Sync(ctx))
-	}
-	return err
+	err = errors.Join(n.daemon.RemoveClusterResources(ctx), n.forget())
+	n.end(nil)
+	return errors.Join(err, n.daemon.SyncNetwork(ctx)) // the first standalone sync removes the cluster's network
 }
 
 // beginLeave marks the node as busy, so that it cannot join another cluster whose files Leave would then delete. The
 // returned member is nil for a node that takes no part in its cluster.
-func (d *Daemon) beginLeave(force bool) (*member, error) {
+func (n *Node) beginLeave(force bool) (*member, error) {
 	var managers []raftnode.Member
 	if !force {
-		managers = d.voters()
+		managers = n.voters()
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	m := d.member
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m := n.member
 	switch {
-	case d.busy:
-		return nil, errBusy()
-	case m == nil && d.excluded != nil:
+	case n.busy:
+		return nil, ErrBusy
+	case m == nil && n.excluded != nil:
 		if !force {
-			return nil, api.Errorf(api.Unavailable, "%s. Use `--force` to give it up", d.excluded)
+			return nil, api.Errorf(api.Unavailable, "%s. Use `--force` to give it up", n.excluded)
 		}
-		d.excluded = nil
+		n.excluded = nil
 	case m == nil:
 		return nil, api.Errorf(api.Unavailable, "This node is not part of a swarm")
 	case m.manager() != nil && !force:
 		return nil, leaveWarning(managers)
 	}
-	d.busy = true
+	n.busy = true
 	return m, nil
 }
 
 // voters returns the managers that count for majorities, nil on a worker. It may wait for managers that do not answer.
-func (d *Daemon) voters() []raftnode.Member {
-	if mgr := d.manager(); mgr != nil {
+func (n *Node) voters() []raftnode.Member {
+	if mgr := n.Manager(); mgr != nil {
 		return raftnode.Voters(mgr.Members())
 	}
 	return nil
 }
 
-func errBusy() error {
-	return api.Errorf(api.Unavailable, "the node is joining or leaving a swarm just now")
-}
+// ErrBusy is the error for a request that arrives while the node's membership is changing.
+var ErrBusy = api.Errorf(api.Unavailable, "the node is joining or leaving a swarm just now")
 
 // leaveWarning returns the error for a manager that leaves without force. members are all managers.
 func leaveWarning(members []raftnode.Member) error {
@@ -97,17 +90,17 @@ func leaveWarning(members []raftnode.Member) error {
 
 // goodbye tells the other nodes that this one leaves. Those that do not get the message detect it by themselves.
 func (m *member) goodbye(ctx context.Context) {
-	log := m.d.cfg.Logger
+	log := m.node.cfg.Logger
 	m.endSession() // a later report would mark the node as up again
 	if mgr := m.manager(); mgr != nil {
 		if err := leaveRaft(ctx, mgr); err != nil {
 			log.Warn("this node leaves although the managers still count on it", "error", err)
 		}
 	}
-	if m.net != nil {
+	if m.worker != nil {
 		ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 		defer cancel()
-		if err := m.net.Gossip().Leave(ctx); err != nil {
+		if err := m.worker.Network().Gossip().Leave(ctx); err != nil {
 			log.Warn("not every node heard the goodbye", "error", err)
 		}
 	}
@@ -119,17 +112,32 @@ func leaveRaft(ctx context.Context, mgr *manager.Manager) error {
 	return mgr.LeaveRaft(ctx)
 }
 
-// removeTasks removes every container that belongs to a task, with its anonymous volumes.
-func (d *Daemon) removeTasks(ctx context.Context) error {
-	list, err := d.containers.List(ctx)
+// haltedTimeout bounds how long a halted node looks for the leader.
+const haltedTimeout = 3 * time.Second
+
+// ReportHalted tells the leader that the containers of this node have stopped. It is for a Node that was not started.
+func (n *Node) ReportHalted(ctx context.Context) error {
+	state, err := n.loadJoinState()
+	if err != nil || state == nil {
+		return err
+	}
+	others := slices.DeleteFunc(slices.Clone(state.Managers), func(addr string) bool {
+		return addr == state.AdvertiseAddr
+	})
+	if len(others) == 0 {
+		return nil
+	}
+	if err := n.openAutolock(); err != nil { // a locked manager cannot prove who it is
+		return err
+	}
+	creds, err := ca.LoadIdentity(n.path("certificates"), n.autolock)
 	if err != nil {
 		return err
 	}
-	var errs []error
-	for _, c := range list {
-		if c.Labels[runtime.LabelTask] != "" {
-			errs = append(errs, d.removeTask(ctx, c.ID, d.containers.Remove))
-		}
-	}
-	return errors.Join(errs...)
+	client := rpc.NewClient(ca.NewSource(creds), n.cfg.Underlay.Dial)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, haltedTimeout)
+	defer cancel()
+	session := &dispatch.Client{RPC: client, NodeID: state.NodeID, Managers: func() []string { return others }}
+	return session.ReportHalted(ctx)
 }

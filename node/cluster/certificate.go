@@ -1,4 +1,4 @@
-package daemon
+package cluster
 
 import (
 	"bytes"
@@ -20,12 +20,12 @@ const (
 )
 
 // TryExternalCA implements dockerapi.Lifecycle.
-func (d *Daemon) TryExternalCA(ctx context.Context, url string, rootPEM []byte) error {
+func (n *Node) TryExternalCA(ctx context.Context, url string, rootPEM []byte) error {
 	root, err := ca.ParseAuthority(rootPEM)
 	if err != nil {
 		return err
 	}
-	m := d.current()
+	m := n.current()
 	if m == nil {
 		return api.Errorf(api.Unavailable, "this node has just left its swarm")
 	}
@@ -37,7 +37,8 @@ func (m *member) keepCA(ctx context.Context) error {
 	return m.authority.follow(ctx, caRetry, func(c *api.Cluster) error {
 		err := m.followCA(ctx, c)
 		if err != nil && ctx.Err() == nil {
-			m.d.cfg.Logger.Warn("this node does not follow the change of the certificate authority yet", "error", err)
+			m.node.cfg.Logger.Warn("this node does not follow the change of the certificate authority yet",
+				"error", err)
 		}
 		return err
 	})
@@ -70,12 +71,10 @@ func (m *member) followCA(ctx context.Context, c *api.Cluster) error {
 
 // clusterSize returns the number of nodes that the managers list.
 func (m *member) clusterSize() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.agent == nil {
-		return 0
+	if a := m.agent(); a != nil {
+		return len(a.Assigned().Nodes)
 	}
-	return len(m.agent.Assigned().Nodes)
+	return 0
 }
 
 // trust replaces the root certificates (PEM) that this node trusts.
@@ -96,7 +95,7 @@ func (m *member) trust(roots []byte) error {
 // use saves the credentials, switches new connections to them, and triggers a report to the managers. The caller
 // holds m.changing.
 func (m *member) use(creds *ca.Credentials) error {
-	if err := m.d.saveIdentity(creds); err != nil {
+	if err := m.node.saveIdentity(creds); err != nil {
 		return err
 	}
 	m.source.Swap(creds)
@@ -110,7 +109,7 @@ const renewRetry = time.Minute
 // renew replaces the node's certificate long before it expires. It picks a random time, so that the nodes of a
 // cluster do not all ask at once.
 func (m *member) renew(ctx context.Context) error {
-	due := ca.RenewAt(m.source.Current().Leaf, ca.SavedAt(m.d.path("certificates"), time.Now()), rand.Float64())
+	due := ca.RenewAt(m.source.Current().Leaf, ca.SavedAt(m.node.path("certificates"), time.Now()), rand.Float64())
 	for {
 		timer := time.NewTimer(time.Until(due))
 		select {
@@ -121,7 +120,7 @@ func (m *member) renew(ctx context.Context) error {
 		}
 		creds, err := m.renewOnce(ctx)
 		if err != nil {
-			m.d.cfg.Logger.Error("the node's certificate is not renewed", "error", err, "retry_in", renewRetry)
+			m.node.cfg.Logger.Error("the node's certificate is not renewed", "error", err, "retry_in", renewRetry)
 			due = time.Now().Add(renewRetry)
 			continue
 		}

@@ -1,0 +1,83 @@
+package cluster
+
+import (
+	"crypto/ed25519"
+	"net"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/ca"
+)
+
+// source implements dispatch.Source. It reports the node's description and, once there is an agent, the states of its
+// tasks.
+type source struct{ m *member }
+
+// Node implements dispatch.Source.
+func (s source) Node() api.NodeReport {
+	state := s.m.joinState()
+	r := s.m.node.report(&state, s.m.source.Current())
+	r.EndpointKey = s.m.endpointKey.Public().(ed25519.PublicKey)
+	if w := s.m.currentWorker(); w != nil {
+		w.Describe(&r)
+	}
+	return r
+}
+
+// All implements dispatch.Source.
+func (s source) All() []api.TaskReport {
+	if a := s.m.agent(); a != nil {
+		return a.AllReports()
+	}
+	return nil
+}
+
+// Unreported implements dispatch.Source.
+func (s source) Unreported() []api.TaskReport {
+	if a := s.m.agent(); a != nil {
+		return a.Unreported()
+	}
+	return nil
+}
+
+// Requeue implements dispatch.Source.
+func (s source) Requeue(reports []api.TaskReport) {
+	if a := s.m.agent(); a != nil {
+		a.Requeue(reports)
+	}
+}
+
+// AppliedRevision implements dispatch.Source.
+func (s source) AppliedRevision() api.AppliedRevision {
+	if a := s.m.agent(); a != nil {
+		return a.AppliedRevision()
+	}
+	return api.AppliedRevision{}
+}
+
+// Wake implements dispatch.Source.
+func (s source) Wake() <-chan struct{} {
+	if a := s.m.agent(); a != nil {
+		return a.Wake()
+	}
+	return nil
+}
+
+// report returns the node's description for the managers.
+func (n *Node) report(state *State, creds *ca.Credentials) api.NodeReport {
+	r := n.daemon.Describe()
+	r.Addr, r.DataPathAddr, r.Description.TLSInfo = state.advertisedHost(), state.DataPathAddr, creds.TLSInfo()
+	if state.Role == swarm.NodeRoleManager {
+		r.RaftAddr = state.AdvertiseAddr
+	}
+	return r
+}
+
+func (m *State) advertisedHost() string {
+	host, _, err := net.SplitHostPort(m.AdvertiseAddr)
+	if err != nil {
+		return m.AdvertiseAddr
+	}
+	return host
+}

@@ -1,0 +1,60 @@
+package daemon
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/api/logopts"
+	"shoal/node/agent"
+	"shoal/node/engineapi"
+)
+
+// Describe implements cluster.Daemon.
+func (d *Daemon) Describe() api.NodeReport {
+	nanoCPUs, memory := engineapi.Resources()
+	can, own := d.capabilities.report(), d.cfg.Settings()
+	shown := slices.DeleteFunc(slices.Clone(can.Messages), api.IsNoAddressMessage)
+	r := api.NodeReport{
+		Message:       strings.Join(shown, "; "),
+		ReportedState: api.ReportedState{Capabilities: can},
+		Description: swarm.NodeDescription{
+			Hostname: d.cfg.Hostname, Platform: agent.Platform(),
+			Resources: swarm.Resources{
+				NanoCPUs: nanoCPUs, MemoryBytes: memory, GenericResources: own.GenericResources,
+			},
+			Engine: swarm.EngineDescription{
+				EngineVersion: d.cfg.Version,
+				Labels:        d.engineLabels(own.Labels),
+				Plugins:       d.plugins(),
+			},
+		},
+	}
+	d.clusterVolumes.Describe(&r.Description)
+	if d.host.Devices != nil {
+		r.Description = api.WithDevices(r.Description, d.host.Devices())
+	}
+	r.VolumeResults = d.clusterVolumes.Results()
+	return r
+}
+
+// plugins returns what this node can use, for the scheduler and docker node inspect.
+func (d *Daemon) plugins() []swarm.PluginDescription {
+	list := []swarm.PluginDescription{{Type: "Network", Name: "overlay"}}
+	for _, name := range logopts.Drivers() {
+		list = append(list, swarm.PluginDescription{Type: "Log", Name: name})
+	}
+	for _, name := range d.volumes.ReadyDrivers() {
+		list = append(list, swarm.PluginDescription{Type: "Volume", Name: name})
+	}
+	return list
+}
+
+// requestReport has the node describe itself to the managers soon.
+func (d *Daemon) requestReport() {
+	if a := d.agent(); a != nil {
+		a.RequestReport()
+	}
+}

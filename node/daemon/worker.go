@@ -1,0 +1,263 @@
+package daemon
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"sync/atomic"
+
+	"shoal/control/api"
+	"shoal/control/ca"
+	"shoal/internal/connlimit"
+	"shoal/node/agent"
+	"shoal/node/cluster"
+	"shoal/node/containers"
+	"shoal/node/membership"
+	"shoal/node/netview"
+	"shoal/node/peer"
+	"shoal/node/plan"
+	"shoal/node/usage"
+	"shoal/overlay/gossip"
+	"shoal/overlay/selftest"
+)
+
+// worker implements cluster.Worker: a member's agent and network, with the kernel drivers and sockets that they use.
+type worker struct {
+	*membership.Membership
+	d      *Daemon
+	cfg    cluster.WorkerConfig
+	agent  *agent.Agent
+	self   plan.Self
+	kernel Kernel
+	names  Names
+	prober *selftest.Prober
+	// peerServer answers queries of other nodes about this one's network, peerClient sends such queries.
+	peerServer *peer.Server
+	peerClient *peer.Client
+	meter      *netview.Meter
+	tunnels    *tunnels
+	// sampler is nil before Start.
+	sampler atomic.Pointer[usage.Sampler]
+}
+
+// NewWorker implements cluster.Daemon.
+func (d *Daemon) NewWorker(cfg cluster.WorkerConfig) (_ cluster.Worker, err error) {
+	n := &worker{d: d, cfg: cfg, meter: &netview.Meter{}}
+	if err := n.startNetwork(); err != nil {
+		return nil, err
+	}
+	if n.agent, err = d.newAgent(n.self, n.Syncer(), n.Membership, false); err != nil {
+		return nil, errors.Join(err, n.closeNetwork())
+	}
+	return n, nil
+}
+
+// Start implements cluster.Worker. The caller holds d.switching.
+func (n *worker) Start(ctx context.Context, run func(func() error)) {
+	a := n.agent
+	n.SetAgent(a)
+	started := make(chan struct{})
+	run(func() error { return a.Run(ctx, started) })
+	<-started
+	n.d.running.Store(&running{agent: a, syncer: n.Syncer(), membership: n.Membership, meter: n.meter})
+	a.Refresh() // a container may have started since the agent has looked
+	run(func() error { n.Run(ctx, n.prober.Run); return nil })
+	if sampler := n.d.newSampler(a, n.Syncer()); sampler != nil {
+		n.sampler.Store(sampler)
+		run(func() error { sampler.Run(ctx); return nil })
+	}
+}
+
+func (n *worker) Agent() *agent.Agent             { return n.agent }
+func (n *worker) Network() *membership.Membership { return n.Membership }
+func (n *worker) Usage() []api.Usage              { return n.sampler.Load().Usage() }
+
+// Follow implements cluster.Worker.
+func (n *worker) Follow(ctx context.Context, a api.Assignment) {
+	for _, op := range a.Ops {
+		if c, ok := op.Object.(*api.Cluster); ok {
+			n.setEpochs(c.TunnelKeys)
+		}
+	}
+	n.ApplyAssignment(a)
+	known := n.agent.Assigned()
+	n.d.clusterVolumes.Assign(ctx, n.self.ID, known.ClusterVolumes, known.Secrets)
+}
+
+// Close implements cluster.Worker.
+func (n *worker) Close() error {
+	n.d.running.Store(nil)
+	return n.closeNetwork()
+}
+
+// targets returns the nodes to which the data path is tested.
+func (n *worker) targets() selftest.Targets {
+	_, _, nodes := n.AssignedObjects()
+	t := plan.ProbeTargets(n.Syncer().Self(), nodes, n.Table().View().Down)
+	t.DroppedBy, t.Direct = n.Syncer().DataPathDroppedBy(), n.Syncer().DirectTargets()
+	return t
+}
+
+// setEpochs creates and drops keys of this node to match the valid epochs. After an error, encrypted networks are not
+// carried.
+func (n *worker) setEpochs(e api.KeyEpochs) {
+	changed, err := n.tunnels.follow(e)
+	if err != nil {
+		n.d.cfg.Logger.Error("the node has no keys for encrypted networks", "epoch", e.Current, "error", err)
+	}
+	if changed {
+		n.Syncer().Trigger()
+	}
+}
+
+// Describe adds the load and the state of the gossip keys and the tunnels to the report. While the kernel fails to
+// create tunnels, it reports that the node cannot encrypt.
+func (n *worker) Describe(r *api.NodeReport) {
+	r.Busy, r.GossipStep = n.sampler.Load().Busy(), n.GossipStep()
+	r.Tunnel = n.tunnels.report(n.self.ID, n.Syncer().Desired().TunnelEpoch)
+	condition := n.Syncer().EncryptionError()
+	if condition == nil || n.tunnels.missing != nil {
+		return
+	}
+	missing := maps.Clone(r.Capabilities.Missing)
+	if missing == nil {
+		missing = map[string]string{}
+	}
+	missing[api.MissingEncryption] = condition.Error()
+	r.Capabilities.Encryption, r.Capabilities.Missing = nil, missing
+}
+
+// closeNetwork ends the gossip and closes the kernel drivers. The kernel state and the tasks' name server stay for the
+// next run, or for clearNetwork.
+func (n *worker) closeNetwork() error {
+	n.peerClient.Close()
+	n.names.Close()
+	n.meter.Close()
+	return errors.Join(n.Gossip().Shutdown(), n.peerServer.Close(), n.kernel.Close())
+}
+
+// session returns the session with the leader, which attaches containers to networks. It is nil outside a cluster.
+func (d *Daemon) session() containers.Cluster {
+	if s := d.cluster.Parts().Session; s != nil {
+		return s
+	}
+	return nil
+}
+
+// worker returns the member's agent and network, nil outside a cluster and before the first assignment.
+func (d *Daemon) worker() *worker {
+	n, _ := d.cluster.Parts().Worker.(*worker)
+	return n
+}
+
+// agent returns the agent that runs the cluster's tasks on this node. It is nil outside a cluster, and before the first
+// assignment.
+func (d *Daemon) agent() *agent.Agent {
+	if n := d.worker(); n != nil {
+		return n.agent
+	}
+	return nil
+}
+
+// startNetwork starts the node's part of the cluster's network. The loops start later, with Start.
+func (n *worker) startNetwork() error {
+	if err := n.openKernel(); err != nil {
+		return err
+	}
+	if err := n.newMembership(); err != nil {
+		return errors.Join(err, n.kernel.Close())
+	}
+	n.setEpochs(n.cfg.Cluster.TunnelKeys)
+	n.prober = selftest.New(selftest.Config{
+		Targets: n.targets, UseSoftwareChecksums: n.Syncer().FillChecksums, Logger: n.d.cfg.Logger,
+		UseDirect: n.Syncer().SetDirectNodes,
+		Report:    func(messages []string) { n.d.capabilities.setNetworkMessages("data path", messages) },
+	})
+	n.peerServer = peer.NewServer(n.d.peerRouter(), n.Admit, n.d.cfg.Logger)
+	if err := n.startGossip(); err != nil {
+		n.names.Close()
+		return errors.Join(err, n.peerServer.Close(), n.kernel.Close())
+	}
+	n.peerClient = peer.NewClient(n.Gossip().Dial)
+	return nil
+}
+
+// openKernel opens the kernel and describes the node as a member of its cluster.
+func (n *worker) openKernel() (err error) {
+	state, self := n.cfg.State, n.cfg.Self
+	if self.Number == 0 {
+		return errors.New("the managers gave this node no number")
+	}
+	n.self = n.d.self()
+	n.self.ID, n.self.Number, n.self.Ports, n.self.Probes = state.NodeID, self.Number, n.cfg.Cluster.Ports(), true
+	if n.self.VTEP, err = netip.ParseAddr(state.DataPathAddr); err != nil {
+		return fmt.Errorf("data path address: %w", err)
+	}
+	if local := state.Local(n.self.VTEP); local != n.self.VTEP {
+		n.self.PrivateVTEP = local
+	}
+	n.kernel, err = n.d.openKernel(&n.self)
+	return err
+}
+
+// newMembership creates the endpoint table and the syncer with the node's drivers.
+func (n *worker) newMembership() (err error) {
+	host, dir := n.d.host, n.d.path("network")
+	if n.tunnels, err = loadTunnels(filepath.Join(dir, "tunnel.json"), host.Unsupported.Encryption); err != nil {
+		n.d.cfg.Logger.Warn("the node makes new keys for encrypted networks", "error", err)
+	}
+	if n.names, err = host.StartNames(); err != nil {
+		return err
+	}
+	drivers := n.d.syncerConfig(n.kernel, n.self, n.names)
+	drivers.Tunnels = n.tunnels.plan
+	n.Membership, err = membership.New(membership.Config{
+		Self: n.self, Hostname: n.d.cfg.Hostname, Epoch: n.cfg.State.Epoch, Key: n.cfg.EndpointKey, Dir: dir,
+		Syncer: drivers, ManagerFailed: n.cfg.Session.Abandon, Converged: n.d.metrics.Converged,
+		Logger: n.d.cfg.Logger,
+	})
+	if err != nil {
+		n.names.Close()
+	}
+	return err
+}
+
+func (n *worker) startGossip() error {
+	state, creds := n.cfg.State, n.cfg.Credentials
+	addr, err := netip.ParseAddrPort(state.AdvertiseAddr)
+	if err != nil {
+		return fmt.Errorf("advertised address: %w", err)
+	}
+	profile := gossip.DefaultProfile()
+	profile.Scale = n.d.cfg.GossipScale
+	at := netip.AddrPortFrom(state.Local(addr.Addr()), n.cfg.Cluster.Ports().Gossip)
+	err = n.Membership.Start(gossip.Config{
+		Bind: at, Advertise: addr.Addr(), Keys: n.cfg.Cluster.GossipKeys, Profile: profile,
+		ServerTLS: connlimit.TLS(ca.MutualServerConfig(creds)), ClientTLS: ca.MutualClientConfig(creds),
+		Sockets:  gossipSockets{n.d.host.Underlay},
+		Handlers: map[string]func(*tls.Conn){peer.Protocol: n.peerServer.ServeConn},
+	})
+	return cluster.PortError(err, at.Port(),
+		"let the whole swarm use another one, with --gossip-port where it is made")
+}
+
+// gossipStreams bounds the streams that one node may have open to the gossip port. A manager's sessions with
+// containers take 24 of them, see peer.Client.
+const gossipStreams = 48
+
+// gossipSockets limits the streams of unknown peers.
+type gossipSockets struct{ gossip.Sockets }
+
+// Listen implements gossip.Sockets.
+func (s gossipSockets) Listen(network, addr string) (net.Listener, error) {
+	l, err := s.Sockets.Listen(network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return connlimit.Listen(l, connlimit.Limits{PerNode: gossipStreams}, nil), nil
+}
