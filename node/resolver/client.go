@@ -8,18 +8,14 @@ import (
 	"os"
 	"reflect"
 	"sync"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"shoal/dns/resolvconf"
 	"shoal/dns/zone"
+	"shoal/node/sidecar"
 	"shoal/overlay/netns"
 )
-
-// callTimeout bounds the time for one answer of the process. A process that takes longer is stuck, and the client
-// replaces it.
-const callTimeout = 5 * time.Second
 
 // Config of a Client. Every field is required.
 type Config struct {
@@ -34,15 +30,12 @@ type Config struct {
 
 // Client is the daemon's end of the connection. Its methods are safe for concurrent use.
 type Client struct {
-	cfg     Config
-	closing chan struct{}
-	shut    sync.Once // closes closing
-	watches sync.WaitGroup
+	logger *slog.Logger
 
-	mu    sync.Mutex
-	peer  *peer // nil while there is no connected process
-	tasks map[string]*task
-	model zone.Model // the names that the process has
+	mu      sync.Mutex
+	process *sidecar.Supervisor
+	tasks   map[string]*task
+	model   zone.Model // the names that the process has
 }
 
 // task is a task with the daemon's copies of its sockets.
@@ -58,10 +51,14 @@ func Start(cfg Config) (*Client, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("directory of the name server: %w", err)
 	}
-	c := &Client{cfg: cfg, closing: make(chan struct{}), tasks: map[string]*task{}}
+	c := &Client{logger: cfg.Logger, tasks: map[string]*task{}}
+	c.process = sidecar.New(sidecar.Config{
+		Dir: cfg.Dir, Program: cfg.Program, Command: Command, Protocol: protocol, ReleaseTimeout: drainTimeout,
+		Hello: request{Op: sidecar.OpHello, Machine: cfg.ResolvConf}, Handover: c, Lock: &c.mu, Logger: cfg.Logger,
+	})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c, c.ensurePeer()
+	return c, c.process.Connect()
 }
 
 // Serve opens the name server in a task's namespace, where the loopback link must be up, and returns its port on
@@ -78,7 +75,7 @@ func (c *Client) Serve(_ context.Context, desired Task) (port uint16, err error)
 		if reflect.DeepEqual(t.Task, desired) {
 			return t.port, nil
 		}
-		if _, _, err = c.call(request{Op: opServe, Task: &desired}); err == nil {
+		if _, err = c.call(request{Op: opServe, Task: &desired}); err == nil {
 			t.Task = desired
 		}
 		return t.port, err
@@ -90,7 +87,7 @@ func (c *Client) Serve(_ context.Context, desired Task) (port uint16, err error)
 	if t, err = open(desired, at); err != nil {
 		return 0, fmt.Errorf("name server of task %s: %w", desired.ID, err)
 	}
-	if _, _, err := c.call(request{Op: opServe, Task: &desired}, t.fds[:]...); err != nil {
+	if _, err := c.call(request{Op: opServe, Task: &desired}, t.fds[:]...); err != nil {
 		t.close()
 		return 0, fmt.Errorf("name server of task %s: %w", desired.ID, err)
 	}
@@ -197,7 +194,7 @@ func (c *Client) Drop(_ context.Context, id string) error {
 		t.close()
 		delete(c.tasks, id)
 	}
-	_, _, err := c.call(request{Op: opDrop, ID: id})
+	_, err := c.call(request{Op: opDrop, ID: id})
 	return err
 }
 
@@ -207,10 +204,10 @@ func (c *Client) SetNames(_ context.Context, m zone.Model) error {
 	defer c.mu.Unlock()
 	err := c.sendNames(m)
 	for range 2 {
-		if err == nil || c.peer != nil {
+		if err == nil || c.process.Current() != nil {
 			break
 		}
-		if err = c.ensurePeer(); err == nil { // ensurePeer has set c.model to the names of the new process
+		if err = c.process.Connect(); err == nil { // Connect has set c.model to the names of the new process
 			err = c.sendNames(m)
 		}
 	}
@@ -222,7 +219,7 @@ const partServices = 128
 
 // sendNames sends the difference between the process's names and the model.
 func (c *Client) sendNames(m zone.Model) error {
-	if err := c.ensurePeer(); err != nil {
+	if err := c.process.Connect(); err != nil {
 		return err
 	}
 	changes := zone.Diff(c.model, m)
@@ -232,7 +229,10 @@ func (c *Client) sendNames(m zone.Model) error {
 	}
 	parts := split(changes)
 	for i, part := range parts {
-		if _, err := c.callCurrent(request{Op: opNames, Changes: part, More: i < len(parts)-1}); err != nil {
+		var out reply
+		r := request{Op: opNames, Changes: part, More: i < len(parts)-1}
+		err := c.process.CallCurrent(r, &out)
+		if err := callError(r, out, err); err != nil {
 			return err
 		}
 	}
@@ -267,7 +267,7 @@ func split(changes []zone.Change) (parts [][]zone.Change) {
 func (c *Client) Counts(context.Context) (Counts, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r, _, err := c.call(request{Op: opCount})
+	r, err := c.call(request{Op: opCount})
 	if err != nil || r.Counts == nil {
 		return Counts{}, err
 	}
@@ -278,36 +278,25 @@ func (c *Client) Counts(context.Context) (Counts, error) {
 func (c *Client) Pid() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.peer == nil {
+	if c.process.Current() == nil {
 		return 0
 	}
-	return c.peer.hello.Pid
+	return c.process.Current().Pid
 }
 
 // Close disconnects from the process, which keeps running until the next daemon adopts it.
 func (c *Client) Close() {
-	c.shut.Do(func() { close(c.closing) })
+	c.process.Close()
 	c.mu.Lock()
-	c.disconnect()
+	defer c.mu.Unlock()
 	for id, t := range c.tasks {
 		t.close()
 		delete(c.tasks, id)
 	}
-	c.mu.Unlock()
-	c.watches.Wait()
 }
 
 // Quit ends the process and removes its directory.
 func (c *Client) Quit() error {
-	c.shut.Do(func() { close(c.closing) })
-	c.mu.Lock()
-	peers, err := c.reachable()
-	for _, p := range peers {
-		_, _, quitErr := p.ask(request{Op: opQuit})
-		err = errors.Join(err, quitErr, p.awaitExit(drainTimeout+callTimeout))
-		p.close()
-	}
-	c.mu.Unlock()
-	c.Close()
-	return errors.Join(err, os.RemoveAll(c.cfg.Dir))
+	defer c.Close()
+	return c.process.Quit()
 }

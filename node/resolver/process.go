@@ -12,23 +12,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"os"
-	"os/signal"
-	"path/filepath"
 	"runtime"
 	"runtime/debug"
-	"strconv"
 	"sync"
-	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"shoal/dns/server"
 	"shoal/dns/zone"
+	"shoal/node/sidecar"
 	"shoal/overlay/netns"
 )
 
@@ -39,18 +33,14 @@ const (
 	// drainTimeout is how long an ending process still answers the questions it has read, while another one serves the
 	// sockets.
 	drainTimeout = 5 * time.Second
-	// checkInterval is the interval at which the process checks its own socket, the tasks' namespaces and resolv.conf.
-	checkInterval = 2 * time.Second
 	// memory is the soft memory limit in bytes, above which the garbage collector runs more often.
 	memory = 64 << 20
 )
 
 type process struct {
-	dir, path string
-	server    *server.Server
-	machine   *hostConf
-	logger    *slog.Logger
-	quit      chan struct{}
+	server  *server.Server
+	machine *hostConf
+	logger  *slog.Logger
 
 	mu      sync.Mutex
 	tasks   map[string]*servedTask
@@ -65,71 +55,21 @@ type servedTask struct {
 	at       netns.ID
 }
 
-// Main runs the process until it gets opQuit or SIGTERM, or its socket in dir is deleted.
+// Main runs the process. See sidecar.Main.
 func Main(dir string) error {
 	debug.SetMemoryLimit(memory)
 	debug.SetGCPercent(50)
 	runtime.GOMAXPROCS(min(4, runtime.NumCPU()))
-	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGPIPE)
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	defer stop()
 	logger := slog.New(slog.NewTextHandler(os.Stderr, nil)).With("process", Command)
-	p := newProcess(dir, logger)
-	if err := os.Remove(p.path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("socket of an earlier process: %w", err)
-	}
-	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: p.path, Net: "unix"})
-	if err != nil {
-		return fmt.Errorf("name server's socket: %w", err)
-	}
-	defer listener.Close()
-	if err := os.Chmod(p.path, 0o600); err != nil {
-		return err
-	}
-	if parent, err := net.FileConn(os.NewFile(parentFD, "the daemon")); err == nil {
-		go p.handleConn(parent.(*net.UnixConn))
-	}
-	go p.accept(listener)
-	p.run(ctx)
-	return nil
-}
-
-// parentFD is the file descriptor of the connection to the daemon that started the process.
-const parentFD = 3
-
-func newProcess(dir string, logger *slog.Logger) *process {
-	p := &process{
-		dir: dir, path: filepath.Join(dir, strconv.Itoa(os.Getpid())+socketSuffix), logger: logger,
-		server: server.New(logger), tasks: map[string]*servedTask{}, quit: make(chan struct{}),
-	}
+	p := &process{logger: logger, server: server.New(logger), tasks: map[string]*servedTask{}}
 	p.machine = newMachine(p.server)
-	return p
+	return sidecar.Main(dir, p, logger)
 }
 
-// socketSuffix is the suffix of the sockets' names. The name before it is the process id.
-const socketSuffix = ".sock"
-
-// run does the regular checks until the process has to end, and then releases the sockets.
-func (p *process) run(ctx context.Context) {
-	tick := time.NewTicker(checkInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-p.quit:
-			p.release()
-			return
-		case <-ctx.Done():
-			p.release()
-			return
-		case <-tick.C:
-			if _, err := os.Lstat(p.path); errors.Is(err, os.ErrNotExist) {
-				p.logger.Info("the name server's socket was taken away")
-				return
-			}
-			p.sweep()
-			p.machine.reload()
-		}
-	}
+// Check implements sidecar.Helper.
+func (p *process) Check() {
+	p.sweep()
+	p.machine.reload()
 }
 
 // sweep closes the sockets of tasks whose namespace was deleted: an open socket keeps the namespace alive.
@@ -158,8 +98,8 @@ func (p *process) drop(id string) {
 	}()
 }
 
-// release stops reading from the sockets and leaves them to the process that took over.
-func (p *process) release() {
+// Release implements sidecar.Helper. It stops reading from the sockets and leaves them to the next process.
+func (p *process) Release() {
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	p.mu.Lock()
@@ -173,61 +113,34 @@ func (p *process) release() {
 		})
 	}
 	all.Wait()
-	if err := os.Remove(p.path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		p.logger.Warn("the name server's socket stays", "error", err)
-	}
 }
 
-func (p *process) accept(listener *net.UnixListener) {
-	for {
-		conn, err := listener.AcceptUnix()
-		if err != nil {
-			return // the process is ending
-		}
-		go p.handleConn(conn)
+// Handle implements sidecar.Helper.
+func (p *process) Handle(w sidecar.Conn) (quit bool, err error) {
+	var r request
+	fds, err := w.Receive(&r)
+	if err != nil {
+		sidecar.CloseAll(fds)
+		return false, err
 	}
-}
-
-// handleConn handles the daemon's requests on one connection. It refuses connections of other users.
-func (p *process) handleConn(conn *net.UnixConn) {
-	w := wire{conn}
-	defer w.Close()
-	if who, err := w.peer(); err != nil || int(who.Uid) != os.Geteuid() {
-		p.logger.Error("a stranger asks the name server", "user", who, "error", err)
-		return
-	}
-	for {
-		var r request
-		fds, err := w.read(&r)
-		if err != nil {
-			closeAll(fds)
-			if !errors.Is(err, io.EOF) && !errors.Is(err, unix.ECONNRESET) {
-				p.logger.Warn("the daemon cannot be understood", "error", err)
-			}
-			return
-		}
-		if err := p.handleRequest(w, r, fds); err != nil && !errors.Is(err, unix.EPIPE) { // the daemon has disconnected
-			p.logger.Warn("the daemon does not hear", "error", err)
-			return
-		}
-	}
+	return r.Op == sidecar.OpQuit, p.handleRequest(w, r, fds)
 }
 
 // handleRequest executes one request and sends the answer.
-func (p *process) handleRequest(w wire, r request, fds []int) error {
+func (p *process) handleRequest(w sidecar.Conn, r request, fds []int) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var out reply
 	var err error
 	switch r.Op {
-	case opHello:
+	case sidecar.OpHello:
 		p.machine.use(r.Machine)
 		p.pending = nil // of an earlier daemon
-		out = reply{Protocol: protocol, Build: build(), Pid: os.Getpid()}
+		out.Hello = sidecar.NewHello(protocol)
 		for _, h := range p.tasks {
 			out.Tasks = append(out.Tasks, h.Task)
 		}
-	case opWatch:
+	case sidecar.OpWatch, sidecar.OpQuit:
 	case opServe:
 		err = p.serve(r.Task, fds)
 		fds = nil
@@ -241,31 +154,20 @@ func (p *process) handleRequest(w wire, r request, fds []int) error {
 		p.change(r.Changes, r.More)
 	case opCount:
 		out.Counts = &Counts{Counts: p.server.Counts(), Tasks: len(p.tasks), Names: p.server.Zone().Size()}
-	case opQuit:
-		defer p.end()
 	default:
 		err = fmt.Errorf("%q is nothing that this name server can do", r.Op)
 	}
-	closeAll(fds)
+	sidecar.CloseAll(fds)
 	if err != nil {
 		out.Error = err.Error()
 	}
-	return w.write(out)
-}
-
-// end makes run release the sockets and return.
-func (p *process) end() {
-	select {
-	case <-p.quit:
-	default:
-		close(p.quit)
-	}
+	return w.Send(out)
 }
 
 // serve starts answering a task on new sockets. Without sockets it changes the task's settings.
 func (p *process) serve(t *Task, fds []int) error {
 	if t == nil || t.ID == "" || len(fds) != 0 && len(fds) != socketsOfTask {
-		closeAll(fds)
+		sidecar.CloseAll(fds)
 		return fmt.Errorf("%d sockets for task %+v", len(fds), t)
 	}
 	if h := p.tasks[t.ID]; len(fds) == 0 {
@@ -280,7 +182,7 @@ func (p *process) serve(t *Task, fds []int) error {
 	h := &servedTask{Task: *t}
 	var there bool
 	if h.at, there = netns.Identify(t.Namespace); !there {
-		closeAll(fds)
+		sidecar.CloseAll(fds)
 		return fmt.Errorf("task %s has no namespace at %s", t.ID, t.Namespace)
 	}
 	if err := h.adopt(fds); err != nil {
@@ -317,19 +219,19 @@ func (h *servedTask) adopt(fds []int) error {
 }
 
 // sendSockets sends copies of a task's sockets, and keeps using them.
-func (p *process) sendSockets(w wire, id string) error {
+func (p *process) sendSockets(w sidecar.Conn, id string) error {
 	h := p.tasks[id]
 	if h == nil {
-		return w.write(reply{Error: fmt.Sprintf("task %s has no sockets", id)})
+		return w.Send(reply{Error: fmt.Sprintf("task %s has no sockets", id)})
 	}
 	udp, err1 := h.udp.SyscallConn()
 	tcp, err2 := h.tcp.SyscallConn()
 	if err := errors.Join(err1, err2); err != nil {
-		return w.write(reply{Error: err.Error()})
+		return w.Send(reply{Error: err.Error()})
 	}
 	var sent, inner error
 	err := udp.Control(func(u uintptr) {
-		inner = tcp.Control(func(t uintptr) { sent = w.write(reply{}, int(u), int(t)) })
+		inner = tcp.Control(func(t uintptr) { sent = w.Send(reply{}, int(u), int(t)) })
 	})
 	return errors.Join(err, inner, sent)
 }

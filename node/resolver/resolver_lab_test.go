@@ -24,6 +24,7 @@ import (
 	"shoal/dns/resolvconf"
 	"shoal/dns/server"
 	"shoal/dns/zone"
+	"shoal/node/sidecar"
 	"shoal/overlay/netns"
 	"shoal/overlay/netns/netnstest"
 	"shoal/test/framework/need"
@@ -358,13 +359,13 @@ func TestLabUpgrade(t *testing.T) {
 // rebuild makes all running processes appear to the next daemon as another build.
 func (b *bed) rebuild() {
 	b.t.Helper()
-	paths, err := filepath.Glob(filepath.Join(b.cfg.Dir, "*"+socketSuffix))
+	paths, err := filepath.Glob(filepath.Join(b.cfg.Dir, "*"+sidecar.SocketSuffix))
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	running := 0
 	for _, path := range paths {
-		moved := strings.TrimSuffix(path, socketSuffix) + ".real"
+		moved := strings.TrimSuffix(path, sidecar.SocketSuffix) + ".real"
 		err := os.Rename(path, moved)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // a process that was replaced before has ended meanwhile, and taken its socket away
@@ -395,20 +396,20 @@ func relabel(l *net.UnixListener, moved string) {
 	if err != nil {
 		return
 	}
-	f, p := wire{front}, wire{back}
+	f, p := sidecar.Conn{UnixConn: front}, sidecar.Conn{UnixConn: back}
 	defer f.Close()
 	defer p.Close()
 	for {
 		var r request
-		fds, err := f.read(&r)
+		fds, err := f.Receive(&r)
 		if err != nil {
 			return
 		}
 		var out reply
-		if p.write(r, fds...) != nil {
+		if p.Send(r, fds...) != nil {
 			return
 		}
-		back, err := p.read(&out)
+		back, err := p.Receive(&out)
 		if err != nil {
 			return
 		}
@@ -416,10 +417,10 @@ func relabel(l *net.UnixListener, moved string) {
 		if out.Protocol == 0 {
 			out.Build = ""
 		}
-		if f.write(out, back...) != nil {
+		if f.Send(out, back...) != nil {
 			return
 		}
-		closeAll(append(fds, back...))
+		sidecar.CloseAll(append(fds, back...))
 	}
 }
 

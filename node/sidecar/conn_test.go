@@ -1,27 +1,22 @@
-package resolver
+package sidecar
 
 import (
-	"fmt"
 	"net"
 	"os"
-	"reflect"
 	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
-	"pgregory.net/rapid"
-
-	"shoal/dns/zone"
 )
 
 // ends are the two ends of a connection.
-func ends(t testing.TB) (a, b wire) {
+func ends(t testing.TB) (a, b Conn) {
 	t.Helper()
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, w := range []*wire{&a, &b} {
+	for i, w := range []*Conn{&a, &b} {
 		f := os.NewFile(uintptr(pair[i]), "end")
 		conn, err := net.FileConn(f)
 		if err != nil {
@@ -44,9 +39,9 @@ func TestMessagesWithDescriptors(t *testing.T) {
 	long := strings.Repeat("x", 1<<20)
 	sent := make(chan error, 1)
 	go func() {
-		err := a.write(request{Op: opDrop, ID: long})
+		err := a.Send(request{Op: long})
 		if err == nil {
-			err = a.write(request{Op: opServe, ID: "with"}, int(r.Fd()), int(w.Fd()))
+			err = a.Send(request{Op: "with"}, int(r.Fd()), int(w.Fd()))
 		}
 		w.Close()
 		sent <- err
@@ -56,16 +51,16 @@ func TestMessagesWithDescriptors(t *testing.T) {
 		fds int
 	}{{long, 0}, {"with", 2}} {
 		var got request
-		fds, err := b.read(&got)
-		if err != nil || got.ID != want.id || len(fds) != want.fds {
-			t.Fatalf("%d bytes, %d descriptors, %v", len(got.ID), len(fds), err)
+		fds, err := b.Receive(&got)
+		if err != nil || got.Op != want.id || len(fds) != want.fds {
+			t.Fatalf("%d bytes, %d descriptors, %v", len(got.Op), len(fds), err)
 		}
 		if want.fds > 0 {
 			if _, err := unix.Write(fds[1], []byte("!")); err != nil {
 				t.Error(err)
 			}
 		}
-		closeAll(fds)
+		CloseAll(fds)
 	}
 	if err := <-sent; err != nil {
 		t.Error(err)
@@ -79,12 +74,12 @@ func TestMessagesWithDescriptors(t *testing.T) {
 func TestTooManyDescriptors(t *testing.T) {
 	a, b := ends(t)
 	fds := []int{0, 1, 2, 0, 1}
-	if err := a.write(request{Op: opServe}, fds...); err != nil {
+	if err := a.Send(request{Op: OpWatch}, fds...); err != nil {
 		t.Fatal(err)
 	}
 	var got request
-	received, err := b.read(&got)
-	closeAll(received)
+	received, err := b.Receive(&got)
+	CloseAll(received)
 	if err == nil {
 		t.Errorf("%d descriptors were taken", len(received))
 	}
@@ -102,42 +97,10 @@ func FuzzRead(f *testing.F) {
 		}()
 		for {
 			var r request
-			if fds, err := b.read(&r); err != nil {
-				closeAll(fds)
+			if fds, err := b.Receive(&r); err != nil {
+				CloseAll(fds)
 				return
 			}
-		}
-	})
-}
-
-// TestParts: the parts of a change have the same effect as the whole.
-func TestParts(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		var now zone.Model
-		for n := range rapid.IntRange(0, 4).Draw(t, "networks") {
-			net := zone.Network{ID: fmt.Sprint("n", n), Name: "net"}
-			for s := range rapid.IntRange(0, 3*partServices).Draw(t, "services") {
-				net.Services = append(net.Services, &zone.Service{Name: fmt.Sprint("s", s)})
-			}
-			now.Networks = append(now.Networks, net)
-		}
-		z := zone.Build(
-			zone.Model{Networks: []zone.Network{
-				{ID: "n0", Name: "net", Services: []*zone.Service{{Name: "old"}}}, {ID: "n9"}}})
-		var all []zone.Change
-		for _, part := range split(zone.Diff(z.Model(), now)) {
-			if len(part) == 0 {
-				t.Fatal("an empty part")
-			}
-			for _, c := range part {
-				if len(c.Set) > partServices {
-					t.Fatalf("%d services in a part", len(c.Set))
-				}
-			}
-			all = append(all, part...)
-		}
-		if got, want := z.With(all).Model(), zone.Build(now).Model(); !reflect.DeepEqual(got, want) {
-			t.Fatalf("got %v\nwant %v", got, want)
 		}
 	})
 }

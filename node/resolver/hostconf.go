@@ -1,7 +1,6 @@
 package resolver
 
 import (
-	"debug/elf"
 	"os"
 	"sync"
 	"time"
@@ -52,24 +51,3 @@ func (m *hostConf) reload() {
 	}
 	m.server.SetUpstreams(resolvconf.Parse(string(text)).Targets())
 }
-
-// build returns the build id that the linker wrote into this program, "" if it cannot be read.
-var build = sync.OnceValue(func() string {
-	file, err := elf.Open("/proc/self/exe")
-	if err != nil {
-		return ""
-	}
-	defer file.Close()
-	section := file.Section(".note.go.buildid")
-	if section == nil {
-		return ""
-	}
-	note, err := section.Data()
-	if err != nil {
-		return ""
-	}
-	return string(note[min(len(note), noteHead):])
-})
-
-// noteHead is the length of the ELF note's header before the build id: three sizes and the name, in bytes.
-const noteHead = 16

@@ -1,0 +1,100 @@
+package sidecar
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+)
+
+const (
+	// checkInterval is the interval at which the process checks its socket and calls Helper.Check.
+	checkInterval = 2 * time.Second
+	// parentFD is the file descriptor of the connection to the daemon that started the process.
+	parentFD = 3
+)
+
+// Helper does the work of a helper process. Its methods are called concurrently.
+type Helper interface {
+	// Handle receives one request and sends the reply. quit is true after OpQuit.
+	Handle(Conn) (quit bool, err error)
+	// Check does periodic work.
+	Check()
+	// Release finishes the work in progress before the process exits. Another process may have taken over.
+	Release()
+}
+
+// Main runs a process that a Supervisor has started, until it receives OpQuit or SIGTERM, or its socket in dir is
+// deleted.
+func Main(dir string, h Helper, logger *slog.Logger) error {
+	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGPIPE)
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	ctx, quit := context.WithCancel(ctx)
+	defer quit()
+	path := socketPath(dir, os.Getpid())
+	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("remove the stale control socket: %w", err)
+	}
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
+	if err != nil {
+		return fmt.Errorf("create the control socket: %w", err)
+	}
+	defer func() { _ = listener.Close() }() // also removes the socket; a Supervisor removes one that stays
+	if err := os.Chmod(path, 0o600); err != nil {
+		return err
+	}
+	if parent, err := net.FileConn(os.NewFile(parentFD, "the daemon")); err == nil {
+		go serve(Conn{parent.(*net.UnixConn)}, h, quit, logger)
+	}
+	go func() {
+		for {
+			conn, err := listener.AcceptUnix()
+			if err != nil {
+				return // the process is exiting
+			}
+			go serve(Conn{conn}, h, quit, logger)
+		}
+	}()
+	for tick := time.Tick(checkInterval); ; {
+		select {
+		case <-ctx.Done():
+			h.Release()
+			return nil
+		case <-tick:
+			if _, err := os.Lstat(path); errors.Is(err, os.ErrNotExist) {
+				logger.Info("exiting because the control socket was deleted")
+				return nil
+			}
+			h.Check()
+		}
+	}
+}
+
+// serve handles the daemon's requests on one connection. It rejects connections of other users.
+func serve(conn Conn, h Helper, quit func(), logger *slog.Logger) {
+	defer conn.close()
+	if who, err := conn.peer(); err != nil || int(who.Uid) != os.Geteuid() {
+		logger.Error("rejected a control connection from another user", "user", who, "error", err)
+		return
+	}
+	for {
+		done, err := h.Handle(conn)
+		if done {
+			quit()
+		}
+		if err == nil || errors.Is(err, syscall.EPIPE) { // after a disconnect, the next read ends the loop
+			continue
+		}
+		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
+			logger.Warn("failed to handle a request from the daemon", "error", err)
+		}
+		return
+	}
+}

@@ -1,0 +1,225 @@
+package sidecar
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// restartInterval is the time between two attempts to start a process.
+const restartInterval = 200 * time.Millisecond
+
+// Config of a Supervisor. Every field is required.
+type Config struct {
+	// Dir is the directory of the processes' sockets. It must exist, and nothing else may use it.
+	Dir string
+	// Program is the path of the executable. It is started with Command and Dir as arguments, and must call Main.
+	Program, Command string
+	// Protocol is the version of the helper's messages. A process with another version is replaced.
+	Protocol int
+	// Hello is the first request to each process. Its field Op is OpHello.
+	Hello any
+	// ReleaseTimeout is the longest time that Helper.Release takes.
+	ReleaseTimeout time.Duration
+	Handover       Handover
+	// Lock guards the Supervisor together with the state of the Handover. The caller holds it for all methods except
+	// Close and Quit. The Supervisor takes it to restart a process.
+	Lock   sync.Locker
+	Logger *slog.Logger
+}
+
+// Handover moves the helper's state between processes. Its methods are called with Config.Lock held.
+type Handover interface {
+	// ReadState copies to the daemon what it lacks from a running process. obsolete is true if another running process
+	// is kept instead of p.
+	ReadState(p *Process, obsolete bool) error
+	// SendState sends a new or adopted process what it lacks. The other processes are stopped only after that.
+	SendState(p *Process) error
+}
+
+// Supervisor keeps exactly one helper process of the daemon's build running.
+type Supervisor struct {
+	cfg     Config
+	closing chan struct{}
+	shut    sync.Once // closes closing
+	watches sync.WaitGroup
+	current *Process // nil while there is no connected process
+}
+
+// New returns a Supervisor. No process starts before the first call of Connect or Call.
+func New(cfg Config) *Supervisor {
+	cfg.Logger = cfg.Logger.With("process", cfg.Command)
+	return &Supervisor{cfg: cfg, closing: make(chan struct{})}
+}
+
+// Current returns the connected process, nil if there is none.
+func (s *Supervisor) Current() *Process { return s.current }
+
+// Connect connects to a process if there is no connection. It adopts a running process of the same build, or else
+// starts one. It stops all other processes after the handover.
+func (s *Supervisor) Connect() error {
+	if s.current != nil {
+		return nil
+	}
+	if s.closed() {
+		return fmt.Errorf("the connection to the %s process is closed", s.cfg.Command)
+	}
+	found, err := s.find()
+	if err != nil {
+		return err
+	}
+	keep := slices.IndexFunc(found, func(p *Process) bool { return p.Protocol == s.cfg.Protocol && p.SameBuild() })
+	for i, p := range found {
+		if err := s.cfg.Handover.ReadState(p, keep >= 0 && i != keep); err != nil {
+			s.cfg.Logger.Error("failed to read the state of the helper process", "pid", p.Pid, "error", err)
+		}
+	}
+	if keep >= 0 {
+		s.current = found[keep]
+	} else {
+		s.current, err = s.spawn()
+	}
+	if err == nil {
+		err = s.cfg.Handover.SendState(s.current)
+	}
+	if err != nil {
+		s.disconnect()
+		for _, p := range found {
+			p.close()
+		}
+		return err
+	}
+	for _, p := range found {
+		if p == s.current {
+			continue
+		}
+		if err := p.quit(); err != nil {
+			s.cfg.Logger.Error("failed to stop the previous helper process", "pid", p.Pid, "error", err)
+		}
+		p.close()
+	}
+	return s.watch()
+}
+
+// Call sends a request and decodes the response into reply. If the process does not respond, Call replaces it and tries
+// once more.
+func (s *Supervisor) Call(request, reply any, fds ...int) (err error) {
+	for range 2 {
+		if err = s.Connect(); err != nil {
+			return err
+		}
+		if err = s.CallCurrent(request, reply, fds...); err == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// CallCurrent sends a request that is valid only for the connected process, which must exist. After an error it
+// disconnects. It also kills a process that timed out, because a stuck process could still read from shared sockets.
+func (s *Supervisor) CallCurrent(request, reply any, fds ...int) error {
+	p := s.current
+	received, err := p.Call(request, reply, fds...)
+	CloseAll(received)
+	if err == nil {
+		return nil
+	}
+	s.cfg.Logger.Error("failed to reach the helper process", "pid", p.Pid, "error", err)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		if err := unix.Kill(p.Pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
+			s.cfg.Logger.Error("failed to kill the unresponsive helper process", "pid", p.Pid, "error", err)
+		}
+	}
+	s.disconnect()
+	return err
+}
+
+func (s *Supervisor) disconnect() {
+	if s.current != nil {
+		s.current.close()
+		s.current = nil
+	}
+}
+
+func (s *Supervisor) closed() bool {
+	select {
+	case <-s.closing:
+		return true
+	default:
+		return false
+	}
+}
+
+// watch starts a new process as soon as the current process exits.
+func (s *Supervisor) watch() (err error) {
+	p := s.current
+	if p.watch, err = dial(socketPath(s.cfg.Dir, p.Pid)); err == nil {
+		err = p.watch.Send(request{OpWatch})
+	}
+	if err != nil {
+		s.disconnect()
+		return fmt.Errorf("watch the %s process: %w", s.cfg.Command, err)
+	}
+	s.watches.Go(func() {
+		for err := error(nil); err == nil; { // the process replies once, then the read blocks until it exits
+			_, err = p.watch.Receive(&struct{}{})
+		}
+		s.restart(p)
+	})
+	return nil
+}
+
+// restart starts another process after the given process has exited. It retries until the Supervisor is closed.
+func (s *Supervisor) restart(dead *Process) {
+	for {
+		s.cfg.Lock.Lock()
+		if s.closed() {
+			s.cfg.Lock.Unlock()
+			return
+		}
+		if s.current == dead {
+			s.cfg.Logger.Error("the helper process exited unexpectedly, restarting it", "pid", dead.Pid)
+			s.disconnect()
+		}
+		err := s.Connect()
+		s.cfg.Lock.Unlock()
+		if err == nil {
+			return
+		}
+		s.cfg.Logger.Error("failed to restart the helper process", "error", err)
+		select {
+		case <-s.closing:
+			return
+		case <-time.After(restartInterval):
+		}
+	}
+}
+
+// Close disconnects from the process, which keeps running until the next daemon adopts it.
+func (s *Supervisor) Close() {
+	s.shut.Do(func() { close(s.closing) })
+	s.cfg.Lock.Lock()
+	s.disconnect()
+	s.cfg.Lock.Unlock()
+	s.watches.Wait()
+}
+
+// Quit stops all processes, closes the Supervisor, and removes the directory.
+func (s *Supervisor) Quit() error {
+	s.shut.Do(func() { close(s.closing) })
+	s.cfg.Lock.Lock()
+	found, err := s.find()
+	for _, p := range found {
+		err = errors.Join(err, p.quit(), p.awaitExit(s.cfg.ReleaseTimeout+callTimeout))
+		p.close()
+	}
+	s.cfg.Lock.Unlock()
+	s.Close()
+	return errors.Join(err, os.RemoveAll(s.cfg.Dir))
+}

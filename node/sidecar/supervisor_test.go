@@ -1,0 +1,259 @@
+package sidecar
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// TestMain also runs the helper process. Its command is "counter" followed by its protocol version.
+func TestMain(m *testing.M) {
+	if len(os.Args) == 3 && strings.HasPrefix(os.Args[1], "counter") {
+		protocol, err := strconv.Atoi(strings.TrimPrefix(os.Args[1], "counter"))
+		if err == nil {
+			err = Main(os.Args[2], &counter{protocol: protocol}, slog.Default())
+		}
+		if err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+	os.Exit(m.Run())
+}
+
+// message is the request and the reply of the counter.
+type message struct {
+	Hello
+	Op    string
+	Value int64
+}
+
+// counter is a Helper whose state is one number. Every reply contains the number.
+type counter struct {
+	protocol int
+	value    atomic.Int64
+}
+
+func (c *counter) Handle(conn Conn) (bool, error) {
+	var r message
+	if _, err := conn.Receive(&r); err != nil {
+		return false, err
+	}
+	if r.Op == "set" {
+		c.value.Store(r.Value)
+	}
+	return r.Op == OpQuit, conn.Send(message{Hello: NewHello(c.protocol), Value: c.value.Load()})
+}
+
+func (*counter) Check()   {}
+func (*counter) Release() {}
+
+// daemon supervises a counter, and keeps a copy of its number.
+type daemon struct {
+	*Supervisor
+	t     *testing.T
+	mu    sync.Mutex
+	value int64
+}
+
+// socketDir returns a directory whose path is short enough for sockets.
+func socketDir(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "sidecar")
+	must(t, err)
+	t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
+	return dir
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newDaemon(t *testing.T, dir string, protocol int) *daemon {
+	d := &daemon{t: t}
+	d.Supervisor = New(Config{
+		Dir: dir, Program: "/proc/self/exe", Command: fmt.Sprint("counter", protocol), Protocol: protocol,
+		Hello: message{Op: OpHello}, ReleaseTimeout: 10 * time.Second, Handover: d, Lock: &d.mu,
+		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+	})
+	t.Cleanup(func() { must(t, d.Quit()) })
+	return d
+}
+
+func (d *daemon) ReadState(p *Process, obsolete bool) error {
+	var reply message
+	_, err := p.Call(message{Op: "get"}, &reply)
+	if err == nil && !obsolete {
+		d.value = reply.Value
+	}
+	return err
+}
+
+func (d *daemon) SendState(p *Process) error {
+	_, err := p.Call(message{Op: "set", Value: d.value}, &message{})
+	return err
+}
+
+// call returns the reply of the process.
+func (d *daemon) call(op string, value int64) (reply message) {
+	d.t.Helper()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	must(d.t, d.Call(message{Op: op, Value: value}, &reply))
+	d.value = reply.Value
+	return reply
+}
+
+func waitUntil(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(30 * time.Second); !done(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+func awaitExit(t *testing.T, pid int) {
+	t.Helper()
+	waitUntil(t, "the process exits", func() bool { return unix.Kill(pid, 0) != nil })
+}
+
+func TestNextDaemonAdoptsTheProcess(t *testing.T) {
+	t.Parallel()
+	dir := socketDir(t)
+	first := newDaemon(t, dir, 1)
+	before := first.call("set", 7)
+	if session, err := unix.Getsid(before.Pid); err != nil || session != before.Pid {
+		t.Errorf("process %d is in session %d, want its own: %v", before.Pid, session, err)
+	}
+	first.Close()
+	if err := first.Connect(); err == nil {
+		t.Error("a closed Supervisor connected again")
+	}
+	if after := newDaemon(t, dir, 1).call("get", 0); after != before {
+		t.Errorf("the next daemon got %+v, want %+v", after, before)
+	}
+}
+
+func TestUpgradeReplacesTheProcess(t *testing.T) {
+	t.Parallel()
+	dir := socketDir(t)
+	old := newDaemon(t, dir, 1)
+	before := old.call("set", 7)
+	old.Close()
+	if after := newDaemon(t, dir, 2).call("get", 0); after.Protocol != 2 || after.Value != 7 {
+		t.Errorf("got %+v, want protocol 2 and value 7", after)
+	}
+	awaitExit(t, before.Pid)
+}
+
+func TestDeadProcessIsRestarted(t *testing.T) {
+	t.Parallel()
+	d := newDaemon(t, socketDir(t), 1)
+	pid := d.call("set", 7).Pid
+	must(t, unix.Kill(pid, unix.SIGKILL))
+	waitUntil(t, "another process runs without a request", func() bool {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return d.Current() != nil && d.Current().Pid != pid
+	})
+	if got := d.call("get", 0).Value; got != 7 {
+		t.Errorf("the new process has the value %d, want 7", got)
+	}
+}
+
+func TestStuckProcessIsReplaced(t *testing.T) {
+	t.Parallel()
+	d := newDaemon(t, socketDir(t), 1)
+	pid := d.call("set", 7).Pid
+	must(t, unix.Kill(pid, unix.SIGSTOP))
+	var stopped unix.Siginfo
+	must(t, unix.Waitid(unix.P_PID, pid, &stopped, unix.WSTOPPED, nil))
+	if got := d.call("get", 0); got.Pid == pid || got.Value != 7 {
+		t.Errorf("got %+v, want the value 7 from another process than %d", got, pid)
+	}
+	awaitExit(t, pid)
+}
+
+func TestQuit(t *testing.T) {
+	t.Parallel()
+	dir := socketDir(t)
+	d := newDaemon(t, dir, 1)
+	pid := d.call("get", 0).Pid
+	must(t, d.Quit())
+	awaitExit(t, pid)
+	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the directory was not removed: %v", err)
+	}
+}
+
+func TestProcessExitsWithoutItsSocket(t *testing.T) {
+	t.Parallel()
+	dir := socketDir(t)
+	d := newDaemon(t, dir, 1)
+	pid := d.call("get", 0).Pid
+	d.Close()
+	must(t, os.Remove(socketPath(dir, pid)))
+	awaitExit(t, pid)
+}
+
+// fakeProcess accepts one connection like a process of the given build, and disconnects when it is sent a state. The
+// channel receives the error that ends the connection otherwise.
+func fakeProcess(t *testing.T, dir string, pid int, build string) <-chan error {
+	t.Helper()
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socketPath(dir, pid), Net: "unix"})
+	must(t, err)
+	t.Cleanup(func() { must(t, l.Close()) })
+	ended := make(chan error, 1)
+	go func() {
+		accepted, err := l.AcceptUnix()
+		conn := Conn{accepted}
+		defer conn.close()
+		for err == nil {
+			var r message
+			if _, err = conn.Receive(&r); r.Op == "set" {
+				return
+			}
+			if err == nil {
+				err = conn.Send(Hello{Protocol: 1, Build: build, Pid: pid})
+			}
+		}
+		ended <- err
+	}()
+	return ended
+}
+
+// TestFailureDisconnectsAllProcesses: when the process to keep does not take the state, no connection stays open to the
+// others either.
+func TestFailureDisconnectsAllProcesses(t *testing.T) {
+	dir := socketDir(t)
+	d := newDaemon(t, dir, 1)
+	fakeProcess(t, dir, 1, build())
+	other := fakeProcess(t, dir, 2, "of another build")
+	if err := d.Connect(); err == nil {
+		t.Fatal("a process that disconnects is kept")
+	}
+	select {
+	case err := <-other:
+		if !errors.Is(err, io.EOF) {
+			t.Errorf("the other process reads %v", err)
+		}
+	case <-time.After(10 * time.Second):
+		t.Error("the connection to the other process stays open")
+	}
+}
