@@ -69,8 +69,8 @@ func (d *Daemon) peerRouter() http.Handler {
 	return d.remote.Handler(rt)
 }
 
-// mountProfiles serves Go profiles on the same paths as dockerd. Access needs no further check, because clients of
-// the socket control the whole node anyway.
+// mountProfiles serves Go profiles on the same paths as dockerd. The routes also serve users over TCP, so package
+// gate checks the caller's role before a request gets here.
 func mountProfiles(rt *wire.Router) {
 	serve := func(h http.HandlerFunc) wire.Handler {
 		return func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {

@@ -1,7 +1,7 @@
 // Package plan computes the desired state of a node's kernel and name server: the overlay, the balancers, the
 // firewalls and the names. Its input is the node's own data, the assignments of the managers, the local tasks that
-// have a namespace, and the endpoint table. It is the only package that translates objects of control into the models
-// of overlay, dataplane and dns.
+// have a namespace, and the endpoint table. It translates these objects of control into the models of overlay,
+// dataplane and dns. Package agent does the same for a task's container.
 //
 // Compile is pure: it reads no clock and touches no kernel.
 package plan

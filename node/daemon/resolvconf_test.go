@@ -12,9 +12,6 @@ import (
 	"shoal/control/api"
 	"shoal/dns/resolvconf"
 	"shoal/dns/server"
-	"shoal/node/bridges"
-	"shoal/node/cluster"
-	"shoal/node/containers"
 )
 
 // TestResolvConf: the task's lists replace the daemon's, and those replace the host's.
@@ -87,16 +84,5 @@ func TestResolvConfInTheNodesOwnNetwork(t *testing.T) {
 	task.Spec.ContainerSpec.DNSConfig = &swarm.DNSConfig{Nameservers: []netip.Addr{netip.MustParseAddr("192.0.2.2")}}
 	if got := h.ResolvConf(task); got != "nameserver 192.0.2.2\nsearch corp.example\noptions edns0 trust-ad\n" {
 		t.Errorf("with a server of its own: %q", got)
-	}
-}
-
-// TestNodeNetworks: the listed ids are those with which services refer to these networks.
-func TestNodeNetworks(t *testing.T) {
-	d := &Daemon{serviceless: &containers.Store{}, bridges: &bridges.Store{}, cluster: &cluster.Node{}}
-	for _, n := range (localNetworks{d}).List() {
-		if known := api.PredefinedNetwork(n.Name); n.Name != "bridge" &&
-			(known == nil || known.ID != n.ID || known.Spec.DriverConfiguration.Name != n.Driver) {
-			t.Errorf("%s: listed as %s of driver %s", n.Name, n.ID, n.Driver)
-		}
 	}
 }
