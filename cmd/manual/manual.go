@@ -1,4 +1,4 @@
-// Package manual gives Shoal's programs a hidden command that writes their manual pages, for the Debian package.
+// Package manual provides a hidden command that generates the man pages of a Shoal program, for the Debian package.
 package manual
 
 import (
@@ -16,7 +16,7 @@ func Command(section string) *cobra.Command {
 		Use: "man DIR", Short: "Write the manual pages into a directory", Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := os.MkdirAll(args[0], 0o755); err != nil {
-				return fmt.Errorf("directory of the manual pages: %w", err)
+				return fmt.Errorf("create the directory for the manual pages: %w", err)
 			}
 			cmd.Root().DisableAutoGenTag = true // the same program gives the same pages
 			header := &doc.GenManHeader{Section: section, Source: "Shoal", Manual: "Shoal"}

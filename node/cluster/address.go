@@ -61,14 +61,14 @@ func (h hostLinks) choose(listen, advertise, dataPath string) (*State, error) {
 	}
 	if len(at) > 0 && !slices.Contains(at, local) {
 		return nil, api.Errorf(api.Invalid,
-			"the other nodes are told to connect to %s (%s), but %s %s takes no connection there: leave %s out, or "+
-				"give both the same address", addr, advertiseFlag, listenFlag, listen, listenFlag)
+			"other nodes connect to %s (%s), but %s %s does not listen on that address: remove %s, or use the same "+
+				"address for both", addr, advertiseFlag, listenFlag, listen, listenFlag)
 	}
 	if advertisePort != 0 && advertisePort != listenPort {
 		return nil, api.Errorf(
 			api.Invalid,
-			"the other nodes are told to connect to port %d (%s), but the node listens at port %d: give %s "+
-				"0.0.0.0:%d as well, or leave the port out",
+			"other nodes connect to port %d (%s), but this node listens on port %d: add %s 0.0.0.0:%d, or omit the "+
+				"port",
 			advertisePort,
 			advertiseFlag,
 			listenPort,
@@ -117,7 +117,7 @@ func (h hostLinks) advertisedAndLocal(host string, listens []netip.Addr) (addr, 
 		}
 	}
 	return addr, local, api.Errorf(api.Invalid,
-		"%s: address %s is not one of this node's: give one that it has (%s), or the name of an interface. If the "+
+		"%s: address %s is not an address of this node: use one of its addresses (%s) or an interface name. If the "+
 			"node is behind 1:1 NAT, add %s with its private address", advertiseFlag, public, h, listenFlag)
 }
 
@@ -177,7 +177,8 @@ func (h hostLinks) dataPath(text string, advertised netip.Addr) (netip.Addr, err
 	}
 	if _, port, err := splitAddr(text); err != nil || port != 0 {
 		return netip.Addr{}, api.Errorf(api.Invalid,
-			"%s %s: give an address or interface without a port; the port is chosen by \"swarm init --data-path-port\"",
+			`%s %s: specify an address or interface without a port. To set the port, use "docker swarm init `+
+				`--data-path-port"`,
 			dataPathFlag, text)
 	}
 	addrs, err := h.named(dataPathFlag, trimBrackets(text))
@@ -186,7 +187,7 @@ func (h hostLinks) dataPath(text string, advertised netip.Addr) (netip.Addr, err
 	}
 	if addrs[0].IsLoopback() && !advertised.IsLoopback() {
 		return netip.Addr{}, api.Errorf(api.Invalid,
-			"%s %s is reached by this node alone, but others may join at %s: leave it out, or give %s %s too",
+			"%s %s is a loopback address, but other nodes can join at %s: remove the flag, or also use %s %s",
 			dataPathFlag,
 			text, advertised, advertiseFlag, text)
 	}
@@ -201,11 +202,12 @@ func (h hostLinks) named(flag, host string) ([]netip.Addr, error) {
 		switch {
 		case addr.IsUnspecified():
 			return nil, api.Errorf(api.Invalid,
-				"%s %s stands for every address, and other nodes need one to go to: give one of this node's (%s)", flag,
+				"%s %s is a wildcard address, which other nodes cannot connect to: use one of this node's addresses "+
+					"(%s)", flag,
 				host, h)
 		case addr.Is6() && addr.IsLinkLocalUnicast():
 			return nil, api.Errorf(api.Invalid,
-				"%s %s means something on one link alone: give another address of this node (%s)", flag, host, h)
+				"%s %s is a link-local address: use another address of this node (%s)", flag, host, h)
 		}
 		for _, l := range h {
 			if slices.Contains(l.Addrs, addr) ||
@@ -214,7 +216,7 @@ func (h hostLinks) named(flag, host string) ([]netip.Addr, error) {
 			}
 		}
 		return nil, api.Errorf(api.Invalid,
-			"%s: address %s is not one of this node's: give one that it has (%s), or the name of an interface", flag,
+			"%s: address %s is not an address of this node: use one of its addresses (%s) or an interface name", flag,
 			addr, h)
 	}
 	for _, l := range h {
@@ -223,11 +225,11 @@ func (h hostLinks) named(flag, host string) ([]netip.Addr, error) {
 		}
 		if l.Name == host {
 			return nil, api.Errorf(api.Invalid,
-				"%s: interface %s has no address that can be used: give one of this node's (%s)",
+				"%s: interface %s has no usable address: use one of this node's addresses (%s)",
 				flag, host, h)
 		}
 	}
-	return nil, api.Errorf(api.Invalid, "%s: there is no interface %s: give one of this node's addresses (%s)", flag,
+	return nil, api.Errorf(api.Invalid, "%s: interface %s does not exist: use one of this node's addresses (%s)", flag,
 		host,
 		h)
 }
@@ -244,7 +246,7 @@ func (h hostLinks) onlyAddr() (netip.Addr, error) {
 	switch len(found) {
 	case 0:
 		return netip.Addr{}, api.Errorf(api.Invalid,
-			"could not find the system's IP address: 127.0.0.1 makes a cluster of this machine alone")
+			"could not find the system's IP address: advertise 127.0.0.1 to create a single-node swarm")
 	case 1:
 		return found[0], nil
 	}
@@ -298,8 +300,7 @@ func (m *State) reachableFrom(source, remote string) error {
 		advertiseFlag: m.AdvertiseAddr, dataPathFlag: net.JoinHostPort(m.DataPathAddr, "0")} {
 		if at, err := netip.ParseAddrPort(text); err == nil && at.Addr().IsLoopback() {
 			return api.Errorf(api.Invalid,
-				"%s %s is reached by this machine alone, and the node joins another one's cluster (%s): leave it "+
-					"out, or give %s",
+				"%s %s is a loopback address, but the manager %s is on another host: remove the flag, or use %s",
 				flag, at.Addr(), remote, from)
 		}
 	}
@@ -312,7 +313,7 @@ func PortError(err error, port uint16, instead string) error {
 	if !errors.Is(err, unix.EADDRINUSE) {
 		return err
 	}
-	who := "another program"
+	who := "another process"
 	listeners, _ := sockdiag.Listeners("") // without them the error says less
 	for _, l := range listeners {
 		if l.At.Port() == port {
@@ -320,8 +321,8 @@ func PortError(err error, port uint16, instead string) error {
 			break
 		}
 	}
-	return api.Errorf(api.Conflict, "%s has port %d of this machine: stop it, or, if it is dockerd, take it out of "+
-		"its swarm (docker swarm leave); or %s", who, port, instead)
+	return api.Errorf(api.Conflict, `%s is already using port %d: stop it (if it is dockerd, run "docker swarm `+
+		`leave" against dockerd), or %s`, who, port, instead)
 }
 
 // portOf returns the port of an address, 0 if it has none.

@@ -48,7 +48,7 @@ func (n *Node) newAutolock() *seal.Autolock {
 // openAutolock reads whether this node's disk is locked. It returns errLocked if the unlock key is needed.
 func (n *Node) openAutolock() error {
 	if err := n.autolock.Load(); err != nil {
-		return &damagedError{"this node does not know what its disk is locked with", err}
+		return &damagedError{"failed to read this node's autolock settings", err}
 	}
 	if !n.autolock.Locked() {
 		return nil
@@ -75,7 +75,7 @@ func (n *Node) Unlock(ctx context.Context, unlockKey string) error {
 	}
 	if err := m.relockAfterUnlock(ctx); err != nil {
 		return api.Errorf(api.Unavailable, "this manager is unlocked, but failed to store the swarm's current unlock "+
-			"key and keeps trying, so keep the key that you entered: %w", err)
+			"key. Keep the key that you entered while shoald retries: %w", err)
 	}
 	return nil
 }
@@ -139,8 +139,8 @@ func (n *Node) unlock(text string) (m *member, held, err error) {
 	if errors.Is(err, seal.ErrWrongKey) {
 		return nil, errLocked, api.Errorf(
 			api.Invalid,
-			"swarm could not be unlocked: invalid key provided. \"docker swarm unlock-key\" on another manager "+
-				"shows the key; if it was rotated while this manager was down, this one needs the key from before",
+			`swarm could not be unlocked: invalid key provided. Run "docker swarm unlock-key" on another manager to `+
+				`see the key. If the key was rotated while this manager was down, use the previous key`,
 		)
 	}
 	if err != nil {
@@ -213,7 +213,8 @@ func (m *member) keepLocked(ctx context.Context, mgr *manager.Manager) {
 		changed := mgr.Store().Changed(api.KindCluster)
 		var retry <-chan time.Time
 		if err := m.relock(mgr); err != nil {
-			m.node.cfg.Logger.Error("this manager's disk is not locked as the swarm says", "error", err, "again in",
+			m.node.cfg.Logger.Error("failed to apply the swarm's autolock setting to this manager", "error", err,
+				"again in",
 				relockRetry)
 			retry = time.After(relockRetry)
 		}
@@ -266,7 +267,7 @@ func (m *member) proposeLocked(ctx context.Context, mgr *manager.Manager, ops []
 	}
 	if err := m.relock(mgr); err != nil {
 		return api.Errorf(api.Internal,
-			"the swarm is changed, but this manager's disk is not locked as it says; shoald tries again: %w", err)
+			"the swarm was updated, but this manager failed to apply the autolock setting and will retry: %w", err)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func (m *member) keepCA(ctx context.Context) error {
 	return m.authority.follow(ctx, caRetry, func(c *api.Cluster) error {
 		err := m.followCA(ctx, c)
 		if err != nil && ctx.Err() == nil {
-			m.node.cfg.Logger.Warn("this node does not follow the change of the certificate authority yet",
+			m.node.cfg.Logger.Warn("failed to apply the CA rotation, retrying",
 				"error", err)
 		}
 		return err
@@ -120,7 +120,7 @@ func (m *member) renew(ctx context.Context) error {
 		}
 		creds, err := m.renewOnce(ctx)
 		if err != nil {
-			m.node.cfg.Logger.Error("the node's certificate is not renewed", "error", err, "retry_in", renewRetry)
+			m.node.cfg.Logger.Error("failed to renew the node certificate", "error", err, "retry_in", renewRetry)
 			due = time.Now().Add(renewRetry)
 			continue
 		}

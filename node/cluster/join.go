@@ -36,7 +36,7 @@ func (n *Node) Stop() {
 		return
 	}
 	if err := m.close(); err != nil {
-		n.cfg.Logger.Warn("the node did not leave its loops cleanly", "error", err)
+		n.cfg.Logger.Warn("failed to stop the node's swarm components cleanly", "error", err)
 	}
 }
 
@@ -264,7 +264,7 @@ func (n *Node) enter(ctx context.Context, req swarm.JoinRequest) (*member, error
 		return nil, errors.Join(err, m.close())
 	}
 	if err = m.awaitReady(ctx); err != nil && ctx.Err() == nil {
-		err = fmt.Errorf("this node is in the swarm now, but cannot take part yet, and keeps trying: %w", err)
+		err = fmt.Errorf("this node joined the swarm, but failed to start its network or agent and will retry: %w", err)
 	}
 	return m, err
 }
@@ -326,7 +326,7 @@ func trimBrackets(host string) string {
 func sourceAddr(remote string) (string, error) {
 	conn, err := net.Dial("udp", remote)
 	if err != nil {
-		return "", api.Errorf(api.Invalid, "no way to %s: %w", remote, err)
+		return "", api.Errorf(api.Invalid, "find a route to %s: %w", remote, err)
 	}
 	defer conn.Close()
 	return conn.LocalAddr().(*net.UDPAddr).IP.String(), nil

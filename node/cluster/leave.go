@@ -60,7 +60,7 @@ func (n *Node) beginLeave(force bool) (*member, error) {
 		return nil, ErrBusy
 	case m == nil && n.excluded != nil:
 		if !force {
-			return nil, api.Errorf(api.Unavailable, "%s. Use `--force` to give it up", n.excluded)
+			return nil, api.Errorf(api.Unavailable, "%s. Use `--force` to leave the swarm anyway", n.excluded)
 		}
 		n.excluded = nil
 	case m == nil:
@@ -81,7 +81,7 @@ func (n *Node) voters() []raftnode.Member {
 }
 
 // ErrBusy is the error for a request that arrives while the node's membership is changing.
-var ErrBusy = api.Errorf(api.Unavailable, "the node is joining or leaving a swarm just now")
+var ErrBusy = api.Errorf(api.Unavailable, "this node is joining or leaving a swarm: try again shortly")
 
 // leaveWarning returns the error for a manager that leaves without force. members are all managers.
 func leaveWarning(members []raftnode.Member) error {
@@ -94,14 +94,14 @@ func (m *member) goodbye(ctx context.Context) {
 	m.endSession() // a later report would mark the node as up again
 	if mgr := m.manager(); mgr != nil {
 		if err := leaveRaft(ctx, mgr); err != nil {
-			log.Warn("this node leaves although the managers still count on it", "error", err)
+			log.Warn("failed to remove this manager from the Raft group, leaving anyway", "error", err)
 		}
 	}
 	if m.worker != nil {
 		ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 		defer cancel()
 		if err := m.worker.Network().Gossip().Leave(ctx); err != nil {
-			log.Warn("not every node heard the goodbye", "error", err)
+			log.Warn("failed to notify all nodes that this node is leaving", "error", err)
 		}
 	}
 }

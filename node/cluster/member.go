@@ -97,7 +97,8 @@ func (m *member) goRun(loop func() error) {
 func (m *member) resume(ctx context.Context) error {
 	known, err := agent.LoadAssigned(m.node.path("agent"))
 	if err != nil {
-		m.node.cfg.Logger.Warn("the managers must tell this node again what it runs", "error", err)
+		m.node.cfg.Logger.Warn("failed to load the saved assignments, waiting for a manager to resend them", "error",
+			err)
 	}
 	if known.Cluster == nil || known.Nodes[m.state.NodeID] == nil {
 		return nil
@@ -113,7 +114,7 @@ func (m *member) assign(ctx context.Context, a api.Assignment) error {
 			return err
 		}
 		if err := m.bringUp(ctx, cluster, self); err != nil {
-			m.node.cfg.Logger.Error("this node cannot take part in its cluster yet", "error", err)
+			m.node.cfg.Logger.Error("failed to start the node's network and agent, retrying", "error", err)
 			select {
 			case m.obstacle <- err:
 			default:
@@ -161,7 +162,7 @@ func (m *member) rememberManagers(managers []string) {
 		return
 	}
 	if err := m.node.saveJoinState(&state); err != nil {
-		m.node.cfg.Logger.Error("the managers' addresses are not on disk", "error", err)
+		m.node.cfg.Logger.Error("failed to save the manager addresses", "error", err)
 	}
 }
 

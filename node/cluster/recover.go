@@ -42,7 +42,7 @@ func (n *Node) forceNewCluster(ctx context.Context, req swarm.InitRequest) (stri
 		n.fail(err) // after the restart the node is a manager without a majority, as before
 		return "", err
 	}
-	n.cfg.Logger.Warn("this manager was made the only one of its cluster", "address", state.AdvertiseAddr)
+	n.cfg.Logger.Warn("forced a new cluster with this node as its only manager", "address", state.AdvertiseAddr)
 	return state.NodeID, nil
 }
 
@@ -103,8 +103,8 @@ func (n *Node) beginRecovery(req swarm.InitRequest) (*member, *State, error) {
 	case m == nil:
 		return nil, nil, api.Errorf(
 			api.Unavailable,
-			"this node has no swarm's state to go on with: leave out --force-new-cluster "+
-				"to start a new swarm, or bring back a backup with `netctl snapshot restore FILE`",
+			"this node has no swarm state to recover: omit --force-new-cluster to create a new swarm, or restore a "+
+				"backup with `netctl snapshot restore FILE`",
 		)
 	case m.manager() == nil:
 		return nil, nil, errNoManager()
@@ -129,8 +129,8 @@ func majorityLost(members []raftnode.Member) error {
 	if len(members) > 1 && answer >= raftnode.Quorum(len(members)) {
 		return api.Errorf(
 			api.Invalid,
-			"%d of %d managers answer, which is a majority: the swarm works and --force-new-cluster would split it. "+
-				"Take managers that are gone off the list with `docker node demote` and `docker node rm --force`",
+			"%d of %d managers are reachable, so the swarm has quorum and --force-new-cluster would split it. Remove "+
+				"lost managers with `docker node demote` and `docker node rm --force`",
 			answer,
 			len(members),
 		)
@@ -164,7 +164,7 @@ func (m *member) recoverAlone(ctx context.Context, state *State) error {
 	m.changing.Lock()
 	defer m.changing.Unlock()
 	if err := m.closeManager(); err != nil {
-		m.node.cfg.Logger.Warn("the manager did not end cleanly", "error", err)
+		m.node.cfg.Logger.Warn("failed to stop the manager cleanly", "error", err)
 	}
 	m.mu.Lock()
 	*m.state = *state
@@ -182,7 +182,7 @@ func (m *member) recoverAlone(ctx context.Context, state *State) error {
 // restart replaces the member with a new one, because its network has another address.
 func (n *Node) restart(old *member, state *State) (*member, error) {
 	if err := old.close(); err != nil {
-		n.cfg.Logger.Warn("the node did not leave its loops cleanly", "error", err)
+		n.cfg.Logger.Warn("failed to stop the node's swarm components cleanly", "error", err)
 	}
 	m, err := n.newMember(state, old.source.Current())
 	if err != nil {

@@ -30,8 +30,7 @@ type damagedError struct {
 
 func (e *damagedError) Error() string {
 	return fmt.Sprintf(
-		"%s: %v. Stop shoald and put the file back from a backup, or give this node's part in the swarm up with "+
-			"\"docker swarm leave --force\" and join again",
+		`%s: %v. Stop shoald and restore the file from a backup, or run "docker swarm leave --force" and join again`,
 		e.what,
 		e.err,
 	)
@@ -71,7 +70,7 @@ func (n *Node) resume() {
 		if errors.Is(err, errLocked) {
 			level = slog.LevelWarn
 		}
-		n.cfg.Logger.Log(n.base, level, "the node takes no part in its swarm", "error", err)
+		n.cfg.Logger.Log(n.base, level, "failed to resume this node's swarm membership", "error", err)
 	}
 	n.daemon.ResumeStandalone()
 }
@@ -137,7 +136,7 @@ func (n *Node) beginResume(m *member) bool {
 func (n *Node) rejoin() (*member, error) {
 	state, err := n.loadJoinState()
 	if err != nil {
-		return nil, &damagedError{"this node does not know its place in the swarm any more", err}
+		return nil, &damagedError{"failed to read this node's swarm membership", err}
 	}
 	if state == nil {
 		return nil, n.checkOutside()
@@ -154,7 +153,7 @@ func (n *Node) rejoin() (*member, error) {
 func (n *Node) restoreMember(stored *State) (*member, error) {
 	creds, err := ca.LoadIdentity(n.path("certificates"), n.autolock)
 	if err != nil {
-		return nil, &damagedError{"this node cannot prove any more who it is", err}
+		return nil, &damagedError{"failed to load this node's certificate", err}
 	}
 	stored.Role = creds.Identity.Role // a change of the role may have been interrupted
 	state, err := currentAddrs(stored)
@@ -170,7 +169,8 @@ func (n *Node) restoreMember(stored *State) (*member, error) {
 	m, err := n.newMember(state, creds)
 	alone := state.onlyManager()
 	if errors.Is(err, raftstore.ErrDamaged) && !alone {
-		n.cfg.Logger.Error("this manager begins anew with what the others have; its damaged log is kept", "directory",
+		n.cfg.Logger.Error("failed to read the Raft log, moving it aside and copying the state from the other managers",
+			"directory",
 			n.path(damagedRaft), "error", err)
 		if err := durable.SetAside(n.path("raft"), n.path(damagedRaft)); err != nil {
 			return nil, err
@@ -178,16 +178,17 @@ func (n *Node) restoreMember(stored *State) (*member, error) {
 		m, err = n.newMember(state, creds)
 	}
 	if errors.Is(err, raftstore.ErrDamaged) {
-		return nil, &damagedError{"this manager, the only one, has lost some of the swarm's state", err}
+		return nil, &damagedError{"the swarm state on this node, the only manager, is damaged", err}
 	}
 	if err != nil || m.manager() == nil || !m.manager().LostLog() {
 		return m, err
 	}
 	if alone {
 		err := fmt.Errorf("there is no Raft log in %s", n.path("raft"))
-		return nil, errors.Join(&damagedError{"this manager, the only one, has lost the swarm's state", err}, m.close())
+		return nil, errors.Join(&damagedError{"the swarm state on this node, the only manager, is missing", err},
+			m.close())
 	}
-	n.cfg.Logger.Warn("this manager has lost its log: it takes part again once the others know it as a new one")
+	n.cfg.Logger.Warn("failed to find the Raft log, rejoining the other managers as a new Raft member")
 	return m, nil
 }
 
@@ -197,7 +198,7 @@ func (n *Node) checkOutside() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return &damagedError{"this node does not know its place in the swarm any more",
+	return &damagedError{"failed to read this node's swarm membership",
 		fmt.Errorf("%s is missing", n.path(membershipFile))}
 }
 

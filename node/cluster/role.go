@@ -76,7 +76,7 @@ func (m *member) keepRole(ctx context.Context) error {
 	return m.desiredRole.follow(ctx, roleRetry, func(role swarm.NodeRole) error {
 		err := m.changeRole(ctx, role)
 		if err != nil && ctx.Err() == nil {
-			m.node.cfg.Logger.Warn("the node does not have the role yet that it was given", "role", role, "error", err)
+			m.node.cfg.Logger.Warn("failed to change the node's role, retrying", "role", role, "error", err)
 		}
 		return err
 	})
@@ -169,7 +169,7 @@ func (m *member) startAsManager(ctx context.Context, before, creds *ca.Credentia
 // becomeWorker stops this node's manager and deletes the files that only managers may have.
 func (m *member) becomeWorker(creds *ca.Credentials) error {
 	if err := m.closeManager(); err != nil {
-		m.node.cfg.Logger.Warn("the manager did not end cleanly", "error", err)
+		m.node.cfg.Logger.Warn("failed to stop the manager cleanly", "error", err)
 	}
 	m.endRelocking()
 	err := m.saveRole(creds)
@@ -201,8 +201,8 @@ func (m *member) startManager(alone bool) error {
 	state := m.joinState()
 	listener, err := m.node.cfg.Underlay.Listen("tcp", state.ListenAddr)
 	if err != nil {
-		return PortError(fmt.Errorf("control port: %w", err), portOf(state.ListenAddr),
-			"give this manager another one with --listen-addr and --advertise-addr")
+		return PortError(fmt.Errorf("listen on the control port: %w", err), portOf(state.ListenAddr),
+			"choose another port with --listen-addr and --advertise-addr")
 	}
 	mgr, err := manager.Start(manager.Config{
 		NodeID: state.NodeID, Node: m, Dir: m.node.path("raft"), Autolock: m.node.autolock,

@@ -30,7 +30,7 @@ const (
 func (n *Node) Snapshot(ctx context.Context) (*store.View, error) {
 	mgr := n.Manager()
 	if mgr == nil {
-		return nil, api.Errorf(api.Unavailable, "this node is not a manager: save the swarm's state on one")
+		return nil, api.Errorf(api.Unavailable, "this node is not a manager: save the snapshot on a manager")
 	}
 	if err := awaitState(ctx, mgr, true); err != nil {
 		return nil, err
@@ -48,15 +48,15 @@ func (n *Node) Restore(ctx context.Context, saved *store.View, addrs AddrOptions
 	case m == nil:
 		return backup.MergeResult{Unchanged: len(saved.Services())}, n.initFrom(ctx, saved, addrs)
 	case m.manager() == nil:
-		return none, api.Errorf(api.Unavailable, "this node is a worker: restore the swarm's state on a manager")
+		return none, api.Errorf(api.Unavailable, "this node is a worker: restore the snapshot on a manager")
 	}
 	for _, option := range [][2]string{
 		{listenFlag, addrs.Listen}, {advertiseFlag, addrs.Advertise}, {dataPathFlag, addrs.DataPath},
 	} {
 		if option[1] != "" {
 			return none, api.Errorf(api.Invalid,
-				"%s is for a node that is in no swarm yet: this manager keeps its addresses; leave the "+
-					"option out", option[0])
+				"%s applies only to a node that is not in a swarm: remove the flag to restore on this manager",
+				option[0])
 		}
 	}
 	if err := m.manager().AwaitCaughtUp(ctx); err != nil {
@@ -89,8 +89,8 @@ func batches(ops []api.Op) (all [][]api.Op, err error) {
 			return nil, fmt.Errorf("%s: %w", what, err)
 		}
 		if len(raw) > restoreMost {
-			return nil, api.Errorf(api.Invalid, "%s takes %d bytes, and managers replicate %d at most: nothing was "+
-				"restored; a new swarm takes it whole, with netctl snapshot restore on a node that is in none",
+			return nil, api.Errorf(api.Invalid, "%s is %d bytes, which exceeds the replication limit of %d, so "+
+				"nothing was restored: run netctl snapshot restore on a node that is not in a swarm",
 				what, len(raw), restoreMost)
 		}
 		bytes += len(raw)
@@ -132,8 +132,8 @@ func (n *Node) foundFrom(ctx context.Context, saved *store.View, addrs AddrOptio
 	if len(c.CAKey) == 0 {
 		return nil, api.Errorf(
 			api.Invalid,
-			"the saved swarm's certificate authority is outside it, so this node can have no certificate: "+
-				"start a new swarm with `docker swarm init`, and restore the state there",
+			"the snapshot's swarm uses an external CA, so this node cannot issue its own certificate: create a new "+
+				"swarm with `docker swarm init`, then restore the snapshot",
 		)
 	}
 	root, err := ca.ParseRoot(c.CACert, c.CAKey)

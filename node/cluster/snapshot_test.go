@@ -65,7 +65,7 @@ func TestRestoreInBatches(t *testing.T) {
 	large := service(restoreMost)
 	large.Object.(*api.Service).Spec.Name = "web"
 	if _, err := batches([]api.Op{service(1), large}); api.KindOf(err) != api.Invalid ||
-		!strings.HasPrefix(err.Error(), "service web of the snapshot takes") {
+		!strings.HasPrefix(err.Error(), "service web of the snapshot is") {
 		t.Errorf("an operation that no log takes: %v", err)
 	}
 }

@@ -48,7 +48,7 @@ func (n *Node) loadJoinState() (*State, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("membership: %w", err)
+		return nil, fmt.Errorf("read the membership file: %w", err)
 	}
 	m.restarted = true
 	return m, nil
@@ -57,7 +57,7 @@ func (n *Node) loadJoinState() (*State, error) {
 // check returns an error if saveJoinState cannot have written this state.
 func (m *State) check() error {
 	if m.NodeID == "" || m.Role != swarm.NodeRoleManager && m.Role != swarm.NodeRoleWorker {
-		return fmt.Errorf("it names no node (%q) or no role (%q)", m.NodeID, m.Role)
+		return fmt.Errorf("invalid node ID %q or role %q", m.NodeID, m.Role)
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func (n *Node) saveJoinState(m *State) error {
 		return err
 	}
 	if err := durable.Write(n.path(membershipFile), raw); err != nil {
-		return fmt.Errorf("membership: %w", err)
+		return fmt.Errorf("write the membership file: %w", err)
 	}
 	return nil
 }

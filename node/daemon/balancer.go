@@ -41,7 +41,7 @@ func (cfg Config) socketDir() string { return filepath.Join(cfg.ExecDir, "bpf") 
 // openBalancer returns the balancer that is requested for this machine, and the reason for the choice.
 func openBalancer(ctx context.Context, cfg Config) (_ lb.Driver, why string, err error) {
 	if err := hostfirewall.Probe(ctx); err != nil {
-		return nil, "", fmt.Errorf("published ports and names need nftables in every case: %w", err)
+		return nil, "", fmt.Errorf("nftables is required for published ports and DNS: %w", err)
 	}
 	selector, why, err := chooseBalancer(ctx, cfg.Balancer, balancers(cfg.socketDir()))
 	if err != nil {
@@ -81,7 +81,7 @@ func chooseBalancer(ctx context.Context, desired string, all []balancer) (_ *lb.
 		if len(drivers) > 0 {
 			reasons = append(reasons, "and "+name+" for "+b.use)
 		} else if len(missing) == 0 {
-			reasons = append(reasons, "the best that this kernel has")
+			reasons = append(reasons, "the best option that this kernel supports")
 		}
 		if drivers = append(drivers, b.driver); b.fallback != nil {
 			drivers = append(drivers, b.fallback)
@@ -93,7 +93,7 @@ func chooseBalancer(ctx context.Context, desired string, all []balancer) (_ *lb.
 	case len(drivers) == 0 && auto:
 		return nil, "", errors.Join(missing...)
 	case len(drivers) == 0:
-		return nil, "", fmt.Errorf("--balancer %s: %w: without the flag, shoald takes the best that this kernel has",
+		return nil, "", fmt.Errorf("--balancer %s: %w: remove the flag to select a supported balancer automatically",
 			desired, missing[0])
 	case desired == drivers[0].Name():
 		reasons = []string{"chosen by --balancer"}

@@ -25,15 +25,16 @@ func TestChooseBalancer(t *testing.T) {
 		want, why        string
 		lc               bool // least connections are supported
 	}{
-		{desired: "auto", want: "ebpf", why: "the best that this kernel has; and ipvs for lc", lc: true},
-		{desired: "", missing: "ipvs", want: "ebpf", why: "the best that this kernel has; no balancer for lc: no ipvs"},
+		{desired: "auto", want: "ebpf", why: "the best option that this kernel supports; and ipvs for lc", lc: true},
+		{desired: "", missing: "ipvs", want: "ebpf",
+			why: "the best option that this kernel supports; no balancer for lc: no ipvs"},
 		{desired: "auto", missing: "ebpf", want: "nft", why: "no ebpf; and ipvs for lc", lc: true},
 		{desired: "auto", missing: "ebpf ipvs", want: "nft", why: "no ebpf; no balancer for lc: no ipvs"},
 		{desired: "auto", missing: "ebpf nft ipvs", why: "no ebpf\nno nft\nno ipvs"},
 		{desired: "nft", want: "nft", why: "chosen by --balancer"},
 		{desired: "ipvs", want: "ipvs", why: "chosen by --balancer", lc: true},
 		{desired: "ebpf", missing: "ebpf",
-			why: "--balancer ebpf: no ebpf: without the flag, shoald takes the best that this kernel has"},
+			why: "--balancer ebpf: no ebpf: remove the flag to select a supported balancer automatically"},
 		{desired: "haproxy", why: `unknown balancer "haproxy": choose auto or one of ebpf, nft, ipvs`},
 	} {
 		var all []balancer

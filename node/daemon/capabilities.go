@@ -95,7 +95,7 @@ func (c *capabilities) note(m Unsupported) {
 			"frames",
 			[]string{
 				fmt.Sprintf(
-					"tasks can take over each other's traffic: %v; it needs a kernel with CONFIG_NF_TABLES_BRIDGE",
+					"tasks can spoof each other's addresses: %v; use a kernel with CONFIG_NF_TABLES_BRIDGE",
 					m.FrameFilter),
 			},
 		)
@@ -148,7 +148,7 @@ func (d *Daemon) noIPv6() (none, outside string) {
 		d.capabilities.setMessages("ipv6", []string{"tasks have no IPv6 here: " + none})
 	case outside != "":
 		d.capabilities.setMessages(
-			"ipv6", []string{"no IPv6 to and from the outside of tasks' networks here: " + outside})
+			"ipv6", []string{"tasks have no IPv6 to or from external networks: " + outside})
 	default:
 		d.capabilities.setMessages("ipv6", nil)
 		return "", ""
@@ -159,16 +159,16 @@ func (d *Daemon) noIPv6() (none, outside string) {
 
 func ipv6Of(settings string) (none, outside string) {
 	if _, err := os.Stat(settings); err != nil {
-		return "the kernel has no IPv6", ""
+		return "the kernel does not support IPv6", ""
 	}
 	for _, links := range []string{"all", "default"} {
 		file := settings + links + "/disable_ipv6"
 		value, err := os.ReadFile(file)
 		if err != nil {
-			return "", fmt.Sprintf("the kernel does not say whether IPv6 is on: %v", err)
+			return "", fmt.Sprintf("failed to check whether IPv6 is enabled: %v", err)
 		}
 		if strings.TrimSpace(string(value)) != "0" {
-			return "", fmt.Sprintf("net.ipv6.conf.%s.disable_ipv6 is set: set it to 0 and start shoald again", links)
+			return "", fmt.Sprintf("net.ipv6.conf.%s.disable_ipv6 is set: set it to 0 and restart shoald", links)
 		}
 	}
 	return "", ""

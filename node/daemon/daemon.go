@@ -1,7 +1,9 @@
-// Package daemon assembles a node: it creates the runtime, the API on its socket and, once the node is in a cluster,
-// the manager, gossip, network and agent, and connects them. It makes no decisions about tasks or networks.
+// Package daemon assembles a node. It creates the container runtime, the stores for containers, volumes and networks,
+// the agent, the network and the API server, and connects them. It owns the API listeners, the lock on the state
+// directory, the choice of load balancer, data path and gateway subnet, and the keys for encrypted networks.
 //
-// Package cluster manages the node's membership in a swarm.
+// One agent runs at a time: a standalone agent outside a swarm, or the agent of a swarm member. Package cluster manages
+// the membership and tells the daemon when to switch. The daemon never schedules tasks or plans networks.
 package daemon
 
 import (
@@ -153,15 +155,15 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer done()
-	cfg.Logger.Info("balancer chosen", "balancer", host.Balancer.Name(), "why", host.Why)
+	cfg.Logger.Info("selected the load balancer", "balancer", host.Balancer.Name(), "why", host.Why)
 	if why := host.Unsupported.ClientAddrs; why != nil {
-		cfg.Logger.Warn("clients of published ports are hidden behind the nodes they enter by", "why", why)
+		cfg.Logger.Warn("failed to enable client IP preservation, so published ports use SNAT", "why", why)
 	}
 	if why := host.Unsupported.FrameFilter; why != nil {
-		cfg.Logger.Warn("tasks can take over each other's traffic", "why", why)
+		cfg.Logger.Warn("failed to enable bridge filtering, so tasks can spoof each other's addresses", "why", why)
 	}
 	if why := host.Unsupported.Untracked; why != nil {
-		cfg.Logger.Warn("all tasks need connection tracking, which makes their connections slower", "why", why)
+		cfg.Logger.Warn("failed to enable the conntrack bypass, so task connections are slower", "why", why)
 	}
 	return New(cfg, host).Run(ctx)
 }
@@ -221,7 +223,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	d.base = ctx
 	for _, dir := range []string{d.cfg.StateDir, d.cfg.ExecDir, filepath.Dir(d.cfg.Socket)} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("directory of the node: %w", err)
+			return fmt.Errorf("create the node's directory: %w", err)
 		}
 	}
 	handler, err := d.newAPI()
@@ -231,10 +233,10 @@ func (d *Daemon) Run(ctx context.Context) error {
 	defer d.serviceless.Close()
 	defer d.installed.Close()
 	if err := d.installed.Start(ctx); err != nil {
-		d.cfg.Logger.Warn("containers of removed plugins may still run", "error", err)
+		d.cfg.Logger.Warn("failed to stop the containers of removed plugins", "error", err)
 	}
 	if err := d.sweepVolumes(ctx); err != nil {
-		d.cfg.Logger.Warn("volumes may seem to be in use by containers that are gone", "error", err)
+		d.cfg.Logger.Warn("failed to release the volumes of removed containers", "error", err)
 	}
 	d.cluster.Start(ctx)
 	defer d.cluster.Stop()
@@ -288,10 +290,10 @@ func listenUnix(path string) (net.Listener, error) {
 		return l, err
 	}
 	if conn, err := net.Dial("unix", path); err == nil {
-		return nil, errors.Join(fmt.Errorf("another daemon answers on %s", path), conn.Close())
+		return nil, errors.Join(fmt.Errorf("another daemon is listening on %s", path), conn.Close())
 	}
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
-		return nil, fmt.Errorf("socket of an earlier process: %w", err)
+		return nil, fmt.Errorf("remove the stale API socket: %w", err)
 	}
 	l, err := net.Listen("unix", path)
 	if err != nil {
@@ -308,7 +310,7 @@ func listenUnix(path string) (net.Listener, error) {
 func inheritedSocket(path string) (net.Listener, error) {
 	opened, err := activation.Listeners()
 	if err != nil {
-		return nil, fmt.Errorf("sockets of systemd: %w", err)
+		return nil, fmt.Errorf("get the sockets from systemd: %w", err)
 	}
 	for _, l := range opened {
 		if l != nil && l.Addr().String() == path {
@@ -316,8 +318,8 @@ func inheritedSocket(path string) (net.Listener, error) {
 		}
 	}
 	if len(opened) > 0 {
-		return nil, fmt.Errorf("systemd listens on other sockets than %s: change ListenStream in shoald.socket, or "+
-			"disable it", path)
+		return nil, fmt.Errorf("shoald.socket does not listen on %s: change its ListenStream setting, or disable the "+
+			"unit", path)
 	}
 	return nil, nil
 }
@@ -352,11 +354,12 @@ var (
 // fails at once if another one does.
 func lockNode(stateDir string) (*os.File, error) {
 	if err := os.MkdirAll(stateDir, 0o700); err != nil {
-		return nil, fmt.Errorf("directory of the node: %w", err)
+		return nil, fmt.Errorf("create the node's directory: %w", err)
 	}
 	f, err := durable.Lock(stateDir)
 	if errors.Is(err, durable.ErrLocked) {
-		err = fmt.Errorf("shoald runs with %s: stop it first (systemctl stop shoald)", stateDir)
+		err = fmt.Errorf("shoald is already running with the state directory %s: stop it first (systemctl stop shoald)",
+			stateDir)
 	}
 	return f, err
 }

@@ -51,14 +51,14 @@ func chooseDataPath(ctx context.Context, desired string) (programs bool, why str
 		return false, "chosen by --datapath", nil
 	case "ebpf":
 		if err := fastpath.Probe(ctx); err != nil {
-			return false, "", fmt.Errorf("--datapath ebpf: %w: without the flag, the bridges carry them", err)
+			return false, "", fmt.Errorf("--datapath ebpf: %w: remove the flag to use the kernel data path", err)
 		}
 		return true, "chosen by --datapath", nil
 	case "", "auto":
 		if err := fastpath.Probe(ctx); err != nil {
 			return false, err.Error(), nil
 		}
-		return true, "the best that this kernel has", nil
+		return true, "the best option that this kernel supports", nil
 	}
 	return false, "", fmt.Errorf("unknown data path %q: choose auto, ebpf or kernel", desired)
 }
@@ -70,8 +70,8 @@ func checkMeshReturn(text string, programs bool, why string) error {
 	case err != nil:
 		return fmt.Errorf("--mesh-return: %w", err)
 	case way == labels.ReturnDirect && !programs:
-		return fmt.Errorf("--mesh-return direct needs the data path ebpf, and this node has the kernel's (%s): leave "+
-			"the flag out", why)
+		return fmt.Errorf("--mesh-return direct requires the ebpf data path, but this node uses the kernel data path "+
+			"(%s): remove the flag", why)
 	}
 	return nil
 }

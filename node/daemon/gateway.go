@@ -23,7 +23,7 @@ const smallestGateway = 24
 func ParseGatewaySubnet(text string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(text)
 	if err == nil && p != p.Masked() && isGatewaySubnet(p.Masked()) {
-		return netip.Prefix{}, fmt.Errorf("that is a host's address: specify the subnet, %s", p.Masked())
+		return netip.Prefix{}, fmt.Errorf("the value is a host address: specify the subnet, %s", p.Masked())
 	}
 	if err != nil || !isGatewaySubnet(p) {
 		return netip.Prefix{}, fmt.Errorf("specify a private IPv4 subnet, /%d or larger, such as 172.30.0.0/16",

@@ -139,7 +139,7 @@ func (d *Daemon) subnetsInUse() (used bridges.InUse, err error) {
 		used.Routes = append(used.Routes, l.Prefixes()...)
 		for _, addr := range l.Addrs {
 			if !l.Inner { // netctl adopt gives a network the subnet that a bridge of dockerd still has
-				used.Hosts[addr] = "this host's link " + l.Name
+				used.Hosts[addr] = "this host's interface " + l.Name
 			}
 		}
 	}
@@ -213,7 +213,8 @@ func (d *Daemon) renumberDefaultBridge() {
 	}
 	err := d.serviceless.UnlessOn(context.Background(), n, func() error { return d.bridges.Remove(n.ID) })
 	if err != nil {
-		d.cfg.Logger.Warn("bip has no effect yet: stop the containers on the default bridge, and restart shoald",
+		d.cfg.Logger.Warn("failed to apply the bip setting: stop the containers on the default bridge and restart "+
+			"shoald",
 			"error", err)
 	}
 }

@@ -63,7 +63,7 @@ func (d *Daemon) node() (*running, error) {
 }
 
 // errNoAssignment is why a member has no agent yet.
-var errNoAssignment = errors.New("it has not reached a manager")
+var errNoAssignment = errors.New("the node has not reached a manager")
 
 // checkNoClusterContainers returns an error if a container of the swarm is still running, as after a restart of only
 // the daemon. A syncer without the cluster's state would disconnect that container. why is the reason why the node
@@ -80,7 +80,8 @@ func (d *Daemon) checkNoClusterContainers(why error) error {
 	for _, c := range list {
 		if c.State == runtime.Running && (c.Labels[runtime.LabelTask] != "" || attached[c.ID]) {
 			return api.Errorf(api.Unavailable,
-				"the node starts no containers while tasks of its swarm run without it: %w", why)
+				"cannot start containers while swarm tasks are running and this node's swarm membership is inactive: "+
+					"%w", why)
 		}
 	}
 	return nil
@@ -106,7 +107,7 @@ func (d *Daemon) ResumeStandalone() {
 		return
 	}
 	if _, err := d.node(); err != nil && api.KindOf(err) != api.Unavailable {
-		d.cfg.Logger.Error("the node's own containers have nobody to care for them", "error", err)
+		d.cfg.Logger.Error("failed to start the agent for standalone containers", "error", err)
 	}
 }
 
@@ -182,7 +183,7 @@ func (d *Daemon) startAlone(suspended bool) (*running, error) {
 		names.Close()
 		r.meter.Close()
 		if err := kernel.Close(); err != nil {
-			d.cfg.Logger.Warn("the node's network did not end cleanly", "error", err)
+			d.cfg.Logger.Warn("failed to close the node's network cleanly", "error", err)
 		}
 	}
 	return r, nil

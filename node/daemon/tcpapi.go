@@ -31,7 +31,7 @@ func (d *Daemon) listenRemote() (listeners []net.Listener, err error) {
 		return nil, nil
 	}
 	if d.remoteTLS, err = readRemoteTLS(r); err != nil {
-		return nil, fmt.Errorf("API for other machines: %w", err)
+		return nil, fmt.Errorf("serve the API over TCP: %w", err)
 	}
 	config := d.remoteTLS.config(d.isUser)
 	for _, addr := range r.Addrs {
@@ -40,7 +40,7 @@ func (d *Daemon) listenRemote() (listeners []net.Listener, err error) {
 			for _, open := range listeners {
 				err = errors.Join(err, open.Close())
 			}
-			return nil, fmt.Errorf("API for other machines: %w", err)
+			return nil, fmt.Errorf("serve the API over TCP: %w", err)
 		}
 		limited := connlimit.Listen(l, connlimit.Limits{PerNode: clientStreams}, nil)
 		listeners = append(listeners, tls.NewListener(limited, connlimit.TLS(config)))
@@ -63,10 +63,9 @@ func (d *Daemon) ofAuthority(shown []*x509.Certificate) bool {
 // entrance tells a new user how to reach this manager.
 func (d *Daemon) entrance() (api.CreatedUser, error) {
 	if d.remoteTLS == nil {
-		return api.CreatedUser{}, api.Errorf(api.Invalid, "users need a manager that answers other machines: add "+
-			"tcp://0.0.0.0:2376 to hosts in /etc/shoal/daemon.json, with tlsverify, tlscacert, tlscert and tlskey, "+
-			"and restart shoald; or ask a "+
-			"manager that has them")
+		return api.CreatedUser{}, api.Errorf(api.Invalid, "users require a manager that serves the API over TCP: in "+
+			"/etc/shoal/daemon.json, add tcp://0.0.0.0:2376 to hosts and set tlsverify, tlscacert, tlscert and "+
+			"tlskey, then restart shoald. Or run this command on a manager with these settings")
 	}
 	return api.CreatedUser{Authority: d.remoteTLS.serverAuthority(), Addrs: d.cfg.Remote.Addrs}, nil
 }
@@ -82,17 +81,17 @@ func readRemoteTLS(r settings.Remote) (*remoteTLS, error) {
 	for i, path := range []string{r.Cert, r.Key, r.Authority} {
 		raw, err := os.ReadFile(path)
 		if err != nil {
-			return nil, fmt.Errorf("tlscert, tlskey and tlscacert: %w", err)
+			return nil, fmt.Errorf("read tlscert, tlskey and tlscacert: %w", err)
 		}
 		files[i] = input.PEM(raw)
 	}
 	own, err := tls.X509KeyPair(files[0], files[1])
 	if err != nil {
-		return nil, fmt.Errorf("tlscert and tlskey: %w", err)
+		return nil, fmt.Errorf("load tlscert and tlskey: %w", err)
 	}
 	authority := x509.NewCertPool()
 	if !authority.AppendCertsFromPEM(files[2]) {
-		return nil, fmt.Errorf("tlscacert: %s has no certificate", r.Authority)
+		return nil, fmt.Errorf("tlscacert: %s contains no PEM certificate", r.Authority)
 	}
 	return &remoteTLS{own, authority}, nil
 }
@@ -146,7 +145,7 @@ func (t *remoteTLS) root(chain []*x509.Certificate, usage x509.ExtKeyUsage) (*x5
 	chains, err := chain[0].Verify(
 		x509.VerifyOptions{Roots: t.authority, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{usage}})
 	if err != nil {
-		return nil, fmt.Errorf("certificate of %.64q: %w", chain[0].Subject.CommonName, err)
+		return nil, fmt.Errorf("verify the certificate of %.64q: %w", chain[0].Subject.CommonName, err)
 	}
 	return chains[0][len(chains[0])-1], nil
 }

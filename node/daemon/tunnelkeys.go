@@ -54,7 +54,7 @@ func loadTunnels(path string, missing error) (*tunnels, error) {
 		return nil
 	})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return &tunnels{path: path, missing: missing}, fmt.Errorf("keys of encrypted networks: %w", err)
+		return &tunnels{path: path, missing: missing}, fmt.Errorf("read the WireGuard keys: %w", err)
 	}
 	return &tunnels{path: path, missing: missing, own: found}, nil
 }
@@ -112,7 +112,7 @@ func (t *tunnels) save(own []plan.KeyPair) error {
 		stored = append(stored, storedKey{k.Epoch, k.Private.Reveal()})
 	}
 	if err := durable.WriteJSON(t.path, stored); err != nil {
-		return fmt.Errorf("keys of encrypted networks: %w", err)
+		return fmt.Errorf("save the WireGuard keys: %w", err)
 	}
 	return nil
 }
@@ -147,18 +147,18 @@ func (t *tunnels) report(nodeID string, settled uint64) api.Tunnel {
 func (d *Daemon) rotate(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	st := d.store()
 	if st == nil {
-		return api.Errorf(api.Unavailable, "This node is not a swarm manager: ask one for new keys.")
+		return api.Errorf(api.Unavailable, "This node is not a swarm manager. Rotate the keys on a manager.")
 	}
 	view := st.View()
 	cluster := view.Cluster()
 	if cluster == nil || cluster.TunnelKeys.Current == 0 {
-		return api.Errorf(api.Unavailable, "the leader has not begun to count keys yet: try again in a moment")
+		return api.Errorf(api.Unavailable, "the leader has not initialized the encryption keys yet: try again shortly")
 	}
 	e := cluster.TunnelKeys
 	if e.Rotating() {
-		text := "the change to the keys of epoch %d is not over yet"
+		text := "the rotation to key epoch %d is still in progress"
 		if waiting := rotation.PendingTunnelKeys(cluster, view.Nodes()); len(waiting) > 0 {
-			text += ": " + strings.Join(waiting, ", ") + " still to send under them"
+			text += ": " + strings.Join(waiting, ", ") + " must still switch to the new keys"
 		}
 		return api.Errorf(api.Conflict, text, e.Current)
 	}

@@ -59,7 +59,7 @@ func (d *Daemon) diskUsed(ctx context.Context) (float64, error) {
 	}
 	var state unix.Statfs_t
 	if err := unix.Statfs(d.cfg.StateDir, &state); err != nil {
-		return 0, fmt.Errorf("free space of %s: %w", d.cfg.StateDir, err)
+		return 0, fmt.Errorf("read the free space of %s: %w", d.cfg.StateDir, err)
 	}
 	used := func(free, size float64) float64 { return (size - free) / max(size, 1) } // some tell no size
 	return max(used(float64(images.Free), float64(images.Size)),

@@ -108,7 +108,7 @@ func (n *worker) targets() selftest.Targets {
 func (n *worker) setEpochs(e api.KeyEpochs) {
 	changed, err := n.tunnels.follow(e)
 	if err != nil {
-		n.d.cfg.Logger.Error("the node has no keys for encrypted networks", "epoch", e.Current, "error", err)
+		n.d.cfg.Logger.Error("failed to update the keys for encrypted networks", "epoch", e.Current, "error", err)
 	}
 	if changed {
 		n.Syncer().Trigger()
@@ -191,12 +191,12 @@ func (n *worker) startNetwork() error {
 func (n *worker) openKernel() (err error) {
 	state, self := n.cfg.State, n.cfg.Self
 	if self.Number == 0 {
-		return errors.New("the managers gave this node no number")
+		return errors.New("the managers have not assigned a node number to this node")
 	}
 	n.self = n.d.self()
 	n.self.ID, n.self.Number, n.self.Ports, n.self.Probes = state.NodeID, self.Number, n.cfg.Cluster.Ports(), true
 	if n.self.VTEP, err = netip.ParseAddr(state.DataPathAddr); err != nil {
-		return fmt.Errorf("data path address: %w", err)
+		return fmt.Errorf("parse the data path address: %w", err)
 	}
 	if local := state.Local(n.self.VTEP); local != n.self.VTEP {
 		n.self.PrivateVTEP = local
@@ -209,7 +209,7 @@ func (n *worker) openKernel() (err error) {
 func (n *worker) newMembership() (err error) {
 	host, dir := n.d.host, n.d.path("network")
 	if n.tunnels, err = loadTunnels(filepath.Join(dir, "tunnel.json"), host.Unsupported.Encryption); err != nil {
-		n.d.cfg.Logger.Warn("the node makes new keys for encrypted networks", "error", err)
+		n.d.cfg.Logger.Warn("failed to load the keys for encrypted networks, creating new keys", "error", err)
 	}
 	if n.names, err = host.StartNames(); err != nil {
 		return err
@@ -231,7 +231,7 @@ func (n *worker) startGossip() error {
 	state, creds := n.cfg.State, n.cfg.Credentials
 	addr, err := netip.ParseAddrPort(state.AdvertiseAddr)
 	if err != nil {
-		return fmt.Errorf("advertised address: %w", err)
+		return fmt.Errorf("parse the advertised address: %w", err)
 	}
 	profile := gossip.DefaultProfile()
 	profile.Scale = n.d.cfg.GossipScale
@@ -243,7 +243,7 @@ func (n *worker) startGossip() error {
 		Handlers: map[string]func(*tls.Conn){peer.Protocol: n.peerServer.ServeConn},
 	})
 	return cluster.PortError(err, at.Port(),
-		"let the whole swarm use another one, with --gossip-port where it is made")
+		"create the swarm on a node whose shoald uses another --gossip-port")
 }
 
 // gossipStreams bounds the streams that one node may have open to the gossip port. A manager's sessions with

@@ -1,5 +1,6 @@
-// Package gate stands before the node's API: it finds out who sends a request, refuses what that caller's role does not
-// allow, ends the requests of a user who is removed, and logs who changes what. The rules are those of control/access.
+// Package gate authenticates and authorizes requests to the node's API. It identifies the caller, denies what the
+// caller's role does not allow, cancels the requests of a removed user, and writes the audit log. It defines no
+// permissions: the rules are in control/access.
 package gate
 
 import (
@@ -70,13 +71,13 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	request := fmt.Sprintf("%.16s %.256s", r.Method, r.URL.Path)
 	if err == nil {
-		err = g.serve(w, r, s, func() { log.Info("a user asks", "request", request) })
+		err = g.serve(w, r, s, func() { log.Info("received a user request", "request", request) })
 	}
 	if err == nil {
 		return
 	}
 	if kind := api.KindOf(err); kind == api.Forbidden || kind == api.Unauthorized {
-		log.Info("a user is refused", "request", request)
+		log.Info("denied a user request", "request", request)
 	}
 	wire.WriteError(w, err)
 }
@@ -126,11 +127,12 @@ func (g *Gate) identify(r *http.Request) (s session, err error) {
 		return s, err
 	}
 	if s.Role != api.RoleAdmin && s.Role != api.RoleProxy {
-		return s, api.Errorf(api.Forbidden, "user %s may not send tokens: leave the header %s out, or use the "+
-			"certificate of a proxy", s.Name, api.TokenHeader)
+		return s, api.Errorf(api.Forbidden, "user %s may not send tokens: remove the %s header, or use the "+
+			"certificate of a user with the proxy role", s.Name, api.TokenHeader)
 	}
 	if len(tokens) > 1 { // a proxy has added its own to that of its client
-		return s, api.Errorf(api.Unauthorized, "the request has %d headers %s: send one", len(tokens), api.TokenHeader)
+		return s, api.Errorf(api.Unauthorized, "the request has %d %s headers: send only one", len(tokens),
+			api.TokenHeader)
 	}
 	err = g.become(&s, "token", func(v *store.View) *api.User {
 		return access.UserByToken(v, api.TokenDigest(input.Key(tokens[0])))
@@ -142,17 +144,18 @@ func (g *Gate) identify(r *http.Request) (s session, err error) {
 func (g *Gate) become(s *session, proof string, find func(*store.View) *api.User) error {
 	if s.state == nil {
 		if s.state = g.Current(); s.state == nil {
-			return api.Errorf(api.Unavailable, "only a manager of a swarm that has a leader knows the users: try "+
-				"again, or ask another manager")
+			return api.Errorf(api.Unavailable, "users can be authenticated only by a manager in a swarm that has a "+
+				"leader: try again, or use another manager")
 		}
 	}
 	u := find(s.state.View())
 	if u == nil {
-		return api.Errorf(api.Unauthorized, "no user has this %s: ask an admin for a new one", proof)
+		return api.Errorf(api.Unauthorized, "no user has this %s: ask an administrator for new credentials", proof)
 	}
 	s.Caller, s.users = access.Caller{UserSpec: u.Spec}, append(s.users, u)
 	if !time.Now().Before(u.Spec.Expires) {
-		return api.Errorf(api.Unauthorized, "the %s of user %s has expired at %s: ask an admin for a new one", proof,
+		return api.Errorf(api.Unauthorized, "the %s of user %s expired at %s: ask an administrator for new credentials",
+			proof,
 			u.Spec.Name, u.Spec.Expires.UTC().Format(time.RFC3339))
 	}
 	return nil
@@ -194,12 +197,13 @@ func (s session) valid() bool {
 
 // record logs the changes that a caller has proposed, unless they failed for a reason such as a name that is taken.
 func record(log *slog.Logger, ops []api.Op, err error) {
-	message := "a user has made a change"
+	message := "applied a user's change"
 	switch {
 	case api.KindOf(err) == api.Forbidden:
-		message = "a user's change is refused"
+		message = "denied a user's change"
 	case api.KindOf(err) == api.Unavailable:
-		message = "a user's change may not have been made" // a leader may have committed it and gone
+		message = "failed to confirm a user's change, which may have been " +
+			"applied" // a leader may have committed it and gone
 	case err != nil:
 		return
 	}

@@ -74,7 +74,7 @@ func TestTokens(t *testing.T) {
 		for _, wrong := range []string{"WRONG", "", api.TokenDigest("SECRET")} {
 			c.with(wrong).refused(unauthorized, "no user has this token", "GET /services", nil)
 		}
-		c.with("SECRET", "SECRET").refused(unauthorized, "send one", "GET /services", nil)
+		c.with("SECRET", "SECRET").refused(unauthorized, "send only one", "GET /services", nil)
 	}
 	m.user("dora", api.RoleDeployer, "shop").with("SECRET").refused(forbidden, "may not send", "GET /services", nil)
 	if log := m.logged(); strings.Contains(log, "SECRET") || strings.Contains(log, "WRONG") {
@@ -126,12 +126,12 @@ func TestLog(t *testing.T) {
 	pipeline.ok("POST /containers/create?name=hunter2", nil)
 	log := m.logged()
 	for _, want := range []string{
-		`made a change" user=root action=create kind=user name=dora`,
-		`made a change" user=dora from=\S+ action=create kind=secret name=shop_key`,
-		`made a change" user=dora from=\S+ action=delete kind=secret name=shop_key`,
-		`is refused" user=dora from=\S+ request="GET /swarm"`,
-		`change is refused" user=dora from=\S+ action=create kind=service name=bank_web`,
-		`asks" user=certificate:pipeline from=\S+ request="POST /containers/create"`,
+		`applied a user's change" user=root action=create kind=user name=dora`,
+		`applied a user's change" user=dora from=\S+ action=create kind=secret name=shop_key`,
+		`applied a user's change" user=dora from=\S+ action=delete kind=secret name=shop_key`,
+		`denied a user request" user=dora from=\S+ request="GET /swarm"`,
+		`denied a user's change" user=dora from=\S+ action=create kind=service name=bank_web`,
+		`received a user request" user=certificate:pipeline from=\S+ request="POST /containers/create"`,
 	} {
 		if !regexp.MustCompile(want).MatchString(log) {
 			t.Errorf("the log lacks %s:\n%s", want, log)

@@ -24,23 +24,23 @@ func Key(dir string, logger *slog.Logger) (ed25519.PrivateKey, error) {
 	path := filepath.Join(dir, keyFile)
 	text, err := durable.Read(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, durable.ErrDamaged) {
-		return nil, fmt.Errorf("key of the endpoint records: %w", err)
+		return nil, fmt.Errorf("read the endpoint signing key: %w", err)
 	}
 	if seed, err := hex.DecodeString(string(text)); err == nil && len(seed) == ed25519.SeedSize {
 		return ed25519.NewKeyFromSeed(seed), nil
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		logger.Warn("the node signs its endpoint records with a new key", "unreadable", path, "error", err)
+		logger.Warn("failed to read the endpoint signing key, creating a new key", "unreadable", path, "error", err)
 	}
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make a key for the endpoint records: %w", err)
+		return nil, fmt.Errorf("create the endpoint signing key: %w", err)
 	}
 	if err = os.MkdirAll(dir, 0o700); err == nil {
 		err = durable.Write(path, []byte(hex.EncodeToString(key.Seed())))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("key of the endpoint records: %w", err)
+		return nil, fmt.Errorf("save the endpoint signing key: %w", err)
 	}
 	return key, nil
 }

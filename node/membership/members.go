@@ -29,12 +29,12 @@ func (p *Membership) Admit(nodeID string) error {
 	roll := p.members.Load()
 	if roll == nil {
 		return api.Errorf(api.Forbidden,
-			"this node (%s) has not been told yet which nodes the cluster has, so it cannot tell whether %s is one",
+			"this node (%s) has not received the node list yet, so it cannot verify node %s",
 			p.cfg.Self.ID, nodeID)
 	}
 	if _, known := (*roll)[nodeID]; !known {
 		return api.Errorf(api.Forbidden,
-			"node %s is not in this cluster: it was removed, or the managers have not told this node of it yet", nodeID)
+			"node %s is not in this cluster: it was removed, or it joined very recently", nodeID)
 	}
 	return nil
 }
@@ -52,7 +52,7 @@ func SelfOf(a api.Assignment, nodeID string) (cluster *api.Cluster, self *api.No
 		}
 	}
 	if cluster == nil || self == nil {
-		return nil, nil, fmt.Errorf("the first assignment does not tell of this node (%s)", nodeID)
+		return nil, nil, fmt.Errorf("the first assignment does not include this node (%s)", nodeID)
 	}
 	return cluster, self, nil
 }

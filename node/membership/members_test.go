@@ -20,7 +20,7 @@ func TestAdmit(t *testing.T) {
 			t.Errorf("%s: %v", id, err)
 		}
 	}
-	refused("a", "this node (self) has not been told yet")
+	refused("a", "this node (self) has not received the node list yet")
 	p.setMembers(map[string]*api.Node{"self": {}, "a": {}})
 	for _, id := range []string{"a", "self"} {
 		if err := p.Admit(id); err != nil {

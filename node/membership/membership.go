@@ -1,7 +1,9 @@
-// Package membership runs a node's part of the cluster's network: the endpoint table, the gossip that distributes it,
-// and the syncer that applies it to the kernel. It also defines the order in which they start again after a restart.
+// Package membership uses gossip to track the other nodes of a swarm and their endpoints. It owns the endpoint table,
+// the gossip that distributes the table, and the syncer that applies the table to the kernel. It also defines the order
+// in which they start after a restart.
 //
-// It opens neither kernel links nor sockets: the caller passes the syncer's drivers and the gossip's transport.
+// The package never joins or leaves a swarm: package cluster manages this node's own membership, role and certificate.
+// It opens no sockets or network interfaces itself. The caller provides the syncer's drivers and the gossip transport.
 package membership
 
 import (
@@ -78,7 +80,7 @@ type Membership struct {
 // them.
 func New(cfg Config) (*Membership, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("directory of the network: %w", err)
+		return nil, fmt.Errorf("create the network state directory: %w", err)
 	}
 	p := &Membership{cfg: cfg, restored: make(chan struct{}), table: endpoint.New(cfg.Self.ID, cfg.Epoch)}
 	p.table.Sign(cfg.Key)
@@ -91,7 +93,7 @@ func New(cfg Config) (*Membership, error) {
 	}
 	p.table.Hold()
 	if err := netsync.LoadEndpoints(cfg.Dir, p.table); err != nil {
-		cfg.Logger.Warn("this node begins without what it knew of others", "error", err)
+		cfg.Logger.Warn("failed to load the saved endpoint table", "error", err)
 	}
 	p.previousNodes = p.table.Owners()
 	return p, nil
@@ -241,7 +243,7 @@ func (p *Membership) setKeys(c *api.Cluster) {
 		return
 	}
 	if err := p.gossip.SetKeys(c.GossipKeys); err != nil {
-		p.cfg.Logger.Error("the gossip keys are not changed", "error", err)
+		p.cfg.Logger.Error("failed to update the gossip keys", "error", err)
 		return
 	}
 	if p.step.Swap(c.GossipKeyRotation.Step) != c.GossipKeyRotation.Step {
@@ -272,7 +274,7 @@ func (p *Membership) forget(nodeID string) {
 	ctx, cancel := context.WithTimeout(context.Background(), firstContact)
 	defer cancel()
 	if err := p.gossip.Forget(ctx, nodeID); err != nil {
-		p.cfg.Logger.Warn("a removed node is still in the gossip", "node", nodeID, "error", err)
+		p.cfg.Logger.Warn("failed to remove a deleted node from the gossip members", "node", nodeID, "error", err)
 	}
 }
 

@@ -20,7 +20,7 @@ func (p *Membership) Run(ctx context.Context, beside ...func(context.Context)) {
 	helpers.Go(func() { p.triggerOnChange(ctx) })
 	helpers.Go(func() {
 		netsync.SaveEndpoints(ctx, p.cfg.Dir, p.table, func(err error) {
-			p.cfg.Logger.Error("a restart would not know what this node knows of others", "error", err)
+			p.cfg.Logger.Error("failed to save the endpoint table", "error", err)
 		})
 	})
 	for _, run := range beside {

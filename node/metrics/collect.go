@@ -35,49 +35,52 @@ func counter(name, help string, labels ...string) metric {
 }
 
 var (
-	failures = gauge("shoal_scrape_failures", "What could not be read at this scrape.", "source")
+	failures = gauge("shoal_scrape_failures", "Sources that could not be read during this scrape.", "source")
 
-	steps        = counter("shoal_network_steps_total", "Steps of the loop that keeps the kernel right.")
-	stepFailures = counter("shoal_network_step_failures_total", "Steps that failed and are tried again.")
-	stepSeconds  = gauge("shoal_network_last_step_seconds", "How long the last step took.")
-	healed       = counter("shoal_network_healed_total",
-		"Differences from the desired state that somebody else had made and that were put right.", "part")
+	steps        = counter("shoal_network_steps_total", "Runs of the network reconciliation loop.")
+	stepFailures = counter("shoal_network_step_failures_total",
+		"Network reconciliation runs that failed and were retried.")
+	stepSeconds = gauge("shoal_network_last_step_seconds", "Duration of the last network reconciliation run.")
+	healed      = counter("shoal_network_healed_total",
+		"External changes to the kernel's network state that were repaired.", "part")
 
 	networks  = gauge("shoal_overlay_networks", "Overlay networks with a namespace on this node.")
 	forwards  = gauge("shoal_overlay_forwarding_entries", "Remote endpoints that this node has forwarding entries for.")
 	sandboxes = gauge("shoal_overlay_tasks", "Tasks with a namespace on this node.")
 	fronts    = gauge("shoal_balancer_fronts",
-		"Virtual addresses and published ports, counted in every namespace that balances them.")
-	backends  = gauge("shoal_balancer_backends", "Backends of those fronts.")
-	published = gauge("shoal_translation_forwards", "Ports of the node itself that lead elsewhere.")
+		"Load balancer frontends (virtual IPs and published ports), counted once per namespace.")
+	backends  = gauge("shoal_balancer_backends", "Load balancer backends, counted once per frontend.")
+	published = gauge("shoal_translation_forwards", "Host ports that are forwarded with DNAT.")
 
 	endpoints = gauge("shoal_endpoints", "Endpoint records that this node knows.", "state")
-	owners    = gauge("shoal_endpoint_owners", "Nodes that this node has records of.")
-	behind    = gauge("shoal_gossip_behind_owners", "Nodes of whom a write is known to be missing.")
-	members   = gauge("shoal_gossip_members", "Members of the gossip.", "state")
-	queues    = gauge("shoal_gossip_queue_depth", "Messages that wait to be sent.", "queue")
-	health    = gauge("shoal_gossip_health_score", "How slow this node takes itself to be: 0 is good.")
-	eventsIn  = counter("shoal_gossip_events_received_total", "Events of other nodes.")
-	eventsOut = counter("shoal_gossip_events_sent_total", "Events of this node.")
+	owners    = gauge("shoal_endpoint_owners", "Nodes whose endpoint records this node has.")
+	behind    = gauge("shoal_gossip_behind_owners", "Nodes from which this node is missing an endpoint update.")
+	members   = gauge("shoal_gossip_members", "Gossip members by state.", "state")
+	queues    = gauge("shoal_gossip_queue_depth", "Gossip messages waiting to be sent.", "queue")
+	health    = gauge("shoal_gossip_health_score",
+		"Gossip health score of this node: 0 is healthy, and higher is worse.")
+	eventsIn  = counter("shoal_gossip_events_received_total", "Gossip events received from other nodes.")
+	eventsOut = counter("shoal_gossip_events_sent_total", "Gossip events sent by this node.")
 	eventsBad = counter("shoal_gossip_event_failures_total",
-		"Events of this node that could not be sent; digests bring what was in them.")
-	records = counter("shoal_gossip_records_received_total", "Records that were news.")
-	corrupt = counter("shoal_gossip_corrupt_total", "Messages that were not understood.")
+		"Gossip events that could not be sent. Digest comparison delivers their content later.")
+	records = counter("shoal_gossip_records_received_total", "New endpoint records received.")
+	corrupt = counter("shoal_gossip_corrupt_total", "Gossip messages that could not be decoded.")
 	refused = counter("shoal_gossip_refused_total",
-		"Endpoint records, sets and hints that were not believed, by the node that sent them.", "from")
+		"Endpoint records, sets and hints that were rejected, by sending node.", "from")
 	pulls = counter("shoal_gossip_repairs_total",
-		"Comparisons of digests in which this node got an answer from another one.")
-	served   = counter("shoal_gossip_repairs_served_total", "Comparisons of digests that this node answered.")
-	joinsBad = counter("shoal_gossip_join_failures_total", "Joins that failed and are tried again.")
+		"Digest comparisons that this node requested and another node answered.")
+	served   = counter("shoal_gossip_repairs_served_total", "Digest comparisons that this node answered.")
+	joinsBad = counter("shoal_gossip_join_failures_total", "Gossip joins that failed and were retried.")
 
-	queries  = counter("shoal_dns_queries_total", "Questions of tasks by kind and outcome.", "kind", "outcome")
-	answered = define(prometheus.UntypedValue, "shoal_dns_query_seconds", "How long answers took, by outcome.",
+	queries  = counter("shoal_dns_queries_total", "DNS queries from tasks, by kind and outcome.", "kind", "outcome")
+	answered = define(prometheus.UntypedValue, "shoal_dns_query_seconds",
+		"Time taken to answer DNS queries, by outcome.",
 		"outcome")
-	names  = gauge("shoal_dns_names", "Names that tasks of this node can ask for.")
-	asking = gauge("shoal_dns_tasks", "Tasks that have a name server on this node.")
+	names  = gauge("shoal_dns_names", "DNS names that tasks on this node can resolve.")
+	asking = gauge("shoal_dns_tasks", "Tasks served by this node's DNS server.")
 
 	connections = gauge("shoal_service_connections",
-		"Open connections to a service, from clients on this node or that entered by it.", "service", "via")
+		"Open connections to a service that originate on this node or enter the swarm through it.", "service", "via")
 	opened = counter("shoal_service_connections_total", "Connections to a service.", "service", "via")
 	bytes  = counter("shoal_service_bytes_total", "Bytes of connections to a service, with their IP headers.",
 		"service",
@@ -85,12 +88,12 @@ var (
 	packets = counter("shoal_service_packets_total", "Packets of connections to a service.", "service", "via",
 		"direction")
 
-	leader    = gauge("shoal_raft_leader", "Whether this manager leads.")
-	term      = gauge("shoal_raft_term", "The term of this manager's group.")
-	last      = gauge("shoal_raft_last_index", "The newest entry of this manager's log.")
-	committed = gauge("shoal_raft_committed_index", "The newest entry that a majority is known to have.")
-	applied   = gauge("shoal_raft_applied_index", "The newest entry that this manager's state holds.")
-	voters    = gauge("shoal_raft_voters", "Managers that decide.")
+	leader    = gauge("shoal_raft_leader", "Whether this manager is the Raft leader.")
+	term      = gauge("shoal_raft_term", "Current Raft term of this manager.")
+	last      = gauge("shoal_raft_last_index", "Index of the last entry in this manager's Raft log.")
+	committed = gauge("shoal_raft_committed_index", "Index of the last Raft entry known to be committed.")
+	applied   = gauge("shoal_raft_applied_index", "Index of the last Raft entry that this manager has applied.")
+	voters    = gauge("shoal_raft_voters", "Managers that are Raft voters.")
 )
 
 type collector struct{ sources func() *Sources }

@@ -1,5 +1,6 @@
-// Package metrics exports a node's metrics to Prometheus. At each scrape it reads most values from the components
-// that count them. Only durations are recorded when they occur. It defines the names of the metrics.
+// Package metrics defines a node's Prometheus metrics and serves them. It reads most values at scrape time from the
+// components that count them, and never changes these components. Only the duration and the outcome of network changes
+// are recorded as they occur.
 package metrics
 
 import (
@@ -55,18 +56,18 @@ func New(version, balancer string, sources func() *Sources) *Metrics {
 		registry: prometheus.NewRegistry(),
 		programmed: prometheus.NewHistogram(
 			prometheus.HistogramOpts{Name: "shoal_network_programming_seconds", Buckets: seconds,
-				Help: "From the moment this node heard of a change to the moment its kernel had it."},
+				Help: "Time from receiving a network change to applying it to the kernel."},
 		),
 		converged: prometheus.NewHistogram(
 			prometheus.HistogramOpts{Name: "shoal_network_settle_seconds", Buckets: seconds,
-				Help: "From the moment a task of this node was put into service, or taken out of it, to the " +
-					"moment every " +
-					"live node had confirmed that its kernel follows."}),
+				Help: "Time from adding or removing a task of this node as a backend until all live nodes confirmed " +
+					"the change."}),
 		missed: prometheus.NewCounter(prometheus.CounterOpts{Name: "shoal_network_settle_missing_nodes_total",
-			Help: "Nodes that did not confirm in time that they follow a task's change."}),
+			Help: "Nodes that did not confirm a task's endpoint change in time."}),
 	}
 	info := prometheus.NewGauge(
-		prometheus.GaugeOpts{Name: "shoal_build_info", Help: "Always 1; the labels say what runs.",
+		prometheus.GaugeOpts{Name: "shoal_build_info",
+			Help:        "Always 1. The labels show the version and the load balancer.",
 			ConstLabels: prometheus.Labels{"version": version, "balancer": balancer}})
 	info.Set(1)
 	m.registry.MustRegister(m.programmed, m.converged, m.missed, info, collector{sources},

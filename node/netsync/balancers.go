@@ -72,7 +72,7 @@ func (s *Syncer) applyBalancers(ctx context.Context, out plan.Output, full bool)
 	}
 	for i, err := range s.changeBalancers(changes, atOnce) {
 		if namespace := changes[i].to.Namespace; err != nil {
-			err = fmt.Errorf("balancer in %s: %w", namespaceLabel(namespace), err)
+			err = fmt.Errorf("configure the load balancer in %s: %w", namespaceLabel(namespace), err)
 			errs = append(errs, newLaggingError(err, namespace, sendsTo(out.Overlay, namespace)...))
 		}
 	}

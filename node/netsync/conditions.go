@@ -164,7 +164,7 @@ func (s *Syncer) reportConditions(err error) {
 	for where, why := range now {
 		s.failing[where]++
 		if s.failing[where] == reportAfter {
-			s.cfg.Logger.Warn("the network of a namespace cannot be programmed; trying again, others are not affected",
+			s.cfg.Logger.Warn("failed to configure a network namespace, retrying; other namespaces are not affected",
 				"namespace", where, "error", why)
 			changed = true
 		}
@@ -175,7 +175,7 @@ func (s *Syncer) reportConditions(err error) {
 		}
 		delete(s.failing, where)
 		if times >= reportAfter {
-			s.cfg.Logger.Info("the network of a namespace is correct again", "namespace", where)
+			s.cfg.Logger.Info("configured a network namespace that had failed before", "namespace", where)
 			changed = true
 		}
 	}
@@ -185,7 +185,7 @@ func (s *Syncer) reportConditions(err error) {
 	var messages []string
 	for _, where := range slices.Sorted(maps.Keys(now)) {
 		if s.failing[where] >= reportAfter {
-			messages = append(messages, fmt.Sprintf("%s cannot be programmed: %s", where, now[where]))
+			messages = append(messages, fmt.Sprintf("failed to configure %s: %s", where, now[where]))
 		}
 	}
 	s.cfg.Report("network", messages)

@@ -29,9 +29,9 @@ func TestConcerns(t *testing.T) {
 		{newNamespaceError(refused, "/a"), true},
 		{newNamespaceError(refused, "/b"), false},
 		{newNamespaceError(refused), false},
-		{fmt.Errorf("change the overlay: %w",
+		{fmt.Errorf("update the overlay interfaces: %w",
 			errors.Join(&vxlan.OpError{Op: vxlan.AddBridge{LinkID: bridge}, Err: refused})), false},
-		{fmt.Errorf("change the overlay: %w", errors.Join(&vxlan.OpError{
+		{fmt.Errorf("update the overlay interfaces: %w", errors.Join(&vxlan.OpError{
 			Op: vxlan.AddVeth{LinkID: bridge, Peer: vxlan.LinkID{Namespace: "/a"}}, Err: refused})), true},
 		{errors.Join(newNamespaceError(refused, "/b"), newNamespaceError(refused, "/c")), false},
 		{errors.Join(newNamespaceError(refused, "/b"), fs.ErrInvalid), true},
@@ -108,7 +108,7 @@ func TestHeld(t *testing.T) {
 			{NetworkID: "front"}, {NetworkID: "mesh"}, {NetworkID: ""}}}},
 	}
 	op := func(op vxlan.Op) error {
-		return fmt.Errorf("change the overlay: %w", errors.Join(&vxlan.OpError{Op: op, Err: refused}))
+		return fmt.Errorf("update the overlay interfaces: %w", errors.Join(&vxlan.OpError{Op: op, Err: refused}))
 	}
 	for _, tt := range []struct {
 		name    string
@@ -171,7 +171,7 @@ func TestANamespaceThatStaysBroken(t *testing.T) {
 		t.Errorf("%d warnings:\n%s", warned, log.String())
 	}
 	if len(told) != 1 || len(told[0]) != 1 ||
-		!strings.Contains(told[0][0], "task-t1 cannot be programmed: balancer in") {
+		!strings.Contains(told[0][0], "task-t1: configure the load balancer in") {
 		t.Errorf("told %q", told)
 	}
 	b.kernel.taken()
@@ -190,7 +190,7 @@ func TestANamespaceThatStaysBroken(t *testing.T) {
 	if err := b.step(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if len(told) != 2 || len(told[1]) != 0 || !strings.Contains(log.String(), "correct again") {
+	if len(told) != 2 || len(told[1]) != 0 || !strings.Contains(log.String(), "had failed before") {
 		t.Errorf("when it is over: told %q\n%s", told, log.String())
 	}
 }

@@ -177,7 +177,7 @@ func (s *Syncer) Disconnect(ctx context.Context, taskID string) error {
 	s.mu.Unlock()
 	if err := s.cfg.Names.Drop(ctx, taskID); err != nil {
 		// The name server closes by itself once the namespace is gone.
-		s.cfg.Logger.Warn("a task's name server is not closed at once", "task", taskID, "error", err)
+		s.cfg.Logger.Warn("failed to close a task's DNS server", "task", taskID, "error", err)
 	}
 	s.applied.forget(s.NamespacePath(taskID)) // a new namespace may get the same path
 	if err := s.cfg.Namespaces.Delete(s.NamespacePath(taskID)); err != nil {

@@ -34,11 +34,11 @@ func (s *Syncer) DirectTargets() selftest.Direct {
 	d, self := selftest.Direct{Wanted: len(s.Desired().Direct.Ports) > 0}, s.Self()
 	switch why, _ := s.FastPathLimits(); {
 	case s.cfg.FastPath == nil:
-		d.Unable = "it needs the data path ebpf"
+		d.Unable = "it requires the ebpf data path"
 	case self.PrivateVTEP.IsValid():
 		d.Unable = "the node is behind NAT"
 	case self.NoBridgeFilter || self.RequiresSNAT:
-		d.Unable = "it needs a newer kernel"
+		d.Unable = "it requires a newer kernel"
 	default:
 		d.Unable = why
 	}

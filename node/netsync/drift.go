@@ -114,7 +114,7 @@ func (s *Syncer) tablesDrift(ctx context.Context, desired plan.Output) (out []st
 	for _, t := range desired.Firewalls {
 		differences, err := s.cfg.Firewall.Differences(ctx, t)
 		if err != nil {
-			out = append(out, fmt.Sprintf("read the translation in %s: %v", namespaceLabel(t.Namespace), err))
+			out = append(out, fmt.Sprintf("read the NAT rules in %s: %v", namespaceLabel(t.Namespace), err))
 			continue
 		}
 		for _, text := range differences {
@@ -124,7 +124,7 @@ func (s *Syncer) tablesDrift(ctx context.Context, desired plan.Output) (out []st
 	for _, d := range desired.Balancers {
 		have, err := s.cfg.Balancer.Read(ctx, d.Namespace)
 		if err != nil {
-			out = append(out, fmt.Sprintf("read the balancer in %s: %v", namespaceLabel(d.Namespace), err))
+			out = append(out, fmt.Sprintf("read the load balancer in %s: %v", namespaceLabel(d.Namespace), err))
 			continue
 		}
 		for _, op := range lb.Plan(d, have) {
@@ -137,7 +137,7 @@ func (s *Syncer) tablesDrift(ctx context.Context, desired plan.Output) (out []st
 // lockSteps waits for a running step and acquires stepping, so that no other begins. The caller releases it.
 func (s *Syncer) lockSteps(ctx context.Context) error {
 	if err := s.stepping.Acquire(ctx, 1); err != nil {
-		return fmt.Errorf("wait for the step that is under way: %w", err)
+		return fmt.Errorf("wait for the running network update: %w", err)
 	}
 	return nil
 }

@@ -31,10 +31,10 @@ func LoadEndpoints(dir string, table *endpoint.Table) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("endpoints of an earlier run: %w", err)
+		return fmt.Errorf("read the saved endpoint table: %w", err)
 	}
 	if err := table.Restore(raw); err != nil {
-		return fmt.Errorf("endpoints of an earlier run in %s: %w", filepath.Join(dir, endpointsFile), err)
+		return fmt.Errorf("parse the saved endpoint table %s: %w", filepath.Join(dir, endpointsFile), err)
 	}
 	return nil
 }
@@ -48,7 +48,7 @@ func SaveEndpoints(ctx context.Context, dir string, table *endpoint.Table, faile
 		if now := table.View().Version(); now != written {
 			began := time.Now()
 			if err := durable.WriteCache(filepath.Join(dir, endpointsFile), table.Snapshot()); err != nil {
-				failed(fmt.Errorf("remember endpoints: %w", err))
+				failed(fmt.Errorf("write the endpoint table: %w", err))
 			}
 			written = now
 			pause = min(max(savePauseFactor*time.Since(began), savePauseMin), savePauseMax)

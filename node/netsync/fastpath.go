@@ -43,9 +43,9 @@ func (s *Syncer) FastPathLimits() (why string, nodes []netip.Addr) {
 	case s.cfg.FastPath == nil:
 		return "", nil
 	case self.VTEP.Unmap().Is6():
-		return "the nodes talk over IPv6, and ebpf carries frames over IPv4 only", nil
+		return "the nodes communicate over IPv6, but the eBPF fast path supports only IPv4 between nodes", nil
 	case self.SoftwareChecksums:
-		return "the network card spoils checksums, and ebpf cannot compute them", nil
+		return "the NIC's checksum offload is faulty, and the eBPF fast path cannot compute checksums", nil
 	case err != nil:
 		return err.Error(), nil
 	}

@@ -38,9 +38,9 @@ func TestFastPathLimits(t *testing.T) {
 	}{
 		{"one node behind a VPN", plan.Self{VTEP: own}, nil, "", []netip.Addr{other}},
 		{"IPv6", plan.Self{VTEP: netip.MustParseAddr("fd00::1")}, nil,
-			"the nodes talk over IPv6, and ebpf carries frames over IPv4 only", nil},
+			"the nodes communicate over IPv6, but the eBPF fast path supports only IPv4 between nodes", nil},
 		{"checksums", plan.Self{VTEP: own, SoftwareChecksums: true}, nil,
-			"the network card spoils checksums, and ebpf cannot compute them", nil},
+			"the NIC's checksum offload is faulty, and the eBPF fast path cannot compute checksums", nil},
 		{"an error", plan.Self{VTEP: own}, errors.New("no memory"), "no memory", nil},
 	} {
 		f := &Syncer{cfg: Config{Self: row.self, FastPath: unreached{own, other}}}

@@ -62,7 +62,7 @@ func loadAddresses(path string, bridge netip.Prefix) (*addresses, error) {
 		return noAddresses(path, bridge), nil
 	}
 	if err != nil {
-		return noAddresses(path, bridge), fmt.Errorf("gateway addresses: %w", err)
+		return noAddresses(path, bridge), fmt.Errorf("read the gateway bridge addresses: %w", err)
 	}
 	return a, nil
 }
@@ -74,7 +74,7 @@ func noAddresses(path string, bridge netip.Prefix) *addresses {
 // check returns an error if save cannot have written these addresses.
 func (a *addresses) check() error {
 	if a.Taken == nil {
-		return errors.New("no list of tasks")
+		return errors.New("the task list is missing")
 	}
 	owners := make(map[netip.Addr]string, len(a.Taken))
 	for id, addr := range a.Taken {
@@ -143,10 +143,10 @@ func (a *addresses) free(taskID string) error {
 func (a *addresses) save() error {
 	raw, err := json.Marshal(a)
 	if err != nil {
-		return fmt.Errorf("gateway addresses: %w", err)
+		return fmt.Errorf("encode the gateway bridge addresses: %w", err)
 	}
 	if err := durable.WriteCache(a.path, raw); err != nil {
-		return fmt.Errorf("gateway addresses: %w", err)
+		return fmt.Errorf("save the gateway bridge addresses: %w", err)
 	}
 	return nil
 }

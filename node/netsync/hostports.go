@@ -118,10 +118,10 @@ func (s *Syncer) yieldPorts(host *hostfirewall.Firewall) {
 	var messages []string
 	for _, y := range s.ports.yielded {
 		text := api.UnpublishedPrefix(uint32(y.Port), string(y.Protocol), y.Name) +
-			s.cfg.Namespaces.Program(y.By.Inode) + " has it"
+			s.cfg.Namespaces.Program(y.By.Inode) + " is using it"
 		if !slices.Contains(messages, text) { // one for both address families
 			messages = append(messages, text)
-			s.cfg.Logger.Warn("a published port is not open on this node", "reason", text)
+			s.cfg.Logger.Warn("failed to publish a port on this node", "reason", text)
 		}
 	}
 	s.cfg.Report("ports", messages)
@@ -173,8 +173,8 @@ func (s *Syncer) BindingCheck() (func(api.Binding) error, error) {
 	holders := s.portHolders()
 	return func(b api.Binding) error {
 		if a := b.Addr; a.IsValid() && !a.IsUnspecified() && !a.IsLoopback() && links.With(a) == nil {
-			return api.Errorf(api.Invalid, "Bind for %s failed: this host does not have that address: name one of its "+
-				"own, or none", b)
+			return api.Errorf(api.Invalid, "Bind for %s failed: this host does not have that address: use one of the "+
+				"host's addresses, or omit the address", b)
 		}
 		if holder := holders[api.PortKey{Protocol: b.Protocol, Port: uint32(b.Published)}]; holder != "" {
 			return b.TakenError(holder)

@@ -75,7 +75,7 @@ func (s *Syncer) applyHostRules(ctx context.Context, out plan.Output) error {
 		s.hostRules.mu.Lock()
 		s.hostRules.untouched = untouched{}
 		s.hostRules.mu.Unlock()
-		return newNamespaceError(fmt.Errorf("firewall rules of other programs: %w", err))
+		return newNamespaceError(fmt.Errorf("update the host's firewall rules: %w", err))
 	}
 	return nil
 }
@@ -94,7 +94,7 @@ func (s *Syncer) reportHostRules(out plan.Output, rules plan.HostRules) {
 	}
 	s.hostRules.messages = messages
 	for _, text := range messages {
-		s.cfg.Logger.Warn("the host's firewall closes a port between nodes", "reason", text)
+		s.cfg.Logger.Warn("the host's firewall blocks a port between nodes", "reason", text)
 	}
 	s.cfg.Report("firewall", messages)
 }
@@ -124,7 +124,7 @@ func (s *Syncer) watchHostRules(ctx context.Context) {
 	}
 	for ctx.Err() == nil {
 		if err := s.cfg.HostRules.Watch(ctx, changed); err != nil {
-			s.cfg.Logger.Warn("changes of the host's firewall are noticed late", "error", err)
+			s.cfg.Logger.Warn("failed to watch the host's firewall, so changes are detected with a delay", "error", err)
 		}
 		if wait.Sleep(ctx, watchPause) != nil {
 			return
@@ -144,7 +144,7 @@ func (s *Syncer) HostRules(ctx context.Context) ([]ruleset.Chain, error) {
 func (s *Syncer) hostRulesDrift(ctx context.Context, desired plan.Output) (out []string) {
 	chains, err := s.HostRules(ctx)
 	if err != nil {
-		out = append(out, fmt.Sprintf("read the firewall rules of other programs: %v", err))
+		out = append(out, fmt.Sprintf("read the host's firewall rules: %v", err))
 	}
 	if len(desired.Firewalls) == 0 {
 		return out

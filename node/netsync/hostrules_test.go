@@ -81,7 +81,7 @@ func TestHostRules(t *testing.T) {
 	if text := fmt.Sprint(messages); !strings.Contains(text, "7946/udp") {
 		t.Errorf("reported: %s", text)
 	}
-	if text := fmt.Sprint(b.Denied()); !strings.Contains(text, "packets from tasks to the outside") {
+	if text := fmt.Sprint(b.Denied()); !strings.Contains(text, "outbound packets from tasks") {
 		t.Errorf("denied: %s", text)
 	}
 	if b.DataPathDroppedBy() == "" {

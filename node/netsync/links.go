@@ -59,7 +59,7 @@ func (s *Syncer) compareOverlay(ctx context.Context, desired vxlan.Desired, befo
 		}
 	}
 	if err := s.cfg.Overlay.Apply(ctx, ops); err != nil {
-		errs = append(errs, fmt.Errorf("change the overlay: %w", err))
+		errs = append(errs, fmt.Errorf("update the overlay interfaces: %w", err))
 	}
 	return errors.Join(errs...)
 }
@@ -68,7 +68,7 @@ func (s *Syncer) compareOverlay(ctx context.Context, desired vxlan.Desired, befo
 func (s *Syncer) readOverlay(ctx context.Context, desired vxlan.Desired) (vxlan.Actual, error) {
 	actual, err := s.cfg.Overlay.Read(ctx, desired)
 	if err != nil {
-		return actual, fmt.Errorf("read the overlay: %w", err)
+		return actual, fmt.Errorf("read the overlay interfaces: %w", err)
 	}
 	delete(actual.Namespaces, s.Self().WireGuardNamespace())
 	if delete(actual.Unread, s.Self().WireGuardNamespace()); actual.Unread == nil {

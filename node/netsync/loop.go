@@ -107,7 +107,7 @@ func (l *loop) wait(ctx context.Context, generation uint64, patience time.Durati
 		select {
 		case <-moved:
 		case <-over:
-			return fmt.Errorf("%s: not in order for %s: %w", l.cfg.Name, patience, failed)
+			return fmt.Errorf("%s: still failing after %s: %w", l.cfg.Name, patience, failed)
 		case <-ctx.Done():
 			return fmt.Errorf("%s: %w", l.cfg.Name, errors.Join(failed, ctx.Err()))
 		}

@@ -160,7 +160,7 @@ func (s *Syncer) leaseMesh(out plan.Output) {
 // cannot.
 func (s *Syncer) noteStopped(err error) {
 	if err != nil {
-		s.cfg.Logger.Warn("the fast path has stopped", "error", err)
+		s.cfg.Logger.Warn("failed to update the eBPF fast path, restarting it", "error", err)
 		s.applied.carriedLinks, s.applied.inspectLinks = nil, true
 	}
 }

@@ -44,7 +44,7 @@ func (s *Syncer) openNameServers(ctx context.Context, wired []plan.Local, full b
 		if err != nil {
 			l.dnsConfig = resolver.Task{} // the next step tries again
 			errs = append(errs, newNamespaceError(
-				fmt.Errorf("name server of task %s: %w", l.Task.ID, err), l.Namespace))
+				fmt.Errorf("configure DNS for task %s: %w", l.Task.ID, err), l.Namespace))
 			continue
 		}
 		opened = opened || port != l.DNSPort
@@ -89,7 +89,7 @@ func (s *Syncer) applyNames(ctx context.Context, m zone.Model, full bool) error 
 	s.changed = s.changed || !same
 	s.applied.zone = nil
 	if err := s.cfg.Names.SetNames(ctx, m); err != nil {
-		return fmt.Errorf("names: %w", err)
+		return fmt.Errorf("update the DNS records: %w", err)
 	}
 	s.applied.zone = &m
 	return nil

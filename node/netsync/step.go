@@ -71,7 +71,7 @@ func (s *Syncer) readHostLinks() error {
 	}
 	links, err := s.cfg.HostLinks.HostLinks()
 	if err != nil {
-		return newNamespaceError(fmt.Errorf("read the host's links: %w", err))
+		return newNamespaceError(fmt.Errorf("list the host's interfaces: %w", err))
 	}
 	addrs := map[string][]netip.Addr{}
 	for _, l := range links {
@@ -125,7 +125,7 @@ func (s *Syncer) applyTables(ctx context.Context, out plan.Output, full bool) er
 // firewallError adds the namespace to an error of its firewall. In a task's namespace nothing depends on endpoint
 // records. In the host's, published ports lead to tasks of this node.
 func firewallError(err error, namespace string) error {
-	err = fmt.Errorf("translation in %s: %w", namespaceLabel(namespace), err)
+	err = fmt.Errorf("update the NAT rules in %s: %w", namespaceLabel(namespace), err)
 	if namespace == "" {
 		return newLaggingError(err, namespace, hostNamespace)
 	}
@@ -134,7 +134,7 @@ func firewallError(err error, namespace string) error {
 
 func namespaceLabel(namespace string) string {
 	if namespace == "" {
-		return "the node's own namespace"
+		return "the host namespace"
 	}
 	return namespace
 }

@@ -1,9 +1,10 @@
-// Package netsync keeps a node's network in the state that node/plan computes. It collects the assignments, the local
-// tasks and the endpoint records, compiles the desired state, and applies it to links, balancers, firewalls and
-// names. It also creates and deletes the tasks' namespaces. A single loop does all of this, so that the kernel never
-// holds parts of two desired states for long.
+// Package netsync reconciles a node's network with the desired state that node/plan computes. It collects the
+// assignments, the local tasks and the endpoint records, and applies the resulting plan to interfaces, load balancers,
+// firewall rules and DNS records. It also creates and deletes the tasks' network namespaces. A single loop does all of
+// this, so the kernel never holds parts of two desired states for long.
 //
-// All decisions are in node/plan. The kernel is reached only through the interfaces declared here.
+// The package never computes the desired state itself, and it changes the kernel only through the interfaces that it
+// declares.
 package netsync
 
 import (
@@ -183,7 +184,7 @@ func New(cfg Config) (*Syncer, error) {
 		cfg.Namespaces = kernelNamespaces{}
 	}
 	if cfg.Tunnels == nil {
-		cfg.Tunnels = func() plan.Tunnels { return plan.Tunnels{Unavailable: "it has no tunnels"} }
+		cfg.Tunnels = func() plan.Tunnels { return plan.Tunnels{Unavailable: "WireGuard is not configured"} }
 	}
 	if cfg.Bridges == nil {
 		cfg.Bridges = func() []*api.Network { return nil }
@@ -193,7 +194,7 @@ func New(cfg Config) (*Syncer, error) {
 	}
 	a, err := loadAddresses(filepath.Join(cfg.Dir, "gateway.json"), cfg.Self.Gateway())
 	if err != nil {
-		cfg.Logger.Warn("tasks get new addresses on the gateway bridge", "error", err)
+		cfg.Logger.Warn("failed to load the gateway bridge addresses, assigning new addresses", "error", err)
 	}
 	s := &Syncer{cfg: cfg, addresses: a, locals: map[string]*local{}, stepping: semaphore.NewWeighted(1),
 		applied: newAppliedState(), failing: map[string]int{}, newLinks: make(chan struct{}, 1),
@@ -264,11 +265,11 @@ func (s *Syncer) Desired() plan.Output {
 func (s *Syncer) Clear(ctx context.Context) error {
 	var errs []error
 	if _, err := s.cfg.Firewall.Apply(ctx, hostfirewall.Firewall{}); err != nil {
-		errs = append(errs, fmt.Errorf("translation in %s: %w", namespaceLabel(""), err))
+		errs = append(errs, fmt.Errorf("update the NAT rules in %s: %w", namespaceLabel(""), err))
 	}
 	if s.cfg.HostRules != nil {
 		if _, err := s.cfg.HostRules.Apply(ctx, nil); err != nil {
-			errs = append(errs, fmt.Errorf("firewall rules of other programs: %w", err))
+			errs = append(errs, fmt.Errorf("update the host's firewall rules: %w", err))
 		}
 	}
 	if s.cfg.FastPath != nil {

@@ -1,8 +1,9 @@
-// Package peer lets nodes of a cluster query each other's network state. It speaks HTTP/1.1 on connections that the
-// gossip port accepts, with cluster certificates on both sides. Every node has that port, including workers. Any
-// client with the certificate of a node that was not removed may ask, such as a Prometheus scraper.
+// Package peer carries HTTP/1.1 requests between the nodes of a swarm, for network state, metrics, images, logs and
+// forwarded container requests. It uses the gossip port, which every node listens on, with mutual TLS. Any client with
+// the certificate of a current node can connect, such as a Prometheus scraper.
 //
-// The caller passes the HTTP handler and the connections. This package only checks who may ask.
+// The package authenticates clients and limits long-running requests. It defines no routes: the caller provides the
+// HTTP handler and the connections.
 package peer
 
 import (
@@ -58,7 +59,7 @@ func NewServer(h http.Handler, admit func(nodeID string) error, logger *slog.Log
 
 func guard(h http.Handler, admit func(string) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		err := api.Errorf(api.Forbidden, "%s needs a certificate of the cluster", r.URL.Path)
+		err := api.Errorf(api.Forbidden, "%s requires a certificate issued by the swarm's CA", r.URL.Path)
 		if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
 			err = admit(r.TLS.PeerCertificates[0].Subject.CommonName)
 		}
@@ -118,7 +119,7 @@ func (c *Client) Open(ctx context.Context, nodeID, path string, query url.Values
 func (c *Client) send(req *http.Request) (*http.Response, error) {
 	res, err := c.transport.RoundTrip(req)
 	if err != nil {
-		return nil, api.Errorf(api.Unavailable, "node %s cannot be asked: %w", req.URL.Host, err)
+		return nil, api.Errorf(api.Unavailable, "node %s is unreachable: %w", req.URL.Host, err)
 	}
 	return res, nil
 }
@@ -128,7 +129,7 @@ func open(ctx context.Context, send func(*http.Request) (*http.Response, error),
 	target := url.URL{Scheme: "https", Host: nodeID, Path: path, RawQuery: query.Encode()}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), nil)
 	if err != nil {
-		return nil, fmt.Errorf("ask node %s: %w", nodeID, err)
+		return nil, fmt.Errorf("query node %s: %w", nodeID, err)
 	}
 	res, err := send(req)
 	if err != nil {
@@ -145,7 +146,7 @@ func open(ctx context.Context, send func(*http.Request) (*http.Response, error),
 func refusal(nodeID string, res *http.Response) error {
 	body, err := io.ReadAll(io.LimitReader(res.Body, 1<<16))
 	if err != nil {
-		return api.Errorf(api.Unavailable, "node %s answered half: %w", nodeID, err)
+		return api.Errorf(api.Unavailable, "node %s sent an incomplete response: %w", nodeID, err)
 	}
 	var said struct{ Message string }
 	if json.Unmarshal(body, &said) != nil || said.Message == "" {
@@ -162,7 +163,7 @@ func (c *Client) Get(ctx context.Context, nodeID, path string, query url.Values,
 	}
 	defer body.Close()
 	if err := json.NewDecoder(io.LimitReader(body, answerMax)).Decode(out); err != nil {
-		return api.Errorf(api.Unavailable, "node %s: answer to %s: %w", nodeID, path, err)
+		return api.Errorf(api.Unavailable, "node %s: decode the response to %s: %w", nodeID, path, err)
 	}
 	return nil
 }

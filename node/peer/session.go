@@ -39,13 +39,13 @@ type sessionKey struct {
 func (s *sessions) add(k sessionKey) (release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	limit, what := logsPerNode, "logs and other lasting requests"
+	limit, what := logsPerNode, "log streams and other long-running requests"
 	if k.upgraded {
 		limit, what = terminalsPerNode, "docker exec and docker attach sessions"
 	}
 	if s.open[k] >= limit {
-		return nil, api.Errorf(api.Unavailable, "%d %s with node %s are open from here, as many as can be: end one, "+
-			"or ask on that node", limit, what, k.node)
+		return nil, api.Errorf(api.Unavailable,
+			"reached the limit of %d %s to node %s: close one, or run the command on that node", limit, what, k.node)
 	}
 	if s.open == nil {
 		s.open = map[sessionKey]int{}

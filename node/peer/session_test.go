@@ -44,7 +44,7 @@ func TestSessionsAreBounded(t *testing.T) {
 			open = append(open, body)
 		}
 		if _, err := c.Session(t.Context(), "n1", "/", nil); api.KindOf(err) != api.Unavailable ||
-			!strings.Contains(err.Error(), "end one") {
+			!strings.Contains(err.Error(), "close one") {
 			t.Errorf("one too many: %v", err)
 		}
 		for _, body := range open {

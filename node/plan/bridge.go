@@ -186,7 +186,7 @@ func (c *compiler) addContainerPorts(t *hostfirewall.Firewall) (messages []strin
 		name, taken := holders[port{m.Protocol, m.Port}]
 		if taken {
 			messages = append(messages,
-				api.UnpublishedPrefix(uint32(m.Port), string(m.Protocol), m.Name)+"container "+name+" has it")
+				api.UnpublishedPrefix(uint32(m.Port), string(m.Protocol), m.Name)+"container "+name+" is using it")
 		}
 		return taken
 	}), own...)

@@ -245,7 +245,7 @@ type passage struct {
 
 func (p passage) describe(rule ruleset.Stop) string {
 	if p.client == ruleset.Dest {
-		return rule.String() + " could match answers"
+		return rule.String() + " could match replies"
 	}
 	return rule.String() + " could match"
 }

@@ -92,7 +92,7 @@ func (r HostRules) deniedEgress(host hostfirewall.Firewall) (out []string) {
 		r.over(p, ruleset.InLink, e.Bridge)
 		r.over(p, ruleset.OutLink, r.Uplink)
 		if stop, dropped := ruleset.Drops(r.Chains, ruleset.Forward, p); dropped {
-			out = append(out, fmt.Sprintf("packets from tasks to the outside (%s) are dropped by %s", e.Source, stop))
+			out = append(out, fmt.Sprintf("outbound packets from tasks (%s) are dropped by %s", e.Source, stop))
 		}
 	}
 	return out
@@ -136,8 +136,9 @@ func (r HostRules) ClosedPorts(self Self, nodes []*api.Node, encrypted bool) (ou
 		}
 	}
 	for _, c := range order {
-		out = append(out, fmt.Sprintf("%s of this node: closed to %s by %s; open it in the firewall of this node",
-			portList(ports[c]), c.peers, c.rule))
+		out = append(out,
+			fmt.Sprintf("%s of this node: blocked for %s by %s; allow the traffic in this node's firewall",
+				portList(ports[c]), c.peers, c.rule))
 	}
 	slices.Sort(out)
 	return out

@@ -52,7 +52,7 @@ func TestDenied(t *testing.T) {
 		{"a port of the task", drop(on(ruleset.DestPort, ruleset.Port(8443))),
 			`packets for published port 443/tcp are dropped by rule "dport 8443 drop"` + inForward},
 		{"the way out", drop(on(ruleset.InLink, ruleset.Link(GatewayBridge))),
-			"packets from tasks to the outside (172.18.0.0/16) are dropped by " +
+			"outbound packets from tasks (172.18.0.0/16) are dropped by " +
 				`rule "iifname shoal_gw drop"` + inForward},
 	} {
 		r := HostRules{Chains: []ruleset.Chain{base(ruleset.Forward, false, row.rule)}, Uplink: "eth0"}
@@ -93,9 +93,9 @@ func TestUntouched(t *testing.T) {
 		{"a port of the service, or of a client", on(ruleset.DestPort, ruleset.Port(81)), 3,
 			`81/tcp: rule "dport 81 drop"` + inForward + " could match"},
 		{"most clients", ruleset.Condition{Field: ruleset.DestPort, In: []ruleset.Range{{Low: ruleset.Port(1024)}}}, 1,
-			`80/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers\n" +
-				`81/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers\n" +
-				`82/tcp: rule "dport >= 1024 drop"` + inForward + " could match answers"},
+			`80/tcp: rule "dport >= 1024 drop"` + inForward + " could match replies\n" +
+				`81/tcp: rule "dport >= 1024 drop"` + inForward + " could match replies\n" +
+				`82/tcp: rule "dport >= 1024 drop"` + inForward + " could match replies"},
 		{"some clients", on(ruleset.Source, []byte{192, 0, 2, 1}), 4,
 			`192.0.2.1/32: rule "saddr 192.0.2.1 drop"` + inForward + " could match"},
 	} {
@@ -242,19 +242,20 @@ func TestClosedPorts(t *testing.T) {
 		node("n3", swarm.NodeRoleWorker, "10.77.0.3")}
 	accept := func(when ...ruleset.Condition) ruleset.Rule { return ruleset.Rule{If: when, Action: ruleset.Accept} }
 	from2, tcp := on(ruleset.Source, []byte{10, 77, 0, 2}), on(ruleset.Protocol, []byte{6})
-	const policy = " by policy drop in chain INPUT of table ip filter; open it in the firewall of this node"
+	const policy = " by policy drop in chain INPUT of table ip filter; allow the traffic in this node's firewall"
 	for _, row := range []struct {
 		name      string
 		encrypted bool
 		rules     []ruleset.Rule
 		want      string
 	}{
-		{"all", true, nil, "ports 2377/tcp, 7946/tcp, 7946/udp, 4789/udp, 7947/udp, 7948/udp of this node: closed to " +
-			"the other nodes" + policy},
+		{"all", true, nil,
+			"ports 2377/tcp, 7946/tcp, 7946/udp, 4789/udp, 7947/udp, 7948/udp of this node: blocked for " +
+				"the other nodes" + policy},
 		{"UDP", false, []ruleset.Rule{accept(tcp)},
-			"ports 7946/udp, 4789/udp of this node: closed to the other nodes" + policy},
+			"ports 7946/udp, 4789/udp of this node: blocked for the other nodes" + policy},
 		{"for one node", false, []ruleset.Rule{accept(tcp), accept(from2)},
-			"ports 7946/udp, 4789/udp of this node: closed to host-n3" + policy},
+			"ports 7946/udp, 4789/udp of this node: blocked for host-n3" + policy},
 		{"none", false, []ruleset.Rule{accept()}, ""},
 	} {
 		r := HostRules{Chains: []ruleset.Chain{base(ruleset.Input, true, row.rules...)}, Uplink: "eth0"}

@@ -103,7 +103,7 @@ func (s Self) CheckNetworks(t *api.Task) error {
 				a.Addresses[i].Masked(), a.Network.Spec.Name, s.Gateway().Masked(), s.ID)
 		}
 		if len(a.Addresses) > 0 && len(s.SupportedAddrs(a.Addresses)) == 0 {
-			return api.Errorf(api.Unavailable, "network %s has IPv6 addresses only, and node %s gives tasks none: %s",
+			return api.Errorf(api.Unavailable, "network %s is IPv6-only, but IPv6 is unavailable on node %s: %s",
 				a.Network.Spec.Name, s.ID, s.NoIPv6)
 		}
 	}

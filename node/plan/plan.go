@@ -1,9 +1,9 @@
-// Package plan computes the desired state of a node's kernel and name server: the overlay, the balancers, the
-// firewalls and the names. Its input is the node's own data, the assignments of the managers, the local tasks that
-// have a namespace, and the endpoint table. It translates these objects of control into the models of overlay,
+// Package plan computes the desired state of a node's network: overlay interfaces, load balancers, firewall rules and
+// DNS records. Its input is the node's own configuration, the assignments from the managers, the local tasks that have
+// a network namespace, and the endpoint table. It translates these control objects into the models of overlay,
 // dataplane and dns. Package agent does the same for a task's container.
 //
-// Compile is pure: it reads no clock and touches no kernel.
+// [Compile] is pure: it never reads the clock or accesses the kernel. Package netsync applies the result.
 package plan
 
 import (
@@ -162,7 +162,8 @@ func newCompiler(in Input) *compiler {
 		in = withoutIPv6(in)
 	}
 	c := &compiler{
-		in: in, networks: map[string]*api.Network{}, nodes: map[string]*api.Node{}, policies: map[string]labels.Settings{},
+		in: in, networks: map[string]*api.Network{}, nodes: map[string]*api.Node{},
+		policies: map[string]labels.Settings{},
 		services: map[string]*api.Service{}, aliases: map[serviceOnNetwork][]string{}, deadNodes: map[string]bool{},
 		numbers: map[string]uint32{}, claims: make(map[addressOnNetwork]claim, len(in.Records)),
 		endpoints: make(map[serviceOnNetwork][]endpointAt, len(in.Services)),

@@ -69,7 +69,8 @@ func (c *compiler) publishedAt(p labels.Settings, port swarm.PortConfig) (addrs 
 	}
 	for link, own := range c.in.Self.Addrs {
 		for _, a := range own {
-			if slices.ContainsFunc(places, func(at labels.PublishAddr) bool { return at.Link == link || at.Addr == a }) {
+			if slices.ContainsFunc(places,
+				func(at labels.PublishAddr) bool { return at.Link == link || at.Addr == a }) {
 				addrs = append(addrs, a)
 			}
 		}

@@ -37,9 +37,9 @@ func (c *compiler) encryptionProblem() string {
 	case t.Unavailable != "":
 		return t.Unavailable
 	case len(t.Keys) == 0:
-		return "the managers have not begun to count keys"
+		return "the managers have not initialized the encryption keys yet"
 	case !c.keysPublished():
-		return "the managers have not passed its keys on"
+		return "the managers have not distributed this node's public keys yet"
 	}
 	return ""
 }

@@ -115,8 +115,8 @@ func (f *Forwarder) forward(w http.ResponseWriter, r *http.Request, state *store
 	r = r.WithContext(ctx)
 	peers := f.Peers()
 	if peers == nil {
-		wire.WriteError(w, api.Errorf(api.Unavailable, "the container is on node %s, and the network of this manager "+
-			"does not run yet", node))
+		wire.WriteError(w, api.Errorf(api.Unavailable,
+			"the container is on node %s, but this manager's network has not started yet: try again shortly", node))
 		return
 	}
 	(&httputil.ReverseProxy{
@@ -169,7 +169,8 @@ const createdMax = 64 << 10
 // check refuses the answer of a node that does not know these requests, and remembers where an exec instance is.
 func (f *Forwarder) check(res *http.Response, node string, req *request) error {
 	if res.StatusCode == http.StatusNotFound && res.Header.Get(answered) == "" {
-		return api.Errorf(api.Unimplemented, "node %s does not answer for its containers yet: upgrade shoald there",
+		return api.Errorf(api.Unimplemented,
+			"node %s does not support forwarded container requests: upgrade shoald on that node",
 			node)
 	}
 	res.Header.Del(answered)
@@ -178,11 +179,11 @@ func (f *Forwarder) check(res *http.Response, node string, req *request) error {
 	}
 	raw, err := io.ReadAll(io.LimitReader(res.Body, createdMax))
 	if err != nil {
-		return fmt.Errorf("answer of node %s: %w", node, err)
+		return fmt.Errorf("read the response of node %s: %w", node, err)
 	}
 	var made container.ExecCreateResponse
 	if err := json.Unmarshal(raw, &made); err != nil {
-		return fmt.Errorf("answer of node %s: %w", node, err)
+		return fmt.Errorf("read the response of node %s: %w", node, err)
 	}
 	f.execs.Add(made.ID, node)
 	res.Body = restored{bytes.NewReader(raw), res.Body}

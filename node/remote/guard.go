@@ -29,8 +29,8 @@ func Guard(next http.Handler, containers Containers) http.Handler {
 		if req := parse(r.Method, r.URL.Path); req != nil && !withoutAccess[req.what] {
 			flag, err := containers.Privilege(r.Context(), req.id, req.kind == "exec")
 			if flag != "" {
-				err = api.Errorf(api.Forbidden, "the container was created with %s, so other nodes can only watch, "+
-					"stop and remove it: ask on its own node", flag)
+				err = api.Errorf(api.Forbidden, "the container was created with %s, so other nodes can only inspect, "+
+					"stop and remove it: run the command on the container's node", flag)
 			}
 			if err != nil {
 				wire.WriteError(w, err)

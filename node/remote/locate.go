@@ -111,7 +111,8 @@ func preferred(v *store.View, ref string, tasks []*api.Task) (*api.Task, error) 
 	for _, t := range tasks {
 		same := t.Serviceless() == first.Serviceless() && (t.Serviceless() || t.Slot == 0 && runs(t) == runs(first))
 		if t.NodeID != first.NodeID && same {
-			return nil, api.Errorf(api.Invalid, "several nodes have a container %s, %s and %s among them: give its id",
+			return nil, api.Errorf(api.Invalid,
+				"container %s exists on several nodes, including %s and %s: use the container ID",
 				ref, hostname(v, first), hostname(v, t))
 		}
 	}

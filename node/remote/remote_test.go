@@ -308,7 +308,7 @@ func TestLocate(t *testing.T) {
 	for ref, want := range map[string]string{
 		"web":   "it is a service: name one of its tasks, such as web.3",
 		"web.3": "now", "web.3.old": "old", "agent.n2": "everywhere", "agent.host-n2": "everywhere", "one": "alone",
-		agent.ContainerID("old")[:9]: "old", "box": "several nodes have a container box",
+		agent.ContainerID("old")[:9]: "old", "box": "container box exists on several nodes",
 		"no": "container no is ambiguous (2 matches found)",
 		"":   "No such container", "web.4": "No such container: web.4",
 	} {

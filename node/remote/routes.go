@@ -1,6 +1,6 @@
-// Package remote lets people work with the containers of all nodes from any manager: the manager finds the node that
-// has the container, and passes the whole request on to it. It knows which requests may be passed on, and nothing of
-// what they do.
+// Package remote makes the containers of all nodes accessible from any manager. The manager finds the node that runs a
+// container and forwards the whole request to that node. The package owns the list of requests that can be forwarded.
+// It never executes a request itself.
 package remote
 
 import (
@@ -112,8 +112,8 @@ func (s *Server) admit(r *http.Request, path string) error {
 	}
 	req := parse(r.Method, path)
 	if req == nil {
-		return api.Errorf(api.Forbidden, "%s %s is not for other nodes", r.Method, path)
+		return api.Errorf(api.Forbidden, "%s %s cannot be forwarded to another node", r.Method, path)
 	}
-	s.Logger.Info("a manager asks for a container", "manager", manager, "request", req.what, "id", req.id)
+	s.Logger.Info("received a container request from a manager", "manager", manager, "request", req.what, "id", req.id)
 	return nil
 }

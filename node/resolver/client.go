@@ -49,7 +49,7 @@ type task struct {
 // Start connects to the process that an earlier daemon left, or starts one.
 func Start(cfg Config) (*Client, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("directory of the name server: %w", err)
+		return nil, fmt.Errorf("create the DNS server's directory: %w", err)
 	}
 	c := &Client{logger: cfg.Logger, tasks: map[string]*task{}}
 	c.process = sidecar.New(sidecar.Config{
@@ -68,7 +68,8 @@ func (c *Client) Serve(_ context.Context, desired Task) (port uint16, err error)
 	defer c.mu.Unlock()
 	at, there := netns.Identify(desired.Namespace)
 	if !there {
-		return 0, fmt.Errorf("name server of task %s: no namespace at %s", desired.ID, desired.Namespace)
+		return 0, fmt.Errorf("start the DNS server for task %s: namespace %s does not exist", desired.ID,
+			desired.Namespace)
 	}
 	t := c.tasks[desired.ID]
 	if t != nil && t.at == at {
@@ -85,11 +86,11 @@ func (c *Client) Serve(_ context.Context, desired Task) (port uint16, err error)
 		delete(c.tasks, desired.ID)
 	}
 	if t, err = open(desired, at); err != nil {
-		return 0, fmt.Errorf("name server of task %s: %w", desired.ID, err)
+		return 0, fmt.Errorf("start the DNS server for task %s: %w", desired.ID, err)
 	}
 	if _, err := c.call(request{Op: opServe, Task: &desired}, t.fds[:]...); err != nil {
 		t.close()
-		return 0, fmt.Errorf("name server of task %s: %w", desired.ID, err)
+		return 0, fmt.Errorf("start the DNS server for task %s: %w", desired.ID, err)
 	}
 	c.tasks[desired.ID] = t
 	return t.port, nil
@@ -123,7 +124,7 @@ func (t *task) listen() (err error) {
 		}
 	}()
 	if t.fds[1], err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|flags, 0); err != nil {
-		return fmt.Errorf("socket: %w", err)
+		return fmt.Errorf("create a socket: %w", err)
 	}
 	if err = loopbackIsUp(t.fds[1]); err != nil {
 		return err
@@ -133,14 +134,14 @@ func (t *task) listen() (err error) {
 		return fmt.Errorf("bind to %s: %w", resolvconf.NameServer, err)
 	}
 	if err = unix.Listen(t.fds[1], unix.SOMAXCONN); err != nil {
-		return fmt.Errorf("listen at %s: %w", resolvconf.NameServer, err)
+		return fmt.Errorf("listen on %s: %w", resolvconf.NameServer, err)
 	}
 	if t.port, err = portOf(t.fds[1]); err != nil {
 		return err
 	}
 	at.Port = int(t.port)
 	if t.fds[0], err = unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|flags, 0); err != nil {
-		return fmt.Errorf("socket: %w", err)
+		return fmt.Errorf("create a socket: %w", err)
 	}
 	if err = unix.Bind(t.fds[0], &at); err != nil {
 		return fmt.Errorf("bind to %s port %d: %w", resolvconf.NameServer, t.port, err)
@@ -157,10 +158,10 @@ func loopbackIsUp(fd int) error {
 		err = unix.IoctlIfreq(fd, unix.SIOCGIFFLAGS, link)
 	}
 	if err != nil {
-		return fmt.Errorf("loopback link: %w", err)
+		return fmt.Errorf("read the loopback interface's flags: %w", err)
 	}
 	if link.Uint16()&unix.IFF_UP == 0 {
-		return errors.New("the loopback link is down")
+		return errors.New("the loopback interface is down")
 	}
 	return nil
 }
@@ -168,11 +169,11 @@ func loopbackIsUp(fd int) error {
 func portOf(fd int) (uint16, error) {
 	at, err := unix.Getsockname(fd)
 	if err != nil {
-		return 0, fmt.Errorf("port of a socket: %w", err)
+		return 0, fmt.Errorf("read the socket's port: %w", err)
 	}
 	four, ok := at.(*unix.SockaddrInet4)
 	if !ok {
-		return 0, fmt.Errorf("a socket of %T", at)
+		return 0, fmt.Errorf("unexpected socket address type %T", at)
 	}
 	return uint16(four.Port), nil
 }

@@ -54,7 +54,7 @@ func (c *Client) ReadState(p *sidecar.Process, obsolete bool) error {
 		}
 		_, fds, err := exchange(p, request{Op: opSockets, ID: t.ID})
 		if err == nil && len(fds) != socketsOfTask {
-			err = fmt.Errorf("%d sockets of task %s", len(fds), t.ID)
+			err = fmt.Errorf("unexpected number of sockets (%d) for task %s", len(fds), t.ID)
 		}
 		if err != nil {
 			sidecar.CloseAll(fds)
@@ -116,7 +116,7 @@ func (c *Client) SendState(p *sidecar.Process) error {
 			return err
 		}
 		if out.Error != "" { // the task's namespace is gone
-			c.logger.Warn("a task is left without its name server", "task", id, "error", out.Error)
+			c.logger.Warn("failed to restore a task's DNS server", "task", id, "error", out.Error)
 			t.close()
 			delete(c.tasks, id)
 		}

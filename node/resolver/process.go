@@ -1,11 +1,10 @@
-// Package resolver runs the tasks' name server in a separate process, so that tasks can look up names while the
-// daemon is stopped, crashed or replaced. Main is that process. Client is the daemon's side: it starts the process,
-// sends it sockets and names, adopts a process that an earlier daemon left, replaces one of another build, and
-// restarts a dead one.
+// Package resolver runs the DNS server for tasks in a separate process, so that tasks can resolve names while the
+// daemon is stopped, crashed or upgraded. [Main] is that process. [Client] is the daemon's side, which sends it sockets
+// and DNS records. Package sidecar starts, adopts, restarts and replaces the process.
 //
-// The daemon opens the sockets in the tasks' namespaces, and both processes hold them. If either of them ends, the
-// sockets stay open and queue the questions. The process has no keys or tokens, and of the cluster's state only the
-// names.
+// The daemon opens the sockets in the tasks' network namespaces, and both processes keep them open. If one process
+// exits, queries wait in the sockets. The DNS server process never receives keys, tokens, or any cluster state other
+// than the DNS records.
 package resolver
 
 import (
@@ -93,7 +92,7 @@ func (p *process) drop(id string) {
 	_ = h.listener.Shut() // Close returns the error too
 	go func() {           // do not block the daemon while questions wait for other servers
 		if err := h.listener.Close(); err != nil {
-			p.logger.Warn("a task's name server does not close cleanly", "task", id, "error", err)
+			p.logger.Warn("failed to close a task's DNS server", "task", id, "error", err)
 		}
 	}()
 }
@@ -108,7 +107,7 @@ func (p *process) Release() {
 	for id, h := range p.tasks {
 		all.Go(func() {
 			if err := h.listener.Release(ctx); err != nil {
-				p.logger.Warn("questions are left without an answer", "task", id, "error", err)
+				p.logger.Warn("failed to answer pending DNS queries before exiting", "task", id, "error", err)
 			}
 		})
 	}
@@ -155,7 +154,7 @@ func (p *process) handleRequest(w sidecar.Conn, r request, fds []int) error {
 	case opCount:
 		out.Counts = &Counts{Counts: p.server.Counts(), Tasks: len(p.tasks), Names: p.server.Zone().Size()}
 	default:
-		err = fmt.Errorf("%q is nothing that this name server can do", r.Op)
+		err = fmt.Errorf("unknown operation %q", r.Op)
 	}
 	sidecar.CloseAll(fds)
 	if err != nil {
@@ -168,7 +167,7 @@ func (p *process) handleRequest(w sidecar.Conn, r request, fds []int) error {
 func (p *process) serve(t *Task, fds []int) error {
 	if t == nil || t.ID == "" || len(fds) != 0 && len(fds) != socketsOfTask {
 		sidecar.CloseAll(fds)
-		return fmt.Errorf("%d sockets for task %+v", len(fds), t)
+		return fmt.Errorf("invalid request: %d sockets for task %+v", len(fds), t)
 	}
 	if h := p.tasks[t.ID]; len(fds) == 0 {
 		if h == nil {
@@ -186,7 +185,7 @@ func (p *process) serve(t *Task, fds []int) error {
 		return fmt.Errorf("task %s has no namespace at %s", t.ID, t.Namespace)
 	}
 	if err := h.adopt(fds); err != nil {
-		return fmt.Errorf("sockets of task %s: %w", t.ID, err)
+		return fmt.Errorf("use the sockets of task %s: %w", t.ID, err)
 	}
 	h.listener = p.server.Serve(
 		h.udp, h.tcp, t.Task, func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -213,7 +212,8 @@ func (h *servedTask) adopt(fds []int) error {
 	h.udp, isUDP = packets.(*net.UDPConn)
 	h.tcp, isTCP = listener.(*net.TCPListener)
 	if !isUDP || !isTCP {
-		return errors.Join(fmt.Errorf("%T and %T", packets, listener), packets.Close(), listener.Close())
+		return errors.Join(fmt.Errorf("unexpected socket types %T and %T", packets, listener), packets.Close(),
+			listener.Close())
 	}
 	return nil
 }

@@ -72,7 +72,7 @@ func (g *ImageGC) set(key string, raw json.RawMessage) (err error) {
 	switch key {
 	case "enabled":
 		if g.Enabled, err = strconv.ParseBool(value); err != nil {
-			return fmt.Errorf("%q is neither true nor false", value)
+			return fmt.Errorf("invalid value %q: use true or false", value)
 		}
 	case "max-unused-age":
 		g.MaxUnusedAge, err = parseAge(value)
@@ -83,11 +83,10 @@ func (g *ImageGC) set(key string, raw json.RawMessage) (err error) {
 	case "local-images":
 		g.Local = LocalImages(value)
 		if !slices.Contains([]LocalImages{KeepLocal, RemoveUntagged, RemoveLocal}, g.Local) {
-			return fmt.Errorf("%q is unknown: choose %s, %s or %s", value, KeepLocal, RemoveUntagged, RemoveLocal)
+			return fmt.Errorf("invalid value %q: use %s, %s or %s", value, KeepLocal, RemoveUntagged, RemoveLocal)
 		}
 	default:
-		return fmt.Errorf("unknown key: enabled, max-unused-age, min-unused-age, min-free-space and local-images are " +
-			"known")
+		return fmt.Errorf("unknown key: use enabled, max-unused-age, min-unused-age, min-free-space or local-images")
 	}
 	return err
 }
@@ -101,7 +100,7 @@ func parseAge(text string) (time.Duration, error) {
 	}
 	age, err := time.ParseDuration(text)
 	if err != nil || age < 0 {
-		return 0, fmt.Errorf("%q is no age: write it like 30d, 12h or 10m", text)
+		return 0, fmt.Errorf("invalid age %q: use a duration such as 30d, 12h or 10m", text)
 	}
 	return age, nil
 }
@@ -114,7 +113,7 @@ func parseSpace(text string) (bytes int64, percent float64, err error) {
 		bytes, err = units.RAMInBytes(text)
 	}
 	if inRange := percent >= 0 && percent <= 100 && bytes >= 0; err != nil || !inRange {
-		return 0, 0, fmt.Errorf("%q is neither a size nor a share: write it like 20GB or 10%%", text)
+		return 0, 0, fmt.Errorf("invalid value %q: use a size or a percentage, such as 20GB or 10%%", text)
 	}
 	return bytes, percent, nil
 }

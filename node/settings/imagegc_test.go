@@ -22,14 +22,14 @@ func TestImageGC(t *testing.T) {
 		}
 	}
 	for values, want := range map[string]string{
-		`"max-unused-age": 30`:     `image-gc: max-unused-age: "30" is no age`,
-		`"min-unused-age": "-1h"`:  `"-1h" is no age`,
-		`"min-free-space": "120%"`: `"120%" is neither a size nor a share`,
-		`"min-free-space": "NaN%"`: `"NaN%" is neither a size nor a share`,
-		`"min-free-space": "much"`: `"much" is neither a size nor a share`,
-		`"local-images": true`:     "choose keep, remove-untagged or remove",
-		`"enabled": "off"`:         "neither true nor false",
-		`"maxAge": "1h"`:           "maxAge: unknown key: enabled, max-unused-age",
+		`"max-unused-age": 30`:     `image-gc: max-unused-age: invalid age "30"`,
+		`"min-unused-age": "-1h"`:  `invalid age "-1h"`,
+		`"min-free-space": "120%"`: `"120%": use a size or a percentage`,
+		`"min-free-space": "NaN%"`: `"NaN%": use a size or a percentage`,
+		`"min-free-space": "much"`: `"much": use a size or a percentage`,
+		`"local-images": true`:     "use keep, remove-untagged or remove",
+		`"enabled": "off"`:         "use true or false",
+		`"maxAge": "1h"`:           "maxAge: unknown key: use enabled, max-unused-age",
 	} {
 		_, err := Parse([]byte(`{"image-gc": {` + values + `}}`))
 		if err == nil || !strings.Contains(err.Error(), want) {

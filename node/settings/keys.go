@@ -107,17 +107,17 @@ func setHosts(s *Settings, hosts []string) error {
 		path, unix := strings.CutPrefix(host, "unix://")
 		if addr, tcp := strings.CutPrefix(host, "tcp://"); tcp {
 			if _, port, err := net.SplitHostPort(addr); err != nil || port == "" {
-				return fmt.Errorf("%s has no port: Docker's is 2376", host)
+				return fmt.Errorf("%s has no port: add a port, such as 2376", host)
 			}
 			s.Remote.Addrs = append(s.Remote.Addrs, addr)
 			continue
 		}
 		switch {
 		case !unix || path == "":
-			return fmt.Errorf("%s is not supported: the API answers on a unix socket (unix:///run/shoal/shoal.sock) "+
-				"and on ports (tcp://0.0.0.0:2376)", host)
+			return fmt.Errorf("%s is not supported: use a Unix socket (unix:///run/shoal/shoal.sock) or a TCP "+
+				"address (tcp://0.0.0.0:2376)", host)
 		case s.Socket != "":
-			return fmt.Errorf("the API answers on one socket: leave %s out", host)
+			return fmt.Errorf("only one Unix socket is supported: remove %s", host)
 		}
 		s.Socket = path
 	}
@@ -163,7 +163,7 @@ func setProxies(s *Settings, proxies map[string]string) error {
 	for _, key := range slices.Sorted(maps.Keys(proxies)) {
 		variable, known := proxyVariables[key]
 		if !known {
-			return fmt.Errorf("unknown key %s: http-proxy, https-proxy and no-proxy are known", key)
+			return fmt.Errorf("unknown key %s: use http-proxy, https-proxy or no-proxy", key)
 		}
 		s.Proxies[variable] = proxies[key]
 	}
@@ -187,7 +187,8 @@ func setBridgeAddr(s *Settings, text string) error {
 	}
 	p, err := netip.ParsePrefix(text)
 	if err != nil || !p.Addr().Is4() || p.Bits() > 30 || p == p.Masked() {
-		return fmt.Errorf("%q is no address of a host in an IPv4 subnet: write it like 172.26.0.1/16", text)
+		return fmt.Errorf("invalid address %q: use an IPv4 host address with a prefix length, such as 172.26.0.1/16",
+			text)
 	}
 	n := &api.Network{}
 	n.Spec.Name = "bridge"
@@ -203,7 +204,7 @@ func setAddressPools(s *Settings, pools []addressPool) error {
 			return err
 		}
 		if s.SubnetSize != 0 && p.Size != s.SubnetSize {
-			return fmt.Errorf("the pools of a swarm have one size of subnets: give them all /%d or all /%d",
+			return fmt.Errorf("all pools must use the same subnet size: use either /%d or /%d",
 				s.SubnetSize, p.Size)
 		}
 		s.SubnetSize = p.Size
@@ -216,10 +217,11 @@ func setMirrors(s *Settings, mirrors []string) error {
 	for _, mirror := range mirrors {
 		u, err := url.Parse(mirror)
 		if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" {
-			return fmt.Errorf("invalid mirror %q: give a URL that begins with https:// or http://", mirror)
+			return fmt.Errorf("invalid mirror %q: use a URL that begins with https:// or http://", mirror)
 		}
 		if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-			return fmt.Errorf("invalid mirror %s://%s: give neither a user nor a query", u.Scheme, u.Host)
+			return fmt.Errorf("invalid mirror %s://%s: remove the credentials, query and fragment from the URL",
+				u.Scheme, u.Host)
 		}
 	}
 	s.RegistryMirrors = mirrors
@@ -234,7 +236,7 @@ func setInsecure(s *Settings, registries []string) error {
 		if prefix, err := netip.ParsePrefix(entry); err == nil {
 			entry = prefix.Masked().String()
 		} else if entry == "" || strings.ContainsAny(entry, "/ ") {
-			return fmt.Errorf("invalid registry %q: give a host, host:port or a prefix such as 10.0.0.0/8", entry)
+			return fmt.Errorf("invalid registry %q: use a host, host:port or a subnet such as 10.0.0.0/8", entry)
 		}
 		s.InsecureRegistries = append(s.InsecureRegistries, entry)
 	}

@@ -18,10 +18,10 @@ func setLabels(s *Settings, labels []string) error {
 	for _, label := range labels {
 		key, value, found := strings.Cut(label, "=")
 		if !found || key == "" {
-			return fmt.Errorf("bad attribute format: %s: give key=value", label)
+			return fmt.Errorf("bad attribute format: %s: use key=value", label)
 		}
 		if strings.HasPrefix(key, ownLabels) {
-			return fmt.Errorf("%s: the node itself sets the labels that begin with %s", label, ownLabels)
+			return fmt.Errorf("%s: labels that begin with %s are reserved", label, ownLabels)
 		}
 		if before, twice := s.Labels[key]; twice && before != value {
 			return fmt.Errorf("conflict labels for %s=%s and %s=%s", key, value, key, before)

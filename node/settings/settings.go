@@ -1,6 +1,9 @@
-// Package settings reads a node's own settings, in the format of Docker's daemon.json. It knows every key that dockerd
-// knows: a key is either carried out, or refused in a sentence that says what to do instead. The package only reads
-// text: it opens no file and changes nothing.
+// Package settings parses a node's configuration, in the format of Docker's daemon.json. It recognizes the keys of
+// dockerd. For a key that Shoal does not implement, it returns an error that suggests an alternative, unless the value
+// is empty or matches Shoal's behavior. One exception is the exec-opts value native.cgroupdriver=systemd, which is
+// accepted although Shoal always uses cgroupfs.
+//
+// The package only parses text. It never opens a file or applies a setting.
 package settings
 
 import (
@@ -93,8 +96,8 @@ func (r Remote) Ports() (ports []uint32) {
 // check refuses ports that would answer clients without a certificate.
 func (r Remote) check() error {
 	if len(r.Addrs) > 0 && (!r.verify || r.Authority == "" || r.Cert == "" || r.Key == "") {
-		return errors.New("hosts: whoever reaches the API rules the machine, so on tcp it answers only clients with " +
-			"a certificate: set tlsverify to true, tlscacert, tlscert and tlskey")
+		return errors.New("hosts: the API grants root access, so a TCP address requires client certificates: set " +
+			"tlsverify to true, and set tlscacert, tlscert and tlskey")
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func explainType(err error) error {
 	case reflect.Zero(t).CanFloat():
 		want = "a number, without quotes"
 	}
-	text := "found a JSON " + mistyped.Value + ": write " + want
+	text := "found a JSON " + mistyped.Value + ": expected " + want
 	if mistyped.Field != "" {
 		text = mistyped.Field + ": " + text
 	}

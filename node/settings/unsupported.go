@@ -52,13 +52,14 @@ func isUnset(value any) bool {
 
 // Reasons that several keys share.
 const (
-	noBridge = "of the default bridge only bip can be set: make a network as you need it with `docker network create`"
-	noInit   = "shoald looks for docker-init and tini in the PATH: leave it out"
-	onlyRunc = "tasks run with runc: leave it out"
-	realTime = "tasks get no real-time processor time: leave it out"
-	election = "--raft-election-timeout sets how long managers wait for their leader"
-	ownRules = "published ports need Shoal's own nftables tables; rules of yours go to the chain user in inet shoal_nat"
-	dropped  = "Docker has dropped it: leave it out"
+	noBridge = "bip is the only setting of the default bridge: create a custom network with `docker network create`"
+	noInit   = "shoald looks for docker-init and tini in PATH: remove the key"
+	onlyRunc = "containers always run with runc: remove the key"
+	realTime = "real-time CPU scheduling is not available: remove the key"
+	election = "use the flag --raft-election-timeout instead"
+	ownRules = `published ports require Shoal's nftables tables: add your own rules to the chain "user" in the table ` +
+		`"inet shoal_nat"`
+	dropped = "Docker has removed this option: remove the key"
 )
 
 // refusals has the keys that are not carried out.
@@ -72,78 +73,88 @@ var refusals = map[string]refusal{
 	"fixed-cidr":           {instead: noBridge},
 	"fixed-cidr-v6":        {instead: noBridge},
 	"icc": {
-		instead:  "tasks on different networks do not reach each other: leave it out",
+		instead:  "use separate networks to isolate containers, and remove the key",
 		alwaysOn: true,
 	},
 	"ip": {
-		instead: "the label shoal.publish.addr of a service says at which addresses its ports answer",
+		instead: "use the service label shoal.publish.addr to choose the addresses of published ports",
 	},
-	"ipv6": {instead: "`docker network create --ipv6` gives a network IPv6 addresses"},
+	"ipv6": {instead: "enable IPv6 per network with `docker network create --ipv6`"},
 	"mtu": {
-		instead: "the MTU follows the data path; a network's option com.docker.network.driver.mtu sets it",
+		instead: "the MTU is detected automatically: override it with the network option com.docker.network.driver.mtu",
 	},
-	"default-network-opts": {instead: "`docker network create --opt` sets the options of a network"},
-	"userland-proxy":       {instead: "published ports need no proxy, also from the node itself: leave it out"},
-	"userland-proxy-path":  {instead: "published ports need no proxy: leave it out"},
-	"iptables":             {instead: ownRules, alwaysOn: true},
-	"ip6tables":            {instead: ownRules, alwaysOn: true},
+	"default-network-opts": {instead: "set options per network with `docker network create --opt`"},
+	"userland-proxy": {
+		instead: "published ports work without a proxy, even from the node itself: remove the key",
+	},
+	"userland-proxy-path": {instead: "published ports work without a proxy: remove the key"},
+	"iptables":            {instead: ownRules, alwaysOn: true},
+	"ip6tables":           {instead: ownRules, alwaysOn: true},
 	"ip-masq": {
-		instead:  "tasks reach the outside by the node's address: leave it out",
+		instead:  "outbound traffic is always masqueraded: remove the key",
 		alwaysOn: true,
 	},
-	"ip-forward": {instead: "tasks reach the outside through the node: leave it out", alwaysOn: true},
+	"ip-forward": {instead: "containers require IP forwarding: remove the key", alwaysOn: true},
 	"ip-forward-no-drop": {
-		instead:  "Shoal does not change the policy of the host's own chains: leave it out",
+		instead:  "Shoal never changes the policy of the host's firewall chains: remove the key",
 		alwaysOn: true,
 	},
-	"firewall-backend":          {instead: "Shoal uses nftables: leave it out", same: []string{`"nftables"`}},
-	"host-gateway-ip":           {instead: "name the address itself in extra_hosts (--host)"},
-	"host-gateway-ips":          {instead: "name the address itself in extra_hosts (--host)"},
-	"network-diagnostic-port":   {instead: "`netctl` shows the network as it is"},
-	"network-control-plane-mtu": {instead: "nodes follow the MTU of the path between them: leave it out"},
+	"firewall-backend":          {instead: "Shoal always uses nftables: remove the key", same: []string{`"nftables"`}},
+	"host-gateway-ip":           {instead: "specify the IP address in extra_hosts (--host)"},
+	"host-gateway-ips":          {instead: "specify the IP address in extra_hosts (--host)"},
+	"network-diagnostic-port":   {instead: "use `netctl` to diagnose the network"},
+	"network-control-plane-mtu": {instead: "the MTU between nodes is detected automatically: remove the key"},
 
 	"api-cors-header": {instead: dropped},
 	"authorization-plugins": {
-		instead: "whoever can open the API's socket controls the node: its mode and owner decide that",
+		instead: "control access with the permissions of the API socket",
 	},
-	"group":           {instead: "the API's socket belongs to root; use sudo, or DOCKER_HOST=ssh://root@…"},
-	"min-api-version": {instead: "the API answers to versions 1.24 and later: leave it out"},
-	"tls":             {instead: "clients have to prove who they are: set tlsverify"},
+	"group":           {instead: "the API socket belongs to root: use sudo, or DOCKER_HOST=ssh://root@HOST"},
+	"min-api-version": {instead: "the API always supports versions 1.24 and later: remove the key"},
+	"tls":             {instead: "client certificates are required: set tlsverify instead"},
 	"metrics-addr": {
-		instead: "every node serves metrics on its socket and on 7946/tcp, see docs/reference/metrics.md",
+		instead: "every node serves metrics on its API socket and on 7946/tcp: see docs/reference/metrics.md",
 	},
-	"pidfile":  {instead: "systemd knows the process: `systemctl show -P MainPID shoald`"},
-	"raw-logs": {instead: "logs have no colors and full times: leave it out", same: []string{"true"}},
+	"pidfile":  {instead: "get the process ID with `systemctl show -P MainPID shoald`"},
+	"raw-logs": {instead: "logs always have full timestamps and no colors: remove the key", same: []string{"true"}},
 	"shutdown-timeout": {
-		instead: "tasks go on while shoald is stopped; `docker node update --availability drain` stops them",
+		instead: "tasks keep running while shoald is stopped: use `docker node update --availability drain` to stop " +
+			"them",
 	},
 	"live-restore": {
-		instead:  "tasks always go on while shoald is stopped; draining the node stops them",
+		instead:  "tasks always keep running while shoald is stopped: drain the node to stop them",
 		alwaysOn: true,
 	},
-	"experimental": {instead: "there are no experimental features: leave it out"},
+	"experimental": {instead: "there are no experimental features: remove the key"},
 	"features": {
-		instead: "images are containerd's, and nothing else can be chosen",
+		instead: "containerd always stores the images, and there are no other features: remove the key",
 		same:    []string{`{"containerd-snapshotter":true}`},
 	},
 	"swarm-raft-heartbeat-tick": {instead: election},
 	"swarm-raft-election-tick":  {instead: election},
 
-	"storage-driver": {instead: "containerd stores the images, with overlayfs where it can",
+	"storage-driver": {instead: "containerd stores the images, using overlayfs if possible: remove the key",
 		same: []string{`"overlay2"`}},
-	"storage-opts": {instead: "containerd stores the images: set it in containerd's configuration"},
-	"exec-opts": {instead: "containers are in the cgroup of shoald's flag --cgroup-parent: leave it out",
+	"storage-opts": {instead: "containerd stores the images: set storage options in containerd's configuration"},
+	"exec-opts": {instead: "Shoal always uses the cgroupfs driver, below the cgroup set by --cgroup-parent: remove " +
+		"the key",
 		same: []string{`["native.cgroupdriver=cgroupfs"]`, `["native.cgroupdriver=systemd"]`}},
-	"cgroup-parent": {instead: "containers are in the cgroup of shoald's flag --cgroup-parent, which the " +
-		"package sets to shoal-tasks.service: limit that one"},
-	"containerd-plugin-namespace": {instead: "plugins have no namespace of their own: leave it out"},
-	"cri-containerd":              {instead: "shoald uses the containerd that runs on the node: set it up there"},
-	"builder":                     {instead: "the build cache has a tenth of the disk, 20 GB at most: leave it out"},
-	"max-concurrent-uploads":      {instead: "containerd decides how many layers go at a time: leave it out"},
-	"max-download-attempts": {
-		instead: "a task whose image cannot be pulled is tried again by its restart policy",
+	"cgroup-parent": {
+		instead: "use the flag --cgroup-parent instead. The Debian package sets it to shoal-tasks.service, so set " +
+			"limits on that unit",
 	},
-	"nri-opts": {instead: "containerd serves NRI: set it up there"},
+	"containerd-plugin-namespace": {instead: "plugins do not use a separate containerd namespace: remove the key"},
+	"cri-containerd": {
+		instead: "shoald uses the host's containerd: enable CRI in containerd's configuration",
+	},
+	"builder": {
+		instead: "the build cache is limited to 10% of the disk, up to 20 GB: remove the key",
+	},
+	"max-concurrent-uploads": {instead: "containerd controls the number of concurrent uploads: remove the key"},
+	"max-download-attempts": {
+		instead: "a task's restart policy controls how often a failed pull is retried: remove the key",
+	},
+	"nri-opts": {instead: "enable NRI in containerd's configuration"},
 
 	"runtimes":        {instead: onlyRunc},
 	"default-runtime": {instead: onlyRunc, same: []string{`"runc"`}},
@@ -151,20 +162,24 @@ var refusals = map[string]refusal{
 	"default-init":    {instead: noInit},
 	"cpu-rt-period":   {instead: realTime},
 	"cpu-rt-runtime":  {instead: realTime},
-	"default-shm-size": {instead: "mount a tmpfs at /dev/shm, of the size that a service needs",
+	"default-shm-size": {instead: "mount a tmpfs of the required size at /dev/shm",
 		same: []string{`"64M"`}},
-	"default-ipc-mode":      {instead: "every task has its own: leave it out", same: []string{`"private"`}},
-	"default-cgroupns-mode": {instead: "it cannot be chosen: leave it out"},
-	"seccomp-profile":       {instead: "tasks have Docker's default profile", same: []string{`"builtin"`}},
-	"selinux-enabled":       {instead: "tasks get no SELinux labels: leave it out"},
-	"userns-remap":          {instead: "tasks share the node's users: leave it out"},
-	"rootless":              {instead: "shoald makes network namespaces and mounts, and needs root"},
+	"default-ipc-mode": {
+		instead: "the default IPC mode is always private: remove the key", same: []string{`"private"`},
+	},
+	"default-cgroupns-mode": {instead: "the default cgroup namespace mode is fixed: remove the key"},
+	"seccomp-profile": {
+		instead: "containers use Docker's default seccomp profile: remove the key", same: []string{`"builtin"`},
+	},
+	"selinux-enabled": {instead: "containers do not get SELinux labels: remove the key"},
+	"userns-remap":    {instead: "containers use the host's user namespace: remove the key"},
+	"rootless":        {instead: "shoald requires root to create network namespaces and mounts"},
 
 	"allow-nondistributable-artifacts": {instead: dropped},
 	"cluster-advertise":                {instead: dropped},
 	"cluster-store":                    {instead: dropped},
 	"cluster-store-opts":               {instead: dropped},
 	"deprecated-key-path":              {instead: dropped},
-	"graph":                            {instead: "it is called data-root"},
-	"oom-score-adjust":                 {instead: "OOMScoreAdjust in shoald.service sets it"},
+	"graph":                            {instead: "use data-root instead"},
+	"oom-score-adjust":                 {instead: "set OOMScoreAdjust in shoald.service instead"},
 }

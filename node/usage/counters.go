@@ -71,7 +71,7 @@ func cgroupsOf(root, groups, containerID string) (f counterFiles, err error) {
 		}
 	}
 	if f.cpu == "" {
-		return f, fmt.Errorf("the first process of container %s is in no cgroup of that name", containerID)
+		return f, fmt.Errorf("the main process of container %s is not in the container's cgroup", containerID)
 	}
 	return f, nil
 }

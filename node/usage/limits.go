@@ -45,7 +45,8 @@ func (l *Limits) Set(text string) error {
 			limit := limits[strings.TrimSpace(name)]
 			percent, err := strconv.Atoi(strings.Trim(value, " %"))
 			if limit == nil || *limit != 0 || err != nil || percent < 1 || percent > 100 {
-				return fmt.Errorf("%q is not a limit from 1%% to 100%%: write cpu=90%%,memory=90%%,disk=90%%, or off",
+				return fmt.Errorf("invalid limit %q: use percentages from 1%% to 100%%, such as "+
+					"cpu=90%%,memory=90%%,disk=90%%, or off",
 					part)
 			}
 			*limit = percent
@@ -120,16 +121,16 @@ func reaches(used float64, percent int, reached bool, leave float64) bool {
 
 // messages returns a sentence for each limit that the machine has reached.
 func (l *load) messages(limits Limits) (messages []string) {
-	const text = "busy: it has reached %d%% of its %s, so new tasks go to other nodes if they can"
+	const text = "busy: the node has reached %d%% %s usage, so new tasks prefer other nodes"
 	if l.cpuFull {
-		messages = append(messages, fmt.Sprintf(text, limits.CPU, "processors"))
+		messages = append(messages, fmt.Sprintf(text, limits.CPU, "CPU"))
 	}
 	if l.memoryFull {
 		messages = append(messages, fmt.Sprintf(text, limits.Memory, "memory"))
 	}
 	if l.diskFull {
-		messages = append(messages, fmt.Sprintf("disk nearly full: the file system of its state or of its images has "+
-			"reached %d%%; docker system df there shows what takes the space", limits.Disk))
+		messages = append(messages, fmt.Sprintf("disk nearly full: the file system that stores the node's state or "+
+			"images has reached %d%%; run docker system df on the node to see what uses the space", limits.Disk))
 	}
 	return messages
 }

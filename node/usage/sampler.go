@@ -1,8 +1,8 @@
-// Package usage samples what a node and the tasks of its services use: processors, memory, disks and connections. It
-// tells the managers when the node is at its limit, and the load of the services that scale by it. For people it keeps
-// the last sample of each task and the last hour of each service, in memory.
+// Package usage samples the CPU, memory, disk and connection usage of a node and its service tasks. It provides the
+// managers with the node's busy state and the load of autoscaled services. It keeps the last sample of each task and
+// the last hour of each service in memory, for display.
 //
-// The package decides nothing about tasks: control/autoscale and control/scheduler do.
+// The package never places or scales tasks: control/scheduler and control/autoscale do.
 package usage
 
 import (
@@ -155,7 +155,7 @@ const diskPatience = time.Second
 func (s *Sampler) sampleNode(ctx context.Context) {
 	totals, err := s.cfg.Machine.Totals()
 	if err != nil {
-		s.cfg.Logger.Warn("what the machine uses is not known", "error", err)
+		s.cfg.Logger.Warn("failed to measure the node's resource usage", "error", err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, diskPatience)
@@ -163,7 +163,7 @@ func (s *Sampler) sampleNode(ctx context.Context) {
 	before := s.load.messages(s.cfg.Limits)
 	s.load.add(totals, s.cfg.Limits)
 	if used, err := s.cfg.Disk(ctx); err != nil {
-		s.cfg.Logger.Debug("the disks are not measured", "error", err) // mostly containerd is away
+		s.cfg.Logger.Debug("failed to measure disk usage", "error", err) // mostly containerd is away
 	} else {
 		s.load.setDisk(used, s.cfg.Limits)
 	}
@@ -196,7 +196,8 @@ func (s *Sampler) sampleTasks(ctx context.Context, now time.Time) {
 		if all || t.Policy != nil || m.last.At.IsZero() {
 			u, err := m.read(ctx, now, s.cfg.Machine, t)
 			if err != nil {
-				s.cfg.Logger.Debug("a task is not measured", "task", t.ID, "error", err) // mostly it has just ended
+				s.cfg.Logger.Debug("failed to measure a task's resource usage", "task", t.ID, "error",
+					err) // mostly it has just ended
 				continue
 			}
 			if u.Tasks > 0 {
@@ -236,7 +237,7 @@ func (s *Sampler) forget(meters map[string]*meter) {
 			continue
 		}
 		if err := m.bell.Close(); err != nil {
-			s.cfg.Logger.Warn("the connections to a task are still watched", "task", id, "error", err)
+			s.cfg.Logger.Warn("failed to stop watching a task's connections", "task", id, "error", err)
 		}
 	}
 }
