@@ -27,6 +27,6 @@ func checkDefaults(path string) error {
 	if !marked || inUTF8 && bytes.HasPrefix(text, []byte("#")) {
 		return nil
 	}
-	return fmt.Errorf("%s begins with a byte order mark, so systemd does not read the flags in it: save it as UTF-8 "+
-		"without such a mark", path)
+	return fmt.Errorf("%s begins with a byte order mark, so systemd ignores the flags in it: save it as UTF-8 "+
+		"without a byte order mark", path)
 }

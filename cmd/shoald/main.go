@@ -1,5 +1,7 @@
-// Command shoald is Shoal's node daemon: a manager, a worker, or both, and the
-// Docker Engine API on a unix socket.
+// Command shoald is Shoal's node daemon. It serves the Docker Engine API on a Unix socket, runs containers, and acts as
+// a manager or worker once the node is in a swarm. Its hidden commands run the daemon's helper processes.
+//
+// This package only reads the flags and the configuration file. Package daemon runs the node.
 package main
 
 import (
@@ -31,17 +33,23 @@ var version = "dev"
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	root := &cobra.Command{
-		Use: "shoald", Short: "Shoal's node daemon", Version: version, SilenceUsage: true, SilenceErrors: true,
-	}
+	root := rootCommand()
 	root.SetArgs(arguments(os.Args[1:]))
-	root.AddCommand(runCommand(), haltCommand(), manual.Command("8"), logWriterCommand(), filesCommand(),
-		resolverCommand())
 	if err := root.ExecuteContext(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "shoald:", err)
 		stop()
 		os.Exit(1)
 	}
+}
+
+func rootCommand() *cobra.Command {
+	root := &cobra.Command{
+		Use: "shoald", Short: "Run containers and swarm services on this node, and serve the Docker API",
+		Example: "  sudo shoald run\n  shoald run --help", Version: version, SilenceUsage: true, SilenceErrors: true,
+	}
+	root.AddCommand(runCommand(), haltCommand(), manual.Command("8"), logWriterCommand(), filesCommand(),
+		resolverCommand())
+	return root
 }
 
 // arguments returns the arguments of a command line. Only those of commands that people type are cleaned.
@@ -56,7 +64,7 @@ const runName, haltName = "run", "halt"
 
 func runCommand() *cobra.Command {
 	var validate bool
-	cmd := nodeCommand(runName, "Run the node until it is told to stop; its tasks go on",
+	cmd := nodeCommand(runName, "Run the daemon in the foreground",
 		func(ctx context.Context, cfg daemon.Config) error {
 			if err := checkDefaults(defaultsFile); err != nil {
 				return err
@@ -67,14 +75,33 @@ func runCommand() *cobra.Command {
 			}
 			return daemon.Run(ctx, cfg)
 		})
-	cmd.Flags().BoolVar(&validate, "validate", false, "check the flags and the settings, and quit")
+	cmd.Long = `Run the daemon in the foreground until it receives SIGTERM or SIGINT.
+Containers keep running after the daemon exits. To stop them, use "shoald halt".`
+	cmd.Example = `  # Run with the default settings
+  sudo shoald run
+
+  # Use nftables instead of eBPF
+  sudo shoald run --balancer nft --datapath kernel
+
+  # Check a configuration file without starting the daemon
+  sudo shoald run --validate --config-file /etc/shoal/daemon.json`
+	cmd.Flags().BoolVar(&validate, "validate", false, "Validate the flags and the configuration file, then exit")
 	return cmd
 }
 
 func haltCommand() *cobra.Command {
-	return nodeCommand(haltName,
-		"Stop the containers of a node whose daemon has stopped, and remove its network; takes the flags of run",
-		daemon.Halt)
+	cmd := nodeCommand(haltName, "Stop all containers and remove the node's network", daemon.Halt)
+	cmd.Long = `Stop all containers on this node and remove its network from the kernel.
+The daemon must be stopped first. Use the same flags as for "shoald run".
+The node stays in its swarm and resumes when the daemon starts again.
+With the Debian package, "systemctl stop shoal-tasks" runs this command.`
+	cmd.Example = `  # Stop the daemon, then its containers
+  sudo systemctl stop shoald.socket shoald.service
+  sudo shoald halt
+
+  # Halt a node that uses another state directory
+  sudo shoald halt --state-dir /srv/shoal`
+	return cmd
 }
 
 // nodeCommand returns a command that works on this machine's node. All such commands have the same flags, so that they
@@ -88,10 +115,10 @@ func nodeCommand(name, short string, work func(context.Context, daemon.Config) e
 		Use: name, Short: short, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := new(slog.Level).UnmarshalText([]byte(level)); err != nil {
-				return fmt.Errorf("--log-level %s: choose debug, info, warn or error", level)
+				return fmt.Errorf("invalid --log-level %q: use debug, info, warn or error", level)
 			}
 			if os.Geteuid() != 0 {
-				return errors.New("the node's daemon makes network namespaces and mounts: run it as root")
+				return errors.New("shoald requires root to create network namespaces and mounts: run it as root")
 			}
 			if err := servers(&cfg, dns); err != nil {
 				return err
@@ -115,37 +142,46 @@ func addFlags(f *pflag.FlagSet, cfg *daemon.Config, file *settingsFile, dns *[]s
 		hostname = "localhost"
 	}
 	f.StringVar(&file.path, settingsFlag, "/etc/shoal/daemon.json",
-		"the node's own settings, with the keys of Docker's daemon.json; read again after SIGHUP")
-	f.StringVar(&cfg.StateDir, "state-dir", "/var/lib/shoal", "what the node must remember")
-	f.StringVar(&cfg.ExecDir, "exec-dir", "/run/shoal", "network namespaces and what else a reboot may take away")
-	f.StringVar(&cfg.Socket, "socket", "/run/shoal/shoal.sock", "unix socket of the Docker API")
-	f.StringVar(&cfg.Hostname, "hostname", hostname, "the node's name")
-	f.Lookup("hostname").DefValue = "the machine's" // the manual page is for all machines
-	f.StringVar(&cfg.Containerd, "containerd", "/run/containerd/containerd.sock", "containerd's socket")
+		"Configuration file, in the format of Docker's daemon.json. SIGHUP reloads it")
+	f.StringVar(&cfg.StateDir, "state-dir", "/var/lib/shoal",
+		"Directory for persistent state, such as certificates, volumes and the Raft log")
+	f.StringVar(&cfg.ExecDir, "exec-dir", "/run/shoal",
+		"Directory for runtime state, such as network namespaces. It does not need to survive a reboot")
+	f.StringVar(&cfg.Socket, "socket", "/run/shoal/shoal.sock", "Path of the Unix socket that serves the Docker API")
+	f.StringVar(&cfg.Hostname, "hostname", hostname, "Name of this node in the swarm")
+	f.Lookup("hostname").DefValue = "the system's hostname" // the manual page is for all machines
+	f.StringVar(&cfg.Containerd, "containerd", "/run/containerd/containerd.sock", "Path of containerd's socket")
 	f.StringVar(&cfg.ContainerdNamespace, "containerd-namespace", "shoal",
-		"the namespace in containerd that is this node's own")
-	f.StringVar(&cfg.CgroupParent, "cgroup-parent", "/shoal", "the cgroup below which containers have theirs")
+		"Namespace in containerd for this node's containers and images")
+	f.StringVar(&cfg.CgroupParent, "cgroup-parent", "/shoal", "Parent cgroup of all containers")
 	f.StringVar(&cfg.ResolvConf, "resolv-conf", "/etc/resolv.conf",
-		"the machine's name servers, search list and options")
+		"File that provides the host's DNS servers, search domains and options")
 	f.StringArrayVar(dns, "dns", nil,
-		"name server for tasks that name none, in place of the machine's; asked from the task's namespace")
-	f.StringArrayVar(&cfg.DNS.Search, "dns-search", nil, "search domain for tasks that name none; . for none")
-	f.StringArrayVar(&cfg.DNS.Options, "dns-opt", nil, "option in /etc/resolv.conf for tasks that name none")
-	f.StringVar(&cfg.Balancer, "balancer", "auto", "load balancer: auto, ebpf, ipvs or nft")
-	f.StringVar(&cfg.DataPath, "datapath", "auto", "what carries the frames of overlay networks: auto, ebpf or kernel")
+		"DNS server for containers that set none, instead of the host's servers. It is queried from the container's "+
+			"network namespace. Can be repeated")
+	f.StringArrayVar(&cfg.DNS.Search, "dns-search", nil,
+		`DNS search domain for containers that set none, or "." for no domain. Can be repeated`)
+	f.StringArrayVar(&cfg.DNS.Options, "dns-opt", nil,
+		"Option in /etc/resolv.conf for containers that set none. Can be repeated")
+	f.StringVar(&cfg.Balancer, "balancer", "auto", "Load balancer for services: auto, ebpf, ipvs or nft")
+	f.StringVar(&cfg.DataPath, "datapath", "auto", "Data path for overlay network traffic: auto, ebpf or kernel")
 	f.StringVar(&cfg.MeshReturn, "mesh-return", string(labels.ReturnByEntry),
-		"who answers clients of published ports: the entry node, or with direct the task's node (flat networks)")
+		"Default return path for replies from published ports: entry (through the node that received the request) or "+
+			"direct (from the task's node, which requires a flat network and the ebpf data path)")
 	cfg.BusyAt = usage.DefaultLimits
 	f.Var(&cfg.BusyAt, "busy-at",
-		"the use of the machine from which new tasks go to other nodes, and of a disk from which it warns; or off")
+		`CPU and memory usage at which new tasks prefer other nodes, and disk usage at which the node reports a `+
+			`warning. Use "off" to disable the limits`)
 	f.DurationVar(&cfg.Election, "raft-election-timeout", 0,
-		"how long managers wait for a leader's sign of life (0: 300ms)")
+		"Time without a heartbeat from the leader after which a manager starts an election. 0 means 300ms")
 	f.Uint16Var(&cfg.GossipPort, "gossip-port", api.DefaultGossipPort,
-		"TCP and UDP port of gossip in a cluster that is made here")
-	f.Func("gateway-subnet", "private `subnet` through which tasks reach external networks (default: a free one)",
+		"TCP and UDP port for gossip between nodes. Applies only when this node creates a swarm")
+	f.Func("gateway-subnet",
+		"Private IPv4 `subnet` through which tasks reach external networks. By default, an unused subnet is selected",
 		func(text string) (err error) { cfg.GatewaySubnet, err = daemon.ParseGatewaySubnet(text); return err })
-	f.Float64Var(&cfg.GossipScale, "gossip-scale", 1, "stretches the pace of gossip on slow machines")
-	f.StringVar(level, "log-level", "info", "debug, info, warn or error")
+	f.Float64Var(&cfg.GossipScale, "gossip-scale", 1,
+		"Multiplier for gossip intervals and timeouts. Increase it on slow machines")
+	f.StringVar(level, "log-level", "info", "Log level: debug, info, warn or error")
 }
 
 // logWriterCommand returns the command that containerd's shims start for every container, so that its output is
@@ -170,7 +206,7 @@ func servers(cfg *daemon.Config, texts []string) error {
 	for _, text := range texts {
 		a, err := netip.ParseAddr(text)
 		if err != nil {
-			return fmt.Errorf("--dns %s: give the address of a name server", text)
+			return fmt.Errorf("invalid --dns %q: use the IP address of a DNS server", text)
 		}
 		cfg.DNS.Servers = append(cfg.DNS.Servers, a)
 	}

@@ -48,11 +48,11 @@ func (f *settingsFile) read() (settings.Settings, error) {
 		return settings.Settings{}, nil
 	}
 	if err != nil {
-		return settings.Settings{}, fmt.Errorf("settings of the node: %w", err)
+		return settings.Settings{}, fmt.Errorf("read the configuration file: %w", err)
 	}
 	s, err := settings.Parse(raw)
 	if err != nil {
-		return s, fmt.Errorf("settings of the node in %s:\n%w", f.path, err)
+		return s, fmt.Errorf("invalid configuration in %s:\n%w", f.path, err)
 	}
 	var twice []string
 	for _, key := range s.Keys() {
@@ -92,7 +92,7 @@ func (f *settingsFile) load(cfg *daemon.Config) error {
 	cfg.DNS.Options = slices.Concat(cfg.DNS.Options, s.DNS.Options)
 	for name, value := range s.Proxies {
 		if err := os.Setenv(name, value); err != nil {
-			return fmt.Errorf("proxies: %w", err)
+			return fmt.Errorf("set the proxy environment variables: %w", err)
 		}
 	}
 	f.started = s
@@ -105,7 +105,7 @@ func (f *settingsFile) load(cfg *daemon.Config) error {
 func checkStateDir(dir string) error {
 	for _, name := range []string{"engine-id", "image", "buildkit"} {
 		if _, err := os.Stat(filepath.Join(dir, name)); dir != "" && err == nil {
-			return fmt.Errorf("data-root: %s has the data of dockerd: give shoald a directory of its own", dir)
+			return fmt.Errorf("data-root: %s contains dockerd's data: use a separate directory for shoald", dir)
 		}
 	}
 	return nil
@@ -144,13 +144,13 @@ func (f *settingsFile) reloadOnHangup(ctx context.Context, log *slog.Logger) {
 		}
 		s, err := f.read()
 		if err != nil {
-			log.Error("the node keeps its settings", "error", err)
+			log.Error("failed to reload the configuration, keeping the current settings", "error", err)
 			continue
 		}
 		f.follow(s)
-		log.Info("the node has read its settings again", "file", f.path)
+		log.Info("reloaded the configuration", "file", f.path)
 		if keys := f.started.NeedRestart(&s); len(keys) > 0 {
-			log.Warn("some settings need a restart of shoald", "keys", keys)
+			log.Warn("some changed settings take effect only after shoald restarts", "keys", keys)
 		}
 	}
 }

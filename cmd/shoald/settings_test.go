@@ -64,7 +64,7 @@ func TestSettingsRefuse(t *testing.T) {
 	for want, f := range map[string]*settingsFile{
 		"specified both as a flag and in the configuration file": fileWith(t, `{"data-root": "/a"}`, "--state-dir=/b"),
 		"no such file or directory":                              fileWith(t, "", "--"+settingsFlag+"=x"),
-		"has the data of dockerd":                                fileWith(t, `{"data-root": "`+docker+`"}`),
+		"contains dockerd's data":                                fileWith(t, `{"data-root": "`+docker+`"}`),
 		"don't match any configuration option: labels_":          fileWith(t, `{"labels_": []}`),
 	} {
 		if err := f.load(&daemon.Config{}); err == nil || !strings.Contains(err.Error(), want) {
