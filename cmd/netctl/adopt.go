@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/adopt"
+	"shoal/cmd/netctl/transfer"
 	"shoal/internal/input"
 )
 
@@ -112,14 +113,14 @@ func dockerdAt(socket string) (*client.Client, error) {
 }
 
 // readBoth reads the two daemons, and checks that each is what it should be.
-func readBoth(ctx context.Context, dockerd, shoald client.APIClient) (theirs, own *adopt.Host, err error) {
-	if theirs, err = adopt.Read(ctx, dockerd); err != nil {
+func readBoth(ctx context.Context, dockerd, shoald client.APIClient) (theirs, own *transfer.Host, err error) {
+	if theirs, err = transfer.Read(ctx, dockerd); err != nil {
 		return nil, nil, fmt.Errorf("dockerd, whose socket --dockerd names: %w", err)
 	}
 	if theirs.IsShoal() {
 		return nil, nil, fmt.Errorf("%s is a socket of Shoal: give that of dockerd with --dockerd", theirs.Socket)
 	}
-	if own, err = adopt.Read(ctx, shoald); err == nil && !own.IsShoal() {
+	if own, err = transfer.Read(ctx, shoald); err == nil && !own.IsShoal() {
 		err = errors.New(own.Socket + " is no socket of Shoal: unset DOCKER_HOST, or give Shoal's with --host")
 	}
 	return theirs, own, err

@@ -19,13 +19,14 @@ import (
 	"github.com/docker/docker/client"
 	"github.com/spf13/cobra"
 
-	"shoal/cmd/netctl/adopt"
+	"shoal/cmd/netctl/migrate"
+	"shoal/cmd/netctl/transfer"
 	"shoal/internal/input"
 )
 
 // migration is what the flags of netctl migrate say.
 type migration struct {
-	adopt.ServiceChoice
+	migrate.Choice
 	dockerd, nodeDockerd string
 	apply, undo, dryRun  bool
 	wait                 time.Duration
@@ -98,7 +99,7 @@ func (o *migration) run(ctx context.Context, docker command.Cli) error {
 	case staying != "" && len(o.Names) > 0:
 		return fmt.Errorf("nothing has moved, because these cannot: %s", staying)
 	}
-	means := adopt.Means{Dockerd: dockerd, Shoal: docker.Client(), NodeSocket: o.nodeDockerd, Patience: o.wait,
+	means := migrate.Means{Dockerd: dockerd, Shoal: docker.Client(), NodeSocket: o.nodeDockerd, Patience: o.wait,
 		Login: func(image string) (string, error) { return loginFor(docker, image) }}
 	if means.NodeSocket == "" {
 		means.NodeSocket = strings.TrimPrefix(dockerd.DaemonHost(), "unix://")
@@ -113,23 +114,23 @@ func (o *migration) run(ctx context.Context, docker command.Cli) error {
 }
 
 func (o *migration) decide(ctx context.Context, docker command.Cli, dockerd client.APIClient) (
-	*adopt.Migration, error) {
+	*migrate.Plan, error) {
 	theirs, own, err := readBoth(ctx, dockerd, docker.Client())
 	if err != nil {
 		return nil, err
 	}
-	from, err := adopt.ReadSwarm(ctx, dockerd, theirs)
+	from, err := migrate.ReadSwarm(ctx, dockerd, theirs)
 	if err != nil {
 		return nil, err
 	}
-	to, err := adopt.ReadSwarm(ctx, docker.Client(), own)
+	to, err := migrate.ReadSwarm(ctx, docker.Client(), own)
 	if err != nil {
 		return nil, err
 	}
 	if o.undo {
 		from, to = to, from
 	}
-	plan, err := adopt.DecideMigration(from, to, o.ServiceChoice)
+	plan, err := migrate.Decide(from, to, o.Choice)
 	if err != nil {
 		return nil, err
 	}
@@ -183,13 +184,13 @@ func loginFor(docker command.Cli, image string) (string, error) {
 
 // migrateHelperCommand is what the containers of netctl migrate run.
 func migrateHelperCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: adopt.HelperCommand, Hidden: true}
+	cmd := &cobra.Command{Use: transfer.HelperCommand, Hidden: true}
 	cmd.AddCommand(&cobra.Command{
 		Use: "wait", Args: cobra.NoArgs, Run: func(cmd *cobra.Command, _ []string) { <-cmd.Context().Done() },
 	}, &cobra.Command{
 		Use: "send ADDRESS DIGEST", Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return adopt.SendSecrets(cmd.Context(), os.DirFS("/run/secrets"), args[0], args[1])
+			return migrate.SendSecrets(cmd.Context(), os.DirFS("/run/secrets"), args[0], args[1])
 		},
 	})
 	return cmd

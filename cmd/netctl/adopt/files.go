@@ -15,6 +15,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/docker/docker/api/types/container"
 	"github.com/docker/docker/client"
+
+	"shoal/cmd/netctl/transfer"
 )
 
 // changesMax bounds the changed files of one container.
@@ -65,11 +67,11 @@ func (a *applier) changesOf(ctx context.Context, m *move) (changes, error) {
 	if m.host.ReadonlyRootfs {
 		return changes{}, nil // it has nothing but what the daemon made for its mounts
 	}
-	mounts, err := mountPoints(ctx, a.from, m.old.ID, m)
+	mounts, err := mountPoints(ctx, a.From, m.old.ID, m)
 	if err != nil {
 		return changes{}, err
 	}
-	diff, err := a.from.ContainerDiff(ctx, m.old.ID)
+	diff, err := a.From.ContainerDiff(ctx, m.old.ID)
 	if len(diff) > changesMax {
 		err = fmt.Errorf("it has changed %d files, and %d can move: put them into a volume", len(diff), changesMax)
 	}
@@ -104,24 +106,24 @@ func (a *applier) copyFiles(ctx context.Context, m *move, id string, c changes) 
 	if len(c.written) == 0 {
 		return nil
 	}
-	mounts, err := mountPoints(ctx, a.to, id, m)
+	mounts, err := mountPoints(ctx, a.To, id, m)
 	if err != nil {
 		return err
 	}
 	c.mounts = append(c.mounts, mounts...)
-	all, err := a.from.ContainerExport(ctx, m.old.ID)
+	all, err := a.From.ContainerExport(ctx, m.old.ID)
 	if err != nil {
 		return err
 	}
 	defer all.Close()
-	err = pipe(func(w io.Writer) error { return c.filter(w, all) }, func(r io.Reader) error {
-		return a.to.CopyToContainer(ctx, id, "/", r, container.CopyToContainerOptions{AllowOverwriteDirWithFile: true})
+	err = transfer.Pipe(func(w io.Writer) error { return c.filter(w, all) }, func(r io.Reader) error {
+		return a.To.CopyToContainer(ctx, id, "/", r, container.CopyToContainerOptions{AllowOverwriteDirWithFile: true})
 	})
 	if err != nil {
 		return err
 	}
 	for file := range c.written { // dockerd skips a file that it cannot read, and says so only in its log
-		stat, err := a.from.ContainerStatPath(ctx, m.old.ID, file)
+		stat, err := a.From.ContainerStatPath(ctx, m.old.ID, file)
 		if err != nil || stat.Mode&fs.ModeSocket == 0 {
 			return errors.Join(fmt.Errorf("docker export does not give %s", file), err)
 		}
@@ -157,4 +159,9 @@ func (c changes) filter(w io.Writer, all io.Reader) error {
 			return err
 		}
 	}
+}
+
+// withoutName returns the name of the image that lacks some files of another one.
+func withoutName(id string, deleted []string) string {
+	return transfer.OwnImages + transfer.Short(transfer.DigestOf([]byte(id+"\x00"+strings.Join(deleted, "\x00"))))
 }

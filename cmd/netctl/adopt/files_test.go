@@ -18,7 +18,10 @@ func archive(t *testing.T, entries ...string) *bytes.Buffer {
 	out := tar.NewWriter(&b)
 	for _, e := range entries {
 		name, content, _ := strings.Cut(e, "=")
-		if err := addFile(out, name, []byte(content)); err != nil {
+		if err := out.WriteHeader(&tar.Header{Name: name, Mode: 0o644, Size: int64(len(content))}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := io.WriteString(out, content); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -66,35 +69,5 @@ func TestNoFileReplacesTheParentOfAMount(t *testing.T) {
 	c := sortChanges([]container.FilesystemChange{{Path: "/srv"}}, []string{"/srv/data"})
 	if err := c.filter(io.Discard, archive(t, "srv=a file")); err == nil {
 		t.Error("the daemon would remove /srv with the volume's files")
-	}
-}
-
-func TestRewriteImage(t *testing.T) {
-	config := `c.json={"own":12345678901234567890,"rootfs":{"diff_ids":["sha256:1"]}}`
-	var out bytes.Buffer
-	err := rewriteImage(&out, archive(t, `manifest.json=[{"Config":"c.json","Layers":["l"]}]`, "index.json={}",
-		"l=layer", config), "box:1", []string{"/etc/motd"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := unpack(t, &out)
-	for name, want := range map[string]string{
-		"manifest.json": `[{"Config":"adopted.json","Layers":["l","adopted.tar"],"RepoTags":["box:1"]}]`,
-		"adopted.json": `{"own":12345678901234567890,"rootfs":{"diff_ids":["sha256:1","` +
-			digestOf([]byte(got["adopted.tar"])) + `"]}}`,
-		"l": "layer", "index.json": "",
-	} {
-		if got[name] != want {
-			t.Errorf("%s is %q, want %q", name, got[name], want)
-		}
-	}
-	layer := unpack(t, strings.NewReader(got["adopted.tar"]))
-	if !maps.Equal(layer, map[string]string{"etc/.wh.motd": ""}) {
-		t.Errorf("the layer has %v", layer)
-	}
-	for _, manifest := range []string{"", "[]", "[null]", `[{"Config":"missing"}]`} {
-		if rewriteImage(io.Discard, archive(t, "manifest.json="+manifest), "box:1", []string{"/f"}) == nil {
-			t.Errorf("the manifest %q is accepted", manifest)
-		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/docker/docker/api/types/container"
 	"github.com/docker/docker/api/types/network"
 
+	"shoal/cmd/netctl/transfer"
 	"shoal/control/api"
 )
 
@@ -22,9 +23,6 @@ type networkMove struct {
 	// network is removed first.
 	handOver bool
 }
-
-// gatewaySubnet is the usual subnet of Shoal's gateway bridge, which no overlay network may overlap.
-var gatewaySubnet = netip.MustParsePrefix("172.18.0.0/16")
 
 var (
 	predefined    = []string{network.NetworkBridge, network.NetworkHost, network.NetworkNone}
@@ -45,9 +43,10 @@ func (p *planner) networks(m *move) {
 	}
 	closed := true
 	for i, name := range networkNames(m.old) {
-		n := p.from.network(name)
+		n := p.from.Network(name)
 		if n == nil {
-			m.say(refused, "its network %s is gone: create that again, or disconnect the container from it", name)
+			m.Add(transfer.Stays, "its network %s is gone: create that again, or disconnect the container from it",
+				name)
 			continue
 		}
 		closed = closed && n.Internal
@@ -64,7 +63,8 @@ func (p *planner) networks(m *move) {
 		m.host.NetworkMode = container.NetworkMode(m.endpoints[0].network)
 	}
 	if closed && (len(m.host.PortBindings) > 0 || m.host.PublishAllPorts) {
-		m.say(differs, "its published ports are left out: they have no effect without a network that leads outside")
+		m.Add(transfer.Differs, "its published ports are left out: they have no effect without a network that leads "+
+			"outside")
 		m.host.PortBindings, m.host.PublishAllPorts = nil, false
 	}
 }
@@ -110,7 +110,8 @@ func (p *planner) chosenMAC(m *move, name string, first bool) string {
 	case !p.from.RandomMACs || mac[0]&locallyAdministered == 0:
 		return shown
 	case name != m.old.HostConfig.NetworkMode.NetworkName(): // dockerd fills Config.MacAddress for no other network
-		m.say(differs, "it gets another MAC address on network %s: dockerd does not report whether %s was chosen",
+		m.Add(transfer.Differs, "it gets another MAC address on network %s: dockerd does not report whether %s was "+
+			"chosen",
 			name, shown)
 	}
 	return ""
@@ -118,7 +119,7 @@ func (p *planner) chosenMAC(m *move, name string, first bool) string {
 
 // checkEndpoint rejects the endpoint options that Shoal would reject when it creates the container.
 func (m *move) checkEndpoint(n *network.Inspect, e network.EndpointSettings) {
-	ip, overlay := cmp.Or(e.IPAMConfig, &network.EndpointIPAMConfig{}), n.Driver == overlayDriver
+	ip, overlay := cmp.Or(e.IPAMConfig, &network.EndpointIPAMConfig{}), n.Driver == "overlay"
 	for _, option := range []struct {
 		rejected bool
 		name     string
@@ -128,7 +129,8 @@ func (m *move) checkEndpoint(n *network.Inspect, e network.EndpointSettings) {
 		{overlay && e.GwPriority != 0, "gw-priority"},
 	} {
 		if option.rejected {
-			m.say(refused, "Shoal does not support %s on the %s network %s: reconnect the container without that "+
+			m.Add(transfer.Stays, "Shoal does not support %s on the %s network %s: reconnect the container without "+
+				"that "+
 				"option", option.name, n.Driver, n.Name)
 		}
 	}
@@ -146,55 +148,51 @@ func fixedOn(c container.InspectResponse, name string) (addrs []netip.Addr) {
 	return addrs
 }
 
-func subnetsOf(n *network.Inspect) (subnets []netip.Prefix) {
-	for _, c := range n.IPAM.Config {
-		if s, err := netip.ParsePrefix(c.Subnet); err == nil {
-			subnets = append(subnets, s)
-		}
-	}
-	return subnets
-}
-
 // join plans a container's place on one network.
 func (p *planner) join(m *move, n *network.Inspect) {
-	there, fixed := p.to.network(n.Name), fixedOn(m.old, n.Name)
+	there, fixed := p.to.Network(n.Name), fixedOn(m.old, n.Name)
 	switch {
 	case n.Name == network.NetworkBridge:
-		m.say(differs, "it gets another address, on the default bridge of %s", p.to.Name)
+		m.Add(transfer.Differs, "it gets another address, on the default bridge of %s", p.to.Name)
 		if n.Options[api.ICCOption] == "false" {
-			m.say(differs, "containers on that bridge reach each other: --icc=false does not move")
+			m.Add(transfer.Differs, "containers on that bridge reach each other: --icc=false does not move")
 		}
 	case there == nil:
-		made := p.network(&m.report, n)
+		made := p.network(&m.Report, n)
 		if made == nil {
 			return
 		}
 		m.networks = append(m.networks, made)
 		if len(fixed) > 0 && !made.handOver {
-			m.say(refused, "it has the fixed address %s on network %s, whose subnet cannot move: %s", fixed[0], n.Name,
+			m.Add(transfer.Stays, "it has the fixed address %s on network %s, whose subnet cannot move: %s", fixed[0],
+				n.Name,
 				p.whyNotSubnet(n))
 		}
 	case there.Driver != n.Driver || there.Internal != n.Internal:
-		m.say(refused, "%s has a network %s with another driver, or only one of the two is internal: remove that one",
+		m.Add(transfer.Stays, "%s has a network %s with another driver, or only one of the two is internal: remove "+
+			"that one",
 			p.to.Name, n.Name)
 	default:
-		m.say(differs, "it joins the network %s that %s has already, %v", n.Name, p.to.Name, subnetsOf(there))
+		m.Add(transfer.Differs, "it joins the network %s that %s has already, %v", n.Name, p.to.Name,
+			transfer.SubnetsOf(there))
 		for _, a := range fixed {
-			if !slices.ContainsFunc(subnetsOf(there), func(s netip.Prefix) bool { return s.Contains(a) }) {
-				m.say(refused, "the network %s of %s does not have its fixed address %s: remove that network, or "+
+			if !slices.ContainsFunc(transfer.SubnetsOf(there), func(s netip.Prefix) bool { return s.Contains(a) }) {
+				m.Add(transfer.Stays, "the network %s of %s does not have its fixed address %s: remove that network, "+
+					"or "+
 					"connect the container anew without --ip", n.Name, p.to.Name, a)
 			}
 		}
 	}
 	if left := p.stayingOn(n.Name); len(left) > 0 {
-		m.say(differs, "on network %s it no longer finds those that stay: %s", n.Name, strings.Join(left, ", "))
+		m.Add(transfer.Differs, "on network %s it no longer finds those that stay: %s", n.Name,
+			strings.Join(left, ", "))
 	}
 }
 
 func (p *planner) stayingOn(name string) (names []string) {
 	for _, c := range p.staying() {
 		if _, on := c.NetworkSettings.Networks[name]; on {
-			names = append(names, nameOf(c))
+			names = append(names, transfer.NameOf(c))
 		}
 	}
 	slices.Sort(names)
@@ -202,9 +200,10 @@ func (p *planner) stayingOn(name string) (names []string) {
 }
 
 // network returns how the other daemon gets a network, nil if it cannot.
-func (p *planner) network(r *report, n *network.Inspect) *networkMove {
+func (p *planner) network(r *transfer.Report, n *network.Inspect) *networkMove {
 	if n.Driver != network.NetworkBridge || cmp.Or(n.IPAM.Driver, "default") != "default" {
-		r.say(refused, "network %s has the driver %s and the IPAM driver %s, and only plain bridges move: use a "+
+		r.Add(transfer.Stays, "network %s has the driver %s and the IPAM driver %s, and only plain bridges move: use "+
+			"a "+
 			"bridge, or create the network on %s first", n.Name, n.Driver, n.IPAM.Driver, p.to.Name)
 		return nil
 	}
@@ -214,17 +213,18 @@ func (p *planner) network(r *report, n *network.Inspect) *networkMove {
 		if slices.Contains(bridgeOptions, name) {
 			made.create.Options[name] = n.Options[name]
 		} else if !strings.HasPrefix(name, "com.docker.network.enable_ipv") { // which repeat fields of the network
-			r.say(differs, "network %s loses its option %s", n.Name, name)
+			r.Add(transfer.Differs, "network %s loses its option %s", n.Name, name)
 		}
 	}
 	switch why := p.whyNotSubnet(n); {
 	case !p.subnetMatters(n):
-		r.say(differs, "network %s gets another subnet than %v; names and aliases stay", n.Name, subnetsOf(n))
+		r.Add(transfer.Differs, "network %s gets another subnet than %v; names and aliases stay", n.Name,
+			transfer.SubnetsOf(n))
 	case why != "":
-		r.say(differs, "network %s gets another subnet than %v: %s", n.Name, subnetsOf(n), why)
+		r.Add(transfer.Differs, "network %s gets another subnet than %v: %s", n.Name, transfer.SubnetsOf(n), why)
 	default:
-		r.say(same, "network %s with %v, fixed addresses and aliases; %s's is removed, which frees the subnet",
-			n.Name, subnetsOf(n), p.from.Name)
+		r.Add(transfer.Same, "network %s with %v, fixed addresses and aliases; %s's is removed, which frees the subnet",
+			n.Name, transfer.SubnetsOf(n), p.from.Name)
 		made.handOver = true
 		return made
 	}
@@ -237,7 +237,7 @@ func optionsOf(n *network.Inspect) network.CreateOptions {
 	o := network.CreateOptions{Driver: n.Driver, Internal: n.Internal, Attachable: n.Attachable, Options: n.Options,
 		Labels: n.Labels, IPAM: &network.IPAM{Config: n.IPAM.Config}, EnableIPv6: new(n.EnableIPv6)}
 	is4 := func(s netip.Prefix) bool { return s.Addr().Is4() }
-	if len(n.IPAM.Config) > 0 && !slices.ContainsFunc(subnetsOf(n), is4) {
+	if len(n.IPAM.Config) > 0 && !slices.ContainsFunc(transfer.SubnetsOf(n), is4) {
 		o.EnableIPv4 = new(false)
 	}
 	return o
@@ -247,22 +247,22 @@ func optionsOf(n *network.Inspect) network.CreateOptions {
 // chose a subnet, but daemons take theirs from known pools.
 func (p *planner) subnetMatters(n *network.Inspect) bool {
 	pools := map[int]string{16: "172.16.0.0/12", 20: "192.168.0.0/16", 64: "fd53:686f:616c::/48"}
-	for _, s := range subnetsOf(n) {
+	for _, s := range transfer.SubnetsOf(n) {
 		if pool, is := pools[s.Bits()]; !is || !netip.MustParsePrefix(pool).Contains(s.Addr()) {
 			return true
 		}
 	}
 	return slices.ContainsFunc(p.from.Containers, func(c container.InspectResponse) bool {
-		return p.moving[nameOf(c)] && len(fixedOn(c, n.Name)) > 0
+		return p.moving[transfer.NameOf(c)] && len(fixedOn(c, n.Name)) > 0
 	})
 }
 
 // whyNotSubnet says why a network cannot take its subnets along, "" if it can.
 func (p *planner) whyNotSubnet(n *network.Inspect) string {
 	for _, other := range p.to.Networks {
-		for _, s := range subnetsOf(&other) {
+		for _, s := range transfer.SubnetsOf(&other) {
 			switch {
-			case !slices.ContainsFunc(subnetsOf(n), s.Overlaps):
+			case !slices.ContainsFunc(transfer.SubnetsOf(n), s.Overlaps):
 			case p.to.IsShoal() && other.Name == network.NetworkBridge: // it shows the node's gateway subnet
 				return "Shoal keeps " + s.String() + " for itself; give the network another one"
 			default:
@@ -279,7 +279,7 @@ func (p *planner) whyNotSubnet(n *network.Inspect) string {
 func (p *planner) unusedNetworks(plan *Plan) {
 	for _, n := range p.from.Networks {
 		if slices.Contains(predefined, n.Name) || n.Ingress || n.Name == "docker_gwbridge" ||
-			p.to.network(n.Name) != nil || len(p.stayingOn(n.Name)) > 0 || plan.networks[n.Name] != nil {
+			p.to.Network(n.Name) != nil || len(p.stayingOn(n.Name)) > 0 || plan.networks[n.Name] != nil {
 			continue
 		}
 		if made := p.network(&plan.rest, &n); made != nil {

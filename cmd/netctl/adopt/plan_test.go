@@ -12,18 +12,20 @@ import (
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/volume"
 	"github.com/docker/go-connections/nat"
+
+	"shoal/cmd/netctl/transfer"
 )
 
 const imageID = "sha256:6208ac44bce132d24f5107c569431755b5dab88300045d91ee3b13a989551812"
 
 // world is a dockerd with the containers db and web on one network, and an empty Shoal.
 type world struct {
-	from, to *Host
+	from, to *transfer.Host
 	db, web  *container.InspectResponse
 }
 
 func newWorld() world {
-	from := &Host{Name: dockerd, Socket: "/srv/d/api", Tags: map[string]string{"box:latest": imageID},
+	from := &transfer.Host{Name: transfer.Dockerd, Socket: "/srv/d/api", Tags: map[string]string{"box:latest": imageID},
 		Entrypoints: map[string]bool{imageID: false}, Networks: []network.Inspect{bridge("app", "172.20.0.0/16")},
 		Volumes: []*volume.Volume{{Name: "data", Driver: "local", Mountpoint: "/d/data"}}}
 	for i, name := range []string{"db", "web"} {
@@ -36,7 +38,8 @@ func newWorld() world {
 			NetworkSettings: &container.NetworkSettings{Networks: map[string]*network.EndpointSettings{"app": {}}},
 		})
 	}
-	return world{from, &Host{Name: shoal, Socket: "/run/shoal/shoal.sock"}, &from.Containers[0], &from.Containers[1]}
+	return world{from, &transfer.Host{Name: transfer.Shoal, Socket: "/run/shoal/shoal.sock"}, &from.Containers[0],
+		&from.Containers[1]}
 }
 
 func bridge(name, subnet string) network.Inspect {
@@ -150,7 +153,7 @@ func TestSecretsAreNotPrinted(t *testing.T) {
 
 func TestAnonymousVolumesStayInPlace(t *testing.T) {
 	w := newWorld()
-	w.from.Volumes[0].Labels = map[string]string{anonymousLabel: ""}
+	w.from.Volumes[0].Labels = map[string]string{"com.docker.volume.anonymous": ""}
 	has := []container.MountPoint{{Type: mount.TypeVolume, Name: "data", Destination: "/v"}}
 	w.db.Mounts, w.db.HostConfig.Mounts = has, []mount.Mount{{Type: mount.TypeVolume, Target: "/v/"}}
 	w.web.Mounts, w.web.HostConfig.VolumesFrom = has, []string{"db:ro"}
@@ -177,7 +180,7 @@ func TestNeededContainersStartFirst(t *testing.T) {
 
 func TestAllGoBackThatCameFromDockerd(t *testing.T) {
 	w := newWorld()
-	w.from.Name, w.to.Name, w.to.Containers = shoal, dockerd, newWorld().from.Containers[:1]
+	w.from.Name, w.to.Name, w.to.Containers = transfer.Shoal, transfer.Dockerd, newWorld().from.Containers[:1]
 	w.to.Containers[0].Name = "/" + movedName(*w.db)
 	p, _ := w.plan(t)
 	if len(p.moves()) != 1 || p.moves()[0].name != "db" || len(p.rest) > 0 {

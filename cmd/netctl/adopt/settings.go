@@ -9,16 +9,17 @@ import (
 	"github.com/docker/docker/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/cmd/netctl/transfer"
 	"shoal/control/api/logopts"
 )
 
 // container plans one container, given those that move with it. It changes nothing that the Host has.
 func (p *planner) container(c container.InspectResponse) *move {
-	m := &move{old: c, name: nameOf(c), config: *c.Config, host: *c.HostConfig}
+	m := &move{old: c, name: transfer.NameOf(c), config: *c.Config, host: *c.HostConfig}
 	m.host.ContainerIDFile = ""
-	m.say(same, "name, command, environment, labels, limits, and the files that it wrote outside volumes")
+	m.Add(transfer.Same, "name, command, environment, labels, limits, and the files that it wrote outside volumes")
 	if policy := m.host.RestartPolicy; !policy.IsNone() {
-		m.say(same, "restart policy %s", policy.Name)
+		m.Add(transfer.Same, "restart policy %s", policy.Name)
 	}
 	p.refusals(m)
 	p.image(m)
@@ -31,14 +32,16 @@ func (p *planner) container(c container.InspectResponse) *move {
 	}
 	m.privileges()
 	if m.config.Labels["com.docker.compose.image"] != "" { // a digest, and the daemons show different ones
-		m.say(differs, "the next docker compose up may create it anew, with its volumes and without its other files")
+		m.Add(transfer.Differs, "the next docker compose up may create it anew, with its volumes and without its "+
+			"other files")
 	}
 	if c.State.Running {
-		m.say(differs, "it is stopped and started again: memory, tmpfs mounts and connections are lost")
+		m.Add(transfer.Differs, "it is stopped and started again: memory, tmpfs mounts and connections are lost")
 	} else {
-		m.say(differs, "it does not run, and is not started: its state is created")
+		m.Add(transfer.Differs, "it does not run, and is not started: its state is created")
 	}
-	m.say(differs, "it gets a new id; its logs stay with %s, in the stopped container %s", p.from.Name, movedName(c))
+	m.Add(transfer.Differs, "it gets a new id; its logs stay with %s, in the stopped container %s", p.from.Name,
+		movedName(c))
 	return m
 }
 
@@ -46,22 +49,22 @@ func (p *planner) refusals(m *move) {
 	state := m.old.State
 	switch service := m.config.Labels["com.docker.swarm.service.name"]; {
 	case service != "":
-		m.say(refused, "it is a task of service %s: deploy the service on %s", service, p.to.Name)
+		m.Add(transfer.Stays, "it is a task of service %s: deploy the service on %s", service, p.to.Name)
 	case leftBehind.MatchString(m.name):
-		m.say(refused, "an earlier move has left it behind: docker rename makes it a container like others")
-	case p.to.has(m.name):
-		m.say(refused, "%s has a container of that name: rename one of them", p.to.Name)
+		m.Add(transfer.Stays, "an earlier move has left it behind: docker rename makes it a container like others")
+	case p.to.Has(m.name):
+		m.Add(transfer.Stays, "%s has a container of that name: rename one of them", p.to.Name)
 	case m.host.AutoRemove:
-		m.say(refused, "it was started with --rm, so stopping it would delete its files: start it anew on %s",
+		m.Add(transfer.Stays, "it was started with --rm, so stopping it would delete its files: start it anew on %s",
 			p.to.Name)
 	case state.Paused:
-		m.say(refused, "it is paused: docker unpause it first")
+		m.Add(transfer.Stays, "it is paused: docker unpause it first")
 	case state.Restarting:
-		m.say(refused, "it ends and is restarted again and again: docker stop it first")
+		m.Add(transfer.Stays, "it ends and is restarted again and again: docker stop it first")
 	case state.Dead || state.Status == container.StateRemoving:
-		m.say(refused, "it is being removed: create it anew on %s", p.to.Name)
+		m.Add(transfer.Stays, "it is being removed: create it anew on %s", p.to.Name)
 	case m.host.Privileged && !p.named[m.name]:
-		m.say(refused, "it is privileged, and moves only when it is named: add %s to the command", m.name)
+		m.Add(transfer.Stays, "it is privileged, and moves only when it is named: add %s to the command", m.name)
 	}
 }
 
@@ -86,15 +89,17 @@ func needs(c container.InspectResponse) (refs []string) {
 // daemon understands.
 func (p *planner) others(m *move) {
 	for _, ref := range needs(m.old) {
-		if other, ok := p.from.container(ref); !ok {
-			m.say(refused, "it needs container %s, which is gone: create it anew", ref)
-		} else if !p.moving[nameOf(other)] {
-			m.say(refused, "it has a link to %s or shares a namespace with it: move both together", nameOf(other))
+		if other, ok := p.from.Container(ref); !ok {
+			m.Add(transfer.Stays, "it needs container %s, which is gone: create it anew", ref)
+		} else if !p.moving[transfer.NameOf(other)] {
+			m.Add(transfer.Stays, "it has a link to %s or shares a namespace with it: move both together",
+				transfer.NameOf(other))
 		}
 	}
 	for _, other := range p.staying() {
 		if slices.ContainsFunc(needs(other), func(ref string) bool { return p.nameFor(ref) == m.name }) {
-			m.say(refused, "%s has a link to it or shares a namespace with it: move both together", nameOf(other))
+			m.Add(transfer.Stays, "%s has a link to it or shares a namespace with it: move both together",
+				transfer.NameOf(other))
 		}
 	}
 	byName := func(mode string) string {
@@ -114,15 +119,15 @@ func (p *planner) others(m *move) {
 		}
 		h.Links = append(h.Links, p.nameFor(ref)+":"+path.Base(alias))
 		if p.to.IsShoal() {
-			m.say(differs, "the link to %s gives the name %s, and no environment variables", p.nameFor(ref),
+			m.Add(transfer.Differs, "the link to %s gives the name %s, and no environment variables", p.nameFor(ref),
 				path.Base(alias))
 		}
 	}
 }
 
 func (p *planner) nameFor(ref string) string {
-	if c, ok := p.from.container(ref); ok {
-		return nameOf(c)
+	if c, ok := p.from.Container(ref); ok {
+		return transfer.NameOf(c)
 	}
 	return ref
 }
@@ -130,7 +135,7 @@ func (p *planner) nameFor(ref string) string {
 // staying returns the containers that do not move, without those that earlier moves have left.
 func (p *planner) staying() []container.InspectResponse {
 	return slices.DeleteFunc(slices.Clone(p.from.Containers), func(c container.InspectResponse) bool {
-		return p.moving[nameOf(c)] || leftBehind.MatchString(c.Name)
+		return p.moving[transfer.NameOf(c)] || leftBehind.MatchString(c.Name)
 	})
 }
 
@@ -139,14 +144,15 @@ func (m *move) ports() {
 		for _, b := range m.host.PortBindings[port] {
 			switch {
 			case b.HostPort == "" || b.HostPort == "0" || strings.Contains(b.HostPort, "-"):
-				m.say(differs, "port %s gets its port of the host anew, as at every start", port)
+				m.Add(transfer.Differs, "port %s gets its port of the host anew, as at every start", port)
 			default:
-				m.say(same, "port %s is published at %s", port, strings.TrimPrefix(b.HostIP+":"+b.HostPort, ":"))
+				m.Add(transfer.Same, "port %s is published at %s", port,
+					strings.TrimPrefix(b.HostIP+":"+b.HostPort, ":"))
 			}
 		}
 	}
 	if m.host.PublishAllPorts {
-		m.say(differs, "exposed ports get their ports of the host anew, as at every start")
+		m.Add(transfer.Differs, "exposed ports get their ports of the host anew, as at every start")
 	}
 }
 
@@ -154,21 +160,23 @@ func (m *move) ports() {
 func (m *move) fitToShoal() {
 	h := &m.host
 	if h.Runtime != "" && h.Runtime != "runc" && h.Runtime != "io.containerd.runc.v2" {
-		m.say(refused, "it runs with %s, and Shoal has runc only: create it anew without --runtime", h.Runtime)
+		m.Add(transfer.Stays, "it runs with %s, and Shoal has runc only: create it anew without --runtime", h.Runtime)
 	}
 	h.Runtime = ""
 	if h.CPURealtimePeriod|h.CPURealtimeRuntime != 0 {
-		m.say(refused, "Shoal has no real-time limits: create it anew without --cpu-rt-period and --cpu-rt-runtime")
+		m.Add(transfer.Stays, "Shoal has no real-time limits: create it anew without --cpu-rt-period and "+
+			"--cpu-rt-runtime")
 	}
 	if h.OomKillDisable != nil && *h.OomKillDisable {
-		m.say(differs, "--oom-kill-disable is left out: cgroup v2 has no such setting")
+		m.Add(transfer.Differs, "--oom-kill-disable is left out: cgroup v2 has no such setting")
 	}
 	if h.MemorySwappiness != nil && *h.MemorySwappiness != -1 {
-		m.say(differs, "--memory-swappiness is left out: cgroup v2 has no such setting")
+		m.Add(transfer.Differs, "--memory-swappiness is left out: cgroup v2 has no such setting")
 	}
 	h.OomKillDisable, h.MemorySwappiness = nil, nil
 	if _, err := logopts.LimitsOf(&swarm.Driver{Name: h.LogConfig.Type, Options: h.LogConfig.Config}); err != nil {
-		m.say(differs, "its output goes to Shoal's usual log files: Shoal lacks the log driver %s, or one of its "+
+		m.Add(transfer.Differs, "its output goes to Shoal's usual log files: Shoal lacks the log driver %s, or one "+
+			"of its "+
 			"options", h.LogConfig.Type)
 		h.LogConfig = container.LogConfig{}
 	}
@@ -180,7 +188,7 @@ func (m *move) fitToShoal() {
 			name == "label" && value == "disable":
 			h.SecurityOpt = append(h.SecurityOpt, option)
 		default:
-			m.say(refused, "Shoal does not have its --security-opt %s: create it anew without", name)
+			m.Add(transfer.Stays, "Shoal does not have its --security-opt %s: create it anew without", name)
 		}
 	}
 }
@@ -212,20 +220,20 @@ func (m *move) privileges() {
 		{h.MaskedPaths != nil && len(h.MaskedPaths) == 0 && !h.Privileged, "--security-opt systempaths=unconfined"},
 	} {
 		if p.has {
-			m.say(privilege, "%s", p.text)
+			m.Add(transfer.Privilege, "%s", p.text)
 		}
 	}
 	for _, d := range h.Devices {
-		m.say(privilege, "--device %s", d.PathOnHost)
+		m.Add(transfer.Privilege, "--device %s", d.PathOnHost)
 	}
 	for _, rule := range h.DeviceCgroupRules {
-		m.say(privilege, "--device-cgroup-rule %s", rule)
+		m.Add(transfer.Privilege, "--device-cgroup-rule %s", rule)
 	}
 	for _, option := range h.SecurityOpt {
 		if name, value := splitOption(option); value == "unconfined" || value == "disable" {
-			m.say(privilege, "--security-opt %s=%s", name, value)
+			m.Add(transfer.Privilege, "--security-opt %s=%s", name, value)
 		} else if name == "seccomp" && value != "builtin" {
-			m.say(privilege, "--security-opt seccomp with a profile of its own")
+			m.Add(transfer.Privilege, "--security-opt seccomp with a profile of its own")
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package adopt
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -8,24 +9,6 @@ import (
 	"github.com/docker/docker/api/types/network"
 	dockerspec "github.com/moby/docker-image-spec/specs-go/v1"
 )
-
-// TestUnknownField checks that a field of a newer dockerd blocks a service only if the field is set.
-func TestUnknownField(t *testing.T) {
-	for resources, want := range map[string]string{
-		`{"Limits": {}, "Reservations": {}, "MemorySwappiness": null}`:       "", // Docker 29.0 and 29.1
-		`{"MemorySwappiness": -1, "SwapBytes": null}`:                        "",
-		`{"Limits": {"MemoryBytes": 9223372036854775807, "Future": null}}`:   "",
-		`{"Reservations": {"GenericResources": [{"Future": null}]}}`:         "",
-		`{"MemorySwappiness": 0}`:                                            `"MemorySwappiness"`,
-		`{"MemorySwappiness": null, "SwapBytes": -1}`:                        `"SwapBytes"`,
-		`{"Reservations": {"GenericResources": [{"Future": {"Count": 1}}]}}`: `"Future"`,
-	} {
-		service := `{"ID": "x", "Spec": {"Name": "web", "TaskTemplate": {"Resources": ` + resources + `}}}`
-		if got := unknownField([]byte(service)); got != want {
-			t.Errorf("%s: got %q, want %q", resources, got, want)
-		}
-	}
-}
 
 // TestImageWithDifferentIDs covers the containerd image store, where an ID is the digest of the manifest or index.
 func TestImageWithDifferentIDs(t *testing.T) {
@@ -65,7 +48,8 @@ func TestOnlyChosenMACAddressesMove(t *testing.T) {
 		w.db.NetworkSettings.Networks[c.network] = &network.EndpointSettings{MacAddress: c.shown}
 		w.db.Config.MacAddress = c.config //nolint:staticcheck // dockerd reports the chosen address only here
 		p, text := w.plan(t, "db")
-		got := find(p.containers[0].endpoints, func(e endpoint) bool { return e.network == c.network })
+		all := p.containers[0].endpoints
+		got := all[slices.IndexFunc(all, func(e endpoint) bool { return e.network == c.network })]
 		if got.settings.MacAddress != c.want || strings.Contains(text, "another MAC address") != c.reported {
 			t.Errorf("%s: got %q, want %q: %s", c.name, got.settings.MacAddress, c.want, text)
 		}

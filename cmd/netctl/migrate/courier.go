@@ -1,8 +1,6 @@
-package adopt
+package migrate
 
 import (
-	"archive/tar"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,53 +10,25 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/image"
 	"github.com/docker/docker/api/types/mount"
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
 	"github.com/docker/docker/pkg/stdcopy"
 
+	"shoal/cmd/netctl/transfer"
 	"shoal/control/api/labels"
 )
 
 // Volumes and images belong to nodes, and a manager's API does not show them. The courier is a global service of Shoal
 // that has both sockets of its node. A connection to one is a docker exec in its task, so it travels over the mutual
 // TLS between Shoal's nodes and needs no port. The service's name also keeps a second migration out.
-const (
-	courierName = "netctl-migrate"
-	// programPath is where the image of netctl has the program.
-	programPath = "/netctl"
-	// HelperCommand is the command of netctl that its own containers run: with "wait", or with "send" for SendSecrets.
-	HelperCommand = "migrate-helper"
-)
+const courierName = "netctl-migrate"
 
 // machine has the two daemons of one node.
 type machine struct {
 	name           string
 	dockerd, shoal client.APIClient
-}
-
-// programImage returns the name of an image that has only the program, and gives it to the daemon.
-func programImage(ctx context.Context, c client.APIClient, program []byte) (string, error) {
-	name := ownImages + "netctl-" + short(digestOf(program))
-	if _, err := c.ImageInspect(ctx, name); !errdefs.IsNotFound(err) {
-		return name, err
-	}
-	var layer bytes.Buffer
-	out := tar.NewWriter(&layer)
-	err := out.WriteHeader(&tar.Header{Name: path.Base(programPath), Mode: 0o755, Size: int64(len(program))})
-	if err == nil {
-		_, err = out.Write(program)
-	}
-	if err := errors.Join(err, out.Close()); err != nil {
-		return "", err
-	}
-	answer, err := c.ImageImport(ctx, image.ImportSource{Source: &layer, SourceName: "-"}, name, image.ImportOptions{})
-	if err != nil {
-		return "", fmt.Errorf("make an image of netctl: %w", err)
-	}
-	return name, awaitMessages(answer)
 }
 
 // pinned returns an image's name with the digest that it has on a node of Shoal, so that no registry is asked for it.
@@ -78,7 +48,7 @@ func courierSpec(image, socket string) swarm.ServiceSpec {
 	spec.Name, spec.Labels = courierName, map[string]string{labels.Socket: labels.OwnSocket}
 	spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: network.NetworkNone}}
 	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{
-		Image: image, Command: []string{programPath, HelperCommand, "wait"}, ReadOnly: true,
+		Image: image, Command: []string{transfer.ProgramPath, transfer.HelperCommand, "wait"}, ReadOnly: true,
 		Mounts: []mount.Mount{
 			{Type: mount.TypeBind, Source: "/run/docker.sock", Target: "/shoal.sock"},
 			// With the label, a mount of dockerd's socket itself would be Shoal's too.
@@ -91,14 +61,14 @@ func courierSpec(image, socket string) swarm.ServiceSpec {
 
 // startCourier creates the courier, and returns what removes it.
 func (a *migrator) startCourier(ctx context.Context) (remove func(context.Context) error, err error) {
-	name, err := programImage(ctx, a.Shoal, a.Program)
+	name, err := transfer.ProgramImage(ctx, a.Shoal, a.Program)
 	if err == nil {
 		name, err = pinned(ctx, a.Shoal, name)
 	}
 	if err != nil {
 		return nil, err
 	}
-	err = whole(ctx, func(ctx context.Context) error {
+	err = transfer.Whole(ctx, func(ctx context.Context) error {
 		made, err := a.Shoal.ServiceCreate(ctx, courierSpec(name, a.NodeSocket), swarm.ServiceCreateOptions{})
 		a.courier = made.ID
 		return err
@@ -177,11 +147,11 @@ func (node *machine) check(ctx context.Context, oldID string) error {
 	return nil
 }
 
-func (node *machine) read(ctx context.Context) (theirs, own *Host, err error) {
-	if theirs, err = Read(ctx, node.dockerd); err != nil {
+func (node *machine) read(ctx context.Context) (theirs, own *transfer.Host, err error) {
+	if theirs, err = transfer.Read(ctx, node.dockerd); err != nil {
 		return nil, nil, err
 	}
-	own, err = Read(ctx, node.shoal)
+	own, err = transfer.Read(ctx, node.shoal)
 	return theirs, own, err
 }
 
@@ -189,7 +159,8 @@ func (node *machine) read(ctx context.Context) (theirs, own *Host, err error) {
 func tunnel(shoal client.APIClient, containerID, socket string) (client.APIClient, error) {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		exec, err := shoal.ContainerExecCreate(ctx, containerID, container.ExecOptions{AttachStdin: true,
-			AttachStdout: true, Cmd: []string{programPath, "--host", "unix://" + socket, "system", "dial-stdio"}})
+			AttachStdout: true, Cmd: []string{transfer.ProgramPath, "--host", "unix://" + socket, "system",
+				"dial-stdio"}})
 		if err != nil {
 			return nil, err
 		}

@@ -1,4 +1,4 @@
-package adopt
+package migrate
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
 
+	"shoal/cmd/netctl/transfer"
 	"shoal/internal/wait"
 )
 
@@ -31,11 +32,11 @@ type Means struct {
 	Patience time.Duration
 }
 
-// migrator carries out one migration. Its applier has the two managers, and the steps to take back.
+// migrator carries out one migration. Its Mover has the two managers, and the steps to take back.
 type migrator struct {
-	applier
+	transfer.Mover
 	Means
-	plan *Migration
+	plan *Plan
 	// courier is the id of that service, and machines has the nodes that it reaches, by host name.
 	courier  string
 	machines map[string]*machine
@@ -43,21 +44,21 @@ type migrator struct {
 
 // Apply moves the services of the plan, group by group, and tells out of its steps. If a group fails, or when ctx ends,
 // that group goes on where it was, and no further one moves.
-func (p *Migration) Apply(ctx context.Context, means Means, out io.Writer) error {
-	if p.machines.stays() {
+func (p *Plan) Apply(ctx context.Context, means Means, out io.Writer) error {
+	if p.machines.Blocked() {
 		return errors.New("nothing has moved: see the lines with stays below nodes")
 	}
-	a := &migrator{applier: applier{from: means.Dockerd, to: means.Shoal, out: out}, Means: means, plan: p,
+	a := &migrator{Mover: transfer.Mover{From: means.Dockerd, To: means.Shoal, Out: out}, Means: means, plan: p,
 		machines: map[string]*machine{}}
 	if !p.to.IsShoal() {
-		a.from, a.to = a.to, a.from
+		a.From, a.To = a.To, a.From
 	}
 	removeCourier, err := a.startCourier(ctx)
 	if err != nil {
 		return err
 	}
 	err = a.migrate(ctx)
-	if left := whole(ctx, removeCourier); left != nil {
+	if left := transfer.Whole(ctx, removeCourier); left != nil {
 		err = errors.Join(err, fmt.Errorf("left for you to do: netctl service rm %s: %w", courierName, left))
 	}
 	return err
@@ -79,20 +80,21 @@ func (a *migrator) migrate(ctx context.Context) error {
 	began := time.Now()
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
-			return a.takeBack(ctx, err, "nothing has moved: the services are with "+a.plan.from.Name+" as before")
+			return a.TakeBack(ctx, err, "nothing has moved: the services are with "+a.plan.from.Name+" as before")
 		}
 	}
-	a.tell("prepared in %s", since(began))
+	a.Tell("prepared in %s", since(began))
 	for _, group := range a.plan.groups() {
 		var names []string
 		for _, m := range group {
 			names = append(names, m.name)
 		}
-		began, a.undo = time.Now(), nil
+		began = time.Now()
+		a.Commit()
 		if err := a.handOver(ctx, group); err != nil {
-			return a.takeBack(ctx, err, "with "+a.plan.from.Name+" as before: "+strings.Join(names, ", "))
+			return a.TakeBack(ctx, err, "with "+a.plan.from.Name+" as before: "+strings.Join(names, ", "))
 		}
-		a.tell("moved to %s in %s: %s", a.plan.to.Name, since(began), strings.Join(names, ", "))
+		a.Tell("moved to %s in %s: %s", a.plan.to.Name, since(began), strings.Join(names, ", "))
 	}
 	return nil
 }
@@ -157,7 +159,7 @@ func retry(update func() error) (err error) {
 
 // until asks until nothing lacks any more. After patience, what lacks is the error.
 func (a *migrator) until(ctx context.Context, patience time.Duration, ask func() (lacks string, err error)) error {
-	for deadline := time.Now().Add(patience); ; wait.Sleep(ctx, pollEvery) {
+	for deadline := time.Now().Add(patience); ; wait.Sleep(ctx, transfer.PollEvery) {
 		lacks, err := ask()
 		if err != nil || lacks == "" {
 			return err
@@ -181,7 +183,7 @@ func lastWords(tasks []swarm.Task) (text string) {
 	var newest time.Time
 	for _, t := range tasks {
 		if t.Status.Err != "" && !t.Status.Timestamp.Before(newest) {
-			newest, text = t.Status.Timestamp, ": "+printable(t.Status.Err)
+			newest, text = t.Status.Timestamp, ": "+transfer.Printable(t.Status.Err)
 		}
 	}
 	return text

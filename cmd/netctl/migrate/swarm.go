@@ -1,4 +1,4 @@
-package adopt
+package migrate
 
 import (
 	"bytes"
@@ -12,6 +12,8 @@ import (
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
+
+	"shoal/cmd/netctl/transfer"
 )
 
 // servicesMax bounds the services of one swarm. It is also Shoal's limit.
@@ -19,7 +21,7 @@ const servicesMax = 10000
 
 // Swarm is what a manager knows: its own machine, and the objects of its swarm.
 type Swarm struct {
-	*Host
+	*transfer.Host
 	Services []swarm.Service
 	Tasks    []swarm.Task
 	Nodes    []swarm.Node
@@ -32,12 +34,12 @@ type Swarm struct {
 }
 
 // ReadSwarm asks a manager what its swarm has. It changes nothing.
-func ReadSwarm(ctx context.Context, c client.APIClient, h *Host) (*Swarm, error) {
+func ReadSwarm(ctx context.Context, c client.APIClient, h *transfer.Host) (*Swarm, error) {
 	if !h.Swarm.ControlAvailable {
 		return nil, fmt.Errorf("%s at %s is no manager of a swarm: run the command on a machine that is a manager of "+
 			"both swarms", h.Name, h.Socket)
 	}
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	ctx, cancel := context.WithTimeout(ctx, transfer.ReadTimeout)
 	defer cancel()
 	s := &Swarm{Host: h, Unknown: map[string]string{}}
 	var errs [5]error

@@ -1,4 +1,4 @@
-package adopt
+package migrate
 
 import (
 	"path"
@@ -12,6 +12,7 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	apiswarm "github.com/moby/moby/api/types/swarm"
 
+	"shoal/cmd/netctl/transfer"
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/scheduler/constraint"
@@ -19,7 +20,7 @@ import (
 
 // serviceMove is the plan for one service.
 type serviceMove struct {
-	report
+	transfer.Report
 	name string
 	// there is set if the service is in the other swarm already.
 	there bool
@@ -40,34 +41,36 @@ type serviceMove struct {
 }
 
 // forth plans the move of one of dockerd's services to Shoal.
-func (p *Migration) forth(m *serviceMove, s swarm.Service) {
+func (p *Plan) forth(m *serviceMove, s swarm.Service) {
 	twin := p.to.service(m.name)
 	switch mode := s.Spec.Mode; {
 	case isParked(&s) && twin != nil && !isParked(twin):
 		m.there = true
 	case isParked(&s):
-		m.say(refused, "it is parked, and Shoal does not run it: netctl migrate --undo %s starts it again", m.name)
+		m.Add(transfer.Stays, "it is parked, and Shoal does not run it: netctl migrate --undo %s starts it again",
+			m.name)
 	case twin != nil && !isParked(twin) && !inHandover(twin):
-		m.say(refused, "Shoal has a service of that name: remove one of the two")
+		m.Add(transfer.Stays, "Shoal has a service of that name: remove one of the two")
 	case s.Spec.TaskTemplate.ContainerSpec == nil:
-		m.say(refused, "it runs a plugin: install that on each node with docker plugin install")
+		m.Add(transfer.Stays, "it runs a plugin: install that on each node with docker plugin install")
 	case mode.ReplicatedJob != nil || mode.GlobalJob != nil:
-		m.say(refused, "it is a job, which would run again: create it on Shoal when it is due")
+		m.Add(transfer.Stays, "it is a job, which would run again: create it on Shoal when it is due")
 	case p.from.Unknown[m.name] != "":
-		m.say(refused, "netctl does not know its field %s, and would lose it: deploy it on Shoal from its file",
+		m.Add(transfer.Stays, "netctl does not know its field %s, and would lose it: deploy it on Shoal from its file",
 			p.from.Unknown[m.name])
 	case s.UpdateStatus != nil && (s.UpdateStatus.State == swarm.UpdateStateUpdating ||
 		s.UpdateStatus.State == swarm.UpdateStateRollbackStarted):
-		m.say(refused, "it is being updated: wait until that has ended")
+		m.Add(transfer.Stays, "it is being updated: wait until that has ended")
 	default:
 		m.old, m.spec, m.nodes = &s, asWritten(withChosenPorts(s)), p.from.running(p.from.Tasks, s.ID)
-		m.say(same, "command, environment, labels, limits, health check, and the rules for restarts and updates")
-		m.say(same, "image %s, from its registry or else from a node that has it",
+		m.Add(transfer.Same, "command, environment, labels, limits, health check, and the rules for restarts and "+
+			"updates")
+		m.Add(transfer.Same, "image %s, from its registry or else from a node that has it",
 			strings.Split(s.Spec.TaskTemplate.ContainerSpec.Image, "@")[0])
 		p.references(m)
 		p.handover(m)
 		m.gains()
-		m.say(differs, "tasks get new ids and addresses; their logs and the files outside volumes are gone")
+		m.Add(transfer.Differs, "tasks get new ids and addresses; their logs and the files outside volumes are gone")
 	}
 }
 
@@ -86,7 +89,7 @@ func asWritten(spec swarm.ServiceSpec) swarm.ServiceSpec {
 }
 
 // back plans the return of a service to dockerd, which still has its definition.
-func (p *Migration) back(m *serviceMove, s swarm.Service) {
+func (p *Plan) back(m *serviceMove, s swarm.Service) {
 	twin := p.from.service(m.name)
 	if m.there = !isParked(&s) && !inHandover(twin); m.there {
 		return
@@ -95,7 +98,7 @@ func (p *Migration) back(m *serviceMove, s swarm.Service) {
 	if isParked(&s) {
 		var err error
 		if m.spec, m.nodes, err = unparked(s.Spec); err != nil {
-			m.say(refused, "%v: remove the service from Shoal, and deploy it on dockerd from its file", err)
+			m.Add(transfer.Stays, "%v: remove the service from Shoal, and deploy it on dockerd from its file", err)
 			return
 		}
 	}
@@ -105,28 +108,29 @@ func (p *Migration) back(m *serviceMove, s swarm.Service) {
 			m.nodes = now
 		}
 	}
-	m.say(differs, "it gets the definition that it had on dockerd, without the changes that were made on Shoal")
+	m.Add(transfer.Differs, "it gets the definition that it had on dockerd, without the changes that were made on "+
+		"Shoal")
 	p.handover(m)
 }
 
 // references puts names in place of the ids that only dockerd's swarm knows.
-func (p *Migration) references(m *serviceMove) {
+func (p *Plan) references(m *serviceMove) {
 	networks := slices.Clone(attachments(m.spec))
 	m.networks = p.from.sharedNetworks(m.spec)
 	for i, a := range networks {
 		n := p.from.networkOf(a.Target)
 		if networks[i].Target = n.Name; n.Name != network.NetworkHost {
-			p.planNetwork(&m.report, n)
+			p.planNetwork(&m.Report, n)
 		}
 	}
 	m.spec.TaskTemplate.Networks = networks
 	m.spec.Networks = nil //nolint:staticcheck // services of old clients have them here
 	c := m.spec.TaskTemplate.ContainerSpec
 	for _, ref := range c.Secrets {
-		p.planSecret(&m.report, ref.SecretName)
+		p.planSecret(&m.Report, ref.SecretName)
 	}
 	for _, ref := range c.Configs {
-		p.planConfig(&m.report, ref.ConfigName)
+		p.planConfig(&m.Report, ref.ConfigName)
 	}
 	constraints := constraintsOf(m.spec)
 	for i, text := range constraints {
@@ -136,7 +140,7 @@ func (p *Migration) references(m *serviceMove) {
 		}
 		if name := p.from.hostnameOf(parsed[0].Value); name != "" {
 			constraints[i] = onNode(name, !parsed[0].Not)
-			m.say(differs, "its constraint %s becomes %s: nodes have other ids", text, constraints[i])
+			m.Add(transfer.Differs, "its constraint %s becomes %s: nodes have other ids", text, constraints[i])
 			m.spec = withConstraints(m.spec, constraints)
 		}
 	}
@@ -150,16 +154,16 @@ func onNode(name string, wanted bool) string {
 }
 
 // handover decides whether the service may run in both swarms for a moment, and where its tasks must be.
-func (p *Migration) handover(m *serviceMove) {
+func (p *Plan) handover(m *serviceMove) {
 	m.stopFirst = p.choice.StopFirst
 	for _, port := range portsOf(m.spec) {
 		if port.PublishMode == swarm.PortConfigPublishModeHost {
 			m.bound = "its ports are"
 		}
 		if port.PublishedPort == 0 {
-			m.say(differs, "port %d/%s is published at new numbers", port.TargetPort, port.Protocol)
+			m.Add(transfer.Differs, "port %d/%s is published at new numbers", port.TargetPort, port.Protocol)
 		} else {
-			m.say(same, "port %d/%s is published at %d", port.TargetPort, port.Protocol, port.PublishedPort)
+			m.Add(transfer.Same, "port %d/%s is published at %d", port.TargetPort, port.Protocol, port.PublishedPort)
 		}
 	}
 	if slices.ContainsFunc(attachments(m.spec), func(a swarm.NetworkAttachmentConfig) bool {
@@ -172,10 +176,12 @@ func (p *Migration) handover(m *serviceMove) {
 		p.mount(m, x)
 	}
 	if m.stopFirst {
-		m.say(differs, "it is away for a moment: it starts on %s once it has stopped on %s", p.to.Name, p.from.Name)
+		m.Add(transfer.Differs, "it is away for a moment: it starts on %s once it has stopped on %s", p.to.Name,
+			p.from.Name)
 		p.checkTasks(m)
 	} else {
-		m.say(same, "it stays in service: it runs in both swarms for some seconds, and then its ports change hands")
+		m.Add(transfer.Same, "it stays in service: it runs in both swarms for some seconds, and then its ports "+
+			"change hands")
 	}
 	p.place(m)
 }
@@ -196,33 +202,35 @@ func (m *serviceMove) mounts() []mount.Mount {
 // byID matches templates whose value is another in the other swarm.
 var byID = regexp.MustCompile(`\.(Node\.ID|Service\.ID|Task\.ID|Task\.Name)\b`)
 
-func (p *Migration) mount(m *serviceMove, x mount.Mount) {
+func (p *Plan) mount(m *serviceMove, x mount.Mount) {
 	switch {
 	case x.Type == mount.TypeTmpfs:
 	case x.Type == mount.TypeCluster:
-		m.say(refused, "%s is a cluster volume: create that on Shoal, and deploy the service there", x.Target)
+		m.Add(transfer.Stays, "%s is a cluster volume: create that on Shoal, and deploy the service there", x.Target)
 	case byID.MatchString(x.Source):
-		m.say(refused, "the name of its mount %s has an id in it, which changes: use {{.Node.Hostname}} or "+
+		m.Add(transfer.Stays, "the name of its mount %s has an id in it, which changes: use {{.Node.Hostname}} or "+
 			"{{.Service.Name}}", x.Source)
 	case strings.Contains(x.Source, ".Task.Slot") && len(distinct(m.nodes)) > 1:
-		m.say(refused, "its mount %s belongs to a slot, and slots may get other nodes: make a service of each slot",
+		m.Add(transfer.Stays, "its mount %s belongs to a slot, and slots may get other nodes: make a service of each "+
+			"slot",
 			x.Source)
 	case x.Type == mount.TypeBind && path.Base(x.Source) == "docker.sock":
-		m.say(privilege, "mounts %s, and so commands the host: it sees dockerd while that runs, and with the label "+
+		m.Add(transfer.Privilege, "mounts %s, and so commands the host: it sees dockerd while that runs, and with "+
+			"the label "+
 			"%s=%s Shoal", x.Source, labels.Socket, labels.OwnSocket)
 	case x.Type == mount.TypeBind && x.ReadOnly:
-		m.say(privilege, "mounts %s of the host at %s, read-only", x.Source, x.Target)
+		m.Add(transfer.Privilege, "mounts %s of the host at %s, read-only", x.Source, x.Target)
 	case x.Type == mount.TypeBind:
 		m.stopFirst, m.bound = true, "its data are"
-		m.say(privilege, "mounts %s of the host at %s, to write", x.Source, x.Target)
+		m.Add(transfer.Privilege, "mounts %s of the host at %s, to write", x.Source, x.Target)
 	case x.Source == "":
-		m.say(differs, "its volume at %s has no name, and begins empty as in every new task", x.Target)
+		m.Add(transfer.Differs, "its volume at %s has no name, and begins empty as in every new task", x.Target)
 	case isRemote(x):
 		m.stopFirst = m.stopFirst || !x.ReadOnly
-		m.say(same, "volume %s, with its driver and options", x.Source)
+		m.Add(transfer.Same, "volume %s, with its driver and options", x.Source)
 	default:
 		m.stopFirst, m.bound = m.stopFirst || !x.ReadOnly, "its data are"
-		m.say(same, "volume %s, in place on its nodes", x.Source)
+		m.Add(transfer.Same, "volume %s, in place on its nodes", x.Source)
 	}
 }
 
@@ -233,18 +241,18 @@ func isRemote(x mount.Mount) bool {
 }
 
 // checkTasks refuses a service of which nobody knows whether it still writes, or where its data are.
-func (p *Migration) checkTasks(m *serviceMove) {
+func (p *Plan) checkTasks(m *serviceMove) {
 	if m.old == nil {
 		return
 	}
 	if slices.ContainsFunc(p.from.Tasks, func(t swarm.Task) bool {
 		return t.ServiceID == m.old.ID && alive(t) && p.from.hostnameOf(t.NodeID) == ""
 	}) {
-		m.say(refused, "a task is on a node that is down, and may still write: start that node, or remove it")
+		m.Add(transfer.Stays, "a task is on a node that is down, and may still write: start that node, or remove it")
 	}
 	if r := m.spec.Mode.Replicated; p.to.IsShoal() && m.bound != "" && r != nil && r.Replicas != nil &&
 		uint64(len(m.nodes)) < *r.Replicas {
-		m.say(refused, "only %d of its %d tasks run, so it is not known where %s: repair it, or scale it down",
+		m.Add(transfer.Stays, "only %d of its %d tasks run, so it is not known where %s: repair it, or scale it down",
 			len(m.nodes), *r.Replicas, m.bound)
 	}
 }
@@ -252,7 +260,7 @@ func (p *Migration) checkTasks(m *serviceMove) {
 func distinct(sorted []string) []string { return slices.Compact(slices.Clone(sorted)) }
 
 // eligible returns the nodes of the other swarm on which the service may run.
-func (p *Migration) eligible(spec swarm.ServiceSpec) (names []string) {
+func (p *Plan) eligible(spec swarm.ServiceSpec) (names []string) {
 	for _, n := range p.nodes {
 		var x api.Node
 		x.ID, x.Description.Hostname, x.Status.Addr, x.Spec.Labels = n.ID, hostname(n), n.Status.Addr, n.Spec.Labels
@@ -268,18 +276,19 @@ func (p *Migration) eligible(spec swarm.ServiceSpec) (names []string) {
 }
 
 // place keeps the tasks on the nodes that have their data or their ports.
-func (p *Migration) place(m *serviceMove) {
+func (p *Plan) place(m *serviceMove) {
 	may, has := p.eligible(m.spec), distinct(m.nodes)
 	if len(has) == 0 {
 		if m.bound != "" {
-			m.say(differs, "no task runs: before one does, constrain it to the nodes where %s", m.bound)
+			m.Add(transfer.Differs, "no task runs: before one does, constrain it to the nodes where %s", m.bound)
 		}
 		return
 	}
 	lacking := slices.DeleteFunc(slices.Clone(has), func(n string) bool { return slices.Contains(may, n) })
 	global := m.spec.Mode.Global != nil
 	if len(may) == 0 || len(lacking) > 0 && (m.bound != "" || global) {
-		m.say(refused, "it could not run on %s with %s: see that the node is ready and active there, and has the role "+
+		m.Add(transfer.Stays, "it could not run on %s with %s: see that the node is ready and active there, and has "+
+			"the role "+
 			"and the labels for %v", strings.Join(lacking, ", "), p.to.Name, constraintsOf(m.spec))
 		return
 	}
@@ -294,7 +303,7 @@ func (p *Migration) place(m *serviceMove) {
 		}
 	}
 	m.spec = withConstraints(m.spec, append(constraintsOf(m.spec), added...))
-	m.say(differs, "it gets the constraint %s, because %s on %s: write that into its stack file before you "+
+	m.Add(transfer.Differs, "it gets the constraint %s, because %s on %s: write that into its stack file before you "+
 		"deploy", strings.Join(added, " and "), m.bound, strings.Join(has, ", "))
 }
 
@@ -304,9 +313,10 @@ func (m *serviceMove) gains() {
 	if slices.ContainsFunc(ports, func(p swarm.PortConfig) bool {
 		return p.PublishMode != swarm.PortConfigPublishModeHost
 	}) {
-		m.say(better, "it sees the addresses of its clients; the label %s=nat hides them as before", labels.Source)
+		m.Add(transfer.Better, "it sees the addresses of its clients; the label %s=nat hides them as before",
+			labels.Source)
 	}
 	if len(ports) > 0 && m.spec.TaskTemplate.ContainerSpec.Healthcheck == nil {
-		m.say(better, "a new task gets traffic only once it accepts connections")
+		m.Add(transfer.Better, "a new task gets traffic only once it accepts connections")
 	}
 }

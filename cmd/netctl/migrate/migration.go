@@ -1,4 +1,11 @@
-package adopt
+// Package migrate implements netctl migrate, which moves services between a Docker swarm and a Shoal cluster on the
+// same hosts, in either direction. ReadSwarm reads a cluster's state, Decide computes a Plan and sends no requests, and
+// Plan.Apply executes the plan. If a group of services fails to move, that group is rolled back.
+//
+// The package uses only the Docker API. It reaches the daemons of other nodes through a temporary global service. It
+// never removes a migrated service: the service stays in the source cluster without tasks or ports ("parked"), and a
+// label records what is needed to restore it.
+package migrate
 
 import (
 	"fmt"
@@ -9,20 +16,22 @@ import (
 
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
+
+	"shoal/cmd/netctl/transfer"
 )
 
-// ServiceChoice says which services are to move, and how.
-type ServiceChoice struct {
+// Choice says which services are to move, and how.
+type Choice struct {
 	// Names move together. Without any, all services move, and those together that share a network.
 	Names []string
 	// StopFirst keeps also services without data from running in both swarms at once.
 	StopFirst bool
 }
 
-// Migration is what a move of services does: from dockerd's swarm to Shoal's, or back.
-type Migration struct {
+// Plan is what a move of services does: from dockerd's swarm to Shoal's, or back.
+type Plan struct {
 	from, to *Swarm
-	choice   ServiceChoice
+	choice   Choice
 	services []*serviceMove
 	// The other swarm lacks these, by name.
 	networks map[string]network.CreateOptions
@@ -31,13 +40,13 @@ type Migration struct {
 	// nodes are the ready nodes of the other swarm, as they will be.
 	nodes []swarm.Node
 	// machines says what holds for all services, and rest what becomes of objects that none of them has.
-	machines, rest report
+	machines, rest transfer.Report
 }
 
-// DecideMigration plans a move of services. It returns an error if a name is no service's. Services that cannot move
+// Decide plans a move of services. It returns an error if a name is no service's. Services that cannot move
 // are in the plan, with the reasons.
-func DecideMigration(from, to *Swarm, choice ServiceChoice) (*Migration, error) {
-	p := &Migration{from: from, to: to, choice: choice, nodes: to.readyNodes(),
+func Decide(from, to *Swarm, choice Choice) (*Plan, error) {
+	p := &Plan{from: from, to: to, choice: choice, nodes: to.readyNodes(),
 		networks: map[string]network.CreateOptions{}, secrets: map[string]swarm.Secret{},
 		configs: map[string]swarm.Config{}}
 	old := p.dockerd()
@@ -69,14 +78,14 @@ func DecideMigration(from, to *Swarm, choice ServiceChoice) (*Migration, error) 
 	return p, nil
 }
 
-func (p *Migration) dockerd() *Swarm {
+func (p *Plan) dockerd() *Swarm {
 	if p.from.IsShoal() {
 		return p.to
 	}
 	return p.from
 }
 
-func (p *Migration) shoal() *Swarm {
+func (p *Plan) shoal() *Swarm {
 	if p.to.IsShoal() {
 		return p.to
 	}
@@ -85,7 +94,7 @@ func (p *Migration) shoal() *Swarm {
 
 // Check lets Shoal judge each definition, without the objects that it does not have yet. refusal returns Shoal's
 // reason against one, "" if there is none. Such a service stays.
-func (p *Migration) Check(refusal func(swarm.ServiceSpec) (string, error)) error {
+func (p *Plan) Check(refusal func(swarm.ServiceSpec) (string, error)) error {
 	if !p.to.IsShoal() {
 		return nil
 	}
@@ -93,26 +102,26 @@ func (p *Migration) Check(refusal func(swarm.ServiceSpec) (string, error)) error
 		spec, c := m.spec, *m.spec.TaskTemplate.ContainerSpec
 		c.Secrets, c.Configs, spec.TaskTemplate.ContainerSpec = nil, nil, &c
 		spec.TaskTemplate.Networks = slices.DeleteFunc(slices.Clone(spec.TaskTemplate.Networks),
-			func(a swarm.NetworkAttachmentConfig) bool { return p.to.network(a.Target) == nil })
+			func(a swarm.NetworkAttachmentConfig) bool { return p.to.Network(a.Target) == nil })
 		why, err := refusal(spec)
 		if err != nil {
 			return fmt.Errorf("let Shoal check service %s: %w", m.name, err)
 		}
 		if why != "" {
-			m.say(refused, "%s", why)
+			m.Add(transfer.Stays, "%s", why)
 		}
 	}
 	return nil
 }
 
-func (p *Migration) moves() []*serviceMove {
-	return slices.DeleteFunc(slices.Clone(p.services), func(m *serviceMove) bool { return m.there || m.stays() })
+func (p *Plan) moves() []*serviceMove {
+	return slices.DeleteFunc(slices.Clone(p.services), func(m *serviceMove) bool { return m.there || m.Blocked() })
 }
 
 // Staying returns the names of the chosen services that cannot move.
-func (p *Migration) Staying() (names []string) {
+func (p *Plan) Staying() (names []string) {
 	for _, m := range p.services {
-		if m.stays() {
+		if m.Blocked() {
 			names = append(names, m.name)
 		}
 	}
@@ -120,7 +129,7 @@ func (p *Migration) Staying() (names []string) {
 }
 
 // groups returns the services that move together.
-func (p *Migration) groups() (groups [][]*serviceMove) {
+func (p *Plan) groups() (groups [][]*serviceMove) {
 	for left := p.moves(); len(left) > 0; {
 		group := []*serviceMove{left[0]}
 		left = left[1:]
@@ -140,7 +149,7 @@ func (p *Migration) groups() (groups [][]*serviceMove) {
 }
 
 // neighbours says with whom a service shares its networks, and which of those it will no longer find by name.
-func (p *Migration) neighbours(m *serviceMove, moving map[string]bool) (r report) {
+func (p *Plan) neighbours(m *serviceMove, moving map[string]bool) (r transfer.Report) {
 	for _, name := range m.networks {
 		var with, apart []string
 		for _, o := range p.from.Services {
@@ -153,10 +162,11 @@ func (p *Migration) neighbours(m *serviceMove, moving map[string]bool) (r report
 			}
 		}
 		if len(with) > 0 {
-			r.say(same, "it shares network %s with %s: they move together", name, strings.Join(with, ", "))
+			r.Add(transfer.Same, "it shares network %s with %s: they move together", name, strings.Join(with, ", "))
 		}
 		if len(apart) > 0 {
-			r.say(differs, "it shares network %s with %s on %s: they will reach each other by published ports only, "+
+			r.Add(transfer.Differs, "it shares network %s with %s on %s: they will reach each other by published "+
+				"ports only, "+
 				"so move them together", name, strings.Join(apart, ", "), p.from.Name)
 		}
 	}
@@ -164,26 +174,27 @@ func (p *Migration) neighbours(m *serviceMove, moving map[string]bool) (r report
 }
 
 // Print writes the plan for people.
-func (p *Migration) Print(w io.Writer) error {
+func (p *Plan) Print(w io.Writer) error {
 	var b strings.Builder
 	if len(p.machines) > 0 {
 		b.WriteString("nodes\n")
-		p.machines.write(&b, same, differs, refused)
+		p.machines.Print(&b, transfer.Same, transfer.Differs, transfer.Stays)
 	}
 	moving := map[string]bool{}
 	for _, m := range p.moves() {
 		moving[m.name] = true
 	}
 	for _, m := range p.services {
-		switch name := printable(m.name); {
+		switch name := transfer.Printable(m.name); {
 		case m.there:
 			fmt.Fprintf(&b, "%s is with %s already\n", name, p.to.Name)
-		case m.stays():
+		case m.Blocked():
 			fmt.Fprintf(&b, "%s stays with %s\n", name, p.from.Name)
-			m.write(&b, refused)
+			m.Print(&b, transfer.Stays)
 		default:
 			fmt.Fprintf(&b, "%s moves to %s\n", name, p.to.Name)
-			slices.Concat(m.report, p.neighbours(m, moving)).write(&b, same, better, differs, privilege)
+			slices.Concat(m.Report, p.neighbours(m, moving)).Print(&b, transfer.Same, transfer.Better, transfer.Differs,
+				transfer.Privilege)
 		}
 	}
 	if len(p.services) == 0 {
@@ -191,7 +202,7 @@ func (p *Migration) Print(w io.Writer) error {
 	}
 	if len(p.rest) > 0 {
 		b.WriteString("without a service that moves\n")
-		p.rest.write(&b, same, differs, refused)
+		p.rest.Print(&b, transfer.Same, transfer.Differs, transfer.Stays)
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

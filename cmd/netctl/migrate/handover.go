@@ -1,4 +1,4 @@
-package adopt
+package migrate
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
 
+	"shoal/cmd/netctl/transfer"
 	"shoal/control/api/labels"
 	"shoal/internal/wait"
 )
@@ -63,11 +64,11 @@ func (a *migrator) unchanged(ctx context.Context, m *serviceMove) error {
 	if m.old == nil {
 		return nil
 	}
-	now, _, err := a.from.ServiceInspectWithRaw(ctx, m.old.ID, swarm.ServiceInspectOptions{})
+	now, _, err := a.From.ServiceInspectWithRaw(ctx, m.old.ID, swarm.ServiceInspectOptions{})
 	if err != nil {
 		return err
 	}
-	tasks, err := tasksOf(ctx, a.from, m.old.ID)
+	tasks, err := tasksOf(ctx, a.From, m.old.ID)
 	nodes := a.plan.from.running(tasks, m.old.ID)
 	if err == nil && (!reflect.DeepEqual(now.Spec, m.old.Spec) ||
 		m.bound != "" && !slices.Equal(nodes, a.plan.from.running(a.plan.from.Tasks, m.old.ID))) {
@@ -78,7 +79,7 @@ func (a *migrator) unchanged(ctx context.Context, m *serviceMove) error {
 
 // define creates or updates a service. It is not cut short when ctx ends.
 func define(ctx context.Context, c client.APIClient, spec swarm.ServiceSpec, login string) error {
-	return whole(ctx, func(ctx context.Context) error {
+	return transfer.Whole(ctx, func(ctx context.Context) error {
 		return retry(func() error {
 			now, err := serviceNamed(ctx, c, spec.Name)
 			if errdefs.IsNotFound(err) {
@@ -127,7 +128,7 @@ func (a *migrator) keepPorts(ctx context.Context, m *serviceMove) error {
 	if a.plan.to.IsShoal() || m.old == nil {
 		return nil
 	}
-	a.onFailure("remove the label "+labels.Handover+" from "+m.name,
+	a.OnFailure("remove the label "+labels.Handover+" from "+m.name,
 		func(ctx context.Context) error { return a.take(ctx, m, "") })
 	return a.take(ctx, m, labels.TakeAllPorts)
 }
@@ -136,31 +137,31 @@ func (a *migrator) park(ctx context.Context, m *serviceMove) error {
 	if m.old == nil {
 		return nil
 	}
-	a.tell("stopping %s on %s", m.name, a.plan.from.Name)
-	a.onFailure("start "+m.name+" on "+a.plan.from.Name, func(ctx context.Context) error { return a.resume(ctx, m) })
-	return define(ctx, a.from, parked(withChosenPorts(*m.old), m.nodes), "")
+	a.Tell("stopping %s on %s", m.name, a.plan.from.Name)
+	a.OnFailure("start "+m.name+" on "+a.plan.from.Name, func(ctx context.Context) error { return a.resume(ctx, m) })
+	return define(ctx, a.From, parked(withChosenPorts(*m.old), m.nodes), "")
 }
 
 // resume starts a parked service again where it was.
 func (a *migrator) resume(ctx context.Context, m *serviceMove) error {
 	if m.stopFirst {
-		if err := a.ended(ctx, m, a.to, a.plan.to); err != nil {
+		if err := a.ended(ctx, m, a.To, a.plan.to); err != nil {
 			return fmt.Errorf("%s may still write to its volumes: %w", a.plan.to.Name, err)
 		}
 	}
 	// The scheduler does not remember where the tasks were.
 	again := &serviceMove{name: m.name, spec: withChosenPorts(*m.old), nodes: m.nodes, bound: m.bound}
-	(&Migration{to: a.plan.from, nodes: a.plan.from.readyNodes()}).place(again)
-	for _, l := range again.report {
-		a.tell("%s: %s", m.name, l.text)
+	(&Plan{to: a.plan.from, nodes: a.plan.from.readyNodes()}).place(again)
+	for _, l := range again.Report {
+		a.Tell("%s: %s", m.name, l.Text)
 	}
 	if a.plan.from.IsShoal() {
 		again.spec = withLabel(again.spec, labels.Handover, takeAtStart(m))
 	}
-	if err := define(ctx, a.from, again.spec, ""); err != nil {
+	if err := define(ctx, a.From, again.spec, ""); err != nil {
 		return err
 	}
-	return errors.Join(a.runs(ctx, again, a.from, a.plan.from), define(ctx, a.from, again.spec, ""))
+	return errors.Join(a.runs(ctx, again, a.From, a.plan.from), define(ctx, a.From, again.spec, ""))
 }
 
 // takeAtStart returns the ports that a service of Shoal takes before it runs. A port in host mode opens only once its
@@ -173,7 +174,7 @@ func takeAtStart(m *serviceMove) string {
 }
 
 func (a *migrator) awaitEnd(ctx context.Context, m *serviceMove) error {
-	return a.ended(ctx, m, a.from, a.plan.from)
+	return a.ended(ctx, m, a.From, a.plan.from)
 }
 
 // ended waits until a swarm has no process of the service. The nodes that have its data are asked too.
@@ -231,11 +232,11 @@ func (a *migrator) launch(ctx context.Context, m *serviceMove) (err error) {
 			return err
 		}
 	}
-	a.tell("starting %s on %s", m.name, a.plan.to.Name)
+	a.Tell("starting %s on %s", m.name, a.plan.to.Name)
 	if m.old != nil { // otherwise it has nowhere to go back to
-		a.onFailure("stop "+m.name+" on "+a.plan.to.Name, func(ctx context.Context) error { return a.recall(ctx, m) })
+		a.OnFailure("stop "+m.name+" on "+a.plan.to.Name, func(ctx context.Context) error { return a.recall(ctx, m) })
 	}
-	return define(ctx, a.to, spec, login)
+	return define(ctx, a.To, spec, login)
 }
 
 // recall gives the ports back to the old tasks, and parks the new service.
@@ -249,7 +250,7 @@ func (a *migrator) recall(ctx context.Context, m *serviceMove) error {
 			return err
 		}
 	}
-	if err := change(ctx, a.to, m.name, func(spec swarm.ServiceSpec) swarm.ServiceSpec {
+	if err := change(ctx, a.To, m.name, func(spec swarm.ServiceSpec) swarm.ServiceSpec {
 		if spec.Labels[parkedLabel] != "" {
 			return spec
 		}
@@ -257,7 +258,7 @@ func (a *migrator) recall(ctx context.Context, m *serviceMove) error {
 	}); err != nil {
 		return err
 	}
-	return a.ended(ctx, m, a.to, a.plan.to)
+	return a.ended(ctx, m, a.To, a.plan.to)
 }
 
 // withIDs gives a definition the ids that its secrets and configs have on Shoal.
@@ -284,7 +285,7 @@ func (a *migrator) withIDs(ctx context.Context, spec swarm.ServiceSpec) (swarm.S
 }
 
 func (a *migrator) awaitTasks(ctx context.Context, m *serviceMove) error {
-	return a.runs(ctx, m, a.to, a.plan.to)
+	return a.runs(ctx, m, a.To, a.plan.to)
 }
 
 // runs waits until a service has as many tasks as it had, each steady, and on the same nodes if that matters. A task
@@ -301,7 +302,7 @@ func (a *migrator) runs(ctx context.Context, m *serviceMove, c client.APIClient,
 	if m.seen == nil {
 		m.seen = map[string]time.Time{}
 	}
-	return a.until(ctx, a.Patience+steadyFor, func() (string, error) {
+	return a.until(ctx, a.Patience+transfer.SteadyFor, func() (string, error) {
 		tasks, err := tasksOf(ctx, c, s.ID)
 		nodes := in.running(m.steady(tasks), s.ID)
 		if len(nodes) < want {
@@ -325,7 +326,7 @@ func (m *serviceMove) steady(tasks []swarm.Task) (out []swarm.Task) {
 		if m.seen[t.ID].IsZero() {
 			m.seen[t.ID] = time.Now()
 		}
-		if time.Since(m.seen[t.ID]) >= steadyFor {
+		if time.Since(m.seen[t.ID]) >= transfer.SteadyFor {
 			out = append(out, t)
 		}
 	}
@@ -352,7 +353,7 @@ func (a *migrator) awaitPorts(ctx context.Context, m *serviceMove) error {
 		for _, n := range nodes {
 			if n.Status.State == swarm.NodeStateReady &&
 				strings.Contains(n.Status.Message, " of "+m.name+" is not published here") {
-				return hostname(n) + ": " + printable(n.Status.Message), nil
+				return hostname(n) + ": " + transfer.Printable(n.Status.Message), nil
 			}
 		}
 		return "", err
@@ -362,5 +363,5 @@ func (a *migrator) awaitPorts(ctx context.Context, m *serviceMove) error {
 // finish removes the label. It writes the definition twice, so that docker service rollback does not park it again.
 func (a *migrator) finish(ctx context.Context, m *serviceMove) error {
 	plain := func(spec swarm.ServiceSpec) swarm.ServiceSpec { return withLabel(spec, labels.Handover, "") }
-	return errors.Join(change(ctx, a.to, m.name, plain), change(ctx, a.to, m.name, plain))
+	return errors.Join(change(ctx, a.To, m.name, plain), change(ctx, a.To, m.name, plain))
 }

@@ -1,4 +1,4 @@
-package adopt
+package migrate
 
 import (
 	"fmt"
@@ -9,10 +9,12 @@ import (
 	"github.com/docker/docker/api/types/mount"
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
+
+	"shoal/cmd/netctl/transfer"
 )
 
 func aSwarm(name string) *Swarm {
-	s := &Swarm{Host: &Host{Name: name}}
+	s := &Swarm{Host: &transfer.Host{Name: name}}
 	for _, host := range []string{"h1", "h2", "h3"} {
 		n := swarm.Node{ID: name + host, Description: swarm.NodeDescription{Hostname: host}}
 		n.Status.State, n.Spec.Availability = swarm.NodeStateReady, swarm.NodeAvailabilityActive
@@ -40,16 +42,16 @@ func withVolume(spec *swarm.ServiceSpec, name string) *swarm.ServiceSpec {
 }
 
 func (s *Swarm) join(spec *swarm.ServiceSpec, name, driver, subnet string) {
-	if s.network(name) == nil {
+	if s.Network(name) == nil {
 		s.Networks = append(s.Networks, network.Inspect{ID: name + "id", Name: name, Driver: driver,
 			IPAM: network.IPAM{Config: []network.IPAMConfig{{Subnet: subnet}}}})
 	}
 	spec.TaskTemplate.Networks = append(spec.TaskTemplate.Networks, swarm.NetworkAttachmentConfig{Target: name + "id"})
 }
 
-func decided(t *testing.T, from, to *Swarm) (*Migration, string) {
+func decided(t *testing.T, from, to *Swarm) (*Plan, string) {
 	t.Helper()
-	p, err := DecideMigration(from, to, ServiceChoice{})
+	p, err := Decide(from, to, Choice{})
 	var out strings.Builder
 	if err != nil || p.Print(&out) != nil {
 		t.Fatal(err)
@@ -97,7 +99,7 @@ func TestMigrationReport(t *testing.T) {
 			own.join(new(swarm.ServiceSpec), "bridge", "bridge", "172.18.0.0/16")
 		},
 	} {
-		old, own := aSwarm(dockerd), aSwarm(shoal)
+		old, own := aSwarm(transfer.Dockerd), aSwarm(transfer.Shoal)
 		arrange(old, own)
 		if _, out := decided(t, old, own); !strings.Contains(out, want) {
 			t.Errorf("no %q in\n%s", want, out)
@@ -106,14 +108,14 @@ func TestMigrationReport(t *testing.T) {
 }
 
 func TestGroups(t *testing.T) {
-	old := aSwarm(dockerd)
+	old := aSwarm(transfer.Dockerd)
 	old.join(old.run("a"), "one", overlayDriver, "10.0.1.0/24")
 	old.join(old.run("b"), "two", overlayDriver, "10.0.2.0/24")
 	old.run("c")
 	both := old.run("d")
 	old.join(both, "one", "", "")
 	old.join(both, "two", "", "")
-	p, _ := decided(t, old, aSwarm(shoal))
+	p, _ := decided(t, old, aSwarm(transfer.Shoal))
 	var got [][]string
 	for i, group := range p.groups() {
 		got = append(got, nil)
@@ -128,7 +130,7 @@ func TestGroups(t *testing.T) {
 
 // TestWayBack: a parked service returns with its definition and its chosen port, to the node that has its data now.
 func TestWayBack(t *testing.T) {
-	old, own := aSwarm(dockerd), aSwarm(shoal)
+	old, own := aSwarm(transfer.Dockerd), aSwarm(transfer.Shoal)
 	spec := withVolume(old.run("db", "h1"), "v")
 	spec.Labels = map[string]string{"a": "b"}
 	spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}}}
@@ -145,5 +147,23 @@ func TestWayBack(t *testing.T) {
 			t.Errorf("%+v\n%s", m.spec, out)
 		}
 		own.run("db", "h2")
+	}
+}
+
+// TestUnknownField checks that a field of a newer dockerd blocks a service only if the field is set.
+func TestUnknownField(t *testing.T) {
+	for resources, want := range map[string]string{
+		`{"Limits": {}, "Reservations": {}, "MemorySwappiness": null}`:       "", // Docker 29.0 and 29.1
+		`{"MemorySwappiness": -1, "SwapBytes": null}`:                        "",
+		`{"Limits": {"MemoryBytes": 9223372036854775807, "Future": null}}`:   "",
+		`{"Reservations": {"GenericResources": [{"Future": null}]}}`:         "",
+		`{"MemorySwappiness": 0}`:                                            `"MemorySwappiness"`,
+		`{"MemorySwappiness": null, "SwapBytes": -1}`:                        `"SwapBytes"`,
+		`{"Reservations": {"GenericResources": [{"Future": {"Count": 1}}]}}`: `"Future"`,
+	} {
+		service := `{"ID": "x", "Spec": {"Name": "web", "TaskTemplate": {"Resources": ` + resources + `}}}`
+		if got := unknownField([]byte(service)); got != want {
+			t.Errorf("%s: got %q, want %q", resources, got, want)
+		}
 	}
 }

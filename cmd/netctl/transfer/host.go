@@ -1,15 +1,13 @@
-// Package adopt moves containers between a dockerd and a shoald of one machine, in either direction, as a client of
-// their Docker APIs. Read asks a daemon what it has, Decide makes a plan of two such answers without asking anything,
-// and Apply carries the plan out or takes it back. The package never deletes a volume, an image or a container that
-// has run, and opens no file of either daemon.
+// Package transfer contains the code that netctl adopt and netctl migrate share. It reads the state of a daemon (Host),
+// formats plans (Report), copies images and creates volumes on the other daemon, and records rollback steps (Mover).
 //
-// ReadSwarm, DecideMigration and Migration.Apply do the same for the services of two swarms on the same machines. They
-// use the parts for containers on each machine, which they reach through the courier.
-package adopt
+// The package uses only the Docker API. It never copies volume data and never deletes a volume or an image.
+package transfer
 
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -25,12 +23,12 @@ import (
 )
 
 const (
-	// readTimeout limits the reading of one daemon.
-	readTimeout = 5 * time.Minute
+	// ReadTimeout limits the reading of one daemon.
+	ReadTimeout = 5 * time.Minute
 	// containersMax bounds the containers of one daemon.
 	containersMax = 10000
-	// shoal and dockerd are what users read for the two daemons. The first is also what shoald calls its platform.
-	shoal, dockerd = "Shoal", "dockerd"
+	// Shoal and Dockerd are what users read for the two daemons. The first is also what shoald calls its platform.
+	Shoal, Dockerd = "Shoal", "dockerd"
 )
 
 // Host is what one daemon has.
@@ -57,18 +55,18 @@ type Host struct {
 }
 
 // IsShoal reports whether the daemon is a shoald.
-func (h *Host) IsShoal() bool { return h.Name == shoal }
+func (h *Host) IsShoal() bool { return h.Name == Shoal }
 
 // Read asks a daemon what it has. It changes nothing.
 func Read(ctx context.Context, c client.APIClient) (*Host, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
 	defer cancel()
 	socket, local := strings.CutPrefix(c.DaemonHost(), "unix://")
 	if !local {
 		return nil, fmt.Errorf("host %s: volumes stay where they are, so both daemons must run on this machine: give "+
 			"it as unix:///path", c.DaemonHost())
 	}
-	h := &Host{Name: dockerd, Socket: socket, Tags: map[string]string{}, Entrypoints: map[string]bool{},
+	h := &Host{Name: Dockerd, Socket: socket, Tags: map[string]string{}, Entrypoints: map[string]bool{},
 		Images: map[string]image.InspectResponse{}}
 	parts := []func(context.Context, client.APIClient) error{h.readDaemon, h.readObjects, h.readImages,
 		h.readContainers}
@@ -85,8 +83,8 @@ func (h *Host) readDaemon(ctx context.Context, c client.APIClient) error {
 	if err != nil {
 		return err
 	}
-	if version.Platform.Name == shoal {
-		h.Name = shoal
+	if version.Platform.Name == Shoal {
+		h.Name = Shoal
 	}
 	h.RandomMACs = !h.IsShoal() && versions.GreaterThanOrEqualTo(version.APIVersion, "1.48")
 	info, err := c.Info(ctx)
@@ -127,7 +125,7 @@ func (h *Host) readImages(ctx context.Context, c client.APIClient) error {
 			return err
 		}
 		for _, tag := range i.RepoTags {
-			if tag = tagOf(tag); tag != "" {
+			if tag = TagOf(tag); tag != "" {
 				h.Tags[tag] = i.ID
 			}
 		}
@@ -145,7 +143,7 @@ func (h *Host) readContainers(ctx context.Context, c client.APIClient) error {
 			containersMax)
 	}
 	for _, summary := range list {
-		one, err := inspect(ctx, c, summary.ID)
+		one, err := Inspect(ctx, c, summary.ID)
 		if errdefs.IsNotFound(err) {
 			continue // it was removed meanwhile
 		}
@@ -166,8 +164,8 @@ func (h *Host) readContainers(ctx context.Context, c client.APIClient) error {
 	return nil
 }
 
-// inspect returns a container whose parts are all there.
-func inspect(ctx context.Context, c client.APIClient, id string) (container.InspectResponse, error) {
+// Inspect returns a container whose parts are all there.
+func Inspect(ctx context.Context, c client.APIClient, id string) (container.InspectResponse, error) {
 	one, err := c.ContainerInspect(ctx, id)
 	if err == nil && (one.ContainerJSONBase == nil || one.State == nil || one.Config == nil || one.HostConfig == nil ||
 		one.NetworkSettings == nil) {
@@ -176,13 +174,14 @@ func inspect(ctx context.Context, c client.APIClient, id string) (container.Insp
 	return one, err
 }
 
-func nameOf(c container.InspectResponse) string { return strings.TrimPrefix(c.Name, "/") }
+// NameOf returns the name of a container without the leading slash.
+func NameOf(c container.InspectResponse) string { return strings.TrimPrefix(c.Name, "/") }
 
-// container finds a container by its name, its id, or a beginning that only its id has.
-func (h *Host) container(ref string) (found container.InspectResponse, ok bool) {
+// Container finds a container by its name, its id, or a beginning that only its id has.
+func (h *Host) Container(ref string) (found container.InspectResponse, ok bool) {
 	matches := 0
 	for _, c := range h.Containers {
-		if nameOf(c) == strings.TrimPrefix(ref, "/") {
+		if NameOf(c) == strings.TrimPrefix(ref, "/") {
 			return c, true
 		}
 		if ref != "" && strings.HasPrefix(c.ID, ref) {
@@ -193,21 +192,33 @@ func (h *Host) container(ref string) (found container.InspectResponse, ok bool) 
 	return found, matches == 1
 }
 
-// has reports whether a container has the name.
-func (h *Host) has(name string) bool {
-	return slices.ContainsFunc(h.Containers, func(c container.InspectResponse) bool { return nameOf(c) == name })
+// Has reports whether a container has the name.
+func (h *Host) Has(name string) bool {
+	return slices.ContainsFunc(h.Containers, func(c container.InspectResponse) bool { return NameOf(c) == name })
 }
 
-func (h *Host) network(name string) *network.Inspect {
+// Network returns the network with the given name, or nil.
+func (h *Host) Network(name string) *network.Inspect {
 	if i := slices.IndexFunc(h.Networks, func(n network.Inspect) bool { return n.Name == name }); i >= 0 {
 		return &h.Networks[i]
 	}
 	return nil
 }
 
-func (h *Host) volume(name string) *volume.Volume {
+// Volume returns the volume with the given name, or nil.
+func (h *Host) Volume(name string) *volume.Volume {
 	if i := slices.IndexFunc(h.Volumes, func(v *volume.Volume) bool { return v.Name == name }); i >= 0 {
 		return h.Volumes[i]
 	}
 	return nil
+}
+
+// SubnetsOf returns the subnets of a network.
+func SubnetsOf(n *network.Inspect) (subnets []netip.Prefix) {
+	for _, c := range n.IPAM.Config {
+		if s, err := netip.ParsePrefix(c.Subnet); err == nil {
+			subnets = append(subnets, s)
+		}
+	}
+	return subnets
 }

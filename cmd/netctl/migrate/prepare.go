@@ -1,4 +1,4 @@
-package adopt
+package migrate
 
 import (
 	"context"
@@ -13,15 +13,18 @@ import (
 	"github.com/docker/docker/api/types/image"
 	"github.com/docker/docker/api/types/mount"
 	"github.com/docker/docker/api/types/volume"
+
+	"shoal/cmd/netctl/transfer"
 )
 
 // serviceLabel names the service of a task's container, in both swarms.
 const serviceLabel = "com.docker.swarm.service.name"
 
-// site is one machine, as the mover of containers sees it: its plan has what both daemons had a moment ago.
+// site is one machine, with the state that its two daemons reported a moment ago.
 type site struct {
-	*applier
-	name string
+	transfer.Mover
+	source, target *transfer.Host
+	name           string
 }
 
 // sitesOf reads the machines on which the service runs, or all if it has no task.
@@ -38,12 +41,12 @@ func (a *migrator) sitesOf(ctx context.Context, m *serviceMove) (sites []site, e
 		if node == nil {
 			return nil, fmt.Errorf("%s is not an active node of both swarms: see to that", name)
 		}
-		s := site{&applier{plan: &Plan{}, from: node.dockerd, to: node.shoal, out: a.out, holder: a.Program}, name}
-		if s.plan.from, s.plan.to, err = node.read(ctx); err != nil {
+		s := site{Mover: transfer.Mover{From: node.dockerd, To: node.shoal, Out: a.Out}, name: name}
+		if s.source, s.target, err = node.read(ctx); err != nil {
 			return nil, fmt.Errorf("node %s: %w", name, err)
 		}
 		if !a.plan.to.IsShoal() {
-			s.from, s.to, s.plan.from, s.plan.to = s.to, s.from, s.plan.to, s.plan.from
+			s.From, s.To, s.source, s.target = s.To, s.From, s.target, s.source
 		}
 		sites = append(sites, s)
 	}
@@ -57,15 +60,15 @@ func (a *migrator) prepare(ctx context.Context, m *serviceMove) error {
 		return err
 	}
 	for _, s := range sites {
-		var r report
-		s.plan.planVolumesOf(m, &r)
+		var r transfer.Report
+		volumes, unheld := s.planVolumesOf(m, &r)
 		for _, l := range r {
-			if l.kind == refused {
-				return fmt.Errorf("node %s: %s", s.name, l.text)
+			if l.Kind == transfer.Stays {
+				return fmt.Errorf("node %s: %s", s.name, l.Text)
 			}
-			a.tell("%s on %s: %s", m.name, s.name, l.text)
+			a.Tell("%s on %s: %s", m.name, s.name, l.Text)
 		}
-		if err := s.makeVolumes(ctx); err != nil {
+		if err := s.MakeVolumes(ctx, volumes, unheld, a.Program); err != nil {
 			return fmt.Errorf("node %s: %w", s.name, err)
 		}
 	}
@@ -80,51 +83,54 @@ func (a *migrator) prepare(ctx context.Context, m *serviceMove) error {
 	return nil
 }
 
-func (h *Host) tasksOf(service string) []container.InspectResponse {
+func taskContainers(h *transfer.Host, service string) []container.InspectResponse {
 	return slices.DeleteFunc(slices.Clone(h.Containers), func(c container.InspectResponse) bool {
 		return c.Config.Labels[serviceLabel] != service || !c.State.Running
 	})
 }
 
 // planVolumesOf plans the volumes that a service has on one machine.
-func (p *Plan) planVolumesOf(m *serviceMove, r *report) {
+func (s site) planVolumesOf(m *serviceMove, r *transfer.Report) (
+	volumes map[string]volume.CreateOptions, unheld []string) {
 	named, mounts := map[string]bool{}, m.mounts()
 	for _, x := range mounts {
 		if x.Type == mount.TypeVolume {
 			named[x.Source] = true
 		}
 	}
-	for _, c := range p.from.tasksOf(m.name) {
+	for _, c := range taskContainers(s.source, m.name) {
 		for _, has := range c.Mounts { // these have the names that templates stand for
 			named[has.Name] = named[has.Name] || slices.ContainsFunc(mounts, func(x mount.Mount) bool {
 				return x.Source != "" && path.Clean(x.Target) == path.Clean(has.Destination)
 			})
 		}
 	}
-	p.volumes = map[string]volume.CreateOptions{}
+	volumes = map[string]volume.CreateOptions{}
 	for _, name := range sortedKeys(named) {
-		v := p.from.volume(name)
+		v := s.source.Volume(name)
 		switch {
-		case v == nil || !named[name] && p.from.IsShoal():
+		case v == nil || !named[name] && s.source.IsShoal():
 			continue
 		case !named[name]:
-			r.say(differs, "a new task does not get the volume %s, which its service does not name; dockerd keeps it",
+			r.Add(transfer.Differs, "a new task does not get the volume %s, which its service does not name; dockerd "+
+				"keeps it",
 				name)
 		default:
-			if create := (&planner{from: p.from, to: p.to}).volume(r, v); create != nil {
-				p.volumes[name] = *create
+			if create := transfer.PlanVolume(r, s.target, v); create != nil {
+				volumes[name] = *create
 			}
 		}
-		if directoryOf(v) == v.Mountpoint && !p.from.holds(name) {
-			p.unheld = append(p.unheld, name)
+		if transfer.DirectoryOf(v) == v.Mountpoint && !holds(s.source, name) {
+			unheld = append(unheld, name)
 		}
 	}
+	return volumes, unheld
 }
 
 // holds reports whether a running container is there to hold the volume.
-func (h *Host) holds(name string) bool {
+func holds(h *transfer.Host, name string) bool {
 	return slices.ContainsFunc(h.Containers, func(c container.InspectResponse) bool {
-		return strings.HasPrefix(nameOf(c), holderPrefix) && c.State.Running &&
+		return strings.HasPrefix(transfer.NameOf(c), transfer.HolderPrefix) && c.State.Running &&
 			slices.ContainsFunc(c.Mounts, func(x container.MountPoint) bool { return x.Name == name })
 	})
 }
@@ -138,7 +144,7 @@ func (a *migrator) bringImage(ctx context.Context, m *serviceMove, sites []site)
 	if err != nil {
 		return "", err
 	}
-	source, id := a.imageOn(m, sites, tagOf(name))
+	source, id := a.imageOn(m, sites, transfer.TagOf(name))
 	if digested || id == "" { // without a digest the registry may have a newer image than the tasks
 		_, err := a.Shoal.DistributionInspect(ctx, ref, login)
 		if err == nil {
@@ -151,32 +157,32 @@ func (a *migrator) bringImage(ctx context.Context, m *serviceMove, sites []site)
 	if !m.stopFirst {
 		sites = []site{source}
 	}
-	if name, err = freeName(ctx, source, id, tagOf(name), sites); err != nil {
+	if name, err = freeName(ctx, source, id, transfer.TagOf(name), sites); err != nil {
 		return "", err
 	}
 	for _, s := range sites {
-		copier := applier{from: source.from, to: s.to, out: a.out}
-		if err := copier.copyImage(ctx, id, name, nil); err != nil {
+		copier := transfer.Mover{From: source.From, To: s.To, Out: a.Out}
+		if err := copier.CopyImage(ctx, id, name, nil); err != nil {
 			return "", fmt.Errorf("copy it to Shoal on %s: %w", s.name, err)
 		}
 	}
-	return pinned(ctx, source.to, name)
+	return pinned(ctx, source.To, name)
 }
 
 // imageOn finds the image of a service's tasks, or else one with the tag. id is "" if no machine has either.
 func (a *migrator) imageOn(m *serviceMove, sites []site, tag string) (source site, id string) {
 	for _, s := range sites {
-		for _, c := range s.plan.from.tasksOf(m.name) {
+		for _, c := range taskContainers(s.source, m.name) {
 			if id == "" {
 				source, id = s, c.Image
 			} else if id != c.Image {
-				a.tell("%s runs another image on %s than on %s: all tasks get the latter", m.name, s.name, source.name)
+				a.Tell("%s runs another image on %s than on %s: all tasks get the latter", m.name, s.name, source.name)
 			}
 		}
 	}
 	for _, s := range sites {
 		if id == "" {
-			source, id = s, s.plan.from.Tags[tag]
+			source, id = s, s.source.Tags[tag]
 		}
 	}
 	return source, id
@@ -184,18 +190,18 @@ func (a *migrator) imageOn(m *serviceMove, sites []site, tag string) (source sit
 
 // freeName returns the tag, unless one of the machines has another image of that name on Shoal.
 func freeName(ctx context.Context, source site, id, tag string, sites []site) (string, error) {
-	own := ownImages + short(id)
+	own := transfer.OwnImages + transfer.Short(id)
 	if tag == "" {
 		return own, nil
 	}
-	want, err := source.from.ImageInspect(ctx, id)
+	want, err := source.From.ImageInspect(ctx, id)
 	if err != nil {
 		return "", err
 	}
 	for _, s := range sites {
 		// The daemons may give one image different ids.
-		has, err := s.to.ImageInspect(ctx, tag)
-		if err == nil && !sameImage(has, want) {
+		has, err := s.To.ImageInspect(ctx, tag)
+		if err == nil && !transfer.SameImage(has, want) {
 			return own, nil
 		}
 		if err != nil && !errdefs.IsNotFound(err) {
@@ -205,23 +211,16 @@ func freeName(ctx context.Context, source site, id, tag string, sites []site) (s
 	return tag, nil
 }
 
-func sameImage(x, y image.InspectResponse) bool {
-	return slices.Equal(x.RootFS.Layers, y.RootFS.Layers) && x.Config != nil && y.Config != nil &&
-		slices.Equal(x.Config.Env, y.Config.Env) && slices.Equal(x.Config.Cmd, y.Config.Cmd) &&
-		slices.Equal(x.Config.Entrypoint, y.Config.Entrypoint) && x.Config.User == y.Config.User &&
-		x.Config.WorkingDir == y.Config.WorkingDir
-}
-
 func pullAhead(ctx context.Context, m *serviceMove, sites []site, login string) error {
 	if !m.stopFirst || len(m.nodes) == 0 {
 		return nil
 	}
 	var errs []error
 	for _, s := range sites {
-		answer, err := s.to.ImagePull(ctx, m.spec.TaskTemplate.ContainerSpec.Image,
+		answer, err := s.To.ImagePull(ctx, m.spec.TaskTemplate.ContainerSpec.Image,
 			image.PullOptions{RegistryAuth: login})
 		if err == nil {
-			err = awaitMessages(answer)
+			err = transfer.AwaitMessages(answer)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("pull it on %s: %w", s.name, err))

@@ -1,4 +1,4 @@
-package adopt
+package transfer
 
 import (
 	"archive/tar"
@@ -10,56 +10,55 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
+	"github.com/distribution/reference"
 	"github.com/docker/docker/api/types/image"
+	"github.com/docker/docker/client"
 	"github.com/docker/docker/pkg/jsonmessage"
 )
 
 // documentMax bounds one JSON file of an image's archive, and documentsMax all of them, in bytes.
 const documentMax, documentsMax = 8 << 20, 64 << 20
 
-// withoutName returns the name of the image that lacks some files of another one.
-func withoutName(id string, deleted []string) string {
-	return ownImages + short(digestOf([]byte(id+"\x00"+strings.Join(deleted, "\x00"))))
-}
+// DigestOf returns the SHA-256 digest of content in the form sha256:HEX.
+func DigestOf(content []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(content)) }
 
-func digestOf(content []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(content)) }
-
-// copyImage gives the other daemon an image under a name, unless it has that name. The image lacks the deleted files:
+// CopyImage gives the other daemon an image under a name, unless it has that name. The image lacks the deleted files:
 // the API can add files to a container, but only a layer can take some away.
-func (a *applier) copyImage(ctx context.Context, id, name string, deleted []string) error {
-	if _, err := a.to.ImageInspect(ctx, name); !errdefs.IsNotFound(err) {
+func (a *Mover) CopyImage(ctx context.Context, id, name string, deleted []string) error {
+	if _, err := a.To.ImageInspect(ctx, name); !errdefs.IsNotFound(err) {
 		return err
 	}
-	if _, err := a.to.ImageInspect(ctx, id); err == nil && len(deleted) == 0 {
-		return a.to.ImageTag(ctx, id, name)
+	if _, err := a.To.ImageInspect(ctx, id); err == nil && len(deleted) == 0 {
+		return a.To.ImageTag(ctx, id, name)
 	}
-	a.tell("copying image %s", name)
-	saved, err := a.from.ImageSave(ctx, []string{id})
+	a.Tell("copying image %s", name)
+	saved, err := a.From.ImageSave(ctx, []string{id})
 	if err != nil {
 		return err
 	}
 	defer saved.Close()
-	return pipe(func(w io.Writer) error { return rewriteImage(w, saved, tagOf(name), deleted) },
+	return Pipe(func(w io.Writer) error { return rewriteImage(w, saved, TagOf(name), deleted) },
 		func(r io.Reader) error {
-			answer, err := a.to.ImageLoad(ctx, r)
+			answer, err := a.To.ImageLoad(ctx, r)
 			if err != nil {
 				return err
 			}
-			return awaitMessages(answer.Body)
+			return AwaitMessages(answer.Body)
 		})
 }
 
-// awaitMessages reads a daemon's progress to its end, and returns the error in it.
-func awaitMessages(body io.ReadCloser) error {
+// AwaitMessages reads a daemon's progress to its end, and returns the error in it.
+func AwaitMessages(body io.ReadCloser) error {
 	defer body.Close()
 	return jsonmessage.DisplayJSONMessagesStream(body, io.Discard, 0, false, nil)
 }
 
-// pipe lets read read what write writes. The writer's error comes first, because the reader's follows from it.
-func pipe(write func(io.Writer) error, read func(io.Reader) error) error {
+// Pipe lets read read what write writes. The writer's error comes first, because the reader's follows from it.
+func Pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 	r, w := io.Pipe()
 	written := make(chan error, 1)
 	go func() {
@@ -98,7 +97,7 @@ func rewriteImage(w io.Writer, saved io.Reader, name string, deleted []string) e
 		if err != nil {
 			return err
 		}
-		config, err := withLayer(documents[configFile], digestOf(layer))
+		config, err := withLayer(documents[configFile], DigestOf(layer))
 		if err != nil {
 			return err
 		}
@@ -187,18 +186,57 @@ func withLayer(config []byte, digest string) ([]byte, error) {
 	return json.Marshal(fields)
 }
 
-// holderImage has no files, so that a container of it cannot start.
-const holderImage = ownImages + "empty"
+// Short returns the first 12 digits of an ID.
+func Short(id string) string {
+	id = strings.TrimPrefix(id, "sha256:")
+	return id[:min(len(id), 12)]
+}
 
-func (a *applier) makeHolderImage(ctx context.Context) error {
-	if _, err := a.from.ImageInspect(ctx, holderImage); !errdefs.IsNotFound(err) {
-		return err
+// TagOf returns the name of an image as docker images shows it, "" if ref has a digest or is no name.
+func TagOf(ref string) string {
+	named, err := reference.ParseNormalizedNamed(ref)
+	if _, digested := named.(reference.Digested); err != nil || digested {
+		return ""
 	}
-	emptyArchive := bytes.NewReader(make([]byte, 1024))
-	answer, err := a.from.ImageImport(ctx, image.ImportSource{Source: emptyArchive, SourceName: "-"}, holderImage,
-		image.ImportOptions{})
+	return reference.FamiliarString(reference.TagNameOnly(named))
+}
+
+// OwnImages is the repository of images that cannot have their name. Nobody can publish one of that name.
+const OwnImages = "localhost/adopted:"
+
+// SameImage reports whether two images have the same layers and configuration. Their IDs may differ.
+func SameImage(x, y image.InspectResponse) bool {
+	return slices.Equal(x.RootFS.Layers, y.RootFS.Layers) && x.Config != nil && y.Config != nil &&
+		slices.Equal(x.Config.Env, y.Config.Env) && slices.Equal(x.Config.Cmd, y.Config.Cmd) &&
+		slices.Equal(x.Config.Entrypoint, y.Config.Entrypoint) && x.Config.User == y.Config.User &&
+		x.Config.WorkingDir == y.Config.WorkingDir
+}
+
+const (
+	// ProgramPath is the path of netctl in the image that ProgramImage creates.
+	ProgramPath = "/netctl"
+	// HelperCommand is the hidden netctl command that containers of that image run.
+	HelperCommand = "migrate-helper"
+)
+
+// ProgramImage returns the name of an image that has only the program, and gives it to the daemon.
+func ProgramImage(ctx context.Context, c client.APIClient, program []byte) (string, error) {
+	name := OwnImages + "netctl-" + Short(DigestOf(program))
+	if _, err := c.ImageInspect(ctx, name); !errdefs.IsNotFound(err) {
+		return name, err
+	}
+	var layer bytes.Buffer
+	out := tar.NewWriter(&layer)
+	err := out.WriteHeader(&tar.Header{Name: path.Base(ProgramPath), Mode: 0o755, Size: int64(len(program))})
+	if err == nil {
+		_, err = out.Write(program)
+	}
+	if err := errors.Join(err, out.Close()); err != nil {
+		return "", err
+	}
+	answer, err := c.ImageImport(ctx, image.ImportSource{Source: &layer, SourceName: "-"}, name, image.ImportOptions{})
 	if err != nil {
-		return err
+		return "", fmt.Errorf("make an image of netctl: %w", err)
 	}
-	return awaitMessages(answer)
+	return name, AwaitMessages(answer)
 }

@@ -1,4 +1,4 @@
-package adopt
+package migrate
 
 import (
 	"context"
@@ -22,6 +22,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
+
+	"shoal/cmd/netctl/transfer"
 )
 
 // No API shows a secret; only tasks see it. So the sender, a service of dockerd's swarm that runs once, mounts the
@@ -53,7 +55,7 @@ func newIdentity() (tls.Certificate, []byte, error) {
 	return tls.Certificate{Certificate: [][]byte{cert}, PrivateKey: private}, text, err
 }
 
-func pinOf(c tls.Certificate) string { return digestOf(c.Certificate[0]) }
+func pinOf(c tls.Certificate) string { return transfer.DigestOf(c.Certificate[0]) }
 
 // pinnedTLS returns the settings for either side of a connection whose peer has the certificate with the digest.
 func pinnedTLS(own tls.Certificate, peer string) *tls.Config {
@@ -61,7 +63,7 @@ func pinnedTLS(own tls.Certificate, peer string) *tls.Config {
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{own}, SessionTicketsDisabled: true,
 		ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true, // no authority has signed them
 		VerifyConnection: func(s tls.ConnectionState) error {
-			if len(s.PeerCertificates) == 0 || digestOf(s.PeerCertificates[0].Raw) != peer {
+			if len(s.PeerCertificates) == 0 || transfer.DigestOf(s.PeerCertificates[0].Raw) != peer {
 				return errors.New("the peer has another certificate than the one of this transfer")
 			}
 			return nil
@@ -105,7 +107,7 @@ func SendSecrets(ctx context.Context, secrets fs.FS, address, pin string) error 
 
 // receive waits a moment for the sender, and returns its files. It returns none if nobody or somebody else came.
 func receive(ctx context.Context, l *net.TCPListener, config *tls.Config) (files map[string][]byte, err error) {
-	if err := l.SetDeadline(time.Now().Add(pollEvery)); err != nil {
+	if err := l.SetDeadline(time.Now().Add(transfer.PollEvery)); err != nil {
 		return nil, err
 	}
 	plain, err := l.Accept()
@@ -130,7 +132,8 @@ func receive(ctx context.Context, l *net.TCPListener, config *tls.Config) (files
 }
 
 func senderSpec(image, nodeID string, args []string, secrets []swarm.Secret, keyID string) swarm.ServiceSpec {
-	c := &swarm.ContainerSpec{Image: image, Command: append([]string{programPath, HelperCommand, "send"}, args...)}
+	c := &swarm.ContainerSpec{Image: image, Command: append([]string{transfer.ProgramPath, transfer.HelperCommand,
+		"send"}, args...)}
 	add := func(id, name, file string) {
 		c.Secrets = append(c.Secrets, &swarm.SecretReference{SecretID: id, SecretName: name,
 			File: &swarm.SecretReferenceFileTarget{Name: file, UID: "0", GID: "0", Mode: 0o400}})
@@ -153,9 +156,9 @@ func (a *migrator) copySecrets(ctx context.Context) error {
 		for _, name := range names {
 			secrets = append(secrets, a.plan.secrets[name])
 		}
-		a.tell("copying the secrets %s", strings.Join(names, ", "))
+		a.Tell("copying the secrets %s", strings.Join(names, ", "))
 		files, err := a.fetch(ctx, secrets)
-		if err := errors.Join(err, whole(ctx, a.removeSender)); err != nil {
+		if err := errors.Join(err, transfer.Whole(ctx, a.removeSender)); err != nil {
 			return fmt.Errorf("copy secrets: %w", err)
 		}
 		for _, s := range secrets {
@@ -192,7 +195,7 @@ func (a *migrator) fetch(ctx context.Context, secrets []swarm.Secret) (files map
 	if err != nil {
 		return nil, err
 	}
-	image, err := programImage(ctx, a.machines[hostname(*node)].dockerd, a.Program)
+	image, err := transfer.ProgramImage(ctx, a.machines[hostname(*node)].dockerd, a.Program)
 	own, _, ownErr := newIdentity()
 	theirs, key, theirErr := newIdentity()
 	if err := errors.Join(err, ownErr, theirErr); err != nil {
@@ -204,7 +207,7 @@ func (a *migrator) fetch(ctx context.Context, secrets []swarm.Secret) (files map
 	}
 	defer l.Close()
 	var sender swarm.ServiceCreateResponse
-	if err := whole(ctx, func(ctx context.Context) error {
+	if err := transfer.Whole(ctx, func(ctx context.Context) error {
 		made, err := a.Dockerd.SecretCreate(ctx,
 			swarm.SecretSpec{Annotations: swarm.Annotations{Name: senderName}, Data: key})
 		if err == nil {

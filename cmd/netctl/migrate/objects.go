@@ -1,4 +1,4 @@
-package adopt
+package migrate
 
 import (
 	"bytes"
@@ -10,27 +10,25 @@ import (
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
 
+	"shoal/cmd/netctl/transfer"
 	"shoal/control/api"
 )
 
-const (
-	overlayDriver = "overlay"
-	// vniOption has identifiers that dockerd has chosen. Shoal chooses its own.
-	vniOption = "com.docker.network.driver.overlay.vxlanid_list"
-)
+const overlayDriver = "overlay"
 
 // planMachines pairs the nodes of both swarms by their host names.
-func (p *Migration) planMachines() {
+func (p *Plan) planMachines() {
 	r := &p.machines
 	if p.from.Remapped {
-		r.say(refused, "dockerd runs with userns-remap, so its files have other owners than Shoal's tasks expect: "+
+		r.Add(transfer.Stays, "dockerd runs with userns-remap, so its files have other owners than Shoal's tasks "+
+			"expect: "+
 			"deploy the stacks anew, and copy their data")
 	}
 	if why := gatewayClash(p.from.Host, p.to.Host); why != "" {
-		r.say(refused, "%s", why)
+		r.Add(transfer.Stays, "%s", why)
 	}
 	if x, y := p.from.Swarm.Cluster, p.to.Swarm.Cluster; x != nil && y != nil && x.DataPathPort == y.DataPathPort {
-		r.say(refused, "both swarms have the data path port %d: make Shoal's anew with another --data-path-port",
+		r.Add(transfer.Stays, "both swarms have the data path port %d: make Shoal's anew with another --data-path-port",
 			x.DataPathPort)
 	}
 	for _, old := range p.from.readyNodes() {
@@ -38,9 +36,10 @@ func (p *Migration) planMachines() {
 		n := find(p.nodes, func(n swarm.Node) bool { return hostname(n) == name })
 		switch {
 		case p.from.node(name).ID != old.ID:
-			r.say(refused, "two nodes have the host name %s, by which they are paired: rename one", name)
+			r.Add(transfer.Stays, "two nodes have the host name %s, by which they are paired: rename one", name)
 		case n == nil:
-			r.say(differs, "%s is no ready node of Shoal, so it will run no task and publish no port: join it", name)
+			r.Add(transfer.Differs, "%s is no ready node of Shoal, so it will run no task and publish no port: join it",
+				name)
 		default:
 			planNode(r, old, n)
 		}
@@ -48,7 +47,7 @@ func (p *Migration) planMachines() {
 }
 
 // planNode gives a node of Shoal the labels that the machine has in the old swarm.
-func planNode(r *report, old swarm.Node, n *swarm.Node) {
+func planNode(r *transfer.Report, old swarm.Node, n *swarm.Node) {
 	name, labels := hostname(old), map[string]string{}
 	maps.Copy(labels, old.Spec.Labels)
 	maps.Copy(labels, n.Spec.Labels)
@@ -58,45 +57,48 @@ func planNode(r *report, old swarm.Node, n *swarm.Node) {
 		if labels[label] == old.Spec.Labels[label] {
 			kept = append(kept, label)
 		} else {
-			r.say(differs, "%s keeps the other value that its label %s has on Shoal", name, label)
+			r.Add(transfer.Differs, "%s keeps the other value that its label %s has on Shoal", name, label)
 		}
 	}
 	if len(kept) > 0 {
-		r.say(same, "%s, with the labels %s", name, strings.Join(kept, ", "))
+		r.Add(transfer.Same, "%s, with the labels %s", name, strings.Join(kept, ", "))
 	} else {
-		r.say(same, "%s", name)
+		r.Add(transfer.Same, "%s", name)
 	}
 	for _, label := range sortedKeys(old.Description.Engine.Labels) {
 		if n.Description.Engine.Labels[label] != old.Description.Engine.Labels[label] {
-			r.say(differs, "%s lacks the engine label %s: add it to labels in /etc/shoal/daemon.json", name, label)
+			r.Add(transfer.Differs, "%s lacks the engine label %s: add it to labels in /etc/shoal/daemon.json", name,
+				label)
 		}
 	}
 	if old.Spec.Role != n.Spec.Role {
-		r.say(differs, "%s is a %s, and on Shoal a %s: netctl node promote and demote change that", name, old.Spec.Role,
+		r.Add(transfer.Differs, "%s is a %s, and on Shoal a %s: netctl node promote and demote change that", name,
+			old.Spec.Role,
 			n.Spec.Role)
 	}
 	switch old.Spec.Availability {
 	case n.Spec.Availability:
 	case swarm.NodeAvailabilityDrain:
 		n.Spec.Availability = swarm.NodeAvailabilityDrain
-		r.say(same, "%s is drained, also on Shoal", name)
+		r.Add(transfer.Same, "%s is drained, also on Shoal", name)
 	default:
-		r.say(differs, "%s has the availability %s, and on Shoal %s: netctl node update --availability changes that",
+		r.Add(transfer.Differs, "%s has the availability %s, and on Shoal %s: netctl node update --availability "+
+			"changes that",
 			name, old.Spec.Availability, n.Spec.Availability)
 	}
 }
 
 // gatewayClash says why the tasks of both daemons cannot run on one machine, "" if they can. dockerd gives out the
 // lowest addresses of a bridge first, so Shoal's may have its upper part: the longer prefix wins the route.
-func gatewayClash(theirs, own *Host) string {
-	bridge := own.network(network.NetworkBridge)
+func gatewayClash(theirs, own *transfer.Host) string {
+	bridge := own.Network(network.NetworkBridge)
 	if bridge == nil {
 		return ""
 	}
-	for _, gateway := range subnetsOf(bridge) {
+	for _, gateway := range transfer.SubnetsOf(bridge) {
 		for _, n := range theirs.Networks {
 			clashes := func(s netip.Prefix) bool { return gatewaySubnet.Overlaps(s) && gateway.Contains(s.Addr()) }
-			if n.Driver == network.NetworkBridge && slices.ContainsFunc(subnetsOf(&n), clashes) {
+			if n.Driver == network.NetworkBridge && slices.ContainsFunc(transfer.SubnetsOf(&n), clashes) {
 				return "dockerd's network " + n.Name + " has addresses of Shoal's gateway bridge, " + gateway.String() +
 					": start shoald on each node with --gateway-subnet=172.18.128.0/17"
 			}
@@ -116,49 +118,56 @@ func (s *Swarm) sharedNetworks(spec swarm.ServiceSpec) (names []string) {
 }
 
 // planNetwork lets an overlay network keep its subnets: they are in namespaces, so both swarms can have them.
-func (p *Migration) planNetwork(r *report, n *network.Inspect) {
-	there := p.to.network(n.Name)
+func (p *Plan) planNetwork(r *transfer.Report, n *network.Inspect) {
+	there := p.to.Network(n.Name)
 	switch {
 	case n.Driver != overlayDriver:
-		r.say(refused, "network %s has the driver %s, and Shoal's services have overlay networks or host: use one of "+
+		r.Add(transfer.Stays, "network %s has the driver %s, and Shoal's services have overlay networks or host: use "+
+			"one of "+
 			"those", n.Name, n.Driver)
 		return
 	case there != nil && there.Driver != overlayDriver:
-		r.say(refused, "Shoal has a %s network named %s: remove that one", there.Driver, n.Name)
+		r.Add(transfer.Stays, "Shoal has a %s network named %s: remove that one", there.Driver, n.Name)
 		return
-	case there != nil && slices.Equal(subnetsOf(there), subnetsOf(n)):
-		r.say(same, "network %s %v, which Shoal has", n.Name, subnetsOf(n))
+	case there != nil && slices.Equal(transfer.SubnetsOf(there), transfer.SubnetsOf(n)):
+		r.Add(transfer.Same, "network %s %v, which Shoal has", n.Name, transfer.SubnetsOf(n))
 		return
 	case there != nil:
-		r.say(differs, "network %s is the one that Shoal has, with the subnets %v", n.Name, subnetsOf(there))
+		r.Add(transfer.Differs, "network %s is the one that Shoal has, with the subnets %v", n.Name,
+			transfer.SubnetsOf(there))
 		return
 	}
 	create := network.CreateOptions{Driver: overlayDriver, EnableIPv6: new(n.EnableIPv6), Internal: n.Internal,
 		Attachable: n.Attachable, Labels: n.Labels, Options: map[string]string{}}
 	for _, option := range sortedKeys(n.Options) {
 		switch option {
-		case vniOption:
+		case api.VNIOption: // Shoal chooses its own VXLAN IDs
 		case "encrypted":
 			create.Options[option] = "" // dockerd encrypts whatever the value is
-			r.say(differs, "network %s is encrypted by WireGuard: open 7947/udp and 7948/udp between the nodes", n.Name)
+			r.Add(transfer.Differs, "network %s is encrypted by WireGuard: open 7947/udp and 7948/udp between the "+
+				"nodes", n.Name)
 		case api.MTUOption:
 			create.Options[option] = n.Options[option]
 		default:
-			r.say(differs, "network %s loses its option %s", n.Name, option)
+			r.Add(transfer.Differs, "network %s loses its option %s", n.Name, option)
 		}
 	}
 	taken := []netip.Prefix{gatewaySubnet}
 	for _, other := range p.to.Networks {
 		if other.Driver == overlayDriver {
-			taken = append(taken, subnetsOf(&other)...)
+			taken = append(taken, transfer.SubnetsOf(&other)...)
 		}
 	}
-	if slices.ContainsFunc(subnetsOf(n), func(s netip.Prefix) bool { return slices.ContainsFunc(taken, s.Overlaps) }) {
-		r.say(differs, "network %s gets other subnets than %v, which Shoal uses; names and aliases stay", n.Name,
-			subnetsOf(n))
+	if slices.ContainsFunc(transfer.SubnetsOf(n), func(s netip.Prefix) bool {
+		return slices.ContainsFunc(taken,
+			s.Overlaps)
+	}) {
+		r.Add(transfer.Differs, "network %s gets other subnets than %v, which Shoal uses; names and aliases stay",
+			n.Name,
+			transfer.SubnetsOf(n))
 	} else {
 		create.IPAM = &network.IPAM{Config: n.IPAM.Config}
-		r.say(same, "network %s %v", n.Name, subnetsOf(n))
+		r.Add(transfer.Same, "network %s %v", n.Name, transfer.SubnetsOf(n))
 	}
 	p.networks[n.Name] = create
 }
@@ -166,41 +175,42 @@ func (p *Migration) planNetwork(r *report, n *network.Inspect) {
 // originLabel has the id that a secret has in dockerd's swarm. Nobody can read a secret to compare it.
 const originLabel = "netctl.migrate.from"
 
-func (p *Migration) planSecret(r *report, name string) {
+func (p *Plan) planSecret(r *transfer.Report, name string) {
 	s, there := p.from.secret(name), p.to.secret(name)
 	switch {
 	case s == nil:
-		r.say(refused, "its secret %s is gone: run the command again", name)
+		r.Add(transfer.Stays, "its secret %s is gone: run the command again", name)
 	case there != nil && there.Spec.Labels[originLabel] == s.ID:
-		r.say(same, "secret %s, which Shoal has", name)
+		r.Add(transfer.Same, "secret %s, which Shoal has", name)
 	case there != nil:
-		r.say(differs, "secret %s is the one that Shoal has, whose content cannot be compared", name)
+		r.Add(transfer.Differs, "secret %s is the one that Shoal has, whose content cannot be compared", name)
 	case s.Spec.Driver != nil || s.Spec.Templating != nil:
-		r.say(refused, "secret %s has a driver or is a template, so no task sees what is stored: create it on Shoal "+
+		r.Add(transfer.Stays, "secret %s has a driver or is a template, so no task sees what is stored: create it on "+
+			"Shoal "+
 			"under that name", name)
 	default:
 		p.secrets[name] = *s
-		r.say(same, "secret %s", name)
+		r.Add(transfer.Same, "secret %s", name)
 	}
 }
 
-func (p *Migration) planConfig(r *report, name string) {
+func (p *Plan) planConfig(r *transfer.Report, name string) {
 	c, there := p.from.config(name), p.to.config(name)
 	switch {
 	case c == nil:
-		r.say(refused, "its config %s is gone: run the command again", name)
+		r.Add(transfer.Stays, "its config %s is gone: run the command again", name)
 	case there == nil:
 		p.configs[name] = *c
-		r.say(same, "config %s", name)
+		r.Add(transfer.Same, "config %s", name)
 	case bytes.Equal(c.Spec.Data, there.Spec.Data):
-		r.say(same, "config %s, which Shoal has", name)
+		r.Add(transfer.Same, "config %s, which Shoal has", name)
 	default:
-		r.say(refused, "Shoal has a config %s with other content: remove that one", name)
+		r.Add(transfer.Stays, "Shoal has a config %s with other content: remove that one", name)
 	}
 }
 
 // planUnused plans the networks, secrets and configs that no service has which moves.
-func (p *Migration) planUnused() {
+func (p *Plan) planUnused() {
 	used := map[[2]string]bool{{"secret", senderName}: true}
 	for _, m := range p.services {
 		if m.old == nil && !m.there {
@@ -235,3 +245,6 @@ func (p *Migration) planUnused() {
 		}
 	}
 }
+
+// gatewaySubnet is the usual subnet of Shoal's gateway bridge, which no overlay network may overlap.
+var gatewaySubnet = netip.MustParsePrefix("172.18.0.0/16")
