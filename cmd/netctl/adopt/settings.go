@@ -7,10 +7,9 @@ import (
 	"strings"
 
 	"github.com/docker/docker/api/types/container"
-	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/cmd/netctl/apispec"
 	"shoal/cmd/netctl/transfer"
-	"shoal/control/api/logopts"
 )
 
 // container plans one container, given those that move with it. It changes nothing that the Host has.
@@ -174,7 +173,7 @@ func (m *move) fitToShoal() {
 		m.Add(transfer.Differs, "--memory-swappiness is left out: cgroup v2 has no such setting")
 	}
 	h.OomKillDisable, h.MemorySwappiness = nil, nil
-	if _, err := logopts.LimitsOf(&swarm.Driver{Name: h.LogConfig.Type, Options: h.LogConfig.Config}); err != nil {
+	if apispec.CheckLogDriver(h.LogConfig.Type, h.LogConfig.Config) != nil {
 		m.Add(transfer.Differs, "its output goes to Shoal's usual log files: Shoal lacks the log driver %s, or one "+
 			"of its "+
 			"options", h.LogConfig.Type)

@@ -10,7 +10,6 @@ import (
 	"github.com/docker/docker/api/types/mount"
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
-	apiswarm "github.com/moby/moby/api/types/swarm"
 
 	"shoal/cmd/netctl/transfer"
 	"shoal/control/api"
@@ -267,7 +266,12 @@ func (p *Plan) eligible(spec swarm.ServiceSpec) (names []string) {
 		x.Description.Platform.OS = n.Description.Platform.OS
 		x.Description.Platform.Architecture = n.Description.Platform.Architecture
 		x.Description.Engine.Labels = n.Description.Engine.Labels
-		x.Spec.Role = apiswarm.NodeRole(n.Spec.Role)
+		switch n.Spec.Role {
+		case swarm.NodeRoleManager:
+			x.Spec.Role = "manager"
+		case swarm.NodeRoleWorker:
+			x.Spec.Role = "worker"
+		}
 		if n.Spec.Availability == swarm.NodeAvailabilityActive && constraint.MatchExpressions(constraintsOf(spec), &x) {
 			names = append(names, hostname(n))
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
 
+	"shoal/cmd/netctl/apispec"
 	"shoal/control/api"
 )
 
@@ -85,7 +86,7 @@ func (r *recorder) record(kind api.Kind, name string, spec any) error {
 // the objects of one kind in a random order.
 func (r *recorder) body() (io.Reader, error) {
 	order := []api.Kind{api.KindNetwork, api.KindSecret, api.KindConfig, api.KindService}
-	sortBy(r.steps, func(s api.StackStep) string {
+	apispec.SortBy(r.steps, func(s api.StackStep) string {
 		return fmt.Sprint(s.Spec != nil, slices.Index(order, s.Kind), s.Name)
 	})
 	var body bytes.Buffer

@@ -14,6 +14,8 @@ import (
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
+
+	"shoal/cmd/netctl/apispec"
 )
 
 // CLI returns a command.Cli whose requests have what Config lacks, for the code that deploys Config.
@@ -52,7 +54,7 @@ func (a amending) pin(ctx context.Context, spec swarm.ServiceSpec, query bool, a
 	c := spec.TaskTemplate.ContainerSpec
 	found, err := a.DistributionInspect(ctx, c.Image, auth)
 	if err == nil && !strings.Contains(c.Image, "@") {
-		c.Image = tagged(c.Image) + "@" + found.Descriptor.Digest.String()
+		c.Image = apispec.Tagged(c.Image) + "@" + found.Descriptor.Digest.String()
 	}
 	return err != nil // the client fails too, and has the warning for it
 }
@@ -66,14 +68,14 @@ func (a amending) keep(ctx context.Context, id string, next swarm.ServiceSpec) (
 		return next, err
 	}
 	// The client copies the platforms from the image only when it looks the digest up.
-	image, placement := have.TaskTemplate.ContainerSpec.Image, filled(&next.TaskTemplate.Placement)
+	image, placement := current.Spec.TaskTemplate.ContainerSpec.Image, apispec.Filled(&next.TaskTemplate.Placement)
 	if strings.Contains(image, "@") && image == next.TaskTemplate.ContainerSpec.Image && len(placement.Platforms) == 0 {
 		placement.Platforms = cmp.Or(current.Spec.TaskTemplate.Placement, placement).Platforms
 	}
 	if scales(next.Labels) && next.Mode.Replicated != nil && current.Spec.Mode.Replicated != nil {
 		next.Mode = current.Spec.Mode // with a kept template, another number would count as `service scale`
 	}
-	changed, err := differences(have, next)
+	changed, err := apispec.Differences(have, next)
 	if err != nil {
 		return next, nil // it has a wrong value, such as a name for an address, and the managers say which
 	}
@@ -93,7 +95,9 @@ func (a amending) keep(ctx context.Context, id string, next swarm.ServiceSpec) (
 }
 
 // isImageOf reports whether an image is what a deployment has made of the name in a file.
-func isImageOf(name, image string) bool { return strings.HasPrefix(image+"@", tagged(name)+"@") }
+func isImageOf(name, image string) bool {
+	return strings.HasPrefix(image+"@", apispec.Tagged(name)+"@")
+}
 
 // ServiceCreate implements client.APIClient.
 func (a amending) ServiceCreate(ctx context.Context, spec swarm.ServiceSpec, o swarm.ServiceCreateOptions) (

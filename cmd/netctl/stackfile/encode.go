@@ -13,6 +13,8 @@ import (
 	"unicode"
 
 	"go.yaml.in/yaml/v4"
+
+	"shoal/cmd/netctl/apispec"
 )
 
 // always wraps a value that is written also if it is zero or empty.
@@ -84,7 +86,7 @@ var firstKeys = []string{"version", "services", "image", "type", "source", "targ
 
 func (s style) mappingNode(v reflect.Value) *yaml.Node {
 	keys, out := v.MapKeys(), &yaml.Node{Kind: yaml.MappingNode}
-	sortBy(keys, func(key reflect.Value) string {
+	apispec.SortBy(keys, func(key reflect.Value) string {
 		if i := slices.Index(firstKeys, key.String()); i >= 0 && v.Type().Elem().Kind() != reflect.String {
 			return fmt.Sprint("0", i)
 		}

@@ -13,6 +13,8 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/api/types/system"
 	"github.com/docker/docker/client"
+
+	"shoal/cmd/netctl/apispec"
 )
 
 // managers keeps what a deployment sends. The id of each object is its name. Networks, secrets and configs whose names
@@ -103,7 +105,8 @@ func (m *managers) NetworkInspect(_ context.Context, id string, _ network.Inspec
 func (m *managers) NetworkCreate(_ context.Context, name string, o network.CreateOptions) (
 	r network.CreateResponse, _ error) {
 	n := network.Inspect{Name: name, Scope: "swarm", Driver: o.Driver, Internal: o.Internal, Attachable: o.Attachable,
-		Options: o.Options, Labels: o.Labels, IPAM: *filled(&o.IPAM), EnableIPv6: *filled(&o.EnableIPv6),
+		Options: o.Options, Labels: o.Labels, IPAM: *apispec.Filled(&o.IPAM),
+		EnableIPv6: *apispec.Filled(&o.EnableIPv6),
 		EnableIPv4: o.EnableIPv4 == nil || *o.EnableIPv4}
 	m.networks[name] = n
 	return r, nil

@@ -19,6 +19,7 @@ import (
 	"github.com/docker/docker/client"
 	"github.com/spf13/pflag"
 
+	"shoal/cmd/netctl/apispec"
 	"shoal/control/api/labels"
 )
 
@@ -97,7 +98,7 @@ func (s *Stack) Plan(ctx context.Context, docker command.Cli, o stackoptions.Dep
 			r.plan.add(c, "", "")
 		}
 	}
-	sortBy(r.plan.Changes, func(c Change) string {
+	apispec.SortBy(r.plan.Changes, func(c Change) string {
 		return fmt.Sprint(slices.Index([]string{"service", "network", "secret", "config"}, c.Kind), c.Name)
 	})
 	return r.plan, nil
@@ -143,7 +144,7 @@ func textOf(m mapping) (string, error) {
 
 // serviceText returns a service as in a file, and the volumes that it declares: their options are part of the service.
 func (r *rehearsal) serviceText(spec any) (service, volumes string, err error) {
-	s, err := meaning(spec)
+	s, err := apispec.Normalize[swarm.ServiceSpec](spec)
 	if err != nil {
 		return "", "", err
 	}
@@ -156,7 +157,7 @@ func (r *rehearsal) serviceText(spec any) (service, volumes string, err error) {
 }
 
 func (r *rehearsal) compareService(have any, next swarm.ServiceSpec) error {
-	fields, err := differences(have, next)
+	fields, err := apispec.Differences(have, next)
 	if err != nil {
 		return fmt.Errorf("a value has the wrong form: %w", err)
 	}
@@ -222,3 +223,6 @@ func otherContent(set map[string]string) string {
 	}
 	return "the deployment fails: give it another name, or the label " + labels.Rotate + "=true"
 }
+
+// scales reports whether the load of a service with these labels decides its replicas, and not its file.
+func scales(set map[string]string) bool { return set[labels.Scale] != "" }

@@ -9,6 +9,7 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
 
+	"shoal/cmd/netctl/apispec"
 	"shoal/control/api/labels"
 	"shoal/control/api/validate"
 )
@@ -40,7 +41,10 @@ func (r *rehearsal) ServiceUpdate(ctx context.Context, id string, _ swarm.Versio
 	networks := map[string]network.Inspect{}
 	current, have, err := inspect(ctx, r.APIClient, id, networks)
 	if err == nil {
-		err = validate.Change(func(r *validate.Refusals, labels map[string]string) { validate.ServiceLabelRules(r, labels) },
+		err = validate.Change(func(r *validate.Refusals, labels map[string]string) {
+			validate.ServiceLabelRules(r,
+				labels)
+		},
 			spec.Labels, current.Spec.Labels)
 	}
 	if err != nil {
@@ -66,9 +70,9 @@ func (r *rehearsal) resolve(ctx context.Context, t *swarm.TaskSpec, auth string)
 		return
 	}
 	if !strings.Contains(t.ContainerSpec.Image, "@") {
-		t.ContainerSpec.Image = tagged(t.ContainerSpec.Image) + "@" + found.Descriptor.Digest.String()
+		t.ContainerSpec.Image = apispec.Tagged(t.ContainerSpec.Image) + "@" + found.Descriptor.Digest.String()
 	}
-	p := filled(&t.Placement)
+	p := apispec.Filled(&t.Placement)
 	p.Platforms = nil
 	for _, one := range found.Platforms {
 		if strings.EqualFold(one.Architecture, "arm") {
@@ -85,8 +89,8 @@ func (*rehearsal) ServiceRemove(context.Context, string) error { return nil }
 func (r *rehearsal) NetworkCreate(_ context.Context, name string, o network.CreateOptions) (
 	network.CreateResponse, error) {
 	text, err := r.networkText(network.Inspect{Name: name, Driver: o.Driver, Options: o.Options, Labels: o.Labels,
-		Internal: o.Internal, Attachable: o.Attachable, IPAM: *filled(&o.IPAM),
-		EnableIPv4: o.EnableIPv4 == nil || *o.EnableIPv4, EnableIPv6: *filled(&o.EnableIPv6)})
+		Internal: o.Internal, Attachable: o.Attachable, IPAM: *apispec.Filled(&o.IPAM),
+		EnableIPv4: o.EnableIPv4 == nil || *o.EnableIPv4, EnableIPv6: *apispec.Filled(&o.EnableIPv6)})
 	r.plan.add(Change{Kind: "network", Name: name, Action: "create"}, "", text)
 	return network.CreateResponse{ID: name}, err
 }

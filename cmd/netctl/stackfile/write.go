@@ -1,8 +1,10 @@
 package stackfile
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -15,22 +17,23 @@ import (
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/docker/docker/api/types/filters"
 	"github.com/docker/docker/api/types/network"
-	oldswarm "github.com/docker/docker/api/types/swarm"
+	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
-	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/cmd/netctl/apispec"
 	"shoal/control/api"
 )
 
 // running is a stack as the managers have it.
 type running struct {
 	name string
-	// services are as meaning returns them.
+	// services are normalized. complete has the result of inspect for each of them, by name.
 	services []swarm.ServiceSpec
+	complete map[string]mapping
 	// networks and configs are those that the services use, by name.
 	networks map[string]network.Inspect
-	configs  map[string]oldswarm.ConfigSpec
-	cluster  oldswarm.ClusterInfo
+	configs  map[string]swarm.ConfigSpec
+	cluster  swarm.ClusterInfo
 }
 
 // Write returns the Compose file of a running stack. The warnings name what the file does not say.
@@ -48,24 +51,48 @@ func Write(ctx context.Context, c client.APIClient, name string) (file []byte, w
 
 // WriteService is Write for one service, which need not be in a stack.
 func WriteService(ctx context.Context, c client.APIClient, id string) (file []byte, warnings []string, err error) {
-	service, _, err := c.ServiceInspectWithRaw(ctx, id, oldswarm.ServiceInspectOptions{})
+	service, _, err := c.ServiceInspectWithRaw(ctx, id, swarm.ServiceInspectOptions{})
 	if err != nil {
 		return nil, nil, err
 	}
 	name := service.Spec.Labels[convert.LabelNamespace]
-	if file, warnings, err = writeServices(ctx, c, name, []oldswarm.Service{service}); name == "" {
+	if file, warnings, err = writeServices(ctx, c, name, []swarm.Service{service}); name == "" {
 		warnings = append(warnings, "the service is in no stack: deploying the file makes a second one, STACK_"+
 			service.Spec.Name)
 	}
 	return file, warnings, err
 }
 
-func listServices(ctx context.Context, c client.APIClient, stack string) ([]oldswarm.Service, error) {
-	return c.ServiceList(ctx, oldswarm.ServiceListOptions{
+func listServices(ctx context.Context, c client.APIClient, stack string) ([]swarm.Service, error) {
+	return c.ServiceList(ctx, swarm.ServiceListOptions{
 		Filters: filters.NewArgs(filters.Arg("label", convert.LabelNamespace+"="+stack))})
 }
 
-func writeServices(ctx context.Context, c client.APIClient, name string, list []oldswarm.Service) (
+// inspect returns a service and its complete specification, which includes the fields that the client's types lack.
+// That specification refers to networks by name instead of ID. inspect adds those networks to the map, by name.
+func inspect(ctx context.Context, c client.APIClient, id string, networks map[string]network.Inspect) (
+	swarm.Service, mapping, error) {
+	service, raw, err := c.ServiceInspectWithRaw(ctx, id, swarm.ServiceInspectOptions{})
+	if err != nil {
+		return service, nil, err
+	}
+	var complete mapping
+	decoder := json.NewDecoder(bytes.NewReader(raw))
+	decoder.UseNumber()
+	if err := decoder.Decode(&complete); err != nil {
+		return service, nil, fmt.Errorf("service %s: %w", service.Spec.Name, err)
+	}
+	for _, place := range complete.at("Spec", "TaskTemplate").items("Networks") {
+		n, err := c.NetworkInspect(ctx, place.text("Target"), network.InspectOptions{Scope: "swarm"})
+		if err != nil {
+			return service, nil, fmt.Errorf("service %s: %w", service.Spec.Name, err)
+		}
+		networks[n.Name], place["Target"] = n, n.Name
+	}
+	return service, complete.at("Spec"), nil
+}
+
+func writeServices(ctx context.Context, c client.APIClient, name string, list []swarm.Service) (
 	file []byte, warnings []string, err error) {
 	stack, err := readStack(ctx, c, name, list)
 	if err != nil {
@@ -91,23 +118,25 @@ func writeServices(ctx context.Context, c client.APIClient, name string, list []
 	return file, append(warnings, lost...), nil
 }
 
-func readStack(ctx context.Context, c client.APIClient, name string, list []oldswarm.Service) (running, error) {
-	r := running{name: name, networks: map[string]network.Inspect{}, configs: map[string]oldswarm.ConfigSpec{}}
+func readStack(ctx context.Context, c client.APIClient, name string, list []swarm.Service) (running, error) {
+	r := running{name: name, networks: map[string]network.Inspect{}, configs: map[string]swarm.ConfigSpec{},
+		complete: map[string]mapping{}}
 	info, err := c.Info(ctx) // GET /swarm has the join tokens, and is for admins
 	if err != nil {
 		return r, err
 	}
-	r.cluster = *filled(&info.Swarm.Cluster)
-	sortBy(list, func(s oldswarm.Service) string { return s.Spec.Name })
+	r.cluster = *apispec.Filled(&info.Swarm.Cluster)
+	apispec.SortBy(list, func(s swarm.Service) string { return s.Spec.Name })
 	for _, service := range list {
-		_, spec, err := inspect(ctx, c, service.ID, r.networks)
+		_, complete, err := inspect(ctx, c, service.ID, r.networks)
 		if err != nil {
 			return r, err
 		}
-		if spec, err = meaning(spec); err != nil {
-			return r, err
+		spec, err := apispec.Normalize[swarm.ServiceSpec](complete)
+		if err != nil {
+			return r, fmt.Errorf("service %s: %w", service.Spec.Name, err)
 		}
-		r.services = append(r.services, spec)
+		r.services, r.complete[spec.Name] = append(r.services, spec), complete
 		for _, ref := range spec.TaskTemplate.ContainerSpec.Configs {
 			config, _, err := c.ConfigInspectWithRaw(ctx, ref.ConfigID)
 			if err != nil {
@@ -137,7 +166,7 @@ func (r running) compare(ctx context.Context, c client.APIClient, file []byte) (
 	}
 	warnings = stack.Notes
 	for _, have := range r.services {
-		fields, err := differences(have, stack.amended(specs[r.key(have.Name)]))
+		fields, err := apispec.Differences(r.complete[have.Name], stack.amended(specs[r.key(have.Name)]))
 		if err != nil {
 			return nil, err
 		}
@@ -202,16 +231,16 @@ func (w *writer) network(name string) string {
 	}
 	options := maps.Clone(n.Options)
 	delete(options, api.VNIOption) // the managers have chosen it, and it is free in this swarm only
-	omit(&n.Driver, "overlay")
+	apispec.Omit(&n.Driver, "overlay")
 	body := mapping{"driver": n.Driver, "driver_opts": options, "internal": n.Internal, "attachable": n.Attachable,
-		"enable_ipv6": n.EnableIPv6, "labels": withoutStackLabels(n.Labels)}
+		"enable_ipv6": n.EnableIPv6, "labels": apispec.WithoutStackLabels(n.Labels)}
 	if !n.EnableIPv4 {
 		body["enable_ipv4"] = always{false}
 	}
 	var pools []any
 	for _, p := range n.IPAM.Config {
 		if subnet, err := netip.ParsePrefix(p.Subnet); err == nil {
-			omit(&p.Gateway, subnet.Addr().Next().String())
+			apispec.Omit(&p.Gateway, subnet.Addr().Next().String())
 			if w.assigns(subnet) && p.Gateway+p.IPRange == "" && len(p.AuxAddress) == 0 {
 				continue
 			}
@@ -240,7 +269,7 @@ func (w *writer) config(name string) string {
 	return w.declare("configs", name, configBody(c))
 }
 
-func configBody(c oldswarm.ConfigSpec) mapping {
-	return mapping{"content": string(c.Data), "labels": withoutStackLabels(c.Labels),
-		"template_driver": filled(&c.Templating).Name}
+func configBody(c swarm.ConfigSpec) mapping {
+	return mapping{"content": string(c.Data), "labels": apispec.WithoutStackLabels(c.Labels),
+		"template_driver": apispec.Filled(&c.Templating).Name}
 }

@@ -17,6 +17,8 @@ import (
 	oldswarm "github.com/docker/docker/api/types/swarm"
 	"github.com/moby/moby/api/types/swarm"
 	"pgregory.net/rapid"
+
+	"shoal/cmd/netctl/apispec"
 )
 
 // part is a line of testdata/fields.txt.
@@ -70,10 +72,9 @@ func letter() string { return "a" }
 
 // fields returns the fields that the part sets.
 func (p part) fields(t *testing.T) []string {
-	m, set := mapping{}, map[string][]string{}
+	m := mapping{}
 	p.addTo(m, "web", letter)
-	flatten(reflect.ValueOf(as[swarm.ServiceSpec](t, m)), "", "", set)
-	return sorted(set)
+	return sorted(apispec.Fields(as[swarm.ServiceSpec](t, m)))
 }
 
 func as[T any](t *testing.T, value any) (out T) {
@@ -171,7 +172,7 @@ func TestRoundTrip(t *testing.T) {
 			if !reflect.DeepEqual(as[swarm.ServiceSpec](t, spec), as[swarm.ServiceSpec](t, m.services[name])) {
 				t.Errorf("seed %d: %s has become\n%s", seed, spec, m.services[name])
 			}
-			if fields, err := differences(spec, other.services[name]); len(fields) > 0 || err != nil {
+			if fields, err := apispec.Differences(spec, other.services[name]); len(fields) > 0 || err != nil {
 				t.Errorf("seed %d: elsewhere %s differs in %s, %v", seed, name, fields, err)
 			}
 		}
@@ -189,7 +190,7 @@ var roundTrips = flag.Int("round-trips", 2, "how many seeds TestRoundTrip tries"
 // TestWrittenFieldsCount keeps the round trip honest: a field that differences overlooked would always pass it.
 func TestWrittenFieldsCount(t *testing.T) {
 	for _, p := range parts(t, "written") {
-		seen, err := differences(specOf("web", letter), specOf("web", letter, p))
+		seen, err := apispec.Differences(specOf("web", letter), specOf("web", letter, p))
 		for _, field := range p.fields(t) {
 			if !slices.Contains(seen, field) {
 				t.Errorf("%s makes no difference: %v", field, err)
@@ -249,7 +250,8 @@ func fieldsOfType(typ reflect.Type, path string) (fields []string) {
 	switch {
 	case typ.Kind() == reflect.Pointer:
 		return fieldsOfType(typ.Elem(), path)
-	case typ.Kind() == reflect.Slice && holdsStructs(typ):
+	case typ.Kind() == reflect.Slice && (typ.Elem().Kind() == reflect.Pointer ||
+		typ.Elem().Kind() == reflect.Struct && !typ.Elem().Implements(reflect.TypeFor[encoding.TextMarshaler]())):
 		return fieldsOfType(typ.Elem(), path+"[]")
 	case typ.Kind() != reflect.Struct || typ.NumField() == 0 ||
 		typ.Implements(reflect.TypeFor[encoding.TextMarshaler]()):

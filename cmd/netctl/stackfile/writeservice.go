@@ -9,11 +9,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moby/moby/api/types/mount"
-	"github.com/moby/moby/api/types/swarm"
+	"github.com/docker/docker/api/types/mount"
+	"github.com/docker/docker/api/types/swarm"
+
+	"shoal/cmd/netctl/apispec"
 )
 
-// This file writes the keys of one service, from a specification as meaning returns it.
+// This file writes the keys of one service, from a normalized specification.
 
 func (w *writer) service(spec swarm.ServiceSpec) {
 	t, c := spec.TaskTemplate, spec.TaskTemplate.ContainerSpec
@@ -111,7 +113,7 @@ func deployOf(spec swarm.ServiceSpec) mapping {
 	limits, reserved, restart := t.Resources.Limits, t.Resources.Reservations, t.RestartPolicy
 	placement := mapping{"constraints": t.Placement.Constraints, "max_replicas_per_node": t.Placement.MaxReplicas}
 	for _, p := range t.Placement.Preferences {
-		placement.add("preferences", mapping{"spread": filled(&p.Spread).SpreadDescriptor})
+		placement.add("preferences", mapping{"spread": apispec.Filled(&p.Spread).SpreadDescriptor})
 	}
 	reservations := mapping{"cpus": cpusOf(reserved.NanoCPUs), "memory": sizeOf(reserved.MemoryBytes)}
 	for _, r := range reserved.GenericResources {
@@ -136,7 +138,7 @@ func deployOf(spec swarm.ServiceSpec) mapping {
 		m["mode"] = "global-job"
 	case mode.ReplicatedJob != nil:
 		total := mode.ReplicatedJob.TotalCompletions
-		omitPointer(&total, 1)
+		apispec.OmitPointer(&total, 1)
 		m["mode"], m["replicas"] = "replicated-job", total
 	case mode.Replicated != nil:
 		m["replicas"] = mode.Replicated.Replicas
@@ -146,14 +148,14 @@ func deployOf(spec swarm.ServiceSpec) mapping {
 
 func updateOf(c *swarm.UpdateConfig) mapping {
 	parallelism := &c.Parallelism
-	omitPointer(&parallelism, 1)
+	apispec.OmitPointer(&parallelism, 1)
 	return mapping{"parallelism": parallelism, "delay": c.Delay, "failure_action": c.FailureAction,
 		"monitor": c.Monitor, "max_failure_ratio": c.MaxFailureRatio, "order": c.Order}
 }
 
 func cpusOf(nano int64) string {
 	text := strconv.FormatFloat(float64(nano)/1e9, 'f', -1, 64)
-	omit(&text, "0")
+	apispec.Omit(&text, "0")
 	return text
 }
 
@@ -251,7 +253,7 @@ func (w *writer) volume(name string, v *mount.VolumeOptions) string {
 		return w.declare("volumes", name, nil)
 	}
 	return w.declare("volumes", name, mapping{"driver": v.DriverConfig.Name, "driver_opts": v.DriverConfig.Options,
-		"labels": withoutStackLabels(v.Labels)})
+		"labels": apispec.WithoutStackLabels(v.Labels)})
 }
 
 func tmpfsOf(m mount.Mount) string {
@@ -273,11 +275,11 @@ func tmpfsOf(m mount.Mount) string {
 
 // referenceOf writes where a service has a secret or config. Without a target, that is the key behind dir.
 func referenceOf(key, dir string, f swarm.SecretReferenceFileTarget) any {
-	omit(&f.Name, dir+key)
-	omit(&f.UID, "0")
-	omit(&f.GID, "0")
+	apispec.Omit(&f.Name, dir+key)
+	apispec.Omit(&f.UID, "0")
+	apispec.Omit(&f.GID, "0")
 	mode := &f.Mode
-	if omitPointer(&mode, os.FileMode(0o444)); mode == nil && cmp.Or(f.Name, f.UID, f.GID) == "" {
+	if apispec.OmitPointer(&mode, os.FileMode(0o444)); mode == nil && cmp.Or(f.Name, f.UID, f.GID) == "" {
 		return key
 	}
 	return mapping{"source": key, "target": f.Name, "uid": f.UID, "gid": f.GID, "mode": mode}
