@@ -1,5 +1,6 @@
-// Command figures measures a running lab: the pause of writes when the leader is killed, the time until a new service
-// answers on every host, and the daemons' memory. Every run is bounded and restores the lab's state.
+// Command figures measures a running lab: how long writes pause when the leader is killed, how long a new service takes
+// to respond on every host, and the memory usage of the daemons. Every run has a time limit and restores the lab's
+// state.
 package main
 
 import (

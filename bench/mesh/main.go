@@ -1,10 +1,10 @@
-// Command mesh compares ways from a client to a server in one run: direct, a raw
-// balancer, HAProxy, the path of Docker Swarm, and Shoal, towards a virtual IP and
-// a published port, with the server on the same host and on another one; and a
-// port of docker run -p on dockerd with one on Shoal. It builds every way in
-// network namespaces of its own, measures them in turn, in another order each
-// round, and writes medians of paired ratios with their intervals as JSON, a
-// table and a picture. It takes away what it made, also after a failure.
+// Command mesh benchmarks network paths from a client to a server: a direct connection, a plain kernel load balancer,
+// HAProxy, a reconstruction of Docker Swarm's datapath, and Shoal. It measures virtual IPs and published ports, with
+// the server on the same host and on another host. It also compares docker run -p on dockerd and on Shoal.
+//
+// The command builds each path in separate network namespaces and measures the paths in a different order in each
+// round. It writes the medians of paired ratios, with their intervals, as JSON, a table and a chart. It removes
+// everything that it created, even after a failure.
 package main
 
 import (

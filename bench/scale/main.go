@@ -1,10 +1,9 @@
-// Command scale measures how long one node takes from a change in the endpoint table until its kernel has it, with few
-// and with many services, and for one and for several client tasks on their network. It also measures what the node
-// costs while nothing changes.
+// Command scale measures how long a node takes to apply an endpoint table change to its kernel, with few and many
+// services, and with one and several client tasks. It also measures the resource usage of an idle node.
 //
-// "scale cluster" measures whole clusters: three managers in a lab, and up to thousands of hollow workers.
+// "scale cluster" measures whole clusters: three managers in a lab, and up to thousands of simulated (hollow) workers.
 //
-// Everything runs in a network namespace of its own, which ends with the program.
+// Everything runs in a separate network namespace, which is removed when the command exits.
 package main
 
 import (

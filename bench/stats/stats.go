@@ -1,4 +1,4 @@
-// Package stats says what many measurements have in common.
+// Package stats computes summary statistics of benchmark measurements.
 package stats
 
 import (

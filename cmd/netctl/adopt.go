@@ -35,9 +35,20 @@ func moveCommands(docker command.Cli) []*cobra.Command {
 func adoptCommand(docker command.Cli) *cobra.Command {
 	var o adoption
 	cmd := &cobra.Command{
-		Use: "adopt [OPTIONS] [CONTAINER...]", Short: "Move containers from this machine's dockerd to Shoal, or back",
-		Long: "Move containers from this machine's dockerd to Shoal, with files, volumes, networks and images.\n" +
-			"Without a container and without --all, say what would move and what would differ, and change nothing.",
+		Use: "adopt [OPTIONS] [CONTAINER...]", Short: "Move standalone containers between dockerd and Shoal",
+		Long: `Move standalone containers from the dockerd on this machine to Shoal, together with their files, volumes,
+networks and images. Running containers are stopped and started again. Volume data is reused in place. If a container
+fails to start, the whole move is rolled back.
+
+Without container names or --all, the command prints the plan and changes nothing.`,
+		Example: `  # Show what would be moved
+  netctl adopt
+
+  # Move two containers to Shoal
+  netctl adopt web db
+
+  # Move all adopted containers back to dockerd
+  netctl adopt --back --all`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			for _, name := range names {
@@ -50,17 +61,20 @@ func adoptCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVarP(&o.All, "all", "a", false, "move all but privileged containers, and unused volumes, networks and images")
-	f.BoolVar(&o.back, "back", false, "move from Shoal to dockerd; with --all, the containers that came from there")
-	f.BoolVar(&o.dryRun, "dry-run", false, "say what would move and what would differ, and change nothing")
-	f.StringVar(&o.dockerd, "dockerd", "unix:///var/run/docker.sock", "socket of dockerd")
-	f.DurationVar(&o.wait, "wait", 2*time.Minute, "time for the containers to run, and to be healthy if they were")
+	f.BoolVarP(&o.All, "all", "a", false, "Move all containers except privileged containers, and also unused "+
+		"volumes, networks and images")
+	f.BoolVar(&o.back, "back", false, "Move from Shoal back to dockerd (with --all, only containers that came from "+
+		"dockerd)")
+	f.BoolVar(&o.dryRun, "dry-run", false, "Print the plan and change nothing")
+	f.StringVar(&o.dockerd, "dockerd", "unix:///var/run/docker.sock", "Socket of the local dockerd")
+	f.DurationVar(&o.wait, "wait", 2*time.Minute, "Time to wait for the containers to run and, if they were healthy, "+
+		"to become healthy")
 	return cmd
 }
 
 func (o *adoption) run(ctx context.Context, docker command.Cli) error {
 	if o.wait < 0 {
-		return fmt.Errorf("--wait %s is negative: give a time such as 2m", o.wait)
+		return fmt.Errorf("invalid --wait %s: use a duration that is not negative, such as 2m", o.wait)
 	}
 	// A terminal or a pipe that closes must not end the program while containers are stopped.
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGPIPE)
@@ -88,15 +102,16 @@ func (o *adoption) run(ctx context.Context, docker command.Cli) error {
 	staying := strings.Join(plan.Staying(), ", ")
 	switch {
 	case o.dryRun:
-		_, err := fmt.Fprintln(docker.Out(), "nothing was changed: name containers or give --all, without --dry-run")
+		_, err := fmt.Fprintln(docker.Out(), "nothing was changed: to move containers, name them or use --all, and "+
+			"omit --dry-run")
 		return err
 	case staying != "" && !o.All:
-		return fmt.Errorf("nothing has moved, because these cannot: %s", staying)
+		return fmt.Errorf("nothing was moved, because these containers cannot be moved: %s", staying)
 	}
 	if err := plan.Apply(ctx, from, to, o.wait, docker.Out()); err != nil || staying == "" {
 		return err
 	}
-	return fmt.Errorf("these stay with %s: %s", source.Name, staying)
+	return fmt.Errorf("these containers remain on %s: %s", source.Name, staying)
 }
 
 // dockerdAt returns a client for the value of --dockerd.
@@ -107,7 +122,7 @@ func dockerdAt(socket string) (*client.Client, error) {
 	}
 	c, err := client.NewClientWithOpts(client.WithHost(host), client.WithAPIVersionNegotiation())
 	if err != nil {
-		return nil, fmt.Errorf("--dockerd is a socket such as unix:///var/run/docker.sock: %w", err)
+		return nil, fmt.Errorf("invalid --dockerd, expected a socket such as unix:///var/run/docker.sock: %w", err)
 	}
 	return c, nil
 }
@@ -115,13 +130,13 @@ func dockerdAt(socket string) (*client.Client, error) {
 // readBoth reads the two daemons, and checks that each is what it should be.
 func readBoth(ctx context.Context, dockerd, shoald client.APIClient) (theirs, own *transfer.Host, err error) {
 	if theirs, err = transfer.Read(ctx, dockerd); err != nil {
-		return nil, nil, fmt.Errorf("dockerd, whose socket --dockerd names: %w", err)
+		return nil, nil, fmt.Errorf("connect to dockerd (set its socket with --dockerd): %w", err)
 	}
 	if theirs.IsShoal() {
-		return nil, nil, fmt.Errorf("%s is a socket of Shoal: give that of dockerd with --dockerd", theirs.Socket)
+		return nil, nil, fmt.Errorf("%s is a Shoal socket: set --dockerd to the socket of dockerd", theirs.Socket)
 	}
 	if own, err = transfer.Read(ctx, shoald); err == nil && !own.IsShoal() {
-		err = errors.New(own.Socket + " is no socket of Shoal: unset DOCKER_HOST, or give Shoal's with --host")
+		err = errors.New(own.Socket + " is not a Shoal socket: unset DOCKER_HOST, or set --host to Shoal's socket")
 	}
 	return theirs, own, err
 }

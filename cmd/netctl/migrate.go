@@ -36,10 +36,20 @@ type migration struct {
 func migrateCommand(docker command.Cli) *cobra.Command {
 	var o migration
 	cmd := &cobra.Command{
-		Use: "migrate [OPTIONS] [SERVICE...]", Short: "Move the services of dockerd's swarm to Shoal, or back",
-		Long: "Move services from dockerd's swarm to Shoal's on the same machines, with networks, secrets, configs, " +
-			"volumes and images.\nWithout --apply and --undo, say what would move and what would differ, and change " +
-			"nothing.",
+		Use: "migrate [OPTIONS] [SERVICE...]", Short: "Move services between a Docker swarm and Shoal",
+		Long: `Move services from a Docker swarm to a Shoal swarm on the same machines, together with their networks,
+secrets, configs, volumes and images. Run the command on a machine that is a manager in both swarms. Services that
+move together are rolled back together if one of them fails to start.
+
+Without --apply or --undo, the command prints the plan and changes nothing.`,
+		Example: `  # Show what would be moved
+  netctl migrate
+
+  # Move two services to Shoal together
+  netctl migrate --apply shop_api shop_db
+
+  # Move all migrated services back to dockerd
+  netctl migrate --undo`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			for _, name := range names {
@@ -49,13 +59,16 @@ func migrateCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&o.apply, "apply", false, "move the named services together, or all that can move")
-	f.BoolVar(&o.undo, "undo", false, "move the named services back to dockerd, or all that came from there")
-	f.BoolVar(&o.dryRun, "dry-run", false, "say what would move and what would differ, and change nothing")
-	f.BoolVar(&o.StopFirst, "stop-first", false, "never run a service in both swarms at once, also one without data")
-	f.StringVar(&o.dockerd, "dockerd", "unix:///var/run/docker.sock", "socket of this machine's dockerd")
-	f.StringVar(&o.nodeDockerd, "node-dockerd", "", "path of dockerd's socket on the other nodes, if it differs")
-	f.DurationVar(&o.wait, "wait", 2*time.Minute, "time for the tasks of a service to run, or to end")
+	f.BoolVar(&o.apply, "apply", false, "Move the named services together, or all movable services if none is named")
+	f.BoolVar(&o.undo, "undo", false, "Move the named services back to dockerd, or all migrated services if none is "+
+		"named")
+	f.BoolVar(&o.dryRun, "dry-run", false, "Print the plan and change nothing")
+	f.BoolVar(&o.StopFirst, "stop-first", false, "Stop each service before starting it in the other swarm, even if "+
+		"it is stateless")
+	f.StringVar(&o.dockerd, "dockerd", "unix:///var/run/docker.sock", "Socket of the local dockerd")
+	f.StringVar(&o.nodeDockerd, "node-dockerd", "",
+		"Path of dockerd's socket on the other nodes (default: same as --dockerd)")
+	f.DurationVar(&o.wait, "wait", 2*time.Minute, "Time to wait for the tasks of a service to start or stop")
 	return cmd
 }
 
@@ -63,11 +76,11 @@ func (o *migration) check() error {
 	o.nodeDockerd = strings.TrimPrefix(input.Trim(o.nodeDockerd), "unix://")
 	switch {
 	case o.apply && o.undo:
-		return errors.New("--apply moves to Shoal, and --undo back: give one of them")
+		return errors.New("--apply and --undo cannot be used together")
 	case o.wait <= 0:
-		return fmt.Errorf("--wait %s leaves tasks no time: give a time such as 2m", o.wait)
+		return fmt.Errorf("invalid --wait %s: use a positive duration such as 2m", o.wait)
 	case o.nodeDockerd != "" && !path.IsAbs(o.nodeDockerd):
-		return fmt.Errorf("--node-dockerd %s: give a path such as /var/run/docker.sock", o.nodeDockerd)
+		return fmt.Errorf("invalid --node-dockerd %s: use an absolute path such as /var/run/docker.sock", o.nodeDockerd)
 	}
 	return nil
 }
@@ -94,10 +107,11 @@ func (o *migration) run(ctx context.Context, docker command.Cli) error {
 	staying := strings.Join(plan.Staying(), ", ")
 	switch {
 	case o.dryRun || !o.apply && !o.undo:
-		_, err := fmt.Fprintln(docker.Out(), "nothing was changed: give --apply or --undo, without --dry-run")
+		_, err := fmt.Fprintln(docker.Out(), "nothing was changed: to move services, use --apply or --undo, and omit "+
+			"--dry-run")
 		return err
 	case staying != "" && len(o.Names) > 0:
-		return fmt.Errorf("nothing has moved, because these cannot: %s", staying)
+		return fmt.Errorf("nothing was moved, because these services cannot be moved: %s", staying)
 	}
 	means := migrate.Means{Dockerd: dockerd, Shoal: docker.Client(), NodeSocket: o.nodeDockerd, Patience: o.wait,
 		Login: func(image string) (string, error) { return loginFor(docker, image) }}
@@ -105,12 +119,12 @@ func (o *migration) run(ctx context.Context, docker command.Cli) error {
 		means.NodeSocket = strings.TrimPrefix(dockerd.DaemonHost(), "unix://")
 	}
 	if means.Program, err = os.ReadFile("/proc/self/exe"); err != nil {
-		return fmt.Errorf("read netctl, which runs on the nodes too: %w", err)
+		return fmt.Errorf("read the netctl executable to copy it to the nodes: %w", err)
 	}
 	if err := plan.Apply(ctx, means, docker.Out()); err != nil || staying == "" {
 		return err
 	}
-	return fmt.Errorf("these have not moved: %s", staying)
+	return fmt.Errorf("these services were not moved: %s", staying)
 }
 
 func (o *migration) decide(ctx context.Context, docker command.Cli, dockerd client.APIClient) (
@@ -159,7 +173,7 @@ func refusalOf(ctx context.Context, docker command.Cli, spec swarm.ServiceSpec) 
 	err = decode(resp, new(struct{}))
 	switch no, is := errors.AsType[refusal](err); {
 	case is && no.status == http.StatusNotFound:
-		return "", fmt.Errorf("%w: install the version of this netctl on all nodes", err)
+		return "", fmt.Errorf("%w: upgrade Shoal on all nodes to the same version as netctl", err)
 	case is && (no.status < http.StatusInternalServerError || no.status == http.StatusNotImplemented):
 		return no.Message, nil
 	}
@@ -184,11 +198,14 @@ func loginFor(docker command.Cli, image string) (string, error) {
 
 // migrateHelperCommand is what the containers of netctl migrate run.
 func migrateHelperCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: transfer.HelperCommand, Hidden: true}
+	cmd := &cobra.Command{Use: transfer.HelperCommand, Hidden: true,
+		Short: "Run inside the helper containers of netctl migrate", Example: "  netctl migrate-helper wait"}
 	cmd.AddCommand(&cobra.Command{
-		Use: "wait", Args: cobra.NoArgs, Run: func(cmd *cobra.Command, _ []string) { <-cmd.Context().Done() },
+		Use: "wait", Short: "Wait until the container is stopped", Example: "  netctl migrate-helper wait",
+		Args: cobra.NoArgs, Run: func(cmd *cobra.Command, _ []string) { <-cmd.Context().Done() },
 	}, &cobra.Command{
-		Use: "send ADDRESS DIGEST", Args: cobra.ExactArgs(2),
+		Use: "send ADDRESS DIGEST", Short: "Send the mounted secrets to netctl migrate", Args: cobra.ExactArgs(2),
+		Example: "  netctl migrate-helper send 127.0.0.1:40000 sha256:DIGEST",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return migrate.SendSecrets(cmd.Context(), os.DirFS("/run/secrets"), args[0], args[1])
 		},

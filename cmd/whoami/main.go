@@ -1,6 +1,6 @@
-// Command whoami is the project's sample service: it answers each request with its task and node and the client's
-// address. It serves HTTP and UDP on one port. It is also a client, so that a container without a shell can test
-// connections. It stores nothing.
+// Command whoami is a sample service. It replies to each request with its task, its node and the client's address, over
+// HTTP and UDP on the same port. It can also act as a client, so that a container without a shell can test connections.
+// It stores nothing.
 package main
 
 import (

@@ -1,8 +1,8 @@
-// Package doorbell lets a network namespace in which nothing listens yet keep its clients waiting, and tells when one
-// has come. Hold drops the first packet of each TCP connection, so that the client sends it again: after a second, and
-// then at growing intervals. A Bell notices such packets, held or not.
+// Package doorbell delays TCP connections to a network namespace in which no application listens yet, and detects
+// connection attempts. Hold drops the SYN of each connection, so the client retransmits it after one second and then at
+// increasing intervals. A Bell detects these packets, whether or not they are dropped.
 //
-// The package accepts no connection and copies no data: after Release the client talks to the program itself.
+// The package never accepts a connection or proxies data. After Release, clients connect directly to the application.
 package doorbell
 
 import (
@@ -58,7 +58,7 @@ func write(ctx context.Context, path string, chains ...netfilter.Chain) error {
 		err = c.Write(table, differs)
 	}
 	if err != nil {
-		return fmt.Errorf("table %s in namespace %q: %w", Table, path, err)
+		return fmt.Errorf("update table %s in namespace %q: %w", Table, path, err)
 	}
 	return nil
 }

@@ -1,21 +1,20 @@
 //go:build linux
 
-// Package hostfirewall owns the firewall and the address translation of a namespace besides balancing. Its four jobs:
+// Package hostfirewall manages Shoal's firewall and NAT rules in a network namespace. It has four jobs:
 //
-//   - port mapping: published ports, redirects and masquerading (nat.go, snat.go)
-//   - protection of the data path: which links lead to networks, and who may send VXLAN (guard.go, forwarded.go)
-//   - anti-spoofing: a task sends from its own addresses only (antispoof.go), and only replies on the ingress network
-//     (meshfilter.go)
-//   - return path: replies go back by the node at which the client entered (return.go)
+//   - Port mapping: published ports, redirects and masquerading (nat.go, snat.go).
+//   - Data path protection: which links lead to networks, and which hosts may send VXLAN (guard.go, forwarded.go).
+//   - Anti-spoofing: a task can send only from its own addresses (antispoof.go), and can send only replies on the
+//     ingress network (meshfilter.go).
+//   - Return path: replies are routed back through the node that the client connected to (return.go).
 //
-// Most tasks need only a redirect and the return path, and get both without connection tracking (untracked.go).
+// Most tasks need only a redirect and the return path, which both work without connection tracking (untracked.go).
 //
-// A Firewall is the whole desired state. The driver computes from it what each of Shoal's tables should contain, and
-// compares that with what the kernel has: sets by their elements, everything else by the rules themselves. It does so
-// unless nftables reports that nobody has changed a table since the last comparison. It changes only what differs, in
-// one transaction for each table, while tracked flows go on.
+// A Firewall is the complete desired state. The driver computes the contents of each of Shoal's nftables tables and
+// compares the sets and rules with those in the kernel. It skips the comparison if nftables reports no change since the
+// last comparison. It applies only the differences, in one transaction per table, and tracked connections stay open.
 //
-// It does not balance; dataplane/nft and dataplane/ipvs do. It does not switch forwarding on; overlay/vxlan plans that.
+// The package does not load balance (see dataplane/lb) or enable IP forwarding (see overlay/vxlan).
 package hostfirewall
 
 import (
@@ -120,7 +119,7 @@ func applyTables(ctx context.Context, f Firewall) (changed int, err error) {
 	tables := f.tables()
 	differs, err := write(ctx, c, tables[0])
 	if err != nil {
-		return 0, fmt.Errorf("translate in namespace %q: %w", f.Namespace, err)
+		return 0, fmt.Errorf("apply NAT rules in namespace %q: %w", f.Namespace, err)
 	}
 	changed = differs.Len()
 	// Links may carry loopback addresses only after the table keeps other hosts from them.
@@ -128,7 +127,7 @@ func applyTables(ctx context.Context, f Firewall) (changed int, err error) {
 	for _, t := range tables[1:] {
 		differs, err := write(ctx, c, t)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("filter in namespace %q: %w", f.Namespace, err))
+			errs = append(errs, fmt.Errorf("apply filter rules in namespace %q: %w", f.Namespace, err))
 			continue
 		}
 		changed += differs.Len()

@@ -41,7 +41,8 @@ func checkMeshFilter(m *MeshFilter) error {
 	}
 	invalid := func(a netip.Addr) bool { return !a.IsValid() }
 	if m.Bridge == "" || len(m.Bridge) >= unix.IFNAMSIZ || slices.ContainsFunc(m.Frontends, invalid) {
-		return fmt.Errorf("mesh filter of bridge %q: needs a link name and valid addresses", m.Bridge)
+		return fmt.Errorf("invalid mesh filter for bridge %q: an interface name and valid addresses are required",
+			m.Bridge)
 	}
 	return nil
 }

@@ -167,7 +167,9 @@ type ProtectedPrefix struct {
 }
 
 // String returns the protected prefix for display.
-func (p ProtectedPrefix) String() string { return fmt.Sprintf("inner %s behind %s", p.Prefix, p.Link) }
+func (p ProtectedPrefix) String() string {
+	return fmt.Sprintf("protected prefix %s behind %s", p.Prefix, p.Link)
+}
 
 // Redirect replaces one destination with another.
 type Redirect struct {

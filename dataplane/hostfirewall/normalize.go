@@ -26,7 +26,7 @@ func (t Firewall) normalize() (Firewall, error) {
 		}
 	}
 	if len(t.ReplyOnlyLink) > 15 {
-		return out, fmt.Errorf("reply-only link %q: that is no link's name", t.ReplyOnlyLink)
+		return out, fmt.Errorf("invalid reply-only link %q: not a valid interface name", t.ReplyOnlyLink)
 	}
 	out.ReplyOnlyLink, out.EntryPrefix = t.ReplyOnlyLink, t.EntryPrefix
 	out.ClientSNAT, out.ClientSNATLink = t.ClientSNAT, t.ClientSNATLink
@@ -54,24 +54,28 @@ func (t Firewall) normalize() (Firewall, error) {
 		f := &out.PortMappings[i]
 		f.To, f.ListenAddr = netip.AddrPortFrom(f.To.Addr().Unmap(), f.To.Port()), f.ListenAddr.Unmap()
 		if f.ListenAddr.IsValid() && f.ListenAddr.Is4() != f.To.Addr().Is4() {
-			return out, fmt.Errorf("forward %s port %d at %s to %s: both addresses must be of one family", f.Protocol,
+			return out, fmt.Errorf("forward %s port %d at %s to %s: both addresses must be in the same IP family",
+				f.Protocol,
 				f.Port, f.ListenAddr, f.To)
 		}
 		if f.Protocol.Number() == 0 || f.Port == 0 || !f.To.IsValid() || f.To.Port() == 0 {
-			return out, fmt.Errorf("forward %s port %d to %s: needs a protocol, two ports and an address", f.Protocol,
+			return out, fmt.Errorf("forward %s port %d to %s: a protocol, a host port, a target address and a target "+
+				"port are required", f.Protocol,
 				f.Port, f.To)
 		}
 	}
 	slices.SortFunc(out.PortMappings, comparePortMappings)
 	for i := 1; i < len(out.PortMappings); i++ {
 		if comparePortMappings(out.PortMappings[i-1], out.PortMappings[i]) == 0 {
-			return out, fmt.Errorf("forward %s port %d: both %q and %q claim it", out.PortMappings[i].Protocol,
+			return out, fmt.Errorf("forward %s port %d: the port is requested by both %q and %q",
+				out.PortMappings[i].Protocol,
 				out.PortMappings[i].Port, out.PortMappings[i-1].Name, out.PortMappings[i].Name)
 		}
 	}
 	for i, e := range out.Masquerade {
 		if !e.Source.IsValid() || e.Bridge == "" || len(e.Bridge) > 15 {
-			return out, fmt.Errorf("masquerade %s of bridge %q: needs a prefix and a link name", e.Source, e.Bridge)
+			return out, fmt.Errorf("masquerade %s of bridge %q: a valid prefix and interface name are required",
+				e.Source, e.Bridge)
 		}
 		out.Masquerade[i].Source = e.Source.Masked()
 	}
@@ -85,7 +89,8 @@ func normalizeRedirects(redirects []Redirect) error {
 	for _, r := range redirects {
 		if r.Protocol.Number() == 0 || r.From.Port() == 0 || r.To.Port() == 0 ||
 			r.From.Addr().Is4() != r.To.Addr().Is4() {
-			return fmt.Errorf("redirect %s %s to %s: needs a protocol, two ports and one address family", r.Protocol,
+			return fmt.Errorf("redirect %s %s to %s: a protocol, two ports, and addresses in the same IP family are "+
+				"required", r.Protocol,
 				r.From, r.To)
 		}
 	}
@@ -109,7 +114,7 @@ func normalizeForwardedLinks(t, out *Firewall) error {
 	out.ForwardedLinks = slices.Compact(out.ForwardedLinks)
 	for _, name := range out.ForwardedLinks {
 		if name == "" || len(name) >= unix.IFNAMSIZ {
-			return fmt.Errorf("forwarded links: %q is no link's name", name)
+			return fmt.Errorf("invalid forwarded link %q: not a valid interface name", name)
 		}
 	}
 	if t.AllowedVTEPs == nil {
@@ -122,7 +127,8 @@ func normalizeForwardedLinks(t, out *Firewall) error {
 	slices.SortFunc(allowed.Addrs, netip.Addr.Compare)
 	allowed.Addrs = slices.Compact(allowed.Addrs)
 	if allowed.Port == 0 || len(allowed.Addrs) == 0 || !allowed.Addrs[0].IsValid() {
-		return fmt.Errorf("allowed VTEPs of port %d: needs a port and the nodes' addresses", allowed.Port)
+		return fmt.Errorf("invalid VTEP allowlist for port %d: a port and the node addresses are required",
+			allowed.Port)
 	}
 	out.AllowedVTEPs = &allowed
 	return nil
@@ -133,7 +139,7 @@ func normalizeProtectedPrefixes(prefixes []ProtectedPrefix) (out []ProtectedPref
 	for _, p := range prefixes {
 		if !p.Prefix.IsValid() || p.Link == "" || len(p.Link) >= unix.IFNAMSIZ {
 			return nil, fmt.Errorf(
-				"protected prefix %s behind link %q: needs a prefix and a link name",
+				"protected prefix %s behind link %q: a valid prefix and interface name are required",
 				p.Prefix,
 				p.Link,
 			)
@@ -151,7 +157,8 @@ func normalizePorts(ports []BridgePort) (out []BridgePort, err error) {
 	for _, p := range ports {
 		mac, err := net.ParseMAC(p.MAC)
 		if err != nil || len(mac) != 6 || p.Link == "" || len(p.Link) >= unix.IFNAMSIZ || len(p.Addrs) == 0 {
-			return nil, fmt.Errorf("keep port %q to %q and %v: needs a link's name, a hardware address and addresses",
+			return nil, fmt.Errorf("restrict bridge port %q to %q and %v: a valid interface name, MAC address and IP "+
+				"addresses are required",
 				p.Link, p.MAC, p.Addrs)
 		}
 		c := BridgePort{Link: p.Link, MAC: mac.String(), Addrs: slices.Clone(p.Addrs)}
@@ -162,7 +169,7 @@ func normalizePorts(ports []BridgePort) (out []BridgePort, err error) {
 	slices.SortFunc(out, func(a, b BridgePort) int { return strings.Compare(a.Link, b.Link) })
 	for i := 1; i < len(out); i++ {
 		if out[i-1].Link == out[i].Link {
-			return nil, fmt.Errorf("keep port %q to its addresses: it is listed twice", out[i].Link)
+			return nil, fmt.Errorf("restrict bridge port %q to its addresses: the port is listed twice", out[i].Link)
 		}
 	}
 	return out, nil
@@ -177,21 +184,22 @@ func normalizeReturn(r *ReturnPath) (*ReturnPath, error) {
 	out.DirectSources, out.UDPSources = nil, nil
 	for _, p := range r.DirectSources {
 		if !p.IsValid() {
-			return nil, fmt.Errorf("return path of link %q: %s is no prefix", r.Interface, p)
+			return nil, fmt.Errorf("return path of link %q: invalid prefix %s", r.Interface, p)
 		}
 		out.DirectSources = append(out.DirectSources, p.Masked())
 	}
 	slices.SortFunc(out.DirectSources, netip.Prefix.Compare)
 	for _, a := range r.UDPSources {
 		if !a.IsValid() || datagramsOf(out, netfilter.FamilyOf(a)).IsValid() {
-			return nil, fmt.Errorf("return path of link %q: %v are not one address of each family at most",
+			return nil, fmt.Errorf("return path of link %q: invalid UDP sources %v: at most one valid address per IP "+
+				"family is allowed",
 				r.Interface, r.UDPSources)
 		}
 		out.UDPSources = append(out.UDPSources, a)
 	}
 	slices.SortFunc(out.UDPSources, netip.Addr.Compare)
 	if r.Interface == "" || len(r.Interface) > 15 || strings.ContainsAny(r.Interface, " /") {
-		return nil, fmt.Errorf("return path of link %q: needs a link's name", r.Interface)
+		return nil, fmt.Errorf("return path of link %q: not a valid interface name", r.Interface)
 	}
 	return &out, nil
 }

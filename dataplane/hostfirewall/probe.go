@@ -16,7 +16,7 @@ import (
 
 // Probe returns nil, or why this kernel cannot translate and filter as a node needs it.
 func Probe(ctx context.Context) error {
-	return probe(ctx, "translate packets", Firewall{ForwardedLinks: []string{"lo"},
+	return probe(ctx, "apply NAT rules", Firewall{ForwardedLinks: []string{"lo"},
 		AllowedVTEPs: &AllowedVTEPs{Port: 1, Addrs: []netip.Addr{loopback4.Addr()}}})
 }
 
@@ -31,14 +31,14 @@ func ProbeReturn(ctx context.Context) error {
 	path := ReturnPath{Interface: "lo", DirectSources: []netip.Prefix{loopback4}}
 	with := path
 	with.UDPSources = []netip.Addr{loopback4.Addr(), loopback6.Addr()}
-	return probe(ctx, "lead replies back to the node that a client entered by", Firewall{ReturnPath: &path},
+	return probe(ctx, "route replies back through the ingress node", Firewall{ReturnPath: &path},
 		Firewall{ReturnPath: &with})
 }
 
 // ProbeUntracked returns nil, or why tasks cannot do without connection tracking under this kernel.
 func ProbeUntracked(ctx context.Context) error {
 	from, to := netip.AddrPortFrom(loopback4.Addr(), 1), netip.AddrPortFrom(loopback4.Addr(), 2)
-	return errors.Join(returnpath.Probe(), probe(ctx, "change ports on loopback",
+	return errors.Join(returnpath.Probe(), probe(ctx, "redirect ports on the loopback interface",
 		Firewall{Untracked: true, Redirects: []Redirect{{lb.UDP, from, to}}}))
 }
 

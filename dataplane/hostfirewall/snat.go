@@ -17,7 +17,8 @@ import (
 func checkClientSNAT(list []ClientSNAT) error {
 	for _, c := range list {
 		if !c.Clients.IsValid() || slices.ContainsFunc(c.Ports, func(p Port) bool { return p.Protocol.Number() == 0 }) {
-			return fmt.Errorf("SNAT for clients %s: needs a prefix, and a protocol for each port", c.Clients)
+			return fmt.Errorf("SNAT for clients %s: a valid prefix and a protocol for each port are required",
+				c.Clients)
 		}
 	}
 	return nil

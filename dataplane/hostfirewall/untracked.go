@@ -20,12 +20,12 @@ import (
 func checkUntracked(f Firewall) error {
 	for _, r := range f.Redirects {
 		if !r.From.Addr().Is4() || !r.From.Addr().IsLoopback() || r.From.Addr() != r.To.Addr() {
-			return fmt.Errorf("redirect %s to %s: needs connection tracking", r.From, r.To)
+			return fmt.Errorf("redirect %s to %s: connection tracking is required", r.From, r.To)
 		}
 	}
 	f.Redirects = nil
 	if !reflect.DeepEqual(f, Firewall{Namespace: f.Namespace, ReplyOnlyLink: f.ReplyOnlyLink, Untracked: true}) {
-		return errors.New("a firewall without connection tracking has only redirects and a reply-only link")
+		return errors.New("a firewall without connection tracking supports only redirects and a reply-only link")
 	}
 	return nil
 }

@@ -1,8 +1,8 @@
-// Package hostrules reads the packet filter rules that other programs have on the host, in nftables and in
-// iptables-legacy, and adds to their tables the few rules that dataplane/ruleset plans. An accept in a table of Shoal
-// does not overrule a drop in another one, so these rules must stand in the chain that drops.
+// Package hostrules reads the nftables and iptables-legacy rules that other software has installed on the host, and
+// adds the rules that dataplane/ruleset plans to those tables. The rules must be added there, because an accept verdict
+// in one of Shoal's tables does not override a drop in another table.
 //
-// It decides nothing, and changes no rule of others.
+// The package makes no decisions and never modifies a rule that Shoal did not create.
 package hostrules
 
 import (

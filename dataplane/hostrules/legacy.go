@@ -76,7 +76,7 @@ func (l *legacy) read(ctx context.Context, namespace string) ([]ruleset.Chain, e
 	for _, t := range used {
 		text, err := t.run(ctx, namespace, "", nil, "-w", "-t", t.name(), "-S")
 		if err != nil {
-			l.err = errors.Join(l.err, fmt.Errorf("read the rules of iptables-legacy: %w", err))
+			l.err = errors.Join(l.err, fmt.Errorf("read iptables-legacy rules: %w", err))
 			continue
 		}
 		l.chains = append(l.chains, parseLegacy(t, text)...)
@@ -98,7 +98,7 @@ func inUse(namespace string, t legacyTool) (used bool) {
 func (l *legacy) change(ctx context.Context, namespace string, change ruleset.Change) error {
 	i := slices.IndexFunc(legacyTools, func(t legacyTool) bool { return t.table == change.Table.Name })
 	if i < 0 {
-		return fmt.Errorf("there is no table %s", change.Table)
+		return fmt.Errorf("table %s does not exist", change.Table)
 	}
 	l.at = time.Time{}
 	_, err := legacyTools[i].run(ctx, namespace, "-restore", []byte(legacyScript(change)), "-w", "-n")
@@ -137,7 +137,8 @@ func (t legacyTool) find(ctx context.Context) (string, error) {
 			return name, nil
 		}
 	}
-	return "", fmt.Errorf("the kernel has rules of iptables-legacy, and there is no program %s to read them",
+	return "", fmt.Errorf("the host has iptables-legacy rules, but %s is not installed: install it so that Shoal can "+
+		"read them",
 		t.programs[0])
 }
 

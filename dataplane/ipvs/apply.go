@@ -42,10 +42,10 @@ func (k *kernel) apply(ctx context.Context, desired lb.Desired) (changed int, er
 		return 0, err
 	}
 	for _, v := range st.orphans {
-		lb.ReportDrift(ctx, fmt.Sprintf("remove ipvs service %v port %d mark %d, which is not Shoal's",
+		lb.ReportDrift(ctx, fmt.Sprintf("remove ipvs service %v port %d mark %d, which Shoal did not create",
 			v.Address, v.Port, v.FWMark))
 		if err := k.vs.DelService(v); err != nil {
-			return changed, fmt.Errorf("remove an ipvs service that is not Shoal's: %w", err)
+			return changed, fmt.Errorf("remove an ipvs service that Shoal did not create: %w", err)
 		}
 		changed++
 	}
@@ -65,10 +65,10 @@ func (k *kernel) apply(ctx context.Context, desired lb.Desired) (changed int, er
 	if damaged := !st.intact && (st.exists || len(desired.Services) > 0); damaged || !want.equal(st.fronts) ||
 		!slices.Equal(desired.MasqueradeFrom, st.balance.MasqueradeFrom) {
 		if damaged {
-			lb.ReportDrift(ctx, "repair table "+Table+", which is not as it was written")
+			lb.ReportDrift(ctx, "repair table "+Table+", which was modified externally")
 		}
 		if err := k.writeTable(ctx, want, desired.MasqueradeFrom); err != nil {
-			return changed, fmt.Errorf("mark packets: %w", err)
+			return changed, fmt.Errorf("write the packet marking rules for ipvs: %w", err)
 		}
 		if len(ops) == 0 {
 			changed++

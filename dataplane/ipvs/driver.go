@@ -1,15 +1,15 @@
-// Package ipvs balances with the kernel's IP Virtual Server, as lb.Driver "ipvs".
+// Package ipvs implements the lb.Driver "ipvs", which load balances with the kernel's IP Virtual Server.
 //
-// A frontend of one port is an IPVS service with this address, protocol and port. A frontend of every port is an IPVS
-// service with a packet mark, which a small table ("inet shoal_ipvs") sets. The table also masquerades where that is
-// asked for, answers pings to frontends, and refuses packets that IPVS does not take, so that a connection whose
-// server is gone is reset instead of hanging.
+// A single-port frontend becomes an IPVS service with the same address, protocol and port. An all-ports frontend
+// becomes an IPVS service that matches a packet mark, which the nftables table "inet shoal_ipvs" sets. That table also
+// masquerades where requested, replies to pings of frontends, and rejects packets that IPVS does not handle, so that a
+// connection to a removed backend is reset instead of hanging.
 //
-// IPVS translates the destination to the server's address. Replies pass through the namespace that balanced, because
-// it is the client's own or has masqueraded. A draining backend has weight 0: its established flows go on, and new
-// ones go elsewhere.
+// IPVS applies DNAT to the backend's address. Replies return through the load balancing namespace, because it is either
+// the client's own namespace or has masqueraded the client. A draining backend has weight 0, so it keeps its
+// established connections and receives no new connections.
 //
-// All IPVS services of a namespace belong to this driver. It removes those that it did not make.
+// The driver owns all IPVS services in a namespace, and removes any service that it did not create.
 package ipvs
 
 import (
@@ -68,7 +68,7 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, _ ...lb.Option) 
 	}
 	for _, s := range desired.Services {
 		if err := d.Supports(s.Algorithm); err != nil {
-			return 0, fmt.Errorf("balance %s: %w", s.Frontend, err)
+			return 0, fmt.Errorf("load balance %s: %w", s.Frontend, err)
 		}
 	}
 	defer d.locks.Lock(desired.Namespace)()
@@ -79,7 +79,7 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, _ ...lb.Option) 
 	defer k.close()
 	changed, err := k.apply(ctx, desired)
 	if err != nil {
-		return changed, fmt.Errorf("balance in namespace %q: %w", desired.Namespace, err)
+		return changed, fmt.Errorf("configure load balancing in namespace %q: %w", desired.Namespace, err)
 	}
 	return changed, nil
 }

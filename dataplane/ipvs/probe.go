@@ -37,7 +37,7 @@ func Probe(ctx context.Context) error {
 	l := layout(true, []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")})
 	l.Table = "shoal_probe_ipvs"
 	if err := c.Try(netfilter.Table{Layout: l}); err != nil {
-		return fmt.Errorf("%w: its packet filter rules: %w", ErrMissing, err)
+		return fmt.Errorf("%w: add the nftables rules for ipvs: %w", ErrMissing, err)
 	}
 	return nil
 }
@@ -49,7 +49,7 @@ func (d *Driver) Supports(a lb.Algorithm) error {
 		a = lb.RoundRobin
 	case lb.RoundRobin, lb.WeightedRoundRobin, lb.LeastConn, lb.WeightedLeastConn, lb.SourceHash, lb.Maglev:
 	default:
-		return fmt.Errorf("ipvs cannot balance by %q: no such algorithm", a)
+		return fmt.Errorf("ipvs does not support the unknown algorithm %q", a)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -57,7 +57,7 @@ func (d *Driver) Supports(a lb.Algorithm) error {
 	if !ok {
 		known = tryScheduler(string(a))
 		if known != nil {
-			known = fmt.Errorf("ipvs cannot balance by %q: %w", a, known)
+			known = fmt.Errorf("ipvs does not support the algorithm %q: %w", a, known)
 		}
 		d.algorithms[a] = known
 	}

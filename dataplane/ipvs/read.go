@@ -55,7 +55,7 @@ func (k *kernel) read(ctx context.Context, desired lb.Desired) (state, error) {
 		s.Name, s.Masquerade = known.names[s.Frontend], known.ports[s.Frontend]
 		destinations, err := k.vs.GetDestinations(v)
 		if err != nil {
-			return st, fmt.Errorf("list servers of %s: %w", s.Frontend, err)
+			return st, fmt.Errorf("list the ipvs backends of %s: %w", s.Frontend, err)
 		}
 		for _, d := range destinations {
 			s.Backends = append(s.Backends, fromDestination(d))

@@ -1,12 +1,13 @@
-// Package lb owns the model of the load balancer: which frontends a network namespace balances, and over which
-// backends. Plan computes changes purely, and Driver is the interface to the kernel's balancers. lbfake has a Driver in
-// memory, and lbtest the test suite that every Driver must pass.
+// Package lb defines the load balancer model: the frontends of a network namespace and the backends of each frontend.
+// Plan is a pure function that computes the changes between two states. Driver is the interface that the eBPF, nftables
+// and IPVS load balancers implement. Package lbfake provides an in-memory Driver, and package lbtest provides the test
+// suite for all drivers.
 //
-// A virtual IP of a network is balanced in the client task's own namespace, so the server sees the client's own
-// address and replies go straight back. A published port is balanced in the ingress network's namespace of the node
-// that the client reached.
+// A service's virtual IP is load balanced in the client task's own namespace, so the backend sees the client's address
+// and replies to it directly. A published port is load balanced in the ingress network namespace of the node that the
+// client connected to.
 //
-// The package never touches a kernel.
+// The package never accesses the kernel.
 package lb
 
 import (

@@ -54,7 +54,7 @@ func (d Desired) Normalize() (Desired, error) {
 	slices.SortFunc(out.Services, func(a, b *Service) int { return a.Frontend.Compare(b.Frontend) })
 	for i := 1; i < len(out.Services); i++ {
 		if out.Services[i].Frontend == out.Services[i-1].Frontend {
-			return Desired{}, fmt.Errorf("balance %s: services %q and %q both claim it",
+			return Desired{}, fmt.Errorf("load balance %s: the address is used by both service %q and service %q",
 				out.Services[i].Frontend, out.Services[i-1].Name, out.Services[i].Name)
 		}
 	}
@@ -66,7 +66,7 @@ func normalizeSources(from []netip.Prefix) ([]netip.Prefix, error) {
 	var out []netip.Prefix
 	for _, p := range from {
 		if !p.IsValid() {
-			return nil, fmt.Errorf("masquerade from %s: not a prefix", p)
+			return nil, fmt.Errorf("masquerade from %s: invalid prefix", p)
 		}
 		out = append(out, p.Masked())
 	}
@@ -98,7 +98,7 @@ func (s Service) normalize() (Service, error) {
 	slices.SortFunc(backends, compareBackends)
 	for i := 1; i < len(backends); i++ {
 		if compareBackends(backends[i], backends[i-1]) == 0 {
-			return Service{}, fmt.Errorf("balance %s: backend %s is listed twice", s.Frontend, backends[i])
+			return Service{}, fmt.Errorf("load balance %s: backend %s is listed twice", s.Frontend, backends[i])
 		}
 	}
 	s.Backends = backends
@@ -120,18 +120,20 @@ func (b Backend) normalize() Backend {
 func (s Service) check() error {
 	switch {
 	case !IsHost(s.Addr):
-		return fmt.Errorf("balance %s: not an address a client can connect to", s.Frontend)
+		return fmt.Errorf("load balance %s: clients cannot connect to this address", s.Frontend)
 	case !slices.Contains([]Protocol{Any, TCP, UDP, SCTP}, s.Protocol):
-		return fmt.Errorf("balance %s: unknown protocol %q", s.Frontend, s.Protocol)
+		return fmt.Errorf("load balance %s: unknown protocol %q", s.Frontend, s.Protocol)
 	case (s.Protocol == Any) != (s.Port == 0):
-		return fmt.Errorf("balance %s port %d, protocol %q: both or none must be given", s.Addr, s.Port, s.Protocol)
+		return fmt.Errorf("load balance %s port %d, protocol %q: set both the port and the protocol, or neither",
+			s.Addr, s.Port, s.Protocol)
 	case s.Protocol == Any && s.Masquerade:
-		return fmt.Errorf("balance %s: only a front of one port can masquerade", s.Frontend)
+		return fmt.Errorf("load balance %s: masquerading requires a frontend with a single port", s.Frontend)
 	case s.Sticky < 0 || s.Sticky > StickyMax || s.Sticky%time.Second != 0:
-		return fmt.Errorf("balance %s: clients cannot be kept for %s: whole seconds up to %s", s.Frontend, s.Sticky,
+		return fmt.Errorf("load balance %s: invalid session affinity timeout %s: use whole seconds, up to %s",
+			s.Frontend, s.Sticky,
 			StickyMax)
 	case s.Algorithm != "" && !slices.Contains(Algorithms, s.Algorithm):
-		return fmt.Errorf("balance %s: unknown algorithm %q", s.Frontend, s.Algorithm)
+		return fmt.Errorf("load balance %s: unknown algorithm %q", s.Frontend, s.Algorithm)
 	}
 	return nil
 }
@@ -139,12 +141,13 @@ func (s Service) check() error {
 func (s Service) checkBackend(b Backend) error {
 	switch {
 	case !IsHost(b.Addr) || b.Addr.Is4() != s.Addr.Is4():
-		return fmt.Errorf("balance %s: backend %s is no host of its address family", s.Frontend, b)
+		return fmt.Errorf("load balance %s: backend %s is not a host address in the frontend's IP family", s.Frontend,
+			b)
 	case (s.Protocol == Any) != (b.Port == 0):
-		return fmt.Errorf("balance %s: backend %s must have a port, or keep the client's as its service does",
+		return fmt.Errorf("load balance %s: backend %s must have a port if, and only if, the frontend has a port",
 			s.Frontend, b)
 	case b.Weight > WeightMax:
-		return fmt.Errorf("balance %s: backend %s has a weight above %d", s.Frontend, b, WeightMax)
+		return fmt.Errorf("load balance %s: backend %s has a weight above %d", s.Frontend, b, WeightMax)
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func Generation(namespace string) (uint32, error) {
 		Data:   []byte{unix.NFPROTO_UNSPEC, unix.NFNETLINK_V0, 0, 0},
 	})
 	if err != nil {
-		return 0, fmt.Errorf("read the generation of nftables: %w", err)
+		return 0, fmt.Errorf("read the nftables generation ID: %w", err)
 	}
 	for _, m := range messages {
 		const header = 4 // struct nfgenmsg
@@ -106,7 +106,7 @@ func Generation(namespace string) (uint32, error) {
 		}
 		attrs, err := netlink.UnmarshalAttributes(m.Data[header:])
 		if err != nil {
-			return 0, fmt.Errorf("read the generation of nftables: %w", err)
+			return 0, fmt.Errorf("read the nftables generation ID: %w", err)
 		}
 		for _, a := range attrs {
 			if a.Type == unix.NFTA_GEN_ID && len(a.Data) == 4 {
@@ -114,5 +114,5 @@ func Generation(namespace string) (uint32, error) {
 			}
 		}
 	}
-	return 0, errors.New("read the generation of nftables: the kernel's answer does not have it")
+	return 0, errors.New("read the nftables generation ID: the kernel's reply does not contain it")
 }

@@ -198,7 +198,7 @@ func (l Layout) compareRules(want, have Chain) (changes []string) {
 		}
 	}
 	if len(changes) == 0 {
-		changes = []string{l.change("put the rules of chain %s in order", want.Name)}
+		changes = []string{l.change("reorder the rules of chain %s", want.Name)}
 	}
 	return changes
 }

@@ -1,9 +1,9 @@
-// Package netfilter talks to the kernel's packet filter in a network namespace. It writes tables that belong to Shoal
-// alone, and compares what they contain with what they should. It also builds the expressions of the rules, lists and
-// deletes tracked flows, sets the few sysctls that translation depends on, and has all packet marks.
+// Package netfilter provides low-level access to nftables and conntrack in a network namespace. It builds rule
+// expressions, compares Shoal's own tables with their desired contents, and writes the differences. It also lists and
+// deletes conntrack entries, sets the sysctls that NAT requires, and defines all packet marks.
 //
-// It has no notion of services, backends or published ports and decides nothing; dataplane/nft, dataplane/ipvs and
-// dataplane/hostfirewall do.
+// The package knows nothing about services, backends or published ports. Its callers, such as dataplane/nft,
+// dataplane/ipvs and dataplane/hostfirewall, decide which rules exist.
 package netfilter
 
 import (
@@ -50,10 +50,10 @@ const bufferBytes = 32 << 20
 
 func widen(c *netlink.Conn) error {
 	if err := c.SetWriteBuffer(bufferBytes); err != nil {
-		return fmt.Errorf("widen the send buffer: %w", err)
+		return fmt.Errorf("increase the netlink send buffer: %w", err)
 	}
 	if err := c.SetReadBuffer(bufferBytes); err != nil {
-		return fmt.Errorf("widen the receive buffer: %w", err)
+		return fmt.Errorf("increase the netlink receive buffer: %w", err)
 	}
 	return nil
 }

@@ -59,13 +59,13 @@ func (c *Conn) DumpRules() (out []DumpedRule, err error) {
 			return out, nil
 		}
 	}
-	return nil, errors.New("list nftables rules: they change all the time")
+	return nil, errors.New("list nftables rules: the ruleset changed during every attempt")
 }
 
 func parseDumped(msg []byte) (r DumpedRule, err error) {
 	const header = 4 // struct nfgenmsg
 	if len(msg) < header {
-		return r, fmt.Errorf("it has %d bytes", len(msg))
+		return r, fmt.Errorf("the netlink message is too short (%d bytes)", len(msg))
 	}
 	r.Family = nftables.TableFamily(msg[0])
 	ad, err := netlink.NewAttributeDecoder(msg[header:])
@@ -183,7 +183,7 @@ func Watch(ctx context.Context, namespace string, changed func(table, chain stri
 	}
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, config)
 	if err != nil {
-		return fmt.Errorf("listen for changes of nftables: %w", err)
+		return fmt.Errorf("watch for nftables changes: %w", err)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -195,7 +195,7 @@ func Watch(ctx context.Context, namespace string, changed func(table, chain stri
 		case errors.Is(err, unix.ENOBUFS):
 			changed("", "")
 		case err != nil:
-			return fmt.Errorf("listen for changes of nftables: %w", err)
+			return fmt.Errorf("watch for nftables changes: %w", err)
 		}
 		for _, m := range messages {
 			if table, chain, ok := changedChain(m); ok {

@@ -98,7 +98,7 @@ func withFlows(namespace string, f func(*netlink.Conn, []netlink.Message) error)
 		Data:   []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0},
 	})
 	if err != nil {
-		return fmt.Errorf("list flows in namespace %q: %w", namespace, err)
+		return fmt.Errorf("list conntrack entries in namespace %q: %w", namespace, err)
 	}
 	return f(conn, messages)
 }
@@ -116,13 +116,13 @@ func flowCount(namespace string) (n int, err error) {
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("count flows in namespace %q: %w", namespace, err)
+		return 0, fmt.Errorf("count conntrack entries in namespace %q: %w", namespace, err)
 	}
 	return n, nil
 }
 
 // errShort is the error for a truncated message.
-var errShort = errors.New("a flow's message is too short")
+var errShort = errors.New("the conntrack message is too short")
 
 const attributeHeader = 4 // struct nlattr
 
@@ -287,7 +287,7 @@ type Flow struct {
 func DeleteFlows(namespace string, match func(Flow) bool) (forgotten int, err error) {
 	forgotten, err = changeFlows(namespace, ctDelete, nil, func(t Tracked) bool { return match(t.Flow) })
 	if err != nil {
-		return forgotten, fmt.Errorf("forget flows in namespace %q: %w", namespace, err)
+		return forgotten, fmt.Errorf("delete conntrack entries in namespace %q: %w", namespace, err)
 	}
 	return forgotten, nil
 }
@@ -334,7 +334,7 @@ func establish(namespace string, match func(Tracked) bool) error {
 		_, err = changeFlows(namespace, ctChange, change, func(t Tracked) bool { return t.Unseen && match(t) })
 	}
 	if err != nil {
-		return fmt.Errorf("establish flows in namespace %q: %w", namespace, err)
+		return fmt.Errorf("mark conntrack entries as established in namespace %q: %w", namespace, err)
 	}
 	return nil
 }
@@ -357,7 +357,7 @@ func changeFlows(namespace string, request netlink.HeaderType, more []byte, matc
 			case err == nil:
 				n++
 			case !errors.Is(err, unix.ENOENT): // ENOENT: it ended by itself
-				return fmt.Errorf("the flow from %s to %s: %w", t.Source, t.Dest, err)
+				return fmt.Errorf("update the conntrack entry from %s to %s: %w", t.Source, t.Dest, err)
 			}
 		}
 		return nil

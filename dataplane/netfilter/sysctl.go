@@ -77,7 +77,7 @@ func routeLoopback(h *netlink.Handle, namespace string, link int) error {
 	}
 	// Appended, because the routes of several links have the same destination and metric.
 	if err := h.RouteAppend(route); err != nil && !errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("lead ::1 to link %d in namespace %q: %w", link, namespace, err)
+		return fmt.Errorf("route ::1 to link %d in namespace %q: %w", link, namespace, err)
 	}
 	return nil
 }

@@ -143,11 +143,11 @@ func (c *Conn) readZoneRules(table, chain string) (out []Rule, err error) {
 func parseZone(msg []byte) (r Rule, err error) {
 	const header = 4 // struct nfgenmsg
 	if len(msg) < header {
-		return r, fmt.Errorf("a rule of %d bytes", len(msg))
+		return r, fmt.Errorf("the netlink message of a rule is too short (%d bytes)", len(msg))
 	}
 	attrs, err := netlink.UnmarshalAttributes(msg[header:])
 	if err != nil {
-		return r, fmt.Errorf("read a rule: %w", err)
+		return r, fmt.Errorf("parse an nftables rule: %w", err)
 	}
 	r.stored = []byte{}
 	for _, a := range attrs {
@@ -166,7 +166,7 @@ func (c *Conn) dial() (*netlink.Conn, error) {
 	}
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, config)
 	if err != nil {
-		return nil, fmt.Errorf("open netfilter: %w", err)
+		return nil, fmt.Errorf("open a netfilter socket: %w", err)
 	}
 	return conn, nil
 }

@@ -1,14 +1,13 @@
-// Package nft balances with nftables, as lb.Driver "nft".
+// Package nft implements the lb.Driver "nft", which load balances with nftables.
 //
-// Balancing uses one table per namespace, "inet shoal_lb". The number of rules that a packet passes does not depend
-// on the number of services: a verdict map leads each frontend to the service's own chain, and that chain picks a
-// server by number from the service's own map. A change of one backend is a small transaction that touches only this
-// service. If others have damaged the table, the driver changes back what differs, in one transaction, while tracked
-// flows go on.
+// The driver uses one table per namespace, "inet shoal_lb". The number of rules that a packet traverses does not depend
+// on the number of services: a verdict map sends each frontend to the service's chain, and that chain selects a backend
+// by index from the service's map. Changing a backend is a small transaction that affects only that service. If the
+// table was modified externally, the driver repairs the differences in one transaction, and tracked connections stay
+// open.
 //
-// Whatever the driver needs to read the state back is in the elements, or in comments where the kernel has no field for
-// it. It remembers what it wrote only as long as nftables reports that nobody has changed a table of the namespace
-// since.
+// The driver can read its whole state back from set elements and comments. It caches what it wrote only while nftables
+// reports no change to any table in the namespace.
 package nft
 
 import (
@@ -52,9 +51,10 @@ func (d *Driver) Supports(a lb.Algorithm) error {
 	case "", lb.RoundRobin, lb.WeightedRoundRobin, lb.SourceHash, lb.Maglev:
 		return nil
 	case lb.LeastConn, lb.WeightedLeastConn:
-		return fmt.Errorf("nft cannot balance by %q: nftables does not count the connections of a server", a)
+		return fmt.Errorf("nft does not support the algorithm %q, because nftables does not count connections per "+
+			"backend", a)
 	}
-	return fmt.Errorf("nft cannot balance by %q: no such algorithm", a)
+	return fmt.Errorf("nft does not support the unknown algorithm %q", a)
 }
 
 // Read returns what the namespace's table balances: nothing if a part of the table is damaged.
@@ -90,7 +90,7 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 	}
 	have, changed := newTable(last, c.Before), len(c.Ops)
 	if damaged != nil {
-		lb.ReportDrift(ctx, "repair table "+Table+", which is not as it was written")
+		lb.ReportDrift(ctx, "repair table "+Table+", which was modified externally")
 		have, changed = *damaged, changed+1
 	}
 	transactions := 0
@@ -99,7 +99,7 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 		want := newTable(desired, c.After)
 		differs := netfilter.Compare(have, want)
 		if err := write(ctx, desired.Namespace, want, differs); err != nil {
-			return 0, fmt.Errorf("balance in namespace %q: %w", desired.Namespace, err)
+			return 0, fmt.Errorf("configure load balancing in namespace %q: %w", desired.Namespace, err)
 		}
 		transactions = min(differs.Len(), 1) // 0 if only the cut end of a comment changed
 	}
@@ -126,7 +126,7 @@ func write(ctx context.Context, namespace string, t netfilter.Table, differs net
 func (d *Driver) check(desired lb.Desired) error {
 	for _, s := range desired.Services {
 		if err := d.Supports(s.Algorithm); err != nil {
-			return fmt.Errorf("balance %s: %w", s.Frontend, err)
+			return fmt.Errorf("load balance %s: %w", s.Frontend, err)
 		}
 	}
 	return nil

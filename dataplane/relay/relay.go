@@ -1,6 +1,6 @@
-// Package relay forwards published ports in user space where the kernel cannot: from ::1, from which it routes nothing,
-// and between IPv4 and IPv6. The target sees the host as the client. A relay runs in the daemon, so its connections
-// end when the daemon stops. The package never decides which ports are relayed.
+// Package relay is a userspace proxy for the published ports that the kernel cannot forward: from ::1, and between IPv4
+// and IPv6. The target sees the host as the client. The proxy runs in the daemon, so its connections close when the
+// daemon stops. The package never decides which ports are proxied.
 package relay
 
 import (

@@ -1,9 +1,10 @@
-// Package returnpath leads a task's answers to clients of published ports back through the node that they entered by,
-// without connection tracking: two programs at the task's link to the ingress network keep that node in the mark of
-// each TCP socket. returnpath.c has the programs. They also drop what the task sends there of its own accord.
+// Package returnpath routes a task's replies on published ports back through the node that the client connected to,
+// without connection tracking. Two eBPF programs (returnpath.c) on the task's ingress network interface store that node
+// in the mark of each TCP socket. They also drop traffic that the task itself initiates on that interface.
 //
-// They have no tables and no settings, and stay for as long as the link. They serve TCP only, because only there the
-// kernel has a socket for each client. The caller routes packets with netfilter.MarkReply to the link.
+// The programs have no maps or settings, and stay attached as long as the interface exists. They support only TCP,
+// because only TCP has a socket for each client. The caller must route packets marked with netfilter.MarkReply to the
+// interface.
 package returnpath
 
 import (
@@ -26,7 +27,7 @@ import (
 var load = sync.OnceValues(func() (rtnl.Filters, error) {
 	var p programPrograms
 	if err := errors.Join(rlimit.RemoveMemlock(), loadProgramObjects(&p, nil)); err != nil {
-		return rtnl.Filters{}, fmt.Errorf("load the programs of the return path: %w", err)
+		return rtnl.Filters{}, fmt.Errorf("load the return path eBPF programs: %w", err)
 	}
 	in, inErr := filterOf(p.FromEntry)
 	out, outErr := filterOf(p.ToEntry)
@@ -36,7 +37,7 @@ var load = sync.OnceValues(func() (rtnl.Filters, error) {
 func filterOf(p *ebpf.Program) (rtnl.Filter, error) {
 	info, err := p.Info()
 	if err != nil {
-		return rtnl.Filter{}, fmt.Errorf("describe %s: %w", p, err)
+		return rtnl.Filter{}, fmt.Errorf("query eBPF program %s: %w", p, err)
 	}
 	return rtnl.Filter{Program: p, Tag: info.Tag}, nil
 }
@@ -56,9 +57,9 @@ func Differences(namespace, link string, attached bool) ([]string, error) {
 	case err != nil || have.Ingress.Tag == want.Ingress.Tag && have.Egress.Tag == want.Egress.Tag:
 		return nil, err
 	case attached:
-		return []string{"attach the programs of the return path to " + link}, nil
+		return []string{"attach the return path eBPF programs to " + link}, nil
 	}
-	return []string{"detach the programs of the return path from " + link}, nil
+	return []string{"detach the return path eBPF programs from " + link}, nil
 }
 
 // Apply makes a link have this version's programs, or none. It replaces those that are there in one step each.

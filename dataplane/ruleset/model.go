@@ -1,8 +1,8 @@
-// Package ruleset is a model of the packet filter rules that other programs have on a host: iptables, ufw, firewalld,
-// Docker, or the user. It tells which rule drops a packet, and plans the few rules that Shoal adds so that a default of
-// "drop" does not hit the packets that it forwards.
+// Package ruleset models the firewall rules that iptables, ufw, firewalld, Docker or the user have installed on a host.
+// It finds the rule that drops a given packet, and plans the rules that Shoal adds so that a default drop policy does
+// not block the traffic that Shoal forwards.
 //
-// It knows neither nftables nor iptables, and reads and writes nothing; dataplane/hostrules does.
+// The package is independent of nftables and iptables, and never reads or writes rules. dataplane/hostrules does that.
 package ruleset
 
 import (

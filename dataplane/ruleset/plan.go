@@ -41,7 +41,7 @@ func (c Change) String() string {
 	case c.Remove:
 		return "remove chain " + OwnChain + " from table " + c.Table.String()
 	case len(c.Call) > 0:
-		return "call chain " + OwnChain + " in chain " + c.Call[0].Chain + " of table " + c.Table.String()
+		return "add a jump to chain " + OwnChain + " in chain " + c.Call[0].Chain + " of table " + c.Table.String()
 	case len(c.Delete) > 0:
 		return "remove a jump to " + OwnChain + " from chain " + c.Delete[0].Chain + " of table " + c.Table.String()
 	}

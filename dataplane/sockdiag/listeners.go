@@ -23,7 +23,7 @@ type Listener struct {
 }
 
 // ErrNotListed means that the kernel does not list the sockets of a protocol.
-var ErrNotListed = errors.New("the kernel does not list them (CONFIG_INET_DIAG)")
+var ErrNotListed = errors.New("the kernel does not support listing these sockets (CONFIG_INET_DIAG)")
 
 // Listeners returns the listening sockets in the namespace at path, "" for the caller's own. These include all UDP
 // sockets that are bound and not connected. With ErrNotListed it returns those of the other protocols.
@@ -40,9 +40,9 @@ func Listeners(path string) (out []Listener, err error) {
 	}{{"tcp", unix.IPPROTO_TCP, listening}, {"udp", unix.IPPROTO_UDP, closed}} {
 		sockets, failed := dump(conn, kind.states, kind.number)
 		if errors.Is(failed, unix.ENOENT) {
-			err = fmt.Errorf("sockets of %s: %w", kind.name, ErrNotListed)
+			err = fmt.Errorf("list %s sockets: %w", kind.name, ErrNotListed)
 		} else if failed != nil {
-			return nil, fmt.Errorf("list listening sockets of %s in network namespace %q: %w", kind.name, path, failed)
+			return nil, fmt.Errorf("list listening %s sockets in network namespace %q: %w", kind.name, path, failed)
 		}
 		for _, s := range sockets {
 			if s.Local.Port() != 0 {

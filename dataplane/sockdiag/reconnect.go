@@ -89,7 +89,7 @@ func reconnect(program, file string, s Socket, to netip.AddrPort) error {
 	}
 	defer unix.Close(fd)
 	if cookie, err := unix.GetsockoptUint64(fd, unix.SOL_SOCKET, unix.SO_COOKIE); err != nil || cookie != s.Cookie {
-		return errors.Join(errors.New("the program has closed the socket"), err)
+		return errors.Join(errors.New("the process has closed the socket"), err)
 	}
 	family, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 	if err != nil {

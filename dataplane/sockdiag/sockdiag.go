@@ -1,6 +1,7 @@
-// Package sockdiag reads the state of sockets in a network namespace from the kernel (sock_diag(7)): which clients a
-// program has not heard yet, which programs listen, and to whom they are connected. It changes nothing except that
-// Abort ends connections, and Reconnect connects datagram sockets again.
+// Package sockdiag queries the sockets of a network namespace with sock_diag(7). It reports listening sockets, open
+// connections, and connections whose data the application has not read yet.
+//
+// Only two functions change anything: Abort closes connections, and Reconnect reconnects datagram sockets.
 package sockdiag
 
 import (

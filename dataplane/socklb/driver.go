@@ -1,18 +1,18 @@
-// Package socklb balances when a socket connects, as lb.Driver "ebpf". Other projects call this a socket load balancer.
+// Package socklb implements the lb.Driver "ebpf", a socket load balancer that selects a backend when a socket connects.
 //
-// Programs on the cgroup hooks of connect(2), sendmsg(2), recvmsg(2) and getpeername(2) replace the address of a
-// frontend by that of a backend, and show the program the address that it asked for. The packets then go to the
-// backend's own address: nothing translates or tracks them. socklb.c has the programs.
+// eBPF programs (socklb.c) on the cgroup hooks of connect(2), sendmsg(2), recvmsg(2) and getpeername(2) replace the
+// frontend address with a backend address, while the application still sees the frontend address. Packets are sent
+// directly to the backend and need no NAT or connection tracking.
 //
-// This works only for sockets of TCP and UDP that are in the namespace that balances (lb.Desired.FromSockets). A table
-// of nftables answers pings, and leads SCTP to one backend. For namespaces that forward, lb.Selector chooses
+// This works only for TCP and UDP sockets in the load balancing namespace itself (lb.Desired.FromSockets). An nftables
+// table replies to pings and sends SCTP to a single backend. For namespaces that forward traffic, lb.Selector chooses
 // another driver.
 //
-// The programs and their tables are pinned in a file system of the driver's own, so they go on while no process of
-// Shoal runs. Each driver has programs and tables of its own, which take only the namespaces that it was given. So the
-// drivers of several nodes on one machine do not meet.
+// The programs and maps are pinned in the driver's own BPF file system, so they keep working while Shoal is not
+// running. Each driver instance has separate programs and maps that handle only its namespaces, so several nodes can
+// share a machine.
 //
-// A connection to a removed backend is aborted. A connected datagram socket gets another backend.
+// When a backend is removed, its connections are aborted and its connected datagram sockets move to another backend.
 package socklb
 
 import (
@@ -69,9 +69,10 @@ func (d *Driver) Supports(a lb.Algorithm) error {
 		return nil
 	}
 	if a == lb.LeastConn || a == lb.WeightedLeastConn {
-		return fmt.Errorf("ebpf cannot balance by %q: it does not count the open connections of a server", a)
+		return fmt.Errorf("ebpf does not support the algorithm %q, because it does not count open connections per "+
+			"backend", a)
 	}
-	return fmt.Errorf("ebpf cannot balance by %q: no such algorithm", a)
+	return fmt.Errorf("ebpf does not support the unknown algorithm %q", a)
 }
 
 // Read returns what the namespace balances.
@@ -98,7 +99,8 @@ func (d *Driver) Read(_ context.Context, namespace string) (lb.Desired, error) {
 func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Option) (int, error) {
 	defer d.locks.Lock(desired.Namespace)()
 	if !desired.FromSockets && len(desired.Services) > 0 {
-		return 0, fmt.Errorf("balance in namespace %q: the socket hooks do not see what it forwards", desired.Namespace)
+		return 0, fmt.Errorf("configure load balancing in namespace %q: eBPF socket hooks cannot balance forwarded "+
+			"traffic", desired.Namespace)
 	}
 	compare := !slices.Contains(options, lb.Incremental)
 	h, err := d.open()
@@ -118,7 +120,7 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 	a, changed, err := d.applyOwn(ctx, h, desired, options)
 	changed = max(changed, removed)
 	if err != nil {
-		return changed, fmt.Errorf("balance sockets in namespace %q: %w", desired.Namespace, err)
+		return changed, fmt.Errorf("configure socket load balancing in namespace %q: %w", desired.Namespace, err)
 	}
 	defer func() { d.remember(a) }()
 	if a.others.hasLayout(desired) {
@@ -175,10 +177,10 @@ func (o *others) apply(ctx context.Context, desired lb.Desired) (int, error) {
 func (d *Driver) check(desired lb.Desired) error {
 	for _, s := range desired.Services {
 		if err := d.Supports(s.Algorithm); err != nil {
-			return fmt.Errorf("balance %s: %w", s.Frontend, err)
+			return fmt.Errorf("load balance %s: %w", s.Frontend, err)
 		}
 		if s.Protocol == lb.SCTP {
-			return fmt.Errorf("balance %s: the socket hooks do not see SCTP", s.Frontend)
+			return fmt.Errorf("load balance %s: eBPF socket hooks do not support SCTP", s.Frontend)
 		}
 	}
 	return nil
@@ -240,7 +242,7 @@ func (d *Driver) follow(ctx context.Context, a *applied, desired lb.Desired, kee
 	if a.intact {
 		err = a.write(c.update())
 	} else {
-		lb.ReportDrift(ctx, "replace the table of the socket hooks, which is not as it was written")
+		lb.ReportDrift(ctx, "replace the eBPF map of the socket load balancer, which was modified externally")
 	}
 	if errors.Is(err, errFull) {
 		err = a.replace(desired)
@@ -260,7 +262,7 @@ func (d *Driver) open() (*hooks, error) {
 	}
 	h, err := openHooks(d.dir, d.layout)
 	if err != nil {
-		return nil, fmt.Errorf("load the socket balancer: %w", err)
+		return nil, fmt.Errorf("load the eBPF socket load balancer: %w", err)
 	}
 	d.hooks = h
 	return h, nil

@@ -112,18 +112,18 @@ func (h *hooks) attach() (added int, err error) {
 	for name, at := range hookTypes {
 		is, err := h.attached(name)
 		if err != nil {
-			return added, fmt.Errorf("look at the hook %s: %w", name, err)
+			return added, fmt.Errorf("inspect the eBPF hook %s: %w", name, err)
 		}
 		if is {
 			continue
 		}
 		l, err := link.AttachCgroup(link.CgroupOptions{Path: h.root(), Attach: at, Program: h.program(name)})
 		if err != nil {
-			return added, fmt.Errorf("attach to %s of the root cgroup: %w", name, err)
+			return added, fmt.Errorf("attach the eBPF hook %s to the root cgroup: %w", name, err)
 		}
 		err = errors.Join(l.Pin(filepath.Join(h.dir, "link_"+name)), l.Close())
 		if err != nil {
-			return added, fmt.Errorf("pin the hook %s: %w", name, err)
+			return added, fmt.Errorf("pin the eBPF hook %s: %w", name, err)
 		}
 		added++
 	}
@@ -212,7 +212,7 @@ func (n namespaces) remember(cookie uint64, namespace string) error {
 		return err
 	}
 	if err := n.paths.Put(cookie, path); err != nil {
-		return fmt.Errorf("note network namespace %s: %w", namespace, err)
+		return fmt.Errorf("register network namespace %s with the socket load balancer: %w", namespace, err)
 	}
 	return nil
 }
@@ -222,7 +222,7 @@ func (n namespaces) forget(cookie uint64) (had bool, err error) {
 	for _, m := range []*ebpf.Map{n.tables, n.paths} {
 		err := m.Delete(cookie)
 		if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-			return had, fmt.Errorf("remove a table: %w", err)
+			return had, fmt.Errorf("remove an eBPF service map: %w", err)
 		}
 		had = had || err == nil
 	}

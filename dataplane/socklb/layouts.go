@@ -48,7 +48,7 @@ func (h *hooks) findOld(spec *ebpf.CollectionSpec) error {
 			failed = h.reuseMaps(o, spec)
 		}
 		if failed != nil {
-			err = errors.Join(err, fmt.Errorf("take over the socket hooks at %s: %w", dir, failed))
+			err = errors.Join(err, fmt.Errorf("take over the eBPF socket hooks pinned at %s: %w", dir, failed))
 		}
 	}
 	return err

@@ -41,7 +41,7 @@ func (m *meter) start(h *hooks) error {
 	l, err := link.AttachCgroup(link.CgroupOptions{
 		Path: h.root(), Attach: ebpf.AttachCGroupSockOps, Program: h.programs.Account})
 	if err != nil {
-		return fmt.Errorf("attach to the connections of the root cgroup: %w", err)
+		return fmt.Errorf("attach the eBPF traffic counter to the root cgroup: %w", err)
 	}
 	m.link, m.old, m.gone = l, nil, map[programFlow][2]sockdiag.Traffic{}
 	m.timer = time.AfterFunc(meterIdle, func() { _ = m.stop() }) // the next start reports what fails for good

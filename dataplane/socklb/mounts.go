@@ -26,11 +26,11 @@ func openCgroupRoot() (*os.File, error) {
 		root, err = mountCgroups()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open the cgroup hierarchy of version 2: %w", err)
+		return nil, fmt.Errorf("open the cgroup v2 hierarchy: %w", err)
 	}
 	var is unix.Stat_t
 	if err = unix.Fstat(int(root.Fd()), &is); err == nil && is.Ino != rootInode {
-		err = errors.New("shoald sees only the cgroups of a container")
+		err = errors.New("shoald runs in a container and cannot access the host's root cgroup")
 	}
 	if err != nil {
 		return nil, errors.Join(err, root.Close())

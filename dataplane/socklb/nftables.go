@@ -179,7 +179,8 @@ func applyOthers(ctx context.Context, desired lb.Desired, needs tracking) (chang
 	}
 	lb.ReportDrift(ctx, "write table "+t.String())
 	if err := c.Write(t, differs); err != nil {
-		return 0, false, fmt.Errorf("balance other protocols in namespace %q: %w", desired.Namespace, err)
+		return 0, false, fmt.Errorf("configure load balancing for protocols other than TCP and UDP in namespace %q: %w",
+			desired.Namespace, err)
 	}
 	return 1, !busy, forgetOthers(desired)
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // ErrMissing is wrapped by the errors of Probe.
-var ErrMissing = errors.New("ebpf cannot balance sockets here: it needs Linux 6.1 and cgroups of version 2")
+var ErrMissing = errors.New("eBPF socket load balancing is unavailable (requires Linux 6.1 or later and cgroup v2)")
 
 // Probe returns nil, or why this kernel cannot do what the driver needs. It loads the programs, attaches them and takes
 // them away.
@@ -19,7 +19,7 @@ func Probe(ctx context.Context) error {
 	}
 	parent, err := os.MkdirTemp("", "shoal-probe-")
 	if err != nil {
-		return fmt.Errorf("probe the socket hooks: %w", err)
+		return fmt.Errorf("probe the eBPF socket hooks: %w", err)
 	}
 	dir := filepath.Join(parent, "bpf")
 	h, err := openHooks(dir, layout)

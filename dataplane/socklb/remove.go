@@ -40,7 +40,7 @@ func balancesAny(dir string) (used bool, err error) {
 		err = errors.Join(err, failed)
 	}
 	if err != nil {
-		return used, fmt.Errorf("look for what the socket balancer at %s does: %w", dir, err)
+		return used, fmt.Errorf("inspect the socket load balancer pinned at %s: %w", dir, err)
 	}
 	return used, nil
 }

@@ -38,7 +38,7 @@ func (c *closed) sweep(h *hooks, now time.Time) error {
 	before := c.suspects
 	var err error
 	if c.suspects, err = h.withoutSocket(); err != nil {
-		return fmt.Errorf("look for closed connections: %w", err)
+		return fmt.Errorf("find closed connections: %w", err)
 	}
 	for socket := range c.suspects {
 		if !before[socket] { // a program may be about to connect

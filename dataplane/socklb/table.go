@@ -55,7 +55,7 @@ func (h *hooks) openTable(namespace string) (*table, error) {
 	}
 	if t.entries, err = readEntries(t.kernel); err != nil {
 		t.close()
-		return nil, fmt.Errorf("read the table of network namespace %q: %w", namespace, err)
+		return nil, fmt.Errorf("read the eBPF service map of network namespace %q: %w", namespace, err)
 	}
 	t.size, t.sum = len(t.entries), t.entries.checksum()
 	return t, nil
@@ -66,7 +66,7 @@ func (h *hooks) findTable(namespace string, cookie uint64) (*table, error) {
 	t := &table{hooks: h, namespace: namespace, cookie: cookie}
 	err := h.programs.Tables.Lookup(cookie, &t.kernel)
 	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-		return nil, fmt.Errorf("find the table of network namespace %q: %w", namespace, err)
+		return nil, fmt.Errorf("find the eBPF service map of network namespace %q: %w", namespace, err)
 	}
 	return t, nil
 }
@@ -105,7 +105,7 @@ func (t *table) replace(desired lb.Desired) error {
 	spec.MaxEntries = uint32(max(entriesMin, 1<<bits.Len(uint(len(want)+len(want)/4))))
 	m, err := ebpf.NewMap(spec)
 	if err != nil {
-		return fmt.Errorf("make a table for %d entries: %w", spec.MaxEntries, err)
+		return fmt.Errorf("create an eBPF service map for %d entries: %w", spec.MaxEntries, err)
 	}
 	keys, values := make([]programKey, 0, len(want)), make([]programEntry, 0, len(want))
 	for k, v := range want {
@@ -114,7 +114,7 @@ func (t *table) replace(desired lb.Desired) error {
 	}
 	if _, err := m.BatchUpdate(keys, values, nil); err != nil {
 		m.Close()
-		return fmt.Errorf("fill the table: %w", err)
+		return fmt.Errorf("fill the eBPF service map: %w", err)
 	}
 	if err := t.exchange(m); err != nil {
 		m.Close()
@@ -132,7 +132,7 @@ func (t *table) exchange(m *ebpf.Map) error {
 		}
 	}
 	if err := t.hooks.programs.Tables.Put(t.cookie, m); err != nil {
-		return fmt.Errorf("exchange the table: %w", err)
+		return fmt.Errorf("replace the eBPF service map: %w", err)
 	}
 	t.close()
 	t.kernel = m
@@ -153,7 +153,7 @@ func (t *table) state(k programKey) uint64 {
 }
 
 // errFull means that a table must be replaced by a larger one.
-var errFull = errors.New("the table is full")
+var errFull = errors.New("the eBPF service map is full")
 
 // update turns a table into another one.
 type update struct {
@@ -199,18 +199,18 @@ func (t *table) write(u update) error {
 	}
 	if len(u.keys) > 0 {
 		if _, err := t.kernel.BatchUpdate(u.keys, u.values, nil); err != nil {
-			return fmt.Errorf("write %d entries: %w", len(u.keys), err)
+			return fmt.Errorf("write %d entries to the eBPF service map: %w", len(u.keys), err)
 		}
 	}
 	for k, v := range u.frontends {
 		v.State = t.state(k)
 		if err := t.kernel.Put(&k, &v); err != nil {
-			return fmt.Errorf("write the entry of %s: %w", frontendOf(k), err)
+			return fmt.Errorf("write the eBPF map entry of %s: %w", frontendOf(k), err)
 		}
 	}
 	for _, k := range u.gone {
 		if err := t.kernel.Delete(&k); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-			return fmt.Errorf("delete an entry of %s: %w", frontendOf(k), err)
+			return fmt.Errorf("delete an eBPF map entry of %s: %w", frontendOf(k), err)
 		}
 	}
 	t.size, t.sum = size, t.sum+u.sum

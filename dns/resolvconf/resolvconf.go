@@ -1,5 +1,5 @@
-// Package resolvconf reads the machine's resolv.conf(5) and writes a task's. It
-// is pure: text in, text out, and it never opens a file.
+// Package resolvconf parses the host's resolv.conf(5) and generates the resolv.conf of a task. It works only on text
+// and never opens a file.
 package resolvconf
 
 import (

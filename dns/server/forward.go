@@ -52,7 +52,7 @@ func (u *upstreams) order() []*upstream {
 
 // errServerRefused means that a server answered SERVFAIL or REFUSED. forward asks the next one, and goes on asking this
 // one as often as before.
-var errServerRefused = errors.New("the server fails or refuses")
+var errServerRefused = errors.New("the upstream DNS server failed or refused the query")
 
 // forward sends the query, with an id of its own, to one server after the other and returns the first useful answer, or
 // SERVFAIL.

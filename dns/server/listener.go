@@ -106,7 +106,7 @@ func (l *Listener) readPackets() {
 			return
 		}
 		if err != nil {
-			l.logSocketError("read a question", err)
+			l.logSocketError("read a DNS query", err)
 			continue
 		}
 		q, usual := parse(in[:n], &name)
@@ -131,7 +131,7 @@ func (l *Listener) write(answer []byte, to netip.AddrPort) {
 
 // logSocketError logs the error of a socket. It then waits, so that a broken socket does not keep a processor busy.
 func (l *Listener) logSocketError(what string, err error) {
-	l.s.logger.Warn("a task's name server cannot "+what, "networks", l.task.Load().Networks, "error", err)
+	l.s.logger.Warn("failed to "+what, "networks", l.task.Load().Networks, "error", err)
 	time.Sleep(10 * time.Millisecond)
 }
 

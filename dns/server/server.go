@@ -1,6 +1,8 @@
-// Package server is the name server of tasks. Each task has a listener in its own network namespace. All listeners
-// answer from the same zone, each for the networks of its task, and forward all other questions, limited in number
-// and time. The caller opens the listening sockets. The package never reads the cluster's state.
+// Package server implements the DNS server for tasks. Each task has a listener in its own network namespace. All
+// listeners share one zone, and each listener resolves the names on its task's networks. Other queries are forwarded to
+// upstream servers, with a concurrency limit and a timeout.
+//
+// The caller opens the listening sockets. The package never reads the cluster state.
 package server
 
 import (

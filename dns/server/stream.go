@@ -15,7 +15,7 @@ func (l *Listener) accept() {
 			if l.closing.Load() {
 				return
 			}
-			l.logSocketError("accept a connection", err)
+			l.logSocketError("accept a DNS connection", err)
 			continue
 		}
 		select {
@@ -82,7 +82,7 @@ func (l *Listener) shortenDeadlines() {
 	defer l.mu.Unlock()
 	for conn := range l.open {
 		if err := conn.SetReadDeadline(time.Now().Add(closeGrace)); err != nil {
-			l.s.logger.Debug("a client's connection is gone", "error", err)
+			l.s.logger.Debug("failed to set the read deadline of a DNS connection", "error", err)
 		}
 	}
 }

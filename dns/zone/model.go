@@ -1,7 +1,8 @@
-// Package zone resolves names as a task sees them: services, tasks, aliases, containers and reverse names of the
-// task's networks. It is pure: Build makes an immutable Zone from a model, and With makes the next one from changes.
+// Package zone resolves the DNS names that are visible to a task: the services, tasks, aliases, containers and reverse
+// names on the task's networks. Build creates an immutable Zone from a model, and With derives a new Zone from a set of
+// changes.
 //
-// The package never opens a socket.
+// The package is pure and never opens a socket.
 package zone
 
 import "net/netip"

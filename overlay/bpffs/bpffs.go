@@ -1,5 +1,5 @@
-// Package bpffs keeps file systems for programs of the kernel (eBPF) and their maps. What is pinned there stays while
-// no process of Shoal runs.
+// Package bpffs mounts and removes the BPF file systems in which Shoal pins its eBPF programs and maps. Pinned objects
+// keep working while Shoal is not running. The package never loads a program.
 package bpffs
 
 import (
@@ -28,7 +28,7 @@ func Mount(dir string) error {
 		return err
 	}
 	if err := unix.Mount("bpf", dir, "bpf", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "mode=0700"); err != nil {
-		return fmt.Errorf("mount a file system for programs at %s: %w", dir, err)
+		return fmt.Errorf("mount a BPF file system at %s: %w", dir, err)
 	}
 	return nil
 }
@@ -53,7 +53,7 @@ func Remove(dir string) error {
 		err = errors.Join(err, removed)
 	}
 	if err != nil {
-		return fmt.Errorf("remove the programs at %s: %w", dir, err)
+		return fmt.Errorf("remove the eBPF objects pinned at %s: %w", dir, err)
 	}
 	return nil
 }

@@ -278,7 +278,7 @@ func DecodePullRequests(b []byte) ([]PullRequest, []byte, error) {
 		pulls = append(pulls, PullRequest{Owner: d.text(), Epoch: d.uint(), Since: d.uint()})
 	}
 	if d.err != nil {
-		return nil, nil, fmt.Errorf("decode endpoint wants: %w", d.err)
+		return nil, nil, fmt.Errorf("decode endpoint pull requests: %w", d.err)
 	}
 	return pulls, d.b, nil
 }

@@ -15,10 +15,10 @@ type Refusal struct {
 }
 
 // ErrInvalid refuses data that no correct table produces, such as an epoch above EpochMax.
-var ErrInvalid = errors.New("no node says such a thing")
+var ErrInvalid = errors.New("the endpoint records are invalid")
 
 // String describes the refusal for log and netctl output.
-func (r Refusal) String() string { return fmt.Sprintf("of node %s: %v", r.Owner, r.Err) }
+func (r Refusal) String() string { return fmt.Sprintf("records of node %s: %v", r.Owner, r.Err) }
 
 // Merge adds a delta to the table and returns the records that were new. Deltas may come in any order and repeatedly.
 // Merge never changes the own records, but a delta of the own node can start a higher epoch; see detectRollback.

@@ -1,9 +1,11 @@
-// Package endpoint owns the table of endpoints: the addresses of each task, the VTEP in front of them, and whether
-// the task takes new connections. Every record has one owner, the node that runs the task. Only the owner writes it,
-// each time with its next sequence number, so tables merge to the same result in any order (a last-writer-wins map
-// per owner, without clocks).
+// Package endpoint implements the replicated endpoint table. A record contains a task's addresses, the VTEP of its
+// node, and whether the task accepts new connections.
 //
-// The package opens no socket, reads no clock and does not use Serf.
+// Each record is owned by the node that runs the task. Only the owner writes the record, and each write uses the
+// owner's next sequence number. Tables therefore merge to the same result in any order, as a last-writer-wins map per
+// owner that needs no clocks.
+//
+// The package never opens a socket, reads a clock or uses Serf.
 package endpoint
 
 import (

@@ -11,7 +11,7 @@ import (
 // snapshotHeader is the start of the input of Restore. Its number changes with the encoding of records.
 const snapshotHeader = "shoal endpoints 2\n"
 
-var errSnapshot = errors.New("not a table's memory, or damaged")
+var errSnapshot = errors.New("the data is not an endpoint table snapshot, or is corrupt")
 
 // Snapshot encodes the table's contents for the next start of this node's daemon. Until the new daemon has heard from
 // the others, it uses these records. Changes need not wait for it: it locks the table for one owner at a time.

@@ -70,7 +70,7 @@ func (k *Kernel) load(s settings) (*ebpf.Program, error) {
 	}
 	all, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: k.maps.byName()})
 	if err != nil {
-		return nil, fmt.Errorf("load %s: %w", s.program, err)
+		return nil, fmt.Errorf("load eBPF program %s: %w", s.program, err)
 	}
 	defer all.Close()
 	k.programs[s] = all.DetachProgram(s.program)

@@ -136,8 +136,8 @@ func (m *programMaps) readBalancer() (balancer, error) {
 
 // describe says what differs in have.
 func (b balancer) describe(have balancer) []string {
-	return slices.Concat(b.frontends.describe("the balancing of %d published ports", have.frontends),
-		b.slots.describe("%d slots of published ports", have.slots))
+	return slices.Concat(b.frontends.describe("the load balancing entries of %d published ports", have.frontends),
+		b.slots.describe("%d backend slots of published ports", have.slots))
 }
 
 // frontendDifferences describes what repairFrontends would change.
@@ -191,7 +191,7 @@ func (k *Kernel) handOver() (err error) {
 		err = k.maps.lease(0)
 	}
 	if err = errors.Join(err, k.cfg.HandOver()); err != nil {
-		return fmt.Errorf("leave open connections to the kernel: %w", err)
+		return fmt.Errorf("hand over open connections from eBPF to conntrack: %w", err)
 	}
 	return nil
 }

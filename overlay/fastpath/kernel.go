@@ -1,14 +1,17 @@
-// Package fastpath carries the frames of overlay networks past the bridge and the VXLAN device: programs at the links
-// of tasks and at the host's network card put VXLAN headers on and take them off. bpf/programs.c has the programs.
-// They also carry the connections to published ports past the host's network stack, and choose their tasks.
+// Package fastpath is the eBPF datapath for overlay networks and published ports. Its eBPF programs (bpf/programs.c)
+// run on task interfaces and on the host's NIC, and have two jobs:
 //
-// They use the links, addresses and the wire format that overlay/vxlan plans, so that nodes with and without them talk.
-// A frame that they do not know, such as ARP, a broadcast or one with somebody else's address, takes the way over the
-// bridge. So does everything while no program is attached. Encrypted networks, and clusters whose nodes talk over IPv6,
-// do without.
+//   - Forwarding: they add and remove VXLAN headers, so frames bypass the bridge and the VXLAN device.
+//   - Load balancing and NAT: they select a task for each connection to a published port and rewrite its addresses, so
+//     the connection bypasses the host's network stack.
 //
-// Programs and maps are pinned, so they go on while no process of Shoal runs, and a new version replaces each program
-// in one step.
+// The programs use the links, addresses and wire format that overlay/vxlan plans, so nodes with and without the fast
+// path can share a cluster. Frames that the programs do not handle, such as ARP, broadcasts and frames with an unknown
+// address, use the bridge. So does all traffic while no program is attached. Encrypted networks and clusters with an
+// IPv6 underlay do not use the fast path.
+//
+// The programs and maps are pinned, so they keep working while Shoal is not running. An upgrade replaces each program
+// atomically.
 package fastpath
 
 import (
@@ -102,7 +105,7 @@ const layout = "4"
 func (k *Kernel) dir() string { return filepath.Join(k.cfg.Dir, layout) }
 
 // ErrStuck is wrapped by errors after which the programs may still carry frames to where endpoints were before.
-var ErrStuck = errors.New("the programs that carry frames past the bridges cannot be stopped")
+var ErrStuck = errors.New("the eBPF fast path cannot be stopped")
 
 // Apply makes the programs carry what is desired, and returns what it changed. What has no link yet is left to the
 // bridges. So are all frames after an error, unless that is ErrStuck. Without full it relies on what the last call left
@@ -158,7 +161,7 @@ func (k *Kernel) stopAfter(err error) error {
 	if err == nil {
 		return nil
 	}
-	err = fmt.Errorf("carry frames past the bridges: %w", err)
+	err = fmt.Errorf("configure the eBPF fast path: %w", err)
 	if stopped := k.stop(); stopped != nil {
 		return errors.Join(err, fmt.Errorf("%w: %w", ErrStuck, stopped))
 	}
@@ -329,7 +332,7 @@ func (k *Kernel) open() (err error) {
 		return err
 	}
 	if k.maps, err = openMaps(k.spec, k.dir()); err != nil {
-		return fmt.Errorf("open the maps of the fast path: %w", err)
+		return fmt.Errorf("open the eBPF maps of the fast path: %w", err)
 	}
 	k.tcx = !k.cfg.NoTCX && k.probeTCX() == nil
 	if err := k.adopt(); err != nil {

@@ -122,7 +122,7 @@ func (k *Kernel) meshOf(d Desired) (m mesh, err error) {
 	}
 	var tick unix.Timespec // the coarse clock advances with the kernel's timer
 	if err := unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &tick); err != nil {
-		return m, fmt.Errorf("find the rate of the kernel's timer: %w", err)
+		return m, fmt.Errorf("read the kernel's timer resolution: %w", err)
 	}
 	m.seed, m.gatewayMTU = d.Mesh.HashSeed, uint32(d.Mesh.GatewayMTU)
 	m.hz = uint32((int64(time.Second) + tick.Nano()/2) / tick.Nano())
@@ -156,7 +156,7 @@ func (k *Kernel) balancerOf(n vxlan.Network) (m mesh, err error) {
 	}
 	id, err := k.cfg.Links.IDOf(n.Namespace)
 	if err != nil {
-		return m, fmt.Errorf("find the id of %s: %w", n.Namespace, err)
+		return m, fmt.Errorf("find the ID of network namespace %s: %w", n.Namespace, err)
 	}
 	m = mesh{vni: balancer.Vni, mtu: uint32(n.MTU), namespace: int32(id), mac: balancer.Mac}
 	for _, p := range n.Balancer.PeerAddrs {

@@ -182,7 +182,7 @@ func (t tables) addTasks(n vxlan.Network, tasks []taskInterface, at map[string]i
 func endpointOf(vni uint32, mac string) (e programEndpoint, err error) {
 	addr, err := net.ParseMAC(mac)
 	if err == nil && len(addr) != len(e.Mac) {
-		err = fmt.Errorf("%s is no Ethernet address", mac)
+		err = fmt.Errorf("%s is not an Ethernet MAC address", mac)
 	}
 	copy(e.Mac[:], addr)
 	e.Vni = toVNI(vni)

@@ -14,7 +14,7 @@ import (
 )
 
 // ErrMissing is wrapped by the errors of Probe.
-var ErrMissing = errors.New("this kernel cannot carry frames past the bridges")
+var ErrMissing = errors.New("this kernel does not support the eBPF fast path")
 
 // Probe returns nil, or why this kernel cannot do what a Kernel needs. It loads each program.
 func Probe(ctx context.Context) error {
@@ -23,7 +23,7 @@ func Probe(ctx context.Context) error {
 	}
 	parent, err := os.MkdirTemp("", "shoal-probe-")
 	if err != nil {
-		return fmt.Errorf("probe the fast path: %w", err)
+		return fmt.Errorf("probe the eBPF fast path: %w", err)
 	}
 	dir := filepath.Join(parent, "bpf")
 	if err := errors.Join(probe(dir), bpffs.Remove(dir), os.RemoveAll(parent)); err != nil {

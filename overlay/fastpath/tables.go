@@ -103,7 +103,7 @@ func empty(m *ebpf.Map) error {
 			return err
 		}
 		if err := m.Delete(key); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-			return fmt.Errorf("empty %s: %w", m, err)
+			return fmt.Errorf("clear %s: %w", m, err)
 		}
 	}
 }
@@ -140,19 +140,19 @@ func (m *programMaps) remove(have, want tables) error {
 // differences describes what add and remove would do.
 func differences(have, want tables) (out []string) {
 	for key, to := range want.ways.missing(have.ways) {
-		out = append(out, fmt.Sprintf("fast path: lead %s to %s", key, to))
+		out = append(out, fmt.Sprintf("fast path: forward %s to %s", key, to))
 	}
 	for _, key := range want.ways.extra(have.ways) {
-		out = append(out, fmt.Sprintf("fast path: forget %s", key))
+		out = append(out, fmt.Sprintf("fast path: remove %s", key))
 	}
 	slices.Sort(out)
 	return slices.Concat(out, want.sources.describe("the addresses of %d tasks", have.sources),
 		want.hosts.describe("the links to %d nodes", have.hosts),
 		want.neighbors.describe("%d IPv6 addresses of tasks", have.neighbors),
-		want.addresses.describe("%d addresses of the host", have.addresses),
+		want.addresses.describe("%d host addresses", have.addresses),
 		want.ports.describe("%d published ports", have.ports),
-		want.kernelClients.describe("%d prefixes of clients", have.kernelClients),
-		want.kernelOpens.describe("%d prefixes of new clients", have.kernelOpens),
+		want.kernelClients.describe("%d client prefixes", have.kernelClients),
+		want.kernelOpens.describe("%d client prefixes for new connections", have.kernelOpens),
 		want.directHosts.describe("%d nodes for direct return", have.directHosts),
 		want.directPorts.describe("%d ports for direct return", have.directPorts))
 }
@@ -166,7 +166,7 @@ func (e programEndpoint) String() string {
 // String returns where the frames go.
 func (d programDestination) String() string {
 	if d.Vtep == 0 && d.Port == 0 {
-		return "the balancer of published ports"
+		return "the load balancer for published ports"
 	}
 	if d.Vtep == 0 {
 		return fmt.Sprintf("the task behind link %d", d.Port)
@@ -278,7 +278,7 @@ func (k *Kernel) Traffic() (out []Traffic, err error) {
 		out = append(out, t)
 	}
 	if err := entries.Err(); err != nil {
-		return nil, fmt.Errorf("read the traffic of published ports: %w", err)
+		return nil, fmt.Errorf("read the traffic counters of published ports: %w", err)
 	}
 	return out, nil
 }

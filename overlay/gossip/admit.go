@@ -43,7 +43,7 @@ func (d *admission) refusal(nodeID string) error {
 		return nil
 	}
 	if err := d.admits(nodeID); err != nil {
-		return fmt.Errorf("gossip with node %s is refused: %w", nodeID, err)
+		return fmt.Errorf("node %s is not allowed to join gossip: %w", nodeID, err)
 	}
 	return nil
 }

@@ -104,14 +104,14 @@ func (g *Gossip) pull(ctx context.Context, id string, owners []string) error {
 		}
 		kind, body, err := g.call(ctx, id, kindDigest, req.encode())
 		if err == nil && kind != kindSets {
-			err = fmt.Errorf("%w: kind %d for sets", errFrame, kind)
+			err = fmt.Errorf("%w: unexpected frame type %d in the reply to a pull", errFrame, kind)
 		}
 		if err != nil {
 			return err
 		}
 		a, err := decodeSetsAnswer(body)
 		if err != nil {
-			return fmt.Errorf("sets of node %s: %w", id, err)
+			return fmt.Errorf("pull endpoint records from node %s: %w", id, err)
 		}
 		g.stats.pulls.Add(1)
 		g.mergeSets(id, a.Sets)
@@ -122,7 +122,7 @@ func (g *Gossip) pull(ctx context.Context, id string, owners []string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("synchronise with node %s: no end after %d rounds", id, roundsMax)
+	return fmt.Errorf("synchronize with node %s: not finished after %d rounds", id, roundsMax)
 }
 
 // mergeSets merges another node's sets. Nodes of the previous version have no signed states. If such a node has newer
@@ -156,7 +156,7 @@ func (g *Gossip) push(ctx context.Context, id string, pulls []endpoint.PullReque
 			return err
 		}
 		if kind != kindMerged {
-			return fmt.Errorf("%w: kind %d for a push", errFrame, kind)
+			return fmt.Errorf("%w: unexpected frame type %d in the reply to a push", errFrame, kind)
 		}
 		if !more {
 			return nil
@@ -168,12 +168,12 @@ func (g *Gossip) push(ctx context.Context, id string, pulls []endpoint.PullReque
 	return nil
 }
 
-var errNotAlive = errors.New("not a live member")
+var errNotAlive = errors.New("the node is not a live gossip member")
 
 func (g *Gossip) call(ctx context.Context, id string, kind byte, body []byte) (byte, []byte, error) {
 	addr, err := g.liveAddr(id)
 	if err != nil {
-		return 0, nil, fmt.Errorf("ask node %s: %w", id, err)
+		return 0, nil, fmt.Errorf("query node %s: %w", id, err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, g.pace.StreamTimeout)
 	defer cancel()

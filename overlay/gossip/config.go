@@ -126,15 +126,15 @@ func (p Profile) scaled() Profile {
 func (c *Config) check() error {
 	switch {
 	case c.NodeID == "":
-		return errors.New("no node id")
+		return errors.New("the node ID is missing")
 	case c.Table == nil:
-		return errors.New("no endpoint table")
+		return errors.New("the endpoint table is missing")
 	case c.Table.Self() != c.NodeID:
-		return fmt.Errorf("the endpoint table is of node %q, not of %q", c.Table.Self(), c.NodeID)
+		return fmt.Errorf("the endpoint table belongs to node %q instead of %q", c.Table.Self(), c.NodeID)
 	case c.ServerTLS == nil || c.ClientTLS == nil:
-		return errors.New("no tls configuration")
+		return errors.New("the TLS configuration is missing")
 	case !c.Bind.Addr().IsValid() || c.Bind.Addr().IsUnspecified():
-		return fmt.Errorf("bind address %s is not one that others can reach", c.Bind)
+		return fmt.Errorf("bind address %s is not reachable by other nodes: use a specific IP address", c.Bind)
 	}
 	return checkKeys(c.Keys)
 }

@@ -146,7 +146,7 @@ func (g *Gossip) open() error {
 	}
 	var err error
 	if g.keyring, err = memberlist.NewKeyring(ring, ring[0]); err != nil {
-		return fmt.Errorf("make keyring: %w", err)
+		return fmt.Errorf("create the gossip keyring: %w", err)
 	}
 	if g.net, err = newTransport(&g.cfg, g.admission, g.serve); err != nil {
 		return err
@@ -252,7 +252,7 @@ func (g *Gossip) Shutdown() error {
 		err = closeErr
 	}
 	if err != nil {
-		return fmt.Errorf("shut gossip down: %w", err)
+		return fmt.Errorf("shut down gossip: %w", err)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ func checkKeys(keys [][]byte) error {
 	}
 	for i, key := range keys {
 		if len(key) != keyBytes {
-			return fmt.Errorf("gossip key %d has %d bytes, not %d", i, len(key), keyBytes)
+			return fmt.Errorf("gossip key %d has %d bytes instead of %d", i, len(key), keyBytes)
 		}
 	}
 	return nil

@@ -295,7 +295,7 @@ func (g *Gossip) joinAll(addrs []string) {
 	}
 	if err := errors.Join(errs...); err != nil && g.ctx.Err() == nil {
 		g.stats.joinsFailed.Add(1)
-		g.cfg.Logger.Debug("join gossip", "error", err)
+		g.cfg.Logger.Debug("failed to join gossip", "error", err)
 	}
 	wakeUp(g.membersKick)
 }
@@ -303,10 +303,10 @@ func (g *Gossip) joinAll(addrs []string) {
 func (g *Gossip) joinOne(ctx context.Context, addr string) error {
 	conn, err := g.cfg.Sockets.Dial(ctx, "tcp", addr)
 	if err != nil {
-		return fmt.Errorf("reach gossip member %s: %w", addr, err)
+		return fmt.Errorf("connect to gossip member %s: %w", addr, err)
 	}
 	if err := conn.Close(); err != nil {
-		return fmt.Errorf("reach gossip member %s: %w", addr, err)
+		return fmt.Errorf("connect to gossip member %s: %w", addr, err)
 	}
 	g.joinMu.RLock()
 	defer g.joinMu.RUnlock()

@@ -46,7 +46,7 @@ func (p *peers) call(ctx context.Context, node, addr string, kind byte, body []b
 	}
 	gotKind, got, err := p.exchange(ctx, conn, kind, body)
 	if err != nil {
-		return 0, nil, errors.Join(fmt.Errorf("ask gossip peer %s: %w", node, err), conn.Close())
+		return 0, nil, errors.Join(fmt.Errorf("query gossip peer %s: %w", node, err), conn.Close())
 	}
 	p.put(node, conn)
 	return gotKind, got, nil
@@ -66,7 +66,7 @@ func (p *peers) exchange(ctx context.Context, conn net.Conn, kind byte, body []b
 	}
 	got, answer, err := readFrame(conn)
 	if err == nil && got == kindRefused {
-		return 0, nil, fmt.Errorf("it says: %q", answer)
+		return 0, nil, fmt.Errorf("the peer rejected the request: %q", answer)
 	}
 	return got, answer, err
 }

@@ -139,7 +139,8 @@ func (g *Gossip) sendHint() {
 func (g *Gossip) send(name string, payload []byte) {
 	if err := g.serf.UserEvent(name, payload, false); err != nil {
 		g.stats.eventsFailed.Add(1)
-		g.cfg.Logger.Warn("send gossip event", "error", fmt.Errorf("event %s of %d bytes: %w", name, len(payload), err))
+		g.cfg.Logger.Warn("failed to send a gossip event", "error",
+			fmt.Errorf("event %s of %d bytes: %w", name, len(payload), err))
 		return
 	}
 	g.stats.eventsOut.Add(1)

@@ -136,7 +136,7 @@ func (g *Gossip) answerRelay(w io.Writer, peer string, body []byte) error {
 	req, err := decodeAppliedRequest(body)
 	group := strings.Fields(req.Owner)
 	if err != nil || len(group) > groupMax {
-		return fmt.Errorf("relay: %w", errors.Join(errFrame, err))
+		return fmt.Errorf("decode a relay request: %w", errors.Join(errFrame, err))
 	}
 	req.Owner = peer
 	own := g.awaitAsked(req, true)

@@ -12,7 +12,7 @@ import (
 // memory that other nodes can fill to 4 frames of 32 MiB, and 64 KiB for each stream.
 const largeMax = 4
 
-var errBusy = errors.New("too many large requests at once")
+var errBusy = errors.New("too many concurrent large requests")
 
 // largeRequests limits the large requests to one per node and largeMax in total, so that a node that sends slowly does
 // not block the others.
@@ -49,7 +49,7 @@ func (g *Gossip) request(conn *tls.Conn, peer string) (kind byte, body []byte, d
 		return 0, nil, nil, err
 	}
 	if length > bodyMax(kind) {
-		return 0, nil, nil, fmt.Errorf("%w: a request of kind %d with %d bytes", errFrame, kind, length)
+		return 0, nil, nil, fmt.Errorf("%w: a request of type %d is too large (%d bytes)", errFrame, kind, length)
 	}
 	done = func() {}
 	if length > smallBytes {

@@ -39,13 +39,13 @@ func (g *Gossip) serve(conn *tls.Conn) {
 		}
 		done()
 		if refused != nil {
-			g.cfg.Logger.Info("refused gossip request", "from", conn.RemoteAddr().String(), "error", refused)
+			g.cfg.Logger.Info("rejected a gossip request", "from", conn.RemoteAddr().String(), "error", refused)
 			_ = writeFrame(conn, kindRefused, []byte(refused.Error())) // the stream closes in any case
 			return
 		}
 		if err != nil {
 			g.stats.corrupt.Add(1)
-			g.cfg.Logger.Info("gossip request failed", "from", conn.RemoteAddr().String(), "error", err)
+			g.cfg.Logger.Info("failed to serve a gossip request", "from", conn.RemoteAddr().String(), "error", err)
 			return
 		}
 	}
@@ -60,7 +60,7 @@ func (g *Gossip) answer(w io.Writer, peer string, kind byte, body []byte) error 
 	case kindPush:
 		a, err := decodeSetsAnswer(body)
 		if err != nil {
-			return fmt.Errorf("push: %w", err)
+			return fmt.Errorf("decode a push request: %w", err)
 		}
 		g.mergeSets(peer, a.Sets)
 		wakeUp(g.gapKick)
@@ -70,12 +70,12 @@ func (g *Gossip) answer(w io.Writer, peer string, kind byte, body []byte) error 
 	case kindRelay:
 		return g.answerRelay(w, peer, body)
 	}
-	return fmt.Errorf("%w: kind %d", errFrame, kind)
+	return fmt.Errorf("%w: unknown frame type %d", errFrame, kind)
 }
 
 func (g *Gossip) answerSum(w io.Writer, body []byte) error {
 	if len(body) != 8 {
-		return fmt.Errorf("sum: %w", errFrame)
+		return fmt.Errorf("decode a checksum request: %w", errFrame)
 	}
 	if g.table.Digest().Sum() == binary.BigEndian.Uint64(body) {
 		return writeFrame(w, kindSame, nil)
@@ -86,7 +86,7 @@ func (g *Gossip) answerSum(w io.Writer, body []byte) error {
 func (g *Gossip) answerDigest(w io.Writer, body []byte) error {
 	req, err := decodeDigestRequest(body)
 	if err != nil {
-		return fmt.Errorf("digest: %w", err)
+		return fmt.Errorf("decode a digest request: %w", err)
 	}
 	g.stats.pullsServed.Add(1)
 	a := setsAnswer{PullRequests: g.table.Diff(req.Digest)}
@@ -98,7 +98,7 @@ func (g *Gossip) answerDigest(w io.Writer, body []byte) error {
 func (g *Gossip) answerApplied(w io.Writer, peer string, body []byte) error {
 	req, err := decodeAppliedRequest(body)
 	if err != nil {
-		return fmt.Errorf("applied: %w", err)
+		return fmt.Errorf("decode a confirmation request: %w", err)
 	}
 	return writeFrame(w, kindReached, g.awaitAsked(req, peer == req.Owner || peer == g.sourceOf(req.Owner)).encode())
 }

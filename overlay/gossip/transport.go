@@ -146,10 +146,10 @@ func (t *transport) dial(ctx context.Context, protocol, node, addr string) (net.
 	}
 	conn := tls.Client(raw, clientTLS(t.cfg.ClientTLS, protocol, addr))
 	if err := conn.HandshakeContext(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("greet gossip peer %s: %w", addr, err), raw.Close())
+		return nil, errors.Join(fmt.Errorf("TLS handshake with gossip peer %s: %w", addr, err), raw.Close())
 	}
 	if err := t.checkPeer(conn.ConnectionState(), protocol, node); err != nil {
-		return nil, errors.Join(fmt.Errorf("gossip peer %s: %w", addr, err), conn.Close())
+		return nil, errors.Join(fmt.Errorf("verify gossip peer %s: %w", addr, err), conn.Close())
 	}
 	return conn, nil
 }
@@ -177,7 +177,7 @@ func (t *transport) readPackets() {
 	for t.ctx.Err() == nil {
 		n, from, err := t.packets.ReadFrom(buf)
 		if err != nil {
-			t.pause(err, "read gossip packet")
+			t.pause(err, "failed to read a gossip packet")
 			continue
 		}
 		if n == 0 {
@@ -210,7 +210,7 @@ func (t *transport) acceptStreams() {
 	for t.ctx.Err() == nil {
 		conn, err := t.streams.Accept()
 		if err != nil {
-			t.pause(err, "accept gossip stream")
+			t.pause(err, "failed to accept a gossip stream")
 			continue
 		}
 		select {
@@ -236,12 +236,12 @@ func (t *transport) handshake(raw net.Conn) {
 	err := conn.HandshakeContext(ctx)
 	<-t.handshakes
 	if err != nil { // log at debug level: anybody can cause thousands of these
-		t.cfg.Logger.Debug("refused gossip stream", "from", raw.RemoteAddr().String(), "error", err)
+		t.cfg.Logger.Debug("rejected a gossip stream", "from", raw.RemoteAddr().String(), "error", err)
 		_ = raw.Close()
 		return
 	}
 	if err := t.admit(raw, conn.ConnectionState()); err != nil {
-		t.cfg.Logger.Info("refused gossip stream", "from", raw.RemoteAddr().String(), "error", err)
+		t.cfg.Logger.Info("rejected a gossip stream", "from", raw.RemoteAddr().String(), "error", err)
 		_ = conn.Close()
 		return
 	}
@@ -321,7 +321,7 @@ func clientTLS(base *tls.Config, protocol, addr string) *tls.Config {
 func (t *transport) checkClient(state tls.ConnectionState) error {
 	protocol := state.NegotiatedProtocol
 	if protocol == "" {
-		return errors.New("asked for no protocol")
+		return errors.New("the peer did not negotiate an ALPN protocol")
 	}
 	if protocol != ProtocolGossip {
 		return checkCertificate(state, protocol, "")
@@ -342,7 +342,7 @@ func peerOf(state tls.ConnectionState) string { return state.PeerCertificates[0]
 
 func checkCertificate(state tls.ConnectionState, protocol, node string) error {
 	if state.NegotiatedProtocol != protocol {
-		return fmt.Errorf("does not speak %s", protocol)
+		return fmt.Errorf("the peer does not support protocol %s", protocol)
 	}
 	var cert *x509.Certificate
 	if len(state.PeerCertificates) > 0 {
@@ -350,9 +350,9 @@ func checkCertificate(state tls.ConnectionState, protocol, node string) error {
 	}
 	switch {
 	case cert == nil:
-		return errors.New("showed no certificate")
+		return errors.New("the peer presented no certificate")
 	case node != "" && cert.Subject.CommonName != node:
-		return fmt.Errorf("is node %s, not node %s", cert.Subject.CommonName, node)
+		return fmt.Errorf("the peer is node %s, expected node %s", cert.Subject.CommonName, node)
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ var errFrame = errors.New("corrupt frame")
 
 func writeFrame(w io.Writer, kind byte, body []byte) error {
 	if len(body)+1 > frameBytesMax {
-		return fmt.Errorf("write frame of %d bytes: more than %d", len(body)+1, frameBytesMax)
+		return fmt.Errorf("write a frame of %d bytes: the limit is %d", len(body)+1, frameBytesMax)
 	}
 	b := binary.BigEndian.AppendUint32(make([]byte, 0, len(body)+5), uint32(len(body)+1))
 	_, err := w.Write(append(append(b, kind), body...))

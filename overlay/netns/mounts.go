@@ -13,7 +13,7 @@ import (
 func JoinMounts(namespace *os.File) error {
 	runtime.LockOSThread() // never unlocked, so the thread ends with the goroutine
 	if err := unix.Unshare(unix.CLONE_FS); err != nil {
-		return fmt.Errorf("separate the thread's root directory: %w", err)
+		return fmt.Errorf("unshare the thread's file system attributes: %w", err)
 	}
 	if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNS); err != nil {
 		return fmt.Errorf("join the mount namespace %s: %w", namespace.Name(), err)

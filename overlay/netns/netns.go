@@ -1,16 +1,16 @@
-// Package netns creates, names, enters and deletes network namespaces. A namespace is named by a path: a regular file
-// on which the namespace is bind-mounted. So it exists without a process, and any program in the same mount namespace
+// Package netns creates, enters and deletes network namespaces. A namespace is identified by the path of a regular file
+// on which it is bind-mounted. It therefore exists without a process, and any process in the same mount namespace
 // (containerd, runc, ip -n) can open it.
 //
-// Only this package locks threads or calls setns(2) or unshare(2). A thread that cannot return to its own namespace
-// is never used again: its goroutine ends while it is locked, and the runtime destroys the thread.
+// Only this package locks OS threads or calls setns(2) or unshare(2). A thread that cannot return to its original
+// namespace is never reused: its goroutine exits while locked, and the Go runtime destroys the thread.
 //
-// The mounts are ordinary bind mounts with the propagation of their directory. A program in its own mount namespace
-// sees them if that namespace is a slave or peer of ours (as systemd creates them). The caller itself must run in the
-// machine's mount namespace. Deletion unlinks the file, which makes the kernel drop the mount in every other mount
-// namespace that has a copy of it. So no forgotten copy keeps a namespace alive.
+// The bind mounts inherit the propagation mode of their directory. A process in another mount namespace sees them if
+// that namespace is a slave or peer, as with systemd services. The caller must run in the host's mount namespace.
+// Deleting a namespace unlinks its file, which makes the kernel remove the mount from all mount namespaces, so a stale
+// copy cannot keep the namespace alive.
 //
-// The package never touches links, addresses or routes.
+// The package never changes links, addresses or routes.
 package netns
 
 import (
@@ -87,7 +87,7 @@ func Delete(path string) error {
 func WithTemporary(f func(path string) error) error {
 	dir, err := os.MkdirTemp("", "shoal-scratch-")
 	if err != nil {
-		return fmt.Errorf("create a scratch network namespace: %w", err)
+		return fmt.Errorf("create a temporary network namespace: %w", err)
 	}
 	path := filepath.Join(dir, "ns")
 	if err := Create(path); err != nil {
@@ -122,7 +122,7 @@ func List(dir string) ([]string, error) {
 func Sweep(dir string, keep func(path string) bool) (removed []string, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("sweep network namespaces: %w", err)
+		return nil, fmt.Errorf("remove stale network namespaces: %w", err)
 	}
 	var failures []error
 	for _, entry := range entries {

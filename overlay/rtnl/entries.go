@@ -165,7 +165,7 @@ func (s *nsConn) setNeighbors(index int, ops []vxlan.Op) error {
 	}
 	err := unix.Sendto(s.socket.Socket.GetFd(), messages, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK})
 	if err != nil {
-		return fmt.Errorf("send %d entries: %w", len(ops), err)
+		return fmt.Errorf("send %d netlink entries: %w", len(ops), err)
 	}
 	return s.awaitAnswer(first, last)
 }

@@ -153,7 +153,7 @@ func (*Kernel) BridgesFiltered() (bool, error) {
 			return false, nil
 		}
 		if err != nil {
-			return false, fmt.Errorf("find out whether bridges are filtered: %w", err)
+			return false, fmt.Errorf("check whether bridge netfilter is enabled: %w", err)
 		}
 		if string(bytes.TrimSpace(raw)) == "0" {
 			return false, nil

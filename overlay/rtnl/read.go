@@ -81,7 +81,7 @@ func (k *Kernel) namer(own string, s *nsConn) func(id int) (string, error) {
 				}
 				other, err := s.netlink.GetNetNsIdByFd(at.ns.Fd())
 				if err != nil {
-					return "", fmt.Errorf("id of namespace %q: %w", path, err)
+					return "", fmt.Errorf("find the ID of namespace %q: %w", path, err)
 				}
 				paths[other] = path
 			}
@@ -134,7 +134,7 @@ func (r *reader) readLinks(of place) error {
 			l.SoftwareChecksums = r.softwareChecksums(r.names[index])
 		case vxlan.KindWireGuard:
 			if l.Tunnel, l.Peers, err = r.wireGuard(r.names[index]); err != nil {
-				return fmt.Errorf("device %s: %w", r.names[index], err)
+				return fmt.Errorf("read WireGuard device %s: %w", r.names[index], err)
 			}
 		}
 	}

@@ -49,7 +49,7 @@ func (k *Kernel) Encrypts() (bool, error) {
 	defer k.mu.Unlock()
 	s, err := k.open("")
 	if err != nil {
-		return false, fmt.Errorf("look for policies of IPsec: %w", err)
+		return false, fmt.Errorf("list IPsec policies: %w", err)
 	}
 	return s.encrypts(), nil
 }
@@ -82,11 +82,11 @@ func (k *Kernel) IDOf(namespace string) (id int, err error) {
 	defer k.mu.Unlock()
 	own, err := k.open("")
 	if err != nil {
-		return 0, fmt.Errorf("find the id of namespace %q: %w", namespace, err)
+		return 0, fmt.Errorf("find the ID of namespace %q: %w", namespace, err)
 	}
 	other, err := netns.Open(k.file(namespace))
 	if err != nil {
-		return 0, fmt.Errorf("find the id of namespace %q: %w", namespace, err)
+		return 0, fmt.Errorf("find the ID of namespace %q: %w", namespace, err)
 	}
 	defer other.Close()
 	const none, next = -1, -1
@@ -102,7 +102,7 @@ func (k *Kernel) IDOf(namespace string) (id int, err error) {
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("find the id of namespace %q: %w", namespace, err)
+		return 0, fmt.Errorf("find the ID of namespace %q: %w", namespace, err)
 	}
 	return id, nil
 }

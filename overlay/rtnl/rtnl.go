@@ -1,14 +1,17 @@
-// Package rtnl reads and changes the kernel's side of the overlay. It reads the links, addresses, routes, forwarding
-// entries, neighbours and kernel settings that Shoal owns, and applies the operations that overlay/vxlan planned. It
-// keeps an rtnetlink socket open inside each namespace, so no thread has to change namespaces; only the settings
-// below /proc/sys need that.
+// Package rtnl reads and changes the kernel's network configuration through rtnetlink. It reads the links, addresses,
+// routes, FDB entries, neighbors and sysctls that Shoal owns, and applies the operations that overlay/vxlan plans. It
+// keeps a netlink socket open in each namespace, so a thread has to switch namespaces only to access /proc/sys.
 //
-// Ownership: in overlay namespaces every link, address and entry of a kind that overlay/vxlan plans; in the WireGuard
-// namespace every link; on the host the links with names made by overlay/vxlan; in a task's namespace the veth ends
-// ethN; everywhere only the routes with Shoal's protocol number.
+// The package owns these objects:
 //
-// Cost: Read takes four dumps and some small files for an overlay namespace and three dumps for a sandbox. That is
-// about 0.2 ms a namespace, and grows linearly with the number of peers (30 ms for 5,000). With vxlan.PlanPeers,
+//   - In overlay namespaces, every link, address and entry of a kind that overlay/vxlan plans.
+//   - In the WireGuard namespace, every link.
+//   - On the host, the links whose names overlay/vxlan generates.
+//   - In a task's namespace, the veth ends ethN.
+//   - In all namespaces, only the routes with Shoal's protocol number.
+//
+// Read needs four netlink dumps and a few small files for an overlay namespace, and three dumps for a sandbox. That
+// takes about 0.2 ms per namespace and grows linearly with the number of peers (30 ms for 5,000). With vxlan.PlanPeers,
 // endpoint changes need no Read.
 //
 // The package makes no decisions, and uses a clock only for bounded retries.
@@ -58,7 +61,7 @@ func New(config Config) (*Kernel, error) {
 	}
 	k := &Kernel{config: config, spaces: make(map[string]*nsConn), underlays: map[string]bool{"": true}}
 	if _, err := k.open(""); err != nil {
-		return nil, fmt.Errorf("open the node's own network: %w", err)
+		return nil, fmt.Errorf("open the host network namespace: %w", err)
 	}
 	return k, nil
 }
@@ -95,7 +98,7 @@ func (k *Kernel) Read(ctx context.Context, desired vxlan.Desired) (vxlan.Actual,
 		ns, exists, err := k.read(path, of)
 		switch {
 		case err != nil && of.kind == host:
-			return vxlan.Actual{}, fmt.Errorf("read the node's own network: %w", err)
+			return vxlan.Actual{}, fmt.Errorf("read the host network namespace: %w", err)
 		case err != nil:
 			if actual.Unread == nil {
 				actual.Unread = map[string]error{}

@@ -40,7 +40,8 @@ func (k *Kernel) addSubinterface(o vxlan.AddSubinterface) error {
 	a := attrs(unnamed, 0)
 	a.Namespace, a.Group = netlink.NsFd(to.ns.Fd()), ownGroup
 	if a.ParentIndex, err = host.linkIndex(o.Parent); err != nil {
-		return fmt.Errorf("the parent %s of the %s network must be a link of this host: %w", o.Parent, o.Kind, err)
+		return fmt.Errorf("the parent %s of the %s network must be an interface on this host: %w", o.Parent, o.Kind,
+			err)
 	}
 	var link netlink.Link = &netlink.Macvlan{LinkAttrs: a, Mode: macvlanModes[o.Mode]}
 	if o.Kind == vxlan.KindIPvlan {
@@ -48,10 +49,10 @@ func (k *Kernel) addSubinterface(o vxlan.AddSubinterface) error {
 	}
 	switch err := host.netlink.LinkAdd(link); {
 	case errors.Is(err, unix.EOPNOTSUPP):
-		return fmt.Errorf("the kernel has no %s links, so use a bridge network: %w", o.Kind, err)
+		return fmt.Errorf("the kernel does not support %s interfaces (use a bridge network instead): %w", o.Kind, err)
 	case errors.Is(err, unix.EBUSY):
-		return fmt.Errorf("the parent %s is a port of a bridge or a bond, so name that one; or it has macvlan and "+
-			"ipvlan links, which exclude each other: %w", o.Parent, err)
+		return fmt.Errorf("the parent %s is busy: if it belongs to a bridge or bond, use the bridge or bond as the "+
+			"parent, and do not mix macvlan and ipvlan on one parent: %w", o.Parent, err)
 	case err != nil:
 		return err
 	}
@@ -68,7 +69,7 @@ func CheckKind(kind string) error {
 	probe := &netlink.GenericLink{LinkAttrs: attrs(unnamed, 0), LinkType: kind}
 	probe.ParentIndex = math.MaxInt32
 	if errors.Is(netlink.LinkAdd(probe), unix.EOPNOTSUPP) {
-		return fmt.Errorf("the kernel has no %s links", kind)
+		return fmt.Errorf("the kernel does not support %s interfaces", kind)
 	}
 	return nil
 }

@@ -29,13 +29,13 @@ func TestLabTunnelPortInUse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	refused("UDP port 4789 of this node is taken by another program")
+	refused("UDP port 4789 of this node is in use by another program")
 	other.Close()
 	h.converge()
 
 	h.desired.Networks[0].VNI++
 	run(t, in(h.host, fmt.Sprintf("ip link add vx-001004-abcde type vxlan id %d dstport 4789", vni+1)))
-	refused(fmt.Sprintf("VNI %d on UDP port 4789 of this node is taken by another program", vni+1))
+	refused(fmt.Sprintf("VNI %d on UDP port 4789 of this node is in use by another program", vni+1))
 	run(t, in(h.host, "ip link del vx-001004-abcde"))
 	h.converge()
 }

@@ -22,7 +22,7 @@ func (k *Kernel) Program(namespace string, link int) (id int, err error) {
 		f, err = s.filter(link, netlink.HANDLE_MIN_INGRESS)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("find the program at link %d of namespace %q: %w", link, namespace, err)
+		return 0, fmt.Errorf("find the eBPF program on link %d in namespace %q: %w", link, namespace, err)
 	}
 	return f.Id, nil
 }
@@ -41,7 +41,7 @@ func (k *Kernel) SetProgram(namespace string, link, program int) error {
 		err = s.setFilter(link, netlink.HANDLE_MIN_INGRESS, program)
 	}
 	if err != nil {
-		return fmt.Errorf("set the program at link %d of namespace %q: %w", link, namespace, err)
+		return fmt.Errorf("attach the eBPF program to link %d in namespace %q: %w", link, namespace, err)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func ReadFilters(namespace, link string) (f Filters, err error) {
 		return errors.Join(inErr, outErr)
 	})
 	if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
-		return f, fmt.Errorf("find the programs at %s in namespace %q: %w", link, namespace, err)
+		return f, fmt.Errorf("list the eBPF programs on %s in namespace %q: %w", link, namespace, err)
 	}
 	return f, nil
 }
@@ -86,7 +86,7 @@ func SetFilters(namespace, link string, f Filters) error {
 			s.setFilter(index, netlink.HANDLE_MIN_INGRESS, f.Ingress.fd()))
 	})
 	if err != nil {
-		return fmt.Errorf("set the programs at %s in namespace %q: %w", link, namespace, err)
+		return fmt.Errorf("set the eBPF programs on %s in namespace %q: %w", link, namespace, err)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // ErrNoWireGuard is wrapped by the errors of ProbeWireGuard.
-var ErrNoWireGuard = errors.New("the kernel has no WireGuard")
+var ErrNoWireGuard = errors.New("the kernel does not support WireGuard")
 
 // ProbeWireGuard returns nil if this kernel can encrypt networks, otherwise the reason. It creates a device in a
 // temporary namespace, which also loads the module if it exists.

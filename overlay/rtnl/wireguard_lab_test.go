@@ -313,7 +313,7 @@ func TestLabWireGuardPortInUse(t *testing.T) {
 	defer taken.Close()
 	err = a.kernel.Apply(t.Context(), a.plan(a.desired(a, 7)))
 	if err == nil || !strings.Contains(
-		err.Error(), fmt.Sprintf("UDP port %d of this node is taken", wireguard.Port(7))) {
+		err.Error(), fmt.Sprintf("UDP port %d of this node is in use", wireguard.Port(7))) {
 		t.Errorf("a taken port: %v", err)
 	}
 }

@@ -18,10 +18,9 @@ func (t Targets) messages(ways []PathStatus) (out []string) {
 	if t.SoftwareChecksums {
 		out = append(
 			out,
-			"data path: this node's network card spoils the checksums of tunnelled packets, so the kernel fills them "+
-				"in since; "+
-				"a newer driver or firmware, or \"ethtool -K INTERFACE tx-udp_tnl-segmentation off "+
-				"tx-udp_tnl-csum-segmentation off\", may help",
+			"data path: this node's NIC corrupts the checksums of tunneled packets, so Shoal now computes them in "+
+				"software. Update the NIC driver or firmware, or try \"ethtool -K INTERFACE tx-udp_tnl-segmentation "+
+				"off tx-udp_tnl-csum-segmentation off\"",
 		)
 	}
 	return out
@@ -31,22 +30,21 @@ func (t Targets) messages(ways []PathStatus) (out []string) {
 func (t Targets) problem(p Path) string {
 	switch {
 	case !p.Answers && t.DroppedBy != "":
-		return fmt.Sprintf("nothing comes back, because the firewall of this node drops UDP port %d: %s; let it pass",
+		return fmt.Sprintf("no reply, because the firewall of this node drops UDP port %d (%s): allow this port",
 			t.Port, t.DroppedBy)
 	case !p.Answers:
 		return fmt.Sprintf(
-			"nothing comes back; let UDP port %d pass between the nodes, both ways and without address translation",
+			"no reply: allow UDP port %d between the nodes, in both directions and without NAT",
 			t.Port)
 	case !p.ChecksumOffloadWorks && t.SoftwareChecksums:
-		return "packets with a checksum do not arrive although the kernel fills it in; something on the way " +
-			"changes them"
+		return "packets with a checksum are lost even with checksum offload disabled: a device between the nodes is " +
+			"modifying them"
 	case !p.ChecksumOffloadWorks:
-		return "packets whose checksum is left to the network card do not arrive"
+		return "packets are lost when their checksum is offloaded to the NIC"
 	case p.MTU < t.MTU:
 		return fmt.Sprintf(
-			"packets of more than %d bytes get lost on the way, and this node's interface sends %d; let the path "+
-				"carry %d, "+
-				"set the MTU of the nodes' interfaces to %d, or create networks with --opt "+
+			"packets larger than %d bytes are lost, but this node's interface MTU is %d: raise the path MTU to %d, "+
+				"lower the MTU of the nodes' interfaces to %d, or create networks with --opt "+
 				"com.docker.network.driver.mtu=%d",
 			p.MTU+t.Overhead,
 			t.MTU+t.Overhead,

@@ -1,11 +1,10 @@
-// Package selftest tests the data path between nodes: whether tunnelled packets arrive at all, whether they arrive if
-// their checksum is left to the network card, and how large they may be. It sends ordinary datagrams over the probe
-// network, a VXLAN without tasks, so that they take the same path as tasks' packets. It also answers the datagrams of
-// other nodes. Where direct return is wanted, it tests that too.
+// Package selftest tests connectivity between nodes. It checks that VXLAN packets arrive, that they arrive with
+// checksum offload, and how large they can be. It also tests direct return if that is enabled. The tests send ordinary
+// datagrams over the probe network, a VXLAN network without tasks, so they take the same path as task traffic. The
+// package also replies to the tests of other nodes.
 //
-// It owns the test's sockets and the texts that describe the results. It changes nothing in the kernel. Its caller
-// selects the peers and decides what to do about the results.
+// It owns the test sockets and the messages that describe the results. It never changes the kernel's configuration. The
+// caller selects the peers and acts on the results.
 //
-// Cost: a healthy path is tested when the peer is new and then about every ten minutes, with three requests of one
-// packet each.
+// A healthy path is tested when the peer is new and then about every ten minutes, with three single-packet requests.
 package selftest

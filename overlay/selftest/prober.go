@@ -194,7 +194,7 @@ func (p *Prober) round(ctx context.Context) error {
 	}
 	if err := p.listen(ctx, t); err != nil {
 		if !errors.Is(err, fs.ErrNotExist) { // the network is not there yet
-			p.cfg.Logger.Warn("the data path is not tested", "error", err)
+			p.cfg.Logger.Warn("failed to test the data path", "error", err)
 		}
 		return err
 	}
@@ -246,7 +246,7 @@ func (p *Prober) test(ctx context.Context, t Targets, peers []Peer) {
 		}
 		for i, peer := range some {
 			if errs[i] != nil {
-				p.cfg.Logger.Warn("the data path to a node is not tested", "node", peer.Name, "error", errs[i])
+				p.cfg.Logger.Warn("failed to test the data path to a node", "node", peer.Name, "error", errs[i])
 				p.ways[peer.ID].due = time.Now().Add(retestBad)
 				continue
 			}
@@ -323,7 +323,7 @@ func (p *Prober) listen(ctx context.Context, t Targets) error {
 	id, exists := netns.Identify(t.Namespace)
 	if !exists {
 		p.close()
-		return fmt.Errorf("the node has no network %s yet: %w", t.Namespace, fs.ErrNotExist)
+		return fmt.Errorf("network namespace %s does not exist yet: %w", t.Namespace, fs.ErrNotExist)
 	}
 	at := netip.AddrPortFrom(t.Addr, port)
 	if p.listener != nil && p.listener.id == id && p.listener.at == at {
@@ -332,7 +332,7 @@ func (p *Prober) listen(ctx context.Context, t Targets) error {
 	p.close()
 	l, err := newListener(ctx, t.Namespace, id, at, func(from netip.Addr, question []byte) {
 		if err := p.cfg.Targets().answerDirect(from, question); err != nil {
-			p.cfg.Logger.Warn("a node's test of direct return is not answered", "error", err)
+			p.cfg.Logger.Warn("failed to reply to a node's direct return test", "error", err)
 		}
 	})
 	p.listener = l

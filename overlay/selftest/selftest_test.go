@@ -52,10 +52,10 @@ func TestWords(t *testing.T) {
 		want     string
 	}{
 		{Path{Answers: true, ChecksumOffloadWorks: true, MTU: 1450}, false, ""},
-		{Path{}, false, "let UDP port 4789 pass"},
-		{Path{Answers: true, MTU: 1450}, false, "left to the network card"},
-		{Path{Answers: true, MTU: 1450}, true, "something on the way changes them"},
-		{Path{Answers: true, ChecksumOffloadWorks: true, MTU: 1350}, false, "more than 1400 bytes"},
+		{Path{}, false, "allow UDP port 4789"},
+		{Path{Answers: true, MTU: 1450}, false, "offloaded to the NIC"},
+		{Path{Answers: true, MTU: 1450}, true, "a device between the nodes is modifying them"},
+		{Path{Answers: true, ChecksumOffloadWorks: true, MTU: 1350}, false, "larger than 1400 bytes"},
 	} {
 		target.SoftwareChecksums = tt.software
 		got := target.problem(tt.path)
@@ -71,7 +71,7 @@ func TestWords(t *testing.T) {
 	}
 	got := target.messages(ways)
 	if len(got) != messagesMax+2 || !strings.Contains(got[messagesMax], "3 more nodes") ||
-		!strings.Contains(got[messagesMax+1], "network card") {
+		!strings.Contains(got[messagesMax+1], "NIC corrupts") {
 		t.Errorf("%d messages: %q", len(got), got)
 	}
 }

@@ -71,7 +71,7 @@ func (h HostLinks) MTUs(dataPath netip.Addr) (path, egress int, err error) {
 		link = h.With(dataPath)
 	}
 	if link == nil {
-		return 0, 0, fmt.Errorf("no interface has the data path's address %s", dataPath)
+		return 0, 0, fmt.Errorf("no interface has the data path address %s", dataPath)
 	}
 	for _, l := range h {
 		if l.DefaultRoute && (egress == 0 || l.MTU < egress) {

@@ -1,8 +1,9 @@
-// Package vxlan plans the links, addresses, routes, forwarding entries and neighbours that a node needs for its overlay
-// networks. Plan is pure: it compares the desired state with the kernel's and returns the operations that lead from one
-// to the other, additions before removals.
+// Package vxlan is the link planner. Despite its name, it plans all of a node's links: bridges, veth pairs, and VXLAN,
+// macvlan, ipvlan and WireGuard devices. It also plans their addresses, routes, FDB entries, neighbors and sysctls.
+// Plan is a pure function that compares the desired state with the kernel's state and returns the required operations,
+// with additions before removals.
 //
-// A node has these objects for every network that a local task (or the ingress mesh) uses:
+// A node has these objects for every overlay network that a local task or the routing mesh uses:
 //
 //	task netns          overlay netns (one per network)           host netns
 //	eth0 ---veth---> [ bridge br0 ]---vxlan VNI (static FDB,       UDP 4789 socket
@@ -12,9 +13,10 @@
 //	                 lb0 (only on the ingress network, whose
 //	                 namespace balances: a veth to the host)
 //
-// Every task also has an interface on the node's gateway bridge (shoal_gw) in the host netns, with its default route.
+// Every task also has an interface on the node's gateway bridge (shoal_gw) in the host netns, which carries its default
+// route.
 //
-// The package never touches the kernel; overlay/rtnl does.
+// The package never accesses the kernel. overlay/rtnl applies the operations.
 package vxlan
 
 import (

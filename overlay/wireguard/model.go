@@ -1,18 +1,19 @@
-// Package wireguard describes the node's WireGuard namespace: names, addresses and keys. This network namespace
-// contains the VXLAN sockets of encrypted networks, and its only links to the outside are WireGuard devices. So every
-// frame of an encrypted network leaves through a device that encrypts it, and an unencrypted frame from the underlay
-// finds no socket with its VNI. That needs no filter rules, and it also holds while shoald is stopped and between any
-// two changes of the namespace.
+// Package wireguard defines the names, addresses and keys of a node's WireGuard namespace. This network namespace
+// contains the VXLAN sockets of encrypted networks, and its only external links are WireGuard devices. Every frame of
+// an encrypted network is therefore encrypted when it leaves the node, and an unencrypted frame from the underlay finds
+// no socket with its VNI. This guarantee needs no firewall rules, and also applies while shoald is stopped or is
+// changing the namespace.
 //
 //	overlay netns              WireGuard namespace                             host netns
 //	vx4097 (its socket is ---> lo 169.254.0.N/32                               UDP 7947, 7948:
 //	 in the WireGuard          wg7 --- encrypted with keys of epoch 7 -------> sockets of
 //	 namespace)                wg8 --- encrypted with keys of epoch 8 -------> the devices
 //
-// Keys belong to epochs, which the managers count. During a rotation a node has the devices of two epochs. It accepts
-// packets from both, and sends to each peer through the newest one with a live session. So a rotation loses no packets.
+// Each key belongs to an epoch, which the managers increment. During a key rotation, a node has devices for two epochs.
+// It accepts packets on both, and sends to each peer through the newest device with a live session, so a rotation loses
+// no packets.
 //
-// The package decides nothing: overlay/vxlan plans the namespace like any other.
+// The package makes no decisions. overlay/vxlan plans this namespace like any other.
 package wireguard
 
 import (
@@ -76,7 +77,7 @@ type Key [32]byte
 // KeyOf converts the bytes of a public key.
 func KeyOf(raw []byte) (Key, error) {
 	if len(raw) != len(Key{}) {
-		return Key{}, errors.New("a WireGuard key has 32 bytes")
+		return Key{}, errors.New("a WireGuard key must be 32 bytes long")
 	}
 	return Key(raw), nil
 }

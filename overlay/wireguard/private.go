@@ -22,7 +22,7 @@ const hidden = "(private key)"
 func NewPrivate(random io.Reader) (Private, error) {
 	key, err := ecdh.X25519().GenerateKey(random)
 	if err != nil {
-		return Private{}, fmt.Errorf("draw a WireGuard key: %w", err)
+		return Private{}, fmt.Errorf("generate a WireGuard key: %w", err)
 	}
 	return PrivateOf(key.Bytes())
 }
@@ -30,7 +30,7 @@ func NewPrivate(random io.Reader) (Private, error) {
 // PrivateOf converts the bytes of a private key.
 func PrivateOf(raw []byte) (Private, error) {
 	if len(raw) != 32 {
-		return Private{}, fmt.Errorf("a WireGuard key has 32 bytes, not %d", len(raw))
+		return Private{}, fmt.Errorf("a WireGuard key must be 32 bytes long, got %d", len(raw))
 	}
 	return Private{unique.Make[any]([32]byte(raw))}, nil
 }

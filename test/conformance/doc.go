@@ -1,4 +1,4 @@
-// Package conformance drives a lab of three hosts with the stock docker CLI, as
-// people do: scripts in testdata say what they type and what they then read. It
-// holds no client of its own and looks at nothing but outputs and exit codes.
+// Package conformance tests a lab of three hosts with the unmodified docker CLI. The scripts in testdata contain the
+// commands that a user types and the expected output. The tests have no API client and check only output and exit
+// codes.
 package conformance

@@ -1,4 +1,4 @@
-// Package e2e tests whole clusters while things fail: real daemons on a lab of hosts, real containers and the kernel's
-// own balancer. It speaks to the daemons over the Docker API, reads the network views that netctl prints, and sends
-// requests as clients do: over TCP, UDP and DNS. It never looks inside a daemon.
+// Package e2e tests whole clusters under failures, with real daemons, containers and kernel load balancing in a lab.
+// The tests use the Docker API, read the network views that netctl prints, and send TCP, UDP and DNS requests as
+// clients do. They never inspect the internal state of a daemon.
 package e2e

@@ -1,14 +1,11 @@
-// Package sim runs many nodes in one process: real managers with Raft, mutual
-// TLS, dispatch and planners, real gossip, real agents and syncers, each on a
-// loopback address of its own. Only the kernel and the runtime of each node are
-// in memory. Faults are drawn from a seed: processes die, hosts lose power, the
-// underlay splits, programs exit. Checkers watch the state all the time, and
-// compare every node with every other whenever the cluster has come to rest.
+// Package sim runs many nodes in one process, each on its own loopback address. The managers (Raft, mutual TLS,
+// dispatcher and planners), gossip, agents and syncers are real. Only each node's kernel and container runtime are
+// simulated in memory.
 //
-// The seed replays the choice of faults, not the scheduler's: what fails with a
-// seed fails again with some probability, not surely.
+// A seed selects the faults: process crashes, power failures, network partitions and container exits. Checkers monitor
+// the state continuously, and compare all nodes whenever the cluster has converged. The seed does not control goroutine
+// scheduling, so repeating a seed may not reproduce a failure.
 //
-// The simulation takes minutes, so its tests are skipped by default. SHOAL_SIM=short
-// injects each fault once into small clusters. SHOAL_SIM=long uses larger clusters
-// and more rounds.
+// The simulation takes minutes, so its tests are skipped by default. SHOAL_SIM=short injects each fault once into small
+// clusters. SHOAL_SIM=long uses larger clusters and more rounds.
 package sim

@@ -40,7 +40,7 @@ func (p *Plan) Apply(ctx context.Context, from, to client.APIClient, patience ti
 		a.summary()
 		return nil
 	}
-	return a.TakeBack(ctx, err, "nothing has moved: the containers are with "+p.from.Name+" as before")
+	return a.TakeBack(ctx, err, "nothing was moved: the containers remain on "+p.from.Name+" as before")
 }
 
 // run does all that takes long and needs no pause before it stops the first container.
@@ -67,7 +67,8 @@ func (a *applier) run(ctx context.Context, patience time.Duration) error {
 		func(ctx context.Context) error { return a.makeNetworks(ctx, false) },
 		each(backward, "stop", a.stop),
 		func(ctx context.Context) error { return a.makeNetworks(ctx, true) },
-		each(moves, "create", a.create), each(moves, "set aside", a.setAside), each(moves, "start", a.start),
+		each(moves, "create", a.create), each(moves, "rename the original container", a.setAside),
+		each(moves, "start", a.start),
 		func(context.Context) error { deadline = time.Now().Add(patience); return nil },
 		each(moves, "watch", func(ctx context.Context, m *move) error { return a.watch(ctx, m, deadline) }),
 	} {
@@ -151,7 +152,7 @@ func (a *applier) stop(ctx context.Context, m *move) error {
 		return err
 	}
 	if now.State.Running != m.old.State.Running {
-		return errors.New("it has started or ended since the plan was made: run the command again")
+		return errors.New("the container started or stopped after the plan was created: run the command again")
 	}
 	if !now.State.Running {
 		return nil
@@ -159,7 +160,8 @@ func (a *applier) stop(ctx context.Context, m *move) error {
 	a.Tell("stopping %s", m.name)
 	a.OnFailure("start "+m.name+" on "+a.plan.from.Name, func(ctx context.Context) error {
 		if id := a.made[m.name]; id != "" {
-			return fmt.Errorf("container %s of %s may still write to its volumes: stop that first", transfer.Short(id),
+			return fmt.Errorf("container %s on %s may still write to the same volumes: stop that container first",
+				transfer.Short(id),
 				a.plan.to.Name)
 		}
 		return a.From.ContainerStart(ctx, m.old.ID, container.StartOptions{})
@@ -175,7 +177,8 @@ func (a *applier) create(ctx context.Context, m *move) error {
 		return err
 	}
 	if len(files.deleted) > 0 {
-		a.Tell("%s has deleted files of its image, so it gets the image %s, which lacks them", m.name, name)
+		a.Tell("%s has deleted files from its image, so it will use the image %s, which omits those files", m.name,
+			name)
 	}
 	config, first := m.config, &network.NetworkingConfig{}
 	config.Image = name
@@ -205,7 +208,7 @@ func (a *applier) create(ctx context.Context, m *move) error {
 		}
 	}
 	if err := a.copyFiles(ctx, m, made.ID, files); err != nil {
-		return fmt.Errorf("copy its files: %w", err)
+		return fmt.Errorf("copy the container's files: %w", err)
 	}
 	return nil
 }
@@ -225,7 +228,7 @@ func (a *applier) discard(ctx context.Context, m *move) error {
 		return nil //nolint:nilerr // somebody has removed it
 	}
 	name := m.name + ".failed-" + transfer.Short(id)
-	a.Tell("%s keeps the stopped container %s: docker logs shows its output", a.plan.to.Name, name)
+	a.Tell("%s keeps the failed container as %s: use docker logs to see its output", a.plan.to.Name, name)
 	return errors.Join(setPolicy(ctx, a.To, id, never), a.To.ContainerRename(ctx, id, name))
 }
 
@@ -240,7 +243,7 @@ func setPolicy(ctx context.Context, c client.APIClient, id string, policy contai
 func (a *applier) setAside(ctx context.Context, m *move) error {
 	return transfer.Whole(ctx, func(ctx context.Context) error {
 		if policy := m.old.HostConfig.RestartPolicy; !policy.IsNone() {
-			a.OnFailure(fmt.Sprintf("give %s the restart policy %s again", m.name, policy.Name),
+			a.OnFailure(fmt.Sprintf("restore the restart policy of %s to %s", m.name, policy.Name),
 				func(ctx context.Context) error { return setPolicy(ctx, a.From, m.old.ID, policy) })
 			if err := setPolicy(ctx, a.From, m.old.ID, never); err != nil {
 				return err
@@ -277,7 +280,7 @@ func (a *applier) watch(ctx context.Context, m *move, deadline time.Time) error 
 		lacks := ""
 		switch s := now.State; {
 		case !s.Running && !s.Restarting:
-			return fmt.Errorf("it has ended on %s with exit code %d", a.plan.to.Name, s.ExitCode)
+			return fmt.Errorf("the container exited on %s with exit code %d", a.plan.to.Name, s.ExitCode)
 		case s.Restarting || time.Since(since) < transfer.SteadyFor:
 			lacks = "does not keep running"
 		case healthy(m.old.State) && !healthy(s):
@@ -286,7 +289,7 @@ func (a *applier) watch(ctx context.Context, m *move, deadline time.Time) error 
 			return nil
 		}
 		if time.Now().After(deadline.Add(transfer.SteadyFor)) {
-			return fmt.Errorf("it %s on %s: a longer --wait gives it more time", lacks, a.plan.to.Name)
+			return fmt.Errorf("the container %s on %s: increase --wait to allow more time", lacks, a.plan.to.Name)
 		}
 		wait.Sleep(ctx, transfer.PollEvery) // the next request fails if ctx has ended
 	}
@@ -305,7 +308,8 @@ func (a *applier) summary() {
 			there != nil && transfer.DirectoryOf(there) == v.Mountpoint
 	})
 	if inPlace {
-		a.Tell("%s still has the data of volumes. Its stopped containers *.moved-* hold them against docker volume "+
-			"prune: run neither docker container prune nor docker system prune there", a.plan.from.Name)
+		a.Tell("volume data is still stored in the directories of %s, where the stopped containers *.moved-* protect "+
+			"it from docker volume prune. Do not run docker container prune or docker system prune on that daemon",
+			a.plan.from.Name)
 	}
 }

@@ -16,7 +16,7 @@ import (
 func (p *planner) container(c container.InspectResponse) *move {
 	m := &move{old: c, name: transfer.NameOf(c), config: *c.Config, host: *c.HostConfig}
 	m.host.ContainerIDFile = ""
-	m.Add(transfer.Same, "name, command, environment, labels, limits, and the files that it wrote outside volumes")
+	m.Add(transfer.Same, "name, command, environment, labels, limits, and files written outside volumes")
 	if policy := m.host.RestartPolicy; !policy.IsNone() {
 		m.Add(transfer.Same, "restart policy %s", policy.Name)
 	}
@@ -31,15 +31,17 @@ func (p *planner) container(c container.InspectResponse) *move {
 	}
 	m.privileges()
 	if m.config.Labels["com.docker.compose.image"] != "" { // a digest, and the daemons show different ones
-		m.Add(transfer.Differs, "the next docker compose up may create it anew, with its volumes and without its "+
-			"other files")
+		m.Add(transfer.Differs, "the next docker compose up may re-create the container, which keeps its volumes but "+
+			"discards its other files")
 	}
 	if c.State.Running {
-		m.Add(transfer.Differs, "it is stopped and started again: memory, tmpfs mounts and connections are lost")
+		m.Add(transfer.Differs, "the container is restarted, so its memory, tmpfs contents and open connections are "+
+			"lost")
 	} else {
-		m.Add(transfer.Differs, "it does not run, and is not started: its state is created")
+		m.Add(transfer.Differs, "the container is not running and will not be started: its state becomes \"created\"")
 	}
-	m.Add(transfer.Differs, "it gets a new id; its logs stay with %s, in the stopped container %s", p.from.Name,
+	m.Add(transfer.Differs, "the container gets a new ID, and its old logs remain on %s in the stopped container %s",
+		p.from.Name,
 		movedName(c))
 	return m
 }
@@ -48,22 +50,25 @@ func (p *planner) refusals(m *move) {
 	state := m.old.State
 	switch service := m.config.Labels["com.docker.swarm.service.name"]; {
 	case service != "":
-		m.Add(transfer.Stays, "it is a task of service %s: deploy the service on %s", service, p.to.Name)
+		m.Add(transfer.Stays, "the container is a task of service %s: deploy the service on %s", service, p.to.Name)
 	case leftBehind.MatchString(m.name):
-		m.Add(transfer.Stays, "an earlier move has left it behind: docker rename makes it a container like others")
+		m.Add(transfer.Stays, "the container is left over from an earlier move: to move it anyway, rename it with "+
+			"docker rename")
 	case p.to.Has(m.name):
-		m.Add(transfer.Stays, "%s has a container of that name: rename one of them", p.to.Name)
+		m.Add(transfer.Stays, "%s already has a container with this name: rename one of the containers", p.to.Name)
 	case m.host.AutoRemove:
-		m.Add(transfer.Stays, "it was started with --rm, so stopping it would delete its files: start it anew on %s",
+		m.Add(transfer.Stays, "the container was started with --rm, so stopping it would delete its files: run a new "+
+			"container on %s instead",
 			p.to.Name)
 	case state.Paused:
-		m.Add(transfer.Stays, "it is paused: docker unpause it first")
+		m.Add(transfer.Stays, "the container is paused: run docker unpause first")
 	case state.Restarting:
-		m.Add(transfer.Stays, "it ends and is restarted again and again: docker stop it first")
+		m.Add(transfer.Stays, "the container keeps restarting: run docker stop first")
 	case state.Dead || state.Status == container.StateRemoving:
-		m.Add(transfer.Stays, "it is being removed: create it anew on %s", p.to.Name)
+		m.Add(transfer.Stays, "the container is being removed: re-create it on %s", p.to.Name)
 	case m.host.Privileged && !p.named[m.name]:
-		m.Add(transfer.Stays, "it is privileged, and moves only when it is named: add %s to the command", m.name)
+		m.Add(transfer.Stays, "privileged containers are moved only when named explicitly: add %s to the command",
+			m.name)
 	}
 }
 
@@ -89,15 +94,18 @@ func needs(c container.InspectResponse) (refs []string) {
 func (p *planner) others(m *move) {
 	for _, ref := range needs(m.old) {
 		if other, ok := p.from.Container(ref); !ok {
-			m.Add(transfer.Stays, "it needs container %s, which is gone: create it anew", ref)
+			m.Add(transfer.Stays, "the container depends on container %s, which no longer exists: re-create the "+
+				"dependent container", ref)
 		} else if !p.moving[transfer.NameOf(other)] {
-			m.Add(transfer.Stays, "it has a link to %s or shares a namespace with it: move both together",
+			m.Add(transfer.Stays, "the container links to %s or shares a namespace with it: move both containers "+
+				"together",
 				transfer.NameOf(other))
 		}
 	}
 	for _, other := range p.staying() {
 		if slices.ContainsFunc(needs(other), func(ref string) bool { return p.nameFor(ref) == m.name }) {
-			m.Add(transfer.Stays, "%s has a link to it or shares a namespace with it: move both together",
+			m.Add(transfer.Stays, "%s links to this container or shares a namespace with it: move both containers "+
+				"together",
 				transfer.NameOf(other))
 		}
 	}
@@ -118,7 +126,8 @@ func (p *planner) others(m *move) {
 		}
 		h.Links = append(h.Links, p.nameFor(ref)+":"+path.Base(alias))
 		if p.to.IsShoal() {
-			m.Add(transfer.Differs, "the link to %s gives the name %s, and no environment variables", p.nameFor(ref),
+			m.Add(transfer.Differs, "the link to %s provides the hostname %s, but sets no environment variables",
+				p.nameFor(ref),
 				path.Base(alias))
 		}
 	}
@@ -143,7 +152,7 @@ func (m *move) ports() {
 		for _, b := range m.host.PortBindings[port] {
 			switch {
 			case b.HostPort == "" || b.HostPort == "0" || strings.Contains(b.HostPort, "-"):
-				m.Add(transfer.Differs, "port %s gets its port of the host anew, as at every start", port)
+				m.Add(transfer.Differs, "port %s is assigned a new host port, as on every start", port)
 			default:
 				m.Add(transfer.Same, "port %s is published at %s", port,
 					strings.TrimPrefix(b.HostIP+":"+b.HostPort, ":"))
@@ -151,7 +160,7 @@ func (m *move) ports() {
 		}
 	}
 	if m.host.PublishAllPorts {
-		m.Add(transfer.Differs, "exposed ports get their ports of the host anew, as at every start")
+		m.Add(transfer.Differs, "exposed ports are assigned new host ports, as on every start")
 	}
 }
 
@@ -159,24 +168,24 @@ func (m *move) ports() {
 func (m *move) fitToShoal() {
 	h := &m.host
 	if h.Runtime != "" && h.Runtime != "runc" && h.Runtime != "io.containerd.runc.v2" {
-		m.Add(transfer.Stays, "it runs with %s, and Shoal has runc only: create it anew without --runtime", h.Runtime)
+		m.Add(transfer.Stays, "the container uses the runtime %s, but Shoal supports only runc: re-create the "+
+			"container without --runtime", h.Runtime)
 	}
 	h.Runtime = ""
 	if h.CPURealtimePeriod|h.CPURealtimeRuntime != 0 {
-		m.Add(transfer.Stays, "Shoal has no real-time limits: create it anew without --cpu-rt-period and "+
-			"--cpu-rt-runtime")
+		m.Add(transfer.Stays, "Shoal does not support real-time CPU limits: re-create the container without "+
+			"--cpu-rt-period and --cpu-rt-runtime")
 	}
 	if h.OomKillDisable != nil && *h.OomKillDisable {
-		m.Add(transfer.Differs, "--oom-kill-disable is left out: cgroup v2 has no such setting")
+		m.Add(transfer.Differs, "--oom-kill-disable is dropped, because cgroup v2 does not support it")
 	}
 	if h.MemorySwappiness != nil && *h.MemorySwappiness != -1 {
-		m.Add(transfer.Differs, "--memory-swappiness is left out: cgroup v2 has no such setting")
+		m.Add(transfer.Differs, "--memory-swappiness is dropped, because cgroup v2 does not support it")
 	}
 	h.OomKillDisable, h.MemorySwappiness = nil, nil
 	if apispec.CheckLogDriver(h.LogConfig.Type, h.LogConfig.Config) != nil {
-		m.Add(transfer.Differs, "its output goes to Shoal's usual log files: Shoal lacks the log driver %s, or one "+
-			"of its "+
-			"options", h.LogConfig.Type)
+		m.Add(transfer.Differs, "the container uses Shoal's default logging, because the log driver %s or one of its "+
+			"options is not supported", h.LogConfig.Type)
 		h.LogConfig = container.LogConfig{}
 	}
 	h.SecurityOpt = nil
@@ -187,7 +196,8 @@ func (m *move) fitToShoal() {
 			name == "label" && value == "disable":
 			h.SecurityOpt = append(h.SecurityOpt, option)
 		default:
-			m.Add(transfer.Stays, "Shoal does not have its --security-opt %s: create it anew without", name)
+			m.Add(transfer.Stays, "Shoal does not support this value of --security-opt %s: re-create the container "+
+				"without it", name)
 		}
 	}
 }
@@ -207,7 +217,7 @@ func (m *move) privileges() {
 		has  bool
 		text string
 	}{
-		{h.Privileged, "--privileged: all capabilities and all devices, as root of the host"},
+		{h.Privileged, "--privileged: all capabilities and devices, equivalent to root on the host"},
 		{h.NetworkMode.IsHost(), "--network host"}, {h.PidMode.IsHost(), "--pid host"},
 		{h.IpcMode.IsHost(), "--ipc host"}, {h.UTSMode.IsHost(), "--uts host"},
 		{h.UsernsMode.IsHost(), "--userns host"},
@@ -215,7 +225,7 @@ func (m *move) privileges() {
 		{h.PidMode.IsContainer(), "--pid " + string(h.PidMode)},
 		{h.IpcMode.IsContainer(), "--ipc " + string(h.IpcMode)},
 		{len(h.CapAdd) > 0, "--cap-add " + strings.Join(h.CapAdd, ",")},
-		{len(h.DeviceRequests) > 0, "--gpus, or other devices that a driver chooses"},
+		{len(h.DeviceRequests) > 0, "--gpus or other device requests"},
 		{h.MaskedPaths != nil && len(h.MaskedPaths) == 0 && !h.Privileged, "--security-opt systempaths=unconfined"},
 	} {
 		if p.has {
@@ -232,7 +242,7 @@ func (m *move) privileges() {
 		if name, value := splitOption(option); value == "unconfined" || value == "disable" {
 			m.Add(transfer.Privilege, "--security-opt %s=%s", name, value)
 		} else if name == "seccomp" && value != "builtin" {
-			m.Add(transfer.Privilege, "--security-opt seccomp with a profile of its own")
+			m.Add(transfer.Privilege, "--security-opt seccomp with a custom profile")
 		}
 	}
 }

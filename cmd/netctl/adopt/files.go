@@ -42,7 +42,7 @@ func mountPoints(ctx context.Context, c client.APIClient, id string, m *move) ([
 			if _, known := resolved[next]; !known && !slices.Contains(daemonFiles, next) {
 				stat, err := c.ContainerStatPath(ctx, id, next)
 				if err != nil && !errdefs.IsNotFound(err) {
-					return nil, fmt.Errorf("look at %s: %w", next, err)
+					return nil, fmt.Errorf("stat %s in the container: %w", next, err)
 				}
 				resolved[next] = stat.LinkTarget
 			}
@@ -73,7 +73,8 @@ func (a *applier) changesOf(ctx context.Context, m *move) (changes, error) {
 	}
 	diff, err := a.From.ContainerDiff(ctx, m.old.ID)
 	if len(diff) > changesMax {
-		err = fmt.Errorf("it has changed %d files, and %d can move: put them into a volume", len(diff), changesMax)
+		err = fmt.Errorf("the container has %d changed files, and the limit is %d: move the files to a volume",
+			len(diff), changesMax)
 	}
 	return sortChanges(diff, mounts), err
 }
@@ -125,7 +126,7 @@ func (a *applier) copyFiles(ctx context.Context, m *move, id string, c changes) 
 	for file := range c.written { // dockerd skips a file that it cannot read, and says so only in its log
 		stat, err := a.From.ContainerStatPath(ctx, m.old.ID, file)
 		if err != nil || stat.Mode&fs.ModeSocket == 0 {
-			return errors.Join(fmt.Errorf("docker export does not give %s", file), err)
+			return errors.Join(fmt.Errorf("docker export did not include %s", file), err)
 		}
 	}
 	return nil
@@ -149,7 +150,7 @@ func (c changes) filter(w io.Writer, all io.Reader) error {
 			continue
 		}
 		if h.Typeflag != tar.TypeDir && slices.ContainsFunc(c.mounts, func(p string) bool { return within(p, file) }) {
-			return fmt.Errorf("%s has a mount below it and is no directory any more: make it one again", file)
+			return fmt.Errorf("%s contains a mount point but is no longer a directory: restore the directory", file)
 		}
 		h.Format = tar.FormatPAX // which keeps fractions of seconds
 		if err := out.WriteHeader(h); err != nil {

@@ -45,7 +45,8 @@ func (p *planner) networks(m *move) {
 	for i, name := range networkNames(m.old) {
 		n := p.from.Network(name)
 		if n == nil {
-			m.Add(transfer.Stays, "its network %s is gone: create that again, or disconnect the container from it",
+			m.Add(transfer.Stays, "network %s no longer exists: re-create the network, or disconnect the container "+
+				"from it",
 				name)
 			continue
 		}
@@ -63,8 +64,8 @@ func (p *planner) networks(m *move) {
 		m.host.NetworkMode = container.NetworkMode(m.endpoints[0].network)
 	}
 	if closed && (len(m.host.PortBindings) > 0 || m.host.PublishAllPorts) {
-		m.Add(transfer.Differs, "its published ports are left out: they have no effect without a network that leads "+
-			"outside")
+		m.Add(transfer.Differs, "published ports are dropped, because the container has no network with external "+
+			"access")
 		m.host.PortBindings, m.host.PublishAllPorts = nil, false
 	}
 }
@@ -110,8 +111,8 @@ func (p *planner) chosenMAC(m *move, name string, first bool) string {
 	case !p.from.RandomMACs || mac[0]&locallyAdministered == 0:
 		return shown
 	case name != m.old.HostConfig.NetworkMode.NetworkName(): // dockerd fills Config.MacAddress for no other network
-		m.Add(transfer.Differs, "it gets another MAC address on network %s: dockerd does not report whether %s was "+
-			"chosen",
+		m.Add(transfer.Differs, "the MAC address on network %s changes, because dockerd does not report whether %s "+
+			"was set explicitly",
 			name, shown)
 	}
 	return ""
@@ -153,9 +154,10 @@ func (p *planner) join(m *move, n *network.Inspect) {
 	there, fixed := p.to.Network(n.Name), fixedOn(m.old, n.Name)
 	switch {
 	case n.Name == network.NetworkBridge:
-		m.Add(transfer.Differs, "it gets another address, on the default bridge of %s", p.to.Name)
+		m.Add(transfer.Differs, "the container gets a new IP address on the default bridge of %s", p.to.Name)
 		if n.Options[api.ICCOption] == "false" {
-			m.Add(transfer.Differs, "containers on that bridge reach each other: --icc=false does not move")
+			m.Add(transfer.Differs, "--icc=false is not carried over, so containers on the default bridge can reach "+
+				"each other")
 		}
 	case there == nil:
 		made := p.network(&m.Report, n)
@@ -164,27 +166,28 @@ func (p *planner) join(m *move, n *network.Inspect) {
 		}
 		m.networks = append(m.networks, made)
 		if len(fixed) > 0 && !made.handOver {
-			m.Add(transfer.Stays, "it has the fixed address %s on network %s, whose subnet cannot move: %s", fixed[0],
+			m.Add(transfer.Stays, "the container has the static address %s on network %s, but the subnet cannot be "+
+				"moved: %s", fixed[0],
 				n.Name,
 				p.whyNotSubnet(n))
 		}
 	case there.Driver != n.Driver || there.Internal != n.Internal:
-		m.Add(transfer.Stays, "%s has a network %s with another driver, or only one of the two is internal: remove "+
-			"that one",
+		m.Add(transfer.Stays, "%s already has a network %s with a different driver or --internal setting: remove "+
+			"that network",
 			p.to.Name, n.Name)
 	default:
-		m.Add(transfer.Differs, "it joins the network %s that %s has already, %v", n.Name, p.to.Name,
+		m.Add(transfer.Differs, "the container joins the existing network %s on %s, with subnets %v", n.Name, p.to.Name,
 			transfer.SubnetsOf(there))
 		for _, a := range fixed {
 			if !slices.ContainsFunc(transfer.SubnetsOf(there), func(s netip.Prefix) bool { return s.Contains(a) }) {
-				m.Add(transfer.Stays, "the network %s of %s does not have its fixed address %s: remove that network, "+
-					"or "+
-					"connect the container anew without --ip", n.Name, p.to.Name, a)
+				m.Add(transfer.Stays, "the existing network %s on %s does not contain the static address %s: remove "+
+					"that network, or reconnect the container without --ip", n.Name, p.to.Name, a)
 			}
 		}
 	}
 	if left := p.stayingOn(n.Name); len(left) > 0 {
-		m.Add(transfer.Differs, "on network %s it no longer finds those that stay: %s", n.Name,
+		m.Add(transfer.Differs, "on network %s, the container can no longer reach these containers, which are not "+
+			"moved: %s", n.Name,
 			strings.Join(left, ", "))
 	}
 }
@@ -202,9 +205,9 @@ func (p *planner) stayingOn(name string) (names []string) {
 // network returns how the other daemon gets a network, nil if it cannot.
 func (p *planner) network(r *transfer.Report, n *network.Inspect) *networkMove {
 	if n.Driver != network.NetworkBridge || cmp.Or(n.IPAM.Driver, "default") != "default" {
-		r.Add(transfer.Stays, "network %s has the driver %s and the IPAM driver %s, and only plain bridges move: use "+
-			"a "+
-			"bridge, or create the network on %s first", n.Name, n.Driver, n.IPAM.Driver, p.to.Name)
+		r.Add(transfer.Stays, "network %s uses driver %s and IPAM driver %s, but only bridge networks with default "+
+			"IPAM can be moved: use such a network, or create the network on %s first", n.Name, n.Driver, n.IPAM.Driver,
+			p.to.Name)
 		return nil
 	}
 	made := &networkMove{old: *n, create: optionsOf(n)}
@@ -213,17 +216,19 @@ func (p *planner) network(r *transfer.Report, n *network.Inspect) *networkMove {
 		if slices.Contains(bridgeOptions, name) {
 			made.create.Options[name] = n.Options[name]
 		} else if !strings.HasPrefix(name, "com.docker.network.enable_ipv") { // which repeat fields of the network
-			r.Add(transfer.Differs, "network %s loses its option %s", n.Name, name)
+			r.Add(transfer.Differs, "network %s loses the unsupported option %s", n.Name, name)
 		}
 	}
 	switch why := p.whyNotSubnet(n); {
 	case !p.subnetMatters(n):
-		r.Add(transfer.Differs, "network %s gets another subnet than %v; names and aliases stay", n.Name,
+		r.Add(transfer.Differs, "network %s gets a new subnet instead of %v, and keeps container names and aliases",
+			n.Name,
 			transfer.SubnetsOf(n))
 	case why != "":
-		r.Add(transfer.Differs, "network %s gets another subnet than %v: %s", n.Name, transfer.SubnetsOf(n), why)
+		r.Add(transfer.Differs, "network %s gets a new subnet instead of %v: %s", n.Name, transfer.SubnetsOf(n), why)
 	default:
-		r.Add(transfer.Same, "network %s with %v, fixed addresses and aliases; %s's is removed, which frees the subnet",
+		r.Add(transfer.Same, "network %s with subnets %v, static addresses and aliases (it is removed from %s to "+
+			"free the subnets)",
 			n.Name, transfer.SubnetsOf(n), p.from.Name)
 		made.handOver = true
 		return made
@@ -264,14 +269,14 @@ func (p *planner) whyNotSubnet(n *network.Inspect) string {
 			switch {
 			case !slices.ContainsFunc(transfer.SubnetsOf(n), s.Overlaps):
 			case p.to.IsShoal() && other.Name == network.NetworkBridge: // it shows the node's gateway subnet
-				return "Shoal keeps " + s.String() + " for itself; give the network another one"
+				return "Shoal reserves " + s.String() + " for its gateway bridge, so use a different subnet"
 			default:
-				return "network " + other.Name + " of " + p.to.Name + " overlaps it; remove that one"
+				return "network " + other.Name + " on " + p.to.Name + " overlaps the subnet, so remove that network"
 			}
 		}
 	}
 	if left := p.stayingOn(n.Name); len(left) > 0 {
-		return "others still need it; move " + strings.Join(left, ", ") + " too"
+		return "other containers still use the subnet, so move " + strings.Join(left, ", ") + " too"
 	}
 	return ""
 }

@@ -83,14 +83,15 @@ type planner struct {
 // with the reasons.
 func Decide(from, to *transfer.Host, choice Choice) (*Plan, error) {
 	if from.Remapped || to.Remapped {
-		return nil, fmt.Errorf("dockerd runs rootless or with userns-remap, so its files have other owners than " +
-			"Shoal's containers expect: create the containers anew, and bring their data with docker cp")
+		return nil, fmt.Errorf("dockerd runs rootless or with userns-remap, so its files have the wrong owners for " +
+			"Shoal: re-create the containers on Shoal, and copy their data with docker cp")
 	}
 	p := &planner{from: from, to: to, named: map[string]bool{}, moving: map[string]bool{}}
 	for _, ref := range choice.Names {
 		c, ok := from.Container(ref)
 		if !ok {
-			return nil, fmt.Errorf("%s has no container %q: docker -H unix://%s ps -a lists them", from.Name, ref,
+			return nil, fmt.Errorf("%s has no container %q: list the containers with docker -H unix://%s ps -a",
+				from.Name, ref,
 				from.Socket)
 		}
 		p.named[transfer.NameOf(c)] = true
@@ -190,11 +191,12 @@ func (p *planner) image(m *move) {
 	}
 	switch {
 	case !there:
-		m.Add(transfer.Stays, "its image %s is gone: create the container anew", m.config.Image)
+		m.Add(transfer.Stays, "image %s no longer exists: re-create the container", m.config.Image)
 	case p.from.Tags[tag] == id && (p.to.Tags[tag] == "" || p.bothHave(tag)):
 		m.Add(transfer.Same, "image %s", m.config.Image)
 	default:
-		m.Add(transfer.Differs, "its image is named %s: %s is no tag of it, or %s has another image of that name",
+		m.Add(transfer.Differs, "the image is renamed to %s, because %s is not a tag of this image or refers to a "+
+			"different image on %s",
 			transfer.OwnImages+transfer.Short(id), m.config.Image, p.to.Name)
 		m.config.Image = transfer.OwnImages + transfer.Short(id)
 	}
@@ -206,7 +208,7 @@ func (p *planner) unusedImages(plan *Plan) {
 		switch id := p.from.Tags[tag]; {
 		case used || p.bothHave(tag) || tag == transfer.HolderImage:
 		case p.to.Tags[tag] != "":
-			plan.rest.Add(transfer.Stays, "image %s: %s has another image of that name: give one of them another tag",
+			plan.rest.Add(transfer.Stays, "image %s: %s has a different image with this name: retag one of the images",
 				tag,
 				p.to.Name)
 		default:
@@ -235,7 +237,7 @@ func (p *Plan) Print(w io.Writer) error {
 	var b strings.Builder
 	for _, m := range p.containers {
 		if m.Blocked() {
-			fmt.Fprintf(&b, "%s stays with %s\n", transfer.Printable(m.name), p.from.Name)
+			fmt.Fprintf(&b, "%s stays on %s\n", transfer.Printable(m.name), p.from.Name)
 			m.Print(&b, transfer.Stays, transfer.Privilege)
 			continue
 		}
@@ -243,10 +245,10 @@ func (p *Plan) Print(w io.Writer) error {
 		m.Print(&b, transfer.Same, transfer.Differs, transfer.Privilege)
 	}
 	if len(p.containers) == 0 {
-		fmt.Fprintf(&b, "%s has no container to move\n", p.from.Name)
+		fmt.Fprintf(&b, "%s has no containers to move\n", p.from.Name)
 	}
 	if len(p.rest) > 0 {
-		b.WriteString("without a container that moves\n")
+		b.WriteString("other networks, volumes and images\n")
 		p.rest.Print(&b, transfer.Same, transfer.Differs, transfer.Stays)
 	}
 	_, err := io.WriteString(w, b.String())

@@ -69,54 +69,56 @@ var cases = []struct {
 	change            func(world)
 	names, stay, text string
 }{
-	{func(world) {}, "", "", "differs network app gets another subnet"},
-	{func(world) {}, "web", "", "no longer finds those that stay: db"},
-	{func(w world) { w.db.HostConfig.Privileged = true }, "", "db", "moves only when it is named"},
+	{func(world) {}, "", "", "differs network app gets a new subnet"},
+	{func(world) {}, "web", "", "which are not moved: db"},
+	{func(w world) { w.db.HostConfig.Privileged = true }, "", "db", "moved only when named"},
 	{func(w world) { w.db.HostConfig.Privileged = true }, "111", "", "privilege --privileged"},
 	{func(w world) { w.from.Volumes[0].Labels = map[string]string{"com.docker.compose.version": "1.29.2"} }, "", "",
 		"external: true"},
 	{func(w world) { w.db.Config.Labels = map[string]string{"com.docker.compose.image": imageID} }, "", "",
-		"compose up may create it anew"},
+		"compose up may re-create the container"},
 	{func(w world) { w.db.HostConfig.AutoRemove = true }, "db", "db", "--rm"},
 	{func(w world) { w.db.State.Paused = true }, "db", "db", "docker unpause"},
 	{func(w world) { w.db.Config.Labels = map[string]string{"com.docker.swarm.service.name": "s"} },
 		"", "db", "service s"},
-	{func(w world) { w.to.Containers = w.from.Containers[:1] }, "", "db", "has a container of that name"},
+	{func(w world) { w.to.Containers = w.from.Containers[:1] }, "", "db", "has a container with this name"},
 	{func(w world) { w.db.HostConfig.Runtime = "runsc" }, "", "db", "runsc"},
 	{func(w world) { w.db.HostConfig.SecurityOpt = []string{"apparmor=mine"} }, "", "db", "--security-opt apparmor"},
 	{func(w world) { w.db.HostConfig.SecurityOpt = []string{"seccomp:unconfined"} }, "", "", "seccomp=unconfined"},
 	{func(w world) { w.db.HostConfig.CapAdd = []string{"NET_ADMIN"} }, "", "", "privilege --cap-add NET_ADMIN"},
 	{func(w world) { w.db.HostConfig.Binds = []string{"/var/run/docker.sock:/s:ro"} }, "", "",
-		"docker.sock, and so commands"},
-	{func(w world) { w.db.HostConfig.Binds = []string{"/srv/:/s"} }, "", "", "/srv, and so commands the host"},
-	{func(w world) { w.db.HostConfig.Binds = []string{"/sr\n\x1b:/s"} }, "", "", `mounts /sr\n\x1b of the host`},
+		"docker.sock, which gives full control"},
+	{func(w world) { w.db.HostConfig.Binds = []string{"/srv/:/s"} }, "", "", "/srv, which gives full control"},
+	{func(w world) { w.db.HostConfig.Binds = []string{"/sr\n\x1b:/s"} }, "", "", `mounts the host path /sr\n\x1b at`},
 	{func(w world) { w.db.HostConfig.PortBindings = nat.PortMap{"80/tcp": {{}}} }, "", "", "differs port 80/tcp"},
-	{func(w world) { w.from.Tags["box:latest"] = "sha256:newer" }, "db", "", "named localhost/adopted:6208ac44bce1"},
+	{func(w world) { w.from.Tags["box:latest"] = "sha256:newer" }, "db", "",
+		"renamed to localhost/adopted:6208ac44bce1"},
 	{func(w world) { w.to.Tags = map[string]string{"box:latest": "sha256:other"} }, "db", "",
-		"named localhost/adopted:"},
-	{func(w world) { w.web.HostConfig.Links = []string{"/db:/web/store"} }, "web", "web", "move both together"},
-	{func(w world) { w.web.HostConfig.PidMode = "container:111" }, "db", "db", "web has a link to it or shares"},
+		"renamed to localhost/adopted:"},
+	{func(w world) { w.web.HostConfig.Links = []string{"/db:/web/store"} }, "web", "web",
+		"move both containers together"},
+	{func(w world) { w.web.HostConfig.PidMode = "container:111" }, "db", "db", "web links to this container or shares"},
 	{func(w world) { w.web.HostConfig.PidMode, w.web.State.Paused = "container:db", true }, "", "db web",
 		"move both"},
 	{func(w world) { w.from.Networks[0].Driver = "macvlan" }, "", "db web", "driver macvlan"},
-	{func(w world) { w.fix("172.20.0.7") }, "", "", "dockerd's is removed"},
+	{func(w world) { w.fix("172.20.0.7") }, "", "", "it is removed from dockerd"},
 	{func(w world) { w.fix("172.20.0.7") }, "db", "db", "move web too"},
 	{func(w world) { w.fix("172.20.0.7"); w.web.HostConfig.Privileged = true }, "", "db web", "move web too"},
 	{func(w world) {
 		w.fix("172.20.0.7")
 		w.to.Networks = []network.Inspect{bridge("bridge", "172.20.0.0/16")}
-	}, "", "db", "for itself"},
+	}, "", "db", "for its gateway bridge"},
 	{func(w world) {
 		w.fix("172.18.0.7")
 		w.from.Networks[0] = bridge("app", "172.18.0.0/24")
 		w.to.Networks = []network.Inspect{bridge("bridge", "172.19.0.0/16")}
-	}, "", "", "dockerd's is removed"},
+	}, "", "", "it is removed from dockerd"},
 	{func(w world) { w.fix("172.20.0.7"); w.to.Networks = []network.Inspect{bridge("app", "10.0.0.0/24")} }, "", "db",
-		"does not have its fixed address"},
+		"does not contain the static address"},
 	{func(w world) {
 		w.db.HostConfig.Binds = []string{"data:/data"}
 		w.to.Volumes = []*volume.Volume{{Name: "data", Driver: "local", Mountpoint: "/shoal/data"}}
-	}, "db", "db", "one of that name with other data"},
+	}, "db", "db", "with this name and different data"},
 	{func(w world) { w.db.HostConfig.Binds, w.from.Volumes[0].Driver = []string{"data:/d"}, "ceph" }, "db", "db",
 		"ceph"},
 }

@@ -50,7 +50,7 @@ func TestOnlyChosenMACAddressesMove(t *testing.T) {
 		p, text := w.plan(t, "db")
 		all := p.containers[0].endpoints
 		got := all[slices.IndexFunc(all, func(e endpoint) bool { return e.network == c.network })]
-		if got.settings.MacAddress != c.want || strings.Contains(text, "another MAC address") != c.reported {
+		if got.settings.MacAddress != c.want || strings.Contains(text, "the MAC address on network") != c.reported {
 			t.Errorf("%s: got %q, want %q: %s", c.name, got.settings.MacAddress, c.want, text)
 		}
 	}

@@ -39,7 +39,8 @@ func (p *planner) mounts(m *move) {
 		case mount.TypeVolume:
 			p.volumeOf(m, x)
 		default:
-			m.Add(transfer.Stays, "%s is a mount of type %s, which cannot move: create it anew without", x.Target,
+			m.Add(transfer.Stays, "mount %s has type %s, which cannot be moved: re-create the container without this "+
+				"mount", x.Target,
 				x.Type)
 		}
 	}
@@ -64,22 +65,21 @@ func mountsOf(h *container.HostConfig) []mount.Mount {
 func (p *planner) bind(m *move, source string, x mount.Mount) {
 	source = path.Clean(source)
 	usual := []string{"/var/run/docker.sock", "/run/docker.sock"}
-	how := "to write"
+	how := "read-write"
 	if x.ReadOnly {
 		how = "read-only"
 	}
 	switch {
 	case slices.Contains(usual, source) && x.Type == mount.TypeBind && p.to.IsShoal():
-		m.Add(transfer.Privilege, "mounts %s, and so commands the host: it gets dockerd's socket while that is "+
-			"there, and "+
-			"Shoal's at a start without", source)
+		m.Add(transfer.Privilege, "mounts %s, which gives full control of the host: the container gets dockerd's "+
+			"socket if it exists at startup, and Shoal's socket otherwise", source)
 	case path.Base(source) == "docker.sock" || slices.ContainsFunc(append(usual, p.from.Socket, p.to.Socket),
 		func(socket string) bool { return within(socket, source) }):
-		m.Add(transfer.Privilege, "mounts %s, and so commands the host: a daemon's socket, such as docker.sock, is "+
-			"there",
+		m.Add(transfer.Privilege, "mounts %s, which gives full control of the host, because the mount includes a "+
+			"daemon socket such as docker.sock",
 			source)
 	default:
-		m.Add(transfer.Privilege, "mounts %s of the host at %s, %s", source, x.Target, how)
+		m.Add(transfer.Privilege, "mounts the host path %s at %s, %s", source, x.Target, how)
 	}
 }
 
@@ -94,7 +94,7 @@ func (p *planner) volumeOf(m *move, x mount.Mount) {
 	}
 	v := p.from.Volume(x.Source)
 	if v == nil {
-		m.Add(transfer.Stays, "%s does not list its volume %s: see that the volume's driver runs", p.from.Name,
+		m.Add(transfer.Stays, "%s does not list the volume %s: check that the volume driver is running", p.from.Name,
 			x.Source)
 		return
 	}

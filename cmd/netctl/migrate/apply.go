@@ -46,7 +46,7 @@ type migrator struct {
 // that group goes on where it was, and no further one moves.
 func (p *Plan) Apply(ctx context.Context, means Means, out io.Writer) error {
 	if p.machines.Blocked() {
-		return errors.New("nothing has moved: see the lines with stays below nodes")
+		return errors.New("nothing was moved: fix the problems marked \"stays\" in the \"nodes\" section above")
 	}
 	a := &migrator{Mover: transfer.Mover{From: means.Dockerd, To: means.Shoal, Out: out}, Means: means, plan: p,
 		machines: map[string]*machine{}}
@@ -59,7 +59,7 @@ func (p *Plan) Apply(ctx context.Context, means Means, out io.Writer) error {
 	}
 	err = a.migrate(ctx)
 	if left := transfer.Whole(ctx, removeCourier); left != nil {
-		err = errors.Join(err, fmt.Errorf("left for you to do: netctl service rm %s: %w", courierName, left))
+		err = errors.Join(err, fmt.Errorf("cleanup failed, run netctl service rm %s manually: %w", courierName, left))
 	}
 	return err
 }
@@ -80,7 +80,7 @@ func (a *migrator) migrate(ctx context.Context) error {
 	began := time.Now()
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
-			return a.TakeBack(ctx, err, "nothing has moved: the services are with "+a.plan.from.Name+" as before")
+			return a.TakeBack(ctx, err, "nothing was moved: the services remain on "+a.plan.from.Name+" as before")
 		}
 	}
 	a.Tell("prepared in %s", since(began))
@@ -92,7 +92,8 @@ func (a *migrator) migrate(ctx context.Context) error {
 		began = time.Now()
 		a.Commit()
 		if err := a.handOver(ctx, group); err != nil {
-			return a.TakeBack(ctx, err, "with "+a.plan.from.Name+" as before: "+strings.Join(names, ", "))
+			return a.TakeBack(ctx, err, "rolled back, these services remain on "+a.plan.from.Name+": "+
+				strings.Join(names, ", "))
 		}
 		a.Tell("moved to %s in %s: %s", a.plan.to.Name, since(began), strings.Join(names, ", "))
 	}
@@ -165,7 +166,7 @@ func (a *migrator) until(ctx context.Context, patience time.Duration, ask func()
 			return err
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("after %s, which --wait can prolong: %s", patience, lacks)
+			return fmt.Errorf("timed out after %s (increase --wait to allow more time): %s", patience, lacks)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (a *migrator) unchanged(ctx context.Context, m *serviceMove) error {
 	nodes := a.plan.from.running(tasks, m.old.ID)
 	if err == nil && (!reflect.DeepEqual(now.Spec, m.old.Spec) ||
 		m.bound != "" && !slices.Equal(nodes, a.plan.from.running(a.plan.from.Tasks, m.old.ID))) {
-		return errors.New("it has changed since the plan was made: run the command again")
+		return errors.New("the service changed after the plan was created: run the command again")
 	}
 	return err
 }
@@ -100,7 +100,7 @@ func serviceNamed(ctx context.Context, c client.APIClient, name string) (swarm.S
 		return *s, nil
 	}
 	if err == nil {
-		err = errdefs.ErrNotFound.WithMessage("service " + name + " is gone")
+		err = errdefs.ErrNotFound.WithMessage("service " + name + " no longer exists")
 	}
 	return swarm.Service{}, err
 }
@@ -146,7 +146,7 @@ func (a *migrator) park(ctx context.Context, m *serviceMove) error {
 func (a *migrator) resume(ctx context.Context, m *serviceMove) error {
 	if m.stopFirst {
 		if err := a.ended(ctx, m, a.To, a.plan.to); err != nil {
-			return fmt.Errorf("%s may still write to its volumes: %w", a.plan.to.Name, err)
+			return fmt.Errorf("tasks on %s may still write to the service's volumes: %w", a.plan.to.Name, err)
 		}
 	}
 	// The scheduler does not remember where the tasks were.
@@ -192,7 +192,7 @@ func (a *migrator) ended(ctx context.Context, m *serviceMove, c client.APIClient
 			tasks, err := tasksOf(ctx, c, s.ID)
 			t := find(tasks, func(t swarm.Task) bool { return alive(t) && in.hostnameOf(t.NodeID) != "" })
 			if t != nil {
-				return "its task on " + in.hostnameOf(t.NodeID) + " has not ended", nil
+				return "the task on " + in.hostnameOf(t.NodeID) + " has not stopped", nil
 			}
 			if err != nil || !m.stopFirst {
 				return "", err
@@ -215,7 +215,7 @@ func (a *migrator) containerLeft(ctx context.Context, m *serviceMove, in *Swarm)
 		list, err := c.ContainerList(ctx,
 			container.ListOptions{Filters: filters.NewArgs(filters.Arg("label", serviceLabel+"="+m.name))})
 		if err != nil || len(list) > 0 {
-			return "its container on " + name + " has not ended", err
+			return "the container on " + name + " has not stopped", err
 		}
 	}
 	return "", nil
@@ -306,11 +306,11 @@ func (a *migrator) runs(ctx context.Context, m *serviceMove, c client.APIClient,
 		tasks, err := tasksOf(ctx, c, s.ID)
 		nodes := in.running(m.steady(tasks), s.ID)
 		if len(nodes) < want {
-			return fmt.Sprintf("%d of %d tasks run on %s%s", len(nodes), want, in.Name, lastWords(tasks)), err
+			return fmt.Sprintf("%d of %d tasks are running on %s%s", len(nodes), want, in.Name, lastWords(tasks)), err
 		}
 		for _, name := range m.nodes {
 			if m.bound != "" && want == len(m.nodes) && !slices.Contains(nodes, name) {
-				return "no task runs on " + name + ", where " + m.bound + lastWords(tasks), err
+				return "no task is running on " + name + ", where " + m.bound + lastWords(tasks), err
 			}
 		}
 		return "", err

@@ -20,15 +20,15 @@ const overlayDriver = "overlay"
 func (p *Plan) planMachines() {
 	r := &p.machines
 	if p.from.Remapped {
-		r.Add(transfer.Stays, "dockerd runs with userns-remap, so its files have other owners than Shoal's tasks "+
-			"expect: "+
-			"deploy the stacks anew, and copy their data")
+		r.Add(transfer.Stays, "dockerd runs with userns-remap, so its files have the wrong owners for Shoal: "+
+			"redeploy the stacks on Shoal, and copy their data")
 	}
 	if why := gatewayClash(p.from.Host, p.to.Host); why != "" {
 		r.Add(transfer.Stays, "%s", why)
 	}
 	if x, y := p.from.Swarm.Cluster, p.to.Swarm.Cluster; x != nil && y != nil && x.DataPathPort == y.DataPathPort {
-		r.Add(transfer.Stays, "both swarms have the data path port %d: make Shoal's anew with another --data-path-port",
+		r.Add(transfer.Stays, "both swarms use the data path port %d: re-create the Shoal swarm with a different "+
+			"--data-path-port",
 			x.DataPathPort)
 	}
 	for _, old := range p.from.readyNodes() {
@@ -36,9 +36,11 @@ func (p *Plan) planMachines() {
 		n := find(p.nodes, func(n swarm.Node) bool { return hostname(n) == name })
 		switch {
 		case p.from.node(name).ID != old.ID:
-			r.Add(transfer.Stays, "two nodes have the host name %s, by which they are paired: rename one", name)
+			r.Add(transfer.Stays, "two nodes have the hostname %s, but nodes are matched by hostname: rename one of "+
+				"the nodes", name)
 		case n == nil:
-			r.Add(transfer.Differs, "%s is no ready node of Shoal, so it will run no task and publish no port: join it",
+			r.Add(transfer.Differs, "%s is not a ready Shoal node, so it will not run tasks or publish ports: join "+
+				"it to the Shoal swarm",
 				name)
 		default:
 			planNode(r, old, n)
@@ -57,7 +59,7 @@ func planNode(r *transfer.Report, old swarm.Node, n *swarm.Node) {
 		if labels[label] == old.Spec.Labels[label] {
 			kept = append(kept, label)
 		} else {
-			r.Add(transfer.Differs, "%s keeps the other value that its label %s has on Shoal", name, label)
+			r.Add(transfer.Differs, "%s has a different value for label %s on Shoal, and keeps that value", name, label)
 		}
 	}
 	if len(kept) > 0 {
@@ -67,12 +69,14 @@ func planNode(r *transfer.Report, old swarm.Node, n *swarm.Node) {
 	}
 	for _, label := range sortedKeys(old.Description.Engine.Labels) {
 		if n.Description.Engine.Labels[label] != old.Description.Engine.Labels[label] {
-			r.Add(transfer.Differs, "%s lacks the engine label %s: add it to labels in /etc/shoal/daemon.json", name,
+			r.Add(transfer.Differs, "%s lacks the engine label %s on Shoal: add it to \"labels\" in "+
+				"/etc/shoal/daemon.json", name,
 				label)
 		}
 	}
 	if old.Spec.Role != n.Spec.Role {
-		r.Add(transfer.Differs, "%s is a %s, and on Shoal a %s: netctl node promote and demote change that", name,
+		r.Add(transfer.Differs, "%s is a %s on dockerd but a %s on Shoal: change the role with netctl node promote "+
+			"or demote", name,
 			old.Spec.Role,
 			n.Spec.Role)
 	}
@@ -80,10 +84,10 @@ func planNode(r *transfer.Report, old swarm.Node, n *swarm.Node) {
 	case n.Spec.Availability:
 	case swarm.NodeAvailabilityDrain:
 		n.Spec.Availability = swarm.NodeAvailabilityDrain
-		r.Add(transfer.Same, "%s is drained, also on Shoal", name)
+		r.Add(transfer.Same, "%s is drained, and will also be drained on Shoal", name)
 	default:
-		r.Add(transfer.Differs, "%s has the availability %s, and on Shoal %s: netctl node update --availability "+
-			"changes that",
+		r.Add(transfer.Differs, "%s has availability %s on dockerd but %s on Shoal: change it with netctl node "+
+			"update --availability",
 			name, old.Spec.Availability, n.Spec.Availability)
 	}
 }
@@ -99,7 +103,8 @@ func gatewayClash(theirs, own *transfer.Host) string {
 		for _, n := range theirs.Networks {
 			clashes := func(s netip.Prefix) bool { return gatewaySubnet.Overlaps(s) && gateway.Contains(s.Addr()) }
 			if n.Driver == network.NetworkBridge && slices.ContainsFunc(transfer.SubnetsOf(&n), clashes) {
-				return "dockerd's network " + n.Name + " has addresses of Shoal's gateway bridge, " + gateway.String() +
+				return "dockerd's network " + n.Name + " overlaps the subnet of Shoal's gateway bridge, " +
+					gateway.String() +
 					": start shoald on each node with --gateway-subnet=172.18.128.0/17"
 			}
 		}
@@ -122,18 +127,17 @@ func (p *Plan) planNetwork(r *transfer.Report, n *network.Inspect) {
 	there := p.to.Network(n.Name)
 	switch {
 	case n.Driver != overlayDriver:
-		r.Add(transfer.Stays, "network %s has the driver %s, and Shoal's services have overlay networks or host: use "+
-			"one of "+
-			"those", n.Name, n.Driver)
+		r.Add(transfer.Stays, "network %s uses the driver %s, which Shoal does not support for services: use an "+
+			"overlay network or the host network", n.Name, n.Driver)
 		return
 	case there != nil && there.Driver != overlayDriver:
-		r.Add(transfer.Stays, "Shoal has a %s network named %s: remove that one", there.Driver, n.Name)
+		r.Add(transfer.Stays, "Shoal already has a %s network named %s: remove that network", there.Driver, n.Name)
 		return
 	case there != nil && slices.Equal(transfer.SubnetsOf(there), transfer.SubnetsOf(n)):
-		r.Add(transfer.Same, "network %s %v, which Shoal has", n.Name, transfer.SubnetsOf(n))
+		r.Add(transfer.Same, "network %s %v, which already exists on Shoal", n.Name, transfer.SubnetsOf(n))
 		return
 	case there != nil:
-		r.Add(transfer.Differs, "network %s is the one that Shoal has, with the subnets %v", n.Name,
+		r.Add(transfer.Differs, "network %s already exists on Shoal, and keeps its subnets %v", n.Name,
 			transfer.SubnetsOf(there))
 		return
 	}
@@ -144,12 +148,12 @@ func (p *Plan) planNetwork(r *transfer.Report, n *network.Inspect) {
 		case api.VNIOption: // Shoal chooses its own VXLAN IDs
 		case "encrypted":
 			create.Options[option] = "" // dockerd encrypts whatever the value is
-			r.Add(transfer.Differs, "network %s is encrypted by WireGuard: open 7947/udp and 7948/udp between the "+
-				"nodes", n.Name)
+			r.Add(transfer.Differs, "network %s will be encrypted with WireGuard: open 7947/udp and 7948/udp between "+
+				"the nodes", n.Name)
 		case api.MTUOption:
 			create.Options[option] = n.Options[option]
 		default:
-			r.Add(transfer.Differs, "network %s loses its option %s", n.Name, option)
+			r.Add(transfer.Differs, "network %s loses the unsupported option %s", n.Name, option)
 		}
 	}
 	taken := []netip.Prefix{gatewaySubnet}
@@ -162,7 +166,8 @@ func (p *Plan) planNetwork(r *transfer.Report, n *network.Inspect) {
 		return slices.ContainsFunc(taken,
 			s.Overlaps)
 	}) {
-		r.Add(transfer.Differs, "network %s gets other subnets than %v, which Shoal uses; names and aliases stay",
+		r.Add(transfer.Differs, "network %s gets new subnets, because Shoal already uses %v (service names and "+
+			"aliases are kept)",
 			n.Name,
 			transfer.SubnetsOf(n))
 	} else {
@@ -179,15 +184,15 @@ func (p *Plan) planSecret(r *transfer.Report, name string) {
 	s, there := p.from.secret(name), p.to.secret(name)
 	switch {
 	case s == nil:
-		r.Add(transfer.Stays, "its secret %s is gone: run the command again", name)
+		r.Add(transfer.Stays, "secret %s no longer exists: run the command again", name)
 	case there != nil && there.Spec.Labels[originLabel] == s.ID:
-		r.Add(transfer.Same, "secret %s, which Shoal has", name)
+		r.Add(transfer.Same, "secret %s, which already exists on Shoal", name)
 	case there != nil:
-		r.Add(transfer.Differs, "secret %s is the one that Shoal has, whose content cannot be compared", name)
+		r.Add(transfer.Differs, "secret %s already exists on Shoal and is used as it is, because secret contents "+
+			"cannot be compared", name)
 	case s.Spec.Driver != nil || s.Spec.Templating != nil:
-		r.Add(transfer.Stays, "secret %s has a driver or is a template, so no task sees what is stored: create it on "+
-			"Shoal "+
-			"under that name", name)
+		r.Add(transfer.Stays, "secret %s uses a driver or a template, so its stored value cannot be copied: create a "+
+			"secret with this name on Shoal", name)
 	default:
 		p.secrets[name] = *s
 		r.Add(transfer.Same, "secret %s", name)
@@ -198,14 +203,14 @@ func (p *Plan) planConfig(r *transfer.Report, name string) {
 	c, there := p.from.config(name), p.to.config(name)
 	switch {
 	case c == nil:
-		r.Add(transfer.Stays, "its config %s is gone: run the command again", name)
+		r.Add(transfer.Stays, "config %s no longer exists: run the command again", name)
 	case there == nil:
 		p.configs[name] = *c
 		r.Add(transfer.Same, "config %s", name)
 	case bytes.Equal(c.Spec.Data, there.Spec.Data):
-		r.Add(transfer.Same, "config %s, which Shoal has", name)
+		r.Add(transfer.Same, "config %s, which already exists on Shoal", name)
 	default:
-		r.Add(transfer.Stays, "Shoal has a config %s with other content: remove that one", name)
+		r.Add(transfer.Stays, "Shoal already has a config %s with different content: remove that config", name)
 	}
 }
 

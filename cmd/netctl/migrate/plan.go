@@ -52,7 +52,8 @@ func Decide(from, to *Swarm, choice Choice) (*Plan, error) {
 	old := p.dockerd()
 	for _, name := range choice.Names {
 		if old.service(name) == nil {
-			return nil, fmt.Errorf("dockerd has no service %q: docker -H unix://%s service ls lists them", name,
+			return nil, fmt.Errorf("dockerd has no service %q: list the services with docker -H unix://%s service ls",
+				name,
 				old.Socket)
 		}
 	}
@@ -105,7 +106,7 @@ func (p *Plan) Check(refusal func(swarm.ServiceSpec) (string, error)) error {
 			func(a swarm.NetworkAttachmentConfig) bool { return p.to.Network(a.Target) == nil })
 		why, err := refusal(spec)
 		if err != nil {
-			return fmt.Errorf("let Shoal check service %s: %w", m.name, err)
+			return fmt.Errorf("validate service %s on Shoal: %w", m.name, err)
 		}
 		if why != "" {
 			m.Add(transfer.Stays, "%s", why)
@@ -162,12 +163,12 @@ func (p *Plan) neighbours(m *serviceMove, moving map[string]bool) (r transfer.Re
 			}
 		}
 		if len(with) > 0 {
-			r.Add(transfer.Same, "it shares network %s with %s: they move together", name, strings.Join(with, ", "))
+			r.Add(transfer.Same, "the service shares network %s with %s, and they move together", name,
+				strings.Join(with, ", "))
 		}
 		if len(apart) > 0 {
-			r.Add(transfer.Differs, "it shares network %s with %s on %s: they will reach each other by published "+
-				"ports only, "+
-				"so move them together", name, strings.Join(apart, ", "), p.from.Name)
+			r.Add(transfer.Differs, "the service shares network %s with %s on %s, and will reach them only through "+
+				"published ports: move these services together", name, strings.Join(apart, ", "), p.from.Name)
 		}
 	}
 	return r
@@ -187,9 +188,9 @@ func (p *Plan) Print(w io.Writer) error {
 	for _, m := range p.services {
 		switch name := transfer.Printable(m.name); {
 		case m.there:
-			fmt.Fprintf(&b, "%s is with %s already\n", name, p.to.Name)
+			fmt.Fprintf(&b, "%s is already on %s\n", name, p.to.Name)
 		case m.Blocked():
-			fmt.Fprintf(&b, "%s stays with %s\n", name, p.from.Name)
+			fmt.Fprintf(&b, "%s stays on %s\n", name, p.from.Name)
 			m.Print(&b, transfer.Stays)
 		default:
 			fmt.Fprintf(&b, "%s moves to %s\n", name, p.to.Name)
@@ -198,10 +199,10 @@ func (p *Plan) Print(w io.Writer) error {
 		}
 	}
 	if len(p.services) == 0 {
-		b.WriteString("dockerd has no service\n")
+		b.WriteString("dockerd has no services\n")
 	}
 	if len(p.rest) > 0 {
-		b.WriteString("without a service that moves\n")
+		b.WriteString("other networks, secrets and configs\n")
 		p.rest.Print(&b, transfer.Same, transfer.Differs, transfer.Stays)
 	}
 	_, err := io.WriteString(w, b.String())

@@ -63,38 +63,41 @@ func TestMigrationReport(t *testing.T) {
 	for want, arrange := range map[string]func(old, own *Swarm){
 		"gets the constraint node.hostname==h2": func(old, _ *Swarm) { withVolume(old.run("db", "h2"), "v") },
 		"gets the constraint node.hostname!=h2": func(old, _ *Swarm) { withVolume(old.run("db", "h1", "h3"), "v") },
-		"stays      its mount v{{.Task.Slot}} belongs to a slot": func(old, _ *Swarm) {
+		"stays      mount source v{{.Task.Slot}} depends on the task slot": func(old, _ *Swarm) {
 			withVolume(old.run("db", "h1", "h3"), "v{{.Task.Slot}}")
 		},
-		"stays      the name of its mount": func(old, _ *Swarm) { withVolume(old.run("db", "h1"), "{{.Node.ID}}") },
+		"stays      mount source {{.Node.ID}} contains an ID": func(old, _ *Swarm) {
+			withVolume(old.run("db", "h1"),
+				"{{.Node.ID}}")
+		},
 		"stays      a task is on a node that is down": func(old, _ *Swarm) {
 			withVolume(old.run("db", "h1"), "v")
 			old.Nodes[0].Status.State = swarm.NodeStateDown
 		},
-		"stays      only 1 of its 2 tasks run": func(old, _ *Swarm) {
+		"stays      only 1 of 2 tasks are running": func(old, _ *Swarm) {
 			withVolume(old.run("db", "h1"), "v").Mode.Replicated.Replicas = new(uint64(2))
 		},
-		"stays      it could not run on h3": func(old, own *Swarm) {
+		"stays      the service cannot run on h3": func(old, own *Swarm) {
 			withVolume(old.run("db", "h3"), "v")
 			own.Nodes = own.Nodes[:2]
 		},
-		"stays      Shoal has a service of that name": func(old, own *Swarm) { old.run("db"); own.run("db") },
-		`stays      netctl does not know its field "Colour"`: func(old, _ *Swarm) {
+		"stays      Shoal already has a service with this name": func(old, own *Swarm) { old.run("db"); own.run("db") },
+		`stays      the service sets the field "Colour"`: func(old, _ *Swarm) {
 			old.run("db")
 			old.Unknown = map[string]string{"db": unknownField([]byte(`{"Spec": {"TaskTemplate": {"Colour": 1}}}`))}
 		},
-		"stays      network lan has the driver macvlan": func(old, _ *Swarm) {
+		"stays      network lan uses the driver macvlan": func(old, _ *Swarm) {
 			old.join(old.run("db"), "lan", "macvlan", "")
 		},
-		"network app gets other subnets": func(old, own *Swarm) {
+		"network app gets new subnets": func(old, own *Swarm) {
 			old.join(old.run("db"), "app", overlayDriver, "10.0.0.0/16")
 			own.join(own.run("web"), "ingress", overlayDriver, "10.0.0.0/24")
 		},
-		"stays      secret key has a driver or is a template": func(old, _ *Swarm) {
+		"stays      secret key uses a driver or a template": func(old, _ *Swarm) {
 			old.Secrets = []swarm.Secret{{Spec: swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"},
 				Templating: &swarm.Driver{Name: "golang"}}}}
 		},
-		"stays      dockerd's network docker_gwbridge has addresses": func(old, own *Swarm) {
+		"stays      dockerd's network docker_gwbridge overlaps": func(old, own *Swarm) {
 			old.join(new(swarm.ServiceSpec), "docker_gwbridge", "bridge", "172.18.0.0/16")
 			own.join(new(swarm.ServiceSpec), "bridge", "bridge", "172.18.0.0/16")
 		},

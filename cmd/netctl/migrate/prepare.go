@@ -39,7 +39,7 @@ func (a *migrator) sitesOf(ctx context.Context, m *serviceMove) (sites []site, e
 			continue
 		}
 		if node == nil {
-			return nil, fmt.Errorf("%s is not an active node of both swarms: see to that", name)
+			return nil, fmt.Errorf("%s is not an active node in both swarms: make it ready and active in both", name)
 		}
 		s := site{Mover: transfer.Mover{From: node.dockerd, To: node.shoal, Out: a.Out}, name: name}
 		if s.source, s.target, err = node.read(ctx); err != nil {
@@ -112,8 +112,8 @@ func (s site) planVolumesOf(m *serviceMove, r *transfer.Report) (
 		case v == nil || !named[name] && s.source.IsShoal():
 			continue
 		case !named[name]:
-			r.Add(transfer.Differs, "a new task does not get the volume %s, which its service does not name; dockerd "+
-				"keeps it",
+			r.Add(transfer.Differs, "new tasks will not mount volume %s, because the service does not name it "+
+				"(dockerd keeps the volume)",
 				name)
 		default:
 			if create := transfer.PlanVolume(r, s.target, v); create != nil {
@@ -151,7 +151,7 @@ func (a *migrator) bringImage(ctx context.Context, m *serviceMove, sites []site)
 			return ref, pullAhead(ctx, m, sites, login)
 		}
 		if id == "" {
-			return "", fmt.Errorf("no node has it, and its registry does not give it: %w: docker login may help", err)
+			return "", fmt.Errorf("no node has the image, and the registry query failed (try docker login): %w", err)
 		}
 	}
 	if !m.stopFirst {
@@ -163,7 +163,7 @@ func (a *migrator) bringImage(ctx context.Context, m *serviceMove, sites []site)
 	for _, s := range sites {
 		copier := transfer.Mover{From: source.From, To: s.To, Out: a.Out}
 		if err := copier.CopyImage(ctx, id, name, nil); err != nil {
-			return "", fmt.Errorf("copy it to Shoal on %s: %w", s.name, err)
+			return "", fmt.Errorf("copy the image to Shoal on %s: %w", s.name, err)
 		}
 	}
 	return pinned(ctx, source.To, name)
@@ -176,7 +176,8 @@ func (a *migrator) imageOn(m *serviceMove, sites []site, tag string) (source sit
 			if id == "" {
 				source, id = s, c.Image
 			} else if id != c.Image {
-				a.Tell("%s runs another image on %s than on %s: all tasks get the latter", m.name, s.name, source.name)
+				a.Tell("%s runs a different image on %s than on %s: all tasks will use the image from the second node",
+					m.name, s.name, source.name)
 			}
 		}
 	}
@@ -223,7 +224,7 @@ func pullAhead(ctx context.Context, m *serviceMove, sites []site, login string) 
 			err = transfer.AwaitMessages(answer)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("pull it on %s: %w", s.name, err))
+			errs = append(errs, fmt.Errorf("pull the image on %s: %w", s.name, err))
 		}
 	}
 	return errors.Join(errs...)

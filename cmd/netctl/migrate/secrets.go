@@ -64,7 +64,7 @@ func pinnedTLS(own tls.Certificate, peer string) *tls.Config {
 		ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true, // no authority has signed them
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if len(s.PeerCertificates) == 0 || transfer.DigestOf(s.PeerCertificates[0].Raw) != peer {
-				return errors.New("the peer has another certificate than the one of this transfer")
+				return errors.New("the peer did not present the certificate that was created for this transfer")
 			}
 			return nil
 		},
@@ -126,7 +126,7 @@ func receive(ctx context.Context, l *net.TCPListener, config *tls.Config) (files
 	}
 	if conn.SetDeadline(time.Now().Add(transferTimeout)) != nil ||
 		json.NewDecoder(io.LimitReader(conn, secretsPerSender*secretMax)).Decode(&files) != nil {
-		return nil, errors.New("the transfer broke off") // the decoder's error could quote a secret
+		return nil, errors.New("the transfer was interrupted") // the decoder's error could quote a secret
 	}
 	return files, nil
 }
@@ -186,7 +186,7 @@ func (a *migrator) senderNode() (node *swarm.Node, listen string, err error) {
 			return n, old.Swarm.NodeAddr, nil
 		}
 	}
-	return nil, "", errors.New("no machine is active in both swarms: use docker node update --availability active")
+	return nil, "", errors.New("no node is active in both swarms: run docker node update --availability active")
 }
 
 // fetch runs the sender, and returns the secrets by their ids.
@@ -223,7 +223,7 @@ func (a *migrator) fetch(ctx context.Context, secrets []swarm.Secret) (files map
 			return "", err
 		}
 		tasks, err := tasksOf(ctx, a.Dockerd, sender.ID)
-		lacks = fmt.Sprintf("service %s on %s has not reached %s%s", senderName, hostname(*node), l.Addr(),
+		lacks = fmt.Sprintf("service %s on %s has not connected to %s%s", senderName, hostname(*node), l.Addr(),
 			lastWords(tasks))
 		if len(tasks) > 0 && tasks[0].DesiredState == swarm.TaskStateShutdown {
 			err = errors.New(lacks)
@@ -237,7 +237,8 @@ func (a *migrator) fetch(ctx context.Context, secrets []swarm.Secret) (files map
 func (a *migrator) removeSender(ctx context.Context) error {
 	for _, remove := range []func(context.Context, string) error{a.Dockerd.ServiceRemove, a.Dockerd.SecretRemove} {
 		if err := remove(ctx, senderName); err != nil && !errdefs.IsNotFound(err) {
-			return fmt.Errorf("left for you to do: remove the service and the secret %s from dockerd: %w", senderName,
+			return fmt.Errorf("cleanup failed, remove the service and the secret %s from dockerd manually: %w",
+				senderName,
 				err)
 		}
 	}

@@ -46,30 +46,32 @@ func (p *Plan) forth(m *serviceMove, s swarm.Service) {
 	case isParked(&s) && twin != nil && !isParked(twin):
 		m.there = true
 	case isParked(&s):
-		m.Add(transfer.Stays, "it is parked, and Shoal does not run it: netctl migrate --undo %s starts it again",
+		m.Add(transfer.Stays, "an earlier migration stopped the service, but it is not running on Shoal: restart it "+
+			"with netctl migrate --undo %s",
 			m.name)
 	case twin != nil && !isParked(twin) && !inHandover(twin):
-		m.Add(transfer.Stays, "Shoal has a service of that name: remove one of the two")
+		m.Add(transfer.Stays, "Shoal already has a service with this name: remove one of the services")
 	case s.Spec.TaskTemplate.ContainerSpec == nil:
-		m.Add(transfer.Stays, "it runs a plugin: install that on each node with docker plugin install")
+		m.Add(transfer.Stays, "the service runs a plugin: install the plugin on each node with docker plugin install")
 	case mode.ReplicatedJob != nil || mode.GlobalJob != nil:
-		m.Add(transfer.Stays, "it is a job, which would run again: create it on Shoal when it is due")
+		m.Add(transfer.Stays, "the service is a job, and moving it would run it again: create it on Shoal when you "+
+			"want it to run")
 	case p.from.Unknown[m.name] != "":
-		m.Add(transfer.Stays, "netctl does not know its field %s, and would lose it: deploy it on Shoal from its file",
+		m.Add(transfer.Stays, "the service sets the field %s, which netctl does not support and would drop: deploy "+
+			"it on Shoal from its stack file",
 			p.from.Unknown[m.name])
 	case s.UpdateStatus != nil && (s.UpdateStatus.State == swarm.UpdateStateUpdating ||
 		s.UpdateStatus.State == swarm.UpdateStateRollbackStarted):
-		m.Add(transfer.Stays, "it is being updated: wait until that has ended")
+		m.Add(transfer.Stays, "the service is being updated: wait for the update to finish")
 	default:
 		m.old, m.spec, m.nodes = &s, asWritten(withChosenPorts(s)), p.from.running(p.from.Tasks, s.ID)
-		m.Add(transfer.Same, "command, environment, labels, limits, health check, and the rules for restarts and "+
-			"updates")
-		m.Add(transfer.Same, "image %s, from its registry or else from a node that has it",
+		m.Add(transfer.Same, "command, environment, labels, limits, health check, restart policy and update settings")
+		m.Add(transfer.Same, "image %s, pulled from its registry or copied from a node",
 			strings.Split(s.Spec.TaskTemplate.ContainerSpec.Image, "@")[0])
 		p.references(m)
 		p.handover(m)
 		m.gains()
-		m.Add(transfer.Differs, "tasks get new ids and addresses; their logs and the files outside volumes are gone")
+		m.Add(transfer.Differs, "tasks get new IDs and IP addresses, and lose their logs and all files outside volumes")
 	}
 }
 
@@ -97,7 +99,8 @@ func (p *Plan) back(m *serviceMove, s swarm.Service) {
 	if isParked(&s) {
 		var err error
 		if m.spec, m.nodes, err = unparked(s.Spec); err != nil {
-			m.Add(transfer.Stays, "%v: remove the service from Shoal, and deploy it on dockerd from its file", err)
+			m.Add(transfer.Stays, "%v: remove the service from Shoal, and deploy it on dockerd from its stack file",
+				err)
 			return
 		}
 	}
@@ -107,7 +110,7 @@ func (p *Plan) back(m *serviceMove, s swarm.Service) {
 			m.nodes = now
 		}
 	}
-	m.Add(transfer.Differs, "it gets the definition that it had on dockerd, without the changes that were made on "+
+	m.Add(transfer.Differs, "the service's original definition on dockerd is restored, without the changes made on "+
 		"Shoal")
 	p.handover(m)
 }
@@ -139,7 +142,8 @@ func (p *Plan) references(m *serviceMove) {
 		}
 		if name := p.from.hostnameOf(parsed[0].Value); name != "" {
 			constraints[i] = onNode(name, !parsed[0].Not)
-			m.Add(transfer.Differs, "its constraint %s becomes %s: nodes have other ids", text, constraints[i])
+			m.Add(transfer.Differs, "constraint %s becomes %s, because node IDs differ between the swarms", text,
+				constraints[i])
 			m.spec = withConstraints(m.spec, constraints)
 		}
 	}
@@ -160,7 +164,7 @@ func (p *Plan) handover(m *serviceMove) {
 			m.bound = "its ports are"
 		}
 		if port.PublishedPort == 0 {
-			m.Add(transfer.Differs, "port %d/%s is published at new numbers", port.TargetPort, port.Protocol)
+			m.Add(transfer.Differs, "port %d/%s is assigned new host ports", port.TargetPort, port.Protocol)
 		} else {
 			m.Add(transfer.Same, "port %d/%s is published at %d", port.TargetPort, port.Protocol, port.PublishedPort)
 		}
@@ -175,12 +179,12 @@ func (p *Plan) handover(m *serviceMove) {
 		p.mount(m, x)
 	}
 	if m.stopFirst {
-		m.Add(transfer.Differs, "it is away for a moment: it starts on %s once it has stopped on %s", p.to.Name,
+		m.Add(transfer.Differs, "brief downtime: the service starts on %s only after it has stopped on %s", p.to.Name,
 			p.from.Name)
 		p.checkTasks(m)
 	} else {
-		m.Add(transfer.Same, "it stays in service: it runs in both swarms for some seconds, and then its ports "+
-			"change hands")
+		m.Add(transfer.Same, "no downtime: the service runs in both swarms for a few seconds while its ports are "+
+			"handed over")
 	}
 	p.place(m)
 }
@@ -205,31 +209,31 @@ func (p *Plan) mount(m *serviceMove, x mount.Mount) {
 	switch {
 	case x.Type == mount.TypeTmpfs:
 	case x.Type == mount.TypeCluster:
-		m.Add(transfer.Stays, "%s is a cluster volume: create that on Shoal, and deploy the service there", x.Target)
+		m.Add(transfer.Stays, "%s is a cluster volume: create the volume on Shoal, and deploy the service there",
+			x.Target)
 	case byID.MatchString(x.Source):
-		m.Add(transfer.Stays, "the name of its mount %s has an id in it, which changes: use {{.Node.Hostname}} or "+
-			"{{.Service.Name}}", x.Source)
+		m.Add(transfer.Stays, "mount source %s contains an ID that changes in the move: use {{.Node.Hostname}} or "+
+			"{{.Service.Name}} instead", x.Source)
 	case strings.Contains(x.Source, ".Task.Slot") && len(distinct(m.nodes)) > 1:
-		m.Add(transfer.Stays, "its mount %s belongs to a slot, and slots may get other nodes: make a service of each "+
-			"slot",
+		m.Add(transfer.Stays, "mount source %s depends on the task slot, and slots may move to other nodes: create a "+
+			"separate service for each slot",
 			x.Source)
 	case x.Type == mount.TypeBind && path.Base(x.Source) == "docker.sock":
-		m.Add(transfer.Privilege, "mounts %s, and so commands the host: it sees dockerd while that runs, and with "+
-			"the label "+
-			"%s=%s Shoal", x.Source, labels.Socket, labels.OwnSocket)
+		m.Add(transfer.Privilege, "mounts %s, which gives full control of the host: tasks use dockerd while it is "+
+			"running, or Shoal if you set the label %s=%s", x.Source, labels.Socket, labels.OwnSocket)
 	case x.Type == mount.TypeBind && x.ReadOnly:
-		m.Add(transfer.Privilege, "mounts %s of the host at %s, read-only", x.Source, x.Target)
+		m.Add(transfer.Privilege, "mounts the host path %s at %s, read-only", x.Source, x.Target)
 	case x.Type == mount.TypeBind:
-		m.stopFirst, m.bound = true, "its data are"
-		m.Add(transfer.Privilege, "mounts %s of the host at %s, to write", x.Source, x.Target)
+		m.stopFirst, m.bound = true, "its data is"
+		m.Add(transfer.Privilege, "mounts the host path %s at %s, read-write", x.Source, x.Target)
 	case x.Source == "":
-		m.Add(transfer.Differs, "its volume at %s has no name, and begins empty as in every new task", x.Target)
+		m.Add(transfer.Differs, "the anonymous volume at %s starts empty, as in every new task", x.Target)
 	case isRemote(x):
 		m.stopFirst = m.stopFirst || !x.ReadOnly
 		m.Add(transfer.Same, "volume %s, with its driver and options", x.Source)
 	default:
-		m.stopFirst, m.bound = m.stopFirst || !x.ReadOnly, "its data are"
-		m.Add(transfer.Same, "volume %s, in place on its nodes", x.Source)
+		m.stopFirst, m.bound = m.stopFirst || !x.ReadOnly, "its data is"
+		m.Add(transfer.Same, "volume %s, reused in place on its nodes", x.Source)
 	}
 }
 
@@ -247,11 +251,13 @@ func (p *Plan) checkTasks(m *serviceMove) {
 	if slices.ContainsFunc(p.from.Tasks, func(t swarm.Task) bool {
 		return t.ServiceID == m.old.ID && alive(t) && p.from.hostnameOf(t.NodeID) == ""
 	}) {
-		m.Add(transfer.Stays, "a task is on a node that is down, and may still write: start that node, or remove it")
+		m.Add(transfer.Stays, "a task is on a node that is down, and may still be writing data: start or remove that "+
+			"node")
 	}
 	if r := m.spec.Mode.Replicated; p.to.IsShoal() && m.bound != "" && r != nil && r.Replicas != nil &&
 		uint64(len(m.nodes)) < *r.Replicas {
-		m.Add(transfer.Stays, "only %d of its %d tasks run, so it is not known where %s: repair it, or scale it down",
+		m.Add(transfer.Stays, "only %d of %d tasks are running, so netctl cannot tell where %s: fix the service, or "+
+			"scale it down",
 			len(m.nodes), *r.Replicas, m.bound)
 	}
 }
@@ -284,16 +290,17 @@ func (p *Plan) place(m *serviceMove) {
 	may, has := p.eligible(m.spec), distinct(m.nodes)
 	if len(has) == 0 {
 		if m.bound != "" {
-			m.Add(transfer.Differs, "no task runs: before one does, constrain it to the nodes where %s", m.bound)
+			m.Add(transfer.Differs, "the service has no running tasks: before you start any, constrain it to the "+
+				"nodes where %s", m.bound)
 		}
 		return
 	}
 	lacking := slices.DeleteFunc(slices.Clone(has), func(n string) bool { return slices.Contains(may, n) })
 	global := m.spec.Mode.Global != nil
 	if len(may) == 0 || len(lacking) > 0 && (m.bound != "" || global) {
-		m.Add(transfer.Stays, "it could not run on %s with %s: see that the node is ready and active there, and has "+
-			"the role "+
-			"and the labels for %v", strings.Join(lacking, ", "), p.to.Name, constraintsOf(m.spec))
+		m.Add(transfer.Stays, "the service cannot run on %s in the %s swarm: check that each node is ready and "+
+			"active there, and satisfies the constraints %v", strings.Join(lacking, ", "), p.to.Name,
+			constraintsOf(m.spec))
 		return
 	}
 	if m.bound == "" || global || len(may) == len(has) {
@@ -307,8 +314,8 @@ func (p *Plan) place(m *serviceMove) {
 		}
 	}
 	m.spec = withConstraints(m.spec, append(constraintsOf(m.spec), added...))
-	m.Add(transfer.Differs, "it gets the constraint %s, because %s on %s: write that into its stack file before you "+
-		"deploy", strings.Join(added, " and "), m.bound, strings.Join(has, ", "))
+	m.Add(transfer.Differs, "the service gets the constraint %s, because %s on %s: add the constraint to the stack "+
+		"file before you redeploy", strings.Join(added, " and "), m.bound, strings.Join(has, ", "))
 }
 
 // gains says what Shoal does for the service that dockerd did not.
@@ -317,10 +324,11 @@ func (m *serviceMove) gains() {
 	if slices.ContainsFunc(ports, func(p swarm.PortConfig) bool {
 		return p.PublishMode != swarm.PortConfigPublishModeHost
 	}) {
-		m.Add(transfer.Better, "it sees the addresses of its clients; the label %s=nat hides them as before",
+		m.Add(transfer.Better, "the service sees its clients' IP addresses (set the label %s=nat to hide them as "+
+			"before)",
 			labels.Source)
 	}
 	if len(ports) > 0 && m.spec.TaskTemplate.ContainerSpec.Healthcheck == nil {
-		m.Add(transfer.Better, "a new task gets traffic only once it accepts connections")
+		m.Add(transfer.Better, "a new task receives traffic only after it accepts connections")
 	}
 }

@@ -102,7 +102,7 @@ func parked(spec swarm.ServiceSpec, nodes []string) swarm.ServiceSpec {
 func unparked(spec swarm.ServiceSpec) (swarm.ServiceSpec, []string, error) {
 	var had parking
 	if err := json.Unmarshal([]byte(spec.Labels[parkedLabel]), &had); err != nil {
-		return spec, nil, fmt.Errorf("its label %s is damaged: %w", parkedLabel, err)
+		return spec, nil, fmt.Errorf("label %s has an invalid value: %w", parkedLabel, err)
 	}
 	if spec.Mode.Replicated != nil {
 		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: had.Replicas}

@@ -36,7 +36,7 @@ type Swarm struct {
 // ReadSwarm asks a manager what its swarm has. It changes nothing.
 func ReadSwarm(ctx context.Context, c client.APIClient, h *transfer.Host) (*Swarm, error) {
 	if !h.Swarm.ControlAvailable {
-		return nil, fmt.Errorf("%s at %s is no manager of a swarm: run the command on a machine that is a manager of "+
+		return nil, fmt.Errorf("%s at %s is not a swarm manager: run the command on a machine that is a manager in "+
 			"both swarms", h.Name, h.Socket)
 	}
 	ctx, cancel := context.WithTimeout(ctx, transfer.ReadTimeout)
@@ -64,7 +64,8 @@ func (s *Swarm) readServices(ctx context.Context, c client.APIClient) error {
 		return err
 	}
 	if len(list) > servicesMax {
-		return fmt.Errorf("it has %d services, and %d can be read: remove some", len(list), servicesMax)
+		return fmt.Errorf("the swarm has %d services, and the limit is %d: remove unused services", len(list),
+			servicesMax)
 	}
 	for _, listed := range list {
 		one, raw, err := c.ServiceInspectWithRaw(ctx, listed.ID, swarm.ServiceInspectOptions{})

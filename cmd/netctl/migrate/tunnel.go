@@ -38,7 +38,8 @@ func pinned(ctx context.Context, c client.APIClient, name string) (string, error
 		return "", err
 	}
 	if i.Descriptor == nil {
-		return "", fmt.Errorf("image %s has no digest on Shoal: install the version of this netctl on all nodes", name)
+		return "", fmt.Errorf("image %s has no digest on Shoal: upgrade Shoal on all nodes to the same version as "+
+			"netctl", name)
 	}
 	return name + "@" + i.Descriptor.Digest.String(), nil
 }
@@ -74,7 +75,8 @@ func (a *migrator) startCourier(ctx context.Context) (remove func(context.Contex
 		return err
 	})
 	if errdefs.IsConflict(err) {
-		return nil, errors.New("another netctl migrate runs, or was killed: wait for it, or run netctl service rm " +
+		return nil, errors.New("another netctl migrate is running or was killed: wait for it to finish, or run " +
+			"netctl service rm " +
 			courierName)
 	}
 	if err != nil {
@@ -119,7 +121,7 @@ func (a *migrator) reach(ctx context.Context, n swarm.Node) (*machine, error) {
 				return "", nil
 			}
 		}
-		return "netctl does not run there as a task of " + courierName + lastWords(tasks), err
+		return "the node has no running task of the helper service " + courierName + lastWords(tasks), err
 	})
 	if err != nil {
 		return nil, err
@@ -136,11 +138,12 @@ func (node *machine) check(ctx context.Context, oldID string) error {
 	theirs, own, err := node.read(ctx)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w: --node-dockerd says where dockerd's socket is on the nodes", err)
+		return fmt.Errorf("%w: set the path of dockerd's socket on the nodes with --node-dockerd", err)
 	case theirs.Swarm.NodeID != oldID:
-		return errors.New("the dockerd beside its shoald is not the node of that name: give both the same host name")
+		return errors.New("the Docker swarm node with this hostname is on a different machine: use the same hostname " +
+			"for dockerd and shoald on each machine")
 	case theirs.Remapped:
-		return errors.New("its dockerd runs with userns-remap: deploy the stacks anew, and copy their data")
+		return errors.New("dockerd runs with userns-remap: redeploy the stacks on Shoal, and copy their data")
 	case gatewayClash(theirs, own) != "":
 		return errors.New(gatewayClash(theirs, own))
 	}

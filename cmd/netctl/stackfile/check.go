@@ -53,14 +53,14 @@ func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.Round
 	err = json.NewDecoder(io.LimitReader(resp.Body, checkResponseMax)).Decode(&result)
 	switch {
 	case resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusForbidden:
-		s.Notes = append(s.Notes, "the managers did not validate the stack: that requires a newer shoald, "+
-			"and the role admin or deployer")
+		s.Notes = append(s.Notes, "the managers did not validate the stack, because validation requires a newer "+
+			"shoald and the admin or deployer role")
 	case resp.StatusCode != http.StatusOK:
 		return fmt.Errorf("validate the stack: %s", cmp.Or(result.Message, resp.Status))
 	case err != nil:
 		return fmt.Errorf("validate the stack: %w", err)
 	case len(result.Errors) > 0:
-		return RejectedError{errors.New("nothing is deployed, because the managers reject this:\n  " +
+		return RejectedError{errors.New("nothing was deployed, because the managers rejected the stack:\n  " +
 			strings.Join(result.Errors, "\n  "))}
 	}
 	s.Notes = append(s.Notes, result.Warnings...)

@@ -21,7 +21,8 @@ func (s *service) mounts() {
 	for i, m := range s.items("volumes") {
 		v := s.config.Volumes[i]
 		if v.Type == types.VolumeTypeImage {
-			s.cannot("volumes: %s is of the type image: copy its files into the service's image or a volume", v.Target)
+			s.cannot("volumes: %s has type image, which is not supported: copy its files into the service's image or "+
+				"a volume", v.Target)
 		}
 		if v.Bind != nil {
 			s.bind(v)
@@ -47,7 +48,7 @@ func (s *service) mounts() {
 
 func (s *service) bind(v types.ServiceVolumeConfig) {
 	if v.Bind.SELinux != "" {
-		s.note("z and Z (selinux) have no effect on volumes: nodes give files no SELinux label")
+		s.note("the volume options z and Z have no effect, because Shoal does not set SELinux labels")
 	}
 	options := mount.BindOptions{
 		Propagation: mount.Propagation(v.Bind.Propagation), CreateMountpoint: bool(v.Bind.CreateHostPath),
@@ -57,7 +58,7 @@ func (s *service) bind(v types.ServiceVolumeConfig) {
 	if v.Type == types.VolumeTypeBind {
 		s.amendMount(v.Target, func(m *mount.Mount) { m.BindOptions = &options })
 	} else if v.Bind.Propagation != "" || v.Bind.Recursive != "" {
-		s.cannot("volumes: %s is no bind: leave its propagation and recursive out", v.Target)
+		s.cannot("volumes: %s is not a bind mount: remove the propagation and recursive options", v.Target)
 	}
 }
 
@@ -103,7 +104,7 @@ func (s *service) tmpfs(text string) {
 			m.TmpfsOptions.Options = append(m.TmpfsOptions.Options, strings.SplitN(option, "=", 2))
 		}
 		if err != nil {
-			s.cannot("tmpfs: %s: write it as in size=64m,mode=1777", text)
+			s.cannot("tmpfs: invalid options in %s: use the form size=64m,mode=1777", text)
 		}
 	}
 	s.amend(func(c *swarm.ContainerSpec) { c.Mounts = append(c.Mounts, m) })
@@ -126,7 +127,8 @@ func (s *service) privileges() {
 		}[strings.Replace(option, ":", "=", 1)]
 		if !known {
 			s.cannotDrop(restrictsProcess(option),
-				"security_opt: %s: there are no-new-privileges, seccomp:unconfined and apparmor:unconfined", option)
+				"security_opt: %s is not supported: use no-new-privileges, seccomp:unconfined or apparmor:unconfined",
+				option)
 			continue
 		}
 		s.amend(func(c *swarm.ContainerSpec) {
@@ -137,9 +139,11 @@ func (s *service) privileges() {
 	var devices []string
 	for _, d := range s.config.Devices {
 		if strings.HasPrefix(d.Source, "/") {
-			s.cannot("devices: %s: describe it for the Container Device Interface, and give that name", d.Source)
+			s.cannot("devices: %s: device paths are not supported: use a Container Device Interface (CDI) name",
+				d.Source)
 		} else if d.Target != "" && d.Target != d.Source || d.Permissions != "" && d.Permissions != "rwm" {
-			s.cannot("devices: %s: its description has the path and the permissions, so give the name alone", d.Source)
+			s.cannot("devices: %s: specify only the CDI name, because the CDI spec sets the path and permissions",
+				d.Source)
 		} else {
 			devices = append(devices, d.Source)
 		}
@@ -159,7 +163,7 @@ func (s *service) process() {
 		s.at("environment").setDefault(fmt.Sprint(name), nil)
 	}
 	if s.mapping[unsetKey] != nil && names == nil {
-		s.cannot("%s: write a list of names", unsetKey)
+		s.cannot("%s must be a list of variable names", unsetKey)
 	}
 	if s.take("oom_score_adj") { // docker/cli accepts it, and drops it
 		s.amend(func(c *swarm.ContainerSpec) { c.OomScoreAdj = s.config.OomScoreAdj })
@@ -193,7 +197,8 @@ func (s *service) command() {
 	case entrypoint != nil && len(entrypoint) == 0:
 		s.amend(func(c *swarm.ContainerSpec) { c.Command = []string{""} }) // the node runs the image's command
 	case entrypoint == nil && command != nil && len(command) == 0:
-		s.note("an empty command leaves that of the image in place: name the entrypoint to run without it")
+		s.note("an empty command does not override the image's command: set entrypoint to run without the image's " +
+			"command")
 	}
 	if check := s.config.HealthCheck; check != nil && check.Disable {
 		s.mapping["healthcheck"] = map[string]any{"disable": true} // the older format refuses a test beside it

@@ -46,7 +46,8 @@ func (s *Stack) addDependencies(p *types.Project, all map[string]types.DependsOn
 			if _, disabled := p.DisabledServices[other]; !disabled {
 				s.cannotDepend(name, other, "the stack has no such service"+s.suggest(other, names))
 			} else if service.DependsOn[other].Required {
-				s.cannotDepend(name, other, "its profile is not active: add --profile, or required: false")
+				s.cannotDepend(name, other, "the profile of this dependency is not active: add --profile, or set "+
+					"required: false")
 			}
 			delete(service.DependsOn, other)
 		}
@@ -90,7 +91,7 @@ func (s *Stack) breakCycles(p *types.Project, path []string, done map[string]boo
 		if len(cycle) > shown {
 			text += " -> …"
 		}
-		s.cannotDepend(name, other, "it closes the cycle "+text+" -> "+other+": remove one dependency")
+		s.cannotDepend(name, other, "dependency cycle "+text+" -> "+other+": remove one dependency")
 		delete(p.Services[name].DependsOn, other)
 	}
 	done[name] = true

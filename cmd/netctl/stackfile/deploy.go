@@ -172,8 +172,8 @@ func (a amending) NetworkList(ctx context.Context, o network.ListOptions) ([]net
 	list, err := a.APIClient.NetworkList(ctx, o)
 	for _, have := range list {
 		if key := unmet(a.stack.networks[have.Name], have); key != "" {
-			fmt.Fprintf(a.warnings, "network %s exists, and its %s cannot be changed: remove the stack and deploy it "+
-				"again, or give the network another name\n", have.Name, key)
+			fmt.Fprintf(a.warnings, "network %s already exists, and its %s setting cannot be changed: remove and "+
+				"redeploy the stack, or rename the network\n", have.Name, key)
 		}
 	}
 	return list, err

@@ -116,7 +116,7 @@ func (r *rehearsal) SecretUpdate(ctx context.Context, id string, _ swarm.Version
 	if err != nil {
 		return err
 	}
-	r.plan.Notes = append(r.plan.Notes, "secret "+spec.Name+": its content is not compared; if that differs, "+
+	r.plan.Notes = append(r.plan.Notes, "secret "+spec.Name+": the content cannot be compared. If it has changed, "+
 		otherContent(spec.Labels))
 	return r.compareFile("secret", new(withoutContent(have.Spec)), withoutContent(spec))
 }
@@ -145,7 +145,8 @@ func (r *rehearsal) ConfigUpdate(ctx context.Context, id string, _ swarm.Version
 		return err
 	}
 	if !slices.Equal(have.Spec.Data, spec.Data) {
-		r.plan.Notes = append(r.plan.Notes, "config "+spec.Name+": its content differs, so "+otherContent(spec.Labels))
+		r.plan.Notes = append(r.plan.Notes, "config "+spec.Name+": the content has changed, so "+
+			otherContent(spec.Labels))
 	}
 	return r.compareFile("config", &have.Spec, spec)
 }

@@ -28,7 +28,8 @@ func (f files) fallBack(cause error) (*Stack, error) {
 	}
 	stack := newStack(f.Name)
 	stack.Config, stack.unsafe = old, f.survey.unsafe
-	stack.Notes = []string{"the files are read as docker stack deploy reads them, because: " + cause.Error()}
+	stack.Notes = []string{"the files were loaded with the legacy parser of docker stack deploy, because the Compose " +
+		"parser failed: " + cause.Error()}
 	for _, what := range f.survey.oldDrops {
 		stack.Notes = append(stack.Notes, leftOut+what)
 	}
@@ -37,7 +38,7 @@ func (f files) fallBack(cause error) (*Stack, error) {
 }
 
 // leftOut begins the note about a key that is not deployed.
-const leftOut = "left out, as docker stack deploy does: "
+const leftOut = "ignored, as in docker stack deploy: "
 
 // droppedByOld lists the keys of a service that docker stack deploy accepts and does not send.
 var droppedByOld = slices.Concat(oldtypes.UnsupportedProperties,

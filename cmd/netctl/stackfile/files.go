@@ -63,13 +63,13 @@ func readFile(name string, limit int) ([]byte, error) {
 func plainText(name string, raw []byte) ([]byte, error) {
 	text := []byte(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(input.File(raw))))
 	if bytes.IndexByte(text, 0) >= 0 {
-		return nil, finalf("%s has zero bytes, as UTF-32 and UTF-16 without a byte order mark have: save it as UTF-8",
+		return nil, finalf("%s contains NUL bytes, and may be UTF-16 or UTF-32: save it as UTF-8",
 			name)
 	}
 	number := 0
 	for line := range bytes.Lines(text) {
 		if number++; !utf8.Valid(line) && !bytes.HasPrefix(bytes.TrimSpace(line), []byte("#")) {
-			return nil, finalf("%s: line %d has another encoding than UTF-8: save the file as UTF-8", name, number)
+			return nil, finalf("%s: line %d is not valid UTF-8: save the file as UTF-8", name, number)
 		}
 	}
 	return text, nil
@@ -77,9 +77,9 @@ func plainText(name string, raw []byte) ([]byte, error) {
 
 // leftovers are what a file keeps of the page or editor that it was copied from, and YAML does not read as it looks.
 var leftovers = map[string]*regexp.Regexp{
-	"is indented with a tab: use spaces":               regexp.MustCompile(`(?m)^ *\t`),
-	"has a no-break space: use plain spaces":           regexp.MustCompile(`(?m)^ *(-|[\w.-]+:)? *\x{a0}`),
-	"is the fence of a block in Markdown: delete that": regexp.MustCompile("(?m)^```"),
+	"is indented with a tab: use spaces":        regexp.MustCompile(`(?m)^ *\t`),
+	"has a no-break space: use plain spaces":    regexp.MustCompile(`(?m)^ *(-|[\w.-]+:)? *\x{a0}`),
+	"is a Markdown code fence: delete the line": regexp.MustCompile("(?m)^```"),
 }
 
 // pasted names a line with a leftover, as the second half of an error, or nothing.
@@ -155,7 +155,8 @@ func (m *meter) of(lookup func(string) (string, bool)) func(string) (string, boo
 
 func (m *meter) check(name string) error {
 	if m.used > m.limit {
-		return finalf("variables insert more than %d MiB into %s: put long texts into configs", m.limit>>20, name)
+		return finalf("variable substitution inserts more than %d MiB into %s: move large values to configs",
+			m.limit>>20, name)
 	}
 	return nil
 }

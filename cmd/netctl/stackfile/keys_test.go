@@ -116,7 +116,7 @@ func TestEachKeyIsAsClassed(t *testing.T) {
 			}
 			raw, _ := json.Marshal(sent)
 			notes := slices.DeleteFunc(slices.Clone(stack.Notes),
-				func(n string) bool { return strings.HasPrefix(n, "left") })
+				func(n string) bool { return strings.HasPrefix(n, "skipped") || strings.HasPrefix(n, leftOut) })
 			return map[string]string{"done": string(raw), "warned": about(notes),
 				"refused": about(slices.Concat(stack.impossible, stack.unsafe))}
 		}

@@ -1,7 +1,9 @@
-// Package stackfile deploys files of the Compose specification as stacks. compose-go reads them, and the code of docker
-// stack deploy sends them, which knows an older format only. This package translates between the two, and adds to the
-// requests what the older format cannot say. It also plans a deployment, and writes the file of a running stack.
-// It never builds or pulls.
+// Package stackfile deploys Compose files as stacks. It parses the files with compose-go and deploys them with the code
+// of docker stack deploy, which supports only the legacy Compose format. The package translates between the two
+// formats, and adds the settings that the legacy format cannot express to the API requests.
+//
+// It also previews a deployment (Stack.Plan), has the managers validate it (Stack.Check), and exports a running stack
+// as a Compose file (Write). It never builds or pulls images.
 package stackfile
 
 import (
@@ -113,7 +115,8 @@ func (f files) model(ctx context.Context, option func(*loader.Options)) (_ mappi
 // explainPanic makes an error of it when compose-go meets a value of a type that it has not checked.
 func explainPanic(err *error) {
 	if cause := recover(); cause != nil {
-		*err = fmt.Errorf("a key of the files has the wrong kind of value, such as a list for a text: %v", cause)
+		*err = fmt.Errorf("a key in the Compose files has the wrong type of value, such as a list instead of a "+
+			"string: %v", cause)
 	}
 }
 
@@ -146,7 +149,7 @@ func (f files) project(ctx context.Context, s *Stack) (_ *types.Project, err err
 	}
 	known := append(project.AllServices().GetProfiles(), "*")
 	if i := slices.IndexFunc(f.Profiles, func(p string) bool { return !slices.Contains(known, p) }); i >= 0 {
-		return nil, finalf("no service has the profile %s: choose %s", f.Profiles[i],
+		return nil, finalf("no service has the profile %s: use one of %s", f.Profiles[i],
 			strings.Join(slices.Sorted(slices.Values(known)), ", "))
 	}
 	s.addDependencies(project, dependencies)
@@ -195,7 +198,8 @@ func (f files) translated(ctx context.Context) (*Stack, error) {
 	stack := newStack(f.Name)
 	stack.Notes, stack.unsafe = f.survey.notes, f.survey.unsafe
 	if name := f.survey.name; name != "" && name != f.Name && !strings.Contains(name, "$") {
-		stack.Notes = append(stack.Notes, fmt.Sprintf("name: the stack is called %s, not %s", f.Name, name))
+		stack.Notes = append(stack.Notes, fmt.Sprintf("name: the stack is deployed as %s, and the name %s in the "+
+			"file is ignored", f.Name, name))
 	}
 	project, err := f.project(ctx, stack)
 	if err != nil {

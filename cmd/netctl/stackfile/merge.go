@@ -56,7 +56,7 @@ func merge(ctx context.Context, from Source, interpolate bool) (file []byte, not
 		shortenAddresses(top.at("services", name), config.Ports)
 	}
 	if top.takeEmpty(sections...); len(project.Models) > 0 {
-		notes = append(notes, "models: left out, a stack has none: run the model's server as a service")
+		notes = append(notes, "models is not supported in a stack and was omitted: run the model server as a service")
 	}
 	if f.survey.version != "" {
 		top["version"] = f.survey.version

@@ -56,7 +56,7 @@ func TestDroppedKeysAreNamed(t *testing.T) {
 func TestDependenciesThatCannotBeMet(t *testing.T) {
 	for keys, want := range map[string]string{
 		"depends_on: [dbb]": "depends_on: dbb: the stack has no such service (did you mean db?)",
-		"depends_on: [web]": "it closes the cycle web -> web",
+		"depends_on: [web]": "dependency cycle web -> web",
 	} {
 		if _, err := load(t, beside(keys)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: want %q, got %v", keys, want, err)

@@ -42,7 +42,8 @@ func LoadPasted(ctx context.Context, name, text string) (*Stack, error) {
 }
 
 func notPasted(what, instead string) error {
-	return finalf("%s: a pasted file has no files and variables beside it, so %s, or use netctl stack deploy", what,
+	return finalf("%s: a pasted file cannot use local files or environment variables, so %s, or use netctl stack "+
+		"deploy", what,
 		instead)
 }
 
@@ -60,7 +61,8 @@ func (f files) sealedModel(ctx context.Context) (mapping, error) {
 		}
 	})
 	if variable != "" {
-		return nil, notPasted("${"+variable+"}", "write the value in its place and $$ for a dollar sign")
+		return nil, notPasted("${"+variable+"}", "replace the variable with its value (write $$ for a literal dollar "+
+			"sign)")
 	}
 	if err != nil {
 		return nil, err
@@ -94,9 +96,9 @@ func checkSealed(model mapping) error {
 	for _, section := range []string{"secrets", "configs"} {
 		objects, _ := model[section].(map[string]any)
 		for _, key := range sorted(objects) {
-			instead := "create it first and declare it with external: true"
+			instead := "create the secret first and declare it with external: true"
 			if section == "configs" {
-				instead = "write its text below the key content"
+				instead = "put the text under the content key"
 			}
 			for _, source := range []string{"file", "environment"} {
 				if mapping(objects).at(key)[source] != nil {
@@ -109,7 +111,7 @@ func checkSealed(model mapping) error {
 	for _, key := range sorted(volumes) {
 		options, _ := mapping(volumes).at(key)["driver_opts"].(map[string]any)
 		if device := mapping(options).text("device"); options["o"] == "bind" && !path.IsAbs(device) {
-			return notPasted("volume "+key+": device "+device, "write the whole path on the node")
+			return notPasted("volume "+key+": device "+device, "use an absolute path on the node")
 		}
 	}
 	return nil
@@ -117,14 +119,14 @@ func checkSealed(model mapping) error {
 
 func checkSealedService(where string, m mapping) error {
 	if m["env_file"] != nil {
-		return notPasted(where+"env_file", "write the variables below environment")
+		return notPasted(where+"env_file", "list the variables under environment")
 	}
 	if m["label_file"] != nil {
-		return notPasted(where+"label_file", "write the labels below labels")
+		return notPasted(where+"label_file", "list the labels under labels")
 	}
 	for _, v := range m.items("volumes") {
 		if v.text("type") == types.VolumeTypeBind && !path.IsAbs(v.text("source")) {
-			return notPasted(where+"volumes: "+v.text("source"), "write the whole path on the node")
+			return notPasted(where+"volumes: "+v.text("source"), "use an absolute path on the node")
 		}
 	}
 	pairs, _ := m["environment"].(map[string]any)

@@ -159,7 +159,7 @@ func (r *rehearsal) serviceText(spec any) (service, volumes string, err error) {
 func (r *rehearsal) compareService(have any, next swarm.ServiceSpec) error {
 	fields, err := apispec.Differences(have, next)
 	if err != nil {
-		return fmt.Errorf("a value has the wrong form: %w", err)
+		return fmt.Errorf("invalid value in the service: %w", err)
 	}
 	before, volumesBefore, err := r.serviceText(have)
 	if err != nil {
@@ -173,13 +173,14 @@ func (r *rehearsal) compareService(have any, next swarm.ServiceSpec) error {
 	for _, field := range fields {
 		c.Action = "update"
 		if field == "TaskTemplate.Placement.Constraints" {
-			r.plan.Notes = append(r.plan.Notes, "service "+c.Name+": tasks move if their node no longer fits")
+			r.plan.Notes = append(r.plan.Notes, "service "+c.Name+
+				": tasks are rescheduled if their node does not satisfy the new constraints")
 		} else if strings.HasPrefix(field, "TaskTemplate.") || strings.HasPrefix(field, "EndpointSpec.Ports") {
 			c.Restarts = true
 		}
 	}
 	if next.Mode.ReplicatedJob != nil || next.Mode.GlobalJob != nil {
-		r.plan.Notes = append(r.plan.Notes, "service "+c.Name+": it is a job, and runs again with each deployment")
+		r.plan.Notes = append(r.plan.Notes, "service "+c.Name+": jobs run again on every deployment")
 	}
 	r.plan.add(c, before, after)
 	return err
@@ -211,7 +212,7 @@ func (r *rehearsal) compareFile(kind string, have *swarm.ConfigSpec, next swarm.
 
 func (r *rehearsal) fileText(c swarm.ConfigSpec) (string, error) {
 	if !utf8.Valid(c.Data) || slices.Contains(c.Data, 0) {
-		c.Data = fmt.Appendf(nil, "%d bytes that are no text, with the SHA-256 %x", len(c.Data), sha256.Sum256(c.Data))
+		c.Data = fmt.Appendf(nil, "%d bytes of binary data, SHA-256 %x", len(c.Data), sha256.Sum256(c.Data))
 	}
 	return textOf(mapping{r.writer().key(c.Name): always{configBody(c)}})
 }
@@ -219,9 +220,9 @@ func (r *rehearsal) fileText(c swarm.ConfigSpec) (string, error) {
 // otherContent says what the managers do with new content for a secret or config.
 func otherContent(set map[string]string) string {
 	if set[labels.Rotate] == "true" {
-		return "the services that use it are updated"
+		return "the services that use it will be updated"
 	}
-	return "the deployment fails: give it another name, or the label " + labels.Rotate + "=true"
+	return "the deployment will fail: rename it, or add the label " + labels.Rotate + "=true"
 }
 
 // scales reports whether the load of a service with these labels decides its replicas, and not its file.

@@ -77,11 +77,11 @@ func TestPlan(t *testing.T) {
 		o             stackoptions.Deploy
 		changes, note string
 	}{
-		{"", "", never, "", "secret shop_key: its content is not compared"},
+		{"", "", never, "", "secret shop_key: the content cannot be compared"},
 		{"A: one", "A: two", never, "update shop_web true;-A: one;+A: two;", ""},
 		{"replicas: 2", "replicas: 3", never, "update shop_web false;-replicas: 2;+replicas: 3;", ""},
 		{"type: tmpfs", "type: nfs", never, "update shop_db true;-type: tmpfs;+type: nfs;", ""},
-		{`b\n`, `c\n`, never, "update shop_page false;-b;+c;", "config shop_page: its content differs"},
+		{`b\n`, `c\n`, never, "update shop_page false;-b;+c;", "config shop_page: the content has changed"},
 		{"  db:", "  x-db:", stackoptions.Deploy{ResolveImage: "never", Prune: true},
 			"remove shop_db false;create shop_x-db false;", ""},
 		{"  db:", "  sql:", never, "leave shop_db false;create shop_sql false;", ""},

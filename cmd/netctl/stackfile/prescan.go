@@ -56,7 +56,8 @@ type place struct {
 
 func (p place) behind(name string) (place, error) {
 	if p.chain = append(slices.Clip(p.chain), name); len(p.chain) > chainMax {
-		return p, finalf("include or extends goes in a circle or more than %d deep, so shorten it: %s, …", chainMax,
+		return p, finalf("include or extends is circular or nested more than %d levels deep: shorten the chain %s, …",
+			chainMax,
 			strings.Join(p.chain[:4], ", "))
 	}
 	return p, nil
@@ -114,7 +115,7 @@ func (s *survey) paths(at place, value any) (names []string) {
 // read returns a file that another one names, or nothing if it is not there.
 func (s *survey) read(name string, limit int) ([]byte, error) {
 	if s.reads++; s.reads > readsMax {
-		return nil, finalf("%s: the stack reads files more than %d times: make several stacks of it", name, readsMax)
+		return nil, finalf("%s: the stack reads files more than %d times: split it into several stacks", name, readsMax)
 	}
 	if s.sealed {
 		return nil, nil
@@ -134,11 +135,11 @@ func (s *survey) read(name string, limit int) ([]byte, error) {
 func (s *survey) check(name string) error {
 	switch {
 	case s.aliases > aliasesMax:
-		return finalf("%s: the stack uses YAML aliases more than %d times, counting those within aliases: "+
-			"write the values out, or make several stacks of it", name, aliasesMax)
+		return finalf("%s: the stack uses YAML aliases more than %d times, including nested aliases: replace aliases "+
+			"with their values, or split the stack", name, aliasesMax)
 	case s.values > valuesMax || s.text > textMax:
-		return finalf("%s: with its aliases and other files the stack has more than %d values or %d MiB: "+
-			"make several stacks of it", name, valuesMax, textMax>>20)
+		return finalf("%s: with aliases and included files expanded, the stack exceeds %d values or %d MiB: split it "+
+			"into several stacks", name, valuesMax, textMax>>20)
 	}
 	return checkRescanned(name, s.rescanned)
 }
@@ -170,7 +171,8 @@ func (s *survey) parse(name string, raw []byte) (documents []mapping, err error)
 // expandAliases returns a node as maps, lists and texts, and stops at the first limit.
 func (s *survey) expandAliases(name string, n *yaml.Node, depth int) (any, error) {
 	if s.values, s.text = s.values+1, s.text+len(n.Value); depth > nestingMax {
-		return nil, finalf("%s: line %d is nested more than %d deep, or an alias contains itself: flatten it", name,
+		return nil, finalf("%s: line %d is nested more than %d levels deep, or an alias contains itself: reduce the "+
+			"nesting", name,
 			n.Line, nestingMax)
 	}
 	s.rescanned += rescanned(n.Value)
@@ -298,7 +300,7 @@ func (s *survey) variables(at place, name string, vars map[string]string) ([]byt
 func (s *survey) plainVariables(at place, name string, vars map[string]string) error {
 	raw, err := s.variables(at, name, vars)
 	if bytes.IndexByte(raw, 0) >= 0 || bytes.Count(raw, []byte("\r")) > bytes.Count(raw, []byte("\r\n")) {
-		return finalf("%s is in UTF-16, or its lines end in CR alone: save it as UTF-8 with LF or CRLF", name)
+		return finalf("%s is in UTF-16 or has CR line endings: save it as UTF-8 with LF or CRLF line endings", name)
 	}
 	return err
 }
@@ -391,10 +393,12 @@ func (s *survey) mountOptions(at place, service string, volumes any) {
 			switch {
 			case slices.Contains(knownMountOptions, option):
 			case meansReadOnly(option):
-				s.unsafe = append(s.unsafe, fmt.Sprintf("service %s: volumes: %s would leave %s writable: write ro",
+				s.unsafe = append(s.unsafe, fmt.Sprintf("service %s: volumes: the unknown option %s would leave %s "+
+					"writable: use ro",
 					service, option, parts[len(parts)-2]))
 			default:
-				s.notes = append(s.notes, fmt.Sprintf("service %s: volumes: %s has no effect on %s: there are %s",
+				s.notes = append(s.notes, fmt.Sprintf("service %s: volumes: the unknown option %s has no effect on "+
+					"%s: valid options are %s",
 					service, option, parts[len(parts)-2], strings.Join(knownMountOptions, ", ")))
 			}
 		}

@@ -57,23 +57,23 @@ func (s *service) amend(change func(*swarm.ContainerSpec)) {
 func (s *service) label(key, name, value string) {
 	labels := s.at("deploy", "labels")
 	if labels.setDefault(name, value); labels[name] != value {
-		s.note("the label %s counts in place of %s", name, key)
+		s.note("the label %s overrides %s", name, key)
 	}
 }
 
 // waysOut has the keys that no service can have, by what to do instead.
 var waysOut = map[string][]string{
-	"give it the capabilities that it needs with cap_add": {"privileged"},
-	"mount the same volumes in both services":             {"volumes_from"},
-	"put both on one external network":                    {"external_links"},
-	"name its devices in the label " + labels.Devices:     {"gpus", "device_cgroup_rules"},
-	"let its entrypoint do that":                          {"post_start", "pre_stop"},
-	"mount the socket with volumes":                       {"use_api_socket"},
-	"run it as a service with an image":                   {"provider", "models"},
-	"limit it with cpus and mem_limit": {"blkio_config", "cpu_count", "cpu_percent", "cpu_period", "cpu_quota",
+	"add the required capabilities with cap_add":        {"privileged"},
+	"mount the same volumes in both services":           {"volumes_from"},
+	"attach both services to the same external network": {"external_links"},
+	"list the devices in the label " + labels.Devices:   {"gpus", "device_cgroup_rules"},
+	"run these commands in the entrypoint":              {"post_start", "pre_stop"},
+	"mount the socket with volumes":                     {"use_api_socket"},
+	"run it as a service with an image":                 {"provider", "models"},
+	"set limits with cpus and mem_limit": {"blkio_config", "cpu_count", "cpu_percent", "cpu_period", "cpu_quota",
 		"cpu_rt_period", "cpu_rt_runtime", "cpu_shares", "cpuset", "memswap_limit", "mem_swappiness",
 		"oom_kill_disable", "storage_opt"},
-	"only docker compose can give a container that": {"annotations", "cgroup", "cgroup_parent", "domainname",
+	"remove the key, or run the container with docker compose": {"annotations", "cgroup", "cgroup_parent", "domainname",
 		"ipc", "mac_address", "pid", "runtime", "userns_mode", "uts"},
 }
 
@@ -82,14 +82,14 @@ func (s *service) translate() {
 	for _, instead := range sorted(waysOut) {
 		for _, key := range waysOut[instead] {
 			if s.take(key) {
-				s.cannot("%s: %s", key, instead)
+				s.cannot("%s is not supported: %s", key, instead)
 			}
 		}
 	}
 	// These have had their effect when the file was read, or have none: on a network all ports are open.
 	s.take("label_file", "expose")
 	if s.take("attach") {
-		s.note("attach is for docker compose up; netctl service logs shows the output")
+		s.note("attach applies only to docker compose up: use netctl service logs to see the output")
 	}
 	for _, step := range []func(){s.image, s.order, s.restart, s.resources, s.networks, s.ports, s.mounts,
 		s.privileges, s.process, s.command} {
@@ -101,19 +101,21 @@ func (s *service) image() {
 	if s.take("build") {
 		image := cmp.Or(s.config.Image, s.project.Name+"-"+s.config.Name)
 		s.mapping["image"] = image
-		s.note("it runs the image %s, which docker compose -p %s build makes", image, s.project.Name)
+		s.note("build is ignored, and the service uses the image %s: build it with docker compose -p %s build", image,
+			s.project.Name)
 	}
 	if s.take("develop") {
-		s.note("develop is for docker compose watch")
+		s.note("develop applies only to docker compose watch")
 	}
 	if s.take("pull_policy") {
-		s.note("--resolve-image says in place of pull_policy whether the registry is asked")
+		s.note("pull_policy is ignored: use --resolve-image to control registry queries")
 	}
 	if s.take("platform") {
 		system, rest, _ := strings.Cut(s.config.Platform, "/")
 		processor, variant, _ := strings.Cut(rest, "/")
 		if variant != "" {
-			s.note("platform: it runs on every node with %s/%s, be it a %s or not", system, processor, variant)
+			s.note("platform: tasks can run on any %s/%s node, because the variant %s is ignored", system, processor,
+				variant)
 		}
 		s.amendSpec(func(spec *swarm.ServiceSpec) {
 			spec.TaskTemplate.Placement.Platforms = []swarm.Platform{{OS: system, Architecture: processor}}
@@ -127,17 +129,19 @@ func (s *service) order() {
 	var first []string
 	for _, name := range sorted(s.config.DependsOn) {
 		if first = append(first, name); s.config.DependsOn[name].Restart && !linksTo(s.config, name) {
-			s.note("it is not restarted with %s", name)
+			s.note("depends_on: restart is ignored, so the service is not restarted when %s restarts", name)
 		}
 		if s.config.DependsOn[name].Condition == types.ServiceConditionCompletedSuccessfully {
 			other := s.top.at("services", name, "deploy")
 			if other.setDefault("mode", "replicated-job"); !strings.HasSuffix(other.text("mode"), "-job") {
-				s.note("it waits until %s runs, which never completes in the mode %s: make that a job", name,
+				s.note("depends_on: the service waits only until %s is running, because a service in %s mode never "+
+					"completes: make the dependency a job", name,
 					other["mode"])
 			}
 		}
 		if !s.config.DependsOn[name].Required {
-			s.note("it waits for %s in spite of required: false, because that is deployed too", name)
+			s.note("depends_on: the service waits for %s despite required: false, because that service is also "+
+				"deployed", name)
 		}
 	}
 	if len(first) > 0 {
@@ -155,7 +159,7 @@ func (s *service) restart() {
 		return
 	}
 	if s.at("deploy")["restart_policy"] != nil {
-		s.note("deploy.restart_policy counts in place of restart")
+		s.note("deploy.restart_policy overrides restart")
 		return
 	}
 	condition, attempts, _ := strings.Cut(s.config.Restart, ":")
@@ -169,11 +173,12 @@ func (s *service) restart() {
 		if n, err := strconv.Atoi(attempts); err == nil {
 			policy["max_attempts"] = n
 		} else if attempts != "" {
-			s.cannot("restart: %s: write a number of attempts, as in on-failure:3", s.config.Restart)
+			s.cannot("restart: invalid value %s: the number of attempts must be an integer, as in on-failure:3",
+				s.config.Restart)
 		}
 	default:
 		s.at("deploy").take("restart_policy")
-		s.cannot("restart: %s: choose no, always, unless-stopped or on-failure", s.config.Restart)
+		s.cannot("restart: invalid value %s: use no, always, unless-stopped or on-failure", s.config.Restart)
 	}
 }
 
@@ -192,7 +197,8 @@ func (s *service) resources() {
 	for _, kind := range []string{"limits", "reservations"} {
 		r, _ := s.at("deploy", "resources")[kind].(map[string]any)
 		if mapping(r).take("devices") {
-			s.cannot("deploy.resources.%s.devices: name them in the label %s", kind, labels.Devices)
+			s.cannot("deploy.resources.%s.devices is not supported: list the devices in the label %s", kind,
+				labels.Devices)
 		}
 	}
 }
@@ -205,7 +211,8 @@ func (s *service) networks() {
 		s.at("networks", "shoal-"+mode)
 	default:
 		s.cannotDrop(restrictsNetwork(mode),
-			"network_mode: %s: put the services on one network, where they reach each other by name", mode)
+			"network_mode: %s is not supported: attach the services to the same network, where they can reach each "+
+				"other by name", mode)
 	}
 	if s.take("container_name") {
 		if s.addAlias(s.config.Name, s.config.ContainerName); len(s.config.Networks) == 0 {
@@ -222,7 +229,7 @@ func (s *service) networks() {
 		for _, choice := range []string{"ipv4_address", "ipv6_address", "link_local_ips", "mac_address", "gw_priority",
 			"priority"} {
 			if s.at("networks", key).take(choice) {
-				s.cannot("networks.%s.%s: tasks come and go, so reach the service by its name", key, choice)
+				s.cannot("networks.%s.%s is not supported for services: connect to the service by name", key, choice)
 			}
 		}
 		if name := s.at("networks", key)["interface_name"]; s.at("networks", key).take("interface_name") {
@@ -246,25 +253,27 @@ func (s *service) ports() {
 	for i, m := range s.items("ports") {
 		p := s.config.Ports[i]
 		if m.take("app_protocol") {
-			s.note("app_protocol has no effect: ports are balanced by connection")
+			s.note("app_protocol has no effect, because ports are load balanced per connection")
 		}
 		if m.take("name") {
 			s.namePort(p)
 		}
 		m.take("host_ip")
 		if m.text("published") != "" && m.take("published") {
-			s.cannot("ports: %s for the one port %d: choose one of them", p.Published, p.Target)
+			s.cannot("ports: the range %s cannot be published for the single port %d: choose one port from the range",
+				p.Published, p.Target)
 		}
 		if strings.Trim(p.HostIP, "[]") == "::1" {
 			s.cannotDrop(true, "ports: a service cannot publish a port at [::1]: use 127.0.0.1")
 		} else if restrictsPort(p.HostIP) {
 			if addrs[p.Published] = append(addrs[p.Published], p.HostIP); m["published"] == nil {
-				s.cannotDrop(true, "ports: %d at %s needs a published port", p.Target, p.HostIP)
+				s.cannotDrop(true, "ports: target port %d with host address %s requires an explicit published port",
+					p.Target, p.HostIP)
 			}
 		}
 	}
 	for _, port := range sorted(addrs) {
-		s.label("the address in ports", labels.Publish+"."+port, strings.Join(slices.Compact(addrs[port]), ","))
+		s.label("the host address in ports", labels.Publish+"."+port, strings.Join(slices.Compact(addrs[port]), ","))
 	}
 	var once []any // a port at two addresses is one port
 	seen := map[string]bool{}

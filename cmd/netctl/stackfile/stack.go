@@ -44,7 +44,8 @@ func newStack(name string) *Stack {
 func (s *Stack) nameOf(key, name string) string { return cmp.Or(name, s.name+"_"+key) }
 
 func refusal(reasons []string) error {
-	return errors.New("nothing is deployed, because a stack cannot have this:\n  " + strings.Join(reasons, "\n  "))
+	return errors.New("nothing was deployed, because the stack uses unsupported settings:\n  " +
+		strings.Join(reasons, "\n  "))
 }
 
 // mapping is a part of a file. translate changes that of the Compose specification until it has the older format.
@@ -148,7 +149,7 @@ func (s *Stack) prepare(model mapping) {
 			m := mapping(objects).at(key)
 			keepKeys(m, "labels")
 			if ipam, _ := m["ipam"].(map[string]any); mapping(ipam).take("options") {
-				s.impossible = append(s.impossible, "network "+key+": ipam.options: there are none, so leave them out")
+				s.impossible = append(s.impossible, "network "+key+": ipam.options is not supported: remove it")
 			}
 		}
 	}
@@ -241,7 +242,7 @@ func (s *Stack) noteUnused(p *types.Project) {
 	unused := slices.Concat(missing("network", p.Networks, kept.Networks), missing("volume", p.Volumes, kept.Volumes),
 		missing("secret", p.Secrets, kept.Secrets), missing("config", p.Configs, kept.Configs))
 	if len(unused) > 0 {
-		s.Notes = append(s.Notes, "left out, because no service uses them: "+strings.Join(unused, ", "))
+		s.Notes = append(s.Notes, "skipped, because no service uses them: "+strings.Join(unused, ", "))
 	}
 }
 
@@ -257,7 +258,7 @@ func missing[T any](kind string, all, kept map[string]T) (names []string) {
 func (s *Stack) translate(p *types.Project) error {
 	s.noteUnused(p)
 	if len(p.Models) > 0 {
-		s.impossible = append(s.impossible, "models: run the model's server as a service")
+		s.impossible = append(s.impossible, "models is not supported: run the model server as a service")
 	}
 	p = used(p)
 	top, err := mappingOf(p)
@@ -274,8 +275,8 @@ func (s *Stack) translate(p *types.Project) error {
 	noted := map[string][]string{}
 	for _, name := range sorted(p.Services) {
 		if strings.Contains(name, ".") {
-			return finalf("service %s: a dot cannot be in the name of a service: rename it, and list %[1]s in the "+
-				"aliases of its networks", name)
+			return finalf("service %s: a service name cannot contain a dot: rename the service, and add %[1]s to its "+
+				"network aliases", name)
 		}
 		one := service{Stack: s, project: p, top: top, config: p.Services[name], mapping: top.at("services", name),
 			noted: noted}
@@ -288,7 +289,7 @@ func (s *Stack) translate(p *types.Project) error {
 		WorkingDir: p.WorkingDir, ConfigFiles: []oldtypes.ConfigFile{{Config: top}},
 	}, func(o *oldloader.Options) { o.SkipInterpolation = true })
 	if err != nil {
-		return fmt.Errorf("a stack cannot have this, so leave it out: %w", err)
+		return fmt.Errorf("the stack uses an unsupported setting, which must be removed: %w", err)
 	}
 	return nil
 }
@@ -301,7 +302,8 @@ func (s *Stack) translateNetworks(p *types.Project, networks mapping) {
 		n, m := p.Networks[key], networks.at(key)
 		if n.Driver == "bridge" {
 			m.take("driver")
-			s.Notes = append(s.Notes, "network "+key+": it is an overlay in place of a bridge, so it spans the nodes")
+			s.Notes = append(s.Notes, "network "+key+
+				": the bridge driver is replaced with overlay, so that the network spans all nodes")
 		}
 		if on, err := strconv.ParseBool(n.DriverOpts[ipv6Option]); err == nil {
 			n.EnableIPv6 = cmp.Or(n.EnableIPv6, &on)
@@ -310,7 +312,8 @@ func (s *Stack) translateNetworks(p *types.Project, networks mapping) {
 		}
 		if strings.Contains(key, ".") && m["name"] == nil {
 			m["name"] = s.nameOf(strings.ReplaceAll(key, ".", "-"), "")
-			s.Notes = append(s.Notes, fmt.Sprintf("network %s: it is called %s, without dots", key, m["name"]))
+			s.Notes = append(s.Notes, fmt.Sprintf("network %s: renamed to %s, because network names cannot contain "+
+				"dots", key, m["name"]))
 		}
 		m.take("enable_ipv4", "enable_ipv6", "ipam")
 		s.networks[s.nameOf(key, m.text("name"))] = n
@@ -321,7 +324,8 @@ func (s *Stack) translateNetworks(p *types.Project, networks mapping) {
 func (s *Stack) translateContent(top mapping, section, key string, o types.FileObjectConfig) {
 	m := top.at(section, key)
 	if m.take("driver", "driver_opts") {
-		s.impossible = append(s.impossible, section+"."+key+": driver, driver_opts: give its content with file alone")
+		s.impossible = append(s.impossible, section+"."+key+
+			": driver and driver_opts are not supported: provide the content with the file key")
 	}
 	if m.take("content", "environment") || o.File == "" && !bool(o.External) {
 		if o.Content == "" {
@@ -335,7 +339,7 @@ func (s *Stack) translateContent(top mapping, section, key string, o types.FileO
 // readContents reads the files of secrets and configs byte for byte, and up to a limit: docker/cli knows none.
 func (s *Stack) readContents() error {
 	if len(s.Config.Secrets)+len(s.Config.Configs) > readsMax {
-		return fmt.Errorf("the stack has more than %d secrets and configs: make several stacks of it", readsMax)
+		return fmt.Errorf("the stack has more than %d secrets and configs: split it into several stacks", readsMax)
 	}
 	return cmp.Or(readFiles(s, "secrets", s.Config.Secrets), readFiles(s, "configs", s.Config.Configs))
 }
@@ -353,7 +357,7 @@ func readFiles[T oldtypes.SecretConfig | oldtypes.ConfigObjConfig](s *Stack, sec
 			return fmt.Errorf("%s.%s: %w", section, key, err)
 		}
 		if total += len(raw); total > textMax {
-			return fmt.Errorf("the %s have more than %d MiB: put the data into an image or a volume", section,
+			return fmt.Errorf("the %s total more than %d MiB: put the data into an image or a volume", section,
 				textMax>>20)
 		}
 		o.File, s.contents[section][s.nameOf(key, o.Name)] = os.DevNull, raw

@@ -93,13 +93,14 @@ func TestKeysAreDone(t *testing.T) {
 
 func TestRefusals(t *testing.T) {
 	for _, c := range [][2]string{
-		{`privileged: true`, "service web: privileged: give it the capabilities"},
-		{`network_mode: "service:db"`, "network_mode: service:db: put the services on one network"},
-		{`devices: [/dev/snd]`, "devices: /dev/snd: describe it"},
-		{`ports: ["8080-8089:80"]`, "choose one of them"},
+		{`privileged: true`, "service web: privileged is not supported: add the required capabilities"},
+		{`network_mode: "service:db"`, "network_mode: service:db is not supported: attach the services to the same " +
+			"network"},
+		{`devices: [/dev/snd]`, "devices: /dev/snd: device paths are not supported"},
+		{`ports: ["8080-8089:80"]`, "choose one port from the range"},
 		{`networks: {default: {ipv4_address: 10.0.0.9}}`, "networks.default.ipv4_address"},
 		{`colour: red`, "colour"},
-		{`cpuset: "1"`, "cpuset: limit it"},
+		{`cpuset: "1"`, "cpuset is not supported: set limits"},
 	} {
 		keys, want := c[0], c[1]
 		if _, err := load(t, beside(keys)); err == nil || !strings.Contains(err.Error(), want) {

@@ -44,7 +44,7 @@ func Write(ctx context.Context, c client.APIClient, name string) (file []byte, w
 	}
 	if len(list) == 0 {
 		return nil, nil, errdefs.ErrNotFound.WithMessage(
-			"there is no stack " + name + ": netctl stack ls lists the stacks, and -c names a file")
+			"there is no stack " + name + ": list the stacks with netctl stack ls, or specify a Compose file with -c")
 	}
 	return writeServices(ctx, c, name, list)
 }
@@ -57,7 +57,8 @@ func WriteService(ctx context.Context, c client.APIClient, id string) (file []by
 	}
 	name := service.Spec.Labels[convert.LabelNamespace]
 	if file, warnings, err = writeServices(ctx, c, name, []swarm.Service{service}); name == "" {
-		warnings = append(warnings, "the service is in no stack: deploying the file makes a second one, STACK_"+
+		warnings = append(warnings, "the service is not part of a stack, so deploying this file creates a second "+
+			"service, STACK_"+
 			service.Spec.Name)
 	}
 	return file, warnings, err
@@ -109,11 +110,12 @@ func writeServices(ctx context.Context, c client.APIClient, name string, list []
 		return nil, nil, err
 	}
 	if len(w.outside) > 0 {
-		warnings = append(warnings, "these must exist where the file is deployed: "+strings.Join(w.outside, ", "))
+		warnings = append(warnings, "these objects must exist before the file is deployed: "+
+			strings.Join(w.outside, ", "))
 	}
 	lost, err := stack.compare(ctx, c, file)
 	if err != nil {
-		lost = []string{"the file cannot be deployed as it is: " + err.Error()}
+		lost = []string{"the file cannot be deployed without changes: " + err.Error()}
 	}
 	return file, append(warnings, lost...), nil
 }
@@ -176,8 +178,9 @@ func (r running) compare(ctx context.Context, c client.APIClient, file []byte) (
 			})
 		}
 		if len(fields) > 0 {
-			warnings = append(warnings, fmt.Sprintf("service %s: the file cannot say this, so deploying it changes "+
-				"the service: %s", have.Name, strings.Join(fields, ", ")))
+			warnings = append(warnings, fmt.Sprintf("service %s: deploying the file will change these fields, "+
+				"because a Compose file cannot express their current values: %s", have.Name,
+				strings.Join(fields, ", ")))
 		}
 	}
 	return warnings, nil

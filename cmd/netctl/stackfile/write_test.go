@@ -126,7 +126,10 @@ func write(t *testing.T, m *managers) (file, warnings string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lines = slices.DeleteFunc(lines, func(line string) bool { return strings.HasPrefix(line, "these must exist") })
+	lines = slices.DeleteFunc(lines, func(line string) bool {
+		return strings.HasPrefix(line,
+			"these objects must exist")
+	})
 	return string(raw), strings.Join(lines, "\n")
 }
 
@@ -212,7 +215,8 @@ func TestDefaultsAreLeftOut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out := m.deploy(t, stack, "never"); !strings.Contains(out, "shop_default exists, and its internal cannot") {
+	if out := m.deploy(t, stack, "never"); !strings.Contains(out,
+		"shop_default already exists, and its internal setting cannot") {
 		t.Error(out)
 	}
 	after := as[swarm.ServiceSpec](t, m.services["shop_web"])

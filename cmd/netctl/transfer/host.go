@@ -63,8 +63,8 @@ func Read(ctx context.Context, c client.APIClient) (*Host, error) {
 	defer cancel()
 	socket, local := strings.CutPrefix(c.DaemonHost(), "unix://")
 	if !local {
-		return nil, fmt.Errorf("host %s: volumes stay where they are, so both daemons must run on this machine: give "+
-			"it as unix:///path", c.DaemonHost())
+		return nil, fmt.Errorf("host %s is not a local socket: both daemons must run on this machine, so use the "+
+			"form unix:///path", c.DaemonHost())
 	}
 	h := &Host{Name: Dockerd, Socket: socket, Tags: map[string]string{}, Entrypoints: map[string]bool{},
 		Images: map[string]image.InspectResponse{}}
@@ -72,7 +72,7 @@ func Read(ctx context.Context, c client.APIClient) (*Host, error) {
 		h.readContainers}
 	for _, read := range parts {
 		if err := read(ctx, c); err != nil {
-			return nil, fmt.Errorf("read the daemon at %s: %w", c.DaemonHost(), err)
+			return nil, fmt.Errorf("query the daemon at %s: %w", c.DaemonHost(), err)
 		}
 	}
 	return h, nil
@@ -139,7 +139,7 @@ func (h *Host) readContainers(ctx context.Context, c client.APIClient) error {
 		return err
 	}
 	if len(list) > containersMax {
-		return fmt.Errorf("it has %d containers, and %d can be read: remove those that have ended", len(list),
+		return fmt.Errorf("the daemon has %d containers, and the limit is %d: remove stopped containers", len(list),
 			containersMax)
 	}
 	for _, summary := range list {
@@ -169,7 +169,7 @@ func Inspect(ctx context.Context, c client.APIClient, id string) (container.Insp
 	one, err := c.ContainerInspect(ctx, id)
 	if err == nil && (one.ContainerJSONBase == nil || one.State == nil || one.Config == nil || one.HostConfig == nil ||
 		one.NetworkSettings == nil) {
-		err = fmt.Errorf("the daemon shows only a part of container %s", id)
+		err = fmt.Errorf("the daemon returned incomplete details for container %s", id)
 	}
 	return one, err
 }

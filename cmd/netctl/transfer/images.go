@@ -80,12 +80,12 @@ func rewriteImage(w io.Writer, saved io.Reader, name string, deleted []string) e
 	out := tar.NewWriter(w)
 	documents, err := copyBlobs(out, tar.NewReader(saved))
 	if err != nil {
-		return fmt.Errorf("copy the image's archive: %w", err)
+		return fmt.Errorf("copy the image archive: %w", err)
 	}
 	var manifests []map[string]any
 	if err := json.Unmarshal(documents["manifest.json"], &manifests); err != nil || len(manifests) == 0 ||
 		manifests[0] == nil {
-		return errors.New("the image's archive has no manifest.json that names an image")
+		return errors.New("the image archive has no valid manifest.json")
 	}
 	manifest := manifests[0]
 	manifest["RepoTags"] = []string{name}
@@ -127,7 +127,7 @@ func copyBlobs(out *tar.Writer, in *tar.Reader) (map[string][]byte, error) {
 		}
 		if json.Valid(begin) {
 			if size += len(begin) + len(h.Name); size > documentsMax {
-				return nil, fmt.Errorf("it has more than %d bytes of JSON", documentsMax)
+				return nil, fmt.Errorf("the archive contains more than %d bytes of JSON", documentsMax)
 			}
 			documents[h.Name] = begin
 		}
@@ -175,7 +175,7 @@ func withLayer(config []byte, digest string) ([]byte, error) {
 	err := decoder.Decode(&fields)
 	rootfs, is := fields["rootfs"].(map[string]any)
 	if err != nil || !is {
-		return nil, errors.New("the image's archive has no configuration that names its layers")
+		return nil, errors.New("the image archive has no image configuration with a list of layers")
 	}
 	layers, _ := rootfs["diff_ids"].([]any)
 	rootfs["diff_ids"] = append(layers, digest)
@@ -236,7 +236,7 @@ func ProgramImage(ctx context.Context, c client.APIClient, program []byte) (stri
 	}
 	answer, err := c.ImageImport(ctx, image.ImportSource{Source: &layer, SourceName: "-"}, name, image.ImportOptions{})
 	if err != nil {
-		return "", fmt.Errorf("make an image of netctl: %w", err)
+		return "", fmt.Errorf("create the netctl helper image: %w", err)
 	}
 	return name, AwaitMessages(answer)
 }

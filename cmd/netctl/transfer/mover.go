@@ -45,7 +45,7 @@ func (a *Mover) TakeBack(ctx context.Context, err error, outcome string) error {
 	var failed []error
 	for _, step := range slices.Backward(a.undo) {
 		if err := Whole(ctx, step.do); err != nil {
-			failed = append(failed, fmt.Errorf("left for you to do: %s: %w", step.what, err))
+			failed = append(failed, fmt.Errorf("rollback failed, complete this step manually: %s: %w", step.what, err))
 		}
 	}
 	if len(failed) > 0 {

@@ -52,15 +52,16 @@ func PlanVolume(r *Report, to *Host, v *volume.Volume) *volume.CreateOptions {
 	there, dir := to.Volume(v.Name), DirectoryOf(v)
 	switch {
 	case there != nil && !sameData(v, there):
-		r.Add(Stays, "volume %s: %s has one of that name with other data: remove that one, if nobody needs it",
+		r.Add(Stays, "volume %s: %s already has a volume with this name and different data: remove that volume if it "+
+			"is not needed",
 			v.Name, to.Name)
 	case there == nil && v.Driver != localDriver:
-		r.Add(Stays, "volume %s: %s does not see it: install its driver %s there, and create the volume with the "+
+		r.Add(Stays, "volume %s does not exist on %s: install the driver %s there, and create the volume with the "+
 			"same options", v.Name, to.Name, v.Driver)
 	case dir != "":
-		r.Add(Same, "volume %s, in place at %s", v.Name, dir)
+		r.Add(Same, "volume %s, reused in place at %s", v.Name, dir)
 	case v.Options["type"] == "tmpfs":
-		r.Add(Differs, "volume %s is in memory, and begins empty", v.Name)
+		r.Add(Differs, "volume %s is a tmpfs, and starts empty", v.Name)
 	default:
 		r.Add(Same, "volume %s, with its driver and options", v.Name)
 	}
@@ -73,8 +74,8 @@ func PlanVolume(r *Report, to *Host, v *volume.Volume) *volume.CreateOptions {
 	if dir != "" && !IsBind(v) {
 		create.DriverOpts = map[string]string{"type": "none", "o": "bind", "device": dir}
 		if strings.HasPrefix(v.Labels["com.docker.compose.version"], "1.") {
-			r.Add(Differs, "volume %s gets options, which docker-compose 1 refuses: give it external: true and its "+
-				"name in the file, or use docker compose", v.Name)
+			r.Add(Differs, "volume %s gets driver options that docker-compose v1 rejects: declare it with external: "+
+				"true and its name in the Compose file, or use docker compose", v.Name)
 		}
 	}
 	return create
@@ -86,7 +87,7 @@ func PlanVolume(r *Report, to *Host, v *volume.Volume) *volume.CreateOptions {
 func (a *Mover) MakeVolumes(ctx context.Context, volumes map[string]volume.CreateOptions, unheld []string,
 	program []byte) error {
 	if err := a.hold(ctx, unheld, program); err != nil {
-		return fmt.Errorf("create the container that holds unused volumes: %w", err)
+		return fmt.Errorf("create the container that protects unused volumes from pruning: %w", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(volumes)) {
 		if _, err := a.To.VolumeCreate(ctx, volumes[name]); err != nil {

@@ -1,5 +1,5 @@
-// Package lbfake is an lb.Driver without a kernel, for tests. It keeps the desired state in memory and refuses the
-// operations that a kernel refuses. It moves no packets.
+// Package lbfake provides an in-memory lb.Driver for tests. It rejects the same operations as a real kernel. It never
+// forwards packets.
 package lbfake
 
 import (

@@ -1,5 +1,5 @@
-// Package lbtest is the test suite that every lb.Driver must pass. Suite always tests the driver's tables. If the
-// driver has a real kernel, it also builds small networks of namespaces and tests them with real packets.
+// Package lbtest is the test suite that every lb.Driver must pass. Suite always tests the state that a driver stores.
+// For a driver that uses the real kernel, it also connects network namespaces and sends real packets.
 package lbtest
 
 import (

@@ -1,4 +1,5 @@
-// Package netfiltertest changes single rules of Shoal's tables, as another version of the program or a user might.
+// Package netfiltertest modifies individual rules in Shoal's nftables tables, to simulate changes by a user or by
+// another version of Shoal.
 package netfiltertest
 
 import (

@@ -1,9 +1,11 @@
-// Package vxlantest is an in-memory kernel for tests that plan and apply overlay/vxlan operations. It refuses what
-// the real kernel refuses: a second link with the same name, a VNI or port in use, a master that is not a bridge, an
-// entry on a missing link, a route on a link that is down or through a gateway that is not on the link. It also has the
-// real kernel's side effects: the other end of a veth pair disappears with the first, tunnels with the namespace of
-// their socket, ports, addresses, entries and routes with their links, and IPv4 addresses with the first of their
-// subnet.
+// Package vxlantest provides an in-memory kernel for tests that plan and apply overlay/vxlan operations.
+//
+// It rejects the same operations as the real kernel: a duplicate link name, a VNI or port in use, a master that is not
+// a bridge, an entry on a missing link, and a route on a link that is down or through an unreachable gateway.
+//
+// It also has the same side effects. Deleting one end of a veth pair deletes the other end. Deleting a namespace
+// deletes the tunnels whose sockets it contains. Deleting a link deletes its ports, addresses, entries and routes.
+// Deleting the primary IPv4 address of a subnet deletes its secondary addresses.
 package vxlantest
 
 import (

@@ -1,5 +1,5 @@
-// Command cli is the newest docker CLI, for the conformance tests: docker's own commands with a small main, because its
-// module has no go.mod from which docker's could be built.
+// Command cli builds the latest docker CLI for the conformance tests. It wraps docker's own commands in a small main
+// function, because the docker/cli module has no go.mod from which the original can be built.
 package main
 
 import (

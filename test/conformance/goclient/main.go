@@ -1,5 +1,5 @@
-// Command goclient uses a swarm with the newest Go client of Docker, as programs do that manage services. It prints
-// what the client returns, and removes what it made. It imports nothing of Shoal.
+// Command goclient manages services with Docker's latest Go client, as third-party tools do. It prints the client's
+// results and removes the objects that it created. It imports no Shoal package.
 package main
 
 import (

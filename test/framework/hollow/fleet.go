@@ -1,5 +1,6 @@
-// Package hollow runs many nodes without kernel and containers in one process. They join, get assignments, report and
-// gossip with the code of real nodes, each from an address of its own; their tasks run as soon as they are assigned.
+// Package hollow simulates many nodes in one process, without kernel networking or containers. Each node has its own
+// address and uses the real code to join, receive assignments, report status and gossip. Tasks are reported as running
+// as soon as they are assigned.
 package hollow
 
 import (

@@ -1,6 +1,5 @@
-// Package need lets a test say which kernel feature or program it cannot do
-// without. A test may be skipped only through this package, and a suite that
-// lists the feature in SHOAL_REQUIRE turns the skip into a failure.
+// Package need lets a test declare a kernel feature or program that it requires. Tests may be skipped only through this
+// package. If a suite lists the feature in SHOAL_REQUIRE, the test fails instead of being skipped.
 package need
 
 import (

@@ -113,7 +113,8 @@ func files(m machine) {
 			mkfifo new/fifo; chown 5:6 new/f; chmod 4751 new/f; touch -d 2001-02-03 new/f; echo v >data/v
 			echo a >anon/a; chown 9 data'
 		d exec web ` + listing + ` >$DIR/before; adopt; test -z "$(s ps -aq)"`)
-	m.want("adopt web >$DIR/out; cat $DIR/out; ! grep sesame $DIR/out", "^web has moved to Shoal", "mounts .*/file of")
+	m.want("adopt web >$DIR/out; cat $DIR/out; ! grep sesame $DIR/out", "^web has moved to Shoal",
+		"mounts the host path .*/file at")
 	m.want("s exec web "+listing+" | diff $DIR/before -; cat $DIR/before; get 8080", "^sesame", "^hello")
 	m.want(`d ps -a --format '{{.Names}} {{.State}}'; d inspect -f '{{.HostConfig.RestartPolicy.Name}}' $(d ps -aq)
 		s inspect -f '{{.HostConfig.RestartPolicy.Name}}' web`, `\Aweb.moved-\w+ exited\nno\nalways\n\z`)
@@ -135,7 +136,7 @@ func failure(m machine) {
 		run --name app --network front -p 8081:80 -v data:/data box:1 \
 			sh -c 'if test -e /data/fail; then rm /data/fail; echo sorry; exit 3; fi; exec httpd -f -h /www'
 		d network connect back app`)
-	m.want("! adopt db", "fixed address 10.201.0.7 .* move app too", "nothing has moved")
+	m.want("! adopt db", "static address 10.201.0.7 .* move app too", "nothing was moved")
 	// Docker 28 loses the MAC address when a failed move reconnects the container.
 	keepsMAC := os.Getenv("SHOAL_DOCKERD") != "forky"
 	for _, way := range []struct{ flag, from, to string }{{"", "d", "s"}, {"--back", "s", "d"}} {
@@ -148,7 +149,7 @@ func failure(m machine) {
 				m.want(on+" exec db ip address", "02:00:00:00:00:07")
 			}
 		}
-		m.want(way.from+" exec app touch /data/fail; ! adopt "+way.flag+" db app", "exit code 3", "nothing has moved")
+		m.want(way.from+" exec app touch /data/fail; ! adopt "+way.flag+" db app", "exit code 3", "nothing was moved")
 		works(way.from)
 		m.want(`test -z "$(`+way.to+` ps -q)"; `+way.to+" logs $("+way.to+" ps -aqf name=app.failed)", "^sorry")
 		m.want("adopt "+way.flag+" db app", "^db has moved", "^app has moved")
@@ -171,11 +172,11 @@ func interrupt(m machine) {
 		m.want(`test -z "$(s ps -q)"`)
 	}
 	healthy()
-	m.want("! adopt --wait 1s sick", "it is not healthy on Shoal", "nothing has moved")
+	m.want("! adopt --wait 1s sick", "the container is not healthy on Shoal", "nothing was moved")
 	healthy()
 	m.want(`: >$DIR/out; $NETCTL -H unix://$SHOAL adopt --dockerd $DIR/d.sock sick >$DIR/out 2>&1 &
 		while kill -0 $! && ! grep -q ^starting $DIR/out; do sleep 0.1; done; kill -HUP $!; wait; cat $DIR/out`,
-		"^interrupted\nnothing has moved")
+		"^interrupted\nnothing was moved")
 	healthy()
 	m.want("d rm -f sick; s rm $(s ps -aq)")
 }
@@ -191,7 +192,7 @@ func all(m machine) {
 		d create --name root --privileged --network host box:1 sleep 600
 		run --name brief --rm box:1 sleep 600
 		d run --name ended box:1 sh -c 'echo result >/out'`)
-	m.want("! adopt --all", "^these stay with dockerd: root, brief$", "privilege +--privileged")
+	m.want("! adopt --all", "^these containers remain on dockerd: root, brief$", "privilege +--privileged")
 	m.want("d ps --format '{{.Names}}' | sort | xargs; s ps --format '{{.Names}}' | sort | xargs",
 		`\Abrief\nlinked one sidecar\n\z`)
 	m.want("s exec linked sh -c 'cat /shared/f; wget -qO- http://first'; s exec sidecar wget -qO- http://127.0.0.1",

@@ -1,3 +1,3 @@
-// Package adopt tests netctl adopt between a real dockerd and a lab's shoald. The dockerd has a data root, a socket and
-// namespaces of its own, and never touches those of the machine.
+// Package adopt tests netctl adopt between a real dockerd and a lab's shoald. The dockerd uses a separate data root,
+// socket and namespaces, and never affects a dockerd that is installed on the machine.
 package adopt

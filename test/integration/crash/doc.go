@@ -1,4 +1,3 @@
-// Package crash has the test that kills a node's network daemon between any two of
-// its changes of the kernel, on a real kernel, and asks the next one to put
-// everything right. It has no code of its own.
+// Package crash tests crash recovery on a real kernel. It kills a node's network daemon between any two kernel changes,
+// and checks that the next daemon reconciles the state. The package contains only tests.
 package crash

@@ -1,3 +1,3 @@
-// Package damage damages the files of a running node, one way after the other, and
-// holds what the node does then against the table of files in docs/internals/state-on-disk.md.
+// Package damage corrupts the files of a running node in several ways, and checks that the node reacts as the
+// documented table of on-disk files describes.
 package damage

@@ -1,4 +1,4 @@
-// Package limits holds the tests that whatever the API accepts can be stored, planned,
-// shown and removed: the real validation, log entries, store, planners and dispatcher,
-// with a node that does what it is told. It owns no code of the product.
+// Package limits tests that every object that the API accepts can be stored, planned, displayed and removed. The tests
+// use the real validation, log entries, store, planners and dispatcher with a simulated node. The package contains no
+// product code.
 package limits

@@ -1,4 +1,4 @@
-// Package ports has the tests that send real packets to the published ports of a node whose programs (overlay/fastpath)
-// decide about new connections. They need no containers, so they also run under Debian's kernel. It has no code of its
-// own.
+// Package ports sends real packets to published ports whose new connections are load balanced by the eBPF datapath
+// (overlay/fastpath). The tests need no containers, so they also run on Debian's kernel. The package contains only
+// tests.
 package ports

@@ -1,6 +1,6 @@
-// Package powercut cuts the power of a lab's hosts while they are written to, throws
-// away what was not synced, and counts what was acknowledged and is missing after they
-// have started again by themselves. It needs a lab whose hosts have disks of their own.
+// Package powercut simulates a power failure of a lab's hosts during writes and discards all unsynced data. After the
+// hosts have restarted, it counts the acknowledged writes that were lost. It requires a lab in which each host has its
+// own disk.
 package powercut
 
 import (

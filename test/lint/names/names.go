@@ -1,7 +1,6 @@
-// Package names finds every struct of the module that is written or read as JSON: in the
-// log, in snapshots, between nodes, on disk, in what is shown. Its tests hold their names
-// against those that were promised, and so flags, labels, metrics and files on disk. It
-// changes nothing.
+// Package names finds every struct in the module that is encoded or decoded as JSON: in the Raft log, in snapshots,
+// between nodes, on disk and in command output. Its tests check that released JSON fields, flags, labels, metrics and
+// file names have not changed. The package modifies nothing.
 package names
 
 import (

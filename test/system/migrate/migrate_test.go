@@ -108,8 +108,8 @@ func report(s site, _ []target) {
 	const versions = `d 1 service inspect -f '{{.Version.Index}}' $(d 1 service ls -q)
 		s 1 network ls -q; s 1 image ls -q`
 	before, began := s.want(versions), time.Now()
-	out := s.want("migrate", "^shop_db moves to Shoal", "^once stays with dockerd\n +stays +it is a job",
-		"^tuned stays with dockerd\n +stays +sysctl 'vm.max_map_count' is not allowed", "h3, with the labels disk",
+	out := s.want("migrate", "^shop_db moves to Shoal", "^once stays on dockerd\n +stays +the service is a job",
+		"^tuned stays on dockerd\n +stays +sysctl 'vm.max_map_count' is not allowed", "h3, with the labels disk",
 		"shares network shop_back with shop_api, shop_worker", "becomes node.hostname==h2", "same +secret spare")
 	s.Logf("the report: %s\n%s", load.Round(time.Since(began)), out)
 	if s.want(versions) != before || strings.Contains(out, "in-the-environment") {
@@ -117,7 +117,7 @@ func report(s site, _ []target) {
 	}
 	s.want(`test -z "$(s 1 service ls -q; s 1 secret ls -q)"`)
 	s.want("migrate shop_api", "shares network shop_back with shop_db, shop_worker on dockerd")
-	s.want("! migrate --apply shop_web once", "nothing has moved, because these cannot: once")
+	s.want("! migrate --apply shop_web once", "nothing was moved, because these services cannot be moved: once")
 }
 
 // failure moves a service with data that does not run on Shoal, together with one that does. Then it interrupts a move.
@@ -127,13 +127,14 @@ func failure(s site, targets []target) {
 	s.eventually("picky runs", "in_d picky cat /v/runs", `\Arun\n\z`)
 	s.underLoad("a move that fails", targets[:1], func() {
 		s.want("! migrate --apply --wait "+labtest.Within(20*time.Second).String()+" picky shop_web",
-			"start picky: .*0 of 1 tasks run on Shoal: .*exit", "^with dockerd as before: picky, shop_web")
+			"start picky: .*0 of 1 tasks are running on Shoal: .*exit",
+			"^rolled back, these services remain on dockerd: picky, shop_web")
 	})
 	s.want("in_d picky cat /v/runs; d 1 service rm picky; s 1 service rm picky", `\Arun\nrun\n`)
 	s.underLoad("a move that is interrupted", targets[:1], func() {
 		s.want(`: >$DIR/out; $MIGRATE --apply shop_web >$DIR/out 2>&1 &
 			while kill -0 $! && ! grep -q '^stopping shop_web' $DIR/out; do sleep 0.05; done
-			kill -HUP $!; wait; cat $DIR/out`, "^interrupted\nwith dockerd as before: shop_web")
+			kill -HUP $!; wait; cat $DIR/out`, "^interrupted\nrolled back, these services remain on dockerd: shop_web")
 	})
 	s.eventually("all is as before", "d"+replicas+"; s"+replicas, allRun, "^shop_web 0/0$")
 }
@@ -162,8 +163,8 @@ func forth(s site, targets []target) {
 	s.underLoad("one service moves", targets[:2], func() { s.logSteps(s.want("migrate --apply shop_web")) })
 	s.want("in_d shop_worker wget -qO- http://10.91.0.2:8080; in_s shop_web /whoami get http://10.91.0.3:8083")
 	s.underLoad("all others move", targets, func() {
-		s.logSteps(s.want("! migrate --apply", "^shop_web is with Shoal already",
-			"^these have not moved: once, tuned$"))
+		s.logSteps(s.want("! migrate --apply", "^shop_web is already on Shoal",
+			"^these services were not moved: once, tuned$"))
 	})
 	works(s, "s", "2")
 	s.eventually("dockerd runs nothing", "d"+replicas, noneRuns)
@@ -203,8 +204,8 @@ func again(s site, _ []target) {
 		echo late | d 1 secret create late -; d 1 node update --availability drain h1`)
 	s.eventually("h1 has no task", `test -z "$(d 1 ps -qf label=com.docker.swarm.service.name)"
 		d 1 service ps -f desired-state=running --format '{{.CurrentState}}' shop_mesh | grep -c ^Running`, "^2$")
-	s.want("migrate --apply", "h1 is drained, also on Shoal", "^copying the secrets late$",
-		"config page, which Shoal has", "secret blob, which Shoal has")
+	s.want("migrate --apply", "h1 is drained, and will also be drained on Shoal", "^copying the secrets late$",
+		"config page, which already exists on Shoal", "secret blob, which already exists on Shoal")
 	s.want("for h in 3 2 1; do d $h swarm leave --force; done")
 	s.want(`busybox wget -qO- http://10.91.0.3:8083 | cmp - $DIR/page; busybox wget -qO- http://10.91.0.1:8082
 		s 1 service update -q --secret-add late shop_worker; in_s shop_worker cat /run/secrets/late`, "^late$")

@@ -1,2 +1,2 @@
-// Package demo holds the script of "make demo" and its runner. It has no Go code but their tests.
+// Package demo contains the script of "make demo" and its runner. Its only Go code is their tests.
 package demo

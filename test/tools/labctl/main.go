@@ -1,5 +1,5 @@
-// Command labctl creates, disturbs, heals and removes a lab of hosts on this machine. Its only state is the lab's
-// directory.
+// Command labctl creates and removes a lab of simulated hosts on this machine, and injects and clears faults. It stores
+// state only in the lab's directory.
 package main
 
 import (

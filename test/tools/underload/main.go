@@ -1,6 +1,5 @@
-// Command underload runs a command while it sends requests to a service of whoami tasks. It prints how long it took
-// until the service was whole again, and the requests that failed until then and afterwards. Its exit status is that of
-// the command.
+// Command underload runs a command while it sends requests to a whoami service. It prints how long the service took to
+// recover, and how many requests failed before and after the recovery. It exits with the status of the command.
 package main
 
 import (

@@ -1,7 +1,6 @@
-// Command unknownpeers plays peers without a certificate against the control ports of a
-// cluster: requests to /join whose bodies never end, or connections that say nothing and
-// are replaced as soon as they are thrown out. It ends by itself. It knows no secret and
-// changes nothing.
+// Command unknownpeers simulates unauthenticated peers on the control ports of a cluster. It sends /join requests with
+// bodies that never end, or opens idle connections and reopens them when they are closed. It exits by itself, uses no
+// credentials, and changes nothing.
 package main
 
 import (
