@@ -59,7 +59,7 @@ func (s *Store) makeFiles(ctx context.Context, r *Record, create func(context.Co
 		User: asked.User, Groups: asked.Groups, WorkingDir: asked.Dir, TTY: asked.TTY, OpenStdin: asked.OpenStdin,
 		ReadOnly: asked.ReadOnly, StopSignal: asked.StopSignal, LogPath: filepath.Join(s.dir(r.ID), "log"),
 	}
-	spec.DiskBytes, _ = diskBytes(r.Request.Host) // CheckOptions has accepted it
+	spec.DiskBytes, _ = diskBytes(r.Request.Host) // checkOptions has accepted it
 	err := create(ctx, spec)
 	if api.KindOf(err) == api.Invalid && (spec.User != "" || len(spec.Groups) > 0) {
 		spec.User, spec.Groups = "", nil // docker cp may bring them before the start

@@ -49,11 +49,11 @@ func (w *Request) Customize(c *runtime.Container) {
 	if h.ShmSize != runtime.DefaultShmBytes { // inspect shows it, and programs send that back
 		c.ShmBytes = h.ShmSize
 	}
-	c.DiskBytes, _ = diskBytes(h) // CheckOptions has accepted it
+	c.DiskBytes, _ = diskBytes(h) // checkOptions has accepted it
 }
 
-// CheckOptions refuses the options of Customize that this node cannot carry out. The devices need not be there yet.
-func (w *Request) CheckOptions() error {
+// checkOptions refuses the options of Customize that this node cannot carry out. The devices need not be there yet.
+func (w *Request) checkOptions() error {
 	if _, err := diskBytes(w.Host); err != nil {
 		return err
 	}
@@ -86,6 +86,9 @@ func diskBytes(h *container.HostConfig) (size int64, err error) {
 // Update changes the limits of a container at once, and for its next starts. Limits that are 0 stay as they are.
 func (s *Store) Update(ctx context.Context, id string, change container.Resources,
 	policy container.RestartPolicy) error {
+	if err := checkSupported(&container.Config{}, &container.HostConfig{Resources: change}); err != nil {
+		return err
+	}
 	e, err := s.find(id)
 	if err != nil {
 		return err
@@ -98,13 +101,13 @@ func (s *Store) Update(ctx context.Context, id string, change container.Resource
 	}
 	host.Resources = updated(host.Resources, &change)
 	host.RestartPolicy = cmp.Or(policy, host.RestartPolicy)
-	if err := cmp.Or(CheckLimits(&host), CheckRestartPolicy(&host)); err != nil {
+	if err := cmp.Or(checkLimits(&host), checkRestartPolicy(&host)); err != nil {
 		return err
 	}
 	if err := s.cfg.Runtime.UpdateLimits(ctx, id, runtimeLimits(&host)); err != nil {
 		return err
 	}
-	if err := s.change(e, func(r *Record) { r.Request.Host, r.Request.Limits = &host, LimitsOf(&host) }); err != nil {
+	if err := s.change(e, func(r *Record) { r.Request.Host, r.Request.Limits = &host, limitsOf(&host) }); err != nil {
 		return err
 	}
 	s.emit(ctx, events.ActionUpdate, id, nil)
@@ -153,7 +156,7 @@ func differs[T any](has, asked []T) bool { return len(asked) > 0 && !reflect.Dee
 
 // runtimeLimits returns all limits of a container.
 func runtimeLimits(h *container.HostConfig) runtime.Limits {
-	common := LimitsOf(h)
+	common := limitsOf(h)
 	return runtime.Limits{
 		NanoCPUs: h.NanoCPUs, MemoryBytes: h.Memory, Pids: common.Limits.Pids, SwapBytes: common.SwapBytes,
 		ReservedBytes: h.MemoryReservation, CPUShares: h.CPUShares, CPUPeriod: h.CPUPeriod, CPUQuota: h.CPUQuota,
@@ -185,8 +188,8 @@ func diskLimits(r *container.Resources) (limits []runtime.DiskLimit) {
 // minMemory is the least limit on memory, in bytes. runc itself needs some to start a container.
 const minMemory = 4 << 20
 
-// CheckLimits refuses limits that this node cannot enforce, or that contradict each other.
-func CheckLimits(h *container.HostConfig) error {
+// checkLimits refuses limits that this node cannot enforce, or that contradict each other.
+func checkLimits(h *container.HostConfig) error {
 	processors := goruntime.NumCPU()
 	switch {
 	case h.NanoCPUs < 0 || h.NanoCPUs > int64(processors)*1e9:
@@ -204,8 +207,8 @@ func CheckLimits(h *container.HostConfig) error {
 	return runtimeLimits(h).Validate()
 }
 
-// LimitsOf returns the limits that a client wants for a container.
-func LimitsOf(h *container.HostConfig) *swarm.ResourceRequirements {
+// limitsOf returns the limits that a client wants for a container.
+func limitsOf(h *container.HostConfig) *swarm.ResourceRequirements {
 	l := &swarm.Limit{NanoCPUs: h.NanoCPUs, MemoryBytes: h.Memory}
 	if h.PidsLimit != nil && *h.PidsLimit > 0 {
 		l.Pids = *h.PidsLimit

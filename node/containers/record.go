@@ -9,28 +9,11 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/internal/durable"
 	"shoal/node/runtime"
 )
-
-// Request is a client's request for a container.
-type Request struct {
-	Name   string // "" for a generated name
-	Spec   swarm.ContainerSpec
-	Limits *swarm.ResourceRequirements
-	// LogDriver says what is kept of the container's output, nil for the node's default.
-	LogDriver *swarm.Driver `json:",omitempty"`
-	Networks  []Network
-	// AutoRemove removes the container when it has exited. StdinOnce closes its standard input when the input of the
-	// first client ends.
-	AutoRemove, StdinOnce bool
-	// Config and Host are what the client sent, for docker inspect.
-	Config *container.Config
-	Host   *container.HostConfig
-}
 
 // Network is a container's place on a network. Its Target is SharePrefix and another container if it has that one's.
 type Network struct {

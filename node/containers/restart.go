@@ -27,8 +27,8 @@ func nextPause(last, ran time.Duration) time.Duration {
 	return min(max(2*last, pauseMin), pauseMax)
 }
 
-// CheckRestartPolicy refuses a restart policy that a container cannot have.
-func CheckRestartPolicy(h *container.HostConfig) error {
+// checkRestartPolicy refuses a restart policy that a container cannot have.
+func checkRestartPolicy(h *container.HostConfig) error {
 	p := h.RestartPolicy
 	p.Name = cmp.Or(p.Name, container.RestartPolicyDisabled)
 	if err := container.ValidateRestartPolicy(p); err != nil {

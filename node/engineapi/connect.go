@@ -8,6 +8,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
+	"shoal/node/containers"
 	"shoal/node/runtime"
 )
 
@@ -16,7 +17,7 @@ func (a *API) connectNetwork(w http.ResponseWriter, r *http.Request, vars map[st
 	if err := wire.ReadJSON(r, &req); err != nil {
 		return err
 	}
-	to, err := attachmentOf(vars["id"], req.EndpointConfig)
+	to, err := containers.NewNetwork(vars["id"], req.EndpointConfig)
 	if err != nil {
 		return err
 	}

@@ -86,18 +86,10 @@ func (a *API) updateContainer(w http.ResponseWriter, r *http.Request, vars map[s
 			"--limit-cpu, --limit-memory or --limit-pids changes those of %s", c.Name,
 			c.Labels[runtime.LabelServiceName])
 	}
-	if err := checkUpdate(&req); err != nil {
-		return err
-	}
 	if err := a.cfg.Serviceless.Update(r.Context(), c.ID, req.Resources, req.RestartPolicy); err != nil {
 		return err
 	}
 	return wire.WriteJSON(w, http.StatusOK, container.UpdateResponse{Warnings: []string{}})
-}
-
-// checkUpdate refuses the limits that a container cannot be created with either.
-func checkUpdate(req *container.UpdateConfig) error {
-	return checkSupported(&container.Config{}, &container.HostConfig{Resources: req.Resources})
 }
 
 // pruneContainers removes the containers that do not run, those of ended tasks too.

@@ -42,7 +42,7 @@ func asked(change func(*container.CreateRequest)) container.CreateRequest {
 
 func TestRequestOf(t *testing.T) {
 	seconds, pids := 3, int64(7)
-	w, err := requestOf("/box", asked(func(r *container.CreateRequest) {
+	w, err := containers.NewRequest("/box", asked(func(r *container.CreateRequest) {
 		r.Entrypoint, r.Cmd, r.Env, r.User, r.WorkingDir, r.StopTimeout = []string{"/p"}, []string{
 			"a"}, []string{"A=1"}, "anna", "/w", &seconds
 		r.Tty, r.OpenStdin, r.StdinOnce, r.Volumes = true, true, true, map[string]struct{}{"/anon": {}}
@@ -87,7 +87,7 @@ func TestRequestOf(t *testing.T) {
 	) {
 		t.Errorf("mounts %q", mounts)
 	}
-	cleared, err := requestOf("",
+	cleared, err := containers.NewRequest("",
 		asked(func(r *container.CreateRequest) { r.Entrypoint, r.Cmd = []string{""}, []string{"sh", "-c"} }))
 	if err != nil || !slices.Equal(cleared.Spec.Command, []string{"sh", "-c"}) || cleared.Spec.Args != nil {
 		t.Errorf("without the image's entry point: %+v %v", cleared.Spec, err)
@@ -126,7 +126,7 @@ func TestRequestRefusals(t *testing.T) {
 			}}
 		},
 	} {
-		if _, err := requestOf("", asked(change)); api.KindOf(err) != api.Invalid ||
+		if _, err := containers.NewRequest("", asked(change)); api.KindOf(err) != api.Invalid ||
 			!strings.Contains(err.Error(), text) {
 			t.Errorf("%q: %v", text, err)
 		}

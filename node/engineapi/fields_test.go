@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"shoal/control/api/apitest"
+	"shoal/node/containers"
 	"shoal/node/runtime"
 )
 
@@ -73,7 +74,7 @@ func TestContainerFields(t *testing.T) {
 // runOf returns what becomes of a container, as JSON, or why it is refused.
 func runOf(t *testing.T, change func(*container.CreateRequest)) string {
 	t.Helper()
-	w, err := requestOf("box", asked(func(r *container.CreateRequest) {
+	w, err := containers.NewRequest("box", asked(func(r *container.CreateRequest) {
 		r.HostConfig.Binds = []string{"data:/data"}
 		change(r)
 	}))

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/node/containers"
 )
 
 // TestStopSignal: docker stop and docker restart send the signal that the user names, to a paused container too.
@@ -132,28 +133,9 @@ func TestServiceIsNoContainer(t *testing.T) {
 	}
 }
 
-func TestPrivilegesOf(t *testing.T) {
-	for option, want := range map[string]swarm.Privileges{
-		"no-new-privileges": {NoNewPrivileges: true}, "no-new-privileges:true": {NoNewPrivileges: true},
-		"seccomp=unconfined":  {Seccomp: &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined}},
-		"apparmor=unconfined": {AppArmor: &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled}},
-	} {
-		got, err := privilegesOf([]string{option})
-		if err != nil || got.NoNewPrivileges != want.NoNewPrivileges || (got.Seccomp == nil) != (want.Seccomp == nil) ||
-			(got.AppArmor == nil) != (want.AppArmor == nil) {
-			t.Errorf("%s: %+v %v", option, got, err)
-		}
-	}
-	for _, option := range []string{"seccomp=", "apparmor=mine", "label=level:s0", "odd"} {
-		if _, err := privilegesOf([]string{option}); api.KindOf(err) != api.Invalid {
-			t.Errorf("%s: %v", option, err)
-		}
-	}
-}
-
 // TestLimitsOfRequests: numbers that mean something special.
 func TestLimitsOfRequests(t *testing.T) {
-	w, err := requestOf("", asked(func(r *container.CreateRequest) {
+	w, err := containers.NewRequest("", asked(func(r *container.CreateRequest) {
 		r.StopTimeout = new(-1)
 		r.HostConfig.Memory, r.HostConfig.MemorySwap = 1<<26, 3<<26
 	}))
@@ -169,7 +151,7 @@ func TestLimitsOfRequests(t *testing.T) {
 		"CPUs available":                 func(h *container.HostConfig) { h.NanoCPUs = 1e15 },
 		"at most 1000 is allowed":        func(h *container.HostConfig) { h.OomScoreAdj = 2000 },
 	} {
-		_, err := requestOf("", asked(func(r *container.CreateRequest) { change(r.HostConfig) }))
+		_, err := containers.NewRequest("", asked(func(r *container.CreateRequest) { change(r.HostConfig) }))
 		if api.KindOf(err) != api.Invalid || !strings.Contains(err.Error(), text) {
 			t.Errorf("%q: %v", text, err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api/validate"
+	"shoal/node/containers"
 )
 
 // TestPrivileged: its capabilities say so to the planner of networks, and a profile that it names still counts.
@@ -20,7 +21,7 @@ func TestPrivileged(t *testing.T) {
 		"label=disable": swarm.SeccompModeUnconfined, "seccomp=builtin": swarm.SeccompModeDefault,
 		`seccomp:{"defaultAction":"SCMP_ACT_LOG"}`: swarm.SeccompModeCustom,
 	} {
-		w, err := requestOf("", asked(func(r *container.CreateRequest) {
+		w, err := containers.NewRequest("", asked(func(r *container.CreateRequest) {
 			r.HostConfig.Privileged, r.HostConfig.SecurityOpt = true, []string{option}
 		}))
 		if err != nil {

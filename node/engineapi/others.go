@@ -53,7 +53,7 @@ func (a *API) takeVolumes(ctx context.Context, w *containers.Request) error {
 	if len(w.Host.VolumesFrom) == 0 {
 		return nil
 	}
-	mounts, err := mountsOf(&container.Config{}, w.Host)
+	mounts, err := containers.MountsOf(&container.Config{}, w.Host)
 	if err != nil {
 		return err
 	}

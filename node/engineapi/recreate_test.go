@@ -16,7 +16,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api/apitest"
-	"shoal/control/api/labels"
 	"shoal/node/runtime"
 )
 
@@ -196,7 +195,7 @@ func TestCopyOfTask(t *testing.T) {
 	task := h.tasks["t1"]
 	task.NetworksAttachments[0].Network.ID, task.NetworksAttachments[0].Network.Spec.Name = openID, "open"
 	mesh := swarm.NetworkAttachment{Network: swarm.Network{ID: "mesh"}}
-	mesh.Network.Spec.Name, mesh.Network.Spec.Ingress = ingressNetwork, true
+	mesh.Network.Spec.Name, mesh.Network.Spec.Ingress = "ingress", true
 	task.NetworksAttachments = append(task.NetworksAttachments, mesh)
 	task.Spec.ContainerSpec.Mounts[0].Source = "data-{{.Task.Slot}}"
 	c := h.inspect("", "shop.1.t1")
@@ -214,7 +213,7 @@ func TestCopyOfTask(t *testing.T) {
 	}
 	copied.Name, copied.Config.Labels = c.Name, c.Config.Labels
 	copied.HostConfig.NetworkMode = c.HostConfig.NetworkMode
-	delete(c.NetworkSettings.Networks, ingressNetwork)
+	delete(c.NetworkSettings.Networks, "ingress")
 	if old, now := lasting(t, c), lasting(t, copied); old != now {
 		t.Error(firstDifference(old, now))
 	}
@@ -243,18 +242,5 @@ func TestRenameAsShown(t *testing.T) {
 	h.posted("/containers/box/rename?name="+h.inspect("", "box").Name+"-old", nil)
 	if c := h.inspect("", "box-old"); c.Name != "/box-old" {
 		t.Errorf("it is called %s", c.Name)
-	}
-}
-
-// TestImageLabels: a label of Shoal that the container has from its image is nothing that a client asks for.
-func TestImageLabels(t *testing.T) {
-	image := map[string]string{labels.Ready: "started", "a": "1"}
-	for _, c := range []struct{ labels, own map[string]string }{
-		{map[string]string{labels.Ready: "started", "b": "2"}, map[string]string{"b": "2"}},
-		{map[string]string{labels.Ready: "never", "a": "1"}, map[string]string{labels.Ready: "never"}},
-	} {
-		if got := ownLabels(c.labels, image); fmt.Sprint(got) != fmt.Sprint(c.own) {
-			t.Errorf("%v: %v", c.labels, got)
-		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	dockervolume "github.com/moby/moby/api/types/volume"
 
+	"shoal/node/containers"
 	"shoal/node/volume"
 )
 
@@ -134,7 +135,7 @@ func TestPruneVolumes(t *testing.T) {
 }
 
 func TestMountsOfAContainer(t *testing.T) {
-	w, err := requestOf("", asked(func(r *container.CreateRequest) {
+	w, err := containers.NewRequest("", asked(func(r *container.CreateRequest) {
 		r.HostConfig.VolumeDriver = "shelf"
 		r.HostConfig.Binds = []string{"data:/v:nocopy,ro", "/host:/b:cached"}
 		r.HostConfig.Tmpfs = map[string]string{"/t": "size=1m,mode=1770,uid=7,exec,ro"}
@@ -165,7 +166,7 @@ func TestMountsOfAContainer(t *testing.T) {
 			r.HostConfig.Mounts = []mount.Mount{{Type: mount.TypeTmpfs, Target: "/"}}
 		},
 	} {
-		if _, err := requestOf("", asked(change)); err == nil || !strings.Contains(err.Error(), text) {
+		if _, err := containers.NewRequest("", asked(change)); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("%v, not %s", err, text)
 		}
 	}

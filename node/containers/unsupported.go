@@ -1,15 +1,12 @@
-package engineapi
+package containers
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/api/validate"
 )
 
 // unsupported is something that a client asks for and that a container outside services cannot have. why names the
@@ -19,7 +16,8 @@ type unsupported struct {
 	why   string
 }
 
-// checkSupported returns an error for the first unsupported option of a request. docs/reference/docker-commands.md lists all of them.
+// checkSupported returns an error for the first unsupported option of a request.
+// docs/reference/docker-commands.md lists all of them.
 func checkSupported(c *container.Config, h *container.HostConfig) error {
 	for _, no := range slices.Concat(unsupportedInNetwork(c, h), unsupportedPrivileges(c, h),
 		unsupportedLimits(&h.Resources)) {
@@ -65,46 +63,12 @@ func unsupportedLimits(r *container.Resources) []unsupported {
 	}
 }
 
-// privilegesOf reads --security-opt, whose options are NAME=VALUE, or NAME:VALUE as people once wrote them.
-func privilegesOf(options []string) (*swarm.Privileges, error) {
-	if len(options) == 0 {
-		return nil, nil
-	}
-	p := &swarm.Privileges{}
-	for _, option := range options {
-		if at := strings.IndexAny(option, "=:"); at >= 0 {
-			option = option[:at] + "=" + option[at+1:]
-		}
-		name, value, _ := strings.Cut(option, "=")
-		switch option {
-		case "no-new-privileges", "no-new-privileges=true":
-			p.NoNewPrivileges = true
-		case "no-new-privileges=false":
-			p.NoNewPrivileges = false
-		case "seccomp=unconfined":
-			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined}
-		case "apparmor=unconfined":
-			p.AppArmor = &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled}
-		case "seccomp=builtin":
-			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeDefault}
-		case "label=disable": // as it is anyway
-		default:
-			if name != "seccomp" || value == "" {
-				return nil, api.Errorf(api.Invalid, "--security-opt %s is not supported with that value: there are "+
-					"no-new-privileges, seccomp, systempaths=unconfined, apparmor=unconfined and label=disable", name)
-			}
-			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte(value)}
+// setsNetwork reports whether one of the sysctls belongs to the network namespace.
+func setsNetwork(sysctls map[string]string) bool {
+	for key := range sysctls {
+		if strings.HasPrefix(key, "net.") || strings.HasPrefix(key, "net/") {
+			return true
 		}
 	}
-	return p, nil
-}
-
-// makePrivileged gives a container all capabilities, and lifts the confinement that it has not asked for by name.
-// Whoever plans its network sees by the capabilities that it can change its own routes.
-func makePrivileged(spec *swarm.ContainerSpec) {
-	spec.CapabilityAdd = append([]string{validate.AllCapabilities}, spec.CapabilityAdd...)
-	p := cmp.Or(spec.Privileges, &swarm.Privileges{})
-	p.Seccomp = cmp.Or(p.Seccomp, &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined})
-	p.AppArmor = &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled}
-	spec.Privileges = p
+	return false
 }

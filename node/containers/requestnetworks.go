@@ -1,9 +1,10 @@
-package engineapi
+package containers
 
 import (
 	"cmp"
 	"maps"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -13,12 +14,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/node/containers"
 )
 
 // networksOf returns the networks of the request, each with what the client chooses there. The network that the network
 // mode names comes first. Some clients leave the mode out and name their networks only as endpoints.
-func networksOf(req container.CreateRequest) (out []containers.Network, err error) {
+func networksOf(req container.CreateRequest) (out []Network, err error) {
 	mode, ends := string(req.HostConfig.NetworkMode), map[string]*network.EndpointSettings{}
 	if req.NetworkingConfig != nil {
 		maps.Copy(ends, req.NetworkingConfig.EndpointsConfig)
@@ -44,7 +44,7 @@ func networksOf(req container.CreateRequest) (out []containers.Network, err erro
 	}
 	var configs []swarm.NetworkAttachmentConfig
 	for _, name := range append([]string{mode}, slices.DeleteFunc(names, func(n string) bool { return n == mode })...) {
-		at, err := attachmentOf(name, ends[name])
+		at, err := NewNetwork(name, ends[name])
 		if err != nil {
 			return nil, err
 		}
@@ -55,7 +55,8 @@ func networksOf(req container.CreateRequest) (out []containers.Network, err erro
 	return out, err
 }
 
-func attachmentOf(name string, e *network.EndpointSettings) (at containers.Network, err error) {
+// NewNetwork validates and converts a client's settings for one network. e may be nil.
+func NewNetwork(name string, e *network.EndpointSettings) (at Network, err error) {
 	at.Target = name
 	if e == nil {
 		return at, nil
@@ -99,9 +100,35 @@ func unsupportedInNetwork(c *container.Config, h *container.HostConfig) []unsupp
 
 // networkWarnings returns a warning if the client publishes ports of a container that has no address of its own.
 func networkWarnings(h *container.HostConfig) []string {
-	if h == nil || len(h.PortBindings) == 0 && !h.PublishAllPorts || !h.NetworkMode.IsHost() &&
-		!h.NetworkMode.IsNone() {
+	if len(h.PortBindings) == 0 && !h.PublishAllPorts || !h.NetworkMode.IsHost() && !h.NetworkMode.IsNone() {
 		return nil
 	}
 	return []string{"Published ports are discarded when using " + string(h.NetworkMode) + " network mode"}
 }
+
+// checkEndpointOptions rejects sysctls of an interface that the kernel does not have.
+func checkEndpointOptions(options map[string]string) error {
+	sysctls, err := api.EndpointSysctls(options, "lo")
+	for _, key := range slices.Sorted(maps.Keys(sysctls)) {
+		if _, err := os.Stat("/proc/sys/" + strings.ReplaceAll(key, ".", "/")); err != nil {
+			return api.Errorf(api.Invalid, "driver option %s: this kernel has no sysctl %s", api.EndpointSysctlsOption,
+				strings.Replace(key, ".lo.", ".IFNAME.", 1))
+		}
+	}
+	return err
+}
+
+// endpointWarnings names the driver options that have no effect. Docker stores and ignores them too.
+func endpointWarnings(networks []Network) (warnings []string) {
+	for _, n := range networks {
+		for _, name := range slices.Sorted(maps.Keys(n.DriverOpts)) {
+			if name != api.InterfaceNameOption && name != api.EndpointSysctlsOption {
+				warnings = append(warnings, "driver option "+name+" on network "+n.Target+" has no effect")
+			}
+		}
+	}
+	return warnings
+}
+
+// shortID is the length of an abbreviated ID.
+const shortID = 12

@@ -1,4 +1,4 @@
-package engineapi
+package containers
 
 import (
 	"maps"

@@ -1,0 +1,55 @@
+package containers
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/api/validate"
+)
+
+// privilegesOf reads --security-opt, whose options are NAME=VALUE, or NAME:VALUE as people once wrote them.
+func privilegesOf(options []string) (*swarm.Privileges, error) {
+	if len(options) == 0 {
+		return nil, nil
+	}
+	p := &swarm.Privileges{}
+	for _, option := range options {
+		if at := strings.IndexAny(option, "=:"); at >= 0 {
+			option = option[:at] + "=" + option[at+1:]
+		}
+		name, value, _ := strings.Cut(option, "=")
+		switch option {
+		case "no-new-privileges", "no-new-privileges=true":
+			p.NoNewPrivileges = true
+		case "no-new-privileges=false":
+			p.NoNewPrivileges = false
+		case "seccomp=unconfined":
+			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined}
+		case "apparmor=unconfined":
+			p.AppArmor = &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled}
+		case "seccomp=builtin":
+			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeDefault}
+		case "label=disable": // as it is anyway
+		default:
+			if name != "seccomp" || value == "" {
+				return nil, api.Errorf(api.Invalid, "--security-opt %s is not supported with that value: there are "+
+					"no-new-privileges, seccomp, systempaths=unconfined, apparmor=unconfined and label=disable", name)
+			}
+			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte(value)}
+		}
+	}
+	return p, nil
+}
+
+// makePrivileged gives a container all capabilities, and lifts the confinement that it has not asked for by name.
+// Whoever plans its network sees by the capabilities that it can change its own routes.
+func makePrivileged(spec *swarm.ContainerSpec) {
+	spec.CapabilityAdd = append([]string{validate.AllCapabilities}, spec.CapabilityAdd...)
+	p := cmp.Or(spec.Privileges, &swarm.Privileges{})
+	p.Seccomp = cmp.Or(p.Seccomp, &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined})
+	p.AppArmor = &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled}
+	spec.Privileges = p
+}
