@@ -6,13 +6,10 @@ package engineapi
 import (
 	"context"
 	"net/http"
-	"time"
 
 	"github.com/moby/moby/api/types/build"
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/agent"
 	"shoal/node/containers"
@@ -21,17 +18,8 @@ import (
 	"shoal/node/volume"
 )
 
-// Tasks knows the tasks of this node. *agent.Agent implements it.
-type Tasks interface {
-	// Task returns the last assigned version of a task, nil for an unknown one.
-	Task(taskID string) *api.Task
-	Status(taskID string) (status swarm.TaskStatus, known bool)
-	// Health returns the health of a task, nil without a health check.
-	Health(taskID string) *container.Health
-	// Stop stops the container of a service's task once no node sends new clients to it. signal is "" for the
-	// container's own stop signal.
-	Stop(ctx context.Context, taskID, signal string, grace time.Duration) error
-}
+// Tasks knows the tasks of this node.
+type Tasks = containers.Tasks
 
 // Config of the API. All fields are required unless they say otherwise.
 type Config struct {
@@ -58,6 +46,7 @@ type Config struct {
 // API serves the node's routes.
 type API struct {
 	cfg       Config
+	catalog   containers.Catalog
 	execs     *execs
 	followers followers
 	// starts has an entry for each program that is being started for a client.
@@ -67,6 +56,7 @@ type API struct {
 // New returns the API.
 func New(cfg Config) *API {
 	return &API{cfg: cfg, execs: newExecs(), starts: make(chan struct{}, startsMax),
+		catalog:   containers.Catalog{Runtime: cfg.Runtime, Standalone: cfg.Serviceless, Tasks: cfg.Tasks},
 		followers: followers{done: map[chan struct{}]follower{}}}
 }
 

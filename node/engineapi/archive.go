@@ -35,7 +35,7 @@ func (a *API) withFiles(r *http.Request, ref string, use func(runtime.Status, ru
 		return err
 	}
 	at := runtime.FilePath{Container: c.ID, Path: path}
-	if _, own := a.record(c.ID); own && c.State != runtime.Running {
+	if _, own := a.catalog.Record(c.ID); own && c.State != runtime.Running {
 		mounts, release, err := a.cfg.Serviceless.MountFiles(r.Context(), c.ID)
 		if err != nil {
 			return err

@@ -51,7 +51,7 @@ func (a *API) openAttach(r *http.Request, ref string) (s *attachSession, c runti
 	if s.keys, err = detachKeys(r.URL.Query().Get("detachKeys")); err != nil {
 		return nil, c, err
 	}
-	record, own := a.record(c.ID)
+	record, own := a.catalog.Record(c.ID)
 	if wire.Bool(r, "logs") {
 		s.logPath = c.LogPath
 	}

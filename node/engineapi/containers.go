@@ -27,8 +27,13 @@ const (
 
 // Containers returns all containers of the node but those of plugins, as docker ps --all does, in no order.
 func (a *API) Containers(ctx context.Context) ([]runtime.Status, error) {
-	list, err := a.cfg.Runtime.List(ctx)
-	return withoutPlugins(list), err
+	return a.catalog.List(ctx)
+}
+
+// Find looks a container up as containers.Catalog.Find does.
+func (a *API) Find(ctx context.Context, ref string) (runtime.Status, error) {
+	c, err := a.catalog.Find(ctx, ref)
+	return c.Status, err
 }
 
 func (a *API) listContainers(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
@@ -115,7 +120,7 @@ func (a *API) summary(c runtime.Status, image runtime.Image) container.Summary {
 		Ports: portsOf(a.hostPorts(c), a.exposedBy(c, image)), Mounts: a.mountPoints(c, image),
 		NetworkSettings: &container.NetworkSettingsSummary{Networks: a.endpointsOf(c)},
 	}
-	if r, own := a.record(c.ID); own {
+	if r, own := a.catalog.Record(c.ID); own {
 		s.Image = cmp.Or(r.Request.Config.Image, s.Image) // as it was typed
 	}
 	if a.restarting(c) {
@@ -131,10 +136,10 @@ func (a *API) summary(c runtime.Status, image runtime.Image) container.Summary {
 
 // networkMode returns the container's network mode, "default" if Docker has no name for it.
 func (a *API) networkMode(c runtime.Status) container.NetworkMode {
-	if r, own := a.record(c.ID); own {
+	if r, own := a.catalog.Record(c.ID); own {
 		return r.Request.Host.NetworkMode
 	}
-	switch t := a.task(c); {
+	switch t := a.catalog.Task(c); {
 	case t != nil && t.OnHost():
 		return api.NetworkHost
 	case t != nil && t.OnNone():
@@ -153,13 +158,12 @@ func stateName(c runtime.Status) string {
 
 // restarting reports whether a container waits for its restart policy.
 func (a *API) restarting(c runtime.Status) bool {
-	_, own := a.record(c.ID)
-	return own && a.cfg.Serviceless.Restarting(c)
+	return a.catalog.Of(c).Restarting()
 }
 
 // addRestarts adds what the restart policy of a container outside services has done, and is about to do.
 func (a *API) addRestarts(out *container.InspectResponse, c runtime.Status) {
-	r, _ := a.record(c.ID)
+	r, _ := a.catalog.Record(c.ID)
 	if out.RestartCount = r.Restarts; a.restarting(c) {
 		out.State.Status, out.State.Restarting, out.State.Running = container.StateRestarting, true, true
 	}
@@ -182,7 +186,7 @@ func (a *API) statusText(c runtime.Status) string {
 // health returns the container's health by its task's health check. A container that does not run has none.
 func (a *API) health(c runtime.Status) container.Health {
 	if tasks := a.cfg.Tasks(); tasks != nil && c.State == runtime.Running {
-		r, _ := a.record(c.ID)
+		r, _ := a.catalog.Record(c.ID)
 		if h := tasks.Health(cmp.Or(r.TaskID, c.Labels[runtime.LabelTask])); h != nil {
 			return *h
 		}
@@ -198,43 +202,4 @@ func healthPhrase(s container.HealthStatus) string {
 		return " (" + string(s) + ")"
 	}
 	return ""
-}
-
-// Find looks a container up by id, name or unique prefix of the id. The container of a running task also has the task's
-// short name, such as web.3. The error is of kind api.NotFound if there is none.
-func (a *API) Find(ctx context.Context, ref string) (runtime.Status, error) {
-	list, err := a.Containers(ctx)
-	if err != nil {
-		return runtime.Status{}, err
-	}
-	var named, begin []runtime.Status
-	for _, c := range list {
-		switch {
-		case c.ID == ref, c.Name == strings.TrimPrefix(ref, "/"):
-			return c, nil
-		case c.State == runtime.Running && c.Name == ref+"."+c.Labels[runtime.LabelTask]:
-			named = append(named, c)
-		case strings.HasPrefix(c.ID, ref):
-			begin = append(begin, c)
-		}
-	}
-	c, err := api.Pick("container", ref, nil, named, begin)
-	if api.KindOf(err) == api.NotFound {
-		err = notFound(list, ref)
-	}
-	return c, err
-}
-
-// notFound returns the error for a name that no container has. If a service has it, the error names one of its tasks.
-func notFound(list []runtime.Status, ref string) error {
-	var tasks []string
-	for _, c := range list {
-		if c.State == runtime.Running && ref != "" && c.Labels[runtime.LabelServiceName] == ref {
-			tasks = append(tasks, strings.TrimSuffix(c.Name, "."+c.Labels[runtime.LabelTask]))
-		}
-	}
-	if len(tasks) > 0 {
-		return runtime.ServiceIsNoContainer(ref, slices.Min(tasks))
-	}
-	return runtime.NoSuchContainer(ref)
 }

@@ -1,7 +1,6 @@
 package engineapi
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -33,7 +32,7 @@ func (a *API) pause(action events.Action) wire.Handler {
 		if action == events.ActionUnPause {
 			do = a.cfg.Runtime.Unpause
 		}
-		c, err := a.findStarted(r.Context(), vars["id"])
+		c, err := a.catalog.FindStarted(r.Context(), vars["id"])
 		if err != nil {
 			return err
 		}
@@ -46,7 +45,7 @@ func (a *API) pause(action events.Action) wire.Handler {
 		if err := do(r.Context(), c.ID); err != nil {
 			return err
 		}
-		a.cfg.Runtime.Emit(action, c, nil)
+		a.cfg.Runtime.Emit(action, c.Status, nil)
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
@@ -57,15 +56,11 @@ func (a *API) renameContainer(w http.ResponseWriter, r *http.Request, vars map[s
 	if name == "" {
 		return api.Errorf(api.Invalid, "Neither old nor new names may be empty")
 	}
-	c, err := a.Find(r.Context(), vars["id"])
+	c, err := a.catalog.Find(r.Context(), vars["id"])
 	if err != nil {
 		return err
 	}
-	if _, own := a.record(c.ID); !own {
-		return api.Errorf(api.Conflict, "container %s has the name of its task: docker service create --name names "+
-			"the tasks of a new service", c.Name)
-	}
-	if err := a.cfg.Serviceless.Rename(r.Context(), c.ID, name); err != nil {
+	if err := c.Rename(r.Context(), name); err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -77,16 +72,11 @@ func (a *API) updateContainer(w http.ResponseWriter, r *http.Request, vars map[s
 	if err != nil {
 		return err
 	}
-	c, err := a.Find(r.Context(), vars["id"])
+	c, err := a.catalog.Find(r.Context(), vars["id"])
 	if err != nil {
 		return err
 	}
-	if _, own := a.record(c.ID); !own {
-		return api.Errorf(api.Conflict, "container %s has the limits of its service: docker service update "+
-			"--limit-cpu, --limit-memory or --limit-pids changes those of %s", c.Name,
-			c.Labels[runtime.LabelServiceName])
-	}
-	if err := a.cfg.Serviceless.Update(r.Context(), c.ID, req.Resources, req.RestartPolicy); err != nil {
+	if err := c.Update(r.Context(), req); err != nil {
 		return err
 	}
 	return wire.WriteJSON(w, http.StatusOK, container.UpdateResponse{Warnings: []string{}})
@@ -108,13 +98,14 @@ func (a *API) pruneContainers(w http.ResponseWriter, r *http.Request, _ map[stri
 	}
 	report := container.PruneReport{ContainersDeleted: []string{}}
 	var errs []error
-	for _, c := range all {
-		if !a.ended(c) || !c.CreatedAt.Before(until) || !f.Labels("label", c.Labels) ||
+	for _, status := range all {
+		c := a.catalog.Of(status)
+		if !c.Ended() || !c.CreatedAt.Before(until) || !f.Labels("label", c.Labels) ||
 			f.Has("label!") && f.Labels("label!", c.Labels) {
 			continue
 		}
 		size, _ := a.cfg.Runtime.DiskUsage(r.Context(), c.ID) // without an answer the container goes all the same
-		switch err := a.remove(r.Context(), c, false, false); api.KindOf(err) {
+		switch err := c.Remove(r.Context(), false, false); api.KindOf(err) {
 		case api.Conflict, api.NotFound: // it was started or removed meanwhile
 		default:
 			if err != nil {
@@ -132,23 +123,4 @@ func (a *API) pruneContainers(w http.ResponseWriter, r *http.Request, _ map[stri
 		return errors.Join(errs...)
 	}
 	return wire.WriteJSON(w, http.StatusOK, report)
-}
-
-// ended reports whether a container does not run and will not start by itself, as that of a prepared task does.
-func (a *API) ended(c runtime.Status) bool {
-	return c.State == runtime.Exited || c.State == runtime.Created && a.serviceless(c)
-}
-
-// serviceless reports whether a container belongs to no service. Its record may be damaged or gone.
-func (a *API) serviceless(c runtime.Status) bool {
-	_, own := a.record(c.ID)
-	return own || a.cfg.Serviceless != nil && c.Labels[runtime.LabelTask] == ""
-}
-
-// remove removes a container, whoever made it.
-func (a *API) remove(ctx context.Context, c runtime.Status, force, volumes bool) error {
-	if a.serviceless(c) {
-		return a.cfg.Serviceless.Remove(ctx, c.ID, force, volumes)
-	}
-	return a.removeTask(ctx, c, force)
 }

@@ -231,7 +231,7 @@ func withContainers(t *testing.T) *host {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.api.cfg.Serviceless = store
+	h.api.cfg.Serviceless, h.api.catalog.Standalone = store, store
 	t.Cleanup(store.Close)
 	return h
 }
@@ -435,7 +435,7 @@ func TestClientLeavesBeforeStart(t *testing.T) {
 	leave()
 	res.Body.Close()
 	for end := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
-		if _, known := h.api.record(id); !known {
+		if _, known := h.api.catalog.Record(id); !known {
 			return
 		}
 		if time.Now().After(end) {

@@ -137,7 +137,7 @@ func (a *API) containerUsage(ctx context.Context, containers []runtime.Status) *
 		s.SizeRw, _ = a.cfg.Runtime.DiskUsage(ctx, c.ID) // one that was never started, or is just gone, has none
 		u.Items = append(u.Items, s)
 		u.TotalCount, u.TotalSize = u.TotalCount+1, u.TotalSize+s.SizeRw
-		if !a.ended(c) {
+		if !a.catalog.Of(c).Ended() {
 			u.ActiveCount++
 		} else {
 			u.Reclaimable += s.SizeRw

@@ -18,10 +18,10 @@ import (
 
 // endpointsOf returns the networks of a container by name, with its addresses and names there.
 func (a *API) endpointsOf(c runtime.Status) map[string]*network.EndpointSettings {
-	if r, own := a.record(c.ID); own {
+	if r, own := a.catalog.Record(c.ID); own {
 		return ownEndpoints(r)
 	}
-	if t := a.task(c); t != nil {
+	if t := a.catalog.Task(c); t != nil {
 		return taskEndpoints(t, c)
 	}
 	return map[string]*network.EndpointSettings{}

@@ -38,18 +38,18 @@ func (a *API) createExec(w http.ResponseWriter, r *http.Request, vars map[string
 	if err != nil {
 		return err
 	}
-	c, err := a.findStarted(r.Context(), vars["id"])
+	c, err := a.catalog.FindStarted(r.Context(), vars["id"])
 	if err != nil {
 		return err
 	}
-	if err := canRun(c); err != nil {
+	if err := canRun(c.Status); err != nil {
 		return err
 	}
 	e, err := a.execs.add(c.ID, req, keys, time.Now())
 	if err != nil {
 		return err
 	}
-	a.emitExec(events.ActionExecCreate, c, e, nil)
+	a.emitExec(events.ActionExecCreate, c.Status, e, nil)
 	return wire.WriteJSON(w, http.StatusCreated, container.ExecCreateResponse{ID: e.id})
 }
 

@@ -24,24 +24,14 @@ import (
 // usualStart bounds how long inspect waits for a start. It is longer than a start that waits for no other node.
 const usualStart = 5 * time.Second
 
-// findStarted is Find, but waits while a client starts the container. Docker shows no container in the middle of its
-// start. A stop or kill that did not wait would find the container stopped, and then leave it running.
-func (a *API) findStarted(ctx context.Context, ref string) (runtime.Status, error) {
-	c, err := a.Find(ctx, ref)
-	if _, own := a.record(c.ID); err != nil || !own || c.State == runtime.Running {
-		return c, err
-	}
-	a.cfg.Serviceless.AwaitStart(ctx, c.ID)
-	return a.Find(context.WithoutCancel(ctx), c.ID)
-}
-
 func (a *API) inspectContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	ctx, cancel := context.WithTimeout(r.Context(), usualStart)
 	defer cancel()
-	c, err := a.findStarted(ctx, vars["id"])
+	found, err := a.catalog.FindStarted(ctx, vars["id"])
 	if err != nil {
 		return err
 	}
+	c := found.Status
 	image, spec, err := a.contentsOf(r.Context(), c)
 	if err != nil {
 		return err
@@ -106,7 +96,7 @@ func (a *API) stateOf(c runtime.Status) *container.State {
 		Pid: c.PID, ExitCode: c.ExitCode, OOMKilled: c.OOMKilled,
 		StartedAt: stamp(c.StartedAt), FinishedAt: stamp(c.FinishedAt),
 	}
-	if r, own := a.record(c.ID); own {
+	if r, own := a.catalog.Record(c.ID); own {
 		s.Error = r.StartError
 	}
 	if h := a.health(c); h.Status != container.NoHealthcheck {
@@ -120,13 +110,13 @@ func (a *API) configOf(c runtime.Status, spec runtime.Container, image runtime.I
 	out := &container.Config{
 		Image: familiar(c.Image), Hostname: spec.Hostname, Tty: spec.TTY, OpenStdin: spec.OpenStdin,
 	}
-	if r, own := a.record(c.ID); own {
+	if r, own := a.catalog.Record(c.ID); own {
 		asked := *r.Request.Config
 		out = &asked
 		if !r.Request.Host.UTSMode.IsHost() { // or create would refuse what inspect shows
 			out.Hostname = a.hostnameOf(r)
 		}
-	} else if t := a.task(c); t != nil && t.Spec.ContainerSpec != nil {
+	} else if t := a.catalog.Task(c); t != nil && t.Spec.ContainerSpec != nil {
 		out.Healthcheck = t.Spec.ContainerSpec.Healthcheck
 		seconds := int(cmp.Or(t.Spec.ContainerSpec.StopGracePeriod, new(api.DefaultStopGrace)).Seconds())
 		out.StopTimeout = &seconds
@@ -164,7 +154,7 @@ func (a *API) hostnameOf(r containers.Record) string {
 // hostConfigOf returns how the container takes part in its host: as the client said, or, for a service's task, as its
 // specification has it.
 func (a *API) hostConfigOf(c runtime.Status, spec runtime.Container) *container.HostConfig {
-	if r, own := a.record(c.ID); own {
+	if r, own := a.catalog.Record(c.ID); own {
 		h := r.Request.Host
 		out := a.withDefaults(*h)
 		if h.Privileged { // by default it has none
@@ -180,7 +170,7 @@ func (a *API) hostConfigOf(c runtime.Status, spec runtime.Container) *container.
 	if spec.LogLimits.Discard {
 		out.LogConfig.Type = "none"
 	}
-	if t := a.task(c); t != nil && t.Spec.ContainerSpec != nil {
+	if t := a.catalog.Task(c); t != nil && t.Spec.ContainerSpec != nil {
 		if d := t.Spec.LogDriver; d != nil && d.Name != "" {
 			out.LogConfig = container.LogConfig{Type: d.Name, Config: d.Options}
 		}

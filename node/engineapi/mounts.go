@@ -15,7 +15,7 @@ import (
 // mountPoints describes the mounts of a container, sorted by target.
 func (a *API) mountPoints(c runtime.Status, image runtime.Image) []container.MountPoint {
 	mounts := c.Mounts
-	if r, own := a.record(c.ID); own && len(mounts) == 0 { // the runtime learns them with the first start
+	if r, own := a.catalog.Record(c.ID); own && len(mounts) == 0 { // the runtime learns them with the first start
 		mounts = a.mountsToCome(c.ID, volume.WithDeclared(r.Request.Spec.Mounts, image.Volumes))
 	}
 	points := make([]container.MountPoint, 0, len(mounts))
@@ -38,7 +38,7 @@ func (a *API) mountPoints(c runtime.Status, image runtime.Image) []container.Mou
 
 // mountMode returns the options of a mount as they were typed with -v. Without any, Docker shows z for local volumes.
 func (a *API) mountMode(id string, p container.MountPoint) string {
-	if r, own := a.record(id); own {
+	if r, own := a.catalog.Record(id); own {
 		for _, bind := range r.Request.Host.Binds {
 			if parts := strings.Split(bind, ":"); len(parts) == 3 && parts[1] == p.Destination {
 				return parts[2]

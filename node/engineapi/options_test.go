@@ -61,7 +61,7 @@ func TestVolumesFrom(t *testing.T) {
 		r.HostConfig.Tmpfs = map[string]string{"/tmp": ""}
 	})
 	h.made("second", func(r *container.CreateRequest) { r.HostConfig.Binds = []string{"vd:/both", "ve:/kept:ro"} })
-	r, _ := h.api.record(h.made("box", func(r *container.CreateRequest) {
+	r, _ := h.api.catalog.Record(h.made("box", func(r *container.CreateRequest) {
 		r.HostConfig.VolumesFrom, r.HostConfig.Binds = []string{"first:ro", "second:rw"}, []string{"vf:/own"}
 		r.Volumes = map[string]struct{}{"/declared": {}, "/anonymous": {}}
 	}))

@@ -96,13 +96,13 @@ func (a *API) mountsFrom(ctx context.Context, ref string) (mounts []mount.Mount,
 	if err != nil {
 		return nil, err
 	}
-	spec := a.containerSpec(c)
+	spec := a.catalog.Of(c).Spec()
 	if spec == nil {
 		return nil, api.Errorf(api.Invalid, "--volumes-from %s: the node no longer knows the container's task: mount "+
 			"its volumes by name", ref)
 	}
 	asked, actual := expandedMounts(spec.Mounts, c.Mounts), c.Mounts
-	if _, own := a.record(c.ID); own {
+	if _, own := a.catalog.Record(c.ID); own {
 		// It may never have run. Its anonymous volumes get their names and the files of its image by this.
 		var release func()
 		if actual, release, err = a.cfg.Serviceless.MountFiles(ctx, c.ID); err != nil {
@@ -148,7 +148,7 @@ func (a *API) Privilege(ctx context.Context, ref string, exec bool) (flag string
 	if err != nil {
 		return "", err
 	}
-	if r, own := a.record(c.ID); own { // the runtime learns of the options with the first start
+	if r, own := a.catalog.Record(c.ID); own { // the runtime learns of the options with the first start
 		r.Request.Customize(&spec)
 	}
 	return spec.Privilege(), nil

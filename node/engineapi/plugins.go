@@ -12,7 +12,6 @@ import (
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/plugins"
-	"shoal/node/runtime"
 )
 
 func (a *API) mountPlugins(rt *wire.Router) {
@@ -148,9 +147,4 @@ func done(w http.ResponseWriter, err error) error {
 	}
 	w.WriteHeader(http.StatusOK)
 	return nil
-}
-
-// withoutPlugins leaves out the containers of plugins, which users manage as plugins.
-func withoutPlugins(list []runtime.Status) []runtime.Status {
-	return slices.DeleteFunc(list, func(c runtime.Status) bool { return c.Labels[runtime.PluginLabel] != "" })
 }

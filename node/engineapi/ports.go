@@ -19,7 +19,7 @@ func (a *API) hostPorts(c runtime.Status) (out []api.Binding) {
 	if c.State != runtime.Running {
 		return nil
 	}
-	if r, own := a.record(c.ID); own || tasks == nil {
+	if r, own := a.catalog.Record(c.ID); own || tasks == nil {
 		return r.Place.Bindings
 	}
 	status, _ := tasks.Status(c.Labels[runtime.LabelTask])
@@ -33,7 +33,7 @@ func (a *API) hostPorts(c runtime.Status) (out []api.Binding) {
 // exposedBy returns the ports that a container's program listens on, as its image or the client's --expose says.
 func (a *API) exposedBy(c runtime.Status, image runtime.Image) []network.Port {
 	ports := image.Ports()
-	if r, own := a.record(c.ID); own {
+	if r, own := a.catalog.Record(c.ID); own {
 		for p := range r.Request.Config.ExposedPorts {
 			if !slices.Contains(ports, p) {
 				ports = append(ports, p)

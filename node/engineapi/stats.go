@@ -61,7 +61,7 @@ func (a *API) statsContainer(w http.ResponseWriter, r *http.Request, vars map[st
 func (a *API) readStats(ctx context.Context, c runtime.Status) (container.StatsResponse, error) {
 	idle := container.StatsResponse{ID: c.ID, Name: "/" + c.Name, OSType: goOS}
 	out, err := a.cfg.Runtime.Stats(ctx, c.ID)
-	record, known := a.record(c.ID)
+	record, known := a.catalog.Record(c.ID)
 	switch {
 	case errdefs.IsFailedPrecondition(err):
 		return idle, nil

@@ -70,7 +70,7 @@ const graphDriver = "overlayfs"
 const pluginPatience = time.Second
 
 func (a *API) info(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-	containers, err := a.cfg.Runtime.List(r.Context())
+	containers, err := a.Containers(r.Context())
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,6 @@ func (a *API) info(w http.ResponseWriter, r *http.Request, _ map[string]string) 
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), pluginPatience)
 	defer cancel()
-	containers = withoutPlugins(containers)
 	own, running, paused := a.cfg.Settings(), 0, 0
 	for _, c := range containers {
 		switch {

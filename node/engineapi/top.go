@@ -20,7 +20,7 @@ import (
 
 // topContainer lists the processes of a container with the node's ps, whose options the client may choose.
 func (a *API) topContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	c, err := a.findStarted(r.Context(), vars["id"])
+	c, err := a.catalog.FindStarted(r.Context(), vars["id"])
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (a *API) topContainer(w http.ResponseWriter, r *http.Request, vars map[stri
 	if err != nil {
 		return err
 	}
-	a.cfg.Runtime.Emit(events.ActionTop, c, nil)
+	a.cfg.Runtime.Emit(events.ActionTop, c.Status, nil)
 	return wire.WriteJSON(w, http.StatusOK, out)
 }
 
