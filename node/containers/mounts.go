@@ -18,8 +18,8 @@ import (
 	"shoal/node/volume"
 )
 
-// MountsOf merges the mounts that a request has in Mounts, Binds, Tmpfs and Volumes.
-func MountsOf(c *container.Config, h *container.HostConfig) ([]mount.Mount, error) {
+// mountsOf merges the mounts that a request has in Mounts, Binds, Tmpfs and Volumes.
+func mountsOf(c *container.Config, h *container.HostConfig) ([]mount.Mount, error) {
 	if err := validate.Mounts(h.Mounts); err != nil {
 		return nil, err
 	}

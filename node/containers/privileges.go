@@ -2,6 +2,7 @@ package containers
 
 import (
 	"cmp"
+	"context"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -52,4 +53,16 @@ func makePrivileged(spec *swarm.ContainerSpec) {
 	p.Seccomp = cmp.Or(p.Seccomp, &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined})
 	p.AppArmor = &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled}
 	spec.Privileges = p
+}
+
+// Privilege returns the flag that gives a container access to the host, or "" if the container is confined.
+func (l Catalog) Privilege(ctx context.Context, id string) (flag string, err error) {
+	spec, err := l.Runtime.Spec(ctx, id) // it tells also if the container's record is damaged
+	if err != nil {
+		return "", err
+	}
+	if r, own := l.Record(id); own { // the runtime learns of the options with the first start
+		r.Request.Customize(&spec)
+	}
+	return spec.Privilege(), nil
 }

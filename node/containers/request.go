@@ -79,7 +79,7 @@ func NewRequest(name string, req container.CreateRequest) (w Request, err error)
 	if w.Spec.Command, w.Spec.Args, err = programOf(req.Config); err != nil {
 		return w, err
 	}
-	if w.Spec.Mounts, err = MountsOf(req.Config, req.HostConfig); err != nil {
+	if w.Spec.Mounts, err = mountsOf(req.Config, req.HostConfig); err != nil {
 		return w, err
 	}
 	if err := w.checkOptions(); err != nil {

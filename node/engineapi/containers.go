@@ -203,3 +203,17 @@ func healthPhrase(s container.HealthStatus) string {
 	}
 	return ""
 }
+
+// Privilege implements remote.Containers.
+func (a *API) Privilege(ctx context.Context, ref string, exec bool) (flag string, err error) {
+	var c runtime.Status
+	if exec {
+		_, c, err = a.findExec(ctx, ref)
+	} else {
+		c, err = a.Find(ctx, ref)
+	}
+	if err != nil {
+		return "", err
+	}
+	return a.catalog.Privilege(ctx, c.ID)
+}

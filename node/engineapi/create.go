@@ -25,10 +25,7 @@ func (a *API) createContainer(w http.ResponseWriter, r *http.Request, _ map[stri
 	if err := desired.ApplyImage(image); err != nil {
 		return err
 	}
-	if err := a.useOthers(r.Context(), &desired); err != nil {
-		return err
-	}
-	id, err := a.cfg.Serviceless.Create(r.Context(), desired)
+	id, err := a.catalog.Create(r.Context(), desired)
 	if err != nil {
 		return err
 	}

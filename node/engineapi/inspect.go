@@ -5,12 +5,10 @@ import (
 	"context"
 	"maps"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/storage"
 
@@ -175,25 +173,12 @@ func (a *API) hostConfigOf(c runtime.Status, spec runtime.Container) *container.
 			out.LogConfig = container.LogConfig{Type: d.Name, Config: d.Options}
 		}
 		s := t.Spec.ContainerSpec
-		out.Mounts, out.ExtraHosts = expandedMounts(s.Mounts, spec.Mounts), extraHostsOf(s.Hosts)
+		out.Mounts, out.ExtraHosts = containers.ExpandedMounts(s.Mounts, spec.Mounts), extraHostsOf(s.Hosts)
 		if s.DNSConfig != nil {
 			out.DNS, out.DNSSearch, out.DNSOptions = s.DNSConfig.Nameservers, s.DNSConfig.Search, s.DNSConfig.Options
 		}
 	}
 	return a.withDefaults(out)
-}
-
-// expandedMounts returns the mounts of a service's task as its container has them: the templates in them are expanded.
-// actual has them in the same order.
-func expandedMounts(asked []mount.Mount, actual []runtime.Mount) []mount.Mount {
-	out := slices.Clone(asked)
-	for i := range out[:min(len(out), len(actual))] {
-		out[i].Target = actual[i].Target
-		if strings.Contains(out[i].Source, "{{") {
-			out[i].Source = cmp.Or(actual[i].Volume, actual[i].Source)
-		}
-	}
-	return out
 }
 
 // securityOptOf is the inverse of privilegesOf.

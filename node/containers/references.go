@@ -1,4 +1,4 @@
-package engineapi
+package containers
 
 import (
 	"cmp"
@@ -11,36 +11,43 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"shoal/control/api"
-	"shoal/node/containers"
 	"shoal/node/runtime"
 	"shoal/node/volume"
 )
 
-// useOthers completes a request by what it takes from other containers of this node. It names them by their ids from
-// now on, because names can change.
-func (a *API) useOthers(ctx context.Context, w *containers.Request) error {
+// Create creates a standalone container and returns its ID. The request may refer to any container of the node.
+func (l Catalog) Create(ctx context.Context, w Request) (string, error) {
+	if err := l.resolveReferences(ctx, &w); err != nil {
+		return "", err
+	}
+	return l.Standalone.Create(ctx, w)
+}
+
+// resolveReferences applies --pid, --ipc and --volumes-from. It replaces the names of the other containers with their
+// IDs, because names can change.
+func (l Catalog) resolveReferences(ctx context.Context, w *Request) error {
 	h := w.Host
 	if ref := h.PidMode.Container(); ref != "" {
-		other, err := a.findOther(ctx, "--pid", ref)
+		other, err := l.findOther(ctx, "--pid", ref)
 		if err != nil {
 			return err
 		}
 		h.PidMode = container.PidMode("container:" + other.ID)
 	}
 	if ref := h.IpcMode.Container(); ref != "" {
-		other, err := a.findOther(ctx, "--ipc", ref)
+		other, err := l.findOther(ctx, "--ipc", ref)
 		if err != nil {
 			return err
 		}
 		h.IpcMode = container.IpcMode("container:" + other.ID)
 	}
-	return a.takeVolumes(ctx, w)
+	return l.takeVolumes(ctx, w)
 }
 
 // findOther returns the container that a flag names. Its error is never api.NotFound, after which the Docker client
 // would pull the image and try again.
-func (a *API) findOther(ctx context.Context, flag, ref string) (runtime.Status, error) {
-	c, err := a.Find(ctx, ref)
+func (l Catalog) findOther(ctx context.Context, flag, ref string) (Container, error) {
+	c, err := l.Find(ctx, ref)
 	if api.KindOf(err) == api.NotFound {
 		err = api.Errorf(api.Invalid, "%s needs a container of this node: %v", flag, err)
 	}
@@ -49,11 +56,11 @@ func (a *API) findOther(ctx context.Context, flag, ref string) (runtime.Status, 
 
 // takeVolumes carries out --volumes-from. At one target, a mount that the request names comes first, then that of the
 // last of the other containers, then an anonymous volume.
-func (a *API) takeVolumes(ctx context.Context, w *containers.Request) error {
+func (l Catalog) takeVolumes(ctx context.Context, w *Request) error {
 	if len(w.Host.VolumesFrom) == 0 {
 		return nil
 	}
-	mounts, err := containers.MountsOf(&container.Config{}, w.Host)
+	mounts, err := mountsOf(&container.Config{}, w.Host)
 	if err != nil {
 		return err
 	}
@@ -65,7 +72,7 @@ func (a *API) takeVolumes(ctx context.Context, w *containers.Request) error {
 		}) {
 			return api.Errorf(api.Invalid, "--volumes-from is CONTAINER, CONTAINER:ro or CONTAINER:rw, not %q", from)
 		}
-		taken, err := a.mountsFrom(ctx, ref)
+		taken, err := l.mountsFrom(ctx, ref)
 		if err != nil {
 			return err
 		}
@@ -91,21 +98,21 @@ func withMissing(mounts, more []mount.Mount) []mount.Mount {
 func sameTarget(a, b string) bool { return path.Clean(a) == path.Clean(b) }
 
 // mountsFrom returns the volumes and bind mounts of another container, in the form in which a new one asks for them.
-func (a *API) mountsFrom(ctx context.Context, ref string) (mounts []mount.Mount, err error) {
-	c, err := a.findOther(ctx, "--volumes-from", ref)
+func (l Catalog) mountsFrom(ctx context.Context, ref string) (mounts []mount.Mount, err error) {
+	c, err := l.findOther(ctx, "--volumes-from", ref)
 	if err != nil {
 		return nil, err
 	}
-	spec := a.catalog.Of(c).Spec()
+	spec := c.Spec()
 	if spec == nil {
 		return nil, api.Errorf(api.Invalid, "--volumes-from %s: the node no longer knows the container's task: mount "+
 			"its volumes by name", ref)
 	}
-	asked, actual := expandedMounts(spec.Mounts, c.Mounts), c.Mounts
-	if _, own := a.catalog.Record(c.ID); own {
+	asked, actual := ExpandedMounts(spec.Mounts, c.Mounts), c.Mounts
+	if _, own := l.Record(c.ID); own {
 		// It may never have run. Its anonymous volumes get their names and the files of its image by this.
 		var release func()
-		if actual, release, err = a.cfg.Serviceless.MountFiles(ctx, c.ID); err != nil {
+		if actual, release, err = l.Standalone.MountFiles(ctx, c.ID); err != nil {
 			return nil, err
 		}
 		release()
@@ -133,23 +140,15 @@ func (a *API) mountsFrom(ctx context.Context, ref string) (mounts []mount.Mount,
 	return mounts, nil
 }
 
-// Privilege implements remote.Containers.
-func (a *API) Privilege(ctx context.Context, ref string, exec bool) (flag string, err error) {
-	var c runtime.Status
-	if exec {
-		_, c, err = a.findExec(ctx, ref)
-	} else {
-		c, err = a.Find(ctx, ref)
+// ExpandedMounts returns the mounts of a service's task as its container has them: the templates in them are expanded.
+// actual has them in the same order.
+func ExpandedMounts(asked []mount.Mount, actual []runtime.Mount) []mount.Mount {
+	out := slices.Clone(asked)
+	for i := range out[:min(len(out), len(actual))] {
+		out[i].Target = actual[i].Target
+		if strings.Contains(out[i].Source, "{{") {
+			out[i].Source = cmp.Or(actual[i].Volume, actual[i].Source)
+		}
 	}
-	if err != nil {
-		return "", err
-	}
-	spec, err := a.cfg.Runtime.Spec(ctx, c.ID) // it tells also if the container's record is damaged
-	if err != nil {
-		return "", err
-	}
-	if r, own := a.catalog.Record(c.ID); own { // the runtime learns of the options with the first start
-		r.Request.Customize(&spec)
-	}
-	return spec.Privilege(), nil
+	return out
 }
