@@ -227,7 +227,8 @@ func (s *Store) watchExit(e *entry, taskID string) {
 	}
 	s.recordEnd(e, taskID)
 	s.cfg.Refresh()
-	if s.autoRemove(e); err == nil {
+	s.autoRemove(e)
+	if err == nil {
 		s.restart(e, taskID, last)
 	}
 }

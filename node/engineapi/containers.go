@@ -164,7 +164,8 @@ func (a *API) restarting(c runtime.Status) bool {
 // addRestarts adds what the restart policy of a container outside services has done, and is about to do.
 func (a *API) addRestarts(out *container.InspectResponse, c runtime.Status) {
 	r, _ := a.catalog.Record(c.ID)
-	if out.RestartCount = r.Restarts; a.restarting(c) {
+	out.RestartCount = r.Restarts
+	if a.restarting(c) {
 		out.State.Status, out.State.Restarting, out.State.Running = container.StateRestarting, true, true
 	}
 }
