@@ -55,7 +55,7 @@ func makePrivileged(spec *swarm.ContainerSpec) {
 	spec.Privileges = p
 }
 
-// Privilege returns the flag that gives a container access to the host, or "" if the container is confined.
+// Privilege returns runtime.Container.Privilege of a container, even before its first start.
 func (l Catalog) Privilege(ctx context.Context, id string) (flag string, err error) {
 	spec, err := l.Runtime.Spec(ctx, id) // it tells also if the container's record is damaged
 	if err != nil {
