@@ -55,7 +55,7 @@ func (e *engine) trimLoop(ctx context.Context) {
 		}
 		for _, rule := range e.worker.GCPolicy() {
 			if _, err := e.prune(ctx, rule); err != nil && ctx.Err() == nil {
-				logrus.Errorf("trim the build cache: %v", err)
+				logrus.Errorf("failed to trim the build cache: %v", err)
 			}
 		}
 	}
@@ -116,7 +116,7 @@ func pruneRule(q url.Values, now time.Time) (*client.PruneInfo, error) {
 	} {
 		n, err := strconv.ParseInt(cmp.Or(q.Get(size.name), "0"), 10, 64)
 		if err != nil || n < 0 {
-			return nil, fmt.Errorf("%s=%s: give a number of bytes", size.name, q.Get(size.name))
+			return nil, fmt.Errorf("invalid value %s=%s: use a number of bytes", size.name, q.Get(size.name))
 		}
 		*size.to = max(*size.to, n)
 	}
@@ -132,7 +132,7 @@ func pruneRule(q url.Values, now time.Time) (*client.PruneInfo, error) {
 		case key == "label":
 			return nil, nil
 		case len(values) > 1:
-			return nil, fmt.Errorf("the filter %s of the build cache takes one value", key)
+			return nil, fmt.Errorf("the build cache filter %s accepts only one value", key)
 		case key == "until" || key == "unused-for":
 			rule.KeepDuration, err = age(values[0], now)
 		case key == "id" || key == "parents" || key == "description":
@@ -142,8 +142,8 @@ func pruneRule(q url.Values, now time.Time) (*client.PruneInfo, error) {
 		case slices.Contains([]string{"inuse", "shared", "private"}, key) && (values[0] == "" || values[0] == "true"):
 			all = append(all, key)
 		default:
-			err = fmt.Errorf("invalid filter '%s=%s': the build cache has until, id, parents, type, description, "+
-				"inuse=true, shared=true and private=true", key, values[0])
+			err = fmt.Errorf("invalid filter '%s=%s': use until, id, parents, type, description, inuse=true, "+
+				"shared=true or private=true", key, values[0])
 		}
 		if err != nil {
 			return nil, err
@@ -186,7 +186,7 @@ func age(text string, now time.Time) (time.Duration, error) {
 		return max(now.Sub(time.Unix(int64(seconds), 0)), 0), nil
 	}
 	return 0, fmt.Errorf(
-		"invalid filter 'until=%s': give a time such as 2026-01-31T12:00:00, or how long ago, such as 24h", text)
+		"invalid filter 'until=%s': use a timestamp such as 2026-01-31T12:00:00 or a duration such as 24h", text)
 }
 
 // cacheRecord is a record as Docker's API has it.

@@ -107,14 +107,14 @@ func unpack(body io.Reader, dir string) (fsutil.FS, error) {
 	}
 	plain, err := compression.DecompressStream(body)
 	if err != nil {
-		return nil, fmt.Errorf("the build context is no tar archive: %w", err)
+		return nil, fmt.Errorf("the build context is not a tar archive: %w", err)
 	}
 	defer plain.Close()
 	bounded := &io.LimitedReader{R: plain, N: room.Available / 2}
 	err = chrootarchive.UntarUncompressed(bounded, dir, &archive.TarOptions{NoLchown: true})
 	if bounded.N <= 0 {
-		return nil, fmt.Errorf("the build context has more than %d MB, half of the node's free space: leave files out "+
-			"with .dockerignore, or free space with docker system prune", room.Available/2/1e6)
+		return nil, fmt.Errorf("the build context exceeds %d MB, which is half of the node's free space: exclude "+
+			"files with .dockerignore, or free space with docker system prune", room.Available/2/1e6)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("unpack the build context, which must be a tar archive: %w", err)

@@ -86,7 +86,7 @@ func fullNames(tags []string) (names []string, err error) {
 			return nil, fmt.Errorf("invalid tag %q: %w", tag, err)
 		}
 		if _, pinned := named.(reference.Digested); pinned {
-			return nil, fmt.Errorf("invalid tag %q: the digest follows from the build, so leave it out", tag)
+			return nil, fmt.Errorf("invalid tag %q: a tag cannot contain a digest", tag)
 		}
 		names = append(names, reference.TagNameOnly(named).String())
 	}

@@ -1,6 +1,6 @@
-// Command shoal-build is BuildKit, with its builder for Dockerfiles, on the node's own containerd. shoald starts it for
-// a client that builds and passes that client's requests on; the package protocol says how. It makes no network and
-// reads none of the node's settings: it asks shoald for both.
+// Command shoal-build runs BuildKit and its Dockerfile frontend on the node's containerd. shoald starts it when a
+// client runs docker build, and forwards the client's requests to it (see package protocol). It never creates networks
+// or reads the node's settings. It requests both from shoald.
 package main
 
 import (
@@ -27,7 +27,7 @@ const endPatience = 10 * time.Second
 
 func main() {
 	if input, err := os.Stdin.Stat(); len(os.Args) > 1 || err != nil || input.Mode()&fs.ModeNamedPipe == 0 {
-		fmt.Fprintln(os.Stderr, "shoal-build takes no commands: shoald starts it when somebody runs docker build")
+		fmt.Fprintln(os.Stderr, "shoal-build is not run directly: shoald starts it for docker build")
 		os.Exit(2)
 	}
 	// Below errors, BuildKit logs the commands of steps, which have build arguments in them.
@@ -54,10 +54,11 @@ func (f logFormat) Format(e *logrus.Entry) ([]byte, error) {
 func run() error {
 	var start protocol.Start
 	if err := json.NewDecoder(os.Stdin).Decode(&start); err != nil {
-		return fmt.Errorf("read what shoald says: %w", err)
+		return fmt.Errorf("read the startup message from shoald: %w", err)
 	}
 	if start.Version != protocol.Version {
-		return errors.New("shoald and shoal-build are of different versions: install both anew, and restart shoald")
+		return errors.New("the versions of shoald and shoal-build differ: install the same version of both, and " +
+			"restart shoald")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -67,7 +68,7 @@ func run() error {
 	}()
 	context.AfterFunc(ctx, func() {
 		time.Sleep(endPatience)
-		fmt.Fprintln(os.Stderr, "builds did not end in time")
+		fmt.Fprintln(os.Stderr, "timed out waiting for builds to finish")
 		os.Exit(1)
 	})
 	// systemd protects shoald from the OOM killer, and builds must not inherit that. Raising it needs no privilege.

@@ -48,7 +48,7 @@ func (n *node) ask(ctx context.Context, method, path string, question, result an
 	request.Header.Set("Content-Type", "application/json")
 	answer, err := n.transport.RoundTrip(request)
 	if err != nil {
-		return nil, fmt.Errorf("ask shoald: %w", err)
+		return nil, fmt.Errorf("send a request to shoald: %w", err)
 	}
 	if answer.StatusCode != http.StatusOK {
 		refusal := apiError{answer.Status}
@@ -109,7 +109,7 @@ func (n *stepNetwork) Set(s *specs.Spec) error {
 	}
 	at := slices.IndexFunc(s.Mounts, func(m specs.Mount) bool { return m.Destination == "/etc/resolv.conf" })
 	if at < 0 {
-		return errors.New("the step has no /etc/resolv.conf that the node's could replace")
+		return errors.New("the build step has no /etc/resolv.conf mount to replace with the node's file")
 	}
 	s.Mounts[at].Source = n.ResolvConf
 	return nil

@@ -47,12 +47,12 @@ func solveRequest(q url.Values, hostGateway string) (*controlapi.SolveRequest, e
 		"outputs": &o.outputs,
 	} {
 		if text := q.Get(name); text != "" && json.Unmarshal([]byte(text), to) != nil {
-			return nil, fmt.Errorf("the parameter %s is not the JSON that Docker's API has for it", name)
+			return nil, fmt.Errorf("invalid JSON in the parameter %s", name)
 		}
 	}
 	for _, image := range o.cacheFrom {
 		if _, err := reference.ParseAnyReference(image); err != nil && image != "" {
-			return nil, fmt.Errorf("invalid --cache-from %q: name an image: %w", image, err)
+			return nil, fmt.Errorf("invalid --cache-from %q: use an image reference: %w", image, err)
 		}
 	}
 	names, err := fullNames(q["t"])

@@ -30,9 +30,9 @@ func TestSolveRequest(t *testing.T) {
 		`t=web&outputs=[{"Type":"local"}]`:           " local map[]",
 		"remote=client-session":                      "map[image-resolve-mode:local]",
 		"t=Web":                                      `invalid tag "Web"`,
-		"t=web@sha256:" + strings.Repeat("0", 64):    "leave it out",
+		"t=web@sha256:" + strings.Repeat("0", 64):    "cannot contain a digest",
 		`cachefrom=["Web Cache"]`:                    `invalid --cache-from "Web Cache"`,
-		"buildargs=sesame":                           "the parameter buildargs is not",
+		"buildargs=sesame":                           "invalid JSON in the parameter buildargs",
 	} {
 		r, err := solveRequest(query(t, text), "gateway")
 		got := fmt.Sprint(err)
@@ -55,8 +55,8 @@ func TestPruneRule(t *testing.T) {
 		`filters={"label!":["mine"],"shared":["true"]}`: "[shared]",
 		`filters={"shared":["false"]}`:                  "invalid filter 'shared=false'",
 		`filters={"until":["soon"]}`:                    "such as 24h",
-		`filters={"until":["1h","2h"]}`:                 "takes one value",
-		"keep-storage=-1":                               "give a number of bytes",
+		`filters={"until":["1h","2h"]}`:                 "accepts only one value",
+		"keep-storage=-1":                               "use a number of bytes",
 	} {
 		rule, err := pruneRule(query(t, text), time.Unix(3*24*3600, 0))
 		if got := fmt.Sprint(rule, err); !strings.Contains(got, want) {

@@ -55,7 +55,8 @@ func parseLogins(header string) (*logins, error) {
 	var byAddress map[string]login
 	raw, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(header, "="))
 	if err != nil || json.Unmarshal(raw, &byAddress) != nil {
-		return nil, errors.New("the header X-Registry-Config is not a JSON object of logins in base64url")
+		return nil, errors.New("invalid X-Registry-Config header: expected a base64url-encoded JSON object of " +
+			"registry credentials")
 	}
 	for address, l := range byAddress {
 		out.byHost[hostOfLogin(address)] = l
@@ -81,8 +82,8 @@ func (l *logins) Credentials(_ context.Context, r *auth.CredentialsRequest) (*au
 	case found.IdentityToken != "":
 		return &auth.CredentialsResponse{Secret: found.IdentityToken}, nil
 	case found.RegistryToken != "" && found.Password == "":
-		return nil, fmt.Errorf("the login for %s is a registrytoken, which the classic builder does not take: build "+
-			"with buildx, or pull the image first", r.Host)
+		return nil, fmt.Errorf("the credentials for %s are a registrytoken, which the classic builder does not "+
+			"support: build with buildx, or pull the image first", r.Host)
 	default:
 		return &auth.CredentialsResponse{Username: found.Username, Secret: found.Password}, nil
 	}

@@ -38,7 +38,7 @@ func withPresentSettings(next http.HandlerFunc) http.HandlerFunc {
 func upgrading(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") != "h2c" {
-			fail(w, http.StatusBadRequest, errors.New(r.URL.Path+" needs an upgrade to h2c"))
+			fail(w, http.StatusBadRequest, errors.New(r.URL.Path+" requires an upgrade to h2c"))
 			return
 		}
 		next(w, r)

@@ -39,7 +39,7 @@ func sweep(s protocol.Start) error {
 			continue
 		}
 		if out, err := exec.Command("runc", "delete", "--force", step.Name()).CombinedOutput(); err != nil {
-			return fmt.Errorf("end the RUN step %s: %w: %s", step.Name(), err, out)
+			return fmt.Errorf("stop the RUN step %s: %w: %s", step.Name(), err, out)
 		}
 		if err := mount.UnmountAll(filepath.Join(stepsDir(s), step.Name(), "rootfs"), 0); err != nil {
 			return fmt.Errorf("unmount the files of the RUN step %s: %w", step.Name(), err)
@@ -59,7 +59,7 @@ func dropDamagedCache(ctx context.Context, s protocol.Start) error {
 		return nil
 	}
 	if _, err := os.Stat(cacheDir(s)); err == nil {
-		logrus.Errorf("the build cache is damaged, and begins anew: %v", damage)
+		logrus.Errorf("failed to read the build cache, starting with an empty cache: %v", damage)
 	}
 	client, err := ctrd.New(s.Containerd, ctrd.WithDefaultNamespace(s.Namespace))
 	if err != nil {
@@ -73,7 +73,7 @@ func dropDamagedCache(ctx context.Context, s protocol.Start) error {
 	}
 	for _, l := range leases {
 		if err := client.LeasesService().Delete(ctx, l); err != nil && !errdefs.IsNotFound(err) {
-			return fmt.Errorf("release %s of the build cache: %w", l.ID, err)
+			return fmt.Errorf("release the build cache lease %s: %w", l.ID, err)
 		}
 	}
 	return errors.Join(os.RemoveAll(cacheDir(s)), os.MkdirAll(cacheDir(s), 0o700))

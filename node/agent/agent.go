@@ -1,7 +1,9 @@
-// Package agent runs the tasks that the managers assign to this node. It keeps the assignments on disk, moves every
-// task through its states (one worker per task, states only rise), publishes the endpoints of tasks, and reports
-// their statuses. It opens no socket and makes no kernel call itself: the runtime, the network and the endpoint table
-// are interfaces that it declares.
+// Package agent runs the tasks of a node: the tasks that the managers assign, and the tasks of standalone containers.
+// It saves the assignments on disk, moves each task through its states, publishes the task's endpoints and reports its
+// status. Each task has one worker, and its state never moves backwards.
+//
+// The agent never configures the network or starts a process itself. It uses interfaces for the runtime, the network
+// and the endpoint table.
 package agent
 
 import (
@@ -144,11 +146,12 @@ type Agent struct {
 // New returns an Agent with the assignments that an earlier run saved in the directory.
 func New(cfg Config) (*Agent, error) {
 	if err := os.MkdirAll(filepath.Join(cfg.Dir, "tasks"), 0o700); err != nil {
-		return nil, fmt.Errorf("agent directory: %w", err)
+		return nil, fmt.Errorf("create the agent directory: %w", err)
 	}
 	assigned, err := LoadAssigned(cfg.Dir)
 	if err != nil {
-		cfg.Logger.Warn("the managers must tell this node again what it runs", "error", err)
+		cfg.Logger.Warn("failed to load the saved task assignments, waiting for the managers to resend them",
+			"error", err)
 	}
 	if cfg.Suspended {
 		assigned = newAssigned()

@@ -76,7 +76,7 @@ func (t objects[T]) put(o api.Object, gone bool) {
 func (t objects[T]) check() error {
 	var none T
 	if *t.byID == nil {
-		return fmt.Errorf("no list of %ss", none.ObjectKind())
+		return fmt.Errorf("the list of %ss is missing", none.ObjectKind())
 	}
 	for id, o := range *t.byID {
 		if api.Object(o) == api.Object(none) || o.ObjectID() != id || !validID(id) {
@@ -152,7 +152,7 @@ func LoadAssigned(dir string) (*Assigned, error) {
 		return s, nil
 	}
 	if err != nil {
-		return newAssigned(), fmt.Errorf("assignments of an earlier run: %w", err)
+		return newAssigned(), fmt.Errorf("load the saved task assignments: %w", err)
 	}
 	return s, nil
 }
@@ -167,7 +167,7 @@ func (a *Agent) save() error {
 	raw, err := json.Marshal(a.assigned)
 	a.mu.Unlock()
 	if err != nil {
-		return fmt.Errorf("assignments: %w", err)
+		return fmt.Errorf("encode the task assignments: %w", err)
 	}
 	return durable.Write(filepath.Join(a.cfg.Dir, assignedFile), raw)
 }
@@ -178,7 +178,7 @@ func (a *Agent) save() error {
 func (a *Agent) removeUnassigned() {
 	entries, err := os.ReadDir(filepath.Join(a.cfg.Dir, "tasks"))
 	if err != nil {
-		a.cfg.Logger.Error("task directories cannot be listed", "error", err)
+		a.cfg.Logger.Error("failed to list the task directories", "error", err)
 		return
 	}
 	a.mu.Lock()

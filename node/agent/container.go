@@ -27,7 +27,7 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 	c := t.Spec.ContainerSpec
 	x := expander{w: w, t: t}
 	hostname := cmp.Or(x.expand(c.Hostname), w.ownHostname(t))
-	if err := api.LimitName.Check("the host name of task "+t.ID, int64(len(hostname))); err != nil {
+	if err := api.LimitName.Check("the hostname of task "+t.ID, int64(len(hostname))); err != nil {
 		return runtime.Container{}, err
 	}
 	out := runtime.Container{
@@ -44,7 +44,7 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 			out.Entrypoint = image.Cmd
 		}
 		if len(out.Entrypoint) == 0 {
-			return out, errors.New("no command specified: an empty entry point requires a command")
+			return out, errors.New("no command specified: an empty entrypoint requires a command")
 		}
 	}
 	setPrivileges(&out, t)
@@ -64,7 +64,7 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 	}
 	resolv, hosts, name, err := w.writeEtcFiles(t, hostname, out.Domainname)
 	if err != nil {
-		return out, fmt.Errorf("files of task %s: %w", t.ID, err)
+		return out, fmt.Errorf("write the files of task %s: %w", t.ID, err)
 	}
 	// Customize may have chosen the files of another container.
 	out.ResolvConf, out.Hosts, out.HostnameFile = cmp.Or(out.ResolvConf, resolv), cmp.Or(out.Hosts, hosts), name
@@ -202,7 +202,7 @@ func setPrivileges(out *runtime.Container, t *api.Task) {
 		out.SeccompUnconfined = p.Seccomp != nil && p.Seccomp.Mode == swarm.SeccompModeUnconfined
 		out.AppArmorUnconfined = p.AppArmor != nil && p.AppArmor.Mode == swarm.AppArmorModeDisabled
 	}
-	out.LogLimits, _ = logopts.LimitsOf(t.Spec.LogDriver) // services from before the managers checked it get the default
+	out.LogLimits, _ = logopts.LimitsOf(t.Spec.LogDriver) // older services with invalid options get the default
 }
 
 // devices returns the names of the devices that the service's label asks for.

@@ -59,7 +59,7 @@ func (x *expander) files(env []string) ([]runtime.File, error) {
 		uid, errUID := strconv.Atoi(ref.File.UID)
 		gid, errGID := strconv.Atoi(ref.File.GID)
 		if err := errors.Join(errUID, errGID); err != nil {
-			return nil, api.Errorf(api.Invalid, "owner of %s %s: %w", ref.Kind, ref.Name, err)
+			return nil, api.Errorf(api.Invalid, "parse the owner of %s %s: %w", ref.Kind, ref.Name, err)
 		}
 		out = append(out, runtime.File{
 			Target: ref.Path(), UID: uid, GID: gid, Mode: uint32(ref.File.Mode.Perm()), Data: content.Data,

@@ -174,7 +174,7 @@ func (w *worker) runHealthCheck(ctx context.Context, c *healthCheck) (answer con
 	case bounded.Err() != nil:
 		answer.ExitCode, answer.Output = -1, "timed out starting health check"
 	case errdefs.IsUnavailable(err):
-		w.a.cfg.Logger.Warn("the runtime does not run a task's health check", "task", w.id, "error", err)
+		w.a.cfg.Logger.Warn("failed to run a task's health check", "task", w.id, "error", err)
 		return answer, false
 	default:
 		answer.ExitCode, answer.Output = -1, err.Error()

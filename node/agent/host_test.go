@@ -51,7 +51,7 @@ func TestPortInTheNodesOwnNetwork(t *testing.T) {
 	n.assign(true, agent)
 	n.until("the reason is told", func() bool {
 		s, _ := n.agent.Status("t1")
-		return s.State == "starting" && s.Err == "takes no requests yet: waits until 9100/tcp accepts connections"
+		return s.State == "starting" && s.Err == "takes no requests yet: waiting until 9100/tcp accepts connections"
 	})
 	n.network.set(func(w *network) { w.deaf["t1"] = false })
 	if s := n.untilState("t1", running); len(s.PortStatus.Ports) != 1 {

@@ -237,7 +237,7 @@ func TestNetworkRefuses(t *testing.T) {
 	n := newNode(t)
 	n.network.set(func(w *network) { w.refuse = errors.New("no address left") })
 	n.assign(true, task("t1", "web", running))
-	if st := n.untilState("t1", swarm.TaskStateRejected); st.Err != "network of task t1: no address left" {
+	if st := n.untilState("t1", swarm.TaskStateRejected); st.Err != "set up the network of task t1: no address left" {
 		t.Errorf("says %q", st.Err)
 	}
 }

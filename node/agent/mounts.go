@@ -118,7 +118,7 @@ func (w *worker) mount(ctx context.Context, m mount.Mount, image runtime.Image) 
 		}
 		return out, nil
 	}
-	return out, fmt.Errorf("mount at %s: mounts of type %q are not available on this node", m.Target, m.Type)
+	return out, fmt.Errorf("mount at %s: mount type %q is not supported on this node", m.Target, m.Type)
 }
 
 func bind(out *runtime.Mount, o *mount.BindOptions) error {
@@ -150,7 +150,7 @@ func (w *worker) mountClusterVolume(ctx context.Context, m mount.Mount) (csi.Mou
 			return w.a.cfg.ClusterVolumes.Mount(ctx, a.ID, w.id, m.Target, m.ReadOnly)
 		}
 	}
-	return csi.Mounted{}, fmt.Errorf("mount at %s: the managers have not given the task the volume %s", m.Target,
+	return csi.Mounted{}, fmt.Errorf("mount at %s: the managers have not assigned the volume %s to the task", m.Target,
 		m.Source)
 }
 
@@ -170,7 +170,8 @@ func (w *worker) adoptVolumes(ctx context.Context, t *api.Task) {
 			continue
 		}
 		if err := w.a.cfg.Volumes.Adopt(ctx, m.Source, w.containerID()); err != nil {
-			w.a.cfg.Logger.Warn("a volume could be removed although a task uses it", "task", w.id, "error", err)
+			w.a.cfg.Logger.Warn("failed to mark a volume as in use, so it is not protected from removal",
+				"task", w.id, "error", err)
 		}
 	}
 }

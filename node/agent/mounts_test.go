@@ -67,8 +67,8 @@ func TestMountRefusals(t *testing.T) {
 	for text, m := range map[string]mount.Mount{
 		`"../data" includes invalid characters for a local volume name`: {
 			Type: "volume", Source: "../data", Target: "/v"},
-		`mounts of type "npipe" are not available`: {Type: "npipe", Target: "/p"},
-		`template "{{.Nobody}}"`:                   {Type: "volume", Source: "{{.Nobody}}", Target: "/v"},
+		`mount type "npipe" is not supported`: {Type: "npipe", Target: "/p"},
+		`template "{{.Nobody}}"`:              {Type: "volume", Source: "{{.Nobody}}", Target: "/v"},
 		`plugin "nope" not found`: {Type: "volume", Source: "x", Target: "/v",
 			VolumeOptions: &mount.VolumeOptions{DriverConfig: &mount.Driver{Name: "nope"}}},
 	} {

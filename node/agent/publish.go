@@ -90,7 +90,7 @@ func (w *worker) publishReady(ctx context.Context, helpers *sync.WaitGroup, t *a
 			return
 		}
 		if len(missing) > 0 {
-			w.a.cfg.Logger.Warn("a task counts as running although not every node confirmed that it knows it",
+			w.a.cfg.Logger.Warn("failed to confirm that all nodes know a new task, marking it as running anyway",
 				"task", w.id, "silent", missing)
 		}
 		close(done)
@@ -129,7 +129,7 @@ func (w *worker) drain(ctx context.Context, t *api.Task) {
 	w.publish(t, endpoint.Draining)
 	w.restoreDone()
 	if missing := w.awaitApplied(ctx); len(missing) > 0 {
-		w.a.cfg.Logger.Warn("a task stops although not every node confirmed that it sends nothing new",
+		w.a.cfg.Logger.Warn("failed to confirm that all nodes have stopped routing to a task, stopping it anyway",
 			"task", w.id, "silent", missing)
 	}
 	w.mu.Lock()
@@ -157,7 +157,8 @@ func (w *worker) awaitUnread(ctx context.Context) {
 	for quiet := 0; quiet < 2 && ctx.Err() == nil; {
 		switch waiting, err := w.a.cfg.Network.UnreadConnections(w.id); {
 		case err != nil:
-			w.a.cfg.Logger.Debug("who waits to be heard by a task that stops is not known", "task", w.id, "error", err)
+			w.a.cfg.Logger.Debug("failed to count the unread connections of a stopping task",
+				"task", w.id, "error", err)
 			return
 		case waiting > 0:
 			quiet = 0

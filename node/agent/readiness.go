@@ -89,7 +89,7 @@ const acceptReasonDelay = time.Second
 // notListeningReason returns the status text of a task that does not listen yet.
 func notListeningReason(ports []uint16, all bool) string {
 	if len(ports) > maxAwaitedPorts {
-		return fmt.Sprintf("takes no requests yet: waits until one of its %d ports accepts connections", len(ports))
+		return fmt.Sprintf("takes no requests yet: waiting until one of its %d ports accepts connections", len(ports))
 	}
 	words := make([]string, len(ports))
 	for i, port := range ports {
@@ -99,7 +99,7 @@ func notListeningReason(ports []uint16, all bool) string {
 	if all && len(ports) > 1 {
 		join, verb = " and ", "accept"
 	}
-	return fmt.Sprintf("takes no requests yet: waits until %s %s connections", strings.Join(words, join), verb)
+	return fmt.Sprintf("takes no requests yet: waiting until %s %s connections", strings.Join(words, join), verb)
 }
 
 // setPendingReason sets the reason why the task is not running yet, which the API shows as the task's error.

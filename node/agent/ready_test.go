@@ -196,7 +196,7 @@ func TestOneOfTheExposedPorts(t *testing.T) {
 	n.until("the reason is told", func() bool {
 		s, _ := n.agent.Status("t2")
 		return s.State == "starting" &&
-			s.Err == "takes no requests yet: waits until 80/tcp and 443/tcp accept connections"
+			s.Err == "takes no requests yet: waiting until 80/tcp and 443/tcp accept connections"
 	})
 	many := task("t3", "exposes-two", running) // a range that the program opens port by port
 	for port := range uint32(100) {
@@ -229,7 +229,7 @@ func TestWaitingIsTold(t *testing.T) {
 	n.assign(true, task("t1", "web", running))
 	n.until("the reason is told", func() bool {
 		s, _ := n.agent.Status("t1")
-		return s.State == "starting" && s.Err == "takes no requests yet: waits until 80/tcp accepts connections"
+		return s.State == "starting" && s.Err == "takes no requests yet: waiting until 80/tcp accepts connections"
 	})
 	n.network.set(func(w *network) { w.deaf["t1"] = false })
 	n.untilState("t1", running)

@@ -33,13 +33,13 @@ func (w *worker) resume(ctx context.Context) error {
 	}
 	st, err := w.awaitContainerStatus(ctx)
 	if api.KindOf(err) == api.NotFound {
-		return errors.New("the node was halted or restarted, which ended its containers")
+		return errors.New("the container was lost when the node was shut down or restarted")
 	}
 	if err != nil {
-		return fmt.Errorf("after a restart of the node: %w", err)
+		return fmt.Errorf("inspect the container after a node restart: %w", err)
 	}
 	if st.State == runtime.Created {
-		return fmt.Errorf("the node restarted before the task's process did")
+		return fmt.Errorf("the node restarted before the task's process started")
 	}
 	w.a.cfg.Runtime.OnExit(ctx, w.containerID(), w.leaveNetworks)
 	if st.State == runtime.Running {
@@ -49,12 +49,12 @@ func (w *worker) resume(ctx context.Context) error {
 		}
 		w.adoptVolumes(ctx, task)
 		if err := w.adopt(task); err != nil {
-			return fmt.Errorf("network of task %s after a restart of the node: %w", w.id, err)
+			return fmt.Errorf("restore the network of task %s after a node restart: %w", w.id, err)
 		}
 		w.markAdopted()
 		w.connected = task
 		if _, err := w.a.cfg.Network.Connect(ctx, task); err != nil {
-			return fmt.Errorf("network of task %s after a restart of the node: %w", w.id, err)
+			return fmt.Errorf("restore the network of task %s after a node restart: %w", w.id, err)
 		}
 	}
 	w.a.markUnreported(w.id)

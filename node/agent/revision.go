@@ -135,7 +135,7 @@ func (a *Agent) confirmEndedTasks(ctx context.Context) {
 		missing := a.cfg.Endpoints.AwaitWithdrawn(inner)
 		cancel()
 		if len(missing) > 0 && ctx.Err() == nil {
-			a.cfg.Logger.Warn("not every node confirmed that it has forgotten tasks that ended",
+			a.cfg.Logger.Warn("failed to confirm that all nodes have removed the endpoints of ended tasks",
 				"tasks", len(batch), "silent", missing)
 		}
 		l.mu.Lock()

@@ -49,6 +49,6 @@ func chooseSocket(docker, own string, wantsOwn bool) (path, warning string) {
 	case err != nil || wantsOwn:
 		return own, ""
 	}
-	return docker, fmt.Sprintf("warning: %s is the socket of another daemon of this node, and shows its containers; "+
-		"the label %s=%s on the service gives its tasks Shoal's", docker, labels.Socket, labels.OwnSocket)
+	return docker, fmt.Sprintf("warning: %s belongs to another daemon on this node and shows that daemon's "+
+		"containers: add the service label %s=%s to use Shoal's socket", docker, labels.Socket, labels.OwnSocket)
 }

@@ -24,14 +24,14 @@ type Door interface {
 // ready only then, because the managers stop the last running task for it.
 func (w *worker) takeClients(ctx context.Context, t *api.Task) error {
 	if w.a.cfg.Door == nil {
-		return errors.New("this node cannot make connections wait for a task")
+		return errors.New("this node does not support holding connections for a standby task")
 	}
 	if err := w.a.cfg.Door.Hold(ctx, w.id); err != nil {
 		return err
 	}
 	w.publish(t, endpoint.Ready)
 	if missing := w.awaitApplied(ctx); len(missing) > 0 && ctx.Err() == nil {
-		w.a.cfg.Logger.Warn("a task stands by although not every node confirmed that it knows it",
+		w.a.cfg.Logger.Warn("failed to confirm that all nodes know a standby task, continuing anyway",
 			"task", w.id, "silent", missing)
 	}
 	return nil
@@ -60,7 +60,7 @@ func (w *worker) letClientsIn(ctx context.Context) {
 		if err == nil || w.unwanted() || ctx.Err() != nil {
 			return
 		}
-		w.a.cfg.Logger.Error("the clients of a task that has started still wait", "task", w.id, "error", err)
+		w.a.cfg.Logger.Error("failed to pass the waiting connections to a started task", "task", w.id, "error", err)
 		wait.Sleep(ctx, retryDelay)
 	}
 }

@@ -70,7 +70,7 @@ func (w *worker) createContainer(ctx context.Context, t *api.Task, auth string) 
 	}
 	namespace, err := connected()
 	if err != nil {
-		return fmt.Errorf("network of task %s: %w", t.ID, err)
+		return fmt.Errorf("set up the network of task %s: %w", t.ID, err)
 	}
 	if err := w.a.awaitFiles(ctx, t); err != nil {
 		return err
@@ -277,7 +277,7 @@ func (w *worker) endUnhealthy(ctx context.Context, t *api.Task) {
 	w.restoreDone()
 	if err := w.stop(ctx, t); err != nil {
 		if ctx.Err() == nil {
-			w.a.cfg.Logger.Error("an unhealthy task does not stop", "task", w.id, "error", err)
+			w.a.cfg.Logger.Error("failed to stop an unhealthy task", "task", w.id, "error", err)
 			wait.Sleep(ctx, retryDelay)
 		}
 		return
@@ -353,7 +353,7 @@ func (w *worker) shutDown(ctx context.Context, t *api.Task) {
 		w.drain(ctx, t)
 		if err := w.stop(ctx, t); err != nil {
 			if ctx.Err() == nil {
-				w.a.cfg.Logger.Error("a task does not stop", "task", w.id, "error", err)
+				w.a.cfg.Logger.Error("failed to stop a task", "task", w.id, "error", err)
 				wait.Sleep(ctx, retryDelay)
 			}
 			return

@@ -150,7 +150,7 @@ func (w *worker) run(ctx context.Context) {
 	defer w.restoreDone()
 	defer w.markAdopted()
 	if err := w.load(); err != nil {
-		w.a.cfg.Logger.Warn("a task has lost its state", "task", w.id, "error", err)
+		w.a.cfg.Logger.Warn("failed to load the saved state of a task", "task", w.id, "error", err)
 		if !w.endedUnknown() { // it is replaced
 			w.fail(swarm.TaskStateFailed, err)
 		}
@@ -224,7 +224,8 @@ func (w *worker) exited(ctx context.Context, t *api.Task) {
 			return
 		}
 		if err != nil {
-			w.a.cfg.Logger.Error("a finished task keeps its namespace or volumes", "task", w.id, "error", err)
+			w.a.cfg.Logger.Error("failed to release the network namespace or volumes of a finished task",
+				"task", w.id, "error", err)
 			wait.Sleep(ctx, retryDelay)
 			return
 		}
@@ -238,7 +239,7 @@ func (w *worker) exited(ctx context.Context, t *api.Task) {
 	if !t.ShouldRun() && !w.local.FilesRemoved && !w.isServiceless() {
 		if err := w.removeFiles(ctx); err != nil {
 			if ctx.Err() == nil {
-				w.a.cfg.Logger.Error("an ended task keeps its files", "task", w.id, "error", err)
+				w.a.cfg.Logger.Error("failed to remove the files of an ended task", "task", w.id, "error", err)
 				wait.Sleep(ctx, retryDelay)
 			}
 			return
@@ -268,7 +269,7 @@ func (w *worker) removed(ctx context.Context) bool {
 		err = os.RemoveAll(w.dir())
 	}
 	if err != nil {
-		w.a.cfg.Logger.Error("a removed task leaves something behind", "task", w.id, "error", err)
+		w.a.cfg.Logger.Error("failed to clean up a removed task", "task", w.id, "error", err)
 		wait.Sleep(ctx, retryDelay)
 		return false
 	}
@@ -308,7 +309,7 @@ func (w *worker) update(change func(*swarm.TaskStatus)) {
 	change(&st)
 	if api.Rank(st.State) < api.Rank(was) {
 		w.mu.Unlock()
-		panic(fmt.Sprintf("agent: task %s would fall from %s to %s", w.id, was, st.State))
+		panic(fmt.Sprintf("agent: task %s would move backwards from %s to %s", w.id, was, st.State))
 	}
 	st.Timestamp = time.Now()
 	if api.Terminal(st.State) {
@@ -333,7 +334,7 @@ func (w *worker) persist() {
 		err = errors.Join(durable.MkdirAll(w.dir(), 0o700), durable.Write(filepath.Join(w.dir(), "state.json"), raw))
 	}
 	if err != nil {
-		w.a.cfg.Logger.Error("a task's state cannot be kept on disk; a restart would not know it",
+		w.a.cfg.Logger.Error("failed to save the state of a task, which will be lost if the daemon restarts",
 			"task", w.id, "error", err)
 	}
 }
@@ -345,7 +346,7 @@ func (w *worker) load() error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("the task's state of an earlier run: %w", err)
+		return fmt.Errorf("load the saved task state: %w", err)
 	}
 	if api.Terminal(l.Status.State) && !w.isLocal.Load() {
 		w.a.applied.taskEndedBefore(w.id)
@@ -367,7 +368,8 @@ func (w *worker) restoreContainer() {
 		return
 	}
 	if err := w.a.cfg.Runtime.Restore(w.a.ctx, *last); err != nil {
-		w.a.cfg.Logger.Error("the container of an ended task is not listed", "task", w.id, "error", err)
+		w.a.cfg.Logger.Error("failed to restore the container of an ended task to the container list",
+			"task", w.id, "error", err)
 		return
 	}
 	w.mu.Lock()

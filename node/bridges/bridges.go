@@ -1,6 +1,6 @@
-// Package bridges keeps the networks that a node has by itself: the default bridge, and those that users make with the
-// drivers bridge, macvlan and ipvlan. It stores them and gives them their subnets. It touches no kernel, and does not
-// know who is on them.
+// Package bridges stores the local networks of a node: the default bridge, and the networks that users create with the
+// bridge, macvlan and ipvlan drivers. It also allocates their subnets. It never configures the kernel, and does not
+// track which containers are attached to a network.
 package bridges
 
 import (
@@ -65,8 +65,8 @@ func (u InUse) check(n *api.Network) error {
 	}
 	for _, c := range n.Spec.IPAMOptions.Configs {
 		if c.Subnet.Overlaps(u.Gateway) {
-			return api.Errorf(api.Invalid, "invalid network config: network %s cannot have the subnet %s: tasks reach "+
-				"the outside through %s on this node: choose another subnet, or start shoald with another "+
+			return api.Errorf(api.Invalid, "invalid network config: network %s cannot use the subnet %s, which "+
+				"overlaps this node's gateway subnet %s: choose another subnet, or start shoald with another "+
 				"--gateway-subnet", n.Spec.Name, c.Subnet, u.Gateway)
 		}
 	}
@@ -76,9 +76,9 @@ func (u InUse) check(n *api.Network) error {
 	for _, addr := range slices.SortedFunc(maps.Keys(u.Hosts), netip.Addr.Compare) {
 		for _, c := range n.Spec.IPAMOptions.Configs {
 			if c.Subnet.Contains(addr) {
-				return api.Errorf(api.Invalid, "subnet %s of network %s has the address %s of %s, which a bridge "+
-					"would cut off: choose another subnet, or put containers on that segment with -d macvlan",
-					c.Subnet, n.Spec.Name, addr, u.Hosts[addr])
+				return api.Errorf(api.Invalid, "subnet %s of network %s contains the address %s of %s, which a "+
+					"bridge would make unreachable: choose another subnet, or use -d macvlan to put containers on "+
+					"that segment", c.Subnet, n.Spec.Name, addr, u.Hosts[addr])
 			}
 		}
 	}
@@ -109,13 +109,13 @@ func Open(cfg Config) (*Store, error) {
 		n := &api.Network{}
 		err := durable.ReadJSON(s.path(id), n, func() error {
 			if n.ID != id || n.IPAMOptions == nil || len(n.IPAMOptions.Configs) == 0 {
-				return errors.New("it is not that of the network")
+				return errors.New("the record has the wrong network ID or no subnet")
 			}
 			return nil
 		})
 		if err != nil {
-			cfg.Logger.Error("a network is lost: create it again with its name, and its containers start",
-				"file", s.path(id), "error", err)
+			cfg.Logger.Error("failed to load a network: re-create it with the same name so that its containers can "+
+				"start", "file", s.path(id), "error", err)
 			continue
 		}
 		s.list = append(s.list, n)
@@ -189,8 +189,8 @@ func (s *Store) Create(n *api.Network) error {
 	defer s.writing.Unlock()
 	list := s.List()
 	if len(list) >= networksMax {
-		return api.Errorf(api.Invalid, "this node has %d networks, as many as it may: docker network prune removes "+
-			"those without containers", len(list))
+		return api.Errorf(api.Invalid, "this node has reached its limit of %d networks: remove unused networks with "+
+			"docker network prune", len(list))
 	}
 	used, err := s.cfg.InUse()
 	if err != nil {
@@ -202,8 +202,9 @@ func (s *Store) Create(n *api.Network) error {
 			return api.Errorf(api.Conflict, "network with name %s already exists", n.Spec.Name)
 		}
 		if d := n.Spec.DriverConfiguration; d != nil && excludes(*d, other.DriverState) {
-			return api.Errorf(api.Conflict, "the %s network %s has the parent %s, and the kernel gives a parent one "+
-				"driver and one mode of ipvlan: choose the same, or another parent", other.DriverState.Name,
+			return api.Errorf(api.Conflict, "the %s network %s already uses the parent interface %s, and a parent "+
+				"supports only one driver and one ipvlan mode: use the same driver and mode, or another parent",
+				other.DriverState.Name,
 				other.Spec.Name, d.Options[api.ParentOption])
 		}
 		for _, c := range other.IPAMOptions.Configs {
@@ -230,7 +231,7 @@ func (s *Store) Create(n *api.Network) error {
 		n.DriverState = *d
 	}
 	if err := errors.Join(durable.MkdirAll(s.cfg.Dir, 0o700), durable.WriteJSON(s.path(n.ID), n)); err != nil {
-		return fmt.Errorf("record of network %s: %w", n.Spec.Name, err)
+		return fmt.Errorf("save the record of network %s: %w", n.Spec.Name, err)
 	}
 	s.replace(append(slices.Clone(list), n))
 	return nil
@@ -250,7 +251,7 @@ func (s *Store) Remove(id string) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	if err := durable.RemoveAll(s.path(id)); err != nil {
-		return fmt.Errorf("record of network %s: %w", id, err)
+		return fmt.Errorf("remove the record of network %s: %w", id, err)
 	}
 	s.replace(slices.DeleteFunc(slices.Clone(s.List()), func(n *api.Network) bool { return n.ID == id }))
 	return nil

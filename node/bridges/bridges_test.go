@@ -68,14 +68,14 @@ func TestNoBridgeCutsAHostOff(t *testing.T) {
 		netip.MustParseAddr("192.168.1.5"): "eth0", netip.MustParseAddr("192.168.1.200"): "node h2",
 		netip.MustParseAddr("2001:db8::5"): "eth1"}}
 	for _, c := range []struct{ driver, subnet, want string }{
-		{"bridge", "192.168.1.0/24", "has the address 192.168.1.5 of eth0"},
-		{"bridge", "192.168.1.128/25", "has the address 192.168.1.200 of node h2"},
-		{"bridge", "2001:db8::/64", "has the address 2001:db8::5 of eth1"},
+		{"bridge", "192.168.1.0/24", "contains the address 192.168.1.5 of eth0"},
+		{"bridge", "192.168.1.128/25", "contains the address 192.168.1.200 of node h2"},
+		{"bridge", "2001:db8::/64", "contains the address 2001:db8::5 of eth1"},
 		{"bridge", "192.168.2.0/24", ""},
 		{"macvlan", "192.168.1.0/24", ""},
 		{"macvlan", "172.18.0.0/16", ""},
-		{"macvlan", "172.19.4.0/24", "through 172.19.0.0/16 on this node"},
-		{"bridge", "172.19.4.0/24", "through 172.19.0.0/16 on this node"},
+		{"macvlan", "172.19.4.0/24", "this node's gateway subnet 172.19.0.0/16"},
+		{"bridge", "172.19.4.0/24", "this node's gateway subnet 172.19.0.0/16"},
 	} {
 		s, err := Open(Config{Dir: t.TempDir(), InUse: func() (InUse, error) { return used, nil }})
 		if err != nil {

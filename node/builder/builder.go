@@ -1,6 +1,7 @@
-// Package builder is shoald's half of docker build. It starts the program shoal-build for the first client that builds,
-// passes the clients' requests on, gives RUN steps their network, and ends the program when nobody has built for a
-// while. Until then it has no process, goroutine, socket or file. It builds nothing itself, and links no BuildKit.
+// Package builder implements the daemon's side of docker build. It starts shoal-build for the first build request,
+// forwards requests to it, connects RUN steps to the network, and stops shoal-build when it has been idle for a while.
+// Before the first build, the package uses no process, goroutine, socket or file. It never builds anything itself and
+// does not link BuildKit.
 package builder
 
 import (
@@ -104,7 +105,7 @@ func (b *Builder) Usage(ctx context.Context) (*build.DiskUsage, error) {
 	}
 	defer release()
 	if err := b.get(ctx, protocol.UsagePath, &u.Items); err != nil {
-		return nil, fmt.Errorf("size of the build cache: %w", err)
+		return nil, fmt.Errorf("get the size of the build cache: %w", err)
 	}
 	for _, r := range u.Items {
 		u.TotalCount, u.TotalSize = u.TotalCount+1, u.TotalSize+r.Size
@@ -129,7 +130,7 @@ func (b *Builder) get(ctx context.Context, path string, into any) error {
 	defer answer.Body.Close()
 	if answer.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(io.LimitReader(answer.Body, maxLine)) // the status says enough without it
-		return fmt.Errorf("%s answers %s: %s", ProgramName, answer.Status, text)
+		return fmt.Errorf("%s returned %s: %s", ProgramName, answer.Status, text)
 	}
 	return json.NewDecoder(io.LimitReader(answer.Body, maxUsage)).Decode(into)
 }

@@ -364,7 +364,7 @@ func TestClientLearnsWhyTheProgramDoesNotStart(t *testing.T) {
 	n := newNode(t, func(c *Config) { c.Start.Containerd = "" })
 	n.install()
 	n.expect("/build", http.StatusServiceUnavailable, "shoal-build did not start: there is no containerd")
-	if starts := strings.Count(n.logged(), "has started"); starts != 1 {
+	if starts := strings.Count(n.logged(), "builder started"); starts != 1 {
 		t.Errorf("%d starts for one client", starts)
 	}
 }
@@ -402,7 +402,7 @@ func TestKilledProgramLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.eventually("the network goes, and another process cleans up and ends", func() bool {
-		return n.connected() == 0 && strings.Count(n.logged(), "has started") == 2 && n.running() == nil
+		return n.connected() == 0 && strings.Count(n.logged(), "builder started") == 2 && n.running() == nil
 	})
 	n.pid()
 }

@@ -110,7 +110,7 @@ func (b *Builder) disconnect(id string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	if err := b.cfg.Network.Disconnect(ctx, id); err != nil {
-		b.cfg.Logger.Warn("the network of a RUN step is left", "step", id, "error", err)
+		b.cfg.Logger.Warn("failed to remove the network of a RUN step", "step", id, "error", err)
 	}
 }
 
@@ -141,5 +141,6 @@ func (s *steps) take() (id string, free func(), err error) {
 			s.used[n] = false
 		}, nil
 	}
-	return "", nil, api.Errorf(api.Unavailable, "%d RUN steps are running: wait until some builds have ended", maxSteps)
+	return "", nil, api.Errorf(api.Unavailable, "too many RUN steps are running (%d): wait for some builds to finish",
+		maxSteps)
 }

@@ -82,8 +82,8 @@ func (b *Builder) join(ctx context.Context, builds bool) (_ *process, err error)
 	}
 	p := b.process
 	if p.clients >= maxClients {
-		return nil, api.Errorf(api.Unavailable, "the builder has %d connections: wait until some builds have ended",
-			maxClients)
+		return nil, api.Errorf(api.Unavailable, "too many connections to the builder (%d): wait for some builds to "+
+			"finish", maxClients)
 	}
 	if p.clients++; builds {
 		p.idleUntil = time.Now().Add(b.cfg.Idle)
@@ -149,7 +149,7 @@ func (b *Builder) start() (*process, error) {
 		return nil, errors.Join(err, input.Close(), node.Close())
 	}
 	_ = json.NewEncoder(input).Encode(b.cfg.Start) // fails if the program has ended, which Wait reports
-	b.cfg.Logger.Debug("the builder has started", "pid", p.cmd.Process.Pid)
+	b.cfg.Logger.Debug("builder started", "pid", p.cmd.Process.Pid)
 	go p.killUnless(p.ready)
 	go func() {
 		defer input.Close()
@@ -169,7 +169,7 @@ func (b *Builder) finish(p *process, err error, last string) {
 	if err == nil {
 		return
 	}
-	b.cfg.Logger.Warn("the builder has failed", "error", err)
+	b.cfg.Logger.Warn("builder failed", "error", err)
 	select {
 	case <-p.ready:
 	default:
@@ -219,7 +219,7 @@ func (c *complaints) Write(p []byte) (int, error) {
 		}
 		c.last, c.line = string(c.line), c.line[:0]
 		if c.lines++; c.lines <= maxLines {
-			c.log.Warn("the builder says", "message", c.last)
+			c.log.Warn("builder output", "message", c.last)
 		}
 	}
 	return len(p), nil

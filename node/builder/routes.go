@@ -55,9 +55,10 @@ func checkOptions(r *http.Request) error {
 	case wire.Bool(r, "squash"):
 		return refuse("--squash", "end the Dockerfile with FROM scratch and COPY --from=STAGE / /")
 	case q.Get("securityopt") != "":
-		return refuse("--security-opt", "RUN steps are confined as containers are by default, so leave it out")
+		return refuse("--security-opt", "remove the option, because RUN steps always use the default container "+
+			"confinement")
 	case cmp.Or(q.Get("isolation"), "default") != "default":
-		return refuse("--isolation", "Linux has the default only, so leave it out")
+		return refuse("--isolation", "remove the option, because Linux supports only the default isolation")
 	case !slices.Contains([]string{"", "default", "bridge", "host", "none"}, network):
 		return refuse("--network "+network, "choose default, host or none")
 	case q.Get("remote") == "upload-request":
@@ -93,8 +94,7 @@ func (b *Builder) pass(w http.ResponseWriter, r *http.Request, path string) (fai
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.URL.Path, p.Out.URL.RawPath = "http", ProgramName, path, ""
 		},
 		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) {
-			failed = api.Errorf(api.Unavailable, "%s does not answer, and the log of shoald may say why: %w",
-				ProgramName, err)
+			failed = api.Errorf(api.Unavailable, "%s is not responding (see the shoald log): %w", ProgramName, err)
 		},
 		ErrorLog: slog.NewLogLogger(b.cfg.Logger.Handler(), slog.LevelDebug),
 	}

@@ -106,8 +106,8 @@ func (c Container) Kill(ctx context.Context, signal string) error {
 	ctx, cancel := context.WithTimeout(ctx, killPatience)
 	defer cancel()
 	if _, err := ended(ctx); errors.Is(err, context.DeadlineExceeded) {
-		return api.Errorf(api.Unavailable, "container %s still runs %s after SIGKILL: look for what its processes "+
-			"wait for in the kernel, such as a file server", c.ID, killPatience)
+		return api.Errorf(api.Unavailable, "container %s is still running %s after SIGKILL: check whether its "+
+			"processes are blocked in the kernel, for example on an unreachable file server", c.ID, killPatience)
 	}
 	return nil
 }

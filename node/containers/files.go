@@ -33,7 +33,7 @@ func (s *Store) MountFiles(ctx context.Context, id string) (mounts []runtime.Mou
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
 		if err := s.cfg.Volumes.Unmount(ctx, user); err != nil {
-			s.cfg.Logger.Warn("a volume stays mounted after its files were read", "container", id, "error", err)
+			s.cfg.Logger.Warn("failed to unmount a volume after reading its files", "container", id, "error", err)
 		}
 	}
 	for _, m := range volume.WithDeclared(r.Request.Spec.Mounts, image.Volumes) {
@@ -85,7 +85,7 @@ func (s *Store) restore(ctx context.Context) {
 			err = s.makeFiles(ctx, r, s.cfg.Runtime.Recreate)
 		}
 		if err != nil && api.KindOf(err) != api.NotFound {
-			s.cfg.Logger.Error("a container is not listed, or has no files", "container", id, "error", err)
+			s.cfg.Logger.Error("failed to restore a container or its file system", "container", id, "error", err)
 		}
 	}
 }

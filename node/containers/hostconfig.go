@@ -74,10 +74,12 @@ func diskBytes(h *container.HostConfig) (size int64, err error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(h.StorageOpt)) {
 		if !strings.EqualFold(name, "size") {
-			return 0, api.Errorf(api.Invalid, "--storage-opt %s is not supported: there is size", name)
+			return 0, api.Errorf(api.Invalid, "--storage-opt %s is not supported: the only supported option is size",
+				name)
 		}
 		if size, err = units.RAMInBytes(h.StorageOpt[name]); err != nil || size < 0 {
-			return 0, api.Errorf(api.Invalid, "--storage-opt size is a size such as 10g, not %q", h.StorageOpt[name])
+			return 0, api.Errorf(api.Invalid, "invalid --storage-opt size %q: use a size such as 10g",
+				h.StorageOpt[name])
 		}
 	}
 	return size, nil
@@ -137,18 +139,18 @@ func checkUnchanged(has, change *container.Resources) error {
 	what := ""
 	switch {
 	case change.CgroupParent != "" && change.CgroupParent != has.CgroupParent:
-		what = "parent control group"
+		what = "cgroup parent"
 	case differs(has.Devices, change.Devices) || differs(has.DeviceCgroupRules, change.DeviceCgroupRules) ||
 		differs(has.DeviceRequests, change.DeviceRequests):
 		what = "devices"
 	case differs(diskLimits(has), diskLimits(change)):
-		what = "limits on single disks"
+		what = "per-device I/O limits"
 	case differs(has.Ulimits, change.Ulimits):
 		what = "ulimits"
 	default:
 		return nil
 	}
-	return api.Errorf(api.Invalid, "the %s of a container cannot be changed: create it anew", what)
+	return api.Errorf(api.Invalid, "the %s of a container cannot be changed: re-create the container", what)
 }
 
 // differs reports whether a client asks for another list than a container has.
@@ -202,7 +204,7 @@ func checkLimits(h *container.HostConfig) error {
 			"add --memory")
 	case h.MemorySwap > 0 && h.MemorySwap < h.Memory:
 		return api.Errorf(api.Invalid, "Minimum memoryswap limit should be larger than memory limit: --memory-swap "+
-			"counts memory and swap space together")
+			"is the total of memory and swap")
 	}
 	return runtimeLimits(h).Validate()
 }

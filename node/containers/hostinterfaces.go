@@ -14,7 +14,7 @@ import (
 func CheckLinks(d swarm.Driver) error {
 	name := d.Options[api.BridgeNameOption]
 	if _, err := net.InterfaceByName(name); err == nil {
-		return api.Errorf(api.Conflict, "option %s: this host has a link %s already: choose another name",
+		return api.Errorf(api.Conflict, "option %s: the interface %s already exists on this host: choose another name",
 			api.BridgeNameOption, name)
 	}
 	return checkParent(d)
@@ -26,11 +26,11 @@ func checkParent(d swarm.Driver) error {
 	if _, err := net.InterfaceByName(name); err == nil || !api.HasParent(d.Name) {
 		return nil
 	}
-	instead := "ip link lists those that it has"
+	instead := "list the interfaces with ip link"
 	if link, vlan, is := strings.Cut(name, "."); is {
 		instead = fmt.Sprintf("add the VLAN to the host's network settings, or run ip link add %s up link %s "+
 			"type vlan id %s", name, link, vlan)
 	}
-	return api.Errorf(api.Invalid, "the parent %q of the %s network is no link of this host: %s",
+	return api.Errorf(api.Invalid, "the parent interface %q of the %s network does not exist on this host: %s",
 		name, d.Name, instead)
 }

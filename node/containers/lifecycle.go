@@ -95,7 +95,7 @@ func (s *Store) AwaitStart(ctx context.Context, id string) {
 }
 
 // errAlreadyRuns is what Start returns for a running container.
-var errAlreadyRuns = errors.New("the container runs already")
+var errAlreadyRuns = errors.New("the container is already running")
 
 // AlreadyRuns reports whether Start failed because the container already runs.
 func AlreadyRuns(err error) bool { return errors.Is(err, errAlreadyRuns) }
@@ -187,7 +187,8 @@ func (s *Store) undoStart(ctx context.Context, e *entry, restarts int, why error
 	if cluster := s.cfg.Cluster(); cluster != nil && r.TaskID != "" && !r.Place.Local {
 		if err := cluster.Detach(ctx, r.TaskID); err != nil {
 			// The agent refuses the task once it is assigned, which ends it too.
-			s.cfg.Logger.Warn("the managers still have a container that did not start", "container", e.id, "error", err)
+			s.cfg.Logger.Warn("failed to detach a container from its overlay networks after a failed start",
+				"container", e.id, "error", err)
 		}
 	}
 	if r.Request.AutoRemove {
@@ -237,7 +238,7 @@ func (s *Store) watchExit(e *entry, taskID string) {
 func (s *Store) recordEnd(e *entry, taskID string) {
 	err := s.change(e, func(r *Record) { r.Wanted = r.Wanted && r.TaskID != taskID })
 	if err != nil && api.KindOf(err) != api.NotFound {
-		s.cfg.Logger.Error("the end of a container is not on disk", "container", e.id, "error", err)
+		s.cfg.Logger.Error("failed to save the exit of a container", "container", e.id, "error", err)
 	}
 }
 
@@ -255,7 +256,7 @@ func (s *Store) autoRemove(e *entry) {
 		defer cancel()
 		err := s.remove(ctx, e, true)
 		if err != nil {
-			s.cfg.Logger.Error("a container that has ended is not removed completely", "container", e.id, "error", err)
+			s.cfg.Logger.Error("failed to auto-remove an exited container", "container", e.id, "error", err)
 		}
 		return err
 	})
@@ -318,7 +319,8 @@ func (s *Store) detach(ctx context.Context, e *entry) {
 	ctx, cancel := context.WithTimeout(ctx, detachTimeout)
 	defer cancel()
 	if err := cluster.Detach(ctx, r.TaskID); err != nil {
-		s.cfg.Logger.Warn("the networks of a removed container are in use for a moment longer", "container", e.id,
+		s.cfg.Logger.Warn("failed to detach a removed container, so its networks stay in use briefly",
+			"container", e.id,
 			"error", err)
 	}
 }

@@ -25,8 +25,8 @@ func mountsOf(c *container.Config, h *container.HostConfig) ([]mount.Mount, erro
 	}
 	for _, m := range h.Mounts {
 		if m.Type == mount.TypeCluster {
-			return nil, api.Errorf(api.Invalid, "cluster volumes are for services: mount %s of a container can be a "+
-				"volume of its node", m.Target)
+			return nil, api.Errorf(api.Invalid, "only services can use cluster volumes: use a local volume for the "+
+				"mount at %s", m.Target)
 		}
 		if m.VolumeOptions != nil {
 			if err := validate.ForeignLabels("volume", m.VolumeOptions.Labels); err != nil {

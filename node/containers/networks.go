@@ -24,7 +24,7 @@ func (s *Store) resolve(ctx context.Context, asked []Network) (out []Network, na
 			return nil, nil, err
 		}
 		if n := out[i]; !n.Bridge && !isOverlay(n) && len(out) > 1 {
-			return nil, nil, api.Errorf(api.Invalid, "a container on the network %s is on no other", names[i])
+			return nil, nil, api.Errorf(api.Invalid, "network %s cannot be combined with other networks", names[i])
 		}
 		if out[i].Bridge && slices.Contains(names[:i], names[i]) {
 			return nil, nil, api.Errorf(api.Forbidden, "the container is already attached to network %s", names[i])
@@ -64,8 +64,8 @@ func (s *Store) resolveLocal(ctx context.Context, n *Network) (name string, err 
 		return "", api.Errorf(api.Invalid, "%w", err)
 	}
 	if n.MAC != "" && bridge.DriverState.Name == api.DriverIPvlan {
-		return "", api.Errorf(api.Invalid, "containers on the ipvlan network %s have the hardware address of its "+
-			"parent: leave --mac-address out, or use macvlan", bridge.Spec.Name)
+		return "", api.Errorf(api.Invalid, "containers on the ipvlan network %s share the MAC address of the parent "+
+			"interface: remove --mac-address, or use macvlan", bridge.Spec.Name)
 	}
 	n.Target, n.Bridge = bridge.ID, true
 	n.Links = slices.Clone(n.Links)
@@ -107,16 +107,16 @@ func checkChoices(n Network, name string) error {
 	switch {
 	case n.Bridge:
 	case len(n.Addrs) > 0 && !isOverlay(n):
-		return api.Errorf(api.Invalid, "network %s assigns no addresses: leave --ip and --ip6 out, or use a bridge or "+
-			"overlay network", name)
+		return api.Errorf(api.Invalid, "network %s does not assign addresses: remove --ip and --ip6, or use a bridge "+
+			"or overlay network", name)
 	case n.MAC != "":
 		return api.Errorf(api.Invalid,
-			"hardware addresses on network %s follow from the addresses: leave --mac-address out", name)
+			"MAC addresses on network %s are derived from IP addresses: remove --mac-address", name)
 	case n.GwPriority != 0:
-		return api.Errorf(api.Invalid, "network %s is no way out by itself: leave its gw-priority out", name)
+		return api.Errorf(api.Invalid, "network %s cannot provide the default route: remove its gw-priority", name)
 	case len(n.Links) > 0 && !isOverlay(n):
-		return api.Errorf(api.Invalid, "links on network %s are not supported: use a bridge or overlay network, or "+
-			"leave the links out", name)
+		return api.Errorf(api.Invalid, "links are not supported on network %s: use a bridge or overlay network, or "+
+			"remove the links", name)
 	}
 	return nil
 }

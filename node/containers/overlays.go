@@ -29,7 +29,7 @@ func overlaysOf(networks []Network) (out []swarm.NetworkAttachmentConfig) {
 }
 
 func errNoSwarm() error {
-	return api.Errorf(api.Unavailable, "this node is in no swarm: nobody gives the container a place on its overlay "+
+	return api.Errorf(api.Unavailable, "this node is not part of a swarm, so the container cannot join its overlay "+
 		"networks")
 }
 
@@ -69,7 +69,8 @@ func (s *Store) lookUp(ctx context.Context, request api.AttachRequest) (api.Atta
 		err = api.Errorf(api.Invalid, "%w", err)
 	}
 	if err == nil && len(reply.Networks) != len(request.Networks) {
-		err = fmt.Errorf("asked about %d networks, told of %d", len(request.Networks), len(reply.Networks))
+		err = fmt.Errorf("requested %d networks, but the manager returned %d",
+			len(request.Networks), len(reply.Networks))
 	}
 	return reply, err
 }
@@ -90,7 +91,8 @@ func (s *Store) followRemade(ctx context.Context, e *entry) (Record, error) {
 	}
 	found, err := s.resolveOverlays(ctx, networks)
 	if err != nil {
-		return r, fmt.Errorf("%w: make it again, or take the container off it with docker network disconnect", err)
+		return r, fmt.Errorf("%w: re-create the network, or remove the container from it with docker network "+
+			"disconnect", err)
 	}
 	for i, n := range networks {
 		if isOverlay(n) {

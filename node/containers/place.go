@@ -97,8 +97,8 @@ func checkWayOut(r Request, attachments []swarm.NetworkAttachment) error {
 		return nil
 	}
 	return api.Errorf(api.Invalid, "published ports have no effect, because clients reach the container at its own "+
-		"address on the %s network %s: to publish ports, put it on a bridge network too, with no lower gw-priority",
-		out.Network.DriverState.Name, out.Network.Spec.Name)
+		"address on the %s network %s: to publish ports, also connect it to a bridge network with an equal or higher "+
+		"gw-priority", out.Network.DriverState.Name, out.Network.Spec.Name)
 }
 
 // PortsWarning says why a container's ports are not published, and returns "" if they are.
@@ -180,8 +180,8 @@ func addressHolders(networkID string, containers []Record) map[netip.Addr]string
 func checkAddrsUnused(n Network, name string, holders map[netip.Addr]string) error {
 	for _, a := range n.Addrs {
 		if holders[a] != "" {
-			return api.Errorf(api.Conflict, "Address already in use: container %s has %s on network %s: stop it, "+
-				"or choose another address", holders[a], a, name)
+			return api.Errorf(api.Conflict, "Address already in use: container %s uses %s on network %s: stop that "+
+				"container, or choose another address", holders[a], a, name)
 		}
 	}
 	return nil

@@ -47,8 +47,8 @@ func portRequests(h *container.HostConfig, exposed []network.Port) (out []portRe
 		}
 	}
 	if len(out) > bindingsMax {
-		return nil, api.Errorf(api.Invalid, "%d published ports are more than the %d that a container may have: run "+
-			"it with --network host", len(out), bindingsMax)
+		return nil, api.Errorf(api.Invalid, "cannot publish %d ports, because the limit is %d per container: use "+
+			"--network host", len(out), bindingsMax)
 	}
 	return out, nil
 }
@@ -58,18 +58,18 @@ func portRequestOf(p network.Port, b network.PortBinding) (portRequest, error) {
 		Published: uint16(api.HostPorts.First)}, uint16(api.HostPorts.Last)}
 	switch {
 	case p.Num() == 0 || !slices.Contains([]network.IPProtocol{network.TCP, network.UDP, network.SCTP}, p.Proto()):
-		return r, api.Errorf(api.Invalid, "port %s cannot be published: give a number from 1 to 65535, and tcp, udp "+
-			"or sctp", p)
+		return r, api.Errorf(api.Invalid, "port %s cannot be published: use a number from 1 to 65535 and the "+
+			"protocol tcp, udp or sctp", p)
 	case r.Addr == netip.IPv6Loopback() && r.Protocol == network.SCTP:
-		return r, api.Errorf(api.Invalid, "port %s cannot be published at ::1, from which the kernel routes nothing: "+
-			"use 127.0.0.1", p)
+		return r, api.Errorf(api.Invalid, "port %s cannot be published at ::1, because the kernel does not route "+
+			"from that address: use 127.0.0.1", p)
 	case b.HostPort == "" || b.HostPort == "0":
 		return r, nil
 	}
 	ports, err := network.ParsePortRange(b.HostPort)
 	if err != nil || ports.Start() == 0 {
-		return r, api.Errorf(api.Invalid, "invalid port specification: %q: give a number from 1 to 65535, or a range "+
-			"of these", b.HostPort)
+		return r, api.Errorf(api.Invalid, "invalid port specification: %q: use a number from 1 to 65535, or a range",
+			b.HostPort)
 	}
 	r.Published, r.last = ports.Start(), ports.End()
 	return r, nil
@@ -110,8 +110,8 @@ func publishes(r Request) bool {
 func fitToNetwork(requests []portRequest, r Record) error {
 	at := api.WayOut(r.Place.Attachments, gwPriorities(r.Request.Networks))
 	if at == nil && r.Place.Local && len(requests) > 0 {
-		return api.Errorf(api.Invalid, "no port can be published of a container that is on internal networks only: "+
-			"put it on another network too, or leave the ports out")
+		return api.Errorf(api.Invalid, "cannot publish ports of a container that is only on internal networks: "+
+			"connect it to a non-internal network, or remove the published ports")
 	}
 	if at == nil {
 		return nil // clients come by the gateway bridge
@@ -123,8 +123,8 @@ func fitToNetwork(requests []portRequest, r Record) error {
 		if r.Addr.IsValid() && r.Protocol == network.SCTP && // the daemon relays TCP and UDP
 			!slices.ContainsFunc(at.Addresses,
 				func(own netip.Prefix) bool { return own.Addr().Is4() == r.Addr.Is4() }) {
-			return api.Errorf(api.Invalid, "port %d cannot be published at %s: network %s has no addresses of that "+
-				"family: create one that has (--ipv6), or leave the address out", r.Target, r.Addr,
+			return api.Errorf(api.Invalid, "port %d cannot be published at %s, because network %s has no addresses "+
+				"of that IP family: use a network that does (--ipv6), or omit the address", r.Target, r.Addr,
 				at.Network.Spec.Name)
 		}
 	}

@@ -36,8 +36,8 @@ func privilegesOf(options []string) (*swarm.Privileges, error) {
 		case "label=disable": // as it is anyway
 		default:
 			if name != "seccomp" || value == "" {
-				return nil, api.Errorf(api.Invalid, "--security-opt %s is not supported with that value: there are "+
-					"no-new-privileges, seccomp, systempaths=unconfined, apparmor=unconfined and label=disable", name)
+				return nil, api.Errorf(api.Invalid, "--security-opt %s is not supported with that value: use "+
+					"no-new-privileges, seccomp, systempaths=unconfined, apparmor=unconfined or label=disable", name)
 			}
 			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte(value)}
 		}

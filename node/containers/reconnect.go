@@ -157,8 +157,8 @@ func (s *Store) placeRunning(ctx context.Context, e *entry, networks []Network, 
 	}
 	for key, name := range p.Interfaces {
 		if before.Interfaces[key] == "" && slices.Contains(slices.Collect(maps.Values(before.Interfaces)), name) {
-			return p, api.Errorf(api.Invalid, "container %s already has an interface %s: choose another name with %s",
-				r.Name, name, api.InterfaceNameOption)
+			return p, api.Errorf(api.Invalid, "container %s already has an interface named %s: choose another name "+
+				"with %s", r.Name, name, api.InterfaceNameOption)
 		}
 	}
 	if p.Bindings = before.Bindings; len(p.Bindings) > 0 {
@@ -194,7 +194,7 @@ func (s *Store) awaitChange(ctx context.Context, e *entry, check func() (done bo
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return api.Errorf(api.Unavailable, "the container does not have its new networks yet: %w", ctx.Err())
+			return api.Errorf(api.Unavailable, "the container's network changes are not applied yet: %w", ctx.Err())
 		}
 	}
 }

@@ -75,7 +75,7 @@ func (s *Store) save(r *Record) error {
 		err = s.write(filepath.Join(s.dir(r.ID), recordFile), r)
 	}
 	if err != nil {
-		return fmt.Errorf("record of container %s: %w", r.ID, err)
+		return fmt.Errorf("save the record of container %s: %w", r.ID, err)
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (s *Store) load() error {
 		r := &Record{}
 		err := durable.ReadJSON(filepath.Join(s.dir(e.Name()), recordFile), r, func() error {
 			if r.ID != e.Name() || !runtime.ValidID(r.ID) {
-				return fmt.Errorf("it is of the container %q", r.ID)
+				return fmt.Errorf("the record belongs to container %q", r.ID)
 			}
 			return nil
 		})
@@ -104,7 +104,7 @@ func (s *Store) load() error {
 			continue
 		}
 		s.cfg.Logger.Error(
-			"a container is lost, run it again; what it wrote is kept in its directory until you remove it",
+			"failed to load a container: re-create it (its log stays in its directory until you remove the container)",
 			"container", e.Name(), "directory", s.dir(e.Name()), "error", err)
 	}
 	return nil

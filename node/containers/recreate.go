@@ -30,8 +30,8 @@ func copyOfTask(name string, req *container.CreateRequest) error {
 	}
 	service := req.Labels[runtime.LabelServiceName]
 	if strings.HasSuffix(name, "."+req.Labels[runtime.LabelTask]) {
-		return api.Errorf(api.Conflict, "container %s is for a task of service %s, which runs another task "+
-			"instead: docker service update --force --image %s %s gives all its tasks the image",
+		return api.Errorf(api.Conflict, "the name %s belongs to a task of service %s, which replaces its own tasks: "+
+			"use docker service update --force --image %s %s to update the image",
 			strings.TrimPrefix(name, "/"), service, req.Image, service)
 	}
 	config := *req.Config

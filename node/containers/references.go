@@ -49,7 +49,7 @@ func (l Catalog) resolveReferences(ctx context.Context, w *Request) error {
 func (l Catalog) findOther(ctx context.Context, flag, ref string) (Container, error) {
 	c, err := l.Find(ctx, ref)
 	if api.KindOf(err) == api.NotFound {
-		err = api.Errorf(api.Invalid, "%s needs a container of this node: %v", flag, err)
+		err = api.Errorf(api.Invalid, "%s requires a container on this node: %v", flag, err)
 	}
 	return c, err
 }
@@ -70,7 +70,8 @@ func (l Catalog) takeVolumes(ctx context.Context, w *Request) error {
 		if ref == "" || slices.ContainsFunc(options, func(o string) bool {
 			return !slices.Contains([]string{"", "ro", "rw", "z", "Z"}, o)
 		}) {
-			return api.Errorf(api.Invalid, "--volumes-from is CONTAINER, CONTAINER:ro or CONTAINER:rw, not %q", from)
+			return api.Errorf(api.Invalid, "invalid --volumes-from %q: use CONTAINER, CONTAINER:ro or CONTAINER:rw",
+				from)
 		}
 		taken, err := l.mountsFrom(ctx, ref)
 		if err != nil {
@@ -105,8 +106,8 @@ func (l Catalog) mountsFrom(ctx context.Context, ref string) (mounts []mount.Mou
 	}
 	spec := c.Spec()
 	if spec == nil {
-		return nil, api.Errorf(api.Invalid, "--volumes-from %s: the node no longer knows the container's task: mount "+
-			"its volumes by name", ref)
+		return nil, api.Errorf(api.Invalid, "--volumes-from %s: the container's task no longer exists on this node: "+
+			"mount its volumes by name", ref)
 	}
 	asked, actual := ExpandedMounts(spec.Mounts, c.Mounts), c.Mounts
 	if _, own := l.Record(c.ID); own {
@@ -129,8 +130,8 @@ func (l Catalog) mountsFrom(ctx context.Context, ref string) (mounts []mount.Mou
 		case m.Type == mount.TypeBind:
 			mounts = append(mounts, m)
 		case m.Type == mount.TypeCluster || strings.Contains(options.Subpath, "{{"):
-			return nil, api.Errorf(api.Invalid, "--volumes-from %s: what it has at %s is for tasks only: mount its "+
-				"other volumes by name", ref, m.Target)
+			return nil, api.Errorf(api.Invalid, "--volumes-from %s: the mount at %s is only available to service "+
+				"tasks: mount the other volumes by name", ref, m.Target)
 		case m.Type == mount.TypeVolume && at >= 0:
 			m.Source = actual[at].Volume
 			m.VolumeOptions = &mount.VolumeOptions{NoCopy: true, Subpath: options.Subpath}

@@ -64,14 +64,14 @@ func NewNetwork(name string, e *network.EndpointSettings) (at Network, err error
 	ip := cmp.Or(e.IPAMConfig, &network.EndpointIPAMConfig{})
 	switch mac := e.MacAddress; {
 	case len(ip.LinkLocalIPs) > 0:
-		return at, api.Errorf(api.Invalid, "--link-local-ip is not supported: give network %s a subnet that has the "+
-			"address, and use --ip", name)
+		return at, api.Errorf(api.Invalid, "--link-local-ip is not supported: give network %s a subnet that contains "+
+			"the address, and use --ip", name)
 	case ip.IPv4Address.Is6() && !ip.IPv4Address.Is4In6() || ip.IPv6Address.Is4():
-		return at, api.Errorf(api.Invalid, "an address on network %s is of the other family: --ip takes IPv4, and "+
-			"--ip6 IPv6", name)
+		return at, api.Errorf(api.Invalid, "wrong IP family for an address on network %s: use --ip for IPv4 and "+
+			"--ip6 for IPv6", name)
 	case len(mac) > 0 && (len(mac) != 6 || mac[0]&1 != 0 || slices.Max(mac) == 0):
-		return at, api.Errorf(api.Invalid, "no interface can have the hardware address %s: give six bytes, of which "+
-			"the first is even", mac)
+		return at, api.Errorf(api.Invalid, "invalid MAC address %s: use a non-zero unicast address (six bytes, with "+
+			"an even first byte)", mac)
 	case len(mac) > 0 && !followsFromAddress(e):
 		at.MAC = mac.String()
 	}
@@ -87,14 +87,13 @@ func unsupportedInNetwork(c *container.Config, h *container.HostConfig) []unsupp
 	short := func(d time.Duration) bool { return d != 0 && d < container.MinimumDuration }
 	return []unsupported{
 		{shares && (len(h.PortBindings) > 0 || h.PublishAllPorts),
-			"conflicting options: port publishing and the container type network mode: publish the ports of the " +
+			"conflicting options: port publishing and the container type network mode: publish the ports on the " +
 				"other container"},
-		{shares && len(h.DNS) > 0, "conflicting options: dns and the network mode: the container has the name server " +
-			"of the other one"},
+		{shares && len(h.DNS) > 0, "conflicting options: dns and the network mode: set --dns on the other container"},
 		{slices.ContainsFunc([]time.Duration{check.Interval, check.Timeout, check.StartPeriod, check.StartInterval},
 			short),
-			"the times of a health check cannot be less than 1ms"},
-		{check.Retries < 0, "the retries of a health check cannot be negative"},
+			"health check durations cannot be less than 1ms"},
+		{check.Retries < 0, "health check retries cannot be negative"},
 	}
 }
 

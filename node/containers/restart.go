@@ -35,8 +35,8 @@ func checkRestartPolicy(h *container.HostConfig) error {
 		return api.Errorf(api.Invalid, "%w", err)
 	}
 	if h.AutoRemove && !h.RestartPolicy.IsNone() {
-		return api.Errorf(api.Invalid, "can't create 'AutoRemove' container with restart policy: leave --rm or "+
-			"--restart out")
+		return api.Errorf(api.Invalid, "can't create 'AutoRemove' container with restart policy: remove --rm or "+
+			"--restart")
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func (s *Store) restart(e *entry, taskID string, last runtime.Status) {
 		if err == nil || s.ctx.Err() != nil {
 			return
 		}
-		s.cfg.Logger.Warn("a container is not restarted yet", "container", e.id, "error", err)
+		s.cfg.Logger.Warn("failed to restart a container, will retry", "container", e.id, "error", err)
 		taskID = failed
 	}
 }

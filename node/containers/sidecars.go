@@ -46,7 +46,8 @@ func (s *Store) restartSidecars(ownerID string) {
 		}
 		s.wg.Go(func() {
 			if err := s.restartSidecar(r.ID, ownerID); err != nil && s.ctx.Err() == nil {
-				s.cfg.Logger.Error("failed to restart a container in the new network of its owner", "container", r.ID,
+				s.cfg.Logger.Error("failed to restart a container that shares the network of a restarted container",
+					"container", r.ID,
 					"owner", ownerID, "error", err)
 			}
 		})

@@ -52,7 +52,8 @@ func (s standalone) stop(ctx context.Context, signal string, grace time.Duration
 
 func (s standalone) restart(ctx context.Context, stop func() error) error {
 	if s.record.Request.AutoRemove {
-		return api.Errorf(api.Conflict, "container %s is removed when it ends and cannot be restarted", s.Name)
+		return api.Errorf(api.Conflict, "container %s cannot be restarted, because it is removed when it exits (--rm)",
+			s.Name)
 	}
 	if err := stop(); err != nil {
 		return err

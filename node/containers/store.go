@@ -1,7 +1,14 @@
-// Package containers manages the containers of a node that belong to no service: those that users start by hand. It
-// stores what each container runs, across restarts of the node, gives it addresses on the node's own networks and ports
-// of the host, asks the managers for those on overlay networks, restarts it, and removes it in the end. It runs nothing
-// itself: each start of a container is a task, made here or by the managers, and node/agent runs that task.
+// Package containers implements the container operations of the Docker Engine API.
+//
+// Store owns the standalone containers of a node, which belong to no service. It saves their records on disk, allocates
+// their addresses on local networks and their host ports, requests overlay addresses from the managers, applies restart
+// policies and removes containers. NewRequest validates the options of a new container.
+//
+// Catalog finds both standalone containers and the containers of service tasks. It returns a Container, whose methods
+// behave as that kind of container requires.
+//
+// The package never handles HTTP and never starts a container itself. Each start is a task, created here or by the
+// managers, and node/agent runs that task.
 package containers
 
 import (

@@ -33,18 +33,18 @@ func (t task) Spec() *swarm.ContainerSpec {
 }
 
 func (t task) Start(context.Context) error {
-	return api.Errorf(api.Conflict, "container %s is started by its service only: docker service update --force "+
-		"%s runs new tasks", t.Name, t.service())
+	return api.Errorf(api.Conflict, "container %s can only be started by its service: use docker service update "+
+		"--force %s to start new tasks", t.Name, t.service())
 }
 
 func (t task) Rename(context.Context, string) error {
-	return api.Errorf(api.Conflict, "container %s has the name of its task: docker service create --name names "+
-		"the tasks of a new service", t.Name)
+	return api.Errorf(api.Conflict, "container %s belongs to a service and cannot be renamed: create a new service "+
+		"with docker service create --name", t.Name)
 }
 
 func (t task) Update(context.Context, container.UpdateConfig) error {
-	return api.Errorf(api.Conflict, "container %s has the limits of its service: docker service update "+
-		"--limit-cpu, --limit-memory or --limit-pids changes those of %s", t.Name, t.service())
+	return api.Errorf(api.Conflict, "the limits of container %s are managed by its service: use docker service "+
+		"update %s with --limit-cpu, --limit-memory or --limit-pids", t.Name, t.service())
 }
 
 func (t task) Connect(_ context.Context, to Network) error {
@@ -55,8 +55,8 @@ func (t task) Disconnect(_ context.Context, network string) error {
 }
 
 func (t task) errNetworks(flag, network string) error {
-	return api.Errorf(api.Conflict, "container %s has the networks of its service: docker service update %s %s %s",
-		t.Name, flag, network, t.service())
+	return api.Errorf(api.Conflict, "the networks of container %s are managed by its service: use docker service "+
+		"update %s %s %s", t.Name, flag, network, t.service())
 }
 
 // Remove kills the container first if force is true. The task's history keeps the exit code.
@@ -67,8 +67,8 @@ func (t task) Remove(ctx context.Context, force, _ bool) error {
 			"cannot remove container \"/%s\": container is running: stop the container before removing or force remove",
 			t.Name)
 	case t.State == runtime.Created:
-		return api.Errorf(api.Conflict, "container %s is about to start for service %s: docker service scale or "+
-			"docker service rm ends its task", t.Name, t.service())
+		return api.Errorf(api.Conflict, "container %s is about to start for service %s: use docker service scale or "+
+			"docker service rm to remove its task", t.Name, t.service())
 	}
 	if err := t.catalog.Runtime.Remove(ctx, t.ID); err != nil {
 		return err

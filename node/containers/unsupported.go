@@ -31,17 +31,18 @@ func checkSupported(c *container.Config, h *container.HostConfig) error {
 // unsupportedPrivileges lists what would give a container another environment than runc can make.
 func unsupportedPrivileges(c *container.Config, h *container.HostConfig) []unsupported {
 	return []unsupported{
-		{!h.UsernsMode.Valid(), "invalid USER mode: containers have the users of their node: --userns is host"},
+		{!h.UsernsMode.Valid(), "invalid USER mode: user namespaces are not supported, so --userns must be host"},
 		{h.UTSMode.IsHost() && c.Hostname != "",
-			"conflicting options: hostname and the UTS mode: with --uts host leave --hostname out"},
-		{!h.CgroupnsMode.Valid(), "invalid CGROUP mode: --cgroupns is private or host"},
-		{h.Cgroup != "", "a container cannot use the control group of another one: give both one --cgroup-parent"},
-		{h.Umask != nil, "the umask of a container cannot be chosen: let its program set it"},
+			"conflicting options: hostname and the UTS mode: remove --hostname or --uts host"},
+		{!h.CgroupnsMode.Valid(), "invalid CGROUP mode: --cgroupns must be private or host"},
+		{h.Cgroup != "", "joining the cgroup of another container is not supported: give both containers the same " +
+			"--cgroup-parent"},
+		{h.Umask != nil, "setting the umask of a container is not supported: set it in the application"},
 		{h.Runtime != "" && h.Runtime != "runc",
 			"runtime \"" + h.Runtime + "\" is not supported: containers run with runc"},
 		{h.NetworkMode.IsHost() && setsNetwork(h.Sysctls),
-			"a sysctl that begins with net would be the node's own on the network host: set it there"},
-		{!h.Isolation.IsDefault(), "--isolation is for Windows nodes: leave it out"},
+			"net.* sysctls are not allowed with host networking: set them on the node"},
+		{!h.Isolation.IsDefault(), "--isolation is only supported on Windows: remove the option"},
 	}
 }
 
@@ -49,17 +50,17 @@ func unsupportedPrivileges(c *container.Config, h *container.HostConfig) []unsup
 func unsupportedLimits(r *container.Resources) []unsupported {
 	return []unsupported{
 		{r.CPURealtimePeriod|r.CPURealtimeRuntime != 0,
-			"--cpu-rt-period and --cpu-rt-runtime are not supported, because cgroup v2 has no such settings: " +
-				"--cpu-shares prefers a container"},
+			"--cpu-rt-period and --cpu-rt-runtime are not supported, because cgroup v2 has no such settings: use " +
+				"--cpu-shares to prioritize a container"},
 		{r.MemorySwappiness != nil && *r.MemorySwappiness != -1, // -1 is "not set"
 			"--memory-swappiness is not supported, because cgroup v2 has no such setting: set vm.swappiness on the " +
 				"node"},
 		{r.OomKillDisable != nil && *r.OomKillDisable,
-			"--oom-kill-disable is not supported, because cgroup v2 has no such setting: --oom-score-adj protects a " +
-				"container"},
+			"--oom-kill-disable is not supported, because cgroup v2 has no such setting: use --oom-score-adj to " +
+				"protect a container"},
 		{r.CPUCount|r.CPUPercent != 0 || r.IOMaximumIOps|r.IOMaximumBandwidth != 0,
-			"--cpu-count, --cpu-percent, --io-maxbandwidth and --io-maxiops are for Windows nodes: --cpus limits " +
-				"processors"},
+			"--cpu-count, --cpu-percent, --io-maxbandwidth and --io-maxiops are only supported on Windows: use " +
+				"--cpus to limit CPU usage"},
 	}
 }
 

@@ -60,7 +60,7 @@ func (s *Store) attempt(ctx context.Context, call api.VolumeCall) api.VolumeResu
 	r := api.VolumeResult{VolumeCall: call}
 	v, told, _ := s.volume(call.Volume)
 	if v == nil {
-		r.Error = "the volume is gone"
+		r.Error = "the volume no longer exists"
 		return r
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.timeouts.call)
@@ -70,7 +70,7 @@ func (s *Store) attempt(ctx context.Context, call api.VolumeCall) api.VolumeResu
 		err = s.call(ctx, d, v, told, &r)
 	}
 	if err == nil { // what a driver says must not make the managers refuse the node's whole report
-		err = errors.Join(validate.Reported("the driver's answer", r), checkSize(r))
+		err = errors.Join(validate.Reported("the driver's response", r), checkSize(r))
 	}
 	if err != nil {
 		var answer *driverError
@@ -83,7 +83,7 @@ func (s *Store) attempt(ctx context.Context, call api.VolumeCall) api.VolumeResu
 // checkSize refuses an answer that Results could not report.
 func checkSize(r api.VolumeResult) error {
 	if raw, err := json.Marshal(r); err != nil || len(raw) > resultsBytes {
-		return errors.Join(fmt.Errorf("the driver's answer has %d bytes, too many to be reported", len(raw)), err)
+		return errors.Join(fmt.Errorf("the driver's response is too large to report (%d bytes)", len(raw)), err)
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ func (s *Store) call(ctx context.Context, d *driver, v *api.ClusterVolume, told 
 	case api.VolumeUnpublish:
 		err = d.detach(ctx, v, r.Node, secrets)
 	default:
-		err = errors.New("this version of Shoal does not know the call " + string(r.Action))
+		err = errors.New("this version of Shoal does not support the call " + string(r.Action))
 	}
 	return err
 }
@@ -118,7 +118,7 @@ func (a assigned) driverSecrets(v *api.ClusterVolume) (map[string]string, error)
 	for key, id := range v.SecretIDs {
 		secret := a.secrets[id]
 		if secret == nil {
-			return nil, errors.New("the secret that the driver gets as " + key + " is gone")
+			return nil, errors.New("the driver secret " + key + " no longer exists")
 		}
 		out[key] = string(secret.Spec.Data)
 	}
@@ -147,7 +147,7 @@ func (d *driver) create(ctx context.Context, v *api.ClusterVolume, secrets map[s
 	if at := v.Spec.AccessibilityRequirements; at != nil && len(at.Requisite)+len(at.Preferred) > 0 {
 		if !d.topology {
 			return nil, &driverError{code: codes.InvalidArgument, text: "the storage driver " + d.name +
-				" has no topology: make the volume without --topology-required and --topology-preferred"}
+				" does not support topology: create the volume without --topology-required and --topology-preferred"}
 		}
 		request.AccessibilityRequirements = &spec.TopologyRequirement{
 			Requisite: topologies(at.Requisite), Preferred: topologies(at.Preferred),
@@ -155,11 +155,11 @@ func (d *driver) create(ctx context.Context, v *api.ClusterVolume, secrets map[s
 	}
 	answer, err := d.controller.CreateVolume(ctx, request)
 	if err != nil {
-		return nil, d.wrap("make the volume", err)
+		return nil, d.wrap("create the volume", err)
 	}
 	made := answer.GetVolume()
 	if made.GetVolumeId() == "" {
-		return nil, errors.New("the storage driver " + d.name + " made a volume without an id")
+		return nil, errors.New("the storage driver " + d.name + " created a volume without an ID")
 	}
 	info := &volume.Info{
 		CapacityBytes: made.GetCapacityBytes(), VolumeContext: made.GetVolumeContext(), VolumeID: made.GetVolumeId(),

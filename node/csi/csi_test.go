@@ -375,7 +375,7 @@ func TestDriverFails(t *testing.T) {
 	c := newCluster(t, "n1")
 	c.set("CreateVolume", status.Error(codes.ResourceExhausted, "the disk\x1b is full"))
 	c.eventually("not made", func() bool {
-		return c.volume.Error == "the storage driver disks does not make the volume: the disk  is full"
+		return c.volume.Error == "the storage driver disks failed to create the volume: the disk  is full"
 	})
 	c.set("CreateVolume", nil)
 	c.eventually("made", func() bool { return c.volume.Created() && c.volume.Error == "" })

@@ -60,12 +60,12 @@ func connect(ctx context.Context, name, socket string) (*driver, error) {
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(answerMax)), grpc.WithMaxHeaderListSize(answerMax),
 		grpc.WithUnaryInterceptor(hideSecrets))
 	if err != nil {
-		return nil, api.Errorf(api.Unavailable, "storage driver %s: %w", name, err)
+		return nil, api.Errorf(api.Unavailable, "connect to storage driver %s: %w", name, err)
 	}
 	d := &driver{name: name, conn: conn, controller: spec.NewControllerClient(conn), node: spec.NewNodeClient(conn)}
 	if err := d.probe(ctx); err != nil {
 		_ = conn.Close() // it was never used
-		return nil, d.wrap("answer", err)
+		return nil, d.wrap("respond", err)
 	}
 	return d, nil
 }
@@ -93,7 +93,7 @@ func hideSecrets(ctx context.Context, method string, request, reply any, conn *g
 func (d *driver) alive(ctx context.Context) error {
 	answer, err := spec.NewIdentityClient(d.conn).Probe(ctx, &spec.ProbeRequest{})
 	if err != nil {
-		return d.wrap("answer", err)
+		return d.wrap("respond", err)
 	}
 	if answer.GetReady() != nil && !answer.GetReady().GetValue() {
 		return api.Errorf(api.Unavailable, "the storage driver %s is not ready", d.name)
@@ -151,7 +151,7 @@ func (d *driver) probeNode(ctx context.Context) error {
 		return err
 	}
 	if told.GetNodeId() == "" && d.attaches {
-		return errors.New("it has no id for this node")
+		return errors.New("the driver returned no ID for this node")
 	}
 	info := swarm.NodeCSIInfo{
 		PluginName: d.name, NodeID: told.GetNodeId(), MaxVolumesPerNode: told.GetMaxVolumesPerNode(),
@@ -159,7 +159,7 @@ func (d *driver) probeNode(ctx context.Context) error {
 	if at := told.GetAccessibleTopology(); at != nil {
 		info.AccessibleTopology = &swarm.Topology{Segments: at.GetSegments()}
 	}
-	if err := validate.Reported("what it tells about the node", info); err != nil {
+	if err := validate.Reported("the driver's node information", info); err != nil {
 		return err
 	}
 	can, err := d.node.NodeGetCapabilities(ctx, &spec.NodeGetCapabilitiesRequest{})
@@ -185,7 +185,7 @@ func (d *driver) wrap(what string, err error) error {
 		text = s.Message()
 	}
 	return &driverError{
-		text: "the storage driver " + d.name + " does not " + what + ": " + validate.SanitizeMessage(text),
+		text: "the storage driver " + d.name + " failed to " + what + ": " + validate.SanitizeMessage(text),
 		code: status.Code(err),
 	}
 }

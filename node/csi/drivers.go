@@ -120,7 +120,7 @@ func (d *drivers) ask(name string, s *socket, known *driver) {
 	d.mu.Lock()
 	before := s.ready()
 	if err != nil && (s.err == nil || s.err.Error() != err.Error()) {
-		d.log.Warn("a storage driver cannot be used", "driver", name, "error", err)
+		d.log.Warn("failed to connect to a storage driver", "driver", name, "error", err)
 	}
 	replaced := d.byName[name] != s
 	s.driver, s.err, s.asking, s.asked = found, err, false, time.Now()
@@ -145,8 +145,8 @@ func (d *drivers) get(name string) (*driver, error) {
 	if s := d.byName[name]; s != nil && s.err != nil {
 		return nil, s.err
 	}
-	return nil, api.Errorf(api.Unavailable, "this node does not have the storage driver %s: nothing answers at %s",
-		name, filepath.Join(d.dir, name+socketSuffix))
+	return nil, api.Errorf(api.Unavailable, "storage driver %s is not available on this node: nothing is listening "+
+		"at %s", name, filepath.Join(d.dir, name+socketSuffix))
 }
 
 // await returns a driver by its name, and waits for one that starts or restarts beside the node.

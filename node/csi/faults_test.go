@@ -22,7 +22,7 @@ func TestDriverHangs(t *testing.T) {
 	c := newCluster(t, "n1")
 	answer := make(chan struct{})
 	c.before("CreateVolume", func() error { <-answer; return nil })
-	c.eventually("given up", func() bool { return strings.Contains(c.volume.Error, "does not make the volume: ") })
+	c.eventually("given up", func() bool { return strings.Contains(c.volume.Error, "failed to create the volume: ") })
 	close(answer)
 	c.eventually("made", func() bool { return c.volume.Created() && c.volume.Error == "" })
 	if made := c.storage.Volumes(); len(made) != 1 {
@@ -134,7 +134,7 @@ func TestNonsense(t *testing.T) {
 	for words, change := range map[string]func(*spec.Volume){
 		"larger than max":    func(v *spec.Volume) { v.VolumeContext = large },
 		"control characters": func(v *spec.Volume) { v.VolumeId = "disk\x00" },
-		"without an id":      func(v *spec.Volume) { v.VolumeId = "" },
+		"without an ID":      func(v *spec.Volume) { v.VolumeId = "" },
 		"at most 16384":      func(v *spec.Volume) { v.VolumeId = strings.Repeat("x", 20<<10) },
 	} {
 		t.Run(words, func(t *testing.T) {

@@ -93,7 +93,8 @@ func (s *Store) lockPublished(ctx context.Context, id string) (*api.ClusterVolum
 		select {
 		case <-renewed:
 		case <-ctx.Done():
-			return nil, told, nil, api.Errorf(api.Unavailable, "volume %s has not come to this node: %s", s.nameOf(id),
+			return nil, told, nil, api.Errorf(api.Unavailable, "volume %s is not available on this node yet: %s",
+				s.nameOf(id),
 				why)
 		}
 	}
@@ -102,12 +103,12 @@ func (s *Store) lockPublished(ctx context.Context, id string) (*api.ClusterVolum
 // awaits returns why the node may not mount the volume yet, "" if it may. v is nil if the node does not know it.
 func awaits(v *api.ClusterVolume, nodeID string) string {
 	if v == nil {
-		return "the managers have not told this node about it"
+		return "the managers have not assigned it to this node"
 	}
 	p := v.Publication(nodeID)
 	switch {
 	case p == nil:
-		return "another node still has it, or this one has lost its storage driver"
+		return "it is still attached to another node, or this node's storage driver is unavailable"
 	case p.State != volume.StatePublished:
 		return cmp.Or(p.Error, "its storage driver has not published it yet")
 	}
@@ -117,8 +118,8 @@ func awaits(v *api.ClusterVolume, nodeID string) string {
 // lock lets the caller mount or unmount the volume until it calls unlock.
 func (s *Store) lock(ctx context.Context, id string) (unlock func(), err error) {
 	if unlock, err = s.locks.Acquire(ctx, id, 1); err != nil {
-		return nil, api.Errorf(api.Unavailable, "volume %s is busy: its storage driver has not ended another operation",
-			s.nameOf(id))
+		return nil, api.Errorf(api.Unavailable, "volume %s is busy: its storage driver has not finished another "+
+			"operation", s.nameOf(id))
 	}
 	return unlock, nil
 }
@@ -166,8 +167,8 @@ func (s *Store) publish(ctx context.Context, d *driver, u use) error {
 		found, err = isBlockDevice(u.path)
 	}
 	if err == nil && !found {
-		err = fmt.Errorf("the storage driver %s has mounted nothing at %s: if it runs in a container, that needs %s "+
-			"at the same path, with the propagation rshared", d.name, u.path, s.cfg.Dir)
+		err = fmt.Errorf("the storage driver %s mounted nothing at %s: if the driver runs in a container, bind-mount "+
+			"%s at the same path with rshared propagation", d.name, u.path, s.cfg.Dir)
 	}
 	return err
 }
@@ -202,7 +203,7 @@ func (s *Store) unpublish(ctx context.Context, id, dir string) error {
 	v, told, _ := s.volume(id)
 	switch {
 	case told.nodeID == "":
-		return api.Errorf(api.Unavailable, "the managers have not told this node yet what the volume %s is", id)
+		return api.Errorf(api.Unavailable, "this node has not yet received volume %s from the managers", id)
 	case v == nil: // it was removed by force
 		err = s.takeAway(ctx, filepath.Join(dir, mounted))
 		go s.forget(context.WithoutCancel(ctx), id) // waits for the lock
@@ -279,7 +280,7 @@ func (s *Store) forget(ctx context.Context, id string) {
 		err = removeEmpty(s.volumeDir(id))
 	}
 	if err != nil && ctx.Err() == nil {
-		s.cfg.Logger.Warn("a removed volume leaves something behind", "volume", id, "error", err)
+		s.cfg.Logger.Warn("failed to clean up a removed volume", "volume", id, "error", err)
 	}
 }
 

@@ -1,11 +1,11 @@
-// Package csi is a node's half of cluster volumes. It finds the node's storage drivers (Container Storage Interface),
-// makes the calls that the managers want of them (api.ClusterVolume.CallsOn) until each has succeeded, and mounts
-// volumes for tasks. It decides nothing about volumes, and keeps no state on disk: the managers know what a volume is,
-// and the directories below Config.Dir which tasks have it.
+// Package csi implements the node's side of cluster volumes. It discovers the node's Container Storage Interface (CSI)
+// drivers, retries the calls that the managers request (api.ClusterVolume.CallsOn) until they succeed, and mounts
+// volumes for tasks. It makes no decisions about volumes and saves no records. The managers store the volumes, and the
+// directories in Config.Dir show which tasks use them:
 //
-//	NAME.sock                the driver NAME
-//	volumes/ID/staging       where a driver mounts the volume ID for the node
-//	volumes/ID/TASK-TARGET   what a task has of it, in mount
+//	NAME.sock                the socket of the driver NAME
+//	volumes/ID/staging       where the driver mounts the volume ID for the node
+//	volumes/ID/TASK-TARGET   the directory of one task's mount, with the mount point "mount"
 package csi
 
 import (

@@ -1,6 +1,9 @@
-// Package engineapi serves the part of the Docker Engine API that concerns this node only: images, containers,
-// volumes, logs, version, info and events. It never reads or writes the cluster's state: what Docker shows on the same
-// routes, such as cluster volumes, comes from interfaces.
+// Package engineapi serves the node-local part of the Docker Engine API: containers, exec, images, volumes, plugins,
+// logs, events, version and info. It owns the node's exec instances and event history. The container handlers decode
+// requests and encode responses, and node/containers implements the operations.
+//
+// The package never reads or writes the cluster state. Cluster objects that Docker shows on the same routes, such as
+// cluster volumes, come from interfaces.
 package engineapi
 
 import (

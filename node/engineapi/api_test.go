@@ -403,7 +403,7 @@ func TestImages(t *testing.T) {
 		{"GET", "/images/none:1/json", "No such image: none:1", 404},
 		{"DELETE", "/images/none:1", "No such image: none:1", 404},
 		{"POST", "/images/create?fromImage=far", "pulling all tags of an image is not supported by this version: " +
-			"leave --all-tags out, and name each tag", 501},
+			"remove --all-tags, and pull each tag", 501},
 		{"POST", "/images/load", "load images: manifest.json: unexpected end of JSON input", 400},
 		{"POST", "/images/create?fromSrc=-", "import: read the archive: EOF", 400},
 		{"GET", "/distribution/web:1/json", "pull access denied for web, repository does not exist or may require " +

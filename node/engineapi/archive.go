@@ -52,7 +52,7 @@ const pathStatHeader = "X-Docker-Container-Path-Stat"
 func describe(w http.ResponseWriter, stat container.PathStat) error {
 	raw, err := json.Marshal(stat)
 	if err != nil {
-		return fmt.Errorf("describe %s: %w", stat.Name, err)
+		return fmt.Errorf("encode the file information of %s: %w", stat.Name, err)
 	}
 	w.Header().Set(pathStatHeader, base64.StdEncoding.EncodeToString(raw))
 	return nil
@@ -113,7 +113,7 @@ func (a *API) findWithFiles(ctx context.Context, ref string) (runtime.Status, er
 	c, err := a.Find(ctx, ref)
 	if err == nil && c.NoFiles {
 		err = api.Errorf(api.Conflict,
-			"container %s has ended, and its files are removed: docker logs shows its output", c.Name)
+			"container %s has exited and its files were removed: use docker logs to see its output", c.Name)
 	}
 	return c, err
 }

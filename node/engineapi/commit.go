@@ -28,7 +28,7 @@ import (
 func (a *API) commitContainer(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	ctx, q := r.Context(), r.URL.Query()
 	if q.Get("container") == "" {
-		return api.Errorf(api.Invalid, "no container to commit: name one")
+		return api.Errorf(api.Invalid, "no container specified to commit")
 	}
 	c, err := a.findWithFiles(ctx, q.Get("container"))
 	if err != nil {
@@ -83,8 +83,8 @@ func (a *API) derivedFrom(r *http.Request, c runtime.Status) (d runtime.Derived,
 		return d, err
 	}
 	if base.ID == "" {
-		return d, api.Errorf(api.Conflict, "the image of container %s is removed: docker export gives its files, and "+
-			"docker import makes an image of them", c.Name)
+		return d, api.Errorf(api.Conflict, "the image of container %s was removed: use docker export and docker "+
+			"import to create an image from its files", c.Name)
 	}
 	d.Base, d.Config = base.ID, configToKeep(*a.configOf(c, spec, base), base)
 	d.Step = ocispec.History{

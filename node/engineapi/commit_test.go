@@ -31,13 +31,13 @@ func TestChanges(t *testing.T) {
 		`HEALTHCHECK NONE`:                    `{"Test":["NONE"]}`,
 		`RUN x`:                               "RUN is not a valid change command",
 		`USER`:                                "has no value",
-		`ENV A`:                               `"A" is not like NAME=VALUE`,
-		`ENV A="b`:                            "is not closed",
-		`ENV A=${B%c}`:                        "write a variable as",
-		`EXPOSE http`:                         `"http" is no port`,
+		`ENV A`:                               `invalid value "A": use NAME=VALUE`,
+		`ENV A="b`:                            "missing closing quote",
+		`ENV A=${B%c}`:                        "invalid variable",
+		`EXPOSE http`:                         `invalid port "http"`,
 		`STOPSIGNAL SIGNONE`:                  `--change "STOPSIGNAL SIGNONE": `,
-		`HEALTHCHECK --interval=3 CMD a`:      "--interval needs a time",
-		`HEALTHCHECK curl`:                    "write CMD and a command",
+		`HEALTHCHECK --interval=3 CMD a`:      "--interval requires a duration",
+		`HEALTHCHECK curl`:                    "requires NONE, or CMD",
 	} {
 		var config dockerspec.DockerOCIImageConfig
 		config.Env, config.Cmd, config.WorkingDir = []string{"PATH=/bin"}, []string{"old"}, "/srv"

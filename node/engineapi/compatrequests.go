@@ -17,8 +17,8 @@ type kernelMemory struct{ KernelMemory, KernelMemoryTCP int64 }
 
 func (k kernelMemory) check() error {
 	if k != (kernelMemory{}) {
-		return api.Errorf(api.Invalid, "--kernel-memory is not supported, because kernels no longer have such a "+
-			"limit: --memory counts the kernel's memory too")
+		return api.Errorf(api.Invalid, "--kernel-memory is not supported, because the kernel no longer has this "+
+			"limit: use --memory, which includes kernel memory")
 	}
 	return nil
 }
@@ -64,7 +64,7 @@ func withHardwareAddr(req container.CreateRequest, text string) (container.Creat
 	}
 	mac, err := net.ParseMAC(text)
 	if err != nil {
-		return req, api.Errorf(api.Invalid, "%q is no hardware address: write it like 02:00:00:00:00:07", text)
+		return req, api.Errorf(api.Invalid, "invalid MAC address %q: use a value such as 02:00:00:00:00:07", text)
 	}
 	req.NetworkingConfig = cmp.Or(req.NetworkingConfig, &network.NetworkingConfig{})
 	ends := req.NetworkingConfig.EndpointsConfig

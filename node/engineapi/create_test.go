@@ -97,15 +97,15 @@ func TestRequestOf(t *testing.T) {
 func TestRequestRefusals(t *testing.T) {
 	for text, change := range map[string]func(*container.CreateRequest){
 		"config cannot be empty": func(r *container.CreateRequest) { r.Image = "" },
-		"would be the node's own": func(r *container.CreateRequest) {
+		"not allowed with host networking": func(r *container.CreateRequest) {
 			r.HostConfig.NetworkMode, r.HostConfig.Sysctls = "host", map[string]string{"net.core.somaxconn": "9"}
 		},
 		"port publishing and the container type": func(r *container.CreateRequest) {
 			r.HostConfig.NetworkMode, r.HostConfig.PublishAllPorts = "container:x", true
 		},
-		"invalid PID mode":     func(r *container.CreateRequest) { r.HostConfig.PidMode = "mine" },
-		"--cpu-shares is from": func(r *container.CreateRequest) { r.HostConfig.CPUShares = 1 },
-		"set the Memory limit": func(r *container.CreateRequest) { r.HostConfig.MemorySwap = 5 },
+		"invalid PID mode":             func(r *container.CreateRequest) { r.HostConfig.PidMode = "mine" },
+		"--cpu-shares must be between": func(r *container.CreateRequest) { r.HostConfig.CPUShares = 1 },
+		"set the Memory limit":         func(r *container.CreateRequest) { r.HostConfig.MemorySwap = 5 },
 		"less than 1ms": func(r *container.CreateRequest) {
 			r.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "x"}, Interval: 5}
 		},
@@ -120,7 +120,7 @@ func TestRequestRefusals(t *testing.T) {
 		"invalid volume":          func(r *container.CreateRequest) { r.HostConfig.Binds = []string{"data"} },
 		"bad format for add-host": func(r *container.CreateRequest) { r.HostConfig.ExtraHosts = []string{"far"} },
 		"no command specified":    func(r *container.CreateRequest) { r.Entrypoint = []string{""} },
-		"of the other family": func(r *container.CreateRequest) {
+		"wrong IP family": func(r *container.CreateRequest) {
 			r.NetworkingConfig = &network.NetworkingConfig{EndpointsConfig: map[string]*network.EndpointSettings{
 				"open": {IPAMConfig: &network.EndpointIPAMConfig{IPv6Address: netip.MustParseAddr("10.0.1.9")}},
 			}}
@@ -322,7 +322,7 @@ func TestServicelessRoutes(t *testing.T) {
 		{http.MethodPost, "/containers/aaaa/start", http.StatusConflict, "docker service update --force web"},
 		{http.MethodDelete, "/containers/nobody", http.StatusNotFound, "No such container: nobody"},
 		{http.MethodPost, "/containers/box/wait?condition=odd", http.StatusBadRequest, "invalid condition"},
-		{http.MethodPost, "/containers/box/resize?h=x&w=1", http.StatusBadRequest, "size of a terminal"},
+		{http.MethodPost, "/containers/box/resize?h=x&w=1", http.StatusBadRequest, "invalid terminal size"},
 	} {
 		if code, message := h.call(c.method, c.path, nil); code != c.code || !strings.Contains(message, c.text) {
 			t.Errorf("%s %s: %d %s", c.method, c.path, code, message)

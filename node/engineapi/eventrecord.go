@@ -35,7 +35,8 @@ func OpenEvents(path string, log *slog.Logger) *Events {
 	e.record = &eventRecord{path: path}
 	past, err := e.record.read()
 	if err != nil {
-		log.Warn("docker events does not know what was before the start of the daemon", "error", err)
+		log.Warn("failed to load saved events, so docker events shows none from before the daemon started",
+			"error", err)
 	}
 	e.past = past[max(0, len(past)-2*pastEvents):]
 	for _, m := range e.past {
@@ -62,7 +63,7 @@ func (e *Events) Save(ctx context.Context, log *slog.Logger) {
 		e.mu.Unlock()
 		err := e.record.add(past, unsaved)
 		if err != nil && !complained {
-			log.Warn("events are not kept for the next start of the daemon", "error", err)
+			log.Warn("failed to save events", "error", err)
 		}
 		complained = err != nil
 	}

@@ -151,7 +151,7 @@ func (a *API) runExec(client context.Context, c runtime.Status, e *execution, p 
 		defer func() { <-a.starts }()
 	case <-client.Done():
 		a.execs.end(e, exitNotStarted, time.Now())
-		return nil, fmt.Errorf("start a program in container %s: its client has gone: %w", c.ID, client.Err())
+		return nil, fmt.Errorf("start an exec process in container %s: the client disconnected: %w", c.ID, client.Err())
 	}
 	a.emitExec(events.ActionExecStart, c, e, nil)
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
@@ -239,7 +239,7 @@ func (a *API) findExec(ctx context.Context, id string) (*execution, runtime.Stat
 	}
 	c, err := a.cfg.Runtime.Get(ctx, e.container)
 	if err != nil {
-		return nil, c, fmt.Errorf("container of exec instance %s: %w", id, err)
+		return nil, c, fmt.Errorf("find the container of exec instance %s: %w", id, err)
 	}
 	return e, c, nil
 }

@@ -57,8 +57,8 @@ func (x *execs) add(id string, req container.ExecCreateRequest, keys []byte, now
 		size += sizeOf(&e.request)
 	}
 	if len(x.all) >= execsMax || size > execsBytes {
-		return nil, api.Errorf(api.Unavailable, "%d programs with %d MiB of arguments were started in containers of "+
-			"this node within %v: try again later", len(x.all), size>>20, execMemory)
+		return nil, api.Errorf(api.Unavailable, "too many exec instances on this node (%d with %d MiB of arguments "+
+			"within %v): try again later", len(x.all), size>>20, execMemory)
 	}
 	e := &execution{id: runtime.NewID(), container: id, request: req, keys: keys, idle: now,
 		startDone: make(chan struct{})}

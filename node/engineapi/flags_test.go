@@ -89,7 +89,7 @@ func TestParametersOfContainers(t *testing.T) {
 	h.made("box", func(*container.CreateRequest) {})
 	for _, flag := range []string{"checkpoint", "checkpoint-dir"} {
 		if code, text := h.post("/containers/box/start?"+flag+"=c1", nil); code != http.StatusNotImplemented ||
-			!strings.Contains(text, "leave --checkpoint") {
+			!strings.Contains(text, "remove --checkpoint") {
 			t.Errorf("%s: %d %s", flag, code, text)
 		}
 	}
@@ -146,10 +146,10 @@ func TestLimitsOfRequests(t *testing.T) {
 		t.Errorf("grace %v, swap %d", *w.Spec.StopGracePeriod, *w.Limits.SwapBytes)
 	}
 	for text, change := range map[string]func(*container.HostConfig){
-		"memory and swap space together": func(h *container.HostConfig) { h.Memory, h.MemorySwap = 1<<26, 1<<25 },
-		"Must be at least 4MiB":          func(h *container.HostConfig) { h.Memory = 1 << 10 },
-		"CPUs available":                 func(h *container.HostConfig) { h.NanoCPUs = 1e15 },
-		"at most 1000 is allowed":        func(h *container.HostConfig) { h.OomScoreAdj = 2000 },
+		"the total of memory and swap": func(h *container.HostConfig) { h.Memory, h.MemorySwap = 1<<26, 1<<25 },
+		"Must be at least 4MiB":        func(h *container.HostConfig) { h.Memory = 1 << 10 },
+		"CPUs available":               func(h *container.HostConfig) { h.NanoCPUs = 1e15 },
+		"at most 1000 is allowed":      func(h *container.HostConfig) { h.OomScoreAdj = 2000 },
 	} {
 		_, err := containers.NewRequest("", asked(func(r *container.CreateRequest) { change(r.HostConfig) }))
 		if api.KindOf(err) != api.Invalid || !strings.Contains(err.Error(), text) {

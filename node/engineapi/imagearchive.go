@@ -25,7 +25,7 @@ func (a *API) saveImages(w http.ResponseWriter, r *http.Request, vars map[string
 		refs = []string{name}
 	}
 	if len(refs) == 0 {
-		return api.Errorf(api.Invalid, "no image to save: name one")
+		return api.Errorf(api.Invalid, "no image specified to save")
 	}
 	images, err := a.cfg.Runtime.Images(r.Context())
 	if err != nil {

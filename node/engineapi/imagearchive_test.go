@@ -85,7 +85,7 @@ func TestImportAndSave(t *testing.T) {
 	}
 	check("base:1")
 	for query, want := range map[string]string{
-		"fromSrc=http://x.test/y.tar": "download it", "fromSrc=-&changes=RUN+x": "not a valid change command",
+		"fromSrc=http://x.test/y.tar": "download the file", "fromSrc=-&changes=RUN+x": "not a valid change command",
 	} {
 		code, text := h.send("POST", "/images/create?"+query, rootFS(t))
 		if code < 400 || !strings.Contains(string(text), want) {

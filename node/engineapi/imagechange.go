@@ -48,8 +48,8 @@ func applyChanges(config *dockerspec.DockerOCIImageConfig, changes []string) err
 		name, rest := cutWord(line)
 		apply, known := instructions[strings.ToUpper(name)]
 		if !known {
-			return api.Errorf(api.Invalid, "--change %q: %s is not a valid change command: CMD, ENTRYPOINT, ENV, "+
-				"EXPOSE, HEALTHCHECK, LABEL, ONBUILD, STOPSIGNAL, USER, VOLUME and WORKDIR are", line, name)
+			return api.Errorf(api.Invalid, "--change %q: %s is not a valid change command: use CMD, ENTRYPOINT, ENV, "+
+				"EXPOSE, HEALTHCHECK, LABEL, ONBUILD, STOPSIGNAL, USER, VOLUME or WORKDIR", line, name)
 		}
 		if rest == "" {
 			return api.Errorf(api.Invalid, "--change %q has no value", line)
@@ -111,7 +111,7 @@ func (c *changer) pairs(text string, set func(key, value string)) error {
 	for _, word := range words {
 		key, value, has := strings.Cut(word, "=")
 		if !has || key == "" {
-			return fmt.Errorf("%q is not like NAME=VALUE", word)
+			return fmt.Errorf("invalid value %q: use NAME=VALUE", word)
 		}
 		set(key, value)
 	}
@@ -123,7 +123,7 @@ func (c *changer) expose(text string) error {
 	for _, word := range words {
 		ports, err := network.ParsePortRange(word)
 		if err != nil || !slices.Contains([]network.IPProtocol{network.TCP, network.UDP, network.SCTP}, ports.Proto()) {
-			return fmt.Errorf("%q is no port, such as 80, 53/udp or 7000-7009", word)
+			return fmt.Errorf("invalid port %q: use a value such as 80, 53/udp or 7000-7009", word)
 		}
 		for port := range ports.All() {
 			c.ExposedPorts = setKey(c.ExposedPorts, port.String(), struct{}{})
@@ -139,7 +139,7 @@ func (c *changer) volume(text string) (err error) {
 	}
 	for _, p := range paths {
 		if p == "" {
-			return errors.New("a volume needs a path")
+			return errors.New("VOLUME requires a path")
 		}
 		c.Volumes = setKey(c.Volumes, p, struct{}{})
 	}
@@ -185,7 +185,7 @@ func (c *changer) healthcheck(text string) error {
 	case word == "NONE" && rest == "":
 		h.Test = []string{"NONE"}
 	case word != "CMD" || rest == "":
-		return errors.New("write CMD and a command behind the options, or NONE")
+		return errors.New("HEALTHCHECK requires NONE, or CMD and a command after the options")
 	case json.Unmarshal([]byte(rest), &list) == nil && len(list) > 0:
 		h.Test = append([]string{"CMD"}, list...)
 	default:
@@ -204,15 +204,15 @@ func setHealthOption(h *container.HealthConfig, option string) (err error) {
 	switch {
 	case duration != nil:
 		if *duration, err = time.ParseDuration(value); err != nil || *duration != 0 && *duration < time.Millisecond {
-			return fmt.Errorf("%s needs a time of at least 1ms, as in %[1]s=30s", name)
+			return fmt.Errorf("%s requires a duration of at least 1ms, such as %[1]s=30s", name)
 		}
 	case name == "--retries":
 		if h.Retries, err = strconv.Atoi(value); err != nil || h.Retries < 0 {
-			return errors.New("--retries needs a number, as in --retries=3")
+			return errors.New("--retries requires a number, such as --retries=3")
 		}
 	default:
-		return fmt.Errorf("%s is unknown: --interval, --timeout, --start-period, --start-interval and --retries are "+
-			"known", name)
+		return fmt.Errorf("unknown option %s: use --interval, --timeout, --start-period, --start-interval or --retries",
+			name)
 	}
 	return nil
 }
@@ -258,7 +258,7 @@ func (c *changer) words(text string, split bool) (words []string, err error) {
 		begun = true
 	}
 	if quote != 0 {
-		return nil, fmt.Errorf("the quote %c is not closed", quote)
+		return nil, fmt.Errorf("missing closing quote %c", quote)
 	}
 	if begun {
 		words = append(words, word.String())
@@ -275,7 +275,7 @@ var variableUse = sync.OnceValue(func() *regexp.Regexp {
 func (c *changer) expand(text string) (value string, length int, err error) {
 	m := variableUse().FindStringSubmatch(text)
 	if m == nil && strings.HasPrefix(text, "${") {
-		return "", 0, errors.New("write a variable as $NAME, ${NAME}, ${NAME:-default} or ${NAME:+other}")
+		return "", 0, errors.New("invalid variable: use $NAME, ${NAME}, ${NAME:-default} or ${NAME:+other}")
 	}
 	if m == nil {
 		return "$", 1, nil

@@ -234,8 +234,8 @@ func (a *API) pullImage(w http.ResponseWriter, r *http.Request, _ map[string]str
 		ref += ":" + tag
 	}
 	if named, err := reference.ParseNormalizedNamed(ref); err == nil && reference.IsNameOnly(named) {
-		return api.Errorf(api.Unimplemented, "pulling all tags of an image is not supported by this version: leave "+
-			"--all-tags out, and name each tag")
+		return api.Errorf(api.Unimplemented, "pulling all tags of an image is not supported by this version: remove "+
+			"--all-tags, and pull each tag")
 	}
 	stream := &progress{w: w}
 	i, err := a.cfg.Runtime.Pull(ctx, ref, r.Header.Get("X-Registry-Auth"), stream)

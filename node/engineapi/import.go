@@ -27,7 +27,8 @@ func (a *API) importImage(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	if source := q.Get("fromSrc"); source != "-" {
 		return api.Errorf(api.Unimplemented,
-			"importing from %s is not supported by this version: download it, and docker import the file", source)
+			"importing from %s is not supported by this version: download the file, and import it with docker import",
+			source)
 	}
 	now := time.Now().UTC()
 	image := dockerspec.DockerOCIImage{}
@@ -106,7 +107,8 @@ func decompress(r io.Reader) (io.Reader, error) {
 	case strings.HasPrefix(string(magic), "BZh"):
 		return bzip2.NewReader(buffered), nil
 	case strings.HasPrefix(string(magic), "\xfd7zXZ"), strings.HasPrefix(string(magic), "\x28\xb5\x2f\xfd"):
-		return nil, errors.New("the archive is compressed with xz or zstd: unpack it, and import the tar file")
+		return nil, errors.New("xz and zstd archives are not supported: decompress the archive, and import the tar " +
+			"file")
 	}
 	return buffered, nil
 }

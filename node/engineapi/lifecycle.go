@@ -40,8 +40,8 @@ func (a *API) mountLifecycle(rt *wire.Router) {
 
 func (a *API) startContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	if q := r.URL.Query(); q.Get("checkpoint")+q.Get("checkpoint-dir") != "" {
-		return api.Errorf(api.Unimplemented, "checkpoints are not supported by this version: leave --checkpoint and "+
-			"--checkpoint-dir out, and the container starts anew")
+		return api.Errorf(api.Unimplemented, "checkpoints are not supported by this version: remove --checkpoint and "+
+			"--checkpoint-dir to start the container normally")
 	}
 	c, err := a.catalog.Find(r.Context(), vars["id"])
 	if err != nil {
@@ -76,7 +76,7 @@ func (a *API) removeContainer(w http.ResponseWriter, r *http.Request, vars map[s
 		return err
 	}
 	if wire.Bool(r, "link") {
-		return api.Errorf(api.Invalid, "a link ends with its container: leave --link out, and the container is removed")
+		return api.Errorf(api.Invalid, "docker rm --link is not supported: links are removed with their container")
 	}
 	if err := c.Remove(r.Context(), wire.Bool(r, "force"), wire.Bool(r, "v")); err != nil {
 		return err
@@ -146,7 +146,7 @@ func terminalSize(r *http.Request) (width, height uint32, err error) {
 	h, errH := strconv.ParseUint(r.URL.Query().Get("h"), 10, 16)
 	w, errW := strconv.ParseUint(r.URL.Query().Get("w"), 10, 16)
 	if errH != nil || errW != nil {
-		return 0, 0, api.Errorf(api.Invalid, "h=%q and w=%q are not the size of a terminal",
+		return 0, 0, api.Errorf(api.Invalid, "invalid terminal size h=%q w=%q",
 			r.URL.Query().Get("h"), r.URL.Query().Get("w"))
 	}
 	return uint32(w), uint32(h), nil
@@ -248,7 +248,7 @@ func (a *API) pruneContainers(w http.ResponseWriter, r *http.Request, _ map[stri
 		case api.Conflict, api.NotFound: // it was started or removed meanwhile
 		default:
 			if err != nil {
-				errs = append(errs, fmt.Errorf("container %s: %w", c.Name, err))
+				errs = append(errs, fmt.Errorf("remove container %s: %w", c.Name, err))
 				continue
 			}
 			report.ContainersDeleted = append(report.ContainersDeleted, c.ID)

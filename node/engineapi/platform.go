@@ -58,8 +58,8 @@ func checkPlatform(r *http.Request) error {
 	wanted, err := requestedPlatforms(r)
 	for _, p := range wanted {
 		if p.Architecture != goArch {
-			return api.Errorf(api.Invalid, "platform %s: load and import can select only %s/%s: leave --platform out",
-				platforms.Format(p), goOS, goArch)
+			return api.Errorf(api.Invalid, "platform %s is not supported, because load and import can select only "+
+				"%s/%s: remove --platform", platforms.Format(p), goOS, goArch)
 		}
 	}
 	return err

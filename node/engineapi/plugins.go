@@ -114,7 +114,7 @@ func (a *API) enablePlugin(w http.ResponseWriter, r *http.Request, vars map[stri
 	if text := r.URL.Query().Get("timeout"); text != "" {
 		var err error
 		if seconds, err = strconv.Atoi(text); err != nil || seconds < 0 {
-			return api.Errorf(api.Invalid, "invalid timeout %q: it is a number of seconds", text)
+			return api.Errorf(api.Invalid, "invalid timeout %q: use a number of seconds", text)
 		}
 	}
 	return done(w, a.cfg.Plugins.Enable(r.Context(), vars["name"], time.Duration(seconds)*time.Second))

@@ -34,7 +34,8 @@ func TestPlugins(t *testing.T) {
 		t.Errorf("name with a digest: %d %s", status, words)
 	}
 	if status, words := h.post("/plugins/pull?remote=team/shelf", plugin.Privileges{}); status != 403 ||
-		!strings.Contains(words, "incorrect privileges: plugin team/shelf:latest needs capabilities [CAP_SYS_ADMIN]") {
+		!strings.Contains(words,
+			"incorrect privileges: plugin team/shelf:latest requires capabilities [CAP_SYS_ADMIN]") {
 		t.Errorf("other privileges: %d %s", status, words)
 	}
 	if status, words := h.post("/plugins/pull?remote=team/shelf", needed); status != 200 ||

@@ -227,7 +227,7 @@ func TestHardwareAddress(t *testing.T) {
 	request := again(h.inspect("", "box"))
 	request.NetworkingConfig.EndpointsConfig["open"].MacAddress[5]++
 	code, text := h.post("/v1.44/containers/create?name=other", request)
-	if code != http.StatusBadRequest || !strings.Contains(text, "leave --mac-address out") {
+	if code != http.StatusBadRequest || !strings.Contains(text, "remove --mac-address") {
 		t.Errorf("another one: %d %s", code, text)
 	}
 	if code, text := h.post("/v1.43/containers/create?name=other", request); code != http.StatusCreated {

@@ -87,11 +87,11 @@ func (a *API) readStats(ctx context.Context, c runtime.Status) (container.StatsR
 func addProcessorTime(out *container.CPUStats) error {
 	proc, err := procfs.NewDefaultFS()
 	if err != nil {
-		return fmt.Errorf("processor time: %w", err)
+		return fmt.Errorf("read the host's CPU time: %w", err)
 	}
 	stat, err := proc.Stat()
 	if err != nil {
-		return fmt.Errorf("processor time: %w", err)
+		return fmt.Errorf("read the host's CPU time: %w", err)
 	}
 	t := stat.CPUTotal
 	seconds := t.User + t.Nice + t.System + t.Idle + t.Iowait + t.IRQ + t.SoftIRQ

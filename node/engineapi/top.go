@@ -30,8 +30,8 @@ func (a *API) topContainer(w http.ResponseWriter, r *http.Request, vars map[stri
 	}
 	asked := r.URL.Query().Get("ps_args")
 	if alias := aliasOfPID.FindStringSubmatch(asked); alias != nil && alias[1] != "pid" {
-		return api.Errorf(api.Invalid, "specifying %q is not allowed: the column PID tells whose process it is",
-			alias[0])
+		return api.Errorf(api.Invalid, "specifying %q is not allowed: the PID column is needed to identify the "+
+			"container's processes", alias[0])
 	}
 	options := strings.Fields(asked)
 	if len(options) == 0 {
@@ -56,7 +56,7 @@ var aliasOfPID = regexp.MustCompile(`([a-z]*)\s*=\s*PID`)
 func ps(ctx context.Context, options []string, pids []int) (string, error) {
 	if _, err := exec.LookPath("ps"); err != nil {
 		return "", api.Errorf(api.Unavailable,
-			"docker top runs ps on the container's node, which has none: install procps")
+			"docker top requires ps on the container's node: install procps")
 	}
 	ids := make([]string, len(pids))
 	for i, pid := range pids {

@@ -118,13 +118,13 @@ func ask(ctx context.Context, cluster Cluster, p Peer, name string) (offer, erro
 		return o, err
 	}
 	if err := o.Target.Digest.Validate(); err != nil {
-		return o, fmt.Errorf("answer of node %s: digest %q: %w", p.Hostname, o.Target.Digest, err)
+		return o, fmt.Errorf("node %s returned the invalid digest %q: %w", p.Hostname, o.Target.Digest, err)
 	}
 	if o.Target.Size <= 0 || o.Target.Size > manifestMax {
-		return o, fmt.Errorf("answer of node %s: manifest of %d bytes", p.Hostname, o.Target.Size)
+		return o, fmt.Errorf("node %s returned an invalid manifest size of %d bytes", p.Hostname, o.Target.Size)
 	}
 	if pinned := pinnedDigest(name); pinned != "" && pinned != o.Target.Digest {
-		return o, fmt.Errorf("answer of node %s: %s instead of %s", p.Hostname, o.Target.Digest, pinned)
+		return o, fmt.Errorf("node %s returned the digest %s instead of %s", p.Hostname, o.Target.Digest, pinned)
 	}
 	return o, nil
 }
@@ -137,7 +137,7 @@ func get(ctx context.Context, cluster Cluster, p Peer, path string, query url.Va
 	}
 	defer body.Close()
 	if err := json.NewDecoder(io.LimitReader(body, answerMax)).Decode(out); err != nil {
-		return fmt.Errorf("answer of node %s: %w", p.Hostname, err)
+		return fmt.Errorf("invalid response from node %s: %w", p.Hostname, err)
 	}
 	return nil
 }
@@ -185,6 +185,6 @@ func differ(name string, offers []offer) error {
 		}
 		parts = append(parts, fmt.Sprintf("%s on %s", d, strings.Join(hosts, ", ")))
 	}
-	return api.Errorf(api.Conflict, "image %s is not the same on all nodes: %s. Name the one you mean by its digest, "+
-		"as in NAME@sha256:…, or load it on this node", runtime.FamiliarRef(name), strings.Join(parts, "; "))
+	return api.Errorf(api.Conflict, "image %s differs between nodes: %s. Specify a digest, as in NAME@sha256:…, or "+
+		"load the image on this node", runtime.FamiliarRef(name), strings.Join(parts, "; "))
 }

@@ -50,7 +50,7 @@ func (c *Collector) Run(ctx context.Context) {
 		warning := ""
 		if err := c.collect(ctx, gc, last); err != nil && ctx.Err() == nil {
 			if warning = err.Error(); warning != c.warned {
-				c.Images.cfg.Logger.Warn("unused images are not cleaned up as image-gc asks", "why", err)
+				c.Images.cfg.Logger.Warn("failed to clean up unused images as configured in image-gc", "why", err)
 			}
 		}
 		c.warned = warning
@@ -111,8 +111,9 @@ func (c *Collector) collect(ctx context.Context, gc settings.ImageGC, now time.T
 	return errors.Join(err, markErr)
 }
 
-var errShort = errors.New("less than min-free-space is free, and no image may be removed: docker system df shows " +
-	"what takes the space, and docker image prune --all also removes unused images that were loaded or built here")
+var errShort = errors.New("free space is below min-free-space, and no image can be removed: check disk usage with " +
+	"docker system df, or run docker image prune --all, which also removes unused images that were loaded or built " +
+	"on this node")
 
 // removable returns the names of the images that the settings allow to remove. One local name keeps the whole image.
 func removable(names []runtime.Image, local settings.LocalImages) []runtime.Image {

@@ -1,9 +1,9 @@
-// Package images lets the nodes of a cluster get container images from each other, so that a cluster needs no registry.
-// A node asks the others only when it needs an image. It reads an image from several nodes at once, and the runtime
-// checks every part by its digest. An image that was pulled with credentials goes only to a node that has a task for
-// it, which a manager confirms. A Collector removes the images that nothing needs any more.
+// Package images transfers container images between the nodes of a cluster, so that a cluster does not require a
+// registry. A node queries its peers only when it needs an image. It downloads from several nodes concurrently, and the
+// runtime verifies each blob by its digest. An image that was pulled with registry credentials is sent only to a node
+// for which a manager confirms a task that uses the image. A Collector removes unused images.
 //
-// The package opens no socket: the caller passes the requests on, with both sides authenticated.
+// The package never opens a socket. The caller transports the requests and authenticates both sides.
 package images
 
 import (
@@ -141,7 +141,7 @@ func (e *Exchange) Pull(ctx context.Context, ref, auth string, progress io.Write
 		near, far := inOrder(cluster.Peers())
 		var got runtime.Image
 		if got, peerErr = e.fetchOnce(ctx, cluster, append(near, far...), ref); peerErr == nil {
-			status := "Status: " + runtime.FamiliarRef(ref) + " is from other nodes of the cluster"
+			status := "Status: " + runtime.FamiliarRef(ref) + " was fetched from other nodes of the cluster"
 			return got, json.NewEncoder(progress).Encode(map[string]string{"status": status})
 		}
 	}
@@ -220,7 +220,7 @@ func (e *Exchange) fetchFrom(
 	case err == nil:
 		e.cfg.Logger.Info("image fetched from other nodes", "image", name, "nodes", t.nodes())
 	case ctx.Err() == nil:
-		e.cfg.Logger.Warn("an image cannot be fetched from other nodes", "image", name, "nodes", t.nodes(),
+		e.cfg.Logger.Warn("failed to fetch an image from other nodes", "image", name, "nodes", t.nodes(),
 			"error", err)
 	}
 	return image, err

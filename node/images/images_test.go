@@ -37,7 +37,7 @@ func TestImageOfAnotherNode(t *testing.T) {
 	}
 	var progress strings.Builder
 	if _, err := c.nodes[1].Pull(t.Context(), "shop/web:1", "", &progress); err != nil ||
-		!strings.Contains(progress.String(), "shop/web:1 is from other nodes of the cluster") {
+		!strings.Contains(progress.String(), "shop/web:1 was fetched from other nodes of the cluster") {
 		t.Errorf("pull: %q %v", progress.String(), err)
 	}
 	_, err := c.nodes[0].EnsureImage(t.Context(), "shop/none:1", "")
@@ -154,7 +154,7 @@ func TestNodesDiffer(t *testing.T) {
 	a, b := c.nodes[0].load("shop/web:1", "a", 1), c.nodes[1].load("shop/web:1", "b", 1)
 	_, err := c.nodes[2].EnsureImage(t.Context(), web, "")
 	for _, words := range []string{
-		"No such image: shop/web:1", "not the same on all nodes", a + " on h1", b + " on h2"} {
+		"No such image: shop/web:1", "differs between nodes", a + " on h1", b + " on h2"} {
 		if err == nil || !strings.Contains(err.Error(), words) {
 			t.Errorf("error %v lacks %q", err, words)
 		}

@@ -77,9 +77,9 @@ func (e *Exchange) usedInCluster(ctx context.Context, keys []string) (used []str
 			}
 		}
 	}
-	return nil, api.Errorf(api.Unavailable, "no manager says which images the services of the swarm need, so none is "+
-		"removed: try again when docker info shows this node as active, the swarm has a leader, and all managers have "+
-		"this version")
+	return nil, api.Errorf(api.Unavailable, "no images were removed, because no manager reported which images the "+
+		"services need: try again when docker info shows this node as active, the swarm has a leader, and all "+
+		"managers run this version")
 }
 
 func askNeeds(ctx context.Context, cluster Cluster, manager Peer, keys []string, used *[]string) error {
@@ -91,11 +91,11 @@ func askNeeds(ctx context.Context, cluster Cluster, manager Peer, keys []string,
 func (e *Exchange) serveNeeds(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	cluster := e.cfg.Cluster()
 	if cluster == nil {
-		return api.Errorf(api.Unavailable, "this node is in no cluster")
+		return api.Errorf(api.Unavailable, "this node is not part of a swarm")
 	}
 	used, known := cluster.Needs(r.URL.Query()["image"])
 	if !known {
-		return api.Errorf(api.Unavailable, "this node is no manager that knows the state of the cluster")
+		return api.Errorf(api.Unavailable, "this node is not a manager with the current cluster state")
 	}
 	return wire.WriteJSON(w, http.StatusOK, used)
 }

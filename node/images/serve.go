@@ -63,11 +63,11 @@ func (e *Exchange) serveFind(w http.ResponseWriter, r *http.Request, _ map[strin
 func (e *Exchange) serveUses(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	cluster, q := e.cfg.Cluster(), r.URL.Query()
 	if cluster == nil {
-		return api.Errorf(api.Unavailable, "this node is in no cluster")
+		return api.Errorf(api.Unavailable, "this node is not part of a swarm")
 	}
 	uses, known := cluster.Uses(q.Get("node"), q.Get("image"))
 	if !known {
-		return api.Errorf(api.Unavailable, "this node is no manager")
+		return api.Errorf(api.Unavailable, "this node is not a manager")
 	}
 	return wire.WriteJSON(w, http.StatusOK, uses)
 }
@@ -82,10 +82,10 @@ func readPart(q url.Values) (part, error) {
 	p := part{image: q.Get("image"), target: q.Get("target"), blob: q.Get("blob")}
 	var err error
 	if p.offset, err = strconv.ParseInt(q.Get("offset"), 10, 64); err != nil || p.offset < 0 {
-		return p, api.Errorf(api.Invalid, "offset %q of a blob", q.Get("offset"))
+		return p, api.Errorf(api.Invalid, "invalid blob offset %q", q.Get("offset"))
 	}
 	if p.length, err = strconv.ParseInt(q.Get("length"), 10, 64); err != nil || p.length <= 0 || p.length > pieceSize {
-		return p, api.Errorf(api.Invalid, "length %q of a piece: 1 to %d bytes", q.Get("length"), pieceSize)
+		return p, api.Errorf(api.Invalid, "invalid length %q: use 1 to %d bytes", q.Get("length"), pieceSize)
 	}
 	return p, nil
 }
@@ -100,7 +100,7 @@ func (e *Exchange) serveBlob(w http.ResponseWriter, r *http.Request, _ map[strin
 		defer func() { <-e.transfers }()
 	default:
 		w.Header().Set("Connection", "close") // leave the connection to others
-		return api.Errorf(busy, "this node sends %d parts of images already", transfersMax)
+		return api.Errorf(busy, "this node is already sending %d image chunks", transfersMax)
 	}
 	if err := e.mayHave(r, p); err != nil {
 		return err
@@ -111,7 +111,8 @@ func (e *Exchange) serveBlob(w http.ResponseWriter, r *http.Request, _ map[strin
 	}
 	defer blob.Close()
 	if p.offset > blob.Size()-p.length {
-		return api.Errorf(api.Invalid, "%s has %d bytes, not %d from %d on", p.blob, blob.Size(), p.length, p.offset)
+		return api.Errorf(api.Invalid, "blob %s has %d bytes: cannot read %d bytes at offset %d",
+			p.blob, blob.Size(), p.length, p.offset)
 	}
 	raw := make([]byte, p.length)
 	if n, err := blob.ReadAt(raw, p.offset); n < len(raw) { // io.ReaderAt: err is not nil then
@@ -140,7 +141,7 @@ func send(w http.ResponseWriter, raw []byte) error {
 // the node must have a task that uses it by that name.
 func (e *Exchange) mayHave(r *http.Request, p part) error {
 	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
-		return api.Errorf(api.Forbidden, "images are only for nodes of the cluster")
+		return api.Errorf(api.Forbidden, "only nodes of the cluster can fetch images")
 	}
 	nodeID := r.TLS.PeerCertificates[0].Subject.CommonName
 	if e.granted.has(nodeID, p) {
@@ -151,7 +152,8 @@ func (e *Exchange) mayHave(r *http.Request, p part) error {
 		return err
 	}
 	if found.Digest != p.target {
-		return api.Errorf(api.NotFound, "image %s is %s here, not %s", p.image, found.Digest, p.target)
+		return api.Errorf(api.NotFound, "image %s has the digest %s on this node, not %s",
+			p.image, found.Digest, p.target)
 	}
 	if found.Private && !e.uses(r.Context(), nodeID, p.image) {
 		return api.Errorf(api.Forbidden, "node %s has no task that uses image %s", nodeID, p.image)

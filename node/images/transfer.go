@@ -100,7 +100,7 @@ func (t *transfer) piece(ctx context.Context, blob ocispec.Descriptor, offset, l
 		case <-t.lost:
 			t.mu.Lock()
 			defer t.mu.Unlock()
-			return nil, fmt.Errorf("no node sends image %s any more: %w", runtime.FamiliarRef(t.name), t.last)
+			return nil, fmt.Errorf("no remaining node can send image %s: %w", runtime.FamiliarRef(t.name), t.last)
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -121,7 +121,7 @@ func (t *transfer) request(ctx context.Context, s *source, blob ocispec.Descript
 	defer body.Close()
 	raw := make([]byte, length)
 	if _, err := io.ReadFull(body, raw); err != nil {
-		return nil, fmt.Errorf("node %s stopped in the middle: %w", s.peer.Hostname, err)
+		return nil, fmt.Errorf("the transfer from node %s was interrupted: %w", s.peer.Hostname, err)
 	}
 	return raw, nil
 }
@@ -203,7 +203,7 @@ func (r *blobReader) request() {
 // Seek implements io.Seeker. It is for going on with a blob of which the beginning is there.
 func (r *blobReader) Seek(offset int64, whence int) (int64, error) {
 	if whence != io.SeekStart || offset < 0 || offset > r.blob.Size || len(r.requested) > 0 || len(r.rest) > 0 {
-		return 0, errors.New("a blob of another node can be positioned only before it is read")
+		return 0, errors.New("cannot seek in a blob from another node after reading has started")
 	}
 	r.next = offset
 	return offset, nil

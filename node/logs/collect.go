@@ -36,8 +36,7 @@ func (c *Cluster) Serve(w http.ResponseWriter, r *http.Request, s *api.Service, 
 		sel.Task, spec = t.ID, t.Spec
 	}
 	if l, _ := logopts.LimitsOf(spec.LogDriver); l.Discard { // an invalid driver was refused
-		return api.Errorf(api.Invalid, "nothing is kept of the output of service %s: its log driver is none",
-			s.Spec.Name)
+		return api.Errorf(api.Invalid, "service %s has no logs, because its log driver is none", s.Spec.Name)
 	}
 	out, err := NewWriter(w, r, o, spec.ContainerSpec != nil && spec.ContainerSpec.TTY)
 	if err != nil {
@@ -91,7 +90,7 @@ func (c *collection) finish(s *stream) {
 		return
 	}
 	if n := c.Store().View().Node(s.node.ID); n != nil && n.Status.State == swarm.NodeStateDown {
-		s.err = errors.New("it is down")
+		s.err = errors.New("the node is down")
 	}
 	c.missing[s.node.ID] = missingError(s)
 }
@@ -112,7 +111,7 @@ func (c *collection) openMissing(ctx context.Context, options func(nodeID string
 			continue
 		}
 		if len(c.streams) == nodesMax {
-			c.missing[n.ID] = fmt.Errorf("node %s was not asked: no more than %d are at a time",
+			c.missing[n.ID] = fmt.Errorf("node %s was skipped: logs are read from at most %d nodes at a time",
 				n.Description.Hostname, nodesMax)
 			continue
 		}

@@ -1,5 +1,5 @@
-// Package logs reads the output of containers: what clients ask for, the form in which they get it, and the output of a
-// service's tasks from all their nodes in one stream. It never writes logs or removes any.
+// Package logs serves container logs. It parses the options of a log request, formats the response, and merges the logs
+// of a service's tasks from all nodes into one stream. It never writes or removes log files.
 package logs
 
 import (

@@ -26,7 +26,7 @@ func (n *Node) Mount(rt *wire.Router, listed func(nodeID string) bool) {
 			return err
 		}
 		sel := Selection{Service: r.URL.Query().Get("service"), Task: r.URL.Query().Get("task")}
-		n.Logger.Info("a manager reads the output of tasks", "manager", manager, "service", sel.Service,
+		n.Logger.Info("sending task logs to a manager", "manager", manager, "service", sel.Service,
 			"task", sel.Task)
 		w.Header().Set("Content-Type", "application/json")
 		return n.Send(r.Context(), sel, o, w, http.NewResponseController(w).Flush)

@@ -60,7 +60,7 @@ func (c *Cluster) open(ctx context.Context, node *api.Node, sel Selection, o Opt
 	return s
 }
 
-var errSilent = errors.New("it does not answer")
+var errSilent = errors.New("the node is not responding")
 
 func (c *Cluster) read(ctx context.Context, s *stream, sel Selection, o Options) error {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -86,7 +86,7 @@ func (c *Cluster) readLines(ctx context.Context, s *stream, sel Selection, body 
 		timer.Stop()
 		last = Line{}
 		if err := json.Unmarshal(in.Bytes(), &last); err != nil {
-			return fmt.Errorf("it sent something else than output: %w", err)
+			return fmt.Errorf("the node sent invalid log data: %w", err)
 		}
 		if last.Stream == streamPresent || last.Stream != streamAlive && c.runs(s.node, sel, last.Task) {
 			select { // waits for the client, or for other nodes
@@ -98,7 +98,7 @@ func (c *Cluster) readLines(ctx context.Context, s *stream, sel Selection, body 
 		timer.Reset(silence)
 	}
 	if last.Stream != streamPresent {
-		return errors.New("its answer broke off")
+		return errors.New("the log stream was interrupted")
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (c *Cluster) request(ctx context.Context, node *api.Node, sel Selection, o 
 	}
 	peers := c.Peers()
 	if peers == nil {
-		return nil, api.Errorf(api.Unavailable, "the network of this manager does not run yet")
+		return nil, api.Errorf(api.Unavailable, "the network of this manager is not running yet")
 	}
 	return peers.Session(ctx, node.ID, pathLogs, query(sel, o))
 }

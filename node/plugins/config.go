@@ -19,36 +19,36 @@ const volumeDriver = "volumedriver"
 const httpProtocol = "moby.plugins.http/v1"
 
 // insteadOfCSI is for plugins that keep cluster volumes.
-const insteadOfCSI = ": run its program on each node as a service that listens on /run/shoal/csi/NAME.sock"
+const insteadOfCSI = ": run the driver on each node as a service that listens on /run/shoal/csi/NAME.sock"
 
 // insteadOf says what people do without a plugin of another type.
 var insteadOf = map[string]string{
 	"csinode": insteadOfCSI, "csicontroller": insteadOfCSI,
-	"networkdriver": ": networks are made with --driver overlay",
-	"ipamdriver":    ": leave --ipam-driver out, and choose addresses with --subnet and --ip-range",
-	"logdriver":     ": choose the log driver json-file or local, and collect the logs on the nodes",
-	"authz":         ": who may open the socket of the API may do everything, so limit that by its group",
+	"networkdriver": ": create networks with --driver overlay",
+	"ipamdriver":    ": remove --ipam-driver, and choose addresses with --subnet and --ip-range",
+	"logdriver":     ": use the log driver json-file or local, and collect the logs on the nodes",
+	"authz":         ": access to the API socket grants full control, so restrict it with the socket's group",
 }
 
 // check refuses a plugin that the node cannot run, or not as its configuration says.
 func check(name string, c *plugin.Config) error {
 	for _, t := range c.Interface.Types {
 		if t.Prefix != "docker" || !strings.EqualFold(t.Capability, volumeDriver) {
-			return api.Errorf(api.Unimplemented, "plugin %s is a %s: Shoal runs plugins only for volumes (docker.%s)%s",
-				name, t, volumeDriver, insteadOf[strings.ToLower(t.Capability)])
+			return api.Errorf(api.Unimplemented, "plugin %s has the type %s, but Shoal supports only volume plugins "+
+				"(docker.%s)%s", name, t, volumeDriver, insteadOf[strings.ToLower(t.Capability)])
 		}
 	}
 	switch {
 	case len(c.Interface.Types) == 0:
-		return api.Errorf(api.Invalid, "plugin %s does not say what it is for: its interface has no types", name)
+		return api.Errorf(api.Invalid, "plugin %s declares no interface types", name)
 	case c.Interface.ProtocolScheme != "" && c.Interface.ProtocolScheme != httpProtocol:
-		return api.Errorf(api.Unimplemented, "plugin %s speaks %s, and volume plugins speak %s", name,
+		return api.Errorf(api.Unimplemented, "plugin %s uses the protocol %s, but volume plugins must use %s", name,
 			c.Interface.ProtocolScheme, httpProtocol)
 	case !filepath.IsLocal(c.Interface.Socket):
-		return api.Errorf(api.Invalid, "plugin %s: %q cannot be the name of its socket", name, c.Interface.Socket)
+		return api.Errorf(api.Invalid, "plugin %s: invalid socket name %q", name, c.Interface.Socket)
 	case !slices.Contains([]string{"", "none", "null", "bridge", "host"}, c.Network.Type):
-		return api.Errorf(api.Unimplemented, "plugin %s needs a network of type %s, and plugins have that of the "+
-			"node or none", name, c.Network.Type)
+		return api.Errorf(api.Unimplemented, "plugin %s requires the network type %s, but only host and none are "+
+			"supported", name, c.Network.Type)
 	}
 	if _, err := settingsOf(c, nil); err != nil {
 		return api.Errorf(api.KindOf(err), "plugin %s: %w", name, err)
@@ -65,8 +65,8 @@ func mountOf(m plugin.Mount) (runtime.Mount, error) {
 		out.Options = strings.Join(m.Options, ",")
 		return out, nil
 	case m.Type != "bind" && !bind:
-		return out, api.Errorf(api.Unimplemented, "its mount at %s has the type %q, and a plugin's mounts are of type "+
-			"bind or tmpfs", m.Destination, m.Type)
+		return out, api.Errorf(api.Unimplemented, "the mount at %s has the type %q, but plugins support only bind "+
+			"and tmpfs mounts", m.Destination, m.Type)
 	}
 	out.Type, out.NonRecursive = "bind", !slices.Contains(m.Options, "rbind")
 	out.Propagation = "rslave" // as in Docker, a plugin sees what is mounted on the node later
@@ -74,7 +74,7 @@ func mountOf(m plugin.Mount) (runtime.Mount, error) {
 		out.Source = *m.Source
 	}
 	if out.Source != "" && !filepath.IsAbs(out.Source) {
-		return out, api.Errorf(api.Invalid, "the source of its mount at %s is no absolute path: %q", m.Destination,
+		return out, api.Errorf(api.Invalid, "the source of the mount at %s is not an absolute path: %q", m.Destination,
 			out.Source)
 	}
 	var others []string

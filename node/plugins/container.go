@@ -56,7 +56,7 @@ func (s *Store) prepare(ctx context.Context, r *record, mounts []runtime.Mount) 
 			continue
 		}
 		if err := os.MkdirAll(m.Source, 0o755); err != nil {
-			return fmt.Errorf("directory to mount at %s: %w", m.Target, err)
+			return fmt.Errorf("create the directory to mount at %s: %w", m.Target, err)
 		}
 	}
 	if r.Config.PropagatedMount == "" {
@@ -101,12 +101,13 @@ func (s *Store) container(r *record) (runtime.Container, error) {
 		Mounts: []runtime.Mount{{Type: "bind", Source: s.socketDir(r), Target: socketTarget}},
 	}
 	if socket := s.socket(r); len(socket) > maxSocketPath {
-		return spec, api.Errorf(api.Invalid, "the path of its socket has more than %d bytes: %s", maxSocketPath, socket)
+		return spec, api.Errorf(api.Invalid, "the plugin's socket path is longer than %d bytes: %s",
+			maxSocketPath, socket)
 	}
 	for _, d := range r.Settings.Devices {
 		if d.Path == nil || *d.Path == "" {
-			return spec, api.Errorf(api.Invalid, "its device %s has no path: docker plugin set %s %s.path=/dev/…",
-				d.Name, r.Name, d.Name)
+			return spec, api.Errorf(api.Invalid, "device %s has no path: set it with docker plugin set %s "+
+				"%s.path=/dev/…", d.Name, r.Name, d.Name)
 		}
 		spec.Access.Devices = append(spec.Access.Devices, *d.Path)
 	}

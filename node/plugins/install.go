@@ -48,7 +48,7 @@ func (s *Store) Privileges(ctx context.Context, remote, auth string) (plugin.Pri
 // pull gets the files of a plugin, once it is clear that the user has agreed to what it needs.
 func (s *Store) pull(ctx context.Context, q Request, dir string, progress io.Writer) (found runtime.Plugin, err error) {
 	if err := durable.MkdirAll(dir, 0o755); err != nil {
-		return found, fmt.Errorf("directory for plugin %s: %w", q.Remote, err)
+		return found, fmt.Errorf("create the directory for plugin %s: %w", q.Remote, err)
 	}
 	found, err = s.cfg.Runtime.PullPlugin(ctx, runtime.PluginPull{
 		Ref: q.Remote, Auth: q.Auth, Dir: dir, Accept: q.accept, Progress: progress,
@@ -66,8 +66,8 @@ func (q *Request) accept(c *plugin.Config) error {
 		return err
 	}
 	if needed := privileges(c); !same(q.Granted, needed) {
-		return api.Errorf(api.Forbidden, "incorrect privileges: plugin %s needs %s, and these are not what was granted",
-			name, describe(needed))
+		return api.Errorf(api.Forbidden, "incorrect privileges: plugin %s requires %s, which differs from the "+
+			"granted privileges", name, describe(needed))
 	}
 	return nil
 }
@@ -143,8 +143,8 @@ func (s *Store) Upgrade(ctx context.Context, ref string, q Request, progress io.
 		return api.Errorf(api.Conflict, "plugin must be disabled before upgrading: plugin %s is enabled", r.Name)
 	}
 	if used := s.cfg.Volumes(r.Name); len(used) > 0 && r.Config.PropagatedMount == "" {
-		return api.Errorf(api.Conflict, "plugin %s may have the data of its volume %s among its own files, which an "+
-			"upgrade replaces: save the data and remove the volume first", r.Name, used[0].Name)
+		return api.Errorf(api.Conflict, "plugin %s may store the data of volume %s in its own files, which an "+
+			"upgrade replaces: back up the data and remove the volume first", r.Name, used[0].Name)
 	}
 	old, files := s.rootfs(r), newFiles()
 	next := filepath.Join(s.dir(r.ID), files)
@@ -175,7 +175,7 @@ func carryOver(c *plugin.Config, typed []string, progress io.Writer) (
 			kept = append(kept, text)
 			continue
 		}
-		status := "The new version does not have a setting of the old one: " + refused.Error()
+		status := "A setting of the previous version was not applied: " + refused.Error()
 		if err := json.NewEncoder(progress).Encode(map[string]string{"status": status}); err != nil {
 			return nil, settings, err
 		}

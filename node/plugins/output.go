@@ -32,7 +32,7 @@ func (s *Store) output(r *record) string {
 		last = slices.Delete(last, 0, max(0, len(last)-outputLines))
 	}
 	if len(last) == 0 {
-		return "it has written nothing"
+		return "it produced no output"
 	}
-	return "its last output is " + strings.Join(last, "; ")
+	return "its last output was: " + strings.Join(last, "; ")
 }

@@ -45,7 +45,7 @@ func TestLife(t *testing.T) {
 	}
 
 	b.refused(b.Disable(ctx, "shelf", false), api.Conflict,
-		"plugin shelf:latest is in use: it has the volume books, which container c uses. Remove its volumes first")
+		"plugin shelf:latest is in use: it provides the volume books, which container c uses. Remove its volumes first")
 	b.refused(b.Remove(ctx, "shelf", false), api.Conflict, "is in use")
 	b.must(b.volumes.Unmount(ctx, "t"))
 	b.must(b.volumes.Release(ctx, "c", false))
@@ -68,17 +68,17 @@ func TestRefusals(t *testing.T) {
 	b := newBench(t)
 	ctx := t.Context()
 	_, err := b.Privileges(ctx, "team/net", "")
-	b.refused(err, api.Unimplemented, "plugin team/net:latest is a docker.networkdriver/1.0: Shoal runs plugins only "+
-		"for volumes")
+	b.refused(err, api.Unimplemented, "plugin team/net:latest has the type docker.networkdriver/1.0, but Shoal "+
+		"supports only volume plugins")
 	var disks plugin.Config
 	disks.Interface.Types = []plugin.CapabilityID{{Prefix: "docker", Capability: "csinode", Version: "1.0"}}
 	b.refused(check("disks", &disks), api.Unimplemented, "listens on /run/shoal/csi/NAME.sock")
 	_, err = b.Privileges(ctx, "web:1", "")
-	b.refused(err, api.Invalid, "web:1 is no plugin")
+	b.refused(err, api.Invalid, "web:1 is not a plugin")
 	_, err = b.Privileges(ctx, "nope", "")
 	b.refused(err, api.NotFound, "pull access denied for nope")
 	b.refused(b.Install(ctx, "shelf", Request{Remote: "team/shelf"}, discard{}), api.Forbidden,
-		"incorrect privileges: plugin team/shelf:latest needs network [host], mount [")
+		"incorrect privileges: plugin team/shelf:latest requires network [host], mount [")
 	_, err = b.Get("shelf")
 	b.refused(err, api.NotFound, `plugin "shelf" not found`)
 	if left, err := os.ReadDir(filepath.Join(b.dir, "plugins")); err != nil || len(left) > 0 {
@@ -87,7 +87,7 @@ func TestRefusals(t *testing.T) {
 
 	b.mute = true
 	id := b.install("team/shelf", "shelf")
-	b.refused(b.Enable(ctx, "shelf", 100*time.Millisecond), api.Unavailable, "it does not listen on its socket")
+	b.refused(b.Enable(ctx, "shelf", 100*time.Millisecond), api.Unavailable, "is not listening on its socket")
 	if got, err := b.Get("shelf"); err != nil || got.Enabled {
 		t.Errorf("enabled: %v %v", got.Enabled, err)
 	}
@@ -103,7 +103,7 @@ func TestContainer(t *testing.T) {
 	id := b.install("team/shelf", "shelf")
 	state := filepath.Join(b.dir, "mine")
 	b.refused(b.Set(ctx, "shelf", []string{"FIXED=2"}), api.Invalid, `"FIXED" is not settable`)
-	b.refused(b.Set(ctx, "shelf", []string{"state=mine"}), api.Invalid, `at /state is no absolute path: "mine"`)
+	b.refused(b.Set(ctx, "shelf", []string{"state=mine"}), api.Invalid, `at /state is not an absolute path: "mine"`)
 	b.must(b.Set(ctx, "shelf", []string{"DEBUG=1", "state.source=" + state, "args=-a -b"}))
 	b.refused(b.Enable(ctx, "shelf", 0), api.Invalid, "bind source path does not exist: "+state)
 	b.must(os.Mkdir(state, 0o755))
@@ -248,7 +248,7 @@ func TestDamage(t *testing.T) {
 	id := b.install("team/shelf", "shelf")
 	b.must(os.WriteFile(filepath.Join(b.dir, "plugins", id, recordFile), []byte("garbage"), 0o600))
 	b.open()
-	b.refused(b.Enable(t.Context(), id, 0), api.Internal, "remove it and install it again")
+	b.refused(b.Enable(t.Context(), id, 0), api.Internal, "remove the plugin and install it again")
 	b.must(b.Remove(t.Context(), id, false))
 }
 

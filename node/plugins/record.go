@@ -57,7 +57,7 @@ func (s *Store) socket(r *record) string {
 
 func write(dir string, r *record) error {
 	if err := durable.WriteJSON(filepath.Join(dir, recordFile), r); err != nil {
-		return fmt.Errorf("record of plugin %s: %w", r.Name, err)
+		return fmt.Errorf("save the record of plugin %s: %w", r.Name, err)
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func (s *Store) load() error {
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), unfinishedPrefix) {
 			if err := s.deleteTree(filepath.Join(s.cfg.Dir, e.Name())); err != nil {
-				s.cfg.Logger.Warn("a removed plugin leaves something behind", "error", err)
+				s.cfg.Logger.Warn("failed to clean up a removed plugin", "error", err)
 			}
 			continue
 		}
@@ -93,7 +93,7 @@ func (s *Store) load() error {
 		}
 		r := s.read(e.Name())
 		if r.damage != nil {
-			s.cfg.Logger.Error("a plugin cannot be used until it is removed and installed again", "plugin", r.Name,
+			s.cfg.Logger.Error("failed to load a plugin: remove it and install it again", "plugin", r.Name,
 				"error", r.damage)
 		}
 		s.records[r.ID] = r
@@ -111,7 +111,8 @@ func (s *Store) sweepFiles(r *record) {
 		}
 	}
 	if err != nil {
-		s.cfg.Logger.Warn("an upgraded plugin leaves something behind", "plugin", r.Name, "error", err)
+		s.cfg.Logger.Warn("failed to clean up the previous version of an upgraded plugin",
+			"plugin", r.Name, "error", err)
 	}
 }
 
@@ -119,7 +120,7 @@ func (s *Store) read(id string) *record {
 	r := &record{}
 	err := durable.ReadJSON(filepath.Join(s.dir(id), recordFile), r, func() error {
 		if r.ID != id || !filepath.IsLocal(r.Files) {
-			return fmt.Errorf("it is of the plugin %q", r.ID)
+			return fmt.Errorf("the record belongs to plugin %q", r.ID)
 		}
 		return nil
 	})
@@ -135,7 +136,8 @@ func (r *record) usable() error {
 	if r.damage == nil {
 		return nil
 	}
-	return api.Errorf(api.Internal, "plugin %s has lost its configuration: %w: remove it and install it again", r.Name,
+	return api.Errorf(api.Internal, "the configuration of plugin %s is damaged: %w: remove the plugin and install it "+
+		"again", r.Name,
 		r.damage)
 }
 

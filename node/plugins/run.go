@@ -108,12 +108,12 @@ func (s *Store) Start(ctx context.Context) error {
 func (s *Store) restore(ctx context.Context, r *record) {
 	if !r.Enabled {
 		if err := s.halt(ctx, r); err != nil {
-			s.cfg.Logger.Warn("a disabled plugin leaves something behind", "plugin", r.Name, "error", err)
+			s.cfg.Logger.Warn("failed to clean up a disabled plugin", "plugin", r.Name, "error", err)
 		}
 		return
 	}
 	if err := s.resume(ctx, r); err != nil {
-		s.cfg.Logger.Warn("an enabled plugin does not run yet", "plugin", r.Name, "error", err)
+		s.cfg.Logger.Warn("failed to start an enabled plugin, will retry", "plugin", r.Name, "error", err)
 	}
 	s.keep(r)
 }
@@ -157,13 +157,13 @@ func (s *Store) keep(r *record) {
 			if time.Since(since) > maxPause {
 				pause = minPause
 			}
-			s.cfg.Logger.Warn("a plugin has ended and is started again", "plugin", r.Name, "exit code", st.ExitCode,
+			s.cfg.Logger.Warn("plugin exited, restarting it", "plugin", r.Name, "exit code", st.ExitCode,
 				"error", err, "output", s.output(r), "pause", pause)
 			if wait.Sleep(ctx, pause) != nil {
 				return
 			}
 			if err := s.launch(ctx, r); err != nil {
-				s.cfg.Logger.Warn("a plugin does not start", "plugin", r.Name, "error", err)
+				s.cfg.Logger.Warn("failed to start a plugin", "plugin", r.Name, "error", err)
 			}
 		}
 	})
@@ -198,10 +198,10 @@ func (s *Store) awaitSocket(ctx context.Context, r *record, patience time.Durati
 		}
 		st, gone := s.cfg.Runtime.Get(ctx, r.ID)
 		if gone != nil || st.State != runtime.Running {
-			return api.Errorf(api.Invalid, "it has ended with exit code %d, and %s", st.ExitCode, s.output(r))
+			return api.Errorf(api.Invalid, "the plugin exited with code %d, and %s", st.ExitCode, s.output(r))
 		}
 		if wait.Sleep(ctx, lookPause) != nil {
-			return api.Errorf(api.Unavailable, "it does not listen on its socket %s, and %s",
+			return api.Errorf(api.Unavailable, "the plugin is not listening on its socket %s, and %s",
 				r.Config.Interface.Socket, s.output(r))
 		}
 	}

@@ -1,8 +1,10 @@
-// Package plugins installs volume plugins that come as images, as docker plugin install does, and keeps those that are
-// enabled running, also after a restart of the node. It asks no plugin about volumes: node/volume does.
+// Package plugins implements docker plugin for volume plugins. It installs plugins from images and keeps enabled
+// plugins running, also after a node restart. It never sends volume requests to a plugin, which is the job of
+// node/volume.
 //
-// A plugin is a directory below Config.Dir with the plugin's id as its name. It holds the record, the plugin's files,
-// its log, and the mount point of its volumes. The plugin runs in a container with the same id.
+// Each plugin has a directory in Config.Dir that is named after the plugin's ID. The directory contains the plugin's
+// record, root file system and log, and the mount point of its volumes. The plugin runs in a container with the same
+// ID.
 package plugins
 
 import (
@@ -141,7 +143,8 @@ func (s *Store) take(ctx context.Context, ref string) (r *record, unlock func(),
 		return nil, nil, err
 	}
 	if unlock, err = s.locks.Acquire(ctx, r.ID, 1); err != nil {
-		return nil, nil, api.Errorf(api.Unavailable, "plugin %s is busy: another operation on it has not ended", r.Name)
+		return nil, nil, api.Errorf(api.Unavailable, "plugin %s is busy: another operation on it has not finished",
+			r.Name)
 	}
 	if r, err = s.find(r.ID); err != nil { // it was removed meanwhile
 		unlock()
@@ -165,7 +168,7 @@ func (s *Store) checkUnused(ctx context.Context, r *record) error {
 	}
 	var texts []string
 	for _, v := range volumes[:min(len(volumes), maxNamed)] {
-		text := "it has the volume " + v.Name
+		text := "it provides the volume " + v.Name
 		if len(v.Containers) > 0 {
 			text += ", which " + s.containerName(ctx, v.Containers[0]) + " uses"
 		}

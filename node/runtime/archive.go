@@ -25,7 +25,7 @@ func WriteArchive(w io.Writer, layer io.ReadSeeker, image dockerspec.DockerOCIIm
 		_, err = layer.Seek(0, io.SeekStart)
 	}
 	if err != nil {
-		return fmt.Errorf("read the layer again: %w", err)
+		return fmt.Errorf("re-read the layer: %w", err)
 	}
 	image.Platform = ocispec.Platform{Architecture: goruntime.GOARCH, OS: "linux"}
 	image.RootFS = ocispec.RootFS{Type: "layers", DiffIDs: []digest.Digest{diffID}}

@@ -83,5 +83,6 @@ func NoSuchBlob(image, blob string) error {
 
 // WrongContent is the error for a blob whose content does not match its digest.
 func WrongContent(ref, blob string) error {
-	return classify(api.Unavailable, errdefs.ErrDataLoss, "image %s: what arrived as %s has another digest", ref, blob)
+	return classify(api.Unavailable, errdefs.ErrDataLoss, "image %s: the data received for %s does not match that "+
+		"digest", ref, blob)
 }

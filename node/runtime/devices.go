@@ -23,8 +23,8 @@ var (
 func ParseDeviceRule(text string) (specs.LinuxDeviceCgroup, error) {
 	parts := deviceRule.FindStringSubmatch(text)
 	if parts == nil {
-		return specs.LinuxDeviceCgroup{}, Invalid("invalid device cgroup rule format: '%s': write the type, the "+
-			"numbers and the access, such as 'c 189:* rw'", text)
+		return specs.LinuxDeviceCgroup{}, Invalid("invalid device cgroup rule format: '%s': use TYPE MAJOR:MINOR "+
+			"ACCESS, such as 'c 189:* rw'", text)
 	}
 	number := func(text string) *int64 {
 		if n, err := strconv.ParseInt(text, 10, 64); err == nil {
@@ -42,8 +42,8 @@ func (c *Container) checkDevices() error {
 	for _, d := range c.NodeDevices {
 		if !path.IsAbs(d.PathOnHost) || d.PathInContainer != "" && !path.IsAbs(d.PathInContainer) ||
 			!deviceAccess.MatchString(d.CgroupPermissions) {
-			return Invalid("--device %s:%s:%s: write absolute paths, and of r, w and m what the container may do",
-				d.PathOnHost, d.PathInContainer, d.CgroupPermissions)
+			return Invalid("invalid --device %s:%s:%s: use absolute paths, and a combination of r, w and m as "+
+				"permissions", d.PathOnHost, d.PathInContainer, d.CgroupPermissions)
 		}
 	}
 	for _, rule := range c.DeviceRules {
@@ -63,8 +63,8 @@ func (c *Container) checkDevices() error {
 func (c *Container) findNodeDevices() error {
 	for _, d := range c.NodeDevices {
 		if info, err := os.Stat(d.PathOnHost); err != nil || info.Mode()&(os.ModeDevice|os.ModeDir) == 0 {
-			return Invalid("--device %s: this node has no such device: plug it in or load its driver; --volume mounts "+
-				"other files", d.PathOnHost)
+			return Invalid("--device %s: no such device on this node: connect it or load its driver, or use --volume "+
+				"for a file that is not a device", d.PathOnHost)
 		}
 	}
 	return nil
@@ -82,16 +82,16 @@ func checkDeviceRequest(r container.DeviceRequest) error {
 	}
 	switch {
 	case len(r.Options) > 0:
-		return Invalid("options of --gpus are not supported, because a device is as its vendor describes it: leave "+
-			"%s out", strings.Join(slices.Sorted(maps.Keys(r.Options)), ", "))
+		return Invalid("--gpus options are not supported, because the vendor's CDI file configures the device: "+
+			"remove %s", strings.Join(slices.Sorted(maps.Keys(r.Options)), ", "))
 	case r.Driver == cdiDriver && len(r.DeviceIDs) == 0:
-		return Invalid("a request to the driver cdi names its devices, such as vendor.com/gpu=0, in DeviceIDs")
+		return Invalid("a cdi device request requires DeviceIDs, such as vendor.com/gpu=0")
 	case r.Driver == cdiDriver:
 	case r.Count < -1 || r.Count != 0 && len(r.DeviceIDs) > 0:
-		return Invalid("--gpus is all, a number, or device= with ids")
+		return Invalid("invalid --gpus value: use all, a number, or device= with device IDs")
 	case !slices.ContainsFunc(r.Capabilities, forGPUs):
-		return Invalid("--gpus has the capabilities %s, not %v: give other devices by their CDI names with --device",
-			strings.Join(gpuCapabilities, ", "), r.Capabilities)
+		return Invalid("--gpus supports the capabilities %s, not %v: add other devices with --device and their CDI "+
+			"names", strings.Join(gpuCapabilities, ", "), r.Capabilities)
 	}
 	return nil
 }
@@ -108,8 +108,8 @@ func RequestedDevices(requests []container.DeviceRequest, described []string) (n
 		}
 		for _, name := range asked {
 			if !slices.Contains(described, name) {
-				return nil, Invalid("device %s is not described on this node, which has %s: put its vendor's CDI file "+
-					"into /etc/cdi", name, cmp.Or(strings.Join(described, ", "), "none"))
+				return nil, Invalid("CDI device %s was not found on this node (available: %s): put the vendor's CDI "+
+					"file into /etc/cdi", name, cmp.Or(strings.Join(described, ", "), "none"))
 			}
 		}
 		names = append(names, asked...)
@@ -132,7 +132,8 @@ func requestedGPUs(r container.DeviceRequest, described []string) (names []strin
 	case r.Count < 0:
 		ids = single
 	case r.Count > len(single):
-		return nil, Invalid("--gpus %d: this node has %d of the kind %s: ask for fewer, or for all", r.Count,
+		return nil, Invalid("--gpus %d: this node has only %d of the kind %s: request fewer GPUs, or use --gpus all",
+			r.Count,
 			len(single), kind)
 	case r.Count > 0:
 		ids = single[:r.Count]
@@ -155,12 +156,12 @@ func gpusOf(driver string, described []string) (kind string, ids []string, err e
 	}
 	switch kinds := slices.Sorted(maps.Keys(byKind)); len(kinds) {
 	case 0:
-		return "", nil, Invalid("could not select device driver %q: --gpus needs the vendor's CDI file on this node, "+
-			"such as nvidia-ctk cdi generate --output /etc/cdi/nvidia.yaml writes", driver)
+		return "", nil, Invalid("could not select device driver %q: --gpus requires the vendor's CDI file on this "+
+			"node: for NVIDIA, run nvidia-ctk cdi generate --output /etc/cdi/nvidia.yaml", driver)
 	case 1:
 		return kinds[0], byKind[kinds[0]], nil
 	default:
-		return "", nil, Invalid("this node has GPUs of the kinds %s: choose with --device, such as %s=%s",
+		return "", nil, Invalid("this node has several kinds of GPUs (%s): select one with --device, such as %s=%s",
 			strings.Join(kinds, " and "), kinds[0], byKind[kinds[0]][0])
 	}
 }

@@ -32,7 +32,7 @@ func NoSuchContainer(id string) error {
 // web.3.
 func ServiceIsNoContainer(service, task string) error {
 	return classify(api.NotFound, errdefs.ErrNotFound,
-		"No such container: %s: it is a service: name one of its tasks, such as %s", service, task)
+		"No such container: %s: it is a service: use one of its tasks, such as %s", service, task)
 }
 
 // PullDenied is the error for a repository to which the registry denies access.
@@ -50,7 +50,7 @@ func PullDenied(repository string) error {
 // PushDenied is the error for a repository into which the registry does not let the user write.
 func PushDenied(ref string) error {
 	return classify(api.Forbidden, errdefs.ErrPermissionDenied,
-		"push %s: denied: requested access to the resource is denied: docker login with a user who may write there",
+		"push %s: denied: requested access to the resource is denied: run docker login as a user with push access",
 		ref)
 }
 
@@ -80,7 +80,7 @@ func PullFailed(ref, why string, cause error) error {
 
 // ContainerExists is the error for a container id that is taken.
 func ContainerExists(id string) error {
-	return classify(api.Conflict, errdefs.ErrAlreadyExists, "container %s exists already", id)
+	return classify(api.Conflict, errdefs.ErrAlreadyExists, "container %s already exists", id)
 }
 
 // NotRunning is the error for signalling a container that does not run, or for starting one that has exited.
@@ -112,7 +112,7 @@ func nameUlimit(text string) string {
 	}
 	_, why, _ := strings.Cut(rest, ": ")
 	if ulimits[number] == "nofile" {
-		why += ": this host allows no more than its sysctl fs.nr_open says"
+		why += ": the limit cannot exceed the host's sysctl fs.nr_open"
 	}
 	return "ulimit " + ulimits[number] + ": " + why
 }
@@ -125,7 +125,7 @@ func StillRunning(id string) error {
 // Paused is the error for running a program in a paused container, and for pausing it again.
 func Paused(id string) error {
 	return classify(api.Conflict, errdefs.ErrFailedPrecondition,
-		"Container %s is paused: docker unpause lets it go on", id)
+		"Container %s is paused: resume it with docker unpause", id)
 }
 
 // NotPaused is the error for letting a container go on that is not paused.
@@ -137,7 +137,7 @@ func NotPaused(id string) error {
 // container.
 func CopyEnded(id string) error {
 	return classify(api.Conflict, errdefs.ErrAborted,
-		"the copy of files of container %s was ended, because it was started, changed or removed: copy again",
+		"the file copy was interrupted, because container %s was started, changed or removed: try again",
 		id)
 }
 
@@ -213,6 +213,6 @@ func shortReason(err error) string {
 
 // NotRestartable is the error for restarting the container of a task that its service does not replace.
 func NotRestartable(container, service string) error {
-	return api.Errorf(api.Conflict, "container %s cannot be restarted: its service runs no new task after one that "+
-		"was stopped: docker service update --force %s runs new ones", container, service)
+	return api.Errorf(api.Conflict, "container %s cannot be restarted, because its service would not replace the "+
+		"task: use docker service update --force %s to start new tasks", container, service)
 }

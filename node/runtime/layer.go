@@ -48,10 +48,10 @@ func WriteLayer(ctx context.Context, files FileSystems, id string, to LayerFile)
 		}
 		_, err := to.Seek(0, io.SeekStart)
 		if err = errors.Join(err, to.Truncate(0)); err != nil {
-			return fmt.Errorf("write the layer of container %s again: %w", id, err)
+			return fmt.Errorf("rewrite the layer of container %s: %w", id, err)
 		}
 	}
-	return Invalid("container %s changes its files while they are read: pause it", id)
+	return Invalid("the files of container %s changed while they were read: pause the container and try again", id)
 }
 
 // copyWanted copies the container's files that are wanted, by absolute path. It adds the targets of their hard links to
@@ -92,7 +92,7 @@ func writeWhiteouts(out *tar.Writer, deleted []string) error {
 		dir, base := path.Split(name)
 		header := &tar.Header{Name: dir[1:] + whiteout + base, Typeflag: tar.TypeReg, ModTime: time.Unix(0, 0)}
 		if err := out.WriteHeader(header); err != nil {
-			return fmt.Errorf("write that %s is deleted: %w", name, err)
+			return fmt.Errorf("write the whiteout for %s: %w", name, err)
 		}
 	}
 	return nil

@@ -78,22 +78,21 @@ func outside(value, least, most int64) bool { return value != 0 && (value < leas
 func (l Limits) checkRanges() error {
 	switch {
 	case outside(l.CPUShares, minShares, maxShares):
-		return Invalid("--cpu-shares is from %d to %d, not %d", minShares, maxShares, l.CPUShares)
+		return Invalid("--cpu-shares must be between %d and %d, not %d", minShares, maxShares, l.CPUShares)
 	case outside(l.CPUPeriod, minPeriod, maxPeriod):
-		return Invalid("--cpu-period is from %d to %d microseconds, not %d", minPeriod, maxPeriod, l.CPUPeriod)
+		return Invalid("--cpu-period must be between %d and %d microseconds, not %d", minPeriod, maxPeriod, l.CPUPeriod)
 	case l.CPUQuota != -1 && outside(l.CPUQuota, minPeriod, maxQuota):
-		return Invalid("--cpu-quota is from %d to %d microseconds, or -1 for no limit, not %d", minPeriod,
+		return Invalid("--cpu-quota must be between %d and %d microseconds, or -1 for no limit, not %d", minPeriod,
 			int64(maxQuota), l.CPUQuota)
 	case l.NanoCPUs > 0 && (l.CPUPeriod > 0 || l.CPUQuota > 0):
-		return Invalid("Conflicting options: --cpus sets the period and the quota: leave it out, or --cpu-period and " +
-			"--cpu-quota")
+		return Invalid("Conflicting options: --cpus cannot be combined with --cpu-period or --cpu-quota")
 	case l.ReservedBytes < 0:
-		return Invalid("--memory-reservation is a number of bytes, not %d", l.ReservedBytes)
+		return Invalid("--memory-reservation must be a positive number of bytes, not %d", l.ReservedBytes)
 	case l.MemoryBytes > 0 && l.ReservedBytes > l.MemoryBytes:
 		return Invalid("Minimum memory limit can not be less than memory reservation limit: raise --memory, or lower " +
 			"--memory-reservation")
 	case outside(int64(l.DiskWeight), minWeight, maxWeight):
-		return Invalid("--blkio-weight is from %d to %d, not %d", minWeight, maxWeight, l.DiskWeight)
+		return Invalid("--blkio-weight must be between %d and %d, not %d", minWeight, maxWeight, l.DiskWeight)
 	}
 	return nil
 }
@@ -108,18 +107,18 @@ func (l Limits) checkControllers(has cgroup.Support) error {
 	case l.Pids > 0 && !has.Pids:
 		return noController("pids", "--pids-limit (--limit-pids)")
 	case l.ReservedBytes > 0 && !cgroup.KeepsReservations():
-		return Invalid("the kernel of this node ignores reservations of memory in cgroup v1: leave " +
-			"--memory-reservation out, or boot with cgroup v2")
+		return Invalid("the kernel of this node ignores memory reservations in cgroup v1: remove " +
+			"--memory-reservation, or boot with cgroup v2")
 	case l.DiskWeight > 0 && !cgroup.SupportedForDisks().Weight:
-		return Invalid("the control groups of this node have no weights for disks: leave --blkio-weight out and set " +
-			"rates (--device-write-bps), or boot a kernel with cgroup v2 or the scheduler BFQ")
+		return Invalid("the cgroups of this node do not support I/O weights: replace --blkio-weight with a rate " +
+			"limit (--device-write-bps), or boot a kernel with cgroup v2 or the BFQ scheduler")
 	}
 	return nil
 }
 
 func noController(name, flags string) error {
-	return Invalid("the control groups of this node lack the controller %s: leave %s out, or boot a kernel that has it",
-		name, flags)
+	return Invalid("the %s cgroup controller is not available on this node: remove %s, or boot a kernel that "+
+		"provides the controller", name, flags)
 }
 
 func (l Limits) checkSets() error {
@@ -144,7 +143,7 @@ func checkSet(flag, asked, available string) error {
 	for part := range strings.SplitSeq(asked, ",") {
 		first, last, valid := parseRange(part)
 		if !valid {
-			return Invalid("%s is a list such as 0-2,4, not %q", flag, asked)
+			return Invalid("%s must be a list such as 0-2,4, not %q", flag, asked)
 		}
 		within := false
 		for has := range strings.SplitSeq(available, ",") {
@@ -185,7 +184,8 @@ func (d DiskLimit) check() error {
 	}
 	sys := fmt.Sprintf("/sys/dev/block/%d:%d/", major, minor)
 	if _, err := os.Stat(sys + "partition"); err == nil {
-		return Invalid("--%s: %s is a partition, and the kernel limits whole disks: name its disk", d.Kind, d.Path)
+		return Invalid("--%s: %s is a partition, but the kernel limits only whole disks: specify the disk",
+			d.Kind, d.Path)
 	}
 	if d.Kind != WeightOnDisk {
 		if !cgroup.SupportedForDisks().Rate {
@@ -194,11 +194,11 @@ func (d DiskLimit) check() error {
 		return nil
 	}
 	if outside(int64(d.Value), minWeight, maxWeight) {
-		return Invalid("--%s is from %d to %d, not %d", d.Kind, minWeight, maxWeight, d.Value)
+		return Invalid("--%s must be between %d and %d, not %d", d.Kind, minWeight, maxWeight, d.Value)
 	}
 	if raw, err := os.ReadFile(sys + "queue/scheduler"); err != nil || !strings.Contains(string(raw), "[bfq]") {
-		return Invalid("--%s: only the scheduler BFQ knows weights for one disk, and %s has another: write bfq to "+
-			"%squeue/scheduler, or set rates (--device-write-bps)", d.Kind, d.Path, sys)
+		return Invalid("--%s requires the BFQ I/O scheduler, which %s does not use: write bfq to %squeue/scheduler, "+
+			"or use a rate limit (--device-write-bps)", d.Kind, d.Path, sys)
 	}
 	return nil
 }
@@ -207,7 +207,8 @@ func (d DiskLimit) check() error {
 func (d DiskLimit) Device() (major, minor int64, err error) {
 	var st unix.Stat_t
 	if err := unix.Stat(d.Path, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFBLK {
-		return 0, 0, Invalid("--%s: %s is no block device of this node: lsblk -dp lists its disks", d.Kind, d.Path)
+		return 0, 0, Invalid("--%s: %s is not a block device on this node: list the disks with lsblk -dp",
+			d.Kind, d.Path)
 	}
 	return int64(unix.Major(st.Rdev)), int64(unix.Minor(st.Rdev)), nil
 }

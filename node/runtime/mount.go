@@ -75,7 +75,7 @@ func (m Mount) validate() error {
 	case "device":
 		info, err := os.Stat(m.Source)
 		if err != nil || info.Mode()&(os.ModeDevice|os.ModeCharDevice) != os.ModeDevice {
-			return Invalid("there is no block device %s for %s", m.Source, m.Target)
+			return Invalid("block device %s for %s does not exist", m.Source, m.Target)
 		}
 		return nil
 	}
@@ -91,8 +91,8 @@ func (c *Container) checkEtc() error {
 	for _, f := range c.EtcFiles() {
 		file := filepath.Join(etc.Source, path.Base(f.Target))
 		if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) {
-			return Invalid("%s is mounted read-only over /etc, and the container's own %s cannot be mounted there: "+
-				"create an empty file %s", etc.Source, f.Target, file)
+			return Invalid("%s is mounted read-only over /etc, so the container's own %s cannot be mounted: create "+
+				"an empty file at %s", etc.Source, f.Target, file)
 		}
 	}
 	return nil

@@ -14,20 +14,22 @@ func (c *Container) checkNamespaces() error {
 	shm := c.MountAt(ShmPath)
 	switch {
 	case !c.PIDMode.Valid():
-		return Invalid("invalid PID mode: %s: --pid is host or container:NAME", c.PIDMode)
+		return Invalid("invalid PID mode: %s: --pid must be host or container:NAME", c.PIDMode)
 	case !c.IPCMode.Valid() || c.IPCMode.IsContainer() && c.IPCMode.Container() == "":
-		return Invalid("invalid IPC mode: %s: --ipc is private, shareable, none, host or container:NAME", c.IPCMode)
+		return Invalid("invalid IPC mode: %s: --ipc must be private, shareable, none, host or container:NAME",
+			c.IPCMode)
 	case !c.UTSMode.Valid():
-		return Invalid("invalid UTS mode: %s: --uts is host", c.UTSMode)
+		return Invalid("invalid UTS mode: %s: --uts must be host", c.UTSMode)
 	case c.UTSMode.IsHost() && c.Domainname != "":
-		return Invalid("conflicting options: with --uts host the domain name is the node's: leave --domainname out")
+		return Invalid("conflicting options: --domainname cannot be combined with --uts host")
 	case len(c.Domainname) > maxDomainname:
-		return Invalid("--domainname has %d bytes, and the kernel takes %d: choose a shorter one", len(c.Domainname),
+		return Invalid("--domainname is %d bytes long, but the limit is %d: choose a shorter name", len(c.Domainname),
 			maxDomainname)
 	case c.ShmBytes < 0:
 		return Invalid("SHM size can not be less than 0")
 	case c.IPCMode.IsShareable() && shm != nil && shm.Type != "bind":
-		return Invalid("other containers cannot share a tmpfs at %s: leave it out, --shm-size sets the size", ShmPath)
+		return Invalid("a tmpfs at %s cannot be shared with other containers: remove it, and set the size with "+
+			"--shm-size", ShmPath)
 	}
 	return nil
 }
@@ -37,7 +39,7 @@ func (c *Container) checkNamespaces() error {
 func (c *Container) CheckJoin(find func(id string) (other Container, runs bool)) error {
 	if id := c.PIDMode.Container(); id != "" {
 		if _, runs := find(id); !runs {
-			return Invalid("--pid: cannot join the namespace of container %s, which does not run: start it first", id)
+			return Invalid("--pid: cannot join the namespace of container %s, which is not running: start it first", id)
 		}
 	}
 	id := c.IPCMode.Container()
@@ -46,7 +48,7 @@ func (c *Container) CheckJoin(find func(id string) (other Container, runs bool))
 	}
 	switch other, runs := find(id); {
 	case !runs:
-		return Invalid("--ipc: cannot join the namespace of container %s, which does not run: start it first", id)
+		return Invalid("--ipc: cannot join the namespace of container %s, which is not running: start it first", id)
 	case !other.SharesIPC():
 		return Invalid("--ipc: container %s has a non-shareable IPC namespace: create it with --ipc shareable",
 			other.Name)

@@ -46,13 +46,13 @@ const PluginLabel = "shoal.plugin"
 
 // NotPlugin is the error for an image that is no plugin.
 func NotPlugin(ref, why string) error {
-	return classify(api.Invalid, errdefs.ErrInvalidArgument, "%s is no plugin: %s", ref, why)
+	return classify(api.Invalid, errdefs.ErrInvalidArgument, "%s is not a plugin: %s", ref, why)
 }
 
 // PluginTooLarge is the error for a plugin with more files than a node accepts.
 func PluginTooLarge(ref string) error {
-	return classify(api.Invalid, errdefs.ErrInvalidArgument, "the files of plugin %s have more than the %d GiB that a "+
-		"plugin may have", ref, MaxPluginBytes>>30)
+	return classify(api.Invalid, errdefs.ErrInvalidArgument, "the files of plugin %s exceed the limit of %d GiB",
+		ref, MaxPluginBytes>>30)
 }
 
 // Access lets a container use more of its node than others may.
@@ -73,10 +73,10 @@ func (c *Container) validateRootFS() error {
 		return nil
 	}
 	if c.Image != "" {
-		return Invalid("a container has either an image or a directory as its file system, not both")
+		return Invalid("a container cannot use both an image and a directory as its root file system")
 	}
 	if info, err := os.Stat(c.RootFS); err != nil || !info.IsDir() {
-		return Invalid("the file system of the container is no directory: %s", c.RootFS)
+		return Invalid("the container's root file system is not a directory: %s", c.RootFS)
 	}
 	return nil
 }

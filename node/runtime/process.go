@@ -28,7 +28,7 @@ type Processes interface {
 }
 
 // ErrRunsTooLong is the error of Exec for a program that did not end in time.
-var ErrRunsTooLong = errors.New("the program did not end in time")
+var ErrRunsTooLong = errors.New("the process did not exit in time")
 
 // ExecOutputMax is how much of a program's output Exec keeps, in bytes.
 const ExecOutputMax = 4096

@@ -30,7 +30,7 @@ func TimedOut(err error) bool {
 // RegistryDown is the error for a question to a registry that could not be reached a short time ago.
 func RegistryDown(ref, registry string) error {
 	return classify(api.Unavailable, errdefs.ErrUnavailable,
-		"%s: registry %s could not be reached a moment ago, and is tried again soon", ref, registry)
+		"%s: registry %s was unreachable a moment ago, and will be retried shortly", ref, registry)
 }
 
 // LoginDenied is the error for credentials that a registry refuses. It has Docker's text.

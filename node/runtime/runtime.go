@@ -1,7 +1,8 @@
-// Package runtime defines what a node needs to run tasks: images, containers, their exits and their output. The
-// containerd sub-package implements it. The fake sub-package implements it for tests, and refuses the same requests.
+// Package runtime defines the interface through which a node manages images and containers and receives their exits and
+// output. Package containerd implements the interface. Package fake implements it for tests and rejects the same
+// requests.
 //
-// The package never touches networks: a container gets the path of a network namespace that is ready to use.
+// A runtime never configures networks. Each container receives the path of a network namespace that is ready to use.
 package runtime
 
 import (

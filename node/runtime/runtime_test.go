@@ -19,7 +19,7 @@ func TestErrorsHaveTwoClasses(t *testing.T) {
 		"No such image: nope:latest": {
 			NoSuchImage("nope:latest"), errdefs.ErrNotFound, api.NotFound},
 		"No such container: x": {NoSuchContainer("x"), errdefs.ErrNotFound, api.NotFound},
-		"container x exists already": {
+		"container x already exists": {
 			ContainerExists("x"), errdefs.ErrAlreadyExists, api.Conflict},
 		"container x is not running": {
 			NotRunning("x"), errdefs.ErrFailedPrecondition, api.Conflict},
@@ -50,8 +50,8 @@ func TestStartFailed(t *testing.T) {
 		"failed to create task: failed to create shim task: OCI runtime create failed: runc create failed: unable to " +
 			`start container process: exec: "x": executable file not found in $PATH: unknown`: `exec: "x": ` +
 			"executable file not found in $PATH",
-		"unable to start container process: error setting rlimit type 7: no: unknown": "ulimit nofile: no: this " +
-			"host allows no more than its sysctl fs.nr_open says",
+		"unable to start container process: error setting rlimit type 7: no: unknown": "ulimit nofile: no: the " +
+			"limit cannot exceed the host's sysctl fs.nr_open",
 		"unable to start container process: error setting rlimit type 8: no": "ulimit memlock: no",
 		"unable to start container process: error setting rlimit type 99":    "error setting rlimit type 99",
 		"log driver syslog: this node has no log":                            "log driver syslog: this node has no log",

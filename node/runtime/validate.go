@@ -32,7 +32,7 @@ func NewID() string {
 // Every runtime calls it before it creates anything.
 func Validate(c Container) error {
 	if !ValidID(c.ID) {
-		return Invalid("container id %q is not usable", c.ID)
+		return Invalid("invalid container ID %q", c.ID)
 	}
 	if c.StopSignal != "" {
 		if _, err := ParseSignal(c.StopSignal); err != nil {
@@ -76,14 +76,14 @@ func (c *Container) ValidateOptions() error {
 	}
 	for _, p := range slices.Concat(c.MaskedPaths, c.ReadonlyPaths) {
 		if !path.IsAbs(p) {
-			return Invalid("masked and read-only paths are absolute, and %q is not", p)
+			return Invalid("masked and read-only paths must be absolute, not %q", p)
 		}
 	}
 	if _, unnamed := c.Annotations[""]; unnamed {
-		return Invalid("an annotation needs a name: write --annotation NAME=VALUE")
+		return Invalid("an annotation requires a name: use --annotation NAME=VALUE")
 	}
 	if slices.Contains(strings.Split(c.CgroupParent, "/"), "..") {
-		return Invalid("--cgroup-parent %s: write the path from the root of the control groups, without ..",
+		return Invalid("invalid --cgroup-parent %s: use a path from the cgroup root that does not contain \"..\"",
 			c.CgroupParent)
 	}
 	return nil
@@ -103,9 +103,9 @@ func (c *Container) Seccomp(capabilities []string) (*specs.LinuxSeccomp, error) 
 		&specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: capabilities}}})
 	switch {
 	case err != nil:
-		return nil, Invalid("--security-opt seccomp is unconfined, builtin, or a profile in JSON: %v", err)
+		return nil, Invalid("--security-opt seccomp must be unconfined, builtin or a JSON profile: %v", err)
 	case filter == nil || filter.DefaultAction == "":
-		return nil, Invalid("the seccomp profile has no defaultAction: give it one, or say seccomp=unconfined")
+		return nil, Invalid("the seccomp profile has no defaultAction: add one, or use seccomp=unconfined")
 	}
 	return filter, nil
 }

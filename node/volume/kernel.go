@@ -46,7 +46,7 @@ func (m *Machine) Mount(ctx context.Context, device, target, kind, options strin
 	case result := <-done:
 		return result.Err
 	case <-ctx.Done():
-		return fmt.Errorf("mount %s: it does not answer: %w", device, ctx.Err())
+		return fmt.Errorf("mount %s: no response: %w", device, ctx.Err())
 	}
 }
 
@@ -54,7 +54,8 @@ func (m *Machine) Mount(ctx context.Context, device, target, kind, options strin
 // password.
 func mountByProgram(device, target, kind, options string, unknown error) error {
 	if strings.Contains(options, "pass") {
-		return fmt.Errorf("the kernel does not know the file system %s, and mount(8) gets no password: %w", kind,
+		return fmt.Errorf("the kernel does not support the file system %s, and Shoal does not pass passwords to "+
+			"mount(8): %w", kind,
 			unknown)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), mountTimeout)

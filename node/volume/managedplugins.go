@@ -81,7 +81,7 @@ func (p *plugins) openInstalled(own *Installed) (driver, error) {
 	}
 	info, err := os.Stat(own.Socket)
 	if err != nil {
-		return nil, api.Errorf(api.Unavailable, "volume plugin %s does not run: %w", own.Name, err)
+		return nil, api.Errorf(api.Unavailable, "volume plugin %s is not running: %w", own.Name, err)
 	}
 	return p.open(own.Name, own.Socket, info, own)
 }

@@ -57,7 +57,7 @@ func CreateSource(path string) error {
 		return nil // whatever else is wrong with it, the mount says
 	}
 	if err := os.MkdirAll(path, 0o755); err != nil {
-		return fmt.Errorf("make the directory to mount: %w", err)
+		return fmt.Errorf("create the bind mount source: %w", err)
 	}
 	return nil
 }

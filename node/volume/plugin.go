@@ -53,12 +53,12 @@ type plugin struct {
 }
 
 // errNotForVolumes means that a plugin serves something else, such as networks.
-var errNotForVolumes = errors.New("it is no volume plugin")
+var errNotForVolumes = errors.New("it is not a volume plugin")
 
 func newPlugin(name string, where registration) (*plugin, error) {
 	at, err := url.Parse(where.Addr)
 	if err != nil {
-		return nil, fmt.Errorf("address %q: %w", where.Addr, err)
+		return nil, fmt.Errorf("invalid address %q: %w", where.Addr, err)
 	}
 	// A plugin may go and come back at any time, so no connection is kept.
 	transport := &http.Transport{DisableKeepAlives: true}
@@ -80,7 +80,7 @@ func newPlugin(name string, where registration) (*plugin, error) {
 			p.url = "https://" + at.Host
 		}
 	default:
-		return nil, fmt.Errorf("address %q begins with neither unix:// nor tcp://", where.Addr)
+		return nil, fmt.Errorf("invalid address %q: it must start with unix:// or tcp://", where.Addr)
 	}
 	return p, nil
 }
@@ -188,15 +188,15 @@ func (p *plugin) call(ctx context.Context, method string, within time.Duration, 
 	request.Header.Set("Content-Type", pluginAPI)
 	answer, err := p.client.Do(request)
 	if errors.Is(err, unix.ECONNREFUSED) {
-		return nil, notRunning{api.Errorf(api.Unavailable, "volume plugin %s does not run: %w", p.name, err)}
+		return nil, notRunning{api.Errorf(api.Unavailable, "volume plugin %s is not running: %w", p.name, err)}
 	}
 	if err != nil {
-		return nil, api.Errorf(api.Unavailable, "volume plugin %s does not answer %s: %w", p.name, method, err)
+		return nil, api.Errorf(api.Unavailable, "volume plugin %s did not respond to %s: %w", p.name, method, err)
 	}
 	defer answer.Body.Close()
 	raw, err = io.ReadAll(io.LimitReader(answer.Body, maxReply))
 	if err != nil {
-		return nil, api.Errorf(api.Unavailable, "volume plugin %s does not answer %s: %w", p.name, method, err)
+		return nil, api.Errorf(api.Unavailable, "volume plugin %s did not respond to %s: %w", p.name, method, err)
 	}
 	return p.decode(method, answer, raw)
 }
@@ -210,7 +210,8 @@ func (p *plugin) decode(method string, answer *http.Response, raw []byte) (*volu
 	case answer.StatusCode != http.StatusOK:
 		return nil, refusal(fmt.Sprintf("%s: %s: %.300s", method, answer.Status, strings.TrimSpace(string(raw))))
 	case err != nil:
-		return nil, api.Errorf(api.Unavailable, "volume plugin %s answers %s with nonsense: %w", p.name, method, err)
+		return nil, api.Errorf(api.Unavailable, "volume plugin %s returned an invalid response to %s: %w",
+			p.name, method, err)
 	}
 	return reply, nil
 }
@@ -244,7 +245,8 @@ func (p *plugin) mount(ctx context.Context, r *record, id string, again bool) (s
 		return "", err
 	}
 	if !strings.HasPrefix(reply.Mountpoint, "/") {
-		return "", fmt.Errorf("volume plugin %s mounted it at %q, which is no absolute path", p.name, reply.Mountpoint)
+		return "", fmt.Errorf("volume plugin %s returned the mount point %q, which is not an absolute path",
+			p.name, reply.Mountpoint)
 	}
 	if p.own != nil {
 		return p.own.resolve(reply.Mountpoint)

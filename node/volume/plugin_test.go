@@ -259,7 +259,7 @@ func TestPluginComesAndGoes(t *testing.T) {
 	s.setFault(func(string, bool) error { <-hold; return nil })
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, warnings := b.List(ctx); len(warnings) != 1 || !strings.Contains(warnings[0], "does not answer") {
+	if _, warnings := b.List(ctx); len(warnings) != 1 || !strings.Contains(warnings[0], "did not respond") {
 		t.Errorf("warnings of a plugin that hangs: %q", warnings)
 	}
 	close(hold)

@@ -46,7 +46,7 @@ const (
 // check returns an error unless a new volume may have the record's name and options.
 func (r *record) check() error {
 	if r.Name == "" || len(dirName(r.Name)) > maxFileName {
-		return api.Errorf(api.Invalid, "the name of a volume has 1 to %d bytes", maxFileName)
+		return api.Errorf(api.Invalid, "a volume name must be 1 to %d bytes long", maxFileName)
 	}
 	if err := validate.VolumeName(r.Driver, r.Name); err != nil {
 		return err
@@ -59,14 +59,16 @@ func (r *record) check() error {
 func (r *record) conflict(want Spec) error {
 	switch {
 	case r.damage != nil:
-		return api.Errorf(api.Internal, "volume %s has lost its options: %w: remove it and create it again", r.Name,
+		return api.Errorf(api.Internal, "the options of volume %s are damaged: %w: remove the volume and create it "+
+			"again", r.Name,
 			r.damage)
 	case want.Driver != "" && want.Driver != r.Driver:
 		return api.Errorf(api.Conflict, "create %s: driver '%s' already has volume '%s': volume name must be unique",
 			r.Name, r.Driver, r.Name)
 	case len(want.Options) > 0 && !maps.Equal(want.Options, r.Options):
-		return api.Errorf(api.Conflict, "create %s: the volume exists on this node with other options (%s): use "+
-			"another name, or save its data and remove it with docker volume rm %s", r.Name, r.optionText(), r.Name)
+		return api.Errorf(api.Conflict, "create %s: the volume already exists on this node with different options "+
+			"(%s): use another name, or back up its data and remove it with docker volume rm %s",
+			r.Name, r.optionText(), r.Name)
 	}
 	return nil
 }
@@ -129,7 +131,7 @@ func (s *Store) put(r *record) error {
 		err = durable.WriteJSON(filepath.Join(s.dir(r.Name), recordFile), r)
 	}
 	if err != nil {
-		return fmt.Errorf("record of volume %s: %w", r.Name, err)
+		return fmt.Errorf("save the record of volume %s: %w", r.Name, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,7 +152,7 @@ func (s *Store) change(r *record, edit func(*record)) (*record, error) {
 func (s *Store) reduce(r *record, edit func(*record)) *record {
 	next, err := s.change(r, edit)
 	if err != nil {
-		s.cfg.Logger.Warn("the end of a volume's use is not on disk", "error", err)
+		s.cfg.Logger.Warn("failed to save the release of a volume", "error", err)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.records[next.Name] = next
@@ -188,7 +190,7 @@ func (s *Store) load() error {
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), removedPrefix) {
 			if err := DeleteTree(context.Background(), s.cfg.Kernel, filepath.Join(s.cfg.Dir, e.Name())); err != nil {
-				s.cfg.Logger.Warn("a removed volume leaves something behind", "error", err)
+				s.cfg.Logger.Warn("failed to clean up a removed volume", "error", err)
 			}
 			continue
 		}
@@ -197,7 +199,8 @@ func (s *Store) load() error {
 		}
 		r := s.read(e)
 		if r.damage != nil {
-			s.cfg.Logger.Error("a volume cannot be used until it is removed", "volume", r.Name, "error", r.damage)
+			s.cfg.Logger.Error("failed to load a volume, which cannot be used until it is removed",
+				"volume", r.Name, "error", r.damage)
 		}
 		s.records[r.Name] = r
 	}
@@ -213,7 +216,7 @@ func (s *Store) read(e fs.DirEntry) *record {
 	r, found := &record{Name: e.Name(), Driver: api.LocalVolumeDriver}, &record{}
 	err := durable.ReadJSON(filepath.Join(s.cfg.Dir, e.Name(), recordFile), found, func() error {
 		if dirName(found.Name) != e.Name() {
-			return fmt.Errorf("it is of the volume %q", found.Name)
+			return fmt.Errorf("the record belongs to volume %q", found.Name)
 		}
 		return nil
 	})
@@ -227,7 +230,7 @@ func (s *Store) read(e fs.DirEntry) *record {
 		return r
 	}
 	if err != nil {
-		r.damage = fmt.Errorf("record of volume %s: %w", r.Name, err)
+		r.damage = fmt.Errorf("read the record of volume %s: %w", r.Name, err)
 		return r
 	}
 	return found

@@ -33,7 +33,7 @@ func (s *Store) subpath(ctx context.Context, whole string, u *Use) (string, erro
 		}
 	}
 	if err == nil && !info.IsDir() && !info.Mode().IsRegular() {
-		err = api.Errorf(api.Invalid, "it is neither a directory nor a file")
+		err = api.Errorf(api.Invalid, "not a directory or a regular file")
 	}
 	if err != nil {
 		return "", fmt.Errorf("subpath %s: %w", u.Subpath, err)

@@ -278,7 +278,7 @@ func (s *Store) unmount(ctx context.Context, name string, ended func(mountID str
 		}
 		failed := s.unmountOne(ctx, r, id)
 		if failed != nil {
-			s.cfg.Logger.Warn("a volume stays mounted until it is used again or removed",
+			s.cfg.Logger.Warn("failed to unmount a volume, which stays mounted until it is used again or removed",
 				"volume", name, "error", failed)
 		}
 		r = s.reduce(r, func(r *record) {
@@ -310,7 +310,8 @@ const maxStale = 16
 func (s *Store) takeBack(ctx context.Context, d driver, r *record, ids []string) (stale []string) {
 	for _, id := range ids {
 		if err := d.unmount(ctx, r, id, false); err != nil {
-			s.cfg.Logger.Warn("a volume has a mount of a task that is gone", "volume", r.Name, "error", err)
+			s.cfg.Logger.Warn("failed to unmount a volume from a task that no longer exists",
+				"volume", r.Name, "error", err)
 			stale = append(stale, id)
 		}
 	}

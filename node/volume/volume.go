@@ -1,9 +1,9 @@
-// Package volume owns the volumes of a node: their records on disk, the mounts of the driver local, and the
-// conversation with volume plugins. It knows containers and tasks only by their ids, and never reads or changes them.
+// Package volume owns the volumes of a node. It saves their records on disk, mounts the volumes of the local driver,
+// and calls volume plugins. It refers to containers and tasks only by ID, and never reads or changes them.
 //
-// A volume is a directory below Config.Dir with the volume's name. It holds the record and, for a volume of the driver
-// local, the data in _data. What a plugin says about its volumes is true whatever the records say: a record only adds
-// what plugins do not keep, such as labels.
+// Each volume has a directory in Config.Dir that is named after the volume. The directory contains the record and, for
+// the local driver, the data in _data. A plugin is the source of truth for its volumes. Their records only add what
+// plugins do not store, such as labels.
 package volume
 
 import (
@@ -130,7 +130,7 @@ func Open(cfg Config) (*Store, error) {
 func (s *Store) lock(ctx context.Context, name string) (unlock func(), err error) {
 	unlock, err = s.locks.Acquire(ctx, name, 1)
 	if err != nil {
-		return nil, api.Errorf(api.Unavailable, "volume %s is busy: another operation on it has not ended", name)
+		return nil, api.Errorf(api.Unavailable, "volume %s is busy: another operation on it has not finished", name)
 	}
 	return unlock, nil
 }
@@ -226,8 +226,8 @@ func (s *Store) driverOf(ctx context.Context, spec Spec) (string, error) {
 		return api.LocalVolumeDriver, nil
 	}
 	if err != nil {
-		return "", api.Errorf(api.KindOf(err), "create %s: it may be a volume of a plugin, so name its driver "+
-			"(such as local): %w", spec.Name, err)
+		return "", api.Errorf(api.KindOf(err), "create %s: cannot check whether a plugin already has this volume, so "+
+			"specify its driver (such as local): %w", spec.Name, err)
 	}
 	return v.Driver, nil
 }

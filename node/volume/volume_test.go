@@ -92,7 +92,7 @@ func TestRefusals(t *testing.T) {
 	}
 	for name, text := range map[string]string{
 		"../x": "includes invalid characters for a local volume name", "x": "volume name is too short",
-		strings.Repeat("n", 256): "has 1 to 255 bytes",
+		strings.Repeat("n", 256): "must be 1 to 255 bytes",
 	} {
 		_, err := b.Create(t.Context(), Spec{Name: name})
 		b.refused(err, api.Invalid, text)
@@ -105,7 +105,7 @@ func TestRefusals(t *testing.T) {
 // mount(8) would show the password to everybody on the node. The refusal says what the kernel lacks.
 func TestUnknownFileSystemWithPassword(t *testing.T) {
 	err := mountByProgram("//192.0.2.1/share", t.TempDir(), "cifs", "password=x", unix.ENODEV)
-	if !errors.Is(err, unix.ENODEV) || !strings.Contains(err.Error(), "does not know the file system cifs") {
+	if !errors.Is(err, unix.ENODEV) || !strings.Contains(err.Error(), "does not support the file system cifs") {
 		t.Error(err)
 	}
 }
@@ -120,7 +120,7 @@ func TestConflicts(t *testing.T) {
 		b.must(err)
 	}
 	_, err = b.Create(t.Context(), Spec{Name: "data", Options: options("type", "tmpfs", "device", "tmpfs")})
-	b.refused(err, api.Conflict, "exists on this node with other options (none)")
+	b.refused(err, api.Conflict, "exists on this node with different options (none)")
 	_, err = b.Create(t.Context(), Spec{Name: "data", Driver: "odd"})
 	b.refused(err, api.Conflict, "driver 'local' already has volume 'data'")
 }
@@ -135,7 +135,7 @@ func TestDamagedRecord(t *testing.T) {
 	write(t, filepath.Join(b.dir, "data", recordFile), "{")
 	b.open()
 	_, err := b.Mount(t.Context(), on("data", "c"))
-	b.refused(err, api.Internal, "volume data has lost its options")
+	b.refused(err, api.Internal, "the options of volume data are damaged")
 	b.must(b.Remove(t.Context(), "data", false))
 	b.use(u)
 }

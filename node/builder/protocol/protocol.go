@@ -1,7 +1,8 @@
-// Package protocol has what shoald and shoal-build say to each other.
+// Package protocol defines the messages between shoald and shoal-build.
 //
-// shoald starts shoal-build and writes Start to its standard input, as JSON. shoal-build listens on BuilderSocket and
-// writes Ready to its standard output. It ends when its standard input does, so it never outlives shoald for long.
+// shoald starts shoal-build and writes Start to its standard input as JSON. shoal-build listens on BuilderSocket and
+// writes Ready to its standard output. It exits when its standard input is closed, so it never outlives shoald for
+// long.
 package protocol
 
 // Version rises with each change of this package that the other program must know of.

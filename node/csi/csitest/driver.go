@@ -1,6 +1,6 @@
-// Package csitest is a small storage driver for tests. Its volumes are directories of this machine. It refuses what
-// real drivers refuse: calls in the wrong order, unknown volumes, a disk on two nodes. Its own test checks it by the
-// test suite of the Container Storage Interface.
+// Package csitest provides a small CSI driver for tests. Its volumes are local directories. Like a real driver, it
+// rejects calls in the wrong order, unknown volumes, and attaching a disk to two nodes. The driver is itself tested
+// with the CSI test suite.
 package csitest
 
 import (

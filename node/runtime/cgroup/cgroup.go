@@ -1,4 +1,4 @@
-// Package cgroup tells which limits the machine's control groups can set. It never changes one that is in use.
+// Package cgroup detects which resource limits the host's cgroups support. It never changes a cgroup that is in use.
 package cgroup
 
 import (

@@ -43,7 +43,7 @@ func (r *Runtime) Attach(_ context.Context, id string) (runtime.Attached, error)
 	defer c.mu.Unlock()
 	rec := r.read(c)
 	if rec.Spec.LogPath == "" {
-		return nil, runtime.Invalid("the output of container %s is not kept: nobody can attach to it", id)
+		return nil, runtime.Invalid("cannot attach to container %s, because its output is discarded", id)
 	}
 	a := newAttached(r, c)
 	if rec.State != runtime.Running {

@@ -195,7 +195,7 @@ func (r *Runtime) build(ctx context.Context, c *container, image *image) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("tell containerd of the container: %w", err)
+		return fmt.Errorf("create the container in containerd: %w", err)
 	}
 	return nil
 }
@@ -206,7 +206,7 @@ func (r *Runtime) prepare(ctx context.Context, id string, image *image, opts ...
 	rootfs, err := snapshotter.Prepare(ctx, id, image.chainID, opts...)
 	if errdefs.IsAlreadyExists(err) {
 		if err := snapshotter.Remove(ctx, id); err != nil {
-			return nil, fmt.Errorf("remove an earlier file system of the container: %w", err)
+			return nil, fmt.Errorf("remove the container's previous file system: %w", err)
 		}
 		rootfs, err = snapshotter.Prepare(ctx, id, image.chainID, opts...)
 	}
@@ -278,7 +278,7 @@ func (r *Runtime) RemoveFiles(ctx context.Context, id string) error {
 	case rec.NoFiles:
 		return nil
 	case rec.State != runtime.Exited:
-		return runtime.Invalid("container %s has not exited, and needs its files", id)
+		return runtime.Invalid("cannot remove the files of container %s, because it has not exited", id)
 	}
 	ctx = r.scope(ctx)
 	if err := r.endTask(ctx, c); err != nil {
@@ -325,7 +325,7 @@ func (r *Runtime) encodeSpec(ctx context.Context, c *container, rootfs []mount.M
 	}
 	raw, err := typeurl.MarshalAny(spec)
 	if err != nil {
-		return nil, fmt.Errorf("encode its specification: %w", err)
+		return nil, fmt.Errorf("encode the container specification: %w", err)
 	}
 	return raw, nil
 }
@@ -354,9 +354,9 @@ func (r *Runtime) endTask(ctx context.Context, c *container) error {
 	case <-gone:
 		return r.deleteTask(ctx, id)
 	case <-ctx.Done():
-		return fmt.Errorf("wait for the end of container %s: %w", id, ctx.Err())
+		return fmt.Errorf("wait for container %s to exit: %w", id, ctx.Err())
 	case <-patience.C:
-		return errors.Join(fmt.Errorf("container %s did not end within %v of SIGKILL", id, killPatience), failed)
+		return errors.Join(fmt.Errorf("container %s did not exit within %v of SIGKILL", id, killPatience), failed)
 	}
 }
 
@@ -419,7 +419,7 @@ func (r *Runtime) rootfsOf(ctx context.Context, c *runtime.Container) ([]mount.M
 	}
 	rootfs, err := r.client.SnapshotService(r.snapshotter).Mounts(ctx, c.ID)
 	if err != nil {
-		return nil, fmt.Errorf("find its file system: %w", err)
+		return nil, fmt.Errorf("find the container's file system: %w", err)
 	}
 	return rootfs, nil
 }

@@ -79,7 +79,7 @@ func (r *Runtime) Fetch(ctx context.Context, ref string, from runtime.Source) (r
 	}
 	ctx, release, err := r.withLease(r.scope(ctx))
 	if err != nil {
-		return runtime.Image{}, fmt.Errorf("lease for image %s: %w", ref, err)
+		return runtime.Image{}, fmt.Errorf("create a lease for image %s: %w", ref, err)
 	}
 	defer release()
 	s := &source{Source: from, name: name}
@@ -180,7 +180,7 @@ func (s *source) Pusher(context.Context, string) (remotes.Pusher, error) {
 // Fetch implements remotes.Fetcher.
 func (s *source) Fetch(ctx context.Context, blob ocispec.Descriptor) (io.ReadCloser, error) {
 	if err := blob.Digest.Validate(); err != nil {
-		return nil, fmt.Errorf("digest %q: %w", blob.Digest, err)
+		return nil, fmt.Errorf("invalid digest %q: %w", blob.Digest, err)
 	}
 	body, err := s.Open(ctx, blob)
 	if err != nil {

@@ -26,7 +26,7 @@ func (r *Runtime) CopyFromImage(ctx context.Context, ref, path, dir string) erro
 	// The lease protects the view from containerd's garbage collector, and ends with it if the node is killed.
 	ctx, release, err := r.withLease(ctx)
 	if err != nil {
-		return fmt.Errorf("lease for the files of image %s: %w", ref, err)
+		return fmt.Errorf("create a lease for the files of image %s: %w", ref, err)
 	}
 	defer release()
 	key := "copy-" + rand.Text()

@@ -106,7 +106,7 @@ func (r *Runtime) Login(ctx context.Context, config registry.AuthConfig) (token 
 		return "", err
 	}
 	if len(hosts) == 0 {
-		return "", runtime.Invalid("registry %s has no host: its hosts.toml names none", name)
+		return "", runtime.Invalid("the hosts.toml of registry %s lists no host", name)
 	}
 	host := hosts[len(hosts)-1] // those before it are mirrors
 	at := url.URL{Scheme: host.Scheme, Host: host.Host, Path: host.Path + "/"}
@@ -121,7 +121,7 @@ func (r *Runtime) Login(ctx context.Context, config registry.AuthConfig) (token 
 		}
 		return "", fmt.Errorf("log in to %s: %w", name, err)
 	case status != http.StatusOK:
-		return "", runtime.LoginFailed(fmt.Sprintf("registry %s answers %d %s", name, status, http.StatusText(status)))
+		return "", runtime.LoginFailed(fmt.Sprintf("registry %s returned %d %s", name, status, http.StatusText(status)))
 	}
 	return token, nil
 }

@@ -38,7 +38,7 @@ func (r *Runtime) Derive(ctx context.Context, d runtime.Derived) (_ runtime.Imag
 	// The lease protects the content from the garbage collector until the name refers to it.
 	ctx, release, err := r.withLease(r.scope(ctx))
 	if err != nil {
-		return runtime.Image{}, fmt.Errorf("lease for a new image: %w", err)
+		return runtime.Image{}, fmt.Errorf("create a lease for a new image: %w", err)
 	}
 	defer release()
 	base, err := r.localImage(ctx, d.Base)

@@ -50,7 +50,8 @@ func (p *program) follow() {
 			p.awaitOutput(read)
 		}
 		if err := p.closeStreams(); err != nil && p.r.ctx.Err() == nil {
-			p.r.log.Warn("the streams of a program are not closed", "container", p.process.container, "error", err)
+			p.r.log.Warn("failed to close the streams of an exec process",
+				"container", p.process.container, "error", err)
 		}
 		p.leaveIfStuck(read)
 		if p.err == nil { // or else the next daemon puts it away

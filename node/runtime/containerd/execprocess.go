@@ -61,7 +61,7 @@ func (c *Config) execDir() string { return filepath.Join(c.StateDir, "streams") 
 // streams makes the directory for the process's named pipes. forget removes it.
 func (e execProcess) streams(stdin, terminal bool) (*cio.FIFOSet, error) {
 	if err := os.MkdirAll(e.dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make its streams: %w", err)
+		return nil, fmt.Errorf("create the streams of the exec process: %w", err)
 	}
 	config := cio.Config{
 		Stdout: filepath.Join(e.dir, "stdout"), Stderr: filepath.Join(e.dir, "stderr"), Terminal: terminal,
@@ -110,7 +110,7 @@ func (r *Runtime) putAway(e execProcess) {
 			return
 		}
 		if !complained {
-			r.log.Warn("a program in a container is not put away, will try again", "container", e.container,
+			r.log.Warn("failed to clean up an exec process, will retry", "container", e.container,
 				"error", errors.Join(err, forgotten))
 			complained = true
 		}
@@ -142,7 +142,7 @@ func (e execProcess) dropOutput() (stop func()) {
 func (r *Runtime) adoptProcesses() error {
 	entries, err := os.ReadDir(r.cfg.execDir())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("list the programs of an earlier run: %w", err)
+		return fmt.Errorf("list leftover exec processes: %w", err)
 	}
 	var left []execProcess
 	for _, entry := range entries {
@@ -150,7 +150,7 @@ func (r *Runtime) adoptProcesses() error {
 		if e, ok := parseExec(dir); ok {
 			left = append(left, e)
 		} else if err := os.RemoveAll(dir); err != nil {
-			return fmt.Errorf("remove the streams of an earlier run: %w", err)
+			return fmt.Errorf("remove the streams of leftover exec processes: %w", err)
 		}
 	}
 	r.watchers.Go(func() {

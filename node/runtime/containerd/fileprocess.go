@@ -146,7 +146,7 @@ func (q *fileRequest) enter() error {
 	}
 	// The process has mounts of its own. Those of the node go on to appear here, but not the reverse.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
-		return fmt.Errorf("separate the mounts from those of the node: %w", err)
+		return fmt.Errorf("isolate the mounts from the host: %w", err)
 	}
 	if q.Action == compare {
 		return q.enterBoth()
@@ -195,7 +195,7 @@ func enterRootDescriptor() error {
 // enterBoth makes Scratch the root directory, with the container's files at /now and those of its image at /image.
 func (q *fileRequest) enterBoth() error {
 	if err := unix.Mount("shoal", q.Scratch, "tmpfs", 0, "mode=0700"); err != nil {
-		return fmt.Errorf("mount a file system in memory at %s: %w", q.Scratch, err)
+		return fmt.Errorf("mount a tmpfs at %s: %w", q.Scratch, err)
 	}
 	for name, source := range map[string]string{"now": q.Root, "image": q.Image} {
 		target := filepath.Join(q.Scratch, name)
@@ -259,7 +259,7 @@ func readAnswer(from *bufio.Reader) (a fileAnswer, err error) {
 		err = json.Unmarshal(line, &a)
 	}
 	if err != nil {
-		return a, fmt.Errorf("read the answer of the file process: %w", err)
+		return a, fmt.Errorf("read the response of the file helper process: %w", err)
 	}
 	return a, nil
 }

@@ -32,12 +32,12 @@ func (r *Runtime) writeFiles(c *container) error {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Join(r.cfg.MemoryDir, spec.ID), 0o700); err != nil {
-		return fmt.Errorf("directory for its files: %w", err)
+		return fmt.Errorf("create the directory for the container's secrets and configs: %w", err)
 	}
 	kept := slices.Clone(spec.Files)
 	for i, f := range spec.Files {
 		if err := writeFile(r.cfg.filePath(spec.ID, i), f); err != nil {
-			return fmt.Errorf("file %s: %w", f.Target, err)
+			return fmt.Errorf("write the file %s: %w", f.Target, err)
 		}
 		kept[i].Data = nil
 	}
@@ -65,17 +65,17 @@ func (r *Runtime) mountMemory() error {
 	defer r.mounting.Unlock()
 	dir := r.cfg.MemoryDir
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("directory for files in memory: %w", err)
+		return fmt.Errorf("create the directory for in-memory files: %w", err)
 	}
 	var is unix.Statfs_t
 	if err := unix.Statfs(dir, &is); err != nil {
-		return fmt.Errorf("file system of %s: %w", dir, err)
+		return fmt.Errorf("check the file system of %s: %w", dir, err)
 	}
 	if is.Type == unix.RAMFS_MAGIC {
 		return nil
 	}
 	if err := unix.Mount("shoal", dir, "ramfs", unix.MS_NODEV|unix.MS_NOSUID, "mode=0700"); err != nil {
-		return fmt.Errorf("mount a file system in memory at %s: %w", dir, err)
+		return fmt.Errorf("mount a ramfs at %s: %w", dir, err)
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func (c *Config) removeFiles(id string) error {
 		return err
 	}
 	if err := os.RemoveAll(filepath.Join(c.MemoryDir, id)); err != nil {
-		return fmt.Errorf("remove the files of container %s from memory: %w", id, err)
+		return fmt.Errorf("remove the in-memory files of container %s: %w", id, err)
 	}
 	return nil
 }
@@ -109,7 +109,7 @@ func (r *Runtime) sweepFiles() error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("list the files in memory: %w", err)
+		return fmt.Errorf("list the in-memory files: %w", err)
 	}
 	var errs []error
 	for _, entry := range entries {

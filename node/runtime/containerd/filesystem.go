@@ -172,7 +172,7 @@ func (r *Runtime) runFiles(ctx context.Context, q fileRequest, root *os.File, in
 	use func(fileAnswer, io.Reader) error) error {
 	argument, err := json.Marshal(q)
 	if err != nil {
-		return fmt.Errorf("encode the request for the file process: %w", err)
+		return fmt.Errorf("encode the request for the file helper process: %w", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -182,7 +182,7 @@ func (r *Runtime) runFiles(ctx context.Context, q fileRequest, root *os.File, in
 	cmd.SysProcAttr = &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNS}
 	out, err := cmd.StdoutPipe()
 	if err != nil {
-		return fmt.Errorf("pipe from the file process: %w", err)
+		return fmt.Errorf("create a pipe from the file helper process: %w", err)
 	}
 	removeGroup, err := r.startConfined(cmd, root)
 	if err != nil {
@@ -203,7 +203,7 @@ func (r *Runtime) runFiles(ctx context.Context, q fileRequest, root *os.File, in
 	switch {
 	case err != nil: // and so the process was killed
 	case ended != nil && !errors.Is(ended, exec.ErrWaitDelay):
-		err = fmt.Errorf("the file process: %w: %s", ended, faults)
+		err = fmt.Errorf("the file helper process failed: %w: %s", ended, faults)
 	}
 	return errors.Join(err, removeGroup())
 }
@@ -217,18 +217,18 @@ func (r *Runtime) startConfined(cmd *exec.Cmd, root *os.File) (removeGroup func(
 	}
 	gate, open, err := os.Pipe()
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("pipe to the file process: %w", err), group.remove())
+		return nil, errors.Join(fmt.Errorf("create a pipe to the file helper process: %w", err), group.remove())
 	}
 	defer gate.Close()
 	defer open.Close()
 	cmd.ExtraFiles = []*os.File{root, gate}
 	if err := cmd.Start(); err != nil {
-		return nil, errors.Join(fmt.Errorf("start the file process: %w", err), group.remove())
+		return nil, errors.Join(fmt.Errorf("start the file helper process: %w", err), group.remove())
 	}
 	if err := errors.Join(group.add(cmd.Process.Pid), killFirst(cmd.Process.Pid)); err != nil {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed
-		return nil, errors.Join(fmt.Errorf("confine the file process: %w", err), group.remove())
+		return nil, errors.Join(fmt.Errorf("confine the file helper process: %w", err), group.remove())
 	}
 	return group.remove, nil
 }

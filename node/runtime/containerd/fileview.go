@@ -62,7 +62,7 @@ func (r *Runtime) openRoot(ctx context.Context, c *container) (*os.File, error) 
 	// If the process still runs now, nobody else had its number when the directory was opened.
 	now, err := r.client.TaskService().Get(ctx, &tasks.GetRequest{ContainerID: id})
 	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
-		return nil, errors.Join(fmt.Errorf("look at container %s: %w", id, err), root.Close())
+		return nil, errors.Join(fmt.Errorf("inspect container %s: %w", id, err), root.Close())
 	}
 	if err != nil || int(now.Process.Pid) != pid || now.Process.Status == task.Status_STOPPED {
 		return nil, errors.Join(runtime.NotRunning(id), root.Close())
@@ -97,8 +97,8 @@ func (r *Runtime) restingFiles(ctx context.Context, c *container, at runtime.Fil
 		target, wanted := path.Clean(m.Target), path.Join("/", at.Path)
 		if (wanted == target || strings.HasPrefix(wanted, target+"/")) &&
 			!slices.ContainsFunc(at.Mounts, func(o runtime.Mount) bool { return path.Clean(o.Target) == target }) {
-			return runtime.Invalid("%s of container %s is mounted only while the container runs: use one that runs",
-				m.Target, spec.Name)
+			return runtime.Invalid("%s of container %s is mounted only while the container is running: use a running "+
+				"container", m.Target, spec.Name)
 		}
 	}
 	if err := r.endTask(ctx, c); err != nil { // until then its file system may be in use
@@ -153,7 +153,7 @@ func (r *Runtime) Changes(ctx context.Context, id string) ([]dockercontainer.Fil
 		return nil, err
 	}
 	if err := os.MkdirAll(r.cfg.execDir(), 0o700); err != nil {
-		return nil, fmt.Errorf("directory for the comparison: %w", err)
+		return nil, fmt.Errorf("create a directory to compare the container with its image: %w", err)
 	}
 	answer, err := r.askFiles(ctx, func(ctx context.Context, use useFiles) error {
 		return r.ownFiles(id)(ctx, func(ctx context.Context, q fileRequest, _ *os.File) error {
@@ -191,7 +191,7 @@ func (r *Runtime) withImageFiles(ctx context.Context, id string, use func(root s
 	// The lease protects the view from containerd's garbage collector, and ends with it if the node is killed.
 	ctx, release, err := r.withLease(ctx)
 	if err != nil {
-		return fmt.Errorf("lease for the files of the image: %w", err)
+		return fmt.Errorf("create a lease for the files of the image: %w", err)
 	}
 	defer release()
 	snapshotter, key := r.client.SnapshotService(r.snapshotter), "compare-"+rand.Text()
@@ -218,7 +218,7 @@ func (r *Runtime) DiskUsage(ctx context.Context, id string) (int64, error) {
 	}
 	usage, err := r.client.SnapshotService(r.snapshotter).Usage(r.scope(ctx), id)
 	if err != nil {
-		return 0, fmt.Errorf("size of container %s: %w", id, err)
+		return 0, fmt.Errorf("get the size of container %s: %w", id, err)
 	}
 	return usage.Size, nil
 }

@@ -41,7 +41,7 @@ func grant(ctx context.Context, s *oci.Spec, access *runtime.Access) error {
 	}
 	for _, apply := range options {
 		if err := apply(ctx, nil, nil, s); err != nil {
-			return runtime.Invalid("what the container may use of the node: %v", err)
+			return runtime.Invalid("configure the container's access to the host: %v", err)
 		}
 	}
 	return nil
@@ -91,7 +91,7 @@ func openDevices(dirs []string) (*cdi.Cache, error) {
 	}
 	devices, err := cdi.NewCache(options...)
 	if err != nil {
-		return nil, fmt.Errorf("devices of the node: %w", err)
+		return nil, fmt.Errorf("list the node's devices: %w", err)
 	}
 	return devices, nil
 }
@@ -108,7 +108,7 @@ func addBlockDevices(s *specs.Spec, mounts []runtime.Mount) error {
 		}
 		device, err := oci.DeviceFromPath(m.Source)
 		if err != nil {
-			return fmt.Errorf("device %s for %s: %w", m.Source, m.Target, err)
+			return fmt.Errorf("find device %s for %s: %w", m.Source, m.Target, err)
 		}
 		access := "rw"
 		if m.ReadOnly {
@@ -172,10 +172,10 @@ func (r *Runtime) addDevices(s *specs.Spec, names []string) error {
 		return nil
 	}
 	if missing, err := r.devices.InjectDevices(s, names...); len(missing) > 0 {
-		return runtime.Invalid("device %s is not described on this node: there is no such name below %s",
+		return runtime.Invalid("CDI device %s was not found on this node: no file in %s defines it",
 			strings.Join(missing, ", "), strings.Join(r.devices.GetSpecDirectories(), " and "))
 	} else if err != nil {
-		return fmt.Errorf("devices of the container: %w", err)
+		return fmt.Errorf("add the CDI devices to the container: %w", err)
 	}
 	return nil
 }

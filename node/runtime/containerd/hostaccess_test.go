@@ -28,7 +28,7 @@ func TestDevices(t *testing.T) {
 	}()
 	r := &Runtime{devices: devices}
 	if err := r.addDevices(&specs.Spec{}, []string{"vendor.com/gpu=0"}); err == nil ||
-		!strings.Contains(err.Error(), "device vendor.com/gpu=0 is not described on this node") {
+		!strings.Contains(err.Error(), "device vendor.com/gpu=0 was not found on this node") {
 		t.Errorf("a device that is not there: %v", err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "gpu.json"), []byte(describedDevice), 0o600); err != nil {

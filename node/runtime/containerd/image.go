@@ -130,7 +130,7 @@ func (r *Runtime) facts(ctx context.Context, target ocispec.Descriptor) (*facts,
 	}
 	raw, err := content.ReadBlob(ctx, store, manifest.Config)
 	if err != nil {
-		return nil, fmt.Errorf("configuration of image %s: %w", target.Digest, err)
+		return nil, fmt.Errorf("read the configuration of image %s: %w", target.Digest, err)
 	}
 	f := &facts{id: manifest.Config.Digest, size: manifest.Config.Size}
 	f.descriptor = ocispec.Descriptor{MediaType: target.MediaType, Digest: target.Digest, Size: target.Size}
@@ -146,7 +146,7 @@ func (r *Runtime) facts(ctx context.Context, target ocispec.Descriptor) (*facts,
 	}
 	info, err := store.Info(ctx, target.Digest)
 	if err != nil {
-		return nil, fmt.Errorf("labels of image %s: %w", target.Digest, err)
+		return nil, fmt.Errorf("read the labels of image %s: %w", target.Digest, err)
 	}
 	f.parent = info.Labels[parentLabel]
 	f.chainID = identity.ChainID(f.config.RootFS.DiffIDs).String()
@@ -162,7 +162,7 @@ func (r *Runtime) manifest(ctx context.Context, target ocispec.Descriptor) (ocis
 	}
 	manifest, err := images.Manifest(ctx, r.client.ContentStore(), selected, nil)
 	if err != nil {
-		return manifest, fmt.Errorf("manifest of image %s: %w", target.Digest, err)
+		return manifest, fmt.Errorf("read the manifest of image %s: %w", target.Digest, err)
 	}
 	return manifest, nil
 }
@@ -337,7 +337,7 @@ func (r *Runtime) unpackImage(ctx context.Context, i images.Image) (err error) {
 	}
 	ctx, release, err := r.withLease(ctx)
 	if err != nil {
-		return fmt.Errorf("lease for image %s: %w", i.Name, err)
+		return fmt.Errorf("create a lease for image %s: %w", i.Name, err)
 	}
 	defer release()
 	if err := ctrd.NewImage(r.client, i).Unpack(ctx, r.snapshotter); err != nil {

@@ -26,7 +26,7 @@ func (r *Runtime) Load(ctx context.Context, tar io.Reader) ([]string, error) {
 	// The lease protects the content from the garbage collector until it is unpacked.
 	ctx, release, err := r.withLease(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("lease for loading images: %w", err)
+		return nil, fmt.Errorf("create a lease for loading images: %w", err)
 	}
 	defer release()
 	plain, err := compression.DecompressStream(tar)
@@ -80,7 +80,7 @@ func (r *Runtime) undoNames(ctx context.Context, damaged, before []images.Image)
 			err = store.Delete(ctx, i.Name)
 		}
 		if err != nil && !errdefs.IsNotFound(err) {
-			errs = append(errs, fmt.Errorf("take back the name %s: %w", i.Name, err))
+			errs = append(errs, fmt.Errorf("roll back the image name %s: %w", i.Name, err))
 		}
 	}
 	return errors.Join(errs...)

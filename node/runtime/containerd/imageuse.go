@@ -28,7 +28,7 @@ func (r *Runtime) MarkUsed(ctx context.Context, ids []string) error {
 		}
 		named.Labels = map[string]string{usedLabel: time.Now().UTC().Format(time.RFC3339)}
 		if _, err := r.names.Store.Update(ctx, named, "labels."+usedLabel); err != nil && !errdefs.IsNotFound(err) {
-			return fmt.Errorf("note the use of image %s: %w", named.Name, err)
+			return fmt.Errorf("record the use of image %s: %w", named.Name, err)
 		}
 	}
 	return nil
@@ -42,7 +42,7 @@ func (r *Runtime) ImageSpace(ctx context.Context) (runtime.Space, error) {
 	}
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
-		return runtime.Space{}, fmt.Errorf("free space of %s: %w", dir, err)
+		return runtime.Space{}, fmt.Errorf("get the free space of %s: %w", dir, err)
 	}
 	block := uint64(fs.Bsize)
 	return runtime.Space{Free: int64(fs.Bavail * block), Size: int64(fs.Blocks * block)}, nil
@@ -59,7 +59,7 @@ func (r *Runtime) imageDir(ctx context.Context) (string, error) {
 	} {
 		answer, err := r.client.IntrospectionService().Plugins(ctx, plugin)
 		if err != nil {
-			return "", fmt.Errorf("ask containerd where it has the images: %w", err)
+			return "", fmt.Errorf("get containerd's image directory: %w", err)
 		}
 		for _, p := range answer.Plugins {
 			if dir := p.Exports["root"]; dir != "" {
@@ -68,5 +68,5 @@ func (r *Runtime) imageDir(ctx context.Context) (string, error) {
 			}
 		}
 	}
-	return "", fmt.Errorf("containerd does not say where it has the images")
+	return "", fmt.Errorf("containerd did not report its image directory")
 }

@@ -22,7 +22,7 @@ func addMarker(rootfs []mount.Mount) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("make %s for the container: %w", runtime.MarkerFile, err)
+		return fmt.Errorf("create %s in the container: %w", runtime.MarkerFile, err)
 	}
 	return file.Close()
 }

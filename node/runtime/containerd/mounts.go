@@ -79,8 +79,8 @@ func (r *Runtime) ociMount(desired runtime.Mount) (specs.Mount, error) {
 	switch {
 	case !desired.ReadOnly:
 	case desired.ReadOnlyForceRecursive && !r.recursiveReadOnly:
-		return m, runtime.Invalid("mount at %s: this node cannot make what is mounted below %s read-only: that needs "+
-			"Linux 5.12 and runc 1.1", desired.Target, desired.Source)
+		return m, runtime.Invalid("mount at %s: making the submounts of %s read-only requires Linux 5.12 and runc 1.1",
+			desired.Target, desired.Source)
 	case r.recursiveReadOnly && !desired.ReadOnlyNonRecursive:
 		m.Options = append(m.Options, "rro")
 	default:

@@ -81,7 +81,7 @@ func (r *Runtime) mountShm(c *runtime.Container) error {
 		err = unix.Mount("shm", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NOEXEC|unix.MS_NODEV, shmOptions(c))
 	}
 	if err != nil {
-		return fmt.Errorf("mount its shared memory at %s: %w", dir, err)
+		return fmt.Errorf("mount the container's shared memory at %s: %w", dir, err)
 	}
 	return nil
 }
@@ -133,8 +133,8 @@ func (r *Runtime) joinOthers(ctx context.Context, c *runtime.Container) (pids ma
 		}
 		own, its := shmOf(s), shmOf(other)
 		if own == nil || its == nil || its.Type != "bind" {
-			return nil, runtime.Invalid("--ipc: container %s has a tmpfs of its own at %s, which cannot be shared: "+
-				"create it without", c.IPCMode.Container(), runtime.ShmPath)
+			return nil, runtime.Invalid("--ipc: container %s has its own tmpfs at %s, which cannot be shared: "+
+				"re-create that container without the tmpfs", c.IPCMode.Container(), runtime.ShmPath)
 		}
 		own.Source = its.Source
 	}
@@ -143,7 +143,7 @@ func (r *Runtime) joinOthers(ctx context.Context, c *runtime.Container) (pids ma
 		_, err = r.client.ContainerService().Update(ctx, containers.Container{ID: c.ID, Spec: raw}, "spec")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("tell containerd of the namespaces to join: %w", err)
+		return nil, fmt.Errorf("set the container's namespaces in containerd: %w", err)
 	}
 	return pids, nil
 }
@@ -163,7 +163,8 @@ func (r *Runtime) checkJoined(ctx context.Context, pids map[string]int) error {
 	for id, pid := range pids {
 		now, err := r.client.TaskService().Get(ctx, &tasks.GetRequest{ContainerID: id})
 		if err != nil || int(now.Process.Pid) != pid || now.Process.Status == task.Status_STOPPED {
-			return errors.Join(runtime.Invalid("container %s ended while its namespace was joined: start it first", id),
+			return errors.Join(runtime.Invalid("container %s exited while its namespace was being joined: start it "+
+				"first", id),
 				err)
 		}
 	}

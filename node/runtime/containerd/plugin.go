@@ -67,7 +67,7 @@ func (r *Runtime) findPlugin(ctx context.Context, ref, auth string) (*remotePlug
 		return nil, pullError(name, err)
 	}
 	if images.IsIndexType(target.MediaType) {
-		return nil, runtime.NotPlugin(runtime.FamiliarRef(name), "it is an image for several platforms")
+		return nil, runtime.NotPlugin(runtime.FamiliarRef(name), "it is a multi-platform image")
 	}
 	found := &remotePlugin{name: name, room: runtime.MaxPluginBytes}
 	found.Digest = target.Digest.String()
@@ -79,7 +79,7 @@ func (r *Runtime) findPlugin(ctx context.Context, ref, auth string) (*remotePlug
 		return nil, pullError(name, err)
 	}
 	if manifest.Config.MediaType != pluginConfigType {
-		return nil, runtime.NotPlugin(runtime.FamiliarRef(name), "it is an image for containers")
+		return nil, runtime.NotPlugin(runtime.FamiliarRef(name), "it is a container image")
 	}
 	found.layers = manifest.Layers
 	if err := fetchJSON(ctx, found.fetcher, manifest.Config, &found.Config); err != nil {
@@ -133,7 +133,7 @@ func (l *limitedLayer) Read(b []byte) (int, error) {
 // unpack downloads a layer beside dir and, if its content is right, applies it to dir.
 func (p *remotePlugin) unpack(ctx context.Context, layer ocispec.Descriptor, dir string) error {
 	if err := layer.Digest.Validate(); err != nil || !images.IsLayerType(layer.MediaType) {
-		return errors.Join(fmt.Errorf("%s %q is no layer", layer.MediaType, layer.Digest), err)
+		return errors.Join(fmt.Errorf("%s %q is not a layer", layer.MediaType, layer.Digest), err)
 	}
 	if layer.Size > p.room {
 		return errNoRoom

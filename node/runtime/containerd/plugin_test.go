@@ -125,9 +125,9 @@ func TestPullPlugin(t *testing.T) {
 		kind api.ErrorKind
 		text string
 	}{
-		"image": {api.Invalid, "team/shelf:image is no plugin: it is an image for containers"},
+		"image": {api.Invalid, "team/shelf:image is not a plugin: it is a container image"},
 		"none":  {api.NotFound, "manifest unknown"},
-		"wrong": {api.Unavailable, "has another digest"},
+		"wrong": {api.Unavailable, "does not match that digest"},
 	} {
 		_, err := pull(tag)
 		if api.KindOf(err) != want.kind || err == nil || !strings.Contains(err.Error(), want.text) {

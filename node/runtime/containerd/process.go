@@ -38,7 +38,7 @@ func (r *Runtime) running(id string) (*container, error) {
 // StartProcess starts a program inside a running container.
 func (r *Runtime) StartProcess(ctx context.Context, id string, p runtime.Process) (runtime.Program, error) {
 	if len(p.Args) == 0 || p.Args[0] == "" {
-		return nil, runtime.Invalid("no program to run in container %s", id)
+		return nil, runtime.Invalid("no command specified to run in container %s", id)
 	}
 	c, err := r.running(id)
 	if err != nil {
@@ -142,7 +142,7 @@ func (r *Runtime) startProgram(ctx context.Context, id string, process *specs.Pr
 	}
 	streams, err := cio.NewDirectIO(r.ctx, fifos)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open its streams: %w", err), os.RemoveAll(e.dir))
+		return nil, errors.Join(fmt.Errorf("open the streams of the exec process: %w", err), os.RemoveAll(e.dir))
 	}
 	started := newProgram(r, e, streams)
 	request := &tasks.ExecProcessRequest{
@@ -209,7 +209,7 @@ func (p *program) Next() (runtime.OutputStream, []byte, error) {
 // Write gives the program input.
 func (p *program) Write(text []byte) (int, error) {
 	if p.streams.Stdin == nil {
-		return 0, runtime.Invalid("the program has no open standard input")
+		return 0, runtime.Invalid("the process has no open standard input")
 	}
 	return p.streams.Stdin.Write(text)
 }
@@ -226,7 +226,7 @@ func (p *program) CloseStdin(ctx context.Context) error {
 		err = errors.Join(err, closed)
 	}
 	if err != nil {
-		return fmt.Errorf("close the input of a program in container %s: %w", p.process.container, err)
+		return fmt.Errorf("close the input of a process in container %s: %w", p.process.container, err)
 	}
 	return nil
 }
@@ -257,7 +257,7 @@ func (p *program) Resize(ctx context.Context, width, height uint32) error {
 		ContainerID: p.process.container, ExecID: p.process.id, Width: width, Height: height,
 	})
 	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) { // it may have exited
-		return fmt.Errorf("resize the terminal of a program in container %s: %w", p.process.container, err)
+		return fmt.Errorf("resize the terminal of a process in container %s: %w", p.process.container, err)
 	}
 	return nil
 }
@@ -270,7 +270,7 @@ func (p *program) Wait(ctx context.Context) (int, error) {
 		select {
 		case <-p.exited:
 		default:
-			return 0, fmt.Errorf("wait for a program in container %s: %w", p.process.container, context.Cause(ctx))
+			return 0, fmt.Errorf("wait for a process in container %s: %w", p.process.container, context.Cause(ctx))
 		}
 	}
 	return p.code, p.err

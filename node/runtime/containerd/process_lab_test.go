@@ -153,7 +153,7 @@ func TestCopyFromKernel(t *testing.T) {
 	c := b.spec("run")
 	b.start(c)
 	if _, _, err := b.r.ReadPath(b.ctx(), shoal.FilePath{Container: c.ID, Path: "/proc/meminfo"}); err == nil ||
-		!strings.Contains(err.Error(), "docker exec can read it") {
+		!strings.Contains(err.Error(), "read it with docker exec") {
 		t.Errorf("a file of the kernel: %v", err)
 	}
 	stream, _, err := b.r.ReadPath(b.ctx(), shoal.FilePath{Container: c.ID, Path: "/"})
@@ -229,7 +229,7 @@ func TestSlowCopyHoldsNothing(t *testing.T) {
 		if took := time.Since(begun); took > runtimetest.Patience/2 {
 			t.Errorf("%s took %v", what, took)
 		}
-		if _, err := io.Copy(io.Discard, stream); err == nil || !strings.Contains(err.Error(), "copy again") {
+		if _, err := io.Copy(io.Discard, stream); err == nil || !strings.Contains(err.Error(), "copy was interrupted") {
 			t.Errorf("%s: the copy ends with %v", what, err)
 		}
 		b.must(stream.Close())

@@ -59,10 +59,10 @@ func (r *Runtime) EnsureImage(ctx context.Context, ref, auth string) (runtime.Im
 	case ctx.Err() != nil:
 		return runtime.Image{}, err
 	case have != nil:
-		r.log.Debug("using the image that is here", "image", name, "pull", err)
+		r.log.Debug("pull failed, using the local image", "image", name, "pull", err)
 		return have.public(), nil
 	}
-	r.log.Warn("image is neither here nor to be had", "image", name, "error", err)
+	r.log.Warn("failed to pull an image that is not on this node", "image", name, "error", err)
 	return runtime.Image{}, runtime.ImageUnavailable(runtime.FamiliarRef(ref), err)
 }
 
@@ -115,7 +115,7 @@ func (r *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 	}
 	ctx, release, err := r.withLease(r.scope(ctx))
 	if err != nil {
-		return runtime.Image{}, fmt.Errorf("lease for image %s: %w", ref, err)
+		return runtime.Image{}, fmt.Errorf("create a lease for image %s: %w", ref, err)
 	}
 	defer release()
 	tell := &pullProgress{w: progress}
@@ -295,11 +295,11 @@ func registryFault(host string, err error) string {
 	case errors.Is(err, context.Canceled):
 		return ""
 	case errors.As(err, &answer):
-		return fmt.Sprintf("registry %s answers %s", host, answer.Status)
+		return fmt.Sprintf("registry %s returned %s", host, answer.Status)
 	case errors.As(err, &dial):
 		return fmt.Sprintf("registry %s cannot be reached: %v", host, dial)
 	case errors.As(err, &request) && request.Timeout():
-		return fmt.Sprintf("registry %s does not answer: %v", host, request.Err)
+		return fmt.Sprintf("registry %s is not responding: %v", host, request.Err)
 	case errors.As(err, &request):
 		return fmt.Sprintf("registry %s: %v", host, request.Err)
 	}

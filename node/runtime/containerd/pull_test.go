@@ -57,10 +57,10 @@ func TestPullErrors(t *testing.T) {
 		"no name": {asked(lookup), "",
 			"registry reg.test cannot be reached: dial tcp: lookup reg.test: no such host"},
 		"slow": {asked(context.DeadlineExceeded), "",
-			"registry reg.test does not answer: context deadline exceeded"},
+			"registry reg.test is not responding: context deadline exceeded"},
 		"no TLS": {asked(errors.New("http: server gave HTTP response to HTTPS client")), "",
 			"registry reg.test: http: server gave HTTP response to HTTPS client"},
-		"too often": {answered("429 Too Many Requests", 429), "", "registry reg.test answers 429 Too Many Requests"},
+		"too often": {answered("429 Too Many Requests", 429), "", "registry reg.test returned 429 Too Many Requests"},
 		"shut":      {answered("403 Forbidden", 403), denied, deniedShort},
 		"no login":  {fmt.Errorf("x: %w", docker.ErrInvalidAuthorization), denied, deniedShort},
 		"no tag": {fmt.Errorf("reg.test/x:1: %w", errdefs.ErrNotFound),
@@ -108,8 +108,8 @@ func TestPullErrorsOfResolver(t *testing.T) {
 		http.StatusUnauthorized:       "access denied, the repository does not exist or needs credentials",
 		http.StatusForbidden:          "access denied, the repository does not exist or needs credentials",
 		http.StatusNotFound:           "manifest unknown",
-		http.StatusTooManyRequests:    "registry " + host + " answers 429 Too Many Requests",
-		http.StatusServiceUnavailable: "registry " + host + " answers 503 Service Unavailable",
+		http.StatusTooManyRequests:    "registry " + host + " returned 429 Too Many Requests",
+		http.StatusServiceUnavailable: "registry " + host + " returned 503 Service Unavailable",
 	} {
 		code = status
 		if got := reason(host + "/x:1"); got != "No such image: x: "+want {

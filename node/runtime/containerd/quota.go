@@ -54,12 +54,12 @@ func limitSize(rootfs []mount.Mount, size int64) error {
 		}
 	}
 	if len(dirs) == 0 {
-		return runtime.Invalid("--storage-opt size needs a container on an overlay file system, which this one is " +
-			"not: leave it out, or mount a volume of that size")
+		return runtime.Invalid("--storage-opt size requires the overlayfs snapshotter: remove the option, or mount a " +
+			"volume of that size")
 	}
 	on, err := os.Open(dirs[0])
 	if err != nil {
-		return fmt.Errorf("limit the size of its file system: %w", err)
+		return fmt.Errorf("limit the size of the container's file system: %w", err)
 	}
 	defer on.Close()
 	var state struct { // struct fs_quota_stat
@@ -67,8 +67,8 @@ func limitSize(rootfs []mount.Mount, size int64) error {
 		_        [16]uint64
 	}
 	if quotactl(on, quotaState, 0, unsafe.Pointer(&state)) != nil || state.flags&projectsEnforced == 0 {
-		return runtime.Invalid("--storage-opt size needs project quotas, and the file system of containerd's root " +
-			"has none: make it XFS or ext4, mounted with prjquota, on Linux 5.14 or later; or leave the option out")
+		return runtime.Invalid("--storage-opt size requires project quotas on the file system of containerd's root " +
+			"directory: use XFS or ext4 mounted with prjquota on Linux 5.14 or later, or remove the option")
 	}
 	if err := newProject(on, dirs, size); err != nil {
 		return fmt.Errorf("limit the size of %s: %w", dirs[0], err)
@@ -98,7 +98,7 @@ func newProject(on *os.File, dirs []string, size int64) error {
 		}
 		return err
 	}
-	return fmt.Errorf("all %d projects for containers are in use", maxProjects)
+	return fmt.Errorf("all %d quota project IDs for containers are in use", maxProjects)
 }
 
 func quotactl(on *os.File, command, project uint32, argument unsafe.Pointer) error {
@@ -123,7 +123,7 @@ func setProject(path string, project uint32) error {
 		_, _, errno = unix.Syscall(unix.SYS_IOCTL, dir.Fd(), setAttributes, uintptr(unsafe.Pointer(&attributes)))
 	}
 	if errno != 0 {
-		return fmt.Errorf("give %s the project %d: %w", path, project, errno)
+		return fmt.Errorf("assign %s to the quota project %d: %w", path, project, errno)
 	}
 	return nil
 }

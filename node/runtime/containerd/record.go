@@ -37,7 +37,7 @@ func (c *Config) recordPath(id string) string { return filepath.Join(c.recordDir
 // save replaces the record atomically: a reader finds either the old or the new one.
 func (c *Config) save(rec *record) error {
 	if err := durable.WriteJSON(c.recordPath(rec.Spec.ID), rec); err != nil {
-		return fmt.Errorf("record of container %s: %w", rec.Spec.ID, err)
+		return fmt.Errorf("save the record of container %s: %w", rec.Spec.ID, err)
 	}
 	return nil
 }
@@ -54,7 +54,7 @@ func (c *Config) deleteRecord(id string) error {
 func (c *Config) records() (map[string]*record, []error, error) {
 	entries, err := os.ReadDir(c.recordDir())
 	if err != nil {
-		return nil, nil, fmt.Errorf("list the records: %w", err)
+		return nil, nil, fmt.Errorf("list the container records: %w", err)
 	}
 	found := map[string]*record{}
 	var damaged []error
@@ -68,7 +68,7 @@ func (c *Config) records() (map[string]*record, []error, error) {
 				found[id] = rec
 				continue
 			}
-			damaged = append(damaged, fmt.Errorf("a record is damaged: %w", err))
+			damaged = append(damaged, fmt.Errorf("a container record is damaged: %w", err))
 		}
 		if err := os.Remove(path); err != nil {
 			return nil, nil, fmt.Errorf("remove the damaged record: %w", err)
@@ -81,7 +81,7 @@ func (c *Config) records() (map[string]*record, []error, error) {
 func (rec *record) check(id string) error {
 	states := []runtime.State{runtime.Created, runtime.Running, runtime.Exited}
 	if rec.Spec.ID != id || !runtime.ValidID(id) || !slices.Contains(states, rec.State) {
-		return fmt.Errorf("it is of the container %q in the state %q", rec.Spec.ID, rec.State)
+		return fmt.Errorf("the record has an unexpected container ID %q or state %q", rec.Spec.ID, rec.State)
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func (r *Runtime) updateSpec(ctx context.Context, c *container) error {
 	}
 	_, err = r.client.ContainerService().Update(ctx, containers.Container{ID: id, Spec: raw}, "spec")
 	if err = errgrpc.ToNative(err); err != nil {
-		return fmt.Errorf("tell containerd: %w", err)
+		return fmt.Errorf("update the container in containerd: %w", err)
 	}
 	return nil
 }

@@ -203,7 +203,7 @@ func TestRegistryThatIsDown(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	_, err = b.r.Resolve(runtime.InHurry(t.Context()), "r.example.com/app", "")
-	if api.KindOf(err) != api.Unavailable || !strings.Contains(err.Error(), "could not be reached a moment ago") {
+	if api.KindOf(err) != api.Unavailable || !strings.Contains(err.Error(), "was unreachable a moment ago") {
 		t.Errorf("asked again: %v", err)
 	}
 }

@@ -29,7 +29,7 @@ func (r *Runtime) adopt(ctx context.Context) error {
 		return err
 	}
 	for _, err := range damaged {
-		r.log.Error("container is lost", "error", err)
+		r.log.Error("failed to load a container", "error", err)
 	}
 	found, err := r.leftovers(ctx)
 	if err != nil {

@@ -1,7 +1,7 @@
-// Package containerd runs containers with containerd and runc. It owns one containerd namespace, with every
-// container, task, snapshot and image in it, and keeps a record of every container on disk. It is the only package of
-// Shoal that imports containerd's client. It never makes or changes a network: it gets the path of a network
-// namespace.
+// Package containerd implements runtime.Runtime with containerd and runc. It owns one containerd namespace, including
+// all containers, tasks, snapshots and images in it, and saves a record of each container on disk. No other package of
+// shoald imports the containerd client. The package never creates or changes a network. The caller passes it the path
+// of a network namespace.
 package containerd
 
 import (
@@ -102,7 +102,7 @@ func New(ctx context.Context, cfg Config) (*Runtime, error) {
 	}
 	// The errors that the client library returns contain all that it would log.
 	if err := log.SetLevel("error"); err != nil {
-		return nil, fmt.Errorf("quieten containerd's client: %w", err)
+		return nil, fmt.Errorf("set the log level of the containerd client: %w", err)
 	}
 	names := &imageNames{}
 	client, err := connect(ctx, cfg, names)
@@ -158,7 +158,7 @@ func connect(ctx context.Context, cfg Config, names *imageNames) (*ctrd.Client, 
 
 func (c *Config) complete() error {
 	if c.Namespace == "" || c.StateDir == "" {
-		return fmt.Errorf("the runtime needs a containerd namespace and a state directory")
+		return fmt.Errorf("the runtime requires a containerd namespace and a state directory")
 	}
 	if c.CgroupParent == "" {
 		c.CgroupParent = "/shoal"
@@ -178,12 +178,12 @@ func (c *Config) complete() error {
 	if c.LogBinary == "" {
 		self, err := os.Executable()
 		if err != nil {
-			return fmt.Errorf("find the program for log-writer: %w", err)
+			return fmt.Errorf("find the log writer executable: %w", err)
 		}
 		c.LogBinary = self
 	}
 	if err := os.MkdirAll(c.recordDir(), 0o700); err != nil {
-		return fmt.Errorf("make the record directory: %w", err)
+		return fmt.Errorf("create the record directory: %w", err)
 	}
 	return nil
 }
@@ -206,7 +206,7 @@ func (r *Runtime) Close() error {
 	r.stop()
 	r.watchers.Wait()
 	if err := r.devices.Configure(cdi.WithAutoRefresh(false)); err != nil { // ends its goroutine
-		r.log.Warn("the directories with devices are still watched", "error", err)
+		r.log.Warn("failed to stop watching the CDI directories", "error", err)
 	}
 	for _, c := range r.containers {
 		_ = r.closeStdin(c) // the shim keeps a writing end of its own
@@ -221,7 +221,7 @@ func (r *Runtime) Close() error {
 func (r *Runtime) Version(ctx context.Context) (string, error) {
 	v, err := r.client.Version(ctx)
 	if err != nil {
-		return "", fmt.Errorf("version of containerd: %w", err)
+		return "", fmt.Errorf("get the version of containerd: %w", err)
 	}
 	return "containerd " + v.Version, nil
 }

@@ -54,7 +54,7 @@ func (r *Runtime) spec(ctx context.Context, c *runtime.Container, rootfs []mount
 	}
 	s, err := oci.GenerateSpec(ctx, nil, &containers.Container{ID: c.ID}, oci.WithDefaultUnixDevices)
 	if err != nil {
-		return nil, fmt.Errorf("default specification: %w", err)
+		return nil, fmt.Errorf("generate the default container specification: %w", err)
 	}
 	s.Process.Args = args
 	s.Process.Env = environment(c)
@@ -105,7 +105,7 @@ func (r *Runtime) confine(s *oci.Spec, c *runtime.Container) error {
 	s.Process.Capabilities = capabilitySets(caps)
 	switch {
 	case c.SeccompProfile != "" && !r.seccomp:
-		return runtime.Invalid("the kernel of this node has no seccomp: leave the profile out")
+		return runtime.Invalid("the kernel of this node does not support seccomp: remove the seccomp profile")
 	case c.SeccompProfile != "":
 		if s.Linux.Seccomp, err = c.Seccomp(caps); err != nil {
 			return err
@@ -246,8 +246,8 @@ func findInit() (string, error) {
 			return program, nil
 		}
 	}
-	return "", runtime.Invalid(`exec: "docker-init": executable file not found in $PATH: an init process needs a ` +
-		`static tini on the task's node; Debian's package tini has it`)
+	return "", runtime.Invalid("exec: \"docker-init\": executable file not found in $PATH: --init requires a static " +
+		"tini on the node: install it (Debian package tini)")
 }
 
 // isStatic reports whether a file is a program that is started without a dynamic linker.

@@ -26,14 +26,14 @@ func (r *Runtime) Stats(ctx context.Context, id string) (out dockercontainer.Sta
 	}
 	answer, err := r.client.TaskService().Metrics(r.scope(ctx), &tasks.MetricsRequest{Filters: []string{"id==" + id}})
 	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
-		return out, fmt.Errorf("read what container %s uses: %w", id, err)
+		return out, fmt.Errorf("read the resource usage of container %s: %w", id, err)
 	}
 	if err != nil || len(answer.Metrics) != 1 || answer.Metrics[0].Data == nil {
 		return out, runtime.NotRunning(id)
 	}
 	found, err := typeurl.UnmarshalAny(answer.Metrics[0].Data)
 	if err != nil {
-		return out, fmt.Errorf("decode what container %s uses: %w", id, err)
+		return out, fmt.Errorf("decode the resource usage of container %s: %w", id, err)
 	}
 	out.Read = answer.Metrics[0].Timestamp.AsTime()
 	switch m := found.(type) {
@@ -42,7 +42,8 @@ func (r *Runtime) Stats(ctx context.Context, id string) (out dockercontainer.Sta
 	case *cgroup2.Metrics:
 		addCgroup2(&out, m)
 	default:
-		return out, fmt.Errorf("containerd describes what container %s uses as %T", id, found)
+		return out, fmt.Errorf("containerd returned the resource usage of container %s as the unexpected type %T",
+			id, found)
 	}
 	return out, nil
 }

@@ -28,7 +28,7 @@ func (p pipes) path(name string) string { return filepath.Join(p.dir, name) }
 // create creates the pipes and sets their paths in the request.
 func (p pipes) create(request *tasks.CreateTaskRequest) error {
 	if err := errors.Join(p.remove(), os.MkdirAll(p.dir, 0o700)); err != nil {
-		return fmt.Errorf("directory of its streams: %w", err)
+		return fmt.Errorf("create the directory for the container's streams: %w", err)
 	}
 	for name, field := range map[string]*string{
 		"stdin": &request.Stdin, "stdout": &request.Stdout, "stderr": &request.Stderr,
@@ -38,7 +38,7 @@ func (p pipes) create(request *tasks.CreateTaskRequest) error {
 		}
 		*field = p.path(name)
 		if err := unix.Mkfifo(*field, 0o600); err != nil {
-			return fmt.Errorf("make its %s: %w", name, err)
+			return fmt.Errorf("create the container's %s: %w", name, err)
 		}
 	}
 	return nil
@@ -87,7 +87,7 @@ func (r *Runtime) startLogWriter(o outputs, rec *record) error {
 	}
 	ready, tell, err := os.Pipe()
 	if err != nil {
-		return fmt.Errorf("pipe to the log writer: %w", err)
+		return fmt.Errorf("create a pipe to the log writer: %w", err)
 	}
 	defer ready.Close()
 	cmd := exec.Command(r.cfg.LogBinary, LogCommand, target)

@@ -56,8 +56,8 @@ func (r *Runtime) Start(ctx context.Context, id string) (int, error) {
 	began := time.Now().UTC() // not later than its first output: clients ask for the log since then
 	pid, err := r.launch(ctx, c)
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) && err != nil {
-		err = fmt.Errorf("it did not start within %v, maybe because of a pipe where a file such as /etc/passwd should "+
-			"be: %w", r.startPatience, err)
+		err = fmt.Errorf("the container did not start within %v (check whether a file such as /etc/passwd is a named "+
+			"pipe): %w", r.startPatience, err)
 	}
 	if err != nil {
 		return 0, runtime.StartFailed(err)
@@ -94,7 +94,7 @@ func (r *Runtime) launch(ctx context.Context, c *container) (int, error) {
 		return 0, errors.Join(err, r.killTask(context.WithoutCancel(ctx), request.ContainerID))
 	}
 	if err := r.connectWaiting(c); err != nil {
-		r.log.Warn("whoever waits for a container's output will not have it",
+		r.log.Warn("failed to connect attached clients to a container's output",
 			"container", request.ContainerID, "error", err)
 	}
 	if _, err := service.Start(ctx, &tasks.StartRequest{ContainerID: request.ContainerID}); err != nil {
@@ -155,7 +155,7 @@ func (r *Runtime) streams(rec *record, request *tasks.CreateTaskRequest) error {
 		return nil
 	}
 	if err := os.MkdirAll(filepath.Dir(spec.LogPath), 0o750); err != nil {
-		return fmt.Errorf("make the log's directory: %w", err)
+		return fmt.Errorf("create the log directory: %w", err)
 	}
 	if spec.OpenStdin {
 		return r.cfg.pipes(spec.ID).create(request)
@@ -166,7 +166,7 @@ func (r *Runtime) streams(rec *record, request *tasks.CreateTaskRequest) error {
 	}
 	uri, err := cio.LogURIGenerator("binary", r.cfg.LogBinary, map[string]string{LogCommand: target})
 	if err != nil {
-		return fmt.Errorf("address of the log writer: %w", err)
+		return fmt.Errorf("build the address of the log writer: %w", err)
 	}
 	request.Stdout, request.Stderr = uri.String(), uri.String()
 	return nil
@@ -204,7 +204,7 @@ func (r *Runtime) killTask(ctx context.Context, id string) error {
 	_, _ = service.Resume(ctx, &tasks.ResumeTaskRequest{ContainerID: id}) // it fails unless the task is paused
 	_, err := service.Wait(ctx, &tasks.WaitRequest{ContainerID: id})
 	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
-		return fmt.Errorf("wait for the end of task %s: %w", id, err)
+		return fmt.Errorf("wait for task %s to exit: %w", id, err)
 	}
 	return r.deleteTask(ctx, id)
 }
@@ -264,7 +264,7 @@ func (r *Runtime) Stop(ctx context.Context, id, signal string, grace time.Durati
 		polite = syscall.SIGTERM
 	}
 	if err := r.signalAwake(ctx, c, polite); err != nil {
-		r.log.Warn("a container did not get its stop signal and will be killed", "container", id, "error", err)
+		r.log.Warn("failed to send the stop signal to a container, which will be killed", "container", id, "error", err)
 		grace = min(grace, lostSignalGrace)
 	}
 	if ended, err := c.awaitExit(ctx, grace); ended || err != nil {
@@ -276,7 +276,7 @@ func (r *Runtime) Stop(ctx context.Context, id, signal string, grace time.Durati
 	if ended, err := c.awaitExit(ctx, killPatience); ended || err != nil {
 		return err
 	}
-	return fmt.Errorf("container %s did not end within %v of SIGKILL", id, killPatience)
+	return fmt.Errorf("container %s did not exit within %v of SIGKILL", id, killPatience)
 }
 
 // lostSignalGrace is the longest grace period after a stop signal that containerd reported as not sent. It may have

@@ -41,7 +41,7 @@ func setUser(ctx context.Context, s *oci.Spec, desired string, groups []string, 
 		return unknown // err adds the directory of the mount, which is gone
 	}
 	if err != nil {
-		return fmt.Errorf("look the user %q up: %w", desired, err)
+		return fmt.Errorf("look up the user %q: %w", desired, err)
 	}
 	return nil
 }
@@ -99,11 +99,11 @@ func openAccounts(root, path string) (file io.Reader, closeFile func(), err erro
 	defer unix.Close(found)
 	var is unix.Stat_t
 	if err := unix.Fstat(found, &is); err != nil {
-		return nil, nil, fmt.Errorf("look at %s in the container: %w", path, err)
+		return nil, nil, fmt.Errorf("stat %s in the container: %w", path, err)
 	}
 	if is.Mode&unix.S_IFMT != unix.S_IFREG {
-		return nil, nil, runtime.Invalid("%s in the container is no regular file: users and groups cannot be looked "+
-			"up there", path)
+		return nil, nil, runtime.Invalid("cannot look up users and groups, because %s in the container is not a "+
+			"regular file", path)
 	}
 	opened, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", found)) // this very file, whatever has its name now
 	if err != nil {

@@ -50,7 +50,7 @@ func (r *Runtime) awaitEnd(id string) (code int, at time.Time, ended bool) {
 		case errdefs.IsNotFound(err):
 			return unobservedExitCode, time.Now().UTC(), true
 		case !complained:
-			r.log.Warn("cannot follow a container, will try again", "container", id, "error", err)
+			r.log.Warn("failed to watch a container, will retry", "container", id, "error", err)
 			complained = true
 		}
 		if wait.Sleep(r.ctx, retryPause) != nil {
@@ -74,7 +74,7 @@ func (r *Runtime) recordExit(c *container, code int, at time.Time) {
 		err = r.deleteTask(r.ctx, id)
 	}
 	if err != nil && r.ctx.Err() == nil {
-		r.log.Error("cannot put away an ended container", "container", id, "error", err)
+		r.log.Error("failed to clean up an exited container", "container", id, "error", err)
 	}
 }
 

@@ -32,7 +32,7 @@ func (f *Runtime) Derive(_ context.Context, d runtime.Derived) (_ runtime.Image,
 		err = json.Unmarshal(content, &s)
 	}
 	if err != nil {
-		return runtime.Image{}, fmt.Errorf("configuration of the new image: %w", err)
+		return runtime.Image{}, fmt.Errorf("read the configuration of the new image: %w", err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -1,5 +1,6 @@
-// Package fake is a runtime in memory for tests and for the simulation. It starts no process: the test says what a
-// container does. It passes the same test suite as the real runtime and refuses the same requests.
+// Package fake provides an in-memory runtime for tests and the simulation. It never starts a process. Instead, the test
+// defines how a container behaves. The fake passes the same test suite as the real runtime and rejects the same
+// requests.
 package fake
 
 import (
@@ -143,7 +144,8 @@ func (f *Runtime) Create(_ context.Context, spec runtime.Container) error {
 		return err
 	}
 	if spec.DiskBytes > 0 {
-		return runtime.Invalid("--storage-opt size needs project quotas, and the fake has none: leave the option out")
+		return runtime.Invalid("--storage-opt size requires project quotas, which the fake runtime does not support: " +
+			"remove the option")
 	}
 	f.containers[spec.ID] = &container{
 		spec: spec, image: image.ID, done: make(chan struct{}), attached: map[*attached]struct{}{},
@@ -313,7 +315,7 @@ func (f *Runtime) RemoveFiles(_ context.Context, id string) error {
 		return err
 	}
 	if c.status.State != runtime.Exited {
-		return runtime.Invalid("container %s has not exited, and needs its files", id)
+		return runtime.Invalid("cannot remove the files of container %s, because it has not exited", id)
 	}
 	c.status.NoFiles = true
 	c.endAttached()

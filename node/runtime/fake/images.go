@@ -308,7 +308,7 @@ func (c *container) write() error {
 		return nil
 	}
 	if err := os.MkdirAll(filepath.Dir(c.spec.LogPath), 0o750); err != nil {
-		return fmt.Errorf("make the log's directory: %w", err)
+		return fmt.Errorf("create the log directory: %w", err)
 	}
 	w, err := logfile.Target{Path: c.spec.LogPath, Limits: c.spec.LogLimits}.Open()
 	if err != nil {

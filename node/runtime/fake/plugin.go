@@ -36,7 +36,7 @@ func (f *Runtime) plugin(ref, auth string) (name string, found Plugin, err error
 		}
 	}
 	if f.hasInRegistry(name) {
-		return name, found, runtime.NotPlugin(runtime.FamiliarRef(name), "it is an image for containers")
+		return name, found, runtime.NotPlugin(runtime.FamiliarRef(name), "it is a container image")
 	}
 	return name, found, runtime.PullDenied(strings.Split(runtime.FamiliarRef(name), ":")[0])
 }

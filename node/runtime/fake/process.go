@@ -48,7 +48,7 @@ type program struct {
 // StartProcess starts a program that does what the container's Process.Exec says.
 func (f *Runtime) StartProcess(_ context.Context, id string, p runtime.Process) (runtime.Program, error) {
 	if len(p.Args) == 0 || p.Args[0] == "" {
-		return nil, runtime.Invalid("no program to run in container %s", id)
+		return nil, runtime.Invalid("no command specified to run in container %s", id)
 	}
 	c, err := f.running(id)
 	if err != nil {
@@ -131,7 +131,7 @@ func (p *program) Next() (runtime.OutputStream, []byte, error) {
 // Write gives the program input.
 func (p *program) Write(text []byte) (int, error) {
 	if !p.stdin {
-		return 0, runtime.Invalid("the program has no open standard input")
+		return 0, runtime.Invalid("the process has no open standard input")
 	}
 	select {
 	case p.input <- append([]byte(nil), text...):

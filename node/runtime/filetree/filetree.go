@@ -1,7 +1,7 @@
-// Package filetree describes, packs, unpacks and compares what is below a directory, as docker cp and docker diff need
-// it. Symbolic links are followed as if the directory were the root directory. Whoever may change the files at the same
-// time can mislead that, so the caller makes the directory the process's root directory first. The package never mounts
-// and starts no program.
+// Package filetree inspects, archives, extracts and compares directory trees for docker cp and docker diff. It resolves
+// symbolic links as if the directory were the root directory. A process that changes the files concurrently can defeat
+// that resolution, so the caller must first make the directory the root directory of its process. The package never
+// mounts a file system or starts a process.
 package filetree
 
 import (
@@ -102,7 +102,7 @@ func (t Tree) CheckReadable(name string) error {
 	seen := t.inside(path)
 	for _, mount := range t.Excluded {
 		if strings.HasPrefix(seen, mount+"/") {
-			return runtime.Invalid("%s belongs to the kernel and cannot be copied: docker exec can read it", seen)
+			return runtime.Invalid("%s is on a kernel file system and cannot be copied: read it with docker exec", seen)
 		}
 	}
 	return nil
@@ -183,8 +183,9 @@ func (t Tree) Changes(earlier string, mountPoints []string) ([]container.Filesys
 		size += len(c.Path)
 	}
 	if len(found) > maxChanges || size > maxChangedBytes {
-		return nil, runtime.Invalid("%d files have changed, with %d MiB of names, more than the %d with %d MiB that "+
-			"can be listed: docker export gives all files", len(found), size>>20, maxChanges, maxChangedBytes>>20)
+		return nil, runtime.Invalid("too many changes to list: %d files with %d MiB of names exceed the limit of %d "+
+			"files or %d MiB: use docker export to get all files",
+			len(found), size>>20, maxChanges, maxChangedBytes>>20)
 	}
 	slices.SortFunc(found, func(a, b archive.Change) int { return strings.Compare(a.Path, b.Path) })
 	var out []container.FilesystemChange

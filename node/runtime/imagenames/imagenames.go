@@ -1,6 +1,6 @@
-// Package imagenames has the rule for moving a tag in containerd's image store, which shoald and shoal-build share.
-// containerd deletes an image with its last name. Containers, and services that are pinned to a digest or may be
-// rolled back, still need an image that has lost its tag.
+// Package imagenames moves tags in containerd's image store for shoald and shoal-build. containerd deletes an image
+// when its last name is removed, so the package keeps an image that loses its tag under its digest. Containers still
+// need that image, and so do services that are pinned to the digest or may be rolled back.
 package imagenames
 
 import (
@@ -21,7 +21,7 @@ func KeepPrevious(ctx context.Context, store images.Store, next images.Image) er
 	}
 	kept := images.Image{Name: ByDigest(old), Target: old.Target, Labels: old.Labels}
 	if _, err := store.Create(ctx, kept); err != nil && !errdefs.IsAlreadyExists(err) {
-		return fmt.Errorf("keep the image that was %s: %w", old.Name, err)
+		return fmt.Errorf("keep the image previously tagged %s: %w", old.Name, err)
 	}
 	return nil
 }

@@ -113,12 +113,12 @@ func (r *Reader) start(file *os.File, packed bool) error {
 func (r *Reader) advance() (bool, error) {
 	own, err := r.file.Stat()
 	if err != nil {
-		return false, fmt.Errorf("size of the log: %w", err)
+		return false, fmt.Errorf("get the size of the log: %w", err)
 	}
 	name, stillNext := r.successor(own)
 	// Look at the size last: the writer may have added a line just before it rotated the file.
 	if own, err = r.file.Stat(); err != nil {
-		return false, fmt.Errorf("size of the log: %w", err)
+		return false, fmt.Errorf("get the size of the log: %w", err)
 	}
 	switch {
 	case !r.packed && own.Size() > r.offset:

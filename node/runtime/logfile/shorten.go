@@ -14,7 +14,7 @@ import (
 // how many are. With 0 it deletes the whole log.
 func Shorten(path string, most int64) (left int64, err error) {
 	if err := os.Remove(path + previousSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return 0, fmt.Errorf("shorten the log: %w", err)
+		return 0, fmt.Errorf("truncate the log: %w", err)
 	}
 	var names []string
 	for i := range files(path) {
@@ -26,7 +26,7 @@ func Shorten(path string, most int64) (left int64, err error) {
 			continue
 		}
 		if err != nil {
-			return left, fmt.Errorf("shorten the log: %w", err)
+			return left, fmt.Errorf("truncate the log: %w", err)
 		}
 		size := info.Size()
 		if left+size > most {
@@ -35,7 +35,7 @@ func Shorten(path string, most int64) (left int64, err error) {
 				keep = 0 // a part of it cannot be read
 			}
 			if size, err = keepEnd(name, size, keep); err != nil {
-				return left, fmt.Errorf("shorten the log: %w", err)
+				return left, fmt.Errorf("truncate the log: %w", err)
 			}
 			most = left + size // nothing older stays
 		}

@@ -52,7 +52,7 @@ const closeTimeout = time.Second
 func OpenTap(path string) (*Tap, error) {
 	at := socketPath(path)
 	if err := os.Remove(at); err != nil && !os.IsNotExist(err) {
-		return nil, fmt.Errorf("socket of an earlier writer: %w", err)
+		return nil, fmt.Errorf("remove the socket of the previous log writer: %w", err)
 	}
 	t := &Tap{path: at, conns: map[net.Conn]struct{}{}}
 	err := withShortPath(at, func(short string) (err error) {
@@ -163,10 +163,10 @@ func Listen(path string) (*Listener, error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("reach the writer of %s: %w", path, err)
+		return nil, fmt.Errorf("connect to the log writer of %s: %w", path, err)
 	}
 	if stream, _, err := l.Next(); err != nil || stream != Hello {
-		return nil, errors.Join(fmt.Errorf("the writer of %s does not answer: %w", path, err), l.conn.Close())
+		return nil, errors.Join(fmt.Errorf("the log writer of %s is not responding: %w", path, err), l.conn.Close())
 	}
 	return l, nil
 }
@@ -179,7 +179,7 @@ func (l *Listener) Next() (stream byte, p []byte, err error) {
 	}
 	n := binary.BigEndian.Uint32(head[1:])
 	if n > MaxFrame || head[0] > Stderr {
-		return 0, nil, fmt.Errorf("a frame of %d bytes of the stream %d", n, head[0])
+		return 0, nil, fmt.Errorf("invalid frame: %d bytes for stream %d", n, head[0])
 	}
 	p = make([]byte, n)
 	if _, err = io.ReadFull(l.conn, p); errors.Is(err, io.EOF) {

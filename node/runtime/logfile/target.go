@@ -47,13 +47,13 @@ func (t Target) Argument() (string, error) {
 	}
 	raw, err := json.Marshal(t)
 	if err != nil {
-		return "", fmt.Errorf("encode where the log %s goes: %w", t.Path, err)
+		return "", fmt.Errorf("encode the destination of the log %s: %w", t.Path, err)
 	}
 	if !private {
 		return string(raw), nil
 	}
 	if err := durable.WriteCache(t.Path+targetSuffix, raw); err != nil {
-		return "", fmt.Errorf("tell the log writer where the log goes: %w", err)
+		return "", fmt.Errorf("pass the log destination to the log writer: %w", err)
 	}
 	return targetMark + t.Path + targetSuffix, nil
 }
@@ -67,11 +67,11 @@ func ParseTarget(argument string) (t Target, err error) {
 	if path, private := strings.CutPrefix(argument, targetMark); private {
 		raw, err = durable.Read(path)
 		if err = errors.Join(err, os.Remove(path)); err != nil {
-			return t, fmt.Errorf("where the log goes: %w", err)
+			return t, fmt.Errorf("read the log destination: %w", err)
 		}
 	}
 	if err := json.Unmarshal(raw, &t); err != nil {
-		return t, fmt.Errorf("where the log goes (%.100q): %w", argument, err)
+		return t, fmt.Errorf("decode the log destination %.100q: %w", argument, err)
 	}
 	return t, nil
 }

@@ -1,6 +1,6 @@
-// Package logfile writes the output of a container to files: one JSON object per line with log, stream and time, as
-// in Docker's json-file, rotated at a size limit. It never chooses the path of the files, and loses no output while
-// the disk accepts it.
+// Package logfile writes and reads the log files of containers. The format is that of Docker's json-file driver: one
+// JSON object per line, with the fields log, stream and time. Files are rotated at a size limit. The package never
+// chooses the path of a log, and loses no output as long as the disk accepts writes.
 package logfile
 
 import (
@@ -63,7 +63,7 @@ func (w *Writer) open() error {
 	info, err := file.Stat()
 	if err != nil {
 		file.Close()
-		return fmt.Errorf("size of the log: %w", err)
+		return fmt.Errorf("get the size of the log: %w", err)
 	}
 	w.file, w.size = file, info.Size()
 	return nil

@@ -106,6 +106,7 @@ func (f *forwarder) close() {
 // complaint is what the container's log says of a destination that is away.
 func complaint(driver string, err error) logfile.Entry {
 	return logfile.Entry{Stream: "stderr", Time: time.Now().UTC(), Log: fmt.Sprintf(
-		"[shoald: log driver %s does not take the output, which is kept here until it does: %s]\n", driver,
+		"[shoald: failed to send output to log driver %s, keeping it on this node until the driver recovers: %s]\n",
+		driver,
 		strings.ReplaceAll(err.Error(), "\n", " "))}
 }

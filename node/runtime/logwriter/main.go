@@ -1,6 +1,7 @@
-// Package logwriter is the process that takes the output of one container: to the node's files, to attached clients,
-// and to where a log driver of Docker sends it. It outlives the daemon, so that nothing that happens to the daemon can
-// block the container's output. Only the disk and attached clients may, never the destination of a log driver.
+// Package logwriter implements the process that receives the output of one container. The process writes the output to
+// the node's log files, to attached clients, and to the destination of a Docker log driver. It outlives the daemon, so
+// a daemon failure cannot block the container's output. Only the disk and attached clients can block the output. The
+// destination of a log driver never does.
 package logwriter
 
 import (
@@ -63,7 +64,8 @@ func copyBoth(ctx context.Context, out *output, config *logging.Config) error {
 			// bounded.
 			told, late = nil, time.After(drainTime)
 		case <-late:
-			return errors.Join(append(errs, fmt.Errorf("output goes on %v after the end", drainTime), out.close())...)
+			return errors.Join(append(errs, fmt.Errorf("the output was still open %v after the container exited",
+				drainTime), out.close())...)
 		}
 	}
 	return errors.Join(append(errs, out.close())...)

@@ -59,7 +59,7 @@ func (c Config) Hosts() docker.RegistryHosts {
 	return func(registry string) ([]docker.RegistryHost, error) {
 		hosts, err := configure(registry)
 		if err != nil {
-			return nil, fmt.Errorf("settings of registry %s: %w", registry, err)
+			return nil, fmt.Errorf("load the settings of registry %s: %w", registry, err)
 		}
 		if registry == "docker.io" && len(hosts) == 1 { // with more hosts, hosts.toml lists the mirrors
 			mirrors, err := mirrorHosts(c.Mirrors, configure)
@@ -88,7 +88,7 @@ func (c Config) registryDir(host string) (string, error) {
 		switch {
 		case errdefs.IsNotFound(err):
 		case err != nil:
-			return "", fmt.Errorf("certificates of registry %s: %w", host, err)
+			return "", fmt.Errorf("load the certificates of registry %s: %w", host, err)
 		case filepath.Base(dir) != anyRegistry:
 			return dir, checkCertificates(dir)
 		case common == "":
@@ -103,7 +103,7 @@ func mirrorHosts(mirrors []string, configure docker.RegistryHosts) (hosts []dock
 	for _, mirror := range mirrors {
 		u, err := url.Parse(mirror)
 		if err != nil {
-			return nil, fmt.Errorf("registry mirror: %w", err)
+			return nil, fmt.Errorf("invalid registry mirror: %w", err)
 		}
 		found, err := configure(u.Host)
 		if err != nil {
@@ -185,8 +185,8 @@ func checkCertificates(dir string) error {
 			continue
 		}
 		if meant, _ := pem.Decode(input.PEM(raw)); meant != nil {
-			return fmt.Errorf("%s begins with characters that editors do not show: save it again as UTF-8 without a "+
-				"byte order mark, and with nothing before -----BEGIN", path)
+			return fmt.Errorf("%s starts with invisible characters: save it as UTF-8 without a byte order mark, with "+
+				"nothing before -----BEGIN", path)
 		}
 	}
 	return nil

@@ -24,7 +24,7 @@ func TestCertificatesAsSaved(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := (Config{Dirs: []string{root}}).registryDir("registry.example")
-		if got != dir || (err == nil) != fine || !fine && !strings.Contains(err.Error(), "ca.crt begins") {
+		if got != dir || (err == nil) != fine || !fine && !strings.Contains(err.Error(), "ca.crt starts with") {
 			t.Errorf("%q: %s, %v", text, got, err)
 		}
 	}

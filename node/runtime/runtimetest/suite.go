@@ -1,5 +1,5 @@
-// Package runtimetest has the test suite that every runtime must pass, and the program that the suite's containers
-// run. It does not depend on any one runtime.
+// Package runtimetest contains the test suite that every runtime must pass, and the test program that runs in the
+// suite's containers. It does not depend on a particular runtime.
 package runtimetest
 
 import (
