@@ -98,7 +98,7 @@ func decode(resp *http.Response, out any) error {
 	if resp.StatusCode != http.StatusOK {
 		no := refusal{status: resp.StatusCode}
 		if json.Unmarshal(body, &no) != nil || no.Message == "" {
-			no.Message = "shoald answered " + resp.Status
+			no.Message = "shoald responded with " + resp.Status
 		}
 		return no
 	}

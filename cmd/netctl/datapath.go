@@ -19,10 +19,18 @@ func dataPath(docker command.Cli) *cobra.Command {
 	var test bool
 	cmd := &cobra.Command{
 		Use:   "datapath [OPTIONS]",
-		Short: "What the self-test of the ways to the other nodes found",
-		Long: `What the self-test of the ways to the other nodes found: whether tunnelled packets
-arrive, with their checksums, and how large they may be. The node makes it when it
-starts, for every new node, and then every ten minutes or so.`,
+		Short: "Show the results of node-to-node connectivity tests",
+		Long: `Show the datapath that a node uses (ebpf or kernel), and the results of its
+connectivity tests to the other nodes.
+
+The test checks that VXLAN packets arrive with valid checksums, and measures
+the MTU. It runs when the node starts, when another node joins, and about every
+ten minutes.`,
+		Example: `  # Show the latest results
+  netctl datapath
+
+  # Repeat the tests after a change to a firewall
+  netctl datapath --test`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			query := url.Values{}
@@ -34,12 +42,12 @@ starts, for every new node, and then every ten minutes or so.`,
 		},
 	}
 	o.flags(cmd)
-	cmd.Flags().BoolVar(&test, "test", false, "make the test now")
+	cmd.Flags().BoolVar(&test, "test", false, "Run the connectivity tests now")
 	return cmd
 }
 
 func printDataPath(w io.Writer, d netview.DataPath) {
-	row(w, "NODE", "VTEP", "TESTED", "MTU", "TROUBLE")
+	row(w, "NODE", "VTEP", "LAST TEST", "MTU", "PROBLEM")
 	for _, way := range d.Peers {
 		at, mtu := "not yet", "-"
 		if !way.Tested.IsZero() {
@@ -48,29 +56,29 @@ func printDataPath(w io.Writer, d netview.DataPath) {
 		row(w, way.Node, way.VTEP, at, mtu, cmp.Or(way.Trouble, "-"))
 	}
 	if d.SoftwareChecksums {
-		fmt.Fprintln(w, "the kernel fills in the checksums of tunnelled packets, because the network card spoils them")
+		fmt.Fprintln(w, "the kernel computes the checksums of VXLAN packets, because the NIC corrupts them")
 	}
-	fmt.Fprintf(w, "data path: %s (%s)\n", d.Driver, d.Why)
+	fmt.Fprintf(w, "datapath: %s (%s)\n", d.Driver, d.Why)
 	if len(d.SlowNodes) > 0 {
-		fmt.Fprintf(w, "frames for %s: the way there is without Ethernet or with IPsec, so the kernel carries them\n",
+		fmt.Fprintf(w, "traffic to %s uses the kernel datapath, because the route uses IPsec or a non-Ethernet link\n",
 			strings.Join(d.SlowNodes, ", "))
 	}
 	if len(d.DirectNodes) > 0 {
-		fmt.Fprintf(w, "direct return: tasks on %s answer this node's clients themselves\n",
+		fmt.Fprintf(w, "direct return: tasks on %s reply directly to this node's clients\n",
 			strings.Join(d.DirectNodes, ", "))
 	}
 	for _, filtered := range []struct {
 		format string
 		list   []string
 	}{
-		{"connections to published port %s, so the kernel carries them\n", d.FilteredPorts},
-		{"connections from %s, so the kernel carries them\n", d.FilteredClients},
-		{"new connections to published port %s, so the kernel decides about them\n", d.FilteredNewPorts},
-		{"new connections from %s, so the kernel decides about them\n", d.FilteredNewClients},
+		{"connections to published port %s, so they use the kernel datapath\n", d.FilteredPorts},
+		{"connections from %s, so they use the kernel datapath\n", d.FilteredClients},
+		{"new connections to published port %s, so their first packets use the kernel datapath\n", d.FilteredNewPorts},
+		{"new connections from %s, so their first packets use the kernel datapath\n", d.FilteredNewClients},
 	} {
 		for _, which := range filtered.list {
 			fmt.Fprintf(w, filtered.format, which)
 		}
 	}
-	fmt.Fprintf(w, "packets on overlay networks may have %d bytes\n", d.MTU)
+	fmt.Fprintf(w, "overlay network MTU: %d bytes\n", d.MTU)
 }

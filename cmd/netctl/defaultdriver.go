@@ -12,12 +12,21 @@ import (
 	"shoal/internal/input"
 )
 
-// withDefaultDriver adds the subcommand default-driver to the command network.
-func withDefaultDriver(docker command.Cli, network *cobra.Command) *cobra.Command {
-	network.AddCommand(&cobra.Command{
-		Use:       "default-driver [bridge|overlay]",
-		Short:     "Show or set the driver of Compose networks that name none",
-		Example:   "netctl network default-driver bridge",
+// defaultDriverCommand returns the command "network default-driver".
+func defaultDriverCommand(docker command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "default-driver [bridge|overlay]",
+		Short: "Show or set the default driver for Docker Compose networks",
+		Long: `Show or set the default driver for Docker Compose networks.
+
+The default applies when Docker Compose creates a network on a manager, and the
+Compose file specifies neither a driver nor a bridge option. Existing networks
+do not change. Run this command on a manager.`,
+		Example: `  # Show the current default
+  netctl network default-driver
+
+  # Create new Compose networks as bridge networks
+  netctl network default-driver bridge`,
 		Args:      cobra.MaximumNArgs(1),
 		ValidArgs: []string{api.DriverBridge, "overlay"},
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -35,6 +44,5 @@ func withDefaultDriver(docker command.Cli, network *cobra.Command) *cobra.Comman
 			cluster.Spec.Labels[labels.DefaultDriver] = input.Trim(args[0])
 			return docker.Client().SwarmUpdate(cmd.Context(), cluster.Version, cluster.Spec, swarm.UpdateFlags{})
 		},
-	})
-	return network
+	}
 }

@@ -30,9 +30,18 @@ const drainPoll = 250 * time.Millisecond
 func drainCommand(docker command.Cli) *cobra.Command {
 	var now, detach bool
 	cmd := &cobra.Command{
-		Use: "drain [OPTIONS] NODE", Short: "Move the tasks off a node, and show what that waits for",
-		Long: "Move the tasks off a node, show what that waits for, and return when none runs there any more.\n" +
-			"`netctl node update --availability active NODE` takes the node back into service.",
+		Use:   "drain [OPTIONS] NODE",
+		Short: "Move all tasks off a node and wait until it is empty",
+		Long: `Move all tasks off a node and wait until it is empty.
+
+The command sets the node's availability to "drain" and prints what each task
+is waiting for. It fails if a replacement task cannot be scheduled on any node.`,
+		Example: `  # Drain a node before maintenance, and return it to service afterwards
+  netctl node drain node2
+  netctl node update --availability active node2
+
+  # Stop the node's tasks immediately
+  netctl node drain --now node2`,
 		Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := drain(cmd.Context(), docker.Client(), input.Trim(args[0]), now)
@@ -42,8 +51,8 @@ func drainCommand(docker command.Cli) *cobra.Command {
 			return followDrain(cmd.Context(), docker.Client(), docker.Out(), n.ID)
 		},
 	}
-	cmd.Flags().BoolVar(&now, "now", false, "Stop all tasks at once, without waiting for their successors")
-	cmd.Flags().BoolVarP(&detach, "detach", "d", false, "Return at once")
+	cmd.Flags().BoolVar(&now, "now", false, "Stop all tasks immediately, without waiting for their replacements")
+	cmd.Flags().BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the drain to finish")
 	return cmd
 }
 
@@ -74,9 +83,9 @@ func followDrain(ctx context.Context, c client.APIClient, out io.Writer, nodeID 
 		case err != nil:
 			return err
 		case n.Spec.Availability != swarm.NodeAvailabilityDrain:
-			return fmt.Errorf("somebody has set the availability of %s to %s", host, n.Spec.Availability)
+			return fmt.Errorf("drain interrupted: the availability of %s was changed to %s", host, n.Spec.Availability)
 		case n.Status.State == swarm.NodeStateDown:
-			fmt.Fprintf(out, "%s is drained and down: it stops its tasks when it is back\n", host)
+			fmt.Fprintf(out, "%s is drained but down: it will stop its tasks when it reconnects\n", host)
 			return nil
 		}
 		tasks, err := c.TaskList(ctx, swarm.TaskListOptions{Filters: filters.NewArgs(filters.Arg("node", nodeID))})
@@ -84,7 +93,7 @@ func followDrain(ctx context.Context, c client.APIClient, out io.Writer, nodeID 
 			return err
 		}
 		if tasks = slices.DeleteFunc(tasks, hasEnded); len(tasks) == 0 {
-			fmt.Fprintf(out, "%s is drained: no task of a service runs there\n", n.Description.Hostname)
+			fmt.Fprintf(out, "%s is drained: no service tasks are running on it\n", n.Description.Hostname)
 			return checkPlaced(ctx, c, names)
 		}
 		for _, t := range tasks {
@@ -94,7 +103,7 @@ func followDrain(ctx context.Context, c client.APIClient, out io.Writer, nodeID 
 			}
 		}
 		if wait.Sleep(ctx, drainPoll) != nil {
-			return fmt.Errorf("%s goes on draining", n.Description.Hostname)
+			return fmt.Errorf("stopped waiting: %s continues to drain in the background", n.Description.Hostname)
 		}
 	}
 }
@@ -110,11 +119,11 @@ func drainState(t swarm.Task) string {
 	if t.DesiredState == swarm.TaskStateRunning && strings.HasPrefix(t.Status.Err, "stays") {
 		return t.Status.Err
 	}
-	text := "stops"
+	text := "stopping"
 	for _, m := range t.Spec.ContainerSpec.Mounts {
 		local := m.VolumeOptions == nil || m.VolumeOptions.DriverConfig == nil
 		if t.Slot != 0 && m.Type == mount.TypeVolume && m.Source != "" && local {
-			text += fmt.Sprintf("; the data of volume %s stay on this node", m.Source)
+			text += fmt.Sprintf("; the data in volume %s remains on this node", m.Source)
 		}
 	}
 	return text
@@ -129,7 +138,7 @@ func checkPlaced(ctx context.Context, c client.APIClient, names map[string]strin
 	errs := []error{err}
 	for _, t := range tasks {
 		if names[t.ServiceID] != "" && t.Status.State == swarm.TaskStatePending && t.Status.Err != "" {
-			errs = append(errs, fmt.Errorf("%s runs nowhere: %s", shortTaskName(ctx, c, names, t), t.Status.Err))
+			errs = append(errs, fmt.Errorf("cannot schedule %s: %s", shortTaskName(ctx, c, names, t), t.Status.Err))
 		}
 	}
 	return errors.Join(errs...)

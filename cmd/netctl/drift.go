@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/url"
@@ -18,11 +19,19 @@ func drift(docker command.Cli) *cobra.Command {
 	var healed bool
 	cmd := &cobra.Command{
 		Use:   "drift [OPTIONS]",
-		Short: "What differs between the kernel and what should be there",
-		Long: `What differs between the kernel and what should be there.
+		Short: "Compare the kernel's network state with the desired state",
+		Long: `Compare the kernel's network state on a node with the desired state.
 
-The node puts a difference right within two seconds, or up to 30 where it has
-many endpoints; --healed shows what it put right lately, with the time.`,
+Each difference is printed as the change that repairs it. The node repairs
+differences automatically within 2 seconds, or within 30 seconds if it has
+thousands of endpoints. Investigate any difference that persists.
+
+The output also lists host firewall rules that block Shoal's traffic.`,
+		Example: `  # Check this node
+  netctl drift
+
+  # List recent repairs on another node
+  netctl drift --healed --node node2`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if healed {
@@ -34,37 +43,40 @@ many endpoints; --healed shows what it put right lately, with the time.`,
 		},
 	}
 	o.flags(cmd)
-	cmd.Flags().BoolVar(&healed, "healed", false, "what was put right lately instead of what differs now")
+	cmd.Flags().BoolVar(&healed, "healed", false, "List recent repairs instead of current differences")
 	return cmd
 }
 
 func printDrift(w io.Writer, d netview.Drift) {
-	fmt.Fprintf(w, "%d steps, %d failed, the last took %s\n", d.Loop.Steps, d.Loop.Failures, d.Loop.Took)
+	fmt.Fprintf(w, "reconciliations: %d, failed: %d, last duration: %s\n", d.Loop.Steps, d.Loop.Failures, d.Loop.Took)
 	if d.Loop.Err != "" {
 		fmt.Fprintln(w, "last error:", d.Loop.Err)
 	}
 	if len(d.Differences) == 0 {
-		fmt.Fprintln(w, "the kernel has what it should have")
+		fmt.Fprintln(w, "no drift: the kernel matches the desired state")
 	}
 	for _, line := range d.Differences {
 		fmt.Fprintln(w, line)
 	}
 	if len(d.Denied) > 0 {
-		fmt.Fprintln(w, "rules of this host's firewall deny:")
+		fmt.Fprintln(w, "blocked by the host firewall:")
 	}
 	for _, line := range d.Denied {
 		fmt.Fprintln(w, " ", line)
 	}
 }
 
+// componentNames maps the values of netview.Repair.Part to the names that the table shows.
+var componentNames = map[string]string{"vault": "WireGuard", "translation": "firewall", "balancer": "load balancer"}
+
 func printHealed(w io.Writer, h netview.RepairLog) {
-	fmt.Fprintf(w, "repaired since the daemon's start: overlay %d, WireGuard %d, firewall %d, balancer %d\n",
+	fmt.Fprintf(w, "repairs since shoald started: overlay %d, WireGuard %d, firewall %d, load balancer %d\n",
 		h.Total["overlay"], h.Total["vault"], h.Total["translation"], h.Total["balancer"])
 	if len(h.Last) == 0 {
 		return
 	}
-	row(w, "TIME", "PART", "IN", "WHAT WAS DONE")
+	row(w, "TIME", "COMPONENT", "NAMESPACE", "REPAIR")
 	for _, r := range h.Last {
-		row(w, r.At.Format("2006-01-02 15:04:05.000"), r.Part, r.Owner, r.Change)
+		row(w, r.At.Format("2006-01-02 15:04:05.000"), cmp.Or(componentNames[r.Part], r.Part), r.Owner, r.Change)
 	}
 }

@@ -15,7 +15,7 @@ type longDuration time.Duration
 
 // Set implements pflag.Value.
 func (d *longDuration) Set(text string) error {
-	invalid := errors.New("write a duration such as 30d, 12h or 1d12h")
+	invalid := errors.New("use a duration such as 30d, 12h or 1d12h")
 	number, rest, hasDays := strings.Cut(strings.ToLower(strings.TrimSpace(text)), "d")
 	if !hasDays {
 		number, rest = "0", number

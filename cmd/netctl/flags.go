@@ -44,7 +44,7 @@ func passViewFlags(root *cobra.Command, args []string) error {
 }
 
 func takesNo(cmd *cobra.Command, flag string) error {
-	return fmt.Errorf("%s takes no --%s", cmd.CommandPath(), flag)
+	return fmt.Errorf("%s does not support --%s", cmd.CommandPath(), flag)
 }
 
 // explainMisplacedFlag explains an unknown flag of a command if it is a global flag of netctl. Those must stand before
@@ -62,7 +62,7 @@ func explainMisplacedFlag(cmd *cobra.Command, err error) error {
 			err = takesNo(cmd, f.Name)
 		} else if f != nil {
 			_, rest, _ := strings.Cut(cmd.CommandPath(), " ")
-			err = fmt.Errorf("--%s stands before the command: %s --%s ... %s", f.Name, cmd.Root().Name(), f.Name, rest)
+			err = fmt.Errorf("put --%s before the command: %s --%s ... %s", f.Name, cmd.Root().Name(), f.Name, rest)
 		}
 	}
 	return cli.FlagErrorFunc(cmd, err)

@@ -7,12 +7,30 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
 	"shoal/node/netview"
 	"shoal/overlay/gossip"
 )
 
+func gossipCommand(docker command.Cli) *cobra.Command {
+	return show(docker, printGossip, &cobra.Command{
+		Use:   "gossip [OPTIONS]",
+		Short: "Show gossip membership and synchronization status",
+		Long: `Show gossip membership and synchronization status.
+
+Nodes exchange their endpoint tables by gossip. Nodes that print the same table
+digest have identical tables. The last line shows the progress of a gossip key
+rotation. On a manager, it also names the nodes that the rotation waits for.`,
+		Example: `  # Compare the table digests of two nodes
+  netctl gossip
+  netctl gossip --node node2`,
+	})
+}
+
 func printGossip(w io.Writer, g netview.Gossip) {
-	row(w, "NODE", "NAME", "ADDRESS", "STATE", "LAST COMPARED", "ERROR")
+	row(w, "NODE ID", "NAME", "ADDRESS", "STATE", "LAST SYNC", "ERROR")
 	for _, m := range g.Members {
 		sync := g.Peers[m.NodeID]
 		at := "-"
@@ -21,7 +39,7 @@ func printGossip(w io.Writer, g netview.Gossip) {
 		}
 		row(w, m.NodeID, m.Name, m.Addr, m.State, at, sync.Error)
 	}
-	fmt.Fprintf(w, "table digest %016x, behind on %d owners, queues: events %d, publish %d\n",
+	fmt.Fprintf(w, "table digest: %016x, missing updates from %d nodes, queued: %d events, %d updates to publish\n",
 		g.DigestSum, len(g.Behind), g.EventQueue, g.PublishQueue)
 	printRefused(w, g)
 	fmt.Fprintln(w, "keys:", describeKeys(g.Keys))
@@ -30,14 +48,14 @@ func printGossip(w io.Writer, g netview.Gossip) {
 // printRefused lists the senders of refused data about other nodes.
 func printRefused(w io.Writer, g netview.Gossip) {
 	for _, from := range slices.Sorted(maps.Keys(g.Refused)) {
-		who := "what came in packets"
+		who := "an unidentified sender"
 		if at := slices.IndexFunc(g.Members, func(m gossip.Member) bool { return m.NodeID == from }); at >= 0 {
-			who = "what node " + g.Members[at].Name + " said"
+			who = "node " + g.Members[at].Name
 		} else if from != gossip.AnyNode {
-			who = "what node " + from + " said"
+			who = "node " + from
 		}
 		r := g.Refused[from]
-		fmt.Fprintf(w, "refused: %s, %d times, last at %s: endpoints %s\n", who, r.Count,
+		fmt.Fprintf(w, "rejected updates from %s: %d, last at %s: endpoints %s\n", who, r.Count,
 			r.At.Local().Format("2006-01-02 15:04:05"), r.Last)
 	}
 }
@@ -47,18 +65,18 @@ func describeKeys(k netview.GossipKeys) string {
 	since := k.Since.Local().Format("2006-01-02 15:04:05")
 	switch k.Phase {
 	case "":
-		return "the leader has not begun to count their changes"
+		return "no rotation recorded yet"
 	case "settled":
-		return "settled since " + since
+		return "up to date since " + since
 	}
-	text := fmt.Sprintf("a change goes on (step %d, %s since %s): ", k.Step, k.Phase, since)
+	text := fmt.Sprintf("rotation in progress (step %d, phase %q since %s): ", k.Step, k.Phase, since)
 	switch {
 	case len(k.Waiting) > 0:
-		return text + "waits for " + strings.Join(k.Waiting, ", ")
+		return text + "waiting for " + strings.Join(k.Waiting, ", ")
 	case k.Waiting != nil:
-		return text + "waits for no node"
+		return text + "all nodes have completed this step"
 	case k.Made < k.Step:
-		return text + "waits for this node, and managers know for whom else"
+		return text + "waiting for this node; run netctl gossip on a manager to list all pending nodes"
 	}
-	return text + "this node has made the step, managers know for whom it waits"
+	return text + "completed on this node; run netctl gossip on a manager to list the pending nodes"
 }

@@ -13,16 +13,16 @@ func TestGossipKeys(t *testing.T) {
 	since := time.Date(2026, 11, 22, 2, 10, 4, 0, time.UTC)
 	when := since.Local().Format("2006-01-02 15:04:05")
 	for keys, want := range map[string]string{
-		`{}`: "the leader has not begun to count their changes",
-		`{"Phase":"settled","Step":7,"Made":7,"Since":%q}`: "settled since " + when,
-		`{"Phase":"install","Step":8,"Made":8,"Since":%q,"Waiting":["h2","h3"]}`: "a change goes on (step 8, " +
-			"install since " + when + "): waits for h2, h3",
-		`{"Phase":"use","Step":9,"Made":9,"Since":%q,"Waiting":[]}`: "a change goes on (step 9, use since " + when +
-			"): waits for no node",
-		`{"Phase":"use","Step":9,"Made":8,"Since":%q,"Waiting":null}`: "waits for this node, and managers " +
-			"know for whom else",
-		`{"Phase":"use","Step":9,"Made":9,"Since":%q,"Waiting":null}`: "this node has made the step, " +
-			"managers know for whom it waits",
+		`{}`: "no rotation recorded yet",
+		`{"Phase":"settled","Step":7,"Made":7,"Since":%q}`: "up to date since " + when,
+		`{"Phase":"install","Step":8,"Made":8,"Since":%q,"Waiting":["h2","h3"]}`: "rotation in progress (step 8, " +
+			`phase "install" since ` + when + "): waiting for h2, h3",
+		`{"Phase":"use","Step":9,"Made":9,"Since":%q,"Waiting":[]}`: `rotation in progress (step 9, phase "use" ` +
+			"since " + when + "): all nodes have completed this step",
+		`{"Phase":"use","Step":9,"Made":8,"Since":%q,"Waiting":null}`: "waiting for this node; run netctl gossip " +
+			"on a manager to list all pending nodes",
+		`{"Phase":"use","Step":9,"Made":9,"Since":%q,"Waiting":null}`: "completed on this node; run netctl gossip " +
+			"on a manager to list the pending nodes",
 	} {
 		if strings.Contains(keys, "%q") {
 			keys = fmt.Sprintf(keys, since.Format(time.RFC3339))
@@ -46,9 +46,9 @@ func TestGossipRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"refused: what node h2 said, 3 times", "endpoints of node n1: not signed",
-		"refused: what node n9 said, 1 times",
-		"refused: what came in packets, 2 times",
+		"rejected updates from node h2: 3,", "endpoints of node n1: not signed",
+		"rejected updates from node n9: 1,",
+		"rejected updates from an unidentified sender: 2,",
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is missing in\n%s", want, out)

@@ -1,5 +1,8 @@
-// Command netctl is Shoal's operator tool. Its cluster commands come from docker/cli, with the same flags and
-// progress bars. Its own commands show the state of the network.
+// Command netctl is Shoal's command-line client. It reuses the commands of docker/cli for swarms, services, containers
+// and images, with the same flags and output. It adds commands for network diagnostics, users, backups, migration from
+// Docker and the web UI.
+//
+// netctl keeps no cluster state of its own. It reads and changes the cluster through the API of shoald.
 package main
 
 import (
@@ -38,6 +41,23 @@ const defaultHost = "unix:///run/shoal/shoal.sock"
 // version is set by the build.
 var version = "dev"
 
+// commandGroups lists the top-level commands by purpose, for netctl --help and the command reference.
+var commandGroups = []struct {
+	title    string
+	commands []string
+}{
+	{"Cluster", []string{"node", "snapshot", "status", "swarm", "ui", "user"}},
+	{"Services and stacks", []string{"config", "secret", "service", "stack", "tree"}},
+	{"Containers and images", []string{"container", "cp", "exec", "image", "images", "kill", "load", "logs", "ps",
+		"pull", "rm", "run", "stop"}},
+	{"Networks and volumes", []string{"network", "volume"}},
+	{"Monitoring", []string{"events", "stats", "top", "usage"}},
+	{"Network diagnostics", []string{"datapath", "dns", "drift", "endpoints", "gossip", "lb", "overlay", "trace",
+		"tunnels"}},
+	{"Migration from Docker", []string{"adopt", "migrate"}},
+	{"System", []string{"completion", "info", "inspect", "system", "version"}},
+}
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -69,24 +89,7 @@ func run(ctx context.Context, args []string, opts ...command.CLIOption) error {
 	if err != nil {
 		return err
 	}
-	cliversion.Version = version // what netctl version shows of the client
-	root := newRoot()
-	root.SetOut(docker.Out())
-	global, _ := cli.SetupRootCommand(root)
-	root.Flags().BoolP("version", "v", false, "Print netctl's version and quit")
-	root.SetVersionTemplate("netctl version {{.Version}}\n") // SetupRootCommand has set docker's
-	if f := root.Flags().Lookup("config"); f != nil {
-		f.DefValue = "~/.docker" // the manual page is for all users
-	}
-	root.SetFlagErrorFunc(explainMisplacedFlag)
-	new(options).addTo(root.Flags())
-	top := cli.NewTopLevelCommand(root, docker, global, root.Flags())
-	root.AddCommand(clusterCommands(docker)...)
-	root.AddCommand(completeViews(docker, networkCommands(docker))...)
-	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker))
-	root.AddCommand(moveCommands(docker)...)
-	rejectUnknownCommands(root)
-	cli.DisableFlagsInUseLine(root) // the usage lines already contain [OPTIONS]
+	root, top := newCommandTree(docker)
 	top.SetArgs(withoutLineEnd(root, args))
 	cmd, args, err := top.HandleGlobalFlags()
 	if err != nil {
@@ -102,6 +105,34 @@ func run(ctx context.Context, args []string, opts ...command.CLIOption) error {
 	return cmd.ExecuteContext(ctx)
 }
 
+// newCommandTree returns netctl with all of its commands, and the parser of its global flags.
+func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCommand) {
+	cliversion.Version = version // what netctl version shows of the client
+	root := newRoot()
+	root.SetOut(docker.Out())
+	global, _ := cli.SetupRootCommand(root)
+	root.Flags().BoolP("version", "v", false, "Print netctl's version and quit")
+	root.SetVersionTemplate("netctl version {{.Version}}\n") // SetupRootCommand has set docker's
+	if f := root.Flags().Lookup("config"); f != nil {
+		f.DefValue = "~/.docker" // the manual page is for all users
+	}
+	root.SetFlagErrorFunc(explainMisplacedFlag)
+	new(options).addTo(root.Flags())
+	top := cli.NewTopLevelCommand(root, docker, global, root.Flags())
+	root.AddCommand(dockerCommands(docker)...)
+	extendNode(docker, subcommand(root, "node"))
+	extendStack(docker, subcommand(root, "stack"))
+	subcommand(root, "network").AddCommand(defaultDriverCommand(docker))
+	root.AddCommand(completeViews(docker, networkCommands(docker))...)
+	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker))
+	root.AddCommand(moveCommands(docker)...)
+	root.AddCommand(manual.Command("1"))
+	setUpHelp(root)
+	rejectUnknownCommands(root)
+	cli.DisableFlagsInUseLine(root) // the usage lines already contain [OPTIONS]
+	return root, top
+}
+
 // withoutLineEnd removes the line end of a script that was saved on Windows. What a command runs in a container stays
 // as it was typed: the usage line of such a command ends in [ARG...].
 func withoutLineEnd(root *cobra.Command, args []string) []string {
@@ -114,8 +145,19 @@ func withoutLineEnd(root *cobra.Command, args []string) []string {
 // newRoot returns netctl without its commands.
 func newRoot() *cobra.Command {
 	return &cobra.Command{
-		Use:              "netctl [OPTIONS] COMMAND [ARG...]",
-		Short:            "Shoal's operator tool: the cluster, and its network as it is",
+		Use:   "netctl [OPTIONS] COMMAND [ARG...]",
+		Short: "Manage a Shoal cluster and diagnose its network",
+		Long: `Manage a Shoal cluster and diagnose its network.
+
+netctl connects to ` + defaultHost + ` unless --host or
+DOCKER_HOST selects another daemon.`,
+		Example: `  # Create a cluster, deploy a stack, and check its health
+  netctl swarm init
+  netctl stack deploy -c compose.yaml shop
+  netctl status
+
+  # Manage a cluster from another machine
+  netctl -H ssh://root@192.0.2.1/run/shoal/shoal.sock node ls`,
 		Version:          version,
 		SilenceUsage:     true,
 		SilenceErrors:    true,
@@ -126,7 +168,7 @@ func newRoot() *cobra.Command {
 			}
 			for _, group := range []string{"container", "image"} { // docker has short forms of some of these
 				if found, rest, err := cmd.Find([]string{group, args[0]}); err == nil && len(rest) == 0 {
-					return fmt.Errorf("netctl: unknown command %q; there is %s", args[0], found.CommandPath())
+					return fmt.Errorf("netctl: unknown command %q; use %s", args[0], found.CommandPath())
 				}
 			}
 			return unknownCommand(cmd, args[0])
@@ -134,13 +176,11 @@ func newRoot() *cobra.Command {
 	}
 }
 
-// clusterCommands returns the commands of docker/cli.
-func clusterCommands(docker command.Cli) []*cobra.Command {
+// dockerCommands returns the unmodified commands of docker/cli.
+func dockerCommands(docker command.Cli) []*cobra.Command {
 	return []*cobra.Command{
-		swarm.NewSwarmCommand(docker), withMessages(docker, node.NewNodeCommand(docker)),
-		service.NewServiceCommand(docker),
-		withComposeFiles(docker, stack.NewStackCommand(docker)),
-		withDefaultDriver(docker, network.NewNetworkCommand(docker)), volume.NewVolumeCommand(docker),
+		swarm.NewSwarmCommand(docker), node.NewNodeCommand(docker), service.NewServiceCommand(docker),
+		stack.NewStackCommand(docker), network.NewNetworkCommand(docker), volume.NewVolumeCommand(docker),
 		secret.NewSecretCommand(docker), config.NewConfigCommand(docker),
 		container.NewContainerCommand(docker), container.NewPsCommand(docker), container.NewRunCommand(docker),
 		container.NewExecCommand(docker), container.NewLogsCommand(docker), container.NewCopyCommand(docker),
@@ -149,6 +189,5 @@ func clusterCommands(docker command.Cli) []*cobra.Command {
 		image.NewImagesCommand(docker), image.NewImageCommand(docker),
 		image.NewPullCommand(docker), image.NewLoadCommand(docker),
 		system.NewInfoCommand(docker), system.NewVersionCommand(docker), system.NewEventsCommand(docker),
-		manual.Command("1"),
 	}
 }

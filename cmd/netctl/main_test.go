@@ -60,26 +60,26 @@ func (d *daemon) netctl(t *testing.T, args ...string) (output string, err error)
 func TestFlagsBeforeTheCommand(t *testing.T) {
 	const drift, networks = `{"Loop":{"Steps":3},"Differences":[]}`, `[{"Id":"n1","Name":"app"}]`
 	for _, row := range []struct{ args, answer, asked, prints, complaint string }{
-		{"drift", drift, "/shoal/drift?", "3 steps, 0 failed", ""},
+		{"drift", drift, "/shoal/drift?", "reconciliations: 3, failed: 0", ""},
 		{"drift --format json", drift, "/shoal/drift?", `"Steps": 3`, ""},
 		{"--format json drift", drift, "/shoal/drift?", `"Steps": 3`, ""},
-		{"--node h1 drift", drift, "/shoal/drift?node=h1", "3 steps", ""},
+		{"--node h1 drift", drift, "/shoal/drift?node=h1", "reconciliations: 3", ""},
 		{"--node=h1 --format=json drift --healed", `{}`, "/shoal/healed?node=h1", `"Last"`, ""},
-		{"--format json drift --format table", drift, "/shoal/drift?", "3 steps", ""},
+		{"--format json drift --format table", drift, "/shoal/drift?", "reconciliations: 3", ""},
 		{"--format json network ls", networks, "/networks", `"Name":"app"`, ""},
-		{"--node h1 network ls", "", "", "", "netctl network ls takes no --node"},
-		{"network ls --node h1", "", "", "", "netctl network ls takes no --node"},
-		{"tree --format json", "", "", "", "netctl tree takes no --format"},
-		{"--node h1 tunnels rotate", "", "", "", "netctl tunnels rotate takes no --node"},
-		{"drift --host unix:///x", "", "", "", "--host stands before the command: netctl --host ... drift"},
-		{"drift -H unix:///x", "", "", "", "--host stands before the command: netctl --host ... drift"},
+		{"--node h1 network ls", "", "", "", "netctl network ls does not support --node"},
+		{"network ls --node h1", "", "", "", "netctl network ls does not support --node"},
+		{"tree --format json", "", "", "", "netctl tree does not support --format"},
+		{"--node h1 tunnels rotate", "", "", "", "netctl tunnels rotate does not support --node"},
+		{"drift --host unix:///x", "", "", "", "put --host before the command: netctl --host ... drift"},
+		{"drift -H unix:///x", "", "", "", "put --host before the command: netctl --host ... drift"},
 		{"drift --bogus", "", "", "", "unknown flag: --bogus"},
 		{"--format json nosuch", "", "", "", `unknown command "nosuch"`},
 		{"drfit", "", "", "", `unknown command "drfit" (did you mean drift?)`},
 		{"service scael web=2", "", "", "", `netctl service: unknown command "scael" (did you mean scale?)`},
 		{"user craete", "", "", "", `(did you mean create?)`},
 		{"snapshot svae", "", "", "", `(did you mean save?)`},
-		{"restart web", "", "", "", `unknown command "restart"; there is netctl container restart`},
+		{"restart web", "", "", "", `unknown command "restart"; use netctl container restart`},
 	} {
 		d := &daemon{status: http.StatusOK, answer: row.answer}
 		out, err := d.netctl(t, strings.Fields(row.args)...)

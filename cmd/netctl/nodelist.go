@@ -8,23 +8,27 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// withMessages has the command "node ls" print what the nodes report of themselves below its table, such as ports that
-// their firewall closes. It also adds the command "node drain".
-func withMessages(docker command.Cli, cmd *cobra.Command) *cobra.Command {
-	cmd.AddCommand(drainCommand(docker))
-	for _, sub := range cmd.Commands() {
-		if sub.Name() != "ls" {
-			continue
+// extendNode makes "node ls" print the nodes' status messages below its table, such as ports that their firewall
+// blocks. It also adds the command "node drain".
+func extendNode(docker command.Cli, node *cobra.Command) {
+	node.AddCommand(drainCommand(docker))
+	ls := subcommand(node, "ls")
+	ls.Long = `List nodes in the swarm.
+
+Problems that nodes report, such as a port that a firewall blocks, are printed
+to standard error below the table. --quiet and --format omit these messages.`
+	ls.Example = `  # List all nodes and the problems that they report
+  netctl node ls
+
+  # List only the managers
+  netctl node ls --filter role=manager`
+	list := ls.RunE
+	ls.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := list(cmd, args); err != nil || cmd.Flags().Changed("quiet") || cmd.Flags().Changed("format") {
+			return err
 		}
-		list := sub.RunE
-		sub.RunE = func(cmd *cobra.Command, args []string) error {
-			if err := list(cmd, args); err != nil || cmd.Flags().Changed("quiet") || cmd.Flags().Changed("format") {
-				return err
-			}
-			return printMessages(cmd, docker)
-		}
+		return printMessages(cmd, docker)
 	}
-	return cmd
 }
 
 func printMessages(cmd *cobra.Command, docker command.Cli) error {

@@ -23,17 +23,26 @@ const snapshotTimeout = 10 * time.Minute
 func snapshotCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot COMMAND",
-		Short: "Save the swarm's state to a file, and bring it back",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Short: "Back up and restore the cluster state",
+		Long: `Back up and restore the cluster state.
+
+A snapshot contains the services, networks, secrets, configs, nodes and keys of
+the cluster. It does not contain the data in volumes.`,
+		Example: `  netctl snapshot save /var/backups/swarm.gz
+  netctl snapshot restore /var/backups/swarm.gz`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(&cobra.Command{
-		Use: "save FILE", Short: "Write services, networks, nodes and keys of the running swarm to FILE",
-		Args: cobra.ExactArgs(1),
-		Long: "Write services, networks, nodes and keys of the running swarm to FILE, on a manager. FILE is replaced " +
-			"in one step.\n" +
-			"Who has it can sign certificates of the swarm: keep it as safe as a private key.",
-		RunE: func(cmd *cobra.Command, args []string) error { return saveSnapshot(cmd.Context(), docker, args[0]) },
+		Use:   "save FILE",
+		Short: "Save the cluster state to a file",
+		Long: `Save the cluster state to a file. Run this command on a manager.
+
+The cluster keeps running, and FILE is replaced atomically. The file contains
+the key of the cluster's certificate authority: protect it like a private key.`,
+		Example: `  netctl snapshot save /var/backups/swarm.gz`,
+		Args:    cobra.ExactArgs(1),
+		RunE:    func(cmd *cobra.Command, args []string) error { return saveSnapshot(cmd.Context(), docker, args[0]) },
 	}, restoreCommand(docker))
 	return cmd
 }
@@ -42,10 +51,21 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 	query := url.Values{}
 	var advertise, listen, dataPath string
 	cmd := &cobra.Command{
-		Use: "restore [OPTIONS] FILE", Short: "Bring back what FILE holds", Args: cobra.ExactArgs(1),
-		Long: "On a manager: bring back the services and networks of FILE as they were declared; " +
-			"what is newer stays.\n" +
-			"On a node outside any swarm: bring back the whole swarm, with this node as its only manager.",
+		Use:   "restore [OPTIONS] FILE",
+		Short: "Restore the cluster state from a file",
+		Long: `Restore the cluster state from a file.
+
+On a manager, the command restores the services, networks, secrets and configs
+in FILE. Objects that were created after the snapshot are kept.
+
+On a node that is not part of a cluster, the command restores the whole cluster,
+with this node as its only manager. The address options apply only in this case.`,
+		Example: `  # Restore removed or changed services in a running cluster
+  netctl snapshot restore /var/backups/swarm.gz
+
+  # Recover a lost cluster on a new machine
+  netctl snapshot restore --advertise-addr 192.0.2.1 swarm.gz`,
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for name, value := range map[string]string{
 				"advertise": advertise, "listen": listen, "data-path": dataPath} {
@@ -57,10 +77,9 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&advertise, "advertise-addr", "",
-		"address or interface at which other nodes reach this one, where the node is in no swarm")
-	f.StringVar(&listen, "listen-addr", "", "address to listen at, likewise")
-	f.StringVar(&dataPath, "data-path-addr", "", "address for the traffic of tasks, likewise")
+	f.StringVar(&advertise, "advertise-addr", "", "Address or interface that other nodes use to reach this node")
+	f.StringVar(&listen, "listen-addr", "", "Address to listen on for cluster management traffic")
+	f.StringVar(&dataPath, "data-path-addr", "", "Address to use for overlay network traffic")
 	return cmd
 }
 
@@ -81,9 +100,10 @@ func saveSnapshot(ctx context.Context, docker command.Cli, path string) error {
 		err = durable.WritePlain(path, content, 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("the state was not saved to %s: %w", path, err)
+		return fmt.Errorf("save the snapshot to %s: %w", path, err)
 	}
-	_, err = fmt.Fprintf(docker.Out(), "saved to %s, %d bytes; it holds the swarm's keys\n", path, len(content))
+	_, err = fmt.Fprintf(docker.Out(), "saved %s (%d bytes); keep it private: it contains the cluster's keys\n",
+		path, len(content))
 	return err
 }
 
@@ -110,14 +130,14 @@ func restoreSnapshot(ctx context.Context, docker command.Cli, path string, query
 	for _, line := range []struct {
 		what  string
 		names []string
-	}{{"created", merged.Created}, {"changed back", merged.Changed},
-		{"newer than the backup, left as they are", merged.Newer}} {
+	}{{"created", merged.Created}, {"reverted", merged.Changed},
+		{"kept (newer than the snapshot)", merged.Newer}} {
 		if len(line.names) > 0 {
 			if _, err := fmt.Fprintf(docker.Out(), "%s: %s\n", line.what, strings.Join(line.names, ", ")); err != nil {
 				return err
 			}
 		}
 	}
-	_, err = fmt.Fprintf(docker.Out(), "restored; %d services were as in the backup\n", merged.Same)
+	_, err = fmt.Fprintf(docker.Out(), "snapshot restored; %d services were unchanged\n", merged.Same)
 	return err
 }

@@ -15,26 +15,34 @@ import (
 	"shoal/cmd/netctl/stackfile"
 )
 
-// withComposeFiles makes deploy and config of the command stack read the Compose specification.
-func withComposeFiles(docker command.Cli, stack *cobra.Command) *cobra.Command {
-	deploy, _, _ := stack.Find([]string{"deploy"}) // docker/cli has both
-	config, _, _ := stack.Find([]string{"config"})
-	extendDeploy(docker, deploy)
-	extendConfig(docker, config)
-	return stack
+// extendStack makes the commands "stack deploy" and "stack config" read the Compose specification.
+func extendStack(docker command.Cli, stack *cobra.Command) {
+	extendDeploy(docker, subcommand(stack, "deploy"))
+	extendConfig(docker, subcommand(stack, "config"))
 }
 
 // sourceOf adds the flags that say how files are read.
 func sourceOf(cmd *cobra.Command) *stackfile.Source {
 	from := &stackfile.Source{}
-	cmd.Flags().StringSliceVar(&from.Profiles, "profile", nil, "Include the services of this profile")
-	cmd.Flags().StringArrayVar(&from.EnvFiles, "env-file", nil, "Read variables from this file in place of .env")
+	cmd.Flags().StringSliceVar(&from.Profiles, "profile", nil, "Enable the services of a Compose profile")
+	cmd.Flags().StringArrayVar(&from.EnvFiles, "env-file", nil, "Read variables from this file instead of .env")
 	return from
 }
 
 func extendDeploy(docker command.Cli, deploy *cobra.Command) {
 	from, flags, usual := sourceOf(deploy), deploy.Flags(), deploy.RunE
-	dryRun := flags.Bool("dry-run", false, "Print what would change, line by line, and change nothing")
+	dryRun := flags.Bool("dry-run", false, "Show the changes without applying them")
+	deploy.Long = `Deploy a new stack or update an existing stack.
+
+Unlike docker stack deploy, this command reads the current Compose
+specification, including profiles, include, extends and .env files. A manager
+validates the whole deployment before anything changes.`
+	deploy.Example = `  # Preview the changes, then deploy and wait for the services to converge
+  netctl stack deploy --dry-run -c compose.yaml shop
+  netctl stack deploy --detach=false -c compose.yaml shop
+
+  # Deploy with a profile and another variables file
+  netctl stack deploy --profile debug --env-file test.env -c compose.yaml shop`
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
 		o := stackoptions.Deploy{Namespace: args[0]}
 		var errs [6]error
@@ -90,7 +98,16 @@ func printPlan(docker command.Cli, plan stackfile.Plan) {
 func extendConfig(docker command.Cli, config *cobra.Command) {
 	from, flags := sourceOf(config), config.Flags()
 	config.Use, config.Args = "config [OPTIONS] [STACK]", cli.RequiresMaxArgs(1)
-	config.Short = "Print the Compose file of a running stack, or with -c files as they are merged for a deployment"
+	config.Short = "Print a running stack or merged Compose files as YAML"
+	config.Long = `Print a running stack or merged Compose files as YAML.
+
+With STACK, the command generates a Compose file from the running stack. With
+--compose-file, it merges and interpolates the files as stack deploy would.`
+	config.Example = `  # Export a running stack
+  netctl stack config shop > shop.yaml
+
+  # Show the result of merging two files
+  netctl stack config -c compose.yaml -c production.yaml`
 	config.RunE = func(cmd *cobra.Command, args []string) error {
 		names, err := flags.GetStringSlice("compose-file")
 		asWritten, err2 := flags.GetBool("skip-interpolation")
@@ -105,9 +122,9 @@ func extendConfig(docker command.Cli, config *cobra.Command) {
 		case len(names) > 0:
 			file, notes, err = stackfile.Merge(cmd.Context(), *from, !asWritten)
 		case len(args) == 0:
-			return errors.New("name a running stack, or a Compose file with -c")
+			return errors.New("specify the name of a running stack, or a Compose file with -c")
 		case len(from.Profiles)+len(from.EnvFiles) > 0 || asWritten:
-			return errors.New("--profile, --env-file and --skip-interpolation are for files: name one with -c")
+			return errors.New("--profile, --env-file and --skip-interpolation require a Compose file (-c)")
 		default:
 			file, notes, err = stackfile.Write(cmd.Context(), docker.Client(), args[0])
 		}

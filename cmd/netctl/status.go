@@ -22,11 +22,18 @@ func statusCommand(docker command.Cli) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "status [OPTIONS]",
-		Short: "Whether all is well in the swarm, and if not, why",
-		Long: `Whether all is well in the swarm, and if not, why.
+		Short: "Check the health of the cluster and explain any problems",
+		Long: `Check the health of the cluster and explain any problems. Run this command on a
+manager.
 
-An error needs somebody, and makes the exit status 1. A notice passes by
-itself, has passed, or follows from another problem.`,
+Each problem is an error or a notice. An error requires action, and sets the
+exit code to 1. A notice is temporary, is already resolved, or is caused by
+another problem.`,
+		Example: `  # List the current problems with their causes and suggested fixes
+  netctl status
+
+  # Print the problems as JSON for a monitoring script
+  netctl status --format json`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var all overview.Overview
@@ -43,13 +50,13 @@ itself, has passed, or follows from another problem.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&format, "format", "table", `"table" or "json"`)
+	cmd.Flags().StringVar(&format, "format", "table", formatHelp)
 	return cmd
 }
 
 func printStatus(w io.Writer, o overview.Overview) {
 	if len(o.Problems) == 0 {
-		fmt.Fprintln(w, "all is well")
+		fmt.Fprintln(w, "no problems found")
 	}
 	for _, p := range o.Problems {
 		title := string(p.Severity) + ": " + p.Title

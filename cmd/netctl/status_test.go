@@ -16,7 +16,7 @@ func TestStatus(t *testing.T) {
 		args, answer, prints string
 		fails                bool
 	}{
-		{"status", `{"Full":true}`, "all is well\n", false},
+		{"status", `{"Full":true}`, "no problems found\n", false},
 		{"status", notice, "notice: h2 is busy\n", false},
 		{"status", broken, "error: web fails\n  a [2J error: b\n  Mend it.\n", true},
 		{"--format json status", `{"Full":true,"Tasks":[{"ID":"t"}]}`, "{}\n", false},

@@ -45,14 +45,24 @@ func top(docker command.Cli) *cobra.Command {
 	var o topOptions
 	cmd := &cobra.Command{
 		Use:   "top [OPTIONS]",
-		Short: "Connections and bytes of each service, live",
-		Long: `Connections and bytes of each service, live.
+		Short: "Show live connection and traffic rates for each service",
+		Long: `Show live connection and traffic rates for each service.
 
-Counted are the clients on the node, and those who enter the cluster by it.`,
+A node counts the connections from its own tasks, and from external clients
+that enter the cluster through it. Use --cluster to add up all nodes. IN is
+traffic to the service, and OUT is traffic from the service.`,
+		Example: `  # Watch the traffic of the whole cluster
+  netctl top --cluster
+
+  # Show which services connect to each other
+  netctl top --cluster --clients
+
+  # Print one sample for each backend task
+  netctl top --backends --count 1`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.interval < time.Second {
-				return fmt.Errorf("--interval %s: at least 1s", o.interval)
+				return fmt.Errorf("invalid --interval %s: the minimum is 1s", o.interval)
 			}
 			counted := cmd.Flags().Changed("count")
 			if o.clients {
@@ -64,12 +74,12 @@ Counted are the clients on the node, and those who enter the cluster by it.`,
 		},
 	}
 	o.flags(cmd)
-	cmd.Flags().BoolVar(&o.backends, "backends", false, "one line for each backend")
-	cmd.Flags().BoolVar(&o.clients, "clients", false, "one line for each service that talks to another")
+	cmd.Flags().BoolVar(&o.backends, "backends", false, "Show one row for each backend task")
+	cmd.Flags().BoolVar(&o.clients, "clients", false, "Show one row for each pair of client and service")
 	cmd.MarkFlagsMutuallyExclusive("backends", "clients")
-	cmd.Flags().BoolVar(&o.cluster, "cluster", false, "all nodes together")
-	cmd.Flags().DurationVar(&o.interval, "interval", 2*time.Second, "between two looks")
-	cmd.Flags().IntVar(&o.count, "count", 0, "end after so many screens (default: none on a terminal, else 1)")
+	cmd.Flags().BoolVar(&o.cluster, "cluster", false, "Show the totals of all nodes")
+	cmd.Flags().DurationVar(&o.interval, "interval", 2*time.Second, "Refresh interval")
+	cmd.Flags().IntVar(&o.count, "count", 0, "Exit after this many samples (default: unlimited on a terminal, else 1)")
 	return cmd
 }
 
@@ -182,8 +192,8 @@ func talksBetween(before, now netview.Talks) talksSample {
 }
 
 func printTalks(w io.Writer, s talksSample) {
-	fmt.Fprintf(w, "at %s, over %.1f s\n", s.At.Format("15:04:05"), s.Seconds)
-	row(w, "CLIENT", "SERVICE", "VIA", "OPEN", "NEW/S", "IN/S", "OUT/S", "TOTAL FAILED", "TRACE")
+	fmt.Fprintf(w, "at %s, sampled over %.1f s\n", s.At.Format("15:04:05"), s.Seconds)
+	row(w, "CLIENT", "SERVICE", "VIA", "OPEN", "NEW/S", "IN/S", "OUT/S", "TOTAL FAILED", "TRACE ARGUMENTS")
 	for _, t := range s.Talks {
 		trace := t.TraceFrom + " " + t.TraceTo
 		if t.TraceProtocol != "" && t.TraceProtocol != "tcp" {
@@ -207,7 +217,7 @@ func printTop(backends bool) func(io.Writer, sample) {
 		if s.Node == "" {
 			of = "all nodes"
 		}
-		fmt.Fprintf(w, "%s at %s, over %.1f s\n", of, s.At.Format("15:04:05"), s.Seconds)
+		fmt.Fprintf(w, "%s at %s, sampled over %.1f s\n", of, s.At.Format("15:04:05"), s.Seconds)
 		head := []any{"SERVICE", "VIA"}
 		if backends {
 			head = append(head, "TASK", "BACKEND")
@@ -225,7 +235,7 @@ func printTop(backends bool) func(io.Writer, sample) {
 					bytes(float64(u.Total.BytesOut)))...)
 		}
 		if s.Cut {
-			fmt.Fprintln(w, "note: there are more flows than are counted")
+			fmt.Fprintln(w, "note: the totals are too low, because there are too many connections to count")
 		}
 		noteLines(w, s.Notes)
 	}

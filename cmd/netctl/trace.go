@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -24,19 +25,31 @@ func traceCommand(docker command.Cli) *cobra.Command {
 	var live bool
 	cmd := &cobra.Command{
 		Use:   "trace [OPTIONS] FROM TO[:PORT]",
-		Short: "Where a packet goes and why",
+		Short: "Trace the path of a packet through the cluster",
+		Long: `Trace the path of a packet through the cluster, and show the rule or table entry
+that applies at each hop. No packet is sent unless you use --live.
 
+FROM is a task on any node (a name such as web.3, or a prefix of a task ID or
+container ID), a node name, "host" for this node, "outside" for any external
+client, or an external IP address.
+
+TO is an IP address, or a name that FROM can resolve. Without a port, the
+command traces a ping.
+
+The exit code is 0 if every possible path delivers the packet. With --live, it
+is 0 if the packet followed an expected path and received a reply. The exit
+code is 1 if the packet is not delivered or if FROM or TO is unknown, 2 if the
+trace could not run, and 125 for invalid options.`,
+		Example: `  # Check whether a task can reach the database
+  netctl trace web.1 db:5432
+
+  # Trace a connection from an external client to a published port
+  netctl trace outside node2:8080
+
+  # Send a real packet and compare its path with the expected path
+  netctl trace --live web.1 db:5432`,
 		ValidArgsFunction: names(docker, serviceNames),
-		Long: `Where a packet goes and why.
-
-FROM is a task of any node (web.3, or the beginning of its id or its container's),
-a node's name, "host" for this node itself, "outside", or an address outside. TO is
-an address, or a name as FROM would ask for it. Without a port it is a ping.
-
-Exit codes: 0 if the packet is delivered by every way it may take, or with --live
-if the one that was sent was, as planned; 1 if not, or if FROM or TO is unknown; 2
-if there is no answer; 125 for wrong options.`,
-		Args: cli.ExactArgs(2),
+		Args:              cli.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q := url.Values{"from": {args[0]}, "to": {args[1]}, "protocol": {protocol}, "entry": {entry}}
 			if live {
@@ -47,17 +60,16 @@ if there is no answer; 125 for wrong options.`,
 		},
 	}
 	o.flags(cmd)
-	cmd.Flags().
-		StringVar(&protocol, "protocol", "",
-			`"tcp", "udp", "sctp" or "ping" (default "tcp" with a port, "ping" without)`)
-	cmd.Flags().
-		StringVar(&entry, "entry", "", "the node that a client outside reaches (default the one that has the address)")
-	cmd.Flags().BoolVar(&live, "live", false, "send one real packet and compare; it reaches the service")
+	f := cmd.Flags()
+	f.StringVar(&protocol, "protocol", "",
+		`Protocol: "tcp", "udp", "sctp" or "ping" (default: "tcp" with a port, else "ping")`)
+	f.StringVar(&entry, "entry", "", "Node that an external client connects to (default: the node with the address TO)")
+	f.BoolVar(&live, "live", false, "Send one real packet to the destination and compare it with the expected path")
 	return cmd
 }
 
 func printTrace(w io.Writer, r netview.Route) {
-	fmt.Fprintf(w, "%s from %s to %s, seen from node %s\n", r.Protocol, r.From, r.To, r.Node)
+	fmt.Fprintf(w, "%s from %s to %s, traced on node %s\n", r.Protocol, r.From, r.To, r.Node)
 	if r.Name != "" {
 		fmt.Fprintln(w, r.Name)
 	}
@@ -77,9 +89,9 @@ func printPaths(w io.Writer, r netview.Route) {
 			continue // the packet took another one
 		}
 		if len(r.Paths) > 1 {
-			fmt.Fprintf(w, "way %d of %d\n", i+1, len(r.Paths))
+			fmt.Fprintf(w, "path %d of %d\n", i+1, len(r.Paths))
 		}
-		row(w, "", "WHERE", "TABLE", "ENTRY", "WHAT HAPPENS")
+		row(w, "  HOP", "LOCATION", "TABLE", "RULE", "RESULT")
 		for n, h := range p.Hops {
 			row(w, fmt.Sprintf("  %d", n+1), h.Where, h.Table, h.Rule, h.Result)
 		}
@@ -90,15 +102,15 @@ func printPaths(w io.Writer, r netview.Route) {
 // printLive prints the observations of the real packet.
 func printLive(w io.Writer, r netview.Route) {
 	l := r.Live
-	row(w, "seen", "WHERE", "LINK", "PACKET", "BY THE NODE'S CLOCK")
+	row(w, "CAPTURE", "LOCATION", "INTERFACE", "PACKET", "TIME ON NODE")
 	first := map[string]time.Time{}
 	for n, at := range l.Sightings {
 		if first[at.Node].IsZero() {
 			first[at.Node] = at.At
 		}
-		link := "in by " + at.Link
+		link := "in " + at.Link
 		if at.Out {
-			link = "out by " + at.Link
+			link = "out " + at.Link
 		}
 		packet := at.Src.String() + " > " + at.Dst.String()
 		if r.Protocol == "ping" {
@@ -113,20 +125,23 @@ func printLive(w io.Writer, r netview.Route) {
 	for _, note := range l.Notes {
 		fmt.Fprintln(w, "note:", note)
 	}
-	fmt.Fprintf(w, "the sender learnt: %s\n", l.Outcome)
+	fmt.Fprintf(w, "result at the sender: %s\n", l.Outcome)
 	switch {
 	case l.Differs != "":
-		fmt.Fprintln(w, "NOT AS PLANNED:", l.Differs)
+		fmt.Fprintln(w, "NOT AS EXPECTED:", l.Differs)
 	case len(r.Paths) > 1:
-		fmt.Fprintf(w, "as planned, by way %d of %d\n", l.PathNumber, len(r.Paths))
+		fmt.Fprintf(w, "as expected (path %d of %d)\n", l.PathNumber, len(r.Paths))
 	default:
-		fmt.Fprintln(w, "as planned")
+		fmt.Fprintln(w, "as expected")
 	}
 }
 
+// verdictTexts spells out the verdicts whose JSON values are not self-explanatory.
+var verdictTexts = map[trace.Verdict]string{trace.LeftCluster: "left the cluster", trace.NoName: "name not resolved"}
+
 // verdict returns the last line of a path.
 func verdict(r netview.Route, p trace.Path) string {
-	text := string(p.Verdict)
+	text := cmp.Or(verdictTexts[p.Verdict], string(p.Verdict))
 	if p.At != "" {
 		text += " at " + p.At
 	}

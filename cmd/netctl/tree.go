@@ -24,7 +24,17 @@ import (
 // treeCommand returns the command that shows services with everything that belongs to them.
 func treeCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
-		Use: "tree [SERVICE...]", Short: "Services with their tasks, ports, networks, and why tasks ended",
+		Use:   "tree [SERVICE...]",
+		Short: "Show services with their tasks, ports and networks",
+		Long: `Show services with their tasks, ports, networks, secrets and configs as a tree.
+
+Each task is followed by the tasks that it replaced, with their exit codes and
+errors. Run this command on a manager.`,
+		Example: `  # Show all services
+  netctl tree
+
+  # Find out why the tasks of one service were restarted
+  netctl tree web`,
 		ValidArgsFunction: names(docker, serviceNames),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			s, err := readSwarm(cmd.Context(), docker, names)
@@ -139,7 +149,7 @@ func (s *swarmState) print(w io.Writer, service swarm.Service) {
 		}
 		row(w, branch+service.Spec.Name+"."+name, s.nodes[tasks[0].NodeID], s.stateOf(tasks[0]), addressesOf(tasks[0]))
 		for _, earlier := range tasks[1:] {
-			row(w, below+"before", s.nodes[earlier.NodeID], s.stateOf(earlier))
+			row(w, below+"previous", s.nodes[earlier.NodeID], s.stateOf(earlier))
 		}
 	}
 }
@@ -151,9 +161,9 @@ func countOf(service swarm.Service) string {
 		st = &swarm.ServiceStatus{}
 	}
 	if service.Spec.Mode.ReplicatedJob != nil || service.Spec.Mode.GlobalJob != nil {
-		return fmt.Sprintf("%d complete, %d run", st.CompletedTasks, st.RunningTasks)
+		return fmt.Sprintf("%d complete, %d running", st.CompletedTasks, st.RunningTasks)
 	}
-	return fmt.Sprintf("%d of %d run", st.RunningTasks, st.DesiredTasks)
+	return fmt.Sprintf("%d of %d running", st.RunningTasks, st.DesiredTasks)
 }
 
 // updateOf says how the last update went, "" without one.

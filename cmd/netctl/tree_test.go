@@ -48,7 +48,7 @@ func TestTree(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"web", "shop:2", "1 of 2 run", "rollback completed about a minute ago: why", "ports", "8080 → 80/tcp",
+		"web", "shop:2", "1 of 2 running", "rollback completed about a minute ago: why", "ports", "8080 → 80/tcp",
 		"app 10.0.1.2", "key", "├─ web.2", "running 2 minutes ago", "10.0.1.3",
 		"failed about an hour ago, exit code 3: task: non-zero exit (3)", "└─ web.10", "no suitable node",
 	} {
@@ -56,7 +56,7 @@ func TestTree(t *testing.T) {
 			t.Fatalf("no %q in\n%s", want, out.String())
 		}
 	}
-	if strings.Index(out.String(), "web.2") > strings.Index(out.String(), "before") ||
+	if strings.Index(out.String(), "web.2") > strings.Index(out.String(), "previous") ||
 		strings.Contains(out.String(), "sha256") {
 		t.Errorf("in the wrong order, or with a digest:\n%s", out.String())
 	}
@@ -66,7 +66,7 @@ func TestTree(t *testing.T) {
 func TestCountOfJob(t *testing.T) {
 	job := swarm.Service{ServiceStatus: &swarm.ServiceStatus{DesiredTasks: 1, CompletedTasks: 3}}
 	job.Spec.Mode.ReplicatedJob = &swarm.ReplicatedJob{}
-	if got := countOf(job); got != "3 complete, 0 run" {
+	if got := countOf(job); got != "3 complete, 0 running" {
 		t.Error(got)
 	}
 }

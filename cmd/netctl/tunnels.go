@@ -16,16 +16,36 @@ import (
 
 // tunnels shows how the node encrypts networks, and can start a key rotation.
 func tunnels(docker command.Cli) *cobra.Command {
-	cmd := show(docker, "tunnels", "How this node encrypts networks: keys, peers, and which were heard", printTunnels)
+	cmd := show(docker, printTunnels, &cobra.Command{
+		Use:   "tunnels [OPTIONS]",
+		Short: "Show the WireGuard tunnels of encrypted networks",
+		Long: `Show a node's WireGuard devices, keys and peers for encrypted networks.
+
+Each generation of keys is called an epoch, and has its own device. NEEDED means
+that both nodes run tasks on an encrypted network. RESPONDING means that the
+peer has replied recently. IN USE means that traffic to the peer uses this
+device.`,
+		Example: `  # Show the tunnels of this node
+  netctl tunnels`,
+	})
 	cmd.AddCommand(&cobra.Command{
-		Use: "rotate", Short: "Have every node make new keys for encrypted networks now", Args: cli.NoArgs,
+		Use:   "rotate",
+		Short: "Rotate the WireGuard keys on all nodes",
+		Long: `Rotate the WireGuard keys of encrypted networks on all nodes.
+
+The old keys remain valid until every node uses the new keys. Run this command
+on a manager. A new rotation cannot start until the previous one has finished.`,
+		Example: `  # Start a rotation, and check its progress
+  netctl tunnels rotate
+  netctl tunnels`,
+		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var begun struct{ Epoch uint64 }
 			if err := call(cmd.Context(), docker, http.MethodPost, "rotate", url.Values{}, &begun); err != nil {
 				return err
 			}
 			fmt.Fprintf(docker.Out(),
-				"epoch %d has begun; older keys stay valid until every node sends under the new ones\n",
+				"started key epoch %d; the old keys remain valid until every node uses the new keys\n",
 				begun.Epoch)
 			return nil
 		},
@@ -38,16 +58,16 @@ func printTunnels(w io.Writer, t netview.Tunnels) {
 	case t.Missing != "":
 		fmt.Fprintf(w, "this node cannot encrypt networks: %s\n", t.Missing)
 	case t.OldestEpoch == t.Epoch:
-		fmt.Fprintf(w, "keys of epoch %d\n", t.Epoch)
+		fmt.Fprintf(w, "key epoch: %d\n", t.Epoch)
 	default:
-		fmt.Fprintf(w, "keys of epochs %d and %d, this node sends under %d\n", t.OldestEpoch, t.Epoch, t.SendingEpoch)
+		fmt.Fprintf(w, "key epochs: %d and %d (this node sends with %d)\n", t.OldestEpoch, t.Epoch, t.SendingEpoch)
 	}
 	if len(t.Waiting) > 0 {
-		fmt.Fprintf(w, "still to send under epoch %d: %s\n", t.Epoch, strings.Join(t.Waiting, ", "))
+		fmt.Fprintf(w, "nodes not yet using epoch %d: %s\n", t.Epoch, strings.Join(t.Waiting, ", "))
 	}
-	row(w, "DEVICE", "PORT", "MTU", "NODE", "ADDRESS", "ENDPOINT", "NEEDED", "ANSWERS", "IN USE", "PUBLIC KEY")
+	row(w, "DEVICE", "PORT", "MTU", "NODE", "ADDRESS", "ENDPOINT", "NEEDED", "RESPONDING", "IN USE", "PUBLIC KEY")
 	for _, d := range t.Devices {
-		row(w, d.Name, d.Port, d.MTU, "(this one)", "", "", "", "", "", d.Public)
+		row(w, d.Name, d.Port, d.MTU, "(this node)", "", "", "", "", "", d.Public)
 		for _, p := range d.Peers {
 			row(w, d.Name, "", "", p.Node, p.Addr, p.Endpoint, p.Partner, p.Live, p.Sends, p.Public)
 		}

@@ -31,8 +31,21 @@ func uiCommand(docker command.Cli) *cobra.Command {
 	var o pageOptions
 	cmd := &cobra.Command{
 		Use:   "ui [OPTIONS]",
-		Short: "See the cluster in a browser",
-		Args:  cli.NoArgs,
+		Short: "Open the web UI",
+		Long: `Serve the web UI on localhost and open it in a browser.
+
+The web UI connects to a manager with your permissions, and runs until you
+press Ctrl-C. It is read-only unless you use --write.
+
+To share the web UI with a team, run it behind an authenticating reverse proxy.
+This requires --listen, --origin, --tls-cert, --tls-key, --tls-client-ca,
+--user-header and --tokens.`,
+		Example: `  # Open a read-only web UI on a manager
+  netctl ui
+
+  # Manage a remote cluster from your own computer
+  netctl -H ssh://root@192.0.2.1/run/shoal/shoal.sock ui --write`,
+		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			logrus.SetFormatter(plainWarnings{})
 			transport, portGiven := keptTransport(docker), cmd.Flags().Changed("port")
@@ -41,22 +54,23 @@ func uiCommand(docker command.Cli) *cobra.Command {
 			case o.team == ui.TeamOptions{}:
 				return o.servePersonal(cmd.Context(), docker, transport, portGiven)
 			case portGiven:
-				return errors.New("--port is for one person's page: with --listen, write the port there")
+				return errors.New("--port cannot be combined with --listen: put the port in the --listen address")
 			}
 			return o.serveTeam(cmd.Context(), docker, transport)
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&o.write, "write", false, "Let the page change services and nodes, deploy stacks and open shells")
-	flags.BoolVar(&o.noBrowser, "no-browser", false, "Print the address, and open no browser")
-	flags.IntVar(&o.port, "port", defaultPagePort, "Port on loopback; a free one with 0, or if the default is taken")
-	flags.StringVar(&o.team.Listen, "listen", "", "Serve a team's proxy at this address, by mutual TLS")
-	flags.StringVar(&o.team.Origin, "origin", "", "With --listen: where browsers find the page, as https://HOST")
-	flags.StringVar(&o.team.Cert, "tls-cert", "", "With --listen: the page's certificate")
-	flags.StringVar(&o.team.Key, "tls-key", "", "With --listen: the page's key")
-	flags.StringVar(&o.team.ClientCA, "tls-client-ca", "", "With --listen: the proxy's certificate, or its authority")
-	flags.StringVar(&o.team.UserHeader, "user-header", "", "With --listen: the proxy's header with a person's name")
-	flags.StringVar(&o.team.Tokens, "tokens", "", "With --listen: the directory with a file NAME.token for each person")
+	flags.BoolVar(&o.write, "write", false, "Allow changes to services, nodes and stacks, and shells in tasks")
+	flags.BoolVar(&o.noBrowser, "no-browser", false, "Print the URL without opening a browser")
+	flags.IntVar(&o.port, "port", defaultPagePort,
+		"Port on localhost; a free port is used for 0, or if the default is in use")
+	flags.StringVar(&o.team.Listen, "listen", "", "Address to listen on for a reverse proxy, with mutual TLS")
+	flags.StringVar(&o.team.Origin, "origin", "", "Public URL of the web UI, as https://HOST (with --listen)")
+	flags.StringVar(&o.team.Cert, "tls-cert", "", "TLS certificate file of the web UI (with --listen)")
+	flags.StringVar(&o.team.Key, "tls-key", "", "TLS key file of the web UI (with --listen)")
+	flags.StringVar(&o.team.ClientCA, "tls-client-ca", "", "Client certificate or CA of the proxy (with --listen)")
+	flags.StringVar(&o.team.UserHeader, "user-header", "", "HTTP header that contains the user name (with --listen)")
+	flags.StringVar(&o.team.Tokens, "tokens", "", "Directory with a NAME.token file for each user (with --listen)")
 	return cmd
 }
 
@@ -65,7 +79,7 @@ func (o pageOptions) serveTeam(ctx context.Context, docker command.Cli, transpor
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(docker.Out(), "Serving %s to the proxy at %s\n", o.team.Origin, gate.Listener.Addr())
+	fmt.Fprintf(docker.Out(), "Listening on %s for the proxy of %s\n", gate.Listener.Addr(), o.team.Origin)
 	return ui.New(gate, transport, o.write).Serve(ctx, docker.Err(), gate.Listener)
 }
 
@@ -79,14 +93,14 @@ func (o pageOptions) servePersonal(ctx context.Context, docker command.Cli, tran
 		gate, err = ui.ListenPersonal(0)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: choose another --port, or 0 for a free one", err)
+		return fmt.Errorf("%w: choose another --port, or use 0 for any free port", err)
 	}
 	defer gate.Close()
 	fmt.Fprintln(docker.Out(), gate.NewAddress())
-	fmt.Fprintln(docker.Err(), "The address works once: Enter prints a new one, Ctrl-C ends the page.\n"+
-		"If a browser cannot find the host, write 127.0.0.1 in its place.")
+	fmt.Fprintln(docker.Err(), "This URL works only once. Press Enter for a new URL, or Ctrl-C to stop.\n"+
+		"If the browser cannot resolve the host name, replace it with 127.0.0.1.")
 	if !o.write {
-		fmt.Fprintln(docker.Err(), "The page is read-only: --write allows changes.")
+		fmt.Fprintln(docker.Err(), "The web UI is read-only. Use --write to allow changes.")
 	}
 	if !o.noBrowser && hasScreen() {
 		go openBrowser(gate, docker.Err())
@@ -112,6 +126,6 @@ func openBrowser(gate *ui.Personal, problems io.Writer) {
 		err = browser.OpenFile(file)
 	}
 	if err != nil {
-		fmt.Fprintf(problems, "No browser could be started (%v): open the address yourself.\n", err)
+		fmt.Fprintf(problems, "Failed to start a browser (%v). Open the URL manually.\n", err)
 	}
 }

@@ -22,8 +22,19 @@ func usageCommand(docker command.Cli) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "usage [OPTIONS] [SERVICE]",
-		Short: "What nodes and tasks use now, or a service's last hour",
-		Args:  cli.RequiresMaxArgs(1),
+		Short: "Show the resource usage of nodes, tasks or a service",
+		Long: `Show the current CPU, memory and disk usage of all nodes, and the CPU and memory
+usage of their tasks. NETWORK REPAIRS counts the repairs in the last ten minutes
+(see netctl drift).
+
+With SERVICE, show the service's resource usage and traffic over the last hour,
+summed over all of its tasks.`,
+		Example: `  # Show the current usage of all nodes and tasks
+  netctl usage
+
+  # Show the last hour of the service web
+  netctl usage web`,
+		Args: cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			switch {
 			case len(args) == 0 && o.node == "":
@@ -31,9 +42,9 @@ func usageCommand(docker command.Cli) *cobra.Command {
 			case len(args) == 0:
 				_, err = fetch(cmd, docker, "usage", url.Values{}, o, printSamples)
 			case o.node != "":
-				err = errors.New("a service's last hour is the sum over all nodes: leave out --node")
+				err = errors.New("--node cannot be combined with a service: service usage covers all nodes")
 			case input.Trim(args[0]) == "":
-				err = errors.New("the name of the service is empty")
+				err = errors.New("the service name is empty")
 			default:
 				_, err = fetch(cmd, docker, "usage/"+url.PathEscape(input.Trim(args[0])), url.Values{}, o, printHistory)
 			}
@@ -41,14 +52,14 @@ func usageCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	o.flags(cmd)
-	cmd.Flags().Lookup("node").Usage = "only this node, by name or id (default all)"
+	cmd.Flags().Lookup("node").Usage = "Name or ID of the node to show (default: all nodes)"
 	return cmd
 }
 
 func printSamples(w io.Writer, s netview.Samples) {
 	hostnames := map[string]string{}
 	slices.SortFunc(s.Nodes, func(a, b netview.NodeSample) int { return cmp.Compare(a.Hostname, b.Hostname) })
-	row(w, "NODE", "CPU", "MEMORY", "DISK", "REPAIRS")
+	row(w, "NODE", "CPU", "MEMORY", "DISK", "NETWORK REPAIRS")
 	for _, n := range s.Nodes {
 		hostnames[n.NodeID] = n.Hostname
 		row(w, n.Hostname, percent(n.CPUPercent), percent(n.MemoryPercent), percent(n.DiskPercent), n.Repairs)
@@ -66,14 +77,14 @@ func printSamples(w io.Writer, s netview.Samples) {
 }
 
 func printHistory(w io.Writer, h netview.History) {
-	row(w, "TIME", "TASKS", "CPUS", "MEMORY", "OPEN", "ACCEPTED/S", "IN/S", "OUT/S")
+	row(w, "TIME", "TASKS", "CPUS", "MEMORY", "CONNECTIONS", "ACCEPTED/S", "IN/S", "OUT/S")
 	for _, p := range h.Points {
 		row(w, p.At.Local().Format(time.TimeOnly), p.Tasks, processors(p.NanoCPUs), bytes(float64(p.MemoryBytes)),
 			p.Connections, fmt.Sprintf("%.1f", p.AcceptedPerSecond), bytes(p.BytesInPerSecond),
 			bytes(p.BytesOutPerSecond))
 	}
 	if len(h.Points) == 0 {
-		fmt.Fprintf(w, "note: no task has been measured in the last hour; nodes do that every %s\n", usage.Step)
+		fmt.Fprintf(w, "note: no samples in the last hour; running tasks are sampled every %s\n", usage.Step)
 	}
 	noteLines(w, h.Notes)
 }

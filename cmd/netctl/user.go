@@ -30,23 +30,39 @@ import (
 // userCommand manages who may use the swarm from other machines.
 func userCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "user COMMAND", Short: "Let people read the swarm, or deploy their own stacks", Args: cobra.NoArgs,
+		Use:   "user COMMAND",
+		Short: "Manage users and their roles",
+		Long: `Manage the users who can access the cluster from other machines.
+
+Each user has one role. A reader can view the whole cluster. A deployer can view
+and change only their own stacks. An admin has full access. A proxy can only
+forward the tokens of other users.`,
+		Example: `  netctl user create --role deployer --stack shop anna
+  netctl user ls`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(createUserCommand(docker),
-		showUsers(docker, "ls", "List the users", "users", func(w io.Writer, users []api.User) {
-			printUserHeader(w)
-			for _, u := range users {
-				printUser(w, u.Spec)
-			}
+		showUsers(docker, "users", printUsers, &cobra.Command{
+			Use:     "ls [OPTIONS]",
+			Short:   "List users",
+			Long:    "List users with their roles, stacks, authentication methods and expiry dates.",
+			Example: "  netctl user ls",
 		}),
-		showUsers(docker, "whoami", "Show who the swarm takes you for", "whoami", func(w io.Writer, u api.UserSpec) {
+		showUsers(docker, "whoami", func(w io.Writer, u api.UserSpec) {
 			printUserHeader(w)
 			printUser(w, u)
+		}, &cobra.Command{
+			Use:     "whoami [OPTIONS]",
+			Short:   "Show the current user",
+			Long:    "Show the user and role that the cluster associates with your credentials.",
+			Example: "  netctl user whoami",
 		}),
 		&cobra.Command{
 			Use: "rm NAME [NAME...]", Aliases: []string{"remove"}, Args: cobra.MinimumNArgs(1),
-			Short: "Remove users, and close their connections; their stacks stay",
+			Short:   "Remove one or more users",
+			Long:    "Remove one or more users and close their connections. Their stacks keep running.",
+			Example: "  netctl user rm anna bob",
 			RunE: func(cmd *cobra.Command, names []string) (err error) {
 				for _, name := range names {
 					err = errors.Join(err, removeUser(cmd.Context(), docker, name))
@@ -66,20 +82,26 @@ func removeUser(ctx context.Context, docker command.Cli, name string) error {
 	return err
 }
 
-func showUsers[T any](docker command.Cli, name, short, path string, table func(io.Writer, T)) *cobra.Command {
+// showUsers makes cmd fetch the view at path, and print it as a table or as JSON.
+func showUsers[T any](docker command.Cli, path string, table func(io.Writer, T), cmd *cobra.Command) *cobra.Command {
 	var o options
-	cmd := &cobra.Command{
-		Use: name + " [OPTIONS]", Short: short, Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fetch(cmd, docker, path, nil, o, table)
-			return err
-		},
+	cmd.Args = cobra.NoArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		_, err := fetch(cmd, docker, path, nil, o, table)
+		return err
 	}
-	cmd.Flags().StringVar(&o.format, "format", "table", `"table" or "json"`)
+	cmd.Flags().StringVar(&o.format, "format", "table", formatHelp)
 	return cmd
 }
 
-func printUserHeader(w io.Writer) { row(w, "NAME", "ROLE", "STACKS", "NETWORKS", "PROOF", "EXPIRES") }
+func printUsers(w io.Writer, users []api.User) {
+	printUserHeader(w)
+	for _, u := range users {
+		printUser(w, u.Spec)
+	}
+}
+
+func printUserHeader(w io.Writer) { row(w, "NAME", "ROLE", "STACKS", "NETWORKS", "AUTH", "EXPIRES") }
 
 func printUser(w io.Writer, u api.UserSpec) {
 	proof, expires := "certificate", u.Expires.UTC().Format(time.RFC3339)
@@ -103,10 +125,24 @@ type newUser struct {
 func createUserCommand(docker command.Cli) *cobra.Command {
 	u := newUser{expiry: longDuration(365 * day)}
 	cmd := &cobra.Command{
-		Use: "create [OPTIONS] NAME", Short: "Create a user, with the files that the docker CLI needs",
+		Use:   "create [OPTIONS] NAME",
+		Short: "Create a user with a client certificate or a token",
+		Long: `Create a user with a client certificate or a token.
+
+By default, the command writes ca.pem, cert.pem and key.pem to a new directory.
+The user sets DOCKER_CERT_PATH to this directory for netctl or the docker CLI.
+
+The private key or token is generated locally. The cluster does not store it,
+and cannot show it again.`,
+		Example: `  # Create a read-only user, with the certificate in the directory bob
+  netctl user create bob
+
+  # Allow a user to deploy the stack shop for 30 days
+  netctl user create --role deployer --stack shop --expiry 30d anna
+
+  # Create a token for a shared web UI
+  netctl user create --token --role admin carol > carol.token`,
 		Args: cobra.ExactArgs(1),
-		Long: "Create a user, and write ca.pem, cert.pem and key.pem into a new directory, for DOCKER_CERT_PATH.\n" +
-			"Key and token are made here: the swarm never has them, and cannot show them again.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			u.spec.Name, u.spec.Expires = args[0], time.Now().Add(time.Duration(u.expiry)).Truncate(time.Second)
 			input.Fields(&u.spec)
@@ -117,12 +153,12 @@ func createUserCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar((*string)(&u.spec.Role), "role", string(api.RoleReader), "reader, deployer, admin or proxy")
-	f.StringSliceVar(&u.spec.Stacks, "stack", nil, "a stack that the deployer owns")
-	f.StringSliceVar(&u.spec.Networks, "network", nil, "a network outside these stacks that their services may be on")
-	f.Var(&u.expiry, "expiry", "how long the user is accepted, such as 30d or 12h")
-	f.StringVarP(&u.dir, "output", "o", "", "the directory to make for the user's files (default NAME)")
-	f.BoolVar(&u.token, "token", false, "print a token for a proxy to send, in place of a certificate")
+	f.StringVar((*string)(&u.spec.Role), "role", string(api.RoleReader), "Role: reader, deployer, admin or proxy")
+	f.StringSliceVar(&u.spec.Stacks, "stack", nil, "Stack that the deployer owns (repeatable)")
+	f.StringSliceVar(&u.spec.Networks, "network", nil, "External network that the deployer can use (repeatable)")
+	f.Var(&u.expiry, "expiry", "Time until the user expires, such as 30d or 12h")
+	f.StringVarP(&u.dir, "output", "o", "", "Directory to create for the certificate files (default: NAME)")
+	f.BoolVar(&u.token, "token", false, "Print a token for use through a proxy instead of creating a certificate")
 	cmd.MarkFlagsMutuallyExclusive("token", "output")
 	return cmd
 }
@@ -152,9 +188,9 @@ func (u *newUser) createWithCertificate(ctx context.Context, docker command.Cli)
 	}
 	dir := cmp.Or(input.Trim(u.dir), u.spec.Name)
 	if err := os.Mkdir(dir, 0o700); errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s exists already: name a new directory for the user's files with --output", dir)
+		return fmt.Errorf("%s already exists: use --output to choose a new directory for the certificate", dir)
 	} else if err != nil {
-		return fmt.Errorf("directory for the user's files: %w", err)
+		return fmt.Errorf("create the certificate directory: %w", err)
 	}
 	save := func(name string, content []byte) error {
 		return durable.WritePlain(filepath.Join(dir, name), content, 0o600)
@@ -167,9 +203,10 @@ func (u *newUser) createWithCertificate(ctx context.Context, docker command.Cli)
 		return errors.Join(err, os.RemoveAll(dir))
 	}
 	if err := save("ca.pem", []byte(created.Authority)); err != nil {
-		return fmt.Errorf("user %s was created without ca.pem; remove it and try again: %w", u.spec.Name, err)
+		return fmt.Errorf("failed to save ca.pem; remove the user %s and create it again: %w", u.spec.Name, err)
 	}
-	_, err = fmt.Fprintf(docker.Out(), "Give the directory %s to %s, and keep no copy of key.pem. In it:\n\n"+
+	_, err = fmt.Fprintf(docker.Out(), "Give the directory %s to %s, and delete your copy of key.pem.\n"+
+		"To connect, run this command in that directory:\n\n"+
 		"    export DOCKER_HOST=tcp://%s DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=\"$PWD\"\n",
 		dir, u.spec.Name, reachedAt(created.Addrs))
 	return err

@@ -23,32 +23,84 @@ import (
 // networkCommands returns Shoal's own commands, which show the state of the node's network.
 func networkCommands(docker command.Cli) []*cobra.Command {
 	return []*cobra.Command{
-		show(docker, "endpoints", "Endpoints that this node knows, by network", printEndpoints),
-		show(docker, "lb", "What this node's kernel balances: virtual IPs and published ports", printBalancer),
-		show(docker, "dns", "Names that tasks of this node can ask for", printNames),
-		show(docker, "overlay", "Overlay networks of this node and their forwarding entries", printOverlay),
-		tunnels(docker),
-		show(docker, "gossip", "Members of the gossip and how well tables agree", printGossip),
-		dataPath(docker),
-		drift(docker),
-		top(docker), usageCommand(docker),
-		traceCommand(docker), treeCommand(docker),
+		endpointsCommand(docker), balancerCommand(docker), dnsCommand(docker), overlayCommand(docker),
+		tunnels(docker), gossipCommand(docker), dataPath(docker), drift(docker),
+		top(docker), usageCommand(docker), traceCommand(docker), treeCommand(docker),
 	}
 }
 
-// show returns a command that fetches one view and prints it as a table or as JSON.
-func show[T any](docker command.Cli, name, short string, table func(io.Writer, T)) *cobra.Command {
+func endpointsCommand(docker command.Cli) *cobra.Command {
+	return show(docker, printEndpoints, &cobra.Command{
+		Use:   "endpoints [OPTIONS]",
+		Short: "List the network endpoints that a node knows",
+		Long: `List the network endpoints that a node knows, by network.
+
+An endpoint is the attachment of a task to a network. Its state is "starting",
+"ready" or "draining". VTEP is the address of the VXLAN tunnel endpoint on the
+task's node. VERSION increases with each change, and is the same on all nodes
+that are up to date.`,
+		Example: `  # Compare this node's endpoints with those of another node
+  netctl endpoints
+  netctl endpoints --node node2`,
+	})
+}
+
+func balancerCommand(docker command.Cli) *cobra.Command {
+	return show(docker, printBalancer, &cobra.Command{
+		Use:   "lb [OPTIONS]",
+		Short: "Show a node's load balancer tables",
+		Long: `Show the virtual IPs and published ports that a node load-balances, with their
+backends. The tables are read from the kernel.
+
+A draining backend keeps its open connections and receives no new connections.`,
+		Example: `  # Show the backends of every service on this node
+  netctl lb
+
+  # Print another node's tables as JSON
+  netctl lb --node node2 --format json`,
+	})
+}
+
+func dnsCommand(docker command.Cli) *cobra.Command {
+	return show(docker, printNames, &cobra.Command{
+		Use:   "dns [OPTIONS]",
+		Short: "List the DNS names that a node's tasks can resolve",
+		Long: `List the DNS names that a node's tasks can resolve, with their addresses.
+
+A task resolves only the names on the networks that it is attached to.`,
+		Example: `  # Find the DNS records of the service web
+  netctl dns | grep web`,
+	})
+}
+
+func overlayCommand(docker command.Cli) *cobra.Command {
+	return show(docker, printOverlay, &cobra.Command{
+		Use:   "overlay [OPTIONS]",
+		Short: "List a node's overlay networks and forwarding entries",
+		Long: `List a node's overlay networks and their VXLAN forwarding entries.
+
+The row of each network is followed by one row for each endpoint on another
+node. The network "probe (self-test)" carries only the connectivity tests that
+netctl datapath shows.`,
+		Example: `  # List the overlay networks of the node node2
+  netctl overlay --node node2`,
+	})
+}
+
+// show makes cmd fetch the view with the command's name, and print it as a table or as JSON.
+func show[T any](docker command.Cli, table func(io.Writer, T), cmd *cobra.Command) *cobra.Command {
 	var o options
-	cmd := &cobra.Command{
-		Use: name + " [OPTIONS]", Short: short, Args: cli.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fetch(cmd, docker, name, url.Values{}, o, table)
-			return err
-		},
+	cmd.Args = cli.NoArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		_, err := fetch(cmd, docker, cmd.Name(), url.Values{}, o, table)
+		return err
 	}
 	o.flags(cmd)
 	return cmd
 }
+
+// formatHelp is the help of the flag --format.
+const formatHelp = `Output format: "table" or "json"`
 
 // options holds the flags that all views have.
 type options struct{ format, node string }
@@ -56,8 +108,8 @@ type options struct{ format, node string }
 func (o *options) flags(cmd *cobra.Command) { o.addTo(cmd.Flags()) }
 
 func (o *options) addTo(flags *pflag.FlagSet) {
-	flags.StringVar(&o.format, "format", "table", `"table" or "json"`)
-	flags.StringVar(&o.node, "node", "", "the node to ask, by name or id (default the one whose socket it is)")
+	flags.StringVar(&o.format, "format", "table", formatHelp)
+	flags.StringVar(&o.node, "node", "", "Name or ID of the node to query (default: the node that netctl connects to)")
 }
 
 // fetch requests a view and prints it.
@@ -90,7 +142,7 @@ func write[T any](to io.Writer, format string, out T, table func(io.Writer, T)) 
 		table(w, out)
 		return w.Flush()
 	}
-	return fmt.Errorf("unknown format %q: choose table or json", format)
+	return fmt.Errorf("unknown format %q: use table or json", format)
 }
 
 func row(w io.Writer, cells ...any) {
@@ -110,19 +162,19 @@ func list[T any](items []T) string {
 }
 
 func printEndpoints(w io.Writer, endpoints []netview.Endpoint) {
-	row(w, "NETWORK", "TASK", "STATE", "ADDRESS", "MAC", "NODE", "VTEP", "SEQ")
+	row(w, "NETWORK", "TASK", "STATE", "ADDRESS", "MAC", "NODE", "VTEP", "VERSION")
 	for _, e := range endpoints {
 		if e.Down {
-			e.State += ", node silent"
+			e.State += ", node unreachable"
 		}
 		row(w, e.Network, e.Task, e.State, list(e.Addrs), e.MAC, e.Node, e.VTEP, fmt.Sprintf("%d.%d", e.Epoch, e.Seq))
 	}
 }
 
 func printBalancer(w io.Writer, b netview.Balancer) {
-	fmt.Fprintf(w, "balancer: %s (%s)\n", b.Driver, b.Why)
-	fmt.Fprintf(w, "clients of published ports: %s\n", b.Clients)
-	row(w, "IN", "SERVICE", "FRONT", "ALGORITHM", "BACKEND", "WEIGHT", "TASK")
+	fmt.Fprintf(w, "load balancer: %s (%s)\n", b.Driver, b.Why)
+	fmt.Fprintf(w, "client addresses on published ports: %s\n", b.Clients)
+	row(w, "NAMESPACE", "SERVICE", "FRONTEND", "ALGORITHM", "BACKEND", "WEIGHT", "TASK")
 	for _, n := range b.Namespaces {
 		if n.Driver != "" && n.Driver != b.Driver {
 			n.Owner += ", " + n.Driver
@@ -133,7 +185,7 @@ func printBalancer(w io.Writer, b netview.Balancer) {
 				front = s.Frontend.String()
 			}
 			if len(s.Backends) == 0 {
-				row(w, n.Owner, s.Name, front, policyOf(s), "none: refused", "", "")
+				row(w, n.Owner, s.Name, front, policyOf(s), "none (connections refused)", "", "")
 			}
 			for _, back := range s.Backends {
 				weight := fmt.Sprint(max(back.Weight, 1))
@@ -176,10 +228,10 @@ func printNames(w io.Writer, names []netview.Name) {
 }
 
 func printOverlay(w io.Writer, networks []netview.Overlay) {
-	row(w, "NETWORK", "VNI", "LOCAL", "MTU", "ENCRYPTED", "PEER", "ADDRESS", "MAC", "VTEP", "NODE")
+	row(w, "NETWORK", "VNI", "LOCAL VTEP", "MTU", "ENCRYPTED", "REMOTE TASK", "ADDRESS", "MAC", "VTEP", "NODE")
 	for _, n := range networks {
 		if n.Blocked != "" {
-			row(w, n.Name, "-", "-", "-", n.Encrypted, "not carried: "+n.Blocked)
+			row(w, n.Name, "-", "-", "-", n.Encrypted, "unavailable on this node: "+n.Blocked)
 			continue
 		}
 		if n.SelfTest() {

@@ -1,10 +1,11 @@
 //go:build linux
 
-// Package livetrace follows one real packet. It sends a packet with a unique mark in a place where the kernel would put
-// a random number, and reports on which links of which namespaces packets with that mark pass. It changes nothing in
-// the kernel: it only opens sockets, which are closed at the latest when the process ends.
+// Package livetrace sends one real packet and captures it on its path, for netctl trace --live. The packet carries a
+// unique mark in its TCP sequence number or its payload. Watch reports each interface and network namespace where a
+// packet with that mark appears.
 //
-// It has no notion of services and decides nothing. dataplane/trace computes where the packet should pass.
+// The package only opens sockets, and never changes the kernel's network configuration. It knows nothing about
+// services. Package trace computes the expected path.
 package livetrace
 
 import (
@@ -73,7 +74,7 @@ func filter(p lb.Protocol, mark uint32, vxlan uint16) ([]bpf.RawInstruction, err
 	}
 	raw, err := bpf.Assemble(append(append(program, four...), six...))
 	if err != nil {
-		return nil, fmt.Errorf("assemble the filter of a live trace: %w", err)
+		return nil, fmt.Errorf("assemble the packet capture filter: %w", err)
 	}
 	return raw, nil
 }

@@ -32,7 +32,7 @@ func Send(ctx context.Context, namespace string, p lb.Protocol, dst netip.AddrPo
 		case Ping:
 			out, err = ping(ctx, dst.Addr(), mark)
 		default:
-			err = fmt.Errorf("no packet of %s is sent: choose tcp, udp or a ping", p)
+			err = fmt.Errorf("cannot send %s packets: use tcp, udp or ping", p)
 		}
 		return err
 	})
@@ -90,7 +90,7 @@ func connect(ctx context.Context, dst netip.AddrPort, mark uint32) (Outcome, err
 		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR, repairOff),
 	)
 	if err != nil {
-		return "", fmt.Errorf("mark the connection: %w", err)
+		return "", fmt.Errorf("set the TCP sequence number: %w", err)
 	}
 	err = unix.Connect(fd, sockaddr(dst))
 	if errors.Is(err, unix.EINPROGRESS) {

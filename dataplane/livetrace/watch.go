@@ -106,7 +106,7 @@ func open(path string, program []bpf.RawInstruction) (*tap, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("watch packets in namespace %q: %w", path, err)
+		return nil, fmt.Errorf("capture packets in namespace %q: %w", path, err)
 	}
 	return s, nil
 }

@@ -22,26 +22,20 @@ func (w walk) dropRule() (rule, reason string) {
 	}
 	for _, i := range inner {
 		if i.Prefix.Contains(w.dst.Addr()) && w.in != i.Link {
-			return i.String(),
-				fmt.Sprintf(
-					"%s is an inner address of %s: only what comes by %s may be for it, and a published port is "+
-						"reached at the node's own addresses",
-					w.dst.Addr(),
-					w.at.where(),
-					i.Link,
-				)
+			return i.String(), fmt.Sprintf("%s is an internal address of %s and is reachable only through %s: "+
+				"connect to a published port on one of the node's own addresses", w.dst.Addr(), w.at.where(), i.Link)
 		}
 	}
 	m := t.AllowedVTEPs
 	if m == nil || w.proto != lb.UDP || w.dst.Port() != m.Port || !w.at.owns(w.dst.Addr()) {
 		return "", ""
 	}
-	rule = fmt.Sprintf("members of %d/udp", m.Port)
+	rule = fmt.Sprintf("allowed senders to %d/udp", m.Port)
 	switch {
 	case slices.Contains(t.ForwardedLinks, w.in):
-		return rule, fmt.Sprintf("%d/udp is the data path of %s, and no task may send to it", m.Port, w.at.where())
+		return rule, fmt.Sprintf("%d/udp is the VXLAN port of %s, and tasks cannot send to it", m.Port, w.at.where())
 	case !slices.Contains(m.Addrs, w.src):
-		return rule, fmt.Sprintf("%d/udp is the data path of %s, and only nodes of the cluster may send to it",
+		return rule, fmt.Sprintf("%d/udp is the VXLAN port of %s, and only cluster nodes can send to it",
 			m.Port, w.at.where())
 	}
 	return "", ""

@@ -36,7 +36,7 @@ func (t *tracer) filtered(w *walk, chains []ruleset.Chain, at ruleset.Hook, out 
 	}
 	if stop, unsure := ruleset.MayDrop(chains, at, p); unsure {
 		*w = w.addHop(stop.Chain.Table.String()+" "+stop.Chain.Name, stop.Rule.String(),
-			"may drop it: the rule looks at more than a trace knows")
+			"may be dropped: the trace cannot evaluate this rule")
 	}
 	return false
 }
@@ -74,7 +74,7 @@ func (t *tracer) dropped(w walk, chains []ruleset.Chain, at ruleset.Hook, p rule
 		verdict, result = Refused, "refused"
 	}
 	t.end(w.addHop(stop.Chain.Table.String()+" "+stop.Chain.Name, rule, result), verdict,
-		fmt.Sprintf("the firewall of %s drops it: %s", w.at.where(), stop))
+		fmt.Sprintf("blocked by the firewall of %s: %s", w.at.where(), stop))
 	return true
 }
 

@@ -30,7 +30,7 @@ func TestFilter(t *testing.T) {
 	}{
 		{"a published port by default", 0, chain(ruleset.Forward, true), outside,
 			[]string{"dropped n1 169.254.128.2:8080 from 10.77.0.9"},
-			[]string{"ip filter C: policy drop: dropped", "the firewall of n1 drops it: policy drop in chain C"}},
+			[]string{"ip filter C: policy drop: dropped", "blocked by the firewall of n1: policy drop in chain C"}},
 		{"a link that is named", 0, chain(ruleset.Forward, false,
 			rule(ruleset.Reject, ruleset.InLink, ruleset.Link("eth0"))), outside,
 			[]string{"refused n1 169.254.128.2:8080 from 10.77.0.9"}, []string{"iifname eth0 reject"}},
@@ -45,7 +45,7 @@ func TestFilter(t *testing.T) {
 			[]string{"dropped n1 169.254.128.2:8080 from 10.77.0.9"}, nil},
 		{"a rule that cannot be judged", 0, chain(ruleset.Forward, false,
 			ruleset.Rule{Action: ruleset.Drop, If: []ruleset.Condition{{Text: "-m recent …"}}}), outside, delivered,
-			[]string{"ip filter C: -m recent … drop: may drop it"}},
+			[]string{"ip filter C: -m recent … drop: may be dropped"}},
 		{"the published port, as it arrives", 0, []ruleset.Chain{{Table: ruleset.Table{Name: "ip raw"}, Name: "C",
 			Hook: ruleset.Prerouting, Priority: -300,
 			Rules: []ruleset.Rule{rule(ruleset.Drop, ruleset.Dest, []byte{10, 77, 0, 1})}}}, outside,
@@ -64,7 +64,7 @@ func TestFilter(t *testing.T) {
 			[]string{"dropped n1 192.0.2.7:443 from 172.19.0.11"}, nil},
 		{"VXLAN between nodes", 1, chain(ruleset.Input, true), outside,
 			[]string{"delivered n1/web.1 10.0.0.11:80 from 10.77.0.9", "dropped n2 10.0.0.12:80 from 10.77.0.9"},
-			[]string{"the firewall of n2 drops it"}},
+			[]string{"blocked by the firewall of n2"}},
 	} {
 		w := world()
 		for i := range w.Networks {

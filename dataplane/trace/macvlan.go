@@ -21,13 +21,13 @@ func (t *tracer) forwardMacvlan(w walk, link Interface, route Route, next netip.
 				t.arrive(w)
 				return
 			case n.Path == "" && other.Name == link.Parent:
-				t.end(w.addHop(routes, route.String(), "next is "+next.String()), Dropped, fmt.Sprintf(
-					"a macvlan link never reaches its own parent, and %s of %s has %s: use a bridge network too",
+				t.end(w.addHop(routes, route.String(), "next hop "+next.String()), Dropped, fmt.Sprintf(
+					"a macvlan interface cannot reach its parent interface (%s on %s, %s): also use a bridge network",
 					link.Parent, n.Node, next))
 				return
 			}
 		}
 	}
-	t.end(w.addHop(routes, route.String(), "next is "+next.String()), LeftCluster,
-		"it is on the segment of "+link.Parent)
+	t.end(w.addHop(routes, route.String(), "next hop "+next.String()), LeftCluster,
+		"sent to the network segment of "+link.Parent)
 }

@@ -1,8 +1,8 @@
-// Package trace computes where a packet goes, and why. It follows the packet through the desired state, hop by hop,
-// as kernels with this state would forward it, and names the rule or entry that decided each step.
+// Package trace computes the path of a packet for netctl trace. It simulates forwarding hop by hop, and reports the
+// rule or table entry that applies at each hop.
 //
-// It reads a World, which is a plain description that the caller builds from the desired state. It never reads a
-// kernel, a socket or a clock.
+// Its only input is a World, which describes the namespaces, routes, load balancers and firewall rules of the nodes.
+// The package never reads the kernel, a socket or a clock, and sends no packets. Package livetrace sends real packets.
 package trace
 
 import (

@@ -24,7 +24,7 @@ func Trace(w World, p Packet) []Path {
 	from := t.namespace(p.Node, p.Namespace)
 	start := walk{src: p.Src, dst: p.Dst, proto: p.Protocol}
 	if from == nil {
-		t.end(start, Unknown, fmt.Sprintf("node %q has no namespace %q here", p.Node, p.Namespace))
+		t.end(start, Unknown, fmt.Sprintf("node %q has no known namespace %q", p.Node, p.Namespace))
 		return t.paths
 	}
 	start.at = from
@@ -103,7 +103,7 @@ func (t *tracer) send(w walk) {
 		link, route, ok := w.at.route(w.dst.Addr())
 		if !ok {
 			t.end(w.addHop(routes, "none", "to "+w.dst.Addr().String()), NoRoute,
-				fmt.Sprintf("%s has no route to %s: it is on no network with it", w.at.where(), w.dst.Addr()))
+				fmt.Sprintf("%s has no route to %s: they share no network", w.at.where(), w.dst.Addr()))
 			return
 		}
 		w.src = w.at.source(link, route, w.dst.Addr())
@@ -132,7 +132,7 @@ func (t *tracer) arrive(w walk) {
 		w.by, _ = w.at.externalLink(w.dst.Addr())
 	}
 	if len(w.hops) >= hopsMax {
-		t.end(w, Dropped, "the desired state leads in a circle")
+		t.end(w, Dropped, "the desired state contains a forwarding loop")
 		return
 	}
 	if rule, reason := w.dropRule(); reason != "" {
@@ -181,13 +181,13 @@ func (t *tracer) balance(w walk) {
 		t.forward(w)
 		return
 	}
-	rule := "front " + s.Frontend.String() + named(s.Name)
+	rule := "frontend " + s.Frontend.String() + named(s.Name)
 	table := cmp.Or(w.at.Tables.Frontend(s.Frontend, w.proto), w.at.Balancer)
 	eligible := s.Eligible()
 	if w.proto == Ping && w.at.Tables.Ping != "" && (len(eligible) > 0 || !w.at.Tables.PingNeedsBackend) {
-		w = w.addHop(w.at.Tables.Ping, rule, "answers pings itself")
+		w = w.addHop(w.at.Tables.Ping, rule, "replies to the ping")
 		w.dst = netip.AddrPortFrom(loopback(w.dst.Addr()), 0)
-		t.end(w, Delivered, "a ping reaches the front, and none of its tasks")
+		t.end(w, Delivered, "the load balancer replies to pings, which do not reach a task")
 		return
 	}
 	if len(eligible) == 0 {
@@ -203,7 +203,7 @@ func (t *tracer) balance(w walk) {
 		return
 	}
 	for i, b := range eligible {
-		next := w.addHop(table, rule, fmt.Sprintf("%s picks %s%s, %d of %d", algorithm(s), b, named(b.Task), i+1,
+		next := w.addHop(table, rule, fmt.Sprintf("%s selects %s%s, %d of %d", algorithm(s), b, named(b.Task), i+1,
 			len(eligible)))
 		port := w.dst.Port()
 		if b.Port != 0 {
@@ -271,8 +271,8 @@ func (t *tracer) forward(w walk) {
 		return
 	}
 	if link.Name != "" && link.Name == w.at.Firewall.ReplyOnlyLink {
-		t.end(w.addHop("ingress network", "only replies leave by "+link.Name, "dropped"), Dropped,
-			"tasks cannot connect over the ingress network: use a published port, or a network that both are on")
+		t.end(w.addHop("ingress network", "only replies can use "+link.Name, "dropped"), Dropped,
+			"tasks cannot connect over the ingress network: use a published port, or a shared overlay network")
 		return
 	}
 	if t.filtered(&w, w.at.Rules, ruleset.Forward, link.Name) {
@@ -284,7 +284,7 @@ func (t *tracer) forward(w walk) {
 		next = route.Via
 	}
 	if link.HasPeer {
-		t.crossLink(w.addHop(routes, route.String(), "to the other end"), link)
+		t.crossLink(w.addHop(routes, route.String(), "to the peer interface"), link)
 		return
 	}
 	if link.Parent != "" {
@@ -317,31 +317,31 @@ func (t *tracer) applyMasquerade(w walk, link Interface, route Route) walk {
 	why, table := "", natTable+" postrouting"
 	switch {
 	case w.masquerade:
-		why, table = "balanced here", cmp.Or(w.at.Tables.Masquerade, w.at.Balancer)
+		why, table = "load-balanced connection", cmp.Or(w.at.Tables.Masquerade, w.at.Balancer)
 	case w.loopback && !w.dst.Addr().IsLoopback():
 		why = "loopback source"
 	}
 	published := hostfirewall.Port{Protocol: w.proto, Number: w.entry.Port()}
 	if !w.balanced && w.at.Firewall.NeedsSNAT(w.src, published) {
-		why, table = "client in a subnet of the task", "inet "+hostfirewall.SNATTable+" postrouting"
+		why, table = "client is in the task's subnet", "inet "+hostfirewall.SNATTable+" postrouting"
 	}
 	for _, e := range w.at.Firewall.Masquerade {
 		if e.Source.Contains(w.src) && link.Name != e.Bridge {
-			why = "egress of " + e.Source.String()
+			why = "egress from " + e.Source.String()
 		}
 	}
 	own := w.at.source(link, route, w.dst.Addr())
 	keeps := w.balanced && !w.masquerade && !(w.src.IsValid() && w.at.owns(w.src))
 	w.masquerade, w.loopback, w.balanced = false, false, false
 	if keeps && why == "" {
-		source := "the client's source"
+		source := "the client's address"
 		if w.src.IsValid() {
 			source = "source " + w.src.String()
 		}
 		if node, direct := t.answersItself(w, link); direct {
-			return w.addHop("", source+" is kept", node+" answers the client itself (direct return)")
+			return w.addHop("", source+" is preserved", node+" replies to the client (direct return)")
 		}
-		return w.addHop("", source+" is kept", "the reply returns by "+w.at.Node)
+		return w.addHop("", source+" is preserved", "the reply returns through "+w.at.Node)
 	}
 	if why == "" || !own.IsValid() || own == w.src {
 		return w
@@ -360,10 +360,10 @@ func (t *tracer) deliver(w walk) {
 	}
 	switch {
 	case w.proto == Ping:
-		end("answers pings", Delivered, "")
+		end("replies to the ping", Delivered, "")
 		return
 	case w.at.StandsBy && w.proto == lb.TCP:
-		end("wakes the task, and waits until it listens", Delivered, "")
+		end("starts the standby task and waits until it listens", Delivered, "")
 		return
 	case w.at.Listens == nil || slices.ContainsFunc(w.at.Listens,
 		func(l Listen) bool { return l.takes(w.dst, w.proto) }):
@@ -373,23 +373,23 @@ func (t *tracer) deliver(w walk) {
 	port := fmt.Sprintf("%d/%s", w.dst.Port(), w.proto)
 	for _, l := range w.at.Listens {
 		if l.Protocol == w.proto && l.Port == w.dst.Port() {
-			end("nobody listens", Refused, fmt.Sprintf("in %s the process on %s listens at %s only, not at %s",
+			end("no listener", Refused, fmt.Sprintf("in %s, port %s is bound only to %s, not to %s",
 				w.at.where(), port, l.Addr, w.dst.Addr()))
 			return
 		}
 	}
-	reason := fmt.Sprintf("nothing listens on %s in %s", port, w.at.where())
+	reason := fmt.Sprintf("no process is listening on %s in %s", port, w.at.where())
 	if w.at.Path == "" && w.at.Name == "" {
 		reason += ", and no service publishes that port"
 	}
-	end("nobody listens", Refused, reason)
+	end("no listener", Refused, reason)
 }
 
 // crossLink follows a point-to-point link to another namespace of the node.
 func (t *tracer) crossLink(w walk, link Interface) {
 	far := t.namespace(w.at.Node, link.Peer)
 	if far == nil {
-		t.end(w, Unknown, fmt.Sprintf("the other end of %s is in no known namespace", link.Name))
+		t.end(w, Unknown, fmt.Sprintf("the peer of interface %s is in an unknown namespace", link.Name))
 		return
 	}
 	w.at, w.in = far, far.linkToPeer(w.at.Path)
@@ -419,7 +419,8 @@ func (t *tracer) forwardOutside(w walk, route Route, next netip.Addr) {
 			return
 		}
 	}
-	t.end(w.addHop(routes, route.String(), "next is "+next.String()), LeftCluster, "nothing known has "+next.String())
+	t.end(w.addHop(routes, route.String(), "next hop "+next.String()), LeftCluster,
+		next.String()+" is outside the cluster")
 }
 
 // forwardOverlay follows the network's bridge to a local endpoint, or the forwarding entry of a remote one.
@@ -440,7 +441,7 @@ func (t *tracer) forwardOverlay(w walk, link Interface, next netip.Addr) {
 	if at < 0 {
 		t.end(w.addHop(fmt.Sprintf("fdb vx%d", network.VNI), "network "+t.networkName(node, link.Network),
 			"no entry for "+next.String()), NoRoute,
-			fmt.Sprintf("node %s knows no endpoint %s in network %s", node, next, t.networkName(node, link.Network)))
+			fmt.Sprintf("node %s has no endpoint %s on network %s", node, next, t.networkName(node, link.Network)))
 		return
 	}
 	peer := network.Peers[at]
@@ -452,7 +453,7 @@ func (t *tracer) forwardOverlay(w walk, link Interface, next netip.Addr) {
 	}
 	far := t.endpoint(peer.VTEPNode, link.Network, next)
 	if far == nil {
-		t.end(w, Unknown, fmt.Sprintf("what node %s does with it is not known here", peer.VTEP))
+		t.end(w, Unknown, fmt.Sprintf("the rest of the path on node %s is unknown", peer.VTEP))
 		return
 	}
 	w.at, w.in = far, ""

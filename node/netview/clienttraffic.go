@@ -105,7 +105,8 @@ func (t *talkTotals) finish(now time.Time, spaces map[string]*flowOwners, entry 
 		talk.open, talk.failed, talk.inUse = 0, false, false
 	}
 	if t.cut {
-		out.Notes, t.cut = []string{fmt.Sprintf("node %s counts no more than %d talks", entry, talksMax)}, false
+		out.Notes = []string{fmt.Sprintf("node %s counts at most %d pairs of client and service", entry, talksMax)}
+		t.cut = false
 	}
 	return out
 }

@@ -20,12 +20,12 @@ func (s *Sources) observe(ctx context.Context) (observed, error) {
 	o := observed{addrs: map[string][]netip.Prefix{}, listens: map[string][]trace.Listen{}}
 	links, err := net.Interfaces()
 	if err != nil {
-		return o, fmt.Errorf("links of this node: %w", err)
+		return o, fmt.Errorf("list the network interfaces: %w", err)
 	}
 	for _, l := range links {
 		addrs, err := l.Addrs()
 		if err != nil {
-			return o, fmt.Errorf("addresses of %s: %w", l.Name, err)
+			return o, fmt.Errorf("list the addresses of %s: %w", l.Name, err)
 		}
 		for _, a := range addrs {
 			if p, err := netip.ParsePrefix(a.String()); err == nil &&

@@ -46,10 +46,10 @@ var watches = make(chan struct{}, watchesMax)
 func followable(o origin, q url.Values) error {
 	if o.outside {
 		return api.Errorf(api.Invalid,
-			"a packet can be sent from a task or a node, not from outside: name another node of the cluster as FROM")
+			"a live trace cannot start outside the cluster: use a task or another node as FROM")
 	}
 	if q.Get("protocol") == string(lb.SCTP) {
-		return api.Errorf(api.Invalid, "no packet of sctp can be sent: choose tcp, udp or ping")
+		return api.Errorf(api.Invalid, "a live trace does not support sctp: use tcp, udp or ping")
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func (s *Sources) follow(ctx context.Context, p trace.Packet, paths []trace.Path
 			if node == s.NodeID {
 				return nil, err
 			}
-			out.Notes = append(out.Notes, fmt.Sprintf("%s does not watch: %v", s.node(node), err))
+			out.Notes = append(out.Notes, fmt.Sprintf("cannot capture packets on %s: %v", s.node(node), err))
 			f.unwatched = append(f.unwatched, s.node(node))
 		}
 	}
@@ -129,7 +129,7 @@ func (f *watchers) start(ctx context.Context, s *Sources, node string, p lb.Prot
 		return err
 	}
 	if s.Peers == nil {
-		return api.Errorf(api.Unavailable, "this node cannot ask it")
+		return api.Errorf(api.Unavailable, "this node cannot query other nodes")
 	}
 	q := url.Values{"protocol": {string(p)}, "mark": {strconv.FormatUint(uint64(mark), 10)}, forwarded: {"1"}}
 	startCtx, started := context.WithCancel(ctx)
@@ -209,7 +209,7 @@ func (s *Sources) watch(ctx context.Context, p lb.Protocol, mark uint32, seen fu
 	select {
 	case watches <- struct{}{}:
 	default:
-		return nil, api.Errorf(api.Unavailable, "%d packets are being followed already", watchesMax)
+		return nil, api.Errorf(api.Unavailable, "%d live traces are already running: try again later", watchesMax)
 	}
 	desired := s.Syncer.Desired()
 	names, node := map[string]string{"": s.node(s.NodeID)}, s.node(s.NodeID)
@@ -253,11 +253,11 @@ func (s *Sources) Watch(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	mark, err := strconv.ParseUint(q.Get("mark"), 10, 32)
 	if err != nil {
-		return api.Errorf(api.Invalid, "mark %q is no number of 32 bits", q.Get("mark"))
+		return api.Errorf(api.Invalid, "invalid mark %q: use a 32-bit number", q.Get("mark"))
 	}
 	p := lb.Protocol(q.Get("protocol"))
 	if p != lb.TCP && p != lb.UDP && p != livetrace.Ping {
-		return api.Errorf(api.Invalid, "no packet of %q can be followed", p)
+		return api.Errorf(api.Invalid, "a live trace does not support the protocol %q", p)
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), watchMax)
 	defer cancel()
@@ -304,7 +304,7 @@ func mountWatch(rt *wire.Router, sources func() *Sources) {
 	rt.Handle(http.MethodGet, "/shoal/watch", func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		s := sources()
 		if s == nil {
-			return api.Errorf(api.Unavailable, "this node is in no cluster, so it has no network to show")
+			return errNoCluster
 		}
 		return s.Watch(w, r)
 	})

@@ -24,14 +24,14 @@ func (l *Live) compare(paths []trace.Path, blind []string) {
 	for i, p := range paths {
 		if node, _, _ := strings.Cut(p.At, "/"); slices.Contains(blind, node) {
 			l.PathNumber = i + 1
-			l.Differs = "what happened at " + node + " was not seen"
+			l.Differs = "the packet could not be captured on " + node
 			return
 		}
 	}
-	l.Differs = "it was seen nowhere"
+	l.Differs = "the packet was not seen on any interface"
 	if n := len(l.Sightings); n > 0 {
 		at := l.Sightings[n-1]
-		l.Differs = fmt.Sprintf("it was seen last at %s on %s, on its way to %s: none of the expected paths ends there",
+		l.Differs = fmt.Sprintf("the packet was last seen at %s on %s, addressed to %s: no expected path ends there",
 			at.Where, at.Link, at.Dst)
 	}
 }
@@ -65,13 +65,13 @@ func (l *Live) difference(p trace.Path, blind []string) string {
 		}
 		last = h.Where
 		if !slices.ContainsFunc(l.Sightings, func(at Sighting) bool { return at.Where == h.Where }) {
-			return fmt.Sprintf("the expected path passes %s, where it was not seen", h.Where)
+			return fmt.Sprintf("the packet was not seen at %s, which is on the expected path", h.Where)
 		}
 	}
 	for _, at := range l.Sightings {
 		if at.Where == p.At && at.Dst == p.Dst && p.Src.IsValid() && p.Verdict == trace.Delivered &&
 			at.Src.Addr() != p.Src {
-			return fmt.Sprintf("%s sees %s as the client, expected was %s", p.At, at.Src.Addr(), p.Src)
+			return fmt.Sprintf("%s sees the client address %s instead of %s", p.At, at.Src.Addr(), p.Src)
 		}
 	}
 	return verdictDiffers(p, l.Outcome)
@@ -84,7 +84,7 @@ func verdictDiffers(p trace.Path, outcome string) string {
 	case trace.Delivered: // a datagram without an answer differs too
 		expected = []livetrace.Outcome{livetrace.Connected, livetrace.Answered}
 		if outcome == string(livetrace.NoAnswer) {
-			return fmt.Sprintf("it arrived at %s, and nothing came back", p.At)
+			return fmt.Sprintf("the packet arrived at %s, but the sender received no reply", p.At)
 		}
 	case trace.Refused:
 		expected = []livetrace.Outcome{livetrace.Refused}
@@ -96,7 +96,7 @@ func verdictDiffers(p trace.Path, outcome string) string {
 	if slices.Contains(expected, livetrace.Outcome(outcome)) {
 		return ""
 	}
-	return fmt.Sprintf("expected was %q, but the sender learnt %q", p.Verdict, outcome)
+	return fmt.Sprintf("expected %q, but the result at the sender was %q", p.Verdict, outcome)
 }
 
 // meshName is the name of the namespace that balances published ports, in paths and sightings.

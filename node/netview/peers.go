@@ -55,7 +55,7 @@ func (s *Sources) nodeID(name string) (string, error) {
 	case 0:
 		return "", api.Errorf(api.NotFound, "no node %q in this cluster", name)
 	}
-	return "", api.Errorf(api.Invalid, "%d nodes are called %q: give one's id", len(found), name)
+	return "", api.Errorf(api.Invalid, "%d nodes are named %q: use the node ID", len(found), name)
 }
 
 // targetNode returns the id of the other node that must answer the query, "" if it is this one.
@@ -88,7 +88,7 @@ func forwardedQuery(q url.Values) url.Values {
 // relay forwards the request to another node and copies its answer.
 func (s *Sources) relay(w http.ResponseWriter, r *http.Request, node string) error {
 	if s.Peers == nil {
-		return api.Errorf(api.Unavailable, "this node cannot ask node %s", s.node(node))
+		return api.Errorf(api.Unavailable, "this node cannot query node %s", s.node(node))
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), 2*peerPatience)
 	defer cancel()
@@ -153,7 +153,7 @@ func ask[T any](
 	}
 	done.Wait()
 	for _, id := range nodes[min(len(nodes), peersAtOnce):] {
-		errs[id] = api.Errorf(api.Unavailable, "node %s was not asked: no more than %d nodes are", shortID(id),
+		errs[id] = api.Errorf(api.Unavailable, "node %s was skipped: a request queries at most %d nodes", shortID(id),
 			peersAtOnce)
 	}
 	return answers, errs
@@ -174,21 +174,21 @@ func gather[T any](ctx context.Context, s *Sources, path string, q url.Values) (
 	view := s.View()
 	for id := range s.Nodes {
 		if id != s.NodeID && view.Down(id) {
-			errs[id] = errors.New("it is down")
+			errs[id] = errors.New("the node is down")
 		}
 	}
 	for _, id := range mapKeys(errs)[:min(len(errs), silentMax)] {
 		why := errs[id].Error()
 		switch {
 		case api.KindOf(errs[id]) == api.NotFound: // the route
-			why = "its shoald is too old to tell"
+			why = "its version of shoald does not support this request"
 		case errors.As(errs[id], new(lateError)):
-			why = "no answer within " + gatherPatience.String()
+			why = "no response within " + gatherPatience.String()
 		}
-		notes = append(notes, "without "+s.node(id)+": "+why)
+		notes = append(notes, "no data from "+s.node(id)+": "+why)
 	}
 	if len(errs) > silentMax {
-		notes = append(notes, fmt.Sprintf("without %d more nodes", len(errs)-silentMax))
+		notes = append(notes, fmt.Sprintf("no data from %d more nodes", len(errs)-silentMax))
 	}
 	return out, notes
 }

@@ -1,6 +1,9 @@
-// Package netview shows the state of a node's network: endpoints, balancer tables, names, forwarding entries, gossip,
-// differences between desired state and kernel, the path of a packet, and what services use. It changes nothing.
-// netctl prints its answers.
+// Package netview serves the diagnostic API routes under /shoal/ that netctl and the web UI display: endpoints, load
+// balancer tables, DNS names, overlay networks, tunnels, gossip, drift, packet traces, traffic and resource usage. It
+// forwards a request for another node to that node, and merges the responses of all nodes for cluster-wide views.
+//
+// The package owns the JSON response types and the traffic counters (Meter). It never changes the cluster state or the
+// network configuration. It sends test packets only when a request asks for a live trace or a connectivity test.
 package netview
 
 import (

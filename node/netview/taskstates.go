@@ -71,9 +71,9 @@ func (s *Sources) serviceWithoutBackend(p trace.Path) *api.Service {
 func (s *Sources) explainNoBackend(ctx context.Context, svc *api.Service) string {
 	words := s.tasks(ctx, svc.ID)
 	if len(words) == 0 {
-		return fmt.Sprintf("service %s has no task that takes requests", svc.Spec.Name)
+		return fmt.Sprintf("service %s has no ready tasks", svc.Spec.Name)
 	}
-	return fmt.Sprintf("service %s has no task that takes requests: %s", svc.Spec.Name, strings.Join(words, "; "))
+	return fmt.Sprintf("service %s has no ready tasks: %s", svc.Spec.Name, strings.Join(words, "; "))
 }
 
 // tasks describes a service's tasks. A worker asks a manager.

@@ -26,7 +26,7 @@ func TestWhyNobody(t *testing.T) {
 	svc.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{Addr: netip.MustParsePrefix("10.0.1.2/24")}}
 	svc.Endpoint.Ports = []swarm.PortConfig{{PublishedPort: 8080, PublishMode: swarm.PortConfigPublishModeIngress}}
 	s.Services = map[string]*api.Service{"web": svc}
-	const want = "service web has no task that takes requests: web.1 on h2 is starting: takes no requests yet: waits " +
+	const want = "service web has no ready tasks: web.1 on h2 is starting: takes no requests yet: waits " +
 		"until 80/tcp accepts connections"
 	for dst, want := range map[string]string{"10.0.1.2:80": want, "169.254.128.2:8080": want, "10.0.1.9:80": ""} {
 		p := trace.Path{Verdict: trace.Refused, Dst: netip.MustParseAddrPort(dst),
@@ -36,7 +36,7 @@ func TestWhyNobody(t *testing.T) {
 		}
 	}
 	s.Manager = managerView(t)
-	if got := s.explainNoBackend(t.Context(), svc); got != "service web has no task that takes requests" {
+	if got := s.explainNoBackend(t.Context(), svc); got != "service web has no ready tasks" {
 		t.Error(got)
 	}
 }

@@ -72,10 +72,10 @@ func (s *Sources) traceElsewhere(ctx context.Context, o origin, q url.Values) (o
 	from := q.Get("from")
 	switch {
 	case q.Has(forwarded):
-		return out, api.Errorf(api.NotFound, "%s is not on this node any more but on %s: ask again", from,
+		return out, api.Errorf(api.NotFound, "%s has moved to node %s: try again", from,
 			s.node(o.node))
 	case s.Peers == nil:
-		return out, api.Errorf(api.Unavailable, "%s, and this node cannot ask it", s.whyOtherNode(o, from))
+		return out, api.Errorf(api.Unavailable, "%s, which this node cannot query", s.whyOtherNode(o, from))
 	}
 	q = forwardedQuery(q)
 	if !o.outside && o.name == "" {
@@ -100,11 +100,11 @@ func protocol(q url.Values) (lb.Protocol, string, error) {
 	case p == "":
 		return lb.TCP, string(lb.TCP), nil
 	case p == ping:
-		return "", "", api.Errorf(api.Invalid, "a ping goes to no port: leave out :%s", port)
+		return "", "", api.Errorf(api.Invalid, "a ping has no port: remove :%s", port)
 	case p != "tcp" && p != "udp" && p != "sctp":
-		return "", "", api.Errorf(api.Invalid, "protocol %q: choose tcp, udp, sctp or ping", p)
+		return "", "", api.Errorf(api.Invalid, "invalid protocol %q: use tcp, udp, sctp or ping", p)
 	case port == "":
-		return "", "", api.Errorf(api.Invalid, "%s goes to a port: say which, as in %s:80", p, q.Get("to"))
+		return "", "", api.Errorf(api.Invalid, "%s requires a port, such as %s:80", p, q.Get("to"))
 	default:
 		return lb.Protocol(p), p, nil
 	}
@@ -170,7 +170,7 @@ func (w *tracer) reached() []string {
 func (w *tracer) notes() (out []string) {
 	for _, id := range slices.Sorted(maps.Keys(w.failed)) {
 		out = append(out,
-			fmt.Sprintf("what %s does is taken from its endpoints, for it was not asked: %v", w.s.node(id),
+			fmt.Sprintf("the hops on %s are inferred from its endpoints, because the query failed: %v", w.s.node(id),
 				w.failed[id]))
 	}
 	return out
@@ -195,7 +195,7 @@ func (s *Sources) destination(from origin, to string) ([]netip.AddrPort, string,
 		id, err := s.nodeID(host)
 		if err != nil || !s.Nodes[id].DataPathAddr.IsValid() {
 			return nil, "", nil, api.Errorf(api.NotFound,
-				"%q is no node: names of services are for tasks; give an address or a node's name", host)
+				"no such node %q: only tasks can resolve service names, so use an IP address or a node name", host)
 		}
 		a := s.Nodes[id].DataPathAddr
 		return []netip.AddrPort{netip.AddrPortFrom(a, uint16(port))}, fmt.Sprintf("node %s is at %s", host, a), nil, nil
@@ -207,7 +207,7 @@ func (s *Sources) destination(from origin, to string) ([]netip.AddrPort, string,
 			{Where: at, Table: "names", Rule: host, Result: "no address"},
 		}}, nil
 	}
-	return sameFamily(addrs, uint16(port)), fmt.Sprintf("name %s gives %v", host, addrs), nil, nil
+	return sameFamily(addrs, uint16(port)), fmt.Sprintf("%s resolves to %v", host, addrs), nil, nil
 }
 
 // sameFamily returns the port at the addresses that are of the first one's family. Those of the other family lead to
@@ -237,9 +237,9 @@ func (s *Sources) lookup(from *plan.Local, name string) (addrs []netip.Addr, rea
 	case known && len(addrs) > 0:
 		return addrs, ""
 	case known:
-		return nil, fmt.Sprintf("%q has no address now: no task of it takes connections", name)
+		return nil, fmt.Sprintf("%q has no address, because it has no ready tasks", name)
 	}
-	on := "on no overlay network"
+	on := "not on any overlay network"
 	if len(names) > 0 {
 		on = "on " + strings.Join(names, ", ")
 	}
@@ -250,7 +250,7 @@ func (s *Sources) lookup(from *plan.Local, name string) (addrs []netip.Addr, rea
 				"%q is on network %s, but %s is %s", name, e.Network, plan.TaskName(from.Task), on)
 		}
 	}
-	return nil, fmt.Sprintf("%s is %s, and nothing there is called %q: its name server asks outside",
+	return nil, fmt.Sprintf("%s is %s, where the name %q is unknown: the query goes to an external DNS server",
 		plan.TaskName(from.Task), on, name)
 }
 
@@ -274,7 +274,7 @@ func (s *Sources) explain(ctx context.Context, from origin, paths []trace.Path) 
 	}
 	who := s.node(from.node)
 	if from.outside {
-		who = "a client outside"
+		who = "the external client"
 	}
 	if from.name != "" {
 		who = from.name
@@ -293,7 +293,7 @@ func (s *Sources) explain(ctx context.Context, from origin, paths []trace.Path) 
 			p.Reason = fmt.Sprintf("%s is %s on network %s, and %s is not on that network", p.Dst.Addr(), owner,
 				network, who)
 		case network == "" && p.Verdict == trace.NoRoute && onlyInternal(from.task):
-			p.Reason = who + " is only on internal networks, which have no way to the outside"
+			p.Reason = who + " is only on internal networks, which have no external connectivity"
 		}
 	}
 	return paths
@@ -316,7 +316,7 @@ func (s *Sources) ownerOf(a netip.Addr) (owner, network string) {
 	for _, svc := range s.Services {
 		for _, v := range svc.Endpoint.VirtualIPs {
 			if v.Addr.Addr() == a {
-				return "the virtual address of " + svc.Spec.Name, s.network(v.NetworkID)
+				return "the virtual IP of " + svc.Spec.Name, s.network(v.NetworkID)
 			}
 		}
 	}
@@ -326,7 +326,7 @@ func (s *Sources) ownerOf(a netip.Addr) (owner, network string) {
 		}
 		for _, c := range n.IPAMOptions.Configs {
 			if c.Subnet.Contains(a) {
-				return "an address that nobody has", n.Spec.Name
+				return "an unassigned address", n.Spec.Name
 			}
 		}
 	}

@@ -110,8 +110,8 @@ func TestOrigin(t *testing.T) {
 		{"n2", "x", "", "n2", ""},
 		{"db.1", "x", "", "n2", ""}, {"db.1.task2", "x", "", "n2", ""}, {"task2", "x", "", "n2", ""},
 		{"c0ff", "x", "", "n2", ""},
-		{"c0f", "x", "", "", "no task, container or node"},
-		{"db", "x", "", "", "db is a service: say which task of it sends: db.1 on host2"},
+		{"c0f", "x", "", "", "no such task, container or node"},
+		{"db", "x", "", "", "db is a service: specify one of its tasks: db.1 on host2"},
 		{"outside", "192.0.2.2:80", "", "n2", ""}, {"198.51.100.1", "host2:80", "", "n2", ""},
 		{"outside", "192.0.2.9", "", "n1", ""},
 		{"outside", "192.0.2.9", "host2", "n2", ""}, {"outside", "192.0.2.9", "host9", "", `no node "host9"`},
@@ -176,10 +176,10 @@ func TestTraceElsewhere(t *testing.T) {
 func TestNoPacketIsSent(t *testing.T) {
 	s, p := cluster(t)
 	for _, row := range []struct{ from, to, protocol, complaint string }{
-		{"outside", "192.0.2.1:80", "", "a packet can be sent from a task or a node, not from outside"},
-		{"outside", "192.0.2.2:80", "", "a packet can be sent from a task or a node, not from outside"},
-		{"198.51.100.1", "host2:80", "", "a packet can be sent from a task or a node, not from outside"},
-		{"db.1", "web:80", "sctp", "no packet of sctp can be sent"},
+		{"outside", "192.0.2.1:80", "", "a live trace cannot start outside the cluster"},
+		{"outside", "192.0.2.2:80", "", "a live trace cannot start outside the cluster"},
+		{"198.51.100.1", "host2:80", "", "a live trace cannot start outside the cluster"},
+		{"db.1", "web:80", "sctp", "a live trace does not support sctp"},
 	} {
 		_, err := s.Trace(t.Context(),
 			url.Values{"from": {row.from}, "to": {row.to}, "protocol": {row.protocol}, "live": {"1"}})
@@ -195,8 +195,8 @@ func TestWhither(t *testing.T) {
 	s, _ := cluster(t)
 	s.Peers = nil
 	for from, want := range map[string]string{
-		"db.1": "db.1 is on node host2, and", "outside": "outside enters by node host2, and",
-		"198.51.100.1": "198.51.100.1 enters by node host2, and", "host2": "host2 is another node, and",
+		"db.1": "db.1 is on node host2, which", "outside": "outside enters through node host2, which",
+		"198.51.100.1": "198.51.100.1 enters through node host2, which", "host2": "host2 is another node, which",
 	} {
 		_, err := s.Trace(t.Context(), url.Values{"from": {from}, "to": {"192.0.2.2:80"}})
 		if err == nil || !strings.HasPrefix(err.Error(), want) {
@@ -223,7 +223,7 @@ func TestTraceAsksTheNodesOnTheWay(t *testing.T) {
 	w.parts, _ = ask[nodeState](t.Context(), p, []string{"n2"}, "/shoal/part", nil)
 	paths := w.toEach(o)
 	if len(paths) != 2 || paths[0].Verdict != trace.Refused || paths[1].Dst != w.to[1] ||
-		!strings.Contains(paths[0].Reason, "nothing listens on 80/tcp in host2") {
+		!strings.Contains(paths[0].Reason, "no process is listening on 80/tcp in host2") {
 		t.Errorf("%+v", paths)
 	}
 }
@@ -240,8 +240,8 @@ func TestSameFamily(t *testing.T) {
 func TestProtocol(t *testing.T) {
 	for _, row := range []struct{ protocol, to, want, complaint string }{
 		{"", "web:80", "tcp", ""}, {"", "web", "ping", ""}, {"udp", "web:53", "udp", ""}, {"ping", "web", "ping", ""},
-		{"ping", "web:80", "", "a ping goes to no port"}, {"udp", "web", "", "say which, as in web:80"},
-		{"icmp", "web", "", "choose tcp"},
+		{"ping", "web:80", "", "a ping has no port"}, {"udp", "web", "", "requires a port, such as web:80"},
+		{"icmp", "web", "", "use tcp"},
 		{"", "fd00::1", "ping", ""}, {"", "[fd00::1]:80", "tcp", ""},
 	} {
 		_, got, err := protocol(url.Values{"protocol": {row.protocol}, "to": {row.to}})
@@ -270,7 +270,8 @@ func TestNotOnTheNetwork(t *testing.T) {
 	}
 	_, _, path, err = s.destination(from, "example.com")
 	if err != nil || path == nil ||
-		path.Reason != `web.1 is on front, and nothing there is called "example.com": its name server asks outside` {
+		path.Reason != `web.1 is on front, where the name "example.com" is unknown: `+
+			"the query goes to an external DNS server" {
 		t.Errorf("%+v %v", path, err)
 	}
 	got := s.explain(t.Context(), from,
@@ -281,7 +282,7 @@ func TestNotOnTheNetwork(t *testing.T) {
 	task.NetworksAttachments[0].Network.Spec.Internal = true
 	got = s.explain(t.Context(), from,
 		[]trace.Path{{Verdict: trace.NoRoute, Dst: netip.MustParseAddrPort("192.0.2.99:80")}})
-	if got[0].Reason != "web.1 is only on internal networks, which have no way to the outside" {
+	if got[0].Reason != "web.1 is only on internal networks, which have no external connectivity" {
 		t.Errorf("%+v", got)
 	}
 }

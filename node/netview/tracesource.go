@@ -31,7 +31,7 @@ func (o origin) notes() []string {
 		return nil
 	}
 	return []string{
-		o.name + " has no network namespace of its own: its packets are those of its node, and so are its names"}
+		o.name + " has no network namespace of its own: it uses its node's network and DNS configuration"}
 }
 
 // idMin is the minimum length of an id prefix that identifies a task.
@@ -62,7 +62,7 @@ func (s *Sources) whyOtherNode(o origin, from string) string {
 	node := s.node(o.node)
 	switch {
 	case o.outside:
-		return from + " enters by node " + node
+		return from + " enters through node " + node
 	case o.name == "":
 		return node + " is another node"
 	}
@@ -127,13 +127,13 @@ func (s *Sources) remoteTask(from string) (origin, error) {
 	}
 	slices.Sort(tasks)
 	if len(tasks) > 0 {
-		return origin{}, api.Errorf(api.Invalid, "%s is a service: say which task of it sends: %s", from,
+		return origin{}, api.Errorf(api.Invalid, "%s is a service: specify one of its tasks: %s", from,
 			strings.Join(tasks, ", "))
 	}
 	return origin{}, api.Errorf(
 		api.NotFound,
-		"no task, container or node %q is known here: give a task (web.3, or an id), a node's name, \"host\", "+
-			"\"outside\", or an address outside",
+		"no such task, container or node %q: use a task name (web.3) or ID, a node name, \"host\", "+
+			"\"outside\", or an external IP address",
 		from,
 	)
 }

@@ -19,7 +19,7 @@ import (
 const repairsFor = 10 * time.Minute
 
 // errNoSampler is the answer of a node that takes no samples.
-var errNoSampler = api.Errorf(api.Unavailable, "this node is in no cluster, so it does not measure what it uses")
+var errNoSampler = api.Errorf(api.Unavailable, "usage is not measured: this node is not part of a cluster")
 
 // Sampler has what a node and its tasks use. usage.Sampler implements it.
 type Sampler interface {
@@ -112,5 +112,5 @@ func (s *Sources) findService(ref string) (*api.Service, error) {
 			return service, nil
 		}
 	}
-	return nil, api.Errorf(api.NotFound, "this worker knows no service %s: ask a manager", ref)
+	return nil, api.Errorf(api.NotFound, "service %s not found on this worker: run the command on a manager", ref)
 }

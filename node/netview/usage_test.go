@@ -48,7 +48,8 @@ func TestHistoryOfAMixedCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		got, err := s.history(t.Context(), "web", nil)
-		notes := []string{"without n3: its shoald is too old to tell", "without n4: no answer within 2s"}
+		notes := []string{"no data from n3: its version of shoald does not support this request",
+			"no data from n4: no response within 2s"}
 		if err != nil || len(got.Points) == 0 || got.Points[0].Tasks != 2 || !slices.Equal(got.Notes, notes) ||
 			time.Since(start) != gatherPatience {
 			t.Errorf("after %s: %+v, %v", time.Since(start), got, err)

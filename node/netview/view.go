@@ -22,6 +22,10 @@ import (
 	"shoal/overlay/selftest"
 )
 
+// errNoCluster is the response of a view that requires a cluster.
+var errNoCluster = api.Errorf(api.Unavailable,
+	"this node is not part of a cluster: run netctl swarm init or netctl swarm join first")
+
 // Membership is the node's part of the gossip.
 type Membership interface {
 	// View returns the current endpoint table.
@@ -207,18 +211,18 @@ func (s *Sources) healed() RepairLog {
 // clients describes whether clients of published ports keep their address.
 func (s *Sources) clients() string {
 	if s.SNAT != nil {
-		return "hidden behind the entry node: " + s.SNAT.Error()
+		return "replaced by SNAT on the entry node: " + s.SNAT.Error()
 	}
 	for _, r := range s.View().All() {
 		if r.Key == endpoint.NodeKey && r.Value.RequiresSNAT {
-			return "hidden behind the entry node: the kernel of node " + s.node(r.Owner) +
-				" cannot lead replies back to it"
+			return "replaced by SNAT on the entry node: the kernel of node " + s.node(r.Owner) +
+				" cannot route replies back through the entry node"
 		}
 	}
 	if d := s.Syncer.Direct(); len(d.Ports) > 0 && len(d.Nodes) > 0 {
-		return "keep their address, replies return by the entry node, or directly where netctl trace says so"
+		return "preserved (replies return through the entry node, or directly for ports with direct return)"
 	}
-	return "keep their address, replies return by the entry node"
+	return "preserved (replies return through the entry node)"
 }
 
 // named adds the names of services and tasks, which the kernel does not store, from the desired state.
@@ -250,7 +254,7 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 				s := sources()
 				if s == nil || s.Alone && (path == "datapath" || path == "gossip") {
-					return api.Errorf(api.Unavailable, "this node is in no cluster, so it has no network to show")
+					return errNoCluster
 				}
 				other, err := s.targetNode(r.URL.Query())
 				if err != nil {

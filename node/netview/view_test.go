@@ -146,7 +146,7 @@ func TestMount(t *testing.T) {
 	}
 	for _, path := range []string{"endpoints", "lb", "dns", "overlay", "gossip", "drift"} {
 		if res := ask("/shoal/" + path); res.Code != 503 ||
-			!strings.Contains(res.Body.String(), "this node is in no cluster") {
+			!strings.Contains(res.Body.String(), "this node is not part of a cluster") {
 			t.Errorf("%s outside a cluster: %d %s", path, res.Code, res.Body)
 		}
 	}

@@ -71,7 +71,7 @@ func (d daemon) do(r *http.Request) (*http.Response, error) {
 	defer resp.Body.Close()
 	var no outcome
 	if json.NewDecoder(io.LimitReader(resp.Body, errorBytesMax)).Decode(&no) != nil || no.Message == "" {
-		no.Message = "shoald answered " + resp.Status
+		no.Message = "shoald responded with " + resp.Status
 	}
 	return nil, outcome{resp.StatusCode, no.Message}
 }
@@ -101,7 +101,7 @@ func pass(w http.ResponseWriter, r *http.Request, d daemon) error {
 		return noRoute(r)
 	}
 	if path == "/shoal/trace" && query.Has("live") {
-		return refusef(http.StatusForbidden, "the page sends no packets: use netctl trace --live")
+		return refusef(http.StatusForbidden, "the web UI cannot send packets: use netctl trace --live")
 	}
 	body, err := readBody(r)
 	if err != nil {
@@ -159,6 +159,6 @@ func stream(ctx context.Context, s socket, d daemon, r *http.Request) {
 	}
 	defer resp.Body.Close()
 	if s.say(ctx, outcome{Status: resp.StatusCode}) == nil && s.copyFrom(ctx, resp.Body) != nil {
-		_ = s.Close(websocket.StatusBadGateway, "the answer of shoald broke off")
+		_ = s.Close(websocket.StatusBadGateway, "the response from shoald was interrupted")
 	}
 }

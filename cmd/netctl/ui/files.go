@@ -57,7 +57,7 @@ func serveFile(w http.ResponseWriter, r *http.Request) {
 	name := cmp.Or(strings.TrimPrefix(r.URL.Path, "/"), "index.html")
 	f, err := fileOf(name)
 	if err != nil || r.Method != http.MethodGet && r.Method != http.MethodHead {
-		writeNotice(w, http.StatusNotFound, notice{Text: "there is no such page", Link: "Go to the first page"})
+		writeNotice(w, http.StatusNotFound, notice{Text: "page not found", Link: "Go to the home page"})
 		return
 	}
 	h, content, form := w.Header(), f.plain, "plain"

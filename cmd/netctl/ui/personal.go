@@ -75,7 +75,7 @@ func (p *Personal) AddressFile() (string, error) {
 		return "", err
 	}
 	p.file = f.Name()
-	_, err = f.WriteString(notice{Text: "opening the page", Next: p.address()}.html())
+	_, err = f.WriteString(notice{Text: "opening the web UI", Next: p.address()}.html())
 	return p.file, cmp.Or(err, f.Close())
 }
 
@@ -98,7 +98,7 @@ func (p *Personal) dropToken() {
 func (*Personal) origin(host string) (string, error) {
 	name := (&url.URL{Host: host}).Hostname()
 	if name != "127.0.0.1" && name != "::1" && !strings.HasSuffix("."+name, ".localhost") {
-		return "", refusef(http.StatusForbidden, "the page is not at %s: open the address that netctl ui prints", host)
+		return "", refusef(http.StatusForbidden, "invalid host %s: open the URL that netctl ui prints", host)
 	}
 	return "http://" + host, nil
 }
@@ -132,7 +132,7 @@ func (p *Personal) redeem(token, host string) string {
 }
 
 func (p *Personal) admit(w http.ResponseWriter, r *http.Request) (string, bool) {
-	const advice = "press Enter in the terminal in which netctl ui runs, and open the address that it prints"
+	const advice = "press Enter in the terminal where netctl ui is running, and open the new URL"
 	token := r.URL.Query().Get("token")
 	if token == "" || r.URL.Path != "/" || r.Method != http.MethodGet {
 		if p.knows(r) {
@@ -142,7 +142,7 @@ func (p *Personal) admit(w http.ResponseWriter, r *http.Request) (string, bool) 
 		if isData(r) {
 			refuse(w, r, outcome{http.StatusUnauthorized, text})
 		} else { // a strict cookie is not sent with a link from another site, and is with one from here
-			writeNotice(w, http.StatusUnauthorized, notice{Text: text, Link: "I have done that already"})
+			writeNotice(w, http.StatusUnauthorized, notice{Text: text, Link: "Continue if you have already signed in"})
 		}
 		return "", false
 	}
@@ -150,11 +150,11 @@ func (p *Personal) admit(w http.ResponseWriter, r *http.Request) (string, bool) 
 		http.SetCookie(w, &http.Cookie{Name: cookieName(r), Value: cookie, Path: "/", HttpOnly: true,
 			SameSite: http.SameSiteStrictMode})
 	} else if !p.knows(r) {
-		writeNotice(w, http.StatusUnauthorized, notice{Link: "It was this browser that used it",
-			Text: "this address has been used or replaced, and each works once: " + advice})
+		writeNotice(w, http.StatusUnauthorized, notice{Link: "Continue if this browser is already signed in",
+			Text: "this single-use URL is no longer valid: " + advice})
 		return "", false
 	}
 	// After a redirect the navigation would still be one from the file, without the strict cookie.
-	writeNotice(w, http.StatusOK, notice{Text: "opening the page", Next: "/"})
+	writeNotice(w, http.StatusOK, notice{Text: "opening the web UI", Next: "/"})
 	return "", false
 }

@@ -25,7 +25,7 @@ func TestTokenWorksOnce(t *testing.T) {
 	if page, _ := os.ReadFile(file); err != nil || info.Mode() != 0o600 || !strings.Contains(string(page), address) {
 		t.Errorf("the file for the browser: %v %v %s", err, info, page)
 	}
-	stranger.refused(replaced, 401, "used or replaced")
+	stranger.refused(replaced, 401, "no longer valid")
 	stranger.refused(strings.Replace(entry, "/", "/api/nodes", 1), 401, "")
 	resp, page := stranger.with("Sec-Fetch-Site", "cross-site", "Sec-Fetch-Dest", "document").send(entry, "")
 	if c := resp.Cookies()[0]; !c.HttpOnly || c.SameSite != http.SameSiteStrictMode || c.Domain != "" ||
@@ -35,7 +35,7 @@ func TestTokenWorksOnce(t *testing.T) {
 	if _, err := os.Stat(file); err == nil {
 		t.Error("the file has outlived its token")
 	}
-	stranger.refused(entry, 401, "used or replaced")
+	stranger.refused(entry, 401, "no longer valid")
 	b.expect(entry, 200, "url=/") // the back button of a browser that is signed in
 	b.expect("GET /ui/session", 200, `{"User":"somebody","Role":"admin"}`)
 
@@ -52,13 +52,13 @@ func TestOtherSitesCanDoNothing(t *testing.T) {
 	for _, route := range []string{"GET /api/nodes", "DELETE /api/services/web", "POST /ui/stacks/a/deploy",
 		"OPTIONS /api/nodes"} {
 		for _, origin := range []string{"http://a.example", "http://" + name + ":1", "https://" + gate.host, "null"} {
-			b.with("Origin", origin).refused(route, 403, "not from the page")
+			b.with("Origin", origin).refused(route, 403, "cross-origin request")
 		}
 		for _, site := range []string{"cross-site", "same-site"} {
-			b.with("Sec-Fetch-Site", site, "Sec-Fetch-Dest", "document").refused(route, 403, "not from the page")
+			b.with("Sec-Fetch-Site", site, "Sec-Fetch-Dest", "document").refused(route, 403, "cross-origin request")
 		}
 		for _, host := range []string{"other.example", "localhost.other.example", "notlocalhost"} {
-			b.with("Host", host+":"+port).refused(route, 403, "the page is not at")
+			b.with("Host", host+":"+port).refused(route, 403, "invalid host")
 		}
 		b.with(pageHeader, "").refused(route, 403, pageHeader)
 		b.with("Host", "127.0.0.1:"+port).refused(route, 401, "") // the cookie is for its own host

@@ -1,5 +1,9 @@
-// Package ui serves the web page of netctl ui: its files, a list of the daemon's routes, and the few routes that need
-// netctl's own code. It decides who may reach the daemon. What a person may do there, the daemon decides by their role.
+// Package ui is the HTTP server behind netctl ui. It serves the embedded web UI, proxies an allowlist of API routes to
+// the daemon, and implements the routes that need netctl's own code: Compose files and shells.
+//
+// The package authenticates browsers, either with a single-use token on localhost (Personal) or through a reverse proxy
+// (Team). It rejects changes unless --write is set. It never grants permissions: the daemon authorizes each request by
+// the user's role.
 package ui
 
 import (
@@ -143,7 +147,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer s.count(token, -1)
 	if s.count(token, 1) > requestsMax {
-		fail(w, r, refusef(http.StatusTooManyRequests, "you have %d requests open: close some tabs", requestsMax))
+		fail(w, r, refusef(http.StatusTooManyRequests, "more than %d open requests: close some tabs", requestsMax))
 		return
 	}
 	r.URL.RawPath = "" // the daemon takes %2F for a slash, so the list of routes must too
@@ -180,9 +184,9 @@ func (s *Server) checkSource(r *http.Request) error {
 		return nil // a link, the file with the token, or the way back from a proxy's sign-in
 	case origin != "" && origin != own, origin == "" && isSocket(r),
 		site != "" && site != "same-origin" && site != "none":
-		return refusef(http.StatusForbidden, "this request is not from the page at %s: open that", own)
+		return refusef(http.StatusForbidden, "cross-origin request denied: open the web UI at %s", own)
 	case isData(r) && !isSocket(r) && r.Header.Get(pageHeader) != "1":
-		return refusef(http.StatusForbidden, "this route is for the page, which sends the header %s: 1", pageHeader)
+		return refusef(http.StatusForbidden, "only the web UI can use this route: missing header %s: 1", pageHeader)
 	}
 	return nil
 }
@@ -196,7 +200,7 @@ func (s *Server) handle(pattern string, h handler) {
 }
 
 func noRoute(r *http.Request) error {
-	return refusef(http.StatusNotFound, "the page has no route %s %s: use netctl for it", r.Method, r.URL.Path)
+	return refusef(http.StatusNotFound, "the web UI does not support %s %s: use netctl", r.Method, r.URL.Path)
 }
 
 // writing guards a route that does more than read.
@@ -205,7 +209,7 @@ func (s *Server) writing(h handler) handler {
 		return h
 	}
 	return func(http.ResponseWriter, *http.Request, daemon) error {
-		return refusef(http.StatusForbidden, "the page is read-only: start it with netctl ui --write")
+		return refusef(http.StatusForbidden, "the web UI is read-only: start it with netctl ui --write")
 	}
 }
 
@@ -269,7 +273,7 @@ func fail(w http.ResponseWriter, r *http.Request, err error) {
 func readBody(r *http.Request) ([]byte, error) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, bodyBytesMax+1))
 	if len(body) > bodyBytesMax {
-		return nil, refusef(http.StatusRequestEntityTooLarge, "the page takes at most %d MiB: use netctl for more",
+		return nil, refusef(http.StatusRequestEntityTooLarge, "the request exceeds the %d MiB limit: use netctl",
 			bodyBytesMax>>20)
 	}
 	return body, err

@@ -30,7 +30,7 @@ func TestFiles(t *testing.T) {
 	}
 	b.with("If-None-Match", plain.Header.Get("ETag")).expect("GET /", 304, "")
 	for _, route := range []string{"GET /absent.js", "GET /../package.json", "GET /.", "POST /"} {
-		b.refused(route, 404, "no such page")
+		b.refused(route, 404, "Page not found")
 	}
 	b.with("Host", "a'b&c").refused("GET /", 403, "a&#39;b&amp;c")
 }
@@ -56,7 +56,7 @@ func TestOnlyListedRoutes(t *testing.T) {
 		}
 		for _, path := range []string{"/nodes/../swarm", "/nodes/..%2Fswarm", "/nodes/x%2Fy", "/v1.51/swarm", "//swarm",
 			"/distribution/../containers/x/json", "/nodes/", "/swarm"} {
-			b.refused("GET /api"+path, 404, "the page has no route")
+			b.refused("GET /api"+path, 404, "the web UI does not support")
 		}
 		b.refused("GET /api/shoal/trace?a=b&liv%65", 403, "netctl trace --live")
 	}
@@ -139,7 +139,7 @@ func TestStreams(t *testing.T) {
 	}
 	b.expect("GET /api/tasks/x", 404, `{"message":"no task"}`)
 	b.receives(b.socket("/api/tasks/x"), websocket.MessageText, `{"Status":404,"message":"no task"}`)
-	b.receives(b.socket("/api/swarm"), websocket.MessageText, `{"Status":404,"message":"the page has no route`)
+	b.receives(b.socket("/api/swarm"), websocket.MessageText, `{"Status":404,"message":"the web UI does not support`)
 	for range requestsMax {
 		defer b.open("GET /api/events", "").Body.Close()
 	}
@@ -162,8 +162,8 @@ func TestPlanOnlyReads(t *testing.T) {
 		{"bad", `{"File": "services: {web: {image: web}}"}`, "service bad_web: the port is taken"},
 		{"shop", `{"File": "services: {web: {image: web}}"}`, `"Name":"shop_web","Action":"create"`},
 		{"shop", `{"File": "include: [other.yaml]"}`, "netctl stack deploy"},
-		{"shop", `services:`, "the body must be"},
-		{"a=b", `{}`, "a stack cannot be called"},
+		{"shop", `services:`, "the request body must be"},
+		{"a=b", `{}`, "invalid stack name"},
 	} {
 		if _, text := b.send("POST /ui/stacks/"+c[0]+"/plan", c[1]); !strings.Contains(text, c[2]) {
 			t.Errorf("%s: %s", c, text)

@@ -28,7 +28,7 @@ const (
 // shell connects a WebSocket to a shell in a container. Its last message says why it has failed or ended.
 func shell(w http.ResponseWriter, r *http.Request, d daemon) error {
 	if !isSocket(r) {
-		return refusef(http.StatusBadRequest, "a shell needs a WebSocket: let the proxy pass the header Upgrade")
+		return refusef(http.StatusBadRequest, "a shell requires a WebSocket: the proxy must pass the Upgrade header")
 	}
 	withSocket(w, r, func(ctx context.Context, s socket) {
 		last, err := runShell(ctx, s, d, r.PathValue("id"))
@@ -66,7 +66,7 @@ func (d daemon) exec(ctx context.Context, containerID string, o container.ExecOp
 	}
 	streams, upgraded := resp.Body.(io.ReadWriteCloser)
 	if !upgraded {
-		return execution{}, errors.Join(fmt.Errorf("shoald answered %s in place of a stream", resp.Status),
+		return execution{}, errors.Join(fmt.Errorf("shoald responded with %s instead of a stream", resp.Status),
 			resp.Body.Close())
 	}
 	return execution{streams, d, made.ID}, nil
@@ -101,13 +101,13 @@ func findShell(ctx context.Context, d daemon, containerID string) (string, error
 		}
 		context.AfterFunc(ctx, func() { _ = e.Close() })
 		if _, err := io.Copy(io.Discard, io.LimitReader(e, errorBytesMax)); err != nil {
-			return "", fmt.Errorf("try %s: %w", name, err)
+			return "", fmt.Errorf("check for %s in the container: %w", name, err)
 		}
 		if code, err := e.exitCode(ctx); err != nil || code == 0 {
 			return name, err
 		}
 	}
-	return "", errors.New("this container has no shell, neither bash nor sh: netctl exec runs the programs that it has")
+	return "", errors.New("this container has no shell (bash or sh): use netctl exec to run another command")
 }
 
 func runShell(ctx context.Context, s socket, d daemon, containerID string) (last string, _ error) {
@@ -125,14 +125,14 @@ func runShell(ctx context.Context, s socket, d daemon, containerID string) (last
 		e.hangUp()
 	}()
 	if err := s.copyFrom(ctx, e); err != nil {
-		return "", fmt.Errorf("the connection to the shell is lost: %w", err)
+		return "", fmt.Errorf("lost the connection to the shell: %w", err)
 	}
 	_ = e.Close() // there is nobody left to hang up on
 	code, err := e.exitCode(ctx)
 	if err != nil {
-		return "", fmt.Errorf("the shell has ended: %w", err)
+		return "", fmt.Errorf("the shell exited, but its exit code is unknown: %w", err)
 	}
-	return fmt.Sprint("the shell has ended with the exit code ", code), nil
+	return fmt.Sprint("the shell exited with code ", code), nil
 }
 
 // takeInput passes keys and sizes on, until the page leaves or the shell takes no more.

@@ -62,7 +62,7 @@ func TestShell(t *testing.T) {
 		want := "h=24&w=80 a q"
 		if len(names) == 1 {
 			_ = c.Write(t.Context(), websocket.MessageBinary, []byte("q"))
-			b.receives(c, websocket.MessageText, "has ended with the exit code 0")
+			b.receives(c, websocket.MessageText, "exited with code 0")
 			b.closes(c, websocket.StatusNormalClosure)
 		} else {
 			_ = c.Close(websocket.StatusGoingAway, "")

@@ -69,7 +69,7 @@ type readOnly struct {
 // RoundTrip implements http.RoundTripper.
 func (t readOnly) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodGet || !t.registries && strings.Contains(r.URL.Path, "/distribution/") {
-		return nil, refusef(http.StatusForbidden, "%s %s is more than reading", r.Method, r.URL.Path)
+		return nil, refusef(http.StatusForbidden, "%s %s is not allowed in a read-only operation", r.Method, r.URL.Path)
 	}
 	return t.daemon.RoundTrip(r)
 }
@@ -77,7 +77,7 @@ func (t readOnly) RoundTrip(r *http.Request) (*http.Response, error) {
 func pastedStack(r *http.Request) (*stackfile.Stack, error) {
 	name := r.PathValue("name")
 	if !stackName.MatchString(name) {
-		return nil, refusef(http.StatusBadRequest, "a stack cannot be called %q: take up to 62 letters, digits, "+
+		return nil, refusef(http.StatusBadRequest, "invalid stack name %q: use up to 62 letters, digits, "+
 			"dashes and underscores", name)
 	}
 	body, err := readBody(r)
@@ -86,7 +86,7 @@ func pastedStack(r *http.Request) (*stackfile.Stack, error) {
 	}
 	var pasted struct{ File string }
 	if err := json.Unmarshal(body, &pasted); err != nil {
-		return nil, refusef(http.StatusBadRequest, `the body must be {"File": TEXT}: %v`, err)
+		return nil, refusef(http.StatusBadRequest, `the request body must be {"File": TEXT}: %v`, err)
 	}
 	stack, err := stackfile.LoadPasted(r.Context(), name, pasted.File)
 	if err != nil {
@@ -140,7 +140,7 @@ func deploy(r *http.Request, d daemon) (any, error) {
 	var out strings.Builder
 	err = stack.Deploy(ctx, stackfile.Client(c, &out), pageDeployment)
 	if err != nil && out.Len() > 0 {
-		err = fmt.Errorf("%w\nThe deployment came this far:\n%s", err, strings.TrimSpace(out.String()))
+		err = fmt.Errorf("%w\nOutput before the failure:\n%s", err, strings.TrimSpace(out.String()))
 	}
 	lines := strings.FieldsFunc(out.String(), func(r rune) bool { return r == '\n' })
 	return struct{ Output []string }{append(stack.Notes, lines...)}, err

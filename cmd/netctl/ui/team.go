@@ -56,11 +56,11 @@ func ListenTeam(ctx context.Context, o TeamOptions, transport http.RoundTripper)
 	defer cancel()
 	own, err := daemon{transport: transport}.whoami(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("ask for the role of the page: %w", err)
+		return nil, fmt.Errorf("look up the role of the web UI's user: %w", err)
 	}
 	if own.Role != api.RoleProxy {
-		return nil, fmt.Errorf("the page would have the rights of %s (%s): connect it as a user without any, from "+
-			"netctl user create --role proxy", own.Name, own.Role)
+		return nil, fmt.Errorf("a shared web UI must connect with the role proxy, not as %s (%s): "+
+			"create its user with netctl user create --role proxy", own.Name, own.Role)
 	}
 	l, err := listen(o.Listen)
 	if err != nil {
@@ -75,11 +75,11 @@ func (o *TeamOptions) check() error {
 		"--tls-client-ca": o.ClientCA, "--user-header": o.UserHeader, "--tokens": o.Tokens}
 	maps.DeleteFunc(flags, func(_, value string) bool { return value != "" })
 	if len(flags) > 0 {
-		return fmt.Errorf("a page for a team also needs %s", strings.Join(slices.Sorted(maps.Keys(flags)), ", "))
+		return fmt.Errorf("a shared web UI also requires %s", strings.Join(slices.Sorted(maps.Keys(flags)), ", "))
 	}
 	origin := strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(o.Origin), "/"), ":443")
 	if u, err := url.Parse(origin); err != nil || origin != "https://"+u.Host {
-		return fmt.Errorf("--origin %s: write https://HOST or https://HOST:PORT, without a path", o.Origin)
+		return fmt.Errorf("invalid --origin %s: use https://HOST or https://HOST:PORT, without a path", o.Origin)
 	}
 	o.Origin = origin
 	if _, err := os.ReadDir(o.Tokens); err != nil {
@@ -91,15 +91,15 @@ func (o *TeamOptions) check() error {
 func (o *TeamOptions) mutualTLS() (*tls.Config, error) {
 	own, err := tls.LoadX509KeyPair(o.Cert, o.Key)
 	if err != nil {
-		return nil, fmt.Errorf("--tls-cert and --tls-key: %w", err)
+		return nil, fmt.Errorf("load --tls-cert and --tls-key: %w", err)
 	}
 	pem, err := os.ReadFile(o.ClientCA)
 	if err != nil {
-		return nil, fmt.Errorf("--tls-client-ca: %w", err)
+		return nil, fmt.Errorf("read --tls-client-ca: %w", err)
 	}
 	proxies := x509.NewCertPool()
 	if !proxies.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("--tls-client-ca: %s has no certificate: give it in PEM", o.ClientCA)
+		return nil, fmt.Errorf("invalid --tls-client-ca: %s contains no PEM certificate", o.ClientCA)
 	}
 	return &tls.Config{Certificates: []tls.Certificate{own}, ClientCAs: proxies,
 		ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS12}, nil
@@ -107,8 +107,8 @@ func (o *TeamOptions) mutualTLS() (*tls.Config, error) {
 
 func (t *Team) origin(host string) (string, error) {
 	if "https://"+strings.TrimSuffix(strings.ToLower(host), ":443") != t.options.Origin {
-		return "", refusef(http.StatusForbidden, "the page is at %s, not at %s: let the proxy keep the header Host, "+
-			"or change --origin", t.options.Origin, host)
+		return "", refusef(http.StatusForbidden, "the web UI is served at %s, not at %s: configure the proxy to "+
+			"preserve the Host header, or change --origin", t.options.Origin, host)
 	}
 	return t.options.Origin, nil
 }
@@ -124,20 +124,20 @@ func (t *Team) admit(w http.ResponseWriter, r *http.Request) (string, bool) {
 // tokenOf reads the file for each request, so people come and go without a restart. The token is never empty.
 func (t *Team) tokenOf(names []string) (string, error) {
 	if len(names) != 1 || !personName.MatchString(names[0]) {
-		return "", refusef(http.StatusUnauthorized, "the proxy has not said who you are: it must send the header %s "+
-			"once, with a name of up to 128 letters, digits and . _ @ + -", t.options.UserHeader)
+		return "", refusef(http.StatusUnauthorized, "missing or invalid user name: the proxy must send one %s "+
+			"header with up to 128 letters, digits and . _ @ + -", t.options.UserHeader)
 	}
 	name := names[0] + ".token"
 	f, err := os.Open(filepath.Join(t.options.Tokens, name))
 	if err != nil {
-		return "", refusef(http.StatusForbidden, "the page has no token for %s: ask an admin for one from netctl user "+
-			"create --token, as the file %s", names[0], name)
+		return "", refusef(http.StatusForbidden, "no token for the user %s: ask an admin to run netctl user "+
+			"create --token and save the token as %s", names[0], name)
 	}
 	defer f.Close()
 	raw, err := io.ReadAll(io.LimitReader(f, tokenBytesMax))
 	words := strings.Fields(string(input.File(raw)))
 	if err != nil || len(words) != 1 {
-		return "", refusef(http.StatusForbidden, "the file %s must have a token and nothing else: ask an admin", name)
+		return "", refusef(http.StatusForbidden, "the file %s must contain only a token: ask an admin to fix it", name)
 	}
 	return words[0], nil
 }

@@ -54,12 +54,12 @@ func teamOptions(t *testing.T) (TeamOptions, *tls.Config) {
 
 func TestTeamStart(t *testing.T) {
 	for part, change := range map[string]func(*TeamOptions){
-		"also needs --tls-client-ca": func(o *TeamOptions) { o.ClientCA = "" },
-		"write https://HOST":         func(o *TeamOptions) { o.Origin = "http://shoal.example" },
-		"without a path":             func(o *TeamOptions) { o.Origin = "https://example.com/shoal" },
-		"has no certificate":         func(o *TeamOptions) { o.ClientCA = os.DevNull },
-		"must be a directory":        func(o *TeamOptions) { o.Tokens = o.Cert },
-		"--role proxy":               func(*TeamOptions) {},
+		"also requires --tls-client-ca": func(o *TeamOptions) { o.ClientCA = "" },
+		"use https://HOST":              func(o *TeamOptions) { o.Origin = "http://shoal.example" },
+		"without a path":                func(o *TeamOptions) { o.Origin = "https://example.com/shoal" },
+		"no PEM certificate":            func(o *TeamOptions) { o.ClientCA = os.DevNull },
+		"must be a directory":           func(o *TeamOptions) { o.Tokens = o.Cert },
+		"--role proxy":                  func(*TeamOptions) {},
 	} {
 		o, _ := teamOptions(t)
 		change(&o)
@@ -91,9 +91,9 @@ func TestTeam(t *testing.T) {
 	twice := anna.with()
 	twice.header.Add(o.UserHeader, "bob")
 	twice.refused("GET /api/nodes", 401, "")
-	bob.refused("GET /api/nodes", 403, "no token for bob")
+	bob.refused("GET /api/nodes", 403, "no token for the user bob")
 	save(t, o.Tokens, "bob.token", " \n")
-	bob.refused("GET /api/nodes", 403, "must have a token")
+	bob.refused("GET /api/nodes", 403, "must contain only a token")
 
 	save(t, o.Tokens, "bob.token", "reader")
 	bob = bob.with(api.TokenHeader, "admin")

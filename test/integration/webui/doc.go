@@ -1,2 +1,2 @@
-// Package webui drives the page of netctl ui in Chromium, against a lab. The steps are in cmd/netctl/ui/web/test.
+// Package webui tests the web UI in Chromium against a lab cluster. The browser steps are in cmd/netctl/ui/web/test.
 package webui

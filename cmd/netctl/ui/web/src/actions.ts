@@ -18,18 +18,18 @@ async function update(s: Service, change: (spec: ServiceSpec) => void, query = {
     return (await call<{ Warnings?: string[] }>("POST", to, { version: s.Version.Index, ...query }, s.Spec)).Warnings;
   } catch (error) {
     if (!message(error).includes("out of sequence")) throw error;
-    throw new Error("The service has changed since this dialog was opened. Close it, and look again.");
+    throw new Error("The service has changed since this dialog was opened. Close the dialog and try again.");
   }
 }
 
 function rollout(row: ServiceRow, config: UpdateConfig = {}): string[] {
-  if (row.Mode.endsWith("job")) return ["The job runs again."];
+  if (row.Mode.endsWith("job")) return ["The job will run again."];
   const tasks = tasksOf(row.ID).filter(alive).length;
-  if (tasks === 0) return ["No task runs now. New ones will start."];
+  if (tasks === 0) return ["No tasks are running. New tasks will start."];
   const { Parallelism: atOnce = 1, Delay: delay, Order: order, FailureAction: onFailure } = config;
   const pace = `${atOnce === 0 ? "all at once" : `${atOnce} at a time`}${delay ? `, ${duration(delay / 1e9)} apart` : ""}`;
-  const away = atOnce === 0 || atOnce >= tasks ? ", so the service is away for a moment" : "";
-  const failure = { continue: "the rest goes on", rollback: "the service is rolled back" }[onFailure ?? ""];
+  const away = atOnce === 0 || atOnce >= tasks ? ", so the service will be briefly unavailable" : "";
+  const failure = { continue: "the update continues", rollback: "the service is rolled back" }[onFailure ?? ""];
   return [
     `${count(tasks, "task")} will be replaced, ${pace}.`,
     order === "start-first" ? "Each new task starts before the old one stops." : `Each old task stops first${away}.`,
@@ -46,11 +46,11 @@ export async function scale(row: ServiceRow): Promise<Action> {
     field: { label: "Replicas", value: String(has), number: true },
     effect: (value) => {
       const more = Number(value) - has;
-      if (!/^\d+$/.test(value) || more === 0) return [`It has ${count(has, "replica")} now.`];
+      if (!/^\d+$/.test(value) || more === 0) return [`The service has ${count(has, "replica")}.`];
       return [
         more > 0 ? `${count(more, "task")} will start.` : `${count(-more, "task")} will stop.`,
-        ...(Number(value) === 0 && !row.Scale ? ["Nobody can reach the service then."] : []),
-        ...(row.Scale ? [`It scales by its load (${row.Scale}), which will change the number again.`] : []),
+        ...(Number(value) === 0 && !row.Scale ? ["The service will be unavailable."] : []),
+        ...(row.Scale ? [`Autoscaling (${row.Scale}) can change the number of replicas again.`] : []),
       ];
     },
     run: (value) => update(s, (spec) => (spec.Mode.Replicated = { Replicas: Number(value) })),
@@ -64,7 +64,7 @@ async function pinned(name: string): Promise<[string, string[]]> {
     const to = path("api", "distribution", ...name.split("/"), "json");
     return [`${name}@${(await get<{ Descriptor: { digest: string } }>(to)).Descriptor.digest}`, []];
   } catch (error) {
-    return [name, [`The update has begun, but each node looks for ${name} by itself: ${message(error)}`]];
+    return [name, [`The update has started, but each node resolves ${name} separately: ${message(error)}`]];
   }
 }
 
@@ -77,7 +77,7 @@ export async function changeImage(row: ServiceRow): Promise<Action> {
     effect: () => rollout(row, s.Spec.UpdateConfig),
     run: async (value) => {
       const [name, warnings] = await pinned(value);
-      if (name === row.Image) return [`${row.Name} has this image already, so nothing has changed.`];
+      if (name === row.Image) return [`${row.Name} already uses this image. Nothing was changed.`];
       return warnings.concat((await update(s, (spec) => (spec.TaskTemplate.ContainerSpec.Image = name))) ?? []);
     },
   };
@@ -106,21 +106,21 @@ function differing(a: object = {}, b: object = {}): string[] {
 export async function rollBack(row: ServiceRow): Promise<Action> {
   const s = await inspect(row);
   const before = s.PreviousSpec;
-  if (!before) throw new Error(`${row.Name} has no earlier version to go back to.`);
+  if (!before) throw new Error(`${row.Name} has no previous version to roll back to.`);
   const changed = differing(before, s.Spec);
   const replicas = count(before.Mode.Replicated?.Replicas ?? 0, "replica");
   const sameTasks = differing(before.TaskTemplate, s.Spec.TaskTemplate).length === 0;
   return {
-    title: `Roll ${row.Name} back`,
+    title: `Roll back ${row.Name}`,
     verb: "Roll back",
     effect: () => [
       row.Update?.State.startsWith("rollback")
-        ? "Its last change was a rollback: this brings back the version that was given up."
-        : "It goes back to the version before its last change.",
-      `What differs: ${changed.join(", ") || "nothing"}.`,
+        ? "The last change was a rollback. This restores the version that was rolled back."
+        : "The service will return to its previous version.",
+      `Changed fields: ${changed.join(", ") || "none"}.`,
       ...(changed.includes("Image") ? [`The image will be ${image(before.TaskTemplate.ContainerSpec.Image)}.`] : []),
-      ...(changed.includes("Mode") && !row.Scale ? [`It will have ${replicas}.`] : []),
-      sameTasks ? "No task is replaced." : "Tasks that are not of that version will be replaced.",
+      ...(changed.includes("Mode") && !row.Scale ? [`The service will have ${replicas}.`] : []),
+      sameTasks ? "No tasks will be replaced." : "Tasks that run a different version will be replaced.",
     ],
     run: () => update(s, () => {}, { rollback: "previous" }),
   };
@@ -131,8 +131,8 @@ export function removeService(row: ServiceRow): Action {
     title: `Remove ${row.Name}`,
     verb: "Remove",
     effect: () => [
-      `${count(tasksOf(row.ID).filter(alive).length, "task")} will stop, and the service's logs go. Its volumes stay.`,
-      "This cannot be rolled back.",
+      `${count(tasksOf(row.ID).filter(alive).length, "task")} will stop, and the logs will be deleted. Volumes are kept.`,
+      "This cannot be undone.",
     ],
     run: async () => {
       await call("DELETE", path("api", "services", row.ID));
@@ -158,15 +158,18 @@ export function drain(row: NodeRow): Action {
   const tasks = tasksOn(row.ID).filter(alive);
   const global = (t: TaskRow) => cluster.value.services.get(t.ServiceID)?.Mode.startsWith("global");
   const kinds: [TaskRow[], string][] = [
-    [tasks.filter((t) => t.StartsFirst), "Will serve until a successor runs, or for 30 s if no other node fits"],
-    [tasks.filter((t) => !t.StartsFirst && !global(t)), "Will stop first, and leave volumes of this node behind"],
-    [tasks.filter(global), "Will stop until the node is back"],
+    [tasks.filter((t) => t.StartsFirst), "Will run until replaced, or for 30 s if no other node is suitable"],
+    [
+      tasks.filter((t) => !t.StartsFirst && !global(t)),
+      "Will stop before being replaced (local volumes stay on this node)",
+    ],
+    [tasks.filter(global), "Will stop until the node is active again"],
   ];
   return {
     title: `Drain ${row.Hostname}`,
     verb: "Drain",
     effect: () => [
-      "The node gets no new tasks.",
+      "No new tasks will be scheduled on this node.",
       ...kinds.filter(([some]) => some.length > 0).map(([some, what]) => `${what}: ${named(some)}.`),
     ],
     run: () => changeNode(row, { Availability: "drain" }),
@@ -175,18 +178,18 @@ export function drain(row: NodeRow): Action {
 
 export function drainNow(row: NodeRow): Action {
   return {
-    title: `Stop the tasks of ${row.Hostname} now`,
-    verb: "Stop them",
-    effect: () => [`Will stop without waiting for a successor: ${named(tasksOn(row.ID).filter(alive))}.`],
+    title: `Stop the tasks on ${row.Hostname} now`,
+    verb: "Stop tasks",
+    effect: () => [`Will stop without waiting for a replacement: ${named(tasksOn(row.ID).filter(alive))}.`],
     run: () => changeNode(row, { Availability: "drain", Labels: { "shoal.drain": "now" } }),
   };
 }
 
 export function activate(row: NodeRow): Action {
   return {
-    title: `Take ${row.Hostname} back into service`,
+    title: `Activate ${row.Hostname}`,
     verb: "Activate",
-    effect: () => ["The node gets new tasks at once, and after a minute its share of those that can move."],
+    effect: () => ["The node accepts new tasks immediately. Existing tasks are rebalanced after a minute."],
     run: () => changeNode(row, { Availability: "active" }),
   };
 }
@@ -197,8 +200,8 @@ export function removeNode(row: NodeRow): Action {
     title: `Remove ${row.Hostname}`,
     verb: "Remove",
     effect: () => [
-      "Do this only if the machine is gone for good. To come back, it must leave the swarm and join anew.",
-      ...(manager ? ["It is demoted first, so the swarm has one manager less. Promote another node then."] : []),
+      "Remove a node only if it is permanently lost. To return, it must leave the cluster and join again.",
+      ...(manager ? ["This manager will be demoted first. Promote another node to replace it."] : []),
     ],
     run: async () => {
       if (manager) await changeNode(row, { Role: "worker" });

@@ -28,12 +28,12 @@ export async function call<T>(method: string, to: string, query?: Query, body?: 
     headers: { "Shoal-Page": "1", "Content-Type": "application/json" },
     body: body === undefined ? undefined : JSON.stringify(body),
   }).catch(() => {
-    throw new Error("netctl ui does not answer. Is it still running?");
+    throw new Error("netctl ui is not responding. Is it still running?");
   });
   const text = await response.text();
   const json = response.headers.get("Content-Type")?.includes("json") && text !== "";
   const answer = json ? JSON.parse(text, exact) : undefined;
-  if (!response.ok) throw new Error(answer?.message ?? `The server has answered with status ${response.status}.`);
+  if (!response.ok) throw new Error(answer?.message ?? `The server responded with status ${response.status}.`);
   return answer;
 }
 
@@ -57,12 +57,12 @@ const closedNormally = 1000;
  */
 export function follow(to: string, query: Query, chunk: (data: Uint8Array) => void, ended: (why: string) => void) {
   const ws = socket(to, query);
-  let why = "netctl ui does not answer. Is it still running?";
+  let why = "netctl ui is not responding. Is it still running?";
   ws.onmessage = ({ data }) => {
     if (typeof data === "string") why = JSON.parse(data).message ?? "";
     else chunk(new Uint8Array(data));
   };
-  ws.onclose = ({ code }) => ended(why || (code === closedNormally ? "" : "The answer has broken off."));
+  ws.onclose = ({ code }) => ended(why || (code === closedNormally ? "" : "The connection was interrupted."));
   return () => {
     ws.onclose = ws.onmessage = null;
     ws.close();

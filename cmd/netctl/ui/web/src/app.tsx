@@ -42,7 +42,7 @@ function Screen() {
     case "events":
       return <Events />;
   }
-  return <Heading title="No such screen" />;
+  return <Heading title="Page not found" />;
 }
 
 function Errors() {
@@ -72,7 +72,7 @@ function App() {
             ))}
         </nav>
         {who && (
-          <span class="who quiet" title={who.Write ? undefined : "netctl ui --write can change things"}>
+          <span class="who quiet" title={who.Write ? undefined : "Start netctl ui with --write to allow changes"}>
             {who.User}
             {!who.Write && " · read-only"}
           </span>
@@ -80,7 +80,7 @@ function App() {
       </header>
       {lost.value && (
         <p class="lost-banner" role="alert">
-          {lost.value.replace(/[^.?]$/, "$&.")} {known.value && "What you see may be old."} The page keeps trying.
+          {lost.value.replace(/[^.?]$/, "$&.")} {known.value && "The data may be out of date."} Reconnecting…
         </p>
       )}
       <main ref={main} tabIndex={-1}>

@@ -82,12 +82,12 @@ function connect(): () => void {
   const retry = (why: string) => {
     stop();
     clearTimeout(timer);
-    lost.value = why || "The connection to the manager has ended.";
+    lost.value = why || "The connection to the manager was closed.";
     timer = setTimeout(open, retryMs);
   };
   const heard = () => {
     clearTimeout(timer);
-    timer = setTimeout(retry, silenceMs, "The manager does not answer.");
+    timer = setTimeout(retry, silenceMs, "The manager is not responding.");
   };
   const open = () => {
     get<Session>("ui/session").then(

@@ -66,7 +66,7 @@ export function Events() {
   return (
     <>
       <Heading title="Events">
-        <Search what="Find an event" />
+        <Search what="Search events" />
       </Heading>
       <Failure text={state.ended} />
       <Table
@@ -76,9 +76,9 @@ export function Events() {
         none="No events."
         columns={{
           Time: (r) => <time dateTime={r.time.toISOString()}>{r.time.toLocaleString()}</time>,
-          Kind: (r) => r.kind,
+          Type: (r) => r.kind,
           Name: (r) => (r.kind === "service" ? <ServiceLink name={r.name} /> : r.name),
-          What: (r) => r.what,
+          Event: (r) => r.what,
         }}
       />
     </>

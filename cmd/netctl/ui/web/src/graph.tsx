@@ -55,7 +55,7 @@ export function Graph({ edges }: { edges: Edge[] }) {
         style={{ width: `clamp(${0.7 * size.width}px, 100%, ${1.3 * size.width}px)` }}
         viewBox={`0 0 ${size.width} ${size.height}`}
       >
-        <title>Who talks to whom. The table below has the same.</title>
+        <title>Traffic between services. The table below contains the same data.</title>
         <marker
           id="arrow"
           markerUnits="userSpaceOnUse"
@@ -76,7 +76,7 @@ export function Graph({ edges }: { edges: Edge[] }) {
               <path d={curve(points)} stroke-width={width} marker-end="url(#arrow)" />
               <text x={x} y={y}>
                 {e.failed > 0
-                  ? `${number(e.failed)}/s fail`
+                  ? `${number(e.failed)}/s failed`
                   : e.connections > 0
                     ? `${number(e.connections)}/s`
                     : `${e.open} open`}
@@ -99,7 +99,7 @@ export function Graph({ edges }: { edges: Edge[] }) {
           </a>
         ))}
       </svg>
-      {edges.length > edgesDrawn && <p class="quiet">The picture has the first {edgesDrawn} rows of the table.</p>}
+      {edges.length > edgesDrawn && <p class="quiet">The graph shows the first {edgesDrawn} rows of the table.</p>}
     </div>
   );
 }

@@ -34,9 +34,9 @@ function useRepairs(): Problem[] {
       Severity: "notice",
       Kind: "node",
       NodeID: n.NodeID,
-      Title: `${hostname(n.NodeID)} has repaired its network`,
-      Reason: `It has undone ${count(n.Repairs ?? 0, "change")} by another program in the last ten minutes.`,
-      Advice: `netctl drift --healed --node ${hostname(n.NodeID)} lists them.`,
+      Title: `${hostname(n.NodeID)} repaired its network configuration`,
+      Reason: `The node reverted ${count(n.Repairs ?? 0, "change")} made by another process in the last ten minutes.`,
+      Advice: `To list the repairs, run netctl drift --healed --node ${hostname(n.NodeID)}.`,
     }));
 }
 
@@ -45,10 +45,10 @@ export function Health() {
   const errors = all.filter((p) => p.Severity === "error").length;
   const running = services.value.reduce((sum, s) => sum + (s.Running ?? 0), 0);
   const [tone, title] = lost.value
-    ? ["warn", "Not known"]
+    ? ["warn", "Status unknown"]
     : errors > 0
-      ? ["bad", `${count(errors, "thing")} ${errors === 1 ? "needs" : "need"} you`]
-      : ["good", all.length > 0 ? "Nothing needs you" : "All is well"];
+      ? ["bad", `${count(errors, "problem")} ${errors === 1 ? "needs" : "need"} attention`]
+      : ["good", all.length > 0 ? "No action needed" : "No problems found"];
   return (
     <>
       <section class={`verdict ${tone} ${all.length === 0 ? "alone" : ""}`} aria-live="polite">
@@ -69,7 +69,7 @@ export function Problems({ list }: { list: Problem[] }) {
       {list.slice(0, problemsShown).map((p, i) => (
         <Card key={p.ID} problem={p} output={i < withOutput} />
       ))}
-      {list.length > problemsShown && <p>netctl status lists the other {list.length - problemsShown}.</p>}
+      {list.length > problemsShown && <p>Run netctl status to see {list.length - problemsShown} more.</p>}
     </>
   );
 }
@@ -92,7 +92,7 @@ function Card({ problem: p, output }: { problem: Problem; output: boolean }) {
       <footer>
         <Remedy problem={p} />
         {service && <ServiceLink name={service.Name} />}
-        {service && p.TaskID && <a href={link(["services", service.Name, "logs"])}>Its logs</a>}
+        {service && p.TaskID && <a href={link(["services", service.Name, "logs"])}>View logs</a>}
         <NodeLink id={p.NodeID} />
       </footer>
     </article>
@@ -110,7 +110,7 @@ function Remedy({ problem: p }: { problem: Problem }) {
     case "activate":
       return node ? <Act main admin label={`Activate ${node.Hostname}`} action={() => activate(node)} /> : null;
     case "drain-now":
-      return node ? <Act admin label="Stop them now" action={() => drainNow(node)} /> : null;
+      return node ? <Act admin label="Stop tasks now" action={() => drainNow(node)} /> : null;
     case "remove-node":
       return node ? <Act admin label={`Remove ${node.Hostname}`} action={() => removeNode(node)} /> : null;
   }

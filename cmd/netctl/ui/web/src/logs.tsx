@@ -132,7 +132,7 @@ export function Logs({ service }: { service: ServiceRow }) {
         <Search what="Filter by text, task or node" />
         {only && (
           <span>
-            Only {name(only)}. <a href={link(["services", service.Name, "logs"])}>All tasks</a>
+            Showing only {name(only)}. <a href={link(["services", service.Name, "logs"])}>Show all tasks</a>
           </span>
         )}
       </div>
@@ -144,10 +144,10 @@ export function Logs({ service }: { service: ServiceRow }) {
             <b style={colour(l.taskID)}>{source(l)}</b> {l.text}
           </div>
         ))}
-        {found.length === 0 && <span class="quiet">{search ? "No line has that." : "No output so far."}</span>}
+        {found.length === 0 && <span class="quiet">{search ? "No matching lines." : "No logs yet."}</span>}
       </div>
       <Failure text={ended} />
-      {ended === "" && <p class="quiet">The output has ended.</p>}
+      {ended === "" && <p class="quiet">The log stream has ended.</p>}
     </>
   );
 }

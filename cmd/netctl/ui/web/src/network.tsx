@@ -74,19 +74,19 @@ export function Network() {
       {graph.value && value?.edges.length ? <graph.value.Graph edges={value.edges} /> : null}
       {value && (
         <Table
-          caption="Who talks to whom"
+          caption="Traffic between services"
           rows={value.edges}
           id={(e) => e.id}
-          none="No service has had a connection since this screen was opened."
+          none="No connections to services have been seen yet."
           columns={{
             From: (e) => (e.from ? <ServiceLink name={e.from} /> : outside),
             To: (e) => <ServiceLink name={e.to} />,
-            By: (e) => [...e.via].join(", "),
+            Via: (e) => [...e.via].join(", "),
             Open: (e) => e.open,
             New: (e) => `${number(e.connections)}/s`,
             Failed: (e) => e.failed > 0 && <span class="badge bad">{number(e.failed)}/s</span>,
             Traffic: (e) => `${bytes(e.bytes)}/s`,
-            Way: (e) => <a href={e.href}>Trace</a>,
+            Path: (e) => <a href={e.href}>Trace</a>,
           }}
         />
       )}
@@ -104,11 +104,11 @@ function Question({ from, to }: { from: string; to: string }) {
   return (
     <form class="question" onSubmit={ask}>
       <label class="field">
-        Can
+        Source
         <input name="from" required list="services" defaultValue={from} placeholder="web, web.3 or outside" />
       </label>
       <label class="field">
-        reach
+        Destination
         <input name="to" required list="services" defaultValue={to} placeholder="db:5432" />
       </label>
       <button type="submit" class="main">
@@ -127,7 +127,7 @@ function Question({ from, to }: { from: string; to: string }) {
 function sender(from: string): string {
   const service = serviceNamed(from);
   const task = service && tasksOf(service.ID).find((t) => phase(t) === "running");
-  if (service && !task) throw new Error(`${from} has no running task that could ask.`);
+  if (service && !task) throw new Error(`${from} has no running task to trace from.`);
   return task?.ID ?? from;
 }
 
@@ -136,6 +136,9 @@ function target(from: string, to: string): string {
   const entry = nodes.value.find((n) => n.State === "ready");
   return to.replace(/^[^:]+/, (name) => (from === outside && entry && serviceNamed(name) ? entry.Hostname : name));
 }
+
+/** Spells out the verdicts whose JSON values are not self-explanatory, as netctl trace does. */
+const verdicts: Record<string, string> = { left: "left the cluster", "no name": "name not resolved" };
 
 function Way({ from, to }: { from: string; to: string }) {
   const { value, error } = useLoad("", async () =>
@@ -151,7 +154,9 @@ function Way({ from, to }: { from: string; to: string }) {
       {failedFirst.map((way, i) => (
         <details key={`${i} ${way.At}`} open={i === 0}>
           <summary>
-            <span class={`badge ${["delivered", "left"].includes(way.Verdict) ? "good" : "bad"}`}>{way.Verdict}</span>{" "}
+            <span class={`badge ${["delivered", "left"].includes(way.Verdict) ? "good" : "bad"}`}>
+              {verdicts[way.Verdict] ?? way.Verdict}
+            </span>{" "}
             {way.At && `at ${way.At}`}
             {way.At && way.Reason && ": "}
             {way.Reason} <span class="quiet">({count(way.Hops?.length ?? 0, "hop")})</span>

@@ -40,13 +40,13 @@ export function ClusterPicture() {
   return (
     <>
       <Heading title="Cluster">
-        <Search what="Find a node or service" />
+        <Search what="Search nodes and services" />
       </Heading>
       <div class={dense ? "nodes dense" : "nodes"}>
         {unplaced.length > 0 && (
           <section class="node nowhere">
             <h2>
-              <a href={link([])}>Without a node</a>
+              <a href={link([])}>Unscheduled tasks</a>
             </h2>
             <Tasks tasks={unplaced} search={search} host="" />
           </section>
@@ -69,7 +69,7 @@ export function ClusterPicture() {
           </section>
         ))}
       </div>
-      {found.length === 0 && <p class="quiet">No node and no task has such a name.</p>}
+      {found.length === 0 && <p class="quiet">No matching nodes or tasks.</p>}
       <div class="legend">
         {phases.map((p) => (
           <span key={p}>
@@ -123,7 +123,7 @@ function Tasks({ tasks, search, host }: { tasks: TaskRow[]; search: string; host
 export function NodeScreen({ name }: { name: string }) {
   const usage = useUsage(5000);
   const node = cluster.value.nodes.get(name) ?? nodes.value.find((n) => n.Hostname === name);
-  if (!node) return <Heading title="No such node" />;
+  if (!node) return <Heading title="Node not found" />;
   const id = node.ID;
   const used = usage.value?.Nodes?.find((u) => u.NodeID === id);
   const samples = new Map(usage.value?.Tasks?.map((u) => [u.TaskID, u]));
@@ -136,14 +136,14 @@ export function NodeScreen({ name }: { name: string }) {
         <div class="buttons">
           {node.Availability !== "drain" && <Act admin label="Drain" action={() => drain(node)} />}
           {node.Availability === "drain" && tasks.some((t) => phase(t) === "running") && (
-            <Act admin label="Stop them now" action={() => drainNow(node)} />
+            <Act admin label="Stop tasks now" action={() => drainNow(node)} />
           )}
           {node.Availability !== "active" && <Act admin label="Activate" action={() => activate(node)} />}
           {node.State === "down" && <Act admin label="Remove" action={() => removeNode(node)} />}
         </div>
       </Heading>
       <p class="quiet">
-        {node.Addr} · {count((node.NanoCPUs ?? 0) / 1e9, "processor")} · {bytes(node.MemoryBytes)}
+        {node.Addr} · {count((node.NanoCPUs ?? 0) / 1e9, "CPU")} · {bytes(node.MemoryBytes)}
       </p>
       <Problems list={problems((p) => p.NodeID === id)} />
       {used && (
@@ -153,12 +153,12 @@ export function NodeScreen({ name }: { name: string }) {
           <Meter label="Disk" percent={used.DiskPercent} />
         </div>
       )}
-      <Search what="Find a task" />
+      <Search what="Search tasks" />
       <Table
         caption="Tasks"
         rows={tasks.filter((t) => matches(parameter("q"), t.Name, t.Image, t.State))}
         id={(t) => t.ID}
-        none="No task of a service is here."
+        none="No service tasks found on this node."
         columns={{
           ...columns,
           CPU: (t) => samples.has(t.ID) && `${number((samples.get(t.ID)?.NanoCPUs ?? 0) / 1e7)}%`,

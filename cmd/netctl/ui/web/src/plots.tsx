@@ -90,9 +90,9 @@ function Plot({ kind, points }: { kind: Kind; points?: Point[] }) {
   return (
     <figure>
       <figcaption>
-        {kind.title} <b>{last === undefined ? "not measured yet" : kind.words(last)}</b>
+        {kind.title} <b>{last === undefined ? "no data yet" : kind.words(last)}</b>
       </figcaption>
-      <div ref={box} role="img" aria-label={`At most ${kind.words(Math.max(0, ...values))} in the last hour`} />
+      <div ref={box} role="img" aria-label={`Peak of ${kind.words(Math.max(0, ...values))} in the last hour`} />
     </figure>
   );
 }

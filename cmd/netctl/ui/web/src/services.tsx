@@ -26,7 +26,7 @@ export function ServiceTable({ rows }: { rows: ServiceRow[] }) {
         Tasks: (s) => <Replicas service={s} />,
         Image: (s) => image(s.Image),
         Ports: (s) => (s.Ports?.length ? <Ports service={s} /> : null),
-        Note: (s) => problems((p) => p.ServiceID === s.ID)[0]?.Title ?? (underWay(s) ? s.Update?.Message : ""),
+        Status: (s) => problems((p) => p.ServiceID === s.ID)[0]?.Title ?? (underWay(s) ? s.Update?.Message : ""),
       }}
     />
   );
@@ -36,7 +36,7 @@ export function Services() {
   return (
     <>
       <Heading title="Services">
-        <Search what="Find a service or image" />
+        <Search what="Search services and images" />
       </Heading>
       <ServiceTable rows={services.value.filter((s) => matches(parameter("q"), s.Name, image(s.Image)))} />
     </>
@@ -70,11 +70,11 @@ function Ports({ service }: { service: ServiceRow }) {
 
 const underWay = (s: ServiceRow) => s.Update !== undefined && !s.Update.State.endsWith("completed");
 
-const tabs = { "": "Tasks", logs: "Logs", settings: "Settings", file: "File" };
+const tabs = { "": "Tasks", logs: "Logs", settings: "Settings", file: "Compose file" };
 
 export function ServiceScreen({ name, tab }: { name: string; tab: string }) {
   const s = serviceNamed(name);
-  if (!s) return <Heading title={`No service is called ${name}`} />;
+  if (!s) return <Heading title={`Service ${name} not found`} />;
   return (
     <>
       <Heading title={s.Name}>
@@ -89,7 +89,7 @@ export function ServiceScreen({ name, tab }: { name: string; tab: string }) {
       </Heading>
       <p class="quiet facts">
         <span>{image(s.Image)}</span>
-        <span>{s.Scale ? `scales ${s.Scale}` : s.Mode}</span>
+        <span>{s.Scale ? `autoscaling ${s.Scale}` : s.Mode}</span>
         {s.Stack && <a href={link(["stacks", s.Stack])}>stack {s.Stack}</a>}
         <Ports service={s} />
       </p>
@@ -155,18 +155,18 @@ function Tasks({ service }: { service: ServiceRow }) {
       <div class="plots">{plots.value && <plots.value.Plots serviceID={service.ID} />}</div>
       <Failure text={plots.error} />
       {service.ScaleReason && <p class="quiet">Last {service.ScaleReason}</p>}
-      <Search what="Find a task" />
+      <Search what="Search tasks" />
       <Table
-        caption="Tasks now"
+        caption="Current tasks"
         rows={sorted(found.filter(alive), (t) => `${taskName(t)} ${t.ID}`)}
         id={(t) => t.ID}
-        none="No task runs or starts."
+        none="No running or starting tasks."
         columns={session.value?.Write ? { ...taskColumns, Shell: shell } : taskColumns}
       />
       {earlier.length > 0 && (
         <details>
-          <summary>{count(earlier.length, "earlier task")}</summary>
-          <Table caption="Earlier tasks" rows={earlier} id={(t) => t.ID} none="" columns={taskColumns} />
+          <summary>{count(earlier.length, "previous task")}</summary>
+          <Table caption="Previous tasks" rows={earlier} id={(t) => t.ID} none="" columns={taskColumns} />
         </details>
       )}
     </>
@@ -175,7 +175,7 @@ function Tasks({ service }: { service: ServiceRow }) {
 
 function ShellTab({ task }: { task?: TaskRow }) {
   const shell = useLoad("", () => import("./shell"));
-  if (!task?.ContainerID) return <p>That task is gone.</p>;
+  if (!task?.ContainerID) return <p>This task no longer exists.</p>;
   return (
     <>
       {shell.value && <shell.value.Shell container={task.ContainerID} name={taskName(task)} />}
@@ -205,7 +205,7 @@ function settings(spec: ServiceSpec): Record<string, [string, ComponentChildren]
     Secrets: (c.Secrets ?? []).map((s) => [s.File?.Name ?? "", s.SecretName]),
     Configs: (c.Configs ?? []).map((s) => [s.File?.Name ?? "", s.ConfigName]),
     Resources: Object.entries(spec.TaskTemplate.Resources ?? {}).flatMap(([kind, r]): [string, string][] => {
-      const amounts = [r?.NanoCPUs && count(r.NanoCPUs / 1e9, "processor"), r?.MemoryBytes && bytes(r.MemoryBytes)];
+      const amounts = [r?.NanoCPUs && count(r.NanoCPUs / 1e9, "CPU"), r?.MemoryBytes && bytes(r.MemoryBytes)];
       return amounts.some(Boolean) ? [[kind, amounts.filter(Boolean).join(", ")]] : [];
     }),
     Labels: Object.entries(spec.Labels ?? {}),

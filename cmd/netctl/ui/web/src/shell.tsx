@@ -26,7 +26,7 @@ export function Shell({ container, name }: { container: string; name: string }) 
     ws.onopen = resize;
     ws.onmessage = ({ data }) =>
       typeof data === "string" ? setEnded(JSON.parse(data).message) : terminal.write(new Uint8Array(data));
-    ws.onclose = () => setEnded((why) => why || "The shell has ended.");
+    ws.onclose = () => setEnded((why) => why || "The shell exited.");
     terminal.onData((text) => send(new TextEncoder().encode(text)));
     terminal.focus();
     return () => {
@@ -38,7 +38,7 @@ export function Shell({ container, name }: { container: string; name: string }) 
   return (
     <>
       <p role="status" class={ended ? "failure" : "quiet"}>
-        {ended || `A shell in ${name}. Shift+Tab leaves it.`}
+        {ended || `Shell in ${name}. Press Shift+Tab to move the focus out of the terminal.`}
       </p>
       <div class="terminal-box" ref={box} />
     </>

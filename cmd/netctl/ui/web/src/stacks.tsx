@@ -17,7 +17,7 @@ export function Stacks() {
   return (
     <>
       <Heading title="Stacks">
-        <Search what="Find a stack" />
+        <Search what="Search stacks" />
       </Heading>
       <Table
         caption="Stacks"
@@ -29,11 +29,13 @@ export function Stacks() {
           Services: ([, own]) => own.length,
           State: ([, own]) => {
             const errors = problems((p) => p.Severity === "error" && own.some((s) => s.ID === p.ServiceID)).length;
-            return <span class={`badge ${errors ? "bad" : "good"}`}>{errors ? count(errors, "problem") : "well"}</span>;
+            return (
+              <span class={`badge ${errors ? "bad" : "good"}`}>{errors ? count(errors, "problem") : "healthy"}</span>
+            );
           },
         }}
       />
-      <h2>Deploy a file</h2>
+      <h2>Deploy a stack</h2>
       <Editor />
     </>
   );
@@ -45,8 +47,8 @@ export function StackScreen({ name }: { name: string }) {
     <>
       <Heading title={name} />
       <Problems list={problems((p) => own.some((s) => s.ID === p.ServiceID))} />
-      {own.length > 0 ? <ServiceTable rows={own} /> : <p>There is no such stack yet.</p>}
-      <h2>{own.length > 0 ? "Change it" : "Deploy it"}</h2>
+      {own.length > 0 ? <ServiceTable rows={own} /> : <p>This stack is not deployed.</p>}
+      <h2>{own.length > 0 ? "Update the stack" : "Deploy the stack"}</h2>
       <Editor key={name} stack={name} />
     </>
   );
@@ -56,13 +58,13 @@ const fileBytes = 1 << 20;
 
 /** Returns the text of a file as editors save it: UTF-8, or with a byte order mark UTF-16. */
 async function textOf(file: File): Promise<string> {
-  if (file.size > fileBytes) throw new Error(`${file.name} has more than 1 MiB: is it a Compose file?`);
+  if (file.size > fileBytes) throw new Error(`${file.name} is larger than the 1 MiB limit for Compose files.`);
   const data = new Uint8Array(await file.arrayBuffer());
   const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[data.subarray(0, 2).join()] ?? "utf-8";
   try {
     return new TextDecoder(encoding, { fatal: true }).decode(data);
   } catch {
-    throw new Error(`${file.name} is not text in UTF-8: save it as that.`);
+    throw new Error(`${file.name} is not valid text. Save it as UTF-8.`);
   }
 }
 
@@ -103,12 +105,12 @@ function Editor({ stack }: { stack?: string }) {
     attempt(async () => {
       const plan = await send<Plan>("plan");
       if (JSON.stringify(plan) !== JSON.stringify(outcome.plan)) {
-        return { plan, error: "Somebody has changed the stack meanwhile, so nothing was deployed. Look again." };
+        return { plan, error: "The stack changed after the preview, so nothing was deployed. Review the new preview." };
       }
       return send<Deployed>("deploy").then(
         ({ Output: output = [] }) => ({ output }),
         (error) => ({
-          error: `${message(error)}\nOther services of the file may be deployed: mend it, and deploy again.`,
+          error: `${message(error)}\nThe stack may be partly deployed. Fix the error and deploy again.`,
         }),
       );
     });
@@ -123,7 +125,7 @@ function Editor({ stack }: { stack?: string }) {
     <form class="editor" onSubmit={plan}>
       {stack === undefined && (
         <label class="field">
-          Name of the stack
+          Stack name
           <input
             name="stack"
             required
@@ -140,7 +142,7 @@ function Editor({ stack }: { stack?: string }) {
           rows={12}
           spellcheck={false}
           readOnly={outcome.busy}
-          placeholder="Paste a file here, or drop one"
+          placeholder="Paste or drop a Compose file here"
           value={text}
           onInput={(e) => setOutcome(edit(e.currentTarget.value))}
           onDrop={dropped}
@@ -148,11 +150,11 @@ function Editor({ stack }: { stack?: string }) {
       </label>
       <div class="buttons">
         <button type="submit" class={outcome.plan ? "" : "main"} disabled={outcome.busy}>
-          Show what would change
+          Preview changes
         </button>
         {stack !== undefined && (
           <button type="button" onClick={running}>
-            Begin with what runs
+            Load the running stack
           </button>
         )}
         <input type="file" aria-label="Open a Compose file" onChange={(e) => open(e.currentTarget.files?.[0])} />
@@ -165,7 +167,7 @@ function Editor({ stack }: { stack?: string }) {
           <>
             <pre class="output">{outcome.output.join("\n")}</pre>
             <p>
-              <a href={link(["stacks", name])}>{name}</a> is deployed. Its tasks start now.
+              <a href={link(["stacks", name])}>{name}</a> is deployed. Its tasks are starting.
             </p>
           </>
         )}
@@ -175,10 +177,10 @@ function Editor({ stack }: { stack?: string }) {
 }
 
 const effects = {
-  create: ["good", "is created"],
-  update: ["warn", "changes"],
-  keep: ["", "stays as it is"],
-  leave: ["", "is not in the file, and stays"],
+  create: ["good", "will be created"],
+  update: ["warn", "will be updated"],
+  keep: ["", "unchanged"],
+  leave: ["", "not in the file, will be kept"],
 };
 
 function Changes({ plan, deploy }: { plan: Plan; deploy: () => void }) {
@@ -188,7 +190,7 @@ function Changes({ plan, deploy }: { plan: Plan; deploy: () => void }) {
         <section key={`${c.Kind} ${c.Name}`} class="change">
           <h3>
             {c.Kind} {c.Name} <span class={`badge ${effects[c.Action][0]}`}>{effects[c.Action][1]}</span>{" "}
-            {c.Restarts && <span class="badge warn">its tasks are replaced</span>}
+            {c.Restarts && <span class="badge warn">tasks will be replaced</span>}
           </h3>
           {c.Lines?.some((line) => line.Op !== " ") && (
             <pre class="diff">
@@ -201,13 +203,13 @@ function Changes({ plan, deploy }: { plan: Plan; deploy: () => void }) {
         </section>
       ))}
       <Notes notes={plan.Notes} />
-      <p class="quiet">The managers check the rest when they get it, such as ports that are taken.</p>
+      <p class="quiet">The managers validate the stack again when you deploy it.</p>
       {session.value?.Write ? (
         <button type="button" class="main" onClick={deploy}>
           Deploy
         </button>
       ) : (
-        <p class="quiet">This page only reads. netctl ui --write can deploy.</p>
+        <p class="quiet">The web UI is read-only. Start netctl ui with --write to deploy.</p>
       )}
     </>
   );

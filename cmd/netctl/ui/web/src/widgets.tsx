@@ -73,7 +73,7 @@ export function NodeLink({ id }: { id?: string }) {
 
 export function Replicas({ service: s }: { service: ServiceRow }) {
   const [running, desired] = [s.Running ?? 0, s.Desired ?? 0];
-  if (s.Scale && desired === 0) return <span class="badge">asleep</span>;
+  if (s.Scale && desired === 0) return <span class="badge">scaled to zero</span>;
   if (s.Mode.endsWith("job")) return <span class="badge">{`${running} running, ${s.Completed ?? 0} complete`}</span>;
   const broken = () => [...cluster.value.problems.values()].some((p) => p.ServiceID === s.ID && p.Severity === "error");
   return (
@@ -153,5 +153,5 @@ export const taskColumns = {
   Since: (t: TaskRow) => <Age of={t.Since} />,
   Node: (t: TaskRow) => <NodeLink id={t.NodeID} />,
   Image: (t: TaskRow) => image(t.Image),
-  Note: (t: TaskRow) => t.Err,
+  Message: (t: TaskRow) => t.Err,
 };

@@ -40,7 +40,7 @@ export async function withPage(flags: string[], test: (page: Page) => Promise<vo
     try {
       await test(page);
     } catch (error) {
-      console.error(`${faults.join("\n")}\nthe page at ${page.url()} says:\n${await page.innerText("body")}`);
+      console.error(`${faults.join("\n")}\nthe web UI at ${page.url()} shows:\n${await page.innerText("body")}`);
       throw error;
     }
     assert.deepEqual(faults, []);

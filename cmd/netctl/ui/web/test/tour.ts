@@ -29,12 +29,12 @@ async function confirm(page: Page, effect: string | RegExp, verb: string) {
 }
 
 async function deploy(page: Page) {
-  await see(page, /All is well|Nothing needs you/);
+  await see(page, /No problems found|No action needed/);
   await go(page, "Stacks");
-  await page.getByLabel("Name of the stack").fill("shop");
+  await page.getByLabel("Stack name").fill("shop");
   await page.getByLabel("Open a Compose file").setInputFiles("test/shop.yml");
   await page.waitForFunction(() => document.querySelector("textarea")?.value);
-  await press(page, "Show what would change");
+  await press(page, "Preview changes");
   await page.locator("ins").getByText("replicas: 6").waitFor();
   assert.equal(await netctl("service", "ls", "-q"), "");
   await press(page, "Deploy");
@@ -49,7 +49,7 @@ async function findOutWhatIsBroken(page: Page) {
     .first()
     .waitFor();
   await page.locator(".problem.error", { hasText: "shop_mail" }).getByText("SMTP_HOST is not set").waitFor();
-  await see(page, "2 things need you");
+  await see(page, "2 problems need attention");
   await pictures(page, "health");
 }
 
@@ -89,7 +89,7 @@ async function openShell(page: Page) {
   await page.locator(".xterm-rows").getByText("42 orders").waitFor();
   await pictures(page, "shell");
   await page.keyboard.type("exit\n");
-  await page.getByRole("status").getByText("ended").waitFor();
+  await page.getByRole("status").getByText("exited").waitFor();
 }
 
 async function followPackets(page: Page) {
@@ -99,8 +99,8 @@ async function followPackets(page: Page) {
   await pictures(page, "network");
   await page.locator('.edge[href*="shop_db"] text').click();
   await page.locator(".trace summary").getByText("delivered").first().waitFor();
-  await page.getByLabel("Can").fill("shop_web");
-  await page.getByLabel("reach").fill("shop_db:5432");
+  await page.getByLabel("Source").fill("shop_web");
+  await page.getByLabel("Destination").fill("shop_db:5432");
   await press(page, "Trace");
   await page.locator(".trace .bad").getByText("refused").waitFor();
   await pictures(page, "trace");
@@ -111,7 +111,7 @@ async function watchUpdate(page: Page) {
   await page.getByRole("link", { name: "Settings" }).click();
   await see(page, "<img src=x onerror=alert(1)>");
   assert(!(await page.innerText("main")).includes("hunter2"));
-  await page.getByRole("link", { name: "File" }).click();
+  await page.getByRole("link", { name: "Compose file" }).click();
   await see(page, "replicas: 6");
   await page.getByRole("link", { name: "Tasks" }).click();
   await page.locator("figcaption", { hasText: /New connections [1-9]/ }).waitFor();
@@ -122,15 +122,15 @@ async function watchUpdate(page: Page) {
   await see(page, /update in progress.*: [1-5] of 6 tasks/);
   await pictures(page, "service");
   await page.getByRole("progressbar").waitFor({ state: "detached" });
-  await page.getByLabel("Tasks now").getByText("shoal/whoami:v2").nth(5).waitFor();
-  await see(page, "6 earlier tasks");
+  await page.getByLabel("Current tasks").getByText("shoal/whoami:v2").nth(5).waitFor();
+  await see(page, "6 previous tasks");
 }
 
 async function drainNode(page: Page) {
   await go(page, "Cluster");
   await page.getByRole("link", { name: "h2", exact: true }).click();
   await press(page, "Drain");
-  await confirm(page, /Will serve until a successor runs.*shop_web/, "Drain");
+  await confirm(page, /Will run until replaced.*shop_web/, "Drain");
   await page.goBack();
   await page
     .getByRole("region", { name: "h2" })
@@ -147,11 +147,11 @@ async function drainNode(page: Page) {
 async function changeStack(page: Page) {
   await go(page, "Stacks");
   await page.getByRole("link", { name: "shop", exact: true }).click();
-  await press(page, "Begin with what runs");
+  await press(page, "Load the running stack");
   await page.waitForFunction(() => document.querySelector("textarea")?.value);
   const file = page.getByRole("textbox", { name: "Compose file" });
   await file.fill((await file.inputValue()).replace("disk == ssd", "disk != hdd"));
-  await press(page, "Show what would change");
+  await press(page, "Preview changes");
   await page.locator("ins").getByText("disk != hdd").waitFor();
   assert.equal(await page.locator("ins").count(), 1);
   await page.getByRole("button", { name: "Deploy" }).scrollIntoViewIfNeeded();
@@ -167,7 +167,7 @@ async function changeStack(page: Page) {
   await page.getByLabel("Replicas").fill("0");
   await confirm(page, "1 task will stop", "Scale");
   await go(page, "Health");
-  await see(page, /All is well|Nothing needs you/);
+  await see(page, /No problems found|No action needed/);
 }
 
 async function meetHostileNames(page: Page) {
@@ -182,14 +182,14 @@ async function meetHostileNames(page: Page) {
   assert.equal(await page.locator("main img").count(), 0);
   await page.getByRole("row").getByRole("link", { name: "constructor" }).click();
   await press(page, "Remove");
-  await confirm(page, "cannot be rolled back", "Remove");
+  await confirm(page, "cannot be undone", "Remove");
   assert.equal(await netctl("service", "ls", "-q", "-f", "name=constructor"), "");
 }
 
 async function onlyRead(page: Page) {
   await openService(page, "shop_web");
   await see(page, "read-only");
-  await page.getByLabel("Tasks now").waitFor();
+  await page.getByLabel("Current tasks").waitFor();
   assert.equal(await page.getByRole("button").count(), 0);
   assert.equal(await page.getByRole("link", { name: /Shell/ }).count(), 0);
 }

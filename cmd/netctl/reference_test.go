@@ -1,0 +1,150 @@
+package main
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+var update = flag.Bool("update", false, "rewrite docs/reference/cli.md")
+
+const (
+	referencePath    = "../../docs/reference/cli.md"
+	referenceCommand = "go test ./cmd/netctl -run TestReference -update"
+	// proseWidth is the maximum length of a line of prose in the manual.
+	proseWidth = 160
+)
+
+const referenceIntro = "# netctl command reference\n\n" +
+	"This page is generated from netctl's help texts. To update it, run `" + referenceCommand + "`.\n\n" +
+	"`netctl` is Shoal's command-line client. This page describes the commands that Shoal adds or extends. " +
+	"The [other commands](#docker-commands) are the same as in the `docker` CLI. " +
+	"`netctl COMMAND --help` prints the help of any command, and `netctl completion SHELL` prints a completion " +
+	"script for bash, zsh, fish or PowerShell.\n\n" +
+	"## Global options\n\n" +
+	"`netctl` connects to `" + defaultHost + "` unless `--host` or `DOCKER_HOST` selects another daemon. " +
+	"Put global options before the command. `--format` and `--node` can also follow the command, and apply only to " +
+	"the commands that list them. The [JSON reference](json.md) describes the output of `--format json`."
+
+// portableDefaults replaces the defaults of global flags that depend on the home directory or the environment.
+var portableDefaults = map[string]string{
+	"tls": "false", "tlsverify": "false",
+	"tlscacert": "~/.docker/ca.pem", "tlscert": "~/.docker/cert.pem", "tlskey": "~/.docker/key.pem",
+}
+
+// TestReference checks that the command reference matches the help texts.
+func TestReference(t *testing.T) {
+	want := reference(newTestTree(t))
+	if *update {
+		if err := os.WriteFile(referencePath, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	have, err := os.ReadFile(referencePath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if string(have) != want {
+		t.Errorf("docs/reference/cli.md is out of date: run %s", referenceCommand)
+	}
+}
+
+func reference(tree testTree) string {
+	for name, value := range portableDefaults {
+		tree.root.Flags().Lookup(name).DefValue = value
+	}
+	blocks := slices.Concat(paragraphs(referenceIntro), optionTable(tree.root))
+	dockerTable := "| Command | Description | Subcommands |\n|---|---|---|"
+	for _, group := range tree.root.Groups() {
+		var sections []string
+		for _, top := range tree.root.Commands() {
+			if top.GroupID != group.ID {
+				continue
+			}
+			var unchanged []string
+			for _, cmd := range visibleCommands(top) {
+				if tree.isOwn(cmd) {
+					sections = append(sections, commandSection(cmd)...)
+				} else if cmd != top {
+					unchanged = append(unchanged, "`"+strings.TrimPrefix(cmd.CommandPath(), top.CommandPath()+" ")+"`")
+				}
+			}
+			if !tree.isOwn(top) {
+				dockerTable += "\n" + tableRow("`"+top.Name()+"`", escape(top.Short), strings.Join(unchanged, ", "))
+			}
+		}
+		if len(sections) > 0 {
+			blocks = append(append(blocks, "## "+group.Title), sections...)
+		}
+	}
+	blocks = append(blocks, "## Docker commands", "These commands come from the `docker` CLI. "+
+		"See [Docker commands](docker-commands.md) for the options that Shoal supports.", dockerTable)
+	return strings.Join(blocks, "\n\n") + "\n"
+}
+
+// commandSection returns the Markdown blocks that describe one command.
+func commandSection(cmd *cobra.Command) []string {
+	blocks := slices.Concat([]string{"### " + cmd.CommandPath(), "```text\n" + cmd.UseLine() + "\n```"},
+		paragraphs(escape(cmp.Or(cmd.Long, cmd.Short))), optionTable(cmd))
+	if cmd.Example == "" {
+		return blocks
+	}
+	return append(blocks, "```sh"+strings.ReplaceAll("\n"+cmd.Example, "\n  ", "\n")+"\n```")
+}
+
+// optionTable returns the table of a command's flags, or no block if it has none.
+func optionTable(cmd *cobra.Command) []string {
+	var rows []string
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if f.Hidden {
+			return
+		}
+		kind, usage := pflag.UnquoteUsage(f)
+		name := strings.TrimSpace("--" + f.Name + " " + kind)
+		if f.Shorthand != "" {
+			name = "-" + f.Shorthand + ", " + name
+		}
+		value := ""
+		if !slices.Contains([]string{"", "false", "0", "[]"}, f.DefValue) {
+			value = "`" + f.DefValue + "`"
+		}
+		rows = append(rows, tableRow("`"+name+"`", value, escape(usage)))
+	})
+	if len(rows) == 0 {
+		return nil
+	}
+	return []string{"| Option | Default | Description |\n|---|---|---|\n" + strings.Join(rows, "\n")}
+}
+
+func tableRow(cells ...string) string {
+	for i, cell := range cells {
+		cells[i] = strings.ReplaceAll(strings.Join(strings.Fields(cell), " "), "|", `\|`)
+	}
+	return fmt.Sprintf("| %s |", strings.Join(cells, " | "))
+}
+
+// escape keeps Markdown from interpreting plain text.
+func escape(text string) string { return strings.NewReplacer("<", `\<`, "*", `\*`).Replace(text) }
+
+// paragraphs splits text at empty lines, and wraps each paragraph at proseWidth.
+func paragraphs(text string) (blocks []string) {
+	for paragraph := range strings.SplitSeq(text, "\n\n") {
+		var lines []string
+		for _, word := range strings.Fields(paragraph) {
+			if last := len(lines) - 1; last >= 0 && len(lines[last])+1+len(word) <= proseWidth {
+				lines[last] += " " + word
+			} else {
+				lines = append(lines, word)
+			}
+		}
+		blocks = append(blocks, strings.Join(lines, "\n"))
+	}
+	return blocks
+}
