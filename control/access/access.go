@@ -1,9 +1,9 @@
-// Package access decides what a user's role allows: which routes, which objects, and which fields and labels in them.
-// Every rule is a list of what is allowed, so that a route, field or label that is added later is refused to readers
-// and deployers until it is listed here.
+// Package access decides what a user's role allows: which routes, which objects, and which fields and labels of those
+// objects. Every rule is an allowlist. A route, field or label that is added later is denied to readers and deployers
+// until it is listed here.
 //
-// It only decides. node/gate finds out who asks and applies the rules for routes; control/dockerapi applies those for
-// lists and for changes.
+// The package never authenticates or enforces. node/gate authenticates the caller and applies the rules for routes.
+// control/dockerapi applies the rules for lists and changes.
 package access
 
 import (
@@ -144,6 +144,6 @@ func (c Caller) refusef(format string, args ...any) error {
 
 // notOwn returns the error for an object outside the caller's stacks.
 func (c Caller) notOwn(kind api.Kind, name string) error {
-	return c.refusef("use %s %s: it is in none of the user's stacks (%s); ask an admin", kind, name,
-		strings.Join(c.Stacks, ", "))
+	return c.refusef("use %s %s: it does not belong to any of the user's stacks (%s): ask an admin",
+		kind, name, strings.Join(c.Stacks, ", "))
 }

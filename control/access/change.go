@@ -22,7 +22,7 @@ func (c Caller) CheckOps(v *store.View, ops []api.Op) error {
 		return nil
 	}
 	if c.Role != api.RoleDeployer {
-		return c.refusef("change anything: ask an admin")
+		return c.refusef("make changes: ask an admin")
 	}
 	for _, op := range ops {
 		if err := c.checkOp(v, op); err != nil {
@@ -69,11 +69,11 @@ func (c Caller) checkOp(v *store.View, op api.Op) error {
 func (c Caller) checkStack(kind api.Kind, a swarm.Annotations, isNew bool) error {
 	stack := a.Labels[api.LabelStack]
 	if !c.hasStack(a.Labels) {
-		return c.refusef("have %s %s outside the user's stacks (%s): deploy it with one of them, or give it the label "+
-			"%s=STACK", kind, a.Name, strings.Join(c.Stacks, ", "), api.LabelStack)
+		return c.refusef("create or change %s %s outside the user's stacks (%s): deploy it in one of those stacks, "+
+			"or add the label %s=STACK", kind, a.Name, strings.Join(c.Stacks, ", "), api.LabelStack)
 	}
 	if isNew && !strings.HasPrefix(a.Name, stack+"_") {
-		return c.refusef("name a %s %s: begin the name with %s_", kind, a.Name, stack)
+		return c.refusef("name a %s %s: the name must start with %s_", kind, a.Name, stack)
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ func (c Caller) checkFields(what string, spec any) error {
 }
 
 func (c Caller) needsAdmin(what, thing string) error {
-	return c.refusef("give %s %s: leave it out, or ask an admin", what, thing)
+	return c.refusef("configure %s with %s: remove that setting, or ask an admin", what, thing)
 }
 
 // refusedLabel returns the first label of Shoal's own that is not allowed, "" if there is none.
@@ -117,7 +117,7 @@ func (c Caller) checkFile(v *store.View, f api.FileObject, isNew bool) error {
 	}
 	if nameTaken && f.FileState().Former == "" {
 		if s := c.foreignUser(v, versions); s != nil {
-			return c.refusef("change %s: service %s uses it, which only an admin may change", what, s.Spec.Name)
+			return c.refusef("change %s: it is used by service %s, which only an admin may change", what, s.Spec.Name)
 		}
 	}
 	return c.checkFields(what, content)
@@ -150,7 +150,7 @@ func (c Caller) CheckNewNetwork(spec *swarm.NetworkSpec) error {
 	}
 	if d := spec.DriverConfiguration; d != nil {
 		if d.Name != "overlay" {
-			return c.refusef("give %s the driver %s: choose overlay, or ask an admin", what, d.Name)
+			return c.refusef("configure %s with the driver %s: use the overlay driver, or ask an admin", what, d.Name)
 		}
 		if option := refusedKey(d.Options, networkOptions); option != "" {
 			return c.needsAdmin(what, "the option "+option)

@@ -87,7 +87,7 @@ func TestEveryLabelIsClassed(t *testing.T) {
 			slices.Contains([]string{labels.Devices, labels.Socket, labels.Handover, labels.Drain,
 				labels.DefaultDriver}, label)
 	}
-	files, err := filepath.Glob("../api/*.go")
+	files, err := filepath.Glob("../api/labels/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,8 +98,8 @@ func TestEveryLabelIsClassed(t *testing.T) {
 			t.Fatal(err)
 		}
 		for n := range ast.Preorder(file) {
-			if c, ok := n.(*ast.ValueSpec); ok && len(c.Values) == 1 && strings.HasPrefix(c.Names[0].Name, "Label") {
-				if text, ok := c.Values[0].(*ast.BasicLit); ok {
+			if c, ok := n.(*ast.ValueSpec); ok && len(c.Values) == 1 {
+				if text, ok := c.Values[0].(*ast.BasicLit); ok && text.Value != `"shoal."` {
 					label, _ := strconv.Unquote(text.Value)
 					set = append(set, label)
 				}
@@ -107,7 +107,7 @@ func TestEveryLabelIsClassed(t *testing.T) {
 		}
 	}
 	if !slices.Contains(set, labels.Socket) {
-		t.Fatalf("the labels of control/api were not found: %v", set)
+		t.Fatalf("the labels of control/api/labels were not found: %v", set)
 	}
 	for label, want := range map[string]bool{
 		"shoal.scale": false, "shoal.publish.addr.80/tcp": false, "traefik.enable": false,

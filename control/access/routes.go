@@ -139,10 +139,10 @@ func (c Caller) CheckRoute(route string, rule Rule) error {
 	case c.Role == api.RoleProxy:
 		return c.refusef("call %s: a proxy must send a user's token in the header %s", route, api.TokenHeader)
 	case c.Role == api.RoleDeployer:
-		return c.refusef("call %s: a deployer has the services, networks, secrets and configs of its stacks (%s), and "+
-			"their tasks; ask an admin for the rest", route, strings.Join(c.Stacks, ", "))
+		return c.refusef("call %s: a deployer can only manage the services, tasks, networks, secrets and configs of "+
+			"its stacks (%s): ask an admin", route, strings.Join(c.Stacks, ", "))
 	}
-	return c.refusef("call %s: that is more than reading; ask an admin", route)
+	return c.refusef("call %s: the user has read-only access: ask an admin", route)
 }
 
 // Object returns the id of the object that a deployer means by ref on a route of the scope OwnObject.
@@ -190,7 +190,7 @@ func (c Caller) CheckContainer(v *store.View, rule Rule, t *api.Task, ref string
 	spec := v.Service(t.ServiceID).Spec // the task may be of an earlier spec
 	spec.TaskTemplate, spec.Labels = t.Spec, t.ServiceLabels
 	if err := c.checkTemplate(v, &spec); err != nil {
-		return c.refusef("act in container %s, which has more than the user may ask for (%w)", ref, err)
+		return c.refusef("access container %s, which uses settings that require an admin (%w)", ref, err)
 	}
 	return nil
 }

@@ -46,8 +46,8 @@ func (c Caller) checkService(v *store.View, s *api.Service, isNew bool) error {
 	}
 	if s.PreviousSpec != nil {
 		if err := c.checkTemplate(v, s.PreviousSpec); err != nil {
-			return c.refusef("change service %s, which has more than the user may ask for (%w); the user may remove it",
-				s.Spec.Name, err)
+			return c.refusef("change service %s, which uses settings that require an admin (%w): the user may only "+
+				"remove it", s.Spec.Name, err)
 		}
 	}
 	return c.checkTemplate(v, &s.Spec)
@@ -57,7 +57,7 @@ func (c Caller) checkService(v *store.View, s *api.Service, isNew bool) error {
 func (c Caller) checkTemplate(v *store.View, spec *swarm.ServiceSpec) error {
 	what, t := "service "+spec.Name, &spec.TaskTemplate
 	if t.ContainerSpec == nil {
-		return c.needsAdmin(what, "another runtime than containers")
+		return c.needsAdmin(what, "a runtime other than container")
 	}
 	for _, m := range t.ContainerSpec.Mounts {
 		if err := c.checkMount(v, spec.Name, m); err != nil {
@@ -106,7 +106,8 @@ func (c Caller) refusedPort(e *swarm.EndpointSpec) string {
 	}
 	for _, p := range e.Ports {
 		if slices.Contains(adminPorts, p.PublishedPort) || slices.Contains(c.AdminPorts, p.PublishedPort) {
-			return fmt.Sprintf("the published port %d, at which admins reach the nodes", p.PublishedPort)
+			return fmt.Sprintf("the published port %d, which is reserved for admin access to the nodes",
+				p.PublishedPort)
 		}
 	}
 	return ""
@@ -136,7 +137,7 @@ func (c Caller) checkReferences(v *store.View, t *swarm.TaskSpec) error {
 			return err
 		}
 		if option := refusedKey(a.DriverOpts, []string{api.InterfaceNameOption}); option != "" {
-			return c.needsAdmin("its place on network "+n.Spec.Name, "the option "+option)
+			return c.needsAdmin("the attachment to network "+n.Spec.Name, "the option "+option)
 		}
 	}
 	for _, ref := range api.FileRefs(t.ContainerSpec) {
@@ -164,7 +165,7 @@ func (c Caller) checkMount(v *store.View, service string, m mount.Mount) error {
 		return nil
 	case mount.TypeVolume:
 	default:
-		return c.refusef("give %s the %s mount of %s: use a volume or a config, or ask an admin",
+		return c.refusef("configure %s with a %s mount of %s: use a volume or a config, or ask an admin",
 			what, m.Type, m.Source)
 	}
 	if o := m.VolumeOptions; o != nil {
@@ -192,7 +193,7 @@ func (c Caller) checkVolumeName(v *store.View, service, source string) error {
 	begin = strings.TrimSpace(begin) // "{{-" removes the blanks before it
 	stack, _, cut := strings.Cut(begin, "_")
 	if !cut || !slices.Contains(c.Stacks, stack) {
-		return c.refusef("mount volume %s: its name must begin with one of the user's stacks (%s) and an underscore",
+		return c.refusef("mount volume %s: the name must start with one of the user's stacks (%s) and an underscore",
 			source, strings.Join(c.Stacks, ", "))
 	}
 	for _, s := range v.Services() { // an admin may have a stack shop_db beside a deployer's stack shop
@@ -201,7 +202,7 @@ func (c Caller) checkVolumeName(v *store.View, service, source string) error {
 			continue
 		}
 		if strings.HasPrefix(begin, other+"_") || template && strings.HasPrefix(other+"_", begin) {
-			return c.refusef("mount volume %s: it may be one of stack %s; choose another name", source, other)
+			return c.refusef("mount volume %s: the name could belong to stack %s: choose another name", source, other)
 		}
 	}
 	return nil

@@ -22,26 +22,29 @@ const grantsMax = 100
 func CheckUser(u *api.UserSpec, now time.Time) error {
 	switch {
 	case !userName.MatchString(u.Name):
-		return api.Errorf(api.Invalid, "%.80q is no name for a user: give up to 64 letters, digits and . _ @ -, "+
-			"beginning with a letter or digit", u.Name)
+		return api.Errorf(api.Invalid, "invalid user name %.80q: use up to 64 letters, digits and . _ @ -, starting "+
+			"with a letter or digit", u.Name)
 	case u.Name == Root:
-		return api.Errorf(api.Invalid, "the log calls clients of the node's socket %s: choose another name", Root)
+		return api.Errorf(api.Invalid,
+			"the user name %s is reserved for clients of the node's Unix socket: choose another name", Root)
 	case !u.Expires.After(now):
-		return api.Errorf(api.Invalid, "user %s would have expired already: give a time in the future", u.Name)
+		return api.Errorf(api.Invalid, "the expiry time of user %s is in the past: specify a time in the future",
+			u.Name)
 	case (len(u.Certificate) == 0) == (u.TokenDigest == ""):
 		return api.Errorf(api.Invalid, "user %s needs either a Certificate or a TokenDigest", u.Name)
 	case u.TokenDigest != "" && !tokenDigest.MatchString(u.TokenDigest):
-		return api.Errorf(api.Invalid, "TokenDigest must be the token's SHA-256 in 64 small hexadecimal digits")
+		return api.Errorf(api.Invalid,
+			"TokenDigest must be the SHA-256 of the token, as 64 lowercase hexadecimal digits")
 	case u.Role == api.RoleProxy && u.TokenDigest != "":
-		return api.Errorf(api.Invalid, "a proxy needs a certificate to send tokens with: leave --token out")
+		return api.Errorf(api.Invalid, "a proxy must authenticate with a certificate: remove --token")
 	}
 	switch u.Role {
 	case api.RoleDeployer:
 		return checkGrants(u)
 	case api.RoleAdmin, api.RoleReader, api.RoleProxy:
 		if len(u.Stacks)+len(u.Networks) > 0 {
-			return api.Errorf(api.Invalid, "--stack and --network do not limit the role %s: leave them out, or choose "+
-				"the role deployer", u.Role)
+			return api.Errorf(api.Invalid,
+				"--stack and --network do not apply to the role %s: remove them, or use the role deployer", u.Role)
 		}
 		return nil
 	}
@@ -50,21 +53,22 @@ func CheckUser(u *api.UserSpec, now time.Time) error {
 
 func checkGrants(u *api.UserSpec) error {
 	if len(u.Stacks) == 0 {
-		return api.Errorf(api.Invalid, "a deployer needs a stack: name one with --stack")
+		return api.Errorf(api.Invalid, "a deployer needs at least one stack: specify it with --stack")
 	}
 	if len(u.Stacks) > grantsMax || len(u.Networks) > grantsMax {
-		return api.Errorf(api.Invalid, "a user has at most %d stacks and as many networks: make several users",
-			grantsMax)
+		return api.Errorf(api.Invalid,
+			"a user can have at most %d stacks and the same number of networks: create several users", grantsMax)
 	}
 	for _, stack := range u.Stacks {
 		if !stackName.MatchString(stack) {
-			return api.Errorf(api.Invalid, "stack %.80q cannot be given to a user: choose a name of up to 61 letters, "+
-				"digits and hyphens; with an underscore its volumes could be taken for another stack's", stack)
+			return api.Errorf(api.Invalid, "cannot grant stack %.80q to a user: use a name of up to 61 letters, "+
+				"digits and hyphens (an underscore makes volume names ambiguous between stacks)", stack)
 		}
 	}
 	for _, name := range u.Networks {
 		if !networkName.MatchString(name) || api.PredefinedNetwork(name) != nil {
-			return api.Errorf(api.Invalid, "network %.80q cannot be given to a user: name an overlay network", name)
+			return api.Errorf(api.Invalid,
+				"cannot grant network %.80q to a user: specify the name of an overlay network", name)
 		}
 	}
 	return nil

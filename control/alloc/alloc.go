@@ -1,10 +1,9 @@
-// Package alloc assigns subnets and VXLAN identifiers to networks, virtual IPs and published ports to services, and
-// addresses to tasks. The assignments are stored in those objects and nowhere else; the indexes of the store tell what
-// is free.
+// Package alloc assigns subnets and VXLAN identifiers to networks, virtual IPs and published ports to services, and IP
+// addresses to tasks. The assignments are stored only in those objects. The store's indexes show what is free.
 //
-// A freed address is not assigned again before all others of its network had their turn, nor while its release is
-// pending: the nodes first remove what leads to its last owner (see api.PendingRelease). An ended task holds no
-// address. The package writes nothing and reads no clock.
+// Addresses are assigned round robin, so a freed address is reused as late as possible. An address is never reused
+// while its release is pending, because the nodes must first remove their entries for its previous owner (see
+// api.PendingRelease). A task that has ended has no address. The package never writes to the store or reads a clock.
 package alloc
 
 import (

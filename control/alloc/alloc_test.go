@@ -489,13 +489,13 @@ func TestValidateNetwork(t *testing.T) {
 		{config("10.1.0.0/16"), ""},
 		{config("10.0.0.128/25"), "invalid pool request: Pool overlaps with other one on this address space"},
 		{swarm.IPAMConfig{Gateway: netip.MustParseAddr("10.1.0.1")},
-			"invalid network config: a gateway or range of network new needs a subnet"},
+			"invalid network config: a gateway or IP range of network new requires a subnet"},
 		{swarm.IPAMConfig{Subnet: netip.MustParsePrefix("10.1.0.0/16"), Gateway: netip.MustParseAddr("10.2.0.1")},
 			"no matching subnet for gateway 10.2.0.1"},
 		{swarm.IPAMConfig{Subnet: netip.MustParsePrefix("10.1.0.0/16"), Range: netip.MustParsePrefix("10.2.0.0/24")},
 			"invalid network config: range 10.2.0.0/24 is outside of subnet 10.1.0.0/16"},
 		{config("10.1.0.0/31"),
-			"invalid network config: subnet 10.1.0.0/31 of network new has no room for a gateway and a task"},
+			"invalid network config: subnet 10.1.0.0/31 of network new is too small for a gateway and a task"},
 	}
 	for _, r := range rows {
 		n := &api.Network{}
@@ -525,8 +525,7 @@ func TestValidateNetwork(t *testing.T) {
 // wait for their subnet count, removed ones do not.
 func TestValidateNetworkAsksThePools(t *testing.T) {
 	const full4 = "could not find an available, non-overlapping IPv4 address pool among the defaults to assign to " +
-		"the network: " +
-		"name one with --subnet, or give the swarm a larger --default-addr-pool when it is made"
+		"the network: specify a subnet with --subnet, or create the swarm with a larger --default-addr-pool"
 	full6 := strings.Replace(full4, "IPv4", "IPv6", 1)
 	given := func(w *world, names ...string) {
 		for _, name := range names {
@@ -604,7 +603,7 @@ func TestWhatIsRetiredWaits(t *testing.T) {
 	if got := w.networks["named"]; got.VNI == 0 || got.VNI == 4096 {
 		t.Errorf("a network that names the subnet is to live beside the removed one, got VNI %d", got.VNI)
 	}
-	if why := w.refused(api.KindNetwork, "same"); !strings.Contains(why, "removed network old is gone") {
+	if why := w.refused(api.KindNetwork, "same"); !strings.Contains(why, "the removal of network old") {
 		t.Errorf("the identifier of a removed network: %q", why)
 	}
 	w.release()
@@ -629,8 +628,8 @@ func TestExhaustedNetworkSaysWhatWaits(t *testing.T) {
 	w.end(ids[0])
 	late := w.task("s0")
 	w.plan()
-	want := "no address left in network tiny (10.0.1.0/29): 5 of its addresses are in use, 1 of them until every " +
-		"node has confirmed that their last owners are gone"
+	want := "no address left in network tiny (10.0.1.0/29): 5 of its addresses are in use, of which 1 will be freed " +
+		"when every node has confirmed their release"
 	if got := w.tasks[late].Status.Err; got != want {
 		t.Errorf("got %q", got)
 	}

@@ -53,8 +53,8 @@ func LocalSubnets(n *api.Network, pools []LocalPool, taken, routed []netip.Prefi
 		}
 		subnet, found := freeLocalSubnet(pools, six, used)
 		if !found {
-			return nil, api.Errorf(api.Invalid, "all predefined address pools have been fully subnetted: name a "+
-				"subnet for network %s with --subnet, or remove networks with docker network prune", n.Spec.Name)
+			return nil, api.Errorf(api.Invalid, "all predefined address pools have been fully subnetted: specify a "+
+				"subnet for network %s with --subnet, or remove unused networks with docker network prune", n.Spec.Name)
 		}
 		configs = append(configs, complete(swarm.IPAMConfig{Subnet: subnet}))
 	}
@@ -117,8 +117,8 @@ func LocalAddresses(n *api.Network, chosen []netip.Addr, taken func(netip.Addr) 
 	}
 	for _, c := range n.IPAMOptions.Configs {
 		if !family(c.Subnet.Addr()).IsValid() {
-			return nil, api.Errorf(api.Unavailable, "no address left in network %s (%s): remove containers, or make "+
-				"a network with a larger --subnet", n.Spec.Name, c.Subnet)
+			return nil, api.Errorf(api.Unavailable, "no address left in network %s (%s): remove containers, or "+
+				"create a network with a larger --subnet", n.Spec.Name, c.Subnet)
 		}
 	}
 	return slices.DeleteFunc(have[:], func(p netip.Prefix) bool { return !p.IsValid() }), nil
@@ -131,12 +131,12 @@ func chosenAddress(n *api.Network, a netip.Addr) (netip.Prefix, error) {
 		switch p := newPool(c, n.Reserved); {
 		case !c.Subnet.Contains(a):
 		case !p.contains(a) || a == p.gateway || p.reserved[a]:
-			return netip.Prefix{}, api.Errorf(api.Invalid, "address %s is one that network %s keeps for itself: "+
-				"choose another one", a, n.Spec.Name)
+			return netip.Prefix{}, api.Errorf(api.Invalid,
+				"address %s is reserved in network %s: choose another address", a, n.Spec.Name)
 		default:
 			return netip.PrefixFrom(a, c.Subnet.Bits()), nil
 		}
 	}
-	return netip.Prefix{}, api.Errorf(api.Invalid, "no configured subnet of network %s contains the address %s: "+
-		"docker network inspect shows its subnets", n.Spec.Name, a)
+	return netip.Prefix{}, api.Errorf(api.Invalid, "no configured subnet of network %s contains the address %s: list "+
+		"the subnets with docker network inspect", n.Spec.Name, a)
 }

@@ -36,7 +36,7 @@ func TestLocalSubnets(t *testing.T) {
 		{name: "named, and routed", asked: "10.1.0.0/24", routed: "10.0.0.0/8", want: "10.1.0.1 in"},
 		{name: "named, and taken", asked: "10.1.0.0/24", taken: "10.1.0.128/25", want: "Pool overlaps"},
 		{name: "the usual gateway subnet, which the node checks", asked: "172.18.0.0/24", want: "172.18.0.1 in"},
-		{name: "reserved", asked: "169.254.0.0/24", want: "cannot have the subnet"},
+		{name: "reserved", asked: "169.254.0.0/24", want: "cannot use the subnet"},
 	} {
 		n := &api.Network{}
 		n.Spec.IPv6Enabled, n.Spec.IPAMOptions = row.six, &swarm.IPAMOptions{}
@@ -69,8 +69,8 @@ func TestLocalAddresses(t *testing.T) {
 		{"", "10.1.0.5 fd00::2", "[10.1.0.6/24 fd00::3/64]"},
 		{"", "10.1.0.5 10.1.0.6 10.1.0.7", "no address left"},
 		{"10.1.0.200", "10.1.0.5 10.1.0.6 10.1.0.7", "[10.1.0.200/24 fd00::2/64]"},
-		{"10.1.0.1", "", "keeps for itself"}, {"10.1.0.4", "", "keeps for itself"},
-		{"10.1.0.255", "", "keeps for itself"},
+		{"10.1.0.1", "", "is reserved in network"}, {"10.1.0.4", "", "is reserved in network"},
+		{"10.1.0.255", "", "is reserved in network"},
 		{"10.2.0.2", "", "no configured subnet"},
 	} {
 		var chosen []netip.Addr

@@ -200,12 +200,11 @@ func (a *Allocator) reserveVNI(n *api.Network, text string) (uint32, error) {
 	case owner == nil || owner.ID == n.ID:
 		return vni, nil
 	case owner.Removed:
-		return 0, api.Errorf(api.Unavailable,
-			"network %s: VXLAN identifier %d is free once every node has confirmed that the removed network %s is gone",
-			n.Spec.Name, vni, owner.Spec.Name)
+		return 0, api.Errorf(api.Unavailable, "network %s: VXLAN identifier %d is not available until every node has "+
+			"confirmed the removal of network %s", n.Spec.Name, vni, owner.Spec.Name)
 	default:
-		return 0, api.Errorf(api.Conflict, "network %s: VXLAN identifier %d belongs to network %s", n.Spec.Name, vni,
-			owner.Spec.Name)
+		return 0, api.Errorf(api.Conflict, "network %s: VXLAN identifier %d is already used by network %s",
+			n.Spec.Name, vni, owner.Spec.Name)
 	}
 }
 
@@ -222,7 +221,7 @@ func readVNI(n *api.Network, text string) (uint32, error) {
 	first, _, _ := strings.Cut(text, ",")
 	vni, err := strconv.ParseUint(first, 10, 24)
 	if err != nil || vni == 0 || vni == api.ProbeVNI {
-		return 0, api.Errorf(api.Invalid, "network %s: %q is no VXLAN identifier", n.Spec.Name, text)
+		return 0, api.Errorf(api.Invalid, "network %s: invalid VXLAN identifier %q", n.Spec.Name, text)
 	}
 	return uint32(vni), nil
 }

@@ -172,8 +172,7 @@ func (a *Allocator) exhausted(n *api.Network, all *pools) error {
 	}
 	waiting := ""
 	if len(pending) > 0 {
-		waiting = fmt.Sprintf(", %d of them until every node has confirmed that their last owners are gone",
-			len(pending))
+		waiting = fmt.Sprintf(", of which %d will be freed when every node has confirmed their release", len(pending))
 	}
 	return api.Errorf(api.Unavailable, "no address left in network %s (%s): %d of its addresses are in use%s",
 		n.Spec.Name, strings.Join(subnets, ", "), len(used), waiting)

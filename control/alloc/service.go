@@ -193,7 +193,7 @@ func (a *Allocator) dynamicPort(s *api.Service, p swarm.PortConfig, taken map[ap
 			return port, nil
 		}
 	}
-	return 0, api.Errorf(api.Unavailable, "no port between %d and %d left to publish port %d of service %s",
+	return 0, api.Errorf(api.Unavailable, "no free port between %d and %d to publish port %d of service %s",
 		api.IngressPorts.First, api.IngressPorts.Last, p.TargetPort, s.Spec.Name)
 }
 

@@ -23,7 +23,8 @@ func changesNetworks(t *api.Task) bool {
 // whether they are free.
 func CheckStaticAddrs(n *api.Network, addrs []netip.Addr) error {
 	if len(addrs) > 2 || len(addrs) == 2 && addrs[0].Is4() == addrs[1].Is4() {
-		return api.Errorf(api.Invalid, "a container has one address of each family on network %s", n.Spec.Name)
+		return api.Errorf(api.Invalid, "a container can have only one IPv4 and one IPv6 address on network %s",
+			n.Spec.Name)
 	}
 	for _, addr := range addrs {
 		if n.IPAMOptions == nil {

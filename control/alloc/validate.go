@@ -66,7 +66,7 @@ func (a *Allocator) checkPools(n *api.Network) error {
 	a.Networks()
 	if _, err := a.poolConfigs(n); err != nil {
 		return api.Errorf(api.Invalid,
-			"%w: name one with --subnet, or give the swarm a larger --default-addr-pool when it is made", err)
+			"%w: specify a subnet with --subnet, or create the swarm with a larger --default-addr-pool", err)
 	}
 	return nil
 }
@@ -95,20 +95,17 @@ func checkConfigs(n *api.Network, reserved []reservedPrefix) error {
 	for _, c := range n.Spec.IPAMOptions.Configs {
 		switch {
 		case !c.Subnet.IsValid():
-			return api.Errorf(api.Invalid, "invalid network config: a gateway or range of network %s needs a subnet",
-				n.Spec.Name)
+			return api.Errorf(api.Invalid,
+				"invalid network config: a gateway or IP range of network %s requires a subnet", n.Spec.Name)
 		case n.NoIPv4 && c.Subnet.Addr().Is4():
-			return api.Errorf(api.Invalid,
-				"invalid network config: network %s is without IPv4, but names the IPv4 subnet %s",
-				n.Spec.Name, c.Subnet)
+			return api.Errorf(api.Invalid, "invalid network config: network %s has IPv4 disabled but specifies the "+
+				"IPv4 subnet %s", n.Spec.Name, c.Subnet)
 		case c.Subnet.Addr().Is4In6():
-			return api.Errorf(api.Invalid,
-				"invalid network config: subnet %s of network %s is not one that tasks can have addresses of", c.Subnet,
-				n.Spec.Name)
+			return api.Errorf(api.Invalid, "invalid network config: subnet %s of network %s cannot be used for task "+
+				"addresses", c.Subnet, n.Spec.Name)
 		case c.Subnet.Addr().BitLen()-c.Subnet.Bits() < 2:
-			return api.Errorf(api.Invalid,
-				"invalid network config: subnet %s of network %s has no room for a gateway and a task", c.Subnet,
-				n.Spec.Name)
+			return api.Errorf(api.Invalid, "invalid network config: subnet %s of network %s is too small for a "+
+				"gateway and a task", c.Subnet, n.Spec.Name)
 		case c.Range.IsValid() && (!c.Subnet.Overlaps(c.Range) || c.Range.Bits() < c.Subnet.Bits()):
 			return api.Errorf(api.Invalid, "invalid network config: range %s is outside of subnet %s", c.Range,
 				c.Subnet)
@@ -162,19 +159,19 @@ type reservedPrefix struct {
 
 // unusable lists the reserved prefixes for the networks of the cluster.
 var unusable = append(slices.Clone(unusableOnNode),
-	reservedPrefix{gatewaySubnet, "tasks reach the outside through 172.18.0.0/16 on their node"})
+	reservedPrefix{gatewaySubnet, "172.18.0.0/16 is reserved for the outbound traffic of tasks"})
 
 // unusableOnNode lists the reserved prefixes for the networks of one node, which knows its own gateway subnet.
 var unusableOnNode = []reservedPrefix{
-	{netip.MustParsePrefix("0.0.0.0/8"), "no host can have an address of 0.0.0.0/8 (RFC 1122)"},
-	{netip.MustParsePrefix("127.0.0.0/8"), "127.0.0.0/8 is each task's own loopback"},
-	{netip.MustParsePrefix("169.254.0.0/16"), "nodes use 169.254.0.0/16 between themselves"},
-	{netip.MustParsePrefix("224.0.0.0/4"), "addresses of 224.0.0.0/4 are groups (multicast), not hosts"},
+	{netip.MustParsePrefix("0.0.0.0/8"), "0.0.0.0/8 is not valid for hosts (RFC 1122)"},
+	{netip.MustParsePrefix("127.0.0.0/8"), "127.0.0.0/8 is reserved for loopback"},
+	{netip.MustParsePrefix("169.254.0.0/16"), "169.254.0.0/16 is reserved for traffic between nodes"},
+	{netip.MustParsePrefix("224.0.0.0/4"), "224.0.0.0/4 is reserved for multicast"},
 	{netip.MustParsePrefix("255.255.255.255/32"), "255.255.255.255 is the broadcast address"},
-	{netip.MustParsePrefix("::/8"), "::/8 is kept for loopback and IPv4"},
-	{netip.MustParsePrefix("fd53:686f:616c::/48"), "nodes use fd53:686f:616c::/48 themselves"},
-	{netip.MustParsePrefix("fe80::/10"), "fe80::/10 is on every link"},
-	{netip.MustParsePrefix("ff00::/8"), "addresses of ff00::/8 are groups (multicast), not hosts"},
+	{netip.MustParsePrefix("::/8"), "::/8 is reserved for loopback and IPv4-mapped addresses"},
+	{netip.MustParsePrefix("fd53:686f:616c::/48"), "fd53:686f:616c::/48 is reserved for Shoal's internal use"},
+	{netip.MustParsePrefix("fe80::/10"), "fe80::/10 is reserved for link-local addresses"},
+	{netip.MustParsePrefix("ff00::/8"), "ff00::/8 is reserved for multicast"},
 }
 
 // CheckPool refuses an address pool that lies in an unusable prefix, so that no subnet could be taken from it.
@@ -191,10 +188,8 @@ func CheckPool(pool netip.Prefix) error {
 func checkUsable(network string, subnet netip.Prefix, reserved []reservedPrefix) error {
 	for _, u := range reserved {
 		if u.prefix.Overlaps(subnet) {
-			return api.Errorf(api.Invalid,
-				"invalid network config: network %s cannot have the subnet %s: %s; choose another one, or leave out "+
-					"--subnet",
-				network, subnet, u.why)
+			return api.Errorf(api.Invalid, "invalid network config: network %s cannot use the subnet %s: %s: choose "+
+				"another subnet, or omit --subnet", network, subnet, u.why)
 		}
 	}
 	return nil
@@ -210,8 +205,8 @@ func checkNodeAddrs(v *store.View, n *api.Network) error {
 		}
 		for _, c := range n.Spec.IPAMOptions.Configs {
 			if c.Subnet.Contains(addr.Unmap()) {
-				return api.Errorf(api.Invalid, "invalid network config: subnet %s of network %s has the address %s of "+
-					"node %s: choose another one, or leave out --subnet",
+				return api.Errorf(api.Invalid, "invalid network config: subnet %s of network %s contains the address "+
+					"%s of node %s: choose another subnet, or omit --subnet",
 					c.Subnet, n.Spec.Name, addr, node.Description.Hostname)
 			}
 		}

@@ -26,18 +26,18 @@ type addition struct {
 //
 // A manager of an older version cannot apply an entry that contains one of them.
 var additions = withKinds(map[string]addition{
-	"cluster.CARotation":     {2, "changes of the certificate authority"},
+	"cluster.CARotation":     {2, "certificate authority rotations"},
 	"cluster.ClusterVersion": {2, "cluster versions"},
-	"cluster.GossipPort":     {2, "another gossip port"},
+	"cluster.GossipPort":     {2, "custom gossip ports"},
 	"cluster.UnlockKey":      {2, "unlock keys (autolock)"},
 	"node.EndpointKey":       {2, "signed endpoint records"},
-	"node.Tunnel.Keys.Proof": {2, "proofs of tunnel keys"},
+	"node.Tunnel.Keys.Proof": {2, "tunnel key proofs"},
 
 	"node.VolumeResults": {2, "cluster volumes"},
 
-	"service.RegistryAuth":         {2, "credentials for registries"},
-	"service.PreviousRegistryAuth": {2, "credentials for registries"},
-	"task.RegistryAuth":            {2, "credentials for registries"},
+	"service.RegistryAuth":         {2, "registry credentials"},
+	"service.PreviousRegistryAuth": {2, "registry credentials"},
+	"task.RegistryAuth":            {2, "registry credentials"},
 	// Managers of version 1 know the modes, but run no jobs.
 	"service.Spec.Mode.ReplicatedJob": {2, "jobs"},
 	"service.Spec.Mode.GlobalJob":     {2, "jobs"},
@@ -46,9 +46,9 @@ var additions = withKinds(map[string]addition{
 
 	"service.Scaled": {3, "services with the label " + labels.Scale},
 	"task.Standby":   {StandbyVersion, "services that scale to zero"},
-	"task.Move":      {MoveVersion, "tasks that start before they move"},
-	"task.Observed":  {3, "observations of tasks"},
-	"node.Busy":      {3, "limits of what nodes use"},
+	"task.Move":      {MoveVersion, "start-first task moves"},
+	"task.Observed":  {3, "task observations"},
+	"node.Busy":      {3, "node usage limits"},
 
 	"task.Attach": {AttachVersion, "static addresses on overlay networks"},
 })
@@ -109,8 +109,8 @@ func compatibleOps(table map[string]addition, ops []Op, version int, nodes func(
 
 // errNeedsUpgrade returns the error for an addition that some managers do not understand. It names those managers.
 func errNeedsUpgrade(a addition, nodes []*Node) error {
-	old := cmp.Or(OlderNodes(nodes, a.since, (*Node).IsManager), "the last one has just been upgraded, try again")
-	return Errorf(Unavailable, "%s need every manager to run version %d of Shoal's protocol or newer; %s",
+	old := cmp.Or(OlderNodes(nodes, a.since, (*Node).IsManager), "the last manager was just upgraded, try again")
+	return Errorf(Unavailable, "%s require every manager to run Shoal protocol version %d or newer: %s",
 		a.what, a.since, old)
 }
 
@@ -128,7 +128,7 @@ func OlderNodes(nodes []*Node, since int, counts func(*Node) bool) string {
 		return ""
 	}
 	slices.Sort(behind)
-	what := "older ones"
+	what := "older versions"
 	if len(versions) == 1 {
 		what = fmt.Sprintf("version %d", slices.Collect(maps.Keys(versions))[0])
 	}
@@ -148,7 +148,7 @@ func decoded(o any) (fields any) {
 		err = numbers.Decode(&fields)
 	}
 	if err != nil {
-		panic(fmt.Sprintf("api: %T does not survive JSON: %v", o, err))
+		panic(fmt.Sprintf("api: JSON round trip of %T failed: %v", o, err))
 	}
 	return fields
 }

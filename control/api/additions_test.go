@@ -137,9 +137,10 @@ func TestFitRefuses(t *testing.T) {
 	}{
 		{"known to all", Create(task), 1, ""},
 		{"a kind", Delete(&Network{}), 2,
-			"networks need every manager to run version 3 of Shoal's protocol or newer; h1, h2 and h3 run older ones"},
-		{"a field", Update(node), 1, "steps of gossip need"},
-		{"a field in a list", Create(withPort), 1, "protocols need"},
+			"networks require every manager to run Shoal protocol version 3 or newer: h1, h2 and h3 run older " +
+				"versions"},
+		{"a field", Update(node), 1, "steps of gossip require"},
+		{"a field in a list", Create(withPort), 1, "protocols require"},
 		{"a field in a list, later", Create(withPort), 2, ""},
 	}
 	for _, tt := range tests {
@@ -161,8 +162,8 @@ func TestFitRefuses(t *testing.T) {
 // TestAutolockNeedsNewManagers: a manager of version 1 would drop the unlock key, and lock nothing.
 func TestAutolockNeedsNewManagers(t *testing.T) {
 	_, err := CompatibleOps([]Op{Update(&Cluster{UnlockKey: []byte("key")})}, &Cluster{}, mixed)
-	if want := "unlock keys (autolock) need every manager to run version 2 of Shoal's protocol or newer; h2 and h3 " +
-		"run version 1"; err == nil ||
+	if want := "unlock keys (autolock) require every manager to run Shoal protocol version 2 or newer: h2 and h3 run " +
+		"version 1"; err == nil ||
 		err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}

@@ -241,5 +241,5 @@ func (c Capabilities) SupportsAlgorithm(algorithm string) (can bool, why string)
 const OverlapWords = "cannot connect to hosts in that subnet"
 
 // TextNoLeader is the error in `docker info` while there is no leader.
-const TextNoLeader = "the swarm has no leader: what is shown is the last known state, and nothing can be changed. " +
-	"Start the managers that are missing; if a majority is lost for good, see `docker swarm init --force-new-cluster`"
+const TextNoLeader = "the swarm has no leader: this is the last known state, and changes are not possible. Start the " +
+	"managers that are down. If a majority is permanently lost, see `docker swarm init --force-new-cluster`"

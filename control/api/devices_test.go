@@ -36,8 +36,8 @@ func TestDevices(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"": "is not the name", "gpu=0": "is not the name", "vendor.com/gpu": "is not the name",
-		"vendor.com/gpu={}":                 "is not the name",
+		"": "invalid device name", "gpu=0": "invalid device name", "vendor.com/gpu": "invalid device name",
+		"vendor.com/gpu={}":                 "invalid device name",
 		"vendor.com/gpu=0,vendor.com/gpu=0": "twice",
 	} {
 		_, err := labels.Parse(map[string]string{labels.Devices: text})

@@ -1,7 +1,9 @@
-// Package api defines the objects of the control plane and of the node: cluster, node, service, task and network.
-// Where Docker has a type for an object, Shoal uses it (github.com/moby/moby/api/types/swarm) and adds the few fields
-// that Docker does not have. The package also defines the order of task states, the kinds of errors, the operations
-// that a Raft entry carries, and validation.
+// Package api defines the objects of the cluster state: the cluster, nodes, services, tasks, networks, secrets,
+// configs, cluster volumes, users and pending releases. Where Docker has a type for an object, Shoal uses that type
+// (github.com/moby/moby/api/types) and adds the fields that Docker lacks. The package also defines the order of task
+// states, the error kinds, the operations in a Raft entry, the messages between managers and nodes, the protocol
+// versions and the limits.
 //
-// It imports nothing of overlay, dataplane, dns or node, and the first three never import it.
+// The subpackages labels, logopts and validate parse and check user input. Package api never imports overlay,
+// dataplane, dns or node, and overlay, dataplane and dns never import it.
 package api

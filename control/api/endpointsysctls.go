@@ -21,7 +21,7 @@ func EndpointSysctls(options map[string]string, iface string) (map[string]string
 	for entry := range strings.SplitSeq(list, ",") {
 		m := endpointSysctl.FindStringSubmatch(strings.TrimSpace(entry))
 		if m == nil {
-			return nil, Errorf(Invalid, "driver option %s: %.100q is not a sysctl of an interface: write it as "+
+			return nil, Errorf(Invalid, "driver option %s: invalid interface sysctl %.100q: use the form "+
 				"net.ipv4.conf.IFNAME.log_martians=1", EndpointSysctlsOption, entry)
 		}
 		sysctls[m[1]+iface+m[2]] = m[3]

@@ -59,8 +59,8 @@ var Kinds = []*KindInfo{
 	{
 		Kind: KindNetwork, New: func() Object { return &Network{} },
 		Event: events.NetworkEventType, UsedBy: networksUsedBy, SentTo: NodesUsingIt, ForNodes: whole,
-		Limit: &Limit{"networks", 0, 4_000, Count, "a new subnet is compared with those of all networks",
-			"remove some, or put services on shared networks"},
+		Limit: &Limit{"networks", 0, 4_000, Count, "each new subnet is checked against all existing networks",
+			"remove unused networks, or share networks between services"},
 	},
 	{
 		Kind: KindRegistryAuth, New: func() Object { return &RegistryAuth{} }, Since: 2,
@@ -79,14 +79,14 @@ var Kinds = []*KindInfo{
 	{
 		Kind: KindVolume, New: func() Object { return &ClusterVolume{} }, Since: 2,
 		UsedBy: volumesUsedBy, SentTo: NodesUsingIt, ForNodes: volumeForNodes,
-		Limit: &Limit{"cluster volumes", 0, 4_000, Count, "every manager holds them in memory",
-			"remove some, or share volumes between services"},
+		Limit: &Limit{"cluster volumes", 0, 4_000, Count, "every manager keeps them in memory",
+			"remove unused volumes, or share volumes between services"},
 	},
 	{
 		Kind: KindService, New: func() Object { return &Service{} },
 		Event: events.ServiceEventType, SentTo: NodesUsingIt, ForNodes: serviceForNodes,
-		Limit: &Limit{"services", 0, 10_000, Count, "each node knows every service that it can reach",
-			"remove some, or make another swarm"},
+		Limit: &Limit{"services", 0, 10_000, Count, "each node tracks every service that it can reach",
+			"remove unused services, or create another swarm"},
 	},
 	{
 		Kind: KindTask, New: func() Object { return &Task{} },
@@ -98,8 +98,8 @@ var Kinds = []*KindInfo{
 	},
 	{
 		Kind: KindUser, New: func() Object { return &User{} }, Since: 3, SentTo: ManagersOnly,
-		Limit: &Limit{"users", 0, 1_000, Count, "a client's certificate is compared with those of all users",
-			"remove some"},
+		Limit: &Limit{"users", 0, 1_000, Count, "each client certificate is checked against all users",
+			"remove unused users"},
 	},
 }
 
@@ -115,7 +115,7 @@ func (k Kind) Order() int {
 			return i
 		}
 	}
-	panic("api: Kinds does not have the kind " + string(k))
+	panic("api: Kinds has no entry for " + string(k))
 }
 
 // NewObject returns an empty object of the kind, or an error for an unknown one.
@@ -125,7 +125,7 @@ func NewObject(k Kind) (Object, error) {
 			return info.New(), nil
 		}
 	}
-	return nil, Errorf(Invalid, "unknown kind of object %q", k)
+	return nil, Errorf(Invalid, "unknown object kind %q", k)
 }
 
 // Key identifies an object.

@@ -39,66 +39,68 @@ const (
 
 // Limits of the cluster as a whole, and of what one object asks for. Kinds limits the number of objects of each kind.
 var (
-	LimitReplicas = Limit{"replicas of a service", 0, labels.MaxReplicas, Count,
-		"every manager holds each task in memory", "make several services"}
-	LimitTasks = Limit{"tasks of all services together, a global service counting each node", 0, 50_000, Count,
-		"every manager holds each task in memory", "scale other services down, or make another swarm"}
-	LimitFiles = Limit{"secrets, and as many configs, with the versions kept for rollbacks", 0, 2_000, Count,
-		"every manager holds them in memory", "remove some, or put several into one"}
-	LimitFileBytes = Limit{"contents of all secrets and configs together", 0, 256 * mib, Bytes,
-		"every manager holds them in memory", "remove some, or put large files into volumes"}
-	LimitTaskBytes = Limit{"replicas times the size of a task's specification", 0, 256 * mib, Bytes,
-		"each task carries its specification", "use fewer replicas, or move texts into files that tasks mount"}
+	LimitReplicas = Limit{"replicas per service", 0, labels.MaxReplicas, Count,
+		"every manager keeps each task in memory", "split the replicas across several services"}
+	LimitTasks = Limit{"tasks of all services (a global service counts one task per node)", 0, 50_000, Count,
+		"every manager keeps each task in memory", "scale other services down, or create another swarm"}
+	LimitFiles = Limit{"secrets, and separately configs (including versions kept for rollbacks)", 0, 2_000, Count,
+		"every manager keeps them in memory", "remove unused secrets or configs, or combine several"}
+	LimitFileBytes = Limit{"total size of all secrets and configs", 0, 256 * mib, Bytes,
+		"every manager keeps them in memory", "remove unused secrets or configs, or move large files to volumes"}
+	LimitTaskBytes = Limit{"replicas times the size of the task spec", 0, 256 * mib, Bytes,
+		"each task stores a copy of its spec", "use fewer replicas, or move long values to mounted files"}
 	LimitAttempts = Limit{"replicas times `--restart-max-attempts`", 0, 100_000, Count,
-		"attempts are counted by the tasks that ended, which are kept", "lower one of them"}
-	LimitObject = Limit{"specification of a service, network, node or swarm, as stored", 0, mib, Bytes,
-		"every change of an object writes the whole of it to all managers",
-		"move long texts into files that tasks mount"}
+		"ended tasks are kept to count the attempts", "reduce the replicas or the restart attempts"}
+	LimitObject = Limit{"stored size of a service, network, node or swarm spec", 0, mib, Bytes,
+		"each change replicates the whole object to all managers",
+		"move long values to mounted files"}
 )
 
 // Limits of single fields. A field that is not in fieldLimits has the limit of its type: LimitText, LimitList,
 // LimitDuration or LimitNumber.
 var (
-	LimitText = Limit{"any other text, such as a label, an option or a path", 0, 64 * kib, Bytes,
-		"the whole text is written with every change", "put it into a file that tasks mount"}
-	LimitSecret = Limit{"the content of a secret", 0, 500*kib - 1, Bytes,
-		"the whole is written with every change", "put it into a volume"}
-	LimitConfig = Limit{"the content of a config", 0, 1000*kib - 1, Bytes,
-		"the whole is written with every change", "put it into a volume"}
-	LimitArgument = Limit{"an environment variable or an argument of a command", 0, 128*kib - 1, Bytes,
-		"Linux starts no program with a longer one", "put it into a file that tasks mount"}
-	LimitName = Limit{"a network alias, or the name of a port or host", 0, 253, Bytes,
-		"no name in the DNS is longer (RFC 1035)", "choose a shorter name"}
-	LimitList = Limit{"entries of any other list: labels, variables, arguments, mounts, constraints", 0, 2_000, Count,
-		"the whole list is written with every change", "leave some out"}
-	LimitPorts = Limit{"published ports of a service", 0, 1_000, Count,
-		"each is a rule on every node", "publish fewer ports, or use `--network host`"}
-	LimitAttachments = Limit{"networks of a service", 0, 100, Count,
-		"each is an interface in every task", "use fewer networks"}
-	LimitAliases = Limit{"aliases of a service on one network", 0, 100, Count,
-		"each node tells all others the names of its tasks", "use fewer aliases"}
-	LimitSubnets = Limit{"subnets of a network", 0, 100, Count,
-		"each is compared with those of all networks", "use larger subnets"}
-	LimitDuration = Limit{"any other duration: delays, windows, grace periods, health checks", 0, year, Duration,
-		"times that are added must not overflow", "choose a duration within these bounds"}
+	LimitText = Limit{"any other string, such as a label, an option or a path", 0, 64 * kib, Bytes,
+		"each change replicates the whole string", "move the value to a mounted file"}
+	LimitSecret = Limit{"size of a secret", 0, 500*kib - 1, Bytes,
+		"each change replicates the whole secret", "store the data in a volume"}
+	LimitConfig = Limit{"size of a config", 0, 1000*kib - 1, Bytes,
+		"each change replicates the whole config", "store the data in a volume"}
+	LimitArgument = Limit{"an environment variable or a command argument", 0, 128*kib - 1, Bytes,
+		"Linux cannot start a process with a longer value", "move the value to a mounted file"}
+	LimitName = Limit{"a network alias, port name or hostname", 0, 253, Bytes,
+		"the maximum length of a DNS name (RFC 1035)", "choose a shorter name"}
+	LimitList = Limit{"entries in any other list, such as labels, environment variables, arguments, mounts or " +
+		"constraints", 0, 2_000, Count,
+		"each change replicates the whole list", "remove some entries"}
+	LimitPorts = Limit{"published ports per service", 0, 1_000, Count,
+		"each port adds a rule on every node", "publish fewer ports, or use `--network host`"}
+	LimitAttachments = Limit{"networks per service", 0, 100, Count,
+		"each network adds an interface to every task", "use fewer networks"}
+	LimitAliases = Limit{"aliases per service and network", 0, 100, Count,
+		"each node sends the names of its tasks to all other nodes", "use fewer aliases"}
+	LimitSubnets = Limit{"subnets per network", 0, 100, Count,
+		"each subnet is checked against all existing networks", "use larger subnets"}
+	LimitDuration = Limit{"any other duration, such as a delay, window, grace period or health check interval",
+		0, year, Duration,
+		"prevents overflow when durations are added", "use a shorter duration"}
 	LimitHeartbeat = Limit{"`--dispatcher-heartbeat`", int64(100 * time.Millisecond), int64(time.Minute), Duration,
-		"a node that is silent for three of them is down", "choose a duration within these bounds"}
+		"a node is marked down after three missed heartbeats", "use a shorter duration"}
 	LimitCertificate = Limit{"`--cert-expiry`", hour, 20 * year, Duration,
-		"the swarm's own certificate ends then", "choose a duration within these bounds"}
-	LimitHistory = Limit{"`--task-history-limit`; -1 means as many as allowed", -1, 100, Count,
-		"every manager holds each task in memory", "choose a number within these bounds"}
-	LimitSnapshotEntries = Limit{"`--snapshot-interval`, and the log entries that are kept for managers that lag", 1,
-		1_000_000, Count, "each manager keeps them on its disk", "choose a number within these bounds"}
+		"the swarm's root certificate expires after this time", "use a shorter duration"}
+	LimitHistory = Limit{"`--task-history-limit` (-1 selects the maximum)", -1, 100, Count,
+		"every manager keeps each task in memory", "use a smaller number"}
+	LimitSnapshotEntries = Limit{"`--snapshot-interval`, and the number of log entries kept for slow followers", 1,
+		1_000_000, Count, "each manager stores the entries on disk", "use a smaller number"}
 	LimitOldSnapshots = Limit{"`--max-snapshots`", 0, 100, Count,
-		"each has the whole state of the swarm", "keep copies with `netctl snapshot save`"}
+		"each snapshot contains the whole state of the swarm", "save backups with `netctl snapshot save`"}
 	LimitMaxAttempts = Limit{"`--restart-max-attempts`", 0, 10_000, Count,
-		"attempts are counted by the tasks that ended, which are kept", "leave it out to restart for ever"}
-	LimitNumber = Limit{"any other number: bytes, billionths of a CPU, counters", 0, 1 << 50, Count,
-		"sums of them must not overflow", "choose a number within these bounds"}
+		"ended tasks are kept to count the attempts", "omit the option for unlimited restarts"}
+	LimitNumber = Limit{"any other number, such as bytes, nano-CPUs or counters", 0, 1 << 50, Count,
+		"prevents overflow when values are added", "use a smaller number"}
 	LimitOOMScore = Limit{"`--oom-score-adj`", -1_000, 1_000, Count,
-		"Linux knows no other", "choose a number within these bounds"}
-	LimitOrUnset = Limit{"swap, swappiness, and ulimits; -1 means none", -1, 1 << 50, Count,
-		"sums of them must not overflow", "choose a number within these bounds"}
+		"the range that Linux accepts", "use a smaller number"}
+	LimitOrUnset = Limit{"swap, swappiness and ulimits (-1 means unlimited or unset)", -1, 1 << 50, Count,
+		"prevents overflow when values are added", "use a smaller number"}
 )
 
 // Check returns an Invalid error if the value is outside the limit. The error names the field, the value, the limit
@@ -106,10 +108,10 @@ var (
 func (l *Limit) Check(field string, value int64) error {
 	switch {
 	case value < l.Least:
-		return Errorf(Invalid, "%s is %s, at least %s is needed", field, l.Unit.Text(value), l.Unit.Text(l.Least))
+		return Errorf(Invalid, "%s is %s, but the minimum is %s", field, l.Unit.Text(value), l.Unit.Text(l.Least))
 	case value > l.Most:
-		return Errorf(Invalid, "%s is %s, at most %s is allowed: %s", field, l.Unit.Text(value), l.Unit.Text(l.Most),
-			l.Instead)
+		return Errorf(Invalid, "%s is %s, but the maximum is %s: %s",
+			field, l.Unit.Text(value), l.Unit.Text(l.Most), l.Instead)
 	}
 	return nil
 }

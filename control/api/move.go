@@ -38,8 +38,8 @@ func (o Observed) With(p Observed) Observed {
 // may if the tasks have neither data nor ports on their nodes. The order of updates has no say: Docker stores
 // stop-first for every service whose user has not chosen.
 func (s *Service) StartsFirst() bool {
-	if order := swarm.UpdateOrder(strings.TrimSpace(s.Spec.Labels[labels.Move])); labels.CheckMove(string(order)) == nil {
-		return order == swarm.UpdateOrderStartFirst
+	if order := strings.TrimSpace(s.Spec.Labels[labels.Move]); labels.CheckMove(order) == nil {
+		return order == string(swarm.UpdateOrderStartFirst)
 	}
 	return !WritesMounts(&s.Spec.TaskTemplate) && !UsesHostPorts(&s.Spec)
 }

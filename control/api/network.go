@@ -156,9 +156,8 @@ func NetworkMTU(options map[string]string, ipv6 bool) (int, error) {
 	}
 	mtu, err := strconv.Atoi(text)
 	if err != nil || mtu < least || mtu > MaxMTU {
-		return 0, Errorf(Invalid,
-			"option %s: %q is no MTU: give a number of bytes from %d to %d, or leave the option out to have it "+
-				"derived from the data path", MTUOption, text, least, MaxMTU)
+		return 0, Errorf(Invalid, "option %s: invalid MTU %q: use a number from %d to %d, or omit the option to "+
+			"derive the MTU from the data path interface", MTUOption, text, least, MaxMTU)
 	}
 	return mtu, nil
 }
@@ -198,11 +197,11 @@ func InterfaceNames(networks []swarm.NetworkAttachmentConfig) (map[string]string
 			continue
 		}
 		if !IsInterfaceName(name) {
-			return nil, Errorf(Invalid, "network %s: an interface cannot be named %q: choose 1 to %d letters, digits, "+
-				"dots, hyphens or underscores, and not lo, all or default", n.Target, name, interfaceNameMax)
+			return nil, Errorf(Invalid, "network %s: invalid interface name %q: use 1 to %d letters, digits, dots, "+
+				"hyphens or underscores (lo, all and default are reserved)", n.Target, name, interfaceNameMax)
 		}
 		if other, taken := users[name]; taken {
-			return nil, Errorf(Invalid, "networks %s and %s both name the interface %s: choose another name for one",
+			return nil, Errorf(Invalid, "networks %s and %s both use the interface name %s: choose different names",
 				other, n.Target, name)
 		}
 		names[n.Target], users[name] = name, n.Target

@@ -32,8 +32,9 @@ func TestNetworkMTU(t *testing.T) {
 func TestInterfaceNames(t *testing.T) {
 	for _, row := range []struct{ a, b, refused string }{
 		{"eth0", "", ""}, {"overlay0", "wan.10", ""}, {strings.Repeat("x", 15), "eth1", ""},
-		{strings.Repeat("x", 16), "", "1 to 15"}, {"a b", "", "cannot be named"}, {"eth%d", "", "cannot be named"},
-		{"..", "", "cannot be named"}, {"", "all", "network b"}, {"lan", "lan", "networks a and b both"},
+		{strings.Repeat("x", 16), "", "1 to 15"}, {"a b", "", "invalid interface name"}, {"eth%d", "",
+			"invalid interface name"},
+		{"..", "", "invalid interface name"}, {"", "all", "network b"}, {"lan", "lan", "networks a and b both"},
 	} {
 		names, err := InterfaceNames([]swarm.NetworkAttachmentConfig{
 			{Target: "a", DriverOpts: map[string]string{InterfaceNameOption: row.a}},

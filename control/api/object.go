@@ -257,10 +257,10 @@ func deepCopy[T any](in *T) *T {
 func copyInto(in, out any) {
 	raw, err := json.Marshal(in)
 	if err != nil {
-		panic(fmt.Sprintf("api: %T does not marshal: %v", in, err))
+		panic(fmt.Sprintf("api: marshal %T: %v", in, err))
 	}
 	if err := json.Unmarshal(raw, out); err != nil {
-		panic(fmt.Sprintf("api: %T does not unmarshal: %v", in, err))
+		panic(fmt.Sprintf("api: unmarshal %T: %v", in, err))
 	}
 }
 
@@ -287,7 +287,7 @@ const idLength = 25
 func NewID() string {
 	var raw [16]byte
 	if _, err := rand.Read(raw[:]); err != nil {
-		panic("api: no randomness: " + err.Error())
+		panic("api: read random bytes: " + err.Error())
 	}
 	text := new(big.Int).SetBytes(raw[:]).Text(36)
 	for len(text) < idLength {

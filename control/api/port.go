@@ -19,8 +19,7 @@ func CheckDirectReturn(p swarm.PortConfig, all []swarm.PortConfig) error {
 		return nil
 	}
 	if p.Protocol == network.SCTP {
-		return fmt.Errorf("answers over SCTP (port %d) always return through the node that the client has called",
-			p.TargetPort)
+		return fmt.Errorf("direct return is not supported for SCTP (port %d)", p.TargetPort)
 	}
 	leading := 0
 	for _, o := range all {
@@ -29,8 +28,8 @@ func CheckDirectReturn(p swarm.PortConfig, all []swarm.PortConfig) error {
 		}
 	}
 	if leading > 1 {
-		return fmt.Errorf("%d published ports lead to port %d/%s, and a task's node cannot tell which one a client "+
-			"has called", leading, p.TargetPort, p.Protocol)
+		return fmt.Errorf("%d published ports map to target port %d/%s, but direct return supports only one",
+			leading, p.TargetPort, p.Protocol)
 	}
 	return nil
 }

@@ -8,15 +8,16 @@ import (
 	"shoal/control/api/labels"
 )
 
-// CheckRemote returns a Forbidden error if labels.Remote, on the node or on the service, forbids other nodes to read the
-// output of the service's containers on that node and to act on them. The node's own settings count too (labels in
+// CheckRemote returns a Forbidden error if labels.Remote, on the node or on the service, forbids other nodes to read
+// the output of the service's containers on that node and to act on them. The node's own settings count too (labels in
 // daemon.json). s is nil for a container outside services.
 func CheckRemote(n *Node, s *Service) error {
 	if off(n.Spec.Labels) || off(n.Description.Engine.Labels) {
-		return Errorf(Forbidden, "node %s has the label %s=off: ask on that node", n.Description.Hostname, labels.Remote)
+		return Errorf(Forbidden, "node %s has the label %s=off: run the command on that node",
+			n.Description.Hostname, labels.Remote)
 	}
 	if s != nil && off(s.Spec.Labels) {
-		return Errorf(Forbidden, "service %s has the label %s=off: ask on the task's own node",
+		return Errorf(Forbidden, "service %s has the label %s=off: run the command on the task's node",
 			s.Spec.Name, labels.Remote)
 	}
 	return nil
@@ -34,6 +35,6 @@ func CheckUp(n *Node) error {
 
 // NodeDown returns the error for a question that only a node that is down could answer.
 func NodeDown(hostname string) error {
-	return Errorf(Unavailable, "node %s is down: docker service ps shows where the tasks of a service run now",
+	return Errorf(Unavailable, "node %s is down: use docker service ps to see where the service's tasks run now",
 		hostname)
 }

@@ -40,8 +40,8 @@ func (s *Service) Replicas() uint64 {
 // MostReplicas returns how many tasks the service may ask for without a change of its specification.
 func (s *Service) MostReplicas() uint64 { return max(s.Replicas(), labels.ScaleOf(s.Spec.Labels).Max) }
 
-// followScale keeps the number of replicas when the specification has changed, as far as its labels.Scale allows. had is
-// the number before. Without the label the specification has the number.
+// followScale keeps the number of replicas when the specification has changed, as far as its labels.Scale allows. had
+// is the number before. Without the label the specification has the number.
 func (s *Service) followScale(had uint64) {
 	p := labels.ScaleOf(s.Spec.Labels)
 	switch {

@@ -77,11 +77,11 @@ const maxTunnelKeys = 2
 // Check returns an Invalid error for keys that no correct node reports.
 func (t Tunnel) Check() error {
 	if len(t.Keys) > maxTunnelKeys {
-		return Errorf(Invalid, "%d tunnel keys, at most %d count", len(t.Keys), maxTunnelKeys)
+		return Errorf(Invalid, "got %d tunnel keys, the maximum is %d", len(t.Keys), maxTunnelKeys)
 	}
 	for _, k := range t.Keys {
 		if len(k.Public) != 32 {
-			return Errorf(Invalid, "the tunnel key of epoch %d has %d bytes, not 32", k.Epoch, len(k.Public))
+			return Errorf(Invalid, "the tunnel key of epoch %d is %d bytes long, expected 32", k.Epoch, len(k.Public))
 		}
 	}
 	return nil
@@ -94,7 +94,7 @@ func (c Capabilities) CanEncrypt() (can bool, why string) {
 		return true, ""
 	}
 	if why = c.Missing[MissingEncryption]; why == "" {
-		why = "the node has not told of its kernel yet"
+		why = "the node has not reported its kernel features yet"
 	}
 	return false, why
 }

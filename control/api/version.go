@@ -102,9 +102,8 @@ func (c *Cluster) CheckVersion(n *Node) error {
 	if has >= needed {
 		return nil
 	}
-	return Errorf(Invalid,
-		"%s runs version %d of Shoal's protocol, and every %s of this cluster runs version %d or newer: upgrade "+
-			"shoald on it first", n.displayName(), has, whom, needed)
+	return Errorf(Invalid, "%s runs Shoal protocol version %d, but this cluster requires every %s to run version %d "+
+		"or newer: upgrade shoald on that node first", n.displayName(), has, whom, needed)
 }
 
 func (n *Node) displayName() string {

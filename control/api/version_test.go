@@ -66,10 +66,10 @@ func TestCheckVersion(t *testing.T) {
 			"an old manager",
 			mixed,
 			member("h4", 1, true),
-			"h4 runs version 1 of Shoal's protocol, and every manager of this cluster runs version 2 or newer: " +
-				"upgrade shoald on it first",
+			"h4 runs Shoal protocol version 1, but this cluster requires every manager to run version 2 or newer: " +
+				"upgrade shoald on that node first",
 		},
-		{"an old worker", upgraded, member("h4", 1, false), "and every node of this cluster"},
+		{"an old worker", upgraded, member("h4", 1, false), "this cluster requires every node"},
 		{"a newer one", upgraded, member("h4", 3, true), ""},
 	}
 	for _, tt := range tests {

@@ -43,12 +43,12 @@ func demands(s *api.Service, p labels.ScalePolicy, r reading) (all []demand) {
 	tasks, unknown := float64(max(r.Tasks, 1)), max(float64(s.Replicas())-float64(r.Tasks), 0)
 	add := func(what string, sum, target float64, show func(float64) string) *demand {
 		all = append(all, demand{sum / target, unknown, sum/target < tolerance,
-			fmt.Sprintf("%s %s for each task, target %s", what, show(sum/tasks), show(target))})
+			fmt.Sprintf("%s %s per task, target %s", what, show(sum/tasks), show(target))})
 		return &all[len(all)-1]
 	}
 	cpus, bytes := p.Targets(&s.Spec.TaskTemplate)
 	if cpus > 0 {
-		add("processors", float64(r.NanoCPUs)/1e9, cpus, number)
+		add("CPU", float64(r.NanoCPUs)/1e9, cpus, number)
 	}
 	if bytes > 0 {
 		add("memory", float64(r.MemoryBytes), bytes, units.BytesSize).idles = true // idle programs keep their memory
@@ -62,7 +62,7 @@ func demands(s *api.Service, p labels.ScalePolicy, r reading) (all []demand) {
 		all = append(all, demand{unknown: float64(s.Replicas())})
 	default:
 		all = append(all, demand{r.query / p.QueryTarget, 0, r.query == 0,
-			fmt.Sprintf("query %s, target %s for each task", number(r.query), number(p.QueryTarget))})
+			fmt.Sprintf("query %s, target %s per task", number(r.query), number(p.QueryTarget))})
 	}
 	return all
 }
@@ -106,7 +106,7 @@ func needOf(now time.Time, s *api.Service, p labels.ScalePolicy, r reading) need
 	}
 	switch {
 	case p.Min == 0 && idle && most <= 1 && uint64(r.Tasks) >= s.Replicas():
-		return need{now, 0, "no client for " + p.Cooldown.String()}
+		return need{now, 0, "no clients for " + p.Cooldown.String()}
 	case s.Replicas() > 0:
 		most = max(most, 1)
 	}

@@ -99,7 +99,7 @@ func TestRules(t *testing.T) {
 func TestTheReasonNamesLoadAndTarget(t *testing.T) {
 	r := newRun(2, "shoal.scale=2..10", "shoal.scale.connections=100")
 	r.under(connections(300), period)
-	const want = "scaled from 2 to 3: connections 150 for each task, target 100"
+	const want = "scaled from 2 to 3: connections 150 per task, target 100"
 	if got := r.service.Scaled.Reason; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}

@@ -37,19 +37,20 @@ func query(ctx context.Context, server, text string) (float64, error) {
 	}
 	response, err := prometheus.Do(request)
 	if err != nil {
-		return 0, fmt.Errorf("the leader gets no answer from %s: %w", server, cause(err))
+		return 0, fmt.Errorf("the leader cannot reach %s: %w", server, cause(err))
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, answerMax+1))
 	switch {
 	case err != nil:
-		return 0, fmt.Errorf("the answer of %s breaks off: %w", server, cause(err))
+		return 0, fmt.Errorf("read the response from %s: %w", server, cause(err))
 	case len(body) > answerMax:
-		return 0, fmt.Errorf("the answer of %s has more than %d bytes: put sum() around the query", server, answerMax)
+		return 0, fmt.Errorf("the response from %s is larger than %d bytes: wrap the query in sum()", server, answerMax)
 	}
 	var decoded queryAnswer
 	if json.Unmarshal(body, &decoded) != nil || decoded.Status == "" {
-		return 0, fmt.Errorf("%s answers with status %d, and not as Prometheus does", server, response.StatusCode)
+		return 0, fmt.Errorf("%s returned status %d without a Prometheus response: check the URL",
+			server, response.StatusCode)
 	}
 	return decoded.value()
 }
@@ -79,26 +80,26 @@ type sample [2]any
 
 func (a queryAnswer) value() (float64, error) {
 	if a.Status != "success" {
-		return 0, fmt.Errorf("the query fails: %.300s", a.Error)
+		return 0, fmt.Errorf("the query failed: %.300s", a.Error)
 	}
 	var one sample
 	var series []struct{ Value sample }
 	switch {
 	case a.Data.ResultType == "scalar" && json.Unmarshal(a.Data.Result, &one) == nil:
 	case a.Data.ResultType != "vector" || json.Unmarshal(a.Data.Result, &series) != nil:
-		return 0, fmt.Errorf("the result is a %.20s, not one number: write a query such as sum(rate(…))",
+		return 0, fmt.Errorf("the result is a %.20s instead of a single number: use a query such as sum(rate(…))",
 			a.Data.ResultType)
 	case len(series) == 0:
-		return 0, errors.New("the result is empty: add `or vector(0)` if that means no load")
+		return 0, errors.New("the result is empty: append `or vector(0)` to the query if that means no load")
 	case len(series) > 1:
-		return 0, errors.New("the result has several series: put sum() around the query")
+		return 0, errors.New("the result has several series: wrap the query in sum()")
 	default:
 		one = series[0].Value
 	}
 	text, _ := one[1].(string)
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil || math.IsNaN(n) || math.IsInf(n, 0) || n < 0 {
-		return 0, errors.New("the result is not a number from 0 up")
+		return 0, errors.New("the result is negative or not a finite number")
 	}
 	return n, nil
 }

@@ -1,8 +1,8 @@
-// Package autoscale sets the replicas of services that have the label shoal.scale, by their load. It runs on the
-// leader, which hears the load from the nodes with their heartbeats, or asks a Prometheus. The load stays in memory:
-// only a change of the replicas is written to the Raft log.
+// Package autoscale adjusts the replica count of services with the label shoal.scale to their load. It runs on the
+// leader, which receives the load in the nodes' heartbeats or queries Prometheus. The load is kept in memory. Only
+// scaling decisions and query errors are written to the Raft log.
 //
-// The package creates no task, and does not wake a service for its first client: control/orchestrate does both.
+// The package never creates tasks or wakes a service for its first client. control/orchestrate does both.
 package autoscale
 
 import (
@@ -95,7 +95,7 @@ func (s *Scaler) step(ctx context.Context, now time.Time) {
 		if err := s.propose(ctx, []api.Op{api.Update(&changed)}); err != nil {
 			h.replicas = service.Replicas()
 			if api.KindOf(err) != api.OutOfSequence && ctx.Err() == nil {
-				s.logger.Warn("a service does not scale", "service", service.Spec.Name, "error", err)
+				s.logger.Warn("failed to scale a service", "service", service.Spec.Name, "error", err)
 			}
 		}
 	}

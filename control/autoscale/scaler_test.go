@@ -50,12 +50,12 @@ func TestAnswersOfPrometheus(t *testing.T) {
 		`{"status":"success","data":{"resultType":"scalar","result":[1.5,"40"]}}`: "",
 		vector(``): "or vector(0)",
 		vector(`{"value":[1,"1"]},{"value":[1,"2"]}`):                     "several series",
-		vector(`{"value":[1,"NaN"]}`):                                     "not a number",
-		vector(`{"value":[1,"-1"]}`):                                      "not a number",
-		vector(strings.Repeat(`{"value":[1,"1"]},`, answerMax)):           "more than 65536 bytes",
+		vector(`{"value":[1,"NaN"]}`):                                     "not a finite number",
+		vector(`{"value":[1,"-1"]}`):                                      "not a finite number",
+		vector(strings.Repeat(`{"value":[1,"1"]},`, answerMax)):           "larger than 65536 bytes",
 		`{"status":"success","data":{"resultType":"matrix","result":[]}}`: "a matrix",
-		`{"status":"error","error":"parse error\u001b"}`:                  "the query fails: parse error ",
-		`<html>private</html>`:                                            "not as Prometheus does",
+		`{"status":"error","error":"parse error\u001b"}`:                  "the query failed: parse error ",
+		`<html>private</html>`:                                            "without a Prometheus response",
 		"":                                                                "connection refused",
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

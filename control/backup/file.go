@@ -1,5 +1,5 @@
-// Package backup writes the cluster's state to a backup and restores a cluster from one. It computes the operations
-// of a restore; it neither proposes them nor opens files.
+// Package backup writes the cluster state to a backup, reads a backup, and computes the operations that restore it. It
+// never proposes those operations or opens files.
 package backup
 
 import (
@@ -18,14 +18,14 @@ const maxBytes = 4 << 30
 // keys: whoever has it can sign certificates.
 func Write(w io.Writer, v *store.View) error {
 	if v.Cluster() == nil {
-		return api.Errorf(api.Unavailable, "there is no state to save yet")
+		return api.Errorf(api.Unavailable, "there is no cluster state to save yet")
 	}
 	packed := gzip.NewWriter(w)
 	if err := v.Save(packed); err != nil {
 		return err
 	}
 	if err := packed.Close(); err != nil {
-		return fmt.Errorf("write the end of the backup: %w", err)
+		return fmt.Errorf("finish writing the backup: %w", err)
 	}
 	return nil
 }
@@ -34,14 +34,14 @@ func Write(w io.Writer, v *store.View) error {
 func Read(r io.Reader) (*store.Store, error) {
 	packed, err := gzip.NewReader(r)
 	if err != nil {
-		return nil, api.Errorf(api.Invalid, "this is not a backup of `netctl snapshot save`: %w", err)
+		return nil, api.Errorf(api.Invalid, "the file is not a backup from `netctl snapshot save`: %w", err)
 	}
 	saved := store.New()
 	if err := saved.Restore(io.LimitReader(packed, maxBytes)); err != nil {
 		return nil, api.Errorf(api.Invalid, "the backup is damaged: %w", err)
 	}
 	if saved.View().Cluster() == nil {
-		return nil, api.Errorf(api.Invalid, "the backup holds no cluster")
+		return nil, api.Errorf(api.Invalid, "the backup contains no cluster")
 	}
 	return saved, nil
 }

@@ -28,7 +28,7 @@ func DemoteOthers(v *store.View, self string) (ops []api.Op) {
 func TakeOver(v *store.View, self string, r api.NodeReport) ([]api.Op, error) {
 	addr, err := netip.ParseAddr(r.DataPathAddr)
 	if err != nil {
-		return nil, api.Errorf(api.Invalid, "data path address %q: %w", r.DataPathAddr, err)
+		return nil, api.Errorf(api.Invalid, "invalid data path address %q: %w", r.DataPathAddr, err)
 	}
 	n := &api.Node{DataPathAddr: addr, RaftAddr: r.RaftAddr, ReportedState: r.ReportedState}
 	cluster, err := store.NumberNode(v, n)

@@ -1,5 +1,5 @@
-// Package bootstrap creates the first state of a cluster: the cluster object with its defaults, the first node and
-// the ingress network. It is pure: the caller passes keys, ids and time.
+// Package bootstrap creates the initial state of a cluster: the cluster object with its defaults, the first node and
+// the ingress network. It has no side effects. The caller provides the keys, the IDs and the time.
 package bootstrap
 
 import (
@@ -35,7 +35,7 @@ func InitialOps(req swarm.InitRequest, f Params) ([]api.Op, error) {
 	}
 	dataPath, err := netip.ParseAddr(f.Report.DataPathAddr)
 	if err != nil {
-		return nil, api.Errorf(api.Invalid, "data path address %q: %w", f.Report.DataPathAddr, err)
+		return nil, api.Errorf(api.Invalid, "invalid data path address %q: %w", f.Report.DataPathAddr, err)
 	}
 	founded, first := cluster(req, f), node(req, f, dataPath)
 	if err := validate.Limits(founded, nil); err != nil {
@@ -64,12 +64,11 @@ func checkPorts(dataPath uint32, gossip uint16) error {
 	ports := api.Ports{DataPath: api.DefaultDataPathPort, Gossip: cmp.Or(gossip, api.DefaultGossipPort)}
 	for _, p := range api.ReservedPorts(ports, nil) {
 		if p.Protocol == network.UDP && p.Port == dataPath && p.Port != api.DefaultDataPathPort {
-			return api.Errorf(api.Invalid, "data path port %d is the one that nodes use for %s: choose another one",
-				p.Port, p.For)
+			return api.Errorf(api.Invalid, "data path port %d is reserved for %s: choose another port", p.Port, p.For)
 		}
 	}
 	if slices.Contains([]uint16{api.ControlPort, uint16(dataPath), api.TunnelPort, api.TunnelPort + 1}, ports.Gossip) {
-		return api.Errorf(api.Invalid, "gossip port %d is one that nodes use for something else: choose another one",
+		return api.Errorf(api.Invalid, "gossip port %d is reserved for other cluster traffic: choose another port",
 			ports.Gossip)
 	}
 	return nil

@@ -62,7 +62,7 @@ func TestGossipPort(t *testing.T) {
 
 func TestDataPathPortOfTheGossip(t *testing.T) {
 	_, err := InitialOps(swarm.InitRequest{DataPathPort: 7946}, founder())
-	if want := "data path port 7946 is the one that nodes use for gossip"; err == nil ||
+	if want := "data path port 7946 is reserved for gossip"; err == nil ||
 		!strings.Contains(err.Error(), want) || api.KindOf(err) != api.Invalid {
 		t.Errorf("got %v, want %q", err, want)
 	}

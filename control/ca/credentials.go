@@ -31,22 +31,22 @@ type Credentials struct {
 func NewCredentials(keyPEM, certPEM, rootsPEM []byte) (*Credentials, error) {
 	key, err := parseKey(keyPEM)
 	if err != nil {
-		return nil, fmt.Errorf("node key: %w", err)
+		return nil, fmt.Errorf("parse the node key: %w", err)
 	}
 	leaf, err := parseOne(certPEM)
 	if err != nil {
-		return nil, fmt.Errorf("node certificate: %w", err)
+		return nil, fmt.Errorf("parse the node certificate: %w", err)
 	}
 	roots, err := parseCerts(rootsPEM)
 	if err != nil {
-		return nil, fmt.Errorf("root certificates: %w", err)
+		return nil, fmt.Errorf("parse the root certificates: %w", err)
 	}
 	return assemble(key, leaf, roots)
 }
 
 func assemble(key *ecdsa.PrivateKey, leaf *x509.Certificate, roots []*x509.Certificate) (*Credentials, error) {
 	if !key.PublicKey.Equal(leaf.PublicKey) {
-		return nil, errors.New("node key does not belong to the node certificate")
+		return nil, errors.New("the node key does not match the node certificate")
 	}
 	id, err := IdentityOf(leaf)
 	if err != nil {
@@ -60,8 +60,8 @@ func assemble(key *ecdsa.PrivateKey, leaf *x509.Certificate, roots []*x509.Certi
 		}
 	}
 	if c.Root == nil {
-		return nil, fmt.Errorf("certificate of node %s against the cluster's root: %w", id.NodeID,
-			checkIssuer(roots[0], leaf))
+		return nil, fmt.Errorf("verify the certificate of node %s against the cluster's root CA: %w",
+			id.NodeID, checkIssuer(roots[0], leaf))
 	}
 	return c, nil
 }
@@ -93,7 +93,7 @@ var nodeUsages = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsage
 func (c *Credentials) WithRoots(rootsPEM []byte) (*Credentials, error) {
 	roots, err := parseCerts(rootsPEM)
 	if err != nil {
-		return nil, fmt.Errorf("root certificates: %w", err)
+		return nil, fmt.Errorf("parse the root certificates: %w", err)
 	}
 	return assemble(c.key, c.Leaf, roots)
 }
@@ -104,7 +104,7 @@ func parseOne(text []byte) (*x509.Certificate, error) {
 		return nil, err
 	}
 	if len(certs) != 1 {
-		return nil, fmt.Errorf("want one certificate, got %d", len(certs))
+		return nil, fmt.Errorf("expected one certificate, got %d", len(certs))
 	}
 	return certs[0], nil
 }
@@ -171,7 +171,8 @@ func decode(text []byte) (*Credentials, error) {
 		return nil, err
 	}
 	if len(certs) < 2 {
-		return nil, errors.New("want the node's certificate and those of the roots it trusts, got one certificate")
+		return nil,
+			errors.New("expected the node certificate and at least one root certificate, got only one certificate")
 	}
 	return assemble(key, certs[0], certs[1:])
 }

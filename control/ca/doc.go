@@ -1,8 +1,8 @@
-// Package ca owns identity: the cluster's root certificate, the certificates of its nodes, the join tokens that pin
-// the root, the TLS configurations for every connection between nodes, and the file in which a node keeps its own key
-// and certificate.
+// Package ca implements the cluster's certificate authority (CA) and node identity. It owns the root certificate, the
+// node certificates, the join tokens that pin the root, the TLS configuration of every connection between nodes, and
+// the file that stores a node's key and certificate.
 //
-// It opens no connections except to an External authority, does not read the cluster's state, and does not decide who
-// may join: callers pass the root, the identity and the time. Keys and tokens never reach a log, since every type
-// that holds one prints itself redacted.
+// The package only opens connections to an External CA. It never reads the cluster state or decides who may join:
+// callers provide the root, the identity and the time. Every type that contains a key or token redacts it when printed,
+// so secrets never reach a log.
 package ca

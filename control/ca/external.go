@@ -81,7 +81,7 @@ func SignsFor(e *swarm.ExternalCA, rootPEM []byte) bool {
 func (e *External) Issue(ctx context.Context, csrPEM []byte, id Identity) ([]byte, error) {
 	key, err := requestedKey(csrPEM)
 	if err != nil {
-		return nil, fmt.Errorf("certificate request for node %s: %w", id.NodeID, err)
+		return nil, fmt.Errorf("invalid certificate request for node %s: %w", id.NodeID, err)
 	}
 	ou, err := unit(id.Role)
 	if err != nil {
@@ -90,26 +90,27 @@ func (e *External) Issue(ctx context.Context, csrPEM []byte, id Identity) ([]byt
 	text, err := e.ask(ctx,
 		signRequest{string(csrPEM), signSubject{CN: id.NodeID, Names: []signName{{O: id.ClusterID, OU: ou}}}})
 	if err != nil {
-		return nil, fmt.Errorf("certificate of node %s from %s: %w", id.NodeID, e.URL, e.explain(err))
+		return nil, fmt.Errorf("request the certificate of node %s from %s: %w", id.NodeID, e.URL, e.explain(err))
 	}
 	leaf, err := parseOne(text)
 	if err != nil {
-		return nil, fmt.Errorf("certificate of node %s from %s: %w", id.NodeID, e.URL, err)
+		return nil, fmt.Errorf("parse the certificate of node %s from %s: %w", id.NodeID, e.URL, err)
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(e.Cert)
 	got, _, err := verifyChain([]*x509.Certificate{leaf}, roots)
 	if err == nil && (got != id || !key.Equal(leaf.PublicKey)) {
-		err = fmt.Errorf("it is for %s %s of cluster %s, or for another key", got.Role, got.NodeID, got.ClusterID)
+		err = fmt.Errorf("the certificate is for %s %s of cluster %s, or for another key",
+			got.Role, got.NodeID, got.ClusterID)
 	}
 	if err == nil {
 		err = checkIssuer(e.Cert, leaf)
 	}
 	if life := leaf.NotAfter.Sub(leaf.NotBefore); err == nil && life < 2*MinLifetime {
-		err = fmt.Errorf("it is valid for %s, and %s are needed", life, 2*MinLifetime)
+		err = fmt.Errorf("the certificate is valid for %s, but the minimum is %s", life, 2*MinLifetime)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s did not sign what it was asked to for node %s: %w", e.URL, id.NodeID, e.explain(err))
+		return nil, fmt.Errorf("%s returned an unusable certificate for node %s: %w", e.URL, id.NodeID, e.explain(err))
 	}
 	return encodeCert(leaf.Raw), nil
 }
@@ -119,7 +120,7 @@ func (e *External) explain(err error) error {
 	if _, other := errors.AsType[x509.UnknownAuthorityError](err); !other {
 		return err
 	}
-	return fmt.Errorf("%w, since the swarm's authority is another one than the server's: change to that with `docker "+
+	return fmt.Errorf("%w: the external CA uses a different root than the swarm: switch to that root with `docker "+
 		"swarm ca --rotate --ca-cert FILE --external-ca protocol=cfssl,url=%s`", err, e.URL)
 }
 
@@ -159,13 +160,13 @@ func (e *External) ask(ctx context.Context, in signRequest) ([]byte, error) {
 	}
 	var out signAnswer
 	if err := json.Unmarshal(raw, &out); err != nil {
-		return nil, fmt.Errorf("status %s, and no answer of CFSSL: %w", res.Status, err)
+		return nil, fmt.Errorf("invalid CFSSL response (status %s): %w", res.Status, err)
 	}
 	switch {
 	case len(out.Errors) > 0:
 		return nil, errors.New(out.Errors[0].Message)
 	case !out.Success || out.Result.Certificate == "":
-		return nil, fmt.Errorf("status %s, and no certificate", res.Status)
+		return nil, fmt.Errorf("the response contains no certificate (status %s)", res.Status)
 	}
 	return []byte(out.Result.Certificate), nil
 }

@@ -30,7 +30,7 @@ func IdentityOf(cert *x509.Certificate) (Identity, error) {
 	subject := cert.Subject
 	if subject.CommonName == "" || len(subject.OrganizationalUnit) != 1 || len(subject.Organization) != 1 ||
 		subject.Organization[0] == "" {
-		return Identity{}, fmt.Errorf("certificate subject %q is not that of a node", subject)
+		return Identity{}, fmt.Errorf("certificate subject %q does not identify a node", subject)
 	}
 	id := Identity{NodeID: subject.CommonName, ClusterID: subject.Organization[0]}
 	switch subject.OrganizationalUnit[0] {
@@ -64,5 +64,5 @@ func unit(role swarm.NodeRole) (string, error) {
 	case swarm.NodeRoleWorker:
 		return unitWorker, nil
 	}
-	return "", fmt.Errorf("no certificate unit for role %q", role)
+	return "", fmt.Errorf("no organizational unit is defined for role %q", role)
 }

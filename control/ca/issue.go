@@ -23,7 +23,7 @@ func NewRequest() (csrPEM, keyPEM []byte, err error) {
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make certificate request: %w", err)
+		return nil, nil, fmt.Errorf("create certificate request: %w", err)
 	}
 	if keyPEM, err = encodeKey(key); err != nil {
 		return nil, nil, err
@@ -38,14 +38,15 @@ func NewRequest() (csrPEM, keyPEM []byte, err error) {
 func (r *Root) Issue(csrPEM []byte, id Identity, now time.Time, lifetime time.Duration) ([]byte, error) {
 	key, err := requestedKey(csrPEM)
 	if err != nil {
-		return nil, api.Errorf(api.Invalid, "certificate request for node %s: %w", id.NodeID, err)
+		return nil, api.Errorf(api.Invalid, "invalid certificate request for node %s: %w", id.NodeID, err)
 	}
 	ou, err := unit(id.Role)
 	if err != nil {
 		return nil, err
 	}
 	if id.NodeID == "" || id.ClusterID == "" {
-		return nil, fmt.Errorf("issue certificate: node %q of cluster %q is not an identity", id.NodeID, id.ClusterID)
+		return nil, fmt.Errorf("issue certificate: node ID %q and cluster ID %q must not be empty",
+			id.NodeID, id.ClusterID)
 	}
 	template := &x509.Certificate{
 		SerialNumber: serial(),
@@ -94,11 +95,11 @@ func (r *Root) end(now time.Time, lifetime time.Duration) time.Time {
 func NodeIDOf(csrPEM []byte) (string, error) {
 	key, err := requestedKey(csrPEM)
 	if err != nil {
-		return "", api.Errorf(api.Invalid, "certificate request: %w", err)
+		return "", api.Errorf(api.Invalid, "invalid certificate request: %w", err)
 	}
 	der, err := x509.MarshalPKIXPublicKey(key)
 	if err != nil {
-		return "", api.Errorf(api.Invalid, "certificate request: %w", err)
+		return "", api.Errorf(api.Invalid, "invalid certificate request: %w", err)
 	}
 	sum := sha256.Sum256(der)
 	return digits(sum[:16], secretLength), nil
@@ -107,7 +108,7 @@ func NodeIDOf(csrPEM []byte) (string, error) {
 func requestedKey(csrPEM []byte) (*ecdsa.PublicKey, error) {
 	block, _ := pem.Decode(csrPEM)
 	if block == nil || block.Type != pemCSR {
-		return nil, fmt.Errorf("no %s in PEM text", pemCSR)
+		return nil, fmt.Errorf("no %s in the PEM data", pemCSR)
 	}
 	csr, err := x509.ParseCertificateRequest(block.Bytes)
 	if err != nil {

@@ -82,10 +82,10 @@ func ParseRoot(certPEM, keyPEM []byte) (*Root, error) {
 	}
 	key, err := parseSigner(input.PEM(keyPEM))
 	if err != nil {
-		return nil, api.Errorf(api.Invalid, "key of the certificate authority: %w", err)
+		return nil, api.Errorf(api.Invalid, "invalid CA key: %w", err)
 	}
 	if public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool }); !ok || !public.Equal(cert.PublicKey) {
-		return nil, api.Errorf(api.Invalid, "the key does not belong to the certificate of the certificate authority")
+		return nil, api.Errorf(api.Invalid, "the CA key does not match the CA certificate")
 	}
 	return &Root{Cert: cert, key: key}, nil
 }
@@ -95,19 +95,16 @@ func ParseAuthority(certPEM []byte) (*x509.Certificate, error) {
 	cert, err := parseOne(input.PEM(certPEM))
 	switch {
 	case err != nil:
-		return nil, api.Errorf(api.Invalid, "certificate of the certificate authority: %w", err)
+		return nil, api.Errorf(api.Invalid, "invalid CA certificate: %w", err)
 	case !cert.IsCA || !cert.BasicConstraintsValid || cert.KeyUsage != 0 && cert.KeyUsage&x509.KeyUsageCertSign == 0:
-		return nil, api.Errorf(api.Invalid,
-			"the certificate %q may not sign others: one with CA:TRUE, and keyCertSign if it says how it may be "+
-				"used, is needed",
-			cert.Subject)
+		return nil, api.Errorf(api.Invalid, "the certificate %q cannot sign certificates: it needs CA:TRUE, and "+
+			"keyCertSign if it has a key usage extension", cert.Subject)
 	}
 	for _, usage := range nodeUsages {
 		if len(cert.ExtKeyUsage) > 0 && !slices.Contains(cert.ExtKeyUsage, usage) &&
 			!slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageAny) {
-			return nil, api.Errorf(api.Invalid,
-				"the certificate %q limits what those below it are good for: nodes need clientAuth and serverAuth",
-				cert.Subject)
+			return nil, api.Errorf(api.Invalid, "the extended key usage of the certificate %q is too restrictive: "+
+				"nodes require clientAuth and serverAuth", cert.Subject)
 		}
 	}
 	return cert, nil
@@ -118,8 +115,7 @@ func ParseAuthority(certPEM []byte) (*x509.Certificate, error) {
 func RootOfUser(certPEM, keyPEM string, now time.Time) (root *Root, err error) {
 	switch {
 	case certPEM == "":
-		return nil, api.Errorf(api.Invalid,
-			"the key of a certificate authority needs its certificate: give --ca-cert as well")
+		return nil, api.Errorf(api.Invalid, "a CA key requires its certificate: also specify --ca-cert")
 	case keyPEM != "":
 		root, err = ParseRoot([]byte(certPEM), []byte(keyPEM))
 	default:
@@ -131,9 +127,8 @@ func RootOfUser(certPEM, keyPEM string, now time.Time) (root *Root, err error) {
 	}
 	if from, to := root.Cert.NotBefore, root.Cert.NotAfter; now.Before(from) || !now.Add(MinLifetime).Before(to) {
 		text := func(t time.Time) string { return t.UTC().Format(time.RFC3339) }
-		return nil, api.Errorf(api.Invalid,
-			"the certificate authority's certificate is valid from %s to %s, and now it is %s", text(from), text(to),
-			text(now))
+		return nil, api.Errorf(api.Invalid, "the CA certificate is only valid from %s to %s, and the current "+
+			"time is %s", text(from), text(to), text(now))
 	}
 	return root, nil
 }
@@ -144,7 +139,7 @@ const minRSABits = 2048
 func parseSigner(text []byte) (crypto.Signer, error) {
 	block, _ := pem.Decode(text)
 	if block == nil {
-		return nil, errors.New("no private key in PEM text")
+		return nil, errors.New("no private key in the PEM data")
 	}
 	var parsed any
 	var err error
@@ -156,7 +151,7 @@ func parseSigner(text []byte) (crypto.Signer, error) {
 	case "RSA PRIVATE KEY":
 		parsed, err = x509.ParsePKCS1PrivateKey(block.Bytes)
 	default:
-		return nil, fmt.Errorf("PEM block %q is not a private key without a passphrase", block.Type)
+		return nil, fmt.Errorf("PEM block %q is not an unencrypted private key", block.Type)
 	}
 	if err != nil {
 		return nil, err
@@ -168,9 +163,9 @@ func parseSigner(text []byte) (crypto.Signer, error) {
 		if key.N.BitLen() >= minRSABits {
 			return key, nil
 		}
-		return nil, fmt.Errorf("an RSA key of %d bits is too short: %d are needed", key.N.BitLen(), minRSABits)
+		return nil, fmt.Errorf("the RSA key has %d bits, but the minimum is %d", key.N.BitLen(), minRSABits)
 	}
-	return nil, errors.New("the key is neither ECDSA nor RSA")
+	return nil, errors.New("unsupported key type: use ECDSA or RSA")
 }
 
 // CertPEM returns the certificate, which is public.
@@ -198,7 +193,7 @@ func (r *Root) LogValue() slog.Value { return slog.StringValue(r.String()) }
 func newKey() (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make P-256 key: %w", err)
+		return nil, fmt.Errorf("generate P-256 key: %w", err)
 	}
 	return key, nil
 }
@@ -239,7 +234,7 @@ func parseCerts(text []byte) ([]*x509.Certificate, error) {
 		certs = append(certs, cert)
 	}
 	if len(certs) == 0 {
-		return nil, errors.New("no certificate in PEM text")
+		return nil, errors.New("no certificate in the PEM data")
 	}
 	return certs, nil
 }
@@ -247,7 +242,7 @@ func parseCerts(text []byte) ([]*x509.Certificate, error) {
 func parseKey(text []byte) (*ecdsa.PrivateKey, error) {
 	block, _ := pem.Decode(text)
 	if block == nil || block.Type != pemKey {
-		return nil, errors.New("no private key in PEM text")
+		return nil, errors.New("no private key in the PEM data")
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {

@@ -164,7 +164,7 @@ func TestExternal(t *testing.T) {
 		}, ""},
 		"signs another role": {func(in signRequest) ([]byte, error) {
 			return root.Issue([]byte(in.Request), manager("w"), now, 0)
-		}, "did not sign what it was asked to"},
+		}, "returned an unusable certificate"},
 		"signs another key": {func(signRequest) ([]byte, error) { return root.Issue(other, id, now, 0) },
 			"or for another key"},
 		"is another": {func(in signRequest) ([]byte, error) {
@@ -175,7 +175,7 @@ func TestExternal(t *testing.T) {
 		}, "incompatible key usage"},
 		"signs for a moment": {func(in signRequest) ([]byte, error) {
 			return signFor(root, in, x509.ExtKeyUsageAny, time.Hour)
-		}, "it is valid for 1h0m0s, and 2h0m0s are needed"},
+		}, "the certificate is valid for 1h0m0s, but the minimum is 2h0m0s"},
 		"refuses": {func(signRequest) ([]byte, error) { return nil, context.Canceled }, context.Canceled.Error()},
 	} {
 		t.Run(name, func(t *testing.T) {

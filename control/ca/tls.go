@@ -21,10 +21,10 @@ type ExpectedPeer struct {
 
 func (w ExpectedPeer) check(id Identity) error {
 	if w.Role != "" && id.Role != w.Role {
-		return fmt.Errorf("peer %s is a %s, want a %s", id.NodeID, id.Role, w.Role)
+		return fmt.Errorf("peer %s is a %s, expected a %s", id.NodeID, id.Role, w.Role)
 	}
 	if w.NodeID != "" && id.NodeID != w.NodeID {
-		return fmt.Errorf("peer is node %s, want node %s", id.NodeID, w.NodeID)
+		return fmt.Errorf("peer is node %s, expected node %s", id.NodeID, w.NodeID)
 	}
 	return nil
 }
@@ -88,7 +88,8 @@ func (c *Credentials) checkClient(leaf *x509.Certificate) error {
 
 func (c *Credentials) sameCluster(id Identity) error {
 	if id.ClusterID != c.Identity.ClusterID {
-		return fmt.Errorf("node %s is of cluster %s, not of %s", id.NodeID, id.ClusterID, c.Identity.ClusterID)
+		return fmt.Errorf("node %s belongs to cluster %s, expected cluster %s",
+			id.NodeID, id.ClusterID, c.Identity.ClusterID)
 	}
 	return nil
 }
@@ -159,7 +160,7 @@ func (c *Credentials) verifyServer(state tls.ConnectionState, want ExpectedPeer)
 // identity and the root that issued its certificate.
 func verifyChain(shown []*x509.Certificate, roots *x509.CertPool) (id Identity, root *x509.Certificate, err error) {
 	if len(shown) == 0 {
-		return id, nil, errors.New("peer showed no certificate")
+		return id, nil, errors.New("peer presented no certificate")
 	}
 	between := x509.NewCertPool()
 	for _, cert := range shown[1:] {
@@ -168,14 +169,14 @@ func verifyChain(shown []*x509.Certificate, roots *x509.CertPool) (id Identity, 
 	usages := []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 	chains, err := shown[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, KeyUsages: usages})
 	if err != nil {
-		return id, nil, fmt.Errorf("certificate of peer %q: %w", shown[0].Subject.CommonName, err)
+		return id, nil, fmt.Errorf("verify the certificate of peer %q: %w", shown[0].Subject.CommonName, err)
 	}
 	id, err = IdentityOf(shown[0])
 	return id, chains[0][len(chains[0])-1], err
 }
 
 // ErrWrongRoot is the error for a manager whose root certificate is not the one that the join token pins.
-var ErrWrongRoot = errors.New("the remote manager's root certificate is not the one that the join token names")
+var ErrWrongRoot = errors.New("the remote manager's root certificate does not match the join token")
 
 // JoinConfig returns the configuration for a node that has only a token: the peer must be a manager whose certificate
 // chain ends at the root that the token pins.

@@ -72,27 +72,28 @@ func TestConnections(t *testing.T) {
 			ServerConfig(mgr), ClientConfig(mgr, ExpectedPeer{swarm.NodeRoleManager, "m"}), manager("m"), ""},
 		"worker to worker": {MutualServerConfig(wrk), MutualClientConfig(wrk), worker("w"), ""},
 		"wrong role": {
-			ServerConfig(wrk), ClientConfig(mgr, asManager), Identity{}, "peer w is a worker, want a manager"},
+			ServerConfig(wrk), ClientConfig(mgr, asManager), Identity{}, "peer w is a worker, expected a manager"},
 		"wrong node": {
-			ServerConfig(mgr), ClientConfig(wrk, ExpectedPeer{NodeID: "q"}), Identity{}, "peer is node m, want node q"},
+			ServerConfig(mgr), ClientConfig(wrk, ExpectedPeer{NodeID: "q"}), Identity{},
+			"peer is node m, expected node q"},
 		"server of another root": {
 			ServerConfig(unknown), ClientConfig(wrk, anyone), Identity{}, "unknown authority"},
 		"client of another root": {
 			ServerConfig(mgr), ClientConfig(unknown, anyone), Identity{}, "unknown authority"},
 		"mutual, another root":     {MutualServerConfig(mgr), tlsShowing(unknown), Identity{}, "unknown authority"},
 		"control, another root":    {ServerConfig(mgr), tlsShowing(unknown), Identity{}, "unknown authority"},
-		"control, another cluster": {ServerConfig(mgr), tlsShowing(elsewhere), Identity{}, "is of cluster c2"},
+		"control, another cluster": {ServerConfig(mgr), tlsShowing(elsewhere), Identity{}, "belongs to cluster c2"},
 		"server of another cluster": {
-			ServerConfig(elsewhere), ClientConfig(wrk, anyone), Identity{}, "is of cluster c2"},
+			ServerConfig(elsewhere), ClientConfig(wrk, anyone), Identity{}, "belongs to cluster c2"},
 		"expired client": {ServerConfig(mgr), ClientConfig(expired, anyone), Identity{}, "expired"},
 		"expired server": {ServerConfig(expired), ClientConfig(mgr, anyone), Identity{}, "expired"},
 		"client not yet valid": {
 			ServerConfig(mgr), ClientConfig(future, anyone), Identity{}, "expired or is not yet valid"},
 		"mutual, no certificate": {MutualServerConfig(mgr), JoinConfig(token), Identity{}, "certificate"},
 		"join":                   {ServerConfig(mgr), JoinConfig(token), Identity{}, ""},
-		"join at a worker":       {ServerConfig(wrk), JoinConfig(token), Identity{}, "want a manager"},
+		"join at a worker":       {ServerConfig(wrk), JoinConfig(token), Identity{}, "expected a manager"},
 		"join with another root": {
-			ServerConfig(unknown), JoinConfig(token), Identity{}, "not the one that the join token names"},
+			ServerConfig(unknown), JoinConfig(token), Identity{}, "does not match the join token"},
 		"join, root shown on top": {withChain(unknown, root), JoinConfig(token), Identity{}, "unknown authority"},
 		"TLS 1.2": {ServerConfig(mgr),
 			&tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}, Identity{}, "version"},

@@ -23,7 +23,7 @@ var userIssuer = pkix.Name{CommonName: "shoal-user"}
 func WithUserIssuer(authority *x509.CertPool) *x509.CertPool {
 	name, err := asn1.Marshal(userIssuer.ToRDNSequence())
 	if err != nil {
-		panic("ca: the name of the users' issuer does not marshal: " + err.Error())
+		panic("ca: marshal the issuer name of user certificates: " + err.Error())
 	}
 	asked := authority.Clone()
 	asked.AddCert(&x509.Certificate{Raw: name, RawSubject: name})
@@ -53,17 +53,17 @@ func NewUserCertificate(name string, now, expires time.Time) (der, certPEM, keyP
 // authority has signed, or that is an authority, may open the API without any user, and so without a role.
 func CheckUserCertificate(der []byte) error {
 	if len(der) > userCertificateMax {
-		return api.Errorf(api.Invalid, "a user's certificate has at most %d bytes, this one %d", userCertificateMax,
-			len(der))
+		return api.Errorf(api.Invalid, "a user certificate can be at most %d bytes long, got %d",
+			userCertificateMax, len(der))
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return api.Errorf(api.Invalid, "the user's certificate: %w", err)
+		return api.Errorf(api.Invalid, "invalid user certificate: %w", err)
 	}
 	if cert.IsCA || cert.Issuer.String() != userIssuer.String() ||
 		cert.CheckSignature(cert.SignatureAlgorithm, cert.RawTBSCertificate, cert.Signature) != nil {
-		return api.Errorf(api.Invalid, "a user's certificate must be signed with its own key, name the issuer %s, and "+
-			"be no authority: netctl user create makes one", userIssuer)
+		return api.Errorf(api.Invalid, "a user certificate must be signed with its own key, have the issuer %s, and "+
+			"not be a CA: generate it with netctl user create", userIssuer)
 	}
 	return nil
 }

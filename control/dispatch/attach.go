@@ -50,7 +50,7 @@ func (d *Dispatcher) Attach(ctx context.Context, nodeID string, r api.AttachRequ
 	case known == nil:
 		err = d.createWithinShare(ctx, node, requested, networks)
 	case !known.Serviceless() || known.NodeID != nodeID:
-		err = api.Errorf(api.Forbidden, "task %s is not a container of node %s", r.TaskID, nodeID)
+		err = api.Errorf(api.Forbidden, "task %s is not a standalone container on node %s", r.TaskID, nodeID)
 	case api.Rank(known.Status.State) >= api.Rank(swarm.TaskStateAssigned) && reply.Version >= api.AttachVersion:
 		return reply, t.changeNetworks(ctx, node, requested, networks)
 	}
@@ -90,7 +90,7 @@ func attachable(
 	refs []swarm.NetworkAttachmentConfig,
 ) (found []*api.Network, err error) {
 	if len(refs) == 0 {
-		return nil, api.Errorf(api.Invalid, "a container outside services needs a network to be on")
+		return nil, api.Errorf(api.Invalid, "a standalone container must specify at least one network")
 	}
 	for _, ref := range refs {
 		n, err := networkByRef(view, ref.Target)
@@ -99,15 +99,17 @@ func attachable(
 		}
 		switch can, why := node.Capabilities.CanEncrypt(); {
 		case slices.ContainsFunc(found, func(other *api.Network) bool { return other.ID == n.ID }):
-			return nil, api.Errorf(api.Invalid, "network %s is named twice", n.Spec.Name)
+			return nil, api.Errorf(api.Invalid, "network %s is specified twice", n.Spec.Name)
 		case n.Predefined && len(refs) > 1:
-			return nil, api.Errorf(api.Invalid, "a container on the network %s is on no other", n.Spec.Name)
+			return nil, api.Errorf(api.Invalid, "a container on the %s network cannot connect to other networks",
+				n.Spec.Name)
 		case !n.Spec.Attachable && !n.Predefined:
-			return nil, api.Errorf(api.Forbidden, "network %s is not manually attachable: only services can be on it; "+
-				"make one for containers too with docker network create -d overlay --attachable", n.Spec.Name)
+			return nil, api.Errorf(api.Forbidden, "network %s is not manually attachable: only services can use it. "+
+				"Create a network for standalone containers with docker network create -d overlay --attachable",
+				n.Spec.Name)
 		case api.Encrypted(&n.Network) && !can:
-			return nil, api.Errorf(api.Forbidden, "network %s is encrypted, which node %s cannot do: %s", n.Spec.Name,
-				node.Description.Hostname, why)
+			return nil, api.Errorf(api.Forbidden, "network %s is encrypted, but node %s does not support "+
+				"encryption: %s", n.Spec.Name, node.Description.Hostname, why)
 		}
 		found = append(found, n)
 	}
@@ -117,7 +119,7 @@ func attachable(
 // lockAttach serializes the requests of a node, because each must count the tasks of the requests before it.
 func (d *Dispatcher) lockAttach(ctx context.Context, node *api.Node) (release func(), err error) {
 	if release, err = d.attaching.Acquire(ctx, node.ID, 1); err != nil {
-		return nil, api.Errorf(api.Unavailable, "other containers of node %s were connected first: %v",
+		return nil, api.Errorf(api.Unavailable, "wait for other containers on node %s to connect: %v",
 			node.Description.Hostname, err)
 	}
 	return release, nil
@@ -150,8 +152,8 @@ func checkShare(view *store.View, node *api.Node, networks []*api.Network) error
 		}
 	}
 	if all >= servicelessMax {
-		return api.Errorf(api.Unavailable, "node %s has %d containers outside services, as many as one node may: "+
-			"remove some, or run them as a service", node.Description.Hostname, all)
+		return api.Errorf(api.Unavailable, "node %s has reached the limit of %d standalone containers: remove some, "+
+			"or run them as a service", node.Description.Hostname, all)
 	}
 	return checkNetworkShare(view, node, "", networks)
 }
@@ -173,10 +175,9 @@ func checkNetworkShare(view *store.View, node *api.Node, taskID string, networks
 			}
 		}
 		if have >= most {
-			return api.Errorf(api.Unavailable,
-				"node %s has %d containers of its own on network %s, which is half of its addresses: "+
-					"remove some, or make a network with a larger --subnet", node.Description.Hostname, have,
-				n.Spec.Name)
+			return api.Errorf(api.Unavailable, "node %s has %d standalone containers on network %s, and one node may "+
+				"use at most half of a network's addresses: remove some containers, or create a network with a "+
+				"larger --subnet", node.Description.Hostname, have, n.Spec.Name)
 		}
 	}
 	return nil
@@ -236,7 +237,8 @@ func (t *leadership) awaitAddresses(ctx context.Context, nodeID, taskID string) 
 		task := t.cfg.Store.View().Task(taskID)
 		switch {
 		case task == nil:
-			return api.Errorf(api.Unavailable, "the managers gave the container up")
+			return api.Errorf(api.Unavailable,
+				"the managers removed the container's task before it received an address")
 		case api.Rank(task.Status.State) >= api.Rank(swarm.TaskStateAssigned):
 			return nil
 		case task.Status.Err != "":
@@ -255,10 +257,10 @@ func (t *leadership) awaitAddresses(ctx context.Context, nodeID, taskID string) 
 // errNoAddress returns the error for a task that waited attachWait for its addresses.
 func errNoAddress(t *api.Task) error {
 	if len(t.Attach.StaticAddrs) > 0 {
-		return api.Errorf(api.Unavailable, "the container's static address was not released within %s: not every node "+
-			"has confirmed that its previous owner is gone: check docker node ls, and try again", attachWait)
+		return api.Errorf(api.Unavailable, "the container's static address was not released within %s because some "+
+			"nodes have not confirmed the release: check docker node ls, and try again", attachWait)
 	}
-	return api.Errorf(api.Unavailable, "the container got no address within %s", attachWait)
+	return api.Errorf(api.Unavailable, "the container did not receive an address within %s", attachWait)
 }
 
 // undoAttach deletes the task that Attach has created, and returns reason. It does so even if ctx has ended.
@@ -266,7 +268,7 @@ func (t *leadership) undoAttach(ctx context.Context, nodeID, taskID string, reas
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), attachWait)
 	defer cancel()
 	if err := t.Detach(ctx, nodeID, api.DetachRequest{TaskID: taskID}); err != nil {
-		t.cfg.Logger.Warn("a container that was refused still has a task", "task", taskID, "error", err)
+		t.cfg.Logger.Warn("failed to remove the task of a rejected container", "task", taskID, "error", err)
 	}
 	return reason
 }
@@ -282,7 +284,7 @@ func (d *Dispatcher) Detach(ctx context.Context, nodeID string, r api.DetachRequ
 		return nil
 	}
 	if !task.Serviceless() || task.NodeID != nodeID {
-		return api.Errorf(api.Forbidden, "task %s is not a container of node %s", r.TaskID, nodeID)
+		return api.Errorf(api.Forbidden, "task %s is not a standalone container on node %s", r.TaskID, nodeID)
 	}
 	return d.cfg.Propose(ctx, []api.Op{api.Delete(task)})
 }

@@ -123,19 +123,21 @@ func TestAttachRefusals(t *testing.T) {
 		text    string
 	}{
 		"a node that is not there": {"nobody", ask("t1", "open"), api.NotFound, "node nobody not found"},
-		"no network":               {"n1", ask("t1"), api.Invalid, "needs a network"},
+		"no network":               {"n1", ask("t1"), api.Invalid, "at least one network"},
 		"unknown network":          {"n1", ask("t1", "nope"), api.NotFound, "network nope not found"},
 		"for services only": {
 			"n1", ask("t1", "net1"), api.Forbidden, "network name-net1 is not manually attachable"},
 		"the routing mesh": {"n1", ask("t1", "ingress"), api.Forbidden, "not manually attachable"},
-		"twice":            {"n1", ask("t1", "open", "name-open"), api.Invalid, "named twice"},
+		"twice":            {"n1", ask("t1", "open", "name-open"), api.Invalid, "specified twice"},
 		"the node's and another": {
-			"n1", ask("t1", "host", "open"), api.Invalid, "a container on the network host is on no other"},
+			"n1", ask("t1", "host", "open"), api.Invalid,
+			"a container on the host network cannot connect to other networks"},
 		"encrypted": {
-			"n1", ask("t1", "sealed"), api.Forbidden, "network name-sealed is encrypted, which node host-n1 cannot do"},
-		"a service's task": {"n1", ask("t9", "open"), api.Forbidden, "is not a container of node n1"},
+			"n1", ask("t1", "sealed"), api.Forbidden,
+			"network name-sealed is encrypted, but node host-n1 does not support encryption"},
+		"a service's task": {"n1", ask("t9", "open"), api.Forbidden, "is not a standalone container on node n1"},
 		"more than its share": {"n1", ask("t1", "small"), api.Unavailable,
-			"node host-n1 has 2 containers of its own on network name-small"},
+			"node host-n1 has 2 standalone containers on network name-small"},
 		"no address": {"n1", ask("t1", "open"), api.Unavailable, "no address left in network name-open"},
 	} {
 		_, err := f.Attach(t.Context(), c.node, c.request)

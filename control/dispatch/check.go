@@ -42,7 +42,8 @@ func checkReport(r api.Report) error {
 	for _, u := range r.Usage {
 		amounts := []int64{int64(u.Tasks), u.NanoCPUs, u.MemoryBytes, u.Connections}
 		if slices.Min(amounts) < 0 || slices.Max(amounts) > usageMax {
-			return api.Errorf(api.Invalid, "no tasks of service %.64q have a load of %v", u.ServiceID, amounts)
+			return api.Errorf(api.Invalid, "the reported load of service %.64q is out of range: %v",
+				u.ServiceID, amounts)
 		}
 	}
 	if r.Node != nil { // long messages are shortened, not refused: they may quote other programs
@@ -56,7 +57,7 @@ func checkReport(r api.Report) error {
 // checkStatus returns the status with shortened messages, or an error if a node may not report it.
 func checkStatus(s swarm.TaskStatus) (swarm.TaskStatus, error) {
 	if !slices.Contains(reportedStates, s.State) {
-		return s, api.Errorf(api.Invalid, "%.64q is no state that a node gives to a task", s.State)
+		return s, api.Errorf(api.Invalid, "a node cannot report the task state %.64q", s.State)
 	}
 	s.Message, s.Err = validate.SanitizeMessage(s.Message), validate.SanitizeMessage(s.Err)
 	rest := s
@@ -71,30 +72,29 @@ func checkStatus(s swarm.TaskStatus) (swarm.TaskStatus, error) {
 // self-tests.
 func checkNode(r *api.NodeReport) (dataPath netip.Addr, err error) {
 	if len(r.Description.Hostname) > nameMax {
-		return dataPath, api.Errorf(
-			api.Invalid, "hostname of %d bytes, at most %d are allowed", len(r.Description.Hostname),
-			nameMax)
+		return dataPath, api.Errorf(api.Invalid, "the hostname is %d bytes long, the maximum is %d",
+			len(r.Description.Hostname), nameMax)
 	}
 	for _, amount := range []int64{r.Description.Resources.NanoCPUs, r.Description.Resources.MemoryBytes} {
 		if amount < 0 || amount > resourceMax {
-			return dataPath, api.Errorf(api.Invalid, "no machine has resources of %d", amount)
+			return dataPath, api.Errorf(api.Invalid, "the reported resource amount %d is out of range", amount)
 		}
 	}
 	if r.RaftAddr != "" {
 		if _, _, err := net.SplitHostPort(r.RaftAddr); err != nil {
-			return dataPath, api.Errorf(api.Invalid, "control address: %w", err)
+			return dataPath, api.Errorf(api.Invalid, "invalid control address: %w", err)
 		}
 	}
 	if r.DataPathAddr != "" {
 		if dataPath, err = netip.ParseAddr(r.DataPathAddr); err != nil {
-			return dataPath, api.Errorf(api.Invalid, "data path address: %w", err)
+			return dataPath, api.Errorf(api.Invalid, "invalid data path address: %w", err)
 		}
 		if dataPath.IsUnspecified() || dataPath.IsMulticast() || dataPath.Zone() != "" {
-			return dataPath, api.Errorf(api.Invalid, "data path address %s is not one machine's", dataPath)
+			return dataPath, api.Errorf(api.Invalid, "data path address %s is not a valid unicast address", dataPath)
 		}
 	}
 	r.Message, r.Capabilities = validate.SanitizeMessage(r.Message), cutMessages(r.Capabilities)
-	return dataPath, validate.ReportedSize("its description", r)
+	return dataPath, validate.ReportedSize("the node description", r)
 }
 
 func cutMessages(c api.Capabilities) api.Capabilities {
@@ -118,22 +118,20 @@ func cutMessages(c api.Capabilities) api.Capabilities {
 // checkAttach refuses a request with too many networks or aliases, or with names that are too long.
 func checkAttach(r api.AttachRequest) error {
 	if len(r.Networks) > aliasesMax {
-		return api.Errorf(api.Invalid, "a container on %d networks, at most %d are allowed", len(r.Networks),
-			aliasesMax)
+		return api.Errorf(api.Invalid, "the container has %d networks, the maximum is %d", len(r.Networks), aliasesMax)
 	}
 	names := []string{r.TaskID, r.ContainerID, r.Name}
 	for _, n := range r.Networks {
 		if len(n.Aliases) > aliasesMax {
-			return api.Errorf(api.Invalid, "%d names on network %.64q, at most %d are allowed", len(n.Aliases),
-				n.Target,
-				aliasesMax)
+			return api.Errorf(api.Invalid, "the container has %d aliases on network %.64q, the maximum is %d",
+				len(n.Aliases), n.Target, aliasesMax)
 		}
 		names = append(append(names, n.Target), n.Aliases...)
 	}
 	for _, name := range names {
 		if len(name) > nameMax {
-			return api.Errorf(api.Invalid, "a name of %d bytes, at most %d are allowed: %.64q", len(name), nameMax,
-				name)
+			return api.Errorf(api.Invalid, "a name is %d bytes long, the maximum is %d: %.64q",
+				len(name), nameMax, name)
 		}
 	}
 	if _, err := api.InterfaceNames(r.Networks); err != nil {
@@ -147,6 +145,6 @@ func (d *Dispatcher) logRefusal(nodeID string, err error) {
 	if !d.refusals.First(nodeID, time.Now()) {
 		return
 	}
-	d.cfg.Logger.Warn("what a node says is refused",
-		"node", nodeID, "hostname", d.cfg.Store.View().Hostname(nodeID), "error", err)
+	d.cfg.Logger.Warn("failed to accept a report from a node", "node", nodeID, "hostname",
+		d.cfg.Store.View().Hostname(nodeID), "error", err)
 }

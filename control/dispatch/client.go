@@ -75,7 +75,7 @@ type Client struct {
 }
 
 // errAbandoned is the cause of the end of a session that Abandon has ended.
-var errAbandoned = errors.New("the manager is said to be gone")
+var errAbandoned = errors.New("the manager was reported as down")
 
 // Abandon ends the current session if it is with the manager at addr. Call it when another component has found that
 // manager to be gone: the client then looks for the leader before a report fails.
@@ -172,7 +172,7 @@ func (c *Client) serveSession(
 		return false, err
 	}
 	if !first.Full {
-		return false, fmt.Errorf("manager %s began a session without a full assignment", addr)
+		return false, fmt.Errorf("manager %s started a session without a full assignment", addr)
 	}
 	period := first.Heartbeat
 	if period <= 0 {
@@ -199,7 +199,7 @@ func (c *Client) open(ctx context.Context, addr string) (*rpc.Stream, error) {
 	if err == nil {
 		stream.Close()
 	}
-	return nil, fmt.Errorf("manager %s did not answer within %s: %w", addr, openTimeout, context.DeadlineExceeded)
+	return nil, fmt.Errorf("manager %s did not respond within %s: %w", addr, openTimeout, context.DeadlineExceeded)
 }
 
 func (c *Client) next(stream *rpc.Stream, into *api.Assignment) error {
@@ -219,7 +219,7 @@ func (c *Client) receive(stream *rpc.Stream, message api.Assignment, onAssignmen
 			return err
 		}
 		if err := onAssignment(c.received.complete(message)); err != nil {
-			return fmt.Errorf("take assignment of revision %d: %w", message.Revision, err)
+			return fmt.Errorf("apply assignment of revision %d: %w", message.Revision, err)
 		}
 		message = api.Assignment{}
 		if err := c.next(stream, &message); err != nil {
@@ -278,5 +278,6 @@ func (c *Client) noLeader(ctx context.Context, last error) error {
 			return why
 		}
 	}
-	return api.Errorf(api.Unavailable, "no manager has led this node to a leader within %s: %w", leaderPatience, last)
+	return api.Errorf(api.Unavailable, "could not reach the leader through any manager within %s: %w",
+		leaderPatience, last)
 }

@@ -235,7 +235,7 @@ func TestAttachWithoutLeader(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*leaderPatience)
 	defer cancel()
 	if _, err := client.Attach(ctx, ask("", "host")); api.KindOf(err) != api.Unavailable ||
-		!strings.Contains(err.Error(), "no manager has led this node to a leader") || ctx.Err() != nil {
+		!strings.Contains(err.Error(), "could not reach the leader through any manager") || ctx.Err() != nil {
 		t.Errorf("a worker says %v", err)
 	}
 	client.WhyNoLeader = func(context.Context) error { return api.Errorf(api.Unavailable, "the cluster has no quorum") }

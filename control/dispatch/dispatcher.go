@@ -195,10 +195,8 @@ func (d *Dispatcher) serveSession(w http.ResponseWriter, r *http.Request) error 
 	}
 	err = t.session(r.Context(), peer.NodeID, func(m message) error { return m.write(lines, asked) })
 	if errors.Is(err, rpc.ErrTooLong) {
-		d.cfg.Logger.Error(
-			"a node cannot be told what to do: it runs a version of shoald that takes no assignment in pieces; "+
-				"upgrade it",
-			"node", peer.NodeID, "error", err)
+		d.cfg.Logger.Error("failed to send an assignment: it is too large for the node's version of shoald, upgrade "+
+			"the node", "node", peer.NodeID, "error", err)
 	}
 	return err
 }

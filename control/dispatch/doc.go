@@ -1,10 +1,10 @@
-// Package dispatch connects the leader with the nodes. The leader streams to each node the objects it needs (see
-// api.Assignment): first those that it lacks, then the differences. Nodes report the status of their tasks, which the
-// leader commits in batches, and send heartbeats. The leader declares a node down when they stop. The package holds
-// both ends: Dispatcher on the leader and Client on the node.
+// Package dispatch implements the sessions between the leader and the nodes. Dispatcher runs on the leader, and Client
+// runs on each node. The leader streams to each node the objects that the node needs (see api.Assignment), first the
+// missing objects and then every change. Nodes send heartbeats and the status of their tasks. The leader commits the
+// status in batches, and marks a node as down when its heartbeats stop.
 //
-// It does not decide what runs or where. It writes the status of nodes and of their tasks, creates the tasks that
-// stand for containers outside services (see Dispatcher.Attach), and frees addresses that no node uses any more.
+// The package also creates the tasks that represent standalone containers (see Dispatcher.Attach), and releases
+// addresses that no node uses any more. It never decides which tasks run or where they run.
 package dispatch
 
 import "time"

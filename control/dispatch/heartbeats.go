@@ -198,7 +198,7 @@ func (t *leadership) watchHeartbeats(ctx context.Context) error {
 		looked = now
 		if err := t.declareDead(ctx, view); err != nil && ctx.Err() == nil {
 			// Without a quorum the managers cannot commit it. The next round tries again.
-			t.cfg.Logger.Warn("declare silent nodes down", "error", err)
+			t.cfg.Logger.Warn("failed to mark unresponsive nodes as down", "error", err)
 		}
 		select {
 		case <-ctx.Done():

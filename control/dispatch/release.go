@@ -82,7 +82,7 @@ func (t *leadership) watchRelease(ctx context.Context) error {
 		view := t.cfg.Store.View()
 		next, err := t.release(ctx, view)
 		if err != nil && ctx.Err() == nil {
-			t.cfg.Logger.Warn("free what is pending release", "error", err)
+			t.cfg.Logger.Warn("failed to release addresses", "error", err)
 			next = t.heartbeat(view)
 		}
 		var late <-chan time.Time
@@ -133,8 +133,8 @@ func (t *leadership) releasable(nodes []*api.Node, pending []*api.PendingRelease
 		case left > 0:
 			return upTo, left
 		default:
-			t.cfg.Logger.Warn("addresses are free although not every node has confirmed that their last owner is gone",
-				"owner", r.ID, "silent", behind)
+			t.cfg.Logger.Warn("released addresses without confirmation from every node", "owner", r.ID, "silent",
+				behind)
 		}
 		upTo = r.Version.Index
 	}

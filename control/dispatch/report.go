@@ -97,7 +97,7 @@ func (t *leadership) enqueue(nodeID string, ops []api.Op) *pendingReport {
 func (t *leadership) commit(ctx context.Context, nodeID string, ops []api.Op) error {
 	p := t.enqueue(nodeID, ops)
 	if p == nil {
-		return api.Errorf(api.Unavailable, "more than %d reports wait to be committed", reportQueue)
+		return api.Errorf(api.Unavailable, "more than %d reports are waiting to be committed", reportQueue)
 	}
 	select {
 	case err := <-p.done:
@@ -129,7 +129,7 @@ func (t *leadership) taskOps(view *store.View, nodeID string, r api.Report) ([]a
 		}
 		status, err := checkStatus(report.Status)
 		if err != nil {
-			t.logRefusal(nodeID, api.Errorf(api.Invalid, "status of task %s: %w", task.ID, err))
+			t.logRefusal(nodeID, api.Errorf(api.Invalid, "invalid status of task %s: %w", task.ID, err))
 			continue
 		}
 		news := task.Observed.With(report.Observed) != task.Observed &&
@@ -181,8 +181,8 @@ func describe(next *api.Node, r *api.NodeReport) error {
 	next.Status.Addr, next.Status.Message = r.Addr, validate.SanitizeMessage(r.Message)
 	next.RaftAddr, next.ReportedState = r.RaftAddr, r.ReportedState
 	if n := len(r.EndpointKey); n != 0 && n != ed25519.PublicKeySize {
-		return api.Errorf(api.Invalid, "the endpoint key of node %s has %d bytes, not %d", next.ID, n,
-			ed25519.PublicKeySize)
+		return api.Errorf(api.Invalid, "the endpoint key of node %s is %d bytes long, expected %d",
+			next.ID, n, ed25519.PublicKeySize)
 	}
 	if err := r.Tunnel.Check(); err != nil {
 		return err
@@ -198,9 +198,8 @@ func checkProofs(nodeID string, t api.Tunnel) error {
 			continue
 		}
 		if err := xeddsa.Verify(k.Public, api.TunnelProofMessage(nodeID, k.Epoch), k.Proof); err != nil {
-			return api.Errorf(api.Forbidden, "node %s does not show that it has the tunnel key of epoch %d: %w", nodeID,
-				k.Epoch,
-				err)
+			return api.Errorf(api.Forbidden, "node %s sent an invalid proof for its tunnel key of epoch %d: %w",
+				nodeID, k.Epoch, err)
 		}
 	}
 	return nil
@@ -252,8 +251,8 @@ func (t *leadership) propose(ctx context.Context, changes []statusChange) {
 		for _, p := range c.reports {
 			p.err = cmp.Or(p.err, err)
 			if refused {
-				t.logRefusal(p.nodeID, fmt.Errorf(
-					"status of %s %s: %w", c.op.Object.ObjectKind(), c.op.Object.ObjectID(), err))
+				t.logRefusal(p.nodeID, fmt.Errorf("store the status of %s %s: %w",
+					c.op.Object.ObjectKind(), c.op.Object.ObjectID(), err))
 			}
 		}
 	}

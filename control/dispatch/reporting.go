@@ -44,7 +44,7 @@ func (c *Client) sendHeartbeats(
 		}
 		err := c.call(ctx, c.heartbeats, answerTimeout, addr, c.newReport(source))
 		if err != nil && (late || !rpc.TimedOut(err)) {
-			return fmt.Errorf("heartbeat: %w", err)
+			return fmt.Errorf("send heartbeat: %w", err)
 		}
 		late = err != nil
 	}

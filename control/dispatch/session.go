@@ -136,7 +136,7 @@ func (h *hub) open(nodeID string, end context.CancelCauseFunc) *nodeStream {
 const periodUpdateVersion = 4
 
 // errNewPeriod ends the session of an older node, which reads the heartbeat period only when a session starts.
-var errNewPeriod = errors.New("the heartbeat has changed")
+var errNewPeriod = errors.New("the heartbeat period has changed")
 
 // announcePeriod wakes all streams, which then send the new heartbeat period. Sessions stay open, because a leader
 // that all nodes reconnect to at the same time is too busy to receive their heartbeats. An older node must reconnect

@@ -21,8 +21,8 @@ import (
 // checkFirstCA refuses settings of the certificate authority that a new swarm cannot begin with.
 func checkFirstCA(c swarm.CAConfig) error {
 	if c.SigningCACert != "" && c.SigningCAKey == "" {
-		return api.Errorf(api.Invalid, "a new swarm has no certificate yet to show to a server that signs for it: "+
-			"start it, then change to your authority with `docker swarm ca --rotate --ca-cert FILE --external-ca ...`")
+		return api.Errorf(api.Invalid, "a new swarm cannot use an external CA, because it has no client certificate "+
+			"yet: create the swarm first, then run `docker swarm ca --rotate --ca-cert FILE --external-ca ...`")
 	}
 	return checkExternalCAs(c.ExternalCAs, nil)
 }
@@ -53,7 +53,8 @@ func (a *API) tryExternalCAs(ctx context.Context, c *swarm.CAConfig) error {
 		errs = append(errs, err)
 	}
 	if len(errs) > 0 {
-		return api.Errorf(api.Invalid, "no external CA issues certificates of this authority: %w", errors.Join(errs...))
+		return api.Errorf(api.Invalid, "no external CA could issue a certificate for this root CA: %w",
+			errors.Join(errs...))
 	}
 	return nil // changeCA says what is missing
 }
@@ -86,13 +87,13 @@ func changeCA(v *store.View, old, c *api.Cluster, now time.Time) error {
 	})
 	switch {
 	case root == nil && len(issuerKey) == 0 && !external:
-		return api.Errorf(api.Invalid, "the swarm does not have the key of its certificate authority: keep an "+
-			"--external-ca that has it, or change the authority with `docker swarm ca --rotate`")
+		return api.Errorf(api.Invalid, "the swarm does not have the key of its root CA: keep an --external-ca that "+
+			"has the key, or replace the root CA with `docker swarm ca --rotate`")
 	case root == nil:
 		return nil
 	case key == "" && cert != "" && !external:
-		return api.Errorf(api.Invalid, "nobody could issue certificates of this authority: give its key (--ca-key), "+
-			"or an --external-ca that has it")
+		return api.Errorf(api.Invalid,
+			"the CA certificate has no signing key: specify --ca-key, or an --external-ca that has the key")
 	}
 	return rotateCA(v, c, root, now)
 }
@@ -118,13 +119,13 @@ func checkExternalCAs(list, before []*swarm.ExternalCA) error {
 		at, err := url.Parse(e.URL)
 		switch {
 		case e.Protocol != swarm.ExternalCAProtocolCFSSL:
-			return api.Errorf(api.Invalid, "unsupported protocol %q of external CA %s: only %q is",
+			return api.Errorf(api.Invalid, "unsupported protocol %q for external CA %s: use %q",
 				e.Protocol, e.URL, swarm.ExternalCAProtocolCFSSL)
 		case err != nil || at.Scheme != "https" || at.Host == "":
-			return api.Errorf(api.Invalid, "external CA %q: an https URL is needed, such as "+
-				"https://ca.example.com/api/v1/cfssl/sign", e.URL)
+			return api.Errorf(api.Invalid,
+				"external CA %q: use an https URL such as https://ca.example.com/api/v1/cfssl/sign", e.URL)
 		case len(e.Options) > 0:
-			return api.Errorf(api.Invalid, "external CA %s: it has no options, leave them out", e.URL)
+			return api.Errorf(api.Invalid, "external CA %s: options are not supported: remove them", e.URL)
 		}
 		if strings.TrimSpace(e.CACert) == "" {
 			continue
@@ -160,13 +161,13 @@ const maxFormerCAs = 4
 // since the authority of that change may be unable to issue certificates.
 func rotateCA(v *store.View, c *api.Cluster, root *ca.Root, now time.Time) error {
 	if c.AgreedVersion().Nodes < 2 {
-		return api.Errorf(api.Unavailable, "changing the certificate authority needs every node to run version 2 of "+
-			"Shoal's protocol: upgrade shoald on all of them first")
+		return api.Errorf(api.Unavailable, "rotating the CA requires every node to run Shoal protocol version 2 or "+
+			"newer: upgrade shoald on all nodes first")
 	}
 	if bytes.Count(c.CARotation.Former, []byte("-----BEGIN")) >= maxFormerCAs {
-		return api.Errorf(api.Unavailable, "the certificate authority was changed %d times without coming to an end, "+
-			"which waits for %s: start them, or remove them with `docker node rm --force`", maxFormerCAs,
-			strings.Join(rotation.PendingAuthority(c, v.Nodes()), ", "))
+		return api.Errorf(api.Unavailable, "%d CA rotations are unfinished and waiting for %s: start those nodes, or "+
+			"remove them with `docker node rm --force`",
+			maxFormerCAs, strings.Join(rotation.PendingAuthority(c, v.Nodes()), ", "))
 	}
 	next := api.CARotation{Phase: api.CATrust, Since: now, Cert: root.CertPEM(), Former: c.CARotation.Former}
 	next.JoinTokens = swarm.JoinTokens{

@@ -94,24 +94,23 @@ func TestSwarmCAOfUsers(t *testing.T) {
 		want string
 	}{
 		{"no key", swarm.CAConfig{SigningCACert: cert},
-			"nobody could issue certificates of this authority: give its key (--ca-key), or an --external-ca " +
-				"that has it"},
+			"the CA certificate has no signing key: specify --ca-key, or an --external-ca that has the key"},
 		{"the key of another", swarm.CAConfig{SigningCACert: other, SigningCAKey: key},
-			"the key does not belong to the certificate of the certificate authority"},
+			"the CA key does not match the CA certificate"},
 		{"no certificate at all", swarm.CAConfig{SigningCACert: "x", SigningCAKey: key},
-			"certificate of the certificate authority: no certificate in PEM text"},
+			"invalid CA certificate: no certificate in the PEM data"},
 		{"over", swarm.CAConfig{SigningCACert: old, SigningCAKey: oldKey},
-			"the certificate authority's certificate is valid from"},
+			"the CA certificate is only valid from"},
 		{"plain HTTP", swarm.CAConfig{SigningCACert: cert, ExternalCAs: cfssl("http://ca/sign", cert)},
-			"an https URL is needed"},
+			"use an https URL"},
 		{"an external one that does not answer",
 			swarm.CAConfig{SigningCACert: cert, ExternalCAs: cfssl("https://down/sign", cert)},
-			"no external CA issues certificates of this authority: connection refused"},
+			"no external CA could issue a certificate for this root CA: connection refused"},
 		{"an external one for another",
 			swarm.CAConfig{SigningCACert: cert, ExternalCAs: cfssl("https://ca/sign", other)},
-			"nobody could issue certificates of this authority"},
+			"the CA certificate has no signing key"},
 		{"an external one with no certificate", swarm.CAConfig{ExternalCAs: cfssl("https://ca/sign", "x")},
-			"external CA https://ca/sign: certificate of the certificate authority: no certificate in PEM text"},
+			"external CA https://ca/sign: invalid CA certificate: no certificate in the PEM data"},
 	} {
 		code, body := c.updateCA(func(s *swarm.CAConfig) { *s = tt.set })
 		if code != 400 || !strings.Contains(body, tt.want) {
@@ -180,8 +179,8 @@ func TestFirstCA(t *testing.T) {
 	}{
 		{swarm.CAConfig{ExternalCAs: []*swarm.ExternalCA{{Protocol: "cfssl", URL: "https://ca.example"}}}, ""},
 		{swarm.CAConfig{ExternalCAs: []*swarm.ExternalCA{{Protocol: "cfssl", URL: "ca.example"}}},
-			"an https URL is needed"},
-		{swarm.CAConfig{SigningCACert: cert}, "start it, then change to your authority"},
+			"use an https URL"},
+		{swarm.CAConfig{SigningCACert: cert}, "create the swarm first"},
 	} {
 		req := swarm.InitRequest{ListenAddr: "0.0.0.0:2377", Spec: swarm.Spec{CAConfig: tt.set}}
 		code, body := newCluster(t).do("POST", "/swarm/init", req)

@@ -54,8 +54,8 @@ var localName = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,252}$`)
 
 func checkLocalName(name string) error {
 	if !localName.MatchString(name) {
-		return api.Errorf(api.Invalid, "a network cannot be called %.300q: use up to 253 letters, digits and "+
-			"_.-, and do not begin with . or -", name)
+		return api.Errorf(api.Invalid,
+			"invalid network name %.300q: use up to 253 letters, digits and _.-, not starting with . or -", name)
 	}
 	return nil
 }
@@ -81,8 +81,9 @@ var (
 var localOptions = map[string]map[string]option{
 	api.DriverBridge: {
 		api.ICCOption: boolOption, api.MasqueradeOption: boolOption, api.MTUOption: checkedLater,
-		api.BindingOption:    {func(v string) bool { _, err := netip.ParseAddr(v); return err == nil }, "an address"},
-		api.BridgeNameOption: {api.IsInterfaceName, "the name of a link: 1 to 15 letters, digits and _.-"},
+		api.BindingOption: {func(v string) bool { _, err := netip.ParseAddr(v); return err == nil },
+			"an IP address"},
+		api.BridgeNameOption: {api.IsInterfaceName, "a valid interface name: use 1 to 15 letters, digits and _.-"},
 	},
 	api.DriverMacvlan: {api.ParentOption: checkedLater, api.MTUOption: checkedLater,
 		api.MacvlanModeOption: oneOf("bridge", "private", "vepa", "passthru")},
@@ -96,8 +97,8 @@ func checkLocalOptions(req network.CreateRequest) error {
 	for _, name := range slices.Sorted(maps.Keys(req.Options)) {
 		switch option, known := options[name]; {
 		case !known:
-			return api.Errorf(api.Unimplemented, "option %q of %s networks is not supported by this version: "+
-				"there are %s", name, req.Driver, strings.Join(slices.Sorted(maps.Keys(options)), ", "))
+			return api.Errorf(api.Unimplemented, "option %q of %s networks is not supported by this version: the "+
+				"supported options are %s", name, req.Driver, strings.Join(slices.Sorted(maps.Keys(options)), ", "))
 		case !option.valid(req.Options[name]):
 			return api.Errorf(api.Invalid, "option %s: %q is not %s", name, req.Options[name], option.want)
 		}
@@ -105,13 +106,13 @@ func checkLocalOptions(req network.CreateRequest) error {
 	shares := api.HasParent(req.Driver)
 	return refuse(
 		setting{req.Scope != "" && req.Scope != api.ScopeLocal,
-			req.Driver + " networks belong to one node: leave --scope out, or use the driver overlay"},
-		setting{req.Ingress, "the ingress network is an overlay: use the driver overlay"},
+			req.Driver + " networks are local to one node: remove --scope, or use the overlay driver"},
+		setting{req.Ingress, "the ingress network must use the overlay driver"},
 		setting{shares && req.Options[api.ParentOption] == "",
-			req.Driver + " networks are on the segment of one of the host's links: name it, as in -o parent=eth0"},
+			req.Driver + " networks require a parent interface: specify it with an option such as -o parent=eth0"},
 		setting{shares && (req.IPAM == nil || len(req.IPAM.Config) == 0),
-			req.Driver + " networks have the addresses of their segment: name them with --subnet and --gateway, and " +
-				"those that containers may get with --ip-range"})
+			req.Driver + " networks require the subnet of the parent interface: specify --subnet and --gateway, and " +
+				"limit container addresses with --ip-range"})
 }
 
 // ShowBridge returns a bridge network in the form that inspect shows, with the containers of the tasks that are on it.

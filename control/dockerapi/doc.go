@@ -1,6 +1,9 @@
-// Package dockerapi implements the cluster's half of the Docker Engine API: swarm, nodes, services, tasks and
-// networks of the cluster, and the events about them. It answers reads from the local copy of the cluster's state. It
-// decodes and validates a write, gives ids to new objects, and proposes it as one transaction.
+// Package dockerapi implements the cluster routes of the Docker Engine API: swarm, nodes, services, tasks, networks,
+// secrets, configs, cluster volumes and their events. It also serves Shoal's routes for users, stack checks and the
+// overview. Reads use the local copy of the cluster state. A write is decoded, validated and proposed as one
+// transaction.
 //
-// It does no planning (which node, which address), touches no kernel or container, and keeps no state of its own.
+// The package never schedules tasks or touches the kernel or a container, and it persists nothing outside the store. It
+// keeps the overview in memory: a goroutine follows the store and caches the rows for the clients of GET
+// /shoal/overview.
 package dockerapi

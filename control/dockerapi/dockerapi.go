@@ -73,7 +73,7 @@ func notManager(info swarm.Info) error {
 	case info.LocalNodeState == swarm.LocalNodeStateInactive, info.LocalNodeState == "":
 		return api.Errorf(api.Unavailable, textNoSwarm)
 	case info.LocalNodeState == swarm.LocalNodeStateError:
-		return api.Errorf(api.Unavailable, "This node takes no part in its swarm: %s", info.Error)
+		return api.Errorf(api.Unavailable, "This node cannot participate in its swarm: %s", info.Error)
 	case info.LocalNodeState != swarm.LocalNodeStateActive:
 		return api.Errorf(api.Unavailable, textStarting)
 	case !info.ControlAvailable:

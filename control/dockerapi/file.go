@@ -73,7 +73,7 @@ func (f files[T]) findCurrent(v *store.View, ref string) (api.FileObject, error)
 		return nil, err
 	}
 	if why := file.FileState().Former; why != "" {
-		return nil, api.Errorf(api.NotFound, "%s %s not found: it was %s, and goes once no service refers to it",
+		return nil, api.Errorf(api.NotFound, "%s %s not found: it was %s, and is kept only until no service uses it",
 			f.kind, ref, why)
 	}
 	return file, nil
@@ -177,7 +177,8 @@ func (f files[T]) update(_ http.ResponseWriter, r *http.Request, vars map[string
 func updateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id string) ([]api.Op, error) {
 	kind, has := old.ObjectKind(), old.Content()
 	if next.Name != has.Name {
-		return nil, api.Errorf(api.Invalid, "only updates to Labels are allowed: %s %s keeps its name", kind, has.Name)
+		return nil, api.Errorf(api.Invalid, "only updates to Labels are allowed: %s %s cannot be renamed",
+			kind, has.Name)
 	}
 	sameLabels := maps.Equal(has.Labels, next.Labels)
 	// A client that changes labels sends no content. One that deploys an empty file sends the same, but no new labels.
@@ -202,8 +203,8 @@ func updateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id str
 func rotateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id string) ([]api.Op, error) {
 	kind := old.ObjectKind()
 	if next.Labels[labels.Rotate] != "true" {
-		return nil, api.Errorf(api.Invalid, "only updates to Labels are allowed: "+
-			"give %s %s the label %s=true to deploy other content under its name", kind, next.Name, labels.Rotate)
+		return nil, api.Errorf(api.Invalid, "only updates to Labels are allowed: to change the content of %s %s, add "+
+			"the label %s=true", kind, next.Name, labels.Rotate)
 	}
 	state := *old.FileState()
 	current := api.FileVersion{Generation: state.Generation + 1}

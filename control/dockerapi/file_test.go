@@ -116,7 +116,7 @@ func TestRemovedFileStaysForRollback(t *testing.T) {
 		t.Errorf("after the removal there is %+v", listed)
 	}
 	c.refuses([]refusal{{"removed twice", "DELETE", "/secrets/" + id, nil, 404,
-		"secret " + id + " not found: it was removed, and goes once no service refers to it"}})
+		"secret " + id + " not found: it was removed, and is kept only until no service uses it"}})
 	c.addFile(api.KindSecret, content("key", "another"))
 	update("&rollback=previous", spec("web"))
 	if ref := c.store.View().ServiceByName("web").Spec.TaskTemplate.ContainerSpec.Secrets[0]; ref.SecretID != id {
@@ -179,12 +179,12 @@ func TestFileUpdateRefusals(t *testing.T) {
 		next swarm.SecretSpec
 		want string
 	}{
-		{"other content", content("key", "two"), "only updates to Labels are allowed: give secret key the label " +
-			"shoal.rotate=true to deploy other content under its name"},
+		{"other content", content("key", "two"),
+			"only updates to Labels are allowed: to change the content of secret key, add the label shoal.rotate=true"},
 		{"an empty file", content("key", "", "com.docker.stack.namespace=s"),
 			"secret data must be larger than 0 and less than 512000 bytes"},
 		{"unknown label", content("key", "one", "shoal.rotat=true"),
-			"label shoal.rotat: no such label: on a secret there is shoal.rotate"},
+			"label shoal.rotat: unknown label: the only secret label is shoal.rotate"},
 		{"labels alone", content("key", "", "a=b"), ""},
 	} {
 		code, body := c.updateFile(api.KindSecret, row.next)
@@ -222,13 +222,13 @@ func TestFileRefusals(t *testing.T) {
 		{"driver", "POST", "/secrets/create", driver, 501, `secret x: secret drivers such as "vault" are not ` +
 			"supported by this version: create the secret with its content"},
 		{"template driver", "POST", "/configs/create", templating(content("x", "x"), "jinja"), 400,
-			`config x: there is no template driver "jinja", only golang`},
+			`config x: unknown template driver "jinja": use golang`},
 		{"config template", "POST", "/configs/create", templating(content("x", "\n{{nope 1}}"), "golang"), 400,
 			"the content of config x is not a valid template: template: x:2: function \"nope\" not defined"},
 		{"secret template", "POST", "/secrets/create", templating(content("x", "\n{{hush 1}}"), "golang"), 400,
 			"the content of secret x is not a valid template: line 2 cannot be expanded"},
 		{"label", "POST", "/secrets/create", content("x", "x", "shoal.rotate=yes"), 400,
-			`label shoal.rotate: "yes" is neither true nor false`},
+			`label shoal.rotate: invalid value "yes": use true or false`},
 		{"unknown", "GET", "/secrets/nope", nil, 404, "secret nope not found"},
 		{"filter", "GET", `/configs?filters={"names":["x"]}`, nil, 400, "invalid filter 'names'"},
 	})
@@ -259,11 +259,11 @@ func TestFileReferenceRefusals(t *testing.T) {
 			func(s *swarm.ContainerSpec) { s.Secrets[0].SecretID, s.Secrets[1].SecretID = "x", "y" }),
 		row("no target", 400, "malformed config reference, no target provided",
 			func(s *swarm.ContainerSpec) { s.Configs[0].File = nil }),
-		row("user name", 400, `secret key: uid "anna" is not a number: names are not looked up`,
+		row("user name", 400, `secret key: uid "anna" must be a number: names are not supported`,
 			func(s *swarm.ContainerSpec) { s.Secrets[0].File.UID = "anna" }),
-		row("mode", 400, "config conf: mode 04755 is not one of 0 to 0777",
+		row("mode", 400, "config conf: invalid mode 04755: use a mode from 0 to 0777",
 			func(s *swarm.ContainerSpec) { s.Configs[0].File.Mode = 0o4755 }),
-		row("null", 400, "TaskTemplate.ContainerSpec.Secrets[0] is null: leave it out",
+		row("null", 400, "TaskTemplate.ContainerSpec.Secrets[0] is null: remove the entry",
 			func(s *swarm.ContainerSpec) { s.Secrets[0] = nil }),
 		row("runtime target", 501, refusesCredentialSpecs,
 			func(s *swarm.ContainerSpec) { s.Configs[0].Runtime = &swarm.ConfigReferenceRuntimeTarget{} }),

@@ -72,10 +72,10 @@ func fileLabelRules(r *validate.Refusals, kind api.Kind, set map[string]string) 
 		switch value := set[label]; {
 		case !labels.IsShoal(label):
 		case label != labels.Rotate:
-			r.Add(label, value, api.Errorf(api.Invalid, "label %s: no such label: on a %s there is %s", label, kind,
-				labels.Rotate))
+			r.Add(label, value, api.Errorf(api.Invalid, "label %s: unknown label: the only %s label is %s",
+				label, kind, labels.Rotate))
 		case value != "true" && value != "false":
-			r.Add(label, value, api.Errorf(api.Invalid, "label %s: %q is neither true nor false", label, value))
+			r.Add(label, value, api.Errorf(api.Invalid, "label %s: invalid value %q: use true or false", label, value))
 		}
 	}
 }
@@ -83,8 +83,8 @@ func fileLabelRules(r *validate.Refusals, kind api.Kind, set map[string]string) 
 func checkTemplating(kind api.Kind, c *swarm.SecretSpec) error {
 	switch t := c.Templating; {
 	case t.Name != template.FileDriver:
-		return api.Errorf(api.Invalid, "%s %s: there is no template driver %q, only %s", kind, c.Name, t.Name,
-			template.FileDriver)
+		return api.Errorf(api.Invalid, "%s %s: unknown template driver %q: use %s",
+			kind, c.Name, t.Name, template.FileDriver)
 	case len(t.Options) > 0:
 		return api.Errorf(api.Invalid, "%s %s: the template driver %s has no options", kind, c.Name, t.Name)
 	}
@@ -118,13 +118,14 @@ func checkFileRef(r api.FileRef) error {
 	case r.File.Name == "" || slices.Contains([]string{"/", "/run", "/run/secrets"}, r.Path()):
 		return api.Errorf(api.Invalid, "malformed file %s reference, invalid target file name provided", r.Kind)
 	case r.File.Mode&^0o777 != 0:
-		return api.Errorf(api.Invalid, "%s %s: mode %#o is not one of 0 to 0777", r.Kind, r.Name, uint32(r.File.Mode))
+		return api.Errorf(api.Invalid, "%s %s: invalid mode %#o: use a mode from 0 to 0777",
+			r.Kind, r.Name, uint32(r.File.Mode))
 	}
 	for what, owner := range map[string]*string{"uid": &r.File.UID, "gid": &r.File.GID} {
 		*owner = cmp.Or(*owner, "0")
 		if _, err := strconv.ParseUint(*owner, 10, 31); err != nil {
-			return api.Errorf(api.Invalid, "%s %s: %s %q is not a number: names are not looked up", r.Kind, r.Name,
-				what, *owner)
+			return api.Errorf(api.Invalid, "%s %s: %s %q must be a number: names are not supported",
+				r.Kind, r.Name, what, *owner)
 		}
 	}
 	return nil

@@ -28,7 +28,7 @@ func jobRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 	s.Spec = *spec
 	if s.IsJob() && (spec.UpdateConfig != nil || spec.RollbackConfig != nil) {
 		r.Add("jobs", []any{spec.UpdateConfig, spec.RollbackConfig}, api.Errorf(api.Invalid, "Jobs may not have an "+
-			"update config: leave update_config and rollback_config out, an update stops the tasks of a job and runs "+
+			"update config: remove update_config and rollback_config. Updating a job stops its tasks and runs "+
 			"it again"))
 	}
 	_, scheduled := spec.Labels[labels.Schedule]
@@ -36,11 +36,11 @@ func jobRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 		value, set := spec.Labels[label]
 		switch {
 		case set && !s.IsJob():
-			r.Add(label, value, api.Errorf(api.Invalid, "label %s: only jobs run at certain times: use --mode "+
-				"replicated-job or global-job (in a stack file deploy.mode)", label))
+			r.Add(label, value, api.Errorf(api.Invalid, "label %s: only jobs can have a schedule: use --mode "+
+				"replicated-job or global-job (deploy.mode in a stack file)", label))
 		case set && !scheduled:
-			r.Add(label, value, api.Errorf(api.Invalid, "label %s: the service has no label %s", label,
-				labels.Schedule))
+			r.Add(label, value, api.Errorf(api.Invalid, "label %s: the label %s is also required",
+				label, labels.Schedule))
 		}
 	}
 }
@@ -118,7 +118,7 @@ func showJob(s *api.Service) *swarm.UpdateStatus {
 		st.State = swarm.UpdateStateUpdating
 	}
 	if awaited && last.Result == api.RunFailed {
-		st.State, st.Message = swarm.UpdateStatePaused, "the job has failed: "+last.Reason
+		st.State, st.Message = swarm.UpdateStatePaused, "the job failed: "+last.Reason
 	}
 	switch {
 	case s.Schedule() != nil:
@@ -150,7 +150,7 @@ func runs(s *api.Service) string {
 		text += "; " + clock(r.StartedAt) + " "
 		switch {
 		case r.EndedAt.IsZero():
-			text += "runs"
+			text += "running"
 		case r.Reason != "":
 			text += fmt.Sprintf("%s (%s)", r.Result, r.Reason)
 		default:

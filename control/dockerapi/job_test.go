@@ -50,7 +50,7 @@ func TestDockerCLIWithJobs(t *testing.T) {
 	s := d.store.View().ServiceByName("fails").Copy()
 	s.EndRun(epoch, 0, api.RunFailed, "exit 1")
 	d.commit(api.Update(s))
-	d.prints("paused the job has failed: exit 1", "service", "inspect", "fails", "-f",
+	d.prints("paused the job failed: exit 1", "service", "inspect", "fails", "-f",
 		"{{.UpdateStatus.State}} {{.UpdateStatus.Message}}")
 }
 
@@ -97,12 +97,12 @@ func TestJobRefusals(t *testing.T) {
 		return refusal{name, "POST", "/services/create", spec("x", changes...), 400, text}
 	}
 	c.refuses([]refusal{
-		row("update config", "Jobs may not have an update config: leave update_config and rollback_config out, "+
-			"an update stops the tasks of a job and runs it again", job,
+		row("update config", "Jobs may not have an update config: remove update_config and rollback_config. Updating "+
+			"a job stops its tasks and runs it again", job,
 			func(s *swarm.ServiceSpec) { s.UpdateConfig = &swarm.UpdateConfig{} }),
-		row("no job", "label shoal.schedule: only jobs run at certain times: use --mode replicated-job or global-job "+
-			"(in a stack file deploy.mode)", labelled(map[string]string{labels.Schedule: "@daily"})),
-		row("no schedule", "label shoal.schedule.overlap: the service has no label shoal.schedule", job,
+		row("no job", "label shoal.schedule: only jobs can have a schedule: use --mode replicated-job or global-job "+
+			"(deploy.mode in a stack file)", labelled(map[string]string{labels.Schedule: "@daily"})),
+		row("no schedule", "label shoal.schedule.overlap: the label shoal.schedule is also required", job,
 			labelled(map[string]string{labels.ScheduleOverlap: "skip"})),
 	})
 }
@@ -126,10 +126,9 @@ func TestDependsOn(t *testing.T) {
 	c.create(spec("db", dependsOn("s_web", "")))
 	c.refuses([]refusal{
 		{"itself", "POST", "/services/create", spec("x", dependsOn("x", "")), 400,
-			"label shoal.depends-on: no task would ever start, for x waits for x"},
+			"label shoal.depends-on: circular dependency: x waits for x"},
 		{"through others", "POST", "/services/create", spec("s_cache", dependsOn("web", "s")), 400,
-			"label shoal.depends-on: no task would ever start, for s_cache waits for s_web waits for s_db waits for " +
-				"s_cache"},
+			"label shoal.depends-on: circular dependency: s_cache waits for s_web waits for s_db waits for s_cache"},
 	})
 
 	held := c.addTask(web, c.self().ID, 1, func(t *api.Task) {
@@ -137,7 +136,7 @@ func TestDependsOn(t *testing.T) {
 	})
 	var shown swarm.Task
 	c.get("/tasks/"+held.ID, &shown)
-	if want := "waits for db (no task of it runs yet)"; shown.Status.Err != want {
+	if want := "waiting for db (no running task yet)"; shown.Status.Err != want {
 		t.Errorf("the task says %q, want %q", shown.Status.Err, want)
 	}
 	c.addTask(c.store.View().ServiceByName("s_db").ID, c.self().ID, 1)

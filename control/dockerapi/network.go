@@ -192,8 +192,8 @@ func (a *API) inspectNetwork(w http.ResponseWriter, r *http.Request, vars map[st
 	n, err := pickNetwork(a.networksLike(vars["id"]), vars["id"], scope)
 	if api.KindOf(err) == api.NotFound && scope == scopeSwarm && notManager(a.cfg.Lifecycle.Info()) == nil {
 		if own, missing := pickNetwork(a.networksLike(vars["id"]), vars["id"], api.ScopeLocal); missing == nil {
-			err = api.Errorf(api.NotFound, "%w in the swarm: the %s network of that name belongs to this node alone, "+
-				"and services need one with --driver overlay", err, own.Driver)
+			err = api.Errorf(api.NotFound, "%w in the swarm: the %s network with that name is local to this node, "+
+				"and services require a network created with --driver overlay", err, own.Driver)
 		}
 		n, err = inspectNodeNetwork(vars["id"], err)
 	}

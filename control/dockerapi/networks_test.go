@@ -138,9 +138,8 @@ func TestNetworkThatThePoolHasNoSubnetFor(t *testing.T) {
 			"no subnet",
 			`{"Name":"more","Driver":"overlay"}`,
 			400,
-			"could not find an available, non-overlapping IPv4 address pool among the defaults "+
-				"to assign to the network: name one with --subnet, or give the swarm a larger --default-addr-pool "+
-				"when it is made",
+			"could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the "+
+				"network: specify a subnet with --subnet, or create the swarm with a larger --default-addr-pool",
 		),
 	})
 	if code, text := c.do("POST", "/networks/create",

@@ -74,7 +74,7 @@ func createWarning(req network.CreateRequest) string {
 		return "the default IPAM driver has no options: they are stored and have no effect"
 	}
 	if vnis := req.Options[api.VNIOption]; strings.Contains(vnis, ",") {
-		return "a network of several subnets has one VXLAN identifier: the first of " + vnis + " is used"
+		return "a network uses one VXLAN identifier for all subnets: only the first of " + vnis + " is used"
 	}
 	return ""
 }
@@ -139,20 +139,19 @@ func checkRequest(req network.CreateRequest) error {
 	}
 	switch {
 	case req.Driver != "" && req.Driver != driverOverlay && !api.IsLocalDriver(req.Driver):
-		return api.Errorf(api.Unimplemented, "networks of driver %q are not supported by this version: there are "+
-			"bridge, macvlan and ipvlan for the containers of one node, and overlay", req.Driver)
+		return api.Errorf(api.Unimplemented, "network driver %q is not supported by this version: use overlay, or "+
+			"bridge, macvlan or ipvlan for containers on one node", req.Driver)
 	case req.Scope != "" && req.Scope != scopeSwarm && !api.IsLocalDriver(req.Driver):
-		return api.Errorf(api.Invalid, "overlay networks have the scope swarm, not %q: leave --scope out",
-			req.Scope)
+		return api.Errorf(api.Invalid, "overlay networks have the scope swarm, not %q: remove --scope", req.Scope)
 	case req.ConfigOnly || req.ConfigFrom != nil && req.ConfigFrom.Network != "":
-		return api.Errorf(api.Unimplemented, "config-only networks are not supported by this version: give "+
-			"each network its own options")
+		return api.Errorf(api.Unimplemented,
+			"config-only networks are not supported by this version: set the options on each network")
 	case req.Ingress && req.Attachable:
 		return api.Errorf(api.Invalid, "ingress network cannot be attachable")
 	case withoutIPv4(req) && !wantsIPv6(req):
 		return api.Errorf(api.Invalid, "IPv4 or IPv6 must be enabled")
 	case req.IPAM != nil && req.IPAM.Driver != "" && req.IPAM.Driver != "default":
-		return api.Errorf(api.Unimplemented, "IPAM driver %q is not supported by this version: leave --ipam-driver out",
+		return api.Errorf(api.Unimplemented, "IPAM driver %q is not supported by this version: remove --ipam-driver",
 			req.IPAM.Driver)
 	}
 	if err := validate.ForeignLabels("network", req.Labels); err != nil {

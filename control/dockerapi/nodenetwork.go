@@ -22,9 +22,9 @@ func networkOf(v *store.View, ref string) (*api.Network, error) {
 		return n, nil
 	}
 	if isBridge(ref) {
-		return nil, api.Errorf(api.Unimplemented, "services on the network bridge are not supported by this version: "+
-			"leave out --network bridge, a service without networks has its tasks on a bridge of their node, with a "+
-			"way to the outside")
+		return nil, api.Errorf(api.Unimplemented, "services on the bridge network are not supported by this version: "+
+			"remove --network bridge. Tasks without a network already have outbound access through a bridge on "+
+			"their node")
 	}
 	n, err := store.Find[*api.Network](v, ref)
 	if api.KindOf(err) == api.NotFound {
@@ -98,8 +98,8 @@ func nodeNetworkRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSp
 		}
 	}
 	if len(others) > 0 {
-		r.Add("other networks", append(others, name), api.Errorf(api.Invalid,
-			"a service on the network %s is on no other, for %s: leave out --network %s, or %s",
+		r.Add("other networks", append(others, name), api.Errorf(api.Invalid, "a service on the %s network cannot "+
+			"use other networks, because %s: remove --network %s, or remove %s",
 			name, whyAlone[name], name, strings.Join(others, ", ")))
 	}
 	if e := spec.EndpointSpec; e != nil {
@@ -114,8 +114,8 @@ func nodeNetworkRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSp
 
 // whyAlone has the reason why a service on such a network can be on no other.
 var whyAlone = map[string]string{
-	api.NetworkHost: "its tasks have their node's own network, which Shoal adds no interface to",
-	api.NetworkNone: "its tasks are to have no network",
+	api.NetworkHost: "its tasks share the node's network namespace",
+	api.NetworkNone: "its tasks have networking disabled",
 }
 
 // checkNodePort accepts only a port that is published on the host under the number that the program listens on.
@@ -124,16 +124,16 @@ var whyAlone = map[string]string{
 func checkNodePort(name string, p swarm.PortConfig) error {
 	switch asked := fmt.Sprintf("port %d", p.TargetPort); {
 	case name == api.NetworkNone:
-		return api.Errorf(api.Invalid, "%s cannot be published: nothing leads to tasks on the network none; leave out "+
+		return api.Errorf(api.Invalid, "%s cannot be published: tasks on the none network are unreachable: remove "+
 			"--publish or --network none", asked)
 	case !api.InHostMode(p):
-		return api.Errorf(api.Invalid, "%s cannot be published in ingress mode: the routing mesh sends to addresses "+
-			"of tasks, and tasks on the network host have none; leave out --publish, for what they listen on is open "+
-			"on their node, or publish it with mode=host,published=%d", asked, p.TargetPort)
+		return api.Errorf(api.Invalid, "%s cannot be published in ingress mode: the routing mesh does not support "+
+			"the host network. Remove --publish, because the tasks already listen on their node, or use "+
+			"mode=host,published=%d", asked, p.TargetPort)
 	case p.PublishedPort != p.TargetPort:
-		return api.Errorf(api.Invalid, "%s cannot be published as another one: nothing is translated on the way to "+
-			"tasks on the network host; leave out --publish, for what they listen on is open on their node, or say "+
-			"published=%d", asked, p.TargetPort)
+		return api.Errorf(api.Invalid, "%s cannot be published under a different number: the host network has no "+
+			"port mapping. Remove --publish, because the tasks already listen on their node, or use published=%d",
+			asked, p.TargetPort)
 	}
 	return nil
 }
@@ -143,9 +143,9 @@ func checkNodePort(name string, p swarm.PortConfig) error {
 func nodeSysctlRules(r *validate.Refusals, sysctls map[string]string) {
 	for _, key := range slices.Sorted(maps.Keys(sysctls)) {
 		if strings.HasPrefix(key, "net.") || strings.HasPrefix(key, "net/") {
-			r.Add("sysctls of the node", []string{key, sysctls[key]}, api.Errorf(api.Invalid,
-				"sysctl %s would be the node's own on the network host: set it on the nodes, and leave out --sysctl",
-				key))
+			r.Add("sysctls of the node", []string{key, sysctls[key]}, api.Errorf(api.Invalid, "sysctl %s is not "+
+				"allowed on the host network, where it would affect the whole node: remove --sysctl, and set it on "+
+				"the nodes", key))
 		}
 	}
 }
@@ -158,16 +158,13 @@ func nodeNetworkWarnings(spec *swarm.ServiceSpec) (out []string) {
 	}
 	for _, a := range spec.TaskTemplate.Networks {
 		if len(a.Aliases) > 0 {
-			out = append(out, "aliases have no effect on the network "+name+": its tasks are in nobody's names")
+			out = append(out, "aliases have no effect on the network "+name+": its tasks have no DNS records")
 		}
 	}
 	for label := range spec.Labels {
 		if label == labels.Publish || strings.HasPrefix(label, labels.Publish+".") {
-			out = append(
-				out,
-				"label "+label+" has no effect on the network "+name+
-					": the program itself chooses the addresses that it listens on",
-			)
+			out = append(out, "label "+label+" has no effect on the network "+name+
+				": the application chooses the addresses that it listens on")
 		}
 	}
 	slices.Sort(out)

@@ -94,15 +94,12 @@ func TestRefusalsOnANetworkOfTheNodes(t *testing.T) {
 	agent := c.create(spec("agent", attach("host")))
 	version := c.store.View().Service(agent).Version.Index
 	const (
-		alone = "a service on the network host is on no other, for its tasks have their node's own network, which " +
-			"Shoal adds no interface to: leave out --network host, or "
-		ingress = "port 80 cannot be published in ingress mode: the routing mesh sends to addresses of tasks, and " +
-			"tasks on the network host have none; " +
-			"leave out --publish, for what they listen on is open on their node, or publish it with " +
-			"mode=host,published=80"
-		moved = "port 80 cannot be published as another one: nothing is translated on the way to tasks on the " +
-			"network host; " +
-			"leave out --publish, for what they listen on is open on their node, or say published=80"
+		alone = "a service on the host network cannot use other networks, because its tasks share the node's " +
+			"network namespace: remove --network host, or remove "
+		ingress = "port 80 cannot be published in ingress mode: the routing mesh does not support the host network. " +
+			"Remove --publish, because the tasks already listen on their node, or use mode=host,published=80"
+		moved = "port 80 cannot be published under a different number: the host network has no port mapping. " +
+			"Remove --publish, because the tasks already listen on their node, or use published=80"
 	)
 	var rows []refusal
 	for _, row := range []struct {
@@ -118,13 +115,13 @@ func TestRefusalsOnANetworkOfTheNodes(t *testing.T) {
 		{"any port", moved, []func(*swarm.ServiceSpec){attach("host"), publish(hostPort(80, 0))}},
 		{
 			"port without network",
-			"port 80 cannot be published: nothing leads to tasks on the network none; leave out --publish or " +
+			"port 80 cannot be published: tasks on the none network are unreachable: remove --publish or " +
 				"--network none",
 			[]func(*swarm.ServiceSpec){attach("none"), publish(hostPort(80, 80))}},
 		{
 			"sysctl",
-			"sysctl net.core.somaxconn would be the node's own on the network host: set it on the nodes, and leave " +
-				"out --sysctl",
+			"sysctl net.core.somaxconn is not allowed on the host network, where it would affect the whole node: " +
+				"remove --sysctl, and set it on the nodes",
 			[]func(*swarm.ServiceSpec){attach("host"), func(s *swarm.ServiceSpec) {
 				s.TaskTemplate.ContainerSpec.Sysctls = map[string]string{"net.core.somaxconn": "9"}
 			}}},
@@ -166,11 +163,10 @@ func TestWarningsOnANetworkOfTheNodes(t *testing.T) {
 	s.TaskTemplate.Networks[0].Aliases = []string{"a"}
 	s.Labels = map[string]string{labels.Publish: "eth0", labels.Publish + ".80": "eth0"}
 	got := strings.Join(nodeNetworkWarnings(&s), "; ")
-	want := "aliases have no effect on the network host: its tasks are in nobody's names; " +
-		"label shoal.publish.addr has no effect on the network host: the program itself chooses the addresses that " +
-		"it listens on; " +
-		"label shoal.publish.addr.80 has no effect on the network host: the program itself chooses the addresses " +
-		"that it listens on"
+	want := "aliases have no effect on the network host: its tasks have no DNS records; label shoal.publish.addr has " +
+		"no effect on the network host: the application chooses the addresses that it listens on; label " +
+		"shoal.publish.addr.80 has no effect on the network host: the application chooses the addresses that it " +
+		"listens on"
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

@@ -37,7 +37,7 @@ func checkRuntime(t *swarm.TaskSpec) error {
 	case swarm.RuntimeNetworkAttachment:
 		return api.Errorf(api.Internal, "invalid task spec: spec type %q not supported", t.Runtime)
 	case swarm.RuntimePlugin:
-		return api.Errorf(api.Unimplemented, "services that run plugins are not supported by this version")
+		return api.Errorf(api.Unimplemented, "plugin services are not supported by this version")
 	default:
 		return api.Errorf(api.Invalid, "unsupported runtime type: %q", t.Runtime)
 	}

@@ -196,7 +196,7 @@ func TestOverviewProblemsFollowTimeAndOtherObjects(t *testing.T) {
 		}
 		db := c.create(spec("db"))
 		o := p.want("full=false nodes=0 services=1 tasks=1 problems=1 removed=0")
-		if o.Problems[0].Severity != overview.Notice || o.Tasks[0].Err != "waits for db (no task of it runs yet)" {
+		if o.Problems[0].Severity != overview.Notice || o.Tasks[0].Err != "waiting for db (no running task yet)" {
 			t.Errorf("got %+v", o)
 		}
 		h2 := c.addNode("h2", swarm.NodeRoleWorker, swarm.NodeStateReady)
@@ -208,7 +208,7 @@ func TestOverviewProblemsFollowTimeAndOtherObjects(t *testing.T) {
 		down.Status.State, down.DownSince = swarm.NodeStateDown, time.Now()
 		c.commit(api.NodeStatus(api.PartState, &down))
 		o = p.want("full=false nodes=1 services=1 tasks=2 problems=2 removed=0")
-		waits := func(t overview.TaskRow) bool { return strings.HasPrefix(t.Err, "waits for node h2") }
+		waits := func(t overview.TaskRow) bool { return strings.HasPrefix(t.Err, "waiting for node h2") }
 		if o.Services[0].Running != 0 || !slices.ContainsFunc(o.Tasks, waits) {
 			t.Errorf("the task on the node that is down: %+v, %+v", o.Services, o.Tasks)
 		}

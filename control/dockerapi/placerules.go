@@ -24,14 +24,14 @@ func nodeRules(r *validate.Refusals, s *swarm.ServiceSpec) {
 	c := s.TaskTemplate.ContainerSpec
 	hostname, err := template.Shortest(s, c.Hostname)
 	if err == nil && len(hostname) > maxHostname {
-		r.Add("Hostname", c.Hostname, api.Errorf(api.Invalid, "ContainerSpec: the host name %s has %d bytes or more, "+
-			"Linux allows %d: choose a shorter one", c.Hostname, len(hostname), maxHostname))
+		r.Add("Hostname", c.Hostname, api.Errorf(api.Invalid, "ContainerSpec: the hostname %s is at least %d bytes "+
+			"long, but Linux allows %d: choose a shorter hostname", c.Hostname, len(hostname), maxHostname))
 	}
 	r.Add("Dir", c.Dir, validate.WorkingDir(c.Dir))
 	for _, variable := range c.Env {
 		if strings.HasPrefix(variable, "=") {
 			r.Add("Env", variable,
-				api.Errorf(api.Invalid, "invalid environment variable: %s: it has no name", variable))
+				api.Errorf(api.Invalid, "invalid environment variable: %s: the name is empty", variable))
 		}
 	}
 	for _, name := range append(c.CapabilityAdd[:len(c.CapabilityAdd):len(c.CapabilityAdd)], c.CapabilityDrop...) {
@@ -69,18 +69,18 @@ func hostRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec) {
 func checkHost(v *store.View, spec *swarm.ServiceSpec, line string) error {
 	addr, names, _ := strings.Cut(line, " ")
 	if strings.TrimSpace(names) == "" {
-		return api.Errorf(api.Invalid, "host %q has no name: give it as NAME:ADDRESS", line)
+		return api.Errorf(api.Invalid, "host entry %q has no name: use the form NAME:ADDRESS", line)
 	}
 	if addr == api.HostGateway {
 		if reason := whyNoGateway(v, spec); reason != "" {
-			return api.Errorf(api.Invalid, "host %s: tasks of this service cannot reach their node, for %s: put "+
-				"the service on another network as well, or leave %s out", strings.TrimSpace(names), reason, addr)
+			return api.Errorf(api.Invalid, "host %s: the service's tasks cannot reach their node because %s: attach "+
+				"the service to a non-internal network, or remove %s", strings.TrimSpace(names), reason, addr)
 		}
 		return nil
 	}
 	if _, err := netip.ParseAddr(addr); err != nil {
-		return api.Errorf(api.Invalid, "invalid IP address in add-host: %q; %s stands for the task's node", addr,
-			api.HostGateway)
+		return api.Errorf(api.Invalid,
+			"invalid IP address in add-host: %q: use an IP address, or %s for the task's node", addr, api.HostGateway)
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func whyNoGateway(v *store.View, spec *swarm.ServiceSpec) string {
 	if len(spec.TaskTemplate.Networks) == 0 {
 		return ""
 	}
-	return "all its networks are internal"
+	return "all their networks are internal"
 }
 
 // checkDependencies refuses a service that would wait for itself, directly or through others. A service that does not
@@ -114,8 +114,8 @@ func checkDependencies(v *store.View, spec *swarm.ServiceSpec) error {
 		return nil
 	}
 	if loop := findLoop(withService{v, s}, s, []string{spec.Name}, map[string]bool{}); loop != nil {
-		return api.Errorf(api.Invalid, "label %s: no task would ever start, for %s", labels.DependsOn,
-			strings.Join(loop, " waits for "))
+		return api.Errorf(api.Invalid, "label %s: circular dependency: %s",
+			labels.DependsOn, strings.Join(loop, " waits for "))
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func TestNodeRules(t *testing.T) {
 	}{
 		"long host":     {hostname(strings.Repeat("x", 65)), "Linux allows 64"},
 		"longest host":  {hostname(strings.Repeat("x", 64)), ""},
-		"long template": {hostname("{{.Task.Name}}-{{.Task.ID}}-{{.Service.ID}}"), "has 93 bytes or more"},
+		"long template": {hostname("{{.Task.Name}}-{{.Task.ID}}-{{.Service.ID}}"), "is at least 93 bytes long"},
 		// Only a node with a long name could not run these.
 		"template":          {hostname("{{.Node.Hostname}}-{{.Service.Name}}-{{.Task.Slot}}"), ""},
 		"volume":            {volume("data", ""), ""},
@@ -48,7 +48,7 @@ func TestNodeRules(t *testing.T) {
 		"capability":        {container(func(c *swarm.ContainerSpec) { c.CapabilityAdd = []string{"FLY"} }), `"FLY"`},
 		"known one":         {container(func(c *swarm.ContainerSpec) { c.CapabilityDrop = []string{"cap_chown"} }), ""},
 		"directory":         {container(func(c *swarm.ContainerSpec) { c.Dir = "tmp" }), "to be an absolute path"},
-		"variable":          {container(func(c *swarm.ContainerSpec) { c.Env = []string{"=x"} }), "it has no name"},
+		"variable":          {container(func(c *swarm.ContainerSpec) { c.Env = []string{"=x"} }), "the name is empty"},
 		"unset variable":    {container(func(c *swarm.ContainerSpec) { c.Env = []string{"PATH"} }), ""},
 		"ulimit":            {ulimit("nofile", 5, 9), ""},
 		"unlimited":         {ulimit("core", -1, -1), ""},
@@ -115,13 +115,14 @@ func TestHosts(t *testing.T) {
 		return refusal{text, "POST", "/services/create", spec("new", edit...), 400, text}
 	}
 	c.refuses([]refusal{
-		row(`host "192.0.2.1" has no name: give it as NAME:ADDRESS`, host("192.0.2.1")),
-		row(`invalid IP address in add-host: "nowhere"; host-gateway stands for the task's node`, host("nowhere far")),
-		row("host host.docker.internal: tasks of this service cannot reach their node, for all its networks are "+
-			"internal: put the service on another network as well, or leave host-gateway out",
+		row(`host entry "192.0.2.1" has no name: use the form NAME:ADDRESS`, host("192.0.2.1")),
+		row("invalid IP address in add-host: \"nowhere\": use an IP address, or host-gateway for the task's node",
+			host("nowhere far")),
+		row("host host.docker.internal: the service's tasks cannot reach their node because all their networks are "+
+			"internal: attach the service to a non-internal network, or remove host-gateway",
 			host(gateway), attach("shut")),
-		row("host host.docker.internal: tasks of this service cannot reach their node, for they have no network: put "+
-			"the service on another network as well, or leave host-gateway out", host(gateway), attach("none")),
+		row("host host.docker.internal: the service's tasks cannot reach their node because they have no network: "+
+			"attach the service to a non-internal network, or remove host-gateway", host(gateway), attach("none")),
 	})
 	for name, edits := range map[string][]func(*swarm.ServiceSpec){
 		"six": {host("2001:db8::1 far away")}, "plain": {host(gateway)}, "both": {host(gateway), attach("app", "shut")},

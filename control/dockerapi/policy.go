@@ -41,8 +41,8 @@ func labelRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 func directReturnRules(r *validate.Refusals, ports []swarm.PortConfig) {
 	for _, p := range ports {
 		if err := api.CheckDirectReturn(p, ports); err != nil {
-			r.Add(labels.Return, p, api.Errorf(api.Invalid, "label %s: %w: leave the label out, or publish that "+
-				"port by another service", labels.Return, err))
+			r.Add(labels.Return, p, api.Errorf(api.Invalid,
+				"label %s: %w: remove the label, or publish that port from another service", labels.Return, err))
 			return
 		}
 	}
@@ -53,8 +53,8 @@ func directReturnRules(r *validate.Refusals, ports []swarm.PortConfig) {
 func containerLabelRules(r *validate.Refusals, set map[string]string) {
 	for _, label := range slices.Sorted(maps.Keys(set)) {
 		if labels.IsShoal(label) {
-			r.Add("container label "+label, set[label], api.Errorf(api.Invalid, "label %s: it has no effect on a "+
-				"container: make it a label of the service (--label, in a stack file deploy.labels)", label))
+			r.Add("container label "+label, set[label], api.Errorf(api.Invalid, "label %s has no effect on a "+
+				"container: set it on the service (--label, or deploy.labels in a stack file)", label))
 		}
 	}
 }
@@ -65,9 +65,8 @@ func deviceRules(r *validate.Refusals, devices []labels.Device, res *swarm.Resou
 		reserved := res != nil && res.Reservations != nil && slices.ContainsFunc(res.Reservations.GenericResources,
 			func(g swarm.GenericResource) bool { return api.GenericKind(g) == d.Resource })
 		if d.Resource != "" && !reserved {
-			r.Add(labels.Devices, d, api.Errorf(api.Invalid, "label %s: %s takes its names from the generic "+
-				"resource %s, and the service reserves none: add --generic-resource %s=1", labels.Devices, d,
-				d.Resource, d.Resource))
+			r.Add(labels.Devices, d, api.Errorf(api.Invalid, "label %s: %s uses the generic resource %s, which the "+
+				"service does not reserve: add --generic-resource %s=1", labels.Devices, d, d.Resource, d.Resource))
 		}
 	}
 }
@@ -101,12 +100,13 @@ func checkBalancers(v *store.View, algorithm string) error {
 	if len(unable) == 0 {
 		return nil
 	}
-	wayOut := "choose another algorithm, or leave the label out"
+	wayOut := "use another algorithm, or remove the label"
 	if algorithm == "lc" || algorithm == "wlc" {
-		wayOut = "load the kernel module ip_vs there and restart shoald without --balancer, or choose rr, wrr, sh or mh"
+		wayOut = "load the ip_vs kernel module on those nodes and restart shoald without --balancer, or use rr, wrr, " +
+			"sh or mh"
 	}
-	return api.Errorf(api.Invalid, "label %s: not every node can balance by %q: %s: %s", labels.Algorithm, algorithm,
-		nodesByReason(unable), wayOut)
+	return api.Errorf(api.Invalid, "label %s: some nodes do not support the algorithm %q: %s: %s",
+		labels.Algorithm, algorithm, nodesByReason(unable), wayOut)
 }
 
 // How many nodes and reasons an error names before it only counts the rest.

@@ -36,33 +36,31 @@ func TestLabelRefusals(t *testing.T) {
 	}
 	worker := c.addNode("h2", swarm.NodeRoleWorker, swarm.NodeStateReady)
 	c.refuses([]refusal{
-		row("algorithm", `label shoal.lb.algorithm: unknown algorithm "best": choose one of rr, wrr, lc, wlc, sh, mh`,
+		row("algorithm", `label shoal.lb.algorithm: unknown algorithm "best": use one of rr, wrr, lc, wlc, sh, mh`,
 			labelled(map[string]string{labels.Algorithm: "best"})),
 		row(
 			"unknown",
-			"label shoal.foo: no such label: there are shoal.lb.algorithm, shoal.lb.weight, shoal.lb.sticky, "+
-				"shoal.lb.prefer, "+
-				"shoal.mesh.source, shoal.mesh.return, shoal.publish.addr[.PORT[/PROTOCOL]], "+
-				"shoal.ready, shoal.ready.timeout, "+
-				"shoal.depends-on, shoal.schedule, shoal.schedule.timezone, shoal.schedule.overlap, shoal.devices, "+
-				"shoal.remote, shoal.socket, shoal.handover, "+
-				"shoal.move, shoal.failover.delay, shoal.rebalance, shoal.scale, shoal.scale.cpu, "+
-				"shoal.scale.memory, shoal.scale.connections, shoal.scale.query, shoal.scale.query.url, "+
-				"shoal.scale.query.target, shoal.scale.cooldown",
+			"label shoal.foo: unknown label: the service labels are shoal.lb.algorithm, shoal.lb.weight, "+
+				"shoal.lb.sticky, shoal.lb.prefer, shoal.mesh.source, shoal.mesh.return, "+
+				"shoal.publish.addr[.PORT[/PROTOCOL]], shoal.ready, shoal.ready.timeout, shoal.depends-on, "+
+				"shoal.schedule, shoal.schedule.timezone, shoal.schedule.overlap, shoal.devices, shoal.remote, "+
+				"shoal.socket, shoal.handover, shoal.move, shoal.failover.delay, shoal.rebalance, shoal.scale, "+
+				"shoal.scale.cpu, shoal.scale.memory, shoal.scale.connections, shoal.scale.query, "+
+				"shoal.scale.query.url, shoal.scale.query.target, shoal.scale.cooldown",
 			labelled(map[string]string{"shoal.foo": "1"}),
 		),
-		row("on the container", "label shoal.schedule: it has no effect on a container: make it a label of the "+
-			"service (--label, in a stack file deploy.labels)", containerLabelled(map[string]string{
+		row("on the container", "label shoal.schedule has no effect on a container: set it on the service (--label, "+
+			"or deploy.labels in a stack file)", containerLabelled(map[string]string{
 			"traefik.enable": "true", labels.Schedule: "@daily"})),
-		row("direct return, SCTP", "label shoal.mesh.return: answers over SCTP (port 80) always return through the "+
-			"node that the client has called: leave the label out, or publish that port by another service",
+		row("direct return, SCTP", "label shoal.mesh.return: direct return is not supported for SCTP (port 80): "+
+			"remove the label, or publish that port from another service",
 			directly(swarm.PortConfig{Protocol: "sctp", TargetPort: 80})),
-		row("direct return, twice", "label shoal.mesh.return: 2 published ports lead to port 80/tcp, and a task's "+
-			"node cannot tell which one a client has called: leave the label out, or publish that port by another "+
-			"service", directly(swarm.PortConfig{TargetPort: 80}, swarm.PortConfig{TargetPort: 80, PublishedPort: 81})),
-		row("ready", `label shoal.ready: unknown moment "soon": choose accepts or started`,
+		row("direct return, twice", "label shoal.mesh.return: 2 published ports map to target port 80/tcp, but "+
+			"direct return supports only one: remove the label, or publish that port from another service",
+			directly(swarm.PortConfig{TargetPort: 80}, swarm.PortConfig{TargetPort: 80, PublishedPort: 81})),
+		row("ready", `label shoal.ready: invalid value "soon": use accepts or started`,
 			labelled(map[string]string{labels.Ready: "soon"})),
-		row("bad address", `label shoal.publish.addr: "10.0.0" is neither an address nor the name of an interface`,
+		row("bad address", `label shoal.publish.addr: "10.0.0" is not an IP address or an interface name`,
 			labelled(map[string]string{labels.Publish: "10.0.0"})),
 		row("another port", "label shoal.publish.addr.81: the service does not publish that port",
 			publish(swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}),
@@ -76,7 +74,7 @@ func TestLabelRefusals(t *testing.T) {
 					Labels: map[string]string{labels.Weight: "0"},
 				}},
 			400,
-			`label shoal.lb.weight: weight "0" is not a number from 1 to 65535`,
+			`label shoal.lb.weight: invalid weight "0": use a number from 1 to 65535`,
 		},
 	})
 }
@@ -98,11 +96,11 @@ func TestLabelsOfUpdates(t *testing.T) {
 		"same":           {with(nil), ""},
 		"another change": {with(map[string]string{"tier": "front", labels.Algorithm: "mh"}), ""},
 		"one less":       {with(map[string]string{"shoal.old": "gone", labels.Publish + ".81": "gone"}), ""},
-		"unknown added":  {with(map[string]string{"shoal.foo": "1"}), "label shoal.foo: no such label"},
-		"changed":        {with(map[string]string{"shoal.old": "2"}), "label shoal.old: no such label"},
+		"unknown added":  {with(map[string]string{"shoal.foo": "1"}), "label shoal.foo: unknown label"},
+		"changed":        {with(map[string]string{"shoal.old": "2"}), "label shoal.old: unknown label"},
 		"mended":         {with(map[string]string{labels.Prefer: "local"}), ""},
 		"wrong again": {with(map[string]string{labels.Prefer: "far"}),
-			`label shoal.lb.prefer: unknown preference "far"`},
+			`label shoal.lb.prefer: invalid value "far"`},
 		"another port": {with(map[string]string{labels.Publish + ".82": "eth0"}),
 			"label shoal.publish.addr.82: the service does not publish that port"},
 	} {
@@ -144,8 +142,9 @@ func TestAlgorithmThatNodesCannotDo(t *testing.T) {
 		unable(name, swarm.NodeStateReady)
 	}
 	code, body := c.do("POST", "/services/create", spec("new", lc))
-	want := `not every node can balance by \"lc\": h2, h3, h4 and 1 more (kernel 6.1): nft does not count: ` +
-		`load the kernel module ip_vs there and restart shoald without --balancer, or choose rr, wrr, sh or mh"`
+	want := "some nodes do not support the algorithm \\\"lc\\\": h2, h3, h4 and 1 more (kernel 6.1): nft does not " +
+		"count: load the ip_vs kernel module on those nodes and restart shoald without --balancer, or use rr, wrr, " +
+		"sh or mh\""
 	if code != 400 || !strings.Contains(body, want) {
 		t.Errorf("created: %d %s, want %q", code, body, want)
 	}

@@ -52,23 +52,23 @@ func hidePortOwner(ctx context.Context, v *store.View, err error) error {
 	if !is || access.CallerOf(ctx).Sees(v, api.Key{Kind: api.KindService, ID: taken.ServiceID}) {
 		return err
 	}
-	return api.Errorf(api.Invalid, "port '%d' is already in use by a service of another stack", taken.Port)
+	return api.Errorf(api.Invalid, "port '%d' is already in use by a service in another stack", taken.Port)
 }
 
 // reservedPortRules refuses the ports that the swarm itself needs on every node.
 func reservedPortRules(r *validate.Refusals, v *store.View, wanted map[api.PortKey]swarm.PortConfigPublishMode) {
 	for _, p := range api.ReservedPorts(v.Cluster().Ports(), v.Nodes()) {
 		if _, conflict := wanted[p.Key()]; conflict {
-			r.Add("reserved ports", p.Port, api.Errorf(api.Invalid,
-				"port '%d' cannot be published: the swarm's nodes use %d/%s for %s, choose another one", p.Port, p.Port,
-				p.Protocol, p.For))
+			r.Add("reserved ports", p.Port, api.Errorf(api.Invalid, "port '%d' cannot be published: the swarm uses "+
+				"%d/%s for %s: choose another port", p.Port, p.Port, p.Protocol, p.For))
 		}
 	}
 }
 
 // openPortRules refuses a port for the routing mesh that a task of another service has on its host although the
 // service does not name it: the scheduler has chosen its number.
-func openPortRules(r *validate.Refusals, v *store.View, wanted map[api.PortKey]swarm.PortConfigPublishMode, self string) {
+func openPortRules(r *validate.Refusals, v *store.View, wanted map[api.PortKey]swarm.PortConfigPublishMode,
+	self string) {
 	open := map[api.PortKey]bool{}
 	for p, mode := range wanted {
 		if mode != swarm.PortConfigPublishModeHost && api.HostPorts.Contains(p.Port) {

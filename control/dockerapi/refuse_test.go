@@ -98,28 +98,28 @@ func TestSwarmRefusals(t *testing.T) {
 			"Datapath port number is not in valid range (1024-49151) : 80"},
 		{"a pool smaller than its subnets", "POST", "/swarm/init",
 			`{"ListenAddr":"0.0.0.0:2377","DefaultAddrPool":["10.1.0.0/26"]}`,
-			400, "invalid CIDR 10.1.0.0/26: the address pool is smaller than its subnets of /24"},
+			400, "invalid CIDR 10.1.0.0/26: the address pool is smaller than the subnet size /24"},
 		{"subnets larger than the default pool", "POST", "/swarm/init",
 			`{"ListenAddr":"0.0.0.0:2377","SubnetSize":7}`,
-			400, "invalid CIDR 10.0.0.0/8: the address pool is smaller than its subnets of /7"},
+			400, "invalid CIDR 10.0.0.0/8: the address pool is smaller than the subnet size /7"},
 		{"an IPv6 pool smaller than its subnets", "POST", "/swarm/init",
 			`{"ListenAddr":"0.0.0.0:2377","DefaultAddrPool":["fd00::/80"]}`,
-			400, "invalid CIDR fd00::/80: the address pool is smaller than its subnets of /64"},
+			400, "invalid CIDR fd00::/80: the address pool is smaller than the subnet size /64"},
 		{"overlapping pools", "POST", "/swarm/init",
 			`{"ListenAddr":"a:1","DefaultAddrPool":["10.0.0.0/8","10.1.0.0/16"]}`,
 			400, "address pools 10.0.0.0/8 and 10.1.0.0/16 overlap"},
 		{"force-new-cluster with a setting", "POST", "/swarm/init",
 			`{"ListenAddr":"a:1","ForceNewCluster":true,"DataPathPort":4790}`, 400,
-			"--data-path-port cannot be given with --force-new-cluster: the swarm keeps its settings; change them " +
-				"afterwards"},
+			"--data-path-port cannot be used with --force-new-cluster, which keeps the swarm's settings: change the " +
+				"settings afterwards"},
 		{
 			"force-new-cluster with a mask length",
 			"POST",
 			"/swarm/init",
 			`{"ListenAddr":"a:1","ForceNewCluster":true,"SubnetSize":26}`,
 			400,
-			"--default-addr-pool-mask-length cannot be given with --force-new-cluster: the swarm keeps its settings; " +
-				"change them afterwards",
+			"--default-addr-pool-mask-length cannot be used with --force-new-cluster, which keeps the swarm's " +
+				"settings: change the settings afterwards",
 		},
 		{
 			"force-new-cluster with labels",
@@ -127,8 +127,8 @@ func TestSwarmRefusals(t *testing.T) {
 			"/swarm/init",
 			`{"ListenAddr":"a:1","ForceNewCluster":true,"Spec":{"Labels":{"a":"b"}}}`,
 			400,
-			"settings of the swarm cannot be given with --force-new-cluster, which keeps them: use `docker swarm " +
-				"update` afterwards",
+			"swarm settings cannot be used with --force-new-cluster, which keeps the existing settings: run `docker " +
+				"swarm update` afterwards",
 		},
 		{
 			"force-new-cluster with a spec",
@@ -136,8 +136,8 @@ func TestSwarmRefusals(t *testing.T) {
 			"/swarm/init",
 			`{"ListenAddr":"a:1","ForceNewCluster":true,"Spec":{"Dispatcher":{"HeartbeatPeriod":5000000000}}}`,
 			400,
-			"settings of the swarm cannot be given with --force-new-cluster, which keeps them: use `docker swarm " +
-				"update` afterwards",
+			"swarm settings cannot be used with --force-new-cluster, which keeps the existing settings: run `docker " +
+				"swarm update` afterwards",
 		},
 		{"unlock outside", "POST", "/swarm/unlock", `{"UnlockKey":"x"}`, 503, textNoSwarm},
 	})
@@ -164,28 +164,28 @@ func TestSwarmRefusals(t *testing.T) {
 		{"future version", "POST", "/swarm/update?version=99", `{"Name":"default"}`, 500, textOutOfSequence},
 		{"a service's label", "POST", "/swarm/update?version=1",
 			`{"Name":"default","Labels":{"shoal.ready":"started"}}`,
-			400, "label shoal.ready: it has no effect on a swarm: leave it out, or make it a label of a service"},
+			400, "label shoal.ready has no effect on a swarm: remove it, or set it on a service"},
 		{"short certificates", "POST", "/swarm/update?version=1",
 			`{"Name":"default","CAConfig":{"NodeCertExpiry":1000}}`,
 			400, "minimum certificate expiry time is: 1h0m0s"},
 		{"hasty heartbeat", "POST", "/swarm/update?version=1", `{"Name":"default","Dispatcher":{"HeartbeatPeriod":1}}`,
 			400,
-			"Dispatcher.HeartbeatPeriod is 1ns, at least 100ms is needed"},
+			"Dispatcher.HeartbeatPeriod is 1ns, but the minimum is 100ms"},
 		{"rare heartbeat", "POST", "/swarm/update?version=1",
 			`{"Name":"default","Dispatcher":{"HeartbeatPeriod":3600000000000000000}}`, 400,
-			"Dispatcher.HeartbeatPeriod is 1000000h, at most 1m is allowed: choose a duration within these bounds"},
+			"Dispatcher.HeartbeatPeriod is 1000000h, but the maximum is 1m: use a shorter duration"},
 		{"unlock key without autolock", "POST", "/swarm/update?version=1&rotateManagerUnlockKey=1",
 			`{"Name":"default"}`, 400,
 			"cannot rotate the unlock key because autolock is not turned on: " +
 				"use `docker swarm update --autolock=true`"},
 		{"null as external CA", "POST", "/swarm/update?version=1",
 			`{"Name":"default","CAConfig":{"ExternalCAs":[null]}}`,
-			400, "CAConfig.ExternalCAs[0] is null: leave it out"},
+			400, "CAConfig.ExternalCAs[0] is null: remove the entry"},
 		{"bad rotation", "POST", "/swarm/update?version=1&rotateWorkerToken=maybe", `{"Name":"default"}`, 400,
 			"invalid value for rotateWorkerToken: maybe"},
 		{"a key without its certificate", "POST", "/swarm/update?version=1",
 			`{"Name":"default","CAConfig":{"SigningCAKey":"x"}}`, 400,
-			"the key of a certificate authority needs its certificate: give --ca-cert as well"},
+			"a CA key requires its certificate: also specify --ca-cert"},
 	})
 	c.addNode("h2", swarm.NodeRoleManager, swarm.NodeStateReady)
 	_, body := c.do("POST", "/swarm/leave", nil)
@@ -243,18 +243,18 @@ func TestServiceRefusals(t *testing.T) {
 			publish(port(9090, "ingress")),
 		),
 		row("managers' port", 400,
-			"port '2377' cannot be published: the swarm's nodes use 2377/tcp for managers, choose another one",
+			"port '2377' cannot be published: the swarm uses 2377/tcp for managers: choose another port",
 			publish(port(2377, ""))),
 		row("gossip's port", 400,
-			"port '7946' cannot be published: the swarm's nodes use 7946/tcp for gossip, choose another one",
+			"port '7946' cannot be published: the swarm uses 7946/tcp for gossip: choose another port",
 			publish(port(7946, "host"))),
 		row("data path port", 400,
-			"port '4789' cannot be published: the swarm's nodes use 4789/udp for overlay networks, choose another one",
+			"port '4789' cannot be published: the swarm uses 4789/udp for overlay networks: choose another port",
 			publish(swarm.PortConfig{Protocol: "udp", TargetPort: 80, PublishedPort: 4789})),
 		row("port twice", 400, "EndpointSpec: duplicate published ports provided",
 			publish(port(1, ""), port(1, "host"))),
 		row("dnsrr in the mesh", 400, "EndpointSpec: port published with ingress mode can't be used with dnsrr mode: "+
-			"publish it with mode=host, or leave the endpoint mode dnsrr out",
+			"publish it with mode=host, or use the endpoint mode vip",
 			publish(port(7070, "")), func(s *swarm.ServiceSpec) { s.EndpointSpec.Mode = "dnsrr" }),
 		row("resolution mode", 400, `invalid resolution mode: "x"`, publish(),
 			func(s *swarm.ServiceSpec) { s.EndpointSpec.Mode = "x" }),
@@ -265,11 +265,11 @@ func TestServiceRefusals(t *testing.T) {
 			publish(port(65536, ""))),
 		row("target above 65535", 400, "EndpointSpec: invalid port: target 65536, published 0",
 			publish(swarm.PortConfig{TargetPort: 65536, PublishMode: "host"})),
-		row("network bridge", 501, "services on the network bridge are not supported by this version: "+
-			"leave out --network bridge, a service without networks has its tasks on a bridge of their node, with a "+
-			"way to the outside", attach("bridge")),
+		row("network bridge", 501, "services on the bridge network are not supported by this version: remove "+
+			"--network bridge. Tasks without a network already have outbound access through a bridge on their node",
+			attach("bridge")),
 		row("nameless network", 400,
-			"a network attachment of the service names no network: give its name or id as Target",
+			"a network attachment of the service has no Target: specify a network name or ID",
 			attach("")),
 		row("unknown network", 500, "network nope not found", attach("nope")),
 		row("ingress network", 400, `Service cannot be explicitly attached to the ingress network "ingress"`,
@@ -289,7 +289,7 @@ func TestServiceRefusals(t *testing.T) {
 		row("two modes", 400, "must specify only one service mode", mode(func(m *swarm.ServiceMode) {
 			m.Global, m.Replicated = &swarm.GlobalService{}, &swarm.ReplicatedService{}
 		})),
-		row("stop signal", 400, "ContainerSpec: StopSignal: invalid signal: 99: give a name such as SIGTERM, or a "+
+		row("stop signal", 400, "ContainerSpec: StopSignal: invalid signal: 99: use a name such as SIGTERM, or a "+
 			"number from 1 to 64", container(func(c *swarm.ContainerSpec) { c.StopSignal = "99" })),
 		row("negative replicas", 400, "Number of replicas must be non-negative",
 			mode(func(m *swarm.ServiceMode) {
@@ -305,7 +305,7 @@ func TestServiceRefusals(t *testing.T) {
 		row(
 			"generic resources",
 			400,
-			"a reservation of a generic resource names no kind: give it as KIND=NUMBER",
+			"a generic resource reservation has no kind: use the form KIND=NUMBER",
 			task(func(t *swarm.TaskSpec) {
 				t.Resources = &swarm.ResourceRequirements{
 					Reservations: &swarm.Resources{GenericResources: []swarm.GenericResource{{}}},
@@ -316,10 +316,10 @@ func TestServiceRefusals(t *testing.T) {
 			task(func(t *swarm.TaskSpec) { t.RestartPolicy = &swarm.RestartPolicy{Delay: &negative} })),
 		row("restart condition", 400, `invalid RestartCondition: "often"`,
 			task(func(t *swarm.TaskSpec) { t.RestartPolicy = &swarm.RestartPolicy{Condition: "often"} })),
-		row("mount type", 400, `invalid MountType: "image": choose bind, volume, tmpfs or cluster`,
+		row("mount type", 400, `invalid MountType: "image": use bind, volume, tmpfs or cluster`,
 			container(func(c *swarm.ContainerSpec) { c.Mounts = []mount.Mount{{Type: "image", Target: "/a"}} })),
-		row("label of Shoal on a volume", 400, "label shoal.ready: it has no effect on a volume: leave it out, or "+
-			"make it a label of a service", container(func(c *swarm.ContainerSpec) {
+		row("label of Shoal on a volume", 400, "label shoal.ready has no effect on a volume: remove it, or set it on "+
+			"a service", container(func(c *swarm.ContainerSpec) {
 			c.Mounts = []mount.Mount{{Type: "volume", Target: "/a",
 				VolumeOptions: &mount.VolumeOptions{Labels: map[string]string{"shoal.ready": "started"}}}}
 		})),
@@ -337,7 +337,8 @@ func TestServiceRefusals(t *testing.T) {
 		row(
 			"two billion replicas",
 			400,
-			"Mode.Replicated.Replicas is 2000000000, at most 20000 is allowed: make several services",
+			"Mode.Replicated.Replicas is 2000000000, but the maximum is 20000: split the replicas across several "+
+				"services",
 			mode(func(m *swarm.ServiceMode) {
 				n := uint64(2_000_000_000)
 				m.Replicated = &swarm.ReplicatedService{Replicas: &n}
@@ -346,8 +347,8 @@ func TestServiceRefusals(t *testing.T) {
 		row(
 			"a label of megabytes",
 			400,
-			`TaskTemplate.ContainerSpec.Labels["a"] is 2800000 bytes, at most 64 KiB is allowed: put it into a file `+
-				`that tasks mount`,
+			"TaskTemplate.ContainerSpec.Labels[\"a\"] is 2800000 bytes, but the maximum is 64 KiB: move the value to "+
+				"a mounted file",
 			container(func(c *swarm.ContainerSpec) {
 				c.Labels = map[string]string{"a": strings.Repeat("é", 1_400_000)}
 			}),
@@ -437,29 +438,29 @@ func TestOtherRefusals(t *testing.T) {
 			network.CreateRequest{Name: "i2", Driver: "overlay", Ingress: true, Attachable: true}, 400,
 			"ingress network cannot be attachable"},
 		{"config-only", "POST", "/networks/create", network.CreateRequest{Name: "x", ConfigOnly: true}, 501,
-			"config-only networks are not supported by this version: give each network its own options"},
+			"config-only networks are not supported by this version: set the options on each network"},
 		{"a service's label", "POST", "/networks/create",
 			`{"Name":"x","Driver":"overlay","Labels":{"shoal.lb.sticky":"1h"}}`, 400,
-			"label shoal.lb.sticky: it has no effect on a network: leave it out, or make it a label of a service"},
+			"label shoal.lb.sticky has no effect on a network: remove it, or set it on a service"},
 		{"made from another", "POST", "/networks/create",
 			`{"Name":"x","Driver":"overlay","ConfigFrom":{"Network":"y"}}`, 501,
-			"config-only networks are not supported by this version: give each network its own options"},
+			"config-only networks are not supported by this version: set the options on each network"},
 		{"no identifier", "POST", "/networks/create",
 			`{"Name":"x","Options":{"` + api.VNIOption + `":"nonsense"}}`, 400,
-			`network x: "nonsense" is no VXLAN identifier`},
+			`network x: invalid VXLAN identifier "nonsense"`},
 		{"predefined", "POST", "/networks/create", network.CreateRequest{Name: "bridge", Driver: "overlay"}, 403,
 			"bridge is a pre-defined network and cannot be created"},
 		{"predefined removed", "DELETE", "/networks/bridge", nil, 403,
 			"bridge is a pre-defined network and cannot be removed"},
 		{"driver", "POST", "/networks/create", network.CreateRequest{Name: "x", Driver: "weave"}, 501,
-			`networks of driver "weave" are not supported by this version: there are bridge, macvlan and ipvlan for ` +
-				`the containers of one node, and overlay`},
+			"network driver \"weave\" is not supported by this version: use overlay, or bridge, macvlan or ipvlan " +
+				"for containers on one node"},
 		{"option of a bridge", "POST", "/networks/create",
 			network.CreateRequest{Name: "x", Driver: "bridge", Options: map[string]string{api.ICCOption: "never"}}, 400,
 			`option com.docker.network.bridge.enable_icc: "never" is not true or false`},
 		{"scope of a bridge", "POST", "/networks/create",
 			network.CreateRequest{Name: "x", Driver: "bridge", Scope: "swarm"},
-			501, "bridge networks belong to one node: leave --scope out, or use the driver overlay"},
+			501, "bridge networks are local to one node: remove --scope, or use the overlay driver"},
 		{"range", "POST", "/networks/create",
 			`{"Name":"x","IPAM":{"Config":[{"Subnet":"10.1.0.0/24","IPRange":"10.2.0.0/25"}]}}`, 400,
 			"invalid network config: range 10.2.0.0/25 is outside of subnet 10.1.0.0/24"},
@@ -470,10 +471,10 @@ func TestOtherRefusals(t *testing.T) {
 			"IPv4 or IPv6 must be enabled"},
 		{"without IPv4", "POST", "/networks/create",
 			`{"Name":"x","EnableIPv4":false,"EnableIPv6":true,"IPAM":{"Config":[{"Subnet":"10.1.0.0/24"}]}}`, 400,
-			"invalid network config: network x is without IPv4, but names the IPv4 subnet 10.1.0.0/24"},
+			"invalid network config: network x has IPv4 disabled but specifies the IPv4 subnet 10.1.0.0/24"},
 		{"link-local", "POST", "/networks/create", `{"Name":"x","IPAM":{"Config":[{"Subnet":"fe80::/64"}]}}`, 400,
-			"invalid network config: network x cannot have the subnet fe80::/64: fe80::/10 is on every link; choose " +
-				"another one, or leave out --subnet"},
+			"invalid network config: network x cannot use the subnet fe80::/64: fe80::/10 is reserved for link-local " +
+				"addresses: choose another subnet, or omit --subnet"},
 		{"overlap", "POST", "/networks/create", `{"Name":"x","IPAM":{"Config":[{"Subnet":"10.9.0.0/25"}]}}`, 403,
 			"invalid pool request: Pool overlaps with other one on this address space"},
 		{"unknown secret", "GET", "/secrets/nope", nil, 404, "secret nope not found"},

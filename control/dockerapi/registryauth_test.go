@@ -117,7 +117,7 @@ func TestRegistryAuthMustBeReadable(t *testing.T) {
 	c := newManager(t)
 	for header, want := range map[string]string{
 		"?":                         "invalid X-Registry-Auth header",
-		strings.Repeat("A", 70_000): "at most 64 KiB is allowed",
+		strings.Repeat("A", 70_000): "the maximum is 64 KiB",
 	} {
 		code, body := c.sendHeader("/services/create", spec("web"), header)
 		if code != 400 || !strings.Contains(body, want) {

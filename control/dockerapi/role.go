@@ -46,8 +46,8 @@ func checkDemotion(v *store.View, n *api.Node) error {
 	}
 	if answer <= rest/2 {
 		return api.Errorf(api.Invalid, "can't remove member from the raft: this would result in a loss of quorum, "+
-			"because %d of the other %d managers answer. Promote another node first, or bring managers back",
-			answer, rest)
+			"because only %d of the other %d managers are reachable. Promote another node first, or start the "+
+			"managers that are down", answer, rest)
 	}
 	return nil
 }
@@ -89,11 +89,10 @@ func hasRole(n *api.Node) bool {
 
 func rolePending(n *api.Node) error {
 	if n.Spec.Role == swarm.NodeRoleManager {
-		return api.Errorf(api.Unavailable,
-			"node %s is not a manager yet: it does not answer, and becomes one as soon as it does",
-			n.Description.Hostname)
+		return api.Errorf(api.Unavailable, "node %s is not a manager yet because it is unreachable: the promotion "+
+			"completes when the node is reachable again", n.Description.Hostname)
 	}
-	return api.Errorf(api.Unavailable,
-		"node %s is still a manager: too few of the others answer. It becomes a worker as soon as they do, or stays "+
-			"with `docker node promote`", n.Description.Hostname)
+	return api.Errorf(api.Unavailable, "node %s is still a manager because too few other managers are reachable. The "+
+		"demotion completes when they are reachable again. To cancel it, run `docker node promote`",
+		n.Description.Hostname)
 }

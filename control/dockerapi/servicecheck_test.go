@@ -18,7 +18,7 @@ func TestCheckService(t *testing.T) {
 	}
 	c.refuses([]refusal{{"label", "POST", "/shoal/services/check",
 		spec("x", labelled(map[string]string{labels.Handover: "some"})), 400,
-		`label shoal.handover: "some": say none, host or all, or leave the label out`}})
+		`label shoal.handover: invalid value "some": use none, host or all, or remove the label`}})
 }
 
 func TestLikelyMistakesCauseWarnings(t *testing.T) {

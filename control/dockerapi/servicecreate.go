@@ -175,7 +175,7 @@ func resolveNetworks(v *store.View, spec *swarm.ServiceSpec) error {
 	for _, n := range spec.TaskTemplate.Networks {
 		if n.Target == "" {
 			return api.Errorf(api.Invalid,
-				"a network attachment of the service names no network: give its name or id as Target")
+				"a network attachment of the service has no Target: specify a network name or ID")
 		}
 		network, err := networkOf(v, n.Target)
 		if err != nil {

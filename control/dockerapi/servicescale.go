@@ -76,17 +76,17 @@ func (u specUpdate) scaleByHand(now time.Time, shown *shownReplicas, s, old *api
 	asked := askedReplicas(&u.spec)
 	switch {
 	case s.Scaled == nil && old.Asleep() && s.Replicas() == 0:
-		return []string{fmt.Sprintf("%s has no replicas, and no connection wakes it any more: give it some with "+
-			"docker service scale", s.Spec.Name)}, nil
+		return []string{fmt.Sprintf("%s has 0 replicas and no longer starts on incoming connections: add replicas "+
+			"with docker service scale", s.Spec.Name)}, nil
 	case s.Scaled == nil || asked == nil || *asked == old.Replicas():
 	case !u.editsReplicas(shown, old, *asked):
 		return otherReplicas(s, asked), nil
 	case labels.ScaleOf(s.Spec.Labels).Clamp(*asked) != *asked:
-		return nil, api.Errorf(api.Invalid, "service %s scales by its load (%s=%s), so it cannot have %d replicas: "+
-			"change that label, or remove it", s.Spec.Name, labels.Scale, s.Spec.Labels[labels.Scale], *asked)
+		return nil, api.Errorf(api.Invalid, "service %s uses autoscaling (%s=%s), and %d replicas is outside that "+
+			"range: change or remove the label", s.Spec.Name, labels.Scale, s.Spec.Labels[labels.Scale], *asked)
 	default:
 		s.Scaled = &api.Scaled{Replicas: *asked, At: now,
-			Reason: fmt.Sprintf("scaled from %d to %d: a user has asked for it", old.Replicas(), *asked)}
+			Reason: fmt.Sprintf("scaled from %d to %d: requested by a user", old.Replicas(), *asked)}
 	}
 	return nil, nil
 }
@@ -96,8 +96,8 @@ func otherReplicas(s *api.Service, asked *uint64) []string {
 	if s.Scaled == nil || asked == nil || *asked == s.Replicas() {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s has %d replicas, not %d: it scales by its load (%s=%s)", s.Spec.Name, s.Replicas(),
-		*asked, labels.Scale, s.Spec.Labels[labels.Scale])}
+	return []string{fmt.Sprintf("%s has %d replicas instead of %d because it uses autoscaling (%s=%s)",
+		s.Spec.Name, s.Replicas(), *asked, labels.Scale, s.Spec.Labels[labels.Scale])}
 }
 
 // reasonShown is for how long `docker service ps` says why a service has scaled.

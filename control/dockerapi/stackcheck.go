@@ -41,10 +41,11 @@ func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]st
 	for n := 1; len(failed) < stackErrorsMax && lines.Scan(); n++ {
 		var step api.StackStep
 		if err := json.Unmarshal(lines.Bytes(), &step); err != nil {
-			return api.Errorf(api.Invalid, "line %d is not a step of a deployment: %w", n, err)
+			return api.Errorf(api.Invalid, "line %d is not a valid deployment step: %w", n, err)
 		}
 		if n > stackStepsMax {
-			return api.Errorf(api.Invalid, "the stack has more than %d objects: split it", stackStepsMax)
+			return api.Errorf(api.Invalid, "the stack has more than %d objects: split it into several stacks",
+				stackStepsMax)
 		}
 		if dry.applyStep(ctx, step) != nil {
 			failed = append(failed, step)
@@ -53,7 +54,7 @@ func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]st
 		}
 	}
 	if err := lines.Err(); err != nil {
-		return api.Errorf(api.Invalid, "read the stack, whose limit is %d MiB, and %d MiB for each object: %w",
+		return api.Errorf(api.Invalid, "read the stack (the limit is %d MiB in total and %d MiB per object): %w",
 			stackBytesMax>>20, stackStepBytesMax>>20, err)
 	}
 	for _, step := range failed { // a later step may have freed a port
@@ -110,7 +111,7 @@ func (a *API) applyStep(ctx context.Context, step api.StackStep) error {
 	case api.KindService:
 		return a.applyServiceStep(ctx, v, step)
 	}
-	return api.Errorf(api.Invalid, "a stack has only networks, secrets, configs and services")
+	return api.Errorf(api.Invalid, "a stack can only contain networks, secrets, configs and services")
 }
 
 func (a *API) applyServiceStep(ctx context.Context, v *store.View, step api.StackStep) (err error) {

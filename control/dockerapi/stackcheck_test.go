@@ -77,13 +77,13 @@ func TestCheckStack(t *testing.T) {
 		"port pruned":  {`{"Kind":"service","Name":"shop_old"}` + "\n" + service("shop_a", port(81)), ""},
 		"label":        {service("shop_a") + service("shop_b", withLabel(labels.Weight, "x")), "service shop_b: "},
 		"port taken":   {service("shop_a", port(81)), "already in use by service 'shop_old'"},
-		"foreign port": {service("shop_a", port(90)), "port '90' is already in use by a service of another stack"},
+		"foreign port": {service("shop_a", port(90)), "port '90' is already in use by a service in another stack"},
 		"warning":      {service("shop_a", withLabel("shaol.scale", "1..3")), `"Warnings":["service shop_a: label`},
 		"port twice":   {service("shop_a", port(80)) + service("shop_b", port(80)), "service shop_b: "},
-		"API port":     {service("shop_a", port(4443)), "at which admins reach the nodes"},
+		"API port":     {service("shop_a", port(4443)), "reserved for admin access"},
 		"no network":   {service("shop_a", attach("shop_net")), "shop_net"},
 		"permission":   {service("shop_a", attach("host")), "user anna may not"},
-		"other secret": {secret("other"), "none of the user's stacks"},
+		"other secret": {secret("other"), "any of the user's stacks"},
 	} {
 		got := strings.TrimSpace(c.as(shopDeployer, "POST", api.StackCheckPath, row.steps))
 		if !strings.Contains(got, row.want) || (got == "{}") != (row.want == "") {

@@ -123,18 +123,16 @@ func checkRecovery(req *swarm.InitRequest) error {
 	}
 	for _, flag := range slices.Sorted(maps.Keys(kept)) {
 		if kept[flag] {
-			return api.Errorf(api.Invalid,
-				"%s cannot be given with --force-new-cluster: the swarm keeps its settings; change them afterwards",
-				flag)
+			return api.Errorf(api.Invalid, "%s cannot be used with --force-new-cluster, which keeps the swarm's "+
+				"settings: change the settings afterwards", flag)
 		}
 	}
 	if len(req.Spec.Labels) == 0 {
 		req.Spec.Labels = nil // {} and null mean the same
 	}
 	if !reflect.DeepEqual(req.Spec, swarm.Spec{}) {
-		return api.Errorf(api.Invalid,
-			"settings of the swarm cannot be given with --force-new-cluster, which keeps them: use `docker swarm "+
-				"update` afterwards")
+		return api.Errorf(api.Invalid, "swarm settings cannot be used with --force-new-cluster, which keeps the "+
+			"existing settings: run `docker swarm update` afterwards")
 	}
 	return nil
 }
@@ -159,8 +157,8 @@ func checkPool(req *swarm.InitRequest) error {
 			size = api.SubnetSizeIPv6
 		}
 		if p.Bits() > size {
-			return api.Errorf(api.Invalid, "invalid CIDR %s: the address pool is smaller than its subnets of /%d", p,
-				size)
+			return api.Errorf(api.Invalid, "invalid CIDR %s: the address pool is smaller than the subnet size /%d",
+				p, size)
 		}
 		for _, other := range pools[:i] {
 			if p.Overlaps(other) {
@@ -272,10 +270,10 @@ func unreachable(n *api.Node) bool {
 
 // What a user can do about lost managers, and what leaving by force costs.
 const (
-	textNoQuorum = "a swarm that has lost its quorum is back when enough of its managers are, " +
-		"with the state directories that they had or that were restored from a backup"
-	textForce = "or use `--force` to leave all the same: the node's containers are removed, and so is its copy of " +
-		"the swarm's state."
+	textNoQuorum = "it recovers only when enough managers are running again, with their original state directories " +
+		"or copies restored from a backup"
+	textForce = "or use `--force` to leave anyway. Leaving removes the node's containers and its copy of the " +
+		"swarm's state."
 )
 
 // LeaveWarning returns the error for a manager that wants to leave without force. reachable of total managers can be
@@ -290,15 +288,9 @@ func LeaveWarning(reachable, total int) error {
 				"Removing the last manager erases all current state of the swarm. Use `--force` to ignore this "+
 				"message. ")
 	case total > 1 && reachable-1 < raftnode.Quorum(total):
-		return api.Errorf(
-			api.Unavailable,
-			head+
-				"Removing this node leaves %d managers out of %d. Without a Raft quorum your swarm will be "+
-				"inaccessible: "+
-				textNoQuorum+". Demote it first with `docker node demote`, or bring the others back, "+textForce,
-			reachable-1,
-			total,
-		)
+		return api.Errorf(api.Unavailable, head+"Removing this node leaves %d managers out of %d. Without a Raft "+
+			"quorum your swarm will be "+"inaccessible: "+textNoQuorum+". Demote this node first with `docker node "+
+			"demote`, start the other managers, "+textForce, reachable-1, total)
 	}
-	return api.Errorf(api.Unavailable, head+"Demote it first with `docker node demote`, "+textForce)
+	return api.Errorf(api.Unavailable, head+"Demote this node first with `docker node demote`, "+textForce)
 }

@@ -103,11 +103,11 @@ func updatedCluster(v *store.View, version uint64, spec swarm.Spec, renew renewa
 func newJoinToken(rootPEM []byte) (string, error) {
 	block, _ := pem.Decode(rootPEM)
 	if block == nil {
-		return "", api.Errorf(api.Internal, "mint a join token: the cluster has no root certificate")
+		return "", api.Errorf(api.Internal, "create a join token: the cluster has no root certificate")
 	}
 	root, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
-		return "", api.Errorf(api.Internal, "mint a join token: %w", err)
+		return "", api.Errorf(api.Internal, "create a join token: %w", err)
 	}
 	return ca.NewToken(root).Reveal(), nil
 }

@@ -273,7 +273,7 @@ func (a *API) taskLogs(w http.ResponseWriter, r *http.Request, vars map[string]s
 	}
 	s := v.Service(t.ServiceID)
 	if s == nil {
-		return api.Errorf(api.NotFound, "task %s belongs to no service: docker logs shows the output of a container",
+		return api.Errorf(api.NotFound, "task %s is a standalone container: use docker logs to see its output",
 			taskName(t))
 	}
 	return a.logs(w, r, s, t)
@@ -281,7 +281,7 @@ func (a *API) taskLogs(w http.ResponseWriter, r *http.Request, vars map[string]s
 
 func (a *API) logs(w http.ResponseWriter, r *http.Request, s *api.Service, t *api.Task) error {
 	if a.cfg.Logs == nil {
-		return api.Errorf(api.Unavailable, "this node does not collect the output of tasks")
+		return api.Errorf(api.Unavailable, "this node does not collect task logs")
 	}
 	return a.cfg.Logs(w, r, s, t)
 }

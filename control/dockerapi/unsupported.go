@@ -14,8 +14,8 @@ import (
 	"shoal/control/ca"
 )
 
-// setting is something that a client may ask for and that Shoal does not carry out. docs/reference/api-fields.md lists all of them,
-// and TestFields holds that page against the answers of this package.
+// setting is something that a client may ask for and that Shoal does not carry out. docs/reference/api-fields.md lists
+// all of them, and TestFields holds that page against the answers of this package.
 type setting struct {
 	set bool
 	why string // names the setting and the way out
@@ -36,22 +36,22 @@ func unsupportedRules(r *validate.Refusals, t *swarm.TaskSpec) {
 	privilegeRules(r, t.ContainerSpec.Privileges)
 	var chosen []any
 	for _, n := range t.Networks {
-		r.Add("DriverOpts", []any{n.Target, n.DriverOpts}, refuse(setting{api.HasOtherOptions(n.DriverOpts), "driver " +
-			"options of a service's place on a network are not supported, except " + api.InterfaceNameOption +
-			", which names the interface: leave the others out of driver-opt (driver_opts)"}))
+		r.Add("DriverOpts", []any{n.Target, n.DriverOpts}, refuse(setting{api.HasOtherOptions(n.DriverOpts),
+			"driver options on a service's network attachment are not supported, except " + api.InterfaceNameOption +
+				": remove the other options from driver-opt (driver_opts)"}))
 		chosen = append(chosen, n.Target, n.DriverOpts[api.InterfaceNameOption])
 	}
 	_, err := api.InterfaceNames(t.Networks)
 	r.Add("interface names", chosen, err)
 	if isolation := t.ContainerSpec.Isolation; !isolation.IsDefault() {
 		r.Add("Isolation", isolation, api.Errorf(api.Invalid,
-			"invalid isolation '%s' on linux: leave --isolation (isolation) out", isolation))
+			"invalid isolation '%s' on linux: remove --isolation (isolation)", isolation))
 	}
 	sysctlRules(r, t.ContainerSpec.Sysctls)
 	if res := t.Resources; res != nil {
 		r.Add("MemorySwappiness", res.MemorySwappiness, refuse(setting{
 			res.MemorySwappiness != nil && *res.MemorySwappiness != -1, // -1 is "not set"
-			"the swappiness of a service's memory cannot be chosen, because cgroup v2 has no such setting: set " +
+			"memory swappiness is not supported for services, because cgroup v2 has no such setting: set " +
 				"vm.swappiness on the nodes"}))
 	}
 }
@@ -70,13 +70,14 @@ func sysctlRules(r *validate.Refusals, sysctls map[string]string) {
 			return dotted == own || strings.HasSuffix(own, ".") && strings.HasPrefix(dotted, own)
 		}) {
 			r.Add("Sysctls", []string{name, sysctls[name]}, api.Errorf(api.Invalid,
-				"sysctl '%s' is not allowed: it belongs to the whole node, set it there", name))
+				"sysctl '%s' is not allowed because it affects the whole node: set it on the nodes instead", name))
 		}
 	}
 }
 
 // refusesCredentialSpecs is the answer to credential specs, and to configs that are to be used as one.
-const refusesCredentialSpecs = "credential specs are for Windows nodes: leave --credential-spec (credential_spec) out"
+const refusesCredentialSpecs = "credential specs are only supported on Windows: remove --credential-spec " +
+	"(credential_spec)"
 
 func privilegeRules(r *validate.Refusals, p *swarm.Privileges) {
 	if p == nil {
@@ -87,14 +88,14 @@ func privilegeRules(r *validate.Refusals, p *swarm.Privileges) {
 		refusesCredentialSpecs}))
 	r.Add("SELinuxContext", labels, refuse(setting{
 		labels != nil && labels.User+labels.Role+labels.Type+labels.Level != "",
-		"SELinux labels are not supported by this version: leave SELinuxContext out, or set Disable in it"}))
+		"SELinux labels are not supported by this version: remove SELinuxContext, or set SELinuxContext.Disable"}))
 	if s := p.Seccomp; s != nil {
 		r.Add("Seccomp", s, checkSeccomp(s))
 	}
 	if a := p.AppArmor; a != nil && a.Mode != "" && a.Mode != swarm.AppArmorModeDefault &&
 		a.Mode != swarm.AppArmorModeDisabled {
 		r.Add("AppArmor", a.Mode,
-			api.Errorf(api.Invalid, "invalid AppArmor mode %q: choose default or disabled", a.Mode))
+			api.Errorf(api.Invalid, "invalid AppArmor mode %q: use default or disabled", a.Mode))
 	}
 }
 
@@ -102,10 +103,10 @@ func checkSeccomp(s *swarm.SeccompOpts) error {
 	switch s.Mode {
 	case "", swarm.SeccompModeDefault, swarm.SeccompModeUnconfined, swarm.SeccompModeCustom:
 	default:
-		return api.Errorf(api.Invalid, "invalid seccomp mode %q: choose default or unconfined", s.Mode)
+		return api.Errorf(api.Invalid, "invalid seccomp mode %q: use default or unconfined", s.Mode)
 	}
 	return refuse(setting{s.Mode == swarm.SeccompModeCustom || len(s.Profile) > 0,
-		"seccomp profiles of services are not supported by this version: choose the mode default or unconfined"})
+		"custom seccomp profiles for services are not supported by this version: use the mode default or unconfined"})
 }
 
 // swarmRules refuses invalid values, and settings of a swarm that Shoal does not have, unless they are the defaults.
@@ -126,17 +127,17 @@ func swarmRules(r *validate.Refusals, s *swarm.Spec) {
 	validate.ForeignLabelRules("swarm")(r, others)
 	if driver, has := s.Labels[labels.DefaultDriver]; has && driver != api.DriverBridge && driver != driverOverlay {
 		r.Add(labels.DefaultDriver, driver, api.Errorf(api.Invalid,
-			"%q cannot be the default network driver: choose bridge or overlay", driver))
+			"invalid default network driver %q: use bridge or overlay", driver))
 	}
 	pace := []int{s.Raft.ElectionTick, s.Raft.HeartbeatTick}
 	var usual swarm.Spec
 	api.SetSwarmDefaults(&usual)
 	r.Add("Ticks", pace, refuse(setting{pace[0] != 0 && pace[0] != usual.Raft.ElectionTick ||
 		pace[1] != 0 && pace[1] != usual.Raft.HeartbeatTick,
-		"the pace of Raft is not a setting of the swarm: leave ElectionTick and HeartbeatTick out, and start " +
-			"managers with `shoald run --raft-election-timeout`"}))
+		"Raft timing is not a swarm setting: remove ElectionTick and HeartbeatTick, and start managers with `shoald " +
+			"run --raft-election-timeout`"}))
 	r.Add("TaskDefaults", s.TaskDefaults, refuse(setting{s.TaskDefaults.LogDriver != nil,
-		"a log driver for all services is not supported by this version: name it in each service " +
+		"a swarm-wide default log driver is not supported by this version: set the driver on each service " +
 			"(--log-driver, logging)"}))
 }
 
@@ -148,9 +149,9 @@ func checkNetworkOptions(req network.CreateRequest) error {
 	for _, name := range slices.Sorted(maps.Keys(req.Options)) {
 		if !slices.Contains(networkOptions, name) {
 			return api.Errorf(api.Unimplemented, "option %q of overlay networks is not supported by this version: "+
-				"there are %s", name, strings.Join(networkOptions, ", "))
+				"the supported options are %s", name, strings.Join(networkOptions, ", "))
 		}
 	}
 	return refuse(setting{req.IPAM != nil && len(req.IPAM.Options) > 0,
-		"options of the default IPAM driver are not supported, it has none: leave --ipam-opt out"})
+		"options of the default IPAM driver are not supported: remove --ipam-opt"})
 }

@@ -61,7 +61,8 @@ func (a *API) createUser(r *http.Request) (id string, err error) {
 				u.Spec.Name)
 		}
 		if access.UserByCertificate(v, u.Spec.Certificate) != nil || access.UserByToken(v, u.Spec.TokenDigest) != nil {
-			return nil, api.Errorf(api.Conflict, "another user has this certificate or token: make a new one")
+			return nil, api.Errorf(api.Conflict,
+				"another user already has this certificate or token: generate a new one")
 		}
 		return []api.Op{api.Create(u)}, nil
 	})
@@ -72,7 +73,7 @@ func (a *API) removeUser(w http.ResponseWriter, r *http.Request, vars map[string
 	name := input.Trim(vars["name"])
 	err := a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
 		if u = userByName(v, name); u == nil {
-			return nil, api.Errorf(api.NotFound, "user %s not found: netctl user ls lists the users", name)
+			return nil, api.Errorf(api.NotFound, "user %s not found: list the users with netctl user ls", name)
 		}
 		return []api.Op{api.Delete(u)}, nil
 	})

@@ -83,7 +83,7 @@ func placementRules(r *validate.Refusals, p *swarm.Placement) {
 	for _, preference := range p.Preferences {
 		if preference.Spread == nil {
 			r.Add("Preferences", preference,
-				api.Errorf(api.Invalid, "TaskSpec: a placement preference without anything to spread over"))
+				api.Errorf(api.Invalid, "TaskSpec: a placement preference must have a spread descriptor"))
 		}
 	}
 	for _, expression := range p.Constraints {
@@ -149,10 +149,10 @@ func resourceRules(r *validate.Refusals, res *swarm.ResourceRequirements) {
 // checkSwap checks the swap space that a task may use beside its memory, in bytes; -1 is unlimited.
 func checkSwap(swap int64, memoryLimited bool) error {
 	if swap < -1 {
-		return api.Errorf(api.Invalid, "invalid swap value %d: give a number of bytes, or -1 for no limit", swap)
+		return api.Errorf(api.Invalid, "invalid swap value %d: use a number of bytes, or -1 for no limit", swap)
 	}
 	if !memoryLimited {
-		return api.Errorf(api.Invalid, "a limit of swap needs a limit of memory: set Limits.MemoryBytes as well")
+		return api.Errorf(api.Invalid, "a swap limit requires a memory limit: also set Limits.MemoryBytes")
 	}
 	return nil
 }
@@ -259,9 +259,8 @@ func endpointRules(r *validate.Refusals, e *swarm.EndpointSpec) {
 	for _, p := range e.Ports {
 		r.Add("Ports", p, checkPort(p))
 		if e.Mode == swarm.ResolutionModeDNSRR && p.PublishMode == swarm.PortConfigPublishModeIngress {
-			r.Add("Ports in mode dnsrr", p, api.Errorf(api.Invalid,
-				"EndpointSpec: port published with ingress mode can't be used with dnsrr mode: "+
-					"publish it with mode=host, or leave the endpoint mode dnsrr out"))
+			r.Add("Ports in mode dnsrr", p, api.Errorf(api.Invalid, "EndpointSpec: port published with ingress mode "+
+				"can't be used with dnsrr mode: publish it with mode=host, or use the endpoint mode vip"))
 		}
 		if p.PublishedPort == 0 {
 			continue

@@ -80,8 +80,8 @@ func volumeSecrets(v *store.View, wanted []volume.Secret) (out []volume.Secret, 
 			return nil, err
 		}
 		if s.Key == "" || slices.ContainsFunc(out, func(o volume.Secret) bool { return o.Key == s.Key }) {
-			return nil, api.Errorf(api.Invalid, "secret %s: %q is no key, or that of another secret: write KEY:SECRET",
-				s.Secret, s.Key)
+			return nil, api.Errorf(api.Invalid, "secret %s: the key %q is empty or already in use: use the form "+
+				"KEY:SECRET with a unique key", s.Secret, s.Key)
 		}
 		out = append(out, volume.Secret{Key: s.Key, Secret: found.Spec.Name})
 	}
@@ -144,8 +144,8 @@ func sameButAvailability(found *api.ClusterVolume, asked *volume.ClusterVolumeSp
 	same := *asked
 	same.Availability = found.Spec.Availability
 	if !reflect.DeepEqual(same, found.Spec.ClusterVolumeSpec) {
-		return api.Errorf(api.Invalid, "only the availability of a cluster volume can be changed: "+
-			"make another volume for the rest")
+		return api.Errorf(api.Invalid,
+			"only the availability of a cluster volume can be changed: create a new volume to change other settings")
 	}
 	return nil
 }
@@ -219,11 +219,11 @@ func removalOf(v *store.View, o *api.ClusterVolume, tasks []string) string {
 	switch {
 	case o.Removal.Deleting:
 	case len(services) > 0:
-		return "pending until these services do not mount it any more: " + strings.Join(services, ", ")
+		return "pending until these services no longer mount it: " + strings.Join(services, ", ")
 	case len(tasks) > 0:
 		return "pending until these tasks have ended: " + strings.Join(tasks, ", ")
 	case len(o.Publications) > 0:
-		return "pending until " + hostnameOf(v, o.Publications[0].NodeID) + " has given it back"
+		return "pending until " + hostnameOf(v, o.Publications[0].NodeID) + " has released it"
 	}
 	return "pending until the storage driver " + o.Spec.Driver + " has deleted it"
 }

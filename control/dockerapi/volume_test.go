@@ -64,7 +64,7 @@ func TestClusterVolumesAPI(t *testing.T) {
 	named.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeCluster, Source: "data", Target: "/data"}}
 	c.create(named)
 	shown, _ = c.api.InspectClusterVolume("data")
-	if text, _ := shown.Status["Removal"].(string); !strings.HasSuffix(text, "services do not mount it any more: db") {
+	if text, _ := shown.Status["Removal"].(string); !strings.HasSuffix(text, "services no longer mount it: db") {
 		t.Errorf("the removal is %q", text)
 	}
 	next := shown.ClusterVolume.Spec
@@ -101,7 +101,7 @@ func TestUpdateClusterVolume(t *testing.T) {
 		words  string
 	}{
 		{func(s *volume.ClusterVolumeSpec) { s.Availability = "drain" }, 200, ""},
-		{func(s *volume.ClusterVolumeSpec) { s.Availability = "some" }, 400, "invalid availability"},
+		{func(s *volume.ClusterVolumeSpec) { s.Availability = "some" }, 400, "invalid cluster volume availability"},
 		{func(s *volume.ClusterVolumeSpec) { s.Group = "g" }, 400, "only the availability"},
 	} {
 		if status, body := update(tt.change); status != tt.status || !strings.Contains(body, tt.words) {
@@ -116,13 +116,13 @@ func TestUpdateClusterVolume(t *testing.T) {
 func TestRefusedClusterVolumes(t *testing.T) {
 	c := newManager(t)
 	for words, change := range map[string]func(*volume.CreateRequest){
-		"needs a storage driver": func(r *volume.CreateRequest) { r.Driver = "local" },
-		"is no name":             func(r *volume.CreateRequest) { r.Name = "a/b" },
+		"requires a CSI driver":       func(r *volume.CreateRequest) { r.Driver = "local" },
+		"invalid cluster volume name": func(r *volume.CreateRequest) { r.Name = "a/b" },
 		"not both": func(r *volume.CreateRequest) {
 			r.ClusterVolumeSpec.AccessMode.BlockVolume = &volume.TypeBlock{}
 		},
-		"invalid scope": func(r *volume.CreateRequest) { r.ClusterVolumeSpec.AccessMode.Scope = "x" },
-		"impossible": func(r *volume.CreateRequest) {
+		"invalid cluster volume scope": func(r *volume.CreateRequest) { r.ClusterVolumeSpec.AccessMode.Scope = "x" },
+		"invalid cluster volume size": func(r *volume.CreateRequest) {
 			r.ClusterVolumeSpec.CapacityRange = &volume.CapacityRange{RequiredBytes: 2, LimitBytes: 1}
 		},
 		"secret none not found": func(r *volume.CreateRequest) {

@@ -33,7 +33,7 @@ func Encode(c Command) ([]byte, error) {
 		return nil, api.Errorf(api.Invalid, "encode %d operations: %w", len(c.Ops), err)
 	}
 	if len(raw) >= MaxCommandBytes {
-		return nil, api.Errorf(api.Invalid, "a transaction of %d operations takes %d bytes, %d are allowed",
+		return nil, api.Errorf(api.Invalid, "a transaction of %d operations is %d bytes long, the maximum is %d",
 			len(c.Ops), len(raw), MaxCommandBytes)
 	}
 	return append([]byte{formatJSON}, raw...), nil
@@ -46,9 +46,9 @@ func Decode(entry []byte) (Command, error) {
 	case len(entry) == 0:
 		return c, errors.New("empty command")
 	case len(entry) > MaxCommandBytes:
-		return c, fmt.Errorf("command of %d bytes, %d are allowed", len(entry), MaxCommandBytes)
+		return c, fmt.Errorf("the command is %d bytes long, the maximum is %d", len(entry), MaxCommandBytes)
 	case entry[0] != formatJSON:
-		return c, fmt.Errorf("command of unknown format %d", entry[0])
+		return c, fmt.Errorf("unknown command format %d", entry[0])
 	}
 	if err := json.Unmarshal(entry[1:], &c); err != nil {
 		return Command{}, fmt.Errorf("decode command: %w", err)

@@ -1,8 +1,8 @@
-// Package fsm is the Raft state machine: it turns committed log entries into commits on a store, and the store into
-// Raft snapshots. It defines the format of a log entry.
+// Package fsm implements the Raft state machine. It defines the format of a log entry, applies committed entries to a
+// store, and saves and restores the store as a Raft snapshot.
 //
-// It reads no clock, no random numbers, and nothing besides the entry and the store, so managers with equal logs hold
-// byte-equal state.
+// The package reads only the entry and the store, and never uses a clock or random numbers. Managers with the same log
+// therefore have byte-identical state.
 package fsm
 
 import (
@@ -29,8 +29,8 @@ func New(s *store.Store) *FSM { return &FSM{store: s} }
 func (f *FSM) Apply(entry *raft.Log) any {
 	command, err := Decode(entry.Data)
 	if err != nil {
-		panic(fmt.Sprintf("fsm: log entry %d cannot be followed, is this version too old or the log damaged? %v",
-			entry.Index, err))
+		panic(fmt.Sprintf("fsm: cannot apply log entry %d (this version of shoald is too old, or the log is "+
+			"damaged): %v", entry.Index, err))
 	}
 	if err := f.store.Commit(entry.Index, command.Now, command.Ops); err != nil {
 		return err
@@ -53,14 +53,14 @@ type snapshot struct{ view *store.View }
 // Persist writes the snapshot to the sink. If that fails, it cancels the sink.
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
 	if err := s.view.Save(sink); err != nil {
-		return fmt.Errorf("snapshot %s: %w", sink.ID(), cancel(sink, err))
+		return fmt.Errorf("save snapshot %s: %w", sink.ID(), cancel(sink, err))
 	}
 	return sink.Close()
 }
 
 func cancel(sink raft.SnapshotSink, cause error) error {
 	if err := sink.Cancel(); err != nil {
-		return fmt.Errorf("%w (and cancelling it: %w)", cause, err)
+		return fmt.Errorf("%w (cancel the snapshot: %w)", cause, err)
 	}
 	return cause
 }

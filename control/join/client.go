@@ -108,7 +108,7 @@ func askLeader(ctx context.Context, client *rpc.Client, managers []string, path 
 	if answered {
 		return err
 	}
-	return api.Errorf(api.Unavailable, "no manager could be asked within %s: %w",
+	return api.Errorf(api.Unavailable, "could not reach any manager within %s: %w",
 		time.Since(began).Round(100*time.Millisecond), err)
 }
 
@@ -135,13 +135,13 @@ func transient(err error) bool {
 func checkHostPort(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err == nil && host == "" {
-		err = errors.New("no host")
+		err = errors.New("missing host")
 	}
 	if err == nil {
 		_, err = strconv.ParseUint(port, 10, 16)
 	}
 	if err != nil {
-		return api.Errorf(api.Invalid, "address %q of a manager: %w", addr, err)
+		return api.Errorf(api.Invalid, "invalid manager address %q: %w", addr, err)
 	}
 	return nil
 }

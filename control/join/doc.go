@@ -1,10 +1,10 @@
-// Package join admits machines to the cluster. It turns a join token and a certificate request into a node with a
-// certificate, renews certificates, and lets a new manager ask to become a Raft voter. It holds both ends: Server on
-// the managers, Join and Renew on the node.
+// Package join adds nodes to the cluster. It exchanges a join token and a certificate request for a node certificate,
+// renews certificates, and lets a new manager request to become a Raft voter. Server runs on the managers. Nodes call
+// Join and Renew.
 //
-// It hands out no gossip keys and no other part of the cluster's state: a node gets those from package dispatch,
-// after it has authenticated with its certificate. The only exception is the unlock key, which a new manager needs
-// before it writes anything.
+// The package never sends gossip keys or other cluster state. A node receives those from package dispatch after it has
+// authenticated with its certificate. The only exception is the unlock key, which a new manager needs before it writes
+// to disk.
 package join
 
 import "time"

@@ -237,7 +237,7 @@ func TestJoinRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Join(ctx, Request{Remotes: []string{c.leader}, Token: c.worker.Reveal()}); err == nil ||
-		!strings.Contains(err.Error(), "no external certificate authority issues certificates") {
+		!strings.Contains(err.Error(), "no external CA could issue") {
 		t.Errorf("without a certificate: %v", err)
 	}
 	if n := len(c.store.View().Nodes()); n != 0 {

@@ -119,9 +119,8 @@ func (s *Server) checkDataPath(nodeID string, addr netip.Addr) error {
 		if !addr.IsValid() || !other.IsValid() || n.ID == nodeID || addr.Is4() == other.Is4() {
 			continue
 		}
-		return api.Errorf(api.Invalid,
-			"data path address %s is of another family than those of the cluster's nodes (%s has %s): give an "+
-				"address of theirs with --data-path-addr", addr, n.Description.Hostname, other)
+		return api.Errorf(api.Invalid, "data path address %s uses a different IP version than the cluster (%s uses "+
+			"%s): specify a matching address with --data-path-addr", addr, n.Description.Hostname, other)
 	}
 	return nil
 }
@@ -147,14 +146,14 @@ func (s *Server) create(ctx context.Context, node *api.Node) error {
 			return refused
 		}
 	}
-	return api.Errorf(api.Unavailable, "too many machines join at once: %w", refused)
+	return api.Errorf(api.Unavailable, "too many nodes are joining at the same time: %w", refused)
 }
 
 func (s *Server) cluster() (*api.Cluster, error) {
 	if cluster := s.Store.View().Cluster(); cluster != nil {
 		return cluster, nil
 	}
-	return nil, api.Errorf(api.Unavailable, "this manager does not know the cluster's state yet")
+	return nil, api.Errorf(api.Unavailable, "this manager has not loaded the cluster state yet")
 }
 
 // issue signs a certificate request for the node's id and role in the store.
@@ -190,8 +189,7 @@ func (s *Server) sign(ctx context.Context, cluster *api.Cluster, id ca.Identity,
 		errs = append(errs, err)
 	}
 	if len(errs) > 0 {
-		return nil, api.Errorf(api.Internal, "no external certificate authority issues certificates: %w",
-			errors.Join(errs...))
+		return nil, api.Errorf(api.Internal, "no external CA could issue the certificate: %w", errors.Join(errs...))
 	}
 	root, err := ca.ParseRoot(cluster.CACert, cluster.CAKey)
 	if err != nil {
@@ -210,7 +208,7 @@ func (s *Server) renew(ctx context.Context, nodeID string, in renewRequest) (iss
 	}
 	node := s.Store.View().Node(nodeID)
 	if node == nil {
-		return issued{}, api.Errorf(api.Forbidden, "node %s is not part of the cluster any more", nodeID)
+		return issued{}, api.Errorf(api.Forbidden, "node %s is no longer part of the cluster", nodeID)
 	}
 	if node.Spec.Role == swarm.NodeRoleWorker {
 		if err := s.Manager.AwaitRemoval(ctx, node.ID); err != nil {

@@ -91,7 +91,7 @@ func TestALateChangeIsLogged(t *testing.T) {
 		t.Helper()
 		m.now = m.now.Add(after)
 		m.plan()
-		if got := strings.Count(log.String(), "a change of the gossip keys waits"); got != times ||
+		if got := strings.Count(log.String(), "gossip key rotation is waiting"); got != times ||
 			!strings.Contains(log.String(), nodes) {
 			t.Errorf("logged %d times, want %d with %s:\n%s", got, times, nodes, log.String())
 		}

@@ -71,7 +71,7 @@ func TestOrder(t *testing.T) {
 	m.settle(time.Minute)
 	m.mustRun(webID, 2)
 	if got := m.view().Service(webID).UpdateStatus.Message; got !=
-		"update in progress, waits for db (no task of it runs yet)" {
+		"update in progress, waiting for db (no running task yet)" {
 		t.Errorf("the update says %q", got)
 	}
 	m.report(m.running(webID)[0], swarm.TaskStateFailed)

@@ -1,9 +1,9 @@
-// Package leader runs the planning loop while this manager leads the cluster. The loop follows the store, runs
-// allocator, orchestrators and scheduler on one snapshot, and proposes their operations until they return none. It
-// passes the current time to the planners. A new leader starts with the whole state, and so finishes what the
-// previous one left half done.
+// Package leader runs the planning loop while this manager is the Raft leader. The loop watches the store, runs the
+// allocator, the orchestrators and the scheduler on one snapshot with the current time, and proposes their operations
+// until no operations remain. A new leader starts from the full state, so it completes any work that the previous
+// leader left unfinished.
 //
-// Run returns an error that planning again cannot solve. The package never talks to nodes or clients.
+// Run returns an error only if planning again cannot resolve it. The package never communicates with nodes or clients.
 package leader
 
 import (
@@ -75,7 +75,7 @@ func Run(ctx context.Context, c Config) error {
 		if err := back.fatal(err); err != nil {
 			return err
 		}
-		c.Logger.Info("planning starts over", "reason", err)
+		c.Logger.Info("restarting the planning loop", "reason", err)
 		if err := back.wait(ctx); err != nil {
 			return err
 		}
@@ -90,7 +90,7 @@ func randomKey() []byte {
 }
 
 // errResync means that the loop has missed commits and must read the whole state again.
-var errResync = errors.New("changes were missed")
+var errResync = errors.New("the planning loop missed changes")
 
 // barrier is a proposal that changes nothing: the store skips the status of a task that does not exist. Once it is
 // committed, every earlier proposal has been applied or never will be, including those whose outcome this manager did
@@ -151,7 +151,7 @@ func (s *reconciler) propose(ctx context.Context, ops []api.Op, careful bool) er
 		if !careful || !api.IsRefusal(err) {
 			return err
 		}
-		s.Logger.Error("the store refuses a plan", "error", err)
+		s.Logger.Error("failed to commit a plan", "error", err)
 		if refused == nil {
 			refused = err
 		}
@@ -162,6 +162,6 @@ func (s *reconciler) propose(ctx context.Context, ops []api.Op, careful bool) er
 // describe summarizes a batch for an error message.
 func describe(batch []api.Op) string {
 	first := batch[0]
-	return fmt.Sprintf("%d changes, the first to %s %s %s", len(batch), first.Action, first.Object.ObjectKind(),
-		first.Object.ObjectID())
+	return fmt.Sprintf("%d changes, starting with %s %s %s",
+		len(batch), first.Action, first.Object.ObjectKind(), first.Object.ObjectID())
 }

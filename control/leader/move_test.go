@@ -139,7 +139,7 @@ func TestATaskStaysWhileItsSuccessorsFail(t *testing.T) {
 		}
 		m.now = m.now.Add(time.Second)
 	}
-	if got := m.waitsFor(old); tries != 20 || !strings.Contains(got, "the last one has failed") ||
+	if got := m.waitsFor(old); tries != 20 || !strings.Contains(got, "the last replacement failed") ||
 		m.running(id)[0].ID != old.ID {
 		t.Errorf("%d tries in 100 s, and it %s:\n%s", tries, got, m.dump(id))
 	}

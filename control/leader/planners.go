@@ -105,9 +105,7 @@ func (s *reconciler) logPending(d *plannedView) {
 	}
 	g, r := c.GossipKeyRotation, c.CARotation
 	warn(&s.loggedGossipPhase, g.Since, rotation.WarnAfter, rotation.PendingGossipKeys(c, d.Nodes()),
-		"a change of the gossip keys waits for nodes", "step", g.Step, "phase", g.Phase)
+		"gossip key rotation is waiting for nodes", "step", g.Step, "phase", g.Phase)
 	warn(&s.loggedCAPhase, r.Since, rotation.WarnAfter, rotation.PendingAuthority(c, d.Nodes()),
-		"the change of the certificate authority waits for nodes: start them, or remove them with `docker node rm "+
-			"--force`",
-		"phase", r.Phase)
+		"CA rotation is waiting for nodes: start them, or remove them with `docker node rm --force`", "phase", r.Phase)
 }

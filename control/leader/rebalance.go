@@ -139,7 +139,7 @@ func (s *reconciler) nextMove(d *plannedView, a *arrival, to *api.Node) []api.Op
 		}
 		movable := orchestrate.Movable(d, service, a.since)
 		if old := s.sched.Surplus(s.now, movable, to.ID, a.steps[0].inAll); old != nil {
-			t := orchestrate.NewSuccessor(s.now, d, s.NewID(), service, old, to.Description.Hostname+" gets its share")
+			t := orchestrate.NewSuccessor(s.now, d, s.NewID(), service, old, "rebalancing to "+to.Description.Hostname)
 			t.NodeID = to.ID
 			return []api.Op{api.Create(t)}
 		}

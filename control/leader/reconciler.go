@@ -133,7 +133,7 @@ func (s *reconciler) logAllocatorErrors() {
 	for key, err := range found {
 		if s.loggedErrors[key] != err.Error() {
 			s.loggedErrors[key] = err.Error()
-			s.Logger.Warn("cannot allocate", "object", key.ID, "error", err)
+			s.Logger.Warn("failed to allocate network resources", "object", key.ID, "error", err)
 		}
 	}
 	for key := range s.loggedErrors {

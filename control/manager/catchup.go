@@ -23,9 +23,8 @@ func (m *Manager) AwaitCaughtUp(ctx context.Context) error {
 	case <-m.caughtUp:
 		return nil
 	case <-ctx.Done():
-		return api.Errorf(api.Unavailable,
-			"this manager has just started and does not know the cluster's state yet: no other manager could tell it "+
-				"how far that has come")
+		return api.Errorf(api.Unavailable, "this manager has just started and has not caught up with the cluster "+
+			"state: no other manager could report the current state")
 	}
 }
 
@@ -128,7 +127,7 @@ func (m *Manager) DisplayStore() (s *store.Store, stale bool) {
 	m.lastKnown.Do(func() {
 		known, err := m.raft.LastKnown()
 		if err != nil {
-			m.cfg.Logger.Warn("the last known state of the cluster cannot be read from disk", "error", err)
+			m.cfg.Logger.Warn("failed to read the last known cluster state from disk", "error", err)
 			known = m.store
 		}
 		m.known = known

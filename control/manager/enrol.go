@@ -90,7 +90,7 @@ func (m *Manager) askForVote(ctx context.Context) {
 		}
 		if err := join.AskToBeVoter(limited, m.client, m.cfg.Node.Managers(), m.cfg.Advertise,
 			m.raft.LastIndex()); err != nil {
-			m.cfg.Logger.Debug("the managers do not count on this one yet", "error", err)
+			m.cfg.Logger.Debug("this manager is not a Raft voter yet", "error", err)
 		}
 		cancel()
 		wait.Sleep(ctx, enrolPause)
@@ -143,7 +143,7 @@ func (m *Manager) leaveOnce(ctx context.Context) error {
 	defer cancel()
 	addr := m.leader()
 	if addr == "" || addr == m.cfg.Advertise {
-		return api.Errorf(api.Unavailable, "no other manager leads yet")
+		return api.Errorf(api.Unavailable, "no other manager has become the leader yet")
 	}
 	return m.client.Call(limited, addr, http.MethodPost, leavePath, leaving{Down: true}, nil)
 }
@@ -153,8 +153,8 @@ func (m *Manager) leaveOnce(ctx context.Context) error {
 func (m *Manager) awaitSuccessor() error {
 	for _, n := range m.store.View().Nodes() {
 		if n.ID != m.cfg.NodeID && n.Spec.Role == swarm.NodeRoleManager && n.Status.Message != api.MessageLeft {
-			return api.Errorf(api.Unavailable, "node %s is to be a manager and does not have the swarm's state yet",
-				m.hostname(n.ID))
+			return api.Errorf(api.Unavailable,
+				"node %s is being promoted to manager and has not received the swarm's state yet", m.hostname(n.ID))
 		}
 	}
 	return nil
@@ -175,7 +175,7 @@ func (m *Manager) Rejoin(ctx context.Context) error {
 		if err == nil || ctx.Err() != nil {
 			return ctx.Err()
 		}
-		m.cfg.Logger.Warn("this manager has lost its log, and the others do not know it as a new one yet", "error", err)
+		m.cfg.Logger.Warn("failed to rejoin as a new Raft member after this manager lost its log", "error", err)
 		wait.Sleep(ctx, rejoinPause)
 	}
 }

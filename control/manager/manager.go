@@ -1,6 +1,6 @@
-// Package manager assembles a manager: the replicated store with its Raft member, the control port with the routes
-// that other nodes call and, while this manager leads, the planning loop and the dispatcher. It only connects these
-// parts; the decisions are made in other packages.
+// Package manager assembles a manager from the replicated store, its Raft member and the control port routes that other
+// nodes call. While this manager is the leader, the package also runs the planning loop and the dispatcher, and keeps
+// the Raft membership in line with the nodes' roles. It never makes scheduling or allocation decisions itself.
 package manager
 
 import (
@@ -178,7 +178,7 @@ func (m *Manager) Run(ctx context.Context) error {
 				continue
 			}
 			if err := m.keepLeading(ctx); err != nil {
-				return fmt.Errorf("leading the cluster: %w", err)
+				return fmt.Errorf("lead the cluster: %w", err)
 			}
 		}
 	}
@@ -198,7 +198,7 @@ func (m *Manager) keepLeading(ctx context.Context) error {
 		if api.KindOf(err) != api.Unavailable {
 			return err
 		}
-		m.cfg.Logger.Warn("the leader begins anew", "error", err)
+		m.cfg.Logger.Warn("failed to run the leader loops, restarting them", "error", err)
 		if !leadsAfterPause(ctx, m.raft.LeadershipChanges()) {
 			return nil
 		}
@@ -241,7 +241,7 @@ func (m *Manager) lead(ctx context.Context) error {
 }
 
 // errRegained is the end of a term after which this manager leads again. Another one may have led in between.
-var errRegained = api.Errorf(api.Unavailable, "this manager has lost the leadership and regained it")
+var errRegained = api.Errorf(api.Unavailable, "this manager lost and regained the leadership")
 
 // endOfTerm waits until this manager has lost the leadership, one of the leader's loops has failed, or ctx ends. It
 // returns the error of the loop, or errRegained.

@@ -344,7 +344,7 @@ func TestQuorumLost(t *testing.T) {
 		err = g.all[leader].Propose(g.ctx(time.Second), aNetwork("nobody-hears"))
 		return err != nil && strings.Contains(err.Error(), "no quorum")
 	})
-	if api.KindOf(err) != api.Unavailable || !strings.Contains(err.Error(), "1 of 3 managers answer") {
+	if api.KindOf(err) != api.Unavailable || !strings.Contains(err.Error(), "1 of 3 managers are reachable") {
 		t.Errorf("says %v", err)
 	}
 	g.all[leader].stop()

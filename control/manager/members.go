@@ -24,7 +24,7 @@ func (m *Manager) syncMembers(ctx context.Context) error {
 		nodes, members := m.store.Changed(api.KindNode), m.raft.Changed()
 		var retry <-chan time.Time
 		if err := m.changeMembers(ctx); err != nil && ctx.Err() == nil {
-			m.cfg.Logger.Warn("the managers are not yet those that are wanted", "error", err)
+			m.cfg.Logger.Warn("failed to update the Raft membership", "error", err)
 			retry = time.After(memberRetry)
 		}
 		select {
@@ -196,7 +196,7 @@ func (m *Manager) AdmitVoter(ctx context.Context, id, addr string, last *uint64)
 	defer m.changing.Unlock()
 	node := m.store.View().Node(id)
 	if node == nil || !managersOf([]*api.Node{node})[id] {
-		return api.Errorf(api.Forbidden, "node %s is not to be a manager", id)
+		return api.Errorf(api.Forbidden, "node %s does not have the manager role", id)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err() // the manager may have withdrawn its request
@@ -244,7 +244,7 @@ func (m *Manager) AwaitRemoval(ctx context.Context, id string) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return api.Errorf(api.Unavailable, "the managers still count on node %s", m.hostname(id))
+			return api.Errorf(api.Unavailable, "node %s is still a Raft member", m.hostname(id))
 		}
 	}
 }
@@ -311,7 +311,7 @@ func (m *Manager) forceRemove(ctx context.Context, id string) error {
 		if i < 0 || m.raft.RemoveServer(ctx, voters[i].ID) != nil {
 			return err
 		}
-		m.cfg.Logger.Warn("a manager that does not answer is out of the group, since another one leaves",
-			"node", m.hostname(voters[i].ID), "leaves", m.hostname(id))
+		m.cfg.Logger.Warn("removed an unreachable manager from Raft so that another manager can leave", "node",
+			m.hostname(voters[i].ID), "leaves", m.hostname(id))
 	}
 }

@@ -52,10 +52,8 @@ func (m *Manager) watchGroups(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		if by := m.newerGroup(ctx); by != "" {
-			m.cfg.Logger.Error(
-				"another manager was made the only one of a new cluster: this one gives up its state and becomes a "+
-					"worker there",
-				"manager", by)
+			m.cfg.Logger.Error("another manager was recovered with --force-new-cluster: this manager discards its "+
+				"state and becomes a worker", "manager", by)
 			m.cfg.Node.Superseded(by)
 		}
 		select {
@@ -96,7 +94,7 @@ func (m *Manager) joinGroup(ctx context.Context) {
 		return
 	}
 	if err := m.raft.JoinGroup(newest); err != nil {
-		m.cfg.Logger.Error("this manager cannot take part in the recovered group", "error", err)
+		m.cfg.Logger.Error("failed to join the recovered Raft group", "error", err)
 	}
 }
 
@@ -137,7 +135,8 @@ func (m *Manager) BootstrapFrom(ctx context.Context, saved *store.View, ops func
 func (m *Manager) untilLeading(ctx context.Context) error {
 	for m.raft.Barrier(ctx) != nil {
 		if wait.Sleep(ctx, leadPause) != nil {
-			return api.Errorf(api.Unavailable, "this manager could not make itself the only one in time: %w", ctx.Err())
+			return api.Errorf(api.Unavailable, "timed out waiting for this manager to become the only manager: %w",
+				ctx.Err())
 		}
 	}
 	return nil

@@ -65,7 +65,7 @@ func WaitsFor(v View, s *api.Service) string {
 	if len(missing) == 0 {
 		return ""
 	}
-	return "waits for " + strings.Join(missing, ", ")
+	return "waiting for " + strings.Join(missing, ", ")
 }
 
 // unmet says why tasks that depend on the service have to wait, "" if they do not.
@@ -80,7 +80,7 @@ func unmet(v View, s *api.Service) string {
 	}):
 		return ""
 	}
-	return "no task of it runs yet"
+	return "no running task yet"
 }
 
 // unmetJob looks at the last run that is over, if the job has a schedule, else at the last run.

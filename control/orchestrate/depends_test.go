@@ -28,9 +28,9 @@ func TestWaitsFor(t *testing.T) {
 		want     string
 	}{
 		{"nothing", "", func(*state) {}, ""},
-		{"unknown", "db", func(*state) {}, "waits for db (no such service)"},
+		{"unknown", "db", func(*state) {}, "waiting for db (no such service)"},
 		{"not running", "s", func(s *state) { s.Task("a", 1, "n1", swarm.TaskStateStarting, 0) },
-			"waits for s (no task of it runs yet)"},
+			"waiting for s (no running task yet)"},
 		{"one of several runs", "s", func(s *state) {
 			s.Task("a", 1, "n1", swarm.TaskStateRunning, 0)
 			s.Task("b", 2, "n1", swarm.TaskStateStarting, 0)
@@ -38,18 +38,18 @@ func TestWaitsFor(t *testing.T) {
 		{"it runs on a node that is down", "s", func(s *state) {
 			s.Task("a", 1, "n1", swarm.TaskStateRunning, 0)
 			s.NodeMap["n1"].Status.State = swarm.NodeStateDown
-		}, "waits for s (no task of it runs yet)"},
+		}, "waiting for s (no running task yet)"},
 		{"a job that runs", "job, db", func(s *state) { s.Others = append(s.Others, job(nil, api.JobRun{})) },
-			"waits for job (not complete yet), db (no such service)"},
+			"waiting for job (not complete yet), db (no such service)"},
 		{"a complete job", "job", func(s *state) { s.Others = append(s.Others, job(nil, over(api.RunComplete))) }, ""},
 		{"that runs again", "job", func(s *state) {
 			s.Others = append(s.Others, job(nil, over(api.RunComplete), api.JobRun{}))
-		}, "waits for job (not complete yet)"},
+		}, "waiting for job (not complete yet)"},
 		{"by its schedule", "job", func(s *state) {
 			s.Others = append(s.Others, job(daily, over(api.RunComplete), api.JobRun{}))
 		}, ""},
 		{"a failed job", "job", func(s *state) { s.Others = append(s.Others, job(nil, over(api.RunFailed))) },
-			"waits for job (failed: exit 1)"},
+			"waiting for job (failed: exit 1)"},
 	}
 	for _, row := range rows {
 		s := orchestratetest.New(1)

@@ -41,6 +41,6 @@ func FailoverNote(now time.Time, v View, s *api.Service, t *api.Task) string {
 	if !t.ShouldRun() || !t.Alive() || !now.Before(due) {
 		return ""
 	}
-	return fmt.Sprintf("waits for node %s, which is down, until %s UTC (%s): drain the node to replace the task now",
+	return fmt.Sprintf("waiting for node %s, which is down, until %s UTC (%s): drain the node to replace the task now",
 		n.Description.Hostname, due.UTC().Format(time.TimeOnly), labels.FailoverDelay)
 }

@@ -80,7 +80,7 @@ func orphanTask(p *Plan, now time.Time, v View, t *api.Task) {
 	c := Clone(t)
 	c.Status.State = swarm.TaskStateOrphaned
 	c.Status.Timestamp = now
-	c.Status.Message = "the task's node is gone"
+	c.Status.Message = "the task's node is down or was removed"
 	p.Add(api.Update(c)) // not if the node has reported the task's end meanwhile
 }
 

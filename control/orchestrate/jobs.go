@@ -84,9 +84,9 @@ func (r *jobRound) startDue() {
 	r.change(func(s *api.Service) {
 		switch {
 		case overlap == labels.OverlapSkip && running > 0:
-			s.SkipRun(r.now, "the run before was not over")
+			s.SkipRun(r.now, "the previous run was still active")
 		case overlap == labels.OverlapAllow && running >= api.MaxParallelRuns:
-			s.SkipRun(r.now, fmt.Sprintf("%d runs were not over", running))
+			s.SkipRun(r.now, fmt.Sprintf("%d runs were still active", running))
 		default:
 			s.StartRun(r.now, overlap == labels.OverlapReplace)
 			s.Detach(r.now)

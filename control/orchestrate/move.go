@@ -179,16 +179,17 @@ func LeavesAfter(v View, s *api.Service, t *api.Task, slots []*Slot) string {
 	_, next := slots[i].moving()
 	switch last := slots[i].Newest(); {
 	case next == nil && ended(last):
-		return "stays until its successor runs; the last one has failed: " + cmp.Or(last.Status.Err, "it has ended")
+		return "stays running until its replacement starts, and the last replacement failed: " + cmp.Or(last.Status.Err,
+			"it exited")
 	case next == nil:
-		return "stays until it has a successor; a few tasks of a service move at a time"
+		return "stays running until its replacement is created: only a few tasks of a service move at a time"
 	case !assigned(next):
-		return fmt.Sprintf("stays for up to %s, until its successor has a node: %s", RoomPatience,
-			cmp.Or(next.Status.Err, "it is new"))
+		return fmt.Sprintf("stays running for up to %s until its replacement is scheduled: %s",
+			RoomPatience, cmp.Or(next.Status.Err, "the replacement was just created"))
 	}
-	text := "stays until its successor runs"
+	text := "stays running until its replacement starts"
 	if next.Status.State == swarm.TaskStateRunning {
-		text = "stays while its successor is monitored"
+		text = "stays running while its replacement is monitored"
 	}
 	if n := v.Node(next.NodeID); n != nil {
 		text += " on " + n.Description.Hostname

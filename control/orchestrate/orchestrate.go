@@ -1,8 +1,9 @@
-// Package orchestrate decides which tasks each service has, and in which desired states. Each planner (PlanReplicated,
+// Package orchestrate decides which tasks each service has and sets their desired states. Each planner (PlanReplicated,
 // PlanGlobal, PlanJob, PlanStandby, PlanMoves, PlanUpdate, PlanRestarts, PlanSecrets, PlanHistory, PlanServiceless) is
-// a pure function from (now, view) to operations and the time at which it must be called again. They share slots, the
-// creation of tasks, and the rules for when a task no longer matches its service and when a node may not keep it. They
-// never place a task, allocate an address, read a clock or write.
+// a pure function. It takes the time and a view of the state, and returns operations and the time of its next call.
+//
+// The planners share the code for slots and task creation, and the rules for when a task is outdated or must leave its
+// node. They never schedule a task, allocate an address, read a clock or write to the store.
 package orchestrate
 
 import (

@@ -52,7 +52,7 @@ func standsReady(v View, t *api.Task) bool {
 func startStandby(p *Plan, now time.Time, s *api.Service, standbys []*api.Task, t *api.Task, slots []*Slot) {
 	if s.Asleep() {
 		woken := *s
-		woken.Scaled = &api.Scaled{Replicas: 1, At: now, Reason: "scaled from 0 to 1: a client has connected"}
+		woken.Scaled = &api.Scaled{Replicas: 1, At: now, Reason: "scaled from 0 to 1: a client connected"}
 		p.Add(api.Update(&woken))
 		s = &woken
 	}

@@ -42,7 +42,8 @@ func (s *streak) merge(o streak) {
 
 // problem returns the problem with what the streak knows of it.
 func (s streak) problem(p Problem) Problem {
-	p.Since, p.Reason = s.since, "the swarm keeps no ended tasks: docker swarm update --task-history-limit 5"
+	p.Since, p.Reason = s.since,
+		"the swarm keeps no task history: enable it with docker swarm update --task-history-limit 5"
 	if s.last != nil {
 		p.Reason, p.TaskID = whyEnded(s.last), s.last.ID
 	}
@@ -68,7 +69,7 @@ func periodic(t *api.Task) bool {
 
 func whyEnded(t *api.Task) string {
 	if t.Status.State == swarm.TaskStateComplete {
-		return "its program has ended with status 0"
+		return "the process exited with status 0"
 	}
 	return cmp.Or(t.Status.Err, t.Status.Message, string(t.Status.State))
 }
@@ -184,7 +185,7 @@ func (c *survey) crashing(row streak) {
 	switch {
 	case !row.repeats:
 		p.Severity = Notice
-		p.Title = c.some(row.slots, "has failed and is restarted", "have failed and are restarted")
+		p.Title = c.some(row.slots, "failed and is being restarted", "failed and are being restarted")
 	case row.last != nil && row.last.Status.State == swarm.TaskStateRejected:
 		p.Title = c.some(row.slots, "cannot start", "cannot start")
 	}
@@ -198,9 +199,9 @@ func (c *survey) givenUp(row streak) {
 	if row.slots > 0 && !c.s.IsJob() { // a job's run fails
 		c.add("/stopped", row.problem(Problem{
 			Severity: Error, Kind: KindCrashing, Remedy: Restart,
-			Title: c.some(row.slots, "has failed and is not restarted", "have failed and are not restarted"),
-			Advice: "Its restart policy allows no further attempt. " + c.adviceFor(row.last) + " To start it again: " +
-				c.forceCommand(),
+			Title: c.some(row.slots, "failed and will not be restarted", "failed and will not be restarted"),
+			Advice: "The restart policy allows no more attempts. " + c.adviceFor(row.last) +
+				" To restart the service: " + c.forceCommand(),
 		}))
 	}
 }
@@ -210,16 +211,16 @@ func (c *survey) stuckDrain(row streak, nodeID string) {
 		name := c.view.Node(nodeID).Description.Hostname
 		c.add("", row.problem(Problem{
 			Severity: Error, Kind: KindDrain, NodeID: nodeID, Remedy: DrainNow,
-			Title: "The drain of " + name + " waits: " + c.name + " fails on other nodes",
-			Advice: c.adviceFor(row.last) + " To stop the node's tasks without successors: netctl node drain --now " +
-				nodeID,
+			Title: "The drain of " + name + " is blocked: " + c.name + " keeps failing on other nodes",
+			Advice: c.adviceFor(row.last) +
+				" To stop the node's tasks without waiting for replacements: netctl node drain --now " + nodeID,
 		}))
 	}
 }
 
 // adviceFor says what helps against the failure of a task, which may be nil.
 func (c *survey) adviceFor(t *api.Task) string {
-	logs := "Its output may say why (docker service logs " + c.name + ")."
+	logs := "Check the logs for the cause (docker service logs " + c.name + ")."
 	if t == nil {
 		return logs
 	}
@@ -228,18 +229,20 @@ func (c *survey) adviceFor(t *api.Task) string {
 	}
 	switch rejected := t.Status.State == swarm.TaskStateRejected; {
 	case t.Status.State == swarm.TaskStateComplete:
-		return "The program of a service must stay in the foreground. One that is meant to end needs the restart " +
-			"condition on-failure, or the mode replicated-job."
+		return "The process of a service must stay in the foreground. If it is meant to exit, use the restart " +
+			"condition on-failure or the mode replicated-job."
 	case rejected && says("mount", "bind source"):
-		return "Check the service's mounts: the source of a bind mount must exist on every node that may run it."
+		return "Check the service's mounts. The source of a bind mount must exist on every node that can run the " +
+			"service."
 	case rejected && says("image", "registry", "pull"):
-		return "Check the image's name and tag. A private image needs docker login, and --with-registry-auth."
+		return "Check the image name and tag. A private image requires docker login and --with-registry-auth."
 	case rejected:
-		return "Its node refuses the task before its program starts: change the service, or that node."
+		return "The node rejected the task before starting it. Fix the service definition or the node's configuration."
 	case says("unhealthy"):
-		return "Its health check fails: check that command, and give a slow program a longer start period. " + logs
+		return "The health check is failing. Check its command, or increase the start period if the application " +
+			"starts slowly. " + logs
 	case says("memory"):
-		return "Give it a higher memory limit, or make it use less."
+		return "Increase the memory limit, or reduce the application's memory use."
 	}
 	return logs
 }

@@ -23,14 +23,16 @@ func OfManager(now time.Time, infoError string) Problem {
 	if infoError != api.TextNoLeader {
 		return Problem{
 			ID: "managers", Severity: Error, Kind: KindManagers, Since: now, Reason: infoError,
-			Title: "This manager cannot take part in the swarm", Advice: "Another manager shows the current state.",
+			Title:  "This manager cannot participate in the swarm",
+			Advice: "Connect to another manager to see the current state.",
 		}
 	}
 	return Problem{
 		ID: "managers", Severity: Error, Kind: KindManagers, Since: now, Title: "The swarm has no leader",
-		Reason: "this manager reaches no majority of the managers, and shows the last state that it knows",
-		Advice: "Tasks go on, but none is replaced and nothing can be changed. Bring more than half of the managers " +
-			"back. If they are lost for good, run docker swarm init --force-new-cluster on one that is left.",
+		Reason: "this manager cannot reach a majority of the managers and is showing the last known state",
+		Advice: "Tasks keep running, but failed tasks are not replaced and changes are not possible. Bring more than " +
+			"half of the managers back online. If they are permanently lost, run docker swarm init " +
+			"--force-new-cluster on a remaining manager.",
 	}
 }
 
@@ -51,8 +53,9 @@ func OfNode(now time.Time, n *api.Node) Findings {
 		add("", Problem{
 			Severity: Error, Kind: KindManagers, Since: n.UpdatedAt,
 			Title:  "Manager " + n.Description.Hostname + " is unreachable",
-			Reason: "the leader gets no answer from " + m.Addr,
-			Advice: "Check that shoald runs there, and that the other managers reach that port. " + quorumAdvice,
+			Reason: "the leader gets no response from " + m.Addr,
+			Advice: "Check that shoald is running on that node and that the other managers can reach that port. " +
+				quorumAdvice,
 		})
 	}
 	for _, message := range messagesOf(n) {
@@ -63,20 +66,21 @@ func OfNode(now time.Time, n *api.Node) Findings {
 	return f
 }
 
-const quorumAdvice = "The swarm needs more than half of its managers."
+const quorumAdvice = "The swarm needs more than half of its managers to be available."
 
 func (f *Findings) down(n *api.Node) Problem {
 	name := n.Description.Hostname
 	p := Problem{
 		Severity: Error, Kind: KindNodeDown, Since: n.DownSince, Title: "Node " + name + " is down",
-		Reason: n.Status.Message, Advice: "Check the machine, its network, and that shoald runs there. ",
+		Reason: n.Status.Message,
+		Advice: "Check that the machine is up, that its network works, and that shoald is running. ",
 	}
 	if n.ManagerStatus != nil {
 		p.Title = "Manager " + name + " is down"
-		p.Advice += quorumAdvice + " If it is gone for good, demote and remove it."
+		p.Advice += quorumAdvice + " If this manager is permanently lost, demote and remove it."
 		return p
 	}
-	p.Advice += "If it is gone for good: docker node rm " + n.ID
+	p.Advice += "If the node is permanently lost, remove it: docker node rm " + n.ID
 	if orchestrate.Drained(n) { // somebody has prepared for it
 		p.Severity, p.Title = Notice, "Node "+name+" is drained and down"
 	}
@@ -108,22 +112,28 @@ var messageClasses = []struct {
 	title, advice string
 }{
 	{api.OverlapWords, Notice, "has a route that overlaps an overlay network",
-		"This matters only to tasks that connect to those hosts."},
-	{"busy:", Notice, "is busy", "If that lasts, add a node, or limit the services that use the most."},
-	{"repair", Notice, "has repaired its network",
-		"Another program changes its network. netctl drift --healed shows what was repaired."},
-	{"disk nearly full", Error, "runs out of disk space", "Free space there. docker system df shows what uses it."},
-	{"slower", Notice, "has a slow network", "netctl datapath on that node tells more."},
-	{"is balanced by", Notice, "balances a service in another way", "netctl lb on that node tells more."},
-	{"is not published here", Error, "cannot publish a port", "Stop that program, or publish another port."},
-	{"data path", Error, "does not reach other nodes", "netctl datapath on that node tells more."},
+		"This only affects tasks that connect to hosts in that subnet."},
+	{"busy:", Notice, "is busy",
+		"If the node stays busy, add a node, or set resource limits on the services that use the most."},
+	{"repair", Notice, "repaired its network configuration",
+		"Another process is changing the node's network configuration. Run netctl drift --healed to see the repairs."},
+	{"disk nearly full", Error, "is running out of disk space",
+		"Free disk space on that node. Run docker system df to see what uses it."},
+	{"slower", Notice, "has reduced network performance", "Run netctl datapath on that node for details."},
+	{"is balanced by", Notice, "uses a fallback load balancing method for a service",
+		"Run netctl lb on that node for details."},
+	{"is not published here", Error, "cannot publish a port",
+		"Stop the process that uses the port, or publish another port."},
+	{"data path", Error, "cannot reach other nodes", "Run netctl datapath on that node for details."},
 	{"IPv6 here", Notice, "has no IPv6", ipv6Advice},
-	{"no IPv6 to", Notice, "has no IPv6 to the outside", ipv6Advice},
-	{"firewall", Error, "has a firewall in the way", "Allow these packets. netctl drift on that node shows the rules."},
-	{"", Error, "reports a fault", "netctl drift and netctl datapath there tell more, as does the log of shoald."},
+	{"no IPv6 to", Notice, "has no external IPv6 connectivity", ipv6Advice},
+	{"firewall", Error, "has a firewall that blocks traffic",
+		"Allow this traffic in the firewall. Run netctl drift on that node to see the rules."},
+	{"", Error, "reports a problem",
+		"For details, run netctl drift and netctl datapath on that node, and check the shoald log."},
 }
 
-const ipv6Advice = "This matters only to services that use IPv6."
+const ipv6Advice = "This only affects services that use IPv6."
 
 func ofMessage(n *api.Node, message string) Problem {
 	p := Problem{Kind: KindNode, Reason: message, Since: n.UpdatedAt}

@@ -1,7 +1,8 @@
-// Package overview has the answer of GET /shoal/overview, and decides which problems a cluster has: what is not as
-// declared, since when, why, and what helps.
+// Package overview defines the response of GET /shoal/overview and detects the problems that `netctl status` and the
+// web UI show. A Problem describes what differs from the desired state, since when, why, and how to fix it.
 //
-// It only decides, for one service or one node at a time. control/dockerapi follows the store and sends the rows.
+// The package examines one service or node at a time and never changes anything. control/dockerapi watches the store
+// and sends the rows to clients.
 package overview
 
 import (

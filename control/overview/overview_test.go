@@ -176,7 +176,7 @@ func TestFailures(t *testing.T) { checkServices(t, failures) }
 var failures = []serviceCase{
 	{"runs", func(w *world) { w.runs(1, 5) }, ""},
 	{"failed once", func(w *world) { w.crashed(1, 5000, 10); w.runs(1, 5); w.runs(2, 99) },
-		"notice crashing for 10s: 1 task of web has failed and is restarted: exit 1 [t1] | again in 25s"},
+		"notice crashing for 10s: 1 task of web failed and is being restarted: exit 1 [t1] | again in 25s"},
 	{"failed once, long ago", func(w *world) { w.crashed(1, 5000, 40); w.runs(1, 35) }, ""},
 	{"failed twice, days apart", func(w *world) { w.crashed(1, 9e5, 8e5); w.crashed(1, 7e5, 3); w.prepared(1, 3) },
 		"notice crashing for 3s: …"},
@@ -201,7 +201,7 @@ var failures = []serviceCase{
 	{"lost with two nodes", func(w *world) { w.crashed(1, 200, 5); w.crashed(1, 100, 5); w.runs(1, 20) }, ""},
 	{"mended by an update", func(w *world) { old(w.crashed(1, 20, 19)); old(w.crashed(1, 10, 9)); w.runs(1, 1) }, ""},
 	{"no history", func(w *world) { w.prepared(1, 2).StartAfter = ago(-3) },
-		"error crashing for 2s: web keeps failing: the swarm keeps no ended tasks…"},
+		"error crashing for 2s: web keeps failing: the swarm keeps no task history…"},
 	{"rejected during an update", func(w *world) {
 		w.updated(swarm.UpdateStateUpdating)
 		w.task(1, swarm.TaskStateRejected, 9, "no image")
@@ -210,7 +210,7 @@ var failures = []serviceCase{
 	{"ends with 0", func(w *world) {
 		w.task(1, swarm.TaskStateComplete, 9, "")
 		w.task(1, swarm.TaskStateComplete, 4, "")
-	}, "error crashing for 9s: web keeps failing: its program has ended with status 0 [t2]"},
+	}, "error crashing for 9s: web keeps failing: the process exited with status 0 [t2]"},
 	{"is meant to end", func(w *world) {
 		w.restarts(swarm.RestartPolicyConditionOnFailure)
 		w.task(1, swarm.TaskStateComplete, 9, "")
@@ -224,7 +224,7 @@ var failures = []serviceCase{
 	{"its replacement hangs", func(w *world) { w.crashed(1, 9000, 700); w.task(1, swarm.TaskStateStarting, 690, "") },
 		"notice crashing … | error waiting …"},
 	{"given up", func(w *world) { w.restarts(swarm.RestartPolicyConditionNone); w.crashed(1, 9000, 3600) },
-		"error crashing for 1h0m0s: web has failed and is not restarted: exit 1 [t1 restart]"},
+		"error crashing for 1h0m0s: web failed and will not be restarted: exit 1 [t1 restart]"},
 	{"global, failed on a node that is drained since", func(w *world) {
 		w.web.Spec.Mode, w.h1.Spec.Availability = swarm.ServiceMode{Global: &swarm.GlobalService{}}, "drain"
 		w.crashed(0, 20, 19)
@@ -248,7 +248,7 @@ var failures = []serviceCase{
 		old(w.crashed(1, 70, 69))
 	}, "notice update-paused for …was rolled back: exit 1 [t2] | again in 14m0s"},
 	{"job failed", func(w *world) { w.job(api.RunComplete, api.RunFailed, api.RunFailed) },
-		"error crashing for 1m39s: Job web has failed: run 2 [restart]"},
+		"error crashing for 1m39s: Job web failed: run 2 [restart]"},
 	{"job runs again", func(w *world) { w.job(api.RunFailed, "") }, ""},
 	{"scheduled job runs again", func(w *world) {
 		w.job(api.RunFailed, "")
@@ -263,7 +263,7 @@ var failures = []serviceCase{
 		w.runs(1, 9000)
 		w.crashed(1, 10, 9).Move.Replaces = "t1"
 		w.task(1, swarm.TaskStatePreparing, 1, "").Move.Replaces = "t1"
-	}, "error drain for 9s: The drain of h1 waits: web fails on other nodes: exit 1 [t2 h1 drain-now]"},
+	}, "error drain for 9s: The drain of h1 is blocked: web keeps failing on other nodes: exit 1 [t2 h1 drain-now]"},
 	{"drain taken back", func(w *world) { w.runs(1, 9000); w.crashed(1, 10, 9).Move.Replaces = "t1" }, ""},
 	{"query fails", func(w *world) { w.web.Scaled = &api.Scaled{Replicas: 1, Problem: "refused"} },
 		"error scaling for …: refused []"},
@@ -271,7 +271,7 @@ var failures = []serviceCase{
 	{"asleep without an image", func(w *world) {
 		t := w.prepared(1, 2)
 		w.web.Scaled, t.Standby, t.Status.State, t.Status.Err = &api.Scaled{}, true, swarm.TaskStateRejected, "no image"
-	}, "error crashing for …: web cannot wake up: no image []"},
+	}, "error crashing for …: web cannot scale up from zero: no image []"},
 }
 
 func TestWaits(t *testing.T) { checkServices(t, waits) }
@@ -282,9 +282,10 @@ var waits = []serviceCase{
 		w.constrain("node.hostname==h1", "node.labels.ssd==true")
 		w.refused(1, 9, "x")
 		w.refused(2, 8, "x")
-	}, "error unplaced for 9s: web fits on no node: no node satisfies the constraint node.labels.ssd==true; …[]"},
+	}, "error unplaced for 9s: web cannot be scheduled on any node: no node satisfies the constraint " +
+		"node.labels.ssd==true; …[]"},
 	{"constraints together", func(w *world) { w.constrain("node.id==h1", "node.id==h2"); w.refused(1, 9, "x") },
-		"error unplaced …together: node.id==h1, node.id==h2; …"},
+		"error unplaced …all of these constraints: node.id==h1, node.id==h2; …"},
 	{"its node is drained", func(w *world) {
 		w.constrain("node.id==h2")
 		w.h2.Spec.Availability = swarm.NodeAvailabilityDrain
@@ -298,12 +299,13 @@ var waits = []serviceCase{
 	{"too large", func(w *world) {
 		w.reserve(swarm.Resources{MemoryBytes: 64 << 30})
 		w.refused(1, 9, "insufficient resources on 2 nodes")
-	}, "error unplaced …reserves 64GiB of memory, and the nodes that may run it have at most 4GiB of memory; …"},
+	}, "error unplaced …reserves 64GiB of memory, and the eligible nodes have at most 4GiB of memory; …"},
 	{"nodes are full", func(w *world) {
 		w.reserve(swarm.Resources{NanoCPUs: 15e8})
 		w.runs(1, 99)
 		w.refused(2, 9, "insufficient resources on 2 nodes")
-	}, "error unplaced for 9s: 1 task of web …1.5 CPUs, …at most 2 CPUs, of which other tasks have reserved too much…"},
+	}, "error unplaced for 9s: 1 task of web …1.5 CPUs, …at most 2 CPUs, but other tasks have already reserved too " +
+		"much of that…"},
 	{"its predecessor stops", func(w *world) {
 		w.runs(1, 99).DesiredState = swarm.TaskStateShutdown
 		w.refused(1, 9, "host-mode port")
@@ -315,12 +317,12 @@ var waits = []serviceCase{
 	{"global without a node", func(w *world) {
 		w.web.Spec.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}
 		w.constrain("node.id==h3")
-	}, "notice unplaced …web runs on no node: no node satisfies the constraint node.id==h3 []"},
+	}, "notice unplaced …web is not running on any node: no node satisfies the constraint node.id==h3 []"},
 	{"no address", func(w *world) { w.task(1, swarm.TaskStateNew, 40, "subnet is full") },
-		"error waiting for 40s: web gets no address: subnet is full []"},
+		"error waiting for 40s: web cannot get an IP address: subnet is full []"},
 	{"dependency starts", func(w *world) { w.dependsOn(1); w.prepared(1, 4) }, "again in 6s"},
 	{"dependency is broken", func(w *world) { w.dependsOn(1); w.prepared(1, 9000) },
-		"notice waiting …: waits for db (no task of it runs yet) []"},
+		"notice waiting …: waiting for db (no running task yet) []"},
 	{"dependency has no replicas", func(w *world) { w.dependsOn(0); w.prepared(1, 20) }, "error waiting …"},
 	{"dependency is missing", func(w *world) { w.dependsOn(1); w.others = nil; w.prepared(1, 20) },
 		"error waiting …no such service…"},
@@ -328,13 +330,13 @@ var waits = []serviceCase{
 	{"does not listen", func(w *world) { w.task(1, swarm.TaskStateStarting, 60, "takes no requests yet") },
 		"notice waiting for 1m0s: web is slow to start: takes no requests yet [t1 h1] | again in 9m0s"},
 	{"never starts", func(w *world) { w.task(1, swarm.TaskStatePreparing, 601, "") },
-		"error waiting …still preparing…"},
+		"error waiting …still in the state preparing…"},
 	{"slow drain", func(w *world) {
 		w.h1.Spec.Availability = swarm.NodeAvailabilityDrain
 		w.runs(1, 9000)
 		t := w.task(1, swarm.TaskStateStarting, 60, "")
 		t.Move.Replaces, t.NodeID = "t1", "h2"
-	}, "notice drain for 1m0s: The drain of h1 waits: web is slow to start…[t2 h1 drain-now] | again in 9m0s"},
+	}, "notice drain for 1m0s: The drain of h1 is blocked: web is slow to start…[t2 h1 drain-now] | again in 9m0s"},
 }
 
 func TestNodes(t *testing.T) {
@@ -357,7 +359,7 @@ func TestNodes(t *testing.T) {
 			"notice node …h1 is busy: busy: 90% [h1] | error node …disk space: disk nearly full: a; b [h1]"},
 		{func(n *api.Node) { n.Status.Message = "its tasks " + api.OverlapWords },
 			"notice node …overlaps an overlay network…"},
-		{func(n *api.Node) { n.Status.Message = "something new" }, "error node …reports a fault: something new [h1]"},
+		{func(n *api.Node) { n.Status.Message = "something new" }, "error node …reports a problem: something new [h1]"},
 	} {
 		n := newNode("h1")
 		c.build(n)

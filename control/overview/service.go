@@ -81,18 +81,18 @@ func (c *survey) update() {
 		return
 	}
 	p := Problem{Severity: Error, Kind: KindUpdatePaused, Reason: st.Message, Since: c.s.UpdatedAt,
-		Advice: "Mend the cause and update the service again."}
+		Advice: "Fix the cause and update the service again."}
 	switch {
 	case st.State == swarm.UpdateStatePaused:
 		p.Title = "The update of " + c.name + " is paused"
 		if c.s.PreviousSpec != nil {
 			p.Remedy = Rollback
-			p.Advice = "Mend the cause and update the service again, or go back: docker service rollback " + c.name
+			p.Advice = "Fix the cause and update the service again, or roll back: docker service rollback " + c.name
 		}
 	case st.State == swarm.UpdateStateRollbackPaused:
 		p.Title = "The rollback of " + c.name + " is paused"
 	case c.rolledBack() && (st.CompletedAt == nil || !c.passed(st.CompletedAt.Add(rollbackShown))):
-		p.Severity, p.Title = Notice, "The update of "+c.name+" has failed and was rolled back"
+		p.Severity, p.Title = Notice, "The update of "+c.name+" failed and was rolled back"
 		p.Since = *cmp.Or(st.StartedAt, &p.Since)
 	default:
 		return
@@ -144,8 +144,8 @@ func (c *survey) failedRun() {
 	if last == nil {
 		return
 	}
-	p := Problem{Severity: Error, Kind: KindCrashing, Title: "Job " + c.name + " has failed", Reason: last.Reason,
-		Since: since, Remedy: Restart, Advice: "Mend the cause, then run it again: " + c.forceCommand()}
+	p := Problem{Severity: Error, Kind: KindCrashing, Title: "Job " + c.name + " failed", Reason: last.Reason,
+		Since: since, Remedy: Restart, Advice: "Fix the cause, then run the job again: " + c.forceCommand()}
 	if t := c.lastFailed(func(t *api.Task) bool {
 		return t.JobIteration != nil && t.JobIteration.Index == last.Iteration
 	}); t != nil {
@@ -159,10 +159,10 @@ func (c *survey) forceCommand() string { return "docker service update --force "
 func (c *survey) scaling() {
 	if c.s.Scaled != nil && c.s.Scaled.Problem != "" {
 		c.add("", Problem{
-			Severity: Error, Kind: KindScaling, Title: c.name + " cannot scale by its query",
+			Severity: Error, Kind: KindScaling, Title: c.name + " cannot autoscale because its query fails",
 			Reason: c.s.Scaled.Problem, Since: c.s.UpdatedAt,
-			Advice: "It does not shrink meanwhile. Check the label " + labels.ScaleQuery +
-				", and that the leader's machine reaches the address in " + labels.ScaleQueryURL + ".",
+			Advice: "The service does not scale down while the query fails. Check the label " + labels.ScaleQuery +
+				", and that the leader can reach the URL in " + labels.ScaleQueryURL + ".",
 		})
 	}
 }
@@ -175,10 +175,11 @@ func (c *survey) noStandby() {
 	}) || !c.passed(c.s.UpdatedAt.Add(startPatience)) {
 		return
 	}
-	p := Problem{Severity: Notice, Kind: KindCrashing, Since: c.now, Title: c.name + " cannot wake up yet",
-		Reason: "its standby task is not prepared"}
+	p := Problem{Severity: Notice, Kind: KindCrashing, Since: c.now, Title: c.name + " cannot scale up from zero yet",
+		Reason: "its standby task is not ready"}
 	if t := c.lastFailed(func(t *api.Task) bool { return t.Standby }); t != nil {
-		p.Severity, p.Title, p.Reason, p.Advice = Error, c.name+" cannot wake up", whyEnded(t), c.adviceFor(t)
+		p.Severity, p.Title, p.Reason, p.Advice = Error, c.name+" cannot scale up from zero",
+			whyEnded(t), c.adviceFor(t)
 	}
 	c.add("/standby", p)
 }

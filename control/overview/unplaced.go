@@ -21,11 +21,11 @@ func (c *survey) unplaced(q queue) {
 	}
 	t := q.first
 	p := Problem{Severity: Error, Kind: KindUnplaced, Since: q.since, Remedy: c.undo(t),
-		Title: c.some(q.count, "fits on no node", "fit on no node")}
+		Title: c.some(q.count, "cannot be scheduled on any node", "cannot be scheduled on any node")}
 	c.ReadsNodes = true
 	nodes := c.view.Nodes()
 	if c.s.PerNode() {
-		p.Title = c.some(q.count, "does not fit on its node", "do not fit on their nodes")
+		p.Title = c.some(q.count, "cannot be scheduled on its node", "cannot be scheduled on their nodes")
 		p.NodeID, nodes = t.NodeID, []*api.Node{c.view.Node(t.NodeID)}
 	}
 	allowed, why := satisfying(nodes, orchestrate.Constraints(&t.Spec))
@@ -42,8 +42,8 @@ func (c *survey) unplaced(q queue) {
 	c.add("", p)
 }
 
-const constraintAdvice = "Change the service's constraints, or make a node satisfy them. A node gets a label with " +
-	"docker node update --label-add KEY=VALUE NODE."
+const constraintAdvice = "Change the service's constraints, or make a node satisfy them. To label a node, run docker " +
+	"node update --label-add KEY=VALUE NODE."
 
 // nowhere reports a global service whose constraints exclude every node. It has no task that could say so.
 func (c *survey) nowhere() {
@@ -53,7 +53,7 @@ func (c *survey) nowhere() {
 	c.ReadsNodes = true
 	if _, why := satisfying(c.view.Nodes(), orchestrate.Constraints(&c.s.Spec.TaskTemplate)); why != "" {
 		c.add("", Problem{Severity: Notice, Kind: KindUnplaced, Since: c.s.UpdatedAt,
-			Title: c.name + " runs on no node", Reason: why, Advice: constraintAdvice})
+			Title: c.name + " is not running on any node", Reason: why, Advice: constraintAdvice})
 	}
 }
 
@@ -73,7 +73,7 @@ func satisfying(nodes []*api.Node, constraints []string) (allowed []*api.Node, w
 			return nil, "no node satisfies the constraint " + one
 		}
 	}
-	return nil, "no node satisfies these constraints together: " + strings.Join(constraints, ", ")
+	return nil, "no node satisfies all of these constraints: " + strings.Join(constraints, ", ")
 }
 
 // unavailable completes the problem of a task whose constraints allow only nodes that take no tasks, and says why.
@@ -84,28 +84,28 @@ func unavailable(p *Problem, allowed []*api.Node) (why string) {
 		n = allowed[i]
 	}
 	name, state := n.Description.Hostname, string(n.Status.State)
-	p.NodeID, p.Advice = n.ID, "It starts by itself once "+name+" is back and active."
+	p.NodeID, p.Advice = n.ID, "The task starts automatically when "+name+" is ready and active again."
 	switch {
 	case ready(n):
 		state = "set to " + string(n.Spec.Availability)
-		p.Remedy, p.Advice = Activate, "Let that node take tasks: docker node update --availability active "+n.ID
+		p.Remedy, p.Advice = Activate, "Allow tasks on that node: docker node update --availability active "+n.ID
 	case orchestrate.Down(n) && !orchestrate.Drained(n):
 		p.Severity = Notice // the node's own problem is the error
 	}
-	return "no node that may run it takes tasks: " + name + " is " + state
+	return "no eligible node is available: " + name + " is " + state
 }
 
 // filterAdvice has advice for words in the scheduler's sentence; the first that fits counts.
 var filterAdvice = [][2]string{
-	{"host-mode port", "Only one task on a node can have a port in host mode: run fewer replicas, add a node, or " +
-		"publish the port through the routing mesh."},
-	{"max replicas", "Raise --replicas-max-per-node, run fewer replicas, or add a node."},
-	{"insufficient resources", "Reserve less, stop other services, or add a node."},
+	{"host-mode port", "Only one task per node can use a host-mode port. Run fewer replicas, add a node, or publish " +
+		"the port through the routing mesh."},
+	{"max replicas", "Increase --replicas-max-per-node, run fewer replicas, or add a node."},
+	{"insufficient resources", "Reduce the reservations, stop other services, or add a node."},
 	{"missing plugin", "Install the volume plugin on a node."},
 	{"unsupported platform", "Use an image that is built for the nodes' platform."},
 	{"too old", "Upgrade Shoal on the nodes."},
-	{"requested volumes", "docker volume ls --cluster shows the state of the volumes."},
-	{"", "Change what the service asks for, or add a node that has it."},
+	{"requested volumes", "Run docker volume ls --cluster to see the state of the volumes."},
+	{"", "Change the service's requirements, or add a node that meets them."},
 }
 
 // lacks says what the task reserves against what the usable nodes have, if that is why it is refused, and what helps.
@@ -124,14 +124,13 @@ func lacks(t *api.Task, usable []*api.Node) (why, advice string) {
 		fits = fits || has.NanoCPUs >= want.NanoCPUs && has.MemoryBytes >= want.MemoryBytes
 	}
 	if len(want.GenericResources) > 0 && fits {
-		return "it reserves generic resources", advice
+		return "the service reserves generic resources", advice
 	}
-	why = "each task reserves " + amount(want, want) + ", and the nodes that may run it have at most " +
-		amount(most, want)
+	why = "each task reserves " + amount(want, want) + ", and the eligible nodes have at most " + amount(most, want)
 	if !fits {
-		return why, "Reserve less, or add a larger node."
+		return why, "Reduce the reservations, or add a larger node."
 	}
-	return why + ", of which other tasks have reserved too much", advice
+	return why + ", but other tasks have already reserved too much of that", advice
 }
 
 // amount describes those resources of r that want has some of.

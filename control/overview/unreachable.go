@@ -28,7 +28,7 @@ func (c *survey) notListening() {
 	}
 	c.add("/listen", Problem{
 		Severity: Error, Kind: KindUnreachable, Since: first.Status.Timestamp, TaskID: first.ID, Remedy: c.undo(first),
-		Title:  c.some(count, "does not listen on its published port", "do not listen on their published port"),
+		Title:  c.some(count, "is not listening on its published port", "are not listening on their published port"),
 		Reason: first.Status.Message,
 		Advice: "Check the target port in --publish or ports. The application must listen on all addresses, not only " +
 			"on 127.0.0.1.",
@@ -90,13 +90,14 @@ func messageOfAll(nodes []*api.Node, service string, p swarm.PortConfig) (messag
 func (c *survey) unpublishedProblem(p swarm.PortConfig, message string) Problem {
 	problem := Problem{
 		Severity: Error, Kind: KindUnreachable, Since: c.s.UpdatedAt,
-		Title:  fmt.Sprintf("Port %d/%s of %s is published on no node", p.PublishedPort, p.Protocol, c.name),
+		Title:  fmt.Sprintf("Port %d/%s of %s is not published on any node", p.PublishedPort, p.Protocol, c.name),
 		Reason: "another process or container uses the port",
-		Advice: "Publish another port, or stop that process. netctl node ls names it.",
+		Advice: "Publish another port, or stop that process. Run netctl node ls to see which process it is.",
 	}
 	if api.IsNoAddressMessage(message) {
-		problem.Reason = "no node has an address or interface that the label " + labels.Publish + " selects"
-		problem.Advice = "Correct the label, or the address in ports. ip address lists a node's interfaces."
+		problem.Reason = "no node has an address or interface that matches the label " + labels.Publish
+		problem.Advice = "Correct the label, or the address under ports in the stack file. Run ip address on a node " +
+			"to list its interfaces."
 	}
 	return problem
 }

@@ -108,8 +108,8 @@ func (c *survey) noAddress(q queue) {
 	if q.count > 0 {
 		c.add("/address", Problem{
 			Severity: Error, Kind: KindWaiting, Since: q.since, Reason: q.first.Status.Err,
-			Title:  c.some(q.count, "gets no address", "get no address"),
-			Advice: "Run fewer tasks on that network, or move the service to one with a larger subnet.",
+			Title:  c.some(q.count, "cannot get an IP address", "cannot get an IP address"),
+			Advice: "Run fewer tasks on that network, or move the service to a network with a larger subnet.",
 		})
 	}
 }
@@ -121,14 +121,15 @@ func (c *survey) dependent(q queue, why string) {
 		return
 	}
 	p := Problem{Severity: Notice, Kind: KindWaiting, Since: q.since, Reason: why,
-		Title: c.name + " waits for another service", Advice: "It starts by itself once that one is ready."}
+		Title:  c.name + " is waiting for another service",
+		Advice: "The service starts automatically when its dependencies are ready."}
 	for _, written := range orchestrate.Dependencies(c.s) {
 		switch other := orchestrate.Dependency(c.view, c.s, written); {
 		case other == nil:
 			p.Severity = Error
 			p.Advice = "Create the service " + written + ", or remove it from the label " + labels.DependsOn + "."
 		case other.Spec.Mode.Replicated != nil && other.Replicas() == 0 && !other.Asleep():
-			p.Severity, p.Advice = Error, written+" has 0 replicas: scale it up."
+			p.Severity, p.Advice = Error, written+" has 0 replicas. Scale it up."
 		}
 	}
 	c.add("/dependency", p)
@@ -141,13 +142,13 @@ func (c *survey) slowStart(q queue) {
 	t := q.first
 	p := Problem{Severity: Notice, Kind: KindWaiting, Since: q.since, NodeID: t.NodeID,
 		Title:  c.some(q.count, "is slow to start", "are slow to start"),
-		Reason: cmp.Or(t.Status.Err, "its state is still "+string(t.Status.State)),
-		Advice: "Its node may still be getting the image, or mounting a volume."}
+		Reason: cmp.Or(t.Status.Err, "the task is still in the state "+string(t.Status.State)),
+		Advice: "The node may still be pulling the image or mounting a volume."}
 	if t.Status.State == swarm.TaskStateStarting {
-		p.TaskID, p.Advice = t.ID, "Its program runs, but its health check has not succeeded yet."
+		p.TaskID, p.Advice = t.ID, "The container is running, but its health check has not passed yet."
 	}
 	if strings.Contains(t.Status.Err, "takes no requests yet") {
-		p.Advice = "Check that its program listens on that port, and not on 127.0.0.1 only."
+		p.Advice = "Check that the application listens on that port, and not only on 127.0.0.1."
 	}
 	limit := startLimit
 	if spec := t.Spec.ContainerSpec; spec != nil && spec.Healthcheck != nil {
@@ -158,7 +159,7 @@ func (c *survey) slowStart(q queue) {
 	}
 	if from := c.view.Task(t.Move.Replaces); from != nil && orchestrate.Leaves(c.view, c.s, from) {
 		p.Kind, p.NodeID, p.Remedy = KindDrain, from.NodeID, DrainNow
-		p.Title = "The drain of " + c.view.Node(from.NodeID).Description.Hostname + " waits: " + p.Title
+		p.Title = "The drain of " + c.view.Node(from.NodeID).Description.Hostname + " is blocked: " + p.Title
 	}
 	c.add("/start", p)
 }

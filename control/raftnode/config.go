@@ -113,7 +113,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.RPCTimeout = cmp.Or(c.RPCTimeout, defaultRPCTimeout)
 	c.SnapshotCheck = cmp.Or(c.SnapshotCheck, defaultSnapshotCheck)
 	if c.ElectionTimeout < minElection {
-		return c, fmt.Errorf("raftnode: election timeout %s is below %s", c.ElectionTimeout, minElection)
+		return c, fmt.Errorf("raftnode: election timeout %s is below the minimum of %s", c.ElectionTimeout, minElection)
 	}
 	return c, nil
 }

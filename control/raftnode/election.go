@@ -171,14 +171,14 @@ func (n *Node) majoritySuspects(ctx context.Context, leader string) bool {
 // campaign makes this member stand for election at once. Raft does so only on a TimeoutNow request, which a leader
 // sends when it hands over. Raft accepts that request from any peer, so this member sends it to itself.
 func (n *Node) campaign(leader string) {
-	n.cfg.Logger.Info("this manager stands for election", "silent", n.cfg.Name(leader))
+	n.cfg.Logger.Info("starting a leader election", "silent", n.cfg.Name(leader))
 	addr := raft.ServerAddress(n.cfg.AdvertiseAddr)
 	now := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
 		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.cfg.ID),
 		Addr: n.transport.EncodePeer(raft.ServerID(n.cfg.ID), addr),
 	}}
 	if err := n.transport.TimeoutNow(raft.ServerID(n.cfg.ID), addr, now, &raft.TimeoutNowResponse{}); err != nil {
-		n.cfg.Logger.Warn("this manager cannot stand for election yet", "error", err)
+		n.cfg.Logger.Warn("failed to start a leader election", "error", err)
 	}
 }
 

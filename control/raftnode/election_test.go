@@ -64,7 +64,7 @@ func TestADeadLeaderIsSucceeded(t *testing.T) {
 		}
 	}
 	g.propose(old, 1)
-	stands := `msg="this manager stands for election" silent=host-` + old.cfg.ID
+	stands := `msg="starting a leader election" silent=host-` + old.cfg.ID
 	g.stop(old.cfg.ID)
 	g.propose(g.leader(), 2)
 	if !g.log.has(stands) {

@@ -126,7 +126,7 @@ func (n *Node) WhyNoLeader(ctx context.Context) error {
 	found, _, _ := n.looks.Do("", func() (any, error) { return n.members(context.WithoutCancel(ctx)), nil })
 	members := Voters(found.([]Member))
 	if len(members) == 0 {
-		return api.Errorf(api.Unavailable, "manager %s belongs to no cluster yet", n.cfg.Name(n.cfg.ID))
+		return api.Errorf(api.Unavailable, "manager %s is not part of a cluster yet", n.cfg.Name(n.cfg.ID))
 	}
 	var missing []string
 	for _, m := range members {
@@ -136,11 +136,10 @@ func (n *Node) WhyNoLeader(ctx context.Context) error {
 	}
 	answer := len(members) - len(missing)
 	if answer >= Quorum(len(members)) {
-		return api.Errorf(api.Unavailable,
-			"the cluster has no leader: %d of %d managers answer and have not elected one yet, try again", answer,
-			len(members))
+		return api.Errorf(api.Unavailable, "the cluster has no leader: %d of %d managers are reachable and an "+
+			"election is in progress, try again", answer, len(members))
 	}
-	return api.Errorf(api.Unavailable, "the cluster has no quorum: %d of %d managers answer; %s missing",
+	return api.Errorf(api.Unavailable, "the cluster has no quorum: %d of %d managers are reachable, and %s missing",
 		answer, len(members), enumerate(missing))
 }
 
@@ -270,7 +269,7 @@ func (n *Node) canAdd(ctx context.Context, id, addr string) error {
 		return err
 	}
 	if err := n.probe(ctx, raft.ServerAddress(addr)); err != nil {
-		return api.Errorf(api.Unavailable, "manager %s does not answer at %s: %w", n.cfg.Name(id), addr, err)
+		return api.Errorf(api.Unavailable, "manager %s is unreachable at %s: %w", n.cfg.Name(id), addr, err)
 	}
 	return nil
 }
@@ -310,15 +309,15 @@ func (n *Node) checkRemoval(ctx context.Context, id string) error {
 		}
 	}
 	if len(rest) == 0 {
-		return api.Errorf(api.Invalid, "manager %s is the last one and cannot be removed", n.cfg.Name(id))
+		return api.Errorf(api.Invalid, "manager %s is the last manager and cannot be removed", n.cfg.Name(id))
 	}
 	if answer := n.answering(ctx, rest); answer < Quorum(len(rest)) {
-		return api.Errorf(api.Invalid,
-			"manager %s cannot be removed: of the other %d only %d answer, which is no majority",
-			n.cfg.Name(id), len(rest), answer)
+		return api.Errorf(api.Invalid, "manager %s cannot be removed without losing quorum: of the other %d "+
+			"managers, only %d are reachable", n.cfg.Name(id), len(rest), answer)
 	}
 	if id == n.cfg.ID {
-		return api.Errorf(api.Invalid, "manager %s leads and must hand over before it is removed", n.cfg.Name(id))
+		return api.Errorf(api.Invalid, "manager %s is the leader and must transfer the leadership before it is removed",
+			n.cfg.Name(id))
 	}
 	return nil
 }

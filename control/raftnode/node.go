@@ -1,8 +1,8 @@
-// Package raftnode runs one manager's member of the Raft group. It owns the log and the snapshots on disk, the
-// elections, the list of managers and which of them answer, and it writes proposals into the log.
+// Package raftnode runs a manager's member of the Raft group. It owns the log and snapshots on disk, the elections, and
+// the list of managers with their reachability. It appends proposals to the log.
 //
-// It opens no socket itself (the caller passes a raft.StreamLayer) and does not interpret the operations: control/fsm
-// and control/store do.
+// The package never opens a socket: the caller provides a raft.StreamLayer. It never interprets the operations, which
+// control/fsm and control/store apply.
 package raftnode
 
 import (
@@ -58,7 +58,7 @@ func Open(cfg Config) (*Node, error) {
 	n.leaderMonitor.minTimeout, n.leaderMonitor.startedAt = cfg.ElectionTimeout, time.Now()
 	n.streams.refusing.Store(cfg.WasMember) // until detectLostLog
 	if err := n.open(raftLogger(cfg.Logger)); err != nil {
-		return nil, errors.Join(fmt.Errorf("raft member %s in %s: %w", cfg.ID, cfg.Dir, err), n.close())
+		return nil, errors.Join(fmt.Errorf("open raft member %s in %s: %w", cfg.ID, cfg.Dir, err), n.close())
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	n.stopListening = stop
@@ -105,7 +105,7 @@ func (n *Node) open(log hclog.Logger) error {
 		n.cfg.raft(log), machine{fsm.New(n.cfg.Store), n.peers}, &logCache{logStore: n.log}, n.log, n.log.Snapshots(),
 		transport{n.transport, n.peers, n.stopping})
 	if err != nil {
-		return fmt.Errorf("start: %w", err)
+		return fmt.Errorf("start raft: %w", err)
 	}
 	n.raft.RegisterObserver(raft.NewObserver(nil, false, n.peers.observe))
 	return nil
@@ -152,7 +152,7 @@ func (n *Node) LeadershipChanges() <-chan bool { return n.raft.LeaderCh() }
 // WaitApplied waits until the local store has applied the log up to the index.
 func (n *Node) WaitApplied(ctx context.Context, index uint64) error {
 	if err := n.cfg.Store.WaitIndex(ctx, index); err != nil {
-		return api.Errorf(api.Unavailable, "wait for index %d on manager %s, which is at %d: %w",
+		return api.Errorf(api.Unavailable, "wait for index %d on manager %s (current index %d): %w",
 			index, n.cfg.Name(n.cfg.ID), n.cfg.Store.View().Index(), err)
 	}
 	return nil

@@ -345,7 +345,8 @@ func TestMajorityLost(t *testing.T) {
 	if took := time.Since(start); took > 2*time.Second {
 		t.Errorf("the refusal took %s", took)
 	}
-	want := "the cluster has no quorum: 1 of 3 managers answer; " + strings.Join(gone, " and ") + " are missing"
+	want := "the cluster has no quorum: 1 of 3 managers are reachable, and " + strings.Join(gone,
+		" and ") + " are missing"
 	if err == nil || err.Error() != want || api.KindOf(err) != api.Unavailable {
 		t.Errorf("got  %v\nwant %s", err, want)
 	}
@@ -449,7 +450,7 @@ func TestNoClusterYet(t *testing.T) {
 	n := g.start("a")
 	defer g.stop("a")
 	_, err := n.Propose(g.ctx(), time.Unix(1, 0), nil)
-	if api.KindOf(err) != api.Unavailable || !strings.Contains(err.Error(), "belongs to no cluster yet") {
+	if api.KindOf(err) != api.Unavailable || !strings.Contains(err.Error(), "is not part of a cluster yet") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -474,7 +475,8 @@ func TestLostBeforeCommit(t *testing.T) {
 		}
 	}
 	_, err := leader.Propose(g.ctx(), time.Unix(1, 0), []api.Op{api.Create(service(1))})
-	if api.KindOf(err) != api.Unavailable || !strings.Contains(err.Error(), "no quorum: 1 of 3 managers answer") {
+	if api.KindOf(err) != api.Unavailable || !strings.Contains(err.Error(),
+		"no quorum: 1 of 3 managers are reachable") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -73,15 +73,14 @@ func (n *Node) TransferLeadership(ctx context.Context, to string) error {
 	}
 	servers := n.servers()
 	if len(servers) == 1 {
-		return api.Errorf(api.Invalid, "manager %s is the only one, nobody can take its leadership",
-			n.cfg.Name(n.cfg.ID))
+		return api.Errorf(api.Invalid, "cannot transfer the leadership: %s is the only manager", n.cfg.Name(n.cfg.ID))
 	}
 	if to == "" {
 		return n.await(ctx, n.raft.LeadershipTransfer)
 	}
 	i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == to })
 	if i < 0 {
-		return api.Errorf(api.Invalid, "manager %s cannot take leadership: it is none of Raft's members",
+		return api.Errorf(api.Invalid, "cannot transfer the leadership to manager %s: it is not a Raft member",
 			n.cfg.Name(to))
 	}
 	return n.await(ctx, func() raft.Future {
@@ -151,14 +150,14 @@ func (n *Node) once(ctx context.Context, ask func() raft.Future) error {
 	}
 }
 
-const unknownOutcome = "whether the change is made will show when they answer again"
+const unknownOutcome = "the change may still be applied: check again when the managers are reachable"
 
 func (n *Node) explain(ctx context.Context, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
-		return api.Errorf(api.Unavailable, "waiting for the managers to commit: %w; %s", err, unknownOutcome)
+		return api.Errorf(api.Unavailable, "wait for the managers to commit: %w; %s", err, unknownOutcome)
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return api.Errorf(api.Unavailable, "the leader keeps changing, try again")
 	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrAbortedByRestore):
@@ -174,7 +173,7 @@ func (n *Node) explain(ctx context.Context, err error) error {
 // outcomeUnknown returns the error for a change that was in the log but not known to be committed when the leader lost
 // its leadership.
 func (n *Node) outcomeUnknown(ctx context.Context) error {
-	reason := "the leader has lost its leadership"
+	reason := "the leader lost its leadership"
 	var notLeader *rpc.NotLeaderError
 	if err := n.requireLeader(ctx); err != nil && !errors.As(err, &notLeader) {
 		reason = err.Error()

@@ -23,7 +23,7 @@ var groupKey = []byte("ShoalRaftGroup")
 func (n *Node) Group() (uint64, error) {
 	group, err := n.log.GetUint64(groupKey)
 	if err != nil {
-		return 0, fmt.Errorf("read the number of the raft group: %w", err)
+		return 0, fmt.Errorf("read the raft group number: %w", err)
 	}
 	return group, nil
 }
@@ -31,7 +31,7 @@ func (n *Node) Group() (uint64, error) {
 // JoinGroup makes this member, which must not have a log yet, a member of the group.
 func (n *Node) JoinGroup(group uint64) error {
 	if err := n.log.SetUint64(groupKey, group); err != nil {
-		return fmt.Errorf("write the number of the raft group: %w", err)
+		return fmt.Errorf("write the raft group number: %w", err)
 	}
 	n.cfg.JoinGroup(group)
 	return nil
@@ -60,7 +60,7 @@ func (n *Node) recoverAlone(log hclog.Logger) error {
 		return err
 	}
 	if err := n.log.SetUint64(groupKey, group+1); err != nil {
-		return fmt.Errorf("write the number of the raft group: %w", err)
+		return fmt.Errorf("write the raft group number: %w", err)
 	}
 	err = raft.RecoverCluster(n.cfg.raft(log), fsm.New(store.New()), n.log, n.log, n.log.Snapshots(), n.transport,
 		n.alone())
@@ -118,7 +118,7 @@ func (n *Node) restoreNewest(state *fsm.FSM) (uint64, error) {
 		if err == nil {
 			return meta.Index, nil
 		}
-		errs = append(errs, fmt.Errorf("snapshot %s: %w", meta.ID, err))
+		errs = append(errs, fmt.Errorf("restore snapshot %s: %w", meta.ID, err))
 	}
 	return 0, errors.Join(errs...)
 }

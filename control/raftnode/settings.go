@@ -21,11 +21,11 @@ func (n *Node) followSettings(ctx context.Context) {
 		if c := n.cfg.Store.View().Cluster(); c != nil && !reflect.DeepEqual(c.Spec.Raft, applied) {
 			applied = c.Spec.Raft
 			if err := n.applySettings(applied); err != nil {
-				n.cfg.Logger.Warn("the swarm's Raft settings have no effect on this manager", "error", err)
+				n.cfg.Logger.Warn("failed to apply the swarm's Raft settings", "error", err)
 			}
 		}
 		if err := n.shortenLog(); err != nil {
-			n.cfg.Logger.Warn("the Raft log takes more of the disk than it should", "error", err)
+			n.cfg.Logger.Warn("failed to compact the Raft log", "error", err)
 		}
 		select {
 		case <-changed:
@@ -44,7 +44,7 @@ func (n *Node) applySettings(s swarm.RaftConfig) error {
 	reload.SnapshotThreshold = between
 	reload.TrailingLogs = max(between, within(&api.LimitSnapshotEntries, s.LogEntriesForSlowFollowers))
 	if err := n.raft.ReloadConfig(reload); err != nil {
-		return fmt.Errorf("snapshots every %d log entries: %w", between, err)
+		return fmt.Errorf("set the snapshot interval to %d log entries: %w", between, err)
 	}
 	old := uint64(0)
 	if s.KeepOldSnapshots != nil {

@@ -30,7 +30,7 @@ func (s *Store) check() error {
 		return err
 	}
 	if synced = max(synced, proven); last < synced {
-		return fmt.Errorf("%w: it ends with entry %d, and %d was on disk", ErrDamaged, last, synced)
+		return fmt.Errorf("%w: the log ends at entry %d, but entry %d was written to disk", ErrDamaged, last, synced)
 	}
 	from, err := s.checkSnapshots(last)
 	if err != nil {
@@ -38,7 +38,8 @@ func (s *Store) check() error {
 	}
 	for index := from + 1; index <= last; index++ {
 		if err := s.get(index, new(raft.Log)); err != nil {
-			return fmt.Errorf("%w: the state ends with entry %d, the log with %d: %w", ErrDamaged, from, last, err)
+			return fmt.Errorf("%w: the snapshot ends at entry %d and the log at entry %d: %w",
+				ErrDamaged, from, last, err)
 		}
 	}
 	return nil
@@ -58,7 +59,7 @@ func (s *Store) checkSnapshots(last uint64) (index uint64, err error) {
 	for _, about := range list {
 		_, content, err := s.snapshots.Open(about.ID)
 		if err != nil {
-			s.logger.Warn("a snapshot is damaged", "snapshot", about.ID, "error", err)
+			s.logger.Warn("failed to open a damaged snapshot", "snapshot", about.ID, "error", err)
 			continue
 		}
 		if err := content.Close(); err != nil {
@@ -68,7 +69,7 @@ func (s *Store) checkSnapshots(last uint64) (index uint64, err error) {
 		break
 	}
 	if index < newest && last < newest {
-		return 0, fmt.Errorf("%w: the snapshot of entry %d in %s cannot be read, and the log ends with %d",
+		return 0, fmt.Errorf("%w: the snapshot at entry %d in %s is unreadable, and the log ends at entry %d",
 			ErrDamaged, newest, s.dir, last)
 	}
 	return index, nil

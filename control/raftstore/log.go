@@ -85,7 +85,7 @@ func entryHeader(index, synced uint64) []byte {
 
 func (e *entries) open(data []byte) (*raft.Log, error) {
 	if len(data) < entryHeaderLength || string(data[:len(recordMark)]) != recordMark {
-		return nil, errors.New("it is not sealed")
+		return nil, errors.New("the entry is not encrypted")
 	}
 	text, err := e.keys.Open(data[entryHeaderLength:], data[:entryHeaderLength])
 	if err != nil {
@@ -106,7 +106,7 @@ func (e *entries) GetLog(index uint64, out *raft.Log) error {
 	case err == nil || errors.Is(err, wal.ErrClosed):
 		return err
 	case !errors.Is(err, raft.ErrLogNotFound):
-		e.logger.Error("an entry of the Raft log cannot be read", "error", err)
+		e.logger.Error("failed to read a Raft log entry", "error", err)
 	}
 	return raft.ErrLogNotFound // unwrapped: Raft compares it
 }
@@ -123,7 +123,7 @@ func (e *entries) get(index uint64, out *raft.Log) (err error) {
 	}
 	l, err := e.open(stored.Data)
 	if err == nil && l.Index != index {
-		err = fmt.Errorf("it is entry %d", l.Index)
+		err = fmt.Errorf("the record contains entry %d", l.Index)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: log entry %d: %w", ErrDamaged, index, err)
@@ -174,7 +174,7 @@ func (e *entries) saveSyncedIndex() {
 		err = e.wal.SetUint64(syncedKey, last)
 	}
 	if err != nil && !errors.Is(err, wal.ErrClosed) {
-		e.logger.Error("the Raft log cannot note how far it is on disk", "error", err)
+		e.logger.Error("failed to record the synced index of the Raft log", "error", err)
 	}
 }
 

@@ -53,7 +53,8 @@ func (m *meta) Load(dir string) (types.PersistentState, error) {
 		err = json.Unmarshal(raw, &m.content)
 	}
 	if err != nil {
-		return types.PersistentState{}, fmt.Errorf("%w: list of segments and term in %s: %w", ErrDamaged, m.path, err)
+		return types.PersistentState{}, fmt.Errorf("%w: read the segment list and term in %s: %w",
+			ErrDamaged, m.path, err)
 	}
 	return m.content.Log, nil
 }
@@ -66,7 +67,7 @@ func noSegments(dir string, missing error) error {
 	}
 	for _, e := range entries {
 		if strings.HasSuffix(e.Name(), segmentSuffix) {
-			return fmt.Errorf("%w: there is a log but no list of its segments: %w", ErrDamaged, missing)
+			return fmt.Errorf("%w: the log's segment list is missing: %w", ErrDamaged, missing)
 		}
 	}
 	return nil

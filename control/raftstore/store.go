@@ -1,9 +1,8 @@
-// Package raftstore stores on disk what a manager's Raft member must remember: the log, term and vote, and snapshots.
-// Entries and snapshots are sealed with the node's keys, so that the disk alone does not reveal them and damage is
-// detected.
+// Package raftstore stores the persistent state of a Raft member on disk: the log, the term and vote, and the
+// snapshots. Entries and snapshots are encrypted and authenticated with the node's keys, which protects their content
+// and detects damage. Open also detects the loss of data that was already written to disk.
 //
-// Open detects whether anything is missing that was once on disk. The package does not interpret the entries, and
-// does not elect or replicate.
+// The package never interprets entries, and takes no part in elections or replication.
 package raftstore
 
 import (

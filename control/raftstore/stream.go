@@ -21,7 +21,7 @@ const (
 )
 
 // errNotSealed is the error for a stream that an earlier version wrote.
-var errNotSealed = errors.New("it is not sealed")
+var errNotSealed = errors.New("the stream is not encrypted")
 
 // sealer writes a sealed stream.
 type sealer struct {
@@ -139,7 +139,7 @@ func (o *opener) advance() (err error) {
 	}
 	o.ended = len(o.next) == 0
 	if o.text, err = o.keys.Open(sealed, chunkAAD(o.id, o.number, o.ended)); err != nil {
-		return fmt.Errorf("%w: part %d: %w", ErrDamaged, o.number, err)
+		return fmt.Errorf("%w: decrypt chunk %d: %w", ErrDamaged, o.number, err)
 	}
 	o.number++
 	return nil

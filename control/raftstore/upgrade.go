@@ -47,7 +47,7 @@ func upgrade(dir string, keys *seal.Keys, logger hclog.Logger) error {
 		return err
 	}
 	if err := errors.Join(from.copyTo(fresh, keys, logger), from.close()); err != nil {
-		return fmt.Errorf("seal the log of an earlier version: %w", err)
+		return fmt.Errorf("encrypt the Raft log of an earlier version: %w", err)
 	}
 	if err := durable.Rename(fresh, sealed); err != nil {
 		return err
@@ -83,7 +83,7 @@ func openClear(dir string, logger hclog.Logger) (*source, error) {
 func (s *source) copyTo(dir string, keys *seal.Keys, logger hclog.Logger) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("%w: copy it: %v", ErrDamaged, r)
+			err = fmt.Errorf("%w: copy the log: %v", ErrDamaged, r)
 		}
 	}()
 	to, err := open(dir, keys, logger)
@@ -112,7 +112,7 @@ func (s *source) copySnapshots(to raft.SnapshotStore) error {
 	}
 	for i := len(list) - 1; i >= 0; i-- {
 		if err := copySnapshot(s.snapshots, to, list[i]); err != nil {
-			return fmt.Errorf("snapshot %s: %w", list[i].ID, err)
+			return fmt.Errorf("copy snapshot %s: %w", list[i].ID, err)
 		}
 	}
 	return nil

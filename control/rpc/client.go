@@ -81,13 +81,13 @@ func (c *Client) Call(ctx context.Context, addr, method, path string, in, out an
 		return unavailable(what, err)
 	}
 	if len(raw) > maxBody {
-		return fmt.Errorf("%s: answer is larger than %d bytes", what, maxBody)
+		return fmt.Errorf("%s: response is larger than %d bytes", what, maxBody)
 	}
 	if out == nil {
 		return nil
 	}
 	if err := json.Unmarshal(raw, out); err != nil {
-		return fmt.Errorf("%s: decode answer: %w", what, err)
+		return fmt.Errorf("%s: decode response: %w", what, err)
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (q *connQueue) put(conn net.Conn) error {
 		q.dropIfClosed()
 		return nil
 	default:
-		return errors.New("too many connections wait to be accepted")
+		return errors.New("too many connections are waiting to be accepted")
 	}
 }
 

@@ -1,9 +1,10 @@
-// Package rpc serves the one TCP port of the control plane and has the client for it. Connections use TLS 1.3. The
-// protocol negotiated in the handshake (ALPN, RFC 7301) selects Raft's byte stream or HTTP/2 with JSON bodies. Each
-// route declares which roles may call it and learns who the peer is. Errors keep their kind on the way to the client.
+// Package rpc implements the server and the client of the control plane's single TCP port. Connections use TLS 1.3. The
+// protocol negotiated in the handshake (ALPN, RFC 7301) selects either Raft's byte stream or HTTP/2 with JSON bodies.
+// Each route declares which roles may call it and receives the identity of the peer. Errors keep their kind when they
+// are sent to the client.
 //
-// The package does not implement routes, keeps no state of the cluster, and opens no listening socket: the caller
-// passes one, bound in the namespace it wants.
+// The package implements no routes and keeps no cluster state. It never opens a listening socket: the caller provides a
+// listener in the network namespace of its choice.
 package rpc
 
 import "time"

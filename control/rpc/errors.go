@@ -22,7 +22,7 @@ func (e *NotLeaderError) Error() string {
 	if e.Leader == "" {
 		return "the cluster has no leader at the moment"
 	}
-	return "this manager is not the leader, which is at " + e.Leader
+	return "this manager is not the leader: the leader is at " + e.Leader
 }
 
 // Unwrap gives the error its kind.
@@ -66,7 +66,7 @@ func decodeError(what string, res *http.Response) error {
 	}
 	var body errorBody
 	if json.Unmarshal(raw, &body) != nil || body.Kind == "" {
-		return fmt.Errorf("%s: status %s with an unknown body", what, res.Status)
+		return fmt.Errorf("%s: unexpected response with status %s", what, res.Status)
 	}
 	return body.err()
 }

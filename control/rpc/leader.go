@@ -49,7 +49,7 @@ func (c *Client) AskLeader(ctx context.Context, r LeaderRequest) (answered bool,
 	for {
 		addr := search.Next(time.Now())
 		if addr == "" {
-			return true, api.Errorf(api.Unavailable, "this node knows no manager of its swarm")
+			return true, api.Errorf(api.Unavailable, "this node does not know the address of any manager")
 		}
 		last := c.attempt(ctx, addr, r)
 		if last == nil || !r.Again(last) {

@@ -103,7 +103,7 @@ func (m *Mux) Open(pattern string, limits Limits, h Handler) {
 
 func (m *Mux) register(route Route, h http.HandlerFunc) {
 	if route.Limits.Body <= 0 || route.Limits.Time <= 0 {
-		panic("rpc: route " + route.Pattern + " does not say how large its body may be and how long it may take")
+		panic("rpc: route " + route.Pattern + " has no body size limit or no time limit")
 	}
 	m.list = append(m.list, route)
 	m.routes.HandleFunc(route.Pattern, h)
@@ -141,12 +141,11 @@ func (m *Mux) require(limits Limits, h Handler, roles []swarm.NodeRole) http.Han
 func authorize(r *http.Request, admit func(ca.Identity) error, roles []swarm.NodeRole) (ca.Identity, error) {
 	peer, ok := ca.PeerOf(r.TLS)
 	if !ok {
-		return peer, api.Errorf(api.Forbidden, "%s needs the certificate of a %s", r.URL.Path, roleWords(roles))
+		return peer, api.Errorf(api.Forbidden, "%s requires a %s certificate", r.URL.Path, roleWords(roles))
 	}
 	if !slices.Contains(roles, peer.Role) {
-		return peer, api.Errorf(api.Forbidden, "%s needs a %s, node %s is a %s", r.URL.Path, roleWords(roles),
-			peer.NodeID,
-			peer.Role)
+		return peer, api.Errorf(api.Forbidden, "%s requires a %s, but node %s is a %s",
+			r.URL.Path, roleWords(roles), peer.NodeID, peer.Role)
 	}
 	if admit == nil {
 		return peer, nil
@@ -186,7 +185,7 @@ func (c *caller) reserve(r *http.Request) (err error) {
 		return nil
 	}
 	if c.release, err = c.memory.Acquire(r.Context(), c.NodeID, size); err != nil {
-		return api.Errorf(api.Unavailable, "node %s has too many requests under way: %w", c.NodeID, err)
+		return api.Errorf(api.Unavailable, "node %s has too many requests in progress: %w", c.NodeID, err)
 	}
 	return nil
 }
@@ -271,7 +270,7 @@ func ReadJSON(r *http.Request, in any) error {
 		err = json.Unmarshal(raw, in)
 	}
 	if err != nil {
-		return api.Errorf(api.Invalid, "body of %s: %w", r.URL.Path, err)
+		return api.Errorf(api.Invalid, "invalid request body for %s: %w", r.URL.Path, err)
 	}
 	return nil
 }

@@ -72,7 +72,7 @@ func (r *RaftStream) Dial(address raft.ServerAddress, timeout time.Duration) (ne
 	}
 	if conn.ConnectionState().NegotiatedProtocol != protocol {
 		conn.Close()
-		return nil, fmt.Errorf("dial manager %s for raft: peer does not speak %s", address, protocol)
+		return nil, fmt.Errorf("dial manager %s for raft: peer does not support %s", address, protocol)
 	}
 	return conn, nil
 }

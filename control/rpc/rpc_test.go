@@ -101,8 +101,8 @@ func TestRolesDecide(t *testing.T) {
 		{"manager", manager, "/managers", "m2", "", ""},
 		{"manager", manager, "/all", "m2", "", ""},
 		{"worker", worker, "/all", "w1", "", ""},
-		{"worker", worker, "/managers", "", api.Forbidden, "needs a manager, node w1 is a worker"},
-		{"joining", joining, "/all", "", api.Forbidden, "needs the certificate of a manager or worker"},
+		{"worker", worker, "/managers", "", api.Forbidden, "requires a manager, but node w1 is a worker"},
+		{"joining", joining, "/all", "", api.Forbidden, "requires a manager or worker certificate"},
 		{"joining", joining, "/open", "", "", ""},
 		{"worker", worker, "/nowhere", "", api.NotFound, "no route POST /nowhere"},
 		{"stranger", unknown, "/open", "", api.Unavailable, "unknown authority"},
@@ -122,7 +122,7 @@ func TestClientRefusesAWorkerAsServer(t *testing.T) {
 	root := newRoot()
 	s := serveMux(t, source(root, "w2", wrk), routes(nil))
 	err := client(t, source(root, "w1", wrk)).Call(t.Context(), s.Addr().String(), "POST", "/all", echo{}, nil)
-	if err == nil || !strings.Contains(err.Error(), "want a manager") {
+	if err == nil || !strings.Contains(err.Error(), "expected a manager") {
 		t.Fatal(err)
 	}
 }
@@ -323,7 +323,7 @@ func TestRaftStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := sa.Dial(raft.ServerAddress(w.Addr().String()), time.Second); err == nil ||
-		!strings.Contains(err.Error(), "want a manager") {
+		!strings.Contains(err.Error(), "expected a manager") {
 		t.Errorf("raft to a worker: %v", err)
 	}
 	refused := must(sw.Dial(raft.ServerAddress(b.Addr().String()), time.Second))

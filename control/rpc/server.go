@@ -156,7 +156,7 @@ func (s *Server) accept() {
 			return
 		}
 		if err != nil {
-			s.cfg.Logger.Error("accept on the control port", "addr", s.Addr(), "error", err)
+			s.cfg.Logger.Error("failed to accept a connection on the control port", "addr", s.Addr(), "error", err)
 			pause = backoff.Next(pause)
 			time.Sleep(pause)
 			continue
@@ -171,7 +171,7 @@ func (s *Server) begin(conn net.Conn) {
 	s.workers.Go(func() {
 		if err := s.handshake(conn); err != nil {
 			conn.Close()
-			s.cfg.Logger.Debug("control connection turned away", "peer", conn.RemoteAddr(), "error", err)
+			s.cfg.Logger.Debug("rejected a control connection", "peer", conn.RemoteAddr(), "error", err)
 		}
 	})
 }
@@ -181,7 +181,7 @@ func (s *Server) handshake(raw net.Conn) error {
 	defer cancel()
 	conn := tls.Server(raw, s.tlsConfig())
 	if err := conn.HandshakeContext(ctx); err != nil {
-		return fmt.Errorf("handshake: %w", err)
+		return fmt.Errorf("TLS handshake: %w", err)
 	}
 	state := conn.ConnectionState()
 	server := s.unknown
@@ -204,7 +204,7 @@ func (s *Server) handshake(raw net.Conn) error {
 func (s *Server) acceptRaft(conn *tls.Conn, state *tls.ConnectionState) error {
 	peer, ok := ca.PeerOf(state)
 	if !ok || peer.Role != swarm.NodeRoleManager {
-		return fmt.Errorf("raft needs the certificate of a manager, node %q has role %q", peer.NodeID, peer.Role)
+		return fmt.Errorf("raft requires a manager certificate, but node %q has the role %q", peer.NodeID, peer.Role)
 	}
 	s.mu.Lock()
 	raft := s.raft

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrTooLong means that a line is longer than a stream may carry.
-var ErrTooLong = errors.New("longer than a stream may carry")
+var ErrTooLong = errors.New("exceeds the maximum line length of a stream")
 
 // LineWriter writes the answer of a route as a stream of JSON lines.
 type LineWriter struct {
@@ -25,7 +25,7 @@ func NewLineWriter(w http.ResponseWriter) (*LineWriter, error) {
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	w.WriteHeader(http.StatusOK)
 	if err := l.control.Flush(); err != nil {
-		return nil, fmt.Errorf("begin stream: %w", err)
+		return nil, fmt.Errorf("start stream: %w", err)
 	}
 	return l, nil
 }

@@ -86,7 +86,8 @@ var filters = []filter{
 	{protocolVersion, "1 node runs a version of Shoal that is too old for the task",
 		"%d nodes run a version of Shoal that is too old for the task", nil},
 	{devices, "missing devices on 1 node", "missing devices on %d nodes", missingDevices},
-	{encryption, "1 node cannot encrypt networks", "%d nodes cannot encrypt networks", cannotEncrypt},
+	{encryption, "1 node does not support encrypted networks", "%d nodes do not support encrypted networks",
+		cannotEncrypt},
 	{ports, "host-mode port already in use on 1 node", "host-mode port already in use on %d nodes", keepsOwnPort},
 	{maxReplicas, "max replicas per node limit exceed", "max replicas per node limit exceed", nil},
 	{clusterVolumes, "cannot fulfill requested volumes on 1 node", "cannot fulfill requested volumes on %d nodes",
@@ -187,8 +188,8 @@ func keepsOwnPort(r *request, n *node) string {
 	if n.services[r.serviceID] == 0 {
 		return ""
 	}
-	return "a node has room for one task of this service, and updates must stop the old one first " +
-		"(--update-order stop-first)"
+	return "only one task of this service can run per node, so updates must stop the old task first (--update-order " +
+		"stop-first)"
 }
 
 func maxReplicas(r *request, n *node) bool {

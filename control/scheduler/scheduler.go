@@ -1,10 +1,10 @@
-// Package scheduler assigns tasks to nodes. Filters decide which nodes may take a task, and give the reason if none
-// may. A busy node takes a task only if no other may. Among the nodes that are left, the scheduler prefers those on
-// which the service does not keep failing, then those with the fewest tasks of the service, then those that may have
-// its data, then those with the fewest tasks.
+// Package scheduler assigns tasks to nodes. Filters select the eligible nodes for a task, and explain why if no node is
+// eligible. A busy node receives a task only if no other node is eligible. Among the eligible nodes, the scheduler
+// prefers, in this order: nodes on which the service does not keep failing, nodes with the fewest tasks of the service,
+// nodes that may have the service's data, and nodes with the fewest tasks in total.
 //
-// Load fills a Scheduler, and SetNode, SetTask, DropNode and DropTask keep it current, so a round costs as much as
-// has changed. The package reads no clock and writes nothing.
+// Load initializes a Scheduler. SetNode, SetTask, DropNode and DropTask update it, so the cost of a round is
+// proportional to the changes. The package never reads a clock or writes to the store.
 package scheduler
 
 import (

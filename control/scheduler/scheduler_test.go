@@ -130,11 +130,12 @@ func TestFilters(t *testing.T) {
 		{"nobody can encrypt", []*api.Node{testNode("a", cannot("no WireGuard")), testNode("b")},
 			[]*api.Task{
 				testTask("t", "s", sealed("true"))},
-			"no suitable node (2 nodes cannot encrypt networks: host-a: no WireGuard)"},
+			"no suitable node (2 nodes do not support encrypted networks: host-a: no WireGuard)"},
 		{"one has not told", []*api.Node{testNode("a")},
 			[]*api.Task{
 				testTask("t", "s", sealed("")),
-			}, "no suitable node (1 node cannot encrypt networks: host-a: the node has not told of its kernel yet)"},
+			}, "no suitable node (1 node does not support encrypted networks: host-a: the node has not reported its " +
+				"kernel features yet)"},
 		{"a volume plugin that one node has", []*api.Node{testNode("a"), testNode("b", withPlugin("shelf"))},
 			[]*api.Task{testTask("t", "s", withVolume("shelf"))}, "b"},
 		{"an installed volume plugin without its tag",
@@ -205,8 +206,8 @@ func TestFilters(t *testing.T) {
 		{"host port of the same service", []*api.Node{testNode("a")},
 			[]*api.Task{testTask("o", "s", on("a", swarm.TaskStateRunning), hostPort8080),
 				testTask("t", "s", hostPort8080)},
-			"no suitable node (host-mode port already in use on 1 node: a node has room for one task of this " +
-				"service, and updates must stop the old one first (--update-order stop-first))"},
+			"no suitable node (host-mode port already in use on 1 node: only one task of this service can run per " +
+				"node, so updates must stop the old task first (--update-order stop-first))"},
 		{"max replicas", []*api.Node{testNode("a")},
 			[]*api.Task{testTask("o", "s", on("a", swarm.TaskStateRunning)),
 				testTask("t", "s", placement(swarm.Placement{MaxReplicas: 1}))},

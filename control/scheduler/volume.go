@@ -97,7 +97,7 @@ func (v *volumes) pick(mounts []volumeMount, n *node) (given []swarm.VolumeAttac
 				return a.ID == candidate.ID && (api.IsVolumeGroup(a.Source) || api.IsVolumeGroup(m.Source))
 			}
 			if slices.ContainsFunc(given, taken) {
-				why = "there is no other volume for " + m.Source
+				why = "there is no unused volume left for " + m.Source
 				continue
 			}
 			if why = v.refuse(candidate, n, m.Mount); why == "" {
@@ -123,16 +123,16 @@ func (v *volumes) refuse(c *api.ClusterVolume, n *node, m mount.Mount) string {
 	case c.Spec.Availability != volume.AvailabilityActive:
 		return name + " has the availability " + string(c.Spec.Availability)
 	case !c.Created():
-		return name + " is not made yet"
+		return name + " has not been created yet"
 	case driver == nil:
 		return n.Description.Hostname + " does not have the storage driver " + c.Spec.Driver
 	case !c.Reaches(driver.AccessibleTopology):
-		return name + " cannot be reached from " + n.Description.Hostname
+		return name + " is not accessible from " + n.Description.Hostname
 	case driver.MaxVolumesPerNode > 0 && v.countOn(c, n) >= driver.MaxVolumesPerNode:
-		return n.Description.Hostname + " has as many volumes of the driver " + c.Spec.Driver + " as it can"
+		return n.Description.Hostname + " has reached the volume limit of the driver " + c.Spec.Driver
 	}
 	if holder := v.elsewhere(c, n); c.SingleNode() && holder != "" {
-		return name + " is in use on " + holder + ", and only one node at a time can have it"
+		return name + " is in use on " + holder + ", and only one node can use it at a time"
 	}
 	if why := v.shared(c, !m.ReadOnly); why != "" {
 		return name + why
@@ -167,11 +167,11 @@ func (v *volumes) shared(c *api.ClusterVolume, writes bool) string {
 	}
 	switch mode := c.Sharing(); {
 	case mode == volume.SharingReadOnly && writes:
-		return " is shared for reading alone: the mount must be readonly"
+		return " is shared read-only: the mount must be readonly"
 	case mode == volume.SharingOneWriter && writes && writers > 0:
-		return " has a task that writes to it, and takes no other"
+		return " allows only one writer, and another task already writes to it"
 	case mode == volume.SharingNone && users > 0:
-		return " is in use, and not shared"
+		return " is in use and does not allow sharing"
 	}
 	return ""
 }

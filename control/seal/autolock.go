@@ -14,7 +14,7 @@ import (
 )
 
 // ErrLocked is the error for a file that cannot be read before Unlock.
-var ErrLocked = errors.New("it is locked with the swarm's unlock key")
+var ErrLocked = errors.New("the file is locked with the swarm's unlock key")
 
 // Autolock encrypts files of a manager, so that the disk alone does not reveal them. A data key encrypts the files.
 // The data key is in one more file, encrypted with the swarm's unlock key. So a new unlock key costs one write, and
@@ -69,7 +69,7 @@ func (a *Autolock) Load() error {
 		a.dataKeys, err = keysOf(content.Keys)
 	}
 	if err != nil {
-		return fmt.Errorf("autolock of this node in %s: %w", a.path, err)
+		return fmt.Errorf("read the autolock state in %s: %w", a.path, err)
 	}
 	if len(content.Wrapped) == 0 {
 		return a.turnOff()
@@ -125,7 +125,7 @@ func (a *Autolock) Unlock(unlockKey []byte) error {
 		a.dataKeys, err = keysOf(content.Keys)
 	}
 	if err != nil {
-		return fmt.Errorf("data key in %s: %w", a.path, err)
+		return fmt.Errorf("read the data key in %s: %w", a.path, err)
 	}
 	a.unlockKey, a.wrappedKey = bytes.Clone(unlockKey), nil
 	return nil
@@ -197,7 +197,7 @@ func (a *Autolock) save(content autolockFile) error {
 		err = durable.Write(a.path, raw)
 	}
 	if err != nil {
-		return fmt.Errorf("change the lock of this node's files: %w", err)
+		return fmt.Errorf("save the autolock state: %w", err)
 	}
 	return nil
 }
@@ -217,7 +217,7 @@ func (a *Autolock) convert() error {
 			err = durable.Rewrite(path, text)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("change the lock of %s: %w", path, err))
+			errs = append(errs, fmt.Errorf("apply the autolock setting to %s: %w", path, err))
 		}
 	}
 	return errors.Join(errs...)
@@ -274,7 +274,7 @@ func (a *Autolock) read(path string) (text []byte, locked bool, err error) {
 	case a.wrappedKey != nil:
 		return nil, true, fmt.Errorf("%s: %w", path, ErrLocked)
 	case a.dataKeys == nil:
-		return nil, true, fmt.Errorf("%s: %w, and the key to it in %s is missing", path, ErrLocked, a.path)
+		return nil, true, fmt.Errorf("%s: %w, and its data key in %s is missing", path, ErrLocked, a.path)
 	}
 	text, err = a.dataKeys.Open(content.Locked, []byte(filepath.Base(path)))
 	if err != nil {

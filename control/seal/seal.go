@@ -1,5 +1,6 @@
-// Package seal encrypts what a manager keeps on disk, and detects changes to it. It owns the node's keys for that and
-// the file that holds them. It does not interpret what it encrypts.
+// Package seal encrypts and authenticates the data that a manager stores on disk. It owns the node's encryption keys,
+// the file that stores them, and autolock, which protects key files with the swarm's unlock key. It never interprets
+// the data that it encrypts.
 package seal
 
 import (
@@ -20,7 +21,7 @@ const Overhead = numberLength + chacha20poly1305.NonceSizeX + chacha20poly1305.O
 const numberLength = 4
 
 // ErrDamaged means that a sealed text was changed, was sealed for another place, or needs a key that is missing.
-var ErrDamaged = errors.New("the seal is broken")
+var ErrDamaged = errors.New("the encrypted data is damaged or the key is wrong")
 
 // key is one of the node's keys, identified by its number.
 type key struct {
@@ -54,13 +55,13 @@ func newKey() key {
 
 func keysOf(keys []key) (*Keys, error) {
 	if len(keys) == 0 {
-		return nil, errors.New("there is no key")
+		return nil, errors.New("no encryption key found")
 	}
 	k := &Keys{keys: keys, aeads: map[uint32]cipher.AEAD{}}
 	for _, one := range keys {
 		aead, err := chacha20poly1305.NewX(one.Secret)
 		if err != nil {
-			return nil, fmt.Errorf("key %d: %w", one.Number, err)
+			return nil, fmt.Errorf("load key %d: %w", one.Number, err)
 		}
 		k.aeads[one.Number] = aead
 	}
@@ -81,12 +82,12 @@ func (k *Keys) Seal(text, place []byte) []byte {
 // Open decrypts a text that was sealed for the place.
 func (k *Keys) Open(sealed, place []byte) ([]byte, error) {
 	if len(sealed) < Overhead {
-		return nil, fmt.Errorf("%w: %d bytes are too few", ErrDamaged, len(sealed))
+		return nil, fmt.Errorf("%w: the data is only %d bytes long", ErrDamaged, len(sealed))
 	}
 	number := binary.BigEndian.Uint32(sealed)
 	aead := k.aeads[number]
 	if aead == nil {
-		return nil, fmt.Errorf("%w: the node has no key %d", ErrDamaged, number)
+		return nil, fmt.Errorf("%w: key %d is missing on this node", ErrDamaged, number)
 	}
 	nonce, rest := sealed[numberLength:numberLength+chacha20poly1305.NonceSizeX],
 		sealed[numberLength+chacha20poly1305.NonceSizeX:]
@@ -115,11 +116,11 @@ func OpenFile(path string, lock *Autolock) (*Keys, error) {
 		err = json.Unmarshal(raw, &content)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("keys of this node in %s: %w", path, err)
+		return nil, fmt.Errorf("load the encryption keys from %s: %w", path, err)
 	}
 	k, err := keysOf(content.Keys)
 	if err != nil {
-		return nil, fmt.Errorf("keys of this node in %s: %w", path, err)
+		return nil, fmt.Errorf("load the encryption keys from %s: %w", path, err)
 	}
 	return k, nil
 }
@@ -130,7 +131,7 @@ func (k *Keys) save(path string, lock *Autolock) error {
 		return err
 	}
 	if err := lock.Write(path, raw); err != nil {
-		return fmt.Errorf("keys of this node: %w", err)
+		return fmt.Errorf("save the encryption keys: %w", err)
 	}
 	return nil
 }

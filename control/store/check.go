@@ -94,8 +94,8 @@ func (t *txn) checkCluster(next *api.Cluster) error {
 func (t *txn) checkNode(next *api.Node) error {
 	for _, key := range optionalNumberKey(next.Number) {
 		if other := t.first(api.KindNode, byNumber, key); other != nil && other.ObjectID() != next.ID {
-			return api.Errorf(api.Internal, "node number %s of node %s belongs to node %s", key, next.ID,
-				other.ObjectID())
+			return api.Errorf(api.Internal, "node number %s of node %s is already used by node %s",
+				key, next.ID, other.ObjectID())
 		}
 		if other := t.first(api.KindPendingRelease, byNumber, key); other != nil {
 			return api.Errorf(api.Internal, "node number %s of node %s is not free yet: %s", key, next.ID,
@@ -112,7 +112,7 @@ func (t *txn) checkNetwork(next *api.Network) error {
 	}
 	for _, key := range optionalNumberKey(next.VNI) {
 		if other := t.first(api.KindNetwork, byVNI, key); other != nil && other.ObjectID() != next.ID {
-			return api.Errorf(api.Internal, "VXLAN identifier %s of network %s (%s) belongs to network %s (%s)",
+			return api.Errorf(api.Internal, "VXLAN identifier %s of network %s (%s) is already used by network %s (%s)",
 				key, next.Spec.Name, next.ID, other.ObjectName(), other.ObjectID())
 		}
 		if other := t.first(api.KindPendingRelease, byVNI, key); other != nil {
@@ -219,7 +219,7 @@ func (t *txn) checkAddress(next api.Object, network string, addr netip.Prefix) e
 	defer t.claim(key)
 	for _, kind := range []api.Kind{api.KindService, api.KindTask} {
 		if owner := t.addressOwner(kind, key); owner != nil && owner.ObjectID() != next.ObjectID() {
-			return api.Errorf(api.Internal, "address %s of %s %s in network %s belongs to %s %s",
+			return api.Errorf(api.Internal, "address %s of %s %s in network %s is already used by %s %s",
 				addr.Addr(), next.ObjectKind(), next.ObjectID(), network, kind, owner.ObjectID())
 		}
 	}

@@ -95,6 +95,6 @@ func NumberNode(v *View, n *api.Node) (*api.Cluster, error) {
 			return cluster, nil
 		}
 	}
-	return nil, api.Errorf(api.Unavailable, "all %d node numbers of the cluster are in use, or were a moment ago",
+	return nil, api.Errorf(api.Unavailable, "all %d node numbers of the cluster are in use or not released yet",
 		api.NodeNumberMax)
 }

@@ -94,7 +94,7 @@ func (g growth) totals() (all []total) {
 		}
 	}
 	return append(all,
-		total{&api.LimitFileBytes, "the content of all secrets and configs", g.fileBytes, allFileBytes},
+		total{&api.LimitFileBytes, "the total size of all secrets and configs", g.fileBytes, allFileBytes},
 		total{&api.LimitTasks, "the number of tasks of all services", g.tasks, allTasks})
 }
 

@@ -53,7 +53,7 @@ func TestLimitsOfStoredObjects(t *testing.T) {
 		"image":          {func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = "another" }, ""},
 		"fewer replicas": {func(s *swarm.ServiceSpec) { *s.Mode.Replicated.Replicas = 4000 }, ""},
 		"more replicas": {func(s *swarm.ServiceSpec) { *s.Mode.Replicated.Replicas = 6000 },
-			"6000 times the task template is"},
+			"the size of 6000 copies of the task template is"},
 		"a variable less": {func(s *swarm.ServiceSpec) {
 			s.TaskTemplate.ContainerSpec.Env = s.TaskTemplate.ContainerSpec.Env[1:]
 		}, ""},
@@ -62,7 +62,7 @@ func TestLimitsOfStoredObjects(t *testing.T) {
 		}, "the number of TaskTemplate.ContainerSpec.Env is 2002"},
 		"much more text": {func(s *swarm.ServiceSpec) {
 			s.Labels = map[string]string{"a": strings.Repeat("x", 50_000)}
-		}, "the specification of service web is"},
+		}, "the spec size of service web is"},
 	} {
 		next := stored.Copy()
 		row.change(&next.Spec)

@@ -94,10 +94,10 @@ func load(r io.Reader) (*memdb.MemDB, uint64, error) {
 	in := json.NewDecoder(bufio.NewReader(r))
 	var h header
 	if err := in.Decode(&h); err != nil {
-		return nil, 0, fmt.Errorf("header: %w", err)
+		return nil, 0, fmt.Errorf("decode header: %w", err)
 	}
 	if h.Format != snapshotFormat {
-		return nil, 0, fmt.Errorf("format %d is not one of %d", h.Format, snapshotFormat)
+		return nil, 0, fmt.Errorf("unsupported format %d, expected %d", h.Format, snapshotFormat)
 	}
 	db := newDB()
 	t := db.Txn(true)
@@ -118,7 +118,7 @@ func loadObjects(in *json.Decoder, t *memdb.Txn) error {
 		}
 		if l.Kind == "" {
 			if l.Objects == nil || *l.Objects != count {
-				return fmt.Errorf("the trailer does not fit the %d objects before it", count)
+				return fmt.Errorf("the trailer does not match the %d objects that were read", count)
 			}
 			return loadEnd(in)
 		}
@@ -130,7 +130,7 @@ func loadObjects(in *json.Decoder, t *memdb.Txn) error {
 
 func loadEnd(in *json.Decoder) error {
 	if _, err := in.Token(); err != io.EOF {
-		return fmt.Errorf("more data after the trailer")
+		return fmt.Errorf("unexpected data after the trailer")
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func loadObject(t *memdb.Txn, l line) error {
 		return err
 	}
 	if first(t, l.Kind, byID, o.ObjectID()) != nil {
-		return fmt.Errorf("%s %s is there twice", l.Kind, o.ObjectID())
+		return fmt.Errorf("duplicate %s %s", l.Kind, o.ObjectID())
 	}
 	// Save wrote a valid state. The check protects the indexes from a damaged file.
 	if err := (&txn{Txn: t}).checkUnique(o); err != nil {

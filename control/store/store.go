@@ -32,7 +32,7 @@ func New() *Store {
 func newDB() *memdb.MemDB {
 	db, err := memdb.NewMemDB(schema())
 	if err != nil {
-		panic("store: the schema is wrong: " + err.Error())
+		panic("store: invalid schema: " + err.Error())
 	}
 	return db.Snapshot()
 }
@@ -48,7 +48,7 @@ func (s *Store) Commit(index uint64, now time.Time, ops []api.Op) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	if have := s.View().Index(); index <= have {
-		return api.Errorf(api.Internal, "commit of index %d after index %d", index, have)
+		return api.Errorf(api.Internal, "cannot commit index %d after index %d", index, have)
 	}
 	t := newTxn(s.db, index, now, len(ops))
 	if err := t.applyAll(ops); err != nil {

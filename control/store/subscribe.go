@@ -11,7 +11,7 @@ import (
 // The reasons why a subscription may end before its context.
 var (
 	// ErrSlow: the reader fell further behind than its buffer.
-	ErrSlow = errors.New("the reader of the store's changes is too slow")
+	ErrSlow = errors.New("the subscriber fell too far behind the store's changes")
 	// ErrReplaced: the whole state was replaced by a snapshot.
 	ErrReplaced = errors.New("the store's state was replaced by a snapshot")
 )

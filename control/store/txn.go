@@ -79,11 +79,11 @@ func (t *txn) apply(op api.Op) error {
 // checkKeys refuses an empty id, and an id or unique name that contains keyEnd.
 func checkKeys(o api.Object) error {
 	if o.ObjectID() == "" {
-		return api.Errorf(api.Invalid, "%s without an id", o.ObjectKind())
+		return api.Errorf(api.Invalid, "%s has no ID", o.ObjectKind())
 	}
 	if strings.Contains(o.ObjectID(), keyEnd) ||
 		strings.Contains(o.ObjectName(), keyEnd) && !o.ObjectKind().Info().SharedNames {
-		return api.Errorf(api.Invalid, "%s %q: a zero byte in its id or name", o.ObjectKind(), o.ObjectID())
+		return api.Errorf(api.Invalid, "%s %q: the ID or name contains a NUL byte", o.ObjectKind(), o.ObjectID())
 	}
 	return nil
 }

@@ -18,8 +18,8 @@ func aNode(id string, role swarm.NodeRole, version int) *api.Node {
 // TestNobodyIsBelowTheClusterVersion: once the log may contain what version 1 does not understand, a manager of
 // version 1 cannot get into the cluster in any way.
 func TestNobodyIsBelowTheClusterVersion(t *testing.T) {
-	const behind = " runs version 1 of Shoal's protocol, and every manager of this cluster runs version 2 or newer: " +
-		"upgrade shoald on it first"
+	const behind = " runs Shoal protocol version 1, but this cluster requires every manager to run version 2 or " +
+		"newer: upgrade shoald on that node first"
 	f := newFixture(t)
 	cluster := &api.Cluster{}
 	cluster.ID = "c"

@@ -62,7 +62,7 @@ func (f *File) explain(err error) error {
 	if f.kind != api.KindSecret {
 		return api.Errorf(api.Invalid, "the content of %s %s is not a valid template: %w", f.kind, f.name, err)
 	}
-	why := "it gives more than a secret may have" // only an error of fileOutput comes without a line
+	why := "the output exceeds the maximum size of a secret" // only an error of fileOutput comes without a line
 	if found := line.FindStringSubmatch(err.Error()); found != nil {
 		why = "line " + found[1] + " cannot be expanded"
 	}
@@ -76,7 +76,7 @@ type fileOutput struct {
 
 // Write implements io.Writer.
 func (o *fileOutput) Write(b []byte) (int, error) {
-	if err := o.limit.Check("what it gives", int64(o.text.Len()+len(b))); err != nil {
+	if err := o.limit.Check("the template output", int64(o.text.Len()+len(b))); err != nil {
 		return 0, err
 	}
 	return o.text.Write(b)

@@ -25,7 +25,7 @@ func TestFile(t *testing.T) {
 		{api.KindConfig, "{{nope}}", "", "the content of config key is not a valid template: template: key:1: " +
 			`function "nope" not defined`, ""},
 		{api.KindSecret, strings.Repeat(`{{printf "%99999d" 1}}`, 6), "", "",
-			bad + "it gives more than a secret may have"},
+			bad + "the output exceeds the maximum size of a secret"},
 	} {
 		content := swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"}, Data: []byte(row.text)}
 		f, err := ParseFile(row.kind, content, FileFuncs{get, get, get})

@@ -1,7 +1,6 @@
-// Package template evaluates the templates that services may have in their hostname, environment and mounts, such as
-// {{.Task.Slot}}, and those that secrets and configs may be. Managers refuse a template that no task could evaluate;
-// nodes evaluate it for each task. The package bounds time and memory of every evaluation, because both do it with
-// texts of users.
+// Package template evaluates the Go templates in a service's hostname, environment and mounts, such as {{.Task.Slot}},
+// and in the content of secrets and configs. Managers reject a template that no task could evaluate. Nodes evaluate the
+// template for each task. Templates are user input, so the package limits the time and memory of every evaluation.
 package template
 
 import (
@@ -92,4 +91,4 @@ func (o *output) Write(b []byte) (int, error) {
 	return o.Builder.Write(b)
 }
 
-func checkSize(bytes int) error { return api.LimitArgument.Check("what it gives", int64(bytes)) }
+func checkSize(bytes int) error { return api.LimitArgument.Check("the template output", int64(bytes)) }

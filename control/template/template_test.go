@@ -31,16 +31,17 @@ func TestExpand(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"{{":                                                  `template "{{": `,
-		"{{.Nobody}}":                                         "can't evaluate field Nobody",
-		"{{.Service.Labels.no}}":                              `map has no entry for key "no"`,
-		"{{range 1000000000000}}{{end}}":                      "range, template and block are not supported",
-		`{{with 1}}{{template ""}}{{end}}`:                    "range, template and block are not supported",
-		`{{if 1}}{{block "x" .}}{{end}}{{end}}`:               "range, template and block are not supported",
-		`{{printf "%200000d" 1}}`:                             "what it gives is 200000 bytes, at most 131071 bytes",
+		"{{":                                    `template "{{": `,
+		"{{.Nobody}}":                           "can't evaluate field Nobody",
+		"{{.Service.Labels.no}}":                `map has no entry for key "no"`,
+		"{{range 1000000000000}}{{end}}":        "range, template and block are not supported",
+		`{{with 1}}{{template ""}}{{end}}`:      "range, template and block are not supported",
+		`{{if 1}}{{block "x" .}}{{end}}{{end}}`: "range, template and block are not supported",
+		`{{printf "%200000d" 1}}`: "the template output is 200000 bytes, but the maximum " +
+			"is 131071 bytes",
 		`{{printf "` + strings.Repeat("%d", 30) + `"}}`:       "printf: more than 20 values",
-		`{{$a := printf "%99999d" 1}}{{print $a $a}}`:         "what it gives is 199998 bytes",
-		`{{$a := printf "%99999d" 1}}{{join $a "a" "b" "c"}}`: "what it gives is 300000 bytes",
+		`{{$a := printf "%99999d" 1}}{{print $a $a}}`:         "the template output is 199998 bytes",
+		`{{$a := printf "%99999d" 1}}{{join $a "a" "b" "c"}}`: "the template output is 300000 bytes",
 	} {
 		if got, err := v.Expand(text); api.KindOf(err) != api.Invalid || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s gives %q %v, want an error about %s", text, got, err, want)

@@ -35,7 +35,7 @@ type Conn struct {
 // epoch is the origin of the times here. They are monotonic, so that setting the clock does not change them.
 var epoch = time.Now()
 
-var errTooMuchData = errors.New("a peer without certificate sent more than it may")
+var errTooMuchData = errors.New("an unauthenticated peer sent too much data")
 
 // Read reads. It closes the connection of an unknown peer that has sent more than Limits.Bytes.
 func (c *Conn) Read(b []byte) (int, error) {
@@ -105,7 +105,7 @@ func (c *Conn) Admit(node string) error {
 		return net.ErrClosed // it gave way to another one, or its time has run out
 	}
 	if l.nodes[node] >= l.limits.PerNode {
-		return fmt.Errorf("node %s has %d connections, as many as one node may", node, l.limits.PerNode)
+		return fmt.Errorf("node %s has reached the limit of %d connections", node, l.limits.PerNode)
 	}
 	l.forget(c)
 	c.node = node

@@ -1,12 +1,12 @@
-// Package connlimit bounds what peers without a certificate of the cluster can cost a TCP port: how many connections
-// they hold, how much they send, how long they stay. A connection is unknown from its accept until the port's owner
-// calls Conn.Admit. From then on it counts for its node only, and no unknown peer can take its place.
+// Package connlimit limits the resources that unauthenticated peers can use on a TCP port: the number of connections,
+// the bytes they send, and how long they stay open. A connection is unauthenticated until the owner of the port calls
+// Conn.Admit. After that, it counts only against the limit of its node, and an unauthenticated peer cannot evict it.
 //
-// When there are as many unknown connections as allowed, a new one is still accepted and another one is closed. That
-// is the one that has been silent for the longest time, among those of the address with the most connections. So a
-// flood from one address pushes out its own connections.
+// At the limit of unauthenticated connections, the listener accepts a new connection and closes an existing one. It
+// picks the address with the most connections and closes that address's longest-idle connection. A client that floods
+// the port therefore evicts its own connections first.
 //
-// The package reads no data by itself and identifies no peer.
+// The package never reads data on its own or authenticates a peer.
 package connlimit
 
 import "time"

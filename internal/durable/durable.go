@@ -1,9 +1,9 @@
-// Package durable writes files that must be whole after a power cut, and detects damage to them. It does not
-// interpret their content.
+// Package durable writes files that stay intact after a power failure, and detects damage to them. It never interprets
+// their content.
 //
-// A file is replaced in one step: the content goes to a temporary file beside it, which is synced and renamed, and
-// then the directory is synced. A checksum follows the content as one more JSON document, so that a file of JSON
-// documents remains one.
+// A file is replaced atomically. The content is written to a temporary file in the same directory, the temporary file
+// is synced and renamed, and then the directory is synced. A checksum follows the content as an additional JSON
+// document, so a file of JSON documents remains valid.
 package durable
 
 import (
@@ -133,11 +133,11 @@ func checked(raw []byte) ([]byte, error) {
 	case len(raw) == 0:
 		return nil, fmt.Errorf("%w: it is empty", ErrDamaged)
 	case at < 0 && bytes.HasSuffix(raw, []byte(trailerEnd)):
-		return nil, fmt.Errorf("%w: its checksum is", ErrDamaged)
+		return nil, fmt.Errorf("%w: its checksum is malformed", ErrDamaged)
 	case at < 0:
 		return raw, nil
 	case !bytes.Equal(raw, withTrailer(raw[:at])):
-		return nil, fmt.Errorf("%w: its checksum is wrong", ErrDamaged)
+		return nil, fmt.Errorf("%w: its checksum does not match", ErrDamaged)
 	}
 	return raw[:at], nil
 }
@@ -272,10 +272,10 @@ func SyncDir(path string) error {
 func Scratch(dir string) (*os.File, error) {
 	file, err := os.CreateTemp(dir, "scratch-*")
 	if err != nil {
-		return nil, fmt.Errorf("temporary file: %w", err)
+		return nil, fmt.Errorf("create a temporary file: %w", err)
 	}
 	if err := os.Remove(file.Name()); err != nil {
-		return nil, errors.Join(fmt.Errorf("temporary file: %w", err), file.Close())
+		return nil, errors.Join(fmt.Errorf("unlink a temporary file: %w", err), file.Close())
 	}
 	return file, nil
 }

@@ -55,7 +55,7 @@ func overwrite(path string, content []byte) error {
 }
 
 // ErrLocked is returned by Lock while another process has the lock.
-var ErrLocked = errors.New("another process uses the directory")
+var ErrLocked = errors.New("the directory is in use by another process")
 
 // Lock keeps other processes from using the directory. They would wait for its files forever or, worse, write to them.
 // The lock ends when the file is closed or this process ends.

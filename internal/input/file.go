@@ -91,13 +91,13 @@ func located(raw []byte, err error) error {
 	line := bytes.Count(before, []byte("\n")) + 1
 	switch r, _ := utf8.DecodeRune(raw[syntax.Offset-1:]); {
 	case strings.ContainsRune("“”„‘’«»'", r):
-		return fmt.Errorf(`line %d: %c is no quote of JSON: write "`, line, r)
+		return fmt.Errorf(`line %d: %c is not a valid JSON quote: use "`, line, r)
 	case r == '/' || r == '#':
-		return fmt.Errorf("line %d: JSON has no comments: take it out", line)
+		return fmt.Errorf("line %d: JSON does not allow comments: remove the comment", line)
 	case (r == '}' || r == ']') && bytes.HasSuffix(bytes.TrimSpace(before), []byte(",")):
-		return fmt.Errorf("line %d: there is a comma before %c: take it out", line, r)
+		return fmt.Errorf("line %d: JSON does not allow a comma before %c: remove the comma", line, r)
 	case r > '~' || invisible(r):
-		return fmt.Errorf("line %d: the character %+q does not belong there", line, r)
+		return fmt.Errorf("line %d: unexpected character %+q", line, r)
 	}
 	return fmt.Errorf("line %d: %w", line, err)
 }

@@ -1,5 +1,6 @@
-// Package input cleans what people type, paste and save before anything else reads it: it takes away what clipboards,
-// editors and Windows leave around a value. It never changes the value itself, and knows nothing of its meaning.
+// Package input cleans up text that users type, paste or save, before other code parses it. It removes the characters
+// that clipboards, editors and Windows add around a value, and never changes or interprets the value itself. The
+// package also formats durations, JSON syntax errors and spelling suggestions for messages.
 package input
 
 import (

@@ -99,10 +99,10 @@ func TestFiles(t *testing.T) {
 
 func TestJSONSaysWhatIsWrong(t *testing.T) {
 	for text, want := range map[string]string{
-		"{\n“a”: 1}":             `line 2: “ is no quote of JSON: write "`,
-		"{\n\"a\": 1,\n}":        "line 3: there is a comma before }: take it out",
-		"{\n// hello\n\"a\": 1}": "line 2: JSON has no comments",
-		"{\"a\":\u00a01}":        `line 1: the character '\u00a0' does not belong there`,
+		"{\n“a”: 1}":             `line 2: “ is not a valid JSON quote: use "`,
+		"{\n\"a\": 1,\n}":        "line 3: JSON does not allow a comma before }: remove the comma",
+		"{\n// hello\n\"a\": 1}": "line 2: JSON does not allow comments",
+		"{\"a\":\u00a01}":        "line 1: unexpected character '\\u00a0'",
 		"{\"a\" 1}":              "line 1: invalid character '1' after object key",
 		"{} {}":                  "line 1: invalid character '{' after top-level value",
 		"{":                      "unexpected end of JSON input",

@@ -1,6 +1,6 @@
-// Package xeddsa signs with private keys of Curve25519, which are made for key agreement, so that the holder of such
-// a key can prove that it has it. The signatures are those of XEdDSA
-// (https://signal.org/docs/specifications/xeddsa/); Ed25519 verifies them. The package stores no keys.
+// Package xeddsa signs messages with Curve25519 private keys, which are normally used only for key agreement. A node
+// uses such a signature to prove that it owns a key. The signatures follow XEdDSA
+// (https://signal.org/docs/specifications/xeddsa/) and are verified with Ed25519. The package stores no keys.
 package xeddsa
 
 import (
@@ -15,7 +15,7 @@ import (
 )
 
 // ErrSignature means that the holder of the key did not sign the message.
-var ErrSignature = errors.New("the signature does not belong to the key")
+var ErrSignature = errors.New("the signature does not match the key")
 
 // noncePrefix keeps the hash from which a nonce is made different from all other hashes. It is that of hash1 in the
 // specification.
@@ -26,7 +26,7 @@ var noncePrefix = append([]byte{0xfe}, bytes.Repeat([]byte{0xff}, 31)...)
 func Sign(private, message []byte) ([]byte, error) {
 	a, err := edwards25519.NewScalar().SetBytesWithClamping(private)
 	if err != nil {
-		return nil, fmt.Errorf("private key: %w", err)
+		return nil, fmt.Errorf("invalid private key: %w", err)
 	}
 	public := new(edwards25519.Point).ScalarBaseMult(a).Bytes()
 	if public[31]&0x80 != 0 { // a public key of Curve25519 has no sign: it always counts as 0
@@ -55,7 +55,7 @@ func hash(parts ...[]byte) *edwards25519.Scalar {
 func Verify(public, message, signature []byte) error {
 	u, err := new(field.Element).SetBytes(public)
 	if err != nil {
-		return fmt.Errorf("public key: %w", err)
+		return fmt.Errorf("invalid public key: %w", err)
 	}
 	one := new(field.Element).One()
 	y := new(

@@ -149,8 +149,8 @@ func TestTemplates(t *testing.T) {
 		{"{{.Service.ID}} {{.Task.ID}} {{.Task.Name}}", "svc t1 web.2.t1", ""},
 		{"{{.Node.ID}} {{.Node.Hostname}} {{.Node.Platform.OS}}", "n1 host1 linux", ""},
 		{"{{.Service.Labels.tier}}", "front", ""},
-		{`{{printf "%300d" 1}}`, "", "the hostname of task t1 is 300 bytes, at most 253 bytes is allowed"},
-		{`{{printf "%200000d" 1}}`, "", "what it gives is 200000 bytes, at most 131071 bytes is allowed"},
+		{`{{printf "%300d" 1}}`, "", "the hostname of task t1 is 300 bytes, but the maximum is 253 bytes"},
+		{`{{printf "%200000d" 1}}`, "", "the template output is 200000 bytes, but the maximum is 131071 bytes"},
 		{"{{.Nobody}}", "", `template "{{.Nobody}}"`},
 		{"{{", "", `template "{{"`},
 	}

@@ -340,11 +340,11 @@ func TestOneContainer(t *testing.T) {
 		{"GET", "/containers/nobody/logs?stdout=1", "No such container: nobody", 404},
 		{"POST", "/containers/nobody/kill", "No such container: nobody", 404},
 		{"GET", "/containers/a/json", "container a is ambiguous (2 matches found)", 400},
-		{"POST", "/containers/aaa/kill?signal=NONE", "invalid signal: NONE: give a name such as SIGTERM, or a number " +
+		{"POST", "/containers/aaa/kill?signal=NONE", "invalid signal: NONE: use a name such as SIGTERM, or a number " +
 			"from 1 to 64", 400},
 		{"POST", "/containers/aaa/stop?t=soon", `t="soon" is not a number`, 400},
 		{"GET", "/containers/aaa/logs", "Bad parameters: you must choose at least one stream", 400},
-		{"GET", "/containers/aaa/logs?stdout=1&since=soon", `since="soon" is not a time in seconds`, 400},
+		{"GET", "/containers/aaa/logs?stdout=1&since=soon", `invalid value since="soon": use a Unix timestamp`, 400},
 		{"POST", "/containers/aaa/stop?t=-1", "", 204},
 		{"POST", "/containers/aaa/stop", "", 304},
 		{"POST", "/containers/aaa/kill", "cannot kill container: aaa: container " + id + " is not running", 409},
@@ -491,7 +491,7 @@ func TestEventsUntil(t *testing.T) {
 		t.Errorf("%d %s", status, words)
 	}
 	if status, words := h.call("GET", "/events?until=later", nil); status != 400 ||
-		words != `until="later" is not a time in seconds` {
+		words != `invalid value until="later": use a Unix timestamp` {
 		t.Errorf("%d %s", status, words)
 	}
 }

@@ -35,7 +35,7 @@ func TestDockerCLIOfAbsentRoutes(t *testing.T) {
 		}
 	}
 	for command, want := range map[string]string{
-		"build " + h.dir: "docker build is not supported without the program shoal-build",
+		"build " + h.dir: "docker build is not supported without shoal-build",
 		"search web":     "docker search is not supported by this version",
 		"plugin push p":  "docker plugin push is not supported by this version",
 		"plugin rm p":    `plugin "p" not found`,

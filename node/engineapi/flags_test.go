@@ -149,7 +149,7 @@ func TestLimitsOfRequests(t *testing.T) {
 		"the total of memory and swap": func(h *container.HostConfig) { h.Memory, h.MemorySwap = 1<<26, 1<<25 },
 		"Must be at least 4MiB":        func(h *container.HostConfig) { h.Memory = 1 << 10 },
 		"CPUs available":               func(h *container.HostConfig) { h.NanoCPUs = 1e15 },
-		"at most 1000 is allowed":      func(h *container.HostConfig) { h.OomScoreAdj = 2000 },
+		"but the maximum is 1000":      func(h *container.HostConfig) { h.OomScoreAdj = 2000 },
 	} {
 		_, err := containers.NewRequest("", asked(func(r *container.CreateRequest) { change(r.HostConfig) }))
 		if api.KindOf(err) != api.Invalid || !strings.Contains(err.Error(), text) {

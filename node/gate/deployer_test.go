@@ -94,7 +94,7 @@ func TestOrdinaryStack(t *testing.T) {
 		dora.ok("DELETE /"+path, nil)
 	}
 	dora.ok("GET /networks/edge", nil)
-	dora.refused(forbidden, "none of the user's stacks", "DELETE /networks/edge", nil)
+	dora.refused(forbidden, "any of the user's stacks", "DELETE /networks/edge", nil)
 }
 
 // TestServicesThatNeedAnAdmin: each spec is refused to a deployer, new and as an update, and accepted from root.
@@ -112,13 +112,13 @@ func TestServicesThatNeedAnAdmin(t *testing.T) {
 		edit  edit
 	}{
 		{"bind mount of /srv", bind},
-		{"driver options of a volume", mounting(mount.TypeVolume, "shop_data", asBind)},
-		{"driver options of a volume", mounting(mount.TypeVolume, "", asBind)},
+		{"volume driver options", mounting(mount.TypeVolume, "shop_data", asBind)},
+		{"volume driver options", mounting(mount.TypeVolume, "", asBind)},
 		{"volume driver nfs", mounting(mount.TypeVolume, "shop_data", &mount.Driver{Name: "nfs"})},
 		{"cluster mount", mounting(mount.TypeCluster, "shop_data", nil)},
 		{"volume bank_data", volume("bank_data")},
 		{"volume shopping_data", volume("shopping_data")},
-		{"must begin with", volume(`{{"bank"}}_data`)},
+		{"must start with", volume(`{{"bank"}}_data`)},
 		{"stack shop_db", volume("shop_db_data")},
 		{"stack shop_db", volume(`shop_d {{- "b_data"}}`)},
 		{"network host", on("host")},
@@ -163,7 +163,7 @@ func TestServicesThatNeedAnAdmin(t *testing.T) {
 	}
 	squatter := service("shop", "web")
 	squatter.Name = "bank_web"
-	dora.refused(forbidden, "begin the name with shop_", "POST /services/create", squatter)
+	dora.refused(forbidden, "the name must start with shop_", "POST /services/create", squatter)
 }
 
 func TestNetworksThatNeedAnAdmin(t *testing.T) {
@@ -178,7 +178,7 @@ func TestNetworksThatNeedAnAdmin(t *testing.T) {
 	dora.refused(forbidden, api.VNIOption, "POST /networks/create", chosen)
 	dora.refused(forbidden, "an ingress network", "POST /networks/create", ingress)
 	dora.refused(forbidden, "outside the user's stacks", "POST /networks/create", overlay(in("bank", "net")))
-	dora.refused(forbidden, "none of the user's stacks", "DELETE /networks/ingress", nil)
+	dora.refused(forbidden, "any of the user's stacks", "DELETE /networks/ingress", nil)
 	dora.refused(http.StatusNotFound, "not found", "DELETE /networks/"+bridgeID, nil)
 	dora.refused(forbidden, "may not call", "POST /networks/prune", nil)
 }
@@ -197,8 +197,8 @@ func TestOtherStacksAreHidden(t *testing.T) {
 			strings.Contains(list, "bridge") {
 			t.Errorf("the %s are %s", kind, list)
 		}
-		dora.refused(forbidden, "none of the user's stacks", "GET /"+kind+"/bank_x", nil)
-		dora.refused(forbidden, "none of the user's stacks", "DELETE /"+kind+"/bank_x", nil)
+		dora.refused(forbidden, "any of the user's stacks", "GET /"+kind+"/bank_x", nil)
+		dora.refused(forbidden, "any of the user's stacks", "DELETE /"+kind+"/bank_x", nil)
 	}
 	own, other := m.run("shop_x", 1), m.run("bank_x", 1)
 	if list := dora.ok("GET /tasks", nil); !strings.Contains(list, own.ID) || strings.Contains(list, other.ID) {
@@ -213,10 +213,10 @@ func TestOtherStacksAreHidden(t *testing.T) {
 		"GET /containers/bank_x.1/logs", "GET /containers/" + other.ID + "/archive", "POST /containers/bank_x.1/exec",
 		"POST /secrets/bank_x/update?version=1", // the answer would tell whether a guess is the content
 	} {
-		dora.refused(forbidden, "none of the user's stacks", request, nil)
+		dora.refused(forbidden, "any of the user's stacks", request, nil)
 	}
 	adopted := service("bank", "x", label(api.LabelStack, "shop"))
-	dora.refused(forbidden, "none of the user's stacks", m.update("bank_x"), adopted)
+	dora.refused(forbidden, "any of the user's stacks", m.update("bank_x"), adopted)
 	dora.refused(forbidden, "outside the user's stacks", "POST /secrets/create", file(in("bank", "y"), "x"))
 }
 
@@ -227,7 +227,7 @@ func TestWhatAnAdminHasGiven(t *testing.T) {
 	script := dora.create("POST /configs/create", file(in("shop", "script"), "one"))
 	m.root.ok("POST /services/create", service("shop", "web", bind, config(script, "shop_script")))
 	m.run("shop_web", 1)
-	dora.refused(forbidden, "which has more", m.update("shop_web"), service("shop", "web"))
+	dora.refused(forbidden, "that require an admin", m.update("shop_web"), service("shop", "web"))
 	dora.refused(forbidden, "service shop_web uses it", fmt.Sprintf("POST /configs/shop_script/update?version=%d",
 		m.store.View().File(api.KindConfig, "shop_script").ObjectMeta().Version.Index),
 		file(in("shop", "script"), "two"))
@@ -236,7 +236,7 @@ func TestWhatAnAdminHasGiven(t *testing.T) {
 	m.root.ok(m.update("shop_web"), service("shop", "web"))
 	dora.refused(forbidden, "bind mount", m.update("shop_web")+"&rollback=previous", service("shop", "web"))
 	for _, request := range []string{"POST /containers/shop_web.1/exec", "GET /containers/shop_web.1/archive"} {
-		dora.refused(forbidden, "which has more", request, nil) // the task still has the bind
+		dora.refused(forbidden, "that require an admin", request, nil) // the task still has the bind
 	}
 	dora.ok(m.update("shop_web"), service("shop", "web"))
 }

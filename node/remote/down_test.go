@@ -45,7 +45,7 @@ func TestNodeThatIsDown(t *testing.T) {
 	<-answered
 	for _, path := range []string{"/containers/web.1/exec", "/exec/e1/start"} {
 		code, body := p.ask("POST", path)
-		if code != 503 || !strings.Contains(body, "node host-n2 is down: docker service ps") {
+		if code != 503 || !strings.Contains(body, "node host-n2 is down: use docker service ps") {
 			t.Errorf("%s: %d %s", path, code, body)
 		}
 	}

@@ -76,7 +76,7 @@ func TestRefusals(t *testing.T) {
 		`missing required option: "device"`:   {Options: options("type", "nfs", "o", "addr=192.0.2.1")},
 		`missing required option: "type"`:     {Options: options("type", "", "device", "", "o", "")},
 		"quota size requested but no quota":   {Options: options("size", "1g")},
-		"it needs the option o: bind":         {Options: options("type", "none", "device", "/disk")},
+		"requires the option o: bind":         {Options: options("type", "none", "device", "/disk")},
 		"port not allowed in CIFS device URL": {Options: options("type", "cifs", "device", "//a:1/b", "o", "")},
 		"failed to mount local volume":        {Options: options("type", "odd", "device", "x")},
 		"no such file or directory":           {Options: options("type", "none", "device", "/no/such", "o", "bind")},

@@ -132,7 +132,7 @@ func majorityLost(w *world) {
 		if err == nil {
 			return fmt.Errorf("the write was acknowledged")
 		}
-		uncertain = uncertain || strings.Contains(err.Error(), "whether the change is made will show")
+		uncertain = uncertain || strings.Contains(err.Error(), "the change may still be applied")
 		for _, word := range []string{"503", "no quorum: 1 of 3 managers", "h2", "h3"} {
 			if !strings.Contains(err.Error(), word) {
 				return err

@@ -85,7 +85,7 @@ func refusedInTheClear(w *world, networkID string, missing error) {
 		}
 		for _, task := range tasks {
 			if task.Status.State == swarm.TaskStatePending &&
-				strings.Contains(task.Status.Err, "cannot encrypt networks") &&
+				strings.Contains(task.Status.Err, "not support encrypted networks") &&
 				strings.Contains(task.Status.Err, rtnl.ErrNoWireGuard.Error()) {
 				w.Logf("%s: %s", task.Status.State, task.Status.Err)
 				return nil

@@ -145,9 +145,9 @@ func (w *world) hasNoAddress(name string, tasks []swarm.Task) {
 func (w *world) hostRefusals(app string) {
 	w.Helper()
 	for text, options := range map[string][]option{
-		"is on no other":                         {attached(network.NetworkHost), attached(app)},
+		"cannot use other networks":                         {attached(network.NetworkHost), attached(app)},
 		"cannot be published in ingress mode":    {attached(network.NetworkHost), published(8282, network.TCP)},
-		"services on the network bridge are not": {attached(network.NetworkBridge)},
+		"services on the bridge network are not": {attached(network.NetworkBridge)},
 	} {
 		if err := w.call(http.MethodPost, "/services/create", define("host-no", 1, options...), nil); err == nil ||
 			!strings.Contains(err.Error(), text) {

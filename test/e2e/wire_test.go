@@ -111,7 +111,7 @@ func mtuFollows(w *world) {
 		Options: map[string]string{"com.docker.network.driver.mtu": "9x"},
 	}
 	if err := w.call(http.MethodPost, "/networks/create", body, &made); err == nil ||
-		!strings.Contains(err.Error(), "is no MTU") {
+		!strings.Contains(err.Error(), "invalid MTU") {
 		w.Errorf("an MTU of 9x: %v", err)
 	}
 	body.Options["com.docker.network.driver.mtu"] = "1300"

@@ -30,10 +30,10 @@ func TestPowerCutsAreNamed(t *testing.T) {
 	hosts := c.Hosts()
 	hosts[2].PowerCut()
 	refused(t, hosts[0], "/containers/agent."+hosts[2].nodeID()+"/exec", `{"Cmd":["hostname"]}`,
-		"node "+hosts[2].name+" is down: docker service ps")
+		"node "+hosts[2].name+" is down: use docker service ps")
 	hosts[1].PowerCut()
 	refused(t, hosts[0], "/containers/create", `{"Image":"shoal/whoami","HostConfig":{"NetworkMode":"ingress"}}`,
-		"the cluster has no quorum: 1 of 3 managers answer")
+		"the cluster has no quorum: 1 of 3 managers are reachable")
 }
 
 // refused sends a request to a host's API, and expects the refusal in time.

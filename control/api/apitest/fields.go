@@ -1,4 +1,5 @@
-// Package apitest lets tests walk Docker's types, to see what becomes of every field that users can write.
+// Package apitest walks the fields of Docker's API types, so that tests can check how Shoal handles every field that a
+// user can set.
 package apitest
 
 import (

@@ -14,11 +14,19 @@ import (
 
 // Labels of a job that make it run at certain times.
 const (
-	// Schedule tells when the job runs: five fields as in a crontab, or @daily, @every 10m and the like.
+	// Schedule runs a `replicated-job` or `global-job` service on a schedule.
+	// Values: a cron expression with five fields, `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`, or `@every
+	// DURATION` (at least `5s`)
+	// Default: the job runs when it is created or updated
 	Schedule = "shoal.schedule"
-	// ScheduleZone is the time zone of Schedule, such as Europe/Berlin; UTC without it.
+	// ScheduleZone sets the time zone of `shoal.schedule`.
+	// Values: an IANA time zone such as `Europe/Berlin`
+	// Default: `UTC`
 	ScheduleZone = "shoal.schedule.timezone"
-	// ScheduleOverlap tells what happens at a time of Schedule while the run before is not over, see Overlap.
+	// ScheduleOverlap selects what happens when a run is due while the previous run is still active. `skip` skips the
+	// new run. `replace` stops the previous run. `allow` permits up to 10 concurrent runs.
+	// Values: `skip`, `replace`, `allow`
+	// Default: `skip`
 	ScheduleOverlap = "shoal.schedule.overlap"
 )
 
@@ -38,7 +46,7 @@ const (
 // minEvery is the shortest interval that @every accepts.
 const minEvery = 5 * time.Second
 
-// Schedule is when a job runs.
+// Cron is when a job runs.
 type Cron struct {
 	Overlap Overlap
 	times   cron.Schedule
@@ -106,21 +114,22 @@ const maxSchedule = 1000
 
 func parseTimes(text string) (cron.Schedule, error) {
 	if strings.HasPrefix(text, "TZ=") || strings.HasPrefix(text, "CRON_TZ=") {
-		return nil, fmt.Errorf("a time zone does not belong here: use the label %s", ScheduleZone)
+		return nil, fmt.Errorf("a schedule cannot contain a time zone: use the label %s", ScheduleZone)
 	}
 	if len(text) > maxSchedule {
-		return nil, fmt.Errorf("%d bytes are too many: a schedule has at most %d", len(text), maxSchedule)
+		return nil, fmt.Errorf("the schedule is %d bytes long, the maximum is %d", len(text), maxSchedule)
 	}
 	times, err := scheduleParser.Parse(text)
 	if err != nil {
-		return nil, fmt.Errorf("%q is not a schedule (%w): write minute, hour, day of the month, month and "+
-			"day of the week, as in 0 3 * * *, or @daily or @every 10m", text, err)
+		return nil, fmt.Errorf("invalid schedule %q (%w): use a cron expression such as \"0 3 * * *\" (minute, hour, "+
+			"day of month, month, day of week), @daily or @every 10m", text, err)
 	}
 	if every, ok := times.(cron.ConstantDelaySchedule); ok && every.Delay < minEvery {
-		return nil, fmt.Errorf("%q is too often: at least %s must be between two runs", text, input.FormatDuration(minEvery))
+		return nil, fmt.Errorf("schedule %q is too frequent: the minimum interval is %s",
+			text, input.FormatDuration(minEvery))
 	}
 	if times.Next(time.Date(2024, 1, 1, 0, 0, 0, 0, time.UTC)).IsZero() {
-		return nil, fmt.Errorf("%q never comes: there is no such day", text)
+		return nil, fmt.Errorf("schedule %q never runs: the date does not exist", text)
 	}
 	return times, nil
 }
@@ -128,7 +137,7 @@ func parseTimes(text string) (cron.Schedule, error) {
 func parseZone(text string) (*time.Location, error) {
 	zone, err := time.LoadLocation(text)
 	if err != nil || text == "" || text == "Local" {
-		return nil, fmt.Errorf("%q is not a time zone: write it as Europe/Berlin, or leave the label out for UTC",
+		return nil, fmt.Errorf("unknown time zone %q: use a name such as Europe/Berlin, or remove the label to use UTC",
 			text)
 	}
 	return zone, nil
@@ -153,7 +162,7 @@ func (p *Settings) readScheduleOverlap(value string) error {
 		p.schedule.Overlap = o
 		return nil
 	}
-	return fmt.Errorf("unknown value %q: choose skip, replace or allow", value)
+	return fmt.Errorf("invalid value %q: use skip, replace or allow", value)
 }
 
 // Schedule returns when the job runs, nil if the labels do not say.

@@ -88,19 +88,20 @@ func TestNextRises(t *testing.T) {
 func TestScheduleRefusals(t *testing.T) {
 	rows := map[string]map[string]string{
 		Schedule: {
-			"":                        "is not a schedule",
-			"0 3 * *":                 "write minute, hour, day of the month, month and day of the week",
-			"0 25 * * *":              "is not a schedule",
+			"":                        "invalid schedule",
+			"0 3 * *":                 "minute, hour, day of month, month, day of week",
+			"0 25 * * *":              "invalid schedule",
 			"TZ=UTC 0 3 * * *":        "use the label shoal.schedule.timezone",
 			"CRON_TZ=x":               "use the label shoal.schedule.timezone",
-			"@every 1s":               "at least 5s must be between two runs",
-			"@reboot":                 "is not a schedule",
-			"0 0 30 2 *":              "never comes",
-			strings.Repeat("1,", 600): "a schedule has at most 1000",
+			"@every 1s":               "the minimum interval is 5s",
+			"@reboot":                 "invalid schedule",
+			"0 0 30 2 *":              "never runs",
+			strings.Repeat("1,", 600): "the maximum is 1000",
 		},
-		ScheduleZone:    {"Local": "is not a time zone", "": "is not", "Berlin": "write it as Europe/Berlin"},
-		ScheduleOverlap: {"queue": "choose skip, replace or allow"},
-		DependsOn:       {"": "is not the name of a service", "db,, web": "is not", "db,db": "db is listed twice"},
+		ScheduleZone:    {"Local": "unknown time zone", "": "unknown time zone", "Berlin": "such as Europe/Berlin"},
+		ScheduleOverlap: {"queue": "use skip, replace or allow"},
+		DependsOn: {"": "invalid service name", "db,, web": "invalid service name",
+			"db,db": "db is listed twice"},
 	}
 	for label, values := range rows {
 		for value, want := range values {

@@ -9,8 +9,10 @@ import (
 	"tags.cncf.io/container-device-interface/pkg/parser"
 )
 
-// Devices on a service lists the devices that its tasks get, by the names of the Container Device Interface:
-// nvidia.com/gpu=0. With nvidia.com/gpu={gpu} a task gets those whose names it was given as the generic resource gpu.
+// Devices adds Container Device Interface (CDI) devices to each task. With `nvidia.com/gpu={gpu}`, a task receives the
+// devices that were reserved for it as the generic resource `gpu`.
+// Values: a comma-separated list of CDI names such as `nvidia.com/gpu=0`
+// Default: no devices
 const Devices = "shoal.devices"
 
 // Device is one entry of Devices.
@@ -32,7 +34,7 @@ func parseDevices(text string) (devices []Device, err error) {
 			name = "0"
 		}
 		if !parser.IsQualifiedName(kind + "=" + name) {
-			return nil, fmt.Errorf("%q is not the name of a device: write it as vendor.com/class=name", part)
+			return nil, fmt.Errorf("invalid device name %q: use the form vendor.com/class=name", part)
 		}
 		if slices.Contains(devices, d) {
 			return nil, fmt.Errorf("%s is listed twice", part)
@@ -63,8 +65,8 @@ func (d Device) Names(given []swarm.GenericResource) ([]string, error) {
 		}
 	}
 	if names == nil {
-		return nil, fmt.Errorf("device %s: the node has no names for %s: list them in its "+
-			"node-generic-resources", d, d.Resource)
+		return nil, fmt.Errorf("device %s: the node has no named resources of kind %s: list the names in the node's "+
+			"node-generic-resources setting", d, d.Resource)
 	}
 	return names, nil
 }

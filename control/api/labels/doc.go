@@ -3,4 +3,7 @@
 //
 // It reads only maps of strings and Docker's types. Package validate checks whether a label suits the rest of a
 // specification.
+//
+// The doc comment of each label constant is the source of docs/reference/labels.md. It consists of a description that
+// starts with the name of the constant, a "Values:" line and a "Default:" line. TestReference generates the page.
 package labels

@@ -13,38 +13,72 @@ import (
 
 // Labels of a service that configure what Docker has no flag for. Weight is also a label of nodes.
 const (
-	// Algorithm chooses how new flows are spread over the tasks.
+	// Algorithm selects how new connections are distributed across tasks. `lc` and `wlc` require the `ip_vs` kernel
+	// module on every node.
+	// Values: `rr` (round robin), `wrr` (weighted round robin), `lc` (least connections), `wlc` (weighted least
+	// connections), `sh` (source address hash), `mh` (consistent source address hash)
+	// Default: `rr`
 	Algorithm = "shoal.lb.algorithm"
-	// Weight on a node is the weight of its tasks, 1 to 65535. On a service it is a list of NODE=WEIGHT, by host
-	// name or id, which takes precedence over the nodes' labels.
+	// Weight sets the relative share of connections for each task on a node. The service label overrides the node
+	// label. The algorithms `rr` and `lc` ignore weights.
+	// Values: on a node, `1` to `65535`. On a service, a list of `NODE=WEIGHT` by hostname or node ID, such as
+	// `h1=3,h2=1`
+	// Default: `1`
 	Weight = "shoal.lb.weight"
-	// Sticky is how long a client address keeps its task after its last new flow, 1s to 168h.
+	// Sticky enables session affinity. A client IP address stays with the same task for this long after its last new
+	// connection.
+	// Values: `1s` to `168h`
+	// Default: no affinity
 	Sticky = "shoal.lb.sticky"
-	// Prefer with the value "local" prefers tasks on the client's node to all others.
+	// Prefer sends connections to tasks on the client's node, or on the node that the client connected to, while that
+	// node has a ready task.
+	// Values: `local`
+	// Default: no preference
 	Prefer = "shoal.lb.prefer"
-	// Source with the value "nat" hides the clients of published ports behind the entry node. With "client", the
-	// default, tasks see the client's address.
+	// Source selects the source address that tasks see on routing mesh connections. `client` preserves the client's
+	// address. `nat` replaces it with an address of the node that received the connection.
+	// Values: `client`, `nat`
+	// Default: `client`
 	Source = "shoal.mesh.source"
-	// Return with the value "direct" lets the node of a task answer the clients of published ports itself. With
-	// "entry", answers return through the node that the client has called. The default is each node's own.
+	// Return selects the path of replies to routing mesh clients. `entry` replies through the node that received the
+	// connection. `direct` replies from the task's node (direct server return), and cannot be combined with
+	// `shoal.mesh.source=nat`.
+	// Values: `entry`, `direct`
+	// Default: the node's `--mesh-return` setting
 	Return = "shoal.mesh.return"
-	// Publish lists the addresses and interfaces at which published ports answer. With ".PORT" or
-	// ".PORT/PROTOCOL" at its end it applies to that published port alone.
+	// Publish restricts published ports to these addresses and interfaces. To restrict a single published port, append
+	// `.PORT` or `.PORT/PROTOCOL` to the label name, as in `shoal.publish.addr.8080/tcp`.
+	// Values: a comma-separated list of IP addresses, interface names or `localhost`
+	// Default: all addresses
 	Publish = "shoal.publish.addr"
-	// Ready tells when a task without a health check gets connections: with "accepts", the default, once it
-	// accepts connections, with "started" as soon as its process runs. ReadyTimeout bounds the wait, 1ms to 1h.
-	Ready        = "shoal.ready"
+	// Ready selects when a task without a health check starts to receive traffic. `accepts` waits until the task
+	// accepts TCP connections. `started` only waits until its process runs.
+	// Values: `accepts`, `started`
+	// Default: `accepts`
+	Ready = "shoal.ready"
+	// ReadyTimeout limits the wait of `shoal.ready=accepts`. After this time, the task receives traffic anyway.
+	// Values: `1ms` to `1h`
+	// Default: `10s`
 	ReadyTimeout = "shoal.ready.timeout"
-	// DependsOn lists the services that must run, or be complete if they are jobs, before a task starts.
+	// DependsOn delays new tasks until each listed service has a running task and each listed job has completed. Names
+	// are looked up in the service's own stack first.
+	// Values: a comma-separated list of service names
+	// Default: no dependencies
 	DependsOn = "shoal.depends-on"
-	// Remote with the value "off", on a service or a node, keeps other nodes from reading the output of its
-	// containers and from acting on them. See Remote.
+	// Remote controls whether managers can read logs and access containers, for example with `docker exec`, from
+	// another node. `off` on the service or on the node denies the access.
+	// Values: `on`, `off`
+	// Default: `on`
 	Remote = "shoal.remote"
-	// Socket with the value OwnSocket gives tasks that mount Docker's socket that of Shoal, also on nodes that
-	// have a dockerd.
+	// Socket gives tasks that mount the Docker socket Shoal's socket, even if dockerd also runs on the node.
+	// Values: `own`
+	// Default: dockerd's socket if dockerd runs on the node, otherwise Shoal's socket
 	Socket = "shoal.socket"
-	// Handover says which published ports the service takes although another program of the host listens on
-	// them. netctl migrate sets it while ports change hands between dockerd and Shoal.
+	// Handover selects which published ports the service takes over from another process that listens on them. `host`
+	// takes over only host-mode ports. `none` gives up the ports to such a process. `netctl migrate` sets and removes
+	// this label.
+	// Values: `none`, `host`, `all`
+	// Default: ports that are in use are not taken over
 	Handover = "shoal.handover"
 )
 
@@ -69,13 +103,13 @@ func ParseMeshReturn(text string) (MeshReturn, error) {
 	if way := MeshReturn(text); way == ReturnByEntry || way == ReturnDirect {
 		return way, nil
 	}
-	return "", fmt.Errorf("unknown way %q: choose entry or direct", text)
+	return "", fmt.Errorf("invalid value %q: use entry or direct", text)
 }
 
 // OwnSocket is the only value of Socket.
 const OwnSocket = "own"
 
-// policyPrefix begins all labels above. Parse refuses every other label that begins with it, since a misspelt
+// prefix begins all labels of this package. Parse refuses every other label that begins with it, since a misspelt
 // label would have no effect and nobody would notice.
 const prefix = "shoal."
 
@@ -93,7 +127,7 @@ const (
 	DefaultReadyTimeout = 10 * time.Second
 )
 
-// Policy holds the settings that the labels of a service make.
+// Settings holds the settings that the labels of a service make.
 type Settings struct {
 	// Algorithm is one of Algorithms.
 	Algorithm string
@@ -137,7 +171,7 @@ func Read(labels map[string]string) (Settings, []Problem) {
 	}
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
 		if lower := strings.ToLower(label); lower != label && strings.HasPrefix(lower, Scale) {
-			reject(label, labels[label], fmt.Errorf("write it in lower case, %s", lower))
+			reject(label, labels[label], fmt.Errorf("the name must be lowercase: use %s", lower))
 		}
 		if !IsShoal(label) {
 			continue
@@ -148,8 +182,8 @@ func Read(labels map[string]string) (Settings, []Problem) {
 	}
 	if p.SNAT && p.Return == ReturnDirect {
 		p.Return = ""
-		reject(Return, labels[Return]+labels[Source], fmt.Errorf("a task's node cannot answer a client that %s=nat "+
-			"hides from it: leave one of them out", Source))
+		reject(Return, labels[Return]+labels[Source],
+			fmt.Errorf("direct return cannot be combined with %s=nat: remove one of the two labels", Source))
 	}
 	return p, problems
 }
@@ -174,7 +208,7 @@ func CheckNode(label, value string) error {
 	case Drain:
 		return checkDrain(strings.TrimSpace(value))
 	}
-	return fmt.Errorf("no such label: on a node there is %s, %s, %s and %s", Weight, Remote, Rebalance, Drain)
+	return fmt.Errorf("unknown label: the node labels are %s, %s, %s and %s", Weight, Remote, Rebalance, Drain)
 }
 
 // IsShoal reports whether Parse reads the label.
@@ -233,13 +267,13 @@ func (p *Settings) read(label, value string) error {
 			names = append(names, l.name)
 		}
 	}
-	return fmt.Errorf("no such label%s: there are %s", input.Suggest(label, ServiceNames()),
-		strings.Join(names, ", "))
+	return fmt.Errorf("unknown label%s: the service labels are %s",
+		input.Suggest(label, ServiceNames()), strings.Join(names, ", "))
 }
 
 func (p *Settings) readAlgorithm(value string) error {
 	if !slices.Contains(Algorithms, value) {
-		return fmt.Errorf("unknown algorithm %q: choose one of %s", value, strings.Join(Algorithms, ", "))
+		return fmt.Errorf("unknown algorithm %q: use one of %s", value, strings.Join(Algorithms, ", "))
 	}
 	p.Algorithm = value
 	return nil
@@ -253,7 +287,7 @@ func (p *Settings) readSticky(value string) error {
 
 func (p *Settings) readPrefer(value string) error {
 	if value != "local" {
-		return fmt.Errorf("unknown preference %q: choose local, or leave the label out", value)
+		return fmt.Errorf("invalid value %q: use local, or remove the label", value)
 	}
 	p.PreferLocal = true
 	return nil
@@ -261,7 +295,7 @@ func (p *Settings) readPrefer(value string) error {
 
 func (p *Settings) readSource(value string) error {
 	if value != "nat" && value != "client" {
-		return fmt.Errorf("unknown source %q: choose client or nat", value)
+		return fmt.Errorf("invalid value %q: use client or nat", value)
 	}
 	p.SNAT = value == "nat"
 	return nil
@@ -269,7 +303,7 @@ func (p *Settings) readSource(value string) error {
 
 func (p *Settings) readReady(value string) error {
 	if value != "started" && value != "accepts" {
-		return fmt.Errorf("unknown moment %q: choose accepts or started", value)
+		return fmt.Errorf("invalid value %q: use accepts or started", value)
 	}
 	p.ReadyWhenStarted = value == "started"
 	return nil
@@ -285,14 +319,14 @@ func (p *Settings) readReadyTimeout(value string) error {
 
 func checkSocket(value string) error {
 	if value != OwnSocket {
-		return fmt.Errorf("%q: say %s, or leave the label out", value, OwnSocket)
+		return fmt.Errorf("invalid value %q: use %s, or remove the label", value, OwnSocket)
 	}
 	return nil
 }
 
 func checkHandover(value string) error {
 	if value != TakeNoPorts && value != TakeHostPorts && value != TakeAllPorts {
-		return fmt.Errorf("%q: say none, host or all, or leave the label out", value)
+		return fmt.Errorf("invalid value %q: use none, host or all, or remove the label", value)
 	}
 	return nil
 }
@@ -303,7 +337,7 @@ func parseNames(text string) (names []string, err error) {
 		name := strings.TrimSpace(part)
 		switch {
 		case name == "" || strings.ContainsAny(name, " \t\n"):
-			return nil, fmt.Errorf("%q is not the name of a service: write the label as db, cache", name)
+			return nil, fmt.Errorf("invalid service name %q: use a comma-separated list such as db,cache", name)
 		case slices.Contains(names, name):
 			return nil, fmt.Errorf("%s is listed twice", name)
 		}
@@ -315,9 +349,8 @@ func parseNames(text string) (names []string, err error) {
 func parseDuration(text string, least, most time.Duration) (time.Duration, error) {
 	d, err := time.ParseDuration(text)
 	if err != nil || d < least || d > most {
-		return 0, fmt.Errorf("%q is not a duration from %s to %s: write it as 30s, 10m or 1h30m", text,
-			input.FormatDuration(least),
-			input.FormatDuration(most))
+		return 0, fmt.Errorf("invalid duration %q: use a value from %s to %s, such as 30s or 10m",
+			text, input.FormatDuration(least), input.FormatDuration(most))
 	}
 	return d, nil
 }
@@ -326,7 +359,7 @@ func parseDuration(text string, least, most time.Duration) (time.Duration, error
 func ParseWeight(text string) (uint32, error) {
 	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 32)
 	if err != nil || n < 1 || n > maxWeight {
-		return 0, fmt.Errorf("weight %q is not a number from 1 to %d", text, maxWeight)
+		return 0, fmt.Errorf("invalid weight %q: use a number from 1 to %d", text, maxWeight)
 	}
 	return uint32(n), nil
 }
@@ -336,16 +369,15 @@ func parseWeights(text string) (map[string]uint32, error) {
 	for part := range strings.SplitSeq(text, ",") {
 		node, weight, found := strings.Cut(strings.TrimSpace(part), "=")
 		if !found || node == "" {
-			return nil, fmt.Errorf(
-				"%q is not NODE=WEIGHT, a host name or node id and a number: write it as h1=3,h2=1 (on a node the "+
-					"label is the number alone)", part)
+			return nil, fmt.Errorf("invalid entry %q: use NODE=WEIGHT with a hostname or node ID, such as h1=3,h2=1 "+
+				"(a plain number is only valid as a node label)", part)
 		}
 		n, err := ParseWeight(weight)
 		if err != nil {
 			return nil, err
 		}
 		if _, twice := out[node]; twice {
-			return nil, fmt.Errorf("node %s has two weights", node)
+			return nil, fmt.Errorf("node %s is listed twice", node)
 		}
 		out[node] = n
 	}
@@ -354,15 +386,18 @@ func parseWeights(text string) (map[string]uint32, error) {
 
 func checkOnOff(value string) error {
 	if value != Off && value != "on" {
-		return fmt.Errorf("%q is neither on nor off", value)
+		return fmt.Errorf("invalid value %q: use on or off", value)
 	}
 	return nil
 }
 
-// Rotate on a secret or config allows to deploy other content under its name.
+// Rotate allows `docker stack deploy` to change the content of a secret or config without changing its name. Services
+// that use it are updated.
+// Values: `true`, `false`
+// Default: `false`
 const Rotate = "shoal.rotate"
 
-// DefaultDriver on the swarm selects the driver of a network that a client creates on a manager without naming
-// one, as Docker Compose does. New clusters have the value bridge. Without the label it is overlay, which is what
-// earlier releases did.
+// DefaultDriver selects the driver of networks that are created on a manager without a driver, as Docker Compose does.
+// Values: `bridge`, `overlay`
+// Default: new swarms set `bridge`. A swarm without the label uses `overlay`
 const DefaultDriver = "shoal.network.default-driver"

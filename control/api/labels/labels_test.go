@@ -49,25 +49,27 @@ func TestPolicy(t *testing.T) {
 
 func TestPolicyRefusals(t *testing.T) {
 	for label, values := range map[string]map[string]string{
-		Algorithm: {"best": "choose one of rr, wrr, lc, wlc, sh, mh", "": "choose one of"},
+		Algorithm: {"best": "use one of rr, wrr, lc, wlc, sh, mh", "": "use one of"},
 		Weight: {"3": "NODE=WEIGHT", "h1=0": "from 1 to 65535", "h1=x": "from 1",
-			"h1=1,h1=2": "two weights", "": "NODE=WEIGHT"},
+			"h1=1,h1=2": "listed twice", "": "NODE=WEIGHT"},
 		Sticky: {
-			"0": "from 1s to 168h", "10ms": "from 1s", "1y": "not a duration", "200h": "to 168h"},
-		Prefer:       {"remote": "choose local"},
-		Source:       {"task": "choose client or nat"},
-		Return:       {"dsr": "choose entry or direct"},
-		Ready:        {"healthy": "choose accepts or started"},
-		ReadyTimeout: {"2h": "to 1h", "forever": "not a duration"},
+			"0": "from 1s to 168h", "10ms": "from 1s", "1y": "invalid duration", "200h": "to 168h"},
+		Prefer:       {"remote": "use local"},
+		Source:       {"task": "use client or nat"},
+		Return:       {"dsr": "use entry or direct"},
+		Ready:        {"healthy": "use accepts or started"},
+		ReadyTimeout: {"2h": "to 1h", "forever": "invalid duration"},
 		Publish: {
-			"10.0.0": "neither", "0.0.0.0": "leave the label out", "224.0.0.1": "not an address", "a b": "neither",
-			"eth0,eth0": "twice", "": "neither", "::1": "127.0.0.1", "averylonglinkname": "neither"},
-		Publish + ".0":       {"eth0": "not a published port"},
-		Publish + ".80/icmp": {"eth0": "not a published port"},
-		Publish + "ess":      {"eth0": "no such label"},
-		"shoal.lb.algoritm":  {"rr": "no such label"},
+			"10.0.0": "not an IP address", "0.0.0.0": "remove the label", "224.0.0.1": "not a valid node address",
+			"a b":       "not an IP address",
+			"eth0,eth0": "twice", "": "not an IP address", "::1": "127.0.0.1",
+			"averylonglinkname": "not an IP address"},
+		Publish + ".0":       {"eth0": "invalid port"},
+		Publish + ".80/icmp": {"eth0": "invalid port"},
+		Publish + "ess":      {"eth0": "unknown label"},
+		"shoal.lb.algoritm":  {"rr": "unknown label"},
 		"shoal.readyness":    {"x": ", shoal.publish.addr[.PORT[/PROTOCOL]], shoal.ready, "},
-		"shoal.foo":          {"1": "no such label: there are shoal.lb.algorithm, shoal.lb.weight, "},
+		"shoal.foo":          {"1": "unknown label: the service labels are shoal.lb.algorithm, shoal.lb.weight, "},
 	} {
 		for value, want := range values {
 			p, err := Parse(map[string]string{label: value})
@@ -95,7 +97,7 @@ func FuzzPolicy(f *testing.F) {
 
 func TestDirectReturnNeedsTheClient(t *testing.T) {
 	p, err := Parse(map[string]string{Return: "direct", Source: "nat"})
-	if err == nil || !strings.Contains(err.Error(), "leave one of them out") || p.Return != "" || !p.SNAT {
+	if err == nil || !strings.Contains(err.Error(), "remove one of the two labels") || p.Return != "" || !p.SNAT {
 		t.Errorf("%+v, %v", p, err)
 	}
 }

@@ -10,13 +10,21 @@ import (
 
 // Labels that tell how running tasks go from one node to another.
 const (
-	// Move on a service is start-first or stop-first: whether a task that leaves a drained node runs until its
-	// successor does. See Service.StartsFirst for the default.
+	// Move selects whether a replacement task starts before the old task stops when a task moves to another node.
+	// Global services, jobs and services with the restart condition `none` reject `start-first`.
+	// Values: `start-first`, `stop-first`
+	// Default: `stop-first` if tasks use a writable volume or bind mount, a cluster volume, a host-mode port or the
+	// host network, otherwise `start-first`
 	Move = "shoal.move"
-	// Rebalance with the value "off" keeps the tasks of a service from moving to nodes that come back or join.
-	// On a node it keeps all tasks from moving there for that reason.
+	// Rebalance controls whether tasks move to nodes that join or return. `off` on a service keeps its tasks in place.
+	// `off` on a node stops tasks from being rebalanced to that node.
+	// Values: `on`, `off`
+	// Default: `on`
 	Rebalance = "shoal.rebalance"
-	// Drain with the value DrainNow on a drained node stops its tasks without waiting for their successors.
+	// Drain stops the tasks of a drained node immediately, without waiting for their replacements. `netctl node drain
+	// --now` sets this label, and Shoal removes it when the node is no longer drained.
+	// Values: `now`
+	// Default: the drain waits for replacement tasks
 	Drain = "shoal.drain"
 )
 
@@ -31,20 +39,23 @@ func Rebalances(labels map[string]string) bool {
 // CheckMove returns an error for an invalid value of Move.
 func CheckMove(value string) error {
 	if o := swarm.UpdateOrder(value); o != swarm.UpdateOrderStartFirst && o != swarm.UpdateOrderStopFirst {
-		return fmt.Errorf("unknown order %q: choose start-first or stop-first", value)
+		return fmt.Errorf("invalid value %q: use start-first or stop-first", value)
 	}
 	return nil
 }
 
 func checkDrain(value string) error {
 	if value != DrainNow {
-		return fmt.Errorf("%q: say %s, or leave the label out", value, DrainNow)
+		return fmt.Errorf("invalid value %q: use %s, or remove the label", value, DrainNow)
 	}
 	return nil
 }
 
-// FailoverDelay on a service sets how long its tasks wait for a node that is down before they are replaced on
-// another node. See Service.FailoverDelay for the default.
+// FailoverDelay sets how long tasks wait for a node that is down before they are replaced on another node. Global
+// services and global jobs reject this label.
+// Values: `0s` to `12h`
+// Default: `1m` with a writable local volume, `15s` with another writable mount, a cluster volume or an image that
+// declares a volume, otherwise `0s`
 const FailoverDelay = "shoal.failover.delay"
 
 // maxFailoverDelay is below the 24 hours after which the tasks of a node that is down are marked as orphaned.
@@ -55,5 +66,5 @@ func ParseFailoverDelay(value string) (time.Duration, error) {
 	return parseDuration(strings.TrimSpace(value), 0, maxFailoverDelay)
 }
 
-// labelOff is the value of Remote and Rebalance that forbids.
+// Off is the value of Remote and Rebalance that forbids.
 const Off = "off"

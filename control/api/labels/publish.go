@@ -81,8 +81,8 @@ func parsePublished(text string) (publishedPort, error) {
 	number, protocol, _ := strings.Cut(text, "/")
 	n, err := strconv.ParseUint(number, 10, 16)
 	if err != nil || n == 0 || protocol != "" && !slices.Contains([]string{"tcp", "udp", "sctp"}, protocol) {
-		return publishedPort{}, fmt.Errorf("%q is not a published port: write it as %s.8080 or %s.8080/tcp", text,
-			Publish, Publish)
+		return publishedPort{}, fmt.Errorf("invalid port %q in the label name: use the form %s.8080 or %s.8080/tcp",
+			text, Publish, Publish)
 	}
 	return publishedPort{uint32(n), protocol}, nil
 }
@@ -95,16 +95,16 @@ func parsePublishAddr(text string) (PublishAddr, error) {
 	addr, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(text, "["), "]"))
 	switch {
 	case err == nil && addr.IsUnspecified():
-		return PublishAddr{}, fmt.Errorf("%s is every address: leave the label out for that", text)
+		return PublishAddr{}, fmt.Errorf("%s means all addresses, which is the default: remove the label", text)
 	case err == nil && (addr.IsMulticast() || addr.Zone() != "" || addr.Is4In6()):
-		return PublishAddr{}, fmt.Errorf("%s is not an address that a node can have", text)
+		return PublishAddr{}, fmt.Errorf("%s is not a valid node address", text)
 	case err == nil && addr.Is6() && addr.IsLoopback():
-		return PublishAddr{}, fmt.Errorf("%s cannot be chosen by itself: use 127.0.0.1", text)
+		return PublishAddr{}, fmt.Errorf("publishing only on %s is not supported: use 127.0.0.1", text)
 	case err == nil:
 		return PublishAddr{Addr: addr}, nil
 	case text == "" || len(text) > maxLinkName || strings.ContainsAny(text, ":/ \t[]") ||
 		strings.Trim(text, "0123456789.") == "":
-		return PublishAddr{}, fmt.Errorf("%q is neither an address nor the name of an interface", text)
+		return PublishAddr{}, fmt.Errorf("%q is not an IP address or an interface name", text)
 	}
 	return PublishAddr{Link: text}, nil
 }

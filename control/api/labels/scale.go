@@ -15,20 +15,41 @@ import (
 
 // Labels that make a service scale by its load. Each target is what one task is to carry.
 const (
-	// Scale is the least and the most replicas, as 2..10.
+	// Scale enables autoscaling of a replicated service within this range of replicas. A minimum of `0` enables scale
+	// to zero. The other `shoal.scale.*` labels require this label.
+	// Values: `MIN..MAX`, such as `2..10`
+	// Default: no autoscaling
 	Scale = "shoal.scale"
-	// ScaleCPU is a number of processors, ScaleMemory a size. Either may be a percentage of what a task
-	// reserves, or else of its limit.
-	ScaleCPU    = "shoal.scale.cpu"
+	// ScaleCPU sets the target CPU use per task. A percentage refers to the task's reservation, or else its limit, or
+	// else one CPU.
+	// Values: a number of CPUs such as `0.5`, or a percentage such as `70%`
+	// Default: `70%` if no other target is set
+	ScaleCPU = "shoal.scale.cpu"
+	// ScaleMemory sets the target memory use per task. A percentage refers to the task's reservation, or else its
+	// limit.
+	// Values: a size such as `512M`, or a percentage such as `70%`
+	// Default: no target
 	ScaleMemory = "shoal.scale.memory"
-	// ScaleConnections is a number of open TCP connections from clients.
+	// ScaleConnections sets the target number of open TCP client connections per task.
+	// Values: a number above 0
+	// Default: no target
 	ScaleConnections = "shoal.scale.connections"
-	// ScaleQuery is a query in PromQL for the load of the whole service, ScaleQueryURL the Prometheus that
-	// answers it, and ScaleQueryTarget the part of the result for one task.
-	ScaleQuery       = "shoal.scale.query"
-	ScaleQueryURL    = "shoal.scale.query.url"
+	// ScaleQuery scales the service by a Prometheus query that returns the total load as a single number. It requires
+	// `shoal.scale.query.url` and `shoal.scale.query.target`.
+	// Values: a PromQL query
+	// Default: no query
+	ScaleQuery = "shoal.scale.query"
+	// ScaleQueryURL sets the Prometheus server for the query. The leader must be able to reach it.
+	// Values: an HTTP or HTTPS URL without credentials, such as `http://127.0.0.1:9090`
+	// Default: none
+	ScaleQueryURL = "shoal.scale.query.url"
+	// ScaleQueryTarget sets the share of the query's result that one task handles.
+	// Values: a number above 0
+	// Default: none
 	ScaleQueryTarget = "shoal.scale.query.target"
-	// ScaleCooldown is how long the load must stay low before tasks are removed, 10s to 24h.
+	// ScaleCooldown sets how long the load must stay low before the service scales down.
+	// Values: `10s` to `24h`
+	// Default: `5m`
 	ScaleCooldown = "shoal.scale.cooldown"
 )
 
@@ -101,20 +122,20 @@ func (p *Settings) readScale(value string) error {
 	least, errLeast := strconv.ParseUint(strings.TrimSpace(from), 10, 32)
 	most, errMost := strconv.ParseUint(strings.TrimSpace(to), 10, 32)
 	if errLeast != nil || errMost != nil || most < max(least, 1) || most > MaxReplicas {
-		return fmt.Errorf("%q is not the least and the most replicas, up to %d: write it as 2..10", value,
-			MaxReplicas)
+		return fmt.Errorf("invalid replica range %q: use MIN..MAX with a maximum of %d, such as 2..10",
+			value, MaxReplicas)
 	}
 	p.Scale.Min, p.Scale.Max = least, most
 	return nil
 }
 
 func (p *Settings) readScaleCPU(value string) (err error) {
-	p.Scale.CPU, err = parseTarget(value, "0.5 for half a processor, or 70%", parseNumber)
+	p.Scale.CPU, err = parseTarget(value, "0.5 (CPUs) or 70%", parseNumber)
 	return err
 }
 
 func (p *Settings) readScaleMemory(value string) (err error) {
-	p.Scale.Memory, err = parseTarget(value, "512M, or 70%", func(text string) (float64, error) {
+	p.Scale.Memory, err = parseTarget(value, "512M or 70%", func(text string) (float64, error) {
 		n, err := units.RAMInBytes(text)
 		return float64(n), err
 	})
@@ -133,7 +154,7 @@ func (p *Settings) readScaleQueryTarget(value string) (err error) {
 
 func (p *Settings) readScaleQuery(value string) error {
 	if p.Scale.Query = value; value == "" {
-		return fmt.Errorf("it is empty: write a query such as sum(rate(http_requests_total[1m]))")
+		return fmt.Errorf("the query is empty: use a PromQL query such as sum(rate(http_requests_total[1m]))")
 	}
 	return nil
 }
@@ -142,9 +163,10 @@ func (p *Settings) readScaleQueryURL(value string) error {
 	u, err := url.Parse(value)
 	switch {
 	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.RawQuery != "":
-		return fmt.Errorf("it is not the address of a Prometheus: write it as http://127.0.0.1:9090")
+		return fmt.Errorf("invalid Prometheus URL: use the form http://127.0.0.1:9090")
 	case u.User != nil:
-		return fmt.Errorf("everybody who may list services would read the password: leave it out")
+		return fmt.Errorf("the URL must not contain credentials, because every user who can list services can read " +
+			"labels")
 	}
 	p.Scale.QueryURL = value
 	return nil
@@ -171,7 +193,7 @@ func parseTarget(text, example string, parse func(string) (float64, error)) (t T
 func parseAmount(text, example string, parse func(string) (float64, error)) (float64, error) {
 	n, err := parse(text)
 	if err != nil || math.IsNaN(n) || n < minTarget || n > maxTarget {
-		return 0, fmt.Errorf("%q is not an amount above 0 for one task: write it as %s", text, example)
+		return 0, fmt.Errorf("invalid per-task target %q: use a value above 0, such as %s", text, example)
 	}
 	return n, nil
 }

@@ -75,7 +75,7 @@ func LimitsOf(d *swarm.Driver) (Limits, error) {
 	}
 	for _, name := range logDrivers[driver].required {
 		if options[name] == "" {
-			return Limits{}, api.Errorf(api.Invalid, "log driver %s needs the option %s", driver, name)
+			return Limits{}, api.Errorf(api.Invalid, "log driver %s requires the option %s", driver, name)
 		}
 	}
 	return logLimits(driver, options)
@@ -116,14 +116,12 @@ func logLimits(driver string, options map[string]string) (Limits, error) {
 		l.MaxFiles, _ = strconv.Atoi(files)
 	}
 	if l.Compress = compress == "true"; l.Compress && l.MaxFiles == 1 {
-		return l, api.Errorf(api.Invalid, "log option compress: only full files are compressed, and there is one file: say "+
-			"max-file=2 or more")
+		return l, api.Errorf(api.Invalid, "log option compress applies only to rotated files: set max-file=2 or more")
 	}
 	if mode == logNonBlocking {
 		l.Buffer = DefaultBuffer
 	} else if buffer != "" {
-		return l, api.Errorf(api.Invalid, "log option max-buffer-size: output waits in no buffer without mode=%s",
-			logNonBlocking)
+		return l, api.Errorf(api.Invalid, "log option max-buffer-size requires mode=%s", logNonBlocking)
 	}
 	if buffer != "" {
 		l.Buffer, _ = units.RAMInBytes(buffer)

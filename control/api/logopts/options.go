@@ -90,8 +90,8 @@ func CheckDriver(name string) error {
 	if _, known := logDrivers[cmp.Or(name, logJSONFile)]; known || name == logNone {
 		return nil
 	}
-	return api.Errorf(api.Unimplemented, "log driver %q is not supported by this version: choose %s or none", name,
-		strings.Join(Drivers(), ", "))
+	return api.Errorf(api.Unimplemented, "log driver %q is not supported by this version: use %s or none",
+		name, strings.Join(Drivers(), ", "))
 }
 
 // CheckOption returns the value of an option in the form in which the driver takes it. It refuses an option that the
@@ -103,8 +103,8 @@ func CheckOption(driver, name, value string) (string, error) {
 	driver = cmp.Or(driver, logJSONFile)
 	check := logDrivers[driver].options[name]
 	if check == nil {
-		return "", api.Errorf(api.Invalid, "log driver %s has no option %s: it has %s", driver, name,
-			strings.Join(Options(driver), ", "))
+		return "", api.Errorf(api.Invalid, "log driver %s has no option %s: the supported options are %s",
+			driver, name, strings.Join(Options(driver), ", "))
 	}
 	clean := strings.TrimSpace(value)
 	if clean == "" { // drivers take that for their default
@@ -133,7 +133,7 @@ func anything(value string) (string, string) { return value, "" }
 func truth(value string) (string, string) {
 	on, err := strconv.ParseBool(value)
 	if err != nil {
-		return "", "is neither true nor false"
+		return "", "is not a boolean: use true or false"
 	}
 	return strconv.FormatBool(on), ""
 }
@@ -141,7 +141,7 @@ func truth(value string) (string, string) {
 func oneOf(values ...string) logCheck {
 	return func(value string) (string, string) {
 		if !slices.Contains(values, value) {
-			return "", "is none: choose " + strings.Join(values, ", ")
+			return "", "is not a valid value: use one of " + strings.Join(values, ", ")
 		}
 		return value, ""
 	}
@@ -150,7 +150,7 @@ func oneOf(values ...string) logCheck {
 func integer(least, most int64) logCheck {
 	return func(value string) (string, string) {
 		if n, err := strconv.ParseInt(value, 10, 64); err != nil || n < least || n > most {
-			return "", "is no number from " + strconv.FormatInt(least, 10) + " to " + strconv.FormatInt(most, 10)
+			return "", "is not a number from " + strconv.FormatInt(least, 10) + " to " + strconv.FormatInt(most, 10)
 		}
 		return value, ""
 	}
@@ -160,7 +160,7 @@ func duration(least, most time.Duration) logCheck {
 	return func(value string) (string, string) {
 		d, err := time.ParseDuration(value)
 		if err != nil || d != 0 && d < least || d > most {
-			return "", "is no time from " + least.String() + " to " + most.String() + ", such as 5s"
+			return "", "is not a duration from " + least.String() + " to " + most.String() + ", such as 5s"
 		}
 		return value, ""
 	}
@@ -168,14 +168,14 @@ func duration(least, most time.Duration) logCheck {
 
 func fileSize(value string) (string, string) {
 	if size, err := units.FromHumanSize(value); err != nil || size <= 0 {
-		return "", "is no size: give a number with k, m or g, such as 10m"
+		return "", "is not a valid size: use a number with k, m or g, such as 10m"
 	}
 	return value, ""
 }
 
 func fileCount(value string) (string, string) {
 	if files, err := strconv.Atoi(value); err != nil || files < 1 || files > maxLogFiles {
-		return "", "is no number of files from 1 to " + strconv.Itoa(maxLogFiles)
+		return "", "is not a number from 1 to " + strconv.Itoa(maxLogFiles)
 	}
 	return value, ""
 }
@@ -185,14 +185,14 @@ const maxLogBuffer = 1 << 30
 
 func memory(value string) (string, string) {
 	if size, err := units.RAMInBytes(value); err != nil || size <= 0 || size > maxLogBuffer {
-		return "", "is no size up to 1g: give a number with k, m or g, such as 4m"
+		return "", "is not a valid size: use a number with k, m or g up to 1g, such as 4m"
 	}
 	return value, ""
 }
 
 func pattern(value string) (string, string) {
 	if _, err := regexp.Compile(value); err != nil {
-		return "", "is no regular expression: " + err.Error()
+		return "", "is not a valid regular expression: " + err.Error()
 	}
 	return value, ""
 }
@@ -210,7 +210,7 @@ func logTag(value string) (string, string) {
 		err = parsed.Option("missingkey=error").Execute(io.Discard, tagValues)
 	}
 	if err != nil {
-		return "", "is no tag: write it as {{.Name}}; there are " +
+		return "", "is not a valid tag: use a template such as {{.Name}} with the fields " +
 			strings.Join(slices.Sorted(maps.Keys(tagValues)), ", ")
 	}
 	return value, ""
@@ -222,7 +222,7 @@ func address(example string, port bool, schemes ...string) logCheck {
 		u, err := url.Parse(value)
 		if err != nil || !slices.Contains(schemes, u.Scheme) || u.Hostname() == "" || port && u.Port() == "" ||
 			strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
-			return "", "is no address: write it as " + example
+			return "", "is not a valid address: use the form " + example
 		}
 		return value, ""
 	}
@@ -263,7 +263,7 @@ var facilities = []string{"kern", "user", "mail", "daemon", "auth", "syslog", "l
 
 func facility(value string) (string, string) {
 	if _, wrong := integer(0, 23)(value); wrong != "" && !slices.Contains(facilities, value) {
-		return "", "is none: choose daemon, local0 or the like"
+		return "", "is not a syslog facility: use a name such as daemon or local0"
 	}
 	return value, ""
 }

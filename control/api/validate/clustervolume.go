@@ -40,33 +40,34 @@ func ClusterVolumeRules(r *Refusals, s *api.ClusterVolumeSpec) {
 	if !slices.Contains([]volume.Availability{volume.AvailabilityActive, volume.AvailabilityPause,
 		volume.AvailabilityDrain}, s.Availability) {
 		r.Add("Availability", s.Availability, api.Errorf(api.Invalid,
-			"invalid availability %q of a cluster volume: it is active, pause or drain", s.Availability))
+			"invalid cluster volume availability %q: use active, pause or drain", s.Availability))
 	}
 	if size := s.CapacityRange; size != nil && (size.RequiredBytes < 0 || size.LimitBytes < 0 ||
 		size.LimitBytes > 0 && size.LimitBytes < size.RequiredBytes) {
-		r.Add("CapacityRange", size, api.Errorf(api.Invalid, "a cluster volume of at least %d and at most %d bytes is "+
-			"impossible", size.RequiredBytes, size.LimitBytes))
+		r.Add("CapacityRange", size, api.Errorf(api.Invalid, "invalid cluster volume size: required bytes (%d) and "+
+			"limit bytes (%d) must not be negative, and the limit must not be below the required size",
+			size.RequiredBytes, size.LimitBytes))
 	}
 	if s.Driver == "" || s.Driver == api.LocalVolumeDriver {
-		r.Add("Driver", s.Driver, api.Errorf(api.Invalid, "a cluster volume needs a storage driver (--driver): the driver "+
-			"local keeps volumes on one node"))
+		r.Add("Driver", s.Driver, api.Errorf(api.Invalid,
+			"a cluster volume requires a CSI driver (--driver): the local driver stores volumes on a single node"))
 	}
 	if !volumeName.MatchString(s.Name) {
-		r.Add("Name", s.Name, api.Errorf(api.Invalid, "%q is no name for a cluster volume: only [a-zA-Z0-9][a-zA-Z0-9_.-] "+
-			"are allowed", s.Name))
+		r.Add("Name", s.Name, api.Errorf(api.Invalid,
+			"invalid cluster volume name %q: only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed", s.Name))
 	}
 }
 
 func checkAccessMode(m *volume.AccessMode) error {
 	switch {
 	case !slices.Contains([]volume.Scope{volume.ScopeSingleNode, volume.ScopeMultiNode}, m.Scope):
-		return api.Errorf(api.Invalid, "invalid scope %q of a cluster volume: it is single or multi", m.Scope)
+		return api.Errorf(api.Invalid, "invalid cluster volume scope %q: use single or multi", m.Scope)
 	case !slices.Contains([]volume.SharingMode{volume.SharingNone, volume.SharingReadOnly, volume.SharingOneWriter,
 		volume.SharingAll}, m.Sharing):
-		return api.Errorf(api.Invalid, "invalid sharing %q of a cluster volume: it is none, readonly, onewriter or all",
+		return api.Errorf(api.Invalid, "invalid cluster volume sharing %q: use none, readonly, onewriter or all",
 			m.Sharing)
 	case m.BlockVolume != nil && m.MountVolume != nil:
-		return api.Errorf(api.Invalid, "a cluster volume has the type mount or block, not both")
+		return api.Errorf(api.Invalid, "a cluster volume must have the type mount or block, not both")
 	}
 	return nil
 }
@@ -80,9 +81,9 @@ func checkClusterMount(m mount.Mount) string {
 	case m.TmpfsOptions != nil:
 		return "field TmpfsOptions must not be specified"
 	case m.Source == "":
-		return "field Source must not be empty: it is the name of a cluster volume, or group: and a group"
+		return "field Source must not be empty: use the name of a cluster volume, or group:NAME"
 	case isTemplate(m.Source) || isTemplate(m.Target):
-		return "the managers choose the volume, so templates cannot be used: put several volumes into a group"
+		return "templates are not supported in cluster mounts: use a volume group to give each task its own volume"
 	}
 	return ""
 }

@@ -28,11 +28,12 @@ func GenericReservationRules(r *Refusals, wanted []swarm.GenericResource) {
 func checkGeneric(g swarm.GenericResource) error {
 	switch kind := api.GenericKind(g); {
 	case kind == "":
-		return api.Errorf(api.Invalid, "a reservation of a generic resource names no kind: give it as KIND=NUMBER")
+		return api.Errorf(api.Invalid, "a generic resource reservation has no kind: use the form KIND=NUMBER")
 	case g.NamedResourceSpec != nil && g.NamedResourceSpec.Value == "":
-		return api.Errorf(api.Invalid, "invalid argument for resource %s: give a number or a name", kind)
+		return api.Errorf(api.Invalid, "invalid argument for resource %s: specify a number or a name", kind)
 	case g.DiscreteResourceSpec != nil && g.DiscreteResourceSpec.Value < 1:
-		return api.Errorf(api.Invalid, "invalid argument for resource %s: reserve at least 1, or leave it out", kind)
+		return api.Errorf(api.Invalid,
+			"invalid argument for resource %s: reserve at least 1, or remove the reservation", kind)
 	}
 	return nil
 }

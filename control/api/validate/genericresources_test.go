@@ -19,8 +19,8 @@ func TestGenericReservationRules(t *testing.T) {
 		}
 	}
 	for want, wrong := range map[string][]swarm.GenericResource{
-		"names no kind":                        {{}},
-		"give a number or a name":              {named("GPU", "")},
+		"has no kind":                          {{}},
+		"specify a number or a name":           {named("GPU", "")},
 		"at least 1":                           {number("GPU", 0)},
 		"generic resource GPU is reserved twi": {number("GPU", 1), number("GPU", 1)},
 		"generic resource SSD is reserved twi": {named("SSD", "a"), named("SSD", "a")},

@@ -31,8 +31,8 @@ func ForeignLabelRules(kind string) func(*Refusals, map[string]string) {
 	return func(r *Refusals, set map[string]string) {
 		for _, label := range slices.Sorted(maps.Keys(set)) {
 			if labels.IsShoal(label) {
-				r.Add(kind+" label "+label, set[label], api.Errorf(api.Invalid, "label %s: it has no effect on a %s: leave "+
-					"it out, or make it a label of a service", label, kind))
+				r.Add(kind+" label "+label, set[label], api.Errorf(api.Invalid,
+					"label %s has no effect on a %s: remove it, or set it on a service", label, kind))
 			}
 		}
 	}
@@ -56,9 +56,11 @@ func MoveRules(r *Refusals, spec *swarm.ServiceSpec) {
 	m, restart := spec.Mode, spec.TaskTemplate.RestartPolicy
 	stopsAtOnce := m.Global != nil || m.GlobalJob != nil || m.ReplicatedJob != nil ||
 		restart != nil && restart.Condition == swarm.RestartPolicyConditionNone
-	if order := strings.TrimSpace(spec.Labels[labels.Move]); stopsAtOnce && order == string(swarm.UpdateOrderStartFirst) {
-		r.Add("label "+labels.Move+" without effect", order, api.Errorf(api.Invalid, "label %s: the tasks of a global service, "+
-			"of a job and with the restart condition none stop at once in a drain: leave the label out", labels.Move))
+	order := strings.TrimSpace(spec.Labels[labels.Move])
+	if stopsAtOnce && order == string(swarm.UpdateOrderStartFirst) {
+		r.Add("label "+labels.Move+" without effect", order, api.Errorf(api.Invalid, "label %s: start-first is not "+
+			"supported for global services, jobs, or services with the restart condition none: remove the label",
+			labels.Move))
 	}
 }
 
@@ -66,7 +68,8 @@ func MoveRules(r *Refusals, spec *swarm.ServiceSpec) {
 func FailoverRules(r *Refusals, spec *swarm.ServiceSpec) {
 	value, set := spec.Labels[labels.FailoverDelay]
 	if set && (spec.Mode.Global != nil || spec.Mode.GlobalJob != nil) {
-		r.Add("label "+labels.FailoverDelay+" without effect", value, api.Errorf(api.Invalid, "label %s: the tasks of a global "+
-			"service or job never move to another node: remove the label", labels.FailoverDelay))
+		r.Add("label "+labels.FailoverDelay+" without effect", value, api.Errorf(api.Invalid,
+			"label %s: the tasks of a global service or job never move to another node: remove the label",
+			labels.FailoverDelay))
 	}
 }

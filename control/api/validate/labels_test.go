@@ -25,7 +25,7 @@ func TestNodeLabels(t *testing.T) {
 	}
 	misspelt := map[string]string{"shoal.lb.wieght": "7"}
 	if err := check(misspelt, nil); err == nil ||
-		!strings.Contains(err.Error(), "on a node there is "+labels.Weight) {
+		!strings.Contains(err.Error(), "the node labels are "+labels.Weight) {
 		t.Errorf("a misspelt label: %v", err)
 	}
 	if err := check(misspelt, misspelt); err != nil {

@@ -43,8 +43,8 @@ func LabelVersionRules(r *Refusals, labels map[string]string, c *api.Cluster, no
 		// The cluster's version follows a moment after the last node's.
 		old := api.OlderNodes(nodes(), need.since, func(n *api.Node) bool { return need.workers || n.IsManager() })
 		if old != "" {
-			r.Add("version for "+label, labels[label], api.Errorf(api.Unavailable, "label %s needs every %s to run version %d "+
-				"of Shoal's protocol or newer; %s", label, whom, need.since, old))
+			r.Add("version for "+label, labels[label], api.Errorf(api.Unavailable, "label %s requires every %s to "+
+				"run Shoal protocol version %d or newer: %s", label, whom, need.since, old))
 		}
 	}
 }

@@ -13,7 +13,8 @@ import (
 
 // TestNewLabelsStateTheirVersion fails for a new label that nodes of the version before would be given and ignore.
 func TestNewLabelsStateTheirVersion(t *testing.T) {
-	first := []string{labels.Algorithm, labels.Weight, labels.Sticky, labels.Prefer, labels.Source, labels.Publish, labels.Ready,
+	first := []string{labels.Algorithm, labels.Weight, labels.Sticky, labels.Prefer, labels.Source, labels.Publish,
+		labels.Ready,
 		labels.ReadyTimeout}
 	switchOff := []string{labels.Remote, labels.Rebalance}
 	for _, name := range labels.ServiceNames() {
@@ -41,9 +42,9 @@ func TestLabelsWaitForUpgrades(t *testing.T) {
 		want        string
 	}{
 		{"an old worker", labels.Handover, oldWorker, false,
-			"label shoal.handover needs every node to run version 3 of Shoal's protocol or newer; h2 runs version 2"},
-		{"old managers", labels.Move, oldManagers, false, "label shoal.move needs every manager to run version 3 of " +
-			"Shoal's protocol or newer; h2 and h3 run version 2"},
+			"label shoal.handover requires every node to run Shoal protocol version 3 or newer: h2 runs version 2"},
+		{"old managers", labels.Move, oldManagers, false, "label shoal.move requires every manager to run Shoal " +
+			"protocol version 3 or newer: h2 and h3 run version 2"},
 		{"workers do not count", labels.Move, oldWorker, false, ""},
 		{"new enough", labels.Socket, oldWorker, false, ""},
 		{"the service has it already", labels.Handover, oldWorker, true, ""},

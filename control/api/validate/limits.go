@@ -80,7 +80,7 @@ func limitRules(r *Refusals, o api.Object) {
 		content.Data = nil
 		spec = content
 	}
-	whole := strings.TrimSpace(fmt.Sprintf("the specification of %s %s", o.ObjectKind(), o.ObjectName()))
+	whole := strings.TrimSpace(fmt.Sprintf("the spec size of %s %s", o.ObjectKind(), o.ObjectName()))
 	totalRule(r, &api.LimitObject, whole, 1, spec)
 	if s, ok := o.(*api.Service); ok {
 		productRules(r, s)
@@ -107,10 +107,12 @@ func productRules(r *Refusals, s *api.Service) {
 	if replicas == 0 {
 		return
 	}
-	totalRule(r, &api.LimitTaskBytes, fmt.Sprintf("%d times the task template", replicas), replicas, &s.Spec.TaskTemplate)
+	totalRule(r, &api.LimitTaskBytes, fmt.Sprintf("the size of %d copies of the task template",
+		replicas), replicas, &s.Spec.TaskTemplate)
 	if p := s.Spec.TaskTemplate.RestartPolicy; p != nil && p.MaxAttempts != nil {
 		attempts := replicas * int64(min(*p.MaxAttempts, uint64(api.LimitMaxAttempts.Most)))
-		r.Add(api.LimitAttempts.What, Total{Value: attempts}, api.LimitAttempts.Check("Replicas times MaxAttempts", attempts))
+		r.Add(api.LimitAttempts.What, Total{Value: attempts}, api.LimitAttempts.Check("Replicas times MaxAttempts",
+			attempts))
 	}
 }
 
@@ -173,7 +175,7 @@ func checkText(at, text string, limit *api.Limit) error {
 	case !utf8.ValidString(text):
 		return api.Errorf(api.Invalid, "%s is not valid UTF-8", at)
 	case strings.Contains(text, "\x00"):
-		return api.Errorf(api.Invalid, "%s has a zero byte, which ends texts in Linux", at)
+		return api.Errorf(api.Invalid, "%s must not contain a NUL byte", at)
 	}
 	return limit.Check(at, int64(len(text)))
 }

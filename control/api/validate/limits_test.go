@@ -59,22 +59,24 @@ func TestCheckLimits(t *testing.T) {
 	}{
 		{"nothing", "", func(*swarm.ServiceSpec) {}},
 		{"as many as allowed", "", func(s *swarm.ServiceSpec) { replicas(s, 20_000) }},
-		{"too many", "Mode.Replicated.Replicas is 20001, at most 20000 is allowed: make several services",
+		{"too many",
+			"Mode.Replicated.Replicas is 20001, but the maximum is 20000: split the replicas across several services",
 			func(s *swarm.ServiceSpec) { replicas(s, 20_001) }},
 		{
 			"more than an int64",
-			"Mode.Replicated.Replicas is 9223372036854775807, at most 20000 is allowed: make several services",
+			"Mode.Replicated.Replicas is 9223372036854775807, but the maximum is 20000: split the replicas across " +
+				"several services",
 			func(s *swarm.ServiceSpec) { replicas(s, 1<<63) }},
 		{
 			"a label",
-			`TaskTemplate.ContainerSpec.Labels["key"] is 2800000 bytes, at most 64 KiB is allowed: put it into a ` +
-				`file that tasks mount`, func(s *swarm.ServiceSpec) {
+			"TaskTemplate.ContainerSpec.Labels[\"key\"] is 2800000 bytes, but the maximum is 64 KiB: move the value " +
+				"to a mounted file", func(s *swarm.ServiceSpec) {
 				s.TaskTemplate.ContainerSpec.Labels = map[string]string{"key": strings.Repeat("<", 2_800_000)}
 			}},
 		{
 			"many labels",
-			"the specification of service web is 1229037 bytes, at most 1 MiB is allowed: move long texts into files " +
-				"that tasks mount", func(s *swarm.ServiceSpec) {
+			"the spec size of service web is 1229037 bytes, but the maximum is 1 MiB: move long values to " +
+				"mounted files", func(s *swarm.ServiceSpec) {
 				s.Labels = map[string]string{}
 				for i := range 20 {
 					s.Labels[fmt.Sprint(i)] = text
@@ -82,17 +84,17 @@ func TestCheckLimits(t *testing.T) {
 			}},
 		{
 			"many large tasks",
-			"5000 times the task template is 307430000 bytes, at most 256 MiB is allowed: use fewer replicas, or " +
-				"move texts into files that tasks mount", func(s *swarm.ServiceSpec) {
+			"the size of 5000 copies of the task template is 307430000 bytes, but the maximum is 256 MiB: use fewer " +
+				"replicas, or move long values to mounted files", func(s *swarm.ServiceSpec) {
 				s.TaskTemplate.ContainerSpec.Env = []string{text}
 				replicas(s, 5000)
 			}},
-		{"a grace period", "TaskTemplate.ContainerSpec.StopGracePeriod is -1s, at least 0s is needed",
+		{"a grace period", "TaskTemplate.ContainerSpec.StopGracePeriod is -1s, but the minimum is 0s",
 			func(s *swarm.ServiceSpec) {
 				d := -time.Second
 				s.TaskTemplate.ContainerSpec.StopGracePeriod = &d
 			}},
-		{"a zero byte", "TaskTemplate.ContainerSpec.Env[0] has a zero byte, which ends texts in Linux",
+		{"a zero byte", "TaskTemplate.ContainerSpec.Env[0] must not contain a NUL byte",
 			func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Env = []string{"A=\x00"} }},
 	} {
 		got := ""

@@ -45,11 +45,11 @@ var ulimitNames = strings.Fields(`
 // Ulimit refuses a limit that Linux does not have, or that it would not set; -1 is unlimited.
 func Ulimit(name string, soft, hard int64) error {
 	if !slices.Contains(ulimitNames, strings.ToLower(name)) {
-		return api.Errorf(api.Invalid, "invalid ulimit type: %s: choose one of %s", name, strings.Join(ulimitNames, ", "))
+		return api.Errorf(api.Invalid, "invalid ulimit type: %s: use one of %s", name, strings.Join(ulimitNames, ", "))
 	}
 	if hard != -1 && (soft > hard || soft == -1) {
-		return api.Errorf(api.Invalid, "ulimit %s: the soft limit must be less than or equal to the hard limit: %d > %d", name,
-			soft, hard)
+		return api.Errorf(api.Invalid,
+			"ulimit %s: the soft limit must be less than or equal to the hard limit: %d > %d", name, soft, hard)
 	}
 	return nil
 }
@@ -62,8 +62,8 @@ func ParseSignal(name string) (syscall.Signal, error) {
 	// The library accepts every number, but the kernel refuses to send a signal that it does not have.
 	s, err := signal.ParseSignal(name)
 	if err != nil || s < 1 || s > maxSignal {
-		return 0, api.Errorf(api.Invalid, "invalid signal: %s: give a name such as SIGTERM, or a number from 1 to %d", name,
-			maxSignal)
+		return 0, api.Errorf(api.Invalid, "invalid signal: %s: use a name such as SIGTERM, or a number from 1 to %d",
+			name, maxSignal)
 	}
 	return s, nil
 }

@@ -23,7 +23,8 @@ func MountRules(r *Refusals, mounts []mount.Mount) {
 		r.Add("Mounts", m, checkMount(m))
 		target := path.Clean(m.Target)
 		if targets[target] {
-			r.Add("Mounts.Target", target, api.Errorf(api.Invalid, "ContainerSpec: duplicate mount point: %s", m.Target))
+			r.Add("Mounts.Target", target, api.Errorf(api.Invalid, "ContainerSpec: duplicate mount point: %s",
+				m.Target))
 		}
 		targets[target] = true
 	}
@@ -36,9 +37,9 @@ func checkMount(m mount.Mount) error {
 	}[m.Type]
 	switch {
 	case m.Type == mount.TypeNamedPipe:
-		return api.Errorf(api.Invalid, "mounts of type npipe need a node with Windows: mount %s", m.Target)
+		return api.Errorf(api.Invalid, "mount %s: the type npipe is only supported on Windows", m.Target)
 	case check == nil:
-		return api.Errorf(api.Invalid, "invalid MountType: %q: choose bind, volume, tmpfs or cluster", m.Type)
+		return api.Errorf(api.Invalid, "invalid MountType: %q: use bind, volume, tmpfs or cluster", m.Type)
 	}
 	why := checkTarget(m.Target)
 	switch {
@@ -91,7 +92,7 @@ func checkBind(m mount.Mount) string {
 	case o.Propagation != "" && !slices.Contains(mount.Propagations, o.Propagation):
 		return "invalid propagation mode: " + string(o.Propagation)
 	case !m.ReadOnly && (o.ReadOnlyNonRecursive || o.ReadOnlyForceRecursive):
-		return "mount options conflict: bind-recursive=writable and readonly need a read-only mount"
+		return "mount options conflict: bind-recursive=writable and bind-recursive=readonly require a read-only mount"
 	case o.ReadOnlyNonRecursive && o.ReadOnlyForceRecursive:
 		return "mount options conflict: ReadOnlyNonRecursive && BindOptions.ReadOnlyForceRecursive"
 	}

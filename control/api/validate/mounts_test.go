@@ -38,7 +38,7 @@ func TestCheckMounts(t *testing.T) {
 			Options: [][]string{{"exec"}, {"uid", "7"}}}}, ""},
 		{mount.Mount{Type: "tmpfs", Target: "/b", TmpfsOptions: &mount.TmpfsOptions{
 			Options: [][]string{{"uid", "7,dev"}}}}, "invalid option: uid=7,dev"},
-		{mount.Mount{Type: "npipe", Source: "x", Target: "/b"}, "need a node with Windows"},
+		{mount.Mount{Type: "npipe", Source: "x", Target: "/b"}, "only supported on Windows"},
 		{mount.Mount{Type: "volume", Target: "/b", ReadOnly: true}, "must not set ReadOnly mode"},
 		{volume("", mount.VolumeOptions{Subpath: "x"}), "must not set Subpath"},
 		{volume("v", mount.VolumeOptions{Subpath: "../x"}), "subpath must be a relative path within the volume"},

@@ -30,7 +30,7 @@ func ReportedSize(what string, v any) error {
 		return api.Errorf(api.Invalid, "%s cannot be encoded: %w", what, err)
 	}
 	if len(raw) > ReportedObjectMax {
-		return api.Errorf(api.Invalid, "%s has %d bytes, at most %d are allowed", what, len(raw), ReportedObjectMax)
+		return api.Errorf(api.Invalid, "%s is %d bytes long, the maximum is %d", what, len(raw), ReportedObjectMax)
 	}
 	return nil
 }
@@ -59,7 +59,7 @@ func checkReported(at, _ string, v reflect.Value) error {
 			most, unit = ReportedTextMax, "bytes"
 		}
 		if v.Len() > most {
-			return api.Errorf(api.Invalid, "%s has %d %s, at most %d are allowed", at, v.Len(), unit, most)
+			return api.Errorf(api.Invalid, "%s has %d %s, the maximum is %d", at, v.Len(), unit, most)
 		}
 	}
 	return nil
@@ -67,10 +67,10 @@ func checkReported(at, _ string, v reflect.Value) error {
 
 func reportedText(at, text string) error {
 	if len(text) > ReportedTextMax {
-		return api.Errorf(api.Invalid, "%s has %d bytes, at most %d are allowed", at, len(text), ReportedTextMax)
+		return api.Errorf(api.Invalid, "%s is %d bytes long, the maximum is %d", at, len(text), ReportedTextMax)
 	}
 	if strings.ContainsFunc(text, isForbiddenControl) {
-		return api.Errorf(api.Invalid, "%s has control characters: %.64q", at, text)
+		return api.Errorf(api.Invalid, "%s contains control characters: %.64q", at, text)
 	}
 	return nil
 }

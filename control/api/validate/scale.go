@@ -20,8 +20,8 @@ func ScaleRules(r *Refusals, spec *swarm.ServiceSpec) {
 	has := func(label string) bool { _, ok := spec.Labels[label]; return ok }
 	for _, name := range labels.ServiceNames() {
 		if strings.HasPrefix(name, labels.Scale+".") && has(name) && !has(labels.Scale) {
-			refuse(name, "it has no effect without the range of replicas, such as %s=2..10: add that, or remove "+
-				"both", labels.Scale)
+			refuse(name, "a replica range is required: add a label such as %s=2..10, or remove this label",
+				labels.Scale)
 		}
 	}
 	p := labels.ScaleOf(spec.Labels)
@@ -29,46 +29,47 @@ func ScaleRules(r *Refusals, spec *swarm.ServiceSpec) {
 		return
 	}
 	if m := spec.Mode; m.Global != nil || m.GlobalJob != nil || m.ReplicatedJob != nil {
-		refuse(labels.Scale, "only a service of the mode replicated scales: leave the label out")
+		refuse(labels.Scale, "only replicated services support autoscaling: remove the label")
 	}
 	if has(labels.ScaleQuery) != has(labels.ScaleQueryURL) || has(labels.ScaleQuery) != has(labels.ScaleQueryTarget) {
-		refuse(labels.ScaleQuery, "a query needs all of %s, %s and %s", labels.ScaleQuery, labels.ScaleQueryURL,
-			labels.ScaleQueryTarget)
+		refuse(labels.ScaleQuery, "scaling by a query requires all of %s, %s and %s",
+			labels.ScaleQuery, labels.ScaleQueryURL, labels.ScaleQueryTarget)
 	}
 	switch _, bytes := p.Targets(&spec.TaskTemplate); {
 	case p.Memory.Percent && bytes == 0:
-		refuse(labels.ScaleMemory, "a percentage needs --reserve-memory or --limit-memory: add one, or write a size")
+		refuse(labels.ScaleMemory,
+			"a percentage requires --reserve-memory or --limit-memory: add one of them, or use a size such as 512M")
 	case bytes > 0 && bytes < minMemoryTarget:
-		refuse(labels.ScaleMemory, "%.0f bytes for each task are less than any program uses: write a unit, as in 512M",
-			bytes)
+		refuse(labels.ScaleMemory, "a target of %.0f bytes per task is too small: add a unit, such as 512M", bytes)
 	}
 	whole, _ := labels.ScalePolicy{CPU: labels.Target{Value: 100, Percent: true}}.Targets(&spec.TaskTemplate)
 	if !p.CPU.Percent && p.CPU.Value > max(whole, likelyCPUs) {
-		refuse(labels.ScaleCPU, "%g processors for each task would never be reached: write %[1]g%% for a percentage, or "+
-			"reserve that many", p.CPU.Value)
+		refuse(labels.ScaleCPU, "a target of %g CPUs per task is too high: use %[1]g%% for a percentage, or reserve "+
+			"that many CPUs", p.CPU.Value)
 	}
 	if p.Connections > 0 && api.OnHostNetwork(&spec.TaskTemplate) {
-		refuse(labels.ScaleConnections, "on the network host a task's connections look like all others: scale by %s",
+		refuse(labels.ScaleConnections, "connections cannot be counted per task on the host network: use %s instead",
 			labels.ScaleCPU)
 	}
 	if why := staysAwake(spec); p.Min == 0 && why != "" {
-		refuse(labels.Scale, "the service cannot scale to zero, since %s: write 1..%d", why, p.Max)
+		refuse(labels.Scale, "the service cannot scale to zero because %s: use 1..%d", why, p.Max)
 	}
 }
 
 // staysAwake says why no standby task can wait for the clients of a service, "" if one can.
 func staysAwake(spec *swarm.ServiceSpec) string {
 	if api.UsesHostPorts(spec) {
-		return "its clients come to the ports of one node"
+		return "it uses host-mode ports or the host network"
 	}
 	if s := (api.Service{Service: swarm.Service{Spec: *spec}}); !s.StartsFirst() {
-		return "its next task may start on another node before the last one has ended (" + labels.Move +
-			"=start-first allows that)"
+		return "its tasks move stop-first, the default with writable mounts (set " + labels.Move +
+			"=start-first if two tasks may run at the same time)"
 	}
 	if spec.EndpointSpec != nil {
 		for _, port := range spec.EndpointSpec.Ports {
 			if api.WithPortDefaults(port).Protocol != "tcp" {
-				return "only a connection of TCP wakes it, and it publishes a port of " + string(port.Protocol)
+				return "only TCP connections can wake it, and it publishes a port with the protocol " +
+					string(port.Protocol)
 			}
 		}
 	}

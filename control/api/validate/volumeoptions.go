@@ -35,8 +35,8 @@ func VolumeOptions(driver string, options map[string]string) error {
 		switch name {
 		case "type", "o", "device":
 		case "size":
-			return api.Errorf(api.Invalid, "quota size requested but no quota support: limit the file system that the "+
-				"volume is on, or a volume of type tmpfs with the option o: size=%s", options[name])
+			return api.Errorf(api.Invalid, "quota size requested but no quota support: limit the size of the "+
+				"underlying file system, or use a tmpfs volume with the option o: size=%s", options[name])
 		default:
 			return api.Errorf(api.Invalid, "invalid option: %q", name)
 		}
@@ -52,7 +52,7 @@ func VolumeOptions(driver string, options map[string]string) error {
 func checkMountOptions(kind, device, text string) error {
 	list := strings.Split(text, ",")
 	if kind == "none" && !slices.Contains(list, "bind") && !slices.Contains(list, "rbind") {
-		return api.Errorf(api.Invalid, "a volume of type none is a directory of the node: it needs the option o: bind")
+		return api.Errorf(api.Invalid, "a volume of type none mounts a host directory and requires the option o: bind")
 	}
 	if kind == "cifs" {
 		if share, err := url.Parse(device); err != nil {

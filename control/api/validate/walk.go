@@ -74,7 +74,7 @@ func Nulls(v any) error {
 		}
 		for i := range v.Len() {
 			if v.Index(i).IsNil() {
-				return api.Errorf(api.Invalid, "%s[%d] is null: leave it out", at, i)
+				return api.Errorf(api.Invalid, "%s[%d] is null: remove the entry", at, i)
 			}
 		}
 		return nil

@@ -16,11 +16,11 @@ var unsupported = []struct{ method, pattern, what, instead string }{
 	{"GET", "/containers/{id}/checkpoints", "docker checkpoint", insteadCheckpoint},
 	{"POST", "/containers/{id}/checkpoints", "docker checkpoint", insteadCheckpoint},
 	{"DELETE", "/containers/{id}/checkpoints/{name}", "docker checkpoint", insteadCheckpoint},
-	{"DELETE", "/containers/{id}/{link}", "docker rm --link", "a link ends with its container: remove that"},
+	{"DELETE", "/containers/{id}/{link}", "docker rm --link", "links are removed with their container"},
 
-	{"GET", "/images/{name...}/attestations", "showing attestations of an image",
-		"nodes do not keep them; docker buildx imagetools inspect reads them in the registry"},
-	{"GET", "/images/search", "docker search", "look for images on the web page of their registry"},
+	{"GET", "/images/{name...}/attestations", "listing image attestations",
+		"use docker buildx imagetools inspect to read them from the registry"},
+	{"GET", "/images/search", "docker search", "search for images on the registry's website"},
 
 	{"POST", "/plugins/create", "docker plugin create", insteadPlugin},
 	{"POST", "/plugins/{name...}/push", "docker plugin push", insteadPlugin},
@@ -28,17 +28,17 @@ var unsupported = []struct{ method, pattern, what, instead string }{
 
 // Alternatives that several routes share.
 const (
-	insteadPlugin = "make it with Docker, push it to a registry, and install it from there; or run its program on " +
-		"each node, with its socket in /run/docker/plugins"
-	insteadCheckpoint = "docker pause holds a container's processes, and docker export keeps its files"
+	insteadPlugin = "create and push the plugin with Docker, then install it from the registry, or run the " +
+		"plugin's process on each node with its socket in /run/docker/plugins"
+	insteadCheckpoint = "use docker pause to freeze a container, or docker export to save its files"
 )
 
 // buildRoutes are the paths that node/builder serves for POST while shoal-build is installed.
 var buildRoutes = []string{"/build", "/build/cancel", "/session", "/grpc"}
 
 func refuseBuild(http.ResponseWriter, *http.Request, map[string]string) error {
-	return api.Errorf(api.Unimplemented, "docker build is not supported without the program shoal-build beside "+
-		"shoald: install Shoal's package, which has it, or copy bin/shoal-build there after make builder")
+	return api.Errorf(api.Unimplemented, "docker build is not supported without shoal-build in the same directory as "+
+		"shoald: install the Shoal package, or run make builder and copy bin/shoal-build there")
 }
 
 // unsupportedRouter returns a router that answers the routes in unsupported and buildRoutes with their errors.

@@ -18,12 +18,12 @@ func TestAbsentRoutes(t *testing.T) {
 		code         int
 		message      string
 	}{
-		{"GET", "/images/search", 501, "docker search is not supported by this version: look for images"},
+		{"GET", "/images/search", 501, "docker search is not supported by this version: search for images"},
 		{"GET", "/v1.41/images/search", 501, "docker search is not supported by this version: "},
 		{"GET", "/images/reg:5000/a/b:c/attestations", 501,
-			"showing attestations of an image is not supported by this version: "},
+			"listing image attestations is not supported by this version: "},
 		{"GET", "/containers/c/checkpoints", 501, "docker checkpoint is not supported by this version"},
-		{"POST", "/build", 501, "docker build is not supported without the program shoal-build beside shoald: "},
+		{"POST", "/build", 501, "docker build is not supported without shoal-build in the same directory as shoald: "},
 		{"GET", "/volumes/v", 204, ""},
 		{"POST", "/v1.60/build", 400, "client version 1.60 is too new. "},
 		{"PATCH", "/volumes/v", 404, "page not found"},

@@ -51,7 +51,7 @@ func decodeFilters(text string) (Filters, error) {
 			return nil, api.Errorf(api.Invalid, "invalid filter '%s'", key)
 		}
 		if total += len(values); total > maxFilters {
-			return nil, api.Errorf(api.Invalid, "too many filter values: at most %d are accepted", maxFilters)
+			return nil, api.Errorf(api.Invalid, "too many filter values: the maximum is %d", maxFilters)
 		}
 		f[key] = values
 	}
@@ -161,5 +161,5 @@ func (f Filters) Until(now time.Time) (time.Time, error) {
 		return time.Unix(0, int64(seconds*float64(time.Second))), nil
 	}
 	return time.Time{}, api.Errorf(api.Invalid,
-		"invalid filter 'until=%s': give a time such as 2026-01-31T12:00:00, or how long ago, such as 24h", values[0])
+		"invalid filter 'until=%s': use a timestamp such as 2026-01-31T12:00:00, or a duration such as 24h", values[0])
 }

@@ -109,7 +109,7 @@ func Hijack(w http.ResponseWriter, r *http.Request, tty bool) (*Conn, error) {
 	}
 	if _, err := io.WriteString(conn.Conn, hijackHead(r, tty)); err != nil {
 		conn.Close()
-		return nil, fmt.Errorf("answer the upgrade of %s: %w", r.URL.Path, err)
+		return nil, fmt.Errorf("send the upgrade response for %s: %w", r.URL.Path, err)
 	}
 	return conn, nil
 }
@@ -119,7 +119,7 @@ func Hijack(w http.ResponseWriter, r *http.Request, tty bool) (*Conn, error) {
 func TakeOver(w http.ResponseWriter) (*Conn, error) {
 	conn, buf, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		return nil, fmt.Errorf("take over the client's connection: %w", err)
+		return nil, fmt.Errorf("hijack the client connection: %w", err)
 	}
 	return NewConn(conn, buf.Reader), nil
 }

@@ -24,7 +24,7 @@ func Time(r *http.Request, name string) (time.Time, error) {
 	seconds, err := strconv.ParseInt(whole, 10, 64)
 	nanos, err2 := strconv.ParseUint((fraction + "000000000")[:9], 10, 32)
 	if err != nil || err2 != nil {
-		return time.Time{}, api.Errorf(api.Invalid, "%s=%q is not a time in seconds", name, text)
+		return time.Time{}, api.Errorf(api.Invalid, "invalid value %s=%q: use a Unix timestamp", name, text)
 	}
 	// Events and logs count nanoseconds in an int64, which ends in the year 2262.
 	seconds = max(-farAway, min(farAway, seconds))

@@ -1,5 +1,5 @@
-// Package orchestratetest is a small state for the tests of orchestrators. It answers like the store, and applies
-// plans at once.
+// Package orchestratetest provides a small in-memory cluster state for orchestrator tests. It serves the same queries
+// as the store and applies plans immediately.
 package orchestratetest
 
 import (

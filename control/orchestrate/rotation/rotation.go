@@ -1,10 +1,9 @@
-// Package rotation plans what concerns all nodes at once: the cluster version, and changes of the keys for encrypted
-// networks, of the gossip's keys and of the certificate authority. Each change goes through phases, and the next one
-// begins once every node has reported that it has finished the current one, so that any two nodes can always talk to
-// each other.
+// Package rotation plans the changes that involve all nodes: raising the cluster version, and rotating the keys of
+// encrypted networks, the gossip keys and the certificate authority (CA). A rotation has several phases. A phase starts
+// only after every node has reported that it completed the previous phase, so any two nodes can always communicate.
 //
-// Plan is pure: no clock, no writes. It never sees the keys of encrypted networks, which stay on the nodes, and its
-// caller provides the gossip's. Whoever begins a change of the certificate authority creates the new one.
+// Plan is pure: it never reads a clock or writes to the store. It creates no keys. The keys of encrypted networks stay
+// on the nodes, the caller provides the gossip keys, and the code that starts a CA rotation creates the new CA.
 package rotation
 
 import (

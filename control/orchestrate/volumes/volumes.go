@@ -1,7 +1,9 @@
-// Package volumes plans the life of cluster volumes. A volume is made by a storage driver, published on the nodes whose
-// tasks were given it, taken back from them when the last of those tasks has ended, and deleted once a user has removed
-// it and no task or service uses it any more. Plan makes one step after another, as the nodes report the outcome of the
-// driver calls that api.ClusterVolume.CallsOn derives from the volume. It is pure: no clock, no writes.
+// Package volumes plans the lifecycle of cluster volumes. A CSI driver creates a volume, publishes it on the nodes
+// whose tasks use it, and unpublishes it when the last of those tasks has ended. The driver deletes the volume after a
+// user has removed it and no task or service uses it.
+//
+// api.ClusterVolume.CallsOn derives the driver calls from the volume, and Plan advances one step whenever a node
+// reports the result of a call. Plan is pure: it never calls a driver, reads a clock or writes to the store.
 package volumes
 
 import (
@@ -243,5 +245,5 @@ func (s *planner) chooseController() {
 			return
 		}
 	}
-	s.next.Error = "no node that is up has the storage driver " + s.next.Spec.Driver + " with its controller service"
+	s.next.Error = "no available node runs the controller service of the storage driver " + s.next.Spec.Driver
 }

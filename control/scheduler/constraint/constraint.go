@@ -1,6 +1,6 @@
 // Package constraint parses placement constraints such as "node.labels.disk == ssd", and decides whether a node
-// satisfies them. The scheduler, the global orchestrator and the updater share it, so that they always agree. It
-// reads nothing but the node that it is given.
+// satisfies them. The scheduler, the global orchestrator and the updater share this package, so they always agree. It
+// reads only the node that the caller passes.
 package constraint
 
 import (
@@ -74,8 +74,8 @@ func (c Constraint) Check() error {
 		return nil
 	}
 	candidates := append(slices.Clone(properties), nodeLabels+c.Key[strings.LastIndexByte(c.Key, '.')+1:])
-	return api.Errorf(api.Invalid, "constraint on %s: no node has such a property%s; there are %s, node.labels.NAME "+
-		"and engine.labels.NAME", c.Key, input.Suggest(c.Key, candidates), strings.Join(properties, ", "))
+	return api.Errorf(api.Invalid, "constraint on %s: unknown node attribute%s: use %s, node.labels.NAME or "+
+		"engine.labels.NAME", c.Key, input.Suggest(c.Key, candidates), strings.Join(properties, ", "))
 }
 
 // Warning describes a valid constraint that is probably a mistake, and returns "" for any other.
