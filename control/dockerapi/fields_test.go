@@ -127,7 +127,7 @@ func sections(c *cluster) []fieldsOf {
 			post("/configs/create"), ""},
 		{"Nodes", &node.Spec, post("/nodes/h2/update?version=" + version(node)), ""},
 		{"Swarms", &inspected.Spec, post("/swarm/update?version=" + inspected.Version.String()), ""},
-		{"Making a swarm", &swarm.InitRequest{ListenAddr: "0.0.0.0"}, post("/swarm/init"), "Spec"},
+		{"Creating a swarm", &swarm.InitRequest{ListenAddr: "0.0.0.0"}, post("/swarm/init"), "Spec"},
 		{"Joining a swarm", &swarm.JoinRequest{ListenAddr: "0.0.0.0"}, post("/swarm/join"), ""},
 	}
 }

@@ -20,7 +20,7 @@ import (
 const commandsPage = "../../docs/reference/docker-commands.md"
 
 // classes are what can become of a command or flag, in the order in which the page counts them.
-var classes = []string{"same", "better", "client", "refused"}
+var classes = []string{"same", "differs", "client", "refused"}
 
 // flagRow is a row of the page. It is about those of its flags that each command has.
 type flagRow struct {
@@ -29,7 +29,7 @@ type flagRow struct {
 	flags []example
 	all   bool
 	class string
-	// words say how something is better, or are the answer that refuses it.
+	// words say how something differs, or are the answer that refuses it.
 	words string
 }
 
@@ -54,9 +54,9 @@ func flagRows(t *testing.T) (rows []flagRow) {
 		}
 		r := flagRow{all: strings.TrimSpace(cells[1]) == "all"}
 		r.class, r.words, _ = strings.Cut(strings.TrimSpace(cells[2]), ": ")
-		if explained := r.class == "better" || r.class == "refused"; !slices.Contains(classes, r.class) ||
+		if explained := r.class == "differs" || r.class == "refused"; !slices.Contains(classes, r.class) ||
 			explained != (r.words != "") {
-			t.Fatalf("neither same nor client, and nothing is said about how it is better, or refused: %s", line)
+			t.Fatalf("neither same nor client, and nothing is said about how it differs, or is refused: %s", line)
 		}
 		for _, name := range code.FindAllStringSubmatch(cells[0], -1) {
 			r.commands = append(r.commands, name[1])
