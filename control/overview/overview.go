@@ -138,8 +138,8 @@ const (
 
 // causesFirst lists each kind before those that it may cause.
 var causesFirst = []Kind{
-	KindManagers, KindNodeDown, KindNode, KindUpdatePaused, KindCrashing, KindUnplaced, KindDrain, KindScaling,
-	KindWaiting,
+	KindManagers, KindNodeDown, KindNode, KindUpdatePaused, KindCrashing, KindUnreachable, KindUnplaced, KindDrain,
+	KindScaling, KindWaiting,
 }
 
 // Remedy is the one step that mends a problem.
