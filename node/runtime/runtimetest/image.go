@@ -3,6 +3,7 @@ package runtimetest
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -24,7 +25,7 @@ func WriteImage(w io.Writer, files fstest.MapFS, config dockerspec.DockerOCIImag
 		return fmt.Errorf("write the layer: %w", err)
 	}
 	config.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
-	config.WorkingDir = "/"
+	config.WorkingDir = cmp.Or(config.WorkingDir, "/")
 	epoch := time.Unix(0, 0).UTC()
 	image := dockerspec.DockerOCIImage{Config: config}
 	image.Created, image.History = &epoch, []ocispec.History{{Created: &epoch, CreatedBy: "COPY . /"}}
