@@ -113,7 +113,7 @@ var refusals = map[string]refusal{
 	"min-api-version": {instead: "the API always supports versions 1.24 and later: remove the key"},
 	"tls":             {instead: "client certificates are required: set tlsverify instead"},
 	"metrics-addr": {
-		instead: "every node serves metrics on its API socket and on 7946/tcp: see docs/reference/metrics.md",
+		instead: "every node serves metrics on its API socket and on 7946/tcp: see docs/operations/monitoring.md",
 	},
 	"pidfile":  {instead: "get the process ID with `systemctl show -P MainPID shoald`"},
 	"raw-logs": {instead: "logs always have full timestamps and no colors: remove the key", same: []string{"true"}},
