@@ -112,7 +112,7 @@ func TestResumeFails(t *testing.T) {
 	}))
 	w.must(l.Plug(t.Context(), h))
 	w.must(l.StartDaemon(t.Context(), h))
-	w.failsToResume(h, "has port 7946")
+	w.failsToResume(h, "is already using port 7946")
 	serves(8312)
 	w.must(taken.Close())
 	serves(8311, 8312)

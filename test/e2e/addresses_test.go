@@ -35,14 +35,14 @@ func TestAddresses(t *testing.T) {
 		}
 	}
 	own := h.Address.String()
-	for _, bad := range []swarm.InitRequest{
-		{ListenAddr: "127.0.0.1:2377", AdvertiseAddr: own},
-		{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: own + ":2399"},
-		{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: own, DataPathAddr: "127.0.0.1"},
+	for fix, bad := range map[string]swarm.InitRequest{
+		"use the same address for both":  {ListenAddr: "127.0.0.1:2377", AdvertiseAddr: own},
+		"add --listen-addr 0.0.0.0:2399": {ListenAddr: "0.0.0.0:2377", AdvertiseAddr: own + ":2399"},
+		"also use --advertise-addr":      {ListenAddr: "0.0.0.0:2377", AdvertiseAddr: own, DataPathAddr: "127.0.0.1"},
 	} {
 		begin := time.Now()
 		err := w.call(http.MethodPost, "/swarm/init", bad, nil)
-		if err == nil || !strings.Contains(err.Error(), "give ") || time.Since(begin) > labtest.Within(5*time.Second) {
+		if err == nil || !strings.Contains(err.Error(), fix) || time.Since(begin) > labtest.Within(5*time.Second) {
 			t.Errorf("%+v: after %s %v", bad, time.Since(begin), err)
 		}
 	}

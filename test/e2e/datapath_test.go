@@ -74,11 +74,11 @@ func (w *world) foundByFlags(first, second lab.Host) {
 		DefaultAddrPool: []netip.Prefix{netip.MustParsePrefix("10.66.0.0/16")}, SubnetSize: 26,
 	}
 	for text, bad := range map[string]func(*swarm.InitRequest){
-		"not in valid range": func(r *swarm.InitRequest) { r.DataPathPort = 1000 },
-		"subnet size":        func(r *swarm.InitRequest) { r.SubnetSize = 30 },
-		"is smaller than":    func(r *swarm.InitRequest) { r.SubnetSize = 12 },
-		"interface nope":     func(r *swarm.InitRequest) { r.DataPathAddr = "nope" },
-		"is not one of this node": func(r *swarm.InitRequest) {
+		"not in valid range":          func(r *swarm.InitRequest) { r.DataPathPort = 1000 },
+		"subnet size is out of range": func(r *swarm.InitRequest) { r.SubnetSize = 30 },
+		"is smaller than":             func(r *swarm.InitRequest) { r.SubnetSize = 12 },
+		"interface nope":              func(r *swarm.InitRequest) { r.DataPathAddr = "nope" },
+		"is not an address of this node": func(r *swarm.InitRequest) {
 			r.ListenAddr, r.AdvertiseAddr = "0.0.0.0", "10.83.0.99"
 		},
 	} {

@@ -127,7 +127,7 @@ func directReturn(w *world) {
 		w.Error("h2 answers a client of IPv6 in the name of h1")
 	}
 	paths := w.trace(entry, "outside", target(entry, directPort), "tcp", false).Paths
-	says := func(h trace.Hop) bool { return strings.Contains(h.Result, "h2 answers the client itself") }
+	says := func(h trace.Hop) bool { return strings.Contains(h.Result, "h2 replies to the client") }
 	if len(paths) != 1 || !slices.ContainsFunc(paths[0].Hops, says) {
 		w.Errorf("trace says %+v", paths)
 	}

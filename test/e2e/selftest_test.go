@@ -274,24 +274,24 @@ func TestDataPath(t *testing.T) {
 		}
 		t.Logf("%s: after %s", what, time.Since(began).Round(time.Millisecond))
 	}
-	says("spoiled checksums are got round", "network card spoils the checksums", "data path to node")
+	says("spoiled checksums are got round", "NIC corrupts the checksums", "data path to node")
 	m.largest.Store(1400)
 	for _, p := range all {
 		retest(t, p.prober)
 	}
 	says("what the way carries is found",
-		"packets of more than 1400 bytes get lost on the way, and this node's interface sends 1500", "")
+		"packets larger than 1400 bytes are lost, but this node's interface MTU is 1500", "")
 	t.Log(all[0].said())
 	m.largest.Store(10)
 	for _, p := range all {
 		retest(t, p.prober)
 	}
-	says("a closed way is found", "nothing comes back; let UDP port 4789 pass", "")
+	says("a closed way is found", "no reply: allow UDP port 4789", "")
 	m.largest.Store(9000)
 	for _, p := range all {
 		retest(t, p.prober)
 	}
-	says("a healed way is found", "network card", "data path to node")
+	says("a healed way is found", "this node's NIC", "data path to node")
 }
 
 func in(t *testing.T, ns, line string) {

@@ -105,7 +105,7 @@ func explained(w *world, client, other swarm.Task, app string) {
 		reason   string
 	}{
 		{"outside", h1.Address.String() + ":8261", trace.Refused,
-			"nothing listens on 8261/tcp in h1, and no service publishes that port"},
+			"no process is listening on 8261/tcp in h1, and no service publishes that port"},
 		{client.ID, "sight-other:80", trace.NoName, `"sight-other" is on network sight-back, but sight-client.`},
 		{other.ID, addresses(client, app)[0] + ":80", trace.NoRoute,
 			"on network sight-app, and sight-other.1 is not on that network"},

@@ -82,7 +82,7 @@ func dataPathLosesLargePackets(w *world) {
 	test()
 	for _, h := range w.lab.Hosts() {
 		w.eventually(30*time.Second, "large packets to and from h2 are lost",
-			told(h, "packets of more than 1400 bytes get lost on the way"))
+			told(h, "packets larger than 1400 bytes are lost"))
 	}
 	w.eventually(15*time.Second, "the nodes say so",
 		message("create networks with --opt com.docker.network.driver.mtu=1350"))
