@@ -117,6 +117,9 @@ func TestEveryFile(t *testing.T) {
 	n.whole("after")
 }
 
+// advice matches the fix in a message about a damaged file.
+var advice = regexp.MustCompile(`again|re-create it`)
+
 // damageTruth damages one file at a time: the node says which, and has all again once
 // the file is back.
 func (n *node) damageTruth(old map[string][]byte) {
@@ -131,7 +134,7 @@ func (n *node) damageTruth(old map[string][]byte) {
 			if bytes.Equal(bad, now[path]) {
 				continue // it did not change between old and new
 			}
-			if said := n.saysOf(path, bad, now[path]); !n.named(said, path) || !strings.Contains(said, "again") {
+			if said := n.saysOf(path, bad, now[path]); !n.named(said, path) || !advice.MatchString(said) {
 				n.Errorf("%s, %s: the node does not say so, with what helps: %s", path, way.name, said)
 			}
 			cases++

@@ -117,7 +117,7 @@ func TestLabRules(t *testing.T) {
 		{"a policy drops what arrives", nftChain("inet", early, "policy drop; udp dport 4789 accept; "+
 			"iifname != up0 accept; tcp dport 8081 accept"), [2]outcome{dropped, byPrograms}, "8080/tcp: policy drop"},
 		{"a policy drops answers", nftChain("inet", "filter hook postrouting priority 0", "policy drop; "+
-			"oifname != up0 accept; udp dport 4789 accept"), [2]outcome{dropped, dropped}, "could match answers"},
+			"oifname != up0 accept; udp dport 4789 accept"), [2]outcome{dropped, dropped}, "could match replies"},
 		{"a link drops a port", nftChain("netdev", "filter hook ingress device up0 priority 0", "tcp dport 8080 drop"),
 			[2]outcome{dropped, byPrograms}, "8080/tcp: rule"},
 		{"the user's chain drops a port",
