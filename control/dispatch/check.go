@@ -62,10 +62,10 @@ func checkStatus(s swarm.TaskStatus) (swarm.TaskStatus, error) {
 	s.Message, s.Err = validate.SanitizeMessage(s.Message), validate.SanitizeMessage(s.Err)
 	rest := s
 	rest.Timestamp = time.Time{} // nodeClock converts it
-	if err := validate.Reported("it", rest); err != nil {
+	if err := validate.Reported("the task status", rest); err != nil {
 		return s, err
 	}
-	return s, validate.ReportedSize("it", rest)
+	return s, validate.ReportedSize("the task status", rest)
 }
 
 // checkNode checks a node's description and returns its data path address. It shortens the messages of the node's

@@ -124,6 +124,7 @@ var messageClasses = []struct {
 		"Run netctl lb on that node for details."},
 	{"is not published here", Error, "cannot publish a port",
 		"Stop the process that uses the port, or publish another port."},
+	{"direct return", Error, "cannot use direct server return", "Run netctl datapath on that node for details."},
 	{"data path", Error, "cannot reach other nodes", "Run netctl datapath on that node for details."},
 	{"IPv6 here", Notice, "has no IPv6", ipv6Advice},
 	{"no IPv6 to", Notice, "has no external IPv6 connectivity", ipv6Advice},

@@ -31,7 +31,7 @@ func ProbeReturn(ctx context.Context) error {
 	path := ReturnPath{Interface: "lo", DirectSources: []netip.Prefix{loopback4}}
 	with := path
 	with.UDPSources = []netip.Addr{loopback4.Addr(), loopback6.Addr()}
-	return probe(ctx, "route replies back through the ingress node", Firewall{ReturnPath: &path},
+	return probe(ctx, "route replies back through the entry node", Firewall{ReturnPath: &path},
 		Firewall{ReturnPath: &with})
 }
 

@@ -54,7 +54,7 @@ func Listeners(path string) (out []Listener, err error) {
 }
 
 // Program returns the name and process id of a program that has the socket open, such as "nginx (process 812)". It
-// returns "another program" if this process sees none: the socket may belong to the kernel.
+// returns "another process" if this process sees none: the socket may belong to the kernel.
 func Program(inode uint32) string {
 	link := socketLink(inode)
 	files, _ := filepath.Glob("/proc/[0-9]*/fd/*")
@@ -69,5 +69,5 @@ func Program(inode uint32) string {
 		}
 		return fmt.Sprintf("%s (process %s)", bytes.TrimSpace(name), filepath.Base(process))
 	}
-	return "another program"
+	return "another process"
 }

@@ -57,7 +57,7 @@ func TestListeners(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if who := Program(1); who != "another program" {
+	if who := Program(1); who != "another process" {
 		t.Errorf("no socket belongs to %q", who)
 	}
 }

@@ -125,7 +125,7 @@ func (l *Listener) write(answer []byte, to netip.AddrPort) {
 		return
 	}
 	if _, err := l.udp.WriteToUDPAddrPort(answer, to); err != nil && !l.closing.Load() {
-		l.logSocketError("answer", err)
+		l.logSocketError("send a DNS response", err)
 	}
 }
 

@@ -98,7 +98,7 @@ func (w *worker) awaitContainerStatus(ctx context.Context) (runtime.Status, erro
 		if err == nil || errdefs.IsNotFound(err) || ctx.Err() != nil {
 			return st, err
 		}
-		w.a.cfg.Logger.Warn("the runtime does not answer for a task of an earlier run", "task", w.id, "error", err)
+		w.a.cfg.Logger.Warn("failed to inspect a task from before the restart", "task", w.id, "error", err)
 		if err := wait.Sleep(ctx, retryDelay); err != nil {
 			return st, err
 		}

@@ -29,7 +29,7 @@ func (n *Node) AwaitManager(ctx context.Context, reads bool) error {
 }
 
 // awaitState waits until the manager can answer the request. Without a leader, reads are answered from the last known
-// state, which `docker info` marks with textStale.
+// state, which `docker info` marks with api.TextNoLeader.
 func awaitState(ctx context.Context, m *manager.Manager, reads bool) error {
 	if _, stale := m.DisplayStore(); stale && reads {
 		return nil

@@ -121,10 +121,10 @@ func TestLeaveWarning(t *testing.T) {
 				"Removing the last manager erases all current state of the swarm. Use `--force` to ignore this " +
 				"message. "},
 		{"of two", 2, 0, start + "Removing this node leaves 1 managers out of 2. Without a Raft quorum"},
-		{"of three", 3, 0, start + "Demote it first"},
+		{"of three", 3, 0, start + "Demote this node first"},
 		{"of three with one silent", 2, 1,
 			start + "Removing this node leaves 1 managers out of 3. Without a Raft quorum"},
-		{"of five with one silent", 4, 1, start + "Demote it first"},
+		{"of five with one silent", 4, 1, start + "Demote this node first"},
 		{"of five with two silent", 3, 2,
 			start + "Removing this node leaves 2 managers out of 5. Without a Raft quorum"},
 	}

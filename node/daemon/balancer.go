@@ -73,7 +73,7 @@ func chooseBalancer(ctx context.Context, desired string, all []balancer) (_ *lb.
 		if err := b.probe(ctx); err != nil {
 			missing = append(missing, err)
 			if len(drivers) > 0 {
-				err = fmt.Errorf("no balancer for %s: %w", b.use, err)
+				err = fmt.Errorf("%s are unavailable: %w", b.use, err)
 			}
 			reasons = append(reasons, err.Error())
 			continue

@@ -27,9 +27,9 @@ func TestChooseBalancer(t *testing.T) {
 	}{
 		{desired: "auto", want: "ebpf", why: "the best option that this kernel supports; and ipvs for lc", lc: true},
 		{desired: "", missing: "ipvs", want: "ebpf",
-			why: "the best option that this kernel supports; no balancer for lc: no ipvs"},
+			why: "the best option that this kernel supports; lc are unavailable: no ipvs"},
 		{desired: "auto", missing: "ebpf", want: "nft", why: "no ebpf; and ipvs for lc", lc: true},
-		{desired: "auto", missing: "ebpf ipvs", want: "nft", why: "no ebpf; no balancer for lc: no ipvs"},
+		{desired: "auto", missing: "ebpf ipvs", want: "nft", why: "no ebpf; lc are unavailable: no ipvs"},
 		{desired: "auto", missing: "ebpf nft ipvs", why: "no ebpf\nno nft\nno ipvs"},
 		{desired: "nft", want: "nft", why: "chosen by --balancer"},
 		{desired: "ipvs", want: "ipvs", why: "chosen by --balancer", lc: true},

@@ -11,7 +11,6 @@ import (
 	"shoal/node/agent"
 	"shoal/node/cluster"
 	"shoal/node/containers"
-	"shoal/node/engineapi"
 	"shoal/node/netsync"
 	"shoal/node/netview"
 	"shoal/node/runtime"
@@ -208,7 +207,7 @@ func (d *Daemon) refreshContainers() {
 }
 
 // tasks returns the agent for the API, nil while none runs.
-func (d *Daemon) tasks() engineapi.Tasks {
+func (d *Daemon) tasks() containers.Tasks {
 	if r := d.running.Load(); r != nil {
 		return r.agent
 	}

@@ -21,16 +21,13 @@ import (
 	"shoal/node/volume"
 )
 
-// Tasks knows the tasks of this node.
-type Tasks = containers.Tasks
-
 // Config of the API. All fields are required unless they say otherwise.
 type Config struct {
 	Runtime *agent.Containers
 	// Swarm returns the node's role in the cluster, from memory.
 	Swarm func() swarm.Info
 	// Tasks returns nil on a node without tasks.
-	Tasks func() Tasks
+	Tasks func() containers.Tasks
 	// Serviceless has the containers that belong to no service.
 	Serviceless *containers.Store
 	Volumes     *volume.Store

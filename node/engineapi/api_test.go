@@ -29,6 +29,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/agent"
+	"shoal/node/containers"
 	"shoal/node/plugins"
 	"shoal/node/runtime"
 	"shoal/node/runtime/fake"
@@ -127,7 +128,7 @@ func newHost(t *testing.T) *host {
 		Swarm:    func() swarm.Info { return swarm.Info{LocalNodeState: swarm.LocalNodeStateActive} },
 		Hostname: "host1", Version: "1.2", StateDir: h.dir, Events: h.events,
 		Settings: func() settings.Reloadable { return h.settings },
-		Tasks:    func() Tasks { return watched{h.tasks, h.containers} },
+		Tasks:    func() containers.Tasks { return watched{h.tasks, h.containers} },
 	})
 	rt := wire.NewRouter(slog.New(slog.NewTextHandler(io.Discard, nil)))
 	h.api.Mount(rt)
@@ -300,7 +301,7 @@ func TestListContainers(t *testing.T) {
 
 func TestPhrases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, now := New(Config{Tasks: func() Tasks { return nil }}), time.Now()
+		a, now := New(Config{Tasks: func() containers.Tasks { return nil }}), time.Now()
 		for _, tt := range []struct {
 			status runtime.Status
 			want   string

@@ -78,9 +78,6 @@ func olderInspect(c container.InspectResponse) olderContainer {
 	return out
 }
 
-// shmSize is the size of /dev/shm in a container, in bytes.
-const shmSize = 64 << 20
-
 // withDefaults returns how a container takes part in its host, with the values that hold where nobody chose any.
 // Clients act on them: the Python SDK returns no output of a container without a log driver.
 func (a *API) withDefaults(h container.HostConfig) *container.HostConfig {
@@ -100,7 +97,7 @@ func (a *API) withDefaults(h container.HostConfig) *container.HostConfig {
 	h.Runtime = cmp.Or(h.Runtime, "runc")
 	h.IpcMode = cmp.Or(h.IpcMode, container.IPCModePrivate)
 	h.CgroupnsMode = cmp.Or(h.CgroupnsMode, cgroupNamespace())
-	h.ShmSize = cmp.Or(h.ShmSize, shmSize)
+	h.ShmSize = cmp.Or(h.ShmSize, runtime.DefaultShmBytes)
 	if h.MemorySwap == 0 { // as much swap space as memory; a sum beyond all numbers has become negative, no limit
 		h.MemorySwap = max(-1, 2*h.Memory)
 	}

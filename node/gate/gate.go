@@ -71,13 +71,13 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	request := fmt.Sprintf("%.16s %.256s", r.Method, r.URL.Path)
 	if err == nil {
-		err = g.serve(w, r, s, func() { log.Info("received a user request", "request", request) })
+		err = g.serve(w, r, s, func() { log.Info("a user asks", "request", request) })
 	}
 	if err == nil {
 		return
 	}
 	if kind := api.KindOf(err); kind == api.Forbidden || kind == api.Unauthorized {
-		log.Info("denied a user request", "request", request)
+		log.Info("a user is refused", "request", request)
 	}
 	wire.WriteError(w, err)
 }
@@ -155,8 +155,7 @@ func (g *Gate) become(s *session, proof string, find func(*store.View) *api.User
 	s.Caller, s.users = access.Caller{UserSpec: u.Spec}, append(s.users, u)
 	if !time.Now().Before(u.Spec.Expires) {
 		return api.Errorf(api.Unauthorized, "the %s of user %s expired at %s: ask an administrator for new credentials",
-			proof,
-			u.Spec.Name, u.Spec.Expires.UTC().Format(time.RFC3339))
+			proof, u.Spec.Name, u.Spec.Expires.UTC().Format(time.RFC3339))
 	}
 	return nil
 }
@@ -197,13 +196,12 @@ func (s session) valid() bool {
 
 // record logs the changes that a caller has proposed, unless they failed for a reason such as a name that is taken.
 func record(log *slog.Logger, ops []api.Op, err error) {
-	message := "applied a user's change"
+	message := "a user has made a change"
 	switch {
 	case api.KindOf(err) == api.Forbidden:
-		message = "denied a user's change"
+		message = "a user's change is refused"
 	case api.KindOf(err) == api.Unavailable:
-		message = "failed to confirm a user's change, which may have been " +
-			"applied" // a leader may have committed it and gone
+		message = "a user's change may not have been made" // a leader may have committed it and gone
 	case err != nil:
 		return
 	}

@@ -126,12 +126,12 @@ func TestLog(t *testing.T) {
 	pipeline.ok("POST /containers/create?name=hunter2", nil)
 	log := m.logged()
 	for _, want := range []string{
-		`applied a user's change" user=root action=create kind=user name=dora`,
-		`applied a user's change" user=dora from=\S+ action=create kind=secret name=shop_key`,
-		`applied a user's change" user=dora from=\S+ action=delete kind=secret name=shop_key`,
-		`denied a user request" user=dora from=\S+ request="GET /swarm"`,
-		`denied a user's change" user=dora from=\S+ action=create kind=service name=bank_web`,
-		`received a user request" user=certificate:pipeline from=\S+ request="POST /containers/create"`,
+		`a user has made a change" user=root action=create kind=user name=dora`,
+		`a user has made a change" user=dora from=\S+ action=create kind=secret name=shop_key`,
+		`a user has made a change" user=dora from=\S+ action=delete kind=secret name=shop_key`,
+		`a user is refused" user=dora from=\S+ request="GET /swarm"`,
+		`a user's change is refused" user=dora from=\S+ action=create kind=service name=bank_web`,
+		`a user asks" user=certificate:pipeline from=\S+ request="POST /containers/create"`,
 	} {
 		if !regexp.MustCompile(want).MatchString(log) {
 			t.Errorf("the log lacks %s:\n%s", want, log)

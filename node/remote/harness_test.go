@@ -23,6 +23,7 @@ import (
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 	"shoal/node/agent"
+	"shoal/node/containers"
 	"shoal/node/engineapi"
 	"shoal/node/peer"
 	"shoal/node/runtime"
@@ -121,7 +122,7 @@ func (p *pair) engine(rt runtime.Runtime) *engineapi.API {
 	events := engineapi.NewEvents()
 	return engineapi.New(engineapi.Config{
 		Runtime: agent.NewContainers(rt, events.EmitContainer), Events: events,
-		Tasks:    func() engineapi.Tasks { return nil },
+		Tasks:    func() containers.Tasks { return nil },
 		Swarm:    func() swarm.Info { return swarm.Info{} },
 		Settings: func() settings.Reloadable { return settings.Reloadable{} },
 	})

@@ -249,7 +249,7 @@ func (k *Kernel) addVXLAN(ctx context.Context, o vxlan.AddVXLAN) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("VNI %d on UDP port %d of this node is in use by another program, such as a dockerd in "+
+			return fmt.Errorf("VNI %d on UDP port %d of this node is in use by another process, such as a dockerd in "+
 				"swarm mode: %w", o.Tunnel.VNI, o.Tunnel.Port, err)
 		case <-time.After(vniPause):
 		}
@@ -313,11 +313,11 @@ func (s *nsConn) explainPortInUse(name string, err error) error {
 	}
 	link, _ := s.netlink.LinkByName(name)
 	if tunnel, ok := link.(*netlink.Vxlan); ok {
-		return fmt.Errorf("UDP port %d of this node is in use by another program (overlay networks need it): %w",
+		return fmt.Errorf("UDP port %d of this node is in use by another process (overlay networks need it): %w",
 			tunnel.Port, err)
 	}
 	t, _, _ := s.wireGuard(name)
-	return fmt.Errorf("UDP port %d of this node is in use by another program (encrypted networks need %d and %d): %w",
+	return fmt.Errorf("UDP port %d of this node is in use by another process (encrypted networks need %d and %d): %w",
 		t.Port, wireguard.BasePort, wireguard.BasePort+1, err)
 }
 

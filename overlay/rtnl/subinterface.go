@@ -51,7 +51,7 @@ func (k *Kernel) addSubinterface(o vxlan.AddSubinterface) error {
 	case errors.Is(err, unix.EOPNOTSUPP):
 		return fmt.Errorf("the kernel does not support %s interfaces (use a bridge network instead): %w", o.Kind, err)
 	case errors.Is(err, unix.EBUSY):
-		return fmt.Errorf("the parent %s is busy: if it belongs to a bridge or bond, use the bridge or bond as the "+
+		return fmt.Errorf("the parent %s is in use: if it belongs to a bridge or bond, use the bridge or bond as the "+
 			"parent, and do not mix macvlan and ipvlan on one parent: %w", o.Parent, err)
 	case err != nil:
 		return err

@@ -10,7 +10,7 @@ import (
 	"shoal/overlay/netns/netnstest"
 )
 
-// TestLabTunnelPortInUse checks what people read if another program has the UDP port of overlay networks, or uses a
+// TestLabTunnelPortInUse checks what people read if another process has the UDP port of overlay networks, or uses a
 // VNI there, as dockerd does in a swarm of its own.
 func TestLabTunnelPortInUse(t *testing.T) {
 	h := hosts(t, 1, 1500)[0]
@@ -29,13 +29,13 @@ func TestLabTunnelPortInUse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	refused("UDP port 4789 of this node is in use by another program")
+	refused("UDP port 4789 of this node is in use by another process")
 	other.Close()
 	h.converge()
 
 	h.desired.Networks[0].VNI++
 	run(t, in(h.host, fmt.Sprintf("ip link add vx-001004-abcde type vxlan id %d dstport 4789", vni+1)))
-	refused(fmt.Sprintf("VNI %d on UDP port 4789 of this node is in use by another program", vni+1))
+	refused(fmt.Sprintf("VNI %d on UDP port 4789 of this node is in use by another process", vni+1))
 	run(t, in(h.host, "ip link del vx-001004-abcde"))
 	h.converge()
 }

@@ -115,9 +115,8 @@ func (t Targets) answerDirect(from netip.Addr, question []byte) error {
 
 // directMessages says with which nodes direct return is not used although it is wanted.
 func (t Targets) directMessages(ways []PathStatus) []string {
-	const effect = "direct return is not in use: replies to this node's clients are routed back through this node"
 	if t.Direct.Wanted && t.Direct.Unable != "" {
-		return []string{effect + ", because " + t.Direct.Unable}
+		return []string{"direct return is not in use for this node's clients, because " + t.Direct.Unable}
 	}
 	var names []string
 	for _, w := range ways {
@@ -131,7 +130,8 @@ func (t Targets) directMessages(ways []PathStatus) []string {
 	if more := len(names) - messagesMax; more > 0 {
 		names = append(names[:messagesMax], fmt.Sprintf("%d more", more))
 	}
-	return []string{fmt.Sprintf("%s from tasks on %s, because those nodes cannot send packets with the source "+
-		"address %s. Allow these packets in the network (in a cloud, disable the source address check), and run this "+
-		"version with the ebpf data path on all nodes", effect, strings.Join(names, ", "), t.VTEP)}
+	return []string{fmt.Sprintf("direct return is not in use for replies from tasks on %s, because those nodes "+
+		"cannot send packets with the source address %s. Allow these packets in the network (in a cloud, disable "+
+		"the source address check), and run this version with the ebpf data path on all nodes",
+		strings.Join(names, ", "), t.VTEP)}
 }

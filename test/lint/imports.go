@@ -29,7 +29,7 @@ var layers = map[string]int{
 	"dataplane/sockdiag": 2, "dataplane/hostrules": 2, "dataplane/socklb": 2, "dataplane/returnpath": 2,
 	"dns/server": 2, "dataplane/netfilter/netfiltertest": 2, "node/runtime": 2,
 	"node/settings": 2, "control/autoscale": 2, "dataplane/doorbell": 2, "dataplane/relay": 2,
-	"node/volume": 2, "node/csi": 2, "node/bridges": 2,
+	"node/volume": 2, "node/csi": 2, "node/bridges": 2, "node/sidecar": 2,
 	"control/leader": 3, "control/dispatch": 3, "control/join": 3, "control/bootstrap": 3, "control/backup": 3,
 	"control/dockerapi": 3,
 	"node/engineapi":    3, "node/plan": 3, "node/resolver": 3,
@@ -39,7 +39,8 @@ var layers = map[string]int{
 	"node/usage":      3,
 	"node/containers": 3, "node/netsync": 3, "node/peer": 3, "node/images": 3, "node/logs": 3,
 	"node/remote": 4, "node/gate": 4,
-	"control/manager": 4, "node/netview": 4, "node/metrics": 4, "node/membership": 4, "node/daemon": 5,
+	"control/manager": 4, "node/netview": 4, "node/metrics": 4, "node/membership": 4,
+	"node/cluster": 5, "node/daemon": 5,
 	"cmd": 6, "test": 7, "bench": 8,
 }
 
@@ -68,6 +69,7 @@ var sameLayer = map[string][]string{
 	"node/builder":           {"node/builder"},
 	"node/containers":        {"node/agent"},
 	"node/engineapi":         {"node/agent", "node/plan", "node/plugins", "node/containers", "node/logs"},
+	"node/daemon":            {"node/cluster"},
 	"node/gate":              {"node/remote"},
 	"node/logs":              {"node/peer"},
 	"node/metrics":           {"node/netview"},

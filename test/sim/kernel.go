@@ -368,7 +368,7 @@ func (n namespaces) UnreadConnections(path string) (int, error) { return 0, n.mu
 func (n namespaces) Listeners(string) ([]plan.Listener, error) { return nil, nil }
 
 // Program implements netsync.Namespaces.
-func (n namespaces) Program(uint32) string { return "another program" }
+func (n namespaces) Program(uint32) string { return "another process" }
 
 // flush empties a balancer behind the syncer's back.
 func (m *machine) flush(namespace string) {

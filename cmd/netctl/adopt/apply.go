@@ -282,7 +282,7 @@ func (a *applier) watch(ctx context.Context, m *move, deadline time.Time) error 
 		case !s.Running && !s.Restarting:
 			return fmt.Errorf("the container exited on %s with exit code %d", a.plan.to.Name, s.ExitCode)
 		case s.Restarting || time.Since(since) < transfer.SteadyFor:
-			lacks = "does not keep running"
+			lacks = "has not stayed running"
 		case healthy(m.old.State) && !healthy(s):
 			lacks = "is not healthy"
 		default:

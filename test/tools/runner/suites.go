@@ -96,9 +96,10 @@ func (g goTest) with(env string) goTest {
 var concurrentPackages = []string{
 	"./internal/connlimit", "./control/dispatch", "./control/dockerapi", "./control/leader", "./control/manager",
 	"./control/raftnode", "./control/rpc", "./control/store", "./dataplane/netfilter", "./dns/server", "./node/agent",
-	"./node/builder", "./node/containers", "./node/csi", "./node/daemon", "./node/engineapi", "./node/images",
-	"./node/logs", "./node/membership", "./node/netsync", "./node/resolver", "./node/runtime/containerd",
-	"./node/runtime/logfile", "./node/volume", "./overlay/endpoint", "./overlay/gossip",
+	"./node/builder", "./node/cluster", "./node/containers", "./node/csi", "./node/daemon", "./node/engineapi",
+	"./node/images", "./node/logs", "./node/membership", "./node/netsync", "./node/resolver",
+	"./node/runtime/containerd", "./node/runtime/logfile", "./node/sidecar", "./node/volume", "./overlay/endpoint",
+	"./overlay/gossip",
 }
 
 // bulkTests matches tests of size and load limits. The race detector makes them about ten times slower, so they would
