@@ -138,6 +138,6 @@ func restoreSnapshot(ctx context.Context, docker command.Cli, path string, query
 			}
 		}
 	}
-	_, err = fmt.Fprintf(docker.Out(), "snapshot restored; %d services were unchanged\n", merged.Same)
+	_, err = fmt.Fprintf(docker.Out(), "snapshot restored; unchanged services: %d\n", merged.Same)
 	return err
 }

@@ -359,6 +359,8 @@ func TestNodes(t *testing.T) {
 			"notice node …h1 is busy: busy: 90% [h1] | error node …disk space: disk nearly full: a; b [h1]"},
 		{func(n *api.Node) { n.Status.Message = "its tasks " + api.OverlapWords },
 			"notice node …overlaps an overlay network…"},
+		{func(n *api.Node) { n.Status.Message = "direct return is not in use: run the ebpf data path" },
+			"error node …cannot use direct server return…"},
 		{func(n *api.Node) { n.Status.Message = "something new" }, "error node …reports a problem: something new [h1]"},
 	} {
 		n := newNode("h1")

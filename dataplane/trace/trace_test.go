@@ -204,7 +204,7 @@ func TestGuard(t *testing.T) {
 			[]string{"169.254.128.2 is an internal address of n1 and is reachable only through ing0"}},
 		{"the mesh's link, from a task", from("n1", "web.1", "169.254.128.2:8080", lb.TCP),
 			"dropped n1 169.254.128.2:8080 from 172.19.0.11",
-			[]string{"inner 169.254.128.0/30 behind ing0"}},
+			[]string{"protected prefix 169.254.128.0/30 behind ing0"}},
 		{"a task's gateway leg, from outside", to("172.19.0.11:80", lb.TCP), "dropped n1 172.19.0.11:80 from 10.77.0.9",
 			[]string{"behind shoal_gw"}},
 		{"a gateway leg, from a task beside it", from("n1", "web.1", "172.19.0.1:80", lb.TCP),

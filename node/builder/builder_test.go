@@ -296,7 +296,7 @@ func TestBuildxReadsTheRefusal(t *testing.T) {
 	}
 	defer client.Close()
 	err = client.Invoke(t.Context(), "/moby.buildkit.v1.Control/ListWorkers", &emptypb.Empty{}, &emptypb.Empty{})
-	if status.Code(err) != codes.FailedPrecondition || !strings.HasSuffix(err.Error(), "after make builder") {
+	if status.Code(err) != codes.FailedPrecondition || !strings.HasSuffix(err.Error(), "shoal-build there") {
 		t.Error(err)
 	}
 }

@@ -135,7 +135,7 @@ func TestNonsense(t *testing.T) {
 		"larger than max":    func(v *spec.Volume) { v.VolumeContext = large },
 		"control characters": func(v *spec.Volume) { v.VolumeId = "disk\x00" },
 		"without an ID":      func(v *spec.Volume) { v.VolumeId = "" },
-		"at most 16384":      func(v *spec.Volume) { v.VolumeId = strings.Repeat("x", 20<<10) },
+		"maximum is 16384":   func(v *spec.Volume) { v.VolumeId = strings.Repeat("x", 20<<10) },
 	} {
 		t.Run(words, func(t *testing.T) {
 			c := newCluster(t, "n1")

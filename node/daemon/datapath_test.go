@@ -13,7 +13,7 @@ func TestMeshReturnFlag(t *testing.T) {
 		want     string
 	}{
 		{"", false, "<nil>"}, {"entry", false, "<nil>"}, {"direct", true, "<nil>"},
-		{"direct", false, "requires the ebpf data path"}, {"dsr", true, "choose entry or direct"},
+		{"direct", false, "requires the ebpf data path"}, {"dsr", true, "use entry or direct"},
 	} {
 		if got := fmt.Sprint(checkMeshReturn(row.value, row.programs, "chosen")); !strings.Contains(got, row.want) {
 			t.Errorf("%+v: %s", row, got)

@@ -228,7 +228,7 @@ func TestWhatAnAdminHasGiven(t *testing.T) {
 	m.root.ok("POST /services/create", service("shop", "web", bind, config(script, "shop_script")))
 	m.run("shop_web", 1)
 	dora.refused(forbidden, "that require an admin", m.update("shop_web"), service("shop", "web"))
-	dora.refused(forbidden, "service shop_web uses it", fmt.Sprintf("POST /configs/shop_script/update?version=%d",
+	dora.refused(forbidden, "used by service shop_web", fmt.Sprintf("POST /configs/shop_script/update?version=%d",
 		m.store.View().File(api.KindConfig, "shop_script").ObjectMeta().Version.Index),
 		file(in("shop", "script"), "two"))
 	dora.ok("GET /containers/shop_web.1/logs", nil)

@@ -64,7 +64,7 @@ func TestAnyNameFromAnyManager(t *testing.T) {
 		t.Errorf("it is %s", st.State)
 	}
 	code, body = p.ask("POST", "/containers/web/exec")
-	if code != 404 || !strings.Contains(body, "it is a service: name one of its tasks, such as web.1") {
+	if code != 404 || !strings.Contains(body, "it is a service: use one of its tasks, such as web.1") {
 		t.Errorf("a service: %d %s", code, body)
 	}
 	code, body = p.ask("GET", "/containers/web.3/json")
@@ -306,7 +306,7 @@ func TestLocate(t *testing.T) {
 		t.Fatal(err)
 	}
 	for ref, want := range map[string]string{
-		"web":   "it is a service: name one of its tasks, such as web.3",
+		"web":   "it is a service: use one of its tasks, such as web.3",
 		"web.3": "now", "web.3.old": "old", "agent.n2": "everywhere", "agent.host-n2": "everywhere", "one": "alone",
 		agent.ContainerID("old")[:9]: "old", "box": "container box exists on several nodes",
 		"no": "container no is ambiguous (2 matches found)",

@@ -75,7 +75,7 @@ func TestARemovedNodeIsOut(t *testing.T) {
 			t.Errorf("%s still has it as a member", n.cfg.NodeID)
 		}
 		if _, err := n.Dial(ctx, "out", ProtocolPull); err == nil ||
-			!strings.Contains(err.Error(), "node out is refused") {
+			!strings.Contains(err.Error(), "node out is not allowed") {
 			t.Errorf("%s connects to it: %v", n.cfg.NodeID, err)
 		}
 		eventually(t, 5*time.Second, "nobody waits for it", func() bool { _, ok := n.others()["out"]; return !ok })

@@ -67,7 +67,7 @@ var sameLayer = map[string][]string{
 	"overlay/vxlan":          {"overlay/vxlan"},
 	"dataplane/lb":           {"dataplane/lb"},
 	"node/builder":           {"node/builder"},
-	"node/containers":        {"node/agent"},
+	"node/containers":        {"node/agent", "node/plan"},
 	"node/engineapi":         {"node/agent", "node/plan", "node/plugins", "node/containers", "node/logs"},
 	"node/daemon":            {"node/cluster"},
 	"node/gate":              {"node/remote"},

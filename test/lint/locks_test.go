@@ -23,7 +23,7 @@ var waits = []string{
 // mayWait are functions that wait with mu held, and why nobody suffers from it.
 var mayWait = map[string]string{
 	"(*shoal/node/runtime/containerd.Runtime).Create": "the lock is that of one container's operations",
-	"(*shoal/node/resolver.process).release":          "the process ends",
+	"(*shoal/node/resolver.process).Release":          "the process ends",
 }
 
 // locks finds out which functions wait while they hold a mutex.

@@ -23,9 +23,12 @@ var owners = map[string][]string{
 		"cmd/shoal-build",
 	},
 	"github.com/docker/docker/daemon": {"node/runtime/logwriter", "control/api/logopts"},
-	"github.com/hashicorp/raft":       {"control/fsm", "control/raftnode", "control/raftstore", "control/rpc"},
-	"github.com/hashicorp/serf":       {"overlay/gossip"},
-	"github.com/hashicorp/memberlist": {"overlay/gossip"},
+	// Docker's API types exist in two modules. The docker CLI's code requires the old one, and apispec converts.
+	"github.com/docker/docker/api/types": {"cmd/netctl", "node/runtime/logwriter"},
+	"github.com/moby/moby/api/types":     {"control", "node", "cmd/netctl/apispec"},
+	"github.com/hashicorp/raft":          {"control/fsm", "control/raftnode", "control/raftstore", "control/rpc"},
+	"github.com/hashicorp/serf":          {"overlay/gossip"},
+	"github.com/hashicorp/memberlist":    {"overlay/gossip"},
 }
 
 // Owners reports imports of a library outside the packages that own its use.

@@ -32,7 +32,9 @@ var query = regexp.MustCompile(`^netctl (node ls|service ps|stack services|statu
 
 func TestLabTutorial(t *testing.T) {
 	redis := redisImage(t)
-	l := labtest.Up(t, lab.Config{Dir: "/run/shoal-tutorial", Prefix: "stut", Subnet: labNetwork + "0/24", NoCluster: true})
+	l := labtest.Up(t, lab.Config{
+		Dir: "/run/shoal-tutorial", Prefix: "stut", Subnet: labNetwork + "0/24", NoCluster: true,
+	})
 	// The lab cannot reach Docker Hub.
 	if err := l.Hosts()[0].LoadImage(t.Context(), redis); err != nil {
 		t.Fatal(err)
