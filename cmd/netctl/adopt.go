@@ -37,8 +37,8 @@ func adoptCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "adopt [OPTIONS] [CONTAINER...]", Short: "Move standalone containers between dockerd and Shoal",
 		Long: `Move standalone containers from the dockerd on this machine to Shoal, together with their files, volumes,
-networks and images. Running containers are stopped and started again. Volume data is reused in place. If a container
-fails to start, the whole move is rolled back.
+networks and images. Running containers are stopped and started again. Volume data stays where it is on disk and is not
+copied. If a container fails to start, the whole move is rolled back.
 
 Without container names or --all, the command prints the plan and changes nothing.`,
 		Example: `  # Show what would be moved
@@ -61,14 +61,14 @@ Without container names or --all, the command prints the plan and changes nothin
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVarP(&o.All, "all", "a", false, "Move all containers except privileged containers, and also unused "+
-		"volumes, networks and images")
-	f.BoolVar(&o.back, "back", false, "Move from Shoal back to dockerd (with --all, only containers that came from "+
-		"dockerd)")
+	f.BoolVarP(&o.All, "all", "a", false, "Move all containers that do not use --privileged. Also move the volumes, "+
+		"networks and images that no container uses")
+	f.BoolVar(&o.back, "back", false, "Move containers from Shoal back to dockerd. With --all, move only the "+
+		"containers that originally came from dockerd")
 	f.BoolVar(&o.dryRun, "dry-run", false, "Print the plan and change nothing")
 	f.StringVar(&o.dockerd, "dockerd", "unix:///var/run/docker.sock", "Socket of the local dockerd")
-	f.DurationVar(&o.wait, "wait", 2*time.Minute, "Time to wait for the containers to run and, if they were healthy, "+
-		"to become healthy")
+	f.DurationVar(&o.wait, "wait", 2*time.Minute, "Time to wait for the moved containers to start, and for previously "+
+		"healthy containers to become healthy again")
 	return cmd
 }
 

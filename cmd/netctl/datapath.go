@@ -20,12 +20,13 @@ func dataPath(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "datapath [OPTIONS]",
 		Short: "Show the results of node-to-node connectivity tests",
-		Long: `Show the datapath that a node uses (ebpf or kernel), and the results of its
-connectivity tests to the other nodes.
+		Long: `Show whether a node forwards packets with eBPF programs (the "ebpf" datapath) or
+with the kernel's network stack (the "kernel" datapath). Also show the results
+of the node's connectivity tests to the other nodes.
 
-The test checks that VXLAN packets arrive with valid checksums, and measures
-the MTU. It runs when the node starts, when another node joins, and about every
-ten minutes.`,
+The connectivity tests check that VXLAN packets reach the other nodes with valid
+checksums, and measure the MTU. They run when the node starts, when another node
+joins, and about every ten minutes.`,
 		Example: `  # Show the latest results
   netctl datapath
 

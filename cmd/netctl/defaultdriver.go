@@ -19,9 +19,10 @@ func defaultDriverCommand(docker command.Cli) *cobra.Command {
 		Short: "Show or set the default driver for Docker Compose networks",
 		Long: `Show or set the default driver for Docker Compose networks.
 
-The default applies when Docker Compose creates a network on a manager, and the
-Compose file specifies neither a driver nor a bridge option. Existing networks
-do not change. Run this command on a manager.`,
+The default driver is used when Docker Compose creates a network on a manager
+and the Compose file sets neither a driver nor a com.docker.network.bridge.*
+option for it. Existing networks do not change. Run this command on a
+manager.`,
 		Example: `  # Show the current default
   netctl network default-driver
 

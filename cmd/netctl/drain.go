@@ -34,8 +34,9 @@ func drainCommand(docker command.Cli) *cobra.Command {
 		Short: "Move all tasks off a node and wait until it is empty",
 		Long: `Move all tasks off a node and wait until it is empty.
 
-The command sets the node's availability to "drain" and prints what each task
-is waiting for. It fails if a replacement task cannot be scheduled on any node.`,
+The command sets the node's availability to "drain" and prints why each
+remaining task has not stopped yet. It fails if no other node can run the
+replacement for a task.`,
 		Example: `  # Drain a node before maintenance, and return it to service afterwards
   netctl node drain node2
   netctl node update --availability active node2

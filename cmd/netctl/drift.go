@@ -22,9 +22,10 @@ func drift(docker command.Cli) *cobra.Command {
 		Short: "Compare the kernel's network state with the desired state",
 		Long: `Compare the kernel's network state on a node with the desired state.
 
-Each difference is printed as the change that repairs it. The node repairs
-differences automatically within 2 seconds, or within 30 seconds if it has
-thousands of endpoints. Investigate any difference that persists.
+For each difference, the command prints the change that would repair it. The
+node makes these repairs automatically within 2 seconds, or within 30 seconds if
+it tracks thousands of endpoints (task addresses). Investigate any difference
+that lasts longer.
 
 The output also lists host firewall rules that block Shoal's traffic.`,
 		Example: `  # Check this node

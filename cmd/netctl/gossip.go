@@ -18,11 +18,16 @@ func gossipCommand(docker command.Cli) *cobra.Command {
 	return show(docker, printGossip, &cobra.Command{
 		Use:   "gossip [OPTIONS]",
 		Short: "Show gossip membership and synchronization status",
-		Long: `Show gossip membership and synchronization status.
+		Long: `Show the nodes that this node exchanges data with by gossip, and when it last
+synchronized with each of them.
 
-Nodes exchange their endpoint tables by gossip. Nodes that print the same table
-digest have identical tables. The last line shows the progress of a gossip key
-rotation. On a manager, it also names the nodes that the rotation waits for.`,
+Nodes use gossip to share the endpoint table, which lists the address and state
+of each task. The "table digest" in the output is a hash of this table: nodes
+that print the same digest have identical tables.
+
+The last line of the output shows the progress of any rotation of the key that
+encrypts gossip. On a manager, this line also lists the nodes that have not yet
+completed the current step of the rotation.`,
 		Example: `  # Compare the table digests of two nodes
   netctl gossip
   netctl gossip --node node2`,

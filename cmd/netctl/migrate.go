@@ -38,8 +38,8 @@ func migrateCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "migrate [OPTIONS] [SERVICE...]", Short: "Move services between a Docker swarm and Shoal",
 		Long: `Move services from a Docker swarm to a Shoal swarm on the same machines, together with their networks,
-secrets, configs, volumes and images. Run the command on a machine that is a manager in both swarms. Services that
-move together are rolled back together if one of them fails to start.
+secrets, configs, volumes and images. Run the command on a machine that is a manager in both swarms. If several
+services are moved together and one of them fails to start, all of them are moved back.
 
 Without --apply or --undo, the command prints the plan and changes nothing.`,
 		Example: `  # Show what would be moved
@@ -64,7 +64,7 @@ Without --apply or --undo, the command prints the plan and changes nothing.`,
 		"named")
 	f.BoolVar(&o.dryRun, "dry-run", false, "Print the plan and change nothing")
 	f.BoolVar(&o.StopFirst, "stop-first", false, "Stop each service before starting it in the other swarm, even if "+
-		"it is stateless")
+		"the service stores no data")
 	f.StringVar(&o.dockerd, "dockerd", "unix:///var/run/docker.sock", "Socket of the local dockerd")
 	f.StringVar(&o.nodeDockerd, "node-dockerd", "",
 		"Path of dockerd's socket on the other nodes (default: same as --dockerd)")
@@ -199,12 +199,15 @@ func loginFor(docker command.Cli, image string) (string, error) {
 // migrateHelperCommand is what the containers of netctl migrate run.
 func migrateHelperCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: transfer.HelperCommand, Hidden: true,
-		Short: "Run inside the helper containers of netctl migrate", Example: "  netctl migrate-helper wait"}
+		Short:   "Run a step of netctl migrate in a helper container (internal command, not for direct use)",
+		Example: "  netctl migrate-helper wait"}
 	cmd.AddCommand(&cobra.Command{
-		Use: "wait", Short: "Wait until the container is stopped", Example: "  netctl migrate-helper wait",
-		Args: cobra.NoArgs, Run: func(cmd *cobra.Command, _ []string) { <-cmd.Context().Done() },
+		Use: "wait", Short: "Keep a helper container of netctl migrate running until it is stopped (internal command)",
+		Example: "  netctl migrate-helper wait",
+		Args:    cobra.NoArgs, Run: func(cmd *cobra.Command, _ []string) { <-cmd.Context().Done() },
 	}, &cobra.Command{
-		Use: "send ADDRESS DIGEST", Short: "Send the mounted secrets to netctl migrate", Args: cobra.ExactArgs(2),
+		Use: "send ADDRESS DIGEST", Args: cobra.ExactArgs(2),
+		Short:   "Send a helper container's /run/secrets files to the netctl migrate at ADDRESS (internal command)",
 		Example: "  netctl migrate-helper send 127.0.0.1:40000 sha256:DIGEST",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return migrate.SendSecrets(cmd.Context(), os.DirFS("/run/secrets"), args[0], args[1])

@@ -55,11 +55,13 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 		Short: "Restore the cluster state from a file",
 		Long: `Restore the cluster state from a file.
 
-On a manager, the command restores the services, networks, secrets and configs
-in FILE. Objects that were created after the snapshot are kept.
+On a manager of a running cluster, the command restores the services, networks,
+secrets and configs in FILE. Objects that were created after the snapshot are
+kept.
 
 On a node that is not part of a cluster, the command restores the whole cluster,
-with this node as its only manager. The address options apply only in this case.`,
+with this node as its only manager. The options --advertise-addr,
+--data-path-addr and --listen-addr apply only in this case.`,
 		Example: `  # Restore removed or changed services in a running cluster
   netctl snapshot restore /var/backups/swarm.gz
 

@@ -26,9 +26,9 @@ func statusCommand(docker command.Cli) *cobra.Command {
 		Long: `Check the health of the cluster and explain any problems. Run this command on a
 manager.
 
-Each problem is an error or a notice. An error requires action, and sets the
-exit code to 1. A notice is temporary, is already resolved, or is caused by
-another problem.`,
+Each problem is reported as an error or as a notice. An error requires action,
+and makes the command exit with code 1. A notice describes a problem that is
+temporary, is already resolved, or is a side effect of another problem.`,
 		Example: `  # List the current problems with their causes and suggested fixes
   netctl status
 

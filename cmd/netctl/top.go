@@ -48,9 +48,10 @@ func top(docker command.Cli) *cobra.Command {
 		Short: "Show live connection and traffic rates for each service",
 		Long: `Show live connection and traffic rates for each service.
 
-A node counts the connections from its own tasks, and from external clients
-that enter the cluster through it. Use --cluster to add up all nodes. IN is
-traffic to the service, and OUT is traffic from the service.`,
+By default, the rates cover one node: the connections that its tasks open, and
+the connections that external clients open to that node. Use --cluster for the
+totals of all nodes. The IN column shows traffic to the service, and the OUT
+column shows traffic from the service.`,
 		Example: `  # Watch the traffic of the whole cluster
   netctl top --cluster
 
@@ -79,7 +80,8 @@ traffic to the service, and OUT is traffic from the service.`,
 	cmd.MarkFlagsMutuallyExclusive("backends", "clients")
 	cmd.Flags().BoolVar(&o.cluster, "cluster", false, "Show the totals of all nodes")
 	cmd.Flags().DurationVar(&o.interval, "interval", 2*time.Second, "Refresh interval")
-	cmd.Flags().IntVar(&o.count, "count", 0, "Exit after this many samples (default: unlimited on a terminal, else 1)")
+	cmd.Flags().IntVar(&o.count, "count", 0,
+		"Exit after this many samples (default: unlimited on a terminal, otherwise 1)")
 	return cmd
 }
 

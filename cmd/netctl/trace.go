@@ -29,17 +29,20 @@ func traceCommand(docker command.Cli) *cobra.Command {
 		Long: `Trace the path of a packet through the cluster, and show the rule or table entry
 that applies at each hop. No packet is sent unless you use --live.
 
-FROM is a task on any node (a name such as web.3, or a prefix of a task ID or
-container ID), a node name, "host" for this node, "outside" for any external
-client, or an external IP address.
+FROM is the sender of the packet. To trace from a task on any node, give its name
+(such as web.3) or the beginning of its task ID or container ID. To trace from a
+node, give its name, or "host" for this node. To trace from outside the cluster,
+give an IP address, or "outside" for any external client.
 
-TO is an IP address, or a name that FROM can resolve. Without a port, the
-command traces a ping.
+TO is the destination: an IP address, or a DNS name that the sender can resolve.
+Without a port, the command traces a ping.
 
-The exit code is 0 if every possible path delivers the packet. With --live, it
-is 0 if the packet followed an expected path and received a reply. The exit
-code is 1 if the packet is not delivered or if FROM or TO is unknown, 2 if the
-trace could not run, and 125 for invalid options.`,
+A packet can have several possible paths, for example one for each task of a
+service. The exit code is 0 if the packet would arrive on all of them. With
+--live, it is 0 if the real packet took an expected path and received a reply.
+
+The exit code is 1 if the packet is not delivered, or if FROM or TO is unknown.
+It is 2 if the trace could not run, and 125 for invalid options.`,
 		Example: `  # Check whether a task can reach the database
   netctl trace web.1 db:5432
 

@@ -28,8 +28,8 @@ func treeCommand(docker command.Cli) *cobra.Command {
 		Short: "Show services with their tasks, ports and networks",
 		Long: `Show services with their tasks, ports, networks, secrets and configs as a tree.
 
-Each task is followed by the tasks that it replaced, with their exit codes and
-errors. Run this command on a manager.`,
+Below each task, the tree lists the earlier tasks that it replaced, with their
+exit codes and errors. Run this command on a manager.`,
 		Example: `  # Show all services
   netctl tree
 

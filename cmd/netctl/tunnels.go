@@ -21,10 +21,11 @@ func tunnels(docker command.Cli) *cobra.Command {
 		Short: "Show the WireGuard tunnels of encrypted networks",
 		Long: `Show a node's WireGuard devices, keys and peers for encrypted networks.
 
-Each generation of keys is called an epoch, and has its own device. NEEDED means
-that both nodes run tasks on an encrypted network. RESPONDING means that the
-peer has replied recently. IN USE means that traffic to the peer uses this
-device.`,
+Each key rotation creates a new set of keys, called an epoch, with its own
+WireGuard device. For each peer (another node), the NEEDED column shows whether
+this node and the peer both run tasks on an encrypted network. RESPONDING shows
+whether the peer has replied recently. IN USE shows whether traffic to the peer
+uses this device.`,
 		Example: `  # Show the tunnels of this node
   netctl tunnels`,
 	})

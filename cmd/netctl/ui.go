@@ -60,16 +60,20 @@ This requires --listen, --origin, --tls-cert, --tls-key, --tls-client-ca,
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&o.write, "write", false, "Allow changes to services, nodes and stacks, and shells in tasks")
+	flags.BoolVar(&o.write, "write", false,
+		"Allow users to change services, nodes and stacks, and to open shells in tasks")
 	flags.BoolVar(&o.noBrowser, "no-browser", false, "Print the URL without opening a browser")
 	flags.IntVar(&o.port, "port", defaultPagePort,
-		"Port on localhost; a free port is used for 0, or if the default is in use")
-	flags.StringVar(&o.team.Listen, "listen", "", "Address to listen on for a reverse proxy, with mutual TLS")
+		"Port to listen on at localhost. If you pass 0, or if the default port is in use, netctl picks a free port")
+	flags.StringVar(&o.team.Listen, "listen", "",
+		"Address on which to accept mutual TLS connections from a reverse proxy")
 	flags.StringVar(&o.team.Origin, "origin", "", "Public URL of the web UI, as https://HOST (with --listen)")
 	flags.StringVar(&o.team.Cert, "tls-cert", "", "TLS certificate file of the web UI (with --listen)")
 	flags.StringVar(&o.team.Key, "tls-key", "", "TLS key file of the web UI (with --listen)")
-	flags.StringVar(&o.team.ClientCA, "tls-client-ca", "", "Client certificate or CA of the proxy (with --listen)")
-	flags.StringVar(&o.team.UserHeader, "user-header", "", "HTTP header that contains the user name (with --listen)")
+	flags.StringVar(&o.team.ClientCA, "tls-client-ca", "",
+		"File with the reverse proxy's client certificate, or with the CA that issued it (with --listen)")
+	flags.StringVar(&o.team.UserHeader, "user-header", "",
+		"HTTP header in which the reverse proxy sends the user name (with --listen)")
 	flags.StringVar(&o.team.Tokens, "tokens", "", "Directory with a NAME.token file for each user (with --listen)")
 	return cmd
 }

@@ -24,8 +24,9 @@ func usageCommand(docker command.Cli) *cobra.Command {
 		Use:   "usage [OPTIONS] [SERVICE]",
 		Short: "Show the resource usage of nodes, tasks or a service",
 		Long: `Show the current CPU, memory and disk usage of all nodes, and the CPU and memory
-usage of their tasks. NETWORK REPAIRS counts the repairs in the last ten minutes
-(see netctl drift).
+usage of their tasks. The NETWORK REPAIRS column counts the corrections that a
+node made in the last ten minutes because its kernel's network state differed
+from the desired state (see netctl drift).
 
 With SERVICE, show the service's resource usage and traffic over the last hour,
 summed over all of its tasks.`,

@@ -35,8 +35,9 @@ func userCommand(docker command.Cli) *cobra.Command {
 		Long: `Manage the users who can access the cluster from other machines.
 
 Each user has one role. A reader can view the whole cluster. A deployer can view
-and change only their own stacks. An admin has full access. A proxy can only
-forward the tokens of other users.`,
+and change only their own stacks. An admin has full access. The proxy role is
+for an application that acts on behalf of other users: it can only send requests
+that carry another user's token.`,
 		Example: `  netctl user create --role deployer --stack shop anna
   netctl user ls`,
 		Args: cobra.NoArgs,
@@ -130,7 +131,8 @@ func createUserCommand(docker command.Cli) *cobra.Command {
 		Long: `Create a user with a client certificate or a token.
 
 By default, the command writes ca.pem, cert.pem and key.pem to a new directory.
-The user sets DOCKER_CERT_PATH to this directory for netctl or the docker CLI.
+To connect with netctl or the docker CLI, the new user sets DOCKER_CERT_PATH to
+this directory.
 
 The private key or token is generated locally. The cluster does not store it,
 and cannot show it again.`,
@@ -156,7 +158,7 @@ and cannot show it again.`,
 	f.StringVar((*string)(&u.spec.Role), "role", string(api.RoleReader), "Role: reader, deployer, admin or proxy")
 	f.StringSliceVar(&u.spec.Stacks, "stack", nil, "Stack that the deployer owns (repeatable)")
 	f.StringSliceVar(&u.spec.Networks, "network", nil, "External network that the deployer can use (repeatable)")
-	f.Var(&u.expiry, "expiry", "Time until the user expires, such as 30d or 12h")
+	f.Var(&u.expiry, "expiry", "Time until access expires, such as 30d or 12h")
 	f.StringVarP(&u.dir, "output", "o", "", "Directory to create for the certificate files (default: NAME)")
 	f.BoolVar(&u.token, "token", false, "Print a token for use through a proxy instead of creating a certificate")
 	cmd.MarkFlagsMutuallyExclusive("token", "output")

@@ -33,12 +33,13 @@ func endpointsCommand(docker command.Cli) *cobra.Command {
 	return show(docker, printEndpoints, &cobra.Command{
 		Use:   "endpoints [OPTIONS]",
 		Short: "List the network endpoints that a node knows",
-		Long: `List the network endpoints that a node knows, by network.
+		Long: `List the network endpoints (task addresses) that a node knows about, grouped by
+network.
 
 An endpoint is the attachment of a task to a network. Its state is "starting",
-"ready" or "draining". VTEP is the address of the VXLAN tunnel endpoint on the
-task's node. VERSION increases with each change, and is the same on all nodes
-that are up to date.`,
+"ready" or "draining". The VTEP column shows the address at which the task's
+node receives VXLAN traffic. VERSION increases each time the endpoint changes,
+and is the same on all nodes that have received the latest change.`,
 		Example: `  # Compare this node's endpoints with those of another node
   netctl endpoints
   netctl endpoints --node node2`,
@@ -50,9 +51,10 @@ func balancerCommand(docker command.Cli) *cobra.Command {
 		Use:   "lb [OPTIONS]",
 		Short: "Show a node's load balancer tables",
 		Long: `Show the virtual IPs and published ports that a node load-balances, with their
-backends. The tables are read from the kernel.
+backends. The command reads this information from the kernel.
 
-A draining backend keeps its open connections and receives no new connections.`,
+A backend is a task that receives the traffic. A backend that is shown as
+draining keeps its open connections and receives no new connections.`,
 		Example: `  # Show the backends of every service on this node
   netctl lb
 
@@ -79,9 +81,9 @@ func overlayCommand(docker command.Cli) *cobra.Command {
 		Short: "List a node's overlay networks and forwarding entries",
 		Long: `List a node's overlay networks and their VXLAN forwarding entries.
 
-The row of each network is followed by one row for each endpoint on another
-node. The network "probe (self-test)" carries only the connectivity tests that
-netctl datapath shows.`,
+Below each network, the output has one row for each endpoint (task address) of
+that network on another node. The network "probe (self-test)" is internal: Shoal
+uses it only for the connectivity tests whose results netctl datapath shows.`,
 		Example: `  # List the overlay networks of the node node2
   netctl overlay --node node2`,
 	})
