@@ -47,6 +47,8 @@ func setUpHelp(root *cobra.Command) {
 			}
 		}
 	}
+	// Docker's help function for stacks calls a hook of the root command, which only the docker CLI has.
+	subcommand(root, "stack").SetHelpFunc(nil)
 	subcommand(root, "system").Short = "Show system information and remove unused data"
 	subcommand(root, "version").Short = "Show the versions of netctl and shoald"
 	removeDockerLinks(root)

@@ -156,6 +156,18 @@ func TestCommandGroups(t *testing.T) {
 	}
 }
 
+func TestEveryCommandPrintsHelp(t *testing.T) {
+	for _, cmd := range visibleCommands(newTestTree(t).root) {
+		path := strings.Fields(cmd.CommandPath())[1:]
+		for _, args := range [][]string{append(slices.Clone(path), "--help"), append([]string{"help"}, path...)} {
+			help, err := new(daemon).netctl(t, args...)
+			if err != nil || !strings.Contains(help, "Usage:  "+cmd.CommandPath()) {
+				t.Errorf("netctl %s: %v\n%s", strings.Join(args, " "), err, help)
+			}
+		}
+	}
+}
+
 func TestHelpDoesNotLinkToDocker(t *testing.T) {
 	website := regexp.MustCompile(`.*(docker\.com|dockr\.ly).*`)
 	root := newTestTree(t).root
