@@ -140,7 +140,9 @@ func up(ctx context.Context, dir string, args []string) error {
 	subnet := flags.String("subnet", lab.DefaultSubnet, "a /24 for the hosts")
 	six := flags.Bool("underlay6", false, "use IPv6 between the hosts")
 	alone := flags.Bool("no-cluster", false, "do not create a cluster or load images")
-	if err := flags.Parse(args); err != nil {
+	if err := flags.Parse(args); errors.Is(err, flag.ErrHelp) {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	if flags.NArg() > 0 {

@@ -16,14 +16,14 @@ type hostCommand struct {
 }
 
 var hostCommands = map[string]hostCommand{
-	"cut":    {(*lab.Lab).PowerCut, "its power is cut: cable out, daemon and tasks killed"},
-	"stop":   {(*lab.Lab).StopDaemon, "shoald is stopped, its tasks go on"},
-	"kill":   {(*lab.Lab).KillDaemon, "shoald is killed, its tasks go on"},
-	"unplug": {(*lab.Lab).Unplug, "its cable is out"},
-	"plug":   {(*lab.Lab).Plug, "its cable is in"},
+	"cut":    {(*lab.Lab).PowerCut, "powered off: disconnected, with its daemon and tasks killed"},
+	"stop":   {(*lab.Lab).StopDaemon, "shoald stopped; its tasks keep running"},
+	"kill":   {(*lab.Lab).KillDaemon, "shoald killed; its tasks keep running"},
+	"unplug": {(*lab.Lab).Unplug, "disconnected"},
+	"plug":   {(*lab.Lab).Plug, "reconnected"},
 	"freeze": {func(l *lab.Lab, _ context.Context, h lab.Host) error { return l.Freeze(h) },
-		"its processes stand still"},
-	"thaw": {func(l *lab.Lab, _ context.Context, h lab.Host) error { return l.Thaw(h) }, "its processes go on"},
+		"processes paused"},
+	"thaw": {func(l *lab.Lab, _ context.Context, h lab.Host) error { return l.Thaw(h) }, "processes resumed"},
 }
 
 // heal heals the lab and prints which daemons it started.
@@ -43,13 +43,13 @@ func runs(l *lab.Lab, h lab.Host) bool {
 // healed returns the message of heal.
 func healed(started []lab.Host) string {
 	if len(started) == 0 {
-		return "no daemon had to be started, every cable is in, nothing is frozen"
+		return "all daemons were running, and all hosts are connected and thawed"
 	}
 	var names []string
 	for _, h := range started {
 		names = append(names, h.Name)
 	}
-	return fmt.Sprintf("shoald is started again on %s, every cable is in, all nodes are ready",
+	return fmt.Sprintf("restarted shoald on %s: all nodes are ready",
 		strings.Join(names, ", "))
 }
 

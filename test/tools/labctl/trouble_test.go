@@ -25,9 +25,9 @@ func TestEveryTroubleIsTold(t *testing.T) {
 
 func TestHealed(t *testing.T) {
 	for want, started := range map[string][]lab.Host{
-		"no daemon had to be started, every cable is in, nothing is frozen":         nil,
-		"shoald is started again on h1, every cable is in, all nodes are ready":     {{Name: "h1"}},
-		"shoald is started again on h1, h3, every cable is in, all nodes are ready": {{Name: "h1"}, {Name: "h3"}},
+		"all daemons were running, and all hosts are connected and thawed": nil,
+		"restarted shoald on h1: all nodes are ready":                      {{Name: "h1"}},
+		"restarted shoald on h1, h3: all nodes are ready":                  {{Name: "h1"}, {Name: "h3"}},
 	} {
 		if got := healed(started); got != want {
 			t.Errorf("%q, want %q", got, want)
