@@ -90,8 +90,8 @@ func (w *worker) publishReady(ctx context.Context, helpers *sync.WaitGroup, t *a
 			return
 		}
 		if len(missing) > 0 {
-			w.a.cfg.Logger.Warn("failed to confirm that all nodes know a new task, marking it as running anyway",
-				"task", w.id, "silent", missing)
+			w.a.cfg.Logger.Warn("failed to confirm that all nodes can route to a new task, marking it as "+
+				"running anyway", "task", w.id, "silent", missing)
 		}
 		close(done)
 	})
@@ -157,7 +157,7 @@ func (w *worker) awaitUnread(ctx context.Context) {
 	for quiet := 0; quiet < 2 && ctx.Err() == nil; {
 		switch waiting, err := w.a.cfg.Network.UnreadConnections(w.id); {
 		case err != nil:
-			w.a.cfg.Logger.Debug("failed to count the unread connections of a stopping task",
+			w.a.cfg.Logger.Debug("failed to check whether a stopping task has yet to read a client's request",
 				"task", w.id, "error", err)
 			return
 		case waiting > 0:

@@ -88,7 +88,7 @@ func (w *worker) follow(ctx context.Context, t *api.Task) *api.Task {
 		if w.status().State == swarm.TaskStateRunning {
 			w.publish(now, endpoint.Ready)
 			if missing := w.awaitApplied(ctx); len(missing) > 0 && ctx.Err() == nil {
-				w.a.cfg.Logger.Warn("failed to confirm that all nodes know the new name or networks of a container",
+				w.a.cfg.Logger.Warn("failed to confirm that all nodes received the new name or networks of a container",
 					"task", w.id, "silent", missing)
 			}
 		}

@@ -31,7 +31,7 @@ func (w *worker) takeClients(ctx context.Context, t *api.Task) error {
 	}
 	w.publish(t, endpoint.Ready)
 	if missing := w.awaitApplied(ctx); len(missing) > 0 && ctx.Err() == nil {
-		w.a.cfg.Logger.Warn("failed to confirm that all nodes know a standby task, continuing anyway",
+		w.a.cfg.Logger.Warn("failed to confirm that all nodes can route to a standby task, continuing anyway",
 			"task", w.id, "silent", missing)
 	}
 	return nil

@@ -109,7 +109,7 @@ func Open(cfg Config) (*Store, error) {
 		n := &api.Network{}
 		err := durable.ReadJSON(s.path(id), n, func() error {
 			if n.ID != id || n.IPAMOptions == nil || len(n.IPAMOptions.Configs) == 0 {
-				return errors.New("the record has the wrong network ID or no subnet")
+				return errors.New("the saved network has the wrong network ID or no subnet")
 			}
 			return nil
 		})

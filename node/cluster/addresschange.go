@@ -149,7 +149,7 @@ func (h hostLinks) replacements(state *State) hostLinks {
 	return out
 }
 
-var errNoOtherAddress = errors.New("its interface is missing or has no other address of that family")
+var errNoOtherAddress = errors.New("its interface is missing or has no other address of the same IP version")
 
 // whyNotFollowed explains why the options select no replacement for a lost address.
 func whyNotFollowed(options AddrOptions, lost netip.Addr) error {

@@ -75,7 +75,7 @@ func (n *Node) Unlock(ctx context.Context, unlockKey string) error {
 	}
 	if err := m.relockAfterUnlock(ctx); err != nil {
 		return api.Errorf(api.Unavailable, "this manager is unlocked, but failed to store the swarm's current unlock "+
-			"key. Keep the key that you entered while shoald retries: %w", err)
+			"key. Keep the key that you entered until shoald's retry succeeds: %w", err)
 	}
 	return nil
 }
@@ -113,7 +113,7 @@ func (m *member) relockBeforeRequest(mgr *manager.Manager) {
 		return
 	}
 	if err := m.relock(mgr); err != nil {
-		m.node.cfg.Logger.Debug("failed to store the unlock key before a request", "error", err)
+		m.node.cfg.Logger.Debug("failed to store the unlock key before handling an API request", "error", err)
 	}
 }
 

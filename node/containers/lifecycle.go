@@ -238,7 +238,7 @@ func (s *Store) watchExit(e *entry, taskID string) {
 func (s *Store) recordEnd(e *entry, taskID string) {
 	err := s.change(e, func(r *Record) { r.Wanted = r.Wanted && r.TaskID != taskID })
 	if err != nil && api.KindOf(err) != api.NotFound {
-		s.cfg.Logger.Error("failed to save the exit of a container", "container", e.id, "error", err)
+		s.cfg.Logger.Error("failed to record that a container exited", "container", e.id, "error", err)
 	}
 }
 

@@ -92,7 +92,7 @@ func (s *Store) load() error {
 		r := &Record{}
 		err := durable.ReadJSON(filepath.Join(s.dir(e.Name()), recordFile), r, func() error {
 			if r.ID != e.Name() || !runtime.ValidID(r.ID) {
-				return fmt.Errorf("the record belongs to container %q", r.ID)
+				return fmt.Errorf("the saved state belongs to container %q", r.ID)
 			}
 			return nil
 		})

@@ -130,7 +130,7 @@ func (d *Daemon) selectGateway() (netip.Prefix, error) {
 func (d *Daemon) rememberedGateway() (subnet netip.Prefix) {
 	err := durable.ReadJSON(d.path(gatewayFile), &subnet, func() error {
 		if !isGatewaySubnet(subnet) {
-			return fmt.Errorf("%s is not a gateway subnet", subnet)
+			return fmt.Errorf("%s is not a valid gateway subnet", subnet)
 		}
 		return nil
 	})

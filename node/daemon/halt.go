@@ -105,7 +105,7 @@ func (d *Daemon) clearNetwork(ctx context.Context) error {
 // that heartbeats are missing, so a failure is only logged.
 func (d *Daemon) reportHalted(ctx context.Context) {
 	if err := d.cluster.ReportHalted(ctx); err != nil {
-		d.cfg.Logger.Warn("failed to tell the managers that this node is halted", "error", err)
+		d.cfg.Logger.Warn("failed to tell the managers that this node has stopped its containers", "error", err)
 	}
 }
 

@@ -95,7 +95,7 @@ func (e *Exchange) serveNeeds(w http.ResponseWriter, r *http.Request, _ map[stri
 	}
 	used, known := cluster.Needs(r.URL.Query()["image"])
 	if !known {
-		return api.Errorf(api.Unavailable, "this node is not a manager with the current cluster state")
+		return api.Errorf(api.Unavailable, "this node is not a manager, or its cluster state is out of date")
 	}
 	return wire.WriteJSON(w, http.StatusOK, used)
 }

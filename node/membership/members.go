@@ -52,7 +52,7 @@ func SelfOf(a api.Assignment, nodeID string) (cluster *api.Cluster, self *api.No
 		}
 	}
 	if cluster == nil || self == nil {
-		return nil, nil, fmt.Errorf("the first assignment does not include this node (%s)", nodeID)
+		return nil, nil, fmt.Errorf("the cluster state from the manager does not include this node (%s)", nodeID)
 	}
 	return cluster, self, nil
 }

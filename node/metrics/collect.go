@@ -35,7 +35,7 @@ func counter(name, help string, labels ...string) metric {
 }
 
 var (
-	failures = gauge("shoal_scrape_failures", "Sources that could not be read during this scrape.", "source")
+	failures = gauge("shoal_scrape_failures", "Metric sources that could not be read during this scrape.", "source")
 
 	steps        = counter("shoal_network_steps_total", "Runs of the network reconciliation loop.")
 	stepFailures = counter("shoal_network_step_failures_total",
@@ -62,14 +62,14 @@ var (
 	eventsIn  = counter("shoal_gossip_events_received_total", "Gossip events received from other nodes.")
 	eventsOut = counter("shoal_gossip_events_sent_total", "Gossip events sent by this node.")
 	eventsBad = counter("shoal_gossip_event_failures_total",
-		"Gossip events that could not be sent. Digest comparison delivers their content later.")
+		"Gossip events that could not be sent. A later endpoint table comparison delivers their content.")
 	records = counter("shoal_gossip_records_received_total", "New endpoint records received.")
 	corrupt = counter("shoal_gossip_corrupt_total", "Gossip messages that could not be decoded.")
 	refused = counter("shoal_gossip_refused_total",
-		"Endpoint records, sets and hints that were rejected, by sending node.", "from")
+		"Endpoint updates that this node rejected, by sending node.", "from")
 	pulls = counter("shoal_gossip_repairs_total",
-		"Digest comparisons that this node requested and another node answered.")
-	served   = counter("shoal_gossip_repairs_served_total", "Digest comparisons that this node answered.")
+		"Endpoint table comparisons that this node requested and another node answered.")
+	served   = counter("shoal_gossip_repairs_served_total", "Endpoint table comparisons that this node answered.")
 	joinsBad = counter("shoal_gossip_join_failures_total", "Gossip joins that failed and were retried.")
 
 	queries  = counter("shoal_dns_queries_total", "DNS queries from tasks, by kind and outcome.", "kind", "outcome")

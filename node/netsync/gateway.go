@@ -74,7 +74,7 @@ func noAddresses(path string, bridge netip.Prefix) *addresses {
 // check returns an error if save cannot have written these addresses.
 func (a *addresses) check() error {
 	if a.Taken == nil {
-		return errors.New("the task list is missing")
+		return errors.New("the file has no list of task addresses")
 	}
 	owners := make(map[netip.Addr]string, len(a.Taken))
 	for id, addr := range a.Taken {

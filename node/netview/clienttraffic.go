@@ -105,7 +105,7 @@ func (t *talkTotals) finish(now time.Time, spaces map[string]*flowOwners, entry 
 		talk.open, talk.failed, talk.inUse = 0, false, false
 	}
 	if t.cut {
-		out.Notes = []string{fmt.Sprintf("node %s counts at most %d pairs of client and service", entry, talksMax)}
+		out.Notes = []string{fmt.Sprintf("node %s counts traffic for at most %d client-service pairs", entry, talksMax)}
 		t.cut = false
 	}
 	return out

@@ -253,7 +253,7 @@ func (s *Sources) Watch(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	mark, err := strconv.ParseUint(q.Get("mark"), 10, 32)
 	if err != nil {
-		return api.Errorf(api.Invalid, "invalid mark %q: use a 32-bit number", q.Get("mark"))
+		return api.Errorf(api.Invalid, "invalid packet mark %q: use a 32-bit number", q.Get("mark"))
 	}
 	p := lb.Protocol(q.Get("protocol"))
 	if p != lb.TCP && p != lb.UDP && p != livetrace.Ping {

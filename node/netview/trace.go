@@ -170,7 +170,7 @@ func (w *tracer) reached() []string {
 func (w *tracer) notes() (out []string) {
 	for _, id := range slices.Sorted(maps.Keys(w.failed)) {
 		out = append(out,
-			fmt.Sprintf("the hops on %s are inferred from its endpoints, because the query failed: %v", w.s.node(id),
+			fmt.Sprintf("the hops on %s are inferred, because querying that node failed: %v", w.s.node(id),
 				w.failed[id]))
 	}
 	return out

@@ -120,7 +120,7 @@ func (s *Store) read(id string) *record {
 	r := &record{}
 	err := durable.ReadJSON(filepath.Join(s.dir(id), recordFile), r, func() error {
 		if r.ID != id || !filepath.IsLocal(r.Files) {
-			return fmt.Errorf("the record belongs to plugin %q", r.ID)
+			return fmt.Errorf("the saved state belongs to plugin %q", r.ID)
 		}
 		return nil
 	})

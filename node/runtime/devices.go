@@ -132,9 +132,8 @@ func requestedGPUs(r container.DeviceRequest, described []string) (names []strin
 	case r.Count < 0:
 		ids = single
 	case r.Count > len(single):
-		return nil, Invalid("--gpus %d: this node has only %d of the kind %s: request fewer GPUs, or use --gpus all",
-			r.Count,
-			len(single), kind)
+		return nil, Invalid("--gpus %d: this node has only %d GPUs of the kind %s: request fewer GPUs, or use "+
+			"--gpus all", r.Count, len(single), kind)
 	case r.Count > 0:
 		ids = single[:r.Count]
 	}

@@ -53,13 +53,13 @@ func isUnset(value any) bool {
 // Reasons that several keys share.
 const (
 	noBridge = "bip is the only setting of the default bridge: create a custom network with `docker network create`"
-	noInit   = "shoald looks for docker-init and tini in PATH: remove the key"
-	onlyRunc = "containers always run with runc: remove the key"
-	realTime = "real-time CPU scheduling is not available: remove the key"
+	noInit   = "shoald looks for docker-init and tini in PATH: remove this setting"
+	onlyRunc = "containers always run with runc: remove this setting"
+	realTime = "real-time CPU scheduling is not available: remove this setting"
 	election = "use the flag --raft-election-timeout instead"
 	ownRules = `published ports require Shoal's nftables tables: add your own rules to the chain "user" in the table ` +
 		`"inet shoal_nat"`
-	dropped = "Docker has removed this option: remove the key"
+	dropped = "Docker has removed this option: remove this setting"
 )
 
 // refusals has the keys that are not carried out.
@@ -73,7 +73,7 @@ var refusals = map[string]refusal{
 	"fixed-cidr":           {instead: noBridge},
 	"fixed-cidr-v6":        {instead: noBridge},
 	"icc": {
-		instead:  "use separate networks to isolate containers, and remove the key",
+		instead:  "use separate networks to isolate containers, and remove this setting",
 		alwaysOn: true,
 	},
 	"ip": {
@@ -85,38 +85,42 @@ var refusals = map[string]refusal{
 	},
 	"default-network-opts": {instead: "set options per network with `docker network create --opt`"},
 	"userland-proxy": {
-		instead: "published ports work without a proxy, even from the node itself: remove the key",
+		instead: "published ports work without a proxy, even from the node itself: remove this setting",
 	},
-	"userland-proxy-path": {instead: "published ports work without a proxy: remove the key"},
+	"userland-proxy-path": {instead: "published ports work without a proxy: remove this setting"},
 	"iptables":            {instead: ownRules, alwaysOn: true},
 	"ip6tables":           {instead: ownRules, alwaysOn: true},
 	"ip-masq": {
-		instead:  "outbound traffic is always masqueraded: remove the key",
+		instead:  "outbound traffic is always masqueraded: remove this setting",
 		alwaysOn: true,
 	},
-	"ip-forward": {instead: "containers require IP forwarding: remove the key", alwaysOn: true},
+	"ip-forward": {instead: "containers require IP forwarding: remove this setting", alwaysOn: true},
 	"ip-forward-no-drop": {
-		instead:  "Shoal never changes the policy of the host's firewall chains: remove the key",
+		instead:  "Shoal never changes the policy of the host's firewall chains: remove this setting",
 		alwaysOn: true,
 	},
-	"firewall-backend":          {instead: "Shoal always uses nftables: remove the key", same: []string{`"nftables"`}},
+	"firewall-backend": {
+		instead: "Shoal always uses nftables: remove this setting", same: []string{`"nftables"`},
+	},
 	"host-gateway-ip":           {instead: "specify the IP address in extra_hosts (--host)"},
 	"host-gateway-ips":          {instead: "specify the IP address in extra_hosts (--host)"},
 	"network-diagnostic-port":   {instead: "use `netctl` to diagnose the network"},
-	"network-control-plane-mtu": {instead: "the MTU between nodes is detected automatically: remove the key"},
+	"network-control-plane-mtu": {instead: "the MTU between nodes is detected automatically: remove this setting"},
 
 	"api-cors-header": {instead: dropped},
 	"authorization-plugins": {
 		instead: "control access with the permissions of the API socket",
 	},
 	"group":           {instead: "the API socket belongs to root: use sudo, or DOCKER_HOST=ssh://root@HOST"},
-	"min-api-version": {instead: "the API always supports versions 1.24 and later: remove the key"},
+	"min-api-version": {instead: "the API always supports versions 1.24 and later: remove this setting"},
 	"tls":             {instead: "client certificates are required: set tlsverify instead"},
 	"metrics-addr": {
 		instead: "every node serves metrics on its API socket and on 7946/tcp: see docs/operations/monitoring.md",
 	},
-	"pidfile":  {instead: "get the process ID with `systemctl show -P MainPID shoald`"},
-	"raw-logs": {instead: "logs always have full timestamps and no colors: remove the key", same: []string{"true"}},
+	"pidfile": {instead: "get the process ID with `systemctl show -P MainPID shoald`"},
+	"raw-logs": {
+		instead: "logs always have full timestamps and no colors: remove this setting", same: []string{"true"},
+	},
 	"shutdown-timeout": {
 		instead: "tasks keep running while shoald is stopped: use `docker node update --availability drain` to stop " +
 			"them",
@@ -125,34 +129,34 @@ var refusals = map[string]refusal{
 		instead:  "tasks always keep running while shoald is stopped: drain the node to stop them",
 		alwaysOn: true,
 	},
-	"experimental": {instead: "there are no experimental features: remove the key"},
+	"experimental": {instead: "Shoal has no experimental features: remove this setting"},
 	"features": {
-		instead: "containerd always stores the images, and there are no other features: remove the key",
+		instead: "containerd-snapshotter is Shoal's only feature flag and is always on: remove this setting",
 		same:    []string{`{"containerd-snapshotter":true}`},
 	},
 	"swarm-raft-heartbeat-tick": {instead: election},
 	"swarm-raft-election-tick":  {instead: election},
 
-	"storage-driver": {instead: "containerd stores the images, using overlayfs if possible: remove the key",
+	"storage-driver": {instead: "containerd stores the images, using overlayfs if possible: remove this setting",
 		same: []string{`"overlay2"`}},
 	"storage-opts": {instead: "containerd stores the images: set storage options in containerd's configuration"},
 	"exec-opts": {instead: "Shoal always uses the cgroupfs driver, below the cgroup set by --cgroup-parent: remove " +
-		"the key",
+		"this setting",
 		same: []string{`["native.cgroupdriver=cgroupfs"]`, `["native.cgroupdriver=systemd"]`}},
 	"cgroup-parent": {
 		instead: "use the flag --cgroup-parent instead. The Debian package sets it to shoal-tasks.service, so set " +
 			"limits on that unit",
 	},
-	"containerd-plugin-namespace": {instead: "plugins do not use a separate containerd namespace: remove the key"},
+	"containerd-plugin-namespace": {instead: "plugins do not use a separate containerd namespace: remove this setting"},
 	"cri-containerd": {
 		instead: "shoald uses the host's containerd: enable CRI in containerd's configuration",
 	},
 	"builder": {
-		instead: "the build cache is limited to 10% of the disk, up to 20 GB: remove the key",
+		instead: "the build cache is limited to 10% of the disk, up to 20 GB: remove this setting",
 	},
-	"max-concurrent-uploads": {instead: "containerd controls the number of concurrent uploads: remove the key"},
+	"max-concurrent-uploads": {instead: "containerd controls the number of concurrent uploads: remove this setting"},
 	"max-download-attempts": {
-		instead: "a task's restart policy controls how often a failed pull is retried: remove the key",
+		instead: "a task's restart policy controls how often a failed pull is retried: remove this setting",
 	},
 	"nri-opts": {instead: "enable NRI in containerd's configuration"},
 
@@ -165,14 +169,14 @@ var refusals = map[string]refusal{
 	"default-shm-size": {instead: "mount a tmpfs of the required size at /dev/shm",
 		same: []string{`"64M"`}},
 	"default-ipc-mode": {
-		instead: "the default IPC mode is always private: remove the key", same: []string{`"private"`},
+		instead: "the default IPC mode is always private: remove this setting", same: []string{`"private"`},
 	},
-	"default-cgroupns-mode": {instead: "the default cgroup namespace mode is fixed: remove the key"},
+	"default-cgroupns-mode": {instead: "the default cgroup namespace mode is fixed: remove this setting"},
 	"seccomp-profile": {
-		instead: "containers use Docker's default seccomp profile: remove the key", same: []string{`"builtin"`},
+		instead: "containers use Docker's default seccomp profile: remove this setting", same: []string{`"builtin"`},
 	},
-	"selinux-enabled": {instead: "containers do not get SELinux labels: remove the key"},
-	"userns-remap":    {instead: "containers use the host's user namespace: remove the key"},
+	"selinux-enabled": {instead: "containers do not get SELinux labels: remove this setting"},
+	"userns-remap":    {instead: "containers use the host's user namespace: remove this setting"},
 	"rootless":        {instead: "shoald requires root to create network namespaces and mounts"},
 
 	"allow-nondistributable-artifacts": {instead: dropped},

@@ -69,7 +69,7 @@ func Main(dir string, h Helper, logger *slog.Logger) error {
 			return nil
 		case <-tick:
 			if _, err := os.Lstat(path); errors.Is(err, os.ErrNotExist) {
-				logger.Info("exiting because the control socket was deleted")
+				logger.Info("the helper process is exiting because its control socket was deleted")
 				return nil
 			}
 			h.Check()
@@ -81,7 +81,7 @@ func Main(dir string, h Helper, logger *slog.Logger) error {
 func serve(conn Conn, h Helper, quit func(), logger *slog.Logger) {
 	defer conn.close()
 	if who, err := conn.peer(); err != nil || int(who.Uid) != os.Geteuid() {
-		logger.Error("rejected a control connection from another user", "user", who, "error", err)
+		logger.Error("rejected a connection to the helper process from another Linux user", "user", who, "error", err)
 		return
 	}
 	for {

@@ -152,7 +152,7 @@ func (s *Store) change(r *record, edit func(*record)) (*record, error) {
 func (s *Store) reduce(r *record, edit func(*record)) *record {
 	next, err := s.change(r, edit)
 	if err != nil {
-		s.cfg.Logger.Warn("failed to save the release of a volume", "error", err)
+		s.cfg.Logger.Warn("failed to record that a container no longer uses a volume", "error", err)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.records[next.Name] = next
@@ -216,7 +216,7 @@ func (s *Store) read(e fs.DirEntry) *record {
 	r, found := &record{Name: e.Name(), Driver: api.LocalVolumeDriver}, &record{}
 	err := durable.ReadJSON(filepath.Join(s.cfg.Dir, e.Name(), recordFile), found, func() error {
 		if dirName(found.Name) != e.Name() {
-			return fmt.Errorf("the record belongs to volume %q", found.Name)
+			return fmt.Errorf("the saved state belongs to volume %q", found.Name)
 		}
 		return nil
 	})

@@ -36,7 +36,8 @@ func (r *Runtime) withLease(ctx context.Context) (_ context.Context, release fun
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 		defer cancel()
 		if err := service.Delete(ctx, lease, opts...); err != nil {
-			r.log.Warn("failed to delete a lease, will retry at the next start", "lease", lease.ID, "error", err)
+			r.log.Warn("failed to delete a containerd lease, will retry when shoald restarts",
+				"lease", lease.ID, "error", err)
 		}
 	}, nil
 }

@@ -68,10 +68,10 @@ func (c *Config) records() (map[string]*record, []error, error) {
 				found[id] = rec
 				continue
 			}
-			damaged = append(damaged, fmt.Errorf("a container record is damaged: %w", err))
+			damaged = append(damaged, fmt.Errorf("the saved state of a container is damaged: %w", err))
 		}
 		if err := os.Remove(path); err != nil {
-			return nil, nil, fmt.Errorf("remove the damaged record: %w", err)
+			return nil, nil, fmt.Errorf("remove the damaged container state file: %w", err)
 		}
 	}
 	return found, damaged, nil

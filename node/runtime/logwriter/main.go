@@ -64,7 +64,7 @@ func copyBoth(ctx context.Context, out *output, config *logging.Config) error {
 			// bounded.
 			told, late = nil, time.After(drainTime)
 		case <-late:
-			return errors.Join(append(errs, fmt.Errorf("the output was still open %v after the container exited",
+			return errors.Join(append(errs, fmt.Errorf("stdout or stderr was still open %v after the container exited",
 				drainTime), out.close())...)
 		}
 	}
