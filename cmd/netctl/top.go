@@ -237,7 +237,7 @@ func printTop(backends bool) func(io.Writer, sample) {
 					bytes(float64(u.Total.BytesOut)))...)
 		}
 		if s.Cut {
-			fmt.Fprintln(w, "note: the totals are too low, because there are too many connections to count")
+			fmt.Fprintln(w, "note: the totals are incomplete, because there are too many connections to count")
 		}
 		noteLines(w, s.Notes)
 	}

@@ -24,7 +24,7 @@ func repeatAsk(command string, args []string, ask func(target string) error) err
 		return usageError(err.Error())
 	}
 	if flags.NArg() != 1 || *times < 1 {
-		return usageError(command + " takes one target, and -n at least 1")
+		return usageError(command + " takes one target, and -n must be at least 1")
 	}
 	failures := 0
 	var last error

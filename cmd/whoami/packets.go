@@ -30,7 +30,7 @@ func listenPackets(address string) (*packets, error) {
 	}
 	conn, ok := listener.(*net.UDPConn)
 	if !ok {
-		return nil, fmt.Errorf("socket of type %T for udp", listener)
+		return nil, fmt.Errorf("unexpected UDP socket type %T", listener)
 	}
 	local, err := netip.ParseAddrPort(conn.LocalAddr().String())
 	if err != nil {
@@ -41,7 +41,7 @@ func listenPackets(address string) (*packets, error) {
 		level, option = syscall.IPPROTO_IP, syscall.IP_PKTINFO
 	}
 	if err := setOption(conn, level, option); err != nil {
-		return nil, errors.Join(fmt.Errorf("ask for the address of packets: %w", err), conn.Close())
+		return nil, errors.Join(fmt.Errorf("enable reporting of UDP destination addresses: %w", err), conn.Close())
 	}
 	return &packets{conn: conn, port: local.Port()}, nil
 }

@@ -71,7 +71,7 @@ func handler(exit func(int)) http.Handler {
 		if set := r.FormValue("set"); set != "" {
 			status, err := strconv.Atoi(set)
 			if err != nil || status < 200 || status > 599 {
-				http.Error(w, "set must be a status from 200 to 599", http.StatusBadRequest)
+				http.Error(w, "the set parameter must be an HTTP status from 200 to 599", http.StatusBadRequest)
 				return
 			}
 			health.Store(int64(status))
@@ -93,7 +93,7 @@ func handler(exit func(int)) http.Handler {
 		w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 		fmt.Fprint(w, text)
 		if err := http.NewResponseController(w).Flush(); err != nil {
-			fmt.Fprintln(os.Stderr, "whoami: answer before the exit:", err)
+			fmt.Fprintln(os.Stderr, "whoami: failed to send the response before exiting:", err)
 		}
 		exit(code)
 	})

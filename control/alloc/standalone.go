@@ -12,7 +12,7 @@ import (
 
 // errBeingReleased means that the previous owner of a static address is giving it up. The task waits without an error,
 // so that docker restart works with --ip.
-var errBeingReleased = errors.New("the address is being released")
+var errBeingReleased = errors.New("the IP address is still being released by its previous owner")
 
 // changesNetworks reports whether a standalone container has requested other networks than it is attached to.
 func changesNetworks(t *api.Task) bool {

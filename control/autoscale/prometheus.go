@@ -87,19 +87,19 @@ func (a queryAnswer) value() (float64, error) {
 	switch {
 	case a.Data.ResultType == "scalar" && json.Unmarshal(a.Data.Result, &one) == nil:
 	case a.Data.ResultType != "vector" || json.Unmarshal(a.Data.Result, &series) != nil:
-		return 0, fmt.Errorf("the result is a %.20s instead of a single number: use a query such as sum(rate(…))",
+		return 0, fmt.Errorf("the query result is a %.20s instead of a single number: use a query such as sum(rate(…))",
 			a.Data.ResultType)
 	case len(series) == 0:
-		return 0, errors.New("the result is empty: append `or vector(0)` to the query if that means no load")
+		return 0, errors.New("the query result is empty: append `or vector(0)` to the query if that means no load")
 	case len(series) > 1:
-		return 0, errors.New("the result has several series: wrap the query in sum()")
+		return 0, errors.New("the query result has several series: wrap the query in sum()")
 	default:
 		one = series[0].Value
 	}
 	text, _ := one[1].(string)
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil || math.IsNaN(n) || math.IsInf(n, 0) || n < 0 {
-		return 0, errors.New("the result is negative or not a finite number")
+		return 0, errors.New("the query result is negative or not a finite number")
 	}
 	return n, nil
 }

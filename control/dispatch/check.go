@@ -130,8 +130,8 @@ func checkAttach(r api.AttachRequest) error {
 	}
 	for _, name := range names {
 		if len(name) > nameMax {
-			return api.Errorf(api.Invalid, "a name is %d bytes long, the maximum is %d: %.64q",
-				len(name), nameMax, name)
+			return api.Errorf(api.Invalid, "a container name, network name or alias is %d bytes long, the "+
+				"maximum is %d: %.64q", len(name), nameMax, name)
 		}
 	}
 	if _, err := api.InterfaceNames(r.Networks); err != nil {

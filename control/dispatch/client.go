@@ -172,7 +172,7 @@ func (c *Client) serveSession(
 		return false, err
 	}
 	if !first.Full {
-		return false, fmt.Errorf("manager %s started a session without a full assignment", addr)
+		return false, fmt.Errorf("manager %s started a session without sending the node's full task list", addr)
 	}
 	period := first.Heartbeat
 	if period <= 0 {
@@ -219,7 +219,7 @@ func (c *Client) receive(stream *rpc.Stream, message api.Assignment, onAssignmen
 			return err
 		}
 		if err := onAssignment(c.received.complete(message)); err != nil {
-			return fmt.Errorf("apply assignment of revision %d: %w", message.Revision, err)
+			return fmt.Errorf("apply the task assignment of revision %d: %w", message.Revision, err)
 		}
 		message = api.Assignment{}
 		if err := c.next(stream, &message); err != nil {

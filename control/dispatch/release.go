@@ -82,7 +82,7 @@ func (t *leadership) watchRelease(ctx context.Context) error {
 		view := t.cfg.Store.View()
 		next, err := t.release(ctx, view)
 		if err != nil && ctx.Err() == nil {
-			t.cfg.Logger.Warn("failed to release addresses", "error", err)
+			t.cfg.Logger.Warn("failed to release unused IP addresses", "error", err)
 			next = t.heartbeat(view)
 		}
 		var late <-chan time.Time

@@ -97,7 +97,7 @@ func (t *leadership) enqueue(nodeID string, ops []api.Op) *pendingReport {
 func (t *leadership) commit(ctx context.Context, nodeID string, ops []api.Op) error {
 	p := t.enqueue(nodeID, ops)
 	if p == nil {
-		return api.Errorf(api.Unavailable, "more than %d reports are waiting to be committed", reportQueue)
+		return api.Errorf(api.Unavailable, "more than %d node status reports are waiting to be committed", reportQueue)
 	}
 	select {
 	case err := <-p.done:

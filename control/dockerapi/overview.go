@@ -120,7 +120,7 @@ func (c *overviewReader) redacted(row any) any {
 	if !ok || p.Kind != overview.KindNode && p.Kind != overview.KindNodeDown || c.caller.SeesNodeMessages() {
 		return row
 	}
-	p.Reason = "only admins and readers can see the details"
+	p.Reason = "only users with the admin or reader role can see the details"
 	return p
 }
 

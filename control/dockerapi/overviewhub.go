@@ -75,8 +75,9 @@ func (h *overviewHub) join(user string, s *store.Store) (*follower, error) {
 		}
 	}
 	if len(h.followers) >= followersMax || own >= followersOfUserMax {
-		return nil, api.Errorf(api.Unavailable, "too many clients are watching the overview (the limit is %d per "+
-			"manager and %d per user): close a client, or use another manager", followersMax, followersOfUserMax)
+		return nil, api.Errorf(api.Unavailable, "too many clients are watching the cluster status (the limit is "+
+			"%d per manager and %d per user): close a client, or use another manager",
+			followersMax, followersOfUserMax)
 	}
 	if h.board == nil {
 		var ctx context.Context

@@ -75,7 +75,7 @@ func Run(ctx context.Context, c Config) error {
 		if err := back.fatal(err); err != nil {
 			return err
 		}
-		c.Logger.Info("restarting the planning loop", "reason", err)
+		c.Logger.Info("restarting the orchestrator", "reason", err)
 		if err := back.wait(ctx); err != nil {
 			return err
 		}
@@ -90,7 +90,7 @@ func randomKey() []byte {
 }
 
 // errResync means that the loop has missed commits and must read the whole state again.
-var errResync = errors.New("the planning loop missed changes")
+var errResync = errors.New("the orchestrator missed changes to the cluster state")
 
 // barrier is a proposal that changes nothing: the store skips the status of a task that does not exist. Once it is
 // committed, every earlier proposal has been applied or never will be, including those whose outcome this manager did
@@ -103,7 +103,7 @@ func planLoop(ctx context.Context, c Config, back *backoff, previous *reconciler
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if err := c.Propose(ctx, time.Now().UTC(), barrier); err != nil {
-		return previous, fmt.Errorf("wait for earlier proposals: %w", err)
+		return previous, fmt.Errorf("wait for earlier Raft proposals: %w", err)
 	}
 	s := newReconciler(c, c.Store.Subscribe(ctx, subscription))
 	if previous == nil {
@@ -151,7 +151,7 @@ func (s *reconciler) propose(ctx context.Context, ops []api.Op, careful bool) er
 		if !careful || !api.IsRefusal(err) {
 			return err
 		}
-		s.Logger.Error("failed to commit a plan", "error", err)
+		s.Logger.Error("failed to commit the orchestrator's changes", "error", err)
 		if refused == nil {
 			refused = err
 		}

@@ -198,7 +198,7 @@ func (m *Manager) keepLeading(ctx context.Context) error {
 		if api.KindOf(err) != api.Unavailable {
 			return err
 		}
-		m.cfg.Logger.Warn("failed to run the leader loops, restarting them", "error", err)
+		m.cfg.Logger.Warn("failed to run the leader's control loops, restarting them", "error", err)
 		if !leadsAfterPause(ctx, m.raft.LeadershipChanges()) {
 			return nil
 		}

@@ -86,7 +86,7 @@ func (r *jobRound) startDue() {
 		case overlap == labels.OverlapSkip && running > 0:
 			s.SkipRun(r.now, "the previous run was still active")
 		case overlap == labels.OverlapAllow && running >= api.MaxParallelRuns:
-			s.SkipRun(r.now, fmt.Sprintf("%d runs were still active", running))
+			s.SkipRun(r.now, fmt.Sprintf("%d earlier runs were still active", running))
 		default:
 			s.StartRun(r.now, overlap == labels.OverlapReplace)
 			s.Detach(r.now)

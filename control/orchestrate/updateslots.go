@@ -55,7 +55,7 @@ func (r *updateRound) awaitStack() string {
 		return ""
 	}
 	r.plan.WakeAt(end)
-	return fmt.Sprintf("waiting %s in case %s runs again", StackDelay, strings.Join(names, ", "))
+	return fmt.Sprintf("waiting %s in case the job %s runs again", StackDelay, strings.Join(names, ", "))
 }
 
 // explain says in the message of an update what the service waits for.

@@ -85,7 +85,7 @@ func entryHeader(index, synced uint64) []byte {
 
 func (e *entries) open(data []byte) (*raft.Log, error) {
 	if len(data) < entryHeaderLength || string(data[:len(recordMark)]) != recordMark {
-		return nil, errors.New("the entry is not encrypted")
+		return nil, errors.New("the Raft log entry is not encrypted")
 	}
 	text, err := e.keys.Open(data[entryHeaderLength:], data[:entryHeaderLength])
 	if err != nil {
@@ -123,7 +123,7 @@ func (e *entries) get(index uint64, out *raft.Log) (err error) {
 	}
 	l, err := e.open(stored.Data)
 	if err == nil && l.Index != index {
-		err = fmt.Errorf("the record contains entry %d", l.Index)
+		err = fmt.Errorf("the Raft log record has the wrong index %d", l.Index)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: log entry %d: %w", ErrDamaged, index, err)

@@ -21,7 +21,7 @@ const (
 )
 
 // errNotSealed is the error for a stream that an earlier version wrote.
-var errNotSealed = errors.New("the stream is not encrypted")
+var errNotSealed = errors.New("the snapshot data is not encrypted")
 
 // sealer writes a sealed stream.
 type sealer struct {

@@ -82,7 +82,7 @@ func (k *Keys) Seal(text, place []byte) []byte {
 // Open decrypts a text that was sealed for the place.
 func (k *Keys) Open(sealed, place []byte) ([]byte, error) {
 	if len(sealed) < Overhead {
-		return nil, fmt.Errorf("%w: the data is only %d bytes long", ErrDamaged, len(sealed))
+		return nil, fmt.Errorf("%w: the encrypted data is only %d bytes long", ErrDamaged, len(sealed))
 	}
 	number := binary.BigEndian.Uint32(sealed)
 	aead := k.aeads[number]

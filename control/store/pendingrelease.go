@@ -96,7 +96,7 @@ func (t *txn) renewRemovedNetworks(old, next *api.Task) error {
 func (t *txn) release(upTo api.Object) error {
 	r, ok := upTo.(*api.PendingRelease)
 	if !ok {
-		return api.Errorf(api.Invalid, "a %s cannot be released", upTo.ObjectKind())
+		return api.Errorf(api.Invalid, "expected a pending address release, got a %s", upTo.ObjectKind())
 	}
 	t.wrotePendingRelease = true
 	for _, gone := range list[*api.PendingRelease](t.Txn, byIDPrefix, "") {

@@ -118,7 +118,7 @@ func loadObjects(in *json.Decoder, t *memdb.Txn) error {
 		}
 		if l.Kind == "" {
 			if l.Objects == nil || *l.Objects != count {
-				return fmt.Errorf("the trailer does not match the %d objects that were read", count)
+				return fmt.Errorf("the snapshot trailer does not match the %d objects that were read", count)
 			}
 			return loadEnd(in)
 		}
@@ -130,7 +130,7 @@ func loadObjects(in *json.Decoder, t *memdb.Txn) error {
 
 func loadEnd(in *json.Decoder) error {
 	if _, err := in.Token(); err != io.EOF {
-		return fmt.Errorf("unexpected data after the trailer")
+		return fmt.Errorf("unexpected data after the snapshot trailer")
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrMissing is wrapped by the errors of Probe.
-var ErrMissing = fmt.Errorf("nft is missing from this kernel")
+var ErrMissing = fmt.Errorf("nftables support is missing from this kernel")
 
 // probeTable is deleted in the transaction that creates it.
 const probeTable = "shoal_probe"

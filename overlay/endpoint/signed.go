@@ -30,11 +30,11 @@ const signatureDomain = "shoal endpoints 1\n"
 
 var (
 	// ErrUnsigned refuses data without a signed state if its owner signs.
-	ErrUnsigned = errors.New("the records are unsigned, but their owner is known to sign its records")
+	ErrUnsigned = errors.New("the endpoint records are unsigned, but their node is known to sign its records")
 	// ErrForged refuses a signed state that was not signed with the owner's key.
-	ErrForged = errors.New("the signature does not match the owner's key")
+	ErrForged = errors.New("the signature of the endpoint records does not match their node's key")
 	// ErrAltered refuses records that differ from those that the owner signed.
-	ErrAltered = errors.New("the records differ from those that their owner signed")
+	ErrAltered = errors.New("the endpoint records differ from those that their node signed")
 )
 
 // hashRecords hashes live records by ascending sequence number.

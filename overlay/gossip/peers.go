@@ -66,7 +66,7 @@ func (p *peers) exchange(ctx context.Context, conn net.Conn, kind byte, body []b
 	}
 	got, answer, err := readFrame(conn)
 	if err == nil && got == kindRefused {
-		return 0, nil, fmt.Errorf("the peer rejected the request: %q", answer)
+		return 0, nil, fmt.Errorf("the gossip peer rejected the request: %q", answer)
 	}
 	return got, answer, err
 }

@@ -12,7 +12,7 @@ import (
 // memory that other nodes can fill to 4 frames of 32 MiB, and 64 KiB for each stream.
 const largeMax = 4
 
-var errBusy = errors.New("too many concurrent large requests")
+var errBusy = errors.New("too many concurrent large gossip requests")
 
 // largeRequests limits the large requests to one per node and largeMax in total, so that a node that sends slowly does
 // not block the others.

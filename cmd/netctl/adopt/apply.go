@@ -177,8 +177,8 @@ func (a *applier) create(ctx context.Context, m *move) error {
 		return err
 	}
 	if len(files.deleted) > 0 {
-		a.Tell("%s has deleted files from its image, so it will use the image %s, which omits those files", m.name,
-			name)
+		a.Tell("container %s has deleted files from its image, so it will use the new image %s, which omits "+
+			"those files", m.name, name)
 	}
 	config, first := m.config, &network.NetworkingConfig{}
 	config.Image = name

@@ -52,8 +52,8 @@ func (p *planner) refusals(m *move) {
 	case service != "":
 		m.Add(transfer.Stays, "the container is a task of service %s: deploy the service on %s", service, p.to.Name)
 	case leftBehind.MatchString(m.name):
-		m.Add(transfer.Stays, "the container is left over from an earlier move: to move it anyway, rename it with "+
-			"docker rename")
+		m.Add(transfer.Stays, "the container is left over from an earlier netctl adopt: to move it anyway, "+
+			"rename it with docker rename")
 	case p.to.Has(m.name):
 		m.Add(transfer.Stays, "%s already has a container with this name: rename one of the containers", p.to.Name)
 	case m.host.AutoRemove:

@@ -112,7 +112,7 @@ func (s site) planVolumesOf(m *serviceMove, r *transfer.Report) (
 		case v == nil || !named[name] && s.source.IsShoal():
 			continue
 		case !named[name]:
-			r.Add(transfer.Differs, "new tasks will not mount volume %s, because the service does not name it "+
+			r.Add(transfer.Differs, "new tasks will not mount volume %s, because the service spec does not list it "+
 				"(dockerd keeps the volume)",
 				name)
 		default:

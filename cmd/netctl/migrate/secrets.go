@@ -64,7 +64,7 @@ func pinnedTLS(own tls.Certificate, peer string) *tls.Config {
 		ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true, // no authority has signed them
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if len(s.PeerCertificates) == 0 || transfer.DigestOf(s.PeerCertificates[0].Raw) != peer {
-				return errors.New("the peer did not present the certificate that was created for this transfer")
+				return errors.New("the peer did not present the certificate that was created to transfer the secrets")
 			}
 			return nil
 		},
@@ -126,7 +126,7 @@ func receive(ctx context.Context, l *net.TCPListener, config *tls.Config) (files
 	}
 	if conn.SetDeadline(time.Now().Add(transferTimeout)) != nil ||
 		json.NewDecoder(io.LimitReader(conn, secretsPerSender*secretMax)).Decode(&files) != nil {
-		return nil, errors.New("the transfer was interrupted") // the decoder's error could quote a secret
+		return nil, errors.New("the secret transfer was interrupted") // the decoder's error could quote a secret
 	}
 	return files, nil
 }

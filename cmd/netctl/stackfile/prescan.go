@@ -115,7 +115,8 @@ func (s *survey) paths(at place, value any) (names []string) {
 // read returns a file that another one names, or nothing if it is not there.
 func (s *survey) read(name string, limit int) ([]byte, error) {
 	if s.reads++; s.reads > readsMax {
-		return nil, finalf("%s: the stack reads files more than %d times: split it into several stacks", name, readsMax)
+		return nil, finalf("%s: the Compose files read other files more than %d times: split it into several "+
+			"stacks", name, readsMax)
 	}
 	if s.sealed {
 		return nil, nil

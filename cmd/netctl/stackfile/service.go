@@ -73,8 +73,8 @@ var waysOut = map[string][]string{
 	"set limits with cpus and mem_limit": {"blkio_config", "cpu_count", "cpu_percent", "cpu_period", "cpu_quota",
 		"cpu_rt_period", "cpu_rt_runtime", "cpu_shares", "cpuset", "memswap_limit", "mem_swappiness",
 		"oom_kill_disable", "storage_opt"},
-	"remove the key, or run the container with docker compose": {"annotations", "cgroup", "cgroup_parent", "domainname",
-		"ipc", "mac_address", "pid", "runtime", "userns_mode", "uts"},
+	"remove this key from the Compose file, or run the container with docker compose": {"annotations", "cgroup",
+		"cgroup_parent", "domainname", "ipc", "mac_address", "pid", "runtime", "userns_mode", "uts"},
 }
 
 func (s *service) translate() {

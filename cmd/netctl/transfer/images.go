@@ -127,7 +127,7 @@ func copyBlobs(out *tar.Writer, in *tar.Reader) (map[string][]byte, error) {
 		}
 		if json.Valid(begin) {
 			if size += len(begin) + len(h.Name); size > documentsMax {
-				return nil, fmt.Errorf("the archive contains more than %d bytes of JSON", documentsMax)
+				return nil, fmt.Errorf("the image archive contains more than %d bytes of JSON", documentsMax)
 			}
 			documents[h.Name] = begin
 		}

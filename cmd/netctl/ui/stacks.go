@@ -26,7 +26,7 @@ func (s *Server) inTurn(work func(*http.Request, daemon) (any, error)) func(*htt
 	return func(r *http.Request, d daemon) (any, error) {
 		release, err := s.turns.Acquire(r.Context(), d.token, 1)
 		if err != nil {
-			return nil, fmt.Errorf("wait for your other plans and deployments: %w", err)
+			return nil, fmt.Errorf("wait for your other stack previews and deployments: %w", err)
 		}
 		defer release()
 		return work(r, d)

@@ -171,7 +171,7 @@ func Read(labels map[string]string) (Settings, []Problem) {
 	}
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
 		if lower := strings.ToLower(label); lower != label && strings.HasPrefix(lower, Scale) {
-			reject(label, labels[label], fmt.Errorf("the name must be lowercase: use %s", lower))
+			reject(label, labels[label], fmt.Errorf("the label name must be lowercase: use %s", lower))
 		}
 		if !IsShoal(label) {
 			continue

@@ -62,7 +62,7 @@ func staysAwake(spec *swarm.ServiceSpec) string {
 		return "it uses host-mode ports or the host network"
 	}
 	if s := (api.Service{Service: swarm.Service{Spec: *spec}}); !s.StartsFirst() {
-		return "its tasks move stop-first, the default with writable mounts (set " + labels.Move +
+		return "its tasks stop before their replacements start, the default with writable mounts (set " + labels.Move +
 			"=start-first if two tasks may run at the same time)"
 	}
 	if spec.EndpointSpec != nil {

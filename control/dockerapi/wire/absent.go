@@ -19,7 +19,7 @@ var unsupported = []struct{ method, pattern, what, instead string }{
 	{"DELETE", "/containers/{id}/{link}", "docker rm --link", "links are removed with their container"},
 
 	{"GET", "/images/{name...}/attestations", "listing image attestations",
-		"use docker buildx imagetools inspect to read them from the registry"},
+		"use docker buildx imagetools inspect to read attestations from the registry"},
 	{"GET", "/images/search", "docker search", "search for images on the registry's website"},
 
 	{"POST", "/plugins/create", "docker plugin create", insteadPlugin},
