@@ -58,13 +58,26 @@ func TestManagers(t *testing.T) {
 func TestParseStat(t *testing.T) {
 	line := "42 (a ) b) S 7 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 98765 1 2 3\n"
 	p, err := parseStat([]byte(line))
-	if err != nil || p != (process{pid: 42, parent: 7, state: "S", start: "98765"}) {
+	if err != nil || p != (process{pid: 42, parent: 7, start: "98765"}) {
 		t.Errorf("%+v %v", p, err)
 	}
 	for _, bad := range []string{
 		"", "42", "42 (x) S 1", "x (y) " + strings.Repeat("1 ", 30), "42 (x) S x" + strings.Repeat(" 1", 30)} {
 		if _, err := parseStat([]byte(bad)); err == nil {
 			t.Errorf("%q is a status", bad)
+		}
+	}
+}
+
+func TestProcessEndsWithItsLastThread(t *testing.T) {
+	for _, c := range []struct {
+		state, threads string
+		ended          bool
+	}{{"S", "1", false}, {"Z", "9", false}, {"Z", "1", true}, {"X", "0", true}} {
+		line := "42 (a) " + c.state + " 7 42 42 0 -1 0 1 2 3 4 5 6 7 8 20 0 " + c.threads + " 0 98765"
+		p, err := parseStat([]byte(line))
+		if err != nil || p.ended != c.ended {
+			t.Errorf("%+v: ended is %v, error %v", c, p.ended, err)
 		}
 	}
 }

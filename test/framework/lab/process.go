@@ -19,8 +19,10 @@ import (
 type process struct {
 	pid    int
 	parent int
-	state  string
 	start  string
+	// ended reports whether all threads have exited. The main thread becomes a zombie first, while the other threads
+	// still keep the sockets of the process open.
+	ended bool
 }
 
 // parseStat parses /proc/PID/stat. Its second field is a name in brackets that may contain any character.
@@ -42,7 +44,9 @@ func parseStat(raw []byte) (process, error) {
 	if err != nil {
 		return process{}, fmt.Errorf("process status %q: %w", raw, err)
 	}
-	return process{pid: pid, parent: parent, state: fields[0], start: fields[19]}, nil
+	state, threads := fields[0], fields[17]
+	ended := state == "X" || state == "Z" && (threads == "0" || threads == "1")
+	return process{pid: pid, parent: parent, start: fields[19], ended: ended}, nil
 }
 
 func readProcess(pid int) (process, error) {
@@ -56,7 +60,7 @@ func readProcess(pid int) (process, error) {
 // alive reports whether the process still runs.
 func (p process) alive() bool {
 	now, err := readProcess(p.pid)
-	return err == nil && now.start == p.start && now.state != "Z" && now.state != "X"
+	return err == nil && now.start == p.start && !now.ended
 }
 
 // signal sends a signal, unless the process has ended.

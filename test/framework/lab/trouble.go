@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -95,18 +94,7 @@ func (l *Lab) KillDaemon(ctx context.Context, h Host) error {
 	if !runs {
 		return fmt.Errorf("shoald does not run on %s", h.Name)
 	}
-	if err := killAll(ctx, daemon); err != nil {
-		return err
-	}
-	// The process's last threads may keep the socket open for a moment. A new daemon would then find the socket in
-	// use.
-	return WaitFor(ctx, stopPatience, "the end of the socket of "+h.Name, func(context.Context) error {
-		conn, err := net.Dial("unix", h.Socket)
-		if err != nil {
-			return nil
-		}
-		return errors.Join(errors.New("it still answers"), conn.Close())
-	})
+	return killAll(ctx, daemon)
 }
 
 // stopPatience is the time that a daemon may need to stop.
