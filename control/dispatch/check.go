@@ -57,7 +57,7 @@ func checkReport(r api.Report) error {
 // checkStatus returns the status with shortened messages, or an error if a node may not report it.
 func checkStatus(s swarm.TaskStatus) (swarm.TaskStatus, error) {
 	if !slices.Contains(reportedStates, s.State) {
-		return s, api.Errorf(api.Invalid, "a node cannot report the task state %.64q", s.State)
+		return s, api.Errorf(api.Invalid, "a node is not allowed to report the task state %.64q", s.State)
 	}
 	s.Message, s.Err = validate.SanitizeMessage(s.Message), validate.SanitizeMessage(s.Err)
 	rest := s

@@ -33,7 +33,7 @@ func (c *Config) newFileGroup() (fileGroup, error) {
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "devices")); errors.Is(err, fs.ErrNotExist) {
 		group, err := cgroup2.NewManager(cgroupRoot, path, &cgroup2.Resources{Devices: rules})
 		if err != nil {
-			return fileGroup{}, fmt.Errorf("deny device access to the file helper process: %w", err)
+			return fileGroup{}, fmt.Errorf("set up the device cgroup for docker cp: %w", err)
 		}
 		return fileGroup{func(pid int) error { return group.AddProc(uint64(pid)) }, group.Delete}, nil
 	}
@@ -43,7 +43,7 @@ func (c *Config) newFileGroup() (fileGroup, error) {
 	group, err := cgroup1.New(cgroup1.StaticPath(path), &specs.LinuxResources{Devices: rules},
 		cgroup1.WithHierarchy(devices))
 	if err != nil {
-		return fileGroup{}, fmt.Errorf("deny device access to the file helper process: %w", err)
+		return fileGroup{}, fmt.Errorf("set up the device cgroup for docker cp: %w", err)
 	}
 	return fileGroup{func(pid int) error { return group.AddProc(uint64(pid)) }, group.Delete}, nil
 }
