@@ -48,9 +48,8 @@ var layers = map[string]int{
 var sameLayer = map[string][]string{
 	"control/api":            {"internal/input", "control/api/labels"},
 	"control/api/labels":     {"internal/input"},
-	"control/api/validate":   {"internal/input", "control/api", "control/api/labels"},
-	"control/api/logopts":    {"internal/input", "control/api"},
-	"control/api/apitest":    {"control/api"},
+	"control/api/validate":   {"control/api", "control/api/labels"},
+	"control/api/logopts":    {"control/api"},
 	"control/alloc":          {"control/store"},
 	"control/scheduler":      {"control/store", "control/scheduler"},
 	"control/orchestrate":    {"control/orchestrate", "control/scheduler", "control/template"},
@@ -75,17 +74,17 @@ var sameLayer = map[string][]string{
 	"node/metrics":           {"node/netview"},
 }
 
-// allowedDirs lists the top-level directories from which each of them may import.
+// allowedDirs lists the top-level directories from which each of them may import. All may import
+// from internal.
 var allowedDirs = map[string][]string{
-	"control":   {"control", "internal"},
-	"overlay":   {"overlay", "internal"},
-	"dns":       {"dns", "internal"},
-	"dataplane": {"dataplane", "overlay", "internal"},
-	"internal":  {"internal"},
-	"node":      {"node", "control", "overlay", "dataplane", "dns", "internal"},
-	"cmd":       {"cmd", "node", "control", "overlay", "dataplane", "internal"},
-	"bench":     {"bench", "test", "node", "control", "overlay", "dataplane", "dns", "internal"},
-	"test":      {"test", "node", "control", "overlay", "dataplane", "dns", "internal"},
+	"control":   {"control"},
+	"overlay":   {"overlay"},
+	"dns":       {"dns"},
+	"dataplane": {"dataplane", "overlay"},
+	"node":      {"node", "control", "overlay", "dataplane", "dns"},
+	"cmd":       {"cmd", "node", "control", "overlay", "dataplane"},
+	"bench":     {"bench", "test", "node", "control", "overlay", "dataplane", "dns"},
+	"test":      {"test", "node", "control", "overlay", "dataplane", "dns"},
 }
 
 // banned lists the modules that Shoal replaces, by path prefix.
@@ -125,7 +124,7 @@ func violation(f File, target string) string {
 	if from == target || strings.HasPrefix(target, from+"/") && f.Test() {
 		return ""
 	}
-	if !slices.Contains(allowedDirs[topDir(from)], topDir(target)) {
+	if topDir(target) != "internal" && !slices.Contains(allowedDirs[topDir(from)], topDir(target)) {
 		return topDir(from) + " may not import " + topDir(target)
 	}
 	if f.Test() {
