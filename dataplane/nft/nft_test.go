@@ -19,7 +19,8 @@ func TestSupports(t *testing.T) {
 	d := New()
 	for a, want := range map[lb.Algorithm]string{
 		"": "", lb.RoundRobin: "", lb.WeightedRoundRobin: "", lb.SourceHash: "",
-		lb.LeastConn: "does not count", lb.WeightedLeastConn: "does not count", lb.Maglev: "", "x": "unknown algorithm"} {
+		lb.LeastConn: "does not count", lb.WeightedLeastConn: "does not count", lb.Maglev: "",
+		"x": "unknown algorithm"} {
 		err := d.Supports(a)
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", a, err, want)

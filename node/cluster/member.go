@@ -236,7 +236,7 @@ func (m *member) bringUp(ctx context.Context, cluster *api.Cluster, self *api.No
 		m.mu.Unlock()
 		w.Start(ctx, m.goRun)
 		select {
-		case <-m.obstacle: // of an earlier attempt, which nobody has read
+		case <-m.obstacle: //nolint:errcheck // discards the unread error of an earlier attempt
 		default:
 		}
 		close(m.ready)

@@ -83,7 +83,8 @@ func checkDeviceRequest(r container.DeviceRequest) error {
 	switch {
 	case len(r.Options) > 0:
 		return Invalid("driver options in --gpus are not supported, because the GPU vendor's Container Device "+
-			"Interface (CDI) file configures the device: remove %s", strings.Join(slices.Sorted(maps.Keys(r.Options)), ", "))
+			"Interface (CDI) file configures the device: remove %s",
+			strings.Join(slices.Sorted(maps.Keys(r.Options)), ", "))
 	case r.Driver == cdiDriver && len(r.DeviceIDs) == 0:
 		return Invalid("a cdi device request requires DeviceIDs, such as vendor.com/gpu=0")
 	case r.Driver == cdiDriver:

@@ -145,7 +145,7 @@ func (w *world) hasNoAddress(name string, tasks []swarm.Task) {
 func (w *world) hostRefusals(app string) {
 	w.Helper()
 	for text, options := range map[string][]option{
-		"cannot use other networks":                         {attached(network.NetworkHost), attached(app)},
+		"cannot use other networks":              {attached(network.NetworkHost), attached(app)},
 		"cannot be published in ingress mode":    {attached(network.NetworkHost), published(8282, network.TCP)},
 		"services on the bridge network are not": {attached(network.NetworkBridge)},
 	} {

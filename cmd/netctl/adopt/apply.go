@@ -291,7 +291,9 @@ func (a *applier) watch(ctx context.Context, m *move, deadline time.Time) error 
 		if time.Now().After(deadline.Add(transfer.SteadyFor)) {
 			return fmt.Errorf("the container %s on %s: increase --wait to allow more time", lacks, a.plan.to.Name)
 		}
-		wait.Sleep(ctx, transfer.PollEvery) // the next request fails if ctx has ended
+		if err := wait.Sleep(ctx, transfer.PollEvery); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -160,13 +160,16 @@ func retry(update func() error) (err error) {
 
 // until asks until nothing lacks any more. After patience, what lacks is the error.
 func (a *migrator) until(ctx context.Context, patience time.Duration, ask func() (lacks string, err error)) error {
-	for deadline := time.Now().Add(patience); ; wait.Sleep(ctx, transfer.PollEvery) {
+	for deadline := time.Now().Add(patience); ; {
 		lacks, err := ask()
 		if err != nil || lacks == "" {
 			return err
 		}
 		if time.Now().After(deadline) {
 			return fmt.Errorf("timed out after %s (increase --wait to allow more time): %s", patience, lacks)
+		}
+		if err := wait.Sleep(ctx, transfer.PollEvery); err != nil {
+			return err
 		}
 	}
 }

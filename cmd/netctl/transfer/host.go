@@ -27,8 +27,10 @@ const (
 	ReadTimeout = 5 * time.Minute
 	// containersMax bounds the containers of one daemon.
 	containersMax = 10000
-	// Shoal and Dockerd are what users read for the two daemons. The first is also what shoald calls its platform.
-	Shoal, Dockerd = "Shoal", "dockerd"
+	// Shoal is the name of shoald in messages, and the platform name that shoald reports.
+	Shoal = "Shoal"
+	// Dockerd is the name of Docker's daemon in messages.
+	Dockerd = "dockerd"
 )
 
 // Host is what one daemon has.

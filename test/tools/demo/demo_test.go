@@ -54,13 +54,15 @@ func TestRun(t *testing.T) {
 		want         []string
 	}{
 		{"verdicts", played, []string{
-			`passed +Three hosts`, `passed +One holds +yes\n`, `FAILED +One has other output.* does not match '\^yes'\n`,
+			`passed +Three hosts`, `passed +One holds +yes\n`,
+			`FAILED +One has other output.* does not match '\^yes'\n`,
 			`FAILED +One waits .*this command failed`, `passed +No namespace`, `\n3 of 5 checks passed`,
 		}},
 		{"hangs", "# One hangs\nwhoami hang\n",
 			[]string{`FAILED +One hangs +this command failed`, `\n2 of 3 checks passed`}},
 		{"interrupted", "# One is not waited for\nwhoami interrupt\nwhoami too late\n", []string{
-			`FAILED +One is not waited for +the demo was interrupted`, `passed +No namespace`, `\n2 of 3 checks passed`}},
+			`FAILED +One is not waited for +the demo was interrupted`, `passed +No namespace`,
+			`\n2 of 3 checks passed`}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			text, err := play(t, test.script)
