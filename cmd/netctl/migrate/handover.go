@@ -360,8 +360,16 @@ func (a *migrator) awaitPorts(ctx context.Context, m *serviceMove) error {
 	})
 }
 
-// finish removes the label. It writes the definition twice, so that docker service rollback does not park it again.
+// finishingLabel marks the first of the two updates in finish. It has no effect.
+const finishingLabel = "netctl.migrate.finishing"
+
+// finish removes the handover label. It updates the service twice, so that docker service rollback does not restore the
+// label or park the service again. The updates must differ, because Shoal ignores an update that changes nothing.
 func (a *migrator) finish(ctx context.Context, m *serviceMove) error {
-	plain := func(spec swarm.ServiceSpec) swarm.ServiceSpec { return withLabel(spec, labels.Handover, "") }
-	return errors.Join(change(ctx, a.To, m.name, plain), change(ctx, a.To, m.name, plain))
+	update := func(finishing string) error {
+		return change(ctx, a.To, m.name, func(spec swarm.ServiceSpec) swarm.ServiceSpec {
+			return withLabel(withLabel(spec, labels.Handover, ""), finishingLabel, finishing)
+		})
+	}
+	return errors.Join(update("true"), update(""))
 }
