@@ -49,7 +49,33 @@ func (k Kernel) Find(t Task) (func() (Counters, error), error) {
 		files.net = proc + "/net"
 		files.ipv6 = unix.Access(files.net+"/snmp6", unix.F_OK) == nil
 	}
-	return files.read, nil
+	return (&idleReader{files: files}).read, nil
+}
+
+// idleRefresh is the longest time for which an idleReader reuses a reading.
+const idleRefresh = 5 * time.Minute
+
+// idleReader reads only the CPU counter of a task that has not run since the last reading. The other counters of such
+// a task rarely change, and reading them takes most of the time.
+type idleReader struct {
+	files counterFiles
+	last  Counters // the last complete reading
+}
+
+func (i *idleReader) read() (Counters, error) {
+	if now := time.Now(); now.Sub(i.last.At) < idleRefresh {
+		var r reader
+		if r.cpuTime(i.files) == i.last.CPU && r.err == nil {
+			c := i.last
+			c.At = now
+			return c, nil
+		}
+	}
+	c, err := i.files.read()
+	if err == nil {
+		i.last = c
+	}
+	return c, err
 }
 
 // cgroupsOf finds a container's cgroups in the content of /proc/PID/cgroup. The process may have moved into a cgroup
@@ -78,12 +104,7 @@ func cgroupsOf(root, groups, containerID string) (f counterFiles, err error) {
 
 func (f counterFiles) read() (Counters, error) {
 	var r reader
-	c := Counters{At: time.Now()}
-	if f.v1 {
-		c.CPU = time.Duration(r.number(f.cpu+"/cpuacct.usage", ""))
-	} else {
-		c.CPU = time.Duration(r.number(f.cpu+"/cpu.stat", "usage_usec ")) * time.Microsecond
-	}
+	c := Counters{At: time.Now(), CPU: r.cpuTime(f)}
 	if f.net != "" {
 		// The columns PassiveOpens and CurrEstab are for IPv4 and IPv6 together.
 		tcp := lastLine(r.file(f.net+"/snmp"), "Tcp:")
@@ -138,6 +159,13 @@ func (r *reader) number(path, prefix string) int64 {
 		r.err = fmt.Errorf("%s has no line %q", path, prefix)
 	}
 	return column(line, 0)
+}
+
+func (r *reader) cpuTime(f counterFiles) time.Duration {
+	if f.v1 {
+		return time.Duration(r.number(f.cpu+"/cpuacct.usage", ""))
+	}
+	return time.Duration(r.number(f.cpu+"/cpu.stat", "usage_usec ")) * time.Microsecond
 }
 
 // traffic returns the bytes of the task's IP packets, without those to itself. The counters of its links would lack

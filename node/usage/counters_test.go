@@ -58,3 +58,31 @@ func TestCountersAreReadFromFiles(t *testing.T) {
 		t.Errorf("a task that has ended uses %+v", got)
 	}
 }
+
+func TestOnlyTheCPUCounterOfAnIdleTaskIsRead(t *testing.T) {
+	dir := t.TempDir()
+	write := func(name, text string) {
+		t.Helper()
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := idleReader{files: counterFiles{cpu: dir, memory: dir}}
+	wantMemory := func(when string, want int64) {
+		t.Helper()
+		if got, err := r.read(); err != nil || got.MemoryBytes != want {
+			t.Errorf("%s: %d bytes, %v, want %d", when, got.MemoryBytes, err, want)
+		}
+	}
+	write("memory.stat", "inactive_file 0")
+	write("cpu.stat", "usage_usec 5")
+	write("memory.current", "100")
+	wantMemory("first reading", 100)
+	write("memory.current", "200")
+	wantMemory("the task has not run", 100)
+	write("cpu.stat", "usage_usec 6")
+	wantMemory("the task has run", 200)
+	write("memory.current", "50")
+	r.last.At = r.last.At.Add(-idleRefresh)
+	wantMemory("the reading is old", 50)
+}
