@@ -3,7 +3,6 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 
@@ -81,18 +80,13 @@ func (m *State) withAddrs(chosen *State) *State {
 
 // currentAddrs returns the state with the addresses that the node must use now. See hostLinks.follow.
 func currentAddrs(state *State) (*State, error) {
-	// This runs every second, and listing addresses is much cheaper than listing all links and routes.
-	all, err := net.InterfaceAddrs()
-	if err != nil {
-		return nil, fmt.Errorf("list the host's addresses: %w", err)
+	// This runs every second, so it lists the links only if an address is missing.
+	missing := func(addr netip.Addr) bool {
+		has, err := rtnl.HasAddr(addr)
+		return err != nil || !has
 	}
-	var host vxlan.HostLink
-	for _, a := range all {
-		if prefix, err := netip.ParsePrefix(a.String()); err == nil {
-			host.Addrs = append(host.Addrs, prefix.Addr())
-		}
-	}
-	if !(hostLinks{host}).lost(state).IsValid() {
+	addrs := slices.DeleteFunc(slices.Compact(state.localAddrs()), netip.Addr.IsLoopback)
+	if !slices.ContainsFunc(addrs, missing) {
 		return state, nil
 	}
 	links, err := rtnl.HostLinks()

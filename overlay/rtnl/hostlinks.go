@@ -31,6 +31,21 @@ func HostLinks() (vxlan.HostLinks, error) {
 	return k.HostLinks()
 }
 
+// HasAddr reports whether a link of the process's own namespace has the address. Unlike HostLinks, it lists neither
+// links nor routes, which is slow on a host with many containers.
+func HasAddr(address netip.Addr) (bool, error) {
+	address = address.Unmap().WithZone("")
+	family := netlink.FAMILY_V6
+	if address.Is4() {
+		family = netlink.FAMILY_V4
+	}
+	addrs, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, family) })
+	if err != nil {
+		return false, fmt.Errorf("list the host's addresses: %w", err)
+	}
+	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return addr(a.IP) == address }), nil
+}
+
 // HostLinks returns the links of the node's own namespace.
 func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 	k.mu.Lock()
