@@ -38,7 +38,7 @@ func New() *Driver { return &Driver{algorithms: map[lb.Algorithm]error{}} }
 func (d *Driver) Name() string { return "ipvs" }
 
 // Traits says that IPVS has a table of flows of its own.
-func (d *Driver) Traits() lb.Traits { return lb.Traits{OwnsFlows: true} }
+func (d *Driver) Traits() lb.Traits { return lb.Traits{OwnsFlows: true, NoNotifications: true} }
 
 // Tables returns IPVS's own table, and the chains that masquerade and that answer pings.
 func (d *Driver) Tables() lb.Tables {

@@ -161,6 +161,8 @@ type Traits struct {
 	SocketsOnly bool
 	// OwnsFlows is set if open flows end when the driver gives a namespace up.
 	OwnsFlows bool
+	// NoNotifications is set if the kernel announces no changes to the driver's tables, so only polling finds drift.
+	NoNotifications bool
 }
 
 // Driver programs one kind of kernel balancer. Apply takes the whole desired state of a namespace, reads the kernel,

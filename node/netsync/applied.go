@@ -19,6 +19,8 @@ type appliedState struct {
 	balancers map[string]lb.Desired
 	// sandboxes are those of the last overlay that was applied. They outlast a change that fails.
 	sandboxes []vxlan.Sandbox
+	// verified contains the task namespaces that needed no change when they were last read, by path.
+	verified map[string]verifiedSandbox
 	// wireGuard is what was applied to the WireGuard namespace last. wireGuardKnown is set if that succeeded.
 	wireGuard      wireguard.Desired
 	wireGuardKnown bool
@@ -37,10 +39,20 @@ func newAppliedState() appliedState {
 	return appliedState{firewalls: map[string]hostfirewall.Firewall{}, balancers: map[string]lb.Desired{}}
 }
 
+// verifiedSandbox is the desired state of a task's namespace, with the kernel state that satisfied it.
+type verifiedSandbox struct {
+	desired vxlan.Sandbox
+	actual  vxlan.Namespace
+}
+
 // forget drops a namespace that was deleted.
-func (k *appliedState) forget(namespace string) {
-	delete(k.firewalls, namespace)
-	delete(k.balancers, namespace)
+func (s *Syncer) forget(namespace string) {
+	delete(s.applied.firewalls, namespace)
+	delete(s.applied.balancers, namespace)
+	delete(s.applied.verified, namespace)
+	if s.cfg.Monitor != nil {
+		s.cfg.Monitor.Forget(namespace)
+	}
 }
 
 // dropRemoved drops all namespaces that are no longer desired.

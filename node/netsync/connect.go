@@ -179,7 +179,7 @@ func (s *Syncer) Disconnect(ctx context.Context, taskID string) error {
 		// The name server closes by itself once the namespace is gone.
 		s.cfg.Logger.Warn("failed to close a task's DNS server", "task", taskID, "error", err)
 	}
-	s.applied.forget(s.NamespacePath(taskID)) // a new namespace may get the same path
+	s.forget(s.NamespacePath(taskID)) // a new namespace may get the same path
 	if err := s.cfg.Namespaces.Delete(s.NamespacePath(taskID)); err != nil {
 		return err
 	}

@@ -56,6 +56,12 @@ func (r *repairs) note(part Part, namespace, change string) {
 	r.last = append(r.last, Repair{time.Now(), part, namespace, change})
 }
 
+func (r *repairs) count(part Part) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.total[part]
+}
+
 // Repairs returns the last repairs, newest first, and the number of repairs of each part since the start.
 func (s *Syncer) Repairs() ([]Repair, map[Part]uint64) {
 	s.repairs.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 
 	"shoal/dataplane/lb"
@@ -14,7 +15,7 @@ import (
 // applyOverlay applies the desired overlay. If only endpoints of other nodes have changed, it reads nothing: the next
 // full step compares their forwarding entries with the kernel's.
 func (s *Syncer) applyOverlay(ctx context.Context, desired vxlan.Desired, full bool) (err error) {
-	full = full && s.thorough
+	full = full && s.thorough && s.suspects.any()
 	before := s.applied.overlay
 	only := before != nil && before.SameLinks(desired)
 	same := only && slices.EqualFunc(before.Networks, desired.Networks, samePeers)
@@ -35,10 +36,10 @@ func (s *Syncer) applyOverlay(ctx context.Context, desired vxlan.Desired, full b
 	return err
 }
 
-// compareOverlay reads the whole overlay and corrects what differs from the desired state. In a full step,
+// compareOverlay reads the overlay and corrects what differs from the desired state. In a full step,
 // differences from before were made by somebody else and are recorded as repairs.
 func (s *Syncer) compareOverlay(ctx context.Context, desired vxlan.Desired, before *vxlan.Desired, full bool) error {
-	actual, err := s.readOverlay(ctx, desired)
+	actual, err := s.readUnverified(ctx, desired)
 	if err != nil {
 		return err
 	}
@@ -55,13 +56,47 @@ func (s *Syncer) compareOverlay(ctx context.Context, desired vxlan.Desired, befo
 	}
 	for _, op := range ops {
 		if add, ok := op.(vxlan.AddNamespace); ok {
-			s.applied.forget(add.Path) // the new namespace is empty
+			s.forget(add.Path) // the new namespace is empty
+		}
+		for _, path := range vxlan.AffectedNamespaces(op) {
+			delete(s.applied.verified, path)
 		}
 	}
 	if err := s.cfg.Overlay.Apply(ctx, ops); err != nil {
 		errs = append(errs, fmt.Errorf("update the overlay interfaces: %w", err))
 	}
 	return errors.Join(errs...)
+}
+
+// readUnverified is readOverlay, except that it reuses what it read earlier from a task's namespace if neither the
+// namespace nor its desired state has changed. Starting a container therefore reads no other container's namespace. The
+// caller removes the namespaces that it changes from s.applied.verified.
+func (s *Syncer) readUnverified(ctx context.Context, desired vxlan.Desired) (vxlan.Actual, error) {
+	verified := make(map[string]verifiedSandbox, len(desired.Sandboxes))
+	toRead := desired
+	toRead.Sandboxes = nil
+	for _, sandbox := range desired.Sandboxes {
+		v, ok := s.applied.verified[sandbox.Namespace]
+		if ok && !s.suspects.has(sandbox.Namespace) && reflect.DeepEqual(v.desired, sandbox) {
+			verified[sandbox.Namespace] = v
+		} else {
+			toRead.Sandboxes = append(toRead.Sandboxes, sandbox)
+		}
+	}
+	s.applied.verified = verified
+	actual, err := s.readOverlay(ctx, toRead)
+	if err != nil {
+		return actual, err
+	}
+	for path, v := range verified {
+		actual.Namespaces[path] = v.actual
+	}
+	for _, sandbox := range toRead.Sandboxes {
+		if namespace, exists := actual.Namespaces[sandbox.Namespace]; exists {
+			verified[sandbox.Namespace] = verifiedSandbox{sandbox, namespace}
+		}
+	}
+	return actual, nil
 }
 
 // readOverlay reads the kernel's state without the WireGuard namespace, which compareWireGuard reads.

@@ -19,7 +19,7 @@ type loopConfig struct {
 	// Debounce is the shortest pause between two steps (2 ms), in which triggers add up. After a longer one, a trigger
 	// starts a step at once.
 	Debounce time.Duration
-	// Resync is the longest time between two steps (5 s).
+	// Resync is the interval of the steps that run without a trigger (5 s). Triggered steps do not postpone them.
 	Resync time.Duration
 	// BackoffMax bounds the wait after failures, which doubles from 50 ms (5 s).
 	BackoffMax time.Duration
@@ -124,16 +124,21 @@ func (l *loop) Status() LoopStatus {
 // Run runs steps until ctx ends, the first one at once.
 func (l *loop) Run(ctx context.Context) {
 	backoff := time.Duration(0)
+	var resync time.Time
 	for ctx.Err() == nil {
+		began := time.Now()
 		err := l.step(ctx)
 		ended := time.Now()
+		if !began.Before(resync) {
+			resync = ended.Add(l.cfg.Resync)
+		}
 		if err != nil {
 			backoff = wait.Backoff{Min: backoffMin, Max: l.cfg.BackoffMax}.Next(backoff)
 			l.backOff(ctx, backoff)
 			continue
 		}
 		backoff = 0
-		l.awaitTrigger(ctx, ended)
+		l.awaitTrigger(ctx, ended, resync)
 	}
 }
 
@@ -151,8 +156,8 @@ func (l *loop) backOff(ctx context.Context, backoff time.Duration) {
 }
 
 // awaitTrigger waits for a trigger, and until Debounce has passed since the last step ended, or until the next resync.
-func (l *loop) awaitTrigger(ctx context.Context, ended time.Time) {
-	resync := time.NewTimer(l.cfg.Resync)
+func (l *loop) awaitTrigger(ctx context.Context, ended, resyncAt time.Time) {
+	resync := time.NewTimer(time.Until(resyncAt))
 	defer resync.Stop()
 	select {
 	case <-l.trigger:

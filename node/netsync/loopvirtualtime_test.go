@@ -43,6 +43,18 @@ func TestResyncWithoutTrigger(t *testing.T) {
 	})
 }
 
+func TestTriggersDoNotPostponeTheResync(t *testing.T) {
+	cfg := loopConfig{Name: "busy", Resync: 2 * time.Second, Step: func(context.Context) error { return nil }}
+	inVirtualTime(t, cfg, func(t *testing.T, l *loop) {
+		time.Sleep(1900 * time.Millisecond)
+		l.Trigger()
+		time.Sleep(200 * time.Millisecond)
+		if n := l.Status().Steps; n != 3 { // the first step, the triggered step and the resync
+			t.Errorf("%d steps", n)
+		}
+	})
+}
+
 // TestSucceededCountsFromTheFirstTrigger: the reported duration of a change includes its failed steps. A resync
 // without a trigger reports none.
 func TestSucceededCountsFromTheFirstTrigger(t *testing.T) {

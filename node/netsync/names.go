@@ -37,7 +37,8 @@ func (s *Syncer) openNameServers(ctx context.Context, wired []plan.Local, full b
 			continue // the task was detached meanwhile
 		}
 		desired := s.nameServer(l)
-		if !full && l.DNSPort != 0 && reflect.DeepEqual(l.dnsConfig, desired) {
+		verify := full && s.suspects.has(l.Namespace)
+		if !verify && l.DNSPort != 0 && reflect.DeepEqual(l.dnsConfig, desired) {
 			continue
 		}
 		port, err := s.cfg.Names.Serve(ctx, desired)

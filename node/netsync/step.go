@@ -11,9 +11,11 @@ import (
 	"shoal/node/plan"
 )
 
-// step applies the newest records and assignments to the kernel. It skips what has not changed since it was applied,
-// but compares everything with the kernel once per Resync. An error in one namespace does not stop the others: the
-// next step tries that namespace again, and until then only the networks that it sends into are reported as lagging.
+// step applies the newest records and assignments to the kernel. It skips what has not changed since it was applied.
+// Once per Resync, a full step also compares the namespaces that may have drifted (see suspects) with the kernel.
+//
+// An error in one namespace does not stop the others: the next step tries that namespace again, and until then only the
+// networks that it sends into are reported as lagging.
 func (s *Syncer) step(ctx context.Context) error {
 	if err := s.lockSteps(ctx); err != nil {
 		return err
@@ -23,10 +25,11 @@ func (s *Syncer) step(ctx context.Context) error {
 	full := s.fullSync.IsZero() || time.Since(s.fullSync) >= s.cfg.Resync
 	s.changed = false
 	if full {
+		s.findSuspects(time.Now())
 		s.readLivePeers()
 	}
 	var selfErr error
-	if full || s.unmeasured {
+	if full && s.suspects.has("") || s.unmeasured {
 		selfErr = s.readHostLinks()
 		s.unmeasured = selfErr != nil
 	}
@@ -46,13 +49,16 @@ func (s *Syncer) step(ctx context.Context) error {
 	tablesErr := s.applyTables(ctx, out, full)
 	relaysErr := newNamespaceError(s.relays.Apply(out.Relays))
 	rulesErr := s.applyHostRules(ctx, out)
-	fastErr := s.applyFastPath(ctx, out, full) // frames that the programs do not know yet take the way over the bridge
+	fastErr := s.applyFastPath(ctx, out, s.thorough && !s.isFastPathIntact()) // until then, frames use the bridge
 	s.leaseMesh(out)
 	namesErr := s.applyNames(ctx, out.Zone, full)
 	s.applied.dropRemoved(out)
 	if full {
 		s.reportOverlaps(out)
 		s.fullSync = time.Now()
+	}
+	if s.thorough {
+		clear(s.suspects.namespaces)
 	}
 	err := errors.Join(selfErr, portsErr, overlayErr, fastErr, serversErr, tablesErr, relaysErr, rulesErr, namesErr)
 	if ctx.Err() == nil { // a cancelled step has not tried everything
@@ -105,7 +111,7 @@ func (s *Syncer) applyTables(ctx context.Context, out plan.Output, full bool) er
 		old, known := s.applied.firewalls[t.Namespace]
 		same := known && reflect.DeepEqual(t, old)
 		s.changed = s.changed || !same
-		if !full && same {
+		if same && (!full || !s.suspects.has(t.Namespace)) {
 			continue
 		}
 		delete(s.applied.firewalls, t.Namespace)
@@ -119,7 +125,29 @@ func (s *Syncer) applyTables(ctx context.Context, out plan.Output, full bool) er
 		}
 		s.applied.firewalls[t.Namespace] = t
 	}
-	return errors.Join(append(errs, s.applyBalancers(ctx, out, full)...)...)
+	return errors.Join(append(errs, s.reconcileBalancers(ctx, out)...)...)
+}
+
+// reconcileBalancers applies the changes of all load balancers. A thorough step also compares some with the kernel.
+func (s *Syncer) reconcileBalancers(ctx context.Context, out plan.Output) []error {
+	if !s.thorough {
+		return s.applyBalancers(ctx, out, false)
+	}
+	compared, trusted := out, out
+	compared.Balancers, trusted.Balancers = s.splitBalancers(out)
+	errs := s.applyBalancers(ctx, trusted, false)
+	repairs := s.repairs.count(PartBalancer)
+	errs = append(errs, s.applyBalancers(ctx, compared, true)...)
+	if s.repairs.count(PartBalancer) > repairs && len(errs) == 0 { // the damage may extend to the others
+		errs = s.applyBalancers(ctx, trusted, true)
+	}
+	return errs
+}
+
+// isFastPathIntact reports whether the eBPF datapath needs no comparison with the kernel.
+func (s *Syncer) isFastPathIntact() bool {
+	fast, ok := s.cfg.FastPath.(interface{ Intact() bool })
+	return ok && fast.Intact()
 }
 
 // firewallError adds the namespace to an error of its firewall. In a task's namespace nothing depends on endpoint

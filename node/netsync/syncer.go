@@ -28,6 +28,7 @@ import (
 	"shoal/node/resolver"
 	"shoal/overlay/endpoint"
 	"shoal/overlay/fastpath"
+	"shoal/overlay/nsmonitor"
 	"shoal/overlay/vxlan"
 	"shoal/overlay/wireguard"
 )
@@ -78,8 +79,8 @@ type Source interface {
 	Applied(v *endpoint.View, revision uint64, held ...string)
 }
 
-// Config of a Syncer. These fields are optional: Bridges, HostLinks, HostRules, Tunnels, Namespaces, DNSSettings,
-// Report, Programmed and Resync.
+// Config of a Syncer. These fields are optional: Bridges, HostLinks, HostRules, Tunnels, Namespaces, Monitor,
+// DNSSettings, Report, Programmed and Resync.
 type Config struct {
 	Dir     string // the syncer's own directory
 	Self    plan.Self
@@ -102,8 +103,10 @@ type Config struct {
 	FastPath FastPath
 	Balancer lb.Driver
 	Firewall Firewall
-	// Namespaces defaults to the kernel's namespaces.
+	// Namespaces defaults to the kernel's namespaces, with a Monitor for them. Without a Monitor, every full step
+	// compares all namespaces.
 	Namespaces Namespaces
+	Monitor    Monitor
 	Names      Names
 	// DNSSettings returns how the name server answers a task, apart from the task's networks. If nil, no task has DNS
 	// settings.
@@ -115,7 +118,7 @@ type Config struct {
 	// Programmed is called with the time from the arrival of a change on this node until its kernel had it.
 	Programmed func(took time.Duration)
 	Logger     *slog.Logger
-	// Resync is how often the kernel is read although nothing changed (2 s).
+	// Resync is the time between two full steps, which look for drift (2 s).
 	Resync time.Duration
 }
 
@@ -137,10 +140,11 @@ type Syncer struct {
 	// in its plan would create it again.
 	stepping *semaphore.Weighted
 
-	// Only the step uses the following: what is in the kernel, when all of it was last compared, and how many
+	// Only the step uses the following: what is in the kernel, when the last full step ran, and how many
 	// steps in a row each namespace has failed.
 	applied  appliedState
 	fullSync time.Time
+	suspects suspects
 	pace     pace
 	thorough bool // a full step compares forwarding entries and balancers too
 	failing  map[string]int
@@ -181,7 +185,7 @@ func New(cfg Config) (*Syncer, error) {
 		cfg.Resync = 2 * time.Second
 	}
 	if cfg.Namespaces == nil {
-		cfg.Namespaces = kernelNamespaces{}
+		cfg.Namespaces, cfg.Monitor = kernelNamespaces{}, &nsmonitor.Monitor{}
 	}
 	if cfg.Tunnels == nil {
 		cfg.Tunnels = func() plan.Tunnels { return plan.Tunnels{Unavailable: "WireGuard is not configured"} }
@@ -198,7 +202,7 @@ func New(cfg Config) (*Syncer, error) {
 	}
 	s := &Syncer{cfg: cfg, addresses: a, locals: map[string]*local{}, stepping: semaphore.NewWeighted(1),
 		applied: newAppliedState(), failing: map[string]int{}, newLinks: make(chan struct{}, 1),
-		selfManaged: map[string]bool{}}
+		selfManaged: map[string]bool{}, suspects: suspects{all: cfg.Monitor == nil, namespaces: map[string]bool{}}}
 	s.loop = newLoop(
 		loopConfig{Name: "network", Step: s.step, Resync: cfg.Resync, Succeeded: s.reportProgrammed})
 	return s, nil
@@ -208,6 +212,9 @@ func New(cfg Config) (*Syncer, error) {
 func (s *Syncer) Run(ctx context.Context) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
+	if s.cfg.Monitor != nil {
+		defer s.cfg.Monitor.Close()
+	}
 	if s.cfg.HostRules != nil {
 		watching.Go(func() { s.watchHostRules(ctx) })
 	}

@@ -91,6 +91,9 @@ func trample(w *world) {
 				/proc/sys/net/ipv4/conf/*/route_localnet /proc/sys/net/ipv4/vs/conntrack; do
 				[ "$(links shoal_gw br0)" ] && [ -e $file ] && echo $((1 - $(cat $file))) >$file && echo $file
 			done`},
+		// The kernel sends no notification for this sysctl.
+		{"sysctl", `file=/proc/sys/net/netfilter/nf_conntrack_udp_timeout_stream
+			[ "$(links shoal_gw lb0)" ] && echo 1 >$file && echo $file`},
 		{"additions", `nft list tables | grep -E 'shoal_(lb|nat|ipvs)' | while read -r _ family table; do
 				nft add chain $family $table stray 2>/dev/null && echo $table
 			done
