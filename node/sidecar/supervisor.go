@@ -1,19 +1,23 @@
 package sidecar
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/bits"
 	"os"
 	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"shoal/internal/wait"
 )
 
-// restartInterval is the time between two attempts to start a process.
-const restartInterval = 200 * time.Millisecond
+// restartBackoff is the delay between two attempts to restart a process.
+var restartBackoff = wait.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Second}
 
 // Config of a Supervisor. Every field is required.
 type Config struct {
@@ -46,8 +50,8 @@ type Handover interface {
 // Supervisor keeps exactly one helper process of the daemon's build running.
 type Supervisor struct {
 	cfg     Config
-	closing chan struct{}
-	shut    sync.Once // closes closing
+	open    context.Context // ends with Close or Quit
+	shut    context.CancelFunc
 	watches sync.WaitGroup
 	current *Process // nil while there is no connected process
 }
@@ -55,7 +59,8 @@ type Supervisor struct {
 // New returns a Supervisor. No process starts before the first call of Connect or Call.
 func New(cfg Config) *Supervisor {
 	cfg.Logger = cfg.Logger.With("process", cfg.Command)
-	return &Supervisor{cfg: cfg, closing: make(chan struct{})}
+	open, shut := context.WithCancel(context.Background())
+	return &Supervisor{cfg: cfg, open: open, shut: shut}
 }
 
 // Current returns the connected process, nil if there is none.
@@ -147,14 +152,7 @@ func (s *Supervisor) disconnect() {
 	}
 }
 
-func (s *Supervisor) closed() bool {
-	select {
-	case <-s.closing:
-		return true
-	default:
-		return false
-	}
-}
+func (s *Supervisor) closed() bool { return s.open.Err() != nil }
 
 // watch starts a new process as soon as the current process exits.
 func (s *Supervisor) watch() (err error) {
@@ -175,9 +173,10 @@ func (s *Supervisor) watch() (err error) {
 	return nil
 }
 
-// restart starts another process after the given process has exited. It retries until the Supervisor is closed.
+// restart starts another process after the given process has exited. It retries until the Supervisor is closed, and
+// logs attempts 1, 2, 4, 8 and so on.
 func (s *Supervisor) restart(dead *Process) {
-	for {
+	for attempt := range restartBackoff.Attempts(s.open) {
 		s.cfg.Lock.Lock()
 		if s.closed() {
 			s.cfg.Lock.Unlock()
@@ -192,18 +191,15 @@ func (s *Supervisor) restart(dead *Process) {
 		if err == nil {
 			return
 		}
-		s.cfg.Logger.Error("failed to restart the helper process", "error", err)
-		select {
-		case <-s.closing:
-			return
-		case <-time.After(restartInterval):
+		if bits.OnesCount(uint(attempt)) == 1 {
+			s.cfg.Logger.Error("failed to restart the helper process", "attempt", attempt, "error", err)
 		}
 	}
 }
 
 // Close disconnects from the process, which keeps running until the next daemon adopts it.
 func (s *Supervisor) Close() {
-	s.shut.Do(func() { close(s.closing) })
+	s.shut()
 	s.cfg.Lock.Lock()
 	s.disconnect()
 	s.cfg.Lock.Unlock()
@@ -212,7 +208,7 @@ func (s *Supervisor) Close() {
 
 // Quit stops all processes, closes the Supervisor, and removes the directory.
 func (s *Supervisor) Quit() error {
-	s.shut.Do(func() { close(s.closing) })
+	s.shut()
 	s.cfg.Lock.Lock()
 	found, err := s.find()
 	for _, p := range found {

@@ -177,6 +177,40 @@ func TestDeadProcessIsRestarted(t *testing.T) {
 	}
 }
 
+// failingHandover rejects the first states, so that the attempts to restart the process fail.
+type failingHandover struct {
+	Handover
+	failures int
+}
+
+func (h *failingHandover) SendState(p *Process) error {
+	if h.failures == 0 {
+		return h.Handover.SendState(p)
+	}
+	h.failures--
+	return errors.New("failed on purpose")
+}
+
+func TestFailedRestartsAreRetriedAndRarelyLogged(t *testing.T) {
+	t.Parallel()
+	d := newDaemon(t, socketDir(t), 1)
+	var log strings.Builder
+	d.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	pid := d.call("get", 0).Pid
+	d.mu.Lock()
+	d.cfg.Handover = &failingHandover{Handover: d, failures: 3}
+	d.mu.Unlock()
+	must(t, unix.Kill(pid, unix.SIGKILL))
+	waitUntil(t, "another process runs", func() bool {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return d.Current() != nil && d.Current().Pid != pid
+	})
+	if got := strings.Count(log.String(), "failed to restart"); got != 2 {
+		t.Errorf("%d of 3 failures were logged, want 2:\n%s", got, &log)
+	}
+}
+
 func TestStuckProcessIsReplaced(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, socketDir(t), 1)
