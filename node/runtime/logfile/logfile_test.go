@@ -2,11 +2,14 @@ package logfile
 
 import (
 	"encoding/json"
+	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 func read(t *testing.T, path string) []Entry {
@@ -24,6 +27,33 @@ func read(t *testing.T, path string) []Entry {
 		entries = append(entries, e)
 	}
 	return entries
+}
+
+// TestBatchesRotateLikeSingleLines checks that batching does not change which lines are in which file.
+func TestBatchesRotateLikeSingleLines(t *testing.T) {
+	const files = 100
+	for _, maxSize := range []int64{10, 1000, 3 * batchSize} {
+		single, batched := filepath.Join(t.TempDir(), "log"), filepath.Join(t.TempDir(), "log")
+		reference, err := Open(single, maxSize, files)
+		w, otherErr := Open(batched, maxSize, files)
+		err = errors.Join(err, otherErr)
+		for i := 0; err == nil && i < 5+int(maxSize)/100; i++ {
+			text := strings.Repeat("x", i%400)
+			err = errors.Join(reference.Write(Entry{Log: text, Stream: "stdout"}),
+				w.Add([]byte(text), "stdout", time.Time{}))
+			if len(w.pending) >= batchSize {
+				t.Fatalf("%d bytes are pending", len(w.pending))
+			}
+		}
+		if err := errors.Join(err, reference.Close(), w.Close()); err != nil {
+			t.Fatal(err)
+		}
+		for i := 0; exists(older(single, i)) || exists(older(batched, i)); i++ {
+			if got, want := read(t, older(batched, i)), read(t, older(single, i)); !reflect.DeepEqual(got, want) {
+				t.Errorf("size %d: file %d differs: %d entries, want %d", maxSize, i, len(got), len(want))
+			}
+		}
+	}
 }
 
 func TestRotation(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"cmp"
 	"compress/gzip"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,7 +13,7 @@ import (
 )
 
 // Reader reads the entries of a log in order, from its oldest file on, and follows it while it is written and rotated.
-// It holds one line in memory. It is for one goroutine.
+// It holds one line and one block in memory. It is for one goroutine.
 type Reader struct {
 	path   string
 	file   *os.File // nil before the first file exists
@@ -25,7 +24,12 @@ type Reader struct {
 	last   time.Time
 	// missed is set if files were deleted before they were read.
 	missed bool
+
+	decoder decoder
 }
+
+// readSize is how much a Reader reads at a time, in bytes.
+const readSize = 32 << 10
 
 // missedText stands in place of what a reader has missed.
 const missedText = "[shoald: output is missing here, because it was written faster than it was read]\n"
@@ -48,19 +52,18 @@ func (r *Reader) Next() (Entry, error) {
 				return Missing(r.last), nil
 			}
 		}
-		var e Entry
 		switch complete, err := r.read(); {
 		case err != nil:
-			return e, err
+			return Entry{}, err
 		case complete:
-			err := json.Unmarshal(r.line, &e)
+			e, err := r.decoder.decode(r.line)
 			if r.line = r.line[:0]; err == nil {
 				r.last = e.Time
 				return e, nil
 			}
 		default:
 			if moved, err := r.advance(); err != nil || !moved {
-				return e, cmp.Or(err, io.EOF)
+				return Entry{}, cmp.Or(err, io.EOF)
 			}
 		}
 	}
@@ -68,8 +71,11 @@ func (r *Reader) Next() (Entry, error) {
 
 // read continues the current line, and reports whether it is complete.
 func (r *Reader) read() (complete bool, err error) {
-	more, err := r.buffer.ReadBytes('\n')
-	r.line, r.offset = append(r.line, more...), r.offset+int64(len(more))
+	for err = bufio.ErrBufferFull; errors.Is(err, bufio.ErrBufferFull); {
+		var more []byte
+		more, err = r.buffer.ReadSlice('\n')
+		r.line, r.offset = append(r.line, more...), r.offset+int64(len(more))
+	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return false, fmt.Errorf("read the log: %w", err)
 	}
@@ -96,7 +102,7 @@ func (r *Reader) start(file *os.File, packed bool) error {
 	if r.file != nil && r.file != file {
 		r.file.Close()
 	}
-	r.file, r.packed, r.buffer, r.line, r.offset = file, packed, bufio.NewReader(file), r.line[:0], 0
+	r.file, r.packed, r.buffer, r.line, r.offset = file, packed, bufio.NewReaderSize(file, readSize), r.line[:0], 0
 	if !packed {
 		return nil
 	}

@@ -5,7 +5,6 @@ package logfile
 
 import (
 	"compress/gzip"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -21,6 +20,9 @@ const (
 	MaxSize  = 10 << 20
 	MaxFiles = 3
 )
+
+// batchSize is the number of pending bytes at which a Writer writes without waiting for Flush.
+const batchSize = 32 << 10
 
 // Entry is one line of a log file.
 type Entry struct {
@@ -40,6 +42,7 @@ type Writer struct {
 	maxSize  int64
 	maxFiles int
 	compress bool
+	attrs    []byte // for the lines of Add, encoded
 
 	// packed gets the result of the compression that is under way; it is nil if there is none.
 	packed chan error
@@ -47,6 +50,8 @@ type Writer struct {
 	mu   sync.Mutex
 	file *os.File
 	size int64
+	// pending contains the lines that are not written yet. They fit into the current file.
+	pending []byte
 }
 
 // Open opens the log at path for appending, creating it with mode 0640.
@@ -69,30 +74,74 @@ func (w *Writer) open() error {
 	return nil
 }
 
-// Write appends one entry. If the entry does not fit into the file, Write rotates first.
+// Write appends one entry and flushes.
 func (w *Writer) Write(e Entry) error {
 	if w == nil {
 		return nil
 	}
-	line, err := json.Marshal(e)
-	if err != nil {
-		return fmt.Errorf("encode a line for %s: %w", w.path, err)
-	}
-	line = append(line, '\n')
-	var failed error
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.size > 0 && w.size+int64(len(line)) > w.maxSize {
-		if failed = w.rotate(); failed != nil {
+	return errors.Join(w.add([]byte(e.Log), e.Stream, encodeAttrs(e.Attrs), e.Time), w.flush())
+}
+
+// SetAttrs sets the attributes of the entries of Add. Call it before Add.
+func (w *Writer) SetAttrs(attrs map[string]string) {
+	if w != nil {
+		w.attrs = encodeAttrs(attrs)
+	}
+}
+
+// Add appends one entry without allocating memory. Readers may not see the entry until Flush is called.
+func (w *Writer) Add(text []byte, stream string, at time.Time) error {
+	if w == nil {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.add(text, stream, w.attrs, at)
+}
+
+// Flush writes the entries that were added.
+func (w *Writer) Flush() error {
+	if w == nil {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.flush()
+}
+
+// add encodes an entry. If the entry does not fit into the file, add writes the earlier entries and rotates.
+func (w *Writer) add(text []byte, stream string, attrs []byte, at time.Time) (err error) {
+	earlier := len(w.pending)
+	w.pending = appendLine(w.pending, text, stream, attrs, at)
+	if w.size+int64(earlier) > 0 && w.size+int64(len(w.pending)) > w.maxSize {
+		err = w.writePending(earlier)
+		if failed := w.rotate(); failed != nil {
 			w.size = 0 // the log goes on in the old file; the next attempt comes after as much again
+			err = errors.Join(err, failed)
 		}
 	}
-	n, err := w.file.Write(line)
-	w.size += int64(n)
+	if len(w.pending) >= batchSize {
+		return errors.Join(err, w.flush())
+	}
+	return err
+}
+
+func (w *Writer) flush() error { return w.writePending(len(w.pending)) }
+
+// writePending writes the first n pending bytes. It drops them if the disk rejects them.
+func (w *Writer) writePending(n int) error {
+	if n == 0 {
+		return nil
+	}
+	written, err := w.file.Write(w.pending[:n])
+	w.size += int64(written)
+	w.pending = append(w.pending[:0], w.pending[n:]...)
 	if err != nil {
 		return fmt.Errorf("write the log: %w", err)
 	}
-	return failed
+	return nil
 }
 
 // rotate renames every file to the next number and starts an empty one. The old file stays open until then, so that
@@ -188,14 +237,14 @@ func pack(name string) error {
 	return os.Remove(name)
 }
 
-// Close closes the current file.
+// Close flushes and closes the current file.
 func (w *Writer) Close() error {
 	if w == nil {
 		return nil
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return errors.Join(w.awaitPacked(), w.file.Close())
+	return errors.Join(w.flush(), w.awaitPacked(), w.file.Close())
 }
 
 // files returns how many files the log at path can have: MaxFiles, or more if there are more.

@@ -85,10 +85,13 @@ func copyOutput(out *output, stream byte, r io.Reader) error {
 			out.tap.Send(stream, piece[:n])
 			lines.add(piece[:n])
 		}
+		if err != nil {
+			lines.emit()
+		}
+		lines.note(out.flush()) // the next read may block
 		if err == nil {
 			continue
 		}
-		lines.flush()
 		if errors.Is(err, io.EOF) {
 			return lines.failed
 		}
@@ -113,22 +116,23 @@ func (l *lines) add(p []byte) {
 		l.partial = append(l.partial, p[:n]...)
 		p = p[n:]
 		if len(l.partial) == maxText || l.partial[len(l.partial)-1] == '\n' {
-			l.flush()
+			l.emit()
 		}
 	}
 }
 
-func (l *lines) flush() {
-	if len(l.partial) == 0 {
-		return
+// emit makes an entry of the collected text.
+func (l *lines) emit() {
+	if len(l.partial) > 0 {
+		l.note(l.out.add(l.partial, l.stream))
+		l.partial = l.partial[:0]
 	}
-	err := l.out.write(logfile.Entry{
-		Log: string(l.partial), Stream: l.stream, Attrs: l.out.attributes, Time: time.Now().UTC(),
-	})
-	if err != nil && l.failed == nil {
+}
+
+func (l *lines) note(err error) {
+	if l.failed == nil {
 		l.failed = err
 	}
-	l.partial = l.partial[:0]
 }
 
 func drain(config *logging.Config) error {

@@ -65,6 +65,63 @@ func TestCopy(t *testing.T) {
 	}
 }
 
+// readerFunc calls a function for each read.
+type readerFunc func(p []byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
+
+func openOutput(t *testing.T, path string) *output {
+	t.Helper()
+	out, err := open(logfile.Target{Path: path})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := out.close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return out
+}
+
+// TestLinesAreNotDelayed checks that each complete line is in the file before the writer waits for more output.
+func TestLinesAreNotDelayed(t *testing.T) {
+	path, sent := filepath.Join(t.TempDir(), "log"), 0
+	err := copyOutput(openOutput(t, path), logfile.Stdout, readerFunc(func(p []byte) (int, error) {
+		if got := len(kept(t, path)); got != sent {
+			t.Errorf("%d of %d lines are written", got, sent)
+		}
+		if sent++; sent > 3 {
+			return 0, io.EOF
+		}
+		return copy(p, "end\nstart "), nil
+	}))
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// TestCopyDoesNotAllocate protects the memory use of the process: garbage would grow each writer's heap to 4 MB.
+func TestCopyDoesNotAllocate(t *testing.T) {
+	out := openOutput(t, filepath.Join(t.TempDir(), "log"))
+	const reads = 1000
+	allocations := testing.AllocsPerRun(1, func() {
+		left := reads
+		err := copyOutput(out, logfile.Stdout, readerFunc(func(p []byte) (int, error) {
+			if left--; left < 0 {
+				return 0, io.EOF
+			}
+			return copy(p, "one <line>\nanother line\n"), nil
+		}))
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	if allocations > reads/10 {
+		t.Errorf("%v allocations for %d reads", allocations, reads)
+	}
+}
+
 // TestAttributes: the options of json-file say what is noted with each line.
 func TestAttributes(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")

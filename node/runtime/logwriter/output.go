@@ -35,6 +35,7 @@ func open(t logfile.Target) (*output, error) {
 	if err != nil { // the managers refuse such options
 		return nil, errors.Join(err, files.Close())
 	}
+	files.SetAttrs(out.attributes)
 	if t.Limits.Forwards() {
 		if err := out.forward(t); err != nil {
 			return nil, errors.Join(err, files.Close())
@@ -46,6 +47,23 @@ func open(t logfile.Target) (*output, error) {
 	}
 	out.tap, _ = logfile.OpenTap(t.Path) // on an error no client can attach, but the container still runs
 	return out, nil
+}
+
+// add adds an entry. If the files are its only destination, the entry is batched with others until flush is called.
+func (o *output) add(text []byte, stream string) error {
+	now := time.Now().UTC()
+	if len(o.followers) == 0 {
+		return o.files.Add(text, stream, now)
+	}
+	return o.write(logfile.Entry{Log: string(text), Stream: stream, Attrs: o.attributes, Time: now})
+}
+
+// flush writes the entries that add has batched.
+func (o *output) flush() error {
+	if len(o.followers) > 0 {
+		return nil // nothing is batched, and the non-blocking mode must not wait for the files
+	}
+	return o.files.Flush()
 }
 
 // forward has the target's log driver take the output out of the node's files. They hold what a destination that is
