@@ -135,10 +135,10 @@ func sendNew(log *logfile.Reader, out *logs.Writer) error {
 	for {
 		e, err := log.Next()
 		if errors.Is(err, io.EOF) {
-			return nil
+			return out.Flush()
 		}
 		if err == nil {
-			err = out.Write(e, "")
+			err = out.Add(e, "")
 		}
 		if err != nil {
 			return err

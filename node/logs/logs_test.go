@@ -1,6 +1,7 @@
 package logs
 
 import (
+	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -129,6 +130,38 @@ func TestNoNodeSpeaksForOthers(t *testing.T) {
 	s.mu.Unlock()
 	if got := all(s.open("", "")); !slices.Equal(got, []string{"1:honest"}) {
 		t.Errorf("%q comes", got)
+	}
+}
+
+// countingRecorder counts the writes to a response.
+type countingRecorder struct {
+	*httptest.ResponseRecorder
+	writes int
+}
+
+func (c *countingRecorder) Write(p []byte) (int, error) {
+	c.writes++
+	return c.ResponseRecorder.Write(p)
+}
+
+// TestBatch checks that entries share one write, keep their own frames, and are sent before an error.
+func TestBatch(t *testing.T) {
+	response := &countingRecorder{ResponseRecorder: httptest.NewRecorder()}
+	w, err := NewWriter(response, request("stdout=1"), Options{Stdout: true}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 100 {
+		if err := w.Add(logfile.Entry{Log: "a\n", Stream: "stdout"}, ""); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := w.Fail(http.ErrAbortHandler); err != nil {
+		t.Fatal(err)
+	}
+	want := strings.Repeat("\x01\x00\x00\x00\x00\x00\x00\x02a\n", 100) + "\x03"
+	if got := response.Body.String(); !strings.HasPrefix(got, want) || response.writes != 1 {
+		t.Errorf("got %q in %d writes", got, response.writes)
 	}
 }
 
