@@ -25,9 +25,9 @@ setup:
 setup-long:
 	@$(PACKAGES) vm conformance bench tutorial bpf page
 
-build: ## build shoald, netctl and the sample images into bin/
+build: ## build shoald, shoal-log, netctl and the sample images into bin/
 	@mkdir -p bin
-	go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoald ./cmd/netctl
+	go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoald ./cmd/shoal-log ./cmd/netctl
 	go build -ldflags '-s -w -X main.version=v1' -o bin/whoami ./cmd/whoami
 	go build -ldflags '-s -w -X main.version=v2' -o bin/whoami-v2 ./cmd/whoami
 	go build -o bin/ ./test/tools/labctl ./test/tools/underload ./bench/mesh
@@ -54,7 +54,7 @@ release: build $(ARCHITECTURES:%=programs-%) ## build packages and archives for 
 
 programs-%:
 	@mkdir -p bin/linux-$*
-	GOARCH=$* go build -ldflags '$(LDFLAGS)' -o bin/linux-$*/ ./cmd/shoald ./cmd/netctl
+	GOARCH=$* go build -ldflags '$(LDFLAGS)' -o bin/linux-$*/ ./cmd/shoald ./cmd/shoal-log ./cmd/netctl
 	GOARCH=$* go build -C cmd/shoal-build -ldflags '-s -w' -o ../../bin/linux-$*/ .
 
 demo: setup build $(if $(filter 1,$(RACE)),build-race) ## run a three-node cluster through failures; RACE=1 adds the race detector

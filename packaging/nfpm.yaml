@@ -10,8 +10,8 @@ description: |-
   container orchestrator that replaces Docker Swarm
   Shoal runs services on a cluster of hosts, with overlay networks, a routing
   mesh, virtual IPs and DNS. It works with the docker CLI and Compose files.
-  shoald is the daemon, netctl is the command-line tool, and shoal-build builds
-  images.
+  shoald is the daemon, netctl is the command-line tool, shoal-build builds
+  images, and shoal-log writes container logs.
 depends:
   - containerd | containerd.io
   - runc | containerd.io

@@ -44,7 +44,7 @@ func newTree(t *testing.T) string {
 	if err := os.Mkdir(filepath.Join(tree, "bin"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"shoald", "netctl", "shoal-build"} {
+	for _, name := range []string{"shoald", "shoal-log", "netctl", "shoal-build"} {
 		if err := os.WriteFile(filepath.Join(tree, "bin", name), []byte(program), 0o755); err != nil {
 			t.Fatal(err)
 		}

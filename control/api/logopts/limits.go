@@ -30,9 +30,6 @@ type Limits struct {
 	Driver *swarm.Driver `json:",omitempty"`
 }
 
-// Forwards reports whether the output also goes elsewhere.
-func (l *Limits) Forwards() bool { return l.Driver != nil && l.Driver.Name != logJSONFile }
-
 // Drivers returns the names of the log drivers, sorted.
 func Drivers() []string { return slices.Sorted(maps.Keys(logDrivers)) }
 

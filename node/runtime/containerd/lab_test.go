@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/node/runtime"
+	"shoal/node/runtime/logwriter"
 	"shoal/node/runtime/runtimetest"
 	"shoal/test/framework/need"
 )
@@ -28,6 +29,9 @@ func TestMain(m *testing.M) {
 		os.Exit(runtimetest.Main(os.Args[1:]))
 	case len(os.Args) == 3 && os.Args[1] == LogCommand:
 		LogWriterMain(os.Args[2])
+	case len(os.Args) == 2 && os.Args[1] == logwriter.ProtocolCommand:
+		fmt.Println(logwriter.Protocol)
+		os.Exit(0)
 	case len(os.Args) == 3 && os.Args[1] == FilesCommand:
 		if err := FilesMain(os.Args[2]); err != nil {
 			fmt.Fprintln(os.Stderr, err)

@@ -53,7 +53,8 @@ type Config struct {
 	// container starts.
 	NetNS string
 	// LogBinary is the program whose sub-commands log-writer and container-files call LogWriterMain and FilesMain, ""
-	// for the running program.
+	// for the running program. If a compatible shoal-log is in the same directory, it writes the logs that stay on the
+	// node.
 	LogBinary string
 	// DeviceDirs are the directories that describe the node's devices, nil for the usual ones.
 	DeviceDirs []string
@@ -80,6 +81,7 @@ type Runtime struct {
 	// startPatience is the constant of that name, except in tests.
 	startPatience time.Duration
 	pulls         singleflight.Group
+	smallWriter   smallWriterCheck
 
 	// ctx ends with Close and carries the namespace; watchers use it.
 	ctx      context.Context

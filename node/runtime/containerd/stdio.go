@@ -81,7 +81,7 @@ func (o outputs) close() error {
 // startLogWriter starts the log writer. The writer gets the output as file descriptors 3 and 4, and reports on 5 that
 // it is ready. It outlives this process.
 func (r *Runtime) startLogWriter(o outputs, rec *record) error {
-	target, err := logTarget(rec).Argument()
+	program, target, err := r.logWriterCommand(rec)
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (r *Runtime) startLogWriter(o outputs, rec *record) error {
 		return fmt.Errorf("create a pipe to the log writer: %w", err)
 	}
 	defer ready.Close()
-	cmd := exec.Command(r.cfg.LogBinary, LogCommand, target)
+	cmd := exec.Command(program, LogCommand, target)
 	cmd.ExtraFiles = append(append(cmd.ExtraFiles, o...), tell)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	err = cmd.Start()

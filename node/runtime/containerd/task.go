@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -19,16 +17,7 @@ import (
 	"github.com/containerd/errdefs/pkg/errgrpc"
 
 	"shoal/node/runtime"
-	"shoal/node/runtime/logfile"
-	"shoal/node/runtime/logwriter"
 )
-
-// LogCommand is the sub-command of Config.LogBinary that runs the log writer. Its only argument is a logfile.Target.
-const LogCommand = "log-writer"
-
-// LogWriterMain implements the sub-command LogCommand: it writes one container's output to the target until the output
-// ends, and exits the process.
-func LogWriterMain(target string) { logwriter.Main(target) }
 
 // unobservedExitCode is the exit code of a container whose exit was not observed. It is the shell's code for SIGKILL.
 const unobservedExitCode = 128 + int(syscall.SIGKILL)
@@ -160,37 +149,16 @@ func (r *Runtime) streams(rec *record, request *tasks.CreateTaskRequest) error {
 	if spec.OpenStdin {
 		return r.cfg.pipes(spec.ID).create(request)
 	}
-	target, err := logTarget(rec).Argument()
+	program, target, err := r.logWriterCommand(rec)
 	if err != nil {
 		return err
 	}
-	uri, err := cio.LogURIGenerator("binary", r.cfg.LogBinary, map[string]string{LogCommand: target})
+	uri, err := cio.LogURIGenerator("binary", program, map[string]string{LogCommand: target})
 	if err != nil {
 		return fmt.Errorf("build the address of the log writer: %w", err)
 	}
 	request.Stdout, request.Stderr = uri.String(), uri.String()
 	return nil
-}
-
-func logTarget(rec *record) logfile.Target {
-	c := &rec.Spec
-	return logfile.Target{
-		Path: c.LogPath, Limits: c.LogLimits, Environment: logEnvironment(os.Environ()),
-		Container: logfile.Container{
-			ID: c.ID, Name: c.Name, Image: c.Image, ImageID: rec.ImageID, Command: c.Command(), Env: c.Env,
-			Labels: c.Labels, Created: rec.CreatedAt,
-		},
-	}
-}
-
-// logEnvironment returns the variables that Docker's log drivers read in the environment of its daemon. The shim starts
-// the log writer without any.
-func logEnvironment(all []string) []string {
-	return slices.DeleteFunc(slices.Clone(all), func(variable string) bool {
-		name, _, _ := strings.Cut(variable, "=")
-		return !strings.HasPrefix(name, "AWS_") && !strings.HasPrefix(name, "SPLUNK_LOGGING_DRIVER_") &&
-			!slices.Contains([]string{"HOME", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"}, strings.ToUpper(name))
-	})
 }
 
 // killTask kills and deletes a task that has no record.

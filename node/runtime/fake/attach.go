@@ -139,7 +139,7 @@ func (c *container) log(text string) error {
 	if err := os.MkdirAll(filepath.Dir(c.spec.LogPath), 0o750); err != nil {
 		return err
 	}
-	w, err := logfile.Target{Path: c.spec.LogPath, Limits: c.spec.LogLimits}.Open()
+	w, err := c.spec.LogTarget().Open()
 	if err != nil {
 		return err
 	}

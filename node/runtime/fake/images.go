@@ -310,7 +310,7 @@ func (c *container) write() error {
 	if err := os.MkdirAll(filepath.Dir(c.spec.LogPath), 0o750); err != nil {
 		return fmt.Errorf("create the log directory: %w", err)
 	}
-	w, err := logfile.Target{Path: c.spec.LogPath, Limits: c.spec.LogLimits}.Open()
+	w, err := c.spec.LogTarget().Open()
 	if err != nil {
 		return err
 	}

@@ -8,20 +8,41 @@ import (
 	"strings"
 	"time"
 
-	"shoal/control/api/logopts"
 	"shoal/internal/durable"
 )
 
 // Target is where a log writer writes and how much it keeps. The runtime passes it to the writer's process as one
-// argument.
+// argument. A change of its format may require a new logwriter.Protocol.
 type Target struct {
 	Path   string
-	Limits logopts.Limits
+	Limits Limits
 	// Container says whose output it is, if a log driver or the lines tell that.
 	Container Container `json:"Container,omitzero"`
 	// Environment are the variables of the node, as NAME=value, in which log drivers look for settings.
 	Environment []string `json:",omitempty"`
+	// Attributes are stored with each line.
+	Attributes map[string]string `json:",omitempty"`
 }
+
+// Limits has the fields of logopts.Limits, which describes them. shoal-log cannot import that package, because the
+// initializers of its dependencies would use memory for each container.
+type Limits struct {
+	MaxSize  int64   `json:",omitempty"`
+	MaxFiles int     `json:",omitempty"`
+	Compress bool    `json:",omitempty"`
+	Discard  bool    `json:",omitempty"`
+	Buffer   int64   `json:",omitempty"`
+	Driver   *Driver `json:",omitempty"`
+}
+
+// Driver is a log driver with its options.
+type Driver struct {
+	Name    string            `json:",omitempty"`
+	Options map[string]string `json:",omitempty"`
+}
+
+// Forwards reports whether a log driver sends the output to another system.
+func (l *Limits) Forwards() bool { return l.Driver != nil && l.Driver.Name != "json-file" }
 
 // Container describes a container to those who get its output.
 type Container struct {
@@ -91,6 +112,6 @@ func (t Target) Open() (*Writer, error) {
 		size = MaxSize
 	}
 	w, err := Open(t.Path, size, files)
-	w.compress = t.Limits.Compress
+	w.compress, w.attrs = t.Limits.Compress, encodeAttrs(t.Attributes)
 	return w, err
 }

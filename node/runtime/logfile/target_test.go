@@ -6,19 +6,15 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-
-	"github.com/moby/moby/api/types/swarm"
-
-	"shoal/control/api/logopts"
 )
 
 // TestArgument: the log writer gets its target whole, and nobody else can read what may be secret in it.
 func TestArgument(t *testing.T) {
-	for _, driver := range []*swarm.Driver{
+	for _, driver := range []*Driver{
 		nil, {Name: "splunk", Options: map[string]string{"splunk-token": "sesame"}},
 	} {
 		want := Target{
-			Path: filepath.Join(t.TempDir(), "log"), Limits: logopts.Limits{MaxSize: 5, Driver: driver},
+			Path: filepath.Join(t.TempDir(), "log"), Limits: Limits{MaxSize: 5, Driver: driver},
 		}
 		if driver != nil {
 			want.Container, want.Environment = Container{ID: "c", Env: []string{"A=sesame"}}, []string{"AWS_X=sesame"}

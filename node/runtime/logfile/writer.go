@@ -84,14 +84,8 @@ func (w *Writer) Write(e Entry) error {
 	return errors.Join(w.add([]byte(e.Log), e.Stream, encodeAttrs(e.Attrs), e.Time), w.flush())
 }
 
-// SetAttrs sets the attributes of the entries of Add. Call it before Add.
-func (w *Writer) SetAttrs(attrs map[string]string) {
-	if w != nil {
-		w.attrs = encodeAttrs(attrs)
-	}
-}
-
-// Add appends one entry without allocating memory. Readers may not see the entry until Flush is called.
+// Add appends one entry with the attributes of the Target, without allocating memory. Readers may not see the entry
+// until Flush is called.
 func (w *Writer) Add(text []byte, stream string, at time.Time) error {
 	if w == nil {
 		return nil

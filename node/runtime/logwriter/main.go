@@ -2,6 +2,8 @@
 // the node's log files, to attached clients, and to the destination of a Docker log driver. It outlives the daemon, so
 // a daemon failure cannot block the container's output. Only the disk and attached clients can block the output. The
 // destination of a log driver never does.
+//
+// The package does not import the log drivers, so that the program shoal-log stays small.
 package logwriter
 
 import (
@@ -18,6 +20,18 @@ import (
 	"shoal/node/runtime/logfile"
 )
 
+// The command line of a log writer.
+const (
+	// Command is followed by the argument of Main.
+	Command = "log-writer"
+	// ProtocolCommand makes shoal-log print Protocol.
+	ProtocolCommand = "protocol"
+	// Protocol is the version of the interface between shoald and shoal-log: the target, the log files and the tap.
+	// Change it when shoald needs something that an older shoal-log does not do. The writers of running containers are
+	// never replaced, so shoald must still read the files and taps of all earlier versions.
+	Protocol = "1"
+)
+
 const (
 	// maxText bounds the text of one entry, in bytes. Docker has the same bound.
 	maxText = 16 << 10
@@ -26,14 +40,15 @@ const (
 )
 
 // Main runs the log writer of one container; argument is Target.Argument. The container's shim starts it, with the
-// pipes of the container's output. It exits the process once both pipes are closed.
-func Main(argument string) {
+// pipes of the container's output. It exits the process once both pipes are closed. drivers may be nil if the target
+// does not forward the output.
+func Main(argument string, drivers Drivers) {
 	logging.Run(func(ctx context.Context, config *logging.Config, ready func() error) error {
 		target, err := logfile.ParseTarget(argument)
 		if err != nil {
 			return errors.Join(err, ready(), drain(config))
 		}
-		out, err := open(target)
+		out, err := Open(target, drivers)
 		if err != nil {
 			// If the log cannot be written, the container still runs. Its output is read and dropped, so that the
 			// container neither blocks nor dies of a broken pipe.
@@ -46,10 +61,10 @@ func Main(argument string) {
 	})
 }
 
-func copyBoth(ctx context.Context, out *output, config *logging.Config) error {
+func copyBoth(ctx context.Context, out *Output, config *logging.Config) error {
 	done := make(chan error, 2)
-	go func() { done <- copyOutput(out, logfile.Stdout, config.Stdout) }()
-	go func() { done <- copyOutput(out, logfile.Stderr, config.Stderr) }()
+	go func() { done <- out.Copy(logfile.Stdout, config.Stdout) }()
+	go func() { done <- out.Copy(logfile.Stderr, config.Stderr) }()
 	var (
 		errs []error
 		told = ctx.Done()
@@ -65,30 +80,30 @@ func copyBoth(ctx context.Context, out *output, config *logging.Config) error {
 			told, late = nil, time.After(drainTime)
 		case <-late:
 			return errors.Join(append(errs, fmt.Errorf("stdout or stderr was still open %v after the container exited",
-				drainTime), out.close())...)
+				drainTime), out.Close())...)
 		}
 	}
-	return errors.Join(append(errs, out.close())...)
+	return errors.Join(append(errs, out.Close())...)
 }
 
 // names are the streams' names in the log.
 var names = map[byte]string{logfile.Stdout: "stdout", logfile.Stderr: "stderr"}
 
-// copyOutput reads r until its end. It sends the output to the tap at once, and writes it to out, one entry per line.
+// Copy reads r until its end. It sends the output to the tap at once, and writes it to the log, one entry per line.
 // If that fails, it continues to read and returns the first error at the end.
-func copyOutput(out *output, stream byte, r io.Reader) error {
-	lines := &lines{out: out, stream: names[stream]}
+func (o *Output) Copy(stream byte, r io.Reader) error {
+	lines := &lines{out: o, stream: names[stream]}
 	piece := make([]byte, logfile.MaxFrame)
 	for {
 		n, err := r.Read(piece)
 		if n > 0 {
-			out.tap.Send(stream, piece[:n])
+			o.tap.Send(stream, piece[:n])
 			lines.add(piece[:n])
 		}
 		if err != nil {
 			lines.emit()
 		}
-		lines.note(out.flush()) // the next read may block
+		lines.note(o.flush()) // the next read may block
 		if err == nil {
 			continue
 		}
@@ -101,7 +116,7 @@ func copyOutput(out *output, stream byte, r io.Reader) error {
 
 // lines splits output into log entries.
 type lines struct {
-	out     *output
+	out     *Output
 	stream  string
 	partial []byte // the beginning of an incomplete line
 	failed  error  // the first error of out

@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal/control/api/logopts"
 	"shoal/node/runtime/logfile"
 )
@@ -17,14 +15,14 @@ import (
 // run writes output as a container does, and returns once the writer has ended.
 func run(t *testing.T, target logfile.Target, text string) {
 	t.Helper()
-	out, err := open(target)
+	out, err := Open(target, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := copyOutput(out, logfile.Stdout, strings.NewReader(text)); err != nil {
+	if err := out.Copy(logfile.Stdout, strings.NewReader(text)); err != nil {
 		t.Error(err)
 	}
-	if err := out.close(); err != nil {
+	if err := out.Close(); err != nil {
 		t.Error(err)
 	}
 }
@@ -50,7 +48,7 @@ func TestCopy(t *testing.T) {
 	for _, buffer := range []int64{0, 1 << 20} {
 		path, began := filepath.Join(t.TempDir(), "log"), time.Now()
 		long := strings.Repeat("x", maxText+5)
-		run(t, logfile.Target{Path: path, Limits: logopts.Limits{Buffer: buffer}}, "one\n\n<\"é\">\n"+long+"\nno end")
+		run(t, logfile.Target{Path: path, Limits: logfile.Limits{Buffer: buffer}}, "one\n\n<\"é\">\n"+long+"\nno end")
 		var texts []string
 		for _, e := range kept(t, path) {
 			if e.Stream != "stdout" || e.Time.Before(began) || e.Time.After(time.Now()) {
@@ -70,14 +68,14 @@ type readerFunc func(p []byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-func openOutput(t *testing.T, path string) *output {
+func openOutput(t *testing.T, path string) *Output {
 	t.Helper()
-	out, err := open(logfile.Target{Path: path})
+	out, err := Open(logfile.Target{Path: path}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := out.close(); err != nil {
+		if err := out.Close(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -87,7 +85,7 @@ func openOutput(t *testing.T, path string) *output {
 // TestLinesAreNotDelayed checks that each complete line is in the file before the writer waits for more output.
 func TestLinesAreNotDelayed(t *testing.T) {
 	path, sent := filepath.Join(t.TempDir(), "log"), 0
-	err := copyOutput(openOutput(t, path), logfile.Stdout, readerFunc(func(p []byte) (int, error) {
+	err := openOutput(t, path).Copy(logfile.Stdout, readerFunc(func(p []byte) (int, error) {
 		if got := len(kept(t, path)); got != sent {
 			t.Errorf("%d of %d lines are written", got, sent)
 		}
@@ -107,7 +105,7 @@ func TestCopyDoesNotAllocate(t *testing.T) {
 	const reads = 1000
 	allocations := testing.AllocsPerRun(1, func() {
 		left := reads
-		err := copyOutput(out, logfile.Stdout, readerFunc(func(p []byte) (int, error) {
+		err := out.Copy(logfile.Stdout, readerFunc(func(p []byte) (int, error) {
 			if left--; left < 0 {
 				return 0, io.EOF
 			}
@@ -122,22 +120,23 @@ func TestCopyDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// TestAttributes: the options of json-file say what is noted with each line.
+// TestAttributes checks that a writer without drivers stores the target's attributes, with and without a buffer.
 func TestAttributes(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "log")
-	run(t, logfile.Target{
-		Path: path, Limits: logopts.Limits{Driver: &swarm.Driver{Name: "json-file", Options: map[string]string{
-			"labels": "team,none", "labels-regex": "^tier$", "env-regex": "^APP", "tag": "{{.Name}}/{{.ID}}",
-		}}},
-		Container: logfile.Container{
-			ID: strings.Repeat("0123", 16), Name: "web.1", Env: []string{"APP_MODE=fast", "PASSWORD=sesame"},
-			Labels: map[string]string{"team": "blue", "tier": "front", "other": "x"},
-		},
-	}, "hello\n")
-	got := kept(t, path)
-	if len(got) != 1 || len(got[0].Attrs) != 4 || got[0].Attrs["team"] != "blue" || got[0].Attrs["tier"] != "front" ||
-		got[0].Attrs["APP_MODE"] != "fast" || got[0].Attrs["tag"] != "web.1/012301230123" {
-		t.Errorf("entries %+v", got)
+	for _, buffer := range []int64{0, 1 << 20} {
+		path := filepath.Join(t.TempDir(), "log")
+		run(t, logfile.Target{
+			Path: path, Limits: logfile.Limits{Buffer: buffer, Driver: &logfile.Driver{Name: "json-file"}},
+			Attributes: map[string]string{"tag": "web"},
+		}, "hello\n")
+		if got := kept(t, path); len(got) != 1 || got[0].Attrs["tag"] != "web" {
+			t.Errorf("entries %+v", got)
+		}
+	}
+}
+
+func TestDefaultBuffer(t *testing.T) {
+	if defaultBuffer != logopts.DefaultBuffer {
+		t.Errorf("got %v, want %v", defaultBuffer, logopts.DefaultBuffer)
 	}
 }
 

@@ -1,4 +1,4 @@
-package logwriter
+package logdriver
 
 import (
 	"bufio"
@@ -23,7 +23,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api/logopts"
+	"shoal/node/runtime"
 	"shoal/node/runtime/logfile"
+	"shoal/node/runtime/logwriter"
 )
 
 // to returns the target of a container whose output a log driver sends somewhere. options are like name=value.
@@ -39,7 +41,7 @@ func to(t *testing.T, driver string, options ...string) logfile.Target {
 		t.Fatal(err)
 	}
 	return logfile.Target{
-		Path: filepath.Join(t.TempDir(), "log"), Limits: limits,
+		Path: filepath.Join(t.TempDir(), "log"), Limits: (&runtime.Container{LogLimits: limits}).LogTarget().Limits,
 		Container: logfile.Container{
 			ID: strings.Repeat("0123", 16), Name: "web.1", Image: "web:1", ImageID: "sha256:0123456789",
 			Command: []string{"httpd"}, Env: []string{"APP=shop"}, Labels: map[string]string{"team": "blue"},
@@ -212,7 +214,7 @@ func TestAWSLogs(t *testing.T) {
 func TestDestinationComesLate(t *testing.T) {
 	addr, listen := away(t)
 	target := to(t, "syslog", "syslog-address=tcp://"+addr)
-	out, err := open(target)
+	out, err := logwriter.Open(target, Drivers{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -222,7 +224,7 @@ func TestDestinationComesLate(t *testing.T) {
 	for i := range lines {
 		fmt.Fprintf(&text, "line %d.\n", i)
 	}
-	if err := copyOutput(out, logfile.Stderr, strings.NewReader(text.String())); err != nil {
+	if err := out.Copy(logfile.Stderr, strings.NewReader(text.String())); err != nil {
 		t.Fatal(err)
 	}
 	if took := time.Since(began); took > 10*time.Second || len(kept(t, target.Path)) != lines {
@@ -239,7 +241,7 @@ func TestDestinationComesLate(t *testing.T) {
 			t.Fatalf("%q comes, not %s: %v", in.Text(), want, in.Err())
 		}
 	}
-	if err := out.close(); err != nil {
+	if err := out.Close(); err != nil {
 		t.Error(err)
 	}
 }
@@ -268,7 +270,7 @@ func TestLastAttempt(t *testing.T) {
 		}
 		return to, nil
 	}}
-	f.send(logfile.Entry{Log: "last\n"})
+	f.Send(logfile.Entry{Log: "last\n"})
 	if !slices.Equal(to.lines, []string{"last"}) {
 		t.Errorf("it gets %q", to.lines)
 	}
@@ -280,7 +282,7 @@ func TestDestinationStaysAway(t *testing.T) {
 	target := to(t, "gelf", "gelf-address=tcp://"+addr, "cache-disabled=true")
 	began := time.Now()
 	run(t, target, strings.Repeat("lost\n", 1000))
-	if took := time.Since(began); took > endTime || len(kept(t, target.Path)) > 0 {
+	if took := time.Since(began); took > 5*time.Second || len(kept(t, target.Path)) > 0 {
 		t.Errorf("it took %v, and there are %d lines", took, len(kept(t, target.Path)))
 	}
 }

@@ -1,6 +1,9 @@
-package logwriter
+// Package logdriver connects the log writer to Docker's log drivers, such as syslog and gelf. It never writes log
+// files.
+package logdriver
 
 import (
+	"context"
 	"os"
 	"strings"
 	"time"
@@ -17,7 +20,21 @@ import (
 	_ "github.com/docker/docker/daemon/logger/syslog"
 
 	"shoal/node/runtime/logfile"
+	"shoal/node/runtime/logwriter"
 )
+
+// Drivers implements logwriter.Drivers.
+type Drivers struct{}
+
+// Forwarder implements logwriter.Drivers.
+func (Drivers) Forwarder(t logfile.Target, report func(logfile.Entry)) logwriter.Forwarder {
+	f := &forwarder{
+		connect:  func() (destination, error) { return connect(t) },
+		complain: func(err error) { report(complaint(t.Limits.Driver.Name, err)) },
+	}
+	f.runs, f.end = context.WithCancel(context.Background())
+	return f
+}
 
 // connect starts Docker's log driver of the target.
 func connect(t logfile.Target) (destination, error) {
@@ -51,8 +68,8 @@ func (l lingering) Close() error {
 	return err
 }
 
-// attributes returns what the node's files note about the container with each line.
-func attributes(t logfile.Target) (map[string]string, error) {
+// Attributes implements logwriter.Drivers.
+func (Drivers) Attributes(t logfile.Target) (map[string]string, error) {
 	if t.Limits.Driver == nil || t.Limits.Forwards() {
 		return nil, nil
 	}

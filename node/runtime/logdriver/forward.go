@@ -1,4 +1,4 @@
-package logwriter
+package logdriver
 
 import (
 	"context"
@@ -34,8 +34,8 @@ type forwarder struct {
 	partial map[string]*backend.PartialLogMetaData
 }
 
-// send sends one entry. An entry that a new connection does not take either is dropped: it is the entry's fault.
-func (f *forwarder) send(e logfile.Entry) {
+// Send sends one entry. An entry that a new connection does not take either is dropped: it is the entry's fault.
+func (f *forwarder) Send(e logfile.Entry) {
 	part := f.part(e)
 	for range 2 {
 		if f.to == nil && !f.reach() {
@@ -47,7 +47,7 @@ func (f *forwarder) send(e logfile.Entry) {
 		if f.to.Log(m) == nil {
 			return
 		}
-		f.close()
+		f.Close()
 	}
 }
 
@@ -94,9 +94,12 @@ func (f *forwarder) part(e logfile.Entry) *backend.PartialLogMetaData {
 	return now
 }
 
-// close ends the connection, after the driver has sent what it holds. On a nil forwarder it does nothing.
-func (f *forwarder) close() {
-	if f == nil || f.to == nil {
+// StopWaiting implements logwriter.Forwarder.
+func (f *forwarder) StopWaiting() { f.end() }
+
+// Close ends the connection, after the driver has sent what it holds.
+func (f *forwarder) Close() {
+	if f.to == nil {
 		return
 	}
 	_ = f.to.Close() // the container's own log has everything
