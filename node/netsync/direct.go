@@ -35,6 +35,8 @@ func (s *Syncer) DirectTargets() selftest.Direct {
 	switch why, _ := s.FastPathLimits(); {
 	case s.cfg.FastPath == nil:
 		d.Unable = "it requires the ebpf data path"
+	case self.VTEP.Unmap().Is6():
+		d.Unable = "it requires IPv4 between the nodes"
 	case self.PrivateVTEP.IsValid():
 		d.Unable = "the node is behind NAT"
 	case self.NoBridgeFilter || self.RequiresSNAT:

@@ -42,8 +42,6 @@ func (s *Syncer) FastPathLimits() (why string, nodes []netip.Addr) {
 	switch {
 	case s.cfg.FastPath == nil:
 		return "", nil
-	case self.VTEP.Unmap().Is6():
-		return "the nodes communicate over IPv6, but the eBPF fast path supports only IPv4 between nodes", nil
 	case self.SoftwareChecksums:
 		return "the NIC's checksum offload is faulty, and the eBPF fast path cannot compute checksums", nil
 	case err != nil:

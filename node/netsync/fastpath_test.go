@@ -37,8 +37,7 @@ func TestFastPathLimits(t *testing.T) {
 		nodes []netip.Addr
 	}{
 		{"one node behind a VPN", plan.Self{VTEP: own}, nil, "", []netip.Addr{other}},
-		{"IPv6", plan.Self{VTEP: netip.MustParseAddr("fd00::1")}, nil,
-			"the nodes communicate over IPv6, but the eBPF fast path supports only IPv4 between nodes", nil},
+		{"IPv6", plan.Self{VTEP: netip.MustParseAddr("fd00::1")}, nil, "", []netip.Addr{own, other}},
 		{"checksums", plan.Self{VTEP: own, SoftwareChecksums: true}, nil,
 			"the NIC's checksum offload is faulty, and the eBPF fast path cannot compute checksums", nil},
 		{"an error", plan.Self{VTEP: own}, errors.New("no memory"), "no memory", nil},

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"path/filepath"
 	"slices"
 
@@ -17,7 +18,7 @@ import (
 type settings struct {
 	program       string
 	vni, shortcut uint32
-	self          uint32
+	self          netip.Addr
 	port          uint16
 	mtu           uint32
 	bridge        uint32
@@ -43,7 +44,7 @@ func (k *Kernel) settingsOf(h hook, host settings) settings {
 	if h.network != nil && h.program != toWire {
 		s.vni, s.mesh = toVNI(h.network.VNI), mesh{}
 	}
-	if h.program == toTask && h.network.Balancer != nil {
+	if h.program == toTask {
 		s.bridge = uint32(k.at[h.network.Namespace][vxlan.BridgeName])
 	}
 	s.ingress = h.program == fromTask && h.network.Balancer != nil
@@ -62,7 +63,7 @@ func (k *Kernel) load(s settings) (*ebpf.Program, error) {
 	spec := k.spec.Copy()
 	spec.Programs = map[string]*ebpf.ProgramSpec{s.program: spec.Programs[s.program]}
 	err := errors.Join(spec.Variables["vni"].Set(s.vni), spec.Variables["shortcut"].Set(s.shortcut),
-		spec.Variables["self"].Set(s.self), spec.Variables["port"].Set(s.port), spec.Variables["mtu"].Set(s.mtu),
+		setVTEP(spec, s.self), spec.Variables["port"].Set(s.port), spec.Variables["mtu"].Set(s.mtu),
 		spec.Variables["bridge"].Set(s.bridge), spec.Variables["is_ingress"].Set(s.ingress), s.mesh.set(spec),
 		spec.Variables["unwraps_ip6"].Set(k.tcx)) // a kernel with tcx (6.6) can do that too (6.3)
 	if err != nil {
@@ -75,6 +76,17 @@ func (k *Kernel) load(s settings) (*ebpf.Program, error) {
 	defer all.Close()
 	k.programs[s] = all.DetachProgram(s.program)
 	return k.programs[s], nil
+}
+
+// setVTEP sets the constants for the node's own VTEP, which is invalid on a node without overlay networks.
+func setVTEP(spec *ebpf.CollectionSpec, self netip.Addr) error {
+	switch {
+	case self.Is4():
+		return spec.Variables["self"].Set(toIP4(self))
+	case self.Is6():
+		return errors.Join(spec.Variables["self6"].Set(toAddress(self)), spec.Variables["underlay6"].Set(true))
+	}
+	return nil
 }
 
 // adopt finds the programs that an earlier process has attached, and detaches those of another layout.

@@ -4,6 +4,7 @@ package fastpath
 
 import (
 	"errors"
+	"net/netip"
 	"os/exec"
 	"path/filepath"
 	"testing"
@@ -31,10 +32,13 @@ func TestLabConntrack(t *testing.T) {
 	}
 	defer k.Close()
 	for _, name := range []string{fromTask, fromGateway, fromBridge, toTask, fromWire, toWire} {
-		if _, err := k.load(settings{program: name, mesh: anyMesh}); err != nil {
-			t.Errorf("%s: %v", name, err)
-			if refused, ok := errors.AsType[*ebpf.VerifierError](err); ok {
-				t.Logf("%-60v", refused) // the last lines of its log
+		// The verifier checks only the code for the underlay's address family.
+		for _, self := range []netip.Addr{netip.MustParseAddr("10.77.8.1"), netip.MustParseAddr("fd00:77::1")} {
+			if _, err := k.load(settings{program: name, self: self, mesh: anyMesh}); err != nil {
+				t.Errorf("%s at %s: %v", name, self, err)
+				if refused, ok := errors.AsType[*ebpf.VerifierError](err); ok {
+					t.Logf("%-60v", refused) // the last lines of its log
+				}
 			}
 		}
 	}

@@ -32,7 +32,13 @@ func testDatagrams(t *testing.T, noTCX bool) {
 // sendAtOnce sends datagrams with one call and waits for the echo of each.
 func (h *host) sendAtOnce(namespace string, to netip.AddrPort) {
 	h.Helper()
-	const count, size = 20, 1200
+	h.sendBatches(namespace, to, 20)
+}
+
+// sendBatches is sendAtOnce for several calls on one socket, each with so many datagrams.
+func (h *host) sendBatches(namespace string, to netip.AddrPort, counts ...int) {
+	h.Helper()
+	const size = 1200
 	var conn net.Conn
 	h.must(netns.Do(namespace, func() (err error) { conn, err = net.Dial("udp", to.String()); return err }))
 	defer conn.Close()
@@ -41,12 +47,14 @@ func (h *host) sendAtOnce(namespace string, to netip.AddrPort) {
 	h.must(raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_UDP, unix.UDP_SEGMENT, size) }))
 	h.must(err)
 	h.must(conn.SetDeadline(time.Now().Add(2 * time.Second)))
-	_, err = conn.Write(make([]byte, count*size))
-	h.must(err)
-	for i := range count {
-		if n, err := conn.Read(make([]byte, 1<<16)); err != nil || n != size {
-			h.Errorf("%s: of datagram %d of %d, %d of %d bytes came back: %v", to, i+1, count, n, size, err)
-			return
+	for _, count := range counts {
+		_, err = conn.Write(make([]byte, count*size))
+		h.must(err)
+		for i := range count {
+			if n, err := conn.Read(make([]byte, 1<<16)); err != nil || n != size {
+				h.Errorf("%s: of datagram %d of %d, %d of %d bytes came back: %v", to, i+1, count, n, size, err)
+				return
+			}
 		}
 	}
 }

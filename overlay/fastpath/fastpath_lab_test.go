@@ -29,6 +29,7 @@ import (
 type host struct {
 	*testing.T
 	noTCX      bool
+	underlay   underlay
 	broken     bool
 	dir, space string
 	number     int
@@ -63,6 +64,19 @@ func (h *host) create(path string) string {
 
 func vtep(host int) netip.Addr { return netip.AddrFrom4([4]byte{10, 77, 8, byte(host)}) }
 
+// underlay is the network between the hosts. Its MTU is just large enough for the overlay network.
+type underlay struct {
+	vtep    func(host int) netip.Addr
+	options string // the rest of the command "ip addr add ADDRESS"
+	mtu     int
+}
+
+var (
+	underlay4 = underlay{vtep, "/24", mtu + 50}
+	underlay6 = underlay{func(host int) netip.Addr { return netip.MustParseAddr(fmt.Sprint("fd00:77::", host)) },
+		"/64 nodad", mtu + 70}
+)
+
 func addrs(host, task int) []netip.Addr {
 	return []netip.Addr{netip.AddrFrom4([4]byte{10, 21, byte(host), byte(task)}),
 		netip.MustParseAddr(fmt.Sprintf("fd00:21::%d:%d", host, task))}
@@ -81,6 +95,10 @@ const (
 
 // pair returns two hosts whose tasks are connected. shortcut says which of them have programs.
 func pair(t *testing.T, noTCX bool, shortcut ...bool) []*host {
+	return pairOn(t, underlay4, noTCX, shortcut...)
+}
+
+func pairOn(t *testing.T, u underlay, noTCX bool, shortcut ...bool) []*host {
 	if os.Geteuid() != 0 {
 		need.Feature(t, "netns", errors.New("not root"))
 	}
@@ -88,13 +106,14 @@ func pair(t *testing.T, noTCX bool, shortcut ...bool) []*host {
 	dir := t.TempDir()
 	var hosts []*host
 	for i := range shortcut {
-		h := &host{T: t, noTCX: noTCX, dir: fmt.Sprintf("%s/h%d", dir, i+1), number: i + 1}
+		h := &host{T: t, noTCX: noTCX, underlay: u, dir: fmt.Sprintf("%s/h%d", dir, i+1), number: i + 1}
 		h.space = h.create(h.dir + "/host")
 		hosts = append(hosts, h)
 	}
 	hosts[0].run(hosts[0].space, "ip link add wire type veth peer name wire netns %s", hosts[1].space)
 	for i, h := range hosts {
-		h.run(h.space, "ip link set lo up; ip addr add %s/24 dev wire; ip link set wire up", vtep(h.number))
+		h.run(h.space, "ip link set lo up; ip addr add %s%s dev wire; ip link set wire mtu %d up", u.vtep(h.number),
+			u.options, u.mtu)
 		h.connect(shortcut[i])
 		var err error
 		h.links, err = rtnl.New(rtnl.Config{Host: h.space, Directory: h.dir})
@@ -153,6 +172,7 @@ func each(t *testing.T, test func(t *testing.T, noTCX bool)) {
 
 // connect puts the host's tasks on a network with those of the other one.
 func (h *host) connect(shortcut bool) {
+	vtep := h.underlay.vtep
 	n := vxlan.Network{ID: network, Namespace: h.dir + "/net-network", VNI: 4101, Local: vtep(h.number), Port: 4789,
 		MTU: mtu, Subnets: []netip.Prefix{netip.MustParsePrefix("10.21.0.0/16")}, Shortcut: shortcut}
 	other := 3 - h.number
@@ -405,9 +425,9 @@ func testHeals(t *testing.T, noTCX bool) {
 		}
 	}
 	left, err := os.ReadDir(pins)
-	want := 16 + 4 + 1 // maps; two tasks, both ends of the shortcut, the network card
+	want := 17 + 4 + 1 // maps; two tasks, both ends of the shortcut, the network card
 	if noTCX {
-		want = 16 + 1
+		want = 17 + 1
 	}
 	if h[0].must(err); len(left) != want {
 		t.Errorf("pins: %v", left)

@@ -7,8 +7,8 @@
 //
 // The programs use the links, addresses and wire format that overlay/vxlan plans, so nodes with and without the fast
 // path can share a cluster. Frames that the programs do not handle, such as ARP, broadcasts and frames with an unknown
-// address, use the bridge. So does all traffic while no program is attached. Encrypted networks and clusters with an
-// IPv6 underlay do not use the fast path.
+// address, use the bridge. So does all traffic while no program is attached. Encrypted networks do not use the fast
+// path.
 //
 // The programs and maps are pinned, so they keep working while Shoal is not running. An upgrade replaces each program
 // atomically.
@@ -235,7 +235,7 @@ func (k *Kernel) plan(d Desired, full bool) (want tables, hooks []hook, err erro
 func hostSettings(d Desired) (s settings) {
 	for _, n := range d.Networks {
 		if n.Shortcut {
-			s.self, s.port = toIP4(n.Local), toPort(n.Port)
+			s.self, s.port = n.Local, toPort(n.Port)
 		}
 	}
 	return s
@@ -350,6 +350,7 @@ func (k *Kernel) findLinks(d Desired, full bool) (err error) {
 		if k.routes, err = k.cfg.Links.RoutesTo(d.Nodes); err != nil {
 			return fmt.Errorf("find the routes to other nodes: %w", err)
 		}
+		dropAmbiguous(k.routes)
 		k.nodes = d.Nodes
 	}
 	at := indexes{}

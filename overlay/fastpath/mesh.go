@@ -201,12 +201,15 @@ func publishedAt(protocol uint8, at netip.AddrPort) programPublished {
 
 // numberOf returns the number by which the mark of a connection names one of the host's addresses. It is a hash, so it
 // stays the same while other addresses come and go. bpf/connections.h has the same function.
-func numberOf(a netip.Addr) uint32 {
+func numberOf(a netip.Addr) uint32 { return spread(a) >> 8 }
+
+// spread returns a hash of an address whose upper bits are the best. bpf/hops.h has the same function.
+func spread(a netip.Addr) uint32 {
 	b, h := a.As16(), uint32(0)
 	for word := range slices.Chunk(b[:], 4) {
 		h = (h ^ h>>15 ^ binary.BigEndian.Uint32(word)) * 0x9e3779b1
 	}
-	return h >> 8
+	return h
 }
 
 // addMesh adds the network's balancer, and the ports for which the programs may carry its connections.

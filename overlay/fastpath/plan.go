@@ -49,9 +49,6 @@ func (h hook) pin() string {
 // indexes finds links by namespace and name.
 type indexes map[string]map[string]int
 
-// overhead is what VXLAN adds to a packet over IPv4, in bytes.
-const overhead = 50
-
 // plan returns what the programs need to know, and where they belong. It leaves out what has no link yet, and the nodes
 // to which no link leads or whose link is too small: their frames take the way over the bridge.
 func plan(d Desired, at indexes, routes map[netip.Addr]vxlan.Underlay) (tables, []hook) {
@@ -82,9 +79,10 @@ func plan(d Desired, at indexes, routes map[netip.Addr]vxlan.Underlay) (tables, 
 	if len(t.ports) > 0 {
 		hooks = append(hooks, t.addGatewayPorts(hostModeInterfaces(d), at[""])...)
 	}
+	six := hostSettings(d).self.Is6()
 	for _, node := range d.Nodes {
-		if link := routes[node].Link; link != 0 && len(hooks) > 0 {
-			t.hosts[toIP4(node)] = uint32(link)
+		if link := routes[node].Link; link != 0 && len(hooks) > 0 && node.Is6() == six {
+			t.addHost(node, link)
 			cards[link] = true
 		}
 	}
@@ -151,10 +149,10 @@ func (t tables) addNeighbors(n vxlan.Network, mac string, addrs ...netip.Addr) {
 // small for the network's frames.
 func destinationAt(n vxlan.Network, vtep netip.Addr, routes map[netip.Addr]vxlan.Underlay) (to programDestination,
 	ok bool) {
-	if !vtep.Is4() || n.MTU+overhead > routes[vtep].MTU {
+	if vtep.Is4() != n.Local.Is4() || n.MTU+overhead(vtep) > routes[vtep].MTU {
 		return to, false
 	}
-	return programDestination{Vtep: toIP4(vtep)}, true
+	return programDestination{Vtep: vtepKey(vtep)}, true
 }
 
 // addTasks adds the tasks of this node that are on a network.

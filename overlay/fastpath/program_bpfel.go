@@ -191,6 +191,7 @@ type programMapSpecs struct {
 	Ports         *ebpf.MapSpec `ebpf:"ports"`
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	Sources       *ebpf.MapSpec `ebpf:"sources"`
+	Vteps6        *ebpf.MapSpec `ebpf:"vteps6"`
 	Ways          *ebpf.MapSpec `ebpf:"ways"`
 }
 
@@ -236,13 +237,17 @@ type programVariableSpecs struct {
 	PortsKey           *ebpf.VariableSpec `ebpf:"ports_key"`
 	PortsValue         *ebpf.VariableSpec `ebpf:"ports_value"`
 	Self               *ebpf.VariableSpec `ebpf:"self"`
+	Self6              *ebpf.VariableSpec `ebpf:"self6"`
 	Shortcut           *ebpf.VariableSpec `ebpf:"shortcut"`
 	SlotsKey           *ebpf.VariableSpec `ebpf:"slots_key"`
 	SlotsValue         *ebpf.VariableSpec `ebpf:"slots_value"`
 	SourcesKey         *ebpf.VariableSpec `ebpf:"sources_key"`
 	SourcesValue       *ebpf.VariableSpec `ebpf:"sources_value"`
+	Underlay6          *ebpf.VariableSpec `ebpf:"underlay6"`
 	UnwrapsIp6         *ebpf.VariableSpec `ebpf:"unwraps_ip6"`
 	Vni                *ebpf.VariableSpec `ebpf:"vni"`
+	Vteps6Key          *ebpf.VariableSpec `ebpf:"vteps6_key"`
+	Vteps6Value        *ebpf.VariableSpec `ebpf:"vteps6_value"`
 	WaysKey            *ebpf.VariableSpec `ebpf:"ways_key"`
 	WaysValue          *ebpf.VariableSpec `ebpf:"ways_value"`
 }
@@ -282,6 +287,7 @@ type programMaps struct {
 	Ports         *ebpf.Map `ebpf:"ports"`
 	Slots         *ebpf.Map `ebpf:"slots"`
 	Sources       *ebpf.Map `ebpf:"sources"`
+	Vteps6        *ebpf.Map `ebpf:"vteps6"`
 	Ways          *ebpf.Map `ebpf:"ways"`
 }
 
@@ -302,6 +308,7 @@ func (m *programMaps) Close() error {
 		m.Ports,
 		m.Slots,
 		m.Sources,
+		m.Vteps6,
 		m.Ways,
 	)
 }
@@ -348,13 +355,17 @@ type programVariables struct {
 	PortsKey           *ebpf.Variable `ebpf:"ports_key"`
 	PortsValue         *ebpf.Variable `ebpf:"ports_value"`
 	Self               *ebpf.Variable `ebpf:"self"`
+	Self6              *ebpf.Variable `ebpf:"self6"`
 	Shortcut           *ebpf.Variable `ebpf:"shortcut"`
 	SlotsKey           *ebpf.Variable `ebpf:"slots_key"`
 	SlotsValue         *ebpf.Variable `ebpf:"slots_value"`
 	SourcesKey         *ebpf.Variable `ebpf:"sources_key"`
 	SourcesValue       *ebpf.Variable `ebpf:"sources_value"`
+	Underlay6          *ebpf.Variable `ebpf:"underlay6"`
 	UnwrapsIp6         *ebpf.Variable `ebpf:"unwraps_ip6"`
 	Vni                *ebpf.Variable `ebpf:"vni"`
+	Vteps6Key          *ebpf.Variable `ebpf:"vteps6_key"`
+	Vteps6Value        *ebpf.Variable `ebpf:"vteps6_value"`
 	WaysKey            *ebpf.Variable `ebpf:"ways_key"`
 	WaysValue          *ebpf.Variable `ebpf:"ways_value"`
 }

@@ -23,6 +23,7 @@ type tables struct {
 	ways          table[programEndpoint, programDestination]
 	sources       table[programTaskport, programSource]
 	hosts         table[uint32, uint32]
+	vteps6        table[uint32, programAddress]
 	neighbors     table[programAddress, programEndpoint]
 	addresses     table[uint32, programAddress]
 	ports         table[programPublished, uint8]
@@ -34,9 +35,9 @@ type tables struct {
 
 func newTables() tables {
 	return tables{table[programEndpoint, programDestination]{}, table[programTaskport, programSource]{},
-		table[uint32, uint32]{}, table[programAddress, programEndpoint]{}, table[uint32, programAddress]{},
-		table[programPublished, uint8]{}, table[programPrefix, uint8]{}, table[programPrefix, uint8]{},
-		table[uint32, uint8]{}, table[programServer, uint16]{}}
+		table[uint32, uint32]{}, table[uint32, programAddress]{}, table[programAddress, programEndpoint]{},
+		table[uint32, programAddress]{}, table[programPublished, uint8]{}, table[programPrefix, uint8]{},
+		table[programPrefix, uint8]{}, table[uint32, uint8]{}, table[programServer, uint16]{}}
 }
 
 // waysMap is the map without whose entries the programs of every layout do nothing.
@@ -47,7 +48,7 @@ func (m *programMaps) byName() map[string]*ebpf.Map {
 	return map[string]*ebpf.Map{waysMap: m.Ways, "sources": m.Sources, "hosts": m.Hosts, "neighbors": m.Neighbors,
 		"addresses": m.Addresses, "ports": m.Ports, "kernel_clients": m.KernelClients, "kernel_opens": m.KernelOpens,
 		"frontends": m.Frontends, "slots": m.Slots, "lease": m.Lease, "hops": m.Hops, "carried": m.Carried,
-		"choices": m.Choices, "direct_hosts": m.DirectHosts, "direct_ports": m.DirectPorts}
+		"choices": m.Choices, "direct_hosts": m.DirectHosts, "direct_ports": m.DirectPorts, "vteps6": m.Vteps6}
 }
 
 // openMaps opens the maps that are pinned in dir, or makes them.
@@ -114,12 +115,13 @@ func (k *Kernel) readTables() (t tables, err error) {
 	return t, errors.Join(t.ways.read(m.Ways), t.sources.read(m.Sources), t.hosts.read(m.Hosts),
 		t.neighbors.read(m.Neighbors), t.addresses.read(m.Addresses), t.ports.read(m.Ports),
 		t.kernelClients.read(m.KernelClients), t.kernelOpens.read(m.KernelOpens),
-		t.directHosts.read(m.DirectHosts), t.directPorts.read(m.DirectPorts))
+		t.directHosts.read(m.DirectHosts), t.directPorts.read(m.DirectPorts), t.vteps6.read(m.Vteps6))
 }
 
 // add writes the entries that are missing or different. Those come last by which the programs begin to take packets.
 func (m *programMaps) add(have, want tables) error {
-	return errors.Join(want.hosts.put(m.Hosts, have.hosts), want.sources.put(m.Sources, have.sources),
+	return errors.Join(want.vteps6.put(m.Vteps6, have.vteps6),
+		want.hosts.put(m.Hosts, have.hosts), want.sources.put(m.Sources, have.sources),
 		want.neighbors.put(m.Neighbors, have.neighbors), want.ways.put(m.Ways, have.ways),
 		want.kernelClients.put(m.KernelClients, have.kernelClients),
 		want.kernelOpens.put(m.KernelOpens, have.kernelOpens), want.addresses.put(m.Addresses, have.addresses),
@@ -134,13 +136,13 @@ func (m *programMaps) remove(have, want tables) error {
 		want.kernelOpens.drop(m.KernelOpens, have.kernelOpens),
 		want.kernelClients.drop(m.KernelClients, have.kernelClients), want.ways.drop(m.Ways, have.ways),
 		want.neighbors.drop(m.Neighbors, have.neighbors), want.sources.drop(m.Sources, have.sources),
-		want.hosts.drop(m.Hosts, have.hosts))
+		want.hosts.drop(m.Hosts, have.hosts), want.vteps6.drop(m.Vteps6, have.vteps6))
 }
 
 // differences describes what add and remove would do.
 func differences(have, want tables) (out []string) {
 	for key, to := range want.ways.missing(have.ways) {
-		out = append(out, fmt.Sprintf("fast path: forward %s to %s", key, to))
+		out = append(out, fmt.Sprintf("fast path: forward %s to %s", key, want.nameOf(to)))
 	}
 	for _, key := range want.ways.extra(have.ways) {
 		out = append(out, fmt.Sprintf("fast path: remove %s", key))
@@ -148,6 +150,7 @@ func differences(have, want tables) (out []string) {
 	slices.Sort(out)
 	return slices.Concat(out, want.sources.describe("the addresses of %d tasks", have.sources),
 		want.hosts.describe("the links to %d nodes", have.hosts),
+		want.vteps6.describe("the IPv6 addresses of %d nodes", have.vteps6),
 		want.neighbors.describe("%d IPv6 addresses of tasks", have.neighbors),
 		want.addresses.describe("%d host addresses", have.addresses),
 		want.ports.describe("%d published ports", have.ports),
@@ -163,13 +166,16 @@ func (e programEndpoint) String() string {
 	return fmt.Sprintf("%s of VNI %d", net.HardwareAddr(e.Mac[:]), vni)
 }
 
-// String returns where the frames go.
-func (d programDestination) String() string {
+// nameOf returns where the frames for a destination go.
+func (t tables) nameOf(d programDestination) string {
 	if d.Vtep == 0 && d.Port == 0 {
 		return "the load balancer for published ports"
 	}
 	if d.Vtep == 0 {
 		return fmt.Sprintf("the task behind link %d", d.Port)
+	}
+	if vtep, found := t.vteps6[d.Vtep]; found {
+		return "VTEP " + vtep.addr().String()
 	}
 	return "VTEP " + net.IP(binary.NativeEndian.AppendUint32(nil, d.Vtep)).String()
 }

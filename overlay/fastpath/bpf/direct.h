@@ -3,7 +3,10 @@
 // It keeps nothing about a connection. The entry node sets MAY_ANSWER in the first frame only if the client has called the
 // node's own VTEP, and the task's return path repeats that in each answer. Whoever passes such a frame on to the entry node
 // clears the bit: these programs, or a rule of the bridge. Segments that open and close a connection always go there, so the
-// entry node's connection tracking follows it as any other.
+// entry node's connection tracking follows it as any other. Direct return requires an IPv4 underlay.
+
+#ifndef FASTPATH_DIRECT_H
+#define FASTPATH_DIRECT_H
 
 // allows_direct reports whether the hardware address is that of an entry node, with MAY_ANSWER. Those of entry nodes end in an
 // address of 169.254.64.0/18, as in node/plan.
@@ -54,5 +57,7 @@ static __noinline int answer_entry(struct __sk_buff *skb)
 	if (sent != NEXT)
 		return sent;
 	__u32 *link = bpf_map_lookup_elem(&hosts, &vtep);
-	return link && wrap(skb, inner, vtep, mesh_vni) ? send_to_node(skb, vtep, *link) : DROP;
+	return link && wrap4(skb, &inner, vtep, mesh_vni) ? send_to_node4(skb, vtep, *link) : DROP;
 }
+
+#endif

@@ -1,5 +1,8 @@
 // from_task is at a task's port of the bridge.
 
+#ifndef FASTPATH_FROM_TASK_H
+#define FASTPATH_FROM_TASK_H
+
 // honest reports whether the task sends with its own addresses. Other frames are the bridge's, which filters them. So is
 // IPv6 other than TCP and UDP, since neighbour discovery says in the packet whose address it is about.
 static __always_inline bool honest(const struct source *own, const struct ethhdr *eth, void *end)
@@ -49,7 +52,7 @@ SEC("tc") int from_task(struct __sk_buff *skb)
 	if (direct)
 		eth.h_dest[4] &= ~MAY_ANSWER;
 	struct destination *to = find(vni, eth.h_dest);
-	if (!to || (direct && !to->vtep))
+	if (!to || (direct && (!to->vtep || underlay6)))
 		return NEXT;
 	if (!to->vtep) {
 		if (!to->port)
@@ -61,5 +64,7 @@ SEC("tc") int from_task(struct __sk_buff *skb)
 	// A task may have changed its own MTU. The VXLAN device has larger frames fragmented.
 	if (!bpf_map_lookup_elem(&hosts, &vtep) || !fits(skb, ETH_HLEN, mtu, eth.h_proto == ether_type(true)))
 		return NEXT;
-	return (direct && own->direct) || wrap(skb, eth, vtep, vni) ? bpf_redirect_peer(shortcut, 0) : NEXT;
+	return (direct && own->direct) || wrap(skb, &eth, vtep, vni) ? bpf_redirect_peer(shortcut, 0) : NEXT;
 }
+
+#endif

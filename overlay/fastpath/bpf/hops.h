@@ -1,6 +1,9 @@
 // Next hops: by which link, and to which neighbour, the host sends to an address. Each processor keeps what the host's routes
 // said for a second.
 
+#ifndef FASTPATH_HOPS_H
+#define FASTPATH_HOPS_H
+
 #define SECOND 1000000000ULL
 
 enum { AF_INET = 2, AF_INET6 = 10 };
@@ -105,10 +108,11 @@ static __always_inline int send_by(struct __sk_buff *skb, struct hop *hop, bool 
 }
 
 #define SMALLEST_MTU 68 // RFC 791
+#define LARGEST_MTU 0xffff
 
-// send_to_node sends a frame with VXLAN headers by the host's present route. link is the node's entry in hosts. shoald has
-// checked that frames fit there.
-static __always_inline int send_to_node(struct __sk_buff *skb, __u32 vtep, __u32 link)
+// send_to_node4 and send_to_node6 send a frame with VXLAN headers by the host's present route. link is the node's entry
+// in hosts. shoald has checked that frames fit there.
+static __always_inline int send_to_node4(struct __sk_buff *skb, __u32 vtep, __u32 link)
 {
 	struct address source = mapped(self), dest = mapped(vtep);
 	struct hop *hop = find_hop(skb, &source, &dest, IPPROTO_UDP, SMALLEST_MTU, false);
@@ -116,3 +120,24 @@ static __always_inline int send_to_node(struct __sk_buff *skb, __u32 vtep, __u32
 		return send_by(skb, hop, false);
 	return bpf_redirect_neigh(link, 0, 0, 0); // the host does not forward what arrives from the shortcut
 }
+
+// Routers do not fragment IPv6. If one has reported a path MTU that the frame exceeds, send_to_node6 removes the VXLAN
+// headers again and returns NEXT. The VXLAN device then tells the sender.
+static __always_inline int send_to_node6(struct __sk_buff *skb, __u32 link)
+{
+	struct outer6 *h = (void *)(long)skb->data;
+	if ((void *)(h + 1) > (void *)(long)skb->data_end)
+		return DROP;
+	const struct address *addresses = (void *)h + offsetof(struct outer6, ip.saddr);
+	struct hop *hop = find_hop(skb, &addresses[0], &addresses[1], IPPROTO_UDP, LARGEST_MTU, true);
+	if (!hop)
+		return bpf_redirect_neigh(link, 0, 0, 0);
+	if (skb->len - ETH_HLEN <= hop->mtu)
+		return send_by(skb, hop, true);
+	struct ethhdr inner = h->tunnel.inner;
+	if (!unwrap(skb, false, inner.h_proto == ether_type(true)) || bpf_skb_store_bytes(skb, 0, &inner, sizeof(inner), 0))
+		return DROP;
+	return NEXT;
+}
+
+#endif

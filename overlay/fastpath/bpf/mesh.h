@@ -1,6 +1,9 @@
 // Published ports: how the packets of clients get past the host's stack and the ingress network's. Each is translated here as
 // both would, and goes straight to its task or back to its client.
 
+#ifndef FASTPATH_MESH_H
+#define FASTPATH_MESH_H
+
 // count adds a packet of so many bytes to what a server's connections have had.
 static __always_inline void count(const struct connection *c, enum side from, __u32 bytes)
 {
@@ -147,8 +150,10 @@ static __always_inline bool find_connection(struct __sk_buff *skb, const struct 
 	return decide(skb, p, flags, c, t, six);
 }
 
-// enter sends a packet for a published port to its task.
-static __always_inline int enter(struct __sk_buff *skb, bool six)
+#define TRANSLATED_FOR_TASK 0 // a result of enter
+
+// enter translates a packet for a published port, and finds its task.
+static __always_inline int enter(struct __sk_buff *skb, struct task *to, bool six)
 {
 	struct packet p;
 	if (!read_packet(skb, ETH_HLEN, &p, six))
@@ -157,23 +162,13 @@ static __always_inline int enter(struct __sk_buff *skb, bool six)
 	if (!flags)
 		return NEXT;
 	struct connection c = {.proto = p.proto, .host_mode = *flags & HOST_MODE};
-	struct task to = {};
-	if (!fits(skb, ETH_HLEN, mtu_of(&c), six) || !find_connection(skb, &p, *flags, &c, &to, six))
+	if (!fits(skb, ETH_HLEN, mtu_of(&c), six) || !find_connection(skb, &p, *flags, &c, to, six))
 		return NEXT;
 	p.hops -= c.host_mode;
-	__u32 bytes = skb->len - ETH_HLEN;
-	if (!to.vtep) {
-		if (!translate(skb, ETH_HLEN, &p, &c.inner, six) || bpf_skb_store_bytes(skb, 0, &to.eth, sizeof(to.eth), 0))
-			return DROP;
-		count(&c, CLIENT, bytes);
-		return bpf_redirect_peer(to.link, 0);
-	}
-	if (!wrap(skb, to.eth, to.vtep, mesh_vni))
-		return NEXT;
-	if (!translate(skb, sizeof(struct outer), &p, &c.inner, six))
+	if (!translate(skb, ETH_HLEN, &p, &c.inner, six))
 		return DROP;
-	count(&c, CLIENT, bytes);
-	return send_to_node(skb, to.vtep, to.link);
+	count(&c, CLIENT, skb->len - ETH_HLEN);
+	return TRANSLATED_FOR_TASK;
 }
 
 // answer sends a task's packet to the client. The packet's IP header is at an offset, behind VXLAN headers or none.
@@ -212,10 +207,41 @@ static __always_inline int answer(struct __sk_buff *skb, __u32 at, bool host_mod
 }
 
 // Each of these has a stack of its own, which may have 512 bytes together with its caller's.
-static __noinline int enter4(struct __sk_buff *skb) { return enter(skb, false); }
-static __noinline int enter6(struct __sk_buff *skb) { return enter(skb, true); }
+static __noinline int enter4(struct __sk_buff *skb, struct task *to) { return enter(skb, to, false); }
+static __noinline int enter6(struct __sk_buff *skb, struct task *to) { return enter(skb, to, true); }
 static __noinline int answer4(struct __sk_buff *skb, __u32 at) { return answer(skb, at, false, false); }
 static __noinline int answer6(struct __sk_buff *skb, __u32 at) { return answer(skb, at, false, true); }
+
+// send_to_far_task sends a translated packet to a task on another node.
+static __noinline int send_to_far_task(struct __sk_buff *skb, const struct task *to)
+{
+	if (wrap(skb, &to->eth, to->vtep, mesh_vni)) {
+		int sent = underlay6 ? send_to_node6(skb, to->link) : send_to_node4(skb, to->vtep, to->link);
+		if (sent != NEXT)
+			return sent;
+	}
+	// The VXLAN device sends it. The host's stack is no alternative, because its conntrack may reject the packet.
+	__u8 own[ETH_ALEN];
+	write_mesh_mac(own);
+	struct destination *balancer = find(mesh_vni, own);
+	if (!balancer || bpf_skb_store_bytes(skb, 0, &to->eth, sizeof(to->eth), 0))
+		return DROP;
+	return bpf_redirect_peer(balancer->shortcut, 0);
+}
+
+// from_client sends a packet for a published port to its task.
+static __always_inline int from_client(struct __sk_buff *skb, bool six)
+{
+	if (!leads_to_clients(skb->ifindex))
+		return NEXT;
+	struct task to = {};
+	int result = six ? enter6(skb, &to) : enter4(skb, &to);
+	if (result != TRANSLATED_FOR_TASK)
+		return result;
+	if (to.vtep)
+		return send_to_far_task(skb, &to);
+	return bpf_skb_store_bytes(skb, 0, &to.eth, sizeof(to.eth), 0) ? DROP : bpf_redirect_peer(to.link, 0);
+}
 
 // answer_frame is answer for a frame of any type.
 static __always_inline int answer_frame(struct __sk_buff *skb, __u32 at, __be16 type)
@@ -224,3 +250,5 @@ static __always_inline int answer_frame(struct __sk_buff *skb, __u32 at, __be16 
 		return answer4(skb, at);
 	return type == ether_type(true) ? answer6(skb, at) : NEXT;
 }
+
+#endif

@@ -6,6 +6,7 @@
 //	task ── veth ── [from_task] ── veth ── task                                    both are on this host
 //	network card ── [from_wire] ── network card                                    a client and a task on another host
 //	bridge ── [from_bridge] ── shortcut ── [to_wire] ── network card               an answer that the kernel has carried so far
+//	[from_wire] or [to_wire] ── shortcut ── [to_task] ── bridge ── VXLAN device    what wrap rejects
 //	network card ── [from_wire] ── veth ── task                                    a client calls a port in host mode
 //	task ── veth ── [from_gateway] ── network card                                 and gets its answer
 //
@@ -31,6 +32,7 @@ char _license[] SEC("license") = "GPL";
 
 #include "tables.h"
 #include "wire.h"
+#include "tunnel.h"
 #include "hops.h"
 #include "connections.h"
 #include "balance.h"

@@ -1,5 +1,8 @@
 // What shoald tells the programs: constants, which are set when a program is loaded, and maps.
 
+#ifndef FASTPATH_TABLES_H
+#define FASTPATH_TABLES_H
+
 // address is an address of IPv6, or one of IPv4 within ::ffff:0:0/96.
 struct address {
 	__u32 ip[4];
@@ -9,11 +12,18 @@ struct address {
 volatile const __u32 vni;        // as in the VXLAN header, the last byte 0
 volatile const __u32 shortcut;   // index of this end of the shortcut
 volatile const __u32 bridge;     // index
-volatile const __u32 self;       // the host's own VTEP
+volatile const __u32 self;       // the host's own VTEP, 0 on an IPv6 underlay
 volatile const __u16 port;       // UDP port of VXLAN
 volatile const __u32 mtu;        // of the network, in bytes, in the host's byte order
 volatile const bool is_ingress;  // the network is the ingress network
 volatile const bool unwraps_ip6; // the kernel can take headers of IPv4 off IPv6
+volatile const bool underlay6;   // the VTEPs are IPv6 addresses
+volatile const struct address self6;
+
+static __always_inline struct address own_vtep6(void)
+{
+	return (struct address){{self6.ip[0], self6.ip[1], self6.ip[2], self6.ip[3]}};
+}
 
 // Settings of the routing mesh, for the host's programs.
 volatile const __u32 mesh_vni;              // 0 if the kernel carries all of it
@@ -86,6 +96,10 @@ TABLE(sources, BPF_MAP_TYPE_HASH, 65536, struct taskport, struct source);
 
 // hosts has the cluster's other nodes by VTEP, each with the host's link that led to it when the tables were written.
 TABLE(hosts, BPF_MAP_TYPE_HASH, 65536, __u32, __u32);
+
+// vteps6 has the VTEPs of an IPv6 underlay. The other maps identify such a VTEP by its key here, which is
+// spread(address).
+TABLE(vteps6, BPF_MAP_TYPE_HASH, 16384, __u32, struct address);
 
 // direct_hosts has those that may answer this node's clients themselves.
 TABLE(direct_hosts, BPF_MAP_TYPE_HASH, 65536, __u32, __u8);
@@ -218,3 +232,5 @@ struct {
 	__type(key, struct server);
 	__type(value, struct traffic);
 } carried SEC(".maps");
+
+#endif

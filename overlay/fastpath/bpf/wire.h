@@ -1,22 +1,8 @@
-// Headers on the wire: how the programs read them, translate them, and put those of VXLAN on and take them off. Where a
-// function has the parameter six, the packet is IPv6 if that is set. Callers pass a constant, so clang makes two versions.
+// Headers on the wire: how the programs read and translate them. Where a function has the parameter six, the packet is
+// IPv6 if that is set. Callers pass a constant, so clang makes two versions.
 
-#define DECAP_L3_IPV6 (1 << 8) // flags of bpf_skb_adjust_room: Linux 6.3
-#define DECAP_L4_UDP (1 << 10) // Linux 7.1
-
-#define CONGESTED 3 // of the two bits of explicit congestion notification
-
-// outer is what a frame gets in front. Its last part is the frame's own Ethernet header.
-struct outer {
-	struct ethhdr eth;
-	struct iphdr ip;
-	struct udphdr udp;
-	__be32 flags, vni;
-	struct ethhdr inner;
-} __attribute__((packed));
-
-#define ROOM (sizeof(struct outer) - ETH_HLEN)
-#define HAS_VNI bpf_htonl(0x08000000) // RFC 7348, section 5
+#ifndef FASTPATH_WIRE_H
+#define FASTPATH_WIRE_H
 
 // headers returns the frame if its first bytes can be read. A network card may have left them in pages.
 static __always_inline void *headers(struct __sk_buff *skb, __u32 length)
@@ -44,80 +30,31 @@ static __always_inline __u32 ip_size(bool six) { return six ? sizeof(struct ipv6
 
 static __always_inline __be16 ether_type(bool six) { return bpf_htons(six ? ETH_P_IPV6 : ETH_P_IP); }
 
-// checksum returns that of an IPv4 header without options. It is 0 if the header has the right one already.
-static __always_inline __u16 checksum(const void *ip)
+// sum_words adds up so many 16-bit words.
+static __always_inline __u32 sum_words(const void *first, const int count)
 {
-	const __u16 *word = ip;
+	const __u16 *word = first;
 	__u32 sum = 0;
 #pragma unroll
-	for (int i = 0; i < 10; i++)
+	for (int i = 0; i < count; i++)
 		sum += word[i];
+	return sum;
+}
+
+// complement turns a sum of words into an Internet checksum (RFC 1071).
+static __always_inline __u16 complement(__u32 sum)
+{
 	sum = (sum & 0xffff) + (sum >> 16);
 	return ~(sum + (sum >> 16));
 }
+
+// checksum returns that of an IPv4 header without options. It is 0 if the header has the right one already.
+static __always_inline __u16 checksum(const void *ip) { return complement(sum_words(ip, sizeof(struct iphdr) / 2)); }
 
 // fits reports whether the packet at an offset, or each one that the kernel will cut it into, has at most so many bytes.
 static __always_inline bool fits(struct __sk_buff *skb, __u32 at, __u32 most, bool six)
 {
 	return (skb->gso_size ? skb->gso_size + ip_size(six) + sizeof(struct tcphdr) : skb->len - at) <= most;
-}
-
-// congestion returns the bits of explicit congestion notification for the outer header (RFC 6040, section 4.1,
-// compatibility mode).
-static __always_inline __u8 congestion(struct __sk_buff *skb)
-{
-	const __u8 *ip = (void *)(long)skb->data + ETH_HLEN;
-	if ((void *)(ip + 2) > (void *)(long)skb->data_end)
-		return 0;
-	__u8 bits = skb->protocol == bpf_htons(ETH_P_IP) ? ip[1] & 3 : ip[1] >> 4 & 3;
-	return bits == CONGESTED ? 2 : bits;
-}
-
-// wrap puts VXLAN headers in front of the frame, which gets the header inner. The outer Ethernet addresses are left for
-// send_by. It returns false, and changes nothing, if the kernel cannot add headers to such a frame, for example because it
-// has a tunnel's already.
-static __always_inline bool wrap(struct __sk_buff *skb, struct ethhdr inner, __u32 vtep, __u32 of)
-{
-	__u32 hash = bpf_get_hash_recalc(skb), length = skb->len - ETH_HLEN + ROOM;
-	__u8 tos = congestion(skb);
-	if (bpf_skb_adjust_room(skb, ROOM, BPF_ADJ_ROOM_MAC,
-				BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP |
-					BPF_F_ADJ_ROOM_ENCAP_L2_ETH | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN)))
-		return false;
-	struct outer *h = (void *)(long)skb->data;
-	if ((void *)(h + 1) > (void *)(long)skb->data_end)
-		return false;
-	__builtin_memset(h, 0, sizeof(*h));
-	h->eth.h_proto = bpf_htons(ETH_P_IP);
-	h->ip.version = 4;
-	h->ip.ihl = 5;
-	h->ip.tos = tos;
-	h->ip.tot_len = bpf_htons(length);
-	h->ip.id = bpf_get_prandom_u32();
-	h->ip.ttl = 64;
-	h->ip.protocol = IPPROTO_UDP;
-	h->ip.saddr = self;
-	h->ip.daddr = vtep;
-	h->ip.check = checksum((void *)h + ETH_HLEN);
-	h->udp.source = bpf_htons(0xc000 | (hash & 0x3fff)); // a flow keeps its way through the network (RFC 7348)
-	h->udp.dest = port;
-	h->udp.len = bpf_htons(length - sizeof(struct iphdr));
-	h->flags = HAS_VNI;
-	h->vni = of;
-	h->inner = inner;
-	return true;
-}
-
-// unwrap takes the VXLAN headers off, and leaves the outer Ethernet header. Several packets in one (GSO) go on counting as
-// a tunnel's unless the kernel is told, which is what whole does. Without it datagrams are lost when the kernel cuts them
-// apart, and segments of TCP when a network card does. unwrap returns false, and changes nothing, if the kernel is too old.
-static __always_inline bool unwrap(struct __sk_buff *skb, bool whole, bool six)
-{
-	__u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_NO_CSUM_RESET | (six ? DECAP_L3_IPV6 : 0);
-	if (bpf_skb_adjust_room(skb, -(__s32)ROOM, BPF_ADJ_ROOM_MAC, whole && skb->gso_size ? flags | DECAP_L4_UDP : flags))
-		return false;
-	bpf_csum_level(skb, BPF_CSUM_LEVEL_DEC); // of two checksums that the network card has verified, the outer is gone
-	return true;
 }
 
 // flow has the addresses and ports of one direction of a connection.
@@ -247,3 +184,5 @@ static __always_inline bool translate(struct __sk_buff *skb, __u32 at, const str
 	}
 	return six ? rewrite_ip6(skb, at, to, p->hops) : rewrite_ip4(skb, at, to, p->hops);
 }
+
+#endif

@@ -68,6 +68,7 @@ type node struct {
 type state struct {
 	dir, lan, h2 string
 	untracked    bool                 // the tasks do without connection tracking, and cannot answer datagrams
+	underlay6    bool                 // the nodes send VXLAN over IPv6
 	protocols    []network.IPProtocol // of published ports
 	extraWait    time.Duration        // for the node to follow a change
 	links        *rtnl.Kernel
@@ -97,14 +98,16 @@ var (
 
 func newNode(t testing.TB) node { return newNodeWith(t, false) }
 
-func newNodeWith(t testing.TB, untracked bool) node {
+func newNodeWith(t testing.TB, untracked bool) node { return newNodeOn(t, false, untracked) }
+
+func newNodeOn(t testing.TB, underlay6, untracked bool) node {
 	if os.Getenv(insideVariable) == "" {
 		need.Feature(t, "netns", errors.New("not root"))
 	}
 	_ = exec.Command("modprobe", "-a", "nf_nat", "nft_chain_nat").Run() // they may be a part of the kernel
 	need.Feature(t, "fast-path", fastpath.Probe(t.Context()))
 	dir := t.TempDir()
-	n := node{t, &state{dir: dir, lan: dir + "/lan", h2: dir + "/h2", table: endpoint.New("h1", 1),
+	n := node{t, &state{dir: dir, lan: dir + "/lan", h2: dir + "/h2", table: endpoint.New("h1", 1), underlay6: underlay6,
 		untracked: untracked, protocols: []network.IPProtocol{network.TCP, network.UDP}, speak: make(chan struct{})}}
 	n.ingress = &api.Network{VNI: 4096}
 	n.ingress.ID, n.ingress.Spec.Name, n.ingress.Spec.Ingress = "ingress", "ingress", true
@@ -197,8 +200,12 @@ func (n node) remove() {
 }
 
 func (s *state) self(number int) plan.Self {
+	vtep := netip.AddrFrom4([4]byte{192, 0, 2, byte(number)})
+	if s.underlay6 {
+		vtep = netip.MustParseAddr(fmt.Sprint("2001:db8::", number))
+	}
 	return plan.Self{ID: fmt.Sprint("h", number), Number: uint32(number),
-		VTEP: netip.AddrFrom4([4]byte{192, 0, 2, byte(number)}), Ports: new(api.Cluster).Ports(), MTU: 1500,
+		VTEP: vtep, Ports: new(api.Cluster).Ports(), MTU: 1500,
 		GatewayMTU: 1500, NamespaceDir: fmt.Sprint(s.dir, "/netns", number), FastPath: number == 1,
 		Untracked: s.untracked}
 }
@@ -268,7 +275,7 @@ func (n node) startFar() {
 	defer links.Close()
 	out := plan.Compile(plan.Input{Self: self, Networks: []*api.Network{n.ingress}, Nodes: n.nodes,
 		Records: []*endpoint.Record{{Owner: "h1", Key: endpoint.NodeKey, Seq: 1, Epoch: 1, Value: endpoint.Value{
-			State: endpoint.Ready, VTEP: own[false],
+			State: endpoint.Ready, VTEP: n.self(1).VTEP,
 			Attachments: []endpoint.Attachment{n.self(1).MeshAttachment(n.ingress)}}}},
 		Local: []plan.Local{{Task: n.task("far"), Namespace: n.space("far"), Live: true,
 			Gateway: netip.MustParsePrefix("172.18.0.13/16")}}})

@@ -33,6 +33,7 @@ var machines = []machine{
 		{"./overlay/rtnl", rtnlFeatureTests, ""},
 		{"./overlay/fastpath", "^TestLabFrames$/^filters$/^programs_at_both$", ""},
 		{"./overlay/fastpath", "^TestLabConntrack$", ""},
+		{"./overlay/fastpath", "^TestLabUnderlay6$/^filters$/^programs_at_the_server$", ""},
 		{"./dataplane/socklb", "^TestLab(PeerAddresses|Suite)$/^(IPv.*|algorithms|sctp)$", ""},
 		{"./dataplane/sockdiag", "InTheKernel$", ""},
 		{"./node/volume", "^TestLab", ""},

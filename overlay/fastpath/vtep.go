@@ -1,0 +1,42 @@
+package fastpath
+
+import (
+	"maps"
+	"net/netip"
+
+	"shoal/overlay/vxlan"
+)
+
+// vtepKey returns the value that identifies a VTEP in the maps: an IPv4 address itself, or the hash of an IPv6 address.
+// The map vteps6 resolves the hash.
+func vtepKey(vtep netip.Addr) uint32 {
+	if vtep.Is4() {
+		return toIP4(vtep)
+	}
+	return spread(vtep)
+}
+
+// dropAmbiguous removes the routes to VTEPs that have no key of their own. Their frames use the VXLAN device.
+func dropAmbiguous(routes map[netip.Addr]vxlan.Underlay) {
+	users := map[uint32]int{0: 1} // 0 stands for this node
+	for vtep := range routes {
+		users[vtepKey(vtep)]++
+	}
+	maps.DeleteFunc(routes, func(vtep netip.Addr, _ vxlan.Underlay) bool { return users[vtepKey(vtep)] > 1 })
+}
+
+// overhead returns how many bytes VXLAN adds to a packet for a VTEP.
+func overhead(vtep netip.Addr) int {
+	if vtep.Is4() {
+		return 50
+	}
+	return 70
+}
+
+// addHost adds another node, and the host's link that leads to it.
+func (t tables) addHost(vtep netip.Addr, link int) {
+	t.hosts[vtepKey(vtep)] = uint32(link)
+	if !vtep.Is4() {
+		t.vteps6[vtepKey(vtep)] = toAddress(vtep)
+	}
+}
