@@ -24,6 +24,8 @@ type FastPath interface {
 	// these for some time.
 	Balance(frontends []*fastpath.Frontend) error
 	Lease(d time.Duration) error
+	// Intact is a cheap check for drift. If it returns false, call Apply with full.
+	Intact() bool
 	// Differences describes what Apply would change.
 	Differences(ctx context.Context, d fastpath.Desired) ([]string, error)
 	// Traffic returns what the programs have carried past the balancer of published ports.
@@ -69,11 +71,11 @@ func (s *Syncer) carried(out plan.Output) fastpath.Desired {
 
 // applyFastPath follows a change of the links or of the cluster's nodes, also one that failed in part. Networks work
 // without programs, so an error is only reported, unless the programs still lead to where endpoints were before.
-func (s *Syncer) applyFastPath(ctx context.Context, out plan.Output, full bool) error {
+func (s *Syncer) applyFastPath(ctx context.Context, out plan.Output) error {
 	if s.cfg.FastPath == nil {
 		return nil
 	}
-	full = full && s.thorough
+	full := s.thorough && !s.cfg.FastPath.Intact()
 	d := s.carried(out)
 	links := s.applied.overlay // nil if the last change failed
 	same := links != nil && s.applied.carriedLinks == links && d.SameHost(s.applied.carried)

@@ -22,6 +22,7 @@ func (unreached) Apply(context.Context, fastpath.Desired, bool) ([]string, error
 func (unreached) Attach(context.Context) error                                    { return nil }
 func (unreached) Differences(context.Context, fastpath.Desired) ([]string, error) { return nil, nil }
 func (unreached) Balance([]*fastpath.Frontend) error                              { return nil }
+func (unreached) Intact() bool                                                    { return true }
 func (unreached) Lease(time.Duration) error                                       { return nil }
 func (unreached) Traffic() ([]fastpath.Traffic, error)                            { return nil, nil }
 func (u unreached) Unreached() []netip.Addr                                       { return slices.Clone(u) }

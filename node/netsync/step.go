@@ -49,7 +49,7 @@ func (s *Syncer) step(ctx context.Context) error {
 	tablesErr := s.applyTables(ctx, out, full)
 	relaysErr := newNamespaceError(s.relays.Apply(out.Relays))
 	rulesErr := s.applyHostRules(ctx, out)
-	fastErr := s.applyFastPath(ctx, out, s.thorough && !s.isFastPathIntact()) // until then, frames use the bridge
+	fastErr := s.applyFastPath(ctx, out) // frames that the programs do not know yet take the way over the bridge
 	s.leaseMesh(out)
 	namesErr := s.applyNames(ctx, out.Zone, full)
 	s.applied.dropRemoved(out)
@@ -142,12 +142,6 @@ func (s *Syncer) reconcileBalancers(ctx context.Context, out plan.Output) []erro
 		errs = s.applyBalancers(ctx, trusted, true)
 	}
 	return errs
-}
-
-// isFastPathIntact reports whether the eBPF datapath needs no comparison with the kernel.
-func (s *Syncer) isFastPathIntact() bool {
-	fast, ok := s.cfg.FastPath.(interface{ Intact() bool })
-	return ok && fast.Intact()
 }
 
 // firewallError adds the namespace to an error of its firewall. In a task's namespace nothing depends on endpoint

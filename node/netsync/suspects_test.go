@@ -1,6 +1,7 @@
 package netsync
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/overlay/fastpath"
 	"shoal/overlay/vxlan"
 )
 
@@ -179,5 +181,32 @@ func TestDisconnectReleasesTheWatch(t *testing.T) {
 	}
 	if _, watched := m.notified[b.NamespacePath("t0")]; watched {
 		t.Error("the monitor keeps the deleted namespace alive")
+	}
+}
+
+// damagedFastPath is a fast path that reports drift until it is applied in full.
+type damagedFastPath struct {
+	unreached
+	damaged bool
+}
+
+func (d *damagedFastPath) Intact() bool { return !d.damaged }
+
+func (d *damagedFastPath) Apply(_ context.Context, _ fastpath.Desired, full bool) (changes []string, _ error) {
+	if full && d.damaged {
+		changes, d.damaged = []string{"fast path: attach to_task"}, false
+	}
+	return changes, nil
+}
+
+func TestFastPathIsRepairedWithoutANotification(t *testing.T) {
+	b, _ := monitoredBed(t, 1, lb.Traits{})
+	fast := &damagedFastPath{}
+	b.cfg.FastPath = fast
+	b.fullStep(t)
+	fast.damaged = true
+	b.fullStep(t)
+	if last, _ := b.Repairs(); fast.damaged || len(last) != 1 {
+		t.Errorf("still damaged: %t, repairs: %v", fast.damaged, last)
 	}
 }

@@ -211,6 +211,9 @@ func (h *host) apply() []string {
 	if h.must(err); len(again) > 0 {
 		h.Errorf("applied again: %q", again)
 	}
+	if !h.fast.Intact() {
+		h.Error("Intact reports a difference immediately after Apply")
+	}
 	return changes
 }
 
@@ -416,6 +419,9 @@ func testHeals(t *testing.T, noTCX bool) {
 		},
 	} {
 		damage()
+		if h[0].fast.Intact() {
+			t.Errorf("Intact does not notice that %s is gone", what)
+		}
 		if len(h[0].apply()) == 0 {
 			t.Errorf("nobody noticed that %s is gone", what)
 		}
@@ -485,6 +491,9 @@ func testRoutes(t *testing.T, noTCX bool) {
 	}
 	h[0].run(h[0].space, "ip link set wire down")
 	h[0].meets(h[0].task(1), at) // the programs keep a next hop for a second
+	if h[0].fast.Intact() {
+		t.Error("Intact does not notice the new route")
+	}
 }
 
 // TestLabInDoubt lets a change fail. The programs may not go on with what they knew: the kernel carries the frames.

@@ -57,7 +57,8 @@ func (k *Kernel) hasMaps() bool {
 	return t.ways.hasSample(m.Ways) && t.sources.hasSample(m.Sources) && t.hosts.hasSample(m.Hosts) &&
 		t.neighbors.hasSample(m.Neighbors) && t.addresses.hasSample(m.Addresses) && t.ports.hasSample(m.Ports) &&
 		t.kernelClients.hasSample(m.KernelClients) && t.kernelOpens.hasSample(m.KernelOpens) &&
-		t.directHosts.hasSample(m.DirectHosts) && t.directPorts.hasSample(m.DirectPorts) && k.hasFrontend()
+		t.directHosts.hasSample(m.DirectHosts) && t.directPorts.hasSample(m.DirectPorts) &&
+		t.vteps6.hasSample(m.Vteps6) && k.hasFrontend()
 }
 
 // hasFrontend checks the first published port that the programs balance.
