@@ -44,9 +44,10 @@ func Open(namespace string) (*Conn, error) {
 	return c, nil
 }
 
-// bufferBytes is the size limit of one transaction and its acknowledgements, which the kernel takes in one message. A
-// table of some ten thousand servers needs about 2 MiB. The limit reserves no memory.
-const bufferBytes = 32 << 20
+// bufferBytes is the size limit of one transaction, which the kernel takes in one message, and of its acknowledgements.
+// The kernel charges about 1 KiB for each acknowledgement, and a load balanced port needs three of them in each IP
+// family. The limit reserves no memory.
+const bufferBytes = 512 << 20
 
 func widen(c *netlink.Conn) error {
 	if err := c.SetWriteBuffer(bufferBytes); err != nil {

@@ -2,9 +2,9 @@
 //
 // The driver uses one table per namespace, "inet shoal_lb". The number of rules that a packet traverses does not depend
 // on the number of services: a verdict map sends each frontend to the service's chain, and that chain selects a backend
-// by index from the service's map. Changing a backend is a small transaction that affects only that service. If the
-// table was modified externally, the driver repairs the differences in one transaction, and tracked connections stay
-// open.
+// by index from a slot map, which neighboring frontends share. Changing a backend is a small transaction that affects
+// only that service. If the table was modified externally or written by another version, the driver repairs the
+// differences, and tracked connections stay open.
 //
 // The driver can read its whole state back from set elements and comments. It caches what it wrote only while nftables
 // reports no change to any table in the namespace.
@@ -13,7 +13,11 @@ package nft
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
+
+	"github.com/google/nftables"
 
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
@@ -88,20 +92,20 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 	if err != nil {
 		return 0, err
 	}
-	have, changed := newTable(last, c.Before), len(c.Ops)
+	changed, transactions := len(c.Ops), 0
 	if damaged != nil {
-		lb.ReportDrift(ctx, "repair table "+Table+", which was modified externally")
-		have, changed = *damaged, changed+1
+		lb.ReportDrift(ctx, "repair table "+Table+", which was modified externally or written by another version")
+		changed++
 	}
-	transactions := 0
 	if changed > 0 {
 		lb.ReportDrift(ctx, c.Ops...)
-		want := newTable(desired, c.After)
-		differs := netfilter.Compare(have, want)
-		if err := write(ctx, desired.Namespace, want, differs); err != nil {
+		have, want := changedTables(last, desired, c)
+		if damaged != nil {
+			have = *damaged
+		}
+		if transactions, err = write(ctx, desired.Namespace, have, want); err != nil {
 			return 0, fmt.Errorf("configure load balancing in namespace %q: %w", desired.Namespace, err)
 		}
-		transactions = min(differs.Len(), 1) // 0 if only the cut end of a comment changed
 	}
 	d.memory.Set(desired.Namespace, desired, generation, uint32(transactions))
 	if slices.Contains(options, lb.KeepFlows) {
@@ -110,16 +114,52 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 	return changed, forget(desired, c.Ops)
 }
 
-func write(ctx context.Context, namespace string, t netfilter.Table, differs netfilter.Difference) error {
+// write changes the table from have to want and returns the number of transactions.
+//
+// Earlier versions gave each service a map with the name of its chain. These maps are deleted in a second transaction,
+// because a packet that is still in an old rule would find no backend in a deleted map.
+func write(ctx context.Context, namespace string, have, want netfilter.Table) (transactions int, err error) {
 	if err := ctx.Err(); err != nil {
-		return err
+		return 0, err
 	}
 	c, err := netfilter.Open(namespace)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer c.Close()
-	return c.Write(t, differs)
+	steps := []netfilter.Table{want}
+	if legacy := legacyMaps(have, want); len(legacy) > 0 {
+		first := want
+		first.Sets, first.Elements = slices.Concat(want.Sets, legacy), maps.Clone(want.Elements)
+		for _, s := range legacy {
+			first.Elements[s.Name] = have.Elements[s.Name]
+		}
+		steps = []netfilter.Table{first, want}
+	}
+	for _, next := range steps {
+		differs := netfilter.Compare(have, next)
+		if err := c.Write(next, differs); err != nil {
+			return 0, err
+		}
+		have = next
+		transactions += min(differs.Len(), 1) // 0 if only the cut end of a comment changed
+	}
+	return transactions, nil
+}
+
+// legacyMaps returns the maps of backends that an earlier version wrote for the services that stay.
+func legacyMaps(have, want netfilter.Table) (out []nftables.Set) {
+	chains := make(map[string]bool, len(want.Chains))
+	for _, ch := range want.Chains {
+		chains[ch.Name] = strings.HasPrefix(ch.Name, servicePrefix)
+	}
+	for _, s := range have.Sets {
+		// A verdict map, whose type the library leaves empty, could refer to a chain that must be deleted.
+		if chains[s.Name] && s.DataType.Name != "" {
+			out = append(out, s)
+		}
+	}
+	return out
 }
 
 // check returns an error for the first service that the driver does not support.

@@ -20,28 +20,45 @@ const (
 	anyFrontends  = "any"
 )
 
-// newTable returns the table that balances the desired state, with only the services of part, which is in canonical
-// form.
-func newTable(desired, part lb.Desired) netfilter.Table {
+// wholeTable returns the table that balances a desired state, which is in canonical form.
+func wholeTable(desired lb.Desired) netfilter.Table {
+	_, sets := slotMaps(nil, desired.Services, nil)
+	return newTable(desired, desired, sets)
+}
+
+// changedTables returns the table before and after a change from last to desired. Both tables omit the services and
+// slot maps that the change does not affect.
+func changedTables(last, desired lb.Desired, c lb.Change) (before, after netfilter.Table) {
+	had, has := slotMaps(c.Before.Services, c.After.Services, desired.Services)
+	return newTable(last, c.Before, had), newTable(desired, c.After, has)
+}
+
+// newTable returns the table that balances the desired state, with only the given slot maps and the services of part,
+// which is in canonical form.
+func newTable(desired, part lb.Desired, slotMaps []nftables.Set) netfilter.Table {
 	masquerades := desired.Masquerades()
 	if len(desired.Services) == 0 && !masquerades {
 		return netfilter.Table{Layout: netfilter.Layout{Table: Table}}
 	}
 	t := netfilter.Table{Layout: layout(masquerades, part.MasqueradeFrom),
 		Elements: map[string][]nftables.SetElement{}}
+	t.Sets = append(t.Sets, slotMaps...)
 	for _, s := range part.Services {
 		addService(&t, part.Namespace, *s)
 	}
 	return t
 }
 
-// addService adds a service's chain and maps, and the element that leads its frontend to the chain.
+// addService adds a service's chain, its backends, and the element that leads its frontend to the chain.
 func addService(t *netfilter.Table, namespace string, s lb.Service) {
-	name, frontends := objectName(s.Frontend), frontendMap(s.Frontend)
-	elements, slots := servers(namespace, s)
-	t.Sets, t.Elements[name] = append(t.Sets, serverMap(s.Frontend)), elements
-	t.Chains = append(t.Chains, netfilter.Chain{Name: name, Rules: rules(s, slots)})
-	t.Elements[frontends] = append(t.Elements[frontends], frontendElement(s.Frontend))
+	add := func(set string, elements ...nftables.SetElement) {
+		t.Elements[set] = append(t.Elements[set], elements...)
+	}
+	slots := slotElements(namespace, s)
+	t.Chains = append(t.Chains, netfilter.Chain{Name: objectName(s.Frontend), Rules: rules(s, len(slots))})
+	add(slotMapName(s.Frontend), slots...)
+	add(frontendMap(s.Frontend), frontendElement(s.Frontend))
+	add(frontendMap(s.Frontend)+weightsSuffix, weightElements(s)...)
 	if s.Sticky > 0 {
 		kept, slots, server := stickySets(s.Frontend)
 		t.Sets = append(t.Sets, kept, slots, server)
@@ -58,6 +75,7 @@ func layout(masquerade bool, from []netip.Prefix) netfilter.Layout {
 		l.Sets = append(l.Sets,
 			verdictMap(portFrontends+f.Suffix, f.Addr, nftables.TypeInetProto, nftables.TypeInetService),
 			verdictMap(anyFrontends+f.Suffix, f.Addr))
+		l.Sets = append(l.Sets, weightMaps(f)...)
 		front.Rules = append(front.Rules,
 			netfilter.Rule{Comment: "fronts of one port, IPv" + f.Suffix, Exprs: netfilter.Join(f.Is(), []expr.Any{
 				f.LoadDest(netfilter.Reg1), netfilter.LoadProto(f.Second), netfilter.LoadPort(f.Third),

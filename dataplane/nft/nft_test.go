@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/nftables"
+	"pgregory.net/rapid"
 
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
@@ -63,11 +64,8 @@ func TestAssemble(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := *d.Services[0]
-		elements, slots := servers("ns", s)
-		got, ok := assemble(s.Frontend, rules(s, slots)[0].Comment, elements)
-		if !ok || !reflect.DeepEqual(got, s) {
-			t.Errorf("%s: %+v, want %+v", algorithm, got, s)
+		if got := services(wholeTable(d)); !reflect.DeepEqual(got, d.Services) {
+			t.Errorf("%s: %+v, want %+v", algorithm, got, d.Services[0])
 		}
 	}
 }
@@ -81,25 +79,71 @@ func TestWeightsNeedNoComments(t *testing.T) {
 		s.Backends = append(s.Backends, lb.Backend{Addr: netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), Weight: weight,
 			Task: strings.Repeat("long-", 60)})
 	}
-	elements, slots := servers("ns", s)
-	for i := range elements {
-		elements[i].Comment = elements[i].Comment[:i%9]
+	table := wholeTable(lb.Desired{Services: []*lb.Service{&s}})
+	for _, elements := range table.Elements {
+		for i := range elements {
+			elements[i].Comment = elements[i].Comment[:min(i%9, len(elements[i].Comment))]
+		}
 	}
-	read, ok := assemble(s.Frontend, rules(s, slots)[0].Comment, elements)
 	var got []uint32
-	for _, b := range read.Backends {
-		got = append(got, b.Weight)
+	for _, read := range services(table) {
+		for _, b := range read.Backends {
+			got = append(got, b.Weight)
+		}
 	}
-	if !ok || !slices.Equal(got, want) {
+	if !slices.Equal(got, want) {
 		t.Errorf("the weights are %v, want %v", got, want)
 	}
-	again, n := servers("ns", read)
-	for i := range elements {
-		elements[i].Comment, again[i].Comment = "", ""
+}
+
+// TestSharedSlotMaps checks that all ports together need few maps, and that each port reads back with its own backends.
+func TestSharedSlotMaps(t *testing.T) {
+	const ports = 1000
+	var d lb.Desired
+	for i := range uint16(ports) {
+		d.Services = append(d.Services, &lb.Service{Algorithm: lb.RoundRobin,
+			Frontend: lb.Frontend{Addr: netip.MustParseAddr("10.0.0.2"), Protocol: lb.TCP, Port: 1 + i},
+			Backends: []lb.Backend{{Addr: netip.MustParseAddr("10.0.0.3"), Port: 1 + i, Weight: 1}}})
 	}
-	if n != slots || !reflect.DeepEqual(again, elements) {
-		t.Error("what was read would be written differently")
+	table := wholeTable(d)
+	if got, limit := len(table.Sets)-len(layout(false, nil).Sets), ports/groupSize+1; got > limit {
+		t.Errorf("%d ports use %d maps, want at most %d", ports, got, limit)
 	}
+	if !reflect.DeepEqual(services(table), d.Services) {
+		t.Error("the ports read back differently")
+	}
+}
+
+// TestChangedTables checks that comparing only the changed services gives the same changes as comparing whole tables.
+func TestChangedTables(t *testing.T) {
+	state := func(t *rapid.T) lb.Desired {
+		var d lb.Desired
+		for _, last := range []byte{1, 2, groupSize - 1, groupSize, groupSize + 1, 255} {
+			backends := rapid.IntRange(-2, 2).Draw(t, "backends")
+			if backends < 0 {
+				continue
+			}
+			s := &lb.Service{Frontend: lb.Frontend{Addr: netip.AddrFrom4([4]byte{10, 0, 0, last})},
+				Algorithm: lb.RoundRobin}
+			for i := range byte(backends) {
+				s.Backends = append(s.Backends, lb.Backend{Addr: netip.AddrFrom4([4]byte{10, 1, last, i}), Weight: 1})
+			}
+			d.Services = append(d.Services, s)
+		}
+		return d
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		last, desired := state(t), state(t)
+		c, err := lb.Compare(last, desired)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := netfilter.Compare(changedTables(last, desired, c))
+		want := netfilter.Compare(wholeTable(last), wholeTable(desired))
+		if !slices.Equal(got.Fixed, want.Fixed) || got.Len() != want.Len() {
+			t.Errorf("%d changes %q, want %d changes %q", got.Len(), got.Fixed, want.Len(), want.Fixed)
+		}
+	})
 }
 
 // TestTurn checks that namespaces do not all begin with the same server, and that hashing is the same everywhere.
@@ -129,9 +173,10 @@ func FuzzElements(f *testing.F) {
 			if !ok {
 				continue
 			}
-			s, ok := assemble(front, rule, []nftables.SetElement{{Key: []byte{0, 0, 0, 0}, Val: val, Comment: comment}})
-			if ok {
-				servers("", s)
+			elements := []nftables.SetElement{{Key: key, Val: val, Comment: comment},
+				{Key: slices.Concat(key, val), Val: []byte{0, 2}}}
+			if s, ok := assemble(front, rule, elements[:1], weightsByFrontend(family, elements)[front]); ok {
+				wholeTable(lb.Desired{Services: []*lb.Service{&s}})
 			}
 		}
 	})

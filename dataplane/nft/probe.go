@@ -36,7 +36,7 @@ func Probe(ctx context.Context) error {
 		}
 		sample.Services = append(sample.Services, &s)
 	}
-	t := newTable(sample, sample)
+	t := wholeTable(sample)
 	t.Table = probeTable
 	if err := c.Try(t); err != nil {
 		return fmt.Errorf("%w: %w", ErrMissing, err)

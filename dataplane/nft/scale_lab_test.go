@@ -10,6 +10,9 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"shoal/dataplane/lb"
 	"shoal/dataplane/nft"
@@ -42,6 +45,51 @@ func BenchmarkRestart(b *testing.B) {
 			}
 		}
 	})
+}
+
+// BenchmarkPublish publishes ports in both IP families, 1,000 at a time. The CPU time per port includes the kernel's
+// work, and must not grow with the number of ports.
+func BenchmarkPublish(b *testing.B) {
+	need.Feature(b, "nft", nft.Probe(context.Background()))
+	for _, ports := range []int{1000, 4000, 10_000} {
+		b.Run(fmt.Sprintf("%d ports", ports), func(b *testing.B) {
+			before := cpuTime(b)
+			for b.Loop() {
+				if err := netns.WithTemporary(func(ns string) error { return publish(ns, ports) }); err != nil {
+					b.Fatal(err)
+				}
+			}
+			b.ReportMetric(float64((cpuTime(b)-before).Microseconds())/float64(b.N*ports), "cpu-µs/port")
+		})
+	}
+}
+
+func publish(namespace string, ports int) error {
+	const step = 1000
+	d := nft.New()
+	var families [2][]*lb.Service
+	for port := 1; port <= ports; port++ {
+		for i, addr := range []netip.Addr{netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("fd00::1")} {
+			families[i] = append(families[i], &lb.Service{Name: "web",
+				Frontend: lb.Frontend{Addr: addr, Protocol: lb.TCP, Port: uint16(port)},
+				Backends: []lb.Backend{{Addr: addr.Next(), Port: 80}, {Addr: addr.Next().Next(), Port: 80}}})
+		}
+		if port%step == 0 {
+			desired := lb.Desired{Namespace: namespace, Services: slices.Concat(families[0], families[1])}
+			if _, err := d.Apply(context.Background(), desired); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func cpuTime(b *testing.B) time.Duration {
+	var usage unix.Rusage
+	if err := unix.Getrusage(unix.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
 // benchmark runs a benchmark with few and many services, which the driver has applied.

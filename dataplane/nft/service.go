@@ -3,13 +3,11 @@ package nft
 import (
 	"encoding/binary"
 	"fmt"
-	"hash/fnv"
 	"net/netip"
 	"strings"
 	"time"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
@@ -21,17 +19,7 @@ import (
 // length (address, protocol, port), and can be computed from the frontend alone.
 const servicePrefix = "svc-"
 
-// The numbers of a map from which on the chain picks no server, because it counts from zero to the number of slots.
-const (
-	// weightsFrom begins the numbers that say a server's weight, unless that is 1: weightsFrom, the server's place
-	// among them times 1<<weightBits, and the weight.
-	weightsFrom = 1 << 30
-	weightBits  = 16
-	// drainingFrom is the number of the first draining server.
-	drainingFrom = 1 << 31
-)
-
-// objectName returns the name of a frontend's chain and of its map.
+// objectName returns the name of a frontend's chain.
 func objectName(f lb.Frontend) string {
 	name := servicePrefix + f.Addr.String()
 	if f.Protocol != lb.Any {
@@ -48,16 +36,22 @@ func frontendMap(f lb.Frontend) string {
 	return portFrontends + netfilter.FamilyOf(f.Addr).Suffix
 }
 
-// frontendElement returns the element that leads a frontend to its chain.
-func frontendElement(f lb.Frontend) nftables.SetElement {
+// frontendKey returns the frontend's key in its frontend map.
+func frontendKey(f lb.Frontend) []byte {
 	key := f.Addr.AsSlice()
 	if f.Protocol != lb.Any {
 		key = append(append(key, netfilter.ProtoKey(f.Protocol.Number())...), netfilter.PortKey(f.Port)...)
 	}
-	return nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: objectName(f)}}
+	return key
 }
 
-// parseFrontend is the inverse of frontendElement.
+// frontendElement returns the element that leads a frontend to its chain.
+func frontendElement(f lb.Frontend) nftables.SetElement {
+	return nftables.SetElement{Key: frontendKey(f),
+		VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: objectName(f)}}
+}
+
+// parseFrontend is the inverse of frontendKey.
 func parseFrontend(f netfilter.Family, key []byte) (lb.Frontend, bool) {
 	if len(key) != int(f.Bytes) && len(key) != int(f.Bytes)+8 {
 		return lb.Frontend{}, false
@@ -69,86 +63,6 @@ func parseFrontend(f netfilter.Family, key []byte) (lb.Frontend, bool) {
 	rest := key[f.Bytes:]
 	front := lb.Frontend{Addr: addr, Protocol: lb.ProtocolOf(rest[0]), Port: binary.BigEndian.Uint16(rest[4:])}
 	return front, front.Protocol != lb.Any && front.Port != 0
-}
-
-// serverMap returns the map from numbers to the service's servers.
-func serverMap(front lb.Frontend) nftables.Set {
-	f := netfilter.FamilyOf(front.Addr)
-	data := []nftables.SetDatatype{f.Addr}
-	if front.Protocol != lb.Any {
-		data = append(data, nftables.TypeInetService)
-	}
-	return nftables.Set{
-		Name: objectName(front), IsMap: true, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian,
-		DataType: nftables.MustConcatSetType(data...),
-	}
-}
-
-// firstSlot returns the slot at which a namespace starts to count. Without it, every new client of a service would
-// begin with the same server.
-func firstSlot(namespace string, s lb.Service, slots int) int {
-	if slots == 0 || s.Algorithm.Hashes() {
-		return 0
-	}
-	h := fnv.New32a()
-	h.Write([]byte(namespace + "|" + s.Frontend.String()))
-	return int(h.Sum32() % uint32(slots))
-}
-
-// servers returns the elements of the service's map, and the number of slots that the chain picks from.
-func servers(namespace string, s lb.Service) (elements []nftables.SetElement, slots int) {
-	table := s.Slots()
-	first := firstSlot(namespace, s, len(table))
-	for i := range table {
-		elements = append(elements, serverElement(uint32(i), table[(i+first)%len(table)]))
-	}
-	draining, weighted := uint32(drainingFrom), uint32(weightsFrom)
-	for _, b := range s.Backends {
-		switch {
-		case b.Draining:
-			elements = append(elements, serverElement(draining, b))
-			draining++
-		case b.Weight != 1 && weighted < drainingFrom:
-			elements = append(elements, serverElement(weighted|b.Weight, b))
-			weighted += 1 << weightBits
-		}
-	}
-	return elements, len(table)
-}
-
-// weights returns the weights that a map's elements say, by the server's value.
-func weights(elements []nftables.SetElement) map[string]uint32 {
-	out := map[string]uint32{}
-	for _, e := range elements {
-		if number := numberOf(e); number >= weightsFrom && number < drainingFrom {
-			out[string(e.Val)] = number & (1<<weightBits - 1)
-		}
-	}
-	return out
-}
-
-// numberOf returns an element's number, 0 if it has none.
-func numberOf(e nftables.SetElement) uint32 {
-	if len(e.Key) != 4 {
-		return 0
-	}
-	return binaryutil.NativeEndian.Uint32(e.Key)
-}
-
-func serverElement(number uint32, b lb.Backend) nftables.SetElement {
-	return nftables.SetElement{
-		Key: binaryutil.NativeEndian.PutUint32(number), Val: serverValue(b),
-		Comment: netfilter.ClipComment(b.Task),
-	}
-}
-
-// serverValue returns a server in the form in which maps and sets hold it.
-func serverValue(b lb.Backend) []byte {
-	val := b.Addr.AsSlice()
-	if b.Port != 0 {
-		val = append(val, netfilter.PortKey(b.Port)...)
-	}
-	return val
 }
 
 // The words that may follow the algorithm in the comment of a service's first rule.
@@ -215,10 +129,11 @@ const fallbackComment = "once more, for who meets a change"
 // pickServer picks a slot by the algorithm and translates the flow to the server that the map has for it. If the map
 // has none, the rule does nothing.
 func pickServer(s lb.Service, a lb.Algorithm, slots int) []expr.Any {
+	_, firstKey := groupOf(s.Frontend)
 	return netfilter.Join(
-		netfilter.SetConnMark(markOf(s)), pickSlot(netfilter.FamilyOf(s.Addr), a, slots),
+		netfilter.SetConnMark(markOf(s)), pickSlot(netfilter.FamilyOf(s.Addr), a, firstKey, slots),
 		[]expr.Any{&expr.Lookup{SourceRegister: netfilter.Reg1, DestRegister: netfilter.Reg1, IsDestRegSet: true,
-			SetName: objectName(s.Frontend)}},
+			SetName: slotMapName(s.Frontend)}},
 		dnatToServer(s))
 }
 
@@ -240,12 +155,13 @@ func dnatToServer(s lb.Service) []expr.Any {
 	return []expr.Any{nat}
 }
 
-// pickSlot loads the number of the chosen slot into the first register.
-func pickSlot(f netfilter.Family, a lb.Algorithm, slots int) []expr.Any {
+// pickSlot loads the key of the chosen slot into the first register.
+func pickSlot(f netfilter.Family, a lb.Algorithm, firstKey uint32, slots int) []expr.Any {
 	if a.Hashes() {
 		return []expr.Any{f.LoadSource(netfilter.Reg2), &expr.Hash{
 			SourceRegister: netfilter.Reg2, DestRegister: netfilter.Reg1, Length: f.Bytes,
-			Modulus: uint32(slots), Seed: lb.HashSeed, Type: expr.HashTypeJenkins}}
+			Modulus: uint32(slots), Offset: firstKey, Seed: lb.HashSeed, Type: expr.HashTypeJenkins}}
 	}
-	return []expr.Any{&expr.Numgen{Register: netfilter.Reg1, Modulus: uint32(slots), Type: unix.NFT_NG_INCREMENTAL}}
+	return []expr.Any{&expr.Numgen{Register: netfilter.Reg1, Modulus: uint32(slots), Offset: firstKey,
+		Type: unix.NFT_NG_INCREMENTAL}}
 }

@@ -12,7 +12,7 @@ import (
 	"shoal/dataplane/netfilter"
 )
 
-// Suffixes of the maps that a sticky service has besides its server map. Each server has a number that stays the same
+// Suffixes of the maps that a sticky service has besides its slot map. Each server has a number that stays the same
 // while others come and go; the flow's mark holds it while the rules look for the server. The rules themselves fill
 // the map from clients to servers, and a change of the service never empties it. An entry counts only while the
 // server's number is in the map of servers that take new flows, so entries need no cleanup when a server goes.
@@ -31,14 +31,14 @@ const opDelete = 2
 
 // stickySets returns the additional maps of a sticky service. Only the rules may change the elements of kept.
 func stickySets(front lb.Frontend) (kept, slots, server nftables.Set) {
-	s := serverMap(front)
+	name := objectName(front)
 	f := netfilter.FamilyOf(front.Addr)
-	kept = nftables.Set{Name: s.Name + keptSuffix, IsMap: true, KeyType: f.Addr, DataType: nftables.TypeMark,
+	kept = nftables.Set{Name: name + keptSuffix, IsMap: true, KeyType: f.Addr, DataType: nftables.TypeMark,
 		HasTimeout: true, Dynamic: true, Size: clientsMax}
-	slots = nftables.Set{Name: s.Name + slotsSuffix, IsMap: true, KeyType: s.KeyType,
+	slots = nftables.Set{Name: name + slotsSuffix, IsMap: true, KeyType: nftables.TypeMark,
 		KeyByteOrder: binaryutil.NativeEndian, DataType: nftables.TypeMark}
-	server = nftables.Set{Name: s.Name + serverSuffix, IsMap: true, KeyType: nftables.TypeMark,
-		KeyByteOrder: binaryutil.NativeEndian, DataType: s.DataType}
+	server = nftables.Set{Name: name + serverSuffix, IsMap: true, KeyType: nftables.TypeMark,
+		KeyByteOrder: binaryutil.NativeEndian, DataType: serverType(front)}
 	return kept, slots, server
 }
 
@@ -104,10 +104,10 @@ func stickyRules(s lb.Service, slots int) []netfilter.Rule {
 	return []netfilter.Rule{
 		{Comment: describe(s), Exprs: netfilter.Join(client, []expr.Any{lookup(kept), setMark}, remember, send)},
 		{Comment: "its server takes nothing new", Exprs: forget},
-		{Comment: "whoever comes", Exprs: netfilter.Join(pickSlot(f, s.Algorithm, slots),
+		{Comment: "whoever comes", Exprs: netfilter.Join(pickSlot(f, s.Algorithm, 0, slots),
 			[]expr.Any{lookup(picks), setMark}, remember, send)},
 		{Comment: "whoever cannot be remembered", Exprs: send},
-		{Comment: fallbackComment, Exprs: netfilter.Join(pickSlot(f, lb.RoundRobin, slots),
+		{Comment: fallbackComment, Exprs: netfilter.Join(pickSlot(f, lb.RoundRobin, 0, slots),
 			[]expr.Any{lookup(picks), setMark}, send)},
 	}
 }

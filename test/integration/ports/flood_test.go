@@ -101,7 +101,7 @@ func sendSYNs(from byte, count uint16, to netip.AddrPort) error {
 func BenchmarkNewConnections(b *testing.B) {
 	n := newNodeWith(b, true)
 	n.protocols = []network.IPProtocol{network.TCP}
-	n.extraWait = 5 * time.Minute // each port has a map of nftables, and the kernel finds a map by walking a list
+	n.extraWait = 5 * time.Minute // 10,000 ports take several seconds, and longer on a busy machine
 	for _, size := range []struct{ clients, ports int }{{1, 1}, {10_000, 1000}, {100_000, 1000}, {100_000, 10_000}} {
 		ports := make([]uint16, size.ports)
 		for i := range ports {
