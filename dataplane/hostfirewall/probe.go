@@ -35,11 +35,17 @@ func ProbeReturn(ctx context.Context) error {
 		Firewall{ReturnPath: &with})
 }
 
-// ProbeUntracked returns nil, or why tasks cannot do without connection tracking under this kernel.
+// ProbeUntracked returns nil, or why tasks on the ingress network cannot do without connection tracking under this
+// kernel.
 func ProbeUntracked(ctx context.Context) error {
+	return errors.Join(returnpath.Probe(), ProbeRedirects(ctx))
+}
+
+// ProbeRedirects is ProbeUntracked for tasks that are not on the ingress network. It loads no eBPF program.
+func ProbeRedirects(ctx context.Context) error {
 	from, to := netip.AddrPortFrom(loopback4.Addr(), 1), netip.AddrPortFrom(loopback4.Addr(), 2)
-	return errors.Join(returnpath.Probe(), probe(ctx, "redirect ports on the loopback interface",
-		Firewall{Untracked: true, Redirects: []Redirect{{lb.UDP, from, to}}}))
+	return probe(ctx, "redirect ports on the loopback interface",
+		Firewall{Untracked: true, Redirects: []Redirect{{lb.UDP, from, to}}})
 }
 
 // probe writes the tables of the firewalls in a temporary namespace.

@@ -99,13 +99,14 @@ func (d *Daemon) self() plan.Self {
 	self := plan.Self{
 		NamespaceDir:  filepath.Join(d.cfg.ExecDir, "netns"),
 		FastPath:      d.host.FastPath != nil,
-		Untracked:     d.host.FastPath != nil && missing.Untracked == nil,
+		Untracked:     missing.Untracked == nil,
 		DirectReturn:  labels.MeshReturn(d.cfg.MeshReturn) == labels.ReturnDirect,
 		GatewaySubnet: d.gateway().Masked(),
 		// "netfilter: nf_nat: undo erroneous tcp edemux lookup after port clash"
 		EarlyDemux:   isSince(kernelRelease(), 6, 7),
 		RequiresSNAT: missing.ClientAddrs != nil, NoBridgeFilter: missing.FrameFilter != nil,
 	}
+	self.TrackedReturnPath = !self.FastPath
 	self.NoIPv6, self.NoIPv6Outside = d.noIPv6()
 	return self
 }

@@ -72,6 +72,12 @@ func (c *compiler) untracked(l Local) bool {
 	if !c.in.Self.Untracked || c.in.Self.RequiresSNAT || l.Tracked || MayRoute(l.Task) {
 		return false
 	}
+	onIngress := func(a swarm.NetworkAttachment) bool {
+		return a.Network.Spec.Ingress || c.ingress != nil && a.Network.ID == c.ingress.ID
+	}
+	if c.in.Self.TrackedReturnPath && slices.ContainsFunc(l.Task.NetworksAttachments, onIngress) {
+		return false
+	}
 	needsTracking := func(p swarm.PortConfig) bool {
 		return !api.InHostMode(p) && lb.Protocol(p.Protocol) != lb.TCP
 	}

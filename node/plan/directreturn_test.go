@@ -55,6 +55,7 @@ func TestWhoIsTracked(t *testing.T) {
 	}{
 		"a plain task":    {func(*Input) {}, false},
 		"an older kernel": {func(in *Input) { in.Self.Untracked = false }, true},
+		"no eBPF":         {func(in *Input) { in.Self.TrackedReturnPath = true }, true},
 		"tracked before":  {func(in *Input) { in.Local[0].Tracked = true }, true},
 		"published UDP":   {func(in *Input) { in.Services[0].Endpoint.Ports[0].Protocol = network.UDP }, true},
 		"UDP in host mode": {func(in *Input) {
@@ -75,5 +76,16 @@ func TestWhoIsTracked(t *testing.T) {
 		if want := row.tracked; got != [...]bool{want, want, want, want} {
 			t.Errorf("%s: tracked %v, want %t", name, got, want)
 		}
+	}
+}
+
+// TestUntrackedWithoutEBPF: only the return path needs eBPF, so a task that is not on the ingress network needs no
+// connection tracking on the kernel datapath.
+func TestUntrackedWithoutEBPF(t *testing.T) {
+	in := meshInput()
+	in.Self.Untracked, in.Self.TrackedReturnPath = true, true
+	in.Local[0].Task.NetworksAttachments = nil
+	if f := Compile(in).Firewalls[1]; !f.Untracked || f.ReplyOnlyLink != "" {
+		t.Errorf("the task's firewall is %+v, want no connection tracking and no return path", f)
 	}
 }

@@ -76,6 +76,9 @@ type Self struct {
 	EarlyDemux bool
 	// Untracked is set if tasks may do without connection tracking.
 	Untracked bool
+	// TrackedReturnPath is set if the node uses no eBPF programs for the return path. Tasks on the ingress network then
+	// need connection tracking even if Untracked is set.
+	TrackedReturnPath bool `json:"-"`
 	// NoBridgeFilter is set if the kernel cannot filter frames on bridges.
 	NoBridgeFilter bool
 	// NoIPv6 is the reason why the node's tasks have no IPv6 at all. NoIPv6Outside is the reason why they have it
