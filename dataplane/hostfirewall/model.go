@@ -133,6 +133,19 @@ func (f PortMapping) Covers(a netip.Addr) bool { return !f.ListenAddr.IsValid() 
 // SamePort reports whether both take the same packets.
 func (f PortMapping) SamePort(g PortMapping) bool { return comparePortMappings(f, g) == 0 }
 
+// PortKey identifies the packets that a PortMapping takes. Two mappings have the same key if SamePort is true.
+type PortKey struct {
+	protocol   lb.Protocol
+	port       uint16
+	addrBits   int
+	listenAddr netip.Addr
+}
+
+// Key returns the mapping's key, for lookups among many mappings.
+func (f PortMapping) Key() PortKey {
+	return PortKey{f.Protocol, f.Port, f.To.Addr().BitLen(), f.ListenAddr}
+}
+
 // LeavesPort reports whether the mapping changes nothing. It keeps a forward of every address from taking this one.
 func (f PortMapping) LeavesPort() bool { return f.To == netip.AddrPortFrom(f.ListenAddr, f.Port) }
 

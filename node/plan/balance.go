@@ -303,7 +303,7 @@ func (c *compiler) hostFirewall() hostfirewall.Firewall {
 				})...)
 		}
 	}
-	gateway := false
+	gateway, taken := false, mappedPorts(t.PortMappings)
 	for _, l := range c.in.Local {
 		if !l.Gateway.IsValid() {
 			continue
@@ -312,7 +312,8 @@ func (c *compiler) hostFirewall() hostfirewall.Firewall {
 		for _, p := range l.Task.Ports {
 			if l.Live && api.InHostMode(p) && c.mayPublish(p) {
 				for _, m := range c.hostPortForwards(l, p) {
-					if !slices.ContainsFunc(t.PortMappings, m.SamePort) { // the routing mesh has it
+					if !taken[m.Key()] { // by the routing mesh or by another task
+						taken[m.Key()] = true
 						t.PortMappings = append(t.PortMappings, m)
 					}
 				}

@@ -45,9 +45,10 @@ type Yielded struct {
 // later.
 func YieldPorts(wanted, had []hostfirewall.PortMapping, listeners []Listener) (
 	out []hostfirewall.PortMapping, yielded []Yielded) {
+	mapped := mappedPorts(had)
 	for _, m := range wanted {
 		i := slices.IndexFunc(listeners, func(l Listener) bool { return l.getsAll(m) })
-		if i >= 0 && !IsMapped(m, had) {
+		if i >= 0 && !mapped[m.Key()] {
 			yielded = append(yielded, Yielded{m, listeners[i]})
 			continue
 		}
@@ -63,6 +64,23 @@ func YieldPorts(wanted, had []hostfirewall.PortMapping, listeners []Listener) (
 		}
 	}
 	return append(kept, out...), yielded
+}
+
+// mappedPorts returns the ports that the mappings forward.
+func mappedPorts(mappings []hostfirewall.PortMapping) map[hostfirewall.PortKey]bool {
+	out := make(map[hostfirewall.PortKey]bool, len(mappings))
+	for _, m := range mappings {
+		if !m.LeavesPort() {
+			out[m.Key()] = true
+		}
+	}
+	return out
+}
+
+// AllMapped reports whether the mappings that the kernel has already take the packets of every wanted mapping.
+func AllMapped(wanted, had []hostfirewall.PortMapping) bool {
+	mapped := mappedPorts(had)
+	return !slices.ContainsFunc(wanted, func(m hostfirewall.PortMapping) bool { return !mapped[m.Key()] })
 }
 
 // IsMapped reports whether one of the mappings that the kernel has takes the same packets as m.

@@ -99,3 +99,18 @@ func TestHostPortTaken(t *testing.T) {
 		}
 	}
 }
+
+func TestAllMapped(t *testing.T) {
+	web := hostfirewall.PortMapping{Protocol: lb.TCP, Port: 80, To: netip.MustParseAddrPort("172.18.0.2:80")}
+	moved, udp, six, atAddr := web, web, web, web
+	moved.To, udp.Protocol = netip.MustParseAddrPort("172.18.0.3:81"), lb.UDP
+	six.To, atAddr.ListenAddr = netip.MustParseAddrPort("[fd00::2]:80"), netip.MustParseAddr("10.0.0.1")
+	unchanged := atAddr
+	unchanged.To = netip.AddrPortFrom(atAddr.ListenAddr, atAddr.Port)
+	had := []hostfirewall.PortMapping{web, unchanged}
+	for m, want := range map[hostfirewall.PortMapping]bool{moved: true, udp: false, six: false, atAddr: false} {
+		if got := AllMapped([]hostfirewall.PortMapping{web, m}, had); got != want {
+			t.Errorf("%s: mapped is %t, want %t", m, got, want)
+		}
+	}
+}
