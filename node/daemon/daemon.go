@@ -209,6 +209,8 @@ func openHost(ctx context.Context, cfg Config) (host Host, done func(), err erro
 	}
 	if fast != nil {
 		host.FastPath, host.Unsupported.Untracked = fast, hostfirewall.ProbeUntracked(ctx)
+	} else {
+		host.Unsupported.Untracked = hostfirewall.ProbeRedirects(ctx)
 	}
 	return host, done, nil
 }

@@ -105,8 +105,7 @@ func (s *Syncer) yieldPorts(host *hostfirewall.Firewall) {
 		return
 	}
 	s.ports.wanted = host.PortMappings
-	isNew := func(m hostfirewall.PortMapping) bool { return !plan.IsMapped(m, s.ports.mapped) }
-	if host.Ahead || slices.ContainsFunc(host.PortMappings, isNew) {
+	if host.Ahead || !plan.AllMapped(host.PortMappings, s.ports.mapped) {
 		s.readListeners()
 	}
 	before := s.ports.yielded

@@ -83,11 +83,6 @@ func AllMapped(wanted, had []hostfirewall.PortMapping) bool {
 	return !slices.ContainsFunc(wanted, func(m hostfirewall.PortMapping) bool { return !mapped[m.Key()] })
 }
 
-// IsMapped reports whether one of the mappings that the kernel has takes the same packets as m.
-func IsMapped(m hostfirewall.PortMapping, had []hostfirewall.PortMapping) bool {
-	return slices.ContainsFunc(had, func(h hostfirewall.PortMapping) bool { return !h.LeavesPort() && m.SamePort(h) })
-}
-
 // HostPortTaken returns the first port that the task publishes on this host only although one of the listeners has it.
 func (s Self) HostPortTaken(t *api.Task, listeners []Listener) (taken Yielded, found bool) {
 	c := &compiler{in: Input{Self: s}}
