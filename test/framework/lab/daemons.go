@@ -51,10 +51,36 @@ func (l *Lab) startContainerd(ctx context.Context) error {
 		return fmt.Errorf("write containerd's configuration: %w", err)
 	}
 	log := filepath.Join(dir, "containerd.log")
-	if err := launch(exec.Command("containerd", "-c", config), l.containerdPidFile(), log); err != nil {
+	cmd := exec.Command(filepath.Join(l.cfg.Containerd, "containerd"), "-c", config)
+	if l.cfg.Containerd != "" {
+		cmd.Env = searchFirst(l.cfg.Containerd)
+	}
+	if err := l.launch(cmd, l.containerdPidFile(), log); err != nil {
 		return err
 	}
 	return l.answers(ctx, l.containerdSocket(), l.containerdPidFile(), log)
+}
+
+// searchFirst returns the environment of this process, with dir at the start of PATH.
+func searchFirst(dir string) []string {
+	return append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
+}
+
+// mountRuntimeDirs implements Config.RuntimeTmpfs.
+func (l *Lab) mountRuntimeDirs(ctx context.Context) error {
+	if !l.cfg.RuntimeTmpfs {
+		return nil
+	}
+	dirs := []string{filepath.Join(l.containerdDir(), "state")}
+	for _, h := range l.Hosts() {
+		dirs = append(dirs, filepath.Join(h.Dir, "exec"))
+	}
+	for _, dir := range dirs {
+		if err := run(ctx, "mount", "--mkdir", "-t", "tmpfs", "-o", "mode=711", "tmpfs", dir); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // answers waits until a daemon accepts connections on its socket. It fails at once if the daemon has ended.
@@ -73,6 +99,9 @@ func (l *Lab) answers(ctx context.Context, socket, pidFile, log string) error {
 
 // startDaemons starts shoald on every host on which it does not run.
 func (l *Lab) startDaemons(ctx context.Context) error {
+	if l.cfg.Dockerd != "" {
+		return l.startDockerds(ctx)
+	}
 	if l.cfg.Shoald == "" {
 		return nil
 	}
@@ -91,7 +120,7 @@ func (l *Lab) StartDaemon(ctx context.Context, h Host) error {
 			return err
 		}
 		cmd := l.shoald(context.WithoutCancel(ctx), h, "run") // the daemon outlives ctx
-		if err := launch(cmd, h.pidFile(), h.LogFile()); err != nil {
+		if err := l.launch(cmd, h.pidFile(), h.LogFile()); err != nil {
 			return fmt.Errorf("start shoald on %s: %w", h.Name, err)
 		}
 	}

@@ -47,6 +47,16 @@ type Config struct {
 	Disk string
 	// Shoald is the path of the daemon's program. If it is empty, the lab has no daemons.
 	Shoald string
+	// Dockerd is a directory with dockerd and docker-proxy. If it is set, the hosts run dockerd instead of shoald, on
+	// the lab's containerd. It requires NoCluster.
+	Dockerd string
+	// Containerd is a directory with containerd and its shim. If it is empty, they are found in PATH.
+	Containerd string
+	// Cgroup is a directory in the cgroup v2 hierarchy, in which containerd and the daemons start. If it is empty,
+	// they inherit the cgroup of this process.
+	Cgroup string
+	// RuntimeTmpfs mounts a tmpfs on the directories that are below /run on a real host, for a Dir on a disk.
+	RuntimeTmpfs bool
 	// Upgraded holds the daemon's program of each host that runs another build; see ReplaceDaemon.
 	Upgraded map[string]string
 	// DaemonFlags are further flags for shoald.
@@ -240,7 +250,8 @@ func (l *Lab) build(ctx context.Context) error {
 	if err := l.save(); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{l.makeNetwork, l.startContainerd, l.startDaemons} {
+	for _, step := range []func(context.Context) error{
+		l.makeNetwork, l.mountRuntimeDirs, l.startContainerd, l.startDaemons} {
 		if err := step(ctx); err != nil {
 			return err
 		}

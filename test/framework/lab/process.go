@@ -75,7 +75,7 @@ func (p process) signal(s syscall.Signal) error {
 }
 
 // launch starts a daemon that survives this process, and writes its pid file.
-func launch(cmd *exec.Cmd, pidFile, logFile string) error {
+func (l *Lab) launch(cmd *exec.Cmd, pidFile, logFile string) error {
 	log, err := os.OpenFile(logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return fmt.Errorf("open the log of %s: %w", cmd.Path, err)
@@ -83,6 +83,14 @@ func launch(cmd *exec.Cmd, pidFile, logFile string) error {
 	defer log.Close()
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if l.cfg.Cgroup != "" {
+		cgroup, err := os.Open(l.cfg.Cgroup)
+		if err != nil {
+			return fmt.Errorf("open the cgroup for %s: %w", cmd.Path, err)
+		}
+		defer cgroup.Close()
+		cmd.SysProcAttr.UseCgroupFD, cmd.SysProcAttr.CgroupFD = true, int(cgroup.Fd())
+	}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
