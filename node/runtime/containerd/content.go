@@ -32,7 +32,7 @@ func (r *Runtime) OpenBlob(ctx context.Context, image, blob string) (runtime.Blo
 	if !has {
 		return nil, runtime.NoSuchBlob(image, blob)
 	}
-	open, err := r.client.ContentStore().ReaderAt(ctx, d)
+	open, err := r.blobFiles(ctx).ReaderAt(ctx, d)
 	if errdefs.IsNotFound(err) {
 		return nil, runtime.NoSuchBlob(image, blob)
 	}

@@ -1,6 +1,7 @@
 package containerd
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -71,7 +72,19 @@ func (r *Runtime) Save(ctx context.Context, refs []string, w io.Writer) error {
 	if !onePlatform {
 		opts = append(opts, imagearchive.WithAllPlatforms())
 	}
-	if err := r.client.Export(ctx, w, opts...); err != nil {
+	return r.export(ctx, w, opts)
+}
+
+// saveBufferSize is the size of the writes of Save. The exporter's own writes are at most 32 kB.
+const saveBufferSize = 256 << 10
+
+func (r *Runtime) export(ctx context.Context, w io.Writer, opts []imagearchive.ExportOpt) error {
+	buffered := bufio.NewWriterSize(w, saveBufferSize)
+	err := imagearchive.Export(ctx, r.blobFiles(ctx), buffered, opts...)
+	if err == nil {
+		err = buffered.Flush()
+	}
+	if err != nil {
 		return fmt.Errorf("save images: %w", err)
 	}
 	return nil

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	ctrd "github.com/containerd/containerd/v2/client"
@@ -63,8 +62,8 @@ type imageCache struct {
 	facts map[digest.Digest]*facts
 	// blobs holds what the images consist of that other nodes have asked for.
 	blobs map[digest.Digest]map[digest.Digest]ocispec.Descriptor
-	// dir is where containerd has the images, nil until somebody asks.
-	dir atomic.Pointer[string]
+	// pluginRoots caches the results of pluginRoot.
+	pluginRoots sync.Map
 }
 
 func (c *imageCache) get(target digest.Digest) *facts {

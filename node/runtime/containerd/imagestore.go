@@ -12,7 +12,6 @@ import (
 	ctrd "github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/errdefs"
-	"github.com/moby/go-archive/compression"
 	"github.com/opencontainers/go-digest"
 
 	"shoal/node/runtime"
@@ -29,22 +28,16 @@ func (r *Runtime) Load(ctx context.Context, tar io.Reader) ([]string, error) {
 		return nil, fmt.Errorf("create a lease for loading images: %w", err)
 	}
 	defer release()
-	plain, err := compression.DecompressStream(tar)
+	archive, size, err := r.receiveArchive(ctx, tar)
 	if err != nil {
 		return nil, fmt.Errorf("load images: %w", err)
 	}
-	defer plain.Close()
+	defer archive.Close()
 	before, err := r.client.ImageService().List(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list the images: %w", err)
 	}
-	imported, err := r.client.Import(ctx, plain,
-		// An index may list platforms that the archive omits. unpackImage checks the platform that is used.
-		ctrd.WithAllPlatforms(true), ctrd.WithSkipMissing(),
-		ctrd.WithImageRefTranslator(archiveName),
-		ctrd.WithDigestRef(func(d digest.Digest) string { return untagged + d.String() }),
-		ctrd.WithSkipDigestRef(func(name string) bool { return name != "" }),
-	)
+	imported, err := r.importArchive(ctx, archive, size)
 	if err != nil {
 		return nil, fmt.Errorf("load images: %w", err)
 	}
@@ -65,6 +58,31 @@ func (r *Runtime) Load(ctx context.Context, tar io.Reader) ([]string, error) {
 		names = append(names, runtime.FamiliarRef(i.Name))
 	}
 	return names, nil
+}
+
+// importArchive stores and names the images of an archive, and concurrently unpacks their layers. The caller must still
+// call unpackImage, which unpacks the remaining layers and reports damaged ones.
+func (r *Runtime) importArchive(ctx context.Context, archive io.ReaderAt, size int64) ([]images.Image, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var unpacking sync.WaitGroup
+	unpacking.Go(func() {
+		if err := r.unpackArchive(ctx, io.NewSectionReader(archive, 0, size)); err != nil {
+			r.log.Debug("failed to unpack layers directly from an archive, will use the stored layers", "error", err)
+		}
+	})
+	imported, err := r.client.Import(ctx, io.NewSectionReader(archive, 0, size),
+		// An index may list platforms that the archive omits. unpackImage checks the platform that is used.
+		ctrd.WithAllPlatforms(true), ctrd.WithSkipMissing(),
+		ctrd.WithImageRefTranslator(archiveName),
+		ctrd.WithDigestRef(func(d digest.Digest) string { return untagged + d.String() }),
+		ctrd.WithSkipDigestRef(func(name string) bool { return name != "" }),
+	)
+	if err != nil {
+		cancel()
+	}
+	unpacking.Wait()
+	return imported, err
 }
 
 // undoNames gives the names of images that turned out to be damaged back to the images that had them before.

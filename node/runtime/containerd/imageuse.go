@@ -1,6 +1,7 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -48,25 +49,34 @@ func (r *Runtime) ImageSpace(ctx context.Context) (runtime.Space, error) {
 	return runtime.Space{Free: int64(fs.Bavail * block), Size: int64(fs.Blocks * block)}, nil
 }
 
-// imageDir asks containerd once for the snapshotter's directory. Old versions name only that of the content, which is
-// beside it.
+// contentPlugin is the filter that selects containerd's content store.
+const contentPlugin = "type==io.containerd.content.v1"
+
+// imageDir returns the snapshotter's directory. Old versions of containerd report only the directory of the content
+// store, which is beside it.
 func (r *Runtime) imageDir(ctx context.Context) (string, error) {
-	if dir := r.images.dir.Load(); dir != nil {
-		return *dir, nil
-	}
-	for _, plugin := range []string{
-		"type==io.containerd.snapshotter.v1,id==" + r.snapshotter, "type==io.containerd.content.v1",
-	} {
-		answer, err := r.client.IntrospectionService().Plugins(ctx, plugin)
-		if err != nil {
-			return "", fmt.Errorf("get containerd's image directory: %w", err)
-		}
-		for _, p := range answer.Plugins {
-			if dir := p.Exports["root"]; dir != "" {
-				r.images.dir.Store(&dir)
-				return dir, nil
-			}
+	for _, plugin := range []string{"type==io.containerd.snapshotter.v1,id==" + r.snapshotter, contentPlugin} {
+		if dir, err := r.pluginRoot(ctx, plugin); dir != "" || err != nil {
+			return dir, err
 		}
 	}
 	return "", fmt.Errorf("containerd did not report its image directory")
+}
+
+// pluginRoot returns the directory of the containerd plugin that the filter selects, or "" if the plugin reports none.
+// It queries containerd only once for each filter.
+func (r *Runtime) pluginRoot(ctx context.Context, filter string) (string, error) {
+	if dir, known := r.images.pluginRoots.Load(filter); known {
+		return dir.(string), nil
+	}
+	answer, err := r.client.IntrospectionService().Plugins(ctx, filter)
+	if err != nil {
+		return "", fmt.Errorf("get containerd's image directory: %w", err)
+	}
+	dir := ""
+	for _, p := range answer.Plugins {
+		dir = cmp.Or(dir, p.Exports["root"])
+	}
+	r.images.pluginRoots.Store(filter, dir)
+	return dir, nil
 }

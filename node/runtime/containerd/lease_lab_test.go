@@ -95,7 +95,8 @@ func TestInterruptedTransfersFreeTheirSpace(t *testing.T) {
 		before := b.contentBytes()
 		ctx, cancel := context.WithCancel(b.ctx())
 		interrupt := func() {
-			for ctx.Err() == nil && b.contentBytes() < before+large/8 {
+			// A load stores no blob before the whole archive has arrived.
+			for name != "load" && ctx.Err() == nil && b.contentBytes() < before+large/8 {
 				time.Sleep(10 * time.Millisecond)
 			}
 			cancel()
