@@ -78,6 +78,12 @@ func WritePlain(path string, content []byte, perm fs.FileMode) error {
 	return replace(path, content, perm, true, time.Time{})
 }
 
+// WritePlainCache is WritePlain for content that is written again before it is used after a reboot. It does not wait
+// for the disk, and a power cut may leave the file empty.
+func WritePlainCache(path string, content []byte, perm fs.FileMode) error {
+	return replace(path, content, perm, false, time.Time{})
+}
+
 // Read returns the content that Write or WriteCache was given. The error is ErrDamaged if the file has changed since,
 // and fs.ErrNotExist if there is no file. A file without any checksum is returned as it is: earlier versions wrote
 // none.

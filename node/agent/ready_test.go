@@ -222,6 +222,20 @@ func TestRestartWithATaskThatIsNotHealthyYet(t *testing.T) {
 	}
 }
 
+// The state file of a task that is not ready yet has no PID, so the agent must read the PID from the runtime.
+func TestRestartReportsThePIDOfAStartingTask(t *testing.T) {
+	n := newNode(t)
+	n.network.set(func(w *network) { w.deaf["t1"] = true })
+	n.assign(true, task("t1", "web", running))
+	hasPID := func() bool {
+		s, _ := n.agent.Status("t1")
+		return s.ContainerStatus != nil && s.ContainerStatus.PID != 0
+	}
+	n.until("the process started", hasPID)
+	n.restart()
+	n.until("the PID is reported again", hasPID)
+}
+
 // TestWaitingIsTold: while a task does not accept connections, its status says so.
 func TestWaitingIsTold(t *testing.T) {
 	n := newNode(t)

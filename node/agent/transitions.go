@@ -139,8 +139,7 @@ func (w *worker) start(ctx context.Context, t *api.Task) {
 		}
 		return
 	}
-	w.recordStart(t, pid)
-	w.persist()
+	w.recordStart(t, pid)     // not saved, because resume reads the same from the runtime
 	if w.local.Check != nil { // it may be starting for long, and people look for its process
 		w.a.markUnreported(w.id)
 	}

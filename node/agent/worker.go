@@ -329,9 +329,14 @@ func (w *worker) persist() {
 	defer w.saving.Unlock()
 	w.mu.Lock()
 	raw, err := json.Marshal(w.local)
+	write := durable.Write
+	if w.isLocal.Load() && api.Rank(w.local.Status.State) < api.Rank(swarm.TaskStateStarting) {
+		// No manager knows this state, and after a power cut the unfinished start of the container fails in any case.
+		write = durable.WriteCache
+	}
 	w.mu.Unlock()
 	if err == nil {
-		err = errors.Join(durable.MkdirAll(w.dir(), 0o700), durable.Write(filepath.Join(w.dir(), "state.json"), raw))
+		err = errors.Join(durable.MkdirAll(w.dir(), 0o700), write(filepath.Join(w.dir(), "state.json"), raw))
 	}
 	if err != nil {
 		w.a.cfg.Logger.Error("failed to save the state of a task, which will be lost if the daemon restarts",
