@@ -77,10 +77,10 @@ const (
 	maxBusyTimeout       = 1500 * time.Millisecond
 	defaultRPCTimeout    = 2 * time.Second
 	defaultSnapshotCheck = 30 * time.Second
-	// commitNotice is how long an idle leader waits before it tells the followers which entries are committed. They
-	// lag by that much, at most by twice. With an election timeout above the default it grows in proportion, so that
-	// idle managers exchange fewer messages.
-	commitNotice = 25 * time.Millisecond
+	// commitNotice is how long a leader waits for another entry before it tells the followers which entries are
+	// committed. They lag by that much, at most by twice. With an election timeout above the default it grows in
+	// proportion.
+	commitNotice = 10 * time.Millisecond
 	// maxBatch is the most entries that share one write to disk and one message.
 	maxBatch = 256
 	// maxMessage is the most bytes of entries that share one message, unless a single entry is larger. A slow link must

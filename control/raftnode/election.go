@@ -78,7 +78,7 @@ func (n *Node) SuspectsLeader(q SuspicionRequest) SuspicionReply {
 }
 
 // monitorLeader watches the leader until ctx ends. It stands for election when the leader has been silent for
-// suspiciously long and a majority of the managers misses it.
+// suspiciously long and a majority of the managers misses it. While this member is the leader, it sends heartbeats.
 func (n *Node) monitorLeader(ctx context.Context) {
 	pause := n.cfg.ElectionTimeout / looksPerElection
 	tick := time.NewTicker(pause)
@@ -95,14 +95,30 @@ func (n *Node) monitorLeader(ctx context.Context) {
 			n.lastHeard().Equal(heard) {
 			n.campaign(leader)
 		}
+		if changed := n.peers.changed(); n.IsLeader() {
+			tick.Stop()
+			n.checkLeader(heard, pause) // the time as the leader must not count as a delay of this process
+			n.sendHeartbeats(ctx, changed)
+			tick.Reset(pause)
+		}
 	}
+}
+
+// probeAfter returns the silence after which a leader that was last heard at heard is probed. The kernel closes the
+// connections of a process that ends. While they are open, the leader is probed only when a heartbeat is overdue.
+func (n *Node) probeAfter(heard time.Time) time.Duration {
+	silence := n.cfg.ElectionTimeout / endedFactor
+	if at := n.streams.disconnected.Load(); at != nil && at.After(heard) {
+		return silence
+	}
+	return n.cfg.heartbeatInterval() + silence
 }
 
 // probeLeader finds out whether the process of a silent leader has ended.
 func (n *Node) probeLeader(ctx context.Context, heard time.Time, patience time.Duration) {
 	_, addr := n.Leader()
 	l, ended := &n.leaderMonitor, false
-	if addr != "" && !n.IsLeader() && time.Since(heard) > n.cfg.ElectionTimeout/endedFactor {
+	if addr != "" && !n.IsLeader() && time.Since(heard) > n.probeAfter(heard) {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
 		ended = n.cfg.Refuses(ctx, addr)
@@ -219,8 +235,8 @@ func (s *failureDetector) observe(now, heard time.Time, pause time.Duration) {
 	s.usualDelay = max(s.usualDelay, passed-pause)
 	if heard.After(s.contactAt) {
 		// The leader was heard since the last look. Only its newest contact is known, so the silence before counts up
-		// to that look.
-		s.usualDelay = max(s.usualDelay, s.checkedAt.Sub(s.contactAt))
+		// to that look. One pause is subtracted, so that the time between punctual heartbeats does not raise the timeout.
+		s.usualDelay = max(s.usualDelay, s.checkedAt.Sub(s.contactAt)-pause)
 	}
 	s.checkedAt, s.contactAt = now, heard
 }

@@ -19,9 +19,10 @@ func TestSilence(t *testing.T) {
 		// after and before bound the silence that counts as suspicious.
 		after, before time.Duration
 	}{
-		{"a punctual leader", 50 * ms, 0, 300 * ms, 350 * ms},
-		{"one that speaks a little less often", 100 * ms, 0, 300 * ms, 450 * ms},
-		{"a busy one", 200 * ms, 0, 600 * ms, 900 * ms},
+		{"a leader under load", 50 * ms, 0, 300 * ms, 350 * ms},
+		{"an idle leader", 100 * ms, 0, 300 * ms, 350 * ms},
+		{"an idle leader that is a little late", 150 * ms, 0, 300 * ms, 350 * ms},
+		{"a busy one", 250 * ms, 0, 600 * ms, 900 * ms},
 		{"a process that stood still", 50 * ms, 500 * ms, 1200 * ms, 1300 * ms},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -26,6 +26,25 @@ type logCache struct {
 	// newest has no gaps. bytes is how much data its entries hold.
 	newest []*raft.Log
 	bytes  int
+	// last is the index of the entry that was stored last. grown is closed when it changes, and is nil without waiters.
+	last  uint64
+	grown chan struct{}
+}
+
+// grownBeyond returns a channel that is closed when the next entry is stored. The channel is already closed if an entry
+// after index was stored.
+func (c *logCache) grownBeyond(index uint64) <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.last > index {
+		closed := make(chan struct{})
+		close(closed)
+		return closed
+	}
+	if c.grown == nil {
+		c.grown = make(chan struct{})
+	}
+	return c.grown
 }
 
 // StoreLog implements raft.LogStore.
@@ -43,6 +62,11 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 			c.newest, c.bytes = nil, 0
 		}
 		c.newest, c.bytes = append(c.newest, l), c.bytes+len(l.Data)
+		c.last = l.Index
+	}
+	if c.grown != nil {
+		close(c.grown)
+		c.grown = nil
 	}
 	for len(c.newest) > cachedEntries || c.bytes > cachedBytes {
 		c.bytes -= len(c.newest[0].Data)

@@ -101,9 +101,10 @@ func (n *Node) open(log hclog.Logger) error {
 	if err := n.enterGroup(log); err != nil {
 		return err
 	}
+	cache := &logCache{logStore: n.log}
 	n.raft, err = raft.NewRaft(
-		n.cfg.raft(log), machine{fsm.New(n.cfg.Store), n.peers}, &logCache{logStore: n.log}, n.log, n.log.Snapshots(),
-		transport{n.transport, n.peers, n.stopping})
+		n.cfg.raft(log), machine{fsm.New(n.cfg.Store), n.peers}, cache, n.log, n.log.Snapshots(),
+		transport{n.transport, n.peers, newFollowers(cache, n.cfg.ElectionTimeout), n.stopping})
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}

@@ -16,8 +16,9 @@ import (
 // get no entries for as long again as it was away.
 type transport struct {
 	*raft.NetworkTransport
-	peers   *peers
-	closing <-chan struct{}
+	peers     *peers
+	followers *followers
+	closing   <-chan struct{}
 }
 
 // AppendEntries implements raft.Transport. It sends as many of the entries as fit into maxMessage, and leaves only
@@ -25,8 +26,13 @@ type transport struct {
 func (t transport) AppendEntries(
 	id raft.ServerID, addr raft.ServerAddress, q *raft.AppendEntriesRequest, reply *raft.AppendEntriesResponse,
 ) error {
+	if t.hold(id, q) {
+		*reply = raft.AppendEntriesResponse{Term: q.Term, LastLog: q.PrevLogEntry, Success: true}
+		return nil
+	}
 	q.Entries = firstBytes(q.Entries, maxMessage)
 	err := t.NetworkTransport.AppendEntries(id, addr, q, reply)
+	t.followers.record(id, q, err == nil && reply.Success)
 	if err != nil && !isHeartbeat(q) {
 		t.peers.awaitAnswer(id, t.closing)
 	}
@@ -67,6 +73,20 @@ type streams struct {
 	raft.StreamLayer
 	rpc.Conns
 	refusing atomic.Bool // Accept closes every connection at once
+	// disconnected is when an accepted connection was last closed, nil for never.
+	disconnected atomic.Pointer[time.Time]
+}
+
+// acceptedConn records when it is closed. The library closes a connection as soon as the other manager does.
+type acceptedConn struct {
+	net.Conn
+	of *streams
+}
+
+// Close closes the connection.
+func (c acceptedConn) Close() error {
+	c.of.disconnected.Store(new(time.Now()))
+	return c.Conn.Close()
 }
 
 // Accept waits for a connection of another manager.
@@ -77,7 +97,7 @@ func (s *streams) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		if !s.refusing.Load() {
-			return s.Keep(conn)
+			return s.Keep(acceptedConn{conn, s})
 		}
 		_ = conn.Close() // the other manager tries again
 	}
