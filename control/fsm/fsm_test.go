@@ -140,6 +140,8 @@ func FuzzDecode(f *testing.F) {
 	f.Add(entry(f, 1, api.Create(service(1)), api.Delete(&api.Task{})).Data)
 	f.Add([]byte("\x01{\"Ops\":[{\"Action\":\"status\",\"Kind\":\"node\",\"Object\":null}]}"))
 	f.Add([]byte("\x02{}"))
+	compacted, _ := roundTrip(f, compactVersion, newTasks(2))
+	f.Add(compacted)
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		c, err := Decode(raw)
 		if err != nil {

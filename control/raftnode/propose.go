@@ -33,7 +33,8 @@ func (n *Node) Propose(ctx context.Context, now time.Time, ops []api.Op) (index 
 	if err := n.requireLeader(ctx); err != nil {
 		return 0, err
 	}
-	entry, err := fsm.Encode(fsm.Command{Now: now, Ops: ops})
+	version := n.cfg.Store.View().Cluster().AgreedVersion().Managers
+	entry, err := fsm.EncodeFor(version, fsm.Command{Now: now, Ops: ops})
 	if err != nil {
 		return 0, err
 	}
