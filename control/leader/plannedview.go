@@ -1,6 +1,8 @@
 package leader
 
 import (
+	"slices"
+
 	"shoal/control/api"
 	"shoal/control/store"
 )
@@ -14,15 +16,23 @@ type plannedView struct {
 	order []api.Key
 	// createdTasks holds the ids of the newly created tasks by service id.
 	createdTasks map[string][]string
+	// nodes and tasks cache look-ups, because each planner reads all tasks of a service and their nodes. tasks is keyed
+	// by service id.
+	nodes map[string]*api.Node
+	tasks map[string][]*api.Task
 }
 
 func newPlannedView(v *store.View) *plannedView {
-	return &plannedView{View: v, ops: map[api.Key]api.Op{}, createdTasks: map[string][]string{}}
+	return &plannedView{View: v, ops: map[api.Key]api.Op{}, createdTasks: map[string][]string{},
+		nodes: map[string]*api.Node{}, tasks: map[string][]*api.Task{}}
 }
 
 // add records a planned operation and merges it with an earlier one on the same object.
 func (d *plannedView) add(op api.Op) {
 	k := api.KeyOf(op.Object)
+	if k.Kind == api.KindTask {
+		clear(d.tasks)
+	}
 	before, known := d.ops[k]
 	if !known {
 		d.order = append(d.order, k)
@@ -87,8 +97,27 @@ func (d *plannedView) Service(serviceID string) *api.Service {
 	return d.View.Service(serviceID)
 }
 
-// TasksByService returns the service's tasks with the planned changes.
+// Node returns the stored node.
+func (d *plannedView) Node(nodeID string) *api.Node {
+	n, known := d.nodes[nodeID]
+	if !known {
+		n = d.View.Node(nodeID)
+		d.nodes[nodeID] = n
+	}
+	return n
+}
+
+// TasksByService returns the service's tasks with the planned changes. The list belongs to the caller.
 func (d *plannedView) TasksByService(serviceID string) []*api.Task {
+	tasks, known := d.tasks[serviceID]
+	if !known {
+		tasks = d.plannedTasks(serviceID)
+		d.tasks[serviceID] = tasks
+	}
+	return slices.Clone(tasks)
+}
+
+func (d *plannedView) plannedTasks(serviceID string) []*api.Task {
 	stored := d.View.TasksByService(serviceID)
 	tasks := make([]*api.Task, 0, len(stored)+len(d.createdTasks[serviceID]))
 	for _, t := range stored {

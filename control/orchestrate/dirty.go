@@ -21,6 +21,8 @@ func IsDirty(s *api.Service, t *api.Task, n *api.Node) bool { return Compare(s).
 type Comparison struct {
 	service  *api.Service
 	versions map[swarm.Version]difference
+	// leaves records, by node id, whether tasks with the service's constraints must leave the node.
+	leaves map[string]bool
 }
 
 // difference tells how a task's template differs from the service's current one.
@@ -35,7 +37,20 @@ const (
 
 // Compare returns a Comparison with the service as it is now.
 func Compare(s *api.Service) *Comparison {
-	return &Comparison{service: s, versions: map[swarm.Version]difference{}}
+	return &Comparison{service: s, versions: map[swarm.Version]difference{}, leaves: map[string]bool{}}
+}
+
+// mustLeave is like the function mustLeave. It evaluates the service's own constraints only once per node.
+func (c *Comparison) mustLeave(t *api.Task, n *api.Node, spec *swarm.TaskSpec) bool {
+	if spec != &c.service.Spec.TaskTemplate {
+		return mustLeave(c.service, t, n, spec)
+	}
+	leave, known := c.leaves[t.NodeID]
+	if !known {
+		leave = mustLeave(c.service, t, n, spec)
+		c.leaves[t.NodeID] = leave
+	}
+	return leave
 }
 
 // IsDirty is like the function IsDirty.

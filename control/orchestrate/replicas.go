@@ -98,7 +98,7 @@ func stopMisplaced(p *Plan, now time.Time, v View, s *api.Service, slot *Slot, c
 		if !s.PerNode() && compared.IsDirty(t, n) {
 			spec = &t.Spec
 		}
-		if mustLeave(s, t, n, spec) && !Leaves(v, s, t) && !p.awaitsNode(now, s, t, n) {
+		if compared.mustLeave(t, n, spec) && !Leaves(v, s, t) && !p.awaitsNode(now, s, t, n) {
 			p.Add(SetDesiredState(now, t, swarm.TaskStateShutdown))
 		}
 	}

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 	"sort"
@@ -24,30 +25,37 @@ type Slot struct {
 // Slots groups the tasks of a service into slots, sorted by number or node. It leaves out tasks whose desired state
 // is remove, standby tasks, and slots that have no others.
 func Slots(s *api.Service, tasks []*api.Task) []*Slot {
-	index := make(map[slotKey]*Slot, len(tasks))
-	slots := make([]*Slot, 0, len(tasks))
+	// Every planner calls this for all tasks of the service, so it allocates nothing per slot.
+	type member struct {
+		slotKey
+		task *api.Task
+	}
+	members := make([]member, 0, len(tasks))
 	for _, t := range tasks {
-		if t.DesiredState == swarm.TaskStateRemove || t.StandsBy() {
-			continue
+		if t.DesiredState != swarm.TaskStateRemove && !t.StandsBy() {
+			members = append(members, member{slotOf(s, t), t})
 		}
-		k := slotOf(s, t)
-		slot := index[k]
-		if slot == nil {
-			slot = &Slot{Number: k.number, NodeID: k.nodeID}
-			index[k] = slot
-			slots = append(slots, slot)
-		}
-		slot.Tasks = append(slot.Tasks, t)
 	}
-	for _, slot := range slots {
-		sort.Slice(slot.Tasks, func(i, j int) bool { return newer(slot.Tasks[i], slot.Tasks[j]) })
-	}
-	sort.Slice(slots, func(i, j int) bool {
-		if slots[i].Number != slots[j].Number {
-			return slots[i].Number < slots[j].Number
+	slices.SortFunc(members, func(a, b member) int {
+		switch {
+		case a.number != b.number:
+			return cmp.Compare(a.number, b.number)
+		case a.nodeID != b.nodeID:
+			return cmp.Compare(a.nodeID, b.nodeID)
+		case newer(a.task, b.task):
+			return -1
 		}
-		return slots[i].NodeID < slots[j].NodeID
+		return 1
 	})
+	sorted, values := make([]*api.Task, len(members)), make([]Slot, len(members))
+	slots, first := make([]*Slot, 0, len(members)), 0
+	for i, m := range members {
+		sorted[i] = m.task
+		if end := i + 1; end == len(members) || members[end].slotKey != m.slotKey {
+			values[i] = Slot{Number: m.number, NodeID: m.nodeID, Tasks: sorted[first:end:end]}
+			slots, first = append(slots, &values[i]), end
+		}
+	}
 	return slots
 }
 
