@@ -16,6 +16,10 @@ const (
 	missedMax = 3
 	// collectWindow is how long changes are collected before they are sent to a node.
 	collectWindow = 20 * time.Millisecond
+	// taskMessageRate is how many messages about tasks the leader sends per second to all nodes together, after a burst
+	// of the same size. A message and the node's report cost several times as much as a task in them. When thousands of
+	// tasks change, the limit makes each message carry more tasks.
+	taskMessageRate = 500
 	// newsDelayPerNode is how long a change of a worker may wait before the others hear of it, for each node. It bounds
 	// such messages at a thousand a second.
 	newsDelayPerNode = time.Millisecond

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/time/rate"
 
 	"shoal/control/api"
 	"shoal/control/store"
@@ -19,6 +20,8 @@ import (
 type hub struct {
 	ctx   context.Context
 	store *store.Store
+	// taskMessages enforces taskMessageRate.
+	taskMessages *rate.Limiter
 
 	mu      sync.Mutex
 	batches <-chan store.Batch
@@ -43,7 +46,7 @@ type trimmed struct {
 // newHub returns a hub that gets the store's commits until ctx ends.
 func newHub(ctx context.Context, s *store.Store) *hub {
 	h := &hub{ctx: ctx, store: s, streams: map[string]*nodeStream{}, common: newCommon(),
-		trimmed: map[api.Key]*trimmed{}}
+		trimmed: map[api.Key]*trimmed{}, taskMessages: rate.NewLimiter(taskMessageRate, taskMessageRate)}
 	h.subscribe()
 	return h
 }
@@ -171,6 +174,9 @@ func newOrOld(change store.Change) api.Object {
 }
 
 func (h *hub) markTaskChange(change store.Change) {
+	if onlyProgress(change) {
+		return
+	}
 	for _, obj := range []api.Object{change.Old, change.New} {
 		if task, ok := obj.(*api.Task); ok {
 			if stream := h.streams[task.NodeID]; stream != nil {
@@ -178,6 +184,13 @@ func (h *hub) markTaskChange(change store.Change) {
 			}
 		}
 	}
+}
+
+// onlyProgress reports whether a change of a task only records the progress that the task's node has reported.
+func onlyProgress(change store.Change) bool {
+	before, _ := change.Old.(*api.Task)
+	after, _ := change.New.(*api.Task)
+	return before != nil && after != nil && assignedToNode(before) && after.Alive() && sameForNodes(before, after)
 }
 
 // markVolumeChange marks the streams of the nodes that must know the volume although no task of theirs uses it, or had

@@ -106,7 +106,7 @@ func (t *leadership) stream(ctx context.Context, s *nodeStream, send func(messag
 		case <-ctx.Done():
 		case <-s.wake:
 		}
-		if wait.Sleep(ctx, collectWindow) != nil { // more changes may arrive meanwhile
+		if wait.Sleep(ctx, collectWindow) != nil || t.hub.pace(ctx, s) != nil { // more changes may arrive meanwhile
 			return context.Cause(ctx)
 		}
 	}
@@ -115,6 +115,18 @@ func (t *leadership) stream(ctx context.Context, s *nodeStream, send func(messag
 		return err
 	}
 	return errors.Join(err, send(m))
+}
+
+// pace waits until taskMessageRate allows the stream's next message, if the node's tasks may have changed. It returns
+// an error only if ctx ends.
+func (h *hub) pace(ctx context.Context, s *nodeStream) error {
+	h.mu.Lock()
+	limited := s.dirty.assignments
+	h.mu.Unlock()
+	if !limited {
+		return nil
+	}
+	return wait.Sleep(ctx, h.taskMessages.Reserve().Delay())
 }
 
 // open registers a stream and ends the node's earlier one.
