@@ -19,10 +19,12 @@ import (
 const (
 	// reportWindow is how long statuses are collected into one report.
 	reportWindow = 10 * time.Millisecond
-	// answerTimeout bounds the wait for the answer to a heartbeat, which the leader sends at once. openTimeout bounds
-	// the wait for the beginning of a session.
-	answerTimeout = 2 * time.Second
-	openTimeout   = 4 * time.Second
+	// heartbeatTimeout bounds the wait for the response on a heartbeat connection, which the leader sends immediately.
+	// answerTimeout is the same for a heartbeat that is sent as a request, and may expire once. openTimeout bounds the
+	// wait for the beginning of a session.
+	heartbeatTimeout = 3 * time.Second
+	answerTimeout    = 2 * time.Second
+	openTimeout      = 4 * time.Second
 	// commitTimeout bounds one report. The leader answers once the report is committed, which takes long while there
 	// are very many reports. Heartbeats show whether the leader is alive.
 	commitTimeout = 10 * time.Second
@@ -65,10 +67,10 @@ type Client struct {
 	Decode func(line []byte, into *api.Assignment) error
 
 	received received // only Run uses it
+	// sessions carries assignments and reports, and heartbeats carries heartbeats. Only Run uses them.
+	sessions, heartbeats *rpc.Client
 
 	mu sync.Mutex
-	// heartbeats is a client with its own connections; it is set while Run runs.
-	heartbeats *rpc.Client
 	// manager is the address of the manager in the current session, and abandon ends that session.
 	manager string
 	abandon context.CancelCauseFunc
@@ -116,8 +118,9 @@ func (c *Client) begin(addr string, abandon context.CancelCauseFunc) {
 // session begins with a full report and a full assignment.
 func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) error, source Source) error {
 	search := &rpc.LeaderSearch{Managers: c.Managers}
-	c.heartbeats = c.RPC.Clone()
+	c.sessions, c.heartbeats = c.RPC.CloneForSession(), c.RPC.Clone()
 	defer c.heartbeats.Close()
+	defer func() { c.sessions.Close() }()
 	for ctx.Err() == nil {
 		addr := search.Next(time.Now())
 		if addr == "" {
@@ -129,6 +132,10 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 			break
 		}
 		c.logger().Debug("session with a manager ended", "manager", addr, "error", err)
+		if began || rpc.TimedOut(err) || errors.Is(err, errAbandoned) { // the connection may be dead
+			c.sessions.Close()
+			c.sessions = c.RPC.CloneForSession()
+		}
 		if rpc.TimedOut(err) {
 			search.Reset() // the attempt was pause enough, and a new leader may be waiting for this node
 		}
@@ -192,7 +199,7 @@ func (c *Client) serveSession(
 func (c *Client) open(ctx context.Context, addr string) (*rpc.Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	late := time.AfterFunc(openTimeout, cancel)
-	stream, err := c.RPC.Stream(ctx, addr, sessionPath, api.SessionRequest{Pieces: true, Has: c.received.totals[:]})
+	stream, err := c.sessions.Stream(ctx, addr, sessionPath, api.SessionRequest{Pieces: true, Has: c.received.totals[:]})
 	if late.Stop() {
 		return stream, err
 	}

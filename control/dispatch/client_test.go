@@ -85,13 +85,18 @@ func source(root *ca.Root, node string, role swarm.NodeRole) *ca.Source {
 
 // port serves a dispatcher on loopback.
 func port(t *testing.T, d *Dispatcher, src *ca.Source) string {
+	return portWith(t, d, src, d.AcceptHeartbeats)
+}
+
+func portWith(t *testing.T, d *Dispatcher, src *ca.Source, heartbeats func(string) rpc.HeartbeatReceiver) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	mux := rpc.NewMux(nil)
 	d.Register(mux)
-	s := rpc.New(rpc.Config{Listener: l, Advertise: l.Addr().String(), Source: src, Handler: mux})
+	s := rpc.New(rpc.Config{Listener: l, Advertise: l.Addr().String(), Source: src, Handler: mux,
+		Heartbeats: heartbeats})
 	t.Cleanup(func() { s.Close() })
 	return l.Addr().String()
 }

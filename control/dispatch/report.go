@@ -31,6 +31,23 @@ type pendingReport struct {
 // another node's name, or about another node's task, changes nothing and gives api.Forbidden. Statuses of tasks that
 // no longer exist are skipped.
 func (d *Dispatcher) Report(ctx context.Context, nodeID string, r api.Report) error {
+	if err := d.checkReportOf(nodeID, r); err != nil {
+		return err
+	}
+	return d.record(ctx, nodeID, r)
+}
+
+// checkReportOf is checkReport, and logs a refusal.
+func (d *Dispatcher) checkReportOf(nodeID string, r api.Report) error {
+	err := checkReport(r)
+	if err != nil {
+		d.logRefusal(nodeID, err)
+	}
+	return err
+}
+
+// record is Report for a report that has passed checkReport.
+func (d *Dispatcher) record(ctx context.Context, nodeID string, r api.Report) error {
 	t, err := d.currentLeadership()
 	if err != nil {
 		return err
@@ -65,16 +82,13 @@ func (d *Dispatcher) Report(ctx context.Context, nodeID string, r api.Report) er
 	return t.commit(ctx, nodeID, ops)
 }
 
-// readReport checks a report. It returns the operations for the statuses of the node's tasks, and one for the node
+// readReport returns the operations for the statuses of the node's tasks, and one for the node
 // itself if its description or state has changed.
 func (t *leadership) readReport(
 	view *store.View,
 	node *api.Node,
 	r api.Report,
 ) (tasks []api.Op, self *api.Op, err error) {
-	if err := checkReport(r); err != nil {
-		return nil, nil, err
-	}
 	if tasks, err = t.taskOps(view, node.ID, r); err != nil {
 		return nil, nil, err
 	}
@@ -149,6 +163,9 @@ func (t *leadership) taskOps(view *store.View, nodeID string, r api.Report) ([]a
 // nodeOp returns the operation that stores the node's description and marks the node ready, nil if the store has all
 // that already.
 func nodeOp(cluster *api.Cluster, node *api.Node, r *api.NodeReport) (*api.Op, error) {
+	if r == nil && node.Status.State == swarm.NodeStateReady && node.DownSince.IsZero() {
+		return nil, nil // the usual heartbeat
+	}
 	next, part := *node, api.PartState
 	next.Status.State = swarm.NodeStateReady
 	next.DownSince = time.Time{}

@@ -14,9 +14,8 @@ import (
 )
 
 // sendHeartbeats sends a heartbeat to the leader every period. Heartbeats have their own connection and goroutine,
-// and the leader answers them without a commit, so they never wait for reports. On the wire a heartbeat is a report
-// without statuses. The function returns an error when the leader does not answer in time twice in a row, and at once
-// for any other failure. periods delivers changes of the period.
+// and the leader answers them without a commit, so they never wait for reports. The function returns an error when
+// the leader rejects a heartbeat or stops responding. periods delivers changes of the period.
 func (c *Client) sendHeartbeats(
 	ctx context.Context,
 	addr string,
@@ -24,30 +23,36 @@ func (c *Client) sendHeartbeats(
 	periods <-chan time.Duration,
 	source Source,
 ) error {
-	tick := time.NewTicker(period)
-	defer tick.Stop()
-	for late, changed := false, false; ; {
+	due := time.NewTimer(nextHeartbeat(time.Now(), period))
+	defer due.Stop()
+	sender := heartbeatSender{client: c, addr: addr}
+	defer sender.close()
+	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case next := <-periods:
 			// The next heartbeat satisfies both periods. It is sent at a random time, because all nodes learn of the
 			// change together.
-			tick.Reset(rand.N(min(period, next)) + 1)
-			period, changed = next, true
+			due.Reset(rand.N(min(period, next)) + 1)
+			period = next
 			continue
-		case <-tick.C:
+		case <-due.C:
 		}
-		if changed {
-			tick.Reset(period)
-			changed = false
-		}
-		err := c.call(ctx, c.heartbeats, answerTimeout, addr, c.newReport(source))
-		if err != nil && (late || !rpc.TimedOut(err)) {
+		due.Reset(nextHeartbeat(time.Now(), period))
+		if err := sender.send(ctx, c.newReport(source)); err != nil {
 			return fmt.Errorf("send heartbeat: %w", err)
 		}
-		late = err != nil
 	}
+}
+
+// heartbeatSlots is how many points in time per period the nodes use for their heartbeats. Nodes with synchronized
+// clocks then wake the leader 20 times per period, and not once for each node.
+const heartbeatSlots = 20
+
+// nextHeartbeat returns the time until the next heartbeat: one period after the start of the current slot.
+func nextHeartbeat(now time.Time, period time.Duration) time.Duration {
+	return period - now.Sub(now.Truncate(period/heartbeatSlots))
 }
 
 // watchPeriod wraps onAssignment. It sends each change of the heartbeat period during a session to periods, which must
@@ -121,7 +126,7 @@ func (c *Client) sendReports(
 			r.Node = &node
 		}
 		if woken || r.Node != nil || len(tasks) > 0 {
-			err := c.call(ctx, c.RPC, commitTimeout, addr, r)
+			err := c.call(ctx, c.sessions, commitTimeout, addr, r)
 			if err != nil {
 				source.Requeue(tasks)
 			}

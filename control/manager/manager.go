@@ -95,6 +95,7 @@ func Start(cfg Config) (*Manager, error) {
 	m.server = rpc.New(rpc.Config{
 		Listener: cfg.Listener, Advertise: cfg.Advertise, Source: cfg.Source, Handler: after(opened, m.routes()),
 		Dial: cfg.Dial, Logger: cfg.Logger, Members: (&addresses{store: m.store}).count,
+		Heartbeats: m.acceptHeartbeats(opened),
 	})
 	var err error
 	m.raft, err = raftnode.Open(raftnode.Config{
@@ -121,6 +122,25 @@ func after(opened <-chan struct{}, h http.Handler) http.Handler {
 		}
 	})
 }
+
+// acceptHeartbeats returns the function that accepts heartbeat connections. Before opened is closed, the dispatcher
+// cannot ask Raft for the leader, so the heartbeats are rejected here.
+func (m *Manager) acceptHeartbeats(opened <-chan struct{}) func(string) rpc.HeartbeatReceiver {
+	return func(nodeID string) rpc.HeartbeatReceiver {
+		select {
+		case <-opened:
+			return m.dispatcher.AcceptHeartbeats(nodeID)
+		default:
+			return notStarted{}
+		}
+	}
+}
+
+// notStarted rejects the heartbeats that arrive while the manager starts.
+type notStarted struct{}
+
+// Receive implements rpc.HeartbeatReceiver.
+func (notStarted) Receive(context.Context, []byte) error { return &rpc.NotLeaderError{} }
 
 // routes returns the routes of the control port, with the roles that may call each.
 func (m *Manager) routes() *rpc.Mux {

@@ -13,6 +13,7 @@ import (
 	"net/http/httptrace"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -27,6 +28,8 @@ type Client struct {
 	joins  *tls.Config // nil for a client with credentials
 	ctx    context.Context
 	cancel context.CancelFunc
+	// pingAfter is the silence after which a connection is pinged.
+	pingAfter time.Duration
 
 	mu        sync.Mutex
 	transport *http.Transport
@@ -45,7 +48,7 @@ func NewJoinClient(token ca.Token, dial DialFunc) *Client {
 }
 
 func newClient(source *ca.Source, joins *tls.Config, dial DialFunc) *Client {
-	c := &Client{dial: dial.OrDefault(), source: source, joins: joins}
+	c := &Client{dial: dial.OrDefault(), source: source, joins: joins, pingAfter: pingAfter}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -53,6 +56,14 @@ func newClient(source *ca.Source, joins *tls.Config, dial DialFunc) *Client {
 // Clone returns a client for the same managers with connections of its own, so that its calls never wait behind the
 // bodies and streams of c. The caller closes it.
 func (c *Client) Clone() *Client { return newClient(c.source, c.joins, c.dial) }
+
+// CloneForSession is Clone for a caller that detects a dead manager with heartbeats. The connections are pinged rarely,
+// so the caller must replace the client after a heartbeat has failed.
+func (c *Client) CloneForSession() *Client {
+	clone := c.Clone()
+	clone.pingAfter = sessionPingAfter
+	return clone
+}
 
 // Close ends every connection, and with them the calls and streams on them.
 func (c *Client) Close() {
@@ -176,9 +187,9 @@ func (c *Client) newTransport() *http.Transport {
 		ForceAttemptHTTP2:  true,
 		Protocols:          new(http.Protocols),
 		DisableCompression: true,
-		IdleConnTimeout:    0, // heartbeats keep the one connection busy
+		IdleConnTimeout:    0, // the server closes idle connections
 		HTTP2: &http.HTTP2Config{
-			SendPingTimeout:  pingAfter,
+			SendPingTimeout:  c.pingAfter,
 			PingTimeout:      pingTimeout,
 			WriteByteTimeout: 2 * pingTimeout,
 		},

@@ -1,7 +1,7 @@
 // Package rpc implements the server and the client of the control plane's single TCP port. Connections use TLS 1.3. The
-// protocol negotiated in the handshake (ALPN, RFC 7301) selects either Raft's byte stream or HTTP/2 with JSON bodies.
-// Each route declares which roles may call it and receives the identity of the peer. Errors keep their kind when they
-// are sent to the client.
+// protocol negotiated in the handshake (ALPN, RFC 7301) selects Raft's byte stream, a node's heartbeats, or HTTP/2 with
+// JSON bodies. Each route declares which roles may call it and receives the identity of the peer. Errors keep their
+// kind when they are sent to the client.
 //
 // The package implements no routes and keeps no cluster state. It never opens a listening socket: the caller provides a
 // listener in the network namespace of its choice.
@@ -11,7 +11,8 @@ import "time"
 
 // The ALPN names of the protocols on the control port.
 const (
-	protocolHTTP = "h2"
+	protocolHTTP      = "h2"
+	protocolHeartbeat = "shoal-heartbeat"
 	// protocolRaft is the protocol of Raft group 0; see raftProtocol.
 	protocolRaft = "shoal-raft"
 )
@@ -26,6 +27,10 @@ const (
 	// pingTimeout. Together they are how soon a dead peer is noticed.
 	pingAfter   = 2 * time.Second
 	pingTimeout = 2 * time.Second
+	// sessionPingAfter replaces pingAfter for a node's session, because heartbeats already detect a dead leader. A ping
+	// costs the leader more than a heartbeat. serverPingAfter is longer, so that only one side sends pings.
+	sessionPingAfter = 10 * time.Second
+	serverPingAfter  = 15 * time.Second
 	// lineTimeout bounds how long one line of a stream may take to be sent.
 	lineTimeout = 10 * time.Second
 
@@ -36,8 +41,8 @@ const (
 	// maxErrorBody is the maximum size of an error's body, in bytes.
 	maxErrorBody = 64 << 10
 
-	// idleTimeout is how long an HTTP connection may be without requests, unknownIdleTimeout the same for peers
-	// without a certificate.
+	// idleTimeout is how long a connection may be without requests or heartbeats, unknownIdleTimeout the same for
+	// peers without a certificate.
 	idleTimeout        = 2 * time.Minute
 	unknownIdleTimeout = 5 * time.Second
 	// maxHeader is the maximum size of a request's header, in bytes.

@@ -12,7 +12,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/ca"
-	"shoal/internal/connlimit"
 )
 
 // RaftStream is the raft.StreamLayer of the control port: it accepts the connections of other managers and dials
@@ -101,7 +100,7 @@ func (s *Server) JoinGroup(group uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.group = group
-	s.tls = connlimit.TLS(ca.ServerConfig(s.cfg.Source, protocolHTTP, raftProtocol(group)))
+	s.tls = s.newTLSConfig(raftProtocol(group))
 }
 
 // Group returns the number given to JoinGroup.

@@ -21,7 +21,7 @@ import (
 	"shoal/internal/wait"
 )
 
-// Config configures a server. All fields but Dial, Members and Logger must be set.
+// Config configures a server. All fields but Heartbeats, Dial, Members and Logger must be set.
 type Config struct {
 	// Listener is the bound TCP port. The server closes it.
 	Listener net.Listener
@@ -31,6 +31,9 @@ type Config struct {
 	Source *ca.Source
 	// Handler serves HTTP/2, usually a Mux.
 	Handler http.Handler
+	// Heartbeats returns the receiver for a heartbeat connection of the node with the id, which comes from the node's
+	// certificate. If Heartbeats is nil, the server accepts no heartbeat connections.
+	Heartbeats func(nodeID string) HeartbeatReceiver
 	// Dial opens a TCP connection for Raft; nil means that of a net.Dialer.
 	Dial DialFunc
 	// Members returns how many nodes of the cluster are known to be at an address, which has the form that
@@ -57,7 +60,7 @@ type Server struct {
 	listener *connlimit.Listener
 	// nodes and unknown serve HTTP to peers with and without certificate.
 	nodes, unknown *ConnServer
-	workers        sync.WaitGroup // accept loop, handshakes
+	workers        sync.WaitGroup // accept loop, handshakes, heartbeat connections
 	handlers       sync.WaitGroup
 	ctx            context.Context // ends with Close, and the handshakes with it
 	stop           context.CancelFunc
@@ -77,20 +80,29 @@ func New(cfg Config) *Server {
 	s := &Server{
 		cfg:      cfg,
 		listener: connlimit.Listen(cfg.Listener, connlimit.Limits{}, cfg.Members),
-		tls:      connlimit.TLS(ca.ServerConfig(cfg.Source, protocolHTTP)),
 	}
+	s.tls = s.newTLSConfig()
 	s.ctx, s.stop = context.WithCancel(context.Background())
-	s.nodes = s.newHTTP(idleTimeout, &http.HTTP2Config{MaxConcurrentStreams: 256})
+	s.nodes = s.newHTTP(idleTimeout, &http.HTTP2Config{MaxConcurrentStreams: 256, SendPingTimeout: serverPingAfter})
 	s.unknown = s.newHTTP(unknownIdleTimeout, &http.HTTP2Config{
 		MaxConcurrentStreams: 4, MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerConnection: 64 << 10,
-		MaxReceiveBufferPerStream: 16 << 10,
+		MaxReceiveBufferPerStream: 16 << 10, SendPingTimeout: pingAfter,
 	})
 	s.workers.Go(s.accept)
 	return s
 }
 
+// newTLSConfig returns a configuration that offers the port's own protocols and those in more.
+func (s *Server) newTLSConfig(more ...string) *tls.Config {
+	protocols := []string{protocolHTTP}
+	if s.cfg.Heartbeats != nil { // the server's order decides, and a client that wants heartbeats also offers HTTP/2
+		protocols = []string{protocolHeartbeat, protocolHTTP}
+	}
+	return connlimit.TLS(ca.ServerConfig(s.cfg.Source, append(protocols, more...)...))
+}
+
 func (s *Server) newHTTP(idle time.Duration, h2 *http.HTTP2Config) *ConnServer {
-	h2.SendPingTimeout, h2.PingTimeout, h2.WriteByteTimeout = pingAfter, pingTimeout, lineTimeout
+	h2.PingTimeout, h2.WriteByteTimeout = pingTimeout, lineTimeout
 	server := &http.Server{
 		Handler:           http.HandlerFunc(s.serveHTTP),
 		Protocols:         new(http.Protocols),
@@ -107,8 +119,8 @@ func (s *Server) newHTTP(idle time.Duration, h2 *http.HTTP2Config) *ConnServer {
 // Addr returns the address that the listener is bound to.
 func (s *Server) Addr() net.Addr { return s.cfg.Listener.Addr() }
 
-// Close stops the port, ends every HTTP connection and the Raft stream's listener, and waits for handlers and
-// goroutines. Raft connections stay open, since they belong to Raft.
+// Close stops the port, ends every HTTP and heartbeat connection and the Raft stream's listener, and waits for
+// handlers and goroutines. Raft connections stay open, since they belong to Raft.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	s.closed = true
@@ -171,7 +183,7 @@ func (s *Server) begin(conn net.Conn) {
 	s.workers.Go(func() {
 		if err := s.handshake(conn); err != nil {
 			conn.Close()
-			s.cfg.Logger.Debug("rejected a control connection", "peer", conn.RemoteAddr(), "error", err)
+			s.cfg.Logger.Debug("closed a control connection", "peer", conn.RemoteAddr(), "error", err)
 		}
 	})
 }
@@ -196,6 +208,8 @@ func (s *Server) handshake(raw net.Conn) error {
 		return errors.New("no protocol negotiated")
 	case protocolHTTP:
 		return server.ServeConn(conn)
+	case protocolHeartbeat:
+		return s.serveHeartbeats(conn, &state)
 	}
 	return s.acceptRaft(conn, &state)
 }

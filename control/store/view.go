@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"sync/atomic"
 
 	"github.com/hashicorp/go-memdb"
 
@@ -16,6 +17,8 @@ import (
 type View struct {
 	txn   *memdb.Txn
 	index uint64
+	// cluster caches the result of Cluster, which every heartbeat needs.
+	cluster atomic.Pointer[api.Cluster]
 }
 
 // Index returns the Raft index of the last command in the view, 0 if there is none. Refused commands count as well.
@@ -43,7 +46,14 @@ func Find[T api.Object](v *View, ref string) (T, error) {
 }
 
 // Cluster returns the cluster object, nil before the cluster is made.
-func (v *View) Cluster() *api.Cluster { return one[*api.Cluster](v, byIDPrefix, "") }
+func (v *View) Cluster() *api.Cluster {
+	c := v.cluster.Load()
+	if c == nil {
+		c = one[*api.Cluster](v, byIDPrefix, "")
+		v.cluster.Store(c)
+	}
+	return c
+}
 
 // Node returns the node with the id.
 func (v *View) Node(id string) *api.Node { return Get[*api.Node](v, id) }
