@@ -23,6 +23,8 @@ import (
 type clusterOptions struct {
 	nodes          []int
 	shoald, steps  string
+	profile        string
+	tasks          uint64
 	gossipUpTo     int
 	gossipScale    float64
 	rest, patience time.Duration
@@ -40,6 +42,9 @@ func parseCluster(args []string) (o clusterOptions, err error) {
 	flags.StringVar(&o.shoald, "shoald", "bin/shoald", "the program of the managers")
 	flags.StringVar(&o.steps, "steps", "rest,kill",
 		"what to measure, in this order: rest, kill, change, tasks, assign, page")
+	flags.Uint64Var(&o.tasks, "tasks", 20_000, "how many tasks the step assign creates")
+	flags.StringVar(&o.profile, "leader-profile", "",
+		"an existing directory for CPU profiles of the leader (not with the step kill)")
 	flags.IntVar(&o.gossipUpTo, "gossip", 100, "the largest cluster whose workers gossip")
 	flags.Float64Var(&o.gossipScale, "gossip-scale", 4, "multiplies the times of gossip where workers take part")
 	flags.DurationVar(&o.rest, "rest", 10*time.Second, "how long to measure a cluster at rest")
@@ -55,8 +60,8 @@ func parseCluster(args []string) (o clusterOptions, err error) {
 			return o, fmt.Errorf("no step %q: choose rest, kill, change, tasks, assign or page", step)
 		}
 	}
-	if o.rest <= 0 || o.gossipScale <= 0 {
-		return o, errors.New("-rest and -gossip-scale must be above 0")
+	if o.rest <= 0 || o.gossipScale <= 0 || o.tasks == 0 {
+		return o, errors.New("-rest, -gossip-scale and -tasks must be above 0")
 	}
 	if o.nodes, err = numbers(*nodes); err == nil && slices.Min(o.nodes) < lab.Managers {
 		err = fmt.Errorf("a cluster has at least its %d managers", lab.Managers)

@@ -214,7 +214,7 @@ func (c *cluster) growService(ctx context.Context, from, to uint64) error {
 
 // assignMany measures the time from the request for a large service until the nodes have all its tasks.
 func (c *cluster) assignMany(ctx context.Context) error {
-	const tasks = 20_000
+	tasks := c.tasks
 	return c.withNetwork(ctx, func() error {
 		var took time.Duration
 		err := c.timed(ctx, fmt.Sprint(tasks, " tasks run"), func() error {
@@ -222,14 +222,14 @@ func (c *cluster) assignMany(ctx context.Context) error {
 			if err := c.lab.Call(ctx, http.MethodPost, "/services/create", onWorkers("many", tasks), nil); err != nil {
 				return err
 			}
-			err := c.until(ctx, "all are assigned", func() bool { return c.fleet.Assigned.Load()-before >= tasks })
+			err := c.until(ctx, "all are assigned", func() bool { return c.fleet.Assigned.Load()-before >= int64(tasks) })
 			if took = time.Since(began); err != nil {
 				return err
 			}
 			return c.awaitRunning(ctx, tasks)
 		})
 		if err == nil {
-			fmt.Printf("  committed and at their nodes: %.0f assignments a second\n", tasks/took.Seconds())
+			fmt.Printf("  committed and at their nodes: %.0f assignments a second\n", float64(tasks)/took.Seconds())
 		}
 		return err
 	})

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -43,15 +44,17 @@ func (c *cluster) usages() map[string]usage {
 	return all
 }
 
-// timed prints how long something takes, and what it costs: the share of one core and the memory of the leader, of the
-// busier follower and of all workers together, and the load of the machine in the last minute.
+// timed prints how long something takes, and what it costs: the share of one core, the CPU time and the memory of the
+// leader, of the busier follower and of all workers together, and the load average.
 func (c *cluster) timed(ctx context.Context, what string, do func() error) error {
 	before, began := c.usages(), time.Now()
 	received, streams := c.fleet.Received.Load(), c.fleet.GossipStreams.Load()
-	if err := do(); err != nil {
+	stopProfile := c.profileLeader(ctx, what)
+	err := do()
+	took, after := time.Since(began), c.usages()
+	if err := errors.Join(err, stopProfile()); err != nil {
 		return err
 	}
-	took, after := time.Since(began), c.usages()
 	var leader lab.Host
 	if err := c.until(ctx, "a manager leads that runs", func() bool {
 		leader, _ = c.lab.Leader(ctx) // without a name if there is none
@@ -66,7 +69,10 @@ func (c *cluster) timed(ctx context.Context, what string, do func() error) error
 			follower = name
 		}
 	}
-	cost := func(name string) string { return fmt.Sprintf("%.0f %% %d MB", share(name), after[name].mb) }
+	cost := func(name string) string {
+		return fmt.Sprintf("%.0f %% (%.2f s) %d MB", share(name), (after[name].cpu - before[name].cpu).Seconds(),
+			after[name].mb)
+	}
 	load, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
 		return err
