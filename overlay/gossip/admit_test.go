@@ -85,7 +85,7 @@ func TestARemovedNodeIsOut(t *testing.T) {
 			t.Errorf("%s compares tables with it: %v", asked, err)
 		}
 	}
-	if _, err := out.serf.Join([]string{a.Addr().String()}, true); err == nil {
+	if _, err := out.serf.running().Join([]string{a.Addr().String()}, true); err == nil {
 		t.Error("it joins again")
 	}
 	eventually(t, 30*time.Second, "it hears nobody any more",

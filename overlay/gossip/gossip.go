@@ -23,7 +23,7 @@ type Gossip struct {
 	table     *endpoint.Table
 	net       *transport
 	admission *admission
-	serf      *serf.Serf
+	serf      lazySerf
 	keyring   *memberlist.Keyring
 	keysMu    sync.Mutex
 	events    chan serf.Event
@@ -133,9 +133,10 @@ func Start(cfg Config) (*Gossip, error) {
 		return nil, fmt.Errorf("start gossip of node %s: %w", cfg.NodeID, err)
 	}
 	for _, loop := range []func(){
-		g.publishLoop, g.membersLoop, g.rejoinLoop, g.syncLoop, g.gapLoop, g.expireUnseenOwners} {
+		g.startSerfOnContact, g.publishLoop, g.membersLoop, g.rejoinLoop, g.syncLoop, g.gapLoop, g.expireUnseenOwners} {
 		g.wg.Go(loop)
 	}
+	wakeUp(g.membersKick)
 	return g, nil
 }
 
@@ -152,17 +153,10 @@ func (g *Gossip) open() error {
 		return err
 	}
 	g.peers = newPeers(g.net, g.pace.StreamTimeout)
-	conf := g.serfConfig()
+	g.serf.config = g.serfConfig()
 	// Serf blocks on a full event channel while it holds its locks. So the reader starts before Serf, ends after it,
 	// and takes none of Serf's locks.
 	g.wg.Go(g.eventLoop)
-	if g.serf, err = serf.Create(conf); err != nil {
-		shutdownErr := g.net.Shutdown()
-		g.cancel()
-		close(g.eventsEnd)
-		g.wg.Wait()
-		return fmt.Errorf("create serf: %w (transport: %v)", err, shutdownErr)
-	}
 	return nil
 }
 
@@ -224,7 +218,8 @@ func (g *Gossip) Leave(ctx context.Context) error {
 		g.joinMu.Lock()
 		g.leaving = true
 		g.joinMu.Unlock()
-		done <- g.serf.Leave()
+		g.serf.preventStart()
+		done <- g.serf.ifRunning((*serf.Serf).Leave)
 	})
 	select {
 	case err := <-done:
@@ -244,8 +239,9 @@ func (g *Gossip) Shutdown() error {
 	}
 	g.cancel()
 	g.peers.close()
-	err := g.serf.Shutdown()
-	closeErr := g.net.Shutdown() // Serf has closed it already, unless it failed
+	g.serf.preventStart()
+	err := g.serf.ifRunning((*serf.Serf).Shutdown)
+	closeErr := g.net.Shutdown() // a running Serf has closed it already, unless it failed
 	close(g.eventsEnd)
 	g.wg.Wait()
 	if err == nil {

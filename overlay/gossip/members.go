@@ -54,7 +54,9 @@ const (
 // although Serf still lists them for a while.
 func (g *Gossip) Members() []Member {
 	var out []Member
-	for _, m := range g.serf.Members() {
+	self := serf.Member{Name: g.cfg.NodeID, Addr: g.Addr().Addr().Unmap().AsSlice(), Port: g.Addr().Port(),
+		Tags: g.serf.config.Tags, Status: serf.StatusAlive}
+	for _, m := range g.serf.members(self) {
 		if g.admission.refusal(m.Name) != nil {
 			continue
 		}
@@ -313,7 +315,11 @@ func (g *Gossip) joinOne(ctx context.Context, addr string) error {
 	if g.leaving {
 		return fmt.Errorf("join gossip at %s: the node is leaving", addr)
 	}
-	if _, err := g.serf.Join([]string{addr}, false); err != nil {
+	s, err := g.serf.start()
+	if err == nil {
+		_, err = s.Join([]string{addr}, false)
+	}
+	if err != nil {
 		return fmt.Errorf("join gossip at %s: %w", addr, err)
 	}
 	return nil
@@ -331,7 +337,7 @@ func (g *Gossip) Forget(ctx context.Context, nodeID string) error {
 	g.mu.Unlock()
 	wakeUp(g.membersKick)
 	done := make(chan error, 1)
-	g.wg.Go(func() { done <- g.serf.RemoveFailedNodePrune(nodeID) })
+	g.wg.Go(func() { done <- g.serf.ifRunning(func(s *serf.Serf) error { return s.RemoveFailedNodePrune(nodeID) }) })
 	select {
 	case err := <-done:
 		if err != nil {

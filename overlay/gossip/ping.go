@@ -59,7 +59,10 @@ func (g *Gossip) LastAnswer(nodeID string) (last Answers, state MemberState) {
 }
 
 func (g *Gossip) ping(nodeID string, to netip.AddrPort, a *pingState) {
-	_, err := g.serf.Memberlist().Ping(nodeID, net.UDPAddrFromAddrPort(to))
+	s, err := g.serf.start()
+	if err == nil {
+		_, err = s.Memberlist().Ping(nodeID, net.UDPAddrFromAddrPort(to))
+	}
 	machine := err != nil && !g.hasLeft(nodeID) && g.hasKernel(to)
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/serf/serf"
+
 	"shoal/overlay/endpoint"
 )
 
@@ -137,7 +139,7 @@ func (g *Gossip) sendHint() {
 
 // send broadcasts a Serf event. It does not retry after a failure, since the comparison of digests makes up for it.
 func (g *Gossip) send(name string, payload []byte) {
-	if err := g.serf.UserEvent(name, payload, false); err != nil {
+	if err := g.serf.ifRunning(func(s *serf.Serf) error { return s.UserEvent(name, payload, false) }); err != nil {
 		g.stats.eventsFailed.Add(1)
 		g.cfg.Logger.Warn("failed to send a gossip event", "error",
 			fmt.Errorf("event %s of %d bytes: %w", name, len(payload), err))
@@ -148,7 +150,7 @@ func (g *Gossip) send(name string, payload []byte) {
 }
 
 // backlog returns the number of event broadcasts that wait to be sent.
-func (g *Gossip) backlog() int { return atoi(g.serf.Stats()["event_queue"]) }
+func (g *Gossip) backlog() int { return atoi(g.serf.stats()["event_queue"]) }
 
 func maxPosition(a, b endpoint.Position) endpoint.Position {
 	if a.Before(b) {

@@ -71,7 +71,7 @@ type Stats struct {
 
 // Stats returns the present numbers.
 func (g *Gossip) Stats() Stats {
-	s := g.serf.Stats()
+	s := g.serf.stats()
 	digest := g.table.Digest()
 	g.mu.Lock()
 	waiting := len(g.queue)

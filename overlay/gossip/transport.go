@@ -38,6 +38,8 @@ type transport struct {
 
 	packetCh chan *memberlist.Packet
 	streamCh chan net.Conn
+	// contacted is signaled for each packet and stream for memberlist.
+	contacted chan struct{}
 	// serve handles one ProtocolPull connection and closes it.
 	serve func(*tls.Conn)
 
@@ -56,6 +58,7 @@ func newTransport(cfg *Config, door *admission, serve func(*tls.Conn)) (*transpo
 		cfg: cfg, admission: door, server: serverTLS(cfg.ServerTLS, cfg.protocols()), serve: serve,
 		packetCh:   make(chan *memberlist.Packet, packetsQueued),
 		streamCh:   make(chan net.Conn),
+		contacted:  make(chan struct{}, 1),
 		handshakes: make(chan struct{}, handshakesMax),
 		slots:      make(chan struct{}, streamsMax),
 	}
@@ -183,6 +186,7 @@ func (t *transport) readPackets() {
 		if n == 0 {
 			continue
 		}
+		wakeUp(t.contacted)
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: time.Now()}
 		select {
 		case t.packetCh <- p:
@@ -278,6 +282,7 @@ func (t *transport) dispatch(ctx context.Context, conn *tls.Conn) {
 		take(conn)
 		return
 	}
+	wakeUp(t.contacted)
 	select {
 	case t.streamCh <- conn:
 	case <-ctx.Done():
