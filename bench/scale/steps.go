@@ -222,7 +222,9 @@ func (c *cluster) assignMany(ctx context.Context) error {
 			if err := c.lab.Call(ctx, http.MethodPost, "/services/create", onWorkers("many", tasks), nil); err != nil {
 				return err
 			}
-			err := c.until(ctx, "all are assigned", func() bool { return c.fleet.Assigned.Load()-before >= int64(tasks) })
+			err := c.until(ctx, "all are assigned", func() bool {
+				return c.fleet.Assigned.Load()-before >= int64(tasks)
+			})
 			if took = time.Since(began); err != nil {
 				return err
 			}

@@ -199,7 +199,8 @@ func (c *Client) serveSession(
 func (c *Client) open(ctx context.Context, addr string) (*rpc.Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	late := time.AfterFunc(openTimeout, cancel)
-	stream, err := c.sessions.Stream(ctx, addr, sessionPath, api.SessionRequest{Pieces: true, Has: c.received.totals[:]})
+	request := api.SessionRequest{Pieces: true, Has: c.received.totals[:]}
+	stream, err := c.sessions.Stream(ctx, addr, sessionPath, request)
 	if late.Stop() {
 		return stream, err
 	}

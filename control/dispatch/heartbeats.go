@@ -134,6 +134,13 @@ func (p *heartbeats) expired(
 	return dead[:min(len(dead), max(1, up/maxDownShare))]
 }
 
+// alone reports whether only one node is known.
+func (p *heartbeats) alone() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.deadlines) == 1
+}
+
 // forgetOthers forgets nodes that were removed.
 func (p *heartbeats) forgetOthers(nodes []*api.Node) {
 	gone := maps.Clone(p.deadlines)
@@ -181,11 +188,10 @@ func (d *Dispatcher) heard(nodeID string) {
 // watchHeartbeats declares silent nodes down until ctx ends.
 func (t *leadership) watchHeartbeats(ctx context.Context) error {
 	looked, before := time.Now(), t.heartbeat(t.cfg.Store.View())
-	for {
+	for pause := before / 4; ; {
 		changed := t.cfg.Store.Changed(api.KindCluster)
 		view := t.cfg.Store.View()
 		period := t.heartbeat(view)
-		pause := period / 4
 		now := time.Now()
 		if period != before {
 			t.heartbeats.setPeriod(now, period)
@@ -195,10 +201,13 @@ func (t *leadership) watchHeartbeats(ctx context.Context) error {
 		if late := now.Sub(looked) - pause; late > pause/10 {
 			t.heartbeats.extendDeadlines(late, now, period)
 		}
-		looked = now
+		looked, pause = now, period/4
 		if err := t.declareDead(ctx, view); err != nil && ctx.Err() == nil {
 			// Without a quorum the managers cannot commit it. The next round tries again.
 			t.cfg.Logger.Warn("failed to mark unresponsive nodes as down", "error", err)
+		}
+		if t.heartbeats.alone() { // no other node could take over the tasks, so the leader need not wake as often
+			pause = period
 		}
 		select {
 		case <-ctx.Done():

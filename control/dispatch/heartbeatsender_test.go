@@ -48,15 +48,16 @@ func TestHeartbeatSender(t *testing.T) {
 				got := term.applied.byNode["n1"].Complete
 				term.applied.mu.Unlock()
 				if got != r.Complete {
-					t.Errorf("heartbeat with %d services: the leader has revision %d, want %d", services, got, r.Complete)
+					t.Errorf("%d services: the leader has revision %d, want %d", services, got, r.Complete)
 				}
 			}
 			if (sender.conn == nil) != old {
 				t.Errorf("heartbeat connection: %v", sender.conn != nil)
 			}
 			stop()
-			if e, ok := errors.AsType[*rpc.NotLeaderError](sender.send(t.Context(), api.Report{})); !ok || e.Leader == "" {
-				t.Errorf("a former leader responds with %v", e)
+			err = sender.send(t.Context(), api.Report{})
+			if e, ok := errors.AsType[*rpc.NotLeaderError](err); !ok || e.Leader == "" {
+				t.Errorf("a former leader responds with %v", err)
 			}
 		})
 	}

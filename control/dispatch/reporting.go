@@ -116,9 +116,9 @@ func (c *Client) sendReports(
 	source Source,
 	raised <-chan struct{},
 ) error {
-	var described api.NodeReport // the last description that the leader has accepted
-	tick := time.NewTicker(period)
-	defer tick.Stop()
+	var described api.NodeReport                            // the last description that the leader has accepted
+	due := time.NewTimer(nextHeartbeat(time.Now(), period)) // the process wakes for the heartbeat anyway
+	defer due.Stop()
 	tasks := source.All()
 	for woken := true; ; tasks = source.Unreported() {
 		r, node := c.newReport(source), describeSelf(source)
@@ -140,7 +140,8 @@ func (c *Client) sendReports(
 			described = node
 		}
 		select {
-		case <-tick.C: // no signal announces a changed description, so compare it every period
+		case <-due.C: // no signal announces a changed description, so compare it every period
+			due.Reset(nextHeartbeat(time.Now(), period))
 			woken = false
 		case <-raised:
 			woken, described = false, api.NodeReport{}

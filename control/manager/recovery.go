@@ -7,6 +7,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/backup"
+	"shoal/control/raftnode"
 	"shoal/control/store"
 	"shoal/internal/wait"
 )
@@ -48,29 +49,33 @@ func (m *Manager) groupOf(ctx context.Context, addr string) (uint64, error) {
 // (`swarm init --force-new-cluster`). This manager must then stop leading for good: otherwise two clusters would give
 // orders to the same nodes.
 func (m *Manager) watchGroups(ctx context.Context) error {
-	tick := time.NewTicker(groupPeriod)
-	defer tick.Stop()
 	for {
-		if by := m.newerGroup(ctx); by != "" {
+		changed, members := m.raft.Changed(), m.raft.Members()
+		if by := m.newerGroup(ctx, members); by != "" {
 			m.cfg.Logger.Error("another manager was recovered with --force-new-cluster: this manager discards its "+
 				"state and becomes a worker", "manager", by)
 			m.cfg.Node.Superseded(by)
 		}
+		var again <-chan time.Time
+		if raftnode.CountReachable(members) < len(members) {
+			changed, again = nil, time.After(groupPeriod)
+		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-tick.C:
+		case <-changed:
+		case <-again:
 		}
 	}
 }
 
 // newerGroup returns the address of a manager that belongs to a newer group, "" when none is found.
-func (m *Manager) newerGroup(ctx context.Context) string {
+func (m *Manager) newerGroup(ctx context.Context, members []raftnode.Member) string {
 	own, err := m.raft.Group()
 	if err != nil {
 		return ""
 	}
-	for _, member := range m.raft.Members() {
+	for _, member := range members {
 		if member.Reachable {
 			continue
 		}

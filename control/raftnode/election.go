@@ -235,7 +235,7 @@ func (s *failureDetector) observe(now, heard time.Time, pause time.Duration) {
 	s.usualDelay = max(s.usualDelay, passed-pause)
 	if heard.After(s.contactAt) {
 		// The leader was heard since the last look. Only its newest contact is known, so the silence before counts up
-		// to that look. One pause is subtracted, so that the time between punctual heartbeats does not raise the timeout.
+		// to that look. One pause is subtracted, so that punctual heartbeats do not raise the timeout.
 		s.usualDelay = max(s.usualDelay, s.checkedAt.Sub(s.contactAt)-pause)
 	}
 	s.checkedAt, s.contactAt = now, heard

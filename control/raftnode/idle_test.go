@@ -27,13 +27,15 @@ func TestHold(t *testing.T) {
 		held          time.Duration
 		drop          bool
 	}{
-		"nothing new":        {held: maxHold},
-		"a new entry":        {later: grow, held: soon, drop: true},
-		"an earlier entry":   {before: grow, drop: true},
-		"a new term":         {change: func(q *raft.AppendEntriesRequest) { q.Term++ }},
-		"a new commit index": {change: func(q *raft.AppendEntriesRequest) { q.PrevLogEntry, q.LeaderCommitIndex = 8, 8 }},
-		"entries":            {change: func(q *raft.AppendEntriesRequest) { q.Entries = []*raft.Log{{Index: 8}} }},
-		"a heartbeat":        {change: func(q *raft.AppendEntriesRequest) { *q = *heartbeat }},
+		"nothing new":      {held: maxHold},
+		"a new entry":      {later: grow, held: soon, drop: true},
+		"an earlier entry": {before: grow, drop: true},
+		"a new term":       {change: func(q *raft.AppendEntriesRequest) { q.Term++ }},
+		"a new commit index": {change: func(q *raft.AppendEntriesRequest) {
+			q.PrevLogEntry, q.LeaderCommitIndex = 8, 8
+		}},
+		"entries":     {change: func(q *raft.AppendEntriesRequest) { q.Entries = []*raft.Log{{Index: 8}} }},
+		"a heartbeat": {change: func(q *raft.AppendEntriesRequest) { *q = *heartbeat }},
 		"a follower that may have restarted": {before: func(tr transport) error {
 			tr.followers.record("b", heartbeat, false)
 			tr.followers.record("b", heartbeat, true)

@@ -83,4 +83,5 @@ func (g *Gossip) startSerfOnContact() {
 	if _, err := g.serf.start(); err != nil && !errors.Is(err, errShutDown) {
 		g.cfg.Logger.Error("failed to start gossip with the other nodes", "error", err)
 	}
+	wakeUp(g.joinKick)
 }

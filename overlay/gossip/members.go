@@ -224,12 +224,17 @@ func (g *Gossip) Join(addrs []string) {
 // find each other when it ends.
 func (g *Gossip) rejoinLoop() {
 	for {
-		if targets := g.rejoinTargets(); len(targets) > 0 {
+		targets := g.rejoinTargets()
+		if len(targets) > 0 {
 			g.joinAll(targets)
+		}
+		var again <-chan time.Time
+		if len(targets) > 0 || g.serf.running() != nil { // otherwise no other node is known
+			again = g.after(jitter(g.pace.RejoinInterval))
 		}
 		select {
 		case <-g.joinKick:
-		case <-g.after(jitter(g.pace.RejoinInterval)):
+		case <-again:
 		case <-g.ctx.Done():
 			return
 		}
