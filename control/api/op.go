@@ -1,8 +1,10 @@
 package api
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 )
 
 // Action is what an Op does with its object.
@@ -105,10 +107,25 @@ func (o Op) AppendJSON(b, object []byte) []byte {
 
 // UnmarshalJSON reads what MarshalJSON wrote.
 func (o *Op) UnmarshalJSON(b []byte) error {
+	// Shoal writes the object last. Cutting it off saves two of the four passes over its JSON. In any other layout, one
+	// of the two parts is not valid JSON.
 	var w opJSON
+	head, object, found := bytes.Cut(b, []byte(`,"Object":`))
+	if object, ends := bytes.CutSuffix(object, []byte("}")); found && ends &&
+		json.Unmarshal(append(slices.Clip(head), '}'), &w) == nil {
+		w.Object = object
+		if o.decode(w) == nil {
+			return nil
+		}
+	}
+	w = opJSON{}
 	if err := json.Unmarshal(b, &w); err != nil {
 		return err
 	}
+	return o.decode(w)
+}
+
+func (o *Op) decode(w opJSON) error {
 	obj, err := NewObject(w.Kind)
 	if err != nil {
 		return err

@@ -189,10 +189,12 @@ func (f *Fleet) decode(line []byte, into *api.Assignment) error {
 	for i, raw := range message.Ops {
 		op, known := f.decoded[string(raw)]
 		if !known {
-			if err := json.Unmarshal(raw, &op); err != nil {
+			if err := op.UnmarshalJSON(raw); err != nil {
 				return err
 			}
-			f.decoded[string(raw)] = op
+			if op.Object.ObjectKind() != api.KindTask { // only one node receives a task
+				f.decoded[string(raw)] = op
+			}
 		}
 		into.Ops[i] = op
 	}
