@@ -30,60 +30,26 @@ const (
 	dockerdHost   = 31 // the last byte of its address
 )
 
-// startDockerd runs dockerd with its defaults for the network. It has processes, /run and /etc of its own, so it
-// meets no other daemon of the machine. $1 is the directory of dockerd and docker-proxy, $2 the socket.
-const startDockerd = `mount -t tmpfs none /run; cp -a /etc /run/etc; mount --bind /run/etc /etc; rm -rf /etc/docker
-PATH=$1:$PATH exec dockerd --data-root /run/data --storage-driver vfs -H unix://$2`
-
-// dockerd is Debian's dockerd on a host of the plain lan, with one container.
-type dockerd struct {
-	api lab.Host
-	// proxy is the process docker-proxy of the container's port.
-	proxy int
-}
-
-// findDockerd returns an error unless the directory has what dockerd's contenders need.
-func findDockerd(dir string) error {
-	for _, name := range []string{"dockerd", "docker-proxy"} {
-		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
-			return fmt.Errorf("%w: test/tools/setup/packages bench installs it", err)
-		}
-	}
-	return nil
-}
-
 // dockerdUp starts dockerd and its container, with a server in the container's namespace and a client in the host's.
-func dockerdUp(s *site, o options) (*dockerd, error) {
-	api := lab.Host{Name: nameDockerd, Socket: filepath.Join(s.dir, "docker.sock")}
-	s.host("d1", dockerdHost)
+func (r *rig) dockerdUp(o options) (err error) {
+	s := r.site
+	if r.dockerd, err = startDockerd(s, o, "d1", "d1", dockerdHost); err != nil {
+		return err
+	}
 	s.client("d1", path("d1"))
-	s.keep("d1", "unshare", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", startDockerd, "sh", o.dockerd,
-		api.Socket)
-	if s.err != nil {
-		return nil, s.err
+	if _, err := runContainer(s.ctx, r.dockerd.Host); err != nil {
+		return err
 	}
-	log := s.processes[len(s.processes)-1].errors
-	if err := lab.WaitFor(s.ctx, o.patience, nameDockerd, func(ctx context.Context) error {
-		return api.Call(ctx, http.MethodGet, "/_ping", nil, nil)
-	}); err != nil {
-		return nil, fmt.Errorf("%w: %s", err, log)
+	if r.proxies["d1"], err = findProxy(path("d1")); err != nil {
+		return err
 	}
-	if err := api.LoadImage(s.ctx, filepath.Join(o.bin, "whoami.tar")); err != nil {
-		return nil, err
-	}
-	d := &dockerd{api: api}
-	made, err := runContainer(s.ctx, api)
+	at, err := r.dockerd.sandbox(s.ctx, containerName)
 	if err != nil {
-		return d, err
+		return err
 	}
-	if d.proxy, err = findProxy(path("d1")); err != nil {
-		return d, err
-	}
-	// The container's process has another number here, and only dockerd's own /run has the namespace's file.
-	at := fmt.Sprintf("/proc/%d/root/run/docker/netns/%s", d.proxy, filepath.Base(made.NetworkSettings.SandboxKey))
 	s.tune(at)
 	s.server("d1/"+containerName, at)
-	return d, s.err
+	return s.err
 }
 
 // findProxy returns the docker-proxy that listens for IPv4 in a namespace. dockerd starts another one for IPv6.
@@ -101,14 +67,6 @@ func findProxy(namespace string) (int, error) {
 		}
 	}
 	return 0, errors.Join(fmt.Errorf("no docker-proxy runs in %s", namespace), err)
-}
-
-// down removes the container, whose control groups would outlast dockerd.
-func (d *dockerd) down(ctx context.Context) error {
-	if d == nil {
-		return nil
-	}
-	return d.api.Call(ctx, http.MethodDelete, containerPath+"?force=1", nil, nil)
 }
 
 // runContainer does what docker run -d -p does with the sample image, on dockerd or on Shoal.
@@ -156,21 +114,15 @@ func (r *rig) containerScenarios() []scenario {
 		outside.contenders = append(outside.contenders, r.way(nameDockerd, "dockerd's DNAT rules of iptables", "out",
 			server, addr(underlay(dockerdHost)), containerPort))
 		local.contenders = append(local.contenders, r.way(nameDockerd, "docker-proxy", "d1",
-			server, loopback, containerPort, r.dockerd.proxy))
+			server, loopback, containerPort, r.proxies["d1"]))
 	}
-	for _, h := range []*shoal{r.shoal, r.ebpf} {
-		if h == nil {
-			continue
-		}
+	for _, h := range r.clusters() {
 		const what = "a container of Shoal on the default bridge"
 		host, server := h.lab.Hosts()[0], h.name+"/"+containerName
-		ways := []contender{
+		ways := h.named(
 			r.way(nameShoal, what, h.outside(), server, host.Address, containerPort),
 			r.way(nameShoal, what, h.name+"/"+host.Name, server, loopback, containerPort),
-		}
-		if h == r.ebpf {
-			ways = renamed(ways)
-		}
+		)
 		outside.contenders, local.contenders = append(outside.contenders, ways[0]), append(local.contenders, ways[1])
 	}
 	return []scenario{outside, local}

@@ -8,6 +8,9 @@ import (
 	"net/netip"
 )
 
+// encrypted is the scenario of an encrypted network.
+const encrypted = "encrypted"
+
 // The tunnel between the plain hosts.
 const (
 	tunnelPort = 51820
@@ -46,25 +49,19 @@ Endpoint = %s:%d
 
 // encryptedScenario compares encrypted networks with the tunnel alone.
 func (r *rig) encryptedScenario() (scenario, error) {
-	s := scenario{Name: "encrypted", What: "an encrypted network, server on another host", contenders: []contender{
+	s := scenario{Name: encrypted, What: "an encrypted network, server on another host", contenders: []contender{
 		r.way(nameTunnel, "host to host through WireGuard, without an overlay", "h1", "h2", tunnelAddr(plainHost2),
 			portServer),
 	}}
 	client, server := encryptedServices[0], encryptedServices[1]
-	for _, h := range []*shoal{r.shoal, r.ebpf} {
-		if h == nil {
-			continue
-		}
+	for _, h := range r.clusters() {
 		own, err := h.own(server)
 		if err != nil {
 			return s, err
 		}
-		way := []contender{r.way(nameOverlay, "Shoal's overlay with --opt encrypted, the task's own address",
-			h.name+"/"+client.name, h.name+"/"+server.name, own, portServer)}
-		if h == r.ebpf {
-			way = renamed(way)
-		}
-		s.contenders = append(s.contenders, way...)
+		way := r.way(nameOverlay, "Shoal's overlay with --opt encrypted, the task's own address",
+			h.name+"/"+client.name, h.name+"/"+server.name, own, portServer)
+		s.contenders = append(s.contenders, h.named(way)...)
 	}
 	return s, nil
 }

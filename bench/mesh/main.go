@@ -1,6 +1,7 @@
 // Command mesh benchmarks network paths from a client to a server: a direct connection, a plain kernel load balancer,
 // HAProxy, a reconstruction of Docker Swarm's datapath, and Shoal. It measures virtual IPs and published ports, with
-// the server on the same host and on another host. It also compares docker run -p on dockerd and on Shoal.
+// the server on the same host and on another host. It also compares docker run -p on dockerd and on Shoal. If the
+// kernel has IPVS, it measures a real swarm of two dockerds as well.
 //
 // The command builds each path in separate network namespaces and measures the paths in a different order in each
 // round. It writes the medians of paired ratios, with their intervals, as JSON, a table and a chart. It removes
@@ -8,6 +9,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -16,9 +18,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -40,16 +40,11 @@ type options struct {
 	rounds, conns   int
 	services, nice  int
 	slice           time.Duration
-	only            string
+	only, focus     string
 	hold, profile   bool
 	patience        time.Duration
 	balancer        string
-	dockerd         string
-}
-
-// wants reports whether a scenario is to be measured.
-func (o options) wants(scenario string) bool {
-	return o.only == "" || slices.Contains(strings.Split(o.only, ","), scenario)
+	shoald, dockerd string
 }
 
 func main() {
@@ -73,6 +68,7 @@ func flags() options {
 	short := flag.Bool("short", false, "one short round: shows that every contender answers, not how fast")
 	flag.StringVar(&o.out, "out", ".cache/bench", "the directory for the results")
 	flag.StringVar(&o.bin, "bin", "bin", "where shoald and the image are (make build)")
+	flag.StringVar(&o.shoald, "shoald", "", "the shoald binary to measure (default: the one in -bin)")
 	flag.StringVar(&o.dockerd, "dockerd", ".cache/docker/20.10", "where dockerd and docker-proxy are")
 	flag.StringVar(&o.title, "title", "mesh", "the results' file name")
 	flag.IntVar(&o.rounds, "rounds", 15, "how often everything is measured")
@@ -82,6 +78,8 @@ func flags() options {
 		"priority of clients, servers and proxies, as of nice(1), against what else the machine does")
 	flag.DurationVar(&o.slice, "slice", 200*time.Millisecond, "how long one measurement takes")
 	flag.StringVar(&o.only, "only", "", "these scenarios only, with commas between them")
+	flag.StringVar(&o.focus, "focus", "", "measure only what one table requires: targets, swarm (every setup against "+
+		"a real Docker swarm) or reconstruction (only Swarm's reconstruction against a real Docker swarm)")
 	flag.BoolVar(&o.hold, "hold", false, "build everything, measure nothing, and wait for an interrupt: to look around")
 	flag.BoolVar(&o.profile, "profile", false, "print where the time of a request goes, by perf, instead of measuring")
 	flag.DurationVar(&o.patience, "patience", time.Minute, "how long the hosts of Shoal may take to come up")
@@ -117,6 +115,9 @@ func run(ctx context.Context, o options) error {
 	if flag.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", flag.Arg(0))
 	}
+	if o.focus != "" && focuses[o.focus] == nil {
+		return fmt.Errorf("unknown focus %q: use targets, swarm or reconstruction", o.focus)
+	}
 	if os.Getuid() != 0 {
 		return errors.New("network namespaces are root's: run as root")
 	}
@@ -129,6 +130,9 @@ func run(ctx context.Context, o options) error {
 	defer lock.Close()
 	if o.bin, err = filepath.Abs(o.bin); err != nil {
 		return fmt.Errorf("find the programs: %w", err)
+	}
+	if o.shoald, err = filepath.Abs(cmp.Or(o.shoald, filepath.Join(o.bin, "shoald"))); err != nil {
+		return fmt.Errorf("find shoald: %w", err)
 	}
 	if o.dockerd, err = filepath.Abs(o.dockerd); err != nil {
 		return fmt.Errorf("find dockerd: %w", err)
@@ -150,10 +154,10 @@ func run(ctx context.Context, o options) error {
 		return errors.Join(profileAll(ctx, o, scenarios), down())
 	}
 	rounds, err := measureAll(ctx, o, scenarios)
-	if err := errors.Join(err, down()); err != nil {
-		return err
+	if err != nil {
+		return errors.Join(err, down())
 	}
-	return write(o, summarize(o, before, scenarios, rounds))
+	return errors.Join(write(o, summarize(o, before, scenarios, rounds)), down())
 }
 
 // show prints what each contender's client connects to, and from which process.

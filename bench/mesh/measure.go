@@ -15,6 +15,8 @@ import (
 type measure struct {
 	kind  load.Kind
 	conns func(o options) int
+	// names are the keys of what values returns.
+	names []string
 	// values of a result; cpu is what it took of it.
 	values func(r load.Result, cpu time.Duration) map[string]float64
 }
@@ -36,6 +38,7 @@ var measures = []measure{
 	{
 		kind:  load.Ask,
 		conns: func(o options) int { return o.conns },
+		names: []string{valueRequests, valueCPU},
 		values: func(r load.Result, cpu time.Duration) map[string]float64 {
 			return map[string]float64{
 				valueRequests: float64(r.Count) / r.Seconds,
@@ -45,6 +48,7 @@ var measures = []measure{
 	},
 	{
 		kind:  load.Connect,
+		names: []string{valueConnects},
 		conns: func(o options) int { return o.conns },
 		values: func(r load.Result, _ time.Duration) map[string]float64 {
 			return map[string]float64{valueConnects: float64(r.Count) / r.Seconds}
@@ -52,6 +56,7 @@ var measures = []measure{
 	},
 	{
 		kind:  load.Bulk,
+		names: []string{valueThroughput},
 		conns: func(options) int { return bulkConns },
 		values: func(r load.Result, _ time.Duration) map[string]float64 {
 			return map[string]float64{valueThroughput: float64(r.Bytes) * 8 / 1e9 / r.Seconds}
@@ -61,6 +66,7 @@ var measures = []measure{
 	{
 		kind:  load.Ask,
 		conns: func(options) int { return 1 },
+		names: []string{valueP50, valueP99},
 		values: func(r load.Result, _ time.Duration) map[string]float64 {
 			return map[string]float64{valueP50: r.P50, valueP99: r.P99}
 		},
@@ -90,7 +96,7 @@ func measureAll(ctx context.Context, o options, scenarios []scenario) ([]round, 
 		r := round{values: map[key]float64{}, failed: map[way]int{}}
 		for _, s := range scenarios {
 			for _, m := range measures {
-				if s.udp && m.kind == load.Bulk {
+				if s.udp && m.kind == load.Bulk || !o.measures(m.names[0]) {
 					continue
 				}
 				for _, n := range rand.Perm(len(s.contenders)) {

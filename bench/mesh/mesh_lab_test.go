@@ -4,7 +4,9 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"maps"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,9 +14,52 @@ import (
 	"time"
 
 	"shoal/dataplane/socklb"
+	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
 	"shoal/test/framework/need"
 )
+
+// TestMain lets the test binary play the roles of the program, because a site starts the running binary for them.
+func TestMain(m *testing.M) {
+	if len(os.Args) > 1 && os.Args[1][0] != '-' {
+		main()
+		return
+	}
+	m.Run()
+}
+
+// TestDockerSwarm checks the real swarm as far as a kernel without IPVS can: its tasks run, and the client task reaches
+// the server on the other host at the task's own address.
+func TestDockerSwarm(t *testing.T) {
+	labtest.Features(t)
+	o := options{bin: filepath.Dir(labtest.Program(t, "whoami.tar")), patience: labtest.Within(time.Minute),
+		dockerd: filepath.Join(labtest.Cache(t), "docker", "20.10")}
+	need.Feature(t, "dockerd", findDockerd(o.dockerd))
+	ctx := t.Context()
+	r := &rig{site: newSite(ctx, t.TempDir(), 0)}
+	defer func() {
+		if err := errors.Join(r.dockerSwarm.down(ctx), r.site.down()); err != nil {
+			t.Error(err)
+		}
+	}()
+	r.site.lan()
+	var err error
+	if r.dockerSwarm, err = dockerSwarmUp(r.site, o); err != nil {
+		t.Fatal(err)
+	}
+	far, err := r.dockerSwarmVirtualIP(serviceNamed("far"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	tasks, err := lab.Running(ctx, r.dockerSwarm.nodes["h1"], "far", 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	own := netip.AddrPortFrom(tasks[0].NetworksAttachments[0].Addresses[0].Addr(), portServer)
+	if err := far.client.listening(ctx, own, false, o.patience); err != nil {
+		t.Error(err)
+	}
+}
 
 // TestShort: every contender answers, and the table is whole. How fast they are
 // is not a test's business.
@@ -48,6 +93,14 @@ func TestShort(t *testing.T) {
 		"port-udp": 5, "services": 6, runOutside: 4, runLoopback: 4}
 	if hasWireGuard() {
 		want["encrypted"] = 3
+	}
+	if hasIPVS() {
+		for _, name := range swarmScenarios {
+			want[name]++
+		}
+	}
+	if len(r.Targets) != len(targets) {
+		t.Errorf("the report has %d of %d targets", len(r.Targets), len(targets))
 	}
 	if !maps.Equal(contenders, want) || len(r.Goals) != 2*len(aims) {
 		t.Errorf("contenders %v, want %v; %d of %d aims", contenders, want, len(r.Goals), 2*len(aims))

@@ -34,14 +34,14 @@ var shown = []struct {
 var colours = map[string]string{
 	nameDirect: "#8a8f98", nameRaw: "#c9a227", nameProxy: "#b4532a", nameSwarm: "#5b7db1",
 	nameOverlay: "#8cc5a8", nameShoal: "#1b7f5c", nameHosts: "#3d4148",
-	nameOne: "#b7a5d6", nameMany: "#6a4fa3", nameDockerd: "#1d63ed",
+	nameOne: "#b7a5d6", nameMany: "#6a4fa3", nameDockerd: "#1d63ed", nameDockerSwarm: "#0b3a8c",
 	withEBPF(nameOverlay): "#f0a6a6", withEBPF(nameShoal): "#c2274b", withEBPF(nameOne): "#f0c08a",
 	withEBPF(nameMany): "#d9660f",
 }
 
 // names are all contenders in the order of the legend.
-var names = []string{nameDirect, nameRaw, nameProxy, nameSwarm, nameDockerd, nameOverlay, nameShoal, nameHosts,
-	nameOne, nameMany, withEBPF(nameOverlay), withEBPF(nameShoal), withEBPF(nameOne), withEBPF(nameMany)}
+var names = []string{nameDirect, nameRaw, nameProxy, nameSwarm, nameDockerSwarm, nameDockerd, nameOverlay, nameShoal,
+	nameHosts, nameOne, nameMany, withEBPF(nameOverlay), withEBPF(nameShoal), withEBPF(nameOne), withEBPF(nameMany)}
 
 // picture draws the ratios of a report: a panel for each scenario, a group of
 // bars for each value, a line through each bar's end for the interval.

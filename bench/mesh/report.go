@@ -23,6 +23,8 @@ type report struct {
 	Conns     int
 	Scenarios []scenarioReport
 	Goals     []goalReport
+	Targets   []targetReport `json:",omitempty"`
+	Swarm     []swarmReport  `json:",omitempty"`
 	// Failed counts the connections that failed, Failure is the first.
 	Failed  int
 	Failure string `json:",omitempty"`
@@ -122,7 +124,7 @@ func summarize(o options, m machine, scenarios []scenario, rounds []round) repor
 		for _, c := range s.contenders {
 			one := contenderReport{Name: c.Name, What: c.What, Values: map[string]figure{}}
 			for _, value := range valueNames {
-				if s.udp && value == valueThroughput {
+				if s.udp && value == valueThroughput || !o.measures(value) {
 					continue
 				}
 				one.Values[value] = compare(
@@ -141,7 +143,7 @@ func summarize(o options, m machine, scenarios []scenario, rounds []round) repor
 			r.Failure = round.words
 		}
 	}
-	r.Goals = goals(rounds)
+	r.Goals, r.Targets, r.Swarm = goals(rounds), compareTargets(rounds), compareWithSwarm(rounds)
 	return r
 }
 

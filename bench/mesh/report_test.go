@@ -83,3 +83,52 @@ func TestShares(t *testing.T) {
 		t.Error("three samples make a profile")
 	}
 }
+
+func TestTargets(t *testing.T) {
+	rate := func(scenario, contender string) key { return key{scenario, contender, valueRequests} }
+	var rounds []round
+	for _, shoal := range []float64{80, 90, 100} {
+		rounds = append(rounds, round{values: map[key]float64{
+			rate("port-local", nameDirect): 100, rate("port-local", nameRaw): 70,
+			rate("port-local", withEBPF(nameShoal)): shoal,
+			rate("vip-remote", nameHosts):           200, rate("vip-remote", nameDirect): 120,
+			rate("vip-remote", withEBPF(nameOverlay)): 150,
+		}})
+	}
+	text := table(summarize(options{}, machine{}, nil, rounds))
+	for _, want := range []string{
+		"same node | 0.900 (0.800–1.000) | raw 0.700 (0.700–0.700) | ≥ 0.85 | met, but the interval",
+		"underlay | 0.750 (0.750–0.750) | plain VXLAN 0.600 (0.600–0.600) | ≥ 0.87 | missed |",
+	} {
+		if !strings.Contains(text, want) {
+			t.Errorf("no %q in\n%s", want, text)
+		}
+	}
+	if strings.Contains(text, "UDP") || strings.Contains(text, "real Docker swarm") {
+		t.Errorf("the report has rows that were not measured:\n%s", text)
+	}
+}
+
+func TestRatiosToTheRealSwarm(t *testing.T) {
+	at := func(contender, value string) key { return key{"port-remote", contender, value} }
+	text := table(summarize(options{}, machine{}, nil, []round{{values: map[key]float64{
+		at(nameDockerSwarm, valueRequests): 40, at(nameSwarm, valueRequests): 50,
+		at(nameDirect, valueCPU): 10, at(nameDockerSwarm, valueCPU): 30, at(nameSwarm, valueCPU): 20,
+	}}}))
+	const want = "| swarm reconstruction | port-remote | 1.250 (1.250–1.250) | – | 0.500 (0.500–0.500) |"
+	if !strings.Contains(text, want) {
+		t.Errorf("no %q in\n%s", want, text)
+	}
+}
+
+func TestFocus(t *testing.T) {
+	o := options{focus: "targets"}
+	all := []contender{{Name: nameDirect}, {Name: nameRaw}, {Name: nameProxy}, {Name: nameSwarm}}
+	got := o.selected([]scenario{{Name: "vip-local", contenders: all}, {Name: "port-local", contenders: all}})
+	if len(got) != 1 || len(got[0].contenders) != 2 || got[0].contenders[1].Name != nameRaw {
+		t.Errorf("selected %+v, want direct and raw in port-local", got)
+	}
+	if !o.measures(valueCPU) || o.measures(valueConnects) || o.wantsContender(nameDockerSwarm) {
+		t.Error("the targets require only the job that measures requests, and no real swarm")
+	}
+}

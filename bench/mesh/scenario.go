@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"shoal/dataplane/socklb"
@@ -36,29 +37,32 @@ type scenario struct {
 
 // Contenders that more than one scenario has.
 const (
-	nameDirect   = "direct"
-	nameRaw      = "raw"
-	nameProxy    = "haproxy"
-	nameSwarm    = "swarm"
-	nameDockerd  = "dockerd"
-	nameShoal    = "shoal"
-	nameOverlay  = "shoal, task's address"
-	nameHosts    = "underlay"
-	nameOne      = "shoal, one service"
-	nameMany     = "shoal, many services"
-	nameTunnel   = "wireguard"
-	nameReturn   = "shoal, direct return"
-	nameHostMode = "shoal, host mode"
+	nameDirect      = "direct"
+	nameRaw         = "raw"
+	nameProxy       = "haproxy"
+	nameSwarm       = "swarm reconstruction"
+	nameDockerSwarm = "docker swarm"
+	nameDockerd     = "dockerd"
+	nameShoal       = "shoal"
+	nameOverlay     = "shoal, task's address"
+	nameHosts       = "underlay"
+	nameOne         = "shoal, one service"
+	nameMany        = "shoal, many services"
+	nameTunnel      = "wireguard"
+	nameReturn      = "shoal, direct return"
+	nameHostMode    = "shoal, host mode"
 )
 
 // rig is everything that was built.
 type rig struct {
 	site    *site
-	shoal   *shoal
-	ebpf    *shoal   // nil if the kernel cannot run the programs
+	shoal   *shoal   // nil if no comparison needs it
+	ebpf    *shoal   // nil if no comparison needs it, or the kernel cannot run the eBPF programs
 	dockerd *dockerd // nil if it is not installed or no scenario needs it
-	proxies map[string]int
-	packets []int
+	// dockerSwarm is nil if dockerd is not installed, the kernel has no IPVS or no scenario needs it.
+	dockerSwarm *dockerSwarm
+	proxies     map[string]int
+	packets     []int
 }
 
 // build makes all ways. What it returns last takes away what was made, and is
@@ -71,7 +75,8 @@ func build(ctx context.Context, o options) ([]scenario, func() error, error) {
 	r := &rig{site: newSite(ctx, dir, o.nice)}
 	down := func() error {
 		ctx := context.WithoutCancel(ctx) // the context of the run may be over
-		return errors.Join(r.dockerd.down(ctx), r.site.down(), r.shoal.down(ctx), r.ebpf.down(ctx), os.RemoveAll(dir))
+		return errors.Join(r.dockerd.removeContainers(ctx), r.dockerSwarm.down(ctx), r.site.down(),
+			r.shoal.down(ctx), r.ebpf.down(ctx), os.RemoveAll(dir))
 	}
 	if err := errors.Join(sweep(), programs()); err != nil {
 		return nil, down, err
@@ -81,47 +86,89 @@ func build(ctx context.Context, o options) ([]scenario, func() error, error) {
 	}
 	began := time.Now()
 	say := func(what string) { fmt.Fprintf(os.Stderr, "%5.1f s: %s\n", time.Since(began).Seconds(), what) }
-	r.proxies = r.site.plain(hasIPVS())
-	say("plain hosts, raw balancers and HAProxy are up")
-	r.site.swarm(hasIPVS())
-	say("Swarm's path is up")
-	if hasWireGuard() {
-		r.site.tunnel()
-	}
-	hooks := socklb.Probe(ctx)
-	r.site.many(o.services, balancer(o.balancer), hooks == nil)
-	say("services are loaded")
-	if r.site.err != nil {
-		return nil, down, r.site.err
-	}
-	if r.shoal, err = shoalUp(r.site, o, plainCluster); err != nil {
+	if err := r.peersUp(o, say); err != nil {
 		return nil, down, err
 	}
-	if hooks == nil {
-		c := ebpfCluster
-		if missing := fastpath.Probe(ctx); missing != nil {
-			say(missing.Error())
-			c.flags = []string{"--balancer", socklb.Name}
-		}
-		if r.ebpf, err = shoalUp(r.site, o, c); err != nil {
-			return nil, down, err
-		}
+	if err := r.clustersUp(o, say); err != nil {
+		return nil, down, err
 	}
-	say("Shoal is up")
-	if missing := findDockerd(o.dockerd); missing != nil {
-		say("dockerd is left out: " + missing.Error())
-	} else if o.wants(runOutside) || o.wants(runLoopback) {
-		if r.dockerd, err = dockerdUp(r.site, o); err != nil {
-			return nil, down, err
-		}
-		say("dockerd is up")
-	}
-	scenarios, err := r.scenarios(o.services)
+	scenarios, err := r.scenarios(o)
 	if err != nil {
 		return nil, down, err
 	}
-	scenarios = slices.DeleteFunc(scenarios, func(s scenario) bool { return !o.wants(s.Name) })
 	return scenarios, down, r.answering(scenarios, o.patience)
+}
+
+// peersUp builds the setups with which Shoal is compared.
+func (r *rig) peersUp(o options, say func(string)) (err error) {
+	// dockerd loads this module, which enables itself in every namespace. Loading it first lets the setups turn it off.
+	hasModule("br_netfilter", "/proc/sys/net/bridge")
+	r.proxies = r.site.plain(hasIPVS())
+	say("plain hosts, raw balancers and HAProxy are up")
+	r.site.swarm(hasIPVS())
+	say("the Swarm reconstruction is up")
+	if o.wants(encrypted) && hasWireGuard() {
+		r.site.tunnel()
+	}
+	if r.site.err != nil {
+		return r.site.err
+	}
+	if missing := findDockerd(o.dockerd); missing != nil {
+		say("dockerd is left out: " + missing.Error())
+		return nil
+	}
+	if o.wantsContainers() {
+		if err := r.dockerdUp(o); err != nil {
+			return err
+		}
+		say("dockerd is up")
+	}
+	if !o.wantsContender(nameDockerSwarm) || !slices.ContainsFunc(swarmScenarios, o.wants) {
+		return nil
+	}
+	if !hasIPVS() {
+		say("Docker Swarm is left out: the kernel has no IPVS")
+		return nil
+	}
+	if r.dockerSwarm, err = dockerSwarmUp(r.site, o); err == nil {
+		say("Docker Swarm is up")
+	}
+	return err
+}
+
+// clustersUp builds Shoal's setups.
+func (r *rig) clustersUp(o options, say func(string)) (err error) {
+	ebpf := o.wantsContender(withEBPF(nameShoal)) && socklb.Probe(r.site.ctx) == nil
+	if o.wants("services") {
+		r.site.many(o.services, balancer(o.balancer), ebpf)
+		if r.site.err != nil {
+			return r.site.err
+		}
+		say("services are loaded")
+	}
+	if o.wantsContender(nameShoal) {
+		if r.shoal, err = shoalUp(r.site, o, plainCluster); err != nil {
+			return err
+		}
+		say("Shoal is up")
+	}
+	if !ebpf {
+		return nil
+	}
+	c := ebpfCluster
+	if missing := fastpath.Probe(r.site.ctx); missing != nil {
+		say(missing.Error())
+		c.flags = []string{"--balancer", socklb.Name}
+	}
+	if r.ebpf, err = shoalUp(r.site, o, c); err == nil {
+		say("Shoal with eBPF is up")
+	}
+	return err
+}
+
+// clusters returns those of Shoal's clusters that are up.
+func (r *rig) clusters() []*shoal {
+	return slices.DeleteFunc([]*shoal{r.shoal, r.ebpf}, func(h *shoal) bool { return h == nil })
 }
 
 // programs finds what the contenders need.
@@ -142,7 +189,7 @@ func programs() error {
 }
 
 // hasIPVS reports whether the kernel balances by itself.
-func hasIPVS() bool { return hasModule("ip_vs", "/proc/net/ip_vs") }
+var hasIPVS = sync.OnceValue(func() bool { return hasModule("ip_vs", "/proc/net/ip_vs") })
 
 // hasWireGuard reports whether the kernel can encrypt networks.
 func hasWireGuard() bool { return hasModule("wireguard", "/sys/module/wireguard") }
@@ -183,7 +230,8 @@ func (r *rig) way(name, what, client, server string, addr netip.Addr, port int, 
 	}
 }
 
-func (r *rig) scenarios(services int) ([]scenario, error) {
+// scenarios returns the selected scenarios with their selected contenders.
+func (r *rig) scenarios(o options) ([]scenario, error) {
 	near, err := r.virtualScenario("vip-local", "task to virtual IP, server on the same host", "near",
 		serviceNamed("near"), "s1", "t1", addresses{plainNet.addr(21).String(), rawVIPNear, swarmVIPNear}, proxyNear)
 	if err != nil {
@@ -205,14 +253,21 @@ func (r *rig) scenarios(services int) ([]scenario, error) {
 		r.with(r.portScenario("port-remote", "outside to published port, server on another host", "far-port"),
 			nameReturn, "Shoal's routing mesh with direct return", "direct-port"),
 		r.sixScenario(), r.udpScenario(),
-		r.servicesScenario(services),
 	}
-	all = append(all, r.containerScenarios()...)
-	if !hasWireGuard() {
-		return all, nil
+	if o.wants("services") {
+		all = append(all, r.servicesScenario(o.services))
 	}
-	encrypted, err := r.encryptedScenario()
-	return append(all, encrypted), err
+	if o.wantsContainers() {
+		all = append(all, r.containerScenarios()...)
+	}
+	if o.wants(encrypted) && hasWireGuard() {
+		s, err := r.encryptedScenario()
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, s)
+	}
+	return o.selected(all), nil
 }
 
 // addresses are what the contenders of a scenario with a virtual IP connect to.
@@ -238,14 +293,6 @@ func (r *rig) virtualIP(h *shoal, vip string, task service) ([]contender, error)
 	}, err
 }
 
-// renamed marks contenders as those with eBPF.
-func renamed(all []contender) []contender {
-	for i := range all {
-		all[i].Name, all[i].What = withEBPF(all[i].Name), all[i].What+", with eBPF"
-	}
-	return all
-}
-
 func (r *rig) virtualScenario(
 	name, what, vip string,
 	task service,
@@ -253,14 +300,20 @@ func (r *rig) virtualScenario(
 	at addresses,
 	proxy int,
 ) (scenario, error) {
-	own, err := r.virtualIP(r.shoal, vip, task)
-	if err == nil && r.ebpf != nil {
-		var more []contender
-		more, err = r.virtualIP(r.ebpf, vip, task)
-		own = append(own, renamed(more)...)
+	var own []contender
+	if r.dockerSwarm != nil {
+		c, err := r.dockerSwarmVirtualIP(task)
+		if err != nil {
+			return scenario{}, err
+		}
+		own = append(own, c)
 	}
-	if err != nil {
-		return scenario{}, err
+	for _, h := range r.clusters() {
+		ways, err := r.virtualIP(h, vip, task)
+		if err != nil {
+			return scenario{}, err
+		}
+		own = append(own, h.named(ways...)...)
 	}
 	addr := netip.MustParseAddr
 	return scenario{Name: name, What: what, contenders: append([]contender{
@@ -269,8 +322,8 @@ func (r *rig) virtualScenario(
 		r.way(nameProxy, "HAProxy in TCP mode, in a namespace between client and server", "c1", plain,
 			plainNet.addr(32),
 			proxy, r.proxies["px"]),
-		r.way(nameSwarm, "Docker Swarm's load balancer namespace, "+swarmWords(), "wc", swarm, swarmNet.addr(at.swarm),
-			portServer),
+		r.way(nameSwarm, "a reconstruction of Swarm's load balancer namespace, "+swarmWords(), "wc", swarm,
+			swarmNet.addr(at.swarm), portServer),
 	}, own...)}, nil
 }
 
@@ -288,12 +341,14 @@ func (r *rig) portScenario(name, what, to string) scenario {
 			rawPortNear+far),
 		r.way(nameProxy, "HAProxy in TCP mode on a host", "out", []string{"h1", "h2"}[far], addr(underlay(plainHost1)),
 			proxyNear+far, r.proxies["h1"]),
-		r.way(nameSwarm, "Docker Swarm's routing mesh, "+swarmWords(), "out", []string{"t1", "t2"}[far],
+		r.way(nameSwarm, "a reconstruction of Swarm's routing mesh, "+swarmWords(), "out", []string{"t1", "t2"}[far],
 			addr(underlay(swarmHost1)), swarmNear+far),
-		r.published(r.shoal, one),
 	}}
-	if r.ebpf != nil {
-		s.contenders = append(s.contenders, renamed([]contender{r.published(r.ebpf, one)})...)
+	if r.dockerSwarm != nil {
+		s.contenders = append(s.contenders, r.dockerSwarmPort(one))
+	}
+	for _, h := range r.clusters() {
+		s.contenders = append(s.contenders, h.named(r.published(h, one))...)
 	}
 	return s
 }
@@ -303,7 +358,7 @@ func (r *rig) with(s scenario, name, what, to string) scenario {
 	if r.ebpf != nil {
 		c := r.published(r.ebpf, serviceNamed(to))
 		c.Name, c.What = name, what
-		s.contenders = append(s.contenders, renamed([]contender{c})...)
+		s.contenders = append(s.contenders, r.ebpf.named(c)...)
 	}
 	return s
 }
@@ -311,9 +366,12 @@ func (r *rig) with(s scenario, name, what, to string) scenario {
 // sixScenario is the published port with the server on another host over IPv6, which Swarm's mesh does not have.
 func (r *rig) sixScenario() scenario {
 	s := r.portScenario("port-ipv6", "outside to published port over IPv6, server on another host", "far-port")
-	s.contenders = slices.DeleteFunc(s.contenders, func(c contender) bool { return c.Name == nameSwarm })
-	at := map[string]string{nameDirect: underlay6(plainHost2), nameRaw: rawVIPLAN6, nameProxy: underlay6(plainHost1),
-		nameShoal: r.shoal.lab.Hosts()[0].Address6.String()}
+	s.contenders = slices.DeleteFunc(s.contenders,
+		func(c contender) bool { return c.Name == nameSwarm || c.Name == nameDockerSwarm })
+	at := map[string]string{nameDirect: underlay6(plainHost2), nameRaw: rawVIPLAN6, nameProxy: underlay6(plainHost1)}
+	if r.shoal != nil {
+		at[nameShoal] = r.shoal.lab.Hosts()[0].Address6.String()
+	}
 	if r.ebpf != nil {
 		at[withEBPF(nameShoal)] = r.ebpf.lab.Hosts()[0].Address6.String()
 	}

@@ -94,7 +94,7 @@ func shoalUp(s *site, o options, c cluster) (*shoal, error) {
 	}
 	l, err := lab.New(lab.Config{
 		Hosts: 2, Dir: c.dir, Prefix: c.prefix, Subnet: c.subnet, Patience: o.patience,
-		Shoald: filepath.Join(o.bin, "shoald"), Images: []string{filepath.Join(o.bin, "whoami.tar")},
+		Shoald: o.shoald, Images: []string{filepath.Join(o.bin, "whoami.tar")},
 		DaemonFlags: daemonFlags(o, c),
 	})
 	if err != nil {
@@ -104,7 +104,7 @@ func shoalUp(s *site, o options, c cluster) (*shoal, error) {
 		return nil, err
 	}
 	h := &shoal{cluster: c, lab: l, site: s}
-	return h, h.fill(o.patience)
+	return h, h.fill(o)
 }
 
 // daemonFlags slow the clocks of managers and gossip down where the machine is
@@ -120,8 +120,8 @@ func daemonFlags(o options, c cluster) []string {
 	return list
 }
 
-func (h *shoal) fill(patience time.Duration) error {
-	s := h.site
+func (h *shoal) fill(o options) error {
+	s, patience := h.site, o.patience
 	s.namespace(h.outside())
 	s.bridges(filepath.Join(netnsDir, h.prefix+"-lan"))
 	s.run("ip", "-n", h.prefix+"-lan", "link", "add", "out", "type", "veth", "peer", "name", "eth0", "netns",
@@ -135,7 +135,7 @@ func (h *shoal) fill(patience time.Duration) error {
 		return s.err
 	}
 	networks, services := []network.CreateRequest{{Name: shoalNetwork, Driver: "overlay"}}, shoalServices
-	if hasWireGuard() {
+	if o.wants(encrypted) && hasWireGuard() {
 		networks = append(networks, network.CreateRequest{
 			Name: encryptedNetwork, Driver: "overlay", Options: map[string]string{"encrypted": ""}})
 		services = slices.Concat(services, encryptedServices)
@@ -146,7 +146,7 @@ func (h *shoal) fill(patience time.Duration) error {
 		}
 	}
 	for _, one := range services {
-		if err := h.lab.Call(s.ctx, http.MethodPost, "/services/create", h.define(one), nil); err != nil {
+		if err := h.lab.Call(s.ctx, http.MethodPost, "/services/create", one.spec(), nil); err != nil {
 			return err
 		}
 	}
@@ -155,8 +155,10 @@ func (h *shoal) fill(patience time.Duration) error {
 			return err
 		}
 	}
-	if err := h.publish(); err != nil {
-		return err
+	if o.wantsContainers() {
+		if err := h.publish(); err != nil {
+			return err
+		}
 	}
 	if h.name == ebpfCluster.name {
 		return errors.Join(h.tune(), h.awaitDirect(patience))
@@ -194,7 +196,8 @@ func (h *shoal) tune() error {
 // outside names the namespace of the client on the hosts' lan.
 func (h *shoal) outside() string { return h.name + "-out" }
 
-func (h *shoal) define(one service) swarm.ServiceSpec {
+// spec returns the definition of the service, for Shoal and for Docker Swarm.
+func (one service) spec() swarm.ServiceSpec {
 	way := lab.Attached(one.network)
 	if one.port != 0 {
 		way = lab.Published(one.port, network.TCP)
@@ -238,14 +241,28 @@ func (h *shoal) occupy(one service, patience time.Duration) error {
 	if err != nil {
 		return err
 	}
-	name := h.name + "/" + one.name
 	h.site.tune(at)
-	if one.role == roleAgent {
-		h.site.client(name, at)
-	} else {
-		h.site.server(name, at)
-	}
+	one.start(h.site, h.name+"/"+one.name, at)
 	return h.site.err
+}
+
+// start starts the service's client or server under a name, in the namespace that a path names.
+func (one service) start(s *site, name, namespace string) {
+	if one.role == roleAgent {
+		s.client(name, namespace)
+	} else {
+		s.server(name, namespace)
+	}
+}
+
+// named marks the contenders of the cluster that uses eBPF.
+func (h *shoal) named(all ...contender) []contender {
+	if h.name == ebpfCluster.name {
+		for i := range all {
+			all[i].Name, all[i].What = withEBPF(all[i].Name), all[i].What+", with eBPF"
+		}
+	}
+	return all
 }
 
 // own is the address of the task of a service without a published port.

@@ -50,6 +50,8 @@ func table(r report) string {
 				g.Figure.Ratio, g.Figure.Low, g.Figure.High)
 		}
 	}
+	writeTargets(&b, r.Targets)
+	writeSwarm(&b, r.Swarm)
 	if r.Failed > 0 {
 		fmt.Fprintf(&b, "\n%d connections failed, the first: %s\n", r.Failed, r.Failure)
 	}
@@ -65,6 +67,14 @@ func cell(f figure, format string, first bool) string {
 		return text
 	}
 	return fmt.Sprintf("%s (%.2f, %.2f–%.2f)", text, f.Ratio, f.Low, f.High)
+}
+
+// ratioCell writes a ratio with its interval.
+func ratioCell(f figure) string {
+	if f.Rounds == 0 {
+		return "–"
+	}
+	return fmt.Sprintf("%.3f (%.3f–%.3f)", f.Ratio, f.Low, f.High)
 }
 
 func (m machine) words() string {
