@@ -34,6 +34,11 @@ func TestChanges(t *testing.T) {
 			}
 		}
 		now := reader.View()
+		for id, o := range reader.owners {
+			if want := newOwnerView(o.shown(), nil).records; !slices.Equal(now.recordsOf(id), want) {
+				t.Fatalf("the updated view of %s has %v, but a new view has %v", id, now.recordsOf(id), want)
+			}
+		}
 		before := rapid.SampledFrom(views).Draw(t, "before")
 		checkChanges(t, before, now)
 	})

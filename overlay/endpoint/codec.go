@@ -3,13 +3,12 @@ package endpoint
 import (
 	"bytes"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"net"
 	"net/netip"
 	"slices"
+	"strings"
 )
 
 // The encoding is compact because records travel in gossip packets: numbers are varints, texts carry their length,
@@ -37,19 +36,43 @@ func appendString(b []byte, s string) []byte {
 
 // appendPacked writes a text. Lower-case hexadecimal takes half the bytes.
 func appendPacked(b []byte, s string) []byte {
-	raw, err := hex.DecodeString(s)
-	if err != nil || len(s) == 0 || hex.EncodeToString(raw) != s {
-		return appendString(append(b, 0), s)
+	if len(s) > 0 && len(s)%2 == 0 {
+		if packed, ok := appendHex(binary.AppendUvarint(append(b, 1), uint64(len(s)/2)), s, false); ok {
+			return packed
+		}
 	}
-	return appendString(append(b, 1), string(raw))
+	return appendString(append(b, 0), s)
 }
 
+// appendMAC writes a text. A MAC address in its usual lower-case form takes six bytes.
 func appendMAC(b []byte, s string) []byte {
-	mac, err := net.ParseMAC(s)
-	if err != nil || len(mac) != 6 || mac.String() != s {
-		return appendString(append(b, 0), s)
+	if len(s) == len("aa:bb:cc:dd:ee:ff") {
+		if packed, ok := appendHex(append(b, 1), s, true); ok {
+			return packed
+		}
 	}
-	return append(append(b, 1), mac...)
+	return appendString(append(b, 0), s)
+}
+
+// appendHex appends the bytes that pairs of lower-case hexadecimal digits stand for, with or without colons between the
+// pairs. It returns false for any other text. Unlike encoding/hex and net.ParseMAC, it rejects upper case and allocates
+// nothing, which matters when a large table is saved.
+func appendHex(b []byte, s string, colons bool) ([]byte, bool) {
+	const digits = "0123456789abcdef"
+	for len(s) >= 2 {
+		high, low := strings.IndexByte(digits, s[0]), strings.IndexByte(digits, s[1])
+		if high < 0 || low < 0 {
+			return nil, false
+		}
+		b, s = append(b, byte(high<<4|low)), s[2:]
+		if colons && len(s) > 0 {
+			if s[0] != ':' {
+				return nil, false
+			}
+			s = s[1:]
+		}
+	}
+	return b, len(s) == 0
 }
 
 func appendAddr(b []byte, a netip.Addr) []byte {
@@ -105,7 +128,8 @@ func appendBody(b []byte, r Record) []byte {
 	if r.Deleted {
 		return append(b, 1)
 	}
-	value := appendValue(nil, r.Value)
+	var scratch [256]byte // on the stack, and enough for most values
+	value := appendValue(scratch[:0], r.Value)
 	return append(binary.AppendUvarint(append(b, 0), uint64(len(value))), value...)
 }
 

@@ -11,6 +11,9 @@ import (
 // this bound; a set of the owner brings them later.
 const aheadMax = 8192
 
+// staleMax is the number of changed records above which an owner's view is built again instead of updated.
+const staleMax = 64
+
 // entry is a record with two hashes of its content: sum to compare tables, hash for the owner's signature. Nobody
 // modifies the record, because views have it too.
 type entry struct {
@@ -40,8 +43,10 @@ type ownerState struct {
 	prev map[string]entry
 	// sum is the wrapping sum of the live entries' hashes.
 	sum uint64
-	// view is an immutable copy for readers, nil after a change.
-	view *ownerView
+	// view is an immutable copy for readers, nil if it must be built again. stale lists the keys whose records have
+	// changed since the view was built.
+	view  *ownerView
+	stale []string
 	// signed state is the owner's signature of the state at done, nil without one.
 	signedState *SignedState
 
@@ -111,28 +116,33 @@ func (o *ownerState) put(r Record) {
 	if old, ok := o.tombs[r.Key]; ok && old.rec.Seq >= r.Seq {
 		return
 	}
-	if old, ok := o.live[r.Key]; ok {
-		if old.rec.Seq >= r.Seq {
-			return
-		}
-		o.drop(r.Key)
+	if old, ok := o.live[r.Key]; ok && old.rec.Seq >= r.Seq {
+		return
 	}
 	delete(o.tombs, r.Key)
-	e := newEntry(r)
 	if r.Deleted {
-		o.tombs[r.Key] = e
+		o.tombs[r.Key] = newEntry(r)
+		o.drop(r.Key)
 	} else {
-		o.live[r.Key] = e
-		o.sum += e.sum
+		o.setLive(r.Key, newEntry(r))
 	}
-	o.view = nil
 }
 
-func (o *ownerState) drop(key string) {
-	if e, ok := o.live[key]; ok {
-		o.sum -= e.sum
+func (o *ownerState) drop(key string) { o.setLive(key, entry{}) }
+
+// setLive replaces the live record of a key. The zero entry removes the record.
+func (o *ownerState) setLive(key string, e entry) {
+	o.sum += e.sum - o.live[key].sum
+	if e.rec == nil {
 		delete(o.live, key)
+	} else {
+		o.live[key] = e
+	}
+	if len(o.stale) == staleMax {
 		o.view = nil
+	}
+	if o.view != nil {
+		o.stale = append(o.stale, key)
 	}
 }
 
@@ -159,8 +169,9 @@ func (o *ownerState) dropObsolete() {
 			delete(o.tombs, key)
 		}
 	}
-	o.prev = nil
-	o.view = nil
+	if o.prev != nil {
+		o.prev, o.view = nil, nil
+	}
 }
 
 // merge adds a set and returns the records that were new. changed reports whether anything changed.

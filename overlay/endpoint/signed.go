@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
-	"maps"
 	"slices"
 )
 
@@ -226,25 +225,33 @@ func (o *ownerState) mergeWaiting() (news []Record) {
 
 // extend applies a delta. It returns ErrAltered and changes nothing if the result is not what the owner signed.
 func (o *ownerState) extend(d Delta) (news []Record, err error) {
-	live := map[string]entry{}
-	from := uint64(0)
-	if d.at().Epoch == o.epoch {
-		live, from = maps.Clone(o.live), o.done
+	next := o // within an epoch the records change in place, so that a delta does not copy them all
+	if d.at().Epoch != o.epoch || o.done == 0 {
+		next = newOwnerState(d.at().Epoch)
 	}
+	var replaced []entry
 	for _, r := range d.Records {
-		if r.Seq <= from {
+		if r.Seq <= next.done {
 			continue
 		}
-		news = append(news, r)
-		delete(live, r.Key)
-		if !r.Deleted {
-			live[r.Key] = newEntry(r)
+		news, replaced = append(news, r), append(replaced, next.live[r.Key])
+		if r.Deleted {
+			next.drop(r.Key)
+		} else {
+			next.setLive(r.Key, newEntry(r))
 		}
 	}
-	if hashRecords(live) != d.SignedState.Records {
+	if hashRecords(next.live) != d.SignedState.Records {
+		for i, old := range slices.Backward(replaced) {
+			next.setLive(news[i].Key, old)
+		}
 		return nil, ErrAltered
 	}
-	o.replaceWith(d.at(), live, d.SignedState)
+	if next == o {
+		o.done, o.signedState = d.at().Seq, d.SignedState
+	} else {
+		o.replaceWith(d.at(), next.live, d.SignedState)
+	}
 	return news, nil
 }
 

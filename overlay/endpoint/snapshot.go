@@ -2,10 +2,12 @@ package endpoint
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 )
 
 // snapshotHeader is the start of the input of Restore. Its number changes with the encoding of records.
@@ -14,32 +16,55 @@ const snapshotHeader = "shoal endpoints 2\n"
 var errSnapshot = errors.New("the data is not an endpoint table snapshot, or is corrupt")
 
 // Snapshot encodes the table's contents for the next start of this node's daemon. Until the new daemon has heard from
-// the others, it uses these records. Changes need not wait for it: it locks the table for one owner at a time.
+// the others, it uses these records. Snapshot must not delay changes, so it encodes the immutable records of views
+// without the table's lock, and creates little garbage.
 func (t *Table) Snapshot() []byte {
 	own := t.View().Owner(t.self)
-	parts := [][]byte{[]byte(snapshotHeader), make([]byte, 8)} // the hash of the rest goes there
-	var buffer []byte
-	for _, id := range t.Owners() { // one at a time: what a large table allocates here delays changes of the kernel
-		if s, ok := t.setForSnapshot(id); ok {
-			buffer = AppendSets(buffer[:0], []Set{s}, 1)
-			parts = append(parts, bytes.Clone(buffer))
+	last := t.snapshotSize.Load()
+	out := append(make([]byte, 0, last+last/16), snapshotHeader...)
+	out = binary.BigEndian.AppendUint64(out, 0) // the hash of the rest goes there
+	var (
+		records []*Record
+		live    []uint64
+		copied  []Record
+	)
+	for _, id := range t.Owners() {
+		s, view, ok := t.setForSnapshot(id)
+		if !ok {
+			continue
 		}
+		if view != nil {
+			records = append(records[:0], view.records...)
+			slices.SortFunc(records, func(a, b *Record) int { return cmp.Compare(a.Seq, b.Seq) })
+			live, copied = live[:0], copied[:0]
+			for _, r := range records {
+				live, copied = append(live, r.Seq), append(copied, *r)
+			}
+			s.Live, s.Records = live, copied
+		}
+		out = AppendSets(out, []Set{s}, 1)
 	}
-	out := bytes.Join(append(parts, appendRecords([]byte{0}, own)), nil)
+	out = appendRecords(append(out, 0), own)
 	binary.BigEndian.PutUint64(out[len(snapshotHeader):], hashBytes(out[len(snapshotHeader)+8:]))
+	t.snapshotSize.Store(int64(len(out)))
 	return out
 }
 
-// setForSnapshot returns the records of another owner. It returns false for an unreachable one, because clients are not
-// sent there, neither now nor after the start.
-func (t *Table) setForSnapshot(owner string) (s Set, ok bool) {
+// setForSnapshot returns the state of another owner. If view is not nil, the caller must fill the set with the view's
+// records. It returns false for an unreachable owner, because clients are not sent there, neither now nor after the
+// start.
+func (t *Table) setForSnapshot(owner string) (s Set, view *ownerView, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	o := t.owners[owner]
 	if _, down := t.down[owner]; down || owner == t.self || o == nil || o.done == 0 {
-		return s, false
+		return s, nil, false
 	}
-	return o.set(owner, 0), true
+	if len(o.ahead)+len(o.tombs) > 0 { // a view does not describe gaps
+		return o.set(owner, 0), nil, true
+	}
+	s = Set{Owner: owner, Epoch: o.epoch, Done: o.done, SignedState: o.signedState}
+	return s, t.viewOwner(owner, o, nil), true
 }
 
 // Restore loads the output of an earlier table's Snapshot. Call it before anything else. Records of other owners count

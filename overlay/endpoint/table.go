@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 const (
@@ -50,6 +51,8 @@ type Table struct {
 	self string
 	// signingKey signs the own writes. If it is nil, they stay unsigned.
 	signingKey ed25519.PrivateKey
+	// snapshotSize is the length of the last snapshot, from which the next one is allocated in one piece.
+	snapshotSize atomic.Int64
 
 	mu     sync.Mutex
 	owners map[string]*ownerState

@@ -48,12 +48,17 @@ func (t *Table) View() *View {
 
 // viewOwner returns one owner's part of the next view. before is that of the last one, nil if it had none.
 func (t *Table) viewOwner(id string, o *ownerState, before *ownerView) *ownerView {
-	if o.view == nil {
+	if o.view == nil || len(o.stale) > 0 {
 		shown := o.shown()
 		if id == t.self {
 			shown = t.withPreviousRun(shown)
 		}
-		o.view = newOwnerView(shown, before)
+		if o.view == nil {
+			o.view = newOwnerView(shown, before)
+		} else {
+			o.view = o.view.with(shown, o.stale)
+		}
+		o.stale = nil
 	}
 	if at := (Position{o.epoch, o.done}); o.view.at != at {
 		moved := *o.view
@@ -62,6 +67,25 @@ func (t *Table) viewOwner(id string, o *ownerState, before *ownerView) *ownerVie
 	}
 	return o.view
 }
+
+// with returns a view in which the given keys have the records of live.
+func (o *ownerView) with(live map[string]entry, keys []string) *ownerView {
+	records := append(make([]*Record, 0, len(o.records)+len(keys)), o.records...)
+	for _, key := range keys {
+		i, found := slices.BinarySearchFunc(records, key, compareKey)
+		switch r := live[key].rec; {
+		case r != nil && found:
+			records[i] = r
+		case r != nil:
+			records = slices.Insert(records, i, r)
+		case found:
+			records = slices.Delete(records, i, i+1)
+		}
+	}
+	return &ownerView{at: o.at, records: records}
+}
+
+func compareKey(r *Record, key string) int { return strings.Compare(r.Key, key) }
 
 // newOwnerView sorts the records. It begins with those of the last view that are still there, so that little is left to
 // sort.
@@ -133,8 +157,7 @@ func (v *View) recordsOf(id string) []*Record {
 // Record returns one live record.
 func (v *View) Record(owner, key string) (Record, bool) {
 	records := v.recordsOf(owner)
-	i, ok := slices.BinarySearchFunc(
-		records, key, func(r *Record, key string) int { return strings.Compare(r.Key, key) })
+	i, ok := slices.BinarySearchFunc(records, key, compareKey)
 	if !ok {
 		return Record{}, false
 	}
