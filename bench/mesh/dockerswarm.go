@@ -8,10 +8,12 @@ import (
 	"net/netip"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/internal/wait"
 	"shoal/test/framework/lab"
 )
 
@@ -20,6 +22,8 @@ const (
 	dockerSwarmHost1 = 41
 	// dockerSwarmPrefix starts the names of the clients and servers in the swarm's tasks.
 	dockerSwarmPrefix = "docker/"
+	// taskPollPause keeps the requests for a task's state from using much of an emulated machine's only CPU.
+	taskPollPause = 500 * time.Millisecond
 )
 
 // dockerSwarm is a real swarm of two dockerds on the plain LAN. It runs the same services as Shoal's clusters. The
@@ -74,23 +78,21 @@ func (w *dockerSwarm) deploy(o options) error {
 	if err := manager.Call(ctx, http.MethodPost, "/networks/create", overlay, nil); err != nil {
 		return err
 	}
-	var services []service
-	for _, one := range shoalServices {
-		if one.hostMode || one.direct { // neither uses Swarm's load balancer
-			continue
-		}
+	services := meshServices()
+	for _, one := range services {
 		if err := manager.Call(ctx, http.MethodPost, "/services/create", one.spec(), nil); err != nil {
 			return err
 		}
-		services = append(services, one)
 	}
 	for _, one := range services {
 		var at string
 		if err := lab.WaitFor(ctx, o.patience, "Docker's task of "+one.name, func(ctx context.Context) error {
 			tasks, err := lab.Running(ctx, manager, one.name, 1)
-			if err == nil {
-				at, err = w.nodes[one.host].sandbox(ctx, tasks[0].Status.ContainerStatus.ContainerID)
+			if err != nil {
+				_ = wait.Sleep(ctx, taskPollPause) // WaitFor notices when the context ends
+				return err
 			}
+			at, err = w.nodes[one.host].sandbox(ctx, tasks[0].Status.ContainerStatus.ContainerID)
 			return err
 		}); err != nil {
 			return err

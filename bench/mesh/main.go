@@ -78,8 +78,8 @@ func flags() options {
 		"priority of clients, servers and proxies, as of nice(1), against what else the machine does")
 	flag.DurationVar(&o.slice, "slice", 200*time.Millisecond, "how long one measurement takes")
 	flag.StringVar(&o.only, "only", "", "these scenarios only, with commas between them")
-	flag.StringVar(&o.focus, "focus", "", "measure only what one table requires: targets, swarm (every setup against "+
-		"a real Docker swarm) or reconstruction (only Swarm's reconstruction against a real Docker swarm)")
+	flag.StringVar(&o.focus, "focus", "", "measure only what one table requires: targets, reconstruction (the Swarm "+
+		"reconstruction against a real Docker swarm) or swarm (the same, and Shoal without eBPF)")
 	flag.BoolVar(&o.hold, "hold", false, "build everything, measure nothing, and wait for an interrupt: to look around")
 	flag.BoolVar(&o.profile, "profile", false, "print where the time of a request goes, by perf, instead of measuring")
 	flag.DurationVar(&o.patience, "patience", time.Minute, "how long the hosts of Shoal may take to come up")

@@ -173,7 +173,7 @@ func (r *rig) clusters() []*shoal {
 
 // programs finds what the contenders need.
 func programs() error {
-	want := []string{"ip", "bridge", "nft", "sysctl", "nsenter", "haproxy"}
+	want := []string{"ip", "bridge", "nft", "iptables-restore", "sysctl", "nsenter", "haproxy"}
 	if hasIPVS() {
 		want = append(want, "ipvsadm")
 	}
@@ -341,7 +341,7 @@ func (r *rig) portScenario(name, what, to string) scenario {
 			rawPortNear+far),
 		r.way(nameProxy, "HAProxy in TCP mode on a host", "out", []string{"h1", "h2"}[far], addr(underlay(plainHost1)),
 			proxyNear+far, r.proxies["h1"]),
-		r.way(nameSwarm, "a reconstruction of Swarm's routing mesh, "+swarmWords(), "out", []string{"t1", "t2"}[far],
+		r.way(nameSwarm, "a reconstruction of Swarm's routing mesh, "+swarmWords(), "out", []string{"p1", "p2"}[far],
 			addr(underlay(swarmHost1)), swarmNear+far),
 	}}
 	if r.dockerSwarm != nil {

@@ -81,6 +81,11 @@ var (
 	}
 )
 
+// meshServices returns shoalServices without the variants of a published port: host mode and direct return.
+func meshServices() []service {
+	return slices.DeleteFunc(slices.Clone(shoalServices), func(s service) bool { return s.hostMode || s.direct })
+}
+
 func serviceNamed(name string) service {
 	return shoalServices[slices.IndexFunc(shoalServices, func(s service) bool { return s.name == name })]
 }
@@ -135,6 +140,11 @@ func (h *shoal) fill(o options) error {
 		return s.err
 	}
 	networks, services := []network.CreateRequest{{Name: shoalNetwork, Driver: "overlay"}}, shoalServices
+	// The comparison with dockerd includes every published port, because each adds to the host's rules.
+	variants := o.wantsContainers() || o.wantsContender(withEBPF(nameReturn))
+	if !variants {
+		services = meshServices()
+	}
 	if o.wants(encrypted) && hasWireGuard() {
 		networks = append(networks, network.CreateRequest{
 			Name: encryptedNetwork, Driver: "overlay", Options: map[string]string{"encrypted": ""}})
@@ -160,7 +170,7 @@ func (h *shoal) fill(o options) error {
 			return err
 		}
 	}
-	if h.name == ebpfCluster.name {
+	if h.name == ebpfCluster.name && variants {
 		return errors.Join(h.tune(), h.awaitDirect(patience))
 	}
 	return h.tune()

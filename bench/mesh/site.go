@@ -63,6 +63,11 @@ func (s *site) nft(name, rules string) {
 	s.feed(rules, "nsenter", "--net="+path(name), "--", "nft", "-f", "-")
 }
 
+// iptables loads rules in the format of iptables-save(8) in a namespace.
+func (s *site) iptables(name, rules string) {
+	s.feed(rules, "nsenter", "--net="+path(name), "--", "iptables-restore")
+}
+
 // ipvs loads lines of ipvsadm(8) in a namespace.
 func (s *site) ipvs(name, lines string) {
 	s.feed(lines, "nsenter", "--net="+path(name), "--", "ipvsadm", "-R")
