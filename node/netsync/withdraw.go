@@ -43,37 +43,53 @@ func (s *Syncer) withdraw(ctx context.Context, desired []lb.Desired) {
 // A published port can pass to another service between two steps. The result then describes the new service. The old
 // service has not lost its backends, and its tasks may still be running.
 func reduce(now, desired []*lb.Service) (out []*lb.Service, less bool) {
-	out = now
+	reduced := map[int]*lb.Service{}     // by index in now
+	complete := len(now) == len(desired) // whether the result equals desired
 	for i, s := range now {
 		if i < len(desired) && s == desired[i] {
 			continue
 		}
-		at, stays := slices.BinarySearchFunc(desired, s,
-			func(a, b *lb.Service) int { return a.Frontend.Compare(b.Frontend) })
-		if !stays || desired[at] == s {
-			continue
+		r := reduceService(s, desired)
+		if r != nil {
+			reduced[i] = r
 		}
-		w := desired[at]
-		backends, fewer := reduceBackends(s.Backends, w.Backends)
-		if !fewer || !takesNew(backends) && takesNew(w.Backends) {
-			continue
-		}
-		if !less {
-			out, less = slices.Clone(now), true
-		}
-		reduced := *s
-		if s.Name != w.Name {
-			reduced = *w
-		}
-		reduced.Backends = backends
-		if out[i] = &reduced; reflect.DeepEqual(&reduced, w) {
-			out[i] = w
-		}
+		complete = complete && r == desired[i]
 	}
-	if less && slices.Equal(out, desired) {
-		out = desired // so that the step sees at once that nothing is left to do
+	switch {
+	case len(reduced) == 0:
+		return now, false
+	case complete: // nothing is copied, and the step sees immediately that nothing is left to do
+		return desired, true
 	}
-	return out, less
+	out = slices.Clone(now)
+	for i, r := range reduced {
+		out[i] = r
+	}
+	return out, true
+}
+
+// reduceService is reduce for one service. It returns nil if the service stays as it is, and the desired service itself
+// if the result equals that service.
+func reduceService(s *lb.Service, desired []*lb.Service) *lb.Service {
+	at, stays := slices.BinarySearchFunc(desired, s,
+		func(a, b *lb.Service) int { return a.Frontend.Compare(b.Frontend) })
+	if !stays || desired[at] == s {
+		return nil
+	}
+	w := desired[at]
+	backends, fewer := reduceBackends(s.Backends, w.Backends)
+	if !fewer || !takesNew(backends) && takesNew(w.Backends) {
+		return nil
+	}
+	reduced := *s
+	if s.Name != w.Name {
+		reduced = *w
+	}
+	reduced.Backends = backends
+	if reflect.DeepEqual(&reduced, w) {
+		return w
+	}
+	return &reduced
 }
 
 func reduceBackends(now, desired []lb.Backend) (out []lb.Backend, less bool) {

@@ -3,6 +3,8 @@ package netsync
 import (
 	"net/netip"
 	"reflect"
+	"runtime"
+	"slices"
 	"testing"
 
 	"shoal/dataplane/lb"
@@ -45,6 +47,31 @@ func TestReduce(t *testing.T) {
 	}
 	if _, less := reduce([]*lb.Service{{Frontend: front, Backends: backends(a)}}, nil); less {
 		t.Error("a service that ends is not reduced")
+	}
+}
+
+// TestReduceCopiesNoList: when a backend only drains, the desired list is the result.
+func TestReduceCopiesNoList(t *testing.T) {
+	const services, runs = 10_000, 20
+	var now []*lb.Service
+	addr, backend := netip.MustParseAddr("10.1.0.0"), lb.Backend{Addr: netip.MustParseAddr("10.0.0.3")}
+	for range services {
+		addr = addr.Next()
+		now = append(now, &lb.Service{Frontend: lb.Frontend{Addr: addr}, Backends: []lb.Backend{backend}})
+	}
+	desired := slices.Clone(now)
+	backend.Draining = true
+	desired[7] = &lb.Service{Frontend: now[7].Frontend, Backends: []lb.Backend{backend}}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range runs {
+		if got, less := reduce(now, desired); !less || !lb.SameList(got, desired) {
+			t.Fatalf("the result is not the desired list (less: %v)", less)
+		}
+	}
+	runtime.ReadMemStats(&after)
+	if got := (after.TotalAlloc - before.TotalAlloc) / runs; got > services {
+		t.Errorf("reduce allocates %d bytes for %d services", got, services)
 	}
 }
 
