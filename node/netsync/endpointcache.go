@@ -15,12 +15,19 @@ import (
 const endpointsFile = "endpoints"
 
 // SaveEndpoints waits between two writes of the endpoint table for savePauseFactor times the duration of the last
-// write, within these bounds.
+// write, and long enough to stay below saveRateMax, within these bounds.
 const (
 	savePauseFactor = 10
 	savePauseMin    = 50 * time.Millisecond
 	savePauseMax    = 2 * time.Second
+	// saveRateMax is in bytes per second. Each saved byte is also garbage, and garbage collection delays changes.
+	saveRateMax = 3 << 20
 )
+
+// savePause returns the pause after a write of size bytes.
+func savePause(size int, took time.Duration) time.Duration {
+	return min(max(savePauseFactor*took, time.Duration(size)*time.Second/saveRateMax, savePauseMin), savePauseMax)
+}
 
 // LoadEndpoints loads the endpoints that SaveEndpoints wrote in an earlier run into a held table. Without them the
 // first step would remove entries from the kernel only because their owner has not sent them again yet. After an error
@@ -47,11 +54,12 @@ func SaveEndpoints(ctx context.Context, dir string, table *endpoint.Table, faile
 		changed, pause := table.Changed(), time.Duration(0)
 		if now := table.View().Version(); now != written {
 			began := time.Now()
-			if err := durable.WriteCache(filepath.Join(dir, endpointsFile), table.Snapshot()); err != nil {
+			snapshot := table.Snapshot()
+			if err := durable.WriteCache(filepath.Join(dir, endpointsFile), snapshot); err != nil {
 				failed(fmt.Errorf("write the endpoint table: %w", err))
 			}
 			written = now
-			pause = min(max(savePauseFactor*time.Since(began), savePauseMin), savePauseMax)
+			pause = savePause(len(snapshot), time.Since(began))
 		}
 		if ctx.Err() != nil {
 			return

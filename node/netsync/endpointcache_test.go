@@ -5,9 +5,26 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"shoal/overlay/endpoint"
 )
+
+func TestSavePause(t *testing.T) {
+	for _, tt := range []struct {
+		size       int
+		took, want time.Duration
+	}{
+		{1000, time.Millisecond, savePauseMin},
+		{1000, 20 * time.Millisecond, 200 * time.Millisecond},
+		{saveRateMax, 20 * time.Millisecond, time.Second},
+		{10 * saveRateMax, 20 * time.Millisecond, savePauseMax},
+	} {
+		if got := savePause(tt.size, tt.took); got != tt.want {
+			t.Errorf("%d bytes in %s: the pause is %s, want %s", tt.size, tt.took, got, tt.want)
+		}
+	}
+}
 
 func TestEndpointsSurviveARestart(t *testing.T) {
 	dir := t.TempDir()
