@@ -211,6 +211,24 @@ func TestUpdateCompilesOneService(t *testing.T) {
 	}
 }
 
+// TestUpdateAllocations: the number of allocations for a task that drains does not depend on the number of services.
+func TestUpdateAllocations(t *testing.T) {
+	allocations := func(services int) float64 {
+		in := many(services, 5, 3)
+		var p Planner
+		p.Compile(in)
+		drained := *in.Records[7]
+		drained.Value.State = endpoint.Draining
+		return testing.AllocsPerRun(10, func() {
+			p.Update(in, []endpoint.Change{{Before: in.Records[7], After: &drained}})
+			p.Update(in, []endpoint.Change{{Before: &drained, After: in.Records[7]}})
+		})
+	}
+	if few, more := allocations(10), allocations(1000); more > few+2 {
+		t.Errorf("%v allocations among 10 services, but %v among 1,000", few, more)
+	}
+}
+
 // TestChangedServiceIsCompiledAlone: a service that changes, comes or goes costs the same among few and many.
 func TestChangedServiceIsCompiledAlone(t *testing.T) {
 	in := many(500, 5, 2)
