@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
+	"slices"
 	"time"
 
 	"shoal/dns/zone"
@@ -52,19 +54,28 @@ func measure(ctx context.Context, o options, services, clients int) (row, error)
 		if r.idle, err = s.idle(ctx, o.idle); err != nil {
 			return err
 		}
+		allocated := allocatedBytes()
 		if r.drains, err = s.changes(ctx, o, &r, func(i int) []endpoint.Record {
 			t := tasks[i/2*7919%len(tasks)]
 			return []endpoint.Record{s.record(t, []endpoint.State{endpoint.Draining, endpoint.Ready}[i%2])}
 		}); err != nil {
 			return err
 		}
-		r.replaced, err = s.changes(ctx, o, &r, func(i int) []endpoint.Record {
-			t := &tasks[i*7919%len(tasks)]
-			gone := s.record(*t, endpoint.Ready)
-			gone.Deleted, gone.Value = true, endpoint.Value{}
+		r.garbage = (allocatedBytes() - allocated) / uint64(max(1, len(r.drains)))
+		o.changes *= 2 // each task is removed, and then its replacement is added
+		took, err := s.changes(ctx, o, &r, func(i int) []endpoint.Record {
+			t := &tasks[i/2*7919%len(tasks)]
+			if i%2 == 0 {
+				gone := s.record(*t, endpoint.Ready)
+				gone.Deleted, gone.Value = true, endpoint.Value{}
+				return []endpoint.Record{gone}
+			}
 			t.turn, t.addr = t.turn+1, s.address()
-			return []endpoint.Record{gone, s.record(*t, endpoint.Ready)}
+			return []endpoint.Record{s.record(*t, endpoint.Ready)}
 		})
+		for pair := range slices.Chunk(took, 2) {
+			r.removed, r.added = append(r.removed, pair[0]), append(r.added, pair[1:]...)
+		}
 		return err
 	}, func() error {
 		began := time.Now()
@@ -96,6 +107,13 @@ func (s *site) changes(ctx context.Context, o options, r *row, next func(i int) 
 		took, r.step = append(took, last.Sub(began)), append(r.step, time.Since(began))
 	}
 	return took, nil
+}
+
+// allocatedBytes returns how much memory this process has allocated since it started.
+func allocatedBytes() uint64 {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return m.TotalAlloc
 }
 
 // idle returns the part of one processor that the node takes while nothing changes.

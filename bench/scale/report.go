@@ -11,9 +11,11 @@ import (
 // row is what was measured with one number of services and of clients.
 type row struct {
 	services, clients int
-	// drains has the times of changes where one backend begins or ends to drain, replaced those where one task takes
-	// the place of another.
-	drains, replaced []time.Duration
+	// drains has the times of changes where one backend begins or ends to drain. removed has the times where a task
+	// ends, which include the search for its connections. added has the times where a new task is ready.
+	drains, removed, added []time.Duration
+	// garbage is the number of bytes that the process allocates per change in drains.
+	garbage uint64
 	// step has the times until the node was through with a change, with all names.
 	step []time.Duration
 	// first is the time until the kernel had everything.
@@ -33,16 +35,17 @@ type report struct {
 func (r *report) head() {
 	fmt.Printf("from a change in the endpoint table to the kernel, balancer %s; × compares with the first line\n",
 		r.balancer)
-	fmt.Printf("%8s %7s  %-26s %-26s %-17s %9s %9s %8s\n", "services", "clients", "drains: p50, p99",
-		"replaced: p50, p99", "all: p50, p99", "first", "compare", "idle")
+	fmt.Printf("%8s %7s  %-26s %-26s %-26s %-17s %9s %9s %9s %8s\n", "services", "clients", "drains: p50, p99",
+		"removed: p50, p99", "added: p50, p99", "all: p50, p99", "kB/drain", "first", "compare", "idle")
 }
 
 func (r *report) add(m row) {
 	if r.base == nil {
 		r.base = &m
 	}
-	fmt.Printf("%8d %7d  %-26s %-26s %-17s %9s %9s %7.1f%%\n", m.services, m.clients,
-		quantiles(m.drains, r.base.drains), quantiles(m.replaced, r.base.replaced), quantiles(m.step, nil),
+	fmt.Printf("%8d %7d  %-26s %-26s %-26s %-17s %9d %9s %9s %7.1f%%\n", m.services, m.clients,
+		quantiles(m.drains, r.base.drains), quantiles(m.removed, r.base.removed),
+		quantiles(m.added, r.base.added), quantiles(m.step, nil), m.garbage/1000,
 		text(m.first), text(m.compare), 100*m.idle)
 }
 
