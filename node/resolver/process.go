@@ -75,12 +75,23 @@ func (p *process) Check() {
 func (p *process) sweep() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	left := sweptTasks
 	for id, h := range p.tasks {
 		if at, there := netns.Identify(h.Namespace); !there || at != h.at {
 			p.drop(id)
+			continue
+		}
+		left--
+		if left == 0 {
+			return
 		}
 	}
 }
+
+// sweptTasks is the number of existing namespaces after which a sweep ends, so that its cost does not depend on the
+// number of tasks. Each sweep starts at a random task, because map iteration does. The daemon normally drops a task
+// before it deletes the namespace.
+const sweptTasks = 8
 
 // drop closes a task's sockets. The caller holds p.mu.
 func (p *process) drop(id string) {
