@@ -156,4 +156,4 @@ bench: setup build ## compare Shoal's datapaths with their peers; the report is 
 bench-vm: setup build ## run a shorter benchmark in QEMU, on a kernel that has IPVS
 	@$(PACKAGES) vm bench
 	@mkdir -p .cache/bench
-	test/tools/vm/run --count --timeout 1500 --rw .cache/bench -- bin/mesh -title vm -rounds 6 -slice 50ms -services 1000 -patience 5m $(BENCH)
+	test/tools/vm/run --count --timeout 3600 --rw .cache/bench -- bin/mesh -title vm -rounds 6 -slice 50ms -services 1000 -patience 5m $(BENCH)
