@@ -21,8 +21,8 @@ type Monitor interface {
 const (
 	// sweepInterval is the time between two sweeps. A sweep is the safety net for changes that the monitor misses. It
 	// compares the host's namespace, the namespaces of all networks, and the next sweepTasks task namespaces.
-	sweepInterval = time.Minute
-	sweepTasks    = 8
+	sweepInterval = 5 * time.Minute
+	sweepTasks    = 32
 )
 
 // suspects selects the namespaces that a full step compares with the kernel, so that the work of an idle node does not

@@ -151,7 +151,7 @@ func TestStartingATaskReadsNoOtherTask(t *testing.T) {
 }
 
 func TestSweepsRepairWhatTheMonitorMisses(t *testing.T) {
-	const sweeps = 3
+	const sweeps = 2
 	b, _ := monitoredBed(t, sweeps*sweepTasks, lb.Traits{})
 	for _, l := range b.Locals() {
 		b.kernel.translations[l.Namespace] = hostfirewall.Firewall{}
