@@ -72,7 +72,8 @@ func TestHeartbeatReceiver(t *testing.T) {
 	receiver := f.AcceptHeartbeats("n1")
 	receive := func(message string) error { return receiver.Receive(t.Context(), []byte(message)) }
 	for _, message := range []string{``, `{"NodeID":"n2"}`, `{"NodeID":"\u0000"}`, `{"Tasks":[{}]}`, `{"Node":{}}`} {
-		if receive(message) == nil || receive(message) == nil {
+		first, repeated := receive(message), receive(message)
+		if first == nil || repeated == nil {
 			t.Errorf("%q was accepted", message)
 		}
 	}

@@ -107,8 +107,9 @@ func newNodeOn(t testing.TB, underlay6, untracked bool) node {
 	_ = exec.Command("modprobe", "-a", "nf_nat", "nft_chain_nat").Run() // they may be a part of the kernel
 	need.Feature(t, "fast-path", fastpath.Probe(t.Context()))
 	dir := t.TempDir()
-	n := node{t, &state{dir: dir, lan: dir + "/lan", h2: dir + "/h2", table: endpoint.New("h1", 1), underlay6: underlay6,
-		untracked: untracked, protocols: []network.IPProtocol{network.TCP, network.UDP}, speak: make(chan struct{})}}
+	n := node{t, &state{dir: dir, lan: dir + "/lan", h2: dir + "/h2", table: endpoint.New("h1", 1),
+		underlay6: underlay6, untracked: untracked, protocols: []network.IPProtocol{network.TCP, network.UDP},
+		speak: make(chan struct{})}}
 	n.ingress = &api.Network{VNI: 4096}
 	n.ingress.ID, n.ingress.Spec.Name, n.ingress.Spec.Ingress = "ingress", "ingress", true
 	n.ingress.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{
