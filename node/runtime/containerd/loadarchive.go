@@ -2,6 +2,7 @@ package containerd
 
 import (
 	"archive/tar"
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -43,11 +44,31 @@ func (r *Runtime) receiveArchive(ctx context.Context, stream io.Reader) (*os.Fil
 	if err != nil {
 		return nil, 0, err
 	}
-	size, err := io.Copy(file, plain)
+	if err := copyTar(file, plain); err != nil {
+		return nil, 0, errors.Join(err, file.Close())
+	}
+	size, err := file.Seek(0, io.SeekCurrent)
 	if err != nil {
 		return nil, 0, errors.Join(err, file.Close())
 	}
 	return file, size, nil
+}
+
+// copyTar copies a tar archive up to its end marker. It stops at the first invalid header, so that other input, such as
+// a disk image, does not fill the disk before it is rejected.
+func copyTar(to io.Writer, from io.Reader) error {
+	const bufferSize = 1 << 20 // the tar reader skips files in pieces of 8 KiB
+	buffered := bufio.NewWriterSize(to, bufferSize)
+	entries := tar.NewReader(io.TeeReader(bufio.NewReaderSize(from, bufferSize), buffered))
+	for {
+		_, err := entries.Next()
+		if errors.Is(err, io.EOF) {
+			return buffered.Flush()
+		}
+		if err != nil {
+			return err
+		}
+	}
 }
 
 // unpackArchive creates the snapshots of the images that the archive's manifest.json lists. It does not use the content
