@@ -170,6 +170,9 @@ func Run(ctx context.Context, cfg Config) error {
 
 // openHost returns this machine: its containerd, and what its kernel can do. The caller calls done in the end.
 func openHost(ctx context.Context, cfg Config) (host Host, done func(), err error) {
+	if err := containerd.UseTempMountDir(filepath.Join(cfg.ExecDir, "mounts")); err != nil {
+		return host, nil, err
+	}
 	own, err := netns.Open("")
 	if err != nil {
 		return host, nil, err
