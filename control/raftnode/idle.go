@@ -40,6 +40,7 @@ func (n *Node) sendHeartbeats(ctx context.Context, changed <-chan struct{}) {
 			return
 		case <-due:
 			n.raft.VerifyLeader() // the library reports a loss of leadership by itself
+			n.followers.releaseIfSilent(n.cfg.heartbeatInterval() * 3 / 2)
 		}
 	}
 }
@@ -53,6 +54,8 @@ type followers struct {
 
 	mu       sync.Mutex
 	upToDate map[raft.ServerID]acknowledgment
+	// release is closed and replaced to send the messages that are held back.
+	release chan struct{}
 }
 
 // acknowledgment records that a follower has accepted index as the end of the log and as the commit index.
@@ -63,7 +66,28 @@ type acknowledgment struct {
 }
 
 func newFollowers(log *logCache, recent time.Duration) *followers {
-	return &followers{log: log, recent: recent, upToDate: map[raft.ServerID]acknowledgment{}}
+	return &followers{log: log, recent: recent, upToDate: map[raft.ServerID]acknowledgment{},
+		release: make(chan struct{})}
+}
+
+// releaseIfSilent sends the messages that are held back if a follower has not responded for longer than limit. The
+// library does not process VerifyLeader while it waits for the disk. The released messages then serve as heartbeats.
+func (f *followers) releaseIfSilent(limit time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, ack := range f.upToDate {
+		if time.Since(ack.lastResponse) > limit {
+			close(f.release)
+			f.release = make(chan struct{})
+			return
+		}
+	}
+}
+
+func (f *followers) released() <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.release
 }
 
 // commitsAll reports whether a message only says that the whole log is committed.
@@ -97,11 +121,11 @@ func (f *followers) redundant(id raft.ServerID, q *raft.AppendEntriesRequest) bo
 		time.Since(ack.lastResponse) < f.recent
 }
 
-// hold delays a redundant message until the log grows, the members change, or maxHold has passed. It reports whether
-// the message must be dropped, because it would delay new entries by a round trip. The library counts a dropped message
-// as contact with the follower, so hold drops only messages for followers that have just responded.
+// hold delays a redundant message until the log grows, the members change, heartbeats stall, or maxHold has passed. It
+// reports whether the message must be dropped, because it would delay new entries by a round trip. The library counts a
+// dropped message as contact with the follower, so hold drops only messages for followers that have just responded.
 func (t transport) hold(id raft.ServerID, q *raft.AppendEntriesRequest) (drop bool) {
-	changed := t.peers.changed()
+	changed, released := t.peers.changed(), t.followers.released()
 	if !t.followers.redundant(id, q) {
 		return false
 	}
@@ -109,6 +133,7 @@ func (t transport) hold(id raft.ServerID, q *raft.AppendEntriesRequest) (drop bo
 	case <-t.followers.log.grownBeyond(q.PrevLogEntry):
 		return t.followers.redundant(id, q)
 	case <-changed:
+	case <-released:
 	case <-t.closing:
 	case <-time.After(maxHold):
 	}

@@ -50,6 +50,15 @@ func TestHold(t *testing.T) {
 			tr.followers.record("b", heartbeat, true)
 			return grow(tr)
 		}},
+		"stalled heartbeats": {held: soon, later: func(tr transport) error {
+			tr.followers.releaseIfSilent(soon / 2)
+			return nil
+		}},
+		"punctual heartbeats": {held: maxHold, later: func(tr transport) error {
+			tr.followers.record("b", heartbeat, true)
+			tr.followers.releaseIfSilent(soon / 2)
+			return nil
+		}},
 		"lost leadership": {held: soon, later: func(tr transport) error {
 			tr.peers.observe(&raft.Observation{Data: raft.Follower})
 			return nil

@@ -35,6 +35,7 @@ type Node struct {
 	streams   *streams
 	transport *raft.NetworkTransport
 	peers     *peers
+	followers *followers
 	// stopping is closed before Raft is shut down.
 	stopping      chan struct{}
 	looks         singleflight.Group
@@ -102,9 +103,10 @@ func (n *Node) open(log hclog.Logger) error {
 		return err
 	}
 	cache := &logCache{logStore: n.log}
+	n.followers = newFollowers(cache, n.cfg.ElectionTimeout)
 	n.raft, err = raft.NewRaft(
 		n.cfg.raft(log), machine{fsm.New(n.cfg.Store), n.peers}, cache, n.log, n.log.Snapshots(),
-		transport{n.transport, n.peers, newFollowers(cache, n.cfg.ElectionTimeout), n.stopping})
+		transport{n.transport, n.peers, n.followers, n.stopping})
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
