@@ -32,6 +32,9 @@ type Monitor struct {
 // A namespace counts as changed in the first call that lists it. A namespace that cannot be watched counts as changed
 // in every call, and the error gives the reason.
 //
+// The kernel does not announce that a namespace's path was unmounted. The Monitor notices it only for a namespace with
+// sysctls or with another change.
+//
 // A watch keeps its namespace alive. Call Forget when a namespace is deleted, and Close at the end.
 func (m *Monitor) Changed(namespaces map[string][]string) (changed []string, err error) {
 	m.mu.Lock()

@@ -93,6 +93,7 @@ func TestLabReportsEveryKindOfChange(t *testing.T) {
 		"ip -6 rule del fwmark 1",
 		"ip neigh del 10.1.0.2 dev eth0",
 		"ip neigh replace 10.1.0.3 lladdr 02:00:00:00:00:09 dev eth0 nud stale",
+		"bridge fdb replace 02:00:00:00:00:02 dev vx0 dst 10.9.0.3 self static",
 		"bridge fdb del 02:00:00:00:00:02 dev vx0 self",
 		"bridge fdb del 02:00:00:00:00:04 dev port0 master",
 		"tc qdisc del dev eth0 clsact",

@@ -107,13 +107,13 @@ func (w *watch) receive(fd int) {
 }
 
 // isLearnedNeighbor reports whether an rtnetlink message is about an entry that the kernel learned from traffic. ARP
-// and bridges update such entries all the time. A message that a process caused contains the process's port ID.
+// and bridges update such entries all the time. A neighbor message that a process caused contains its port ID.
 func isLearnedNeighbor(head []byte) bool {
 	const learned = unix.NUD_INCOMPLETE | unix.NUD_REACHABLE | unix.NUD_STALE | unix.NUD_DELAY | unix.NUD_PROBE
 	kind := binary.NativeEndian.Uint16(head[unsafe.Offsetof(unix.NlMsghdr{}.Type):])
 	sender := binary.NativeEndian.Uint32(head[unsafe.Offsetof(unix.NlMsghdr{}.Pid):])
 	state := binary.NativeEndian.Uint16(head[unix.SizeofNlMsghdr+unsafe.Offsetof(unix.NdMsg{}.State):])
-	return (kind == unix.RTM_NEWNEIGH || kind == unix.RTM_DELNEIGH) && sender == 0 && state&learned != 0
+	return (kind == unix.RTM_NEWNEIGH || kind == unix.RTM_DELNEIGH) && sender == 0 && state != 0 && state&^learned == 0
 }
 
 // readSysctls returns the values of the sysctls. The value of a sysctl that does not exist is empty.
