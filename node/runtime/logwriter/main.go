@@ -14,6 +14,7 @@ import (
 	"io"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/containerd/containerd/v2/core/runtime/v2/logging"
 
@@ -130,10 +131,26 @@ func (l *lines) add(p []byte) {
 		}
 		l.partial = append(l.partial, p[:n]...)
 		p = p[n:]
-		if len(l.partial) == maxText || l.partial[len(l.partial)-1] == '\n' {
+		switch {
+		case l.partial[len(l.partial)-1] == '\n':
 			l.emit()
+		case len(l.partial) == maxText:
+			whole := wholeCharacters(l.partial)
+			l.note(l.out.add(l.partial[:whole], l.stream))
+			l.partial = append(l.partial[:0], l.partial[whole:]...)
 		}
 	}
+}
+
+// wholeCharacters returns the length of text without an incomplete UTF-8 sequence at its end. JSON cannot store a part
+// of a character.
+func wholeCharacters(text []byte) int {
+	for i := max(len(text)-utf8.UTFMax+1, 0); i < len(text); i++ {
+		if !utf8.FullRune(text[i:]) {
+			return i
+		}
+	}
+	return len(text)
 }
 
 // emit makes an entry of the collected text.

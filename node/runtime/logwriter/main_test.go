@@ -159,3 +159,18 @@ func TestQueue(t *testing.T) {
 		t.Errorf("into an empty buffer fits %q %v", e.Log, err)
 	}
 }
+
+func TestLongLinesAreSplitBetweenCharacters(t *testing.T) {
+	for offset := range 4 {
+		text := strings.Repeat("x", offset) + strings.Repeat("é€🐟", maxText)
+		path := filepath.Join(t.TempDir(), "log")
+		run(t, logfile.Target{Path: path, Limits: logfile.Limits{MaxSize: 1 << 20, MaxFiles: 1}}, text)
+		var stored strings.Builder
+		for _, e := range kept(t, path) {
+			stored.WriteString(e.Log)
+		}
+		if stored.String() != text {
+			t.Errorf("offset %d: the log has %d bytes, want %d", offset, stored.Len(), len(text))
+		}
+	}
+}
