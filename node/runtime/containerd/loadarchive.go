@@ -65,6 +65,9 @@ func copyTar(to io.Writer, from io.Reader) error {
 		if errors.Is(err, io.EOF) {
 			return buffered.Flush()
 		}
+		if errors.Is(err, tar.ErrHeader) || errors.Is(err, io.ErrUnexpectedEOF) {
+			return fmt.Errorf("the input is incomplete, or is not an archive from docker save: %w", err)
+		}
 		if err != nil {
 			return err
 		}
