@@ -39,6 +39,32 @@ func generateName() string {
 	return fmt.Sprintf("%s_%s%d", manners[rand.IntN(len(manners))], fishes[rand.IntN(len(fishes))], rand.IntN(100))
 }
 
+// nameAttempts limits the search for an unused name. There are 48,000 names.
+const nameAttempts = 100
+
+// unusedName returns a generated name that no standalone container has. If it finds none, claimName reports the
+// conflict.
+func (s *Store) unusedName(generate func() string) (name string) {
+	for range nameAttempts {
+		name = generate()
+		if !s.hasName(name) {
+			break
+		}
+	}
+	return name
+}
+
+func (s *Store) hasName(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.entries {
+		if e.record.Name == name {
+			return true
+		}
+	}
+	return s.claimed[name]
+}
+
 // Rename gives a container another name, which its networks use too, if it runs at once.
 func (s *Store) Rename(ctx context.Context, id, name string) error {
 	name = strings.TrimPrefix(name, "/") // docker inspect shows names with it

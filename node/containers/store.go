@@ -153,8 +153,9 @@ func (s *Store) Close() {
 // Create stores a new container and returns its id. The image must be present and the networks must accept the
 // container. Nothing of a refused container remains.
 func (s *Store) Create(ctx context.Context, w Request) (string, error) {
-	if w.Name = strings.TrimPrefix(w.Name, "/"); w.Name == "" { // docker inspect shows names with it
-		w.Name = generateName()
+	w.Name = strings.TrimPrefix(w.Name, "/") // docker inspect shows names with it
+	if w.Name == "" {
+		w.Name = s.unusedName(generateName)
 	} else if err := checkName(w.Name); err != nil {
 		return "", err
 	}
