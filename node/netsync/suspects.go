@@ -25,8 +25,8 @@ const (
 	sweepTasks    = 32
 )
 
-// suspects selects the namespaces that a full step compares with the kernel, so that the work of an idle node does not
-// depend on the number of containers. Only the step uses it.
+// suspects selects the namespaces that a full step compares with the kernel, so that an idle node does not read every
+// container's namespace. Only the step uses it.
 //
 // The monitor also reports the syncer's own changes. They cost one more comparison, which confirms them.
 type suspects struct {
