@@ -71,11 +71,11 @@ func (b *bench) addEngine(name, daemon, helperPattern string) (*engine, error) {
 	bin := filepath.Join(b.dir, "bin"+id)
 	helpers, err := filepath.Glob(helperPattern)
 	if err != nil {
-		return nil, fmt.Errorf("find the programs of %s: %w", name, err)
+		return nil, fmt.Errorf("find the binaries of %s: %w", name, err)
 	}
 	for _, program := range append(helpers, daemon, "containerd", "containerd-shim-runc-v2") {
 		if err := copyProgram(program, bin); err != nil {
-			return nil, fmt.Errorf("copy the programs of %s: %w", name, err)
+			return nil, fmt.Errorf("copy the binaries of %s: %w", name, err)
 		}
 	}
 	group, err := newCgroup("shoal-bench-" + b.prefix + id)

@@ -431,7 +431,7 @@ func testHeals(t *testing.T, noTCX bool) {
 		}
 	}
 	left, err := os.ReadDir(pins)
-	want := 17 + 4 + 1 // maps; two tasks, both ends of the shortcut, the network card
+	want := 17 + 4 + 1 // maps; two tasks, both ends of the shortcut, the NIC
 	if noTCX {
 		want = 17 + 1
 	}
