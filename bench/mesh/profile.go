@@ -35,8 +35,7 @@ var parts = []part{
 // samplePeriod is the time between two samples, and profileSlice the time for which a contender is asked in a round.
 const samplePeriod, profileSlice = 250 * time.Microsecond, time.Second
 
-// profileAll prints where the time of a request goes, for the first contender of each scenario, the raw balancer and
-// Shoal with eBPF, and for all contenders of a scenario with dockerd. It needs perf.
+// profileAll prints where the time of a request goes, for every contender of each scenario. It needs perf.
 func profileAll(ctx context.Context, o options, scenarios []scenario) error {
 	fmt.Print("| scenario | contender |")
 	for _, p := range parts {
@@ -44,14 +43,9 @@ func profileAll(ctx context.Context, o options, scenarios []scenario) error {
 	}
 	fmt.Print(" all |\n|---|---|", strings.Repeat("---|", len(parts)+1), "\n")
 	for _, s := range scenarios {
-		all := slices.ContainsFunc(s.contenders, func(c contender) bool { return c.Name == nameDockerd })
-		contenders := slices.DeleteFunc(slices.Clone(s.contenders), func(c contender) bool {
-			return !all && c.Name != s.contenders[0].Name && c.Name != nameRaw && c.Name != nameHosts &&
-				!strings.Contains(c.Name, "ebpf")
-		})
-		rounds := make([][][]float64, len(contenders))
+		rounds := make([][][]float64, len(s.contenders))
 		for range o.rounds {
-			for i, c := range contenders {
+			for i, c := range s.contenders {
 				got, err := profileOne(ctx, o, s, c)
 				if err != nil {
 					return fmt.Errorf("%s, %s: %w", s.Name, c.Name, err)
@@ -59,7 +53,7 @@ func profileAll(ctx context.Context, o options, scenarios []scenario) error {
 				rounds[i] = append(rounds[i], got)
 			}
 		}
-		for i, c := range contenders {
+		for i, c := range s.contenders {
 			fmt.Printf("| %s | %s | %s |\n", s.Name, c.Name, strings.Join(sharesOf(rounds[i]), " | "))
 		}
 	}
