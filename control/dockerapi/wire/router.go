@@ -143,6 +143,10 @@ func (rt *Router) serve(handler Handler, w http.ResponseWriter, r *http.Request,
 		if StatusOf(err) == http.StatusInternalServerError {
 			rt.log.Info("request failed", "method", r.Method, "path", r.URL.Path, "error", err)
 		}
+		if r.ContentLength < 0 && StatusOf(err) != http.StatusNotModified {
+			rejectUpload(w, r, err)
+			return
+		}
 		WriteError(w, err)
 	}
 }

@@ -1,0 +1,51 @@
+package wire
+
+import (
+	"bufio"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"shoal/control/api"
+)
+
+// TestRejectedUploadReceivesTheError covers docker load, docker cp, docker build and netctl volume import alike. The
+// client reads the response only after it has sent much more than the socket can buffer.
+func TestRejectedUploadReceivesTheError(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	rt := NewRouter(slog.New(slog.DiscardHandler))
+	rt.Handle(http.MethodPost, "/upload", func(http.ResponseWriter, *http.Request, map[string]string) error {
+		return api.Errorf(api.Invalid, "the archive is damaged")
+	})
+	socket := filepath.Join(t.TempDir(), "socket")
+	listener, err := net.Listen("unix", socket)
+	must(err)
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: rt}}
+	server.Start()
+	defer server.Close()
+
+	conn, err := net.Dial("unix", socket)
+	must(err)
+	defer func() { must(conn.Close()) }()
+	archive := io.NopCloser(strings.NewReader(strings.Repeat("x", 2<<20)))
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://shoal/upload", archive)
+	must(err)
+	must(req.Write(conn))
+	resp, err := http.ReadResponse(bufio.NewReader(conn), req)
+	must(err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if err != nil || resp.StatusCode != http.StatusBadRequest || !strings.Contains(string(body), "is damaged") {
+		t.Fatalf("got %d %s, %v", resp.StatusCode, body, err)
+	}
+}
