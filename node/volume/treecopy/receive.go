@@ -1,0 +1,101 @@
+package treecopy
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+)
+
+// Progress counts the work of Receive. Other goroutines may read it at any time.
+type Progress struct {
+	// Checked is the size of the data that is now up to date, and Transferred is the part of it that was sent.
+	Checked, Transferred atomic.Int64
+}
+
+type receiver struct {
+	in       *decoder
+	manifest *encoder
+	tree     *tree
+	progress *Progress
+	data     []byte
+}
+
+// Receive applies one pass of Send to the tree at root, and writes the manifest for the next pass. It does not sync the
+// files. After an error, the tree matches no manifest and must be discarded.
+func Receive(r io.Reader, root string, manifest io.Writer, progress *Progress) (err error) {
+	t, err := openTree(root)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, t.close()) }()
+	rc := receiver{newDecoder(r), newEncoder(manifest), t, progress, make([]byte, chunkBytes)}
+	for err == nil {
+		switch rc.in.kind {
+		case frameEnd:
+			return rc.manifest.end()
+		case frameHeader:
+			err = rc.receiveFile(rc.in.header())
+		case frameRemove:
+			path := rc.in.string(maxPathBytes)
+			if err = rc.in.err; err == nil {
+				err = t.remove(path)
+			}
+			rc.in.advance()
+		default:
+			err = rc.in.unexpected()
+		}
+	}
+	return err
+}
+
+func (rc *receiver) receiveFile(h *header) error {
+	if rc.in.err != nil {
+		return rc.in.err
+	}
+	listed := *h
+	listed.xattrs = nil
+	if err := rc.manifest.header(&listed); err != nil {
+		return err
+	}
+	switch {
+	case h.change == unchanged:
+		_, err := rc.receiveChunks(h, nil)
+		return err
+	case !h.hasContent():
+		return rc.tree.create(&h.entry)
+	}
+	f, err := rc.tree.openFile(&h.entry, h.change == created)
+	if err != nil {
+		return err
+	}
+	end, err := rc.receiveChunks(h, f)
+	if err == nil && h.change == modified {
+		err = f.punchHole(end, h.size)
+	}
+	return f.finish(h.change == modified || end != h.size, err)
+}
+
+// receiveChunks writes the chunks of a file, and returns the offset at which the last one ends. f is nil for an
+// unchanged file.
+func (rc *receiver) receiveChunks(h *header, f *targetFile) (end int64, err error) {
+	for err == nil && (rc.in.kind == frameKeep && h.change != created || rc.in.kind == frameData && f != nil) {
+		hasData := rc.in.kind == frameData
+		c := rc.in.chunk(rc.data)
+		switch {
+		case rc.in.err != nil:
+			return end, rc.in.err
+		case c.offset < end || c.offset+c.length > h.size:
+			return end, fmt.Errorf("invalid stream: a chunk of %.200q is out of range", h.path)
+		case h.change == modified:
+			err = f.punchHole(end, c.offset)
+		}
+		if err == nil && hasData {
+			err = f.writeAt(rc.data[:c.length], c.offset)
+			rc.progress.Transferred.Add(c.length)
+		}
+		rc.progress.Checked.Add(c.length)
+		end, err = c.offset+c.length, errors.Join(err, rc.manifest.chunk(frameKeep, c))
+	}
+	return end, err
+}
