@@ -64,6 +64,7 @@ var routes = map[Rule][]string{
 		"GET /shoal/datapath", "GET /shoal/dns", "GET /shoal/drift", "GET /shoal/endpoints", "GET /shoal/gossip",
 		"GET /shoal/healed", "GET /shoal/lb", "GET /shoal/overlay", "GET /shoal/part", "GET /shoal/tasks",
 		"GET /shoal/talks", "GET /shoal/top", "GET /shoal/trace", "GET /shoal/tunnels", "GET /shoal/usage",
+		"GET /shoal/volumes", "GET /shoal/volumes/moves/{id}",
 	},
 	{false, Open}: {
 		"POST /services/create", "POST /networks/create", "POST /secrets/create", "POST /configs/create",
@@ -87,6 +88,8 @@ var routes = map[Rule][]string{
 		"POST /swarm/update", "POST /nodes/{id}/update", "DELETE /nodes/{id}",
 		"GET /shoal/snapshot", "POST /shoal/snapshot", "POST /shoal/rotate", "GET /shoal/watch",
 		"GET /shoal/users", "POST /shoal/users", "DELETE /shoal/users/{name}", "POST /shoal/services/check",
+		"GET /shoal/volumes/export", "POST /shoal/volumes/import", "POST /shoal/volumes/release",
+		"POST /shoal/volumes/moves", "DELETE /shoal/volumes/moves/{id}",
 		"GET /debug/pprof/profile", "GET /debug/pprof/trace", "GET /debug/pprof/{name}",
 		"POST /containers/create", "POST /containers/prune", "DELETE /containers/{id}", "POST /containers/{id}/start",
 		"POST /containers/{id}/pause", "POST /containers/{id}/unpause", "POST /containers/{id}/rename",

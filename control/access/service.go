@@ -21,7 +21,7 @@ var serviceLabels = []string{
 	labels.Publish, labels.Ready, labels.ReadyTimeout, labels.DependsOn, labels.Remote,
 	labels.Schedule, labels.ScheduleZone, labels.ScheduleOverlap,
 	labels.Scale, labels.ScaleCPU, labels.ScaleMemory, labels.ScaleConnections, labels.ScaleCooldown,
-	labels.Move, labels.FailoverDelay, labels.Rebalance,
+	labels.Move, labels.FailoverDelay, labels.Rebalance, labels.Volume,
 }
 
 // What a deployer's service may choose. The other log drivers, and their options, make the node read its own files and

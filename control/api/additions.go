@@ -51,6 +51,9 @@ var additions = withKinds(map[string]addition{
 	"node.Busy":      {3, "node usage limits"},
 
 	"task.Attach": {AttachVersion, "static addresses on overlay networks"},
+
+	"node.Volumes":           {LocalVolumeVersion, "volume inventories"},
+	"node.VolumeMoveResults": {LocalVolumeVersion, "volume moves"},
 })
 
 // withKinds adds the kinds of object that version 1 did not have.

@@ -82,6 +82,10 @@ type ReportedState struct {
 	VolumeResults []VolumeResult `json:",omitempty"`
 	// Busy is set while the machine uses nearly all of its processors or its memory, for tasks or anything else.
 	Busy bool `json:",omitempty"`
+	// Volumes is nil if the node is too old to report its volumes.
+	Volumes *VolumeInventory `json:",omitempty"`
+	// VolumeMoveResults contains the node's results for the current phases of its moves.
+	VolumeMoveResults []VolumeMoveResult `json:",omitempty"`
 }
 
 // TaskReport is the status of one task.
@@ -166,6 +170,7 @@ func nodeForNodes(o Object) Object {
 	}
 	out.Capabilities.Messages = nil                                                         // only shown to users
 	out.Tunnel.SendingEpoch, out.GossipStep, out.VolumeResults, out.Busy = 0, 0, nil, false // only used by managers
+	out.Volumes, out.VolumeMoveResults = nil, nil
 	out.ID, out.Meta = n.ID, n.Meta
 	out.Spec = n.Spec
 	out.Description.Hostname = n.Description.Hostname

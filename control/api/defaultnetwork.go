@@ -16,12 +16,12 @@ func DefaultDriver(set map[string]string) string {
 	return "overlay"
 }
 
-// KeepDefaultDriver sets labels.DefaultDriver, unless the spec has that label or driver is "".
-func KeepDefaultDriver(spec *swarm.Spec, driver string) {
-	if _, has := spec.Labels[labels.DefaultDriver]; has || driver == "" {
+// KeepLabel sets a label of the swarm, unless the spec has that label or value is "".
+func KeepLabel(spec *swarm.Spec, label, value string) {
+	if _, has := spec.Labels[label]; has || value == "" {
 		return
 	}
-	set := map[string]string{labels.DefaultDriver: driver}
+	set := map[string]string{label: value}
 	maps.Copy(set, spec.Labels)
 	spec.Labels = set
 }

@@ -101,6 +101,15 @@ var Kinds = []*KindInfo{
 		Limit: &Limit{"users", 0, 1_000, Count, "each client certificate is checked against all users",
 			"remove unused users"},
 	},
+	{
+		Kind: KindVolumeBinding, New: func() Object { return &VolumeBinding{} }, Since: LocalVolumeVersion,
+		SharedNames: true, SentTo: NodesUsingIt, ForNodes: bindingForNodes,
+	},
+	{
+		Kind: KindVolumeMove, New: func() Object { return &VolumeMove{} }, Since: LocalVolumeVersion,
+		SentTo: NodesUsingIt, ForNodes: whole,
+		Limit: &Limit{"volume moves", 0, 1_000, Count, "a finished move is kept for an hour", "try again later"},
+	},
 }
 
 func always(Object) bool { return true }

@@ -20,6 +20,6 @@ type StackStep struct {
 type StackCheck struct {
 	// Errors has one message for each step that would fail.
 	Errors []string `json:",omitempty"`
-	// Warnings names the settings of services that have no effect.
+	// Warnings names the settings of services that have no effect or that risk losing data.
 	Warnings []string `json:",omitempty"`
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -219,5 +220,29 @@ func TestTakeOverLeavesOneManager(t *testing.T) {
 	}
 	if n := s.View().Node("new").Number; n != 4 {
 		t.Errorf("the new manager has number %d", n)
+	}
+}
+
+// A restore on the machine of a lost manager gives that machine a new node ID, but its volumes are still there.
+func TestTakeOverKeepsTasksWithTheirVolumes(t *testing.T) {
+	lost, worker := node("lost", swarm.NodeRoleManager, 1), node("worker", swarm.NodeRoleWorker, 2)
+	lost.DataPathAddr = netip.MustParseAddr("10.0.0.1")
+	bind := func(volume string, n *api.Node) *api.VolumeBinding {
+		b := api.NewVolumeBinding(volume, n)
+		b.Confirmed, b.Claims = true, []api.VolumeClaim{{Service: volume, Slot: 1}}
+		return b
+	}
+	s := state(t, cluster(), lost, worker, bind("kept", lost), bind("deleted", lost), bind("remote", worker))
+	report := api.NodeReport{DataPathAddr: "10.0.0.1"}
+	report.Volumes = &api.VolumeInventory{Local: []string{"kept", "remote"}}
+	ops, err := TakeOver(s.View(), "new", report)
+	if err != nil {
+		t.Fatal(err)
+	}
+	commit(t, s, ops)
+	for service, want := range map[string]string{"kept": "new", "deleted": "lost", "remote": "worker"} {
+		if got := s.View().BindingsByService(service); len(got) != 1 || got[0].NodeID != want {
+			t.Errorf("%s has the bindings %+v, want one on %s", service, got, want)
+		}
 	}
 }

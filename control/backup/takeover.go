@@ -6,6 +6,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/orchestrate/localvolumes"
 	"shoal/control/store"
 )
 
@@ -24,7 +25,7 @@ func DemoteOthers(v *store.View, self string) (ops []api.Op) {
 }
 
 // TakeOver makes a new node the only manager of a restored state. It deletes nodes that had the same data path
-// address: this machine has replaced them.
+// address: this machine has replaced them, and inherits the bindings of the volumes that it still has.
 func TakeOver(v *store.View, self string, r api.NodeReport) ([]api.Op, error) {
 	addr, err := netip.ParseAddr(r.DataPathAddr)
 	if err != nil {
@@ -47,6 +48,7 @@ func TakeOver(v *store.View, self string, r api.NodeReport) ([]api.Op, error) {
 	for _, old := range v.Nodes() {
 		if old.DataPathAddr == addr {
 			ops = append(ops, api.Delete(old))
+			ops = append(ops, localvolumes.Inherit(v, old.ID, n)...)
 		}
 	}
 	return append(ops, api.Create(n)), nil

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/api/validate"
 )
 
@@ -82,7 +83,7 @@ func cluster(req swarm.InitRequest, f Params) *api.Cluster {
 	c.ID = f.ClusterID
 	c.Spec = req.Spec
 	api.SetSwarmDefaults(&c.Spec)
-	api.KeepDefaultDriver(&c.Spec, api.DriverBridge)
+	api.KeepLabel(&c.Spec, labels.DefaultDriver, api.DriverBridge)
 	c.TLSInfo = f.TLSInfo
 	c.DefaultAddrPool, c.SubnetSize, c.DataPathPort = req.DefaultAddrPool, req.SubnetSize, req.DataPathPort
 	c.JoinTokens = f.Tokens

@@ -93,8 +93,16 @@ func checkNode(r *api.NodeReport) (dataPath netip.Addr, err error) {
 			return dataPath, api.Errorf(api.Invalid, "data path address %s is not a valid unicast address", dataPath)
 		}
 	}
+	if r.Volumes != nil && !(isSet(r.Volumes.Local) && isSet(r.Volumes.Shared)) {
+		return dataPath, api.Errorf(api.Invalid, "the reported volume names are not sorted and unique")
+	}
 	r.Message, r.Capabilities = validate.SanitizeMessage(r.Message), cutMessages(r.Capabilities)
 	return dataPath, validate.ReportedSize("the node description", r)
+}
+
+// isSet reports whether the names are in strictly ascending order.
+func isSet(names []string) bool {
+	return slices.IsSorted(names) && len(slices.Compact(slices.Clone(names))) == len(names)
 }
 
 func cutMessages(c api.Capabilities) api.Capabilities {

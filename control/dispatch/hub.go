@@ -120,7 +120,7 @@ func (h *hub) markAffected(change store.Change) {
 		h.markServiceChange(change)
 	case k.Kind == api.KindNetwork:
 		h.markNetworkChange(change)
-	case k.Kind == api.KindVolume:
+	case k.Kind == api.KindVolume, k.Kind == api.KindVolumeBinding, k.Kind == api.KindVolumeMove:
 		h.markRecipients(k)
 		h.markVolumeChange(change)
 	case k.Kind.Info().SentTo == api.NodesUsingIt:
@@ -193,15 +193,20 @@ func onlyProgress(change store.Change) bool {
 	return before != nil && after != nil && assignedToNode(before) && after.Alive() && sameForNodes(before, after)
 }
 
-// markVolumeChange marks the streams of the nodes that must know the volume although no task of theirs uses it, or had
-// to. Its secrets go with it.
+// markVolumeChange marks the streams of the nodes that must know a cluster volume, a binding or a move although no task
+// of theirs uses it, or had to. Secrets and credentials go with the object.
 func (h *hub) markVolumeChange(change store.Change) {
 	for _, obj := range []api.Object{change.Old, change.New} {
-		volume, ok := obj.(*api.ClusterVolume)
-		if !ok {
-			continue
+		var nodes []string
+		switch o := obj.(type) {
+		case *api.ClusterVolume:
+			nodes = o.NodesOf()
+		case *api.VolumeBinding:
+			nodes = []string{o.NodeID}
+		case *api.VolumeMove:
+			nodes = []string{o.From, o.To}
 		}
-		for _, nodeID := range volume.NodesOf() {
+		for _, nodeID := range nodes {
 			if stream := h.streams[nodeID]; stream != nil {
 				stream.mark(func(d *dirtySet) { d.assignments = true })
 			}

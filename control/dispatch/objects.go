@@ -42,6 +42,7 @@ func objectsOf(view *store.View, nodeID string) nodeObjects {
 		w.add(volume)
 		w.addSecrets(view, volume)
 	}
+	w.addLocalVolumes(view, nodeID)
 	for id := range w.networks {
 		if network := networkOf(view, id); network != nil {
 			w.add(network)
@@ -89,6 +90,23 @@ func (w nodeObjects) addUsed(view *store.View, task *api.Task) {
 				w.networks[id] = true
 			} else if o := view.Object(api.Key{Kind: kind.Kind, ID: id}); o != nil {
 				w.add(o)
+			}
+		}
+	}
+}
+
+// addLocalVolumes adds the bindings and moves of the node's volumes, and the credentials for the images that a move
+// fetches.
+func (w nodeObjects) addLocalVolumes(view *store.View, nodeID string) {
+	for _, binding := range view.BindingsByNode(nodeID) {
+		w.add(binding)
+	}
+	for _, move := range view.MovesByNode(nodeID) {
+		w.add(move)
+		for _, image := range move.Images {
+			auth := store.Get[*api.RegistryAuth](view, image.RegistryAuth)
+			if auth != nil && move.To == nodeID && move.Undecided() {
+				w.add(auth)
 			}
 		}
 	}

@@ -51,7 +51,7 @@ type LocalNetworks interface {
 	Remove(ctx context.Context, id string) error
 }
 
-// Config has what the API needs from other packages. All fields but LocalNetworks, ResolveError and Logs are required.
+// Config has what the API needs from other packages. Store, Proposer and Lifecycle are required.
 type Config struct {
 	// Store returns this manager's copy of the cluster's state, nil while the node is not a manager. Every request
 	// calls it.
@@ -66,6 +66,8 @@ type Config struct {
 	// Logs answers a request for the output of a service, or of one task of it if t is not nil. It may be nil: then
 	// there is none.
 	Logs func(w http.ResponseWriter, r *http.Request, s *api.Service, t *api.Task) error
+	// NodeVolumes returns nil while this node cannot reach other nodes. The field may be nil.
+	NodeVolumes func() NodeVolumes
 	// AddressPools are for a cluster that is made without any, cut into subnets of SubnetSize bits.
 	AddressPools []netip.Prefix
 	SubnetSize   uint32

@@ -12,6 +12,7 @@ import (
 	"shoal/control/api/labels"
 	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
+	"shoal/control/orchestrate/localvolumes"
 	"shoal/control/store"
 )
 
@@ -145,6 +146,9 @@ func removeNode(v *store.View, r *http.Request, n *api.Node) ([]api.Op, error) {
 		return nil, api.Errorf(api.Invalid, "node %s is not down and can't be removed", n.ID)
 	case n.ManagerStatus != nil:
 		return nil, rolePending(n)
+	}
+	if err := localvolumes.CheckNodeRemoval(v, n); err != nil && !wire.Bool(r, "force") {
+		return nil, err
 	}
 	return append(orphanOps(v, n.ID), api.Delete(n)), nil
 }

@@ -99,6 +99,9 @@ func (b *board) note(batch store.Batch) {
 			if old, ok := c.Old.(*api.Cluster); ok && old.AgreedVersion() != o.AgreedVersion() {
 				b.markAll(api.KindService) // whether tasks start first depends on it
 			}
+			maps.Copy(b.stale, b.readNodes) // the default for local volumes may have changed
+		case *api.VolumeBinding, *api.VolumeMove:
+			maps.Copy(b.stale, b.readNodes)
 		}
 	}
 }
@@ -130,7 +133,8 @@ func (b *board) markNode(id string, matters bool) {
 // sameForServices reports whether two versions of a node agree in all that the rows of services and tasks read.
 func sameForServices(a, b *api.Node) bool {
 	return a.Status.State == b.Status.State && a.Status.Addr == b.Status.Addr && reflect.DeepEqual(a.Spec, b.Spec) &&
-		reflect.DeepEqual(a.Description, b.Description) && slices.Equal(unpublishedPorts(a), unpublishedPorts(b))
+		reflect.DeepEqual(a.Description, b.Description) && slices.Equal(unpublishedPorts(a), unpublishedPorts(b)) &&
+		reflect.DeepEqual(a.Volumes, b.Volumes)
 }
 
 func unpublishedPorts(n *api.Node) []string {

@@ -27,6 +27,7 @@ func labelRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 	validate.ScaleRules(r, spec)
 	validate.MoveRules(r, spec)
 	validate.FailoverRules(r, spec)
+	stayRules(r, spec)
 	deviceRules(r, policy.Devices, spec.TaskTemplate.Resources)
 	if policy.Return == labels.ReturnDirect && spec.EndpointSpec != nil {
 		directReturnRules(r, spec.EndpointSpec.Ports)

@@ -44,8 +44,8 @@ func TestLabelRefusals(t *testing.T) {
 				"shoal.lb.sticky, shoal.lb.prefer, shoal.mesh.source, shoal.mesh.return, "+
 				"shoal.publish.addr[.PORT[/PROTOCOL]], shoal.ready, shoal.ready.timeout, shoal.depends-on, "+
 				"shoal.schedule, shoal.schedule.timezone, shoal.schedule.overlap, shoal.devices, shoal.remote, "+
-				"shoal.socket, shoal.handover, shoal.move, shoal.failover.delay, shoal.rebalance, shoal.scale, "+
-				"shoal.scale.cpu, shoal.scale.memory, shoal.scale.connections, shoal.scale.query, "+
+				"shoal.socket, shoal.handover, shoal.move, shoal.failover.delay, shoal.volume, shoal.rebalance, "+
+				"shoal.scale, shoal.scale.cpu, shoal.scale.memory, shoal.scale.connections, shoal.scale.query, "+
 				"shoal.scale.query.url, shoal.scale.query.target, shoal.scale.cooldown",
 			labelled(map[string]string{"shoal.foo": "1"}),
 		),

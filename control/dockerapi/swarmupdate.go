@@ -71,8 +71,14 @@ func updatedCluster(v *store.View, version uint64, spec swarm.Spec, renew renewa
 	if err := checkVersion(version, old.Version, old.SpecVersion); err != nil {
 		return nil, err
 	}
-	api.KeepDefaultDriver(&spec, old.Spec.Labels[labels.DefaultDriver]) // some clients replace all labels
+	for _, label := range []string{labels.DefaultDriver, labels.DefaultVolume} { // some clients replace all labels
+		api.KeepLabel(&spec, label, old.Spec.Labels[label])
+	}
 	if err := validate.Change(swarmRules, &spec, &old.Spec); err != nil {
+		return nil, err
+	}
+	if err := checkVolumeVersion(v); err != nil && spec.Labels[labels.DefaultVolume] == labels.VolumeStay &&
+		old.Spec.Labels[labels.DefaultVolume] != labels.VolumeStay {
 		return nil, err
 	}
 	c := old.Copy()

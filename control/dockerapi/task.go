@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate"
+	"shoal/control/orchestrate/localvolumes"
 	"shoal/control/store"
 )
 
@@ -175,13 +177,18 @@ type taskViewer struct {
 	waits map[string]string
 	// slots caches the slots of services, by their ids.
 	slots map[string][]*orchestrate.Slot
+	// otherCopies caches the notes about data on other nodes, by service ID and task ID.
+	otherCopies map[string]map[string]string
 	// forProgress is set for the CLI's progress display, which counts the tasks of a replicated job from 0. Everything
 	// else shows a task 0 as one of a global service.
 	forProgress bool
 }
 
 func newTaskViewer(v *store.View) taskViewer {
-	return taskViewer{view: v, now: time.Now(), waits: map[string]string{}, slots: map[string][]*orchestrate.Slot{}}
+	return taskViewer{
+		view: v, now: time.Now(), waits: map[string]string{}, slots: map[string][]*orchestrate.Slot{},
+		otherCopies: map[string]map[string]string{},
+	}
 }
 
 func (v taskViewer) task(t *api.Task) swarm.Task {
@@ -199,9 +206,22 @@ func (v taskViewer) task(t *api.Task) swarm.Task {
 		out.Status.Err = v.waitsFor(t.ServiceID)
 	}
 	if out.Status.Err == "" && t.ShouldRun() && !v.forProgress {
-		out.Status.Err = v.note(t)
+		out.Status.Err = cmp.Or(v.note(t), v.otherCopy(t))
 	}
 	return out
+}
+
+// otherCopy says where a task has left data behind.
+func (v taskViewer) otherCopy(t *api.Task) string {
+	if len(api.LocalVolumeMounts(&t.Spec)) == 0 {
+		return ""
+	}
+	notes, known := v.otherCopies[t.ServiceID]
+	if s := v.view.Service(t.ServiceID); !known && s != nil {
+		notes = localvolumes.OtherCopies(v.view, s, v.view.TasksByService(s.ID))
+		v.otherCopies[s.ID] = notes
+	}
+	return notes[t.ID]
 }
 
 // note says why a task is still on a node that is down or drained, or why its service has scaled; the latter at one
@@ -211,7 +231,7 @@ func (v taskViewer) note(t *api.Task) string {
 	if s == nil {
 		return ""
 	}
-	if note := orchestrate.FailoverNote(v.now, v.view, s, t); note != "" {
+	if note := cmp.Or(localvolumes.WaitNote(v.view, s, t), orchestrate.FailoverNote(v.now, v.view, s, t)); note != "" {
 		return note
 	}
 	leaves, note := orchestrate.Leaves(v.view, s, t), scaleNote(v.now, s)

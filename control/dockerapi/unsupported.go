@@ -124,6 +124,8 @@ func swarmRules(r *validate.Refusals, s *swarm.Spec) {
 	}
 	others := maps.Clone(s.Labels)
 	delete(others, labels.DefaultDriver)
+	delete(others, labels.DefaultVolume)
+	defaultVolumeRules(r, s)
 	validate.ForeignLabelRules("swarm")(r, others)
 	if driver, has := s.Labels[labels.DefaultDriver]; has && driver != api.DriverBridge && driver != driverOverlay {
 		r.Add(labels.DefaultDriver, driver, api.Errorf(api.Invalid,

@@ -17,6 +17,7 @@ import (
 // a new user without its id, or says why no user could reach this manager.
 func (a *API) MountOwn(rt *wire.Router, entrance func() (api.CreatedUser, error)) {
 	a.mountOverview(rt)
+	a.mountLocalVolumes(rt)
 	rt.Handle("GET", "/shoal/users", a.onManager(a.listUsers))
 	rt.Handle("DELETE", "/shoal/users/{name}", a.onManager(a.removeUser))
 	rt.Handle("POST", "/shoal/users", a.onManager(

@@ -16,6 +16,8 @@ type plannedView struct {
 	order []api.Key
 	// createdTasks holds the ids of the newly created tasks by service id.
 	createdTasks map[string][]string
+	// createdBindings contains the newly created bindings by volume name.
+	createdBindings map[string][]*api.VolumeBinding
 	// nodes and tasks cache look-ups, because each planner reads all tasks of a service and their nodes. tasks is keyed
 	// by service id.
 	nodes map[string]*api.Node
@@ -24,7 +26,8 @@ type plannedView struct {
 
 func newPlannedView(v *store.View) *plannedView {
 	return &plannedView{View: v, ops: map[api.Key]api.Op{}, createdTasks: map[string][]string{},
-		nodes: map[string]*api.Node{}, tasks: map[string][]*api.Task{}}
+		createdBindings: map[string][]*api.VolumeBinding{},
+		nodes:           map[string]*api.Node{}, tasks: map[string][]*api.Task{}}
 }
 
 // add records a planned operation and merges it with an earlier one on the same object.
@@ -39,8 +42,13 @@ func (d *plannedView) add(op api.Op) {
 		if t, ok := op.Object.(*api.Task); ok && op.Action == api.ActionCreate {
 			d.createdTasks[t.ServiceID] = append(d.createdTasks[t.ServiceID], t.ID)
 		}
+		if b, ok := op.Object.(*api.VolumeBinding); ok && op.Action == api.ActionCreate {
+			d.createdBindings[b.Volume] = append(d.createdBindings[b.Volume], b)
+		}
 	}
 	switch {
+	case known && before.Action == api.ActionDelete && op.Action == api.ActionCreate: // a binding's ID can repeat
+		op.Action = api.ActionUpdate
 	case known && before.Action == api.ActionCreate && op.Action == api.ActionUpdate:
 		op.Action, op.IfVersion = api.ActionCreate, 0
 	case known && op.Action == api.ActionUpdate && op.IfVersion == 0:

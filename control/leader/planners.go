@@ -24,6 +24,8 @@ var planners = []planner{
 	{api.KindNode, (*reconciler).wakeNode, (*reconciler).planNode},
 	{api.KindService, (*reconciler).wakeServices, (*reconciler).planService},
 	{api.KindVolume, (*reconciler).wakeVolumes, (*reconciler).planVolume},
+	{api.KindVolumeBinding, (*reconciler).wakeBindings, (*reconciler).planBinding},
+	{api.KindVolumeMove, (*reconciler).wakeVolumeMoves, (*reconciler).planVolumeMove},
 }
 
 // apply adds what an orchestrator has planned for the object with the key.
@@ -37,9 +39,9 @@ func (s *reconciler) apply(d *plannedView, k api.Key, p orchestrate.Plan) {
 	}
 }
 
-// planService runs the orchestrators on one service, in this order: give it new secrets and configs, wake it, create
-// and remove tasks for the wanted replicas or the runs of a job, update tasks to the current spec, move tasks off
-// drained nodes, restart tasks that ended, and delete old task history.
+// planService runs the orchestrators on one service, in this order: give it new secrets and configs, bind it to its
+// volumes, wake it, create and remove tasks for the wanted replicas or the runs of a job, update tasks to the current
+// spec, move tasks off drained nodes, restart tasks that ended, and delete old task history.
 func (s *reconciler) planService(d *plannedView, k api.Key) {
 	waits := false // for other services
 	apply := func(p orchestrate.Plan) {
@@ -57,6 +59,7 @@ func (s *reconciler) planService(d *plannedView, k api.Key) {
 		if waits = orchestrate.WaitsFor(d, service) != ""; waits {
 			s.dependents[k.ID] = orchestrate.DependencyNames(service)
 		}
+		s.planServiceVolumes(d, service)
 		apply(orchestrate.PlanStandby(s.now, d, service, s.NewID))
 		service = d.Service(k.ID)
 		apply(orchestrate.PlanReplicated(s.now, d, service, s.NewID))

@@ -81,6 +81,7 @@ func (s *reconciler) round(now time.Time) []api.Op {
 		}
 	}
 	s.allocate(d)
+	s.sched.LocalVolumes = volumeLocator{d}
 	s.addOps(d, s.sched.Plan(s.now), s.alloc.Changed)
 	s.logAllocatorErrors()
 	return d.list()

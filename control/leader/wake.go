@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/store"
 )
 
@@ -45,7 +46,8 @@ func (s *reconciler) wakeServices(c store.Change) {
 	switch o := cmp.Or(c.New, c.Old).(type) {
 	case *api.Cluster:
 		before, _ := c.Old.(*api.Cluster)
-		if before == nil || !reflect.DeepEqual(before.Spec.Orchestration, o.Spec.Orchestration) {
+		if before == nil || !reflect.DeepEqual(before.Spec.Orchestration, o.Spec.Orchestration) ||
+			before.Spec.Labels[labels.DefaultVolume] != o.Spec.Labels[labels.DefaultVolume] {
 			for _, service := range s.Store.View().Services() {
 				s.queue.add(api.KeyOf(service))
 			}

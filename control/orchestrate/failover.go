@@ -25,8 +25,11 @@ func failoverAt(s *api.Service, t *api.Task, n *api.Node) time.Time {
 }
 
 // awaitsNode reports whether a task still waits for its node to return. If so, it wakes the plan when the wait ends.
-func (p *Plan) awaitsNode(now time.Time, s *api.Service, t *api.Task, n *api.Node) bool {
-	due := failoverAt(s, t, n)
+func (p *Plan) awaitsNode(now time.Time, v View, s *api.Service, t *api.Task) bool {
+	if AwaitsVolumeNode(v, s, t) {
+		return true
+	}
+	due := failoverAt(s, t, v.Node(t.NodeID))
 	if !now.Before(due) {
 		return false
 	}

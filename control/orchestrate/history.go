@@ -32,7 +32,9 @@ func PlanHistory(now time.Time, v View, serviceID string) Plan {
 		if s == nil || t.DesiredState == swarm.TaskStateRemove {
 			deleteTask(&p, now, v, t)
 		} else {
-			orphanTask(&p, now, v, t)
+			if !AwaitsVolumeNode(v, s, t) {
+				orphanTask(&p, now, v, t)
+			}
 			kept = append(kept, t)
 		}
 	}

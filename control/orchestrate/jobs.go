@@ -185,7 +185,7 @@ func (r *jobRound) planSlot(p *progress, slot *Slot) {
 		return // the run does not wait for the node, whose task goes on when it comes back
 	}
 	for _, t := range slot.Live() {
-		if node := r.view.Node(t.NodeID); mustLeave(r.s, t, node, &t.Spec) && !r.plan.awaitsNode(r.now, r.s, t, node) {
+		if mustLeave(r.s, t, r.view.Node(t.NodeID), &t.Spec) && !r.plan.awaitsNode(r.now, r.view, r.s, t) {
 			r.plan.Add(SetDesiredState(r.now, t, swarm.TaskStateShutdown))
 		}
 	}

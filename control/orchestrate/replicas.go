@@ -24,7 +24,12 @@ func PlanReplicated(now time.Time, v View, s *api.Service, newID func() string) 
 	keep, replicas := slots, wantedSlots(v, s, tasks, len(slots))
 	if extra := len(slots) - replicas; extra > 0 {
 		var drop []*Slot
-		drop, keep = slotsToRemove(v, slots, min(extra, MaxPlanOps))
+		if count := min(extra, MaxPlanOps); len(BoundVolumes(v, s, slots[0].Newest())) > 0 {
+			// Scaling up uses the lowest free numbers, so each slot later returns to its own volumes.
+			drop, keep = slots[len(slots)-count:], slots[:len(slots)-count]
+		} else {
+			drop, keep = slotsToRemove(v, slots, count)
+		}
 		for _, slot := range drop {
 			p.Add(removeSlot(now, slot)...)
 		}
@@ -98,7 +103,7 @@ func stopMisplaced(p *Plan, now time.Time, v View, s *api.Service, slot *Slot, c
 		if !s.PerNode() && compared.IsDirty(t, n) {
 			spec = &t.Spec
 		}
-		if compared.mustLeave(t, n, spec) && !Leaves(v, s, t) && !p.awaitsNode(now, s, t, n) {
+		if compared.mustLeave(t, n, spec) && !Leaves(v, s, t) && !p.awaitsNode(now, v, s, t) {
 			p.Add(SetDesiredState(now, t, swarm.TaskStateShutdown))
 		}
 	}

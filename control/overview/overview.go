@@ -134,12 +134,13 @@ const (
 	KindScaling      Kind = "scaling"
 	KindWaiting      Kind = "waiting"
 	KindUnreachable  Kind = "unreachable"
+	KindVolume       Kind = "volume"
 )
 
 // causesFirst lists each kind before those that it may cause.
 var causesFirst = []Kind{
-	KindManagers, KindNodeDown, KindNode, KindUpdatePaused, KindCrashing, KindUnreachable, KindUnplaced, KindDrain,
-	KindScaling, KindWaiting,
+	KindManagers, KindNodeDown, KindNode, KindUpdatePaused, KindCrashing, KindUnreachable, KindVolume, KindUnplaced,
+	KindDrain, KindScaling, KindWaiting,
 }
 
 // Remedy is the one step that mends a problem.

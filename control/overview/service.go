@@ -11,6 +11,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
+	"shoal/control/orchestrate/localvolumes"
 )
 
 // rollbackShown is for how long an update that has rolled itself back is a notice.
@@ -18,7 +19,7 @@ const rollbackShown = 15 * time.Minute
 
 // View is the state that problems are read from.
 type View interface {
-	orchestrate.View
+	localvolumes.View
 	Task(id string) *api.Task
 }
 
@@ -52,6 +53,7 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	c.noStandby()
 	c.notListening()
 	c.unpublished()
+	c.volumes()
 	return c.Findings
 }
 

@@ -16,7 +16,7 @@ import (
 // unplaced reports tasks that the scheduler has refused. Its sentence counts the nodes that each filter rejects; the
 // problem adds what the task asks for.
 func (c *survey) unplaced(q queue) {
-	if q.count == 0 {
+	if q.count == 0 || c.awaitsVolume(q) {
 		return
 	}
 	t := q.first

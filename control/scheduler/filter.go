@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
@@ -37,6 +38,9 @@ type request struct {
 	volumes       *volumes
 	// writesMounts is set if the task may find its data on a node that has had a task of its service.
 	writesMounts bool
+	// localMounts are the task's local volumes, and location says where they require the task to run.
+	localMounts []mount.Mount
+	location    Location
 	// takesBusy is set once only busy nodes are left. A task on such a node is better than none.
 	takesBusy bool
 }
@@ -53,7 +57,7 @@ func (s *Scheduler) newRequest(t *api.Task) request {
 		r.platforms, r.maxReplicas = p.Platforms, int(p.MaxReplicas)
 	}
 	policy, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
-	r.devices = policy.Devices
+	r.devices, r.localMounts = policy.Devices, api.LocalVolumeMounts(&t.Spec)
 	r.volumeDrivers, r.clusterMounts = volumeDrivers(&t.Spec), s.volumes.mountsOf(t)
 	for i := range t.NetworksAttachments {
 		r.encrypted = r.encrypted || api.Encrypted(&t.NetworksAttachments[i].Network)
@@ -78,6 +82,7 @@ type filter struct {
 // filters are applied in this order. The first one that refuses a node is the reason that is reported.
 var filters = []filter{
 	{ready, "1 node not available for new tasks", "%d nodes not available for new tasks", nil},
+	{withVolumes, "1 node does not have the volumes", "%d nodes do not have the volumes", nil},
 	{resources, "insufficient resources on 1 node", "insufficient resources on %d nodes", nil},
 	{plugins, "missing plugin on 1 node", "missing plugin on %d nodes", missingPlugins},
 	{constraints, "scheduling constraints not satisfied on 1 node",
@@ -103,8 +108,11 @@ func hasRoom(r *request, n *node) bool {
 	return !n.Busy || r.takesBusy || r.mayHaveData(n)
 }
 
-// mayHaveData reports whether an earlier task of the service, as far as its history goes, may have left files there.
-func (r *request) mayHaveData(n *node) bool { return r.writesMounts && n.had[r.serviceID] > 0 }
+// mayHaveData reports whether the node has one of the task's volumes, or whether an earlier task in the service's
+// history may have left files there.
+func (r *request) mayHaveData(n *node) bool {
+	return r.writesMounts && n.had[r.serviceID] > 0 || r.hasVolume(n)
+}
 
 func ready(r *request, n *node) bool {
 	return n.Status.State == swarm.NodeStateReady &&

@@ -39,7 +39,8 @@ func (s *Scheduler) groups() []*group {
 	var groups []*group
 	for _, t := range waiting {
 		k := key{version: version{t.ServiceID, t.SpecVersion}, nodeID: t.NodeID, standby: t.Standby}
-		if t.Serviceless() || len(api.ClusterMounts(t.Spec.ContainerSpec)) > 0 {
+		location := s.locate(t)
+		if t.Serviceless() || location.Bound || len(api.ClusterMounts(t.Spec.ContainerSpec)) > 0 {
 			// It has requirements of its own, or takes a volume from all nodes.
 			k.taskID = t.ID
 		}
@@ -48,6 +49,7 @@ func (s *Scheduler) groups() []*group {
 			g = &group{
 				version: k.version, nodeID: t.NodeID, request: s.newRequest(t), preferences: preferences(&t.Spec),
 			}
+			g.location = location
 			index[k] = g
 			groups = append(groups, g)
 		}
@@ -87,7 +89,8 @@ func (g *group) assignTasks(now time.Time, s *Scheduler, most int) []*api.Task {
 		}
 		if n == nil {
 			g.takesBusy = true
-			return append(changed, g.takeOverOrRefuse(now, s, g.tasks[i:], refused.explain(), most-len(changed))...)
+			reason := g.location.explain(refused.explain())
+			return append(changed, g.takeOverOrRefuse(now, s, g.tasks[i:], reason, most-len(changed))...)
 		}
 		c := s.assign(now, t, n)
 		changed = append(changed, c)
@@ -134,13 +137,18 @@ func (g *group) takeOverOrRefuse(now time.Time, s *Scheduler, tasks []*api.Task,
 	return changed
 }
 
-// candidates returns the node that the tasks are bound to, such as those of a global service, or else all nodes.
-func (g *group) candidates(s *Scheduler) []*node {
-	if g.nodeID == "" {
+// candidates returns the node of a global service's tasks, the nodes that have the tasks' volumes, or else all nodes.
+func (g *group) candidates(s *Scheduler) (nodes []*node) {
+	ids := g.location.Nodes
+	if g.nodeID != "" {
+		ids = []string{g.nodeID}
+	} else if len(ids) == 0 && g.location.Wait == "" {
 		return s.sorted()
 	}
-	if n := s.nodes[g.nodeID]; n != nil && n.Node != nil {
-		return []*node{n}
+	for _, id := range ids {
+		if n := s.existing(id); n != nil {
+			nodes = append(nodes, n)
+		}
 	}
-	return nil
+	return nodes
 }

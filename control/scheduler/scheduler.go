@@ -22,6 +22,8 @@ import (
 type Scheduler struct {
 	// PortTaken reports whether a port is published on every node, or used by the nodes themselves. If nil, none is.
 	PortTaken func(api.PortKey) bool
+	// LocalVolumes may be nil. No task is then bound to its volumes.
+	LocalVolumes LocalVolumes
 
 	nodes   map[string]*node
 	tasks   map[string]*api.Task
@@ -172,7 +174,13 @@ func (s *Scheduler) Plan(now time.Time) []api.Op {
 		if len(ops) >= maxTasks {
 			break
 		}
+		if g.location.Bound { // an earlier group may have bound the same volume
+			g.location = s.locate(g.tasks[0])
+		}
 		for _, t := range g.assignTasks(now, s, share) {
+			if g.location.Bound && placed(t) {
+				s.LocalVolumes.Bind(t)
+			}
 			ops = append(ops, api.ForceUpdate(t))
 		}
 	}

@@ -65,6 +65,8 @@ func (t *txn) checkUnique(next api.Object) error {
 		return t.checkService(next)
 	case *api.Task:
 		return t.checkTask(next)
+	case *api.VolumeMove:
+		return t.checkMove(next)
 	}
 	return nil
 }

@@ -26,8 +26,9 @@ const (
 	byIngressPort = "ingressport" // service: unique
 	byHostPort    = "hostport"    // service
 	byAddress     = "address"     // service: virtual IPs, unique; task: live tasks only, unique; pending release
-	byService     = "service"     // task
-	byNode        = "node"        // task; volume: the nodes that must know it
+	byService     = "service"     // task; volume binding: the names of the services with a claim
+	byNode        = "node"        // task, volume binding, volume move; volume: the nodes that must know it
+	byVolume      = "volume"      // node, volume move: the names of local volumes
 )
 
 // ingressKey is the only key of the ingress indexes.
@@ -41,6 +42,7 @@ func byUse(kind api.Kind) string { return "uses " + string(kind) }
 var ownIndexes = map[api.Kind][]*memdb.IndexSchema{
 	api.KindNode: {
 		index(byNumber, true, func(n *api.Node) []string { return optionalNumberKey(n.Number) }),
+		index(byVolume, false, localVolumes),
 	},
 	api.KindNetwork: {
 		index(byVNI, true, func(n *api.Network) []string { return optionalNumberKey(n.VNI) }),
@@ -61,6 +63,14 @@ var ownIndexes = map[api.Kind][]*memdb.IndexSchema{
 	},
 	api.KindVolume: {
 		index(byNode, false, (*api.ClusterVolume).NodesOf),
+	},
+	api.KindVolumeBinding: {
+		index(byNode, false, func(b *api.VolumeBinding) []string { return optionalKey(b.NodeID) }),
+		index(byService, false, claimingServices),
+	},
+	api.KindVolumeMove: {
+		index(byNode, false, func(m *api.VolumeMove) []string { return distinct([]string{m.From, m.To}) }),
+		index(byVolume, false, func(m *api.VolumeMove) []string { return m.Volumes }),
 	},
 	api.KindPendingRelease: {
 		index(byNetwork, true, removedNetwork),

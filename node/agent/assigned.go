@@ -26,6 +26,9 @@ type Assigned struct {
 	Networks map[string]*api.Network
 	Services map[string]*api.Service
 	Nodes    map[string]*api.Node
+	// VolumeBindings and VolumeMoves concern this node's local volumes.
+	VolumeBindings map[string]*api.VolumeBinding `json:",omitempty"`
+	VolumeMoves    map[string]*api.VolumeMove    `json:",omitempty"`
 	// RegistryAuths are never on the node's disk: after a restart the managers send them again.
 	RegistryAuths map[string]*api.RegistryAuth `json:"-"`
 	// Secrets and Configs are those of the node's tasks. They are never on its disk.
@@ -50,7 +53,8 @@ func (s *Assigned) tables() map[api.Kind]table {
 		api.KindService: mapOf(&s.Services), api.KindNode: mapOf(&s.Nodes),
 		api.KindRegistryAuth: mapOf(&s.RegistryAuths),
 		api.KindSecret:       mapOf(&s.Secrets), api.KindConfig: mapOf(&s.Configs),
-		api.KindVolume: mapOf(&s.ClusterVolumes),
+		api.KindVolume:        mapOf(&s.ClusterVolumes),
+		api.KindVolumeBinding: mapOf(&s.VolumeBindings), api.KindVolumeMove: mapOf(&s.VolumeMoves),
 	}
 }
 

@@ -241,6 +241,7 @@ var serviceLabels = []struct {
 	{Handover, func(_ *Settings, value string) error { return checkHandover(value) }},
 	{Move, func(_ *Settings, value string) error { return CheckMove(value) }},
 	{FailoverDelay, func(_ *Settings, value string) error { _, err := ParseFailoverDelay(value); return err }},
+	{Volume, func(_ *Settings, value string) error { return CheckVolume(value) }},
 	{Rebalance, func(_ *Settings, value string) error { return checkOnOff(value) }},
 	{Scale, (*Settings).readScale},
 	{ScaleCPU, (*Settings).readScaleCPU},

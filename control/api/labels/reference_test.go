@@ -69,6 +69,7 @@ var topics = []struct {
 	{"Drains, rebalancing and failover",
 		"[Draining nodes](../operations/drain.md) and [Cluster operations](../operations/cluster.md)",
 		[]string{Move, Rebalance, Drain, FailoverDelay}},
+	{"Local volumes", "[Keep tasks with their data](../guides/local-volumes.md)", []string{Volume, DefaultVolume}},
 	{"Secrets and configs", "[Secrets and configs](../guides/secrets.md)", []string{Rotate}},
 	{"Devices and default network driver", "[Containers](../guides/containers.md)", []string{Devices, DefaultDriver}},
 	{"Docker socket", "[Integrations](../guides/integrations.md)", []string{Socket}},
@@ -161,7 +162,9 @@ func cell(text string) string {
 
 // appliesTo returns the kinds of objects that accept the label.
 func appliesTo(t *testing.T, label string) string {
-	kinds := map[string][]string{Rotate: {"secret", "config"}, DefaultDriver: {"swarm"}}[label]
+	kinds := map[string][]string{
+		Rotate: {"secret", "config"}, DefaultDriver: {"swarm"}, DefaultVolume: {"swarm"},
+	}[label]
 	if slices.Contains(ServiceNames(), label) {
 		kinds = append(kinds, "service")
 	}

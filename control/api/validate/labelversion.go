@@ -26,6 +26,7 @@ var labelNeeds = map[string]labelNeed{
 	labels.Return:        {since: 3, workers: true},
 	labels.Handover:      {since: 3, workers: true},
 	labels.FailoverDelay: {since: 4},
+	labels.Volume:        {since: api.LocalVolumeVersion, workers: true},
 	labels.Scale:         {since: 3, workers: true},
 }
 

@@ -1,0 +1,99 @@
+package api
+
+import (
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// KindVolumeMove is the kind of VolumeMove.
+const KindVolumeMove Kind = "volumemove"
+
+// VolumeMovePhase is a step of a VolumeMove.
+type VolumeMovePhase string
+
+// The phases of a move. The source has the active copy in every phase but MoveCommitted.
+const (
+	// MoveCopying means that the target copies the volumes while their tasks run.
+	MoveCopying VolumeMovePhase = "copying"
+	// MoveStopping means that the tasks stop, and the target then copies the last changes.
+	MoveStopping VolumeMovePhase = "stopping"
+	// MoveCommitted means that the target has the active copy. The source renames its copy.
+	MoveCommitted VolumeMovePhase = "committed"
+	// MoveAborted means that the move failed or was canceled. The target deletes its copy.
+	MoveAborted VolumeMovePhase = "aborted"
+)
+
+// VolumeMove is the move of local volumes from one node to another. One update of Phase commits or aborts the move for
+// all of its volumes.
+type VolumeMove struct {
+	ID string
+	swarm.Meta
+	// Volumes contains the sorted names. Volumes that share a task move together.
+	Volumes []string
+	// From and To are node IDs.
+	From, To string
+	// Images are fetched by the target before the tasks stop.
+	Images []MoveImage `json:",omitempty"`
+	Phase  VolumeMovePhase
+	// Error is the reason for MoveAborted.
+	Error string `json:",omitempty"`
+	// Finished is set once the node without the active copy has cleaned up.
+	Finished bool `json:",omitempty"`
+}
+
+// MoveImage is an image with the ID of its registry credentials, if it has any.
+type MoveImage struct {
+	Name         string
+	RegistryAuth string `json:",omitempty"`
+}
+
+// VolumeMoveResult reports that a node has completed its part of a phase.
+type VolumeMoveResult struct {
+	MoveID string
+	Phase  VolumeMovePhase
+	Error  string `json:",omitempty"`
+}
+
+// Undecided reports whether the move can still be aborted.
+func (m *VolumeMove) Undecided() bool { return m.Phase == MoveCopying || m.Phase == MoveStopping }
+
+// Locks reports whether the node must not mount its copy of the volume.
+func (m *VolumeMove) Locks(nodeID, volume string) bool {
+	if m.Finished || !slices.Contains(m.Volumes, volume) {
+		return false
+	}
+	return nodeID == m.From && (m.Phase == MoveStopping || m.Phase == MoveCommitted) ||
+		nodeID == m.To && (m.Phase == MoveStopping || m.Phase == MoveAborted)
+}
+
+// Aborted returns a copy of the move in the phase MoveAborted.
+func (m *VolumeMove) Aborted(reason string) *VolumeMove {
+	next := *m
+	next.Phase, next.Error = MoveAborted, reason
+	return &next
+}
+
+// OldCopyMark separates a volume's name from the time of the move in the name of its old copy.
+const OldCopyMark = ".moved-"
+
+// OldCopyName returns the name under which the source keeps a volume after the move. It shortens a long name, so that
+// the result is a valid file name.
+func (m *VolumeMove) OldCopyName(volume string) string {
+	return volume[:min(len(volume), 220)] + OldCopyMark + m.CreatedAt.UTC().Format("20060102-150405")
+}
+
+// ObjectID returns the ID.
+func (m *VolumeMove) ObjectID() string { return m.ID }
+
+// ObjectKind returns KindVolumeMove.
+func (m *VolumeMove) ObjectKind() Kind { return KindVolumeMove }
+
+// ObjectName returns "", because a move has no name.
+func (m *VolumeMove) ObjectName() string { return "" }
+
+// ObjectMeta points at the version and times.
+func (m *VolumeMove) ObjectMeta() *swarm.Meta { return &m.Meta }
+
+// ObjectSpec returns nil, because users do not change a move.
+func (m *VolumeMove) ObjectSpec() (any, *swarm.Version) { return nil, nil }

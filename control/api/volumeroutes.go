@@ -1,0 +1,54 @@
+package api
+
+// This file contains the responses of the routes below /shoal/volumes.
+
+// VolumeCopy is one node's copy of a local volume.
+type VolumeCopy struct {
+	Name     string
+	NodeID   string
+	Hostname string
+	// Size is the disk space in bytes, or -1 if it is unknown.
+	Size int64
+	// Services are the services that mount the copy or are bound to it.
+	Services []string
+	// Status is "bound", "unbound", "released", "missing" or "moving".
+	Status string
+	// Message explains a problem or a move.
+	Message string `json:",omitempty"`
+	// NeededByService is set if a drain should move the copy.
+	NeededByService bool
+}
+
+// VolumeMoveStatus is a move as users see it.
+type VolumeMoveStatus struct {
+	// ID is empty after a dry run, and for a move that copies nothing.
+	ID      string
+	Volumes []string
+	// From and To are hostnames.
+	From, To string
+	Phase    VolumeMovePhase
+	Error    string `json:",omitempty"`
+	Finished bool
+	// OldCopies are the names under which the source keeps the volumes after a successful move.
+	OldCopies []string
+	// SourceDown is set while the source cannot rename its copies.
+	SourceDown bool
+	Progress   VolumeMoveProgress
+}
+
+// VolumeMoveProgress is the target's progress in the current pass over the volumes.
+type VolumeMoveProgress struct {
+	// Pass counts from 1. It is 0 while the target fetches images and checks its disk space.
+	Pass int
+	// Checked is the number of bytes that are up to date, and Transferred is the part that this pass had to send.
+	Total, Checked, Transferred int64
+}
+
+// VolumeImport is the result of an import.
+type VolumeImport struct {
+	Hostname string
+	// Replaced is the node whose lost copy the import replaces.
+	Replaced string `json:",omitempty"`
+	// BoundTo lists the other nodes whose copies tasks continue to use.
+	BoundTo []string `json:",omitempty"`
+}

@@ -1,0 +1,257 @@
+package dockerapi
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"shoal/control/api"
+	"shoal/control/dockerapi/wire"
+	"shoal/control/orchestrate"
+	"shoal/control/orchestrate/localvolumes"
+	"shoal/control/store"
+)
+
+// NodeVolumes accesses the local volumes of any node. *volumemove.Mover implements it and documents the methods.
+type NodeVolumes interface {
+	Sizes(ctx context.Context, nodeID string) (map[string]int64, error)
+	Progress(ctx context.Context, nodeID, moveID string) (api.VolumeMoveProgress, error)
+	Export(ctx context.Context, w io.Writer, nodeID, name string, live bool) error
+	Import(ctx context.Context, archive io.Reader, nodeID, name string) error
+}
+
+const (
+	// sizesTimeout limits the wait for the sizes of all nodes, and sizesAtOnce the concurrent requests.
+	sizesTimeout = 15 * time.Second
+	sizesAtOnce  = 32
+	// inventoryTimeout limits the wait until a node reports a volume that it has imported.
+	inventoryTimeout = 30 * time.Second
+)
+
+func (a *API) mountLocalVolumes(rt *wire.Router) {
+	handle := func(method, path string, h wire.Handler) {
+		rt.Handle(method, "/shoal/volumes"+path, a.onManager(
+			func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+				if err := checkVolumeVersion(a.store().View()); err != nil {
+					return err
+				}
+				return h(w, r, vars)
+			}))
+	}
+	handle(http.MethodGet, "", a.listCopies)
+	handle(http.MethodGet, "/export", a.exportVolume)
+	handle(http.MethodPost, "/import", a.importVolume)
+	handle(http.MethodPost, "/release", a.releaseVolume)
+	handle(http.MethodPost, "/moves", a.createVolumeMove)
+	handle(http.MethodGet, "/moves/{id}", a.inspectVolumeMove)
+	handle(http.MethodDelete, "/moves/{id}", a.cancelVolumeMove)
+}
+
+// checkVolumeVersion returns an error while a node is too old to report its volumes.
+func checkVolumeVersion(v *store.View) error {
+	if v.Cluster().AgreedVersion().Nodes >= api.LocalVolumeVersion {
+		return nil
+	}
+	old := api.OlderNodes(v.Nodes(), api.LocalVolumeVersion, func(*api.Node) bool { return true })
+	return api.Errorf(api.Unimplemented, "managing the volumes of all nodes requires every node to run Shoal protocol "+
+		"version %d or newer: %s", api.LocalVolumeVersion, cmp.Or(old, "the last node was just upgraded, try again"))
+}
+
+func (a *API) nodeVolumes() (NodeVolumes, error) {
+	if a.cfg.NodeVolumes != nil {
+		if nodes := a.cfg.NodeVolumes(); nodes != nil {
+			return nodes, nil
+		}
+	}
+	return nil, api.Errorf(api.Unavailable, "this manager's network has not started yet: try again shortly")
+}
+
+// listCopies lists the local volumes of all nodes, or of the node in the parameter node.
+func (a *API) listCopies(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	v := a.store().View()
+	nodeIDs, err := nodesWithCopies(v, r.URL.Query().Get("node"))
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), sizesTimeout)
+	defer cancel()
+	var requests errgroup.Group
+	requests.SetLimit(sizesAtOnce)
+	byNode := make([][]api.VolumeCopy, len(nodeIDs))
+	for i, id := range nodeIDs {
+		byNode[i] = localvolumes.CopiesOn(v, id)
+		if wire.Bool(r, "size") && len(byNode[i]) > 0 && !orchestrate.Down(v.Node(id)) {
+			requests.Go(func() error { return a.addSizes(ctx, byNode[i]) })
+		}
+	}
+	if err := requests.Wait(); err != nil {
+		return err
+	}
+	copies := append([]api.VolumeCopy{}, slices.Concat(byNode...)...)
+	slices.SortFunc(copies, func(a, b api.VolumeCopy) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Hostname, b.Hostname), cmp.Compare(a.NodeID, b.NodeID))
+	})
+	return wire.WriteJSON(w, http.StatusOK, copies)
+}
+
+// nodesWithCopies returns the ID of one node, or of all nodes including removed nodes that still have bindings.
+func nodesWithCopies(v *store.View, ref string) (ids []string, err error) {
+	if ref != "" {
+		n, err := store.Find[*api.Node](v, ref)
+		if err != nil {
+			return nil, err
+		}
+		return []string{n.ID}, nil
+	}
+	for _, n := range v.Nodes() {
+		ids = append(ids, n.ID)
+	}
+	for _, b := range store.All[*api.VolumeBinding](v) {
+		ids = append(ids, b.NodeID)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), nil
+}
+
+// addSizes completes the copies of one node. A node that does not respond must not fail the list.
+func (a *API) addSizes(ctx context.Context, copies []api.VolumeCopy) error {
+	nodes, err := a.nodeVolumes()
+	if err != nil {
+		return err
+	}
+	sizes, err := nodes.Sizes(ctx, copies[0].NodeID)
+	for i := range copies {
+		if size, known := sizes[copies[i].Name]; known {
+			copies[i].Size = size
+		} else if err != nil {
+			copies[i].Message = cmp.Or(copies[i].Message, "the node did not report the size")
+		}
+	}
+	return nil
+}
+
+func (a *API) exportVolume(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	v, name := a.store().View(), r.URL.Query().Get("name")
+	nodeID, err := localvolumes.FindCopy(v, name, r.URL.Query().Get("from"))
+	if err != nil {
+		return err
+	}
+	n := v.Node(nodeID)
+	if orchestrate.Down(n) {
+		return api.Errorf(api.Unavailable, "volume %s is on node %s, which is down or was removed", name,
+			v.Hostname(nodeID))
+	}
+	nodes, err := a.dataAccess(n, localvolumes.ServicesUsing(v, name, nodeID))
+	if err != nil {
+		return err
+	}
+	ctx, cancel := a.whileUp(r.Context(), nodeID)
+	defer cancel()
+	w.Header().Set("Content-Type", "application/x-tar")
+	return nodes.Export(ctx, w, nodeID, name, wire.Bool(r, "live"))
+}
+
+// dataAccess returns the access to a node's data, unless the node or one of the services forbids remote access.
+func (a *API) dataAccess(n *api.Node, services []*api.Service) (NodeVolumes, error) {
+	for _, s := range append(services, nil) {
+		if err := api.CheckRemote(n, s); err != nil && n.ID != a.cfg.Lifecycle.Info().NodeID {
+			return nil, err
+		}
+	}
+	return a.nodeVolumes()
+}
+
+// whileUp returns a context that ends when the node is declared down. A connection to a machine without power would
+// take minutes to fail.
+func (a *API) whileUp(ctx context.Context, nodeID string) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		if a.awaitNode(ctx, nodeID, orchestrate.Down) {
+			cancel(api.Errorf(api.Unavailable, "node %s went down", a.store().View().Hostname(nodeID)))
+		}
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
+// awaitNode waits until the node, which may be nil, meets a condition. It returns false if ctx ends first.
+func (a *API) awaitNode(ctx context.Context, nodeID string, condition func(*api.Node) bool) bool {
+	for {
+		state := a.store()
+		changed := state.Changed(api.KindNode)
+		if condition(state.View().Node(nodeID)) {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+func (a *API) importVolume(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	name := r.URL.Query().Get("name")
+	n, err := store.Find[*api.Node](a.store().View(), r.URL.Query().Get("node"))
+	if err != nil {
+		return err
+	}
+	switch host := n.Description.Hostname; {
+	case orchestrate.Down(n):
+		return api.Errorf(api.Unavailable, "node %s is down: start it, or select another node", host)
+	case n.HasLocalVolume(name) || n.HasSharedVolume(name):
+		return api.Errorf(api.Conflict, "node %s already has a volume named %s: remove it on that node with "+
+			"`netctl volume rm`, or use another name", host, name)
+	}
+	nodes, err := a.dataAccess(n, nil)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := a.whileUp(r.Context(), n.ID)
+	defer cancel()
+	if err := nodes.Import(ctx, r.Body, n.ID, name); err != nil {
+		return err
+	}
+	result, err := a.bindImport(context.WithoutCancel(r.Context()), name, n.ID)
+	if err != nil {
+		return api.Errorf(api.KindOf(err), "volume %s was imported, but its tasks were not bound to it: %w: run "+
+			"`netctl volume move --no-copy %[1]s %[3]s`", name, err, n.Description.Hostname)
+	}
+	return wire.WriteJSON(w, http.StatusOK, result)
+}
+
+func (a *API) bindImport(ctx context.Context, name, nodeID string) (result api.VolumeImport, err error) {
+	ctx, cancel := context.WithTimeout(ctx, inventoryTimeout)
+	defer cancel()
+	a.awaitNode(ctx, nodeID, func(n *api.Node) bool { return !n.LacksLocalVolume(name) })
+	err = a.change(ctx, func(v *store.View) (ops []api.Op, _ error) {
+		n := v.Node(nodeID)
+		if !n.HasLocalVolume(name) {
+			return nil, api.Errorf(api.Unavailable, "the node has not reported the volume")
+		}
+		ops, result = localvolumes.AfterImport(v, name, n)
+		return ops, nil
+	})
+	return result, err
+}
+
+func (a *API) releaseVolume(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	name := r.URL.Query().Get("name")
+	var released api.VolumeCopy
+	err := a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
+		nodeID, err := localvolumes.FindCopy(v, name, r.URL.Query().Get("from"))
+		if err != nil {
+			return nil, err
+		}
+		released = localvolumes.Describe(v, name, nodeID)
+		return localvolumes.Release(v, name, nodeID)
+	})
+	if err != nil {
+		return err
+	}
+	return wire.WriteJSON(w, http.StatusOK, released)
+}

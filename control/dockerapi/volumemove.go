@@ -1,0 +1,95 @@
+package dockerapi
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"shoal/control/api"
+	"shoal/control/dockerapi/wire"
+	"shoal/control/orchestrate/localvolumes"
+	"shoal/control/scheduler"
+	"shoal/control/store"
+)
+
+// progressTimeout limits the wait for the target's progress. The status of a move is useful without it.
+const progressTimeout = time.Second
+
+// createVolumeMove starts a move, or returns the same move if it is already in progress. Without the parameter node, it
+// selects the target. With no-copy, it only changes the binding.
+func (a *API) createVolumeMove(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	q, id := r.URL.Query(), api.NewID()
+	var status api.VolumeMoveStatus
+	err := a.change(r.Context(), func(v *store.View) (ops []api.Op, err error) {
+		var to *api.Node
+		if q.Get("node") != "" || wire.Bool(r, "no-copy") {
+			if to, err = store.Find[*api.Node](v, q.Get("node")); err != nil {
+				return nil, err
+			}
+		}
+		if wire.Bool(r, "no-copy") {
+			status = api.VolumeMoveStatus{
+				Volumes: []string{q.Get("name")}, To: to.Description.Hostname, Phase: api.MoveCommitted, Finished: true,
+			}
+			ops, status.From, err = localvolumes.Rebind(v, q.Get("name"), q.Get("from"), to)
+		} else {
+			status, ops, err = planVolumeMove(v, id, q.Get("name"), q.Get("from"), to)
+		}
+		if wire.Bool(r, "dry-run") {
+			status.ID, ops = "", nil
+		}
+		return ops, err
+	})
+	if err != nil {
+		return err
+	}
+	return wire.WriteJSON(w, http.StatusOK, status)
+}
+
+func planVolumeMove(v *store.View, id, name, from string, to *api.Node) (status api.VolumeMoveStatus, ops []api.Op,
+	err error,
+) {
+	fromID, err := localvolumes.FindCopy(v, name, from)
+	if err != nil {
+		return status, nil, err
+	}
+	m := localvolumes.FindMove(v, name, fromID)
+	if m == nil || to != nil && to.ID != m.To {
+		if m, ops, err = localvolumes.NewMove(v, scheduler.Load(v), id, name, fromID, to); err != nil {
+			return status, nil, err
+		}
+	}
+	return localvolumes.Status(v, m), ops, nil
+}
+
+func (a *API) inspectVolumeMove(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+	v := a.store().View()
+	m, err := store.Find[*api.VolumeMove](v, vars["id"])
+	if err != nil {
+		return err
+	}
+	status := localvolumes.Status(v, m)
+	if nodes, err := a.nodeVolumes(); err == nil && m.Undecided() {
+		ctx, cancel := context.WithTimeout(r.Context(), progressTimeout)
+		defer cancel()
+		if progress, err := nodes.Progress(ctx, m.To, m.ID); err == nil {
+			status.Progress = progress
+		}
+	}
+	return wire.WriteJSON(w, http.StatusOK, status)
+}
+
+// cancelVolumeMove aborts a move unless it is already decided. It responds with the move's result in both cases.
+func (a *API) cancelVolumeMove(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+	err := a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
+		m, err := store.Find[*api.VolumeMove](v, vars["id"])
+		if err != nil || !m.Undecided() {
+			return nil, err
+		}
+		return []api.Op{api.Update(m.Aborted("canceled by the user"))}, nil
+	})
+	if err != nil {
+		return err
+	}
+	return a.inspectVolumeMove(w, r, vars)
+}

@@ -1,0 +1,188 @@
+package localvolumes
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/orchestrate"
+	"shoal/control/scheduler/constraint"
+	"shoal/control/template"
+)
+
+// WaitNote explains why a task stays on a node that is down. It returns "" for any other task.
+func WaitNote(v View, s *api.Service, t *api.Task) string {
+	if !orchestrate.AwaitsVolumeNode(v, s, t) {
+		return ""
+	}
+	return unavailable(v, orchestrate.BoundVolumes(v, s, t)[0], t.NodeID)
+}
+
+// OtherCopies returns a note for each running task that has left data behind, by task ID. The note names the nodes that
+// have a copy of one of the task's volumes that the service does not use.
+func OtherCopies(v View, s *api.Service, tasks []*api.Task) map[string]string {
+	if s.PerNode() || len(api.LocalVolumeMounts(&s.Spec.TaskTemplate)) == 0 {
+		return nil
+	}
+	users := map[string][]*api.Task{}
+	for _, t := range tasks {
+		if t.NodeID != "" && t.Alive() {
+			for _, volume := range mounts(s, t) {
+				users[volume] = append(users[volume], t)
+			}
+		}
+	}
+	notes := map[string]string{}
+	for volume, tasks := range users {
+		others := unusedCopies(v, s, volume, tasks)
+		if len(others) == 0 {
+			continue
+		}
+		note := fmt.Sprintf("volume %s has other data on node %s, which this task does not use", volume,
+			hostnames(v, volume, others))
+		for _, t := range tasks {
+			// The comparison keeps the note the same whatever the order of the map is.
+			if t.Status.State == swarm.TaskStateRunning && t.ShouldRun() && note > notes[t.ID] &&
+				!v.Node(t.NodeID).HasSharedVolume(volume) {
+				notes[t.ID] = note
+			}
+		}
+	}
+	return notes
+}
+
+func unusedCopies(v View, s *api.Service, volume string, tasks []*api.Task) (nodes []string) {
+	accounted := map[string]bool{}
+	for _, t := range tasks {
+		accounted[t.NodeID] = true
+	}
+	if s.StaysWithVolumes(v.Cluster()) { // such as the copy of a slot that is scaled down
+		for _, b := range activeBindings(v, volume) {
+			accounted[b.NodeID] = accounted[b.NodeID] || len(b.Claims) > 0
+		}
+	}
+	for _, n := range v.NodesWithVolume(volume) {
+		if !accounted[n.ID] && lockingMove(v, volume, n.ID) == nil {
+			nodes = append(nodes, n.ID)
+		}
+	}
+	return nodes
+}
+
+// Warning returns a warning if the service's tasks could start on another node than their data, or "".
+func Warning(v View, s *api.Service) string {
+	spec := &s.Spec.TaskTemplate
+	if s.PerNode() || s.VolumePolicy() != "" || s.StaysWithVolumes(v.Cluster()) || isPinned(v, spec) {
+		return ""
+	}
+	for _, m := range api.LocalVolumeMounts(spec) {
+		name := template.VolumeName(&s.Spec, m.Source, 1)
+		shared := slices.ContainsFunc(v.Nodes(), func(n *api.Node) bool { return n.HasSharedVolume(name) })
+		if name != "" && !shared && (!m.ReadOnly || len(activeBindings(v, name)) > 0) {
+			return fmt.Sprintf("volume %s is stored on one node, and a task that starts on another node gets an empty "+
+				"volume: add %s=%s to deploy.labels, or run `netctl volume default-policy %[3]s`",
+				m.Source, labels.Volume, labels.VolumeStay)
+		}
+	}
+	return ""
+}
+
+// isPinned reports whether constraints allow at most one node.
+func isPinned(v View, spec *swarm.TaskSpec) bool {
+	constraints := orchestrate.Constraints(spec)
+	return len(constraints) > 0 && len(slices.DeleteFunc(v.Nodes(), func(n *api.Node) bool {
+		return !constraint.MatchExpressions(constraints, n)
+	})) <= 1
+}
+
+// CopiesOn lists the copies on a node, without their sizes. The node may have been removed.
+func CopiesOn(v View, nodeID string) (copies []api.VolumeCopy) {
+	var names []string
+	if n := v.Node(nodeID); n != nil && n.Volumes != nil {
+		names = slices.Clone(n.Volumes.Local)
+	}
+	for _, b := range v.BindingsByNode(nodeID) {
+		if !b.Released {
+			names = append(names, b.Volume)
+		}
+	}
+	slices.Sort(names)
+	users := map[string][]*api.Task{}
+	for _, t := range v.TasksByNode(nodeID) {
+		if s := v.Service(t.ServiceID); s != nil && t.Alive() {
+			for _, volume := range mounts(s, t) {
+				users[volume] = append(users[volume], t)
+			}
+		}
+	}
+	for _, name := range slices.Compact(names) {
+		copies = append(copies, describeCopy(v, name, nodeID, users[name]))
+	}
+	return copies
+}
+
+// Describe returns one copy, without its size.
+func Describe(v View, volume, nodeID string) api.VolumeCopy {
+	return describeCopy(v, volume, nodeID, tasksUsing(v, volume, nodeID))
+}
+
+func describeCopy(v View, volume, nodeID string, tasks []*api.Task) api.VolumeCopy {
+	n, b := v.Node(nodeID), bindingOn(v, volume, nodeID)
+	c := api.VolumeCopy{
+		Name: volume, NodeID: nodeID, Hostname: hostname(v, volume, nodeID), Size: -1, Status: "unbound",
+		Services: append([]string{}, userNames(b, tasks)...),
+	}
+	c.NeededByService = b != nil && !b.Released || slices.ContainsFunc(tasks, func(t *api.Task) bool {
+		s := v.Service(t.ServiceID)
+		return t.ShouldRun() && s.Spec.Mode.Replicated != nil && s.VolumePolicy() != labels.VolumeMove
+	})
+	switch {
+	case b == nil:
+	case b.Released:
+		c.Status = "released"
+	case n == nil || b.Confirmed && n.LacksLocalVolume(volume):
+		c.Status = "missing"
+	default:
+		c.Status = "bound"
+	}
+	if orchestrate.Down(n) {
+		c.Message = "the node is down or was removed"
+	}
+	if m := lastMove(v, volume); m != nil && m.From == nodeID && m.Undecided() {
+		c.Status, c.Message = "moving", "to "+hostname(v, volume, m.To)
+	} else if m != nil && m.From == nodeID && m.Phase == api.MoveAborted {
+		c.Message = cmp.Or(c.Message, "the move to "+hostname(v, volume, m.To)+" was aborted: "+m.Error)
+	} else if m != nil && m.Locks(nodeID, volume) {
+		c.Status, c.Message = "released", "left by a move, and the node has not cleaned up yet"
+	} else if b == nil && len(tasks) == 0 && strings.Contains(volume, api.OldCopyMark) {
+		c.Message = cmp.Or(c.Message, "old copy of a moved volume")
+	}
+	return c
+}
+
+func lastMove(v View, volume string) *api.VolumeMove {
+	moves := v.Moves(volume)
+	if len(moves) == 0 {
+		return nil
+	}
+	return slices.MaxFunc(moves, func(a, b *api.VolumeMove) int { return a.CreatedAt.Compare(b.CreatedAt) })
+}
+
+// Status returns a move as users see it, without its progress.
+func Status(v View, m *api.VolumeMove) api.VolumeMoveStatus {
+	status := api.VolumeMoveStatus{
+		ID: m.ID, Volumes: m.Volumes, From: hostname(v, m.Volumes[0], m.From), To: hostname(v, m.Volumes[0], m.To),
+		Phase: m.Phase, Error: m.Error, Finished: m.Finished, SourceDown: orchestrate.Down(v.Node(m.From)),
+	}
+	if m.Phase == api.MoveCommitted {
+		for _, volume := range m.Volumes {
+			status.OldCopies = append(status.OldCopies, m.OldCopyName(volume))
+		}
+	}
+	return status
+}

@@ -1,0 +1,126 @@
+// Package localvolumes keeps tasks with their local volumes. It decides where a task may run (Locate), maintains the
+// bindings between slots and copies of volumes (PlanService, PlanBinding), validates the requests of operators, and
+// advances moves (PlanMove).
+//
+// All functions are pure. The package never copies data, and knows a node's volumes only from the node's reports.
+package localvolumes
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"shoal/control/api"
+	"shoal/control/orchestrate"
+	"shoal/control/template"
+)
+
+// View is the state that the package reads. store.View documents the methods.
+type View interface {
+	orchestrate.View
+	Services() []*api.Service
+	TasksByNode(nodeID string) []*api.Task
+	Bindings(volume string) []*api.VolumeBinding
+	BindingsByNode(nodeID string) []*api.VolumeBinding
+	BindingsByService(name string) []*api.VolumeBinding
+	Moves(volume string) []*api.VolumeMove
+	NodesWithVolume(volume string) []*api.Node
+}
+
+// bindingOn returns the binding of a node's copy, or nil.
+func bindingOn(v View, volume, nodeID string) *api.VolumeBinding {
+	for _, b := range v.Bindings(volume) {
+		if b.NodeID == nodeID {
+			return b
+		}
+	}
+	return nil
+}
+
+// activeBindings returns the bindings that are not released.
+func activeBindings(v View, volume string) []*api.VolumeBinding {
+	return slices.DeleteFunc(v.Bindings(volume), func(b *api.VolumeBinding) bool { return b.Released })
+}
+
+// claimedBy returns the binding that a slot has claimed, or nil.
+func claimedBy(v View, volume string, claim api.VolumeClaim) *api.VolumeBinding {
+	for _, b := range v.Bindings(volume) {
+		if slices.Contains(b.Claims, claim) {
+			return b
+		}
+	}
+	return nil
+}
+
+func claimOf(s *api.Service, t *api.Task) api.VolumeClaim {
+	return api.VolumeClaim{Service: s.Spec.Name, Slot: t.Slot}
+}
+
+func ofService(name string) func(api.VolumeClaim) bool {
+	return func(c api.VolumeClaim) bool { return c.Service == name }
+}
+
+// lockingMove returns the move that forbids a node to mount its copy, or nil.
+func lockingMove(v View, volume, nodeID string) *api.VolumeMove {
+	for _, m := range v.Moves(volume) {
+		if m.Locks(nodeID, volume) {
+			return m
+		}
+	}
+	return nil
+}
+
+// hostname returns the name of a node that has or had a copy of the volume.
+func hostname(v View, volume, nodeID string) string {
+	if n := v.Node(nodeID); n != nil {
+		return cmp.Or(n.Description.Hostname, nodeID)
+	}
+	if b := bindingOn(v, volume, nodeID); b != nil {
+		return cmp.Or(b.Hostname, nodeID)
+	}
+	return nodeID
+}
+
+// namedNodes is how many nodes a message lists.
+const namedNodes = 5
+
+func hostnames(v View, volume string, nodeIDs []string) string {
+	var names []string
+	for _, id := range nodeIDs {
+		names = append(names, hostname(v, volume, id))
+	}
+	slices.Sort(names)
+	if len(names) > namedNodes {
+		names = append(names[:namedNodes], "...")
+	}
+	return strings.Join(names, ", ")
+}
+
+func nodesOf(bindings []*api.VolumeBinding) (nodeIDs []string) {
+	for _, b := range bindings {
+		nodeIDs = append(nodeIDs, b.NodeID)
+	}
+	return nodeIDs
+}
+
+func intersect(a, b []string) []string {
+	return slices.DeleteFunc(slices.Clone(a), func(s string) bool { return !slices.Contains(b, s) })
+}
+
+// isLive reports whether a task has a node, and runs or will run there.
+func isLive(t *api.Task) bool { return t.NodeID != "" && t.ShouldRun() && t.Alive() }
+
+// mounts returns the local volumes that a task mounts, whether or not it stays with them.
+func mounts(s *api.Service, t *api.Task) []string {
+	return template.LocalVolumes(&s.Spec, &t.Spec, t.Slot)
+}
+
+// tasksUsing returns the tasks that mount a node's copy of the volume and have not ended.
+func tasksUsing(v View, volume, nodeID string) (tasks []*api.Task) {
+	for _, t := range v.TasksByNode(nodeID) {
+		if s := v.Service(t.ServiceID); s != nil && t.Alive() && slices.Contains(mounts(s, t), volume) {
+			tasks = append(tasks, t)
+		}
+	}
+	return tasks
+}

@@ -1,0 +1,114 @@
+package localvolumes
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/orchestrate"
+)
+
+// moveRetention is how long a finished move stays, so that users can read its result.
+const moveRetention = time.Hour
+
+// PlanMove advances a move by one step. m must be the stored move. A phase therefore has effects only after it was
+// committed, and a new leader continues where the old leader stopped.
+func PlanMove(now time.Time, v View, m *api.VolumeMove) (p orchestrate.Plan) {
+	next := *m
+	switch {
+	case m.Finished:
+		if due := m.UpdatedAt.Add(moveRetention); now.Before(due) {
+			p.WakeAt(due)
+		} else {
+			p.Add(api.Delete(m))
+		}
+		return p
+	case m.Undecided():
+		result := resultOf(v, m, m.To)
+		if why := abortReason(v, m, result); why != "" {
+			next = *m.Aborted(why)
+		} else if result != nil && m.Phase == api.MoveCopying {
+			next.Phase = api.MoveStopping
+		} else if result != nil {
+			next.Phase = api.MoveCommitted
+		}
+	case m.Phase == api.MoveAborted:
+		next.Finished = v.Node(m.To) == nil || resultOf(v, m, m.To) != nil
+	default:
+		p.Add(transferClaims(v, m)...)
+		next.Finished = len(p.Ops) == 0 && (v.Node(m.From) == nil || resultOf(v, m, m.From) != nil)
+	}
+	if next.Phase != m.Phase || next.Finished {
+		p.Add(api.Update(&next))
+	}
+	return p
+}
+
+// resultOf returns what a node has reported for the current phase, or nil.
+func resultOf(v View, m *api.VolumeMove, nodeID string) *api.VolumeMoveResult {
+	if n := v.Node(nodeID); n != nil {
+		for i, r := range n.VolumeMoveResults {
+			if r.MoveID == m.ID && r.Phase == m.Phase {
+				return &n.VolumeMoveResults[i]
+			}
+		}
+	}
+	return nil
+}
+
+// abortReason returns why an undecided move cannot continue, or "". result is the target's result, and may be nil.
+func abortReason(v View, m *api.VolumeMove, result *api.VolumeMoveResult) string {
+	first := m.Volumes[0]
+	switch {
+	case orchestrate.Down(v.Node(m.To)):
+		return fmt.Sprintf("node %s is down or was removed", hostname(v, first, m.To))
+	case !orchestrate.Available(v.Node(m.To)):
+		return fmt.Sprintf("node %s no longer accepts tasks", hostname(v, first, m.To))
+	case result != nil && result.Error != "":
+		return result.Error
+	case result != nil && m.Phase == api.MoveStopping:
+		return "" // the target has all data, so the source is no longer needed
+	case orchestrate.Down(v.Node(m.From)):
+		return fmt.Sprintf("node %s is down or was removed", hostname(v, first, m.From))
+	}
+	for _, volume := range m.Volumes {
+		for _, t := range tasksUsing(v, volume, m.From) {
+			if err := checkFollows(v, v.Service(t.ServiceID), volume); err != nil && t.ShouldRun() {
+				return err.Error()
+			}
+		}
+	}
+	return ""
+}
+
+// checkFollows returns an error unless the tasks of a service would follow the volume to another node.
+func checkFollows(v View, s *api.Service, volume string) error {
+	name := s.Spec.Name
+	switch {
+	case s.PerNode():
+		return api.Errorf(api.Conflict, "the global service %s uses volume %s, and its tasks cannot move: use "+
+			"`netctl volume export` and `netctl volume import` to copy the data", name, volume)
+	case !s.StaysWithVolumes(v.Cluster()):
+		return api.Errorf(api.Conflict, "service %s uses volume %s but would not follow it: first run "+
+			"`netctl service update --label-add %s=%s %[1]s`, which restarts no task",
+			name, volume, labels.Volume, labels.VolumeStay)
+	}
+	return nil
+}
+
+// transferClaims returns the operations that bind the tasks of a committed move to the target.
+func transferClaims(v View, m *api.VolumeMove) (ops []api.Op) {
+	to := v.Node(m.To)
+	if to == nil { // tasks must wait for the removed node, because the source may have renamed its copy
+		to = &api.Node{}
+		to.ID = m.To
+	}
+	for _, volume := range slices.DeleteFunc(slices.Clone(m.Volumes), func(name string) bool {
+		return !suspendsTasks(v, m, name)
+	}) {
+		ops = append(ops, rebind(v, volume, m.From, to)...)
+	}
+	return ops
+}

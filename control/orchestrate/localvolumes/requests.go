@@ -1,0 +1,191 @@
+package localvolumes
+
+import (
+	"slices"
+
+	"shoal/control/api"
+	"shoal/control/orchestrate"
+)
+
+// defaultCopies returns the nodes whose copy a command can mean without --from.
+func defaultCopies(v View, volume string) []string {
+	if bound := nodesOf(activeBindings(v, volume)); len(bound) > 0 {
+		return bound
+	}
+	if unbound := unboundCopies(v, volume); len(unbound) > 0 {
+		return unbound
+	}
+	return allCopies(v, volume)
+}
+
+// allCopies returns the nodes that have a copy, or whose copy is bound although it is missing.
+func allCopies(v View, volume string) []string {
+	nodes := nodesOf(activeBindings(v, volume))
+	for _, n := range v.NodesWithVolume(volume) {
+		if !slices.Contains(nodes, n.ID) {
+			nodes = append(nodes, n.ID)
+		}
+	}
+	return nodes
+}
+
+// FindCopy returns the node whose copy of a volume an operator means. from is a hostname or a node ID. It may be empty
+// if the volume has only one bound copy, or only one copy.
+func FindCopy(v View, volume, from string) (nodeID string, err error) {
+	all := allCopies(v, volume)
+	if len(all) == 0 {
+		return "", api.Errorf(api.NotFound, "no node has a local volume named %s: run `netctl volume ls --all-nodes` "+
+			"to list the volumes", volume)
+	}
+	if from == "" {
+		return oneOf(v, volume, defaultCopies(v, volume))
+	}
+	matches := slices.DeleteFunc(slices.Clone(all), func(id string) bool {
+		return id != from && hostname(v, volume, id) != from
+	})
+	// A machine that has joined again has the hostname of the node to which the volume is still bound.
+	if bound := intersect(matches, nodesOf(activeBindings(v, volume))); len(bound) > 0 {
+		matches = bound
+	}
+	switch len(matches) {
+	case 0:
+		return "", api.Errorf(api.NotFound, "node %s has no local volume named %s: the volume is on %s", from, volume,
+			hostnames(v, volume, all))
+	case 1:
+		return matches[0], nil
+	}
+	return "", api.Errorf(api.Invalid, "several nodes are named %s: use a node ID", from)
+}
+
+func oneOf(v View, volume string, nodes []string) (string, error) {
+	if len(nodes) > 1 {
+		return "", api.Errorf(api.Invalid, "volume %s exists on several nodes (%s): select one with --from NODE",
+			volume, hostnames(v, volume, nodes))
+	}
+	return nodes[0], nil
+}
+
+// checkIdle returns an error while a move of the volume still has work to do on the node.
+func checkIdle(v View, volume, nodeID string) error {
+	for _, m := range v.Moves(volume) {
+		if m.Locks(nodeID, volume) || m.Undecided() && (m.From == nodeID || m.To == nodeID) ||
+			m.To == nodeID && suspendsTasks(v, m, volume) {
+			return api.Errorf(api.Conflict, "the move of volume %s from node %s to node %s has not finished: wait "+
+				"for it, and check that both nodes are up", volume, hostname(v, volume, m.From),
+				hostname(v, volume, m.To))
+		}
+	}
+	return nil
+}
+
+// Release returns the operation that lets the tasks of a copy start elsewhere. The data stays on its node.
+func Release(v View, volume, nodeID string) ([]api.Op, error) {
+	if err := checkIdle(v, volume, nodeID); err != nil {
+		return nil, err
+	}
+	for _, t := range tasksUsing(v, volume, nodeID) {
+		if t.ShouldRun() && !orchestrate.Down(v.Node(nodeID)) {
+			return nil, api.Errorf(api.Conflict, "service %s is using volume %s on node %s: to keep the data, use "+
+				"`netctl volume move`, and otherwise scale the service to 0 first", t.ServiceName, volume,
+				hostname(v, volume, nodeID))
+		}
+	}
+	return []api.Op{release(v, volume, nodeID)}, nil
+}
+
+// Rebind returns the operations that bind tasks to an existing copy on the node to, and the node to which the tasks
+// were bound before. from selects that node as in FindCopy.
+func Rebind(v View, volume, from string, to *api.Node) (ops []api.Op, previous string, err error) {
+	host := to.Description.Hostname
+	if !to.HasLocalVolume(volume) {
+		return nil, "", api.Errorf(api.NotFound, "node %s has no local volume named %s: omit --no-copy to copy the "+
+			"volume there", host, volume)
+	}
+	bound := nodesOf(activeBindings(v, volume))
+	if from != "" {
+		previous, err = FindCopy(v, volume, from)
+	} else if len(bound) > 0 && !slices.Contains(bound, to.ID) {
+		previous, err = oneOf(v, volume, bound)
+	}
+	for _, nodeID := range []string{previous, to.ID} {
+		if err == nil && nodeID != "" {
+			err = checkIdle(v, volume, nodeID)
+		}
+	}
+	switch b := bindingOn(v, volume, to.ID); {
+	case err != nil:
+		return nil, "", err
+	case previous == "" || previous == to.ID:
+		return []api.Op{activate(v, volume, to)}, "", nil
+	case b != nil && len(b.Claims) > 0:
+		return nil, "", api.Errorf(api.Conflict, "%s.%d is already bound to the copy of volume %s on node %s: "+
+			"select another node", b.Claims[0].Service, b.Claims[0].Slot, volume, host)
+	}
+	return rebind(v, volume, previous, to), hostname(v, volume, previous), nil
+}
+
+// AfterImport returns the operations that replace a lost copy with the copy that a node has just imported. If no copy
+// or several copies are lost, the bindings stay as they are.
+func AfterImport(v View, volume string, to *api.Node) (ops []api.Op, result api.VolumeImport) {
+	result.Hostname = to.Description.Hostname
+	var lost []string
+	for _, b := range activeBindings(v, volume) {
+		if n := v.Node(b.NodeID); b.NodeID == to.ID {
+			return nil, api.VolumeImport{Hostname: result.Hostname}
+		} else if orchestrate.Down(n) || b.Confirmed && n.LacksLocalVolume(volume) {
+			lost = append(lost, b.NodeID)
+		}
+		result.BoundTo = append(result.BoundTo, hostname(v, volume, b.NodeID))
+	}
+	if len(lost) != 1 || checkIdle(v, volume, lost[0]) != nil {
+		return nil, result
+	}
+	result.Replaced, result.BoundTo = hostname(v, volume, lost[0]), nil
+	return rebind(v, volume, lost[0], to), result
+}
+
+// ServicesUsing returns the services that mount a node's copy or are bound to it, sorted by name.
+func ServicesUsing(v View, volume, nodeID string) (services []*api.Service) {
+	for _, name := range userNames(bindingOn(v, volume, nodeID), tasksUsing(v, volume, nodeID)) {
+		if s := v.ServiceByName(name); s != nil {
+			services = append(services, s)
+		}
+	}
+	return services
+}
+
+// userNames returns the sorted names of the services of a binding, which may be nil, and of the tasks.
+func userNames(b *api.VolumeBinding, tasks []*api.Task) (names []string) {
+	for _, t := range tasks {
+		names = append(names, t.ServiceName)
+	}
+	if b != nil {
+		for _, c := range b.Claims {
+			names = append(names, c.Service)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// CheckNodeRemoval returns an error if tasks are bound to a volume on the node.
+func CheckNodeRemoval(v View, n *api.Node) error {
+	for _, b := range v.BindingsByNode(n.ID) {
+		if !b.Released && len(b.Claims) > 0 {
+			return api.Errorf(api.Conflict, "node %s stores volume %s of service %s: move or release the volume with "+
+				"`netctl volume`, or use --force, after which its tasks wait", n.Description.Hostname, b.Volume,
+				b.Claims[0].Service)
+		}
+	}
+	return nil
+}
+
+// Inherit returns the operations that transfer the bindings of a replaced node to the node that now has its volumes.
+func Inherit(v View, replacedID string, n *api.Node) (ops []api.Op) {
+	for _, b := range v.BindingsByNode(replacedID) {
+		if !b.Released && n.HasLocalVolume(b.Volume) {
+			ops = append(ops, rebind(v, b.Volume, replacedID, n)...)
+		}
+	}
+	return ops
+}

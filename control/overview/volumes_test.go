@@ -1,0 +1,59 @@
+package overview
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+)
+
+// A world has no bindings and no moves, so tasks find their volumes through the nodes' reports.
+func (w *world) Bindings(string) []*api.VolumeBinding          { return nil }
+func (w *world) BindingsByNode(string) []*api.VolumeBinding    { return nil }
+func (w *world) BindingsByService(string) []*api.VolumeBinding { return nil }
+func (w *world) Moves(string) []*api.VolumeMove                { return nil }
+func (w *world) Services() []*api.Service                      { return w.others }
+
+func (w *world) TasksByNode(id string) []*api.Task {
+	return slices.DeleteFunc(slices.Clone(w.tasks), func(t *api.Task) bool { return t.NodeID != id })
+}
+
+func (w *world) NodesWithVolume(volume string) []*api.Node {
+	return slices.DeleteFunc(w.Nodes(), func(n *api.Node) bool { return !n.HasLocalVolume(volume) })
+}
+
+// storesOn makes the service mount the volume "data", which the nodes have.
+func (w *world) storesOn(policy string, nodes ...*api.Node) {
+	w.web.Spec.Labels[labels.Volume], w.others = policy, append(w.others, w.web)
+	w.web.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data"}}
+	for _, n := range nodes {
+		n.Volumes = &api.VolumeInventory{Local: []string{"data"}}
+	}
+}
+
+func TestVolumes(t *testing.T) {
+	checkServices(t, []serviceCase{
+		{"beside its data", func(w *world) { w.storesOn("move", w.h1); w.runs(1, 5) }, ""},
+		{
+			"data left behind", func(w *world) { w.storesOn("move", w.h1, w.h2); w.runs(1, 5) },
+			"notice volume for 5s: web may have left its data on another node: volume data has other data on node h2…",
+		},
+		{
+			"a copy for each replica",
+			func(w *world) { w.storesOn("move", w.h1, w.h2); w.runs(1, 5); w.runs(2, 5).NodeID = "h2" }, "",
+		},
+		{"node down", func(w *world) {
+			w.storesOn("stay", w.h1)
+			w.runs(1, 500)
+			w.h1.Status.State, w.h1.DownSince = swarm.NodeStateDown, ago(100)
+		}, "error volume for 1m40s: …volume data is on node h1, which is down: …`netctl volume release data` [h1]"},
+		{
+			"several copies", func(w *world) { w.storesOn("stay", w.h1, w.h2); w.refused(1, 60, "") },
+			"error volume for 1m0s: …waiting for its volume: …several nodes (h1, h2)…--no-copy…",
+		},
+	})
+}

@@ -1,0 +1,73 @@
+package scheduler
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal/control/api"
+)
+
+// Location says where a task can run with its local volumes.
+type Location struct {
+	// Bound is set if the task stays with its volumes.
+	Bound bool
+	// Nodes lists the nodes that have the volumes. It is empty if the task can run on any node.
+	Nodes []string
+	// Wait is the reason why the task cannot run on any node now. Hint is added to the reason if none of Nodes fits.
+	Wait, Hint string
+}
+
+// LocalVolumes binds tasks to the nodes that store their volumes.
+type LocalVolumes interface {
+	Locate(t *api.Task) Location
+	// Bind is called for each assigned task whose Location is Bound. The next Locate must take it into account.
+	Bind(t *api.Task)
+}
+
+// locate returns the location of a task.
+func (s *Scheduler) locate(t *api.Task) Location {
+	if s.LocalVolumes == nil || len(api.LocalVolumeMounts(&t.Spec)) == 0 {
+		return Location{}
+	}
+	return s.LocalVolumes.Locate(t)
+}
+
+// withVolumes refuses nodes that do not have the volumes of a bound task.
+func withVolumes(r *request, n *node) bool {
+	return r.location.Wait == "" && (len(r.location.Nodes) == 0 || slices.Contains(r.location.Nodes, n.ID))
+}
+
+// explain combines the location with the reason why no node fits.
+func (l Location) explain(reason string) string {
+	switch {
+	case l.Wait != "":
+		return l.Wait
+	case l.Hint != "":
+		return reason + "; " + l.Hint
+	}
+	return reason
+}
+
+// hasVolume reports whether the node stores one of the task's volumes, for example from a Compose project.
+func (r *request) hasVolume(n *node) bool {
+	return slices.ContainsFunc(r.localMounts, func(m mount.Mount) bool { return n.HasLocalVolume(m.Source) })
+}
+
+// Refusal returns why an existing node cannot run all of the tasks in addition to its own, or "" if it can. It ignores
+// local volumes.
+func (s *Scheduler) Refusal(tasks []*api.Task, nodeID string) string {
+	n := s.existing(nodeID)
+	for _, t := range tasks {
+		r, refused := s.newRequest(t), make(refusals, len(filters))
+		r.takesBusy = true
+		if !r.admit(n, refused) {
+			i := refused.worst()
+			return fmt.Sprintf("%s.%d (%s)", t.ServiceName, t.Slot, filters[i].words(refused[i]))
+		}
+		n.add(t)
+		defer n.remove(t)
+	}
+	return ""
+}

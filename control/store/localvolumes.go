@@ -1,0 +1,60 @@
+package store
+
+import "shoal/control/api"
+
+// Bindings returns the bindings of all copies of a local volume.
+func (v *View) Bindings(volume string) []*api.VolumeBinding {
+	return list[*api.VolumeBinding](v.txn, byName, volume)
+}
+
+// BindingsByNode returns the bindings of the copies on a node.
+func (v *View) BindingsByNode(nodeID string) []*api.VolumeBinding {
+	return list[*api.VolumeBinding](v.txn, byNode, nodeID)
+}
+
+// BindingsByService returns the bindings with a claim of the service with this name.
+func (v *View) BindingsByService(name string) []*api.VolumeBinding {
+	return list[*api.VolumeBinding](v.txn, byService, name)
+}
+
+// Moves returns the moves of a local volume, including recently finished moves.
+func (v *View) Moves(volume string) []*api.VolumeMove {
+	return list[*api.VolumeMove](v.txn, byVolume, volume)
+}
+
+// MovesByNode returns the moves from or to a node.
+func (v *View) MovesByNode(nodeID string) []*api.VolumeMove {
+	return list[*api.VolumeMove](v.txn, byNode, nodeID)
+}
+
+// NodesWithVolume returns the nodes that have reported a copy of a local volume.
+func (v *View) NodesWithVolume(volume string) []*api.Node {
+	return list[*api.Node](v.txn, byVolume, volume)
+}
+
+func localVolumes(n *api.Node) []string {
+	if n.Volumes == nil {
+		return nil
+	}
+	return n.Volumes.Local
+}
+
+func claimingServices(b *api.VolumeBinding) (names []string) {
+	for _, c := range b.Claims {
+		names = append(names, c.Service)
+	}
+	return distinct(names)
+}
+
+// checkMove rejects a second undecided move of a copy. Two managers could accept both moves at the same time.
+func (t *txn) checkMove(next *api.VolumeMove) error {
+	for _, volume := range next.Volumes {
+		for _, other := range list[*api.VolumeMove](t.Txn, byVolume, volume) {
+			if other.ID != next.ID && other.Undecided() && next.Undecided() &&
+				(other.From == next.From || other.To == next.To) {
+				return api.Errorf(api.Conflict, "volume %s is already being moved: wait for that move to end", volume)
+			}
+		}
+	}
+	return nil
+}
