@@ -2,17 +2,24 @@ package agent
 
 import (
 	"context"
+	"maps"
+	"slices"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
 
 // makeContainer mounts the container's volumes and creates it.
 func (w *worker) makeContainer(ctx context.Context, t *api.Task, image runtime.Image, spec runtime.Container) error {
-	var err error
+	err := w.a.awaitPredecessor(ctx, t)
+	if err != nil {
+		return err
+	}
 	if spec.Mounts, err = w.mounts(ctx, t, image); err != nil {
 		return err
 	}
@@ -31,6 +38,34 @@ func (w *worker) makeContainer(ctx context.Context, t *api.Task, image runtime.I
 		}
 	}
 	return err
+}
+
+// predecessorPoll is the time between two checks whether an earlier task of a slot has stopped.
+const predecessorPoll = 20 * time.Millisecond
+
+// awaitPredecessor waits while an earlier task of the same slot is stopping, because both tasks would use the same
+// volumes. The leader cannot order the two tasks if the stack was redeployed, or if the node was down.
+func (a *Agent) awaitPredecessor(ctx context.Context, t *api.Task) error {
+	if t.Serviceless() || len(api.LocalVolumeMounts(&t.Spec)) == 0 {
+		return nil
+	}
+	isPredecessor := func(w *worker) bool {
+		_, other := w.current()
+		state := w.status().State
+		return other != nil && other.ServiceName == t.ServiceName && other.Slot == t.Slot && w.unwanted() &&
+			(state == swarm.TaskStateStarting || state == swarm.TaskStateRunning)
+	}
+	for {
+		a.mu.Lock()
+		workers := slices.Collect(maps.Values(a.workers))
+		a.mu.Unlock()
+		if !slices.ContainsFunc(workers, isPredecessor) {
+			return nil
+		}
+		if err := wait.Sleep(ctx, predecessorPoll); err != nil {
+			return err
+		}
+	}
 }
 
 // makePending makes the container of a task that was prepared while the task that it replaces still ran. Until that has

@@ -352,6 +352,8 @@ func program(c runtime.Container) fake.Process {
 		return fake.Process{Exits: true, Exit: 137, OOMKilled: true}
 	case strings.Contains(c.Image, "broken"):
 		return fake.Process{Exits: true, Exit: 3, Output: []string{"no such table"}}
+	case strings.Contains(c.Image, "stubborn"):
+		return stubborn
 	case strings.Contains(c.Image, "odd"):
 		return fake.Process{StartError: fmt.Errorf("exec: \"/program\": permission denied")}
 	}
@@ -368,7 +370,7 @@ func newNode(t *testing.T) *node {
 	}
 	n.runtime = &noted{journal: &n.journal, names: map[string]string{},
 		files: map[string][]runtime.File{}, Runtime: fake.New(fake.Config{
-			Images:   []string{"web", "done", "broken", "greedy", "odd", "checked"},
+			Images:   []string{"web", "done", "broken", "greedy", "odd", "checked", "stubborn"},
 			Registry: []string{"private", "private:v2"},
 			Users:    map[string]string{"anna": "secret"}, Run: func(c runtime.Container) fake.Process {
 				p := program(c)

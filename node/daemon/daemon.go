@@ -44,6 +44,7 @@ import (
 	"shoal/node/settings"
 	"shoal/node/usage"
 	"shoal/node/volume"
+	"shoal/node/volumemove"
 	"shoal/overlay/gossip"
 	"shoal/overlay/netns"
 	"shoal/overlay/rtnl"
@@ -115,6 +116,8 @@ type Daemon struct {
 	installed *plugins.Store
 	// clusterVolumes has the volumes of storage drivers.
 	clusterVolumes *csi.Store
+	// mover transfers local volumes. It is nil while the node does not run the tasks of a swarm.
+	mover atomic.Pointer[volumemove.Mover]
 	// images is the runtime, which also exchanges images with other nodes.
 	images  *images.Exchange
 	metrics *metrics.Metrics
@@ -351,7 +354,7 @@ func isAboutCluster(method, path string) bool {
 
 var (
 	clusterRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/(services|nodes|tasks|networks|secrets|configs|swarm$|` +
-		`swarm/(update|unlockkey)|shoal/(users|overview|services|stacks|snapshot|rotate))`)
+		`swarm/(update|unlockkey)|shoal/(users|overview|services|stacks|snapshot|rotate|volumes))`)
 	volumeRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/volumes/`)
 )
 

@@ -60,6 +60,12 @@ func (p imagePeers) Uses(nodeID, image string) (uses, known bool) {
 			return true, true
 		}
 	}
+	for _, move := range state.View().MovesByNode(nodeID) { // the target of a move fetches the images in advance
+		named := func(i api.MoveImage) bool { return isImage(i.Name, image) }
+		if move.To == nodeID && move.Undecided() && slices.ContainsFunc(move.Images, named) {
+			return true, true
+		}
+	}
 	return false, true
 }
 
@@ -96,9 +102,11 @@ func (d *Daemon) imageCollector(engine *engineapi.API) func(context.Context) {
 }
 
 func usesImage(t *api.Task, image string) bool {
-	if t.Spec.ContainerSpec == nil {
-		return false
-	}
-	name, err := runtime.NormalizeRef(t.Spec.ContainerSpec.Image)
+	return t.Spec.ContainerSpec != nil && isImage(t.Spec.ContainerSpec.Image, image)
+}
+
+// isImage reports whether a reference has the normalized name image.
+func isImage(ref, image string) bool {
+	name, err := runtime.NormalizeRef(ref)
 	return err == nil && name == image
 }

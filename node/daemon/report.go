@@ -37,6 +37,9 @@ func (d *Daemon) Describe() api.NodeReport {
 		r.Description = api.WithDevices(r.Description, d.host.Devices())
 	}
 	r.VolumeResults = d.clusterVolumes.Results()
+	// The results come first: a report that completes a move must also list the moved volume.
+	r.VolumeMoveResults = d.mover.Load().Results()
+	r.Volumes = d.volumes.Inventory()
 	return r
 }
 

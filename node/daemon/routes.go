@@ -10,6 +10,7 @@ import (
 	"shoal/node/cluster"
 	"shoal/node/engineapi"
 	"shoal/node/netview"
+	"shoal/node/volumemove"
 )
 
 // routes returns the routes of the API socket.
@@ -59,13 +60,14 @@ func (d *Daemon) mountViews(rt *wire.Router) {
 	})
 }
 
-// peerRouter returns the routes for other nodes: the views, metrics and images, for managers also the output of tasks
-// and requests for containers, and nothing else.
-func (d *Daemon) peerRouter() http.Handler {
+// peerRouter returns the routes for other nodes: the views, metrics, images and the volumes of moves. Managers can also
+// request the output of tasks, containers and other volumes.
+func (d *Daemon) peerRouter(mover *volumemove.Mover) http.Handler {
 	rt := wire.NewRouter(d.cfg.Logger)
 	d.mountViews(rt)
 	d.images.Mount(rt)
 	d.taskLogs.Mount(rt, d.lists)
+	mover.Mount(rt, d.lists)
 	return d.remote.Handler(rt)
 }
 

@@ -34,7 +34,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	cluster := dockerapi.New(dockerapi.Config{
 		Store: d.shownStore, Proposer: d.cluster, Lifecycle: d.cluster, LocalNetworks: localNetworks{d},
 		ResolveError: d.images.ResolveError, AddressPools: d.cfg.AddressPools, SubnetSize: d.cfg.SubnetSize,
-		Logs: d.clusterLogs().Serve,
+		Logs: d.clusterLogs().Serve, NodeVolumes: d.nodeVolumes,
 	})
 	events := engineapi.OpenEvents(d.path("events"), d.cfg.Logger)
 	d.containers = agent.NewContainers(d.host.Runtime, events.EmitContainer)
@@ -52,6 +52,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	d.volumes, err = volume.Open(volume.Config{
 		Dir: d.path("volumes"), Kernel: kernel, Plugins: volume.DockerPluginDirs, Installed: d.installed.Installed,
 		PluginPatience: volume.PluginPatience, Emit: events.EmitVolume, Logger: d.cfg.Logger,
+		Restriction: d.volumeRestriction, InventoryChanged: d.requestReport,
 	})
 	if err != nil {
 		return nil, err

@@ -22,6 +22,7 @@ import (
 	"shoal/node/peer"
 	"shoal/node/plan"
 	"shoal/node/usage"
+	"shoal/node/volumemove"
 	"shoal/overlay/gossip"
 	"shoal/overlay/selftest"
 )
@@ -41,6 +42,7 @@ type worker struct {
 	peerClient *peer.Client
 	meter      *netview.Meter
 	tunnels    *tunnels
+	mover      *volumemove.Mover
 	// sampler is nil before Start.
 	sampler atomic.Pointer[usage.Sampler]
 }
@@ -48,6 +50,7 @@ type worker struct {
 // NewWorker implements cluster.Daemon.
 func (d *Daemon) NewWorker(cfg cluster.WorkerConfig) (_ cluster.Worker, err error) {
 	n := &worker{d: d, cfg: cfg, meter: &netview.Meter{}}
+	n.mover = volumemove.New(cfg.State.NodeID, moverNode{n}, d.volumes, d.cfg.Logger)
 	if err := n.startNetwork(); err != nil {
 		return nil, err
 	}
@@ -61,6 +64,7 @@ func (d *Daemon) NewWorker(cfg cluster.WorkerConfig) (_ cluster.Worker, err erro
 func (n *worker) Start(ctx context.Context, run func(func() error)) {
 	a := n.agent
 	n.SetAgent(a)
+	n.d.mover.Store(n.mover) // before the first task can mount a volume
 	started := make(chan struct{})
 	run(func() error { return a.Run(ctx, started) })
 	<-started
@@ -87,11 +91,14 @@ func (n *worker) Follow(ctx context.Context, a api.Assignment) {
 	n.ApplyAssignment(a)
 	known := n.agent.Assigned()
 	n.d.clusterVolumes.Assign(ctx, n.self.ID, known.ClusterVolumes, known.Secrets)
+	n.mover.Follow(ctx)
 }
 
 // Close implements cluster.Worker.
 func (n *worker) Close() error {
 	n.d.running.Store(nil)
+	n.mover.Close()
+	n.d.mover.Store(nil)
 	return n.closeNetwork()
 }
 
@@ -178,7 +185,7 @@ func (n *worker) startNetwork() error {
 		UseDirect: n.Syncer().SetDirectNodes,
 		Report:    func(messages []string) { n.d.capabilities.setNetworkMessages("data path", messages) },
 	})
-	n.peerServer = peer.NewServer(n.d.peerRouter(), n.Admit, n.d.cfg.Logger)
+	n.peerServer = peer.NewServer(n.d.peerRouter(n.mover), n.Admit, n.d.cfg.Logger)
 	if err := n.startGossip(); err != nil {
 		n.names.Close()
 		return errors.Join(err, n.peerServer.Close(), n.kernel.Close())

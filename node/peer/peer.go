@@ -1,6 +1,6 @@
-// Package peer carries HTTP/1.1 requests between the nodes of a swarm, for network state, metrics, images, logs and
-// forwarded container requests. It uses the gossip port, which every node listens on, with mutual TLS. Any client with
-// the certificate of a current node can connect, such as a Prometheus scraper.
+// Package peer carries HTTP/1.1 requests between the nodes of a swarm, for network state, metrics, images, volumes,
+// logs and forwarded container requests. It uses the gossip port, which every node listens on, with mutual TLS. Any
+// client with the certificate of a current node can connect, such as a Prometheus scraper.
 //
 // The package authenticates clients and limits long-running requests. It defines no routes: the caller provides the
 // HTTP handler and the connections.
@@ -112,7 +112,7 @@ func NewClient(dial func(ctx context.Context, nodeID, protocol string) (net.Conn
 // Open sends a GET request to a node and returns the body, which the caller closes. If the node refuses, the error
 // has the kind and text that the node sent. If it cannot be reached, the error is api.Unavailable.
 func (c *Client) Open(ctx context.Context, nodeID, path string, query url.Values) (io.ReadCloser, error) {
-	return open(ctx, c.send, nodeID, path, query)
+	return open(ctx, c.send, http.MethodGet, nodeID, path, query, nil)
 }
 
 // send sends a request to the node whose id is the host of the URL.
@@ -124,10 +124,10 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 	return res, nil
 }
 
-func open(ctx context.Context, send func(*http.Request) (*http.Response, error), nodeID, path string,
-	query url.Values) (io.ReadCloser, error) {
+func open(ctx context.Context, send func(*http.Request) (*http.Response, error), method, nodeID, path string,
+	query url.Values, body io.Reader) (io.ReadCloser, error) {
 	target := url.URL{Scheme: "https", Host: nodeID, Path: path, RawQuery: query.Encode()}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), nil)
+	req, err := http.NewRequestWithContext(ctx, method, target.String(), body)
 	if err != nil {
 		return nil, fmt.Errorf("query node %s: %w", nodeID, err)
 	}

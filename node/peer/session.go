@@ -87,7 +87,14 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 
 // Session is Open for an answer that lasts, see RoundTrip.
 func (c *Client) Session(ctx context.Context, nodeID, path string, query url.Values) (io.ReadCloser, error) {
-	return open(ctx, c.RoundTrip, nodeID, path, query)
+	return open(ctx, c.RoundTrip, http.MethodGet, nodeID, path, query, nil)
+}
+
+// Post is like Session, and sends a POST request. The response can arrive while the body, which may be nil, is sent.
+func (c *Client) Post(ctx context.Context, nodeID, path string, query url.Values, body io.Reader) (
+	io.ReadCloser, error,
+) {
+	return open(ctx, c.RoundTrip, http.MethodPost, nodeID, path, query, body)
 }
 
 // body is the body of an answer. It ends the session when it is closed.

@@ -29,6 +29,8 @@ type record struct {
 	// Mounts are the ids under which the volume is mounted. Stale are those that the driver has not taken back yet.
 	Mounts []string `json:",omitempty"`
 	Stale  []string `json:",omitempty"`
+	// Move is the ID of the move that has copied the volume from or to this node, if nothing has mounted it since.
+	Move string `json:",omitempty"`
 
 	// damage is set if the record cannot be read. Nobody knows the options of such a volume, so it is never mounted.
 	damage error
@@ -133,9 +135,7 @@ func (s *Store) put(r *record) error {
 	if err != nil {
 		return fmt.Errorf("save the record of volume %s: %w", r.Name, err)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.records[r.Name] = r
+	s.setRecord(r.Name, r)
 	return nil
 }
 
@@ -152,10 +152,8 @@ func (s *Store) change(r *record, edit func(*record)) (*record, error) {
 func (s *Store) reduce(r *record, edit func(*record)) *record {
 	next, err := s.change(r, edit)
 	if err != nil {
-		s.cfg.Logger.Warn("failed to record that a container no longer uses a volume", "error", err)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.records[next.Name] = next
+		s.cfg.Logger.Warn("failed to save the record of a volume", "error", err)
+		s.setRecord(next.Name, next)
 	}
 	return next
 }
@@ -175,20 +173,18 @@ func (s *Store) forget(ctx context.Context, name string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("delete the directory of volume %s: %w", name, err)
 	}
-	s.mu.Lock()
-	delete(s.records, name)
-	s.mu.Unlock()
+	s.setRecord(name, nil)
 	return DeleteTree(ctx, s.cfg.Kernel, aside)
 }
 
-// load reads the records, and completes the removals that a crash has interrupted.
+// load reads the records, and deletes what interrupted removals and transfers have left.
 func (s *Store) load() error {
 	entries, err := os.ReadDir(s.cfg.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("list the volumes: %w", err)
 	}
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), removedPrefix) {
+		if strings.HasPrefix(e.Name(), removedPrefix) || strings.HasPrefix(e.Name(), incomingPrefix) {
 			if err := DeleteTree(context.Background(), s.cfg.Kernel, filepath.Join(s.cfg.Dir, e.Name())); err != nil {
 				s.cfg.Logger.Warn("failed to clean up a removed volume", "error", err)
 			}
@@ -215,6 +211,9 @@ var ofContainer = regexp.MustCompile(`^([0-9a-f]{64})-`)
 func (s *Store) read(e fs.DirEntry) *record {
 	r, found := &record{Name: e.Name(), Driver: api.LocalVolumeDriver}, &record{}
 	err := durable.ReadJSON(filepath.Join(s.cfg.Dir, e.Name(), recordFile), found, func() error {
+		if found.Move != "" && found.Name != e.Name() && strings.Contains(e.Name(), api.OldCopyMark) {
+			found.rename(e.Name()) // RenameMarked was interrupted
+		}
 		if dirName(found.Name) != e.Name() {
 			return fmt.Errorf("the saved state belongs to volume %q", found.Name)
 		}

@@ -22,6 +22,9 @@ func (s *Store) Remove(ctx context.Context, name string, force bool) error {
 		return err
 	}
 	defer unlock()
+	if s.restriction(name).Locked {
+		return errLocked(name)
+	}
 	r := s.record(name)
 	if r == nil {
 		r, err = s.unrecorded(ctx, name)
@@ -73,12 +76,13 @@ func (s *Store) remove(ctx context.Context, r *record) error {
 }
 
 // Prune removes the plain volumes of the driver local to which no container refers and that match accepts. It returns
-// their names and how many bytes they had. A volume that somebody begins to use meanwhile stays.
+// their names and how many bytes they had. A bound volume stays, and so does a volume that a container begins to use
+// meanwhile.
 func (s *Store) Prune(ctx context.Context, match func(Volume) bool) (names []string, bytes uint64, err error) {
 	for _, r := range s.all() {
 		v := r.complete(Volume{})
 		if r.Driver != api.LocalVolumeDriver || len(r.Options) > 0 || len(r.Containers) > 0 || r.damage != nil ||
-			!match(v) {
+			!match(v) || s.restriction(r.Name).Bound {
 			continue
 		}
 		if err := ctx.Err(); err != nil {

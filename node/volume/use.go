@@ -87,6 +87,9 @@ func (s *Store) mountOnce(ctx context.Context, u Use) (m Mounted, err error) {
 		return m, err
 	}
 	defer unlock()
+	if err := s.checkUse(ctx, u.Name); err != nil {
+		return m, err
+	}
 	r, err := s.ensure(ctx, u.Spec)
 	if err != nil {
 		return m, err
@@ -101,7 +104,7 @@ func (s *Store) mountOnce(ctx context.Context, u Use) (m Mounted, err error) {
 	// The record comes first: a crash must not leave a mount that nobody takes back.
 	r, err = s.change(r, func(r *record) {
 		r.refer(u.Container, byName)
-		r.Mounts, r.Stale = with(r.Mounts, id), stale
+		r.Mounts, r.Stale, r.Move = with(r.Mounts, id), stale, ""
 	})
 	if err != nil {
 		return m, err
@@ -170,6 +173,9 @@ func (s *Store) referOnce(ctx context.Context, spec Spec, container, target stri
 	defer unlock()
 	if r := s.record(spec.Name); r != nil && slices.Contains(r.Containers, container) {
 		return nil
+	}
+	if err := s.checkUse(ctx, spec.Name); err != nil {
+		return err
 	}
 	r, err := s.ensure(ctx, spec)
 	if err != nil {

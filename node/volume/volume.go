@@ -65,7 +65,7 @@ type Kernel interface {
 // PluginPatience is how long Docker waits for a plugin that does not run.
 const PluginPatience = 30 * time.Second
 
-// Config of a Store. All fields are required except Emit, Installed and PluginPatience.
+// Config of a Store. Dir, Kernel, Plugins and Logger are required.
 type Config struct {
 	// Dir holds a directory for each volume.
 	Dir    string
@@ -77,8 +77,12 @@ type Config struct {
 	// PluginPatience is how long whoever needs a volume waits for its plugin to start.
 	PluginPatience time.Duration
 	// Emit publishes an event of a volume.
-	Emit   func(action events.Action, name string, attributes map[string]string)
-	Logger *slog.Logger
+	Emit func(action events.Action, name string, attributes map[string]string)
+	// Restriction returns what the managers have decided about a volume.
+	Restriction func(name string) Restriction
+	// InventoryChanged is called after a volume was added or removed.
+	InventoryChanged func()
+	Logger           *slog.Logger
 }
 
 // Store has the volumes of a node. It is safe for concurrent use.
@@ -92,6 +96,8 @@ type Store struct {
 	mu sync.Mutex
 	// records are replaced, never changed.
 	records map[string]*record
+	// inventory caches the result of Inventory, which every heartbeat needs.
+	inventory *api.VolumeInventory
 }
 
 // driver makes, mounts and removes volumes. Every method that asks a plugin ends with ctx.

@@ -98,8 +98,8 @@ var concurrentPackages = []string{
 	"./control/raftnode", "./control/rpc", "./control/store", "./dataplane/netfilter", "./dns/server", "./node/agent",
 	"./node/builder", "./node/cluster", "./node/containers", "./node/csi", "./node/daemon", "./node/engineapi",
 	"./node/images", "./node/logs", "./node/membership", "./node/netsync", "./node/resolver",
-	"./node/runtime/containerd", "./node/runtime/logfile", "./node/sidecar", "./node/volume", "./overlay/endpoint",
-	"./overlay/gossip",
+	"./node/runtime/containerd", "./node/runtime/logfile", "./node/sidecar", "./node/volume", "./node/volumemove",
+	"./overlay/endpoint", "./overlay/gossip",
 }
 
 // bulkTests matches tests of size and load limits. The race detector makes them about ten times slower, so they would

@@ -1,0 +1,164 @@
+package volumemove
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"shoal/control/api"
+	"shoal/control/dockerapi/wire"
+	"shoal/node/peer"
+	"shoal/node/volume/treecopy"
+)
+
+// The routes that managers call on a node.
+const (
+	sizesPath    = "/shoal/volumes/sizes"
+	progressPath = "/shoal/volumes/progress"
+	exportPath   = "/shoal/volumes/export"
+	importPath   = "/shoal/volumes/import"
+)
+
+// sizesTimeout limits the time that a node spends on measuring its volumes. The remaining sizes are unknown.
+const sizesTimeout = 10 * time.Second
+
+// Mount adds the routes for other nodes. isManager reports whether the managers list a node as a manager.
+func (m *Mover) Mount(rt *wire.Router, isManager func(nodeID string) bool) {
+	rt.Handle(http.MethodGet, offerPath, m.serveOffer)
+	rt.Handle(http.MethodPost, sendPath, m.serveSend)
+	forManagers := func(method, path string, serve func(w http.ResponseWriter, r *http.Request, q url.Values) error) {
+		rt.Handle(method, path, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+			if _, err := peer.Manager(r, isManager); err != nil {
+				return err
+			}
+			return serve(w, r, r.URL.Query())
+		})
+	}
+	forManagers(http.MethodGet, sizesPath, func(w http.ResponseWriter, r *http.Request, _ url.Values) error {
+		return wire.WriteJSON(w, http.StatusOK, m.sizes(r.Context()))
+	})
+	forManagers(http.MethodGet, progressPath, func(w http.ResponseWriter, _ *http.Request, q url.Values) error {
+		return wire.WriteJSON(w, http.StatusOK, m.progress(q.Get("move")))
+	})
+	forManagers(http.MethodGet, exportPath, func(w http.ResponseWriter, r *http.Request, q url.Values) error {
+		return m.export(r.Context(), w, q.Get("name"), wire.Bool(r, "live"))
+	})
+	forManagers(http.MethodPost, importPath, func(_ http.ResponseWriter, r *http.Request, q url.Values) error {
+		return m.importArchive(r.Context(), r.Body, q.Get("name"))
+	})
+}
+
+// Sizes returns the disk space of a node's volumes by name. It omits volumes that it could not measure in time.
+func (m *Mover) Sizes(ctx context.Context, nodeID string) (sizes map[string]int64, err error) {
+	if nodeID == m.nodeID {
+		return m.sizes(ctx), nil
+	}
+	err = m.node.Peers().Get(ctx, nodeID, sizesPath, nil, &sizes)
+	return sizes, err
+}
+
+func (m *Mover) sizes(ctx context.Context) map[string]int64 {
+	ctx, cancel := context.WithTimeout(ctx, sizesTimeout)
+	defer cancel()
+	sizes := map[string]int64{}
+	for _, name := range m.volumes.Inventory().Local {
+		if source, err := m.volumes.OpenSource(name); err == nil {
+			if usage, err := treecopy.Measure(ctx, source.Mountpoint); err == nil {
+				sizes[name] = usage.Allocated
+			}
+		}
+	}
+	return sizes
+}
+
+// Progress returns the progress of a move on its target.
+func (m *Mover) Progress(ctx context.Context, nodeID, moveID string) (p api.VolumeMoveProgress, err error) {
+	if nodeID == m.nodeID {
+		return m.progress(moveID), nil
+	}
+	err = m.node.Peers().Get(ctx, nodeID, progressPath, url.Values{"move": {moveID}}, &p)
+	return p, err
+}
+
+func (m *Mover) progress(moveID string) api.VolumeMoveProgress {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	j := m.jobs[moveID]
+	if j == nil {
+		return api.VolumeMoveProgress{}
+	}
+	t := &j.transfer
+	return api.VolumeMoveProgress{
+		Pass: int(t.pass.Load()), Total: t.total.Load(), Checked: t.progress.Checked.Load(),
+		Transferred: t.progress.Transferred.Load(),
+	}
+}
+
+// Export writes a node's volume to w as a tar archive. Unless live is set, no container may use the volume meanwhile.
+func (m *Mover) Export(ctx context.Context, w io.Writer, nodeID, name string, live bool) error {
+	if nodeID == m.nodeID {
+		return m.export(ctx, w, name, live)
+	}
+	query := url.Values{"name": {name}, "live": {strconv.FormatBool(live)}}
+	body, err := m.node.Peers().Session(ctx, nodeID, exportPath, query)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	_, err = io.Copy(w, body)
+	return err
+}
+
+func (m *Mover) export(ctx context.Context, w io.Writer, name string, live bool) error {
+	source, err := m.volumes.OpenSource(name)
+	if err != nil {
+		return err
+	}
+	inUse := api.Errorf(api.Conflict, "volume %s is in use, so the archive could be inconsistent: stop its tasks and "+
+		"containers, or use --live", name)
+	if source.Mounted && !live {
+		return inUse
+	}
+	m.logger.Info("exporting a volume", "volume", name)
+	return treecopy.Export(ctx, w, source.Mountpoint, func() error {
+		switch {
+		case !m.volumes.Has(name):
+			return api.Errorf(api.Conflict, "volume %s was removed or moved during the export", name)
+		case !live && !source.Unused():
+			return inUse
+		}
+		return nil
+	})
+}
+
+// Import creates a volume on a node from a tar archive. After an error, the node does not have the volume.
+func (m *Mover) Import(ctx context.Context, archive io.Reader, nodeID, name string) error {
+	if nodeID == m.nodeID {
+		return m.importArchive(ctx, archive, name)
+	}
+	body, err := m.node.Peers().Post(ctx, nodeID, importPath, url.Values{"name": {name}}, io.NopCloser(archive))
+	if err != nil {
+		return err
+	}
+	return body.Close()
+}
+
+func (m *Mover) importArchive(ctx context.Context, archive io.Reader, name string) (err error) {
+	in, err := m.volumes.Receive(name, nil, "")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, in.Discard()) }()
+	m.logger.Info("importing a volume", "volume", name)
+	if err := treecopy.Import(ctx, archive, in.Data()); err != nil {
+		return api.Errorf(api.Invalid, "volume %s was not created: %w", name, err)
+	}
+	if err := treecopy.Sync(in.Data()); err != nil {
+		return err
+	}
+	return in.Install(ctx)
+}

@@ -1,0 +1,131 @@
+package volumemove
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"shoal/control/api"
+	"shoal/control/ca"
+	"shoal/control/dockerapi/wire"
+	"shoal/internal/wait"
+	"shoal/node/volume"
+	"shoal/node/volume/treecopy"
+)
+
+// The routes that the target of a move calls on the source.
+const (
+	offerPath = "/shoal/volumes/offer"
+	sendPath  = "/shoal/volumes/send"
+)
+
+const (
+	// assignmentTimeout is how long the source waits to learn of a phase that the target already knows.
+	assignmentTimeout = 30 * time.Second
+	pollInterval      = 5 * time.Millisecond
+)
+
+// offer describes a volume that the source is ready to send. The size is only set for the first pass.
+type offer struct {
+	Labels map[string]string `json:",omitempty"`
+	treecopy.Usage
+}
+
+// admit returns the volume that a request names. Every node can connect to the source, so admit checks that the managers
+// have made the caller the target of a move of that volume.
+func (m *Mover) admit(r *http.Request) (move *api.VolumeMove, source volume.Source, err error) {
+	q := r.URL.Query()
+	name, phase := q.Get("name"), api.VolumeMovePhase(q.Get("phase"))
+	ctx, cancel := context.WithTimeout(r.Context(), assignmentTimeout)
+	defer cancel()
+	for {
+		move = m.node.Assigned().VolumeMoves[q.Get("move")]
+		behind := move == nil || move.Phase == api.MoveCopying && phase == api.MoveStopping
+		if !behind || wait.Sleep(ctx, pollInterval) != nil {
+			break
+		}
+	}
+	caller, known := ca.PeerOf(r.TLS)
+	if move == nil || !known || move.To != caller.NodeID || move.From != m.nodeID || !move.Undecided() ||
+		move.Phase != phase || !slices.Contains(move.Volumes, name) {
+		return nil, source, api.Errorf(api.Forbidden, "no move of volume %.100s to the requesting node is in progress",
+			name)
+	}
+	if source, err = m.volumes.OpenSource(name); err != nil {
+		return nil, source, err
+	}
+	if i := slices.IndexFunc(source.Containers, m.node.IsStandalone); i >= 0 {
+		err = api.Errorf(api.Conflict, "the standalone container %.12s uses volume %s and cannot follow it: remove "+
+			"the container", source.Containers[i], name)
+	}
+	return move, source, err
+}
+
+// serveOffer responds when the volume can be sent. For the final pass, that is after its tasks have stopped. The target
+// cancels the request if the move is aborted.
+func (m *Mover) serveOffer(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	move, source, err := m.admit(r)
+	if err != nil {
+		return err
+	}
+	ctx, o := r.Context(), offer{Labels: source.Labels}
+	if move.Phase == api.MoveCopying {
+		o.Usage, err = treecopy.Measure(ctx, source.Mountpoint)
+	} else {
+		err = m.freeze(ctx, source.Name, move.ID)
+	}
+	if err != nil {
+		return err
+	}
+	return wire.WriteJSON(w, http.StatusOK, o)
+}
+
+func (m *Mover) freeze(ctx context.Context, name, moveID string) error {
+	for {
+		if err := m.volumes.Freeze(ctx, name, moveID); !errors.Is(err, volume.ErrMounted) {
+			return err
+		}
+		if err := wait.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// serveSend sends one pass. The request body is the target's manifest, which is read while the response is written.
+func (m *Mover) serveSend(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	move, source, err := m.admit(r)
+	if err != nil {
+		return err
+	}
+	pass := treecopy.Pass{Final: move.Phase == api.MoveStopping}
+	if pass.Final && !m.volumes.HasMark(source.Name, move.ID) {
+		return api.Errorf(api.Conflict, "volume %s is still in use", source.Name)
+	}
+	key, err := hex.DecodeString(r.URL.Query().Get("key"))
+	if err != nil || copy(pass.Key[:], key) != len(pass.Key) {
+		return api.Errorf(api.Invalid, "the checksum key is invalid")
+	}
+	if r.ContentLength != 0 {
+		pass.Manifest = r.Body
+	}
+	if err := http.NewResponseController(w).EnableFullDuplex(); err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	return treecopy.Send(r.Context(), flushingWriter{w}, source.Mountpoint, pass)
+}
+
+// flushingWriter sends every write immediately, so that the target sees that the transfer is alive.
+type flushingWriter struct{ http.ResponseWriter }
+
+// Write implements io.Writer.
+func (w flushingWriter) Write(b []byte) (int, error) {
+	n, err := w.ResponseWriter.Write(b)
+	if err != nil {
+		return n, err
+	}
+	return n, http.NewResponseController(w.ResponseWriter).Flush()
+}

@@ -1,0 +1,218 @@
+package volumemove
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/url"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"shoal/control/api"
+	"shoal/node/volume"
+	"shoal/node/volume/treecopy"
+)
+
+const (
+	// The target repeats the copy while the tasks run, until a pass takes less than shortPass. The changes during a
+	// short pass are few, so the tasks stop only briefly.
+	livePassesMax = 3
+	shortPass     = time.Second
+	// stallTimeout ends a transfer on which nothing arrives. It leaves the source time to sync its file system.
+	stallTimeout = 5 * time.Minute
+	// offerBytesMax limits the source's description of a volume, which includes the volume's labels.
+	offerBytesMax = 4 << 20
+)
+
+// transfer is the target's state of a move. It is lost when the daemon restarts.
+type transfer struct {
+	key     treecopy.Key
+	volumes []*incoming
+	// pass, total and progress are read by requests for the progress.
+	pass, total atomic.Int64
+	progress    treecopy.Progress
+}
+
+type incoming struct {
+	*volume.Incoming
+	name string
+	// manifest describes the copy after the last pass. It is nil before the first pass.
+	manifest *os.File
+}
+
+func (in *incoming) setManifest(next *os.File) (err error) {
+	if in.manifest != nil {
+		err = in.manifest.Close()
+	}
+	in.manifest = next
+	return err
+}
+
+func (t *transfer) discard() (err error) {
+	for _, in := range t.volumes {
+		err = errors.Join(err, in.setManifest(nil), in.Discard())
+	}
+	if err == nil {
+		t.volumes = nil
+	}
+	return err
+}
+
+func (m *Mover) hostname(nodeID string) string {
+	if n := m.node.Assigned().Nodes[nodeID]; n != nil {
+		return n.Description.Hostname
+	}
+	return nodeID
+}
+
+// copyLive copies the volumes while their tasks run.
+func (m *Mover) copyLive(ctx context.Context, t *transfer, move *api.VolumeMove) error {
+	if err := errors.Join(t.discard(), m.prepare(ctx, t, move)); err != nil {
+		return fmt.Errorf("prepare node %s: %w", m.hostname(move.To), err)
+	}
+	for range livePassesMax {
+		began := time.Now()
+		if err := m.copyPass(ctx, t, move); err != nil || time.Since(began) < shortPass {
+			return err
+		}
+	}
+	return nil
+}
+
+// prepare checks the source and the disk space, creates the directories and fetches the images.
+func (m *Mover) prepare(ctx context.Context, t *transfer, move *api.VolumeMove) error {
+	if _, err := rand.Read(t.key[:]); err != nil {
+		return err
+	}
+	var total treecopy.Usage
+	for _, name := range move.Volumes {
+		o, err := m.requestOffer(ctx, move, name)
+		if err != nil {
+			return err
+		}
+		dir, err := m.volumes.Receive(name, o.Labels, move.ID)
+		if err != nil {
+			return err
+		}
+		t.volumes = append(t.volumes, &incoming{Incoming: dir, name: name})
+		total = treecopy.Usage{
+			Bytes: total.Bytes + o.Bytes, Allocated: total.Allocated + o.Allocated, Files: total.Files + o.Files,
+		}
+		if err := treecopy.CheckSpace(dir.Data(), total); err != nil {
+			return err
+		}
+	}
+	t.total.Store(total.Bytes)
+	for _, image := range move.Images {
+		auth := ""
+		if credentials := m.node.Assigned().RegistryAuths[image.RegistryAuth]; credentials != nil {
+			auth = credentials.Auth
+		}
+		if err := m.node.FetchImage(ctx, image.Name, auth); err != nil {
+			return fmt.Errorf("fetch the image %s: %w", image.Name, err)
+		}
+	}
+	return nil
+}
+
+func sourceQuery(move *api.VolumeMove, name string) url.Values {
+	return url.Values{"move": {move.ID}, "phase": {string(move.Phase)}, "name": {name}}
+}
+
+// requestOffer waits until the source is ready to send a volume in the move's phase.
+func (m *Mover) requestOffer(ctx context.Context, move *api.VolumeMove, name string) (o offer, err error) {
+	body, err := m.node.Peers().Session(ctx, move.From, offerPath, sourceQuery(move, name))
+	if err == nil {
+		defer body.Close()
+		err = json.NewDecoder(io.LimitReader(body, offerBytesMax)).Decode(&o)
+	}
+	if err != nil {
+		return o, fmt.Errorf("request volume %s from node %s: %w", name, m.hostname(move.From), err)
+	}
+	return o, nil
+}
+
+// copyFinal copies the last changes after the tasks have stopped, and installs the volumes.
+func (m *Mover) copyFinal(ctx context.Context, t *transfer, move *api.VolumeMove) error {
+	if !slices.ContainsFunc(move.Volumes, func(name string) bool { return !m.volumes.HasMark(name, move.ID) }) {
+		return nil // the daemon restarted after it had installed all volumes
+	}
+	if len(t.volumes) == 0 {
+		return fmt.Errorf("node %s restarted during the move", m.hostname(move.To))
+	}
+	for _, in := range t.volumes {
+		if _, err := m.requestOffer(ctx, move, in.name); err != nil {
+			return err
+		}
+	}
+	if err := m.copyPass(ctx, t, move); err != nil {
+		return err
+	}
+	for _, in := range t.volumes {
+		if err := in.Install(ctx); err != nil {
+			return fmt.Errorf("node %s: %w", m.hostname(move.To), err)
+		}
+	}
+	return nil
+}
+
+// copyPass brings all volumes up to date, and writes them to the disk.
+func (m *Mover) copyPass(ctx context.Context, t *transfer, move *api.VolumeMove) error {
+	t.progress.Checked.Store(0)
+	t.progress.Transferred.Store(0)
+	t.pass.Add(1)
+	for _, in := range t.volumes {
+		err := m.pull(ctx, t, move, in)
+		if err == nil {
+			err = treecopy.Sync(in.Data())
+		}
+		if err != nil {
+			return fmt.Errorf("copy volume %s from node %s to node %s: %w", in.name, m.hostname(move.From),
+				m.hostname(move.To), err)
+		}
+	}
+	return nil
+}
+
+func (m *Mover) pull(ctx context.Context, t *transfer, move *api.VolumeMove, in *incoming) (err error) {
+	next, err := in.Scratch()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, in.setManifest(next)) }()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stall := time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("no data arrived for %s", stallTimeout)) })
+	defer stall.Stop()
+
+	query, manifest := sourceQuery(move, in.name), io.Reader(nil)
+	query.Set("key", hex.EncodeToString(t.key[:]))
+	if in.manifest != nil {
+		manifest = io.NewSectionReader(in.manifest, 0, math.MaxInt64)
+	}
+	body, err := m.node.Peers().Post(ctx, move.From, sendPath, query, manifest)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	return treecopy.Receive(watchedReader{body, stall}, in.Data(), next, &t.progress)
+}
+
+// watchedReader restarts a timer with every read.
+type watchedReader struct {
+	io.Reader
+	stall *time.Timer
+}
+
+// Read implements io.Reader.
+func (r watchedReader) Read(b []byte) (int, error) {
+	r.stall.Reset(stallTimeout)
+	return r.Reader.Read(b)
+}
