@@ -28,7 +28,7 @@ const drainPoll = 250 * time.Millisecond
 
 // drainCommand drains a node as `node update --availability drain` does, and follows it to its end.
 func drainCommand(docker command.Cli) *cobra.Command {
-	var now, detach bool
+	var now, detach, moveVolumes bool
 	cmd := &cobra.Command{
 		Use:   "drain [OPTIONS] NODE",
 		Short: "Move all tasks off a node and wait until it is empty",
@@ -36,43 +36,58 @@ func drainCommand(docker command.Cli) *cobra.Command {
 
 The command sets the node's availability to "drain" and prints why each
 remaining task has not stopped yet. It fails if no other node can run the
-replacement for a task.`,
+replacement for a task.
+
+Local volumes stay on the node, and the command lists them. --move-volumes first
+moves the volumes of services to other nodes, as "netctl volume move" does.`,
 		Example: `  # Drain a node before maintenance, and return it to service afterwards
   netctl node drain node2
   netctl node update --availability active node2
+
+  # Empty a node that will be replaced, including its data
+  netctl node drain --move-volumes node2
 
   # Stop the node's tasks immediately
   netctl node drain --now node2`,
 		Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			n, err := drain(cmd.Context(), docker.Client(), input.Trim(args[0]), now)
-			if err != nil || detach {
+			ctx, c := cmd.Context(), docker.Client()
+			if moveVolumes && (now || detach) {
+				return errors.New("--move-volumes waits for the copies: it cannot be combined with --now or --detach")
+			}
+			id, err := node.Reference(ctx, c, input.Trim(args[0]))
+			if err == nil && moveVolumes {
+				err = moveVolumesOff(ctx, docker, id)
+			}
+			if err != nil {
 				return err
 			}
-			return followDrain(cmd.Context(), docker.Client(), docker.Out(), n.ID)
+			n, _, err := c.NodeInspectWithRaw(ctx, id)
+			if err != nil {
+				return err
+			}
+			// The list comes first, while it still shows which tasks use the volumes. It must not prevent the drain.
+			listErr := printRemainingVolumes(ctx, docker, n.ID)
+			if err := drain(ctx, c, n, now); err != nil || detach {
+				return errors.Join(err, listErr)
+			}
+			return errors.Join(followDrain(ctx, c, docker.Out(), n.ID), listErr)
 		},
 	}
 	cmd.Flags().BoolVar(&now, "now", false, "Stop all tasks immediately, without waiting for their replacements")
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the drain to finish")
+	cmd.Flags().BoolVar(&moveVolumes, "move-volumes", false, "Move the local volumes of services to other nodes first")
 	return cmd
 }
 
-func drain(ctx context.Context, c client.APIClient, ref string, now bool) (swarm.Node, error) {
-	id, err := node.Reference(ctx, c, ref)
-	if err != nil {
-		return swarm.Node{}, err
-	}
-	n, _, err := c.NodeInspectWithRaw(ctx, id)
-	if err != nil {
-		return n, err
-	}
+func drain(ctx context.Context, c client.APIClient, n swarm.Node, now bool) error {
 	n.Spec.Availability = swarm.NodeAvailabilityDrain
 	if now {
 		set := map[string]string{}
 		maps.Copy(set, n.Spec.Labels)
 		set[labels.Drain], n.Spec.Labels = labels.DrainNow, set
 	}
-	return n, c.NodeUpdate(ctx, n.ID, n.Version, n.Spec)
+	return c.NodeUpdate(ctx, n.ID, n.Version, n.Spec)
 }
 
 // followDrain prints each change of what the node's tasks wait for, until none is left.

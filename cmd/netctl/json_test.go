@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/control/api"
 	"shoal/control/overview"
 	"shoal/node/netview"
 )
@@ -23,6 +24,7 @@ var answers = map[string]any{
 	"top":            sample{}, "trace": netview.Route{},
 	"status":        overview.Overview{},
 	"top --clients": talksSample{}, "usage": netview.Samples{}, "usage of a service": netview.History{},
+	"volume ls --all-nodes": []api.VolumeCopy{},
 }
 
 var asText = reflect.TypeFor[encoding.TextMarshaler]()

@@ -122,6 +122,7 @@ func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCom
 	root.AddCommand(dockerCommands(docker)...)
 	extendNode(docker, subcommand(root, "node"))
 	extendStack(docker, subcommand(root, "stack"))
+	extendVolume(docker, subcommand(root, "volume"))
 	subcommand(root, "network").AddCommand(defaultDriverCommand(docker))
 	root.AddCommand(completeViews(docker, networkCommands(docker))...)
 	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker))

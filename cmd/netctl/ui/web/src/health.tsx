@@ -15,7 +15,9 @@ const withOutput = 10;
 const problemsShown = 200;
 
 /** The kinds of problem, those first that may cause the others. */
-const kinds = "managers node-down node update-paused crashing unreachable unplaced drain scaling waiting".split(" ");
+const kinds = "managers node-down node update-paused crashing unreachable volume unplaced drain scaling waiting".split(
+  " ",
+);
 
 /** Returns the problems, the errors first. */
 export function problems(about: (p: Problem) => boolean = () => true): Problem[] {

@@ -1,0 +1,80 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+
+	"shoal/control/api"
+)
+
+// copiesOn returns the local volumes of a node.
+func copiesOn(ctx context.Context, docker command.Cli, nodeID string) (copies []api.VolumeCopy, err error) {
+	err = get(ctx, docker, "volumes", url.Values{"node": {nodeID}}, &copies)
+	return copies, err
+}
+
+// moveVolumesOff moves the volumes that services need off a node. It validates all moves before it starts the first.
+func moveVolumesOff(ctx context.Context, docker command.Cli, nodeID string) error {
+	copies, err := copiesOn(ctx, docker, nodeID)
+	if err != nil {
+		return err
+	}
+	var moves []url.Values
+	var planned []string
+	for _, c := range copies {
+		if !c.NeededByService || slices.Contains(planned, c.Name) {
+			continue
+		}
+		var move api.VolumeMoveStatus
+		query := url.Values{"name": {c.Name}, "from": {nodeID}, "dry-run": {"true"}}
+		if err := call(ctx, docker, http.MethodPost, "volumes/moves", query, &move); err != nil {
+			return fmt.Errorf("%s was not drained, and no volume was moved: %w", c.Hostname, err)
+		}
+		query.Del("dry-run")
+		moves, planned = append(moves, query), append(planned, move.Volumes...)
+	}
+	for _, query := range moves {
+		if err := errors.Join(moveVolume(ctx, docker, query), ctx.Err()); err != nil {
+			return fmt.Errorf("%w\n%s was not drained", err, copies[0].Hostname)
+		}
+	}
+	return nil
+}
+
+// printRemainingVolumes lists the data that a drain leaves on a node.
+func printRemainingVolumes(ctx context.Context, docker command.Cli, nodeID string) error {
+	copies, err := copiesOn(ctx, docker, nodeID)
+	if no, is := errors.AsType[refusal](err); is && slices.Contains(
+		[]int{http.StatusNotFound, http.StatusNotImplemented}, no.status) {
+		return nil // older daemons do not report their volumes
+	}
+	if err != nil || len(copies) == 0 {
+		return err
+	}
+	fmt.Fprintf(docker.Out(), "these volumes stay on %s:\n", copies[0].Hostname)
+	for _, c := range copies {
+		users, effect := strings.Join(c.Services, ", "), "no service uses it"
+		switch {
+		case users == "" && strings.Contains(c.Name, api.OldCopyMark):
+			effect = "old copy of a moved volume"
+		case users == "":
+		case c.Status == "bound":
+			effect = "the tasks of " + users + " wait for it"
+		default:
+			effect = "tasks of " + users + " on other nodes do not get this data"
+		}
+		fmt.Fprintf(docker.Out(), "  %s: %s\n", oneLine(c.Name), effect)
+	}
+	if slices.ContainsFunc(copies, func(c api.VolumeCopy) bool { return c.NeededByService && c.Status == "bound" }) {
+		fmt.Fprintf(docker.Out(), "to move the data with its tasks, run `netctl node drain --move-volumes %s`\n",
+			copies[0].Hostname)
+	}
+	return nil
+}

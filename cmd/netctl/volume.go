@@ -1,0 +1,132 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/docker/api/types/swarm"
+	"github.com/docker/go-units"
+	"github.com/spf13/cobra"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/internal/input"
+)
+
+// fromHelp is the help of the flag --from.
+const fromHelp = "Select the copy on this node if several nodes have the volume"
+
+// extendVolume adds the commands that manage the local volumes of all nodes.
+func extendVolume(docker command.Cli, volume *cobra.Command) {
+	volume.AddCommand(volumeMoveCommand(docker), volumeExportCommand(docker), volumeImportCommand(docker),
+		volumeReleaseCommand(docker), defaultPolicyCommand(docker))
+	ls := subcommand(volume, "ls")
+	allNodes := ls.Flags().BoolP("all-nodes", "A", false, "List the local volumes of all nodes, with sizes and services")
+	ls.Long = `List volumes.
+
+Without --all-nodes, the command lists the volumes of the node that netctl is
+connected to. --all-nodes requires a manager, and accepts only the formats
+"table" and "json".`
+	ls.Example = `  # Show where the data of all services is stored
+  netctl volume ls --all-nodes`
+	listOwn := ls.RunE
+	ls.RunE = func(cmd *cobra.Command, args []string) error {
+		if !*allNodes {
+			return listOwn(cmd, args)
+		}
+		for _, flag := range []string{"filter", "quiet", "cluster"} {
+			if cmd.Flags().Changed(flag) {
+				return fmt.Errorf("--%s cannot be combined with --all-nodes: use --format json and filter the output", flag)
+			}
+		}
+		var copies []api.VolumeCopy
+		if err := get(cmd.Context(), docker, "volumes", url.Values{"size": {"1"}}, &copies); err != nil {
+			return err
+		}
+		return write(docker.Out(), cmp.Or(cmd.Flag("format").Value.String(), "table"), copies, printCopies)
+	}
+}
+
+func printCopies(w io.Writer, copies []api.VolumeCopy) {
+	row(w, "VOLUME NAME", "NODE", "SIZE", "SERVICES", "STATUS")
+	for _, c := range copies {
+		size := "-"
+		if c.Size >= 0 {
+			size = units.HumanSizeWithPrecision(float64(c.Size), 3)
+		}
+		if c.Message != "" {
+			c.Status += " (" + c.Message + ")"
+		}
+		row(w, oneLine(c.Name), oneLine(c.Hostname), size, cmp.Or(strings.Join(c.Services, ","), "-"), oneLine(c.Status))
+	}
+}
+
+func volumeReleaseCommand(docker command.Cli) *cobra.Command {
+	var from string
+	cmd := &cobra.Command{
+		Use:   "release [OPTIONS] VOLUME",
+		Short: "Let the tasks of a volume start on another node without its data",
+		Long: `Let the tasks of a volume start on another node without its data.
+
+Use this command if the node that stores the volume is lost and you have no
+backup. The command deletes no data. To undo it, use "netctl volume move
+--no-copy". Run this command on a manager.`,
+		Example: `  netctl volume release shop_cache`,
+		Args:    cli.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var released api.VolumeCopy
+			query := url.Values{"name": {args[0]}, "from": {from}}
+			if err := call(cmd.Context(), docker, http.MethodPost, "volumes/release", query, &released); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintf(docker.Out(), "released %s on %s: its tasks can now start on any node without this "+
+				"data\n", released.Name, released.Hostname)
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&from, "from", "", fromHelp)
+	return cmd
+}
+
+func defaultPolicyCommand(docker command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "default-policy [stay|move]",
+		Short: "Show or set whether tasks stay with their local volumes by default",
+		Long: `Show or set whether tasks stay with their local volumes by default.
+
+The default applies to all services without the label shoal.volume, including
+existing services. Changing it restarts no task. Run this command on a manager.`,
+		Example: `  # Never start a task on another node than its data
+  netctl volume default-policy stay`,
+		Args:      cli.RequiresMaxArgs(1),
+		ValidArgs: []string{labels.VolumeStay, labels.VolumeMove},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cluster, err := docker.Client().SwarmInspect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			policy := cmp.Or(cluster.Spec.Labels[labels.DefaultVolume], labels.VolumeMove)
+			if len(args) > 0 {
+				if policy = strings.ToLower(input.Trim(args[0])); labels.CheckVolume(policy) != nil {
+					return errors.New("the policy must be stay or move")
+				}
+				if cluster.Spec.Labels == nil {
+					cluster.Spec.Labels = map[string]string{}
+				}
+				cluster.Spec.Labels[labels.DefaultVolume] = policy
+				err = docker.Client().SwarmUpdate(cmd.Context(), cluster.Version, cluster.Spec, swarm.UpdateFlags{})
+			}
+			if err == nil {
+				_, err = fmt.Fprintln(docker.Out(), policy)
+			}
+			return err
+		},
+	}
+}

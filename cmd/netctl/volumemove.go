@@ -1,0 +1,154 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/go-units"
+	"github.com/spf13/cobra"
+
+	"shoal/control/api"
+	"shoal/internal/wait"
+)
+
+const (
+	movePoll = 100 * time.Millisecond
+	// progressInterval is the shortest time between two progress lines of the same step.
+	progressInterval = 2 * time.Second
+	// managerTimeout is how long netctl waits for a manager that does not respond during a move.
+	managerTimeout = time.Minute
+	// cleanupTimeout is how long netctl waits for the nodes to clean up after the move is decided.
+	cleanupTimeout = 10 * time.Second
+)
+
+func volumeMoveCommand(docker command.Cli) *cobra.Command {
+	var from string
+	var noCopy bool
+	cmd := &cobra.Command{
+		Use:   "move [OPTIONS] VOLUME NODE",
+		Short: "Move a local volume and its tasks to another node",
+		Long: `Move a local volume and its tasks to another node.
+
+The command copies the volume while its tasks run. It then stops the tasks,
+copies the changes, and starts the tasks on NODE. Volumes that share a task move
+together. The old copy is renamed, and stays until you remove it.
+
+Ctrl-C cancels the move. If the connection is lost, the move continues, and the
+same command shows its progress again. Run this command on a manager.`,
+		Example: `  # Move a database to node2
+  netctl volume move shop_data node2
+
+  # Switch to a copy that already exists on node3
+  netctl volume move --no-copy shop_data node3`,
+		Args: cli.ExactArgs(2), ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if strings.TrimSpace(args[1]) == "" {
+				return errors.New("the node name is empty")
+			}
+			return moveVolume(cmd.Context(), docker, url.Values{
+				"name": {args[0]}, "node": {args[1]}, "from": {from}, "no-copy": {strconv.FormatBool(noCopy)},
+			})
+		},
+	}
+	cmd.Flags().StringVar(&from, "from", "", fromHelp)
+	cmd.Flags().BoolVar(&noCopy, "no-copy", false, "Use the volume that already exists on NODE, and copy no data")
+	return cmd
+}
+
+// moveVolume starts a move and follows it. It cancels the move when ctx ends.
+func moveVolume(ctx context.Context, docker command.Cli, query url.Values) error {
+	var move api.VolumeMoveStatus
+	// An interrupt must not leave a move running whose ID is unknown.
+	err := call(context.WithoutCancel(ctx), docker, http.MethodPost, "volumes/moves", query, &move)
+	if err != nil {
+		return err
+	}
+	if move.ID == "" {
+		fmt.Fprintf(docker.Out(), "tasks now use the copy of %s on %s\n", move.Volumes[0], move.To)
+		return nil
+	}
+	fmt.Fprintf(docker.Out(), "moving %s from %s to %s\n", strings.Join(move.Volumes, ", "), move.From, move.To)
+	if err := followMove(ctx, docker, &move); err != nil {
+		return fmt.Errorf("the result of the move is unknown: %w: run `netctl volume ls --all-nodes` on a manager to "+
+			"see the active copy", err)
+	}
+	return reportMove(docker.Out(), move)
+}
+
+// followMove prints the progress until the move is decided, and then waits briefly for the nodes to clean up.
+func followMove(ctx context.Context, docker command.Cli, move *api.VolumeMoveStatus) error {
+	var shownStep string
+	var shown, decided time.Time
+	for answered := time.Now(); ; {
+		method := http.MethodGet
+		if ctx.Err() != nil {
+			method = http.MethodDelete
+		}
+		var next api.VolumeMoveStatus
+		switch err := call(context.WithoutCancel(ctx), docker, method, "volumes/moves/"+move.ID, nil, &next); {
+		case err == nil:
+			*move, answered = next, time.Now()
+		case !decided.IsZero():
+			return nil
+		case time.Since(answered) > managerTimeout, ctx.Err() != nil:
+			return err
+		}
+		step, detail := describeMove(*move)
+		if step == "" && decided.IsZero() {
+			decided = time.Now()
+		}
+		if step == "" && (move.Finished || move.SourceDown || time.Since(decided) > cleanupTimeout) {
+			return nil
+		}
+		if step != "" && (step != shownStep || detail != "" && time.Since(shown) >= progressInterval) {
+			fmt.Fprintln(docker.Out(), step+detail)
+			shownStep, shown = step, time.Now()
+		}
+		_ = wait.Sleep(context.WithoutCancel(ctx), movePoll) // this context never ends
+	}
+}
+
+// describeMove returns the current step of a move and its progress. The step is empty once the move is decided.
+func describeMove(move api.VolumeMoveStatus) (step, detail string) {
+	p := move.Progress
+	size := func(bytes int64) string { return units.HumanSizeWithPrecision(float64(bytes), 3) }
+	switch {
+	case move.Phase == api.MoveStopping:
+		return "stopping the tasks and copying the last changes", ""
+	case move.Phase != api.MoveCopying:
+		return "", ""
+	case p.Pass == 0:
+		return "checking the disk space and fetching the images on " + move.To, ""
+	}
+	step = "copying while the tasks run"
+	if p.Pass > 1 {
+		step = fmt.Sprintf("copying the changes (pass %d)", p.Pass)
+	}
+	return step, fmt.Sprintf(": %s of %s", size(p.Checked), size(max(p.Total, p.Checked)))
+}
+
+// reportMove says which copy is active. It returns an error if the move was aborted.
+func reportMove(out io.Writer, move api.VolumeMoveStatus) error {
+	names := strings.Join(move.Volumes, ", ")
+	if move.Phase == api.MoveAborted {
+		return fmt.Errorf("the move was aborted: %s\nthe active copy of %s is still on %s", oneLine(move.Error), names,
+			move.From)
+	}
+	fmt.Fprintf(out, "the active copy of %s is now on %s\n", names, move.To)
+	old := strings.Join(move.OldCopies, " ")
+	if !move.Finished {
+		fmt.Fprintf(out, "%s will rename its old copy to %s when it is reachable\n", move.From, old)
+		return nil
+	}
+	fmt.Fprintf(out, "the old copy stays on %s: to remove it, run `netctl volume rm %s` on that node\n", move.From, old)
+	return nil
+}
