@@ -12,7 +12,8 @@ PACKAGES := test/tools/setup/packages
 RUNNER := go run ./test/tools/runner
 GOLANGCI := .cache/tools/golangci-lint
 
-.PHONY: help setup setup-long build build-race clients builder deb release demo lab lab-down lab-heal pictures bench bench-vm
+.PHONY: help setup setup-long build build-race clients builder deb release demo lab lab-down lab-heal pictures
+.PHONY: bench bench-vm bench-volumes
 .PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim stacks migration
 .DEFAULT_GOAL := help
 
@@ -152,6 +153,11 @@ migration: setup build ## a swarm of three dockerds moves to Shoal under load, a
 bench: setup build ## compare Shoal's datapaths with their peers; the report is in .cache/bench
 	@$(PACKAGES) bench
 	bin/mesh $(BENCH)
+
+bench-volumes: setup build ## move volumes beside rsync, and move PostgreSQL under pgbench
+	@$(PACKAGES) volumes
+	test/system/stacks/build postgres
+	go run ./bench/volumes $(BENCH)
 
 bench-vm: setup build ## run a shorter benchmark in QEMU, on a kernel that has IPVS
 	@$(PACKAGES) vm bench
