@@ -15,8 +15,8 @@ services:
     command: redis-server --appendonly yes --protected-mode no
     volumes: [data:/data]
     deploy:
-      placement:
-        constraints: [node.hostname == h1] # the volume is on this node
+      labels:
+        shoal.volume: stay # run only on the node that has the data
 
 volumes:
   data:
