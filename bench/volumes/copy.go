@@ -66,7 +66,8 @@ func (b *bench) compareRounds(ctx context.Context, v *volume) error {
 		if err := errors.Join(err, v.removeOldCopies(ctx)); err != nil {
 			return err
 		}
-		moves, rsyncs, ratios = append(moves, move), append(rsyncs, rsync), append(ratios, rsync.Seconds()/move.Seconds())
+		moves, rsyncs = append(moves, move), append(rsyncs, rsync)
+		ratios = append(ratios, rsync.Seconds()/move.Seconds())
 	}
 	middle, low, high := stats.Interval(ratios)
 	fmt.Printf("| %s | %s | %.2f (%.2f–%.2f) | %d MiB | %d MiB |\n", summary(moves), summary(rsyncs), middle, low, high,

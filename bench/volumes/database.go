@@ -76,8 +76,8 @@ func (b *bench) moveDatabase(ctx context.Context) error {
 // client returns a command for a PostgreSQL client that connects to the port that a host publishes.
 func client(ctx context.Context, h lab.Host, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env = append(os.Environ(), "PGHOST="+h.Address.String(), "PGPORT=5432", "PGUSER=postgres", "PGDATABASE=postgres",
-		"PGCONNECT_TIMEOUT=2")
+	cmd.Env = append(os.Environ(), "PGHOST="+h.Address.String(), "PGPORT=5432", "PGUSER=postgres",
+		"PGDATABASE=postgres", "PGCONNECT_TIMEOUT=2")
 	return cmd
 }
 

@@ -28,7 +28,8 @@ func extendVolume(docker command.Cli, volume *cobra.Command) {
 	volume.AddCommand(volumeMoveCommand(docker), volumeExportCommand(docker), volumeImportCommand(docker),
 		volumeReleaseCommand(docker), defaultPolicyCommand(docker))
 	ls := subcommand(volume, "ls")
-	allNodes := ls.Flags().BoolP("all-nodes", "A", false, "List the local volumes of all nodes, with sizes and services")
+	allNodes := ls.Flags().BoolP("all-nodes", "A", false,
+		"List the local volumes of all nodes, with sizes and services")
 	ls.Long = `List volumes.
 
 Without --all-nodes, the command lists the volumes of the node that netctl is
@@ -43,7 +44,7 @@ connected to. --all-nodes requires a manager, and accepts only the formats
 		}
 		for _, flag := range []string{"filter", "quiet", "cluster"} {
 			if cmd.Flags().Changed(flag) {
-				return fmt.Errorf("--%s cannot be combined with --all-nodes: use --format json and filter the output", flag)
+				return fmt.Errorf("--%s cannot be combined with --all-nodes: filter the output of --format json", flag)
 			}
 		}
 		var copies []api.VolumeCopy
@@ -64,7 +65,8 @@ func printCopies(w io.Writer, copies []api.VolumeCopy) {
 		if c.Message != "" {
 			c.Status += " (" + c.Message + ")"
 		}
-		row(w, oneLine(c.Name), oneLine(c.Hostname), size, cmp.Or(strings.Join(c.Services, ","), "-"), oneLine(c.Status))
+		row(w, oneLine(c.Name), oneLine(c.Hostname), size, cmp.Or(strings.Join(c.Services, ","), "-"),
+			oneLine(c.Status))
 	}
 }
 

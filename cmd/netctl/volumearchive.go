@@ -87,7 +87,8 @@ imported copy. Run this command on a manager.`,
 			if result.Replaced != "" {
 				fmt.Fprintf(out, "tasks now use this copy instead of the copy on %s\n", result.Replaced)
 			} else if len(result.BoundTo) > 0 {
-				fmt.Fprintf(out, "tasks still use the copy on %s: to switch, run `netctl volume move --no-copy %s %s`\n",
+				fmt.Fprintf(out,
+					"tasks still use the copy on %s: to switch, run `netctl volume move --no-copy %s %s`\n",
 					strings.Join(result.BoundTo, ", "), name, result.Hostname)
 			}
 			return nil

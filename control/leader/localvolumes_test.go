@@ -48,7 +48,8 @@ func (m *diskModel) isUp(nodeID string) bool {
 }
 
 func (m *diskModel) volumesOf(t *api.Task) []string {
-	return template.LocalVolumes(&swarm.ServiceSpec{Annotations: swarm.Annotations{Name: t.ServiceName}}, &t.Spec, t.Slot)
+	return template.LocalVolumes(&swarm.ServiceSpec{Annotations: swarm.Annotations{Name: t.ServiceName}}, &t.Spec,
+		t.Slot)
 }
 
 // act lets a node do one step of its tasks and moves, and reports whether anything changed.
@@ -304,7 +305,8 @@ func TestSlotsReturnToTheirVolumes(t *testing.T) {
 		m.mustBeAt(id, "2:n2")
 		m.setAvailability("n1", swarm.NodeAvailabilityActive)
 		m.mustBeAt(id, "1:n1 2:n2")
-		if notes := localvolumes.OtherCopies(m.view(), m.view().Service(id), m.view().TasksByService(id)); len(notes) > 0 {
+		notes := localvolumes.OtherCopies(m.view(), m.view().Service(id), m.view().TasksByService(id))
+		if len(notes) > 0 {
 			t.Errorf("the copy of a slot that is scaled down is reported: %q", notes)
 		}
 		m.commit(api.Delete(m.view().Service(id)))
@@ -348,15 +350,16 @@ func TestServicesThatShareAVolumeShareANode(t *testing.T) {
 func TestPolicyOfExistingServices(t *testing.T) {
 	m := newDiskModel(t, 3)
 	db, cache := m.deploy(volumeSpec("db", 1, "", "data")), m.deploy(volumeSpec("cache", 1, "move", "tmp"))
-	if warning := localvolumes.Warning(m.view(), m.view().Service(db)); !strings.Contains(warning, "shoal.volume=stay") ||
+	warning := localvolumes.Warning(m.view(), m.view().Service(db))
+	if !strings.Contains(warning, "shoal.volume=stay") ||
 		localvolumes.Warning(m.view(), m.view().Service(cache)) != "" {
 		t.Errorf("warning %q", warning)
 	}
 	m.setAvailability("n1", swarm.NodeAvailabilityDrain)
 	m.mustBeAt(db, "1:n3") // as in Docker Swarm
 	before := m.running(db)[0].ID
-	if notes := localvolumes.OtherCopies(m.view(), m.view().Service(db), m.view().TasksByService(db)); !strings.Contains(
-		notes[before], "on node n1") || len(store.All[*api.VolumeBinding](m.view())) > 0 {
+	notes := localvolumes.OtherCopies(m.view(), m.view().Service(db), m.view().TasksByService(db))
+	if !strings.Contains(notes[before], "on node n1") || len(store.All[*api.VolumeBinding](m.view())) > 0 {
 		t.Errorf("notes %q", notes)
 	}
 	m.setAvailability("n1", swarm.NodeAvailabilityActive)

@@ -19,7 +19,8 @@ func (c *survey) volumes() {
 		t := c.tasks[i]
 		c.add("/node", Problem{
 			Severity: Error, Kind: KindVolume, Since: c.view.Node(t.NodeID).DownSince, NodeID: t.NodeID,
-			Title: c.name + " is waiting for the node that stores its data", Reason: localvolumes.WaitNote(c.view, c.s, t),
+			Title:  c.name + " is waiting for the node that stores its data",
+			Reason: localvolumes.WaitNote(c.view, c.s, t),
 		})
 	}
 	notes := localvolumes.OtherCopies(c.view, c.s, c.tasks)

@@ -226,7 +226,8 @@ func TestOnlyManagersAndTheTargetHaveAccess(t *testing.T) {
 	c.enter(api.MoveCopying)
 	c.complete("target")
 	for _, route := range [][3]string{
-		{"other", http.MethodGet, offerPath}, {"other", http.MethodPost, sendPath}, {"manager", http.MethodPost, sendPath},
+		{"other", http.MethodGet, offerPath}, {"other", http.MethodPost, sendPath},
+		{"manager", http.MethodPost, sendPath},
 		{"target", http.MethodGet, exportPath}, {"target", http.MethodPost, importPath},
 		{"target", http.MethodGet, sizesPath}, {"target", http.MethodGet, progressPath},
 	} {
@@ -241,7 +242,8 @@ func TestOnlyManagersAndTheTargetHaveAccess(t *testing.T) {
 	}
 	_, err := c.nodes["source"].volumes.Create(t.Context(), volume.Spec{Name: "private"})
 	c.must(err)
-	if _, err := c.nodes["target"].requestOffer(t.Context(), c.move.Load(), "private"); api.KindOf(err) != api.Forbidden {
+	_, err = c.nodes["target"].requestOffer(t.Context(), c.move.Load(), "private")
+	if api.KindOf(err) != api.Forbidden {
 		t.Errorf("the target requested a volume outside the move: %v", err)
 	}
 }

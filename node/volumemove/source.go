@@ -34,8 +34,8 @@ type offer struct {
 	treecopy.Usage
 }
 
-// admit returns the volume that a request names. Every node can connect to the source, so admit checks that the managers
-// have made the caller the target of a move of that volume.
+// admit returns the volume that a request names. Every node can connect to the source, so admit checks that the
+// managers have made the caller the target of a move of that volume.
 func (m *Mover) admit(r *http.Request) (move *api.VolumeMove, source volume.Source, err error) {
 	q := r.URL.Query()
 	name, phase := q.Get("name"), api.VolumeMovePhase(q.Get("phase"))

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"strconv"
@@ -19,7 +20,7 @@ const lingerTimeout = 2 * time.Second
 func rejectUpload(w http.ResponseWriter, r *http.Request, cause error) {
 	control := http.NewResponseController(w)
 	body, err := json.Marshal(common.ErrorResponse{Message: shorten(cause.Error())})
-	if err != nil || control.EnableFullDuplex() != nil || control.SetReadDeadline(time.Now().Add(lingerTimeout)) != nil {
+	if errors.Join(err, control.EnableFullDuplex(), control.SetReadDeadline(time.Now().Add(lingerTimeout))) != nil {
 		WriteError(w, cause)
 		return
 	}

@@ -73,7 +73,8 @@ func TestArchivesOfGNUTar(t *testing.T) {
 
 func TestTruncatedArchiveIsRejected(t *testing.T) {
 	source := t.TempDir()
-	must(t, writeAt(filepath.Join(source, "a"), noise(1, 1024), 0), writeAt(filepath.Join(source, "b"), noise(2, 700), 0))
+	must(t, writeAt(filepath.Join(source, "a"), noise(1, 1024), 0),
+		writeAt(filepath.Join(source, "b"), noise(2, 700), 0))
 	archive := export(t, source)
 	packed := compress(t, archive)
 	for _, c := range []struct {
@@ -127,15 +128,16 @@ func TestBadArchivesAreRejected(t *testing.T) {
 			archive(link, tar.Header{Name: "link/victim"}), archive(link, tar.Header{Name: "link/a/b"}),
 			archive(tar.Header{Name: ".", Typeflag: tar.TypeSymlink, Linkname: outside}),
 		},
-		"escapes":           {archive(link, tar.Header{Name: "x", Typeflag: tar.TypeLink, Linkname: "link/victim"})},
-		"deeper than":       {archive(tar.Header{Name: strings.Repeat("a/", maxDepth) + "a"})},
-		"out of range":      {archive(tar.Header{Name: "x", Uid: 1 << 32})},
-		"is not supported":  {archive(tar.Header{Name: "x", Typeflag: 'M'})},
-		"after the end":     {slices.Concat(archive(link), archive(link))},
-		"not a valid tar":   {noise(1, 4096)},
-		"archive is empty":  {nil},
-		"invalid checksum":  {corrupt},
-		"extended attribut": {archive(tar.Header{Name: "x", PAXRecords: map[string]string{xattrRecord + "bad.name": "1"}})},
+		"escapes":          {archive(link, tar.Header{Name: "x", Typeflag: tar.TypeLink, Linkname: "link/victim"})},
+		"deeper than":      {archive(tar.Header{Name: strings.Repeat("a/", maxDepth) + "a"})},
+		"out of range":     {archive(tar.Header{Name: "x", Uid: 1 << 32})},
+		"is not supported": {archive(tar.Header{Name: "x", Typeflag: 'M'})},
+		"after the end":    {slices.Concat(archive(link), archive(link))},
+		"not a valid tar":  {noise(1, 4096)},
+		"archive is empty": {nil},
+		"invalid checksum": {corrupt},
+		"extended attribut": {archive(tar.Header{Name: "x",
+			PAXRecords: map[string]string{xattrRecord + "bad.name": "1"}})},
 	} {
 		for i, input := range inputs {
 			if err := Import(t.Context(), bytes.NewReader(input), t.TempDir()); err == nil ||
@@ -147,7 +149,8 @@ func TestBadArchivesAreRejected(t *testing.T) {
 	// A later entry replaces the link itself, and not the file that the link points to.
 	must(t, Import(t.Context(), bytes.NewReader(archive(link, tar.Header{Name: "link", Typeflag: tar.TypeDir},
 		tar.Header{Name: "file", Typeflag: tar.TypeSymlink, Linkname: victim}, tar.Header{Name: "file"})), t.TempDir()))
-	if after := describe(t, outside); len(after) != 2 || after[""] != before[""] || after["/victim"] != before["/victim"] {
+	if after := describe(t, outside); len(after) != 2 || after[""] != before[""] ||
+		after["/victim"] != before["/victim"] {
 		t.Errorf("files outside the volume changed: %q", after)
 	}
 }

@@ -57,7 +57,8 @@ func TestPassesFollowChanges(t *testing.T) {
 		size := rapid.SampledFrom([]int64{0, 1, 4096, 5000, chunkBytes, chunkBytes + 4096, 5 * chunkBytes})
 		for range 4 {
 			for range rapid.IntRange(0, 12).Draw(r, "changes") {
-				_ = mutate(r, name.Draw(r, "path"), name.Draw(r, "other"), size) // many changes do not apply to the file
+				// Many changes do not apply to the file.
+				_ = mutate(r, name.Draw(r, "path"), name.Draw(r, "other"), size)
 			}
 			c.pass(r, false)
 			mustEqual(r, c.source, c.target)
@@ -120,7 +121,8 @@ func TestSourceNeverFollowsLinks(t *testing.T) {
 	source, outside, spare := t.TempDir(), t.TempDir(), t.TempDir()
 	const secret = "the host's secret"
 	must(t, writeAt(filepath.Join(outside, "file"), []byte(secret), 0), os.Mkdir(filepath.Join(source, "dir"), 0o755),
-		writeAt(filepath.Join(source, "dir/file"), []byte("data"), 0), writeAt(filepath.Join(source, "file"), []byte("x"), 0),
+		writeAt(filepath.Join(source, "dir/file"), []byte("data"), 0),
+		writeAt(filepath.Join(source, "file"), []byte("x"), 0),
 		os.Symlink(outside, filepath.Join(spare, "dir")), os.Symlink(outside+"/file", filepath.Join(spare, "file")))
 	stop := make(chan struct{})
 	var swapper sync.WaitGroup
@@ -132,8 +134,8 @@ func TestSourceNeverFollowsLinks(t *testing.T) {
 					return
 				default:
 				}
-				err := unix.Renameat2(unix.AT_FDCWD, filepath.Join(source, name), unix.AT_FDCWD, filepath.Join(spare, name),
-					unix.RENAME_EXCHANGE)
+				err := unix.Renameat2(unix.AT_FDCWD, filepath.Join(source, name), unix.AT_FDCWD,
+					filepath.Join(spare, name), unix.RENAME_EXCHANGE)
 				if err != nil {
 					t.Error(err)
 					return
@@ -173,16 +175,20 @@ func TestReceiveRejectsBadStreams(t *testing.T) {
 		"through link": func(e *encoder) error {
 			return errors.Join(e.header(link(outside)), e.header(file("link/new", created)))
 		},
-		"onto link": func(e *encoder) error { return errors.Join(e.header(link(victim)), e.header(file("link", modified))) },
+		"onto link": func(e *encoder) error {
+			return errors.Join(e.header(link(victim)), e.header(file("link", modified)))
+		},
 		"directory onto link": func(e *encoder) error {
-			return errors.Join(e.header(link(outside)), e.header(owned(entry{path: "link", mode: unix.S_IFDIR | 0o777})))
+			return errors.Join(e.header(link(outside)),
+				e.header(owned(entry{path: "link", mode: unix.S_IFDIR | 0o777})))
 		},
 		"remove through link": func(e *encoder) error {
 			return errors.Join(e.header(link(outside)), e.text(frameRemove, "link/victim"))
 		},
 		"remove the root": func(e *encoder) error { return e.text(frameRemove, "") },
 		"hard link": func(e *encoder) error {
-			return errors.Join(e.header(link(outside)), e.header(owned(entry{path: "x", hardLink: true, target: "link/victim"})))
+			return errors.Join(e.header(link(outside)),
+				e.header(owned(entry{path: "x", hardLink: true, target: "link/victim"})))
 		},
 		"chunk past the end": func(e *encoder) error {
 			return errors.Join(e.header(file("x", created)), e.chunk(frameData, chunk{length: 1}), e.WriteByte(0))

@@ -25,8 +25,9 @@ func CheckSpace(dir string, need Usage) error {
 	}
 	free, reserve := int64(fs.Bavail)*fs.Bsize, min(int64(fs.Blocks)*fs.Bsize/20, reserveMax)
 	if fs.Blocks > 0 && need.Allocated > free-reserve {
-		return fmt.Errorf("%w: the copy needs %s, and the disk has %s free, of which %s is kept in reserve", unix.ENOSPC,
-			units.HumanSize(float64(need.Allocated)), units.HumanSize(float64(free)), units.HumanSize(float64(reserve)))
+		return fmt.Errorf("%w: the copy needs %s, and the disk has %s free, of which %s is kept in reserve",
+			unix.ENOSPC, units.HumanSize(float64(need.Allocated)), units.HumanSize(float64(free)),
+			units.HumanSize(float64(reserve)))
 	}
 	// Btrfs allocates inodes on demand and reports none.
 	if fs.Files > 0 && need.Files > int64(fs.Ffree) {

@@ -28,7 +28,10 @@ import (
 const writer = `
 n=$(tail -n1 /data/log 2>/dev/null); acked=$(tail -n1 /journal/acked 2>/dev/null)
 [ "${n:=0}" -ge "${acked:-0}" ] || echo "started with $n after $acked" >>/journal/stale
-write() { n=$((n+1)); echo $n | dd of=/data/log oflag=append conv=notrunc,fsync 2>/dev/null && echo $n >>/journal/acked; }
+write() {
+	n=$((n+1))
+	echo $n | dd of=/data/log oflag=append conv=notrunc,fsync 2>/dev/null && echo $n >>/journal/acked
+}
 trap 'sleep 0.5; write; exit 0' TERM
 while :; do write; sleep 0.1; done`
 
@@ -43,7 +46,8 @@ func newCluster(t *testing.T) *cluster {
 	need.Feature(t, "ext4", lab.HaveDisk("ext4"))
 	image := labtest.Busybox(t, "busybox:latest", dockerspec.DockerOCIImageConfig{})
 	l := labtest.Up(t, lab.Config{
-		Hosts: 5, Disk: "ext4", Dir: "/run/shoal-volumes", Prefix: "vols", Subnet: "10.97.4.0/24", Images: []string{image},
+		Hosts: 5, Disk: "ext4", Dir: "/run/shoal-volumes", Prefix: "vols", Subnet: "10.97.4.0/24",
+		Images: []string{image},
 	})
 	return &cluster{t, l, t.TempDir()}
 }
@@ -75,7 +79,8 @@ func (c *cluster) run(host string, stdin io.Reader, succeeds bool, pattern strin
 	cmd.Stdin = stdin
 	out, err := cmd.CombinedOutput()
 	if (err == nil) != succeeds || !regexp.MustCompile("(?m)"+pattern).Match(out) {
-		return fmt.Errorf("netctl %s: %v, and the output should match %q:\n%s", strings.Join(args, " "), err, pattern, out)
+		return fmt.Errorf("netctl %s: %v, and the output should match %q:\n%s", strings.Join(args, " "), err,
+			pattern, out)
 	}
 	return nil
 }

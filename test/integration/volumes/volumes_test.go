@@ -58,7 +58,8 @@ services:
     deploy: {restart_policy: {delay: 100ms}}
 volumes: {data: {}}
 `, script, c.journal), 0o600))
-	c.ok("service shop_db: volume shop_data is stored on one node.* shoal.volume=stay", "stack", "deploy", "-c", file, "shop")
+	c.ok("service shop_db: volume shop_data is stored on one node.* shoal.volume=stay", "stack", "deploy", "-c",
+		file, "shop")
 	c.awaitTask("shop_db", "^h4 Running.*: $")
 	c.awaitWrites()
 	c.fails("would not follow it: first run `netctl service update --label-add", "volume", "move", "shop_data", "h5")
@@ -67,21 +68,24 @@ volumes: {data: {}}
 }
 
 func (c *cluster) drain() {
-	c.fails("(?s)shop_data: the tasks of shop_db wait for it.*cannot schedule shop_db.1: volume shop_data is on node h4, "+
-		"which is drained: run `netctl volume move shop_data NODE`", "node", "drain", "h4")
+	c.fails("(?s)shop_data: the tasks of shop_db wait for it.*cannot schedule shop_db.1: volume shop_data is on node "+
+		"h4, which is drained: run `netctl volume move shop_data NODE`", "node", "drain", "h4")
 	c.must(c.run("h4", nil, true, "Total reclaimed space: 0B", "volume", "prune", "--all", "--force"))
 	labtest.Eventually(c, time.Minute, "the status", func() error {
-		return c.run("h1", nil, false, "error: shop_db is waiting for its volume.*\n.*node h4, which is drained", "status")
+		return c.run("h1", nil, false, "error: shop_db is waiting for its volume.*\n.*node h4, which is drained",
+			"status")
 	})
 	for _, manager := range []string{"h1", "h2", "h3"} {
 		c.ok("", "node", "update", "--availability", "pause", manager)
 	}
-	c.ok(`(?s)the active copy of shop_data is now on h5.*shop_data.moved-\S+: old copy`, "node", "drain", "--move-volumes", "h4")
+	c.ok(`(?s)the active copy of shop_data is now on h5.*shop_data.moved-\S+: old copy`, "node", "drain",
+		"--move-volumes", "h4")
 	c.awaitWrites()
 	c.ok("", "node", "update", "--availability", "active", "h4")
 	c.ok("(?s)stopping the tasks.*is now on h4", "volume", "move", "shop_data", "h4")
 	c.awaitWrites()
-	c.must(c.run("h4", nil, true, "^shop$", "volume", "inspect", "-f", `{{index .Labels "com.docker.compose.project"}}`, "shop_data"))
+	c.must(c.run("h4", nil, true, "^shop$", "volume", "inspect", "-f",
+		`{{index .Labels "com.docker.compose.project"}}`, "shop_data"))
 	c.removeOldCopies()
 }
 
@@ -138,9 +142,14 @@ func (c *cluster) cutPowerIn(phase api.VolumeMovePhase, victim string) {
 		return leader.Call(ctx, http.MethodPost, "/shoal/volumes/moves?name=shop_data&node="+other(source), nil, &move)
 	})
 	path := "/shoal/volumes/moves/" + move.ID
-	for end := labtest.End(c, time.Minute); move.Phase != api.MoveCommitted &&
-		(move.Phase != phase && phase != api.MoveCopying || move.Progress.Checked == 0); time.Sleep(2 * time.Millisecond) {
-		if c.must(leader.Call(ctx, http.MethodGet, path, nil, &move)); move.Phase == api.MoveAborted || time.Now().After(end) {
+	// A busy machine can miss a short phase. The power is then cut in a later phase.
+	reached := func() bool {
+		return move.Phase == api.MoveCommitted ||
+			move.Progress.Checked > 0 && (move.Phase == phase || phase == api.MoveCopying)
+	}
+	for end := labtest.End(c, time.Minute); !reached(); time.Sleep(2 * time.Millisecond) {
+		c.must(leader.Call(ctx, http.MethodGet, path, nil, &move))
+		if move.Phase == api.MoveAborted || time.Now().After(end) {
 			c.Fatalf("the move did not reach the phase: %+v", move)
 		}
 	}
@@ -186,7 +195,8 @@ func (c *cluster) restoreOnAnotherNode() {
 		"the archive is truncated": bytes.NewReader(archive[:len(archive)-1024]),
 		"not a valid tar archive":  bytes.NewReader(archive[700:]), // rejected while most of it is still being sent
 	} {
-		c.must(c.run("h3", input, false, "volume shop_data was not created: .*"+want, "volume", "import", "shop_data", target))
+		c.must(c.run("h3", input, false, "volume shop_data was not created: .*"+want, "volume", "import",
+			"shop_data", target))
 	}
 	if active := c.activeCopy("shop_data"); active != source {
 		c.Fatalf("the volume is on %s", active)
@@ -195,7 +205,8 @@ func (c *cluster) restoreOnAnotherNode() {
 	c.eventually("shop_data +"+source+" .* missing", "volume", "ls", "--all-nodes")
 	c.ok("", "service", "scale", "--detach", "shop_db=1")
 	c.awaitTask("shop_db", "Pending.*volume shop_data is missing from node "+source)
-	c.must(c.run("h3", bytes.NewReader(archive), true, "instead of the copy on "+source, "volume", "import", "shop_data", target))
+	c.must(c.run("h3", bytes.NewReader(archive), true, "instead of the copy on "+source, "volume", "import",
+		"shop_data", target))
 	c.awaitTask("shop_db", "^"+target+" Running")
 	c.awaitWrites()
 }
