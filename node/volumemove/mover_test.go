@@ -204,6 +204,18 @@ func TestAbortedMoveLeavesOnlyTheSource(t *testing.T) {
 	}
 }
 
+// After a restart, the target repeats the live passes. The leader can end that phase because of the earlier result.
+func TestIncompleteCopyIsNeverInstalled(t *testing.T) {
+	c := newCluster(t)
+	c.nodes["target"].imageErr = errors.New("interrupted")
+	c.enter(api.MoveCopying)
+	c.result("target")
+	c.enter(api.MoveStopping)
+	if got := c.result("target"); !strings.Contains(got, "restarted") || c.nodes["target"].volumes.Has("data") {
+		t.Errorf("the result is %q", got)
+	}
+}
+
 func TestMoveFailsBeforeTasksStop(t *testing.T) {
 	for want, prepare := range map[string]func(c *testCluster){
 		"fetch the image db: denied":   func(c *testCluster) { c.nodes["target"].imageErr = errors.New("denied") },

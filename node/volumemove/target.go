@@ -35,6 +35,8 @@ const (
 type transfer struct {
 	key     treecopy.Key
 	volumes []*incoming
+	// copied is set when the live passes are complete. A restart can interrupt their repetition at any point.
+	copied bool
 	// pass, total and progress are read by requests for the progress.
 	pass, total atomic.Int64
 	progress    treecopy.Progress
@@ -56,6 +58,7 @@ func (in *incoming) setManifest(next *os.File) (err error) {
 }
 
 func (t *transfer) discard() (err error) {
+	t.copied = false
 	for _, in := range t.volumes {
 		err = errors.Join(err, in.setManifest(nil), in.Discard())
 	}
@@ -79,10 +82,14 @@ func (m *Mover) copyLive(ctx context.Context, t *transfer, move *api.VolumeMove)
 	}
 	for range livePassesMax {
 		began := time.Now()
-		if err := m.copyPass(ctx, t, move); err != nil || time.Since(began) < shortPass {
+		if err := m.copyPass(ctx, t, move); err != nil {
 			return err
 		}
+		if time.Since(began) < shortPass {
+			break
+		}
 	}
+	t.copied = true
 	return nil
 }
 
@@ -144,7 +151,7 @@ func (m *Mover) copyFinal(ctx context.Context, t *transfer, move *api.VolumeMove
 	if !slices.ContainsFunc(move.Volumes, func(name string) bool { return !m.volumes.HasMark(name, move.ID) }) {
 		return nil // the daemon restarted after it had installed all volumes
 	}
-	if len(t.volumes) == 0 {
+	if !t.copied {
 		return fmt.Errorf("node %s restarted during the move", m.hostname(move.To))
 	}
 	for _, in := range t.volumes {
