@@ -31,6 +31,8 @@ type VolumeMoveStatus struct {
 	Finished bool
 	// OldCopies are the names under which the source keeps the volumes after a successful move.
 	OldCopies []string
+	// Starting lists the slots, such as "db.1", whose tasks do not run on the target yet after a successful move.
+	Starting []string
 	// SourceDown is set while the source cannot rename its copies.
 	SourceDown bool
 	Progress   VolumeMoveProgress

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -143,8 +144,8 @@ func (a *API) exportVolume(w http.ResponseWriter, r *http.Request, _ map[string]
 	}
 	n := v.Node(nodeID)
 	if orchestrate.Down(n) {
-		return api.Errorf(api.Unavailable, "volume %s is on node %s, which is down or was removed", name,
-			v.Hostname(nodeID))
+		return api.Errorf(api.Unavailable, "volume %s is on node %s, which is not reachable", name,
+			localvolumes.Describe(v, name, nodeID).Hostname)
 	}
 	nodes, err := a.dataAccess(n, localvolumes.ServicesUsing(v, name, nodeID))
 	if err != nil {
@@ -153,7 +154,15 @@ func (a *API) exportVolume(w http.ResponseWriter, r *http.Request, _ map[string]
 	ctx, cancel := a.whileUp(r.Context(), nodeID)
 	defer cancel()
 	w.Header().Set("Content-Type", "application/x-tar")
-	return nodes.Export(ctx, w, nodeID, name, wire.Bool(r, "live"))
+	return withHostname(nodes.Export(ctx, w, nodeID, name, wire.Bool(r, "live")), n)
+}
+
+// withHostname replaces the node's ID in an error from that node. err may be nil.
+func withHostname(err error, n *api.Node) error {
+	if err == nil {
+		return nil
+	}
+	return api.Errorf(api.KindOf(err), "%s", strings.ReplaceAll(err.Error(), n.ID, n.Description.Hostname))
 }
 
 // dataAccess returns the access to a node's data, unless the node or one of the services forbids remote access.
@@ -214,7 +223,7 @@ func (a *API) importVolume(w http.ResponseWriter, r *http.Request, _ map[string]
 	ctx, cancel := a.whileUp(r.Context(), n.ID)
 	defer cancel()
 	if err := nodes.Import(ctx, r.Body, n.ID, name); err != nil {
-		return err
+		return withHostname(err, n)
 	}
 	result, err := a.bindImport(context.WithoutCancel(r.Context()), name, n.ID)
 	if err != nil {

@@ -69,10 +69,11 @@ func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]st
 // stepWarnings returns the warnings for the service of an applied step. docker/cli drops those of a new service.
 func (a *API) stepWarnings(step api.StackStep) (warnings []string) {
 	if s := a.store().View().ServiceByName(step.Name); s != nil && step.Kind == api.KindService {
-		for _, warning := range append(specWarnings(&s.Spec), localvolumes.Warning(a.store().View(), s)) {
-			if warning != "" {
-				warnings = append(warnings, "service "+step.Name+": "+warning)
-			}
+		for _, warning := range specWarnings(&s.Spec) {
+			warnings = append(warnings, "service "+step.Name+": "+warning)
+		}
+		if warning := localvolumes.Warning(a.store().View(), s); warning != "" {
+			warnings = append(warnings, "warning: service "+step.Name+": "+warning)
 		}
 	}
 	return warnings

@@ -178,7 +178,7 @@ type taskViewer struct {
 	// slots caches the slots of services, by their ids.
 	slots map[string][]*orchestrate.Slot
 	// otherCopies caches the notes about data on other nodes, by service ID and task ID.
-	otherCopies map[string]map[string]string
+	otherCopies map[string]map[string]localvolumes.OtherCopy
 	// forProgress is set for the CLI's progress display, which counts the tasks of a replicated job from 0. Everything
 	// else shows a task 0 as one of a global service.
 	forProgress bool
@@ -187,7 +187,7 @@ type taskViewer struct {
 func newTaskViewer(v *store.View) taskViewer {
 	return taskViewer{
 		view: v, now: time.Now(), waits: map[string]string{}, slots: map[string][]*orchestrate.Slot{},
-		otherCopies: map[string]map[string]string{},
+		otherCopies: map[string]map[string]localvolumes.OtherCopy{},
 	}
 }
 
@@ -221,7 +221,7 @@ func (v taskViewer) otherCopy(t *api.Task) string {
 		notes = localvolumes.OtherCopies(v.view, s, v.view.TasksByService(s.ID))
 		v.otherCopies[s.ID] = notes
 	}
-	return notes[t.ID]
+	return notes[t.ID].Note
 }
 
 // note says why a task is still on a node that is down or drained, or why its service has scaled; the latter at one

@@ -10,6 +10,7 @@ import (
 	"shoal/control/orchestrate/localvolumes"
 	"shoal/control/scheduler"
 	"shoal/control/store"
+	"shoal/control/template"
 )
 
 // volumeLocator implements scheduler.LocalVolumes for one round.
@@ -90,17 +91,36 @@ func (s *reconciler) wakeBindings(c store.Change) {
 		if volumesChanged(c) {
 			bindings = s.Store.View().BindingsByNode(o.ID)
 			s.wakeServicesWithVolumes(o.ID)
+			bindings = append(bindings, s.unclaimedBindings(s.Store.View().TasksByNode(o.ID)...)...)
 		}
 	case *api.Service:
 		bindings = s.Store.View().BindingsByService(o.Spec.Name)
 	case *api.Task:
 		if (c.New == nil || !o.Alive()) && len(api.LocalVolumeMounts(&o.Spec)) > 0 {
 			bindings = s.Store.View().BindingsByNode(o.NodeID)
+		} else if o.NodeID != "" {
+			bindings = s.unclaimedBindings(o)
 		}
 	}
 	for _, b := range bindings {
 		s.queue.add(api.KeyOf(b))
 	}
+}
+
+// unclaimedBindings returns the bindings that the tasks can make obsolete by using another copy.
+func (s *reconciler) unclaimedBindings(tasks ...*api.Task) (bindings []*api.VolumeBinding) {
+	v := s.Store.View()
+	for _, t := range tasks {
+		if len(api.LocalVolumeMounts(&t.Spec)) == 0 {
+			continue
+		}
+		if service := v.Service(t.ServiceID); service != nil && !service.StaysWithVolumes(v.Cluster()) {
+			for _, volume := range template.LocalVolumes(&service.Spec, &t.Spec, t.Slot) {
+				bindings = append(bindings, v.Bindings(volume)...)
+			}
+		}
+	}
+	return slices.DeleteFunc(bindings, func(b *api.VolumeBinding) bool { return len(b.Claims) > 0 })
 }
 
 // volumesChanged reports whether a node's volumes, or what is known about them, have changed.

@@ -286,7 +286,7 @@ func TestReleaseStartsTheTaskElsewhere(t *testing.T) {
 	m.update(id, func(s *swarm.ServiceSpec) { s.TaskTemplate.ForceUpdate++ })
 	m.mustBeAt(id, "1:n2")
 	notes := localvolumes.OtherCopies(m.view(), m.view().Service(id), m.view().TasksByService(id))
-	if note := notes[m.running(id)[0].ID]; !strings.Contains(note, "volume data has other data on node n1") {
+	if note := notes[m.running(id)[0].ID].Note; !strings.Contains(note, "volume data also exists on node n1") {
 		t.Errorf("notes %q", notes)
 	}
 	ops, _, err := localvolumes.Rebind(m.view(), "data", "", m.view().Node("n1"))
@@ -359,7 +359,7 @@ func TestPolicyOfExistingServices(t *testing.T) {
 	m.mustBeAt(db, "1:n3") // as in Docker Swarm
 	before := m.running(db)[0].ID
 	notes := localvolumes.OtherCopies(m.view(), m.view().Service(db), m.view().TasksByService(db))
-	if !strings.Contains(notes[before], "on node n1") || len(store.All[*api.VolumeBinding](m.view())) > 0 {
+	if !strings.Contains(notes[before].Note, "on node n1") || len(store.All[*api.VolumeBinding](m.view())) > 0 {
 		t.Errorf("notes %q", notes)
 	}
 	m.setAvailability("n1", swarm.NodeAvailabilityActive)
@@ -428,11 +428,11 @@ func TestVolumesThatNeedNoBinding(t *testing.T) {
 
 func TestMovesAreValidated(t *testing.T) {
 	for want, prepare := range map[string]func(m *diskModel, id string){
-		"would not follow it": func(m *diskModel, id string) { m.update(id, withLabel(labels.Volume, "move")) },
-		"n2 is down":          func(m *diskModel, _ string) { m.kill("n2") },
-		"which is down":       func(m *diskModel, _ string) { m.kill("n1") },
-		"does not accept":     func(m *diskModel, _ string) { m.setAvailability("n2", swarm.NodeAvailabilityPause) },
-		"already has":         func(m *diskModel, _ string) { m.disks["n2"]["data"] = 1 },
+		"is not bound to it": func(m *diskModel, id string) { m.update(id, withLabel(labels.Volume, "move")) },
+		"n2 is down":         func(m *diskModel, _ string) { m.kill("n2") },
+		"which is down":      func(m *diskModel, _ string) { m.kill("n1") },
+		"does not accept":    func(m *diskModel, _ string) { m.setAvailability("n2", swarm.NodeAvailabilityPause) },
+		"already has":        func(m *diskModel, _ string) { m.disks["n2"]["data"] = 1 },
 		"constraints not satisfied": func(m *diskModel, id string) {
 			m.update(id, func(s *swarm.ServiceSpec) {
 				s.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname==n1"}}
@@ -443,6 +443,7 @@ func TestMovesAreValidated(t *testing.T) {
 				s.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
 			})
 		},
+		"service idle uses": func(m *diskModel, _ string) { m.deploy(volumeSpec("idle", 0, "", "data")) },
 		"global service": func(m *diskModel, _ string) {
 			spec := volumeSpec("agent", 0, "", "data")
 			spec.Mode = globalSpec("").Mode

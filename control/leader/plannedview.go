@@ -60,15 +60,21 @@ func (d *plannedView) add(op api.Op) {
 // list returns the operations in the order in which their objects were first changed. It omits tasks that were both
 // created and deleted in the plannedView.
 func (d *plannedView) list() []api.Op {
+	// Bindings come first, so that a task is never committed in an earlier batch than its binding.
+	var bindings []api.Op
 	ops := make([]api.Op, 0, len(d.order))
 	for _, k := range d.order {
 		op := d.ops[k]
 		if op.Action == api.ActionDelete && !d.stored(k) {
 			continue
 		}
-		ops = append(ops, op)
+		if k.Kind == api.KindVolumeBinding {
+			bindings = append(bindings, op)
+		} else {
+			ops = append(ops, op)
+		}
 	}
-	return ops
+	return slices.Insert(ops, 0, bindings...)
 }
 
 func (d *plannedView) stored(k api.Key) bool {

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"fmt"
 	"slices"
 
 	"shoal/control/api"
@@ -24,15 +25,22 @@ func (c *survey) volumes() {
 		})
 	}
 	notes := localvolumes.OtherCopies(c.view, c.s, c.tasks)
-	if i := slices.IndexFunc(c.tasks, func(t *api.Task) bool { return notes[t.ID] != "" }); i >= 0 {
+	if i := slices.IndexFunc(c.tasks, func(t *api.Task) bool { return notes[t.ID].Note != "" }); i >= 0 {
 		t := c.tasks[i]
 		c.add("/copy", Problem{
-			Severity: Notice, Kind: KindVolume, Since: t.StartedAt, Reason: notes[t.ID],
-			Title: c.name + " may have left its data on another node",
-			Advice: "To use that data, add the label " + labels.Volume + "=" + labels.VolumeStay + " and run netctl " +
-				"volume move --no-copy VOLUME NODE. If the data is not needed, remove the volume on that node.",
+			Severity: Notice, Kind: KindVolume, Since: t.StartedAt, Reason: notes[t.ID].Note,
+			Title: c.name + " has an unused copy of its volume on another node", Advice: c.copyAdvice(notes[t.ID]),
 		})
 	}
+}
+
+func (c *survey) copyAdvice(other localvolumes.OtherCopy) string {
+	first := ""
+	if !c.s.StaysWithVolumes(c.view.Cluster()) {
+		first = "add the label " + labels.Volume + "=" + labels.VolumeStay + " and "
+	}
+	return fmt.Sprintf("If that copy is not needed, run netctl volume rm %s on %s. If the service should use that "+
+		"copy instead, %srun netctl volume move --no-copy %[1]s %[2]s.", other.Volume, other.Hostname, first)
 }
 
 // awaitsVolume reports pending tasks that wait for their volumes. It returns false if they wait for something else.

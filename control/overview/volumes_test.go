@@ -40,7 +40,7 @@ func TestVolumes(t *testing.T) {
 		{"beside its data", func(w *world) { w.storesOn("move", w.h1); w.runs(1, 5) }, ""},
 		{
 			"data left behind", func(w *world) { w.storesOn("move", w.h1, w.h2); w.runs(1, 5) },
-			"notice volume for 5s: web may have left its data on another node: volume data has other data on node h2…",
+			"notice volume for 5s: web has an unused copy of its volume…: volume data also exists on node h2…",
 		},
 		{
 			"a copy for each replica",

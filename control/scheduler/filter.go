@@ -38,8 +38,8 @@ type request struct {
 	volumes       *volumes
 	// writesMounts is set if the task may find its data on a node that has had a task of its service.
 	writesMounts bool
-	// localMounts are the task's local volumes, and location says where they require the task to run.
-	localMounts []mount.Mount
+	// firstMounts are the local volumes of a new service. location says where a bound task must run.
+	firstMounts []mount.Mount
 	location    Location
 	// takesBusy is set once only busy nodes are left. A task on such a node is better than none.
 	takesBusy bool
@@ -57,7 +57,7 @@ func (s *Scheduler) newRequest(t *api.Task) request {
 		r.platforms, r.maxReplicas = p.Platforms, int(p.MaxReplicas)
 	}
 	policy, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
-	r.devices, r.localMounts = policy.Devices, api.LocalVolumeMounts(&t.Spec)
+	r.devices, r.firstMounts = policy.Devices, s.firstMounts(t)
 	r.volumeDrivers, r.clusterMounts = volumeDrivers(&t.Spec), s.volumes.mountsOf(t)
 	for i := range t.NetworksAttachments {
 		r.encrypted = r.encrypted || api.Encrypted(&t.NetworksAttachments[i].Network)
@@ -108,7 +108,7 @@ func hasRoom(r *request, n *node) bool {
 	return !n.Busy || r.takesBusy || r.mayHaveData(n)
 }
 
-// mayHaveData reports whether the node has one of the task's volumes, or whether an earlier task in the service's
+// mayHaveData reports whether the node has a volume of a new service, or whether an earlier task in the service's
 // history may have left files there.
 func (r *request) mayHaveData(n *node) bool {
 	return r.writesMounts && n.had[r.serviceID] > 0 || r.hasVolume(n)

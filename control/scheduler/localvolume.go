@@ -15,6 +15,8 @@ type Location struct {
 	Bound bool
 	// Nodes lists the nodes that have the volumes. It is empty if the task can run on any node.
 	Nodes []string
+	// Avoid lists the nodes that have a copy which the task must not use.
+	Avoid []string
 	// Wait is the reason why the task cannot run on any node now. Hint is added to the reason if none of Nodes fits.
 	Wait, Hint string
 }
@@ -34,9 +36,10 @@ func (s *Scheduler) locate(t *api.Task) Location {
 	return s.LocalVolumes.Locate(t)
 }
 
-// withVolumes refuses nodes that do not have the volumes of a bound task.
+// withVolumes rejects nodes that do not have the right copies of the volumes of a bound task.
 func withVolumes(r *request, n *node) bool {
-	return r.location.Wait == "" && (len(r.location.Nodes) == 0 || slices.Contains(r.location.Nodes, n.ID))
+	l := &r.location
+	return l.Wait == "" && !slices.Contains(l.Avoid, n.ID) && (len(l.Nodes) == 0 || slices.Contains(l.Nodes, n.ID))
 }
 
 // explain combines the location with the reason why no node fits.
@@ -50,9 +53,23 @@ func (l Location) explain(reason string) string {
 	return reason
 }
 
-// hasVolume reports whether the node stores one of the task's volumes, for example from a Compose project.
+// firstMounts returns the local volumes of a task whose service has not run on any node. Otherwise, it returns nil,
+// because the task history is a better guide: a node can have an old copy of the volume.
+func (s *Scheduler) firstMounts(t *api.Task) []mount.Mount {
+	mounts := api.LocalVolumeMounts(&t.Spec)
+	if len(mounts) > 0 {
+		for _, n := range s.nodes {
+			if n.had[t.ServiceID] > 0 {
+				return nil
+			}
+		}
+	}
+	return mounts
+}
+
+// hasVolume reports whether the node stores a volume of a new service, for example from a Compose project.
 func (r *request) hasVolume(n *node) bool {
-	return slices.ContainsFunc(r.localMounts, func(m mount.Mount) bool { return n.HasLocalVolume(m.Source) })
+	return slices.ContainsFunc(r.firstMounts, func(m mount.Mount) bool { return n.HasLocalVolume(m.Source) })
 }
 
 // Refusal returns why an existing node cannot run all of the tasks in addition to its own, or "" if it can. It ignores

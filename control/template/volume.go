@@ -22,6 +22,20 @@ func LocalVolumes(s *swarm.ServiceSpec, spec *swarm.TaskSpec, slot int) (names [
 	return slices.Compact(names)
 }
 
+// VolumeNameOn evaluates the source of a mount for a task on a node. It returns "" if the template is invalid.
+func VolumeNameOn(n *api.Node, s *api.Service, t *api.Task, source string) string {
+	slot := strconv.Itoa(t.Slot)
+	name, err := Values{
+		Service: Service{ID: s.ID, Name: s.Spec.Name, Labels: s.Spec.Labels},
+		Node:    Node{ID: n.ID, Hostname: n.Description.Hostname, Platform: n.Description.Platform},
+		Task:    Task{ID: t.ID, Name: s.Spec.Name + "." + slot + "." + t.ID, Slot: slot},
+	}.Expand(source)
+	if err != nil {
+		return ""
+	}
+	return name
+}
+
 // VolumeName evaluates the source of a mount for a slot. It returns "" if the template is invalid, or if the result
 // depends on the node or on an ID.
 func VolumeName(s *swarm.ServiceSpec, source string, slot int) string {

@@ -37,7 +37,15 @@ func claim(v View, volume string, s *api.Service, t *api.Task) (ops []api.Op) {
 	if s.IsJob() {
 		return []api.Op{activate(v, volume, n)}
 	}
-	ops = append(ops, activate(v, volume, n, own))
+	op := activate(v, volume, n, own)
+	// The slot takes the copy over from a former slot, which must not return to a copy that is now in use.
+	next, slots := op.Object.(*api.VolumeBinding), newSlotIndex(v)
+	if i := slices.IndexFunc(next.Claims, func(c api.VolumeClaim) bool {
+		return c != own && c.Service == own.Service && !slots.exists(c)
+	}); i >= 0 {
+		next.Claims = slices.Delete(next.Claims, i, i+1)
+	}
+	ops = append(ops, op)
 	if previous != nil && previous != b {
 		ops = append(ops, withoutClaims(previous, func(c api.VolumeClaim) bool { return c == own }))
 	}
@@ -84,7 +92,9 @@ func rebind(v View, volume, from string, to *api.Node) []api.Op {
 	if b := bindingOn(v, volume, from); b != nil {
 		claims = b.Claims
 	}
-	return []api.Op{activate(v, volume, to, claims...), release(v, volume, from)}
+	op := activate(v, volume, to, claims...)
+	op.Object.(*api.VolumeBinding).Confirmed = true // the node had the data, so it must never create the volume
+	return []api.Op{op, release(v, volume, from)}
 }
 
 // PlanService binds the slots of a service to the volumes that they use, and stops the tasks whose volumes are released
@@ -93,7 +103,11 @@ func rebind(v View, volume, from string, to *api.Node) []api.Op {
 func PlanService(now time.Time, v View, s *api.Service, apply func(...api.Op)) {
 	if !s.StaysWithVolumes(v.Cluster()) {
 		for _, b := range v.BindingsByService(s.Spec.Name) {
-			apply(withoutClaims(b, ofService(s.Spec.Name)))
+			op := withoutClaims(b, ofService(s.Spec.Name))
+			if len(op.Object.(*api.VolumeBinding).Claims) == 0 && !isMoving(v, b.Volume) {
+				op = api.Delete(b)
+			}
+			apply(op)
 		}
 		return
 	}
@@ -112,9 +126,34 @@ func PlanService(now time.Time, v View, s *api.Service, apply func(...api.Op)) {
 	if !hasVolumes {
 		return
 	}
+	// Binding a slot reads all bindings of its volumes, which is too slow to repeat for every replica.
+	claimed := claimedNodes(v, s.Spec.Name)
 	for _, slot := range orchestrate.Slots(s, v.TasksByService(s.ID)) {
-		bindSlot(v, s, slot, apply)
+		t := slot.Running()
+		if t == nil || slices.ContainsFunc(mounts(s, t), func(volume string) bool {
+			return claimed[slotVolume{t.Slot, volume}] != t.NodeID
+		}) {
+			bindSlot(v, s, slot, apply)
+		}
 	}
+}
+
+type slotVolume struct {
+	slot   int
+	volume string
+}
+
+// claimedNodes returns the node of each copy that a service has claimed.
+func claimedNodes(v View, service string) map[slotVolume]string {
+	nodes := map[slotVolume]string{}
+	for _, b := range v.BindingsByService(service) {
+		for _, c := range b.Claims {
+			if c.Service == service {
+				nodes[slotVolume{c.Slot, b.Volume}] = b.NodeID
+			}
+		}
+	}
+	return nodes
 }
 
 // isWithdrawn reports whether tasks must stop using a node's copy.
@@ -146,6 +185,10 @@ func bindSlot(v View, s *api.Service, slot *orchestrate.Slot, apply func(...api.
 	}
 }
 
+func isMoving(v View, volume string) bool {
+	return slices.ContainsFunc(v.Moves(volume), func(m *api.VolumeMove) bool { return !m.Finished })
+}
+
 // maxClaims is the number of claims above which a binding forgets the claims of removed services.
 const maxClaims = 1000
 
@@ -157,9 +200,12 @@ func PlanBinding(v View, b *api.VolumeBinding) (p orchestrate.Plan) {
 	needed := b.Confirmed && !b.Released && slices.ContainsFunc(b.Claims, func(c api.VolumeClaim) bool {
 		return !removed(c)
 	})
-	moving := slices.ContainsFunc(v.Moves(b.Volume), func(m *api.VolumeMove) bool { return !m.Finished })
+	moving := isMoving(v, b.Volume)
+	// A service that does not stay has continued on another node, so this copy may be outdated.
+	overtaken := len(b.Claims) == 0 && !b.Released && !moving && len(tasksUsing(v, b.Volume, b.NodeID)) == 0 &&
+		len(unboundInUse(v, b.Volume)) > 0
 	switch {
-	case n == nil && b.Released, n.HasSharedVolume(b.Volume),
+	case overtaken, n == nil && b.Released, n.HasSharedVolume(b.Volume),
 		n.LacksLocalVolume(b.Volume) && !needed && !moving && len(tasksUsing(v, b.Volume, b.NodeID)) == 0:
 		p.Add(api.Delete(b))
 	case !b.Confirmed && n.HasLocalVolume(b.Volume):

@@ -23,9 +23,14 @@ func WaitNote(v View, s *api.Service, t *api.Task) string {
 	return unavailable(v, orchestrate.BoundVolumes(v, s, t)[0], t.NodeID)
 }
 
-// OtherCopies returns a note for each running task that has left data behind, by task ID. The note names the nodes that
-// have a copy of one of the task's volumes that the service does not use.
-func OtherCopies(v View, s *api.Service, tasks []*api.Task) map[string]string {
+// OtherCopy describes data that a task does not use. The zero value describes none.
+type OtherCopy struct {
+	// Note is the text for users. Hostname is one of the nodes that it names.
+	Note, Volume, Hostname string
+}
+
+// OtherCopies returns the copies of its volumes that a service does not use, by the ID of each running task.
+func OtherCopies(v View, s *api.Service, tasks []*api.Task) map[string]OtherCopy {
 	if s.PerNode() || len(api.LocalVolumeMounts(&s.Spec.TaskTemplate)) == 0 {
 		return nil
 	}
@@ -37,19 +42,19 @@ func OtherCopies(v View, s *api.Service, tasks []*api.Task) map[string]string {
 			}
 		}
 	}
-	notes := map[string]string{}
+	notes := map[string]OtherCopy{}
 	for volume, tasks := range users {
 		others := unusedCopies(v, s, volume, tasks)
 		if len(others) == 0 {
 			continue
 		}
-		note := fmt.Sprintf("volume %s has other data on node %s, which this task does not use", volume,
+		note := fmt.Sprintf("volume %s also exists on node %s, and this task does not use that data", volume,
 			hostnames(v, volume, others))
 		for _, t := range tasks {
 			// The comparison keeps the note the same whatever the order of the map is.
-			if t.Status.State == swarm.TaskStateRunning && t.ShouldRun() && note > notes[t.ID] &&
+			if t.Status.State == swarm.TaskStateRunning && t.ShouldRun() && note > notes[t.ID].Note &&
 				!v.Node(t.NodeID).HasSharedVolume(volume) {
-				notes[t.ID] = note
+				notes[t.ID] = OtherCopy{note, volume, hostname(v, volume, others[0])}
 			}
 		}
 	}
@@ -63,7 +68,7 @@ func unusedCopies(v View, s *api.Service, volume string, tasks []*api.Task) (nod
 	}
 	if s.StaysWithVolumes(v.Cluster()) { // such as the copy of a slot that is scaled down
 		for _, b := range activeBindings(v, volume) {
-			accounted[b.NodeID] = accounted[b.NodeID] || len(b.Claims) > 0
+			accounted[b.NodeID] = accounted[b.NodeID] || slices.ContainsFunc(b.Claims, ofService(s.Spec.Name))
 		}
 	}
 	for _, n := range v.NodesWithVolume(volume) {
@@ -74,10 +79,14 @@ func unusedCopies(v View, s *api.Service, volume string, tasks []*api.Task) (nod
 	return nodes
 }
 
-// Warning returns a warning if the service's tasks could start on another node than their data, or "".
+// Warning returns a warning if the service's tasks could start on a node without their data, or if two of them could
+// write to it during an update. Otherwise, it returns "".
 func Warning(v View, s *api.Service) string {
 	spec := &s.Spec.TaskTemplate
-	if s.PerNode() || s.VolumePolicy() != "" || s.StaysWithVolumes(v.Cluster()) || isPinned(v, spec) {
+	if s.StaysWithVolumes(v.Cluster()) {
+		return overlapWarning(s)
+	}
+	if s.PerNode() || s.VolumePolicy() != "" || isPinned(v, spec) {
 		return ""
 	}
 	for _, m := range api.LocalVolumeMounts(spec) {
@@ -87,6 +96,20 @@ func Warning(v View, s *api.Service) string {
 			return fmt.Sprintf("volume %s is stored on one node, and a task that starts on another node gets an empty "+
 				"volume: add %s=%s to deploy.labels, or run `netctl volume default-policy %[3]s`",
 				m.Source, labels.Volume, labels.VolumeStay)
+		}
+	}
+	return ""
+}
+
+// overlapWarning is no error, because some applications can share their files between two processes.
+func overlapWarning(s *api.Service) string {
+	for _, m := range api.LocalVolumeMounts(&s.Spec.TaskTemplate) {
+		for _, c := range []*swarm.UpdateConfig{s.Spec.UpdateConfig, s.Spec.RollbackConfig} {
+			if !m.ReadOnly && c != nil && c.Order == swarm.UpdateOrderStartFirst {
+				return fmt.Sprintf("with the order start-first, the old and the new task write to volume %s at the "+
+					"same time, which corrupts a database: use stop-first unless the application supports this",
+					m.Source)
+			}
 		}
 	}
 	return ""
@@ -147,11 +170,11 @@ func describeCopy(v View, volume, nodeID string, tasks []*api.Task) api.VolumeCo
 		c.Status = "released"
 	case n == nil || b.Confirmed && n.LacksLocalVolume(volume):
 		c.Status = "missing"
-	default:
+	case len(b.Claims) > 0 || len(tasks) == 0 || v.Service(tasks[0].ServiceID).StaysWithVolumes(v.Cluster()):
 		c.Status = "bound"
 	}
 	if orchestrate.Down(n) {
-		c.Message = "the node is down or was removed"
+		c.Message = "the node " + absence(v, nodeID)
 	}
 	if m := lastMove(v, volume); m != nil && m.From == nodeID && m.Undecided() {
 		c.Status, c.Message = "moving", "to "+hostname(v, volume, m.To)
@@ -183,6 +206,27 @@ func Status(v View, m *api.VolumeMove) api.VolumeMoveStatus {
 		for _, volume := range m.Volumes {
 			status.OldCopies = append(status.OldCopies, m.OldCopyName(volume))
 		}
+		status.Starting = startingSlots(v, m)
 	}
 	return status
+}
+
+// startingSlots returns the sorted names of the slots that use the moved volumes and do not run yet.
+func startingSlots(v View, m *api.VolumeMove) (names []string) {
+	slots := newSlotIndex(v)
+	running := map[api.VolumeClaim]bool{}
+	for _, t := range v.TasksByNode(m.To) {
+		if t.Status.State == swarm.TaskStateRunning || t.StandsBy() {
+			running[api.VolumeClaim{Service: t.ServiceName, Slot: t.Slot}] = true
+		}
+	}
+	for _, b := range slices.Concat(v.BindingsByNode(m.From), v.BindingsByNode(m.To)) {
+		for _, c := range b.Claims {
+			if slices.Contains(m.Volumes, b.Volume) && slots.exists(c) && !running[c] {
+				names = append(names, fmt.Sprintf("%s.%d", c.Service, c.Slot))
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

@@ -81,6 +81,14 @@ func hostname(v View, volume, nodeID string) string {
 	return nodeID
 }
 
+// absence returns why a node is unreachable, as the end of a sentence.
+func absence(v View, nodeID string) string {
+	if v.Node(nodeID) == nil {
+		return "was removed"
+	}
+	return "is down"
+}
+
 // namedNodes is how many nodes a message lists.
 const namedNodes = 5
 

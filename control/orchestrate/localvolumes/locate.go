@@ -10,8 +10,6 @@ import (
 	"shoal/control/api"
 	"shoal/control/orchestrate"
 	"shoal/control/scheduler"
-	"shoal/control/scheduler/constraint"
-	"shoal/control/template"
 )
 
 // Locate returns the nodes on which a waiting task can run with its volumes.
@@ -29,6 +27,7 @@ func Locate(v View, t *api.Task) (at scheduler.Location) {
 			return scheduler.Location{Bound: true, Wait: wait}
 		}
 		if len(nodes) == 0 {
+			avoidReleased(v, &at, volume)
 			continue
 		}
 		if len(located) > 0 {
@@ -44,8 +43,10 @@ func Locate(v View, t *api.Task) (at scheduler.Location) {
 		return at
 	}
 	first := at.Nodes[0]
-	at.Hint = fmt.Sprintf("volume %s is on node %s: to run the task elsewhere, run `netctl volume move %s NODE`",
-		located[0], hostnames(v, located[0], at.Nodes), copyArgs(v, located[0], first))
+	if !slices.Contains(at.Avoid, first) {
+		at.Hint = fmt.Sprintf("volume %s is on node %s: to run the task elsewhere, run `netctl volume move %s NODE`",
+			located[0], hostnames(v, located[0], at.Nodes), copyArgs(v, located[0], first))
+	}
 	unusable := func(id string) bool { return obstacle(v, located, id) != "" }
 	if at.Nodes = slices.DeleteFunc(at.Nodes, unusable); len(at.Nodes) == 0 {
 		at.Wait = obstacle(v, located, first)
@@ -53,45 +54,22 @@ func Locate(v View, t *api.Task) (at scheduler.Location) {
 	return at
 }
 
+// avoidReleased keeps a task that needs a new volume away from the nodes where it would find released data.
+func avoidReleased(v View, at *scheduler.Location, volume string) {
+	for _, b := range v.Bindings(volume) {
+		if b.Released && v.Node(b.NodeID).HasLocalVolume(volume) {
+			at.Avoid = append(at.Avoid, b.NodeID)
+			at.Hint = fmt.Sprintf("node %s has a released copy of volume %s: remove it on that node with "+
+				"`netctl volume rm`, or use it with `netctl volume move --no-copy %[2]s %[1]s`",
+				hostname(v, volume, b.NodeID), volume)
+		}
+	}
+}
+
 func separated(v View, volume, nodeID, other, otherNodeID string) string {
 	host := hostname(v, volume, nodeID)
 	return fmt.Sprintf("volume %s is on node %s, but volume %s is on node %s: run `netctl volume move %s %s`",
 		volume, host, other, hostname(v, other, otherNodeID), copyArgs(v, other, otherNodeID), host)
-}
-
-// candidates returns the nodes whose copy of the volume a task may use. Without any, the task gets a new volume. The
-// first rule that finds a copy applies:
-//
-//  1. The copy that the task's slot has claimed.
-//  2. Copies that only other services have claimed. Services that share a volume therefore share a node.
-//  3. Copies with a binding but no claim, which an operator or a job has selected.
-//  4. Copies without a binding, such as those of a Compose project.
-func candidates(v View, s *api.Service, t *api.Task, volume string) (nodes []string, wait string) {
-	claimed := claimedBy(v, volume, claimOf(s, t))
-	for _, m := range v.Moves(volume) {
-		if suspendsTasks(v, m, volume) && (claimed == nil || claimed.NodeID == m.From || claimed.NodeID == m.To) {
-			return nil, fmt.Sprintf("volume %s is being moved from node %s to node %s", volume,
-				hostname(v, volume, m.From), hostname(v, volume, m.To))
-		}
-	}
-	if claimed != nil {
-		return []string{claimed.NodeID}, ""
-	}
-	var shared, unclaimed []string
-	for _, b := range activeBindings(v, volume) {
-		if len(b.Claims) == 0 {
-			unclaimed = append(unclaimed, b.NodeID)
-		} else if !slices.ContainsFunc(b.Claims, ofService(s.Spec.Name)) {
-			shared = append(shared, b.NodeID)
-		}
-	}
-	if len(shared) > 0 {
-		return shared, ""
-	}
-	if len(unclaimed) > 0 {
-		return unclaimed, ""
-	}
-	return adoptable(v, s, t, volume)
 }
 
 // IsTemporary reports whether a wait ends without an operator. Every other wait names the command that ends it.
@@ -102,43 +80,6 @@ func IsTemporary(wait string) bool { return !strings.Contains(wait, "`netctl ") 
 func suspendsTasks(v View, m *api.VolumeMove, volume string) bool {
 	b := bindingOn(v, volume, m.From)
 	return m.Phase == api.MoveStopping || m.Phase == api.MoveCommitted && !m.Finished && b != nil && !b.Released
-}
-
-// unboundCopies returns the nodes that have a copy without a binding.
-func unboundCopies(v View, volume string) (nodes []string) {
-	bound := nodesOf(v.Bindings(volume))
-	for _, n := range v.NodesWithVolume(volume) {
-		if !slices.Contains(bound, n.ID) && lockingMove(v, volume, n.ID) == nil {
-			nodes = append(nodes, n.ID)
-		}
-	}
-	return nodes
-}
-
-// adoptable returns the copies without a binding. If there are more of them than slots that need a copy, some are
-// outdated, and only an operator knows which.
-func adoptable(v View, s *api.Service, t *api.Task, volume string) (nodes []string, wait string) {
-	nodes = unboundCopies(v, volume)
-	eligible := slices.DeleteFunc(slices.Clone(nodes), func(id string) bool {
-		return !constraint.MatchExpressions(orchestrate.Constraints(&t.Spec), v.Node(id))
-	})
-	if len(eligible) == 0 {
-		return nodes, ""
-	}
-	slots := 1
-	if !s.IsJob() && slices.Contains(template.LocalVolumes(&s.Spec, &t.Spec, t.Slot+1), volume) {
-		slots = int(s.Replicas())
-		for _, b := range v.Bindings(volume) {
-			slots -= len(slices.DeleteFunc(slices.Clone(b.Claims), func(c api.VolumeClaim) bool {
-				return c.Service != s.Spec.Name
-			}))
-		}
-	}
-	if len(eligible) > max(slots, 1) {
-		return nil, fmt.Sprintf("volume %s exists on several nodes (%s): select the current copy with "+
-			"`netctl volume move --no-copy %[1]s NODE`", volume, hostnames(v, volume, eligible))
-	}
-	return eligible, ""
 }
 
 // obstacle returns why no task can start on the node that has the volumes, or "".
@@ -176,7 +117,7 @@ func unavailable(v View, volume, nodeID string) string {
 // replace lists the commands that replace a lost copy.
 func replace(v View, volume, nodeID string) string {
 	args := copyArgs(v, volume, nodeID)
-	release := fmt.Sprintf("give up the data with `netctl volume release %s`", args)
+	release := fmt.Sprintf("start without the data with `netctl volume release %s`", args)
 	if others := unboundCopies(v, volume); len(others) > 0 && !slices.Contains(others, nodeID) {
 		return fmt.Sprintf("use the copy on %s with `netctl volume move --no-copy %s %[1]s`, or %[3]s",
 			hostname(v, volume, others[0]), args, release)

@@ -8,6 +8,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
+	"shoal/control/template"
 )
 
 // moveRetention is how long a finished move stays, so that users can read its result.
@@ -63,7 +64,7 @@ func abortReason(v View, m *api.VolumeMove, result *api.VolumeMoveResult) string
 	first := m.Volumes[0]
 	switch {
 	case orchestrate.Down(v.Node(m.To)):
-		return fmt.Sprintf("node %s is down or was removed", hostname(v, first, m.To))
+		return fmt.Sprintf("node %s %s", hostname(v, first, m.To), absence(v, m.To))
 	case !orchestrate.Available(v.Node(m.To)):
 		return fmt.Sprintf("node %s no longer accepts tasks", hostname(v, first, m.To))
 	case result != nil && result.Error != "":
@@ -71,16 +72,38 @@ func abortReason(v View, m *api.VolumeMove, result *api.VolumeMoveResult) string
 	case result != nil && m.Phase == api.MoveStopping:
 		return "" // the target has all data, so the source is no longer needed
 	case orchestrate.Down(v.Node(m.From)):
-		return fmt.Sprintf("node %s is down or was removed", hostname(v, first, m.From))
+		return fmt.Sprintf("node %s %s", hostname(v, first, m.From), absence(v, m.From))
 	}
-	for _, volume := range m.Volumes {
-		for _, t := range tasksUsing(v, volume, m.From) {
-			if err := checkFollows(v, v.Service(t.ServiceID), volume); err != nil && t.ShouldRun() {
-				return err.Error()
+	if err := checkTasks(v, m); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// checkTasks returns an error if a task on the source uses one of the volumes, and would not stop for the move.
+func checkTasks(v View, m *api.VolumeMove) error {
+	n := v.Node(m.From)
+	for _, t := range v.TasksByNode(m.From) {
+		s := v.Service(t.ServiceID)
+		if s == nil || !isLive(t) {
+			continue
+		}
+		for _, mount := range api.LocalVolumeMounts(&t.Spec) {
+			volume := template.VolumeNameOn(n, s, t, mount.Source)
+			if !slices.Contains(m.Volumes, volume) {
+				continue
+			}
+			if template.VolumeName(&s.Spec, mount.Source, t.Slot) == "" {
+				return api.Errorf(api.Conflict, "service %s uses volume %s through the template %s, which gives "+
+					"another name on another node: use `netctl volume export` and `netctl volume import` to copy "+
+					"the data", s.Spec.Name, volume, mount.Source)
+			}
+			if err := checkFollows(v, s, volume); err != nil {
+				return err
 			}
 		}
 	}
-	return ""
+	return nil
 }
 
 // checkFollows returns an error unless the tasks of a service would follow the volume to another node.
@@ -91,7 +114,7 @@ func checkFollows(v View, s *api.Service, volume string) error {
 		return api.Errorf(api.Conflict, "the global service %s uses volume %s, and its tasks cannot move: use "+
 			"`netctl volume export` and `netctl volume import` to copy the data", name, volume)
 	case !s.StaysWithVolumes(v.Cluster()):
-		return api.Errorf(api.Conflict, "service %s uses volume %s but would not follow it: first run "+
+		return api.Errorf(api.Conflict, "service %s uses volume %s but is not bound to it: first run "+
 			"`netctl service update --label-add %s=%s %[1]s`, which restarts no task",
 			name, volume, labels.Volume, labels.VolumeStay)
 	}

@@ -46,6 +46,9 @@ func NewMove(v View, sched Scheduler, id, volume, fromID string, to *api.Node) (
 	}
 	volumes, users := group(usersOn(v, from), from, volume)
 	m := &api.VolumeMove{ID: id, Volumes: volumes, From: fromID, Phase: api.MoveCopying}
+	if err := checkTasks(v, m); err != nil {
+		return nil, nil, err
+	}
 	tasks, err := describeUsers(v, m, users)
 	if err != nil {
 		return nil, nil, err
@@ -74,7 +77,9 @@ func usersOn(v View, n *api.Node) (users []user) {
 	for _, s := range v.Services() {
 		stays := s.StaysWithVolumes(v.Cluster())
 		current := func(slot int) []string { return template.LocalVolumes(&s.Spec, &s.Spec.TaskTemplate, slot) }
-		if stays && s.IsJob() {
+		// An idle service that does not stay would later start without the data, so describeUsers must see it.
+		idle := !slices.ContainsFunc(v.TasksByService(s.ID), isLive)
+		if stays && s.IsJob() || !stays && !s.PerNode() && idle {
 			users = append(users, user{service: s, volumes: current(1)})
 		}
 		for _, b := range v.BindingsByService(s.Spec.Name) {
@@ -132,13 +137,10 @@ func describeUsers(v View, m *api.VolumeMove, users []user) (tasks []*api.Task, 
 					"storage on its current node: copy the data with another tool", s.Spec.Name, mount.Source)
 			}
 		}
-		if u.task == nil {
-			continue
-		}
 		if err := checkFollows(v, s, intersect(u.volumes, m.Volumes)[0]); err != nil {
 			return nil, err
 		}
-		if s.IsJob() || seen[claimOf(s, u.task)] {
+		if u.task == nil || s.IsJob() || seen[claimOf(s, u.task)] {
 			continue
 		}
 		if p := spec.RestartPolicy; p != nil && p.Condition == swarm.RestartPolicyConditionNone && u.task.NodeID != "" {

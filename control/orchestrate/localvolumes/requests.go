@@ -78,7 +78,7 @@ func checkIdle(v View, volume, nodeID string) error {
 	return nil
 }
 
-// Release returns the operation that lets the tasks of a copy start elsewhere. The data stays on its node.
+// Release returns the operations that let the tasks of a copy start elsewhere. The data stays on its node.
 func Release(v View, volume, nodeID string) ([]api.Op, error) {
 	if err := checkIdle(v, volume, nodeID); err != nil {
 		return nil, err
@@ -90,7 +90,16 @@ func Release(v View, volume, nodeID string) ([]api.Op, error) {
 				hostname(v, volume, nodeID))
 		}
 	}
-	return []api.Op{release(v, volume, nodeID)}, nil
+	ops := []api.Op{release(v, volume, nodeID)}
+	if b := bindingOn(v, volume, nodeID); b != nil && len(b.Claims) > 0 {
+		// The tasks would otherwise start on an older copy, which the operator has not selected.
+		for _, other := range unboundCopies(v, volume) {
+			if len(tasksUsing(v, volume, other)) == 0 {
+				ops = append(ops, release(v, volume, other))
+			}
+		}
+	}
+	return ops, nil
 }
 
 // Rebind returns the operations that bind tasks to an existing copy on the node to, and the node to which the tasks
@@ -101,23 +110,25 @@ func Rebind(v View, volume, from string, to *api.Node) (ops []api.Op, previous s
 		return nil, "", api.Errorf(api.NotFound, "node %s has no local volume named %s: omit --no-copy to copy the "+
 			"volume there", host, volume)
 	}
-	bound := nodesOf(activeBindings(v, volume))
+	b := bindingOn(v, volume, to.ID)
+	claimed := b != nil && len(b.Claims) > 0
+	others := slices.DeleteFunc(nodesOf(activeBindings(v, volume)), func(id string) bool { return id == to.ID })
 	if from != "" {
 		previous, err = FindCopy(v, volume, from)
-	} else if len(bound) > 0 && !slices.Contains(bound, to.ID) {
-		previous, err = oneOf(v, volume, bound)
+	} else if len(others) > 0 && !claimed {
+		previous, err = oneOf(v, volume, others)
 	}
 	for _, nodeID := range []string{previous, to.ID} {
 		if err == nil && nodeID != "" {
 			err = checkIdle(v, volume, nodeID)
 		}
 	}
-	switch b := bindingOn(v, volume, to.ID); {
+	switch {
 	case err != nil:
 		return nil, "", err
 	case previous == "" || previous == to.ID:
 		return []api.Op{activate(v, volume, to)}, "", nil
-	case b != nil && len(b.Claims) > 0:
+	case claimed:
 		return nil, "", api.Errorf(api.Conflict, "%s.%d is already bound to the copy of volume %s on node %s: "+
 			"select another node", b.Claims[0].Service, b.Claims[0].Slot, volume, host)
 	}
