@@ -68,7 +68,7 @@ func printRemainingVolumes(ctx context.Context, docker command.Cli, nodeID strin
 		case c.Status == "bound":
 			effect = "the tasks of " + users + " wait for it"
 		default:
-			effect = "tasks of " + users + " on other nodes do not get this data"
+			effect = "the tasks of " + users + " start on other nodes without this data, usually with an empty volume"
 		}
 		fmt.Fprintf(docker.Out(), "  %s: %s\n", oneLine(c.Name), effect)
 	}

@@ -103,9 +103,12 @@ func defaultPolicyCommand(docker command.Cli) *cobra.Command {
 		Short: "Show or set whether tasks stay with their local volumes by default",
 		Long: `Show or set whether tasks stay with their local volumes by default.
 
+With "stay", a task runs only on the node that stores its volumes. With "move",
+the initial value, a task can start on another node with an empty volume.
+
 The default applies to all services without the label shoal.volume, including
 existing services. Changing it restarts no task. Run this command on a manager.`,
-		Example: `  # Never start a task on another node than its data
+		Example: `  # Start tasks only on the node that has their data
   netctl volume default-policy stay`,
 		Args:      cli.RequiresMaxArgs(1),
 		ValidArgs: []string{labels.VolumeStay, labels.VolumeMove},

@@ -28,6 +28,8 @@ const (
 	managerTimeout = time.Minute
 	// cleanupTimeout is how long netctl waits for the nodes to clean up after the move is decided.
 	cleanupTimeout = 10 * time.Second
+	// startTimeout is how long netctl waits for the tasks to run on the new node.
+	startTimeout = time.Minute
 )
 
 func volumeMoveCommand(docker command.Cli) *cobra.Command {
@@ -84,7 +86,7 @@ func moveVolume(ctx context.Context, docker command.Cli, query url.Values) error
 	return reportMove(docker.Out(), move)
 }
 
-// followMove prints the progress until the move is decided, and then waits briefly for the nodes to clean up.
+// followMove prints the progress until the move is decided, and then waits for the cleanup and for the tasks.
 func followMove(ctx context.Context, docker command.Cli, move *api.VolumeMoveStatus) error {
 	var shownStep string
 	var shown, decided time.Time
@@ -103,10 +105,12 @@ func followMove(ctx context.Context, docker command.Cli, move *api.VolumeMoveSta
 			return err
 		}
 		step, detail := describeMove(*move)
-		if step == "" && decided.IsZero() {
+		if decided.IsZero() && (move.Phase == api.MoveCommitted || move.Phase == api.MoveAborted) {
 			decided = time.Now()
 		}
-		if step == "" && (move.Finished || move.SourceDown || time.Since(decided) > cleanupTimeout) {
+		cleanedUp := move.Finished || move.SourceDown || time.Since(decided) > cleanupTimeout
+		started := len(move.Starting) == 0 || ctx.Err() != nil || time.Since(decided) > startTimeout
+		if !decided.IsZero() && cleanedUp && started {
 			return nil
 		}
 		if step != "" && (step != shownStep || detail != "" && time.Since(shown) >= progressInterval) {
@@ -117,13 +121,15 @@ func followMove(ctx context.Context, docker command.Cli, move *api.VolumeMoveSta
 	}
 }
 
-// describeMove returns the current step of a move and its progress. The step is empty once the move is decided.
+// describeMove returns the current step of a move and its progress. The step is empty if nothing is left to do.
 func describeMove(move api.VolumeMoveStatus) (step, detail string) {
 	p := move.Progress
 	size := func(bytes int64) string { return units.HumanSizeWithPrecision(float64(bytes), 3) }
 	switch {
 	case move.Phase == api.MoveStopping:
 		return "stopping the tasks and copying the last changes", ""
+	case len(move.Starting) > 0:
+		return "starting the tasks on " + move.To, ""
 	case move.Phase != api.MoveCopying:
 		return "", ""
 	case p.Pass == 0:
@@ -142,6 +148,9 @@ func reportMove(out io.Writer, move api.VolumeMoveStatus) error {
 	if move.Phase == api.MoveAborted {
 		return fmt.Errorf("the move was aborted: %s\nthe active copy of %s is still on %s", oneLine(move.Error), names,
 			move.From)
+	}
+	if len(move.Starting) > 0 {
+		fmt.Fprintf(out, "%s is not running yet: run `netctl status` to see why\n", strings.Join(move.Starting, ", "))
 	}
 	fmt.Fprintf(out, "the active copy of %s is now on %s\n", names, move.To)
 	old := strings.Join(move.OldCopies, " ")

@@ -17,7 +17,7 @@ services:
     entrypoint: [sh, -ec]
     command:
       - |
-        restic cat config >/dev/null || restic init
+        restic cat config >/dev/null 2>&1 || restic init
         cd /data
         restic backup .
         restic forget --keep-daily 7 --keep-weekly 4 --prune

@@ -37,7 +37,7 @@ func (s *Store) checkUse(ctx context.Context, name string) error {
 	}
 	if _, err := s.local.get(ctx, name); s.record(name) == nil || errors.Is(err, errNotThere) {
 		return api.Errorf(api.Conflict, "volume %s is bound to this node but is missing: restore it with "+
-			"`netctl volume import`, or give up its data with `netctl volume release %[1]s`", name)
+			"`netctl volume import`, or start without its data with `netctl volume release %[1]s`", name)
 	}
 	return nil
 }

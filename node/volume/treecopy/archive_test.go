@@ -133,7 +133,7 @@ func TestBadArchivesAreRejected(t *testing.T) {
 		"out of range":     {archive(tar.Header{Name: "x", Uid: 1 << 32})},
 		"is not supported": {archive(tar.Header{Name: "x", Typeflag: 'M'})},
 		"after the end":    {slices.Concat(archive(link), archive(link))},
-		"not a valid tar":  {noise(1, 4096)},
+		"not a valid tar":  {noise(1, 4096), []byte("hello\n")},
 		"archive is empty": {nil},
 		"invalid checksum": {corrupt},
 		"extended attribut": {archive(tar.Header{Name: "x",

@@ -25,10 +25,13 @@ const (
 	maxPadding = 16 << 20
 	// holeBytes is the size of the blocks of zeros that become holes.
 	holeBytes = 4 << 10
+	// blockBytes is the size of a tar header.
+	blockBytes = 512
 )
 
 var (
 	errTruncated = errors.New("the archive is truncated")
+	errNotTar    = errors.New("the input is not a valid tar archive: use a plain archive or one compressed with gzip")
 	zeros        [holeBytes]byte
 )
 
@@ -48,12 +51,14 @@ func Import(ctx context.Context, r io.Reader, root string) (err error) {
 	for ctx.Err() == nil {
 		h, err := archive.Next()
 		switch {
+		case input.ended && input.size < blockBytes:
+			return fmt.Errorf("%w, or %w", errTruncated, errNotTar)
+		case errors.Is(err, tar.ErrHeader):
+			return errNotTar
 		case input.ended: // archive/tar also accepts an archive that ends between two files
 			return errTruncated
 		case errors.Is(err, io.EOF):
 			return checkPadding(input)
-		case errors.Is(err, tar.ErrHeader):
-			return errors.New("the input is not a valid tar archive: use a plain archive or one compressed with gzip")
 		case err != nil:
 			return fmt.Errorf("read the archive: %w", err)
 		case h.Typeflag == tar.TypeXGlobalHeader:
@@ -72,11 +77,13 @@ func Import(ctx context.Context, r io.Reader, root string) (err error) {
 type endDetector struct {
 	io.Reader
 	ended bool
+	size  int64
 }
 
 // Read implements io.Reader.
 func (d *endDetector) Read(b []byte) (int, error) {
 	n, err := d.Reader.Read(b)
+	d.size += int64(n)
 	if n > 0 && errors.Is(err, io.EOF) {
 		return n, nil
 	}

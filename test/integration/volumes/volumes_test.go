@@ -62,7 +62,7 @@ volumes: {data: {}}
 		file, "shop")
 	c.awaitTask("shop_db", "^h4 Running.*: $")
 	c.awaitWrites()
-	c.fails("would not follow it: first run `netctl service update --label-add", "volume", "move", "shop_data", "h5")
+	c.fails("is not bound to it: first run `netctl service update --label-add", "volume", "move", "shop_data", "h5")
 	c.ok("^stay$", "volume", "default-policy", "stay")
 	c.eventually(`shop_data +h4 +\S+ +shop_db +bound`, "volume", "ls", "--all-nodes")
 }
@@ -216,7 +216,7 @@ func (c *cluster) leaveDataBehind() {
 	c.fails("is using volume shop_data", "volume", "release", "shop_data")
 	c.ok("", "service", "update", "--detach", "--label-add", "shoal.volume=move", "shop_db")
 	c.ok("these volumes stay on "+source+":\n  shop_data: ", "node", "drain", source)
-	note := "volume shop_data has other data on node " + source
+	note := "volume shop_data also exists on node " + source
 	c.awaitTask("shop_db", "^"+other(source)+" Running.*"+note)
 	labtest.Eventually(c, time.Minute, "the notice", func() error {
 		out, err := c.command("h1", "status").Output()
