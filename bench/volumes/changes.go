@@ -67,7 +67,7 @@ func (b *bench) moveWithChanges(ctx context.Context) error {
 
 // awaitSignal waits until the task creates a file, and removes the file.
 func (b *bench) awaitSignal(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	for os.Remove(filepath.Join(b.scratch, name)) != nil {
 		if err := wait.Sleep(ctx, poll); err != nil {

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	poll     = 10 * time.Millisecond
-	patience = 10 * time.Minute
+	poll        = 10 * time.Millisecond
+	stepTimeout = 10 * time.Minute
 	// dataDir is where tasks mount the volume, and sharedDir is where they mount the scratch directory.
 	dataDir   = "/var/lib/postgresql/data"
 	sharedDir = "/shared"
@@ -62,7 +62,7 @@ func (v *volume) create(ctx context.Context, files int, size int64) error {
 		}
 	}
 	unix.Sync()
-	return lab.WaitFor(ctx, patience, "the report of the volume", func(ctx context.Context) error {
+	return lab.WaitFor(ctx, stepTimeout, "the report of the volume", func(ctx context.Context) error {
 		return v.manager.Call(ctx, http.MethodPost, v.movePath()+"&dry-run=true", nil, nil)
 	})
 }
@@ -75,7 +75,7 @@ func (v *volume) movePath() string {
 
 // move moves the volume, and returns the time until the move was committed.
 func (v *volume) move(ctx context.Context) (took time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	began := time.Now()
 	var move api.VolumeMoveStatus

@@ -90,7 +90,7 @@ func moveVolume(ctx context.Context, docker command.Cli, query url.Values) error
 func followMove(ctx context.Context, docker command.Cli, move *api.VolumeMoveStatus) error {
 	var shownStep string
 	var shown, decided time.Time
-	for answered := time.Now(); ; {
+	for responded := time.Now(); ; {
 		method := http.MethodGet
 		if ctx.Err() != nil {
 			method = http.MethodDelete
@@ -98,10 +98,10 @@ func followMove(ctx context.Context, docker command.Cli, move *api.VolumeMoveSta
 		var next api.VolumeMoveStatus
 		switch err := call(context.WithoutCancel(ctx), docker, method, "volumes/moves/"+move.ID, nil, &next); {
 		case err == nil:
-			*move, answered = next, time.Now()
+			*move, responded = next, time.Now()
 		case !decided.IsZero():
 			return nil
-		case time.Since(answered) > managerTimeout, ctx.Err() != nil:
+		case time.Since(responded) > managerTimeout, ctx.Err() != nil:
 			return err
 		}
 		step, detail := describeMove(*move)

@@ -24,6 +24,7 @@ type world struct {
 	h1, h2 *api.Node
 	others []*api.Service
 	tasks  []*api.Task
+	moves  []*api.VolumeMove
 }
 
 func newWorld() *world {

@@ -45,15 +45,15 @@ func (c *survey) copyAdvice(other localvolumes.OtherCopy) string {
 
 // awaitsVolume reports pending tasks that wait for their volumes. It returns false if they wait for something else.
 func (c *survey) awaitsVolume(q queue) bool {
-	wait := localvolumes.Locate(c.view, q.first).Wait
-	if wait == "" {
+	location := localvolumes.Locate(c.view, q.first)
+	if location.Wait == "" {
 		return false
 	}
 	p := Problem{
-		Severity: Error, Kind: KindVolume, Since: q.since, Reason: wait,
+		Severity: Error, Kind: KindVolume, Since: q.since, Reason: location.Wait,
 		Title: c.some(q.count, "is waiting for its volume", "are waiting for their volumes"),
 	}
-	if localvolumes.IsTemporary(wait) {
+	if location.Moving {
 		p.Severity = Notice
 	}
 	c.add("/pending", p)

@@ -11,11 +11,11 @@ import (
 	"shoal/control/api/labels"
 )
 
-// A world has no bindings and no moves, so tasks find their volumes through the nodes' reports.
+// A world has no bindings, so tasks find their volumes through the nodes' reports.
 func (w *world) Bindings(string) []*api.VolumeBinding          { return nil }
 func (w *world) BindingsByNode(string) []*api.VolumeBinding    { return nil }
 func (w *world) BindingsByService(string) []*api.VolumeBinding { return nil }
-func (w *world) Moves(string) []*api.VolumeMove                { return nil }
+func (w *world) Moves(string) []*api.VolumeMove                { return w.moves }
 func (w *world) Services() []*api.Service                      { return w.others }
 
 func (w *world) TasksByNode(id string) []*api.Task {
@@ -51,6 +51,11 @@ func TestVolumes(t *testing.T) {
 			w.runs(1, 500)
 			w.h1.Status.State, w.h1.DownSince = swarm.NodeStateDown, ago(100)
 		}, "error volume for 1m40s: …volume data is on node h1, which is down: …`netctl volume release data` [h1]"},
+		{"moving", func(w *world) {
+			w.storesOn("stay", w.h1)
+			w.refused(1, 60, "")
+			w.moves = []*api.VolumeMove{{Volumes: []string{"data"}, From: "h1", To: "h2", Phase: api.MoveStopping}}
+		}, "notice volume for 1m0s: …volume data is being moved from node h1 to node h2…"},
 		{
 			"several copies", func(w *world) { w.storesOn("stay", w.h1, w.h2); w.refused(1, 60, "") },
 			"error volume for 1m0s: …waiting for its volume: …several nodes (h1, h2)…--no-copy…",

@@ -19,6 +19,8 @@ type Location struct {
 	Avoid []string
 	// Wait is the reason why the task cannot run on any node now. Hint is added to the reason if none of Nodes fits.
 	Wait, Hint string
+	// Moving is set if the task waits for a move, which ends without an operator.
+	Moving bool
 }
 
 // LocalVolumes binds tasks to the nodes that store their volumes.
@@ -72,9 +74,9 @@ func (r *request) hasVolume(n *node) bool {
 	return slices.ContainsFunc(r.firstMounts, func(m mount.Mount) bool { return n.HasLocalVolume(m.Source) })
 }
 
-// Refusal returns why an existing node cannot run all of the tasks in addition to its own, or "" if it can. It ignores
-// local volumes.
-func (s *Scheduler) Refusal(tasks []*api.Task, nodeID string) string {
+// Rejection returns why an existing node cannot run all of the tasks in addition to its own, or "" if it can. It
+// ignores local volumes.
+func (s *Scheduler) Rejection(tasks []*api.Task, nodeID string) string {
 	n := s.existing(nodeID)
 	for _, t := range tasks {
 		r, refused := s.newRequest(t), make(refusals, len(filters))

@@ -35,14 +35,7 @@ func (x slotIndex) exists(c api.VolumeClaim) bool {
 
 // candidates returns the nodes whose copy of the volume a task may use. Without any, the task gets a new volume.
 func candidates(v View, s *api.Service, t *api.Task, volume string) (nodes []string, wait string) {
-	claimed := claimedBy(v, volume, claimOf(s, t))
-	for _, m := range v.Moves(volume) {
-		if suspendsTasks(v, m, volume) && (claimed == nil || claimed.NodeID == m.From || claimed.NodeID == m.To) {
-			return nil, fmt.Sprintf("volume %s is being moved from node %s to node %s", volume,
-				hostname(v, volume, m.From), hostname(v, volume, m.To))
-		}
-	}
-	if claimed != nil {
+	if claimed := claimedBy(v, volume, claimOf(s, t)); claimed != nil {
 		return []string{claimed.NodeID}, ""
 	}
 	if nodes := boundCandidates(v, s, t, volume); len(nodes) > 0 {

@@ -3,7 +3,6 @@ package localvolumes
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -22,6 +21,9 @@ func Locate(v View, t *api.Task) (at scheduler.Location) {
 	at.Bound = len(volumes) > 0
 	var located []string
 	for _, volume := range volumes {
+		if wait := moveWait(v, volume, claimOf(s, t)); wait != "" {
+			return scheduler.Location{Bound: true, Wait: wait, Moving: true}
+		}
 		nodes, wait := candidates(v, s, t, volume)
 		if wait != "" {
 			return scheduler.Location{Bound: true, Wait: wait}
@@ -72,8 +74,19 @@ func separated(v View, volume, nodeID, other, otherNodeID string) string {
 		volume, host, other, hostname(v, other, otherNodeID), copyArgs(v, other, otherNodeID), host)
 }
 
-// IsTemporary reports whether a wait ends without an operator. Every other wait names the command that ends it.
-func IsTemporary(wait string) bool { return !strings.Contains(wait, "`netctl ") }
+// moveWait describes the move for which a slot must wait, or returns "".
+func moveWait(v View, volume string, claim api.VolumeClaim) string {
+	for _, m := range v.Moves(volume) {
+		if !suspendsTasks(v, m, volume) {
+			continue
+		}
+		if b := claimedBy(v, volume, claim); b == nil || b.NodeID == m.From || b.NodeID == m.To {
+			return fmt.Sprintf("volume %s is being moved from node %s to node %s", volume,
+				hostname(v, volume, m.From), hostname(v, volume, m.To))
+		}
+	}
+	return ""
+}
 
 // suspendsTasks reports whether neither copy may be used: the move is about to be decided, or its result is not yet
 // in the bindings.

@@ -15,7 +15,7 @@ import (
 
 // Scheduler checks whether a node can run tasks. *scheduler.Scheduler implements it.
 type Scheduler interface {
-	Refusal(tasks []*api.Task, nodeID string) string
+	Rejection(tasks []*api.Task, nodeID string) string
 }
 
 // user is a slot or a job whose volumes must stay together.
@@ -77,8 +77,9 @@ func usersOn(v View, n *api.Node) (users []user) {
 	for _, s := range v.Services() {
 		stays := s.StaysWithVolumes(v.Cluster())
 		current := func(slot int) []string { return template.LocalVolumes(&s.Spec, &s.Spec.TaskTemplate, slot) }
+		tasks := v.TasksByService(s.ID)
 		// An idle service that does not stay would later start without the data, so describeUsers must see it.
-		idle := !slices.ContainsFunc(v.TasksByService(s.ID), isLive)
+		idle := !slices.ContainsFunc(tasks, isLive)
 		if stays && s.IsJob() || !stays && !s.PerNode() && idle {
 			users = append(users, user{service: s, volumes: current(1)})
 		}
@@ -89,7 +90,7 @@ func usersOn(v View, n *api.Node) (users []user) {
 				}
 			}
 		}
-		for _, t := range v.TasksByService(s.ID) {
+		for _, t := range tasks {
 			volumes := mounts(s, t)
 			boundElsewhere := func(volume string) bool {
 				b := claimedBy(v, volume, claimOf(s, t))
@@ -181,7 +182,7 @@ func checkTarget(v View, sched Scheduler, m *api.VolumeMove, tasks []*api.Task, 
 				"`netctl volume rm`, or switch to its data with --no-copy", host, volume)
 		}
 	}
-	if why := sched.Refusal(tasks, to.ID); why != "" {
+	if why := sched.Rejection(tasks, to.ID); why != "" {
 		return api.Errorf(api.Conflict, "node %s cannot run %s: update the service, or select another node", host, why)
 	}
 	return nil
