@@ -54,6 +54,9 @@ var additions = withKinds(map[string]addition{
 
 	"node.Volumes":           {LocalVolumeVersion, "volume inventories"},
 	"node.VolumeMoveResults": {LocalVolumeVersion, "volume moves"},
+
+	"cluster.HTTP":    {HTTPVersion, "HTTP proxy settings"},
+	"user.Spec.Hosts": {HTTPVersion, "host name grants"},
 })
 
 // withKinds adds the kinds of object that version 1 did not have.

@@ -155,7 +155,7 @@ func whole(o Object) Object { return o }
 func clusterForNodes(o Object) Object {
 	out := *o.(*Cluster)
 	out.CAKey, out.CARotation.Key, out.CARotation.JoinTokens = nil, nil, swarm.JoinTokens{}
-	out.UnlockKey = nil
+	out.UnlockKey, out.HTTP = nil, out.HTTP.WithoutKeys()
 	out.JoinTokens = swarm.JoinTokens{}
 	out.Spec.CAConfig.SigningCAKey = ""
 	out.NextNodeNumber, out.Removals = 0, 0

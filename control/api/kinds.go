@@ -110,6 +110,10 @@ var Kinds = []*KindInfo{
 		SentTo: NodesUsingIt, ForNodes: whole,
 		Limit: &Limit{"volume moves", 0, 1_000, Count, "a finished move is kept for an hour", "try again later"},
 	},
+	{
+		Kind: KindCertificate, New: func() Object { return &Certificate{} }, Since: HTTPVersion,
+		SentTo: NodesUsingIt, ForNodes: certificateForNodes,
+	},
 }
 
 func always(Object) bool { return true }

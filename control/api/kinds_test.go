@@ -18,7 +18,8 @@ func missingIn(k *KindInfo) string {
 	}
 	o := k.New()
 	id, hasID := reflect.TypeOf(o).Elem().FieldByName("ID")
-	chosenByDispatch := slices.Contains([]Kind{KindTask, KindService, KindVolumeBinding, KindVolumeMove}, k.Kind)
+	chosenByDispatch := slices.Contains(
+		[]Kind{KindTask, KindService, KindVolumeBinding, KindVolumeMove, KindCertificate}, k.Kind)
 	switch {
 	case o.ObjectKind() != k.Kind:
 		return "the right New: its objects are of kind " + string(o.ObjectKind())

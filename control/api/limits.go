@@ -47,6 +47,10 @@ var (
 		"every manager keeps them in memory", "remove unused secrets or configs, or combine several"}
 	LimitFileBytes = Limit{"total size of all secrets and configs", 0, 256 * mib, Bytes,
 		"every manager keeps them in memory", "remove unused secrets or configs, or move large files to volumes"}
+	LimitHostNames = Limit{"host names of all services", 0, 5_000, Count,
+		"every node keeps each certificate in memory", "remove unused host names, or create another swarm"}
+	LimitStackHostNames = Limit{"host names per stack", 0, 500, Count,
+		"all stacks share the rate limits of the certificate authority", "split the stack"}
 	LimitTaskBytes = Limit{"replicas times the size of the task spec", 0, 256 * mib, Bytes,
 		"each task stores a copy of its spec", "use fewer replicas, or move long values to mounted files"}
 	LimitAttempts = Limit{"replicas times `--restart-max-attempts`", 0, 100_000, Count,

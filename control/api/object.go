@@ -70,6 +70,8 @@ type Cluster struct {
 	NextNodeNumber uint32 `json:",omitempty"`
 	// ClusterVersion is the protocol version that all members understand; read it through AgreedVersion.
 	ClusterVersion ClusterVersion `json:"ClusterVersion,omitzero"`
+	// HTTP configures the HTTP proxy. Its private keys never leave the managers.
+	HTTP HTTPSettings `json:"HTTP,omitzero"`
 }
 
 // Node is a machine of the cluster.

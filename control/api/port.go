@@ -34,8 +34,8 @@ func CheckDirectReturn(p swarm.PortConfig, all []swarm.PortConfig) error {
 	return nil
 }
 
-// ClaimsPorts reports whether every node must know the service for its ports: they are in the routing mesh, or they
-// change hands.
+// ClaimsPorts reports whether every node must know the service for its ports: they are in the routing mesh, the
+// HTTP proxy serves them, or they change hands.
 func ClaimsPorts(s *Service) bool {
-	return InRoutingMesh(s.Spec.EndpointSpec) || s.Spec.Labels[labels.Handover] != ""
+	return NeedsIngress(&s.Spec) || s.Spec.Labels[labels.Handover] != ""
 }

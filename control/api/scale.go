@@ -36,15 +36,19 @@ type Usage struct {
 	NanoCPUs    int64 `json:",omitempty"`
 	MemoryBytes int64 `json:",omitempty"`
 	Connections int64 `json:",omitempty"`
+	// Requests is the rate per second at which the node's HTTP proxy received requests for the service. A node reports
+	// it even if it has no task of the service.
+	Requests float64 `json:",omitempty"`
 	// Idle is for how long none of them has had a client. Nodes measure it only for services that may scale to zero.
 	Idle time.Duration `json:",omitempty"`
 }
 
 // Plus returns the load on the tasks of both.
 func (u Usage) Plus(o Usage) Usage {
-	if u.Tasks == 0 {
-		return o
+	idle := min(u.Idle, o.Idle)
+	if u.Tasks == 0 || o.Tasks == 0 {
+		idle = max(u.Idle, o.Idle)
 	}
-	return Usage{u.ServiceID, u.Tasks + o.Tasks, u.NanoCPUs + o.NanoCPUs, u.MemoryBytes + o.MemoryBytes,
-		u.Connections + o.Connections, min(u.Idle, o.Idle)}
+	return Usage{o.ServiceID, u.Tasks + o.Tasks, u.NanoCPUs + o.NanoCPUs, u.MemoryBytes + o.MemoryBytes,
+		u.Connections + o.Connections, u.Requests + o.Requests, idle}
 }

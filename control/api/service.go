@@ -105,7 +105,7 @@ func (s *Service) AwaitsUpdate() bool {
 	}
 	before := s.PreviousSpec
 	return before != nil && !s.IsJob() && (!reflect.DeepEqual(before.TaskTemplate, s.Spec.TaskTemplate) ||
-		!reflect.DeepEqual(before.EndpointSpec, s.Spec.EndpointSpec))
+		!reflect.DeepEqual(before.EndpointSpec, s.Spec.EndpointSpec) || !NeedsIngress(before) && s.ServesHTTP())
 }
 
 // Updating reports whether an update or a rollback is under way.

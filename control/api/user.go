@@ -40,6 +40,8 @@ type UserSpec struct {
 	// Stacks are the names of a deployer's stacks. Networks are those of other networks that their services may be on.
 	Stacks   []string `json:",omitempty"`
 	Networks []string `json:",omitempty"`
+	// Hosts are the host names that a deployer's services may use, see labels.MatchHostPattern.
+	Hosts []string `json:",omitempty"`
 	// Expires is when managers stop to accept the user.
 	Expires time.Time
 	// Certificate is the user's self-signed certificate, DER. TokenDigest is the TokenDigest of the user's token. A

@@ -131,7 +131,7 @@ func (t *txn) checkNetwork(next *api.Network) error {
 func (t *txn) checkUnused(o api.Object) error {
 	if n, ok := o.(*api.Network); ok && n.Spec.Ingress {
 		for _, s := range list[*api.Service](t.Txn, byIngress, ingressKey) {
-			if api.InRoutingMesh(s.Spec.EndpointSpec) { // the index has more, and all versions must refuse the same
+			if api.NeedsIngress(&s.Spec) { // the index has more, and all versions must refuse the same
 				return api.Errorf(api.Invalid, "ingress network cannot be removed because service %s depends on it",
 					s.ObjectName())
 			}
@@ -160,6 +160,9 @@ func (t *txn) checkUnused(o api.Object) error {
 func (t *txn) checkService(next *api.Service) error {
 	if err := checkPorts(t.Txn, next); err != nil {
 		return api.Errorf(api.Invalid, "%w", err) // the result of an entry is sent to other managers as an api.Error
+	}
+	if err := checkHosts(t.Txn, next); err != nil {
+		return err
 	}
 	for _, v := range next.Endpoint.VirtualIPs {
 		if err := t.checkAddress(next, v.NetworkID, v.Addr); err != nil {

@@ -28,6 +28,7 @@ const (
 	byAddress     = "address"     // service: virtual IPs, unique; task: live tasks only, unique; pending release
 	byService     = "service"     // task; volume binding: the names of the services with a claim
 	byNode        = "node"        // task, volume binding, volume move; volume: the nodes that must know it
+	byHost        = "host"        // service: the host names of the HTTP proxy
 	byVolume      = "volume"      // node, volume move: the names of local volumes
 )
 
@@ -55,6 +56,7 @@ var ownIndexes = map[api.Kind][]*memdb.IndexSchema{
 			func(s *api.Service) []string { return ports(s, swarm.PortConfigPublishModeIngress) }),
 		index(byHostPort, false, func(s *api.Service) []string { return ports(s, swarm.PortConfigPublishModeHost) }),
 		index(byAddress, true, virtualIPs),
+		index(byHost, false, hostNames),
 	},
 	api.KindTask: {
 		index(byService, false, func(t *api.Task) []string { return optionalKey(t.ServiceID) }),

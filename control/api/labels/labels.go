@@ -151,6 +151,7 @@ type Settings struct {
 	Devices  []Device
 	schedule Cron
 	Scale    ScalePolicy
+	HTTP     HTTP
 }
 
 // Problem describes an invalid label.
@@ -170,7 +171,8 @@ func Read(labels map[string]string) (Settings, []Problem) {
 		problems = append(problems, Problem{label, value, fmt.Errorf("label %s: %w", label, err)})
 	}
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
-		if lower := strings.ToLower(label); lower != label && strings.HasPrefix(lower, Scale) {
+		if lower := strings.ToLower(label); lower != label &&
+			(strings.HasPrefix(lower, Scale) || strings.HasPrefix(lower, HTTPNode)) {
 			reject(label, labels[label], fmt.Errorf("the label name must be lowercase: use %s", lower))
 		}
 		if !IsShoal(label) {
@@ -185,6 +187,7 @@ func Read(labels map[string]string) (Settings, []Problem) {
 		reject(Return, labels[Return]+labels[Source],
 			fmt.Errorf("direct return cannot be combined with %s=nat: remove one of the two labels", Source))
 	}
+	p.HTTP = p.HTTP.withDefaults(labels)
 	return p, problems
 }
 
@@ -203,17 +206,28 @@ func CheckNode(label, value string) error {
 	case Weight:
 		_, err := ParseWeight(value)
 		return err
-	case Remote, Rebalance:
+	case Remote, Rebalance, HTTPNode:
 		return checkOnOff(strings.TrimSpace(value))
 	case Drain:
 		return checkDrain(strings.TrimSpace(value))
 	}
-	return fmt.Errorf("unknown label: the node labels are %s, %s, %s and %s", Weight, Remote, Rebalance, Drain)
+	return fmt.Errorf("unknown label: the node labels are %s, %s, %s, %s and %s",
+		Weight, Remote, Rebalance, HTTPNode, Drain)
 }
 
 // IsShoal reports whether Parse reads the label.
 func IsShoal(label string) bool {
 	return strings.HasPrefix(label, prefix)
+}
+
+// Base returns the name of a label without the port that Publish and HTTPHost can have.
+func Base(label string) string {
+	for _, base := range []string{Publish, HTTPHost} {
+		if rest, found := strings.CutPrefix(label, base); found && strings.HasPrefix(rest, ".") {
+			return base
+		}
+	}
+	return label
 }
 
 // serviceLabels are the labels of a service, in the order in which an error lists them. read reads the value of one
@@ -247,15 +261,27 @@ var serviceLabels = []struct {
 	{ScaleCPU, (*Settings).readScaleCPU},
 	{ScaleMemory, (*Settings).readScaleMemory},
 	{ScaleConnections, (*Settings).readScaleConnections},
+	{ScaleRequests, (*Settings).readScaleRequests},
 	{ScaleQuery, (*Settings).readScaleQuery},
 	{ScaleQueryURL, (*Settings).readScaleQueryURL},
 	{ScaleQueryTarget, (*Settings).readScaleQueryTarget},
 	{ScaleCooldown, (*Settings).readScaleCooldown},
+	{HTTPHost, func(p *Settings, value string) error { return p.readHTTPHost("", value) }},
+	{HTTPTLS, (*Settings).readHTTPTLS},
+	{HTTPRedirect, (*Settings).readHTTPRedirect},
+	{HTTPProtocol, (*Settings).readHTTPProtocol},
+	{HTTPStrip, (*Settings).readHTTPStrip},
+	{HTTPClients, (*Settings).readHTTPClients},
+	{HTTPDrain, (*Settings).readHTTPDrain},
+	{HTTPWeight, (*Settings).readHTTPWeight},
 }
 
 func (p *Settings) read(label, value string) error {
 	if port, ok := strings.CutPrefix(label, Publish+"."); ok {
 		return p.readPublish(port, value)
+	}
+	if port, ok := strings.CutPrefix(label, HTTPHost+"."); ok {
+		return p.readHTTPHost(port, value)
 	}
 	var names []string
 	for _, l := range serviceLabels {
@@ -264,6 +290,8 @@ func (p *Settings) read(label, value string) error {
 			return l.read(p, value)
 		case Publish:
 			names = append(names, Publish+"[.PORT[/PROTOCOL]]")
+		case HTTPHost:
+			names = append(names, HTTPHost+"[.PORT]")
 		default:
 			names = append(names, l.name)
 		}

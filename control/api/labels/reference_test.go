@@ -62,10 +62,13 @@ var topics = []struct {
 	{"Load balancing and readiness", "[Load balancing](../guides/load-balancing.md)",
 		[]string{Algorithm, Weight, Sticky, Prefer, Ready, ReadyTimeout}},
 	{"Published ports", "[Published ports](../guides/published-ports.md)", []string{Publish, Source, Return, Handover}},
+	{"HTTPS", "[HTTPS](../guides/https.md)", []string{
+		HTTPHost, HTTPTLS, HTTPRedirect, HTTPProtocol, HTTPStrip, HTTPClients, HTTPDrain, HTTPWeight, HTTPNode}},
 	{"Cron jobs and startup dependencies", "[Jobs](../guides/jobs.md)",
 		[]string{Schedule, ScheduleZone, ScheduleOverlap, DependsOn}},
 	{"Autoscaling", "[Autoscaling](../guides/autoscaling.md)", []string{
-		Scale, ScaleCPU, ScaleMemory, ScaleConnections, ScaleQuery, ScaleQueryURL, ScaleQueryTarget, ScaleCooldown}},
+		Scale, ScaleCPU, ScaleMemory, ScaleConnections, ScaleRequests, ScaleQuery,
+		ScaleQueryURL, ScaleQueryTarget, ScaleCooldown}},
 	{"Drains, rebalancing and failover",
 		"[Draining nodes](../operations/drain.md) and [Cluster operations](../operations/cluster.md)",
 		[]string{Move, Rebalance, Drain, FailoverDelay}},

@@ -34,6 +34,11 @@ const (
 	// Values: a number above 0
 	// Default: no target
 	ScaleConnections = "shoal.scale.connections"
+	// ScaleRequests sets the target number of HTTP requests per second and task. It counts the requests through the
+	// built-in proxy, so it requires `shoal.http.host`.
+	// Values: a number above 0
+	// Default: no target
+	ScaleRequests = "shoal.scale.requests"
 	// ScaleQuery scales the service by a Prometheus query that returns the total load as a single number. It requires
 	// `shoal.scale.query.url` and `shoal.scale.query.target`.
 	// Values: a PromQL query
@@ -69,11 +74,11 @@ const (
 // ScalePolicy is what the labels say about scaling. Max is 0 if the service does not scale.
 type ScalePolicy struct {
 	Min, Max uint64
-	// CPU, in processors, Memory, in bytes, Connections and QueryTarget are zero unless they have a label.
-	CPU, Memory              Target
-	Connections, QueryTarget float64
-	Query, QueryURL          string
-	Cooldown                 time.Duration
+	// CPU, in processors, Memory, in bytes, and the other targets are zero unless they have a label.
+	CPU, Memory                        Target
+	Connections, Requests, QueryTarget float64
+	Query, QueryURL                    string
+	Cooldown                           time.Duration
 }
 
 // Target is an amount of a resource, or a percentage of what a task has of it.
@@ -100,7 +105,7 @@ func (p ScalePolicy) Targets(spec *swarm.TaskSpec) (cpus, bytes float64) {
 	if r := spec.Resources; r != nil {
 		reserved, limit = *cmp.Or(r.Reservations, &reserved), *cmp.Or(r.Limits, &limit)
 	}
-	if p.CPU.Value+p.Memory.Value+p.Connections == 0 && p.Query == "" {
+	if p.CPU.Value+p.Memory.Value+p.Connections+p.Requests == 0 && p.Query == "" {
 		p.CPU = Target{defaultCPUPercent, true}
 	}
 	return p.CPU.of(float64(cmp.Or(reserved.NanoCPUs, limit.NanoCPUs, 1e9)) / 1e9),
@@ -144,6 +149,11 @@ func (p *Settings) readScaleMemory(value string) (err error) {
 
 func (p *Settings) readScaleConnections(value string) (err error) {
 	p.Scale.Connections, err = parseAmount(value, "100", parseNumber)
+	return err
+}
+
+func (p *Settings) readScaleRequests(value string) (err error) {
+	p.Scale.Requests, err = parseAmount(value, "100", parseNumber)
 	return err
 }
 

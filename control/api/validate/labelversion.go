@@ -28,23 +28,24 @@ var labelNeeds = map[string]labelNeed{
 	labels.FailoverDelay: {since: 4},
 	labels.Volume:        {since: api.LocalVolumeVersion, workers: true},
 	labels.Scale:         {since: 3, workers: true},
+	labels.HTTPHost:      {since: api.HTTPVersion, workers: true},
 }
 
 // LabelVersionRules refuses the labels of a service that a member of the cluster is too old to heed, and names those
 // members. nodes is called only while the cluster's version is below what a label needs.
-func LabelVersionRules(r *Refusals, labels map[string]string, c *api.Cluster, nodes func() []*api.Node) {
-	for _, label := range slices.Sorted(maps.Keys(labelNeeds)) {
-		need, agreed, whom := labelNeeds[label], c.AgreedVersion().Managers, "manager"
+func LabelVersionRules(r *Refusals, set map[string]string, c *api.Cluster, nodes func() []*api.Node) {
+	for _, label := range slices.Sorted(maps.Keys(set)) {
+		need, agreed, whom := labelNeeds[labels.Base(label)], c.AgreedVersion().Managers, "manager"
 		if need.workers {
 			agreed, whom = c.AgreedVersion().Nodes, "node"
 		}
-		if _, has := labels[label]; !has || agreed >= need.since {
+		if agreed >= need.since {
 			continue
 		}
 		// The cluster's version follows a moment after the last node's.
 		old := api.OlderNodes(nodes(), need.since, func(n *api.Node) bool { return need.workers || n.IsManager() })
 		if old != "" {
-			r.Add("version for "+label, labels[label], api.Errorf(api.Unavailable, "label %s requires every %s to "+
+			r.Add("version for "+label, set[label], api.Errorf(api.Unavailable, "label %s requires every %s to "+
 				"run Shoal protocol version %d or newer: %s", label, whom, need.since, old))
 		}
 	}

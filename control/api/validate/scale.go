@@ -51,6 +51,10 @@ func ScaleRules(r *Refusals, spec *swarm.ServiceSpec) {
 		refuse(labels.ScaleConnections, "connections cannot be counted per task on the host network: use %s instead",
 			labels.ScaleCPU)
 	}
+	if p.Requests > 0 && !labels.HasHTTPHost(spec.Labels) {
+		refuse(labels.ScaleRequests, "only requests through the built-in proxy are counted: add the label %s, or "+
+			"use %s", labels.HTTPHost, labels.ScaleConnections)
+	}
 	if why := staysAwake(spec); p.Min == 0 && why != "" {
 		refuse(labels.Scale, "the service cannot scale to zero because %s: use 1..%d", why, p.Max)
 	}

@@ -1,0 +1,71 @@
+package api
+
+import (
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// KindCertificate is the kind of Certificate.
+const KindCertificate Kind = "certificate"
+
+// Certificate is the TLS certificate of one host name of the HTTP proxy, with the state of its next order. Only the
+// leader creates and deletes certificates.
+type Certificate struct {
+	ID string
+	swarm.Meta
+	Name string
+	// KeyPair is empty until the first certificate is issued.
+	KeyPair
+	NotBefore time.Time `json:",omitzero"`
+	NotAfter  time.Time `json:",omitzero"`
+	// Issuer is the origin of KeyPair: an ACME directory, labels.TLSInternal, or labels.TLSSecret with a secret's ID.
+	Issuer string `json:",omitempty"`
+	// Stack is the stack that uses the name.
+	Stack   string    `json:",omitempty"`
+	RenewAt time.Time `json:",omitzero"`
+	// RefreshAt is when the leader next requests ACME Renewal Information. It is zero if the CA has none.
+	RefreshAt time.Time `json:",omitzero"`
+	// RenewNow is set by `netctl http renew`, until the next attempt ends.
+	RenewNow bool  `json:",omitempty"`
+	Order    Order `json:",omitzero"`
+	// Error is the reason why the last attempt failed.
+	Error string `json:",omitempty"`
+	// Failures contains the times of the latest failed orders since the last success, oldest first.
+	Failures []time.Time `json:",omitempty"`
+	// RateLimitedUntil is the time that the CA named in its last Retry-After header.
+	RateLimitedUntil time.Time `json:",omitzero"`
+	// UnusedSince is when the name lost its last route.
+	UnusedSince time.Time `json:",omitzero"`
+}
+
+// Order is an open ACME order. A new leader completes it instead of placing another order.
+type Order struct {
+	Directory, URL string
+	// Key is the PEM private key of the ordered certificate.
+	Key []byte
+}
+
+// Served reports whether proxies need the certificate.
+func (c *Certificate) Served() bool { return len(c.Chain) > 0 && c.UnusedSince.IsZero() }
+
+func certificateForNodes(o Object) Object {
+	c := o.(*Certificate)
+	return &Certificate{ID: c.ID, Meta: c.Meta, Name: c.Name, KeyPair: c.KeyPair, NotBefore: c.NotBefore,
+		NotAfter: c.NotAfter}
+}
+
+// ObjectID returns the ID.
+func (c *Certificate) ObjectID() string { return c.ID }
+
+// ObjectKind returns KindCertificate.
+func (c *Certificate) ObjectKind() Kind { return KindCertificate }
+
+// ObjectName returns the host name.
+func (c *Certificate) ObjectName() string { return c.Name }
+
+// ObjectMeta points at the version and times.
+func (c *Certificate) ObjectMeta() *swarm.Meta { return &c.Meta }
+
+// ObjectSpec returns nil, because users do not specify a certificate.
+func (c *Certificate) ObjectSpec() (any, *swarm.Version) { return nil, nil }

@@ -1,0 +1,55 @@
+package labels
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"golang.org/x/net/idna"
+)
+
+// maxHostNameInput limits the work for one name. A valid name has 253 bytes, or up to four times as many in UTF-8.
+const maxHostNameInput = 1024
+
+var hostNames = idna.New(idna.MapForLookup(), idna.BidiRule(), idna.VerifyDNSLength(true))
+
+// ParseHostName returns a host name in the form that clients send: lowercase ASCII without a trailing dot.
+func ParseHostName(text string) (string, error) {
+	_, addrErr := netip.ParseAddr(strings.Trim(text, "[]"))
+	switch {
+	case addrErr == nil:
+		return "", fmt.Errorf("%.80s is an IP address: use a host name, or publish a port", text)
+	case strings.Contains(text, "*"):
+		return "", fmt.Errorf("wildcard names such as %.80q are not supported: list each host name", text)
+	case strings.Contains(text, ":"):
+		return "", fmt.Errorf("host name %.80q contains a port: remove it (the port of the tasks belongs in the "+
+			"label name, as in %s.3000)", text, HTTPHost)
+	case len(text) > maxHostNameInput:
+		return "", fmt.Errorf("host name %.80q is too long: use at most 253 characters", text)
+	}
+	name, err := hostNames.ToASCII(strings.TrimSuffix(text, "."))
+	// URL parsers read a name with a numeric last part as an IPv4 address.
+	lastPart := name[strings.LastIndexByte(name, '.')+1:]
+	if again, _ := hostNames.ToASCII(name); err != nil || again != name || strings.Trim(lastPart, "0123456789") == "" {
+		return "", fmt.Errorf("invalid host name %.80q: use letters, digits and hyphens, such as shop.example.com",
+			text)
+	}
+	return name, nil
+}
+
+// ParseHostPattern parses a host name, or "*." followed by a domain.
+func ParseHostPattern(text string) (string, error) {
+	domain, wildcard := strings.CutPrefix(text, "*.")
+	name, err := ParseHostName(domain)
+	if err == nil && wildcard {
+		return "*." + name, nil
+	}
+	return name, err
+}
+
+// MatchHostPattern reports whether a parsed pattern covers a parsed name. "*.example.com" covers all names below
+// example.com, at any depth, but not example.com itself.
+func MatchHostPattern(pattern, name string) bool {
+	suffix, wildcard := strings.CutPrefix(pattern, "*")
+	return pattern == name || wildcard && strings.HasSuffix(name, suffix)
+}

@@ -1,0 +1,96 @@
+package store
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/go-memdb"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+)
+
+// anyHost is the key under which the index byHost lists every service with a host name. No host name equals it.
+const anyHost = "*"
+
+func hostNames(s *api.Service) []string {
+	names := labels.HTTPOf(s.Spec.Labels).Names()
+	if len(names) == 0 {
+		return nil
+	}
+	return append(names, anyHost)
+}
+
+// HTTPServices returns the services that the HTTP proxy serves.
+func (v *View) HTTPServices() []*api.Service { return v.ServicesByHost(anyHost) }
+
+// ServicesByHost returns the services with a route or redirect for the host name.
+func (v *View) ServicesByHost(name string) []*api.Service {
+	return list[*api.Service](v.txn, byHost, name)
+}
+
+// Certificate returns the certificate of a host name.
+func (v *View) Certificate(name string) *api.Certificate {
+	return one[*api.Certificate](v, byName, name)
+}
+
+// TLSSecret returns the secret that a value of labels.HTTPTLS selects, or nil. A name is first looked up in the stack,
+// because a stack file does not use the prefix.
+func (v *View) TLSSecret(stack, tls string) api.FileObject {
+	name, isSecret := strings.CutPrefix(tls, labels.TLSSecret)
+	if !isSecret {
+		return nil
+	}
+	if own := v.File(api.KindSecret, stack+"_"+name); own != nil {
+		return own
+	}
+	return v.File(api.KindSecret, name)
+}
+
+// CheckHosts returns the error with which the state machine would reject the service's host names.
+func (v *View) CheckHosts(next *api.Service) error { return checkHosts(v.txn, next) }
+
+// checkHosts enforces that a host name belongs to one stack, and that services share a route only by weight.
+func checkHosts(txn *memdb.Txn, next *api.Service) error {
+	own, checked := labels.HTTPOf(next.Spec.Labels), map[string]bool{next.ID: true}
+	for _, name := range own.Names() {
+		for _, other := range list[*api.Service](txn, byHost, name) {
+			if checked[other.ID] {
+				continue
+			}
+			checked[other.ID] = true
+			// A deployer may not learn the names of another stack's services.
+			if other.Spec.Labels[api.LabelStack] != next.Spec.Labels[api.LabelStack] {
+				return api.Errorf(api.Invalid, "host name %s is already used by a service outside this stack: use "+
+					"another name, or remove it from that service (see `netctl http ls`)", name)
+			}
+			if err := checkSharedRoutes(own, other); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func checkSharedRoutes(own labels.HTTP, service *api.Service) error {
+	other := labels.HTTPOf(service.Spec.Labels)
+	for _, route := range own.Routes {
+		if slices.Contains(other.Redirects, route.Host) {
+			return api.Errorf(api.Invalid, "host name %s is already a redirect of service %s: remove that redirect "+
+				"first", route.Host, service.Spec.Name)
+		}
+		same := func(r labels.Route) bool { return r.Host == route.Host && r.Path == route.Path }
+		if slices.ContainsFunc(other.Routes, same) && !own.Weighted && !other.Weighted {
+			return api.Errorf(api.Invalid, "%s is already routed to service %s: use another host name or path, or "+
+				"add the label %s to share the requests", route, service.Spec.Name, labels.HTTPWeight)
+		}
+	}
+	for _, name := range own.Redirects {
+		routed := slices.ContainsFunc(other.Routes, func(r labels.Route) bool { return r.Host == name })
+		if routed || slices.Contains(other.Redirects, name) && other.Routes[0].Host != own.Routes[0].Host {
+			return api.Errorf(api.Invalid, "host name %s cannot redirect to %s, because service %s already uses it",
+				name, own.Routes[0].Host, service.Spec.Name)
+		}
+	}
+	return nil
+}
