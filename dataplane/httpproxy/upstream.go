@@ -1,0 +1,219 @@
+package httpproxy
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	// dialTimeout is how long a request waits for a connection before it tries another upstream.
+	dialTimeout = 300 * time.Millisecond
+	// upstreamIdleTimeout is below the keep-alive timeouts of application servers (2 s in gunicorn). A request is
+	// therefore never sent on a connection that the application is just closing.
+	upstreamIdleTimeout = time.Second
+	idleConnsMax        = 1024
+	// An upstream that failed a dial is probed every probeInterval while requests may wait for it, and then every
+	// probeTimeout. TCP alone would retry only after one second.
+	probeInterval, probeTimeout = 50 * time.Millisecond, time.Second
+	// refusedWait and silentWait are how long requests wait for an upstream that refuses or ignores connections, if
+	// no other upstream is usable. The node of a task that has exited withdraws it within refusedWait.
+	refusedWait, silentWait = time.Second, 5 * time.Second
+)
+
+var errDraining = errors.New("the task is draining")
+
+// dialError means that the request was not sent.
+type dialError struct{ error }
+
+func (e dialError) Unwrap() error { return e.error }
+
+// upstream is a task with the connections to it.
+type upstream struct {
+	pool      *pool
+	addr      netip.AddrPort
+	transport *http.Transport
+	// accepting ends when the upstream starts to drain.
+	accepting     context.Context
+	stopAccepting context.CancelFunc
+
+	// pool.mu guards these fields.
+	spec   Upstream
+	active int
+	credit float64
+	// failure is the error of the last dial while the upstream is being probed. Requests may wait for the upstream
+	// until expectedUntil.
+	failure       error
+	expectedUntil time.Time
+	// latency is the duration of the last successful probe. It extends dialTimeout for a distant node.
+	latency time.Duration
+
+	connsMu sync.Mutex
+	conns   map[*net.TCPConn]bool
+}
+
+func newUpstream(p *pool, addr netip.AddrPort, h2c bool) *upstream {
+	u := &upstream{pool: p, addr: addr, conns: map[*net.TCPConn]bool{}}
+	u.accepting, u.stopAccepting = context.WithCancel(context.Background())
+	u.transport = &http.Transport{
+		DialContext: u.dial, DisableCompression: true, MaxIdleConnsPerHost: idleConnsMax,
+		IdleConnTimeout: upstreamIdleTimeout, ExpectContinueTimeout: time.Second,
+		MaxResponseHeaderBytes: 4 * headerBytesMax,
+	}
+	if h2c {
+		u.transport.Protocols = new(http.Protocols)
+		u.transport.Protocols.SetUnencryptedHTTP2(true)
+	}
+	return u
+}
+
+func (u *upstream) draining() bool { return u.accepting.Err() != nil }
+
+// usable reports whether the upstream can take a request. The caller holds pool.mu.
+func (u *upstream) usable() bool { return u.failure == nil && !u.draining() }
+
+// drain stops new connections. The task's node stops the task once the remaining connections are closed.
+func (u *upstream) drain() {
+	u.stopAccepting()
+	go u.transport.CloseIdleConnections()
+}
+
+// abort fails the requests that wait for a task that no longer exists. It does not close the sockets, because they may
+// still contain the end of a response.
+func (u *upstream) abort() {
+	u.drain()
+	u.connsMu.Lock()
+	defer u.connsMu.Unlock()
+	for c := range u.conns {
+		_, _ = c.CloseRead(), c.CloseWrite() // they fail if the task has reset the connection
+	}
+}
+
+// release ends a request that acquire began.
+func (u *upstream) release() {
+	u.pool.mu.Lock()
+	u.active--
+	u.pool.mu.Unlock()
+	if u.draining() {
+		u.transport.CloseIdleConnections()
+	}
+}
+
+// closeOnDrain closes an upgraded connection at a random time in the first third of the drain, so that the clients do
+// not all reconnect together.
+func (u *upstream) closeOnDrain(request context.Context, upgraded io.Closer, drain time.Duration) {
+	stop := context.AfterFunc(u.accepting, func() {
+		select {
+		case <-time.After(rand.N(drain/3 + 1)):
+			_ = upgraded.Close() // ReverseProxy then closes the client's connection
+		case <-request.Done():
+		}
+	})
+	context.AfterFunc(request, func() { stop() })
+}
+
+// upstreamConn removes itself from its upstream when it is closed.
+type upstreamConn struct {
+	*net.TCPConn
+	upstream *upstream
+}
+
+// Close implements net.Conn.
+func (c upstreamConn) Close() error {
+	c.upstream.connsMu.Lock()
+	delete(c.upstream.conns, c.TCPConn)
+	c.upstream.connsMu.Unlock()
+	return c.TCPConn.Close()
+}
+
+// dial never returns a connection that was established after the drain began. The task's node could not have seen
+// that connection, and might already be stopping the task.
+func (u *upstream) dial(context.Context, string, string) (net.Conn, error) {
+	u.pool.mu.Lock()
+	timeout := dialTimeout + 2*u.latency
+	u.pool.mu.Unlock()
+	c, err := u.connect(timeout)
+	u.connsMu.Lock()
+	draining := u.draining()
+	if err == nil && !draining {
+		u.conns[c] = true
+	}
+	u.connsMu.Unlock()
+	switch {
+	case draining && err == nil:
+		return nil, dialError{errors.Join(errDraining, c.Close())}
+	case draining:
+		return nil, dialError{errDraining}
+	case err != nil:
+		u.suspend(err)
+		return nil, dialError{err}
+	}
+	return upstreamConn{c, u}, nil
+}
+
+func (u *upstream) connect(timeout time.Duration) (*net.TCPConn, error) {
+	return (&net.Dialer{Timeout: timeout}).DialTCP(u.accepting, "tcp", netip.AddrPort{}, u.addr)
+}
+
+// suspend takes the upstream out of the rotation until a probe connects.
+func (u *upstream) suspend(cause error) {
+	p := u.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if u.failure != nil {
+		return
+	}
+	patience := silentWait
+	switch {
+	case errors.Is(cause, syscall.ECONNREFUSED):
+		patience = refusedWait
+	case p.spec.Wakes:
+		patience = startTimeout
+	}
+	u.failure, u.expectedUntil = cause, time.Now().Add(patience)
+	p.announce()
+	go u.probe(u.expectedUntil)
+}
+
+// probe connects until it succeeds. All waiting requests share this loop. It gives up after startTimeout and lets
+// the next request try again, because endless probes would keep a service from scaling to zero.
+func (u *upstream) probe(expectedUntil time.Time) {
+	connected, end := make(chan time.Duration, 1), time.After(startTimeout+probeTimeout)
+	var latency time.Duration
+	for probing := true; probing; {
+		go func() {
+			began := time.Now()
+			if c, err := u.connect(probeTimeout); err == nil {
+				_ = c.Close() // nothing was sent
+				select {
+				case connected <- time.Since(began):
+				default:
+				}
+			}
+		}()
+		interval := probeInterval
+		if time.Now().After(expectedUntil) {
+			interval = probeTimeout
+		}
+		select {
+		case <-time.After(interval):
+		case latency = <-connected:
+			probing = false
+		case <-end:
+			probing = false
+		case <-u.accepting.Done():
+			return
+		}
+	}
+	u.pool.mu.Lock()
+	defer u.pool.mu.Unlock()
+	u.failure, u.latency = nil, latency
+	u.pool.announce()
+}
