@@ -18,6 +18,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/ca"
+	"shoal/control/certs"
 	"shoal/control/dispatch"
 	"shoal/control/join"
 	"shoal/control/leader"
@@ -247,7 +248,8 @@ func (m *Manager) lead(ctx context.Context) error {
 	}
 	m.leaderReady.Store(true)
 	defer m.leaderReady.Store(false)
-	loops := []func(context.Context) error{m.plan, m.dispatcher.Run, m.syncMembers, m.watchGroups}
+	loops := []func(context.Context) error{m.plan, m.dispatcher.Run, m.syncMembers, m.watchGroups,
+		certs.NewIssuer(certs.Config{Store: m.store, Propose: m.proposeHere, Logger: m.cfg.Logger}).Run}
 	errs := make(chan error, len(loops))
 	var wg sync.WaitGroup
 	for _, work := range loops {

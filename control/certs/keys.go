@@ -1,0 +1,144 @@
+package certs
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/internal/input"
+)
+
+const (
+	internalCALifetime = 20 * 365 * 24 * time.Hour
+	internalLifetime   = 90 * 24 * time.Hour
+	// backdate allows for clients whose clock is behind.
+	backdate = time.Hour
+	// pairBytesMax limits a key with its chain. Every name that uses a secret stores its own copy.
+	pairBytesMax = 32 << 10
+)
+
+// newKey returns an ECDSA P-256 key, also as PEM.
+func newKey() (*ecdsa.PrivateKey, []byte) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	var der []byte
+	if err == nil {
+		der, err = x509.MarshalPKCS8PrivateKey(key)
+	}
+	if err != nil {
+		panic("certs: generate a key: " + err.Error()) // the random source never fails
+	}
+	return key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
+}
+
+// parseKey parses the PEM key that newKey returned.
+func parseKey(text []byte) (crypto.Signer, error) {
+	block, _ := pem.Decode(text)
+	if block == nil {
+		return nil, errors.New("a stored private key is not in PEM format")
+	}
+	key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
+	if err != nil {
+		return nil, fmt.Errorf("parse a stored private key: %w", err)
+	}
+	signer, ok := key.(crypto.Signer)
+	if !ok {
+		return nil, errors.New("a stored private key cannot sign")
+	}
+	return signer, nil
+}
+
+func encodeChain(certificates ...[]byte) (chain []byte) {
+	for _, der := range certificates {
+		chain = append(chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+	}
+	return chain
+}
+
+// newInternalCA returns a new root. It is separate from the CA of the nodes, so that trusting it in a browser grants
+// nothing in the cluster.
+func newInternalCA(now time.Time, clusterID string) api.KeyPair {
+	key, keyPEM := newKey()
+	root := &x509.Certificate{
+		Subject:   pkix.Name{CommonName: "Shoal internal CA " + clusterID},
+		NotBefore: now.Add(-backdate), NotAfter: now.Add(internalCALifetime),
+		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, root, root, key.Public(), key)
+	if err != nil {
+		panic("certs: create the internal CA: " + err.Error()) // the template is fixed
+	}
+	return api.KeyPair{Chain: encodeChain(der), Key: keyPEM}
+}
+
+func issueInternal(now time.Time, ca api.KeyPair, name string) (api.KeyPair, *x509.Certificate, error) {
+	root, err := tls.X509KeyPair(ca.Chain, ca.Key)
+	if err != nil {
+		return api.KeyPair{}, nil, fmt.Errorf("load the internal CA: %w", err)
+	}
+	key, keyPEM := newKey()
+	const commonNameMax = 64 // RFC 5280
+	leaf := &x509.Certificate{
+		Subject: pkix.Name{CommonName: name[:min(len(name), commonNameMax)]}, DNSNames: []string{name},
+		NotBefore: now.Add(-backdate).Truncate(time.Second), NotAfter: now.Add(internalLifetime).Truncate(time.Second),
+		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}
+	der, err := x509.CreateCertificate(rand.Reader, leaf, root.Leaf, key.Public(), root.PrivateKey)
+	if err != nil {
+		return api.KeyPair{}, nil, fmt.Errorf("sign a certificate with the internal CA: %w", err)
+	}
+	return api.KeyPair{Chain: encodeChain(der), Key: keyPEM}, leaf, nil
+}
+
+// ReadSecret returns the key and chain in the secret that a value of labels.HTTPTLS selects. secret may be nil. The
+// certificate must be valid for all names.
+func ReadSecret(now time.Time, label string, secret api.FileObject, names ...string) (
+	api.KeyPair, *x509.Certificate, error,
+) {
+	if secret == nil {
+		return api.KeyPair{}, nil, fmt.Errorf("secret %s not found: create it from the PEM key and certificate chain",
+			strings.TrimPrefix(label, labels.TLSSecret))
+	}
+	text := input.PEM(secret.Content().Data)
+	pair, leaf, err := parsePair(text, text, names...)
+	if err == nil && now.After(leaf.NotAfter) {
+		err = fmt.Errorf("the certificate expired on %s: obtain a new one", leaf.NotAfter.Format(time.DateOnly))
+	}
+	if err != nil {
+		return pair, nil, fmt.Errorf("secret %s: %w", secret.ObjectName(), err)
+	}
+	return pair, leaf, nil
+}
+
+// parsePair validates a PEM chain and key, and returns them without any other content.
+func parsePair(chain, key []byte, names ...string) (api.KeyPair, *x509.Certificate, error) {
+	if len(chain) > pairBytesMax {
+		return api.KeyPair{}, nil, fmt.Errorf("the certificate chain is larger than %d KiB: remove unrelated "+
+			"certificates", pairBytesMax>>10)
+	}
+	parsed, err := tls.X509KeyPair(chain, key)
+	if err != nil {
+		return api.KeyPair{}, nil, fmt.Errorf("%s: provide the certificate, then its intermediate certificates and "+
+			"its unencrypted private key, all in PEM format", strings.TrimPrefix(err.Error(), "tls: "))
+	}
+	for _, name := range names {
+		if parsed.Leaf.VerifyHostname(name) != nil {
+			return api.KeyPair{}, nil, fmt.Errorf("the certificate is not valid for %s: its DNS names are [%.200s]",
+				name, strings.Join(parsed.Leaf.DNSNames, ", "))
+		}
+	}
+	der, err := x509.MarshalPKCS8PrivateKey(parsed.PrivateKey)
+	keyPEM := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
+	return api.KeyPair{Chain: encodeChain(parsed.Certificate...), Key: keyPEM}, parsed.Leaf, err
+}
