@@ -93,11 +93,7 @@ func (c Caller) needsAdmin(what, thing string) error {
 // refusedLabel returns the first label of Shoal's own that is not allowed, "" if there is none.
 func refusedLabel(set map[string]string, allowed ...string) string {
 	for _, label := range slices.Sorted(maps.Keys(set)) {
-		name := label
-		if strings.HasPrefix(label, labels.Publish+".") { // a port follows
-			name = labels.Publish
-		}
-		if labels.IsShoal(label) && !slices.Contains(allowed, name) {
+		if labels.IsShoal(label) && !slices.Contains(allowed, labels.Base(label)) {
 			return "the label " + label
 		}
 	}

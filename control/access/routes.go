@@ -48,7 +48,7 @@ var everybody = []string{"GET /_ping", "HEAD /_ping", "GET /version", "GET /shoa
 var routes = map[Rule][]string{
 	{true, Open}: append([]string{
 		"GET /info", "GET /nodes", "GET /nodes/{id}", "GET /services", "GET /tasks", "GET /networks", "GET /secrets",
-		"GET /configs", "GET /events", "GET /shoal/overview",
+		"GET /configs", "GET /events", "GET /shoal/overview", "GET /shoal/http", "GET /shoal/http/ca",
 	}, everybody...),
 	{true, OwnObject}: {
 		"GET /services/{id}", "GET /services/{id}/logs", "GET /tasks/{id}", "GET /tasks/{id}/logs",
@@ -64,7 +64,7 @@ var routes = map[Rule][]string{
 		"GET /shoal/datapath", "GET /shoal/dns", "GET /shoal/drift", "GET /shoal/endpoints", "GET /shoal/gossip",
 		"GET /shoal/healed", "GET /shoal/lb", "GET /shoal/overlay", "GET /shoal/part", "GET /shoal/tasks",
 		"GET /shoal/talks", "GET /shoal/top", "GET /shoal/trace", "GET /shoal/tunnels", "GET /shoal/usage",
-		"GET /shoal/volumes", "GET /shoal/volumes/moves/{id}",
+		"GET /shoal/volumes", "GET /shoal/volumes/moves/{id}", "GET /shoal/http/settings",
 	},
 	{false, Open}: {
 		"POST /services/create", "POST /networks/create", "POST /secrets/create", "POST /configs/create",
@@ -90,6 +90,7 @@ var routes = map[Rule][]string{
 		"GET /shoal/users", "POST /shoal/users", "DELETE /shoal/users/{name}", "POST /shoal/services/check",
 		"GET /shoal/volumes/export", "POST /shoal/volumes/import", "POST /shoal/volumes/release",
 		"POST /shoal/volumes/moves", "DELETE /shoal/volumes/moves/{id}",
+		"POST /shoal/http/settings", "POST /shoal/http/renew", "POST /shoal/ingress/subnets",
 		"GET /debug/pprof/profile", "GET /debug/pprof/trace", "GET /debug/pprof/{name}",
 		"POST /containers/create", "POST /containers/prune", "DELETE /containers/{id}", "POST /containers/{id}/start",
 		"POST /containers/{id}/pause", "POST /containers/{id}/unpause", "POST /containers/{id}/rename",

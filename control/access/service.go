@@ -21,7 +21,9 @@ var serviceLabels = []string{
 	labels.Publish, labels.Ready, labels.ReadyTimeout, labels.DependsOn, labels.Remote,
 	labels.Schedule, labels.ScheduleZone, labels.ScheduleOverlap,
 	labels.Scale, labels.ScaleCPU, labels.ScaleMemory, labels.ScaleConnections, labels.ScaleCooldown,
-	labels.Move, labels.FailoverDelay, labels.Rebalance, labels.Volume,
+	labels.Move, labels.FailoverDelay, labels.Rebalance, labels.Volume, labels.ScaleRequests,
+	labels.HTTPHost, labels.HTTPTLS, labels.HTTPRedirect, labels.HTTPProtocol, labels.HTTPStrip, labels.HTTPClients,
+	labels.HTTPDrain, labels.HTTPWeight,
 }
 
 // What a deployer's service may choose. The other log drivers, and their options, make the node read its own files and
@@ -72,7 +74,29 @@ func (c Caller) checkTemplate(v *store.View, spec *swarm.ServiceSpec) error {
 	if err := c.checkReferences(v, t); err != nil {
 		return err
 	}
+	if err := c.CheckHTTP(v, spec); err != nil {
+		return err
+	}
 	return c.checkFields(what, spec)
+}
+
+// CheckHTTP returns an api.Forbidden error unless the caller may use the service's host names and TLS secret. Any name
+// that resolves to the cluster would pass the ACME challenge, so only a grant proves ownership.
+func (c Caller) CheckHTTP(v *store.View, spec *swarm.ServiceSpec) error {
+	if c.Role != api.RoleDeployer {
+		return nil
+	}
+	settings := labels.HTTPOf(spec.Labels)
+	for _, name := range settings.Names() {
+		if !slices.ContainsFunc(c.Hosts, func(pattern string) bool { return labels.MatchHostPattern(pattern, name) }) {
+			return c.refusef("use the host name %s: the user's host names are %s: ask an admin", name,
+				cmp.Or(strings.Join(c.Hosts, ", "), "none"))
+		}
+	}
+	if secret := v.TLSSecret(spec.Labels[api.LabelStack], settings.TLS); secret != nil && !c.owns(v, secret) {
+		return c.notOwn(api.KindSecret, secret.ObjectName())
+	}
+	return nil
 }
 
 // refusedValue names a value that only admins may give to a field that deployers may set, "" if there is none.

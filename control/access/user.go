@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 var (
@@ -19,6 +20,7 @@ var (
 const grantsMax = 100
 
 // CheckUser returns an api.Invalid error unless a user can be created as specified. It does not read the certificate.
+// It normalizes the host names.
 func CheckUser(u *api.UserSpec, now time.Time) error {
 	switch {
 	case !userName.MatchString(u.Name):
@@ -46,6 +48,10 @@ func CheckUser(u *api.UserSpec, now time.Time) error {
 			return api.Errorf(api.Invalid,
 				"--stack and --network do not apply to the role %s: remove them, or use the role deployer", u.Role)
 		}
+		if len(u.Hosts) > 0 {
+			return api.Errorf(api.Invalid, "--host does not apply to the role %s: remove it, or use the role deployer",
+				u.Role)
+		}
 		return nil
 	}
 	return api.Errorf(api.Invalid, "unknown role %.80q: choose reader, deployer, admin or proxy", u.Role)
@@ -69,6 +75,20 @@ func checkGrants(u *api.UserSpec) error {
 		if !networkName.MatchString(name) || api.PredefinedNetwork(name) != nil {
 			return api.Errorf(api.Invalid,
 				"cannot grant network %.80q to a user: specify the name of an overlay network", name)
+		}
+	}
+	return normalizeHosts(u.Hosts)
+}
+
+func normalizeHosts(patterns []string) (err error) {
+	if len(patterns) > grantsMax {
+		return api.Errorf(api.Invalid, "a user can have at most %d host names: use a pattern such as *.example.com",
+			grantsMax)
+	}
+	for i, pattern := range patterns {
+		if patterns[i], err = labels.ParseHostPattern(pattern); err != nil {
+			return api.Errorf(api.Invalid, "cannot grant %.80q to a user: use a host name such as shop.example.com, "+
+				"or a pattern such as *.example.com", pattern)
 		}
 	}
 	return nil

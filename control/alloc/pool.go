@@ -1,6 +1,7 @@
 package alloc
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -80,9 +81,10 @@ func (p *pool) contains(a netip.Addr) bool {
 // poolsOf returns the pools of an allocated network.
 func (a *Allocator) poolsOf(n *api.Network) *pools {
 	p := a.pools[n.ID]
-	if p == nil && n.IPAMOptions != nil {
-		p = &pools{}
-		for _, c := range n.IPAMOptions.Configs {
+	if n.IPAMOptions != nil && (p == nil || len(p.list) < len(n.IPAMOptions.Configs)) { // see AddSubnet
+		p = cmp.Or(p, &pools{})
+		p.freed()
+		for _, c := range n.IPAMOptions.Configs[len(p.list):] {
 			subnet := newPool(c, n.Reserved)
 			p.list = append(p.list, subnet)
 			if !slices.Contains(p.families, subnet.isIPv6()) {
@@ -173,6 +175,9 @@ func (a *Allocator) exhausted(n *api.Network, all *pools) error {
 	waiting := ""
 	if len(pending) > 0 {
 		waiting = fmt.Sprintf(", of which %d will be freed when every node has confirmed their release", len(pending))
+	}
+	if n.Spec.Ingress {
+		waiting += ": add a subnet with `netctl network extend-ingress`"
 	}
 	return api.Errorf(api.Unavailable, "no address left in network %s (%s): %d of its addresses are in use%s",
 		n.Spec.Name, strings.Join(subnets, ", "), len(used), waiting)

@@ -67,7 +67,7 @@ func (a *Allocator) endpoint(s *api.Service) (swarm.Endpoint, error) {
 	if spec.Mode != swarm.ResolutionModeVIP {
 		return e, nil
 	}
-	nets, err := a.networksOf(s, e.Ports)
+	nets, err := a.networksOf(s, slices.ContainsFunc(e.Ports, api.IsIngressPort)) // the proxy needs no virtual IP
 	if err != nil {
 		return e, err
 	}
@@ -87,7 +87,7 @@ func (a *Allocator) endpoint(s *api.Service) (swarm.Endpoint, error) {
 }
 
 // networksOf returns the networks of a service's tasks without duplicates, the ingress network first.
-func (a *Allocator) networksOf(s *api.Service, ports []swarm.PortConfig) ([]*api.Network, error) {
+func (a *Allocator) networksOf(s *api.Service, onIngress bool) ([]*api.Network, error) {
 	var nets []*api.Network
 	add := func(n *api.Network) error {
 		if !allocated(n) {
@@ -98,7 +98,7 @@ func (a *Allocator) networksOf(s *api.Service, ports []swarm.PortConfig) ([]*api
 		}
 		return nil
 	}
-	if slices.ContainsFunc(ports, api.IsIngressPort) {
+	if onIngress {
 		ingress := a.view.IngressNetwork()
 		if ingress == nil {
 			return nil, api.Errorf(api.Unavailable,

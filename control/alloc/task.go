@@ -109,7 +109,7 @@ func (a *Allocator) allocateTask(now time.Time, t *api.Task) (*api.Task, error) 
 		}
 	}
 	nets, err := a.networksOf(
-		&api.Service{Service: swarm.Service{Spec: swarm.ServiceSpec{TaskTemplate: t.Spec}}}, c.Ports)
+		&api.Service{Service: swarm.Service{Spec: swarm.ServiceSpec{TaskTemplate: t.Spec}}}, c.NeedsIngress())
 	if err != nil {
 		return nil, err
 	}

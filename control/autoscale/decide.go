@@ -56,6 +56,9 @@ func demands(s *api.Service, p labels.ScalePolicy, r reading) (all []demand) {
 	if p.Connections > 0 {
 		add("connections", float64(r.Connections), p.Connections, number)
 	}
+	if p.Requests > 0 {
+		add("requests per second", r.Requests, p.Requests, number)
+	}
 	switch {
 	case p.Query == "":
 	case math.IsNaN(r.query):

@@ -40,7 +40,8 @@ var reportedStates = []swarm.TaskState{
 func checkReport(r api.Report) error {
 	r.Tasks = nil
 	for _, u := range r.Usage {
-		amounts := []int64{int64(u.Tasks), u.NanoCPUs, u.MemoryBytes, u.Connections}
+		amounts := []int64{int64(u.Tasks), u.NanoCPUs, u.MemoryBytes, u.Connections,
+			int64(min(max(u.Requests, -1), usageMax+1))}
 		if slices.Min(amounts) < 0 || slices.Max(amounts) > usageMax {
 			return api.Errorf(api.Invalid, "the reported load of service %.64q is out of range: %v",
 				u.ServiceID, amounts)

@@ -89,7 +89,7 @@ func (h *hub) subscribe() {
 	h.common.noteAll(h.view)
 	maps.DeleteFunc(h.trimmed, func(k api.Key, _ *trimmed) bool { return h.view.Object(k) == nil })
 	for _, stream := range h.streams {
-		stream.mark(func(d *dirtySet) { d.assignments, d.services = true, true })
+		stream.mark(func(d *dirtySet) { d.assignments, d.services, d.certificates = true, true, true })
 	}
 }
 
@@ -123,6 +123,10 @@ func (h *hub) markAffected(change store.Change) {
 	case k.Kind == api.KindVolume, k.Kind == api.KindVolumeBinding, k.Kind == api.KindVolumeMove:
 		h.markRecipients(k)
 		h.markVolumeChange(change)
+	case k.Kind == api.KindCertificate:
+		for _, stream := range h.streams {
+			stream.mark(func(d *dirtySet) { d.objects[k] = true })
+		}
 	case k.Kind.Info().SentTo == api.NodesUsingIt:
 		h.markRecipients(k)
 	case k.Kind.Info().SentTo == api.AllNodes && h.common.note(h.view, k):

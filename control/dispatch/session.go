@@ -20,6 +20,7 @@ type nodeStream struct {
 	read      *commonChange
 	sent      map[api.Kind]map[string]uint64
 	dirty     dirtySet
+	runsProxy bool   // as of the last message
 	version   int    // the node's ProtocolVersion as of the last message
 	confirmed uint64 // the last revision that the node was asked to confirm
 	wake      chan struct{}
@@ -27,10 +28,10 @@ type nodeStream struct {
 }
 
 // dirtySet holds what may have changed since the last message to the node: the set of objects that its tasks use, the
-// set of services that it can reach, and single objects.
+// set of services that it can reach, the set of certificates, and single objects.
 type dirtySet struct {
-	assignments, services bool
-	objects               map[api.Key]bool
+	assignments, services, certificates bool
+	objects                             map[api.Key]bool
 }
 
 var errReplaced = errors.New("the node has opened another session")
@@ -191,6 +192,9 @@ func (h *hub) flush(s *nodeStream) (m message, removed bool) {
 	if version := node.ProtocolVersion(); version != s.version { // it may understand more kinds than before
 		s.dirty.assignments, s.dirty.services, s.version = true, true, version
 	}
+	if runs := node.RunsProxy() && s.version >= api.HTTPVersion; runs != s.runsProxy {
+		s.dirty.certificates, s.runsProxy = true, runs
+	}
 	if s.confirmed < h.confirmFrom && h.confirmFrom <= m.Revision {
 		m.Confirm, s.confirmed = true, m.Revision
 	}
@@ -199,14 +203,14 @@ func (h *hub) flush(s *nodeStream) (m message, removed bool) {
 	return m, false
 }
 
-// withdrawTasks returns the changes that delete a removed node's tasks with their secrets and configs, and the node
-// itself.
+// withdrawTasks returns the changes that delete a removed node's tasks with their secrets and configs, its
+// certificates, and the node itself.
 func (h *hub) withdrawTasks(s *nodeStream) []change {
 	if s.read == nil {
 		return nil
 	}
 	tasks := map[api.Key]api.Object{}
-	for _, kind := range []api.Kind{api.KindTask, api.KindSecret, api.KindConfig} {
+	for _, kind := range []api.Kind{api.KindTask, api.KindSecret, api.KindConfig, api.KindCertificate} {
 		s.doubt(kind, tasks)
 	}
 	return append(h.differences(s, tasks), remove(api.Key{Kind: api.KindNode, ID: s.nodeID}))
@@ -229,7 +233,7 @@ func (h *hub) toCompare(s *nodeStream) map[api.Key]api.Object {
 	}
 	if todo.assignments {
 		for kind := range s.sent {
-			if kind != api.KindService {
+			if kind != api.KindService && kind != api.KindCertificate {
 				s.doubt(kind, wanted)
 			}
 		}
@@ -249,7 +253,24 @@ func (h *hub) toCompare(s *nodeStream) map[api.Key]api.Object {
 			wanted[api.KeyOf(service)] = service
 		}
 	}
+	h.addCertificates(s, todo, wanted)
 	return wanted
+}
+
+// addCertificates is toCompare for certificates. They do not depend on the node's tasks, so a task's change does not
+// compare thousands of them.
+func (h *hub) addCertificates(s *nodeStream, todo dirtySet, wanted map[api.Key]api.Object) {
+	if todo.certificates {
+		s.doubt(api.KindCertificate, wanted)
+		for _, c := range h.view.Objects(api.KindCertificate) {
+			wanted[api.KeyOf(c)] = c
+		}
+	}
+	for k, o := range wanted {
+		if c, is := o.(*api.Certificate); is && !(s.runsProxy && c.Served()) {
+			wanted[k] = nil
+		}
+	}
 }
 
 // differences returns, in order, the changes that make the node's objects the wanted ones, and notes them as sent.

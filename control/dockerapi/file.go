@@ -134,6 +134,7 @@ func checkFileUnused(v *store.View, file api.FileObject) error {
 			}
 		}
 	}
+	users = append(users, usersOfTLSSecret(v, file)...)
 	if err := checkSecretOfVolumes(v, kind, name); err != nil {
 		return err
 	}

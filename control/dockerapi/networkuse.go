@@ -15,7 +15,7 @@ import (
 )
 
 // usersOf returns the services on the network. On the ingress network these are the services with a port in the
-// routing mesh.
+// routing mesh or a host name.
 func usersOf(v *store.View, n *api.Network) []*api.Service {
 	if !n.Spec.Ingress {
 		return v.ServicesByNetwork(n.ID)

@@ -8,7 +8,9 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/alloc"
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 	"shoal/control/overview"
 	"shoal/control/store"
@@ -17,7 +19,7 @@ import (
 // entry is a row of the overview.
 type entry struct {
 	id string
-	// owner is the service or node that the row belongs to. Whoever sees the owner sees the row.
+	// owner is the service, node or network that the row belongs to. Whoever sees the owner sees the row.
 	owner api.Key
 	// row is one of the row types of package overview, or a Problem; nil if the row is gone.
 	row any
@@ -54,6 +56,7 @@ func newBoard(v *store.View) *board {
 		wakes: map[api.Key]time.Time{}, readNodes: map[api.Key]bool{}, awaits: map[api.Key][]string{}}
 	b.markAll(api.KindNode)
 	b.markAll(api.KindService)
+	b.markIngress()
 	return b
 }
 
@@ -77,6 +80,7 @@ func (b *board) note(batch store.Batch) {
 		return
 	}
 	b.view = batch.View
+	b.markIngress()
 	for _, c := range batch.Changes {
 		newest := c.New
 		if newest == nil {
@@ -89,6 +93,7 @@ func (b *board) note(batch store.Batch) {
 			}
 		case *api.Service:
 			b.markService(o.ID, o.Spec.Name)
+			b.markSharing(c.Old, c.New)
 			if old, ok := c.Old.(*api.Service); ok && old.Spec.Labels[api.LabelStack] != o.Spec.Labels[api.LabelStack] {
 				b.moved[api.KeyOf(o)] = true
 			}
@@ -100,9 +105,36 @@ func (b *board) note(batch store.Batch) {
 				b.markAll(api.KindService) // whether tasks start first depends on it
 			}
 			maps.Copy(b.stale, b.readNodes) // the default for local volumes may have changed
+		case *api.Certificate:
+			b.markHost(o.Name)
+		case *api.Network:
+			b.stale[api.KeyOf(o)] = true
 		case *api.VolumeBinding, *api.VolumeMove:
 			maps.Copy(b.stale, b.readNodes)
 		}
+	}
+}
+
+func (b *board) markIngress() {
+	if n := b.view.IngressNetwork(); n != nil {
+		b.stale[api.KeyOf(n)] = true
+	}
+}
+
+// markSharing marks the services that share a host name with a version of a service. A version may be nil.
+func (b *board) markSharing(versions ...api.Object) {
+	for _, version := range versions {
+		if s, is := version.(*api.Service); is {
+			for _, name := range labels.HTTPOf(s.Spec.Labels).Names() {
+				b.markHost(name)
+			}
+		}
+	}
+}
+
+func (b *board) markHost(name string) {
+	for _, s := range b.view.ServicesByHost(name) {
+		b.stale[api.KeyOf(s)] = true
 	}
 }
 
@@ -185,6 +217,10 @@ func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found
 			found.Problems = append(found.Problems, overview.OfManager(now, b.info.Error))
 		}
 		return map[string]any{o.ID: nodeRow(o, b.info)}, found
+	case *api.Network:
+		if o.Spec.Ingress {
+			return map[string]any{}, overview.OfIngress(now, o, alloc.UsageOf(b.view, o))
+		}
 	case *api.Service:
 		tasks, maker := b.view.TasksByService(o.ID), newTaskRows(now, b.view, o)
 		rows = make(map[string]any, len(tasks)+1)

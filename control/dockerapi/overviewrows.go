@@ -36,6 +36,9 @@ func serviceRow(v *store.View, s *api.Service) overview.ServiceRow {
 		row.Ports = append(row.Ports, overview.Port{Protocol: string(p.Protocol), TargetPort: p.TargetPort,
 			PublishedPort: p.PublishedPort, PublishMode: p.PublishMode})
 	}
+	for _, route := range labels.HTTPOf(s.Spec.Labels).Routes {
+		row.Hosts = append(row.Hosts, route.String())
+	}
 	if s.Scaled != nil {
 		row.ScaleReason = s.Scaled.Reason
 	}

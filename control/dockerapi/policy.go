@@ -28,6 +28,7 @@ func labelRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 	validate.MoveRules(r, spec)
 	validate.FailoverRules(r, spec)
 	stayRules(r, spec)
+	httpLabelRules(r, spec, policy.HTTP)
 	deviceRules(r, policy.Devices, spec.TaskTemplate.Resources)
 	if policy.Return == labels.ReturnDirect && spec.EndpointSpec != nil {
 		directReturnRules(r, spec.EndpointSpec.Ports)

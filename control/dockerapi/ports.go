@@ -8,13 +8,15 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/api/validate"
 	"shoal/control/store"
 )
 
-// needsIngress reports whether the service has a port in the routing mesh.
+// needsIngress reports whether the service has a port in the routing mesh, or a host name.
 func needsIngress(spec *swarm.ServiceSpec) bool {
-	return api.InRoutingMesh(spec.EndpointSpec) && spec.EndpointSpec.Mode != swarm.ResolutionModeDNSRR
+	return api.InRoutingMesh(spec.EndpointSpec) && spec.EndpointSpec.Mode != swarm.ResolutionModeDNSRR ||
+		labels.HasHTTPHost(spec.Labels)
 }
 
 func checkIngress(v *store.View, spec *swarm.ServiceSpec) error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/api/validate"
@@ -61,6 +62,9 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 		s := &api.Service{}
 		s.ID = id
 		s.Spec = copySpec(spec)
+		if err := access.CallerOf(r.Context()).CheckHTTP(v, &s.Spec); err != nil { // validation would describe a secret
+			return nil, err
+		}
 		if err := checkNewSpec(v, &s.Spec, nil); err != nil {
 			return nil, err
 		}
@@ -164,6 +168,7 @@ func stateRules(v *store.View, self string) func(*validate.Refusals, *swarm.Serv
 		algorithm := algorithmOf(spec)
 		r.Add(labels.Algorithm, algorithm, checkBalancers(v, algorithm))
 		portRules(r, v, spec, self)
+		httpRules(r, v, spec, self)
 		r.Add("ingress", nil, checkIngress(v, spec))
 	}
 }

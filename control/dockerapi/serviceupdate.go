@@ -101,6 +101,9 @@ func (a *API) updatedService(v *store.View, u specUpdate) (*api.Service, []api.O
 		return s, nil, validate.Change(stateRules(v, s.ID), &s.Spec, &old.Spec)
 	}
 	spec := copySpec(u.spec)
+	if err := u.caller.CheckHTTP(v, &spec); err != nil { // validation would describe a secret
+		return nil, nil, err
+	}
 	if err := checkUpdatedSpec(v, old, &spec); err != nil {
 		return nil, nil, err
 	}

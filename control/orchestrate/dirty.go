@@ -59,7 +59,7 @@ func (c *Comparison) IsDirty(t *api.Task, n *api.Node) bool {
 	if t.SpecVersion == s.SpecVersion {
 		return false
 	}
-	if !samePorts(s.Spec.EndpointSpec, t.Ports) {
+	if !samePorts(s.Spec.EndpointSpec, t.Ports) || s.ServesHTTP() && !t.NeedsIngress() {
 		return true
 	}
 	d := c.versions[t.SpecVersion]

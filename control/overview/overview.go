@@ -52,6 +52,8 @@ type ServiceRow struct {
 	Completed uint64 `json:",omitempty"`
 	Version   uint64
 	Ports     []Port `json:",omitempty"`
+	// Hosts contains the host names and paths of the HTTP proxy.
+	Hosts []string `json:",omitempty"`
 	// Scale is the label labels.Scale.
 	Scale       string  `json:",omitempty"`
 	ScaleReason string  `json:",omitempty"`
@@ -135,12 +137,14 @@ const (
 	KindWaiting      Kind = "waiting"
 	KindUnreachable  Kind = "unreachable"
 	KindVolume       Kind = "volume"
+	KindCertificate  Kind = "certificate"
+	KindAddresses    Kind = "addresses"
 )
 
 // causesFirst lists each kind before those that it may cause.
 var causesFirst = []Kind{
-	KindManagers, KindNodeDown, KindNode, KindUpdatePaused, KindCrashing, KindUnreachable, KindVolume, KindUnplaced,
-	KindDrain, KindScaling, KindWaiting,
+	KindManagers, KindNodeDown, KindNode, KindAddresses, KindUpdatePaused, KindCrashing, KindUnreachable,
+	KindCertificate, KindVolume, KindUnplaced, KindDrain, KindScaling, KindWaiting,
 }
 
 // Remedy is the one step that mends a problem.

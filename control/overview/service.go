@@ -21,6 +21,8 @@ const rollbackShown = 15 * time.Minute
 type View interface {
 	localvolumes.View
 	Task(id string) *api.Task
+	Certificate(name string) *api.Certificate
+	ServicesByHost(name string) []*api.Service
 }
 
 // survey is one look at a service.
@@ -54,6 +56,7 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	c.notListening()
 	c.unpublished()
 	c.volumes()
+	c.http()
 	return c.Findings
 }
 

@@ -26,6 +26,10 @@ func (c *survey) notListening() {
 	if first == nil {
 		return
 	}
+	if c.s.ServesHTTP() && len(c.s.Endpoint.Ports) == 0 {
+		c.notListeningForHTTP(count, first)
+		return
+	}
 	c.add("/listen", Problem{
 		Severity: Error, Kind: KindUnreachable, Since: first.Status.Timestamp, TaskID: first.ID, Remedy: c.undo(first),
 		Title:  c.some(count, "is not listening on its published port", "are not listening on their published port"),

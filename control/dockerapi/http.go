@@ -1,0 +1,95 @@
+package dockerapi
+
+import (
+	"cmp"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"shoal/control/access"
+	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/certs"
+	"shoal/control/dockerapi/wire"
+	"shoal/control/store"
+)
+
+func (a *API) mountHTTP(rt *wire.Router) {
+	handle := func(method, path string, h func(*http.Request, *store.View) (any, error)) {
+		rt.Handle(method, "/shoal/http"+path, a.onManager(
+			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+				v := a.store().View()
+				if v.Cluster() == nil {
+					return api.Errorf(api.Unavailable, textStarting)
+				}
+				out, err := h(r, v)
+				if err != nil {
+					return err
+				}
+				return wire.WriteJSON(w, http.StatusOK, out)
+			}))
+	}
+	handle(http.MethodGet, "", listHTTPRoutes)
+	handle(http.MethodGet, "/ca", showInternalCA)
+	handle(http.MethodGet, "/settings", func(_ *http.Request, v *store.View) (any, error) {
+		return v.Cluster().HTTP.WithoutKeys(), nil
+	})
+	handle(http.MethodPost, "/settings", a.setUpHTTP)
+	handle(http.MethodPost, "/renew", a.renewCertificate)
+}
+
+// listHTTPRoutes lists the routes of the services that the caller may see.
+func listHTTPRoutes(r *http.Request, v *store.View) (any, error) {
+	caller := access.CallerOf(r.Context())
+	sites, routes := api.SitesOf(v.HTTPServices()), []api.HTTPRoute{}
+	for _, name := range slices.Sorted(maps.Keys(sites)) {
+		site := sites[name]
+		cert := cmp.Or(v.Certificate(name), &api.Certificate{})
+		if site.TLS == labels.TLSOff {
+			cert = &api.Certificate{}
+		}
+		for _, targets := range site.ByPath() {
+			var total uint32
+			for _, t := range targets {
+				total += t.Share
+			}
+			for _, t := range targets {
+				if !caller.Sees(v, api.KeyOf(t.Service)) {
+					continue
+				}
+				status := serviceStatus(v, t.Service)
+				routes = append(routes, api.HTTPRoute{
+					Host: name, Path: t.Path, Service: t.Service.Spec.Name, Port: t.Port, RedirectTo: site.RedirectTo,
+					Percent: 100 * float64(t.Share) / float64(max(total, 1)), ReadyTasks: status.RunningTasks,
+					DesiredTasks: status.DesiredTasks, TLS: site.TLS, NotAfter: cert.NotAfter, Error: cert.Error,
+					Renewing: cert.RenewNow,
+				})
+			}
+		}
+	}
+	return routes, nil
+}
+
+func showInternalCA(_ *http.Request, v *store.View) (any, error) {
+	root := v.Cluster().HTTP.InternalCA.Chain
+	if len(root) == 0 {
+		return nil, api.Errorf(api.NotFound, "the internal CA does not exist yet: it is created for the first service "+
+			"with the label %s=%s", labels.HTTPTLS, labels.TLSInternal)
+	}
+	return struct{ Certificate string }{string(root)}, nil
+}
+
+func (a *API) renewCertificate(r *http.Request, _ *store.View) (any, error) {
+	name, err := labels.ParseHostName(r.URL.Query().Get("name"))
+	if err != nil {
+		return nil, api.Errorf(api.Invalid, "%w", err)
+	}
+	return struct{ Host string }{name}, a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
+		next, err := certs.RequestRenewal(time.Now(), v, name)
+		if err != nil {
+			return nil, err
+		}
+		return []api.Op{api.Update(next)}, nil
+	})
+}

@@ -1,0 +1,169 @@
+package dockerapi
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/api/validate"
+	"shoal/control/certs"
+	"shoal/control/store"
+)
+
+// httpLabelRules rejects proxy labels that are valid by themselves but cannot apply to the service.
+func httpLabelRules(r *validate.Refusals, spec *swarm.ServiceSpec, settings labels.HTTP) {
+	reject := func(label, text string, args ...any) {
+		r.Add("label "+label+" "+text, spec.Labels[label], api.Errorf(api.Invalid, "label "+label+": "+text, args...))
+	}
+	if !labels.HasHTTPHost(spec.Labels) {
+		for _, label := range slices.Sorted(maps.Keys(spec.Labels)) {
+			if strings.HasPrefix(label, labels.HTTPNode+".") {
+				reject(label, "a host name is required: add the label %s, or remove this label", labels.HTTPHost)
+			}
+		}
+		return
+	}
+	if spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil {
+		reject(labels.HTTPHost, "the proxy cannot serve a job: use a replicated or global service")
+	}
+	if api.WithoutOverlays(&spec.TaskTemplate) {
+		reject(labels.HTTPHost, "the proxy cannot reach tasks on the network host or none: remove that network")
+	}
+	if settings.Strip && !slices.ContainsFunc(settings.Routes, func(r labels.Route) bool { return r.Path != "" }) {
+		reject(labels.HTTPStrip, "no host name has a path to remove: add a path, or remove this label")
+	}
+}
+
+// httpRules checks the service's host names, certificates and ports against the cluster's state. self is the ID of
+// the service, or "" for a new service.
+func httpRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec, self string) {
+	settings := labels.HTTPOf(spec.Labels)
+	r.Add("proxy ports", []any{spec.EndpointSpec, len(settings.Routes) > 0}, checkProxyPorts(v, spec, self))
+	if len(settings.Routes) == 0 {
+		return
+	}
+	next := &api.Service{}
+	next.ID, next.Spec = self, *spec
+	read := []any{settings, spec.Labels[api.LabelStack]}
+	r.Add("host names", read, v.CheckHosts(next))
+	r.Add("shared TLS", read, checkSharedTLS(v, settings, self))
+	r.Add("TLS", []any{settings.TLS, settings.Names()}, checkTLS(v, spec.Labels[api.LabelStack], settings))
+	r.Add("host name limits", settings.Names(), checkHostLimits(v, next, settings.Names()))
+}
+
+// checkProxyPorts rejects a service that would make the proxy and a published port use the same port.
+func checkProxyPorts(v *store.View, spec *swarm.ServiceSpec, self string) error {
+	if v.Cluster() == nil {
+		return nil
+	}
+	settings := v.Cluster().HTTP
+	if port := publishedProxyPort(settings, spec); port != 0 {
+		other := func(s *api.Service) bool { return s.ID != self }
+		if labels.HasHTTPHost(spec.Labels) || slices.ContainsFunc(v.HTTPServices(), other) {
+			return api.Errorf(api.Invalid, "port '%d' is used by the HTTP proxy while a service has the label %s: "+
+				"publish another port, or move the proxy with `netctl http setup --http-port --https-port`",
+				port, labels.HTTPHost)
+		}
+	}
+	if !labels.HasHTTPHost(spec.Labels) {
+		return nil
+	}
+	return checkProxyPortsFree(v, settings, self)
+}
+
+// publishedProxyPort returns a port of the proxy that the service publishes, or 0.
+func publishedProxyPort(settings api.HTTPSettings, spec *swarm.ServiceSpec) uint16 {
+	if spec.EndpointSpec == nil {
+		return 0
+	}
+	http, https := settings.Ports()
+	for _, p := range spec.EndpointSpec.Ports {
+		key := api.PortKeyOf(p)
+		if key.Protocol == network.TCP && (key.Port == uint32(http) || key.Port == uint32(https)) {
+			return uint16(key.Port)
+		}
+	}
+	return 0
+}
+
+// checkProxyPortsFree returns an error if a service other than self publishes a port of the proxy.
+func checkProxyPortsFree(v *store.View, settings api.HTTPSettings, self string) error {
+	http, https := settings.Ports()
+	proxy := &api.Service{}
+	proxy.ID = self
+	for _, port := range []uint16{http, https} {
+		proxy.Endpoint.Ports = append(proxy.Endpoint.Ports,
+			swarm.PortConfig{Protocol: network.TCP, PublishedPort: uint32(port)})
+	}
+	if err := v.CheckPorts(proxy); err != nil {
+		return api.Errorf(api.Invalid, "the HTTP proxy cannot start: %w: stop publishing that port, or move the "+
+			"proxy with `netctl http setup --http-port --https-port`", err)
+	}
+	return nil
+}
+
+// checkSharedTLS rejects joining a host name with another TLS setting. A service that already has the name may change
+// its setting. Otherwise services that share a name could never change it, because they are updated one by one.
+func checkSharedTLS(v *store.View, settings labels.HTTP, self string) error {
+	for _, name := range settings.Names() {
+		services := v.ServicesByHost(name)
+		if len(services) == 0 || slices.ContainsFunc(services, func(s *api.Service) bool { return s.ID == self }) {
+			continue
+		}
+		if theirs := labels.HTTPOf(services[0].Spec.Labels).TLS; theirs != settings.TLS {
+			return api.Errorf(api.Invalid, "services that share the host name %s must have the same TLS setting: "+
+				"use %s=%s, as service %s does", name, labels.HTTPTLS, theirs, services[0].Spec.Name)
+		}
+	}
+	return nil
+}
+
+// checkTLS returns an error if the leader could not obtain certificates from the selected source.
+func checkTLS(v *store.View, stack string, settings labels.HTTP) error {
+	if settings.TLS == labels.TLSACME && (v.Cluster() == nil || v.Cluster().HTTP.ACME.URL == "") {
+		return api.Errorf(api.Invalid, "the cluster has no ACME account to order a certificate for %s: run `netctl "+
+			"http setup --email ADDRESS --accept-terms`, or add the label %s=internal", settings.Routes[0].Host,
+			labels.HTTPTLS)
+	}
+	if strings.HasPrefix(settings.TLS, labels.TLSSecret) {
+		secret := v.TLSSecret(stack, settings.TLS)
+		if _, _, err := certs.ReadSecret(time.Now(), settings.TLS, secret, settings.Names()...); err != nil {
+			return api.Errorf(api.Invalid, "label %s: %w", labels.HTTPTLS, err)
+		}
+	}
+	return nil
+}
+
+func checkHostLimits(v *store.View, next *api.Service, names []string) error {
+	if !slices.ContainsFunc(names, func(name string) bool { return len(v.ServicesByHost(name)) == 0 }) {
+		return nil // the service adds no name
+	}
+	others := slices.DeleteFunc(v.HTTPServices(), func(s *api.Service) bool { return s.ID == next.ID })
+	all, own := api.SitesOf(append(others, next)), 0
+	for _, site := range all {
+		if site.Stack != "" && site.Stack == next.Spec.Labels[api.LabelStack] {
+			own++
+		}
+	}
+	if err := api.LimitStackHostNames.Check("the number of host names in the stack", int64(own)); err != nil {
+		return err
+	}
+	return api.LimitHostNames.Check("the number of host names", int64(len(all)))
+}
+
+// usersOfTLSSecret returns the names of the services that get their certificates from the file.
+func usersOfTLSSecret(v *store.View, file api.FileObject) (users []string) {
+	for _, s := range v.HTTPServices() {
+		secret := v.TLSSecret(s.Spec.Labels[api.LabelStack], labels.HTTPOf(s.Spec.Labels).TLS)
+		if secret != nil && api.KeyOf(secret) == api.KeyOf(file) {
+			users = append(users, s.Spec.Name)
+		}
+	}
+	return users
+}
