@@ -22,6 +22,7 @@ import (
 	"shoal/control/api/labels"
 	"shoal/internal/input"
 	"shoal/node/daemon"
+	"shoal/node/proxy"
 	"shoal/node/resolver"
 	"shoal/node/runtime/containerd"
 	"shoal/node/usage"
@@ -48,7 +49,7 @@ func rootCommand() *cobra.Command {
 		Example: "  sudo shoald run\n  shoald run --help", Version: version, SilenceUsage: true, SilenceErrors: true,
 	}
 	root.AddCommand(runCommand(), haltCommand(), manual.Command("8"), logWriterCommand(), filesCommand(),
-		resolverCommand())
+		resolverCommand(), proxyCommand())
 	return root
 }
 
@@ -211,6 +212,18 @@ func servers(cfg *daemon.Config, texts []string) error {
 		cfg.DNS.Servers = append(cfg.DNS.Servers, a)
 	}
 	return nil
+}
+
+// proxyCommand returns the command that the daemon starts to serve HTTP and HTTPS. It also runs while the daemon is
+// down.
+func proxyCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: proxy.Command + " DIR", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			signal.Reset() // main would swallow the signal that ends a retiring process
+			return proxy.Main(args[0])
+		},
+	}
 }
 
 // resolverCommand returns the command that the daemon starts to answer the tasks' DNS queries. It also runs while the

@@ -5,7 +5,7 @@
 //   - Port mapping: published ports, redirects and masquerading (nat.go, snat.go).
 //   - Data path protection: which links lead to networks, and which hosts may send VXLAN (guard.go, forwarded.go).
 //   - Anti-spoofing: a task can send only from its own addresses (antispoof.go), and can send only replies on the
-//     ingress network (meshfilter.go).
+//     ingress network (meshfilter.go). The HTTP proxy can connect only to its upstreams (useregress.go).
 //   - Return path: replies are routed back through the node that the client connected to (return.go).
 //
 // Most tasks need only a redirect and the return path, which both work without connection tracking (untracked.go).
@@ -45,7 +45,7 @@ func (f Firewall) tables() []netfilter.Table {
 		redirects, f = f.Redirects, Firewall{}
 	}
 	return append([]netfilter.Table{natTable(f), redirectTable(redirects), snatTable(f), meshFilterTable(f.MeshFilter),
-		antiSpoofTable(f.BridgePorts, f.EntryPrefix)}, returnTables(f.ReturnPath)...)
+		userEgressTable(f.UserEgress), antiSpoofTable(f.BridgePorts, f.EntryPrefix)}, returnTables(f.ReturnPath)...)
 }
 
 // Differences describes the changes that would make the namespace's firewall equal to f.

@@ -51,6 +51,8 @@ type Firewall struct {
 	EntryPrefix [4]byte `json:"-"`
 	// MeshFilter is set in the ingress namespace.
 	MeshFilter *MeshFilter `json:"-"`
+	// UserEgress is set in the ingress namespace while the HTTP proxy runs.
+	UserEgress *UserEgress `json:"-"`
 	// ReturnPath sends replies back through the neighbour that the flow came from; nil leaves them to the
 	// routes.
 	ReturnPath *ReturnPath `json:"Return"`
@@ -58,6 +60,13 @@ type Firewall struct {
 	// loopback. It may then have only Redirects between ports of one loopback address, and a ReplyOnlyLink, which has
 	// a return path for TCP.
 	Untracked bool `json:",omitempty"`
+}
+
+// UserEgress restricts the connections that the processes of one user may open to TCP and the allowed destinations.
+type UserEgress struct {
+	User uint32
+	// Allowed contains no duplicates.
+	Allowed []netip.AddrPort
 }
 
 // ClientSNAT lists the ports on which the clients in a prefix need SNAT.

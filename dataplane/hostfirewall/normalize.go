@@ -34,7 +34,7 @@ func (t Firewall) normalize() (Firewall, error) {
 	if err != nil {
 		return out, err
 	}
-	out.MeshFilter = t.MeshFilter
+	out.MeshFilter, out.UserEgress = t.MeshFilter, t.UserEgress
 	if err := checkMeshFilter(t.MeshFilter); err != nil {
 		return out, err
 	}

@@ -11,6 +11,7 @@ package netfilter
 //	replies      0x5     port's choice  0xea   neighbour  both, and sockets
 //	lost         0x5        0       0   0xeb   0          packets
 //	programs     0x5        0       0   0xec   0          packets
+//	proxy        0x5        0       0   0xed   0          packets, and sockets
 //
 // The only conntrack zones are those of neighbours: a return path tracks the flows of each neighbour in the zone that
 // has the neighbour's number.
@@ -55,4 +56,7 @@ const (
 
 	// MarkLost marks what leaves by a link where the namespace may only answer.
 	MarkLost = 0x50eb0000
+
+	// MarkProxyReply marks what the HTTP proxy sends to its clients.
+	MarkProxyReply = 0x50ed0000
 )

@@ -62,6 +62,21 @@ func Clients(path string) (int, error) {
 	}), nil
 }
 
+// Unfinished counts the matching TCP connections in the namespace at path that are open, or that the application has
+// closed before the peer received all data.
+func Unfinished(path string, match func(Socket) bool) (count int, err error) {
+	sockets, err := list(path, accepted|sending, unix.IPPROTO_TCP)
+	if err != nil {
+		return 0, fmt.Errorf("list tcp sockets in network namespace %q: %w", path, err)
+	}
+	for _, s := range sockets {
+		if match(s) {
+			count++
+		}
+	}
+	return count, nil
+}
+
 // countAccepted counts the sockets that have the port of a listener, and match.
 func countAccepted(sockets []Socket, match func(Socket) bool) (count int) {
 	listeners := map[uint16]bool{}

@@ -47,6 +47,8 @@ type Network interface {
 	// UnreadConnections counts the clients that have connected to the task and from which its program has read
 	// nothing yet.
 	UnreadConnections(taskID string) (int, error)
+	// ProxiedConnections counts the connections that HTTP proxies have to the ports of the task.
+	ProxiedConnections(taskID string, ports []uint16) (int, error)
 	// Trigger makes the network follow a change of assignments or statuses soon.
 	Trigger()
 	// Sync waits until the host's own namespace has followed all changes so far.
@@ -289,6 +291,17 @@ func (a *Agent) dropWorker(id string) {
 	delete(a.dirty, id)
 	a.syncWorkers() // the task may have been assigned again meanwhile
 	a.mu.Unlock()
+}
+
+// Informed reports whether the managers have sent all objects since the daemon started. Until then, Assigned lacks the
+// objects that are never stored on disk.
+func (a *Agent) Informed() bool {
+	select {
+	case <-a.informed:
+		return true
+	default:
+		return false
+	}
 }
 
 // Assigned returns the node's copy of the cluster's objects. The caller must not change them, nor the maps.

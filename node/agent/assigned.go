@@ -36,6 +36,8 @@ type Assigned struct {
 	Configs map[string]*api.Config `json:"-"`
 	// ClusterVolumes are those that this node has, or whose drivers it asks. They may contain what opens them.
 	ClusterVolumes map[string]*api.ClusterVolume `json:"-"`
+	// Certificates contain the private keys of the HTTP proxy, so they are never on the node's disk.
+	Certificates map[string]*api.Certificate `json:"-"`
 }
 
 // table is how Assigned treats its maps alike.
@@ -55,6 +57,7 @@ func (s *Assigned) tables() map[api.Kind]table {
 		api.KindSecret:       mapOf(&s.Secrets), api.KindConfig: mapOf(&s.Configs),
 		api.KindVolume:        mapOf(&s.ClusterVolumes),
 		api.KindVolumeBinding: mapOf(&s.VolumeBindings), api.KindVolumeMove: mapOf(&s.VolumeMoves),
+		api.KindCertificate: mapOf(&s.Certificates),
 	}
 }
 

@@ -65,6 +65,7 @@ type network struct {
 	stuck    int             // how many more times Disconnect fails
 	hold     chan struct{}   // Connect waits for it, unless nil
 	unheard  int             // how many clients with unread requests every attached task has
+	proxied  map[uint16]int  // the connections of proxies to each port of every attached task
 }
 
 func (*network) Trigger() {}
@@ -145,6 +146,19 @@ func (n *network) UnreadConnections(id string) (int, error) {
 	}
 	n.add("look for the unheard of %s", id)
 	return n.unheard, nil
+}
+
+func (n *network) ProxiedConnections(id string, ports []uint16) (int, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if !n.attached[id] {
+		return 0, fmt.Errorf("task %s has no namespace", id)
+	}
+	open := 0
+	for _, port := range ports {
+		open += n.proxied[port]
+	}
+	return open, nil
 }
 
 func (n *network) set(change func(*network)) {

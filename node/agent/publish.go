@@ -143,6 +143,7 @@ func (w *worker) drain(ctx context.Context, t *api.Task) {
 	}
 	// the node's network also has sockets of other programs; Shoal sends no clients there
 	if !t.OnHost() && !w.isLocal.Load() {
+		w.awaitProxied(ctx, t)
 		w.awaitUnread(ctx)
 	}
 }

@@ -48,7 +48,7 @@ const closedPortsPoll = 5 * time.Second
 // when they all do.
 func (w *worker) watchClosedPorts(ctx context.Context, t *api.Task) {
 	ports, all := w.listenPorts(t)
-	if len(t.Ports) == 0 || len(ports) == 0 || !all {
+	if len(ports) == 0 || !all {
 		return
 	}
 	backoff := wait.Backoff{Min: acceptPollMax, Max: closedPortsPoll}
@@ -57,6 +57,7 @@ func (w *worker) watchClosedPorts(ctx context.Context, t *api.Task) {
 			continue
 		}
 		var closed []string
+		ports, _ = w.listenPorts(t) // a label change can correct the HTTP port
 		for _, port := range ports {
 			if !w.accepts(ctx, t, []uint16{port}, true) {
 				closed = append(closed, fmt.Sprintf("%d/tcp", port))
@@ -123,8 +124,8 @@ func (w *worker) accepts(ctx context.Context, t *api.Task, ports []uint16, all b
 // mostly a range that the program opens port by port, as FTP servers and video bridges do.
 const maxAwaitedPorts = 16
 
-// listenPorts returns the TCP ports on which the task is expected to listen: all that it publishes, or any one of many
-// (see maxAwaitedPorts), or else any one of those that its image exposes, since an image may name more ports than its
+// listenPorts returns the TCP ports on which the task is expected to listen: all that it publishes or serves through the
+// proxy, or any one of many (see maxAwaitedPorts), or else any one of those that its image exposes, since an image may name more ports than its
 // program opens. In the node's own network only published ports count: there, another program may use a port of the
 // image, or none.
 func (w *worker) listenPorts(t *api.Task) (ports []uint16, all bool) {
@@ -133,7 +134,10 @@ func (w *worker) listenPorts(t *api.Task) (ports []uint16, all bool) {
 			ports = append(ports, uint16(p.TargetPort))
 		}
 	}
-	if len(t.Ports) == 0 && !t.OnHost() {
+	if t.NeedsIngress() {
+		ports = w.withHTTPPorts(t, ports)
+	}
+	if len(t.Ports)+len(ports) == 0 && !t.OnHost() {
 		return w.local.Exposed, false
 	}
 	return ports, len(ports) <= maxAwaitedPorts

@@ -354,7 +354,7 @@ func isAboutCluster(method, path string) bool {
 
 var (
 	clusterRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/(services|nodes|tasks|networks|secrets|configs|swarm$|` +
-		`swarm/(update|unlockkey)|shoal/(users|overview|services|stacks|snapshot|rotate|volumes))`)
+		`swarm/(update|unlockkey)|shoal/(users|overview|services|stacks|snapshot|rotate|volumes|http|ingress))`)
 	volumeRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/volumes/`)
 )
 

@@ -92,7 +92,7 @@ func (d *Daemon) clearNetwork(ctx context.Context) error {
 	cfg.Dir, cfg.Logger = d.path("network"), d.cfg.Logger
 	f, err := netsync.New(cfg)
 	if err == nil {
-		err = f.Clear(ctx)
+		err = errors.Join(d.stopProxy(), f.Clear(ctx))
 	}
 	names, startErr := d.host.StartNames()
 	if startErr == nil {
@@ -142,7 +142,7 @@ func (d *Daemon) sweepVolumes(ctx context.Context) error {
 // RemoveClusterResources implements cluster.Daemon.
 func (d *Daemon) RemoveClusterResources(ctx context.Context) error {
 	err := errors.Join(d.removeTasks(ctx), d.serviceless.RemoveAttached(ctx), d.sweepVolumes(ctx),
-		d.clusterVolumes.Clear(ctx))
+		d.clusterVolumes.Clear(ctx), d.stopProxy())
 	if !d.HasStandalone() {
 		d.StopStandalone() // if the node has never reached its managers
 		err = errors.Join(err, d.clearNetwork(ctx))

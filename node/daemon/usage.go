@@ -9,6 +9,7 @@ import (
 
 	"shoal/control/api/labels"
 	"shoal/dataplane/doorbell"
+	"shoal/dataplane/httpproxy"
 	"shoal/node/agent"
 	"shoal/node/netsync"
 	"shoal/node/runtime"
@@ -19,13 +20,20 @@ import (
 func (h Host) ownKernel() bool { return h.Namespaces == nil }
 
 // newSampler returns the sampler of the node and the agent's tasks, nil if the node has no machine to measure.
-func (d *Daemon) newSampler(a *agent.Agent, syncer *netsync.Syncer) *usage.Sampler {
+func (d *Daemon) newSampler(
+	a *agent.Agent, syncer *netsync.Syncer, requests func() (httpproxy.Stats, error),
+) *usage.Sampler {
 	if !d.host.ownKernel() {
 		return nil
 	}
 	return usage.New(usage.Config{
 		Machine: usage.Kernel{NamespacePath: syncer.NamespacePath}, Disk: d.diskUsed, Limits: d.cfg.BusyAt,
 		Tasks: func(ctx context.Context) []usage.Task { return d.runningTasks(ctx, a) }, Logger: d.cfg.Logger,
+		Requests: requests,
+		ScalesByRequests: func(serviceID string) bool {
+			s := a.Assigned().Services[serviceID]
+			return s != nil && s.Spec.Labels[labels.ScaleRequests] != ""
+		},
 		Changed: func(messages []string) { d.capabilities.setMessages("usage", messages); a.RequestReport() },
 	})
 }

@@ -170,6 +170,9 @@ func (d *Daemon) sources() *netview.Sources {
 	n := d.worker()
 	if s.Alone = n == nil; n != nil {
 		s.Prober, s.Peers = n.prober, n.peerClient
+		if n.proxy != nil {
+			s.Proxy = n.proxy
+		}
 		if sampler := n.sampler.Load(); sampler != nil {
 			s.Sampler = sampler
 		}
@@ -189,6 +192,7 @@ func (d *Daemon) metricSources() *metrics.Sources {
 		return nil
 	}
 	out := &metrics.Sources{Membership: n.Membership, Network: n.Syncer(), Names: n.names.Counts, Services: s.Top}
+	out.Proxy, out.Manager = n.proxyStats, s.Manager
 	if mgr := d.cluster.Manager(); mgr != nil {
 		out.Raft = mgr.RaftStats
 	}

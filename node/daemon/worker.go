@@ -21,6 +21,7 @@ import (
 	"shoal/node/netview"
 	"shoal/node/peer"
 	"shoal/node/plan"
+	"shoal/node/proxy"
 	"shoal/node/usage"
 	"shoal/node/volumemove"
 	"shoal/overlay/gossip"
@@ -36,6 +37,8 @@ type worker struct {
 	self   plan.Self
 	kernel Kernel
 	names  Names
+	// proxy is nil on a simulated node.
+	proxy  *proxy.Client
 	prober *selftest.Prober
 	// peerServer answers queries of other nodes about this one's network, peerClient sends such queries.
 	peerServer *peer.Server
@@ -71,7 +74,7 @@ func (n *worker) Start(ctx context.Context, run func(func() error)) {
 	n.d.running.Store(&running{agent: a, syncer: n.Syncer(), membership: n.Membership, meter: n.meter})
 	a.Refresh() // a container may have started since the agent has looked
 	run(func() error { n.Run(ctx, n.prober.Run); return nil })
-	if sampler := n.d.newSampler(a, n.Syncer()); sampler != nil {
+	if sampler := n.d.newSampler(a, n.Syncer(), n.proxyStats); sampler != nil {
 		n.sampler.Store(sampler)
 		run(func() error { sampler.Run(ctx); return nil })
 	}
@@ -139,12 +142,15 @@ func (n *worker) Describe(r *api.NodeReport) {
 	r.Capabilities.Encryption, r.Capabilities.Missing = nil, missing
 }
 
-// closeNetwork ends the gossip and closes the kernel drivers. The kernel state and the tasks' name server stay for the
-// next run, or for clearNetwork.
+// closeNetwork ends the gossip and closes the kernel drivers. The kernel state, the tasks' name server and the
+// proxy stay for the next run, or for clearNetwork.
 func (n *worker) closeNetwork() error {
 	n.peerClient.Close()
 	n.names.Close()
 	n.meter.Close()
+	if n.proxy != nil {
+		n.proxy.Close()
+	}
 	return errors.Join(n.Gossip().Shutdown(), n.peerServer.Close(), n.kernel.Close())
 }
 
@@ -222,7 +228,10 @@ func (n *worker) newMembership() (err error) {
 		return err
 	}
 	drivers := n.d.syncerConfig(n.kernel, n.self, n.names)
-	drivers.Tunnels = n.tunnels.plan
+	drivers.Tunnels, drivers.HTTP = n.tunnels.plan, &httpSource{worker: n}
+	if n.proxy = n.d.newProxy(); n.proxy != nil {
+		drivers.Proxy = n.proxy
+	}
 	n.Membership, err = membership.New(membership.Config{
 		Self: n.self, Hostname: n.d.cfg.Hostname, Epoch: n.cfg.State.Epoch, Key: n.cfg.EndpointKey, Dir: dir,
 		Syncer: drivers, ManagerFailed: n.cfg.Session.Abandon, Converged: n.d.metrics.Converged,

@@ -124,6 +124,11 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	o.gossip(s)
 	o.dns(s)
 	o.services(s)
+	o.proxy(s)
+	if s.Manager != nil {
+		o.certificates(s.Manager)
+		o.ingress(s.Manager)
+	}
 	if s.Raft != nil {
 		o.raft(s)
 	}

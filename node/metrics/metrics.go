@@ -14,6 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"shoal/control/raftnode"
+	"shoal/control/store"
+	"shoal/dataplane/httpproxy"
 	"shoal/node/netsync"
 	"shoal/node/netview"
 	"shoal/node/plan"
@@ -35,8 +37,10 @@ type Sources struct {
 	Names      func(context.Context) (resolver.Counts, error)
 	// Services returns the use of services.
 	Services func(context.Context, url.Values) (netview.Top, error)
-	// Raft is nil on workers.
-	Raft func() raftnode.Stats
+	Proxy    func() (httpproxy.Stats, error)
+	// Manager and Raft are nil on workers.
+	Manager *store.View
+	Raft    func() raftnode.Stats
 }
 
 // Metrics has the metrics of a node.

@@ -32,11 +32,15 @@ type substituted struct {
 func (s *Syncer) input(v *endpoint.View) plan.Input {
 	networks, services, nodes := s.cfg.Source.AssignedObjects()
 	bridges := s.cfg.Bridges()
+	var http api.HTTPSettings
+	if s.cfg.HTTP != nil {
+		http = s.cfg.HTTP.HTTPSettings()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	in := plan.Input{
 		Self: s.cfg.Self, Networks: networks, Services: services, Nodes: nodes, FailedNodes: map[string]bool{},
-		Tunnels: s.cfg.Tunnels(), Bridges: bridges,
+		Tunnels: s.cfg.Tunnels(), Bridges: bridges, HTTP: http,
 	}
 	in.Tunnels.Live = s.livePeers
 	for _, owner := range v.Owners() {

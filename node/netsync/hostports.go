@@ -198,6 +198,11 @@ func (s *Syncer) portHolders() map[api.PortKey]string {
 			holders[p.Key()] = "the swarm, for " + p.For
 		}
 	}
+	if proxy := s.Desired().Proxy; proxy != nil {
+		for _, addr := range proxy.Listen {
+			holders[api.PortKey{Protocol: network.TCP, Port: uint32(addr.Port())}] = plan.ProxyName
+		}
+	}
 	add := func(service string, ports []swarm.PortConfig, hostMode bool) {
 		for _, p := range ports {
 			if api.InHostMode(p) == hostMode {

@@ -27,6 +27,8 @@ type Namespaces interface {
 	// UnreadConnections counts the clients that are connected to the namespace's listening TCP sockets and from which
 	// the program has read nothing yet.
 	UnreadConnections(path string) (int, error)
+	// ProxiedConnections counts the connections from the ingress namespaces of all nodes to the ports.
+	ProxiedConnections(path string, ports []uint16) (int, error)
 	// Listeners returns the sockets in the namespace, "" for the host's, that take connections or datagrams. Program
 	// names a program that has such a socket.
 	Listeners(path string) ([]plan.Listener, error)
@@ -50,6 +52,12 @@ func (kernelNamespaces) Dial(ctx context.Context, path, network, address string)
 
 func (kernelNamespaces) UnreadConnections(path string) (int, error) {
 	return sockdiag.UnreadConnections(path)
+}
+
+func (kernelNamespaces) ProxiedConnections(path string, ports []uint16) (int, error) {
+	return sockdiag.Unfinished(path, func(s sockdiag.Socket) bool {
+		return plan.IsEntryAddr(s.Peer.Addr()) && slices.Contains(ports, s.Local.Port())
+	})
 }
 
 func (kernelNamespaces) Program(inode uint32) string { return sockdiag.Program(inode) }

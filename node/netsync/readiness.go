@@ -37,6 +37,11 @@ func (s *Syncer) UnreadConnections(taskID string) (int, error) {
 	return s.cfg.Namespaces.UnreadConnections(s.NamespacePath(taskID))
 }
 
+// ProxiedConnections returns the number of connections that HTTP proxies have to the ports of the task.
+func (s *Syncer) ProxiedConnections(taskID string, ports []uint16) (int, error) {
+	return s.cfg.Namespaces.ProxiedConnections(s.NamespacePath(taskID), ports)
+}
+
 // dials reports whether a connection from inside the namespace is accepted.
 func (s *Syncer) dials(ctx context.Context, namespace string, to netip.AddrPort) bool {
 	conn, err := s.cfg.Namespaces.Dial(ctx, namespace, "tcp", to.String())

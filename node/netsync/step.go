@@ -51,6 +51,7 @@ func (s *Syncer) step(ctx context.Context) error {
 	rulesErr := s.applyHostRules(ctx, out)
 	fastErr := s.applyFastPath(ctx, out) // frames that the programs do not know yet take the way over the bridge
 	s.leaseMesh(out)
+	proxyErr := s.applyProxy(out) // the firewall must allow an upstream before the proxy uses it
 	namesErr := s.applyNames(ctx, out.Zone, full)
 	s.applied.dropRemoved(out)
 	if full {
@@ -60,7 +61,8 @@ func (s *Syncer) step(ctx context.Context) error {
 	if s.thorough {
 		clear(s.suspects.namespaces)
 	}
-	err := errors.Join(selfErr, portsErr, overlayErr, fastErr, serversErr, tablesErr, relaysErr, rulesErr, namesErr)
+	err := errors.Join(selfErr, portsErr, overlayErr, fastErr, serversErr, tablesErr, relaysErr, rulesErr, proxyErr,
+		namesErr)
 	if ctx.Err() == nil { // a cancelled step has not tried everything
 		if networks, known := laggingNetworks(err, out.Overlay); known {
 			s.cfg.Source.Applied(view, revision, networks...)

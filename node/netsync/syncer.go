@@ -80,7 +80,7 @@ type Source interface {
 }
 
 // Config of a Syncer. These fields are optional: Bridges, HostLinks, HostRules, Tunnels, Namespaces, Monitor,
-// DNSSettings, Report, Programmed and Resync.
+// Proxy, HTTP, DNSSettings, Report, Programmed and Resync.
 type Config struct {
 	Dir     string // the syncer's own directory
 	Self    plan.Self
@@ -108,6 +108,9 @@ type Config struct {
 	Namespaces Namespaces
 	Monitor    Monitor
 	Names      Names
+	// Proxy is nil on a simulated node. HTTP is nil outside a cluster.
+	Proxy Proxy
+	HTTP  HTTPSource
 	// DNSSettings returns how the name server answers a task, apart from the task's networks. If nil, no task has DNS
 	// settings.
 	DNSSettings func(t *api.Task) server.Task

@@ -197,6 +197,11 @@ func (n namespaces) UnreadConnections(path string) (int, error) {
 	return 0, n.call("unheard", path)
 }
 
+func (n namespaces) ProxiedConnections(path string, _ []uint16) (int, error) {
+	defer n.lock()()
+	return 0, n.call("proxied", path)
+}
+
 // names is a name server in memory.
 type names struct {
 	*kernel

@@ -12,6 +12,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
+	"shoal/dataplane/httpproxy"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/trace"
 	"shoal/node/usage"
@@ -233,6 +234,8 @@ type Top struct {
 	// At is the time of the reading and Since the start of Total, by the node's clock.
 	At, Since time.Time
 	Usage     []Usage
+	// HTTP contains the requests through the HTTP proxy since the proxy started.
+	HTTP []ServiceRequests `json:",omitempty"`
 	// Cut is set if there were more than flowsMax flows, so that the totals are too low.
 	Cut bool `json:",omitempty"`
 	// Notes list what could not be read.
@@ -240,6 +243,12 @@ type Top struct {
 
 	// talks has the same reading by the clients' services.
 	talks Talks
+}
+
+// ServiceRequests counts the HTTP requests for one service.
+type ServiceRequests struct {
+	Service string
+	httpproxy.Requests
 }
 
 // Samples has the last sample of nodes, and of the running tasks of services.
@@ -308,12 +317,22 @@ type Route struct {
 	// Protocol is "tcp", "udp", "sctp", or "ping".
 	Protocol string
 	// Name tells how the destination's name was resolved, "" if it was an address.
-	Name  string `json:",omitempty"`
-	Paths []trace.Path
+	Name string `json:",omitempty"`
+	// Checks contains the steps of a request up to the selection of a task, if To is a URL.
+	Checks []Check `json:",omitempty"`
+	Paths  []trace.Path
 	// Notes list what could not be read.
 	Notes []string `json:",omitempty"`
 	// Live is the result of the real packet, if one was requested.
 	Live *Live `json:",omitempty"`
+}
+
+// Check is one step of a traced HTTP request.
+type Check struct {
+	// Step is "name", "proxy", "certificate", "route" or "task".
+	Step   string
+	Failed bool `json:",omitempty"`
+	Detail string
 }
 
 // Tunnels is the state of the node's tunnels for encrypted networks.

@@ -169,6 +169,7 @@ func (s *Sources) Top(ctx context.Context, q url.Values) (Top, error) {
 	if err != nil {
 		return top, err
 	}
+	s.addRequests(&top)
 	if ofCluster(q) && s.Peers != nil {
 		top = s.cluster(ctx, top)
 	}
@@ -183,8 +184,9 @@ func (s *Sources) cluster(ctx context.Context, own Top) Top {
 	out.Node, out.Usage, out.Notes = "", slices.Clone(own.Usage), slices.Concat(own.Notes, notes)
 	for _, a := range answers {
 		out.Usage, out.Cut = append(out.Usage, a.Usage...), out.Cut || a.Cut
-		out.Since = latest(out.Since, a.Since)
+		out.Since, out.HTTP = latest(out.Since, a.Since), append(out.HTTP, a.HTTP...)
 	}
+	out.HTTP = sumRequests(out.HTTP)
 	return out
 }
 

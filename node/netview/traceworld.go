@@ -123,6 +123,11 @@ func (b *worldBuilder) meshNamespace(node, path string, n vxlan.Network, own []n
 			{Name: "lb0", Addrs: n.Balancer.PeerAddrs, Peer: "", HasPeer: true},
 		},
 	}
+	if proxy := b.desired.Proxy; proxy != nil {
+		for _, at := range proxy.Listen {
+			ns.Listens = append(ns.Listens, trace.Listen{Protocol: lb.TCP, Port: at.Port(), Addr: at.Addr()})
+		}
+	}
 	for _, host := range n.Balancer.HostAddrs {
 		ns.Routes = append(ns.Routes, trace.Route{Dest: defaultOf(host.Addr()), Link: "lb0", Via: host.Addr()})
 	}

@@ -64,6 +64,8 @@ type Sources struct {
 	Meter *Meter
 	// Sampler has what the node and its tasks use. It is nil outside a cluster.
 	Sampler Sampler
+	// Proxy is nil outside a cluster.
+	Proxy Proxy
 }
 
 // endpoints lists the endpoint table.
@@ -290,7 +292,12 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 	view("talks", func(r *http.Request, s *Sources) (any, error) { return s.talks(r.Context(), r.URL.Query()) })
 	view("usage", func(r *http.Request, s *Sources) (any, error) { return s.samples(r.Context(), r.URL.Query()) })
 	view("healed", func(_ *http.Request, s *Sources) (any, error) { return s.healed(), nil })
-	view("trace", func(r *http.Request, s *Sources) (any, error) { return s.Trace(r.Context(), r.URL.Query()) })
+	view("trace", func(r *http.Request, s *Sources) (any, error) {
+		if q := r.URL.Query(); q.Has("url") {
+			return s.traceURL(r.Context(), q)
+		}
+		return s.Trace(r.Context(), r.URL.Query())
+	})
 	view("tasks", func(r *http.Request, s *Sources) (any, error) {
 		return s.tasks(r.Context(), r.URL.Query().Get("service")), nil
 	})

@@ -100,8 +100,9 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 	return u
 }
 
+// isMesh reports whether the mapping leads to the load balancer. The proxy's connections end in the kernel's sockets.
 func isMesh(m hostfirewall.PortMapping) bool {
-	return (m.Protocol == lb.TCP || m.Protocol == lb.UDP) &&
+	return (m.Protocol == lb.TCP || m.Protocol == lb.UDP) && m.Name != ProxyName &&
 		(m.To.Addr() == meshPeer.Addr() || m.To.Addr() == meshPeer6.Addr())
 }
 

@@ -133,6 +133,9 @@ func (c *compiler) network(n *api.Network) vxlan.Network {
 			Addrs: addrs[:1], MAC: MAC(addrs[0].Addr()), HostAddrs: []netip.Prefix{meshHost},
 			PeerAddrs: []netip.Prefix{meshPeer},
 		}
+		if c.runsProxy() {
+			out.Balancer.ReplyMark = netfilter.MarkProxyReply
+		}
 		if hasIPv6(n) {
 			out.Balancer.Addrs = addrs
 		}

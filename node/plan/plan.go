@@ -14,6 +14,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/dataplane/hostfirewall"
+	"shoal/dataplane/httpproxy"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/relay"
 	"shoal/dns/zone"
@@ -37,6 +38,8 @@ type Input struct {
 	FailedNodes map[string]bool
 	// Tunnels has the keys for encrypted networks.
 	Tunnels Tunnels
+	// HTTP configures the HTTP proxy.
+	HTTP api.HTTPSettings
 }
 
 // Self describes the node for which Compile plans.
@@ -111,6 +114,8 @@ type Output struct {
 	Zone      zone.Model
 	// Relays are the published ports that the kernel cannot forward.
 	Relays []relay.Port `json:",omitempty"`
+	// Proxy is nil if the node runs no HTTP proxy.
+	Proxy *Proxy `json:",omitempty"`
 	// Direct has the ports for which direct return is wanted, without nodes.
 	Direct fastpath.Direct
 	// TunnelEpoch is the newest epoch of keys under which this node already sends to all of its partners.
@@ -158,6 +163,7 @@ type compiler struct {
 	partnersChanged bool
 	// joined has the balanced services of tasks on several networks, by the ids of these.
 	joined map[string][]*lb.Service
+	http   proxyPlan
 }
 
 func newCompiler(in Input) *compiler {
@@ -173,6 +179,7 @@ func newCompiler(in Input) *compiler {
 		starting:  map[serviceOnNetwork][]endpointAt{},
 		partners:  map[string]int{}, lists: map[string]*networkLists{}, named: map[string]string{},
 		assigned: map[string]*api.Service{}, publishing: map[string]*api.Service{},
+		http: proxyPlan{services: map[string]*api.Service{}, pools: map[string]map[string]*httpproxy.Pool{}},
 	}
 	c.in.Records = nil
 	for _, n := range in.Networks {
@@ -218,6 +225,9 @@ func (c *compiler) addService(s *api.Service) {
 	c.services[s.ID] = s
 	if len(s.Endpoint.Ports) > 0 {
 		c.publishing[s.ID] = s
+	}
+	if s.ServesHTTP() {
+		c.http.services[s.ID], c.http.sites = s, nil
 	}
 	for _, t := range slices.Backward(s.Spec.TaskTemplate.Networks) { // the first counts
 		if id := c.networkID(t.Target); id != "" {
@@ -300,5 +310,6 @@ func (c *compiler) output() Output {
 		d.Services = c.withOwnBackend(task, c.virtualIPsFor(task))
 		out.Balancers = append(out.Balancers, d)
 	}
+	c.addProxy(&out)
 	return out
 }

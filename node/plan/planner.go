@@ -87,10 +87,10 @@ func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bo
 }
 
 // setServices replaces the services that differ from those in a list. It reports whether any of them has ports, before
-// or after.
+// or after, or whether the proxy's ports open or close.
 func (u *update) setServices(list []*api.Service) (portsChanged bool) {
 	var come []*api.Service
-	stay := 0
+	stay, ranProxy := 0, u.runsProxy()
 	for _, s := range list {
 		if u.assigned[s.ID] == s {
 			stay++
@@ -119,7 +119,7 @@ func (u *update) setServices(list []*api.Service) (portsChanged bool) {
 	if portsChanged {
 		u.meshPorts = u.findMeshPorts()
 	}
-	return portsChanged
+	return portsChanged || ranProxy != u.runsProxy()
 }
 
 // removeService takes a service out of the compiler and its lists, if it is there. It reports whether it had ports.
@@ -143,6 +143,11 @@ func (u *update) removeService(id string) (hadPorts bool) {
 		delete(index, id)
 	}
 	delete(u.policies, id)
+	if u.http.services[id] != nil {
+		delete(u.http.services, id)
+		delete(u.http.pools, id)
+		u.http.sites = nil
+	}
 	return len(s.Endpoint.Ports) > 0
 }
 
@@ -156,7 +161,8 @@ func (in Input) sameLocal(o Input) bool {
 func (in Input) sameCluster(o Input) bool {
 	o.Self.Addrs = in.Self.Addrs
 	return slices.Equal(in.Networks, o.Networks) && slices.Equal(in.Bridges, o.Bridges) &&
-		slices.Equal(in.Nodes, o.Nodes) && reflect.DeepEqual(in.Self, o.Self) && in.Tunnels.equal(o.Tunnels)
+		slices.Equal(in.Nodes, o.Nodes) && reflect.DeepEqual(in.Self, o.Self) && in.Tunnels.equal(o.Tunnels) &&
+		reflect.DeepEqual(in.HTTP, o.HTTP)
 }
 
 func (t Tunnels) equal(o Tunnels) bool {
@@ -240,6 +246,9 @@ func (u *update) compileServices(n *api.Network, change *networkChange) {
 		}
 		markDraining(u.endpoints[at])
 		balanced = append(balanced, u.balancedOn(n, s)...)
+		if n == u.ingress {
+			u.compilePools(s)
+		}
 		if aliases, attached := u.aliases[at]; attached && n != u.ingress {
 			named = append(named, u.serviceNames(s, aliases, n.ID))
 		}

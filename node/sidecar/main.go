@@ -33,42 +33,66 @@ type Helper interface {
 // Main runs a process that a Supervisor has started, until it receives OpQuit or SIGTERM, or its socket in dir is
 // deleted.
 func Main(dir string, h Helper, logger *slog.Logger) error {
+	control, err := Listen(dir)
+	if err != nil {
+		return err
+	}
+	return control.Serve(h, logger)
+}
+
+// Control is the control socket of a helper process. A process that drops its privileges calls Listen before that, and
+// Serve afterwards.
+type Control struct {
+	path     string
+	listener *net.UnixListener
+	// user is the daemon's user.
+	user int
+}
+
+// Listen creates the process's control socket in dir.
+func Listen(dir string) (*Control, error) {
+	path := socketPath(dir, os.Getpid())
+	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("remove the stale control socket: %w", err)
+	}
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
+	if err != nil {
+		return nil, fmt.Errorf("create the control socket: %w", err)
+	}
+	if err := os.Chmod(path, 0o600); err != nil {
+		return nil, errors.Join(err, listener.Close())
+	}
+	return &Control{path, listener, os.Geteuid()}, nil
+}
+
+// Serve is the rest of Main.
+func (c *Control) Serve(h Helper, logger *slog.Logger) error {
+	defer func() { _ = c.listener.Close() }() // also removes the socket; a Supervisor removes one that stays
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGPIPE)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	ctx, quit := context.WithCancel(ctx)
 	defer quit()
-	path := socketPath(dir, os.Getpid())
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("remove the stale control socket: %w", err)
-	}
-	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
-	if err != nil {
-		return fmt.Errorf("create the control socket: %w", err)
-	}
-	defer func() { _ = listener.Close() }() // also removes the socket; a Supervisor removes one that stays
-	if err := os.Chmod(path, 0o600); err != nil {
-		return err
-	}
 	if parent, err := net.FileConn(os.NewFile(parentFD, "the daemon")); err == nil {
-		go serve(Conn{parent.(*net.UnixConn)}, h, quit, logger)
+		go c.serve(Conn{parent.(*net.UnixConn)}, h, quit, logger)
 	}
 	go func() {
 		for {
-			conn, err := listener.AcceptUnix()
+			conn, err := c.listener.AcceptUnix()
 			if err != nil {
 				return // the process is exiting
 			}
-			go serve(Conn{conn}, h, quit, logger)
+			go c.serve(Conn{conn}, h, quit, logger)
 		}
 	}()
 	for tick := time.Tick(checkInterval); ; {
 		select {
 		case <-ctx.Done():
+			stop() // a second SIGTERM ends a long Release
 			h.Release()
 			return nil
 		case <-tick:
-			if _, err := os.Lstat(path); errors.Is(err, os.ErrNotExist) {
+			if _, err := os.Lstat(c.path); errors.Is(err, os.ErrNotExist) {
 				logger.Info("the helper process is exiting because its control socket was deleted")
 				return nil
 			}
@@ -78,9 +102,9 @@ func Main(dir string, h Helper, logger *slog.Logger) error {
 }
 
 // serve handles the daemon's requests on one connection. It rejects connections of other users.
-func serve(conn Conn, h Helper, quit func(), logger *slog.Logger) {
+func (c *Control) serve(conn Conn, h Helper, quit func(), logger *slog.Logger) {
 	defer conn.close()
-	if who, err := conn.peer(); err != nil || int(who.Uid) != os.Geteuid() {
+	if who, err := conn.peer(); err != nil || int(who.Uid) != c.user {
 		logger.Error("rejected a connection to the helper process from another Linux user", "user", who, "error", err)
 		return
 	}

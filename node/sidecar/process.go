@@ -77,11 +77,7 @@ func (s *Supervisor) find() (found []*Process, err error) {
 		return nil, err
 	}
 	for _, path := range paths {
-		var p *Process
-		conn, err := dial(path)
-		if err == nil {
-			p, err = s.greet(conn)
-		}
+		p, err := s.adopt(path)
 		if err == nil {
 			found = append(found, p)
 			continue
@@ -96,7 +92,21 @@ func (s *Supervisor) find() (found []*Process, err error) {
 	return found, nil
 }
 
-func (s *Supervisor) greet(conn Conn) (*Process, error) {
+func (s *Supervisor) adopt(path string) (*Process, error) {
+	conn, err := dial(path)
+	if err != nil {
+		return nil, err
+	}
+	who, err := conn.peer()
+	if err != nil {
+		conn.close()
+		return nil, err
+	}
+	return s.greet(conn, int(who.Pid))
+}
+
+// greet takes the process ID from the kernel and not from the reply, because the Supervisor may kill that process.
+func (s *Supervisor) greet(conn Conn, pid int) (*Process, error) {
 	p := &Process{conn: conn}
 	_, err := p.Call(s.cfg.Hello, &p.Greeting)
 	if err == nil {
@@ -105,6 +115,9 @@ func (s *Supervisor) greet(conn Conn) (*Process, error) {
 	if err != nil {
 		p.close()
 		return nil, err
+	}
+	if pid > 0 { // the kernel reports 0 for a process in another PID namespace
+		p.Pid = pid
 	}
 	return p, nil
 }
@@ -122,7 +135,11 @@ func (s *Supervisor) spawn() (*Process, error) {
 	cmd.Args[0] = "shoald"
 	cmd.Dir, cmd.Env, cmd.Stderr, cmd.ExtraFiles = "/", []string{}, os.Stderr, []*os.File{child}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := cmd.Start(); err != nil {
+	start := cmd.Start
+	if s.cfg.Start != nil {
+		start = func() error { return s.cfg.Start(cmd.Start) }
+	}
+	if err := start(); err != nil {
 		return nil, fmt.Errorf("start the %s process: %w", s.cfg.Command, err)
 	}
 	go func() { _ = cmd.Wait() }() // reaps the child while this daemon runs
@@ -130,7 +147,7 @@ func (s *Supervisor) spawn() (*Process, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create a connection to the %s process: %w", s.cfg.Command, err)
 	}
-	p, err := s.greet(Conn{conn.(*net.UnixConn)})
+	p, err := s.greet(Conn{conn.(*net.UnixConn)}, cmd.Process.Pid)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start the %s process: %w", s.cfg.Command, err), cmd.Process.Kill())
 	}

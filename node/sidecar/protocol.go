@@ -31,6 +31,8 @@ type Hello struct {
 	Protocol int    `json:",omitempty"` // version of the helper's messages
 	Build    string `json:",omitempty"`
 	Pid      int    `json:",omitempty"`
+	// Retiring is set by a process that has received OpQuit and is finishing its work. It is never adopted.
+	Retiring bool `json:",omitempty"`
 }
 
 // NewHello returns the Hello of this process.

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/bits"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -19,17 +20,19 @@ import (
 // restartBackoff is the delay between two attempts to restart a process.
 var restartBackoff = wait.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Second}
 
-// Config of a Supervisor. Every field is required.
+// Config of a Supervisor. Every field is required except Start and ReleaseTimeout.
 type Config struct {
 	// Dir is the directory of the processes' sockets. It must exist, and nothing else may use it.
 	Dir string
 	// Program is the path of the executable. It is started with Command and Dir as arguments, and must call Main.
 	Program, Command string
+	// Start calls its argument, which starts the process. It can select a network namespace.
+	Start func(start func() error) error
 	// Protocol is the version of the helper's messages. A process with another version is replaced.
 	Protocol int
 	// Hello is the first request to each process. Its field Op is OpHello.
 	Hello any
-	// ReleaseTimeout is the longest time that Helper.Release takes.
+	// ReleaseTimeout is how long Quit waits for Helper.Release.
 	ReleaseTimeout time.Duration
 	Handover       Handover
 	// Lock guards the Supervisor together with the state of the Handover. The caller holds it for all methods except
@@ -54,6 +57,7 @@ type Supervisor struct {
 	shut    context.CancelFunc
 	watches sync.WaitGroup
 	current *Process // nil while there is no connected process
+	killed  bool     // from Kill until the next Connect
 }
 
 // New returns a Supervisor. No process starts before the first call of Connect or Call.
@@ -75,10 +79,17 @@ func (s *Supervisor) Connect() error {
 	if s.closed() {
 		return fmt.Errorf("the connection to the %s process is closed", s.cfg.Command)
 	}
+	s.killed = false
 	found, err := s.find()
 	if err != nil {
 		return err
 	}
+	found = slices.DeleteFunc(found, func(p *Process) bool {
+		if p.Retiring {
+			p.close()
+		}
+		return p.Retiring
+	})
 	keep := slices.IndexFunc(found, func(p *Process) bool { return p.Protocol == s.cfg.Protocol && p.SameBuild() })
 	for i, p := range found {
 		if err := s.cfg.Handover.ReadState(p, keep >= 0 && i != keep); err != nil {
@@ -127,14 +138,20 @@ func (s *Supervisor) Call(request, reply any, fds ...int) (err error) {
 }
 
 // CallCurrent sends a request that is valid only for the connected process, which must exist. After an error it
-// disconnects. It also kills a process that timed out, because a stuck process could still read from shared sockets.
+// calls Disconnect.
 func (s *Supervisor) CallCurrent(request, reply any, fds ...int) error {
-	p := s.current
-	received, err := p.Call(request, reply, fds...)
+	received, err := s.current.Call(request, reply, fds...)
 	CloseAll(received)
-	if err == nil {
-		return nil
+	if err != nil {
+		s.Disconnect(err)
 	}
+	return err
+}
+
+// Disconnect drops the connection to the current process after an error. It also kills a process that timed out,
+// because a stuck process could still read from shared sockets.
+func (s *Supervisor) Disconnect(err error) {
+	p := s.current
 	s.cfg.Logger.Error("failed to reach the helper process", "pid", p.Pid, "error", err)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		if err := unix.Kill(p.Pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
@@ -142,7 +159,39 @@ func (s *Supervisor) CallCurrent(request, reply any, fds ...int) error {
 		}
 	}
 	s.disconnect()
+}
+
+// Kill kills all processes, including those that are retiring, and waits until they have exited. No process starts
+// until the next Connect.
+func (s *Supervisor) Kill() error {
+	s.disconnect()
+	s.killed = true
+	paths, err := filepath.Glob(filepath.Join(s.cfg.Dir, "*"+SocketSuffix))
+	for _, path := range paths {
+		if conn, dialErr := dial(path); dialErr == nil {
+			err = errors.Join(err, kill(conn))
+		}
+		if removeErr := os.Remove(path); !errors.Is(removeErr, os.ErrNotExist) {
+			err = errors.Join(err, removeErr)
+		}
+	}
 	return err
+}
+
+// kill sends no request, so it also ends a process that is stuck.
+func kill(conn Conn) error {
+	defer conn.close()
+	who, err := conn.peer()
+	if err != nil {
+		return err
+	}
+	if who.Pid <= 0 { // kill(2) would signal the daemon's own process group
+		return errors.New("the helper process is in another PID namespace")
+	}
+	if err := unix.Kill(int(who.Pid), unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
+		return fmt.Errorf("kill helper process %d: %w", who.Pid, err)
+	}
+	return (&Process{Hello: Hello{Pid: int(who.Pid)}, conn: conn}).awaitExit(callTimeout)
 }
 
 func (s *Supervisor) disconnect() {
@@ -178,7 +227,7 @@ func (s *Supervisor) watch() (err error) {
 func (s *Supervisor) restart(dead *Process) {
 	for attempt := range restartBackoff.Attempts(s.open) {
 		s.cfg.Lock.Lock()
-		if s.closed() {
+		if s.closed() || s.killed {
 			s.cfg.Lock.Unlock()
 			return
 		}

@@ -10,7 +10,7 @@ const (
 	Step = 15 * time.Second
 	// Span is for how long points are kept.
 	Span = time.Hour
-	// pointsMax bounds the points of a service, 80 bytes each.
+	// pointsMax bounds the points of a service, 112 bytes each.
 	pointsMax = int(Span / Step)
 	// servicesMax bounds the services of which a node keeps points.
 	servicesMax = 1000
@@ -29,6 +29,10 @@ type Point struct {
 	Connections                         int64
 	AcceptedPerSecond                   float64
 	BytesInPerSecond, BytesOutPerSecond float64
+	// These rates are of the requests that the HTTP proxies received: all, and those with status 4xx and 5xx.
+	RequestsPerSecond, ClientErrorsPerSecond, ServerErrorsPerSecond float64 `json:",omitempty"`
+	// LatencyPerSecond is the sum of the requests' latencies per second. Divide it by RequestsPerSecond for the mean.
+	LatencyPerSecond float64 `json:",omitempty"`
 }
 
 // plus returns the sum, with the time of p.
@@ -36,9 +40,13 @@ func (p Point) plus(o Point) Point {
 	return Point{
 		At: p.At, Tasks: p.Tasks + o.Tasks, NanoCPUs: p.NanoCPUs + o.NanoCPUs,
 		MemoryBytes: p.MemoryBytes + o.MemoryBytes, Connections: p.Connections + o.Connections,
-		AcceptedPerSecond: p.AcceptedPerSecond + o.AcceptedPerSecond,
-		BytesInPerSecond:  p.BytesInPerSecond + o.BytesInPerSecond,
-		BytesOutPerSecond: p.BytesOutPerSecond + o.BytesOutPerSecond,
+		AcceptedPerSecond:     p.AcceptedPerSecond + o.AcceptedPerSecond,
+		BytesInPerSecond:      p.BytesInPerSecond + o.BytesInPerSecond,
+		BytesOutPerSecond:     p.BytesOutPerSecond + o.BytesOutPerSecond,
+		RequestsPerSecond:     p.RequestsPerSecond + o.RequestsPerSecond,
+		ClientErrorsPerSecond: p.ClientErrorsPerSecond + o.ClientErrorsPerSecond,
+		ServerErrorsPerSecond: p.ServerErrorsPerSecond + o.ServerErrorsPerSecond,
+		LatencyPerSecond:      p.LatencyPerSecond + o.LatencyPerSecond,
 	}
 }
 
@@ -53,7 +61,7 @@ func (h history) add(at time.Time, points map[string]Point) {
 		h[id] = slices.DeleteFunc(kept, func(p Point) bool { return !p.At.Before(at) || at.Sub(p.At) >= Span })
 		if len(h[id]) == 0 {
 			delete(h, id)
-		} else if points[id].Tasks == 0 {
+		} else if points[id] == (Point{}) {
 			idle = append(idle, id)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/api/validate"
+	"shoal/dataplane/httpproxy"
 )
 
 // Period is the time between two samples of the node, and of a task whose service scales. Other tasks are sampled once
@@ -51,7 +52,7 @@ type Bell interface {
 	Close() error
 }
 
-// Config configures a Sampler. All fields are required.
+// Config configures a Sampler. All fields are required except Requests and ScalesByRequests.
 type Config struct {
 	Machine Machine
 	// Tasks returns the tasks to measure now.
@@ -59,6 +60,10 @@ type Config struct {
 	// Disk returns the used part of the fullest file system that the node needs, 0 to 1.
 	Disk   func(ctx context.Context) (float64, error)
 	Limits Limits
+	// Requests returns the counters of the node's HTTP proxy. ScalesByRequests selects the services whose request rate
+	// the managers need.
+	Requests         func() (httpproxy.Stats, error)
+	ScalesByRequests func(serviceID string) bool
 	// Changed is called with the sentences for users when the node has reached a limit, or has left it.
 	Changed func(messages []string)
 	Logger  *slog.Logger
@@ -67,10 +72,12 @@ type Config struct {
 // Sampler takes the samples of one node.
 type Sampler struct {
 	cfg Config
-	// meters, load and step are used by Run alone. step is the beginning of the last Step that has its points.
+	// Only Run uses the fields up to mu. step is the beginning of the last Step that has its points.
 	meters map[string]*meter
 	load   load
 	step   time.Time
+	// requests and chartedRequests are the readings from which the next sample and the next point begin.
+	requests, chartedRequests requestReading
 
 	mu      sync.Mutex
 	usage   []api.Usage
@@ -210,6 +217,7 @@ func (s *Sampler) sampleTasks(ctx context.Context, now time.Time) {
 		tasks = append(tasks, TaskSample{t.ID, t.ServiceID, m.nanoCPUs, m.last.MemoryBytes})
 	}
 	s.forget(gone)
+	s.addRequests(now, all, sums, points)
 	var usage []api.Usage
 	for _, id := range slices.Sorted(maps.Keys(sums))[:min(len(sums), validate.ReportedListMax)] {
 		usage = append(usage, sums[id])

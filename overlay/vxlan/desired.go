@@ -191,6 +191,9 @@ func replyRules(b *Balancer) (rules []Rule) {
 	}
 	for _, host := range b.HostAddrs {
 		rules = append(rules, Rule{From: BridgeName, Table: replyTable, Six: host.Addr().Is6()})
+		if b.ReplyMark != 0 {
+			rules = append(rules, Rule{Mark: b.ReplyMark, Mask: ^uint32(0), Table: replyTable, Six: host.Addr().Is6()})
+		}
 	}
 	return rules
 }

@@ -125,8 +125,10 @@ func (n Network) Forwards() []FDBEntry {
 // Balancer makes an overlay namespace an endpoint of its own network and connects it to the host by a veth pair, so
 // that it can balance traffic from the host.
 type Balancer struct {
-	Addrs []netip.Prefix // on the bridge: the addresses replies come back to
-	MAC   string
+	// ReplyMark, if it is not 0, routes the namespace's own packets with this mark to the host.
+	ReplyMark uint32         `json:",omitempty"`
+	Addrs     []netip.Prefix // on the bridge: the addresses replies come back to
+	MAC       string
 	// HostAddrs are the addresses of the host's end of the veth pair. PeerAddrs are those of the namespace's end, to
 	// which the host sends the traffic of published ports. Each has at most one address per family.
 	HostAddrs, PeerAddrs []netip.Prefix

@@ -364,6 +364,9 @@ func (n namespaces) Dial(ctx context.Context, path, _, address string) (net.Conn
 // UnreadConnections implements netsync.Namespaces: connections take no time here.
 func (n namespaces) UnreadConnections(path string) (int, error) { return 0, n.must(path) }
 
+// ProxiedConnections implements netsync.Namespaces: a simulated host runs no proxy.
+func (n namespaces) ProxiedConnections(path string, _ []uint16) (int, error) { return 0, n.must(path) }
+
 // Listeners implements netsync.Namespaces: a simulated host runs nothing but its tasks.
 func (n namespaces) Listeners(string) ([]plan.Listener, error) { return nil, nil }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -14,13 +15,13 @@ import (
 // shimSockets is the directory of the shims' sockets. It does not depend on containerd's configuration.
 const shimSockets = "/run/containerd/s"
 
-// hostProcesses returns the processes of a host: its daemon, its tasks' name server, and its containers.
+// hostProcesses returns the processes of a host: its daemon, its helper processes, and its containers.
 func (l *Lab) hostProcesses(h Host) ([]process, error) {
 	list, err := l.shims(h.Namespace)
 	if err != nil {
 		return nil, err
 	}
-	servers, err := h.nameServers()
+	servers, err := h.helpers(resolverCommand, proxyCommand)
 	if err != nil {
 		return nil, err
 	}
@@ -31,34 +32,42 @@ func (l *Lab) hostProcesses(h Host) ([]process, error) {
 	return list, nil
 }
 
-// nameServers returns the processes that answer DNS queries of the host's tasks. They are found by their command
-// line: shoald resolver DIR.
-func (h Host) nameServers() (found []process, err error) {
+// The commands of shoald's helper processes.
+const resolverCommand, proxyCommand = "resolver", "proxy"
+
+// helpers returns the host's helper processes with one of the commands. They are found by their command line: shoald
+// COMMAND DIR.
+func (h Host) helpers(commands ...string) (found []process, err error) {
 	all, err := processes()
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range all {
-		if args := arguments(p.pid); len(args) == 3 && args[1] == "resolver" &&
-			args[2] == filepath.Join(h.Dir, "exec", "resolver") {
+		if args := arguments(p.pid); len(args) == 3 && slices.Contains(commands, args[1]) &&
+			args[2] == filepath.Join(h.Dir, "exec", args[1]) {
 			found = append(found, p)
 		}
 	}
 	return found, nil
 }
 
-// NameServerPids returns the ids of the processes that answer DNS queries of the host's tasks.
-func (h Host) NameServerPids() (pids []int, err error) {
-	list, err := h.nameServers()
+func (h Host) helperPids(command string) (pids []int, err error) {
+	list, err := h.helpers(command)
 	for _, p := range list {
 		pids = append(pids, p.pid)
 	}
 	return pids, err
 }
 
+// NameServerPids returns the ids of the processes that answer DNS queries of the host's tasks.
+func (h Host) NameServerPids() ([]int, error) { return h.helperPids(resolverCommand) }
+
+// ProxyPids returns the IDs of the host's HTTP proxy processes. There are several while an old process retires.
+func (h Host) ProxyPids() ([]int, error) { return h.helperPids(proxyCommand) }
+
 // KillNameServer kills the processes that answer DNS queries of the host's tasks.
 func (l *Lab) KillNameServer(ctx context.Context, h Host) error {
-	list, err := h.nameServers()
+	list, err := h.helpers(resolverCommand)
 	if err == nil && len(list) == 0 {
 		err = fmt.Errorf("no name server runs on %s", h.Name)
 	}

@@ -1,0 +1,260 @@
+//go:build linux
+
+package netview
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/control/certs"
+	"shoal/dataplane/httpproxy"
+	"shoal/dataplane/lb"
+	"shoal/dataplane/trace"
+	"shoal/node/plan"
+)
+
+const (
+	lookupTimeout = 2 * time.Second
+	// recentFailure is how long a trace mentions the last failed request.
+	recentFailure = 10 * time.Minute
+	// tracedUpstreams limits the tasks to which a trace shows the packet path.
+	tracedUpstreams = 16
+)
+
+// urlTrace follows one request through this node's proxy.
+type urlTrace struct {
+	*Sources
+	out   Route
+	proxy *plan.Proxy
+}
+
+func (t *urlTrace) pass(step, format string, args ...any) {
+	t.out.Checks = append(t.out.Checks, Check{Step: step, Detail: fmt.Sprintf(format, args...)})
+}
+
+func (t *urlTrace) fail(step, format string, args ...any) {
+	t.out.Checks = append(t.out.Checks, Check{Step: step, Failed: true, Detail: fmt.Sprintf(format, args...)})
+}
+
+// traceURL explains how this node's proxy would serve the URL in the query. It sends nothing but a DNS query for a
+// configured host name.
+func (s *Sources) traceURL(ctx context.Context, q url.Values) (Route, error) {
+	target, err := url.Parse(q.Get("url"))
+	if err != nil || target.Scheme != "http" && target.Scheme != "https" {
+		return Route{}, api.Errorf(api.Invalid, "invalid URL: use the form https://shop.example.com/path")
+	}
+	name, err := labels.ParseHostName(target.Hostname())
+	if err != nil {
+		return Route{}, api.Errorf(api.Invalid, "%w", err)
+	}
+	path := httpproxy.NormalizePath(cmp.Or(target.EscapedPath(), "/"))
+	t := &urlTrace{Sources: s, proxy: s.Syncer.Desired().Proxy, out: Route{
+		Node: s.node(s.NodeID), From: "outside", To: target.Scheme + "://" + name + path, Protocol: target.Scheme}}
+	site := t.checkName(ctx, name)
+	if site == nil {
+		return t.out, nil
+	}
+	if err := t.checkProxy(ctx, target); err != nil {
+		return t.out, err
+	}
+	if site.TLS || target.Scheme == "https" {
+		t.checkCertificate(name, site)
+	}
+	if site.TLS && target.Scheme == "http" {
+		t.pass("route", "plain HTTP redirects to HTTPS, and the trace follows the redirect")
+	}
+	if next := t.proxy.Config.Sites[site.RedirectTo]; next != nil {
+		t.pass("route", "%s redirects to %s, and the trace follows the redirect", name, site.RedirectTo)
+		if name, site = site.RedirectTo, next; site.TLS {
+			t.checkCertificate(name, site)
+		}
+	}
+	err = t.tracePackets(ctx, t.checkRoute(ctx, name, site, path))
+	return t.out, err
+}
+
+// checkName returns the name's site, or nil if this node does not serve the name.
+func (t *urlTrace) checkName(ctx context.Context, name string) *httpproxy.Site {
+	if t.Nodes[t.NodeID] != nil && !t.Nodes[t.NodeID].RunsProxy() {
+		t.fail("proxy", "node %s has the label %s=off: select another node with --node", t.out.Node, labels.HTTPNode)
+		return nil
+	}
+	if t.proxy == nil || t.proxy.Config.Sites[name] == nil {
+		t.fail("name", "no service has the host name %s: add the label %s, or see `netctl http ls`", name,
+			labels.HTTPHost)
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	addrs, err := certs.Resolver(t.Cluster.HTTP).LookupNetIP(ctx, "ip", name)
+	if err != nil { // clients may use other DNS servers, so this is no failure
+		t.pass("name", "the proxy serves %s, but this node cannot resolve the name: check its DNS record", name)
+		return t.proxy.Config.Sites[name]
+	}
+	var described []string
+	for _, addr := range addrs[:min(len(addrs), tracedUpstreams)] {
+		owner := "not a node's advertised address"
+		for id, n := range t.Nodes {
+			if n.DataPathAddr == addr.Unmap() || n.Status.Addr == addr.Unmap().String() {
+				owner = "node " + t.node(id)
+			}
+		}
+		described = append(described, fmt.Sprintf("%s (%s)", addr.Unmap(), owner))
+	}
+	slices.Sort(described)
+	t.pass("name", "%s resolves to %s", name, strings.Join(described, ", "))
+	return t.proxy.Config.Sites[name]
+}
+
+// checkProxy traces the client's packet from the node's address to the proxy.
+func (t *urlTrace) checkProxy(ctx context.Context, target *url.URL) error {
+	port := t.proxy.Config.Settings.HTTPPort
+	if target.Scheme == "https" {
+		port = t.proxy.Config.Settings.HTTPSPort
+	}
+	if named, err := strconv.ParseUint(target.Port(), 10, 16); err == nil {
+		port = uint16(named)
+	}
+	at := netip.AddrPortFrom(t.Syncer.Self().LocalVTEP(), port)
+	for _, m := range t.Syncer.Desired().Firewalls[0].PortMappings {
+		if m.Name == plan.ProxyName && m.Port == port && m.ListenAddr.IsValid() {
+			at = netip.AddrPortFrom(m.ListenAddr, port)
+		}
+	}
+	w := &tracer{s: t.Sources, packet: trace.Packet{Node: t.out.Node, FromOutside: true, Protocol: lb.TCP},
+		to: []netip.AddrPort{at}, parts: map[string]nodeState{}, failed: map[string]error{}}
+	if err := w.walk(ctx); err != nil {
+		return err
+	}
+	reaches := func(p trace.Path) bool { return p.Verdict == trace.Delivered && slices.Contains(t.proxy.Listen, p.Dst) }
+	status := t.Syncer.Status()
+	switch {
+	case !slices.ContainsFunc(w.paths, reaches):
+		t.fail("proxy", "connections to %s do not reach the proxy: see the first path, and `netctl status`", at)
+		t.out.Paths = w.paths
+	case strings.Contains(status.Err, "HTTP proxy"):
+		t.fail("proxy", "%s", status.Err)
+	default:
+		t.pass("proxy", "node %s forwards %s to its proxy", t.out.Node, at)
+	}
+	return nil
+}
+
+func (t *urlTrace) checkCertificate(name string, site *httpproxy.Site) {
+	if !site.TLS {
+		t.fail("certificate", "%s has the label %s=off: use http://", name, labels.HTTPTLS)
+		return
+	}
+	var block *pem.Block
+	if t.Proxy != nil {
+		block, _ = pem.Decode(t.Proxy.Chain(name))
+	}
+	reason := "see `netctl http ls` on a manager"
+	if t.Manager != nil {
+		reason = cmp.Or(cmp.Or(t.Manager.Certificate(name), &api.Certificate{}).Error, "it is being ordered")
+	}
+	if block == nil {
+		t.fail("certificate", "the proxy has no certificate for %s: %s", name, reason)
+		return
+	}
+	switch leaf, err := x509.ParseCertificate(block.Bytes); {
+	case err != nil:
+		t.fail("certificate", "%v", err)
+	case time.Now().After(leaf.NotAfter):
+		t.fail("certificate", "expired on %s: %s", leaf.NotAfter.Format(time.DateOnly), reason)
+	default:
+		t.pass("certificate", "issued by %s, valid until %s", leaf.Issuer.CommonName, leaf.NotAfter.Format(time.DateOnly))
+	}
+}
+
+// checkRoute returns the upstreams that may receive the request.
+func (t *urlTrace) checkRoute(ctx context.Context, name string, site *httpproxy.Site, path string) (
+	upstreams []netip.AddrPort,
+) {
+	route, err := site.Match(path)
+	if err != nil {
+		var paths []string
+		for _, r := range site.Routes {
+			paths = append(paths, cmp.Or(r.Path, "/"))
+		}
+		t.fail("route", "%v: the paths of %s are %s", err, name, strings.Join(paths, ", "))
+		return nil
+	}
+	var total uint32
+	for _, target := range route.Targets {
+		total += target.Share
+	}
+	if total == 0 {
+		t.fail("route", "every service of %s%s has the label %s=0", name, route.Path, labels.HTTPWeight)
+	}
+	for _, target := range route.Targets {
+		pool := t.proxy.Config.Pools[target.Pool]
+		if target.Share == 0 {
+			continue
+		}
+		detail := fmt.Sprintf("%s%s sends %.0f%% of its requests to service %s", name, route.Path,
+			100*float64(target.Share)/float64(total), pool.Service)
+		if len(pool.Clients) > 0 {
+			detail += fmt.Sprintf(", and allows only the clients %v", pool.Clients)
+		}
+		t.pass("route", "%s", detail)
+		upstreams = append(upstreams, t.checkTasks(ctx, pool)...)
+	}
+	return upstreams
+}
+
+func (t *urlTrace) checkTasks(ctx context.Context, pool *httpproxy.Pool) (ready []netip.AddrPort) {
+	for _, u := range pool.Upstreams {
+		if !u.Draining {
+			ready = append(ready, u.Addr)
+		}
+	}
+	if len(ready) > 0 {
+		t.pass("task", "%d of %d tasks of %s receive requests on port %d", len(ready), len(pool.Upstreams),
+			pool.Service, ready[0].Port())
+	} else if service := t.Services[pool.ServiceID]; service != nil {
+		t.fail("task", "%s", t.explainNoBackend(ctx, service))
+	}
+	if t.Proxy == nil {
+		return ready
+	}
+	stats, err := t.Proxy.Stats()
+	if failure := stats.Services[pool.ServiceID].LastFailure; err != nil {
+		t.fail("proxy", "%v", err)
+	} else if failure != nil && time.Since(failure.At) < recentFailure {
+		t.out.Notes = append(t.out.Notes, fmt.Sprintf("a request to %s failed %s ago: %q", pool.Service,
+			time.Since(failure.At).Round(time.Second), failure.Error))
+	}
+	return ready
+}
+
+// tracePackets adds the paths from the proxy to the upstreams.
+func (t *urlTrace) tracePackets(ctx context.Context, upstreams []netip.AddrPort) error {
+	if len(upstreams) > tracedUpstreams {
+		t.out.Notes = append(t.out.Notes, fmt.Sprintf("only the first %d tasks were traced", tracedUpstreams))
+		upstreams = upstreams[:tracedUpstreams]
+	}
+	w := &tracer{s: t.Sources, packet: trace.Packet{Node: t.out.Node, Namespace: t.proxy.Namespace, Protocol: lb.TCP},
+		to: upstreams, parts: map[string]nodeState{}, failed: map[string]error{}}
+	if err := w.walk(ctx); err != nil {
+		return err
+	}
+	for _, p := range w.paths {
+		if p.Verdict != trace.Delivered {
+			t.fail("task", "the connection to %s at %s is %s: %s", p.At, p.Dst, p.Verdict, p.Reason)
+		}
+	}
+	t.out.Paths, t.out.Notes = append(t.out.Paths, w.paths...), append(t.out.Notes, w.notes()...)
+	return nil
+}
