@@ -47,7 +47,7 @@ var commandGroups = []struct {
 	commands []string
 }{
 	{"Cluster", []string{"node", "snapshot", "status", "swarm", "ui", "user"}},
-	{"Services and stacks", []string{"config", "secret", "service", "stack", "tree"}},
+	{"Services and stacks", []string{"config", "http", "secret", "service", "stack", "tree"}},
 	{"Containers and images", []string{"container", "cp", "exec", "image", "images", "kill", "load", "logs", "ps",
 		"pull", "rm", "run", "stop"}},
 	{"Networks and volumes", []string{"network", "volume"}},
@@ -123,9 +123,10 @@ func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCom
 	extendNode(docker, subcommand(root, "node"))
 	extendStack(docker, subcommand(root, "stack"))
 	extendVolume(docker, subcommand(root, "volume"))
-	subcommand(root, "network").AddCommand(defaultDriverCommand(docker))
+	subcommand(root, "network").AddCommand(defaultDriverCommand(docker), extendIngressCommand(docker))
 	root.AddCommand(completeViews(docker, networkCommands(docker))...)
-	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker))
+	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker),
+		httpCommand(docker))
 	root.AddCommand(moveCommands(docker)...)
 	root.AddCommand(manual.Command("1"))
 	setUpHelp(root)

@@ -37,6 +37,7 @@ type rates struct{ Connections, BytesIn, BytesOut, PacketsIn, PacketsOut float64
 type sample struct {
 	netview.Top
 	Usage []usageRates
+	HTTP  []requestRates `json:",omitempty"`
 	// Seconds is the time between the two samples.
 	Seconds float64
 }
@@ -51,7 +52,10 @@ func top(docker command.Cli) *cobra.Command {
 By default, the rates cover one node: the connections that its tasks open, and
 the connections that external clients open to that node. Use --cluster for the
 totals of all nodes. The IN column shows traffic to the service, and the OUT
-column shows traffic from the service.`,
+column shows traffic from the service.
+
+A second table shows the requests through the HTTP proxy, with their status
+classes and the time until the response headers.`,
 		Example: `  # Watch the traffic of the whole cluster
   netctl top --cluster
 
@@ -141,6 +145,7 @@ func look[V any](ctx context.Context, docker command.Cli, view string, o topOpti
 // ratesBetween returns the rates between two samples.
 func ratesBetween(before, now netview.Top) sample {
 	s := sample{Top: now, Seconds: now.At.Sub(before.At).Seconds(), Usage: []usageRates{}}
+	s.HTTP = requestRatesBetween(before.HTTP, now.HTTP, s.Seconds)
 	type key struct{ service, via, task, backend string }
 	old := map[key]netview.Traffic{}
 	for _, u := range before.Usage {
@@ -236,6 +241,7 @@ func printTop(backends bool) func(io.Writer, sample) {
 					bytes(u.PerSecond.BytesOut), u.Total.Connections, bytes(float64(u.Total.BytesIn)),
 					bytes(float64(u.Total.BytesOut)))...)
 		}
+		printRequestRates(w, s.HTTP)
 		if s.Cut {
 			fmt.Fprintln(w, "note: the totals are incomplete, because there are too many connections to count")
 		}

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/docker/cli/cli"
@@ -24,7 +26,7 @@ func traceCommand(docker command.Cli) *cobra.Command {
 	var protocol, entry string
 	var live bool
 	cmd := &cobra.Command{
-		Use:   "trace [OPTIONS] FROM TO[:PORT]",
+		Use:   "trace [OPTIONS] FROM TO[:PORT] | URL",
 		Short: "Trace the path of a packet through the cluster",
 		Long: `Trace the path of a packet through the cluster, and show the rule or table entry
 that applies at each hop. No packet is sent unless you use --live.
@@ -36,6 +38,9 @@ give an IP address, or "outside" for any external client.
 
 TO is the destination: an IP address, or a DNS name that the sender can resolve.
 Without a port, the command traces a ping.
+
+With a URL, the command follows a request through the HTTP proxy instead. It
+checks the DNS name, the certificate, the route, the tasks and the packet paths.
 
 A packet can have several possible paths, for example one for each task of a
 service. The exit code is 0 if the packet would arrive on all of them. With
@@ -50,11 +55,18 @@ It is 2 if the trace could not run, and 125 for invalid options.`,
   netctl trace outside node2:8080
 
   # Send a real packet and compare its path with the expected path
-  netctl trace --live web.1 db:5432`,
+  netctl trace --live web.1 db:5432
+
+  # Find out why a site responds with status 502
+  netctl trace https://shop.example.com/api`,
 		ValidArgsFunction: names(docker, serviceNames),
-		Args:              cli.ExactArgs(2),
+		Args:              traceArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			q := url.Values{"from": {args[0]}, "to": {args[1]}, "protocol": {protocol}, "entry": {entry}}
+			q := url.Values{"from": {args[0]}, "to": {args[len(args)-1]}, "protocol": {protocol}, "entry": {entry}}
+			if len(args) == 1 {
+				q = url.Values{"url": args}
+				o.node = cmp.Or(o.node, entry)
+			}
 			if live {
 				q.Set("live", "1")
 			}
@@ -71,11 +83,37 @@ It is 2 if the trace could not run, and 125 for invalid options.`,
 	return cmd
 }
 
+func traceArgs(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 || !strings.Contains(args[0], "://") {
+		return cli.ExactArgs(2)(cmd, args)
+	}
+	if cmd.Flags().Changed("live") || cmd.Flags().Changed("protocol") {
+		return errors.New("--live and --protocol do not apply to a URL: remove them, or send a request with curl")
+	}
+	return nil
+}
+
+func printChecks(w io.Writer, checks []netview.Check) {
+	if len(checks) == 0 {
+		return
+	}
+	row(w, "STEP", "RESULT", "DETAIL")
+	for _, c := range checks {
+		result := "ok"
+		if c.Failed {
+			result = "FAILED"
+		}
+		row(w, c.Step, result, oneLine(c.Detail))
+	}
+	fmt.Fprintln(w)
+}
+
 func printTrace(w io.Writer, r netview.Route) {
 	fmt.Fprintf(w, "%s from %s to %s, traced on node %s\n", r.Protocol, r.From, r.To, r.Node)
 	if r.Name != "" {
 		fmt.Fprintln(w, r.Name)
 	}
+	printChecks(w, r.Checks)
 	printPaths(w, r)
 	for _, note := range r.Notes {
 		fmt.Fprintln(w, "note:", note)
@@ -198,5 +236,5 @@ func delivered(r netview.Route) bool {
 			return false
 		}
 	}
-	return len(r.Paths) > 0
+	return len(r.Paths) > 0 && !slices.ContainsFunc(r.Checks, func(c netview.Check) bool { return c.Failed })
 }

@@ -102,7 +102,9 @@ func printUsers(w io.Writer, users []api.User) {
 	}
 }
 
-func printUserHeader(w io.Writer) { row(w, "NAME", "ROLE", "STACKS", "NETWORKS", "AUTH", "EXPIRES") }
+func printUserHeader(w io.Writer) {
+	row(w, "NAME", "ROLE", "STACKS", "NETWORKS", "AUTH", "EXPIRES", "HOSTS")
+}
 
 func printUser(w io.Writer, u api.UserSpec) {
 	proof, expires := "certificate", u.Expires.UTC().Format(time.RFC3339)
@@ -112,7 +114,7 @@ func printUser(w io.Writer, u api.UserSpec) {
 	case u.TokenDigest != "":
 		proof = "token"
 	}
-	row(w, u.Name, u.Role, list(u.Stacks), list(u.Networks), proof, expires)
+	row(w, u.Name, u.Role, list(u.Stacks), list(u.Networks), proof, expires, list(u.Hosts))
 }
 
 // newUser is what the flags of user create say.
@@ -158,6 +160,8 @@ and cannot show it again.`,
 	f.StringVar((*string)(&u.spec.Role), "role", string(api.RoleReader), "Role: reader, deployer, admin or proxy")
 	f.StringSliceVar(&u.spec.Stacks, "stack", nil, "Stack that the deployer owns (repeatable)")
 	f.StringSliceVar(&u.spec.Networks, "network", nil, "External network that the deployer can use (repeatable)")
+	f.StringSliceVar(&u.spec.Hosts, "host", nil,
+		"Host name, or pattern such as *.example.com, that the deployer can use (repeatable)")
 	f.Var(&u.expiry, "expiry", "Time until access expires, such as 30d or 12h")
 	f.StringVarP(&u.dir, "output", "o", "", "Directory to create for the certificate files (default: NAME)")
 	f.BoolVar(&u.token, "token", false, "Print a token for use through a proxy instead of creating a certificate")

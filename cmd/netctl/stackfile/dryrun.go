@@ -60,7 +60,7 @@ func (r *rehearsal) ServiceUpdate(ctx context.Context, id string, _ swarm.Versio
 	if o.QueryRegistry {
 		r.resolve(ctx, &spec.TaskTemplate, o.EncodedRegistryAuth)
 	}
-	return none, r.compareService(have, spec)
+	return none, r.compareService(have, current.Spec, spec)
 }
 
 // resolve pins an image as the client does within its request. Like that, it keeps the name if the registry fails.

@@ -156,7 +156,7 @@ func (r *rehearsal) serviceText(spec any) (service, volumes string, err error) {
 	return service, volumes, err
 }
 
-func (r *rehearsal) compareService(have any, next swarm.ServiceSpec) error {
+func (r *rehearsal) compareService(have any, current, next swarm.ServiceSpec) error {
 	fields, err := apispec.Differences(have, next)
 	if err != nil {
 		return fmt.Errorf("invalid value in the service: %w", err)
@@ -179,11 +179,19 @@ func (r *rehearsal) compareService(have any, next swarm.ServiceSpec) error {
 			c.Restarts = true
 		}
 	}
+	if labels.HasHTTPHost(next.Labels) && !labels.HasHTTPHost(current.Labels) && !inRoutingMesh(current) {
+		c.Restarts = true // the tasks join the ingress network
+	}
 	if next.Mode.ReplicatedJob != nil || next.Mode.GlobalJob != nil {
 		r.plan.Notes = append(r.plan.Notes, "service "+c.Name+": jobs run again on every deployment")
 	}
 	r.plan.add(c, before, after)
 	return err
+}
+
+func inRoutingMesh(spec swarm.ServiceSpec) bool {
+	return spec.EndpointSpec != nil && slices.ContainsFunc(spec.EndpointSpec.Ports,
+		func(p swarm.PortConfig) bool { return p.PublishMode != swarm.PortConfigPublishModeHost })
 }
 
 func (r *rehearsal) networkText(n network.Inspect) (string, error) {

@@ -1,0 +1,161 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"shoal/control/api"
+	"shoal/internal/input"
+)
+
+// setupFileBytesMax limits the files of --directory-ca and --eab-key-file.
+const setupFileBytesMax = 1 << 20
+
+// httpSetupFlags contains the flags of `http setup`.
+type httpSetupFlags struct {
+	format, email, directory, directoryCA, dnsServer, eabKeyID, eabKeyFile string
+	addrs, trustedProxies                                                  []string
+	httpPort, httpsPort                                                    uint16
+	acceptTerms, accessLog                                                 bool
+}
+
+func httpSetupCommand(docker command.Cli) *cobra.Command {
+	var o httpSetupFlags
+	cmd := &cobra.Command{
+		Use: "setup [OPTIONS]", Args: cli.NoArgs,
+		Short: "Create the ACME account, and show or change the proxy's settings",
+		Long: `Create the cluster's ACME account, and show or change the settings of the proxy.
+
+The command changes only the settings that you specify, and then prints all
+settings. An empty value restores a setting's default. After a change of
+--directory, all ACME certificates are ordered again from the new CA.`,
+		Example: `  # Get certificates from Let's Encrypt
+  netctl http setup --email you@example.com --accept-terms
+
+  # Run behind a load balancer, and log every request
+  netctl http setup --trusted-proxies 10.1.0.0/24 --access-log`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := write(io.Discard, o.format, api.HTTPSettings{}, printHTTPSettings); err != nil {
+				return err
+			}
+			setup, err := o.request(cmd.Flags())
+			if err != nil {
+				return err
+			}
+			settings, err := applyHTTPSetup(cmd.Context(), docker, setup)
+			if err != nil {
+				return err
+			}
+			return write(docker.Out(), o.format, settings, printHTTPSettings)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.email, "email", "", "Contact address of the ACME account")
+	f.BoolVar(&o.acceptTerms, "accept-terms", false, "Accept the CA's terms of service, and create the account")
+	f.StringVar(&o.directory, "directory", "", "URL of the ACME directory (default: Let's Encrypt)")
+	f.StringVar(&o.directoryCA, "directory-ca", "", "PEM file with the root that verifies a private ACME server")
+	f.StringVar(&o.eabKeyID, "eab-key-id", "", "Key ID for external account binding")
+	f.StringVar(&o.eabKeyFile, "eab-key-file", "", "File with the HMAC key for external account binding")
+	f.StringVar(&o.dnsServer, "dns-server", "",
+		"DNS server for checking a name before its first order (default: the leader's resolver)")
+	f.StringSliceVar(&o.addrs, "addr", nil, "IP addresses or interfaces at which nodes serve (default: all)")
+	f.StringSliceVar(&o.trustedProxies, "trusted-proxies", nil,
+		"Addresses or prefixes of load balancers whose forwarded headers are accepted")
+	f.Uint16Var(&o.httpPort, "http-port", 80, "Port for HTTP on every node")
+	f.Uint16Var(&o.httpsPort, "https-port", 443, "Port for HTTPS on every node")
+	f.BoolVar(&o.accessLog, "access-log", false, "Log each request on the node that received it")
+	f.StringVar(&o.format, "format", "table", formatHelp)
+	return cmd
+}
+
+func ifChanged[T any](flags *pflag.FlagSet, name string, value T) *T {
+	if !flags.Changed(name) {
+		return nil
+	}
+	return &value
+}
+
+func (o *httpSetupFlags) request(flags *pflag.FlagSet) (api.HTTPSetup, error) {
+	roots, rootsErr := readSetupFile("directory-ca", o.directoryCA)
+	eabKey, keyErr := readSetupFile("eab-key-file", o.eabKeyFile)
+	return api.HTTPSetup{
+		HTTPPort: ifChanged(flags, "http-port", o.httpPort), HTTPSPort: ifChanged(flags, "https-port", o.httpsPort),
+		Addrs:          ifChanged(flags, "addr", strings.Join(o.addrs, ",")),
+		TrustedProxies: ifChanged(flags, "trusted-proxies", strings.Join(o.trustedProxies, ",")),
+		DNSServer:      ifChanged(flags, "dns-server", o.dnsServer), Email: ifChanged(flags, "email", o.email),
+		Directory: ifChanged(flags, "directory", o.directory), DirectoryCA: ifChanged(flags, "directory-ca", roots),
+		AccessLog: ifChanged(flags, "access-log", o.accessLog), AcceptTerms: o.acceptTerms,
+		EABKeyID: o.eabKeyID, EABKey: eabKey,
+	}, errors.Join(rootsErr, keyErr)
+}
+
+// readSetupFile returns the text of the file that a flag names, or "" for an empty path.
+func readSetupFile(flag, path string) (string, error) {
+	if path = input.Trim(path); path == "" {
+		return "", nil
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return "", fmt.Errorf("--%s: %w", flag, err)
+	}
+	defer file.Close()
+	raw, err := io.ReadAll(io.LimitReader(file, setupFileBytesMax+1))
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("--%s: %w", flag, err)
+	case len(raw) == 0 || len(raw) > setupFileBytesMax:
+		return "", fmt.Errorf("--%s: %s is empty or larger than 1 MiB: check the path", flag, path)
+	}
+	return string(input.File(raw)), nil
+}
+
+// applyHTTPSetup returns the settings after the change. It only reads them if there is no change.
+func applyHTTPSetup(ctx context.Context, docker command.Cli, setup api.HTTPSetup) (s api.HTTPSettings, err error) {
+	if setup == (api.HTTPSetup{}) {
+		err = get(ctx, docker, "http/settings", nil, &s)
+		return s, err
+	}
+	raw, err := json.Marshal(setup)
+	if err != nil {
+		return s, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	response, err := ask(ctx, docker, http.MethodPost, "http/settings", nil, jsonBody{strings.NewReader(string(raw))})
+	if err != nil {
+		return s, err
+	}
+	defer response.Body.Close()
+	err = decode(response, &s)
+	return s, err
+}
+
+func printHTTPSettings(w io.Writer, s api.HTTPSettings) {
+	plain, secure := s.Ports()
+	dnsServer, accessLog := "the leader's resolver", "off"
+	if s.DNSServer.IsValid() {
+		dnsServer = s.DNSServer.String()
+	}
+	if s.AccessLog {
+		accessLog = "on"
+	}
+	row(w, "ACME directory:", cmp.Or(s.ACME.Directory, "none (use --email and --accept-terms)"))
+	row(w, "Email:", cmp.Or(s.ACME.Email, "none"))
+	row(w, "DNS server:", dnsServer)
+	row(w, "Ports:", fmt.Sprintf("%d (HTTP), %d (HTTPS)", plain, secure))
+	row(w, "Addresses:", cmp.Or(s.Addrs, "all"))
+	row(w, "Trusted proxies:", cmp.Or(list(s.TrustedProxies), "none"))
+	row(w, "Access log:", accessLog)
+}
