@@ -1,0 +1,69 @@
+package certstest
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+
+	"github.com/miekg/dns"
+)
+
+// portAttempts limits the search for a port that is free for both TCP and UDP.
+const portAttempts = 20
+
+// DNS is a DNS server with only the records that the test sets.
+type DNS struct {
+	// Server is the address for UDP and TCP.
+	Server netip.AddrPort
+
+	stream  net.Listener
+	packets net.PacketConn
+	records sync.Map
+}
+
+func startDNS(addr netip.Addr) (d *DNS, err error) {
+	d = &DNS{}
+	for range portAttempts {
+		if d.stream, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.AddrPortFrom(addr, 0))); err != nil {
+			break
+		}
+		d.Server = netip.MustParseAddrPort(d.stream.Addr().String())
+		if d.packets, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(d.Server)); err == nil {
+			// Both calls return an error when close ends them.
+			go func() { _ = dns.ActivateAndServe(d.stream, nil, d) }()
+			go func() { _ = dns.ActivateAndServe(nil, d.packets, d) }()
+			return d, nil
+		}
+		err = errors.Join(err, d.stream.Close())
+	}
+	return nil, fmt.Errorf("start the DNS server: %w", err)
+}
+
+func (d *DNS) close() error { return errors.Join(d.stream.Close(), d.packets.Close()) }
+
+// SetRecords replaces the A and AAAA records of a name.
+func (d *DNS) SetRecords(name string, addrs ...netip.Addr) { d.records.Store(dns.Fqdn(name), addrs) }
+
+// ServeDNS implements dns.Handler.
+func (d *DNS) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
+	reply, question := new(dns.Msg).SetReply(query), query.Question[0]
+	reply.Authoritative, reply.RecursionAvailable = true, true
+	stored, _ := d.records.Load(strings.ToLower(question.Name))
+	addrs, _ := stored.([]netip.Addr)
+	if len(addrs) == 0 {
+		reply.Rcode = dns.RcodeNameError
+	}
+	header := dns.RR_Header{Name: question.Name, Rrtype: question.Qtype, Class: dns.ClassINET}
+	for _, addr := range addrs {
+		switch {
+		case question.Qtype == dns.TypeA && addr.Is4():
+			reply.Answer = append(reply.Answer, &dns.A{Hdr: header, A: addr.AsSlice()})
+		case question.Qtype == dns.TypeAAAA && addr.Is6():
+			reply.Answer = append(reply.Answer, &dns.AAAA{Hdr: header, AAAA: addr.AsSlice()})
+		}
+	}
+	_ = w.WriteMsg(reply) // the client repeats a lost query
+}
