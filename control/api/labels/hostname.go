@@ -28,9 +28,10 @@ func ParseHostName(text string) (string, error) {
 		return "", fmt.Errorf("host name %.80q is too long: use at most 253 characters", text)
 	}
 	name, err := hostNames.ToASCII(strings.TrimSuffix(text, "."))
+	again, againErr := hostNames.ToASCII(name) // ToASCII encodes invalid UTF-8, but rejects the result
 	// URL parsers read a name with a numeric last part as an IPv4 address.
 	lastPart := name[strings.LastIndexByte(name, '.')+1:]
-	if again, _ := hostNames.ToASCII(name); err != nil || again != name || strings.Trim(lastPart, "0123456789") == "" {
+	if err != nil || againErr != nil || again != name || strings.Trim(lastPart, "0123456789") == "" {
 		return "", fmt.Errorf("invalid host name %.80q: use letters, digits and hyphens, such as shop.example.com",
 			text)
 	}

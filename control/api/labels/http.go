@@ -74,7 +74,7 @@ const (
 	// DefaultDrain is the default of HTTPDrain.
 	DefaultDrain = 30 * time.Second
 
-	defaultHTTPPort = 80
+	defaultHTTPPort = "80"
 	maxDrain        = time.Hour
 	maxPathBytes    = 256
 )
@@ -169,9 +169,9 @@ func splitList(value string, most int) ([]string, error) {
 	return entries, nil
 }
 
-// readHTTPHost reads HTTPHost for a port of the tasks, which is "" for the default port.
+// readHTTPHost reads HTTPHost for a port of the tasks.
 func (p *Settings) readHTTPHost(portText, value string) error {
-	port, err := strconv.ParseUint(cmp.Or(portText, strconv.Itoa(defaultHTTPPort)), 10, 16)
+	port, err := strconv.ParseUint(portText, 10, 16)
 	if err != nil || port == 0 {
 		return fmt.Errorf("invalid port %q in the label name: use the form %s.3000", portText, HTTPHost)
 	}

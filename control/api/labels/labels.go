@@ -266,7 +266,7 @@ var serviceLabels = []struct {
 	{ScaleQueryURL, (*Settings).readScaleQueryURL},
 	{ScaleQueryTarget, (*Settings).readScaleQueryTarget},
 	{ScaleCooldown, (*Settings).readScaleCooldown},
-	{HTTPHost, func(p *Settings, value string) error { return p.readHTTPHost("", value) }},
+	{HTTPHost, func(p *Settings, value string) error { return p.readHTTPHost(defaultHTTPPort, value) }},
 	{HTTPTLS, (*Settings).readHTTPTLS},
 	{HTTPRedirect, (*Settings).readHTTPRedirect},
 	{HTTPProtocol, (*Settings).readHTTPProtocol},

@@ -19,7 +19,8 @@ func TestNewLabelsStateTheirVersion(t *testing.T) {
 	switchOff := []string{labels.Remote, labels.Rebalance}
 	for _, name := range labels.ServiceNames() {
 		_, stated := labelNeeds[name]
-		needsAnother := strings.HasPrefix(name, labels.Scale+".") || strings.HasPrefix(name, labels.Schedule+".")
+		needsAnother := strings.HasPrefix(name, labels.Scale+".") || strings.HasPrefix(name, labels.Schedule+".") ||
+			strings.HasPrefix(name, labels.HTTPNode+".") && name != labels.HTTPHost
 		if stated == (needsAnother || slices.Contains(first, name) || slices.Contains(switchOff, name)) {
 			t.Errorf("%s must be in labelNeeds or in a list of this test, and not in both", name)
 		}
