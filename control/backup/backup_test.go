@@ -177,7 +177,10 @@ func TestMergeRunsNothingTwice(t *testing.T) {
 		made := 0
 		for range 3 {
 			for _, plan := range []func(time.Time, orchestrate.View, *api.Service, func() string) orchestrate.Plan{
-				orchestrate.PlanJob, orchestrate.PlanReplicated, orchestrate.PlanRestarts, orchestrate.PlanUpdate,
+				orchestrate.PlanJob, orchestrate.PlanReplicated, orchestrate.PlanRestarts,
+				func(at time.Time, _ orchestrate.View, s *api.Service, newID func() string) orchestrate.Plan {
+					return orchestrate.PlanUpdate(at, now.View(), s, newID)
+				},
 			} {
 				p := plan(at.Add(time.Hour), now.View(), now.View().ServiceByName("it"), api.NewID)
 				for _, op := range p.Ops {

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"errors"
 	"fmt"
 	"sort"
 	"time"
@@ -10,11 +11,19 @@ import (
 	"shoal/control/api"
 )
 
+// UpdateView is the state that PlanUpdate reads. Its checks return the errors with which the store would reject a
+// service.
+type UpdateView interface {
+	View
+	CheckHosts(*api.Service) error
+	CheckPorts(*api.Service) error
+}
+
 // PlanUpdate rolls a changed spec out over the slots of a service, a few at a time. It watches the new tasks, and
 // pauses, continues or rolls back if too many of them fail. Its whole state is in the service and its tasks, so a new
 // leader continues where the old one stopped. newID returns the ids of new tasks. If the plan changes the service's
 // spec (a rollback), the caller must not plan anything else for the service before that is committed.
-func PlanUpdate(now time.Time, v View, s *api.Service, newID func() string) Plan {
+func PlanUpdate(now time.Time, v UpdateView, s *api.Service, newID func() string) Plan {
 	if (s.Spec.Mode.Replicated == nil && s.Spec.Mode.Global == nil) || Paused(s) {
 		return Plan{}
 	}
@@ -44,7 +53,7 @@ func PlanUpdate(now time.Time, v View, s *api.Service, newID func() string) Plan
 // updateRound is one call of PlanUpdate.
 type updateRound struct {
 	now    time.Time
-	view   View
+	view   UpdateView
 	s      *api.Service
 	config swarm.UpdateConfig
 	slots  []*Slot
@@ -64,7 +73,7 @@ type updateRound struct {
 	monitored time.Time
 }
 
-func newRound(now time.Time, v View, s *api.Service) *updateRound {
+func newRound(now time.Time, v UpdateView, s *api.Service) *updateRound {
 	r := &updateRound{now: now, view: v, s: s, slots: Slots(s, v.TasksByService(s.ID)),
 		compared: Compare(s)}
 	r.config = updateConfig(s)
@@ -236,7 +245,9 @@ func (r *updateRound) fail() bool {
 	case r.config.FailureAction == swarm.UpdateFailureActionContinue:
 		return false
 	case r.config.FailureAction == swarm.UpdateFailureActionRollback && !rolling && r.s.PreviousSpec != nil:
-		r.rollBack("update rolled back " + reason)
+		if err := r.rollBack("update rolled back " + reason); err != nil {
+			r.status(swarm.UpdateStatePaused, fmt.Sprintf("update paused %s; cannot roll back: %v", reason, err))
+		}
 	case rolling:
 		r.status(swarm.UpdateStateRollbackPaused, "rollback paused "+reason)
 	case r.config.FailureAction == swarm.UpdateFailureActionRollback:
@@ -249,12 +260,19 @@ func (r *updateRound) fail() bool {
 }
 
 // rollBack makes the previous spec the current one. It leaves no previous spec, since a rollback is never rolled
-// back.
-func (r *updateRound) rollBack(message string) {
+// back. It changes nothing if another service has taken a host name or port of the previous spec.
+func (r *updateRound) rollBack(message string) error {
 	c := *r.s
 	c.RollBack(r.now, message)
 	c.PreviousSpec, c.PreviousSpecVersion, c.PreviousRegistryAuth = nil, swarm.Version{}, ""
+	if err := r.view.CheckHosts(&c); err != nil {
+		return err
+	}
+	if taken, is := errors.AsType[*api.PortTakenError](r.view.CheckPorts(&c)); is {
+		return fmt.Errorf("another service now publishes port %d", taken.Port) // a deployer may not learn its name
+	}
 	r.plan = Plan{Ops: []api.Op{api.Update(&c)}}
+	return nil
 }
 
 // status sets state and message of the service's update status, and keeps its start time.

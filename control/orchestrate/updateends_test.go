@@ -106,11 +106,10 @@ func ended(s *api.Service) bool {
 // live plans the service, and lets nodes take each task one state further, as many times as rounds.
 func live(s *state, rounds int) {
 	for range rounds {
-		for _, plan := range []func(time.Time, orchestrate.View, *api.Service, func() string) orchestrate.Plan{
-			orchestrate.PlanReplicated, orchestrate.PlanGlobal, orchestrate.PlanUpdate, orchestrate.PlanRestarts,
-		} {
-			s.Do(plan(s.Now, s, s.S, s.NewID))
-		}
+		s.Do(orchestrate.PlanReplicated(s.Now, s, s.S, s.NewID))
+		s.Do(orchestrate.PlanGlobal(s.Now, s, s.S, s.NewID))
+		s.Do(orchestrate.PlanUpdate(s.Now, s, s.S, s.NewID))
+		s.Do(orchestrate.PlanRestarts(s.Now, s, s.S, s.NewID))
 		for id, task := range s.TaskMap {
 			if task.NodeID == "" {
 				task.NodeID = "n1"

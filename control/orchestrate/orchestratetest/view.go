@@ -12,6 +12,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/orchestrate"
+	"shoal/control/store"
 )
 
 // noon is the time at which the tests begin.
@@ -92,6 +93,22 @@ func (s *State) TasksByService(id string) []*api.Task {
 		return nil
 	}
 	return sorted(s.TaskMap)
+}
+
+// CheckHosts implements orchestrate.UpdateView.
+func (s *State) CheckHosts(next *api.Service) error { return s.storedOthers().CheckHosts(next) }
+
+// CheckPorts implements orchestrate.UpdateView.
+func (s *State) CheckPorts(next *api.Service) error { return s.storedOthers().CheckPorts(next) }
+
+func (s *State) storedOthers() *store.View {
+	stored := store.New()
+	for i, other := range s.Others {
+		if err := stored.Commit(uint64(i+1), s.Now, []api.Op{api.Create(other.Copy())}); err != nil {
+			panic(err)
+		}
+	}
+	return stored.View()
 }
 
 func sorted[T api.Object](m map[string]T) []T {
