@@ -123,7 +123,7 @@ func (c Caller) checkFile(v *store.View, f api.FileObject, isNew bool) error {
 // there is none. New content would reach that service too, and may be a script that it runs.
 func (c Caller) foreignUser(v *store.View, versions []api.FileObject) *api.Service {
 	for _, version := range versions {
-		for _, s := range v.ServicesUsing(api.KeyOf(version)) {
+		for _, s := range slices.Concat(v.ServicesUsing(api.KeyOf(version)), v.ServicesWithTLSSecret(version)) {
 			if !c.owns(v, s) || c.checkService(v, s, false) != nil {
 				return s
 			}

@@ -85,7 +85,7 @@ func TestEveryLabelIsClassed(t *testing.T) {
 	refused := func(label string) bool {
 		return strings.HasPrefix(label, labels.ScaleQuery) ||
 			slices.Contains([]string{labels.Devices, labels.Socket, labels.Handover, labels.Drain,
-				labels.DefaultDriver, labels.DefaultVolume}, label)
+				labels.DefaultDriver, labels.DefaultVolume, labels.HTTPNode}, label)
 	}
 	files, err := filepath.Glob("../api/labels/*.go")
 	if err != nil {

@@ -47,12 +47,12 @@ func (c Caller) checkService(v *store.View, s *api.Service, isNew bool) error {
 		return err
 	}
 	if s.PreviousSpec != nil {
-		if err := c.checkTemplate(v, s.PreviousSpec); err != nil {
+		if err := cmp.Or(c.checkTemplate(v, s.PreviousSpec), c.CheckHTTP(v, s.PreviousSpec)); err != nil {
 			return c.refusef("change service %s, which uses settings that require an admin (%w): the user may only "+
 				"remove it", s.Spec.Name, err)
 		}
 	}
-	return c.checkTemplate(v, &s.Spec)
+	return cmp.Or(c.checkTemplate(v, &s.Spec), c.CheckHTTP(v, &s.Spec))
 }
 
 // checkTemplate checks what the tasks of a service get.
@@ -74,17 +74,18 @@ func (c Caller) checkTemplate(v *store.View, spec *swarm.ServiceSpec) error {
 	if err := c.checkReferences(v, t); err != nil {
 		return err
 	}
-	if err := c.CheckHTTP(v, spec); err != nil {
-		return err
-	}
 	return c.checkFields(what, spec)
 }
 
 // CheckHTTP returns an api.Forbidden error unless the caller may use the service's host names and TLS secret. Any name
 // that resolves to the cluster would pass the ACME challenge, so only a grant proves ownership.
 func (c Caller) CheckHTTP(v *store.View, spec *swarm.ServiceSpec) error {
-	if c.Role != api.RoleDeployer {
+	if c.Role != api.RoleDeployer || !labels.HasHTTPHost(spec.Labels) {
 		return nil
+	}
+	// Errors about host names and secrets describe the objects of the service's stack.
+	if err := c.checkStack(api.KindService, spec.Annotations, false); err != nil {
+		return err
 	}
 	settings := labels.HTTPOf(spec.Labels)
 	for _, name := range settings.Names() {

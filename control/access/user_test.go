@@ -24,6 +24,8 @@ func TestCheckUser(t *testing.T) {
 		`cannot grant stack ""`:      func(u *api.UserSpec) { u.Stacks = []string{""} },
 		`cannot grant stack "a_b"`:   func(u *api.UserSpec) { u.Stacks = []string{"a_b"} },
 		"at most 100":                func(u *api.UserSpec) { u.Stacks = make([]string, 101) },
+		`cannot grant "a.*.example"`: func(u *api.UserSpec) { u.Hosts = []string{"a.*.example"} },
+		"at most 100 host names":     func(u *api.UserSpec) { u.Hosts = make([]string, 101) },
 		"name of an overlay network": func(u *api.UserSpec) { u.Networks = []string{"host"} },
 	} {
 		u := api.UserSpec{Name: "anna@example.org", Role: api.RoleDeployer, Stacks: []string{"shop"},

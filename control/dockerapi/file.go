@@ -134,7 +134,9 @@ func checkFileUnused(v *store.View, file api.FileObject) error {
 			}
 		}
 	}
-	users = append(users, usersOfTLSSecret(v, file)...)
+	for _, s := range v.ServicesWithTLSSecret(file) {
+		users = append(users, s.Spec.Name)
+	}
 	if err := checkSecretOfVolumes(v, kind, name); err != nil {
 		return err
 	}
@@ -206,6 +208,9 @@ func rotateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id str
 	if next.Labels[labels.Rotate] != "true" {
 		return nil, api.Errorf(api.Invalid, "only updates to Labels are allowed: to change the content of %s %s, add "+
 			"the label %s=true", kind, next.Name, labels.Rotate)
+	}
+	if err := checkNewTLSContent(v, old, next); err != nil {
+		return nil, err
 	}
 	state := *old.FileState()
 	current := api.FileVersion{Generation: state.Generation + 1}

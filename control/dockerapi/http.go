@@ -37,6 +37,7 @@ func (a *API) mountHTTP(rt *wire.Router) {
 	})
 	handle(http.MethodPost, "/settings", a.setUpHTTP)
 	handle(http.MethodPost, "/renew", a.renewCertificate)
+	rt.Handle(http.MethodPost, "/shoal/ingress/subnets", a.onManager(a.extendIngress))
 }
 
 // listHTTPRoutes lists the routes of the services that the caller may see.

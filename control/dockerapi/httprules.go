@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -37,6 +38,16 @@ func httpLabelRules(r *validate.Refusals, spec *swarm.ServiceSpec, settings labe
 	}
 	if settings.Strip && !slices.ContainsFunc(settings.Routes, func(r labels.Route) bool { return r.Path != "" }) {
 		reject(labels.HTTPStrip, "no host name has a path to remove: add a path, or remove this label")
+	}
+	for _, label := range []string{labels.Source, labels.Return} {
+		if _, set := spec.Labels[label]; set && !api.InRoutingMesh(spec.EndpointSpec) {
+			reject(label, "the label applies to published ports, not to host names: remove it (tasks receive the "+
+				"client's address in the header X-Forwarded-For)")
+		}
+	}
+	if _, set := spec.Labels[labels.Publish]; set && (spec.EndpointSpec == nil || len(spec.EndpointSpec.Ports) == 0) {
+		reject(labels.Publish, "the label applies to published ports, not to host names: use the label %s, or "+
+			"`netctl http setup --addr`", labels.HTTPClients)
 	}
 }
 
@@ -101,9 +112,9 @@ func checkProxyPortsFree(v *store.View, settings api.HTTPSettings, self string) 
 		proxy.Endpoint.Ports = append(proxy.Endpoint.Ports,
 			swarm.PortConfig{Protocol: network.TCP, PublishedPort: uint32(port)})
 	}
-	if err := v.CheckPorts(proxy); err != nil {
-		return api.Errorf(api.Invalid, "the HTTP proxy cannot start: %w: stop publishing that port, or move the "+
-			"proxy with `netctl http setup --http-port --https-port`", err)
+	if err := v.CheckPorts(proxy); err != nil { // api.Errorf would drop the error's type, which hidePortOwner needs
+		return fmt.Errorf("the HTTP proxy cannot start: %w: stop publishing that port, or move the proxy with "+
+			"`netctl http setup --http-port --https-port`", err)
 	}
 	return nil
 }
@@ -157,13 +168,15 @@ func checkHostLimits(v *store.View, next *api.Service, names []string) error {
 	return api.LimitHostNames.Check("the number of host names", int64(len(all)))
 }
 
-// usersOfTLSSecret returns the names of the services that get their certificates from the file.
-func usersOfTLSSecret(v *store.View, file api.FileObject) (users []string) {
-	for _, s := range v.HTTPServices() {
-		secret := v.TLSSecret(s.Spec.Labels[api.LabelStack], labels.HTTPOf(s.Spec.Labels).TLS)
-		if secret != nil && api.KeyOf(secret) == api.KeyOf(file) {
-			users = append(users, s.Spec.Name)
-		}
+// checkNewTLSContent rejects new content of a secret that the proxy uses but could not serve. It does not check the
+// host names, because a deployment changes the secret before the services.
+func checkNewTLSContent(v *store.View, old api.FileObject, next swarm.SecretSpec) error {
+	if len(v.ServicesWithTLSSecret(old)) == 0 {
+		return nil
 	}
-	return users
+	secret := api.NewFileObject(api.KindSecret, old.ObjectID(), next, api.FileVersion{})
+	if _, _, err := certs.ReadSecret(time.Now(), labels.TLSSecret+next.Name, secret); err != nil {
+		return api.Errorf(api.Invalid, "the HTTP proxy cannot use the new content of %w", err)
+	}
+	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"net/netip"
+	"reflect"
 	"slices"
 
 	"github.com/moby/moby/api/types/network"
@@ -43,7 +44,7 @@ func (a *API) setUpHTTP(r *http.Request, v *store.View) (any, error) {
 		if settings, err = changedHTTPSettings(r.Context(), v, setup); err != nil {
 			return nil, err
 		}
-		if settings.ACME.URL != before.URL {
+		if !reflect.DeepEqual(settings.ACME, before) {
 			return nil, api.Errorf(api.Conflict, "another request changed the ACME account: run the command again")
 		}
 		settings.ACME = account

@@ -45,8 +45,10 @@ func TestLabelRefusals(t *testing.T) {
 				"shoal.publish.addr[.PORT[/PROTOCOL]], shoal.ready, shoal.ready.timeout, shoal.depends-on, "+
 				"shoal.schedule, shoal.schedule.timezone, shoal.schedule.overlap, shoal.devices, shoal.remote, "+
 				"shoal.socket, shoal.handover, shoal.move, shoal.failover.delay, shoal.volume, shoal.rebalance, "+
-				"shoal.scale, shoal.scale.cpu, shoal.scale.memory, shoal.scale.connections, shoal.scale.query, "+
-				"shoal.scale.query.url, shoal.scale.query.target, shoal.scale.cooldown",
+				"shoal.scale, shoal.scale.cpu, shoal.scale.memory, shoal.scale.connections, shoal.scale.requests, "+
+				"shoal.scale.query, shoal.scale.query.url, shoal.scale.query.target, shoal.scale.cooldown, "+
+				"shoal.http.host[.PORT], shoal.http.tls, shoal.http.redirect, shoal.http.protocol, shoal.http.strip, "+
+				"shoal.http.clients, shoal.http.drain, shoal.http.weight",
 			labelled(map[string]string{"shoal.foo": "1"}),
 		),
 		row("on the container", "label shoal.schedule has no effect on a container: set it on the service (--label, "+

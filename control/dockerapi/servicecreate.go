@@ -62,7 +62,8 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 		s := &api.Service{}
 		s.ID = id
 		s.Spec = copySpec(spec)
-		if err := access.CallerOf(r.Context()).CheckHTTP(v, &s.Spec); err != nil { // validation would describe a secret
+		// This check comes first, because validation would describe another stack's secret.
+		if err := access.CallerOf(r.Context()).CheckHTTP(v, &s.Spec); err != nil {
 			return nil, err
 		}
 		if err := checkNewSpec(v, &s.Spec, nil); err != nil {

@@ -97,6 +97,9 @@ func (a *API) updatedService(v *store.View, u specUpdate) (*api.Service, []api.O
 	}
 	if u.rollback {
 		s.RollBack(time.Now(), "manually requested rollback")
+		if err := u.caller.CheckHTTP(v, &s.Spec); err != nil { // validation would describe a secret
+			return nil, nil, err
+		}
 		runJob(s, old, time.Now())
 		return s, nil, validate.Change(stateRules(v, s.ID), &s.Spec, &old.Spec)
 	}

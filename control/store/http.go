@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/go-memdb"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
@@ -41,10 +42,34 @@ func (v *View) TLSSecret(stack, tls string) api.FileObject {
 	if !isSecret {
 		return nil
 	}
-	if own := v.File(api.KindSecret, stack+"_"+name); own != nil {
-		return own
+	if own := v.File(api.KindSecret, stack+"_"+name); own != nil && stack != "" {
+		// A deployer of the stack shop can create a secret whose name has the prefix of the stack shop_db.
+		if owner := own.Content().Labels[api.LabelStack]; owner == stack || owner == "" {
+			return own
+		}
 	}
 	return v.File(api.KindSecret, name)
+}
+
+// ServicesWithTLSSecret returns the services that get their certificates from the file. That includes a service that
+// can still roll back to the file automatically, because its label could otherwise select another stack's secret.
+func (v *View) ServicesWithTLSSecret(file api.FileObject) []*api.Service {
+	if file.ObjectKind() != api.KindSecret {
+		return nil
+	}
+	selects := func(spec *swarm.ServiceSpec) bool {
+		secret := v.TLSSecret(spec.Labels[api.LabelStack], labels.HTTPOf(spec.Labels).TLS)
+		return secret != nil && secret.ObjectID() == file.ObjectID()
+	}
+	return slices.DeleteFunc(v.Services(), func(s *api.Service) bool {
+		return !selects(&s.Spec) && (!mayRollBack(s) || !selects(s.PreviousSpec))
+	})
+}
+
+func mayRollBack(s *api.Service) bool {
+	config := s.Spec.UpdateConfig
+	return s.PreviousSpec != nil && config != nil && config.FailureAction == swarm.UpdateFailureActionRollback &&
+		(s.Updating() || s.AwaitsUpdate())
 }
 
 // CheckHosts returns the error with which the state machine would reject the service's host names.
