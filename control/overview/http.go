@@ -3,6 +3,7 @@ package overview
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"shoal/control/alloc"
@@ -26,7 +27,7 @@ func (c *survey) http() {
 	settings, compared := labels.HTTPOf(c.s.Spec.Labels), map[string]bool{c.s.ID: true}
 	for _, name := range settings.Names() {
 		if cert := c.view.Certificate(name); cert != nil && cert.UnusedSince.IsZero() {
-			c.certificate(cert)
+			c.certificate(cert, settings.TLS)
 		}
 		for _, other := range c.view.ServicesByHost(name) {
 			if !compared[other.ID] {
@@ -48,10 +49,10 @@ func (c *survey) http() {
 	}
 }
 
-func (c *survey) certificate(cert *api.Certificate) {
+func (c *survey) certificate(cert *api.Certificate, tls string) {
 	p := Problem{Severity: Error, Kind: KindCertificate, Reason: cert.Error, Since: cert.UpdatedAt,
 		Advice: "Fix the cause. Shoal tries again automatically. To try now, run: netctl http renew " + cert.Name}
-	if cert.RenewAt.IsZero() && len(cert.Chain) > 0 && cert.Error == "" {
+	if strings.HasPrefix(tls, labels.TLSSecret) {
 		p.Advice = "Store a new certificate in the secret that the label " + labels.HTTPTLS + " selects."
 	}
 	warning := min(cert.NotAfter.Sub(cert.NotBefore)/expiryShare, expiryWarningMax)

@@ -25,6 +25,7 @@ type world struct {
 	others []*api.Service
 	tasks  []*api.Task
 	moves  []*api.VolumeMove
+	cert   *api.Certificate
 }
 
 func newWorld() *world {
@@ -53,6 +54,12 @@ func (w *world) Service(id string) *api.Service         { return withID(w.others
 func (w *world) ServiceByName(name string) *api.Service { return w.Service(name) }
 func (w *world) TasksByService(id string) []*api.Task {
 	return slices.DeleteFunc(slices.Clone(w.tasks), func(t *api.Task) bool { return t.ServiceID != id })
+}
+
+func (w *world) Certificate(string) *api.Certificate { return w.cert }
+func (w *world) ServicesByHost(name string) []*api.Service {
+	return slices.DeleteFunc(append([]*api.Service{w.web}, w.others...),
+		func(s *api.Service) bool { return !slices.Contains(labels.HTTPOf(s.Spec.Labels).Names(), name) })
 }
 
 func withID[T api.Object](list []T, id string) (none T) {
