@@ -78,6 +78,8 @@ func TestRules(t *testing.T) {
 			reading{Usage: api.Usage{MemoryBytes: 350 << 20}}, time.Hour, []uint64{4}},
 		"tasks that are not measured stay": {newRun(8, "shoal.scale=1..10", byConnections),
 			reading{Usage: api.Usage{Tasks: 1, Connections: 50}}, time.Hour, nil},
+		"requests replace the default CPU target": {newRun(2, "shoal.scale=1..10", "shoal.scale.requests=50"),
+			reading{Usage: api.Usage{Requests: 175, NanoCPUs: 9e9}}, time.Hour, []uint64{4}},
 		"to zero": {
 			newRun(3, "shoal.scale=0..10", "shoal.scale.memory=100M"), reading{Usage: idle}, time.Hour, []uint64{0}},
 		"a client keeps the last task": {
@@ -92,6 +94,17 @@ func TestRules(t *testing.T) {
 	} {
 		if got := row.run.under(row.load, row.time); !slices.Equal(got, row.want) {
 			t.Errorf("%s: replicas %v, want %v", name, got, row.want)
+		}
+	}
+}
+
+// A node reports the requests that its proxy received even if it runs no task of the service.
+func TestRequestsOfAllNodesAddUp(t *testing.T) {
+	proxy, worker := api.Usage{Requests: 30}, api.Usage{Tasks: 2, Requests: 12, Idle: time.Minute}
+	want := api.Usage{Tasks: 2, Requests: 42, Idle: time.Minute}
+	for _, got := range []api.Usage{api.Usage{}.Plus(proxy).Plus(worker), api.Usage{}.Plus(worker).Plus(proxy)} {
+		if got != want {
+			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}
 }
