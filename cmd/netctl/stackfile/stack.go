@@ -231,6 +231,9 @@ func used(p *types.Project) *types.Project {
 				out.Volumes[v.Source] = volume
 			}
 		}
+		if key, has := tlsSecretKey(p, service); has {
+			out.Secrets[key] = p.Secrets[key]
+		}
 	}
 	return out
 }
@@ -266,6 +269,7 @@ func (s *Stack) translate(p *types.Project) error {
 		return err
 	}
 	s.translateNetworks(p, top.at("networks"))
+	nameTLSSecrets(p, top)
 	for _, key := range sorted(p.Secrets) {
 		s.translateContent(top, "secrets", key, types.FileObjectConfig(p.Secrets[key]))
 	}
