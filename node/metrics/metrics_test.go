@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"net/http/httptest"
+	"net/netip"
 	"net/url"
 	"os"
 	"regexp"
@@ -14,7 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
 	"shoal/control/raftnode"
+	"shoal/control/store"
+	"shoal/dataplane/httpproxy"
 	"shoal/dataplane/lb"
 	"shoal/dns/server"
 	"shoal/node/netsync"
@@ -53,6 +59,32 @@ func (node) Repairs() ([]netsync.Repair, map[netsync.Part]uint64) {
 	return nil, map[netsync.Part]uint64{netsync.PartOverlay: 6}
 }
 
+// managerState contains an ingress network, and an issued, a missing and an unused certificate.
+func managerState() *store.View {
+	ingress := &api.Network{}
+	ingress.ID, ingress.Spec.Name, ingress.Spec.Ingress = "ingress", "ingress", true
+	ingress.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{
+		{Subnet: netip.MustParsePrefix("10.0.0.0/24"), Gateway: netip.MustParseAddr("10.0.0.1")}}}
+	s, now := store.New(), time.Unix(1000, 0)
+	if err := s.Commit(1, now, []api.Op{
+		api.Create(ingress),
+		api.Create(&api.Certificate{ID: "c1", Name: "issued.example", NotAfter: time.Unix(5000, 0)}),
+		api.Create(&api.Certificate{ID: "c2", Name: "missing.example"}),
+		api.Create(&api.Certificate{ID: "c3", Name: "unused.example", UnusedSince: now}),
+	}); err != nil {
+		panic(err)
+	}
+	return s.View()
+}
+
+func proxyStats() (httpproxy.Stats, error) {
+	web := httpproxy.ServiceStats{Name: "web"}
+	web.Classes[1], web.Classes[4] = 5, 1
+	web.Latency[0], web.Latency[1], web.Latency[len(httpproxy.LatencyBounds)] = 2, 3, 1
+	return httpproxy.Stats{Services: map[string]httpproxy.ServiceStats{"s1": web}, Connections: 7,
+		Rejected: map[string]uint64{"stalled": 2}}, nil
+}
+
 // sources have a value for every metric.
 func sources() *Sources {
 	n := node{endpoint.New("n1", 1)}
@@ -71,6 +103,7 @@ func sources() *Sources {
 						Total: netview.Traffic{Connections: 8, BytesIn: 100, BytesOut: 200}}},
 			}, nil
 		},
+		Proxy: proxyStats, Manager: managerState(),
 		Raft: func() raftnode.Stats { return raftnode.Stats{Leader: true, Term: 3, Voters: 5} },
 	}
 }
@@ -108,11 +141,20 @@ func TestScrape(t *testing.T) {
 		`shoal_dns_query_seconds_sum{outcome="local"} 1.5`,
 		`shoal_service_connections{service="web",via="mesh"} 4`,
 		`shoal_service_bytes_total{direction="out",service="web",via="mesh"} 200`,
+		`shoal_http_requests_total{class="5xx",service="web"} 1`, `shoal_http_rejected_total{reason="stalled"} 2`,
+		`shoal_http_request_seconds_bucket{service="web",le="0.0025"} 5`,
+		`shoal_http_request_seconds_count{service="web"} 6`, "shoal_http_connections 7",
+		`shoal_http_certificate_expiry_timestamp_seconds{host="issued.example"} 5000`,
+		`shoal_http_certificate_expiry_timestamp_seconds{host="missing.example"} 0`,
+		`shoal_ingress_addresses{state="free",subnet="10.0.0.0/24"} 253`,
 		"shoal_raft_leader 1", "shoal_raft_term 3", "go_goroutines ",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %s", want)
 		}
+	}
+	if strings.Contains(text, "unused.example") {
+		t.Error("the certificate of a removed host name is reported")
 	}
 	if t.Failed() {
 		t.Log(text)
