@@ -12,7 +12,6 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/orchestrate"
-	"shoal/control/store"
 )
 
 // noon is the time at which the tests begin.
@@ -24,7 +23,7 @@ type State struct {
 	C       *api.Cluster
 	NodeMap map[string]*api.Node
 	S       *api.Service
-	// Others are services besides S. They have no tasks.
+	// Others are services besides S. They have no tasks, host names or ports.
 	Others   []*api.Service
 	TaskMap  map[string]*api.Task
 	ids      int
@@ -95,21 +94,11 @@ func (s *State) TasksByService(id string) []*api.Task {
 	return sorted(s.TaskMap)
 }
 
-// CheckHosts implements orchestrate.UpdateView.
-func (s *State) CheckHosts(next *api.Service) error { return s.storedOthers().CheckHosts(next) }
+// CheckHosts implements orchestrate.UpdateView. Only S can have host names, so there is no conflict.
+func (s *State) CheckHosts(*api.Service) error { return nil }
 
-// CheckPorts implements orchestrate.UpdateView.
-func (s *State) CheckPorts(next *api.Service) error { return s.storedOthers().CheckPorts(next) }
-
-func (s *State) storedOthers() *store.View {
-	stored := store.New()
-	for i, other := range s.Others {
-		if err := stored.Commit(uint64(i+1), s.Now, []api.Op{api.Create(other.Copy())}); err != nil {
-			panic(err)
-		}
-	}
-	return stored.View()
-}
+// CheckPorts implements orchestrate.UpdateView. Only S can have ports, so there is no conflict.
+func (s *State) CheckPorts(*api.Service) error { return nil }
 
 func sorted[T api.Object](m map[string]T) []T {
 	list := make([]T, 0, len(m))
