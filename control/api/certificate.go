@@ -35,6 +35,8 @@ type Certificate struct {
 	Failures []time.Time `json:",omitempty"`
 	// RateLimitedUntil is the time that the CA named in its last Retry-After header.
 	RateLimitedUntil time.Time `json:",omitzero"`
+	// LimitedBy is the ACME directory to which Failures and RateLimitedUntil apply.
+	LimitedBy string `json:",omitempty"`
 	// UnusedSince is when the name lost its last route.
 	UnusedSince time.Time `json:",omitzero"`
 }

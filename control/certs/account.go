@@ -36,6 +36,8 @@ type session struct {
 	transport *http.Transport
 	// retryAfter is set once the server has rejected a request because of a rate limit.
 	retryAfter time.Time
+	// status is the HTTP status of the last response.
+	status int
 }
 
 // open prepares the session. The caller closes the transport's idle connections afterwards.
@@ -63,8 +65,8 @@ func (s *session) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	response.Body = http.MaxBytesReader(nil, response.Body, responseBytesMax)
 	header := response.Header.Get("Retry-After")
-	if status := response.StatusCode; status == http.StatusTooManyRequests ||
-		status == http.StatusServiceUnavailable && header != "" {
+	s.status = response.StatusCode
+	if s.status == http.StatusTooManyRequests || s.status == http.StatusServiceUnavailable && header != "" {
 		s.retryAfter = parseRetryAfter(time.Now().UTC(), header)
 	}
 	return response, nil

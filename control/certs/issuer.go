@@ -59,6 +59,8 @@ type Config struct {
 type Issuer struct {
 	cfg    Config
 	orders *rate.Limiter
+	// checkGrace is the constant of that name, except in tests.
+	checkGrace time.Duration
 	// finished receives the result of each job. Only Run uses the other fields.
 	finished chan result
 	running  map[string]bool
@@ -70,10 +72,12 @@ type Issuer struct {
 type retry struct {
 	since, next time.Time
 	delay       time.Duration
+	// version is the certificate's version in the failed job. Only a later request for renewal skips the delay.
+	version uint64
 }
 
 type result struct {
-	name string
+	cert *api.Certificate
 	err  error
 }
 
@@ -82,7 +86,7 @@ func NewIssuer(cfg Config) *Issuer {
 	if cfg.Check == nil {
 		cfg.Check = CheckReachable
 	}
-	return &Issuer{cfg: cfg, orders: rate.NewLimiter(rate.Every(orderInterval), ordersBurst),
+	return &Issuer{cfg: cfg, orders: rate.NewLimiter(rate.Every(orderInterval), ordersBurst), checkGrace: checkGrace,
 		finished: make(chan result, jobsMax), running: map[string]bool{}, retries: map[string]retry{}}
 }
 
@@ -135,12 +139,13 @@ func (i *Issuer) pass(ctx context.Context, jobs *sync.WaitGroup) time.Time {
 	for _, c := range p.due {
 		switch r := i.retries[c.Name]; {
 		case i.running[c.Name] || len(i.running) == jobsMax: // the end of a job causes the next pass
-		case now.Before(r.next) && !c.RenewNow:
+		case now.Before(r.next) && (!c.RenewNow || c.Version.Index == r.version):
 			p.wakeAt(r.next)
 		default:
-			j := &job{Issuer: i, settings: i.settings, cert: c, quiet: r.since.IsZero() || now.Sub(r.since) < checkGrace}
+			quiet := r.since.IsZero() || now.Sub(r.since) < i.checkGrace
+			j := &job{Issuer: i, settings: i.settings, cert: c, quiet: quiet}
 			i.running[c.Name] = true
-			jobs.Go(func() { i.finished <- result{c.Name, j.runAndRecord(ctx)} })
+			jobs.Go(func() { i.finished <- result{c, j.runAndRecord(ctx)} })
 		}
 	}
 	return p.wake
@@ -160,12 +165,12 @@ func (i *Issuer) forgetRetries(v *store.View) {
 }
 
 func (i *Issuer) noteResult(r result) {
-	delete(i.running, r.name)
+	delete(i.running, r.cert.Name)
 	if r.err == nil {
-		delete(i.retries, r.name)
+		delete(i.retries, r.cert.Name)
 		return
 	}
-	backoff, next := caBackoff, i.retries[r.name]
+	backoff, next := caBackoff, i.retries[r.cert.Name]
 	if errors.As(r.err, new(unreachableError)) {
 		backoff = checkBackoff
 	}
@@ -173,8 +178,8 @@ func (i *Issuer) noteResult(r result) {
 		next.since = time.Now()
 	}
 	next.delay = max(backoff.Min, backoff.Next(next.delay))
-	next.next = time.Now().Add(next.delay)
-	i.retries[r.name] = next
+	next.next, next.version = time.Now().Add(next.delay), r.cert.Version.Index
+	i.retries[r.cert.Name] = next
 }
 
 // runAndRecord runs the job and stores its failure. It returns nil after a failure whose stored state already delays
@@ -196,9 +201,9 @@ func (j *job) runAndRecord(ctx context.Context) error {
 		c.Error, c.RenewNow = text, false
 		switch {
 		case !limitedUntil.IsZero():
-			c.RateLimitedUntil = limitedUntil
+			c.RateLimitedUntil, c.LimitedBy = limitedUntil, j.settings.ACME.Directory
 		case rejected:
-			c.Order, c.Failures = api.Order{}, withFailure(c.Failures, now)
+			c.Order, c.Failures, c.LimitedBy = api.Order{}, withFailure(c.Failures, now), j.settings.ACME.Directory
 		}
 	})
 	if err == nil && (rejected || !limitedUntil.IsZero()) {

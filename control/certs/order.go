@@ -79,6 +79,8 @@ func (j *job) order(ctx context.Context) (err error) {
 			order, err = j.finalize(ctx, order, open.Key)
 		}
 		switch {
+		case err != nil && j.status == http.StatusNotFound: // the response may lack a problem document
+			return rejectedError{err}
 		case err != nil:
 			return err
 		case order.Status == acme.StatusValid:
@@ -201,6 +203,7 @@ func (j *job) download(ctx context.Context, order acme.Order, keyPEM []byte) err
 	}
 	err = j.update(ctx, func(c *api.Certificate) {
 		install(c, j.client.Directory, pair, leaf)
+		clearLimits(c)
 		if info := chains[0].RenewalInfo; info != nil {
 			schedule(c, *info)
 		}

@@ -123,7 +123,7 @@ func (p *plan) planName(name string, site *api.Site) {
 	stored := p.view.Certificate(name)
 	next := *cmp.Or(stored, &api.Certificate{ID: api.NewID(), Name: name})
 	if next.Stack != site.Stack && strings.HasPrefix(next.Issuer, labels.TLSSecret) {
-		next = api.Certificate{ID: next.ID, Meta: next.Meta, Name: name} // the key belongs to another stack
+		next = withoutKeys(&next) // the key belongs to another stack
 	}
 	next.Stack, next.UnusedSince = site.Stack, time.Time{}
 	due := false
@@ -152,6 +152,9 @@ func (p *plan) planACME(c *api.Certificate) (due bool) {
 		c.Error = "the cluster has no ACME account: run `netctl http setup --email ADDRESS --accept-terms`"
 		c.RenewNow = false
 		return false
+	}
+	if c.LimitedBy != account.Directory {
+		clearLimits(c)
 	}
 	at := c.RenewAt
 	if needsOrder(p.now, c, account.Directory) {
@@ -193,13 +196,24 @@ func (p *plan) planSecret(c *api.Certificate, site *api.Site) {
 	c.Error, c.RenewAt = "", time.Time{}
 }
 
+// withoutKeys returns what remains of a certificate when it is replaced. The CA's limits remain, so that switching to
+// another source and back does not allow more orders.
+func withoutKeys(c *api.Certificate) api.Certificate {
+	return api.Certificate{
+		ID: c.ID, Meta: c.Meta, Name: c.Name, Stack: c.Stack, UnusedSince: c.UnusedSince,
+		Failures: c.Failures, RateLimitedUntil: c.RateLimitedUntil, LimitedBy: c.LimitedBy,
+	}
+}
+
+func clearLimits(c *api.Certificate) {
+	c.Failures, c.RateLimitedUntil, c.LimitedBy = nil, time.Time{}, ""
+}
+
 // install stores a new certificate, and schedules its renewal after two thirds of its lifetime.
 func install(c *api.Certificate, issuer string, pair api.KeyPair, leaf *x509.Certificate) {
-	*c = api.Certificate{
-		ID: c.ID, Meta: c.Meta, Name: c.Name, Stack: c.Stack, UnusedSince: c.UnusedSince, Issuer: issuer, KeyPair: pair,
-		NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
-		RenewAt: leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 3),
-	}
+	*c = withoutKeys(c)
+	c.Issuer, c.KeyPair, c.NotBefore, c.NotAfter = issuer, pair, leaf.NotBefore, leaf.NotAfter
+	c.RenewAt = leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 3)
 }
 
 // planUnused deletes the certificates without a route, unless they save an order or remember a failure.
@@ -208,10 +222,11 @@ func (p *plan) planUnused(unused []*api.Certificate) {
 	slices.SortStableFunc(unused, func(a, b *api.Certificate) int { return since(b).Compare(since(a)) })
 	for i, c := range unused {
 		until := later(allowedAt(c), since(c).Add(time.Hour)) // an order may be in progress
+		withoutACME := c.Issuer == labels.TLSInternal || strings.HasPrefix(c.Issuer, labels.TLSSecret)
 		switch {
-		case c.Issuer == labels.TLSInternal || strings.HasPrefix(c.Issuer, labels.TLSSecret) || i >= unusedMax:
+		case withoutACME && c.LimitedBy == "" || i >= unusedMax:
 			until = p.now
-		case len(c.Chain) > 0:
+		case !withoutACME && len(c.Chain) > 0:
 			until = since(c).Add(keepUnused)
 		}
 		if !p.now.Before(until) {
@@ -221,6 +236,9 @@ func (p *plan) planUnused(unused []*api.Certificate) {
 		p.wakeAt(until)
 		if c.UnusedSince.IsZero() {
 			next := *c
+			if withoutACME {
+				next = withoutKeys(c)
+			}
 			next.UnusedSince = p.now
 			p.ops = append(p.ops, api.Update(&next))
 		}

@@ -10,10 +10,9 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"shoal/control/api"
 )
@@ -51,28 +50,34 @@ func CheckReachable(ctx context.Context, settings api.HTTPSettings, name string)
 		return fmt.Errorf("the leader cannot resolve %s (%s): check the domain's DNS servers, or %s", name,
 			networkCause(err), skipAdvice(name))
 	}
-	for i, addr := range addrs {
-		addrs[i] = addr.Unmap()
+	return checkServers(ctx, serversAt(addrs), name, settings.ACME.Thumbprint)
+}
+
+// serversAt returns the sorted HTTP servers that the leader may contact at the addresses.
+func serversAt(addrs []netip.Addr) (servers []netip.AddrPort) {
+	for _, addr := range addrs {
+		if addr.IsGlobalUnicast() {
+			servers = append(servers, netip.AddrPortFrom(addr.Unmap(), 80))
+		}
 	}
-	addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
-	if len(addrs) == 0 {
+	slices.SortFunc(servers, netip.AddrPort.Compare)
+	return servers[:min(len(servers), probesMax)]
+}
+
+func checkServers(ctx context.Context, servers []netip.AddrPort, name, thumbprint string) error {
+	if len(servers) == 0 {
 		return fmt.Errorf("%s resolves only to loopback or link-local addresses: point it to a node, or %s", name,
 			skipAdvice(name))
 	}
-	slices.SortFunc(addrs, netip.Addr.Compare)
-	addrs = addrs[:min(len(addrs), probesMax)]
-	var probes errgroup.Group
-	problems := make([]string, len(addrs))
-	for i, addr := range addrs {
-		probes.Go(func() error {
-			problems[i] = probe(ctx, netip.AddrPortFrom(addr, 80), name, settings.ACME.Thumbprint)
-			return nil
-		})
+	var probes sync.WaitGroup
+	problems := make([]string, len(servers))
+	for i, server := range servers {
+		probes.Go(func() { problems[i] = probe(ctx, server, name, thumbprint) })
 	}
-	_ = probes.Wait() // the results are in problems
+	probes.Wait()
 	if i := slices.IndexFunc(problems, func(p string) bool { return p != "" }); i >= 0 {
 		return fmt.Errorf("%s resolves to %s, %s: correct the DNS record or the port forwarding, or %s", name,
-			addrs[i], problems[i], skipAdvice(name))
+			servers[i].Addr(), problems[i], skipAdvice(name))
 	}
 	return nil
 }
