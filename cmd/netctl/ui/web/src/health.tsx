@@ -15,9 +15,21 @@ const withOutput = 10;
 const problemsShown = 200;
 
 /** The kinds of problem, those first that may cause the others. */
-const kinds = "managers node-down node update-paused crashing unreachable volume unplaced drain scaling waiting".split(
-  " ",
-);
+const kinds: Problem["Kind"][] = [
+  "managers",
+  "node-down",
+  "node",
+  "addresses",
+  "update-paused",
+  "crashing",
+  "unreachable",
+  "certificate",
+  "volume",
+  "unplaced",
+  "drain",
+  "scaling",
+  "waiting",
+];
 
 /** Returns the problems, the errors first. */
 export function problems(about: (p: Problem) => boolean = () => true): Problem[] {

@@ -1,6 +1,6 @@
 // Who talks to whom, and the way of one packet.
 
-import { useRef } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { get } from "./api";
 import { nodes, phase, serviceNamed, services, tasksOf } from "./cluster";
 import { bytes, count, number } from "./format";
@@ -69,7 +69,7 @@ export function Network() {
     <>
       <Heading title="Network" />
       <Question key={`${from} ${to}`} from={from} to={to} />
-      {from && to && <Way key={`way ${from} ${to}`} from={from} to={to} />}
+      {to && (from || isURL(to)) && <Way key={`way ${from} ${to}`} from={from} to={to} />}
       <Failure text={error ?? graph.error} />
       {graph.value && value?.edges.length ? <graph.value.Graph edges={value.edges} /> : null}
       {value && (
@@ -95,21 +95,39 @@ export function Network() {
   );
 }
 
+/** A URL is traced from outside the cluster through the HTTP proxy, so it has no source. */
+const isURL = (to: string) => to.includes("://");
+
 function Question({ from, to }: { from: string; to: string }) {
+  const [typed, setTyped] = useState(to);
   const ask = (e: Event) => {
     e.preventDefault();
     const data = new FormData(e.currentTarget as HTMLFormElement);
-    location.hash = link(["network"], { from: String(data.get("from")).trim(), to: String(data.get("to")).trim() });
+    location.hash = link(["network"], { from: String(data.get("from") ?? "").trim(), to: typed.trim() });
   };
   return (
     <form class="question" onSubmit={ask}>
       <label class="field">
         Source
-        <input name="from" required list="services" defaultValue={from} placeholder="web, web.3 or outside" />
+        <input
+          name="from"
+          required
+          disabled={isURL(typed)}
+          list="services"
+          defaultValue={from}
+          placeholder={isURL(typed) ? outside : "web, web.3 or outside"}
+        />
       </label>
       <label class="field">
         Destination
-        <input name="to" required list="services" defaultValue={to} placeholder="db:5432" />
+        <input
+          name="to"
+          required
+          list="services"
+          value={typed}
+          onInput={(e) => setTyped(e.currentTarget.value)}
+          placeholder="db:5432 or a URL"
+        />
       </label>
       <button type="submit" class="main">
         Trace
@@ -142,7 +160,10 @@ const verdicts: Record<string, string> = { left: "left the cluster", "no name": 
 
 function Way({ from, to }: { from: string; to: string }) {
   const { value, error } = useLoad("", async () =>
-    get<Trace>("api/shoal/trace", { from: sender(from), to: target(from, to), protocol: parameter("protocol") }),
+    get<Trace>(
+      "api/shoal/trace",
+      isURL(to) ? { url: to } : { from: sender(from), to: target(from, to), protocol: parameter("protocol") },
+    ),
   );
   const failedFirst = (value?.Paths ?? []).toSorted(
     (a, b) => Number(a.Verdict === "delivered") - Number(b.Verdict === "delivered"),
@@ -151,6 +172,19 @@ function Way({ from, to }: { from: string; to: string }) {
     <section class="trace" aria-live="polite">
       <Failure text={error} />
       {value?.Name && <p class="quiet">{value.Name}</p>}
+      {value?.Checks && (
+        <Table
+          caption="Steps of the request"
+          rows={value.Checks.map((check, index) => ({ ...check, index }))}
+          id={(c) => String(c.index)}
+          none=""
+          columns={{
+            Step: (c) => c.Step,
+            Result: (c) => (c.Failed ? <span class="badge bad">failed</span> : <span class="badge good">ok</span>),
+            Detail: (c) => c.Detail,
+          }}
+        />
+      )}
       {failedFirst.map((way, i) => (
         <details key={`${i} ${way.At}`} open={i === 0}>
           <summary>

@@ -9,6 +9,7 @@ import type { ServiceSpec } from "./docker";
 import { bytes, count, image, matches } from "./format";
 import { Problems, problems } from "./health";
 import { useLoad } from "./hooks";
+import { HostNames, HostTable } from "./hosts";
 import { Logs } from "./logs";
 import { link, parameter } from "./route";
 import type { ComposeFile, ServiceRow, TaskRow } from "./types";
@@ -25,6 +26,7 @@ export function ServiceTable({ rows }: { rows: ServiceRow[] }) {
         Service: (s) => <ServiceLink name={s.Name} />,
         Tasks: (s) => <Replicas service={s} />,
         Image: (s) => image(s.Image),
+        ...(rows.some((s) => s.Hosts) && { "Host names": (s: ServiceRow) => s.Hosts && <HostNames service={s} /> }),
         Ports: (s) => (s.Ports?.length ? <Ports service={s} /> : null),
         Status: (s) => problems((p) => p.ServiceID === s.ID)[0]?.Title ?? (underWay(s) ? s.Update?.Message : ""),
       }}
@@ -33,12 +35,13 @@ export function ServiceTable({ rows }: { rows: ServiceRow[] }) {
 }
 
 export function Services() {
+  const found = services.value.filter((s) => matches(parameter("q"), s.Name, image(s.Image), ...(s.Hosts ?? [])));
   return (
     <>
       <Heading title="Services">
-        <Search what="Search services and images" />
+        <Search what="Search names and images" />
       </Heading>
-      <ServiceTable rows={services.value.filter((s) => matches(parameter("q"), s.Name, image(s.Image)))} />
+      <ServiceTable rows={found} />
     </>
   );
 }
@@ -70,7 +73,7 @@ function Ports({ service }: { service: ServiceRow }) {
 
 const underWay = (s: ServiceRow) => s.Update !== undefined && !s.Update.State.endsWith("completed");
 
-const tabs = { "": "Tasks", logs: "Logs", settings: "Settings", file: "Compose file" };
+const tabs = { "": "Tasks", logs: "Logs", hosts: "Host names", settings: "Settings", file: "Compose file" };
 
 export function ServiceScreen({ name, tab }: { name: string; tab: string }) {
   const s = serviceNamed(name);
@@ -91,16 +94,19 @@ export function ServiceScreen({ name, tab }: { name: string; tab: string }) {
         <span>{image(s.Image)}</span>
         <span>{s.Scale ? `autoscaling ${s.Scale}` : s.Mode}</span>
         {s.Stack && <a href={link(["stacks", s.Stack])}>stack {s.Stack}</a>}
+        {s.Hosts && <HostNames service={s} />}
         <Ports service={s} />
       </p>
       <Problems list={problems((p) => p.ServiceID === s.ID)} />
       <Progress service={s} />
       <nav class="tabs" aria-label="Service">
-        {Object.entries(tabs).map(([to, label]) => (
-          <a key={to} href={link(["services", name, to])} aria-current={to === tab ? "page" : undefined}>
-            {label}
-          </a>
-        ))}
+        {Object.entries(tabs)
+          .filter(([to]) => to !== "hosts" || s.Hosts)
+          .map(([to, label]) => (
+            <a key={to} href={link(["services", name, to])} aria-current={to === tab ? "page" : undefined}>
+              {label}
+            </a>
+          ))}
       </nav>
       <Tab key={s.ID} service={s} tab={tab} />
     </>
@@ -111,6 +117,8 @@ function Tab({ service, tab }: { service: ServiceRow; tab: string }) {
   switch (tab) {
     case "logs":
       return <Logs service={service} />;
+    case "hosts":
+      return <HostTable service={service} />;
     case "settings":
       return <Settings service={service} />;
     case "file":
@@ -152,7 +160,7 @@ function Tasks({ service }: { service: ServiceRow }) {
     );
   return (
     <>
-      <div class="plots">{plots.value && <plots.value.Plots serviceID={service.ID} />}</div>
+      <div class="plots">{plots.value && <plots.value.Plots service={service} />}</div>
       <Failure text={plots.error} />
       {service.ScaleReason && <p class="quiet">Last {service.ScaleReason}</p>}
       <Search what="Search tasks" />

@@ -37,6 +37,8 @@ export interface ServiceRow {
   /** The index of the service's version: when it changes, GET /services/ID has news. */
   Version: number;
   Ports?: { Protocol: string; TargetPort: number; PublishedPort?: number; PublishMode: "ingress" | "host" }[];
+  /** The host names, each with its optional path, at which the HTTP proxy serves the service. */
+  Hosts?: string[];
   /** The label shoal.scale, and why the service has scaled last. */
   Scale?: string;
   ScaleReason?: string;
@@ -72,6 +74,9 @@ export interface Problem {
     | "unplaced"
     | "crashing"
     | "unreachable"
+    | "certificate"
+    | "addresses"
+    | "volume"
     | "waiting"
     | "update-paused"
     | "scaling"
@@ -120,6 +125,12 @@ export interface History {
     AcceptedPerSecond?: number;
     BytesInPerSecond?: number;
     BytesOutPerSecond?: number;
+    /** The requests through the HTTP proxies: all requests, and the requests with status 4xx and 5xx. */
+    RequestsPerSecond?: number;
+    ClientErrorsPerSecond?: number;
+    ServerErrorsPerSecond?: number;
+    /** The sum of the requests' latencies in seconds, per second. Divide it by RequestsPerSecond for the mean. */
+    LatencyPerSecond?: number;
   }[];
   Notes?: string[];
 }
@@ -144,9 +155,29 @@ export interface Talks {
   Notes?: string[];
 }
 
+/** One entry of GET /shoal/http. */
+export interface HTTPRoute {
+  Host: string;
+  Path?: string;
+  Service: string;
+  /** The port of the tasks. A redirect has no port. */
+  Port?: number;
+  RedirectTo?: string;
+  /** The service's share of the route's requests. */
+  Percent: number;
+  /** The value of the label shoal.http.tls that applies to the host name. */
+  TLS: string;
+  /** The expiry of the certificate, if one exists. */
+  NotAfter?: string;
+  /** The reason why the last attempt to obtain a certificate failed. */
+  Error?: string;
+}
+
 /** GET /shoal/trace. */
 export interface Trace {
   Name?: string;
+  /** The steps of a request through the HTTP proxy, if the destination is a URL. */
+  Checks?: { Step: string; Failed?: boolean; Detail: string }[];
   Paths?: {
     Hops?: { Where: string; Table: string; Rule: string; Result: string }[];
     Verdict: string;

@@ -7,6 +7,10 @@ services:
       DB_PASSWORD: hunter2
     deploy:
       replicas: 6
+      labels:
+        shoal.http.host: shop.example.com
+        shoal.http.redirect: www.shop.example.com
+        shoal.http.tls: internal
       update_config: { parallelism: 2, delay: 3s, monitor: 1s, order: start-first }
   db:
     image: shoal/whoami

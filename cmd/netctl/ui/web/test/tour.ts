@@ -1,6 +1,7 @@
 // A person's day with the page, on a lab of three nodes. test/integration/webui runs it.
 
 import assert from "node:assert/strict";
+import { get } from "node:https";
 import type { Page } from "playwright-core";
 import { netctl, pictures, setting, withPage } from "./browser";
 
@@ -106,6 +107,24 @@ async function followPackets(page: Page) {
   await pictures(page, "trace");
 }
 
+async function inspectHostNames(page: Page) {
+  await go(page, "Services");
+  await page.getByRole("searchbox").fill("example.com");
+  await page.getByRole("link", { name: "shop_db" }).waitFor({ state: "detached" });
+  await page.getByRole("link", { name: "shop.example.com" }).click();
+  await page.getByRole("row", { name: /www\.shop\.example\.com\/ redirect to shop\.example\.com/ }).waitFor();
+  const row = page.getByRole("row", { name: /port 80 internal valid until \d{4}-/ });
+  assert.equal(await row.getByRole("link").first().getAttribute("href"), "https://shop.example.com/");
+  await pictures(page, "hosts");
+  await row.getByRole("link", { name: "Trace" }).click();
+  await page.getByRole("row", { name: /^certificate ok issued by/ }).waitFor();
+  await page.locator(".trace summary").getByText("delivered").first().waitFor();
+  await pictures(page, "trace-url");
+  await page.getByLabel("Destination").fill("https://other.example.com/");
+  await press(page, "Trace");
+  await page.getByRole("row", { name: /^name failed no service has the host name other\.example\.com/ }).waitFor();
+}
+
 async function watchUpdate(page: Page) {
   await openService(page, "shop_web");
   await page.getByRole("link", { name: "Settings" }).click();
@@ -114,7 +133,14 @@ async function watchUpdate(page: Page) {
   await page.getByRole("link", { name: "Compose file" }).click();
   await see(page, "replicas: 6");
   await page.getByRole("link", { name: "Tasks" }).click();
-  await page.locator("figcaption", { hasText: /New connections [1-9]/ }).waitFor();
+  const captions = [
+    /New connections [1-9]/,
+    /Requests [1-9]/,
+    /\(4xx\) [\d.]*[1-9]/,
+    /\(5xx\) 0\/s/,
+    /latency [\d.]*[1-9]/,
+  ];
+  for (const hasText of captions) await page.locator("figcaption", { hasText }).waitFor();
   assert.match((await page.getByRole("link", { name: "8080→80" }).getAttribute("href")) ?? "", /^http:.*:8080\/$/);
   await press(page, "Update image");
   await page.getByRole("textbox", { name: "Image" }).fill("shoal/whoami:v2");
@@ -194,11 +220,17 @@ async function onlyRead(page: Page) {
   assert.equal(await page.getByRole("link", { name: /Shell/ }).count(), 0);
 }
 
+let visits = 0;
+
 // Visitors from outside, for the picture of the network. The port is not there before the stack is.
 const visitors = setInterval(() => {
   fetch(`http://${setting("H1")}:8080/`, { headers: { Connection: "close" } })
     .then((answer) => answer.text())
     .catch(() => {});
+  // Every fourth request through the proxy receives status 404. The tutorial's test verifies the certificate.
+  const [host, path] = ["shop.example.com", ++visits % 4 === 0 ? "/missing" : "/"];
+  const options = { host: setting("H1"), servername: host, headers: { host }, path, rejectUnauthorized: false };
+  get(options, (response) => response.resume()).on("error", () => {});
 }, 200);
 
 const steps = [
@@ -208,6 +240,7 @@ const steps = [
   loseLogs,
   openShell,
   followPackets,
+  inspectHostNames,
   watchUpdate,
   drainNode,
   changeStack,
@@ -215,6 +248,8 @@ const steps = [
 ];
 
 try {
+  // The trace of a URL resolves the host name. Keep that query on the node's loopback interface.
+  await netctl("http", "setup", "--dns-server", "127.0.0.1:53");
   await withPage(["--write"], async (page) => {
     for (const step of steps) {
       const began = performance.now();
