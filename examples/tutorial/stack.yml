@@ -6,6 +6,9 @@ services:
       REDIS_ADDR: db:6379
     deploy:
       replicas: 3
+      labels:
+        shoal.http.host: shop.example.com # serve port 80 of the tasks at this name
+        shoal.http.tls: internal # get the certificate from the cluster's own CA
       update_config:
         order: start-first
         failure_action: rollback

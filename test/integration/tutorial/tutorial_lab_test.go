@@ -28,7 +28,7 @@ const pageNetwork, labNetwork = "192.0.2.", "10.93.0."
 
 // query matches the commands that only read the cluster's state. The test repeats them until their output matches, as a
 // reader would. Every other command runs once.
-var query = regexp.MustCompile(`^netctl (node ls|service ps|stack services|status)\b`)
+var query = regexp.MustCompile(`^netctl (node ls|service ps|stack services|http ls|status)\b`)
 
 func TestLabTutorial(t *testing.T) {
 	redis := redisImage(t)
