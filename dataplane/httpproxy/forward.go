@@ -3,6 +3,7 @@ package httpproxy
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httputil"
 	"net/netip"
@@ -114,6 +115,9 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 		response, err := u.transport.RoundTrip(r)
 		if err == nil {
 			x.upstream = u
+			if response.StatusCode < http.StatusContinue { // net/http would panic when it writes the status
+				return nil, errors.Join(fmt.Errorf("invalid status %d", response.StatusCode), response.Body.Close())
+			}
 			if response.StatusCode == http.StatusSwitchingProtocols {
 				x.record(response.StatusCode)
 				u.closeOnDrain(r.Context(), response.Body, x.spec.Drain)

@@ -107,11 +107,11 @@ func (u *upstream) release() {
 }
 
 // closeOnDrain closes an upgraded connection at a random time in the first third of the drain, so that the clients do
-// not all reconnect together.
+// not all reconnect together. A connection that has just been opened still has time for a short exchange.
 func (u *upstream) closeOnDrain(request context.Context, upgraded io.Closer, drain time.Duration) {
 	stop := context.AfterFunc(u.accepting, func() {
 		select {
-		case <-time.After(rand.N(drain/3 + 1)):
+		case <-time.After(drain/30 + rand.N(drain*3/10+1)):
 			_ = upgraded.Close() // ReverseProxy then closes the client's connection
 		case <-request.Done():
 		}

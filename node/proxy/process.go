@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"log"
 	"log/slog"
 	"maps"
 	"net"
@@ -46,6 +48,7 @@ type process struct {
 // Main runs the process. The daemon starts it as root in the ingress namespace.
 func Main(dir string) error {
 	logger := slog.New(slog.NewTextHandler(os.Stderr, nil)).With("process", Command)
+	log.SetOutput(io.Discard) // net/http would log the surplus bytes of an application's responses
 	p := &process{
 		server: httpproxy.New(logger), logger: logger, hello: sidecar.NewHello(protocol),
 		listeners: map[Listener]*net.TCPListener{}, pending: map[string]*httpproxy.Certificate{},

@@ -1,0 +1,71 @@
+package httpproxy
+
+import (
+	"errors"
+	"net/url"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var adminSite = Site{Routes: []Route{to("", "public"), to("/admin", "admin"), to("/admin/help", "help")}}
+
+var paths = []struct{ escaped, normalized, pool string }{
+	{"/", "/", "public"}, {"/admin", "/admin", "admin"}, {"/admin/", "/admin/", "admin"},
+	{"/administrator", "/administrator", "public"}, {"/admin/help/a", "/admin/help/a", "help"},
+	{"/%61dmin", "/admin", "admin"}, {"/a/../admin", "/admin", "admin"}, {"/a/%2e%2E/admin/.", "/admin/", "admin"},
+	{"/../../admin", "/admin", "admin"}, {"/admin/..", "/", "public"}, {"/.hidden", "/.hidden", "public"},
+	{"/repo/a%2Fb", "/repo/a%2Fb", "public"}, {"/a//b", "/a//b", "public"}, {"/%2561dmin", "/%2561dmin", "public"},
+	{"/caf%C3%A9", "/caf%C3%A9", "public"},
+	// Some applications would read these paths as paths of another route.
+	{"//admin", "//admin", ""}, {"/a/..%2Fadmin", "/a/..%2Fadmin", ""}, {"/admin;a", "/admin;a", ""},
+	{"/admin%2Fa", "/admin%2Fa", ""}, {"/a/..;/admin", "/a/..;/admin", ""}, {"/%5Cadmin", "/%5Cadmin", ""},
+	{"/admin/help/..%2Fusers", "/admin/help/..%2Fusers", ""},
+}
+
+func TestMatch(t *testing.T) {
+	for _, test := range paths {
+		normalized := NormalizePath(test.escaped)
+		route, err := adminSite.Match(normalized)
+		if normalized != test.normalized || (test.pool == "") != errors.Is(err, ErrAmbiguous) ||
+			err == nil && route.Targets[0].Pool != test.pool {
+			t.Errorf("%s: got %s, %v, %v, want %s in %q", test.escaped, normalized, route, err, test.normalized, test.pool)
+		}
+	}
+}
+
+// FuzzPath checks that an application which decodes and cleans a forwarded path stays within the matched route.
+func FuzzPath(f *testing.F) {
+	for _, test := range paths {
+		f.Add(test.escaped)
+	}
+	f.Fuzz(func(t *testing.T, target string) {
+		u, err := url.ParseRequestURI(target)
+		if err != nil || !strings.HasPrefix(u.EscapedPath(), "/") {
+			return
+		}
+		normalized := NormalizePath(u.EscapedPath())
+		decoded, err := url.PathUnescape(normalized)
+		if again := NormalizePath(normalized); err != nil || again != normalized {
+			t.Fatalf("%q became %q and then %q: %v", target, normalized, again, err)
+		}
+		route, err := adminSite.Match(normalized)
+		if seen := path.Clean(decoded); err == nil && adminSite.longest(seen) != route {
+			t.Fatalf("%q matched %q, but an application may read it as %q", target, route.Path, seen)
+		}
+	})
+}
+
+func FuzzToken(f *testing.F) {
+	valid := strings.Repeat("aZ0-_", 5)
+	for _, seed := range []string{valid, valid + "<", valid + "\n", valid[:21], strings.Repeat("a", 129), valid + "é"} {
+		f.Add(seed)
+	}
+	grammar := regexp.MustCompile(`\A[A-Za-z0-9_-]{22,128}\z`)
+	f.Fuzz(func(t *testing.T, token string) {
+		if got := validToken(token); got != grammar.MatchString(token) {
+			t.Fatalf("validToken(%q) = %t", token, got)
+		}
+	})
+}
