@@ -43,7 +43,7 @@ type client struct {
 
 // conn is a client's connection.
 type conn struct {
-	net.Conn
+	batchingConn
 	all    *clients
 	client *client
 	addr   netip.Addr
@@ -53,14 +53,12 @@ type conn struct {
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
-	c.all.mu.Lock()
-	c.all.forget(c)
-	c.all.mu.Unlock()
-	return c.Conn.Close()
+	return c.closeThen(func() {
+		c.all.mu.Lock()
+		defer c.all.mu.Unlock()
+		c.all.forget(c)
+	})
 }
-
-// CloseWrite lets net/http end a response before it closes a connection with unread data.
-func (c *conn) CloseWrite() error { return c.Conn.(*net.TCPConn).CloseWrite() }
 
 type connKey struct{}
 
@@ -90,11 +88,12 @@ func (l *listener) Accept() (net.Conn, error) {
 		if slices.Contains(settings.HostAddrs, addr) {
 			addr = loopbackLike(addr)
 		}
-		c := &conn{Conn: raw, all: &l.server.clients, addr: addr, addrText: []string{addr.String()}}
+		c := &conn{all: &l.server.clients, addr: addr, addrText: []string{addr.String()}}
+		c.TCPConn = raw
 		closed := c.all.admit(c, contains(settings.TrustedProxies, addr))
 		if closed != nil {
 			l.server.rejected.connections.Add(1)
-			_ = closed.Conn.Close() // nothing was written that could be lost
+			_ = closed.TCPConn.Close() // nothing was written that could be lost
 		}
 		if closed != c {
 			return c, nil

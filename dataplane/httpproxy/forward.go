@@ -112,7 +112,7 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 		if err != nil {
 			return nil, err
 		}
-		response, err := u.transport.RoundTrip(r)
+		response, err := u.roundTrip(r)
 		if err == nil {
 			x.upstream = u
 			if response.StatusCode < http.StatusContinue { // net/http would panic when it writes the status
@@ -161,6 +161,8 @@ func (x *exchange) fail(_ http.ResponseWriter, r *http.Request, err error) {
 		return
 	case errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded):
 		x.reject(http.StatusGatewayTimeout, "the service did not accept a connection in time")
+	case errors.As(err, new(dialError)):
+		x.reject(http.StatusBadGateway, "the service does not accept connections on its port")
 	default:
 		x.reject(http.StatusBadGateway, "the service did not send a valid response")
 	}

@@ -17,6 +17,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	current := s.state.Load()
 	x := &exchange{ResponseWriter: w, server: s, request: r, began: time.Now(), secure: r.TLS != nil}
 	x.conn, _ = r.Context().Value(connKey{}).(*conn)
+	if r.ProtoMajor == 2 {
+		x.conn.startBatching()
+	}
 	x.identifyClient(current.Settings.TrustedProxies)
 	if !x.conn.begin(x) {
 		s.rejected.requests.Add(1)

@@ -18,8 +18,9 @@ const (
 	dialTimeout = 300 * time.Millisecond
 	// upstreamIdleTimeout is below the keep-alive timeouts of application servers (2 s in gunicorn). A request is
 	// therefore never sent on a connection that the application is just closing.
-	upstreamIdleTimeout = time.Second
-	idleConnsMax        = 1024
+	upstreamIdleTimeout    = time.Second
+	idleConnsMax           = 1024
+	responseHeaderBytesMax = 4 * headerBytesMax
 	// An upstream that failed a dial is probed every probeInterval while requests may wait for it, and then every
 	// probeTimeout. TCP alone would retry only after one second.
 	probeInterval, probeTimeout = 50 * time.Millisecond, time.Second
@@ -40,6 +41,8 @@ type upstream struct {
 	pool      *pool
 	addr      netip.AddrPort
 	transport *http.Transport
+	// direct is nil for HTTP/2.
+	direct *directTransport
 	// accepting ends when the upstream starts to drain.
 	accepting     context.Context
 	stopAccepting context.CancelFunc
@@ -63,15 +66,32 @@ func newUpstream(p *pool, addr netip.AddrPort, h2c bool) *upstream {
 	u := &upstream{pool: p, addr: addr, conns: map[*net.TCPConn]bool{}}
 	u.accepting, u.stopAccepting = context.WithCancel(context.Background())
 	u.transport = &http.Transport{
-		DialContext: u.dial, DisableCompression: true, MaxIdleConnsPerHost: idleConnsMax,
+		DialContext:        func(context.Context, string, string) (net.Conn, error) { return u.dial() },
+		DisableCompression: true, MaxIdleConnsPerHost: idleConnsMax,
 		IdleConnTimeout: upstreamIdleTimeout, ExpectContinueTimeout: time.Second,
-		MaxResponseHeaderBytes: 4 * headerBytesMax,
+		MaxResponseHeaderBytes: responseHeaderBytesMax,
 	}
 	if h2c {
 		u.transport.Protocols = new(http.Protocols)
 		u.transport.Protocols.SetUnencryptedHTTP2(true)
+	} else {
+		u.direct = &directTransport{upstream: u}
 	}
 	return u
+}
+
+func (u *upstream) roundTrip(r *http.Request) (*http.Response, error) {
+	if u.direct != nil && isDirect(r) {
+		return u.direct.RoundTrip(r)
+	}
+	return u.transport.RoundTrip(r)
+}
+
+func (u *upstream) closeIdle() {
+	if u.direct != nil {
+		u.direct.closeIdle()
+	}
+	u.transport.CloseIdleConnections()
 }
 
 func (u *upstream) draining() bool { return u.accepting.Err() != nil }
@@ -82,7 +102,7 @@ func (u *upstream) usable() bool { return u.failure == nil && !u.draining() }
 // drain stops new connections. The task's node stops the task once the remaining connections are closed.
 func (u *upstream) drain() {
 	u.stopAccepting()
-	go u.transport.CloseIdleConnections()
+	go u.closeIdle()
 }
 
 // abort fails the requests that wait for a task that no longer exists. It does not close the sockets, because they may
@@ -102,7 +122,7 @@ func (u *upstream) release() {
 	u.active--
 	u.pool.mu.Unlock()
 	if u.draining() {
-		u.transport.CloseIdleConnections()
+		u.closeIdle()
 	}
 }
 
@@ -135,7 +155,7 @@ func (c upstreamConn) Close() error {
 
 // dial never returns a connection that was established after the drain began. The task's node could not have seen
 // that connection, and might already be stopping the task.
-func (u *upstream) dial(context.Context, string, string) (net.Conn, error) {
+func (u *upstream) dial() (none upstreamConn, _ error) {
 	u.pool.mu.Lock()
 	timeout := dialTimeout + 2*u.latency
 	u.pool.mu.Unlock()
@@ -148,12 +168,12 @@ func (u *upstream) dial(context.Context, string, string) (net.Conn, error) {
 	u.connsMu.Unlock()
 	switch {
 	case draining && err == nil:
-		return nil, dialError{errors.Join(errDraining, c.Close())}
+		return none, dialError{errors.Join(errDraining, c.Close())}
 	case draining:
-		return nil, dialError{errDraining}
+		return none, dialError{errDraining}
 	case err != nil:
 		u.suspend(err)
-		return nil, dialError{err}
+		return none, dialError{err}
 	}
 	return upstreamConn{c, u}, nil
 }

@@ -1,0 +1,6 @@
+//go:build !linux
+
+package httpproxy
+
+// isSilent exists because netctl uses this package's types on other systems. The proxy runs only on Linux.
+func isSilent(uintptr) bool { return false }
