@@ -14,7 +14,10 @@ func TestOtherTasksAreReadOnceInAStep(t *testing.T) {
 		sample()
 	}
 	points := s.History("db")
-	want := Point{time.Unix(1545, 0), 2, 1e9, 1400, 6, 4, 20, 40}
+	want := Point{
+		At: time.Unix(1545, 0), Tasks: 2, NanoCPUs: 1e9, MemoryBytes: 1400, Connections: 6,
+		AcceptedPerSecond: 4, BytesInPerSecond: 20, BytesOutPerSecond: 40,
+	}
 	if len(points) != 4 || points[0] != (Point{At: time.Unix(1500, 0), Tasks: 2, MemoryBytes: 1400, Connections: 6}) ||
 		points[3] != want || m.readings != 2*4 {
 		t.Errorf("%d readings gave %+v", m.readings, points)

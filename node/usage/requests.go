@@ -13,13 +13,15 @@ type requestReading struct {
 	services map[string]httpproxy.ServiceStats
 }
 
-// since returns the request rates of a service after an earlier reading.
+// since returns the request rates of a service after an earlier reading. It returns none if that reading lacks the
+// service. A restarted daemon has no counters until it adopts the proxy, whose totals would then look like a burst.
 func (r requestReading) since(earlier requestReading, serviceID string) Point {
 	seconds := r.at.Sub(earlier.at).Seconds()
-	if earlier.at.IsZero() || seconds <= 0 {
+	before, known := earlier.services[serviceID]
+	if !known || seconds <= 0 {
 		return Point{}
 	}
-	n := r.services[serviceID].Since(earlier.services[serviceID].Requests)
+	n := r.services[serviceID].Since(before.Requests)
 	return Point{
 		RequestsPerSecond: float64(n.Total()) / seconds, LatencyPerSecond: n.Seconds / seconds,
 		ClientErrorsPerSecond: float64(n.Classes[3]) / seconds, ServerErrorsPerSecond: float64(n.Classes[4]) / seconds,
