@@ -53,6 +53,8 @@ type Firewall struct {
 	MeshFilter *MeshFilter `json:"-"`
 	// UserEgress is set in the ingress namespace while the HTTP proxy runs.
 	UserEgress *UserEgress `json:"-"`
+	// LoopbackSNAT is set on the host while the HTTP proxy runs.
+	LoopbackSNAT []LoopbackSNAT `json:"-"`
 	// ReturnPath sends replies back through the neighbour that the flow came from; nil leaves them to the
 	// routes.
 	ReturnPath *ReturnPath `json:"Return"`
@@ -60,6 +62,14 @@ type Firewall struct {
 	// loopback. It may then have only Redirects between ports of one loopback address, and a ReplyOnlyLink, which has
 	// a return path for TCP.
 	Untracked bool `json:",omitempty"`
+}
+
+// LoopbackSNAT gives the loopback clients of some TCP ports a source address that no other client can use. The link's
+// own address would not identify them, because every masqueraded client uses that address too.
+type LoopbackSNAT struct {
+	Source netip.Addr
+	// To contains destinations after DNAT, in the family of Source.
+	To []netip.AddrPort
 }
 
 // UserEgress restricts the connections that the processes of one user may open to TCP and the allowed destinations.

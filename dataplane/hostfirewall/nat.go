@@ -46,6 +46,7 @@ func needsGuard(t Firewall) bool {
 //	guard       drops packets from other hosts for 127.0.0.0/8, because the links that forwarded ports
 //	            lead to must accept such addresses (for ::1 the kernel drops them itself);
 //	            drops packets for protected prefixes that arrive by another link;
+//	            drops packets from the source addresses of LoopbackSNAT;
 //	            sends UDP packets to the chain members if the VXLAN port is restricted
 //	prerouting  applies redirects and forwarded ports to packets from other hosts
 //	output      does the same for packets of local processes
@@ -117,6 +118,7 @@ func guardChain(t Firewall) netfilter.Chain {
 		netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpNeq, "lo"),
 		[]expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}})})
 	chain.Rules = append(chain.Rules, protectedRules(t)...)
+	chain.Rules = append(chain.Rules, loopbackGuardRules(t)...)
 	return chain
 }
 
@@ -187,7 +189,7 @@ const statusDestNAT = 1 << 5
 func postrouting(t Firewall) netfilter.Chain {
 	off := netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpNeq, "lo")
 	masq := []expr.Any{&expr.Masq{}}
-	var rules []netfilter.Rule
+	rules := loopbackSNATRules(t)
 	for _, p := range []netip.Prefix{loopback4, loopback6} {
 		f := netfilter.FamilyOf(p.Addr())
 		rules = append(rules, netfilter.Rule{Comment: "loopback sources, IPv" + f.Suffix, Exprs: netfilter.Join(

@@ -34,7 +34,7 @@ func (t Firewall) normalize() (Firewall, error) {
 	if err != nil {
 		return out, err
 	}
-	out.MeshFilter, out.UserEgress = t.MeshFilter, t.UserEgress
+	out.MeshFilter, out.UserEgress, out.LoopbackSNAT = t.MeshFilter, t.UserEgress, t.LoopbackSNAT
 	if err := checkMeshFilter(t.MeshFilter); err != nil {
 		return out, err
 	}

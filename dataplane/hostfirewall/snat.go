@@ -8,7 +8,9 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"shoal/dataplane/netfilter"
 )
@@ -67,4 +69,38 @@ func snatRule(clients netip.Prefix, set string) netfilter.Rule {
 		netfilter.LoadProto(f.Second), netfilter.LoadPort(f.Third),
 		&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: set},
 	}, netfilter.DestinationIsLocal(), netfilter.SetConnMark(netfilter.MarkMasquerade))}
+}
+
+// loopbackSNATRules returns the postrouting rules of Firewall.LoopbackSNAT. They must precede the masquerade rules.
+func loopbackSNATRules(t Firewall) (rules []netfilter.Rule) {
+	for _, s := range t.LoopbackSNAT {
+		f, loopback := netfilter.FamilyOf(s.Source), loopback4
+		if s.Source.Is6() {
+			loopback = loopback6
+		}
+		for _, to := range s.To {
+			rules = append(rules, netfilter.Rule{Comment: "loopback clients of " + to.String(), Exprs: netfilter.Join(
+				f.Is(), f.Within(f.LoadSource(netfilter.Reg1), loopback), netfilter.Proto(unix.IPPROTO_TCP), []expr.Any{
+					f.LoadDest(netfilter.Reg1), equals(to.Addr().AsSlice()),
+					netfilter.LoadPort(netfilter.Reg1), equals(binaryutil.BigEndian.PutUint16(to.Port())),
+					&expr.Immediate{Register: netfilter.Reg1, Data: s.Source.AsSlice()},
+					&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(f.Proto), RegAddrMin: netfilter.Reg1},
+				})})
+		}
+	}
+	return rules
+}
+
+// loopbackGuardRules returns the prerouting rules that keep other senders from using the addresses of LoopbackSNAT.
+func loopbackGuardRules(t Firewall) (rules []netfilter.Rule) {
+	for _, s := range t.LoopbackSNAT {
+		f := netfilter.FamilyOf(s.Source)
+		rules = append(rules, netfilter.Rule{Comment: "reserved source " + s.Source.String(), Exprs: append(f.Is(),
+			f.LoadSource(netfilter.Reg1), equals(s.Source.AsSlice()), &expr.Verdict{Kind: expr.VerdictDrop})})
+	}
+	return rules
+}
+
+func equals(value []byte) expr.Any {
+	return &expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: value}
 }

@@ -39,8 +39,9 @@ func userEgressTable(e *UserEgress) netfilter.Table {
 				&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: allowedSet + f.Suffix},
 				&expr.Verdict{Kind: expr.VerdictAccept}})})
 	}
-	check.Rules = append(check.Rules, netfilter.Rule{Comment: "other destinations", Exprs: []expr.Any{
-		&expr.Counter{}, &expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_ADMIN_PROHIBITED}}})
+	reject := &expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_ADMIN_PROHIBITED}
+	check.Rules = append(check.Rules,
+		netfilter.Rule{Comment: "other destinations", Exprs: []expr.Any{&expr.Counter{}, reject}})
 	t.Chains = []netfilter.Chain{check, {
 		Name: "output", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookOutput,
 		Priority: nftables.ChainPriorityFilter,

@@ -331,6 +331,11 @@ func (t *tracer) applyMasquerade(w walk, link Interface, route Route) walk {
 		}
 	}
 	own := w.at.source(link, route, w.dst.Addr())
+	for _, s := range w.at.Firewall.LoopbackSNAT {
+		if w.loopback && w.proto == lb.TCP && slices.Contains(s.To, w.dst) {
+			own = s.Source
+		}
+	}
 	keeps := w.balanced && !w.masquerade && !(w.src.IsValid() && w.at.owns(w.src))
 	w.masquerade, w.loopback, w.balanced = false, false, false
 	if keeps && why == "" {

@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
@@ -291,4 +292,18 @@ func TestPingOfIPVS(t *testing.T) {
 	}
 	check(t, w, from("n1", "web.1", "10.0.1.2:0", Ping), []string{"delivered n1/web.1 127.0.0.1:0 from 10.0.1.11"},
 		[]string{"inet shoal_ipvs ping"})
+}
+
+func TestLoopbackSNAT(t *testing.T) {
+	w := world()
+	for i := range w.Namespaces {
+		w.Namespaces[i].Firewall.LoopbackSNAT = []hostfirewall.LoopbackSNAT{
+			{Source: addr("169.254.128.5"), To: []netip.AddrPort{port("169.254.128.2:8080")}}}
+	}
+	for to, want := range map[string]bool{"127.0.0.1:8080": true, "10.77.0.1:8080": false} {
+		hops := fmt.Sprint(Trace(w, from("n1", "", to, lb.TCP))[0].Hops)
+		if strings.Contains(hops, "becomes 169.254.128.5") != want {
+			t.Errorf("to %s: %s", to, hops)
+		}
+	}
 }

@@ -303,7 +303,7 @@ func (c *compiler) hostFirewall() hostfirewall.Firewall {
 				})...)
 		}
 	}
-	t.PortMappings = append(t.PortMappings, c.proxyPortMappings()...)
+	t.PortMappings, t.LoopbackSNAT = append(t.PortMappings, c.proxyPortMappings()...), c.proxyLoopbackSNAT()
 	gateway, taken := false, mappedPorts(t.PortMappings)
 	for _, l := range c.in.Local {
 		if !l.Gateway.IsValid() {

@@ -44,6 +44,7 @@ func TestUpdateIsCompile(t *testing.T) {
 			for range rapid.IntRange(0, 2).Draw(t, "changes of services") {
 				changeService(t, &in, first)
 			}
+			changeProxySettings(t, &in)
 			next, ok := p.Update(in, changes)
 			if ok {
 				updates++
@@ -72,7 +73,7 @@ func changeService(t *rapid.T, in *Input, first []*api.Service) {
 	s := rapid.SampledFrom(first).Draw(t, "service").Copy()
 	in.Services = slices.DeleteFunc(slices.Clone(in.Services),
 		func(o *api.Service) bool { return o.Spec.Name == s.Spec.Name })
-	switch rapid.IntRange(0, 6).Draw(t, "how") {
+	switch rapid.IntRange(0, 7).Draw(t, "how") {
 	case 0:
 		return
 	case 1:
@@ -85,8 +86,23 @@ func changeService(t *rapid.T, in *Input, first []*api.Service) {
 		s.Spec.Labels = map[string]string{labels.Algorithm: "mh"}
 	case 5:
 		s.ID += "-again"
+	case 6:
+		s.Spec.Labels = drawnHTTPLabels(t, s.ID)
 	}
 	in.Services = append(in.Services, s)
+}
+
+// changeProxySettings sometimes changes the cluster's proxy settings, or this node's label.
+func changeProxySettings(t *rapid.T, in *Input) {
+	switch rapid.IntRange(0, 9).Draw(t, "proxy settings") {
+	case 8:
+		in.HTTP.AccessLog = !in.HTTP.AccessLog
+	case 9:
+		in.Nodes = slices.Clone(in.Nodes)
+		in.Nodes[0] = in.Nodes[0].Copy()
+		in.Nodes[0].Spec.Labels = map[string]string{
+			labels.HTTPNode: rapid.SampledFrom([]string{"off", "on"}).Draw(t, "node label")}
+	}
 }
 
 // changeLocal changes the tasks of this node.

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dns/zone"
 	"shoal/overlay/endpoint"
 	"shoal/overlay/vxlan"
@@ -44,6 +45,9 @@ func drawn(t *rapid.T) Input {
 		if rapid.Bool().Draw(t, "published") {
 			publish(s, 80, uint32(8000+i), swarm.PortConfigPublishModeIngress)
 		}
+		if rapid.Bool().Draw(t, "host name") {
+			s.Spec.Labels = drawnHTTPLabels(t, s.ID)
+		}
 		in.Services = append(in.Services, s)
 	}
 	for i := range rapid.IntRange(0, 12).Draw(t, "records") {
@@ -55,6 +59,15 @@ func drawn(t *rapid.T) Input {
 		in.Local = append(in.Local, l)
 	}
 	return in
+}
+
+// drawnHTTPLabels gives a service its own host name, or its own path of a shared name.
+func drawnHTTPLabels(t *rapid.T, id string) map[string]string {
+	return rapid.SampledFrom([]map[string]string{
+		{labels.HTTPHost: id + ".test"},
+		{labels.HTTPHost: "shared.test/" + id, labels.Prefer: "local"},
+		{labels.HTTPHost: id + ".test", labels.HTTPHost + ".3000": id + ".test/api", labels.HTTPProtocol: "h2c"},
+	}).Draw(t, "HTTP labels")
 }
 
 func drawnRecord(t *rapid.T, i int) endpoint.Record {

@@ -23,6 +23,10 @@ const ProxyUser = 65523
 // ProxyName names the proxy's port mappings. No service can have this name.
 const ProxyName = "the HTTP proxy"
 
+// loopbackSources are the addresses at which the proxy sees the host's loopback clients. They differ from meshHost,
+// which is the source address of the node's containers.
+var loopbackSources = []netip.Addr{netip.MustParseAddr("169.254.128.5"), netip.MustParseAddr("fd53:686f:616c:3::5")}
+
 // Proxy is the desired state of the node's HTTP proxy. Outputs share it while it does not change.
 type Proxy struct {
 	// Namespace is the ingress namespace, in which the proxy listens on the addresses in Listen.
@@ -66,6 +70,17 @@ func (c *compiler) proxyListeners() (out []netip.AddrPort) {
 	return out
 }
 
+// proxyLoopbackSNAT lets the proxy distinguish the host's loopback clients, which a user may trust, from containers.
+func (c *compiler) proxyLoopbackSNAT() (out []hostfirewall.LoopbackSNAT) {
+	for _, source := range loopbackSources {
+		otherFamily := func(to netip.AddrPort) bool { return to.Addr().Is4() != source.Is4() }
+		if to := slices.DeleteFunc(c.proxyListeners(), otherFamily); len(to) > 0 {
+			out = append(out, hostfirewall.LoopbackSNAT{Source: source, To: to})
+		}
+	}
+	return out
+}
+
 // proxyPortMappings forwards the proxy's ports. The API keeps services from publishing them, but two managers can
 // accept conflicting changes at the same time. The service then keeps its port.
 func (c *compiler) proxyPortMappings() (out []hostfirewall.PortMapping) {
@@ -75,7 +90,8 @@ func (c *compiler) proxyPortMappings() (out []hostfirewall.PortMapping) {
 	}
 	for _, to := range c.proxyListeners() {
 		port := swarm.PortConfig{Protocol: network.TCP, PublishedPort: uint32(to.Port())}
-		if !slices.ContainsFunc(c.meshPorts, func(p meshPort) bool { return api.PortKeyOf(p.port) == api.PortKeyOf(port) }) {
+		samePort := func(p meshPort) bool { return api.PortKeyOf(p.port) == api.PortKeyOf(port) }
+		if !slices.ContainsFunc(c.meshPorts, samePort) {
 			out = append(out, c.forwardPerAddr(policy, port,
 				hostfirewall.PortMapping{Protocol: lb.TCP, Port: to.Port(), To: to, Name: ProxyName})...)
 		}
@@ -157,7 +173,7 @@ func (c *compiler) addProxy(out *Output) {
 
 func (c *compiler) compileProxy() (*Proxy, *hostfirewall.UserEgress) {
 	settings := httpproxy.Settings{
-		TrustedProxies: c.in.HTTP.TrustedProxies, HostAddrs: []netip.Addr{meshHost.Addr(), meshHost6.Addr()},
+		TrustedProxies: c.in.HTTP.TrustedProxies, HostAddrs: loopbackSources,
 		Thumbprint: c.in.HTTP.ACME.Thumbprint, AccessLog: c.in.HTTP.AccessLog,
 	}
 	settings.HTTPPort, settings.HTTPSPort = c.in.HTTP.Ports()
