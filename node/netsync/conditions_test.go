@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/dataplane/hostfirewall"
 	"shoal/overlay/vxlan"
 )
 
@@ -118,8 +119,10 @@ func TestHeld(t *testing.T) {
 	}{
 		{"nothing", nil, nil, false},
 		{"somewhere", refused, nil, true},
-		{"a task's translation", firewallError(refused, "/ns/task-1"), nil, false},
-		{"the node's translation", firewallError(refused, ""), []string{hostNamespace}, false},
+		{"a task's translation", firewallError(refused, hostfirewall.Firewall{Namespace: "/ns/task-1"}, desired),
+			nil, false},
+		{"the node's translation", firewallError(refused, hostfirewall.Firewall{}, desired),
+			[]string{hostNamespace}, false},
 		{"a task's balancer", newLaggingError(refused, "/ns/task-1", sendsTo(desired, "/ns/task-1")...),
 			[]string{"front"}, false},
 		{"the mesh's balancer", newLaggingError(refused, "/ns/net-mesh", sendsTo(desired, "/ns/net-mesh")...),

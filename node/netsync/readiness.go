@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"shoal/control/api"
+	"shoal/overlay/vxlan"
 )
 
 // Accepts reports whether the task accepts connections on all of the TCP ports. In a namespace of its own it must do so
@@ -37,9 +38,20 @@ func (s *Syncer) UnreadConnections(taskID string) (int, error) {
 	return s.cfg.Namespaces.UnreadConnections(s.NamespacePath(taskID))
 }
 
-// ProxiedConnections returns the number of connections that HTTP proxies have to the ports of the task.
+// ProxiedConnections returns the number of connections that HTTP proxies have to the ports of the task. It returns 0
+// after the removal of the task's ingress network, because no proxy can then finish or close a connection.
 func (s *Syncer) ProxiedConnections(taskID string, ports []uint16) (int, error) {
+	if !onIngress(s.Desired().Overlay, taskID) {
+		return 0, nil
+	}
 	return s.cfg.Namespaces.ProxiedConnections(s.NamespacePath(taskID), ports)
+}
+
+func onIngress(desired vxlan.Desired, taskID string) bool {
+	ingress := slices.IndexFunc(desired.Networks, func(n vxlan.Network) bool { return n.Balancer != nil })
+	task := slices.IndexFunc(desired.Sandboxes, func(s vxlan.Sandbox) bool { return s.ID == taskID })
+	return ingress >= 0 && task >= 0 && slices.ContainsFunc(desired.Sandboxes[task].Interfaces,
+		func(i vxlan.Interface) bool { return i.NetworkID == desired.Networks[ingress].ID })
 }
 
 // dials reports whether a connection from inside the namespace is accepted.

@@ -8,7 +8,9 @@ import (
 	"reflect"
 	"time"
 
+	"shoal/dataplane/hostfirewall"
 	"shoal/node/plan"
+	"shoal/overlay/vxlan"
 )
 
 // step applies the newest records and assignments to the kernel. It skips what has not changed since it was applied.
@@ -122,7 +124,7 @@ func (s *Syncer) applyTables(ctx context.Context, out plan.Output, full bool) er
 		}
 		if _, err := s.cfg.Firewall.Apply(
 			s.recordRepairs(ctx, PartFirewall, t.Namespace, full && same), t); err != nil {
-			errs = append(errs, firewallError(err, t.Namespace))
+			errs = append(errs, firewallError(err, t, out.Overlay))
 			continue
 		}
 		s.applied.firewalls[t.Namespace] = t
@@ -147,13 +149,17 @@ func (s *Syncer) reconcileBalancers(ctx context.Context, out plan.Output) []erro
 }
 
 // firewallError adds the namespace to an error of its firewall. In a task's namespace nothing depends on endpoint
-// records. In the host's, published ports lead to tasks of this node.
-func firewallError(err error, namespace string) error {
-	err = fmt.Errorf("update the NAT rules in %s: %w", namespaceLabel(namespace), err)
-	if namespace == "" {
-		return newLaggingError(err, namespace, hostNamespace)
+// records. In the host's, published ports lead to tasks of this node. In the ingress namespace, the HTTP proxy cannot
+// reach a new task until the firewall allows it.
+func firewallError(err error, f hostfirewall.Firewall, overlay vxlan.Desired) error {
+	err = fmt.Errorf("update the NAT rules in %s: %w", namespaceLabel(f.Namespace), err)
+	switch {
+	case f.Namespace == "":
+		return newLaggingError(err, f.Namespace, hostNamespace)
+	case f.UserEgress != nil:
+		return newLaggingError(err, f.Namespace, sendsTo(overlay, f.Namespace)...)
 	}
-	return newNamespaceError(err, namespace)
+	return newNamespaceError(err, f.Namespace)
 }
 
 func namespaceLabel(namespace string) string {
