@@ -129,17 +129,22 @@ func (w *tracer) walk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	w.walkIn(ctx, o)
+	return nil
+}
+
+// walkIn is walk for a kernel state that was already read.
+func (w *tracer) walkIn(ctx context.Context, o observed) {
 	for range roundsMax {
 		w.paths = w.toEach(o)
 		reached := w.reached()
 		if len(reached) == 0 || w.s.Peers == nil {
-			return nil
+			return
 		}
 		answers, errs := ask[nodeState](ctx, w.s.Peers, reached, "/shoal/part", nil)
 		maps.Copy(w.parts, answers)
 		maps.Copy(w.failed, errs)
 	}
-	return nil
 }
 
 // toEach returns the paths to each address of the destination.

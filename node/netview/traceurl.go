@@ -35,8 +35,9 @@ const (
 // urlTrace follows one request through this node's proxy.
 type urlTrace struct {
 	*Sources
-	out   Route
-	proxy *plan.Proxy
+	out    Route
+	proxy  *plan.Proxy
+	kernel observed
 }
 
 func (t *urlTrace) pass(step, format string, args ...any) {
@@ -50,7 +51,15 @@ func (t *urlTrace) fail(step, format string, args ...any) {
 // traceURL explains how this node's proxy would serve the URL in the query. It sends nothing but a DNS query for a
 // configured host name.
 func (s *Sources) traceURL(ctx context.Context, q url.Values) (Route, error) {
-	target, err := url.Parse(q.Get("url"))
+	kernel, err := s.observe(ctx)
+	if err != nil {
+		return Route{}, err
+	}
+	return s.traceURLIn(ctx, q.Get("url"), kernel)
+}
+
+func (s *Sources) traceURLIn(ctx context.Context, rawURL string, kernel observed) (Route, error) {
+	target, err := url.Parse(rawURL)
 	if err != nil || target.Scheme != "http" && target.Scheme != "https" {
 		return Route{}, api.Errorf(api.Invalid, "invalid URL: use the form https://shop.example.com/path")
 	}
@@ -59,15 +68,13 @@ func (s *Sources) traceURL(ctx context.Context, q url.Values) (Route, error) {
 		return Route{}, api.Errorf(api.Invalid, "%w", err)
 	}
 	path := httpproxy.NormalizePath(cmp.Or(target.EscapedPath(), "/"))
-	t := &urlTrace{Sources: s, proxy: s.Syncer.Desired().Proxy, out: Route{
+	t := &urlTrace{Sources: s, kernel: kernel, proxy: s.Syncer.Desired().Proxy, out: Route{
 		Node: s.node(s.NodeID), From: "outside", To: target.Scheme + "://" + name + path, Protocol: target.Scheme}}
 	site := t.checkName(ctx, name)
 	if site == nil {
 		return t.out, nil
 	}
-	if err := t.checkProxy(ctx, target); err != nil {
-		return t.out, err
-	}
+	t.checkProxy(ctx, target)
 	if site.TLS || target.Scheme == "https" {
 		t.checkCertificate(name, site)
 	}
@@ -80,8 +87,8 @@ func (s *Sources) traceURL(ctx context.Context, q url.Values) (Route, error) {
 			t.checkCertificate(name, site)
 		}
 	}
-	err = t.tracePackets(ctx, t.checkRoute(ctx, name, site, path))
-	return t.out, err
+	t.tracePackets(ctx, t.checkRoute(ctx, name, site, path))
+	return t.out, nil
 }
 
 // checkName returns the name's site, or nil if this node does not serve the name.
@@ -97,7 +104,7 @@ func (t *urlTrace) checkName(ctx context.Context, name string) *httpproxy.Site {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	addrs, err := certs.Resolver(t.Cluster.HTTP).LookupNetIP(ctx, "ip", name)
+	addrs, err := certs.Resolver(t.Cluster.HTTP).LookupNetIP(ctx, "ip", name+".")
 	if err != nil { // clients may use other DNS servers, so this is no failure
 		t.pass("name", "the proxy serves %s, but this node cannot resolve the name: check its DNS record", name)
 		return t.proxy.Config.Sites[name]
@@ -118,7 +125,7 @@ func (t *urlTrace) checkName(ctx context.Context, name string) *httpproxy.Site {
 }
 
 // checkProxy traces the client's packet from the node's address to the proxy.
-func (t *urlTrace) checkProxy(ctx context.Context, target *url.URL) error {
+func (t *urlTrace) checkProxy(ctx context.Context, target *url.URL) {
 	port := t.proxy.Config.Settings.HTTPPort
 	if target.Scheme == "https" {
 		port = t.proxy.Config.Settings.HTTPSPort
@@ -134,9 +141,7 @@ func (t *urlTrace) checkProxy(ctx context.Context, target *url.URL) error {
 	}
 	w := &tracer{s: t.Sources, packet: trace.Packet{Node: t.out.Node, FromOutside: true, Protocol: lb.TCP},
 		to: []netip.AddrPort{at}, parts: map[string]nodeState{}, failed: map[string]error{}}
-	if err := w.walk(ctx); err != nil {
-		return err
-	}
+	w.walkIn(ctx, t.kernel)
 	reaches := func(p trace.Path) bool { return p.Verdict == trace.Delivered && slices.Contains(t.proxy.Listen, p.Dst) }
 	status := t.Syncer.Status()
 	switch {
@@ -148,7 +153,6 @@ func (t *urlTrace) checkProxy(ctx context.Context, target *url.URL) error {
 	default:
 		t.pass("proxy", "node %s forwards %s to its proxy", t.out.Node, at)
 	}
-	return nil
 }
 
 func (t *urlTrace) checkCertificate(name string, site *httpproxy.Site) {
@@ -174,7 +178,8 @@ func (t *urlTrace) checkCertificate(name string, site *httpproxy.Site) {
 	case time.Now().After(leaf.NotAfter):
 		t.fail("certificate", "expired on %s: %s", leaf.NotAfter.Format(time.DateOnly), reason)
 	default:
-		t.pass("certificate", "issued by %s, valid until %s", leaf.Issuer.CommonName, leaf.NotAfter.Format(time.DateOnly))
+		t.pass("certificate", "issued by %s, valid until %s", leaf.Issuer.CommonName,
+			leaf.NotAfter.Format(time.DateOnly))
 	}
 }
 
@@ -240,21 +245,18 @@ func (t *urlTrace) checkTasks(ctx context.Context, pool *httpproxy.Pool) (ready 
 }
 
 // tracePackets adds the paths from the proxy to the upstreams.
-func (t *urlTrace) tracePackets(ctx context.Context, upstreams []netip.AddrPort) error {
+func (t *urlTrace) tracePackets(ctx context.Context, upstreams []netip.AddrPort) {
 	if len(upstreams) > tracedUpstreams {
 		t.out.Notes = append(t.out.Notes, fmt.Sprintf("only the first %d tasks were traced", tracedUpstreams))
 		upstreams = upstreams[:tracedUpstreams]
 	}
 	w := &tracer{s: t.Sources, packet: trace.Packet{Node: t.out.Node, Namespace: t.proxy.Namespace, Protocol: lb.TCP},
 		to: upstreams, parts: map[string]nodeState{}, failed: map[string]error{}}
-	if err := w.walk(ctx); err != nil {
-		return err
-	}
+	w.walkIn(ctx, t.kernel)
 	for _, p := range w.paths {
 		if p.Verdict != trace.Delivered {
 			t.fail("task", "the connection to %s at %s is %s: %s", p.At, p.Dst, p.Verdict, p.Reason)
 		}
 	}
 	t.out.Paths, t.out.Notes = append(t.out.Paths, w.paths...), append(t.out.Notes, w.notes()...)
-	return nil
 }
