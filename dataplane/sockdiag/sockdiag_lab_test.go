@@ -3,10 +3,14 @@
 package sockdiag
 
 import (
+	"errors"
+	"io"
 	"net"
+	"os"
 	"path/filepath"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 
@@ -83,4 +87,51 @@ func up() error {
 		return err
 	}
 	return netlink.LinkSetUp(lo)
+}
+
+// TestUnfinished uses a listener for both families, which most applications have. The match must see an IPv4 client's
+// plain address there.
+func TestUnfinished(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	path := filepath.Join(t.TempDir(), "task")
+	must(netns.Create(path))
+	t.Cleanup(func() { must(netns.Delete(path)) })
+	must(netns.Do(path, up))
+	l, err := netns.Listen(t.Context(), path, "tcp", "[::]:80")
+	must(err)
+	t.Cleanup(func() { must(l.Close()) })
+	expect := func(want int, when string) {
+		t.Helper()
+		for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+			got, err := Unfinished(path, func(s Socket) bool { return s.Local.Port() == 80 && s.Peer.Addr().Is4() })
+			must(err)
+			if got == want {
+				return
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("%s: %d connections, want %d", when, got, want)
+			}
+		}
+	}
+	expect(0, "a listener does not count")
+	client, err := netns.Dial(t.Context(), path, "tcp", "127.0.0.1:80")
+	must(err)
+	t.Cleanup(func() { must(client.Close()) })
+	server, err := l.Accept()
+	must(err)
+	expect(1, "an open connection counts")
+	must(server.SetWriteDeadline(time.Now().Add(100 * time.Millisecond)))
+	if _, err := server.Write(make([]byte, 64<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatalf("the buffers did not fill: %v", err)
+	}
+	must(server.Close())
+	expect(1, "a closed connection with unsent data counts")
+	_, err = io.Copy(io.Discard, client)
+	must(err)
+	expect(0, "a connection whose data has arrived does not count")
 }

@@ -154,6 +154,7 @@ func (n *network) ProxiedConnections(id string, ports []uint16) (int, error) {
 	if !n.attached[id] {
 		return 0, fmt.Errorf("task %s has no namespace", id)
 	}
+	n.add("count the proxied connections of %s", id)
 	open := 0
 	for _, port := range ports {
 		open += n.proxied[port]

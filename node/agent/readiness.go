@@ -124,10 +124,10 @@ func (w *worker) accepts(ctx context.Context, t *api.Task, ports []uint16, all b
 // mostly a range that the program opens port by port, as FTP servers and video bridges do.
 const maxAwaitedPorts = 16
 
-// listenPorts returns the TCP ports on which the task is expected to listen: all that it publishes or serves through the
-// proxy, or any one of many (see maxAwaitedPorts), or else any one of those that its image exposes, since an image may name more ports than its
-// program opens. In the node's own network only published ports count: there, another program may use a port of the
-// image, or none.
+// listenPorts returns the TCP ports on which the task is expected to listen: all that it publishes or serves through
+// the proxy, or any one of many (see maxAwaitedPorts), or else any one of those that its image exposes, since an image
+// may name more ports than its program opens. In the node's own network only published ports count: there, another
+// program may use a port of the image, or none.
 func (w *worker) listenPorts(t *api.Task) (ports []uint16, all bool) {
 	for _, p := range t.Ports {
 		if p.Protocol == "tcp" && p.TargetPort != 0 {

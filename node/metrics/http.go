@@ -24,7 +24,8 @@ var (
 	certificateExpiry = gauge("shoal_http_certificate_expiry_timestamp_seconds",
 		"Unix time at which a host name's certificate expires, or 0 if it has none. Only on managers.", "host")
 	ingressAddresses = gauge("shoal_ingress_addresses",
-		"Addresses in each subnet of the ingress network, by state (used or free). Only on managers.", "subnet", "state")
+		"Addresses in each subnet of the ingress network, by state (used or free). Only on managers.",
+		"subnet", "state")
 )
 
 func (o out) proxy(s *Sources) {

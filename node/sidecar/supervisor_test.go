@@ -44,6 +44,8 @@ type message struct {
 type counter struct {
 	protocol int
 	value    atomic.Int64
+	// A lingering counter retires on OpQuit, and never finishes.
+	lingering, retiring atomic.Bool
 }
 
 func (c *counter) Handle(conn Conn) (bool, error) {
@@ -54,11 +56,24 @@ func (c *counter) Handle(conn Conn) (bool, error) {
 	if r.Op == "set" {
 		c.value.Store(r.Value)
 	}
-	return r.Op == OpQuit, conn.Send(message{Hello: NewHello(c.protocol), Value: c.value.Load()})
+	if r.Op == "linger" {
+		c.lingering.Store(true)
+	}
+	if r.Op == OpQuit {
+		c.retiring.Store(c.lingering.Load())
+	}
+	hello := NewHello(c.protocol)
+	hello.Retiring = c.retiring.Load()
+	return r.Op == OpQuit, conn.Send(message{Hello: hello, Value: c.value.Load()})
 }
 
-func (*counter) Check()   {}
-func (*counter) Release() {}
+func (*counter) Check() {}
+
+func (c *counter) Release() {
+	if c.lingering.Load() {
+		time.Sleep(time.Hour)
+	}
+}
 
 // daemon supervises a counter, and keeps a copy of its number.
 type daemon struct {
@@ -244,6 +259,54 @@ func TestProcessExitsWithoutItsSocket(t *testing.T) {
 	d.Close()
 	must(t, os.Remove(socketPath(dir, pid)))
 	awaitExit(t, pid)
+}
+
+func (d *daemon) kill() {
+	d.t.Helper()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	must(d.t, d.Kill())
+}
+
+// TestRetiringProcessIsNotAdopted rolls an upgrade back while the process of the first version still finishes its work.
+func TestRetiringProcessIsNotAdopted(t *testing.T) {
+	t.Parallel()
+	dir := socketDir(t)
+	first := newDaemon(t, dir, 1)
+	retiring := first.call("linger", 0).Pid
+	defer first.kill()
+	first.Close()
+	upgraded := newDaemon(t, dir, 2)
+	upgraded.call("set", 7)
+	upgraded.Close()
+	rolledBack := newDaemon(t, dir, 1)
+	current := rolledBack.call("get", 0)
+	if current.Pid == retiring || current.Value != 7 {
+		t.Errorf("got %+v, want the value 7 from another process than %d", current, retiring)
+	}
+	if err := unix.Kill(retiring, 0); err != nil {
+		t.Errorf("the retiring process did not keep running: %v", err)
+	}
+	rolledBack.kill()
+	awaitExit(t, retiring)
+	awaitExit(t, current.Pid)
+}
+
+func TestKill(t *testing.T) {
+	t.Parallel()
+	dir := socketDir(t)
+	d := newDaemon(t, dir, 1)
+	pid := d.call("set", 7).Pid
+	must(t, unix.Kill(pid, unix.SIGSTOP))
+	d.kill()
+	awaitExit(t, pid)
+	d.watches.Wait() // the watch would restart the process
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 || d.Current() != nil {
+		t.Errorf("after Kill, the sockets are %v (%v) and the process is %+v", left, err, d.Current())
+	}
+	if got := d.call("get", 0); got.Pid == pid || got.Value != 7 {
+		t.Errorf("got %+v, want the value 7 from a new process", got)
+	}
 }
 
 // fakeProcess accepts one connection like a process of the given build, and disconnects when it is sent a state. The
