@@ -80,8 +80,8 @@ func (d *Daemon) stopContainers(ctx context.Context) error {
 	return all.Wait()
 }
 
-// clearNetwork removes the node's network from the kernel, whichever run has made it, and ends the tasks' name server.
-// No member may run.
+// clearNetwork removes the node's network from the kernel, whichever run has made it, and ends the tasks' name server
+// and the HTTP proxy. No member may run.
 func (d *Daemon) clearNetwork(ctx context.Context) error {
 	self := plan.Self{NamespaceDir: filepath.Join(d.cfg.ExecDir, "netns")}
 	kernel, err := d.host.OpenKernel(self.NamespaceDir)
@@ -90,15 +90,16 @@ func (d *Daemon) clearNetwork(ctx context.Context) error {
 	}
 	cfg := d.host.syncerDrivers(kernel, self)
 	cfg.Dir, cfg.Logger = d.path("network"), d.cfg.Logger
+	proxyErr := d.stopProxy() // the process would keep the ingress namespace alive
 	f, err := netsync.New(cfg)
 	if err == nil {
-		err = errors.Join(d.stopProxy(), f.Clear(ctx))
+		err = f.Clear(ctx)
 	}
 	names, startErr := d.host.StartNames()
 	if startErr == nil {
 		startErr = names.Quit()
 	}
-	return errors.Join(err, startErr, kernel.Close())
+	return errors.Join(proxyErr, err, startErr, kernel.Close())
 }
 
 // reportHalted tells the leader that the containers of this node have ended. Managers that do not learn of it notice
