@@ -52,6 +52,7 @@ func TestLab(t *testing.T) {
 		{"Mesh6", mesh6},
 		{"Hairpin", hairpin},
 		{"ClientsInTaskSubnets", clientsInTaskSubnets},
+		{"ProxyClients", proxyClients}, {"ExtendIngress", extendIngress},
 		{"HostMode", hostMode},
 		{"PortInUse", portInUse},
 		{"HostNetwork", hostNetwork},
@@ -70,7 +71,7 @@ func TestLab(t *testing.T) {
 		{"Policy", policy}, {"CountsConnections", countsConnections},
 		{"NetworkLife", networkLife},
 		{"Trample", trample},
-		{"ShoaldAway", shoaldAway}, {"Halt", halt},
+		{"ShoaldAway", shoaldAway}, {"Halt", halt}, {"ProxyEndsWithHalt", proxyEndsWithHalt},
 		{"ShoaldKill9", shoaldKill9},
 		{"HostWithoutIPv6", hostWithoutIPv6},
 		{"LeaderKilled", leaderKilled},
@@ -91,6 +92,7 @@ func TestKernelPath(t *testing.T) {
 		{"Mesh", mesh}, {"Names", names}, {"UDP", udp}, {"SourceKept", sourceKept}, {"Hairpin", hairpin},
 		{"HostMode", hostMode}, {"Idle", idle}, {"ScaleUpDown", scaleUpDown},
 		{"TaskKilledIsReplaced", taskKilledIsReplaced}, {"ShoaldKill9", shoaldKill9}, {"HostPowerCut", hostPowerCut},
+		{"ProxyClients", proxyClients}, {"ExtendIngress", extendIngress},
 		{"ClientsInTaskSubnets", clientsInTaskSubnets}, {"LANInGatewaySubnet", lanInGatewaySubnet},
 	})
 }
