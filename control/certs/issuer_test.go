@@ -235,8 +235,9 @@ func TestRenewalInformation(t *testing.T) {
 	s := newSite(t)
 	s.lead()
 	suggest := func(start time.Time) {
-		s.must(s.ca.Store.SetARIResponse(s.valid().SerialNumber, fmt.Sprintf(`{"suggestedWindow":{"start":%q,"end":%q}}`,
-			start.Format(time.RFC3339), start.Add(time.Hour).Format(time.RFC3339))))
+		response := fmt.Sprintf(`{"suggestedWindow":{"start":%q,"end":%q}}`,
+			start.Format(time.RFC3339), start.Add(time.Hour).Format(time.RFC3339))
+		s.must(s.ca.Store.SetARIResponse(s.valid().SerialNumber, response))
 		if s.cert().RefreshAt.IsZero() {
 			t.Fatal("no refresh is scheduled")
 		}

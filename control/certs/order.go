@@ -174,7 +174,8 @@ func (j *job) finalize(ctx context.Context, order acme.Order, keyPEM []byte) (ac
 	if err != nil {
 		return order, rejectedError{err}
 	}
-	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{DNSNames: []string{j.cert.Name}}, key)
+	request := &x509.CertificateRequest{DNSNames: []string{j.cert.Name}}
+	csr, err := x509.CreateCertificateRequest(rand.Reader, request, key)
 	if err != nil {
 		return order, fmt.Errorf("create the certificate request: %w", err)
 	}
@@ -183,7 +184,8 @@ func (j *job) finalize(ctx context.Context, order acme.Order, keyPEM []byte) (ac
 		return finalized, nil
 	}
 	// The CA may have accepted the request of a previous leader, or an earlier attempt of this request.
-	if current, getErr := j.client.GetOrder(ctx, j.account, order); getErr == nil && current.Status != acme.StatusReady {
+	current, getErr := j.client.GetOrder(ctx, j.account, order)
+	if getErr == nil && current.Status != acme.StatusReady {
 		return current, nil
 	}
 	return order, err

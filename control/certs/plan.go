@@ -77,8 +77,8 @@ func RequestRenewal(now time.Time, v *store.View, name string) (*api.Certificate
 	case c == nil:
 		return nil, api.Errorf(api.Unavailable, "the leader has not processed %s yet: try again shortly", name)
 	case site.TLS == labels.TLSACME && now.Before(allowedAt(c)):
-		return nil, api.Errorf(api.Conflict, "another order for %s would exceed the CA's rate limit: try again after %s",
-			name, allowedAt(c).UTC().Format(time.RFC3339))
+		return nil, api.Errorf(api.Conflict, "another order for %s would exceed the CA's rate limit: try again "+
+			"after %s", name, allowedAt(c).UTC().Format(time.RFC3339))
 	}
 	next := *c
 	next.RenewNow, next.Error = true, ""

@@ -84,7 +84,8 @@ func TestSecretRotation(t *testing.T) {
 func TestUnusedACMECertificateIsKeptForAMonth(t *testing.T) {
 	w := newWorld(t)
 	w.setAccount(plannedAccount)
-	w.commit(api.Create(&api.Certificate{ID: "c", Name: host, Issuer: plannedAccount.Directory, KeyPair: issue(t, host)}))
+	w.commit(api.Create(&api.Certificate{ID: "c", Name: host, Issuer: plannedAccount.Directory,
+		KeyPair: issue(t, host)}))
 	wake := w.settle(noon).wake
 	w.settle(wake.Add(-time.Second))
 	if c := w.cert(); c == nil || c.Served() || !wake.Equal(noon.Add(30*day)) {

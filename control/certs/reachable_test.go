@@ -18,8 +18,8 @@ func serve(t *testing.T, handler http.HandlerFunc) netip.AddrPort {
 
 func TestCheckSkipsLocalAddresses(t *testing.T) {
 	var addrs []netip.Addr
-	for text := range strings.FieldsSeq("fd00::1 127.0.0.1 ::1 ::ffff:127.0.0.1 169.254.1.1 fe80::1 0.0.0.0 224.0.0.1 " +
-		"::ffff:10.0.0.1") {
+	for text := range strings.FieldsSeq("fd00::1 127.0.0.1 ::1 ::ffff:127.0.0.1 169.254.1.1 fe80::1 " +
+		"0.0.0.0 224.0.0.1 ::ffff:10.0.0.1") {
 		addrs = append(addrs, netip.MustParseAddr(text))
 	}
 	if got := fmt.Sprint(serversAt(addrs)); got != "[10.0.0.1:80 [fd00::1]:80]" {

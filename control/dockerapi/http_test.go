@@ -116,7 +116,7 @@ func TestHTTPLabelRules(t *testing.T) {
 		"no host name has a path":         site("shop_web", host, "http.strip=on"),
 		"has no ACME account":             site("shop_web", host, "http.tls=acme"),
 		"secret missing not found":        site("shop_web", host, "http.tls=secret:missing"),
-		"is not valid for other.example":  site("shop_web", host, "http.tls=secret:cert", "http.redirect=other.example"),
+		"is not valid for b.example":      site("shop_web", host, "http.tls=secret:cert", "http.redirect=b.example"),
 		"must have the same TLS setting":  site("shop_web", "http.host=api.shop.example", "http.tls=off"),
 		"mesh.source: the label applies":  site("shop_web", host, "mesh.source=nat"),
 		"mesh.return: the label applies":  site("shop_web", host, "mesh.return=direct"),

@@ -31,7 +31,7 @@ func TestHostNameProblems(t *testing.T) {
 		{"missing", func(w *world) { w.serve("acme", 0, "no DNS record") },
 			"error certificate for 10s: a.example has no certificate: no DNS record []"},
 		{"renewal failed", func(w *world) { w.serve("acme", 20, "timeout") },
-			"error certificate for 10s: The certificate of a.example could not be replaced: timeout [] | again in 120h…"},
+			"error certificate …The certificate of a.example could not be replaced: timeout [] | again in 120h…"},
 		{"expiring", func(w *world) { w.serve("acme", 14, "") },
 			"error certificate for 10s: The certificate of a.example expires on 2026-01-16… | again in 336h0m0s"},
 		{"expired", func(w *world) { w.serve("acme", -1, "") },

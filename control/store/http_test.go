@@ -39,7 +39,7 @@ func TestHostNameOwnership(t *testing.T) {
 		"same route by weight":        {site("shop_new", "host=a.example", "weight=5", "redirect=www.a.example"), ""},
 		"route on a redirect":         {site("shop_api", "host=www.a.example/api"), "already a redirect"},
 		"redirect on a route":         {site("shop_api", "host=b.example", "redirect=a.example"), "cannot redirect"},
-		"redirect to two names":       {site("shop_api", "host=b.example", "redirect=www.a.example"), "cannot redirect"},
+		"redirect to two names":       {site("shop_b", "host=b.example", "redirect=www.a.example"), "cannot redirect"},
 	} {
 		f, owner := newFixture(t), site("shop_web", "host=a.example", "redirect=www.a.example")
 		f.do(api.Create(owner))
@@ -65,12 +65,14 @@ func TestHostNameKeepsTheIngressNetwork(t *testing.T) {
 
 func TestTLSSecretLookup(t *testing.T) {
 	f := newFixture(t)
-	for name, stack := range map[string]string{"cert": "", "shop_cert": "shop", "shop_db_cert": "shop", "bank_cert": ""} {
+	owners := map[string]string{"cert": "", "shop_cert": "shop", "shop_db_cert": "shop", "bank_cert": ""}
+	for name, stack := range owners {
 		spec := swarm.SecretSpec{Data: []byte("x")}
 		spec.Name, spec.Labels = name, map[string]string{api.LabelStack: stack}
 		f.do(api.Create(api.NewFileObject(api.KindSecret, name, spec, api.FileVersion{})))
 	}
-	for stack, want := range map[string]string{"shop": "shop_cert", "bank": "bank_cert", "shop_db": "cert", "": "cert"} {
+	selected := map[string]string{"shop": "shop_cert", "bank": "bank_cert", "shop_db": "cert", "": "cert"}
+	for stack, want := range selected {
 		if got := f.View().TLSSecret(stack, "secret:cert"); got == nil || got.ObjectName() != want {
 			t.Errorf("stack %q: got %v, want %s", stack, got, want)
 		}

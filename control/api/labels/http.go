@@ -69,8 +69,10 @@ const (
 
 // Defaults and limits of the HTTP labels.
 const (
-	// MaxRoutes limits the host names and redirects of one service, and MaxPrefixes a list of client prefixes.
-	MaxRoutes, MaxPrefixes = 100, 100
+	// MaxRoutes limits the host names and redirects of one service.
+	MaxRoutes = 100
+	// MaxPrefixes limits a list of client prefixes.
+	MaxPrefixes = 100
 	// DefaultDrain is the default of HTTPDrain.
 	DefaultDrain = 30 * time.Second
 
