@@ -113,6 +113,11 @@ func checkFollows(v View, s *api.Service, volume string) error {
 	case s.PerNode():
 		return api.Errorf(api.Conflict, "the global service %s uses volume %s, and its tasks cannot move: use "+
 			"`netctl volume export` and `netctl volume import` to copy the data", name, volume)
+	case !s.StaysWithVolumes(v.Cluster()) && s.Spec.Labels[api.LabelStack] != "":
+		// The next deployment would remove a label that the stack file does not have.
+		return api.Errorf(api.Conflict, "service %s uses volume %s but is not bound to it: first add `%s: %s` to its "+
+			"deploy.labels in the stack file and deploy the stack, which restarts no task",
+			name, volume, labels.Volume, labels.VolumeStay)
 	case !s.StaysWithVolumes(v.Cluster()):
 		return api.Errorf(api.Conflict, "service %s uses volume %s but is not bound to it: first run "+
 			"`netctl service update --label-add %s=%s %[1]s`, which restarts no task",

@@ -62,7 +62,7 @@ volumes: {data: {}}
 		file, "shop")
 	c.awaitTask("shop_db", "^h4 Running.*: $")
 	c.awaitWrites()
-	c.fails("is not bound to it: first run `netctl service update --label-add", "volume", "move", "shop_data", "h5")
+	c.fails("is not bound to it: first add .* in the stack file", "volume", "move", "shop_data", "h5")
 	c.ok("^stay$", "volume", "default-policy", "stay")
 	c.eventually(`shop_data +h4 +\S+ +shop_db +bound`, "volume", "ls", "--all-nodes")
 }
