@@ -17,15 +17,6 @@ import (
 // MeshFilterTable is the name of the table for MeshFilter.
 const MeshFilterTable = "shoal_mesh"
 
-// MeshFilter lets the ingress namespace forward only replies from its bridge. Without it, a task could use an entry
-// node as a router to other tasks and to that node's host.
-type MeshFilter struct {
-	// Bridge connects the tasks and the other nodes.
-	Bridge string
-	// Frontends are the addresses at which the load balancer accepts connections from the host.
-	Frontends []netip.Addr
-}
-
 // Offsets in the IPv6 header.
 const (
 	ipv6HopLimit    = 7

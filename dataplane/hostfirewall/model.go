@@ -72,6 +72,15 @@ type LoopbackSNAT struct {
 	To []netip.AddrPort
 }
 
+// MeshFilter lets the ingress namespace forward only replies from its bridge. Without it, a task could use an entry
+// node as a router to other tasks and to that node's host.
+type MeshFilter struct {
+	// Bridge connects the tasks and the other nodes.
+	Bridge string
+	// Frontends are the addresses at which the load balancer accepts connections from the host.
+	Frontends []netip.Addr
+}
+
 // UserEgress restricts the connections that the processes of one user may open to TCP and the allowed destinations.
 type UserEgress struct {
 	User uint32
