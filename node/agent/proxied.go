@@ -61,6 +61,17 @@ func (w *worker) awaitProxied(ctx context.Context, t *api.Task) {
 	}
 }
 
+// watchHTTPPorts checks the task's ports again after a label change, which replaces no task.
+func (w *worker) watchHTTPPorts(ctx context.Context, t *api.Task) {
+	checked := labels.HTTPOf(t.ServiceLabels).Ports()
+	for wait.Sleep(ctx, closedPortsPoll) == nil {
+		if ports := w.currentHTTP(t).Ports(); !slices.Equal(ports, checked) {
+			w.watchClosedPorts(ctx, t)
+			checked = w.currentHTTP(t).Ports()
+		}
+	}
+}
+
 // withHTTPPorts adds the ports that the proxy currently routes to.
 func (w *worker) withHTTPPorts(t *api.Task, ports []uint16) []uint16 {
 	for _, port := range w.currentHTTP(t).Ports() {

@@ -86,6 +86,18 @@ func TestCorrectedHTTPPortClearsTheMessage(t *testing.T) {
 	n.until("the message is removed", hasMessage("started"))
 }
 
+func TestWrongHTTPPortIsReportedAfterALabelChange(t *testing.T) {
+	n := newNode(t)
+	n.network.set(func(w *network) { w.closed = []uint16{4000} })
+	service, web := webService("3000", "1s")
+	n.assignAll(true, service, web)
+	n.untilState("t1", running)
+	wrong, _ := webService("4000", "1s")
+	n.assignAll(false, wrong)
+	n.until("the port is named",
+		func() bool { s, _ := n.agent.Status("t1"); return s.Message == api.NotListeningMessage+"4000/tcp" })
+}
+
 func TestCertificatesStayInMemory(t *testing.T) {
 	n := newNode(t)
 	key := []byte("private key")

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/internal/wait"
 	"shoal/node/runtime"
 	"shoal/overlay/endpoint"
@@ -242,6 +243,9 @@ func (w *worker) awaitReady(ctx context.Context, helpers *sync.WaitGroup,
 	}
 	if !running && check != nil || strings.HasPrefix(w.status().Message, api.NotListeningMessage) {
 		helpers.Go(func() { w.watchClosedPorts(ctx, t) }) // a health check may probe another port
+	}
+	if labels.HasHTTPHost(t.ServiceLabels) {
+		helpers.Go(func() { w.watchHTTPPorts(ctx, t) })
 	}
 	if check == nil {
 		return nil
