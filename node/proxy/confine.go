@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -16,10 +17,18 @@ import (
 // memoryMax is the process's hard memory limit. It is above what the connection limits allow for ordinary requests.
 const memoryMax = 4 << 30
 
+const oomScoreFile = "/proc/self/oom_score_adj"
+
 // confine creates the control socket and gives up all privileges. The process's root directory then contains nothing
 // but control sockets, and the process cannot write to it.
 func confine(dir string) (*sidecar.Control, error) {
 	debug.SetMemoryLimit(memoryMax * 3 / 4)
+	// The daemon's protection from the OOM killer is inherited. Clients decide how large this process grows.
+	if score, err := os.ReadFile(oomScoreFile); err == nil && bytes.HasPrefix(score, []byte("-")) {
+		if err := os.WriteFile(oomScoreFile, []byte("0"), 0); err != nil {
+			return nil, fmt.Errorf("reset the OOM score: %w", err)
+		}
+	}
 	if err := errors.Join(unix.Chroot(dir), os.Chdir("/")); err != nil {
 		return nil, fmt.Errorf("change the root directory to %s: %w", dir, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"runtime/debug"
+	"runtime/metrics"
 	"slices"
 	"sync"
 	"time"
@@ -26,8 +27,9 @@ const (
 	// ballastBytes of untouched memory raise the heap size at which the garbage collector runs. The live heap is so
 	// small that the collector would otherwise run hundreds of times per second under load.
 	ballastBytes = 24 << 20
-	// largeChange is the number of entries after which the process returns a change's garbage to the kernel.
-	largeChange = 20
+	// garbageBytes is how much an idle process allocates before it returns its garbage to the kernel. The process is
+	// idle while it allocates less than that between two checks.
+	garbageBytes = 4 << 20
 )
 
 type process struct {
@@ -41,8 +43,8 @@ type process struct {
 	listeners map[Listener]*net.TCPListener
 	// pending contains the certificates of a change whose last part has not arrived.
 	pending map[string]*httpproxy.Certificate
-	// changed counts the entries that were changed since memory was last returned.
-	changed int
+	// These fields are the total allocations at the last check, and when memory was last returned. Only Check uses them.
+	allocatedAtCheck, allocatedAtReturn uint64
 }
 
 // Main runs the process. The daemon starts it as root in the ingress namespace.
@@ -65,15 +67,14 @@ func Main(dir string) error {
 // Check implements sidecar.Helper.
 func (p *process) Check() {
 	p.server.Sweep(time.Now())
-	p.mu.Lock()
-	free := p.changed >= largeChange
-	if free {
-		p.changed = 0
-	}
-	p.mu.Unlock()
-	if free {
+	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	metrics.Read(sample)
+	allocated := sample[0].Value.Uint64()
+	if allocated-p.allocatedAtCheck < garbageBytes && allocated-p.allocatedAtReturn >= garbageBytes {
 		debug.FreeOSMemory()
+		p.allocatedAtReturn = allocated
 	}
+	p.allocatedAtCheck = allocated
 }
 
 // Release implements sidecar.Helper. It leaves new connections to the next process.
@@ -158,7 +159,6 @@ func (p *process) change(r request) error {
 	}
 	change := *r.Change
 	change.Certificates, p.pending = p.pending, map[string]*httpproxy.Certificate{}
-	p.changed += len(change.Sites) + len(change.Certificates) + len(change.Pools)
 	if r.Replace {
 		change, _ = httpproxy.Diff(p.server.Config(), httpproxy.Config(change))
 	}
