@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/docker/cli/cli"
@@ -72,7 +73,10 @@ func printHTTPRoutes(w io.Writer, routes []api.HTTPRoute) {
 		}
 		row(w, r.Host+r.Path, r.Service, target, fmt.Sprintf("%d/%d", r.ReadyTasks, r.DesiredTasks), r.TLS,
 			certificateState(r))
-		if r.Error != "" {
+		switch {
+		case strings.HasPrefix(r.Error, r.Host+" "):
+			problems = append(problems, oneLine(r.Error))
+		case r.Error != "":
 			problems = append(problems, oneLine(r.Host+": "+r.Error))
 		}
 	}

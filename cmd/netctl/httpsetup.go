@@ -39,8 +39,9 @@ func httpSetupCommand(docker command.Cli) *cobra.Command {
 		Long: `Create the cluster's ACME account, and show or change the settings of the proxy.
 
 The command changes only the settings that you specify, and then prints all
-settings. An empty value restores a setting's default. After a change of
---directory, all ACME certificates are ordered again from the new CA.`,
+settings. An empty value resets --addr, --directory, --dns-server or
+--trusted-proxies. After a change of --directory, all ACME certificates are
+ordered again from the new CA.`,
 		Example: `  # Get certificates from Let's Encrypt
   netctl http setup --email you@example.com --accept-terms
 

@@ -24,7 +24,7 @@ var answers = map[string]any{
 	"top":            sample{}, "trace": netview.Route{},
 	"status":        overview.Overview{},
 	"top --clients": talksSample{}, "usage": netview.Samples{}, "usage of a service": netview.History{},
-	"volume ls --all-nodes": []api.VolumeCopy{},
+	"volume ls --all-nodes": []api.VolumeCopy{}, "http ls": []api.HTTPRoute{},
 }
 
 var asText = reflect.TypeFor[encoding.TextMarshaler]()

@@ -32,7 +32,7 @@ func limits() (all []*Limit) {
 			all = append(all, k.Limit)
 		}
 	}
-	return append(all, &LimitReplicas, &LimitTasks,
+	return append(all, &LimitReplicas, &LimitTasks, &LimitHostNames, &LimitStackHostNames,
 		&LimitSecret, &LimitConfig, &LimitFileBytes,
 		&LimitObject, &LimitTaskBytes, &LimitAttempts,
 		&LimitPorts, &LimitAttachments, &LimitAliases, &LimitSubnets, &LimitList,

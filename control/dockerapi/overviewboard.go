@@ -219,7 +219,7 @@ func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found
 		return map[string]any{o.ID: nodeRow(o, b.info)}, found
 	case *api.Network:
 		if o.Spec.Ingress {
-			return map[string]any{}, overview.OfIngress(now, o, alloc.UsageOf(b.view, o))
+			return map[string]any{}, overview.OfIngress(o, alloc.UsageOf(b.view, o))
 		}
 	case *api.Service:
 		tasks, maker := b.view.TasksByService(o.ID), newTaskRows(now, b.view, o)

@@ -99,7 +99,7 @@ func (c *survey) notListeningForHTTP(count int, first *api.Task) {
 }
 
 // OfIngress reports an ingress network that is running out of addresses.
-func OfIngress(now time.Time, n *api.Network, subnets []alloc.Usage) (f Findings) {
+func OfIngress(n *api.Network, subnets []alloc.Usage) (f Findings) {
 	for _, ipv4 := range []bool{true, false} {
 		var used, free float64
 		for _, u := range subnets {
@@ -111,7 +111,7 @@ func OfIngress(now time.Time, n *api.Network, subnets []alloc.Usage) (f Findings
 			continue
 		}
 		p := Problem{
-			ID: string(KindAddresses) + "/" + n.ID, Severity: Error, Kind: KindAddresses, Since: now,
+			ID: string(KindAddresses) + "/" + n.ID, Severity: Error, Kind: KindAddresses,
 			Title:  "The ingress network is nearly full",
 			Reason: fmt.Sprintf("%.0f of %.0f addresses are in use", used, used+free),
 			Advice: "Every task with a published port or a host name needs an address, and updates need spare " +

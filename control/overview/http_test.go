@@ -75,6 +75,6 @@ func TestIngressAddresses(t *testing.T) {
 		{[]alloc.Usage{four(256, 0)}, "error addresses …network is full…"},
 		{[]alloc.Usage{four(256, 0), four(3, 253)}, ""},
 	} {
-		check(t, OfIngress(now, &api.Network{}, c.subnets), c.want)
+		check(t, OfIngress(&api.Network{}, c.subnets), c.want)
 	}
 }

@@ -104,8 +104,8 @@ func Start(cfg Config) (*CA, error) {
 	c.pebble = frontend.Handler()
 	c.Roots.AddCert(issuer.GetRootCert(0).Cert)
 	c.server = &httptest.Server{
-		Listener: listener, TLS: &tls.Config{Certificates: []tls.Certificate{certificate}, MinVersion: tls.VersionTLS12},
-		Config: &http.Server{Handler: c, ErrorLog: silent, ReadHeaderTimeout: time.Minute},
+		TLS:      &tls.Config{Certificates: []tls.Certificate{certificate}, MinVersion: tls.VersionTLS12},
+		Listener: listener, Config: &http.Server{Handler: c, ErrorLog: silent, ReadHeaderTimeout: time.Minute},
 	}
 	c.server.StartTLS()
 	c.Directory = c.server.URL + wfe.DirectoryPath
