@@ -13,7 +13,7 @@ RUNNER := go run ./test/tools/runner
 GOLANGCI := .cache/tools/golangci-lint
 
 .PHONY: help setup setup-long build build-race clients builder deb release demo lab lab-down lab-heal pictures
-.PHONY: bench bench-vm bench-volumes
+.PHONY: bench bench-vm bench-volumes bench-https
 .PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim stacks migration
 .DEFAULT_GOAL := help
 
@@ -31,9 +31,11 @@ build: ## build shoald, shoal-log, netctl and the sample images into bin/
 	go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoald ./cmd/shoal-log ./cmd/netctl
 	go build -ldflags '-s -w -X main.version=v1' -o bin/whoami ./cmd/whoami
 	go build -ldflags '-s -w -X main.version=v2' -o bin/whoami-v2 ./cmd/whoami
+	go build -ldflags '-s -w' -o bin/ ./test/tools/webapp
 	go build -o bin/ ./test/tools/labctl ./test/tools/underload ./bench/mesh
 	go run ./test/tools/image -bin bin/whoami -tag shoal/whoami:latest -o bin/whoami.tar
 	go run ./test/tools/image -bin bin/whoami-v2 -tag shoal/whoami:v2 -o bin/whoami-v2.tar
+	go run ./test/tools/image -bin bin/webapp -tag shoal/webapp:latest -o bin/webapp.tar
 
 build-race: ## build shoald with the race detector into bin/race/
 	@$(PACKAGES) race
@@ -158,6 +160,10 @@ bench-volumes: setup build ## move volumes beside rsync, and move PostgreSQL und
 	@$(PACKAGES) volumes
 	test/system/stacks/build postgres
 	go run ./bench/volumes $(BENCH)
+
+bench-https: setup build ## compare the HTTPS proxy with Traefik, Caddy, nginx and HAProxy
+	@$(PACKAGES) https
+	go run ./bench/https $(BENCH)
 
 bench-vm: setup build ## run a shorter benchmark in QEMU, on a kernel that has IPVS
 	@$(PACKAGES) vm bench

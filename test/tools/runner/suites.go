@@ -99,7 +99,7 @@ var concurrentPackages = []string{
 	"./node/builder", "./node/cluster", "./node/containers", "./node/csi", "./node/daemon", "./node/engineapi",
 	"./node/images", "./node/logs", "./node/membership", "./node/netsync", "./node/resolver",
 	"./node/runtime/containerd", "./node/runtime/logfile", "./node/sidecar", "./node/volume", "./node/volumemove",
-	"./overlay/endpoint", "./overlay/gossip",
+	"./overlay/endpoint", "./overlay/gossip", "./control/certs", "./dataplane/httpproxy",
 }
 
 // bulkTests matches tests of size and load limits. The race detector makes them about ten times slower, so they would

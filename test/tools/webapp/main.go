@@ -1,0 +1,71 @@
+// Command webapp is the application behind the HTTP proxy in tests and benchmarks. It serves HTTP/1.1, HTTP/2 without
+// TLS, gRPC and WebSockets on port 80. Like many real applications, it exits immediately on its stop signal.
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/coder/websocket"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	"google.golang.org/grpc/health/grpc_health_v1"
+)
+
+// slowDelay is how long /slow takes.
+const slowDelay = 200 * time.Millisecond
+
+func main() {
+	stopped, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	context.AfterFunc(stopped, func() { os.Exit(0) })
+	server := &http.Server{Handler: handler(), ReadHeaderTimeout: time.Minute, Protocols: new(http.Protocols)}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true)
+	fmt.Fprintln(os.Stderr, "webapp:", server.ListenAndServe())
+	stop()
+	os.Exit(1)
+}
+
+func handler() http.Handler {
+	task, page := os.Getenv("SHOAL_TASK"), []byte(strings.Repeat("x", 1024))
+	rpc := grpc.NewServer()
+	grpc_health_v1.RegisterHealthServer(rpc, health.NewServer())
+	describe := func(w http.ResponseWriter, r *http.Request) {
+		size, err := io.Copy(io.Discard, r.Body)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		fmt.Fprintf(w, "task=%s\nbytes=%d\nclient=%s\n", task, size, r.Header.Get("X-Forwarded-For"))
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("/", describe)
+	mux.HandleFunc("/slow", func(w http.ResponseWriter, r *http.Request) {
+		time.Sleep(slowDelay)
+		describe(w, r)
+	})
+	mux.HandleFunc("/page", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write(page) // the client has disconnected
+	})
+	mux.HandleFunc("/echo", echo)
+	mux.Handle("/grpc.health.v1.Health/", rpc)
+	return mux
+}
+
+// echo returns every message of a WebSocket.
+func echo(w http.ResponseWriter, r *http.Request) {
+	socket, err := websocket.Accept(w, r, nil)
+	if err != nil {
+		return
+	}
+	stream := websocket.NetConn(r.Context(), socket, websocket.MessageText)
+	defer stream.Close()
+	_, _ = io.Copy(stream, stream) // ends when the client disconnects
+}
