@@ -50,7 +50,7 @@ func (c *batchingConn) Write(p []byte) (int, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for c.err == nil && c.pending != nil && len(*c.pending) >= batchBytes {
+	for c.full() {
 		c.sent.Wait()
 	}
 	if c.err != nil {
@@ -65,6 +65,26 @@ func (c *batchingConn) Write(p []byte) (int, error) {
 		go c.send()
 	}
 	return len(p), nil
+}
+
+// full reports whether a write would wait. The caller holds mu.
+func (c *batchingConn) full() bool {
+	return c.err == nil && c.pending != nil && len(*c.pending) >= batchBytes
+}
+
+func (c *batchingConn) congested() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.full()
+}
+
+// awaitRoom waits until a write would not wait.
+func (c *batchingConn) awaitRoom() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for c.full() {
+		c.sent.Wait()
+	}
 }
 
 func (c *batchingConn) send() {

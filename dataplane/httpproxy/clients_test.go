@@ -22,7 +22,6 @@ func TestOversizedHeader(t *testing.T) {
 
 func TestConnectionFlood(t *testing.T) {
 	r := newRig(t, named(t, "web"))
-	r.http.ReadHeaderTimeout = time.Hour // a slow machine must not free connections
 	var last net.Conn
 	for range connsPerClient + 1 {
 		c, err := dialFrom(t.Context(), 2, r.plain)
@@ -43,14 +42,16 @@ func TestFullProxyEvictsLargestClients(t *testing.T) {
 		return c, all.admit(c, false)
 	}
 	for i := range connsMax { // one /64 is one client
-		if _, closed := connect(netip.AddrFrom16([16]byte{0x20, 1, 7: byte(i / connsPerClient), 15: byte(i)})); closed != nil {
+		addr := netip.AddrFrom16([16]byte{0x20, 1, 7: byte(i / connsPerClient), 15: byte(i)})
+		if _, closed := connect(addr); closed != nil {
 			t.Fatalf("connection %d was rejected", i)
 		}
 	}
 	if c, closed := connect(netip.AddrFrom16([16]byte{0x20, 1, 14: 1})); closed != c {
 		t.Error("a flooding client exceeded its limit with another address")
 	}
-	if c, closed := connect(netip.MustParseAddr("203.0.113.1")); closed == nil || closed == c || all.open() != connsMax {
+	c, closed := connect(netip.MustParseAddr("203.0.113.1"))
+	if closed == nil || closed == c || all.open() != connsMax {
 		t.Errorf("a new client displaced %v, and %d connections are open", closed, all.open())
 	}
 }
@@ -138,4 +139,15 @@ func TestRetire(t *testing.T) {
 		t.Errorf("a retiring proxy responded with %s and %v", response.Status, response.Header)
 	}
 	r.Retire(t.Context()) // returns when the connection is closed
+}
+
+// TestClosedWindowCountsAsRequest uses a response that fits into the server's buffer but not into the client's window.
+func TestClosedWindowCountsAsRequest(t *testing.T) {
+	r := newRig(t, named(t, "web"))
+	client := r.client(1, true)
+	client.Transport.(*http.Transport).HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1}
+	response, err := client.Do(r.request(http.MethodGet, "https://shop.test/", nil))
+	must(t, err)
+	defer response.Body.Close()
+	r.sweepUntilIdle()
 }

@@ -32,6 +32,8 @@ type exchange struct {
 	writing progress
 	status  int
 	written int64
+	// interrupts is set if the response began before the end of a forwarded HTTP/1 body.
+	interrupts bool
 	// failure is the reason for a 502, 503 or 504.
 	failure error
 }
@@ -62,7 +64,8 @@ type requestBody struct {
 	reading progress
 	// mayPause is set for gRPC, whose client streams can be silent for a long time.
 	mayPause atomic.Bool
-	failed   atomic.Bool
+	// failed and ended are set by the last read.
+	failed, ended atomic.Bool
 }
 
 // Read implements io.Reader.
@@ -70,7 +73,9 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	b.reading.steps.Add(1)
 	n, err := b.Reader.Read(p)
 	b.reading.steps.Add(1)
-	if err != nil && err != io.EOF { //nolint:errorlint // readers return io.EOF itself
+	if err == io.EOF { //nolint:errorlint // readers return io.EOF itself
+		b.ended.Store(true)
+	} else if err != nil {
 		b.failed.Store(true)
 	}
 	return n, err
@@ -99,7 +104,9 @@ func (x *exchange) WriteHeader(status int) {
 		if _, has := header["Content-Type"]; !has {
 			header["Content-Type"] = nil // net/http would guess a type
 		}
-		if x.server.retiring.Load() {
+		// After a response that interrupts an upload, the rest of the body would precede the next request.
+		x.interrupts = x.request.ProtoMajor == 1 && x.body.Reader != nil && !x.body.ended.Load()
+		if x.interrupts || x.server.retiring.Load() {
 			header.Set("Connection", "close") // for HTTP/2, net/http sends GOAWAY instead
 		}
 	}
@@ -140,14 +147,34 @@ func (x *exchange) finish(log bool) {
 	if x.upstream != nil {
 		x.upstream.release()
 	}
+	if x.request.ProtoMajor == 2 {
+		// The request must count against the client's limit for as long as it waits for that client.
+		if x.written > 0 {
+			_ = x.FlushError() // the client has disconnected or stalled
+		}
+		x.conn.awaitRoom()
+	}
 	x.conn.end(x)
 	if log {
 		x.server.log.Load().add(x)
 	}
-	if x.status != http.StatusSwitchingProtocols && x.written > 0 &&
-		(x.request.ProtoMajor == 1 || x.conn.all.requests.Load() > streamsMax) {
-		// net/http sends the buffered end of the response after the handler has returned, where Sweep cannot see it. A
-		// deadline costs an HTTP/2 request a timer and a message, so it is only set under a load that could be a flood.
-		_ = http.NewResponseController(x.ResponseWriter).SetWriteDeadline(time.Now().Add(stallTimeout))
+	x.limitRest()
+}
+
+// limitRest limits what net/http does with an HTTP/1 connection after the handler has returned, where Sweep cannot see
+// it. net/http then sends the buffered end of the response, and reads the rest of the request body.
+func (x *exchange) limitRest() {
+	if x.request.ProtoMajor != 1 || x.status == http.StatusSwitchingProtocols {
+		return
+	}
+	// These calls fail only if the connection is closed.
+	control := http.NewResponseController(x.ResponseWriter)
+	_ = control.SetWriteDeadline(time.Now().Add(stallTimeout))
+	switch {
+	case x.interrupts && !x.body.ended.Load():
+		// net/http clears the read deadline when it interrupts the transport's read.
+		time.AfterFunc(lingerTime, func() { _ = x.conn.CloseRead() })
+	case x.request.ContentLength != 0 && x.body.Reader == nil:
+		_ = control.SetReadDeadline(time.Now().Add(headerTimeout))
 	}
 }

@@ -1,6 +1,7 @@
 package httpproxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,10 @@ func (b *buffers) Put(p []byte) { b.Pool.Put((*buffer)(p)) }
 
 // forward passes the request to an upstream of the exchange's pool, and the response to the client.
 func (x *exchange) forward() {
+	if x.request.ContentLength != 0 {
+		// net/http would otherwise discard a part of the body when the response begins.
+		_ = http.NewResponseController(x.ResponseWriter).EnableFullDuplex() // both HTTP versions support it
+	}
 	proxy := httputil.ReverseProxy{
 		Rewrite: x.rewrite, Transport: x, ErrorHandler: x.fail, BufferPool: copyBuffers, ErrorLog: x.server.errorLog,
 	}
@@ -107,10 +112,11 @@ func isForwarded(name string) bool {
 // RoundTrip implements http.RoundTripper. It tries other upstreams while that cannot repeat a request's effect.
 func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	var failed []netip.AddrPort
+	var lastErr error // of an upstream that received the request
 	for {
 		u, err := x.pool.acquire(r.Context(), x.client, x.began, failed)
 		if err != nil {
-			return nil, err
+			return nil, cmp.Or(lastErr, err)
 		}
 		response, err := u.roundTrip(r)
 		if err == nil {
@@ -132,7 +138,7 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 		case r.Body != nil || !isIdempotent(r.Method) || len(failed) == resendsMax:
 			return nil, err
 		default:
-			failed = append(failed, u.addr)
+			failed, lastErr = append(failed, u.addr), err
 		}
 	}
 }

@@ -23,7 +23,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x.identifyClient(current.Settings.TrustedProxies)
 	if !x.conn.begin(x) {
 		s.rejected.requests.Add(1)
-		x.reject(http.StatusTooManyRequests, "too many concurrent requests")
+		if x.conn.congested() {
+			panic(http.ErrAbortHandler)
+		}
+		// The request is not counted, so it must not wait for the client. A body would need a flow control window.
+		x.respond(http.StatusTooManyRequests, "")
+		x.limitRest()
 		return
 	}
 	defer x.finish(current.Settings.AccessLog)
@@ -184,8 +189,4 @@ func (x *exchange) respond(status int, text string) {
 	x.Header().Set("X-Content-Type-Options", "nosniff")
 	x.WriteHeader(status)
 	_, _ = io.WriteString(x, text) // the client has disconnected
-	if x.request.ContentLength != 0 {
-		// net/http reads the rest of the body after the handler has returned, where Sweep cannot see it.
-		_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(time.Now().Add(headerTimeout))
-	}
 }

@@ -16,7 +16,8 @@ func TestRouting(t *testing.T) {
 	r := newRig(t, named(t, "web"))
 	r.setPool("api", Pool{Strip: true, Upstreams: []Upstream{named(t, "api")}})
 	r.setPool("stopped", Pool{Stopped: true})
-	r.setSite(shop, Site{TLS: true, ACME: true, Routes: []Route{to("", "web"), to("/api", "api"), to("/old", "stopped")}})
+	r.setSite(shop,
+		Site{TLS: true, ACME: true, Routes: []Route{to("", "web"), to("/api", "api"), to("/old", "stopped")}})
 	r.setSite("www.test", Site{TLS: true, ACME: true, RedirectTo: shop})
 	r.setSite("plain.test", Site{Routes: []Route{to("/.well-known", "web"), to("/docs", "web")}})
 	token := challengePrefix + strings.Repeat("a", 22)
@@ -149,7 +150,8 @@ func TestStatsAndAccessLog(t *testing.T) {
 		text, _ = os.ReadFile(current.Name())
 		return json.Unmarshal(text, &line) == nil
 	})
-	if line.Status != 404 || line.Task != "web.1" || line.Client != "127.0.0.1" || strings.Contains(string(text), "secret") {
+	if line.Status != 404 || line.Task != "web.1" || line.Client != "127.0.0.1" ||
+		strings.Contains(string(text), "secret") {
 		t.Errorf("the access log contains %s", text)
 	}
 	if info, err := previous.Stat(); err != nil || info.Size() != logFileBytes {
@@ -157,7 +159,7 @@ func TestStatsAndAccessLog(t *testing.T) {
 	}
 	r.configure(func(s *Settings) { s.AccessLog = false })
 	r.setPool("web", Pool{Upstreams: []Upstream{refusing}})
-	expect(t, r.get("https://shop.test/"), "502 ")
+	expect(t, r.get("https://shop.test/"), "502 502 Bad Gateway: the service does not accept connections")
 	stats := r.Stats().Services["web"]
 	if stats.Classes != [5]uint64{3: 1, 4: 1} || !strings.Contains(stats.LastFailure.Error, "refused") {
 		t.Errorf("got the statistics %+v, %+v", stats, stats.LastFailure)

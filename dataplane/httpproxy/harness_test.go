@@ -153,7 +153,8 @@ func (r *rig) client(n byte, http2 bool) *http.Client {
 	}
 	r.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{
-		Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Transport:     transport,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }
 

@@ -30,7 +30,8 @@ func TestMatch(t *testing.T) {
 		route, err := adminSite.Match(normalized)
 		if normalized != test.normalized || (test.pool == "") != errors.Is(err, ErrAmbiguous) ||
 			err == nil && route.Targets[0].Pool != test.pool {
-			t.Errorf("%s: got %s, %v, %v, want %s in %q", test.escaped, normalized, route, err, test.normalized, test.pool)
+			t.Errorf("%s: got %s, %v, %v, want %s in %q", test.escaped, normalized, route, err, test.normalized,
+				test.pool)
 		}
 	}
 }

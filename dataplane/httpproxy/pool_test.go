@@ -101,8 +101,8 @@ func TestRetries(t *testing.T) {
 		method, body, want string
 		received           int64
 	}{
-		{refusing, "POST", "order", "200 order", 0}, {crashing, "GET", "", "200 ", 1}, {crashing, "DELETE", "", "200 ", 1},
-		{crashing, "POST", "", "502 ", 1}, {crashing, "PUT", "order", "502 ", 1},
+		{refusing, "POST", "order", "200 order", 0}, {crashing, "GET", "", "200 ", 1},
+		{crashing, "DELETE", "", "200 ", 1}, {crashing, "POST", "", "502 ", 1}, {crashing, "PUT", "order", "502 ", 1},
 	} {
 		r := newRig(t, test.first, working)
 		request := r.request(test.method, "https://shop.test/", strings.NewReader(test.body))
@@ -150,7 +150,8 @@ func TestBalancing(t *testing.T) {
 	busy.upstreams[0].active = 3
 	expect(t, picks(t, busy, 1, 2, 3), "bbb")
 
-	if got := picks(t, poolOf(Pool{Sticky: time.Hour, Upstreams: tasks(1, 1)}), 1, 2, 2, 1); got != "abba" && got != "baab" {
+	sticky := poolOf(Pool{Sticky: time.Hour, Upstreams: tasks(1, 1)})
+	if got := picks(t, sticky, 1, 2, 2, 1); got != "abba" && got != "baab" {
 		t.Errorf("sticky clients selected %s", got)
 	}
 

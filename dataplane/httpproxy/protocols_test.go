@@ -27,8 +27,8 @@ func TestGRPC(t *testing.T) {
 	defer server.Stop()
 	r := newRig(t)
 	r.setPool("web", Pool{H2C: true, Upstreams: []Upstream{upstreamAt(l)}})
-	conn, err := grpc.NewClient("passthrough:///"+r.secure.Addr().String(), grpc.WithAuthority(shop), grpc.WithNoProxy(),
-		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{RootCAs: r.roots})))
+	conn, err := grpc.NewClient("passthrough:///"+r.secure.Addr().String(), grpc.WithAuthority(shop),
+		grpc.WithNoProxy(), grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{RootCAs: r.roots})))
 	must(t, err)
 	defer conn.Close()
 	client := healthpb.NewHealthClient(conn)
@@ -143,7 +143,7 @@ func TestResponses(t *testing.T) {
 		{"head", "HEAD", ok + "Content-Length: 2\r\n\r\n", "200 ", false},
 		{"head with a body", "HEAD", ok + "Content-Length: 2\r\n\r\nhi", "200 ", false},
 		{"not modified", "GET", "HTTP/1.1 304 Not Modified\r\nContent-Length: 2\r\n\r\n", "304 ", false},
-		{"early hints", "GET", "HTTP/1.1 103 Early Hints\r\n\r\n" + ok + "Content-Length: 2\r\n\r\nhi", "200 hi", false},
+		{"early hints", "GET", "HTTP/1.1 103 Hints\r\n\r\n" + ok + "Content-Length: 2\r\n\r\nhi", "200 hi", false},
 		{"surplus", "GET", ok + "Content-Length: 2\r\n\r\nhi" + ok + "Content-Length: 2\r\n\r\nno", "200 hi", false},
 		{"HTTP/1.0", "GET", "HTTP/1.0 200 OK\r\n\r\nhi", "200 hi", true},
 		{"closed while idle", "GET", ok + "Content-Length: 2\r\n\r\nhi", "200 hi", true},
@@ -176,7 +176,8 @@ func TestUpgradeToH2CIsNotForwarded(t *testing.T) {
 	r := newRig(t, application(t, func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "%q", r.Header["Upgrade"])
 	}))
-	expect(t, r.rawOutcome("GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"), "200 []")
+	expect(t, r.rawOutcome("GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"),
+		"200 []")
 }
 
 func BenchmarkRequest(b *testing.B) {
@@ -193,4 +194,57 @@ func BenchmarkRequest(b *testing.B) {
 			})
 		})
 	}
+}
+
+// TestResponseDuringUpload sends each part of the body only after the application has responded to the previous part.
+func TestResponseDuringUpload(t *testing.T) {
+	bothVersions(t, func(t *testing.T, http2 bool) {
+		r := newRig(t, application(t, func(w http.ResponseWriter, r *http.Request) {
+			control := http.NewResponseController(w)
+			for err := control.EnableFullDuplex(); err == nil; {
+				if _, err = io.CopyN(w, r.Body, 1); err == nil {
+					err = control.Flush()
+				}
+			}
+		}))
+		body, writer := io.Pipe()
+		defer writer.Close()
+		go func() { _, _ = writer.Write([]byte{0}) }()
+		response, err := r.client(1, http2).Do(r.request(http.MethodPost, "https://shop.test/", body))
+		must(t, err)
+		defer response.Body.Close()
+		for i := range byte(10) {
+			var got [1]byte
+			if _, err := io.ReadFull(response.Body, got[:]); err != nil || got[0] != i {
+				t.Fatalf("part %d returned as %d: %v", i, got[0], err)
+			}
+			_, err = writer.Write([]byte{i + 1})
+			must(t, err)
+		}
+	})
+}
+
+func TestResponseToUnfinishedUpload(t *testing.T) {
+	r := newRig(t, scripted(t, func(c net.Conn, reader *bufio.Reader) {
+		if _, err := http.ReadRequest(reader); err == nil {
+			_, _ = io.WriteString(c, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 2\r\n\r\nno")
+			_, _ = io.Copy(io.Discard, reader)
+		}
+	}))
+	const head = "POST / HTTP/1.1\r\nHost: shop.test\r\nContent-Length: 10000\r\n\r\n"
+	expect(t, r.rawOutcome(head+strings.Repeat("x", 5000)), "401 no")
+	until(t, "the connection to close", func() bool { return r.clients.open() == 0 })
+}
+
+func TestUpgradeToAnotherProtocolClosesTheUpstream(t *testing.T) {
+	closed := make(chan bool)
+	r := newRig(t, scripted(t, func(c net.Conn, reader *bufio.Reader) {
+		defer close(closed)
+		if _, err := http.ReadRequest(reader); err == nil {
+			_, _ = io.WriteString(c, "HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: b\r\n\r\n")
+			_, _ = io.Copy(io.Discard, reader)
+		}
+	}))
+	expect(t, r.rawOutcome("GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: Upgrade\r\nUpgrade: a\r\n\r\n"), "502 ")
+	<-closed
 }

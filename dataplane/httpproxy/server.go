@@ -25,6 +25,8 @@ const (
 	idleTimeout    = 90 * time.Second
 	headerBytesMax = 64 << 10
 	streamsMax     = 100
+	// lingerTime lets a client read an early response before the rest of its upload causes a reset.
+	lingerTime = time.Second
 	// retireGrace is how long a retiring server asks active clients to reconnect before it closes idle connections.
 	retireGrace = 5 * time.Second
 )

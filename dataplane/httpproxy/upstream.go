@@ -136,7 +136,10 @@ func (u *upstream) closeOnDrain(request context.Context, upgraded io.Closer, dra
 		case <-request.Done():
 		}
 	})
-	context.AfterFunc(request, func() { stop() })
+	context.AfterFunc(request, func() {
+		stop()
+		_ = upgraded.Close() // ReverseProxy leaves it open if the protocols do not match
+	})
 }
 
 // upstreamConn removes itself from its upstream when it is closed.
@@ -172,7 +175,10 @@ func (u *upstream) dial() (none upstreamConn, _ error) {
 	case draining:
 		return none, dialError{errDraining}
 	case err != nil:
-		u.suspend(err)
+		if failed, is := errors.AsType[*net.OpError](err); is {
+			failed.Source = nil // the text would contain an empty local address
+		}
+		u.suspend(dialError{err})
 		return none, dialError{err}
 	}
 	return upstreamConn{c, u}, nil
