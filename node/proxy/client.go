@@ -46,6 +46,8 @@ type Client struct {
 	// config is what the process has. keysKnown is false while its certificates come from an earlier process.
 	config    httpproxy.Config
 	keysKnown bool
+	// readErr is the error of ReadState in the current handover.
+	readErr error
 }
 
 // New returns a Client. It starts no process before Apply.
@@ -146,11 +148,16 @@ func (c *Client) sendListeners(p *sidecar.Process, has []Listener) error {
 	return nil
 }
 
+// unsentBytesMax limits the data that waits in a client's socket. With the default of several MiB, one write to a slow
+// client would take so long that the client would count as stalled.
+const unsentBytesMax = 128 << 10
+
 // listen creates a listening socket. It is not registered with Go's poller, because the daemon never accepts from it.
 func listen(namespace string, l Listener) (fd int, err error) {
-	family, addr := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: l.Addr.Addr().As16(), Port: int(l.Addr.Port())})
-	if l.Addr.Addr().Is4() {
-		family, addr = unix.AF_INET, &unix.SockaddrInet4{Addr: l.Addr.Addr().As4(), Port: int(l.Addr.Port())}
+	ip, port := l.Addr.Addr(), int(l.Addr.Port())
+	family, addr := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: ip.As16(), Port: port})
+	if ip.Is4() {
+		family, addr = unix.AF_INET, &unix.SockaddrInet4{Addr: ip.As4(), Port: port}
 	}
 	err = netns.Do(namespace, func() (err error) {
 		fd, err = unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
@@ -162,7 +169,8 @@ func listen(namespace string, l Listener) (fd int, err error) {
 	// Accepted connections inherit the mark. It routes replies to the host even if the client has an address in the
 	// ingress subnet.
 	err = errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, netfilter.MarkProxyReply), unix.Bind(fd, addr))
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, netfilter.MarkProxyReply),
+		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentBytesMax), unix.Bind(fd, addr))
 	if err == nil {
 		err = unix.Listen(fd, unix.SOMAXCONN)
 	}

@@ -29,6 +29,9 @@ func confine(dir string) (*sidecar.Control, error) {
 			return nil, fmt.Errorf("reset the OOM score: %w", err)
 		}
 	}
+	// Each canceled request leaves a local port in TIME_WAIT, so a client could use up the ports for a task. The
+	// setting applies to the ingress namespace. The proxy also works without it, as with a read-only /proc/sys.
+	_ = os.WriteFile("/proc/sys/net/ipv4/tcp_tw_reuse", []byte("1"), 0)
 	if err := errors.Join(unix.Chroot(dir), os.Chdir("/")); err != nil {
 		return nil, fmt.Errorf("change the root directory to %s: %w", dir, err)
 	}

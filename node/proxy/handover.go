@@ -52,7 +52,8 @@ func greeting(p *sidecar.Process) (hello reply, err error) {
 
 // ReadState implements sidecar.Handover. It copies the listeners, and the certificates unless the managers have sent
 // them. A node can therefore restart or upgrade its daemon while no manager is reachable.
-func (c *Client) ReadState(p *sidecar.Process, _ bool) error {
+func (c *Client) ReadState(p *sidecar.Process, _ bool) (err error) {
+	defer func() { c.readErr = errors.Join(c.readErr, err) }()
 	hello, err := greeting(p)
 	if err != nil {
 		return err
@@ -85,6 +86,11 @@ func (c *Client) ReadState(p *sidecar.Process, _ bool) error {
 
 // SendState implements sidecar.Handover. It sends the listeners last, so the process never serves without its routes.
 func (c *Client) SendState(p *sidecar.Process) error {
+	readErr := c.readErr
+	c.readErr = nil
+	if readErr != nil && !c.keysKnown && len(c.config.Certificates) == 0 { // the running process keeps serving
+		return fmt.Errorf("copy the certificates of the running HTTP proxy: %w", readErr)
+	}
 	hello, err := greeting(p)
 	if err != nil {
 		return err

@@ -43,7 +43,7 @@ type process struct {
 	listeners map[Listener]*net.TCPListener
 	// pending contains the certificates of a change whose last part has not arrived.
 	pending map[string]*httpproxy.Certificate
-	// These fields are the total allocations at the last check, and when memory was last returned. Only Check uses them.
+	// Only Check uses these totals of allocated bytes: at the last check, and when memory was last returned.
 	allocatedAtCheck, allocatedAtReturn uint64
 }
 

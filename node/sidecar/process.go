@@ -102,7 +102,11 @@ func (s *Supervisor) adopt(path string) (*Process, error) {
 		conn.close()
 		return nil, err
 	}
-	return s.greet(conn, int(who.Pid))
+	p, err := s.greet(conn, int(who.Pid))
+	if errors.Is(err, os.ErrDeadlineExceeded) && who.Pid > 0 { // a stuck process would keep its ports
+		err = errors.Join(err, unix.Kill(int(who.Pid), unix.SIGKILL))
+	}
+	return p, err
 }
 
 // greet takes the process ID from the kernel and not from the reply, because the Supervisor may kill that process.
