@@ -70,7 +70,7 @@ ordered again from the new CA.`,
 	f.StringVar(&o.eabKeyID, "eab-key-id", "", "Key ID for external account binding")
 	f.StringVar(&o.eabKeyFile, "eab-key-file", "", "File with the HMAC key for external account binding")
 	f.StringVar(&o.dnsServer, "dns-server", "",
-		"DNS server for checking a name before its first order (default: the leader's resolver)")
+		"DNS server for checking names in orders and traces (default: the leader's resolver)")
 	f.StringSliceVar(&o.addrs, "addr", nil, "IP addresses or interfaces at which nodes serve (default: all)")
 	f.StringSliceVar(&o.trustedProxies, "trusted-proxies", nil,
 		"Addresses or prefixes of load balancers whose forwarded headers are accepted")

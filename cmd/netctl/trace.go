@@ -84,8 +84,12 @@ It is 2 if the trace could not run, and 125 for invalid options.`,
 }
 
 func traceArgs(cmd *cobra.Command, args []string) error {
-	if len(args) != 1 || !strings.Contains(args[0], "://") {
+	if len(args) != 1 {
 		return cli.ExactArgs(2)(cmd, args)
+	}
+	if !strings.Contains(args[0], "://") {
+		return cli.StatusError{StatusCode: usageError,
+			Status: "specify FROM and TO, or a URL such as https://" + args[0]}
 	}
 	if cmd.Flags().Changed("live") || cmd.Flags().Changed("protocol") {
 		return errors.New("--live and --protocol do not apply to a URL: remove them, or send a request with curl")

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -129,8 +130,18 @@ func parsePair(chain, key []byte, names ...string) (api.KeyPair, *x509.Certifica
 	}
 	parsed, err := tls.X509KeyPair(chain, key)
 	if err != nil {
+		cause := strings.TrimPrefix(err.Error(), "tls: ")
+		if !bytes.Contains(key, []byte("PRIVATE KEY-----")) {
+			cause = "the private key is missing"
+		} else if strings.Contains(cause, "does not match") {
+			cause = "the private key does not match the first certificate"
+		}
 		return api.KeyPair{}, nil, fmt.Errorf("%s: provide the certificate, then its intermediate certificates and "+
-			"its unencrypted private key, all in PEM format", strings.TrimPrefix(err.Error(), "tls: "))
+			"its unencrypted private key, all in PEM format", cause)
+	}
+	if len(names) > 0 && len(parsed.Leaf.DNSNames) == 0 {
+		return api.KeyPair{}, nil, fmt.Errorf("the certificate has no subject alternative name, which clients "+
+			"require: with openssl, add `-addext subjectAltName=DNS:%s`", names[0])
 	}
 	for _, name := range names {
 		if parsed.Leaf.VerifyHostname(name) != nil {

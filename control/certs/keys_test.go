@@ -61,7 +61,7 @@ func TestReadSecret(t *testing.T) {
 		"expired":           {data: joined(pair), age: 91 * day, failure: "expired on 2026-04-01"},
 		"wrong name":        {data: joined(issue(t, "a.example")), failure: "its DNS names are [a.example]"},
 		"only the key":      {data: pair.Key, failure: "provide the certificate"},
-		"only the chain":    {data: pair.Chain, failure: "private key"},
+		"only the chain":    {data: pair.Chain, failure: "private key is missing"},
 		"wrong key":         {data: slices.Concat(root.Chain, pair.Key), failure: "does not match"},
 		"empty":             {failure: "PEM format"},
 		"too large":         {data: bytes.Repeat(joined(pair), 100), failure: "larger than 32 KiB"},

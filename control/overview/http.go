@@ -93,8 +93,8 @@ func (c *survey) notListeningForHTTP(count int, first *api.Task) {
 		Severity: Error, Kind: KindUnreachable, Since: first.Status.Timestamp, TaskID: first.ID, Remedy: c.undo(first),
 		Title:  c.some(count, "is not listening on its HTTP port", "are not listening on their HTTP port"),
 		Reason: first.Status.Message,
-		Advice: "Put the application's port in the label name, as in " + labels.HTTPHost + ".3000. The application " +
-			"must listen on all addresses, not only on 127.0.0.1.",
+		Advice: "In the label " + labels.HTTPHost + ".PORT, use the port on which the application listens. It must " +
+			"listen on all addresses, not only on 127.0.0.1.",
 	})
 }
 

@@ -106,7 +106,9 @@ func (t *urlTrace) checkName(ctx context.Context, name string) *httpproxy.Site {
 	defer cancel()
 	addrs, err := certs.Resolver(t.Cluster.HTTP).LookupNetIP(ctx, "ip", name+".")
 	if err != nil { // clients may use other DNS servers, so this is no failure
-		t.pass("name", "the proxy serves %s, but this node cannot resolve the name: check its DNS record", name)
+		t.pass("name", "the proxy serves %s", name)
+		t.out.Notes = append(t.out.Notes, "this node cannot resolve "+name+": check the DNS record, and the DNS "+
+			"server in `netctl http setup`")
 		return t.proxy.Config.Sites[name]
 	}
 	var described []string
@@ -226,8 +228,10 @@ func (t *urlTrace) checkTasks(ctx context.Context, pool *httpproxy.Pool) (ready 
 		}
 	}
 	if len(ready) > 0 {
-		t.pass("task", "%d of %d tasks of %s receive requests on port %d", len(ready), len(pool.Upstreams),
-			pool.Service, ready[0].Port())
+		t.pass("task", "the proxy sends requests to %d of %d tasks of %s, on port %d", len(ready),
+			len(pool.Upstreams), pool.Service, ready[0].Port())
+	} else if pool.Stopped {
+		t.fail("task", "service %s has 0 replicas: run `netctl service scale %[1]s=1`", pool.Service)
 	} else if service := t.Services[pool.ServiceID]; service != nil {
 		t.fail("task", "%s", t.explainNoBackend(ctx, service))
 	}

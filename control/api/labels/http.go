@@ -200,7 +200,8 @@ func (h HTTP) checkNew(route Route) error {
 	same := func(r Route) bool { return r.Host == route.Host && r.Path == route.Path }
 	switch {
 	case slices.ContainsFunc(h.Routes, same) || slices.Contains(h.Redirects, route.Host):
-		return fmt.Errorf("%s is listed twice: remove one entry", route)
+		return fmt.Errorf("%s is listed twice: check all %s labels of the service, and remove one entry", route,
+			HTTPHost)
 	case len(h.Routes)+len(h.Redirects) >= MaxRoutes:
 		return fmt.Errorf("a service can have at most %d host names and redirects: use several services", MaxRoutes)
 	}

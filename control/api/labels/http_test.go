@@ -116,6 +116,7 @@ func TestInvalidHTTPLabels(t *testing.T) {
 		{"shoal.HTTP.host", "b.example", "must be lowercase"},
 		{other, " , ", "the value is empty"},
 		{other, "A.example.", "listed twice"},
+		{"shoal.http.port", "3000", "as in shoal.http.host.3000"},
 		{other, "https://b.example", "remove the scheme"},
 		{other, "b.example/a/../b", "invalid path"},
 		{other, "b.example/a//b", "invalid path"},

@@ -283,6 +283,9 @@ func (p *Settings) read(label, value string) error {
 	if port, ok := strings.CutPrefix(label, HTTPHost+"."); ok {
 		return p.readHTTPHost(port, value)
 	}
+	if label == HTTPNode+".port" { // other proxies have such a label
+		return fmt.Errorf("unknown label: put the port in the name of the host label, as in %s.3000", HTTPHost)
+	}
 	var names []string
 	for _, l := range serviceLabels {
 		switch l.name {
