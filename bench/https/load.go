@@ -29,7 +29,9 @@ const (
 // h2load sends requests for one time slice, and returns their sorted latencies in milliseconds.
 func (b *bench) h2load(ctx context.Context, p proxy, options string) ([]float64, error) {
 	log := filepath.Join(b.files, "requests.log")
-	defer os.Remove(log) // h2load appends
+	if err := os.RemoveAll(log); err != nil { // h2load appends
+		return nil, err
+	}
 	args := append(strings.Fields(options), "--duration", strconv.Itoa(int(b.slice.Milliseconds()))+"ms",
 		"--tls13-ciphers", "TLS_AES_128_GCM_SHA256", "--log-file", log, "--connect-to", p.Proxy.String(), pageURL)
 	out, err := exec.CommandContext(ctx, "h2load", args...).CombinedOutput()

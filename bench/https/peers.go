@@ -126,7 +126,8 @@ func (b *bench) start(ctx context.Context, p peer, upstream netip.AddrPort) (pro
 			mount.Mount{Type: mount.TypeBind, Source: source, Target: target, ReadOnly: true})
 	}
 	spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
-		Protocol: network.TCP, TargetPort: 443, PublishedPort: uint32(p.port), PublishMode: swarm.PortConfigPublishModeHost,
+		Protocol: network.TCP, TargetPort: 443, PublishedPort: uint32(p.port),
+		PublishMode: swarm.PortConfigPublishModeHost,
 	}}}
 	if err := web.Deploy(ctx, b.lab, spec); err != nil {
 		return proxy{}, err

@@ -37,7 +37,8 @@ func (b *bench) prepare(ctx context.Context) error {
 		return err
 	}
 	self := &x509.Certificate{
-		DNSNames: []string{appName, rpcName}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(0, 3, 0),
+		DNSNames:  []string{appName, rpcName},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(0, 3, 0),
 	}
 	self.Subject.CommonName = appName
 	der, certErr := x509.CreateCertificate(rand.Reader, self, self, key.Public(), key)

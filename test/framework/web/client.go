@@ -25,7 +25,7 @@ import (
 
 const (
 	// timeout is the time after which a request counts as lost. A request may wait for a replacement task.
-	timeout = 30 * time.Second
+	timeout = time.Minute
 	// A slow upload sends uploadParts bytes with uploadPause before each.
 	uploadParts, uploadPause = 4, 75 * time.Millisecond
 )
@@ -125,8 +125,8 @@ func (b *slowBody) Read(p []byte) (int, error) {
 }
 
 // Routes returns one route for each protocol. The service behind rpcName must accept gRPC. All HTTP requests use POST,
-// so neither the client nor a proxy can hide a failure by repeating a request. Like a browser, the HTTP/2 client repeats
-// only a request that GOAWAY declares unprocessed (RFC 9113, 8.7). The connections last until ctx ends.
+// so neither the client nor a proxy can hide a failure by repeating a request. Like a browser, the HTTP/2 client
+// repeats only a request that GOAWAY declares unprocessed (RFC 9113, 8.7). The connections last until ctx ends.
 func (c Client) Routes(ctx context.Context, name, rpcName string) ([]*load.Route, error) {
 	repeatable := func() io.Reader { return strings.NewReader(strings.Repeat("x", uploadParts)) }
 	once := func() io.Reader { return io.MultiReader(repeatable()) }

@@ -70,7 +70,9 @@ func (c *cluster) deployApplication() {
 	c.Helper()
 	c.pointToCluster(appName)
 	c.pointToCluster(rpcName)
-	c.must(web.Deploy(c.Context(), c.lab, web.Service("app", 2, map[string]string{labels.HTTPHost: appName}),
+	// With this drain period, a WebSocket has at least 20 s to exchange its message.
+	app := web.Service("app", 2, map[string]string{labels.HTTPHost: appName, labels.HTTPDrain: "10m"})
+	c.must(web.Deploy(c.Context(), c.lab, app,
 		web.Service("rpc", 1, map[string]string{labels.HTTPHost: rpcName, labels.HTTPProtocol: "h2c"})))
 	c.certificate(appName, nil)
 	c.certificate(rpcName, nil)

@@ -27,6 +27,7 @@ import (
 
 	"shoal/control/api/labels"
 	"shoal/control/certs/certstest"
+	"shoal/node/netview"
 	"shoal/node/plan"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
@@ -169,8 +170,10 @@ func (c *cluster) redeployments() {
 		c.certificate(name, nil)
 		c.remove("extra")
 		labtest.Eventually(c, time.Minute, "the removal of the name", func() error {
-			if _, err := c.clients[0].Handshake(c.Context(), name); err == nil {
-				return errors.New("the handshake succeeds")
+			for _, client := range c.clients {
+				if _, err := client.Handshake(c.Context(), name); !strings.Contains(fmt.Sprint(err), "unrecognized") {
+					return errors.Join(fmt.Errorf("%s may still serve the name", client.Proxy), err)
+				}
 			}
 			return nil
 		})
@@ -227,8 +230,17 @@ func (c *cluster) daemonsKilledAndUpgraded() {
 			c.must(c.lab.KillDaemon(c.Context(), h))
 		}
 		// Without a quorum, no manager can send the certificates to this daemon.
-		c.must(c.lab.StartDaemon(c.Context(), c.lab.Hosts()[3]))
-		time.Sleep(time.Second) // the requests are the check
+		worker := c.lab.Hosts()[3]
+		c.must(c.lab.StartDaemon(c.Context(), worker))
+		labtest.Eventually(c, time.Minute, "the worker to adopt its proxy", func() error {
+			var trace netview.Route
+			err := worker.Call(c.Context(), http.MethodGet, "/shoal/trace?url=https://"+appName, nil, &trace)
+			if !slices.ContainsFunc(trace.Checks,
+				func(check netview.Check) bool { return check.Step == "certificate" && !check.Failed }) {
+				return errors.Join(fmt.Errorf("the trace shows %v", trace.Checks), err)
+			}
+			return nil
+		})
 		return c.lab.Heal(c.Context())
 	})
 	if now := c.proxyPid(c.lab.Hosts()[0]); now != pid {
