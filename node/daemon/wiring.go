@@ -165,7 +165,7 @@ func (d *Daemon) sources() *netview.Sources {
 		Membership: r.membership, NodeID: r.syncer.Self().ID, Syncer: r.syncer, Meter: r.meter,
 		Cluster: assigned.Cluster, Networks: assigned.Networks, Services: assigned.Services, Nodes: assigned.Nodes,
 		Balancer: d.host.Balancer, Why: d.host.Why, WhyDataPath: d.host.WhyDataPath, SNAT: missing.ClientAddrs,
-		FastPath: d.host.FastPath, NoEncryption: missing.Encryption,
+		FastPath: d.host.FastPath, NoEncryption: missing.Encryption, Tasks: assigned.Tasks,
 	}
 	n := d.worker()
 	if s.Alone = n == nil; n != nil {

@@ -185,10 +185,7 @@ func (b *worldBuilder) addSandbox(node string, sb vxlan.Sandbox) {
 		Node: node, Path: sb.Namespace, Name: b.taskName(sb.ID), Balance: b.balance[sb.Namespace],
 		Balancer: driver.Name(), Tables: driver.Tables(),
 		Firewall: b.translation[sb.Namespace], Listens: b.o.listens[sb.Namespace],
-		StandsBy: slices.ContainsFunc(b.s.Syncer.Locals(), func(l plan.Local) bool {
-			service := b.s.Services[l.Task.ServiceID] // l.Task does not show that the task has started since
-			return l.Task.ID == sb.ID && l.Task.StandsBy() && (service == nil || service.Asleep())
-		}),
+		StandsBy: b.s.Tasks[sb.ID] != nil && b.s.Tasks[sb.ID].StandsBy(),
 	}
 	for _, i := range sb.Interfaces {
 		ns.Interfaces = append(ns.Interfaces, trace.Interface{Name: i.Name, Addrs: i.Addrs, Network: i.NetworkID,

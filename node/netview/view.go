@@ -43,10 +43,11 @@ type Sources struct {
 	// Alone is set outside a cluster, where there is no Prober.
 	Alone  bool
 	Prober *selftest.Prober
-	// Cluster, Networks, Services and Nodes are the objects that the managers sent to this node.
+	// Cluster, Networks, Services, Tasks and Nodes are the objects that the managers sent to this node.
 	Cluster  *api.Cluster
 	Networks map[string]*api.Network
 	Services map[string]*api.Service
+	Tasks    map[string]*api.Task
 	Nodes    map[string]*api.Node
 	// Manager is the state of the whole cluster. It is nil on workers.
 	Manager  *store.View
