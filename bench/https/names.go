@@ -25,7 +25,7 @@ const (
 // trustInternalCA adds the cluster's internal CA to the roots, and returns it as PEM.
 func (b *bench) trustInternalCA(ctx context.Context) ([]byte, error) {
 	var root struct{ Certificate string }
-	err := lab.WaitFor(ctx, patience, "the internal CA", func(ctx context.Context) error {
+	err := lab.WaitFor(ctx, waitTimeout, "the internal CA", func(ctx context.Context) error {
 		return b.lab.Call(ctx, http.MethodGet, "/shoal/http/ca", nil, &root)
 	})
 	b.roots.AppendCertsFromPEM([]byte(root.Certificate))
@@ -97,7 +97,7 @@ func (b *bench) createNames(ctx context.Context, from, to int) error {
 // changeRoutes moves a service to new paths. It returns the milliseconds from each API request until all nodes serve
 // the path.
 func (b *bench) changeRoutes(ctx context.Context, changes int) (times []float64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience+time.Duration(changes)*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout+time.Duration(changes)*time.Second)
 	defer cancel()
 	for range changes {
 		began := time.Now()

@@ -32,7 +32,7 @@ func (b *bench) shoalProxy(ctx context.Context) (proxy, error) {
 
 // await waits until the proxy serves a URL.
 func (p proxy) await(ctx context.Context, url string) error {
-	return lab.WaitFor(ctx, patience, p.name, func(ctx context.Context) error {
+	return lab.WaitFor(ctx, waitTimeout, p.name, func(ctx context.Context) error {
 		_, err := p.Get(ctx, url)
 		return err
 	})

@@ -26,8 +26,8 @@ const (
 	// peerNetwork connects the other proxies to the application.
 	peerNetwork = "proxy"
 	// pairName is the name of the secret and of the file with the certificate and its key.
-	pairName = "pair.pem"
-	patience = 2 * time.Minute
+	pairName    = "pair.pem"
+	waitTimeout = 2 * time.Minute
 )
 
 // prepare creates the network of the other proxies, and the ECDSA P-256 certificate that all proxies use.
@@ -55,7 +55,7 @@ func (b *bench) prepare(ctx context.Context) error {
 	return errors.Join(os.Mkdir(b.files, 0o755), os.WriteFile(filepath.Join(b.files, pairName), pair, 0o600),
 		b.lab.Call(ctx, http.MethodPost, "/secrets/create", secret, nil),
 		b.lab.Call(ctx, http.MethodPost, "/networks/create", overlay, nil),
-		lab.WaitFor(ctx, patience, "the nodes to agree on a version", func(ctx context.Context) error {
+		lab.WaitFor(ctx, waitTimeout, "the nodes to agree on a version", func(ctx context.Context) error {
 			return b.lab.Call(ctx, http.MethodPost, "/shoal/http/settings", api.HTTPSetup{}, nil)
 		}))
 }

@@ -19,7 +19,7 @@ import (
 // entry is a row of the overview.
 type entry struct {
 	id string
-	// owner is the service, node or network that the row belongs to. Whoever sees the owner sees the row.
+	// owner is the service, node or network that the row belongs to. A user who sees the owner sees the row.
 	owner api.Key
 	// row is one of the row types of package overview, or a Problem; nil if the row is gone.
 	row any

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// certificatePatience is how long a name may wait for its first certificate before that is reported.
-	certificatePatience = 30 * time.Second
+	// certificateGrace is how long a name may wait for its first certificate before that is reported.
+	certificateGrace = 30 * time.Second
 	// expiryShare selects the last part of a certificate's lifetime, in which its expiry is an error. That is 15 of 90
 	// days. expiryWarningMax limits that time for certificates with a long lifetime.
 	expiryShare      = 6
@@ -60,7 +60,7 @@ func (c *survey) certificate(cert *api.Certificate, tls string) {
 	case len(cert.Chain) == 0 && cert.Error != "":
 		p.Title = cert.Name + " has no certificate"
 	case len(cert.Chain) == 0:
-		if !c.passed(cert.CreatedAt.Add(certificatePatience)) {
+		if !c.passed(cert.CreatedAt.Add(certificateGrace)) {
 			return
 		}
 		p.Severity, p.Title, p.Advice = Notice, cert.Name+" is waiting for its certificate", ""

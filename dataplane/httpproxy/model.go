@@ -13,7 +13,7 @@ import (
 	"shoal/dataplane/lb"
 )
 
-// Config is the whole desired state of a proxy. Nobody modifies its maps or their values, so the same pointer stands
+// Config is the whole desired state of a proxy. Its maps and their values are immutable, so the same pointer stands
 // for the same content.
 type Config struct {
 	Settings Settings

@@ -196,14 +196,14 @@ func (u *upstream) suspend(cause error) {
 	if u.failure != nil {
 		return
 	}
-	patience := silentWait
+	timeout := silentWait
 	switch {
 	case errors.Is(cause, syscall.ECONNREFUSED):
-		patience = refusedWait
+		timeout = refusedWait
 	case p.spec.Wakes:
-		patience = startTimeout
+		timeout = startTimeout
 	}
-	u.failure, u.expectedUntil = cause, time.Now().Add(patience)
+	u.failure, u.expectedUntil = cause, time.Now().Add(timeout)
 	p.announce()
 	go u.probe(u.expectedUntil)
 }

@@ -80,7 +80,7 @@ func (d *Daemon) stopContainers(ctx context.Context) error {
 	return all.Wait()
 }
 
-// clearNetwork removes the node's network from the kernel, whichever run has made it, and ends the tasks' name server
+// clearNetwork removes the node's network from the kernel, whichever run has made it, and ends the tasks' DNS server
 // and the HTTP proxy. No member may run.
 func (d *Daemon) clearNetwork(ctx context.Context) error {
 	self := plan.Self{NamespaceDir: filepath.Join(d.cfg.ExecDir, "netns")}

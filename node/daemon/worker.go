@@ -142,7 +142,7 @@ func (n *worker) Describe(r *api.NodeReport) {
 	r.Capabilities.Encryption, r.Capabilities.Missing = nil, missing
 }
 
-// closeNetwork ends the gossip and closes the kernel drivers. The kernel state, the tasks' name server and the
+// closeNetwork ends the gossip and closes the kernel drivers. The kernel state, the tasks' DNS server and the
 // proxy stay for the next run, or for clearNetwork.
 func (n *worker) closeNetwork() error {
 	n.peerClient.Close()

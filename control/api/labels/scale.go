@@ -74,7 +74,7 @@ const (
 // ScalePolicy is what the labels say about scaling. Max is 0 if the service does not scale.
 type ScalePolicy struct {
 	Min, Max uint64
-	// CPU, in processors, Memory, in bytes, and the other targets are zero unless they have a label.
+	// Each target is zero unless it has a label. CPU is a number of CPUs, and Memory is in bytes.
 	CPU, Memory                        Target
 	Connections, Requests, QueryTarget float64
 	Query, QueryURL                    string

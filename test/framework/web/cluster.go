@@ -19,8 +19,8 @@ import (
 	"shoal/test/framework/load"
 )
 
-// patience limits every wait for the cluster.
-const patience = 2 * time.Minute
+// waitTimeout limits every wait for the cluster.
+const waitTimeout = 2 * time.Minute
 
 // Service defines a service of the application. An update replaces one task at a time, and starts the new task first.
 func Service(name string, replicas uint64, labels map[string]string, options ...lab.Option) swarm.ServiceSpec {
@@ -48,7 +48,7 @@ func Deploy(ctx context.Context, l *lab.Lab, specs ...swarm.ServiceSpec) error {
 
 // awaitTasks waits until the services have only running tasks of their current specification.
 func awaitTasks(ctx context.Context, l *lab.Lab, specs []swarm.ServiceSpec) error {
-	return lab.WaitFor(ctx, patience, "the tasks", func(ctx context.Context) error {
+	return lab.WaitFor(ctx, waitTimeout, "the tasks", func(ctx context.Context) error {
 		for _, spec := range specs {
 			if _, err := lab.Running(ctx, l, spec.Name, int(*spec.Mode.Replicated.Replicas)); err != nil {
 				return err
@@ -71,7 +71,7 @@ func awaitTasks(ctx context.Context, l *lab.Lab, specs []swarm.ServiceSpec) erro
 func Change(ctx context.Context, l *lab.Lab, name string, change lab.Option) (swarm.ServiceSpec, error) {
 	var s swarm.Service
 	// The leader also writes to the service, so the version can be out of date.
-	err := lab.WaitFor(ctx, patience, "the update of "+name, func(ctx context.Context) error {
+	err := lab.WaitFor(ctx, waitTimeout, "the update of "+name, func(ctx context.Context) error {
 		s = swarm.Service{}
 		if err := l.Call(ctx, http.MethodGet, "/services/"+name, nil, &s); err != nil {
 			return err
@@ -129,7 +129,7 @@ func Clients(l *lab.Lab, roots *x509.CertPool) (clients []Client) {
 func AwaitCertificate(ctx context.Context, clients []Client, name string, old *x509.Certificate) (
 	leaf *x509.Certificate, err error,
 ) {
-	err = lab.WaitFor(ctx, patience, "a certificate for "+name, func(ctx context.Context) error {
+	err = lab.WaitFor(ctx, waitTimeout, "a certificate for "+name, func(ctx context.Context) error {
 		for i, c := range clients {
 			presented, err := c.Handshake(ctx, name)
 			if err != nil {
@@ -161,7 +161,7 @@ func Probe(ctx context.Context, clients []Client, name, rpcName string, pause ti
 		routes = append(routes, own...)
 	}
 	for _, r := range routes {
-		if err := lab.WaitFor(ctx, patience, r.Name, func(ctx context.Context) error {
+		if err := lab.WaitFor(ctx, waitTimeout, r.Name, func(ctx context.Context) error {
 			_, err := r.Ask(ctx)
 			return err
 		}); err != nil {
@@ -171,7 +171,7 @@ func Probe(ctx context.Context, clients []Client, name, rpcName string, pause ti
 	prober := load.Start(ctx, pause, routes...)
 	err = event()
 	over := time.Now()
-	err = errors.Join(err, lab.WaitFor(ctx, patience, "the last requests", // Stop would hide a request that hangs
+	err = errors.Join(err, lab.WaitFor(ctx, waitTimeout, "the last requests", // Stop would hide a request that hangs
 		func(ctx context.Context) error { return prober.WaitEnded(ctx, over) }))
 	prober.Stop()
 	for _, s := range prober.Samples() {

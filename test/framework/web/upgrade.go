@@ -50,7 +50,7 @@ func Upgrade(ctx context.Context, l *lab.Lab, shoald, dir string) error {
 		if err := errors.Join(l.ReplaceDaemon(ctx, h, next), l.Ready(ctx)); err != nil {
 			return err
 		}
-		err = lab.WaitFor(ctx, patience, "a new proxy on "+h.Name, func(context.Context) error {
+		err = lab.WaitFor(ctx, waitTimeout, "a new proxy on "+h.Name, func(context.Context) error {
 			now, err := h.ProxyPids()
 			if err == nil && !slices.ContainsFunc(now, func(pid int) bool { return !slices.Contains(old, pid) }) {
 				err = fmt.Errorf("the proxy is still process %v", now)
@@ -66,7 +66,7 @@ func Upgrade(ctx context.Context, l *lab.Lab, shoald, dir string) error {
 
 // AwaitProxies waits until each host runs exactly n proxy processes.
 func AwaitProxies(ctx context.Context, l *lab.Lab, n int) error {
-	return lab.WaitFor(ctx, patience, "the proxy processes", func(context.Context) error {
+	return lab.WaitFor(ctx, waitTimeout, "the proxy processes", func(context.Context) error {
 		for _, h := range l.Hosts() {
 			if pids, err := h.ProxyPids(); err != nil || len(pids) != n {
 				return errors.Join(fmt.Errorf("%s runs %d proxies instead of %d", h.Name, len(pids), n), err)
