@@ -13,6 +13,11 @@ import (
 // its value.
 const LabelStack = "com.docker.stack.namespace"
 
+// Ref identifies the service for the entries of a network policy.
+func (s *Service) Ref() labels.ServiceRef {
+	return labels.ServiceRef{Name: s.Spec.Name, Stack: s.Spec.Labels[LabelStack]}
+}
+
 // IsJob reports whether the service's tasks run to completion.
 func (s *Service) IsJob() bool {
 	return s.Spec.Mode.ReplicatedJob != nil || s.Spec.Mode.GlobalJob != nil

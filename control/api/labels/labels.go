@@ -274,6 +274,9 @@ var serviceLabels = []struct {
 	{HTTPClients, (*Settings).readHTTPClients},
 	{HTTPDrain, (*Settings).readHTTPDrain},
 	{HTTPWeight, (*Settings).readHTTPWeight},
+	{AllowFrom, func(_ *Settings, value string) error { return CheckAllow(AllowFrom, value) }},
+	{AllowTo, func(_ *Settings, value string) error { return CheckAllow(AllowTo, value) }},
+	{AllowMode, func(_ *Settings, value string) error { return CheckAllow(AllowMode, value) }},
 }
 
 func (p *Settings) read(label, value string) error {
