@@ -14,6 +14,10 @@ import (
 // ownPrefix begins the names of Shoal's own tables.
 const ownPrefix = "shoal_"
 
+// policyTable has the egress rules of network policy. They concern only the connections that tasks open, and the trace
+// evaluates them from the desired state.
+const policyTable = "shoal_allow"
+
 func isOwn(table string) bool { return strings.HasPrefix(table, ownPrefix) }
 
 // userPrefix begins the names of the user's chains in Shoal's own tables.
@@ -57,7 +61,7 @@ func readNFT(c *netfilter.Conn) ([]ruleset.Chain, error) {
 		return nil, fmt.Errorf("list nftables tables: %w", err)
 	}
 	for _, t := range tables {
-		if families[t.Family] != "" {
+		if families[t.Family] != "" && t.Name != policyTable {
 			name := tableKey(t.Family, t.Name)
 			r.tables[name] = ruleset.Table{Name: name, Locked: t.Flags&flagOwner != 0, Own: isOwn(t.Name)}
 		}

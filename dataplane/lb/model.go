@@ -79,6 +79,8 @@ type Desired struct {
 	// TrackedUDPLink is the link by which the routes lead answers of UDP to clients that came by TrackedLink. They are
 	// recognized by connection tracking. It is "" if there is no other link.
 	TrackedUDPLink string `json:"-"`
+	// TrackUDP means that a network policy needs connection tracking for UDP on all links, even if Untracked is set.
+	TrackUDP bool `json:"-"`
 	// Services are in the order of their frontends, as Frontend.Compare has it. They are shared: whoever has the list,
 	// or one of them, does not modify it. So the same pointer stands for the same service.
 	Services []*Service

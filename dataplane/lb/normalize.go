@@ -39,7 +39,7 @@ func (b Backend) String() string {
 // backend, mixed address families, or a port without a protocol.
 func (d Desired) Normalize() (Desired, error) {
 	out := Desired{Namespace: d.Namespace, FromSockets: d.FromSockets, Untracked: d.Untracked,
-		TrackedLink: d.TrackedLink, TrackedUDPLink: d.TrackedUDPLink}
+		TrackedLink: d.TrackedLink, TrackedUDPLink: d.TrackedUDPLink, TrackUDP: d.TrackUDP}
 	var err error
 	if out.MasqueradeFrom, err = normalizeSources(d.MasqueradeFrom); err != nil {
 		return Desired{}, err

@@ -47,6 +47,11 @@ func (d Difference) Len() int {
 	return n
 }
 
+// Refills reports whether the chain is new or receives other rules.
+func (d Difference) Refills(chain string) bool {
+	return slices.ContainsFunc(d.filled, func(c Chain) bool { return c.Name == chain })
+}
+
 // Compare returns how the kernel's table differs from t.
 func (c *Conn) Compare(ctx context.Context, t Table) (Difference, error) {
 	have, err := c.Read(ctx, t.Layout)

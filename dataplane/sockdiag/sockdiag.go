@@ -1,7 +1,7 @@
 // Package sockdiag queries the sockets of a network namespace with sock_diag(7). It reports listening sockets, open
 // connections, and connections whose data the application has not read yet.
 //
-// Only two functions change anything: Abort closes connections, and Reconnect reconnects datagram sockets.
+// The Abort functions close connections, and Reconnect reconnects datagram sockets. No other function changes anything.
 package sockdiag
 
 import (
@@ -129,4 +129,25 @@ func destroy(conn *netlink.Conn, s Socket) error {
 		return nil
 	}
 	return err
+}
+
+// AbortTCP is Abort for TCP sockets only.
+func AbortTCP(path string, doomed func(Socket) bool) error {
+	return Abort(path, func(s Socket) bool { return s.key.Protocol == unix.IPPROTO_TCP && doomed(s) })
+}
+
+// AbortAccepted is AbortTCP for the connections to listening ports. The namespace's outbound connections stay open.
+func AbortAccepted(path string, doomed func(Socket) bool) error {
+	listeners, err := list(path, listening, unix.IPPROTO_TCP)
+	if err != nil {
+		return fmt.Errorf("list tcp sockets in network namespace %q: %w", path, err)
+	}
+	ports := map[uint16]bool{}
+	for _, s := range listeners {
+		ports[s.Local.Port()] = true
+	}
+	if len(ports) == 0 {
+		return nil
+	}
+	return AbortTCP(path, func(s Socket) bool { return ports[s.Local.Port()] && doomed(s) })
 }

@@ -30,10 +30,11 @@ type tracking struct {
 	untracked bool      // nothing
 	links     [2]string // as in lb.Desired
 	sctp      bool      // the kernel has SCTP, whose sockets pass no hook
+	udp       bool      // lb.Desired.TrackUDP
 }
 
 func trackingOf(d lb.Desired) tracking {
-	return tracking{d.Untracked, [2]string{d.TrackedLink, d.TrackedUDPLink}, hasSCTP()}
+	return tracking{d.Untracked, [2]string{d.TrackedLink, d.TrackedUDPLink}, hasSCTP(), d.TrackUDP}
 }
 
 // hasSCTP reports whether programs can have sockets of SCTP now. Most kernels load it when the first one is opened.
@@ -66,7 +67,7 @@ func othersLayout(t tracking, trackAll bool) netfilter.Layout {
 	if t.sctp || trackAll { // flows are translated only while there is such a chain
 		l.Chains = append(l.Chains, output)
 	}
-	if !trackAll && (t.sctp || !t.untracked) {
+	if !trackAll && (t.sctp || t.udp || !t.untracked) {
 		l.Chains = append(l.Chains,
 			untracked("received", nftables.ChainHookPrerouting, expr.MetaKeyIIF, expr.MetaKeyIIFNAME, t),
 			untracked("sent", nftables.ChainHookOutput, expr.MetaKeyOIF, expr.MetaKeyOIFNAME, t))
@@ -105,6 +106,9 @@ func pingRule(f netfilter.Family) netfilter.Rule {
 func untracked(name string, hook *nftables.ChainHook, index, link expr.MetaKey, t tracking) netfilter.Chain {
 	c := netfilter.Chain{Name: name, Type: nftables.ChainTypeFilter, Hook: hook, Priority: nftables.ChainPriorityRaw}
 	for _, p := range []lb.Protocol{lb.TCP, lb.UDP} {
+		if p == lb.UDP && t.udp {
+			continue
+		}
 		match := netfilter.Join(netfilter.Proto(p.Number()), netfilter.NotLoopback(index))
 		for _, name := range t.linksFor(p) {
 			match = append(match, netfilter.Interface(link, expr.CmpOpNeq, name)...)

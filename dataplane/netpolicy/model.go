@@ -1,0 +1,165 @@
+// Package netpolicy enforces network policy with nftables. Inbound rules are at the input hook of the task's namespace,
+// which every datapath and load balancer delivers to. Egress rules are on the host, where the task cannot change them.
+// Both record the connections that they deny.
+//
+// The package works with addresses. It knows nothing about labels, services or stacks, and it never resolves a name.
+package netpolicy
+
+import (
+	"net/netip"
+	"slices"
+
+	"shoal/dataplane/lb"
+)
+
+// TableName is the name of the inet table, in a task's namespace and on the host.
+const TableName = "shoal_allow"
+
+// Task is the complete policy of one task.
+type Task struct {
+	// ID is the task's ID. Namespace is the path of its network namespace.
+	ID, Namespace string
+	// Inbound has one filter for each protected interface. Other interfaces accept all clients.
+	Inbound []Filter `json:",omitempty"`
+	// Egress is nil if the task may connect to all external destinations.
+	Egress *Filter `json:",omitempty"`
+}
+
+// Filter is the list of allowed peers on one of the task's interfaces.
+type Filter struct {
+	Interface string
+	// NetworkID is empty for the interface on the gateway bridge.
+	NetworkID string `json:",omitempty"`
+	// MAC and Addrs are the task's own addresses on the interface.
+	MAC   string
+	Addrs []netip.Prefix
+	// Label describes the label that the rules come from.
+	Label string
+	// Watch makes the filter accept the connections that it records.
+	Watch bool   `json:",omitempty"`
+	Rules []Rule `json:",omitempty"`
+}
+
+// Kind says how a rule selects its peers.
+type Kind string
+
+// The kinds of rules.
+const (
+	// Any selects all peers.
+	Any Kind = "any"
+	// InPrefix selects the peers in Rule.Prefix.
+	InPrefix Kind = "prefix"
+	// Listed selects the peers in Rule.Addrs.
+	Listed Kind = "listed"
+	// Resolved selects the addresses that a Learner has added for the name pattern in Rule.Peer.
+	Resolved Kind = "resolved"
+)
+
+// Rule allows connections with some peers. It also allows pings with those peers.
+type Rule struct {
+	// Entry describes the rule for users.
+	Entry string
+	Kind  Kind
+	// Peer identifies the addresses of a Listed or Resolved rule. Rules of one filter with the same Peer share a set.
+	Peer   string       `json:",omitempty"`
+	Prefix netip.Prefix `json:",omitzero"`
+	// Except contains the parts of Prefix that the rule does not select.
+	Except []netip.Prefix `json:",omitempty"`
+	// Addrs is sorted and never modified. For a Resolved rule, only WithResolved sets it.
+	Addrs []netip.Addr `json:",omitempty"`
+	Ports
+}
+
+// Ports is a range of destination ports. The zero value stands for all protocols, and a zero First for all ports.
+type Ports struct {
+	Protocol    lb.Protocol `json:",omitempty"`
+	First, Last uint16      `json:",omitempty"`
+}
+
+// Intersect returns the ports that are in both ranges. q must have a protocol and ports.
+func (p Ports) Intersect(q Ports) (Ports, bool) {
+	if p.Protocol != lb.Any && p.Protocol != q.Protocol {
+		return Ports{}, false
+	}
+	if p.First != 0 {
+		q.First, q.Last = max(p.First, q.First), min(p.Last, q.Last)
+	}
+	return q, q.First <= q.Last
+}
+
+// Match returns the first rule that allows a connection with the peer to a destination port, or nil. The protocol
+// lb.Any stands for a ping.
+func (f *Filter) Match(peer netip.Addr, protocol lb.Protocol, port uint16) *Rule {
+	for i, r := range f.Rules {
+		_, covers := r.Intersect(Ports{protocol, port, port})
+		if (covers || protocol == lb.Any) && r.selects(peer) {
+			return &f.Rules[i]
+		}
+	}
+	return nil
+}
+
+func (r Rule) selects(peer netip.Addr) bool {
+	switch r.Kind {
+	case Any:
+		return true
+	case InPrefix:
+		excepted := func(p netip.Prefix) bool { return p.Contains(peer) }
+		return r.Prefix.Contains(peer) && !slices.ContainsFunc(r.Except, excepted)
+	case Listed, Resolved:
+		_, found := slices.BinarySearchFunc(r.Addrs, peer, netip.Addr.Compare)
+		return found
+	}
+	return false
+}
+
+// Owns reports whether the task has the address on the filter's interface.
+func (f *Filter) Owns(addr netip.Addr) bool {
+	return slices.ContainsFunc(f.Addrs, func(p netip.Prefix) bool { return p.Addr() == addr })
+}
+
+// InboundFilter returns the filter that a connection from the peer to one of the task's addresses passes. It returns
+// nil if the interface is not protected, and for the task's connections to itself.
+//
+// The peer's subnet decides before the destination does, because Linux accepts a packet for any local address on every
+// interface.
+func (t Task) InboundFilter(peer, local netip.Addr) *Filter {
+	if peer.IsLoopback() || peer == local {
+		return nil
+	}
+	var found *Filter
+	for i := range t.Inbound {
+		f := &t.Inbound[i]
+		onLink := slices.ContainsFunc(f.Addrs, func(p netip.Prefix) bool { return p.Contains(peer) })
+		switch {
+		case f.Owns(peer):
+			return nil
+		case onLink, found == nil && f.Owns(local):
+			found = f
+		}
+	}
+	return found
+}
+
+// Denial counts the connection attempts with one peer that no rule allowed.
+type Denial struct {
+	TaskID string
+	// Egress is set if the task was the client. NetworkID is that of the filter.
+	Egress    bool
+	NetworkID string
+	// Watch is set if the attempts were accepted because of Filter.Watch.
+	Watch bool
+	Peer  netip.Addr
+	// Protocol is an IP protocol number. Port is the destination port, or 0 if the protocol is not TCP, UDP or SCTP.
+	Protocol byte
+	Port     uint16
+	// Count includes retransmissions and, for protocols without connections, every packet.
+	Count uint64
+}
+
+func (t Task) denial(f *Filter, peer netip.Addr, protocol byte, port uint16) Denial {
+	return Denial{
+		TaskID: t.ID, Egress: f == t.Egress, NetworkID: f.NetworkID, Watch: f.Watch,
+		Peer: peer, Protocol: protocol, Port: port, Count: 1,
+	}
+}
