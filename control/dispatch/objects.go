@@ -14,11 +14,13 @@ import (
 type nodeObjects struct {
 	objects  map[api.Key]api.Object
 	networks map[string]bool
+	// services contains the IDs of the services of the node's live tasks. The node needs their current labels.
+	services map[string]bool
 }
 
 // objectsOf returns a node's tasks and what these use. Its cost grows with the number of these.
 func objectsOf(view *store.View, nodeID string) nodeObjects {
-	w := nodeObjects{objects: map[api.Key]api.Object{}, networks: map[string]bool{}}
+	w := nodeObjects{objects: map[api.Key]api.Object{}, networks: map[string]bool{}, services: map[string]bool{}}
 	if ingress := view.IngressNetwork(); ingress != nil {
 		w.networks[ingress.ID] = true
 	}
@@ -33,6 +35,7 @@ func objectsOf(view *store.View, nodeID string) nodeObjects {
 		w.add(task)
 		if task.Alive() { // the complete task of a job stays, for its logs, but needs no secret or network any more
 			w.addUsed(view, task)
+			w.services[task.ServiceID] = true
 		}
 	}
 	for _, task := range newestEnded(ended) {

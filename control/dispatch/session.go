@@ -15,6 +15,7 @@ import (
 type nodeStream struct {
 	nodeID   string
 	networks map[string]bool // ids of the networks that the node uses
+	services map[string]bool // as in nodeObjects
 	// read is the last change of the common objects that the node has, nil before the first message. sent has its other
 	// objects by kind and id, each with its trimmed.change.
 	read      *commonChange
@@ -240,10 +241,11 @@ func (h *hub) toCompare(s *nodeStream) map[api.Key]api.Object {
 		used := objectsOf(h.view, s.nodeID)
 		maps.Copy(wanted, used.objects)
 		todo.services = todo.services || !maps.Equal(s.networks, used.networks)
+		h.noteOwnServices(s, used.services, todo.objects, wanted)
 		s.networks = used.networks
 	}
 	for k := range todo.objects { // by the networks that the node has now
-		if k.Kind == api.KindService && !reachOf(h.view, wanted[k]).includes(s.networks) {
+		if k.Kind == api.KindService && !s.services[k.ID] && !reachOf(h.view, wanted[k]).includes(s.networks) {
 			wanted[k] = nil
 		}
 	}
@@ -252,9 +254,27 @@ func (h *hub) toCompare(s *nodeStream) map[api.Key]api.Object {
 		for _, service := range servicesFor(h.view, s.networks) {
 			wanted[api.KeyOf(service)] = service
 		}
+		for id := range s.services {
+			k := api.Key{Kind: api.KindService, ID: id}
+			wanted[k] = h.view.Object(k)
+		}
 	}
 	h.addCertificates(s, todo, wanted)
 	return wanted
+}
+
+// noteOwnServices replaces the services of the node's tasks, and marks those that were added or removed as changed.
+func (h *hub) noteOwnServices(s *nodeStream, now map[string]bool, changed map[api.Key]bool,
+	wanted map[api.Key]api.Object,
+) {
+	for _, ids := range []map[string]bool{s.services, now} {
+		for id := range ids {
+			if k := (api.Key{Kind: api.KindService, ID: id}); s.services[id] != now[id] {
+				changed[k], wanted[k] = true, h.view.Object(k)
+			}
+		}
+	}
+	s.services = now
 }
 
 // addCertificates is toCompare for certificates. They do not depend on the node's tasks, so a task's change does not
