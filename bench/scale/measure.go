@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"runtime"
 	"slices"
 	"time"
@@ -21,6 +22,11 @@ type names struct {
 
 func (*names) Serve(context.Context, resolver.Task) (uint16, error) { return 35353, nil }
 func (*names) Drop(context.Context, string) error                   { return nil }
+
+// Lookups implements netsync.Names. No task here has egress rules.
+func (*names) Lookups(context.Context, string, []netip.Addr) (resolver.Lookups, error) {
+	return resolver.Lookups{}, nil
+}
 
 func (n *names) SetNames(_ context.Context, m zone.Model) error {
 	if n.zone == nil {

@@ -218,6 +218,9 @@ func (l *Listener) answerSlow(raw []byte, network string) []byte {
 		l.s.stats.count(local, q.kind, began)
 		return appendEmpty(nil, raw, q, dns.RcodeSuccess)
 	}
+	if filter := l.task.Load().Filter; filter != nil {
+		return l.forwardFiltered(filter, m, network, limit)
+	}
 	return truncate(l.forward(raw, q, network), raw, q, limit)
 }
 

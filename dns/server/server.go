@@ -53,6 +53,8 @@ type Task struct {
 	// DomainNeeded stops the forwarding of address questions about names of a single label. They get an empty answer,
 	// so that the task's resolver tries its search list (ndots of 1 or more).
 	DomainNeeded bool `json:"Whole,omitempty"`
+	// Filter is nil if the task may resolve all external names.
+	Filter Filter `json:"-"`
 }
 
 // client returns the task as the zone knows it.

@@ -27,6 +27,7 @@ import (
 	"shoal/control/dockerapi/wire"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/hostrules"
+	"shoal/dataplane/netpolicy"
 	"shoal/dns/resolvconf"
 	"shoal/internal/durable"
 	"shoal/node/agent"
@@ -38,6 +39,7 @@ import (
 	"shoal/node/images"
 	"shoal/node/logs"
 	"shoal/node/metrics"
+	"shoal/node/plan"
 	"shoal/node/plugins"
 	"shoal/node/remote"
 	"shoal/node/runtime/containerd"
@@ -204,7 +206,7 @@ func openHost(ctx context.Context, cfg Config) (host Host, done func(), err erro
 	host = Host{
 		WhyDataPath: whyPath,
 		Runtime:     rt, Balancer: balancer, Why: why, Firewall: hostfirewall.New(), OpenKernel: openKernel,
-		HostRules:  hostrules.New(""),
+		HostRules: hostrules.New(""), Policies: netpolicy.Driver{Bridge: plan.GatewayBridge},
 		StartNames: func() (Names, error) { return startNames(cfg) }, Underlay: gossip.SystemSockets{},
 		Unsupported: Unsupported{
 			ClientAddrs: hostfirewall.ProbeReturn(ctx),

@@ -31,6 +31,8 @@ type Host struct {
 	// WhyDataPath is the reason for that.
 	WhyDataPath string
 	Firewall    netsync.Firewall
+	// Policies enforces network policy. It may be nil.
+	Policies netsync.Policies
 	// HostRules has the rules of other firewalls on the machine. It may be nil.
 	HostRules netsync.HostRules
 	// Namespaces defaults to the kernel's namespaces.
@@ -73,7 +75,7 @@ type Names interface {
 func (h Host) syncerDrivers(kernel Kernel, self plan.Self) netsync.Config {
 	return netsync.Config{
 		Self: self, Overlay: kernel, HostLinks: kernel, Namespaces: h.Namespaces, Balancer: h.Balancer,
-		Firewall: h.Firewall, HostRules: h.HostRules, FastPath: h.FastPath,
+		Firewall: h.Firewall, HostRules: h.HostRules, FastPath: h.FastPath, Policies: h.Policies,
 	}
 }
 

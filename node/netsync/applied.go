@@ -17,6 +17,7 @@ type appliedState struct {
 	zone      *zone.Model    // nil if the last change failed
 	firewalls map[string]hostfirewall.Firewall
 	balancers map[string]lb.Desired
+	policies  appliedPolicies
 	// sandboxes are those of the last overlay that was applied. They outlast a change that fails.
 	sandboxes []vxlan.Sandbox
 	// verified contains the task namespaces that needed no change when they were last read, by path.
@@ -36,7 +37,8 @@ type appliedState struct {
 }
 
 func newAppliedState() appliedState {
-	return appliedState{firewalls: map[string]hostfirewall.Firewall{}, balancers: map[string]lb.Desired{}}
+	return appliedState{firewalls: map[string]hostfirewall.Firewall{}, balancers: map[string]lb.Desired{},
+		policies: appliedPolicies{revokeInbound: map[string]bool{}, revokeEgress: map[string]bool{}}}
 }
 
 // verifiedSandbox is the desired state of a task's namespace, with the kernel state that satisfied it.
@@ -50,6 +52,7 @@ func (s *Syncer) forget(namespace string) {
 	delete(s.applied.firewalls, namespace)
 	delete(s.applied.balancers, namespace)
 	delete(s.applied.verified, namespace)
+	delete(s.applied.policies.inbound, namespace)
 	if s.cfg.Monitor != nil {
 		s.cfg.Monitor.Forget(namespace)
 	}

@@ -56,6 +56,7 @@ func (s *Syncer) applyBalancers(ctx context.Context, out plan.Output, full bool)
 	for _, d := range out.Balancers {
 		old, known := s.applied.balancers[d.Namespace]
 		same := known && d.Untracked == old.Untracked && d.TrackedLink == old.TrackedLink &&
+			d.TrackUDP == old.TrackUDP &&
 			d.TrackedUDPLink == old.TrackedUDPLink && slices.Equal(d.MasqueradeFrom, old.MasqueradeFrom) &&
 			(lb.SameList(d.Services, old.Services) || slices.Equal(d.Services, old.Services))
 		s.changed = s.changed || !same

@@ -60,10 +60,15 @@ func (s *Syncer) input(v *endpoint.View) plan.Input {
 // compiles only those services.
 func (s *Syncer) compile(view *endpoint.View) plan.Output {
 	in, p := s.input(view), &s.planned
+	in.RemovedServices = s.lastServices.update(in)
 	var out plan.Output
 	updated := p.view != nil
 	if updated {
-		out, updated = p.Update(in, view.Changes(p.view))
+		changes := view.Changes(p.view)
+		if len(s.Desired().Policies) > 0 {
+			s.denials.noteDeparted(changes)
+		}
+		out, updated = p.Update(in, changes)
 	}
 	p.view = view
 	if !updated {

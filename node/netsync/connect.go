@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/dataplane/netpolicy"
 	"shoal/node/plan"
 )
 
@@ -97,6 +98,9 @@ func (s *Syncer) Connect(ctx context.Context, t *api.Task) (string, error) {
 	if path, shared := sharedNamespace(t); shared {
 		return path, s.handOver(ctx, t, path)
 	}
+	if err := s.checkPolicy(t); err != nil {
+		return "", err
+	}
 	path := s.NamespacePath(t.ID)
 	if err := s.addLocal(t, path); err != nil {
 		return "", err
@@ -171,6 +175,11 @@ func (s *Syncer) Disconnect(ctx context.Context, taskID string) error {
 		return err
 	}
 	defer s.stepping.Release(1)
+	if task, found := policyOf(s.Desired(), taskID); found {
+		if err := s.collect(ctx, []netpolicy.Task{task}); err != nil {
+			s.cfg.Logger.Warn("failed to collect the denied connections of an ended task", "task", taskID, "error", err)
+		}
+	}
 	s.mu.Lock()
 	delete(s.locals, taskID)
 	delete(s.selfManaged, s.NamespacePath(taskID))

@@ -112,7 +112,7 @@ func (s *Syncer) Drift(ctx context.Context) ([]string, error) {
 		out = append(out, err.Error())
 	}
 	return slices.Concat(out, s.fastPathDrift(ctx, desired), s.tablesDrift(ctx, desired),
-		s.hostRulesDrift(ctx, desired), s.findOverlaps(desired).Host), nil
+		s.policyDrift(ctx, desired), s.hostRulesDrift(ctx, desired), s.findOverlaps(desired).Host), nil
 }
 
 // tablesDrift is Drift for firewalls and balancers.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"reflect"
 	"slices"
 
@@ -22,12 +23,15 @@ type Names interface {
 	Drop(ctx context.Context, taskID string) error
 	// SetNames replaces all names that tasks can look up.
 	SetNames(ctx context.Context, m zone.Model) error
+	// Lookups returns the names that resolved to the addresses for a restricted task, and its newly denied names.
+	Lookups(ctx context.Context, taskID string, addrs []netip.Addr) (resolver.Lookups, error)
 }
 
 // openNameServers opens the name servers of the wired tasks, and reports whether any port has changed. The caller has
 // applied the overlay, so the loopback links of these tasks are up. Tasks that were added since are not in wired,
 // because their links may be down.
 func (s *Syncer) openNameServers(ctx context.Context, wired []plan.Local, full bool) (opened bool, err error) {
+	out := s.Desired()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var errs []error
@@ -37,6 +41,7 @@ func (s *Syncer) openNameServers(ctx context.Context, wired []plan.Local, full b
 			continue // the task was detached meanwhile
 		}
 		desired := s.nameServer(l)
+		desired.Policy = namePolicy(out, l.Task)
 		verify := full && s.suspects.has(l.Namespace)
 		if !verify && l.DNSPort != 0 && reflect.DeepEqual(l.dnsConfig, desired) {
 			continue

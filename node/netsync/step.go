@@ -41,8 +41,10 @@ func (s *Syncer) step(ctx context.Context) error {
 	s.thorough = full && s.pace.due(time.Now(), entries(out), s.cfg.Resync)
 
 	s.withdraw(ctx, out.Balancers)
+	inboundErr := s.applyInbound(ctx, out, full)
 	overlayErr := s.applyLinks(ctx, out.Overlay, full)
 	opened, serversErr := s.openNameServers(ctx, wired, full)
+	policyErr := errors.Join(inboundErr, s.applyEgress(ctx, out, full), s.revoke(ctx, out), s.lastServices.save())
 	if opened { // keep the links that were applied: a task may have been added meanwhile
 		links := out
 		out = s.compile(view)
@@ -64,7 +66,7 @@ func (s *Syncer) step(ctx context.Context) error {
 		clear(s.suspects.namespaces)
 	}
 	err := errors.Join(selfErr, portsErr, overlayErr, fastErr, serversErr, tablesErr, relaysErr, rulesErr, proxyErr,
-		namesErr)
+		namesErr, policyErr)
 	if ctx.Err() == nil { // a cancelled step has not tried everything
 		if networks, known := laggingNetworks(err, out.Overlay); known {
 			s.cfg.Source.Applied(view, revision, networks...)

@@ -24,6 +24,7 @@ import (
 	"shoal/dataplane/lb"
 	"shoal/dataplane/relay"
 	"shoal/dns/server"
+	"shoal/node/denials"
 	"shoal/node/plan"
 	"shoal/node/resolver"
 	"shoal/overlay/endpoint"
@@ -80,7 +81,7 @@ type Source interface {
 }
 
 // Config of a Syncer. These fields are optional: Bridges, HostLinks, HostRules, Tunnels, Namespaces, Monitor,
-// Proxy, HTTP, DNSSettings, Report, Programmed and Resync.
+// Policies, Proxy, HTTP, DNSSettings, Report, Programmed and Resync.
 type Config struct {
 	Dir     string // the syncer's own directory
 	Self    plan.Self
@@ -103,6 +104,8 @@ type Config struct {
 	FastPath FastPath
 	Balancer lb.Driver
 	Firewall Firewall
+	// Policies is nil on a simulated node.
+	Policies Policies
 	// Namespaces defaults to the kernel's namespaces, with a Monitor for them. Without a Monitor, every full step
 	// compares all namespaces.
 	Namespaces Namespaces
@@ -131,6 +134,7 @@ type Syncer struct {
 	loop      *loop
 	addresses *addresses
 	relays    relay.Set
+	denials   denialLog
 
 	mu     sync.Mutex
 	locals map[string]*local
@@ -152,16 +156,17 @@ type Syncer struct {
 	thorough bool // a full step compares forwarding entries and balancers too
 	failing  map[string]int
 	// hostLinks are the host's links as they were read last. unmeasured is set while that fails.
-	hostLinks  vxlan.HostLinks
-	overlaps   []string // as reportOverlaps reported them last
-	unmeasured bool
-	livePeers  map[string]map[wireguard.Key]bool
-	changed    bool // this step changes the desired state
-	planned    planned
-	current    compiled
-	repairs    repairs
-	ports      hostPorts
-	hostRules  hostRules
+	hostLinks    vxlan.HostLinks
+	overlaps     []string // as reportOverlaps reported them last
+	unmeasured   bool
+	livePeers    map[string]map[wireguard.Key]bool
+	changed      bool // this step changes the desired state
+	planned      planned
+	current      compiled
+	repairs      repairs
+	ports        hostPorts
+	hostRules    hostRules
+	lastServices *lastServices
 
 	// newLinks gets a value when programs may have to be put at new links.
 	newLinks chan struct{}
@@ -206,6 +211,13 @@ func New(cfg Config) (*Syncer, error) {
 	s := &Syncer{cfg: cfg, addresses: a, locals: map[string]*local{}, stepping: semaphore.NewWeighted(1),
 		applied: newAppliedState(), failing: map[string]int{}, newLinks: make(chan struct{}, 1),
 		selfManaged: map[string]bool{}, suspects: suspects{all: cfg.Monitor == nil, namespaces: map[string]bool{}}}
+	s.denials.departed = map[overlayAddr]*endpoint.Record{}
+	if s.denials.Log, err = denials.Open(filepath.Join(cfg.Dir, "denials.json")); err != nil {
+		cfg.Logger.Warn("failed to load the denied connections, starting a new log", "error", err)
+	}
+	if s.lastServices, err = loadLastServices(filepath.Join(cfg.Dir, "policies.json")); err != nil {
+		cfg.Logger.Warn("failed to load the network policies of removed services", "error", err)
+	}
 	s.loop = newLoop(
 		loopConfig{Name: "network", Step: s.step, Resync: cfg.Resync, Succeeded: s.reportProgrammed})
 	return s, nil
@@ -223,6 +235,9 @@ func (s *Syncer) Run(ctx context.Context) {
 	}
 	if s.cfg.FastPath != nil {
 		watching.Go(func() { s.attachPrograms(ctx) })
+	}
+	if s.cfg.Policies != nil {
+		watching.Go(func() { s.collectDenials(ctx) })
 	}
 	s.loop.Run(ctx)
 	_ = s.relays.Apply(nil) // only opening a port can fail
@@ -276,6 +291,11 @@ func (s *Syncer) Clear(ctx context.Context) error {
 	var errs []error
 	if _, err := s.cfg.Firewall.Apply(ctx, hostfirewall.Firewall{}); err != nil {
 		errs = append(errs, fmt.Errorf("update the NAT rules in %s: %w", namespaceLabel(""), err))
+	}
+	if s.cfg.Policies != nil {
+		if _, err := s.cfg.Policies.ApplyEgress(ctx, nil); err != nil {
+			errs = append(errs, fmt.Errorf("remove the egress rules of the network policy: %w", err))
+		}
 	}
 	if s.cfg.HostRules != nil {
 		if _, err := s.cfg.HostRules.Apply(ctx, nil); err != nil {

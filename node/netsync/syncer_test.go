@@ -224,6 +224,10 @@ func (n *names) Drop(_ context.Context, id string) error {
 	return n.refuse["drop"]
 }
 
+func (*names) Lookups(context.Context, string, []netip.Addr) (resolver.Lookups, error) {
+	return resolver.Lookups{}, nil
+}
+
 func (n *names) SetNames(_ context.Context, m zone.Model) error {
 	defer n.lock()()
 	if err := n.refuse["name"]; err != nil {

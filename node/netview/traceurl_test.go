@@ -43,8 +43,13 @@ type webNode struct {
 	taskPort uint16
 }
 
-func (*webNode) Revision() uint64                           { return 0 }
-func (*webNode) Applied(*endpoint.View, uint64, ...string)  {}
+func (*webNode) Revision() uint64                          { return 0 }
+func (*webNode) Applied(*endpoint.View, uint64, ...string) {}
+
+func (*webNode) Lookups(context.Context, string, []netip.Addr) (resolver.Lookups, error) {
+	return resolver.Lookups{}, nil
+}
+
 func (*webNode) SetNames(context.Context, zone.Model) error { return nil }
 func (n *webNode) Chain(name string) []byte                 { return n.chains[name] }
 func (n *webNode) Stats() (httpproxy.Stats, error)          { return n.stats, n.statsErr }

@@ -42,5 +42,7 @@ func (c *compiler) direct() (d fastpath.Direct) {
 func (c *compiler) returnsDirectly(p meshPort) bool {
 	policy := c.policy(p.service)
 	wanted := policy.Return == labels.ReturnDirect || policy.Return == "" && c.in.Self.DirectReturn
-	return wanted && !policy.SNAT && api.CheckDirectReturn(p.port, c.meshPortsOf(p.service)) == nil
+	// Direct return lets a task send packets to any address without passing its egress rules.
+	restricted := labels.EgressPolicy(p.service.Spec.Labels) != nil
+	return wanted && !policy.SNAT && !restricted && api.CheckDirectReturn(p.port, c.meshPortsOf(p.service)) == nil
 }

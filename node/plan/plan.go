@@ -16,6 +16,7 @@ import (
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/httpproxy"
 	"shoal/dataplane/lb"
+	"shoal/dataplane/netpolicy"
 	"shoal/dataplane/relay"
 	"shoal/dns/zone"
 	"shoal/overlay/endpoint"
@@ -40,6 +41,8 @@ type Input struct {
 	Tunnels Tunnels
 	// HTTP configures the HTTP proxy.
 	HTTP api.HTTPSettings
+	// RemovedServices contains the last versions of removed services by ID. Their stopping tasks keep their policy.
+	RemovedServices map[string]*api.Service
 }
 
 // Self describes the node for which Compile plans.
@@ -116,6 +119,11 @@ type Output struct {
 	Relays []relay.Port `json:",omitempty"`
 	// Proxy is nil if the node runs no HTTP proxy.
 	Proxy *Proxy `json:",omitempty"`
+	// Policies contains the local tasks that have a network policy, sorted by ID.
+	Policies []netpolicy.Task `json:",omitempty"`
+	// NodePrefixes contains the addresses of the nodes and of the gateway bridge if a task has egress rules. A DNS
+	// response never allows them, because the owner of an allowed name could point it at a node (DNS rebinding).
+	NodePrefixes []netip.Prefix `json:",omitempty"`
 	// Direct has the ports for which direct return is wanted, without nodes.
 	Direct fastpath.Direct
 	// TunnelEpoch is the newest epoch of keys under which this node already sends to all of its partners.
@@ -311,5 +319,6 @@ func (c *compiler) output() Output {
 		out.Balancers = append(out.Balancers, d)
 	}
 	c.addProxy(&out)
+	c.addPolicies(&out)
 	return out
 }

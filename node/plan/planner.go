@@ -74,7 +74,7 @@ func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bo
 	if (portsChanged || !in.sameLocal(p.input)) && !c.setLocal(in.Self.Addrs, in.Local) {
 		return Output{}, false
 	}
-	c.in.FailedNodes = in.FailedNodes
+	c.in.FailedNodes, c.in.RemovedServices = in.FailedNodes, in.RemovedServices
 	for _, change := range changes {
 		u.removeRecord(change.Before)
 	}
@@ -178,6 +178,7 @@ type networkLists struct {
 	services []*zone.Service // by name
 	others   []*zone.Service // containers outside services
 	names    []*zone.Service // services, then others
+	policy   *networkPeers   // nil until a policy needs it
 }
 
 // update is the way from one output to the next.
@@ -261,6 +262,7 @@ func (u *update) compileServices(n *api.Network, change *networkChange) {
 		l.others = u.containers(n.ID, l.services)
 	}
 	if len(ids) > 0 {
+		l.policy = nil
 		l.names, u.joined = append(slices.Clip(l.services), l.others...), map[string][]*lb.Service{}
 	}
 }

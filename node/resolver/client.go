@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
 	"reflect"
 	"sync"
@@ -262,6 +263,15 @@ func split(changes []zone.Change) (parts [][]zone.Change) {
 		add(c)
 	}
 	return parts
+}
+
+// Lookups returns the names that resolved to the addresses for a restricted task, and the names that were denied since
+// the previous call.
+func (c *Client) Lookups(_ context.Context, taskID string, addrs []netip.Addr) (Lookups, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, err := c.call(request{Op: opLookups, ID: taskID, Addrs: addrs})
+	return r.Lookups, err
 }
 
 // Counts returns the process's counters since its start.

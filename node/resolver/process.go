@@ -4,21 +4,25 @@
 //
 // The daemon opens the sockets in the tasks' network namespaces, and both processes keep them open. If one process
 // exits, queries wait in the sockets. The DNS server process never receives keys, tokens, or any cluster state other
-// than the DNS records.
+// than the DNS records and the names that restricted tasks may resolve.
 package resolver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"shoal/dataplane/netpolicy"
 	"shoal/dns/server"
 	"shoal/dns/zone"
 	"shoal/node/sidecar"
@@ -40,6 +44,7 @@ type process struct {
 	server  *server.Server
 	machine *hostConf
 	logger  *slog.Logger
+	learner netpolicy.Learner
 
 	mu      sync.Mutex
 	tasks   map[string]*servedTask
@@ -52,6 +57,8 @@ type servedTask struct {
 	udp      *net.UDPConn
 	tcp      *net.TCPListener
 	at       netns.ID
+	// filter is nil while the task has no policy.
+	filter atomic.Pointer[nameFilter]
 }
 
 // Main runs the process. See sidecar.Main.
@@ -164,6 +171,10 @@ func (p *process) handleRequest(w sidecar.Conn, r request, fds []int) error {
 		p.change(r.Changes, r.More)
 	case opCount:
 		out.Counts = &Counts{Counts: p.server.Counts(), Tasks: len(p.tasks), Names: p.server.Zone().Size()}
+	case opLookups:
+		if h := p.tasks[r.ID]; h != nil && h.filter.Load() != nil {
+			out.Lookups = h.filter.Load().lookups(r.Addrs)
+		}
 	default:
 		err = fmt.Errorf("unknown operation %q", r.Op)
 	}
@@ -184,26 +195,53 @@ func (p *process) serve(t *Task, fds []int) error {
 		if h == nil {
 			return fmt.Errorf("no sockets for task %s", t.ID)
 		}
-		h.Task = *t
-		h.listener.Set(t.Task)
-		return nil
+		settings, err := h.configure(*t, &p.learner)
+		if err == nil {
+			h.listener.Set(settings)
+		}
+		return err
 	}
 	p.drop(t.ID)
-	h := &servedTask{Task: *t}
+	h := &servedTask{}
 	var there bool
 	if h.at, there = netns.Identify(t.Namespace); !there {
 		sidecar.CloseAll(fds)
 		return fmt.Errorf("task %s has no namespace at %s", t.ID, t.Namespace)
 	}
+	settings, err := h.configure(*t, &p.learner)
+	if err != nil {
+		sidecar.CloseAll(fds)
+		return err
+	}
 	if err := h.adopt(fds); err != nil {
 		return fmt.Errorf("use the sockets of task %s: %w", t.ID, err)
 	}
 	h.listener = p.server.Serve(
-		h.udp, h.tcp, t.Task, func(ctx context.Context, network, addr string) (net.Conn, error) {
+		h.udp, h.tcp, settings, func(ctx context.Context, network, addr string) (net.Conn, error) {
+			to, err := netip.ParseAddrPort(addr)
+			if f := h.filter.Load(); f != nil && err == nil && f.isOutside(to.Addr().Unmap()) {
+				return new(net.Dialer).DialContext(ctx, network, addr)
+			}
 			return netns.Dial(ctx, t.Namespace, network, addr)
 		})
 	p.tasks[t.ID] = h
 	return nil
+}
+
+// configure applies the task's policy, and returns the settings for its listener.
+func (h *servedTask) configure(t Task, l learner) (server.Task, error) {
+	settings := t.Task
+	var filter *nameFilter
+	if t.Policy != nil {
+		filter = cmp.Or(h.filter.Load(), newNameFilter(t.ID, l))
+		if err := filter.setPolicy(*t.Policy); err != nil {
+			return settings, fmt.Errorf("apply the network policy of task %s: %w", t.ID, err)
+		}
+		settings.Filter = filter
+	}
+	h.Task = t
+	h.filter.Store(filter)
+	return settings, nil
 }
 
 // adopt turns the descriptors into Go connections and closes the descriptors.

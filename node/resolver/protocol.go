@@ -1,6 +1,8 @@
 package resolver
 
 import (
+	"net/netip"
+
 	"shoal/dns/server"
 	"shoal/dns/zone"
 	"shoal/node/sidecar"
@@ -18,17 +20,19 @@ const (
 	opTable   = "table"   // return the names, in several replies
 	opNames   = "names"   // a part of a change, applied with the last part
 	opCount   = "count"   // return the counters
+	opLookups = "lookups" // return a restricted task's denied names, and the names of addresses
 )
 
 // request is a message of the daemon.
 type request struct {
 	Op      string
 	Task    *Task         `json:",omitempty"` // serve
-	ID      string        `json:",omitempty"` // drop, sockets
+	ID      string        `json:",omitempty"` // drop, sockets, lookups
 	Machine string        `json:",omitempty"` // hello: path of the host's resolv.conf
 	Changes []zone.Change `json:",omitempty"` // names
 	More    bool          `json:",omitempty"` // names: further parts follow
 	From    int           `json:",omitempty"` // table: index of the first network to return
+	Addrs   []netip.Addr  `json:",omitempty"` // lookups
 }
 
 // Task describes a task to the name server.
@@ -37,6 +41,8 @@ type Task struct {
 	// Namespace is the path of the task's network namespace.
 	Namespace string
 	server.Task
+	// Policy is nil if the task may resolve all names.
+	Policy *Policy `json:",omitempty"`
 }
 
 // reply is the process's answer to a request.
@@ -47,6 +53,7 @@ type reply struct {
 	Networks []zone.Network `json:",omitempty"` // table
 	More     bool           `json:",omitempty"` // table: further parts follow
 	Counts   *Counts        `json:",omitempty"` // count
+	Lookups  Lookups        `json:",omitzero"`  // lookups
 }
 
 // Counts has the process's counters since its start, and its current numbers of tasks and names.

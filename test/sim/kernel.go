@@ -315,6 +315,11 @@ const namesPort = 5353
 // Drop implements netsync.Names.
 func (n *names) Drop(context.Context, string) error { return nil }
 
+// Lookups implements netsync.Names. No task here has egress rules.
+func (*names) Lookups(context.Context, string, []netip.Addr) (resolver.Lookups, error) {
+	return resolver.Lookups{}, nil
+}
+
 // SetNames implements netsync.Names.
 func (n *names) SetNames(_ context.Context, m zone.Model) error {
 	n.zone.Store(zone.Build(m))

@@ -150,7 +150,12 @@ type names struct{}
 
 func (names) Serve(context.Context, resolver.Task) (uint16, error) { return 35353, nil }
 func (names) Drop(context.Context, string) error                   { return nil }
-func (names) SetNames(context.Context, zone.Model) error           { return nil }
+
+func (names) Lookups(context.Context, string, []netip.Addr) (resolver.Lookups, error) {
+	return resolver.Lookups{}, nil
+}
+
+func (names) SetNames(context.Context, zone.Model) error { return nil }
 
 // world is what a phase asks for.
 type world struct {

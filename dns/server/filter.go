@@ -1,0 +1,90 @@
+package server
+
+import (
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/miekg/dns"
+)
+
+// Filter restricts the queries of a task that the zone cannot answer. Names are in lowercase, without the final dot.
+// The methods must be safe for concurrent use.
+type Filter interface {
+	// Allow reports whether a query for a name and a record type may be forwarded.
+	Allow(name string, kind uint16) bool
+	// Learn receives the addresses in a response before the task does, and returns the highest TTL that the response
+	// may have. After an error, the task receives SERVFAIL.
+	Learn(name string, addrs []netip.Addr) (maxTTL time.Duration, err error)
+}
+
+// forwardFiltered is forward for a task with a Filter. limit is the size of the largest response.
+func (l *Listener) forwardFiltered(filter Filter, query *dns.Msg, network string, limit int) []byte {
+	asked := query.Question[0]
+	name := strings.ToLower(strings.TrimSuffix(asked.Name, "."))
+	reply := new(dns.Msg)
+	if filter.Allow(name, asked.Qtype) {
+		reply = l.resolveFiltered(filter, query, name, network, limit)
+	} else {
+		// musl ignores REFUSED and waits for its timeout. NXDOMAIN also lets a client try its search domains.
+		l.s.stats.count(refused, asked.Qtype, time.Now())
+		reply.Rcode = dns.RcodeNameError
+	}
+	reply.SetRcode(query, reply.Rcode)
+	reply.RecursionAvailable = true
+	if opt := query.IsEdns0(); opt != nil && reply.IsEdns0() == nil {
+		reply.SetEdns0(advertised, opt.Do())
+	}
+	reply.Truncate(limit)
+	return pack(reply)
+}
+
+// resolveFiltered forwards a new query that contains only the question. The letter case, the class, EDNS options and
+// additional records of the task's query could otherwise carry data to the outside.
+func (l *Listener) resolveFiltered(filter Filter, query *dns.Msg, name, network string, limit int) *dns.Msg {
+	failure := &dns.Msg{MsgHdr: dns.MsgHdr{Rcode: dns.RcodeServerFailure}}
+	asked := query.Question[0]
+	if asked.Qclass != dns.ClassINET {
+		return &dns.Msg{MsgHdr: dns.MsgHdr{Rcode: dns.RcodeNotImplemented}}
+	}
+	clean := new(dns.Msg).SetQuestion(dns.Fqdn(name), asked.Qtype)
+	if opt := query.IsEdns0(); opt != nil {
+		clean.SetEdns0(advertised, opt.Do())
+	}
+	raw := pack(clean)
+	end, ok := questionEnd(raw)
+	if !ok {
+		return failure
+	}
+	reply := new(dns.Msg)
+	q := question{id: clean.Id, end: end, kind: asked.Qtype, size: min(limit, advertised)}
+	if reply.Unpack(l.forward(raw, q, network)) != nil {
+		return failure
+	}
+	maxTTL, err := filter.Learn(name, addressesIn(reply))
+	if err != nil {
+		l.s.logger.Warn("failed to allow the addresses in a DNS response", "name", name, "error", err)
+		return failure
+	}
+	for _, rr := range reply.Answer {
+		rr.Header().Ttl = min(rr.Header().Ttl, uint32(maxTTL.Seconds()))
+	}
+	return reply
+}
+
+// addressesIn returns the addresses in the answer section, including those at the end of a CNAME chain.
+func addressesIn(m *dns.Msg) (addrs []netip.Addr) {
+	for _, rr := range m.Answer {
+		var ip []byte
+		switch rr := rr.(type) {
+		case *dns.A:
+			ip = rr.A
+		case *dns.AAAA:
+			ip = rr.AAAA
+		}
+		if addr, ok := netip.AddrFromSlice(ip); ok {
+			addrs = append(addrs, addr.Unmap())
+		}
+	}
+	return addrs
+}

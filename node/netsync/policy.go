@@ -1,0 +1,225 @@
+package netsync
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/dataplane/netpolicy"
+	"shoal/node/plan"
+	"shoal/node/resolver"
+)
+
+// Policies enforces network policy. netpolicy.Driver implements it and documents the methods.
+type Policies interface {
+	ApplyInbound(ctx context.Context, task netpolicy.Task, applied *netpolicy.Task) (newRules bool, err error)
+	ApplyEgress(ctx context.Context, tasks []netpolicy.Task) (newRules []string, err error)
+	RevokeInbound(task netpolicy.Task) ([]netpolicy.Denial, error)
+	RevokeEgress(tasks []netpolicy.Task) ([]netpolicy.Denial, error)
+	Differences(ctx context.Context, tasks []netpolicy.Task) (map[string][]string, error)
+	Collect(task netpolicy.Task) ([]netpolicy.Denial, error)
+	WithResolved(task netpolicy.Task) (netpolicy.Task, error)
+}
+
+// policiesMax limits the namespaces that are changed concurrently. A change mostly waits for the kernel.
+const policiesMax = 16
+
+// appliedPolicies is the policy that the kernel has accepted. Only the step uses it.
+type appliedPolicies struct {
+	// inbound has an entry for each task namespace whose table is known, including those without a table.
+	inbound map[string]netpolicy.Task
+	// egress contains the filters of the host's table by task ID. It is nil while that table is unknown.
+	egress map[string]*netpolicy.Filter
+	// revokeInbound and revokeEgress contain the tasks whose open connections are not yet checked against new rules.
+	revokeInbound, revokeEgress map[string]bool
+}
+
+func policyOf(out plan.Output, taskID string) (task netpolicy.Task, found bool) {
+	at, found := slices.BinarySearchFunc(out.Policies, taskID,
+		func(t netpolicy.Task, id string) int { return cmp.Compare(t.ID, id) })
+	if found {
+		task = out.Policies[at]
+	}
+	return task, found
+}
+
+// applyInbound updates the inbound rules of all tasks. It runs before the links are updated, so a new interface is
+// never unprotected, and a reused address has lost its old permissions before its packets are forwarded.
+func (s *Syncer) applyInbound(ctx context.Context, out plan.Output, full bool) error {
+	if s.cfg.Policies == nil {
+		return nil
+	}
+	a, sandboxes := &s.applied.policies, out.Overlay.Sandboxes
+	tasks, errs, newRules := make([]netpolicy.Task, len(sandboxes)), make([]error, len(sandboxes)),
+		make([]bool, len(sandboxes))
+	var group errgroup.Group
+	group.SetLimit(policiesMax)
+	for i, sandbox := range sandboxes {
+		desired, _ := policyOf(out, sandbox.ID)
+		tasks[i] = netpolicy.Task{ID: sandbox.ID, Namespace: sandbox.Namespace, Inbound: desired.Inbound}
+		old, known := a.inbound[sandbox.Namespace]
+		same := known && reflect.DeepEqual(old.Inbound, desired.Inbound)
+		verify := full && len(desired.Inbound) > 0 && s.suspects.has(sandbox.Namespace)
+		if same && !verify {
+			continue
+		}
+		s.changed = s.changed || !same
+		ctx := s.recordRepairs(ctx, PartFirewall, sandbox.Namespace, same)
+		group.Go(func() error {
+			var applied *netpolicy.Task
+			if known && !verify {
+				applied = &old
+			}
+			newRules[i], errs[i] = s.cfg.Policies.ApplyInbound(ctx, tasks[i], applied)
+			return nil
+		})
+	}
+	_ = group.Wait() // errs has the results
+	a.inbound = make(map[string]netpolicy.Task, len(tasks))
+	for i, task := range tasks {
+		if errs[i] != nil {
+			err := fmt.Errorf("update the network policy in %s: %w", task.Namespace, errs[i])
+			errs[i] = newLaggingError(err, task.Namespace, sendsTo(out.Overlay, task.Namespace)...)
+			continue
+		}
+		a.inbound[task.Namespace] = task
+		if newRules[i] {
+			a.revokeInbound[task.ID] = true
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// applyEgress updates the egress rules of all tasks. It runs after the DNS server has received the new names, so the
+// rules start with the addresses that the tasks have already resolved.
+func (s *Syncer) applyEgress(ctx context.Context, out plan.Output, full bool) error {
+	if s.cfg.Policies == nil {
+		return nil
+	}
+	a, desired := &s.applied.policies, map[string]*netpolicy.Filter{}
+	var namespaces []string
+	for _, task := range out.Policies {
+		if task.Egress != nil {
+			desired[task.ID], namespaces = task.Egress, append(namespaces, task.Namespace)
+		}
+	}
+	same := a.egress != nil && reflect.DeepEqual(a.egress, desired)
+	if same && (!full || !s.suspects.has("")) {
+		return nil
+	}
+	s.changed, a.egress = s.changed || !same, nil
+	newRules, err := s.cfg.Policies.ApplyEgress(s.recordRepairs(ctx, PartFirewall, "", same), out.Policies)
+	if err != nil { // only restricted tasks must not start
+		return newNamespaceError(fmt.Errorf("update the egress rules of the network policy: %w", err), namespaces...)
+	}
+	a.egress = desired
+	for _, id := range newRules {
+		a.revokeEgress[id] = true
+	}
+	return nil
+}
+
+// revoke closes the connections that new rules do not allow. A change of addresses closes nothing: a client that has
+// exited may have sent data that the task has not read yet.
+func (s *Syncer) revoke(ctx context.Context, out plan.Output) error {
+	a := &s.applied.policies
+	if len(a.revokeInbound)+len(a.revokeEgress) == 0 {
+		return nil
+	}
+	inbound, egress := a.revokeInbound, a.revokeEgress
+	a.revokeInbound, a.revokeEgress = map[string]bool{}, map[string]bool{}
+	var errs []error
+	var denials []netpolicy.Denial
+	// failed reports whether another attempt can succeed. A kernel without CONFIG_INET_DIAG_DESTROY never closes sockets.
+	failed := func(closed []netpolicy.Denial, err error) bool {
+		denials = append(denials, closed...)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("close the connections that the network policy no longer allows: %w", err))
+		}
+		return err != nil && !errors.Is(err, unix.EOPNOTSUPP)
+	}
+	var restricted []netpolicy.Task
+	for _, task := range out.Policies {
+		if inbound[task.ID] && len(task.Inbound) > 0 && failed(s.cfg.Policies.RevokeInbound(task)) {
+			a.revokeInbound[task.ID] = true
+		}
+		if egress[task.ID] && task.Egress != nil {
+			restricted = append(restricted, task)
+		}
+	}
+	if len(restricted) > 0 && failed(s.cfg.Policies.RevokeEgress(restricted)) {
+		a.revokeEgress = egress
+	}
+	if len(denials) > 0 {
+		errs = append(errs, s.record(ctx, out.Policies, denials))
+	}
+	return newNamespaceError(errors.Join(errs...))
+}
+
+// namePolicy returns the policy of a task's DNS server, nil if the task may resolve all names.
+func namePolicy(out plan.Output, t *api.Task) *resolver.Policy {
+	task, _ := policyOf(out, t.ID)
+	if task.Egress == nil {
+		return nil
+	}
+	p := &resolver.Policy{Watch: task.Egress.Watch, Excluded: out.NodePrefixes}
+	for _, r := range task.Egress.Rules {
+		p.AllNames = p.AllNames || r.Kind == netpolicy.Any
+		if r.Kind == netpolicy.Resolved && !slices.Contains(p.Patterns, r.Peer) {
+			p.Patterns = append(p.Patterns, r.Peer)
+		}
+	}
+	for _, n := range out.Overlay.Networks {
+		attached := func(a swarm.NetworkAttachment) bool { return a.Network.ID == n.ID }
+		if slices.ContainsFunc(t.NetworksAttachments, attached) {
+			p.Overlays = append(p.Overlays, n.Subnets...)
+		}
+	}
+	return p
+}
+
+// checkPolicy returns an error if this node cannot enforce the policy of a task.
+func (s *Syncer) checkPolicy(t *api.Task) error {
+	if s.Self().NoBridgeFilter && labels.HasAllow(t.ServiceLabels) {
+		return api.Errorf(api.Unavailable, "this node cannot enforce network policy, because its tasks can spoof "+
+			"addresses: use a kernel with CONFIG_NF_TABLES_BRIDGE")
+	}
+	return nil
+}
+
+// Policy returns the policy of a local task, with the addresses that its allowed names have resolved to. The result has
+// no filters if the task has no policy.
+func (s *Syncer) Policy(taskID string) (netpolicy.Task, error) {
+	task, found := policyOf(s.Desired(), taskID)
+	if !found || s.cfg.Policies == nil {
+		return task, nil
+	}
+	return s.cfg.Policies.WithResolved(task)
+}
+
+// policyDrift is Drift for network policy.
+func (s *Syncer) policyDrift(ctx context.Context, desired plan.Output) (out []string) {
+	if s.cfg.Policies == nil {
+		return nil
+	}
+	differences, err := s.cfg.Policies.Differences(ctx, desired.Policies)
+	if err != nil {
+		return []string{fmt.Sprintf("read the network policy: %v", err)}
+	}
+	for _, namespace := range slices.Sorted(maps.Keys(differences)) {
+		for _, text := range differences[namespace] {
+			out = append(out, namespaceLabel(namespace)+": "+text)
+		}
+	}
+	return out
+}
