@@ -168,7 +168,11 @@ func ping(ctx context.Context, dst netip.Addr, mark uint32) (Outcome, error) {
 	if dst.Is4() {
 		binary.BigEndian.PutUint16(request[2:], checksum(request))
 	} // the kernel computes the checksum of ICMPv6
-	if err := unix.Sendto(fd, request, 0, sockaddr(netip.AddrPortFrom(dst, 0))); err != nil {
+	// Only a connected socket reports the ICMP error with which a filter rejects the request.
+	if err = unix.Connect(fd, sockaddr(netip.AddrPortFrom(dst, 0))); err == nil {
+		_, err = unix.Write(fd, request)
+	}
+	if err != nil {
 		if o, ok := outcome(err); ok {
 			return o, nil
 		}

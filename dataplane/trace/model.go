@@ -10,6 +10,7 @@ import (
 
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/dataplane/netpolicy"
 	"shoal/dataplane/ruleset"
 )
 
@@ -43,6 +44,11 @@ type Namespace struct {
 	Rules []ruleset.Chain `json:",omitempty"`
 	// Direct is for the ingress namespace of the node that traces.
 	Direct Direct `json:"-"`
+	// Policy is the network policy of a task. Service and Stack name the service of a task with inbound filters.
+	Policy         netpolicy.Task `json:",omitzero"`
+	Service, Stack string         `json:",omitempty"`
+	// PolicyUnknown is set for a protected task whose node has not described its filters.
+	PolicyUnknown bool `json:"-"`
 }
 
 // Direct says which clients of published ports the node of their task answers itself: those that call one of these
@@ -160,4 +166,6 @@ type Path struct {
 	At  string
 	Src netip.Addr
 	Dst netip.AddrPort
+	// Denial is set if network policy rejects the packet.
+	Denial *Denial `json:"-"`
 }

@@ -8,6 +8,7 @@ import (
 
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/dataplane/netpolicy"
 	"shoal/dataplane/ruleset"
 )
 
@@ -27,7 +28,7 @@ func Trace(w World, p Packet) []Path {
 		t.end(start, Unknown, fmt.Sprintf("node %q has no known namespace %q", p.Node, p.Namespace))
 		return t.paths
 	}
-	start.at = from
+	start.at, t.sender = from, from
 	if p.FromOutside {
 		start.called = lb.Frontend{Addr: p.Dst.Addr(), Port: p.Dst.Port(), Protocol: p.Protocol}
 		t.arrive(start)
@@ -38,8 +39,9 @@ func Trace(w World, p Packet) []Path {
 }
 
 type tracer struct {
-	world World
-	paths []Path
+	world  World
+	sender *Namespace
+	paths  []Path
 }
 
 // walk is the state of one packet on its way. It is copied where paths separate.
@@ -57,6 +59,10 @@ type walk struct {
 	masquerade bool // the balanced flow gets the namespace's own source address
 	loopback   bool // it was sent to a loopback address
 	sent       bool // the namespace itself sends it
+	published  bool // it has passed a published port
+	// egress is the sender's filter, while the packet is between the task and its node.
+	egress *netpolicy.Filter
+	denial *Denial
 }
 
 func (n *Namespace) where() string {
@@ -79,7 +85,7 @@ func (t *tracer) end(w walk, v Verdict, reason string) {
 	if len(t.paths) >= pathsMax {
 		return
 	}
-	p := Path{Hops: w.hops, Verdict: v, Reason: reason, Src: w.src, Dst: w.dst}
+	p := Path{Hops: w.hops, Verdict: v, Reason: reason, Src: w.src, Dst: w.dst, Denial: w.denial}
 	if w.at != nil {
 		p.At = w.at.where()
 	}
@@ -139,7 +145,8 @@ func (t *tracer) arrive(w walk) {
 		t.end(w.addHop(natTable+" guard", rule, "dropped"), Dropped, reason)
 		return
 	}
-	if arriving, _ := ruleset.AroundNAT(w.at.Rules); !t.filtered(&w, arriving, ruleset.Prerouting, "") {
+	arriving, _ := ruleset.AroundNAT(w.at.Rules)
+	if !t.filtered(&w, arriving, ruleset.Prerouting, "") && !t.deniedEgress(&w) {
 		t.translate(w)
 	}
 }
@@ -156,7 +163,7 @@ func (t *tracer) translate(w walk) {
 				}
 				w = w.addHop(natMap(table, f.To.Addr()),
 					fmt.Sprintf("forward %d/%s%s", f.Port, f.Protocol, named(f.Name)), "to "+f.To.String())
-				w.entry, w.dst = w.dst, f.To
+				w.entry, w.dst, w.published = w.dst, f.To, true
 				break
 			}
 		}
@@ -259,7 +266,7 @@ func (t *tracer) forward(w walk) {
 		return
 	}
 	if w.at.owns(w.dst.Addr()) {
-		if !t.filtered(&w, w.at.Rules, ruleset.Input, "") {
+		if !t.filtered(&w, w.at.Rules, ruleset.Input, "") && !t.deniedInbound(&w) {
 			t.deliver(w)
 		}
 		return
@@ -409,6 +416,9 @@ func (t *tracer) forwardOutside(w walk, route Route, next netip.Addr) {
 		in, beside := n.externalLink(next)
 		if n.Node == w.at.Node && n != w.at && n.Path != w.at.Path && beside {
 			w = w.addHop(routes, route.String(), "to "+n.where())
+			if f := w.at.Policy.Egress; f != nil && f.Interface == route.Link && n.Path == "" {
+				w.egress = f
+			}
 			w.at, w.in = n, in
 			t.arrive(w)
 			return

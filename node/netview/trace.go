@@ -16,6 +16,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/dataplane/lb"
+	"shoal/dataplane/netpolicy"
 	"shoal/dataplane/trace"
 	"shoal/dns/zone"
 	"shoal/node/plan"
@@ -42,13 +43,16 @@ func (s *Sources) Trace(ctx context.Context, q url.Values) (Route, error) {
 	p := trace.Packet{Node: out.Node, FromOutside: o.outside, Src: o.addr}
 	if o.task != nil {
 		p.Namespace = o.task.Namespace
+		if o.policy, err = s.Syncer.Policy(o.task.Task.ID); err != nil {
+			return out, fmt.Errorf("read the network policy of %s: %w", o.name, err)
+		}
 	}
 	if p.Protocol, out.Protocol, err = protocol(q); err != nil {
 		return out, err
 	}
 	var unknown *trace.Path
 	var to []netip.AddrPort
-	if to, out.Name, unknown, err = s.destination(o, out.To); err != nil {
+	if to, out.Name, unknown, err = s.destination(o, out.To, p.Protocol); err != nil {
 		return out, err
 	}
 	if unknown != nil {
@@ -56,10 +60,10 @@ func (s *Sources) Trace(ctx context.Context, q url.Values) (Route, error) {
 		return out, nil
 	}
 	w := &tracer{s: s, packet: p, to: to, parts: map[string]nodeState{}, failed: map[string]error{}}
-	if err := w.walk(ctx); err != nil {
+	if err := w.walk(ctx, o.policy); err != nil {
 		return out, err
 	}
-	out.Paths, out.Notes = s.explain(ctx, o, w.paths), append(o.notes(), w.notes()...)
+	out.Paths, out.Notes = s.explain(ctx, o, p.Protocol, w.paths), append(o.notes(), w.notes()...)
 	if q.Has("live") {
 		p.Dst = to[0]
 		out.Live, err = s.follow(ctx, p, out.Paths)
@@ -124,11 +128,12 @@ type tracer struct {
 // traced.
 const roundsMax, addrsMax = 4, 64
 
-func (w *tracer) walk(ctx context.Context) error {
+func (w *tracer) walk(ctx context.Context, sender netpolicy.Task) error {
 	o, err := w.s.observe(ctx)
 	if err != nil {
 		return err
 	}
+	o.sender = sender
 	w.walkIn(ctx, o)
 	return nil
 }
@@ -174,16 +179,15 @@ func (w *tracer) reached() []string {
 
 func (w *tracer) notes() (out []string) {
 	for _, id := range slices.Sorted(maps.Keys(w.failed)) {
-		out = append(out,
-			fmt.Sprintf("the hops on %s are inferred, because querying that node failed: %v", w.s.node(id),
-				w.failed[id]))
+		out = append(out, fmt.Sprintf("the hops on %s are inferred and its network policy is unknown, because "+
+			"querying that node failed: %v", w.s.node(id), w.failed[id]))
 	}
 	return out
 }
 
 // destination parses an address, or resolves a name as the sender's name server would. It returns at least one address.
 // If the name has none, it returns a path that ends at the sender.
-func (s *Sources) destination(from origin, to string) ([]netip.AddrPort, string, *trace.Path, error) {
+func (s *Sources) destination(from origin, to string, p lb.Protocol) ([]netip.AddrPort, string, *trace.Path, error) {
 	host, portText := splitPort(to)
 	port := uint64(0)
 	if portText != "" {
@@ -205,9 +209,12 @@ func (s *Sources) destination(from origin, to string) ([]netip.AddrPort, string,
 		a := s.Nodes[id].DataPathAddr
 		return []netip.AddrPort{netip.AddrPortFrom(a, uint16(port))}, fmt.Sprintf("node %s is at %s", host, a), nil, nil
 	}
-	addrs, reason := s.lookup(from.task, host)
+	addrs, reason, external := s.lookup(from.task, host)
 	if reason != "" {
 		at := s.node(s.NodeID) + "/" + from.name
+		if external && from.policy.Egress != nil {
+			return nil, "", new(traceExternalName(at, from.policy.Egress, host, p, uint16(port))), nil
+		}
 		return nil, "", &trace.Path{Verdict: trace.NoName, Reason: reason, At: at, Hops: []trace.Hop{
 			{Where: at, Table: "names", Rule: host, Result: "no address"},
 		}}, nil
@@ -227,8 +234,8 @@ func sameFamily(addrs []netip.Addr, port uint16) (out []netip.AddrPort) {
 }
 
 // lookup resolves a name as the task's name server would. reason tells why there is no address, and is "" if there is
-// one.
-func (s *Sources) lookup(from *plan.Local, name string) (addrs []netip.Addr, reason string) {
+// one. external is set if no service or task has the name.
+func (s *Sources) lookup(from *plan.Local, name string) (addrs []netip.Addr, reason string, external bool) {
 	var networks, names []string
 	for _, a := range from.Task.NetworksAttachments {
 		networks = append(networks, a.Network.ID)
@@ -240,9 +247,9 @@ func (s *Sources) lookup(from *plan.Local, name string) (addrs []netip.Addr, rea
 		zone.Client{Networks: networks, Service: from.Task.ServiceName}, name)
 	switch {
 	case known && len(addrs) > 0:
-		return addrs, ""
+		return addrs, "", false
 	case known:
-		return nil, fmt.Sprintf("%q has no address, because it has no ready tasks", name)
+		return nil, fmt.Sprintf("%q has no address, because it has no ready tasks", name), false
 	}
 	on := "not on any overlay network"
 	if len(names) > 0 {
@@ -252,11 +259,11 @@ func (s *Sources) lookup(from *plan.Local, name string) (addrs []netip.Addr, rea
 		if e.Service != "" && (e.Service == name || e.Task == name) && !slices.Contains(names, e.Network) &&
 			!s.ingress(e.Network) {
 			return nil, fmt.Sprintf(
-				"%q is on network %s, but %s is %s", name, e.Network, plan.TaskName(from.Task), on)
+				"%q is on network %s, but %s is %s", name, e.Network, plan.TaskName(from.Task), on), false
 		}
 	}
 	return nil, fmt.Sprintf("%s is %s, where the name %q is unknown: the query goes to an external DNS server",
-		plan.TaskName(from.Task), on, name)
+		plan.TaskName(from.Task), on, name), true
 }
 
 // ingress reports whether a network is the ingress network.
@@ -270,7 +277,7 @@ func (s *Sources) ingress(name string) bool {
 }
 
 // explain adds reasons to paths that fail, from data of the whole cluster that a node's own tables lack.
-func (s *Sources) explain(ctx context.Context, from origin, paths []trace.Path) []trace.Path {
+func (s *Sources) explain(ctx context.Context, from origin, protocol lb.Protocol, paths []trace.Path) []trace.Path {
 	on := map[string]bool{}
 	if from.task != nil {
 		for _, a := range from.task.Task.NetworksAttachments {
@@ -289,7 +296,12 @@ func (s *Sources) explain(ctx context.Context, from origin, paths []trace.Path) 
 		if svc := s.serviceWithoutBackend(*p); svc != nil {
 			p.Reason = s.explainNoBackend(ctx, svc)
 		}
-		if p.Verdict != trace.LeftCluster && p.Verdict != trace.NoRoute {
+		if p.Denial != nil {
+			p.Reason += ": " + s.adviceFor(from, *p, protocol)
+		}
+		// An overlay address on another network takes the default route, where the egress filter rejects it.
+		leaves := p.Verdict == trace.LeftCluster || p.Denial != nil && p.Denial.Server == nil
+		if !leaves && p.Verdict != trace.NoRoute {
 			continue
 		}
 		owner, network := s.ownerOf(p.Dst.Addr())

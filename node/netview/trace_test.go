@@ -263,24 +263,24 @@ func TestNotOnTheNetwork(t *testing.T) {
 	front.Network.ID = "net"
 	task.NetworksAttachments = []swarm.NetworkAttachment{front}
 	from := origin{node: "n1", name: "web.1", task: &plan.Local{Task: task}}
-	_, _, path, err := s.destination(from, "db:80")
+	_, _, path, err := s.destination(from, "db:80", lb.TCP)
 	if err != nil || path == nil || path.Verdict != trace.NoName ||
 		path.Reason != `"db" is on network back, but web.1 is on front` {
 		t.Errorf("%+v %v", path, err)
 	}
-	_, _, path, err = s.destination(from, "example.com")
+	_, _, path, err = s.destination(from, "example.com", trace.Ping)
 	if err != nil || path == nil ||
 		path.Reason != `web.1 is on front, where the name "example.com" is unknown: `+
 			"the query goes to an external DNS server" {
 		t.Errorf("%+v %v", path, err)
 	}
-	got := s.explain(t.Context(), from,
+	got := s.explain(t.Context(), from, lb.TCP,
 		[]trace.Path{{Verdict: trace.LeftCluster, Dst: netip.MustParseAddrPort("10.0.2.3:80")}})
 	if got[0].Reason != "10.0.2.3 is db.1 on network back, and web.1 is not on that network" {
 		t.Errorf("%+v", got)
 	}
 	task.NetworksAttachments[0].Network.Spec.Internal = true
-	got = s.explain(t.Context(), from,
+	got = s.explain(t.Context(), from, lb.TCP,
 		[]trace.Path{{Verdict: trace.NoRoute, Dst: netip.MustParseAddrPort("192.0.2.99:80")}})
 	if got[0].Reason != "web.1 is only on internal networks, which have no external connectivity" {
 		t.Errorf("%+v", got)

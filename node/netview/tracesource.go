@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"shoal/control/api"
+	"shoal/dataplane/netpolicy"
 	"shoal/node/plan"
 	"shoal/overlay/endpoint"
 )
@@ -19,6 +20,8 @@ type origin struct {
 	node string
 	// task is set only on the sender's own node.
 	task *plan.Local
+	// policy is the network policy of task.
+	policy netpolicy.Task
 	// name is the task's name, "" for a node or an outside client.
 	name    string
 	outside bool

@@ -29,6 +29,7 @@ import (
 	"shoal/dns/zone"
 	"shoal/node/netsync"
 	"shoal/node/plan"
+	"shoal/node/resolver"
 	"shoal/overlay/endpoint"
 )
 

@@ -9,6 +9,7 @@ import (
 
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/dataplane/netpolicy"
 	"shoal/dataplane/ruleset"
 	"shoal/dataplane/trace"
 	"shoal/node/plan"
@@ -26,6 +27,8 @@ type observed struct {
 	listens map[string][]trace.Listen
 	// rules are those of other firewalls on the host, and the user's.
 	rules []ruleset.Chain
+	// sender is the policy of the task that sends the packet, with the addresses of its resolved names.
+	sender netpolicy.Task
 }
 
 // world returns the cluster as this node sees it. Its own part is complete, nodes that were queried have their
@@ -185,7 +188,11 @@ func (b *worldBuilder) addSandbox(node string, sb vxlan.Sandbox) {
 		Node: node, Path: sb.Namespace, Name: b.taskName(sb.ID), Balance: b.balance[sb.Namespace],
 		Balancer: driver.Name(), Tables: driver.Tables(),
 		Firewall: b.translation[sb.Namespace], Listens: b.o.listens[sb.Namespace],
-		StandsBy: b.s.Tasks[sb.ID] != nil && b.s.Tasks[sb.ID].StandsBy(),
+		StandsBy: b.s.Tasks[sb.ID] != nil && b.s.Tasks[sb.ID].StandsBy(), Policy: b.policyOf(sb.ID),
+	}
+	if len(ns.Policy.Inbound) > 0 {
+		ref := b.s.serviceRef(sb.ID)
+		ns.Service, ns.Stack = ref.Name, ref.Stack
 	}
 	for _, i := range sb.Interfaces {
 		ns.Interfaces = append(ns.Interfaces, trace.Interface{Name: i.Name, Addrs: i.Addrs, Network: i.NetworkID,
@@ -254,7 +261,7 @@ func (b *worldBuilder) place(node string, r endpoint.Record, a endpoint.Attachme
 		return
 	}
 	b.w.Namespaces = append(b.w.Namespaces, trace.Namespace{
-		Node: node, Path: r.Key + "/" + n.ID, Name: r.Value.TaskName,
+		Node: node, Path: r.Key + "/" + n.ID, Name: r.Value.TaskName, PolicyUnknown: b.s.isProtected(r, n.ID),
 		Interfaces: []trace.Interface{{Name: "eth0", Addrs: own, Network: n.ID}},
 	})
 }
