@@ -2,26 +2,47 @@ package doorbell
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 
 	"github.com/mdlayher/socket"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
+	"shoal/dataplane/lb"
+	"shoal/dataplane/netpolicy"
 	"shoal/overlay/netns"
 )
 
 // Bell notices TCP connections that come to a namespace from outside. It keeps the namespace alive until it is closed.
-type Bell struct{ conn *socket.Conn }
+//
+// A packet socket receives packets before nftables does, so the Bell applies the task's network policy itself.
+type Bell struct {
+	conn   *socket.Conn
+	policy func() netpolicy.Task
+	// queueBytes is the current size of the socket's receive buffer.
+	queueBytes int
+}
+
+const (
+	// headerBytes includes the longest IP header and the TCP ports.
+	headerBytes = 64
+	// protectedQueueBytes is the receive buffer of a task with inbound rules. It holds several hundred packets.
+	protectedQueueBytes = 256 << 10
+	// maxReads limits the packets that one call of Rang reads.
+	maxReads = 4096
+)
 
 // Offsets in the headers of IP, and the length of that of IPv6.
 const (
 	protocol4, protocol6 = 9, 6
+	source4, source6     = 12, 8
 	header6              = 40
 )
 
-// firstPackets accepts one byte of the first packet of a TCP connection, unless that comes by loopback.
+// firstPackets accepts the headers of the first packet of a TCP connection, unless that comes by loopback.
 var firstPackets = []bpf.Instruction{
 	/* 0 */ bpf.LoadExtension{Num: bpf.ExtLinkLayerType},
 	/* 1 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ARPHRD_LOOPBACK, SkipTrue: 13},
@@ -37,25 +58,26 @@ var firstPackets = []bpf.Instruction{
 	/* 11 */ bpf.LoadIndirect{Off: flagsOffset, Size: 1},
 	/* 12 */ bpf.ALUOpConstant{Op: bpf.ALUOpAnd, Val: syn | ack},
 	/* 13 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: syn, SkipFalse: 1},
-	/* 14 */ bpf.RetConstant{Val: 1},
+	/* 14 */ bpf.RetConstant{Val: headerBytes},
 	/* 15 */ bpf.RetConstant{Val: 0},
 }
 
 // Listen returns a Bell for the namespace at path. It costs each packet that arrives there a filter of a few
-// instructions, and queues only the few packets that the smallest buffer takes.
-func Listen(path string) (*Bell, error) {
+// instructions. Without inbound rules, it queues only the few packets that fit into the smallest buffer. policy returns
+// the task's current network policy.
+func Listen(path string, policy func() netpolicy.Task) (*Bell, error) {
 	program, err := bpf.Assemble(firstPackets)
 	if err != nil {
 		return nil, err
 	}
-	b := &Bell{}
+	b := &Bell{policy: policy, queueBytes: -1}
 	err = netns.Do(path, func() (err error) {
 		// The socket has no protocol at first, so that nothing arrives before the filter is attached.
 		if b.conn, err = socket.Socket(unix.AF_PACKET, unix.SOCK_DGRAM, 0, "doorbell", nil); err != nil {
 			return err
 		}
 		const all = unix.ETH_P_ALL << 8 // big-endian
-		err = errors.Join(b.conn.SetBPF(program), b.conn.SetsockoptInt(unix.SOL_SOCKET, unix.SO_RCVBUF, 0),
+		err = errors.Join(b.conn.SetBPF(program), b.resizeQueue(policy()),
 			b.conn.SetsockoptInt(unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
 			b.conn.Bind(&unix.SockaddrLinklayer{Protocol: all}))
 		if err != nil {
@@ -69,20 +91,87 @@ func Listen(path string) (*Bell, error) {
 	return b, nil
 }
 
-// Wait returns nil once a connection has come, or ctx's error.
-func (b *Bell) Wait(ctx context.Context) error {
-	_, _, err := b.conn.Recvfrom(ctx, make([]byte, 1), 0)
-	return err
+func (b *Bell) resizeQueue(task netpolicy.Task) error {
+	size := 0
+	if len(task.Inbound) > 0 {
+		size = protectedQueueBytes
+	}
+	if size == b.queueBytes {
+		return nil
+	}
+	b.queueBytes = size
+	return b.conn.SetReadBuffer(size)
 }
 
-// Rang reports whether a connection has come since Listen or the last call. It does not wait.
+// Wait returns nil once an allowed client has tried to connect, or ctx's error.
+func (b *Bell) Wait(ctx context.Context) error {
+	packet := make([]byte, headerBytes)
+	for {
+		n, _, err := b.conn.Recvfrom(ctx, packet, 0)
+		if err != nil || allows(b.policy(), packet[:n]) {
+			return err
+		}
+	}
+}
+
+// Rang reports whether an allowed client has tried to connect since Listen or the last call. It does not wait. It also
+// returns true if the queue has overflowed, because a dropped packet may have come from an allowed client.
 func (b *Bell) Rang() (bool, error) {
 	// These statistics also count what the full buffer has dropped, and reading them resets them.
 	stats, err := b.conn.GetsockoptTpacketStats(unix.SOL_PACKET, unix.PACKET_STATISTICS)
-	if err != nil {
+	task := b.policy()
+	if err = errors.Join(err, b.resizeQueue(task)); err != nil {
 		return false, fmt.Errorf("count connections: %w", err)
 	}
-	return stats.Packets > 0, nil
+	if len(task.Inbound) == 0 {
+		return stats.Packets > 0, nil
+	}
+	allowed, err := b.drain(task)
+	if err != nil {
+		return false, fmt.Errorf("read connection attempts: %w", err)
+	}
+	return allowed || stats.Drops > 0, nil
+}
+
+// drain empties the queue, and reports whether it contained a packet that the policy allows.
+func (b *Bell) drain(task netpolicy.Task) (allowed bool, err error) {
+	raw, err := b.conn.SyscallConn()
+	if err != nil {
+		return false, err
+	}
+	var readErr error
+	err = raw.Control(func(fd uintptr) {
+		packet := make([]byte, headerBytes)
+		for range maxReads {
+			var n int
+			if n, readErr = unix.Read(int(fd), packet); readErr != nil { // the socket does not block
+				return
+			}
+			allowed = allowed || allows(task, packet[:n])
+		}
+	})
+	if errors.Is(readErr, unix.EAGAIN) {
+		return allowed, err
+	}
+	return allowed, errors.Join(err, readErr)
+}
+
+// allows reports whether the task's inbound rules accept a packet that firstPackets has selected.
+func allows(task netpolicy.Task, packet []byte) bool {
+	if len(packet) == 0 {
+		return false
+	}
+	source, size, tcp := source4, 4, int(packet[0]&0x0f)*4
+	if packet[0]>>4 == 6 {
+		source, size, tcp = source6, 16, header6
+	}
+	if len(packet) < max(source+2*size, tcp+4) {
+		return false
+	}
+	client, _ := netip.AddrFromSlice(packet[source:][:size])
+	local, _ := netip.AddrFromSlice(packet[source+size:][:size])
+	f := task.InboundFilter(client, local)
+	return f == nil || f.Watch || f.Match(client, lb.TCP, binary.BigEndian.Uint16(packet[tcp+2:])) != nil
 }
 
 // Close ends the watch.

@@ -4,12 +4,19 @@ package doorbell
 
 import (
 	"context"
+	"errors"
 	"net"
+	"net/netip"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"shoal/dataplane/lb"
+	"shoal/dataplane/netpolicy"
 	"shoal/dataplane/sockdiag"
 	"shoal/overlay/netns"
 )
@@ -55,7 +62,7 @@ func TestLabAClientWaitsAndIsAnswered(t *testing.T) {
 		}
 		must(t, Hold(ctx, task))
 		must(t, Hold(ctx, task))
-		bell, err := Listen(task)
+		bell, err := Listen(task, func() netpolicy.Task { return netpolicy.Task{} })
 		must(t, err)
 		defer bell.Close()
 		connected := make(chan error, 1)
@@ -89,4 +96,74 @@ func callOut(ctx context.Context, t *testing.T, task, client string) {
 	conn, err := netns.Dial(ctx, task, "tcp", net.JoinHostPort("192.0.2.1", "81"))
 	must(t, err)
 	t.Cleanup(func() { conn.Close(); l.Close() })
+}
+
+// allowPort80 returns a policy that lets the client of pair connect to port 80.
+func allowPort80() netpolicy.Task {
+	return netpolicy.Task{Inbound: []netpolicy.Filter{{
+		Addrs: []netip.Prefix{netip.MustParsePrefix("192.0.2.2/24"), netip.MustParsePrefix("2001:db8::2/64")},
+		Rules: []netpolicy.Rule{{Kind: netpolicy.Listed, Ports: netpolicy.Ports{Protocol: lb.TCP, First: 80, Last: 80},
+			Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")}}},
+	}}}
+}
+
+// sendSYN returns once the SYN has arrived, because the task responds with a reset.
+func sendSYN(t *testing.T, client, host, port string) {
+	t.Helper()
+	_, err := netns.Dial(t.Context(), client, "tcp", net.JoinHostPort(host, port))
+	if !errors.Is(err, unix.ECONNREFUSED) {
+		t.Fatalf("connect to %s port %s: %v", host, port, err)
+	}
+}
+
+func TestLabDeniedClientIsNoUse(t *testing.T) {
+	client, task := pair(t)
+	policy := allowPort80()
+	bell, err := Listen(task, func() netpolicy.Task { return policy })
+	must(t, err)
+	defer bell.Close()
+	for _, host := range []string{"192.0.2.2", "2001:db8::2"} {
+		for _, c := range []struct {
+			name   string
+			change func(*netpolicy.Task)
+			ports  []string
+			want   bool
+		}{
+			{"denied port", nil, slices.Repeat([]string{"81"}, 50), false},
+			{"allowed after denied", nil, append(slices.Repeat([]string{"81"}, 50), "80"), true},
+			{"no attempt", nil, nil, false},
+			{"overflow", nil, slices.Repeat([]string{"81"}, 1500), true},
+			{"denied client", func(p *netpolicy.Task) { p.Inbound[0].Rules[0].Addrs = nil }, []string{"80"}, false},
+			{"watch mode", func(p *netpolicy.Task) { p.Inbound[0].Watch = true }, []string{"81"}, true},
+		} {
+			policy = allowPort80()
+			if c.change != nil {
+				c.change(&policy)
+			}
+			for _, port := range c.ports {
+				sendSYN(t, client, host, port)
+			}
+			if rang, err := bell.Rang(); rang != c.want || err != nil {
+				t.Errorf("%s, %s: Rang() = %t, %v, want %t", host, c.name, rang, err, c.want)
+			}
+		}
+	}
+}
+
+func TestLabDeniedClientDoesNotWake(t *testing.T) {
+	client, task := pair(t)
+	checked := 0
+	bell, err := Listen(task, func() netpolicy.Task { checked++; return allowPort80() })
+	must(t, err)
+	defer bell.Close()
+	for _, port := range []string{"81", "82", "80"} {
+		sendSYN(t, client, "192.0.2.2", port)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	checked = 0
+	must(t, bell.Wait(ctx))
+	if checked != 3 {
+		t.Errorf("Wait returned after packet %d, want packet 3", checked)
+	}
 }

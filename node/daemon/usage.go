@@ -10,6 +10,7 @@ import (
 	"shoal/control/api/labels"
 	"shoal/dataplane/doorbell"
 	"shoal/dataplane/httpproxy"
+	"shoal/dataplane/netpolicy"
 	"shoal/node/agent"
 	"shoal/node/netsync"
 	"shoal/node/runtime"
@@ -27,7 +28,8 @@ func (d *Daemon) newSampler(
 		return nil
 	}
 	return usage.New(usage.Config{
-		Machine: usage.Kernel{NamespacePath: syncer.NamespacePath}, Disk: d.diskUsed, Limits: d.cfg.BusyAt,
+		Machine: usage.Kernel{NamespacePath: syncer.NamespacePath, Policy: syncer.DesiredPolicy},
+		Disk:    d.diskUsed, Limits: d.cfg.BusyAt,
 		Tasks: func(ctx context.Context) []usage.Task { return d.runningTasks(ctx, a) }, Logger: d.cfg.Logger,
 		Requests: requests,
 		ScalesByRequests: func(serviceID string) bool {
@@ -94,7 +96,8 @@ func (d door) Release(ctx context.Context, taskID string) error {
 }
 
 func (d door) AwaitCall(ctx context.Context, taskID string) error {
-	bell, err := doorbell.Listen(d.syncer.NamespacePath(taskID))
+	bell, err := doorbell.Listen(d.syncer.NamespacePath(taskID),
+		func() netpolicy.Task { return d.syncer.DesiredPolicy(taskID) })
 	if err != nil {
 		return err
 	}

@@ -207,6 +207,12 @@ func (s *Syncer) Policy(taskID string) (netpolicy.Task, error) {
 	return s.cfg.Policies.WithResolved(task)
 }
 
+// DesiredPolicy is Policy without the resolved addresses. It does not read the kernel.
+func (s *Syncer) DesiredPolicy(taskID string) netpolicy.Task {
+	task, _ := policyOf(s.Desired(), taskID)
+	return task
+}
+
 // policyDrift is Drift for network policy.
 func (s *Syncer) policyDrift(ctx context.Context, desired plan.Output) (out []string) {
 	if s.cfg.Policies == nil {

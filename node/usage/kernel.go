@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"shoal/dataplane/doorbell"
+	"shoal/dataplane/netpolicy"
 	"shoal/dataplane/sockdiag"
 )
 
@@ -15,6 +16,8 @@ import (
 type Kernel struct {
 	// NamespacePath returns where the network namespace of a task is mounted.
 	NamespacePath func(taskID string) string
+	// Policy returns the network policy of a task. Connections that it denies do not count as use.
+	Policy func(taskID string) netpolicy.Task
 }
 
 // Totals implements Machine.
@@ -46,4 +49,6 @@ func (Kernel) Totals() (Totals, error) {
 func (k Kernel) Clients(taskID string) (int, error) { return sockdiag.Clients(k.NamespacePath(taskID)) }
 
 // Listen implements Machine.
-func (k Kernel) Listen(taskID string) (Bell, error) { return doorbell.Listen(k.NamespacePath(taskID)) }
+func (k Kernel) Listen(taskID string) (Bell, error) {
+	return doorbell.Listen(k.NamespacePath(taskID), func() netpolicy.Task { return k.Policy(taskID) })
+}
