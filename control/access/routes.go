@@ -40,6 +40,9 @@ const CreateExec = "POST /containers/{id}/exec"
 // serviceUsage is the route for the last hour of a service.
 const serviceUsage = "GET /shoal/usage/{id}"
 
+// networkUpdate is the route that changes the labels of a network.
+const networkUpdate = "POST /shoal/networks/{id}/update"
+
 // everybody lists the routes that every role may call.
 var everybody = []string{"GET /_ping", "HEAD /_ping", "GET /version", "GET /shoal/whoami"}
 
@@ -49,6 +52,7 @@ var routes = map[Rule][]string{
 	{true, Open}: append([]string{
 		"GET /info", "GET /nodes", "GET /nodes/{id}", "GET /services", "GET /tasks", "GET /networks", "GET /secrets",
 		"GET /configs", "GET /events", "GET /shoal/overview", "GET /shoal/http", "GET /shoal/http/ca",
+		"GET /shoal/allow/rules", "GET /shoal/allow/refused", "GET /shoal/allow/suggest",
 	}, everybody...),
 	{true, OwnObject}: {
 		"GET /services/{id}", "GET /services/{id}/logs", "GET /tasks/{id}", "GET /tasks/{id}/logs",
@@ -64,7 +68,7 @@ var routes = map[Rule][]string{
 		"GET /shoal/datapath", "GET /shoal/dns", "GET /shoal/drift", "GET /shoal/endpoints", "GET /shoal/gossip",
 		"GET /shoal/healed", "GET /shoal/lb", "GET /shoal/overlay", "GET /shoal/part", "GET /shoal/tasks",
 		"GET /shoal/talks", "GET /shoal/top", "GET /shoal/trace", "GET /shoal/tunnels", "GET /shoal/usage",
-		"GET /shoal/volumes", "GET /shoal/volumes/moves/{id}", "GET /shoal/http/settings",
+		"GET /shoal/volumes", "GET /shoal/volumes/moves/{id}", "GET /shoal/http/settings", "GET /shoal/allow/log",
 	},
 	{false, Open}: {
 		"POST /services/create", "POST /networks/create", "POST /secrets/create", "POST /configs/create",
@@ -72,7 +76,7 @@ var routes = map[Rule][]string{
 		"POST " + api.StackCheckPath,
 	},
 	{false, OwnObject}: {
-		"POST /services/{id}/update", "DELETE /services/{id}", "DELETE /networks/{id}",
+		"POST /services/{id}/update", "DELETE /services/{id}", "DELETE /networks/{id}", networkUpdate,
 		"POST /secrets/{id}/update", "DELETE /secrets/{id}", "POST /configs/{id}/update", "DELETE /configs/{id}",
 	},
 	{false, OwnContainer}: {
@@ -153,8 +157,11 @@ func (c Caller) CheckRoute(route string, rule Rule) error {
 func (c Caller) Object(v *store.View, route, ref string) (id string, err error) {
 	var o api.Object
 	kind := strings.Split(route, "/")[1]
-	if route == serviceUsage {
+	switch route {
+	case serviceUsage:
 		kind = "services"
+	case networkUpdate:
+		kind = "networks"
 	}
 	switch kind {
 	case "services":

@@ -66,11 +66,16 @@ func (s Service) listAllows(p *labels.AllowPolicy, c Connection) bool {
 	})
 }
 
+// CoversPublishedPort reports whether an entry includes the target of one of the service's published ports.
+func (s Service) CoversPublishedPort(e labels.AllowEntry) bool {
+	return slices.ContainsFunc(s.Ports, func(p swarm.PortConfig) bool {
+		return e.Covers(string(api.WithPortDefaults(p).Protocol), uint16(p.TargetPort))
+	})
+}
+
 // publishes reports whether the connection's port is the target of a published port.
 func (s Service) publishes(c Connection) bool {
-	return slices.ContainsFunc(s.Ports, func(p swarm.PortConfig) bool {
-		return string(api.WithPortDefaults(p).Protocol) == c.Protocol && p.TargetPort == uint32(c.Port)
-	})
+	return c.Port != 0 && s.CoversPublishedPort(labels.AllowEntry{Protocol: c.Protocol, First: c.Port, Last: c.Port})
 }
 
 // selects reports whether an entry includes the connection's peer.

@@ -356,7 +356,8 @@ func isAboutCluster(method, path string) bool {
 
 var (
 	clusterRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/(services|nodes|tasks|networks|secrets|configs|swarm$|` +
-		`swarm/(update|unlockkey)|shoal/(users|overview|services|stacks|snapshot|rotate|volumes|http|ingress))`)
+		`swarm/(update|unlockkey)|shoal/(users|overview|services|stacks|snapshot|rotate|volumes|http|ingress|` +
+		`networks|allow/(rules|refused|suggest)))`)
 	volumeRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/volumes/`)
 )
 

@@ -27,6 +27,8 @@ type AllowRule struct {
 	Mode string
 	// Inherited is set if the list is the network's default.
 	Inherited bool `json:",omitempty"`
+	// Open is set if the published ports accept all clients. Entries then contains only any.
+	Open bool `json:",omitempty"`
 	// Entries is empty if the list allows nothing.
 	Entries []AllowEntry
 }
@@ -67,4 +69,29 @@ type Refusal struct {
 	First, Last time.Time
 	// AllowedNow is set if the current labels allow such connections.
 	AllowedNow bool `json:",omitempty"`
+}
+
+// Suggestions is the response of /shoal/allow/suggest.
+type Suggestions struct {
+	// Services are sorted by name.
+	Services []Suggestion
+	Notes    []string `json:",omitempty"`
+}
+
+// Suggestion contains the labels that allow the connections that a service has used in watch mode.
+type Suggestion struct {
+	Service string
+	Stack   string `json:",omitempty"`
+	// Observed is the length of the observation period, or 0 if the service was never watched.
+	Observed time.Duration `json:",omitempty"`
+	// From is for shoal.allow.from, and To is for shoal.allow.to.
+	From, To SuggestedLabel
+}
+
+// SuggestedLabel is the suggestion for one label.
+type SuggestedLabel struct {
+	// Value is empty if the service was not watched in this direction.
+	Value string `json:",omitempty"`
+	// Comments describe what the value leaves out or widens.
+	Comments []string `json:",omitempty"`
 }

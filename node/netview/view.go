@@ -302,5 +302,8 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 	view("tasks", func(r *http.Request, s *Sources) (any, error) {
 		return s.tasks(r.Context(), r.URL.Query().Get("service")), nil
 	})
+	view("allow/log", func(r *http.Request, s *Sources) (any, error) {
+		return s.denialLog(r.Context(), r.URL.Query()), nil
+	})
 	view("part", func(r *http.Request, s *Sources) (any, error) { return s.part(r.Context()) })
 }
