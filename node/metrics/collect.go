@@ -125,6 +125,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	o.dns(s)
 	o.services(s)
 	o.proxy(s)
+	o.policy(s)
 	if s.Manager != nil {
 		o.certificates(s.Manager)
 		o.ingress(s.Manager)

@@ -16,6 +16,7 @@ import (
 	"shoal/control/raftnode"
 	"shoal/control/store"
 	"shoal/dataplane/httpproxy"
+	"shoal/node/denials"
 	"shoal/node/netsync"
 	"shoal/node/netview"
 	"shoal/node/plan"
@@ -28,6 +29,8 @@ type Network interface {
 	Status() netsync.LoopStatus
 	// Repairs returns the last changes by others that the loop has undone, and their numbers.
 	Repairs() ([]netsync.Repair, map[netsync.Part]uint64)
+	// LoggedDenials returns the connections that network policy has denied.
+	LoggedDenials() []denials.Service
 }
 
 // Sources has what a scrape reads. It is nil outside a cluster.

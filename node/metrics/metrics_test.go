@@ -22,7 +22,9 @@ import (
 	"shoal/control/store"
 	"shoal/dataplane/httpproxy"
 	"shoal/dataplane/lb"
+	"shoal/dataplane/netpolicy"
 	"shoal/dns/server"
+	"shoal/node/denials"
 	"shoal/node/netsync"
 	"shoal/node/netview"
 	"shoal/node/plan"
@@ -48,7 +50,17 @@ func (node) GossipStats() gossip.Stats {
 
 func (node) Desired() plan.Output {
 	return plan.Output{Overlay: vxlan.Desired{Networks: []vxlan.Network{{Peers: make([]*vxlan.Peer, 4)}}},
+		Policies: []netpolicy.Task{{Inbound: make([]netpolicy.Filter, 2)},
+			{Inbound: make([]netpolicy.Filter, 1), Egress: &netpolicy.Filter{}}},
 		Balancers: []lb.Desired{{Services: []*lb.Service{{Backends: make([]lb.Backend, 5)}}}}}
+}
+
+// LoggedDenials returns a removed service and its replacement with the same name.
+func (node) LoggedDenials() []denials.Service {
+	return []denials.Service{
+		{ID: "old", Name: "db", Totals: denials.Totals{Inbound: 1, InboundWatched: 2, Egress: 3, EgressWatched: 4}},
+		{ID: "new", Name: "db", Totals: denials.Totals{Inbound: 10, InboundWatched: 20, Egress: 30, EgressWatched: 40}},
+	}
 }
 
 func (node) Status() netsync.LoopStatus {
@@ -147,6 +159,11 @@ func TestScrape(t *testing.T) {
 		`shoal_http_certificate_expiry_timestamp_seconds{host="issued.example"} 5000`,
 		`shoal_http_certificate_expiry_timestamp_seconds{host="missing.example"} 0`,
 		`shoal_ingress_addresses{state="free",subnet="10.0.0.0/24"} 253`,
+		`shoal_policy_tasks{direction="from"} 2`, `shoal_policy_tasks{direction="to"} 1`,
+		`shoal_policy_denied_total{direction="from",mode="enforce",service="db"} 11`,
+		`shoal_policy_denied_total{direction="from",mode="watch",service="db"} 22`,
+		`shoal_policy_denied_total{direction="to",mode="enforce",service="db"} 33`,
+		`shoal_policy_denied_total{direction="to",mode="watch",service="db"} 44`,
 		"shoal_raft_leader 1", "shoal_raft_term 3", "go_goroutines ",
 	} {
 		if !strings.Contains(text, want) {
