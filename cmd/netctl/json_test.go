@@ -25,6 +25,7 @@ var answers = map[string]any{
 	"status":        overview.Overview{},
 	"top --clients": talksSample{}, "usage": netview.Samples{}, "usage of a service": netview.History{},
 	"volume ls --all-nodes": []api.VolumeCopy{}, "http ls": []api.HTTPRoute{},
+	"allow ls": netview.AllowRules{}, "allow refused": netview.Refusals{}, "allow suggest": netview.Suggestions{},
 }
 
 var asText = reflect.TypeFor[encoding.TextMarshaler]()

@@ -50,7 +50,7 @@ var commandGroups = []struct {
 	{"Services and stacks", []string{"config", "http", "secret", "service", "stack", "tree"}},
 	{"Containers and images", []string{"container", "cp", "exec", "image", "images", "kill", "load", "logs", "ps",
 		"pull", "rm", "run", "stop"}},
-	{"Networks and volumes", []string{"network", "volume"}},
+	{"Networks and volumes", []string{"allow", "network", "volume"}},
 	{"Monitoring", []string{"events", "stats", "top", "usage"}},
 	{"Network diagnostics", []string{"datapath", "dns", "drift", "endpoints", "gossip", "lb", "overlay", "trace",
 		"tunnels"}},
@@ -126,7 +126,7 @@ func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCom
 	subcommand(root, "network").AddCommand(defaultDriverCommand(docker), extendIngressCommand(docker))
 	root.AddCommand(completeViews(docker, networkCommands(docker))...)
 	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker),
-		httpCommand(docker))
+		httpCommand(docker), allowCommand(docker))
 	root.AddCommand(moveCommands(docker)...)
 	root.AddCommand(manual.Command("1"))
 	setUpHelp(root)

@@ -39,6 +39,9 @@ give an IP address, or "outside" for any external client.
 TO is the destination: an IP address, or a DNS name that the sender can resolve.
 Without a port, the command traces a ping.
 
+The trace evaluates network policy. For a denied connection, it names the label
+that decides and the entry that would allow the connection.
+
 With a URL, the command follows a request through the HTTP proxy instead. It
 checks the DNS name, the certificate, the route, the tasks and the packet paths.
 

@@ -1,0 +1,198 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal/control/api/labels"
+	"shoal/node/netview"
+)
+
+// shownServices limits the services that `allow ls` names for one entry.
+const shownServices = 5
+
+func allowCommand(docker command.Cli) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "allow COMMAND",
+		Short: "Inspect network policy and suggest rules",
+		Long: `Inspect network policy and suggest rules. Run these commands on a manager.
+
+The label shoal.allow.from lists the clients that may connect to a service. The
+label shoal.allow.to lists the external destinations that a service may reach.`,
+		Example: `  # Record a service's connections, then print labels that allow them
+  netctl service update --label-add shoal.allow.mode=watch shop_db
+  netctl allow suggest shop_db
+
+  # Find out which connections the policy denies
+  netctl allow refused`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(completeViews(docker, []*cobra.Command{
+		allowListCommand(docker), allowRefusedCommand(docker), allowSuggestCommand(docker)})...)
+	return cmd
+}
+
+// allowView makes cmd fetch a view for the stack or service in its argument. prepare returns the function that prints
+// the table, and can change the response first.
+func allowView[T any](
+	docker command.Cli, view string, prepare func(*T) func(io.Writer, T), cmd *cobra.Command,
+) *cobra.Command {
+	format := cmd.Flags().String("format", "table", formatHelp)
+	cmd.ValidArgsFunction = names(docker, serviceNames)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		var out T
+		if err := get(cmd.Context(), docker, "allow/"+view, url.Values{"name": args}, &out); err != nil {
+			return err
+		}
+		table := prepare(&out)
+		return write(docker.Out(), *format, out, table)
+	}
+	return cmd
+}
+
+func allowListCommand(docker command.Cli) *cobra.Command {
+	prepare := func(*netview.AllowRules) func(io.Writer, netview.AllowRules) { return printAllowRules }
+	return allowView(docker, "rules", prepare, &cobra.Command{
+		Use: "ls [OPTIONS] [STACK|SERVICE]", Aliases: []string{"list"}, Args: cli.RequiresMaxArgs(1),
+		Short: "List the effective network policy of services",
+		Long: `List the effective network policy of services, including the defaults that they
+inherit from networks. A service without a policy is not listed.
+
+MATCHES shows the other services that an entry selects now. A warning follows
+the table for each entry that selects nothing.`,
+		Example: `  # List the rules of all services, or of the stack shop
+  netctl allow ls
+  netctl allow ls shop`,
+	})
+}
+
+func printAllowRules(w io.Writer, list netview.AllowRules) {
+	if len(list.Rules) == 0 {
+		fmt.Fprintf(w, "No network policy applies, so all connections are allowed.\nAdd the label %s or %s to a "+
+			"service, or start with %s=%s.\n", labels.AllowFrom, labels.AllowTo, labels.AllowMode, labels.ModeWatch)
+		return
+	}
+	var warnings []string
+	row(w, "SERVICE", "DIRECTION", "NETWORK", "MODE", "ALLOWS", "MATCHES")
+	for _, r := range list.Rules {
+		entries, network := r.Entries, describeNetwork(r.Direction, r.Network)
+		if len(entries) == 0 {
+			entries = []netview.AllowEntry{{Entry: labels.AllowNone}}
+		}
+		if r.Inherited {
+			network += " (inherited)"
+		}
+		for _, e := range entries {
+			row(w, r.Service, r.Direction, network, r.Mode, e.Entry, describeMatches(r, e))
+			if e.Warning != "" {
+				warnings = append(warnings, fmt.Sprintf("%s: the entry %s selects nothing: %s", r.Service, e.Entry, e.Warning))
+			}
+		}
+	}
+	slices.Sort(warnings)
+	printLines(w, "warning: ", slices.Compact(warnings))
+	printLines(w, "note: ", list.Notes)
+}
+
+func describeNetwork(direction, network string) string {
+	if direction == netview.DirectionTo {
+		return "(external)"
+	}
+	return oneLine(cmp.Or(network, "(published ports)"))
+}
+
+func describeMatches(r netview.AllowRule, e netview.AllowEntry) string {
+	switch more := len(e.Services) - shownServices; {
+	case r.Open:
+		return "open to all clients"
+	case e.Warning != "":
+		return "nothing"
+	case more > 0:
+		return fmt.Sprintf("%s and %d more", strings.Join(e.Services[:shownServices], ", "), more)
+	}
+	return cmp.Or(strings.Join(e.Services, ", "), "-")
+}
+
+func printLines(w io.Writer, prefix string, lines []string) {
+	for _, line := range lines {
+		fmt.Fprintln(w, prefix+oneLine(line))
+	}
+}
+
+func allowRefusedCommand(docker command.Cli) *cobra.Command {
+	var all bool
+	prepare := func(list *netview.Refusals) func(io.Writer, netview.Refusals) {
+		total := len(list.Refused)
+		list.Refused = slices.DeleteFunc(list.Refused, func(r netview.Refusal) bool { return r.AllowedNow && !all })
+		return func(w io.Writer, list netview.Refusals) { printRefusals(w, list, total-len(list.Refused), time.Now()) }
+	}
+	cmd := allowView(docker, "refused", prepare, &cobra.Command{
+		Use: "refused [OPTIONS] [STACK|SERVICE]", Args: cli.RequiresMaxArgs(1),
+		Short: "List the connections that network policy has denied",
+		Long: `List the connections that network policy has rejected, or has recorded in watch
+mode, newest first. Connections that the current labels allow are hidden.
+
+With a stack or service, the command lists what its own policy has denied. A
+connection between two services is therefore listed under the destination.
+ATTEMPTS includes retransmissions.`,
+		Example: `  # Find out which clients the database has rejected
+  netctl allow refused shop_db
+
+  # Include the connections that are allowed now
+  netctl allow refused --all`,
+	})
+	cmd.Flags().BoolVarP(&all, "all", "a", false, "Also list the connections that the current labels allow")
+	return cmd
+}
+
+func printRefusals(w io.Writer, list netview.Refusals, hidden int, now time.Time) {
+	if len(list.Refused) == 0 {
+		fmt.Fprintln(w, "No denied connections. Only services with a policy record them: see netctl allow ls.")
+	} else {
+		row(w, "CLIENT", "DESTINATION", "PORT", "NETWORK", "RESULT", "LABEL", "ATTEMPTS", "LAST SEEN")
+	}
+	for _, r := range list.Refused {
+		client, destination, label := oneLine(r.Peer), r.Service, labels.AllowFrom
+		if r.PeerKind == "container" {
+			client = "container " + client
+		}
+		if r.Direction == netview.DirectionTo {
+			client, destination, label = destination, client, labels.AllowTo
+		}
+		result := "rejected"
+		if r.Mode == labels.ModeWatch {
+			result = "accepted (watch)"
+		}
+		if r.AllowedNow {
+			result += ", allowed now"
+		}
+		row(w, client, destination, describeRefusedPort(r), describeNetwork(r.Direction, r.Network), result, label,
+			r.Count, max(now.Sub(r.Last), 0).Round(time.Second).String()+" ago")
+	}
+	if hidden > 0 {
+		fmt.Fprintf(w, "note: use --all to list %d more that the current labels allow\n", hidden)
+	}
+	printLines(w, "note: ", list.Notes)
+}
+
+func describeRefusedPort(r netview.Refusal) string {
+	switch {
+	case r.PeerKind == "query":
+		return "DNS query"
+	case r.Protocol == "icmp":
+		return r.Protocol
+	case r.Port == 0:
+		return "protocol " + oneLine(r.Protocol)
+	}
+	return fmt.Sprintf("%d/%s", r.Port, oneLine(r.Protocol))
+}
