@@ -61,16 +61,16 @@ func (l *Learner) add(set *nftables.Set, elements []nftables.SetElement, renew b
 	}
 	err := l.transact(queue)
 	switch {
+	case errors.Is(err, unix.ENFILE): // a full set also reports ENOENT for the renewal of a rejected element
+		if err := l.transact(func(c *netfilter.Conn) error { return queueEviction(c, set) }); err != nil {
+			return err
+		}
+		return l.transact(queue)
 	case errors.Is(err, unix.ENOENT):
 		return l.transact(func(c *netfilter.Conn) error {
 			c.AddTable(set.Table)
 			return errors.Join(c.AddSet(set, nil), queue(c))
 		})
-	case errors.Is(err, unix.ENFILE):
-		if err := l.transact(func(c *netfilter.Conn) error { return queueEviction(c, set) }); err != nil {
-			return err
-		}
-		return l.transact(queue)
 	}
 	return err
 }

@@ -6,6 +6,7 @@
 package netpolicy
 
 import (
+	"net"
 	"net/netip"
 	"slices"
 
@@ -113,8 +114,12 @@ func (r Rule) selects(peer netip.Addr) bool {
 	return false
 }
 
-// Owns reports whether the task has the address on the filter's interface.
+// Owns reports whether the task has the address on the filter's interface. That includes the IPv6 link-local address
+// that the kernel derives from the MAC address.
 func (f *Filter) Owns(addr netip.Addr) bool {
+	if b := addr.As16(); addr.Is6() && addr.IsLinkLocalUnicast() {
+		return f.MAC == net.HardwareAddr{b[8] ^ 2, b[9], b[10], b[13], b[14], b[15]}.String()
+	}
 	return slices.ContainsFunc(f.Addrs, func(p netip.Prefix) bool { return p.Addr() == addr })
 }
 
@@ -124,7 +129,8 @@ func (f *Filter) Owns(addr netip.Addr) bool {
 // The peer's subnet decides before the destination does, because Linux accepts a packet for any local address on every
 // interface.
 func (t Task) InboundFilter(peer, local netip.Addr) *Filter {
-	if peer.IsLoopback() || peer == local {
+	ownsPeer := func(f Filter) bool { return f.Owns(peer) }
+	if peer.IsLoopback() || peer == local || slices.ContainsFunc(t.Inbound, ownsPeer) {
 		return nil
 	}
 	var found *Filter
@@ -132,8 +138,8 @@ func (t Task) InboundFilter(peer, local netip.Addr) *Filter {
 		f := &t.Inbound[i]
 		onLink := slices.ContainsFunc(f.Addrs, func(p netip.Prefix) bool { return p.Contains(peer) })
 		switch {
-		case f.Owns(peer):
-			return nil
+		case onLink && f.Owns(local): // subnets can overlap
+			return f
 		case onLink, found == nil && f.Owns(local):
 			found = f
 		}
