@@ -218,11 +218,11 @@ func (h *hub) markVolumeChange(change store.Change) {
 	}
 }
 
-// markServiceChange marks the streams of the nodes that have the service, or must be able to reach it now.
+// markServiceChange marks the streams of the nodes that have the service, run its tasks, or must be able to reach it.
 func (h *hub) markServiceChange(change store.Change) {
 	k, reach := api.KeyOf(newOrOld(change)), reachOf(h.view, change.New)
 	for _, stream := range h.streams {
-		if _, has := stream.sent[k.Kind][k.ID]; has || reach.includes(stream.networks) {
+		if _, has := stream.sent[k.Kind][k.ID]; has || stream.services[k.ID] || reach.includes(stream.networks) {
 			stream.mark(func(d *dirtySet) { d.objects[k] = true })
 		}
 	}

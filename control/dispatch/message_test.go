@@ -85,6 +85,7 @@ func TestOnlyNewsOfOthersWaits(t *testing.T) {
 	const many = 20_000 // so that news would wait longer than the test takes
 	f := withNodes(2)
 	f.must(api.Create(aService("s", 0)))
+	f.must(api.Create(aTask("first", "s", "n1"))) // so that the node already has the service
 	h := newHub(t.Context(), f.store)
 	for i := range many {
 		h.open(fmt.Sprint("w", i), nil)

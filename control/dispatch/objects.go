@@ -35,7 +35,9 @@ func objectsOf(view *store.View, nodeID string) nodeObjects {
 		w.add(task)
 		if task.Alive() { // the complete task of a job stays, for its logs, but needs no secret or network any more
 			w.addUsed(view, task)
-			w.services[task.ServiceID] = true
+			if task.ServiceID != "" {
+				w.services[task.ServiceID] = true
+			}
 		}
 	}
 	for _, task := range newestEnded(ended) {
