@@ -31,6 +31,9 @@ const (
 	AllowMode = "shoal.allow.mode"
 )
 
+// AllowNames lists the labels that configure network policy.
+var AllowNames = []string{AllowFrom, AllowTo, AllowMode}
+
 // The values of AllowMode, and the value of an empty list.
 const (
 	ModeEnforce = "enforce"
@@ -125,7 +128,8 @@ func FormatAllowList(entries []AllowEntry) string {
 
 // ParseAllowList parses the value of AllowFrom or AllowTo, and removes duplicates. "none" has no entries.
 func ParseAllowList(label, value string) (entries []AllowEntry, err error) {
-	if input.Trim(value) == "" {
+	value = input.Trim(value)
+	if value == "" {
 		return nil, errors.New("the value is empty: use none to allow nothing, or remove the label")
 	}
 	texts, err := splitList(value, MaxAllowEntries)

@@ -27,6 +27,16 @@ func HasAllow(set map[string]string) bool {
 	return from || to || watches(set)
 }
 
+// PolicyLabels returns the names of the labels for which HasAllow is true.
+func PolicyLabels(set map[string]string) (names []string) {
+	for _, label := range AllowNames {
+		if _, isSet := set[label]; isSet && (label != AllowMode || watches(set)) {
+			names = append(names, label)
+		}
+	}
+	return names
+}
+
 // watches is false for an invalid mode, so that a mistake results in enforcement.
 func watches(set map[string]string) bool {
 	mode, isSet := set[AllowMode]

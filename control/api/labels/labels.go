@@ -175,6 +175,9 @@ func Read(labels map[string]string) (Settings, []Problem) {
 			(strings.HasPrefix(lower, Scale) || strings.HasPrefix(lower, HTTPNode)) {
 			reject(label, labels[label], fmt.Errorf("the label name must be lowercase: use %s", lower))
 		}
+		if err := CheckAllowSpelling(label); err != nil {
+			reject(label, labels[label], err)
+		}
 		if !IsShoal(label) {
 			continue
 		}

@@ -64,6 +64,7 @@ var topics = []struct {
 	{"Published ports", "[Published ports](../guides/published-ports.md)", []string{Publish, Source, Return, Handover}},
 	{"HTTPS", "[HTTPS](../guides/https.md)", []string{
 		HTTPHost, HTTPTLS, HTTPRedirect, HTTPProtocol, HTTPStrip, HTTPClients, HTTPDrain, HTTPWeight, HTTPNode}},
+	{"Network policy", "[Network policy](../guides/network-policy.md)", AllowNames},
 	{"Cron jobs and startup dependencies", "[Jobs](../guides/jobs.md)",
 		[]string{Schedule, ScheduleZone, ScheduleOverlap, DependsOn}},
 	{"Autoscaling", "[Autoscaling](../guides/autoscaling.md)", []string{
@@ -170,6 +171,9 @@ func appliesTo(t *testing.T, label string) string {
 	}[label]
 	if slices.Contains(ServiceNames(), label) {
 		kinds = append(kinds, "service")
+	}
+	if label == AllowFrom || label == AllowMode {
+		kinds = append(kinds, "overlay network")
 	}
 	if err := CheckNode(label, ""); err == nil || err.Error() != CheckNode(prefix, "").Error() {
 		kinds = append(kinds, "node")

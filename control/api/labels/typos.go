@@ -1,6 +1,7 @@
 package labels
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -27,6 +28,22 @@ func Misspelled(labels map[string]string) (warnings []string) {
 		}
 	}
 	return warnings
+}
+
+// CheckAllowSpelling returns an error for a label without Shoal's prefix that resembles a network policy label. A
+// warning is not enough for these labels, because ignoring them leaves a service open.
+func CheckAllowSpelling(label string) error {
+	if IsShoal(label) {
+		return nil
+	}
+	lower := strings.ToLower(input.Trim(label))
+	if meant := input.Closest(lower, AllowNames); meant != "" && !hasOtherPrefix(lower, meant) {
+		return fmt.Errorf("the label name is misspelled: use %s", meant)
+	}
+	if strings.HasPrefix(lower, prefix+"allow") {
+		return fmt.Errorf("the label name is misspelled: use one of %s", strings.Join(AllowNames, ", "))
+	}
+	return nil
 }
 
 // hasOtherPrefix reports whether a label differs from a Shoal label only in a prefix that is not close to "shoal", as
