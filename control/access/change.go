@@ -57,6 +57,9 @@ func (c Caller) checkOp(v *store.View, op api.Op) error {
 		if o.Predefined { // it comes with the first service that is on it
 			return c.checkAttachment(o)
 		}
+		if stored, exists := old.(*api.Network); exists {
+			return c.checkNetworkUpdate(stored, o)
+		}
 		return c.CheckNewNetwork(&o.Spec)
 	case *api.RegistryAuth: // the login that comes with a service
 		return nil
@@ -152,10 +155,19 @@ func (c Caller) CheckNewNetwork(spec *swarm.NetworkSpec) error {
 			return c.needsAdmin(what, "the option "+option)
 		}
 	}
-	if label := refusedLabel(spec.Labels); label != "" {
+	if label := refusedLabel(spec.Labels, labels.AllowFrom, labels.AllowMode); label != "" {
 		return c.needsAdmin(what, label)
 	}
 	return c.checkFields(what, spec)
+}
+
+// checkNetworkUpdate allows only changes of the policy labels, for a network that the caller owns.
+func (c Caller) checkNetworkUpdate(old, next *api.Network) error {
+	allowed := api.PolicyUpdate(old.Spec.Labels, next.Spec.Labels).Apply(old)
+	if !reflect.DeepEqual(allowed, next) {
+		return c.refusef("change network %s, except for its policy labels: ask an admin", old.Spec.Name)
+	}
+	return nil
 }
 
 // refusedKey returns the first key that is not allowed, "" if there is none.

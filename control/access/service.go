@@ -23,7 +23,7 @@ var serviceLabels = []string{
 	labels.Scale, labels.ScaleCPU, labels.ScaleMemory, labels.ScaleConnections, labels.ScaleCooldown,
 	labels.Move, labels.FailoverDelay, labels.Rebalance, labels.Volume, labels.ScaleRequests,
 	labels.HTTPHost, labels.HTTPTLS, labels.HTTPRedirect, labels.HTTPProtocol, labels.HTTPStrip, labels.HTTPClients,
-	labels.HTTPDrain, labels.HTTPWeight,
+	labels.HTTPDrain, labels.HTTPWeight, labels.AllowFrom, labels.AllowTo, labels.AllowMode,
 }
 
 // What a deployer's service may choose. The other log drivers, and their options, make the node read its own files and

@@ -10,8 +10,8 @@ import (
 
 // Assignment is a message that a manager streams to a node: first the node's whole set of objects (Full), then
 // differences. The set holds the node's tasks, the networks they use, the services that the node must be able to
-// reach (those on its networks and those with a port in the routing mesh) without their task templates, every node of
-// the cluster, and the cluster with gossip keys but without CA key and join tokens.
+// reach (those on its networks and those with a port in the routing mesh) and the services of its own tasks, without
+// task templates, every node of the cluster, and the cluster with gossip keys but without CA key and join tokens.
 type Assignment struct {
 	// Full tells the node to drop every object that is not in Ops.
 	Full bool `json:",omitempty"`
@@ -220,11 +220,19 @@ type Capabilities struct {
 	// IPv6 is set if the kernel supports IPv6.
 	IPv6 bool `json:",omitempty"`
 	// Missing holds the reason for each thing that the node does not support. Its keys are "algorithm lc" (and so
-	// on), "encryption" and "ipv6".
+	// on), "encryption", "ipv6", MissingBridgeFilter and MissingClientAddrs.
 	Missing map[string]string `json:",omitempty"`
 	// Messages are the findings of the node's self-tests, as sentences for users, sorted.
 	Messages []string `json:",omitempty"`
 }
+
+// The keys in Capabilities.Missing for the features that network policy requires.
+const (
+	// MissingBridgeFilter means that the node cannot stop its tasks from spoofing addresses.
+	MissingBridgeFilter = "bridge filter"
+	// MissingClientAddrs means that the node cannot preserve the addresses of routing mesh clients.
+	MissingClientAddrs = "client addresses"
+)
 
 // MissingAlgorithm returns the key of an algorithm in Missing.
 func MissingAlgorithm(name string) string { return "algorithm " + name }

@@ -14,6 +14,9 @@ type StackStep struct {
 	// Spec is the body of the request that creates the object. If the object exists, the step updates it. A step
 	// without a Spec removes a service. A service refers to a new secret or config by name only.
 	Spec json.RawMessage `json:",omitempty"`
+	// Update is set for an existing network, whose Spec is then a NetworkUpdate. Without it, a network step only
+	// creates, because a deployment must fail if another network has the name.
+	Update bool `json:",omitempty"`
 }
 
 // StackCheck is the result of validating a deployment.

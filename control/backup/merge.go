@@ -30,6 +30,10 @@ func Merge(now, saved *store.View, newID func() string) ([]api.Op, MergeResult) 
 		present := sameNetwork(now, n)
 		if present != nil {
 			ids[n.ID] = present.ID
+			if policy := api.PolicyUpdate(present.Spec.Labels, n.Spec.Labels); !policy.Empty() && !n.Removed {
+				ops = append(ops, api.Update(policy.Apply(present)))
+				m.Changed = append(m.Changed, "network "+n.Spec.Name)
+			}
 			continue
 		}
 		if n.Removed {

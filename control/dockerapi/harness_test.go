@@ -59,6 +59,7 @@ func newCluster(t testing.TB) *cluster {
 	c.api.mountOverview(c.router)
 	c.api.mountLocalVolumes(c.router)
 	c.api.mountHTTP(c.router)
+	c.api.mountNetworkUpdate(c.router)
 	c.router.Handle("GET", "/info", func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 		return wire.WriteJSON(w, http.StatusOK, system.Info{ID: "x", Name: "h1", OSType: "linux", Swarm: c.Info()})
 	})

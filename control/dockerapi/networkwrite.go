@@ -111,6 +111,9 @@ func networkSpec(req network.CreateRequest) (*swarm.NetworkSpec, error) {
 		Internal:            req.Internal, Attachable: req.Attachable || isForContainers(req), Ingress: req.Ingress,
 		Scope: scopeSwarm,
 	}
+	if err := validate.Change(validate.NetworkLabelRules, spec); err != nil {
+		return nil, err
+	}
 	if req.IPAM == nil {
 		return spec, nil
 	}
@@ -154,9 +157,6 @@ func checkRequest(req network.CreateRequest) error {
 		return api.Errorf(api.Unimplemented, "IPAM driver %q is not supported by this version: remove --ipam-driver",
 			req.IPAM.Driver)
 	}
-	if err := validate.ForeignLabels("network", req.Labels); err != nil {
-		return err
-	}
 	if err := checkOptions(req); err != nil {
 		return err
 	}
@@ -186,6 +186,9 @@ func checkNewNetwork(v *store.View, n *api.Network) error {
 		if present := v.IngressNetwork(); present != nil {
 			return api.Errorf(api.Conflict, "ingress network (%s) is already present", present.ID)
 		}
+	}
+	if err := validate.Change(networkRules(v), &n.Spec); err != nil {
+		return err
 	}
 	return alloc.ValidateNetwork(v, n)
 }

@@ -27,6 +27,7 @@ func labelRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 	validate.ScaleRules(r, spec)
 	validate.MoveRules(r, spec)
 	validate.FailoverRules(r, spec)
+	validate.AllowRules(r, spec, policy)
 	stayRules(r, spec)
 	httpLabelRules(r, spec, policy.HTTP)
 	deviceRules(r, policy.Devices, spec.TaskTemplate.Resources)
@@ -54,7 +55,7 @@ func directReturnRules(r *validate.Refusals, ports []swarm.PortConfig) {
 // stand there unless they are below deploy.
 func containerLabelRules(r *validate.Refusals, set map[string]string) {
 	for _, label := range slices.Sorted(maps.Keys(set)) {
-		if labels.IsShoal(label) {
+		if labels.IsShoal(label) || labels.CheckAllowSpelling(label) != nil {
 			r.Add("container label "+label, set[label], api.Errorf(api.Invalid, "label %s has no effect on a "+
 				"container: set it on the service (--label, or deploy.labels in a stack file)", label))
 		}

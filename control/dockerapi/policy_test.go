@@ -48,7 +48,8 @@ func TestLabelRefusals(t *testing.T) {
 				"shoal.scale, shoal.scale.cpu, shoal.scale.memory, shoal.scale.connections, shoal.scale.requests, "+
 				"shoal.scale.query, shoal.scale.query.url, shoal.scale.query.target, shoal.scale.cooldown, "+
 				"shoal.http.host[.PORT], shoal.http.tls, shoal.http.redirect, shoal.http.protocol, shoal.http.strip, "+
-				"shoal.http.clients, shoal.http.drain, shoal.http.weight",
+				"shoal.http.clients, shoal.http.drain, shoal.http.weight, shoal.allow.from, shoal.allow.to, "+
+				"shoal.allow.mode",
 			labelled(map[string]string{"shoal.foo": "1"}),
 		),
 		row("on the container", "label shoal.schedule has no effect on a container: set it on the service (--label, "+

@@ -142,7 +142,7 @@ func checkNewSpec(v *store.View, spec *swarm.ServiceSpec, old *api.Service) erro
 
 // acceptedSpecs returns what the service is and what it can be rolled back to, with today's defaults.
 func acceptedSpecs(s *api.Service) (accepted []*swarm.ServiceSpec) {
-	for _, stored := range []*swarm.ServiceSpec{&s.Spec, s.PreviousSpec} {
+	for _, stored := range []*swarm.ServiceSpec{&s.Spec, s.PreviousSpec, unpublishedPolicy(s)} {
 		if stored == nil {
 			continue
 		}
@@ -170,6 +170,7 @@ func stateRules(v *store.View, self string) func(*validate.Refusals, *swarm.Serv
 		r.Add(labels.Algorithm, algorithm, checkBalancers(v, algorithm))
 		portRules(r, v, spec, self)
 		httpRules(r, v, spec, self)
+		allowRules(r, v, spec)
 		r.Add("ingress", nil, checkIngress(v, spec))
 	}
 }

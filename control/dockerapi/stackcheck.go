@@ -105,7 +105,14 @@ func (a *API) applyStep(ctx context.Context, step api.StackStep) error {
 	v := a.store().View()
 	switch step.Kind {
 	case api.KindNetwork:
-		return a.serveStep(ctx, step, nil, a.createNetwork, nil)
+		if !step.Update {
+			return a.serveStep(ctx, step, nil, a.createNetwork, nil)
+		}
+		old, err := store.Find[*api.Network](v, step.Name)
+		if err != nil {
+			return err
+		}
+		return a.serveStep(ctx, step, old, nil, a.updateNetwork)
 	case api.KindSecret:
 		f := files[*api.Secret]{a, step.Kind}
 		return a.serveStep(ctx, step, v.File(step.Kind, step.Name), f.create, f.update)

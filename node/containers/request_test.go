@@ -2,12 +2,15 @@ package containers
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/node/runtime"
 )
 
 func TestPrivilegesOf(t *testing.T) {
@@ -25,6 +28,20 @@ func TestPrivilegesOf(t *testing.T) {
 	for _, option := range []string{"seccomp=", "apparmor=mine", "label=level:s0", "odd"} {
 		if _, err := privilegesOf([]string{option}); api.KindOf(err) != api.Invalid {
 			t.Errorf("%s: %v", option, err)
+		}
+	}
+}
+
+// A standalone container is never protected or restricted, so it must not appear to have a policy.
+func TestPolicyLabelsAreRejected(t *testing.T) {
+	for label, want := range map[string]string{
+		labels.AllowFrom: "set it on a service", labels.AllowTo: "set it on a service",
+		labels.AllowMode: "set it on a service", "SHOAL.ALLOW.FROM": "misspelled", "shaol.allow.to": "misspelled",
+	} {
+		w := Request{Config: &container.Config{Labels: map[string]string{label: "none"}}}
+		err := w.ApplyImage(runtime.Image{})
+		if api.KindOf(err) != api.Invalid || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", label, err, want)
 		}
 	}
 }

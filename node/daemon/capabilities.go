@@ -90,7 +90,11 @@ func (c *capabilities) clearNetworkMessages() {
 
 // note records the features that the kernel lacks.
 func (c *capabilities) note(m Unsupported) {
+	if m.ClientAddrs != nil {
+		c.setMissing(api.MissingClientAddrs, m.ClientAddrs)
+	}
 	if m.FrameFilter != nil {
+		c.setMissing(api.MissingBridgeFilter, m.FrameFilter)
 		c.setMessages(
 			"frames",
 			[]string{

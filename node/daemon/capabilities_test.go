@@ -14,6 +14,15 @@ import (
 	"shoal/dataplane/lb/lbfake"
 )
 
+func TestMissingPolicyFeaturesAreReported(t *testing.T) {
+	c := newCapabilities(lbfake.New())
+	c.note(Unsupported{FrameFilter: errors.New("no bridge family"), ClientAddrs: errors.New("no marks")})
+	missing := c.report().Missing
+	if missing[api.MissingBridgeFilter] != "no bridge family" || missing[api.MissingClientAddrs] != "no marks" {
+		t.Errorf("the node reports %v", missing)
+	}
+}
+
 func TestCapabilities(t *testing.T) {
 	balancer := lbfake.New()
 	balancer.Unsupported = []lb.Algorithm{lb.LeastConn}

@@ -20,7 +20,7 @@ func ServiceLabelRules(r *Refusals, set map[string]string) labels.Settings {
 	return settings
 }
 
-// ForeignLabels refuses labels of Shoal on an object of a kind that has none, such as a network: they would have
+// ForeignLabels refuses labels of Shoal on an object of a kind that has none, such as a volume: they would have
 // no effect there.
 func ForeignLabels(kind string, labels map[string]string) error {
 	return Change(ForeignLabelRules(kind), labels)
@@ -33,6 +33,8 @@ func ForeignLabelRules(kind string) func(*Refusals, map[string]string) {
 			if labels.IsShoal(label) {
 				r.Add(kind+" label "+label, set[label], api.Errorf(api.Invalid,
 					"label %s has no effect on a %s: remove it, or set it on a service", label, kind))
+			} else if err := labels.CheckAllowSpelling(label); err != nil {
+				r.Add(kind+" label "+label, set[label], api.Errorf(api.Invalid, "label %s: %w", label, err))
 			}
 		}
 	}

@@ -29,10 +29,13 @@ var labelNeeds = map[string]labelNeed{
 	labels.Volume:        {since: api.LocalVolumeVersion, workers: true},
 	labels.Scale:         {since: 3, workers: true},
 	labels.HTTPHost:      {since: api.HTTPVersion, workers: true},
+	labels.AllowFrom:     {since: 4, workers: true},
+	labels.AllowTo:       {since: 4, workers: true},
+	labels.AllowMode:     {since: 4, workers: true},
 }
 
-// LabelVersionRules refuses the labels of a service that a member of the cluster is too old to heed, and names those
-// members. nodes is called only while the cluster's version is below what a label needs.
+// LabelVersionRules rejects the labels of a service or network that a member of the cluster is too old to support, and
+// names those members. nodes is called only while the cluster's version is below what a label needs.
 func LabelVersionRules(r *Refusals, set map[string]string, c *api.Cluster, nodes func() []*api.Node) {
 	for _, label := range slices.Sorted(maps.Keys(set)) {
 		need, agreed, whom := labelNeeds[labels.Base(label)], c.AgreedVersion().Managers, "manager"
