@@ -123,7 +123,8 @@ func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCom
 	extendNode(docker, subcommand(root, "node"))
 	extendStack(docker, subcommand(root, "stack"))
 	extendVolume(docker, subcommand(root, "volume"))
-	subcommand(root, "network").AddCommand(defaultDriverCommand(docker), extendIngressCommand(docker))
+	subcommand(root, "network").AddCommand(defaultDriverCommand(docker), extendIngressCommand(docker),
+		networkUpdateCommand(docker))
 	root.AddCommand(completeViews(docker, networkCommands(docker))...)
 	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker),
 		httpCommand(docker), allowCommand(docker))

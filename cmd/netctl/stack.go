@@ -8,7 +8,6 @@ import (
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	stackoptions "github.com/docker/cli/cli/command/stack/options"
-	stackswarm "github.com/docker/cli/cli/command/stack/swarm"
 	"github.com/sirupsen/logrus"
 	"github.com/spf13/cobra"
 
@@ -36,7 +35,8 @@ func extendDeploy(docker command.Cli, deploy *cobra.Command) {
 
 Unlike docker stack deploy, this command reads the current Compose
 specification, including profiles, include, extends and .env files. A manager
-validates the whole deployment before anything changes.`
+validates the whole deployment before anything changes. The command also
+updates the network policy labels of the stack's existing networks.`
 	deploy.Example = `  # Preview the changes, then deploy and wait for the services to converge
   netctl stack deploy --dry-run -c compose.yaml shop
   netctl stack deploy --detach=false -c compose.yaml shop
@@ -74,7 +74,7 @@ validates the whole deployment before anything changes.`
 			return err
 		}
 		printNotes(docker, s.Notes)
-		return stackswarm.RunDeploy(cmd.Context(), s.CLI(docker), flags, &o, s.Config)
+		return s.Run(cmd.Context(), docker, flags, o)
 	}
 }
 

@@ -27,6 +27,7 @@ const checkResponseMax = 4 << 20
 // Check lets the managers validate the whole deployment, and changes nothing. It adds a note if the daemon cannot do
 // that, because it is an older release or because the user may only read.
 func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.RoundTripper, prune bool) error {
+	s.daemon = daemon
 	r := &recorder{rehearsal: &rehearsal{APIClient: docker.Client(), stack: s.name}}
 	options := stackoptions.Deploy{ResolveImage: "never", Prune: prune}
 	if err := s.Deploy(ctx, redirected{docker, r, io.Discard}, options); err != nil {

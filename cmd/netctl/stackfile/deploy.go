@@ -203,7 +203,7 @@ func unmet(want types.NetworkConfig, have network.Summary) string {
 		return "enable_ipv6"
 	case !within(want.DriverOpts, have.Options):
 		return "driver_opts"
-	case !within(want.Labels, have.Labels):
+	case !within(want.Labels, policyUpdate(have.Labels, want.Labels).Labels(have.Labels)):
 		return "labels"
 	case lacksPool:
 		return "ipam"

@@ -95,11 +95,13 @@ func (r *rehearsal) NetworkCreate(_ context.Context, name string, o network.Crea
 	return network.CreateResponse{ID: name}, err
 }
 
-// NetworkList implements client.APIClient. A deployment changes no network that exists.
+// NetworkList implements client.APIClient. A deployment keeps an existing network, unless updateNetwork changes it.
 func (r *rehearsal) NetworkList(ctx context.Context, o network.ListOptions) ([]network.Summary, error) {
 	list, err := r.APIClient.NetworkList(ctx, o)
 	for _, n := range list {
-		r.plan.add(Change{Kind: "network", Name: n.Name, Action: "keep"}, "", "")
+		if !slices.ContainsFunc(r.plan.Changes, isChangeOf("network", n.Name)) {
+			r.plan.add(Change{Kind: "network", Name: n.Name, Action: "keep"}, "", "")
+		}
 	}
 	return list, err
 }

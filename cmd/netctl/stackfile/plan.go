@@ -71,6 +71,14 @@ func (s *Stack) Deploy(ctx context.Context, docker command.Cli, o stackoptions.D
 	if err := flags.Set("detach", "true"); err != nil { // or docker/cli advises to give the flag
 		return err
 	}
+	return s.Run(ctx, docker, flags, o)
+}
+
+// Run is like Deploy, but follows the flags of the command stack deploy. Call Check first.
+func (s *Stack) Run(ctx context.Context, docker command.Cli, flags *pflag.FlagSet, o stackoptions.Deploy) error {
+	if err := s.updateNetworks(ctx, docker); err != nil {
+		return err
+	}
 	o.Namespace = s.name
 	return stackswarm.RunDeploy(ctx, s.CLI(docker), flags, &o, s.Config)
 }
@@ -94,7 +102,7 @@ func (s *Stack) Plan(ctx context.Context, docker command.Cli, o stackoptions.Dep
 		if o.Prune {
 			c.Action = "remove"
 		}
-		if !slices.ContainsFunc(r.plan.Changes, func(o Change) bool { return o.Kind == c.Kind && o.Name == c.Name }) {
+		if !slices.ContainsFunc(r.plan.Changes, isChangeOf(c.Kind, c.Name)) {
 			r.plan.add(c, "", "")
 		}
 	}
@@ -102,6 +110,10 @@ func (s *Stack) Plan(ctx context.Context, docker command.Cli, o stackoptions.Dep
 		return fmt.Sprint(slices.Index([]string{"service", "network", "secret", "config"}, c.Kind), c.Name)
 	})
 	return r.plan, nil
+}
+
+func isChangeOf(kind, name string) func(Change) bool {
+	return func(c Change) bool { return c.Kind == kind && c.Name == name }
 }
 
 // silenced keeps the warnings, and drops lines such as "Creating service".

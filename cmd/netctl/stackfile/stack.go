@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -32,6 +33,8 @@ type Stack struct {
 	amendments map[string][]func(*swarm.ServiceSpec)
 	contents   map[string]map[string][]byte // by section first
 	networks   map[string]types.NetworkConfig
+	// daemon is the transport that Check has used. The deployment sends network updates through it.
+	daemon http.RoundTripper
 }
 
 func newStack(name string) *Stack {

@@ -1,0 +1,103 @@
+package stackfile
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	stackoptions "github.com/docker/cli/cli/command/stack/options"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+)
+
+// policyDaemon serves the stack check and the update of the network shop_default.
+type policyDaemon struct {
+	*managers
+	checked string
+}
+
+func (d *policyDaemon) RoundTrip(r *http.Request) (*http.Response, error) {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return nil, err
+	}
+	w := httptest.NewRecorder()
+	n, response := d.networks["shop_default"], "{}"
+	var update api.NetworkUpdate
+	switch {
+	case r.URL.Path == api.StackCheckPath:
+		d.checked = string(body)
+	case r.URL.Path != "/shoal/networks/"+n.ID+"/update" || json.Unmarshal(body, &update) != nil:
+		w.WriteHeader(http.StatusNotFound)
+	default:
+		for label := range update.AddLabels {
+			if !slices.Contains(labels.AllowNames, label) {
+				w.WriteHeader(http.StatusBadRequest)
+				response, update = `{"message":"cannot be changed"}`, api.NetworkUpdate{}
+			}
+		}
+		n.Labels = update.Labels(n.Labels)
+		d.networks[n.Name] = n
+	}
+	_, err = w.WriteString(response)
+	return w.Result(), err
+}
+
+func TestDeployUpdatesNetworkPolicy(t *testing.T) {
+	const file = "services: {web: {image: web}}\nnetworks: {default: {labels: {%s}}}\n"
+	d, never := &policyDaemon{managers: newManagers()}, stackoptions.Deploy{ResolveImage: "never"}
+	d.deploy(t, loadText(t, fmt.Sprintf(file, "")), "never")
+	n := d.networks["shop_default"]
+	n.ID = "id1"
+	d.networks[n.Name] = n
+	for _, tt := range []struct{ labels, plan, output, stored string }{
+		{"shoal.allow.from: stack", "+shoal.allow.from: stack;", `shop_default (shoal.allow.from="stack")`, "stack"},
+		{"shoal.allow.from: stack", "", "", "stack"},
+		{"shoal.allow.from: none", "-shoal.allow.from: stack;+shoal.allow.from: none;", `="none"`, "none"},
+		{"shoal.allow.from: none, team: a", "", "its labels setting cannot be changed", "none"},
+		{"SHOAL.ALLOW.FROM: any", "+SHOAL.ALLOW.FROM: any;", "shop_default: cannot be changed", "none"},
+		{"", "-shoal.allow.from: none;", "(removing shoal.allow.from)", ""},
+	} {
+		text := fmt.Sprintf(file, tt.labels)
+		changes, _, _ := strings.Cut(d.plan(t, text, never), "|")
+		if !strings.Contains(changes, tt.plan) || strings.HasPrefix(changes, "update shop_default") != (tt.plan != "") {
+			t.Errorf("%s: the plan is %q, want %q", tt.labels, changes, tt.plan)
+		}
+		s := loadText(t, text)
+		if err := s.Check(t.Context(), Client(d, io.Discard), d, false); err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(d.checked, `"Update":true`) != (tt.plan != "") {
+			t.Errorf("%s: the check has the steps %s", tt.labels, d.checked)
+		}
+		var out strings.Builder
+		if err := s.Deploy(t.Context(), Client(d, &out), never); err != nil {
+			out.WriteString(err.Error())
+		}
+		warns := strings.Contains(out.String(), "labels setting")
+		if !strings.Contains(out.String(), tt.output) || warns != strings.Contains(tt.labels, "team") {
+			t.Errorf("%s: the output is %q, want %q", tt.labels, out.String(), tt.output)
+		}
+		if got := d.networks[n.Name].Labels[labels.AllowFrom]; got != tt.stored {
+			t.Errorf("%s: the network has %q, want %q", tt.labels, got, tt.stored)
+		}
+	}
+}
+
+func TestPolicyOfExternalNetworkIsRejected(t *testing.T) {
+	const file = `version: "3.9"
+services: {web: {image: web, networks: [outer]}}
+networks: {outer: {external: true, labels: {shoal.allow.from: stack}}}
+`
+	err := loadText(t, file).Deploy(t.Context(), Client(newManagers(), io.Discard),
+		stackoptions.Deploy{ResolveImage: "never"})
+	if err == nil || !strings.Contains(err.Error(), "netctl network update") {
+		t.Errorf("got %v", err)
+	}
+}
