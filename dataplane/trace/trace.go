@@ -335,6 +335,8 @@ func (t *tracer) applyMasquerade(w walk, link Interface, route Route) walk {
 	for _, e := range w.at.Firewall.Masquerade {
 		if e.Source.Contains(w.src) && link.Name != e.Bridge {
 			why = "egress from " + e.Source.String()
+		} else if e.Source.Contains(w.src) && w.entry.IsValid() {
+			why = "published port on the client's own bridge"
 		}
 	}
 	own := w.at.source(link, route, w.dst.Addr())

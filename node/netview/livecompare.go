@@ -59,7 +59,7 @@ func (l *Live) difference(p trace.Path, blind []string) string {
 	for _, h := range p.Hops {
 		node, _, _ := strings.Cut(h.Where, "/")
 		// The programs of the data path ebpf do the work of the routing mesh without its namespace.
-		passed := p.Verdict == trace.Delivered && h.Where == node+"/"+meshName
+		passed := (p.Verdict == trace.Delivered || p.Denial != nil) && h.Where == node+"/"+meshName
 		if h.Where == last || passed || slices.Contains(blind, node) || len(l.Sightings) == 0 {
 			continue
 		}

@@ -142,10 +142,11 @@ func traceExternalName(at string, f *netpolicy.Filter, name string, protocol lb.
 			connection)
 	case byAddress != nil:
 		p.Verdict, hop.Result = trace.Unknown, "depends on the address of "+name
-		p.Reason = fmt.Sprintf("the task may resolve the name, but %s allows %s only if an entry such as %s covers its "+
-			"address: %s", f.Label, connection, byAddress.Entry, advice)
+		p.Reason = fmt.Sprintf("the task may resolve the name, but %s allows %s only if an entry such as %s "+
+			"covers its address: %s", f.Label, connection, byAddress.Entry, advice)
 	default:
-		p.Reason = fmt.Sprintf("the task may resolve the name, but %s does not allow %s: %s", f.Label, connection, advice)
+		p.Reason = fmt.Sprintf("the task may resolve the name, but %s does not allow %s: %s", f.Label, connection,
+			advice)
 	}
 	p.Hops = append(p.Hops, hop)
 	return p
