@@ -95,7 +95,8 @@ func printAllowRules(w io.Writer, list netview.AllowRules) {
 		for _, e := range entries {
 			row(w, r.Service, r.Direction, network, r.Mode, e.Entry, describeMatches(r, e))
 			if e.Warning != "" {
-				warnings = append(warnings, fmt.Sprintf("%s: the entry %s selects nothing: %s", r.Service, e.Entry, e.Warning))
+				warnings = append(warnings,
+					fmt.Sprintf("%s: the entry %s selects nothing: %s", r.Service, e.Entry, e.Warning))
 			}
 		}
 	}

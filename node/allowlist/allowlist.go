@@ -62,7 +62,8 @@ func (s Service) listAllows(p *labels.AllowPolicy, c Connection) bool {
 		return true
 	}
 	return slices.ContainsFunc(p.Entries, func(e labels.AllowEntry) bool {
-		return s.selects(e, c) && (c.Protocol == ping || c.PeerKind == denials.PeerQuery || e.Covers(c.Protocol, c.Port))
+		return s.selects(e, c) &&
+			(c.Protocol == ping || c.PeerKind == denials.PeerQuery || e.Covers(c.Protocol, c.Port))
 	})
 }
 

@@ -46,7 +46,7 @@ type observedPorts struct {
 
 // Suggest returns a value for labels.AllowFrom or labels.AllowTo. The value contains the existing entries, and allows
 // each connection that watch mode has accepted unless a comment says otherwise. Rejected connections never become
-// entries, because they may be attacks. watched says whether a task of the service runs or ran in the current watch mode.
+// entries, because they may be attacks. watched says whether a task has run since watch mode was enabled.
 func (s Service) Suggest(label string, watched bool, connections []Connection) Suggestion {
 	g := &suggester{Service: s, label: label}
 	connections = slices.DeleteFunc(slices.Clone(connections),
@@ -195,7 +195,8 @@ func (g *suggester) addObserved(connections []Connection) {
 		added = append(added, ranges...)
 	}
 	slices.SortFunc(added, func(a, b labels.AllowEntry) int {
-		return cmp.Or(cmp.Compare(a.Peer(), b.Peer()), cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.First, b.First))
+		return cmp.Or(cmp.Compare(a.Peer(), b.Peer()), cmp.Compare(a.Protocol, b.Protocol),
+			cmp.Compare(a.First, b.First))
 	})
 	g.entries = append(g.entries, added...)
 }
@@ -224,8 +225,13 @@ func (g *suggester) explainOmitted(connections []Connection, allows func(Connect
 		}
 		_, whyNot := g.entryFor(c)
 		o := omission{Printable(c.Peer), cmp.Or(whyNot, "the list is full")}
-		if c.PeerKind == denials.PeerContainer {
-			o.peer = "container " + o.peer
+		switch {
+		case c.Egress:
+			o.peer = "to " + o.peer
+		case c.PeerKind == denials.PeerContainer:
+			o.peer = "from container " + o.peer
+		default:
+			o.peer = "from " + o.peer
 		}
 		if ports[o] == nil {
 			order = append(order, o)

@@ -101,7 +101,8 @@ func newPolicyService(v *store.View, s *api.Service) policyService {
 		if _, known := shares[ref]; !known {
 			other := v.ServiceByName(ref.Name)
 			shares[ref] = other != nil && other.Ref() == ref &&
-				slices.ContainsFunc(overlaysOf(v, other), func(n *api.Network) bool { return p.networkName(n.ID) != "" })
+				slices.ContainsFunc(overlaysOf(v, other),
+					func(n *api.Network) bool { return p.networkName(n.ID) != "" })
 		}
 		return shares[ref]
 	}
@@ -180,7 +181,8 @@ func (l *ruleLister) overlayRules(p policyService) (rules []AllowRule) {
 			}
 			entry := AllowEntry{Entry: e.String(), Warning: l.warning(p, e, policy.Inherited, n)}
 			if l.selected <= maxSelected {
-				entry.Services = slices.DeleteFunc(l.clients(p, e, n), func(name string) bool { return name == p.Ref.Name })
+				entry.Services = slices.DeleteFunc(l.clients(p, e, n),
+					func(name string) bool { return name == p.Ref.Name })
 				l.selected += len(entry.Services)
 			}
 			r.Entries = append(r.Entries, entry)
@@ -252,7 +254,7 @@ func publishedRule(p policyService, protected bool) (r AllowRule, applies bool) 
 		case e.Kind == labels.PeerAny:
 			continue
 		default:
-			entry.Warning = "addresses apply only to published ports, and the entry covers no target port of the service"
+			entry.Warning = "addresses apply only to published ports, and the entry covers no target port"
 		}
 		r.Entries = append(r.Entries, entry)
 	}

@@ -112,7 +112,8 @@ func mergeDenials(v *store.View, services []policyService, logs []nodeDenials) c
 			if sum == nil {
 				continue
 			}
-			sum.truncated, sum.watchedSince = sum.truncated || log.Truncated, earlier(sum.watchedSince, log.WatchedSince)
+			sum.truncated = sum.truncated || log.Truncated
+			sum.watchedSince = earlier(sum.watchedSince, log.WatchedSince)
 			for _, e := range log.Entries {
 				if c, current := connectionOf(v, byID[log.ID], e, node.Gateways); current {
 					sum.add(c)
@@ -136,7 +137,8 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// connectionOf identifies the network and the peer of a log entry. current is false if the service has left the network.
+// connectionOf identifies the network and the peer of a log entry. current is false if the service has left that
+// network.
 func connectionOf(v *store.View, p policyService, e denials.Entry, gateways []netip.Prefix) (
 	c allowlist.Connection, current bool,
 ) {
