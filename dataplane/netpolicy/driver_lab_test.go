@@ -325,7 +325,8 @@ func TestLabRevoke(t *testing.T) {
 					t.Errorf("watch = %t: reported %+v, want the four connections to port 82", watch, found)
 				}
 				for p, use := range open {
-					if err, closed := use(), p.port == 82 && !watch; closed && !wasClosed(err) || !closed && err != nil {
+					err, closed := use(), p.port == 82 && !watch
+					if closed && !wasClosed(err) || !closed && err != nil {
 						t.Errorf("watch = %t: %s: error %v, want closed = %t", watch, p, err, closed)
 					}
 				}

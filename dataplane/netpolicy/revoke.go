@@ -59,7 +59,8 @@ func (d Driver) RevokeEgress(tasks []Task) (out []Denial, err error) {
 			continue
 		}
 		if !flow.Ended {
-			out = append(out, task.denial(task.Egress, flow.Dest.Addr(), flow.Protocol, portOf(flow.Protocol, flow.Dest)))
+			port := portOf(flow.Protocol, flow.Dest)
+			out = append(out, task.denial(task.Egress, flow.Dest.Addr(), flow.Protocol, port))
 		}
 		if task.Egress.Watch {
 			continue
