@@ -22,9 +22,11 @@ import (
 type networkPeers struct {
 	// addrs contains the addresses of the tasks by service ID. Standalone containers have the ID "".
 	addrs map[string][]netip.Addr
-	// rules contains the compiled rules by the ID of the protected service.
-	rules map[string][]netpolicy.Rule
+	rules map[rulesKey][]netpolicy.Rule
 }
+
+// rulesKey identifies the tasks that share their rules on a network. A short name depends on the task's networks.
+type rulesKey struct{ serviceID, networkIDs string }
 
 // addPolicies adds the policy of each protected or restricted task to the output.
 func (c *compiler) addPolicies(out *Output) {
@@ -58,7 +60,8 @@ func (c *compiler) taskPolicy(l Local, sandbox vxlan.Sandbox) netpolicy.Task {
 	}
 	s := c.ownerOf(l.Task)
 	for _, iface := range sandbox.Interfaces {
-		filter := netpolicy.Filter{Interface: iface.Name, NetworkID: iface.NetworkID, MAC: iface.MAC, Addrs: iface.Addrs}
+		filter := netpolicy.Filter{
+			Interface: iface.Name, NetworkID: iface.NetworkID, MAC: iface.MAC, Addrs: iface.Addrs}
 		n := c.networks[iface.NetworkID]
 		isOverlay := n != nil && !n.Spec.Ingress
 		var defaults map[string]string
@@ -130,8 +133,11 @@ const SameServiceEntry = "tasks of the same service"
 
 // overlayRules returns the rules for the clients of a service on an overlay network.
 func (c *compiler) overlayRules(s *api.Service, p *labels.AllowPolicy, n *api.Network, t *api.Task) []netpolicy.Rule {
-	peers := c.peersOn(n.ID)
-	if rules, known := peers.rules[s.ID]; known {
+	peers, key := c.peersOn(n.ID), rulesKey{serviceID: s.ID}
+	for _, a := range t.NetworksAttachments {
+		key.networkIDs += a.Network.ID + " "
+	}
+	if rules, known := peers.rules[key]; known {
 		return rules
 	}
 	rules := []netpolicy.Rule{
@@ -155,7 +161,9 @@ func (c *compiler) overlayRules(s *api.Service, p *labels.AllowPolicy, n *api.Ne
 		}
 		rules = append(rules, r)
 	}
-	peers.rules[s.ID] = rules
+	if c.services[s.ID] != nil { // only a change of an existing service discards the cache
+		peers.rules[key] = rules
+	}
 	return rules
 }
 
@@ -185,7 +193,7 @@ func (c *compiler) peersOn(networkID string) *networkPeers {
 	if l.policy != nil {
 		return l.policy
 	}
-	l.policy = &networkPeers{addrs: map[string][]netip.Addr{}, rules: map[string][]netpolicy.Rule{}}
+	l.policy = &networkPeers{addrs: map[string][]netip.Addr{}, rules: map[rulesKey][]netpolicy.Rule{}}
 	for at, claim := range c.claims {
 		if r := claim.holder; at.networkID == networkID && r.Key != endpoint.NodeKey {
 			l.policy.addrs[r.Value.ServiceID] = append(l.policy.addrs[r.Value.ServiceID], at.addr)

@@ -34,6 +34,8 @@ func TestWhoReturnsDirectly(t *testing.T) {
 		{name: "the node asks", node: true, want: one},
 		{name: "the service declines", node: true, labels: map[string]string{labels.Return: "entry"}, want: "[] []"},
 		{name: "clients are hidden", node: true, labels: map[string]string{labels.Source: "nat"}, want: "[] []"},
+		{name: "egress is restricted", node: true, labels: map[string]string{labels.AllowTo: "none"}, want: "[] []"},
+		{name: "clients are restricted", node: true, labels: map[string]string{labels.AllowFrom: "none"}, want: one},
 		{name: "two published ports", node: true, twice: true, want: "[] []"},
 	} {
 		in := meshInput()

@@ -73,7 +73,7 @@ func changeService(t *rapid.T, in *Input, first []*api.Service) {
 	s := rapid.SampledFrom(first).Draw(t, "service").Copy()
 	in.Services = slices.DeleteFunc(slices.Clone(in.Services),
 		func(o *api.Service) bool { return o.Spec.Name == s.Spec.Name })
-	switch rapid.IntRange(0, 7).Draw(t, "how") {
+	switch rapid.IntRange(0, 8).Draw(t, "how") {
 	case 0:
 		return
 	case 1:
@@ -88,6 +88,8 @@ func changeService(t *rapid.T, in *Input, first []*api.Service) {
 		s.ID += "-again"
 	case 6:
 		s.Spec.Labels = drawnHTTPLabels(t, s.ID)
+	case 7:
+		s.Spec.Labels = withDrawnPolicy(t, nil)
 	}
 	in.Services = append(in.Services, s)
 }
@@ -110,6 +112,7 @@ func changeLocal(t *rapid.T, in *Input) {
 	in.Local = slices.Clone(in.Local)
 	l := localTask(fmt.Sprint("l", rapid.IntRange(0, 3).Draw(t, "task")), "net0",
 		fmt.Sprintf("10.0.1.%d/24", rapid.IntRange(100, 105).Draw(t, "its address")))
+	drawOwner(t, l.Task)
 	l.DNSPort = uint16(rapid.IntRange(0, 2).Draw(t, "name server"))
 	if rapid.Bool().Draw(t, "gateway") {
 		l.Gateway = netip.MustParsePrefix("172.18.0.9/16")

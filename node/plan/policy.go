@@ -18,7 +18,9 @@ func (c *compiler) policy(s *api.Service) labels.Settings {
 	p, known := c.policies[s.ID]
 	if !known {
 		p, _ = labels.Parse(s.Spec.Labels)
-		c.policies[s.ID] = p
+		if c.services[s.ID] != nil { // the substitute for a missing service must not outlast its return
+			c.policies[s.ID] = p
+		}
 	}
 	return p
 }

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"reflect"
@@ -48,6 +49,7 @@ func drawn(t *rapid.T) Input {
 		if rapid.Bool().Draw(t, "host name") {
 			s.Spec.Labels = drawnHTTPLabels(t, s.ID)
 		}
+		s.Spec.Labels = withDrawnPolicy(t, s.Spec.Labels)
 		in.Services = append(in.Services, s)
 	}
 	for i := range rapid.IntRange(0, 12).Draw(t, "records") {
@@ -56,9 +58,31 @@ func drawn(t *rapid.T) Input {
 	for i := range rapid.IntRange(0, 2).Draw(t, "locals") {
 		l := localTask(fmt.Sprintf("l%d", i), "net0", fmt.Sprintf("10.0.1.%d/24", 100+i), "net1",
 			fmt.Sprintf("10.0.2.%d/24", 100+i))
+		drawOwner(t, l.Task)
 		in.Local = append(in.Local, l)
 	}
+	in.Networks[2].Spec.Labels = withDrawnPolicy(t, nil)
 	return in
+}
+
+// withDrawnPolicy returns a copy of the labels, to which it may add a network policy and a stack.
+func withDrawnPolicy(t *rapid.T, set map[string]string) map[string]string {
+	out := map[string]string{}
+	maps.Copy(out, set)
+	maps.Copy(out, rapid.SampledFrom([]map[string]string{
+		nil,
+		{labels.AllowFrom: "s0, s1:80, containers"},
+		{labels.AllowFrom: "stack, 203.0.113.0/24", api.LabelStack: "shop"},
+		{labels.AllowFrom: "shop/*", labels.AllowTo: "example.com:443"},
+		{labels.AllowMode: labels.ModeWatch, api.LabelStack: "shop"},
+	}).Draw(t, "policy"))
+	return out
+}
+
+// drawOwner assigns a task to a service that may not exist. The task has the labels of an earlier version.
+func drawOwner(t *rapid.T, task *api.Task) {
+	task.ServiceID = rapid.SampledFrom([]string{"", "s0", "s1"}).Draw(t, "owner")
+	task.ServiceLabels = withDrawnPolicy(t, nil)
 }
 
 // drawnHTTPLabels gives a service its own host name, or its own path of a shared name.
