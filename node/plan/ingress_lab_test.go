@@ -36,13 +36,30 @@ func entryNode(t *testing.T, number uint32) party {
 func datagram(what string, from party, via net.HardwareAddr, to netip.Addr) sent {
 	payload := "<mark " + what + ">"
 	udp := append([]byte{0, 9, 0, 9, 0, byte(8 + len(payload)), 0, 0}, payload...)
+	return sent{what, packetFrame(from, via, to, unix.IPPROTO_UDP, udp)}
+}
+
+// segment is datagram for TCP. Its checksum is valid, because conntrack would otherwise ignore the segment.
+func segment(what string, from party, via net.HardwareAddr, to netip.Addr, flags byte) sent {
+	tcp := append([]byte{0, 80, 0, 9, 0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, flags, 1, 0, 0, 0, 0, 0}, "<mark "+what+">"...)
+	tcp = append(tcp, make([]byte, len(tcp)%2)...)
+	source := from.four
 	if to.Is6() {
-		return sent{what, ip6Frame(via, from.mac, from.six, to, unix.IPPROTO_UDP, udp)}
+		source = from.six
 	}
-	head := slices.Concat([]byte{0x45, 0, 0, byte(20 + len(udp)), 0, 0, 0, 0, 64, unix.IPPROTO_UDP, 0, 0},
+	binary.BigEndian.PutUint16(tcp[16:],
+		checksum(slices.Concat(source.AsSlice(), to.AsSlice(), []byte{0, unix.IPPROTO_TCP, 0, byte(len(tcp))}, tcp)))
+	return sent{what, packetFrame(from, via, to, unix.IPPROTO_TCP, tcp)}
+}
+
+func packetFrame(from party, via net.HardwareAddr, to netip.Addr, protocol byte, payload []byte) []byte {
+	if to.Is6() {
+		return ip6Frame(via, from.mac, from.six, to, protocol, payload)
+	}
+	head := slices.Concat([]byte{0x45, 0, 0, byte(20 + len(payload)), 0, 0, 0, 0, 64, protocol, 0, 0},
 		from.four.AsSlice(), to.AsSlice())
 	binary.BigEndian.PutUint16(head[10:], checksum(head))
-	return sent{what, frame(via, from.mac, unix.ETH_P_IP, append(head, udp...))}
+	return frame(via, from.mac, unix.ETH_P_IP, append(head, payload...))
 }
 
 // useFastPath switches both hosts to the eBPF datapath.
@@ -103,7 +120,7 @@ func TestLabIngressIsolation(t *testing.T) {
 	}
 }
 
-// ingressProbes returns a datagram for each combination of next hop and destination.
+// ingressProbes returns a datagram and TCP segments for each combination of next hop and destination.
 func (f *forgery) ingressProbes(t *testing.T) (out []sent) {
 	t.Helper()
 	mallory, alice, bob := f.partyOn(t, "mallory", 0), f.partyOn(t, "alice", 0), f.partyOn(t, "bob", 0)
@@ -114,6 +131,10 @@ func (f *forgery) ingressProbes(t *testing.T) (out []sent) {
 	for _, hop := range hops {
 		for _, to := range destinations {
 			out = append(out, datagram(fmt.Sprintf("UDP to %s via %s", to, hop.name), mallory, hop.mac, to))
+			for name, flags := range map[string]byte{"SYN": 0x02, "SYN-ACK": 0x12, "ACK": 0x10} {
+				what := fmt.Sprintf("%s to %s via %s", name, to, hop.name)
+				out = append(out, segment(what, mallory, hop.mac, to, flags))
+			}
 		}
 	}
 	return out
