@@ -117,6 +117,7 @@ func (s *Syncer) applyEgress(ctx context.Context, out plan.Output, full bool) er
 	if same && (!full || !s.suspects.has("")) {
 		return nil
 	}
+	before := a.egress
 	s.changed, a.egress = s.changed || !same, nil
 	newRules, err := s.cfg.Policies.ApplyEgress(s.recordRepairs(ctx, PartFirewall, "", same), out.Policies)
 	if err != nil { // only restricted tasks must not start
@@ -124,9 +125,23 @@ func (s *Syncer) applyEgress(ctx context.Context, out plan.Output, full bool) er
 	}
 	a.egress = desired
 	for _, id := range newRules {
-		a.revokeEgress[id] = true
+		if !onlyAddsRules(before[id], desired[id]) {
+			a.revokeEgress[id] = true
+		}
 	}
 	return nil
+}
+
+// onlyAddsRules reports whether a change of an egress filter takes no permission away. Such a change must not check the
+// open connections, because a connection can outlast the resolved address that allowed it.
+func onlyAddsRules(before, after *netpolicy.Filter) bool {
+	if before == nil || after == nil || before.Watch != after.Watch || len(after.Rules) <= len(before.Rules) {
+		return false
+	}
+	removed := func(old netpolicy.Rule) bool {
+		return !slices.ContainsFunc(after.Rules, func(r netpolicy.Rule) bool { return r.Entry == old.Entry })
+	}
+	return !slices.ContainsFunc(before.Rules, removed)
 }
 
 // revoke closes the connections that new rules do not allow. A change of addresses closes nothing: a client that has
@@ -140,7 +155,7 @@ func (s *Syncer) revoke(ctx context.Context, out plan.Output) error {
 	a.revokeInbound, a.revokeEgress = map[string]bool{}, map[string]bool{}
 	var errs []error
 	var denials []netpolicy.Denial
-	// failed reports whether another attempt can succeed. A kernel without CONFIG_INET_DIAG_DESTROY never closes sockets.
+	// failed reports whether another attempt can succeed. Closing sockets requires CONFIG_INET_DIAG_DESTROY.
 	failed := func(closed []netpolicy.Denial, err error) bool {
 		denials = append(denials, closed...)
 		if err != nil {

@@ -207,6 +207,8 @@ type names struct {
 	*kernel
 	zone  *zone.Zone
 	tasks map[string]resolver.Task
+	// lookups is the result of the next call of Lookups.
+	lookups resolver.Lookups
 }
 
 func (n *names) Serve(_ context.Context, t resolver.Task) (uint16, error) {
@@ -224,8 +226,11 @@ func (n *names) Drop(_ context.Context, id string) error {
 	return n.refuse["drop"]
 }
 
-func (*names) Lookups(context.Context, string, []netip.Addr) (resolver.Lookups, error) {
-	return resolver.Lookups{}, nil
+func (n *names) Lookups(context.Context, string, []netip.Addr) (resolver.Lookups, error) {
+	defer n.lock()()
+	out := n.lookups
+	n.lookups = resolver.Lookups{}
+	return out, nil
 }
 
 func (n *names) SetNames(_ context.Context, m zone.Model) error {
