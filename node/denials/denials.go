@@ -173,8 +173,28 @@ func (l *Log) sorted() []Service {
 	return slices.SortedFunc(maps.Values(l.services), func(a, b Service) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// Save removes the entries that are older than Retention, and writes the cache file if the log has changed.
+// Save removes the entries that are older than Retention, and writes the cache file if the log has changed. Calls must
+// not overlap.
 func (l *Log) Save(now time.Time) error {
+	services, changed := l.takeUnsaved(now)
+	if !changed {
+		return nil
+	}
+	raw, err := json.Marshal(services)
+	if err == nil {
+		err = durable.WriteCache(l.path, raw)
+	}
+	if err != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.unsaved = true
+		return fmt.Errorf("save the log of denied connections: %w", err)
+	}
+	return nil
+}
+
+// takeUnsaved applies Retention and returns the log, so that a slow disk does not block Add during a network update.
+func (l *Log) takeUnsaved(now time.Time) (services []Service, changed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, s := range l.services {
@@ -187,16 +207,6 @@ func (l *Log) Save(now time.Time) error {
 			l.services[id], l.unsaved = s, true
 		}
 	}
-	if !l.unsaved {
-		return nil
-	}
-	raw, err := json.Marshal(l.sorted())
-	if err == nil {
-		err = durable.WriteCache(l.path, raw)
-	}
-	if err != nil {
-		return fmt.Errorf("save the log of denied connections: %w", err)
-	}
-	l.unsaved = false
-	return nil
+	changed, l.unsaved = l.unsaved, false
+	return l.sorted(), changed
 }
