@@ -24,7 +24,8 @@ func (a *Agent) sharesNetworkWithPolicy(t *api.Task) bool {
 		}
 		onNetwork := func(c swarm.NetworkAttachmentConfig) bool { return c.Target == n.ID || c.Target == n.Spec.Name }
 		for _, s := range a.assigned.Services {
-			if labels.HasAllow(s.Spec.Labels) && slices.ContainsFunc(s.Spec.TaskTemplate.Networks, onNetwork) {
+			if labels.HasAllow(s.Spec.Labels) && slices.ContainsFunc(s.Spec.TaskTemplate.Networks, onNetwork) &&
+				labels.InboundPolicy(s.Spec.Labels, nil) != nil {
 				return true
 			}
 		}
