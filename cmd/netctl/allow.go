@@ -157,10 +157,13 @@ ATTEMPTS includes retransmissions.`,
 }
 
 func printRefusals(w io.Writer, list netview.Refusals, hidden int, now time.Time) {
-	if len(list.Refused) == 0 {
-		fmt.Fprintln(w, "No denied connections. Only services with a policy record them: see netctl allow ls.")
-	} else {
+	switch {
+	case len(list.Refused) > 0:
 		row(w, "CLIENT", "DESTINATION", "PORT", "NETWORK", "RESULT", "LABEL", "ATTEMPTS", "LAST SEEN")
+	case hidden > 0:
+		fmt.Fprintln(w, "The current labels allow all recorded connections.")
+	default:
+		fmt.Fprintln(w, "No denied connections. Only services with a policy record them: see netctl allow ls.")
 	}
 	for _, r := range list.Refused {
 		client, destination, label := oneLine(r.Peer), r.Service, labels.AllowFrom

@@ -36,6 +36,7 @@ note: no data from h2`},
 		{"refused --all", refused, "refused?", "db a.example DNS query (external) accepted (watch), allowed now"},
 		{"refused --format json", refused, "refused?", "}\n],\n\"Notes\""},
 		{"refused", `{"Notes":["no data from h2"]}`, "refused?", "see netctl allow ls.\nnote: no data from h2"},
+		{"refused", `{"Refused":[{"AllowedNow":true}]}`, "refused?", "allow all recorded connections"},
 		{"suggest db", `{"Services":[{"Service":"db"}]}`, "suggest?name=db", "# db was not watched"},
 	} {
 		d := &daemon{status: http.StatusOK, answer: c.response}
