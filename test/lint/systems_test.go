@@ -15,7 +15,7 @@ var forLinux = regexp.MustCompile(`x/sys/unix|netlink|nftables|cilium/ebpf|procf
 var forEverySystem = map[string][]string{
 	"dataplane/hostfirewall": {"model.go"},
 	"dataplane/livetrace":    {"outcome.go"},
-	"node/netview":           {"responses.go"},
+	"node/netview":           {"allowresponses.go", "responses.go"},
 }
 
 // TestNetctlNeedsNoLinux follows netctl's imports as Windows has them. make clients, which takes minutes, is the proof.
