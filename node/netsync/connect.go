@@ -98,9 +98,6 @@ func (s *Syncer) Connect(ctx context.Context, t *api.Task) (string, error) {
 	if path, shared := sharedNamespace(t); shared {
 		return path, s.handOver(ctx, t, path)
 	}
-	if err := s.checkPolicy(t); err != nil {
-		return "", err
-	}
 	path := s.NamespacePath(t.ID)
 	if err := s.addLocal(t, path); err != nil {
 		return "", err
@@ -111,6 +108,9 @@ func (s *Syncer) Connect(ctx context.Context, t *api.Task) (string, error) {
 	}
 	if err := s.loop.wait(
 		ctx, s.loop.Trigger(), attachPatience, func(err error) bool { return !affects(err, places) }); err != nil {
+		return path, err
+	}
+	if err := s.checkPolicy(t); err != nil {
 		return path, err
 	}
 	if err := s.awaitEncryption(ctx, t); err != nil {

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -193,10 +194,18 @@ func TestFailedRulesBlockOnlyTheirTask(t *testing.T) {
 func TestPolicyRequiresBridgeFilter(t *testing.T) {
 	b, _ := newPolicyBed(t, "api", "")
 	b.cfg.Self.NoBridgeFilter = true
-	task := aTask("t1", "10.0.1.3/24")
-	task.ServiceLabels = b.services[1].Spec.Labels
-	if _, err := b.Connect(t.Context(), task); err == nil || len(b.Locals()) > 0 {
-		t.Errorf("Connect() returned %v", err)
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	running.Go(func() { b.Run(ctx) })
+	protected, other := aTask("t1", "10.0.1.3/24"), aTask("t2", "10.0.1.4/24")
+	other.ServiceID = "api"
+	if _, err := b.Connect(ctx, protected); err == nil || !strings.Contains(err.Error(), "CONFIG_NF_TABLES_BRIDGE") {
+		t.Errorf("Connect() returned %v for a protected task", err)
+	}
+	if _, err := b.Connect(ctx, other); err != nil {
+		t.Errorf("Connect() returned %v for a task without a policy", err)
 	}
 }
 

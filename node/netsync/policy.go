@@ -8,13 +8,13 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"sync"
 
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
-	"shoal/control/api/labels"
 	"shoal/dataplane/netpolicy"
 	"shoal/node/plan"
 	"shoal/node/resolver"
@@ -153,27 +153,42 @@ func (s *Syncer) revoke(ctx context.Context, out plan.Output) error {
 	}
 	inbound, egress := a.revokeInbound, a.revokeEgress
 	a.revokeInbound, a.revokeEgress = map[string]bool{}, map[string]bool{}
+	var mu sync.Mutex
 	var errs []error
 	var denials []netpolicy.Denial
-	// failed reports whether another attempt can succeed. Closing sockets requires CONFIG_INET_DIAG_DESTROY.
-	failed := func(closed []netpolicy.Denial, err error) bool {
+	// note schedules another attempt unless the kernel lacks CONFIG_INET_DIAG_DESTROY.
+	note := func(closed []netpolicy.Denial, err error, retry map[string]bool, tasks ...netpolicy.Task) {
+		mu.Lock()
+		defer mu.Unlock()
 		denials = append(denials, closed...)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("close the connections that the network policy no longer allows: %w", err))
 		}
-		return err != nil && !errors.Is(err, unix.EOPNOTSUPP)
+		for _, task := range tasks {
+			if err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
+				retry[task.ID] = true
+			}
+		}
 	}
 	var restricted []netpolicy.Task
+	var group errgroup.Group
+	group.SetLimit(policiesMax)
 	for _, task := range out.Policies {
-		if inbound[task.ID] && len(task.Inbound) > 0 && failed(s.cfg.Policies.RevokeInbound(task)) {
-			a.revokeInbound[task.ID] = true
+		if inbound[task.ID] && len(task.Inbound) > 0 {
+			group.Go(func() error {
+				closed, err := s.cfg.Policies.RevokeInbound(task)
+				note(closed, err, a.revokeInbound, task)
+				return nil
+			})
 		}
 		if egress[task.ID] && task.Egress != nil {
 			restricted = append(restricted, task)
 		}
 	}
-	if len(restricted) > 0 && failed(s.cfg.Policies.RevokeEgress(restricted)) {
-		a.revokeEgress = egress
+	_ = group.Wait() // errs has the results
+	if len(restricted) > 0 {
+		closed, err := s.cfg.Policies.RevokeEgress(restricted)
+		note(closed, err, a.revokeEgress, restricted...)
 	}
 	if len(denials) > 0 {
 		errs = append(errs, s.record(ctx, out.Policies, denials))
@@ -203,9 +218,10 @@ func namePolicy(out plan.Output, t *api.Task) *resolver.Policy {
 	return p
 }
 
-// checkPolicy returns an error if this node cannot enforce the policy of a task.
+// checkPolicy returns an error if a planned task has a policy that this node cannot enforce. The managers reject such a
+// policy, but the node may have joined later.
 func (s *Syncer) checkPolicy(t *api.Task) error {
-	if s.Self().NoBridgeFilter && labels.HasAllow(t.ServiceLabels) {
+	if _, found := policyOf(s.Desired(), t.ID); found && s.Self().NoBridgeFilter {
 		return api.Errorf(api.Unavailable, "this node cannot enforce network policy, because its tasks can spoof "+
 			"addresses: use a kernel with CONFIG_NF_TABLES_BRIDGE")
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"reflect"
+	"slices"
 	"time"
 
 	"shoal/dataplane/hostfirewall"
@@ -69,7 +70,9 @@ func (s *Syncer) step(ctx context.Context) error {
 		namesErr, policyErr)
 	if ctx.Err() == nil { // a cancelled step has not tried everything
 		if networks, known := laggingNetworks(err, out.Overlay); known {
-			s.cfg.Source.Applied(view, revision, networks...)
+			networks = append(networks, out.AwaitServices...)
+			slices.Sort(networks)
+			s.cfg.Source.Applied(view, revision, slices.Compact(networks)...)
 		}
 		s.reportConditions(err)
 	}

@@ -23,6 +23,8 @@ type networkPeers struct {
 	// addrs contains the addresses of the tasks by service ID. Standalone containers have the ID "".
 	addrs map[string][]netip.Addr
 	rules map[rulesKey][]netpolicy.Rule
+	// incomplete is set if a starting task belongs to a service that the managers have not sent yet.
+	incomplete bool
 }
 
 // rulesKey identifies the tasks that share their rules on a network. A short name depends on the task's networks.
@@ -35,6 +37,14 @@ func (c *compiler) addPolicies(out *Output) {
 		if task := c.taskPolicy(l, c.local.Overlay.Sandboxes[i]); task.Egress != nil || len(task.Inbound) > 0 {
 			out.Policies = append(out.Policies, task)
 			tasks[i].TrackUDP = len(task.Inbound) > 0
+		}
+	}
+	for _, task := range out.Policies {
+		for _, f := range task.Inbound {
+			l := c.lists[f.NetworkID]
+			if l != nil && l.policy != nil && l.policy.incomplete && !slices.Contains(out.AwaitServices, f.NetworkID) {
+				out.AwaitServices = append(out.AwaitServices, f.NetworkID)
+			}
 		}
 	}
 	if slices.ContainsFunc(out.Policies, func(t netpolicy.Task) bool { return t.Egress != nil }) {
@@ -195,8 +205,16 @@ func (c *compiler) peersOn(networkID string) *networkPeers {
 	}
 	l.policy = &networkPeers{addrs: map[string][]netip.Addr{}, rules: map[rulesKey][]netpolicy.Rule{}}
 	for at, claim := range c.claims {
-		if r := claim.holder; at.networkID == networkID && r.Key != endpoint.NodeKey {
-			l.policy.addrs[r.Value.ServiceID] = append(l.policy.addrs[r.Value.ServiceID], at.addr)
+		r := claim.holder
+		if at.networkID != networkID || r.Key == endpoint.NodeKey {
+			continue
+		}
+		id := r.Value.ServiceID
+		l.policy.addrs[id] = append(l.policy.addrs[id], at.addr)
+		// A failed node can keep the record of a removed service for a long time.
+		if r.Value.State == endpoint.Starting && id != "" && c.services[id] == nil && !c.in.FailedNodes[r.Owner] &&
+			!c.deadNodes[r.Owner] {
+			l.policy.incomplete = true
 		}
 	}
 	for _, addrs := range l.policy.addrs {

@@ -293,3 +293,24 @@ func TestEgressRules(t *testing.T) {
 		}
 	}
 }
+
+func TestRecordBeforeItsServiceIsNotConfirmed(t *testing.T) {
+	in := policyInput(labels.AllowFrom, "api")
+	in.Records[1].Value.State = endpoint.Starting
+	known := in.Services
+	in.Services = slices.Delete(slices.Clone(known), 1, 2)
+	var p Planner
+	if got := p.Compile(in).AwaitServices; !slices.Equal(got, []string{"net"}) {
+		t.Errorf("without the service, the node waits on %q", got)
+	}
+	failed := in
+	failed.FailedNodes = map[string]bool{"n2": true}
+	if got := Compile(failed).AwaitServices; got != nil {
+		t.Errorf("for the task of a failed node, the node waits on %q", got)
+	}
+	in.Services = known
+	out, ok := p.Update(in, nil)
+	if clients := allowedClients(filterOn(out, "net"), 80); !ok || out.AwaitServices != nil || clients != "shop_api" {
+		t.Errorf("with the service, the node waits on %q and allows %q", out.AwaitServices, clients)
+	}
+}

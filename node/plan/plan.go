@@ -121,6 +121,9 @@ type Output struct {
 	Proxy *Proxy `json:",omitempty"`
 	// Policies contains the local tasks that have a network policy, sorted by ID.
 	Policies []netpolicy.Task `json:",omitempty"`
+	// AwaitServices lists the networks on which a starting task can be missing from inbound rules, because its record
+	// arrived before its service. The node must not confirm records on these networks yet.
+	AwaitServices []string `json:",omitempty"`
 	// NodePrefixes contains the addresses of the nodes and of the gateway bridge if a task has egress rules. A DNS
 	// response never allows them, because the owner of an allowed name could point it at a node (DNS rebinding).
 	NodePrefixes []netip.Prefix `json:",omitempty"`
