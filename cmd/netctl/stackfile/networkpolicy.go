@@ -56,8 +56,9 @@ type networkUpdater interface {
 }
 
 // updateNetworks applies the policy labels in the files to the stack's existing networks, which docker/cli skips. It
-// runs before the services are deployed, so that a new service never starts with the previous default.
-func (s *Stack) updateNetworks(ctx context.Context, docker command.Cli) error {
+// runs before the services are deployed, so that a new service never starts with the previous default. It removes a
+// default only in a second call afterwards, because service labels may replace that default.
+func (s *Stack) updateNetworks(ctx context.Context, docker command.Cli, servicesDeployed bool) error {
 	wanted, err := s.ownNetworks()
 	if err != nil {
 		return err
@@ -70,7 +71,7 @@ func (s *Stack) updateNetworks(ctx context.Context, docker command.Cli) error {
 	for _, have := range existing {
 		want, used := wanted[have.Name]
 		update := policyUpdate(have.Labels, want.Labels)
-		if !used || update.Empty() {
+		if !used || update.Empty() || slices.Contains(update.RemoveLabels, labels.AllowFrom) != servicesDeployed {
 			continue
 		}
 		fmt.Fprintf(docker.Out(), "Updating network %s (%s)\n", have.Name, describeUpdate(update))

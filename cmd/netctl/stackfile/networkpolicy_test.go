@@ -84,6 +84,10 @@ func TestDeployUpdatesNetworkPolicy(t *testing.T) {
 		if !strings.Contains(out.String(), tt.output) || warns != strings.Contains(tt.labels, "team") {
 			t.Errorf("%s: the output is %q, want %q", tt.labels, out.String(), tt.output)
 		}
+		_, later, _ := strings.Cut(out.String(), "Updating service")
+		if strings.Contains(later, "Updating network") != strings.Contains(out.String(), "removing") {
+			t.Errorf("%s: only the removal of a default must follow the services:\n%s", tt.labels, out.String())
+		}
 		if got := d.networks[n.Name].Labels[labels.AllowFrom]; got != tt.stored {
 			t.Errorf("%s: the network has %q, want %q", tt.labels, got, tt.stored)
 		}

@@ -76,11 +76,14 @@ func (s *Stack) Deploy(ctx context.Context, docker command.Cli, o stackoptions.D
 
 // Run is like Deploy, but follows the flags of the command stack deploy. Call Check first.
 func (s *Stack) Run(ctx context.Context, docker command.Cli, flags *pflag.FlagSet, o stackoptions.Deploy) error {
-	if err := s.updateNetworks(ctx, docker); err != nil {
+	if err := s.updateNetworks(ctx, docker, false); err != nil {
 		return err
 	}
 	o.Namespace = s.name
-	return stackswarm.RunDeploy(ctx, s.CLI(docker), flags, &o, s.Config)
+	if err := stackswarm.RunDeploy(ctx, s.CLI(docker), flags, &o, s.Config); err != nil {
+		return err
+	}
+	return s.updateNetworks(ctx, docker, true)
 }
 
 // Plan returns what Deploy would change. It only reads. Check tells whether the managers would accept it.
