@@ -62,7 +62,7 @@ func TestSuggestionsAreYAML(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got map[string]map[any]map[string]map[string]map[string]string
-	if err := yaml.Unmarshal([]byte("services:\n"+out.String()), &got); err != nil {
+	if err := yaml.Unmarshal([]byte(out.String()), &got); err != nil {
 		t.Fatalf("%v in\n%s", err, &out)
 	}
 	onlyTo := map[string]map[string]map[string]string{"deploy": {"labels": {"shoal.allow.to": label.Value}}}

@@ -21,8 +21,8 @@ func allowSuggestCommand(docker command.Cli) *cobra.Command {
 	return allowView(docker, "suggest", prepare, &cobra.Command{
 		Use: "suggest [OPTIONS] STACK|SERVICE", Args: cli.ExactArgs(1),
 		Short: "Print labels that allow the connections seen in watch mode",
-		Long: `Print labels that allow the connections seen in watch mode, as YAML for the
-services section of a stack file. The command changes nothing.
+		Long: `Print labels that allow the connections seen in watch mode, in the format
+of a stack file. The command changes nothing.
 
 First add the label shoal.allow.mode=watch to the services, and use all features
 of the application. The suggestion contains the existing entries and the
@@ -39,8 +39,8 @@ unwanted connections. Then remove shoal.allow.mode to enforce the policy.`,
 func printSuggestions(w io.Writer, list netview.Suggestions) {
 	printLines(w, "# note: ", list.Notes)
 	if slices.ContainsFunc(list.Services, hasLabels) {
-		fmt.Fprintf(w, "# Review these labels, and merge them into the services section of the stack file.\n"+
-			"# Then remove the label %s to enforce them.\n", labels.AllowMode)
+		fmt.Fprintf(w, "# Review these labels, and merge them into the stack file.\n"+
+			"# Then remove the label %s to enforce them.\nservices:\n", labels.AllowMode)
 	}
 	for _, s := range list.Services {
 		key := s.Service
