@@ -13,7 +13,7 @@ RUNNER := go run ./test/tools/runner
 GOLANGCI := .cache/tools/golangci-lint
 
 .PHONY: help setup setup-long build build-race clients builder deb release demo lab lab-down lab-heal pictures
-.PHONY: bench bench-vm bench-volumes bench-https
+.PHONY: bench bench-vm bench-volumes bench-https bench-policy
 .PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim stacks migration
 .DEFAULT_GOAL := help
 
@@ -164,6 +164,9 @@ bench-volumes: setup build ## move volumes beside rsync, and move PostgreSQL und
 bench-https: setup build ## compare the HTTPS proxy with Traefik, Caddy, nginx and HAProxy
 	@$(PACKAGES) https
 	go run ./bench/https $(BENCH)
+
+bench-policy: setup build ## measure the cost of network policy, and how fast it follows new tasks and labels
+	go run ./bench/policy $(BENCH)
 
 bench-vm: setup build ## run a shorter benchmark in QEMU, on a kernel that has IPVS
 	@$(PACKAGES) vm bench

@@ -46,6 +46,11 @@ var moreMachines = []machine{
 	{"source", "SHOAL_LAB_BALANCER=ipvs", []selection{
 		{"./test/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|ClientsInTaskSubnets|Policy)$", ""},
 	}},
+	// The matrix includes SCTP only on a kernel that has it.
+	{"policy", "SHOAL_LAB_BALANCER=ipvs", []selection{
+		{"./test/integration/policy", "^TestPolicy$", ""},
+		{"./dataplane/netpolicy", "^TestLab", ""},
+	}},
 	{"links", "", []selection{
 		{"./dataplane/hostfirewall", "^TestLab", ""},
 		{"./dataplane/doorbell", "^TestLab", ""},
