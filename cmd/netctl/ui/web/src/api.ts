@@ -21,7 +21,7 @@ function exact(_key: string, value: unknown, context?: { source?: string }): unk
   return large && raw && context?.source ? raw(context.source) : value;
 }
 
-/** Sends a request, and throws the server's sentence if it is refused. */
+/** Sends a request. If the server rejects it, the error has the server's message, and the status as its cause. */
 export async function call<T>(method: string, to: string, query?: Query, body?: unknown): Promise<T> {
   const response = await fetch(address(to, query), {
     method,
@@ -33,8 +33,10 @@ export async function call<T>(method: string, to: string, query?: Query, body?: 
   const text = await response.text();
   const json = response.headers.get("Content-Type")?.includes("json") && text !== "";
   const answer = json ? JSON.parse(text, exact) : undefined;
-  if (!response.ok) throw new Error(answer?.message ?? `The server responded with status ${response.status}.`);
-  return answer;
+  if (response.ok) return answer;
+  throw new Error(answer?.message ?? `The server responded with status ${response.status}.`, {
+    cause: response.status,
+  });
 }
 
 export function get<T>(to: string, query?: Query): Promise<T> {

@@ -10,12 +10,12 @@ import { known, lost, session, watchCluster } from "./cluster";
 import { Confirmation } from "./confirm";
 import { Events } from "./events";
 import { Health, problems } from "./health";
-import { Network } from "./network";
+import { useLoad } from "./hooks";
 import { ClusterPicture, NodeScreen } from "./nodes";
 import { link, route } from "./route";
 import { ServiceScreen, Services } from "./services";
 import { StackScreen, Stacks } from "./stacks";
-import { Heading } from "./widgets";
+import { Failure, Heading } from "./widgets";
 
 const screens = {
   "": "Health",
@@ -25,6 +25,11 @@ const screens = {
   stacks: "Stacks",
   events: "Events",
 };
+
+function NetworkScreen() {
+  const { value, error } = useLoad("", () => import("./network"));
+  return value ? <value.Network /> : <Failure text={error} />;
+}
 
 function Screen() {
   const [screen = "", name = "", tab = ""] = route.value.parts;
@@ -36,7 +41,7 @@ function Screen() {
     case "services":
       return name ? <ServiceScreen name={name} tab={tab} /> : <Services />;
     case "network":
-      return <Network />;
+      return <NetworkScreen />;
     case "stacks":
       return name ? <StackScreen name={name} /> : <Stacks />;
     case "events":

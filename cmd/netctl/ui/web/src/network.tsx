@@ -1,30 +1,16 @@
 // Who talks to whom, and the way of one packet.
 
-import { useRef, useState } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { get } from "./api";
-import { nodes, phase, serviceNamed, services, tasksOf } from "./cluster";
+import { hostname, nodes, phase, serviceNamed, services, tasksOf } from "./cluster";
+import { deniedEdges } from "./denials";
 import { bytes, count, number } from "./format";
+import { type Edge, Graph, outside } from "./graph";
 import { useLoad } from "./hooks";
+import { PolicyOverview, usePolicy } from "./policy";
 import { link, parameter } from "./route";
 import type { Talks, Trace } from "./types";
 import { Failure, Heading, Notes, ServiceLink, Table } from "./widgets";
-
-export const outside = "outside";
-
-/** All that one service, or the outside, says to another. The rates are for a second. */
-export interface Edge {
-  id: string;
-  /** "" for the outside. */
-  from: string;
-  to: string;
-  via: Set<string>;
-  open: number;
-  failed: number;
-  connections: number;
-  bytes: number;
-  /** The address of its trace. */
-  href: string;
-}
 
 type Talk = NonNullable<Talks["Talks"]>[number];
 
@@ -53,7 +39,8 @@ function edges(now: Talks, before?: Talks): Edge[] {
 }
 
 export function Network() {
-  const graph = useLoad("", () => import("./graph"));
+  const { value: policy, error: policyError } = usePolicy();
+  const denied = useMemo(() => deniedEdges(policy?.refused ?? []), [policy]);
   const last = useRef<Talks | undefined>(undefined);
   const { value, error } = useLoad(
     "",
@@ -69,9 +56,9 @@ export function Network() {
     <>
       <Heading title="Network" />
       <Question key={`${from} ${to}`} from={from} to={to} />
-      {to && (from || isURL(to)) && <Way key={`way ${from} ${to}`} from={from} to={to} />}
-      <Failure text={error ?? graph.error} />
-      {graph.value && value?.edges.length ? <graph.value.Graph edges={value.edges} /> : null}
+      {to && (from || isURL(to)) && <Way key={`way ${from} ${to} ${parameter("protocol")}`} from={from} to={to} />}
+      <Failure text={error ?? policyError} />
+      <Graph edges={value?.edges ?? []} denied={denied} rules={policy?.rules ?? []} />
       {value && (
         <Table
           caption="Traffic between services"
@@ -91,6 +78,8 @@ export function Network() {
         />
       )}
       <Notes notes={value?.notes} />
+      {policy?.rules.length ? <PolicyOverview policy={policy} denied={denied} /> : null}
+      <Notes notes={policy?.notes} />
     </>
   );
 }
@@ -149,14 +138,28 @@ function sender(from: string): string {
   return task?.ID ?? from;
 }
 
-/** Clients outside reach a service at any node. */
+const isAddress = (from: string) => /^[\d.]+$|:/.test(from);
+
+/** Outside clients reach a service at a node. Only a node with a running task also has the host-mode ports. */
 function target(from: string, to: string): string {
-  const entry = nodes.value.find((n) => n.State === "ready");
-  return to.replace(/^[^:]+/, (name) => (from === outside && entry && serviceNamed(name) ? entry.Hostname : name));
+  if (from !== outside && !isAddress(from)) return to;
+  return to.replace(/^[^:]+/, (name) => {
+    const service = serviceNamed(name);
+    const task = service && tasksOf(service.ID).find((t) => phase(t) === "running");
+    return (service && (hostname(task?.NodeID) || nodes.value.find((n) => n.State === "ready")?.Hostname)) || name;
+  });
 }
 
 /** Spells out the verdicts whose JSON values are not self-explanatory, as netctl trace does. */
 const verdicts: Record<string, string> = { left: "left the cluster", "no name": "name not resolved" };
+
+/** The nftables table of network policy, and the rule of a hop at which no entry of the label matches. */
+const [policyTable, noEntry] = ["inet shoal_allow", "no entry"];
+
+function verdictOf(path: NonNullable<Trace["Paths"]>[number]): string {
+  if (path.Verdict === "refused" && path.Hops?.at(-1)?.Rule === noEntry) return "denied by policy";
+  return verdicts[path.Verdict] ?? path.Verdict;
+}
 
 function Way({ from, to }: { from: string; to: string }) {
   const { value, error } = useLoad("", async () =>
@@ -165,6 +168,8 @@ function Way({ from, to }: { from: string; to: string }) {
       isURL(to) ? { url: to } : { from: sender(from), to: target(from, to), protocol: parameter("protocol") },
     ),
   );
+  // The link that opens a trace can be far below it.
+  useEffect(() => scrollTo(0, 0), []);
   const failedFirst = (value?.Paths ?? []).toSorted(
     (a, b) => Number(a.Verdict === "delivered") - Number(b.Verdict === "delivered"),
   );
@@ -189,7 +194,7 @@ function Way({ from, to }: { from: string; to: string }) {
         <details key={`${i} ${way.At}`} open={i === 0}>
           <summary>
             <span class={`badge ${["delivered", "left"].includes(way.Verdict) ? "good" : "bad"}`}>
-              {verdicts[way.Verdict] ?? way.Verdict}
+              {verdictOf(way)}
             </span>{" "}
             {way.At && `at ${way.At}`}
             {way.At && way.Reason && ": "}
@@ -200,7 +205,7 @@ function Way({ from, to }: { from: string; to: string }) {
               <li key={`${n} ${hop.Where}`}>
                 <b>{hop.Where}</b> {hop.Result}
                 <code>
-                  {hop.Table}: {hop.Rule}
+                  {hop.Table === policyTable ? "network policy" : hop.Table}: {hop.Rule}
                 </code>
               </li>
             ))}

@@ -73,7 +73,14 @@ function Ports({ service }: { service: ServiceRow }) {
 
 const underWay = (s: ServiceRow) => s.Update !== undefined && !s.Update.State.endsWith("completed");
 
-const tabs = { "": "Tasks", logs: "Logs", hosts: "Host names", settings: "Settings", file: "Compose file" };
+const tabs = {
+  "": "Tasks",
+  logs: "Logs",
+  hosts: "Host names",
+  policy: "Policy",
+  settings: "Settings",
+  file: "Compose file",
+};
 
 export function ServiceScreen({ name, tab }: { name: string; tab: string }) {
   const s = serviceNamed(name);
@@ -119,6 +126,8 @@ function Tab({ service, tab }: { service: ServiceRow; tab: string }) {
       return <Logs service={service} />;
     case "hosts":
       return <HostTable service={service} />;
+    case "policy":
+      return <PolicyTab name={service.Name} />;
     case "settings":
       return <Settings service={service} />;
     case "file":
@@ -127,6 +136,11 @@ function Tab({ service, tab }: { service: ServiceRow; tab: string }) {
       return <ShellTab key={parameter("task")} task={tasksOf(service.ID).find((t) => t.ID === parameter("task"))} />;
   }
   return <Tasks service={service} />;
+}
+
+function PolicyTab({ name }: { name: string }) {
+  const { value, error } = useLoad("", () => import("./policy"));
+  return value ? <value.ServicePolicy name={name} /> : <Failure text={error} />;
 }
 
 function Progress({ service: s }: { service: ServiceRow }) {

@@ -173,6 +173,54 @@ export interface HTTPRoute {
   Error?: string;
 }
 
+export type AllowMode = "enforce" | "watch";
+
+/** GET /shoal/allow/rules. */
+export interface AllowRules {
+  Rules?: AllowRule[];
+  Notes?: string[];
+}
+
+/** The effective list of one service in one direction, on one network. */
+export interface AllowRule {
+  Service: string;
+  Direction: "from" | "to";
+  /** The overlay network of the clients. It is missing for published ports and for the direction "to". */
+  Network?: string;
+  Mode: AllowMode;
+  /** Set if the list is the network's default. */
+  Inherited?: boolean;
+  /** Set if the published ports accept all clients. */
+  Open?: boolean;
+  /** Services are the services that the entry selects now. Warning says why the entry allows nothing. */
+  Entries?: { Entry: string; Services?: string[]; Warning?: string }[];
+}
+
+/** GET /shoal/allow/refused, newest first. */
+export interface Refusals {
+  Refused?: Refusal[];
+  Notes?: string[];
+}
+
+/** The denied attempts between a service and one peer. */
+export interface Refusal {
+  /** The service whose policy decided. It is the server for the direction "from", and the client for "to". */
+  Service: string;
+  Stack?: string;
+  Direction: "from" | "to";
+  PeerKind: "service" | "container" | "address" | "name" | "query";
+  Peer: string;
+  Network?: string;
+  /** tcp, udp, sctp, icmp or a protocol number. A DNS query has no protocol. */
+  Protocol?: string;
+  Port?: number;
+  Mode: AllowMode;
+  Count: number;
+  Last: string;
+  /** Set if the current labels allow such connections. */
+  AllowedNow?: boolean;
+}
+
 /** GET /shoal/trace. */
 export interface Trace {
   Name?: string;

@@ -59,9 +59,9 @@ export function Notes({ notes }: { notes?: string[] }) {
   ) : null;
 }
 
-export function ServiceLink({ name }: { name: string }) {
+export function ServiceLink({ name, tab }: { name: string; tab?: string }) {
   return (
-    <a class="service" style={colour(name)} href={link(["services", name])}>
+    <a class="service" style={colour(name)} href={link(tab ? ["services", name, tab] : ["services", name])}>
       {name}
     </a>
   );

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { get } from "node:https";
 import type { Page } from "playwright-core";
 import { netctl, pictures, setting, withPage } from "./browser";
+import { handleUnusualPolicyResponses, inspectPolicy } from "./policy";
 
 const hostile = "<img src=x onerror=alert(3)>/?#%";
 
@@ -97,8 +98,11 @@ async function followPackets(page: Page) {
   await go(page, "Network");
   await page.getByRole("row", { name: /outside shop_web/ }).waitFor();
   await page.getByRole("row", { name: /shop_worker shop_db .*[1-9][\d.]* (Ki)?B\/s/ }).waitFor();
-  await pictures(page, "network");
-  await page.locator('.edge[href*="shop_db"] text').click();
+  await inspectPolicy(page);
+  await go(page, "Network");
+  await handleUnusualPolicyResponses(page);
+  await go(page, "Network");
+  await page.locator('.edge:not(.watch)[href*="to=shop_web"] text').click();
   await page.locator(".trace summary").getByText("delivered").first().waitFor();
   await page.getByLabel("Source").fill("shop_web");
   await page.getByLabel("Destination").fill("shop_db:5432");

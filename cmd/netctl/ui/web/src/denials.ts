@@ -1,0 +1,96 @@
+// Derives label entries, traces and graph edges from denied connections. The name of a peer is untrusted, because a
+// compromised task chooses the names that it queries.
+
+import type { Refusal, ServiceRow } from "./types";
+
+type FindService = (name: string) => ServiceRow | undefined;
+
+/** Names that a label reads as something other than a service. */
+const reserved = /^(any|none|stack|containers|\d+)$/i;
+const dnsName = /^[\w-]+(\.[\w-]+)*\.[\w-]*[a-z][\w-]*$/i;
+
+const hasPort = (r: Refusal) => Boolean(r.Port) && ["tcp", "udp", "sctp"].includes(r.Protocol ?? "");
+const withPort = (host: string, port?: number) => `${host.includes(":") ? `[${host}]` : host}:${port}`;
+
+export function portOf(r: Refusal): string {
+  if (r.PeerKind === "query") return "DNS query";
+  if (hasPort(r)) return `${r.Port}/${r.Protocol}`;
+  return /^\d/.test(r.Protocol ?? "") ? `protocol ${r.Protocol}` : (r.Protocol ?? "");
+}
+
+/** Returns the published port through which a client connected. An inbound address matches only on such a port. */
+function publishedPort(r: Refusal, find: FindService) {
+  return r.Network
+    ? undefined
+    : find(r.Service)?.Ports?.find((p) => p.TargetPort === r.Port && p.Protocol === r.Protocol);
+}
+
+/** Returns the peer as a label names it, or "" if no entry can select only this peer. */
+function selector(r: Refusal, find: FindService): string {
+  if (r.PeerKind === "container") return "containers";
+  if (r.PeerKind === "address") return r.Direction === "to" || publishedPort(r, find) ? r.Peer : "";
+  // A comma in a name would add entries to the label of a user who pastes it.
+  if (r.PeerKind !== "service") return dnsName.test(r.Peer) ? r.Peer : "";
+  const stack = find(r.Peer)?.Stack;
+  if (!stack || !/^[\w-]+$/.test(stack) || !r.Peer.startsWith(`${stack}_`)) return reserved.test(r.Peer) ? "" : r.Peer;
+  const name = r.Peer.slice(stack.length + 1);
+  return stack === r.Stack && !reserved.test(name) ? name : `${stack}/${name}`;
+}
+
+/** Returns the entry of shoal.allow.from or shoal.allow.to that would allow the connections, or "". */
+export function entryFor(r: Refusal, find: FindService): string {
+  const peer = selector(r, find);
+  if (!peer || !hasPort(r)) return peer;
+  return withPort(peer, r.Port) + (r.Protocol === "tcp" ? "" : `/${r.Protocol}`);
+}
+
+/** Returns the parameters of the Network screen that trace such a connection, if a trace is possible. */
+export function traceFor(r: Refusal, find: FindService): Record<string, string> | undefined {
+  // A query has no port. Without a port, the trace would explain how to allow pings.
+  if (r.PeerKind === "query") return traceFor({ ...r, PeerKind: "name", Protocol: "tcp", Port: 443 }, find);
+  if (!hasPort(r) && r.Protocol !== "icmp") return;
+  const trace = (from: string, host: string, port?: number) =>
+    hasPort(r) ? { from, to: withPort(host, port), protocol: r.Protocol ?? "" } : { from, to: host, protocol: "" };
+  if (r.Direction === "to") return selector(r, find) ? trace(r.Service, r.Peer, r.Port) : undefined;
+  if (r.PeerKind === "container" || (r.PeerKind === "service" && find(r.Peer))) return trace(r.Peer, r.Service, r.Port);
+  const published = r.PeerKind === "address" && publishedPort(r, find)?.PublishedPort;
+  return published ? trace(r.Peer, r.Service, published) : undefined;
+}
+
+/** The boxes for peers that are not services. No service name contains a space, and "" is the box of outside clients. */
+export const otherClients = "other clients";
+export const externalHosts = "external hosts";
+
+/** All denied connections from one box of the graph to another box, in one mode. */
+export interface Denied {
+  id: string;
+  from: string;
+  to: string;
+  count: number;
+  newest: Refusal;
+  all: Refusal[];
+}
+
+function ends(r: Refusal): [string, string] {
+  if (r.Direction === "to") return [r.Service, externalHosts];
+  if (r.PeerKind === "service") return [r.Peer, r.Service];
+  return [r.PeerKind === "address" && !r.Network ? "" : otherClients, r.Service];
+}
+
+/** Merges ports, addresses and names, so that a scan results in one edge. Input and output are sorted newest first. */
+export function deniedEdges(refused: Refusal[]): Denied[] {
+  return [...Map.groupBy(refused, (r) => JSON.stringify([...ends(r), r.Mode]))].map(([id, all]) => {
+    const newest = all[0] as Refusal;
+    const [from, to] = ends(newest);
+    return { id, from, to, newest, all, count: all.reduce((n, r) => n + r.Count, 0) };
+  });
+}
+
+const itemsShown = 3;
+
+/** Lists the first distinct items, and counts the remaining items. */
+export function abridge(items: string[]): string {
+  const distinct = [...new Set(items)];
+  const more = distinct.length - itemsShown;
+  return distinct.slice(0, itemsShown).join(", ") + (more > 0 ? ` and ${more.toLocaleString("en")} more` : "");
+}
