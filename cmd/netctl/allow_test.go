@@ -70,7 +70,7 @@ func TestSuggestionsAreYAML(t *testing.T) {
 		"db": {"deploy": {"labels": {"shoal.allow.from": "none", "shoal.allow.to": label.Value}}}}
 	if text := out.String(); len(got) != 1 || !reflect.DeepEqual(got["services"], want) ||
 		strings.Contains(text, "\x1b") ||
-		!strings.Contains(text, "# observed for 1m30s") ||
+		!strings.Contains(text, "# observed for at least 1m30s") ||
 		!strings.Contains(text, "remove the label shoal.allow.mode") {
 		t.Errorf("got %v from\n%s", got, text)
 	}

@@ -53,7 +53,8 @@ func printSuggestions(w io.Writer, list netview.Suggestions) {
 			printLines(w, "  #   ", slices.Concat(s.From.Comments, s.To.Comments))
 			continue
 		}
-		fmt.Fprintf(w, "  %s:\n    deploy:\n      labels:\n        # observed for %s\n", yamlKey(key), s.Observed)
+		fmt.Fprintf(w, "  %s:\n    deploy:\n      labels:\n        # observed for at least %s\n",
+			yamlKey(key), s.Observed)
 		printSuggestedLabel(w, labels.AllowFrom, s.From)
 		printSuggestedLabel(w, labels.AllowTo, s.To)
 	}

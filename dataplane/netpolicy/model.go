@@ -34,8 +34,9 @@ type Filter struct {
 	// MAC and Addrs are the task's own addresses on the interface.
 	MAC   string
 	Addrs []netip.Prefix
-	// Label describes the label that the rules come from.
-	Label string
+	// Label describes the label that the rules come from. Inherited is set if that label belongs to the network.
+	Label     string
+	Inherited bool `json:",omitempty"`
 	// Watch makes the filter accept the connections that it records.
 	Watch bool   `json:",omitempty"`
 	Rules []Rule `json:",omitempty"`

@@ -298,6 +298,9 @@ func (s *Sources) explain(ctx context.Context, from origin, protocol lb.Protocol
 		}
 		if p.Denial != nil {
 			p.Reason += ": " + s.adviceFor(from, *p, protocol)
+			if p.Denial.Filter.Inherited {
+				p.Reason += " (to open only this service, copy the network's label to the service and change it there)"
+			}
 		}
 		// An overlay address on another network takes the default route, where the egress filter rejects it.
 		leaves := p.Verdict == trace.LeftCluster || p.Denial != nil && p.Denial.Server == nil

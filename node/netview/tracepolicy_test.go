@@ -35,6 +35,8 @@ func TestTraceAdvice(t *testing.T) {
 	}{
 		{task("shop", "api"), inbound, "", "add api:80 to"},
 		{task("blog", "api"), inbound, "", "add blog/api:80 to"},
+		{task("blog", "api"), trace.Denial{Filter: &netpolicy.Filter{NetworkID: "net", Inherited: true}, Server: db},
+			"", "to open only this service"},
 		{task("", "backup"), inbound, "", "add backup:80 to"},
 		{task("", "api"), inbound, "", "no entry can name"}, // shop_api has the same short name
 		{origin{}, published, "198.51.100.9", "add 198.51.100.9:80 to"},

@@ -85,7 +85,7 @@ func (c *compiler) taskPolicy(l Local, sandbox vxlan.Sandbox) netpolicy.Task {
 		if p == nil {
 			continue
 		}
-		filter.Watch, filter.Label = p.Watch, describeLabel(labels.AllowFrom, p, s, n)
+		filter.Watch, filter.Inherited, filter.Label = p.Watch, p.Inherited, describeLabel(labels.AllowFrom, p, s, n)
 		if isOverlay {
 			filter.Rules = c.overlayRules(s, p, n, l.Task)
 		} else {
