@@ -120,8 +120,6 @@ func (g *suggester) keepDefault(network string, entries []labels.AllowEntry) {
 
 // entryFor returns the entry for a connection's peer and protocol, without ports. If there is none, it returns why.
 func (g *suggester) entryFor(c Connection) (e labels.AllowEntry, whyNot string) {
-	e.Protocol = c.Protocol
-	valid := true
 	switch {
 	case !c.Watch:
 		return e, "rejected by the enforced policy"
@@ -131,16 +129,36 @@ func (g *suggester) entryFor(c Connection) (e labels.AllowEntry, whyNot string) 
 		return e, "only pinged, which any entry for the peer allows"
 	case c.Port == 0 || !slices.Contains([]string{"tcp", "udp", "sctp"}, c.Protocol):
 		return e, "only an entry without a port allows this"
+	}
+	return g.entryForPeer(c, labels.AllowEntry{Protocol: c.Protocol})
+}
+
+// EntryFor returns the narrowest entry that would allow the connection, or "" if no entry selects only its peer.
+func (s Service) EntryFor(c Connection) string {
+	var ports labels.AllowEntry
+	if c.Port != 0 {
+		ports = labels.AllowEntry{Protocol: c.Protocol, First: c.Port, Last: c.Port}
+	}
+	if e, whyNot := s.entryForPeer(c, ports); whyNot == "" {
+		return e.String()
+	}
+	return ""
+}
+
+// entryForPeer completes an entry with the connection's peer. If that is not possible, it returns why.
+func (s Service) entryForPeer(c Connection, e labels.AllowEntry) (_ labels.AllowEntry, whyNot string) {
+	valid := true
+	switch {
 	case c.PeerKind == denials.PeerService && c.Client.Name == "":
 		return e, "the service no longer exists"
 	case c.PeerKind == denials.PeerService:
-		e, valid = g.EntryForService(c.Client, e)
+		e, valid = s.EntryForService(c.Client, e)
 	case c.PeerKind == denials.PeerContainer:
 		e.Kind = labels.PeerContainers
-	case c.PeerKind == denials.PeerName:
+	case c.PeerKind == denials.PeerName, c.PeerKind == denials.PeerQuery:
 		e, valid = EntryForName(c.Peer, e)
 	default:
-		return g.entryForAddress(c, e)
+		return s.entryForAddress(c, e)
 	}
 	if !valid {
 		return e, "no entry can contain this name"
@@ -148,16 +166,16 @@ func (g *suggester) entryFor(c Connection) (e labels.AllowEntry, whyNot string) 
 	return e, ""
 }
 
-func (g *suggester) entryForAddress(c Connection, e labels.AllowEntry) (_ labels.AllowEntry, whyNot string) {
+func (s Service) entryForAddress(c Connection, e labels.AllowEntry) (_ labels.AllowEntry, whyNot string) {
 	addr, err := netip.ParseAddr(c.Peer)
 	e.Kind, e.Prefix = labels.PeerPrefix, netip.PrefixFrom(addr, addr.BitLen())
 	switch {
-	case err != nil || addr.Zone() != "" || !isWritable(g.label, e):
+	case err != nil || addr.Zone() != "" || !isWritable(labels.AllowTo, e): // both labels accept the same addresses
 		return e, "no entry can contain this address"
 	case c.Egress:
 	case c.Network != "":
 		return e, "the owner of this overlay address is unknown"
-	case !g.publishes(c):
+	case !s.publishes(c):
 		return e, "the port is not published"
 	case c.Masqueraded:
 		return e, "SNAT hides the client's address"

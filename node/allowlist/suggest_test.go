@@ -257,3 +257,29 @@ func checkSuggestion(
 	}
 	return nil
 }
+
+func TestEntryFor(t *testing.T) {
+	check := func(c Connection, want string) {
+		t.Helper()
+		if got := database(nil, nil).EntryFor(c); got != want {
+			t.Errorf("the entry for %+v is %q, want %q", c.Key, got, want)
+		}
+	}
+	service := connection(denials.PeerService, "blog_api", "udp", 53)
+	check(service, "") // the service no longer exists
+	service.Client, service.Network = ref("blog", "api"), "net"
+	check(service, "blog/api:53/udp")
+	check(connection(denials.PeerContainer, "debug", "icmp", 0), "containers")
+	check(connection(denials.PeerAddress, "2001:db8::9", "tcp", 80), "[2001:db8::9]:80")
+	check(connection(denials.PeerAddress, "2001:db8::9", "tcp", 81), "")
+	masqueraded := connection(denials.PeerAddress, "169.254.64.1", "tcp", 80)
+	masqueraded.Masqueraded = true
+	check(masqueraded, "")
+	for name, want := range map[string]string{
+		"example.com": "example.com", "any": "", "203.0.113.9": "", "*.example.com": "", "a.com,any,b.com": "",
+	} {
+		query := connection(denials.PeerQuery, name, "", 0)
+		query.Egress = true
+		check(query, want)
+	}
+}

@@ -177,7 +177,7 @@ func refusals(services []policyService, logs clusterDenials) Refusals {
 			r := Refusal{
 				Service: p.Ref.Name, Stack: p.Ref.Stack, Direction: DirectionFrom, PeerKind: string(c.PeerKind),
 				Peer: c.Peer, Network: c.Network, Protocol: c.Protocol, Port: c.Port, Mode: modeOf(c.Watch),
-				Count: c.Count, First: c.First, Last: c.Last, AllowedNow: p.Allows(c),
+				Count: c.Count, First: c.First, Last: c.Last, AllowedNow: p.Allows(c), Entry: p.EntryFor(c),
 			}
 			if c.Egress {
 				r.Direction = DirectionTo

@@ -69,6 +69,8 @@ type Refusal struct {
 	First, Last time.Time
 	// AllowedNow is set if the current labels allow such connections.
 	AllowedNow bool `json:",omitempty"`
+	// Entry would allow such connections. It is empty if no entry can select only this peer.
+	Entry string `json:",omitempty"`
 }
 
 // Suggestions is the response of /shoal/allow/suggest.

@@ -1,13 +1,9 @@
-// Derives label entries, traces and graph edges from denied connections. The name of a peer is untrusted, because a
-// compromised task chooses the names that it queries.
+// Derives traces and graph edges from denied connections. The name of a peer is untrusted, because a compromised task
+// chooses the names that it queries.
 
 import type { Refusal, ServiceRow } from "./types";
 
 type FindService = (name: string) => ServiceRow | undefined;
-
-/** Names that a label reads as something other than a service. */
-const reserved = /^(any|none|stack|containers|\d+)$/i;
-const dnsName = /^[\w-]+(\.[\w-]+)*\.[\w-]*[a-z][\w-]*$/i;
 
 const hasPort = (r: Refusal) => Boolean(r.Port) && ["tcp", "udp", "sctp"].includes(r.Protocol ?? "");
 const withPort = (host: string, port?: number) => `${host.includes(":") ? `[${host}]` : host}:${port}`;
@@ -25,25 +21,6 @@ function publishedPort(r: Refusal, find: FindService) {
     : find(r.Service)?.Ports?.find((p) => p.TargetPort === r.Port && p.Protocol === r.Protocol);
 }
 
-/** Returns the peer as a label names it, or "" if no entry can select only this peer. */
-function selector(r: Refusal, find: FindService): string {
-  if (r.PeerKind === "container") return "containers";
-  if (r.PeerKind === "address") return r.Direction === "to" || publishedPort(r, find) ? r.Peer : "";
-  // A comma in a name would add entries to the label of a user who pastes it.
-  if (r.PeerKind !== "service") return dnsName.test(r.Peer) ? r.Peer : "";
-  const stack = find(r.Peer)?.Stack;
-  if (!stack || !/^[\w-]+$/.test(stack) || !r.Peer.startsWith(`${stack}_`)) return reserved.test(r.Peer) ? "" : r.Peer;
-  const name = r.Peer.slice(stack.length + 1);
-  return stack === r.Stack && !reserved.test(name) ? name : `${stack}/${name}`;
-}
-
-/** Returns the entry of shoal.allow.from or shoal.allow.to that would allow the connections, or "". */
-export function entryFor(r: Refusal, find: FindService): string {
-  const peer = selector(r, find);
-  if (!peer || !hasPort(r)) return peer;
-  return withPort(peer, r.Port) + (r.Protocol === "tcp" ? "" : `/${r.Protocol}`);
-}
-
 /** Returns the parameters of the Network screen that trace such a connection, if a trace is possible. */
 export function traceFor(r: Refusal, find: FindService): Record<string, string> | undefined {
   // A query has no port. Without a port, the trace would explain how to allow pings.
@@ -51,9 +28,9 @@ export function traceFor(r: Refusal, find: FindService): Record<string, string> 
   if (!hasPort(r) && r.Protocol !== "icmp") return;
   const trace = (from: string, host: string, port?: number) =>
     hasPort(r) ? { from, to: withPort(host, port), protocol: r.Protocol ?? "" } : { from, to: host, protocol: "" };
-  if (r.Direction === "to") return selector(r, find) ? trace(r.Service, r.Peer, r.Port) : undefined;
+  if (r.Direction === "to") return r.Entry ? trace(r.Service, r.Peer, r.Port) : undefined;
   if (r.PeerKind === "container" || (r.PeerKind === "service" && find(r.Peer))) return trace(r.Peer, r.Service, r.Port);
-  const published = r.PeerKind === "address" && publishedPort(r, find)?.PublishedPort;
+  const published = r.PeerKind === "address" && r.Entry && publishedPort(r, find)?.PublishedPort;
   return published ? trace(r.Peer, r.Service, published) : undefined;
 }
 

@@ -2,7 +2,7 @@
 
 import { get, message } from "./api";
 import { serviceNamed, session } from "./cluster";
-import { abridge, type Denied, entryFor, portOf, traceFor } from "./denials";
+import { abridge, type Denied, portOf, traceFor } from "./denials";
 import { count } from "./format";
 import { useLoad } from "./hooks";
 import { link } from "./route";
@@ -143,7 +143,7 @@ function scope(r: AllowRule): string {
 }
 
 function Fix({ of, rules }: { of: Refusal; rules: AllowRule[] }) {
-  const entry = entryFor(of, serviceNamed);
+  const entry = of.Entry;
   // A label on the service would replace the network's list instead of extending it.
   const inherited = rules.some((r) => r.Inherited && r.Network === of.Network);
   return entry ? (

@@ -219,6 +219,8 @@ export interface Refusal {
   Last: string;
   /** Set if the current labels allow such connections. */
   AllowedNow?: boolean;
+  /** The entry that would allow such connections, if an entry can select only this peer. */
+  Entry?: string;
 }
 
 /** GET /shoal/trace. */
