@@ -2,7 +2,6 @@ package plan
 
 import (
 	"cmp"
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -17,22 +16,19 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// networkPeers contains what the inbound rules on one network are compiled from. It is built only for a network with a
-// protected local task, and is discarded when a service or an endpoint on that network changes.
+// networkPeers contains the clients on one network. It is built only for a network with a protected local task, and is
+// discarded when a service or an endpoint on that network changes.
 type networkPeers struct {
-	// addrs contains the addresses of the tasks by service ID. Standalone containers have the ID "".
-	addrs map[string][]netip.Addr
-	rules map[rulesKey][]netpolicy.Rule
+	// byService and byStack contain sorted addresses. Standalone containers have the service ID "".
+	byService, byStack map[string][]netip.Addr
 	// incomplete is set if a starting task belongs to a service that the managers have not sent yet.
 	incomplete bool
 }
 
-// rulesKey identifies the tasks that share their rules on a network. A short name depends on the task's networks.
-type rulesKey struct{ serviceID, networkIDs string }
-
 // addPolicies adds the policy of each protected or restricted task to the output.
 func (c *compiler) addPolicies(out *Output) {
 	tasks := out.Balancers[len(out.Balancers)-len(c.in.Local):]
+	c.allowLists = allowLists{current: map[listKey]*allowList{}, previous: c.allowLists.current}
 	for i, l := range c.in.Local {
 		if task := c.taskPolicy(l, c.local.Overlay.Sandboxes[i]); task.Egress != nil || len(task.Inbound) > 0 {
 			out.Policies = append(out.Policies, task)
@@ -73,67 +69,32 @@ func (c *compiler) taskPolicy(l Local, sandbox vxlan.Sandbox) netpolicy.Task {
 		filter := netpolicy.Filter{
 			Interface: iface.Name, NetworkID: iface.NetworkID, MAC: iface.MAC, Addrs: iface.Addrs}
 		n := c.networks[iface.NetworkID]
-		isOverlay := n != nil && !n.Spec.Ingress
-		var defaults map[string]string
-		if isOverlay {
-			defaults = n.Spec.Labels
+		if iface.NetworkID == "" {
+			task.Egress = egressFilter(filter, c.allowLists.get(listKey{labels.AllowTo, s, nil}))
 		}
-		if p := labels.EgressPolicy(s.Spec.Labels); p != nil && iface.NetworkID == "" {
-			task.Egress = egressFilter(filter, s, p)
-		}
-		p := labels.InboundPolicy(s.Spec.Labels, defaults)
-		if p == nil {
+		list := c.allowLists.get(listKey{labels.AllowFrom, s, n})
+		if list == nil {
 			continue
 		}
-		filter.Watch, filter.Inherited, filter.Label = p.Watch, p.Inherited, describeLabel(labels.AllowFrom, p, s, n)
-		if isOverlay {
-			filter.Rules = c.overlayRules(s, p, n, l.Task)
+		filter.Watch, filter.Inherited, filter.Label = list.Watch, list.Inherited, list.description
+		if n != nil && !n.Spec.Ingress {
+			filter.Rules = c.overlayRules(s, list, n, l.Task)
 		} else {
-			filter.Rules = c.publishedRules(s, p, l.Task, n != nil)
+			filter.Rules = c.publishedRules(s, list, l.Task, n != nil)
 		}
 		task.Inbound = append(task.Inbound, filter)
 	}
 	return task
 }
 
-// describeLabel returns the label that a policy comes from, for users.
-func describeLabel(label string, p *labels.AllowPolicy, s *api.Service, n *api.Network) string {
-	owner := "service " + s.Spec.Name
-	if p.Inherited {
-		owner = "network " + n.Spec.Name
+// egressFilter completes the filter of the gateway interface. It returns nil without a list.
+func egressFilter(f netpolicy.Filter, list *allowList) *netpolicy.Filter {
+	if list == nil {
+		return nil
 	}
-	switch {
-	case p.Invalid:
-		return fmt.Sprintf("the invalid label %s of %s", label, owner)
-	case p.Implied:
-		return fmt.Sprintf("%s=%s of %s", labels.AllowMode, labels.ModeWatch, owner)
-	}
-	return fmt.Sprintf("%s=%q of %s", label, labels.FormatAllowList(p.Entries), owner)
-}
-
-// ruleFor returns the rule of an entry. The caller adds the addresses of a Listed rule.
-func ruleFor(e labels.AllowEntry) netpolicy.Rule {
-	r := netpolicy.Rule{Entry: e.String(), Kind: netpolicy.Listed, Peer: e.Peer(),
-		Ports: netpolicy.Ports{Protocol: lb.Protocol(e.Protocol), First: e.First, Last: e.Last}}
-	switch e.Kind {
-	case labels.PeerAny:
-		r.Kind = netpolicy.Any
-	case labels.PeerPrefix:
-		r.Kind, r.Prefix = netpolicy.InPrefix, e.Prefix
-	case labels.PeerName:
-		r.Kind = netpolicy.Resolved
-	case labels.PeerContainers, labels.PeerOwnStack, labels.PeerStack, labels.PeerService:
-	}
-	return r
-}
-
-func egressFilter(f netpolicy.Filter, s *api.Service, p *labels.AllowPolicy) *netpolicy.Filter {
-	f.Watch, f.Label = p.Watch, describeLabel(labels.AllowTo, p, s, nil)
+	f.Watch, f.Label, f.Rules = list.Watch, list.description, list.rules
 	if mac, err := net.ParseMAC(f.MAC); err == nil { // the task can reach the host from this address too
 		f.Addrs = append(slices.Clip(f.Addrs), netip.PrefixFrom(linkLocal(mac), 64))
-	}
-	for _, e := range p.Entries {
-		f.Rules = append(f.Rules, ruleFor(e))
 	}
 	return &f
 }
@@ -142,59 +103,49 @@ func egressFilter(f netpolicy.Filter, s *api.Service, p *labels.AllowPolicy) *ne
 const SameServiceEntry = "tasks of the same service"
 
 // overlayRules returns the rules for the clients of a service on an overlay network.
-func (c *compiler) overlayRules(s *api.Service, p *labels.AllowPolicy, n *api.Network, t *api.Task) []netpolicy.Rule {
-	peers, key := c.peersOn(n.ID), rulesKey{serviceID: s.ID}
-	for _, a := range t.NetworksAttachments {
-		key.networkIDs += a.Network.ID + " "
-	}
-	if rules, known := peers.rules[key]; known {
-		return rules
-	}
-	rules := []netpolicy.Rule{
-		{Entry: SameServiceEntry, Kind: netpolicy.Listed, Peer: SameServiceEntry, Addrs: peers.addrs[s.ID]}}
-	owner, exists := s.Ref(), c.servicesBeside(t)
-	for _, e := range p.Entries {
-		r := ruleFor(e)
-		switch {
-		case e.Kind == labels.PeerPrefix:
+func (c *compiler) overlayRules(s *api.Service, list *allowList, n *api.Network, t *api.Task) []netpolicy.Rule {
+	peers, owner := c.peersOn(n.ID), s.Ref()
+	rules := append(make([]netpolicy.Rule, 0, 1+len(list.rules)), netpolicy.Rule{
+		Entry: SameServiceEntry, Kind: netpolicy.Listed, Peer: SameServiceEntry, Addrs: peers.byService[s.ID]})
+	for i, e := range list.Entries {
+		r := list.rules[i]
+		switch e.Kind {
+		case labels.PeerPrefix, labels.PeerName:
 			continue
-		case e.Kind == labels.PeerContainers:
-			r.Addrs = peers.addrs[""]
-		case e.Kind != labels.PeerAny:
-			for id, addrs := range peers.addrs {
-				// A record cannot claim a name or a stack. Both come from the managers.
-				if client := c.services[id]; client != nil && e.Selects(owner, client.Ref(), exists) {
-					r.Addrs = append(r.Addrs, addrs...)
-				}
+		case labels.PeerAny:
+		case labels.PeerContainers:
+			r.Addrs = peers.byService[""]
+		case labels.PeerOwnStack:
+			r.Addrs = peers.byStack[owner.Stack]
+		case labels.PeerStack:
+			r.Addrs = peers.byStack[e.Stack]
+		case labels.PeerService:
+			if client := c.serviceNamed(e, owner, t); client != nil {
+				r.Addrs = peers.byService[client.ID]
 			}
-			slices.SortFunc(r.Addrs, netip.Addr.Compare)
 		}
 		rules = append(rules, r)
-	}
-	if c.services[s.ID] != nil { // only a change of an existing service discards the cache
-		peers.rules[key] = rules
 	}
 	return rules
 }
 
-// servicesBeside returns a function that reports whether a service shares a network with the task. Every node of the
-// task's service knows those services, so all of them resolve a short name in the same way.
-func (c *compiler) servicesBeside(t *api.Task) func(labels.ServiceRef) bool {
-	known := map[labels.ServiceRef]bool{}
-	return func(ref labels.ServiceRef) bool {
-		if found, asked := known[ref]; asked {
-			return found
-		}
-		known[ref] = false
-		for _, s := range c.services {
-			for _, a := range t.NetworksAttachments {
-				if _, attached := c.aliases[serviceOnNetwork{s.ID, a.Network.ID}]; attached && s.Ref() == ref {
-					known[ref] = true
-				}
-			}
-		}
-		return known[ref]
+// serviceNamed returns the service that an entry names, or nil. The meaning of a short name depends only on the
+// services that share a network with the task. Every node of the task's service knows those, so all nodes agree.
+func (c *compiler) serviceNamed(e labels.AllowEntry, owner labels.ServiceRef, t *api.Task) *api.Service {
+	sharesNetwork := func(ref labels.ServiceRef) bool {
+		s := c.servicesByName[ref.Name]
+		return s != nil && s.Ref() == ref && slices.ContainsFunc(t.NetworksAttachments,
+			func(a swarm.NetworkAttachment) bool {
+				_, attached := c.aliases[serviceOnNetwork{s.ID, a.Network.ID}]
+				return attached
+			})
 	}
+	for _, name := range []string{cmp.Or(e.Stack, owner.Stack) + "_" + e.Name, e.Name} {
+		if s := c.servicesByName[name]; s != nil && e.Selects(owner, s.Ref(), sharesNetwork) {
+			return s
+		}
+	}
+	return nil
 }
 
 // peersOn includes tasks in every state, and the tasks of failed nodes, which may have lost only their daemon.
@@ -203,21 +154,28 @@ func (c *compiler) peersOn(networkID string) *networkPeers {
 	if l.policy != nil {
 		return l.policy
 	}
-	l.policy = &networkPeers{addrs: map[string][]netip.Addr{}, rules: map[rulesKey][]netpolicy.Rule{}}
+	l.policy = &networkPeers{byService: map[string][]netip.Addr{}, byStack: map[string][]netip.Addr{}}
 	for at, claim := range c.claims {
 		r := claim.holder
 		if at.networkID != networkID || r.Key == endpoint.NodeKey {
 			continue
 		}
 		id := r.Value.ServiceID
-		l.policy.addrs[id] = append(l.policy.addrs[id], at.addr)
+		l.policy.byService[id] = append(l.policy.byService[id], at.addr)
 		// A failed node can keep the record of a removed service for a long time.
 		if r.Value.State == endpoint.Starting && id != "" && c.services[id] == nil && !c.in.FailedNodes[r.Owner] &&
 			!c.deadNodes[r.Owner] {
 			l.policy.incomplete = true
 		}
 	}
-	for _, addrs := range l.policy.addrs {
+	for id, addrs := range l.policy.byService {
+		slices.SortFunc(addrs, netip.Addr.Compare)
+		// A record cannot claim a name or a stack. Both come from the managers.
+		if s := c.services[id]; s != nil && s.Ref().Stack != "" {
+			l.policy.byStack[s.Ref().Stack] = append(l.policy.byStack[s.Ref().Stack], addrs...)
+		}
+	}
+	for _, addrs := range l.policy.byStack {
 		slices.SortFunc(addrs, netip.Addr.Compare)
 	}
 	return l.policy
@@ -225,7 +183,7 @@ func (c *compiler) peersOn(networkID string) *networkPeers {
 
 // publishedRules returns the rules for the interface on the ingress network, or else for the interface on the gateway
 // bridge. Only the clients of published ports and the HTTP proxy may use these interfaces.
-func (c *compiler) publishedRules(s *api.Service, p *labels.AllowPolicy, t *api.Task, ingress bool) (
+func (c *compiler) publishedRules(s *api.Service, list *allowList, t *api.Task, ingress bool) (
 	rules []netpolicy.Rule,
 ) {
 	// SNAT gives these source addresses to clients whose own address is unknown to the task.
@@ -235,16 +193,16 @@ func (c *compiler) publishedRules(s *api.Service, p *labels.AllowPolicy, t *api.
 		rules = proxyRules(c.policy(s).HTTP.Ports())
 	}
 	published := targetPorts(slices.Concat(s.Endpoint.Ports, t.Ports), !ingress)
-	if !p.RestrictsPublishedPorts() {
+	if !list.RestrictsPublishedPorts() {
 		for _, ports := range published {
 			rules = append(rules, netpolicy.Rule{Entry: "published port", Kind: netpolicy.Any, Ports: ports})
 		}
 	}
-	for _, e := range p.Entries {
+	for i, e := range list.Entries {
 		if e.Kind != labels.PeerAny && e.Kind != labels.PeerPrefix {
 			continue
 		}
-		r := ruleFor(e)
+		r := list.rules[i]
 		for _, prefix := range masqueraded {
 			if e.Prefix.Bits() > 0 && e.Prefix.Overlaps(prefix) {
 				r.Except = append(r.Except, prefix)

@@ -150,6 +150,7 @@ type compiler struct {
 	// assigned has the services of the input by id, services the same as this node can serve them, and publishing
 	// those of these with ports.
 	assigned, services, publishing map[string]*api.Service
+	servicesByName                 map[string]*api.Service
 	named                          map[string]string             // network ids by name
 	aliases                        map[serviceOnNetwork][]string // of the services that have names on a network
 	used                           []*api.Network                // the networks this node takes part in, by id
@@ -173,8 +174,9 @@ type compiler struct {
 	local           Output
 	partnersChanged bool
 	// joined has the balanced services of tasks on several networks, by the ids of these.
-	joined map[string][]*lb.Service
-	http   proxyPlan
+	joined     map[string][]*lb.Service
+	http       proxyPlan
+	allowLists allowLists
 }
 
 func newCompiler(in Input) *compiler {
@@ -183,7 +185,7 @@ func newCompiler(in Input) *compiler {
 	}
 	c := &compiler{
 		in: in, networks: map[string]*api.Network{}, nodes: map[string]*api.Node{},
-		policies: map[string]labels.Settings{},
+		policies: map[string]labels.Settings{}, servicesByName: map[string]*api.Service{},
 		services: map[string]*api.Service{}, aliases: map[serviceOnNetwork][]string{}, deadNodes: map[string]bool{},
 		numbers: map[string]uint32{}, claims: make(map[addressOnNetwork]claim, len(in.Records)),
 		endpoints: make(map[serviceOnNetwork][]endpointAt, len(in.Services)),
@@ -233,7 +235,7 @@ func (c *compiler) addService(s *api.Service) {
 	if c.assigned[s.ID] = s; c.in.Self.NoIPv6 != "" {
 		s = serviceWithoutIPv6(s)
 	}
-	c.services[s.ID] = s
+	c.services[s.ID], c.servicesByName[s.Spec.Name] = s, s
 	if len(s.Endpoint.Ports) > 0 {
 		c.publishing[s.ID] = s
 	}

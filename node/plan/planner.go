@@ -143,6 +143,9 @@ func (u *update) removeService(id string) (hadPorts bool) {
 		delete(index, id)
 	}
 	delete(u.policies, id)
+	if u.servicesByName[s.Spec.Name] == s {
+		delete(u.servicesByName, s.Spec.Name)
+	}
 	if u.http.services[id] != nil {
 		delete(u.http.services, id)
 		delete(u.http.pools, id)
