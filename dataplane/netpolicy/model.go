@@ -78,7 +78,7 @@ type Ports struct {
 	First, Last uint16      `json:",omitempty"`
 }
 
-// Intersect returns the ports that are in both ranges. q must have a protocol and ports.
+// Intersect returns the ports that are in both ranges. It reports no overlap if only p has ports.
 func (p Ports) Intersect(q Ports) (Ports, bool) {
 	if p.Protocol != lb.Any && p.Protocol != q.Protocol {
 		return Ports{}, false

@@ -211,8 +211,11 @@ func (p probe) exchange(conn net.Conn) error {
 	default:
 		message[0], echoReply = 128, 129
 	}
-	_, err := conn.Write(message)
-	if err = errors.Join(err, conn.SetDeadline(time.Now().Add(timeout))); err != nil {
+	err := conn.SetDeadline(time.Now().Add(timeout))
+	if err == nil {
+		_, err = conn.Write(message)
+	}
+	if err != nil {
 		return err
 	}
 	raw, isPing := conn.(*net.IPConn)

@@ -336,6 +336,8 @@ func (r *noted) RemoveFiles(ctx context.Context, id string) error {
 
 // node is one node: its current agent, and everything that outlives an agent.
 type node struct {
+	noBridgeFilter bool
+
 	t *testing.T
 	journal
 	dir        string
@@ -419,7 +421,8 @@ func (n *node) boot() {
 		n.add("event %s %s %s", n.runtime.name(id), action, attributes["exitCode"]+attributes["signal"])
 	})
 	a, err := agent.New(agent.Config{
-		Self: plan.Self{ID: "n1", VTEP: netip.MustParseAddr("192.0.2.1")}, Hostname: "host1", Dir: n.dir,
+		Self:     plan.Self{ID: "n1", VTEP: netip.MustParseAddr("192.0.2.1"), NoBridgeFilter: n.noBridgeFilter},
+		Hostname: "host1", Dir: n.dir,
 		Volumes: volumes, ClusterVolumes: &disks{journal: &n.journal},
 		Runtime: n.containers, Network: n.network, Endpoints: n.table,
 		HostFiles: hostFiles{}, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Scale: n.scale, NameTTL: n.ttl,

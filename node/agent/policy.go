@@ -35,12 +35,17 @@ func (a *Agent) sharesNetworkWithPolicy(t *api.Task) bool {
 
 // awaitAllowed waits until the other nodes have added a new task to their inbound rules, so that the task's first
 // connection succeeds. The nodes do that while the image is pulled and the network is connected.
-func (w *worker) awaitAllowed(ctx context.Context, t *api.Task) {
+func (w *worker) awaitAllowed(ctx context.Context, t *api.Task) error {
 	if !w.a.sharesNetworkWithPolicy(t) {
-		return
+		return nil
+	}
+	if w.a.cfg.Self.NoBridgeFilter {
+		return api.Errorf(api.Unavailable, "this node cannot run tasks on a network with a network policy, because "+
+			"they could spoof an allowed address: use a kernel with CONFIG_NF_TABLES_BRIDGE")
 	}
 	if missing := w.awaitApplied(ctx); len(missing) > 0 && ctx.Err() == nil {
 		w.a.cfg.Logger.Warn("failed to confirm that all nodes have added a new task to their network policy, "+
 			"starting it anyway", "task", w.id, "silent", missing)
 	}
+	return nil
 }

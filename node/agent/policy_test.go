@@ -40,3 +40,13 @@ func TestStartWaitsForInboundRules(t *testing.T) {
 		})
 	}
 }
+
+func TestNodeWithoutBridgeFilterRejectsClientsOfProtectedServices(t *testing.T) {
+	n, front := newNode(t), &api.Network{}
+	n.halt()
+	n.noBridgeFilter = true
+	n.boot()
+	front.ID, front.Spec.Labels = "net", map[string]string{labels.AllowFrom: "none"}
+	n.assignAll(true, front, task("t1", "web", running))
+	n.untilState("t1", swarm.TaskStateRejected)
+}

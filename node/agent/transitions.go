@@ -73,7 +73,9 @@ func (w *worker) createContainer(ctx context.Context, t *api.Task, auth string) 
 	if err != nil {
 		return fmt.Errorf("set up the network of task %s: %w", t.ID, err)
 	}
-	w.awaitAllowed(ctx, t)
+	if err := w.awaitAllowed(ctx, t); err != nil {
+		return err
+	}
 	if err := w.a.awaitFiles(ctx, t); err != nil {
 		return err
 	}

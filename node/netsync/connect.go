@@ -171,15 +171,15 @@ func (s *Syncer) SetLive(taskID string, live bool) {
 
 // Disconnect removes the task's name server, its namespace and its gateway address.
 func (s *Syncer) Disconnect(ctx context.Context, taskID string) error {
-	if err := s.lockSteps(ctx); err != nil {
-		return err
-	}
-	defer s.stepping.Release(1)
 	if task, found := policyOf(s.Desired(), taskID); found {
 		if err := s.collect(ctx, []netpolicy.Task{task}); err != nil {
 			s.cfg.Logger.Warn("failed to collect the denied connections of an ended task", "task", taskID, "error", err)
 		}
 	}
+	if err := s.lockSteps(ctx); err != nil {
+		return err
+	}
+	defer s.stepping.Release(1)
 	s.mu.Lock()
 	delete(s.locals, taskID)
 	delete(s.selfManaged, s.NamespacePath(taskID))

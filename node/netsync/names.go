@@ -41,7 +41,7 @@ func (s *Syncer) openNameServers(ctx context.Context, wired []plan.Local, full b
 			continue // the task was detached meanwhile
 		}
 		desired := s.nameServer(l)
-		desired.Policy = namePolicy(out, l.Task)
+		desired.Policy = s.namePolicy(out, l.Task)
 		verify := full && s.suspects.has(l.Namespace)
 		if !verify && l.DNSPort != 0 && reflect.DeepEqual(l.dnsConfig, desired) {
 			continue

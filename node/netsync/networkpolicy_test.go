@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -155,7 +156,7 @@ func (b *bed) mustAttach(t *testing.T) {
 func TestOrderOfPolicyUpdates(t *testing.T) {
 	b, p := newPolicyBed(t, "api", "example.com:443, example.com:80")
 	b.mustAttach(t)
-	const want = "inbound task-t1, wire, serve task-t1, egress ., revoke task-t1, revoke ., balance task-t1"
+	const want = "egress ., inbound task-t1, wire, serve task-t1, egress ., revoke task-t1, revoke ., balance task-t1"
 	if got := b.takeCalls("inbound", "wire", "serve", "egress", "revoke", "balance"); got != want {
 		t.Errorf("the step called %q, want %q", got, want)
 	}
@@ -226,12 +227,71 @@ func TestRecordIsConfirmedAfterItIsAllowed(t *testing.T) {
 	}
 }
 
+// lateService delivers a service while a step runs.
+type lateService struct {
+	*policies
+	deliver func()
+}
+
+func (l lateService) ApplyEgress(ctx context.Context, tasks []netpolicy.Task) ([]string, error) {
+	l.deliver()
+	return l.policies.ApplyEgress(ctx, tasks)
+}
+
+func TestRecordIsNotConfirmedBeforeItsServiceIsApplied(t *testing.T) {
+	b, p := newPolicyBed(t, "api", "none")
+	all := b.services
+	b.services, b.cfg.Policies = all[1:], lateService{p, func() { b.services = all }}
+	b.recordClient("c1", "api", "10.0.1.9")
+	record, _ := b.table.View().Record(b.cfg.Self.ID, "c1")
+	record.Value.State = endpoint.Starting
+	b.table.Set("c1", record.Value)
+	if err := b.Adopt(aTask("t1", "10.0.1.3/24")); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range [][]string{{"net0"}, nil} {
+		if err := b.step(t.Context()); err != nil || !slices.Equal(b.held, want) {
+			t.Errorf("the step returned %v and held back %q, want %q", err, b.held, want)
+		}
+	}
+}
+
+func TestRepairRestoresResolvedAddresses(t *testing.T) {
+	b, p := newPolicyBed(t, "api", "example.com")
+	b.mustAttach(t)
+	p.egress, b.fullSync, b.suspects.all = nil, time.Time{}, true
+	b.expectStep(t, nil, "inbound task-t1, egress .")
+	b.expectStep(t, nil, "")
+	if repairs := b.names.tasks["t1"].Policy.Repairs; repairs != 1 {
+		t.Errorf("the DNS server knows of %d repairs", repairs)
+	}
+}
+
+func TestUDPIsTrackedBeforeTheFirstInboundRules(t *testing.T) {
+	b, _ := newPolicyBed(t, "", "")
+	b.mustAttach(t)
+	b.setPolicy("api", "")
+	b.kernel.taken()
+	err := b.step(t.Context())
+	if got := b.takeCalls("balance", "inbound"); err != nil || got != "balance task-t1, inbound task-t1" {
+		t.Errorf("the step called %q and returned %v", got, err)
+	}
+}
+
 func TestRevokeFollowsNewRules(t *testing.T) {
 	b, _ := newPolicyBed(t, "api", "example.com")
 	b.mustAttach(t)
 	b.setPolicy("api", "example.com, example.org")
 	b.expectStep(t, nil, "egress .")
 	b.setPolicy("api", "example.com:443, example.org, example.net")
+	b.expectStep(t, nil, "egress ., revoke .")
+	for _, noLoss := range []string{
+		"example.net, example.org, example.com:443", "example.net, example.org, example.com:400-500",
+	} {
+		b.setPolicy("api", noLoss)
+		b.expectStep(t, nil, "egress .")
+	}
+	b.setPolicy("api", "example.net/tcp, example.org, example.com:400-500")
 	b.expectStep(t, nil, "egress ., revoke .")
 
 	b.setPolicy("none", "none")
@@ -257,7 +317,7 @@ func TestRemovedServiceKeepsItsPolicyAcrossARestart(t *testing.T) {
 	if err := b.Adopt(aTask("t1", "10.0.1.3/24")); err != nil {
 		t.Fatal(err)
 	}
-	b.expectStep(t, nil, "inbound task-t1, egress .")
+	b.expectStep(t, nil, "egress ., inbound task-t1, egress .")
 	if !reflect.DeepEqual(p.inbound[want.Namespace], want.Inbound) || p.egress["t1"] == nil {
 		t.Errorf("after the restart: %+v and %+v, want %+v", p.inbound, p.egress, want)
 	}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
+	"shoal/dataplane/lb"
 	"shoal/dataplane/netpolicy"
 	"shoal/node/plan"
 	"shoal/node/resolver"
@@ -42,6 +43,8 @@ type appliedPolicies struct {
 	egress map[string]*netpolicy.Filter
 	// revokeInbound and revokeEgress contain the tasks whose open connections are not yet checked against new rules.
 	revokeInbound, revokeEgress map[string]bool
+	// repairs counts the repairs of the host's table.
+	repairs int
 }
 
 func policyOf(out plan.Output, taskID string) (task netpolicy.Task, found bool) {
@@ -53,12 +56,40 @@ func policyOf(out plan.Output, taskID string) (task netpolicy.Task, found bool) 
 	return task, found
 }
 
-// applyInbound updates the inbound rules of all tasks. It runs before the links are updated, so a new interface is
-// never unprotected, and a reused address has lost its old permissions before its packets are forwarded.
-func (s *Syncer) applyInbound(ctx context.Context, out plan.Output, full bool) error {
+// protect applies the rules that must precede the links. A new interface is then never unprotected, and a reused
+// address has lost its old permissions before its packets are forwarded.
+func (s *Syncer) protect(ctx context.Context, out plan.Output, full bool) error {
 	if s.cfg.Policies == nil {
 		return nil
 	}
+	var err error
+	// A task that is new to the syncer can already have a process, if an earlier daemon started it.
+	if slices.ContainsFunc(out.Policies, func(t netpolicy.Task) bool {
+		_, known := s.applied.policies.inbound[t.Namespace]
+		return t.Egress != nil && !known
+	}) {
+		err = s.applyEgress(ctx, out, false)
+	}
+	s.trackUDP(ctx, out)
+	return errors.Join(err, s.applyInbound(ctx, out, full))
+}
+
+// trackUDP prepares the load balancers of running tasks for their first inbound rules, which would otherwise reject
+// the replies to untracked datagrams. The rest of the step repeats a change that fails here.
+func (s *Syncer) trackUDP(ctx context.Context, out plan.Output) {
+	var changes []balancerChange
+	for _, d := range out.Balancers {
+		if old, known := s.applied.balancers[d.Namespace]; known && d.TrackUDP && !old.TrackUDP {
+			old.TrackUDP = true
+			delete(s.applied.balancers, d.Namespace)
+			changes = append(changes, balancerChange{ctx, old, []lb.Option{lb.Incremental}})
+		}
+	}
+	s.changeBalancers(changes, balancersMax)
+}
+
+// applyInbound updates the inbound rules of all tasks.
+func (s *Syncer) applyInbound(ctx context.Context, out plan.Output, full bool) error {
 	a, sandboxes := &s.applied.policies, out.Overlay.Sandboxes
 	tasks, errs, newRules := make([]netpolicy.Task, len(sandboxes)), make([]error, len(sandboxes)),
 		make([]bool, len(sandboxes))
@@ -124,6 +155,10 @@ func (s *Syncer) applyEgress(ctx context.Context, out plan.Output, full bool) er
 		return newNamespaceError(fmt.Errorf("update the egress rules of the network policy: %w", err), namespaces...)
 	}
 	a.egress = desired
+	if same && len(newRules) > 0 { // the resolved addresses may be lost too
+		a.repairs++
+		s.loop.Trigger()
+	}
 	for _, id := range newRules {
 		if !onlyAddsRules(before[id], desired[id]) {
 			a.revokeEgress[id] = true
@@ -135,11 +170,14 @@ func (s *Syncer) applyEgress(ctx context.Context, out plan.Output, full bool) er
 // onlyAddsRules reports whether a change of an egress filter takes no permission away. Such a change must not check the
 // open connections, because a connection can outlast the resolved address that allowed it.
 func onlyAddsRules(before, after *netpolicy.Filter) bool {
-	if before == nil || after == nil || before.Watch != after.Watch || len(after.Rules) <= len(before.Rules) {
+	if before == nil || after == nil || before.Watch != after.Watch {
 		return false
 	}
 	removed := func(old netpolicy.Rule) bool {
-		return !slices.ContainsFunc(after.Rules, func(r netpolicy.Rule) bool { return r.Entry == old.Entry })
+		return !slices.ContainsFunc(after.Rules, func(r netpolicy.Rule) bool {
+			common, overlap := r.Intersect(old.Ports)
+			return r.Peer == old.Peer && overlap && common == old.Ports
+		})
 	}
 	return !slices.ContainsFunc(before.Rules, removed)
 }
@@ -197,12 +235,12 @@ func (s *Syncer) revoke(ctx context.Context, out plan.Output) error {
 }
 
 // namePolicy returns the policy of a task's DNS server, nil if the task may resolve all names.
-func namePolicy(out plan.Output, t *api.Task) *resolver.Policy {
+func (s *Syncer) namePolicy(out plan.Output, t *api.Task) *resolver.Policy {
 	task, _ := policyOf(out, t.ID)
 	if task.Egress == nil {
 		return nil
 	}
-	p := &resolver.Policy{Watch: task.Egress.Watch, Excluded: out.NodePrefixes}
+	p := &resolver.Policy{Watch: task.Egress.Watch, Excluded: out.NodePrefixes, Repairs: s.applied.policies.repairs}
 	for _, r := range task.Egress.Rules {
 		p.AllNames = p.AllNames || r.Kind == netpolicy.Any
 		if r.Kind == netpolicy.Resolved && !slices.Contains(p.Patterns, r.Peer) {

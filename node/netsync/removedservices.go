@@ -37,12 +37,15 @@ func loadLastServices(path string) (*lastServices, error) {
 // update notes the current services of the local tasks, and returns the remembered services that no longer exist.
 func (l *lastServices) update(in plan.Input) (removed map[string]*api.Service) {
 	next := map[string]*api.Service{}
+	// A network's default can depend on the stack of a service, which only the service object records.
+	defaults := slices.ContainsFunc(in.Networks, func(n *api.Network) bool { return labels.HasAllow(n.Spec.Labels) })
 	for _, local := range in.Local {
 		id := local.Task.ServiceID
 		at, exists := slices.BinarySearchFunc(in.Services, id,
 			func(s *api.Service, id string) int { return cmp.Compare(s.ID, id) })
 		switch {
-		case exists && (labels.HasAllow(in.Services[at].Spec.Labels) || labels.HasAllow(local.Task.ServiceLabels)):
+		case exists &&
+			(defaults || labels.HasAllow(in.Services[at].Spec.Labels) || labels.HasAllow(local.Task.ServiceLabels)):
 			next[id] = in.Services[at]
 		case !exists && l.byID[id] != nil:
 			if removed == nil {

@@ -42,14 +42,14 @@ func (s *Syncer) step(ctx context.Context) error {
 	s.thorough = full && s.pace.due(time.Now(), entries(out), s.cfg.Resync)
 
 	s.withdraw(ctx, out.Balancers)
-	inboundErr := s.applyInbound(ctx, out, full)
+	inboundErr := s.protect(ctx, out, full)
 	overlayErr := s.applyLinks(ctx, out.Overlay, full)
 	opened, serversErr := s.openNameServers(ctx, wired, full)
 	policyErr := errors.Join(inboundErr, s.applyEgress(ctx, out, full), s.revoke(ctx, out), s.lastServices.save())
-	if opened { // keep the links that were applied: a task may have been added meanwhile
+	if opened { // keep the links and policies that were applied: a task may have been added meanwhile
 		links := out
 		out = s.compile(view)
-		out.Overlay = links.Overlay
+		out.Overlay, out.Policies, out.AwaitServices = links.Overlay, links.Policies, links.AwaitServices
 	}
 	tablesErr := s.applyTables(ctx, out, full)
 	relaysErr := newNamespaceError(s.relays.Apply(out.Relays))

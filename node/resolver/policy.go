@@ -27,6 +27,8 @@ type Policy struct {
 	Excluded []netip.Prefix `json:",omitempty"`
 	// Overlays contains the subnets of the task's networks. Only the task's namespace can reach a DNS server there.
 	Overlays []netip.Prefix `json:",omitempty"`
+	// Repairs changes after the daemon has restored the egress rules, whose sets may then be empty.
+	Repairs int `json:",omitempty"`
 }
 
 // Lookups is what a restricted task has looked up.
@@ -90,13 +92,13 @@ func newNameFilter(taskID string, l learner) *nameFilter {
 	return &nameFilter{taskID: taskID, learner: l, answers: map[answer]time.Time{}, denied: map[DeniedName]uint64{}}
 }
 
-// setPolicy replaces the policy. New patterns receive the addresses of recent answers, which the task may have cached
-// or be connected to. After an error, the old policy still applies.
+// setPolicy replaces the policy. New and repaired patterns receive the addresses of recent answers, which the task may
+// have cached or be connected to. After an error, the old policy still applies.
 func (f *nameFilter) setPolicy(p Policy) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, pattern := range p.Patterns {
-		if slices.Contains(f.policy.Patterns, pattern) {
+		if slices.Contains(f.policy.Patterns, pattern) && p.Repairs == f.policy.Repairs {
 			continue
 		}
 		var addrs []netip.Addr

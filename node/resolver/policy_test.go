@@ -129,6 +129,13 @@ func TestNewPatternReceivesTheAddressesFromWatchMode(t *testing.T) {
 		}
 		l.expect(t, "example.com [203.0.113.1] false")
 	}
+	for _, want := range [][]string{nil, {"example.com [203.0.113.1] false"}} {
+		if err := f.setPolicy(enforced); err != nil {
+			t.Fatal(err)
+		}
+		l.expect(t, want...)
+		enforced.Repairs++
+	}
 }
 
 func TestAnswersAreBounded(t *testing.T) {
