@@ -56,7 +56,7 @@ func (b *bench) compareSpeed(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		l, err := netns.Listen(ctx, policy.Namespace(tasks[0]), "tcp", fmt.Sprintf(":%d", echoPort))
+		l, err := netns.Listen(ctx, policy.Namespace(tasks[0]), "tcp", fmt.Sprintf("0.0.0.0:%d", echoPort))
 		if err != nil {
 			return err
 		}
