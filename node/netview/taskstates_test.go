@@ -31,7 +31,7 @@ func TestWhyNobody(t *testing.T) {
 	for dst, want := range map[string]string{"10.0.1.2:80": want, "169.254.128.2:8080": want, "10.0.1.9:80": ""} {
 		p := trace.Path{Verdict: trace.Refused, Dst: netip.MustParseAddrPort(dst),
 			Hops: []trace.Hop{{Result: "no backend"}}}
-		if got := s.explain(t.Context(), origin{}, trace.Ping, []trace.Path{p}); got[0].Reason != want {
+		if got := s.explain(t.Context(), origin{}, trace.Ping, nil, []trace.Path{p}); got[0].Reason != want {
 			t.Errorf("%s: %q, want %q", dst, got[0].Reason, want)
 		}
 	}

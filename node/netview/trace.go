@@ -63,7 +63,7 @@ func (s *Sources) Trace(ctx context.Context, q url.Values) (Route, error) {
 	if err := w.walk(ctx, o.policy); err != nil {
 		return out, err
 	}
-	out.Paths, out.Notes = s.explain(ctx, o, p.Protocol, w.paths), append(o.notes(), w.notes()...)
+	out.Paths, out.Notes = s.explain(ctx, o, p.Protocol, to, w.paths), append(o.notes(), w.notes()...)
 	if q.Has("live") {
 		p.Dst = to[0]
 		out.Live, err = s.follow(ctx, p, out.Paths)
@@ -276,8 +276,11 @@ func (s *Sources) ingress(name string) bool {
 	return false
 }
 
-// explain adds reasons to paths that fail, from data of the whole cluster that a node's own tables lack.
-func (s *Sources) explain(ctx context.Context, from origin, protocol lb.Protocol, paths []trace.Path) []trace.Path {
+// explain adds reasons to paths that fail, from data of the whole cluster that a node's own tables lack. to
+// contains the addresses of the destination.
+func (s *Sources) explain(
+	ctx context.Context, from origin, protocol lb.Protocol, to []netip.AddrPort, paths []trace.Path,
+) []trace.Path {
 	on := map[string]bool{}
 	if from.task != nil {
 		for _, a := range from.task.Task.NetworksAttachments {
@@ -291,12 +294,16 @@ func (s *Sources) explain(ctx context.Context, from origin, protocol lb.Protocol
 	if from.name != "" {
 		who = from.name
 	}
+	matches := s.servicesAt(to)
 	for i := range paths {
 		p := &paths[i]
 		if svc := s.serviceWithoutBackend(*p); svc != nil {
 			p.Reason = s.explainNoBackend(ctx, svc)
 		}
-		if p.Denial != nil {
+		if p.Denial != nil && len(matches) > 1 { // an entry would open a service that the client may not mean
+			p.Reason += fmt.Sprintf(": the name matches several services (%s), so use the full name of the "+
+				"intended service", strings.Join(matches, ", "))
+		} else if p.Denial != nil {
 			p.Reason += ": " + s.adviceFor(from, *p, protocol)
 			if p.Denial.Filter.Inherited {
 				p.Reason += " (to open only this service, copy the network's label to the service and change it there)"

@@ -274,13 +274,13 @@ func TestNotOnTheNetwork(t *testing.T) {
 			"the query goes to an external DNS server" {
 		t.Errorf("%+v %v", path, err)
 	}
-	got := s.explain(t.Context(), from, lb.TCP,
+	got := s.explain(t.Context(), from, lb.TCP, nil,
 		[]trace.Path{{Verdict: trace.LeftCluster, Dst: netip.MustParseAddrPort("10.0.2.3:80")}})
 	if got[0].Reason != "10.0.2.3 is db.1 on network back, and web.1 is not on that network" {
 		t.Errorf("%+v", got)
 	}
 	task.NetworksAttachments[0].Network.Spec.Internal = true
-	got = s.explain(t.Context(), from, lb.TCP,
+	got = s.explain(t.Context(), from, lb.TCP, nil,
 		[]trace.Path{{Verdict: trace.NoRoute, Dst: netip.MustParseAddrPort("192.0.2.99:80")}})
 	if got[0].Reason != "web.1 is only on internal networks, which have no external connectivity" {
 		t.Errorf("%+v", got)

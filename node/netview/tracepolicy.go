@@ -56,6 +56,27 @@ func isMasqueraded(addr netip.Addr, gateways ...netip.Prefix) bool {
 		func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
+// servicesAt returns the sorted names of the services that use one of the addresses, as a virtual IP or for a task.
+func (s *Sources) servicesAt(addrs []netip.AddrPort) []string {
+	listed := func(a netip.Addr) bool {
+		return slices.ContainsFunc(addrs, func(to netip.AddrPort) bool { return to.Addr() == a })
+	}
+	names := map[string]bool{}
+	for _, e := range s.endpoints() {
+		if e.Service != "" && slices.ContainsFunc(e.Addrs, listed) {
+			names[e.Service] = true
+		}
+	}
+	for _, service := range s.Services {
+		for _, v := range service.Endpoint.VirtualIPs {
+			if listed(v.Addr.Addr()) {
+				names[service.Spec.Name] = true
+			}
+		}
+	}
+	return mapKeys(names)
+}
+
 // adviceFor says how to allow the connection of a path that network policy has rejected.
 func (s *Sources) adviceFor(from origin, p trace.Path, protocol lb.Protocol) string {
 	d := p.Denial

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/dataplane/lb"
@@ -50,8 +52,28 @@ func TestTraceAdvice(t *testing.T) {
 		if c.src != "" {
 			p.Src = netip.MustParseAddr(c.src)
 		}
-		if got := s.explain(t.Context(), c.from, lb.TCP, []trace.Path{p})[0].Reason; !strings.Contains(got, c.want) {
+		got := s.explain(t.Context(), c.from, lb.TCP, nil, []trace.Path{p})[0].Reason
+		if !strings.Contains(got, c.want) {
 			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+func TestTraceOfAmbiguousName(t *testing.T) {
+	s, _ := cluster(t)
+	s.Services = map[string]*api.Service{}
+	var to []netip.AddrPort
+	for stack, vip := range map[string]string{"shop": "10.9.0.2/24", "blog": "10.9.0.3/24"} {
+		service, addr := stackService(stack, "api", nil), netip.MustParsePrefix(vip)
+		service.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{NetworkID: "net", Addr: addr}}
+		s.Services[service.ID], to = service, append(to, netip.AddrPortFrom(addr.Addr(), 80))
+	}
+	for count, want := range map[int]string{1: "to open only", 2: "matches several services (blog_api, shop_api)"} {
+		p := trace.Path{Verdict: trace.Refused, Dst: to[0], Denial: &trace.Denial{
+			Filter: &netpolicy.Filter{NetworkID: "net", Inherited: true}, Server: &trace.Namespace{}}}
+		got := s.explain(t.Context(), origin{}, lb.TCP, to[:count], []trace.Path{p})[0].Reason
+		if !strings.Contains(got, want) || count > 1 && strings.Contains(got, "label") {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
