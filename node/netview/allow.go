@@ -4,11 +4,11 @@ package netview
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 
 	"shoal/control/access"
 	"shoal/control/api"
@@ -24,7 +24,7 @@ const maxSelected = 100_000
 // MountAllow adds the routes that show the network policy of the cluster. They are never forwarded to another node,
 // which would not know the caller and would show a deployer all stacks.
 func MountAllow(rt *wire.Router, sources func() *Sources) {
-	view := func(name string, show func(context.Context, *Sources, []policyService) any) {
+	view := func(name string, show func(*http.Request, *Sources, []policyService) any) {
 		rt.Handle(http.MethodGet, "/shoal/allow/"+name,
 			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 				s := sources()
@@ -39,17 +39,20 @@ func MountAllow(rt *wire.Router, sources func() *Sources) {
 				if err != nil {
 					return err
 				}
-				return wire.WriteJSON(w, http.StatusOK, show(r.Context(), s, services))
+				return wire.WriteJSON(w, http.StatusOK, show(r, s, services))
 			})
 	}
-	view("rules", func(_ context.Context, s *Sources, services []policyService) any {
-		return allowRules(s.Manager, services)
+	view("rules", func(r *http.Request, s *Sources, services []policyService) any {
+		return allowRules(s.Manager, access.CallerOf(r.Context()), services)
 	})
-	view("refused", func(ctx context.Context, s *Sources, services []policyService) any {
-		return refusals(services, s.gatherDenials(ctx, services))
+	view("refused", func(r *http.Request, s *Sources, services []policyService) any {
+		if r.URL.Query().Get("service") == "" { // that parameter selects the decisions of one service's policy
+			services = withDestinations(s.Manager, access.CallerOf(r.Context()), services)
+		}
+		return refusals(services, s.gatherDenials(r.Context(), services))
 	})
-	view("suggest", func(ctx context.Context, s *Sources, services []policyService) any {
-		return suggestions(services, s.gatherDenials(ctx, services))
+	view("suggest", func(r *http.Request, s *Sources, services []policyService) any {
+		return suggestions(services, s.gatherDenials(r.Context(), services))
 	})
 }
 
@@ -58,6 +61,38 @@ type policyService struct {
 	allowlist.Service
 	id       string
 	overlays []*api.Network
+	// onlyClients is set if the service was not requested. It limits the log to the connections of these clients.
+	onlyClients map[labels.ServiceRef]bool
+	// hidden is set if the caller may not see the service.
+	hidden bool
+}
+
+// shows reports whether a logged connection belongs in the response. The clients of a hidden service learn only about
+// rejections, which they have already noticed.
+func (p policyService) shows(c allowlist.Connection) bool {
+	return p.onlyClients == nil || p.onlyClients[c.Client] && (!p.hidden || !c.Watch)
+}
+
+// withDestinations adds the other services on the networks of the given services. Their logs contain the connections in
+// which the given services are the clients.
+func withDestinations(v *store.View, caller access.Caller, services []policyService) []policyService {
+	clients, networks, added := map[labels.ServiceRef]bool{}, map[string]bool{}, map[string]bool{}
+	for _, p := range services {
+		clients[p.Ref], added[p.id] = true, true
+		for _, n := range p.overlays {
+			networks[n.ID] = true
+		}
+	}
+	for _, id := range mapKeys(networks) {
+		for _, s := range v.ServicesByNetwork(id) {
+			if !added[s.ID] {
+				p := newPolicyService(v, s)
+				p.onlyClients, p.hidden = clients, !caller.Sees(v, api.KeyOf(s))
+				services, added[s.ID] = append(services, p), true
+			}
+		}
+	}
+	return services
 }
 
 // selectServices returns the services that the caller may see, sorted by name. The query can limit them to a stack, a
@@ -138,10 +173,17 @@ type ruleLister struct {
 	// attached caches the services of each network by its ID.
 	attached map[string][]labels.ServiceRef
 	selected int
+	// visible contains all services that the caller may see.
+	visible []labels.ServiceRef
 }
 
-func allowRules(v *store.View, services []policyService) AllowRules {
+func allowRules(v *store.View, caller access.Caller, services []policyService) AllowRules {
 	l := &ruleLister{AllowRules: AllowRules{Rules: []AllowRule{}}, view: v, attached: map[string][]labels.ServiceRef{}}
+	for _, s := range v.Services() {
+		if caller.Sees(v, api.KeyOf(s)) {
+			l.visible = append(l.visible, s.Ref())
+		}
+	}
 	for _, p := range services {
 		overlays := l.overlayRules(p)
 		if r, applies := publishedRule(p, len(overlays) > 0); applies {
@@ -208,8 +250,7 @@ func (l *ruleLister) clients(p policyService, e labels.AllowEntry, n *api.Networ
 	return names
 }
 
-// warning says why an entry selects no client on any of the networks to which it applies. It does not say whether a
-// service exists elsewhere, which a deployer must not learn.
+// warning says why an entry selects no client on any of the networks to which it applies.
 func (l *ruleLister) warning(p policyService, e labels.AllowEntry, inherited bool, on *api.Network) string {
 	networks := p.overlays
 	if inherited {
@@ -226,9 +267,41 @@ func (l *ruleLister) warning(p policyService, e labels.AllowEntry, inherited boo
 			return "the service is not part of a stack"
 		}
 	case !slices.ContainsFunc(networks, func(n *api.Network) bool { return len(l.clients(p, e, n)) > 0 }):
-		return "no such service is on the network: check the name and the service's networks"
+		return l.hint(p, e, networks)
 	}
 	return ""
+}
+
+// hint names the likely mistake in an entry that selects no service on the networks. Of the services on other networks,
+// it mentions only those that the caller may see.
+func (l *ruleLister) hint(p policyService, e labels.AllowEntry, networks []*api.Network) string {
+	for _, other := range l.visible {
+		if e.Selects(p.Ref, other, func(sibling labels.ServiceRef) bool { return sibling == other }) {
+			return "the service " + other.Name + " exists, but is not on the network: attach it to the network"
+		}
+	}
+	peer := e.Peer()
+	for _, n := range networks {
+		for _, client := range l.attached[n.ID] {
+			if strings.EqualFold(peer, client.Stack) {
+				return fmt.Sprintf("%s is a stack: use %[1]s/* for all of its services", client.Stack)
+			}
+			short := strings.TrimPrefix(client.Name, client.Stack+"_")
+			forms := []string{client.Name, client.Stack + "/" + short, client.Stack + "/*"}
+			if client.Stack == p.Ref.Stack {
+				forms = append(forms, short)
+			}
+			for _, form := range forms {
+				if form != peer && strings.EqualFold(form, peer) {
+					return "names are case-sensitive: use " + form
+				}
+			}
+		}
+	}
+	if strings.EqualFold(peer, "all") {
+		return "no service has this name: use any to allow all clients"
+	}
+	return "no such service is on the network: check the name and the service's networks"
 }
 
 // publishedRule returns the rule for the clients of published ports. protected says whether the service has a rule for

@@ -150,6 +150,59 @@ func TestRefusals(t *testing.T) {
 		"no data from n4: unreachable", "the log of blog_web is full, so older connections are missing")
 }
 
+func deployerOf(stack string) access.Caller {
+	return access.Caller{UserSpec: api.UserSpec{Role: api.RoleDeployer, Stacks: []string{stack}}}
+}
+
+func TestRefusalsIncludeClients(t *testing.T) {
+	const (
+		rejected, watched = "blog_web > shop_db", "shop_api > blog_web shop/api:80"
+		unreachable       = "no data from n4: unreachable"
+		full              = "the log of blog_web is full, so older connections are missing"
+		allowed           = "shop_api > shop_db api:5432"
+	)
+	s, admin := policyCluster(t), access.Admin(access.Root)
+	for _, c := range []struct {
+		caller access.Caller
+		query  string
+		want   []string
+	}{
+		{admin, "name=blog_web", []string{rejected + " blog/web:5432", watched, unreachable, full}},
+		{admin, "stack=blog", []string{rejected + " blog/web:5432", watched, unreachable, full}},
+		{admin, "name=shop_api", []string{allowed, watched, unreachable, full}},
+		{admin, "service=blog_web", []string{watched, unreachable, full}},
+		{deployerOf("blog"), "", []string{rejected, watched, unreachable, full}},
+		{deployerOf("blog"), "node=n2&relayed=1", []string{rejected, watched, unreachable, full}},
+		{deployerOf("shop"), "name=shop_api", []string{allowed, unreachable}},
+	} {
+		var list Refusals
+		failOn(t, json.Unmarshal(requestAllow(s, c.caller, "refused?"+c.query).Body.Bytes(), &list))
+		var got []string
+		for _, r := range list.Refused {
+			got = append(got, strings.TrimSpace(r.Peer+" > "+r.Service+" "+r.Entry))
+		}
+		expectLines(t, append(got, list.Notes...), c.want...)
+	}
+}
+
+func TestHintsForEntriesThatSelectNothing(t *testing.T) {
+	s, _ := cluster(t)
+	shared, cache, vault := &api.Network{}, stackService("shop", "cache", nil), stackService("bank", "vault", nil)
+	shared.ID, shared.Spec.Name = "net", "shared"
+	cache.Spec.TaskTemplate.Networks, vault.Spec.TaskTemplate.Networks = nil, nil
+	for entry, want := range map[string]string{
+		"proxy": "use proxy/*", "API": "case-sensitive: use api", "Proxy/*": "case-sensitive: use proxy/*",
+		"proxy/Edge:80": "case-sensitive: use proxy/edge", "all": "use any", "cache": "shop_cache exists",
+		"bank/vault": "no such service", "bank/*": "no such service", "bank": "no such service",
+	} {
+		s.Manager = managerView(t, shared, cache, vault, stackService("shop", "api", nil),
+			stackService("proxy", "edge", nil), stackService("shop", "db", map[string]string{labels.AllowFrom: entry}))
+		if got := requestAllow(s, deployerOf("shop"), "rules").Body.String(); !strings.Contains(got, want) {
+			t.Errorf("%s: got %s, want %q", entry, got, want)
+		}
+	}
+}
+
 func TestSuggestions(t *testing.T) {
 	var got []string
 	for _, s := range getAllow[Suggestions](t, policyCluster(t), "suggest").Services {
@@ -161,7 +214,7 @@ func TestSuggestions(t *testing.T) {
 
 func TestAllowSelectsServices(t *testing.T) {
 	s, admin := policyCluster(t), access.Admin(access.Root)
-	deployer := access.Caller{UserSpec: api.UserSpec{Role: api.RoleDeployer, Stacks: []string{"blog"}}}
+	deployer := deployerOf("blog")
 	for _, c := range []struct {
 		caller     access.Caller
 		query      string
@@ -175,6 +228,9 @@ func TestAllowSelectsServices(t *testing.T) {
 		{deployer, "stack=shop", 200, false, false}, {deployer, "name=shop_db", 404, false, false},
 	} {
 		for _, view := range []string{"rules", "refused", "suggest"} {
+			if view == "refused" && c.blog != c.shop && !strings.HasPrefix(c.query, "service=") {
+				continue // see TestRefusalsIncludeClients
+			}
 			w := requestAllow(s, c.caller, view+"?"+c.query)
 			shows := func(name string) bool { return strings.Contains(w.Body.String(), `"Service":"`+name) }
 			if w.Code != c.status || shows("blog_") != c.blog || shows("shop_") != c.shop {

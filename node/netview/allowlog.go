@@ -115,14 +115,14 @@ func mergeDenials(v *store.View, services []policyService, logs []nodeDenials) c
 			sum.truncated = sum.truncated || log.Truncated
 			sum.watchedSince = earlier(sum.watchedSince, log.WatchedSince)
 			for _, e := range log.Entries {
-				if c, current := connectionOf(v, byID[log.ID], e, node.Gateways); current {
+				if c, current := connectionOf(v, byID[log.ID], e, node.Gateways); current && byID[log.ID].shows(c) {
 					sum.add(c)
 				}
 			}
 		}
 	}
 	for _, p := range services {
-		if out.byService[p.id].truncated {
+		if out.byService[p.id].truncated && !p.hidden {
 			out.notes = append(out.notes, "the log of "+p.Ref.Name+" is full, so older connections are missing")
 		}
 	}
@@ -181,6 +181,9 @@ func refusals(services []policyService, logs clusterDenials) Refusals {
 			}
 			if c.Egress {
 				r.Direction = DirectionTo
+			}
+			if p.hidden {
+				r.Stack, r.Entry = "", ""
 			}
 			out.Refused = append(out.Refused, r)
 		}
