@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -15,6 +16,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/overview"
 )
 
 type labelSet = map[string]string
@@ -107,7 +109,11 @@ func TestUnenforceablePolicyIsRejected(t *testing.T) {
 		"stack inside":        {labelSet{from: "stack", api.LabelStack: "shop"}, plain, ""},
 		"prefix":              {labelSet{from: "10.0.0.0/8:80"}, meshPort, ""},
 		"prefix without port": {labelSet{from: "10.0.0.0/8"}, plain, "matches no published port"},
-		"published number":    {labelSet{from: "10.0.0.0/8:8080"}, meshPort, "use the target port"},
+		"published number":    {labelSet{from: "10.0.0.0/8:8080"}, meshPort, "use the target port 80"},
+		"any, published":      {labelSet{from: "10.0.0.0/8, any:8080"}, meshPort, "use the target port 80"},
+		"any, both ports":     {labelSet{from: "10.0.0.0/8, any:8080, any:80"}, meshPort, ""},
+		"any, no prefix":      {labelSet{from: "any:8080"}, meshPort, ""},
+		"any, other port":     {labelSet{from: "10.0.0.0/8, any:9090"}, meshPort, ""},
 		"other protocol":      {labelSet{from: "10.0.0.0/8:80/udp"}, meshPort, "matches no published port"},
 		"prefix with NAT":     {labelSet{from: "10.0.0.0/8", labels.Source: "nat"}, meshPort, "source=nat"},
 		"host mode with NAT":  {labelSet{from: "10.0.0.0/8", labels.Source: "nat"}, inHostMode, ""},
@@ -212,7 +218,7 @@ func TestNetworkPolicyLabels(t *testing.T) {
 		{labels.AllowTo, "none", "set the label on each service"},
 		{labels.AllowMode, "off", "use enforce or watch"},
 		{"SHOAL.ALLOW.FROM", "stack", labels.AllowFrom},
-		{"shoal.allow.form", "stack", "shoal.allow.form"},
+		{"shoal.allow.form", "stack", labels.AllowFrom},
 		{labels.Sticky, "1m", labels.Sticky},
 	} {
 		c.expectPost(tt.want, "/networks/create", overlay("front", labelSet{tt.label: tt.value}))
@@ -298,4 +304,27 @@ func TestCheckStackWithNetworkUpdate(t *testing.T) {
 	if c.store.View().Index() != index {
 		t.Error("the check changed the store")
 	}
+}
+
+func TestOverviewReportsWatchMode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newPolicyManager(t)
+		c.createNetwork("back")
+		c.create(spec("web", attach("back"), withLabel(labels.AllowMode, "watch")))
+		c.create(spec("db", withLabel(labels.AllowTo, "none")))
+		p := c.open(root)
+		p.want("full=true nodes=1 services=2 tasks=0 problems=0 removed=0")
+		for _, step := range [][3]string{
+			{labels.AllowFrom, "none", "of web is"}, {labels.AllowMode, "watch", "of network back is"},
+		} {
+			c.expectPost("", "/shoal/networks/back/update", addLabel(step[0], step[1]))
+			got := p.want("full=false nodes=0 services=0 tasks=0 problems=1 removed=0").Problems[0]
+			if got.Severity != overview.Notice || !strings.Contains(got.Title, step[2]) {
+				t.Errorf("got %+v", got)
+			}
+		}
+		c.expectPost("", "/shoal/networks/back/update", api.NetworkUpdate{RemoveLabels: []string{labels.AllowFrom}})
+		p.want("full=false nodes=0 services=0 tasks=0 problems=0 removed=2")
+		p.close()
+	})
 }

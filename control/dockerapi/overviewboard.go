@@ -56,7 +56,7 @@ func newBoard(v *store.View) *board {
 		wakes: map[api.Key]time.Time{}, readNodes: map[api.Key]bool{}, awaits: map[api.Key][]string{}}
 	b.markAll(api.KindNode)
 	b.markAll(api.KindService)
-	b.markIngress()
+	b.markAll(api.KindNetwork)
 	return b
 }
 
@@ -109,6 +109,9 @@ func (b *board) note(batch store.Batch) {
 			b.markHost(o.Name)
 		case *api.Network:
 			b.stale[api.KeyOf(o)] = true
+			for _, s := range b.view.ServicesByNetwork(o.ID) { // they inherit its policy
+				b.stale[api.KeyOf(s)] = true
+			}
 		case *api.VolumeBinding, *api.VolumeMove:
 			maps.Copy(b.stale, b.readNodes)
 		}
@@ -221,6 +224,7 @@ func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found
 		if o.Spec.Ingress {
 			return map[string]any{}, overview.OfIngress(o, alloc.UsageOf(b.view, o))
 		}
+		return map[string]any{}, overview.Findings{Problems: overview.OfNetworkPolicy(o)}
 	case *api.Service:
 		tasks, maker := b.view.TasksByService(o.ID), newTaskRows(now, b.view, o)
 		rows = make(map[string]any, len(tasks)+1)
@@ -229,9 +233,19 @@ func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found
 			rows[t.ID] = maker.row(t)
 		}
 		found = overview.OfService(now, b.view, o, tasks)
+		found.Problems = append(found.Problems, overview.OfServicePolicy(o, b.networksOf(o))...)
 		found.Wake = orchestrate.Earlier(found.Wake, maker.wake(tasks))
 	}
 	return rows, found
+}
+
+func (b *board) networksOf(s *api.Service) (networks []*api.Network) {
+	for _, a := range s.Spec.TaskTemplate.Networks {
+		if n := b.view.Network(a.Target); n != nil {
+			networks = append(networks, n)
+		}
+	}
+	return networks
 }
 
 // differences compares the owner's new rows with those that the board has.

@@ -115,7 +115,8 @@ type Problem struct {
 // Severity says whether a problem needs a person.
 type Severity string
 
-// An error needs a person. A notice passes by itself, has passed, or follows from another problem.
+// An error needs a person. A notice passes by itself, has passed, follows from another problem, or is a
+// reminder.
 const (
 	Error  Severity = "error"
 	Notice Severity = "notice"
@@ -139,12 +140,13 @@ const (
 	KindVolume       Kind = "volume"
 	KindCertificate  Kind = "certificate"
 	KindAddresses    Kind = "addresses"
+	KindPolicy       Kind = "policy"
 )
 
 // causesFirst lists each kind before those that it may cause.
 var causesFirst = []Kind{
 	KindManagers, KindNodeDown, KindNode, KindAddresses, KindUpdatePaused, KindCrashing, KindUnreachable,
-	KindCertificate, KindVolume, KindUnplaced, KindDrain, KindScaling, KindWaiting,
+	KindCertificate, KindVolume, KindUnplaced, KindDrain, KindScaling, KindWaiting, KindPolicy,
 }
 
 // Remedy is the one step that mends a problem.

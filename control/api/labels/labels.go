@@ -305,8 +305,10 @@ func (p *Settings) read(label, value string) error {
 			names = append(names, l.name)
 		}
 	}
-	return fmt.Errorf("unknown label%s: the service labels are %s",
-		input.Suggest(label, ServiceNames()), strings.Join(names, ", "))
+	if hint := input.Suggest(label, ServiceNames()); hint != "" {
+		return fmt.Errorf("unknown label%s", hint)
+	}
+	return fmt.Errorf("unknown label: the service labels are %s", strings.Join(names, ", "))
 }
 
 func (p *Settings) readAlgorithm(value string) error {

@@ -46,6 +46,14 @@ func CheckAllowSpelling(label string) error {
 	return nil
 }
 
+// CheckNetworkSpelling returns an error for a label with Shoal's prefix that resembles a policy label of a network.
+func CheckNetworkSpelling(label string) error {
+	if hint := input.Suggest(label, AllowNames); hint != "" && IsShoal(label) && !slices.Contains(AllowNames, label) {
+		return fmt.Errorf("unknown label%s", hint)
+	}
+	return nil
+}
+
 // hasOtherPrefix reports whether a label differs from a Shoal label only in a prefix that is not close to "shoal", as
 // shop.scale does.
 func hasOtherPrefix(label, shoalLabel string) bool {

@@ -56,3 +56,10 @@ func labelsWith(names []string, value string) (all []map[string]string) {
 	}
 	return all
 }
+
+func TestSuggestionReplacesTheListOfLabels(t *testing.T) {
+	_, err := Parse(map[string]string{"shoal.allow.form": "none"})
+	if err == nil || !strings.HasSuffix(err.Error(), "(did you mean shoal.allow.from?)") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -35,7 +35,10 @@ func AllowRules(r *Refusals, spec *swarm.ServiceSpec, settings labels.Settings) 
 			reject(labels.AllowFrom, "the entry %s matches no client, because the service is not part of a stack: "+
 				"list the services by name, or use STACK/*", e)
 		}
-		if e.Kind == labels.PeerPrefix && !slices.ContainsFunc(published, coveredBy(e)) {
+		if p, confused := confusedPort(e, entries, published); confused {
+			reject(labels.AllowFrom, "the entry %s matches no published port, because entries refer to the port in "+
+				"the container: use the target port %d instead of %d", e, p.TargetPort, p.PublishedPort)
+		} else if e.Kind == labels.PeerPrefix && !slices.ContainsFunc(published, coveredBy(e)) {
 			reject(labels.AllowFrom, "the entry %s matches no published port: addresses apply only to the clients of "+
 				"published ports, and use the target port. List other services by name, and restrict the clients of "+
 				"a host name with the label %s", e, labels.HTTPClients)
@@ -50,6 +53,27 @@ func AllowRules(r *Refusals, spec *swarm.ServiceSpec, settings labels.Settings) 
 			"because some clients of the published port have the same address as the proxy: stop publishing the "+
 			"port and use the label %s, or add the entry any:%[1]d", port, labels.HTTPClients)
 	}
+}
+
+// confusedPort returns the port whose published number an entry uses in place of the target port. An any entry can also
+// be meant for overlay clients, so it counts only if the list restricts that published port.
+func confusedPort(e labels.AllowEntry, entries []labels.AllowEntry, published []swarm.PortConfig) (
+	swarm.PortConfig, bool,
+) {
+	if e.First == 0 || slices.ContainsFunc(published, coveredBy(e)) {
+		return swarm.PortConfig{}, false
+	}
+	for _, p := range published {
+		if p.PublishedPort != uint32(e.First) || string(p.Protocol) != e.Protocol {
+			continue
+		}
+		open := !slices.ContainsFunc(entries, isPrefix) || slices.ContainsFunc(entries,
+			func(other labels.AllowEntry) bool { return other.Kind == labels.PeerAny && coveredBy(other)(p) })
+		if isPrefix(e) || e.Kind == labels.PeerAny && !open {
+			return p, true
+		}
+	}
+	return swarm.PortConfig{}, false
 }
 
 // NeedsClientAddrs reports whether the service's policy depends on the addresses of routing mesh clients.
@@ -108,6 +132,12 @@ func NetworkLabelRules(r *Refusals, spec *swarm.NetworkSpec) {
 		delete(others, label)
 		if err := checkNetworkAllow(spec, label); err != nil {
 			r.Add("network label "+label, value, api.Errorf(api.Invalid, "label %s: %w", label, err))
+		}
+	}
+	for _, label := range slices.Sorted(maps.Keys(others)) {
+		if err := labels.CheckNetworkSpelling(label); err != nil {
+			r.Add("network label "+label, others[label], api.Errorf(api.Invalid, "label %s: %w", label, err))
+			delete(others, label)
 		}
 	}
 	ForeignLabelRules("network")(r, others)
