@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"net/url"
@@ -82,7 +83,6 @@ func printAllowRules(w io.Writer, list netview.AllowRules) {
 			"service, or start with %s=%s.\n", labels.AllowFrom, labels.AllowTo, labels.AllowMode, labels.ModeWatch)
 		return
 	}
-	var warnings []string
 	row(w, "SERVICE", "DIRECTION", "NETWORK", "MODE", "ALLOWS", "MATCHES")
 	for _, r := range list.Rules {
 		entries, network := r.Entries, describeNetwork(r.Direction, r.Network)
@@ -94,15 +94,52 @@ func printAllowRules(w io.Writer, list netview.AllowRules) {
 		}
 		for _, e := range entries {
 			row(w, r.Service, r.Direction, network, r.Mode, e.Entry, describeMatches(r, e))
+		}
+	}
+	printLines(w, "warning: ", entryWarnings(list.Rules))
+	printLines(w, "note: ", list.Notes)
+}
+
+// entryWarnings describes the entries that select nothing. Services with the same warning share a line, because all
+// services of a network can inherit one entry.
+func entryWarnings(rules []netview.AllowRule) (lines []string) {
+	services := map[string][]string{}
+	for _, r := range rules {
+		for _, e := range r.Entries {
 			if e.Warning != "" {
-				warnings = append(warnings,
-					fmt.Sprintf("%s: the entry %s selects nothing: %s", r.Service, e.Entry, e.Warning))
+				text := fmt.Sprintf("the entry %s selects nothing: %s", e.Entry, e.Warning)
+				services[text] = append(services[text], r.Service)
 			}
 		}
 	}
-	slices.Sort(warnings)
-	printLines(w, "warning: ", slices.Compact(warnings))
-	printLines(w, "note: ", list.Notes)
+	for text, names := range services {
+		lines = append(lines, describeServices(slices.Compact(names))+": "+text)
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+// warnAboutEntries prints the warnings of `allow ls` after a change, for a stack or for the default of a network. It
+// ignores errors, because the change has succeeded and an older daemon has no such route.
+func warnAboutEntries(ctx context.Context, docker command.Cli, stack, network string) {
+	var list netview.AllowRules
+	if get(ctx, docker, "allow/rules", url.Values{"stack": {stack}}, &list) != nil {
+		return
+	}
+	warnings := entryWarnings(slices.DeleteFunc(list.Rules, func(r netview.AllowRule) bool {
+		return network != "" && (r.Network != network || !r.Inherited)
+	}))
+	printLines(docker.Err(), "warning: ", warnings)
+	if len(warnings) > 0 {
+		fmt.Fprintln(docker.Err(), "note: an entry for a client that you deploy later takes effect at that time")
+	}
+}
+
+func describeServices(names []string) string {
+	if more := len(names) - shownServices; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:shownServices], ", "), more)
+	}
+	return strings.Join(names, ", ")
 }
 
 func describeNetwork(direction, network string) string {
@@ -113,15 +150,13 @@ func describeNetwork(direction, network string) string {
 }
 
 func describeMatches(r netview.AllowRule, e netview.AllowEntry) string {
-	switch more := len(e.Services) - shownServices; {
+	switch {
 	case r.Open:
 		return "open to all clients"
 	case e.Warning != "":
 		return "nothing"
-	case more > 0:
-		return fmt.Sprintf("%s and %d more", strings.Join(e.Services[:shownServices], ", "), more)
 	}
-	return cmp.Or(strings.Join(e.Services, ", "), "-")
+	return cmp.Or(describeServices(e.Services), "-")
 }
 
 func printLines(w io.Writer, prefix string, lines []string) {
@@ -143,9 +178,8 @@ func allowRefusedCommand(docker command.Cli) *cobra.Command {
 		Long: `List the connections that network policy has rejected, or has recorded in watch
 mode, newest first. Connections that the current labels allow are hidden.
 
-With a stack or service, the command lists what its own policy has denied. A
-connection between two services is therefore listed under the destination.
-ATTEMPTS includes retransmissions.`,
+With a stack or service, the command lists the connections in which it is the
+client or the destination. ATTEMPTS includes retransmissions.`,
 		Example: `  # Find out which clients the database has rejected
   netctl allow refused shop_db
 

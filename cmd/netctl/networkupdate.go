@@ -8,6 +8,7 @@ import (
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
+	"github.com/docker/docker/api/types/network"
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/stackfile"
@@ -45,6 +46,10 @@ stack file, because netctl stack deploy applies the labels in the file.`,
 		name := input.Trim(args[0])
 		if err := stackfile.UpdateNetwork(ctx, keptTransport(docker), name, update); err != nil {
 			return err
+		}
+		// The argument can be an ID, but rules contain the name.
+		if n, err := docker.Client().NetworkInspect(ctx, name, network.InspectOptions{}); err == nil {
+			warnAboutEntries(ctx, docker, "", n.Name)
 		}
 		_, err = fmt.Fprintln(docker.Out(), name)
 		return err

@@ -74,7 +74,11 @@ updates the network policy labels of the stack's existing networks.`
 			return err
 		}
 		printNotes(docker, s.Notes)
-		return s.Run(cmd.Context(), docker, flags, o)
+		if err := s.Run(cmd.Context(), docker, flags, o); err != nil {
+			return err
+		}
+		warnAboutEntries(cmd.Context(), docker, o.Namespace, "")
+		return nil
 	}
 }
 

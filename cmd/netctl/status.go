@@ -28,7 +28,8 @@ manager.
 
 Each problem is reported as an error or as a notice. An error requires action,
 and makes the command exit with code 1. A notice describes a problem that is
-temporary, is already resolved, or is a side effect of another problem.`,
+temporary, is already resolved, or is a side effect of another problem. A notice
+also reports a network policy that watch mode suspends.`,
 		Example: `  # List the current problems with their causes and suggested fixes
   netctl status
 

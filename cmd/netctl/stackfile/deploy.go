@@ -67,6 +67,7 @@ func (a amending) keep(ctx context.Context, id string, next swarm.ServiceSpec) (
 	if err != nil {
 		return next, err
 	}
+	a.warnAboutRemovedPolicy(current.Spec, next)
 	// The client copies the platforms from the image only when it looks the digest up.
 	image, placement := current.Spec.TaskTemplate.ContainerSpec.Image, apispec.Filled(&next.TaskTemplate.Placement)
 	if strings.Contains(image, "@") && image == next.TaskTemplate.ContainerSpec.Image && len(placement.Platforms) == 0 {

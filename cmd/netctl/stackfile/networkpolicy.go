@@ -18,6 +18,7 @@ import (
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/docker/docker/api/types/filters"
 	"github.com/docker/docker/api/types/network"
+	"github.com/docker/docker/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
@@ -87,6 +88,16 @@ func (s *Stack) updateNetworks(ctx context.Context, docker command.Cli, services
 		}
 	}
 	return nil
+}
+
+// warnAboutRemovedPolicy reports the lists that a deployment removes, such as a list from `service update`.
+func (a amending) warnAboutRemovedPolicy(current, next swarm.ServiceSpec) {
+	for _, label := range []string{labels.AllowFrom, labels.AllowTo} {
+		if value := current.Labels[label]; value != "" && next.Labels[label] == "" {
+			fmt.Fprintf(a.warnings, "service %s: removing %s=%q, because the stack file does not contain that label\n",
+				next.Name, label, value)
+		}
+	}
 }
 
 // ownNetworks returns the networks that docker/cli would create for a new stack, by name.

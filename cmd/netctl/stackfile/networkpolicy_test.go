@@ -105,3 +105,16 @@ networks: {outer: {external: true, labels: {shoal.allow.from: stack}}}
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestDeployReportsRemovedPolicy(t *testing.T) {
+	const file = "services: {web: {image: web, deploy: {labels: {%s}}}}\n"
+	m := newManagers()
+	m.deploy(t, loadText(t, fmt.Sprintf(file, "shoal.allow.from: api, shoal.allow.to: none")), "never")
+	var out strings.Builder
+	err := loadText(t, fmt.Sprintf(file, "shoal.allow.to: any")).Deploy(t.Context(), Client(m, &out),
+		stackoptions.Deploy{ResolveImage: "never"})
+	if got := out.String(); err != nil || strings.Count(got, "removing") != 1 ||
+		!strings.Contains(got, `service shop_web: removing shoal.allow.from="api"`) {
+		t.Errorf("got %v and %q", err, got)
+	}
+}
