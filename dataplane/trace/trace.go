@@ -379,6 +379,9 @@ func (t *tracer) deliver(w walk) {
 	case w.at.StandsBy && w.proto == lb.TCP:
 		end("starts the standby task and waits until it listens", Delivered, "")
 		return
+	case w.proto == lb.SCTP && w.at.Path != "":
+		end("delivered to "+w.dst.String()+" (SCTP listeners are not checked)", Delivered, "")
+		return
 	case w.at.Listens == nil || slices.ContainsFunc(w.at.Listens,
 		func(l Listen) bool { return l.takes(w.dst, w.proto) }):
 		end("delivered to "+w.dst.String(), Delivered, "")

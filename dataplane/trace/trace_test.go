@@ -137,6 +137,8 @@ func TestTrace(t *testing.T) {
 		{"a port that the server does not listen on", from("n2", "web.2", "10.0.1.11:81", lb.TCP),
 			[]string{"refused n1/web.1 10.0.1.11:81 from 10.0.1.12"},
 			[]string{"no process is listening on 81/tcp"}},
+		{"SCTP, whose listeners are unknown", from("n2", "web.2", "10.0.1.11:81", lb.SCTP),
+			[]string{"delivered n1/web.1 10.0.1.11:81 from 10.0.1.12"}, []string{"SCTP listeners are not checked"}},
 		{"a service without backends", from("n1", "web.1", "10.0.1.3:80", lb.TCP),
 			[]string{"refused n1/web.1 10.0.1.3:80 from 10.0.1.11"}, []string{"service 10.0.1.3 has no backend"}},
 		{"a datagram to it", from("n1", "web.1", "10.0.1.3:80", lb.UDP),
