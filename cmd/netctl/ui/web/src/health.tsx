@@ -29,6 +29,7 @@ const kinds: Problem["Kind"][] = [
   "drain",
   "scaling",
   "waiting",
+  "policy",
 ];
 
 /** Returns the problems, the errors first. */

@@ -83,7 +83,8 @@ export interface Problem {
     | "node-down"
     | "node"
     | "drain"
-    | "managers";
+    | "managers"
+    | "policy";
   /** What is wrong, in one short sentence; why, as the cluster knows it; what a person can do. */
   Title: string;
   Reason?: string;
