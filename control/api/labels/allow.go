@@ -210,7 +210,7 @@ func (e *AllowEntry) readPeer(label, text string) error {
 	keyword := PeerKind(strings.ToLower(text))
 	switch {
 	case isPrefix && prefix.Addr().Is4In6():
-		return errors.New("write an IPv4 address without ::ffff:")
+		return errors.New("write an IPv4 address without the ::ffff: prefix")
 	case isPrefix && prefix != prefix.Masked():
 		return fmt.Errorf("use %s for the subnet, or %s for one host", prefix.Masked(), prefix.Addr())
 	case isPrefix:

@@ -59,7 +59,7 @@ func TestInvalidAllowValues(t *testing.T) {
 		{AllowFrom, "10.1.2.3/8", "use 10.0.0.0/8 for the subnet, or 10.1.2.3 for one host"},
 		{AllowFrom, "10.0.0.0/33", "use an address or a prefix"},
 		{AllowFrom, "10.0.0", "use an address or a prefix"},
-		{AllowFrom, "::ffff:10.0.0.1", "without ::ffff:"},
+		{AllowFrom, "::ffff:10.0.0.1", "without the ::ffff: prefix"},
 		{AllowFrom, "fe80::1%eth0", "invalid entry"},
 		{AllowFrom, strings.Repeat("a", maxAllowEntryBytes+1), "at most 300 characters"},
 		{AllowTo, "https://example.com", "instead of a URL"},
