@@ -63,7 +63,8 @@ func deployMatrix(c *cluster) *matrix {
 		m.protocols = append(m.protocols, "sctp")
 	}
 	var specs []swarm.ServiceSpec
-	for i, p := range []party{{"shop", "a"}, {"shop", "b"}, {"shop", "c"}, {"blog", "a"}, {"blog", "b"}, {"blog", "c"}} {
+	parties := []party{{"shop", "a"}, {"shop", "b"}, {"shop", "c"}, {"blog", "a"}, {"blog", "b"}, {"blog", "c"}}
+	for i, p := range parties {
 		ports := []swarm.PortConfig{
 			{Protocol: network.TCP, TargetPort: firstPort, PublishedPort: uint32(9000 + i)},
 			{Protocol: network.TCP, TargetPort: secondPort, PublishedPort: uint32(9100 + i),
@@ -221,7 +222,8 @@ func compare(attempts []attempt, verdict func(attempt) (bool, error)) error {
 			if err != nil {
 				mu.Lock()
 				defer mu.Unlock()
-				wrong = append(wrong, fmt.Errorf("%s to %s/%s (%s): %w", a.client.traceName, a.to, a.protocol, a.path, err))
+				wrong = append(wrong,
+					fmt.Errorf("%s to %s/%s (%s): %w", a.client.traceName, a.to, a.protocol, a.path, err))
 			}
 			return nil
 		})
