@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
+	"runtime"
 	"slices"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 
 	"shoal/bench/stats"
 	"shoal/control/api/labels"
+	"shoal/internal/wait"
 	"shoal/overlay/netns"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/policy"
@@ -82,6 +85,9 @@ func (b *bench) compareSpeed(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if err := awaitIdle(ctx); err != nil {
+			return err
+		}
 		fmt.Printf("speed with %d allowed tasks, divided by the unprotected service (median and interval)\n", clients)
 		for _, w := range workloads {
 			if err := netns.Do(policy.Namespace(tasks[0]), func() error { return b.compare(w, addrs) }); err != nil {
@@ -90,6 +96,28 @@ func (b *bench) compareSpeed(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// awaitIdle waits until the CPUs are mostly idle, because the nodes stay busy for a while after many tasks have started.
+func awaitIdle(ctx context.Context) error {
+	const interval, minIdle = 5 * time.Second, 0.7
+	idleSeconds := func() (idle float64, err error) {
+		raw, err := os.ReadFile("/proc/uptime")
+		if err == nil {
+			_, err = fmt.Sscan(string(raw), new(float64), &idle)
+		}
+		return idle, err
+	}
+	return lab.WaitFor(ctx, 2*time.Minute, "idle CPUs", func(ctx context.Context) error {
+		before, beforeErr := idleSeconds()
+		sleepErr := wait.Sleep(ctx, interval)
+		after, afterErr := idleSeconds()
+		share := (after - before) / interval.Seconds() / float64(runtime.NumCPU())
+		if err := errors.Join(beforeErr, sleepErr, afterErr); err != nil || share >= minIdle {
+			return err
+		}
+		return fmt.Errorf("the CPUs are only %.0f%% idle", 100*share)
+	})
 }
 
 func serveEcho(l net.Listener) {
