@@ -42,6 +42,8 @@ type Config struct {
 	Subnet string
 	// Underlay6 makes the hosts use IPv6 between each other.
 	Underlay6 bool
+	// Router connects each host to a second switch, with a router between that switch and a client. See ClientLink.
+	Router bool
 	// Disk gives each host its own disk for its state, with this file system, one of Disks. PowerCut then loses
 	// unsynced data.
 	Disk string
@@ -251,7 +253,7 @@ func (l *Lab) build(ctx context.Context) error {
 		return err
 	}
 	for _, step := range []func(context.Context) error{
-		l.makeNetwork, l.mountRuntimeDirs, l.startContainerd, l.startDaemons} {
+		l.makeNetwork, l.makeRouter, l.mountRuntimeDirs, l.startContainerd, l.startDaemons} {
 		if err := step(ctx); err != nil {
 			return err
 		}

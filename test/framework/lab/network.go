@@ -76,8 +76,13 @@ func (l *Lab) makeNetwork(ctx context.Context) error {
 	)
 }
 
-// setLink sets a host's link up or down at the bridge.
+// setLink sets a host's links up or down at the bridges.
 func (l *Lab) setLink(ctx context.Context, h Host, state string) error {
+	if l.cfg.Router {
+		if err := script(ctx, fmt.Sprintf("ip -n %s link set %s %s", l.clientSwitch(), h.Name, state)); err != nil {
+			return err
+		}
+	}
 	return script(ctx, fmt.Sprintf("ip -n %s link set %s %s", l.lan(), h.Name, state))
 }
 
@@ -98,6 +103,9 @@ func (l *Lab) removeNetwork(ctx context.Context) error {
 // namespaces returns the names of all network namespaces of the lab.
 func (l *Lab) namespaces() []string {
 	names := []string{l.lan()}
+	if l.cfg.Router {
+		names = append(names, l.clientSwitch(), l.Router().Namespace, l.RoutedClient().Namespace)
+	}
 	for _, h := range l.Hosts() {
 		names = append(names, h.Namespace)
 	}
@@ -110,7 +118,7 @@ func (h Host) Command(ctx context.Context, args ...string) *exec.Cmd {
 	return exec.CommandContext(
 		ctx,
 		"nsenter",
-		append([]string{"--net=" + filepath.Join(netnsDir, h.Namespace), "--"}, args...)...)
+		append([]string{"--net=" + h.NamespacePath(), "--"}, args...)...)
 }
 
 // LANCommand returns a command that runs beside the bridge between the hosts, where each one's link has its name.

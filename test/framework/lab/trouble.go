@@ -21,7 +21,7 @@ func (l *Lab) hostProcesses(h Host) ([]process, error) {
 	if err != nil {
 		return nil, err
 	}
-	servers, err := h.helpers(resolverCommand, proxyCommand)
+	servers, err := h.helpers(resolverCommand, proxyCommand, vrrpCommand)
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func (l *Lab) hostProcesses(h Host) ([]process, error) {
 }
 
 // The commands of shoald's helper processes.
-const resolverCommand, proxyCommand = "resolver", "proxy"
+const resolverCommand, proxyCommand, vrrpCommand = "resolver", "proxy", "vrrp"
 
 // helpers returns the host's helper processes with one of the commands. They are found by their command line: shoald
 // COMMAND DIR.
@@ -65,6 +65,9 @@ func (h Host) NameServerPids() ([]int, error) { return h.helperPids(resolverComm
 // ProxyPids returns the IDs of the host's HTTP proxy processes. There are several while an old process retires.
 func (h Host) ProxyPids() ([]int, error) { return h.helperPids(proxyCommand) }
 
+// VRRPPids returns the IDs of the processes that run the host's elections for floating addresses.
+func (h Host) VRRPPids() ([]int, error) { return h.helperPids(vrrpCommand) }
+
 // KillNameServer kills the processes that answer DNS queries of the host's tasks.
 func (l *Lab) KillNameServer(ctx context.Context, h Host) error {
 	list, err := h.helpers(resolverCommand)
@@ -94,7 +97,7 @@ func (l *Lab) PowerCut(ctx context.Context, h Host) error {
 	if err := killAll(ctx, list...); err != nil {
 		return err
 	}
-	return errors.Join(removeFiles(sockets), l.removeDisk(ctx, h))
+	return errors.Join(removeFiles(sockets), l.removeDisk(ctx, h), l.resetClientLink(ctx, h))
 }
 
 // KillDaemon kills a host's shoald. Its tasks continue.

@@ -20,7 +20,8 @@ import (
 const usage = `usage: labctl [-dir DIR] COMMAND
 
   up [-hosts N] [-shoald PROGRAM] [-image FILE,...] [-daemon-flags FLAGS] [-prefix NAME] [-subnet CIDR] [-disk xfs|ext4]
-     [-no-cluster]         Create the lab and wait until it is ready
+     [-no-cluster] [-router]
+                           Create the lab and wait until it is ready
   down                     Remove the lab and check that nothing is left
   heal                     Restart failed hosts and daemons, and wait until they are ready
   status                   List the hosts
@@ -139,6 +140,7 @@ func up(ctx context.Context, dir string, args []string) error {
 	disk := flags.String("disk", "", "give each host a disk: xfs or ext4; cut then loses what was not synced")
 	subnet := flags.String("subnet", lab.DefaultSubnet, "a /24 for the hosts")
 	six := flags.Bool("underlay6", false, "use IPv6 between the hosts")
+	router := flags.Bool("router", false, "add a second link to each host, with a router and a client behind it")
 	alone := flags.Bool("no-cluster", false, "do not create a cluster or load images")
 	if err := flags.Parse(args); errors.Is(err, flag.ErrHelp) {
 		return nil
@@ -156,6 +158,7 @@ func up(ctx context.Context, dir string, args []string) error {
 		Shoald:      *shoald,
 		DaemonFlags: strings.Fields(*more),
 		Underlay6:   *six,
+		Router:      *router,
 		Disk:        *disk,
 		NoCluster:   *alone,
 	}
