@@ -57,6 +57,8 @@ var additions = withKinds(map[string]addition{
 
 	"cluster.HTTP":    {HTTPVersion, "HTTP proxy settings"},
 	"user.Spec.Hosts": {HTTPVersion, "host name grants"},
+
+	"node.Addresses": {AddressVersion, "floating addresses"},
 })
 
 // withKinds adds the kinds of object that version 1 did not have.

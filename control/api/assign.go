@@ -86,6 +86,8 @@ type ReportedState struct {
 	Volumes *VolumeInventory `json:",omitempty"`
 	// VolumeMoveResults contains the node's results for the current phases of its moves.
 	VolumeMoveResults []VolumeMoveResult `json:",omitempty"`
+	// Addresses contains the node's role for each floating address. The elections do not depend on it.
+	Addresses []AddressStatus `json:",omitempty"`
 }
 
 // TaskReport is the status of one task.
@@ -170,7 +172,7 @@ func nodeForNodes(o Object) Object {
 	}
 	out.Capabilities.Messages = nil                                                         // only shown to users
 	out.Tunnel.SendingEpoch, out.GossipStep, out.VolumeResults, out.Busy = 0, 0, nil, false // only used by managers
-	out.Volumes, out.VolumeMoveResults = nil, nil
+	out.Volumes, out.VolumeMoveResults, out.Addresses = nil, nil, nil
 	out.ID, out.Meta = n.ID, n.Meta
 	out.Spec = n.Spec
 	out.Description.Hostname = n.Description.Hostname

@@ -114,6 +114,10 @@ var Kinds = []*KindInfo{
 		Kind: KindCertificate, New: func() Object { return &Certificate{} }, Since: HTTPVersion,
 		SentTo: NodesUsingIt, ForNodes: certificateForNodes,
 	},
+	{
+		Kind: KindAddress, New: func() Object { return &Address{} }, Since: AddressVersion, Limit: &LimitAddresses,
+		SentTo: AllNodes, ForNodes: whole,
+	},
 }
 
 func always(Object) bool { return true }

@@ -20,6 +20,7 @@ func (a *API) MountOwn(rt *wire.Router, entrance func() (api.CreatedUser, error)
 	a.mountLocalVolumes(rt)
 	a.mountHTTP(rt)
 	a.mountNetworkUpdate(rt)
+	a.mountAddresses(rt)
 	rt.Handle("GET", "/shoal/users", a.onManager(a.listUsers))
 	rt.Handle("DELETE", "/shoal/users/{name}", a.onManager(a.removeUser))
 	rt.Handle("POST", "/shoal/users", a.onManager(

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // check returns an error if storing next would break an invariant. Each check is a look-up by index.
@@ -67,6 +68,8 @@ func (t *txn) checkUnique(next api.Object) error {
 		return t.checkTask(next)
 	case *api.VolumeMove:
 		return t.checkMove(next)
+	case *api.Address:
+		return t.checkFloatingAddress(next)
 	}
 	return nil
 }
@@ -208,11 +211,23 @@ func checkPorts(txn *memdb.Txn, next *api.Service) error {
 
 func portTaken(txn *memdb.Txn, next *api.Service, p swarm.PortConfig, index, key, how string) error {
 	for _, raw := range list[*api.Service](txn, index, key) {
-		if raw.ID != next.ID {
+		if raw.ID != next.ID && (index != byIngressPort || !canSharePort(txn, next, raw, p)) {
 			return &api.PortTakenError{Port: p.PublishedPort, ServiceID: raw.ID, ServiceName: raw.Spec.Name, How: how}
 		}
 	}
 	return nil
+}
+
+// canSharePort reports whether two services publish a port of the routing mesh at different floating addresses. Older
+// managers reject that, and their log entries must have the same result when they are replayed.
+func canSharePort(txn *memdb.Txn, a, b *api.Service, p swarm.PortConfig) bool {
+	cluster, _ := first(txn, api.KindCluster, byIDPrefix, "").(*api.Cluster)
+	if cluster.AgreedVersion().Managers < api.AddressVersion || !api.IsIngressPort(p) {
+		return false
+	}
+	own, _ := labels.Parse(a.Spec.Labels) // an invalid label restricts nothing
+	theirs, _ := labels.Parse(b.Spec.Labels)
+	return own.CanSharePort(theirs, p.PublishedPort, string(api.PortKeyOf(p).Protocol))
 }
 
 // checkAddress refuses an address that another service or live task has, or that is pending release.

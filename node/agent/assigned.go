@@ -29,6 +29,8 @@ type Assigned struct {
 	// VolumeBindings and VolumeMoves concern this node's local volumes.
 	VolumeBindings map[string]*api.VolumeBinding `json:",omitempty"`
 	VolumeMoves    map[string]*api.VolumeMove    `json:",omitempty"`
+	// Addresses are the floating addresses of the cluster.
+	Addresses map[string]*api.Address `json:",omitempty"`
 	// RegistryAuths are never on the node's disk: after a restart the managers send them again.
 	RegistryAuths map[string]*api.RegistryAuth `json:"-"`
 	// Secrets and Configs are those of the node's tasks. They are never on its disk.
@@ -57,7 +59,7 @@ func (s *Assigned) tables() map[api.Kind]table {
 		api.KindSecret:       mapOf(&s.Secrets), api.KindConfig: mapOf(&s.Configs),
 		api.KindVolume:        mapOf(&s.ClusterVolumes),
 		api.KindVolumeBinding: mapOf(&s.VolumeBindings), api.KindVolumeMove: mapOf(&s.VolumeMoves),
-		api.KindCertificate: mapOf(&s.Certificates),
+		api.KindCertificate: mapOf(&s.Certificates), api.KindAddress: mapOf(&s.Addresses),
 	}
 }
 
