@@ -43,12 +43,13 @@ func (d *Daemon) halt(ctx context.Context) error {
 	}
 	defer d.serviceless.Close()
 	defer d.installed.Close()
+	releaseErr := d.releaseAddresses() // clients move to another node before this node stops serving
 	err := d.stopContainers(ctx)
 	if err == nil {
 		d.reportHalted(ctx)
 	}
 	// The volumes of plugins can be unmounted only while the plugins run.
-	return errors.Join(err, d.sweepVolumes(ctx), d.clusterVolumes.Clear(ctx), d.installed.Halt(ctx),
+	return errors.Join(releaseErr, err, d.sweepVolumes(ctx), d.clusterVolumes.Clear(ctx), d.installed.Halt(ctx),
 		d.clearNetwork(ctx), socklb.Remove(d.cfg.socketDir()), bpffs.Remove(d.cfg.fastPathDir()))
 }
 
@@ -142,7 +143,7 @@ func (d *Daemon) sweepVolumes(ctx context.Context) error {
 
 // RemoveClusterResources implements cluster.Daemon.
 func (d *Daemon) RemoveClusterResources(ctx context.Context) error {
-	err := errors.Join(d.removeTasks(ctx), d.serviceless.RemoveAttached(ctx), d.sweepVolumes(ctx),
+	err := errors.Join(d.releaseAddresses(), d.removeTasks(ctx), d.serviceless.RemoveAttached(ctx), d.sweepVolumes(ctx),
 		d.clusterVolumes.Clear(ctx), d.stopProxy())
 	if !d.HasStandalone() {
 		d.StopStandalone() // if the node has never reached its managers

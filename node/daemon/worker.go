@@ -14,6 +14,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/ca"
 	"shoal/internal/connlimit"
+	"shoal/node/addresses"
 	"shoal/node/agent"
 	"shoal/node/cluster"
 	"shoal/node/containers"
@@ -24,6 +25,7 @@ import (
 	"shoal/node/proxy"
 	"shoal/node/usage"
 	"shoal/node/volumemove"
+	"shoal/node/vrrp"
 	"shoal/overlay/gossip"
 	"shoal/overlay/selftest"
 )
@@ -38,8 +40,11 @@ type worker struct {
 	kernel Kernel
 	names  Names
 	// proxy is nil on a simulated node.
-	proxy  *proxy.Client
-	prober *selftest.Prober
+	proxy *proxy.Client
+	// vrrp and candidate are nil on a simulated node.
+	vrrp      *vrrp.Client
+	candidate *addresses.Candidate
+	prober    *selftest.Prober
 	// peerServer answers queries of other nodes about this one's network, peerClient sends such queries.
 	peerServer *peer.Server
 	peerClient *peer.Client
@@ -130,6 +135,9 @@ func (n *worker) setEpochs(e api.KeyEpochs) {
 func (n *worker) Describe(r *api.NodeReport) {
 	r.Busy, r.GossipStep = n.sampler.Load().Busy(), n.GossipStep()
 	r.Tunnel = n.tunnels.report(n.self.ID, n.Syncer().Desired().TunnelEpoch)
+	if n.candidate != nil {
+		r.Addresses = n.candidate.Report()
+	}
 	condition := n.Syncer().EncryptionError()
 	if condition == nil || n.tunnels.missing != nil {
 		return
@@ -142,14 +150,17 @@ func (n *worker) Describe(r *api.NodeReport) {
 	r.Capabilities.Encryption, r.Capabilities.Missing = nil, missing
 }
 
-// closeNetwork ends the gossip and closes the kernel drivers. The kernel state, the tasks' DNS server and the
-// proxy stay for the next run, or for clearNetwork.
+// closeNetwork ends the gossip and closes the kernel drivers. The kernel state, the tasks' DNS server, the
+// proxy and the VRRP process stay for the next run, or for clearNetwork.
 func (n *worker) closeNetwork() error {
 	n.peerClient.Close()
 	n.names.Close()
 	n.meter.Close()
 	if n.proxy != nil {
 		n.proxy.Close()
+	}
+	if n.vrrp != nil {
+		n.vrrp.Close()
 	}
 	return errors.Join(n.Gossip().Shutdown(), n.peerServer.Close(), n.kernel.Close())
 }
@@ -231,6 +242,10 @@ func (n *worker) newMembership() (err error) {
 	drivers.Tunnels, drivers.HTTP = n.tunnels.plan, &httpSource{worker: n}
 	if n.proxy = n.d.newProxy(); n.proxy != nil {
 		drivers.Proxy = n.proxy
+	}
+	if n.vrrp = n.d.newVRRP(); n.vrrp != nil {
+		n.candidate = addresses.New(addressSource{n}, n.vrrp)
+		drivers.Floating = n.candidate
 	}
 	n.Membership, err = membership.New(membership.Config{
 		Self: n.self, Hostname: n.d.cfg.Hostname, Epoch: n.cfg.State.Epoch, Key: n.cfg.EndpointKey, Dir: dir,

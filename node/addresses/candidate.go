@@ -1,0 +1,83 @@
+// Package addresses decides for which floating addresses this node is a candidate, and whether it is healthy enough to
+// hold them. It passes the result to the VRRP process, and reports the node's roles. It never assigns an address itself.
+package addresses
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"shoal/control/api"
+	"shoal/overlay/floating"
+)
+
+// Elections runs the elections. vrrp.Client implements it and documents the methods.
+type Elections interface {
+	Apply([]floating.Config) error
+	Status() ([]floating.Status, error)
+}
+
+// Cluster provides what the node knows about its cluster.
+type Cluster interface {
+	// Addresses returns the floating addresses, sorted by ID.
+	Addresses() []*api.Address
+	// Node describes the node. Its Self is nil until the managers have sent it.
+	Node() Node
+	// RequestReport makes the node send a report to the managers soon.
+	RequestReport()
+}
+
+// Candidate is this node's part in all elections. It implements netsync.Floating.
+type Candidate struct {
+	Cluster
+	elections Elections
+	// planned is the result of Plan, and reported is the same with the last results of the elections.
+	planned, reported atomic.Pointer[[]api.AddressStatus]
+}
+
+// New returns a Candidate. It changes no election before Apply.
+func New(cluster Cluster, elections Elections) *Candidate {
+	c := &Candidate{Cluster: cluster, elections: elections}
+	c.planned.Store(new([]api.AddressStatus))
+	c.reported.Store(new([]api.AddressStatus))
+	return c
+}
+
+// Apply takes part in the elections for the addresses, and leaves all others. The caller repeats it every few seconds,
+// which tells the VRRP process that the daemon runs.
+func (c *Candidate) Apply(addresses []*api.Address, meshErr error) error {
+	var elections []floating.Config
+	var planned []api.AddressStatus
+	if len(addresses) > 0 {
+		node := c.Node()
+		if node.Self == nil {
+			return nil
+		}
+		elections, planned = Plan(addresses, node, meshErr)
+	}
+	c.planned.Store(&planned)
+	err := c.elections.Apply(elections)
+	if err == nil {
+		_, err = c.Status()
+	}
+	if err != nil {
+		return fmt.Errorf("update the floating addresses: %w", err)
+	}
+	return nil
+}
+
+// Status queries the VRRP process, and returns the node's current role for each address.
+func (c *Candidate) Status() ([]api.AddressStatus, error) {
+	results, err := c.elections.Status()
+	if err != nil {
+		return nil, err
+	}
+	report := withResults(*c.planned.Load(), results)
+	if !slices.Equal(*c.reported.Swap(&report), report) {
+		c.RequestReport()
+	}
+	return report, nil
+}
+
+// Report returns the last result of Status. It never waits for the VRRP process.
+func (c *Candidate) Report() []api.AddressStatus { return *c.reported.Load() }

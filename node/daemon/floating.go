@@ -1,0 +1,62 @@
+package daemon
+
+import (
+	"path/filepath"
+
+	"shoal/control/api"
+	"shoal/node/addresses"
+	"shoal/node/agent"
+	"shoal/node/vrrp"
+)
+
+// newVRRP returns the client for the node's VRRP process, or nil if the node's kernel is simulated.
+func (d *Daemon) newVRRP() *vrrp.Client {
+	if !d.host.ownKernel() {
+		return nil
+	}
+	return vrrp.New(vrrp.Config{
+		Dir: filepath.Join(d.cfg.ExecDir, vrrp.Command), Program: "/proc/self/exe", Logger: d.cfg.Logger,
+	})
+}
+
+// releaseAddresses hands the node's floating addresses to other nodes, and stops the VRRP process that any earlier run
+// of the daemon has left.
+func (d *Daemon) releaseAddresses() error {
+	client := d.newVRRP()
+	if client == nil {
+		return nil
+	}
+	defer client.Close()
+	return client.Apply(nil)
+}
+
+// addressSource implements addresses.Cluster.
+type addressSource struct{ worker *worker }
+
+// Addresses implements addresses.Cluster.
+func (s addressSource) Addresses() []*api.Address {
+	return agent.List(s.worker.agent.Assigned().Addresses)
+}
+
+// RequestReport implements addresses.Cluster.
+func (s addressSource) RequestReport() { s.worker.agent.RequestReport() }
+
+// Node implements addresses.Cluster.
+func (s addressSource) Node() addresses.Node {
+	w := s.worker
+	nodes, view := w.agent.Assigned().Nodes, w.View()
+	if nodes[w.self.ID] == nil {
+		return addresses.Node{}
+	}
+	self := *nodes[w.self.ID] // the managers omit the attributes that the node knows itself
+	self.Description.Platform = agent.Platform()
+	self.Description.Engine.Labels = w.d.engineLabels(w.d.cfg.Settings().Labels)
+	n := addresses.Node{Self: &self, Informed: w.agent.Informed(), Isolated: len(nodes) > 1}
+	for id, other := range nodes {
+		if other.Number < self.Number {
+			n.Rank++
+		}
+		n.Isolated = n.Isolated && (id == self.ID || view.Down(id))
+	}
+	return n
+}

@@ -1,0 +1,55 @@
+// Package floating elects the holder of a floating address with VRRP version 3 (RFC 9568). It never reads the clock or
+// accesses the kernel: package vrrp sends its packets and assigns the address.
+package floating
+
+import (
+	"net/netip"
+	"time"
+)
+
+// Config describes this node's part in the election for one floating address.
+type Config struct {
+	ID   string
+	VRID uint8
+	// Addrs contains at most one address of each family. The election uses the family of the first address.
+	Addrs []netip.Addr
+	// Rank orders the backups: the lowest rank modulo 51 takes over first.
+	Rank int
+	// Degraded makes the node hold the address only while no healthy candidate exists.
+	Degraded bool `json:",omitempty"`
+	// Preferred makes the node take the address from a healthy holder.
+	Preferred bool `json:",omitempty"`
+}
+
+// State is the role of a node in an election.
+type State string
+
+// The roles of a node.
+const (
+	// Ineligible means that the node has no working interface in the subnets of the addresses.
+	Ineligible State = "ineligible"
+	// Probing means that the node checks whether another machine uses an address or the VRID.
+	Probing State = "probing"
+	// Conflict means that the check has found such a machine. The node keeps checking.
+	Conflict State = "conflict"
+	// Backup means that the node takes the addresses if the holder fails.
+	Backup State = "backup"
+	// Holder means that the addresses are assigned to the node's interface.
+	Holder State = "holder"
+)
+
+// Status describes the node's role in the election for one floating address.
+type Status struct {
+	ID    string
+	State State
+	Since time.Time `json:",omitzero"`
+	// Reason explains Ineligible and Conflict. A holder sets it while another machine also claims an address.
+	Reason string `json:",omitempty"`
+	// Link is the interface, and Source the node's own address in advertisements.
+	Link   string     `json:",omitempty"`
+	Source netip.Addr `json:",omitzero"`
+	// Holder is the Source of the advertisements that a backup receives.
+	Holder netip.Addr `json:",omitzero"`
+	// Takeovers counts how often the node has become the holder.
+	Takeovers uint64 `json:",omitempty"`
+}
