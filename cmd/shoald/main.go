@@ -26,6 +26,7 @@ import (
 	"shoal/node/resolver"
 	"shoal/node/runtime/containerd"
 	"shoal/node/usage"
+	"shoal/node/vrrp"
 )
 
 // version is set by the build.
@@ -49,7 +50,7 @@ func rootCommand() *cobra.Command {
 		Example: "  sudo shoald run\n  shoald run --help", Version: version, SilenceUsage: true, SilenceErrors: true,
 	}
 	root.AddCommand(runCommand(), haltCommand(), manual.Command("8"), logWriterCommand(), filesCommand(),
-		resolverCommand(), proxyCommand())
+		resolverCommand(), proxyCommand(), vrrpCommand())
 	return root
 }
 
@@ -232,5 +233,14 @@ func resolverCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: resolver.Command + " DIR", Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error { return resolver.Main(args[0]) },
+	}
+}
+
+// vrrpCommand returns the command that the daemon starts to hold floating addresses. It also runs while the daemon is
+// down.
+func vrrpCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: vrrp.Command + " DIR", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error { return vrrp.Main(args[0]) },
 	}
 }

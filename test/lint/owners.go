@@ -14,7 +14,7 @@ var owners = map[string][]string{
 		"dataplane/netfilter", "dataplane/nft", "dataplane/ipvs", "dataplane/hostfirewall", "dataplane/hostrules",
 		"dataplane/socklb", "dataplane/doorbell", "dataplane/netpolicy",
 	},
-	"github.com/vishvananda/netlink": {"overlay/rtnl", "dataplane/ipvs", "dataplane/netfilter"},
+	"github.com/vishvananda/netlink": {"overlay/rtnl", "dataplane/ipvs", "dataplane/netfilter", "node/vrrp"},
 	"github.com/cilium/ebpf": {
 		"dataplane/socklb", "dataplane/returnpath", "overlay/bpffs", "overlay/fastpath",
 	},

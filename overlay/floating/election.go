@@ -1,0 +1,412 @@
+package floating
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+const (
+	// Interval is the time between two advertisements.
+	Interval = 200 * time.Millisecond
+	// Lifetime is how long the kernel keeps an address that is not renewed.
+	Lifetime = 3 * time.Second
+	// ReleaseTime is how long a releasing holder waits for another node to take over. It exceeds every skew time.
+	ReleaseTime = 2 * Interval
+
+	// settleTime is long enough to hear a holder, even if two advertisements are lost.
+	settleTime = 3*Interval + Interval/4
+	// stallTime is the pause between two inputs after which a backup may have taken over.
+	stallTime = 2 * Interval
+	// probeTime exceeds the usual advertisement interval of other routers.
+	probeTime = 1200 * time.Millisecond
+	// retryTime is the time after which a conflict or an error no longer counts.
+	retryTime = 3500 * time.Millisecond
+	// warningTime is how long a holder reports another machine's claim.
+	warningTime = 10 * time.Second
+
+	// A takeover is announced burstSize times. The delay starts at burstDelay and doubles.
+	burstSize        = 5
+	burstDelay       = 25 * time.Millisecond
+	announceInterval = 2 * time.Second
+)
+
+// The priorities. Preemption is always enabled, so they express all policy.
+const (
+	priorityPreferred      = 250
+	priorityHolder         = 200
+	priorityFirstBackup    = 150
+	priorityDegradedHolder = 50
+	priorityDegradedBackup = 25
+	priorityRelease        = 0
+	ranks                  = 51
+)
+
+// Link is the interface on which an election runs.
+type Link struct {
+	Index int
+	Name  string
+	MAC   MAC
+	// Source is the node's own address in the family of the election.
+	Source netip.Addr
+}
+
+// Host performs the effects of an election.
+type Host interface {
+	// Send sends an Ethernet frame, which may be lost.
+	Send(link Link, frame []byte)
+	// Assign adds the addresses to the link, and renews them until Unassign.
+	Assign(link Link, addrs []netip.Addr) error
+	// Unassign removes the addresses that the link has.
+	Unassign(link Link, addrs []netip.Addr)
+}
+
+// Election is the state machine of one node for one floating address. The caller passes all pending frames to Receive
+// before it calls Tick, and calls Tick after every input. Only Tick takes an address or announces it, so a node never
+// acts on a packet that a later packet has superseded.
+type Election struct {
+	cfg    Config
+	host   Host
+	link   Link
+	status Status
+
+	// lastInput detects stalls. Until cautiousUntil, the node assumes that it has missed a takeover.
+	lastInput, cautiousUntil time.Time
+	// deadline ends Ineligible after an error, Probing, Conflict and a release.
+	deadline time.Time
+	released bool
+	// holder is the last advertisement that a backup has accepted, at the time heard.
+	holder Packet
+	heard  time.Time
+	// nextSend is the time of the next advertisement or probe.
+	nextSend, nextAnnounce time.Time
+	advertised             uint8
+	announced              int
+	// claim is another machine's last claim to an address. firstClaim is zero if there is none.
+	claim                 Packet
+	firstClaim, lastClaim time.Time
+}
+
+// New returns an election that is Ineligible until SetLink. cfg must have an address.
+func New(now time.Time, cfg Config, host Host) *Election {
+	return &Election{cfg: cfg, host: host, lastInput: now, status: Status{ID: cfg.ID, State: Ineligible, Since: now}}
+}
+
+// Resume continues the election of an earlier process, whose last status was previous. assigned is true if the link
+// still has the addresses. Call it after the first SetLink.
+func (e *Election) Resume(now time.Time, previous Status, assigned bool) {
+	e.status.Takeovers = previous.Takeovers
+	if assigned && e.status.State == Probing && e.hold(now) {
+		e.doubt(now)
+		if previous.State == Holder {
+			e.status.Since = previous.Since
+		}
+	}
+}
+
+// Status returns the node's role.
+func (e *Election) Status() Status {
+	s := e.status
+	s.Link, s.Source, s.Holder = e.link.Name, e.link.Source, e.holder.Source
+	return s
+}
+
+// Link returns the argument of the last SetLink.
+func (e *Election) Link() Link { return e.link }
+
+// Configure changes the node's priority, and cancels a release. The VRID and the addresses must stay the same.
+func (e *Election) Configure(cfg Config) { e.cfg, e.released = cfg, false }
+
+// Release leaves the election. A holder keeps the addresses until another node takes over, at most for ReleaseTime.
+func (e *Election) Release(now time.Time) {
+	if !e.released && e.status.State == Holder {
+		e.deadline = now.Add(ReleaseTime)
+	}
+	e.released = true
+}
+
+// Done reports whether a release is complete.
+func (e *Election) Done() bool { return e.released && e.status.State != Holder }
+
+// SetLink selects the interface. The zero Link makes the node Ineligible for the given reason.
+func (e *Election) SetLink(now time.Time, link Link, reason string) {
+	switch {
+	case link == Link{}:
+		e.enter(now, Ineligible, reason)
+	case link.Index != e.link.Index:
+		e.startProbing(now)
+	case link.MAC != e.link.MAC:
+		e.announceFrom(now)
+	}
+	e.link = link
+}
+
+// enter changes the state, and removes the addresses of a holder.
+func (e *Election) enter(now time.Time, state State, reason string) {
+	if e.status.State != state {
+		if e.status.State == Holder {
+			e.host.Unassign(e.link, e.cfg.Addrs)
+		}
+		e.status.State, e.status.Since = state, now
+		e.holder, e.firstClaim, e.nextSend = Packet{}, time.Time{}, now
+	}
+	e.status.Reason = reason
+}
+
+func (e *Election) startProbing(now time.Time) {
+	e.enter(now, Probing, "")
+	e.deadline = now.Add(probeTime)
+}
+
+// hold assigns the addresses, and reports whether that has succeeded.
+func (e *Election) hold(now time.Time) bool {
+	e.enter(now, Holder, "")
+	if err := e.host.Assign(e.link, e.cfg.Addrs); err != nil {
+		e.enter(now, Ineligible, err.Error())
+		e.deadline = now.Add(retryTime)
+		return false
+	}
+	e.announceFrom(now)
+	return true
+}
+
+func (e *Election) announceFrom(start time.Time) { e.nextAnnounce, e.announced = start, 0 }
+
+// doubt makes the node listen before it takes or announces the addresses.
+func (e *Election) doubt(now time.Time) {
+	e.cautiousUntil = now.Add(settleTime)
+	e.announceFrom(e.cautiousUntil)
+}
+
+// checkStall notices that the process has not run. Its pending packets may then be outdated or incomplete.
+func (e *Election) checkStall(now time.Time) {
+	pause := now.Sub(e.lastInput)
+	e.lastInput = now
+	if pause <= stallTime {
+		return
+	}
+	e.doubt(now)
+	// An address is renewed every third of its lifetime.
+	if e.status.State == Probing || e.status.State == Holder && pause >= Lifetime*2/3 {
+		e.startProbing(now)
+	}
+}
+
+func (e *Election) priority(now time.Time) uint8 {
+	holds, priority := e.status.State == Holder, uint8(priorityHolder)
+	switch {
+	case e.released:
+		return priorityRelease
+	case e.cfg.Degraded && !holds:
+		return priorityDegradedBackup
+	case e.cfg.Degraded:
+		priority = priorityDegradedHolder
+	case e.cfg.Preferred:
+		return priorityPreferred
+	case !holds:
+		return priorityFirstBackup - uint8(uint(e.cfg.Rank)%ranks)
+	}
+	if now.Before(e.cautiousUntil) { // lose against a node that has taken over in the meantime
+		priority--
+	}
+	return priority
+}
+
+// takeoverTime returns when a backup takes over. It differs from RFC 9568 in two ways. A backup preempts after the skew
+// time alone. The skew times of adjacent priorities are four times as far apart, so that backups rarely collide.
+func (e *Election) takeoverTime(now time.Time) time.Time {
+	priority := e.priority(now)
+	steps := min(max(priorityFirstBackup+1-int(priority), 0), ranks+5)
+	at := e.heard.Add(Interval * time.Duration(steps) / 64)
+	if e.holder.Priority >= priority {
+		at = at.Add(3*e.holder.Interval + Interval/4)
+	}
+	return later(at, e.cautiousUntil)
+}
+
+// Receive handles a packet from the election's link.
+func (e *Election) Receive(now time.Time, p Packet) {
+	e.checkStall(now)
+	state := e.status.State
+	switch {
+	case state == Ineligible || p.MAC == e.link.MAC:
+	case p.Claim.IsValid():
+		if slices.Contains(e.cfg.Addrs, p.Claim) {
+			e.receiveClaim(now, p)
+		}
+	case p.VRID != e.cfg.VRID || p.Source.Is4() != e.cfg.Addrs[0].Is4() || p.Source == e.link.Source:
+	case p.Addr != e.cfg.Addrs[0]:
+		if state == Probing || state == Conflict {
+			e.enter(now, Conflict, fmt.Sprintf("the VRRP router %s also uses VRID %d: "+
+				"remove the address and create it again with another --vrid", p.Source, p.VRID))
+			e.deadline = later(e.deadline, now.Add(max(retryTime, 3*p.Interval)))
+		}
+	case state == Holder:
+		e.receiveAsHolder(now, p)
+	default:
+		e.follow(now, p)
+	}
+}
+
+func (e *Election) follow(now time.Time, p Packet) {
+	e.enter(now, Backup, "")
+	priority := e.priority(now)
+	switch {
+	case p.Priority >= priority || !e.holder.Source.IsValid():
+		e.holder, e.heard = p, now
+	case e.holder.Priority < priority: // the skew time is already running
+		e.holder = p
+	case p.Source == e.holder.Source: // a second holder with a low priority is no reason to preempt the first
+		e.holder, e.heard = p, now
+	}
+}
+
+func (e *Election) receiveAsHolder(now time.Time, p Packet) {
+	priority := e.priority(now)
+	tie := p.Priority == priority
+	switch {
+	case tie && e.released:
+	case p.Priority > priority || tie && e.link.Source.Less(p.Source):
+		if tie && !now.Before(e.cautiousUntil) { // the winner may not have heard this node, and must announce again
+			e.advertise(priority)
+		}
+		e.follow(now, p)
+	default:
+		e.nextSend, e.firstClaim = now, time.Time{}
+		e.announceFrom(now)
+	}
+}
+
+// receiveClaim records that another machine uses an address. A new holder announces before it advertises, so a claim
+// counts only if no advertisement follows within settleTime.
+func (e *Election) receiveClaim(now time.Time, p Packet) {
+	state := e.status.State
+	// The kernel of a frozen holder keeps the address for its lifetime.
+	if state == Backup || state == Holder && now.Sub(e.status.Since) < Lifetime+time.Second {
+		return
+	}
+	if e.firstClaim.IsZero() {
+		e.firstClaim = now
+	}
+	e.claim, e.lastClaim = p, now
+	if state == Holder {
+		return
+	}
+	e.deadline = later(e.deadline, now.Add(retryTime))
+	if now.Sub(e.firstClaim) >= settleTime {
+		e.enter(now, Conflict, e.claimReason())
+	}
+}
+
+func (e *Election) claimReason() string {
+	return fmt.Sprintf("the machine with the MAC address %s also uses %s: "+
+		"remove the address from that machine, or choose an unused address",
+		net.HardwareAddr(e.claim.MAC[:]), e.claim.Claim)
+}
+
+// Tick does the work that is due, and returns the time of the next Tick, which is at most Interval away.
+func (e *Election) Tick(now time.Time) time.Time {
+	e.checkStall(now)
+	e.expire(now)
+	next := now.Add(Interval)
+	switch e.status.State {
+	case Probing, Conflict:
+		if !now.Before(e.nextSend) {
+			for _, addr := range e.cfg.Addrs {
+				e.host.Send(e.link, probe(e.link.MAC, addr))
+			}
+			e.nextSend = now.Add(Interval)
+			if e.status.State == Conflict {
+				e.nextSend = now.Add(time.Second)
+			}
+		}
+	case Backup:
+		if !e.released {
+			next = earlier(next, e.takeoverTime(now))
+		}
+	case Holder:
+		e.tickHolder(now)
+		next = earlier(e.nextSend, e.nextAnnounce)
+	}
+	return next
+}
+
+// expire makes the state changes that a timer causes.
+func (e *Election) expire(now time.Time) {
+	state, due := e.status.State, !now.Before(e.deadline)
+	switch {
+	case e.released:
+		if due {
+			e.enter(now, Ineligible, "")
+			e.deadline = now
+		}
+	case state == Ineligible && due && e.link != Link{}, state == Conflict && due:
+		e.startProbing(now)
+	case state == Probing && due:
+		e.enter(now, Backup, "")
+		e.heard = now
+	case state == Backup && !now.Before(e.takeoverTime(now)):
+		if e.hold(now) {
+			e.status.Takeovers++
+		}
+	}
+}
+
+// tickHolder announces before it advertises, because the advertisement makes the previous holder remove the addresses.
+func (e *Election) tickHolder(now time.Time) {
+	if !now.Before(e.nextAnnounce) {
+		e.announce(now)
+	}
+	if priority := e.priority(now); priority != e.advertised || !now.Before(e.nextSend) {
+		e.advertise(priority)
+		e.nextSend = now.Add(Interval)
+	}
+	if now.Sub(e.lastClaim) > warningTime {
+		e.firstClaim = time.Time{}
+	}
+	e.status.Reason = ""
+	if !e.firstClaim.IsZero() && now.Sub(e.firstClaim) >= settleTime {
+		e.status.Reason = e.claimReason()
+	}
+}
+
+func (e *Election) announce(now time.Time) {
+	delay := announceInterval
+	if e.announced < burstSize-1 {
+		delay = burstDelay << e.announced
+	}
+	e.nextAnnounce = now.Add(delay)
+	if e.released { // another node is about to announce
+		return
+	}
+	for _, addr := range e.cfg.Addrs {
+		// A probe reveals a machine that was given the address later. The reply to an IPv6 probe is multicast, and
+		// would redirect the router to that machine.
+		if addr.Is4() && e.announced == burstSize {
+			e.host.Send(e.link, probe(e.link.MAC, addr))
+		}
+		e.host.Send(e.link, announcement(e.link.MAC, addr))
+	}
+	e.announced = min(e.announced+1, burstSize)
+}
+
+func (e *Election) advertise(priority uint8) {
+	e.advertised = priority
+	e.host.Send(e.link, advertisement(e.link, e.cfg.VRID, priority, e.cfg.Addrs[0]))
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
