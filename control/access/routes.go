@@ -52,7 +52,7 @@ var routes = map[Rule][]string{
 	{true, Open}: append([]string{
 		"GET /info", "GET /nodes", "GET /nodes/{id}", "GET /services", "GET /tasks", "GET /networks", "GET /secrets",
 		"GET /configs", "GET /events", "GET /shoal/overview", "GET /shoal/http", "GET /shoal/http/ca",
-		"GET /shoal/allow/rules", "GET /shoal/allow/refused", "GET /shoal/allow/suggest",
+		"GET /shoal/allow/rules", "GET /shoal/allow/refused", "GET /shoal/allow/suggest", "GET /shoal/addresses",
 	}, everybody...),
 	{true, OwnObject}: {
 		"GET /services/{id}", "GET /services/{id}/logs", "GET /tasks/{id}", "GET /tasks/{id}/logs",
@@ -69,6 +69,7 @@ var routes = map[Rule][]string{
 		"GET /shoal/healed", "GET /shoal/lb", "GET /shoal/overlay", "GET /shoal/part", "GET /shoal/tasks",
 		"GET /shoal/talks", "GET /shoal/top", "GET /shoal/trace", "GET /shoal/tunnels", "GET /shoal/usage",
 		"GET /shoal/volumes", "GET /shoal/volumes/moves/{id}", "GET /shoal/http/settings", "GET /shoal/allow/log",
+		"GET /shoal/elections",
 	},
 	{false, Open}: {
 		"POST /services/create", "POST /networks/create", "POST /secrets/create", "POST /configs/create",
@@ -84,6 +85,7 @@ var routes = map[Rule][]string{
 		"HEAD /containers/{id}/archive", "GET /containers/{id}/archive", "PUT /containers/{id}/archive",
 		"GET /containers/{id}/changes", "GET /containers/{id}/export", "POST /containers/{id}/wait",
 		"POST /containers/{id}/kill", "POST /containers/{id}/stop", "POST /containers/{id}/restart",
+		"POST /containers/{id}/forward",
 	},
 	{false, OwnExec}: {"POST /exec/{id}/start", "POST /exec/{id}/resize", "GET /exec/{id}/json"},
 	{false, Closed}: {
@@ -95,6 +97,7 @@ var routes = map[Rule][]string{
 		"GET /shoal/volumes/export", "POST /shoal/volumes/import", "POST /shoal/volumes/release",
 		"POST /shoal/volumes/moves", "DELETE /shoal/volumes/moves/{id}",
 		"POST /shoal/http/settings", "POST /shoal/http/renew", "POST /shoal/ingress/subnets",
+		"POST /shoal/addresses", "POST /shoal/addresses/{name}/move", "DELETE /shoal/addresses/{name}",
 		"GET /debug/pprof/profile", "GET /debug/pprof/trace", "GET /debug/pprof/{name}",
 		"POST /containers/create", "POST /containers/prune", "DELETE /containers/{id}", "POST /containers/{id}/start",
 		"POST /containers/{id}/pause", "POST /containers/{id}/unpause", "POST /containers/{id}/rename",

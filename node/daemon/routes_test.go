@@ -155,7 +155,7 @@ func TestRoutesOfDocker(t *testing.T) {
 	dockerapi.New(dockerapi.Config{}).Mount(rt)
 	var known []string
 	for _, route := range slices.Concat(rt.Routes(), wire.UnsupportedRoutes()) {
-		if !strings.Contains(route, " /shoal/") { // those are Shoal's own
+		if !strings.Contains(route, " /shoal/") && route != "POST /containers/{id}/forward" { // Shoal's own routes
 			known = append(known, variable.ReplaceAllString(route, "{}"))
 		}
 	}

@@ -51,11 +51,14 @@ type API struct {
 	followers followers
 	// starts has an entry for each program that is being started for a client.
 	starts chan struct{}
+	// forwards has an entry for each port forwarding session.
+	forwards chan struct{}
 }
 
 // New returns the API.
 func New(cfg Config) *API {
 	return &API{cfg: cfg, execs: newExecs(), starts: make(chan struct{}, startsMax),
+		forwards:  make(chan struct{}, forwardsMax),
 		catalog:   containers.Catalog{Runtime: cfg.Runtime, Standalone: cfg.Serviceless, Tasks: cfg.Tasks},
 		followers: followers{done: map[chan struct{}]follower{}}}
 }
@@ -88,6 +91,7 @@ func (a *API) Mount(rt *wire.Router) {
 	rt.Handle(http.MethodGet, "/containers/{id}/attach/ws", a.attachWebSocket)
 	rt.Handle(http.MethodGet, "/containers/{id}/top", a.topContainer)
 	rt.Handle(http.MethodGet, "/containers/{id}/stats", a.statsContainer)
+	rt.Handle(http.MethodPost, "/containers/{id}/forward", a.forwardPorts)
 	a.mountLifecycle(rt)
 	a.mountExec(rt)
 	a.mountArchive(rt)

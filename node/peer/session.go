@@ -41,7 +41,7 @@ func (s *sessions) add(k sessionKey) (release func(), err error) {
 	defer s.mu.Unlock()
 	limit, what := logsPerNode, "log streams and other long-running requests"
 	if k.upgraded {
-		limit, what = terminalsPerNode, "docker exec and docker attach sessions"
+		limit, what = terminalsPerNode, "docker exec, docker attach and netctl forward sessions"
 	}
 	if s.open[k] >= limit {
 		return nil, api.Errorf(api.Unavailable,

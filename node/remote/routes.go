@@ -26,7 +26,7 @@ var allowed = map[string]bool{
 	"POST containers/wait":  true,
 	"POST containers/start": true, "POST containers/restart": true, "POST containers/stop": true,
 	"POST containers/kill": true, "POST containers/pause": true, "POST containers/unpause": true,
-	"POST containers/rename": true, "POST containers/update": true,
+	"POST containers/rename": true, "POST containers/update": true, "POST containers/forward": true,
 	"DELETE containers": true,
 
 	execCreate:        true,
