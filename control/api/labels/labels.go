@@ -48,7 +48,7 @@ const (
 	Return = "shoal.mesh.return"
 	// Publish restricts published ports to these addresses and interfaces. To restrict a single published port, append
 	// `.PORT` or `.PORT/PROTOCOL` to the label name, as in `shoal.publish.addr.8080/tcp`.
-	// Values: a comma-separated list of IP addresses, interface names or `localhost`
+	// Values: a comma-separated list of IP addresses, interface names, `localhost`, or `@NAME` for a floating address
 	// Default: all addresses
 	Publish = "shoal.publish.addr"
 	// Ready selects when a task without a health check starts to receive traffic. `accepts` waits until the task

@@ -1,6 +1,7 @@
 package labels
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -11,10 +12,13 @@ import (
 // maxLinkName is the longest name of an interface, in bytes (IFNAMSIZ without the terminating zero).
 const maxLinkName = 15
 
-// PublishAddr is where a published port answers: one address, or all addresses of an interface.
+// PublishAddr is where a port is published: one address, all addresses of an interface, or a floating address. Exactly
+// one field is set.
 type PublishAddr struct {
-	Addr netip.Addr // invalid for an interface
+	Addr netip.Addr
 	Link string
+	// Floating is the name of a floating address, without the @.
+	Floating string
 }
 
 // publishedPort is the port that a Publish label applies to. The zero value stands for every port, an empty
@@ -32,6 +36,39 @@ func (p Settings) PublishedAt(number uint32, protocol string) []PublishAddr {
 		}
 	}
 	return nil
+}
+
+// OnlyFloating returns the names of the floating addresses to which a port is restricted. It returns nil if the port is
+// also published elsewhere.
+func (p Settings) OnlyFloating(number uint32, protocol string) (names []string) {
+	for _, place := range p.PublishedAt(number, protocol) {
+		if place.Floating == "" {
+			return nil
+		}
+		names = append(names, place.Floating)
+	}
+	return names
+}
+
+// CanSharePort reports whether both settings restrict a port to floating addresses, and have no address in common. The
+// store calls it, so its result for given labels must never change.
+func (p Settings) CanSharePort(other Settings, number uint32, protocol string) bool {
+	own, theirs := p.OnlyFloating(number, protocol), other.OnlyFloating(number, protocol)
+	return len(own) > 0 && len(theirs) > 0 &&
+		!slices.ContainsFunc(own, func(name string) bool { return slices.Contains(theirs, name) })
+}
+
+// FloatingNames returns the sorted names of the floating addresses in all Publish labels.
+func (p Settings) FloatingNames() (names []string) {
+	for _, places := range p.publish {
+		for _, place := range places {
+			if place.Floating != "" {
+				names = append(names, place.Floating)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // UnmatchedPublishLabels returns the labels for single ports that the service does not have: has reports whether it
@@ -87,8 +124,14 @@ func parsePublished(text string) (publishedPort, error) {
 	return publishedPort{uint32(n), protocol}, nil
 }
 
-// parsePublishAddr parses an address or the name of an interface.
+// parsePublishAddr parses an address, the name of an interface, or @ and the name of a floating address.
 func parsePublishAddr(text string) (PublishAddr, error) {
+	if name, floating := strings.CutPrefix(text, "@"); floating {
+		if name == "" {
+			return PublishAddr{}, errors.New("the name of a floating address must follow @, as in @web")
+		}
+		return PublishAddr{Floating: name}, nil
+	}
 	if text == "localhost" {
 		text = "127.0.0.1"
 	}
