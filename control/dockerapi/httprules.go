@@ -88,14 +88,19 @@ func checkProxyPorts(v *store.View, spec *swarm.ServiceSpec, self string) error 
 	return checkProxyPortsFree(v, settings, self)
 }
 
-// publishedProxyPort returns a port of the proxy that the service publishes, or 0.
+// publishedProxyPort returns a port of the proxy that the service publishes, or 0. The proxy and a port of the routing
+// mesh do not conflict at different floating addresses.
 func publishedProxyPort(settings api.HTTPSettings, spec *swarm.ServiceSpec) uint16 {
 	if spec.EndpointSpec == nil {
 		return 0
 	}
 	http, https := settings.Ports()
+	proxy, own := settingsOf(proxyLabels(settings)), settingsOf(spec.Labels)
 	for _, p := range spec.EndpointSpec.Ports {
 		key := api.PortKeyOf(p)
+		if api.IsIngressPort(p) && proxy.CanSharePort(own, key.Port, string(key.Protocol)) {
+			continue
+		}
 		if key.Protocol == network.TCP && (key.Port == uint32(http) || key.Port == uint32(https)) {
 			return uint16(key.Port)
 		}
@@ -107,7 +112,7 @@ func publishedProxyPort(settings api.HTTPSettings, spec *swarm.ServiceSpec) uint
 func checkProxyPortsFree(v *store.View, settings api.HTTPSettings, self string) error {
 	http, https := settings.Ports()
 	proxy := &api.Service{}
-	proxy.ID = self
+	proxy.ID, proxy.Spec.Labels = self, proxyLabels(settings)
 	for _, port := range []uint16{http, https} {
 		proxy.Endpoint.Ports = append(proxy.Endpoint.Ports,
 			swarm.PortConfig{Protocol: network.TCP, PublishedPort: uint32(port)})

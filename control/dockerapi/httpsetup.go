@@ -59,9 +59,15 @@ func (a *API) setUpHTTP(r *http.Request, v *store.View) (any, error) {
 func changedHTTPSettings(ctx context.Context, v *store.View, setup api.HTTPSetup) (api.HTTPSettings, error) {
 	s := v.Cluster().HTTP
 	s.AccessLog, s.Addrs = *cmp.Or(setup.AccessLog, &s.AccessLog), *cmp.Or(setup.Addrs, &s.Addrs)
-	if _, problems := labels.Read(map[string]string{labels.Publish: s.Addrs}); s.Addrs != "" && len(problems) > 0 {
+	addrs, err := labels.Parse(proxyLabels(s))
+	if err != nil {
 		return s, api.Errorf(api.Invalid, "invalid --addr %.200q: use a comma-separated list of the nodes' IP "+
-			`addresses or interface names, or "" for all addresses`, s.Addrs)
+			`addresses, interface names or floating addresses (@NAME), or "" for all addresses`, s.Addrs)
+	}
+	for _, name := range addrs.FloatingNames() {
+		if err := checkAddressExists(v, name); err != nil && setup.Addrs != nil {
+			return s, api.Errorf(api.Invalid, "--addr: %w", err)
+		}
 	}
 	if text := setup.TrustedProxies; text != nil {
 		var err error
@@ -78,7 +84,7 @@ func changedHTTPSettings(ctx context.Context, v *store.View, setup api.HTTPSetup
 				*text)
 		}
 	}
-	if setup.HTTPPort == nil && setup.HTTPSPort == nil {
+	if setup.HTTPPort == nil && setup.HTTPSPort == nil && setup.Addrs == nil {
 		return s, nil
 	}
 	s.HTTPPort, s.HTTPSPort = *cmp.Or(setup.HTTPPort, &s.HTTPPort), *cmp.Or(setup.HTTPSPort, &s.HTTPSPort)

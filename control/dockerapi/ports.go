@@ -3,6 +3,7 @@ package dockerapi
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -44,8 +45,13 @@ func portRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec, sel
 	reservedPortRules(r, v, wanted)
 	openPortRules(r, v, wanted, self)
 	asked := &api.Service{}
-	asked.ID, asked.Spec.EndpointSpec = self, spec.EndpointSpec
-	r.Add("taken ports", spec.EndpointSpec.Ports, v.CheckPorts(asked))
+	asked.ID, asked.Spec.EndpointSpec, asked.Spec.Labels = self, spec.EndpointSpec, spec.Labels
+	err := v.CheckPorts(asked)
+	if err != nil && len(settingsOf(spec.Labels).FloatingNames()) > 0 {
+		err = fmt.Errorf("%w: services can share a port of the routing mesh only if the label %s restricts them to "+
+			"different floating addresses", err, labels.Publish)
+	}
+	r.Add("taken ports", spec.EndpointSpec.Ports, err)
 }
 
 // hidePortOwner returns err, without the name of the service that uses a port if the caller may not see that service.

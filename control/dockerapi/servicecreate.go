@@ -168,6 +168,7 @@ func stateRules(v *store.View, self string) func(*validate.Refusals, *swarm.Serv
 		r.Add(labels.DependsOn, spec.Labels[labels.DependsOn], checkDependencies(v, spec))
 		algorithm := algorithmOf(spec)
 		r.Add(labels.Algorithm, algorithm, checkBalancers(v, algorithm))
+		floatingAddressRules(r, v, spec)
 		portRules(r, v, spec, self)
 		httpRules(r, v, spec, self)
 		allowRules(r, v, spec)
