@@ -204,3 +204,22 @@ func TestLabFollowsTheLifeOfANamespace(t *testing.T) {
 		t.Errorf("Close leaves %d descriptors open", open)
 	}
 }
+
+func TestLabIgnoresFloatingAddressRenewals(t *testing.T) {
+	const renew = `ip addr replace 10.1.0.80/32 dev eth0 valid_lft 3 preferred_lft 0
+		ip addr replace fd00:1::80/128 dev eth0 valid_lft 3 preferred_lft 0 nodad noprefixroute`
+	ns := newNamespace(t)
+	run(t, ns, "ip link add eth0 type veth peer name port0\n"+renew)
+	var m nsmonitor.Monitor
+	defer m.Close()
+	watched := map[string][]string{ns: nil}
+	awaitQuiet(t, &m, watched)
+	run(t, ns, renew)
+	if got := changed(t, &m, watched); len(got) > 0 {
+		t.Errorf("a renewal counts as a change in %q", got)
+	}
+	run(t, ns, "ip addr replace 10.1.0.80/32 dev eth0 valid_lft 600 preferred_lft 600")
+	if got := changed(t, &m, watched); len(got) == 0 {
+		t.Error("an address with the lifetime of a DHCP lease is ignored")
+	}
+}

@@ -5,11 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
+	"net/netip"
 	"unsafe"
 
+	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"shoal/overlay/netns"
+	"shoal/overlay/vxlan"
 )
 
 // watch is the subscription to one namespace.
@@ -92,14 +96,14 @@ const receiveMax = 4096
 
 // receive empties one of the sockets. It reads only the beginning of each datagram, and the kernel discards the rest.
 func (w *watch) receive(fd int) {
-	var head [unix.SizeofNlMsghdr + unix.SizeofNdMsg]byte
+	var head [256]byte // enough for a whole address message
 	for range receiveMax {
 		n, err := unix.Read(fd, head[:])
 		if errors.Is(err, unix.EAGAIN) {
 			return
 		}
 		// The usual error is ENOBUFS, which means that the socket was full and the kernel dropped notifications.
-		if err != nil || fd != w.route || n < len(head) || !isLearnedNeighbor(head[:]) {
+		if err != nil || fd != w.route || !isLearnedNeighbor(head[:n]) && !isFloatingRenewal(head[:n]) {
 			w.notified = true
 		}
 	}
@@ -109,11 +113,39 @@ func (w *watch) receive(fd int) {
 // isLearnedNeighbor reports whether an rtnetlink message is about an entry that the kernel learned from traffic. ARP
 // and bridges update such entries all the time. A neighbor message that a process caused contains its port ID.
 func isLearnedNeighbor(head []byte) bool {
+	if len(head) < unix.SizeofNlMsghdr+unix.SizeofNdMsg {
+		return false
+	}
 	const learned = unix.NUD_INCOMPLETE | unix.NUD_REACHABLE | unix.NUD_STALE | unix.NUD_DELAY | unix.NUD_PROBE
 	kind := binary.NativeEndian.Uint16(head[unsafe.Offsetof(unix.NlMsghdr{}.Type):])
 	sender := binary.NativeEndian.Uint32(head[unsafe.Offsetof(unix.NlMsghdr{}.Pid):])
 	state := binary.NativeEndian.Uint16(head[unix.SizeofNlMsghdr+unsafe.Offsetof(unix.NdMsg{}.State):])
 	return (kind == unix.RTM_NEWNEIGH || kind == unix.RTM_DELNEIGH) && sender == 0 && state != 0 && state&^learned == 0
+}
+
+// isFloatingRenewal reports whether an rtnetlink message assigns a floating address. Its holder does that every second.
+func isFloatingRenewal(message []byte) bool {
+	const attributes = unix.SizeofNlMsghdr + unix.SizeofIfAddrmsg
+	if len(message) < attributes ||
+		binary.NativeEndian.Uint16(message[unsafe.Offsetof(unix.NlMsghdr{}.Type):]) != unix.RTM_NEWADDR {
+		return false
+	}
+	list, err := netlink.UnmarshalAttributes(message[attributes:])
+	if err != nil {
+		return false
+	}
+	var addr netip.Addr
+	valid := uint32(math.MaxUint32)
+	for _, a := range list {
+		switch {
+		case a.Type == unix.IFA_ADDRESS:
+			addr, _ = netip.AddrFromSlice(a.Data) // an invalid address is not floating
+		case a.Type == unix.IFA_CACHEINFO && len(a.Data) >= unix.SizeofIfaCacheinfo:
+			valid = binary.NativeEndian.Uint32(a.Data[unsafe.Offsetof(unix.IfaCacheinfo{}.Valid):])
+		}
+	}
+	bits := message[unix.SizeofNlMsghdr+unsafe.Offsetof(unix.IfAddrmsg{}.Prefixlen)]
+	return vxlan.IsFloating(netip.PrefixFrom(addr, int(bits)), valid)
 }
 
 // readSysctls returns the values of the sysctls. The value of a sysctl that does not exist is empty.

@@ -43,10 +43,15 @@ func HasAddr(address netip.Addr) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("list the host's addresses: %w", err)
 	}
-	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return addr(a.IP) == address }), nil
+	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return addr(a.IP) == address && !isFloating(a) }), nil
 }
 
-// HostLinks returns the links of the node's own namespace.
+// isFloating reports whether the address is a floating address, which never counts as an address of the host.
+func isFloating(a netlink.Addr) bool {
+	return a.Flags&unix.IFA_F_PERMANENT == 0 && vxlan.IsFloating(prefix(*a.IPNet), uint32(a.ValidLft))
+}
+
+// HostLinks returns the links of the node's own namespace, without floating addresses.
 func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -68,8 +73,12 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
 	addrsOf, outward, inner := map[int][]netip.Addr{}, map[int]bool{}, innerOf(links)
+	floating := map[netip.Prefix]bool{}
 	for _, a := range addrs {
-		if ip := addr(a.IP); ip.Is4() || !ip.IsLinkLocalUnicast() {
+		switch ip := addr(a.IP); {
+		case isFloating(a):
+			floating[prefix(*a.IPNet)] = true
+		case ip.Is4() || !ip.IsLinkLocalUnicast():
 			addrsOf[a.LinkIndex] = append(addrsOf[a.LinkIndex], ip)
 		}
 	}
@@ -77,6 +86,7 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 	for _, r := range routes {
 		switch {
 		case r.Table != unix.RT_TABLE_MAIN && r.Type != unix.RTN_UNICAST: // such as the entries of the table local
+		case r.Dst != nil && floating[prefix(*r.Dst)]:
 		case r.Dst != nil && prefix(*r.Dst).Bits() > 0:
 			routesOf[r.LinkIndex] = append(routesOf[r.LinkIndex], prefix(*r.Dst))
 		case r.Table == unix.RT_TABLE_MAIN:

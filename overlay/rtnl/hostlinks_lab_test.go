@@ -93,3 +93,20 @@ func TestRoutesOfOtherTables(t *testing.T) {
 		t.Errorf("routes %v, default route %v", routes, vpn.DefaultRoute)
 	}
 }
+
+func TestFloatingAddressesAreNotTheHosts(t *testing.T) {
+	h := hosts(t, 1, 1500)[0]
+	run(t, in(h.host, `sh -ec "
+		ip link add lan type bridge; ip link set lan up
+		ip addr add 10.92.0.1/32 dev lan; ip addr add 10.92.0.2/32 dev lan valid_lft 600 preferred_lft 0
+		ip addr add 10.92.0.80/32 dev lan valid_lft 3 preferred_lft 0
+		ip addr add fd92::80/128 dev lan valid_lft 3 preferred_lft 0 nodad"`))
+	links, err := h.kernel.HostLinks()
+	if err != nil {
+		t.Fatal(err)
+	}
+	lan := links.With(netip.MustParseAddr("10.92.0.1"))
+	if fmt.Sprint(lan.Addrs) != "[10.92.0.1 10.92.0.2]" || slices.ContainsFunc(lan.Routes, netip.Prefix.IsSingleIP) {
+		t.Errorf("got the addresses %v and the routes %v", lan.Addrs, lan.Routes)
+	}
+}
