@@ -60,6 +60,8 @@ func describeElement(set string, e nftables.SetElement) string {
 				lb.ProtocolOf(rest[0]), name, target)
 		case set == allowedVTEPsSet+f.Suffix && len(key) == int(f.Bytes):
 			return "allowed VTEP " + addrOf(key).String()
+		case set == floatingSet+f.Suffix && len(key) == int(f.Bytes):
+			return "floating address " + addrOf(key).String()
 		case set == allowedSet+f.Suffix && len(key) == int(f.Bytes)+4:
 			return "proxy upstream " + netip.AddrPortFrom(addrOf(key[:f.Bytes]), portOf(key[f.Bytes:])).String()
 		case set == portAddrs+f.Suffix && len(key) == unix.IFNAMSIZ+etherKey+int(f.Bytes):

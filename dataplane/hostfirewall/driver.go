@@ -4,6 +4,7 @@
 //
 //   - Port mapping: published ports, redirects and masquerading (nat.go, snat.go).
 //   - Data path protection: which links lead to networks, and which hosts may send VXLAN (guard.go, forwarded.go).
+//     The host's own services are not reachable at floating addresses (floating.go).
 //   - Anti-spoofing: a task can send only from its own addresses (antispoof.go), and can send only replies on the
 //     ingress network (meshfilter.go). The HTTP proxy can connect only to its upstreams (useregress.go).
 //   - Return path: replies are routed back through the node that the client connected to (return.go).

@@ -51,15 +51,21 @@ func meshFilterTable(m *MeshFilter) netfilter.Table {
 		Priority: nftables.ChainPriorityFilter}
 	postrouting := netfilter.Chain{Name: "postrouting", Type: nftables.ChainTypeFilter,
 		Hook: nftables.ChainHookPostrouting, Priority: afterSNAT}
+	add := func(f netfilter.Family, comment string, isFrontend ...expr.Any) {
+		// IPVS accepts connections in the input hook, and its packets do not pass postrouting as forwarded packets.
+		input.Rules = append(input.Rules, netfilter.Rule{Comment: "connections from tasks, " + comment,
+			Exprs: netfilter.Join(fromBridge, f.Is(), []expr.Any{f.LoadDest(netfilter.Reg1)}, isFrontend, drop)})
+		postrouting.Rules = append(postrouting.Rules, netfilter.Rule{Comment: "replies, " + comment,
+			Exprs: netfilter.Join(f.Is(), []expr.Any{f.LoadSource(netfilter.Reg1)}, isFrontend,
+				[]expr.Any{&expr.Verdict{Kind: expr.VerdictAccept}})})
+	}
 	for _, a := range m.Frontends {
 		f := netfilter.FamilyOf(a)
-		isFrontend := &expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: a.AsSlice()}
-		// IPVS accepts connections in the input hook, and its packets do not pass postrouting as forwarded packets.
-		input.Rules = append(input.Rules, netfilter.Rule{Comment: "connections from tasks, IPv" + f.Suffix,
-			Exprs: netfilter.Join(fromBridge, f.Is(), []expr.Any{f.LoadDest(netfilter.Reg1), isFrontend}, drop)})
-		postrouting.Rules = append(postrouting.Rules, netfilter.Rule{Comment: "replies, IPv" + f.Suffix,
-			Exprs: netfilter.Join(f.Is(),
-				[]expr.Any{f.LoadSource(netfilter.Reg1), isFrontend, &expr.Verdict{Kind: expr.VerdictAccept}})})
+		add(f, "IPv"+f.Suffix, equals(a.AsSlice()))
+	}
+	for _, p := range m.FloatingFrontends {
+		f := netfilter.FamilyOf(p.Addr())
+		add(f, p.String(), f.Mask(p.Bits()), equals(p.Masked().Addr().AsSlice()))
 	}
 	// The kernel's own neighbor discovery and MLD packets have the bridge as their input interface. A forwarded packet
 	// has neither the maximum hop limit nor a multicast destination.

@@ -37,6 +37,10 @@ type Firewall struct {
 	// for them that arrive by another link are dropped before any port is forwarded. The sources of
 	// Masquerade are protected in the same way.
 	ProtectedPrefixes []ProtectedPrefix `json:"Inner"`
+	// FloatingAddrs are the floating addresses, whether or not the namespace holds them now. Its own sockets are not
+	// reachable at these addresses, except on RelayedPorts.
+	FloatingAddrs []netip.Addr  `json:",omitempty"`
+	RelayedPorts  []RelayedPort `json:",omitempty"`
 	// ReplyOnlyLink is a link on which the namespace may answer connections but not open any, "" for
 	// none.
 	ReplyOnlyLink string `json:"Closed"`
@@ -64,6 +68,12 @@ type Firewall struct {
 	Untracked bool `json:",omitempty"`
 }
 
+// RelayedPort is a published port at a floating address that a process of the namespace forwards.
+type RelayedPort struct {
+	Protocol lb.Protocol
+	At       netip.AddrPort
+}
+
 // LoopbackSNAT gives the loopback clients of some TCP ports a source address that no other client can use. The link's
 // own address would not identify them, because every masqueraded client uses that address too.
 type LoopbackSNAT struct {
@@ -79,6 +89,8 @@ type MeshFilter struct {
 	Bridge string
 	// Frontends are the addresses at which the load balancer accepts connections from the host.
 	Frontends []netip.Addr
+	// FloatingFrontends contain its further addresses, one for each floating address.
+	FloatingFrontends []netip.Prefix
 }
 
 // UserEgress restricts the connections that the processes of one user may open to TCP and the allowed destinations.

@@ -37,7 +37,7 @@ var (
 // forwarded links, protected prefixes or a restricted VXLAN port.
 func needsGuard(t Firewall) bool {
 	return len(t.PortMappings)+len(t.Masquerade)+len(t.ForwardedLinks)+len(t.ProtectedPrefixes) > 0 ||
-		t.AllowedVTEPs != nil || slices.ContainsFunc(t.Redirects,
+		len(t.FloatingAddrs) > 0 || t.AllowedVTEPs != nil || slices.ContainsFunc(t.Redirects,
 		func(r Redirect) bool { return !r.To.Addr().IsLoopback() })
 }
 
@@ -57,6 +57,7 @@ func needsGuard(t Firewall) bool {
 //	members     drops VXLAN datagrams from hosts that are not allowed, and all that come from ForwardedLinks,
 //	            whatever their destination; does not track those between nodes
 //	untracked   does not track VXLAN datagrams that this node sends
+//	input       sends packets for floating addresses to the chain floating, which rejects them
 func natTable(t Firewall) netfilter.Table {
 	if !needsGuard(t) && len(t.Redirects) == 0 && t.ReplyOnlyLink == "" {
 		return netfilter.Table{Layout: netfilter.Layout{Table: NATTable, UserPrefix: UserChain}}
@@ -72,10 +73,10 @@ func natLayout(t Firewall) netfilter.Layout {
 		l.Sets = append(l.Sets, addressMap(forwardMap+f.Suffix, f, nftables.TypeInetProto, nftables.TypeInetService),
 			addressMap(redirectMap+f.Suffix, f, f.Addr, nftables.TypeInetProto, nftables.TypeInetService))
 		if guard {
-			pre.Rules = append(pre.Rules, redirectRule(f))
+			pre.Rules = append(pre.Rules, redirectRule(t, f))
 		}
 		pre.Rules = append(pre.Rules, forwardRule(f))
-		out.Rules = append(out.Rules, redirectRule(f), forwardRule(f))
+		out.Rules = append(out.Rules, redirectRule(t, f), forwardRule(f))
 	}
 	out.Rules = append(out.Rules, loopbackRule(t))
 	l.Chains = []netfilter.Chain{pre, out, postrouting(t)}
@@ -90,6 +91,9 @@ func natLayout(t Firewall) netfilter.Layout {
 	}
 	if t.AllowedVTEPs != nil {
 		allowedVTEPs(&l, t.AllowedVTEPs.Port, len(t.ForwardedLinks) > 0)
+	}
+	if len(t.FloatingAddrs) > 0 {
+		rejectFloating(&l)
 	}
 	isolateBridges(&l, t)
 	if t.ReplyOnlyLink != "" {
@@ -165,8 +169,14 @@ func loopbackRule(t Firewall) netfilter.Rule {
 	return netfilter.Rule{Comment: "forwarded ports at ::1", Exprs: append(exprs, mapped[1:]...)}
 }
 
-func redirectRule(f netfilter.Family) netfilter.Rule {
-	return netfilter.Rule{Comment: "redirects, IPv" + f.Suffix, Exprs: netfilter.Join(f.Is(),
+// redirectRule translates packets for ports at single addresses. Every node has the ports of a floating address, but
+// only the holder may translate them.
+func redirectRule(t Firewall, f netfilter.Family) netfilter.Rule {
+	var held []expr.Any
+	if len(t.FloatingAddrs) > 0 {
+		held = netfilter.DestinationIsLocal()
+	}
+	return netfilter.Rule{Comment: "redirects, IPv" + f.Suffix, Exprs: netfilter.Join(f.Is(), held,
 		[]expr.Any{f.LoadDest(netfilter.Reg1), netfilter.LoadProto(f.Second), netfilter.LoadPort(f.Third)},
 		dnatByMap(f, redirectMap))}
 }
@@ -229,6 +239,7 @@ func natElements(t Firewall) map[string][]nftables.SetElement {
 		add(redirectMap, r.To, addrPortKey(r.From, r.Protocol), "")
 	}
 	forwardedElements(t, out)
+	floatingElements(t, out)
 	return out
 }
 

@@ -35,7 +35,8 @@ func (t Firewall) normalize() (Firewall, error) {
 		return out, err
 	}
 	out.MeshFilter, out.UserEgress, out.LoopbackSNAT = t.MeshFilter, t.UserEgress, t.LoopbackSNAT
-	if err := checkMeshFilter(t.MeshFilter); err != nil {
+	out.FloatingAddrs, out.RelayedPorts = t.FloatingAddrs, t.RelayedPorts
+	if err := cmp.Or(checkMeshFilter(t.MeshFilter), checkFloating(t)); err != nil {
 		return out, err
 	}
 	if out.ReturnPath, err = normalizeReturn(t.ReturnPath); err != nil {
