@@ -21,6 +21,8 @@ type Frontend struct {
 	At netip.AddrPort
 	// HostMode is set if the port is not one of the routing mesh.
 	HostMode bool
+	// VRID is set for the frontend of a floating address. See FloatingFrontend.
+	VRID uint8
 	// Slots has the ports of the tasks, each as often as its share is. The programs leave new connections to the kernel
 	// if there are none.
 	Slots []netip.AddrPort
@@ -54,10 +56,12 @@ func newBalancer(frontends ...*Frontend) balancer {
 		if front.Sticky = uint32(f.Repeat.Milliseconds()); f.Hashed {
 			front.Hashed = 1
 		}
+		first := uint32(f.VRID) << vridShift
+		key.Number = first
 		b.frontends[key] = front
 		for i, to := range f.Slots {
-			if key.Number = uint32(i); f.Repeat > 0 {
-				key.Number = numberOf(to.Addr())
+			if key.Number = first | uint32(i); f.Repeat > 0 {
+				key.Number = first | numberOf(to.Addr())
 			}
 			b.slots[key] = programBackend{Address: toAddress(to.Addr()), Port: toPort(to.Port())}
 		}
@@ -90,7 +94,7 @@ func changedFrontends(before, now []*Frontend) (old, changed []*Frontend) {
 }
 
 // Balance tells the programs which tasks get new connections to the ports that Mesh lets them decide about. No two
-// frontends may have the same protocol, family, port and mode. When it returns, no other task gets one. It writes
+// frontends may have the same protocol, family, port, VRID and mode. When it returns, no other task gets one. It writes
 // only the frontends that are other pointers than in the last call, and returns the same errors as Apply.
 func (k *Kernel) Balance(frontends []*Frontend) error {
 	k.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"slices"
@@ -24,7 +25,10 @@ type Mesh struct {
 	ClientLinks []string
 	// Addrs has the host's addresses to which they connect.
 	Addrs []netip.Addr
-	Ports []Port
+	// Floating contains the VRIDs of the floating addresses among Addrs. The programs open connections to such an
+	// address only while it is assigned to the host.
+	Floating map[netip.Addr]uint8
+	Ports    []Port
 	// KernelPorts has ports of clients. The kernel handles their packets, whatever the published port.
 	KernelPorts []ProtocolPort
 	// KernelClients has the clients whose connections the kernel carries, and KernelOpens those whose new connections
@@ -41,7 +45,8 @@ func (m Mesh) equal(o Mesh) bool {
 	return slices.Equal(m.ClientLinks, o.ClientLinks) && slices.Equal(m.Addrs, o.Addrs) &&
 		slices.Equal(m.Ports, o.Ports) && slices.Equal(m.KernelPorts, o.KernelPorts) &&
 		slices.Equal(m.KernelClients, o.KernelClients) && slices.Equal(m.KernelOpens, o.KernelOpens) &&
-		m.HashSeed == o.HashSeed && m.GatewayMTU == o.GatewayMTU && m.Direct.equal(o.Direct)
+		m.HashSeed == o.HashSeed && m.GatewayMTU == o.GatewayMTU && m.Direct.equal(o.Direct) &&
+		maps.Equal(m.Floating, o.Floating)
 }
 
 // Port is a published port whose open connections the programs may carry, in the family of its address.
@@ -53,6 +58,8 @@ type Port struct {
 	New bool
 	// Task is the address on a bridge of the host to which a port in host mode leads, invalid for the routing mesh.
 	Task netip.Addr
+	// Floating is set if At is a floating address, and the host forwards the port to its FloatingFrontend.
+	Floating bool
 }
 
 // ProtocolPort is a port of TCP or UDP.
@@ -227,6 +234,7 @@ func (t tables) addPorts(m Mesh) {
 		return
 	}
 	t.addAddresses(m.Addrs)
+	t.addFloating(m.Floating)
 	flagsOf := map[uint8]uint8{} // by protocol
 	for _, p := range m.KernelPorts {
 		t.ports[programPublished{Port: toPort(p.Port), Proto: p.Protocol, Kind: ofClients}] = 0
@@ -239,6 +247,9 @@ func (t tables) addPorts(m Mesh) {
 		}
 		if p.Task.IsValid() {
 			t.ports[key] |= hostMode
+		}
+		if p.Floating {
+			t.ports[key] |= floatingPort
 		}
 		switch {
 		case !p.New:
@@ -284,8 +295,9 @@ func leavesConnections(have, want tables) bool {
 			return true
 		}
 	}
-	for key := range want.ports.missing(have.ports) {
-		if key.Kind == ofClients {
+	for key, flags := range want.ports.missing(have.ports) {
+		before, known := have.ports[key]
+		if key.Kind == ofClients || known && key.Number == 0 && (flags^before)&(hostMode|floatingPort) != 0 {
 			return true
 		}
 	}

@@ -93,7 +93,8 @@ type programServer struct {
 	Port    uint16
 	Entry   uint16
 	Proto   uint8
-	Pad     [3]uint8
+	Vrid    uint8
+	Pad     [2]uint8
 }
 
 type programSource struct {

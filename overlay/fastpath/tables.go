@@ -259,6 +259,8 @@ type Traffic struct {
 	// Entry is the published port, and Server where it leads.
 	Entry  uint16
 	Server netip.AddrPort
+	// VRID is that of the port's Frontend.
+	VRID uint8
 	// In is towards the task, Out from it. Bytes include the IP headers.
 	PacketsIn, PacketsOut, BytesIn, BytesOut uint64
 }
@@ -275,7 +277,7 @@ func (k *Kernel) Traffic() (out []Traffic, err error) {
 	var processors []programTraffic
 	entries := k.maps.Carried.Iterate()
 	for entries.Next(&key, &processors) {
-		t := Traffic{Protocol: key.Proto, Entry: toPort(key.Entry),
+		t := Traffic{Protocol: key.Proto, Entry: toPort(key.Entry), VRID: key.Vrid,
 			Server: netip.AddrPortFrom(key.Address.addr(), toPort(key.Port))}
 		for _, p := range processors {
 			t.PacketsIn, t.PacketsOut = t.PacketsIn+p.Packets[0], t.PacketsOut+p.Packets[1]

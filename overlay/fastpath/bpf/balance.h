@@ -34,13 +34,21 @@ static __always_inline struct published port_of(__u8 proto, __be16 number, bool 
 	return (struct published){.port = number, .proto = proto, .kind = six ? PUBLISHED6 : PUBLISHED4};
 }
 
+// frontend_of returns the key of a connection's frontend.
+static __always_inline struct published frontend_of(const struct connection *c, bool six)
+{
+	struct published key = port_of(c->proto, c->outer.dest_port, six);
+	key.number = (__u32)c->vrid << VRID_SHIFT;
+	return key;
+}
+
 // A program cannot read the balancer's memory of sticky clients. So the programs leave a client's connection to the kernel, note
 // which task answers, and repeat that choice for a short time. The next connection renews the balancer's memory.
 
 // note_choice is for the first answer on a connection that the kernel has opened.
 static __always_inline void note_choice(const struct connection *c, bool six)
 {
-	struct visitor key = {c->outer.source, port_of(c->proto, c->outer.dest_port, six)};
+	struct visitor key = {c->outer.source, frontend_of(c, six)};
 	struct frontend *front = bpf_map_lookup_elem(&frontends, &key.at);
 	if (!front || !front->sticky)
 		return;
@@ -56,7 +64,7 @@ static __always_inline struct backend *repeat_choice(struct published *at, const
 	struct choice *last = bpf_map_lookup_elem(&choices, &key);
 	if (!last || bpf_ktime_get_coarse_ns() - last->made >= ms * (SECOND / 1000))
 		return 0;
-	at->number = number_of(&last->task);
+	at->number |= number_of(&last->task);
 	struct backend *same = bpf_map_lookup_elem(&slots, at);
 	return same && same_address(&same->address, &last->task) ? same : 0;
 }
@@ -65,7 +73,7 @@ static __always_inline struct backend *repeat_choice(struct published *at, const
 static __always_inline struct backend *pick(const struct connection *c, bool six)
 {
 	const struct flow *f = &c->outer;
-	struct published key = port_of(c->proto, f->dest_port, six);
+	struct published key = frontend_of(c, six);
 	if (c->host_mode)
 		key.kind = six ? IN_HOST_MODE6 : IN_HOST_MODE4;
 	struct frontend *front = bpf_map_lookup_elem(&frontends, &key);
@@ -75,9 +83,9 @@ static __always_inline struct backend *pick(const struct connection *c, bool six
 	if (front->sticky)
 		return repeat_choice(&key, &f->source, front->sticky);
 	if (front->hashed)
-		key.number = (__u64)hash_client(&f->source, six) * count >> 32;
+		key.number |= (__u64)hash_client(&f->source, six) * count >> 32;
 	else
-		key.number = __sync_fetch_and_add(&front->turn, 1) % count;
+		key.number |= __sync_fetch_and_add(&front->turn, 1) % count;
 	return bpf_map_lookup_elem(&slots, &key);
 }
 

@@ -111,11 +111,20 @@ static __always_inline bool is_own(const struct address *a)
 	return own && same_address(own, a);
 }
 
+// vrid_of returns the VRID of a floating address, and 0 for any other address of the host.
+static __always_inline __u8 vrid_of(const struct address *a)
+{
+	struct published key = {.kind = FLOATING_ADDRESS, .number = NUMBERED | number_of(a)};
+	__u8 *vrid = bpf_map_lookup_elem(&ports, &key);
+	return vrid ? *vrid : 0;
+}
+
 // connection has the packets of a client as they arrive, and as the task gets them.
 struct connection {
 	struct flow outer, inner;
 	__u8 proto;
 	bool host_mode;
+	__u8 vrid; // selects the frontend of a floating address, if the port has the flag FLOATING
 };
 
 // between returns the flow of the client's packets as they reach the entry that leads to the task: in the routing mesh, between
@@ -128,6 +137,8 @@ static __always_inline void between(struct flow *f, const struct connection *c, 
 #pragma unroll
 	for (int i = 0; i < 4; i++)
 		f->dest.ip[i] = mesh_addr[six].ip[i];
+	if (c->vrid) // as FloatingFrontend in floating.go
+		f->dest.ip[3] = bpf_htonl((bpf_ntohl(f->dest.ip[3]) | 0xff) + 1 + c->vrid);
 }
 
 #define HOST (-1) // the network namespace that the program is in
@@ -278,6 +289,8 @@ static __always_inline bool read_connection(struct __sk_buff *skb, struct nf_con
 	read_flow(&answers, &ct->tuplehash[SERVER].tuple, six);
 	reverse(&c->inner, &answers);
 	read_flow(&c->outer, &ct->tuplehash[CLIENT].tuple, six);
+	if (!c->host_mode && c->outer.dest.ip[3] != mesh_addr[six].ip[3])
+		c->vrid = bpf_ntohl(c->outer.dest.ip[3]) & 0xff;
 	if (!is_plain(ct))
 		return false;
 	__u32 mark = ct->mark;

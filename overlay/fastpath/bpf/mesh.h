@@ -7,7 +7,7 @@
 // count adds a packet of so many bytes to what a server's connections have had.
 static __always_inline void count(const struct connection *c, enum side from, __u32 bytes)
 {
-	struct server key = {c->inner.dest, c->inner.dest_port, c->outer.dest_port, c->proto};
+	struct server key = {c->inner.dest, c->inner.dest_port, c->outer.dest_port, c->proto, c->vrid};
 	struct traffic *t = bpf_map_lookup_elem(&carried, &key);
 	if (!t) {
 		struct traffic none = {};
@@ -106,6 +106,9 @@ static __always_inline bool decide(struct __sk_buff *skb, const struct packet *p
 	if ((p->proto == IPPROTO_TCP && p->flags != SYN) || !may_decide(p->proto, &p->flow, flags, six))
 		return false;
 	c->outer = c->inner = p->flow;
+	// Every node knows the floating addresses. A node that has a route to one is not its holder.
+	if (vrid_of(&c->outer.dest) && find_hop(skb, &c->outer.source, &c->outer.dest, c->proto, SMALLEST_MTU, six))
+		return false;
 	struct hop *back = hop_to_client(skb, c, six);
 	if (!back || back->link != skb->ifindex || back->mtu < mtu_of(c))
 		return false;
@@ -162,6 +165,8 @@ static __always_inline int enter(struct __sk_buff *skb, struct task *to, bool si
 	if (!flags)
 		return NEXT;
 	struct connection c = {.proto = p.proto, .host_mode = *flags & HOST_MODE};
+	if (*flags & FLOATING)
+		c.vrid = vrid_of(&p.flow.dest);
 	if (!fits(skb, ETH_HLEN, mtu_of(&c), six) || !find_connection(skb, &p, *flags, &c, to, six))
 		return NEXT;
 	p.hops -= c.host_mode;

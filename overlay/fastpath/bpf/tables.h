@@ -112,7 +112,7 @@ TABLE(neighbors, BPF_MAP_TYPE_HASH, 65536, struct address, struct endpoint);
 TABLE(addresses, BPF_MAP_TYPE_HASH, 4096, __u32, struct address);
 
 // Ports in host mode have kinds of their own in frontends and slots only: the routing mesh may have the same port.
-enum port_kind { PUBLISHED4, PUBLISHED6, OF_CLIENTS, IN_HOST_MODE4, IN_HOST_MODE6 };
+enum port_kind { PUBLISHED4, PUBLISHED6, OF_CLIENTS, IN_HOST_MODE4, IN_HOST_MODE6, FLOATING_ADDRESS };
 
 // published is a published port, or one of its clients. number is 0, or says more: see the maps.
 struct published {
@@ -130,10 +130,12 @@ enum {
 	BY_PREFIX = 8,  // kernel_clients has entries
 	HOST_MODE = 16, // the host leads it to a task behind the gateway bridge, not to the balancer
 	DIRECT = 32,    // the task's node may answer the client itself
+	FLOATING = 64,  // the balancer has a separate frontend for each floating address
 };
 
 // ports has the published ports whose open connections no rule of the host's packet filter could match, with their flags.
 // It also has the ports of clients that BY_CLIENT means, and with their numbers the addresses that BY_ADDRESS means.
+// The entries of the kind FLOATING_ADDRESS map the number of each floating address to its VRID.
 TABLE(ports, BPF_MAP_TYPE_HASH, 131072, struct published, __u8);
 
 struct prefix {
@@ -158,6 +160,9 @@ struct frontend {
 	__u32 turn;
 	__u32 sticky; // for how many ms the programs repeat the balancer's choice for a client. Then they never choose
 };
+
+// In frontends and slots, the top byte of a key's number is the VRID of the frontend's floating address, or 0.
+#define VRID_SHIFT 24
 
 TABLE(frontends, BPF_MAP_TYPE_HASH, 16384, struct published, struct frontend);
 
@@ -211,7 +216,8 @@ struct server {
 	__u16 port;
 	__u16 entry;
 	__u8 proto;
-	__u8 pad[3];
+	__u8 vrid; // as in struct connection
+	__u8 pad[2];
 };
 
 // direct_ports has the published port that leads to a port of a task on this host, if the host may answer the clients of other
