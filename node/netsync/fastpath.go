@@ -62,7 +62,7 @@ func (s *Syncer) carried(out plan.Output) fastpath.Desired {
 			d.Mesh.KernelOpens = append(d.Mesh.KernelOpens, c.Clients)
 		}
 	}
-	d.Mesh.GatewayMTU, d.Mesh.Direct = s.Self().GatewayMTU, s.direct(out)
+	d.Mesh.GatewayMTU, d.Mesh.Direct, d.Mesh.Floating = s.Self().GatewayMTU, s.direct(out), out.FloatingVRIDs()
 	if allowed := out.Firewalls[0].AllowedVTEPs; allowed != nil {
 		d.Nodes = allowed.Addrs
 	}

@@ -109,7 +109,8 @@ func (s *Syncer) yieldPorts(host *hostfirewall.Firewall) {
 		s.readListeners()
 	}
 	before := s.ports.yielded
-	host.PortMappings, s.ports.yielded = plan.YieldPorts(host.PortMappings, s.ports.kept(), s.ports.listeners)
+	host.PortMappings, s.ports.yielded = plan.YieldPorts(host.PortMappings, s.ports.kept(), s.ports.listeners,
+		host.FloatingAddrs)
 	s.ports.mapped = host.PortMappings
 	if slices.Equal(before, s.ports.yielded) {
 		return
@@ -211,10 +212,21 @@ func (s *Syncer) portHolders() map[api.PortKey]string {
 		}
 	}
 	for _, one := range services {
-		add(one.Spec.Name, one.Endpoint.Ports, false)
+		add(one.Spec.Name, portsAtNodeAddrs(one), false)
 	}
 	for _, l := range s.Locals() {
 		add(l.Task.ServiceName, l.Task.Ports, true)
 	}
 	return holders
+}
+
+// portsAtNodeAddrs returns the ports of a service, without those that are restricted to floating addresses.
+func portsAtNodeAddrs(s *api.Service) []swarm.PortConfig {
+	if len(s.Endpoint.Ports) == 0 {
+		return nil
+	}
+	settings, _ := labels.Parse(s.Spec.Labels) // the managers reject invalid labels
+	return slices.DeleteFunc(slices.Clone(s.Endpoint.Ports), func(p swarm.PortConfig) bool {
+		return len(settings.OnlyFloating(p.PublishedPort, string(p.Protocol))) > 0
+	})
 }

@@ -51,7 +51,7 @@ func (s *Syncer) applyHostRules(ctx context.Context, out plan.Output) error {
 	}
 	host := out.Firewalls[0]
 	same := slices.Equal(s.hostRules.links, host.ForwardedLinks)
-	addrs := s.hostLinks.OuterAddrs(host.ForwardedLinks)
+	addrs := append(s.hostLinks.OuterAddrs(host.ForwardedLinks), host.FloatingAddrs...)
 	if !s.hostRules.changed.Swap(false) && same && slices.Equal(addrs, s.hostRules.addrs) &&
 		time.Since(s.hostRules.at) < hostRulesResync {
 		return nil

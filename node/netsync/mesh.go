@@ -94,7 +94,7 @@ const repeatShare = 100
 // alone masquerades and counts connections.
 func frontendOf(s *lb.Service) *fastpath.Frontend {
 	f := &fastpath.Frontend{Protocol: s.Protocol.Number(), At: netip.AddrPortFrom(s.Addr, s.Port),
-		Hashed: s.Algorithm.Hashes(), Repeat: s.Sticky / repeatShare}
+		Hashed: s.Algorithm.Hashes(), Repeat: s.Sticky / repeatShare, VRID: plan.FrontendVRID(s.Addr)}
 	if s.Masquerade || s.Algorithm == lb.LeastConn || s.Algorithm == lb.WeightedLeastConn {
 		return f
 	}

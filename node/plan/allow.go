@@ -44,7 +44,7 @@ func (c *compiler) addPolicies(out *Output) {
 		}
 	}
 	if slices.ContainsFunc(out.Policies, func(t netpolicy.Task) bool { return t.Egress != nil }) {
-		out.NodePrefixes = nodePrefixes(c.in.Self, c.in.Nodes)
+		out.NodePrefixes = nodePrefixes(c.in.Self, c.in.Nodes, c.floatingAddrs())
 	}
 }
 
@@ -252,7 +252,7 @@ func targetPorts(ports []swarm.PortConfig, hostMode bool) (out []netpolicy.Ports
 var internalPrefix6 = netip.MustParsePrefix("fd53:686f:616c::/48")
 
 // nodePrefixes returns Output.NodePrefixes.
-func nodePrefixes(self Self, nodes []*api.Node) []netip.Prefix {
+func nodePrefixes(self Self, nodes []*api.Node, floating []netip.Addr) []netip.Prefix {
 	out := []netip.Prefix{self.Gateway().Masked(), internalPrefix6}
 	add := func(addrs ...netip.Addr) {
 		for _, addr := range addrs {
@@ -261,6 +261,7 @@ func nodePrefixes(self Self, nodes []*api.Node) []netip.Prefix {
 			}
 		}
 	}
+	add(floating...)
 	for _, addrs := range self.Addrs {
 		add(addrs...)
 	}

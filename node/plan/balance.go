@@ -123,7 +123,7 @@ func (c *compiler) virtualIPsFor(t *api.Task) []*lb.Service {
 func compareFrontends(a, b *lb.Service) int { return a.Frontend.Compare(b.Frontend) }
 
 // balancedOn returns the frontends by which clients reach a service on a network, with their backends: its virtual IPs,
-// or on the ingress network its published ports, once for each of meshPeers.
+// or on the ingress network its published ports, once for each of meshFrontends.
 func (c *compiler) balancedOn(n *api.Network, s *api.Service) (out []*lb.Service) {
 	if n != c.ingress {
 		for _, v := range s.Endpoint.VirtualIPs {
@@ -136,8 +136,8 @@ func (c *compiler) balancedOn(n *api.Network, s *api.Service) (out []*lb.Service
 		return out
 	}
 	for _, p := range c.meshPortsOf(s) {
-		for _, peer := range c.meshPeers() {
-			at := lb.Frontend{Addr: peer, Port: uint16(p.PublishedPort), Protocol: lb.Protocol(p.Protocol)}
+		for _, f := range c.meshFrontends(meshPort{s, p}) {
+			at := lb.Frontend{Addr: f.addr, Port: uint16(p.PublishedPort), Protocol: lb.Protocol(p.Protocol)}
 			port := c.balanced(s, at, n.ID, uint16(p.TargetPort))
 			port.Masquerade = c.policy(s).SNAT
 			out = append(out, port)
@@ -283,26 +283,33 @@ func (c *compiler) firewalls() []hostfirewall.Firewall {
 		t := hostfirewall.Firewall{Namespace: path, BridgePorts: ports[path]}
 		if n == c.ingress {
 			t.EntryPrefix, t.ClientSNAT = balancerMAC, c.meshSNAT()
-			t.MeshFilter = &hostfirewall.MeshFilter{Bridge: vxlan.BridgeName, Frontends: c.meshPeers()}
+			t.MeshFilter = &hostfirewall.MeshFilter{Bridge: vxlan.BridgeName, Frontends: c.meshPeers(),
+				FloatingFrontends: c.floatingFrontendPrefixes()}
 		}
 		out = append(out, t)
 	}
 	return out
 }
 
-func (c *compiler) hostFirewall() hostfirewall.Firewall {
-	var t hostfirewall.Firewall
+// meshPortMappings forwards the ports of the routing mesh to their frontends.
+func (c *compiler) meshPortMappings() (out []hostfirewall.PortMapping) {
 	for _, p := range c.meshPorts {
-		for _, peer := range c.meshPeers() {
-			t.PortMappings = append(
-				t.PortMappings,
-				c.forwardPerAddr(c.policy(p.service), p.port, hostfirewall.PortMapping{
-					Protocol: lb.Protocol(p.port.Protocol), Port: uint16(p.port.PublishedPort),
-					To:   netip.AddrPortFrom(peer, uint16(p.port.PublishedPort)),
-					Name: p.service.Spec.Name,
-				})...)
+		number := uint16(p.port.PublishedPort)
+		for _, f := range c.meshFrontends(p) {
+			m := hostfirewall.PortMapping{Protocol: lb.Protocol(p.port.Protocol), Port: number, ListenAddr: f.floating,
+				To: netip.AddrPortFrom(f.addr, number), Name: p.service.Spec.Name}
+			if f.floating.IsValid() {
+				out = append(out, m)
+			} else {
+				out = append(out, c.forwardPerAddr(c.policy(p.service), p.port, m)...)
+			}
 		}
 	}
+	return out
+}
+
+func (c *compiler) hostFirewall() hostfirewall.Firewall {
+	t := hostfirewall.Firewall{PortMappings: c.meshPortMappings()}
 	t.PortMappings, t.LoopbackSNAT = append(t.PortMappings, c.proxyPortMappings()...), c.proxyLoopbackSNAT()
 	gateway, taken := false, mappedPorts(t.PortMappings)
 	for _, l := range c.in.Local {

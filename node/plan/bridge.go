@@ -182,7 +182,11 @@ func (c *compiler) addContainerPorts(t *hostfirewall.Firewall) (messages []strin
 	for _, m := range own {
 		holders[port{m.Protocol, m.Port}] = m.Name
 	}
+	floating := c.floatingAddrs()
 	t.PortMappings = append(slices.DeleteFunc(t.PortMappings, func(m hostfirewall.PortMapping) bool {
+		if slices.Contains(floating, m.ListenAddr) && !slices.ContainsFunc(own, m.SamePort) {
+			return false // the container keeps the port at all other addresses
+		}
 		name, taken := holders[port{m.Protocol, m.Port}]
 		if taken {
 			messages = append(messages,

@@ -44,5 +44,9 @@ func (c *compiler) returnsDirectly(p meshPort) bool {
 	wanted := policy.Return == labels.ReturnDirect || policy.Return == "" && c.in.Self.DirectReturn
 	// Direct return lets a task send packets to any address without passing its egress rules.
 	restricted := labels.EgressPolicy(p.service.Spec.Labels) != nil
+	// It also applies only to clients of a node's data path address.
+	if len(c.onlyFloating(p)) > 0 {
+		return false
+	}
 	return wanted && !policy.SNAT && !restricted && api.CheckDirectReturn(p.port, c.meshPortsOf(p.service)) == nil
 }

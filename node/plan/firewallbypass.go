@@ -103,7 +103,7 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 // isMesh reports whether the mapping leads to the load balancer. The proxy's connections end in the kernel's sockets.
 func isMesh(m hostfirewall.PortMapping) bool {
 	return (m.Protocol == lb.TCP || m.Protocol == lb.UDP) && m.Name != ProxyName &&
-		(m.To.Addr() == meshPeer.Addr() || m.To.Addr() == meshPeer6.Addr())
+		(m.To.Addr() == meshPeer.Addr() || m.To.Addr() == meshPeer6.Addr() || FrontendVRID(m.To.Addr()) != 0)
 }
 
 // isHostMode reports whether the mapping leads to a task behind a bridge of the host, as all of its port do.
@@ -164,7 +164,7 @@ func (r HostRules) portsOf(m hostfirewall.PortMapping, same []hostfirewall.PortM
 	default:
 		addrs[0] = netip.IPv6Unspecified()
 	}
-	p := fastpath.Port{Protocol: m.Protocol.Number(), New: isNew}
+	p := fastpath.Port{Protocol: m.Protocol.Number(), New: isNew, Floating: FrontendVRID(m.To.Addr()) != 0}
 	if !isMesh(m) {
 		p.Task = m.To.Addr()
 	}

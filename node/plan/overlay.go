@@ -131,7 +131,7 @@ func (c *compiler) network(n *api.Network) vxlan.Network {
 		addrs := BalancerAddrs(self.Number)
 		out.Balancer = &vxlan.Balancer{
 			Addrs: addrs[:1], MAC: MAC(addrs[0].Addr()), HostAddrs: []netip.Prefix{meshHost},
-			PeerAddrs: []netip.Prefix{meshPeer},
+			PeerAddrs: []netip.Prefix{meshPeer}, RoutedAddrs: c.floatingFrontendAddrs(),
 		}
 		if c.runsProxy() {
 			out.Balancer.ReplyMark = netfilter.MarkProxyReply

@@ -50,5 +50,8 @@ func (c *compiler) meshInner() []hostfirewall.ProtectedPrefix {
 	if c.mesh6() {
 		out = append(out, hostfirewall.ProtectedPrefix{Prefix: meshHost6.Masked(), Link: link})
 	}
+	for _, p := range c.floatingFrontendPrefixes() {
+		out = append(out, hostfirewall.ProtectedPrefix{Prefix: p, Link: link})
+	}
 	return out
 }

@@ -41,6 +41,8 @@ type Input struct {
 	Tunnels Tunnels
 	// HTTP configures the HTTP proxy.
 	HTTP api.HTTPSettings
+	// Floating contains the floating addresses, sorted by ID.
+	Floating []*api.Address
 	// RemovedServices contains the last versions of removed services by ID. Their stopping tasks keep their policy.
 	RemovedServices map[string]*api.Service
 }
@@ -127,6 +129,8 @@ type Output struct {
 	// NodePrefixes contains the addresses of the nodes and of the gateway bridge if a task has egress rules. A DNS
 	// response never allows them, because the owner of an allowed name could point it at a node (DNS rebinding).
 	NodePrefixes []netip.Prefix `json:",omitempty"`
+	// Floating contains the floating addresses for which the host's firewall has rules.
+	Floating []*api.Address `json:",omitempty"`
 	// Direct has the ports for which direct return is wanted, without nodes.
 	Direct fastpath.Direct
 	// TunnelEpoch is the newest epoch of keys under which this node already sends to all of its partners.
@@ -269,6 +273,7 @@ func (c *compiler) setLocal(addrs map[string][]netip.Addr, local []Local) bool {
 		Relays: c.relays(), Direct: c.direct(), Blocked: c.blocked, Zone: zone.Model{Networks: c.bridgeNames()}}
 	c.local.Displaced = append(c.addContainerPorts(&c.local.Firewalls[0]), c.unaddressed()...)
 	c.addHostModeSNAT(&c.local.Firewalls[0])
+	c.protectFloating(&c.local.Firewalls[0])
 	c.partnersChanged = true
 	return slices.Equal(c.used, used)
 }
@@ -325,5 +330,6 @@ func (c *compiler) output() Output {
 	}
 	c.addProxy(&out)
 	c.addPolicies(&out)
+	out.Floating = c.in.Floating
 	return out
 }

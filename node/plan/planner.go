@@ -165,7 +165,7 @@ func (in Input) sameCluster(o Input) bool {
 	o.Self.Addrs = in.Self.Addrs
 	return slices.Equal(in.Networks, o.Networks) && slices.Equal(in.Bridges, o.Bridges) &&
 		slices.Equal(in.Nodes, o.Nodes) && reflect.DeepEqual(in.Self, o.Self) && in.Tunnels.equal(o.Tunnels) &&
-		reflect.DeepEqual(in.HTTP, o.HTTP)
+		reflect.DeepEqual(in.HTTP, o.HTTP) && slices.Equal(in.Floating, o.Floating)
 }
 
 func (t Tunnels) equal(o Tunnels) bool {

@@ -63,12 +63,14 @@ func (c *compiler) prefersLocal(p labels.Settings, endpoints []endpointAt) bool 
 }
 
 // publishedAt returns the addresses of this node on which a port is published. everywhere is true if these are all of
-// them. Addresses that this node does not have are omitted: they may belong to another node.
+// them. Addresses that this node does not have are omitted: they may belong to another node. Floating addresses
+// count as addresses of every node.
 func (c *compiler) publishedAt(p labels.Settings, port swarm.PortConfig) (addrs []netip.Addr, everywhere bool) {
 	places := p.PublishedAt(port.PublishedPort, string(port.Protocol))
 	if len(places) == 0 {
 		return nil, true
 	}
+	addrs = c.selectedFloating(places)
 	for link, own := range c.in.Self.Addrs {
 		for _, a := range own {
 			if slices.ContainsFunc(places,

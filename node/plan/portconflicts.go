@@ -42,13 +42,15 @@ type Yielded struct {
 // program that listens at single addresses only keeps these: the port is mapped at the others.
 //
 // had are the mappings that the kernel has. They stay although a program listens on every address now, since it came
-// later.
-func YieldPorts(wanted, had []hostfirewall.PortMapping, listeners []Listener) (
+// later. No program keeps a port at a floating address, because the firewall rejects its packets there.
+func YieldPorts(wanted, had []hostfirewall.PortMapping, listeners []Listener, floating []netip.Addr) (
 	out []hostfirewall.PortMapping, yielded []Yielded) {
 	mapped := mappedPorts(had)
+	listeners = slices.DeleteFunc(slices.Clone(listeners),
+		func(l Listener) bool { return slices.Contains(floating, l.At.Addr()) })
 	for _, m := range wanted {
 		i := slices.IndexFunc(listeners, func(l Listener) bool { return l.getsAll(m) })
-		if i >= 0 && !mapped[m.Key()] {
+		if i >= 0 && !mapped[m.Key()] && !slices.Contains(floating, m.ListenAddr) {
 			yielded = append(yielded, Yielded{m, listeners[i]})
 			continue
 		}
@@ -95,7 +97,7 @@ func (s Self) HostPortTaken(t *api.Task, listeners []Listener) (taken Yielded, f
 			_, yielded := YieldPorts(c.forwardPerAddr(policy, p, hostfirewall.PortMapping{
 				Protocol: lb.Protocol(p.Protocol), Port: uint16(p.PublishedPort),
 				To: netip.AddrPortFrom(anywhere, uint16(p.TargetPort)), Name: TaskName(t),
-			}), nil, listeners)
+			}), nil, listeners, nil)
 			if len(yielded) > 0 {
 				return yielded[0], true
 			}

@@ -57,7 +57,7 @@ func TestYieldPorts(t *testing.T) {
 			[]Listener{listener(lb.TCP, "192.0.2.9:80")}, at.String(), 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			out, yielded := YieldPorts(tt.wanted, tt.had, tt.listeners)
+			out, yielded := YieldPorts(tt.wanted, tt.had, tt.listeners, nil)
 			var got []string
 			for _, m := range out {
 				got = append(got, m.String())
@@ -65,7 +65,7 @@ func TestYieldPorts(t *testing.T) {
 			if strings.Join(got, ", ") != tt.want || len(yielded) != tt.yielded {
 				t.Errorf("%q and %d yielded, want %q and %d", got, len(yielded), tt.want, tt.yielded)
 			}
-			again, _ := YieldPorts(tt.wanted, out, tt.listeners)
+			again, _ := YieldPorts(tt.wanted, out, tt.listeners, nil)
 			if fmt.Sprint(again) != fmt.Sprint(out) {
 				t.Errorf("the second time %v, the first time %v", again, out)
 			}

@@ -90,7 +90,10 @@ func (c *compiler) proxyPortMappings() (out []hostfirewall.PortMapping) {
 	}
 	for _, to := range c.proxyListeners() {
 		port := swarm.PortConfig{Protocol: network.TCP, PublishedPort: uint32(to.Port())}
-		samePort := func(p meshPort) bool { return api.PortKeyOf(p.port) == api.PortKeyOf(port) }
+		samePort := func(p meshPort) bool {
+			return api.PortKeyOf(p.port) == api.PortKeyOf(port) &&
+				!policy.CanSharePort(c.policy(p.service), port.PublishedPort, string(port.Protocol))
+		}
 		if !slices.ContainsFunc(c.meshPorts, samePort) {
 			out = append(out, c.forwardPerAddr(policy, port,
 				hostfirewall.PortMapping{Protocol: lb.TCP, Port: to.Port(), To: to, Name: ProxyName})...)

@@ -25,7 +25,11 @@ func (s subnetPorts) add(subnets []netip.Prefix, port hostfirewall.Port) {
 
 func (s subnetPorts) sorted() (out []hostfirewall.ClientSNAT) {
 	for _, subnet := range slices.SortedFunc(maps.Keys(s), netip.Prefix.Compare) {
-		out = append(out, hostfirewall.ClientSNAT{Clients: subnet, Ports: s[subnet]})
+		slices.SortFunc(s[subnet], func(a, b hostfirewall.Port) int {
+			return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Number, b.Number))
+		})
+		// A port occurs once for each address at which it is published, or for each service that shares it.
+		out = append(out, hostfirewall.ClientSNAT{Clients: subnet, Ports: slices.Compact(s[subnet])})
 	}
 	return out
 }
@@ -51,12 +55,6 @@ func (c *compiler) addHostModeSNAT(host *hostfirewall.Firewall) {
 	ports := subnetPorts{}
 	for _, m := range host.PortMappings {
 		ports.add(subnetsAt[m.To.Addr()], hostfirewall.Port{Protocol: m.Protocol, Number: m.Port})
-	}
-	for subnet, list := range ports { // a port has one mapping for each address at which it is published
-		slices.SortFunc(list, func(a, b hostfirewall.Port) int {
-			return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Number, b.Number))
-		})
-		ports[subnet] = slices.Compact(list)
 	}
 	if len(ports) > 0 {
 		host.ClientSNAT, host.ClientSNATLink = ports.sorted(), GatewayBridge

@@ -170,14 +170,28 @@ func peers(n Network, tunnel *Link) {
 func (w *desired) balancer(n Network, b Balancer) {
 	inner := LinkID{n.Namespace, BalancerLink}
 	w.add(&wantedLink{LinkID: LinkID{"", BalancerPort(n.ID)}, inner: inner, Link: Link{
-		Kind: KindVeth, MTU: n.MTU, Addrs: b.HostAddrs,
+		Kind: KindVeth, MTU: n.MTU, Addrs: b.HostAddrs, Routes: b.HostRoutes(),
 	}})
-	end := &wantedLink{LinkID: inner, Link: Link{Kind: KindVeth, MTU: n.MTU, Addrs: b.PeerAddrs}}
+	end := &wantedLink{LinkID: inner, Link: Link{
+		Kind: KindVeth, MTU: n.MTU, Addrs: slices.Concat(b.PeerAddrs, b.RoutedAddrs),
+	}}
 	for _, host := range b.HostAddrs {
 		end.Routes = append(end.Routes, Route{Dst: defaultDst(host.Addr()), Via: host.Addr()},
 			Route{Dst: defaultDst(host.Addr()), Via: host.Addr(), Table: replyTable})
 	}
 	w.add(end)
+}
+
+// HostRoutes returns the host's routes to RoutedAddrs.
+func (b Balancer) HostRoutes() (out []Route) {
+	for _, peer := range b.PeerAddrs {
+		for _, dst := range b.RoutedAddrs {
+			if dst.Addr().Is4() == peer.Addr().Is4() {
+				out = append(out, Route{Dst: dst, Via: peer.Addr()})
+			}
+		}
+	}
+	return out
 }
 
 // replyTable is the routing table of the ingress namespace that has only the default routes to the host.

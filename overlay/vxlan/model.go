@@ -132,6 +132,8 @@ type Balancer struct {
 	// HostAddrs are the addresses of the host's end of the veth pair. PeerAddrs are those of the namespace's end, to
 	// which the host sends the traffic of published ports. Each has at most one address per family.
 	HostAddrs, PeerAddrs []netip.Prefix
+	// RoutedAddrs are further addresses of the namespace's end. The host reaches them through PeerAddrs.
+	RoutedAddrs []netip.Prefix `json:",omitempty"`
 }
 
 // Peer is a remote endpoint: one forwarding entry and one neighbour per address.
