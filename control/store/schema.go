@@ -23,7 +23,7 @@ const (
 	byIngress     = "ingress"     // network: unique, the ingress network; service: those with ports in the routing mesh
 	byNetwork     = "network"     // pending release: unique, the removed network
 	byScaled      = "scaled"      // service: those that scale by their load
-	byIngressPort = "ingressport" // service: unique
+	byIngressPort = "ingressport" // service
 	byHostPort    = "hostport"    // service
 	byAddress     = "address"     // service: virtual IPs, unique; task: live tasks only, unique; pending release
 	byService     = "service"     // task; volume binding: the names of the services with a claim
@@ -52,7 +52,7 @@ var ownIndexes = map[api.Kind][]*memdb.IndexSchema{
 	api.KindService: {
 		index(byIngress, false, serviceIngress),
 		index(byScaled, false, serviceScaled),
-		index(byIngressPort, true,
+		index(byIngressPort, false,
 			func(s *api.Service) []string { return ports(s, swarm.PortConfigPublishModeIngress) }),
 		index(byHostPort, false, func(s *api.Service) []string { return ports(s, swarm.PortConfigPublishModeHost) }),
 		index(byAddress, true, virtualIPs),

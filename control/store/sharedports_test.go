@@ -42,3 +42,19 @@ func TestPortAtFloatingAddresses(t *testing.T) {
 		}
 	}
 }
+
+func TestSharedPortStaysTaken(t *testing.T) {
+	at := func(id, addrs string) *api.Service {
+		s := service(id, id, 53)
+		s.Spec.Labels = map[string]string{labels.Publish: addrs}
+		return s
+	}
+	f := newFixture(t)
+	cluster := &api.Cluster{ClusterVersion: api.ClusterVersion{Managers: api.AddressVersion}}
+	cluster.ID = "c"
+	f.do(api.Create(cluster), api.Create(at("a", "@a")), api.Create(at("b", "@b")))
+	const taken = "port '53' is already in use by service 'a' (a) as an ingress port"
+	f.refuses(api.Invalid, taken, api.Create(at("c", "@a")))
+	f.do(api.Delete(at("b", "@b")))
+	f.refuses(api.Invalid, taken, api.Create(service("c", "c", 53)))
+}
