@@ -95,7 +95,8 @@ func (c *overviewReader) line(u boardUpdate) (out overview.Overview, news bool) 
 	sees := false
 	for _, e := range u.entries {
 		if e.owner != owner {
-			owner, sees = e.owner, c.caller.Sees(u.view, e.owner)
+			// Every role that can read the overview can also list the floating addresses.
+			owner, sees = e.owner, e.owner.Kind == api.KindAddress || c.caller.Sees(u.view, e.owner)
 		}
 		switch {
 		case sees && e.row != nil:

@@ -19,7 +19,7 @@ import (
 // entry is a row of the overview.
 type entry struct {
 	id string
-	// owner is the service, node or network that the row belongs to. A user who sees the owner sees the row.
+	// owner is the object that the row belongs to. A user who sees the owner sees the row.
 	owner api.Key
 	// row is one of the row types of package overview, or a Problem; nil if the row is gone.
 	row any
@@ -57,6 +57,7 @@ func newBoard(v *store.View) *board {
 	b.markAll(api.KindNode)
 	b.markAll(api.KindService)
 	b.markAll(api.KindNetwork)
+	b.markAll(api.KindAddress)
 	return b
 }
 
@@ -70,6 +71,7 @@ func (b *board) markAll(kind api.Kind) {
 func (b *board) setInfo(info swarm.Info) {
 	if info.Error != b.info.Error {
 		b.markAll(api.KindNode)
+		b.markAll(api.KindAddress)
 	}
 	b.info = info
 }
@@ -100,6 +102,11 @@ func (b *board) note(batch store.Batch) {
 		case *api.Node:
 			old, _ := c.Old.(*api.Node)
 			b.markNode(o.ID, c.New == nil || old == nil || !sameForServices(old, o))
+			if c.New == nil || old == nil || !sameForAddresses(old, o) {
+				b.markAll(api.KindAddress)
+			}
+		case *api.Address:
+			b.stale[api.KeyOf(o)] = true
 		case *api.Cluster:
 			if old, ok := c.Old.(*api.Cluster); ok && old.AgreedVersion() != o.AgreedVersion() {
 				b.markAll(api.KindService) // whether tasks start first depends on it
@@ -172,6 +179,12 @@ func sameForServices(a, b *api.Node) bool {
 		reflect.DeepEqual(a.Volumes, b.Volumes)
 }
 
+// sameForAddresses reports whether two versions of a node have the same role in all elections.
+func sameForAddresses(a, b *api.Node) bool {
+	return a.Status.State == b.Status.State && a.Description.Hostname == b.Description.Hostname &&
+		slices.Equal(a.Addresses, b.Addresses)
+}
+
 func unpublishedPorts(n *api.Node) []string {
 	return slices.DeleteFunc(slices.Clone(n.Capabilities.Messages),
 		func(message string) bool { return !api.IsUnpublishedMessage(message) })
@@ -220,6 +233,10 @@ func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found
 			found.Problems = append(found.Problems, overview.OfManager(now, b.info.Error))
 		}
 		return map[string]any{o.ID: nodeRow(o, b.info)}, found
+	case *api.Address:
+		if b.info.Error == "" { // without a leader, the stored reports are out of date
+			return map[string]any{}, overview.OfAddress(now, o, b.view.Nodes())
+		}
 	case *api.Network:
 		if o.Spec.Ingress {
 			return map[string]any{}, overview.OfIngress(o, alloc.UsageOf(b.view, o))

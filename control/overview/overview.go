@@ -1,7 +1,7 @@
 // Package overview defines the response of GET /shoal/overview and detects the problems that `netctl status` and the
 // web UI show. A Problem describes what differs from the desired state, since when, why, and how to fix it.
 //
-// The package examines one service or node at a time and never changes anything. control/dockerapi watches the store
+// The package examines one object at a time and never changes anything. control/dockerapi watches the store
 // and sends the rows to clients.
 package overview
 
@@ -141,12 +141,14 @@ const (
 	KindCertificate  Kind = "certificate"
 	KindAddresses    Kind = "addresses"
 	KindPolicy       Kind = "policy"
+
+	KindFloatingAddress Kind = "floating-address"
 )
 
 // causesFirst lists each kind before those that it may cause.
 var causesFirst = []Kind{
-	KindManagers, KindNodeDown, KindNode, KindAddresses, KindUpdatePaused, KindCrashing, KindUnreachable,
-	KindCertificate, KindVolume, KindUnplaced, KindDrain, KindScaling, KindWaiting, KindPolicy,
+	KindManagers, KindNodeDown, KindNode, KindFloatingAddress, KindAddresses, KindUpdatePaused, KindCrashing,
+	KindUnreachable, KindCertificate, KindVolume, KindUnplaced, KindDrain, KindScaling, KindWaiting, KindPolicy,
 }
 
 // Remedy is the one step that mends a problem.

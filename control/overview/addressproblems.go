@@ -1,0 +1,85 @@
+package overview
+
+import (
+	"slices"
+	"time"
+
+	"shoal/control/api"
+	"shoal/control/orchestrate"
+)
+
+const (
+	// joinTimeout is how long a node may take to join an election before the lack of a holder is an error.
+	joinTimeout = 10 * time.Second
+	// splitTimeout is how long two nodes may claim an address. It exceeds the time in which the managers declare a
+	// failed holder down, even if that node was the leader.
+	splitTimeout = time.Minute
+)
+
+// OfAddress returns the problems of a floating address, according to the reports that the managers have stored.
+func OfAddress(now time.Time, address *api.Address, nodes []*api.Node) Findings {
+	f := Findings{now: now}
+	reports := make([]AddressReport, len(nodes))
+	var joining time.Time
+	for i, n := range nodes {
+		reports[i] = AddressReport{n, n.AddressStatus(address.ID), orchestrate.Down(n)}
+		if reports[i].undecided() {
+			joining = slices.MaxFunc([]time.Time{joining, address.CreatedAt, n.UpdatedAt}, time.Time.Compare)
+		}
+	}
+	a := SummarizeAddress(address, reports)
+	add := func(key string, p Problem) {
+		p.ID, p.Kind, p.Since = string(KindFloatingAddress)+"/"+a.ID+"/"+key, KindFloatingAddress, now
+		f.Problems = append(f.Problems, p)
+	}
+	settled := f.passed(joining.Add(joinTimeout))
+	switch {
+	case a.Conflict != "":
+		add("conflict", a.Failure())
+	case len(a.Candidates) == 0 && settled:
+		add("holder", a.Failure())
+	case len(a.OtherHolders) > 0 && f.passed(a.Since.Add(splitTimeout)):
+		add("split", Problem{
+			Severity: Error, Title: "Several nodes hold the floating address " + a.Name,
+			Reason: abridge(append([]string{a.Holder}, a.OtherHolders...), len(a.OtherHolders)+1) +
+				" do not receive each other's VRRP advertisements",
+			Advice: "Check that these nodes are on the same link, and that the switch or hypervisor forwards " +
+				"multicast (IP protocol 112 to 224.0.0.18 or ff02::12).",
+		})
+	case a.HolderID == "": // a backup is taking over
+	case !slices.ContainsFunc(a.Candidates, func(c Candidate) bool { return c.Degraded == "" }) && settled:
+		holder := slices.IndexFunc(a.Candidates, func(c Candidate) bool { return c.Node == a.Holder })
+		add("degraded", Problem{
+			Severity: Notice, NodeID: a.HolderID, Title: "The floating address " + a.Name + " is on a degraded node",
+			Reason: a.Holder + ": " + a.Candidates[holder].Degraded,
+			Advice: "The address moves when a healthy node is eligible. Run netctl address ls to list the candidates.",
+		})
+	case len(a.Candidates) == 1 && len(nodes) > 1 && settled:
+		add("backup", Problem{
+			Severity: Notice, NodeID: a.HolderID, Title: "The floating address " + a.Name + " has no backup node",
+			Reason: a.WhyIneligible(),
+			Advice: "The address is unreachable if " + a.Holder + " fails. " + eligibleAdvice,
+		})
+	}
+	return f
+}
+
+const eligibleAdvice = "A node is eligible if it has an interface in the subnet of the address and satisfies the " +
+	"constraints."
+
+// Failure describes the conflict of an address, or else why it has no holder.
+func (a Address) Failure() Problem {
+	if a.Conflict != "" {
+		return Problem{
+			Severity: Error, Title: "The floating address " + a.Name + " conflicts with another machine",
+			Reason: a.Conflict,
+			Advice: "Reconfigure that machine, or run netctl address rm " + a.Name + " and create the address with " +
+				"an unused IP address or another --vrid.",
+		}
+	}
+	return Problem{
+		Severity: Error, Title: "No node holds the floating address " + a.Name, Reason: a.WhyIneligible(),
+		Advice: eligibleAdvice + " To change the address or its constraints, run netctl address rm " + a.Name +
+			" and create it again.",
+	}
+}
