@@ -41,6 +41,19 @@ func (w walk) dropRule() (rule, reason string) {
 	return "", ""
 }
 
+// closedAtFloating ends the path of a packet for the host's own sockets at a floating address.
+func (t *tracer) closedAtFloating(w walk) bool {
+	f := w.at.Firewall
+	if w.proto == Ping || !slices.Contains(f.FloatingAddrs, w.dst.Addr()) ||
+		slices.Contains(f.RelayedPorts, hostfirewall.RelayedPort{Protocol: w.proto, At: w.dst}) {
+		return false
+	}
+	t.end(w.addHop(natTable+" "+hostfirewall.FloatingChain, "floating address "+w.dst.Addr().String(), "rejected"),
+		Refused, fmt.Sprintf("no service publishes %d/%s at %s, and the host's own services are not reachable at a "+
+			"floating address", w.dst.Port(), w.proto, w.dst.Addr()))
+	return true
+}
+
 // externalLink returns the link that has the address and belongs to no overlay network. Other namespaces can reach the
 // address without an overlay network only there.
 func (n *Namespace) externalLink(a netip.Addr) (link string, ok bool) {

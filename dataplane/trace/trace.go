@@ -266,7 +266,7 @@ func (t *tracer) forward(w walk) {
 		return
 	}
 	if w.at.owns(w.dst.Addr()) {
-		if !t.filtered(&w, w.at.Rules, ruleset.Input, "") && !t.deniedInbound(&w) {
+		if !t.closedAtFloating(w) && !t.filtered(&w, w.at.Rules, ruleset.Input, "") && !t.deniedInbound(&w) {
 			t.deliver(w)
 		}
 		return
