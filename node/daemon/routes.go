@@ -21,6 +21,7 @@ func (d *Daemon) routes(engine *engineapi.API, swarm *dockerapi.API) *wire.Route
 	swarm.MountOwn(rt, d.entrance)
 	d.mountViews(rt)
 	netview.MountAllow(rt, d.sources)
+	netview.MountAddresses(rt, d.sources)
 	rt.Handle(http.MethodPost, "/shoal/rotate", d.rotate)
 	rt.Handle(http.MethodGet, snapshotPath, d.saveSnapshot)
 	rt.Handle(http.MethodPost, snapshotPath, d.restoreSnapshot)

@@ -166,12 +166,16 @@ func (d *Daemon) sources() *netview.Sources {
 		Cluster: assigned.Cluster, Networks: assigned.Networks, Services: assigned.Services, Nodes: assigned.Nodes,
 		Balancer: d.host.Balancer, Why: d.host.Why, WhyDataPath: d.host.WhyDataPath, SNAT: missing.ClientAddrs,
 		FastPath: d.host.FastPath, NoEncryption: missing.Encryption, Tasks: assigned.Tasks,
+		Addresses: assigned.Addresses,
 	}
 	n := d.worker()
 	if s.Alone = n == nil; n != nil {
 		s.Prober, s.Peers = n.prober, n.peerClient
 		if n.proxy != nil {
 			s.Proxy = n.proxy
+		}
+		if n.candidate != nil {
+			s.Elections = n.candidate
 		}
 		if sampler := n.sampler.Load(); sampler != nil {
 			s.Sampler = sampler
@@ -193,6 +197,7 @@ func (d *Daemon) metricSources() *metrics.Sources {
 	}
 	out := &metrics.Sources{Membership: n.Membership, Network: n.Syncer(), Names: n.names.Counts, Services: s.Top}
 	out.Proxy, out.Manager = n.proxyStats, s.Manager
+	out.Addresses, out.Roles = s.Addresses, s.Roles
 	if mgr := d.cluster.Manager(); mgr != nil {
 		out.Raft = mgr.RaftStats
 	}

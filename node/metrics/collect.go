@@ -126,6 +126,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	o.services(s)
 	o.proxy(s)
 	o.policy(s)
+	o.addresses(s)
 	if s.Manager != nil {
 		o.certificates(s.Manager)
 		o.ingress(s.Manager)

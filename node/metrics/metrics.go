@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"shoal/control/api"
 	"shoal/control/raftnode"
 	"shoal/control/store"
 	"shoal/dataplane/httpproxy"
@@ -41,6 +42,9 @@ type Sources struct {
 	// Services returns the use of services.
 	Services func(context.Context, url.Values) (netview.Top, error)
 	Proxy    func() (httpproxy.Stats, error)
+	// Addresses contains the floating addresses by ID, and Roles returns the node's role for each.
+	Addresses map[string]*api.Address
+	Roles     func() ([]api.AddressStatus, error)
 	// Manager and Raft are nil on workers.
 	Manager *store.View
 	Raft    func() raftnode.Stats

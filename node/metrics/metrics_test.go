@@ -115,6 +115,10 @@ func sources() *Sources {
 						Total: netview.Traffic{Connections: 8, BytesIn: 100, BytesOut: 200}}},
 			}, nil
 		},
+		Addresses: map[string]*api.Address{"a": {Spec: api.AddressSpec{Name: "web"}}},
+		Roles: func() ([]api.AddressStatus, error) {
+			return []api.AddressStatus{{ID: "a", State: api.AddressHolder, Takeovers: 2}, {ID: "removed"}}, nil
+		},
 		Proxy: proxyStats, Manager: managerState(),
 		Raft: func() raftnode.Stats { return raftnode.Stats{Leader: true, Term: 3, Voters: 5} },
 	}
@@ -164,6 +168,9 @@ func TestScrape(t *testing.T) {
 		`shoal_policy_denied_total{direction="from",mode="watch",service="db"} 22`,
 		`shoal_policy_denied_total{direction="to",mode="enforce",service="db"} 33`,
 		`shoal_policy_denied_total{direction="to",mode="watch",service="db"} 44`,
+		`shoal_address_holder{address="web"} 1`, `shoal_address_takeovers_total{address="web"} 2`,
+		`shoal_address_state{address="web",state="holder"} 1`, `shoal_address_state{address="web",state="backup"} 0`,
+		`shoal_address_degraded{address="web"} 0`,
 		"shoal_raft_leader 1", "shoal_raft_term 3", "go_goroutines ",
 	} {
 		if !strings.Contains(text, want) {

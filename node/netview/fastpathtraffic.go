@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"shoal/dataplane/lb"
+	"shoal/overlay/fastpath"
 	"shoal/overlay/vxlan"
 )
 
@@ -25,6 +26,7 @@ func (s *Sources) carried(spaces map[string]*flowOwners) (out []lb.FlowCount, er
 		if t.Server.Addr().Is6() {
 			entry = peers[len(peers)-1].Addr()
 		}
+		entry = fastpath.FloatingFrontend(entry, t.VRID)
 		c := lb.FlowCount{Namespace: networks[at].Namespace,
 			Sent:     lb.Traffic{Packets: t.PacketsIn, Bytes: t.BytesIn},
 			Received: lb.Traffic{Packets: t.PacketsOut, Bytes: t.BytesOut},

@@ -5,6 +5,7 @@ package netview
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/store"
 	"shoal/dataplane/trace"
 	"shoal/node/plan"
@@ -59,12 +61,25 @@ func (s *Sources) serviceWithoutBackend(p trace.Path) *api.Service {
 		}
 		for _, port := range svc.Endpoint.Ports {
 			mesh := !api.InHostMode(port)
-			if mesh && p.Dst.Addr().IsLinkLocalUnicast() && port.PublishedPort == uint32(p.Dst.Port()) {
+			if mesh && port.PublishedPort == uint32(p.Dst.Port()) && s.usesFrontend(svc, port, p.Dst.Addr()) {
 				return svc
 			}
 		}
 	}
 	return nil
+}
+
+// usesFrontend reports whether the routing mesh serves a port at a frontend address. Services can share a port number
+// at different floating addresses.
+func (s *Sources) usesFrontend(svc *api.Service, port swarm.PortConfig, frontend netip.Addr) bool {
+	vrid := plan.FrontendVRID(frontend)
+	if vrid == 0 {
+		return frontend.IsLinkLocalUnicast()
+	}
+	settings, _ := labels.Read(svc.Spec.Labels) // the API has validated the labels
+	names := settings.OnlyFloating(port.PublishedPort, string(api.WithPortDefaults(port).Protocol))
+	return slices.ContainsFunc(s.floatingAddresses(),
+		func(a *api.Address) bool { return a.Spec.VRID == vrid && slices.Contains(names, a.Spec.Name) })
 }
 
 // explainNoBackend explains why a service has no backend, with the states of its tasks.

@@ -3,6 +3,7 @@
 package netview
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -36,6 +37,13 @@ func (s *Sources) Trace(ctx context.Context, q url.Values) (Route, error) {
 	if err != nil {
 		return Route{}, err
 	}
+	var floating floatingTarget
+	if o.outside || o.node == s.NodeID {
+		floating = s.floatingDestination(ctx, q)
+	}
+	if o.outside && q.Get("entry") == "" {
+		o.node = cmp.Or(floating.HolderID, o.node)
+	}
 	if o.node != s.NodeID {
 		return s.traceElsewhere(ctx, o, q)
 	}
@@ -55,12 +63,17 @@ func (s *Sources) Trace(ctx context.Context, q url.Values) (Route, error) {
 	if to, out.Name, unknown, err = s.destination(o, out.To, p.Protocol); err != nil {
 		return out, err
 	}
+	if floating.vacant() {
+		unknown = new(floating.vacantPath(out.Node))
+	} else if floating.addr.IsValid() {
+		out.Name = floating.describe()
+	}
 	if unknown != nil {
 		out.Paths = []trace.Path{*unknown}
 		return out, nil
 	}
 	w := &tracer{s: s, packet: p, to: to, parts: map[string]nodeState{}, failed: map[string]error{}}
-	if err := w.walk(ctx, o.policy); err != nil {
+	if err := w.walk(ctx, o.policy, floating); err != nil {
 		return out, err
 	}
 	out.Paths, out.Notes = s.explain(ctx, o, p.Protocol, to, w.paths), append(o.notes(), w.notes()...)
@@ -128,12 +141,12 @@ type tracer struct {
 // traced.
 const roundsMax, addrsMax = 4, 64
 
-func (w *tracer) walk(ctx context.Context, sender netpolicy.Task) error {
+func (w *tracer) walk(ctx context.Context, sender netpolicy.Task, floating floatingTarget) error {
 	o, err := w.s.observe(ctx)
 	if err != nil {
 		return err
 	}
-	o.sender = sender
+	o.sender, o.floating = sender, floating
 	w.walkIn(ctx, o)
 	return nil
 }

@@ -38,6 +38,9 @@ type urlTrace struct {
 	out    Route
 	proxy  *plan.Proxy
 	kernel observed
+	// resolved contains the addresses of the URL's host name. entry is set if this node holds one as a floating address.
+	resolved []netip.Addr
+	entry    netip.Addr
 }
 
 func (t *urlTrace) pass(step, format string, args ...any) {
@@ -55,11 +58,11 @@ func (s *Sources) traceURL(ctx context.Context, q url.Values) (Route, error) {
 	if err != nil {
 		return Route{}, err
 	}
-	return s.traceURLIn(ctx, q.Get("url"), kernel)
+	return s.traceURLIn(ctx, q, kernel)
 }
 
-func (s *Sources) traceURLIn(ctx context.Context, rawURL string, kernel observed) (Route, error) {
-	target, err := url.Parse(rawURL)
+func (s *Sources) traceURLIn(ctx context.Context, q url.Values, kernel observed) (Route, error) {
+	target, err := url.Parse(q.Get("url"))
 	if err != nil || target.Scheme != "http" && target.Scheme != "https" {
 		return Route{}, api.Errorf(api.Invalid, "invalid URL: use the form https://shop.example.com/path")
 	}
@@ -71,7 +74,7 @@ func (s *Sources) traceURLIn(ctx context.Context, rawURL string, kernel observed
 	t := &urlTrace{Sources: s, kernel: kernel, proxy: s.Syncer.Desired().Proxy, out: Route{
 		Node: s.node(s.NodeID), From: "outside", To: target.Scheme + "://" + name + path, Protocol: target.Scheme}}
 	site := t.checkName(ctx, name)
-	if site == nil {
+	if site == nil || !t.enterAtHolder(ctx, q) {
 		return t.out, nil
 	}
 	t.checkProxy(ctx, target)
@@ -111,6 +114,7 @@ func (t *urlTrace) checkName(ctx context.Context, name string) *httpproxy.Site {
 			"server in `netctl http setup`")
 		return t.proxy.Config.Sites[name]
 	}
+	t.resolved = addrs
 	var described []string
 	for _, addr := range addrs[:min(len(addrs), tracedUpstreams)] {
 		owner := "not a node's advertised address"
@@ -118,6 +122,9 @@ func (t *urlTrace) checkName(ctx context.Context, name string) *httpproxy.Site {
 			if n.DataPathAddr == addr.Unmap() || n.Status.Addr == addr.Unmap().String() {
 				owner = "node " + t.node(id)
 			}
+		}
+		if a := t.floatingWith(addr); a != nil {
+			owner = "floating address " + a.Spec.Name
 		}
 		described = append(described, fmt.Sprintf("%s (%s)", addr.Unmap(), owner))
 	}
@@ -141,6 +148,7 @@ func (t *urlTrace) checkProxy(ctx context.Context, target *url.URL) {
 			at = netip.AddrPortFrom(m.ListenAddr, port)
 		}
 	}
+	at = netip.AddrPortFrom(cmp.Or(t.entry, at.Addr()), port)
 	w := &tracer{s: t.Sources, packet: trace.Packet{Node: t.out.Node, FromOutside: true, Protocol: lb.TCP},
 		to: []netip.AddrPort{at}, parts: map[string]nodeState{}, failed: map[string]error{}}
 	w.walkIn(ctx, t.kernel)

@@ -192,7 +192,7 @@ func TestTraceURL(t *testing.T) {
 			if c.change != nil {
 				c.change(n)
 			}
-			route, err := n.traceURLIn(t.Context(), c.url, kernel)
+			route, err := n.traceURLIn(t.Context(), url.Values{"url": {c.url}}, kernel)
 			failOn(t, err)
 			var failures []string
 			for _, check := range route.Checks {

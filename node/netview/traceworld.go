@@ -29,6 +29,8 @@ type observed struct {
 	rules []ruleset.Chain
 	// sender is the policy of the task that sends the packet, with the addresses of its resolved names.
 	sender netpolicy.Task
+	// floating is set if the destination is a floating address.
+	floating floatingTarget
 }
 
 // world returns the cluster as this node sees it. Its own part is complete, nodes that were queried have their
@@ -243,6 +245,10 @@ func (b *worldBuilder) other(owner string) {
 			}
 		}
 		b.w.Networks = append(b.w.Networks, t)
+	}
+	if f := b.o.floating; f.HolderID == owner {
+		host.Interfaces = append(host.Interfaces,
+			trace.Interface{Name: "underlay", Addrs: []netip.Prefix{netip.PrefixFrom(f.addr, f.addr.BitLen())}})
 	}
 	b.joinMesh(&host, meshPath)
 	b.w.Namespaces = append(b.w.Namespaces, host)

@@ -67,6 +67,9 @@ type Sources struct {
 	Sampler Sampler
 	// Proxy is nil outside a cluster.
 	Proxy Proxy
+	// Addresses contains the floating addresses. Elections is nil outside a cluster and on a simulated node.
+	Addresses map[string]*api.Address
+	Elections Elections
 }
 
 // endpoints lists the endpoint table.
@@ -305,5 +308,6 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 	view("allow/log", func(r *http.Request, s *Sources) (any, error) {
 		return s.denialLog(r.Context(), r.URL.Query()), nil
 	})
+	view("elections", func(_ *http.Request, s *Sources) (any, error) { return s.Roles() })
 	view("part", func(r *http.Request, s *Sources) (any, error) { return s.part(r.Context()) })
 }
