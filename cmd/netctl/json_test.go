@@ -22,7 +22,7 @@ var answers = map[string]any{
 	"tunnels": netview.Tunnels{}, "gossip": netview.Gossip{}, "datapath": netview.DataPath{}, "drift": netview.Drift{},
 	"drift --healed": netview.RepairLog{},
 	"top":            sample{}, "trace": netview.Route{},
-	"status":        overview.Overview{},
+	"status": clusterStatus{}, "address ls": overview.Addresses{},
 	"top --clients": talksSample{}, "usage": netview.Samples{}, "usage of a service": netview.History{},
 	"volume ls --all-nodes": []api.VolumeCopy{}, "http ls": []api.HTTPRoute{},
 	"allow ls": netview.AllowRules{}, "allow refused": netview.Refusals{}, "allow suggest": netview.Suggestions{},

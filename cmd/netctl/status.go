@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/url"
@@ -17,6 +18,12 @@ import (
 	"shoal/control/overview"
 )
 
+// clusterStatus is the output of netctl status.
+type clusterStatus struct {
+	overview.Overview
+	Addresses []overview.Address `json:",omitempty"`
+}
+
 // statusCommand prints the problems of the cluster.
 func statusCommand(docker command.Cli) *cobra.Command {
 	var format string
@@ -29,7 +36,9 @@ manager.
 Each problem is reported as an error or as a notice. An error requires action,
 and makes the command exit with code 1. A notice describes a problem that is
 temporary, is already resolved, or is a side effect of another problem. A notice
-also reports a network policy that watch mode suspends.`,
+also reports a network policy that watch mode suspends.
+
+The last lines show the holder and the candidates of each floating address.`,
 		Example: `  # List the current problems with their causes and suggested fixes
   netctl status
 
@@ -41,7 +50,14 @@ also reports a network policy that watch mode suspends.`,
 			if err := get(cmd.Context(), docker, "overview", url.Values{}, &all); err != nil {
 				return err
 			}
-			if err := write(docker.Out(), format, overview.Overview{Problems: all.Problems}, printStatus); err != nil {
+			var floating overview.Addresses
+			err := get(cmd.Context(), docker, "addresses", nil, &floating)
+			// An older daemon does not have the route. A node whose network is still starting rejects the request.
+			if err != nil && !errors.As(err, new(refusal)) {
+				return err
+			}
+			status := clusterStatus{overview.Overview{Problems: all.Problems}, floating.Addresses}
+			if err := write(docker.Out(), format, status, printStatus); err != nil {
 				return err
 			}
 			isError := func(p overview.Problem) bool { return p.Severity == overview.Error }
@@ -55,7 +71,7 @@ also reports a network policy that watch mode suspends.`,
 	return cmd
 }
 
-func printStatus(w io.Writer, o overview.Overview) {
+func printStatus(w io.Writer, o clusterStatus) {
 	if len(o.Problems) == 0 {
 		fmt.Fprintln(w, "no problems found")
 	}
@@ -70,6 +86,9 @@ func printStatus(w io.Writer, o overview.Overview) {
 				fmt.Fprintln(w, " ", oneLine(text))
 			}
 		}
+	}
+	for _, a := range o.Addresses {
+		printHolder(w, a)
 	}
 }
 

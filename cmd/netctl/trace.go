@@ -37,7 +37,8 @@ node, give its name, or "host" for this node. To trace from outside the cluster,
 give an IP address, or "outside" for any external client.
 
 TO is the destination: an IP address, or a DNS name that the sender can resolve.
-Without a port, the command traces a ping.
+Without a port, the command traces a ping. A packet to a floating address enters
+at the node that holds the address.
 
 The trace evaluates network policy. For a denied connection, it names the label
 that decides and the entry that would allow the connection.
