@@ -14,12 +14,13 @@ import (
 func prioritize() error {
 	runtime.GOMAXPROCS(2)
 	debug.SetGCPercent(50)
-	return errors.Join(
-		raiseThreads(),
-		os.WriteFile("/proc/self/oom_score_adj", []byte("-1000"), 0),
-		// Only the pages in use are locked, which are a small part of the executable.
-		os.NewSyscallError("mlockall", unix.Mlockall(unix.MCL_CURRENT|unix.MCL_ONFAULT)),
-	)
+	oomErr := os.WriteFile("/proc/self/oom_score_adj", []byte("-1000"), 0)
+	if os.IsPermission(oomErr) { // a node inside a container keeps the daemon's score
+		oomErr = nil
+	}
+	// Only the pages in use are locked, which are a small part of the executable.
+	lockErr := os.NewSyscallError("mlockall", unix.Mlockall(unix.MCL_CURRENT|unix.MCL_ONFAULT))
+	return errors.Join(raiseThreads(), oomErr, lockErr)
 }
 
 // raiseThreads gives all threads the lowest real-time priority, or the best nice value if the cgroup forbids real-time
