@@ -236,7 +236,7 @@ func (n *network) other(than *node) *node {
 	return n.nodes[(slices.Index(n.nodes, than)+1+n.random.IntN(len(n.nodes)-1))%len(n.nodes)]
 }
 
-// forSeeds runs a scenario on networks of two to six nodes that have started at the same time and elected a holder.
+// forSeeds runs a scenario on networks of two to six nodes that have started together and elected a holder.
 func forSeeds(t *testing.T, scenario func(n *network, holder *node)) {
 	seeds := uint64(30)
 	if text := os.Getenv("SHOAL_FLOATING_SEEDS"); text != "" {
@@ -254,6 +254,10 @@ func forSeeds(t *testing.T, scenario func(n *network, holder *node)) {
 	for ; seed < seeds; seed++ {
 		n := newNetwork(t, seed, 2+int(seed%5))
 		n.observe = n.forbidReasons
+		for _, h := range n.nodes[:seed%2*uint64(len(n.nodes))] { // some nodes still probe when the first takes over
+			n.run(n.upTo(Interval))
+			h.start()
+		}
 		n.run(2*time.Second + n.upTo(4*time.Second))
 		n.observe = nil
 		scenario(n, n.holder())
@@ -335,6 +339,23 @@ func TestHealedPartition(t *testing.T) {
 			h.side = 0
 		}
 		n.run(2 * Interval)
+		n.holder()
+	})
+}
+
+func TestIsolatedNodeRejoinsWithoutFailover(t *testing.T) {
+	forSeeds(t, func(n *network, holder *node) {
+		isolated := n.other(holder)
+		isolated.side = 1
+		isolated.configure(true, false)
+		n.run(2*time.Second + n.upTo(time.Second))
+		isolated.side, n.maxDelay = 0, Interval/2
+		n.observe = func() {
+			if slices.ContainsFunc(n.nodes, func(h *node) bool { return h != isolated && h.holds() != (h == holder) }) {
+				t.Fatal("the address has moved")
+			}
+		}
+		n.run(time.Second)
 		n.holder()
 	})
 }
@@ -469,6 +490,16 @@ func TestAddressConflict(t *testing.T) {
 		n.run(warningTime + time.Second)
 		h.want(Holder, "")
 	}
+}
+
+func TestHolderProbesAgainAfterItsAddressHasExpired(t *testing.T) {
+	n := newNetwork(t, 0, 1)
+	h := n.nodes[0]
+	n.run(2 * time.Second)
+	h.want(Holder, "")
+	h.stalledUntil, n.stranger = n.now.Add(Lifetime), addr4
+	n.run(Lifetime + 2*time.Second)
+	h.want(Conflict, claimReason(addr4))
 }
 
 func TestVRIDConflict(t *testing.T) {
