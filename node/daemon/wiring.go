@@ -182,6 +182,7 @@ func (d *Daemon) sources() *netview.Sources {
 		}
 	}
 	if mgr := d.cluster.Manager(); mgr != nil {
+		s.CatchingUp = !mgr.CaughtUp()
 		s.Manager = mgr.View()
 		s.Cluster = cmp.Or(s.Manager.Cluster(), s.Cluster)
 	}

@@ -33,6 +33,9 @@ func MountAddresses(rt *wire.Router, sources func() *Sources) {
 			if s == nil || s.Alone {
 				return errNoCluster
 			}
+			if s.CatchingUp { // the objects that the node has saved are newer
+				s.Manager = nil
+			}
 			out := s.summarize(r.Context(), s.floatingAddresses())
 			s.addServices(out.Addresses, access.CallerOf(r.Context()))
 			return wire.WriteJSON(w, http.StatusOK, out)

@@ -50,8 +50,10 @@ type Sources struct {
 	Tasks    map[string]*api.Task
 	Nodes    map[string]*api.Node
 	// Manager is the state of the whole cluster. It is nil on workers.
-	Manager  *store.View
-	Balancer lb.Driver
+	Manager *store.View
+	// CatchingUp is set while Manager is incomplete. A manager that starts without quorum has only its last snapshot.
+	CatchingUp bool
+	Balancer   lb.Driver
 	// FastPath carries frames past the bridges. It is nil if they take the way over these.
 	FastPath netsync.FastPath
 	// Why is the reason for the choice of the balancer, and WhyDataPath that for the choice of the data path.
