@@ -17,7 +17,7 @@ type Node struct {
 	Self *api.Node
 	// Rank is the node's position among all nodes.
 	Rank int
-	// Isolated is set if the cluster has other nodes, and gossip reaches none of them.
+	// Isolated is set if the cluster has several other nodes, and gossip reaches none of them.
 	Isolated bool
 	// Informed is set once the managers have sent their state. A move in the saved state may have ended long ago.
 	Informed bool
