@@ -29,6 +29,8 @@ const (
 	// holderTimeout limits the wait for the holder of a new or moved address.
 	holderTimeout = api.AddressMoveTimeout + 2*time.Second
 	holderPoll    = 200 * time.Millisecond
+	// degradedShown limits the degraded candidates whose reasons are printed. The JSON output contains all.
+	degradedShown = 8
 )
 
 // addressCommand manages floating addresses.
@@ -182,10 +184,10 @@ func createAddress(ctx context.Context, docker command.Cli, spec api.AddressSpec
 	if err != nil {
 		return fmt.Errorf("created %s, but its holder is unknown: %w: run netctl address ls", created.Spec.Name, err)
 	}
-	if a.Holder == "" || a.Conflict != "" {
+	if a.Holder == "" || a.Conflict != "" || len(a.OtherHolders) > 0 {
 		p := a.Failure()
-		return fmt.Errorf("%s\n  %s\n  %s\nThe address remains defined, and is activated when the problem is fixed",
-			p.Title, oneLine(p.Reason), p.Advice)
+		return fmt.Errorf("%s\n  %s\n  %s\nThe address remains defined, and works when the problem is fixed",
+			p.Title, oneLine(p.Reason), oneLine(p.Advice))
 	}
 	printHolder(docker.Out(), a)
 	printAddressDetails(docker.Out(), a)
@@ -275,7 +277,8 @@ queries the nodes directly, so it also works without quorum.`,
 			}
 			if len(args) > 0 {
 				name := addressName(args[0])
-				all.Addresses = slices.DeleteFunc(all.Addresses, func(a overview.Address) bool { return a.Name != name })
+				other := func(a overview.Address) bool { return a.Name != name }
+				all.Addresses = slices.DeleteFunc(all.Addresses, other)
 				if len(all.Addresses) == 0 {
 					return fmt.Errorf("floating address %s not found: list the addresses with netctl address ls", name)
 				}
@@ -321,7 +324,9 @@ func printAddressDetails(w io.Writer, a overview.Address) {
 	if !slices.ContainsFunc(a.Ineligible, func(g overview.NodeGroup) bool { return g.Reason == a.Conflict }) {
 		line("conflict", a.Conflict)
 	}
-	for _, c := range a.Candidates {
+	healthy := func(c overview.Candidate) bool { return c.Degraded == "" }
+	degraded := slices.DeleteFunc(slices.Clone(a.Candidates), healthy)
+	for _, c := range degraded[:min(len(degraded), degradedShown)] {
 		line(oneLine(c.Node)+" is degraded", c.Degraded)
 	}
 	for _, g := range a.Ineligible {

@@ -61,7 +61,8 @@ func TestAddressCommands(t *testing.T) {
 	} {
 		d := &daemon{status: http.StatusOK, answer: c.response}
 		out, err := d.netctl(t, strings.Fields(c.args)...)
-		if out != c.output || (err != nil) != (c.failure != "") || err != nil && !strings.Contains(err.Error(), c.failure) {
+		if out != c.output || (err != nil) != (c.failure != "") ||
+			err != nil && !strings.Contains(err.Error(), c.failure) {
 			t.Errorf("%s prints %q and returns %v, want %q and %q", c.args, out, err, c.output, c.failure)
 		}
 	}

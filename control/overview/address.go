@@ -115,6 +115,9 @@ func SummarizeAddress(a *api.Address, reports []AddressReport) Address {
 			out.addIneligible(r.hostname(), r.State, r.Reason)
 		}
 	}
+	if len(out.OtherHolders) > 0 { // the holders report each other as foreign machines
+		out.Conflict = ""
+	}
 	return out
 }
 
@@ -160,9 +163,9 @@ func (a *Address) addIneligible(hostname string, state api.AddressState, reason 
 	}
 }
 
-// Undecided reports whether a node is about to join the election, or a backup is about to take the address.
+// Undecided reports whether a node has yet to join the election, or the candidates have yet to agree on one holder.
 func (a Address) Undecided() bool {
-	return a.Holder == "" && len(a.Candidates) > 0 ||
+	return a.Holder == "" && len(a.Candidates) > 0 || len(a.OtherHolders) > 0 ||
 		slices.ContainsFunc(a.Ineligible, func(g NodeGroup) bool { return g.State == api.AddressProbing })
 }
 

@@ -73,7 +73,7 @@ func TestSummarizeAddress(t *testing.T) {
 		undecided bool
 	}{
 		"healthy":         {[]role{holding, following, offLink, offLink}, "h1|[]|h1, h2||h3, h4: no link", false},
-		"newest takeover": {[]role{holding, tookOver, holding}, "h2|[h1 h3]|h1, h2, h3||", false},
+		"newest takeover": {[]role{holding, tookOver, holding}, "h2|[h1 h3]|h1, h2, h3||", true},
 		"holder is down": {[]role{{state: api.AddressHolder, since: 1, down: true}, holding},
 			"h2|[]|h2||h1: the node is unreachable", false},
 		"daemon is down":  {[]role{heldBefore, following}, "h1|[]|h1 (degraded), h2||", false},
@@ -88,7 +88,8 @@ func TestSummarizeAddress(t *testing.T) {
 		"holder, conflict": {[]role{{state: api.AddressHolder, reason: "in use"}}, "h1|[]|h1|in use|", false},
 	} {
 		a := summaryOf(floatingWeb(), c.roles)
-		got := fmt.Sprintf("%s|%v|%s|%s|%s", a.Holder, a.OtherHolders, a.CandidateNames(), a.Conflict, a.WhyIneligible())
+		got := fmt.Sprintf("%s|%v|%s|%s|%s", a.Holder, a.OtherHolders, a.CandidateNames(), a.Conflict,
+			a.WhyIneligible())
 		if got != c.want || a.Undecided() != c.undecided {
 			t.Errorf("%s: got %s and undecided=%t, want %s and %t", name, got, a.Undecided(), c.want, c.undecided)
 		}
@@ -140,6 +141,7 @@ func TestAddressProblems(t *testing.T) {
 		"conflict":           {[]role{inUse, {}}, late, 0, "error conflict"},
 		"during a move":      {[]role{offLink, following}, late, 0, ""},
 		"after a power cut":  {[]role{holding, tookOver}, time.Hour + 40*time.Second, time.Hour + splitTimeout, ""},
+		"holders conflict":   {[]role{{state: api.AddressHolder, reason: "in use"}, tookOver}, late, 0, "error split"},
 		"split":              {[]role{holding, tookOver}, late, 0, "error split"},
 		"daemon is down":     {[]role{heldBefore, following}, late, 0, ""},
 		"during a drain":     {[]role{drained, following}, late, 0, ""},

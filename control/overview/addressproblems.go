@@ -29,7 +29,7 @@ func OfAddress(now time.Time, address *api.Address, nodes []*api.Node) Findings 
 	}
 	a := SummarizeAddress(address, reports)
 	add := func(key string, p Problem) {
-		p.ID, p.Kind, p.Since = string(KindFloatingAddress)+"/"+a.ID+"/"+key, KindFloatingAddress, now
+		p.ID, p.Kind = string(KindFloatingAddress)+"/"+a.ID+"/"+key, KindFloatingAddress
 		f.Problems = append(f.Problems, p)
 	}
 	settled := f.passed(joining.Add(joinTimeout))
@@ -39,13 +39,7 @@ func OfAddress(now time.Time, address *api.Address, nodes []*api.Node) Findings 
 	case len(a.Candidates) == 0 && settled:
 		add("holder", a.Failure())
 	case len(a.OtherHolders) > 0 && f.passed(a.Since.Add(splitTimeout)):
-		add("split", Problem{
-			Severity: Error, Title: "Several nodes hold the floating address " + a.Name,
-			Reason: abridge(append([]string{a.Holder}, a.OtherHolders...), len(a.OtherHolders)+1) +
-				" do not receive each other's VRRP advertisements",
-			Advice: "Check that these nodes are on the same link, and that the switch or hypervisor forwards " +
-				"multicast (IP protocol 112 to 224.0.0.18 or ff02::12).",
-		})
+		add("split", a.Failure())
 	case a.HolderID == "": // a backup is taking over
 	case !slices.ContainsFunc(a.Candidates, func(c Candidate) bool { return c.Degraded == "" }) && settled:
 		holder := slices.IndexFunc(a.Candidates, func(c Candidate) bool { return c.Node == a.Holder })
@@ -67,19 +61,28 @@ func OfAddress(now time.Time, address *api.Address, nodes []*api.Node) Findings 
 const eligibleAdvice = "A node is eligible if it has an interface in the subnet of the address and satisfies the " +
 	"constraints."
 
-// Failure describes the conflict of an address, or else why it has no holder.
+const multicastAdvice = "Check that the switch or hypervisor forwards multicast between the nodes (IP protocol 112 " +
+	"to 224.0.0.18 or ff02::12)."
+
+// Failure describes an address that has several holders, a conflict, or else no holder.
 func (a Address) Failure() Problem {
-	if a.Conflict != "" {
-		return Problem{
-			Severity: Error, Title: "The floating address " + a.Name + " conflicts with another machine",
-			Reason: a.Conflict,
-			Advice: "Reconfigure that machine, or run netctl address rm " + a.Name + " and create the address with " +
-				"an unused IP address or another --vrid.",
+	p := Problem{Severity: Error}
+	recreate := "run netctl address rm " + a.Name + " and create it again."
+	switch {
+	case len(a.OtherHolders) > 0:
+		p.Title, p.Since = "Several nodes hold the floating address "+a.Name, a.Since
+		p.Reason = abridge(append([]string{a.Holder}, a.OtherHolders...), len(a.OtherHolders)+1) +
+			" do not receive each other's VRRP advertisements"
+		p.Advice = multicastAdvice + " If the nodes are on different links, select one link with --constraint."
+	case a.Conflict != "":
+		p.Title, p.Reason = "The floating address "+a.Name+" conflicts with another machine", a.Conflict
+		p.Advice = "To change the address or its VRID, " + recreate
+		if a.Holder != "" { // a node that receives no advertisements takes the holder for a foreign machine
+			p.Advice += " That machine may also be the holder, " + a.Holder + ". " + multicastAdvice
 		}
+	default:
+		p.Title, p.Reason = "No node holds the floating address "+a.Name, a.WhyIneligible()
+		p.Advice = eligibleAdvice + " To change the address or its constraints, " + recreate
 	}
-	return Problem{
-		Severity: Error, Title: "No node holds the floating address " + a.Name, Reason: a.WhyIneligible(),
-		Advice: eligibleAdvice + " To change the address or its constraints, run netctl address rm " + a.Name +
-			" and create it again.",
-	}
+	return p
 }

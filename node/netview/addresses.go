@@ -99,7 +99,8 @@ func (s *Sources) summarize(ctx context.Context, addresses []*api.Address) overv
 			if responded {
 				state.Addresses = current
 			}
-			reports[i] = overview.AddressReport{Node: n, AddressStatus: state.AddressStatus(a.ID), Unreachable: !responded}
+			reports[i] = overview.AddressReport{
+				Node: n, AddressStatus: state.AddressStatus(a.ID), Unreachable: !responded}
 		}
 		out.Addresses = append(out.Addresses, overview.SummarizeAddress(a, reports))
 	}

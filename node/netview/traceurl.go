@@ -38,7 +38,8 @@ type urlTrace struct {
 	out    Route
 	proxy  *plan.Proxy
 	kernel observed
-	// resolved contains the addresses of the URL's host name. entry is set if this node holds one as a floating address.
+	// resolved contains the addresses of the URL's host.
+	// entry is the floating address among them that this node holds.
 	resolved []netip.Addr
 	entry    netip.Addr
 }
