@@ -22,6 +22,7 @@ var readingRoutes = []string{
 	"GET /tasks", "GET /tasks/{id}", "GET /tasks/{id}/logs",
 	"GET /shoal/overview", "GET /shoal/usage", "GET /shoal/usage/{service}", "GET /shoal/talks", "GET /shoal/healed",
 	"GET /shoal/http", "GET /shoal/trace", "GET /shoal/whoami", "GET /shoal/allow/rules", "GET /shoal/allow/refused",
+	"GET /shoal/addresses",
 }
 
 // writingRoutes are those that --write adds. The last one makes the node call a registry.

@@ -3,6 +3,7 @@
 import dagre from "@dagrejs/dagre";
 import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
+import { serviceNamed } from "./cluster";
 import { type Denied, externalHosts, otherClients } from "./denials";
 import { colour, duration, number } from "./format";
 import { now } from "./hooks";
@@ -144,9 +145,9 @@ function ServiceBox({ box, place: { x, y }, enforced }: { box: Box; place: Place
   });
   const top = y - (lineHeight * policy.length) / 2;
   const isService = !["", otherClients, externalHosts].includes(name);
-  const href = policy.length > 0 ? policyLink(name) : link(["services", name]);
+  const href = serviceNamed(name) && (policy.length > 0 ? policyLink(name) : link(["services", name]));
   return (
-    <a href={isService ? href : undefined} class={isService ? "box" : "box outside"} style={colour(name)} tabIndex={-1}>
+    <a href={href} class={isService ? "box" : "box outside"} style={colour(name)} tabIndex={-1}>
       <rect {...frame(0)} />
       {policy.length > 0 && <rect class={enforced ? "fence" : "fence watch"} {...frame(3.5)} />}
       <text x={x} y={top}>

@@ -19,6 +19,7 @@ const kinds: Problem["Kind"][] = [
   "managers",
   "node-down",
   "node",
+  "floating-address",
   "addresses",
   "update-paused",
   "crashing",

@@ -1,6 +1,7 @@
 // The cluster as a picture, and one node.
 
 import { activate, drain, drainNow, removeNode } from "./actions";
+import { AddressTable } from "./addresses";
 import { alive, cluster, nodes, type Phase, phase, services, sorted, taskName, tasksOn } from "./cluster";
 import { Act } from "./confirm";
 import { bytes, colour, count, matches, number } from "./format";
@@ -81,6 +82,7 @@ export function ClusterPicture() {
         {dense && services.value.slice(0, legendUpTo).map((s) => <ServiceLink key={s.ID} name={s.Name} />)}
       </div>
       <Failure text={usage.error} />
+      <AddressTable />
     </>
   );
 }

@@ -75,7 +75,10 @@ const peerName = (r: Refusal) => (r.PeerKind === "container" ? `container ${r.Pe
 /** Shows the client or the server of connections that have the same service and direction. */
 function End({ of, client }: { of: Refusal[]; client?: boolean }) {
   const r = of[0] as Refusal;
-  if (Boolean(client) === (r.Direction === "to")) return <ServiceLink name={r.Service} tab="policy" />;
+  if (Boolean(client) === (r.Direction === "to")) {
+    // A deployer cannot open the service of another stack that has denied a connection.
+    return serviceNamed(r.Service) ? <ServiceLink name={r.Service} tab="policy" /> : r.Service;
+  }
   if (r.PeerKind === "service" && serviceNamed(r.Peer)) return <ServiceLink name={r.Peer} />;
   return <bdi class="peer">{abridge(of.map(peerName))}</bdi>;
 }

@@ -76,6 +76,7 @@ export interface Problem {
     | "unreachable"
     | "certificate"
     | "addresses"
+    | "floating-address"
     | "volume"
     | "waiting"
     | "update-paused"
@@ -271,4 +272,27 @@ export interface Deployed {
 export interface ComposeFile {
   File: string;
   Notes?: string[];
+}
+
+/** GET /shoal/addresses. */
+export interface Addresses {
+  Addresses: Address[];
+  Notes?: string[];
+}
+
+/** A floating address. Nodes are named by their host names. */
+export interface Address {
+  ID: string;
+  Name: string;
+  Addrs: string[];
+  /** Empty if no node holds the address. */
+  Holder: string;
+  HolderID?: string;
+  OtherHolders?: string[];
+  Conflict?: string;
+  MovingTo?: string;
+  Candidates?: { Node: string; Degraded?: string }[];
+  /** Nodes contains the first names of Count nodes. */
+  Ineligible?: { Reason: string; Nodes: string[]; Count: number }[];
+  Services?: string[];
 }
