@@ -93,7 +93,8 @@ func (m machine) run(format string, args ...any) string {
 // add connects host number n, whose election is for addrs. It starts no process.
 func (l *lan) add(n int, addrs ...netip.Addr) *node {
 	h := &node{
-		machine: newMachine(l.t, filepath.Join(l.dir, fmt.Sprint("net", n))), mac: fmt.Sprintf("02:00:00:00:00:%02x", n),
+		machine:  newMachine(l.t, filepath.Join(l.dir, fmt.Sprint("net", n))),
+		mac:      fmt.Sprintf("02:00:00:00:00:%02x", n),
 		election: floating.Config{ID: "web", VRID: 7, Addrs: addrs, Rank: 10 * n},
 	}
 	l.run("ip link add h%d up master eth0 type veth peer eth0 address %s netns %s", n, h.mac, h.namespace)
@@ -251,7 +252,7 @@ func TestRestartsCauseNoFailover(t *testing.T) {
 	a.restartDaemon()
 	check(t, a.Apply(nil))
 	if _, err := os.Stat(a.cfg.Dir); err == nil || a.assigned() != 0 || b.assigned() != 2 {
-		t.Errorf("after the release, the nodes have %d and %d addresses (directory: %v)", a.assigned(), b.assigned(), err)
+		t.Errorf("the release has left %d and %d addresses (directory: %v)", a.assigned(), b.assigned(), err)
 	}
 }
 
@@ -261,7 +262,8 @@ func TestMoveAndCarrierLossBehindFirewall(t *testing.T) {
 			l := newLAN(t)
 			a, b := l.add(1, addr), l.add(2, addr)
 			for n, h := range []*node{a, b} {
-				h.run(`nft 'add table inet deny; add chain inet deny i { type filter hook input priority 0; policy drop; }
+				h.run(`nft 'add table inet deny
+					add chain inet deny i { type filter hook input priority 0; policy drop; }
 					add chain inet deny o { type filter hook output priority 0; policy drop; }'`)
 				if addr.Is6() { // as with DHCPv6
 					h.run(`ip addr flush dev eth0 scope global; ip addr add fd00:91::%d/128 dev eth0 nodad

@@ -269,7 +269,7 @@ func (e *Election) receiveAsHolder(now time.Time, p Packet) {
 	switch {
 	case tie && e.released:
 	case p.Priority > priority || tie && e.link.Source.Less(p.Source):
-		if tie && !now.Before(e.cautiousUntil) { // the winner may not have heard this node, and must announce again
+		if !now.Before(e.cautiousUntil) { // the winner may not have heard this node, and must announce again
 			e.advertise(priority)
 		}
 		e.follow(now, p)

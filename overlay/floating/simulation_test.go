@@ -346,10 +346,17 @@ func TestHealedPartition(t *testing.T) {
 func TestIsolatedNodeRejoinsWithoutFailover(t *testing.T) {
 	forSeeds(t, func(n *network, holder *node) {
 		isolated := n.other(holder)
-		isolated.side = 1
 		isolated.configure(true, false)
+		for _, h := range n.nodes { // the router is on either side
+			if (h == isolated) == (len(n.nodes)%2 == 0) {
+				h.side = 1
+			}
+		}
 		n.run(2*time.Second + n.upTo(time.Second))
-		isolated.side, n.maxDelay = 0, Interval/2
+		for _, h := range n.nodes {
+			h.side = 0
+		}
+		n.maxDelay = Interval / 2
 		n.observe = func() {
 			if slices.ContainsFunc(n.nodes, func(h *node) bool { return h != isolated && h.holds() != (h == holder) }) {
 				t.Fatal("the address has moved")
