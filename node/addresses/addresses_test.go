@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -68,6 +70,22 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%s: got %+v and %+v", name, e, report[0])
 		}
 	}
+}
+
+func TestOnlyLastingIsolationDegrades(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeNode()
+		c := New(f, f)
+		for i, step := range []struct{ isolated, degraded bool }{
+			{true, false}, {true, false}, {false, false}, {true, false}, {true, false}, {true, true}, {false, false},
+		} {
+			f.node.Isolated = step.isolated
+			if err := c.Apply([]*api.Address{{ID: "a"}}, nil); err != nil || f.elections[0].Degraded != step.degraded {
+				t.Fatalf("step %d: got %+v, %v", i, f.elections, err)
+			}
+			time.Sleep(isolationDelay / 2)
+		}
+	})
 }
 
 func TestCandidateReportsChangedRoles(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"shoal/control/api"
 	"shoal/overlay/floating"
@@ -27,10 +28,16 @@ type Cluster interface {
 	RequestReport()
 }
 
+// isolationDelay is how long a node must reach no other node before it is degraded. If only the daemons of the other
+// nodes have stopped, their VRRP processes are degraded by then, and the address stays.
+const isolationDelay = 6 * time.Second
+
 // Candidate is this node's part in all elections. It implements netsync.Floating.
 type Candidate struct {
 	Cluster
 	elections Elections
+	// isolated is the time since which the node is isolated, or zero. Only Apply uses it.
+	isolated time.Time
 	// planned is the result of Plan, and reported is the same with the last results of the elections.
 	planned, reported atomic.Pointer[[]api.AddressStatus]
 }
@@ -53,6 +60,12 @@ func (c *Candidate) Apply(addresses []*api.Address, meshErr error) error {
 		if node.Self == nil {
 			return nil
 		}
+		if !node.Isolated {
+			c.isolated = time.Time{}
+		} else if c.isolated.IsZero() {
+			c.isolated = time.Now()
+		}
+		node.Isolated = node.Isolated && time.Since(c.isolated) >= isolationDelay
 		elections, planned = Plan(addresses, node, meshErr)
 	}
 	c.planned.Store(&planned)

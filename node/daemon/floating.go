@@ -51,7 +51,7 @@ func (s addressSource) Node() addresses.Node {
 	self := *nodes[w.self.ID] // the managers omit the attributes that the node knows itself
 	self.Description.Platform = agent.Platform()
 	self.Description.Engine.Labels = w.d.engineLabels(w.d.cfg.Settings().Labels)
-	// Two nodes always lose each other together. If only one daemon has stopped, its node would take the address.
+	// Two nodes always lose each other together, so neither is the isolated one.
 	n := addresses.Node{Self: &self, Informed: w.agent.Informed(), Isolated: len(nodes) > 2}
 	for id, other := range nodes {
 		if other.Number < self.Number {

@@ -82,7 +82,7 @@ type Client struct {
 func New(cfg Config) *Client { return &Client{cfg: cfg} }
 
 // Apply makes the process take part in exactly these elections. Without elections, it releases all addresses and stops
-// the process. The process counts as degraded if no Apply arrives for a minute.
+// the process. Without further calls, a backup is degraded after a few seconds, and a holder after a minute.
 func (c *Client) Apply(elections []floating.Config) error {
 	c.calls.Lock()
 	defer c.calls.Unlock()

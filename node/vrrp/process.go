@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	// daemonTimeout is the time without an apply request after which the node is degraded.
-	daemonTimeout = time.Minute
+	// A node is degraded after these times without an apply request. The holder waits for its daemon to restart. A
+	// backup must be degraded before the holder notices that it reaches no other daemon, see addresses.isolationDelay.
+	holderTimeout, backupTimeout = time.Minute, 4 * time.Second
 	// releaseTimeout bounds the release of all addresses.
 	releaseTimeout = floating.ReleaseTime + time.Second
 	// maxLogLines bounds the log lines that wait for standard error. Further lines are dropped.
@@ -287,8 +288,11 @@ func (p *process) tick(now time.Time) time.Time {
 		if e.released {
 			e.Release(now)
 		} else {
-			cfg := e.cfg
-			cfg.Degraded = cfg.Degraded || now.Sub(p.applied) > daemonTimeout
+			cfg, timeout := e.cfg, backupTimeout
+			if e.Status().State == floating.Holder {
+				timeout = holderTimeout
+			}
+			cfg.Degraded = cfg.Degraded || now.Sub(p.applied) > timeout
 			e.Configure(cfg)
 		}
 		if at := e.Tick(now); at.Before(next) {
