@@ -349,16 +349,19 @@ func (d *Daemon) whenCaughtUp(h http.Handler) http.Handler {
 	})
 }
 
-// isAboutCluster reports whether a route answers from the cluster's state. Only cluster volumes can be updated.
+// isAboutCluster reports whether a route answers from the cluster's state. Only cluster volumes can be updated. The
+// list of floating addresses comes from the nodes, so that it works without quorum.
 func isAboutCluster(method, path string) bool {
-	return clusterRoutes.MatchString(path) || method == http.MethodPut && volumeRoutes.MatchString(path)
+	return clusterRoutes.MatchString(path) || method == http.MethodPut && volumeRoutes.MatchString(path) ||
+		method != http.MethodGet && addressRoutes.MatchString(path)
 }
 
 var (
 	clusterRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/(services|nodes|tasks|networks|secrets|configs|swarm$|` +
 		`swarm/(update|unlockkey)|shoal/(users|overview|services|stacks|snapshot|rotate|volumes|http|ingress|` +
 		`networks|allow/(rules|refused|suggest)))`)
-	volumeRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/volumes/`)
+	volumeRoutes  = regexp.MustCompile(`^(/v[0-9.]+)?/volumes/`)
+	addressRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/shoal/addresses`)
 )
 
 // lockNode keeps other processes from working with the node's state until the file is closed or this process ends. It
