@@ -1,6 +1,7 @@
 package netsync
 
 import (
+	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dns/zone"
@@ -34,6 +35,9 @@ type appliedState struct {
 	// inspectLinks makes the next change of the fast path look at all links: some have been made again, which gave them
 	// other indexes, or putting programs there has failed.
 	inspectLinks bool
+	// floating contains the floating addresses for which the host's firewall last had rules, if floatingKnown is set.
+	floating      []*api.Address
+	floatingKnown bool
 }
 
 func newAppliedState() appliedState {

@@ -36,11 +36,15 @@ func (s *Syncer) input(v *endpoint.View) plan.Input {
 	if s.cfg.HTTP != nil {
 		http = s.cfg.HTTP.HTTPSettings()
 	}
+	var floating []*api.Address
+	if s.cfg.Floating != nil {
+		floating = s.cfg.Floating.Addresses()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	in := plan.Input{
 		Self: s.cfg.Self, Networks: networks, Services: services, Nodes: nodes, FailedNodes: map[string]bool{},
-		Tunnels: s.cfg.Tunnels(), Bridges: bridges, HTTP: http,
+		Tunnels: s.cfg.Tunnels(), Bridges: bridges, HTTP: http, Floating: floating,
 	}
 	in.Tunnels.Live = s.livePeers
 	for _, owner := range v.Owners() {

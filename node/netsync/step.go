@@ -58,6 +58,7 @@ func (s *Syncer) step(ctx context.Context) error {
 	s.leaseMesh(out)
 	proxyErr := s.applyProxy(out) // the firewall must allow an upstream before the proxy uses it
 	namesErr := s.applyNames(ctx, out.Zone, full)
+	floatingErr := s.applyFloating(out)
 	s.applied.dropRemoved(out)
 	if full {
 		s.reportOverlaps(out)
@@ -67,7 +68,7 @@ func (s *Syncer) step(ctx context.Context) error {
 		clear(s.suspects.namespaces)
 	}
 	err := errors.Join(selfErr, portsErr, overlayErr, fastErr, serversErr, tablesErr, relaysErr, rulesErr, proxyErr,
-		namesErr, policyErr)
+		namesErr, policyErr, floatingErr)
 	if ctx.Err() == nil { // a cancelled step has not tried everything
 		if networks, known := laggingNetworks(err, out.Overlay); known {
 			networks = append(networks, out.AwaitServices...)

@@ -81,7 +81,7 @@ type Source interface {
 }
 
 // Config of a Syncer. These fields are optional: Bridges, HostLinks, HostRules, Tunnels, Namespaces, Monitor,
-// Policies, Proxy, HTTP, DNSSettings, Report, Programmed and Resync.
+// Policies, Proxy, HTTP, Floating, DNSSettings, Report, Programmed and Resync.
 type Config struct {
 	Dir     string // the syncer's own directory
 	Self    plan.Self
@@ -114,6 +114,8 @@ type Config struct {
 	// Proxy is nil on a simulated node. HTTP is nil outside a cluster.
 	Proxy Proxy
 	HTTP  HTTPSource
+	// Floating is nil outside a cluster and on a simulated node.
+	Floating Floating
 	// DNSSettings returns how the name server answers a task, apart from the task's networks. If nil, no task has DNS
 	// settings.
 	DNSSettings func(t *api.Task) server.Task
