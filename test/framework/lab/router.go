@@ -80,10 +80,16 @@ func configureLink(h Host, link string, side, n byte) []string {
 	if n == RouterNumber {
 		return lines
 	}
-	other, gateway := routedAddrs(hostSide+clientSide-side, 0), routedAddrs(side, RouterNumber)
-	return append(lines,
-		fmt.Sprintf("%s route replace %s/24 via %s", ip, other[0], gateway[0]),
-		fmt.Sprintf("%s route replace %s/64 via %s", ip, other[1], gateway[1]))
+	other := routedAddrs(hostSide+clientSide-side, 0)
+	for i, gateway := range routedAddrs(side, RouterNumber) {
+		family := ip + []string{" -4", " -6"}[i]
+		// The eBPF datapath serves the links that have a default route. Other destinations stay unreachable, as in a
+		// lab without a router, so that an image pull fails immediately.
+		lines = append(lines, family+" route replace unreachable default metric 1",
+			fmt.Sprintf("%s route replace default via %s metric 2", family, gateway),
+			fmt.Sprintf("%s route replace %s/%d via %s", family, other[i], []int{24, 64}[i], gateway))
+	}
+	return lines
 }
 
 // resetClientLink removes the addresses that processes have added to a host's client-facing link, as a reboot does.

@@ -15,8 +15,8 @@ import (
 // buildIDOffset is the position of the build ID in its ELF note.
 const buildIDOffset = 16
 
-// otherBuild copies the daemon into dir with another build ID, by which helper processes recognize an upgrade.
-func otherBuild(shoald, dir string) (string, error) {
+// OtherBuild copies the daemon into dir with another build ID, by which helper processes recognize an upgrade.
+func OtherBuild(shoald, dir string) (string, error) {
 	file, err := elf.Open(shoald)
 	if err != nil {
 		return "", err
@@ -38,7 +38,7 @@ func otherBuild(shoald, dir string) (string, error) {
 // Upgrade replaces each host's daemon with another build of shoald, and waits until the host runs a new proxy. dir is
 // an empty directory for that build.
 func Upgrade(ctx context.Context, l *lab.Lab, shoald, dir string) error {
-	next, err := otherBuild(shoald, dir)
+	next, err := OtherBuild(shoald, dir)
 	if err != nil {
 		return fmt.Errorf("create another build: %w", err)
 	}
