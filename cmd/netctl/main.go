@@ -47,10 +47,10 @@ var commandGroups = []struct {
 	commands []string
 }{
 	{"Cluster", []string{"node", "snapshot", "status", "swarm", "ui", "user"}},
-	{"Services and stacks", []string{"config", "http", "secret", "service", "stack", "tree"}},
+	{"Services and stacks", []string{"config", "forward", "http", "secret", "service", "stack", "tree"}},
 	{"Containers and images", []string{"container", "cp", "exec", "image", "images", "kill", "load", "logs", "ps",
 		"pull", "rm", "run", "stop"}},
-	{"Networks and volumes", []string{"allow", "network", "volume"}},
+	{"Networks and volumes", []string{"address", "allow", "network", "volume"}},
 	{"Monitoring", []string{"events", "stats", "top", "usage"}},
 	{"Network diagnostics", []string{"datapath", "dns", "drift", "endpoints", "gossip", "lb", "overlay", "trace",
 		"tunnels"}},
@@ -127,7 +127,8 @@ func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCom
 		networkUpdateCommand(docker))
 	root.AddCommand(completeViews(docker, networkCommands(docker))...)
 	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker),
-		httpCommand(docker), allowCommand(docker))
+		httpCommand(docker), allowCommand(docker), addressCommand(docker))
+	root.AddCommand(forwardCommand(docker))
 	root.AddCommand(moveCommands(docker)...)
 	root.AddCommand(manual.Command("1"))
 	setUpHelp(root)

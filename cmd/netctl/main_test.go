@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/http"
@@ -20,11 +21,13 @@ type daemon struct {
 	answer  string
 	asked   string
 	answers map[string]string // by the last part of the path
+	// statuses overrides status, by the last part of the path.
+	statuses map[string]int
 }
 
 func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	d.asked = r.URL.RequestURI()
-	w.WriteHeader(d.status)
+	w.WriteHeader(cmp.Or(d.statuses[path.Base(r.URL.Path)], d.status))
 	if answer, known := d.answers[path.Base(r.URL.Path)]; known {
 		fmt.Fprint(w, answer)
 		return

@@ -130,10 +130,11 @@ func TestStalledConnectionsDoNotBlockOthers(t *testing.T) {
 	for range stalled {
 		client, application := f.connect()
 		for _, conn := range []*net.TCPConn{client, application} {
+			check(t, conn.SetReadBuffer(frameSize)) // the kernel would otherwise keep growing the buffer
 			wg.Go(func() {
 				var err error
 				for err == nil {
-					_ = conn.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
+					_ = conn.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
 					_, err = conn.Write(data)
 				}
 				if !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -141,8 +142,8 @@ func TestStalledConnectionsDoNotBlockOthers(t *testing.T) {
 				}
 			})
 		}
+		wg.Wait()
 	}
-	wg.Wait()
 	for i := range ConnectionsMax - stalled {
 		client, application := f.connect()
 		defer func() {

@@ -35,6 +35,7 @@ func TestUsers(t *testing.T) {
 	p.Cmds["as"], p.Cmds["token"] = as, token
 	p.Dir = filepath.Join("testdata", "users")
 	runInOrder(t, l, p, func() {})
+	t.Run("forward", func(t *testing.T) { testForward(t, l) })
 }
 
 // writeRemoteSettings writes daemon.json, and one certificate that is the authority, that of all hosts, and that of a
