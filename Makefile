@@ -13,7 +13,7 @@ RUNNER := go run ./test/tools/runner
 GOLANGCI := .cache/tools/golangci-lint
 
 .PHONY: help setup setup-long build build-race clients builder deb release demo lab lab-down lab-heal pictures
-.PHONY: bench bench-vm bench-volumes bench-https bench-policy
+.PHONY: bench bench-vm bench-volumes bench-https bench-policy bench-floating bench-forward
 .PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim stacks migration
 .DEFAULT_GOAL := help
 
@@ -167,6 +167,14 @@ bench-https: setup build ## compare the HTTPS proxy with Traefik, Caddy, nginx a
 
 bench-policy: setup build ## measure the cost of network policy, and how fast it follows new tasks and labels
 	go run ./bench/policy $(BENCH)
+
+bench-forward: setup build ## compare netctl forward with ssh -L
+	@$(PACKAGES) forward
+	CGO_ENABLED=0 go run ./bench/forward $(BENCH)
+
+bench-floating: setup build ## measure the failover of floating addresses beside keepalived
+	@$(PACKAGES) floating
+	go run ./bench/floating $(BENCH)
 
 bench-vm: setup build ## run a shorter benchmark in QEMU, on a kernel that has IPVS
 	@$(PACKAGES) vm bench
