@@ -15,6 +15,10 @@ func TestEveryAddressMoveEnds(t *testing.T) {
 		"success": func(m *model, nodeID string) {
 			m.node(nodeID, func(n *api.Node) { n.Addresses = []api.AddressStatus{{ID: "a", State: api.AddressHolder}} })
 			m.plan()
+			if store.Get[*api.Address](m.view(), "a").Move.NodeID == "" {
+				t.Error("the move ended immediately, although the report may be out of date")
+			}
+			m.settle(api.AddressMoveTimeout / 4)
 		},
 		"timeout":       func(m *model, _ string) { m.settle(2 * api.AddressMoveTimeout) },
 		"leader change": func(m *model, _ string) { m.elect(); m.settle(2 * api.AddressMoveTimeout) },

@@ -6,16 +6,23 @@ import (
 	"shoal/control/api"
 )
 
+// minAddressMove gives the target of a move the time to report its role. Its stored report may still say that it holds
+// an address that it has just lost.
+const minAddressMove = time.Second
+
 // PlanAddressMove ends the move of a floating address when its target holds the address, or after a timeout. A target
 // that later recovers from a failure then does not take the address back. target is nil if the node was removed.
 func PlanAddressMove(now time.Time, address *api.Address, target *api.Node) (p Plan) {
 	if address.Move.NodeID == "" {
 		return p
 	}
+	duration := api.AddressMoveTimeout
+	if target != nil && target.AddressStatus(address.ID).State == api.AddressHolder {
+		duration = minAddressMove
+	}
 	// The start time is from another manager's clock, which may be ahead.
-	waits := now.Sub(address.Move.Since).Abs() < api.AddressMoveTimeout
-	if waits && target != nil && target.AddressStatus(address.ID).State != api.AddressHolder {
-		p.Wake = address.Move.Since.Add(api.AddressMoveTimeout)
+	if target != nil && now.Sub(address.Move.Since).Abs() < duration {
+		p.Wake = address.Move.Since.Add(duration)
 		return p
 	}
 	next := *address
