@@ -178,7 +178,7 @@ func (c *cluster) settled(from, holder lab.Host) {
 	})
 }
 
-// move moves an address, and waits until the move has ended.
+// move moves an address, and waits until the target is its only holder.
 func (c *cluster) move(name string, to lab.Host) {
 	c.Helper()
 	c.eventually("the request to move "+name, func() error { return failover.Move(c.Context(), c.lab, name, to) })
@@ -189,6 +189,20 @@ func (c *cluster) move(name string, to lab.Host) {
 		}
 		return err
 	})
+}
+
+// awaitNoMove waits until no host is the target of a move of web. Until then, a former holder takes the address back.
+func (c *cluster) awaitNoMove() {
+	c.Helper()
+	for _, h := range []lab.Host{c.h2, c.h3} {
+		c.eventually("the end of the move on "+h.Name, func() error {
+			a, err := failover.Report(c.Context(), h, "web")
+			if err == nil && a.MovingTo != "" {
+				return fmt.Errorf("the report is %+v", a)
+			}
+			return err
+		})
+	}
 }
 
 // staysInPlace fails if any host takes or releases web while event runs.

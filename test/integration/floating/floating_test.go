@@ -227,6 +227,7 @@ func (c *cluster) setAvailability(h lab.Host, availability swarm.NodeAvailabilit
 func (c *cluster) drain() {
 	c.setAvailability(c.h3, swarm.NodeAvailabilityDrain)
 	holder := c.heldByOneOf(c.h1, c.h2)
+	c.awaitNoMove()
 	c.staysInPlace(func() {
 		c.setAvailability(c.h3, swarm.NodeAvailabilityActive)
 		c.settled(c.h3, holder)
@@ -251,6 +252,7 @@ func (c *cluster) powerCut() {
 	c.heldByOneOf(c.h1)
 	c.must(c.lab.PowerCut(c.Context(), c.h1))
 	holder := c.heldByOneOf(c.h2, c.h3)
+	c.awaitNoMove()
 	c.staysInPlace(func() {
 		c.must(c.lab.Heal(c.Context()))
 		c.settled(c.h1, holder)
