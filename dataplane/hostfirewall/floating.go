@@ -19,9 +19,6 @@ const (
 	relayedSet  = "relayed"
 )
 
-// FloatingChain is the chain of NATTable that keeps the host's own sockets from serving floating addresses.
-const FloatingChain = "floating"
-
 func checkFloating(t Firewall) error {
 	if slices.Contains(t.FloatingAddrs, netip.Addr{}) || slices.ContainsFunc(t.RelayedPorts, func(p RelayedPort) bool {
 		return p.Protocol.Number() == 0 || !slices.Contains(t.FloatingAddrs, p.At.Addr())

@@ -233,6 +233,9 @@ type Redirect struct {
 // NATTable is the name of the table that translates, and that filters what the namespace forwards.
 const NATTable = "shoal_nat"
 
+// FloatingChain is the chain of NATTable that keeps the host's own sockets from serving floating addresses.
+const FloatingChain = "floating"
+
 // SNATTable is the name of the table for ClientSNAT.
 const SNATTable = "shoal_snat"
 
