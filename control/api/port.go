@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -38,4 +39,19 @@ func CheckDirectReturn(p swarm.PortConfig, all []swarm.PortConfig) error {
 // HTTP proxy serves them, or they change hands.
 func ClaimsPorts(s *Service) bool {
 	return NeedsIngress(&s.Spec) || s.Spec.Labels[labels.Handover] != ""
+}
+
+// releaseFloatingPorts removes the ports that PreviousSpec restricted to floating addresses from the endpoint, if Spec
+// no longer publishes them. The allocator would remove them a moment later. Until then the new labels would apply to
+// them, and they could conflict with a service that shares the port.
+func (s *Service) releaseFloatingPorts() {
+	publishes := func(spec *swarm.ServiceSpec, p swarm.PortConfig) bool {
+		return spec.EndpointSpec != nil && slices.ContainsFunc(spec.EndpointSpec.Ports,
+			func(q swarm.PortConfig) bool { return PortKeyOf(p) == PortKeyOf(q) })
+	}
+	before, _ := labels.Parse(s.PreviousSpec.Labels) // an invalid label restricts no port
+	s.Endpoint.Ports = slices.DeleteFunc(slices.Clone(s.Endpoint.Ports), func(p swarm.PortConfig) bool {
+		return len(before.OnlyFloating(p.PublishedPort, string(p.Protocol))) > 0 && IsIngressPort(p) &&
+			p.PublishedPort != 0 && publishes(s.PreviousSpec, p) && !publishes(&s.Spec, p)
+	})
 }

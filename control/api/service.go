@@ -69,6 +69,7 @@ func (s *Service) SetSpec(next swarm.ServiceSpec) {
 	previous := s.Spec
 	s.PreviousSpec, s.Spec, s.UpdateStatus = &previous, next, nil
 	s.PreviousRegistryAuth = s.RegistryAuth
+	s.releaseFloatingPorts()
 	if goesOn {
 		s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating}
 	}
@@ -99,6 +100,7 @@ func (s *Service) RollBack(now time.Time, message string) {
 	s.Spec, s.PreviousSpec = *s.PreviousSpec, &current
 	s.SpecVersion, s.PreviousSpecVersion = s.PreviousSpecVersion, s.SpecVersion
 	s.RegistryAuth, s.PreviousRegistryAuth = s.PreviousRegistryAuth, s.RegistryAuth
+	s.releaseFloatingPorts()
 	s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now, Message: message}
 }
 

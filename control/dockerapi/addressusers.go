@@ -71,18 +71,3 @@ func floatingAddressRules(r *validate.Refusals, v *store.View, spec *swarm.Servi
 		}
 	}
 }
-
-// releaseFloatingPorts removes the ports that were restricted to floating addresses from the endpoint, if the new spec
-// no longer publishes them. The allocator would remove them a moment later. Until then the new labels would apply to
-// them, and they could conflict with a service that shares the port.
-func releaseFloatingPorts(s *api.Service, old *swarm.ServiceSpec) {
-	publishes := func(spec *swarm.ServiceSpec, p swarm.PortConfig) bool {
-		return spec.EndpointSpec != nil && slices.ContainsFunc(spec.EndpointSpec.Ports,
-			func(q swarm.PortConfig) bool { return api.PortKeyOf(p) == api.PortKeyOf(q) })
-	}
-	before := settingsOf(old.Labels)
-	s.Endpoint.Ports = slices.DeleteFunc(slices.Clone(s.Endpoint.Ports), func(p swarm.PortConfig) bool {
-		return len(before.OnlyFloating(p.PublishedPort, string(p.Protocol))) > 0 && api.IsIngressPort(p) &&
-			p.PublishedPort != 0 && publishes(old, p) && !publishes(&s.Spec, p)
-	})
-}

@@ -101,7 +101,6 @@ func (a *API) updatedService(v *store.View, u specUpdate) (*api.Service, []api.O
 			return nil, nil, err
 		}
 		runJob(s, old, time.Now())
-		releaseFloatingPorts(s, &old.Spec)
 		return s, nil, validate.Change(stateRules(v, s.ID), &s.Spec, &old.Spec)
 	}
 	spec := copySpec(u.spec)
@@ -120,7 +119,6 @@ func (a *API) updatedService(v *store.View, u specUpdate) (*api.Service, []api.O
 		s.SetSpec(spec)
 	}
 	runJob(s, old, time.Now())
-	releaseFloatingPorts(s, &old.Spec)
 	s.NoteGenerations(v.Object)
 	return s, u.auth.assign(v, s, kept), nil
 }
