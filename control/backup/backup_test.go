@@ -130,6 +130,19 @@ func TestMergeBringsBackWhatWasDeclared(t *testing.T) {
 	}
 }
 
+func TestMergeRestoresRemovedFloatingAddresses(t *testing.T) {
+	address := func(id, name string, vrid uint8) *api.Address {
+		return &api.Address{ID: id, Spec: api.AddressSpec{Name: name, VRID: vrid}}
+	}
+	saved := state(t, cluster(), address("a1", "web", 1), address("a2", "dns", 2))
+	now := state(t, cluster(), address("a3", "web", 3))
+	ops, merged := Merge(now.View(), saved.View(), api.NewID)
+	commit(t, now, ops)
+	if v := now.View(); v.AddressByName("dns") == nil || v.AddressByName("web").ID != "a3" || len(merged.Created) != 1 {
+		t.Errorf("merged %+v", merged)
+	}
+}
+
 // TestMergeRunsNothingTwice: the backup has jobs and one-shot services of which some tasks had completed. After the
 // services were removed and restored, the planners start the other tasks only.
 func TestMergeRunsNothingTwice(t *testing.T) {

@@ -43,6 +43,12 @@ func Merge(now, saved *store.View, newID func() string) ([]api.Op, MergeResult) 
 		ops = append(ops, api.Create(declaredNetwork(n)))
 		m.Created = append(m.Created, "network "+n.Spec.Name)
 	}
+	for _, a := range store.All[*api.Address](saved) {
+		if now.AddressByName(a.Spec.Name) == nil {
+			ops = append(ops, api.Create(&api.Address{ID: a.ID, Spec: a.Spec}))
+			m.Created = append(m.Created, "floating address "+a.Spec.Name)
+		}
+	}
 	files := mergeFiles(now, saved)
 	ops = append(ops, files.ops...)
 	m.Created, m.Changed = append(m.Created, files.created...), append(m.Changed, files.changed...)
