@@ -139,6 +139,7 @@ func TestAddressProblems(t *testing.T) {
 		"never joins":        {[]role{{}, offLink}, joinTimeout, 0, "error holder"},
 		"no eligible node":   {[]role{offLink, offLink}, time.Second, 0, "error holder"},
 		"conflict":           {[]role{inUse, {}}, late, 0, "error conflict"},
+		"foreign holder":     {[]role{{state: api.AddressBackup, follows: 9}}, late, 0, "error conflict"},
 		"during a move":      {[]role{offLink, following}, late, 0, ""},
 		"after a power cut":  {[]role{holding, tookOver}, time.Hour + 40*time.Second, time.Hour + splitTimeout, ""},
 		"holders conflict":   {[]role{{state: api.AddressHolder, reason: "in use"}, tookOver}, late, 0, "error split"},

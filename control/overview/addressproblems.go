@@ -40,6 +40,9 @@ func OfAddress(now time.Time, address *api.Address, nodes []*api.Node) Findings 
 		add("holder", a.Failure())
 	case len(a.OtherHolders) > 0 && f.passed(a.Since.Add(splitTimeout)):
 		add("split", a.Failure())
+	case a.HolderID == "" && a.Holder != "" && settled:
+		a.Conflict = "the machine " + a.Holder + " is not in this cluster, but advertises the same address and VRID"
+		add("conflict", a.Failure())
 	case a.HolderID == "": // a backup is taking over
 	case !slices.ContainsFunc(a.Candidates, func(c Candidate) bool { return c.Degraded == "" }) && settled:
 		holder := slices.IndexFunc(a.Candidates, func(c Candidate) bool { return c.Node == a.Holder })
