@@ -110,10 +110,7 @@ func TestCandidateReportsChangedRoles(t *testing.T) {
 		}
 	}
 	f.node = Node{}
-	if err := c.Apply(addresses, nil); err != nil || len(f.elections) != 1 {
-		t.Errorf("a node without its own object has the elections %+v: %v", f.elections, err)
-	}
-	if err := c.Apply(nil, nil); err != nil || len(f.elections)+len(c.Report()) > 0 {
-		t.Errorf("a node without addresses has the elections %+v: %v", f.elections, err)
+	if err := c.Apply(addresses, nil); err != nil || len(f.elections)+len(c.Report()) > 0 {
+		t.Errorf("a removed node has the elections %+v: %v", f.elections, err)
 	}
 }

@@ -22,7 +22,7 @@ type Elections interface {
 type Cluster interface {
 	// Addresses returns the floating addresses, sorted by ID.
 	Addresses() []*api.Address
-	// Node describes the node. Its Self is nil until the managers have sent it.
+	// Node describes the node. Its Self is nil if the managers have removed the node.
 	Node() Node
 	// RequestReport makes the node send a report to the managers soon.
 	RequestReport()
@@ -55,11 +55,11 @@ func New(cluster Cluster, elections Elections) *Candidate {
 func (c *Candidate) Apply(addresses []*api.Address, meshErr error) error {
 	var elections []floating.Config
 	var planned []api.AddressStatus
+	var node Node
 	if len(addresses) > 0 {
-		node := c.Node()
-		if node.Self == nil {
-			return nil
-		}
+		node = c.Node()
+	}
+	if node.Self != nil {
 		if !node.Isolated {
 			c.isolated = time.Time{}
 		} else if c.isolated.IsZero() {

@@ -52,6 +52,10 @@ func (d *Daemon) node() (*running, error) {
 		if err := d.checkNoClusterContainers(cmp.Or(excluded, errNoAssignment)); err != nil {
 			return nil, err
 		}
+		// A syncer without the cluster's state removes the firewall rules for floating addresses.
+		if err := d.releaseAddresses(); err != nil {
+			return nil, err
+		}
 	}
 	r, err := d.startAlone(suspended)
 	if err == nil {

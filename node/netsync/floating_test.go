@@ -59,4 +59,9 @@ func TestElectionsWaitForTheFirewall(t *testing.T) {
 	if len(f.applied) != 2 || f.meshErr != nil {
 		t.Errorf("after the recovery: %d elections, degraded by %v", len(f.applied), f.meshErr)
 	}
+	f.assigned = f.assigned[1:]
+	step(true) // the release must not depend on the firewall change that follows it
+	if len(f.applied) != 1 || f.applied[0] != f.assigned[0] {
+		t.Errorf("after a removal: the elections are %v", f.applied)
+	}
 }

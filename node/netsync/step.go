@@ -42,6 +42,7 @@ func (s *Syncer) step(ctx context.Context) error {
 	s.thorough = full && s.pace.due(time.Now(), entries(out), s.cfg.Resync)
 
 	s.withdraw(ctx, out.Balancers)
+	leaveErr := s.leaveElections(ctx, out)
 	inboundErr := s.protect(ctx, out, full)
 	overlayErr := s.applyLinks(ctx, out.Overlay, full)
 	opened, serversErr := s.openNameServers(ctx, wired, full)
@@ -68,7 +69,7 @@ func (s *Syncer) step(ctx context.Context) error {
 		clear(s.suspects.namespaces)
 	}
 	err := errors.Join(selfErr, portsErr, overlayErr, fastErr, serversErr, tablesErr, relaysErr, rulesErr, proxyErr,
-		namesErr, policyErr, floatingErr)
+		namesErr, policyErr, leaveErr, floatingErr)
 	if ctx.Err() == nil { // a cancelled step has not tried everything
 		if networks, known := laggingNetworks(err, out.Overlay); known {
 			networks = append(networks, out.AwaitServices...)

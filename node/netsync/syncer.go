@@ -220,8 +220,10 @@ func New(cfg Config) (*Syncer, error) {
 	if s.lastServices, err = loadLastServices(filepath.Join(cfg.Dir, "policies.json")); err != nil {
 		cfg.Logger.Warn("failed to load the network policies of removed services", "error", err)
 	}
-	s.loop = newLoop(
-		loopConfig{Name: "network", Step: s.step, Resync: cfg.Resync, Succeeded: s.reportProgrammed})
+	s.loop = newLoop(loopConfig{
+		Name: "network", Step: s.step, Resync: cfg.Resync, Succeeded: s.reportProgrammed,
+		BackoffMax: 2 * time.Second, // each step tells the VRRP process that the daemon runs
+	})
 	return s, nil
 }
 
