@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// forwardsMax limits the forwarding sessions of a node. Each pending connection of a session occupies a thread.
+	// forwardsMax limits the forwarding sessions of a node.
 	forwardsMax = 32
 	// forwardDialTimeout limits the time to connect to an application, which matters when its backlog is full.
 	forwardDialTimeout = 10 * time.Second
@@ -64,6 +64,7 @@ func (a *API) forwardPorts(w http.ResponseWriter, r *http.Request, vars map[stri
 	if err != nil {
 		return err
 	}
+	a.cfg.Runtime.Emit("forward", c, nil)
 	running, stopped := context.WithCancel(conn.Client())
 	defer stopped()
 	go func() {

@@ -16,6 +16,12 @@ import (
 // drainTimeout is how long open connections can deliver their remaining data after the container has stopped.
 const drainTimeout = time.Second
 
+// nodeConnectionsMax limits the connections of all sessions. Each can occupy a thread and buffer uploadWindow bytes.
+const nodeConnectionsMax = 512
+
+// connections has an entry for each connection.
+var connections = make(chan struct{}, nodeConnectionsMax)
+
 // Dialer connects to a port of the session's container. The user sees the text of its error.
 type Dialer func(ctx context.Context, port uint16) (*net.TCPConn, error)
 
@@ -64,6 +70,14 @@ func (dial Dialer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	port, err := strconv.ParseUint(strings.TrimPrefix(r.URL.Path, "/"), 10, 16)
 	if err != nil || port == 0 {
 		http.Error(w, "invalid port: use a number from 1 to 65535", http.StatusBadRequest)
+		return
+	}
+	select {
+	case connections <- struct{}{}:
+		defer func() { <-connections }()
+	default:
+		http.Error(w, "the node has reached its limit of "+strconv.Itoa(nodeConnectionsMax)+
+			" forwarded connections: close some connections", http.StatusServiceUnavailable)
 		return
 	}
 	target, err := dial(r.Context(), uint16(port))
