@@ -71,7 +71,8 @@ ordered again from the new CA.`,
 	f.StringVar(&o.eabKeyFile, "eab-key-file", "", "File with the HMAC key for external account binding")
 	f.StringVar(&o.dnsServer, "dns-server", "",
 		"DNS server for checking names in orders and traces (default: the leader's resolver)")
-	f.StringSliceVar(&o.addrs, "addr", nil, "IP addresses or interfaces at which nodes serve (default: all)")
+	f.StringSliceVar(&o.addrs, "addr", nil,
+		"IP addresses, interfaces or floating addresses (@NAME) at which nodes serve (default: all)")
 	f.StringSliceVar(&o.trustedProxies, "trusted-proxies", nil,
 		"Addresses or prefixes of load balancers whose forwarded headers are accepted")
 	f.Uint16Var(&o.httpPort, "http-port", 80, "Port for HTTP on every node")
