@@ -20,6 +20,10 @@ func TestEveryAddressMoveEnds(t *testing.T) {
 			}
 			m.settle(api.AddressMoveTimeout / 4)
 		},
+		"degraded target": func(m *model, nodeID string) {
+			m.node(nodeID, func(n *api.Node) { n.Addresses = []api.AddressStatus{{ID: "a", Degraded: "drained"}} })
+			m.settle(api.AddressMoveTimeout / 4)
+		},
 		"timeout":       func(m *model, _ string) { m.settle(2 * api.AddressMoveTimeout) },
 		"leader change": func(m *model, _ string) { m.elect(); m.settle(2 * api.AddressMoveTimeout) },
 	} {

@@ -16,12 +16,16 @@ func PlanAddressMove(now time.Time, address *api.Address, target *api.Node) (p P
 	if address.Move.NodeID == "" {
 		return p
 	}
-	duration := api.AddressMoveTimeout
-	if target != nil && target.AddressStatus(address.ID).State == api.AddressHolder {
-		duration = minAddressMove
+	var duration time.Duration
+	if target != nil {
+		duration = api.AddressMoveTimeout
+		// A degraded target does not try to take the address.
+		if status := target.AddressStatus(address.ID); status.State == api.AddressHolder || status.Degraded != "" {
+			duration = minAddressMove
+		}
 	}
 	// The start time is from another manager's clock, which may be ahead.
-	if target != nil && now.Sub(address.Move.Since).Abs() < duration {
+	if now.Sub(address.Move.Since).Abs() < duration {
 		p.Wake = address.Move.Since.Add(duration)
 		return p
 	}
