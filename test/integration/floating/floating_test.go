@@ -61,8 +61,8 @@ func TestFloatingAddress(t *testing.T) {
 	c.step("fast path", (*cluster).fastPath)
 	c.step("drain", (*cluster).drain)
 	c.step("partition", (*cluster).partition)
-	c.step("power cut", (*cluster).powerCut)
 	c.step("daemon upgrade", (*cluster).daemonUpgrade)
+	c.step("power cut", (*cluster).powerCut)
 	c.step("without quorum", (*cluster).withoutQuorum)
 	c.step("remove", (*cluster).remove)
 	c.step("leave", (*cluster).leave)
@@ -248,7 +248,6 @@ func (c *cluster) partition() {
 
 // powerCut cuts h1, which is the first choice among the backups when it returns.
 func (c *cluster) powerCut() {
-	c.move("web", c.h1)
 	c.heldByOneOf(c.h1)
 	c.must(c.lab.PowerCut(c.Context(), c.h1))
 	holder := c.heldByOneOf(c.h2, c.h3)
@@ -260,7 +259,8 @@ func (c *cluster) powerCut() {
 }
 
 func (c *cluster) daemonUpgrade() {
-	holder := c.heldByOneOf(c.h2, c.h3)
+	c.move("web", c.h1)
+	holder := c.heldByOneOf(c.h1)
 	next, err := web.OtherBuild(labtest.Daemon(c), c.dir)
 	c.must(err)
 	c.staysInPlace(func() {
