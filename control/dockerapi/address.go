@@ -153,9 +153,9 @@ func moveAddress(r *http.Request, v *store.View, address *api.Address) (api.Op, 
 	switch {
 	case node.Status.State != swarm.NodeStateReady:
 		reason = "the node is down"
-	case status.State != api.AddressBackup && status.State != api.AddressHolder:
-		reason = cmp.Or(status.Reason, "the node has not joined the election yet")
-	default:
+	case status.State == api.AddressIneligible || status.State == api.AddressConflict:
+		reason = cmp.Or(status.Reason, "the node is not eligible")
+	default: // the node may have joined the election since its last report
 		reason = status.Degraded
 	}
 	if reason != "" {

@@ -93,10 +93,11 @@ func TestAddressMovesOnlyToHealthyCandidates(t *testing.T) {
 		words  string
 	}{
 		{swarm.NodeStateDown, api.AddressStatus{State: api.AddressBackup}, 409, "the node is down"},
-		{swarm.NodeStateReady, api.AddressStatus{}, 409, "has not joined the election"},
+		{swarm.NodeStateReady, api.AddressStatus{State: api.AddressConflict, Reason: "in use"}, 409, "in use"},
 		{swarm.NodeStateReady, api.AddressStatus{State: api.AddressIneligible, Reason: "no link"}, 409, "no link"},
 		{swarm.NodeStateReady, api.AddressStatus{State: api.AddressBackup, Degraded: "drained"}, 409, "drained"},
 		{swarm.NodeStateReady, api.AddressStatus{State: api.AddressBackup}, 200, c.self().ID},
+		{swarm.NodeStateReady, api.AddressStatus{}, 200, c.self().ID},
 	} {
 		node := c.self().Copy()
 		tc.report.ID = id
