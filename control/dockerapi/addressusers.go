@@ -22,7 +22,7 @@ func checkAddressUnused(v *store.View, address *api.Address) error {
 	name := address.Spec.Name
 	var users []string
 	for _, s := range v.Services() {
-		if slices.Contains(settingsOf(s.Spec.Labels).FloatingNames(), name) {
+		if settingsOf(s.Spec.Labels).PublishesAt(name, address.Spec.Addrs) {
 			users = append(users, s.Spec.Name)
 		}
 	}
@@ -31,10 +31,10 @@ func checkAddressUnused(v *store.View, address *api.Address) error {
 		users = append(users[:addressUsersShown], "...")
 	}
 	if len(users) > 0 {
-		return api.Errorf(api.Conflict, "floating address %s is in use by service %s: remove @%s from the label %s, or "+
-			"remove the service", name, strings.Join(users, ", "), name, labels.Publish)
+		return api.Errorf(api.Conflict, "floating address %s is in use by service %s: remove it from the label %s, or "+
+			"remove the service", name, strings.Join(users, ", "), labels.Publish)
 	}
-	if c := v.Cluster(); c != nil && slices.Contains(settingsOf(proxyLabels(c.HTTP)).FloatingNames(), name) {
+	if c := v.Cluster(); c != nil && settingsOf(proxyLabels(c.HTTP)).PublishesAt(name, address.Spec.Addrs) {
 		return api.Errorf(api.Conflict, "floating address %s is in use by the HTTP proxy: select other addresses with "+
 			"`netctl http setup --addr`", name)
 	}

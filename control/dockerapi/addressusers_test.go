@@ -47,6 +47,8 @@ func TestServicesAtFloatingAddresses(t *testing.T) {
 	allocated := c.store.View().ServiceByName("b").Copy()
 	allocated.Endpoint.Ports = allocated.Spec.EndpointSpec.Ports
 	c.commit(api.Update(allocated))
+	c.send(admin, c.serviceUpdate("b"), publishedAt("b", 5353, "10.92.0.25"), "")
+	c.send(admin, "DELETE /shoal/addresses/mail", nil, "in use by service b")
 	c.send(admin, c.serviceUpdate("b"), publishedAt("b", 5353, ""), "")
 	c.send(admin, "DELETE /shoal/addresses/mail", nil, "")
 }

@@ -78,7 +78,8 @@ func checkProxyPorts(v *store.View, spec *swarm.ServiceSpec, self string) error 
 		other := func(s *api.Service) bool { return s.ID != self }
 		if labels.HasHTTPHost(spec.Labels) || slices.ContainsFunc(v.HTTPServices(), other) {
 			return api.Errorf(api.Invalid, "port '%d' is used by the HTTP proxy while a service has the label %s: "+
-				"publish another port, or move the proxy with `netctl http setup --http-port --https-port`",
+				"publish another port, or move the proxy with `netctl http setup --http-port --https-port`. If the "+
+				"service has its own floating address, restrict the proxy to another one with --addr @NAME",
 				port, labels.HTTPHost)
 		}
 	}

@@ -101,7 +101,7 @@ func (c *survey) unpublishedProblem(p swarm.PortConfig, message string) Problem 
 	if api.IsNoAddressMessage(message) {
 		problem.Reason = "no node has an address or interface that matches the label " + labels.Publish
 		problem.Advice = "Correct the label, or the address under ports in the stack file. Run ip address on a node " +
-			"to list its interfaces."
+			"to list its interfaces. The name of a floating address starts with @."
 	}
 	return problem
 }

@@ -119,9 +119,9 @@ func (s *Sources) addServices(addresses []overview.Address, caller access.Caller
 	byAddress := map[string][]string{}
 	for _, service := range services {
 		settings, _ := labels.Read(service.Spec.Labels) // the API has validated the labels
-		for _, name := range settings.FloatingNames() {
-			if caller.Sees(s.Manager, api.KeyOf(service)) {
-				byAddress[name] = append(byAddress[name], service.Spec.Name)
+		for _, a := range addresses {
+			if settings.PublishesAt(a.Name, a.Addrs) && caller.Sees(s.Manager, api.KeyOf(service)) {
+				byAddress[a.Name] = append(byAddress[a.Name], service.Spec.Name)
 			}
 		}
 	}

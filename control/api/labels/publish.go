@@ -71,6 +71,17 @@ func (p Settings) FloatingNames() (names []string) {
 	return slices.Compact(names)
 }
 
+// PublishesAt reports whether a Publish label selects a floating address, by its name or by one of its IP addresses.
+func (p Settings) PublishesAt(name string, addrs []netip.Addr) bool {
+	selects := func(place PublishAddr) bool { return place.Floating == name || slices.Contains(addrs, place.Addr) }
+	for _, places := range p.publish {
+		if slices.ContainsFunc(places, selects) {
+			return true
+		}
+	}
+	return false
+}
+
 // UnmatchedPublishLabels returns the labels for single ports that the service does not have: has reports whether it
 // has one. The caller names them in an error.
 func (p Settings) UnmatchedPublishLabels(has func(number uint32, protocol string) bool) (unmatched []string) {
