@@ -98,7 +98,7 @@ func (b *bench) compareSpeed(ctx context.Context) error {
 	return nil
 }
 
-// awaitIdle waits until the CPUs are mostly idle, because the nodes stay busy for a while after many tasks have started.
+// awaitIdle waits until the CPUs are mostly idle, because the nodes stay busy after many tasks have started.
 func awaitIdle(ctx context.Context) error {
 	const interval, minIdle = 5 * time.Second, 0.7
 	idleSeconds := func() (idle float64, err error) {

@@ -72,8 +72,8 @@ func (a *API) createAddress(w http.ResponseWriter, r *http.Request, _ map[string
 // normalizeAddressSpec validates a spec and sorts its addresses.
 func normalizeAddressSpec(spec *api.AddressSpec) error {
 	if _, err := netip.ParseAddr(spec.Name); err == nil || checkName(spec.Name) != nil {
-		return api.Errorf(api.Invalid, "invalid name %.80q for a floating address: use up to %d letters, digits, - and "+
-			"_, as in netctl address create web 192.168.1.80", spec.Name, maxName)
+		return api.Errorf(api.Invalid, "invalid name %.80q for a floating address: use up to %d letters, digits, - "+
+			"and _, as in netctl address create web 192.168.1.80", spec.Name, maxName)
 	}
 	for i, addr := range spec.Addrs {
 		if spec.Addrs[i] = addr.Unmap(); !addr.IsGlobalUnicast() || addr.Zone() != "" {
@@ -83,8 +83,8 @@ func normalizeAddressSpec(spec *api.AddressSpec) error {
 	}
 	slices.SortFunc(spec.Addrs, netip.Addr.Compare)
 	if n := len(spec.Addrs); n == 0 || n > 2 || n == 2 && spec.Addrs[0].Is4() == spec.Addrs[1].Is4() {
-		return api.Errorf(api.Invalid, "a floating address requires one IPv4 address, one IPv6 address, or one of each: "+
-			"create another floating address for each further address")
+		return api.Errorf(api.Invalid, "a floating address requires one IPv4 address, one IPv6 address, or one of "+
+			"each: create another floating address for each further address")
 	}
 	if len(spec.Constraints) > maxAddressConstraints {
 		return api.Errorf(api.Invalid, "a floating address can have at most %d constraints: use a node label",
@@ -132,8 +132,8 @@ func checkNewAddress(v *store.View, address *api.Address) error {
 	for _, addr := range address.Spec.Addrs {
 		for _, n := range nodes {
 			if n.Status.Addr == addr.String() || n.DataPathAddr.Unmap() == addr {
-				return api.Errorf(api.Conflict, "%s is the address of node %s: use an address that no machine has", addr,
-					v.Hostname(n.ID))
+				return api.Errorf(api.Conflict, "%s is the address of node %s: use an address that no machine has",
+					addr, v.Hostname(n.ID))
 			}
 		}
 	}
@@ -159,7 +159,8 @@ func moveAddress(r *http.Request, v *store.View, address *api.Address) (api.Op, 
 		reason = status.Degraded
 	}
 	if reason != "" {
-		return api.Op{}, api.Errorf(api.Conflict, "cannot move %s to %s: %s. List the candidates with netctl address ls",
+		return api.Op{}, api.Errorf(api.Conflict,
+			"cannot move %s to %s: %s. List the candidates with netctl address ls",
 			address.Spec.Name, v.Hostname(node.ID), reason)
 	}
 	next := *address

@@ -1,5 +1,5 @@
 // Package addresses decides for which floating addresses this node is a candidate, and whether it is healthy enough to
-// hold them. It passes the result to the VRRP process, and reports the node's roles. It never assigns an address itself.
+// hold them. It passes the result to the VRRP process, and reports the node's roles. It never assigns an address.
 package addresses
 
 import (

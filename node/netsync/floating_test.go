@@ -22,7 +22,8 @@ func (f *fakeFloating) Apply(addresses []*api.Address, meshErr error) error {
 }
 
 func (f *fakeFloating) assign(addr string) {
-	spec := api.AddressSpec{Name: addr, VRID: uint8(len(f.assigned) + 1), Addrs: []netip.Addr{netip.MustParseAddr(addr)}}
+	ip := netip.MustParseAddr(addr)
+	spec := api.AddressSpec{Name: addr, VRID: ip.As4()[3], Addrs: []netip.Addr{ip}}
 	f.assigned = append(f.assigned, &api.Address{ID: addr, Spec: spec})
 }
 
