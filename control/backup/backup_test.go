@@ -134,8 +134,13 @@ func TestMergeRestoresRemovedFloatingAddresses(t *testing.T) {
 	address := func(id, name string, vrid uint8) *api.Address {
 		return &api.Address{ID: id, Spec: api.AddressSpec{Name: name, VRID: vrid}}
 	}
-	saved := state(t, cluster(), address("a1", "web", 1), address("a2", "dns", 2))
-	now := state(t, cluster(), address("a3", "web", 3))
+	upgraded := func() *api.Cluster {
+		c := cluster()
+		c.RaiseVersion(nil)
+		return c
+	}
+	saved := state(t, upgraded(), address("a1", "web", 1), address("a2", "dns", 2))
+	now := state(t, upgraded(), address("a3", "web", 3))
 	ops, merged := Merge(now.View(), saved.View(), api.NewID)
 	commit(t, now, ops)
 	if v := now.View(); v.AddressByName("dns") == nil || v.AddressByName("web").ID != "a3" || len(merged.Created) != 1 {

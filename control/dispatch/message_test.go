@@ -13,6 +13,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/rpc"
+	"shoal/control/store"
 )
 
 // recorder takes the deadlines that a stream sets.
@@ -116,11 +117,21 @@ func TestOnlyNewsOfOthersWaits(t *testing.T) {
 	h.news.Stop()
 }
 
-// TestCommonKindsAreOld: streams share the objects for all nodes, so none of them may be for newer nodes only.
+// TestCommonKindsAreOld: streams share the objects for all nodes, so the store must reject those of a newer kind while
+// the cluster can have an older node.
 func TestCommonKindsAreOld(t *testing.T) {
 	for _, kind := range api.Kinds {
-		if kind.SentTo == api.AllNodes && kind.Since > 1 {
-			t.Errorf("nodes before version %d would get the kind %s", kind.Since, kind.Kind)
+		if kind.SentTo != api.AllNodes || kind.Since <= 1 {
+			continue
+		}
+		for _, nodes := range []int{kind.Since - 1, kind.Since} {
+			cluster, o := &api.Cluster{}, kind.New()
+			cluster.ID, cluster.ClusterVersion = "c", api.ClusterVersion{Managers: kind.Since, Nodes: nodes}
+			reflect.ValueOf(o).Elem().FieldByName("ID").SetString("o")
+			err := store.New().Commit(1, time.Unix(1, 0), []api.Op{api.Create(cluster), api.Create(o)})
+			if (err == nil) != (nodes == kind.Since) {
+				t.Errorf("storing the kind %s with nodes of version %d returned %v", kind.Kind, nodes, err)
+			}
 		}
 	}
 }

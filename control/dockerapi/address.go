@@ -121,14 +121,9 @@ func freeVRID(v *store.View, addr netip.Addr) uint8 {
 	return uint8(first + offset)
 }
 
-// checkNewAddress rejects what depends on the cluster. The store rejects duplicates.
+// checkNewAddress rejects the address of a node. The store rejects duplicates.
 func checkNewAddress(v *store.View, address *api.Address) error {
 	nodes := v.Nodes()
-	if v.Cluster().AgreedVersion().Nodes < api.AddressVersion {
-		old := api.OlderNodes(nodes, api.AddressVersion, func(*api.Node) bool { return true })
-		return api.Errorf(api.Unavailable, "floating addresses require every node to run Shoal protocol version %d or "+
-			"newer: %s", api.AddressVersion, cmp.Or(old, "the last node was just upgraded, try again"))
-	}
 	for _, addr := range address.Spec.Addrs {
 		for _, n := range nodes {
 			if n.Status.Addr == addr.String() || n.DataPathAddr.Unmap() == addr {

@@ -13,6 +13,7 @@ func TestOverviewFollowsFloatingAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(epoch)) // the times of commits start there
 		c := newManager(t)
+		c.upgrade()
 		p := c.open(deployer("shop"))
 		defer p.close()
 		p.want("full=true nodes=1 services=0 tasks=0 problems=0 removed=0")

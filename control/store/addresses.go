@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"slices"
 
 	"shoal/control/api"
@@ -11,7 +12,14 @@ func (v *View) AddressByName(name string) *api.Address { return one[*api.Address
 
 // checkFloatingAddress rejects an IP address or a VRID that another floating address has. There are too few floating
 // addresses to need an index.
+// It also rejects every address while a node is too old, because all nodes receive the addresses.
 func (t *txn) checkFloatingAddress(next *api.Address) error {
+	if t.cluster().AgreedVersion().Nodes < api.AddressVersion {
+		all := func(*api.Node) bool { return true }
+		old := api.OlderNodes(list[*api.Node](t.Txn, byIDPrefix, ""), api.AddressVersion, all)
+		return api.Errorf(api.Unavailable, "floating addresses require every node to run Shoal protocol version %d or "+
+			"newer: %s", api.AddressVersion, cmp.Or(old, "the last node was just upgraded, try again"))
+	}
 	for _, other := range list[*api.Address](t.Txn, byIDPrefix, "") {
 		if other.ID == next.ID {
 			continue

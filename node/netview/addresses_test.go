@@ -72,7 +72,10 @@ func TestAddressesUseCurrentRoles(t *testing.T) {
 }
 
 func TestDeployersSeeOnlyTheirServicesAtAnAddress(t *testing.T) {
-	ops := []api.Op{api.Create(withFloating(t, "", "").Addresses["a"])}
+	cluster := &api.Cluster{}
+	cluster.ID = "c"
+	cluster.RaiseVersion(nil)
+	ops := []api.Op{api.Create(cluster), api.Create(withFloating(t, "", "").Addresses["a"])}
 	for stack, at := range map[string]string{"shop": "@web", "blog": "@web", "mail": "eth0"} {
 		service := &api.Service{}
 		service.ID, service.Spec.Name = stack, stack+"_app"
