@@ -12,6 +12,12 @@ func TestEveryKind(t *testing.T) {
 	for i, kind := range api.Kinds {
 		t.Run(string(kind.Kind), func(t *testing.T) {
 			f := newFixture(t)
+			if kind.SentTo == api.AllNodes && kind.Since > 1 { // such a kind requires upgraded nodes
+				cluster := &api.Cluster{}
+				cluster.ID = "c"
+				cluster.RaiseVersion(nil)
+				f.do(api.Create(cluster))
+			}
 			k := api.Key{Kind: kind.Kind, ID: "x1"}
 			woken, other := f.Changed(k.Kind), f.Changed(api.Kinds[(i+1)%len(api.Kinds)].Kind)
 			f.do(api.Create(api.DeleteByKey(k).Object))
