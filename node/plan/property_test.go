@@ -197,7 +197,15 @@ func TestNamesAndBalancersAgree(t *testing.T) {
 						fresh = append(fresh, b.Addr)
 					}
 				}
-				if named, _ := z.Addrs([]string{network}, "tasks."+s.Name); !slices.Equal(named, fresh) {
+				named, _ := z.Addrs([]string{network}, "tasks."+s.Name)
+				prefersLocal := slices.ContainsFunc(in.Services, func(o *api.Service) bool {
+					return o.Spec.Name == s.Name && o.Spec.Labels[labels.Prefer] != ""
+				})
+				if prefersLocal && len(fresh) > 0 { // DNS also lists the tasks of other nodes
+					named = slices.DeleteFunc(slices.Clone(named),
+						func(a netip.Addr) bool { return !slices.Contains(fresh, a) })
+				}
+				if !slices.Equal(named, fresh) {
 					t.Fatalf("%s on %s: named %v, balanced %v", s.Name, network, named, fresh)
 				}
 			}

@@ -194,7 +194,7 @@ func integrationSteps() (steps []Step, err error) {
 	for _, line := range listed[1] {
 		pkg, _, _ := strings.Cut(line, " ")
 		if dir := relative(pkg); !slices.Contains(listed[0], line) && !slices.Contains(ownSuite, dir) {
-			steps = append(steps, labTest(dir, kernelFeatures+",redis").step(dir[2:]))
+			steps = append(steps, labTest(dir, kernelFeatures+",redis").with(fixedSeed).step(dir[2:]))
 		}
 	}
 	return steps, nil
