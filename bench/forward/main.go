@@ -44,7 +44,7 @@ func main() {
 
 func run(ctx context.Context) (err error) {
 	var b bench
-	config := lab.Config{Hosts: 2, Prefix: "fwd"}
+	config := lab.Config{Hosts: 2, Prefix: "fwd", RemoteAPI: true}
 	flag.StringVar(&config.Dir, "dir", "/run/shoal-forward", "the lab's directory")
 	flag.StringVar(&config.Subnet, "subnet", "10.75.0.0/24", "an unused /24 for the lab")
 	flag.StringVar(&b.bin, "bin", "bin", "the directory with shoald, netctl and whoami.tar")
@@ -66,11 +66,10 @@ func run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(b.dir)) }()
 	config.Shoald, config.Images = filepath.Join(b.bin, "shoald"), []string{filepath.Join(b.bin, "whoami.tar")}
-	config.DaemonFlags = []string{"--config-file", filepath.Join(b.dir, "daemon.json")}
 	if b.lab, err = lab.New(config); err != nil {
 		return err
 	}
-	if err := errors.Join(b.writeTLSFiles(), b.writeSSHFiles(ctx)); err != nil {
+	if err := b.writeSSHFiles(ctx); err != nil {
 		return err
 	}
 	if err := b.lab.Up(ctx); err != nil {

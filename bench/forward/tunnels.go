@@ -2,13 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -60,32 +53,6 @@ func (p *processes) stop() {
 	p.exited.Wait()
 }
 
-// writeTLSFiles writes daemon.json and one certificate that serves as the CA, for the servers and for the client.
-func (b *bench) writeTLSFiles() error {
-	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "bench"}, NotBefore: time.Now(), NotAfter: time.Now().Add(24 * time.Hour),
-		IsCA: true, BasicConstraintsValid: true, IPAddresses: []net.IP{b.lab.Hosts()[0].Address.AsSlice()},
-	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return err
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		return err
-	}
-	secret, err := x509.MarshalPKCS8PrivateKey(key)
-	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-	for name, content := range map[string][]byte{
-		"ca.pem": cert, "cert.pem": cert, "key.pem": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}),
-		"daemon.json": fmt.Appendf(nil, `{"tlsverify": true, "hosts": ["tcp://0.0.0.0:2376"], "tlscacert": "%s/ca.pem",
-			"tlscert": "%[1]s/cert.pem", "tlskey": "%[1]s/key.pem"}`, b.dir),
-	} {
-		err = errors.Join(err, os.WriteFile(filepath.Join(b.dir, name), content, 0o600))
-	}
-	return err
-}
-
 // writeSSHFiles creates the user bench with a copy of sshd, and one key for the servers and the client.
 func (b *bench) writeSSHFiles(ctx context.Context) error {
 	const script = `cp "$1" "$2/sshd" && cd "$2" && ssh-keygen -q -t ed25519 -N '' -f key &&
@@ -115,8 +82,7 @@ func (b *bench) openTunnels(p *processes, target lab.Host) ([]tunnel, error) {
 	}
 	netctl := exec.CommandContext(p.ctx, filepath.Join(b.bin, "netctl"), "forward", target.Name,
 		fmt.Sprintf("%d:%d", port, taskPort))
-	netctl.Env = []string{fmt.Sprintf("DOCKER_HOST=tcp://%s:2376", manager.Address), "DOCKER_TLS_VERIFY=1",
-		"DOCKER_CERT_PATH=" + b.dir, "DOCKER_CONFIG=" + b.dir}
+	netctl.Env = append(b.lab.RemoteEnv(manager), "DOCKER_CONFIG="+b.dir)
 	tunnels := []tunnel{{"netctl forward", fmt.Sprint("127.0.0.1:", port)}}
 	if err := p.start(netctl, tunnels[0].address); err != nil {
 		return nil, err

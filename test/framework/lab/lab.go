@@ -63,6 +63,8 @@ type Config struct {
 	Upgraded map[string]string
 	// DaemonFlags are further flags for shoald.
 	DaemonFlags []string
+	// RemoteAPI makes each daemon serve its API on TCP port 2376 with mutual TLS. See RemoteEnv.
+	RemoteAPI bool
 	// Heartbeat is the nodes' heartbeat period; 0 selects the daemon's default. A slow machine needs a longer one to
 	// restart a daemon in time.
 	Heartbeat time.Duration
@@ -253,7 +255,7 @@ func (l *Lab) build(ctx context.Context) error {
 		return err
 	}
 	for _, step := range []func(context.Context) error{
-		l.makeNetwork, l.makeRouter, l.mountRuntimeDirs, l.startContainerd, l.startDaemons} {
+		l.makeNetwork, l.makeRouter, l.mountRuntimeDirs, l.configureRemoteAPI, l.startContainerd, l.startDaemons} {
 		if err := step(ctx); err != nil {
 			return err
 		}
