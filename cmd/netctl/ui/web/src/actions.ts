@@ -1,12 +1,12 @@
-// What a person can do to services and nodes, and what will come of it.
+// The changes that a user can make to a service, and their effects.
 
 import { call, get, message, path } from "./api";
-import { alive, cluster, taskName, tasksOf, tasksOn } from "./cluster";
+import { alive, tasksOf } from "./cluster";
 import type { Action } from "./confirm";
-import type { Node, Service, ServiceSpec, UpdateConfig } from "./docker";
+import type { Service, ServiceSpec, UpdateConfig } from "./docker";
 import { count, duration, image } from "./format";
 import { link } from "./route";
-import type { NodeRow, ServiceRow, TaskRow } from "./types";
+import type { ServiceRow } from "./types";
 
 export const inspect = (row: ServiceRow) => get<Service>(path("api", "services", row.ID));
 
@@ -43,8 +43,8 @@ export async function scale(row: ServiceRow): Promise<Action> {
   return {
     title: `Scale ${row.Name}`,
     verb: "Scale",
-    field: { label: "Replicas", value: String(has), number: true },
-    effect: (value) => {
+    fields: { value: { label: "Replicas", initial: String(has), number: true } },
+    effect: ({ value = "" }) => {
       const more = Number(value) - has;
       if (!/^\d+$/.test(value) || more === 0) return [`The service has ${count(has, "replica")}.`];
       return [
@@ -53,7 +53,7 @@ export async function scale(row: ServiceRow): Promise<Action> {
         ...(row.Scale ? [`Autoscaling (${row.Scale}) can change the number of replicas again.`] : []),
       ];
     },
-    run: (value) => update(s, (spec) => (spec.Mode.Replicated = { Replicas: Number(value) })),
+    run: ({ value }) => update(s, (spec) => (spec.Mode.Replicated = { Replicas: Number(value) })),
   };
 }
 
@@ -73,9 +73,9 @@ export async function changeImage(row: ServiceRow): Promise<Action> {
   return {
     title: `Update ${row.Name}`,
     verb: "Update",
-    field: { label: "Image", value: image(row.Image) },
+    fields: { value: { label: "Image", initial: image(row.Image) } },
     effect: () => rollout(row, s.Spec.UpdateConfig),
-    run: async (value) => {
+    run: async ({ value = "" }) => {
       const [name, warnings] = await pinned(value);
       if (name === row.Image) return [`${row.Name} already uses this image. Nothing was changed.`];
       return warnings.concat((await update(s, (spec) => (spec.TaskTemplate.ContainerSpec.Image = name))) ?? []);
@@ -137,75 +137,6 @@ export function removeService(row: ServiceRow): Action {
     run: async () => {
       await call("DELETE", path("api", "services", row.ID));
       location.hash = link(["services"]);
-      return [];
-    },
-  };
-}
-
-async function changeNode(row: NodeRow, change: Partial<Node["Spec"]>): Promise<undefined> {
-  const n = await get<Node>(path("api", "nodes", row.ID));
-  const spec = { ...n.Spec, ...change, Labels: { ...n.Spec.Labels, ...change.Labels } };
-  await call("POST", path("api", "nodes", row.ID, "update"), { version: n.Version.Index }, spec);
-}
-
-function named(tasks: TaskRow[]): string {
-  const most = 8;
-  const rest = tasks.length > most ? ` and ${tasks.length - most} more` : "";
-  return tasks.slice(0, most).map(taskName).join(", ") + rest;
-}
-
-export function drain(row: NodeRow): Action {
-  const tasks = tasksOn(row.ID).filter(alive);
-  const global = (t: TaskRow) => cluster.value.services.get(t.ServiceID)?.Mode.startsWith("global");
-  const kinds: [TaskRow[], string][] = [
-    [tasks.filter((t) => t.StartsFirst), "Will run until replaced, or for 30 s if no other node is suitable"],
-    [
-      tasks.filter((t) => !t.StartsFirst && !global(t)),
-      "Will stop before being replaced (local volumes stay on this node)",
-    ],
-    [tasks.filter(global), "Will stop until the node is active again"],
-  ];
-  return {
-    title: `Drain ${row.Hostname}`,
-    verb: "Drain",
-    effect: () => [
-      "No new tasks will be scheduled on this node.",
-      ...kinds.filter(([some]) => some.length > 0).map(([some, what]) => `${what}: ${named(some)}.`),
-    ],
-    run: () => changeNode(row, { Availability: "drain" }),
-  };
-}
-
-export function drainNow(row: NodeRow): Action {
-  return {
-    title: `Stop the tasks on ${row.Hostname} now`,
-    verb: "Stop tasks",
-    effect: () => [`Will stop without waiting for a replacement: ${named(tasksOn(row.ID).filter(alive))}.`],
-    run: () => changeNode(row, { Availability: "drain", Labels: { "shoal.drain": "now" } }),
-  };
-}
-
-export function activate(row: NodeRow): Action {
-  return {
-    title: `Activate ${row.Hostname}`,
-    verb: "Activate",
-    effect: () => ["The node accepts new tasks immediately. Existing tasks are rebalanced after a minute."],
-    run: () => changeNode(row, { Availability: "active" }),
-  };
-}
-
-export function removeNode(row: NodeRow): Action {
-  const manager = row.Role === "manager";
-  return {
-    title: `Remove ${row.Hostname}`,
-    verb: "Remove",
-    effect: () => [
-      "Remove a node only if it is permanently lost. To return, it must leave the cluster and join again.",
-      ...(manager ? ["This manager will be demoted first. Promote another node to replace it."] : []),
-    ],
-    run: async () => {
-      if (manager) await changeNode(row, { Role: "worker" });
-      await call("DELETE", path("api", "nodes", row.ID));
       return [];
     },
   };

@@ -4,7 +4,7 @@ import "@xterm/xterm/css/xterm.css";
 import "uplot/dist/uPlot.min.css";
 import "./app.css";
 import "./screens.css";
-import { render } from "preact";
+import { type ComponentChild, render } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { known, lost, session, watchCluster } from "./cluster";
 import { Confirmation } from "./confirm";
@@ -17,37 +17,38 @@ import { ServiceScreen, Services } from "./services";
 import { StackScreen, Stacks } from "./stacks";
 import { Failure, Heading } from "./widgets";
 
-const screens = {
-  "": "Health",
-  cluster: "Cluster",
-  services: "Services",
-  network: "Network",
-  stacks: "Stacks",
-  events: "Events",
-};
+interface Screen {
+  label: string;
+  /** The arguments are the further parts of the URL's path. */
+  show: (name: string, tab: string) => ComponentChild;
+  /** Set if the API denies the screen's data to deployers. */
+  hiddenFromDeployers?: boolean;
+}
 
 function NetworkScreen() {
   const { value, error } = useLoad("", () => import("./network"));
   return value ? <value.Network /> : <Failure text={error} />;
 }
 
-function Screen() {
-  const [screen = "", name = "", tab = ""] = route.value.parts;
-  switch (screen) {
-    case "":
-      return <Health />;
-    case "cluster":
-      return name ? <NodeScreen name={name} /> : <ClusterPicture />;
-    case "services":
-      return name ? <ServiceScreen name={name} tab={tab} /> : <Services />;
-    case "network":
-      return <NetworkScreen />;
-    case "stacks":
-      return name ? <StackScreen name={name} /> : <Stacks />;
-    case "events":
-      return <Events />;
-  }
-  return <Heading title="Page not found" />;
+const screens = new Map<string, Screen>([
+  ["", { label: "Health", show: () => <Health /> }],
+  ["cluster", { label: "Cluster", show: (name) => (name ? <NodeScreen name={name} /> : <ClusterPicture />) }],
+  [
+    "services",
+    { label: "Services", show: (name, tab) => (name ? <ServiceScreen name={name} tab={tab} /> : <Services />) },
+  ],
+  ["stacks", { label: "Stacks", show: (name) => (name ? <StackScreen name={name} /> : <Stacks />) }],
+  ["network", { label: "Network", show: () => <NetworkScreen />, hiddenFromDeployers: true }],
+  ["events", { label: "Events", show: () => <Events /> }],
+]);
+
+const offered = (screen: Screen) => !screen.hiddenFromDeployers || session.value?.Role !== "deployer";
+
+function CurrentScreen() {
+  const [first = "", name = "", tab = ""] = route.value.parts;
+  const screen = screens.get(first);
+  if (!screen) return <Heading title="Page not found" />;
+  return offered(screen) ? screen.show(name, tab) : <Heading title="Deployers cannot open this screen" />;
 }
 
 function Errors() {
@@ -68,9 +69,9 @@ function App() {
           <img src="icon.svg" alt="" width={24} height={24} /> Shoal
         </a>
         <nav aria-label="Screens">
-          {Object.entries(screens)
-            .filter(([to]) => to !== "network" || who?.Role !== "deployer")
-            .map(([to, label]) => (
+          {[...screens]
+            .filter(([, screen]) => offered(screen))
+            .map(([to, { label }]) => (
               <a key={to} href={link([to])} aria-current={to === screen ? "page" : undefined}>
                 {label} {to === "" && <Errors />}
               </a>
@@ -89,7 +90,7 @@ function App() {
         </p>
       )}
       <main ref={main} tabIndex={-1}>
-        {known.value && <Screen />}
+        {known.value && <CurrentScreen />}
       </main>
       <Confirmation />
     </>

@@ -1,105 +1,185 @@
 // Nothing changes the cluster before a dialog has said what will happen.
 
 import { signal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { message } from "./api";
 import { session } from "./cluster";
 import { Failure, Notes } from "./widgets";
 
+/** An input of a dialog. */
+export interface Field {
+  label: string;
+  initial?: string;
+  number?: boolean;
+  optional?: boolean;
+  /** The values and labels of a drop-down list. */
+  choices?: [string, string][];
+}
+
+/** The trimmed value of each field, by its key in Action.fields. */
+export type Values = Record<string, string | undefined>;
+
 export interface Action {
   title: string;
   verb: string;
-  /** A value that the person enters. */
-  field?: { label: string; value: string; number?: boolean };
+  fields?: Record<string, Field>;
+  /** Further content, below the fields. It keeps its state in signals, which effect and run can read. */
+  body?: () => ComponentChildren;
   /** Says what will happen, in sentences. */
-  effect: (value: string) => string[];
-  /** Does it, and returns the warnings of the managers. */
-  run: (value: string) => Promise<string[] | null | undefined>;
+  effect: (values: Values) => string[];
+  /** Makes the change, and returns the warnings of the managers. */
+  run: (values: Values) => Promise<string[] | null | undefined>;
 }
 
-const asked = signal<Action | undefined>(undefined);
+/** An action that failed before it could ask for confirmation. */
+interface Unavailable {
+  title: string;
+  error: string;
+}
+
+const asked = signal<Action | Unavailable | undefined>(undefined);
 
 addEventListener("hashchange", () => (asked.value = undefined));
 
-/** How long a button says why it has nothing to offer. */
-const errorShownMs = 6000;
-
-/** A button that asks before it acts. A page that may only read has none; nor has a deployer's for what admins do. */
-export function Act(props: { label: string; action: () => Action | Promise<Action>; admin?: boolean; main?: boolean }) {
-  const [error, setError] = useState("");
+/** A button that asks before it acts. It is hidden if the web UI is read-only, and with admin also from deployers. */
+export function Act(props: {
+  label: string;
+  /** The object that the button applies to, for screen readers, if several buttons have the same label. */
+  of?: string;
+  action: () => Action | Promise<Action>;
+  admin?: boolean;
+  main?: boolean;
+}) {
   if (!session.value?.Write || (props.admin && session.value.Role !== "admin")) return null;
+  const title = props.of ? `${props.label} ${props.of}` : props.label;
   const ask = async () => {
     try {
       asked.value = await props.action();
-      setError("");
-    } catch (e) {
-      setError(message(e));
-      setTimeout(setError, errorShownMs, "");
+    } catch (error) {
+      asked.value = { title, error: message(error) };
     }
   };
   return (
-    <>
-      <button type="button" class={props.main ? "main" : ""} onClick={ask}>
-        {props.label}
-      </button>
-      <Failure text={error} />
-    </>
+    <button type="button" class={props.main ? "main" : ""} aria-label={props.of && title} onClick={ask}>
+      {props.label}
+    </button>
   );
 }
 
 export function Confirmation() {
-  return asked.value ? <Dialog action={asked.value} /> : null;
+  return asked.value ? <Dialog subject={asked.value} /> : null;
 }
 
-function Dialog({ action }: { action: Action }) {
+function Dialog({ subject }: { subject: Action | Unavailable }) {
   const dialog = useRef<HTMLDialogElement>(null);
-  const [value, setValue] = useState(action.field?.value ?? "");
-  const [state, setState] = useState<{ busy?: boolean; error?: string; warnings?: string[] }>({});
   useLayoutEffect(() => dialog.current?.showModal(), []);
+  const close = () => dialog.current?.close();
+  return (
+    <dialog ref={dialog} aria-labelledby="dialog-title" onClose={() => (asked.value = undefined)}>
+      <h2 id="dialog-title">{subject.title}</h2>
+      {"run" in subject ? (
+        <Form action={subject} close={close} />
+      ) : (
+        <Result close={close}>
+          <Failure text={subject.error} />
+        </Result>
+      )}
+    </dialog>
+  );
+}
+
+function Result({ close, children }: { close: () => void; children: ComponentChildren }) {
+  const button = useRef<HTMLButtonElement>(null);
+  useLayoutEffect(() => button.current?.focus(), []);
+  return (
+    <>
+      {children}
+      <div class="buttons">
+        <button ref={button} type="button" onClick={close}>
+          Close
+        </button>
+      </div>
+    </>
+  );
+}
+
+function Form({ action, close }: { action: Action; close: () => void }) {
+  const fields = Object.entries(action.fields ?? {});
+  const [typed, setTyped] = useState<Values>({});
+  const [state, setState] = useState<{ busy?: boolean; error?: string; warnings?: string[] }>({});
+  const current = (key: string, field: Field) => typed[key] ?? field.initial ?? field.choices?.[0]?.[0] ?? "";
+  const values = Object.fromEntries(fields.map(([key, field]) => [key, current(key, field).trim()]));
   const submit = async (e: Event) => {
     e.preventDefault();
     setState({ busy: true });
     try {
-      const warnings = await action.run(value.trim());
+      const warnings = await action.run(values);
       if (warnings?.length) setState({ warnings });
-      else dialog.current?.close();
+      else close();
     } catch (error) {
       setState({ error: message(error) });
     }
   };
-  return (
-    <dialog ref={dialog} aria-labelledby="dialog-title" onClose={() => (asked.value = undefined)}>
-      <form onSubmit={submit}>
-        <h2 id="dialog-title">{action.title}</h2>
-        {action.field && (
-          <label class="field">
-            {action.field.label}
-            <input
-              required
-              value={value}
-              inputMode={action.field.number ? "numeric" : "text"}
-              pattern={action.field.number ? "\\s*\\d+\\s*" : undefined}
-              spellcheck={false}
-              onInput={(e) => setValue(e.currentTarget.value)}
-            />
-          </label>
-        )}
-        <div aria-live="polite">
-          {!state.warnings && action.effect(value.trim()).map((text) => <p key={text}>{text}</p>)}
+  if (state.warnings) {
+    return (
+      <Result close={close}>
+        <div role="alert">
           <Notes notes={state.warnings} />
         </div>
-        <Failure text={state.error} />
-        <div class="buttons">
-          <button type="button" onClick={() => dialog.current?.close()}>
-            {state.warnings ? "Close" : "Cancel"}
-          </button>
-          {!state.warnings && (
-            <button type="submit" class="main" disabled={state.busy}>
-              {action.verb}
-            </button>
-          )}
-        </div>
-      </form>
-    </dialog>
+      </Result>
+    );
+  }
+  return (
+    <form onSubmit={submit}>
+      {fields.map(([key, field]) => (
+        <Input key={key} field={field} value={current(key, field)} set={(to) => setTyped({ ...typed, [key]: to })} />
+      ))}
+      {action.body?.()}
+      <div aria-live="polite">
+        {action.effect(values).map((text) => (
+          <p key={text}>{text}</p>
+        ))}
+      </div>
+      <div class="buttons">
+        <button type="button" onClick={close}>
+          Cancel
+        </button>
+        <button type="submit" class="main" disabled={state.busy}>
+          {action.verb}
+        </button>
+      </div>
+      <Failure text={state.error} />
+    </form>
+  );
+}
+
+export function Input({ field, value, set }: { field: Field; value: string; set: (value: string) => void }) {
+  if (field.choices) {
+    return (
+      <label class="field">
+        {field.label}
+        <select value={value} onChange={(e) => set(e.currentTarget.value)}>
+          {field.choices.map(([choice, label]) => (
+            <option key={choice} value={choice}>
+              {label}
+            </option>
+          ))}
+        </select>
+      </label>
+    );
+  }
+  return (
+    <label class="field">
+      {field.label}
+      <input
+        required={!field.optional}
+        value={value}
+        inputMode={field.number ? "numeric" : "text"}
+        pattern={field.number ? "\\s*\\d+\\s*" : undefined}
+        spellcheck={false}
+        onInput={(e) => set(e.currentTarget.value)}
+      />
+    </label>
   );
 }

@@ -1,11 +1,12 @@
 // The first screen: is all well?
 
-import { activate, drainNow, removeNode, restart, rollBack } from "./actions";
+import { restart, rollBack } from "./actions";
 import { cluster, hostname, lost, nodes, services } from "./cluster";
 import { Act } from "./confirm";
 import { count } from "./format";
 import { useUsage } from "./hooks";
 import { LastLines } from "./logs";
+import { activate, drainNow, removeNode } from "./nodeactions";
 import { link } from "./route";
 import type { Problem } from "./types";
 import { Age, Heading, NodeLink, ServiceLink } from "./widgets";

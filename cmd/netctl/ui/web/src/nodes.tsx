@@ -1,12 +1,12 @@
 // The cluster as a picture, and one node.
 
-import { activate, drain, drainNow, removeNode } from "./actions";
 import { AddressTable } from "./addresses";
 import { alive, cluster, nodes, type Phase, phase, services, sorted, taskName, tasksOn } from "./cluster";
 import { Act } from "./confirm";
 import { bytes, colour, count, matches, number } from "./format";
 import { Problems, problems } from "./health";
 import { now, useUsage } from "./hooks";
+import { activate, drain, drainNow, removeNode } from "./nodeactions";
 import { link, parameter } from "./route";
 import type { NodeRow, TaskRow } from "./types";
 import { Failure, Heading, Meter, Notes, Search, ServiceLink, Table, taskColumns } from "./widgets";

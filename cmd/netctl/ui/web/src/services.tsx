@@ -13,7 +13,19 @@ import { HostNames, HostTable } from "./hosts";
 import { Logs } from "./logs";
 import { link, parameter } from "./route";
 import type { ComposeFile, ServiceRow, TaskRow } from "./types";
-import { Age, Failure, Heading, Notes, Replicas, Search, ServiceLink, Table, taskColumns } from "./widgets";
+import {
+  Age,
+  Definitions,
+  Failure,
+  Heading,
+  Notes,
+  Replicas,
+  Search,
+  ServiceLink,
+  Table,
+  Tabs,
+  taskColumns,
+} from "./widgets";
 
 export function ServiceTable({ rows }: { rows: ServiceRow[] }) {
   return (
@@ -106,15 +118,7 @@ export function ServiceScreen({ name, tab }: { name: string; tab: string }) {
       </p>
       <Problems list={problems((p) => p.ServiceID === s.ID)} />
       <Progress service={s} />
-      <nav class="tabs" aria-label="Service">
-        {Object.entries(tabs)
-          .filter(([to]) => to !== "hosts" || s.Hosts)
-          .map(([to, label]) => (
-            <a key={to} href={link(["services", name, to])} aria-current={to === tab ? "page" : undefined}>
-              {label}
-            </a>
-          ))}
-      </nav>
+      <Tabs label="Service" base={["services", name]} current={tab} tabs={{ ...tabs, hosts: s.Hosts && tabs.hosts }} />
       <Tab key={s.ID} service={s} tab={tab} />
     </>
   );
@@ -241,18 +245,7 @@ function Settings({ service }: { service: ServiceRow }) {
     <>
       <Failure text={error} />
       {Object.entries(value ? settings(value.Spec) : {}).map(([title, rows]) => (
-        <section key={title} class="settings">
-          <h2>{title}</h2>
-          {rows.length === 0 && <p class="quiet">None.</p>}
-          <dl>
-            {rows.map(([name, text], i) => (
-              <div key={`${i} ${name}`}>
-                <dt>{name}</dt>
-                <dd>{text}</dd>
-              </div>
-            ))}
-          </dl>
-        </section>
+        <Definitions key={title} title={title} rows={rows} />
       ))}
     </>
   );

@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { call, get, message, path } from "./api";
+import { Changes } from "./changes";
 import { services, session, sorted } from "./cluster";
 import { count, matches } from "./format";
 import { Problems, problems } from "./health";
@@ -162,7 +163,7 @@ function Editor({ stack }: { stack?: string }) {
       <div aria-live="polite">
         <Failure text={outcome.error} />
         <Notes notes={outcome.notes} />
-        {outcome.plan && <Changes plan={outcome.plan} deploy={deploy} />}
+        {outcome.plan && <Preview plan={outcome.plan} deploy={deploy} />}
         {outcome.output && (
           <>
             <pre class="output">{outcome.output.join("\n")}</pre>
@@ -176,33 +177,10 @@ function Editor({ stack }: { stack?: string }) {
   );
 }
 
-const effects = {
-  create: ["good", "will be created"],
-  update: ["warn", "will be updated"],
-  keep: ["", "unchanged"],
-  leave: ["", "not in the file, will be kept"],
-};
-
-function Changes({ plan, deploy }: { plan: Plan; deploy: () => void }) {
+function Preview({ plan, deploy }: { plan: Plan; deploy: () => void }) {
   return (
     <>
-      {plan.Changes?.map((c) => (
-        <section key={`${c.Kind} ${c.Name}`} class="change">
-          <h3>
-            {c.Kind} {c.Name} <span class={`badge ${effects[c.Action][0]}`}>{effects[c.Action][1]}</span>{" "}
-            {c.Restarts && <span class="badge warn">tasks will be replaced</span>}
-          </h3>
-          {c.Lines?.some((line) => line.Op !== " ") && (
-            <pre class="diff">
-              {c.Lines.map((line, i) => {
-                const Tag = line.Op === "+" ? "ins" : line.Op === "-" ? "del" : "span";
-                return <Tag key={`${i} ${line.Op}`}>{`${line.Op} ${line.Text}\n`}</Tag>;
-              })}
-            </pre>
-          )}
-        </section>
-      ))}
-      <Notes notes={plan.Notes} />
+      <Changes plan={plan} />
       <p class="quiet">The managers validate the stack again when you deploy it.</p>
       {session.value?.Write ? (
         <button type="button" class="main" onClick={deploy}>

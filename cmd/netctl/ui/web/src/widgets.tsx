@@ -33,6 +33,44 @@ export function Search({ what }: { what: string }) {
   );
 }
 
+/** Links to the tabs of a screen. A tab without a label is left out. */
+export function Tabs(props: {
+  label: string;
+  base: string[];
+  current: string;
+  tabs: Record<string, string | undefined>;
+}) {
+  return (
+    <nav class="tabs" aria-label={props.label}>
+      {Object.entries(props.tabs)
+        .filter(([, label]) => label)
+        .map(([to, label]) => (
+          <a key={to} href={link([...props.base, to])} aria-current={to === props.current ? "page" : undefined}>
+            {label}
+          </a>
+        ))}
+    </nav>
+  );
+}
+
+/** A section of names and their values. */
+export function Definitions({ title, rows }: { title: string; rows: [string, ComponentChildren][] }) {
+  return (
+    <section class="settings">
+      <h2>{title}</h2>
+      {rows.length === 0 && <p class="quiet">None.</p>}
+      <dl>
+        {rows.map(([name, text], i) => (
+          <div key={`${i} ${name}`}>
+            <dt>{name}</dt>
+            <dd>{text}</dd>
+          </div>
+        ))}
+      </dl>
+    </section>
+  );
+}
+
 export function Age({ of }: { of: string }) {
   return (
     <time dateTime={of} title={new Date(of).toLocaleString()}>

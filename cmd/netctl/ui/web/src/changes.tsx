@@ -1,0 +1,35 @@
+// The preview of a change, line by line.
+
+import type { Plan } from "./types";
+import { Notes } from "./widgets";
+
+const effects = {
+  create: ["good", "will be created"],
+  update: ["warn", "will be updated"],
+  keep: ["", "unchanged"],
+  leave: ["", "not in the file, will be kept"],
+};
+
+export function Changes({ plan }: { plan: Plan }) {
+  return (
+    <>
+      {plan.Changes?.map((c) => (
+        <section key={`${c.Kind} ${c.Name}`} class="change">
+          <h3>
+            {c.Kind} {c.Name} <span class={`badge ${effects[c.Action][0]}`}>{effects[c.Action][1]}</span>{" "}
+            {c.Restarts && <span class="badge warn">tasks will be replaced</span>}
+          </h3>
+          {c.Lines?.some((line) => line.Op !== " ") && (
+            <pre class="diff">
+              {c.Lines.map((line, i) => {
+                const Tag = line.Op === "+" ? "ins" : line.Op === "-" ? "del" : "span";
+                return <Tag key={`${i} ${line.Op}`}>{`${line.Op} ${line.Text}\n`}</Tag>;
+              })}
+            </pre>
+          )}
+        </section>
+      ))}
+      <Notes notes={plan.Notes} />
+    </>
+  );
+}

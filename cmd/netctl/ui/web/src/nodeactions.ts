@@ -1,0 +1,76 @@
+// The changes that an admin can make to a node, and their effects.
+
+import { call, get, path } from "./api";
+import { alive, cluster, taskName, tasksOn } from "./cluster";
+import type { Action } from "./confirm";
+import type { Node } from "./docker";
+import type { NodeRow, TaskRow } from "./types";
+
+async function changeNode(row: NodeRow, change: Partial<Node["Spec"]>): Promise<undefined> {
+  const n = await get<Node>(path("api", "nodes", row.ID));
+  const spec = { ...n.Spec, ...change, Labels: { ...n.Spec.Labels, ...change.Labels } };
+  await call("POST", path("api", "nodes", row.ID, "update"), { version: n.Version.Index }, spec);
+}
+
+function named(tasks: TaskRow[]): string {
+  const most = 8;
+  const rest = tasks.length > most ? ` and ${tasks.length - most} more` : "";
+  return tasks.slice(0, most).map(taskName).join(", ") + rest;
+}
+
+export function drain(row: NodeRow): Action {
+  const tasks = tasksOn(row.ID).filter(alive);
+  const global = (t: TaskRow) => cluster.value.services.get(t.ServiceID)?.Mode.startsWith("global");
+  const kinds: [TaskRow[], string][] = [
+    [tasks.filter((t) => t.StartsFirst), "Will run until replaced, or for 30 s if no other node is suitable"],
+    [
+      tasks.filter((t) => !t.StartsFirst && !global(t)),
+      "Will stop before being replaced (local volumes stay on this node)",
+    ],
+    [tasks.filter(global), "Will stop until the node is active again"],
+  ];
+  return {
+    title: `Drain ${row.Hostname}`,
+    verb: "Drain",
+    effect: () => [
+      "No new tasks will be scheduled on this node.",
+      ...kinds.filter(([some]) => some.length > 0).map(([some, what]) => `${what}: ${named(some)}.`),
+    ],
+    run: () => changeNode(row, { Availability: "drain" }),
+  };
+}
+
+export function drainNow(row: NodeRow): Action {
+  return {
+    title: `Stop the tasks on ${row.Hostname} now`,
+    verb: "Stop tasks",
+    effect: () => [`Will stop without waiting for a replacement: ${named(tasksOn(row.ID).filter(alive))}.`],
+    run: () => changeNode(row, { Availability: "drain", Labels: { "shoal.drain": "now" } }),
+  };
+}
+
+export function activate(row: NodeRow): Action {
+  return {
+    title: `Activate ${row.Hostname}`,
+    verb: "Activate",
+    effect: () => ["The node accepts new tasks immediately. Existing tasks are rebalanced after a minute."],
+    run: () => changeNode(row, { Availability: "active" }),
+  };
+}
+
+export function removeNode(row: NodeRow): Action {
+  const manager = row.Role === "manager";
+  return {
+    title: `Remove ${row.Hostname}`,
+    verb: "Remove",
+    effect: () => [
+      "Remove a node only if it is permanently lost. To return, it must leave the cluster and join again.",
+      ...(manager ? ["This manager will be demoted first. Promote another node to replace it."] : []),
+    ],
+    run: async () => {
+      if (manager) await changeNode(row, { Role: "worker" });
+      await call("DELETE", path("api", "nodes", row.ID));
+      return [];
+    },
+  };
+}
