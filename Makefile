@@ -109,7 +109,7 @@ test-all: ## every suite, including those that CI leaves out
 
 pictures: setup build ## update the screenshots of the web UI in docs/images
 	@$(PACKAGES) page
-	$(RUNNER) webui
+	PICTURES=$(CURDIR)/.cache/page $(RUNNER) webui
 	go run ./bench/scale cluster -nodes 50 -gossip 0 -steps page
 	for image in docs/images/*.png; do cp .cache/page/$${image##*/} $$image || exit; done
 

@@ -1,7 +1,7 @@
 // The page on a large cluster. bench/scale runs it, with the service s0 among others.
 
 import type { Page } from "playwright-core";
-import { netctl, pictures, withPage } from "./browser";
+import { checkScreen, netctl, withPage } from "./browser";
 
 const rounds = 20;
 
@@ -37,7 +37,7 @@ async function measure(page: Page) {
       .filter((r) => r.initiatorType !== "fetch"),
   );
   console.log(`  the first screen loads ${Math.round(files.reduce((n, r) => n + r.encodedBodySize, 0) / 1000)} kB`);
-  await pictures(page, "large");
+  await checkScreen(page, "large");
   const had = Number(await netctl("service", "inspect", "-f", "{{.Spec.Mode.Replicated.Replicas}}", "s0"));
   const took: number[] = [];
   for (let i = 1; i <= rounds; i++) took.push(await oneChange(page, had + i));
@@ -52,4 +52,4 @@ async function watch(page: Page) {
   for await (const _ of process.stdin);
 }
 
-await withPage([], process.argv[2] === "watch" ? watch : measure);
+await withPage({}, process.argv[2] === "watch" ? watch : measure);

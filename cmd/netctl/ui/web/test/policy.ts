@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import type { Refusal } from "../src/types";
-import { pictures } from "./browser";
+import { checkScreen } from "./browser";
 
 const row = (page: Page, name: RegExp) => page.getByRole("row", { name });
 
@@ -15,18 +15,18 @@ export async function inspectPolicy(page: Page) {
   await row(page, /shop_db inbound enforced 1 warning/).waitFor();
   await page.locator(".box:has(.fence.watch)", { hasText: /shop_web.*watched/ }).waitFor();
   await page.locator(".edge.watch", { hasText: /\d would be denied \d+ s ago/ }).waitFor({ state: "attached" });
-  await pictures(page, "network");
+  await checkScreen(page, "network");
   await page.locator('.edge.enforce[href*="shop_db"] text').click();
   await page
     .locator(".trace summary", { hasText: /denied by policy.*shoal\.allow\.from/ })
     .first()
     .waitFor();
   await page.getByText("network policy: no entry").first().waitFor();
-  await pictures(page, "trace-policy");
+  await checkScreen(page, "trace-policy");
   await page.locator(".box:has(.fence:not(.watch))", { hasText: "shop_db" }).click();
   await row(page, /network shop_default enforce .* worker:80 \(shop_worker\) backup:5432 Warning/).waitFor();
   await row(page, /shop_worker shop_db 5432\/tcp denied .* worker:5432 to shoal\.allow\.from Trace/).waitFor();
-  await pictures(page, "network-policy");
+  await checkScreen(page, "network-policy");
 }
 
 /** Returns a port scan, a scan by 50 other services, hostile DNS queries, and a connection that is now allowed. */

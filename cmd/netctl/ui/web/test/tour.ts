@@ -3,32 +3,9 @@
 import assert from "node:assert/strict";
 import { get } from "node:https";
 import type { Page } from "playwright-core";
-import { netctl, pictures, setting, withPage } from "./browser";
+import { checkScreen, netctl, setting, withPage } from "./browser";
 import { handleUnusualPolicyResponses, inspectPolicy } from "./policy";
-
-const hostile = "<img src=x onerror=alert(3)>/?#%";
-
-const press = (page: Page, name: string) => page.getByRole("button", { name, exact: true }).last().click();
-const see = (page: Page, text: string | RegExp) => page.getByText(text).first().waitFor();
-
-/** Opens another screen. The one before is still drawn when the click returns, and may have links of the same names. */
-async function go(page: Page, screen: string) {
-  const screens = page.getByLabel("Screens");
-  await screens.getByRole("link", { name: screen }).click();
-  await screens.locator("[aria-current=page]", { hasText: screen }).waitFor();
-}
-
-async function openService(page: Page, name: string) {
-  await go(page, "Services");
-  await page.getByRole("link", { name, exact: true }).click();
-}
-
-/** Confirms the dialog, once it says what will happen. */
-async function confirm(page: Page, effect: string | RegExp, verb: string) {
-  await page.getByRole("dialog").getByText(effect).waitFor();
-  await press(page, verb);
-  await page.getByRole("dialog").waitFor({ state: "detached" });
-}
+import { confirm, go, hostile, openService, press, see } from "./user";
 
 async function deploy(page: Page) {
   await see(page, /No problems found|No action needed/);
@@ -52,7 +29,7 @@ async function findOutWhatIsBroken(page: Page) {
     .waitFor();
   await page.locator(".problem.error", { hasText: "shop_mail" }).getByText("SMTP_HOST is not set").waitFor();
   await see(page, "2 problems need attention");
-  await pictures(page, "health");
+  await checkScreen(page, "health");
 }
 
 async function readLogs(page: Page) {
@@ -68,7 +45,7 @@ async function readLogs(page: Page) {
   assert.equal(await page.getByRole("searchbox").inputValue(), "onerror");
   await page.getByRole("searchbox").fill("");
   await see(page, "order 3 is done");
-  await pictures(page, "logs");
+  await checkScreen(page, "logs");
 }
 
 /** Breaks the stream of the logs, as a restart of the daemon does. */
@@ -89,7 +66,7 @@ async function openShell(page: Page) {
   await page.locator(".xterm-rows").getByText("#").waitFor();
   await page.keyboard.type("echo $((6 * 7)) orders\n");
   await page.locator(".xterm-rows").getByText("42 orders").waitFor();
-  await pictures(page, "shell");
+  await checkScreen(page, "shell");
   await page.keyboard.type("exit\n");
   await page.getByRole("status").getByText("exited").waitFor();
 }
@@ -108,7 +85,7 @@ async function followPackets(page: Page) {
   await page.getByLabel("Destination").fill("shop_db:5432");
   await press(page, "Trace");
   await page.locator(".trace .bad").getByText("refused").waitFor();
-  await pictures(page, "trace");
+  await checkScreen(page, "trace");
 }
 
 async function inspectHostNames(page: Page) {
@@ -119,11 +96,11 @@ async function inspectHostNames(page: Page) {
   await page.getByRole("row", { name: /www\.shop\.example\.com\/ redirect to shop\.example\.com/ }).waitFor();
   const row = page.getByRole("row", { name: /port 80 internal valid until \d{4}-/ });
   assert.equal(await row.getByRole("link").first().getAttribute("href"), "https://shop.example.com/");
-  await pictures(page, "hosts");
+  await checkScreen(page, "hosts");
   await row.getByRole("link", { name: "Trace" }).click();
   await page.getByRole("row", { name: /^certificate ok issued by/ }).waitFor();
   await page.locator(".trace summary").getByText("delivered").first().waitFor();
-  await pictures(page, "trace-url");
+  await checkScreen(page, "trace-url");
   await page.getByLabel("Destination").fill("https://other.example.com/");
   await press(page, "Trace");
   await page.getByRole("row", { name: /^name failed no service has the host name other\.example\.com/ }).waitFor();
@@ -150,7 +127,7 @@ async function watchUpdate(page: Page) {
   await page.getByRole("textbox", { name: "Image" }).fill("shoal/whoami:v2");
   await confirm(page, "6 tasks will be replaced, 2 at a time", "Update");
   await see(page, /update in progress.*: [1-5] of 6 tasks/);
-  await pictures(page, "service");
+  await checkScreen(page, "service");
   await page.getByRole("progressbar").waitFor({ state: "detached" });
   await page.getByLabel("Current tasks").getByText("shoal/whoami:v2").nth(5).waitFor();
   await see(page, "6 previous tasks");
@@ -167,11 +144,11 @@ async function drainNode(page: Page) {
     .getByRole("navigation", { name: /, 0 running/ })
     .waitFor();
   await page.getByRole("region", { name: "h1" }).getByText(/\d%/).first().waitFor();
-  await pictures(page, "cluster");
+  await checkScreen(page, "cluster");
   await go(page, "Events");
   await see(page, "moved: h2 is drained");
   await see(page, "availability: active → drain");
-  await pictures(page, "events");
+  await checkScreen(page, "events");
 }
 
 async function changeStack(page: Page) {
@@ -185,7 +162,7 @@ async function changeStack(page: Page) {
   await page.locator("ins").getByText("disk != hdd").waitFor();
   assert.equal(await page.locator("ins").count(), 1);
   await page.getByRole("button", { name: "Deploy" }).scrollIntoViewIfNeeded();
-  await pictures(page, "stack");
+  await checkScreen(page, "stack");
   await netctl("service", "update", "-d", "--label-add", "by=colleague", "shop_db");
   await press(page, "Deploy");
   await see(page, "nothing was deployed");
@@ -254,14 +231,14 @@ const steps = [
 try {
   // The trace of a URL resolves the host name. Keep that query on the node's loopback interface.
   await netctl("http", "setup", "--dns-server", "127.0.0.1:53");
-  await withPage(["--write"], async (page) => {
+  await withPage({ flags: ["--write"] }, async (page) => {
     for (const step of steps) {
       const began = performance.now();
       await step(page);
       console.log(`${step.name}: ${((performance.now() - began) / 1000).toFixed(1)} s`);
     }
   });
-  await withPage([], onlyRead);
+  await withPage({}, onlyRead);
 } finally {
   clearInterval(visitors);
 }

@@ -1,0 +1,37 @@
+// The actions of a user that several browser tests need.
+
+import type { Page } from "playwright-core";
+import { setting } from "./browser";
+
+export const hostile = "<img src=x onerror=alert(3)>/?#%";
+
+export const press = (page: Page, name: string) => page.getByRole("button", { name, exact: true }).last().click();
+export const see = (page: Page, text: string | RegExp) => page.getByText(text).first().waitFor();
+
+/** Opens another screen. The one before is still drawn when the click returns, and may have links of the same names. */
+export async function go(page: Page, screen: string) {
+  const screens = page.getByLabel("Screens");
+  await screens.getByRole("link", { name: screen }).click();
+  await screens.locator("[aria-current=page]", { hasText: screen }).waitFor();
+}
+
+export async function openService(page: Page, name: string) {
+  await go(page, "Services");
+  await page.getByRole("link", { name, exact: true }).click();
+}
+
+/** Confirms the dialog, once it says what will happen. */
+export async function confirm(page: Page, effect: string | RegExp, verb: string) {
+  await page.getByRole("dialog").getByText(effect).waitFor();
+  await press(page, verb);
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+}
+
+/** The tests of one area of the web UI. See roles.ts for the cluster that they start with, and must restore. */
+export interface Area {
+  admin: (page: Page) => Promise<void>;
+  deployer: (page: Page) => Promise<void>;
+}
+
+/** Returns the address of a host's API, such as that of h2, for netctl -H. */
+export const socketOf = (host: string) => `unix://${setting("LAB")}/${host}/shoal.sock`;
