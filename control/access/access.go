@@ -53,6 +53,15 @@ func CallerOf(ctx context.Context) Caller {
 	return Admin(Root)
 }
 
+// AuthorOf returns the author of the changes that are proposed with ctx: the sender of the request, or Shoal itself
+// outside an API request.
+func AuthorOf(ctx context.Context) store.Author {
+	if c, ok := ctx.Value(callerKey{}).(Caller); ok {
+		return store.Author(c.Name)
+	}
+	return store.SystemAuthor
+}
+
 // UserByCertificate returns the user who has the certificate, which is DER; nil if there is none.
 func UserByCertificate(v *store.View, der []byte) *api.User {
 	return userWith(v, func(u *api.UserSpec) bool { return len(der) > 0 && bytes.Equal(u.Certificate, der) })

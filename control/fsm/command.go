@@ -7,13 +7,17 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/store"
 )
 
 // Command is the content of a log entry: operations to apply as one transaction, and the proposer's time, which
 // becomes the objects' time.
 type Command struct {
 	Now time.Time
-	Ops []api.Op
+	// Author appears in events and never affects the state. Managers of earlier releases ignore the field, so it
+	// requires no protocol version.
+	Author store.Author `json:",omitempty"`
+	Ops    []api.Op
 }
 
 const (

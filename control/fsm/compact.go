@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/store"
 )
 
 // compactVersion is the protocol version since which managers decode formatCompact.
@@ -18,6 +19,7 @@ const compactVersion = 4
 // same for the tasks of a service. The entry stores them once, and the decoded tasks share them in memory.
 type compactCommand struct {
 	Now      time.Time
+	Author   store.Author     `json:",omitempty"`
 	Specs    []swarm.TaskSpec `json:",omitempty"`
 	Networks []swarm.Network  `json:",omitempty"`
 	Ops      []compactOp
@@ -80,7 +82,7 @@ func compact(c Command) compactCommand {
 		}
 		ops[i] = compactOp{Action: op.Action, IfVersion: op.IfVersion, Task: task}
 	}
-	return compactCommand{Now: c.Now, Specs: specs.values, Networks: networks.values, Ops: ops}
+	return compactCommand{Now: c.Now, Author: c.Author, Specs: specs.values, Networks: networks.values, Ops: ops}
 }
 
 // expand reverses compact. An operation without an object is left for Command.check to reject.
@@ -98,7 +100,7 @@ func (c compactCommand) expand() (Command, error) {
 			ops[i] = api.Op{Action: op.Action, IfVersion: op.IfVersion, Object: task}
 		}
 	}
-	return Command{Now: c.Now, Ops: ops}, nil
+	return Command{Now: c.Now, Author: c.Author, Ops: ops}, nil
 }
 
 func (c compactCommand) expandTask(t *compactTask) (*api.Task, error) {

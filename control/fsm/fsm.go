@@ -32,7 +32,7 @@ func (f *FSM) Apply(entry *raft.Log) any {
 		panic(fmt.Sprintf("fsm: cannot apply log entry %d (this version of shoald is too old, or the log is "+
 			"damaged): %v", entry.Index, err))
 	}
-	if err := f.store.Commit(entry.Index, command.Now, command.Ops); err != nil {
+	if err := f.store.CommitAs(command.Author, entry.Index, command.Now, command.Ops); err != nil {
 		return err
 	}
 	return nil

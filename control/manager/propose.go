@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/fsm"
 	"shoal/control/rpc"
@@ -36,6 +37,8 @@ const (
 
 type proposal struct {
 	Ops []api.Op
+	// Author is trusted because only managers may forward proposals. Managers of earlier releases send none.
+	Author store.Author `json:",omitempty"`
 	// Restored is true if the operations bring back objects that a swarm has accepted once. The leader does not hold
 	// them against its limits.
 	Restored bool `json:",omitempty"`
@@ -56,6 +59,7 @@ func (m *Manager) Restore(ctx context.Context, ops []api.Op) error {
 }
 
 func (m *Manager) propose(ctx context.Context, p proposal) error {
+	p.Author = access.AuthorOf(ctx)
 	patience := time.NewTimer(leaderPatience)
 	defer patience.Stop()
 	for {
@@ -93,7 +97,7 @@ func (m *Manager) awaitApplied(ctx context.Context, index uint64) error {
 }
 
 func (m *Manager) proposeOnce(ctx context.Context, p proposal) (uint64, error) {
-	index, err := m.raft.Propose(ctx, time.Now(), p.Ops)
+	index, err := m.raft.ProposeAs(ctx, p.Author, time.Now(), p.Ops)
 	var elsewhere *rpc.NotLeaderError
 	if !errors.As(err, &elsewhere) {
 		return index, err
@@ -150,7 +154,7 @@ func (m *Manager) proposeForwarded(ctx context.Context, _ string, in proposal) (
 		}
 	}
 	now := time.Now()
-	index, err := m.raft.Propose(ctx, now, withLeaderTime(now, in.Ops))
+	index, err := m.raft.ProposeAs(ctx, in.Author, now, withLeaderTime(now, in.Ops))
 	return accepted{index}, err
 }
 

@@ -12,6 +12,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/fsm"
 	"shoal/control/rpc"
+	"shoal/control/store"
 	"shoal/internal/wait"
 )
 
@@ -26,6 +27,11 @@ const enqueueWait = 2 * time.Second
 // majority is lost, within NoLeaderWait and half a second. A leader that loses the majority between append and commit
 // cannot tell the outcome; the message then says so.
 func (n *Node) Propose(ctx context.Context, now time.Time, ops []api.Op) (index uint64, err error) {
+	return n.ProposeAs(ctx, store.SystemAuthor, now, ops)
+}
+
+// ProposeAs is like Propose for operations that Shoal does not propose on its own behalf.
+func (n *Node) ProposeAs(ctx context.Context, by store.Author, now time.Time, ops []api.Op) (index uint64, err error) {
 	// A follower checks this too: an older leader would drop what it does not understand.
 	if ops, err = n.fit(ops); err != nil {
 		return 0, err
@@ -34,7 +40,7 @@ func (n *Node) Propose(ctx context.Context, now time.Time, ops []api.Op) (index 
 		return 0, err
 	}
 	version := n.cfg.Store.View().Cluster().AgreedVersion().Managers
-	entry, err := fsm.EncodeFor(version, fsm.Command{Now: now, Ops: ops})
+	entry, err := fsm.EncodeFor(version, fsm.Command{Now: now, Author: by, Ops: ops})
 	if err != nil {
 		return 0, err
 	}

@@ -45,6 +45,11 @@ func newDB() *memdb.MemDB {
 // changed objects, and the store's index even if the operations are refused. now becomes the objects' time. The cost
 // of an operation does not depend on the number of objects.
 func (s *Store) Commit(index uint64, now time.Time, ops []api.Op) error {
+	return s.CommitAs(UnknownAuthor, index, now, ops)
+}
+
+// CommitAs is like Commit, and tells subscribers the author of the operations. The author is not part of the state.
+func (s *Store) CommitAs(author Author, index uint64, now time.Time, ops []api.Op) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	if have := s.View().Index(); index <= have {
@@ -53,11 +58,11 @@ func (s *Store) Commit(index uint64, now time.Time, ops []api.Op) error {
 	t := newTxn(s.db, index, now, len(ops))
 	if err := t.applyAll(ops); err != nil {
 		t.Abort()
-		s.publish(index, now, nil)
+		s.publish(Batch{Index: index})
 		return err
 	}
 	t.Txn.Commit()
-	s.publish(index, now, t.changes)
+	s.publish(Batch{Index: index, At: now, Author: author, Changes: t.changes})
 	return nil
 }
 
@@ -71,9 +76,9 @@ func (s *Store) Fork() *Store {
 }
 
 // publish makes the committed state the current view, and notifies those who wait for it.
-func (s *Store) publish(index uint64, now time.Time, changes []Change) {
-	view := &View{txn: s.db.Txn(false), index: index}
-	s.watch.publish(func() { s.view.Store(view) }, view, now, changes)
+func (s *Store) publish(b Batch) {
+	b.View = &View{txn: s.db.Txn(false), index: b.Index}
+	s.watch.publish(func() { s.view.Store(b.View) }, b)
 }
 
 // View returns the state after the last commit. It is free and never blocks.

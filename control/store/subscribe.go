@@ -30,11 +30,22 @@ func (c Change) Kind() api.Kind {
 	return c.Old.ObjectKind()
 }
 
+// Author identifies who proposed a commit: the name of an API caller, or one of the constants.
+type Author string
+
+const (
+	// UnknownAuthor is the author of a commit that a manager of an earlier release proposed or forwarded.
+	UnknownAuthor Author = ""
+	// SystemAuthor is the author of the changes that Shoal makes itself. No caller's name starts with a colon.
+	SystemAuthor Author = ":shoal"
+)
+
 // Batch holds the changes of one commit, in the order of its operations.
 type Batch struct {
 	Index uint64
 	// At is the time that the objects of the commit have.
 	At      time.Time
+	Author  Author
 	Changes []Change
 	// View is the state just after the commit.
 	View *View

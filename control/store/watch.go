@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"sync"
-	"time"
 
 	"shoal/control/api"
 )
@@ -72,18 +71,18 @@ func (s *Store) WaitIndex(ctx context.Context, index uint64) error {
 }
 
 // publish calls swap, which sets the new view, and notifies all watchers of the changes.
-func (w *watch) publish(swap func(), view *View, now time.Time, changes []Change) {
+func (w *watch) publish(swap func(), b Batch) {
 	w.Lock()
 	defer w.Unlock()
 	swap()
-	w.wake(touched(changes))
+	w.wake(touched(b.Changes))
 	w.endWaits()
-	if len(changes) == 0 {
+	if len(b.Changes) == 0 {
 		return
 	}
 	for sub := range w.subs {
-		if !sub.trySend(Batch{Index: view.index, At: now, Changes: changes, View: view}) {
-			w.end(sub, Batch{Index: view.index, Err: ErrSlow})
+		if !sub.trySend(b) {
+			w.end(sub, Batch{Index: b.Index, Err: ErrSlow})
 		}
 	}
 }
