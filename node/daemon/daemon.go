@@ -134,6 +134,7 @@ type Daemon struct {
 	// taskLogs and remote answer managers that ask for this node's containers.
 	taskLogs logs.Node
 	remote   remote.Server
+	toNodes  remote.Forwarder
 	// remoteTLS has the certificates of the ports for other machines, nil without such ports.
 	remoteTLS *remoteTLS
 

@@ -46,8 +46,8 @@ func (d *Daemon) clusterLogs() *logs.Cluster {
 func (d *Daemon) forwarder(api *wire.Router, engine *engineapi.API) http.Handler {
 	own := wire.NewRouter(d.cfg.Logger)
 	engine.Mount(own)
-	d.remote = remote.Server{API: remote.Guard(own, engine), Listed: d.lists, Logger: d.cfg.Logger}
-	all := &remote.Forwarder{
+	d.remote = remote.Server{API: remote.Guard(own, engine), Node: api, Listed: d.lists, Logger: d.cfg.Logger}
+	d.toNodes = remote.Forwarder{
 		API: api, Find: engine.Find, Store: d.shownStore, Self: d.nodeID, Logger: d.cfg.Logger,
 		Missed: func(nodeID string) bool { n := d.worker(); return n != nil && n.View().Down(nodeID) },
 		Peers: func() http.RoundTripper {
@@ -58,7 +58,7 @@ func (d *Daemon) forwarder(api *wire.Router, engine *engineapi.API) http.Handler
 		},
 	}
 	return &gate.Gate{
-		Next: all, Routes: api, Current: d.currentStore, Known: d.knownStore, OfAuthority: d.ofAuthority,
+		Next: &d.toNodes, Routes: api, Current: d.currentStore, Known: d.knownStore, OfAuthority: d.ofAuthority,
 		Ports: d.cfg.Remote.Ports(), Logger: d.cfg.Logger,
 	}
 }

@@ -20,6 +20,7 @@ func (d *Daemon) routes(engine *engineapi.API, swarm *dockerapi.API) *wire.Route
 	swarm.Mount(rt)
 	swarm.MountOwn(rt, d.entrance)
 	d.mountViews(rt)
+	d.toNodes.Mount(rt)
 	netview.MountAllow(rt, d.sources)
 	netview.MountAddresses(rt, d.sources)
 	rt.Handle(http.MethodPost, "/shoal/rotate", d.rotate)

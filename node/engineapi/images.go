@@ -80,10 +80,16 @@ func (a *API) listImages(w http.ResponseWriter, r *http.Request, _ map[string]st
 	slices.SortFunc(images, func(x, y runtime.Image) int {
 		return cmp.Or(y.Created.Compare(x.Created), cmp.Compare(x.Name, y.Name))
 	})
+	var needed map[string]bool
+	if wire.Bool(r, "unused") {
+		if needed, err = a.cfg.Runtime.NeededImages(r.Context(), images); err != nil {
+			return err
+		}
+	}
 	isDangling := untagged(images)
 	images = slices.DeleteFunc(images, func(i runtime.Image) bool {
 		return byName && dangling != isDangling(i) || !referenceMatches(filters["reference"], i.Name) ||
-			!filters.Labels("label", i.Labels) || !ofAge(i)
+			!filters.Labels("label", i.Labels) || !ofAge(i) || needed[i.ID]
 	})
 	out := summariesOf(images, containers)
 	for n := range out {
@@ -281,19 +287,37 @@ func (a *API) tagImage(w http.ResponseWriter, r *http.Request, vars map[string]s
 }
 
 func (a *API) removeImage(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	if _, err := a.imageFor(r, vars["name"]); err != nil {
-		return err
+	i, err := a.imageFor(r, vars["name"])
+	switch {
+	case err != nil:
+	case wire.Bool(r, "unused"):
+		err = a.checkUnneeded(r.Context(), i)
+	case !wire.Bool(r, "force"):
+		err = a.checkOneRepository(r.Context(), vars["name"])
 	}
-	if !wire.Bool(r, "force") {
-		if err := a.checkOneRepository(r.Context(), vars["name"]); err != nil {
-			return err
-		}
+	if err != nil {
+		return err
 	}
 	deleted, err := a.deleteImage(r.Context(), vars["name"])
 	if err != nil {
 		return err
 	}
 	return wire.WriteJSON(w, http.StatusOK, deleted)
+}
+
+// checkUnneeded returns an error unless docker image prune --all would remove the image.
+func (a *API) checkUnneeded(ctx context.Context, i runtime.Image) error {
+	names, err := a.cfg.Runtime.Images(ctx)
+	if err != nil {
+		return err
+	}
+	names = slices.DeleteFunc(names, func(other runtime.Image) bool { return other.ID != i.ID })
+	needed, err := a.cfg.Runtime.NeededImages(ctx, names)
+	if err == nil && needed[i.ID] {
+		return api.Errorf(api.Conflict, "image %s was not removed: a container uses it, or a service needs it for its "+
+			"tasks or for a rollback", cmp.Or(familiar(i.Name), i.ID))
+	}
+	return err
 }
 
 // checkOneRepository refuses to remove an image by its id if it has names in several repositories, which all would go.

@@ -8,6 +8,7 @@ import (
 
 	dockervolume "github.com/moby/moby/api/types/volume"
 
+	"shoal/control/api"
 	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
@@ -127,7 +128,12 @@ func (a *API) clusterVolume(ref string) *dockervolume.Volume {
 
 func (a *API) removeVolume(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	remove := a.cfg.Volumes.Remove
-	if a.clusterVolume(vars["name"]) != nil {
+	if wire.Bool(r, "unused") {
+		if a.cfg.Volumes.Bound(vars["name"]) {
+			return api.Errorf(api.Conflict, "volume %s was not removed, because a service is bound to it: run "+
+				"`netctl volume release %[1]s` first", vars["name"])
+		}
+	} else if a.clusterVolume(vars["name"]) != nil {
 		remove = a.cfg.ClusterVolumes.RemoveClusterVolume
 	}
 	if err := remove(r.Context(), vars["name"], wire.Bool(r, "force")); err != nil {

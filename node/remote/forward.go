@@ -116,7 +116,7 @@ func (f *Forwarder) forward(w http.ResponseWriter, r *http.Request, state *store
 	peers := f.Peers()
 	if peers == nil {
 		wire.WriteError(w, api.Errorf(api.Unavailable,
-			"the container is on node %s, but this manager's network has not started yet: try again shortly", node))
+			"cannot reach node %s, because this manager's network has not started yet: try again shortly", node))
 		return
 	}
 	(&httputil.ReverseProxy{
@@ -168,6 +168,9 @@ const createdMax = 64 << 10
 
 // check refuses the answer of a node that does not know these requests, and remembers where an exec instance is.
 func (f *Forwarder) check(res *http.Response, node string, req *request) error {
+	if req.id == "" && res.Header.Get(answered) != withNodeRoutes {
+		return api.Errorf(api.Unimplemented, "the node runs an earlier release: upgrade shoald on that node")
+	}
 	if res.StatusCode == http.StatusNotFound && res.Header.Get(answered) == "" {
 		return api.Errorf(api.Unimplemented,
 			"node %s does not support forwarded container requests: upgrade shoald on that node",

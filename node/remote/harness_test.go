@@ -98,12 +98,14 @@ func newPair(t *testing.T) *pair {
 	router.Handle("GET", "/tasks/{id}", func(w http.ResponseWriter, _ *http.Request, vars map[string]string) error {
 		return wire.WriteJSON(w, http.StatusOK, p.store.View().Task(vars["id"]).Task)
 	})
-	server := httptest.NewServer(&Forwarder{
+	forwarder := &Forwarder{
 		API: router, Find: near.Find, Store: func() *store.Store { return p.store },
 		Self:   func() string { return "n1" },
 		Missed: func(string) bool { return p.missed.Load() },
 		Peers:  func() http.RoundTripper { return peers }, Logger: slog.New(slog.DiscardHandler),
-	})
+	}
+	forwarder.Mount(router)
+	server := httptest.NewServer(forwarder)
 	t.Cleanup(server.Close)
 	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	p.url = server.URL
@@ -132,7 +134,7 @@ func (p *pair) engine(rt runtime.Runtime) *engineapi.API {
 func (p *pair) far() http.Handler {
 	router := wire.NewRouter(slog.New(slog.DiscardHandler))
 	p.engine(p.runtime).Mount(router)
-	server := &Server{API: execs1{router}, Listed: func(string) bool { return p.listed },
+	server := &Server{API: execs1{router}, Node: router, Listed: func(string) bool { return p.listed },
 		Logger: slog.New(slog.NewTextHandler(p.log, nil))}
 	return server.Handler(http.NotFoundHandler())
 }

@@ -1,12 +1,15 @@
 // Package remote makes the containers of all nodes accessible from any manager. The manager finds the node that runs a
-// container and forwards the whole request to that node. The package owns the list of requests that can be forwarded.
-// It never executes a request itself.
+// container and forwards the whole request to that node. Managers can also list the containers, images, volumes and
+// networks of a node, and remove unused ones. The package owns the list of requests that can be forwarded. It never
+// executes a request itself.
 package remote
 
 import (
+	"cmp"
 	"log/slog"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 
 	"shoal/control/api"
@@ -37,7 +40,7 @@ var allowed = map[string]bool{
 // execCreate makes an exec instance, whose id the following requests name.
 const execCreate = "POST containers/exec"
 
-// request is a request for one container, or for one exec instance.
+// request is a request for one container, or for one exec instance. For one of nodeRoutes, only what is set.
 type request struct {
 	version string // "/v1.47", or "" if the client names none
 	kind    string // containers or exec
@@ -77,10 +80,15 @@ func withPath(r *http.Request, path string) *http.Request {
 // there from a node of an earlier version, which has no Server.
 const answered = "Shoal-Remote"
 
+// withNodeRoutes is the value of the header answered. Releases that reject nodeRoutes send "1".
+const withNodeRoutes = "2"
+
 // Server answers the requests that managers pass on. All fields are required.
 type Server struct {
 	// API is the node's half of the Docker API.
 	API http.Handler
+	// Node serves nodeRoutes.
+	Node *wire.Router
 	// Listed reports whether a node is a manager by the managers' own list.
 	Listed func(nodeID string) bool
 	// Logger gets a line for each request: who asked, and for what. It never gets arguments or data.
@@ -95,25 +103,35 @@ func (s *Server) Handler(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		w.Header().Set(answered, "1")
-		if err := s.admit(r, path); err != nil {
+		w.Header().Set(answered, withNodeRoutes)
+		if err := s.serve(w, withPath(r, path)); err != nil {
 			wire.WriteError(w, err)
-			return
 		}
-		s.API.ServeHTTP(w, withPath(r, path))
 	})
 }
 
-// admit returns an error unless a manager asks for something that is allowed.
-func (s *Server) admit(r *http.Request, path string) error {
+// serve returns an error unless a manager sent the request and the request is allowed.
+func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	manager, err := peer.Manager(r, s.Listed)
 	if err != nil {
 		return err
 	}
-	req := parse(r.Method, path)
-	if req == nil {
-		return api.Errorf(api.Forbidden, "%s %s cannot be forwarded to another node", r.Method, path)
+	if req := parse(r.Method, r.URL.Path); req != nil {
+		s.Logger.Info("received a container request from a manager", "manager", manager, "request", req.what,
+			"id", req.id)
+		s.API.ServeHTTP(w, r)
+		return nil
 	}
-	s.Logger.Info("received a container request from a manager", "manager", manager, "request", req.what, "id", req.id)
+	m, err := s.Node.Match(r)
+	if err != nil || !slices.Contains(nodeRoutes, m.Route) {
+		return api.Errorf(api.Forbidden, "%s %s cannot be forwarded to another node", r.Method, r.URL.Path)
+	}
+	level := slog.LevelInfo
+	if r.Method == http.MethodGet {
+		level = slog.LevelDebug // the web UI polls lists
+	}
+	s.Logger.Log(r.Context(), level, "received a node request from a manager", "manager", manager, "request", m.Route,
+		"name", cmp.Or(m.Vars["name"], m.Vars["id"]))
+	s.Node.ServeHTTP(w, onlyUnused(r, m.Route))
 	return nil
 }

@@ -22,6 +22,9 @@ func (s *Store) restriction(name string) Restriction {
 	return s.cfg.Restriction(name)
 }
 
+// Bound reports whether tasks depend on the volume's data.
+func (s *Store) Bound(name string) bool { return s.restriction(name).Bound }
+
 func errLocked(name string) error {
 	return api.Errorf(api.Conflict, "volume %s is being moved between nodes: run `netctl volume ls --all-nodes` on a "+
 		"manager to see where it is", name)

@@ -82,7 +82,7 @@ func (s *Store) Prune(ctx context.Context, match func(Volume) bool) (names []str
 	for _, r := range s.all() {
 		v := r.complete(Volume{})
 		if r.Driver != api.LocalVolumeDriver || len(r.Options) > 0 || len(r.Containers) > 0 || r.damage != nil ||
-			!match(v) || s.restriction(r.Name).Bound {
+			!match(v) || s.Bound(r.Name) {
 			continue
 		}
 		if err := ctx.Err(); err != nil {

@@ -1,0 +1,168 @@
+package ui
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/docker/api/types/swarm"
+	"golang.org/x/sync/errgroup"
+)
+
+// The limits of queryNodes.
+const (
+	nodesAtOnce  = 16
+	nodeTimeout  = 5 * time.Second // for a list that the node does not have to compute
+	listBytesMax = 32 << 20
+	nodeRowsMax  = 20_000
+	noteNodesMax = 8 // the host names in one note
+)
+
+var errNodeDown = errors.New("the node is down")
+
+// clusterNode is a node that queryNodes queries. Without a swarm, and on a worker, the only node has the ID "local".
+type clusterNode struct {
+	ID, Hostname string
+	down         bool
+	daemon       daemon
+}
+
+// get decodes the node's response to a request of the Docker API. node/remote lists the paths.
+func (n clusterNode) get(ctx context.Context, path string, query url.Values, out any) error {
+	return n.daemon.list(ctx, "/shoal/nodes/"+n.ID+path, query, out)
+}
+
+// list decodes a response that grows with the cluster.
+func (d daemon) list(ctx context.Context, path string, query url.Values, out any) error {
+	resp, err := d.do(request(ctx, http.MethodGet, path, query, nil))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	body := &io.LimitedReader{R: resp.Body, N: listBytesMax}
+	if err = json.NewDecoder(body).Decode(out); err != nil && body.N == 0 {
+		return fmt.Errorf("the response exceeds the %d MiB limit: use netctl", listBytesMax>>20)
+	}
+	return err
+}
+
+// isManager also returns the daemon's host name.
+func (d daemon) isManager(ctx context.Context) (manager bool, hostname string, err error) {
+	var info struct {
+		Name  string
+		Swarm struct{ ControlAvailable bool }
+	}
+	err = d.list(ctx, "/info", nil, &info)
+	return info.Swarm.ControlAvailable, info.Name, err
+}
+
+// clusterNodes returns the nodes that the daemon can query, ordered by host name.
+func (d daemon) clusterNodes(ctx context.Context) ([]clusterNode, error) {
+	manager, hostname, err := d.isManager(ctx)
+	if err != nil || !manager {
+		return []clusterNode{{ID: "local", Hostname: hostname, daemon: d}}, err
+	}
+	var all []swarm.Node
+	if err := d.list(ctx, "/nodes", nil, &all); err != nil {
+		return nil, err
+	}
+	var nodes []clusterNode
+	for _, n := range all {
+		nodes = append(nodes,
+			clusterNode{n.ID, cmp.Or(n.Description.Hostname, n.ID), n.Status.State == swarm.NodeStateDown, d})
+	}
+	slices.SortFunc(nodes, func(a, b clusterNode) int {
+		return cmp.Or(cmp.Compare(a.Hostname, b.Hostname), cmp.Compare(a.ID, b.ID))
+	})
+	return nodes, nil
+}
+
+// nodeRows is the result of queryNodes.
+type nodeRows[Row any] struct {
+	Rows []Row
+	// Notes name the nodes whose rows are missing, and the cause.
+	Notes []string `json:",omitempty"`
+}
+
+// queryNodes calls rows concurrently for all nodes that are up, each with the timeout. It returns an error only if no
+// node responded.
+func queryNodes[Row any](ctx context.Context, d daemon, timeout time.Duration,
+	rows func(context.Context, clusterNode) ([]Row, error),
+) (nodeRows[Row], error) {
+	out := nodeRows[Row]{Rows: []Row{}}
+	nodes, err := d.clusterNodes(ctx)
+	if err != nil {
+		return out, err
+	}
+	results, errs := make([][]Row, len(nodes)), make([]error, len(nodes))
+	var requests errgroup.Group
+	requests.SetLimit(nodesAtOnce)
+	for i, n := range nodes {
+		if n.down {
+			errs[i] = errNodeDown
+			continue
+		}
+		requests.Go(func() error {
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			if results[i], errs[i] = rows(ctx, n); errs[i] != nil && ctx.Err() != nil {
+				errs[i] = refusef(http.StatusGatewayTimeout, "no response within %s", timeout)
+			}
+			return nil
+		})
+	}
+	_ = requests.Wait() // the errors are in errs
+	failed := map[string][]string{}
+	for i, err := range errs {
+		if err == nil {
+			out.Rows = append(out.Rows, results[i]...)
+			continue
+		}
+		cause := causeOf(err)
+		failed[cause] = append(failed[cause], nodes[i].Hostname)
+	}
+	out.Notes = failureNotes(failed)
+	if len(nodes) > 0 && !slices.Contains(errs, nil) {
+		first := errs[max(0, slices.IndexFunc(nodes, func(n clusterNode) bool { return !n.down }))]
+		return out, outcome{outcomeOf(first).Status, strings.Join(out.Notes, "; ")}
+	}
+	if len(out.Rows) > nodeRowsMax {
+		out.Notes = append(out.Notes, fmt.Sprintf("only %d of %d rows are shown", nodeRowsMax, len(out.Rows)))
+		out.Rows = out.Rows[:nodeRowsMax]
+	}
+	return out, nil
+}
+
+// causeOf explains why a node did not respond.
+func causeOf(err error) string {
+	o := outcomeOf(err)
+	switch {
+	case o.Status == http.StatusNotFound && o.Message == "page not found":
+		return "the daemon that netctl ui connects to runs an earlier release: upgrade shoald"
+	case o.Status == http.StatusServiceUnavailable && strings.Contains(o.Message, " is down: "):
+		return errNodeDown.Error() // the daemon's advice is about tasks
+	}
+	return o.Message
+}
+
+// failureNotes returns one note for each cause. failed contains host names by cause.
+func failureNotes(failed map[string][]string) (notes []string) {
+	for _, cause := range slices.Sorted(maps.Keys(failed)) {
+		names := failed[cause]
+		list := strings.Join(names[:min(len(names), noteNodesMax)], ", ")
+		if len(names) > noteNodesMax {
+			list += fmt.Sprintf(" and %d more", len(names)-noteNodesMax)
+		}
+		notes = append(notes, "no data from "+list+": "+cause)
+	}
+	return notes
+}
