@@ -59,6 +59,8 @@ var additions = withKinds(map[string]addition{
 	"user.Spec.Hosts": {HTTPVersion, "host name grants"},
 
 	"node.Addresses": {AddressVersion, "floating addresses"},
+
+	"node.ContainerFailures": {ContainerFailureVersion, "reports of failing containers"},
 })
 
 // withKinds adds the kinds of object that version 1 did not have.

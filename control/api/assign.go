@@ -88,6 +88,8 @@ type ReportedState struct {
 	VolumeMoveResults []VolumeMoveResult `json:",omitempty"`
 	// Addresses contains the node's role for each floating address. The elections do not depend on it.
 	Addresses []AddressStatus `json:",omitempty"`
+	// ContainerFailures lists the node's failing standalone containers.
+	ContainerFailures ContainerFailures `json:"ContainerFailures,omitzero"`
 }
 
 // TaskReport is the status of one task.
@@ -173,6 +175,7 @@ func nodeForNodes(o Object) Object {
 	out.Capabilities.Messages = nil                                                         // only shown to users
 	out.Tunnel.SendingEpoch, out.GossipStep, out.VolumeResults, out.Busy = 0, 0, nil, false // only used by managers
 	out.Volumes, out.VolumeMoveResults, out.Addresses = nil, nil, nil
+	out.ContainerFailures = ContainerFailures{}
 	out.ID, out.Meta = n.ID, n.Meta
 	out.Spec = n.Spec
 	out.Description.Hostname = n.Description.Hostname

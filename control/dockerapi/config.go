@@ -68,6 +68,8 @@ type Config struct {
 	Logs func(w http.ResponseWriter, r *http.Request, s *api.Service, t *api.Task) error
 	// NodeVolumes returns nil while this node cannot reach other nodes. The field may be nil.
 	NodeVolumes func() NodeVolumes
+	// Self describes this host, for the overview of a host that is not a manager. The field may be nil.
+	Self func() *api.Node
 	// AddressPools are for a cluster that is made without any, cut into subnets of SubnetSize bits.
 	AddressPools []netip.Prefix
 	SubnetSize   uint32

@@ -20,15 +20,32 @@ const (
 )
 
 func (a *API) mountOverview(rt *wire.Router) {
-	rt.Handle("GET", "/shoal/overview", a.onManager(a.serveOverview))
+	rt.Handle("GET", "/shoal/overview", a.routeOverview)
 }
 
-// serveOverview answers with the rows that the caller sees. With follow=1 it goes on with those that change.
-func (a *API) serveOverview(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+// routeOverview serves the overview of the cluster. With local=1, a host that is not a manager serves its own overview
+// instead of an error.
+func (a *API) routeOverview(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	follow, err := wire.StrictBool(r, "follow")
 	if err != nil {
 		return err
 	}
+	local, err := wire.StrictBool(r, "local")
+	if err != nil {
+		return err
+	}
+	info := a.cfg.Lifecycle.Info()
+	if local && isLocal(info) && a.cfg.Self != nil && access.CallerOf(r.Context()).SeesNodeMessages() {
+		return a.serveLocalOverview(w, r, info, follow)
+	}
+	if err := notManager(info); err != nil {
+		return err
+	}
+	return a.serveOverview(w, r, follow)
+}
+
+// serveOverview answers with the rows that the caller sees. With follow=1 it goes on with those that change.
+func (a *API) serveOverview(w http.ResponseWriter, r *http.Request, follow bool) error {
 	to := &overviewReader{caller: access.CallerOf(r.Context())}
 	if !follow {
 		line, _ := to.line(a.hub.once(a.store().View()))
@@ -43,7 +60,7 @@ func (a *API) serveOverview(w http.ResponseWriter, r *http.Request, _ map[string
 		return err
 	}
 	defer a.hub.leave(f)
-	return to.stream(w, r, f.updates)
+	return streamOverview(w, r, f.updates, to.line)
 }
 
 // overviewReader is one client of the overview.
@@ -53,8 +70,9 @@ type overviewReader struct {
 	has map[string]bool
 }
 
-// stream sends lines until the client goes or updates is closed.
-func (c *overviewReader) stream(w http.ResponseWriter, r *http.Request, updates <-chan boardUpdate) error {
+// streamOverview sends a line for each update that has news, until the client disconnects or updates is closed.
+func streamOverview[Update any](w http.ResponseWriter, r *http.Request, updates <-chan Update,
+	lineOf func(Update) (line overview.Overview, news bool)) error {
 	stream, err := wire.NewJSONStream(w)
 	if err != nil {
 		return err
@@ -74,7 +92,7 @@ func (c *overviewReader) stream(w http.ResponseWriter, r *http.Request, updates 
 			if !ok {
 				return nil
 			}
-			if line, ok = c.line(u); !ok {
+			if line, ok = lineOf(u); !ok {
 				continue
 			}
 		}
@@ -99,7 +117,7 @@ func (c *overviewReader) line(u boardUpdate) (out overview.Overview, news bool) 
 			owner, sees = e.owner, e.owner.Kind == api.KindAddress || c.caller.Sees(u.view, e.owner)
 		}
 		switch {
-		case sees && e.row != nil:
+		case sees && e.row != nil && !c.hidden(e.row):
 			c.has[e.id], news = true, true
 			addRow(&out, c.redacted(e.row))
 		case c.has[e.id]:
@@ -113,6 +131,12 @@ func (c *overviewReader) line(u boardUpdate) (out overview.Overview, news bool) 
 	slices.Sort(out.Removed)
 	overview.Sort(out.Problems)
 	return out, news || u.full
+}
+
+// hidden reports whether a row is about a standalone container, and the caller may not list those.
+func (c *overviewReader) hidden(row any) bool {
+	p, ok := row.(overview.Problem)
+	return ok && p.Kind == overview.KindContainer && !c.caller.SeesNodeMessages()
 }
 
 // redacted removes a node's own message from a problem, unless the caller may read it.

@@ -63,6 +63,7 @@ func OfNode(now time.Time, n *api.Node) Findings {
 			add("/"+messageKey(message), ofMessage(n, message))
 		}
 	}
+	ofContainers(n, add)
 	return f
 }
 

@@ -23,6 +23,14 @@ type Overview struct {
 	Problems []Problem    `json:",omitempty"`
 	// Removed has the ids of the rows, of any kind, that are gone.
 	Removed []string `json:",omitempty"`
+	// Host is set if the overview covers only one host, because that host is not a manager.
+	Host *Host `json:",omitempty"`
+}
+
+// Host is a worker, or a host that is not in a swarm.
+type Host struct {
+	Hostname string
+	Worker   bool `json:",omitempty"`
 }
 
 // NodeRow is a node.
@@ -109,7 +117,9 @@ type Problem struct {
 	NodeID    string    `json:",omitempty"`
 	// TaskID names the task whose output tells more.
 	TaskID string `json:",omitempty"`
-	Remedy Remedy `json:",omitempty"`
+	// ContainerID names the standalone container that the problem is about.
+	ContainerID string `json:",omitempty"`
+	Remedy      Remedy `json:",omitempty"`
 }
 
 // Severity says whether a problem needs a person.
@@ -141,6 +151,7 @@ const (
 	KindCertificate  Kind = "certificate"
 	KindAddresses    Kind = "addresses"
 	KindPolicy       Kind = "policy"
+	KindContainer    Kind = "container"
 
 	KindFloatingAddress Kind = "floating-address"
 )
@@ -148,7 +159,8 @@ const (
 // causesFirst lists each kind before those that it may cause.
 var causesFirst = []Kind{
 	KindManagers, KindNodeDown, KindNode, KindFloatingAddress, KindAddresses, KindUpdatePaused, KindCrashing,
-	KindUnreachable, KindCertificate, KindVolume, KindUnplaced, KindDrain, KindScaling, KindWaiting, KindPolicy,
+	KindContainer, KindUnreachable, KindCertificate, KindVolume, KindUnplaced, KindDrain, KindScaling, KindWaiting,
+	KindPolicy,
 }
 
 // Remedy is the one step that mends a problem.

@@ -202,10 +202,15 @@ const failedCheckMax = 300
 func (w *worker) failedCheck() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.health == nil || len(w.health.Log) == 0 {
+	return FailedCheck(w.health)
+}
+
+// FailedCheck returns the line of the last health check's output that explains its failure. h may be nil.
+func FailedCheck(h *container.Health) string {
+	if h == nil || len(h.Log) == 0 {
 		return ""
 	}
-	last := w.health.Log[len(w.health.Log)-1]
+	last := h.Log[len(h.Log)-1]
 	lines := strings.Split(strings.TrimSpace(last.Output), "\n")
 	line := lines[len(lines)-1] // programs end with what went wrong
 	if last.ExitCode < 0 {

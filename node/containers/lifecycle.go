@@ -42,8 +42,10 @@ func (s *Store) Start(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout)
 	defer cancel()
 	s.mu.Lock()
-	e.pause = 0
+	failing := e.mayBeFailing()
+	e.pause, e.history = 0, history{}
 	s.mu.Unlock()
+	s.announceFailures(failing)
 	return s.run(ctx, e, 0)
 }
 
@@ -52,6 +54,9 @@ func (s *Store) run(ctx context.Context, e *entry, restarts int) error {
 	err := s.start(ctx, e, restarts)
 	s.mu.Lock()
 	e.starting = false
+	if err == nil {
+		e.history.startedAt = time.Now()
+	}
 	taskID := e.record.TaskID
 	s.mu.Unlock()
 	if err != nil && s.ctx.Err() == nil { // or else the next daemon finds out what has become of it
@@ -210,6 +215,9 @@ func (s *Store) resume(e *entry, r Record) {
 		s.wg.Go(func() { s.watchExit(e, r.TaskID) })
 		return
 	}
+	if st.State == runtime.Exited {
+		s.noteExit(e, r.TaskID, exitOf(st))
+	}
 	if r.Wanted {
 		s.recordEnd(e, r.TaskID)
 	}
@@ -225,6 +233,9 @@ func (s *Store) watchExit(e *entry, taskID string) {
 	last, err := s.cfg.Runtime.Wait(s.ctx, e.id) // fails if the container is removed
 	if s.ctx.Err() != nil {
 		return
+	}
+	if err == nil {
+		s.noteExit(e, taskID, exitOf(last))
 	}
 	s.recordEnd(e, taskID)
 	s.cfg.Refresh()
@@ -304,7 +315,9 @@ func (s *Store) remove(ctx context.Context, e *entry, volumes bool) error {
 	}
 	s.mu.Lock()
 	delete(s.entries, e.id)
+	failing := e.mayBeFailing()
 	s.mu.Unlock()
+	s.announceFailures(failing)
 	s.cfg.Refresh()
 	return err
 }

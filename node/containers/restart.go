@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal/control/api"
+	"shoal/control/overview"
 	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
@@ -110,6 +111,7 @@ func (s *Store) restart(e *entry, taskID string, last runtime.Status) {
 		}
 		s.cfg.Logger.Warn("failed to restart a container, will retry", "container", e.id, "error", err)
 		taskID = failed
+		s.noteExit(e, taskID, overview.Exit{At: time.Now().UTC(), Code: -1, StartError: reportable(err.Error())})
 	}
 }
 

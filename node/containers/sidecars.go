@@ -72,6 +72,9 @@ func (s *Store) restartSidecar(id, ownerID string) error {
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, grace+startTimeout)
 	defer cancel()
+	s.mu.Lock()
+	e.history.interrupted = r.TaskID
+	s.mu.Unlock()
 	if err := s.cfg.Runtime.Stop(ctx, id, "", grace); err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ type Node interface {
 	BindingCheck() (func(api.Binding) error, error)
 }
 
-// Config of a Store. All fields are required.
+// Config of a Store. All fields but FailuresChanged are required.
 type Config struct {
 	// Dir has a directory for each container, with its record, its log and its files for /etc.
 	Dir     string
@@ -68,7 +68,9 @@ type Config struct {
 	Node func() (Node, error)
 	// Refresh makes the agent look at the containers again, if it runs.
 	Refresh func()
-	Logger  *slog.Logger
+	// FailuresChanged is called when the result of Failures may have changed, except by time or by a health check.
+	FailuresChanged func()
+	Logger          *slog.Logger
 }
 
 // Store manages the containers. It is safe for concurrent use.
@@ -116,7 +118,8 @@ type entry struct {
 	// is on disk.
 	byPolicy bool
 	// pause is how long the restart policy has waited last.
-	pause time.Duration
+	pause   time.Duration
+	history history
 	// awaitsOwner is true for a sidecar that Shoal has stopped and could not start again. The next restart of its owner
 	// starts it, even if it has no restart policy. opMu guards the field.
 	awaitsOwner bool
@@ -301,8 +304,10 @@ func (s *Store) change(e *entry, edit func(*Record)) error {
 		return err
 	}
 	s.mu.Lock()
-	defer s.mu.Unlock()
+	failing := e.mayBeFailing()
 	edit(&e.record)
+	s.mu.Unlock()
+	s.announceFailures(failing)
 	return nil
 }
 

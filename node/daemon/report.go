@@ -3,6 +3,7 @@ package daemon
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -40,7 +41,23 @@ func (d *Daemon) Describe() api.NodeReport {
 	// The results come first: a report that completes a move must also list the moved volume.
 	r.VolumeMoveResults = d.mover.Load().Results()
 	r.Volumes = d.volumes.Inventory()
+	r.ContainerFailures = d.containerFailures()
 	return r
+}
+
+func (d *Daemon) containerFailures() api.ContainerFailures {
+	if d.serviceless == nil {
+		return api.ContainerFailures{}
+	}
+	return d.serviceless.Failures(time.Now(), d.tasks())
+}
+
+// selfAsNode returns the parts of the node's report in which package overview looks for problems.
+func (d *Daemon) selfAsNode() *api.Node {
+	n := &api.Node{}
+	n.Description.Hostname = d.cfg.Hostname
+	n.Capabilities, n.ContainerFailures = d.capabilities.report(), d.containerFailures()
+	return n
 }
 
 // plugins returns what this node can use, for the scheduler and docker node inspect.

@@ -34,7 +34,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	cluster := dockerapi.New(dockerapi.Config{
 		Store: d.shownStore, Proposer: d.cluster, Lifecycle: d.cluster, LocalNetworks: localNetworks{d},
 		ResolveError: d.images.ResolveError, AddressPools: d.cfg.AddressPools, SubnetSize: d.cfg.SubnetSize,
-		Logs: d.clusterLogs().Serve, NodeVolumes: d.nodeVolumes,
+		Logs: d.clusterLogs().Serve, NodeVolumes: d.nodeVolumes, Self: d.selfAsNode,
 	})
 	events := engineapi.OpenEvents(d.path("events"), d.cfg.Logger)
 	d.containers = agent.NewContainers(d.host.Runtime, events.EmitContainer)
@@ -71,7 +71,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	d.serviceless, err = containers.Open(containers.Config{
 		Dir: agent.ServicelessDir(d.path("agent")), Volumes: d.volumes, Runtime: d.containers,
 		Cluster: d.session, Bridges: d.bridges, Node: d.containerNode, Refresh: d.refreshContainers,
-		Logger: d.cfg.Logger,
+		FailuresChanged: d.requestReport, Logger: d.cfg.Logger,
 	})
 	if err != nil {
 		return nil, err

@@ -2,7 +2,7 @@
 
 import { computed, effect, signal } from "@preact/signals";
 import { follow, get, lines } from "./api";
-import type { NodeRow, Overview, Problem, ServiceRow, Session, TaskRow } from "./types";
+import type { Host, NodeRow, Overview, Problem, ServiceRow, Session, TaskRow } from "./types";
 
 export interface Cluster {
   nodes: Map<string, NodeRow>;
@@ -18,6 +18,8 @@ export const cluster = signal(empty());
 export const known = signal(false);
 /** Why what the page shows may be old, "" while it follows the cluster. */
 export const lost = signal("");
+/** Set if the web UI is connected to a worker or to a host without a swarm. The cluster then has no rows. */
+export const singleHost = signal<Host | undefined>(undefined);
 export const session = signal<Session | undefined>(undefined);
 /** Set while the page can be seen. A hidden page asks for nothing. */
 export const visible = signal(!document.hidden);
@@ -66,6 +68,7 @@ function apply(change: Overview) {
   for (const row of change.Services ?? []) next.services.set(row.ID, row);
   for (const row of change.Tasks ?? []) next.tasks.set(row.ID, row);
   for (const row of change.Problems ?? []) next.problems.set(row.ID, row);
+  if (change.Full) singleHost.value = change.Host;
   cluster.value = next;
   known.value = true;
   lost.value = "";
@@ -98,7 +101,7 @@ function connect(): () => void {
       heard();
       apply(JSON.parse(text));
     });
-    stop = follow("api/shoal/overview", { follow: 1 }, read, retry);
+    stop = follow("api/shoal/overview", { follow: 1, local: 1 }, read, retry);
     heard();
   };
   open();

@@ -10,6 +10,14 @@ export interface Overview {
   Problems?: Problem[];
   /** The ids of the rows, of any kind, that are gone. */
   Removed?: string[];
+  /** Set if the overview covers only one host, because that host is not a manager. */
+  Host?: Host;
+}
+
+/** A worker, or a host that is not in a swarm. */
+export interface Host {
+  Hostname: string;
+  Worker?: boolean;
 }
 
 export interface NodeRow {
@@ -73,6 +81,7 @@ export interface Problem {
   Kind:
     | "unplaced"
     | "crashing"
+    | "container"
     | "unreachable"
     | "certificate"
     | "addresses"
@@ -95,6 +104,8 @@ export interface Problem {
   NodeID?: string;
   /** The task whose last lines of output tell more. */
   TaskID?: string;
+  /** The standalone container that the problem is about. */
+  ContainerID?: string;
   /** The one step that mends it, if there is one. */
   Remedy?: "rollback" | "restart" | "activate" | "drain-now" | "remove-node";
 }
