@@ -19,6 +19,7 @@ import (
 var readingRoutes = []string{
 	"GET /info", "GET /version", "GET /events", "GET /nodes", "GET /nodes/{id}", "GET /networks", "GET /networks/{id}",
 	"GET /services", "GET /services/{id}", "GET /services/{id}/logs",
+	"GET /secrets/{id}", "GET /configs/{id}",
 	"GET /tasks", "GET /tasks/{id}", "GET /tasks/{id}/logs",
 	"GET /shoal/overview", "GET /shoal/usage", "GET /shoal/usage/{service}", "GET /shoal/talks", "GET /shoal/healed",
 	"GET /shoal/http", "GET /shoal/trace", "GET /shoal/whoami", "GET /shoal/allow/rules", "GET /shoal/allow/refused",
@@ -28,6 +29,8 @@ var readingRoutes = []string{
 // writingRoutes are those that --write adds. The last one makes the node call a registry.
 var writingRoutes = []string{
 	"POST /services/{id}/update", "DELETE /services/{id}", "POST /nodes/{id}/update", "DELETE /nodes/{id}",
+	"POST /secrets/create", "POST /secrets/{id}/update", "DELETE /secrets/{id}",
+	"POST /configs/create", "POST /configs/{id}/update", "DELETE /configs/{id}",
 	"GET /distribution/{name...}",
 }
 

@@ -88,6 +88,9 @@ func New(gate Gate, transport http.RoundTripper, write bool) *Server {
 	s.handle("GET /ui/services/{id}/file", answer(s.inTurn(serviceFile)))
 	s.handle("POST /ui/stacks/{name}/plan", answer(s.inTurn(s.plan)))
 	s.handle("POST /ui/stacks/{name}/deploy", s.writing(answer(s.inTurn(deploy))))
+	s.handle("GET /ui/secrets", answer(listWithoutContent("/secrets")))
+	s.handle("GET /ui/configs", answer(listWithoutContent("/configs")))
+	s.handle("GET /ui/join/{role}", s.writing(answer(joinCommand)))
 	s.handle("GET /ui/shell/{id}", s.writing(shell))
 	s.handle("/", func(_ http.ResponseWriter, r *http.Request, _ daemon) error { return noRoute(r) })
 	return s

@@ -13,6 +13,7 @@ import { Health, problems } from "./health";
 import { useLoad } from "./hooks";
 import { ClusterPicture, NodeScreen } from "./nodes";
 import { link, route } from "./route";
+import { Secrets } from "./secrets";
 import { ServiceScreen, Services } from "./services";
 import { StackScreen, Stacks } from "./stacks";
 import { Failure, Heading } from "./widgets";
@@ -39,6 +40,7 @@ const screens = new Map<string, Screen>([
   ],
   ["stacks", { label: "Stacks", show: (name) => (name ? <StackScreen name={name} /> : <Stacks />) }],
   ["network", { label: "Network", show: () => <NetworkScreen />, hiddenFromDeployers: true }],
+  ["secrets", { label: "Secrets", show: (tab, name) => <Secrets tab={tab} name={name} /> }],
   ["events", { label: "Events", show: () => <Events /> }],
 ]);
 

@@ -25,7 +25,7 @@ export interface Action {
   verb: string;
   fields?: Record<string, Field>;
   /** Further content, below the fields. It keeps its state in signals, which effect and run can read. */
-  body?: () => ComponentChildren;
+  body?: (values: Values) => ComponentChildren;
   /** Says what will happen, in sentences. */
   effect: (values: Values) => string[];
   /** Makes the change, and returns the warnings of the managers. */
@@ -135,7 +135,7 @@ function Form({ action, close }: { action: Action; close: () => void }) {
       {fields.map(([key, field]) => (
         <Input key={key} field={field} value={current(key, field)} set={(to) => setTyped({ ...typed, [key]: to })} />
       ))}
-      {action.body?.()}
+      {action.body?.(values)}
       <div aria-live="polite">
         {action.effect(values).map((text) => (
           <p key={text}>{text}</p>

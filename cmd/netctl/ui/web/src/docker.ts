@@ -36,6 +36,10 @@ export interface Service {
 }
 
 export interface Node {
+  ID: string;
+  Description: { Engine?: { Labels?: Record<string, string> } };
+  Status: { State: string };
+  ManagerStatus?: { Leader?: boolean; Reachability: string };
   Version: { Index: number };
   Spec: { Role: string; Availability: string; Labels?: Record<string, string> };
 }

@@ -12,6 +12,11 @@ export function bytes(n = 0): string {
 
 export const count = (n: number, word: string) => `${n.toLocaleString("en")} ${word}${n === 1 ? "" : "s"}`;
 
+/** Joins names, and shortens a long list. */
+export function listed(names: string[], most = 8): string {
+  return names.slice(0, most).join(", ") + (names.length > most ? ` and ${names.length - most} more` : "");
+}
+
 export function duration(seconds: number): string {
   if (seconds < 60) return `${Math.max(Math.floor(seconds), 0)} s`;
   if (seconds < 3600) return `${Math.floor(seconds / 60)} min`;

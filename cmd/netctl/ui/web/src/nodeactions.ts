@@ -4,19 +4,20 @@ import { call, get, path } from "./api";
 import { alive, cluster, taskName, tasksOn } from "./cluster";
 import type { Action } from "./confirm";
 import type { Node } from "./docker";
+import { listed } from "./format";
+import { roleEffects } from "./nodechanges";
 import type { NodeRow, TaskRow } from "./types";
 
-async function changeNode(row: NodeRow, change: Partial<Node["Spec"]>): Promise<undefined> {
-  const n = await get<Node>(path("api", "nodes", row.ID));
-  const spec = { ...n.Spec, ...change, Labels: { ...n.Spec.Labels, ...change.Labels } };
-  await call("POST", path("api", "nodes", row.ID, "update"), { version: n.Version.Index }, spec);
+export const inspectNode = (row: NodeRow) => get<Node>(path("api", "nodes", row.ID));
+
+/** Changes fields of the node's current spec. The managers reject the update if the spec has changed in between. */
+export async function changeNode(row: NodeRow, change: (spec: Node["Spec"]) => Partial<Node["Spec"]>) {
+  const { Spec: spec, Version: version } = await inspectNode(row);
+  const to = path("api", "nodes", row.ID, "update");
+  return call<undefined>("POST", to, { version: version.Index }, { ...spec, ...change(spec) });
 }
 
-function named(tasks: TaskRow[]): string {
-  const most = 8;
-  const rest = tasks.length > most ? ` and ${tasks.length - most} more` : "";
-  return tasks.slice(0, most).map(taskName).join(", ") + rest;
-}
+const named = (tasks: TaskRow[]) => listed(tasks.map(taskName));
 
 export function drain(row: NodeRow): Action {
   const tasks = tasksOn(row.ID).filter(alive);
@@ -36,7 +37,7 @@ export function drain(row: NodeRow): Action {
       "No new tasks will be scheduled on this node.",
       ...kinds.filter(([some]) => some.length > 0).map(([some, what]) => `${what}: ${named(some)}.`),
     ],
-    run: () => changeNode(row, { Availability: "drain" }),
+    run: () => changeNode(row, () => ({ Availability: "drain" })),
   };
 }
 
@@ -45,7 +46,7 @@ export function drainNow(row: NodeRow): Action {
     title: `Stop the tasks on ${row.Hostname} now`,
     verb: "Stop tasks",
     effect: () => [`Will stop without waiting for a replacement: ${named(tasksOn(row.ID).filter(alive))}.`],
-    run: () => changeNode(row, { Availability: "drain", Labels: { "shoal.drain": "now" } }),
+    run: () => changeNode(row, (spec) => ({ Availability: "drain", Labels: { ...spec.Labels, "shoal.drain": "now" } })),
   };
 }
 
@@ -54,7 +55,19 @@ export function activate(row: NodeRow): Action {
     title: `Activate ${row.Hostname}`,
     verb: "Activate",
     effect: () => ["The node accepts new tasks immediately. Existing tasks are rebalanced after a minute."],
-    run: () => changeNode(row, { Availability: "active" }),
+    run: () => changeNode(row, () => ({ Availability: "active" })),
+  };
+}
+
+export async function changeRole(row: NodeRow): Promise<Action> {
+  const [role, verb] = row.Role === "manager" ? ["worker", "Demote"] : ["manager", "Promote"];
+  const [all, info] = await Promise.all([get<Node[]>("api/nodes"), get<{ Swarm: { NodeID: string } }>("api/info")]);
+  const effects = roleEffects(all, row.ID, role, info.Swarm.NodeID);
+  return {
+    title: `${verb} ${row.Hostname} to a ${role}`,
+    verb,
+    effect: () => effects,
+    run: () => changeNode(row, () => ({ Role: role })),
   };
 }
 
@@ -68,7 +81,7 @@ export function removeNode(row: NodeRow): Action {
       ...(manager ? ["This manager will be demoted first. Promote another node to replace it."] : []),
     ],
     run: async () => {
-      if (manager) await changeNode(row, { Role: "worker" });
+      if (manager) await changeNode(row, () => ({ Role: "worker" }));
       await call("DELETE", path("api", "nodes", row.ID));
       return [];
     },

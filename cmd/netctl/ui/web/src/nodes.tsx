@@ -6,7 +6,9 @@ import { Act } from "./confirm";
 import { bytes, colour, count, matches, number } from "./format";
 import { Problems, problems } from "./health";
 import { now, useUsage } from "./hooks";
-import { activate, drain, drainNow, removeNode } from "./nodeactions";
+import { addNode } from "./join";
+import { activate, changeRole, drain, drainNow, removeNode } from "./nodeactions";
+import { EditLabels, NodeLabels } from "./nodelabels";
 import { link, parameter } from "./route";
 import type { NodeRow, TaskRow } from "./types";
 import { Failure, Heading, Meter, Notes, Search, ServiceLink, Table, taskColumns } from "./widgets";
@@ -41,7 +43,10 @@ export function ClusterPicture() {
   return (
     <>
       <Heading title="Cluster">
-        <Search what="Search nodes and services" />
+        <div class="buttons">
+          <Search what="Search nodes and services" />
+          <Act admin label="Add a node" action={addNode} />
+        </div>
       </Heading>
       <div class={dense ? "nodes dense" : "nodes"}>
         {unplaced.length > 0 && (
@@ -136,6 +141,8 @@ export function NodeScreen({ name }: { name: string }) {
       <Heading title={node.Hostname}>
         <Badges node={node} />
         <div class="buttons">
+          <EditLabels row={node} />
+          <Act admin label={node.Role === "manager" ? "Demote" : "Promote"} action={() => changeRole(node)} />
           {node.Availability !== "drain" && <Act admin label="Drain" action={() => drain(node)} />}
           {node.Availability === "drain" && tasks.some((t) => phase(t) === "running") && (
             <Act admin label="Stop tasks now" action={() => drainNow(node)} />
@@ -155,6 +162,7 @@ export function NodeScreen({ name }: { name: string }) {
           <Meter label="Disk" percent={used.DiskPercent} />
         </div>
       )}
+      <NodeLabels key={id} row={node} />
       <Search what="Search tasks" />
       <Table
         caption="Tasks"

@@ -1,0 +1,40 @@
+package ui
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// joinCommand returns the command that adds a node with one role, as `netctl swarm join-token` prints it. The daemon
+// allows GET /swarm only for admins, and the browser receives only the requested token from that response.
+func joinCommand(r *http.Request, d daemon) (any, error) {
+	role := swarm.NodeRole(r.PathValue("role"))
+	if role != swarm.NodeRoleWorker && role != swarm.NodeRoleManager {
+		return nil, refusef(http.StatusBadRequest, "invalid role %q: use worker or manager", role)
+	}
+	get := func(path string, out any) error {
+		return d.call(request(r.Context(), http.MethodGet, path, nil, nil), out)
+	}
+	var cluster struct{ JoinTokens swarm.JoinTokens }
+	if err := get("/swarm", &cluster); err != nil {
+		return nil, err
+	}
+	var info struct{ Swarm struct{ NodeID string } }
+	if err := get("/info", &info); err != nil {
+		return nil, err
+	}
+	var node struct{ ManagerStatus *swarm.ManagerStatus }
+	if err := get("/nodes/"+info.Swarm.NodeID, &node); err != nil {
+		return nil, err
+	}
+	if node.ManagerStatus == nil {
+		return nil, refusef(http.StatusServiceUnavailable, "this node is not a manager: connect netctl ui to a manager")
+	}
+	token := cluster.JoinTokens.Worker
+	if role == swarm.NodeRoleManager {
+		token = cluster.JoinTokens.Manager
+	}
+	return struct{ Command string }{fmt.Sprintf("docker swarm join --token %s %s", token, node.ManagerStatus.Addr)}, nil
+}

@@ -1,0 +1,43 @@
+package ui
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// fileSummary is a secret or config without its content.
+type fileSummary struct {
+	ID        string
+	UpdatedAt time.Time
+	Spec      swarm.Annotations
+}
+
+// listWithoutContent serves the daemon's list of secrets or configs. The daemon includes the content of every config,
+// up to 256 MiB in total, so the list is decoded one object at a time.
+func listWithoutContent(path string) func(*http.Request, daemon) (any, error) {
+	return func(r *http.Request, d daemon) (any, error) {
+		resp, err := d.do(request(r.Context(), http.MethodGet, path, nil, nil))
+		if err != nil {
+			return nil, err
+		}
+		defer resp.Body.Close()
+		list, decoder := []fileSummary{}, json.NewDecoder(resp.Body)
+		_, err = decoder.Token()
+		for err == nil && decoder.More() {
+			var file fileSummary
+			err = decoder.Decode(&file)
+			list = append(list, file)
+		}
+		if err == nil {
+			_, err = decoder.Token() // fails if the response ends before the closing bracket
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read the response to GET %s: %w", path, err)
+		}
+		return list, nil
+	}
+}
