@@ -7,8 +7,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// joinCommand returns the command that adds a node with one role, as `netctl swarm join-token` prints it. The daemon
-// allows GET /swarm only for admins, and the browser receives only the requested token from that response.
+// joinCommand returns the command that adds a node with one role. It names netctl, because docker may be missing on
+// the new machine or connect to dockerd. The daemon allows GET /swarm only for admins.
 func joinCommand(r *http.Request, d daemon) (any, error) {
 	role := swarm.NodeRole(r.PathValue("role"))
 	if role != swarm.NodeRoleWorker && role != swarm.NodeRoleManager {
@@ -36,5 +36,5 @@ func joinCommand(r *http.Request, d daemon) (any, error) {
 	if role == swarm.NodeRoleManager {
 		token = cluster.JoinTokens.Manager
 	}
-	return struct{ Command string }{fmt.Sprintf("docker swarm join --token %s %s", token, node.ManagerStatus.Addr)}, nil
+	return struct{ Command string }{fmt.Sprintf("netctl swarm join --token %s %s", token, node.ManagerStatus.Addr)}, nil
 }

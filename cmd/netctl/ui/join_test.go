@@ -34,7 +34,7 @@ func joinTab(t *testing.T, role api.Role, write bool) tab {
 func TestJoinCommand(t *testing.T) {
 	admin := joinTab(t, api.RoleAdmin, true)
 	for _, role := range []string{"worker", "manager"} {
-		want := `{"Command":"docker swarm join --token TOKEN-` + role + ` [2001:db8::1]:2377"}`
+		want := `{"Command":"netctl swarm join --token TOKEN-` + role + ` [2001:db8::1]:2377"}`
 		if _, got := admin.send("GET /ui/join/"+role, ""); strings.TrimSpace(got) != want {
 			t.Errorf("got %s, want %s", got, want)
 		}

@@ -16,7 +16,7 @@ function Command({ role }: { role: string }) {
   return (
     <>
       <p>Install Shoal on the new machine, and run this command there as root:</p>
-      <pre>{value ?? "docker swarm join --token •••••••• …"}</pre>
+      <pre>{value ?? "netctl swarm join --token •••••••• …"}</pre>
       <button type="button" onClick={() => setShown(!shown)}>
         {shown ? "Hide token" : "Show token"}
       </button>

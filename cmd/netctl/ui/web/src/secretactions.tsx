@@ -47,7 +47,7 @@ function valueInput(kind: Kind, initial = { text: "", lineEnding: "\n" }) {
             spellcheck={false}
             autocomplete="off"
             autocapitalize="off"
-            autocorrect={false as never}
+            autoCorrect="off"
             value={text.value}
             onInput={(e) => (text.value = e.currentTarget.value)}
           />

@@ -57,7 +57,8 @@ async function changeRole(page: Page) {
 }
 
 async function showJoinCommand(page: Page) {
-  const expected = async (role: string) => /\S+ swarm join --token .*/.exec(await netctl("swarm", "join-token", role));
+  const expected = async (role: string) =>
+    `netctl ${/swarm join --token .*/.exec(await netctl("swarm", "join-token", role))}`;
   await go(page, "Cluster");
   await press(page, "Add a node");
   const shown = page.getByRole("dialog").locator("pre");
@@ -66,13 +67,13 @@ async function showJoinCommand(page: Page) {
     await shown.getByText("•••").waitFor();
     await press(page, "Show token");
     await shown.getByText("•••").waitFor({ state: "detached" });
-    assert.equal(await shown.innerText(), (await expected(role))?.[0]);
+    assert.equal(await shown.innerText(), await expected(role));
   }
   await checkScreen(page, "join");
   await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
   await press(page, "Copy command");
   await confirm(page, "in the clipboard", "Close");
-  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), (await expected("manager"))?.[0]);
+  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), await expected("manager"));
 }
 
 export async function admin(page: Page) {
