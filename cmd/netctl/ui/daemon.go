@@ -23,6 +23,7 @@ var readingRoutes = []string{
 	"GET /tasks", "GET /tasks/{id}", "GET /tasks/{id}/logs",
 	"GET /shoal/overview", "GET /shoal/usage", "GET /shoal/usage/{service}", "GET /shoal/talks", "GET /shoal/healed",
 	"GET /shoal/http", "GET /shoal/trace", "GET /shoal/whoami", "GET /shoal/allow/rules", "GET /shoal/allow/refused",
+	"GET /shoal/nodes/{node}/containers/{id}/logs",
 	"GET /shoal/addresses",
 }
 
@@ -31,6 +32,8 @@ var writingRoutes = []string{
 	"POST /services/{id}/update", "DELETE /services/{id}", "POST /nodes/{id}/update", "DELETE /nodes/{id}",
 	"POST /secrets/create", "POST /secrets/{id}/update", "DELETE /secrets/{id}",
 	"POST /configs/create", "POST /configs/{id}/update", "DELETE /configs/{id}",
+	"POST /shoal/nodes/{node}/containers/{id}/start", "POST /shoal/nodes/{node}/containers/{id}/stop",
+	"POST /shoal/nodes/{node}/containers/{id}/restart", "DELETE /shoal/nodes/{node}/containers/{id}",
 	"GET /distribution/{name...}",
 }
 

@@ -91,7 +91,10 @@ func New(gate Gate, transport http.RoundTripper, write bool) *Server {
 	s.handle("GET /ui/secrets", answer(listWithoutContent("/secrets")))
 	s.handle("GET /ui/configs", answer(listWithoutContent("/configs")))
 	s.handle("GET /ui/join/{role}", s.writing(answer(joinCommand)))
+	s.handle("GET /ui/containers", answer(listContainers))
+	s.handle("GET /ui/containers/{node}/{id}", answer(showContainer))
 	s.handle("GET /ui/shell/{id}", s.writing(shell))
+	s.handle("GET /ui/shell/{node}/{id}", s.writing(shell))
 	s.handle("/", func(_ http.ResponseWriter, r *http.Request, _ daemon) error { return noRoute(r) })
 	return s
 }

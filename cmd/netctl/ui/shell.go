@@ -30,8 +30,12 @@ func shell(w http.ResponseWriter, r *http.Request, d daemon) error {
 	if !isSocket(r) {
 		return refusef(http.StatusBadRequest, "a shell requires a WebSocket: the proxy must pass the Upgrade header")
 	}
+	containerPath := "/containers/" + r.PathValue("id")
+	if node := r.PathValue("node"); node != "" { // managers cannot locate most standalone containers
+		containerPath = "/shoal/nodes/" + node + containerPath
+	}
 	withSocket(w, r, func(ctx context.Context, s socket) {
-		last, err := runShell(ctx, s, d, r.PathValue("id"))
+		last, err := runShell(ctx, s, d, containerPath)
 		if err != nil {
 			last = err.Error()
 		}
@@ -47,14 +51,14 @@ type execution struct {
 	id     string
 }
 
-func (d daemon) exec(ctx context.Context, containerID string, o container.ExecOptions) (execution, error) {
+func (d daemon) exec(ctx context.Context, containerPath string, o container.ExecOptions) (execution, error) {
 	o.AttachStdin, o.AttachStdout, o.AttachStderr = o.Tty, true, true
 	body, err := json.Marshal(o)
 	if err != nil {
 		return execution{}, err
 	}
 	var made struct{ ID string }
-	if err := d.call(request(ctx, http.MethodPost, "/containers/"+containerID+"/exec", nil, body), &made); err != nil {
+	if err := d.call(request(ctx, http.MethodPost, containerPath+"/exec", nil, body), &made); err != nil {
 		return execution{}, err
 	}
 	start := request(ctx, http.MethodPost, "/exec/"+made.ID+"/start", nil, fmt.Appendf(nil, `{"Tty":%t}`, o.Tty))
@@ -91,11 +95,11 @@ func (e execution) exitCode(ctx context.Context) (int, error) {
 }
 
 // findShell tries each shell without a terminal first: the daemon reports a failed start as the program's output.
-func findShell(ctx context.Context, d daemon, containerID string) (string, error) {
+func findShell(ctx context.Context, d daemon, containerPath string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, shellTimeout)
 	defer cancel()
 	for _, name := range []string{"bash", "sh"} {
-		e, err := d.exec(ctx, containerID, container.ExecOptions{Cmd: []string{name, "-c", ":"}})
+		e, err := d.exec(ctx, containerPath, container.ExecOptions{Cmd: []string{name, "-c", ":"}})
 		if err != nil {
 			return "", err
 		}
@@ -110,12 +114,12 @@ func findShell(ctx context.Context, d daemon, containerID string) (string, error
 	return "", errors.New("this container has no shell (bash or sh): use netctl exec to run another command")
 }
 
-func runShell(ctx context.Context, s socket, d daemon, containerID string) (last string, _ error) {
-	name, err := findShell(ctx, d, containerID)
+func runShell(ctx context.Context, s socket, d daemon, containerPath string) (last string, _ error) {
+	name, err := findShell(ctx, d, containerPath)
 	if err != nil {
 		return "", err
 	}
-	e, err := d.exec(ctx, containerID, container.ExecOptions{Cmd: []string{name}, Tty: true,
+	e, err := d.exec(ctx, containerPath, container.ExecOptions{Cmd: []string{name}, Tty: true,
 		Env: []string{"TERM=xterm-256color"}, DetachKeys: noDetachKeys})
 	if err != nil {
 		return "", err

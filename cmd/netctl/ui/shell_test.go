@@ -79,5 +79,5 @@ func TestShell(t *testing.T) {
 	b.receives(b.socket("/ui/shell/box"), websocket.MessageText, `{"message":"this container has no shell`)
 	b.receives(b.socket("/ui/shell/other"), websocket.MessageText, `{"message":"No such container"}`)
 	b.refused("GET /ui/shell/box", 400, "WebSocket")
-	b.refused("GET /ui/shell/box%2Fkill%3F", 404, "")
+	b.refused("GET /ui/shell/h1/box%2Fkill%3F", 404, "")
 }

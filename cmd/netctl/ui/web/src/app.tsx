@@ -6,8 +6,9 @@ import "./app.css";
 import "./screens.css";
 import { type ComponentChild, render } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { known, lost, session, watchCluster } from "./cluster";
+import { known, lost, session, singleHost, watchCluster } from "./cluster";
 import { Confirmation } from "./confirm";
+import { ContainerScreen, Containers } from "./containers";
 import { Events } from "./events";
 import { Health, problems } from "./health";
 import { useLoad } from "./hooks";
@@ -24,6 +25,8 @@ interface Screen {
   show: (name: string, tab: string) => ComponentChild;
   /** Set if the API denies the screen's data to deployers. */
   hiddenFromDeployers?: boolean;
+  /** Set if the screen also works on a worker and on a host without a swarm. */
+  onSingleHost?: boolean;
 }
 
 function NetworkScreen() {
@@ -32,25 +35,52 @@ function NetworkScreen() {
 }
 
 const screens = new Map<string, Screen>([
-  ["", { label: "Health", show: () => <Health /> }],
+  ["", { label: "Health", show: () => <Health />, onSingleHost: true }],
   ["cluster", { label: "Cluster", show: (name) => (name ? <NodeScreen name={name} /> : <ClusterPicture />) }],
   [
     "services",
     { label: "Services", show: (name, tab) => (name ? <ServiceScreen name={name} tab={tab} /> : <Services />) },
   ],
   ["stacks", { label: "Stacks", show: (name) => (name ? <StackScreen name={name} /> : <Stacks />) }],
+  [
+    "containers",
+    {
+      label: "Containers",
+      show: (node, id) => (id ? <ContainerScreen key={id} NodeID={node} ID={id} /> : <Containers />),
+      hiddenFromDeployers: true,
+      onSingleHost: true,
+    },
+  ],
   ["network", { label: "Network", show: () => <NetworkScreen />, hiddenFromDeployers: true }],
   ["secrets", { label: "Secrets", show: (tab, name) => <Secrets tab={tab} name={name} /> }],
-  ["events", { label: "Events", show: () => <Events /> }],
+  ["events", { label: "Events", show: () => <Events />, onSingleHost: true }],
 ]);
 
-const offered = (screen: Screen) => !screen.hiddenFromDeployers || session.value?.Role !== "deployer";
+function offered(screen: Screen) {
+  if (singleHost.value) return screen.onSingleHost;
+  return !screen.hiddenFromDeployers || session.value?.Role !== "deployer";
+}
 
 function CurrentScreen() {
   const [first = "", name = "", tab = ""] = route.value.parts;
   const screen = screens.get(first);
   if (!screen) return <Heading title="Page not found" />;
-  return offered(screen) ? screen.show(name, tab) : <Heading title="Deployers cannot open this screen" />;
+  if (screen.hiddenFromDeployers && !session.value) return null; // the role is not known yet
+  if (offered(screen)) return screen.show(name, tab);
+  return <Heading title={singleHost.value ? "This screen requires a manager" : "Deployers cannot open this screen"} />;
+}
+
+/** Explains why the screens of the cluster are missing. */
+function SingleHostNote() {
+  const host = singleHost.value;
+  if (!host) return null;
+  return (
+    <p class="quiet single-host" role="status">
+      {host.Worker
+        ? `${host.Hostname} is a worker. To see the cluster, connect netctl ui to a manager.`
+        : `${host.Hostname} is not in a swarm. To run services and stacks, run docker swarm init.`}
+    </p>
+  );
 }
 
 function Errors() {
@@ -91,6 +121,7 @@ function App() {
           {lost.value.replace(/[^.?]$/, "$&.")} {known.value && "The data may be out of date."} Reconnecting…
         </p>
       )}
+      <SingleHostNote />
       <main ref={main} tabIndex={-1}>
         {known.value && <CurrentScreen />}
       </main>

@@ -1,11 +1,12 @@
 // The first screen: is all well?
 
 import { restart, rollBack } from "./actions";
-import { cluster, hostname, lost, nodes, services } from "./cluster";
+import { cluster, hostname, lost, nodes, services, singleHost } from "./cluster";
 import { Act } from "./confirm";
+import { containerLink, containerPath } from "./containeractions";
 import { count } from "./format";
 import { useUsage } from "./hooks";
-import { LastLines } from "./logs";
+import { LastLines, Tail } from "./logs";
 import { activate, drainNow, removeNode } from "./nodeactions";
 import { link } from "./route";
 import type { Problem } from "./types";
@@ -24,6 +25,7 @@ const kinds: Problem["Kind"][] = [
   "addresses",
   "update-paused",
   "crashing",
+  "container",
   "unreachable",
   "certificate",
   "volume",
@@ -70,7 +72,7 @@ export function Health() {
     <>
       <section class={`verdict ${tone} ${all.length === 0 ? "alone" : ""}`} aria-live="polite">
         <Heading title={title} />
-        <p aria-live="off">
+        <p aria-live="off" hidden={singleHost.value !== undefined}>
           <a href={link(["services"])}>{count(services.value.length, "service")}</a> with {count(running, "task")} on{" "}
           <a href={link(["cluster"])}>{count(nodes.value.length, "node")}</a>
         </p>
@@ -93,6 +95,7 @@ export function Problems({ list }: { list: Problem[] }) {
 
 function Card({ problem: p, output }: { problem: Problem; output: boolean }) {
   const service = cluster.value.services.get(p.ServiceID ?? "");
+  const container = p.ContainerID ? { NodeID: p.NodeID, ID: p.ContainerID } : undefined;
   return (
     <article class={`problem ${p.Severity}`}>
       <header>
@@ -105,11 +108,13 @@ function Card({ problem: p, output }: { problem: Problem; output: boolean }) {
       </header>
       {p.Reason && <p class="reason">{p.Reason}</p>}
       {output && p.TaskID && <LastLines taskID={p.TaskID} />}
+      {output && container && <Tail key={p.Reason} from={containerPath(container, "logs")} />}
       {p.Advice && <p>{p.Advice}</p>}
       <footer>
         <Remedy problem={p} />
         {service && <ServiceLink name={service.Name} />}
         {service && p.TaskID && <a href={link(["services", service.Name, "logs"])}>View logs</a>}
+        {container && <a href={containerLink(container)}>View container</a>}
         <NodeLink id={p.NodeID} />
       </footer>
     </article>

@@ -1,7 +1,7 @@
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { get, message } from "./api";
-import { session, visible } from "./cluster";
+import { session, singleHost, visible } from "./cluster";
 import type { Usage } from "./types";
 
 /** The time in milliseconds, to the second. */
@@ -47,6 +47,6 @@ export function useLoad<T>(key: string, load: () => Promise<T>, everyMs = 0): Lo
 
 /** Returns the last samples of all nodes. A deployer may not have them. */
 export function useUsage(everyMs: number): Loaded<Usage> {
-  const may = session.value !== undefined && session.value.Role !== "deployer";
+  const may = session.value !== undefined && session.value.Role !== "deployer" && !singleHost.value;
   return useLoad<Usage>(String(may), async () => (may ? get("api/shoal/usage", { cluster: 1 }) : {}), everyMs);
 }

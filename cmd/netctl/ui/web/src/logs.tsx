@@ -1,5 +1,6 @@
-// The output of tasks.
+// The output of tasks and standalone containers.
 
+import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { follow, lines, path } from "./api";
 import { cluster, hostname, lost, taskName, tasksOf, visible } from "./cluster";
@@ -99,8 +100,11 @@ function useLines(from: string, tail: number, following: boolean) {
   return state;
 }
 
-export function LastLines({ taskID }: { taskID: string }) {
-  const { lines } = useLines(path("api", "tasks", taskID, "logs"), 8, false);
+export const LastLines = ({ taskID }: { taskID: string }) => <Tail from={path("api", "tasks", taskID, "logs")} />;
+
+/** Shows the last lines of the logs at a path. */
+export function Tail({ from }: { from: string }) {
+  const { lines } = useLines(from, 8, false);
   return lines.length > 0 ? (
     <pre class="output">{lines.map((line) => line.text.replace(/(.{300}).+/s, "$1…")).join("\n")}</pre>
   ) : null;
@@ -110,12 +114,35 @@ export function Logs({ service }: { service: ServiceRow }) {
   const only = parameter("task");
   const from = only ? path("api", "tasks", only, "logs") : path("api", "services", service.ID, "logs");
   const tail = only ? linesShown : Math.ceil((2 * linesShown) / Math.max(tasksOf(service.ID).length, 2));
-  const { lines, ended } = useLines(from, tail, true);
   const name = (id: string) => {
     const task = cluster.value.tasks.get(id);
     return task ? taskName(task) : id.slice(0, 12);
   };
   const source = (l: Line) => name(l.taskID) + (service.Mode.startsWith("global") ? "" : `@${hostname(l.nodeID)}`);
+  return (
+    <LogView from={from} tail={tail} source={source}>
+      <Search what="Filter by text, task or node" />
+      {only && (
+        <span>
+          Showing only {name(only)}. <a href={link(["services", service.Name, "logs"])}>Show all tasks</a>
+        </span>
+      )}
+    </LogView>
+  );
+}
+
+export function ContainerLogs({ from }: { from: string }) {
+  return (
+    <LogView from={from} tail={linesShown} source={() => ""}>
+      <Search what="Filter by text" />
+    </LogView>
+  );
+}
+
+/** Follows the logs at a path. source labels each line, and the children are the controls above the lines. */
+function LogView(props: { from: string; tail: number; source: (l: Line) => string; children: ComponentChildren }) {
+  const { source } = props;
+  const { lines, ended } = useLines(props.from, props.tail, true);
   const search = parameter("q").toLowerCase();
   const found = search ? lines.filter((l) => `${source(l)} ${l.text}`.toLowerCase().includes(search)) : lines;
   const box = useRef<HTMLDivElement>(null);
@@ -128,14 +155,7 @@ export function Logs({ service }: { service: ServiceRow }) {
   };
   return (
     <>
-      <div class="buttons">
-        <Search what="Filter by text, task or node" />
-        {only && (
-          <span>
-            Showing only {name(only)}. <a href={link(["services", service.Name, "logs"])}>Show all tasks</a>
-          </span>
-        )}
-      </div>
+      <div class="buttons">{props.children}</div>
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it. */}
       <div class="logs" role="log" aria-live="off" aria-label="Logs" tabIndex={0} ref={box} onScroll={scrolled}>
         {found.slice(-linesShown).map((l) => (

@@ -1,11 +1,12 @@
-// A terminal in a task. It is the largest part of the page, and loaded only when somebody opens one.
+// A terminal in a container. It is the largest part of the page, and loaded only when somebody opens one.
 
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { path, socket } from "./api";
 
-export function Shell({ container, name }: { container: string; name: string }) {
+/** A standalone container requires the ID of its node. */
+export function Shell({ node, container, name }: { node?: string; container: string; name: string }) {
   const box = useRef<HTMLDivElement>(null);
   const [ended, setEnded] = useState("");
   useEffect(() => {
@@ -15,7 +16,7 @@ export function Shell({ container, name }: { container: string; name: string }) 
     terminal.loadAddon(fit);
     terminal.open(element);
     terminal.attachCustomKeyEventHandler((e) => !(e.key === "Tab" && e.shiftKey)); // the keyboard's way out
-    const ws = socket(path("ui", "shell", container));
+    const ws = socket(path("ui", "shell", ...(node ? [node] : []), container));
     const send = (data: string | Uint8Array<ArrayBuffer>) => ws.readyState === WebSocket.OPEN && ws.send(data);
     const resize = () => {
       fit.fit();
