@@ -56,9 +56,7 @@ function valueInput(kind: Kind, initial = { text: "", lineEnding: "\n" }) {
           Or choose a file
           <input type="file" onChange={(e) => (file.value = e.currentTarget.files?.[0])} />
         </label>
-        {padded() && (
-          <p role="status">The value starts or ends with a space or line break, which will be stored too.</p>
-        )}
+        {padded() && <p role="status">Leading or trailing spaces and line breaks will be stored.</p>}
       </>
     );
   return { inputs, data: () => encode(kind, content()) };
@@ -79,12 +77,14 @@ export function create(kind: Kind): Action {
     body: ({ name = "", stack = "" }) => (
       <>
         {value.inputs()}
-        <p>To use the {kind} in a Compose file:</p>
-        <pre>{composeExample(kind, stack, name)}</pre>
+        <details>
+          <summary>How to use the {kind} in a Compose file</summary>
+          <pre>{composeExample(kind, stack, name)}</pre>
+        </details>
       </>
     ),
     effect: ({ stack }) => [
-      ...(stack ? [`The stack ${stack} does not need to exist yet. Removing the stack also removes the ${kind}.`] : []),
+      ...(stack ? [`The stack can be deployed later. Removing it also removes the ${kind}.`] : []),
       ...(kind === "secret" ? ["The value cannot be shown again."] : []),
     ],
     run: async ({ name = "", stack = "" }) => {

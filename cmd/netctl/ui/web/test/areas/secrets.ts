@@ -26,6 +26,13 @@ export async function admin(page: Page) {
   await press(page, "Remove team_password");
   await confirm(page, "used by team_web", "Close");
 
+  await press(page, "Create secret");
+  await field(page, "Name").fill("key");
+  await field(page, "Stack").fill("future");
+  await field(page, "Value").fill("x");
+  await confirm(page, "can be deployed later", "Create");
+  await remove(page, "secret", "future_key");
+
   await page.getByRole("link", { name: "Configs" }).click();
   await press(page, "Create config");
   await field(page, "Name").fill(hostile);
@@ -93,19 +100,26 @@ export async function deployer(page: Page) {
   await press(page, "Create secret");
   await field(page, "Name").fill("token");
   await field(page, "Value").fill(values[0]);
-  await see(page, "starts or ends with a space");
+  await see(page, "Leading or trailing spaces");
   const attributes = (e: HTMLTextAreaElement) => [e.spellcheck, e.autocomplete];
   assert.deepEqual(await field(page, "Value").evaluate(attributes), [false, "off"]);
   await checkScreen(page, "secret-create");
+  await page.getByText("How to use the secret").click();
   const example = await page.getByRole("dialog").locator("pre").innerText();
-  await confirm(page, "Removing the stack also removes the secret", "Create");
+  await confirm(page, "Removing it also removes the secret", "Create");
   assert.deepEqual((await inspect("secret", "team_token")).Spec.Labels, { "com.docker.stack.namespace": "team" });
 
+  await netctlWithInput("old", "config", "create", "--label", "com.docker.stack.namespace=team", "team_page", "-");
   const reader = `reader:
     image: shoal/whoami
+    configs: [page]
     deploy: {placement: {constraints: [node.hostname == h1]}, update_config: {monitor: 1ms}}`;
-  const deploy = ["stack", "deploy", "--detach", "--resolve-image", "never", "-c", "-", "team"];
-  await netctlWithInput(example.replace("SERVICE:", reader), ...deploy);
+  const deploy = async (File: string) => {
+    const request = { method: "POST", headers: { "Shoal-Page": "1" }, body: JSON.stringify({ File }) };
+    return (await fetch("ui/stacks/team/deploy", request)).text();
+  };
+  const file = `${example.replace("SERVICE:", reader)}\nconfigs: {page: {external: true, name: team_page}}`;
+  assert.match(await page.evaluate(deploy, file), /Creating service team_reader/);
   await row(page, "team_token").getByRole("link", { name: "team_reader" }).waitFor();
   await checkScreen(page, "secrets");
   await expectInTask(values[0]);
@@ -117,11 +131,17 @@ export async function deployer(page: Page) {
   await confirm(page, "Will restart with a rolling update: team_reader", "Rotate");
   await expectInTask(values[1]);
 
-  await netctl("service", "rm", "team_reader");
-  await row(page, "team_token").getByText("no service").waitFor();
-  await remove(page, "secret", "team_token");
   await page.getByRole("link", { name: "Configs" }).click();
-  await row(page, "team_settings").waitFor();
+  await press(page, "Rotate team_page");
+  await field(page, "Value").fill("new");
+  await confirm(page, "Will restart with a rolling update: team_reader", "Rotate");
+  const [reference] = (await inspect("service", "team_reader")).Spec.TaskTemplate.ContainerSpec.Configs;
+  assert.equal(String(await content(reference.ConfigID)), "new");
+
+  await netctl("service", "rm", "team_reader");
+  await row(page, "team_page").getByText("no service").waitFor();
+  await remove(page, "config", "team_page");
+  await netctl("secret", "rm", "team_token");
 
   const received = await stopRecording();
   assert(received.includes("team_token"));
