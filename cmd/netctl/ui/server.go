@@ -86,6 +86,7 @@ func New(gate Gate, transport http.RoundTripper, write bool) *Server {
 	s.handle("GET /ui/session", answer(s.session))
 	s.handle("GET /ui/stacks/{name}/file", answer(s.inTurn(stackFile)))
 	s.handle("GET /ui/services/{id}/file", answer(s.inTurn(serviceFile)))
+	s.handle("POST /ui/services/{id}/plan", s.writing(answer(s.inTurn(planService))))
 	s.handle("POST /ui/stacks/{name}/plan", answer(s.inTurn(s.plan)))
 	s.handle("POST /ui/stacks/{name}/deploy", s.writing(answer(s.inTurn(deploy))))
 	s.handle("GET /ui/secrets", answer(listWithoutContent("/secrets")))
