@@ -17,9 +17,10 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/client"
 	"github.com/docker/go-units"
-
-	"shoal/control/api"
 )
+
+// maxAmount keeps nano-CPUs and bytes from overflowing. The managers enforce the actual limits.
+const maxAmount = 1 << 62
 
 // Edit lists changes to a service. Everything that it does not name keeps its exact value.
 type Edit struct {
@@ -146,7 +147,7 @@ func hasResources(spec mapping, key string) bool {
 
 func parseCPUs(text string) (int64, error) {
 	cpus, err := strconv.ParseFloat(text, 64)
-	if nano := math.Round(cpus * 1e9); err == nil && nano >= 1 && nano <= float64(api.LimitNumber.Max) {
+	if nano := math.Round(cpus * 1e9); err == nil && nano >= 1 && nano <= maxAmount {
 		return int64(nano), nil
 	}
 	return 0, errors.New("enter a number of CPUs, such as 0.5 or 2")
@@ -157,7 +158,7 @@ func parseMemory(text string) (int64, error) {
 		return 0, fmt.Errorf("a number without a unit would mean bytes: add a unit, such as %sM", text)
 	}
 	size, err := units.RAMInBytes(strings.Join(strings.Fields(text), " "))
-	if err != nil || size <= 0 || size > api.LimitNumber.Max || !unicode.IsLetter(rune(text[len(text)-1])) {
+	if err != nil || size <= 0 || size > maxAmount || !unicode.IsLetter(rune(text[len(text)-1])) {
 		return 0, errors.New("enter a size with a unit, such as 512M or 1.5 GiB")
 	}
 	return size, nil

@@ -24,7 +24,7 @@ func (l *Lab) RemoteEnv(h Host) []string {
 }
 
 // configureRemoteAPI writes each host's daemon.json, and one certificate that serves as the CA, for the servers and
-// for the client.
+// for the client. The hosts also accept registries without TLS that a test starts on the machine itself.
 func (l *Lab) configureRemoteAPI(context.Context) error {
 	if !l.cfg.RemoteAPI {
 		return nil
@@ -37,7 +37,8 @@ func (l *Lab) configureRemoteAPI(context.Context) error {
 	for _, h := range l.Hosts() {
 		template.IPAddresses = append(template.IPAddresses, h.Address.AsSlice())
 		files[h.settingsFile()] = fmt.Appendf(nil, `{"tlsverify": true, "hosts": ["tcp://0.0.0.0:2376"],
-			"tlscacert": "%s/ca.pem", "tlscert": "%[1]s/cert.pem", "tlskey": "%[1]s/key.pem"}`, l.cfg.Dir)
+			"tlscacert": "%s/ca.pem", "tlscert": "%[1]s/cert.pem", "tlskey": "%[1]s/key.pem",
+			"insecure-registries": ["%s/32"]}`, l.cfg.Dir, l.Outside())
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -1,33 +1,40 @@
 // The changes that a user can make to a service, and their effects.
 
+import { signal } from "@preact/signals";
 import { call, get, message, path } from "./api";
 import { alive, tasksOf } from "./cluster";
 import type { Action } from "./confirm";
 import type { Service, ServiceSpec, UpdateConfig } from "./docker";
-import { count, duration, image } from "./format";
+import { count, image } from "./format";
 import { link } from "./route";
+import { interval } from "./spectext";
 import type { ServiceRow } from "./types";
 
 export const inspect = (row: ServiceRow) => get<Service>(path("api", "services", row.ID));
 
-/** Sends the service as the dialog has described it. The managers refuse that if somebody has changed it since. */
-async function update(s: Service, change: (spec: ServiceSpec) => void, query = {}) {
-  change(s.Spec);
-  const to = path("api", "services", s.ID, "update");
+/** Replaces a specification. The managers reject the request if the specification has changed since query.version. */
+export async function sendUpdate(id: string, spec: ServiceSpec, query: { version: number }, advice: string) {
   try {
-    return (await call<{ Warnings?: string[] }>("POST", to, { version: s.Version.Index, ...query }, s.Spec)).Warnings;
+    return (await call<{ Warnings?: string[] }>("POST", path("api", "services", id, "update"), query, spec)).Warnings;
   } catch (error) {
     if (!message(error).includes("out of sequence")) throw error;
-    throw new Error("The service has changed since this dialog was opened. Close the dialog and try again.");
+    throw new Error(`The service has changed ${advice}`);
   }
 }
 
-function rollout(row: ServiceRow, config: UpdateConfig = {}): string[] {
+/** Sends the service as the dialog has described it. */
+function update(s: Service, change: (spec: ServiceSpec) => void, query = {}) {
+  change(s.Spec);
+  const advice = "since this dialog was opened. Close the dialog and try again.";
+  return sendUpdate(s.ID, s.Spec, { version: s.Version.Index, ...query }, advice);
+}
+
+export function rollout(row: ServiceRow, config: UpdateConfig = {}): string[] {
   if (row.Mode.endsWith("job")) return ["The job will run again."];
   const tasks = tasksOf(row.ID).filter(alive).length;
   if (tasks === 0) return ["No tasks are running. New tasks will start."];
   const { Parallelism: atOnce = 1, Delay: delay, Order: order, FailureAction: onFailure } = config;
-  const pace = `${atOnce === 0 ? "all at once" : `${atOnce} at a time`}${delay ? `, ${duration(delay / 1e9)} apart` : ""}`;
+  const pace = `${atOnce === 0 ? "all at once" : `${atOnce} at a time`}${delay ? `, ${interval(delay)} apart` : ""}`;
   const away = atOnce === 0 || atOnce >= tasks ? ", so the service will be briefly unavailable" : "";
   const failure = { continue: "the update continues", rollback: "the service is rolled back" }[onFailure ?? ""];
   return [
@@ -57,28 +64,53 @@ export async function scale(row: ServiceRow): Promise<Action> {
   };
 }
 
-/** Returns the image with its digest, as the docker CLI sends it, so that all nodes run the same. */
-async function pinned(name: string): Promise<[string, string[]]> {
-  if (name.includes("@")) return [name, []];
+/**
+ * Looks for an image in its registry and on the nodes, and returns it with its digest, so that all nodes run the same
+ * image. If the lookup cannot decide whether the image exists, the result has the reason instead. It throws if the
+ * name is certainly unusable.
+ */
+async function resolveImage(name: string): Promise<{ pinned?: string; doubt?: string }> {
+  const parts = name.split("/");
+  // A URL cannot carry these parts: the browser would look up another name.
+  if (parts.some((part) => /^\.*$/.test(part))) {
+    throw new Error(`"${name}" is not a valid image name. Enter a name such as registry.example/web:1.`);
+  }
   try {
-    const to = path("api", "distribution", ...name.split("/"), "json");
-    return [`${name}@${(await get<{ Descriptor: { digest: string } }>(to)).Descriptor.digest}`, []];
+    const found = await get<{ Descriptor: { digest: string } }>(path("api", "distribution", ...parts, "json"));
+    return { pinned: name.includes("@") ? name : `${name}@${found.Descriptor.digest}` };
   } catch (error) {
-    return [name, [`The update has started, but each node resolves ${name} separately: ${message(error)}`]];
+    const [status, text] = [(error as Error).cause, message(error)];
+    if (status === 400 || status === 409) throw new Error(`Nothing was changed: ${text}`);
+    if (status !== 404) return { doubt: text };
+    // Docker's API also responds with 404 if the registry denies access.
+    if (text.startsWith("manifest for ")) {
+      throw new Error(`Nothing was changed: neither the registry nor a reachable node has ${name}. Check the name.`);
+    }
+    return {
+      doubt:
+        "the registry requires credentials, so the name is mistyped or the image is private. " +
+        "The check cannot use the credentials that are stored with the service, but the nodes will use them",
+    };
   }
 }
 
 export async function changeImage(row: ServiceRow): Promise<Action> {
   const s = await inspect(row);
+  /** The name about which the dialog has warned. */
+  const unverified = signal<string | undefined>(undefined);
   return {
     title: `Update ${row.Name}`,
-    verb: "Update",
+    verb: ({ value }) => (value === unverified.value ? "Update anyway" : "Update"),
     fields: { value: { label: "Image", initial: image(row.Image) } },
     effect: () => rollout(row, s.Spec.UpdateConfig),
     run: async ({ value = "" }) => {
-      const [name, warnings] = await pinned(value);
-      if (name === row.Image) return [`${row.Name} already uses this image. Nothing was changed.`];
-      return warnings.concat((await update(s, (spec) => (spec.TaskTemplate.ContainerSpec.Image = name))) ?? []);
+      const { pinned = value, doubt } = value === unverified.value ? {} : await resolveImage(value);
+      if (doubt) {
+        unverified.value = value;
+        throw new Error(`Cannot check that ${value} exists: ${doubt}.\nNothing has been changed yet.`);
+      }
+      if (pinned === row.Image) return [`${row.Name} already uses this image. Nothing was changed.`];
+      return update(s, (spec) => (spec.TaskTemplate.ContainerSpec.Image = pinned));
     },
   };
 }

@@ -22,7 +22,7 @@ export type Values = Record<string, string | undefined>;
 
 export interface Action {
   title: string;
-  verb: string;
+  verb: string | ((values: Values) => string);
   fields?: Record<string, Field>;
   /** Further content, below the fields. It keeps its state in signals, which effect and run can read. */
   body?: (values: Values) => ComponentChildren;
@@ -145,8 +145,9 @@ function Form({ action, close }: { action: Action; close: () => void }) {
         <button type="button" onClick={close}>
           Cancel
         </button>
-        <button type="submit" class="main" disabled={state.busy}>
-          {action.verb}
+        {/* The second click of a double-click must not confirm a warning that the first click has caused. */}
+        <button type="submit" class="main" disabled={state.busy} onClick={(e) => e.detail > 1 && e.preventDefault()}>
+          {typeof action.verb === "string" ? action.verb : action.verb(values)}
         </button>
       </div>
       <Failure text={state.error} />

@@ -6,6 +6,30 @@ export interface UpdateConfig {
   Delay?: number;
   Order?: string;
   FailureAction?: string;
+  Monitor?: number;
+  MaxFailureRatio?: number;
+}
+
+export interface ContainerSpec {
+  Image: string;
+  Command?: string[];
+  Args?: string[];
+  User?: string;
+  Dir?: string;
+  Hostname?: string;
+  TTY?: boolean;
+  Env?: string[];
+  Healthcheck?: {
+    Test?: string[];
+    Interval?: number;
+    Timeout?: number;
+    Retries?: number;
+    StartPeriod?: number;
+    StartInterval?: number;
+  };
+  Mounts?: { Type: string; Source?: string; Target: string; ReadOnly?: boolean }[];
+  Secrets?: { SecretName: string; File?: { Name: string } }[];
+  Configs?: { ConfigName: string; File?: { Name: string } }[];
 }
 
 export interface ServiceSpec {
@@ -15,16 +39,11 @@ export interface ServiceSpec {
   RollbackConfig?: UpdateConfig;
   TaskTemplate: {
     ForceUpdate?: number;
-    Resources?: Record<string, { NanoCPUs?: number; MemoryBytes?: number }>;
+    Resources?: Record<string, { NanoCPUs?: number; MemoryBytes?: number; Pids?: number }>;
     Placement?: { Constraints?: string[] };
-    ContainerSpec: {
-      Image: string;
-      TTY?: boolean;
-      Env?: string[];
-      Mounts?: { Type: string; Source?: string; Target: string; ReadOnly?: boolean }[];
-      Secrets?: { SecretName: string; File?: { Name: string } }[];
-      Configs?: { ConfigName: string; File?: { Name: string } }[];
-    };
+    Networks?: { Target: string; Aliases?: string[] }[];
+    RestartPolicy?: { Condition?: string; Delay?: number; MaxAttempts?: number; Window?: number };
+    ContainerSpec: ContainerSpec;
   };
 }
 
@@ -33,6 +52,7 @@ export interface Service {
   Version: { Index: number };
   Spec: ServiceSpec;
   PreviousSpec?: ServiceSpec;
+  Endpoint?: { VirtualIPs?: { NetworkID: string; Addr?: string }[] };
 }
 
 export interface Node {

@@ -20,9 +20,16 @@ export function PairsEditor(props: {
   /** What one pair is, such as "label". */
   noun: string;
   pairs: Pair[];
+  /** The elements of pairs whose values are not displayed until the user requests them. */
+  hidden?: Set<Pair>;
   set: (pairs: Pair[]) => void;
 }) {
   const { noun, pairs, set } = props;
+  const hidden = pairs.map((pair) => props.hidden?.has(pair));
+  const reveal = (row: HTMLElement | null, i: number, copy: Pair) => {
+    set(pairs.with(i, copy));
+    setTimeout(() => row?.querySelector("textarea")?.focus());
+  };
   return (
     <fieldset class="pairs">
       <legend>{props.title}</legend>
@@ -32,18 +39,29 @@ export function PairsEditor(props: {
             aria-label={`Name of ${noun} ${i + 1}`}
             placeholder="name"
             spellcheck={false}
+            readOnly={hidden[i]}
             value={name}
             onInput={(e) => set(pairs.with(i, [e.currentTarget.value, value]))}
           />
           {/* An input element would drop the line breaks of a value. */}
-          <textarea
-            aria-label={`Value of ${noun} ${name || i + 1}`}
-            placeholder="value"
-            rows={1}
-            spellcheck={false}
-            value={value}
-            onInput={(e) => set(pairs.with(i, [name, e.currentTarget.value]))}
-          />
+          {hidden[i] ? (
+            <button
+              type="button"
+              aria-label={`Show value of ${noun} ${name}`}
+              onClick={(e) => reveal(e.currentTarget.parentElement, i, [name, value])}
+            >
+              Show value
+            </button>
+          ) : (
+            <textarea
+              aria-label={`Value of ${noun} ${name || i + 1}`}
+              placeholder="value"
+              rows={1}
+              spellcheck={false}
+              value={value}
+              onInput={(e) => set(pairs.with(i, [name, e.currentTarget.value]))}
+            />
+          )}
           <button
             type="button"
             aria-label={`Remove ${noun} ${name || i + 1}`}

@@ -1,31 +1,19 @@
 // The list of services, and one service.
 
-import type { ComponentChildren } from "preact";
-import { changeImage, inspect, removeService, restart, rollBack, scale } from "./actions";
+import { changeImage, removeService, restart, rollBack, scale } from "./actions";
 import { get, path } from "./api";
 import { alive, nodes, phase, serviceNamed, services, session, sorted, taskName, tasksOf } from "./cluster";
 import { Act } from "./confirm";
-import type { ServiceSpec } from "./docker";
-import { bytes, count, image, matches } from "./format";
+import { count, image, matches } from "./format";
 import { Problems, problems } from "./health";
 import { useLoad } from "./hooks";
 import { HostNames, HostTable } from "./hosts";
 import { Logs } from "./logs";
 import { link, parameter } from "./route";
+import { EditService } from "./serviceedit";
+import { Settings } from "./settings";
 import type { ComposeFile, ServiceRow, TaskRow } from "./types";
-import {
-  Age,
-  Definitions,
-  Failure,
-  Heading,
-  Notes,
-  Replicas,
-  Search,
-  ServiceLink,
-  Table,
-  Tabs,
-  taskColumns,
-} from "./widgets";
+import { Age, Failure, Heading, Notes, Replicas, Search, ServiceLink, Table, Tabs, taskColumns } from "./widgets";
 
 export function ServiceTable({ rows }: { rows: ServiceRow[] }) {
   return (
@@ -91,6 +79,7 @@ const tabs = {
   hosts: "Host names",
   policy: "Policy",
   settings: "Settings",
+  edit: "Edit",
   file: "Compose file",
 };
 
@@ -118,7 +107,12 @@ export function ServiceScreen({ name, tab }: { name: string; tab: string }) {
       </p>
       <Problems list={problems((p) => p.ServiceID === s.ID)} />
       <Progress service={s} />
-      <Tabs label="Service" base={["services", name]} current={tab} tabs={{ ...tabs, hosts: s.Hosts && tabs.hosts }} />
+      <Tabs
+        label="Service"
+        base={["services", name]}
+        current={tab}
+        tabs={{ ...tabs, hosts: s.Hosts && tabs.hosts, edit: session.value?.Write ? tabs.edit : undefined }}
+      />
       <Tab key={s.ID} service={s} tab={tab} />
     </>
   );
@@ -134,6 +128,8 @@ function Tab({ service, tab }: { service: ServiceRow; tab: string }) {
       return <PolicyTab name={service.Name} />;
     case "settings":
       return <Settings service={service} />;
+    case "edit":
+      return session.value?.Write ? <EditService service={service} /> : <Settings service={service} />;
     case "file":
       return <File service={service} />;
     case "shell":
@@ -206,47 +202,6 @@ function ShellTab({ task }: { task?: TaskRow }) {
     <>
       {shell.value && <shell.value.Shell container={task.ContainerID} name={taskName(task)} />}
       <Failure text={shell.error} />
-    </>
-  );
-}
-
-/** Values that may be secret are folded away: pages are shown to others, and photographed. */
-const secretLike = /pass|secret|token|key|credential|:\/\/[^/]*:[^/]*@/i;
-
-function settings(spec: ServiceSpec): Record<string, [string, ComponentChildren][]> {
-  const c = spec.TaskTemplate.ContainerSpec;
-  const variable = (text: string): [string, ComponentChildren] => {
-    const [, name = "", value = ""] = /^([^=]*)=?(.*)$/s.exec(text) ?? [];
-    const folded = (
-      <details>
-        <summary>Show</summary>
-        {value}
-      </details>
-    );
-    return [name, secretLike.test(text) ? folded : value];
-  };
-  return {
-    Environment: (c.Env ?? []).map(variable),
-    Mounts: (c.Mounts ?? []).map((m) => [m.Target, `${m.Type} ${m.Source ?? ""}${m.ReadOnly ? ", read-only" : ""}`]),
-    Secrets: (c.Secrets ?? []).map((s) => [s.File?.Name ?? "", s.SecretName]),
-    Configs: (c.Configs ?? []).map((s) => [s.File?.Name ?? "", s.ConfigName]),
-    Resources: Object.entries(spec.TaskTemplate.Resources ?? {}).flatMap(([kind, r]): [string, string][] => {
-      const amounts = [r?.NanoCPUs && count(r.NanoCPUs / 1e9, "CPU"), r?.MemoryBytes && bytes(r.MemoryBytes)];
-      return amounts.some(Boolean) ? [[kind, amounts.filter(Boolean).join(", ")]] : [];
-    }),
-    Labels: Object.entries(spec.Labels ?? {}),
-    Placement: (spec.TaskTemplate.Placement?.Constraints ?? []).map((text) => ["constraint", text]),
-  };
-}
-
-function Settings({ service }: { service: ServiceRow }) {
-  const { value, error } = useLoad(String(service.Version), () => inspect(service));
-  return (
-    <>
-      <Failure text={error} />
-      {Object.entries(value ? settings(value.Spec) : {}).map(([title, rows]) => (
-        <Definitions key={title} title={title} rows={rows} />
-      ))}
     </>
   );
 }
