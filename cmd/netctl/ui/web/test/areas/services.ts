@@ -20,7 +20,7 @@ const assertNoSecret = async (page: Page) => assert.doesNotMatch(await page.inne
 function createService() {
   const flags = {
     env: ["Z=1", "UNSET_IN_TEST", "LINES=a\r\nb", "DB_PASSWORD=hunter2", `constructor=${hostile}`],
-    label: ["com.docker.stack.namespace=team", "shoal.allow.from=stack", `${hostile.replaceAll("=", " ")}=1`],
+    label: ["com.docker.stack.namespace=team", "shoal.allow.from=stack", "<img/>a/b?#%=1"],
     network: ["name=team_default,alias=shop"],
     publish: ["18342:80"],
     "limit-memory": ["123456789"],
