@@ -73,6 +73,7 @@ var routes = map[Rule][]string{
 		"GET /shoal/nodes/{node}/containers/json", "GET /shoal/nodes/{node}/containers/{id}/json",
 		"GET /shoal/nodes/{node}/containers/{id}/logs", "GET /shoal/nodes/{node}/containers/{id}/stats",
 		"GET /shoal/nodes/{node}/images/json", "GET /shoal/nodes/{node}/system/df", "GET /shoal/nodes/{node}/networks",
+		"GET /shoal/nodes/{node}/volumes", "GET /shoal/volumes/moves",
 	},
 	{false, Open}: {
 		"POST /services/create", "POST /networks/create", "POST /secrets/create", "POST /configs/create",

@@ -49,6 +49,7 @@ func (a *API) mountLocalVolumes(rt *wire.Router) {
 	handle(http.MethodPost, "/import", a.importVolume)
 	handle(http.MethodPost, "/release", a.releaseVolume)
 	handle(http.MethodPost, "/moves", a.createVolumeMove)
+	handle(http.MethodGet, "/moves", a.listVolumeMoves)
 	handle(http.MethodGet, "/moves/{id}", a.inspectVolumeMove)
 	handle(http.MethodDelete, "/moves/{id}", a.cancelVolumeMove)
 }

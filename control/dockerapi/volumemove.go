@@ -62,6 +62,17 @@ func planVolumeMove(v *store.View, id, name, from string, to *api.Node) (status 
 	return localvolumes.Status(v, m), ops, nil
 }
 
+// listVolumeMoves lists the moves that can still be canceled, without their progress.
+func (a *API) listVolumeMoves(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	v, moves := a.store().View(), []api.VolumeMoveStatus{}
+	for _, m := range store.All[*api.VolumeMove](v) {
+		if m.Undecided() {
+			moves = append(moves, localvolumes.Status(v, m))
+		}
+	}
+	return wire.WriteJSON(w, http.StatusOK, moves)
+}
+
 func (a *API) inspectVolumeMove(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	v := a.store().View()
 	m, err := store.Find[*api.VolumeMove](v, vars["id"])

@@ -20,8 +20,8 @@ const (
 
 // nodeRoutes lists the requests that managers can forward to a node as a whole, in the form of wire.Router.Routes.
 var nodeRoutes = []string{
-	"GET /containers/json", "GET /images/json", "GET /system/df", "GET /networks", "POST /images/prune",
-	removeImage, removeVolume, "DELETE /networks/{id}",
+	"GET /containers/json", "GET /images/json", "GET /volumes", "GET /system/df", "GET /networks",
+	"POST /images/prune", removeImage, removeVolume, "DELETE /networks/{id}",
 }
 
 const (

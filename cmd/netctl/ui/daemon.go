@@ -24,11 +24,15 @@ var readingRoutes = []string{
 	"GET /shoal/overview", "GET /shoal/usage", "GET /shoal/usage/{service}", "GET /shoal/talks", "GET /shoal/healed",
 	"GET /shoal/http", "GET /shoal/trace", "GET /shoal/whoami", "GET /shoal/allow/rules", "GET /shoal/allow/refused",
 	"GET /shoal/nodes/{node}/containers/{id}/logs",
+	"GET /shoal/volumes/moves", "GET /shoal/volumes/moves/{id}",
 	"GET /shoal/addresses",
 }
 
 // writingRoutes are those that --write adds. The last one makes the node call a registry.
 var writingRoutes = []string{
+	"POST /shoal/volumes/moves", "DELETE /shoal/volumes/moves/{id}", "DELETE /shoal/nodes/{node}/volumes/{name}",
+	"DELETE /shoal/nodes/{node}/images/{id}", "POST /shoal/nodes/{node}/images/prune",
+	"DELETE /shoal/nodes/{node}/networks/{id}", "DELETE /networks/{id}",
 	"POST /services/{id}/update", "DELETE /services/{id}", "POST /nodes/{id}/update", "DELETE /nodes/{id}",
 	"POST /secrets/create", "POST /secrets/{id}/update", "DELETE /secrets/{id}",
 	"POST /configs/create", "POST /configs/{id}/update", "DELETE /configs/{id}",

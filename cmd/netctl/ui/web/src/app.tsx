@@ -13,6 +13,7 @@ import { Events } from "./events";
 import { Health, problems } from "./health";
 import { useLoad } from "./hooks";
 import { ClusterPicture, NodeScreen } from "./nodes";
+import { Resources } from "./resources";
 import { link, route } from "./route";
 import { Secrets } from "./secrets";
 import { ServiceScreen, Services } from "./services";
@@ -53,6 +54,7 @@ const screens = new Map<string, Screen>([
   ],
   ["network", { label: "Network", show: () => <NetworkScreen />, hiddenFromDeployers: true }],
   ["secrets", { label: "Secrets", show: (tab, name) => <Secrets tab={tab} name={name} /> }],
+  ["resources", { label: "Resources", show: (tab) => <Resources tab={tab} />, onSingleHost: true }],
   ["events", { label: "Events", show: () => <Events />, onSingleHost: true }],
 ]);
 

@@ -1,0 +1,118 @@
+// Moves of volumes between nodes. The managers store each move, so it continues without the browser.
+
+import { signal } from "@preact/signals";
+import { useEffect, useState } from "preact/hooks";
+import { call, get, path } from "./api";
+import { nodes } from "./cluster";
+import { Act, type Action } from "./confirm";
+import { bytes } from "./format";
+import { useLoad } from "./hooks";
+import { Failure } from "./widgets";
+
+/** See api.VolumeMoveStatus. */
+interface Move {
+  ID: string;
+  Volumes: string[];
+  From: string;
+  To: string;
+  Phase: "copying" | "stopping" | "committed" | "aborted";
+  Error?: string;
+  Finished: boolean;
+  SourceDown: boolean;
+  OldCopies: string[] | null;
+  Starting: string[] | null;
+  Progress: { Pass: number; Total: number; Checked: number };
+}
+
+const route = "api/shoal/volumes/moves";
+
+/** The moves that the screen shows. A move stays with its result until the user leaves the screen. */
+const shown = signal<Move[]>([]);
+
+function show(moves: Move[]) {
+  shown.value = [...shown.value, ...moves.filter((m) => !shown.value.some(({ ID }) => ID === m.ID))];
+}
+
+/** tasksOf returns the running tasks that mount some volumes of the node. */
+export async function moveVolume(
+  query: { name: string; from: string },
+  tasksOf: (volumes: string[]) => Promise<string[]>,
+  started: () => void,
+): Promise<Action> {
+  const plan = await call<Move>("POST", route, { ...query, "dry-run": 1 });
+  const tasks = await tasksOf(plan.Volumes);
+  const targets = nodes.value.filter((n) => n.ID !== query.from && n.State === "ready" && n.Availability === "active");
+  const initial = targets.find((n) => n.Hostname === plan.To)?.ID;
+  return {
+    title: `Move volume ${query.name}`,
+    verb: "Move",
+    fields: { node: { label: "To node", initial, choices: targets.map((n) => [n.ID, n.Hostname]) } },
+    effect: () => [
+      `The data of ${plan.Volumes.join(", ")} will be copied from ${plan.From}.`,
+      tasks.length > 0
+        ? `These tasks will stop while the last changes are copied, and then start on the new node: ${tasks.join(", ")}.`
+        : "No running task uses the data, so no task will stop.",
+      `The old copy stays on ${plan.From} under a new name until you remove it.`,
+    ],
+    run: async ({ node = "" }) => {
+      show([await call<Move>("POST", route, { ...query, node })]);
+      started();
+      scrollTo(0, 0);
+      return [];
+    },
+  };
+}
+
+function abort(m: Move): Action {
+  return {
+    title: `Abort the move of ${m.Volumes.join(", ")}`,
+    verb: "Abort the move",
+    effect: () => [`The tasks will run on ${m.From}, and ${m.To} will delete its partial copy.`],
+    run: async () => {
+      const { Phase } = await call<Move>("DELETE", `${route}/${path(m.ID)}`);
+      return Phase === "committed" ? [`The move had already finished. The active copy is on ${m.To}.`] : [];
+    },
+  };
+}
+
+function step({ Phase, Progress: p, ...m }: Move): string {
+  if (Phase === "aborted") return `Aborted: ${m.Error}. The active copy is still on ${m.From}.`;
+  if (m.Starting?.length) return `The active copy is now on ${m.To}. Starting ${m.Starting.join(", ")}…`;
+  if (Phase === "committed") return `The active copy is now on ${m.To}. The old copy is ${m.OldCopies?.join(", ")}.`;
+  if (Phase === "stopping") return "Stopping the tasks and copying the last changes…";
+  if (p.Pass === 0) return `Checking the disk space and fetching the images on ${m.To}…`;
+  const what = p.Pass > 1 ? `Copying the changes (pass ${p.Pass})` : "Copying";
+  return `${what}: ${bytes(p.Checked)} of ${bytes(Math.max(p.Total, p.Checked))}`;
+}
+
+function MoveProgress({ first, finished }: { first: Move; finished: () => void }) {
+  const [final, setFinal] = useState<Move>();
+  const load = async () => final ?? get<Move>(`${route}/${path(first.ID)}`);
+  const { value: m = first, error } = useLoad(String(!final), load, final ? 0 : 500);
+  const active = m.Phase === "copying" || m.Phase === "stopping";
+  const cleanedUp = !active && (m.Finished || m.SourceDown);
+  const done = cleanedUp && !m.Starting?.length;
+  useEffect(() => {
+    if (done) setFinal(m);
+    if (!active) finished();
+  }, [active, done]);
+  const { Total, Checked } = m.Progress;
+  return (
+    <section class="problem move" aria-label={`Move of ${m.Volumes.join(", ")} to ${m.To}`}>
+      {active && <Act admin label="Abort" of={`the move of ${m.Volumes[0]}`} action={() => abort(m)} />}
+      <h2>
+        {m.Volumes.join(", ")}: {m.From} → {m.To}
+      </h2>
+      <p role={active ? undefined : "status"}>{step(m)}</p>
+      {active && <progress aria-label="Data copied" max={Math.max(Total, 1)} value={Checked} />}
+      <Failure text={error} />
+    </section>
+  );
+}
+
+export function Moves({ version, finished }: { version: number; finished: () => void }) {
+  // The request fails without a swarm. The list of volumes reports other failures.
+  useLoad(String(version), async () => nodes.value.length > 0 && show(await get<Move[]>(route)));
+  useEffect(() => () => (shown.value = []), []);
+  return shown.value.map((m) => <MoveProgress key={m.ID} first={m} finished={finished} />);
+}
