@@ -1,13 +1,18 @@
 // Numbers and names in words.
 
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+const hundredths = new Intl.NumberFormat("en", { maximumFractionDigits: 2 });
 
-export const number = (n = 0) => digits.format(n);
+/** Rounds to three significant digits and at most two decimals. A small value is not shown as zero. */
+export function number(n = 0): string {
+  if (n > 0 && n < 0.01) return "<0.01";
+  return (n < 1 ? hundredths : digits).format(n);
+}
 
 export function bytes(n = 0): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   const power = Math.min(Math.floor(Math.log2(Math.max(n, 1)) / 10), units.length - 1);
-  return `${number(n / 1024 ** power)} ${units[power]}`;
+  return `${number(power > 0 ? n / 1024 ** power : Math.ceil(n))} ${units[power]}`;
 }
 
 export const count = (n: number, word: string) => `${n.toLocaleString("en")} ${word}${n === 1 ? "" : "s"}`;

@@ -8,6 +8,7 @@ import { count } from "./format";
 import { useUsage } from "./hooks";
 import { LastLines, Tail } from "./logs";
 import { activate, drainNow, removeNode } from "./nodeactions";
+import { groupProblems, type ProblemGroup } from "./problemgroups";
 import { link } from "./route";
 import type { Problem } from "./types";
 import { Age, Heading, NodeLink, ServiceLink } from "./widgets";
@@ -53,7 +54,7 @@ function useRepairs(): Problem[] {
       Severity: "notice",
       Kind: "node",
       NodeID: n.NodeID,
-      Title: `${hostname(n.NodeID)} repaired its network configuration`,
+      Title: `Node ${hostname(n.NodeID)} repaired its network configuration`,
       Reason: `The node reverted ${count(n.Repairs ?? 0, "change")} made by another process in the last ten minutes.`,
       Advice: `To list the repairs, run netctl drift --healed --node ${hostname(n.NodeID)}.`,
     }));
@@ -83,17 +84,18 @@ export function Health() {
 }
 
 export function Problems({ list }: { list: Problem[] }) {
+  const groups = groupProblems(list, hostname);
   return (
     <>
-      {list.slice(0, problemsShown).map((p, i) => (
-        <Card key={p.ID} problem={p} output={i < withOutput} />
+      {groups.slice(0, problemsShown).map((group, i) => (
+        <Card key={group.ID} problem={group} output={i < withOutput} />
       ))}
-      {list.length > problemsShown && <p>Run netctl status to see {list.length - problemsShown} more.</p>}
+      {groups.length > problemsShown && <p>Run netctl status to see {groups.length - problemsShown} more.</p>}
     </>
   );
 }
 
-function Card({ problem: p, output }: { problem: Problem; output: boolean }) {
+function Card({ problem: p, output }: { problem: ProblemGroup; output: boolean }) {
   const service = cluster.value.services.get(p.ServiceID ?? "");
   const container = p.ContainerID ? { NodeID: p.NodeID, ID: p.ContainerID } : undefined;
   return (
@@ -109,13 +111,17 @@ function Card({ problem: p, output }: { problem: Problem; output: boolean }) {
       {p.Reason && <p class="reason">{p.Reason}</p>}
       {output && p.TaskID && <LastLines taskID={p.TaskID} />}
       {output && container && <Tail key={p.Reason} from={containerPath(container, "logs")} />}
-      {p.Advice && <p>{p.Advice}</p>}
+      {p.Advice && <p class="advice">{p.Advice}</p>}
       <footer>
-        <Remedy problem={p} />
+        {p.members.map((member) => (
+          <Remedy key={member.ID} problem={member} />
+        ))}
         {service && <ServiceLink name={service.Name} />}
         {service && p.TaskID && <a href={link(["services", service.Name, "logs"])}>View logs</a>}
         {container && <a href={containerLink(container)}>View container</a>}
-        <NodeLink id={p.NodeID} />
+        {p.members.map((member) => (
+          <NodeLink key={member.ID} id={member.NodeID} />
+        ))}
       </footer>
     </article>
   );
@@ -132,7 +138,7 @@ function Remedy({ problem: p }: { problem: Problem }) {
     case "activate":
       return node ? <Act main admin label={`Activate ${node.Hostname}`} action={() => activate(node)} /> : null;
     case "drain-now":
-      return node ? <Act admin label="Stop tasks now" action={() => drainNow(node)} /> : null;
+      return node ? <Act admin label={`Stop the tasks on ${node.Hostname} now`} action={() => drainNow(node)} /> : null;
     case "remove-node":
       return node ? <Act admin label={`Remove ${node.Hostname}`} action={() => removeNode(node)} /> : null;
   }

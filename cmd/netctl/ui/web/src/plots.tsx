@@ -80,7 +80,8 @@ function options(kind: Kind, width: number): uPlot.Options {
     cursor: { show: false },
     scales: {
       x: { range: (_, from, to) => [Math.min(from, to - leastSpan), to] },
-      y: { range: (_, __, most) => [0, most * 1.1 || 1] },
+      // On a smaller range, the rounded labels of the axis would all be the same.
+      y: { range: (_, __, most) => [0, Math.max(most * 1.1 || 1, 0.1)] },
     },
     axes: [
       { ...axis, size: 24, space: 60, incrs: [60, 120, 300, 600, 1200, 1800], values: (_, all) => all.map(clock) },

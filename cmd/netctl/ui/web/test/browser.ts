@@ -111,3 +111,13 @@ export async function checkScreen(page: Page, name: string) {
     assert(width <= viewport.width, `${name} is ${width} pixels wide on a screen of ${viewport.width}`);
   }
 }
+
+/** Returns the compressed size of the document and of the files that it has loaded so far, without API responses. */
+export async function downloadedKB(page: Page): Promise<number> {
+  const sizes = await page.evaluate(() =>
+    (performance.getEntries() as PerformanceResourceTiming[])
+      .filter((entry) => entry.initiatorType !== "fetch")
+      .map((entry) => entry.encodedBodySize ?? 0),
+  );
+  return Math.round(sizes.reduce((sum, size) => sum + size, 0) / 1000);
+}

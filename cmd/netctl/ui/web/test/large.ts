@@ -1,7 +1,7 @@
 // The page on a large cluster. bench/scale runs it, with the service s0 among others.
 
 import type { Page } from "playwright-core";
-import { checkScreen, netctl, withPage } from "./browser";
+import { checkScreen, downloadedKB, netctl, withPage } from "./browser";
 
 const rounds = 20;
 
@@ -31,12 +31,7 @@ async function oneChange(page: Page, replicas: number): Promise<number> {
 
 async function measure(page: Page) {
   await openPicture(page);
-  const files = await page.evaluate(() =>
-    (performance.getEntriesByType("resource") as PerformanceResourceTiming[])
-      .map((r) => r.toJSON() as typeof r)
-      .filter((r) => r.initiatorType !== "fetch"),
-  );
-  console.log(`  the first screen loads ${Math.round(files.reduce((n, r) => n + r.encodedBodySize, 0) / 1000)} kB`);
+  console.log(`  the first screen loads ${await downloadedKB(page)} kB`);
   await checkScreen(page, "large");
   const had = Number(await netctl("service", "inspect", "-f", "{{.Spec.Mode.Replicated.Replicas}}", "s0"));
   const took: number[] = [];
