@@ -59,20 +59,24 @@ func ask(
 	return keptTransport(docker).RoundTrip(req)
 }
 
-// daemonTransport carries requests to the daemon that netctl is connected to, whatever host they name.
+// daemonTransport carries requests to one daemon, whatever host they name.
 type daemonTransport struct {
 	*http.Transport
 	docker command.Cli
+	host   string
 }
 
 // keptTransport returns a transport that keeps connections for further requests: each new one may be a run of ssh.
 func keptTransport(docker command.Cli) daemonTransport {
-	dial := docker.Client().Dialer() // it knows the socket, TLS and SSH
+	return transportTo(docker, docker.DockerEndpoint().Host, docker.Client().Dialer()) // it knows TLS and SSH
+}
+
+func transportTo(docker command.Cli, host string, dial func(context.Context) (net.Conn, error)) daemonTransport {
 	return daemonTransport{&http.Transport{
 		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		MaxIdleConnsPerHost: 8,
 		IdleConnTimeout:     10 * time.Minute,
-	}, docker}
+	}, docker, host}
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -85,7 +89,7 @@ func (t daemonTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	resp, err := t.Transport.RoundTrip(req)
 	if err != nil {
-		return nil, fmt.Errorf("cannot reach shoald at %s: %w", t.docker.DockerEndpoint().Host, err)
+		return nil, fmt.Errorf("cannot reach shoald at %s: %w", t.host, err)
 	}
 	return resp, nil
 }

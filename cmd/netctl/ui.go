@@ -24,6 +24,7 @@ const defaultPagePort = 7462
 type pageOptions struct {
 	write, noBrowser bool
 	port             int
+	managers         []string
 	team             ui.TeamOptions
 }
 
@@ -37,6 +38,9 @@ func uiCommand(docker command.Cli) *cobra.Command {
 The web UI connects to a manager with your permissions, and runs until you
 press Ctrl-C. It is read-only unless you use --write.
 
+If the manager fails, the web UI switches to another manager. Over tcp:// and
+ssh://, it tries the managers' advertised addresses. Use --manager to add URLs.
+
 To share the web UI with a team, run it behind an authenticating reverse proxy.
 This requires --listen, --origin, --tls-cert, --tls-key, --tls-client-ca,
 --user-header and --tokens.`,
@@ -44,12 +48,19 @@ This requires --listen, --origin, --tls-cert, --tls-key, --tls-client-ca,
   netctl ui
 
   # Manage a remote cluster from your own computer
-  netctl -H ssh://root@192.0.2.1/run/shoal/shoal.sock ui --write`,
+  netctl -H ssh://root@192.0.2.1/run/shoal/shoal.sock ui --write
+
+  # Switch to another machine while the local daemon is down
+  netctl ui --manager ssh://root@192.0.2.2/run/shoal/shoal.sock`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			logrus.SetFormatter(plainWarnings{})
-			transport, portGiven := keptTransport(docker), cmd.Flags().Changed("port")
-			defer transport.CloseIdleConnections()
+			transport, err := newFailover(docker, o.managers)
+			if err != nil {
+				return err
+			}
+			transport.Start(cmd.Context())
+			portGiven := cmd.Flags().Changed("port")
 			switch {
 			case o.team == ui.TeamOptions{}:
 				return o.servePersonal(cmd.Context(), docker, transport, portGiven)
@@ -61,7 +72,9 @@ This requires --listen, --origin, --tls-cert, --tls-key, --tls-client-ca,
 	}
 	flags := cmd.Flags()
 	flags.BoolVar(&o.write, "write", false,
-		"Allow users to change services, nodes and stacks, and to open shells in tasks")
+		"Allow users to make the changes that their role permits, and to open shells")
+	flags.StringSliceVar(&o.managers, "manager", nil,
+		"URL of another manager to switch to if the current manager fails, in the format of -H (repeatable)")
 	flags.BoolVar(&o.noBrowser, "no-browser", false, "Print the URL without opening a browser")
 	flags.IntVar(&o.port, "port", defaultPagePort,
 		"Port to listen on at localhost. If you pass 0, or if the default port is in use, netctl picks a free port")
@@ -78,7 +91,7 @@ This requires --listen, --origin, --tls-cert, --tls-key, --tls-client-ca,
 	return cmd
 }
 
-func (o pageOptions) serveTeam(ctx context.Context, docker command.Cli, transport daemonTransport) error {
+func (o pageOptions) serveTeam(ctx context.Context, docker command.Cli, transport *ui.Failover) error {
 	gate, err := ui.ListenTeam(ctx, o.team, transport)
 	if err != nil {
 		return err
@@ -87,9 +100,9 @@ func (o pageOptions) serveTeam(ctx context.Context, docker command.Cli, transpor
 	return ui.New(gate, transport, o.write).Serve(ctx, docker.Err(), gate.Listener)
 }
 
-func (o pageOptions) servePersonal(ctx context.Context, docker command.Cli, transport daemonTransport,
+func (o pageOptions) servePersonal(ctx context.Context, docker command.Cli, transport *ui.Failover,
 	portGiven bool) error {
-	if _, err := docker.Client().Ping(ctx); err != nil { // the terminal is the place to learn of a wrong host
+	if err := ui.Ping(ctx, transport); err != nil { // the terminal is the place to learn of a wrong host
 		return err
 	}
 	gate, err := ui.ListenPersonal(o.port)

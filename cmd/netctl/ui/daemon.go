@@ -100,6 +100,13 @@ func (d daemon) call(r *http.Request, out any) error {
 	return json.NewDecoder(io.LimitReader(resp.Body, bodyBytesMax)).Decode(out)
 }
 
+// Ping returns an error unless the daemon behind a transport accepts netctl's own user.
+func Ping(ctx context.Context, transport http.RoundTripper) error {
+	ctx, cancel := context.WithCancel(ctx) // no timeout, because ssh may be asking for a passphrase
+	defer cancel()
+	return daemon{transport: transport}.call(request(ctx, http.MethodGet, "/_ping", nil, nil), nil)
+}
+
 func (d daemon) whoami(ctx context.Context) (user api.UserSpec, err error) {
 	err = d.call(request(ctx, http.MethodGet, "/shoal/whoami", nil, nil), &user)
 	return user, err

@@ -6,7 +6,7 @@ import "./app.css";
 import "./screens.css";
 import { type ComponentChild, render } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { known, lost, session, singleHost, watchCluster } from "./cluster";
+import { connectedHost, currentAt, known, lost, session, singleHost, stale, watchCluster } from "./cluster";
 import { Confirmation } from "./confirm";
 import { ContainerScreen, Containers } from "./containers";
 import { Events } from "./events";
@@ -90,6 +90,17 @@ function Errors() {
   return errors > 0 ? <span class="badge bad">{errors}</span> : null;
 }
 
+function ConnectionBanner() {
+  if (!lost.value && !stale.value) return null;
+  const time = currentAt ? ` from ${currentAt.toTimeString().slice(0, 8)}` : "";
+  return (
+    <p class="lost-banner" role="alert">
+      {stale.value && <b>Stale data{time}. </b>}
+      {lost.value ? `Reconnecting: ${lost.value}` : "This manager has no leader."}
+    </p>
+  );
+}
+
 function App() {
   const [screen = "", name = ""] = route.value.parts;
   const main = useRef<HTMLElement>(null);
@@ -114,17 +125,14 @@ function App() {
         {who && (
           <span class="who quiet" title={who.Write ? undefined : "Start netctl ui with --write to allow changes"}>
             {who.User}
+            {connectedHost.value && ` on ${connectedHost.value.Name}`}
             {!who.Write && " · read-only"}
           </span>
         )}
       </header>
-      {lost.value && (
-        <p class="lost-banner" role="alert">
-          {lost.value.replace(/[^.?]$/, "$&.")} {known.value && "The data may be out of date."} Reconnecting…
-        </p>
-      )}
+      <ConnectionBanner />
       <SingleHostNote />
-      <main ref={main} tabIndex={-1}>
+      <main ref={main} tabIndex={-1} class={stale.value ? "stale" : ""}>
         {known.value && <CurrentScreen />}
       </main>
       <Confirmation />

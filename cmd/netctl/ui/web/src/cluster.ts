@@ -20,6 +20,12 @@ export const known = signal(false);
 export const lost = signal("");
 /** Set if the web UI is connected to a worker or to a host without a swarm. The cluster then has no rows. */
 export const singleHost = signal<Host | undefined>(undefined);
+/** Set if the data may be out of date: the connection is lost, or the manager has no leader. */
+export const stale = computed(() => known.value && (lost.value !== "" || cluster.value.problems.has("managers")));
+/** The last time at which the data was known to be current. It is not set if the data has always been stale. */
+export let currentAt: Date | undefined;
+/** The host that netctl ui is connected to. It changes after a failover. */
+export const connectedHost = signal<{ Name: string; Swarm: { NodeID: string } } | undefined>(undefined);
 export const session = signal<Session | undefined>(undefined);
 /** Set while the page can be seen. A hidden page asks for nothing. */
 export const visible = signal(!document.hidden);
@@ -74,7 +80,7 @@ function apply(change: Overview) {
   lost.value = "";
 }
 
-const retryMs = 2000;
+const retryMs = 1000;
 /** The managers send a sign of life every 15 s. */
 const silenceMs = 35_000;
 
@@ -97,9 +103,14 @@ function connect(): () => void {
       (answer) => (session.value = answer),
       () => {}, // the stream fails too, and says why
     );
+    get<typeof connectedHost.value>("api/info").then(
+      (info) => (connectedHost.value = info),
+      () => {},
+    );
     const read = lines((text) => {
       heard();
       apply(JSON.parse(text));
+      if (!stale.value) currentAt = new Date();
     });
     stop = follow("api/shoal/overview", { follow: 1, local: 1 }, read, retry);
     heard();

@@ -4,7 +4,7 @@ import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { message } from "./api";
-import { session } from "./cluster";
+import { session, stale } from "./cluster";
 import { Failure, Notes } from "./widgets";
 
 /** An input of a dialog. */
@@ -61,7 +61,13 @@ export function Act(props: {
     }
   };
   return (
-    <button type="button" class={props.main ? "main" : ""} aria-label={props.of && title} onClick={ask}>
+    <button
+      type="button"
+      class={props.main ? "main" : ""}
+      aria-label={props.of && title}
+      disabled={stale.value}
+      onClick={ask}
+    >
       {props.label}
     </button>
   );

@@ -1,7 +1,7 @@
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { get, message } from "./api";
-import { session, singleHost, visible } from "./cluster";
+import { lost, session, singleHost, visible } from "./cluster";
 import type { Usage } from "./types";
 
 /** The time in milliseconds, to the second. */
@@ -23,6 +23,10 @@ export interface Loaded<T> {
 export function useLoad<T>(key: string, load: () => Promise<T>, everyMs = 0): Loaded<T> {
   const [loaded, setLoaded] = useState<Loaded<T>>({});
   const paused = everyMs > 0 && !visible.value;
+  const [attempt, setAttempt] = useState(0);
+  useEffect(() => {
+    if (!lost.value && loaded.error) setAttempt(attempt + 1); // the web UI has reconnected
+  }, [lost.value]);
   useEffect(() => {
     if (paused) return;
     let timer = 0;
@@ -41,7 +45,7 @@ export function useLoad<T>(key: string, load: () => Promise<T>, everyMs = 0): Lo
       wanted = false;
       clearTimeout(timer);
     };
-  }, [key, paused]);
+  }, [key, paused, attempt]);
   return loaded;
 }
 

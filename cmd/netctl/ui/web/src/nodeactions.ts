@@ -1,7 +1,7 @@
 // The changes that an admin can make to a node, and their effects.
 
 import { call, get, path } from "./api";
-import { alive, cluster, taskName, tasksOn } from "./cluster";
+import { alive, cluster, connectedHost, taskName, tasksOn } from "./cluster";
 import type { Action } from "./confirm";
 import type { Node } from "./docker";
 import { listed } from "./format";
@@ -61,8 +61,8 @@ export function activate(row: NodeRow): Action {
 
 export async function changeRole(row: NodeRow): Promise<Action> {
   const [role, verb] = row.Role === "manager" ? ["worker", "Demote"] : ["manager", "Promote"];
-  const [all, info] = await Promise.all([get<Node[]>("api/nodes"), get<{ Swarm: { NodeID: string } }>("api/info")]);
-  const effects = roleEffects(all, row.ID, role, info.Swarm.NodeID);
+  const all = await get<Node[]>("api/nodes");
+  const effects = roleEffects(all, row.ID, role, connectedHost.value?.Swarm.NodeID ?? "");
   return {
     title: `${verb} ${row.Hostname} to a ${role}`,
     verb,

@@ -15,6 +15,7 @@ import type { Area } from "./user";
 
 /** The files in the directory areas. Each exports the functions of an Area. */
 const areas = (await readdir("test/areas")).map((file) => basename(file, ".ts"));
+areas.push(...areas.splice(areas.indexOf("failover"), 1));
 
 /** Creates a user, and returns the environment with which netctl acts as that user. */
 async function createUser(directory: string, name: string, ...flags: string[]): Promise<Record<string, string>> {

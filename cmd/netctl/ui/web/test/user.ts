@@ -1,5 +1,7 @@
 // The actions of a user that several browser tests need.
 
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
 import type { Page } from "playwright-core";
 import { setting } from "./browser";
 
@@ -35,3 +37,6 @@ export interface Area {
 
 /** Returns the address of a host's API, such as that of h2, for netctl -H. */
 export const socketOf = (host: string) => `unix://${setting("LAB")}/${host}/shoal.sock`;
+
+/** Runs a command of labctl, such as kill, on the test's lab. */
+export const labctl = (...args: string[]) => promisify(execFile)(setting("LABCTL"), ["-dir", setting("LAB"), ...args]);
