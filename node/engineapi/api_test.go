@@ -462,7 +462,7 @@ func TestEvents(t *testing.T) {
 func TestPastEvents(t *testing.T) {
 	h := newHost(t)
 	for second := range int64(5) {
-		h.events.Add(events.Message{Type: "container", Action: "start", Time: 100 + second,
+		h.events.Add(events.Message{Scope: localScope, Type: "container", Action: "start", Time: 100 + second,
 			TimeNano: (100 + second) * 1e9, Actor: events.Actor{ID: fmt.Sprint("c", second)}})
 	}
 	stream := h.eventStream("?since=101&until=103")

@@ -22,12 +22,16 @@ import (
 // eventRecord is the file that keeps events while the daemon is away: one JSON message a line, the newest last. What
 // happened just before a power cut may be missing.
 type eventRecord struct {
-	path        string
-	lines, size int // size in bytes
+	path string
+	// appended counts the events that were added since the file was rewritten. size is in bytes.
+	appended, size int
 }
 
 // recordMax bounds the file, in bytes. Events are 300 bytes long, those of containers with many labels longer.
-const recordMax = 16 << 20
+const recordMax = 32 << 20
+
+// classBytesMax bounds the events of one class in a rewritten file. Half of the file remains for new events.
+const classBytesMax = recordMax / 2 / int(eventClasses)
 
 // OpenEvents returns Events with those that the file at path keeps. Save must run for later ones to be kept.
 func OpenEvents(path string, log *slog.Logger) *Events {
@@ -38,7 +42,7 @@ func OpenEvents(path string, log *slog.Logger) *Events {
 		log.Warn("failed to load saved events, so docker events shows none from before the daemon started",
 			"error", err)
 	}
-	e.past = past[max(0, len(past)-2*pastEvents):]
+	e.past = trimmed(past)
 	for _, m := range e.past {
 		if m.Scope != localScope {
 			e.newSince = max(e.newSince, m.TimeNano+1)
@@ -57,8 +61,7 @@ func (e *Events) Save(ctx context.Context, log *slog.Logger) {
 			done = true
 		}
 		e.mu.Lock()
-		past := slices.Clone(e.past)
-		unsaved := min(e.unsaved, len(past))
+		past, unsaved := e.past, e.unsaved
 		e.unsaved = 0
 		e.mu.Unlock()
 		err := e.record.add(past, unsaved)
@@ -79,7 +82,7 @@ func (r *eventRecord) read() (past []events.Message, err error) {
 		return nil, err
 	}
 	defer file.Close()
-	r.lines = 2 * pastEvents // the next event begins a new file, since the last line may be half a one
+	r.appended = pastEvents // the next event begins a new file, since the last line may be half a one
 	lines := bufio.NewScanner(io.LimitReader(file, recordMax))
 	lines.Buffer(nil, recordMax)
 	for lines.Scan() {
@@ -96,18 +99,21 @@ func (r *eventRecord) add(all []events.Message, newest int) error {
 	if newest == 0 {
 		return nil
 	}
-	text, lines, err := encodeEvents(all[len(all)-newest:])
+	if r.appended+newest <= pastEvents { // trimming never removes any of the newest pastEvents
+		text, err := encodeEvents(all[len(all)-newest:])
+		if err != nil {
+			return err
+		}
+		if r.size+len(text) <= recordMax {
+			r.appended, r.size = r.appended+newest, r.size+len(text)
+			return r.append(text)
+		}
+	}
+	text, err := encodeEvents(trimmed(all))
 	if err != nil {
 		return err
 	}
-	if r.lines+lines <= 2*pastEvents && r.size+len(text) <= recordMax {
-		r.lines, r.size = r.lines+lines, r.size+len(text)
-		return r.append(text)
-	}
-	if text, lines, err = encodeEvents(all[max(0, len(all)-pastEvents):]); err != nil {
-		return err
-	}
-	r.lines, r.size = lines, len(text)
+	r.appended, r.size = 0, len(text)
 	return durable.WritePlain(r.path, text, 0o600)
 }
 
@@ -123,20 +129,21 @@ func (r *eventRecord) append(text []byte) error {
 	return errors.Join(err, file.Close())
 }
 
-// encodeEvents returns the lines of the newest events that have room in half a file.
-func encodeEvents(list []events.Message) (text []byte, lines int, err error) {
+// encodeEvents returns the lines of the newest events of each class that fit in classBytesMax.
+func encodeEvents(list []events.Message) ([]byte, error) {
 	var all [][]byte
-	size := 0
+	var sizes [eventClasses]int
 	for _, m := range slices.Backward(list) {
 		line, err := json.Marshal(m)
 		if err != nil {
-			return nil, 0, fmt.Errorf("encode an event: %w", err)
+			return nil, fmt.Errorf("encode an event: %w", err)
 		}
-		if size += len(line) + 1; size > recordMax/2 {
-			break
+		class := classOf(m)
+		sizes[class] += len(line) + 1
+		if sizes[class] <= classBytesMax {
+			all = append(all, append(line, '\n'))
 		}
-		all = append(all, append(line, '\n'))
 	}
 	slices.Reverse(all)
-	return bytes.Join(all, nil), len(all), nil
+	return bytes.Join(all, nil), nil
 }

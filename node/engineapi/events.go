@@ -16,9 +16,13 @@ import (
 // Events sends the events of the node, and on a manager those of the cluster, to all listeners. It keeps the newest
 // for clients that ask for the past. A listener that reads too slowly loses events and does not delay the others.
 type Events struct {
-	mu        sync.Mutex
-	past      []events.Message // the newest is last
-	listeners map[chan events.Message]struct{}
+	mu sync.Mutex
+	// past has the newest event last. Its elements are never overwritten, so Save reads them without the lock.
+	past []events.Message
+	// untrimmed counts the events that were added since past was trimmed.
+	untrimmed int
+	// listeners is true for the listeners that receive task failures.
+	listeners map[chan events.Message]bool
 
 	// record is nil if nothing is kept on disk. It lacks the newest unsaved events, of which unsavedSome tells.
 	record      *eventRecord
@@ -32,28 +36,25 @@ type Events struct {
 // localScope is the scope of events of the node. The others are the cluster's.
 const localScope = "local"
 
-const (
-	// pastEvents is how many events are kept at least, and half of how many are kept at most.
-	pastEvents = 1000
-	// eventBuffer is how many events a listener may lag behind.
-	eventBuffer = 256
-)
+// eventBuffer is how many events a listener may lag behind.
+const eventBuffer = 256
 
 // NewEvents returns Events without listeners.
 func NewEvents() *Events {
-	return &Events{listeners: map[chan events.Message]struct{}{}, unsavedSome: make(chan struct{}, 1)}
+	return &Events{listeners: map[chan events.Message]bool{}, unsavedSome: make(chan struct{}, 1)}
 }
 
 // listen returns the kept events since a time, none if that is zero, and the channel that gets every later event until
-// stop is called.
-func (e *Events) listen(since time.Time) (past []events.Message, news <-chan events.Message, stop func()) {
+// stop is called. Task failures are included only if types, the values of the client's type filter, name them.
+func (e *Events) listen(since time.Time, types ...string) (past []events.Message, _ <-chan events.Message, _ func()) {
+	tasks := slices.Contains(types, string(wire.TaskEventType))
 	ch := make(chan events.Message, eventBuffer)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.listeners[ch] = struct{}{}
+	e.listeners[ch] = tasks
 	if !since.IsZero() {
 		for _, m := range e.past {
-			if m.TimeNano >= since.UnixNano() {
+			if m.TimeNano >= since.UnixNano() && (tasks || m.Type != wire.TaskEventType) {
 				past = append(past, m)
 			}
 		}
@@ -73,16 +74,20 @@ func (e *Events) Add(m events.Message) {
 	if m.Scope != localScope && m.TimeNano < e.newSince {
 		return
 	}
-	if len(e.past) == 2*pastEvents {
-		e.past = slices.Delete(e.past, 0, pastEvents)
+	if e.untrimmed == pastEvents {
+		e.past, e.untrimmed = trimmed(e.past), 0
 	}
+	e.untrimmed++
 	e.past = append(e.past, m)
 	e.unsaved++
 	select {
 	case e.unsavedSome <- struct{}{}:
 	default:
 	}
-	for ch := range e.listeners {
+	for ch, tasks := range e.listeners {
+		if !tasks && m.Type == wire.TaskEventType {
+			continue
+		}
 		select {
 		case ch <- m:
 		default:
@@ -140,7 +145,7 @@ func (a *API) streamEvents(w http.ResponseWriter, r *http.Request, _ map[string]
 		ctx, cancel = context.WithDeadline(ctx, until)
 		defer cancel()
 	}
-	past, news, stop := a.cfg.Events.listen(since)
+	past, news, stop := a.cfg.Events.listen(since, filters["type"]...)
 	defer stop()
 	stream, err := wire.NewJSONStream(w)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -180,7 +181,55 @@ func TestEventsSurvive(t *testing.T) {
 	if !slices.Equal(got, []string{"web", "box"}) {
 		t.Errorf("after damage: %q", got)
 	}
-	if got = run(func(*Events) {}); len(got) < pastEvents || len(got) > 2*pastEvents || got[0] != "many" {
+	if got = run(func(*Events) {}); len(got) != pastEvents+1 || got[0] != "web" || got[1] != "many" {
 		t.Errorf("%d are kept of many", len(got))
+	}
+}
+
+func clusterEvent(kind events.Type, id string, attributes map[string]string) events.Message {
+	return events.Message{Type: kind, Scope: "swarm", TimeNano: time.Now().UnixNano(),
+		Actor: events.Actor{ID: id, Attributes: attributes}}
+}
+
+func TestCrashLoopKeepsChangesOfUsers(t *testing.T) {
+	path, log := filepath.Join(t.TempDir(), "events"), slog.New(slog.DiscardHandler)
+	e := OpenEvents(path, log)
+	e.Add(clusterEvent(events.ServiceEventType, "deployed", map[string]string{"user": "anna"}))
+	large := map[string]string{"user": "a label", "large": strings.Repeat("x", 2*classBytesMax/pastEvents)}
+	for range 2 * pastEvents {
+		e.Add(clusterEvent("task", "failed", nil))
+		e.Add(clusterEvent(events.NodeEventType, "reported", nil))
+		e.EmitContainer(events.ActionDie, "died", large)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	e.Save(ctx, log)
+	for name, e := range map[string]*Events{"in memory": e, "after a restart": OpenEvents(path, log)} {
+		past, _, stop := e.listen(time.Unix(1, 0), "task")
+		stop()
+		if past[0].Actor.ID != "deployed" || len(past) > 4*pastEvents+1 {
+			t.Errorf("%s: the history has %d events, and starts with %s", name, len(past), past[0].Actor.ID)
+		}
+	}
+}
+
+func TestTaskFailuresRequireAFilter(t *testing.T) {
+	for filters, want := range map[string]int{
+		``: 0, `{"scope":["swarm"]}`: 0, `{"type":["service"]}`: 0, `{"service":["web"]}`: 0,
+		`{"type":["task"]}`: 2, `{"type":["service","task"],"service":["web"]}`: 2,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			e := NewEvents()
+			fail := func() { e.Add(clusterEvent("task", "t1", map[string]string{"name": "web.1.t1"})) }
+			fail()
+			time.AfterFunc(time.Second, fail)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			w, a := httptest.NewRecorder(), &API{cfg: Config{Events: e}}
+			r := httptest.NewRequestWithContext(ctx, "GET", "/events?since=1&filters="+url.QueryEscape(filters), nil)
+			if err := a.streamEvents(w, r, nil); err != nil || strings.Count(w.Body.String(), "\n") != want {
+				t.Errorf("filters %s: want %d events, got %s, %v", filters, want, w.Body, err)
+			}
+		})
 	}
 }
