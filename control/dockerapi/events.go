@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 )
 
@@ -19,9 +21,9 @@ const eventBuffer = 1024
 // membershipCheck is how often Events checks whether the node has become a manager, or a manager of another cluster.
 const membershipCheck = time.Second
 
-// Events calls send for every change of a service, node or network of the cluster until ctx ends, in order and from
-// one goroutine. While the node is not a manager there are no such events. Some are lost if the reader lags too far
-// behind, or if the manager replaces its state by a snapshot.
+// Events calls send for every change of a service, node, network, secret or config and for every task failure until
+// ctx ends, in order and from one goroutine. While the node is not a manager there are no such events. Some are lost if
+// the reader lags too far behind, or if the manager replaces its state by a snapshot.
 func (a *API) Events(ctx context.Context, send func(events.Message)) {
 	check := time.NewTicker(membershipCheck)
 	defer check.Stop()
@@ -52,13 +54,64 @@ func (a *API) follow(ctx context.Context, s *store.Store, check <-chan time.Time
 			if !ok || batch.Err != nil {
 				return
 			}
-			for _, c := range batch.Changes {
-				if m, ok := eventOf(c, batch.At); ok {
-					send(withStack(m, c, batch.View))
-				}
-			}
+			sendEvents(batch, send)
 		}
 	}
+}
+
+// sendEvents sends the events of one commit.
+func sendEvents(batch store.Batch, send func(events.Message)) {
+	for _, c := range batch.Changes {
+		if m, ok := eventOf(c, batch.At); ok {
+			send(withStack(withAuthor(m, batch.Author), c, batch.View))
+		}
+		if m, ok := failureEvent(c, batch.View); ok {
+			send(withStack(m, c, batch.View))
+		}
+	}
+}
+
+// withAuthor adds the author of a change to its event. Shoal's own changes have a separate attribute, so that no user
+// name can be mistaken for Shoal.
+func withAuthor(m events.Message, author store.Author) events.Message {
+	switch author {
+	case store.UnknownAuthor:
+	case store.SystemAuthor:
+		m.Actor.Attributes["automatic"] = "true"
+	default:
+		m.Actor.Attributes[wire.EventUser] = eventText(string(author), eventTextLengthMax)
+	}
+	return m
+}
+
+// failureActions are the event actions for the states of failed tasks.
+var failureActions = map[swarm.TaskState]events.Action{
+	swarm.TaskStateFailed: "fail", swarm.TaskStateRejected: "reject",
+}
+
+// failureEvent returns an event if the change reports that a service's task has failed or was rejected.
+func failureEvent(c store.Change, v *store.View) (m events.Message, ok bool) {
+	old, _ := c.Old.(*api.Task)
+	t, _ := c.New.(*api.Task)
+	if old == nil || t == nil || t.Serviceless() ||
+		failureActions[t.Status.State] == "" || failureActions[old.Status.State] != "" {
+		return m, false
+	}
+	a := attributes{
+		"name": taskName(t), "service": t.ServiceName, "service.id": t.ServiceID, "node.id": t.NodeID,
+		"error": eventText(t.Status.Err, eventTextLengthMax),
+	}
+	if n := v.Node(t.NodeID); n != nil {
+		a["node"] = eventText(nodeName(n), eventNameLengthMax)
+	}
+	if status := t.Status.ContainerStatus; status != nil && status.ExitCode != 0 {
+		a["exitCode"] = strconv.Itoa(status.ExitCode)
+	}
+	return events.Message{
+		Type: wire.TaskEventType, Action: failureActions[t.Status.State],
+		Actor: events.Actor{ID: t.ID, Attributes: a},
+		Scope: scopeSwarm, Time: t.UpdatedAt.Unix(), TimeNano: t.UpdatedAt.UnixNano(),
+	}, true
 }
 
 // withStack adds the stack of the event's object to its attributes, which decides whether a deployer gets the event.
@@ -105,6 +158,11 @@ func eventOf(c store.Change, committed time.Time) (m events.Message, ok bool) {
 		if o.Predefined { // the nodes had it before, only its entry is new
 			return m, false
 		}
+		if old, existed := c.Old.(*api.Network); existed {
+			a := attributes(m.Actor.Attributes)
+			a.changedKeys("labels", old.Spec.Labels, o.Spec.Labels)
+			a.changedFields(&old.Spec, &o.Spec)
+		}
 	case api.FileObject:
 		old, _ := c.Old.(api.FileObject)
 		return fileEvent(m, old, o, c.New == nil)
@@ -150,8 +208,33 @@ func serviceAttributes(old, s *api.Service) attributes {
 	}
 	if s.UpdateStatus != nil {
 		a.changed("updatestate", updateState(old), updateState(s))
+		a.changedUpdate(old.UpdateStatus, s.UpdateStatus)
+	}
+	if old.SpecVersion != s.SpecVersion {
+		a.changedService(&old.Spec, &s.Spec)
+	}
+	if was, is := old.JobStatus, s.JobStatus; was != nil && is != nil && was.JobIteration != is.JobIteration {
+		a["run"] = "started"
+	}
+	if old.RegistryAuth != s.RegistryAuth {
+		a["registryauth"] = "changed"
 	}
 	return a
+}
+
+// changedUpdate marks the start of a rollback, and adds the reason for a rollback or a pause. old may be nil.
+func (a attributes) changedUpdate(old, now *swarm.UpdateStatus) {
+	restarted := old == nil || old.StartedAt == nil || now.StartedAt == nil || !old.StartedAt.Equal(*now.StartedAt)
+	switch now.State {
+	case swarm.UpdateStateRollbackStarted:
+		if restarted {
+			a["rollback"], a["message"] = "true", eventText(now.Message, eventTextLengthMax)
+		}
+	case swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused:
+		if old == nil || old.State != now.State {
+			a["message"] = eventText(now.Message, eventTextLengthMax)
+		}
+	}
 }
 
 func imageOf(s *api.Service) string {
@@ -187,6 +270,10 @@ func nodeAttributes(old, n *api.Node) attributes {
 	if was, is := old.ManagerStatus, n.ManagerStatus; was != nil && is != nil {
 		a.changed("leader", strconv.FormatBool(was.Leader), strconv.FormatBool(is.Leader))
 		a.changed("reachability", string(was.Reachability), string(is.Reachability))
+	}
+	if old.SpecVersion != n.SpecVersion {
+		a.changedKeys("labels", old.Spec.Labels, n.Spec.Labels)
+		a.changedFields(&old.Spec, &n.Spec)
 	}
 	return a
 }

@@ -237,7 +237,9 @@ func fileEvent(m events.Message, old, file api.FileObject, deleted bool) (events
 	case state.Former == api.FileRemoved:
 		m.Action = events.ActionRemove
 	case old == nil && state.Generation > 0:
-		m.Action = events.ActionUpdate
+		m.Action, m.Actor.Attributes["rotated"] = events.ActionUpdate, "true"
+	case old != nil:
+		attributes(m.Actor.Attributes).changedKeys("labels", old.Content().Labels, file.Content().Labels)
 	}
 	return m, true
 }

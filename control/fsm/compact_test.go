@@ -98,3 +98,20 @@ func BenchmarkEntry(b *testing.B) {
 		})
 	}
 }
+
+func TestEveryFormatCarriesTheAuthor(t *testing.T) {
+	for _, version := range []int{1, compactVersion} {
+		raw, err := EncodeFor(version, Command{Now: day, Author: "anna", Ops: newTasks(1)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c, err := Decode(raw); err != nil || c.Author != "anna" {
+			t.Errorf("version %d: the author is %q, %v", version, c.Author, err)
+		}
+		// Existing logs have no author.
+		c, err := Decode(bytes.Replace(raw, []byte(`"Author":"anna",`), nil, 1))
+		if err != nil || c.Author != "" || len(c.Ops) != 1 {
+			t.Errorf("version %d: an entry without an author decodes to %+v, %v", version, c, err)
+		}
+	}
+}
