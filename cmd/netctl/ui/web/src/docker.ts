@@ -68,5 +68,7 @@ export interface DockerEvent {
   Type: string;
   Action: string;
   Actor: { ID: string; Attributes?: Record<string, string> };
+  scope: string;
   time: number;
+  timeNano: number;
 }

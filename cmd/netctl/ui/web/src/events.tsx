@@ -1,84 +1,106 @@
-// What has happened in the swarm, the newest first.
+// The Events screen: changes in the cluster, task failures, and the connected host's standalone containers.
 
 import { useEffect, useState } from "preact/hooks";
 import { follow, lines } from "./api";
-import { lost, visible } from "./cluster";
-import type { DockerEvent } from "./docker";
-import { image, matches } from "./format";
-import { parameter } from "./route";
+import { cluster, lost, visible } from "./cluster";
+import { type EventRow, EventRows } from "./eventrows";
+import { matches } from "./format";
+import { link, parameter } from "./route";
 import { Failure, Heading, Search, ServiceLink, Table } from "./widgets";
 
-interface Row {
-  number: number;
-  time: Date;
-  kind: string;
-  name: string;
-  what: string;
-}
-
-const eventsKept = 5000;
 const batchMs = 100;
-const past: Record<string, string> = { create: "created", remove: "removed" };
+const retryMs = 2000;
 
-/** Returns an event in words. Docker has pairs of attributes for what has changed: image.old and image.new. */
-function describe({ Action, Actor: { Attributes: a = {} } }: DockerEvent): string {
-  if (a.reason) return a.reason;
-  const changes = Object.entries(a).flatMap(([key, value]) => {
-    const [field = "", side] = key.split(".");
-    const old = a[`${field}.old`];
-    if (field === "updatestate" && side === "new") return [`update: ${value.replace("_", " ")}`];
-    return side === "new" ? [`${field}: ${old ? `${image(old)} → ` : ""}${image(value)}`] : [];
-  });
-  return changes.join(", ") || (past[Action] ?? "");
-}
+const filters = JSON.stringify({
+  type: ["service", "node", "network", "secret", "config", "task", "container"],
+  event: ["create", "update", "remove", "fail", "reject", "start", "kill", "die", "oom", "health_status", "destroy"],
+});
 
-export function Events() {
-  const [state, setState] = useState<{ rows: Row[]; ended?: string }>({ rows: [] });
+/** Follows the events. Each connection starts with the manager's whole history, which replaces the earlier rows. */
+function useEvents(): { rows: EventRow[]; error: string } {
+  const [rows, setRows] = useState<EventRow[]>([]);
+  const [error, setError] = useState("");
+  const [attempt, setAttempt] = useState(0);
   const paused = !visible.value || lost.value !== "";
   useEffect(() => {
+    setError("");
     if (paused) return;
-    let rows: Row[] = [];
-    let number = 0;
+    const received = new EventRows();
     let timer = 0;
-    const show = (ended?: string) => {
+    let retry = 0;
+    const show = () => {
       timer = 0;
-      rows = rows.slice(-eventsKept);
-      setState({ rows: rows.toReversed(), ended });
+      setRows(received.list());
     };
     const add = lines((text) => {
-      const e: DockerEvent = JSON.parse(text);
-      const name = e.Actor.Attributes?.name ?? e.Actor.ID;
-      rows.push({
-        number: number++,
-        time: new Date(e.time * 1000),
-        kind: e.Type,
-        name,
-        what: describe(e) || "changed",
-      });
+      received.add(JSON.parse(text));
       timer ||= setTimeout(show, batchMs);
     });
-    const stop = follow("api/events", { since: 1, filters: JSON.stringify({ scope: ["swarm"] }) }, add, show);
+    const stop = follow("api/events", { since: 1, filters }, add, (why) => {
+      setError(why);
+      retry = setTimeout(() => setAttempt(attempt + 1), retryMs);
+    });
     return () => {
       stop();
       clearTimeout(timer);
+      clearTimeout(retry);
     };
-  }, [paused]);
+  }, [paused, attempt]);
+  return { rows, error };
+}
+
+/** The screens that list the other types of object. */
+const lists: Record<string, string[]> = {
+  secret: ["secrets"],
+  config: ["secrets", "configs"],
+  network: ["resources", "networks"],
+  container: ["containers"],
+};
+
+function ObjectName({ row: { type, id, name, removed } }: { row: EventRow }) {
+  if (type === "service") return cluster.value.services.has(id) ? <ServiceLink name={name} /> : name;
+  if (type === "node") return cluster.value.nodes.has(id) ? <a href={link(["cluster", id])}>{name}</a> : name;
+  return removed ? name : <a href={link(lists[type] ?? [], { q: name })}>{name}</a>;
+}
+
+const time = (seconds: number) => new Date(seconds * 1000);
+
+function Description({ row }: { row: EventRow }) {
+  return (
+    <span>
+      <span class={row.failure ? "failure" : undefined}>{row.text}</span>{" "}
+      {row.count > 1 && (
+        <span class={row.failure ? "badge bad" : "badge"} title={`Since ${time(row.since).toLocaleString()}`}>
+          {row.count} times
+        </span>
+      )}
+    </span>
+  );
+}
+
+const searched = (r: EventRow) => [r.type, r.name, r.text, r.automatic ? "Shoal" : r.user, r.failure ? "failure" : ""];
+
+export function Events() {
+  const { rows, error } = useEvents();
   return (
     <>
       <Heading title="Events">
         <Search what="Search events" />
       </Heading>
-      <Failure text={state.ended} />
+      <Failure text={error} />
       <Table
         caption="Events"
-        rows={state.rows.filter((r) => matches(parameter("q"), r.kind, r.name, r.what))}
-        id={(r) => String(r.number)}
-        none="No events."
+        rows={rows.filter((r) => matches(parameter("q"), ...searched(r)))}
+        id={(r) => r.key}
+        none={rows.length > 0 ? "No events match the search." : "No events."}
         columns={{
-          Time: (r) => <time dateTime={r.time.toISOString()}>{r.time.toLocaleString()}</time>,
-          Type: (r) => r.kind,
-          Name: (r) => (r.kind === "service" ? <ServiceLink name={r.name} /> : r.name),
-          Event: (r) => r.what,
+          Time: ({ event }) => (
+            <time dateTime={time(event.time).toISOString()}>{time(event.time).toLocaleString()}</time>
+          ),
+          Type: (r) => (r.failure ? <span class="badge bad">{r.type}</span> : r.type),
+          Name: (r) => <ObjectName row={r} />,
+          Event: (r) => <Description row={r} />,
+          User: (r) => (r.automatic ? <span class="badge">Shoal</span> : r.user),
         }}
       />
     </>
