@@ -3,21 +3,21 @@ package ui
 import (
 	"fmt"
 	"net/http"
-
-	"github.com/moby/moby/api/types/swarm"
 )
 
 // joinCommand returns the command that adds a node with one role. It names netctl, because docker may be missing on
 // the new machine or connect to dockerd. The daemon allows GET /swarm only for admins.
 func joinCommand(r *http.Request, d daemon) (any, error) {
-	role := swarm.NodeRole(r.PathValue("role"))
-	if role != swarm.NodeRoleWorker && role != swarm.NodeRoleManager {
+	role := r.PathValue("role")
+	if role != "worker" && role != "manager" {
 		return nil, refusef(http.StatusBadRequest, "invalid role %q: use worker or manager", role)
 	}
 	get := func(path string, out any) error {
 		return d.call(request(r.Context(), http.MethodGet, path, nil, nil), out)
 	}
-	var cluster struct{ JoinTokens swarm.JoinTokens }
+	var cluster struct {
+		JoinTokens struct{ Worker, Manager string }
+	}
 	if err := get("/swarm", &cluster); err != nil {
 		return nil, err
 	}
@@ -25,7 +25,7 @@ func joinCommand(r *http.Request, d daemon) (any, error) {
 	if err := get("/info", &info); err != nil {
 		return nil, err
 	}
-	var node struct{ ManagerStatus *swarm.ManagerStatus }
+	var node struct{ ManagerStatus *struct{ Addr string } }
 	if err := get("/nodes/"+info.Swarm.NodeID, &node); err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func joinCommand(r *http.Request, d daemon) (any, error) {
 		return nil, refusef(http.StatusServiceUnavailable, "this node is not a manager: connect netctl ui to a manager")
 	}
 	token := cluster.JoinTokens.Worker
-	if role == swarm.NodeRoleManager {
+	if role == "manager" {
 		token = cluster.JoinTokens.Manager
 	}
 	return struct{ Command string }{fmt.Sprintf("netctl swarm join --token %s %s", token, node.ManagerStatus.Addr)}, nil

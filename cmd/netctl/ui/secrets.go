@@ -5,15 +5,16 @@ import (
 	"fmt"
 	"net/http"
 	"time"
-
-	"github.com/moby/moby/api/types/swarm"
 )
 
 // fileSummary is a secret or config without its content.
 type fileSummary struct {
 	ID        string
 	UpdatedAt time.Time
-	Spec      swarm.Annotations
+	Spec      struct {
+		Name   string
+		Labels map[string]string
+	}
 }
 
 // listWithoutContent serves the daemon's list of secrets or configs. The daemon includes the content of every config,

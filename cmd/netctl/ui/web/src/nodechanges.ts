@@ -30,10 +30,10 @@ export const labelOf = (constraint: string) => /^\s*node\.labels\.(.+?)\s*[=!]=/
 /** Describes the quorum of a number of managers. */
 export function quorum(managers: number): string[] {
   const tolerated = Math.floor((managers - 1) / 2);
-  const failures = tolerated ? `the failure of ${tolerated}` : "no manager failure";
+  const failures = tolerated ? count(tolerated, "manager failure") : "no manager failure";
   return [
     `The cluster will have ${count(managers, "manager")} with a quorum of ${managers - tolerated}, and will tolerate ${failures}.`,
-    ...(managers % 2 ? [] : [`An even number of managers tolerates no more failures than ${managers - 1}.`]),
+    ...(managers % 2 ? [] : ["An even number of managers is no more reliable than one manager fewer."]),
   ];
 }
 

@@ -33,7 +33,7 @@ function effects(cluster: string, connected = ""): string {
 }
 
 assert.match(effects("WL"), /2 managers with a quorum of 2, and will tolerate no manager failure\. An even/);
-assert.match(effects("WLM"), /3 managers with a quorum of 2, and will tolerate the failure of 1\.$/);
+assert.match(effects("WLM"), /3 managers with a quorum of 2, and will tolerate 1 manager failure\.$/);
 assert.match(effects("WLMm"), /4 managers with a quorum of 3.*count as failures: 1/);
 assert.match(effects("mLM"), /is down.*2 managers/);
 assert.match(effects("LMM", "0"), /is the leader.*web UI is connected/);
