@@ -10,7 +10,7 @@ import { connectedHost, currentAt, known, lost, session, singleHost, stale, watc
 import { Confirmation } from "./confirm";
 import { ContainerScreen, Containers } from "./containers";
 import { Events } from "./events";
-import { Health, problems } from "./health";
+import { errorCount, Health } from "./health";
 import { useLoad } from "./hooks";
 import { ClusterPicture, NodeScreen } from "./nodes";
 import { Resources } from "./resources";
@@ -86,7 +86,7 @@ function SingleHostNote() {
 }
 
 function Errors() {
-  const errors = problems((p) => p.Severity === "error").length;
+  const errors = errorCount();
   return errors > 0 ? <span class="badge bad">{errors}</span> : null;
 }
 

@@ -45,6 +45,12 @@ export function problems(about: (p: Problem) => boolean = () => true): Problem[]
     .sort((a, b) => a.Severity.localeCompare(b.Severity) || rank(a) - rank(b) || a.ID.localeCompare(b.ID));
 }
 
+/** Counts the cards of errors. */
+export function errorCount(): number {
+  const errors = problems((p) => p.Severity === "error");
+  return groupProblems(errors, hostname).length;
+}
+
 /** Returns the nodes that have lately put their network right. The managers do not know of that: it has passed. */
 function useRepairs(): Problem[] {
   return (useUsage(30_000).value?.Nodes ?? [])
@@ -62,7 +68,7 @@ function useRepairs(): Problem[] {
 
 export function Health() {
   const all = [...problems(), ...useRepairs()];
-  const errors = all.filter((p) => p.Severity === "error").length;
+  const errors = errorCount();
   const running = services.value.reduce((sum, s) => sum + (s.Running ?? 0), 0);
   const [tone, title] = lost.value
     ? ["warn", "Status unknown"]

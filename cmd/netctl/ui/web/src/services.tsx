@@ -168,7 +168,7 @@ function Tasks({ service }: { service: ServiceRow }) {
   const earlier = found.filter((t) => !alive(t)).sort((a, b) => Date.parse(b.Since) - Date.parse(a.Since));
   const shell = (t: TaskRow) =>
     phase(t) === "running" && (
-      <a href={link(["services", service.Name, "shell"], { task: t.ID })} aria-label={`Shell into ${taskName(t)}`}>
+      <a href={link(["services", service.Name, "shell"], { task: t.ID })} aria-label={`Open a shell in ${taskName(t)}`}>
         Open
       </a>
     );

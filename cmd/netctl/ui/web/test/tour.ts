@@ -62,7 +62,7 @@ async function loseLogs(page: Page) {
 
 async function openShell(page: Page) {
   await page.goBack();
-  await page.getByRole("link", { name: "Shell into shop_worker.h3" }).click();
+  await page.getByRole("link", { name: "Open a shell in shop_worker.h3" }).click();
   await page.locator(".xterm-rows").getByText("#").waitFor();
   await page.keyboard.type("echo $((6 * 7)) orders\n");
   await page.locator(".xterm-rows").getByText("42 orders").waitFor();
@@ -198,7 +198,7 @@ async function onlyRead(page: Page) {
   await see(page, "read-only");
   await page.getByLabel("Current tasks").waitFor();
   assert.equal(await page.getByRole("button").count(), 0);
-  assert.equal(await page.getByRole("link", { name: /Shell/ }).count(), 0);
+  assert.equal(await page.getByRole("link", { name: /shell/i }).count(), 0);
 }
 
 let visits = 0;
