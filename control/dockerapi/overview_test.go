@@ -43,12 +43,14 @@ func (p *page) Write(line []byte) (int, error) {
 	}
 }
 
-func (c *cluster) open(caller access.Caller) *page {
+func (c *cluster) open(caller access.Caller) *page { return c.openWith(caller, "follow=1") }
+
+func (c *cluster) openWith(caller access.Caller, query string) *page {
 	p := &page{ResponseRecorder: httptest.NewRecorder(), c: c, lines: make(chan []byte), ended: make(chan struct{})}
 	p.ctx, p.close = context.WithCancel(access.WithCaller(c.Context(), caller))
 	go func() {
 		defer close(p.ended)
-		c.router.ServeHTTP(p, httptest.NewRequestWithContext(p.ctx, "GET", "/shoal/overview?follow=1", nil))
+		c.router.ServeHTTP(p, httptest.NewRequestWithContext(p.ctx, "GET", "/shoal/overview?"+query, nil))
 	}()
 	synctest.Wait()
 	return p

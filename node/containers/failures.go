@@ -22,8 +22,8 @@ type history struct {
 	startedAt time.Time // zero while the container is not running, and for a container that the daemon has adopted
 	// interrupted is the task that Shoal has stopped in order to restart it. Its exit is not a failure.
 	interrupted string
-	// unhealthySince and healthOutput come from the first failed check that Failures saw. Later output often differs,
-	// and each difference would be a write to the Raft log.
+	// unhealthySince and healthOutput are set once while the container is unhealthy. The output often differs from
+	// check to check, and each difference would be a write to the Raft log.
 	unhealthySince time.Time
 	healthOutput   string
 }
@@ -65,6 +65,10 @@ func (h *history) noteHealth(now time.Time, health *container.Health) {
 	case health == nil || health.Status != container.Unhealthy:
 		h.unhealthySince, h.healthOutput = time.Time{}, ""
 	case h.unhealthySince.IsZero():
+		// Without a swarm, Failures is only called when a user asks, which may be long after the first failure.
+		if i := max(len(health.Log)-health.FailingStreak, 0); i < len(health.Log) {
+			now = health.Log[i].End
+		}
 		h.unhealthySince, h.healthOutput = now.UTC(), reportable(agent.FailedCheck(health))
 	}
 }

@@ -27,7 +27,7 @@ import { Failure, Heading, NodeLink, Notes, Search, Table, Tabs } from "./widget
 
 /** The list queries every node, so it is loaded less often than a single container. */
 const listEveryMs = 10_000;
-const containerEveryMs = 3000;
+const containerEveryMs = 5000;
 const projectsShown = 100;
 const portsShown = 8;
 

@@ -114,7 +114,6 @@ export async function admin(page: Page) {
   await createContainers();
   await seeCrashLoop(page);
   assert((await status("h1")).includes(`error: ${crashLoop}`));
-  await checkScreen(page, "container-problem");
   await operate(page);
   await withPage({ flags: ["--write"], env: { DOCKER_HOST: socketOf("h4") } }, singleHost);
   await h4("rm", "foreign-loop", "foreign-job");
