@@ -1,7 +1,7 @@
 // The Edit tab of a service. The form sends only what the user has changed, and netctl ui applies those changes to the
 // current specification. So a second preview keeps the changes that another user has made in the meantime.
 
-import { useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { inspect, rollout, sendUpdate } from "./actions";
 import { call, message, path } from "./api";
 import { Changes } from "./changes";
@@ -89,6 +89,11 @@ function Editor({ service, spec }: { service: ServiceRow; spec: ServiceSpec }) {
   const [initial, setInitial] = useState(() => formOf(spec));
   const [form, setForm] = useState(initial);
   const [outcome, setOutcome] = useState<Outcome>({});
+  const result = useRef<HTMLDivElement>(null);
+  // The result appears below a long form, often outside the window.
+  useEffect(() => {
+    if (outcome.plan || outcome.error || outcome.applied) result.current?.scrollIntoView({ block: "nearest" });
+  }, [outcome]);
   const change = (part: Partial<Form>) => {
     setForm({ ...form, ...part });
     setOutcome({});
@@ -121,7 +126,7 @@ function Editor({ service, spec }: { service: ServiceRow; spec: ServiceSpec }) {
       {/* Input during a request would not be part of the preview that follows. */}
       <div inert={outcome.busy}>
         {pairs("Environment variables", "variable", "env")}
-        <div class="question">
+        <div class="amounts">
           {amountFields.map(([label], i) => (
             <Input
               key={label}
@@ -137,7 +142,7 @@ function Editor({ service, spec }: { service: ServiceRow; spec: ServiceSpec }) {
       <button type="submit" class={outcome.plan ? "" : "main"} aria-disabled={outcome.busy}>
         Preview changes
       </button>
-      <div aria-live="polite">
+      <div ref={result} aria-live="polite">
         <Failure text={outcome.error} />
         {outcome.plan && <Preview service={service} plan={outcome.plan} apply={apply} />}
         {outcome.applied && <p>The changes were applied.</p>}
