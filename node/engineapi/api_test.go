@@ -97,6 +97,9 @@ func (w watched) Status(id string) (swarm.TaskStatus, bool) {
 	return status, known
 }
 
+// boundVolume is the name of a volume to which a service is bound.
+const boundVolume = "bound-to-a-service"
+
 func newHost(t *testing.T) *host {
 	h := &host{t: t, dir: t.TempDir(), events: NewEvents()}
 	h.runtime = fake.New(fake.Config{
@@ -108,7 +111,8 @@ func newHost(t *testing.T) *host {
 	h.containers = agent.NewContainers(h.runtime, h.events.EmitContainer)
 	volumes, err := volume.Open(volume.Config{
 		Dir: filepath.Join(h.dir, "volumes"), Kernel: &volume.Machine{}, Logger: slog.New(slog.DiscardHandler),
-		Emit: h.events.EmitVolume,
+		Emit:        h.events.EmitVolume,
+		Restriction: func(name string) volume.Restriction { return volume.Restriction{Bound: name == boundVolume} },
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -2,6 +2,7 @@ package engineapi
 
 import (
 	"encoding/json"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -169,5 +170,18 @@ func TestMountsOfAContainer(t *testing.T) {
 		if _, err := containers.NewRequest("", asked(change)); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("%v, not %s", err, text)
 		}
+	}
+}
+
+func TestBoundVolumeIsNotUnused(t *testing.T) {
+	h := newHost(t)
+	for name, want := range map[string]int{boundVolume: http.StatusConflict, "spare": http.StatusNoContent} {
+		h.makeVolume(dockervolume.CreateRequest{Name: name})
+		if code, body := h.call("DELETE", "/volumes/"+name+"?unused=1", nil); code != want {
+			t.Errorf("%s: %d %s", name, code, body)
+		}
+	}
+	if code, body := h.call("DELETE", "/volumes/"+boundVolume, nil); code != http.StatusNoContent {
+		t.Errorf("docker volume rm: %d %s", code, body)
 	}
 }

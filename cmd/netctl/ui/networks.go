@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/docker/docker/api/types/container"
@@ -16,7 +17,7 @@ import (
 	"shoal/control/api"
 )
 
-// subnet is a subnet of a network, with the number of its addresses that are in use.
+// subnet is a subnet of a network, with the number of addresses that containers and services use.
 type subnet struct {
 	Subnet string
 	InUse  uint64
@@ -24,7 +25,7 @@ type subnet struct {
 
 // listNetworks lists the cluster's networks. For admins and readers, it adds the local networks of all nodes.
 func listNetworks(r *http.Request, d daemon) (any, error) {
-	services, manager, err := d.swarmServices(r.Context())
+	services, host, err := d.swarmServices(r.Context())
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +37,7 @@ func listNetworks(r *http.Request, d daemon) (any, error) {
 	var mu sync.Mutex
 	var everywhere []*container.Summary
 	if user.Role != api.RoleDeployer {
-		out, err = queryNodes(r.Context(), d, nodeTimeout, func(ctx context.Context, n clusterNode) ([]resource, error) {
+		rows := func(ctx context.Context, n clusterNode) ([]resource, error) {
 			containers, err := n.allContainers(ctx)
 			if err != nil {
 				return nil, err
@@ -45,9 +46,10 @@ func listNetworks(r *http.Request, d daemon) (any, error) {
 			everywhere = append(everywhere, containers...)
 			mu.Unlock()
 			return localNetworks(ctx, n, containers)
-		})
+		}
+		out, err = queryNodes(r.Context(), d, nodeTimeout, rows)
 	}
-	if err != nil || !manager {
+	if err != nil || !host.isManager() {
 		return out, err
 	}
 	overlays, err := clusterNetworks(r.Context(), d, services, byNetwork(everywhere))
@@ -151,7 +153,12 @@ func addNetworkUsage(ctx context.Context, d daemon, row *resource) error {
 		return err
 	}
 	for _, config := range net.IPAM.Config {
-		row.Subnets = append(row.Subnets, subnet{config.Subnet, net.Status.IPAM.Subnets[config.Subnet].IPsInUse})
+		// The daemon also counts the subnet's own address, the gateway and the IPv4 broadcast address.
+		inUse, fixed := net.Status.IPAM.Subnets[config.Subnet].IPsInUse, uint64(3)
+		if strings.Contains(config.Subnet, ":") {
+			fixed = 2
+		}
+		row.Subnets = append(row.Subnets, subnet{config.Subnet, inUse - min(inUse, fixed)})
 	}
 	for _, peer := range net.Peers {
 		row.Peers = append(row.Peers, peer.Name)

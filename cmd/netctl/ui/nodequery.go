@@ -55,21 +55,23 @@ func (d daemon) list(ctx context.Context, path string, query url.Values, out any
 	return err
 }
 
-// isManager also returns the daemon's host name.
-func (d daemon) isManager(ctx context.Context) (manager bool, hostname string, err error) {
-	var info struct {
-		Name  string
-		Swarm struct{ ControlAvailable bool }
+// hostInfo is a part of the response to GET /info.
+type hostInfo struct {
+	Name  string
+	Swarm struct {
+		NodeID           string
+		ControlAvailable bool
 	}
-	err = d.list(ctx, "/info", nil, &info)
-	return info.Swarm.ControlAvailable, info.Name, err
 }
+
+func (i hostInfo) isManager() bool { return i.Swarm.ControlAvailable }
+func (i hostInfo) isWorker() bool  { return !i.isManager() && i.Swarm.NodeID != "" }
 
 // clusterNodes returns the nodes that the daemon can query, ordered by host name.
 func (d daemon) clusterNodes(ctx context.Context) ([]clusterNode, error) {
-	manager, hostname, err := d.isManager(ctx)
-	if err != nil || !manager {
-		return []clusterNode{{ID: "local", Hostname: hostname, daemon: d}}, err
+	var host hostInfo
+	if err := d.list(ctx, "/info", nil, &host); err != nil || !host.isManager() {
+		return []clusterNode{{ID: "local", Hostname: host.Name, daemon: d}}, err
 	}
 	var all []swarm.Node
 	if err := d.list(ctx, "/nodes", nil, &all); err != nil {

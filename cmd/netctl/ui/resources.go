@@ -85,12 +85,12 @@ func listImages(r *http.Request, d daemon) (any, error) {
 
 // listVolumes omits the sizes, because measuring them walks the disks.
 func listVolumes(r *http.Request, d daemon) (any, error) {
-	services, manager, err := d.swarmServices(r.Context())
+	services, host, err := d.swarmServices(r.Context())
 	if err != nil {
 		return nil, err
 	}
 	var copies []api.VolumeCopy
-	if manager {
+	if host.isManager() {
 		// Until all nodes are upgraded, no volume is bound or can move.
 		err := d.list(r.Context(), "/shoal/volumes", nil, &copies)
 		if err != nil && outcomeOf(err).Status != http.StatusNotImplemented {
@@ -101,6 +101,13 @@ func listVolumes(r *http.Request, d daemon) (any, error) {
 		return volumeRows(ctx, n, services)
 	})
 	out.Rows = withCopies(out.Rows, copies)
+	if host.isWorker() {
+		for i := range out.Rows {
+			out.Rows[i].Unused = false
+		}
+		out.Notes = append(out.Notes, "a worker does not know which volumes services need: to remove or move a "+
+			"volume, connect netctl ui to a manager")
+	}
 	return out, err
 }
 
@@ -150,7 +157,8 @@ func withCopies(rows []resource, copies []api.VolumeCopy) []resource {
 			continue // it was just removed
 		}
 		if !listed {
-			at, rows = len(rows), append(rows, resource{ID: c.Name, Name: c.Name, NodeID: c.NodeID, Hostname: c.Hostname})
+			at = len(rows)
+			rows = append(rows, resource{ID: c.Name, Name: c.Name, NodeID: c.NodeID, Hostname: c.Hostname})
 		}
 		row := &rows[at]
 		row.Status, row.Message = c.Status, c.Message

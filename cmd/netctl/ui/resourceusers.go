@@ -71,11 +71,11 @@ func (n clusterNode) allContainers(ctx context.Context) (all []*container.Summar
 }
 
 // swarmServices returns no services unless the daemon is a manager.
-func (d daemon) swarmServices(ctx context.Context) (services []swarm.Service, manager bool, err error) {
-	if manager, _, err = d.isManager(ctx); manager {
+func (d daemon) swarmServices(ctx context.Context) (services []swarm.Service, host hostInfo, err error) {
+	if err = d.list(ctx, "/info", nil, &host); err == nil && host.isManager() {
 		err = d.list(ctx, "/services", nil, &services)
 	}
-	return services, manager, err
+	return services, host, err
 }
 
 // mountsVolume reports whether a task of the service can mount the volume.
@@ -95,7 +95,8 @@ func fitsTemplate(source, service, volume string) bool {
 		return false
 	}
 	known := map[string]string{
-		".Service.Name": regexp.QuoteMeta(service), ".Task.Slot": `\w+`, ".Task.Name": regexp.QuoteMeta(service) + `\..+`,
+		".Service.Name": regexp.QuoteMeta(service), ".Task.Slot": `\w+`,
+		".Task.Name": regexp.QuoteMeta(service) + `\..+`,
 	}
 	pattern, actions := "^", templateAction.FindAllString(source, -1)
 	for i, text := range templateAction.Split(source, -1) {

@@ -312,7 +312,7 @@ export function Resources({ tab }: { tab: string }) {
   return (
     <>
       <Heading title="Resources">
-        <Search what="Search names, nodes and users" />
+        <Search what="Search names and nodes" />
         <button type="button" onClick={refresh}>
           Refresh
         </button>

@@ -26,11 +26,12 @@ interface Move {
 
 const route = "api/shoal/volumes/moves";
 
-/** The moves that the screen shows. A move stays with its result until the user leaves the screen. */
+/** The moves that the screen shows. A move stays with its result until the user leaves the tab or repeats it. */
 const shown = signal<Move[]>([]);
 
 function show(moves: Move[]) {
-  shown.value = [...shown.value, ...moves.filter((m) => !shown.value.some(({ ID }) => ID === m.ID))];
+  const subject = (m: Move) => `${m.From} ${m.Volumes}`;
+  shown.value = [...new Map([...shown.value, ...moves].map((m) => [subject(m), m])).values()];
 }
 
 /** tasksOf returns the running tasks that mount some volumes of the node. */

@@ -102,6 +102,11 @@ async function singleHost(page: Page) {
   await confirm(page, "until shoald restarts", "Stop");
   await go(page, "Containers");
   await page.getByRole("row", { name: /foreign-loop h4 exited/ }).waitFor();
+  await h4("volume", "create", "spare");
+  await go(page, "Resources");
+  await press(page, "Remove spare on h4");
+  await confirm(page, "will be deleted", "Delete the data");
+  assert.doesNotMatch(await h4("volume", "ls"), /spare/);
   await go(page, "Health");
   await see(page, "No problems found");
 

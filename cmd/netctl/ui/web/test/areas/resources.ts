@@ -129,6 +129,7 @@ async function networks(page: Page) {
   await checkScreen(page, "networks");
   await press(page, "Remove constructor on h4");
   await confirm(page, "removed from h4", "Remove");
+  await row(page, "foreign-spare").getByText("0 in use", { exact: true }).waitFor();
   await press(page, "Remove foreign-spare");
   await confirm(page, "removed from the cluster", "Remove");
   assert.doesNotMatch((await on("h4", "network", "ls")) + (await netctl("network", "ls")), /constructor|spare/);
@@ -155,7 +156,7 @@ export async function deployer(page: Page) {
   await see(page, "not the volumes and images");
   await row(page, "team_default").getByRole("link", { name: "team_web" }).waitFor();
   await row(page, "team_default")
-    .getByText(/[1-9]\d* in use/)
+    .getByText(/^[1-9]\d* in use/)
     .waitFor();
   assert.deepEqual(await page.locator(".tabs").getByRole("link").allInnerTexts(), ["Networks"]);
   assert.equal(await page.getByRole("table").getByRole("button").count(), 0);
