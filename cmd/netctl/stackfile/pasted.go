@@ -1,35 +1,51 @@
 package stackfile
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"path"
 	"slices"
 	"strings"
 
+	"github.com/compose-spec/compose-go/v2/consts"
 	"github.com/compose-spec/compose-go/v2/loader"
-	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
 // pastedName stands for the file in errors.
 const pastedName = "compose.yaml"
 
-// LoadPasted reads a file from somebody who must not reach this machine: it opens no file, and knows no variable and no
-// directory. It refuses what Load would leave out, since the reader of the older format opens files by itself.
-func LoadPasted(ctx context.Context, name, text string) (*Stack, error) {
+// readPasted parses a pasted file, and checks it and the values of its variables against the limits.
+func readPasted(name, text string, values map[string]string) (files, error) {
 	content, err := plainText(pastedName, []byte(text))
+	if err != nil {
+		return files{}, err
+	}
+	if strings.TrimSpace(string(content)) == "" { // compose-go opens a file that has no content
+		return files{}, fmt.Errorf("the file is empty: paste the Compose file of %s", name)
+	}
+	if err := checkValues(values); err != nil {
+		return files{}, err
+	}
+	f := files{Source: Source{Name: name}, survey: &survey{sealed: true}, details: types.ConfigDetails{WorkingDir: "/",
+		ConfigFiles: []types.ConfigFile{{Filename: pastedName, Content: content}}}}
+	f.details.Environment = types.Mapping{consts.ComposeProjectName: f.projectName()}.Merge(values)
+	return f, f.survey.measure(f.details)
+}
+
+// LoadPasted reads a file from a user who must not reach this machine: it opens no file, and takes variables only from
+// values. It rejects what Load would leave out, since the parser of the legacy format opens files by itself.
+func LoadPasted(ctx context.Context, name, text string, values map[string]string) (*Stack, error) {
+	f, err := readPasted(name, text, values)
 	if err != nil {
 		return nil, err
 	}
-	if strings.TrimSpace(string(content)) == "" { // compose-go opens a file that has no content
-		return nil, fmt.Errorf("the file is empty: paste the Compose file of %s", name)
-	}
-	f := files{Source: Source{Name: name}, survey: &survey{sealed: true}, details: types.ConfigDetails{WorkingDir: "/",
-		Environment: types.Mapping{}, ConfigFiles: []types.ConfigFile{{Filename: pastedName, Content: content}}}}
-	if err := f.survey.measure(f.details); err != nil {
+	variables, err := f.scanVariables()
+	if err != nil {
 		return nil, err
+	}
+	if len(variables.problems) > 0 {
+		return nil, variables.problems
 	}
 	stack, err := f.translated(ctx)
 	if err != nil {
@@ -38,32 +54,20 @@ func LoadPasted(ctx context.Context, name, text string) (*Stack, error) {
 	if all := slices.Concat(stack.unsafe, stack.impossible); len(all) > 0 {
 		return nil, refusal(all)
 	}
+	variables.protectSecrets(stack)
 	return stack, stack.readContents()
 }
 
 func notPasted(what, instead string) error {
-	return finalf("%s: a pasted file cannot use local files or environment variables, so %s, or use netctl stack "+
-		"deploy", what,
-		instead)
+	return finalf("%s: a pasted file cannot use local files, so %s, or use netctl stack deploy", what, instead)
 }
 
 // sealedModel merges a pasted file. The guards are on what compose-go has read: the survey may read YAML's rarer forms
 // in another way.
 func (f files) sealedModel(ctx context.Context) (mapping, error) {
-	var variable string
 	model, err := f.model(ctx, func(o *loader.Options) {
 		o.SkipInclude, o.ResolvePaths, o.ResourceLoaders = true, false, []loader.ResourceLoader{noFiles{}}
-		o.Interpolate.Substitute = func(text string, _ template.Mapping) (string, error) {
-			return template.Substitute(text, func(name string) (string, bool) {
-				variable = cmp.Or(variable, name)
-				return "", true
-			})
-		}
 	})
-	if variable != "" {
-		return nil, notPasted("${"+variable+"}", "replace the variable with its value (write $$ for a literal dollar "+
-			"sign)")
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -96,14 +100,12 @@ func checkSealed(model mapping) error {
 	for _, section := range []string{"secrets", "configs"} {
 		objects, _ := model[section].(map[string]any)
 		for _, key := range sorted(objects) {
-			instead := "create the secret first and declare it with external: true"
+			instead := "take the secret from a variable with environment: NAME, declare it with external: true"
 			if section == "configs" {
 				instead = "put the text under the content key"
 			}
-			for _, source := range []string{"file", "environment"} {
-				if mapping(objects).at(key)[source] != nil {
-					return notPasted(section+"."+key+": "+source, instead)
-				}
+			if mapping(objects).at(key)["file"] != nil {
+				return notPasted(section+"."+key+": file", instead)
 			}
 		}
 	}
@@ -127,18 +129,6 @@ func checkSealedService(where string, m mapping) error {
 	for _, v := range m.items("volumes") {
 		if v.text("type") == types.VolumeTypeBind && !path.IsAbs(v.text("source")) {
 			return notPasted(where+"volumes: "+v.text("source"), "use an absolute path on the node")
-		}
-	}
-	pairs, _ := m["environment"].(map[string]any)
-	for _, name := range sorted(pairs) {
-		if pairs[name] == nil {
-			return notPasted(where+"environment: "+name, "give the variable a value")
-		}
-	}
-	list, _ := m["environment"].([]any)
-	for _, item := range list {
-		if pair := fmt.Sprint(item); !strings.Contains(pair, "=") {
-			return notPasted(where+"environment: "+pair, "give the variable a value")
 		}
 	}
 	return nil

@@ -112,6 +112,14 @@ func (s *Stack) Plan(ctx context.Context, docker command.Cli, o stackoptions.Dep
 	apispec.SortBy(r.plan.Changes, func(c Change) string {
 		return fmt.Sprint(slices.Index([]string{"service", "network", "secret", "config"}, c.Kind), c.Name)
 	})
+	for _, c := range r.plan.Changes {
+		for i := range c.Lines {
+			c.Lines[i].Text = s.Redact(c.Lines[i].Text)
+		}
+	}
+	for i, note := range r.plan.Notes {
+		r.plan.Notes[i] = s.Redact(note)
+	}
 	return r.plan, nil
 }
 

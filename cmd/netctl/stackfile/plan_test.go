@@ -115,7 +115,6 @@ func TestLinesGiveBothTexts(t *testing.T) {
 }
 
 func TestPastedReachesNothing(t *testing.T) {
-	t.Setenv("PRIVATE", "hunter2")
 	file := filepath.Join(t.TempDir(), "private")
 	if err := os.WriteFile(file, []byte("services: {a: {image: hunter2}}\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -132,19 +131,13 @@ func TestPastedReachesNothing(t *testing.T) {
 		"x-a: &a {env_file: FILE}\n" + service("<<: *a"):                  "env_file",
 		service("label_file: FILE"):                                       "label_file",
 		service("secrets: [s]") + "secrets: {s: {file: FILE}}":            "secrets.s: file",
-		service("secrets: [s]") + "secrets: {s: {environment: PRIVATE}}":  "secrets.s: environment",
 		service("configs: [c]") + "configs: {c: {file: FILE}}":            "configs.c: file",
-		service("configs: [c]") + "configs: {c: {environment: PRIVATE}}":  "configs.c: environment",
 		service("volumes: ['./data:/data']"):                              "./data",
 		service("volumes: ['~/data:/data']"):                              "~/data",
 		service("volumes: [{type: bind, source: data, target: /data}]"):   "volumes: data",
 		service("") + "volumes: {v: {driver_opts: {o: bind, device: d}}}": "device d",
-		service("hostname: '${PRIVATE}'"):                                 "${PRIVATE}",
-		service("hostname: '$PRIVATE'"):                                   "${PRIVATE}",
-		service("environment: [PRIVATE]"):                                 "environment: PRIVATE",
-		service("environment: {PRIVATE: }"):                               "environment: PRIVATE",
 	} {
-		_, err := LoadPasted(t.Context(), "shop", strings.ReplaceAll(text, "FILE", file))
+		_, err := LoadPasted(t.Context(), "shop", strings.ReplaceAll(text, "FILE", file), nil)
 		if said := fmt.Sprint(err); !strings.Contains(said, names) || !strings.Contains(said, "netctl stack deploy") ||
 			strings.Contains(said, "hunter2") {
 			t.Errorf("%s: %s", text, said)
@@ -153,12 +146,13 @@ func TestPastedReachesNothing(t *testing.T) {
 	for _, text := range []string{"", "# nothing", "[", service("privileged: true"),
 		// Only the reader of the older format takes this, and it would open the file.
 		"version: '3.8'\n" + service("env_file: ["+file+"], depends_on: [absent]")} {
-		if _, err := LoadPasted(t.Context(), "shop", text); err == nil || strings.Contains(err.Error(), "hunter2") {
+		if _, err := LoadPasted(t.Context(), "shop", text, nil); err == nil ||
+			strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
 	s, err := LoadPasted(t.Context(), "shop", "services:\n  a: {image: a, volumes: ['/srv:/srv'], command: $$HOME}\n"+
-		"  b: {extends: a, configs: [c], secrets: [s]}\nconfigs: {c: {content: x}}\nsecrets: {s: {external: true}}")
+		"  b: {extends: a, configs: [c], secrets: [s]}\nconfigs: {c: {content: x}}\nsecrets: {s: {external: true}}", nil)
 	if err != nil || len(s.Config.Services) != 2 {
 		t.Errorf("a file that is complete: %v", err)
 	}

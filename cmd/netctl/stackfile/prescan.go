@@ -45,6 +45,8 @@ type survey struct {
 	hint string
 	// sealed is set for a pasted file: the survey opens no other.
 	sealed bool
+	// roots are the YAML documents of a pasted file. Their size is within the limits if measure has succeeded.
+	roots []*yaml.Node
 }
 
 // place is where a file stands: the directory of its relative paths, its variables, and the files that led to it.
@@ -157,7 +159,7 @@ func (s *survey) parse(name string, raw []byte) (documents []mapping, err error)
 		if err := decoder.Decode(&node); errors.Is(err, io.EOF) {
 			return documents, nil
 		} else if err != nil {
-			return nil, finalf("%s: %w%s", name, err, pasted(name, text))
+			return nil, finalf("%s: %s%s", name, syntaxError(err), pasted(name, text))
 		}
 		value, err := s.expandAliases(name, &node, 0)
 		if err != nil {
@@ -165,6 +167,9 @@ func (s *survey) parse(name string, raw []byte) (documents []mapping, err error)
 		}
 		if m, is := value.(map[string]any); is {
 			documents = append(documents, m)
+			if s.sealed {
+				s.roots = append(s.roots, node.Content[0])
+			}
 		}
 	}
 }

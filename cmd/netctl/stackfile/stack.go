@@ -35,6 +35,8 @@ type Stack struct {
 	networks   map[string]types.NetworkConfig
 	// daemon is the transport that Check has used. The deployment sends network updates through it.
 	daemon http.RoundTripper
+	// hidden replaces the values of secrets, for Redact.
+	hidden *strings.Replacer
 }
 
 func newStack(name string) *Stack {

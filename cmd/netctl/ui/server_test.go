@@ -63,6 +63,7 @@ func TestOnlyListedRoutes(t *testing.T) {
 	b, _ := signedIn(t, false)
 	b.refused("DELETE /api/nodes/x", 403, "--write")
 	b.refused("POST /ui/stacks/x/deploy", 403, "--write")
+	b.refused("DELETE /ui/stacks?name=x", 403, "--write")
 	if b.receives(b.socket("/ui/shell/x"), websocket.MessageText, "--write"); len(b.daemon.taken()) > 0 {
 		t.Error("a shell has reached the daemon")
 	}

@@ -74,40 +74,90 @@ func (t readOnly) RoundTrip(r *http.Request) (*http.Response, error) {
 	return t.daemon.RoundTrip(r)
 }
 
-func pastedStack(r *http.Request) (*stackfile.Stack, error) {
-	name := r.PathValue("name")
-	if !stackName.MatchString(name) {
-		return nil, refusef(http.StatusBadRequest, "invalid stack name %q: use up to 62 letters, digits, "+
-			"dashes and underscores", name)
-	}
+// pasted is the body of a request to preview or deploy a stack.
+type pasted struct {
+	File        string
+	Variables   map[string]string
+	Credentials []credentials
+}
+
+func readJSON(r *http.Request, out any) error {
 	body, err := readBody(r)
 	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(body, out); err != nil {
+		return refusef(http.StatusBadRequest, "the request body must be a JSON object: %v", err)
+	}
+	return nil
+}
+
+// variables lists the variables that a Compose file uses.
+func variables(r *http.Request, _ daemon) (any, error) {
+	var p pasted
+	if err := readJSON(r, &p); err != nil {
 		return nil, err
 	}
-	var pasted struct{ File string }
-	if err := json.Unmarshal(body, &pasted); err != nil {
-		return nil, refusef(http.StatusBadRequest, `the request body must be {"File": TEXT}: %v`, err)
-	}
-	stack, err := stackfile.LoadPasted(r.Context(), name, pasted.File)
+	list, err := stackfile.Variables(p.File)
 	if err != nil {
 		return nil, refusef(http.StatusBadRequest, "%v", err)
 	}
-	return stack, nil
+	return list, nil
 }
 
-func (s *Server) plan(r *http.Request, d daemon) (any, error) {
-	stack, err := pastedStack(r)
-	if err != nil {
+// envFile returns the values in a .env file.
+func envFile(r *http.Request, _ daemon) (any, error) {
+	var p pasted
+	if err := readJSON(r, &p); err != nil {
 		return nil, err
 	}
+	env, err := stackfile.ParseEnv(p.File)
+	if err != nil {
+		return nil, refusef(http.StatusBadRequest, "%v", err)
+	}
+	return env, nil
+}
+
+// withStack loads and validates the stack of a request, and then calls work. If the stack is invalid, nothing has
+// changed, and the result lists the problems with their lines.
+func (s *Server) withStack(work func(context.Context, *stackfile.Stack, daemon, logins) (any, error)) handler {
+	return answer(s.inTurn(func(r *http.Request, d daemon) (any, error) {
+		ctx, name := r.Context(), r.PathValue("name")
+		if !stackName.MatchString(name) {
+			return nil, refusef(http.StatusBadRequest, "invalid stack name %q: use up to 62 letters, digits, "+
+				"dashes and underscores", name)
+		}
+		var p pasted
+		if err := readJSON(r, &p); err != nil {
+			return nil, err
+		}
+		auth, err := newLogins(p.Credentials)
+		if err != nil {
+			return nil, err
+		}
+		stack, err := stackfile.LoadPasted(ctx, name, p.File, p.Variables)
+		if err == nil {
+			err = check(ctx, stack, d)
+		}
+		if err == nil && s.write { // without --write, the node calls no registry
+			err = auth.checkImages(ctx, d, name, stack)
+		}
+		switch {
+		case err == nil:
+			return work(ctx, stack, d, auth)
+		case ctx.Err() != nil || errors.As(err, new(outcome)): // the manager is unreachable
+			return nil, err
+		}
+		return struct{ Problems stackfile.Problems }{stackfile.Locate(name, p.File, p.Variables, err)}, nil
+	}))
+}
+
+func (s *Server) plan(ctx context.Context, stack *stackfile.Stack, d daemon, auth logins) (any, error) {
 	c, err := clientOf(readOnly{d, s.write})
 	if err != nil {
 		return nil, err
 	}
-	if err := check(r.Context(), stack, d); err != nil {
-		return nil, err
-	}
-	return stack.Plan(r.Context(), stackfile.Client(c, io.Discard), pageDeployment)
+	return stack.Plan(ctx, stackfile.Client(authenticated{c, auth}, io.Discard), pageDeployment)
 }
 
 // check lets the managers validate a stack. It changes nothing.
@@ -116,32 +166,29 @@ func check(ctx context.Context, stack *stackfile.Stack, d daemon) error {
 	if err != nil {
 		return err
 	}
-	err = stack.Check(ctx, stackfile.Client(c, io.Discard), d, pageDeployment.Prune)
-	if errors.As(err, new(stackfile.RejectedError)) {
-		return refusef(http.StatusBadRequest, "%v", err)
-	}
-	return err
+	return stack.Check(ctx, stackfile.Client(c, io.Discard), d, pageDeployment.Prune)
 }
 
-func deploy(r *http.Request, d daemon) (any, error) {
-	stack, err := pastedStack(r)
-	if err != nil {
-		return nil, err
-	}
+// uninterrupted returns a context that outlasts the request, so that a closed tab leaves no half-changed stack.
+func uninterrupted(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
+}
+
+func deploy(ctx context.Context, stack *stackfile.Stack, d daemon, auth logins) (any, error) {
 	c, err := clientOf(d)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), answerTimeout) // a closed tab leaves no half
+	ctx, cancel := uninterrupted(ctx)
 	defer cancel()
-	if err := check(ctx, stack, d); err != nil {
-		return nil, err
-	}
 	var out strings.Builder
-	err = stack.Deploy(ctx, stackfile.Client(c, &out), pageDeployment)
+	err = stack.Deploy(ctx, stackfile.Client(authenticated{c, auth}, &out), pageDeployment)
 	if err != nil && out.Len() > 0 {
 		err = fmt.Errorf("%w\nOutput before the failure:\n%s", err, strings.TrimSpace(out.String()))
 	}
-	lines := strings.FieldsFunc(out.String(), func(r rune) bool { return r == '\n' })
-	return struct{ Output []string }{append(stack.Notes, lines...)}, err
+	if err != nil {
+		return nil, refusef(outcomeOf(err).Status, "%s", stack.Redact(err.Error()))
+	}
+	output := strings.Join(append(stack.Notes, out.String()), "\n")
+	return struct{ Output string }{stack.Redact(output)}, nil
 }

@@ -274,11 +274,6 @@ export interface Plan {
   Notes?: string[];
 }
 
-/** POST /ui/stacks/NAME/deploy with {File}. */
-export interface Deployed {
-  Output?: string[];
-}
-
 /** GET /ui/stacks/NAME/file and GET /ui/services/ID/file. */
 export interface ComposeFile {
   File: string;
