@@ -152,6 +152,14 @@ func (c Caller) refusef(format string, args ...any) error {
 }
 
 // notOwn returns the error for an object outside the caller's stacks.
+// NameOf returns the name of an object for an error message, or a placeholder if the caller may not see the object.
+func (c Caller) NameOf(v *store.View, o api.Object, name string) string {
+	if c.Sees(v, api.KeyOf(o)) {
+		return name
+	}
+	return "(outside your stacks)"
+}
+
 func (c Caller) notOwn(kind api.Kind, name string) error {
 	return c.refusef("use %s %s: it does not belong to any of the user's stacks (%s): ask an admin",
 		kind, name, strings.Join(c.Stacks, ", "))

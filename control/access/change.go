@@ -116,7 +116,8 @@ func (c Caller) checkFile(v *store.View, f api.FileObject, isNew bool) error {
 	}
 	if nameTaken && f.FileState().Former == "" {
 		if s := c.foreignUser(v, versions); s != nil {
-			return c.refusef("change %s: it is used by service %s, which only an admin may change", what, s.Spec.Name)
+			return c.refusef("change %s: it is used by service %s, which only an admin may change", what,
+				c.NameOf(v, s, s.Spec.Name))
 		}
 	}
 	return c.checkFields(what, content)

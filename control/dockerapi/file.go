@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/api/validate"
@@ -108,7 +109,7 @@ func (f files[T]) remove(w http.ResponseWriter, r *http.Request, vars map[string
 		if err != nil {
 			return nil, err
 		}
-		if err := checkFileUnused(v, file); err != nil {
+		if err := checkFileUnused(access.CallerOf(r.Context()), v, file); err != nil {
 			return nil, err
 		}
 		state := *file.FileState()
@@ -123,21 +124,21 @@ func (f files[T]) remove(w http.ResponseWriter, r *http.Request, vars map[string
 }
 
 // checkFileUnused refuses if services use the secret or config, or an earlier version of it.
-func checkFileUnused(v *store.View, file api.FileObject) error {
+func checkFileUnused(c access.Caller, v *store.View, file api.FileObject) error {
 	kind, name := file.ObjectKind(), file.ObjectName()
 	var users []string
 	for _, version := range v.FileVersions(kind, name) {
 		for _, s := range v.ServicesUsing(api.KeyOf(version)) {
 			if slices.ContainsFunc(api.FileRefs(s.Spec.TaskTemplate.ContainerSpec),
 				func(ref api.FileRef) bool { return ref.Kind == kind && ref.ID == version.ObjectID() }) {
-				users = append(users, s.Spec.Name)
+				users = append(users, c.NameOf(v, s, s.Spec.Name))
 			}
 		}
 	}
 	for _, s := range v.ServicesWithTLSSecret(file) {
-		users = append(users, s.Spec.Name)
+		users = append(users, c.NameOf(v, s, s.Spec.Name))
 	}
-	if err := checkSecretOfVolumes(v, kind, name); err != nil {
+	if err := checkSecretOfVolumes(c, v, kind, name); err != nil {
 		return err
 	}
 	if len(users) == 0 {

@@ -176,7 +176,7 @@ func (a *API) dangling(n network.Inspect) bool {
 	if stored == nil { // removed meanwhile
 		return true
 	}
-	_, err := checkUnused(v, stored)
+	_, err := checkUnused(access.Admin(access.Root), v, stored)
 	return err == nil
 }
 
@@ -202,7 +202,7 @@ func (a *API) inspectNetwork(w http.ResponseWriter, r *http.Request, vars map[st
 	}
 	if n.Scope == scopeSwarm {
 		v := a.store().View()
-		describeUse(v, &n, a.cfg.Lifecycle.Info().NodeID, verbose)
+		describeUse(access.CallerOf(r.Context()), v, &n, a.cfg.Lifecycle.Info().NodeID, verbose)
 		if verbose || !wire.VersionOf(r).Less(statusOfNetworks) {
 			describeAddresses(v, &n)
 		}

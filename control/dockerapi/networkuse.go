@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/alloc"
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/store"
 )
@@ -25,7 +26,7 @@ func usersOf(v *store.View, n *api.Network) []*api.Service {
 
 // describeUse adds the nodes that take part in the network, and the containers on it that run on this node, self. If
 // verbose, it also adds the services on the network with their running tasks.
-func describeUse(v *store.View, out *network.Inspect, self string, verbose bool) {
+func describeUse(c access.Caller, v *store.View, out *network.Inspect, self string, verbose bool) {
 	n := v.Network(out.ID)
 	if n == nil {
 		return
@@ -33,12 +34,14 @@ func describeUse(v *store.View, out *network.Inspect, self string, verbose bool)
 	peers := map[string]network.PeerInfo{}
 	services := map[string]network.ServiceInfo{}
 	for _, s := range usersOf(v, n) {
-		services[s.Spec.Name] = serviceInfo(s, n.ID)
+		if c.Sees(v, api.KeyOf(s)) { // a deployer can share a network with other stacks
+			services[s.Spec.Name] = serviceInfo(s, n.ID)
+		}
 	}
 	for _, t := range v.TasksByNetwork(n.ID) {
 		addr, ok := addressIn(t, n.ID)
 		node := v.Node(t.NodeID)
-		if !ok || node == nil {
+		if !ok || node == nil || !c.Sees(v, api.KeyOf(t)) {
 			continue
 		}
 		peers[node.ID] = peerInfo(node)

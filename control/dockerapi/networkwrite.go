@@ -231,7 +231,7 @@ func (a *API) deleteNetwork(ctx context.Context, id string) error {
 		if err != nil {
 			return err
 		}
-		leaving, err := checkUnused(a.store().View(), n)
+		leaving, err := checkUnused(access.CallerOf(ctx), a.store().View(), n)
 		if err == nil {
 			return a.cfg.Proposer.Propose(ctx, []api.Op{api.Delete(n)})
 		}
@@ -249,14 +249,14 @@ func (a *API) deleteNetwork(ctx context.Context, id string) error {
 // checkUnused returns an error that names a user of the network, nil if nothing uses it except tasks that are about to
 // stop. leaving reports that the users will go by themselves: tasks whose service has left the network or was
 // removed, and services that no longer ask for the network but still have an address there.
-func checkUnused(v *store.View, n *api.Network) (leaving bool, err error) {
+func checkUnused(c access.Caller, v *store.View, n *api.Network) (leaving bool, err error) {
 	var last error
 	for _, s := range usersOf(v, n) {
 		if n.Spec.Ingress {
 			return false, api.Errorf(api.Invalid, "ingress network cannot be removed because service %s depends on it",
 				s.Spec.Name)
 		}
-		last = api.Errorf(api.Invalid, "network %s is in use by service %s", n.Spec.Name, s.Spec.Name)
+		last = api.Errorf(api.Invalid, "network %s is in use by service %s", n.Spec.Name, c.NameOf(v, s, s.Spec.Name))
 		if asksFor(&s.Spec, n) {
 			return false, last
 		}
@@ -267,7 +267,7 @@ func checkUnused(v *store.View, n *api.Network) (leaving bool, err error) {
 		}
 		if t.Serviceless() {
 			return false, api.Errorf(
-				api.Invalid, "network %s is in use by container %s on node %s", n.Spec.Name, t.Name,
+				api.Invalid, "network %s is in use by container %s on node %s", n.Spec.Name, c.NameOf(v, t, t.Name),
 				v.Hostname(t.NodeID))
 		}
 		last = api.Errorf(api.Invalid, "network %s is in use by task %s", n.Spec.Name, t.ID)
@@ -327,6 +327,6 @@ func prunable(v *store.View, n *api.Network) bool {
 	if n.Spec.Ingress || n.Predefined {
 		return false
 	}
-	_, err := checkUnused(v, n)
+	_, err := checkUnused(access.Admin(access.Root), v, n)
 	return err == nil
 }

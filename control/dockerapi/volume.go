@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/volume"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
@@ -229,13 +230,14 @@ func removalOf(v *store.View, o *api.ClusterVolume, tasks []string) string {
 }
 
 // checkSecretOfVolumes refuses if the driver of a cluster volume needs the secret.
-func checkSecretOfVolumes(v *store.View, kind api.Kind, name string) error {
+func checkSecretOfVolumes(c access.Caller, v *store.View, kind api.Kind, name string) error {
 	if kind != api.KindSecret {
 		return nil
 	}
 	for _, o := range store.All[*api.ClusterVolume](v) {
 		if o.UsesSecret(name) {
-			return api.Errorf(api.Invalid, "secret '%s' is in use by the cluster volume %s", name, o.Spec.Name)
+			return api.Errorf(api.Invalid, "secret '%s' is in use by the cluster volume %s", name,
+				c.NameOf(v, o, o.Spec.Name))
 		}
 	}
 	return nil
