@@ -127,6 +127,10 @@ function Form({ action, close }: { action: Action; close: () => void }) {
       setState({ error: message(error) });
     }
   };
+  const form = useRef<HTMLFormElement>(null);
+  useLayoutEffect(() => {
+    if (state.error) form.current?.lastElementChild?.scrollIntoView({ block: "nearest" }); // a tall dialog scrolls
+  }, [state]);
   if (state.warnings) {
     return (
       <Result close={close}>
@@ -137,7 +141,7 @@ function Form({ action, close }: { action: Action; close: () => void }) {
     );
   }
   return (
-    <form onSubmit={submit}>
+    <form ref={form} onSubmit={submit}>
       {fields.map(([key, field]) => (
         <Input key={key} field={field} value={current(key, field)} set={(to) => setTyped({ ...typed, [key]: to })} />
       ))}
