@@ -86,9 +86,16 @@ func publishedPorts(ports []container.PortSummary) (texts []string) {
 func showContainer(r *http.Request, d daemon) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), nodeTimeout)
 	defer cancel()
-	n := clusterNode{ID: r.PathValue("node"), daemon: d}
+	details, err := containerDetails(ctx, clusterNode{ID: r.PathValue("node"), daemon: d}, r.PathValue("id"))
+	if err != nil && ctx.Err() != nil {
+		err = refusef(http.StatusGatewayTimeout, "the container's node did not respond within %s", nodeTimeout)
+	}
+	return details, err
+}
+
+func containerDetails(ctx context.Context, n clusterNode, id string) (any, error) {
 	var details container.InspectResponse
-	if err := n.get(ctx, "/containers/"+r.PathValue("id")+"/json", nil, &details); err != nil {
+	if err := n.get(ctx, "/containers/"+id+"/json", nil, &details); err != nil {
 		return nil, err
 	}
 	rows, err := containerRows(ctx, n, details.ID)

@@ -121,7 +121,14 @@ export function ContainerScreen(ref: Required<ContainerRef>) {
     containerEveryMs,
   );
   if (c === null) return <Heading title="Container not found" />;
-  if (!c) return <Failure text={error} />;
+  if (!c) {
+    return (
+      <>
+        <Heading title={`Container ${ref.ID.slice(0, 12)}`} />
+        <Failure text={error} />
+      </>
+    );
+  }
   const mayOpenShell = session.value?.Write;
   const tab = route.value.parts[3] === "shell" && mayOpenShell ? "shell" : "";
   return (
