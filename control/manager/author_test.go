@@ -5,8 +5,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/ca"
+	"shoal/control/rpc"
 	"shoal/control/store"
 )
 
@@ -48,5 +52,18 @@ func TestEveryManagerLearnsTheAuthor(t *testing.T) {
 				delete(want, c.New.ObjectName())
 			}
 		}
+	}
+}
+
+func TestWorkerCannotNameAnAuthor(t *testing.T) {
+	g := newGroup(t, "m1")
+	leader := g.all[g.leader("m1")]
+	g.worker("w1", "m1")
+	worker := rpc.NewClient(ca.NewSource(g.credentialsOf("w1", swarm.NodeRoleWorker)), nil)
+	defer worker.Close()
+	claim := proposal{Author: "anna", Ops: aNetwork("claimed")}
+	err := worker.Call(g.ctx(time.Minute), leader.addr, http.MethodPost, proposePath, claim, &accepted{})
+	if api.KindOf(err) != api.Forbidden || leader.knows("claimed") {
+		t.Errorf("the proposal of a worker: %v", err)
 	}
 }
