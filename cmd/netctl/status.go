@@ -75,9 +75,9 @@ func printStatus(w io.Writer, o clusterStatus) {
 	switch {
 	case o.Host == nil:
 	case o.Host.Worker:
-		fmt.Fprintln(w, oneLine("checked only "+o.Host.Hostname+", which is a worker: use a manager to check the swarm"))
+		fmt.Fprintf(w, "checked only %s, which is a worker: use a manager for the swarm\n", oneLine(o.Host.Hostname))
 	default:
-		fmt.Fprintln(w, oneLine("checked only "+o.Host.Hostname+", which is not in a swarm"))
+		fmt.Fprintf(w, "checked only %s, which is not in a swarm\n", oneLine(o.Host.Hostname))
 	}
 	if len(o.Problems) == 0 {
 		fmt.Fprintln(w, "no problems found")

@@ -25,7 +25,8 @@ func isLocal(info swarm.Info) bool {
 // localOverview returns the problems that this host can detect without the cluster's state.
 func (a *API) localOverview(info swarm.Info) overview.Overview {
 	self := a.cfg.Self()
-	host := overview.Host{Hostname: self.Description.Hostname, Worker: info.LocalNodeState == swarm.LocalNodeStateActive}
+	host := overview.Host{Hostname: self.Description.Hostname}
+	host.Worker = info.LocalNodeState == swarm.LocalNodeStateActive
 	if !host.Worker {
 		self.Capabilities.Messages = nil // they are about tasks and other nodes
 	}

@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/docker/docker/api/types/container"
 	"github.com/docker/docker/api/types/filters"
-	"github.com/moby/moby/api/types/container"
 )
 
 // containerRow is a standalone container. It omits the command and most labels, which can contain passwords.
@@ -46,7 +46,10 @@ func containerRows(ctx context.Context, n clusterNode, ids ...string) (rows []co
 	if err != nil {
 		return nil, err
 	}
-	var list []container.Summary
+	var list []struct {
+		container.Summary
+		Health struct{ Status container.HealthStatus } // newer than the client's types
+	}
 	if err := n.get(ctx, "/containers/json", url.Values{"all": {"1"}, "filters": {encoded}}, &list); err != nil {
 		return nil, err
 	}
@@ -56,7 +59,7 @@ func containerRows(ctx context.Context, n clusterNode, ids ...string) (rows []co
 			NodeID: n.ID, Hostname: n.Hostname, State: c.State, Status: c.Status, Ports: publishedPorts(c.Ports),
 			Project: c.Labels["com.docker.compose.project"],
 		}
-		if c.State == container.StateRunning && c.Health != nil {
+		if c.State == container.StateRunning && c.Health.Status != "" {
 			row.Health = c.Health.Status
 			row.Status, _, _ = strings.Cut(c.Status, " (")
 		}
@@ -66,13 +69,13 @@ func containerRows(ctx context.Context, n clusterNode, ids ...string) (rows []co
 }
 
 // publishedPorts lists a port once, even if it is published on all IPv4 addresses and on all IPv6 addresses.
-func publishedPorts(ports []container.PortSummary) (texts []string) {
-	slices.SortStableFunc(ports, func(a, b container.PortSummary) int { return cmp.Compare(a.PublicPort, b.PublicPort) })
+func publishedPorts(ports []container.Port) (texts []string) {
+	slices.SortStableFunc(ports, func(a, b container.Port) int { return cmp.Compare(a.PublicPort, b.PublicPort) })
 	seen := map[string]bool{}
 	for _, p := range ports {
 		from := strconv.Itoa(int(p.PublicPort))
-		if p.IP.IsValid() && !p.IP.IsUnspecified() {
-			from = net.JoinHostPort(p.IP.String(), from)
+		if p.IP != "" && !net.ParseIP(p.IP).IsUnspecified() {
+			from = net.JoinHostPort(p.IP, from)
 		}
 		text := strings.TrimSuffix(fmt.Sprintf("%s→%d/%s", from, p.PrivatePort, p.Type), "/tcp")
 		if p.PublicPort != 0 && !seen[text] {
@@ -98,11 +101,11 @@ func containerDetails(ctx context.Context, n clusterNode, id string) (any, error
 	if err := n.get(ctx, "/containers/"+id+"/json", nil, &details); err != nil {
 		return nil, err
 	}
-	rows, err := containerRows(ctx, n, details.ID)
+	rows, err := containerRows(ctx, n, id)
 	if err != nil {
 		return nil, err
 	}
-	if len(rows) != 1 || details.State == nil || details.HostConfig == nil {
+	if len(rows) != 1 || details.ContainerJSONBase == nil || details.State == nil || details.HostConfig == nil {
 		return nil, refusef(http.StatusNotFound, "the node has no standalone container with this ID")
 	}
 	return struct {
