@@ -152,7 +152,8 @@ func TestPastedReachesNothing(t *testing.T) {
 		}
 	}
 	s, err := LoadPasted(t.Context(), "shop", "services:\n  a: {image: a, volumes: ['/srv:/srv'], command: $$HOME}\n"+
-		"  b: {extends: a, configs: [c], secrets: [s]}\nconfigs: {c: {content: x}}\nsecrets: {s: {external: true}}", nil)
+		"  b: {extends: a, configs: [c], secrets: [s]}\nconfigs: {c: {content: x}}\nsecrets: {s: {external: true}}",
+		nil)
 	if err != nil || len(s.Config.Services) != 2 {
 		t.Errorf("a file that is complete: %v", err)
 	}

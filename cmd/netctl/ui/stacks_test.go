@@ -102,7 +102,8 @@ func TestImagesAreCheckedFirst(t *testing.T) {
 func TestCredentialsReachOnlyTheirRegistry(t *testing.T) {
 	b, _ := signedIn(t, true)
 	created := withRegistries(b.daemon)
-	_, text := b.send("POST /ui/stacks/shop/deploy", stackRequest("private.test/web", " https://Private.test/", "sesame"))
+	_, text := b.send("POST /ui/stacks/shop/deploy",
+		stackRequest("private.test/web", " https://Private.test/", "sesame"))
 	got := map[string]string{}
 	for len(created) > 0 {
 		pair := <-created
@@ -122,9 +123,10 @@ func TestReadOnlyPreviewCallsNoRegistry(t *testing.T) {
 	b, _ := signedIn(t, false)
 	withRegistries(b.daemon)
 	_, text := b.send("POST /ui/stacks/shop/plan", stackRequest("private.test/web", "private.test", "sesame"))
-	if !strings.Contains(text, `"Action":"create"`) || slices.ContainsFunc(b.daemon.taken(), func(r *http.Request) bool {
+	called := slices.ContainsFunc(b.daemon.taken(), func(r *http.Request) bool {
 		return strings.Contains(r.URL.Path, "/distribution/") || strings.HasSuffix(r.URL.Path, "/auth")
-	}) {
+	})
+	if called || !strings.Contains(text, `"Action":"create"`) {
 		t.Error(text)
 	}
 }
