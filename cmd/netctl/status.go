@@ -31,7 +31,7 @@ func statusCommand(docker command.Cli) *cobra.Command {
 		Use:   "status [OPTIONS]",
 		Short: "Check the health of the cluster and explain any problems",
 		Long: `Check the health of the cluster and explain any problems. Run this command on a
-manager. On a worker or a host without a swarm, it checks only that host.
+manager.
 
 Each problem is reported as an error or as a notice. An error requires action,
 and makes the command exit with code 1. A notice describes a problem that is
@@ -47,7 +47,7 @@ The last lines show the holder and the candidates of each floating address.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var all overview.Overview
-			if err := get(cmd.Context(), docker, "overview", url.Values{"local": {"1"}}, &all); err != nil {
+			if err := get(cmd.Context(), docker, "overview", url.Values{}, &all); err != nil {
 				return err
 			}
 			var floating overview.Addresses
@@ -56,7 +56,7 @@ The last lines show the holder and the candidates of each floating address.`,
 			if err != nil && !errors.As(err, new(refusal)) {
 				return err
 			}
-			status := clusterStatus{overview.Overview{Problems: all.Problems, Host: all.Host}, floating.Addresses}
+			status := clusterStatus{overview.Overview{Problems: all.Problems}, floating.Addresses}
 			if err := write(docker.Out(), format, status, printStatus); err != nil {
 				return err
 			}
@@ -72,13 +72,6 @@ The last lines show the holder and the candidates of each floating address.`,
 }
 
 func printStatus(w io.Writer, o clusterStatus) {
-	switch {
-	case o.Host == nil:
-	case o.Host.Worker:
-		fmt.Fprintf(w, "checked only %s, which is a worker: use a manager for the swarm\n", oneLine(o.Host.Hostname))
-	default:
-		fmt.Fprintf(w, "checked only %s, which is not in a swarm\n", oneLine(o.Host.Hostname))
-	}
 	if len(o.Problems) == 0 {
 		fmt.Fprintln(w, "no problems found")
 	}

@@ -17,8 +17,6 @@ func TestStatus(t *testing.T) {
 		fails                bool
 	}{
 		{"status", `{"Full":true}`, "no problems found\n", false},
-		{"status", `{"Host":{"Hostname":"h4"}}`,
-			"checked only h4, which is not in a swarm\nno problems found\n", false},
 		{"status", notice, "notice: h2 is busy\n", false},
 		{"status", broken, "error: web fails\n  a [2J error: b\n  Mend it.\n", true},
 		{"--format json status", `{"Full":true,"Tasks":[{"ID":"t"}]}`, "{}\n", false},
