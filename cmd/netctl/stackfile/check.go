@@ -61,15 +61,12 @@ func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.Round
 	case err != nil:
 		return fmt.Errorf("validate the stack: %w", err)
 	case len(result.Errors) > 0:
-		return RejectedError{errors.New("nothing was deployed, because the managers rejected the stack:\n  " +
-			strings.Join(result.Errors, "\n  "))}
+		return errors.New("nothing was deployed, because the managers rejected the stack:\n  " +
+			strings.Join(result.Errors, "\n  "))
 	}
 	s.Notes = append(s.Notes, result.Warnings...)
 	return nil
 }
-
-// RejectedError lists the objects of a stack that the managers reject.
-type RejectedError struct{ error }
 
 // recorder is a client that collects the changes that docker stack deploy would request.
 type recorder struct {

@@ -100,6 +100,24 @@ func isImageOf(name, image string) bool {
 	return strings.HasPrefix(image+"@", apispec.Tagged(name)+"@")
 }
 
+// RestoringImages returns a client with which a deployment reverts an image that a service update has replaced. Unless
+// it resolves every image, docker/cli keeps the running image if the label from the last deployment matches the file.
+func RestoringImages(c client.APIClient) client.APIClient { return restoringImages{c} }
+
+type restoringImages struct{ client.APIClient }
+
+// ServiceList implements client.APIClient.
+func (c restoringImages) ServiceList(ctx context.Context, o swarm.ServiceListOptions) ([]swarm.Service, error) {
+	services, err := c.APIClient.ServiceList(ctx, o)
+	for _, s := range services {
+		if spec := s.Spec.TaskTemplate.ContainerSpec; spec != nil &&
+			!isImageOf(s.Spec.Labels[convert.LabelImage], spec.Image) {
+			delete(s.Spec.Labels, convert.LabelImage)
+		}
+	}
+	return services, err
+}
+
 // ServiceCreate implements client.APIClient.
 func (a amending) ServiceCreate(ctx context.Context, spec swarm.ServiceSpec, o swarm.ServiceCreateOptions) (
 	swarm.ServiceCreateResponse, error) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	stackoptions "github.com/docker/cli/cli/command/stack/options"
+	"github.com/docker/docker/api/types/swarm"
 	"pgregory.net/rapid"
 )
 
@@ -156,5 +157,30 @@ func TestPastedReachesNothing(t *testing.T) {
 		nil)
 	if err != nil || len(s.Config.Services) != 2 {
 		t.Errorf("a file that is complete: %v", err)
+	}
+}
+
+func TestRestoringImages(t *testing.T) {
+	const file = "services: {web: {image: web}}"
+	m, o := newManagers(), stackoptions.Deploy{ResolveImage: "changed"}
+	c := Client(RestoringImages(m), io.Discard)
+	deploy := func() string {
+		t.Helper()
+		if err := loadText(t, file).Deploy(t.Context(), c, o); err != nil {
+			t.Fatal(err)
+		}
+		s, _, err := m.ServiceInspectWithRaw(t.Context(), "shop_web", swarm.ServiceInspectOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		image := s.Spec.TaskTemplate.ContainerSpec.Image
+		s.Spec.TaskTemplate.ContainerSpec.Image = "web:broken"
+		if _, err := m.ServiceUpdate(t.Context(), s.ID, s.Version, s.Spec, swarm.ServiceUpdateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		return image
+	}
+	if first, second := deploy(), deploy(); first != second {
+		t.Errorf("the first deployment has set the image %s, and the second %s", first, second)
 	}
 }

@@ -102,6 +102,11 @@ type authenticated struct {
 	logins logins
 }
 
+// client returns the client for previews and deployments.
+func (l logins) client(c client.APIClient) client.APIClient {
+	return authenticated{stackfile.RestoringImages(c), l}
+}
+
 // DistributionInspect implements client.APIClient.
 func (a authenticated) DistributionInspect(ctx context.Context, image, _ string) (registry.DistributionInspect, error) {
 	return a.APIClient.DistributionInspect(ctx, image, a.logins.header(image))
@@ -129,7 +134,7 @@ func (l logins) checkImages(ctx context.Context, d daemon, name string, stack *s
 		return err
 	}
 	inStack := filters.NewArgs(filters.Arg("label", convert.LabelNamespace+"="+name))
-	running, err := c.ServiceList(ctx, swarm.ServiceListOptions{Filters: inStack})
+	running, err := l.client(c).ServiceList(ctx, swarm.ServiceListOptions{Filters: inStack})
 	if err != nil {
 		return err
 	}

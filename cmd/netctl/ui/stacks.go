@@ -157,7 +157,7 @@ func (s *Server) plan(ctx context.Context, stack *stackfile.Stack, d daemon, aut
 	if err != nil {
 		return nil, err
 	}
-	return stack.Plan(ctx, stackfile.Client(authenticated{c, auth}, io.Discard), pageDeployment)
+	return stack.Plan(ctx, stackfile.Client(auth.client(c), io.Discard), pageDeployment)
 }
 
 // check lets the managers validate a stack. It changes nothing.
@@ -182,7 +182,7 @@ func deploy(ctx context.Context, stack *stackfile.Stack, d daemon, auth logins) 
 	ctx, cancel := uninterrupted(ctx)
 	defer cancel()
 	var out strings.Builder
-	err = stack.Deploy(ctx, stackfile.Client(authenticated{c, auth}, &out), pageDeployment)
+	err = stack.Deploy(ctx, stackfile.Client(auth.client(c), &out), pageDeployment)
 	if err != nil && out.Len() > 0 {
 		err = fmt.Errorf("%w\nOutput before the failure:\n%s", err, strings.TrimSpace(out.String()))
 	}
