@@ -1,5 +1,5 @@
 // Package ui is the HTTP server behind netctl ui. It serves the embedded web UI, proxies an allowlist of API routes to
-// the daemon, and implements the routes that need netctl's own code: Compose files and shells.
+// the daemon, and implements the routes that need netctl's own code: Compose files, shells and lists from all nodes.
 //
 // The package authenticates browsers, either with a single-use token on localhost (Personal) or through a reverse proxy
 // (Team). It rejects changes unless --write is set. It never grants permissions: the daemon authorizes each request by

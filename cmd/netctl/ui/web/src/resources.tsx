@@ -78,6 +78,18 @@ function removeVolume(v: Resource, size?: number): Action {
   };
 }
 
+function releaseVolume(v: Resource): Action {
+  return {
+    title: `Release volume ${v.Name}`,
+    verb: "Release",
+    effect: () => [
+      `Tasks that need this volume will no longer wait for ${v.Hostname}. They will start on any node with an empty volume.`,
+      "No data is deleted. You can remove the volume afterwards, unless a service refers to it.",
+    ],
+    run: () => onEach([v], () => call("POST", "api/shoal/volumes/release", { name: v.Name, from: v.NodeID ?? "" })),
+  };
+}
+
 function move(v: Resource) {
   const tasksOf = async (volumes: string[]) => {
     const rows = (await get<List>("ui/volumes")).Rows.filter((r) => r.NodeID === v.NodeID && volumes.includes(r.Name));
@@ -222,10 +234,12 @@ function Volumes() {
           ],
           ...actions(([v]) => {
             const of = `${v.Name} on ${v.Hostname}`;
+            const releasable = (v.Status === "bound" || v.Status === "missing") && !v.Tasks;
             return (
-              (movable(v) || v.Unused) && (
+              (movable(v) || releasable || v.Unused) && (
                 <span class="ports">
                   {movable(v) && <Act label="Move" of={of} action={() => move(v)} />}
+                  {releasable && <Act label="Release" of={of} action={() => releaseVolume(v)} />}
                   {v.Unused && <Act label="Remove" of={of} action={() => removeVolume(v, sizes.get(key(v)))} />}
                 </span>
               )

@@ -143,8 +143,13 @@ export async function admin(page: Page) {
   await volumes(page);
   const node = await move(page);
   await netctl("service", "rm", "db", "idle");
+  await press(page, "Refresh");
+  await press(page, `Release dbdata on ${node}`); // the binding outlives its service
+  await confirm(page, "No data is deleted", "Release");
+  await press(page, `Remove dbdata on ${node}`);
+  await confirm(page, /will be deleted/, "Delete the data");
+  assert.doesNotMatch(await on(node, "volume", "ls"), /dbdata/);
   await Promise.all([
-    on(node, "volume", "rm", "dbdata"),
     on("h4", "volume", "rm", "idle-2", long),
     on("h4", "image", "rm", "idle:1", "idle:2"),
     on("h3", "image", "rm", "spare:3"),
