@@ -151,8 +151,7 @@ func (c Caller) refusef(format string, args ...any) error {
 	return api.Errorf(api.Forbidden, "user %s may not "+format, append([]any{c.Name}, args...)...)
 }
 
-// notOwn returns the error for an object outside the caller's stacks.
-// NameOf returns the name of an object for an error message, or a placeholder if the caller may not see the object.
+// NameOf returns an object's name for an error message, unless the caller may not see the object.
 func (c Caller) NameOf(v *store.View, o api.Object, name string) string {
 	if c.Sees(v, api.KeyOf(o)) {
 		return name
@@ -160,6 +159,7 @@ func (c Caller) NameOf(v *store.View, o api.Object, name string) string {
 	return "(outside your stacks)"
 }
 
+// notOwn returns the error for an object outside the caller's stacks.
 func (c Caller) notOwn(kind api.Kind, name string) error {
 	return c.refusef("use %s %s: it does not belong to any of the user's stacks (%s): ask an admin",
 		kind, name, strings.Join(c.Stacks, ", "))

@@ -71,7 +71,7 @@ var routes = map[Rule][]string{
 		"GET /shoal/volumes", "GET /shoal/volumes/moves/{id}", "GET /shoal/http/settings", "GET /shoal/allow/log",
 		"GET /shoal/elections",
 		"GET /shoal/nodes/{node}/containers/json", "GET /shoal/nodes/{node}/containers/{id}/json",
-		"GET /shoal/nodes/{node}/containers/{id}/logs", "GET /shoal/nodes/{node}/containers/{id}/stats",
+		"GET /shoal/nodes/{node}/containers/{id}/logs",
 		"GET /shoal/nodes/{node}/images/json", "GET /shoal/nodes/{node}/system/df", "GET /shoal/nodes/{node}/networks",
 		"GET /shoal/nodes/{node}/volumes", "GET /shoal/volumes/moves",
 	},

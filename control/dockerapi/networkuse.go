@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/alloc"
 	"shoal/control/access"
+	"shoal/control/alloc"
 	"shoal/control/api"
 	"shoal/control/store"
 )

@@ -32,7 +32,7 @@ const (
 // containerRoutes are also served below nodePrefix, because managers cannot locate a standalone container that uses no
 // overlay network. They are a subset of allowed.
 var containerRoutes = []string{
-	"GET /containers/{id}/json", "GET /containers/{id}/logs", "GET /containers/{id}/stats",
+	"GET /containers/{id}/json", "GET /containers/{id}/logs",
 	"POST /containers/{id}/start", "POST /containers/{id}/stop", "POST /containers/{id}/restart",
 	"POST /containers/{id}/exec", "DELETE /containers/{id}",
 }

@@ -50,6 +50,8 @@ func TestTour(t *testing.T) {
 
 // TestRoles tests each area of the web UI as an admin and as a deployer. SHOAL_UI_AREAS selects areas by name.
 func TestRoles(t *testing.T) {
+	_, err := exec.LookPath("docker-registry")
+	need.Feature(t, "docker-registry", err)
 	cfg := lab.Config{Hosts: 4, RemoteAPI: true, Dir: "/run/shoal-roles", Prefix: "srol", Subnet: "10.97.10.0/24"}
 	browse(t, up(t, cfg), cfg.Dir, append([]string{"roles"}, strings.Fields(os.Getenv("SHOAL_UI_AREAS"))...)...)
 }

@@ -171,7 +171,7 @@ func simSteps() []Step {
 }
 
 func webUISteps() []Step {
-	return []Step{labTest("./test/integration/webui", "busybox,browser").step("tour")}
+	return []Step{labTest("./test/integration/webui", "busybox,browser,docker-registry").step("browser")}
 }
 
 // ownSuite lists the packages with lab tests that another suite or a make target runs.
