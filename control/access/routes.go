@@ -104,7 +104,7 @@ var routes = map[Rule][]string{
 		"POST /shoal/addresses", "POST /shoal/addresses/{name}/move", "DELETE /shoal/addresses/{name}",
 		"POST /shoal/nodes/{node}/containers/{id}/start", "POST /shoal/nodes/{node}/containers/{id}/stop",
 		"POST /shoal/nodes/{node}/containers/{id}/restart", "POST /shoal/nodes/{node}/containers/{id}/exec",
-		"DELETE /shoal/nodes/{node}/containers/{id}", "POST /shoal/nodes/{node}/images/prune",
+		"DELETE /shoal/nodes/{node}/containers/{id}",
 		"DELETE /shoal/nodes/{node}/images/{name...}", "DELETE /shoal/nodes/{node}/volumes/{name...}",
 		"DELETE /shoal/nodes/{node}/networks/{id}",
 		"GET /debug/pprof/profile", "GET /debug/pprof/trace", "GET /debug/pprof/{name}",

@@ -68,7 +68,38 @@ func sendEvents(batch store.Batch, send func(events.Message)) {
 		if m, ok := failureEvent(c, batch.View); ok {
 			send(withStack(m, c, batch.View))
 		}
+		for _, m := range volumeEvents(c, batch) {
+			send(withAuthor(m, batch.Author))
+		}
 	}
+}
+
+// volumeEvents returns the events for the start and the end of a move, and for a release by a user.
+func volumeEvents(c store.Change, batch store.Batch) (list []events.Message) {
+	add := func(action events.Action, volume string, a attributes) {
+		a["name"] = volume
+		list = append(list, events.Message{
+			Type: events.VolumeEventType, Action: action, Actor: events.Actor{ID: volume, Attributes: a},
+			Scope: scopeSwarm, Time: batch.At.Unix(), TimeNano: batch.At.UnixNano(),
+		})
+	}
+	host := func(id string) string { return eventText(batch.View.Hostname(id), eventNameLengthMax) }
+	switch o := c.New.(type) {
+	case *api.VolumeMove:
+		if old, existed := c.Old.(*api.VolumeMove); existed && (!old.Undecided() || o.Undecided()) {
+			return nil
+		}
+		for _, volume := range o.Volumes {
+			add("move", volume, attributes{"from": host(o.From), "to": host(o.To), "phase": string(o.Phase)})
+		}
+	case *api.VolumeBinding:
+		// The commit of a move also releases a copy.
+		old, existed := c.Old.(*api.VolumeBinding)
+		if o.Released && (!existed || !old.Released) && batch.Author != store.SystemAuthor {
+			add("release", o.Volume, attributes{"node": host(o.NodeID)})
+		}
+	}
+	return list
 }
 
 // withAuthor adds the author of a change to its event. Shoal's own changes have a separate attribute, so that no user

@@ -15,7 +15,8 @@ func TestDeployerSeesNoUsersInOtherStacks(t *testing.T) {
 	c.send(shopUser, "POST /secrets/create", c.tlsSecret("shop_cert"), "")
 	c.send(shopUser, "POST /configs/create",
 		swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "shop_conf", Labels: own}, Data: []byte("x")}, "")
-	c.send(shopUser, "POST /networks/create", map[string]any{"Name": "shop_net", "Driver": "overlay", "Labels": own}, "")
+	c.send(shopUser, "POST /networks/create",
+		map[string]any{"Name": "shop_net", "Driver": "overlay", "Labels": own}, "")
 	config := &swarm.ConfigReference{ConfigID: c.store.View().File(api.KindConfig, "shop_conf").ObjectID(),
 		ConfigName: "shop_conf", File: &swarm.ConfigReferenceFileTarget{Name: "conf", UID: "0", GID: "0"}}
 	bank := edited(site("bank_web", "http.host=bank.shop.example", "http.tls=secret:shop_cert"), attach("shop_net"))

@@ -44,7 +44,7 @@ func (a *API) routeOverview(w http.ResponseWriter, r *http.Request, _ map[string
 	return a.serveOverview(w, r, follow)
 }
 
-// serveOverview answers with the rows that the caller sees. With follow=1 it goes on with those that change.
+// serveOverview responds with the rows that the caller sees. With follow, it then sends the rows that change.
 func (a *API) serveOverview(w http.ResponseWriter, r *http.Request, follow bool) error {
 	to := &overviewReader{caller: access.CallerOf(r.Context())}
 	if !follow {

@@ -39,8 +39,9 @@ func (c *survey) copyAdvice(other localvolumes.OtherCopy) string {
 	if !c.s.StaysWithVolumes(c.view.Cluster()) {
 		first = "add the label " + labels.Volume + "=" + labels.VolumeStay + " and "
 	}
-	return fmt.Sprintf("If that copy is not needed, run netctl volume rm %s on %s. If the service should use that "+
-		"copy instead, %srun netctl volume move --no-copy %[1]s %[2]s.", other.Volume, other.Hostname, first)
+	return fmt.Sprintf("If the task has moved without its data, it may have started with an empty volume. To use "+
+		"the other copy, %[3]srun netctl volume move --no-copy %[1]s %[2]s. If you are sure that the other copy is "+
+		"not needed, run netctl volume rm %[1]s on %[2]s.", other.Volume, other.Hostname, first)
 }
 
 // awaitsVolume reports pending tasks that wait for their volumes. It returns false if they wait for something else.
