@@ -24,6 +24,9 @@ import (
 // checkResponseMax bounds the response to a check.
 const checkResponseMax = 4 << 20
 
+// ErrNotValidated means that the managers could not check a stack, which may be valid.
+var ErrNotValidated = errors.New("validate the stack")
+
 // Check lets the managers validate the whole deployment, and changes nothing. It adds a note if the daemon cannot do
 // that, because it is an older release or because the user may only read.
 func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.RoundTripper, prune bool) error {
@@ -44,7 +47,7 @@ func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.Round
 	req.Header.Set("Content-Type", "application/x-ndjson")
 	resp, err := daemon.RoundTrip(req)
 	if err != nil {
-		return fmt.Errorf("validate the stack: %w", err)
+		return fmt.Errorf("%w: %w", ErrNotValidated, err)
 	}
 	defer resp.Body.Close()
 	var result struct {
@@ -53,13 +56,15 @@ func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.Round
 	}
 	err = json.NewDecoder(io.LimitReader(resp.Body, checkResponseMax)).Decode(&result)
 	switch {
-	case resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusForbidden:
-		s.Notes = append(s.Notes, "the managers did not validate the stack, because validation requires a newer "+
-			"shoald and the admin or deployer role")
+	case resp.StatusCode == http.StatusNotFound:
+		s.Notes = append(s.Notes, "the managers did not validate the stack, because that requires a newer shoald")
+	case resp.StatusCode == http.StatusForbidden:
+		s.Notes = append(s.Notes, "the managers did not validate the stack, because that requires the admin or "+
+			"deployer role")
 	case resp.StatusCode != http.StatusOK:
-		return fmt.Errorf("validate the stack: %s", cmp.Or(result.Message, resp.Status))
+		return fmt.Errorf("%w: %s", ErrNotValidated, cmp.Or(result.Message, resp.Status))
 	case err != nil:
-		return fmt.Errorf("validate the stack: %w", err)
+		return fmt.Errorf("%w: %w", ErrNotValidated, err)
 	case len(result.Errors) > 0:
 		return errors.New("nothing was deployed, because the managers rejected the stack:\n  " +
 			strings.Join(result.Errors, "\n  "))

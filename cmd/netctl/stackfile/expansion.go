@@ -15,6 +15,8 @@ const (
 	portsMax = 10_000
 	// rescannedMax bounds the bytes that variable substitution reads more than once.
 	rescannedMax = 2 << 20
+	// commandBytesMax bounds the commands of a pasted file that are strings, all together.
+	commandBytesMax = 128 << 10
 )
 
 // variableWithOperator matches the start of ${NAME:-DEFAULT} and similar forms.
@@ -41,6 +43,24 @@ func checkRescanned(name string, n int) error {
 		return finalf("%s has too many ${NAME:-DEFAULT} in one line: split the line, or remove the nesting", name)
 	}
 	return nil
+}
+
+// commandBytes returns the length of the commands that compose-go splits into words, which takes quadratic time.
+func commandBytes(value any) (n int) {
+	switch value := value.(type) {
+	case []any:
+		for _, item := range value {
+			n += commandBytes(item)
+		}
+	case map[string]any:
+		for key, item := range value {
+			if text, ok := item.(string); ok && (key == "command" || key == "entrypoint") {
+				n += len(text)
+			}
+			n += commandBytes(item)
+		}
+	}
+	return n
 }
 
 var portRange = regexp.MustCompile(`(\d+)-(\d+)(/\w+)?$`)

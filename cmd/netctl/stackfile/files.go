@@ -140,13 +140,17 @@ func parseRawVariables(from io.Reader, name string, vars map[string]string, look
 }
 
 // meter counts the bytes that variables insert.
-type meter struct{ used, limit int }
+type meter struct {
+	used, limit int
+	// copies is how many more times each value may be copied later.
+	copies int
+}
 
 // of returns a look-up that counts. Beyond the limit it inserts nothing, and check fails.
 func (m *meter) of(lookup func(string) (string, bool)) func(string) (string, bool) {
 	return func(key string) (string, bool) {
 		value, set := lookup(key)
-		if m.used += len(value); m.used > m.limit {
+		if m.used += len(value) * (1 + m.copies); m.used > m.limit {
 			return "", true
 		}
 		return value, set

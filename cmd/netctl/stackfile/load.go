@@ -99,7 +99,7 @@ func (f files) projectName() string { return cmp.Or(loader.NormalizeProjectName(
 // model merges the files.
 func (f files) model(ctx context.Context, option func(*loader.Options)) (_ mapping, err error) {
 	defer explainPanic(&err)
-	inserted := meter{limit: composeBytesMax}
+	inserted := f.meter()
 	model, err := loader.LoadModelWithContext(ctx, f.details, func(o *loader.Options) {
 		o.SetProjectName(f.projectName(), true)
 		o.Interpolate.Substitute = func(text string, lookup template.Mapping) (string, error) {

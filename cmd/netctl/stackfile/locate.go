@@ -82,8 +82,14 @@ func Locate(name, text string, values map[string]string, err error) Problems {
 			problems[i].Line = lineOf(name, roots, p.Message[:min(len(p.Message), searchedMax)])
 		}
 		problems[i].Message = plainTerms.Replace(stack.Redact(p.Message))
-		if strings.HasPrefix(p.Message, "additional properties") {
+		switch {
+		case strings.HasPrefix(p.Message, "additional properties"):
 			problems[i].Message = "the file " + problems[i].Message
+		case strings.Contains(p.Message, "secret not found"), strings.Contains(p.Message, "config not found"):
+			problems[i].Message += ": create it on the Secrets screen. If its name there starts with " + name +
+				"_, add that name as name: next to external: true"
+		case strings.HasSuffix(p.Message, "did not find expected key"):
+			problems[i].Message += ": check the indentation"
 		}
 	}
 	slices.SortStableFunc(problems, func(a, b Problem) int { return a.Line - b.Line })

@@ -92,6 +92,9 @@ func checkSealed(model mapping) error {
 	if model["include"] != nil {
 		return notPasted("include", "copy the services into this file")
 	}
+	if commandBytes(model["services"]) > commandBytesMax {
+		return finalf("the commands exceed %d KiB in total: write each command as a list", commandBytesMax>>10)
+	}
 	for _, name := range sorted(model.at("services")) {
 		if err := checkSealedService("service "+name+": ", model.at("services", name)); err != nil {
 			return err

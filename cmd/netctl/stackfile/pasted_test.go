@@ -211,3 +211,33 @@ func TestLocateDoesNotExpandAliasBombs(t *testing.T) {
 		}
 	}
 }
+
+func TestCopiesOfVariablesAreBounded(t *testing.T) {
+	values := map[string]string{"BIG": strings.Repeat("x", variableBytesMax/2)}
+	for _, key := range []string{"command: $BIG", "entrypoint: $BIG", "post_start: [{command: $BIG}]"} {
+		_, err := LoadPasted(t.Context(), "shop", "services: {web: {image: x, "+key+"}}", values)
+		if !strings.Contains(fmt.Sprint(err), "write each command as a list") {
+			t.Errorf("%s: %.200v", key, err)
+		}
+	}
+	for _, c := range []struct{ start, repeated string }{
+		{"services:", "{image: x, environment: [BIG]}"},
+		{"services:", "{image: x, environment: {BIG: }}"},
+		{"services:", "{image: x, command: [$BIG]}"},
+		{"x-base: &base {image: x, environment: [BIG]}\nservices:", "*base"},
+		{"services:\n  base: {image: x, environment: [BIG]}", "{extends: base}"},
+		{"services:\n  base: {image: x, command: [$BIG]}", "{extends: base}"},
+		{"services: {web: {image: x}}\nconfigs:", "{environment: BIG}"},
+	} {
+		for _, count := range []int{2, 80} {
+			file := c.start
+			for i := range count {
+				file += fmt.Sprintf("\n  s%d: %s", i, c.repeated)
+			}
+			_, err := LoadPasted(t.Context(), "shop", file, values)
+			if count == 2 && err != nil || count > 2 && !strings.Contains(fmt.Sprint(err), "inserts more than") {
+				t.Errorf("%d times %s: %.200v", count, c.repeated, err)
+			}
+		}
+	}
+}

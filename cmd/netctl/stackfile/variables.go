@@ -99,9 +99,26 @@ type variableScan struct {
 	inserted meter
 }
 
+// meter returns the limit for the inserted values. In a pasted file, each use of extends may copy all of them.
+func (f files) meter() meter {
+	m := meter{limit: composeBytesMax}
+	if !f.survey.sealed {
+		return m
+	}
+	for _, root := range f.survey.roots {
+		services, _ := child(root, "services")
+		for _, service := range entries(services.value) {
+			if base, _ := child(service.value, "extends"); base.value != nil {
+				m.copies++
+			}
+		}
+	}
+	return m
+}
+
 func (f files) scanVariables() (*variableScan, error) {
 	s := &variableScan{values: f.details.Environment, found: map[string]*Variable{},
-		inserted: meter{limit: composeBytesMax}}
+		inserted: f.meter()}
 	for _, root := range f.survey.roots {
 		s.walk(root)
 		for _, section := range entries(root) {
@@ -139,6 +156,7 @@ func (s *variableScan) object(section string, object *yaml.Node) {
 			v := s.variable(name)
 			v.Secret, v.public = v.Secret || secret, v.public || !secret
 			s.require(name, line, "enter a value under Variables")
+			s.inserted.used += len(s.values[name]) * (1 + s.inserted.copies)
 		}
 	}
 	for _, e := range entries(object) {
