@@ -21,12 +21,13 @@ const (
 // nodeRoutes lists the requests that managers can forward to a node as a whole, in the form of wire.Router.Routes.
 var nodeRoutes = []string{
 	"GET /containers/json", "GET /images/json", "GET /volumes", "GET /system/df", "GET /networks",
-	"POST /images/prune", removeImage, removeVolume, "DELETE /networks/{id}",
+	removeImage, removeVolume, removeNetwork,
 }
 
 const (
-	removeImage  = "DELETE /images/{name...}"
-	removeVolume = "DELETE /volumes/{name...}"
+	removeImage   = "DELETE /images/{name...}"
+	removeVolume  = "DELETE /volumes/{name...}"
+	removeNetwork = "DELETE /networks/{id}"
 )
 
 // containerRoutes are also served below nodePrefix, because managers cannot locate a standalone container that uses no
@@ -43,6 +44,10 @@ func (f *Forwarder) Mount(rt *wire.Router) {
 		method, pattern, _ := strings.Cut(route, " ")
 		rt.Handle(method, nodePrefix+"{node}"+pattern,
 			func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+				// A node would remove a cluster network without recording the user.
+				if route == removeNetwork && !idPattern.MatchString(vars["id"]) {
+					return api.Errorf(api.Invalid, "this route requires the full ID of a local network")
+				}
 				path := strings.Replace(strings.TrimSuffix(r.URL.Path, "/"), nodePrefix+vars["node"], "", 1)
 				return f.serveNode(w, onlyUnused(withPath(r, path), route), vars["node"], route)
 			})
@@ -97,7 +102,7 @@ func serviceOfContainer(v *store.View, node, id string) *api.Service {
 	return nil
 }
 
-// onlyUnused makes the removal of an image or a volume fail if a service needs it. It modifies r.
+// onlyUnused makes the removal of an image or a volume fail if the node's tasks need it. It modifies r.
 func onlyUnused(r *http.Request, route string) *http.Request {
 	if route == removeImage || route == removeVolume {
 		r.URL.RawQuery = "unused=1"

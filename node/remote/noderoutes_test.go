@@ -15,7 +15,8 @@ import (
 func (p *pair) expect(route string, status int, part string) {
 	p.t.Helper()
 	method, path, _ := strings.Cut(route, " ")
-	if code, body := p.ask(method, path); code != status || !strings.Contains(body, part) {
+	if code, body := p.ask(method, path); code != status || !strings.Contains(body, part) ||
+		part == "[]" && strings.TrimSpace(body) != part {
 		p.t.Errorf("%s: %d %s, want %d %s", route, code, body, status, part)
 	}
 }
@@ -27,6 +28,7 @@ func TestNodeRoutes(t *testing.T) {
 	p.expect("GET /shoal/nodes/n2/containers/"+containerOne+"/json", 200, containerOne)
 	p.expect("GET /shoal/nodes/n2/containers/web.t1/json", 400, "full container ID")
 	p.expect("GET /shoal/nodes/n3/containers/json", 404, "node n3 not found")
+	p.expect("DELETE /shoal/nodes/n2/networks/ingress", 400, "full ID of a local network")
 	p.expect("GET /shoal/nodes/n2/info", 404, "page not found")
 	for _, self := range []string{"n1", "local"} {
 		p.expect("GET /shoal/nodes/"+self+"/containers/json", 200, "[]")
