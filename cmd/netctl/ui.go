@@ -54,7 +54,7 @@ This requires --listen, --origin, --tls-cert, --tls-key, --tls-client-ca,
   netctl ui --manager ssh://root@192.0.2.2/run/shoal/shoal.sock`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			logrus.SetFormatter(plainWarnings{})
+			logrus.SetOutput(io.Discard) // compose-go's warnings quote the users' files, which contain passwords
 			transport, err := newFailover(docker, o.managers)
 			if err != nil {
 				return err
@@ -74,7 +74,7 @@ This requires --listen, --origin, --tls-cert, --tls-key, --tls-client-ca,
 	flags.BoolVar(&o.write, "write", false,
 		"Allow users to make the changes that their role permits, and to open shells")
 	flags.StringSliceVar(&o.managers, "manager", nil,
-		"URL of another manager to switch to if the current manager fails, in the format of -H (repeatable)")
+		"ssh:// or tcp:// URL of another manager to switch to if the current manager fails (repeatable)")
 	flags.BoolVar(&o.noBrowser, "no-browser", false, "Print the URL without opening a browser")
 	flags.IntVar(&o.port, "port", defaultPagePort,
 		"Port to listen on at localhost. If you pass 0, or if the default port is in use, netctl picks a free port")

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"regexp"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/connhelper"
@@ -20,14 +21,17 @@ import (
 // that a manager advertises can belong to another machine in the user's own network.
 var unattendedSSH = []string{"-oBatchMode=yes", "-oStrictHostKeyChecking=yes"}
 
+// userInfo matches the user name and the password of a URL.
+var userInfo = regexp.MustCompile(`([^:/@]*):[^/].*@`)
+
 // newFailover returns a transport to netctl's host, which falls back to the hosts of --manager and to the managers that
 // the cluster lists.
 func newFailover(docker command.Cli, hosts []string) (*ui.Failover, error) {
 	endpoints := []ui.Endpoint{{Host: docker.DockerEndpoint().Host, Transport: keptTransport(docker)}}
-	for i, host := range hosts {
+	for _, host := range hosts {
 		e, err := managerEndpoint(docker, input.Trim(host))
 		if err != nil {
-			return nil, fmt.Errorf("invalid --manager (number %d): %w", i+1, err) // the URL may contain a password
+			return nil, fmt.Errorf("invalid --manager %s: %w", userInfo.ReplaceAllString(host, "$1@"), err)
 		}
 		endpoints = append(endpoints, e)
 	}

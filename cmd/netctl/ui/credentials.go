@@ -35,15 +35,15 @@ const daemonPrefix = "Error response from daemon: "
 // credentials are what a user has entered for one registry. They are kept only for the duration of the request.
 type credentials struct{ Registry, Username, Password string }
 
-// logins has the credentials of a request by registry host.
-type logins map[string]registry.AuthConfig
+// registryAuth has the credentials of a request by registry host.
+type registryAuth map[string]registry.AuthConfig
 
-// newLogins validates credentials. Its errors repeat no field, because a password may be in the wrong one.
-func newLogins(list []credentials) (logins, error) {
+// newRegistryAuth validates credentials. Its errors repeat no field, because a password may be in the wrong one.
+func newRegistryAuth(list []credentials) (registryAuth, error) {
 	if len(list) > registriesMax {
 		return nil, refusef(http.StatusBadRequest, "enter credentials for at most %d registries", registriesMax)
 	}
-	all := logins{}
+	all := registryAuth{}
 	for i, c := range list {
 		host, user, password := registryHost(c.Registry), strings.TrimSpace(c.Username), strings.TrimSpace(c.Password)
 		var problem string
@@ -87,8 +87,8 @@ func imageHost(image string) string {
 }
 
 // header returns the X-Registry-Auth header for an image. Without the header, a service keeps its stored credentials.
-func (l logins) header(image string) string {
-	config, ok := l[imageHost(image)]
+func (auth registryAuth) header(image string) string {
+	config, ok := auth[imageHost(image)]
 	if !ok {
 		return ""
 	}
@@ -99,42 +99,42 @@ func (l logins) header(image string) string {
 // authenticated is a client that sends each image's credentials, as netctl stack deploy --with-registry-auth does.
 type authenticated struct {
 	client.APIClient
-	logins logins
+	auth registryAuth
 }
 
 // client returns the client for previews and deployments.
-func (l logins) client(c client.APIClient) client.APIClient {
-	return authenticated{stackfile.RestoringImages(c), l}
+func (auth registryAuth) client(c client.APIClient) client.APIClient {
+	return authenticated{stackfile.RestoringImages(c), auth}
 }
 
 // DistributionInspect implements client.APIClient.
 func (a authenticated) DistributionInspect(ctx context.Context, image, _ string) (registry.DistributionInspect, error) {
-	return a.APIClient.DistributionInspect(ctx, image, a.logins.header(image))
+	return a.APIClient.DistributionInspect(ctx, image, a.auth.header(image))
 }
 
 // ServiceCreate implements client.APIClient.
 func (a authenticated) ServiceCreate(ctx context.Context, spec swarm.ServiceSpec, o swarm.ServiceCreateOptions) (
 	swarm.ServiceCreateResponse, error) {
-	o.EncodedRegistryAuth = a.logins.header(spec.TaskTemplate.ContainerSpec.Image)
+	o.EncodedRegistryAuth = a.auth.header(spec.TaskTemplate.ContainerSpec.Image)
 	return a.APIClient.ServiceCreate(ctx, spec, o)
 }
 
 // ServiceUpdate implements client.APIClient.
 func (a authenticated) ServiceUpdate(ctx context.Context, id string, v swarm.Version, spec swarm.ServiceSpec,
 	o swarm.ServiceUpdateOptions) (swarm.ServiceUpdateResponse, error) {
-	o.EncodedRegistryAuth = a.logins.header(spec.TaskTemplate.ContainerSpec.Image)
+	o.EncodedRegistryAuth = a.auth.header(spec.TaskTemplate.ContainerSpec.Image)
 	return a.APIClient.ServiceUpdate(ctx, id, v, spec, o)
 }
 
-// checkImages returns a problem for each rejected login and each new image that does not exist. If a registry gives no
-// clear response, the stack only gets a note: the workers may reach a registry that this manager cannot reach.
-func (l logins) checkImages(ctx context.Context, d daemon, name string, stack *stackfile.Stack) error {
+// checkImages returns a problem for rejected credentials and for each new image that does not exist. If a registry
+// gives no clear response, the stack only gets a note: the workers may reach a registry that this manager cannot.
+func (auth registryAuth) checkImages(ctx context.Context, d daemon, name string, stack *stackfile.Stack) error {
 	c, err := clientOf(d)
 	if err != nil {
 		return err
 	}
 	inStack := filters.NewArgs(filters.Arg("label", convert.LabelNamespace+"="+name))
-	running, err := l.client(c).ServiceList(ctx, swarm.ServiceListOptions{Filters: inStack})
+	running, err := auth.client(c).ServiceList(ctx, swarm.ServiceListOptions{Filters: inStack})
 	if err != nil {
 		return err
 	}
@@ -142,10 +142,10 @@ func (l logins) checkImages(ctx context.Context, d daemon, name string, stack *s
 	for _, s := range running {
 		deployed[s.Spec.Name] = s.Spec.Labels[convert.LabelImage]
 	}
-	unused, users := maps.Clone(l), map[string]string{} // users has one service for each image to check
+	unused, users := maps.Clone(auth), map[string]string{} // users has one service for each image to check
 	for _, s := range stack.Config.Services {
 		delete(unused, imageHost(s.Image))
-		if deployed[name+"_"+s.Name] != s.Image || l.header(s.Image) != "" {
+		if deployed[name+"_"+s.Name] != s.Image || auth.header(s.Image) != "" {
 			users[s.Image] = max(users[s.Image], s.Name)
 		}
 	}
@@ -156,10 +156,10 @@ func (l logins) checkImages(ctx context.Context, d daemon, name string, stack *s
 	causes, fatal := make([]string, len(images)), make([]bool, len(images))
 	var group errgroup.Group
 	group.SetLimit(lookupsMax)
-	rejected := l.rejected(ctx, c, unused)
+	rejected := auth.rejected(ctx, c, unused)
 	for i, image := range images {
 		group.Go(func() error {
-			causes[i], fatal[i] = l.checkImage(ctx, c, image, rejected)
+			causes[i], fatal[i] = auth.checkImage(ctx, c, image, rejected)
 			return nil
 		})
 	}
@@ -180,8 +180,8 @@ func (l logins) checkImages(ctx context.Context, d daemon, name string, stack *s
 
 // rejected returns the registries that reject their credentials. An image lookup does not reveal wrong credentials if
 // a node already has the image, and a deployment would then replace the service's working credentials.
-func (l logins) rejected(ctx context.Context, c client.APIClient, unused logins) (hosts []string) {
-	for host, config := range l {
+func (auth registryAuth) rejected(ctx context.Context, c client.APIClient, unused registryAuth) (hosts []string) {
+	for host, config := range auth {
 		if _, skip := unused[host]; !skip {
 			if _, err := c.RegistryLogin(ctx, config); errdefs.IsUnauthorized(err) {
 				hosts = append(hosts, host)
@@ -192,23 +192,24 @@ func (l logins) rejected(ctx context.Context, c client.APIClient, unused logins)
 }
 
 // checkImage returns what is wrong with an image, if anything, and whether that prevents the deployment.
-func (l logins) checkImage(ctx context.Context, c client.APIClient, image string, rejected []string) (string, bool) {
+func (auth registryAuth) checkImage(ctx context.Context, c client.APIClient, image string, rejected []string) (
+	string, bool) {
 	host := imageHost(image)
 	if slices.Contains(rejected, host) {
 		return host + " rejected the user name or password: correct the registry credentials", true
 	}
-	_, err := c.DistributionInspect(ctx, image, l.header(image))
-	config, hasLogin := l[host]
+	_, err := c.DistributionInspect(ctx, image, auth.header(image))
+	config, hasCredentials := auth[host]
 	switch {
 	case err == nil || errdefs.IsPermissionDenied(err): // readers cannot query registries
 		return "", false
-	case errdefs.IsNotFound(err) && hasLogin:
+	case errdefs.IsNotFound(err) && hasCredentials:
 		return "not found with these credentials: check the name and the tag, and that the user can pull it", true
 	case errdefs.IsNotFound(err):
 		return "not found: check the name and the tag, or add registry credentials for " + host, true
 	}
 	cause := strings.TrimPrefix(err.Error(), daemonPrefix)
-	if hasLogin { // the text may come from the registry
+	if hasCredentials { // the text may come from the registry
 		cause = strings.ReplaceAll(cause, config.Password, "********")
 	}
 	return "the lookup failed, so its tasks may not start: " + cause, false

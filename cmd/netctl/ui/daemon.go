@@ -31,7 +31,7 @@ var readingRoutes = []string{
 // writingRoutes are those that --write adds. The last one makes the node call a registry.
 var writingRoutes = []string{
 	"POST /shoal/volumes/moves", "DELETE /shoal/volumes/moves/{id}", "DELETE /shoal/nodes/{node}/volumes/{name}",
-	"DELETE /shoal/nodes/{node}/images/{id}", "POST /shoal/nodes/{node}/images/prune",
+	"DELETE /shoal/nodes/{node}/images/{id}",
 	"POST /shoal/volumes/release", "DELETE /shoal/nodes/{node}/networks/{id}", "DELETE /networks/{id}",
 	"POST /services/{id}/update", "DELETE /services/{id}", "POST /nodes/{id}/update", "DELETE /nodes/{id}",
 	"POST /secrets/create", "POST /secrets/{id}/update", "DELETE /secrets/{id}",

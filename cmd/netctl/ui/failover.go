@@ -44,6 +44,8 @@ type manager struct {
 	Endpoint
 	// probeAfter is the end of an unreachablePause.
 	probeAfter time.Time
+	// reported is the last reason for not using the manager that was logged.
+	reported string
 }
 
 // Failover is an http.RoundTripper that sends requests to one manager, and switches to another manager of the same
@@ -102,6 +104,10 @@ func (f *Failover) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch {
 	case err != nil && connected.Err() != nil && r.Method != http.MethodGet:
 		return nil, fmt.Errorf("%w: check whether the change was made before you try again", err)
+	case err == nil && resp.StatusCode == http.StatusSwitchingProtocols: // net/http no longer watches the context
+		upgraded := resp.Body
+		stop := context.AfterFunc(connected, func() { _ = upgraded.Close() })
+		context.AfterFunc(r.Context(), func() { stop() })
 	case err == nil && resp.StatusCode == http.StatusOK:
 		f.mu.Lock()
 		f.token = r.Header.Get(api.TokenHeader)
@@ -141,7 +147,7 @@ func (f *Failover) check(ctx context.Context) {
 		return
 	}
 	if next := f.search(ctx); next != nil {
-		_, _ = fmt.Fprintf(f.log, "Switched from %s to %s: %v\n", f.current.Host, next.Host, err)
+		_, _ = fmt.Fprintf(f.log, "Switched to %s, because %s has failed: %v\n", next.Host, f.current.Host, err)
 		f.failures, f.responding = 0, true
 		f.use(next)
 	} else if unreachable && f.responding {
@@ -177,7 +183,8 @@ func (f *Failover) probe(ctx context.Context, m *manager) (nodes []swarm.Node, e
 		}
 		return nil, err
 	}
-	if !slices.ContainsFunc(nodes, func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader }) {
+	isLeader := func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader }
+	if !slices.ContainsFunc(nodes, isLeader) {
 		return nil, errors.New("the manager has no leader")
 	}
 	return nodes, nil
@@ -206,28 +213,41 @@ func (f *Failover) learn(nodes []swarm.Node) {
 	}
 }
 
-// search probes the other managers concurrently. It returns the first manager that works, or nil.
-func (f *Failover) search(ctx context.Context) (found *manager) {
+// search probes the other managers concurrently. It returns a manager that works, or logs why none does.
+func (f *Failover) search(ctx context.Context) *manager {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	known := func(n swarm.Node) bool { return slices.Contains(f.nodeIDs, n.ID) }
 	var probes sync.WaitGroup
-	var first sync.Once
-	for _, m := range slices.Concat(f.configured, f.discovered) {
-		if m == f.current || time.Now().Before(m.probeAfter) {
-			continue
-		}
+	others := slices.DeleteFunc(slices.Concat(f.configured, f.discovered), func(m *manager) bool {
+		return m == f.current || time.Now().Before(m.probeAfter)
+	})
+	errs := make([]error, len(others))
+	for i, m := range others {
 		probes.Go(func() {
 			nodes, err := f.probe(ctx, m)
-			switch {
-			case errors.Is(err, errUnreachable) && ctx.Err() == nil:
-				m.probeAfter = time.Now().Add(unreachablePause)
-			case err == nil && (len(f.nodeIDs) == 0 || slices.ContainsFunc(nodes, known)):
-				first.Do(func() { found = m })
+			if err == nil && len(f.nodeIDs) > 0 && !slices.ContainsFunc(nodes, known) {
+				err = errors.New("it belongs to another cluster")
+			}
+			errs[i] = err
+			if err == nil {
 				cancel()
 			}
 		})
 	}
 	probes.Wait()
-	return found
+	if i := slices.Index(errs, nil); i >= 0 {
+		others[i].reported = ""
+		return others[i]
+	}
+	for i, m := range others {
+		if errors.Is(errs[i], errUnreachable) {
+			m.probeAfter = time.Now().Add(unreachablePause)
+		}
+		if reason := errs[i].Error(); reason != m.reported {
+			m.reported = reason
+			_, _ = fmt.Fprintf(f.log, "Cannot switch to %s: %s\n", m.Host, reason)
+		}
+	}
+	return nil
 }

@@ -64,6 +64,9 @@ func (m *fakeManager) RoundTrip(r *http.Request) (*http.Response, error) {
 	case state == poweredOff, r.URL.Path == "/slow":
 		<-r.Context().Done()
 		return nil, context.Cause(r.Context())
+	case r.URL.Path == "/shell":
+		silent, _ := io.Pipe()
+		return &http.Response{StatusCode: http.StatusSwitchingProtocols, Body: silent}, nil
 	case state == demoted:
 		writeJSON(w, http.StatusServiceUnavailable, outcome{Message: "This node is not a swarm manager."})
 	case m.proxy && r.Header.Get(api.TokenHeader) == "":
@@ -84,10 +87,18 @@ func managerList(state string) (nodes []swarm.Node) {
 	return nodes
 }
 
+type logLines chan string
+
+func (l logLines) Write(p []byte) (int, error) {
+	l <- string(p)
+	return len(p), nil
+}
+
 type failoverFixture struct {
 	*testing.T
 	managers map[string]*fakeManager
 	client   daemon
+	log      chan string
 }
 
 // startFailover uses the configured hosts, and with discover also the managers that the cluster lists.
@@ -103,11 +114,12 @@ func startFailover(t *testing.T, prepare func(*fakeManager), discover bool, conf
 	for _, name := range configured {
 		endpoints = append(endpoints, Endpoint{name, managers[name]})
 	}
+	log := make(logLines, 100)
 	f := NewFailover(endpoints, func(a netip.Addr) (Endpoint, bool) {
 		return Endpoint{a.String(), managers[a.String()]}, discover
-	}, io.Discard)
+	}, log)
 	f.Start(t.Context())
-	return failoverFixture{t, managers, daemon{f, "token"}}
+	return failoverFixture{t, managers, daemon{f, "token"}, log}
 }
 
 // served returns the name of the manager that responds to a request, or the error.
@@ -154,6 +166,24 @@ func TestFailoverSwitches(t *testing.T) {
 	}
 }
 
+func TestFailoverClosesShells(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startFailover(t, nil, true, "10.0.0.1")
+		resp, err := f.client.do(request(t.Context(), http.MethodPost, "/shell", nil, nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		time.Sleep(2 * probeInterval)
+		f.managers["10.0.0.1"].set(poweredOff)
+		time.AfterFunc(2*switchTime, func() { _ = resp.Body.Close() })
+		began := time.Now()
+		if _, err := io.ReadAll(resp.Body); err == nil || time.Since(began) > switchTime {
+			t.Errorf("the shell ended after %s with: %v", time.Since(began), err)
+		}
+	})
+}
+
 func TestFailoverStaysWithoutABetterManager(t *testing.T) {
 	for _, others := range []string{leaderless, otherCluster, stopped} {
 		synctest.Test(t, func(t *testing.T) {
@@ -165,6 +195,9 @@ func TestFailoverStaysWithoutABetterManager(t *testing.T) {
 			time.Sleep(4 * unreachablePause)
 			if got := f.served(); got != "10.0.0.1" || len(ended) > 0 {
 				t.Errorf("%s: served by %s, %d requests interrupted", others, got, len(ended))
+			}
+			if len(f.log) != 2 || !strings.HasPrefix(<-f.log, "Cannot switch to 10.0.0.2: ") {
+				t.Errorf("%s: the log must explain each of the other managers once", others)
 			}
 			if n := f.managers["10.0.0.2"].count("/nodes"); others == stopped && (n < 2 || n > 4) {
 				t.Errorf("%d attempts to connect to a stopped manager", n)

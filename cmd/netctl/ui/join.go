@@ -21,7 +21,7 @@ func joinCommand(r *http.Request, d daemon) (any, error) {
 	if err := get("/swarm", &cluster); err != nil {
 		return nil, err
 	}
-	var info struct{ Swarm struct{ NodeID string } }
+	var info hostInfo
 	if err := get("/info", &info); err != nil {
 		return nil, err
 	}

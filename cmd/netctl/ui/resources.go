@@ -97,8 +97,9 @@ func listVolumes(r *http.Request, d daemon) (any, error) {
 			return nil, err
 		}
 	}
+	sources := newVolumeSources(services)
 	out, err := queryNodes(r.Context(), d, nodeTimeout, func(ctx context.Context, n clusterNode) ([]resource, error) {
-		return volumeRows(ctx, n, services)
+		return volumeRows(ctx, n, services, sources)
 	})
 	out.Rows = withCopies(out.Rows, copies)
 	if host.isWorker() {
@@ -111,7 +112,8 @@ func listVolumes(r *http.Request, d daemon) (any, error) {
 	return out, err
 }
 
-func volumeRows(ctx context.Context, n clusterNode, services []swarm.Service) (rows []resource, err error) {
+func volumeRows(ctx context.Context, n clusterNode, services []swarm.Service, sources volumeSources) (
+	rows []resource, err error) {
 	var list volume.ListResponse
 	if err := n.get(ctx, "/volumes", nil, &list); err != nil {
 		return nil, err
@@ -131,7 +133,7 @@ func volumeRows(ctx context.Context, n clusterNode, services []swarm.Service) (r
 			continue
 		}
 		row := n.resource(v.Name, v.Name)
-		row.addServices(services, func(s *swarm.ServiceSpec) bool { return mountsVolume(s, v.Name) })
+		row.addServices(services, func(s *swarm.ServiceSpec) bool { return sources.mounts(s, v.Name) })
 		for _, c := range mounting[v.Name] {
 			row.addContainer(c)
 			if name := containerName(c); c.State == container.StateRunning && !slices.Contains(row.Containers, name) {
@@ -153,7 +155,7 @@ func withCopies(rows []resource, copies []api.VolumeCopy) []resource {
 	}
 	for _, c := range copies {
 		at, listed := index[[2]string{c.NodeID, c.Name}]
-		if !listed && c.Status == "unbound" && responded[c.NodeID] {
+		if !listed && (c.Status == "unbound" || c.Status == "released") && responded[c.NodeID] {
 			continue // it was just removed
 		}
 		if !listed {

@@ -109,9 +109,10 @@ func TestFitsTemplate(t *testing.T) {
 		{"log-{{.Node.Hostname}}", "log-h1", true},
 		{"log-{{.Node.Hostname}}", "data", false},
 		{"a{{if .Task.Slot}}b{{else}}c{{end}}", "ac", true},
-		{"(", "(", false},
+		{"(", "(", true},
+		{"({{.Task.Slot}}", "(1", true},
 	} {
-		if got := fitsTemplate(test.source, "db", test.volume); got != test.want {
+		if got := volumeMatcher(test.source, "db")(test.volume); got != test.want {
 			t.Errorf("%s, %s: %t", test.source, test.volume, got)
 		}
 	}

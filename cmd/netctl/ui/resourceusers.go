@@ -78,22 +78,54 @@ func (d daemon) swarmServices(ctx context.Context) (services []swarm.Service, ho
 	return services, host, err
 }
 
-// mountsVolume reports whether a task of the service can mount the volume.
-func mountsVolume(spec *swarm.ServiceSpec, volume string) bool {
-	c := spec.TaskTemplate.ContainerSpec
-	return c != nil && slices.ContainsFunc(c.Mounts, func(m mount.Mount) bool {
-		return m.Type == mount.TypeVolume && (m.Source == volume || fitsTemplate(m.Source, spec.Name, volume))
-	})
+// volumeSources lists the volumes that the tasks of each specification can mount.
+type volumeSources map[*swarm.ServiceSpec][]func(volume string) bool
+
+func newVolumeSources(services []swarm.Service) volumeSources {
+	sources := volumeSources{}
+	for spec, c := range containerSpecs(services) {
+		for _, m := range c.Mounts {
+			if m.Type == mount.TypeVolume {
+				sources[spec] = append(sources[spec], volumeMatcher(m.Source, spec.Name))
+			}
+		}
+	}
+	return sources
+}
+
+func (s volumeSources) mounts(spec *swarm.ServiceSpec, volume string) bool {
+	return slices.ContainsFunc(s[spec], func(matches func(string) bool) bool { return matches(volume) })
+}
+
+// containerSpecs returns the containers of the services' current and previous specifications.
+func containerSpecs(services []swarm.Service) map[*swarm.ServiceSpec]*swarm.ContainerSpec {
+	all := map[*swarm.ServiceSpec]*swarm.ContainerSpec{}
+	for i := range services {
+		for _, spec := range []*swarm.ServiceSpec{&services[i].Spec, services[i].PreviousSpec} {
+			if spec != nil && spec.TaskTemplate.ContainerSpec != nil {
+				all[spec] = spec.TaskTemplate.ContainerSpec
+			}
+		}
+	}
+	return all
+}
+
+// volumeMatcher returns a function that reports whether a mount's source can result in the name of a volume.
+func volumeMatcher(source, service string) func(volume string) bool {
+	if !strings.Contains(source, "{{") {
+		return func(volume string) bool { return volume == source }
+	}
+	pattern := regexp.MustCompile(templatePattern(source, service))
+	return func(volume string) bool {
+		return !strings.Contains(volume, api.OldCopyMark) && pattern.MatchString(volume)
+	}
 }
 
 var templateAction = regexp.MustCompile(`\{\{.*?\}\}`)
 
-// fitsTemplate reports whether a template such as data-{{.Task.Slot}} can result in the volume's name, for any slot and
-// node. In case of doubt it reports true, which protects the volume.
-func fitsTemplate(source, service, volume string) bool {
-	if !strings.Contains(source, "{{") || strings.Contains(volume, api.OldCopyMark) {
-		return false
-	}
+// templatePattern matches the results of a template such as data-{{.Task.Slot}}, for any slot and node. In case of
+// doubt it matches a name, which protects the volume.
+func templatePattern(source, service string) string {
 	known := map[string]string{
 		".Service.Name": regexp.QuoteMeta(service), ".Task.Slot": `\w+`,
 		".Task.Name": regexp.QuoteMeta(service) + `\..+`,
@@ -106,27 +138,22 @@ func fitsTemplate(source, service, volume string) bool {
 		}
 		value, simple := known[strings.Trim(actions[i], "{}- ")]
 		if !simple { // it may be a condition, which omits the text that follows
-			return regexp.MustCompile(pattern).MatchString(volume)
+			return pattern
 		}
 		pattern += value
 	}
-	return regexp.MustCompile(pattern + "$").MatchString(volume)
+	return pattern + "$"
 }
 
 // imageKeys maps the image references of the services to the names that imageNames returns.
 func imageKeys(services []swarm.Service) map[*swarm.ServiceSpec]string {
 	keys := map[*swarm.ServiceSpec]string{}
-	for i := range services {
-		for _, spec := range []*swarm.ServiceSpec{&services[i].Spec, services[i].PreviousSpec} {
-			if spec == nil || spec.TaskTemplate.ContainerSpec == nil {
-				continue
-			}
-			switch ref, _ := reference.ParseAnyReference(spec.TaskTemplate.ContainerSpec.Image); ref := ref.(type) {
-			case reference.Digested:
-				keys[spec] = ref.Digest().String()
-			case reference.Named:
-				keys[spec] = reference.FamiliarString(reference.TagNameOnly(ref))
-			}
+	for spec, c := range containerSpecs(services) {
+		switch ref, _ := reference.ParseAnyReference(c.Image); ref := ref.(type) {
+		case reference.Digested:
+			keys[spec] = ref.Digest().String()
+		case reference.Named:
+			keys[spec] = reference.FamiliarString(reference.TagNameOnly(ref))
 		}
 	}
 	return keys

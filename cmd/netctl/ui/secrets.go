@@ -1,9 +1,11 @@
 package ui
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"time"
 )
 
@@ -17,28 +19,31 @@ type fileSummary struct {
 	}
 }
 
-// listWithoutContent serves the daemon's list of secrets or configs. The daemon includes the content of every config,
-// up to 256 MiB in total, so the list is decoded one object at a time.
+// listWithoutContent serves the daemon's list of secrets or configs.
 func listWithoutContent(path string) func(*http.Request, daemon) (any, error) {
-	return func(r *http.Request, d daemon) (any, error) {
-		resp, err := d.do(request(r.Context(), http.MethodGet, path, nil, nil))
-		if err != nil {
-			return nil, err
-		}
-		defer resp.Body.Close()
-		list, decoder := []fileSummary{}, json.NewDecoder(resp.Body)
-		_, err = decoder.Token()
-		for err == nil && decoder.More() {
-			var file fileSummary
-			err = decoder.Decode(&file)
-			list = append(list, file)
-		}
-		if err == nil {
-			_, err = decoder.Token() // fails if the response ends before the closing bracket
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read the response to GET %s: %w", path, err)
-		}
-		return list, nil
+	return func(r *http.Request, d daemon) (any, error) { return d.fileSummaries(r.Context(), path, nil) }
+}
+
+// fileSummaries lists secrets or configs. The daemon includes the content of every config, up to 256 MiB in total, so
+// the list is decoded one object at a time.
+func (d daemon) fileSummaries(ctx context.Context, path string, query url.Values) ([]fileSummary, error) {
+	resp, err := d.do(request(ctx, http.MethodGet, path, query, nil))
+	if err != nil {
+		return nil, err
 	}
+	defer resp.Body.Close()
+	list, decoder := []fileSummary{}, json.NewDecoder(resp.Body)
+	_, err = decoder.Token()
+	for err == nil && decoder.More() {
+		var file fileSummary
+		err = decoder.Decode(&file)
+		list = append(list, file)
+	}
+	if err == nil {
+		_, err = decoder.Token() // fails if the response ends before the closing bracket
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the response to GET %s: %w", path, err)
+	}
+	return list, nil
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/containerd/errdefs/pkg/errhttp"
 	"golang.org/x/net/netutil"
 
+	"shoal/cmd/netctl/stackfile"
 	"shoal/control/api"
 	"shoal/internal/wait"
 )
@@ -268,9 +269,13 @@ func outcomeOf(err error) outcome {
 
 // refuse answers a request that has not passed the checks.
 func refuse(w http.ResponseWriter, r *http.Request, err error) {
-	if o := outcomeOf(err); isData(r) {
+	o := outcomeOf(err)
+	switch problems, invalidFile := errors.AsType[stackfile.Problems](err); {
+	case invalidFile:
+		writeJSON(w, http.StatusBadRequest, map[string]any{"message": o.Message, "Problems": problems})
+	case isData(r):
 		writeJSON(w, o.Status, outcome{Message: o.Message})
-	} else {
+	default:
 		writeNotice(w, o.Status, notice{Text: o.Message})
 	}
 }

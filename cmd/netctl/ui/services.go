@@ -14,13 +14,9 @@ import (
 // planService previews an edit of a service, and lets the managers validate the result. It changes nothing. To apply
 // the edit, the browser sends the returned specification and version to the daemon.
 func planService(r *http.Request, d daemon) (any, error) {
-	body, err := readBody(r)
-	if err != nil {
-		return nil, err
-	}
 	var edit stackfile.Edit
-	if err := json.Unmarshal(body, &edit); err != nil {
-		return nil, refusef(http.StatusBadRequest, "the request body is not a valid edit of a service: %v", err)
+	if err := readJSON(r, &edit); err != nil {
+		return nil, err
 	}
 	c, err := clientOf(readOnly{daemon: d})
 	if err != nil {

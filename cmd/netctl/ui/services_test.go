@@ -24,7 +24,7 @@ func TestPlanService(t *testing.T) {
 		{`{}`, 404, `{}`, 200, "requires a newer shoald"},
 		{`{}`, 503, `{"message":"no quorum"}`, 503, "no quorum"},
 		{`{"Limits":{"Memory":"512"}}`, 200, `{}`, 400, "512M"},
-		{`[]`, 200, `{}`, 400, "not a valid edit"},
+		{`[]`, 200, `{}`, 400, "must be a JSON object"},
 	} {
 		b, _ := signedIn(t, true)
 		b.daemon.HandleFunc("GET /v1.51/services/web", func(w http.ResponseWriter, _ *http.Request) {

@@ -4,15 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
 	stackoptions "github.com/docker/cli/cli/command/stack/options"
 	stackswarm "github.com/docker/cli/cli/command/stack/swarm"
 	"github.com/docker/cli/cli/compose/convert"
-	"github.com/docker/docker/api/types/filters"
 	"github.com/docker/docker/api/types/network"
-	"github.com/docker/docker/api/types/swarm"
 
 	"shoal/cmd/netctl/stackfile"
 	"shoal/control/api"
@@ -22,32 +21,23 @@ type stackObject struct{ Stack, Kind, Name string }
 
 // stackObjects lists the networks, secrets and configs of all stacks. The browser already knows the services.
 func stackObjects(r *http.Request, d daemon) (any, error) {
-	c, err := clientOf(readOnly{daemon: d})
-	if err != nil {
-		return nil, err
-	}
-	ctx, inStack := r.Context(), filters.NewArgs(filters.Arg("label", convert.LabelNamespace))
-	networks, err := c.NetworkList(ctx, network.ListOptions{Filters: inStack})
-	if err != nil {
+	ctx, inStack := r.Context(), url.Values{"filters": {`{"label":["` + convert.LabelNamespace + `"]}`}}
+	var networks []network.Summary
+	if err := d.list(ctx, "/networks", inStack, &networks); err != nil {
 		return nil, fmt.Errorf("list the networks of stacks: %w", err)
-	}
-	secrets, err := c.SecretList(ctx, swarm.SecretListOptions{Filters: inStack})
-	if err != nil {
-		return nil, fmt.Errorf("list the secrets of stacks: %w", err)
-	}
-	configs, err := c.ConfigList(ctx, swarm.ConfigListOptions{Filters: inStack})
-	if err != nil {
-		return nil, fmt.Errorf("list the configs of stacks: %w", err)
 	}
 	objects := []stackObject{}
 	for _, n := range networks {
 		objects = append(objects, stackObject{n.Labels[convert.LabelNamespace], "network", n.Name})
 	}
-	for _, s := range secrets {
-		objects = append(objects, stackObject{s.Spec.Labels[convert.LabelNamespace], "secret", s.Spec.Name})
-	}
-	for _, c := range configs {
-		objects = append(objects, stackObject{c.Spec.Labels[convert.LabelNamespace], "config", c.Spec.Name})
+	for _, kind := range []string{"secret", "config"} {
+		list, err := d.fileSummaries(ctx, "/"+kind+"s", inStack)
+		if err != nil {
+			return nil, fmt.Errorf("list the %ss of stacks: %w", kind, err)
+		}
+		for _, f := range list {
+			objects = append(objects, stackObject{f.Spec.Labels[convert.LabelNamespace], kind, f.Spec.Name})
+		}
 	}
 	user, err := d.whoami(ctx)
 	return slices.DeleteFunc(objects, func(o stackObject) bool { // a deployer also sees the networks shared with it

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	stackoptions "github.com/docker/cli/cli/command/stack/options"
 	"github.com/docker/docker/client"
 
@@ -119,8 +120,8 @@ func envFile(r *http.Request, _ daemon) (any, error) {
 }
 
 // withStack loads and validates the stack of a request, and then calls work. If the stack is invalid, nothing has
-// changed, and the result lists the problems with their lines.
-func (s *Server) withStack(work func(context.Context, *stackfile.Stack, daemon, logins) (any, error)) handler {
+// changed, and the error lists the problems with their lines.
+func (s *Server) withStack(work func(context.Context, *stackfile.Stack, daemon, registryAuth) (any, error)) handler {
 	return answer(s.inTurn(func(r *http.Request, d daemon) (any, error) {
 		ctx, name := r.Context(), r.PathValue("name")
 		if !stackName.MatchString(name) {
@@ -131,7 +132,7 @@ func (s *Server) withStack(work func(context.Context, *stackfile.Stack, daemon, 
 		if err := readJSON(r, &p); err != nil {
 			return nil, err
 		}
-		auth, err := newLogins(p.Credentials)
+		auth, err := newRegistryAuth(p.Credentials)
 		if err != nil {
 			return nil, err
 		}
@@ -145,19 +146,29 @@ func (s *Server) withStack(work func(context.Context, *stackfile.Stack, daemon, 
 		switch {
 		case err == nil:
 			return work(ctx, stack, d, auth)
-		case ctx.Err() != nil || errors.As(err, new(outcome)): // the manager is unreachable
+		case ctx.Err() != nil, errors.As(err, new(outcome)), errors.Is(err, stackfile.ErrNotValidated),
+			errdefs.IsUnavailable(err): // the file is not the cause
 			return nil, err
 		}
-		return struct{ Problems stackfile.Problems }{stackfile.Locate(name, p.File, p.Variables, err)}, nil
+		return nil, stackfile.Locate(name, p.File, p.Variables, err)
 	}))
 }
 
-func (s *Server) plan(ctx context.Context, stack *stackfile.Stack, d daemon, auth logins) (any, error) {
+func (s *Server) plan(ctx context.Context, stack *stackfile.Stack, d daemon, auth registryAuth) (any, error) {
 	c, err := clientOf(readOnly{d, s.write})
 	if err != nil {
 		return nil, err
 	}
-	return stack.Plan(ctx, stackfile.Client(auth.client(c), io.Discard), pageDeployment)
+	plan, err := stack.Plan(ctx, stackfile.Client(auth.client(c), io.Discard), pageDeployment)
+	return plan, redacted(stack, err)
+}
+
+// redacted removes the values of a stack's secrets from an error, which may be nil.
+func redacted(stack *stackfile.Stack, err error) error {
+	if err == nil {
+		return nil
+	}
+	return refusef(outcomeOf(err).Status, "%s", stack.Redact(err.Error()))
 }
 
 // check lets the managers validate a stack. It changes nothing.
@@ -174,7 +185,7 @@ func uninterrupted(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
 }
 
-func deploy(ctx context.Context, stack *stackfile.Stack, d daemon, auth logins) (any, error) {
+func deploy(ctx context.Context, stack *stackfile.Stack, d daemon, auth registryAuth) (any, error) {
 	c, err := clientOf(d)
 	if err != nil {
 		return nil, err
@@ -186,9 +197,9 @@ func deploy(ctx context.Context, stack *stackfile.Stack, d daemon, auth logins) 
 	if err != nil && out.Len() > 0 {
 		err = fmt.Errorf("%w\nOutput before the failure:\n%s", err, strings.TrimSpace(out.String()))
 	}
-	if err != nil {
-		return nil, refusef(outcomeOf(err).Status, "%s", stack.Redact(err.Error()))
+	lines := append(stack.Notes, strings.FieldsFunc(out.String(), func(r rune) bool { return r == '\n' })...)
+	for i, line := range lines {
+		lines[i] = stack.Redact(line)
 	}
-	output := strings.Join(append(stack.Notes, out.String()), "\n")
-	return struct{ Output string }{stack.Redact(output)}, nil
+	return struct{ Output []string }{lines}, redacted(stack, err)
 }

@@ -92,7 +92,10 @@ func TestImagesAreCheckedFirst(t *testing.T) {
 		{"plan", "down.test/web", "down.test", "sesame", "its tasks may not start: no route for ****"},
 		{"plan", "public.test/web", "https://index.docker.io/v1/", "sesame", "for docker.io are not used"},
 	} {
-		_, text := b.send("POST /ui/stacks/shop/"+c.step, stackRequest(c.image, c.host, c.password))
+		resp, text := b.send("POST /ui/stacks/shop/"+c.step, stackRequest(c.image, c.host, c.password))
+		if rejected := resp.StatusCode == http.StatusBadRequest; rejected != (c.step == "deploy") {
+			t.Errorf("%.80v: %s", c, resp.Status)
+		}
 		if !strings.Contains(text, c.want) || strings.Contains(text, "sesame") || len(created) > 0 {
 			t.Errorf("%.80v: %d services were created: %s", c, len(created), text)
 		}
@@ -155,7 +158,7 @@ func TestRemovalOutlastsItsRequest(t *testing.T) {
 
 func TestDeployerListsOnlyOwnStacks(t *testing.T) {
 	b, _ := signedIn(t, false)
-	b.daemon.HandleFunc("GET /v1.51/networks", func(w http.ResponseWriter, _ *http.Request) {
+	b.daemon.HandleFunc("GET /networks", func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, `[{"Name": "shared", "Labels": {"com.docker.stack.namespace": "proxy"}}]`)
 	})
 	b.expect("GET /ui/stacks", http.StatusOK, `{"Stack":"proxy","Kind":"network","Name":"shared"}`)

@@ -5,9 +5,10 @@ import { call, get, message, path } from "./api";
 import { alive, tasksOf } from "./cluster";
 import type { Action } from "./confirm";
 import type { Service, ServiceSpec, UpdateConfig } from "./docker";
-import { count, image } from "./format";
-import { link } from "./route";
-import { interval } from "./spectext";
+import { count, image, listed } from "./format";
+import { changedLabels } from "./nodechanges";
+import { leaveAfter } from "./route";
+import { interval, splitVariable } from "./spectext";
 import type { ServiceRow } from "./types";
 
 export const inspect = (row: ServiceRow) => get<Service>(path("api", "services", row.ID));
@@ -131,7 +132,11 @@ function differing(a: object = {}, b: object = {}): string[] {
   const [was, is] = [new Map(Object.entries(a)), new Map(Object.entries(b))];
   return [...new Set([...was.keys(), ...is.keys()])].flatMap((key) => {
     if (key === "TaskTemplate" || key === "ContainerSpec") return differing(was.get(key), is.get(key));
-    return JSON.stringify(was.get(key)) === JSON.stringify(is.get(key)) ? [] : [key];
+    if (JSON.stringify(was.get(key)) === JSON.stringify(is.get(key))) return [];
+    if (key !== "Env" && key !== "Labels") return [key];
+    const entries = (value: object = {}) => (Array.isArray(value) ? value.map(splitVariable) : Object.entries(value));
+    const names = changedLabels(new Map(entries(was.get(key))), new Map(entries(is.get(key))));
+    return [names.length > 0 ? `${key} (${listed(names)})` : key];
   });
 }
 
@@ -166,10 +171,6 @@ export function removeService(row: ServiceRow): Action {
       `${count(tasksOf(row.ID).filter(alive).length, "task")} will stop, and the logs will be deleted. Volumes are kept.`,
       "This cannot be undone.",
     ],
-    run: async () => {
-      await call("DELETE", path("api", "services", row.ID));
-      location.hash = link(["services"]);
-      return [];
-    },
+    run: () => leaveAfter(call("DELETE", path("api", "services", row.ID)), "services"),
   };
 }

@@ -21,7 +21,7 @@ function exact(_key: string, value: unknown, context?: { source?: string }): unk
   return large && raw && context?.source ? raw(context.source) : value;
 }
 
-/** Sends a request. If the server rejects it, the error has the server's message, and the status as its cause. */
+/** Sends a request. If the server rejects it, the error has its message and body, and the status as the cause. */
 export async function call<T>(method: string, to: string, query?: Query, body?: unknown): Promise<T> {
   const response = await fetch(address(to, query), {
     method,
@@ -34,9 +34,10 @@ export async function call<T>(method: string, to: string, query?: Query, body?: 
   const json = response.headers.get("Content-Type")?.includes("json") && text !== "";
   const answer = json ? JSON.parse(text, exact) : undefined;
   if (response.ok) return answer;
-  throw new Error(answer?.message ?? `The server responded with status ${response.status}.`, {
+  const error = new Error(answer?.message ?? `The server responded with status ${response.status}.`, {
     cause: response.status,
   });
+  throw Object.assign(error, { body: answer });
 }
 
 export function get<T>(to: string, query?: Query): Promise<T> {

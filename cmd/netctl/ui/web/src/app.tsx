@@ -123,7 +123,10 @@ function App() {
             ))}
         </nav>
         {who && (
-          <span class="who quiet" title={who.Write ? undefined : "Start netctl ui with --write to allow changes"}>
+          <span
+            class="who quiet"
+            title={who.Write ? undefined : "Changes require netctl ui --write, and the admin or deployer role"}
+          >
             {who.User}
             {connectedHost.value && ` on ${connectedHost.value.Name}`}
             {!who.Write && " · read-only"}

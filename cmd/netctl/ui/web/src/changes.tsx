@@ -1,5 +1,7 @@
 // The preview of a change, line by line.
 
+import { useState } from "preact/hooks";
+import { hideSecrets } from "./sensitive";
 import type { Plan } from "./types";
 import { Notes } from "./widgets";
 
@@ -11,9 +13,11 @@ const effects = {
 };
 
 export function Changes({ plan }: { plan: Plan }) {
+  const [revealed, setRevealed] = useState(false);
+  const hidden = hideSecrets(plan);
   return (
     <>
-      {plan.Changes?.map((c) => (
+      {(revealed ? plan : hidden).Changes?.map((c) => (
         <section key={`${c.Kind} ${c.Name}`} class="change">
           <h3>
             {c.Kind} {c.Name} <span class={`badge ${effects[c.Action][0]}`}>{effects[c.Action][1]}</span>{" "}
@@ -29,6 +33,11 @@ export function Changes({ plan }: { plan: Plan }) {
           )}
         </section>
       ))}
+      {hidden.Changes?.some((c) => c.Lines?.some((line) => line.Text.endsWith("(hidden)"))) && (
+        <label>
+          <input type="checkbox" checked={revealed} onChange={() => setRevealed(!revealed)} /> Show hidden values
+        </label>
+      )}
       <Notes notes={plan.Notes} />
     </>
   );

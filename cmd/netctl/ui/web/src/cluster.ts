@@ -1,7 +1,7 @@
 // What the page knows of the cluster: one stream of changes, which all screens read.
 
 import { computed, effect, signal } from "@preact/signals";
-import { follow, get, lines } from "./api";
+import { follow, get, lines, message } from "./api";
 import type { Host, NodeRow, Overview, Problem, ServiceRow, Session, TaskRow } from "./types";
 
 export interface Cluster {
@@ -99,10 +99,6 @@ function connect(): () => void {
     timer = setTimeout(retry, silenceMs, "The manager is not responding.");
   };
   const open = () => {
-    get<Session>("ui/session").then(
-      (answer) => (session.value = answer),
-      () => {}, // the stream fails too, and says why
-    );
     get<typeof connectedHost.value>("api/info").then(
       (info) => (connectedHost.value = info),
       () => {},
@@ -112,7 +108,16 @@ function connect(): () => void {
       apply(JSON.parse(text));
       if (!stale.value) currentAt = new Date();
     });
-    stop = follow("api/shoal/overview", { follow: 1, local: 1 }, read, retry);
+    const stopStream = follow("api/shoal/overview", { follow: 1, local: 1 }, read, retry);
+    let current = true;
+    stop = () => {
+      current = false;
+      stopStream();
+    };
+    get<Session>("ui/session").then(
+      (answer) => (session.value = answer),
+      (error) => current && retry(message(error)),
+    );
     heard();
   };
   open();

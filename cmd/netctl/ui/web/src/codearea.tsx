@@ -6,7 +6,7 @@ import { useMemo, useState } from "preact/hooks";
 /** In pixels, as in the style sheet. */
 const lineHeight = 20;
 const padding = 6;
-/** Only these many numbers are drawn. They cover the greatest height of the text area. */
+/** Only this many numbers are drawn. They cover the greatest height of the text area. */
 const numbersDrawn = 102;
 
 export function scrollToLine(area: HTMLTextAreaElement, line: number) {

@@ -40,7 +40,13 @@ interface Unavailable {
 
 const asked = signal<Action | Unavailable | undefined>(undefined);
 
-addEventListener("hashchange", () => (asked.value = undefined));
+/** Counts clicks and navigations, so that an action that is slow to prepare cannot replace a later dialog. */
+let clicks = 0;
+
+addEventListener("hashchange", () => {
+  clicks++;
+  asked.value = undefined;
+});
 
 /** A button that asks before it acts. It is hidden if the web UI is read-only, and with admin also from deployers. */
 export function Act(props: {
@@ -54,11 +60,10 @@ export function Act(props: {
   if (!session.value?.Write || (props.admin && session.value.Role !== "admin")) return null;
   const title = props.of ? `${props.label} ${props.of}` : props.label;
   const ask = async () => {
-    try {
-      asked.value = await props.action();
-    } catch (error) {
-      asked.value = { title, error: message(error) };
-    }
+    const click = ++clicks;
+    const prepare = async () => props.action();
+    const subject = await prepare().catch((error) => ({ title, error: message(error) }));
+    if (click === clicks) asked.value = subject;
   };
   return (
     <button
@@ -81,8 +86,10 @@ function Dialog({ subject }: { subject: Action | Unavailable }) {
   const dialog = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => dialog.current?.showModal(), []);
   const close = () => dialog.current?.close();
+  // Closing the dialog would not stop an action that is running.
+  const cancel = (e: Event) => dialog.current?.querySelector("form[aria-busy=true]") && e.preventDefault();
   return (
-    <dialog ref={dialog} aria-labelledby="dialog-title" onClose={() => (asked.value = undefined)}>
+    <dialog ref={dialog} aria-labelledby="dialog-title" onCancel={cancel} onClose={() => (asked.value = undefined)}>
       <h2 id="dialog-title">{subject.title}</h2>
       {"run" in subject ? (
         <Form action={subject} close={close} />
@@ -141,7 +148,7 @@ function Form({ action, close }: { action: Action; close: () => void }) {
     );
   }
   return (
-    <form ref={form} onSubmit={submit}>
+    <form ref={form} aria-busy={state.busy} onSubmit={submit}>
       {fields.map(([key, field]) => (
         <Input key={key} field={field} value={current(key, field)} set={(to) => setTyped({ ...typed, [key]: to })} />
       ))}
@@ -152,11 +159,16 @@ function Form({ action, close }: { action: Action; close: () => void }) {
         ))}
       </div>
       <div class="buttons">
-        <button type="button" onClick={close}>
+        <button type="button" disabled={state.busy} onClick={close}>
           Cancel
         </button>
         {/* The second click of a double-click must not confirm a warning that the first click has caused. */}
-        <button type="submit" class="main" disabled={state.busy} onClick={(e) => e.detail > 1 && e.preventDefault()}>
+        <button
+          type="submit"
+          class="main"
+          disabled={state.busy || stale.value}
+          onClick={(e) => e.detail > 1 && e.preventDefault()}
+        >
           {typeof action.verb === "string" ? action.verb : action.verb(values)}
         </button>
       </div>

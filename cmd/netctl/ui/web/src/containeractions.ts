@@ -3,7 +3,7 @@
 import { signal } from "@preact/signals";
 import { call, get, path } from "./api";
 import type { Action } from "./confirm";
-import { link } from "./route";
+import { leaveAfter, link } from "./route";
 
 /** A row of GET /ui/containers. Without a swarm, and on a worker, NodeID is "local". */
 export interface ContainerRow {
@@ -92,10 +92,6 @@ export const removeContainer = (c: Container): Action => ({
     `Its files and logs will be deleted. ${c.AutoRemove ? "Named volumes" : "Volumes"} are kept.`,
     "This cannot be undone.",
   ],
-  run: async () => {
-    // Without force, the node rejects the request if the container has started since the dialog was opened.
-    await call("DELETE", containerPath(c), { force: Number(isActive(c)) });
-    location.hash = link(["containers"]);
-    return [];
-  },
+  // Without force, the node rejects the request if the container has started since the dialog was opened.
+  run: () => leaveAfter(call("DELETE", containerPath(c), { force: Number(isActive(c)) }), "containers"),
 });

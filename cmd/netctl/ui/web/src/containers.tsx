@@ -18,7 +18,7 @@ import {
   startContainer,
   stopContainer,
 } from "./containeractions";
-import { count, image, matches } from "./format";
+import { count, image, listed, matches } from "./format";
 import { Problems, problems } from "./health";
 import { useLoad } from "./hooks";
 import { ContainerLogs } from "./logs";
@@ -29,7 +29,6 @@ import { Failure, Heading, NodeLink, Notes, Search, Table, Tabs } from "./widget
 const listEveryMs = 10_000;
 const containerEveryMs = 5000;
 const projectsShown = 100;
-const portsShown = 8;
 
 /** A key for useLoad that changes after an action of the user, and when the host becomes a manager or stops being one. */
 const revision = computed(() => `${changesMade.value} ${!singleHost.value}`);
@@ -45,10 +44,7 @@ const healthTones = { starting: "warn", healthy: "good", unhealthy: "bad" };
 
 const health = (c: ContainerRow) => c.Health && <span class={`badge ${healthTones[c.Health]}`}>{c.Health}</span>;
 
-function ports({ Ports: all = [] }: ContainerRow): string {
-  const more = all.length - portsShown;
-  return all.slice(0, portsShown).join(", ") + (more > 0 ? ` and ${more} more` : "");
-}
+const ports = (c: ContainerRow) => listed(c.Ports ?? []);
 
 const columns = {
   Container: (c: ContainerRow) => <a href={containerLink(c)}>{c.Name}</a>,

@@ -125,6 +125,11 @@ function describe({ Type, Action, scope, Actor: { Attributes: a = {} } }: Docker
     const cause = a.error?.replace(/^task: non-zero exit \(\d+\)(: )?/, "");
     return `task ${task} ${verb} on ${a.node ?? "a removed node"}${code}${cause ? `: ${cause}` : ""}`;
   }
+  if (Action === "release") return `released the copy on ${a.node}`;
+  if (Action === "move") {
+    const verb = a.phase === "committed" ? "completed" : a.phase === "aborted" ? "aborted" : "started";
+    return `${verb} the move from ${a.from} to ${a.to}`;
+  }
   if (Action === "create") return Type === "node" ? "joined the cluster" : "created";
   return Action === "remove" ? "removed" : [...changes(a)].filter(Boolean).join("; ");
 }

@@ -12,8 +12,22 @@ const batchMs = 100;
 const retryMs = 2000;
 
 const filters = JSON.stringify({
-  type: ["service", "node", "network", "secret", "config", "task", "container"],
-  event: ["create", "update", "remove", "fail", "reject", "start", "kill", "die", "oom", "health_status", "destroy"],
+  type: ["service", "node", "network", "secret", "config", "task", "container", "volume"],
+  event: [
+    "create",
+    "update",
+    "remove",
+    "fail",
+    "reject",
+    "start",
+    "kill",
+    "die",
+    "oom",
+    "health_status",
+    "destroy",
+    "move",
+    "release",
+  ],
 });
 
 /** Follows the events. Each connection starts with the manager's whole history, which replaces the earlier rows. */
@@ -54,6 +68,7 @@ const lists: Record<string, string[]> = {
   secret: ["secrets"],
   config: ["secrets", "configs"],
   network: ["resources", "networks"],
+  volume: ["resources"],
   container: ["containers"],
 };
 

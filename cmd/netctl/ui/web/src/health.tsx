@@ -124,6 +124,7 @@ function Card({ problem: p, output }: { problem: ProblemGroup; output: boolean }
         ))}
         {service && <ServiceLink name={service.Name} />}
         {service && p.TaskID && <a href={link(["services", service.Name, "logs"])}>View logs</a>}
+        {p.Kind === "unplaced" && <a href={link(["cluster"])}>View nodes</a>}
         {container && <a href={containerLink(container)}>View container</a>}
         {p.members.map((member) => (
           <NodeLink key={member.ID} id={member.NodeID} />

@@ -1,7 +1,7 @@
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { get, message } from "./api";
-import { lost, session, singleHost, visible } from "./cluster";
+import { session, singleHost, stale, visible } from "./cluster";
 import type { Usage } from "./types";
 
 /** The time in milliseconds, to the second. */
@@ -25,8 +25,8 @@ export function useLoad<T>(key: string, load: () => Promise<T>, everyMs = 0): Lo
   const paused = everyMs > 0 && !visible.value;
   const [attempt, setAttempt] = useState(0);
   useEffect(() => {
-    if (!lost.value && loaded.error) setAttempt(attempt + 1); // the web UI has reconnected
-  }, [lost.value]);
+    if (!stale.value && loaded.error) setAttempt(attempt + 1); // a manager with a leader is reachable again
+  }, [stale.value]);
   useEffect(() => {
     if (paused) return;
     let timer = 0;

@@ -1,9 +1,9 @@
 // The volumes, images and networks of all nodes. The lists query every node, so they are not polled.
 
-import { signal } from "@preact/signals";
+import { computed, signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { call, get, message, path } from "./api";
-import { hostname, nodes, serviceNamed, session, sorted } from "./cluster";
+import { connectedHost, hostname, nodes, serviceNamed, session, singleHost, sorted } from "./cluster";
 import { Act, type Action } from "./confirm";
 import { bytes, count, matches } from "./format";
 import { useLoad } from "./hooks";
@@ -39,6 +39,8 @@ interface List {
 type Group = [Resource, ...Resource[]];
 
 const changes = signal(0);
+/** Changes with the daemon that the lists come from. The node ID "local" then means another node. */
+const source = computed(() => `${connectedHost.value?.Name} ${!singleHost.value}`);
 const measurements = signal(0);
 const reload = () => changes.value++;
 const refresh = () => {
@@ -53,10 +55,16 @@ const all = (rows: Resource[], list: (r: Resource) => string[] | undefined) => [
 const onNode = (r: Resource, ...rest: string[]) =>
   r.NodeID ? path("api", "shoal", "nodes", r.NodeID, ...rest) : path("api", ...rest);
 
+const concurrentRequests = 4;
+
 /** Sends one request for each row, and throws the errors of all nodes together. */
 async function onEach(rows: Resource[], send: (r: Resource) => Promise<unknown>): Promise<undefined> {
   const errors: string[] = [];
-  await Promise.all(rows.map((r) => send(r).catch((e) => errors.push(`${r.Hostname ?? r.Name}: ${message(e)}`))));
+  const queue = rows.values();
+  const work = async () => {
+    for (const r of queue) await send(r).catch((e) => errors.push(`${r.Hostname ?? r.Name}: ${message(e)}`));
+  };
+  await Promise.all(Array.from({ length: concurrentRequests }, work));
   reload();
   if (errors.length > 0) throw new Error(errors.join("\n"));
 }
@@ -72,7 +80,8 @@ function removeVolume(v: Resource, size?: number): Action {
       onEach([v], async () => {
         // The node checks its containers and bindings, but does not know of a new service that has no tasks.
         const current = (await get<List>("ui/volumes")).Rows.find((r) => key(r) === key(v));
-        if (current && !current.Unused) throw new Error("The volume is now in use, and was not removed.");
+        if (!current) throw new Error("The node no longer lists the volume, or did not respond. Refresh the list.");
+        if (!current.Unused) throw new Error("The volume is now in use, and was not removed.");
         await call("DELETE", onNode(v, "volumes", v.ID));
       }),
   };
@@ -99,8 +108,8 @@ function move(v: Resource) {
   return moveVolume({ name: v.Name, from: v.NodeID ?? "" }, tasksOf, reload);
 }
 
-/** Removes unused images from one node or from all nodes. With prune, each node removes all its unused images. */
-function removeImages(title: string, unused: Resource[], prune: boolean): Action {
+/** Removes exactly the listed images, from one node or from all nodes. */
+function removeImages(title: string, unused: Resource[]): Action {
   const hosts = new Map(unused.map((r) => [r.NodeID ?? "", r]));
   const choices = [...hosts].map(([id, r]): [string, string] => [id, r.Hostname ?? id]);
   const chosen = (rows: Resource[], node?: string) => rows.filter((r) => !node || r.NodeID === node);
@@ -113,10 +122,8 @@ function removeImages(title: string, unused: Resource[], prune: boolean): Action
       "An image that is not in a registry is lost when its last copy is removed.",
     ],
     run: ({ node }) =>
-      onEach(chosen([...hosts.values()], node), (r) =>
-        prune
-          ? call("POST", onNode(r, "images", "prune"), { filters: '{"dangling":["false"]}' })
-          : call("DELETE", onNode(r, "images", r.ID)).catch((e) => e.cause === 404 || Promise.reject(e)),
+      onEach(chosen(unused, node), (r) =>
+        call("DELETE", onNode(r, "images", r.ID)).catch((e) => e.cause === 404 || Promise.reject(e)),
       ),
   };
 }
@@ -174,7 +181,7 @@ function ResourceTable(props: {
   columns: Record<string, (group: Group) => ComponentChildren>;
   above?: (rows: Resource[]) => ComponentChildren;
 }) {
-  const { value, error } = useLoad(String(changes.value), () => get<List>(`ui/${props.kind}`));
+  const { value, error } = useLoad(`${changes.value} ${source.value}`, () => get<List>(`ui/${props.kind}`));
   const rows = value?.Rows ?? [];
   const id = props.kind === "images" ? (r: Resource) => r.ID : key;
   const words = (r: Resource) => [r.Name, r.Hostname ?? "", ...(r.Services ?? []), ...(r.Containers ?? [])];
@@ -254,17 +261,17 @@ function Volumes() {
 function Images() {
   const unused = (rows: Resource[]) => rows.filter((r) => r.Unused);
   const shortID = (r: Resource) => r.ID.replace("sha256:", "").slice(0, 12);
-  const name = (group: Group) => all(group, (r) => r.Name.split(", ").filter(Boolean)).join(", ") || shortID(group[0]);
+  const name = (group: Group) => {
+    const names = all(group, (r) => r.Name.split(", ").filter(Boolean));
+    // A node that has fetched an image by its digest knows only the repository.
+    return names.filter((n) => !names.some((other) => other.startsWith(`${n}:`))).join(", ") || shortID(group[0]);
+  };
   return (
     <ResourceTable
       kind="images"
       above={(rows) =>
         unused(rows).length > 0 && (
-          <Act
-            admin
-            label="Remove unused images"
-            action={() => removeImages("Remove unused images", unused(rows), true)}
-          />
+          <Act admin label="Remove unused images" action={() => removeImages("Remove unused images", unused(rows))} />
         )
       }
       columns={{
@@ -279,7 +286,7 @@ function Images() {
               <Act
                 label="Remove"
                 of={name(group)}
-                action={() => removeImages(`Remove image ${name(group)}`, unused(group), false)}
+                action={() => removeImages(`Remove image ${name(group)}`, unused(group))}
               />
             ),
         ),

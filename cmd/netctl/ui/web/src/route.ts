@@ -33,3 +33,10 @@ export function setParameter(name: string, value: string) {
   history.replaceState(null, "", link(parts, { ...Object.fromEntries(query), [name]: value }));
   route.value = read();
 }
+
+/** Opens a list when its object has been removed, unless the user has opened another screen in the meantime. */
+export async function leaveAfter(removal: Promise<unknown>, list: string): Promise<undefined> {
+  const screen = location.hash;
+  await removal;
+  if (location.hash === screen) location.hash = link([list]);
+}

@@ -1,6 +1,7 @@
 // The dialogs that create, rotate and remove secrets and configs.
 
 import { signal } from "@preact/signals";
+import { sendUpdate } from "./actions";
 import { call, get, message, path } from "./api";
 import { cluster, session } from "./cluster";
 import type { Action } from "./confirm";
@@ -107,7 +108,7 @@ async function switchVersion(kind: Kind, current: Stored, user: User) {
   if (kind === "secret") for (const s of Secrets) if (s.SecretName === name) Object.assign(s, { SecretID: current.ID });
   if (kind === "config") for (const c of Configs) if (c.ConfigName === name) Object.assign(c, { ConfigID: current.ID });
   if (JSON.stringify(service.Spec) === before) return;
-  await call("POST", path("api", "services", user.id, "update"), { version: service.Version.Index }, service.Spec);
+  await sendUpdate(user.id, service.Spec, { version: service.Version.Index }, "in the meantime.");
 }
 
 export async function rotate(kind: Kind, item: Stored, users: User[]): Promise<Action> {
@@ -140,7 +141,10 @@ export async function rotate(kind: Kind, item: Stored, users: User[]): Promise<A
         if (e.cause !== 404 && !message(e).includes("out of sequence")) throw e;
         throw new Error(`${name} has changed since this dialog was opened. Close the dialog and try again.`);
       });
-      const current = await inspectStored(kind, name);
+      const current = await inspectStored(kind, name).catch(message);
+      if (typeof current === "string") {
+        return [`${name} was rotated, but the managers will update its services later: ${current}`];
+      }
       if (current.ID === old.ID) return [`${name} already has this value. No services were restarted.`];
       const warnings: string[] = [];
       for (const user of restart) {

@@ -61,13 +61,19 @@ function useSpecs() {
   const cache = useRef(new Map<string, Service>()).current;
   const [attempt, setAttempt] = useState(0);
   const rows = services.value;
-  const loaded = useLoad(`${attempt} ${rows.map((s) => s.Version)}`, async () => {
-    const stale = rows.filter((s) => (cache.get(s.ID)?.Version.Index ?? -1) < s.Version);
+  const refresh = async () => {
+    const changed = services.peek().filter((s) => (cache.get(s.ID)?.Version.Index ?? -1) < s.Version);
     const fresh =
-      stale.length > inspectedUpTo
+      changed.length > inspectedUpTo
         ? get<Service[]>("api/services")
-        : Promise.all(stale.map((s) => get<Service>(path("api", "services", s.ID))));
+        : Promise.all(changed.map((s) => get<Service>(path("api", "services", s.ID))));
     for (const service of await fresh) cache.set(service.ID, service);
+  };
+  // During a large deployment, concurrent loads would each request all services.
+  const pending = useRef(Promise.resolve());
+  const loaded = useLoad(`${attempt} ${rows.map((s) => s.Version)}`, async () => {
+    pending.current = pending.current.then(refresh, refresh);
+    await pending.current;
     return rows.flatMap(({ ID: id, Name: name }) => {
       const spec = cache.get(id)?.Spec;
       return spec ? [{ id, name, spec }] : [];
@@ -123,7 +129,7 @@ function List({ kind, opened }: { kind: Kind; opened: string }) {
             Name: ({ Spec: { Name } }) =>
               kind === "config" && !opened ? <a href={link(["secrets", "configs", Name])}>{Name}</a> : Name,
             Stack: (item) => stackOf(item) && <a href={link(["stacks", stackOf(item)])}>{stackOf(item)}</a>,
-            Age: (item) => <Age of={item.UpdatedAt} />,
+            "Last changed": (item) => <Age of={item.UpdatedAt} />,
             "Used by": (item) => <Users names={usersOf(item).map((user) => user.name)} />,
             ...(session.value?.Write && { Actions: actions }),
           }}

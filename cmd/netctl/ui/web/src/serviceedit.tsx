@@ -5,12 +5,12 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { inspect, rollout, sendUpdate } from "./actions";
 import { call, message, path } from "./api";
 import { Changes } from "./changes";
-import { alive, tasksOf } from "./cluster";
+import { alive, stale, tasksOf } from "./cluster";
 import { Input } from "./confirm";
 import type { ServiceSpec } from "./docker";
 import { useLoad } from "./hooks";
 import { checkPairs, type Pair, PairsEditor } from "./pairs";
-import { hideSecrets, looksSecret } from "./sensitive";
+import { looksSecret } from "./sensitive";
 import { exactSize, splitVariable } from "./spectext";
 import type { Plan, ServiceRow } from "./types";
 import { Failure, Notes } from "./widgets";
@@ -85,9 +85,19 @@ interface Outcome {
   error?: string;
 }
 
+/** The edits that are not applied yet, by service ID. They are kept while the user looks at other screens. */
+const drafts = new Map<string, { initial: Form; form: Form }>();
+
 function Editor({ service, spec }: { service: ServiceRow; spec: ServiceSpec }) {
-  const [initial, setInitial] = useState(() => formOf(spec));
-  const [form, setForm] = useState(initial);
+  const [initial, setInitial] = useState(() => drafts.get(service.ID)?.initial ?? formOf(spec));
+  const [form, setForm] = useState(drafts.get(service.ID)?.form ?? initial);
+  if (form === initial) drafts.delete(service.ID);
+  else drafts.set(service.ID, { initial, form });
+  const reset = (to: ServiceSpec) => {
+    const next = formOf(to);
+    setInitial(next);
+    setForm(next);
+  };
   const [outcome, setOutcome] = useState<Outcome>({});
   const result = useRef<HTMLDivElement>(null);
   // The result appears below a long form, often outside the window.
@@ -113,10 +123,13 @@ function Editor({ service, spec }: { service: ServiceRow; spec: ServiceSpec }) {
     attempt(async () => {
       const advice = "after the preview, so nothing was applied. Preview your changes again.";
       const warnings = await sendUpdate(service.ID, plan.Spec, { version: plan.Version }, advice);
-      const next = formOf(plan.Spec);
-      setInitial(next);
-      setForm(next);
+      reset(plan.Spec);
       return { applied: warnings ?? [] };
+    });
+  const discard = () =>
+    attempt(async () => {
+      reset((await inspect(service)).Spec);
+      return {};
     });
   const pairs = (title: string, noun: string, key: "env" | "labels") => (
     <PairsEditor title={title} noun={noun} pairs={form[key]} hidden={form.hidden} set={(to) => change({ [key]: to })} />
@@ -139,9 +152,14 @@ function Editor({ service, spec }: { service: ServiceRow; spec: ServiceSpec }) {
         <p class="quiet">Enter CPUs as 0.5 and memory as 512M. An empty field means none.</p>
         {pairs("Service labels", "label", "labels")}
       </div>
-      <button type="submit" class={outcome.plan ? "" : "main"} aria-disabled={outcome.busy}>
-        Preview changes
-      </button>
+      <div class="buttons">
+        <button type="submit" class={outcome.plan ? "" : "main"} aria-disabled={outcome.busy}>
+          Preview changes
+        </button>
+        <button type="button" disabled={form === initial} onClick={discard}>
+          Discard changes
+        </button>
+      </div>
       <div ref={result} aria-live="polite">
         <Failure text={outcome.error} />
         {outcome.plan && <Preview service={service} plan={outcome.plan} apply={apply} />}
@@ -160,19 +178,15 @@ function effects(service: ServiceRow, { Spec: spec, Changes: changes }: EditPlan
 }
 
 function Preview({ service, plan, apply }: { service: ServiceRow; plan: EditPlan; apply: (plan: EditPlan) => void }) {
-  const [revealed, setRevealed] = useState(false);
   if (plan.Changes?.[0]?.Action !== "update") return <p>There are no changes to apply.</p>;
   return (
     <>
-      <Changes plan={revealed ? plan : hideSecrets(plan)} />
-      <label>
-        <input type="checkbox" checked={revealed} onChange={() => setRevealed(!revealed)} /> Show hidden values
-      </label>
+      <Changes plan={plan} />
       <p>{effects(service, plan).join(" ")}</p>
       {service.Stack && (
         <p>The next deployment of the stack {service.Stack} overwrites this edit, unless you also change its file.</p>
       )}
-      <button type="button" class="main" onClick={() => apply(plan)}>
+      <button type="button" class="main" disabled={stale.value} onClick={() => apply(plan)}>
         Apply
       </button>
     </>

@@ -1,4 +1,4 @@
-// A terminal in a container. It is the largest part of the page, and loaded only when somebody opens one.
+// A terminal in a container. It is the largest part of the web UI, so it is loaded only when a user opens a shell.
 
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";

@@ -3,7 +3,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { call, get, message, path } from "./api";
 import { Changes } from "./changes";
-import { session } from "./cluster";
+import { session, stale } from "./cluster";
 import { CodeArea, goToLine, scrollToLine } from "./codearea";
 import { link } from "./route";
 import { CredentialInputs, type Credentials, type Variable, VariableInputs, type VariableValues } from "./stackinputs";
@@ -29,8 +29,8 @@ interface FileProblem {
   Message: string;
 }
 
-/** POST /ui/stacks/NAME/plan and /deploy. If there are problems, nothing has changed. */
-type Result = Plan & { Problems?: FileProblem[]; Output?: string };
+/** Returns the problems for which the server has rejected a file. In that case, nothing has changed. */
+const problemsOf = (error: unknown) => (error as { body?: { Problems?: FileProblem[] } }).body?.Problems;
 
 interface Outcome {
   plan?: Plan;
@@ -47,8 +47,10 @@ interface Draft {
   values: VariableValues;
 }
 
-/** The input for each stack, and for a new one. It outlasts a visit to another screen, unlike registry credentials. */
+/** The input for each stack, and for a new stack. It is kept while the user looks at other screens. */
 const drafts = new Map<string | undefined, Draft>();
+
+export const discardDraft = (stack?: string) => drafts.delete(stack);
 
 /** Returns the variables of a file, shortly after each edit. While the file is invalid, the last list stays. */
 function useVariables(text: string, retry: unknown): Variable[] {
@@ -88,20 +90,25 @@ function OpenFile({ label, open }: { label: string; open: (file?: File) => void 
 
 export function StackEditor({ stack }: { stack?: string }) {
   const [draft, setDraft] = useState<Draft>(drafts.get(stack) ?? { typed: "", text: "", values: new Map() });
-  drafts.set(stack, draft);
   const [credentials, setCredentials] = useState<Credentials[]>([]);
   const [outcome, setOutcome] = useState<Outcome>({});
+  // The variables of a deployed stack may be secret, and must not become the values of the next new stack.
+  if (outcome.output || !draft.text) discardDraft(stack);
+  else drafts.set(stack, draft);
   const used = useVariables(draft.text, outcome.problems);
   const area = useRef<HTMLTextAreaElement>(null);
   const name = stack ?? draft.typed.trim();
   const attempt = async (step: () => Promise<Outcome>) => {
+    if (outcome.busy) return;
     setOutcome({ busy: true });
-    const next: Outcome = await step().catch((error) => ({ error: message(error) }));
+    const next: Outcome = await step().catch((e) =>
+      problemsOf(e) ? { problems: problemsOf(e) } : { error: message(e) },
+    );
     setOutcome(next);
     const line = next.problems?.find((p) => p.Line)?.Line;
     if (line && area.current) scrollToLine(area.current, line);
   };
-  /** Returns the new outcome. It has no plan, because that was made for other input. */
+  /** Returns the new outcome. It has no plan, because the plan applied to the earlier input. */
   const edit = (change: Partial<Draft>, notes?: string[]): Outcome => {
     setDraft((old) => ({ ...old, ...change }));
     return { notes };
@@ -122,20 +129,22 @@ export function StackEditor({ stack }: { stack?: string }) {
     });
   const running = () =>
     attempt(() => get<ComposeFile>(path("ui", "stacks", name, "file")).then((f) => edit({ text: f.File }, f.Notes)));
-  const send = (step: string) => {
+  const send = <T,>(step: string) => {
     const body = { File: draft.text, Variables: Object.fromEntries(draft.values), Credentials: credentials };
-    return call<Result>("POST", path("ui", "stacks", name, step), {}, body);
+    return call<T>("POST", path("ui", "stacks", name, step), {}, body);
   };
-  const preview = () => send("plan").then((r): Outcome => (r.Problems ? { problems: r.Problems } : { plan: r }));
+  const preview = () => send<Plan>("plan").then((plan) => ({ plan }));
   const deploy = async (): Promise<Outcome> => {
     const now = await preview();
-    if (now.problems) return now;
-    if (JSON.stringify(now.plan?.Changes) !== JSON.stringify(outcome.plan?.Changes)) {
+    if (JSON.stringify(now.plan.Changes) !== JSON.stringify(outcome.plan?.Changes)) {
       return { ...now, error: "The stack changed after the preview, so nothing was deployed. Review the new preview." };
     }
-    return send("deploy").then(
-      (r) => ({ problems: r.Problems, output: r.Output }),
-      (error) => ({ error: `${message(error)}\nThe stack may be partly deployed. Fix the error and deploy again.` }),
+    return send<{ Output: string[] }>("deploy").then(
+      ({ Output }) => ({ output: Output.join("\n") }),
+      (error) => {
+        if (problemsOf(error)) throw error;
+        return { error: `${message(error)}\nThe stack may be partly deployed. Fix the error and deploy again.` };
+      },
     );
   };
   const submit = (e: Event) => {
@@ -234,13 +243,12 @@ function Preview({ plan, deploy }: { plan: Plan; deploy: () => void }) {
   return (
     <>
       <Changes plan={plan} />
-      <p class="quiet">The managers validate the stack again when you deploy it.</p>
       {session.value?.Write ? (
-        <button type="button" class="main" onClick={deploy}>
+        <button type="button" class="main" disabled={stale.value} onClick={deploy}>
           Deploy
         </button>
       ) : (
-        <p class="quiet">The web UI is read-only. Start netctl ui with --write to deploy.</p>
+        <p class="quiet">Deploying requires netctl ui --write, and the admin or deployer role.</p>
       )}
     </>
   );

@@ -1,6 +1,7 @@
 // The inputs beside a Compose file: the values of its variables, and registry credentials.
 
 import { Input } from "./confirm";
+import { looksSecret } from "./sensitive";
 
 /** POST /ui/compose/variables. */
 export interface Variable {
@@ -38,7 +39,7 @@ export function VariableInputs(props: { used: Variable[]; values: VariableValues
           <textarea
             rows={1}
             aria-label={name}
-            class={Secret && value ? "masked" : ""}
+            class={(Secret || looksSecret(name)) && value ? "masked" : ""}
             spellcheck={false}
             autocapitalize="off"
             autocomplete="off"

@@ -7,9 +7,9 @@ import { Act, type Action } from "./confirm";
 import { count, matches } from "./format";
 import { Problems, problems } from "./health";
 import { useLoad } from "./hooks";
-import { link, parameter } from "./route";
+import { leaveAfter, link, parameter } from "./route";
 import { ServiceTable } from "./services";
-import { StackEditor } from "./stackeditor";
+import { discardDraft, StackEditor } from "./stackeditor";
 import { Failure, Heading, Search, Table } from "./widgets";
 
 /** GET /ui/stacks lists the networks, secrets and configs of all stacks. */
@@ -23,7 +23,11 @@ const listObjects = () => get<StackObject[]>("ui/stacks");
 const servicesOf = (stack: string) => services.value.filter((s) => s.Stack === stack);
 /** Counts the removals, so that each removal reloads the objects. */
 const removals = signal(0);
-const useObjects = () => useLoad(String(removals.value), listObjects, 30_000);
+/** The daemon's lists contain all configs in full, so they are reloaded only when a stack appears or disappears. */
+function useObjects() {
+  const stacks = new Set(services.value.map((s) => s.Stack));
+  return useLoad(`${removals.value} ${stacks.size}`, listObjects);
+}
 
 async function removeStack(name: string): Promise<Action> {
   const objects = (await listObjects()).filter((o) => o.Stack === name);
@@ -40,12 +44,11 @@ async function removeStack(name: string): Promise<Action> {
             String,
           ).join(", ")}.`,
       ),
-      "Volumes are kept. This cannot be undone.",
+      "The removal cannot be undone. Volumes are kept.",
     ],
     run: async () => {
-      const screen = location.hash;
-      await call("DELETE", "ui/stacks", { name }).finally(() => removals.value++);
-      if (location.hash === screen) location.hash = link(["stacks"]);
+      await leaveAfter(call("DELETE", "ui/stacks", { name }), "stacks").finally(() => removals.value++);
+      discardDraft(name);
       return [];
     },
   };
@@ -72,9 +75,9 @@ export function Stacks() {
           State: ([, own]) => {
             if (own.length === 0) return <span class="badge">no services</span>;
             const errors = problems((p) => p.Severity === "error" && own.some((s) => s.ID === p.ServiceID)).length;
-            return (
-              <span class={`badge ${errors ? "bad" : "good"}`}>{errors ? count(errors, "problem") : "healthy"}</span>
-            );
+            if (errors > 0) return <span class="badge bad">{count(errors, "problem")}</span>;
+            const starting = own.some((s) => !s.Mode.endsWith("job") && (s.Running ?? 0) < (s.Desired ?? 0));
+            return starting ? <span class="badge warn">starting</span> : <span class="badge good">healthy</span>;
           },
         }}
       />

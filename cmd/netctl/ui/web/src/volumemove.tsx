@@ -71,15 +71,15 @@ function abort(m: Move): Action {
     effect: () => [`The tasks will run on ${m.From}, and ${m.To} will delete its partial copy.`],
     run: async () => {
       const { Phase } = await call<Move>("DELETE", `${route}/${path(m.ID)}`);
-      return Phase === "committed" ? [`The move had already finished. The active copy is on ${m.To}.`] : [];
+      return Phase === "committed" ? [`The move had already finished. The volume is on ${m.To}.`] : [];
     },
   };
 }
 
 function step({ Phase, Progress: p, ...m }: Move): string {
-  if (Phase === "aborted") return `Aborted: ${m.Error}. The active copy is still on ${m.From}.`;
-  if (m.Starting?.length) return `The active copy is now on ${m.To}. Starting ${m.Starting.join(", ")}…`;
-  if (Phase === "committed") return `The active copy is now on ${m.To}. The old copy is ${m.OldCopies?.join(", ")}.`;
+  if (Phase === "aborted") return `Aborted: ${m.Error}. The volume is still on ${m.From}.`;
+  if (m.Starting?.length) return `The volume is now on ${m.To}. Starting ${m.Starting.join(", ")}…`;
+  if (Phase === "committed") return `The volume is now on ${m.To}. The old copy is ${m.OldCopies?.join(", ")}.`;
   if (Phase === "stopping") return "Stopping the tasks and copying the last changes…";
   if (p.Pass === 0) return `Checking the disk space and fetching the images on ${m.To}…`;
   const what = p.Pass > 1 ? `Copying the changes (pass ${p.Pass})` : "Copying";

@@ -45,7 +45,7 @@ export async function eventually<T>(check: () => Promise<T>): Promise<T> {
 /** The browser of the outermost call of withPage. Nested calls share it, because a launch takes seconds. */
 let running: Browser | undefined;
 
-/** Runs a test on the page of a new netctl ui. It fails if the page throws, shows an alert, or asks another server. */
+/** Runs a test on the page of a new netctl ui. It fails if the page throws, shows an alert, or contacts another server. */
 export async function withPage(
   options: { flags?: string[]; env?: Record<string, string>; prepare?: (page: Page) => void },
   test: (page: Page) => Promise<void>,

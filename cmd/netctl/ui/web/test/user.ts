@@ -3,7 +3,7 @@
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import type { Page } from "playwright-core";
-import { setting } from "./browser";
+import { netctl, setting } from "./browser";
 
 export const hostile = "<img src=x onerror=alert(3)>/?#%";
 
@@ -40,3 +40,12 @@ export const socketOf = (host: string) => `unix://${setting("LAB")}/${host}/shoa
 
 /** Runs a command of labctl, such as kill, on the test's lab. */
 export const labctl = (...args: string[]) => promisify(execFile)(setting("LABCTL"), ["-dir", setting("LAB"), ...args]);
+
+/** Runs netctl on a host of the lab. */
+export const on = (host: string, ...args: string[]) => netctl("-H", socketOf(host), ...args);
+
+export const inspect = async (kind: string, name: string) => JSON.parse(await netctl(kind, "inspect", name))[0];
+
+/** Returns the table rows that contain all of the texts. */
+export const row = (page: Page, ...texts: (string | RegExp)[]) =>
+  texts.reduce((rows, hasText) => rows.filter({ hasText }), page.getByRole("row"));

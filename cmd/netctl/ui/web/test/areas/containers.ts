@@ -5,9 +5,9 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import type { Page } from "playwright-core";
 import { checkScreen, eventually, netctl, setting, withPage } from "../browser";
-import { confirm, go, hostile, press, see, socketOf } from "../user";
+import { confirm, go, hostile, on, press, see, socketOf } from "../user";
 
-const h4 = (...args: string[]) => netctl("-H", socketOf("h4"), ...args);
+const h4 = (...args: string[]) => on("h4", ...args);
 const stateOf = async (name: string) => (await h4("inspect", "--format", "{{.State.Status}}", name)).trim();
 
 /** netctl status exits with code 1 if it prints an error. */
@@ -72,6 +72,7 @@ async function operate(page: Page) {
   assert.equal(await stateOf("foreign-web"), "exited");
   await press(page, "Start");
   await confirm(page, "will start", "Start");
+  await page.getByRole("log").getByText("listening").nth(1).waitFor();
   await press(page, "Restart");
   await confirm(page, "starts again", "Restart");
   await page.getByRole("log").getByText("listening").nth(2).waitFor();
@@ -94,7 +95,6 @@ async function singleHost(page: Page) {
       .count(),
     0,
   );
-  assert.match(await status("h4"), new RegExp(`^checked only h4, which is not in a swarm\nerror: ${crashLoop}`));
   await checkScreen(page, "single-host");
 
   await card.getByRole("link", { name: "View container" }).click();

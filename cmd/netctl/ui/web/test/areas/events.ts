@@ -3,14 +3,11 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import { checkScreen, netctl } from "../browser";
-import { confirm, go, openService, press, socketOf } from "../user";
+import { confirm, go, openService, press, row, socketOf } from "../user";
 
 const service = "team_events";
 /** The name of a label cannot contain spaces or equals signs. */
 const label = "<img/src>?#%";
-
-const row = (page: Page, ...texts: (string | RegExp)[]) =>
-  texts.reduce((rows, hasText) => rows.filter({ hasText }), page.getByRole("row"));
 
 /** Creates a service whose tasks are rejected twice. The request goes to a manager that the web UI does not use. */
 function createFailing(name: string, stack: string) {

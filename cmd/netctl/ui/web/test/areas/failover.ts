@@ -34,8 +34,11 @@ export async function deployer(page: Page) {
   // Without a leader, a manager rejects users, but continues to send its last state to root.
   await withPage({ flags: ["--write"], env: { DOCKER_HOST: socketOf("h3") } }, async (root) => {
     await openService(root, "team_web");
+    await press(root, "Restart");
+    await root.getByRole("dialog").waitFor();
     await labctl("kill", "h2");
     await expectStaleService(root);
+    assert(await root.getByRole("dialog").getByRole("button", { name: "Restart" }).isDisabled());
   });
   await expectStaleService(page);
   await checkScreen(page, "stale");

@@ -3,10 +3,9 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import { checkScreen, netctl } from "../browser";
-import { confirm, go, hostile, press, see } from "../user";
+import { confirm, go, hostile, inspect, press, see } from "../user";
 
-const inspect = async (node: string) => JSON.parse(await netctl("node", "inspect", node))[0];
-const labels = async () => new Map(Object.entries((await inspect("h4")).Spec.Labels));
+const labels = async () => new Map(Object.entries((await inspect("node", "h4")).Spec.Labels));
 
 async function openNode(page: Page, name: string) {
   await go(page, "Cluster");
@@ -45,10 +44,10 @@ async function editLabels(page: Page) {
 async function changeRole(page: Page) {
   await press(page, "Promote");
   await confirm(page, "An even number of managers", "Promote");
-  assert((await inspect("h4")).ManagerStatus);
+  assert((await inspect("node", "h4")).ManagerStatus);
   await press(page, "Demote");
   await confirm(page, "3 managers with a quorum of 2", "Demote");
-  assert.equal((await inspect("h4")).Spec.Role, "worker");
+  assert.equal((await inspect("node", "h4")).Spec.Role, "worker");
 
   await openNode(page, "h1");
   await press(page, "Demote");
@@ -90,6 +89,7 @@ export async function deployer(page: Page) {
   assert.equal(await buttons.count(), 0);
   await netctl("node", "update", "--label-rm", "zone", "h4");
   await go(page, "Cluster");
+  await page.getByRole("heading", { name: "Cluster" }).waitFor();
   assert.equal(await buttons.count(), 0);
   const request = async () => (await fetch("ui/join/worker", { headers: { "Shoal-Page": "1" } })).status;
   assert.equal(await page.evaluate(request), 403);

@@ -3,26 +3,25 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import { checkScreen, eventually, netctl, netctlWithInput } from "../browser";
-import { confirm, go, press, see, socketOf } from "../user";
+import { confirm, go, on, press, row, see, socketOf } from "../user";
 
-const on = (host: string, ...args: string[]) => netctl("-H", socketOf(host), ...args);
-const row = (page: Page, text: string | RegExp) => page.getByRole("row").filter({ hasText: text });
 const tab = (page: Page, name: string) => page.locator(".tabs").getByRole("link", { name }).click();
 const words = (text: string) => text.split(" ");
 
 const long = "v".repeat(200);
 const emptyTar = "\0".repeat(1024);
 
+const importImage = (host: string, name: string) =>
+  netctlWithInput(emptyTar, "-H", socketOf(host), "image", "import", "--change", `LABEL name=${name}`, "-", name);
+
 async function create() {
-  const image = (host: string, name: string) =>
-    netctlWithInput(emptyTar, "-H", socketOf(host), "image", "import", "--change", `LABEL name=${name}`, "-", name);
   await Promise.all([
     ...["constructor", long].map((name) => on("h4", "volume", "create", name)),
     on("h4", "volume", "create", "idle-2"),
     on("h4", "network", "create", "constructor"),
     netctl("network", "create", "--driver", "overlay", "foreign-spare"),
-    ...["spare:1", "spare:2", "idle:1", "idle:2"].map((name) => image("h4", name)),
-    image("h3", "spare:3"),
+    ...["spare:1", "spare:2", "idle:1", "idle:2"].map((name) => importImage("h4", name)),
+    importImage("h3", "spare:3"),
     // As process 1, sleep ignores SIGTERM. A move therefore waits until the test kills the container.
     netctl(
       ...words("service create --quiet --no-resolve-image --name db --label shoal.volume=stay --update-monitor 1ms"),
@@ -78,7 +77,7 @@ async function move(page: Page) {
   await netctl("service", "scale", "--detach", "db=0");
   await press(page, "Abort the move of dbdata");
   await confirm(page, /will delete its partial copy/, "Abort the move");
-  await see(page, `The active copy is still on ${from}`);
+  await see(page, `The volume is still on ${from}`);
   await on(from, "kill", (await on(from, "ps", "--quiet", "--filter", "name=^db.1")).trim());
 
   // The nodes clean up after the aborted move first.
@@ -92,7 +91,7 @@ async function move(page: Page) {
     await page.locator("dialog:not(:has([role=alert]))").waitFor({ state: "detached" });
     assert.equal(await page.getByRole("dialog").count(), 0);
   });
-  await see(page, `The active copy is now on ${to}`);
+  await see(page, `The volume is now on ${to}`);
   await page.getByRole("button", { name: /^Remove dbdata\.moved-/ }).click();
   await confirm(page, /\(5 B\) will be deleted/, "Delete the data");
   assert.doesNotMatch(await on(from, "volume", "ls"), /dbdata/);
@@ -110,10 +109,11 @@ async function images(page: Page) {
   await confirm(page, "1 unused image will be removed from h4", "Remove");
   assert.doesNotMatch(await on("h4", "images", "--format", "{{.Repository}}:{{.Tag}}"), /spare:1/);
   await press(page, "Remove unused images");
+  await importImage("h4", "spare:new"); // the dialog has not counted this image
   await page.getByRole("dialog").getByLabel("Node").selectOption({ label: "h4" });
   await confirm(page, /will be removed from h4\./, "Remove");
   const left = await on("h4", "images", "--format", "{{.Repository}}:{{.Tag}}");
-  assert.deepEqual(left.match(/(idle|spare):\d/g)?.sort(), ["idle:1", "idle:2"]);
+  assert.deepEqual(left.match(/(idle|spare):\w+/g)?.sort(), ["idle:1", "idle:2", "spare:new"]);
   assert.match(await on("h3", "images"), /spare/);
 }
 
@@ -149,14 +149,22 @@ export async function admin(page: Page) {
   await press(page, `Remove dbdata on ${node}`);
   await confirm(page, /will be deleted/, "Delete the data");
   assert.doesNotMatch(await on(node, "volume", "ls"), /dbdata/);
+  await go(page, "Events");
+  for (const text of ["Started the move", "Aborted the move", "Released the copy"]) {
+    await row(page, "dbdata", text, "anna").first().waitFor();
+  }
+  await row(page, "dbdata", new RegExp(`Completed the move from h. to ${node}`), "Shoal").waitFor();
   await Promise.all([
     on("h4", "volume", "rm", "idle-2", long),
-    on("h4", "image", "rm", "idle:1", "idle:2"),
+    on("h4", "image", "rm", "idle:1", "idle:2", "spare:new"),
     on("h3", "image", "rm", "spare:3"),
   ]);
 }
 
 export async function deployer(page: Page) {
+  await go(page, "Events");
+  await row(page, "team_web").first().waitFor();
+  assert.equal(await row(page, "dbdata").count(), 0);
   await go(page, "Resources");
   await see(page, "not the volumes and images");
   await row(page, "team_default").getByRole("link", { name: "team_web" }).waitFor();

@@ -4,11 +4,9 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import type { Page, Response, WebSocket } from "playwright-core";
 import { checkScreen, eventually, netctl, netctlWithInput } from "../browser";
-import { confirm, go, hostile, press, see } from "../user";
+import { confirm, go, hostile, inspect, press, row, see } from "../user";
 
-const inspect = async (kind: string, name: string) => JSON.parse(await netctl(kind, "inspect", name))[0];
 const content = async (name: string) => Buffer.from((await inspect("config", name)).Spec.Data, "base64");
-const row = (page: Page, name: string) => page.getByRole("row").filter({ hasText: name });
 const field = (page: Page, name: string) => page.getByRole("dialog").getByRole("textbox", { name });
 const chooseFile = (page: Page, buffer: Buffer) =>
   page.getByLabel("Or choose a file").setInputFiles({ name: "<img src=x>", mimeType: "text/plain", buffer });
@@ -94,7 +92,7 @@ async function expectInTask(value: string) {
 }
 
 export async function deployer(page: Page) {
-  const values = [` first ${hostile} é\n`, "second value"] as const;
+  const values = [` v1-qzx ${hostile} é\n`, "v2-qzx value"] as const;
   const stopRecording = record(page);
   await go(page, "Secrets");
   await press(page, "Create secret");

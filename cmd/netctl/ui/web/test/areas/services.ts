@@ -7,12 +7,12 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import type { Page } from "playwright-core";
 import { checkScreen, netctl, setting } from "../browser";
-import { confirm, hostile, openService, press, see } from "../user";
+import { confirm, hostile, inspect, openService, press, see } from "../user";
 
 /** The service has no replicas, so no node pulls the images that it is updated to. */
 const name = "team_edited";
 
-const specOf = async (service: string) => JSON.parse(await netctl("service", "inspect", service))[0].Spec;
+const specOf = async (service: string) => (await inspect("service", service)).Spec;
 const openTab = (page: Page, tab: string) => page.getByRole("link", { name: tab, exact: true }).click();
 const fill = (page: Page, label: string, text: string) => page.getByLabel(label, { exact: true }).fill(text);
 const assertNoSecret = async (page: Page) => assert.doesNotMatch(await page.innerText("main"), /hunter2/);
