@@ -61,7 +61,7 @@ func (k *Kernel) hasMaps() bool {
 		t.vteps6.hasSample(m.Vteps6) && k.hasFrontend()
 }
 
-// hasFrontend checks the first published port that the programs balance.
+// hasFrontend checks the first published port that the eBPF programs balance.
 func (k *Kernel) hasFrontend() bool {
 	for _, f := range k.frontends {
 		if len(f.Slots) == 0 {
@@ -69,7 +69,7 @@ func (k *Kernel) hasFrontend() bool {
 		}
 		b := newBalancer(f)
 		for key := range b.frontends {
-			var value programFrontend // the programs change it, so only the key counts
+			var value programFrontend // the eBPF programs change it, so only the key counts
 			if k.maps.Frontends.Lookup(&key, &value) != nil {
 				return false
 			}
@@ -88,7 +88,7 @@ func (t table[K, V]) hasSample(m *ebpf.Map) bool {
 	return true
 }
 
-// hasSameHost reports whether the routes to other nodes and the host's settings are those that the programs use.
+// hasSameHost reports whether the routes to other nodes and the host's settings are those in the eBPF maps.
 func (k *Kernel) hasSameHost() bool {
 	if len(k.nodes) > 0 {
 		routes, err := k.cfg.Links.RoutesTo(k.nodes)
