@@ -90,6 +90,7 @@ async function followPackets(page: Page) {
 
 async function inspectHostNames(page: Page) {
   await go(page, "Services");
+  await checkScreen(page, "services");
   await page.getByRole("searchbox").fill("example.com");
   await page.getByRole("link", { name: "shop_db" }).waitFor({ state: "detached" });
   await page.getByRole("link", { name: "shop.example.com" }).click();
@@ -113,6 +114,7 @@ async function watchUpdate(page: Page) {
   assert(!(await page.innerText("main")).includes("hunter2"));
   await page.getByRole("link", { name: "Compose file" }).click();
   await see(page, "replicas: 6");
+  await checkScreen(page, "service-file");
   await page.getByRole("link", { name: "Tasks" }).click();
   const captions = [
     /New connections [1-9]/,
