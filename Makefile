@@ -103,7 +103,7 @@ test-all: ## every suite, including those that CI leaves out
 	$(MAKE) test
 	@$(PACKAGES) firewalls
 	$(MAKE) test-long
-	$(RUNNER) vm-extra
+	$(RUNNER) extra vm-extra
 	go test -tags lab -count=1 -parallel 8 -run '^TestScripts$$/^(debian|installed)$$' ./test/conformance
 	$(MAKE) -j1 sim test-builder stacks migration machine
 

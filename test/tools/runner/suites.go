@@ -29,6 +29,7 @@ var suites = []Suite{
 	{"conformance", "an old docker CLI and other API clients", fixed(conformanceSteps())},
 	{"webui", "the web UI in Chromium", fixed(webUISteps())},
 	{"integration", "packages on the real kernel and containerd", integrationSteps},
+	{"extra", "the benchmarks' smoke tests, Ansible and the native snapshotter", fixed(extraSteps())},
 	{"vm", "tests that need IPVS or WireGuard, in QEMU", fixed(vmSteps(machines))},
 	{"vm-extra", "more tests in QEMU", fixed(vmSteps(moreMachines))},
 }
@@ -149,7 +150,22 @@ func conformanceSteps() []Step {
 	newestOnly := "^TestScripts$/^debian$/^together$/^(" + behaviorScripts + ")$"
 	return []Step{
 		rest.only("^TestScripts$/^debian$").except(newestOnly).step("docker 20.10"),
-		rest.except("^Test(Scripts|NodeScripts|Stacks|NFS|Build)$").step("clients"),
+		rest.except("^Test(Scripts|NodeScripts|Stacks|NFS|Build)$|" + ansibleTest).step("clients"),
+	}
+}
+
+// These tests use much CPU time, so they run in the suite extra, outside CI.
+const (
+	ansibleTest           = "^TestClients$/^all$/^ansible$"
+	nativeSnapshotterTest = "^TestSuiteWithoutOverlay$"
+)
+
+func extraSteps() []Step {
+	return []Step{
+		labTest("./bench/engine", kernelFeatures).step("bench/engine"),
+		labTest("./bench/mesh", kernelFeatures).step("bench/mesh"),
+		conformanceTest("docker-clients").only(ansibleTest).step("ansible"),
+		labTest("./node/runtime/containerd", "").only(nativeSnapshotterTest).step("native snapshotter"),
 	}
 }
 
@@ -177,7 +193,7 @@ func webUISteps() []Step {
 // ownSuite lists the packages with lab tests that another suite or a make target runs.
 var ownSuite = []string{
 	"./test/e2e", "./test/conformance", "./test/upgrade", "./test/integration/webui", "./test/system/machine",
-	"./test/system/migrate",
+	"./test/system/migrate", "./bench/engine", "./bench/mesh",
 }
 
 // integrationSteps returns one step for each other package that has tests with the build tag lab.
@@ -194,7 +210,8 @@ func integrationSteps() (steps []Step, err error) {
 	for _, line := range listed[1] {
 		pkg, _, _ := strings.Cut(line, " ")
 		if dir := relative(pkg); !slices.Contains(listed[0], line) && !slices.Contains(ownSuite, dir) {
-			steps = append(steps, labTest(dir, kernelFeatures+",redis").with(fixedSeed).step(dir[2:]))
+			tests := labTest(dir, kernelFeatures+",redis").with(fixedSeed).except(nativeSnapshotterTest)
+			steps = append(steps, tests.step(dir[2:]))
 		}
 	}
 	return steps, nil

@@ -18,8 +18,11 @@ type machine struct {
 // selection is some tests of a package, by the patterns of go test's flags -run and -skip.
 type selection struct{ path, run, skip string }
 
-// rtnlFeatureTests matches the tests of overlay/rtnl that need WireGuard, ipvlan or MPLS.
-const rtnlFeatureTests = "^TestLab(WireGuard.*|NothingInTheClear|Subinterfaces|RoutesOfMPLS)$"
+// rtnlFeatureTests matches the tests of overlay/rtnl that need WireGuard or ipvlan.
+const rtnlFeatureTests = "^TestLab(WireGuard.*|NothingInTheClear|Subinterfaces)$"
+
+// ipv6Packets matches the slowest part of the load balancers' test suite.
+const ipv6Packets = "^TestLabSuite$/^packets$/^IPv6$"
 
 // machines lists the lab tests that also run under Debian's kernel: those that need what this machine's kernel lacks
 // (IPVS, ipvlan, SCTP, WireGuard, NFS), and those that show whether an older kernel accepts the eBPF programs.
@@ -33,15 +36,15 @@ var machines = []machine{
 		{"./overlay/rtnl", rtnlFeatureTests, ""},
 		{"./overlay/fastpath", "^TestLabFrames$/^filters$/^programs_at_both$", ""},
 		{"./overlay/fastpath", "^TestLabConntrack$", ""},
-		{"./overlay/fastpath", "^TestLabUnderlay6$/^filters$/^programs_at_the_server$", ""},
 		{"./dataplane/socklb", "^TestLab(PeerAddresses|Suite)$/^(IPv.*|algorithms|sctp)$", ""},
 		{"./dataplane/sockdiag", "InTheKernel$", ""},
 		{"./node/volume", "^TestLab", ""},
-		{"./dataplane/ipvs", "^TestLab", ""},
+		{"./dataplane/ipvs", "^TestLab", ipv6Packets},
 	}},
 }
 
-// moreMachines run outside CI. The suites integration and e2e run the same tests on this machine's kernel.
+// moreMachines run outside CI. The suites integration and e2e run the same tests on this machine's kernel, if it has
+// the features.
 var moreMachines = []machine{
 	{"source", "SHOAL_LAB_BALANCER=ipvs", []selection{
 		{"./test/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|ClientsInTaskSubnets|Policy)$", ""},
@@ -55,11 +58,13 @@ var moreMachines = []machine{
 		{"./dataplane/hostfirewall", "^TestLab", ""},
 		{"./dataplane/doorbell", "^TestLab", ""},
 		{"./overlay/rtnl", ".", "^TestCost|" + rtnlFeatureTests},
+		{"./overlay/fastpath", "^TestLabUnderlay6$/^filters$/^programs_at_the_server$", ""},
+		{"./dataplane/ipvs", ipv6Packets, ""},
 	}},
 	// This machine adds an encrypted network behind NAT and inside a VPN.
 	{"underlays", "", []selection{{"./test/e2e", "^TestUnderlays$", ""}}},
 	// For nftables the kernel's version makes little difference between the families.
-	{"nftables", "", []selection{{"./dataplane/nft", "^TestLab", "^TestLabSuite$/^packets$/^IPv6$"}}},
+	{"nftables", "", []selection{{"./dataplane/nft", "^TestLab", ipv6Packets}}},
 }
 
 // vmSteps returns one step for each machine. The first machine receives twice the CPU time of another. Otherwise it
