@@ -44,7 +44,7 @@ type Config struct {
 	// are applied in the order in which they were made. Propose must not forward to another leader: two planning
 	// loops at once would work against each other. It returns *rpc.NotLeaderError instead, which ends Run.
 	Propose func(ctx context.Context, now time.Time, ops []api.Op) error
-	// NewID makes task ids; nil means api.NewID.
+	// NewID makes task ids; nil means api.NewTaskID.
 	NewID func() string
 	// NewKey makes gossip keys; nil means 32 random bytes.
 	NewKey func() []byte
@@ -56,7 +56,7 @@ type Config struct {
 // longer leads. After any other error nothing plans the cluster any more.
 func Run(ctx context.Context, c Config) error {
 	if c.NewID == nil {
-		c.NewID = api.NewID
+		c.NewID = api.NewTaskID
 	}
 	if c.NewKey == nil {
 		c.NewKey = randomKey

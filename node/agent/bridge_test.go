@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/node/agent"
+	"shoal/control/api"
 )
 
 // gateway is the address on the node's bridge that every task of these tests has.
@@ -35,7 +35,7 @@ func TestBridge(t *testing.T) {
 			t.Errorf("%s is on %q, not %q", id, names, want)
 		}
 	}
-	container := agent.ContainerID("t1")
+	container := api.ContainerID("t1")
 	spec, err := n.runtime.Spec(t.Context(), container)
 	if err != nil {
 		t.Fatal(err)

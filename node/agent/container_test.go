@@ -118,9 +118,9 @@ func TestContainer(t *testing.T) {
 		*path = filepath.Base(*path)
 	}
 	want := runtime.Container{
-		ID: ContainerID("t1"), Name: "web.2.t1", Image: "docker.io/library/web:latest",
+		ID: api.ContainerID("t1"), Name: "web.2.t1", Image: "docker.io/library/web:latest",
 		Entrypoint: []string{"/bin/web"}, Args: []string{"-v"}, WorkingDir: "/srv", User: "www",
-		Hostname: ContainerID("t1")[:12], Groups: []string{"adm"}, TTY: true, OpenStdin: true, ReadOnly: true,
+		Hostname: api.ContainerID("t1")[:12], Groups: []string{"adm"}, TTY: true, OpenStdin: true, ReadOnly: true,
 		Init:       true,
 		StopSignal: "SIGINT", StopGrace: api.DefaultStopGrace,
 		Limits: runtime.Limits{NanoCPUs: 5e8, MemoryBytes: 1 << 20, Pids: 7},

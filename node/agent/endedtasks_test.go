@@ -12,7 +12,6 @@ import (
 
 	"shoal/control/api"
 	"shoal/internal/durable"
-	"shoal/node/agent"
 	"shoal/node/runtime"
 )
 
@@ -36,7 +35,7 @@ func TestOutputOutlivesItsTask(t *testing.T) {
 	n.assign(false, history(crashed))
 	n.until("its files are gone", func() bool { return n.count("remove files of t1") == 1 })
 	for range 2 {
-		c := n.container(agent.ContainerID("t1"))
+		c := n.container(api.ContainerID("t1"))
 		if c.Name != "web.1.t1" || c.State != runtime.Exited || c.ExitCode != 3 || !c.NoFiles {
 			t.Errorf("of the container is left %+v", c)
 		}
@@ -53,7 +52,7 @@ func TestOutputOutlivesItsTask(t *testing.T) {
 	if removed, events := n.count("remove t1"), n.count("event t1 destroy "); removed != 1 || events != 1 {
 		t.Errorf("removed %d times, with %d events", removed, events)
 	}
-	if _, err := n.runtime.Get(t.Context(), agent.ContainerID("t1")); api.KindOf(err) != api.NotFound {
+	if _, err := n.runtime.Get(t.Context(), api.ContainerID("t1")); api.KindOf(err) != api.NotFound {
 		t.Errorf("after its task has left the history: %v", err)
 	}
 }
@@ -68,7 +67,7 @@ func TestContainersOfEarlierVersions(t *testing.T) {
 	n.untilState("t1", swarm.TaskStateFailed)
 	n.assign(false, history(crashed))
 	n.until("its files are gone", func() bool { return n.count("remove files of t1") == 1 })
-	id := agent.ContainerID("t1")
+	id := api.ContainerID("t1")
 	was := n.container(id)
 	n.halt()
 	path := filepath.Join(n.dir, "tasks", "t1", "state.json")
@@ -208,7 +207,7 @@ func TestARemovedContainerGoesOnce(t *testing.T) {
 	done := task("t1", "done", running)
 	n.assign(true, done)
 	n.untilState("t1", swarm.TaskStateComplete)
-	if err := n.runtime.Runtime.Remove(t.Context(), agent.ContainerID("t1")); err != nil {
+	if err := n.runtime.Runtime.Remove(t.Context(), api.ContainerID("t1")); err != nil {
 		t.Fatal(err)
 	}
 	n.unassign(done)

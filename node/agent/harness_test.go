@@ -543,7 +543,7 @@ func (n *node) untilGone(id string) {
 	if _, err := os.Stat(filepath.Join(n.dir, "tasks", id)); !os.IsNotExist(err) {
 		n.t.Errorf("the directory of task %s is still there: %v", id, err)
 	}
-	if _, err := n.runtime.Get(context.Background(), agent.ContainerID(id)); err == nil {
+	if _, err := n.runtime.Get(context.Background(), api.ContainerID(id)); err == nil {
 		n.t.Errorf("the container of task %s is still there", id)
 	}
 }

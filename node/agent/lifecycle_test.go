@@ -15,7 +15,6 @@ import (
 	"go.uber.org/goleak"
 
 	"shoal/control/api"
-	"shoal/node/agent"
 	"shoal/overlay/endpoint"
 )
 
@@ -47,10 +46,10 @@ func TestLifeOfATask(t *testing.T) {
 	v, there := n.table.record("t1")
 	if !there || v.TaskName != "web.1" || v.ServiceID != "svc" || v.VTEP.String() != "192.0.2.1" ||
 		len(v.Attachments) != 1 || v.Attachments[0].MAC != "02:42:0a:00:01:03" ||
-		v.ContainerID != agent.ContainerID("t1") {
+		v.ContainerID != api.ContainerID("t1") {
 		t.Errorf("published %+v (%v)", v, there)
 	}
-	if st.ContainerStatus.PID == 0 || st.ContainerStatus.ContainerID != agent.ContainerID("t1") || st.Err != "" {
+	if st.ContainerStatus.PID == 0 || st.ContainerStatus.ContainerID != api.ContainerID("t1") || st.Err != "" {
 		t.Errorf("status is %+v", st)
 	}
 
@@ -86,7 +85,7 @@ func TestExitBeforeOthersKnow(t *testing.T) {
 				t.Errorf("it is %s before the other nodes know it", st.State)
 			}
 			if end == "it exits" {
-				if err := n.runtime.Runtime.Stop(t.Context(), agent.ContainerID("t1"), "", 0); err != nil {
+				if err := n.runtime.Runtime.Stop(t.Context(), api.ContainerID("t1"), "", 0); err != nil {
 					t.Fatal(err)
 				}
 				n.untilState("t1", swarm.TaskStateFailed)
@@ -223,7 +222,7 @@ func TestProcessDies(t *testing.T) {
 	n := newNode(t)
 	n.assign(true, task("t1", "web", running))
 	n.untilState("t1", running)
-	if err := n.runtime.Exit(agent.ContainerID("t1"), 137); err != nil {
+	if err := n.runtime.Exit(api.ContainerID("t1"), 137); err != nil {
 		t.Fatal(err)
 	}
 	if st := n.untilState("t1", swarm.TaskStateFailed); st.ContainerStatus.ExitCode != 137 ||
@@ -324,7 +323,7 @@ func TestRestart(t *testing.T) {
 	n.assign(false, half)
 	n.untilState("t3", swarm.TaskStatePreparing)
 	n.halt()
-	if err := n.runtime.Exit(agent.ContainerID("t2"), 9); err != nil {
+	if err := n.runtime.Exit(api.ContainerID("t2"), 9); err != nil {
 		t.Fatal(err)
 	}
 	n.network.set(func(w *network) { w.hold, w.deaf["t1"] = nil, true })
@@ -355,7 +354,7 @@ func TestRestartDuringAStart(t *testing.T) {
 	web.Ports[0].PublishMode = swarm.PortConfigPublishModeHost
 	n.assign(true, web)
 	n.until("it starts", func() bool { return n.count("start t1") == 1 })
-	pid, err := n.runtime.Runtime.Start(t.Context(), agent.ContainerID("t1"))
+	pid, err := n.runtime.Runtime.Start(t.Context(), api.ContainerID("t1"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -376,7 +375,7 @@ func TestRestartKeepsWhatLeadsToATask(t *testing.T) {
 		n.untilState(id, running)
 	}
 	n.halt()
-	if err := n.runtime.Exit(agent.ContainerID("t2"), 0); err != nil {
+	if err := n.runtime.Exit(api.ContainerID("t2"), 0); err != nil {
 		t.Fatal(err)
 	}
 	release := make(chan struct{})
@@ -452,7 +451,7 @@ func TestRestartFindsNoContainer(t *testing.T) {
 	n.assign(true, task("t1", "web", running))
 	n.untilState("t1", running)
 	n.halt()
-	if err := n.runtime.Remove(context.Background(), agent.ContainerID("t1")); err != nil {
+	if err := n.runtime.Remove(context.Background(), api.ContainerID("t1")); err != nil {
 		t.Fatal(err)
 	}
 	n.boot()

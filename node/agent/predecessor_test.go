@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/node/agent"
+	"shoal/control/api"
 	"shoal/node/runtime"
 	"shoal/node/runtime/fake"
 )
@@ -27,7 +27,7 @@ func TestTaskWaitsForItsPredecessorOnTheVolume(t *testing.T) {
 	n.untilState("t1", swarm.TaskStateRunning)
 	n.assign(true, next)
 	n.until("the new container exists", func() bool { return n.count("create t2") > 0 })
-	if st, err := n.runtime.Get(t.Context(), agent.ContainerID("t1")); err == nil && st.State == runtime.Running {
+	if st, err := n.runtime.Get(t.Context(), api.ContainerID("t1")); err == nil && st.State == runtime.Running {
 		t.Error("the new container was created while the old container was running")
 	}
 }

@@ -58,7 +58,7 @@ func (a *Agent) Stop(ctx context.Context, taskID, signal string, grace time.Dura
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return a.cfg.Runtime.Stop(ctx, ContainerID(taskID), signal, grace)
+	return a.cfg.Runtime.Stop(ctx, api.ContainerID(taskID), signal, grace)
 }
 
 func (w *worker) drainForUser(ctx context.Context) {

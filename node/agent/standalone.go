@@ -117,7 +117,7 @@ func (w *worker) containerIDLocked() string {
 	if w.local.Container != "" {
 		return w.local.Container
 	}
-	return ContainerID(w.id)
+	return api.ContainerID(w.id)
 }
 
 // isServiceless reports whether the task's container belongs to no service.

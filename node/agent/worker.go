@@ -2,8 +2,6 @@ package agent
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -97,13 +95,6 @@ func newWorker(a *Agent, id string, t *api.Task) *worker {
 	w.markAdopted = sync.OnceFunc(func() { close(w.adopted) })
 	w.leaveNetworks = sync.OnceFunc(func() { w.emitNetworks(events.ActionDisconnect) })
 	return w
-}
-
-// ContainerID returns the id of a task's container. It is derived from the task's id, so that after a restart in the
-// middle of a creation the agent finds the container.
-func ContainerID(taskID string) string {
-	sum := sha256.Sum256([]byte("shoal task " + taskID))
-	return hex.EncodeToString(sum[:])
 }
 
 // set hands the worker a new version of its task. It reports whether the managers have just taken over a local task, so

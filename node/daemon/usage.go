@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sys/unix"
 
+	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/dataplane/doorbell"
 	"shoal/dataplane/httpproxy"
@@ -47,7 +48,7 @@ func (d *Daemon) runningTasks(ctx context.Context, a *agent.Agent) (tasks []usag
 		if status, _ := a.Status(id); t.Serviceless() || status.State != swarm.TaskStateRunning {
 			continue
 		}
-		c, err := d.host.Runtime.Get(ctx, agent.ContainerID(id))
+		c, err := d.host.Runtime.Get(ctx, api.ContainerID(id))
 		if err != nil || c.State != runtime.Running {
 			continue // it has just ended
 		}

@@ -12,7 +12,6 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
-	"shoal/node/agent"
 )
 
 type edit = func(*swarm.ServiceSpec, *swarm.ContainerSpec)
@@ -246,7 +245,7 @@ func TestExec(t *testing.T) {
 	dora, dirk := m.user("dora", api.RoleDeployer, "shop"), m.user("dirk", api.RoleDeployer, "shop")
 	dora.ok("POST /services/create", service("shop", "web"))
 	task := m.run("shop_web", 1)
-	want := "/v1.47/containers/" + agent.ContainerID(task.ID) + "/archive"
+	want := "/v1.47/containers/" + api.ContainerID(task.ID) + "/archive"
 	if got := dora.ok("GET /v1.47/containers/shop_web.1/archive", nil); got != want {
 		t.Errorf("the node is asked for %s, want %s", got, want)
 	}

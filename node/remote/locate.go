@@ -8,7 +8,6 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/store"
-	"shoal/node/agent"
 	"shoal/node/plan"
 	"shoal/node/runtime"
 )
@@ -87,7 +86,7 @@ func containerID(t *api.Task) string {
 	case t.Serviceless() && attached != nil && idPattern.MatchString(attached.ContainerID):
 		return attached.ContainerID
 	case !t.Serviceless() && t.Status.ContainerStatus != nil:
-		return agent.ContainerID(t.ID)
+		return api.ContainerID(t.ID)
 	}
 	return ""
 }

@@ -7,14 +7,13 @@ import (
 	"testing"
 
 	"shoal/control/api"
-	"shoal/node/agent"
 	"shoal/node/runtime"
 )
 
 // IDs are random, so a short name can also be the prefix of an unrelated task's ID or of its container's ID.
 func TestNamesTakePrecedenceOverIDPrefixes(t *testing.T) {
 	const task = "day7k2m9x4q1w8e5r3t6y0u2i"
-	container := agent.ContainerID(task)
+	container := api.ContainerID(task)
 	for _, name := range []string{task[:3], container[:2]} {
 		t.Run("service "+name, func(t *testing.T) {
 			p := newPair(t)
@@ -34,7 +33,7 @@ func TestNamesTakePrecedenceOverIDPrefixes(t *testing.T) {
 		t.Run("local container "+name, func(t *testing.T) {
 			p := newPair(t)
 			p.run(task, container, 1, runtime.Container{})
-			local := runtime.Container{ID: agent.ContainerID("local"), Name: name, Image: "web",
+			local := runtime.Container{ID: api.ContainerID("local"), Name: name, Image: "web",
 				LogPath: filepath.Join(t.TempDir(), "log")}
 			if err := p.local.Create(t.Context(), local); err != nil {
 				t.Fatal(err)

@@ -18,14 +18,13 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/store"
-	"shoal/node/agent"
 	"shoal/node/runtime"
 )
 
 // The containers of the tasks t1 and t2.
 var (
-	containerOne = agent.ContainerID("t1")
-	containerTwo = agent.ContainerID("t2")
+	containerOne = api.ContainerID("t1")
+	containerTwo = api.ContainerID("t2")
 )
 
 // ask sends a request to the manager and returns the status and the body.
@@ -278,10 +277,10 @@ func TestLocate(t *testing.T) {
 		task := &api.Task{ServiceName: service}
 		task.ID, task.ServiceID, task.NodeID, task.Slot, task.Name = id, service, node, slot, name
 		task.DesiredState, task.Status.State = swarm.TaskStateRunning, state
-		task.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: agent.ContainerID(id)}
+		task.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: api.ContainerID(id)}
 		if service == "" {
 			task.Spec.Runtime = swarm.RuntimeNetworkAttachment
-			task.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: agent.ContainerID(id)}
+			task.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: api.ContainerID(id)}
 		}
 		ops = append(ops, api.Create(task))
 	}
@@ -308,7 +307,7 @@ func TestLocate(t *testing.T) {
 	for ref, want := range map[string]string{
 		"web":   "it is a service: use one of its tasks, such as web.3",
 		"web.3": "now", "web.3.old": "old", "agent.n2": "everywhere", "agent.host-n2": "everywhere", "one": "alone",
-		agent.ContainerID("old")[:9]: "old", "box": "container box exists on several nodes",
+		api.ContainerID("old")[:9]: "old", "box": "container box exists on several nodes",
 		"no": "container no is ambiguous (2 matches found)",
 		"":   "No such container", "web.4": "No such container: web.4",
 	} {
@@ -327,7 +326,7 @@ func TestNoNodeTakesRequestsOfAnother(t *testing.T) {
 		task := &api.Task{ServiceName: "web"}
 		task.ID, task.ServiceID, task.NodeID, task.Slot = id, "web", node, slot
 		task.DesiredState, task.Status.State = swarm.TaskStateRunning, swarm.TaskStateRunning
-		task.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: agent.ContainerID(id)}
+		task.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: api.ContainerID(id)}
 		return task
 	}
 	box := func(id, node, container, name string) *api.Task {
@@ -338,7 +337,7 @@ func TestNoNodeTakesRequestsOfAnother(t *testing.T) {
 		task.Status.ContainerStatus.ContainerID = container
 		return task
 	}
-	victim, victims := agent.ContainerID("victim"), agent.ContainerID("box of the victim")
+	victim, victims := api.ContainerID("victim"), api.ContainerID("box of the victim")
 	liar := service("a liar", "bad", 2)
 	liar.Status.ContainerStatus.ContainerID = victim
 	var ops []api.Op

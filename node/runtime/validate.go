@@ -1,8 +1,6 @@
 package runtime
 
 import (
-	"crypto/rand"
-	"encoding/hex"
 	"path"
 	"regexp"
 	"slices"
@@ -12,6 +10,7 @@ import (
 	"github.com/moby/profiles/seccomp"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
+	"shoal/control/api"
 	"shoal/control/api/validate"
 )
 
@@ -23,9 +22,7 @@ func ValidID(id string) bool { return idPattern.MatchString(id) }
 
 // NewID returns a random id of 64 hexadecimal digits, as Docker gives to containers.
 func NewID() string {
-	var id [32]byte
-	rand.Read(id[:]) // never fails
-	return hex.EncodeToString(id[:])
+	return api.ContainerID(api.NewTaskID())
 }
 
 // Validate returns an error if the container cannot be created as specified, with Docker's text where Docker has one.

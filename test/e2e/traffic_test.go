@@ -16,7 +16,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/node/agent"
+	"shoal/control/api"
 	"shoal/overlay/netns"
 	"shoal/test/framework/labtest"
 )
@@ -64,7 +64,7 @@ func names(w *world) {
 			"tasks.names-web": all(web), "names-rr": all(rr), "tasks.names-rr": all(rr), "NAMES-Web": {vip},
 			"tasks.shop": all(web),
 			"names-host": all(web), fmt.Sprintf("names-web.%d.%s", web[0].Slot, web[0].ID): all(web[:1]),
-			agent.ContainerID(web[1].ID)[:12]: all(web[1:2]),
+			api.ContainerID(web[1].ID)[:12]: all(web[1:2]),
 		} {
 			w.eventually(10*time.Second, name, func() error {
 				out, err := inside(client, "lookup", name)

@@ -8,7 +8,6 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/store"
-	"shoal/node/agent"
 	"shoal/node/runtime"
 )
 
@@ -120,7 +119,7 @@ func (c *Cluster) checkTask(w desiredService, t *api.Task, out *complaints) {
 		out.add("task %s runs %s instead of %s", t.ID, t.Spec.ContainerSpec.Image,
 			w.spec.TaskTemplate.ContainerSpec.Image)
 	}
-	st, err := h.machine.runtime.Get(context.Background(), agent.ContainerID(t.ID))
+	st, err := h.machine.runtime.Get(context.Background(), api.ContainerID(t.ID))
 	if err != nil || st.State != runtime.Running {
 		out.add("task %s runs on %s without a running container: %s %v", t.ID, h.name, st.State, err)
 	}

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"shoal/node/agent"
+	"shoal/control/api"
 )
 
 // Fault is something bad that happens to a cluster.
@@ -135,7 +135,7 @@ func exits(_ context.Context, s *Script) (func(context.Context) error, error) {
 		t := tasks[s.rng.IntN(len(tasks))]
 		s.Log("task %s of %s on %s exits", t.ID, t.ServiceName, h.name)
 		// It may have ended by itself between the look and here.
-		_ = h.machine.runtime.Exit(agent.ContainerID(t.ID), s.rng.IntN(2))
+		_ = h.machine.runtime.Exit(api.ContainerID(t.ID), s.rng.IntN(2))
 	}
 	return nil, nil
 }

@@ -14,11 +14,11 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/lb/lbfake"
 	"shoal/dns/zone"
-	"shoal/node/agent"
 	"shoal/node/daemon"
 	"shoal/node/plan"
 	"shoal/node/resolver"
@@ -358,7 +358,7 @@ func (n namespaces) Dial(ctx context.Context, path, _, address string) (net.Conn
 	if err := n.must(path); err != nil {
 		return nil, err
 	}
-	id := agent.ContainerID(filepath.Base(path)[len("task-"):])
+	id := api.ContainerID(filepath.Base(path)[len("task-"):])
 	if st, err := n.runtime.Get(ctx, id); err != nil || st.State != runtime.Running {
 		return nil, fmt.Errorf("dial %s in %s: connection refused", address, path)
 	}
