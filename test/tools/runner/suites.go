@@ -29,7 +29,7 @@ var suites = []Suite{
 	{"conformance", "an old docker CLI and other API clients", fixed(conformanceSteps())},
 	{"webui", "the web UI in Chromium", fixed(webUISteps())},
 	{"integration", "packages on the real kernel and containerd", integrationSteps},
-	{"extra", "the benchmarks' smoke tests, Ansible and the native snapshotter", fixed(extraSteps())},
+	{"extra", "slow tests that CI leaves out", fixed(extraSteps())},
 	{"vm", "tests that need IPVS or WireGuard, in QEMU", fixed(vmSteps(machines))},
 	{"vm-extra", "more tests in QEMU", fixed(vmSteps(moreMachines))},
 }
@@ -154,10 +154,11 @@ func conformanceSteps() []Step {
 	}
 }
 
-// These tests use much CPU time, so they run in the suite extra, outside CI.
+// These tests are slow, so they run in the suite extra, outside CI.
 const (
 	ansibleTest           = "^TestClients$/^all$/^ansible$"
 	nativeSnapshotterTest = "^TestSuiteWithoutOverlay$"
+	disasterRecoveryTest  = "^TestMajorityWiped$"
 )
 
 func extraSteps() []Step {
@@ -166,6 +167,8 @@ func extraSteps() []Step {
 		labTest("./bench/mesh", kernelFeatures).step("bench/mesh"),
 		conformanceTest("docker-clients").only(ansibleTest).step("ansible"),
 		labTest("./node/runtime/containerd", "").only(nativeSnapshotterTest).step("native snapshotter"),
+		labTest("./test/e2e", kernelFeatures).only(disasterRecoveryTest).step("disaster recovery"),
+		labTest("./test/integration/adopt", kernelFeatures).step("adopt"),
 	}
 }
 
@@ -174,15 +177,18 @@ const kernelFeatures = "bridge,haproxy,xfs,ext4,socket-hooks,fast-path"
 
 func e2eSteps() []Step {
 	e2e := labTest("./test/e2e", kernelFeatures)
-	return []Step{e2e.only("^TestLab$").step("shared lab"), e2e.except("^TestLab$").step("special labs")}
+	return []Step{
+		e2e.only("^TestLab$").step("shared lab"), e2e.except("^TestLab$|" + disasterRecoveryTest).step("special labs"),
+	}
 }
 
 // upgradeSteps runs alone. No request may be lost, and a stopping task has only one second to accept its last
 // connections.
 func upgradeSteps() []Step { return []Step{exclusive(labTest("./test/upgrade", "").step("releases"))} }
 
+// simSteps leaves TestLarge to make sim.
 func simSteps() []Step {
-	tests := goTest{Require: "simulation", Packages: []string{"./test/sim"}}
+	tests := goTest{Require: "simulation", Skip: "^TestLarge$", Packages: []string{"./test/sim"}}
 	return []Step{tests.with("SHOAL_SIM=short SHOAL_SIM_SEED=${SHOAL_SIM_SEED:-1}").step("short")}
 }
 
@@ -193,7 +199,7 @@ func webUISteps() []Step {
 // ownSuite lists the packages with lab tests that another suite or a make target runs.
 var ownSuite = []string{
 	"./test/e2e", "./test/conformance", "./test/upgrade", "./test/integration/webui", "./test/system/machine",
-	"./test/system/migrate", "./bench/engine", "./bench/mesh",
+	"./test/system/migrate", "./bench/engine", "./bench/mesh", "./test/integration/adopt",
 }
 
 // integrationSteps returns one step for each other package that has tests with the build tag lab.
