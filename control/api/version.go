@@ -10,7 +10,7 @@ import (
 // ProtocolVersion is the version of what this build writes to the Raft log and sends to other nodes. It rises by one
 // when a release adds something that the release before does not understand. additions and labelNeeds list what
 // each version added to the cluster's objects.
-const ProtocolVersion = 4
+const ProtocolVersion = 5
 
 // firstVersion is the version of builds that report none.
 const firstVersion = 1

@@ -23,6 +23,7 @@ var released = []version{
 	{"7184fe73aaff948602e7b20d099e7031bf632e7f", false},
 	{"eccac446dc3b6c5b899f3c2c9ae91d3d0a433beb", true},
 	{"b7263ec97a15d19244530c3f4af603f1707e626a", true},
+	{"e6b314537b0b829e05b421b2b7258b78f2549ae9", true},
 }
 
 // upgradeRate is the number of requests and lookups a second.
