@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -31,10 +30,8 @@ type Client struct {
 	// pingAfter is the silence after which a connection is pinged.
 	pingAfter time.Duration
 
-	mu        sync.Mutex
-	transport *http.Transport
-	madeWith  *ca.Credentials
-	conns     Conns
+	pool  *Pool
+	conns Conns
 }
 
 // NewClient makes a client that shows the node's certificate and accepts only
@@ -49,6 +46,7 @@ func NewJoinClient(token ca.Token, dial DialFunc) *Client {
 
 func newClient(source *ca.Source, joins *tls.Config, dial DialFunc) *Client {
 	c := &Client{dial: dial.OrDefault(), source: source, joins: joins, pingAfter: pingAfter}
+	c.pool = NewPool(source, c.newTransport)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -68,13 +66,8 @@ func (c *Client) CloneForSession() *Client {
 // Close ends every connection, and with them the calls and streams on them.
 func (c *Client) Close() {
 	c.cancel()
-	c.mu.Lock()
-	transport := c.transport
-	c.mu.Unlock()
 	c.conns.CloseAll()
-	if transport != nil {
-		transport.CloseIdleConnections()
-	}
+	c.pool.CloseIdleConnections()
 }
 
 // Call sends in (nil for no body) as JSON to a route of the manager at addr (host:port) and decodes the answer into
@@ -147,7 +140,7 @@ func (c *Client) send(ctx context.Context, addr, method, path string, in any) (*
 		return nil, fmt.Errorf("%s: %w", what, err)
 	}
 	req.Header.Set("Content-Type", "application/json")
-	res, err := c.roundTripper().RoundTrip(req)
+	res, err := c.pool.RoundTrip(req)
 	var dial *net.OpError
 	if errors.As(err, &dial) && dial.Op == "dial" {
 		return nil, &NotSentError{unavailable(what, err)}
@@ -160,25 +153,6 @@ func (c *Client) send(ctx context.Context, addr, method, path string, in any) (*
 		return nil, decodeError(what, res)
 	}
 	return res, nil
-}
-
-// roundTripper returns the transport of the current credentials. Connections
-// made with older ones finish their calls and get no new ones.
-func (c *Client) roundTripper() *http.Transport {
-	var now *ca.Credentials
-	if c.source != nil {
-		now = c.source.Current()
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.transport != nil && c.madeWith == now {
-		return c.transport
-	}
-	if c.transport != nil {
-		c.transport.CloseIdleConnections()
-	}
-	c.transport, c.madeWith = c.newTransport(), now
-	return c.transport
 }
 
 func (c *Client) newTransport() *http.Transport {

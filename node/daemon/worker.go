@@ -207,7 +207,7 @@ func (n *worker) startNetwork() error {
 		n.names.Close()
 		return errors.Join(err, n.peerServer.Close(), n.kernel.Close())
 	}
-	n.peerClient = peer.NewClient(n.Gossip().Dial)
+	n.peerClient = peer.NewClient(n.cfg.Credentials, n.Gossip().Dial)
 	return nil
 }
 

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/ca"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/rpc"
 )
@@ -91,22 +92,25 @@ func (s *Server) Close() error { return s.http.Close() }
 
 // Client sends requests to other nodes.
 type Client struct {
-	transport *http.Transport
+	transport *rpc.Pool
 	sessions  sessions
 }
 
-// NewClient returns a client that connects to nodes with dial.
-func NewClient(dial func(ctx context.Context, nodeID, protocol string) (net.Conn, error)) *Client {
-	return &Client{transport: &http.Transport{
-		DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			node, _, err := net.SplitHostPort(addr)
-			if err != nil {
-				return nil, err
-			}
-			return dial(ctx, node, Protocol)
-		},
-		IdleConnTimeout: idleTimeout / 2, MaxIdleConnsPerHost: 2, DisableCompression: true,
-	}}
+// NewClient returns a client that connects to nodes with dial. source provides the credentials that dial uses.
+func NewClient(source *ca.Source, dial func(ctx context.Context, nodeID, protocol string) (net.Conn, error)) *Client {
+	dialNode := func(ctx context.Context, _, addr string) (net.Conn, error) {
+		node, _, err := net.SplitHostPort(addr)
+		if err != nil {
+			return nil, err
+		}
+		return dial(ctx, node, Protocol)
+	}
+	return &Client{transport: rpc.NewPool(source, func() *http.Transport {
+		return &http.Transport{
+			DialTLSContext: dialNode, IdleConnTimeout: idleTimeout / 2, MaxIdleConnsPerHost: 2,
+			DisableCompression: true,
+		}
+	})}
 }
 
 // Open sends a GET request to a node and returns the body, which the caller closes. If the node refuses, the error

@@ -3,7 +3,9 @@ package peer
 import (
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -22,11 +24,16 @@ import (
 // node is a member of a cluster of two.
 func node(t *testing.T, root *ca.Root, id, cluster string) *ca.Source {
 	t.Helper()
+	return ca.NewSource(credentials(t, root, ca.Identity{NodeID: id, Role: swarm.NodeRoleWorker, ClusterID: cluster}))
+}
+
+func credentials(t *testing.T, root *ca.Root, id ca.Identity) *ca.Credentials {
+	t.Helper()
 	csr, key, err := ca.NewRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert, err := root.Issue(csr, ca.Identity{NodeID: id, Role: swarm.NodeRoleWorker, ClusterID: cluster}, time.Now(), 0)
+	cert, err := root.Issue(csr, id, time.Now(), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +41,7 @@ func node(t *testing.T, root *ca.Root, id, cluster string) *ca.Source {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return ca.NewSource(creds)
+	return creds
 }
 
 // serve runs a server with connections like those of the gossip port, and returns a function that connects a client.
@@ -67,7 +74,7 @@ func serve(t *testing.T, h http.Handler, source *ca.Source, admit func(string) e
 		<-accepted
 	})
 	return func(as *ca.Source) *Client {
-		c := NewClient(func(ctx context.Context, _, protocol string) (net.Conn, error) {
+		c := NewClient(as, func(ctx context.Context, _, protocol string) (net.Conn, error) {
 			d := tls.Dialer{Config: ca.MutualClientConfig(as, protocol)}
 			return d.DialContext(ctx, "tcp", l.Addr().String())
 		})
@@ -177,5 +184,31 @@ func TestRefusedNodesTakeUpNoPlace(t *testing.T) {
 			t.Fatal("they keep others out")
 		}
 		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+func TestRequestsUseTheCurrentRole(t *testing.T) {
+	root, err := ca.NewRoot(time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	showRole := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		id, _ := ca.PeerOf(r.TLS)
+		if err := json.NewEncoder(w).Encode(id.Role); err != nil {
+			t.Error(err)
+		}
+	})
+	source := node(t, root, "n2", "c")
+	c := serve(t, showRole, node(t, root, "n1", "c"), func(string) error { return nil })(source)
+	for _, role := range []swarm.NodeRole{swarm.NodeRoleWorker, swarm.NodeRoleManager, swarm.NodeRoleWorker} {
+		source.Swap(credentials(t, root, ca.Identity{NodeID: "n2", Role: role, ClusterID: "c"}))
+		body, err := c.Session(t.Context(), "n1", "/", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		seen, err := io.ReadAll(body) // returns the connection to the pool
+		if err := errors.Join(err, body.Close()); err != nil || !strings.Contains(string(seen), string(role)) {
+			t.Errorf("the server sees a %s as %s (%v)", role, seen, err)
+		}
 	}
 }

@@ -175,7 +175,7 @@ func (p *pair) connect(h http.Handler) *peer.Client {
 			}
 		}
 	})
-	c := peer.NewClient(func(ctx context.Context, node, protocol string) (net.Conn, error) {
+	c := peer.NewClient(nil, func(ctx context.Context, node, protocol string) (net.Conn, error) {
 		if node != "n2" {
 			return nil, errors.New("no such node: " + node)
 		}

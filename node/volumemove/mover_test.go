@@ -94,7 +94,7 @@ func (c *testCluster) addNode(root *ca.Root, id string, role swarm.NodeRole) {
 	router := wire.NewRouter(logger)
 	n.Mount(router, func(id string) bool { return id == "manager" })
 	n.server = peer.NewServer(router, func(string) error { return nil }, logger)
-	n.client = peer.NewClient(func(ctx context.Context, to, protocol string) (net.Conn, error) {
+	n.client = peer.NewClient(n.source, func(ctx context.Context, to, protocol string) (net.Conn, error) {
 		near, far := net.Pipe()
 		client := tls.Client(near, ca.MutualClientConfig(n.source, protocol))
 		server := tls.Server(far, ca.MutualServerConfig(c.nodes[to].source, protocol))
