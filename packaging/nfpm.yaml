@@ -27,6 +27,7 @@ umask: 0o022
 # postinst writes /etc/default/shoald once. As a conffile, it would make dpkg prompt whenever its text changes.
 contents:
   - {src: "${TREE}/", dst: /usr, type: tree, expand: true}
+  - {src: packaging/needrestart.conf, dst: /etc/needrestart/conf.d/shoal.conf, type: config, file_info: {mode: 0o644}}
   - {dst: /etc/shoal, type: dir, file_info: {mode: 0o755}}
 scripts:
   postinstall: packaging/postinst
