@@ -193,7 +193,10 @@ func (n *Node) campaign(leader string) {
 		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.cfg.ID),
 		Addr: n.transport.EncodePeer(raft.ServerID(n.cfg.ID), addr),
 	}}
-	if err := n.transport.TimeoutNow(raft.ServerID(n.cfg.ID), addr, now, &raft.TimeoutNowResponse{}); err != nil {
+	send := func() error {
+		return n.transport.TimeoutNow(raft.ServerID(n.cfg.ID), addr, now, &raft.TimeoutNowResponse{})
+	}
+	if err := redial(send); err != nil {
 		n.cfg.Logger.Warn("failed to start a leader election", "error", err)
 	}
 }

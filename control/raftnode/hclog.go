@@ -2,12 +2,14 @@ package raftnode
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 
 	"shoal/internal/wait"
 )
@@ -41,12 +43,32 @@ var levels = map[hclog.Level]slog.Level{
 // names the peer.
 func (s *logSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	to, ok := levels[level]
+	if ok && isRoutine(msg, args) {
+		to = slog.LevelDebug
+	}
 	if ok && to >= slog.LevelWarn && !s.repeats.First(msg+fmt.Sprint(args[:min(2, len(args))]...), time.Now()) {
 		to = slog.LevelDebug
 	}
 	if ok && s.to.Enabled(context.Background(), to) {
 		s.to.Log(context.Background(), to, "raft: "+msg, formatted(args)...)
 	}
+}
+
+// isRoutine reports whether a warning or error of the library describes normal operation.
+func isRoutine(msg string, args []any) bool {
+	var err error
+	if i := slices.Index(args, any("error")); i >= 0 && i+1 < len(args) {
+		err, _ = args[i+1].(error)
+	}
+	switch msg {
+	case "failed to decode incoming command", "failed to flush response": // the sender reports any real failure
+		return isClosedConnection(err)
+	case "failed to get previous log": // a new manager has an empty log, and the leader looks for its end
+		return errors.Is(err, raft.ErrLogNotFound)
+	case "appendEntries rejected, sending older logs": // the leader's side of the same search
+		return true
+	}
+	return false
 }
 
 // formatted returns the pairs with values of the type hclog.Format, a format and its arguments, as text.

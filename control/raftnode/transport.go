@@ -31,7 +31,7 @@ func (t transport) AppendEntries(
 		return nil
 	}
 	q.Entries = firstBytes(q.Entries, maxMessage)
-	err := t.NetworkTransport.AppendEntries(id, addr, q, reply)
+	err := redial(func() error { return t.NetworkTransport.AppendEntries(id, addr, q, reply) })
 	t.followers.record(id, q, err == nil && reply.Success)
 	if err != nil && !isHeartbeat(q) {
 		t.peers.awaitAnswer(id, t.closing)
