@@ -258,6 +258,9 @@ func (c Capabilities) SupportsAlgorithm(algorithm string) (can bool, why string)
 // classifies the message by them.
 const OverlapWords = "cannot connect to hosts in that subnet"
 
+// TextRaftWrite starts the message of a manager that fails to append to its Raft log.
+const TextRaftWrite = "failed to write the Raft log"
+
 // TextNoLeader is the error in `docker info` while there is no leader.
 const TextNoLeader = "the swarm has no leader: this is the last known state, and changes are not possible. Start the " +
 	"managers that are down. If a majority is permanently lost, see `docker swarm init --force-new-cluster`"

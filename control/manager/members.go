@@ -113,6 +113,9 @@ func (m *Manager) admit(id ca.Identity) error {
 // RaftStats returns statistics about this manager's Raft member.
 func (m *Manager) RaftStats() raftnode.Stats { return m.raft.Stats() }
 
+// WriteError returns an error while this manager fails to append to its Raft log.
+func (m *Manager) WriteError() error { return m.raft.WriteError() }
+
 // change is the next change of Raft's members. The zero value changes nothing.
 type change struct {
 	// remove is the id of the member to remove.

@@ -20,6 +20,12 @@ const removeAfter = 15 * time.Minute
 // OfManager returns the problem for the error that `docker info` shows on this manager. A manager with a fault of its
 // own also knows no leader, but the other managers may have one, so it must not suggest a new cluster.
 func OfManager(now time.Time, infoError string) Problem {
+	if strings.HasPrefix(infoError, api.TextRaftWrite) {
+		return Problem{
+			ID: "managers", Severity: Error, Kind: KindManagers, Since: now, Reason: infoError,
+			Title: "This manager cannot store changes and is showing the last known state", Advice: raftWriteAdvice,
+		}
+	}
 	if infoError != api.TextNoLeader {
 		return Problem{
 			ID: "managers", Severity: Error, Kind: KindManagers, Since: now, Reason: infoError,
@@ -112,6 +118,7 @@ var messageClasses = []struct {
 	severity      Severity
 	title, advice string
 }{
+	{api.TextRaftWrite, Error, "cannot store changes to the swarm", raftWriteAdvice + " " + quorumAdvice},
 	{api.OverlapWords, Notice, "has a route that overlaps an overlay network",
 		"This only affects tasks that connect to hosts in that subnet."},
 	{"busy:", Notice, "is busy",
@@ -134,6 +141,8 @@ var messageClasses = []struct {
 	{"", Error, "reports a problem",
 		"For details, run netctl drift and netctl datapath on that node, and check the shoald log."},
 }
+
+const raftWriteAdvice = "Free disk space on the manager, or repair its disk. The manager then recovers automatically."
 
 const ipv6Advice = "This only affects services that use IPv6."
 

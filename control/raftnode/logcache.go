@@ -29,6 +29,15 @@ type logCache struct {
 	// last is the index of the entry that was stored last. grown is closed when it changes, and is nil without waiters.
 	last  uint64
 	grown chan struct{}
+	// writeErr is the result of the last append.
+	writeErr error
+}
+
+// lastWriteError returns the error of the last append, or nil if it succeeded.
+func (c *logCache) lastWriteError() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.writeErr
 }
 
 // grownBeyond returns a channel that is closed when the next entry is stored. The channel is already closed if an entry
@@ -52,11 +61,13 @@ func (c *logCache) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{
 
 // StoreLogs implements raft.LogStore.
 func (c *logCache) StoreLogs(logs []*raft.Log) error {
-	if err := c.logStore.StoreLogs(logs); err != nil {
-		return err
-	}
+	err := c.logStore.StoreLogs(logs)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.writeErr = err
+	if err != nil {
+		return err
+	}
 	for _, l := range logs {
 		if n := len(c.newest); n > 0 && c.newest[n-1].Index+1 != l.Index {
 			c.newest, c.bytes = nil, 0

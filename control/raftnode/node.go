@@ -31,6 +31,7 @@ type Node struct {
 	cfg       Config
 	raft      *raft.Raft
 	log       *raftstore.Store
+	cache     *logCache
 	lock      *os.File
 	streams   *streams
 	transport *raft.NetworkTransport
@@ -76,7 +77,7 @@ func KeyFile(dir string) string { return filepath.Join(dir, "keys.json") }
 // which blocks both the replication to that manager and the shutdown of this member (pipelineSend, pipelineDecode).
 func (n *Node) open(log hclog.Logger) error {
 	n.transport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: n.streams, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: n.cfg.RPCTimeout, Logger: log,
+		Stream: n.streams, MaxPool: pooledConnections, MaxRPCsInFlight: 1, Timeout: n.cfg.RPCTimeout, Logger: log,
 		MsgpackUseNewTimeFormat: true,
 	})
 	if err := privateDir(n.cfg.Dir); err != nil {
@@ -102,10 +103,10 @@ func (n *Node) open(log hclog.Logger) error {
 	if err := n.enterGroup(log); err != nil {
 		return err
 	}
-	cache := &logCache{logStore: n.log}
-	n.followers = newFollowers(cache, n.cfg.ElectionTimeout)
+	n.cache = &logCache{logStore: n.log}
+	n.followers = newFollowers(n.cache, n.cfg.ElectionTimeout)
 	n.raft, err = raft.NewRaft(
-		n.cfg.raft(log), machine{fsm.New(n.cfg.Store), n.peers}, cache, n.log, n.log.Snapshots(),
+		n.cfg.raft(log), machine{fsm.New(n.cfg.Store), n.peers}, n.cache, n.log, n.log.Snapshots(),
 		transport{n.transport, n.peers, n.followers, n.stopping})
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
@@ -143,6 +144,15 @@ func (n *Node) Leader() (id, addr string) {
 
 // LastContact returns when this member last heard from a leader, or was one itself; zero for never.
 func (n *Node) LastContact() time.Time { return n.raft.LastContact() }
+
+// WriteError returns an error while this member fails to append to its log. Such a member still responds to heartbeats,
+// but its state is out of date and it does not count for a majority.
+func (n *Node) WriteError() error {
+	if err := n.cache.lastWriteError(); err != nil {
+		return fmt.Errorf("%s: %w", api.TextRaftWrite, err)
+	}
+	return nil
+}
 
 // IsLeader reports whether this member believes to be the leader.
 func (n *Node) IsLeader() bool { return n.raft.State() == raft.Leader }

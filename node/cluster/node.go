@@ -148,6 +148,9 @@ func (n *Node) Info() swarm.Info {
 	if stale && addrErr == nil {
 		info.Error = api.TextNoLeader
 	}
+	if err := mgr.WriteError(); err != nil { // the cause of a missing leader, if this is the only manager
+		info.Error = err.Error()
+	}
 	view := shown.View()
 	if c := view.Cluster(); c != nil {
 		cluster := c.Swarm.ClusterInfo

@@ -3,6 +3,7 @@ package cluster
 import (
 	"crypto/ed25519"
 	"net"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -21,6 +22,12 @@ func (s source) Node() api.NodeReport {
 	r.EndpointKey = s.m.endpointKey.Public().(ed25519.PublicKey)
 	if w := s.m.currentWorker(); w != nil {
 		w.Describe(&r)
+	}
+	if mgr := s.m.manager(); mgr != nil {
+		if err := mgr.WriteError(); err != nil {
+			r.Capabilities.Messages = append(r.Capabilities.Messages, err.Error())
+			r.Message = strings.TrimSuffix(err.Error()+"; "+r.Message, "; ")
+		}
 	}
 	return r
 }

@@ -5,14 +5,22 @@ package powercut
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/system"
 	"golang.org/x/sys/unix"
 
+	"shoal/control/api"
+	"shoal/control/overview"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
 	"shoal/test/framework/need"
@@ -25,6 +33,7 @@ func TestFullDisks(t *testing.T) {
 	l := labtest.Up(t, lab.Config{
 		Hosts: 3, Disk: "ext4", Dir: "/run/shoal-full", Prefix: "full", Subnet: "10.97.2.0/24"},
 		"whoami.tar")
+	checkFailingLogIsReported(t, l)
 	for _, h := range l.Hosts() {
 		fill(t, filepath.Join(h.State, "full"))
 	}
@@ -56,6 +65,50 @@ func TestFullDisks(t *testing.T) {
 		_, err := lab.Running(ctx, other, "web", 1)
 		return err
 	})
+}
+
+// checkFailingLogIsReported fills the disk of one follower, and writes until its preallocated Raft log file is full.
+// Every manager must report that, including the follower, whose own state is then out of date.
+func checkFailingLogIsReported(t *testing.T, l *lab.Lab) {
+	leader, follower := l.Hosts()[0], l.Hosts()[2]
+	fill(t, filepath.Join(follower.State, "full"))
+	const logFileBytes, configBytes = 64 << 20, 900 << 10
+	for i := range logFileBytes / configBytes {
+		spec := swarm.ConfigSpec{Data: make([]byte, configBytes)}
+		spec.Name = "filler" + strconv.Itoa(i)
+		if err := errors.Join(leader.Call(t.Context(), http.MethodPost, "/configs/create", spec, nil),
+			leader.Call(t.Context(), http.MethodDelete, "/configs/"+spec.Name, nil, nil)); err != nil {
+			t.Fatal(err)
+		}
+		var info system.Info
+		if err := follower.Call(t.Context(), http.MethodGet, "/info", nil, &info); err != nil {
+			t.Fatal(err)
+		}
+		if info.Swarm.Error != "" {
+			break
+		}
+	}
+	reported := func(want bool) func(context.Context) error {
+		return func(ctx context.Context) error {
+			for _, h := range l.Hosts() {
+				var o overview.Overview
+				if err := h.Call(ctx, http.MethodGet, "/shoal/overview", nil, &o); err != nil {
+					return err
+				}
+				if slices.ContainsFunc(o.Problems, func(p overview.Problem) bool {
+					return p.Severity == overview.Error && strings.Contains(p.Reason, api.TextRaftWrite)
+				}) != want {
+					return fmt.Errorf("%s reports %+v", h.Name, o.Problems)
+				}
+			}
+			return nil
+		}
+	}
+	await(t, "all managers report the failing Raft log", reported(true))
+	if err := os.Remove(filepath.Join(follower.State, "full")); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "the follower recovers", reported(false))
 }
 
 // fill leaves no room on the file's disk.
