@@ -117,7 +117,7 @@ existing services. Changing it restarts no task. Run this command on a manager.`
 			if err != nil {
 				return err
 			}
-			policy := cmp.Or(cluster.Spec.Labels[labels.DefaultVolume], labels.VolumeMove)
+			policy := cmp.Or(labels.Value(cluster.Spec.Labels, labels.DefaultVolume), labels.VolumeMove)
 			if len(args) > 0 {
 				if policy = strings.ToLower(input.Trim(args[0])); labels.CheckVolume(policy) != nil {
 					return errors.New("the policy must be stay or move")

@@ -10,7 +10,7 @@ import (
 
 // DefaultDriver returns the value of labels.DefaultDriver, or its default.
 func DefaultDriver(set map[string]string) string {
-	if set[labels.DefaultDriver] == DriverBridge {
+	if labels.Value(set, labels.DefaultDriver) == DriverBridge {
 		return DriverBridge
 	}
 	return "overlay"

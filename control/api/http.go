@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -120,7 +119,7 @@ func WithoutOverlays(spec *swarm.TaskSpec) bool {
 
 // RunsProxy reports whether the node runs the HTTP proxy when a service needs it. n may be nil.
 func (n *Node) RunsProxy() bool {
-	return n != nil && strings.TrimSpace(n.Spec.Labels[labels.HTTPNode]) != labels.Off
+	return n != nil && labels.Value(n.Spec.Labels, labels.HTTPNode) != labels.Off
 }
 
 // PreferredTLS returns the labels.HTTPTLS value that applies when two services of a host name disagree, as they do

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
@@ -71,12 +70,12 @@ func LocalVolumeMounts(spec *swarm.TaskSpec) (mounts []mount.Mount) {
 }
 
 // VolumePolicy returns the service's own value of labels.Volume, or "" without the label.
-func (s *Service) VolumePolicy() string { return strings.TrimSpace(s.Spec.Labels[labels.Volume]) }
+func (s *Service) VolumePolicy() string { return labels.Value(s.Spec.Labels, labels.Volume) }
 
 // StaysWithVolumes reports whether the service's tasks are bound to their local volumes. c may be nil.
 func (s *Service) StaysWithVolumes(c *Cluster) bool {
 	return c != nil && !s.PerNode() && c.AgreedVersion().Managers >= LocalVolumeVersion &&
-		cmp.Or(s.VolumePolicy(), c.Spec.Labels[labels.DefaultVolume]) == labels.VolumeStay
+		cmp.Or(s.VolumePolicy(), labels.Value(c.Spec.Labels, labels.DefaultVolume)) == labels.VolumeStay
 }
 
 // KindVolumeBinding is the kind of VolumeBinding.

@@ -2,7 +2,6 @@ package api
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
@@ -38,7 +37,7 @@ func (o Observed) With(p Observed) Observed {
 // may if the tasks have neither data nor ports on their nodes. The order of updates has no say: Docker stores
 // stop-first for every service whose user has not chosen.
 func (s *Service) StartsFirst() bool {
-	if order := strings.TrimSpace(s.Spec.Labels[labels.Move]); labels.CheckMove(order) == nil {
+	if order := labels.Value(s.Spec.Labels, labels.Move); labels.CheckMove(order) == nil {
 		return order == string(swarm.UpdateOrderStartFirst)
 	}
 	return !WritesMounts(&s.Spec.TaskTemplate) && !UsesHostPorts(&s.Spec)
@@ -60,5 +59,5 @@ func UsesHostPorts(spec *swarm.ServiceSpec) bool {
 
 // DrainsNow reports whether the node has labels.Drain.
 func (n *Node) DrainsNow() bool {
-	return strings.TrimSpace(n.Spec.Labels[labels.Drain]) == labels.DrainNow
+	return labels.Value(n.Spec.Labels, labels.Drain) == labels.DrainNow
 }

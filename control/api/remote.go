@@ -1,8 +1,6 @@
 package api
 
 import (
-	"strings"
-
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api/labels"
@@ -23,7 +21,7 @@ func CheckRemote(n *Node, s *Service) error {
 	return nil
 }
 
-func off(set map[string]string) bool { return strings.TrimSpace(set[labels.Remote]) == labels.Off }
+func off(set map[string]string) bool { return labels.Value(set, labels.Remote) == labels.Off }
 
 // CheckUp returns an Unavailable error if the managers have declared the node down. n may be nil.
 func CheckUp(n *Node) error {

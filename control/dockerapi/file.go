@@ -94,6 +94,9 @@ func (f files[T]) create(w http.ResponseWriter, r *http.Request, _ map[string]st
 		if v.File(f.kind, content.Name) != nil {
 			return nil, api.Errorf(api.Conflict, "%s %s already exists", f.kind, content.Name)
 		}
+		if err := validate.Spelling(content.Labels, v.Cluster(), v.Nodes); err != nil {
+			return nil, err
+		}
 		return []api.Op{api.Create(api.NewFileObject(f.kind, id, content, api.FileVersion{}))}, nil
 	})
 	if err != nil {
@@ -193,6 +196,9 @@ func updateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id str
 	if err := validate.Change(contentRules(kind), &next, &has); err != nil {
 		return nil, err
 	}
+	if err := validate.Spelling(next.Labels, v.Cluster(), v.Nodes); err != nil {
+		return nil, err
+	}
 	switch {
 	case !api.SameContent(has, next):
 		return rotateFile(v, old, next, id)
@@ -206,7 +212,7 @@ func updateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id str
 // that use it need no change.
 func rotateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id string) ([]api.Op, error) {
 	kind := old.ObjectKind()
-	if next.Labels[labels.Rotate] != "true" {
+	if !labels.Rotates(next.Labels) {
 		return nil, api.Errorf(api.Invalid, "only updates to Labels are allowed: to change the content of %s %s, add "+
 			"the label %s=true", kind, next.Name, labels.Rotate)
 	}

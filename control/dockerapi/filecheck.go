@@ -69,7 +69,7 @@ func checkFileName(name string) error {
 
 func fileLabelRules(r *validate.Refusals, kind api.Kind, set map[string]string) {
 	for _, label := range slices.Sorted(maps.Keys(set)) {
-		switch value := set[label]; {
+		switch value := labels.Value(set, label); {
 		case !labels.IsShoal(label):
 		case label != labels.Rotate:
 			r.Add(label, value, api.Errorf(api.Invalid, "label %s: unknown label: the only %s label is %s",

@@ -77,6 +77,9 @@ func updatedCluster(v *store.View, version uint64, spec swarm.Spec, renew renewa
 	if err := validate.Change(swarmRules, &spec, &old.Spec); err != nil {
 		return nil, err
 	}
+	if err := validate.Spelling(spec.Labels, old, v.Nodes); err != nil {
+		return nil, err
+	}
 	if err := checkVolumeVersion(v); err != nil && spec.Labels[labels.DefaultVolume] == labels.VolumeStay &&
 		old.Spec.Labels[labels.DefaultVolume] != labels.VolumeStay {
 		return nil, err

@@ -127,7 +127,8 @@ func swarmRules(r *validate.Refusals, s *swarm.Spec) {
 	delete(others, labels.DefaultVolume)
 	defaultVolumeRules(r, s)
 	validate.ForeignLabelRules("swarm")(r, others)
-	if driver, has := s.Labels[labels.DefaultDriver]; has && driver != api.DriverBridge && driver != driverOverlay {
+	driver := labels.Value(s.Labels, labels.DefaultDriver)
+	if _, has := s.Labels[labels.DefaultDriver]; has && driver != api.DriverBridge && driver != driverOverlay {
 		r.Add(labels.DefaultDriver, driver, api.Errorf(api.Invalid,
 			"invalid default network driver %q: use bridge or overlay", driver))
 	}

@@ -1,8 +1,6 @@
 package dockerapi
 
 import (
-	"strings"
-
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
@@ -39,7 +37,7 @@ func stayRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 		reject("failover", delay, "tasks wait for their node without a time limit: remove the label %s",
 			labels.FailoverDelay)
 	}
-	if strings.TrimSpace(spec.Labels[labels.Move]) == string(swarm.UpdateOrderStartFirst) {
+	if labels.Value(spec.Labels, labels.Move) == string(swarm.UpdateOrderStartFirst) {
 		reject("move", true, "no replacement task can start on another node: remove the label %s", labels.Move)
 	}
 }
@@ -47,7 +45,7 @@ func stayRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 // defaultVolumeRules rejects an invalid value of the swarm's default for labels.Volume.
 func defaultVolumeRules(r *validate.Refusals, s *swarm.Spec) {
 	if value, set := s.Labels[labels.DefaultVolume]; set {
-		if err := labels.CheckVolume(value); err != nil {
+		if err := labels.CheckVolume(labels.Value(s.Labels, labels.DefaultVolume)); err != nil {
 			r.Add(labels.DefaultVolume, value, api.Errorf(api.Invalid, "label %s: %w", labels.DefaultVolume, err))
 		}
 	}

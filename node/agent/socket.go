@@ -24,7 +24,7 @@ func (w *worker) engineSocket(t *api.Task, source string) (path, warning string)
 	if w.a.cfg.Socket == "" || !IsDockerSocket(source) {
 		return source, ""
 	}
-	return chooseSocket(source, w.a.cfg.Socket, t.ServiceLabels[labels.Socket] == labels.OwnSocket)
+	return chooseSocket(source, w.a.cfg.Socket, labels.Value(t.ServiceLabels, labels.Socket) == labels.OwnSocket)
 }
 
 // socketWarning returns what to tell the user of a task about the sockets that it mounts, "" for nothing.

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -38,7 +37,7 @@ type hostPorts struct {
 func (h *hostPorts) noteHandovers(in plan.Input) {
 	now := map[api.PortKey]bool{}
 	for _, service := range in.Services {
-		label := strings.TrimSpace(service.Spec.Labels[labels.Handover])
+		label := labels.Value(service.Spec.Labels, labels.Handover)
 		if label == "" {
 			continue
 		}
@@ -141,7 +140,7 @@ func (s *Syncer) CheckHostPorts(t *api.Task) error {
 			}
 		}
 	}
-	if label := strings.TrimSpace(t.ServiceLabels[labels.Handover]); label != "" && label != labels.TakeNoPorts {
+	if label := labels.Value(t.ServiceLabels, labels.Handover); label != "" && label != labels.TakeNoPorts {
 		return nil
 	}
 	listeners, err := s.cfg.Namespaces.Listeners("")

@@ -250,7 +250,7 @@ func (r *rehearsal) fileText(c swarm.ConfigSpec) (string, error) {
 
 // otherContent says what the managers do with new content for a secret or config.
 func otherContent(set map[string]string) string {
-	if set[labels.Rotate] == "true" {
+	if labels.Rotates(set) {
 		return "the services that use it will be updated"
 	}
 	return "the deployment will fail: rename it, or add the label " + labels.Rotate + "=true"

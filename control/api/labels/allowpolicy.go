@@ -1,11 +1,6 @@
 package labels
 
-import (
-	"slices"
-	"strings"
-
-	"shoal/internal/input"
-)
+import "slices"
 
 // AllowPolicy is the policy that applies to a service in one direction.
 type AllowPolicy struct {
@@ -38,10 +33,7 @@ func PolicyLabels(set map[string]string) (names []string) {
 }
 
 // watches is false for an invalid mode, so that a mistake results in enforcement.
-func watches(set map[string]string) bool {
-	mode, isSet := set[AllowMode]
-	return isSet && strings.EqualFold(input.Trim(mode), ModeWatch)
-}
+func watches(set map[string]string) bool { return Value(set, AllowMode) == ModeWatch }
 
 // InboundPolicy returns the policy for connections to a service on a network, or nil if all clients are allowed. For
 // published ports, network is nil.

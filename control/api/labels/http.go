@@ -266,17 +266,15 @@ func (p *Settings) readHTTPTLS(value string) error {
 }
 
 func (p *Settings) readHTTPProtocol(value string) error {
-	protocol := strings.ToLower(input.Trim(value))
-	if protocol != "http1" && protocol != "h2c" {
+	if value != "http1" && value != "h2c" {
 		return fmt.Errorf("invalid value %.80q: use http1, or h2c for gRPC", value)
 	}
-	p.HTTP.H2C = protocol == "h2c"
+	p.HTTP.H2C = value == "h2c"
 	return nil
 }
 
 func (p *Settings) readHTTPStrip(value string) error {
-	value = strings.ToLower(input.Trim(value))
-	p.HTTP.Strip = value == "on"
+	p.HTTP.Strip = value == On
 	return checkOnOff(value)
 }
 

@@ -100,7 +100,7 @@ const (
 
 // ParseMeshReturn parses the value of Return.
 func ParseMeshReturn(text string) (MeshReturn, error) {
-	if way := MeshReturn(text); way == ReturnByEntry || way == ReturnDirect {
+	if way := MeshReturn(canonical(Return, text)); way == ReturnByEntry || way == ReturnDirect {
 		return way, nil
 	}
 	return "", fmt.Errorf("invalid value %q: use entry or direct", text)
@@ -181,7 +181,7 @@ func Read(labels map[string]string) (Settings, []Problem) {
 		if !IsShoal(label) {
 			continue
 		}
-		if err := p.read(label, strings.TrimSpace(labels[label])); err != nil {
+		if err := p.read(label, Value(labels, label)); err != nil {
 			reject(label, labels[label], err)
 		}
 	}
@@ -210,9 +210,9 @@ func CheckNode(label, value string) error {
 		_, err := ParseWeight(value)
 		return err
 	case Remote, Rebalance, HTTPNode:
-		return checkOnOff(strings.TrimSpace(value))
+		return checkOnOff(canonical(label, value))
 	case Drain:
-		return checkDrain(strings.TrimSpace(value))
+		return checkDrain(canonical(label, value))
 	}
 	return fmt.Errorf("unknown label: the node labels are %s, %s, %s, %s and %s",
 		Weight, Remote, Rebalance, HTTPNode, Drain)
@@ -425,7 +425,7 @@ func parseWeights(text string) (map[string]uint32, error) {
 }
 
 func checkOnOff(value string) error {
-	if value != Off && value != "on" {
+	if value != Off && value != On {
 		return fmt.Errorf("invalid value %q: use on or off", value)
 	}
 	return nil

@@ -33,7 +33,7 @@ const DrainNow = "now"
 
 // Rebalances reports whether the labels of a service or a node allow rebalancing.
 func Rebalances(labels map[string]string) bool {
-	return strings.TrimSpace(labels[Rebalance]) != Off
+	return Value(labels, Rebalance) != Off
 }
 
 // CheckMove returns an error for an invalid value of Move.

@@ -143,7 +143,7 @@ func parsePublishAddr(text string) (PublishAddr, error) {
 		}
 		return PublishAddr{Floating: name}, nil
 	}
-	if text == "localhost" {
+	if strings.EqualFold(text, "localhost") {
 		text = "127.0.0.1"
 	}
 	addr, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(text, "["), "]"))

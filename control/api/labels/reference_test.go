@@ -37,6 +37,10 @@ On the command line, use ''docker service create --label'', ''docker service upd
 
 Shoal rejects unknown ''shoal.*'' labels, invalid values, and labels on an object that they do not apply to.
 
+Keywords such as ''stay'' are case-insensitive. A switch accepts ''on'', ''true'' and ''yes'', or ''off'', ''false'' and
+''no''. The docker CLI rejects an unquoted ''true'' or ''false'' as a label value in a stack file, but ''netctl''
+accepts it.
+
 This page is generated from the doc comments in ''control/api/labels''. To change it, edit the comments and run
 ''go test ./control/api/labels -run TestReference -update''.
 `

@@ -3,7 +3,6 @@ package validate
 import (
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -58,7 +57,7 @@ func MoveRules(r *Refusals, spec *swarm.ServiceSpec) {
 	m, restart := spec.Mode, spec.TaskTemplate.RestartPolicy
 	stopsAtOnce := m.Global != nil || m.GlobalJob != nil || m.ReplicatedJob != nil ||
 		restart != nil && restart.Condition == swarm.RestartPolicyConditionNone
-	order := strings.TrimSpace(spec.Labels[labels.Move])
+	order := labels.Value(spec.Labels, labels.Move)
 	if stopsAtOnce && order == string(swarm.UpdateOrderStartFirst) {
 		r.Add("label "+labels.Move+" without effect", order, api.Errorf(api.Invalid, "label %s: start-first is not "+
 			"supported for global services, jobs, or services with the restart condition none: remove the label",

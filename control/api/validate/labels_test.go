@@ -31,7 +31,7 @@ func TestNodeLabels(t *testing.T) {
 	if err := check(misspelt, misspelt); err != nil {
 		t.Errorf("a label that was there before: %v", err)
 	}
-	if err := check(map[string]string{labels.Remote: "no"}, nil); err == nil || api.KindOf(err) != api.Invalid {
+	if err := check(map[string]string{labels.Remote: "never"}, nil); err == nil || api.KindOf(err) != api.Invalid {
 		t.Errorf("a node's %s: %v", labels.Remote, err)
 	}
 	good := map[string]string{labels.Weight: "7", "tier": "front", labels.Remote: "off"}

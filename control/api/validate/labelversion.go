@@ -37,6 +37,9 @@ var labelNeeds = map[string]labelNeed{
 // LabelVersionRules rejects the labels of a service or network that a member of the cluster is too old to support, and
 // names those members. nodes is called only while the cluster's version is below what a label needs.
 func LabelVersionRules(r *Refusals, set map[string]string, c *api.Cluster, nodes func() []*api.Node) {
+	if err := Spelling(set, c, nodes); err != nil {
+		r.Add("spelling", set, err)
+	}
 	for _, label := range slices.Sorted(maps.Keys(set)) {
 		need, agreed, whom := labelNeeds[labels.Base(label)], c.AgreedVersion().Managers, "manager"
 		if need.workers {
@@ -52,4 +55,26 @@ func LabelVersionRules(r *Refusals, set map[string]string, c *api.Cluster, nodes
 				"run Shoal protocol version %d or newer: %s", label, whom, need.since, old))
 		}
 	}
+}
+
+// spellingVersion is the protocol version since which all keywords are case-insensitive and switches accept booleans.
+const spellingVersion = 5
+
+// Spelling rejects a label value that an older node of the cluster would misread. For example, such a node would allow
+// remote access with shoal.remote=false.
+func Spelling(set map[string]string, c *api.Cluster, nodes func() []*api.Node) error {
+	if c.AgreedVersion().Nodes >= spellingVersion {
+		return nil
+	}
+	for _, label := range slices.Sorted(maps.Keys(set)) {
+		if !labels.IsShoal(label) || !labels.IsNewSpelling(set, label) {
+			continue
+		}
+		if old := api.OlderNodes(nodes(), spellingVersion, func(*api.Node) bool { return true }); old != "" {
+			return api.Errorf(api.Unavailable, "label %s: the spelling %.80q requires every node to run Shoal protocol "+
+				"version %d or newer, but %s: use %.80q", label, set[label], spellingVersion, old,
+				labels.Value(set, label))
+		}
+	}
+	return nil
 }
