@@ -55,6 +55,9 @@ var additions = withKinds(map[string]addition{
 	"node.Volumes":           {LocalVolumeVersion, "volume inventories"},
 	"node.VolumeMoveResults": {LocalVolumeVersion, "volume moves"},
 
+	"node.Volumes.Created":   {5, "creation times of volumes"},
+	"node.Volumes.Prefilled": {5, "origins of volumes"},
+
 	"cluster.HTTP":    {HTTPVersion, "HTTP proxy settings"},
 	"user.Spec.Hosts": {HTTPVersion, "host name grants"},
 

@@ -12,6 +12,9 @@ import (
 // MessageLeft is the status message of a node that has left the cluster permanently.
 const MessageLeft = "node left the swarm"
 
+// MessageHalted is the status message of a node that has stopped its containers and its daemon.
+const MessageHalted = "node was halted"
+
 const (
 	// localVolumeDelay is long enough for a paused or live-migrated virtual machine. A replacement task on another
 	// node would start with an empty volume.
@@ -20,8 +23,14 @@ const (
 	swarmDelay = 15 * time.Second
 )
 
-// remoteFilesystems lists values of the local volume driver's option "type" whose data is not stored on the node.
-var remoteFilesystems = []string{"nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"}
+// sharedFilesystems lists the network and cluster file systems, by their names for mount(8) and in /proc/mounts.
+var sharedFilesystems = []string{
+	"nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs", "lustre", "beegfs", "gpfs", "gfs2", "ocfs2",
+	"fuse.ceph", "fuse.ceph-fuse", "fuse.glusterfs", "fuse.juicefs", "fuse.rclone", "fuse.s3fs", "fuse.sshfs",
+}
+
+// IsSharedFilesystem reports whether a type of file system stores its data where other nodes can reach it.
+func IsSharedFilesystem(kind string) bool { return slices.Contains(sharedFilesystems, kind) }
 
 // FailoverDelay returns how long a task of the service waits for its node after the node was declared down. Unless
 // labels.FailoverDelay is set, the delay depends on where the task stores data, and is 0 for a stateless task.
@@ -48,5 +57,5 @@ func isWritableLocalVolume(m mount.Mount) bool {
 		return true
 	}
 	driver := m.VolumeOptions.DriverConfig
-	return (driver.Name == "" || driver.Name == "local") && !slices.Contains(remoteFilesystems, driver.Options["type"])
+	return (driver.Name == "" || driver.Name == "local") && !IsSharedFilesystem(driver.Options["type"])
 }

@@ -22,6 +22,21 @@ type VolumeInventory struct {
 	Local, Shared []string `json:",omitempty"`
 	// Truncated is set if the node has more volumes than a report can contain.
 	Truncated bool `json:",omitempty"`
+	// Created contains the creation time of each volume in Local, in Unix seconds. Older nodes do not report it.
+	Created []int64 `json:",omitempty"`
+	// Prefilled is the sorted part of Local that may have had data from the start: moved and imported volumes, and
+	// volumes with mount options.
+	Prefilled []string `json:",omitempty"`
+}
+
+// VolumeOrigin returns the creation time of a local volume in Unix seconds, and whether the volume was created empty.
+// It returns zero values if the node, which may be nil, has not reported them.
+func (n *Node) VolumeOrigin(name string) (created int64, empty bool) {
+	if !n.HasLocalVolume(name) || len(n.Volumes.Created) != len(n.Volumes.Local) {
+		return 0, false
+	}
+	i, _ := slices.BinarySearch(n.Volumes.Local, name)
+	return n.Volumes.Created[i], !containsSorted(n.Volumes.Prefilled, name)
 }
 
 // HasLocalVolume reports whether the node, which may be nil, has reported that it stores the volume.
@@ -48,7 +63,7 @@ func containsSorted(sorted []string, name string) bool {
 // IsStoredOnNode reports whether a volume with this driver and these options keeps its data on the node's disks.
 func IsStoredOnNode(driver string, options map[string]string) bool {
 	return (driver == "" || driver == LocalVolumeDriver) && options["type"] != "tmpfs" &&
-		!slices.Contains(remoteFilesystems, options["type"])
+		!IsSharedFilesystem(options["type"])
 }
 
 // LocalVolumeMounts returns the mounts of named volumes that are stored on the task's node, as far as the spec shows.
@@ -72,7 +87,8 @@ func LocalVolumeMounts(spec *swarm.TaskSpec) (mounts []mount.Mount) {
 // VolumePolicy returns the service's own value of labels.Volume, or "" without the label.
 func (s *Service) VolumePolicy() string { return labels.Value(s.Spec.Labels, labels.Volume) }
 
-// StaysWithVolumes reports whether the service's tasks are bound to their local volumes. c may be nil.
+// StaysWithVolumes reports whether the service's policy is to stay with its local volumes. c may be nil. A service with
+// another policy can still have bindings: see orchestrate.Stays.
 func (s *Service) StaysWithVolumes(c *Cluster) bool {
 	return c != nil && !s.PerNode() && c.AgreedVersion().Managers >= LocalVolumeVersion &&
 		cmp.Or(s.VolumePolicy(), labels.Value(c.Spec.Labels, labels.DefaultVolume)) == labels.VolumeStay

@@ -26,6 +26,8 @@ type View interface {
 	Service(id string) *api.Service
 	Names
 	TasksByService(id string) []*api.Task
+	Bindings(volume string) []*api.VolumeBinding
+	HasVolumeClaims(service string) bool
 }
 
 // Plan is the result of an orchestrator.

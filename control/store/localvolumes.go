@@ -17,6 +17,12 @@ func (v *View) BindingsByService(name string) []*api.VolumeBinding {
 	return list[*api.VolumeBinding](v.txn, byService, name)
 }
 
+// HasVolumeClaims reports whether any binding has a claim of the service with this name.
+func (v *View) HasVolumeClaims(service string) bool {
+	found, err := v.txn.First(string(api.KindVolumeBinding), byService, service)
+	return err == nil && found != nil
+}
+
 // Moves returns the moves of a local volume, including recently finished moves.
 func (v *View) Moves(volume string) []*api.VolumeMove {
 	return list[*api.VolumeMove](v.txn, byVolume, volume)

@@ -34,7 +34,7 @@ func TestInventory(t *testing.T) {
 	}
 	b.use(on("", "c2"))
 	b.must(b.Remove(t.Context(), "tmpfs", false))
-	if got := fmt.Sprint(*b.Inventory()); got != "{[bind plain] [nfs] false}" {
+	if got := fmt.Sprint(b.Inventory().Local, b.Inventory().Shared); got != "[bind plain] [nfs]" {
 		t.Error(got)
 	}
 }

@@ -5,8 +5,9 @@ import "fmt"
 // Labels that keep tasks on the node that stores their local volumes.
 const (
 	// Volume selects whether tasks stay on the node that stores their named local volumes. With `stay`, a task waits
-	// while that node is down or drained. With `move`, a task can start on another node with an empty volume. Global
-	// services and global jobs reject `stay`.
+	// while that node is down or drained. With `move`, a task can start on another node with an empty volume. Setting
+	// `move` ends the service's bindings, but a rollback or the removal of the label does not. Global services and
+	// global jobs reject `stay`.
 	// Values: `stay`, `move`
 	// Default: the swarm's `shoal.volume.default`
 	Volume = "shoal.volume"

@@ -20,7 +20,6 @@ type View interface {
 	orchestrate.View
 	Services() []*api.Service
 	TasksByNode(nodeID string) []*api.Task
-	Bindings(volume string) []*api.VolumeBinding
 	BindingsByNode(nodeID string) []*api.VolumeBinding
 	BindingsByService(name string) []*api.VolumeBinding
 	Moves(volume string) []*api.VolumeMove

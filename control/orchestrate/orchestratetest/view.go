@@ -86,6 +86,12 @@ func (s *State) ServiceByName(name string) *api.Service {
 	return nil
 }
 
+// Bindings is for orchestrate.View. A State has no bindings.
+func (*State) Bindings(string) []*api.VolumeBinding { return nil }
+
+// HasVolumeClaims is for orchestrate.View.
+func (*State) HasVolumeClaims(string) bool { return false }
+
 // TasksByService is for orchestrate.View.
 func (s *State) TasksByService(id string) []*api.Task {
 	if slices.ContainsFunc(s.Others, func(o *api.Service) bool { return o.ID == id }) {
