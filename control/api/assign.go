@@ -170,7 +170,7 @@ func nodeForNodes(o Object) Object {
 	n := o.(*Node)
 	out := &Node{
 		Number: n.Number, DataPathAddr: n.DataPathAddr, RaftAddr: n.RaftAddr, DownSince: n.DownSince,
-		ReportedState: n.ReportedState,
+		Survivors: n.Survivors, ReportedState: n.ReportedState,
 	}
 	out.Capabilities.Messages = nil                                                         // only shown to users
 	out.Tunnel.SendingEpoch, out.GossipStep, out.VolumeResults, out.Busy = 0, 0, nil, false // only used by managers

@@ -89,6 +89,9 @@ type Node struct {
 	RaftAddr string `json:",omitempty"`
 	// DownSince is when the leader declared the node down; zero unless it is down.
 	DownSince time.Time `json:"DownSince,omitzero"`
+	// Survivors contains the sorted IDs of the tasks that are assumed to be running although the node is down, because
+	// its machine still responds. It excludes tasks that were replaced. It is empty unless the node is down.
+	Survivors []string `json:",omitempty"`
 	ReportedState
 }
 

@@ -71,7 +71,7 @@ func orphanTask(p *Plan, now time.Time, v View, t *api.Task) {
 	}
 	n := v.Node(t.NodeID)
 	if n != nil {
-		if n.Status.State != swarm.NodeStateDown || n.DownSince.IsZero() {
+		if n.Status.State != swarm.NodeStateDown || n.DownSince.IsZero() || n.HasSurvivor(t.ID) {
 			return
 		}
 		if due := n.DownSince.Add(orphanAfter); now.Before(due) {
@@ -126,11 +126,12 @@ func trimSlot(p *Plan, s *api.Service, slot *Slot, keep int) {
 
 // PlanServiceless deletes the tasks of containers that belong to no service: somebody started them on a node, on an
 // attachable network. They are never restarted or moved. Their task is deleted when it has ended, which frees its
-// addresses, and when its node is down or removed. It leaves out tasks of services.
+// addresses, and when its node is down or removed, unless the container survives there. It leaves out tasks of
+// services.
 func PlanServiceless(v View, tasks []*api.Task) Plan {
 	var p Plan
 	for _, t := range tasks {
-		if t.Serviceless() && !mayRun(v, t) {
+		if t.Serviceless() && !mayRun(v, t) && !v.Node(t.NodeID).HasSurvivor(t.ID) {
 			p.Add(api.Delete(t))
 		}
 	}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"reflect"
+	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -69,6 +70,12 @@ func nodeStatus(old, report *api.Node, part api.Part) *api.Node {
 			next.Status.Message = report.Status.Message
 		}
 	}
+	switch {
+	case next.Status.State != swarm.NodeStateDown:
+		next.Survivors = nil
+	case part == api.PartSurvivors || old.Status.State != swarm.NodeStateDown:
+		next.Survivors = report.Survivors
+	}
 	if sameNode(&next, old) {
 		return nil
 	}
@@ -79,5 +86,6 @@ func nodeStatus(old, report *api.Node, part api.Part) *api.Node {
 func sameNode(a, b *api.Node) bool {
 	return a.Status == b.Status && a.DataPathAddr == b.DataPathAddr && a.RaftAddr == b.RaftAddr &&
 		a.DownSince.Equal(b.DownSince) && reflect.DeepEqual(a.ManagerStatus, b.ManagerStatus) &&
-		reflect.DeepEqual(a.Description, b.Description) && reflect.DeepEqual(a.ReportedState, b.ReportedState)
+		reflect.DeepEqual(a.Description, b.Description) && reflect.DeepEqual(a.ReportedState, b.ReportedState) &&
+		slices.Equal(a.Survivors, b.Survivors)
 }

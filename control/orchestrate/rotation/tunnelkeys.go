@@ -1,6 +1,7 @@
 package rotation
 
 import (
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -23,12 +24,20 @@ func rotateTunnelKeys(now time.Time, c *api.Cluster, nodes []*api.Node) (*api.Cl
 		e.Oldest = e.Current
 	case now.Before(e.Since.Add(keyPeriod)):
 		return nil, e.Since.Add(keyPeriod)
+	case slices.ContainsFunc(nodes, needsCurrentKeys):
+		return nil, time.Time{}
 	default:
 		e = NextEpoch(e, now)
 	}
 	next := c.Copy()
 	next.TunnelKeys = e
 	return next, time.Time{}
+}
+
+// needsCurrentKeys reports whether a new epoch would disconnect running tasks. A node that is down creates no new keys.
+func needsCurrentKeys(n *api.Node) bool {
+	can, _ := n.Capabilities.CanEncrypt()
+	return can && len(n.Survivors) > 0
 }
 
 // NextEpoch returns the epochs after a new one has begun; e must have a single one.

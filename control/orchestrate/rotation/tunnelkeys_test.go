@@ -26,6 +26,8 @@ func TestTunnelKeys(t *testing.T) {
 		tunnelNode("old", swarm.NodeStateReady, false, 0), tunnelNode("dead", swarm.NodeStateDown, true, 3),
 	}
 	behind := append(slices.Clone(settled), tunnelNode("h3", swarm.NodeStateReady, true, 7))
+	stopped := tunnelNode("h3", swarm.NodeStateDown, true, 8)
+	stopped.Survivors = []string{"task"}
 	one, two := api.KeyEpochs{Current: 8, Oldest: 8, Since: begun}, api.KeyEpochs{Current: 8, Oldest: 7, Since: begun}
 	tests := []struct {
 		name  string
@@ -37,6 +39,7 @@ func TestTunnelKeys(t *testing.T) {
 	}{
 		{"a new cluster", api.KeyEpochs{}, 0, nil, api.KeyEpochs{Current: 1, Oldest: 1, Since: begun}, 0},
 		{"not yet due", one, time.Hour, settled, one, keyPeriod},
+		{"due while tasks run on a node that is down", one, keyPeriod, []*api.Node{stopped}, one, 0},
 		{"due", one, keyPeriod, settled, api.KeyEpochs{Current: 9, Oldest: 8, Since: begun.Add(keyPeriod)}, 0},
 		{"a node still sends under the old keys", two, time.Hour, behind, two, 0},
 		{"all settled, but in grace", two, time.Second, settled, two, grace},
