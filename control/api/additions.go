@@ -66,6 +66,11 @@ var additions = withKinds(map[string]addition{
 	"node.Addresses": {AddressVersion, "floating addresses"},
 
 	"node.ContainerFailures": {ContainerFailureVersion, "reports of failing containers"},
+
+	"service.ImageDigests":         {ImageDigestVersion, "pinned image tags"},
+	"service.PreviousImageDigests": {ImageDigestVersion, "pinned image tags"},
+	"task.ImageDigests":            {ImageDigestVersion, "pinned image tags"},
+	"task.Observed.NodeFailure":    {5, "reports of node failures"},
 })
 
 // withKinds adds the kinds of object that version 1 did not have.

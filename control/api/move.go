@@ -26,11 +26,14 @@ type Observed struct {
 	ImageHasNoVolume bool `json:",omitempty"`
 	// Called is set once a client has tried to connect to a standby task.
 	Called bool `json:",omitempty"`
+	// NodeFailure is set if the task failed because of its node, for example in a reboot or while containerd was down.
+	// Such a failure does not count against the service.
+	NodeFailure bool `json:",omitempty"`
 }
 
 // With returns what either of two reports has observed.
 func (o Observed) With(p Observed) Observed {
-	return Observed{o.ImageHasNoVolume || p.ImageHasNoVolume, o.Called || p.Called}
+	return Observed{o.ImageHasNoVolume || p.ImageHasNoVolume, o.Called || p.Called, o.NodeFailure || p.NodeFailure}
 }
 
 // StartsFirst reports whether two tasks of a slot may run at a time while one moves. Unless labels.Move decides, they

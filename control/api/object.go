@@ -114,6 +114,9 @@ type Service struct {
 	// PreviousRegistryAuth belongs to PreviousSpec.
 	RegistryAuth         string `json:"RegistryAuth,omitempty"`
 	PreviousRegistryAuth string `json:"PreviousRegistryAuth,omitempty"`
+	// ImageDigests pins the image of Spec, and PreviousImageDigests pins the image of PreviousSpec.
+	ImageDigests         ImageDigests `json:"ImageDigests,omitempty"`
+	PreviousImageDigests ImageDigests `json:"PreviousImageDigests,omitempty"`
 	// Job is set if the service is a job.
 	Job Job `json:"Job,omitzero"`
 	// Rotated holds the last FileVersion.Generation that the service was given of each of its secrets and configs, by
@@ -139,6 +142,8 @@ type Task struct {
 	StartAfter time.Time `json:"StartAfter,omitzero"`
 	// StartedAt is when the task was first reported as running; zero before.
 	StartedAt time.Time `json:"StartedAt,omitzero"`
+	// ImageDigests pins the image of Spec.
+	ImageDigests ImageDigests `json:"ImageDigests,omitempty"`
 	// RegistryAuth is the service's RegistryAuth as it was when the task was made.
 	RegistryAuth string   `json:"RegistryAuth,omitempty"`
 	Move         Move     `json:"Move,omitzero"`

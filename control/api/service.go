@@ -68,7 +68,7 @@ func (s *Service) SetSpec(next swarm.ServiceSpec) {
 	defer s.followScale(s.Replicas())
 	previous := s.Spec
 	s.PreviousSpec, s.Spec, s.UpdateStatus = &previous, next, nil
-	s.PreviousRegistryAuth = s.RegistryAuth
+	s.PreviousRegistryAuth, s.PreviousImageDigests = s.RegistryAuth, s.ImageDigests
 	s.releaseFloatingPorts()
 	if goesOn {
 		s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating}
@@ -100,6 +100,7 @@ func (s *Service) RollBack(now time.Time, message string) {
 	s.Spec, s.PreviousSpec = *s.PreviousSpec, &current
 	s.SpecVersion, s.PreviousSpecVersion = s.PreviousSpecVersion, s.SpecVersion
 	s.RegistryAuth, s.PreviousRegistryAuth = s.PreviousRegistryAuth, s.RegistryAuth
+	s.ImageDigests, s.PreviousImageDigests = s.PreviousImageDigests, s.ImageDigests
 	s.releaseFloatingPorts()
 	s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now, Message: message}
 }

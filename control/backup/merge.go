@@ -113,10 +113,14 @@ func mergeService(now *store.View, s *api.Service, networks map[string]string, f
 		}
 	}
 	api.ReplaceFiles(spec.TaskTemplate.ContainerSpec, func(ref api.FileRef) string { return files.ids[ref.ID] })
+	digests := s.ImageDigests
+	if now.Cluster().AgreedVersion().Managers < api.ImageDigestVersion {
+		digests = nil
+	}
 	old := now.ServiceByName(spec.Name)
 	if old == nil {
 		next := &api.Service{}
-		next.ID, next.Spec, next.RegistryAuth = newID(), spec, s.RegistryAuth
+		next.ID, next.Spec, next.RegistryAuth, next.ImageDigests = newID(), spec, s.RegistryAuth, digests
 		return api.Create(next), created
 	}
 	if reflect.DeepEqual(old.Spec, spec) {
@@ -124,7 +128,7 @@ func mergeService(now *store.View, s *api.Service, networks map[string]string, f
 	}
 	next := old.Copy()
 	next.SetSpec(spec)
-	next.RegistryAuth = s.RegistryAuth
+	next.RegistryAuth, next.ImageDigests = s.RegistryAuth, digests
 	return api.Update(next), changed
 }
 

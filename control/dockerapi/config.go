@@ -63,6 +63,10 @@ type Config struct {
 	// ResolveError returns an error if the client has just asked which image a name stands for, and there are several.
 	// A service with that name alone is refused. It may be nil.
 	ResolveError func(image string) error
+	// PinImage resolves the image of a new version of a service. auth is the service's X-Registry-Auth header, and
+	// current has the digests of the version before, if that has the same image. It may be nil: then nothing is pinned.
+	PinImage func(ctx context.Context, image, auth string, current api.ImageDigests,
+	) (digests api.ImageDigests, warnings []string, err error)
 	// Logs answers a request for the output of a service, or of one task of it if t is not nil. It may be nil: then
 	// there is none.
 	Logs func(w http.ResponseWriter, r *http.Request, s *api.Service, t *api.Task) error

@@ -58,6 +58,7 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 	}
 	id := api.NewID()
 	var warnings []string
+	var pin imagePin
 	err = a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
 		s := &api.Service{}
 		s.ID = id
@@ -78,12 +79,15 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 		}
 		runJob(s, nil, time.Now())
 		ops := append(addNodeNetworks(v, &s.Spec), auth.assign(v, s, "")...)
+		if err := a.pinImage(r.Context(), v, &pin, s, nil, auth); err != nil {
+			return nil, err
+		}
 		return append(ops, api.Create(s)), nil
 	})
 	if err != nil {
 		return err
 	}
-	created := swarm.ServiceCreateResponse{ID: id, Warnings: append(warnings, specWarnings(&spec)...)}
+	created := swarm.ServiceCreateResponse{ID: id, Warnings: slices.Concat(warnings, pin.warnings, specWarnings(&spec))}
 	return wire.WriteJSON(w, http.StatusCreated, created)
 }
 

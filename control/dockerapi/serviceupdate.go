@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -44,10 +45,14 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 		return err
 	}
 	var warnings []string
+	var pin imagePin
 	err = a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
 		s, auth, err := a.updatedService(v, u)
 		if err == nil && !u.rollback {
 			warnings, err = u.scaleByHand(time.Now(), &a.shown, s, v.Service(s.ID))
+		}
+		if err == nil && !u.rollback {
+			err = a.pinImage(r.Context(), v, &pin, s, v.Service(s.ID), u.auth)
 		}
 		if err != nil {
 			return nil, err
@@ -57,7 +62,7 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
-	warnings = append(warnings, specWarnings(&spec)...)
+	warnings = slices.Concat(warnings, pin.warnings, specWarnings(&spec))
 	return wire.WriteJSON(w, http.StatusOK, swarm.ServiceUpdateResponse{Warnings: warnings})
 }
 

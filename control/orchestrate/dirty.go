@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 
@@ -11,9 +12,9 @@ import (
 )
 
 // IsDirty reports whether the task must be replaced because it does not match its service's spec. A task matches if
-// it was made from the current version of the spec, or from an equal one. If only placement constraints differ, it
-// matches as long as its node satisfies the new ones; n may be nil and then does not. A port that the service leaves
-// to the allocator matches any port that the task was given.
+// it was made from the current version of the spec, or from an equal one with the same image digests. If only placement
+// constraints differ, it matches as long as its node satisfies the new ones; n may be nil and then does not. A port
+// that the service leaves to the allocator matches any port that the task was given.
 func IsDirty(s *api.Service, t *api.Task, n *api.Node) bool { return Compare(s).IsDirty(t, n) }
 
 // Comparison is IsDirty for many tasks of one service. All tasks of a version have the same specification, so it
@@ -65,11 +66,17 @@ func (c *Comparison) IsDirty(t *api.Task, n *api.Node) bool {
 	d := c.versions[t.SpecVersion]
 	if d == notCompared {
 		d = compare(s.Spec.TaskTemplate, t.Spec)
+		if !maps.Equal(s.ImageDigests, t.ImageDigests) {
+			d = different
+		}
 		c.versions[t.SpecVersion] = d
 	}
 	return d == different ||
 		d == constraintsAlone && (n == nil || !constraint.MatchExpressions(Constraints(&s.Spec.TaskTemplate), n))
 }
+
+// ReplacesTasks reports whether a change of the task template replaces every task, whichever node it runs on.
+func ReplacesTasks(before, after swarm.TaskSpec) bool { return compare(after, before) == different }
 
 func compare(want, have swarm.TaskSpec) difference {
 	switch {

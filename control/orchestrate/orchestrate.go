@@ -114,7 +114,8 @@ func SetDesiredState(now time.Time, t *api.Task, state swarm.TaskState) api.Op {
 // newest run.
 func NewTask(now time.Time, id string, s *api.Service, slot int, nodeID string) *api.Task {
 	t := &api.Task{SpecVersion: s.SpecVersion, ServiceName: s.Spec.Name, Ports: ports(s),
-		ServiceLabels: labelsForNodes(s, &s.Spec.TaskTemplate), RegistryAuth: s.RegistryAuth}
+		ServiceLabels: labelsForNodes(s, &s.Spec.TaskTemplate), RegistryAuth: s.RegistryAuth,
+		ImageDigests: s.ImageDigests}
 	t.ID = id
 	t.CreatedAt, t.UpdatedAt = now, now
 	t.Labels = map[string]string{}
@@ -141,7 +142,7 @@ func NewReplacement(now time.Time, v View, id string, s *api.Service, old *api.T
 	}
 	t.JobIteration = old.JobIteration
 	if s.IsJob() || (Paused(s) || WaitsFor(v, s) != "") && IsDirty(s, old, v.Node(old.NodeID)) {
-		t.Spec, t.SpecVersion, t.Ports = old.Spec, old.SpecVersion, old.Ports
+		t.Spec, t.SpecVersion, t.Ports, t.ImageDigests = old.Spec, old.SpecVersion, old.Ports, old.ImageDigests
 		t.ServiceLabels = labelsForNodes(s, &t.Spec)
 		if old.RegistryAuth == s.PreviousRegistryAuth { // others may be deleted already
 			t.RegistryAuth = old.RegistryAuth

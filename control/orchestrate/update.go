@@ -265,6 +265,7 @@ func (r *updateRound) rollBack(message string) error {
 	c := *r.s
 	c.RollBack(r.now, message)
 	c.PreviousSpec, c.PreviousSpecVersion, c.PreviousRegistryAuth = nil, swarm.Version{}, ""
+	c.PreviousImageDigests = nil
 	if err := r.view.CheckHosts(&c); err != nil {
 		return err
 	}

@@ -31,7 +31,7 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 		return runtime.Container{}, err
 	}
 	out := runtime.Container{
-		ID: w.containerID(), Name: containerName(t), Image: image.NameFor(c.Image),
+		ID: w.containerID(), Name: containerName(t), Image: image.NameFor(imageRef(t)),
 		Labels: w.labels(t), Entrypoint: c.Command, Args: c.Args, WorkingDir: c.Dir, User: c.User,
 		Hostname: hostname, Groups: c.Groups, TTY: c.TTY, OpenStdin: c.OpenStdin, ReadOnly: c.ReadOnly,
 		Init: c.Init != nil && *c.Init, StopSignal: c.StopSignal, StopGrace: grace(t), Limits: limits(t),

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -13,6 +14,22 @@ import (
 	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
+
+// imageRef returns the reference of the image that the task runs on this node.
+func imageRef(t *api.Task) string {
+	return t.ImageDigests.Ref(t.Spec.ContainerSpec.Image, platform.Architecture)
+}
+
+// ensureImage obtains the task's image. If the pinned image is gone, it does not fall back to the tag, because the task
+// would then run different code than the other tasks of its version.
+func (a *Agent) ensureImage(ctx context.Context, t *api.Task, auth string) (runtime.Image, error) {
+	image, err := a.cfg.Runtime.EnsureImage(ctx, imageRef(t), auth)
+	if errdefs.IsNotFound(err) && len(t.ImageDigests) > 0 {
+		err = fmt.Errorf("%w: to use the image that has the tag now, run docker service update --force %s",
+			err, t.ServiceName)
+	}
+	return image, err
+}
 
 // makeContainer mounts the container's volumes and creates it.
 func (w *worker) makeContainer(ctx context.Context, t *api.Task, image runtime.Image, spec runtime.Container) error {

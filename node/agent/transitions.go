@@ -63,7 +63,7 @@ func (w *worker) createContainer(ctx context.Context, t *api.Task, auth string) 
 	defer cancel()
 	w.publish(t, endpoint.Starting)
 	connected := w.connect(ctx, t) // while the image is pulled
-	image, err := w.a.cfg.Runtime.EnsureImage(ctx, c.Image, auth)
+	image, err := w.a.ensureImage(ctx, t, auth)
 	if err != nil {
 		cancel()
 		connected()

@@ -76,18 +76,19 @@ func (p imagePeers) Needs(asked []string) (needed []string, known bool) {
 		return nil, false
 	}
 	used, view := map[string]bool{}, state.View()
-	add := func(t *swarm.TaskSpec) {
-		if t.ContainerSpec != nil {
-			used[images.Key(t.ContainerSpec.Image)] = true
+	add := func(t *swarm.TaskSpec, digests api.ImageDigests) {
+		for _, ref := range imageRefs(t, digests) {
+			used[images.Key(ref)] = true
 		}
 	}
 	for _, s := range view.Services() {
-		if add(&s.Spec.TaskTemplate); s.PreviousSpec != nil {
-			add(&s.PreviousSpec.TaskTemplate)
+		add(&s.Spec.TaskTemplate, s.ImageDigests)
+		if s.PreviousSpec != nil {
+			add(&s.PreviousSpec.TaskTemplate, s.PreviousImageDigests)
 		}
 	}
 	for _, t := range view.Tasks() {
-		add(&t.Spec)
+		add(&t.Spec, t.ImageDigests)
 	}
 	return slices.DeleteFunc(slices.Clone(asked), func(image string) bool { return !used[image] }), true
 }
@@ -102,7 +103,15 @@ func (d *Daemon) imageCollector(engine *engineapi.API) func(context.Context) {
 }
 
 func usesImage(t *api.Task, image string) bool {
-	return t.Spec.ContainerSpec != nil && isImage(t.Spec.ContainerSpec.Image, image)
+	return slices.ContainsFunc(imageRefs(&t.Spec, t.ImageDigests), func(ref string) bool { return isImage(ref, image) })
+}
+
+// imageRefs returns the references by which nodes obtain the image of a task.
+func imageRefs(t *swarm.TaskSpec, digests api.ImageDigests) []string {
+	if t.ContainerSpec == nil {
+		return nil
+	}
+	return digests.Refs(t.ContainerSpec.Image)
 }
 
 // isImage reports whether a reference has the normalized name image.

@@ -34,7 +34,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	cluster := dockerapi.New(dockerapi.Config{
 		Store: d.shownStore, Proposer: d.cluster, Lifecycle: d.cluster, LocalNetworks: localNetworks{d},
 		ResolveError: d.images.ResolveError, AddressPools: d.cfg.AddressPools, SubnetSize: d.cfg.SubnetSize,
-		Logs: d.clusterLogs().Serve, NodeVolumes: d.nodeVolumes, Self: d.selfAsNode,
+		Logs: d.clusterLogs().Serve, NodeVolumes: d.nodeVolumes, Self: d.selfAsNode, PinImage: d.images.Pin,
 	})
 	events := engineapi.OpenEvents(d.path("events"), d.cfg.Logger)
 	d.containers = agent.NewContainers(d.host.Runtime, events.EmitContainer)

@@ -64,6 +64,15 @@ type offer struct {
 	Platform ocispec.Platform
 	// Private images are only for nodes that have a task for them.
 	Private bool
+	// Pulled and Created are as in runtime.Image. Nodes older than api.ImageDigestVersion send neither.
+	Pulled  bool      `json:",omitempty"`
+	Created time.Time `json:",omitzero"`
+}
+
+func offerOf(i runtime.Image) offer {
+	return offer{
+		ID: i.ID, Target: i.Target, Platform: i.Platform, Private: i.Private, Pulled: i.Pulled, Created: i.Created,
+	}
 }
 
 // find asks the peers for an image, by its normalized name, and returns their answers. Once one has it, the others have

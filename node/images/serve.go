@@ -55,9 +55,7 @@ func (e *Exchange) serveFind(w http.ResponseWriter, r *http.Request, _ map[strin
 	if err != nil {
 		return err
 	}
-	return wire.WriteJSON(w, http.StatusOK, offer{
-		ID: found.ID, Target: found.Target, Platform: found.Platform, Private: found.Private,
-	})
+	return wire.WriteJSON(w, http.StatusOK, offerOf(found))
 }
 
 func (e *Exchange) serveUses(w http.ResponseWriter, r *http.Request, _ map[string]string) error {

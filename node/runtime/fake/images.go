@@ -201,14 +201,15 @@ func (f *Runtime) Pull(ctx context.Context, ref, auth string, progress io.Writer
 	if err := f.answer(ctx); err != nil {
 		return runtime.Image{}, err
 	}
-	if !f.hasInRegistry(name) || !f.admits(auth) {
+	listed := f.inRegistry(name)
+	if listed == "" || !f.admits(auth) {
 		return runtime.Image{}, runtime.PullDenied(strings.Split(runtime.FamiliarRef(name), ":")[0])
 	}
 	if p, ok := runtime.RequestedPlatform(ctx); ok && !runtime.Satisfies(registryPlatform, p) {
 		return runtime.Image{}, runtime.NoPlatform(runtime.FamiliarRef(name), p.OS+"/"+p.Architecture)
 	}
-	image := f.add(name)
-	image.Private, image.Pulled = runtime.HasCredentials(auth), true
+	image := f.describe(f.named(listed), manifestPrefix+listed)
+	image.Name, image.Private, image.Pulled = name, runtime.HasCredentials(auth), true
 	f.put(image)
 	_, err = fmt.Fprintf(progress, "{\"status\":\"Status: Downloaded newer image for %s\"}\n",
 		runtime.FamiliarRef(name))

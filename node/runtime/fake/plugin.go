@@ -35,7 +35,7 @@ func (f *Runtime) plugin(ref, auth string) (name string, found Plugin, err error
 			return name, p, nil
 		}
 	}
-	if f.hasInRegistry(name) {
+	if f.inRegistry(name) != "" {
 		return name, found, runtime.NotPlugin(runtime.FamiliarRef(name), "it is a container image")
 	}
 	return name, found, runtime.PullDenied(strings.Split(runtime.FamiliarRef(name), ":")[0])

@@ -30,11 +30,12 @@ func (f *Runtime) Resolve(ctx context.Context, ref, auth string) (registry.Distr
 	if err != nil {
 		return out, err
 	}
-	if !f.hasInRegistry(name) || !f.admits(auth) {
+	listed := f.inRegistry(name)
+	if listed == "" || !f.admits(auth) {
 		return out, runtime.PullDenied(strings.Split(runtime.FamiliarRef(name), ":")[0])
 	}
 	out.Descriptor = ocispec.Descriptor{
-		MediaType: ocispec.MediaTypeImageManifest, Digest: godigest.Digest(manifestDigest(name)), Size: manifestSize,
+		MediaType: ocispec.MediaTypeImageManifest, Digest: godigest.Digest(manifestDigest(listed)), Size: manifestSize,
 	}
 	out.Platforms = []ocispec.Platform{registryPlatform}
 	return out, nil
@@ -55,14 +56,19 @@ func (f *Runtime) answer(ctx context.Context) error {
 	return nil
 }
 
-// hasInRegistry reports whether Config.Registry lists the image with the normalized name.
-func (f *Runtime) hasInRegistry(name string) bool {
+// inRegistry returns the name under which Config.Registry lists the image with a normalized name or digest, "" if it
+// does not list the image.
+func (f *Runtime) inRegistry(name string) string {
 	for _, there := range f.cfg.Registry {
-		if full, err := runtime.NormalizeRef(there); err == nil && full == name {
-			return true
+		full, err := runtime.NormalizeRef(there)
+		if err != nil {
+			continue
+		}
+		if pinned, _ := runtime.NormalizeRef(full + "@" + manifestDigest(full)); name == full || name == pinned {
+			return full
 		}
 	}
-	return false
+	return ""
 }
 
 // admits reports whether the registries give images to the user in a registry auth header.
