@@ -83,11 +83,11 @@ func (a *API) startExec(w http.ResponseWriter, r *http.Request, vars map[string]
 	if err == nil {
 		err = canRun(c)
 	}
-	if err == nil {
-		err = a.execs.begin(e)
-	}
 	if err != nil {
 		return err
+	}
+	if err := a.execs.begin(e); err != nil {
+		return rejectSecondStart(w, r, req, err)
 	}
 	process := processOf(&e.request)
 	if size := req.ConsoleSize; size != nil {
@@ -120,6 +120,23 @@ func (a *API) startExec(w http.ResponseWriter, r *http.Request, vars map[string]
 		a.emitExec(events.ActionExecDetach, c, e, nil)
 	}
 	return conn.Finish()
+}
+
+// rejectSecondStart responds to the start of an exec that was already started. Like Docker, it sends an attached client
+// a successful response with the error as output. Compose and Tilt start each exec twice, and fail on an error status.
+func rejectSecondStart(w http.ResponseWriter, r *http.Request, req container.ExecStartRequest, cause error) error {
+	if req.Detach {
+		return cause
+	}
+	conn, err := wire.Hijack(w, r, req.Tty)
+	if err != nil {
+		return err
+	}
+	s := &attachSession{conn: conn, stdout: true}
+	if !req.Tty {
+		s.frames = wire.NewFrames(conn)
+	}
+	return errors.Join(s.give(runtime.Stdout, []byte(cause.Error()+"\r\n")), conn.Finish())
 }
 
 // processOf returns what the runtime is to start.

@@ -93,9 +93,6 @@ func TestExec(t *testing.T) {
 		if code := h.exitCode(id); code == nil || *code != 3 {
 			t.Errorf("exit code %v", code)
 		}
-		if code, text := h.post("/exec/"+id+"/start", container.ExecStartRequest{}); code != http.StatusConflict {
-			t.Errorf("a second start: %d %s", code, text)
-		}
 	}
 	id := h.exec("aaaa", none, "nope")
 	if _, text, err := h.begin(id).frame(); err != nil || !strings.Contains(text, "executable file not found") {
@@ -103,6 +100,44 @@ func TestExec(t *testing.T) {
 	}
 	if code := h.exitCode(id); code == nil || *code != exitNotFound {
 		t.Errorf("exit code %v", code)
+	}
+}
+
+// Compose and Tilt attach to an exec, which starts it, and then send a second start request.
+func TestExecStartedTwice(t *testing.T) {
+	h := newHost(t)
+	h.container("aaaa", "web.1.x", nil)
+	id := h.exec("aaaa", func(r *container.ExecCreateRequest) { r.AttachStdin = true }, "cat")
+	first := h.begin(id)
+	startAgain := func(want string) {
+		t.Helper()
+		for req, status := range map[container.ExecStartRequest]int{
+			{}: http.StatusOK, {Tty: true}: http.StatusOK, {Detach: true}: http.StatusConflict,
+		} {
+			if code, text := h.post("/exec/"+id+"/start", req); code != status || !strings.Contains(text, want) {
+				t.Errorf("%+v: %d %q, want %d %q", req, code, text, status, want)
+			}
+		}
+		if _, text, err := h.begin(id).frame(); err != nil || !strings.Contains(text, want) {
+			t.Errorf("an upgraded connection receives %q, want %q: %v", text, want, err)
+		}
+	}
+	startAgain("is already running")
+	if _, err := io.WriteString(first, "in"); err != nil {
+		t.Fatal(err)
+	}
+	if _, text, err := first.frame(); err != nil || text != "in" {
+		t.Errorf("the first client receives %q: %v", text, err)
+	}
+	if err := first.Conn.(*net.TCPConn).CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := first.frame(); !errors.Is(err, io.EOF) {
+		t.Errorf("after the end: %v", err)
+	}
+	startAgain("exec command " + id)
+	if code := h.exitCode(id); code == nil || *code != 0 {
+		t.Errorf("the exit code is %v, want 0", code)
 	}
 }
 
