@@ -80,13 +80,7 @@ func (a *API) ageLimits(ctx context.Context, f wire.Filters) (older, newer func(
 func containerMatches(f wire.Filters, c runtime.Status) bool {
 	task := c.Labels[runtime.LabelTask] != ""
 	tasks, byTask, _ := f.Bool("is-task") // checkFilterValues has read it
-	return f.Prefix("id", c.ID) && f.Labels("label", c.Labels) &&
-		f.Exact("status", stateName(c)) &&
-		(!f.Has("exited") || c.State == runtime.Exited && f.Exact("exited", strconv.Itoa(c.ExitCode))) &&
-		(!f.Has("volume") || slices.ContainsFunc(c.Mounts, func(m runtime.Mount) bool {
-			return f.Exact("volume", cmp.Or(m.Volume, m.Source)) || f.Exact("volume", m.Target)
-		})) &&
-		(!byTask || tasks == task)
+	return f.Prefix("id", c.ID) && f.Labels("label", c.Labels) && (!byTask || tasks == task)
 }
 
 // ancestorMatcher returns what the filter ancestor accepts: containers that were made from an image by one of the
@@ -128,13 +122,22 @@ func isBuiltOn(image, base runtime.Image) bool {
 }
 
 // summaryMatches checks the filters on what a container's line shows.
-func summaryMatches(f wire.Filters, s container.Summary) bool {
+func summaryMatches(f wire.Filters, s container.Summary, exitCode int) bool {
 	health := container.NoHealthcheck
 	if s.Health != nil {
 		health = s.Health.Status
 	}
-	if !f.Exact("health", string(health)) {
+	if !f.Exact("health", string(health)) || !f.Exact("status", string(s.State)) {
 		return false
+	}
+	exitedWith := func(wanted string) bool {
+		code, err := strconv.Atoi(wanted)
+		return err == nil && s.State == container.StateExited && code == exitCode
+	}
+	mounts := func(wanted string) bool {
+		return slices.ContainsFunc(s.Mounts, func(m container.MountPoint) bool {
+			return wanted == cmp.Or(m.Name, m.Source) || wanted == m.Destination
+		})
 	}
 	onNetwork := func(wanted string) bool {
 		for name, e := range s.NetworkSettings.Networks {
@@ -144,7 +147,8 @@ func summaryMatches(f wire.Filters, s container.Summary) bool {
 		}
 		return false
 	}
-	return !f.Has("annotation") && anyOf(f["network"], onNetwork) && // no container has annotations
+	return f.Labels("annotation", s.HostConfig.Annotations) && anyOf(f["exited"], exitedWith) &&
+		anyOf(f["volume"], mounts) && anyOf(f["network"], onNetwork) &&
 		anyOf(f["publish"], func(wanted string) bool { return hasPort(s.Ports, wanted, true) }) &&
 		anyOf(f["expose"], func(wanted string) bool { return hasPort(s.Ports, wanted, false) })
 }

@@ -38,7 +38,8 @@ func (a *API) Find(ctx context.Context, ref string) (runtime.Status, error) {
 
 func (a *API) listContainers(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	filters, err := wire.ParseFilters(r, "ancestor", "annotation", "before", "exited", "expose", "health", "id",
-		"is-task", "label", "name", "network", "publish", "since", "status", "volume")
+		"is-task", "label", "name", "network", "publish", "since", "status", "volume",
+		"isolation") // Docker accepts and ignores isolation on Linux
 	if err != nil {
 		return err
 	}
@@ -69,7 +70,7 @@ func (a *API) listContainers(w http.ResponseWriter, r *http.Request, _ map[strin
 			break
 		}
 		s := a.summary(c, images[c.ImageID])
-		if !summaryMatches(filters, s) {
+		if !summaryMatches(filters, s, c.ExitCode) {
 			continue
 		}
 		if wire.Bool(r, "size") {
@@ -122,6 +123,7 @@ func (a *API) summary(c runtime.Status, image runtime.Image) container.Summary {
 	}
 	if r, own := a.catalog.Record(c.ID); own {
 		s.Image = cmp.Or(r.Request.Config.Image, s.Image) // as it was typed
+		s.HostConfig.Annotations = r.Request.Host.Annotations
 	}
 	if a.restarting(c) {
 		s.State = container.StateRestarting

@@ -57,7 +57,7 @@ func manifestsOf(i runtime.Image, containers []runtime.Status) []image.ManifestS
 }
 
 func (a *API) listImages(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-	filters, err := wire.ParseFilters(r, "before", "dangling", "label", "reference", "since", "until")
+	filters, err := wire.ParseFilters(r, "before", "dangling", "label", "label!", "reference", "since", "until")
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,8 @@ func (a *API) listImages(w http.ResponseWriter, r *http.Request, _ map[string]st
 	isDangling := untagged(images)
 	images = slices.DeleteFunc(images, func(i runtime.Image) bool {
 		return byName && dangling != isDangling(i) || !referenceMatches(filters["reference"], i.Name) ||
-			!filters.Labels("label", i.Labels) || !ofAge(i) || needed[i.ID]
+			!filters.Labels("label", i.Labels) || filters.Has("label!") && filters.Labels("label!", i.Labels) ||
+			!ofAge(i) || needed[i.ID]
 	})
 	out := summariesOf(images, containers)
 	for n := range out {
