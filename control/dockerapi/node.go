@@ -20,6 +20,7 @@ func (a *API) mountNodes(rt *wire.Router) {
 	resource[*api.Node]{
 		path: "/nodes", filters: []string{"name", "id", "label", "node.label", "role", "membership"},
 		list: func(v *store.View, r *http.Request, f wire.Filters) ([]any, error) {
+			f.Keywords("role", "membership")
 			fits, info := func(n *api.Node) bool { return nodeFits(f, n) }, a.cfg.Lifecycle.Info()
 			return listed(v.Nodes(), fits, func(n *api.Node) any { return showNodeTo(r, n, info) }), checkNodeFilters(f)
 		},
@@ -33,12 +34,12 @@ func (a *API) mountNodes(rt *wire.Router) {
 
 func checkNodeFilters(f wire.Filters) error {
 	for _, role := range f["role"] {
-		if role != "" && role != string(swarm.NodeRoleManager) && role != string(swarm.NodeRoleWorker) {
+		if role != string(swarm.NodeRoleManager) && role != string(swarm.NodeRoleWorker) {
 			return api.Errorf(api.Internal, "Invalid role filter: '%s'", role)
 		}
 	}
 	for _, m := range f["membership"] {
-		if m != "" && m != "accepted" && m != "pending" {
+		if m != "accepted" && m != "pending" {
 			return api.Errorf(api.Internal, "Invalid membership filter: '%s'", m)
 		}
 	}

@@ -68,9 +68,9 @@ func resolveTaskFilters(v *store.View, f wire.Filters) error {
 		}
 		f["node"][i] = n.ID
 	}
+	f.Keywords("desired-state")
 	for _, state := range f["desired-state"] {
-		if state != "" && api.Rank(swarm.TaskState(strings.ToLower(state))) == 0 &&
-			!strings.EqualFold(state, string(swarm.TaskStateNew)) {
+		if api.Rank(swarm.TaskState(state)) == 0 && state != string(swarm.TaskStateNew) {
 			return api.Errorf(api.Internal, "Invalid desired-state filter: '%s'", state)
 		}
 	}
@@ -110,9 +110,7 @@ func taskFits(v *store.View, f wire.Filters, t *api.Task) bool {
 }
 
 func desiredFits(v *store.View, f wire.Filters, t *api.Task) bool {
-	return !f.Has("desired-state") || slices.ContainsFunc(f["desired-state"], func(s string) bool {
-		return strings.EqualFold(s, string(shownDesired(v, t)))
-	})
+	return !f.Has("desired-state") || f.Exact("desired-state", string(shownDesired(v, t)))
 }
 
 // runtimeFits accepts only containers, unless the request asks for another runtime.

@@ -74,6 +74,20 @@ func filterValues(raw json.RawMessage) ([]string, error) {
 	return slices.Sorted(maps.Keys(set)), nil
 }
 
+// Keywords converts the values of the keys to lower case and drops empty values, as Swarm does for the filters whose
+// values are keywords.
+func (f Filters) Keywords(keys ...string) {
+	for _, key := range keys {
+		if !f.Has(key) {
+			continue
+		}
+		f[key] = slices.DeleteFunc(f[key], func(value string) bool { return value == "" })
+		for i, value := range f[key] {
+			f[key][i] = strings.ToLower(value)
+		}
+	}
+}
+
 // Has reports whether the request filters by key.
 func (f Filters) Has(key string) bool { return len(f[key]) > 0 }
 
