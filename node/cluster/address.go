@@ -26,12 +26,12 @@ const (
 )
 
 // chooseAddrs determines the node's addresses from the options and the host's links.
-func chooseAddrs(listen, advertise, dataPath string) (*State, error) {
+func chooseAddrs(options AddrOptions) (*State, error) {
 	links, err := rtnl.HostLinks()
 	if err != nil {
 		return nil, err
 	}
-	return hostLinks(links).choose(listen, advertise, dataPath)
+	return hostLinks(links).choose(options)
 }
 
 // hostLinks are the host's links with the addresses to choose from.
@@ -39,7 +39,8 @@ type hostLinks vxlan.HostLinks
 
 // choose returns the node's addresses, or an error that explains which option to change. It makes sure that a manager
 // listens on the address that the other nodes are told, or on the address to which 1:1 NAT forwards.
-func (h hostLinks) choose(listen, advertise, dataPath string) (*State, error) {
+func (h hostLinks) choose(options AddrOptions) (*State, error) {
+	listen, advertise := options.Listen, options.Advertise
 	listenHost, listenPort, err := splitAddr(listen)
 	if err != nil {
 		return nil, api.Errorf(api.Invalid, "%s %s: %w", listenFlag, listen, err)
@@ -55,7 +56,7 @@ func (h hostLinks) choose(listen, advertise, dataPath string) (*State, error) {
 			return nil, err
 		}
 	}
-	addr, local, err := h.advertisedAndLocal(advertiseHost, at)
+	addr, local, err := h.advertisedAndLocal(advertiseHost, at, options.NATInterface)
 	if err != nil {
 		return nil, err
 	}
@@ -65,18 +66,11 @@ func (h hostLinks) choose(listen, advertise, dataPath string) (*State, error) {
 				"address for both", addr, advertiseFlag, listenFlag, listen, listenFlag)
 	}
 	if advertisePort != 0 && advertisePort != listenPort {
-		return nil, api.Errorf(
-			api.Invalid,
+		return nil, api.Errorf(api.Invalid,
 			"other nodes connect to port %d (%s), but this node listens on port %d: add %s 0.0.0.0:%d, or omit the "+
-				"port",
-			advertisePort,
-			advertiseFlag,
-			listenPort,
-			listenFlag,
-			advertisePort,
-		)
+				"port", advertisePort, advertiseFlag, listenPort, listenFlag, advertisePort)
 	}
-	data, err := h.dataPath(dataPath, addr)
+	data, err := h.dataPath(options.DataPath, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -90,11 +84,13 @@ func (h hostLinks) choose(listen, advertise, dataPath string) (*State, error) {
 	port := strconv.Itoa(listenPort)
 	state := &State{
 		ListenAddr: net.JoinHostPort(listenAt, port), AdvertiseAddr: net.JoinHostPort(addr.String(), port),
-		DataPathAddr: data.String(),
+		DataPathAddr: data.String(), Options: options,
 	}
-	state.Options = AddrOptions{Listen: listen, Advertise: advertise, DataPath: dataPath}
 	if local != addr {
 		state.PrivateAddr = local
+	}
+	if local != addr && len(at) == 0 {
+		state.Options.NATInterface = h.interfaceOf(local)
 	}
 	if advertise == "" && len(at) == 0 {
 		state.Options.Advertise = h.interfaceOf(addr)
@@ -104,12 +100,19 @@ func (h hostLinks) choose(listen, advertise, dataPath string) (*State, error) {
 
 // advertisedAndLocal returns the address that other nodes are told, and the host's address at which their packets
 // arrive. The addresses differ behind 1:1 NAT. The user selects NAT by advertising an address that the host does not
-// have and listening on a specific address, so a mistyped --advertise-addr alone is still rejected.
-func (h hostLinks) advertisedAndLocal(host string, listens []netip.Addr) (addr, local netip.Addr, err error) {
+// have. The private address is then the listen address, or else the result of privateAddr.
+func (h hostLinks) advertisedAndLocal(
+	host string, listens []netip.Addr, natInterface string,
+) (addr, local netip.Addr, err error) {
 	public, _ := netip.ParseAddr(host) // invalid for the name of an interface
 	if public = public.Unmap(); !public.IsGlobalUnicast() || vxlan.HostLinks(h).With(public) != nil {
 		addr, err = h.advertised(host, listens)
 		return addr, addr, err
+	}
+	if len(listens) == 0 {
+		if private := h.privateAddr(public, natInterface); private.IsValid() {
+			return public, private, nil
+		}
 	}
 	for _, private := range listens {
 		if private.Is4() == public.Is4() && !private.IsLoopback() {
@@ -119,6 +122,42 @@ func (h hostLinks) advertisedAndLocal(host string, listens []netip.Addr) (addr, 
 	return addr, local, api.Errorf(api.Invalid,
 		"%s: address %s is not an address of this node: use one of its addresses (%s) or an interface name. If the "+
 			"node is behind 1:1 NAT, add %s with its private address", advertiseFlag, public, h, listenFlag)
+}
+
+// privateAddr returns the address to which 1:1 NAT forwards a public address: the only address of its IP family on the
+// interfaces with a default route, or else on the whole host. If the node chose natInterface earlier, only that
+// interface counts. The result is the zero value if the address is ambiguous. It is also the zero value if the public
+// address is in one of the host's subnets, where it is a typing error or belongs to a neighbor.
+func (h hostLinks) privateAddr(public netip.Addr, natInterface string) netip.Addr {
+	var all, routed []netip.Addr
+	for _, l := range h {
+		if l.Loopback || natInterface != "" && l.Name != natInterface {
+			continue
+		}
+		for _, a := range l.Addrs {
+			if a.Is4() != public.Is4() || a.IsLinkLocalUnicast() {
+				continue
+			}
+			if natInterface != "" {
+				return a // as with --listen-addr INTERFACE
+			}
+			if slices.ContainsFunc(l.Routes, func(p netip.Prefix) bool { return p.Contains(a) && p.Contains(public) }) {
+				return netip.Addr{}
+			}
+			if l.Up && !l.Inner {
+				all = append(all, a)
+			}
+			if l.Up && l.DefaultRoute {
+				routed = append(routed, a)
+			}
+		}
+	}
+	for _, candidates := range [][]netip.Addr{routed, all} {
+		if len(candidates) == 1 {
+			return candidates[0]
+		}
+	}
+	return netip.Addr{}
 }
 
 // interfaceOf returns the name of the interface that has an address. It returns the address if no interface has it.

@@ -101,7 +101,7 @@ func TestChosenAddresses(t *testing.T) {
 		{"a port beyond the last", all, "", "192.0.2.1:65536", "", "from 1 to 65535"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			m, err := tt.links.choose(tt.listen, tt.advertise, tt.dataPath)
+			m, err := tt.links.choose(AddrOptions{Listen: tt.listen, Advertise: tt.advertise, DataPath: tt.dataPath})
 			if err != nil {
 				if api.KindOf(err) != api.Invalid || !strings.Contains(err.Error(), tt.want) {
 					t.Errorf("error is %v, want one about %s", err, tt.want)
@@ -110,6 +110,52 @@ func TestChosenAddresses(t *testing.T) {
 			}
 			if got := m.ListenAddr + " " + m.AdvertiseAddr + " " + m.DataPathAddr; got != tt.want {
 				t.Errorf("got %s, want %s", got, tt.want)
+			}
+		})
+	}
+}
+
+// Installers pass the public address and the default of --listen-addr.
+func TestPrivateAddressWithoutListenAddr(t *testing.T) {
+	link := func(name string, defaultRoute bool, prefixes ...string) vxlan.HostLink {
+		l := vxlan.HostLink{Name: name, Up: true, DefaultRoute: defaultRoute, Inner: name == "docker0"}
+		for _, text := range prefixes {
+			p := netip.MustParsePrefix(text)
+			l.Addrs, l.Routes = append(l.Addrs, p.Addr()), append(l.Routes, p.Masked())
+		}
+		return l
+	}
+	eth0, vpn := link("eth0", true, "10.0.0.5/24", "fd00::5/64"), link("tailscale0", false, "100.64.1.7/32")
+	for _, tt := range []struct {
+		name, public string
+		links        hostLinks
+		want         string // the listen and private addresses, or "" for an error
+	}{
+		{"one interface", "203.0.113.1", hostLinks{eth0}, "0.0.0.0:2377 10.0.0.5"},
+		{"with a port", "203.0.113.1:2377", hostLinks{eth0}, "0.0.0.0:2377 10.0.0.5"},
+		{"IPv6", "2001:db8::1", hostLinks{eth0}, "[::]:2377 fd00::5"},
+		{"the default route decides", "203.0.113.1", hostLinks{vpn, eth0}, "0.0.0.0:2377 10.0.0.5"},
+		{"docker0 does not count", "203.0.113.1",
+			hostLinks{link("docker0", false, "172.17.0.1/16"), link("eth0", false, "10.0.0.5/24")},
+			"0.0.0.0:2377 10.0.0.5"},
+		{"two default routes", "203.0.113.1", hostLinks{eth0, link("eth1", true, "10.0.1.5/24")}, ""},
+		{"no default route", "203.0.113.1", hostLinks{vpn, link("eth0", false, "10.0.0.5/24")}, ""},
+		{"two addresses", "203.0.113.1", hostLinks{link("eth0", true, "10.0.0.5/24", "10.0.0.6/24")}, ""},
+		{"no address of the family", "2001:db8::1", hostLinks{vpn}, ""},
+		{"no DHCP lease", "203.0.113.1", hostLinks{link("eth0", true, "169.254.3.4/16")}, ""},
+		{"a neighbor's address", "10.0.0.6", hostLinks{eth0}, ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			links := append(twoLinks()[:1], tt.links...)
+			m, err := links.choose(AddrOptions{Listen: defaultListen, Advertise: tt.public})
+			if err != nil {
+				if tt.want != "" || !strings.Contains(err.Error(), "add --listen-addr") {
+					t.Errorf("the error is %v, want %q", err, tt.want)
+				}
+				return
+			}
+			if got := m.ListenAddr + " " + m.Local(hostOf(m.AdvertiseAddr)).String(); got != tt.want {
+				t.Errorf("got %s, want %q", got, tt.want)
 			}
 		})
 	}
@@ -140,7 +186,9 @@ func TestEveryChoiceIsReached(t *testing.T) {
 	for _, listen := range hosts {
 		for _, advertise := range hosts {
 			for _, dataPath := range hosts {
-				m, err := hostLinks(links).choose(net.JoinHostPort(listen, port), advertise, dataPath)
+				m, err := hostLinks(links).choose(AddrOptions{
+					Listen: net.JoinHostPort(listen, port), Advertise: advertise, DataPath: dataPath,
+				})
 				if err != nil {
 					refused++
 					clientAdds := strings.HasPrefix(err.Error(), "could not choose an IP address to advertise")

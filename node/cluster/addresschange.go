@@ -16,6 +16,9 @@ import (
 // advertised address, Advertise is the name of its interface.
 type AddrOptions struct {
 	Listen, Advertise, DataPath string
+	// NATInterface is the interface that Shoal chose for the private address of a node that is behind 1:1 NAT and
+	// listens on all addresses.
+	NATInterface string `json:",omitempty"`
 }
 
 // addressError reports that the host has lost an address of the node, and that no interface provides a replacement.
@@ -117,7 +120,7 @@ func (h hostLinks) follow(state *State) (*State, error) {
 	if options == (AddrOptions{}) {
 		return nil, &addressError{lost: lost, state: state}
 	}
-	chosen, err := h.replacements(state).choose(options.Listen, options.Advertise, options.DataPath)
+	chosen, err := h.replacements(state).choose(options)
 	if err != nil {
 		return nil, &addressError{lost: lost, state: state, cause: whyNotFollowed(options, lost)}
 	}

@@ -32,6 +32,10 @@ func TestFollowAddresses(t *testing.T) {
 			"0.0.0.0:2377 172.17.0.1:2377 192.0.2.9"},
 		{"private address behind NAT", AddrOptions{Listen: "eth0", Advertise: "203.0.113.1"}, host("192.0.2.9"),
 			"192.0.2.9:2377 203.0.113.1:2377 203.0.113.1"},
+		{"private address chosen by Shoal", AddrOptions{Advertise: "203.0.113.1"}, host("192.0.2.9"),
+			"0.0.0.0:2377 203.0.113.1:2377 203.0.113.1"},
+		{"NAT stays on its interface", AddrOptions{Advertise: "203.0.113.1"},
+			hostLinks{{Name: "eth0", Up: true}, {Name: "eth1", Up: true, Addrs: addrs("10.0.0.5")}}, waiting},
 		{"fixed address", AddrOptions{Advertise: "192.0.2.1"}, host("192.0.2.9"), fixed},
 		{"fixed data path", AddrOptions{Advertise: "eth0", DataPath: "192.0.2.1"}, host("192.0.2.9"), fixed},
 		{"a lost address is not NAT", AddrOptions{Listen: "eth0", Advertise: "192.0.2.1"}, host("192.0.2.9"), fixed},
@@ -40,7 +44,7 @@ func TestFollowAddresses(t *testing.T) {
 		{"no interface yet", AddrOptions{Advertise: "eth0"}, host()[1:], waiting},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			state, err := host("192.0.2.1").choose(tt.options.Listen, tt.options.Advertise, tt.options.DataPath)
+			state, err := host("192.0.2.1").choose(tt.options)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -55,10 +59,20 @@ func TestFollowAddresses(t *testing.T) {
 			if got := next.ListenAddr + " " + next.AdvertiseAddr + " " + next.DataPathAddr; got != tt.want {
 				t.Errorf("got %s, want %s", got, tt.want)
 			}
+			if lost := tt.now.lost(next); lost.IsValid() {
+				t.Errorf("the node still uses %s", lost)
+			}
 			if !slices.Equal(next.Managers, []string{next.AdvertiseAddr, "192.0.2.200:2377"}) {
 				t.Errorf("the managers are %v", next.Managers)
 			}
 		})
+	}
+}
+
+func TestRecoveryDoesNotTakeALostAddressForNAT(t *testing.T) {
+	old := &State{ListenAddr: defaultListen, AdvertiseAddr: "203.0.113.1:2377", DataPathAddr: "203.0.113.1"}
+	if state, err := recoveredAddresses(old, swarm.InitRequest{ListenAddr: "0.0.0.0"}); err == nil {
+		t.Errorf("the node recovers with the private address %s", state.PrivateAddr)
 	}
 }
 

@@ -86,7 +86,9 @@ func (n *Node) Init(ctx context.Context, req swarm.InitRequest) (string, error) 
 }
 
 func (n *Node) initCluster(ctx context.Context, req swarm.InitRequest) (*member, error) {
-	state, err := chooseAddrs(req.ListenAddr, n.advertise(req.ListenAddr, req.AdvertiseAddr), req.DataPathAddr)
+	state, err := chooseAddrs(AddrOptions{
+		Listen: req.ListenAddr, Advertise: n.advertise(req.ListenAddr, req.AdvertiseAddr), DataPath: req.DataPathAddr,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -276,7 +278,9 @@ func joinAddrs(req swarm.JoinRequest, source string) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
-	state, err := hostLinks(links).choose(req.ListenAddr, cmp.Or(req.AdvertiseAddr, source), req.DataPathAddr)
+	state, err := hostLinks(links).choose(AddrOptions{
+		Listen: req.ListenAddr, Advertise: cmp.Or(req.AdvertiseAddr, source), DataPath: req.DataPathAddr,
+	})
 	if err == nil && req.AdvertiseAddr == "" {
 		state.Options.Advertise = hostLinks(links).interfaceOf(hostOf(state.AdvertiseAddr))
 	}

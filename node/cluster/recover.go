@@ -145,6 +145,7 @@ func recoveredAddresses(old *State, req swarm.InitRequest) (*State, error) {
 	options := AddrOptions{Listen: req.ListenAddr, Advertise: req.AdvertiseAddr, DataPath: req.DataPathAddr}
 	if req.AdvertiseAddr == "" {
 		options.Advertise, options.DataPath = previous.Advertise, cmp.Or(req.DataPathAddr, previous.DataPath)
+		options.NATInterface = previous.NATInterface
 		if req.ListenAddr == defaultListen { // docker's client sends the default if the user gave none
 			options.Listen = previous.Listen
 		}
@@ -152,9 +153,14 @@ func recoveredAddresses(old *State, req swarm.InitRequest) (*State, error) {
 	if options == previous {
 		return currentAddrs(old) // an interface may have several addresses, and the node keeps the one that it uses
 	}
-	chosen, err := chooseAddrs(options.Listen, options.Advertise, options.DataPath)
+	chosen, err := chooseAddrs(options)
 	if err != nil {
 		return nil, err
+	}
+	// A previous address that the host has lost must not be mistaken for the public address of a NAT gateway.
+	if req.AdvertiseAddr == "" && chosen.Options.NATInterface != "" && !old.PrivateAddr.IsValid() {
+		return nil, api.Errorf(api.Invalid, "this host no longer has the node's address %s: add %s",
+			hostOf(chosen.AdvertiseAddr), advertiseFlag)
 	}
 	return old.withAddrs(chosen), nil
 }

@@ -123,7 +123,7 @@ func (n *Node) initFrom(ctx context.Context, saved *store.View, addrs AddrOption
 }
 
 func (n *Node) foundFrom(ctx context.Context, saved *store.View, addrs AddrOptions) (*member, error) {
-	state, err := chooseAddrs(addrs.Listen, addrs.Advertise, addrs.DataPath)
+	state, err := chooseAddrs(addrs)
 	if err != nil {
 		return nil, err
 	}

@@ -70,7 +70,12 @@ func behindNAT(w *world) {
 		[ ! -d bridge ] || echo 0 > bridge/bridge-nf-call-iptables
 		echo "%s}
 		}" | nft -f -`, gateway, rules)))
-	w.form(2, func(h lab.Host) (listen, advertise string) { return h.Address.String(), public(h) })
+	w.form(2, func(h lab.Host) (listen, advertise string) {
+		if h.Index == 2 {
+			return h.Address.String(), public(h)
+		}
+		return "0.0.0.0:2377", public(h) // the CLI's default
+	})
 	w.carriesTraffic(1450)
 	for _, h := range w.lab.Hosts() {
 		if n, err := w.node(h.Name); err != nil || n.Status.Addr != public(h) {
