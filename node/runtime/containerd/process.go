@@ -125,7 +125,7 @@ func (r *Runtime) processSpec(ctx context.Context, c *container, p runtime.Proce
 		}
 	}
 	process.Capabilities = capabilitySets(bounding)
-	return &process, nil
+	return &process, r.loadAppArmorProfile(&process)
 }
 
 // startProgram starts a process and the goroutines that read its output.

@@ -116,11 +116,19 @@ func (r *Runtime) confine(s *oci.Spec, c *runtime.Container) error {
 		}
 	}
 	if name := r.AppArmorProfile(); name != "" && !c.AppArmorUnconfined {
-		// Whoever loads the host's profiles anew may have removed this one.
-		if err := apparmor.LoadDefaultProfile(name); err != nil {
-			return fmt.Errorf("load the AppArmor profile of containers: %w", err)
-		}
 		s.Process.ApparmorProfile = name
+	}
+	return r.loadAppArmorProfile(s.Process)
+}
+
+// loadAppArmorProfile loads the default profile if the process uses it and the kernel lacks it. Tools such as
+// aa-remove-unknown unload the profile, and runc then fails to start containers, exec processes and health checks.
+func (r *Runtime) loadAppArmorProfile(p *specs.Process) error {
+	if p.ApparmorProfile == "" || p.ApparmorProfile != r.AppArmorProfile() {
+		return nil
+	}
+	if err := apparmor.LoadDefaultProfile(p.ApparmorProfile); err != nil {
+		return fmt.Errorf("load the AppArmor profile of containers: %w", err)
 	}
 	return nil
 }
