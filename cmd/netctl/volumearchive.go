@@ -58,22 +58,31 @@ this command on a manager.`,
 }
 
 func volumeImportCommand(docker command.Cli) *cobra.Command {
-	return &cobra.Command{
-		Use:   "import VOLUME NODE",
+	var strip uint16
+	cmd := &cobra.Command{
+		Use:   "import [OPTIONS] VOLUME NODE",
 		Short: "Create a local volume on any node from a tar archive on standard input",
 		Long: `Create a local volume on any node from a tar archive on standard input.
 
-The archive may be compressed with gzip. The node must not have a volume of that
-name. If tasks are waiting for a lost copy of the volume, they start with the
-imported copy. Run this command on a manager.`,
-		Example: `  netctl volume import shop_data node2 < shop_data.tar`,
-		Args:    cli.ExactArgs(2), ValidArgsFunction: cobra.NoFileCompletions,
+The archive may be compressed with gzip, zstd or bzip2. If it has no entry for
+its root directory, the root takes the owner of the files in it.
+
+The node must not have a volume of that name. If tasks are waiting for a lost
+copy of the volume, they start with the imported copy. Run this command on a
+manager.`,
+		Example: `  netctl volume import shop_data node2 < shop_data.tar
+  tar -C /srv -c shop | netctl volume import --strip-components 1 shop_data node2`,
+		Args: cli.ExactArgs(2), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if docker.In().IsTerminal() {
 				return errors.New("the archive is read from standard input: redirect it from a file")
 			}
-			query := url.Values{"name": {args[0]}, "node": {args[1]}}
-			resp, err := ask(cmd.Context(), docker, http.MethodPost, "volumes/import", query, io.NopCloser(docker.In()))
+			path, query := "volumes/import", url.Values{"name": {args[0]}, "node": {args[1]}}
+			if strip > 0 {
+				path += "/stripped"
+				query.Set("strip-components", strconv.Itoa(int(strip)))
+			}
+			resp, err := ask(cmd.Context(), docker, http.MethodPost, path, query, io.NopCloser(docker.In()))
 			if err != nil {
 				return fmt.Errorf("the import was interrupted, and a partial archive creates no volume: %w", err)
 			}
@@ -84,6 +93,9 @@ imported copy. Run this command on a manager.`,
 			}
 			name, out := query.Get("name"), docker.Out()
 			fmt.Fprintf(out, "imported %s on %s\n", name, result.Hostname)
+			if result.Warning != "" {
+				fmt.Fprintln(docker.Err(), "WARNING:", result.Warning)
+			}
 			if result.Replaced != "" {
 				fmt.Fprintf(out, "tasks now use this copy instead of the copy on %s\n", result.Replaced)
 			} else if len(result.BoundTo) > 0 {
@@ -94,4 +106,6 @@ imported copy. Run this command on a manager.`,
 			return nil
 		},
 	}
+	cmd.Flags().Uint16Var(&strip, "strip-components", 0, "Remove this number of leading directories from each path")
+	return cmd
 }

@@ -99,7 +99,7 @@ var routes = map[Rule][]string{
 		"GET /shoal/snapshot", "POST /shoal/snapshot", "POST /shoal/rotate", "GET /shoal/watch",
 		"GET /shoal/users", "POST /shoal/users", "DELETE /shoal/users/{name}", "POST /shoal/services/check",
 		"GET /shoal/volumes/export", "POST /shoal/volumes/import", "POST /shoal/volumes/release",
-		"POST /shoal/volumes/moves", "DELETE /shoal/volumes/moves/{id}",
+		"POST /shoal/volumes/import/stripped", "POST /shoal/volumes/moves", "DELETE /shoal/volumes/moves/{id}",
 		"POST /shoal/http/settings", "POST /shoal/http/renew", "POST /shoal/ingress/subnets",
 		"POST /shoal/addresses", "POST /shoal/addresses/{name}/move", "DELETE /shoal/addresses/{name}",
 		"POST /shoal/nodes/{node}/containers/{id}/start", "POST /shoal/nodes/{node}/containers/{id}/stop",

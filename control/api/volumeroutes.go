@@ -53,4 +53,6 @@ type VolumeImport struct {
 	Replaced string `json:",omitempty"`
 	// BoundTo lists the other nodes whose copies tasks continue to use.
 	BoundTo []string `json:",omitempty"`
+	// Warning describes what the archive did not determine, such as the owner of the root directory.
+	Warning string `json:",omitempty"`
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -23,7 +24,7 @@ type NodeVolumes interface {
 	Sizes(ctx context.Context, nodeID string) (map[string]int64, error)
 	Progress(ctx context.Context, nodeID, moveID string) (api.VolumeMoveProgress, error)
 	Export(ctx context.Context, w io.Writer, nodeID, name string, live bool) error
-	Import(ctx context.Context, archive io.Reader, nodeID, name string) error
+	Import(ctx context.Context, archive io.Reader, nodeID, name string, strip int) (warning string, err error)
 }
 
 const (
@@ -32,6 +33,8 @@ const (
 	sizesAtOnce  = 32
 	// inventoryTimeout limits the wait until a node reports a volume that it has imported.
 	inventoryTimeout = 30 * time.Second
+	// stripVersion is the protocol version since which an import can remove leading path components.
+	stripVersion = 5
 )
 
 func (a *API) mountLocalVolumes(rt *wire.Router) {
@@ -47,6 +50,8 @@ func (a *API) mountLocalVolumes(rt *wire.Router) {
 	handle(http.MethodGet, "", a.listCopies)
 	handle(http.MethodGet, "/export", a.exportVolume)
 	handle(http.MethodPost, "/import", a.importVolume)
+	// Older managers ignore the parameter strip-components. They lack this route, so they import nothing.
+	handle(http.MethodPost, "/import/stripped", a.importVolume)
 	handle(http.MethodPost, "/release", a.releaseVolume)
 	handle(http.MethodPost, "/moves", a.createVolumeMove)
 	handle(http.MethodGet, "/moves", a.listVolumeMoves)
@@ -210,7 +215,13 @@ func (a *API) importVolume(w http.ResponseWriter, r *http.Request, _ map[string]
 	if err != nil {
 		return err
 	}
+	strip, err := strconv.ParseUint(cmp.Or(r.URL.Query().Get("strip-components"), "0"), 10, 16)
 	switch host := n.Description.Hostname; {
+	case err != nil:
+		return api.Errorf(api.Invalid, "strip-components must be a number from 0 to 65535")
+	case strip > 0 && n.ProtocolVersion() < stripVersion:
+		return api.Errorf(api.Unimplemented, "--strip-components requires Shoal protocol version %d: upgrade node %s",
+			stripVersion, host)
 	case orchestrate.Down(n):
 		return api.Errorf(api.Unavailable, "node %s is down: start it, or select another node", host)
 	case n.HasLocalVolume(name) || n.HasSharedVolume(name):
@@ -223,7 +234,8 @@ func (a *API) importVolume(w http.ResponseWriter, r *http.Request, _ map[string]
 	}
 	ctx, cancel := a.whileUp(r.Context(), n.ID)
 	defer cancel()
-	if err := nodes.Import(ctx, r.Body, n.ID, name); err != nil {
+	warning, err := nodes.Import(ctx, r.Body, n.ID, name, int(strip))
+	if err != nil {
 		return withHostname(err, n)
 	}
 	result, err := a.bindImport(context.WithoutCancel(r.Context()), name, n.ID)
@@ -231,6 +243,7 @@ func (a *API) importVolume(w http.ResponseWriter, r *http.Request, _ map[string]
 		return api.Errorf(api.KindOf(err), "volume %s was imported, but its tasks were not bound to it: %w: run "+
 			"`netctl volume move --no-copy %[1]s %[3]s`", name, err, n.Description.Hostname)
 	}
+	result.Warning = warning
 	return wire.WriteJSON(w, http.StatusOK, result)
 }
 

@@ -18,8 +18,7 @@ services:
     command:
       - |
         restic cat config >/dev/null 2>&1 || restic init
-        cd /data
-        restic backup .
+        restic backup /data
         restic forget --keep-daily 7 --keep-weekly 4 --prune
     hostname: "{{.Service.Name}}" # restic groups its snapshots by hostname
     environment:

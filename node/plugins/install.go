@@ -15,6 +15,7 @@ import (
 	"shoal/control/api"
 	"shoal/internal/durable"
 	"shoal/node/runtime"
+	"shoal/node/volume/treecopy"
 )
 
 // Request says which plugin to get.
@@ -50,13 +51,13 @@ func (s *Store) pull(ctx context.Context, q Request, dir string, progress io.Wri
 	if err := durable.MkdirAll(dir, 0o755); err != nil {
 		return found, fmt.Errorf("create the directory for plugin %s: %w", q.Remote, err)
 	}
-	found, err = s.cfg.Runtime.PullPlugin(ctx, runtime.PluginPull{
-		Ref: q.Remote, Auth: q.Auth, Dir: dir, Accept: q.accept, Progress: progress,
+	err = treecopy.WriteAndSync(dir, func() (err error) {
+		found, err = s.cfg.Runtime.PullPlugin(ctx, runtime.PluginPull{
+			Ref: q.Remote, Auth: q.Auth, Dir: dir, Accept: q.accept, Progress: progress,
+		})
+		return err
 	})
-	if err != nil {
-		return found, err
-	}
-	return found, syncAll(dir)
+	return found, err
 }
 
 // accept returns an error for a plugin that the node cannot run, or that needs other privileges than those granted.

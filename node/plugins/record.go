@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/plugin"
-	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
 	"shoal/internal/durable"
@@ -142,16 +141,3 @@ func (r *record) usable() error {
 }
 
 func (s *Store) deleteTree(dir string) error { return volume.DeleteTree(s.ctx, s.cfg.Kernel, dir) }
-
-// syncAll returns once the file system of a directory has everything on disk.
-func syncAll(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	if err := unix.Syncfs(int(d.Fd())); err != nil {
-		return fmt.Errorf("write the files of a plugin to disk: %w", err)
-	}
-	return nil
-}

@@ -266,11 +266,16 @@ func TestExportAndImportThroughAManager(t *testing.T) {
 	var archive bytes.Buffer
 	c.must(manager.Export(t.Context(), &archive, "source", "data", false))
 	truncated := bytes.NewReader(archive.Bytes()[:archive.Len()-1024])
-	if err := manager.Import(t.Context(), truncated, "target", "data"); api.KindOf(err) != api.Invalid {
+	if _, err := manager.Import(t.Context(), truncated, "target", "data", 0); api.KindOf(err) != api.Invalid {
 		t.Errorf("a truncated archive: %v", err)
 	}
 	c.mustBeEmpty("target")
-	c.must(manager.Import(t.Context(), &archive, "target", "data"), c.nodes["source"].mount("task"))
+	_, err := manager.Import(t.Context(), bytes.NewReader(archive.Bytes()), "target", "data", 2)
+	if api.KindOf(err) != api.Invalid {
+		t.Errorf("--strip-components would omit a file: %v", err)
+	}
+	_, err = manager.Import(t.Context(), &archive, "target", "data", 1) // an export's paths start with "./"
+	c.must(err, c.nodes["source"].mount("task"))
 	c.mustContain("target", "data", "first")
 	if err := manager.Export(t.Context(), io.Discard, "source", "data", false); api.KindOf(err) != api.Conflict {
 		t.Errorf("a volume in use: %v", err)

@@ -1,7 +1,9 @@
 package volumemove
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -26,6 +28,9 @@ const (
 // sizesTimeout limits the time that a node spends on measuring its volumes. The remaining sizes are unknown.
 const sizesTimeout = 10 * time.Second
 
+// importResultMax limits the response to an import, in bytes.
+const importResultMax = 16 << 10
+
 // Mount adds the routes for other nodes. isManager reports whether the managers list a node as a manager.
 func (m *Mover) Mount(rt *wire.Router, isManager func(nodeID string) bool) {
 	rt.Handle(http.MethodGet, offerPath, m.serveOffer)
@@ -47,9 +52,7 @@ func (m *Mover) Mount(rt *wire.Router, isManager func(nodeID string) bool) {
 	forManagers(http.MethodGet, exportPath, func(w http.ResponseWriter, r *http.Request, q url.Values) error {
 		return m.export(r.Context(), w, q.Get("name"), wire.Bool(r, "live"))
 	})
-	forManagers(http.MethodPost, importPath, func(_ http.ResponseWriter, r *http.Request, q url.Values) error {
-		return m.importArchive(r.Context(), r.Body, q.Get("name"))
-	})
+	forManagers(http.MethodPost, importPath, m.serveImport)
 }
 
 // Sizes returns the disk space of a node's volumes by name. It omits volumes that it could not measure in time.
@@ -135,30 +138,61 @@ func (m *Mover) export(ctx context.Context, w io.Writer, name string, live bool)
 	})
 }
 
-// Import creates a volume on a node from a tar archive. After an error, the node does not have the volume.
-func (m *Mover) Import(ctx context.Context, archive io.Reader, nodeID, name string) error {
-	if nodeID == m.nodeID {
-		return m.importArchive(ctx, archive, name)
-	}
-	body, err := m.node.Peers().Post(ctx, nodeID, importPath, url.Values{"name": {name}}, io.NopCloser(archive))
-	if err != nil {
-		return err
-	}
-	return body.Close()
+// importResult is the response of importPath. Nodes of protocol version 4 send no body.
+type importResult struct {
+	Warning string `json:",omitempty"`
 }
 
-func (m *Mover) importArchive(ctx context.Context, archive io.Reader, name string) (err error) {
-	in, err := m.volumes.Receive(name, nil, "")
+// Import creates a volume on a node from a tar archive, and removes strip leading components from each path. After an
+// error, the node does not have the volume. The warning is for the user, and usually empty.
+func (m *Mover) Import(ctx context.Context, archive io.Reader, nodeID, name string, strip int) (
+	warning string, err error,
+) {
+	if nodeID == m.nodeID {
+		return m.importArchive(ctx, archive, name, strip)
+	}
+	query := url.Values{"name": {name}, "strip-components": {strconv.Itoa(strip)}}
+	body, err := m.node.Peers().Post(ctx, nodeID, importPath, query, io.NopCloser(archive))
+	if err != nil {
+		return "", err
+	}
+	defer body.Close()
+	var result importResult
+	if err := json.NewDecoder(io.LimitReader(body, importResultMax)).Decode(&result); !errors.Is(err, io.EOF) {
+		return result.Warning, err
+	}
+	return "", nil
+}
+
+func (m *Mover) serveImport(w http.ResponseWriter, r *http.Request, q url.Values) error {
+	strip, err := strconv.ParseUint(cmp.Or(q.Get("strip-components"), "0"), 10, 16)
+	if err != nil {
+		return api.Errorf(api.Invalid, "invalid strip-components: %w", err)
+	}
+	warning, err := m.importArchive(r.Context(), r.Body, q.Get("name"), int(strip))
 	if err != nil {
 		return err
+	}
+	return wire.WriteJSON(w, http.StatusOK, importResult{warning})
+}
+
+func (m *Mover) importArchive(ctx context.Context, archive io.Reader, name string, strip int) (
+	warning string, err error,
+) {
+	in, err := m.volumes.Receive(name, nil, "")
+	if err != nil {
+		return "", err
 	}
 	defer func() { err = errors.Join(err, in.Discard()) }()
 	m.logger.Info("importing a volume", "volume", name)
-	if err := treecopy.Import(ctx, archive, in.Data()); err != nil {
-		return api.Errorf(api.Invalid, "volume %s was not created: %w", name, err)
+	err = treecopy.WriteAndSync(in.Data(), func() (err error) {
+		if warning, err = treecopy.Import(ctx, archive, in.Data(), strip); err != nil {
+			return api.Errorf(api.Invalid, "volume %s was not created: %w", name, err)
+		}
+		return nil
+	})
+	if err != nil {
+		return "", err
 	}
-	if err := treecopy.Sync(in.Data()); err != nil {
-		return err
-	}
-	return in.Install(ctx)
+	return warning, in.Install(ctx)
 }

@@ -176,11 +176,7 @@ func (m *Mover) copyPass(ctx context.Context, t *transfer, move *api.VolumeMove)
 	t.progress.Transferred.Store(0)
 	t.pass.Add(1)
 	for _, in := range t.volumes {
-		err := m.pull(ctx, t, move, in)
-		if err == nil {
-			err = treecopy.Sync(in.Data())
-		}
-		if err != nil {
+		if err := treecopy.WriteAndSync(in.Data(), func() error { return m.pull(ctx, t, move, in) }); err != nil {
 			return fmt.Errorf("copy volume %s from node %s to node %s: %w", in.name, m.hostname(move.From),
 				m.hostname(move.To), err)
 		}

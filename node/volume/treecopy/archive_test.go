@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"errors"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -22,6 +23,12 @@ func export(t *testing.T, root string) []byte {
 	return archive.Bytes()
 }
 
+// importAll imports an archive without removing path components.
+func importAll(t *testing.T, archive io.Reader, root string) error {
+	_, err := Import(t.Context(), archive, root, 0)
+	return err
+}
+
 func compress(t *testing.T, data []byte) []byte {
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)
@@ -36,7 +43,7 @@ func TestImportRestoresAnExport(t *testing.T) {
 	archive := export(t, source)
 	for _, input := range [][]byte{archive, compress(t, archive)} {
 		target := t.TempDir()
-		must(t, Import(t.Context(), bytes.NewReader(input), target))
+		must(t, importAll(t, bytes.NewReader(input), target))
 		mustEqual(t, source, target)
 	}
 }
@@ -48,7 +55,7 @@ func TestArchivesOfGNUTar(t *testing.T) {
 	source, imported, extracted := everything(t), t.TempDir(), t.TempDir()
 	options := []string{"--xattrs", "--xattrs-include=*", "--numeric-owner"}
 	archive, err := exec.Command("tar", append(options, "--format=pax", "--sparse", "-cC", source, ".")...).Output()
-	must(t, err, Import(t.Context(), bytes.NewReader(archive), imported))
+	must(t, err, importAll(t, bytes.NewReader(archive), imported))
 	mustEqual(t, source, imported)
 
 	// tar writes the zeros of an export, and lets files inherit a default ACL.
@@ -65,7 +72,7 @@ func TestArchivesOfGNUTar(t *testing.T) {
 	imported = t.TempDir()
 	nested := strings.Repeat("long-directory-name/", 20) + "file"
 	archive, err = exec.Command("tar", "-cC", source, nested, "large", "large").Output()
-	must(t, err, Import(t.Context(), bytes.NewReader(archive), imported))
+	must(t, err, importAll(t, bytes.NewReader(archive), imported))
 	if got, err := os.ReadFile(filepath.Join(imported, "large")); err != nil || !bytes.Equal(got, noise(1, 1<<20+123)) {
 		t.Errorf("large has %d bytes: %v", len(got), err)
 	}
@@ -82,7 +89,7 @@ func TestTruncatedArchiveIsRejected(t *testing.T) {
 		step  int
 	}{{archive, 256}, {packed, 97}, {packed[:len(packed)-1], len(packed) - 2}} {
 		for size := c.step; size < len(c.input); size += c.step {
-			if err := Import(t.Context(), bytes.NewReader(c.input[:size]), t.TempDir()); !errors.Is(err, errTruncated) {
+			if err := importAll(t, bytes.NewReader(c.input[:size]), t.TempDir()); !errors.Is(err, errTruncated) {
 				t.Errorf("%d of %d bytes: %v", size, len(c.input), err)
 			}
 		}
@@ -96,7 +103,7 @@ func TestFailedExportCannotBeImported(t *testing.T) {
 	if err := Export(t.Context(), &archive, source, func() error { return os.ErrExist }); !errors.Is(err, os.ErrExist) {
 		t.Fatal(err)
 	}
-	if err := Import(t.Context(), &archive, t.TempDir()); !errors.Is(err, errTruncated) {
+	if err := importAll(t, &archive, t.TempDir()); !errors.Is(err, errTruncated) {
 		t.Error(err)
 	}
 }
@@ -140,14 +147,14 @@ func TestBadArchivesAreRejected(t *testing.T) {
 			PAXRecords: map[string]string{xattrRecord + "bad.name": "1"}})},
 	} {
 		for i, input := range inputs {
-			if err := Import(t.Context(), bytes.NewReader(input), t.TempDir()); err == nil ||
+			if err := importAll(t, bytes.NewReader(input), t.TempDir()); err == nil ||
 				!strings.Contains(err.Error(), want) {
 				t.Errorf("%s, archive %d: %v", want, i, err)
 			}
 		}
 	}
 	// A later entry replaces the link itself, and not the file that the link points to.
-	must(t, Import(t.Context(), bytes.NewReader(archive(link, tar.Header{Name: "link", Typeflag: tar.TypeDir},
+	must(t, importAll(t, bytes.NewReader(archive(link, tar.Header{Name: "link", Typeflag: tar.TypeDir},
 		tar.Header{Name: "file", Typeflag: tar.TypeSymlink, Linkname: victim}, tar.Header{Name: "file"})), t.TempDir()))
 	if after := describe(t, outside); len(after) != 2 || after[""] != before[""] ||
 		after["/victim"] != before["/victim"] {

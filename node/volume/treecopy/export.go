@@ -62,7 +62,7 @@ func tarHeader(e *entry) *tar.Header {
 		h.Name += "/"
 	}
 	for name, value := range e.xattrs {
-		h.PAXRecords[xattrRecord+name] = value
+		h.PAXRecords[xattrRecord+escapeXattrName.Replace(name)] = value
 	}
 	return h
 }

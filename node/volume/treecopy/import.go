@@ -4,15 +4,11 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"math"
-	"path"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -31,22 +27,40 @@ const (
 
 var (
 	errTruncated = errors.New("the archive is truncated")
-	errNotTar    = errors.New("the input is not a valid tar archive: use a plain archive or one compressed with gzip")
+	errNotTar    = errors.New("the input is not a valid tar archive: it may be compressed with gzip, zstd or bzip2")
 	zeros        [holeBytes]byte
 )
 
-// Import extracts a tar archive, which may be compressed with gzip, into the empty directory root. Blocks of zeros
-// become holes. Import does not sync the files. After an error, the directory must be discarded.
-func Import(ctx context.Context, r io.Reader, root string) (err error) {
-	input, err := decompress(r)
+// Import extracts a tar archive, which may be compressed with gzip, zstd or bzip2, into the empty directory root. It
+// removes strip leading components from each path. Blocks of zeros become holes. Import does not sync the files. After
+// an error, the directory must be discarded. The warning is for the user, and usually empty.
+func Import(ctx context.Context, r io.Reader, root string, strip int) (warning string, err error) {
+	input := bufio.NewReaderSize(r, bufferBytes)
+	archive, err := decompress(input)
 	if err != nil {
-		return err
+		return "", err
 	}
 	t, err := openTree(root)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer func() { err = errors.Join(err, t.close()) }()
+	t.implied = newImpliedDirs()
+	converter := &tarConverter{strip: strip, acls: aclReader{ids: map[string]string{}}}
+	if err := extract(ctx, t, &endDetector{Reader: archive}, converter); err != nil {
+		return "", err
+	}
+	if err := checkPadding(io.MultiReader(archive, input)); err != nil {
+		return "", err
+	}
+	if strip > 0 && converter.stripped == "" {
+		return "", fmt.Errorf("no path in the archive has %d components: use a lower --strip-components", strip)
+	}
+	return t.implied.apply(t)
+}
+
+// extract creates the files, up to the archive's end marker.
+func extract(ctx context.Context, t *tree, input *endDetector, converter *tarConverter) error {
 	archive, buffer := tar.NewReader(input), make([]byte, bufferBytes)
 	for ctx.Err() == nil {
 		h, err := archive.Next()
@@ -58,13 +72,16 @@ func Import(ctx context.Context, r io.Reader, root string) (err error) {
 		case input.ended: // archive/tar also accepts an archive that ends between two files
 			return errTruncated
 		case errors.Is(err, io.EOF):
-			return checkPadding(input)
+			return nil
 		case err != nil:
 			return fmt.Errorf("read the archive: %w", err)
-		case h.Typeflag == tar.TypeXGlobalHeader:
-			continue
 		}
-		if err := importFile(ctx, t, h, archive, buffer); input.ended {
+		e, err := converter.entry(h)
+		if e != nil {
+			err = importFile(ctx, t, e, archive, buffer)
+			t.implied.observe(e)
+		}
+		if input.ended {
 			return errTruncated
 		} else if err != nil {
 			return err
@@ -91,23 +108,7 @@ func (d *endDetector) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func decompress(r io.Reader) (*endDetector, error) {
-	buffered := bufio.NewReaderSize(r, bufferBytes)
-	magic, err := buffered.Peek(2)
-	if errors.Is(err, io.EOF) {
-		return nil, errors.New("the archive is empty")
-	}
-	if err != nil || !bytes.Equal(magic, []byte{0x1f, 0x8b}) {
-		return &endDetector{Reader: buffered}, err
-	}
-	unpacked, err := gzip.NewReader(buffered)
-	if err != nil {
-		return nil, fmt.Errorf("decompress the archive: %w", err)
-	}
-	return &endDetector{Reader: unpacked}, nil
-}
-
-// checkPadding reads the input to its end, which also verifies the checksum of gzip.
+// checkPadding reads the input to its end, which also verifies the checksum of a compressed archive.
 func checkPadding(r io.Reader) error {
 	rest, err := io.ReadAll(io.LimitReader(r, maxPadding+1))
 	switch {
@@ -121,55 +122,7 @@ func checkPadding(r io.Reader) error {
 	return nil
 }
 
-// cleanName converts a name in an archive, such as "./dir/", to the path of an entry.
-func cleanName(name string) (string, error) {
-	if path.IsAbs(name) || slices.Contains(strings.Split(name, "/"), "..") {
-		return "", fmt.Errorf("the path %.200q is not inside the volume", name)
-	}
-	if name = path.Clean(name); name == "." {
-		return "", nil
-	}
-	return name, nil
-}
-
-func entryOf(h *tar.Header) (e *entry, err error) {
-	e = &entry{
-		mode: uint32(h.Mode) & 0o7777, uid: uint32(h.Uid), gid: uint32(h.Gid), size: h.Size, target: h.Linkname,
-		device: unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor)), atime: h.AccessTime, mtime: h.ModTime,
-		hardLink: h.Typeflag == tar.TypeLink, xattrs: map[string]string{},
-	}
-	if e.atime.IsZero() {
-		e.atime = e.mtime
-	}
-	for record, value := range h.PAXRecords {
-		if name, ok := strings.CutPrefix(record, xattrRecord); ok {
-			e.xattrs[name] = value
-		}
-	}
-	if e.path, err = cleanName(h.Name); err != nil {
-		return nil, err
-	}
-	fileType, known := tarTypes[h.Typeflag]
-	switch e.mode |= fileType; {
-	case min(h.Uid, h.Gid) < 0 || max(h.Uid, h.Gid) >= math.MaxUint32:
-		err = errors.New("the owner is out of range")
-	case h.Size > maxFileBytes:
-		err = errors.New("the file is larger than 16 TiB")
-	case e.hardLink:
-		e.target, err = cleanName(h.Linkname)
-	case h.Typeflag == tar.TypeGNUSparse:
-		e.mode |= unix.S_IFREG
-	case !known:
-		err = fmt.Errorf("the file type %q is not supported", h.Typeflag)
-	}
-	return e, pathError("import", e.path, err)
-}
-
-func importFile(ctx context.Context, t *tree, h *tar.Header, content io.Reader, buffer []byte) error {
-	e, err := entryOf(h)
-	if err != nil {
-		return err
-	}
+func importFile(ctx context.Context, t *tree, e *entry, content io.Reader, buffer []byte) (err error) {
 	write := func() error {
 		if !e.hasContent() {
 			return t.create(e)

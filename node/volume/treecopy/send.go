@@ -99,7 +99,7 @@ func trustTimestamps(root string) (before time.Time, err error) {
 	switch uint32(fs.Type) {
 	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC:
 		before = time.Now().Add(-ctimeMargin)
-		return before, Sync(root)
+		return before, WriteAndSync(root, func() error { return nil }) // the writes are those of the container
 	}
 	return before, nil
 }

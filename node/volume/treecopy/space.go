@@ -54,14 +54,20 @@ func (g *spaceGuard) use(bytes int) error {
 	return nil
 }
 
-// Sync writes all data of the file system that contains dir to the disk.
-func Sync(dir string) error {
+// WriteAndSync calls write, and then writes all data of the file system that contains dir to the disk.
+//
+// It opens dir first. syncfs(2) reports the write errors that occurred since its descriptor was opened, but an earlier
+// error only if no other process has received it.
+func WriteAndSync(dir string, write func() error) error {
 	fd, err := unix.Open(dir, openDirFlags, 0)
-	if err == nil {
-		defer unix.Close(fd)
-		err = unix.Syncfs(fd)
-	}
 	if err != nil {
+		return fmt.Errorf("open %s: %w", dir, err)
+	}
+	defer unix.Close(fd)
+	if err := write(); err != nil {
+		return err
+	}
+	if err := unix.Syncfs(fd); err != nil {
 		return fmt.Errorf("sync the file system of %s: %w", dir, err)
 	}
 	return nil

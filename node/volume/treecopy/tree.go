@@ -1,6 +1,7 @@
 package treecopy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -17,6 +18,8 @@ type tree struct {
 	dirs   []openDir
 	space  spaceGuard
 	buffer []byte
+	// implied is nil unless the files come from a tar archive.
+	implied *impliedDirs
 }
 
 // openDir is a directory in which files are being created. That changes its timestamps, so they are restored when the
@@ -80,6 +83,9 @@ func (t *tree) parent(path string) (dir int, name string, err error) {
 		if err = t.enter(above, name); errors.Is(err, unix.ENOENT) {
 			if err = unix.Mkdirat(above, name, 0o755); err == nil {
 				err = errors.Join(t.enter(above, name), t.space.use(inodeBytes))
+			}
+			if err == nil && t.implied != nil {
+				err = t.implied.add(strings.Join(names[:depth], "/"))
 			}
 		}
 	}
@@ -148,6 +154,19 @@ func (t *tree) setRoot(e *entry) (err error) {
 		err = t.setMetadata(root.fd, ".", root.fd, e)
 	}
 	return pathError("set the metadata of", e.path, err)
+}
+
+// setDirOwner changes the owner and the permissions of a directory. It does nothing if the directory was replaced.
+func (t *tree) setDirOwner(path string, uid, gid, mode uint32) error {
+	path = cmp.Or(path, ".")
+	info, err := t.root.Lstat(path)
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || err == nil && !info.IsDir() {
+		return nil
+	}
+	if err == nil {
+		err = errors.Join(t.root.Lchown(path, int(uid), int(gid)), t.root.Chmod(path, os.FileMode(mode)))
+	}
+	return pathError("set the owner of", path, err)
 }
 
 // setMetadata sets the metadata of a file that exists with the entry's type. fd is the open file, or -1. The owner

@@ -142,7 +142,7 @@ func everything(t *testing.T) string {
 		unix.Chmod(at("program"), 0o6755),
 		unix.Setxattr(at("program"), "security.capability", []byte(netBindCapability), 0),
 		unix.Setxattr(at("large"), "user.binary", []byte("\x00\xff\n="), 0),
-		unix.Setxattr(at("large"), "user.empty", nil, 0),
+		unix.Setxattr(at("large"), "user.empty", nil, 0), unix.Setxattr(at("large"), "user.a=%25", []byte("1"), 0),
 		os.Link(at("large"), at("acl/hard")), os.Link(at("large"), at("zlast")),
 		os.Symlink("/etc/passwd", at("absolute")), os.Symlink("../../missing", at("acl/dangling")),
 		os.Lchown(at("absolute"), 12, 34), unix.Lsetxattr(at("absolute"), "trusted.note", []byte("link"), 0),

@@ -3,6 +3,7 @@ package treecopy
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -11,6 +12,13 @@ import (
 
 // xattrSizeMax is the kernel's limit for one value and for the list of names.
 const xattrSizeMax = 64 << 10
+
+// isInternalXattr reports whether an attribute is a detail of one file system, and must not be copied or removed. XFS
+// shows root each POSIX ACL a second time in its own format, and both names disappear when one is removed. Other file
+// systems reject the compression setting of Btrfs.
+func isInternalXattr(name string) bool {
+	return name == "trusted.SGI_ACL_FILE" || name == "trusted.SGI_ACL_DEFAULT" || name == "btrfs.compression"
+}
 
 // procPath returns a path to a file in an open directory, for system calls that take no directory descriptor.
 func procPath(dir int, name string) string { return "/proc/self/fd/" + strconv.Itoa(dir) + "/" + name }
@@ -40,7 +48,7 @@ func (f xattrFile) names(buffer []byte) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the extended attributes: %w", err)
 	}
-	return strings.Split(string(buffer[:size-1]), "\x00"), nil
+	return slices.DeleteFunc(strings.Split(string(buffer[:size-1]), "\x00"), isInternalXattr), nil
 }
 
 func (f xattrFile) read(buffer []byte) (values map[string]string, err error) {
@@ -92,6 +100,9 @@ func (f xattrFile) write(values map[string]string, buffer []byte) error {
 		}
 	}
 	for name, value := range values {
+		if isInternalXattr(name) { // tar and earlier releases send them
+			continue
+		}
 		if f.path != "" {
 			err = unix.Lsetxattr(f.path, name, []byte(value), 0)
 		} else {
