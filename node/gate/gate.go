@@ -1,6 +1,6 @@
 // Package gate authenticates and authorizes requests to the node's API. It identifies the caller, denies what the
-// caller's role does not allow, cancels the requests of a removed user, and writes the audit log. It defines no
-// permissions: the rules are in control/access.
+// caller's role does not allow, masks credentials in responses, cancels the requests of a removed user, and writes the
+// audit log. It defines no permissions: the rules are in control/access.
 package gate
 
 import (
@@ -105,6 +105,10 @@ func (g *Gate) serve(w http.ResponseWriter, r *http.Request, s session, note fun
 		ctx, done := context.WithCancel(r.Context())
 		defer done()
 		go g.closeWhenInvalid(ctx, s)
+	}
+	if rule.Reads && !s.SeesCredentials() {
+		serveMasked(g.Next, w, r)
+		return nil
 	}
 	g.Next.ServeHTTP(w, r)
 	return nil

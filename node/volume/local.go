@@ -13,6 +13,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/internal/durable"
+	"shoal/internal/redact"
 )
 
 // local is Docker's driver local. A volume without options is a directory of the node. With options, a file system is
@@ -74,7 +75,7 @@ func (l *local) mount(ctx context.Context, r *record, _ string, _ bool) (string,
 		return "", err
 	}
 	if err := l.kernel.Mount(ctx, device, path, r.Options["type"], options); err != nil {
-		return "", fmt.Errorf("failed to mount local volume: %w", hidePassword(err, options))
+		return "", fmt.Errorf("failed to mount local volume: %s", redact.Text(err.Error(), r.Options))
 	}
 	return path, nil
 }
@@ -122,15 +123,4 @@ func lookUp(ctx context.Context, host string) (string, error) {
 		return "", fmt.Errorf("error resolving passed in network volume address: %w", err)
 	}
 	return addrs[0].String(), nil
-}
-
-// hidePassword removes the password of the mount options from an error's text.
-func hidePassword(err error, options string) error {
-	for _, option := range strings.Split(options, ",") {
-		name, secret, _ := strings.Cut(option, "=")
-		if (name == "password" || name == "pass" || name == "password2") && secret != "" {
-			return errors.New(strings.ReplaceAll(err.Error(), secret, "********"))
-		}
-	}
-	return err
 }

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
+	"shoal/internal/redact"
 )
 
 // How long a plugin may take to answer.
@@ -90,6 +91,8 @@ type volumeRequest struct {
 	Name string            `json:",omitempty"`
 	ID   string            `json:",omitempty"`
 	Opts map[string]string `json:",omitempty"`
+	// options are those of the volume. They are not sent, and only serve to mask credentials in errors.
+	options map[string]string
 }
 
 type volumeReply struct {
@@ -198,17 +201,20 @@ func (p *plugin) call(ctx context.Context, method string, within time.Duration, 
 	if err != nil {
 		return nil, api.Errorf(api.Unavailable, "volume plugin %s did not respond to %s: %w", p.name, method, err)
 	}
-	return p.decode(method, answer, raw)
+	return p.decode(method, answer, raw, q.options)
 }
 
-func (p *plugin) decode(method string, answer *http.Response, raw []byte) (*volumeReply, error) {
+// decode masks the credentials among the volume's options in an error, because plugins quote their commands.
+func (p *plugin) decode(method string, answer *http.Response, raw []byte, options map[string]string) (
+	*volumeReply, error) {
 	reply := &volumeReply{}
 	err := json.Unmarshal(raw, reply)
 	switch {
 	case err == nil && reply.Err != "":
-		return nil, refusal(reply.Err)
+		return nil, refusal(redact.Text(reply.Err, options))
 	case answer.StatusCode != http.StatusOK:
-		return nil, refusal(fmt.Sprintf("%s: %s: %.300s", method, answer.Status, strings.TrimSpace(string(raw))))
+		text := redact.Text(strings.TrimSpace(string(raw)), options)
+		return nil, refusal(fmt.Sprintf("%s: %s: %.300s", method, answer.Status, text))
 	case err != nil:
 		return nil, api.Errorf(api.Unavailable, "volume plugin %s returned an invalid response to %s: %w",
 			p.name, method, err)
@@ -217,12 +223,12 @@ func (p *plugin) decode(method string, answer *http.Response, raw []byte) (*volu
 }
 
 func (p *plugin) create(ctx context.Context, r *record) error {
-	_, err := p.ask(ctx, "Create", mountingTimeout, volumeRequest{Name: r.Name, Opts: r.Options})
+	_, err := p.ask(ctx, "Create", mountingTimeout, volumeRequest{Name: r.Name, Opts: r.Options, options: r.Options})
 	return err
 }
 
 func (p *plugin) remove(ctx context.Context, r *record) error {
-	_, err := p.ask(ctx, "Remove", changeTimeout, volumeRequest{Name: r.Name})
+	_, err := p.ask(ctx, "Remove", changeTimeout, volumeRequest{Name: r.Name, options: r.Options})
 	if _, refused := errors.AsType[refusal](err); refused {
 		if _, there := p.get(ctx, r.Name); errors.Is(there, errNotThere) {
 			return errNotThere
@@ -237,9 +243,9 @@ func (p *plugin) mount(ctx context.Context, r *record, id string, again bool) (s
 			return "", err
 		}
 	}
-	reply, err := p.ask(ctx, "Mount", mountingTimeout, volumeRequest{Name: r.Name, ID: id})
+	reply, err := p.ask(ctx, "Mount", mountingTimeout, volumeRequest{Name: r.Name, ID: id, options: r.Options})
 	if err == nil && reply.Mountpoint == "" {
-		reply, err = p.ask(ctx, "Path", questionTimeout, volumeRequest{Name: r.Name})
+		reply, err = p.ask(ctx, "Path", questionTimeout, volumeRequest{Name: r.Name, options: r.Options})
 	}
 	if err != nil {
 		return "", err
@@ -255,7 +261,7 @@ func (p *plugin) mount(ctx context.Context, r *record, id string, again bool) (s
 }
 
 func (p *plugin) unmount(ctx context.Context, r *record, id string, _ bool) error {
-	_, err := p.ask(ctx, "Unmount", changeTimeout, volumeRequest{Name: r.Name, ID: id})
+	_, err := p.ask(ctx, "Unmount", changeTimeout, volumeRequest{Name: r.Name, ID: id, options: r.Options})
 	return err
 }
 
