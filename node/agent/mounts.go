@@ -27,6 +27,8 @@ type Volumes interface {
 	Unmount(ctx context.Context, task string) error
 	// Release ends the references of a container, and removes its anonymous volumes if anonymous is true.
 	Release(ctx context.Context, container string, anonymous bool) error
+	// ReleaseNamed ends the references of a container, except those to its anonymous volumes.
+	ReleaseNamed(ctx context.Context, container string) error
 }
 
 // ClusterVolumes has the cluster volumes of this node. *csi.Store implements it.

@@ -315,6 +315,7 @@ func (s *Store) remove(ctx context.Context, e *entry, volumes bool) error {
 	}
 	s.mu.Lock()
 	delete(s.entries, e.id)
+	delete(s.damaged, e.id)
 	failing := e.mayBeFailing()
 	s.mu.Unlock()
 	s.announceFailures(failing)
@@ -338,24 +339,6 @@ func (s *Store) detach(ctx context.Context, e *entry) {
 	}
 }
 
-// RemoveAttached removes the containers on overlay networks. The node calls it when it leaves the swarm, because these
-// networks belong to the swarm. Containers whose task the managers have made for another network stop.
-func (s *Store) RemoveAttached(ctx context.Context) error {
-	var errs []error
-	for _, r := range s.Records() {
-		var err error
-		if len(overlaysOf(r.Request.Networks)) > 0 {
-			err = s.Remove(ctx, r.ID, true, false)
-		} else if r.Wanted && !r.Place.Local {
-			err = s.cfg.Runtime.End(ctx, r.ID)
-		}
-		if api.KindOf(err) != api.NotFound {
-			errs = append(errs, err)
-		}
-	}
-	return errors.Join(errs...)
-}
-
 // RemoveUnstarted removes a container that has AutoRemove and was never started, because the client that would have
 // started it has left.
 func (s *Store) RemoveUnstarted(ctx context.Context, id string) error {
@@ -377,10 +360,18 @@ func (s *Store) RunsAs(containerID, taskID string) bool {
 	return !known || r.TaskID == taskID
 }
 
-// Exists implements agent.Serviceless.
+// Exists implements agent.Serviceless. A container whose record is damaged exists until a user removes it.
 func (s *Store) Exists(containerID string) bool {
-	_, known := s.Get(containerID)
-	return known
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.entries[containerID] != nil || s.damaged[containerID]
+}
+
+// Empty reports whether no container exists.
+func (s *Store) Empty() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.entries)+len(s.damaged) == 0
 }
 
 // StatusChanged implements agent.Serviceless.

@@ -30,7 +30,7 @@ func overlaysOf(networks []Network) (out []swarm.NetworkAttachmentConfig) {
 
 func errNoSwarm() error {
 	return api.Errorf(api.Unavailable, "this node is not part of a swarm, so the container cannot join its overlay "+
-		"networks")
+		"networks: join a swarm, or remove the container from them with docker network disconnect")
 }
 
 // attachRequest returns the request that attaches a container to the overlay networks among networks. With an empty

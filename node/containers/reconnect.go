@@ -130,17 +130,22 @@ func (s *Store) requestOverlays(ctx context.Context, r Record, networks []Networ
 
 // applyNetworks records new networks for a running container, and waits until the agent has applied them.
 func (s *Store) applyNetworks(ctx context.Context, e *entry, networks []Network, names []string) error {
-	s.placing.Lock()
-	p, err := s.placeRunning(ctx, e, networks, names)
-	if err == nil {
-		err = s.change(e, func(r *Record) { r.Request.Networks, r.NetworkNames, r.Place = networks, names, p })
-	}
-	s.placing.Unlock()
-	if err != nil {
+	if err := s.recordNetworks(ctx, e, networks, names); err != nil {
 		return err
 	}
 	s.cfg.Refresh()
 	return s.awaitChange(ctx, e, func() (bool, error) { return isAttachedTo(e.applied, networks), e.applyErr })
+}
+
+// recordNetworks saves new networks for a running container, with its place on them.
+func (s *Store) recordNetworks(ctx context.Context, e *entry, networks []Network, names []string) error {
+	s.placing.Lock()
+	defer s.placing.Unlock()
+	p, err := s.placeRunning(ctx, e, networks, names)
+	if err != nil {
+		return err
+	}
+	return s.change(e, func(r *Record) { r.Request.Networks, r.NetworkNames, r.Place = networks, names, p })
 }
 
 // placeRunning returns the place of a running container on new networks. The container keeps its ports, and its

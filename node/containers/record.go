@@ -103,6 +103,7 @@ func (s *Store) load() error {
 			s.entries[r.ID] = newEntry(r)
 			continue
 		}
+		s.damaged[e.Name()] = true
 		s.cfg.Logger.Error(
 			"failed to load a container: re-create it (its log stays in its directory until you remove the container)",
 			"container", e.Name(), "directory", s.dir(e.Name()), "error", err)

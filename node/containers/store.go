@@ -89,6 +89,8 @@ type Store struct {
 
 	mu      sync.Mutex
 	entries map[string]*entry
+	// damaged contains the IDs of the containers whose records could not be loaded.
+	damaged map[string]bool
 	// claimed are the names that containers are about to get: their records are not on disk yet.
 	claimed map[string]bool
 }
@@ -133,7 +135,7 @@ func newEntry(r *Record) *entry { return &entry{id: r.ID, record: *r, changed: m
 // exits that happened meanwhile. The agent must not run yet.
 func Open(cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, write: durable.WriteJSON, entries: map[string]*entry{}, claimed: map[string]bool{},
-		begun: make(chan struct{})}
+		damaged: map[string]bool{}, begun: make(chan struct{})}
 	s.ctx, s.end = context.WithCancel(context.Background())
 	if err := s.load(); err != nil {
 		return nil, err

@@ -629,7 +629,4 @@ func TestRestart(t *testing.T) {
 	if r, _ := w.store.Get(box); !r.Wanted || r.Name != "box" || !slices.Equal(w.left(), []string{box}) {
 		t.Errorf("found %+v, left %v", r, w.left())
 	}
-	if err := w.store.RemoveAttached(t.Context()); err != nil || len(w.left()) != 0 {
-		t.Errorf("after all: %v %v", w.left(), err)
-	}
 }

@@ -2,6 +2,7 @@ package containers
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -60,7 +61,7 @@ func (t task) errNetworks(flag, network string) error {
 }
 
 // Remove kills the container first if force is true. The task's history keeps the exit code.
-func (t task) Remove(ctx context.Context, force, _ bool) error {
+func (t task) Remove(ctx context.Context, force, volumes bool) error {
 	switch {
 	case t.State == runtime.Running && !force:
 		return api.Errorf(api.Conflict,
@@ -74,6 +75,9 @@ func (t task) Remove(ctx context.Context, force, _ bool) error {
 		return err
 	}
 	_, err := logfile.Shorten(t.LogPath, 0)
+	if s := t.catalog.Standalone; s != nil && t.NoFiles { // only its anonymous volumes are left, and none is mounted
+		err = errors.Join(err, s.cfg.Volumes.Release(ctx, t.ID, volumes))
+	}
 	return err
 }
 

@@ -143,7 +143,7 @@ func (d *Daemon) sweepVolumes(ctx context.Context) error {
 
 // RemoveClusterResources implements cluster.Daemon.
 func (d *Daemon) RemoveClusterResources(ctx context.Context) error {
-	err := errors.Join(d.releaseAddresses(), d.removeTasks(ctx), d.serviceless.RemoveAttached(ctx), d.sweepVolumes(ctx),
+	err := errors.Join(d.releaseAddresses(), d.removeTasks(ctx), d.serviceless.LeaveSwarm(ctx), d.sweepVolumes(ctx),
 		d.clusterVolumes.Clear(ctx), d.stopProxy())
 	if !d.HasStandalone() {
 		d.StopStandalone() // if the node has never reached its managers

@@ -101,7 +101,7 @@ func (d *Daemon) containerNode() (containers.Node, error) {
 
 // HasStandalone reports whether the node has containers or networks of its own.
 func (d *Daemon) HasStandalone() bool {
-	return d.serviceless != nil && len(d.serviceless.Records())+len(d.bridges.List()) > 0
+	return d.serviceless != nil && (!d.serviceless.Empty() || len(d.bridges.List()) > 0)
 }
 
 // ResumeStandalone starts the agent and the syncer of a node that is not a running member, if it has work for them.
