@@ -78,6 +78,8 @@ func (k *kernel) Mounted(target string) (bool, error) {
 	return slices.Contains(k.mounts, target), nil
 }
 
+func (*kernel) Filesystems() (map[string]string, error) { return map[string]string{}, nil }
+
 func (k *kernel) MountsBelow(dir string) (found []string, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -26,8 +27,9 @@ type kernel struct {
 	mu     sync.Mutex
 	mounts []string // targets, the newest last
 	how    map[string]string
-	busy   map[string]bool // targets that cannot be unmounted
-	away   string          // a device whose mount does not end
+	host   map[string]string // the types of the host's file systems, by mount point
+	busy   map[string]bool   // targets that cannot be unmounted
+	away   string            // a device whose mount does not end
 }
 
 func (k *kernel) Mount(ctx context.Context, device, target, kind, options string) error {
@@ -73,6 +75,25 @@ func (k *kernel) Mounted(target string) (bool, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Contains(k.mounts, target), nil
+}
+
+// Filesystems gives a bind mount the type of its source, as Linux does.
+func (k *kernel) Filesystems() (map[string]string, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	kinds := map[string]string{"/": "ext4"}
+	maps.Copy(kinds, k.host)
+	for _, target := range k.mounts {
+		how := strings.Fields(k.how[target])
+		if kinds[target] = how[1]; how[1] == "none" {
+			dir := how[0]
+			for kinds[dir] == "" {
+				dir = filepath.Dir(dir)
+			}
+			kinds[target] = kinds[dir]
+		}
+	}
+	return kinds, nil
 }
 
 func (k *kernel) MountsBelow(dir string) (found []string, err error) {

@@ -29,12 +29,20 @@ func (s *Store) Inventory() *api.VolumeInventory {
 		if _, anonymous := r.Labels[AnonymousLabel]; anonymous || validate.VolumeName("", name) != nil {
 			continue
 		}
+		prefilled := r.Received || len(r.Options) > 0
 		names, bytes = names+1, bytes+len(name)
+		if prefilled {
+			bytes += len(name)
+		}
 		switch {
 		case names > inventoryNames || bytes > inventoryBytes:
 			s.inventory.Truncated = true
-		case api.IsStoredOnNode(r.Driver, r.Options):
+		case api.IsStoredOnNode(r.Driver, r.Options) && !api.IsSharedFilesystem(r.Filesystem):
 			s.inventory.Local = append(s.inventory.Local, name)
+			s.inventory.Created = append(s.inventory.Created, max(r.CreatedAt.Unix(), 0))
+			if prefilled {
+				s.inventory.Prefilled = append(s.inventory.Prefilled, name)
+			}
 		default:
 			s.inventory.Shared = append(s.inventory.Shared, name)
 		}
@@ -51,7 +59,8 @@ func (s *Store) setRecord(name string, r *record) {
 	} else {
 		s.records[name] = r
 	}
-	listed := old == nil || r == nil || !maps.Equal(old.Options, r.Options)
+	listed := old == nil || r == nil || !maps.Equal(old.Options, r.Options) || old.Filesystem != r.Filesystem ||
+		!old.CreatedAt.Equal(r.CreatedAt)
 	if listed {
 		s.inventory = nil
 	}

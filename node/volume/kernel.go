@@ -130,6 +130,19 @@ func (*Machine) MountsBelow(dir string) ([]string, error) {
 	return mountsBelow(dir, func(string) bool { return true })
 }
 
+// Filesystems implements Kernel.
+func (*Machine) Filesystems() (map[string]string, error) {
+	mounts, err := mountinfo.GetMounts(nil)
+	if err != nil {
+		return nil, fmt.Errorf("list the mounts: %w", err)
+	}
+	kinds := make(map[string]string, len(mounts))
+	for _, m := range mounts {
+		kinds[m.Mountpoint] = m.FSType
+	}
+	return kinds, nil
+}
+
 // ServedBelow returns the mount points at and below a directory whose file systems are served by a program (FUSE), the
 // newest first.
 func (*Machine) ServedBelow(dir string) ([]string, error) {

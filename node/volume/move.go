@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
@@ -39,8 +38,7 @@ func (s *Store) OpenSource(name string) (Source, error) {
 		return Source{}, noSuchVolume(name)
 	}
 	// Volumes that were migrated from dockerd are bind mounts of its directories.
-	options := strings.Split(r.Options["o"], ",")
-	if r.Driver == api.LocalVolumeDriver && (slices.Contains(options, "bind") || slices.Contains(options, "rbind")) {
+	if r.isBind() {
 		dir = r.Options["device"]
 	} else if r.Driver != api.LocalVolumeDriver || len(r.Options) > 0 {
 		return Source{}, api.Errorf(api.Invalid, "volume %s is a separate file system or belongs to a plugin: copy "+
@@ -149,6 +147,7 @@ type Incoming struct {
 // Receive creates a directory for a new local volume. moveID is the mark of the installed volume, and may be empty.
 func (s *Store) Receive(name string, labels map[string]string, moveID string) (*Incoming, error) {
 	r := &record{Name: name, Driver: api.LocalVolumeDriver, Labels: labels, CreatedAt: time.Now().UTC(), Move: moveID}
+	r.Received = true
 	if err := errors.Join(r.check(), s.checkFree(name)); err != nil {
 		return nil, err
 	}

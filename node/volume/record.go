@@ -31,6 +31,10 @@ type record struct {
 	Stale  []string `json:",omitempty"`
 	// Move is the ID of the move that has copied the volume from or to this node, if nothing has mounted it since.
 	Move string `json:",omitempty"`
+	// Received is set if a move or an import has created the volume.
+	Received bool `json:",omitempty"`
+	// Filesystem is the type of the file system that stores the directory of a volume with the option o=bind.
+	Filesystem string `json:",omitempty"`
 
 	// damage is set if the record cannot be read. Nobody knows the options of such a volume, so it is never mounted.
 	damage error
@@ -197,6 +201,9 @@ func (s *Store) load() error {
 		if r.damage != nil {
 			s.cfg.Logger.Error("failed to load a volume, which cannot be used until it is removed",
 				"volume", r.Name, "error", r.damage)
+		}
+		if r.Filesystem == "" { // earlier versions did not record it
+			r.Filesystem = s.filesystemOf(r)
 		}
 		s.records[r.Name] = r
 	}

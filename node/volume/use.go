@@ -113,6 +113,11 @@ func (s *Store) mountOnce(ctx context.Context, u Use) (m Mounted, err error) {
 	if m.Path, err = d.mount(ctx, r, id, again); err != nil {
 		return m, prefix("error while mounting volume", "'"+r.Name+"'", err)
 	}
+	if kind := s.filesystemOf(r); kind != "" && kind != r.Filesystem {
+		if r, err = s.change(r, func(r *record) { r.Filesystem = kind }); err != nil {
+			return m, err
+		}
+	}
 	if m.Path, err = s.subpath(ctx, m.Path, &u); err == nil && u.Fill != nil {
 		err = s.fill(ctx, r, m.Path, &u)
 	}

@@ -60,6 +60,8 @@ type Kernel interface {
 	Mounted(target string) (bool, error)
 	// MountsBelow returns the mount points at and below a directory, the newest first.
 	MountsBelow(dir string) ([]string, error)
+	// Filesystems returns the type of the topmost file system at each mount point.
+	Filesystems() (map[string]string, error)
 }
 
 // PluginPatience is how long Docker waits for a plugin that does not run.
@@ -258,6 +260,7 @@ func (s *Store) create(ctx context.Context, r *record) (*record, error) {
 	if err != nil {
 		return nil, prefix("create", r.Name, err)
 	}
+	r.Filesystem = s.filesystemOf(r)
 	if err := s.put(r); err != nil {
 		return nil, err
 	}
