@@ -78,15 +78,25 @@ func volumeReleaseCommand(docker command.Cli) *cobra.Command {
 		Long: `Let the tasks of a volume start on another node without its data.
 
 Use this command if the node that stores the volume is lost and you have no
-backup. The command deletes no data. To undo it, use "netctl volume move
---no-copy". Run this command on a manager.`,
-		Example: `  netctl volume release shop_cache`,
-		Args:    cli.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
+backup. It fails while that machine still responds, because its tasks may be
+running. You can also release an older copy that a task has left behind, which
+ends the error in "netctl status".
+
+The command deletes no data. To undo it, use "netctl volume move --no-copy". Run
+this command on a manager.`,
+		Example: `  netctl volume release shop_cache
+
+  # Keep the new volume, and give up the older copy on node2
+  netctl volume release --from node2 shop_data`,
+		Args: cli.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var released api.VolumeCopy
 			query := url.Values{"name": {args[0]}, "from": {from}}
 			if err := call(cmd.Context(), docker, http.MethodPost, "volumes/release", query, &released); err != nil {
 				return err
+			}
+			if released.Message != "" {
+				fmt.Fprintf(docker.Err(), "warning: %s: %s\n", released.Hostname, oneLine(released.Message))
 			}
 			_, err := fmt.Fprintf(docker.Out(), "released %s on %s: its tasks can now start on any node without this "+
 				"data\n", released.Name, released.Hostname)
@@ -107,7 +117,9 @@ With "stay", a task runs only on the node that stores its volumes. With "move",
 the initial value, a task can start on another node with an empty volume.
 
 The default applies to all services without the label shoal.volume, including
-existing services. Changing it restarts no task. Run this command on a manager.`,
+existing services. Changing it restarts no task and ends no binding. To end the
+bindings of a service, give it the label shoal.volume=move. Run this command on
+a manager.`,
 		Example: `  # Start tasks only on the node that has their data
   netctl volume default-policy stay`,
 		Args:      cli.RequiresMaxArgs(1),

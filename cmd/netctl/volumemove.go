@@ -75,7 +75,11 @@ func moveVolume(ctx context.Context, docker command.Cli, query url.Values) error
 		return err
 	}
 	if move.ID == "" {
-		fmt.Fprintf(docker.Out(), "tasks now use the copy of %s on %s\n", move.Volumes[0], move.To)
+		fmt.Fprintf(docker.Out(), "tasks now use the copy of %s on %s\n", strings.Join(move.Volumes, ", "), move.To)
+		if move.From != "" {
+			fmt.Fprintf(docker.Out(), "the copy on %s was released, and keeps its data: run `netctl status` to check "+
+				"that the tasks start\n", move.From)
+		}
 		return nil
 	}
 	fmt.Fprintf(docker.Out(), "moving %s from %s to %s\n", strings.Join(move.Volumes, ", "), move.From, move.To)

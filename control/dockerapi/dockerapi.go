@@ -26,7 +26,7 @@ type API struct {
 // New returns the API; cfg must be complete.
 func New(cfg Config) *API {
 	a := &API{cfg: cfg, none: store.New(), hub: overviewHub{store: cfg.Store, lifecycle: cfg.Lifecycle}}
-	a.cfg.Proposer = checkedProposer{cfg.Proposer, a.store}
+	a.cfg.Proposer = checkedProposer{bindingProposer{cfg.Proposer, a.store, machineResponds}, a.store}
 	return a
 }
 

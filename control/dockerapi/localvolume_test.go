@@ -1,7 +1,9 @@
 package dockerapi
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 
@@ -69,14 +71,71 @@ func TestDefaultVolumePolicy(t *testing.T) {
 
 func TestNodeWithBoundVolumesIsRemovedOnlyByForce(t *testing.T) {
 	c := newManager(t)
+	n := c.bind()
+	c.expect(409, "stores volume data of service db", "DELETE", "/nodes/"+n.ID, nil)
+	c.expect(200, "", "DELETE", "/nodes/"+n.ID+"?force=1", nil)
+	c.expect(200, `"Hostname":"h2","Size":-1,"Services":["db"],"Status":"missing"`, "GET", "/shoal/volumes", nil)
+}
+
+// bind upgrades the cluster, and binds the service db to the volume data on a second node, which is down.
+func (c *cluster) bind() *api.Node {
 	n := c.addNode("h2", swarm.NodeRoleWorker, swarm.NodeStateDown).Copy()
-	n.Description = api.WithVersion(n.Description, api.ProtocolVersion)
+	n.Description, n.Status.Addr = api.WithVersion(n.Description, api.ProtocolVersion), "127.0.0.1"
 	c.commit(api.Update(n))
 	c.upgrade()
 	binding := api.NewVolumeBinding("data", n)
 	binding.Claims = []api.VolumeClaim{{Service: "db", Slot: 1}}
 	c.commit(api.Create(binding))
-	c.expect(409, "stores volume data of service db", "DELETE", "/nodes/"+n.ID, nil)
-	c.expect(200, "", "DELETE", "/nodes/"+n.ID+"?force=1", nil)
-	c.expect(200, `"Hostname":"h2","Size":-1,"Services":["db"],"Status":"missing"`, "GET", "/shoal/volumes", nil)
+	return c.store.View().Node(n.ID)
+}
+
+func TestOnlyARequestForMoveEndsBindings(t *testing.T) {
+	c := newManager(t)
+	c.bind()
+	id := c.create(spec("db", mounting("data")))
+	restored := c.store.View().Service(id).Copy()
+	restored.Spec.Labels = map[string]string{labels.Volume: "move"}
+	c.commit(api.Update(restored))
+	for i, step := range []struct {
+		policy, query string
+		bound         bool
+	}{
+		{"stay", "", true}, {"stay", "&rollback=previous", true}, {"move", "", true}, {"", "", true},
+		{"move", "", false},
+	} {
+		next := spec("db", mounting("data"))
+		if step.policy != "" {
+			next.Labels = map[string]string{labels.Volume: step.policy}
+		}
+		path := fmt.Sprint("/services/db/update?version=", c.store.View().Service(id).Version.Index, step.query)
+		if c.expect(200, "", "POST", path, next); c.store.View().HasVolumeClaims("db") != step.bound {
+			t.Errorf("step %d: want bound=%t", i, step.bound)
+		}
+	}
+}
+
+func TestNoSecondTaskStartsWhileTheMachineResponds(t *testing.T) {
+	c := newManager(t)
+	c.bind()
+	self := c.self().Copy()
+	self.Volumes = &api.VolumeInventory{Local: []string{"data"}}
+	c.commit(api.Update(self))
+	responds := true
+	c.api.cfg.Proposer = bindingProposer{c, c.api.store, func(_ context.Context, address string) bool {
+		return responds && address == "127.0.0.1:7946"
+	}}
+	c.expect(409, "machine still responds", "POST", "/shoal/volumes/release?name=data", nil)
+	c.expect(409, "machine still responds", "POST", "/shoal/volumes/moves?no-copy=1&name=data&node="+self.ID, nil)
+	responds = false
+	c.expect(200, "", "POST", "/shoal/volumes/release?name=data", nil)
+}
+
+func TestMachineRespondsWithoutItsDaemon(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := listener.Close(); err != nil || !machineResponds(t.Context(), listener.Addr().String()) {
+		t.Errorf("a refused connection does not count as a response: %v", err)
+	}
 }

@@ -28,10 +28,7 @@ func (a *API) createVolumeMove(w http.ResponseWriter, r *http.Request, _ map[str
 			}
 		}
 		if wire.Bool(r, "no-copy") {
-			status = api.VolumeMoveStatus{
-				Volumes: []string{q.Get("name")}, To: to.Description.Hostname, Phase: api.MoveCommitted, Finished: true,
-			}
-			ops, status.From, err = localvolumes.Rebind(v, q.Get("name"), q.Get("from"), to)
+			ops, status, err = localvolumes.Rebind(v, q.Get("name"), q.Get("from"), to)
 		} else {
 			status, ops, err = planVolumeMove(v, id, q.Get("name"), q.Get("from"), to)
 		}

@@ -63,7 +63,7 @@ func (s *reconciler) planBinding(d *plannedView, k api.Key) {
 
 func (s *reconciler) planVolumeMove(d *plannedView, k api.Key) {
 	if m := store.Get[*api.VolumeMove](d.View, k.ID); m != nil {
-		s.apply(d, k, localvolumes.PlanMove(s.now, d, m))
+		s.apply(d, k, localvolumes.PlanMove(s.now, d, s.sched, m))
 	}
 }
 
@@ -107,14 +107,14 @@ func (s *reconciler) wakeBindings(c store.Change) {
 	}
 }
 
-// unclaimedBindings returns the bindings that the tasks can make obsolete by using another copy.
+// unclaimedBindings returns the bindings that the tasks can make obsolete by using any copy.
 func (s *reconciler) unclaimedBindings(tasks ...*api.Task) (bindings []*api.VolumeBinding) {
 	v := s.Store.View()
 	for _, t := range tasks {
 		if len(api.LocalVolumeMounts(&t.Spec)) == 0 {
 			continue
 		}
-		if service := v.Service(t.ServiceID); service != nil && !service.StaysWithVolumes(v.Cluster()) {
+		if service := v.Service(t.ServiceID); service != nil && !orchestrate.Stays(v, service) {
 			for _, volume := range template.LocalVolumes(&service.Spec, &t.Spec, t.Slot) {
 				bindings = append(bindings, v.Bindings(volume)...)
 			}

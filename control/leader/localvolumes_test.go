@@ -30,11 +30,13 @@ type diskModel struct {
 	strict bool
 	// received contains the moves whose target has installed the volumes.
 	received map[string]bool
+	// created contains the time at which a node first reported a copy, by node and volume.
+	created map[[2]string]int64
 }
 
 func newDiskModel(t fataler, nodes int) *diskModel {
 	m := &diskModel{model: newModel(t, nodes), disks: map[string]map[string]int{}, starts: map[string]int{},
-		received: map[string]bool{}}
+		received: map[string]bool{}, created: map[[2]string]int64{}}
 	for _, n := range m.view().Nodes() {
 		m.disks[n.ID] = map[string]int{}
 	}
@@ -77,7 +79,14 @@ func (m *diskModel) act(nodeID string) (changed bool) {
 	if n.Volumes != nil && slices.Equal(n.Volumes.Local, names) && slices.Equal(n.VolumeMoveResults, results) {
 		return changed
 	}
-	m.node(nodeID, func(n *api.Node) { n.Volumes, n.VolumeMoveResults = &api.VolumeInventory{Local: names}, results })
+	inventory := &api.VolumeInventory{Local: names}
+	for _, name := range names {
+		if !n.HasLocalVolume(name) {
+			m.created[[2]string{nodeID, name}] = m.now.Unix()
+		}
+		inventory.Created = append(inventory.Created, m.created[[2]string{nodeID, name}])
+	}
+	m.node(nodeID, func(n *api.Node) { n.Volumes, n.VolumeMoveResults = inventory, results })
 	return true
 }
 
@@ -175,8 +184,23 @@ func (m *diskModel) createAgain(spec swarm.ServiceSpec) string {
 	if s.IsJob() {
 		s.StartRun(m.now, true)
 	}
-	m.commit(api.Create(s))
+	m.commit(append(localvolumes.EndBindings(m.view(), nil, s), api.Create(s))...)
 	return s.ID
+}
+
+// update is a user's request, with the operations that the API adds to it.
+func (m *diskModel) update(id string, change func(*swarm.ServiceSpec)) {
+	old := m.view().Service(id)
+	m.model.update(id, change)
+	if ops := localvolumes.EndBindings(m.view(), old, m.view().Service(id)); len(ops) > 0 {
+		m.commit(ops...)
+	}
+}
+
+func (m *diskModel) rollBack(id string) {
+	s := m.view().Service(id).Copy()
+	s.RollBack(m.now, "manually requested rollback")
+	m.commit(append(localvolumes.EndBindings(m.view(), m.view().Service(id), s), api.Update(s))...)
 }
 
 // placement returns the node of each slot, such as "1:n1 2:n2".
@@ -245,7 +269,7 @@ func TestTaskWaitsForItsVolume(t *testing.T) {
 
 	m.kill("n1")
 	m.now = m.now.Add(48 * time.Hour) // longer than the failover delay and the time until tasks are orphaned
-	m.mustWait(id, "volume data is on node n1, which is down", "`netctl volume release data`")
+	m.mustWait(id, "volume data is on node n1, which is down", "may still be running")
 	m.revive("n1")
 	if m.mustBeAt(id, "1:n1"); m.running(id)[0].ID != first {
 		t.Error("the task was replaced although it kept running")
@@ -469,7 +493,7 @@ func TestTasksNeverStartOnOutdatedData(t *testing.T) {
 		nodes := rapid.SampledFrom([]string{"n1", "n2", "n3"})
 		for range 80 {
 			nodeID, i := nodes.Draw(r, "node"), rapid.IntRange(0, 1).Draw(r, "service")
-			switch rapid.Uint32().Draw(r, "action") * 2654435761 % 24 { // rapid prefers small numbers
+			switch rapid.Uint32().Draw(r, "action") * 2654435761 % 27 { // rapid prefers small numbers
 			case 0:
 				m.kill(nodeID)
 			case 1, 2:
@@ -501,6 +525,13 @@ func TestTasksNeverStartOnOutdatedData(t *testing.T) {
 					m.commit(ops[:rapid.IntRange(1, len(ops)-1).Draw(r, "committed")]...)
 				}
 				m.elect()
+			case 12:
+				m.update(ids[i], withoutPolicy)
+				delete(specs[i].Labels, labels.Volume)
+			case 13:
+				if m.view().Service(ids[i]).PreviousSpec != nil {
+					m.rollBack(ids[i])
+				}
 			default:
 				m.now = m.now.Add(time.Second)
 				m.plan()

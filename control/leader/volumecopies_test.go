@@ -102,14 +102,14 @@ func TestReturnToTheCopyThatWasLeftBehind(t *testing.T) {
 	m := newDiskModel(t, 2)
 	m.setDefault("stay")
 	id := m.deploy(volumeSpec("db", 1, "", "data"))
-	m.setDefault("move")
+	m.update(id, withLabel(labels.Volume, "move"))
 	if m.rest(); localvolumes.Describe(m.view(), "data", "n1").Status != "unbound" {
 		t.Error("the copy is still shown as bound")
 	}
 	m.setAvailability("n1", swarm.NodeAvailabilityDrain)
 	m.mustBeAt(id, "1:n2")
 	m.setAvailability("n1", swarm.NodeAvailabilityActive)
-	m.setDefault("stay")
+	m.update(id, withoutPolicy)
 	m.rest()
 	m.commit(api.Create(api.NewVolumeBinding("data", m.view().Node("n1")))) // as a job leaves it
 	ops, _, err := localvolumes.Rebind(m.view(), "data", "", m.view().Node("n1"))

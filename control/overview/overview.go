@@ -120,6 +120,9 @@ type Problem struct {
 	// ContainerID names the standalone container that the problem is about.
 	ContainerID string `json:",omitempty"`
 	Remedy      Remedy `json:",omitempty"`
+	// Volume and CurrentNodeID identify the copy that SwitchVolume replaces with the copy on NodeID.
+	Volume        string `json:",omitempty"`
+	CurrentNodeID string `json:",omitempty"`
 }
 
 // Severity says whether a problem needs a person.
@@ -173,6 +176,8 @@ const (
 	Activate   Remedy = "activate"
 	DrainNow   Remedy = "drain-now"
 	RemoveNode Remedy = "remove-node"
+
+	SwitchVolume Remedy = "switch-volume"
 )
 
 // Sort puts errors before notices, causes before their effects, and then older problems first.

@@ -6,6 +6,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/localvolumes"
 )
 
@@ -25,23 +26,45 @@ func (c *survey) volumes() {
 		})
 	}
 	notes := localvolumes.OtherCopies(c.view, c.s, c.tasks)
-	if i := slices.IndexFunc(c.tasks, func(t *api.Task) bool { return notes[t.ID].Note != "" }); i >= 0 {
+	if i := slices.IndexFunc(c.tasks, func(t *api.Task) bool { return notes[t.ID].LeftBehind }); i >= 0 {
+		c.leftBehind(c.tasks[i], notes[c.tasks[i].ID])
+	} else if i := slices.IndexFunc(c.tasks, func(t *api.Task) bool { return notes[t.ID].Note != "" }); i >= 0 {
 		t := c.tasks[i]
+		other := notes[t.ID]
 		c.add("/copy", Problem{
-			Severity: Notice, Kind: KindVolume, Since: t.StartedAt, Reason: notes[t.ID].Note,
-			Title: c.name + " has an unused copy of its volume on another node", Advice: c.copyAdvice(notes[t.ID]),
+			Severity: Notice, Kind: KindVolume, Since: t.StartedAt, Reason: other.Note,
+			Title: c.name + " has an unused copy of its volume on another node",
+			Advice: fmt.Sprintf("To use the other copy, run %s. If you are sure that the other copy is not needed, "+
+				"run netctl volume rm %s on %s.", c.switchCommand(t, other), other.Volume, other.Hostname),
 		})
 	}
 }
 
-func (c *survey) copyAdvice(other localvolumes.OtherCopy) string {
-	first := ""
-	if !c.s.StaysWithVolumes(c.view.Cluster()) {
-		first = "add the label " + labels.Volume + "=" + labels.VolumeStay + " and "
+// leftBehind reports a task that has a new volume instead of its data.
+func (c *survey) leftBehind(t *api.Task, other localvolumes.OtherCopy) {
+	p := Problem{
+		Severity: Error, Kind: KindVolume, Since: t.CreatedAt, Reason: other.Note,
+		Title:  c.name + " started on a new volume, and its older data is on " + other.Hostname,
+		Remedy: SwitchVolume, Volume: other.Volume, NodeID: other.NodeID, CurrentNodeID: t.NodeID,
+		Advice: "To switch back to the older copy, run " + c.switchCommand(t, other) + ". ",
 	}
-	return fmt.Sprintf("If the task has moved without its data, it may have started with an empty volume. To use "+
-		"the other copy, %[3]srun netctl volume move --no-copy %[1]s %[2]s. If you are sure that the other copy is "+
-		"not needed, run netctl volume rm %[1]s on %[2]s.", other.Volume, other.Hostname, first)
+	if c.s.VolumePolicy() == labels.VolumeMove && !orchestrate.Stays(c.view, c.s) {
+		p.Severity = Notice // the operator has allowed this in advance, as for a cache
+	}
+	if !orchestrate.Available(c.view.Node(other.NodeID)) {
+		p.Advice += "The task then waits until " + other.Hostname + " is up and active. "
+	}
+	p.Advice += fmt.Sprintf("To keep the new copy, run netctl volume release --from %s %s. Neither command deletes "+
+		"data.", other.Hostname, other.Volume)
+	c.add("/older", p)
+}
+
+func (c *survey) switchCommand(t *api.Task, other localvolumes.OtherCopy) string {
+	from := t.NodeID
+	if n := c.view.Node(t.NodeID); n != nil {
+		from = n.Description.Hostname
+	}
+	return fmt.Sprintf("netctl volume move --no-copy --from %s %s %s", from, other.Volume, other.Hostname)
 }
 
 // awaitsVolume reports pending tasks that wait for their volumes. It returns false if they wait for something else.

@@ -36,7 +36,14 @@ func (w *world) storesOn(policy string, nodes ...*api.Node) {
 	}
 }
 
+// leaves gives h1 a new copy of the volume, and h2 an older copy.
+func (w *world) leaves(policy string) {
+	w.storesOn(policy, w.h1, w.h2)
+	w.h1.Volumes.Created, w.h2.Volumes.Created = []int64{ago(5).Unix()}, []int64{ago(3600).Unix()}
+}
+
 func TestVolumes(t *testing.T) {
+	const older = "web started on a new volume, and its older data is on h2…switch-volume…"
 	checkServices(t, []serviceCase{
 		{"beside its data", func(w *world) { w.storesOn("move", w.h1); w.runs(1, 5) }, ""},
 		{
@@ -51,7 +58,23 @@ func TestVolumes(t *testing.T) {
 			w.storesOn("stay", w.h1)
 			w.runs(1, 500)
 			w.h1.Status.State, w.h1.DownSince = swarm.NodeStateDown, ago(100)
+		}, "error volume for 1m40s: …is down, but may still be running its tasks: start the node or its shoald, or " +
+			"remove a lost node with `netctl node rm --force h1` [h1]"},
+		{"node halted", func(w *world) {
+			w.storesOn("stay", w.h1)
+			w.runs(1, 500)
+			w.h1.Status.State, w.h1.Status.Message, w.h1.DownSince = swarm.NodeStateDown, api.MessageHalted, ago(100)
 		}, "error volume for 1m40s: …volume data is on node h1, which is down: …`netctl volume release data` [h1]"},
+		{"new volume", func(w *world) { w.leaves(""); w.runs(1, 5) }, "error volume for 5s: " + older},
+		{
+			"new volume while starting", func(w *world) { w.leaves(""); w.task(1, swarm.TaskStateStarting, 5, "") },
+			"error volume for 5s: " + older + " | again in 25s",
+		},
+		{"new volume of a cache", func(w *world) { w.leaves("move"); w.runs(1, 5) }, "notice volume for 5s: " + older},
+		{
+			"moved volume", func(w *world) { w.leaves(""); w.runs(1, 5); w.h1.Volumes.Prefilled = []string{"data"} },
+			"notice volume for 5s: web has an unused copy…",
+		},
 		{"moving", func(w *world) {
 			w.storesOn("stay", w.h1)
 			w.refused(1, 60, "")

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 	"shoal/control/template"
 )
@@ -85,30 +86,39 @@ func release(v View, volume, nodeID string) api.Op {
 	return api.Create(b)
 }
 
-// rebind returns the operations that transfer the claims of a copy to the copy on another node. They can be committed
-// one after the other, and computed again after the first.
-func rebind(v View, volume, from string, to *api.Node) []api.Op {
-	var claims []api.VolumeClaim
+// rebind returns the operations that transfer the claims of a copy to the copy on another node, and add more claims.
+// They can be committed one after the other, and computed again after the first.
+func rebind(v View, volume, from string, to *api.Node, claims ...api.VolumeClaim) []api.Op {
 	if b := bindingOn(v, volume, from); b != nil {
-		claims = b.Claims
+		claims = slices.Concat(b.Claims, claims)
 	}
 	op := activate(v, volume, to, claims...)
 	op.Object.(*api.VolumeBinding).Confirmed = true // the node had the data, so it must never create the volume
 	return []api.Op{op, release(v, volume, from)}
 }
 
-// PlanService binds the slots of a service to the volumes that they use, and stops the tasks whose volumes are released
-// or being moved. A service that does not stay with its volumes loses its claims. The view must show each operation
-// after apply has returned.
-func PlanService(now time.Time, v View, s *api.Service, apply func(...api.Op)) {
-	if !s.StaysWithVolumes(v.Cluster()) {
-		for _, b := range v.BindingsByService(s.Spec.Name) {
-			op := withoutClaims(b, ofService(s.Spec.Name))
-			if len(op.Object.(*api.VolumeBinding).Claims) == 0 && !isMoving(v, b.Volume) {
-				op = api.Delete(b)
-			}
-			apply(op)
+// EndBindings returns the operations that delete a service's claims if an operator's request sets the policy move. old
+// is nil for a new service. Only the request shows the operator's intent: the same spec can also result from a rollback
+// or a restored backup, so no planner deletes claims because of a label.
+func EndBindings(v View, old, next *api.Service) (ops []api.Op) {
+	rollback := next.UpdateStatus != nil && next.UpdateStatus.State == swarm.UpdateStateRollbackStarted
+	if next.VolumePolicy() != labels.VolumeMove || rollback || old != nil && old.VolumePolicy() == labels.VolumeMove {
+		return nil
+	}
+	for _, b := range v.BindingsByService(next.Spec.Name) {
+		op := withoutClaims(b, ofService(next.Spec.Name))
+		if len(op.Object.(*api.VolumeBinding).Claims) == 0 && !isMoving(v, b.Volume) {
+			op = api.Delete(b)
 		}
+		ops = append(ops, op)
+	}
+	return ops
+}
+
+// PlanService binds the slots of a service to the volumes that they use, and stops the tasks whose volumes are released
+// or being moved. The view must show each operation after apply has returned.
+func PlanService(now time.Time, v View, s *api.Service, apply func(...api.Op)) {
+	if !orchestrate.Stays(v, s) {
 		return
 	}
 	hasVolumes := false
@@ -204,8 +214,10 @@ func PlanBinding(v View, b *api.VolumeBinding) (p orchestrate.Plan) {
 	// A service that does not stay has continued on another node, so this copy may be outdated.
 	overtaken := len(b.Claims) == 0 && !b.Released && !moving && len(tasksUsing(v, b.Volume, b.NodeID)) == 0 &&
 		len(unboundInUse(v, b.Volume)) > 0
+	// A service that does not stay has returned to a released copy, which therefore contains its current data.
+	revived := b.Released && !moving && !orchestrate.Down(n) && usedWithoutBinding(v, b.Volume, b.NodeID)
 	switch {
-	case overtaken, n == nil && b.Released, n.HasSharedVolume(b.Volume),
+	case overtaken, revived, n == nil && b.Released, n.HasSharedVolume(b.Volume),
 		n.LacksLocalVolume(b.Volume) && !needed && !moving && len(tasksUsing(v, b.Volume, b.NodeID)) == 0:
 		p.Add(api.Delete(b))
 	case !b.Confirmed && n.HasLocalVolume(b.Volume):

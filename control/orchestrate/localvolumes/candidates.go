@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
@@ -41,7 +42,16 @@ func candidates(v View, s *api.Service, t *api.Task, volume string) (nodes []str
 	if nodes := boundCandidates(v, s, t, volume); len(nodes) > 0 {
 		return nodes, ""
 	}
-	return adoptable(v, s, t, volume)
+	shared := sharingNodes(v, volume)
+	if len(shared) == 0 {
+		return adoptable(v, s, t, volume)
+	}
+	if slices.ContainsFunc(api.LocalVolumeMounts(&t.Spec), func(m mount.Mount) bool {
+		return hasDriverOptions(m) && template.VolumeName(&s.Spec, m.Source, t.Slot) == volume
+	}) {
+		return nil, "" // every node creates the volume with the same options
+	}
+	return shared, "" // any other node would create an empty local volume
 }
 
 // boundCandidates returns the copies with a binding for a slot that has no claim. The first rule that finds a copy
@@ -102,11 +112,32 @@ func unboundCopies(v View, volume string) (nodes []string) {
 // unboundInUse returns the nodes on which a task of a replicated service uses a copy without a binding.
 func unboundInUse(v View, volume string) []string {
 	return slices.DeleteFunc(unboundCopies(v, volume), func(nodeID string) bool {
-		return !slices.ContainsFunc(tasksUsing(v, volume, nodeID), func(t *api.Task) bool {
-			s := v.Service(t.ServiceID)
-			return t.ShouldRun() && s.Spec.Mode.Replicated != nil && !s.StaysWithVolumes(v.Cluster())
-		})
+		return !usedWithoutBinding(v, volume, nodeID)
 	})
+}
+
+// usedWithoutBinding reports whether a replicated service that does not stay uses a node's copy.
+func usedWithoutBinding(v View, volume, nodeID string) bool {
+	return slices.ContainsFunc(tasksUsing(v, volume, nodeID), func(t *api.Task) bool {
+		s := v.Service(t.ServiceID)
+		return t.ShouldRun() && s.Spec.Mode.Replicated != nil && !orchestrate.Stays(v, s)
+	})
+}
+
+// sharingNodes returns the nodes on which the volume is on shared storage.
+func sharingNodes(v View, volume string) (nodes []string) {
+	for _, n := range v.Nodes() {
+		if n.HasSharedVolume(volume) {
+			nodes = append(nodes, n.ID)
+		}
+	}
+	return nodes
+}
+
+// hasDriverOptions reports whether a mount describes the storage of its volume.
+func hasDriverOptions(m mount.Mount) bool {
+	o := m.VolumeOptions
+	return o != nil && o.DriverConfig != nil && len(o.DriverConfig.Options) > 0
 }
 
 // adoptable returns the copies without a binding, such as those of a Compose project. If there are more of them than

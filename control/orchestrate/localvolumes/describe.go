@@ -23,68 +23,12 @@ func WaitNote(v View, s *api.Service, t *api.Task) string {
 	return unavailable(v, orchestrate.BoundVolumes(v, s, t)[0], t.NodeID)
 }
 
-// OtherCopy describes data that a task does not use. The zero value describes none.
-type OtherCopy struct {
-	// Note is the text for users. Hostname is one of the nodes that it names.
-	Note, Volume, Hostname string
-}
-
-// OtherCopies returns the copies of its volumes that a service does not use, by the ID of each running task.
-func OtherCopies(v View, s *api.Service, tasks []*api.Task) map[string]OtherCopy {
-	if s.PerNode() || len(api.LocalVolumeMounts(&s.Spec.TaskTemplate)) == 0 {
-		return nil
-	}
-	users := map[string][]*api.Task{}
-	for _, t := range tasks {
-		if t.NodeID != "" && t.Alive() {
-			for _, volume := range mounts(s, t) {
-				users[volume] = append(users[volume], t)
-			}
-		}
-	}
-	notes := map[string]OtherCopy{}
-	for volume, tasks := range users {
-		others := unusedCopies(v, s, volume, tasks)
-		if len(others) == 0 {
-			continue
-		}
-		note := fmt.Sprintf("volume %s also exists on node %s, and this task does not use that data", volume,
-			hostnames(v, volume, others))
-		for _, t := range tasks {
-			// The comparison keeps the note the same whatever the order of the map is.
-			if t.Status.State == swarm.TaskStateRunning && t.ShouldRun() && note > notes[t.ID].Note &&
-				!v.Node(t.NodeID).HasSharedVolume(volume) {
-				notes[t.ID] = OtherCopy{note, volume, hostname(v, volume, others[0])}
-			}
-		}
-	}
-	return notes
-}
-
-func unusedCopies(v View, s *api.Service, volume string, tasks []*api.Task) (nodes []string) {
-	accounted := map[string]bool{}
-	for _, t := range tasks {
-		accounted[t.NodeID] = true
-	}
-	if s.StaysWithVolumes(v.Cluster()) { // such as the copy of a slot that is scaled down
-		for _, b := range activeBindings(v, volume) {
-			accounted[b.NodeID] = accounted[b.NodeID] || slices.ContainsFunc(b.Claims, ofService(s.Spec.Name))
-		}
-	}
-	for _, n := range v.NodesWithVolume(volume) {
-		if !accounted[n.ID] && lockingMove(v, volume, n.ID) == nil {
-			nodes = append(nodes, n.ID)
-		}
-	}
-	return nodes
-}
-
 // Warning returns a warning if the service's tasks could start on a node without their data, or if two of them could
 // write to it during an update. Otherwise, it returns "".
 func Warning(v View, s *api.Service) string {
 	spec := &s.Spec.TaskTemplate
-	if s.StaysWithVolumes(v.Cluster()) {
-		return overlapWarning(s)
+	if orchestrate.Stays(v, s) {
+		return cmp.Or(overlapWarning(s), stillBoundWarning(v, s))
 	}
 	if s.PerNode() || s.VolumePolicy() != "" || isPinned(v, spec) {
 		return ""
@@ -99,6 +43,15 @@ func Warning(v View, s *api.Service) string {
 		}
 	}
 	return ""
+}
+
+// stillBoundWarning explains a label that has no effect, because it did not come from an operator's request.
+func stillBoundWarning(v View, s *api.Service) string {
+	if s.VolumePolicy() != labels.VolumeMove || !v.HasVolumeClaims(s.Spec.Name) {
+		return ""
+	}
+	return fmt.Sprintf("the service is still bound to its volumes, because the label %s=%s has not changed: to end "+
+		"the binding, remove the label and add it again", labels.Volume, labels.VolumeMove)
 }
 
 // overlapWarning is no error, because some applications can share their files between two processes.
@@ -170,11 +123,14 @@ func describeCopy(v View, volume, nodeID string, tasks []*api.Task) api.VolumeCo
 		c.Status = "released"
 	case n == nil || b.Confirmed && n.LacksLocalVolume(volume):
 		c.Status = "missing"
-	case len(b.Claims) > 0 || len(tasks) == 0 || v.Service(tasks[0].ServiceID).StaysWithVolumes(v.Cluster()):
+	case len(b.Claims) > 0 || len(tasks) == 0 || orchestrate.Stays(v, v.Service(tasks[0].ServiceID)):
 		c.Status = "bound"
 	}
 	if orchestrate.Down(n) {
 		c.Message = "the node " + absence(v, nodeID)
+	}
+	if mayRunTasks(n) && len(tasks) > 0 {
+		c.Message = "the node is down, but may still be running its tasks"
 	}
 	if m := lastMove(v, volume); m != nil && m.From == nodeID && m.Undecided() {
 		c.Status, c.Message = "moving", "to "+hostname(v, volume, m.To)

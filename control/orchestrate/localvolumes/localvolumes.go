@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/api"
 	"shoal/control/orchestrate"
 	"shoal/control/template"
@@ -88,6 +90,13 @@ func absence(v View, nodeID string) string {
 	return "is down"
 }
 
+// mayRunTasks reports whether a node, which may be nil, is down without having stopped its containers. Containers keep
+// running while shoald is stopped or cannot reach the managers.
+func mayRunTasks(n *api.Node) bool {
+	return n != nil && n.Status.State != swarm.NodeStateReady && n.Status.Message != api.MessageHalted &&
+		n.Status.Message != api.MessageLeft
+}
+
 // namedNodes is how many nodes a message lists.
 const namedNodes = 5
 
@@ -130,4 +139,15 @@ func tasksUsing(v View, volume, nodeID string) (tasks []*api.Task) {
 		}
 	}
 	return tasks
+}
+
+// isInUse reports whether a task that should keep running mounts a node's copy.
+func isInUse(v View, volume, nodeID string) bool {
+	return slices.ContainsFunc(tasksUsing(v, volume, nodeID), (*api.Task).ShouldRun)
+}
+
+// isClaimed reports whether a slot is bound to a node's copy.
+func isClaimed(v View, volume, nodeID string) bool {
+	b := bindingOn(v, volume, nodeID)
+	return b != nil && len(b.Claims) > 0
 }

@@ -45,7 +45,9 @@ func Locate(v View, t *api.Task) (at scheduler.Location) {
 		return at
 	}
 	first := at.Nodes[0]
-	if !slices.Contains(at.Avoid, first) {
+	if v.Node(first).HasSharedVolume(located[0]) {
+		at.Hint = sharedHint(v, located[0], at.Nodes)
+	} else if !slices.Contains(at.Avoid, first) {
 		at.Hint = fmt.Sprintf("volume %s is on node %s: to run the task elsewhere, run `netctl volume move %s NODE`",
 			located[0], hostnames(v, located[0], at.Nodes), copyArgs(v, located[0], first))
 	}
@@ -54,6 +56,11 @@ func Locate(v View, t *api.Task) (at scheduler.Location) {
 		at.Wait = obstacle(v, located, first)
 	}
 	return at
+}
+
+func sharedHint(v View, volume string, nodeIDs []string) string {
+	return fmt.Sprintf("volume %s is on shared storage, but is defined only on node %s: create it with the same "+
+		"options on another node", volume, hostnames(v, volume, nodeIDs))
 }
 
 // avoidReleased keeps a task that needs a new volume away from the nodes where it would find released data.
@@ -111,6 +118,11 @@ func unavailable(v View, volume, nodeID string) string {
 	switch {
 	case n == nil:
 		return fmt.Sprintf("volume %s is on node %s, which was removed: %s", volume, host, replace(v, volume, nodeID))
+	case n.HasSharedVolume(volume) && !orchestrate.Available(n):
+		return sharedHint(v, volume, sharingNodes(v, volume))
+	case mayRunTasks(n):
+		return fmt.Sprintf("volume %s is on node %s, which is down, but may still be running its tasks: start the "+
+			"node or its shoald, or remove a lost node with `netctl node rm --force %[2]s`", volume, host)
 	case n.Status.State != swarm.NodeStateReady:
 		return fmt.Sprintf("volume %s is on node %s, which is down: start the node, or %s", volume, host,
 			replace(v, volume, nodeID))

@@ -1,6 +1,7 @@
 package localvolumes
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -16,7 +17,7 @@ const moveRetention = time.Hour
 
 // PlanMove advances a move by one step. m must be the stored move. A phase therefore has effects only after it was
 // committed, and a new leader continues where the old leader stopped.
-func PlanMove(now time.Time, v View, m *api.VolumeMove) (p orchestrate.Plan) {
+func PlanMove(now time.Time, v View, sched Scheduler, m *api.VolumeMove) (p orchestrate.Plan) {
 	next := *m
 	switch {
 	case m.Finished:
@@ -28,7 +29,7 @@ func PlanMove(now time.Time, v View, m *api.VolumeMove) (p orchestrate.Plan) {
 		return p
 	case m.Undecided():
 		result := resultOf(v, m, m.To)
-		if why := abortReason(v, m, result); why != "" {
+		if why := abortReason(v, sched, m, result); why != "" {
 			next = *m.Aborted(why)
 		} else if result != nil && m.Phase == api.MoveCopying {
 			next.Phase = api.MoveStopping
@@ -60,7 +61,7 @@ func resultOf(v View, m *api.VolumeMove, nodeID string) *api.VolumeMoveResult {
 }
 
 // abortReason returns why an undecided move cannot continue, or "". result is the target's result, and may be nil.
-func abortReason(v View, m *api.VolumeMove, result *api.VolumeMoveResult) string {
+func abortReason(v View, sched Scheduler, m *api.VolumeMove, result *api.VolumeMoveResult) string {
 	first := m.Volumes[0]
 	switch {
 	case orchestrate.Down(v.Node(m.To)):
@@ -69,15 +70,37 @@ func abortReason(v View, m *api.VolumeMove, result *api.VolumeMoveResult) string
 		return fmt.Sprintf("node %s no longer accepts tasks", hostname(v, first, m.To))
 	case result != nil && result.Error != "":
 		return result.Error
-	case result != nil && m.Phase == api.MoveStopping:
-		return "" // the target has all data, so the source is no longer needed
+	case orchestrate.Down(v.Node(m.From)) && result != nil && m.Phase == api.MoveStopping:
+		return "" // the target has all data, and the tasks could not run on the source either
 	case orchestrate.Down(v.Node(m.From)):
 		return fmt.Sprintf("node %s %s", hostname(v, first, m.From), absence(v, m.From))
 	}
-	if err := checkTasks(v, m); err != nil {
+	if err := cmp.Or(checkTasks(v, m), checkUsers(v, sched, m)); err != nil {
 		return err.Error()
 	}
 	return ""
+}
+
+// checkUsers repeats the checks of NewMove that a deployment or a change of the target can invalidate. It returns an
+// error if a task could not start on the target after the move.
+func checkUsers(v View, sched Scheduler, m *api.VolumeMove) error {
+	from := v.Node(m.From)
+	users := slices.DeleteFunc(usersOn(v, from), func(u user) bool { return len(intersect(u.volumes, m.Volumes)) == 0 })
+	for _, u := range users {
+		for _, volume := range u.volumes {
+			b := bindingOn(v, volume, m.From)
+			creating := b != nil && !b.Confirmed && !b.Released
+			if !slices.Contains(m.Volumes, volume) && (creating || from.HasLocalVolume(volume)) {
+				return api.Errorf(api.Conflict, "service %s now also uses volume %s, which is not part of the move: "+
+					"start the move again", u.service.Spec.Name, volume)
+			}
+		}
+	}
+	tasks, err := describeUsers(v, &api.VolumeMove{Volumes: m.Volumes}, users) // the stored move must not change
+	if err != nil {
+		return err
+	}
+	return checkFits(sched, tasks, v.Node(m.To))
 }
 
 // checkTasks returns an error if a task on the source uses one of the volumes, and would not stop for the move.
@@ -113,12 +136,12 @@ func checkFollows(v View, s *api.Service, volume string) error {
 	case s.PerNode():
 		return api.Errorf(api.Conflict, "the global service %s uses volume %s, and its tasks cannot move: use "+
 			"`netctl volume export` and `netctl volume import` to copy the data", name, volume)
-	case !s.StaysWithVolumes(v.Cluster()) && s.Spec.Labels[api.LabelStack] != "":
+	case !orchestrate.Stays(v, s) && s.Spec.Labels[api.LabelStack] != "":
 		// The next deployment would remove a label that the stack file does not have.
 		return api.Errorf(api.Conflict, "service %s uses volume %s but is not bound to it: first add `%s: %s` to its "+
 			"deploy.labels in the stack file and deploy the stack, which restarts no task",
 			name, volume, labels.Volume, labels.VolumeStay)
-	case !s.StaysWithVolumes(v.Cluster()):
+	case !orchestrate.Stays(v, s):
 		return api.Errorf(api.Conflict, "service %s uses volume %s but is not bound to it: first run "+
 			"`netctl service update --label-add %s=%s %[1]s`, which restarts no task",
 			name, volume, labels.Volume, labels.VolumeStay)

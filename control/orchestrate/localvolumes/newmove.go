@@ -75,12 +75,13 @@ func NewMove(v View, sched Scheduler, id, volume, fromID string, to *api.Node) (
 // usersOn returns the slots and jobs that use volumes on the node, or will.
 func usersOn(v View, n *api.Node) (users []user) {
 	for _, s := range v.Services() {
-		stays := s.StaysWithVolumes(v.Cluster())
+		stays := orchestrate.Stays(v, s)
 		current := func(slot int) []string { return template.LocalVolumes(&s.Spec, &s.Spec.TaskTemplate, slot) }
 		tasks := v.TasksByService(s.ID)
 		// An idle service that does not stay would later start without the data, so describeUsers must see it.
 		idle := !slices.ContainsFunc(tasks, isLive)
-		if stays && s.IsJob() || !stays && !s.PerNode() && idle {
+		isNew := len(tasks) == 0 && s.Replicas() > 0 && !v.HasVolumeClaims(s.Spec.Name)
+		if stays && (s.IsJob() || isNew) || !stays && !s.PerNode() && idle {
 			users = append(users, user{service: s, volumes: current(1)})
 		}
 		for _, b := range v.BindingsByService(s.Spec.Name) {
@@ -133,7 +134,7 @@ func describeUsers(v View, m *api.VolumeMove, users []user) (tasks []*api.Task, 
 	for _, u := range users {
 		s, spec := u.service, &u.service.Spec.TaskTemplate
 		for _, mount := range api.LocalVolumeMounts(spec) {
-			if o := mount.VolumeOptions; o != nil && o.DriverConfig != nil && len(o.DriverConfig.Options) > 0 {
+			if hasDriverOptions(mount) {
 				return nil, api.Errorf(api.Conflict, "service %s sets driver options for volume %s, which describe "+
 					"storage on its current node: copy the data with another tool", s.Spec.Name, mount.Source)
 			}
@@ -182,8 +183,13 @@ func checkTarget(v View, sched Scheduler, m *api.VolumeMove, tasks []*api.Task, 
 				"`netctl volume rm`, or switch to its data with --no-copy", host, volume)
 		}
 	}
+	return checkFits(sched, tasks, to)
+}
+
+func checkFits(sched Scheduler, tasks []*api.Task, to *api.Node) error {
 	if why := sched.Rejection(tasks, to.ID); why != "" {
-		return api.Errorf(api.Conflict, "node %s cannot run %s: update the service, or select another node", host, why)
+		return api.Errorf(api.Conflict, "node %s cannot run %s: update the service, or select another node",
+			to.Description.Hostname, why)
 	}
 	return nil
 }

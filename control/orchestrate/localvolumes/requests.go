@@ -1,6 +1,7 @@
 package localvolumes
 
 import (
+	"cmp"
 	"slices"
 
 	"shoal/control/api"
@@ -102,37 +103,84 @@ func Release(v View, volume, nodeID string) ([]api.Op, error) {
 	return ops, nil
 }
 
-// Rebind returns the operations that bind tasks to an existing copy on the node to, and the node to which the tasks
-// were bound before. from selects that node as in FindCopy.
-func Rebind(v View, volume, from string, to *api.Node) (ops []api.Op, previous string, err error) {
+// Rebind returns the operations that bind tasks to an existing copy on the node to, and their result. from selects the
+// copy that the tasks use now, as in FindCopy. That copy is released, and keeps its data. Volumes that share a task
+// with it are switched too, if the node has them.
+func Rebind(v View, volume, from string, to *api.Node) (ops []api.Op, status api.VolumeMoveStatus, err error) {
 	host := to.Description.Hostname
+	status = api.VolumeMoveStatus{Volumes: []string{volume}, To: host, Phase: api.MoveCommitted, Finished: true}
 	if !to.HasLocalVolume(volume) {
-		return nil, "", api.Errorf(api.NotFound, "node %s has no local volume named %s: omit --no-copy to copy the "+
-			"volume there", host, volume)
+		return nil, status, api.Errorf(api.NotFound, "node %s has no local volume named %s: omit --no-copy to copy "+
+			"the volume there", host, volume)
 	}
-	b := bindingOn(v, volume, to.ID)
-	claimed := b != nil && len(b.Claims) > 0
-	others := slices.DeleteFunc(nodesOf(activeBindings(v, volume)), func(id string) bool { return id == to.ID })
+	previous, err := copyToLeave(v, volume, from, to.ID)
+	if err != nil {
+		return nil, status, err
+	}
+	if previous == "" || previous == to.ID {
+		return []api.Op{activate(v, volume, to)}, status, checkIdle(v, volume, to.ID)
+	}
+	var users []user
+	if n := v.Node(previous); n != nil {
+		status.Volumes, users = group(usersOn(v, n), n, volume)
+		status.Volumes = slices.DeleteFunc(status.Volumes, func(name string) bool {
+			return !to.HasLocalVolume(name) || name != volume && isClaimed(v, name, to.ID)
+		})
+	}
+	for _, name := range status.Volumes {
+		if err := cmp.Or(checkIdle(v, name, previous), checkIdle(v, name, to.ID)); err != nil {
+			return nil, status, err
+		}
+		ops = append(ops, rebind(v, name, previous, to, unboundSlots(v, users, name)...)...)
+	}
+	if isClaimed(v, volume, to.ID) && !usedWithoutBinding(v, volume, previous) {
+		c := bindingOn(v, volume, to.ID).Claims[0]
+		return nil, status, api.Errorf(api.Conflict, "%s.%d is already bound to the copy of volume %s on node %s: "+
+			"select another node", c.Service, c.Slot, volume, host)
+	}
+	status.From = hostname(v, volume, previous)
+	return ops, status, nil
+}
+
+// copyToLeave returns the node whose copy Rebind replaces, or "" if there is none.
+func copyToLeave(v View, volume, from, to string) (nodeID string, err error) {
 	if from != "" {
-		previous, err = FindCopy(v, volume, from)
-	} else if len(others) > 0 && !claimed {
-		previous, err = oneOf(v, volume, others)
+		return FindCopy(v, volume, from)
 	}
-	for _, nodeID := range []string{previous, to.ID} {
-		if err == nil && nodeID != "" {
-			err = checkIdle(v, volume, nodeID)
+	var nodes []string
+	if !isClaimed(v, volume, to) {
+		nodes = slices.DeleteFunc(nodesOf(activeBindings(v, volume)), func(id string) bool { return id == to })
+	}
+	if len(nodes) == 0 && !isInUse(v, volume, to) {
+		nodes = unboundInUse(v, volume)
+	}
+	if len(nodes) == 0 {
+		return "", nil
+	}
+	return oneOf(v, volume, nodes)
+}
+
+// unboundSlots returns claims for the slots that use the volume although their service does not stay. Without a claim,
+// such a slot would not follow the operator's choice.
+func unboundSlots(v View, users []user, volume string) (claims []api.VolumeClaim) {
+	for _, u := range users {
+		if u.task != nil && u.service.Spec.Mode.Replicated != nil && slices.Contains(u.volumes, volume) &&
+			!orchestrate.Stays(v, u.service) {
+			claims = append(claims, claimOf(u.service, u.task))
 		}
 	}
-	switch {
-	case err != nil:
-		return nil, "", err
-	case previous == "" || previous == to.ID:
-		return []api.Op{activate(v, volume, to)}, "", nil
-	case claimed:
-		return nil, "", api.Errorf(api.Conflict, "%s.%d is already bound to the copy of volume %s on node %s: "+
-			"select another node", b.Claims[0].Service, b.Claims[0].Slot, volume, host)
+	return claims
+}
+
+// UnconfirmedStop returns a node and a volume if the operation lets tasks start without that node's copy, although
+// their predecessors may still be running there. Otherwise, the node is nil.
+func UnconfirmedStop(v View, op api.Op) (n *api.Node, volume string) {
+	b, ok := op.Object.(*api.VolumeBinding)
+	if ok && op.Action != api.ActionDelete && b.Released && mayRunTasks(v.Node(b.NodeID)) &&
+		(isClaimed(v, b.Volume, b.NodeID) || isInUse(v, b.Volume, b.NodeID)) {
+		return v.Node(b.NodeID), b.Volume
 	}
-	return rebind(v, volume, previous, to), hostname(v, volume, previous), nil
+	return nil, ""
 }
 
 // AfterImport returns the operations that replace a lost copy with the copy that a node has just imported. If no copy
@@ -183,8 +231,8 @@ func userNames(b *api.VolumeBinding, tasks []*api.Task) (names []string) {
 func CheckNodeRemoval(v View, n *api.Node) error {
 	for _, b := range v.BindingsByNode(n.ID) {
 		if !b.Released && len(b.Claims) > 0 {
-			return api.Errorf(api.Conflict, "node %s stores volume %s of service %s: move or release the volume with "+
-				"`netctl volume`, or use --force, after which its tasks wait", n.Description.Hostname, b.Volume,
+			return api.Errorf(api.Conflict, "node %s stores volume %s of service %s: move the volume with `netctl "+
+				"volume move`, or use --force, after which its tasks wait", n.Description.Hostname, b.Volume,
 				b.Claims[0].Service)
 		}
 	}

@@ -32,6 +32,7 @@ func TestVolumes(t *testing.T) {
 	}{
 		{"ComposeProjectBecomesAStack", (*cluster).deployOnExistingData},
 		{"DrainWaitsAndMoves", (*cluster).drain},
+		{"BindingOutlivesThePolicy", (*cluster).losePolicy},
 		{"FailedMovesKeepTheSource", (*cluster).abortMoves},
 		{"PowerCuts", (*cluster).cutPowerDuringMoves},
 		{"ExportAndImport", (*cluster).restoreOnAnotherNode},
@@ -87,6 +88,14 @@ func (c *cluster) drain() {
 	c.must(c.run("h4", nil, true, "^shop$", "volume", "inspect", "-f",
 		`{{index .Labels "com.docker.compose.project"}}`, "shop_data"))
 	c.removeOldCopies()
+}
+
+// losePolicy leaves the service without the policy stay, so the later parts rely on its binding alone.
+func (c *cluster) losePolicy() {
+	c.ok("", "service", "update", "--detach", "--label-add", "shoal.volume=stay", "shop_db")
+	c.ok("^move$", "volume", "default-policy", "move")
+	c.ok("", "service", "rollback", "--detach", "shop_db")
+	c.ok(`shop_data +h4 +\S+ +shop_db +bound`, "volume", "ls", "--all-nodes")
 }
 
 func (c *cluster) abortMoves() {
@@ -218,16 +227,19 @@ func (c *cluster) leaveDataBehind() {
 	c.ok("these volumes stay on "+source+":\n  shop_data: ", "node", "drain", source)
 	note := "volume shop_data also exists on node " + source
 	c.awaitTask("shop_db", "^"+other(source)+" Running.*"+note)
-	labtest.Eventually(c, time.Minute, "the notice", func() error {
-		out, err := c.command("h1", "status").Output()
-		if !strings.Contains(string(out), note) {
-			return fmt.Errorf("%s: %v", out, err)
-		}
-		return nil
+	c.ok("", "service", "update", "--detach", "--label-rm", "shoal.volume", "shop_db")
+	back := []string{"volume", "move", "--no-copy", "--from", other(source), "shop_data", source}
+	labtest.Eventually(c, time.Minute, "the error", func() error {
+		return c.run("h1", nil, false, "(?s)error: shop_db started on a new volume.*"+strings.Join(back, " "), "status")
 	})
 	// This also proves that the writer notices an empty volume.
 	labtest.Eventually(c, time.Minute, "the writer's complaint", func() error {
 		_, err := os.Stat(filepath.Join(c.journal, "stale"))
 		return err
 	})
+	c.ok("", "node", "update", "--availability", "active", source)
+	c.ok("the copy on "+other(source)+" was released", back...)
+	c.awaitTask("shop_db", "^"+source+" Running")
+	c.eventually("shop_data +"+other(source)+" .* released", "volume", "ls", "--all-nodes")
+	c.eventually("", "status")
 }
