@@ -11,6 +11,7 @@ import { activate, drainNow, removeNode } from "./nodeactions";
 import { groupProblems, type ProblemGroup } from "./problemgroups";
 import { link } from "./route";
 import type { Problem } from "./types";
+import { keepNewCopy, switchToOlderCopy } from "./volumecopies";
 import { Age, Heading, NodeLink, ServiceLink } from "./widgets";
 
 /** Only the first problems show output, since each asks a node for it. */
@@ -148,6 +149,19 @@ function Remedy({ problem: p }: { problem: Problem }) {
       return node ? <Act admin label={`Stop the tasks on ${node.Hostname} now`} action={() => drainNow(node)} /> : null;
     case "remove-node":
       return node ? <Act admin label={`Remove ${node.Hostname}`} action={() => removeNode(node)} /> : null;
+    case "switch-volume":
+      return node ? (
+        <>
+          <Act
+            main
+            admin
+            label="Switch to the older copy"
+            of={`of ${p.Volume}`}
+            action={() => switchToOlderCopy(p, node)}
+          />
+          <Act admin label="Keep the new copy" of={`of ${p.Volume}`} action={() => keepNewCopy(p, node)} />
+        </>
+      ) : null;
   }
   return null;
 }

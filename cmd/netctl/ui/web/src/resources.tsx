@@ -93,6 +93,7 @@ function releaseVolume(v: Resource): Action {
     verb: "Release",
     effect: () => [
       `Tasks that need this volume will no longer wait for ${v.Hostname}. They will start on any node with an empty volume.`,
+      ...(v.Message ? [`Note: ${v.Message}.`] : []),
       "No data is deleted. You can remove the volume afterwards, unless a service refers to it.",
     ],
     run: () => onEach([v], () => call("POST", "api/shoal/volumes/release", { name: v.Name, from: v.NodeID ?? "" })),

@@ -107,7 +107,10 @@ export interface Problem {
   /** The standalone container that the problem is about. */
   ContainerID?: string;
   /** The one step that mends it, if there is one. */
-  Remedy?: "rollback" | "restart" | "activate" | "drain-now" | "remove-node";
+  Remedy?: "rollback" | "restart" | "activate" | "drain-now" | "remove-node" | "switch-volume";
+  /** The copy that "switch-volume" replaces with the copy on NodeID. */
+  Volume?: string;
+  CurrentNodeID?: string;
 }
 
 /** GET /shoal/usage?cluster=1: the last sample of every node and task. */

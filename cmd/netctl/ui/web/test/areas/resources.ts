@@ -99,6 +99,41 @@ async function move(page: Page) {
   return to;
 }
 
+/** A constraint sends two services away from their data. The first switches back, and the second keeps its new copy. */
+async function olderCopies(page: Page) {
+  const names = ["back", "keep"];
+  const nodeOf = (name: string) =>
+    netctl(...words(`service ps --filter desired-state=running --format {{.Node}}:{{.CurrentState}} ${name}`));
+  const runsOn = (name: string, host: string) =>
+    eventually(async () => assert.match(await nodeOf(name), new RegExp(`^${host}:Running`)));
+  await Promise.all(
+    names.map(async (name) => {
+      await netctl(
+        ...words(`service create --detach --no-resolve-image --name ${name} --constraint node.hostname==h4`),
+        ...words(`--stop-grace-period 1ms --mount src=${name}-data,dst=/data busybox sleep 9999`),
+      );
+      await runsOn(name, "h4");
+      const update = (flags: string) => netctl(...words(`service update --detach --no-resolve-image ${flags} ${name}`));
+      await update("--constraint-rm node.hostname==h4 --constraint-add node.hostname==h3");
+      await runsOn(name, "h3");
+      await update("--constraint-rm node.hostname==h3");
+    }),
+  );
+  await go(page, "Health");
+  const errors = page.locator(".problem.error").filter({ hasText: "its older data is on h4" });
+  await errors.nth(1).waitFor();
+  await press(page, "Keep the new copy of keep-data");
+  await confirm(page, "older copy on h4 will be released", "Keep the new copy");
+  await press(page, "Switch to the older copy of back-data");
+  await confirm(page, "will stop on h3, and start on h4", "Switch");
+  await eventually(async () => assert.equal(await errors.count(), 0));
+  await Promise.all([runsOn("back", "h4"), runsOn("keep", "h3")]);
+  await netctl("service", "rm", ...names);
+  for (const host of ["h3", "h4"]) {
+    for (const name of names) await eventually(() => on(host, "volume", "rm", `${name}-data`)); // no copy was lost
+  }
+}
+
 async function images(page: Page) {
   await tab(page, "Images");
   await row(page, "idle:2").getByRole("link", { name: "idle" }).waitFor();
@@ -154,6 +189,7 @@ export async function admin(page: Page) {
     await row(page, "dbdata", text, "anna").first().waitFor();
   }
   await row(page, "dbdata", new RegExp(`Completed the move from h. to ${node}`), "Shoal").waitFor();
+  await olderCopies(page);
   await Promise.all([
     on("h4", "volume", "rm", "idle-2", long),
     on("h4", "image", "rm", "idle:1", "idle:2", "spare:new"),
