@@ -126,6 +126,9 @@ func copySpec(spec swarm.ServiceSpec) swarm.ServiceSpec {
 // checkNewSpec normalizes the spec of a new service, or of one to update, and checks it against the cluster's state.
 // old is the service to update, nil for a new one: what it has already is not refused.
 func checkNewSpec(v *store.View, spec *swarm.ServiceSpec, old *api.Service) error {
+	if err := restoreMasked(spec, old); err != nil {
+		return err
+	}
 	if err := resolveNetworks(v, spec); err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/validate"
 	"shoal/internal/durable"
+	"shoal/internal/redact"
 )
 
 // record is what the node keeps on disk about a volume.
@@ -87,7 +88,7 @@ func (r *record) optionText() string {
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(r.Options)) {
 		if r.Driver == api.LocalVolumeDriver && name != "o" {
-			list = append(list, name+"="+r.Options[name])
+			list = append(list, name+"="+redact.Text(r.Options[name], nil))
 		} else {
 			list = append(list, name)
 		}
