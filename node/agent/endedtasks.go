@@ -38,9 +38,9 @@ func (w *worker) accept(t *api.Task) {
 	w.advance(swarm.TaskStateAccepted, "accepted")
 }
 
-// removeFiles deletes the file system of a container that has exited and will not run again, and takes back its
-// volumes. The container stays with its output until the managers take the task from the node, which they do when it
-// leaves its service's history, or until a user removes it. One that never ran goes at once.
+// removeFiles deletes the file system of a container that has exited and will not run again, and releases its named
+// volumes. The container stays with its output and anonymous volumes until the task leaves its service's history, or
+// until a user removes the container. A container that never ran is removed immediately.
 func (w *worker) removeFiles(ctx context.Context) error {
 	st, err := w.a.cfg.Runtime.Get(ctx, w.containerID())
 	switch {
@@ -50,7 +50,10 @@ func (w *worker) removeFiles(ctx context.Context) error {
 		err = w.a.cfg.Runtime.RemoveFiles(ctx, st.ID)
 	}
 	if err = ignoreMissing(err); err == nil {
-		err = w.releaseVolumes(ctx)
+		err = w.unmountVolumes(ctx)
+	}
+	if err == nil {
+		err = w.a.cfg.Volumes.ReleaseNamed(ctx, w.containerID())
 	}
 	if err != nil {
 		return err
