@@ -137,6 +137,8 @@ func pruneRule(q url.Values, now time.Time) (*client.PruneInfo, error) {
 			rule.KeepDuration, err = age(values[0], now)
 		case key == "id" || key == "parents" || key == "description":
 			all = append(all, key+"~="+strconv.Quote(values[0]))
+		case key == "parent": // the name in Docker's API reference
+			all = append(all, "parents~="+strconv.Quote(values[0]))
 		case key == "type":
 			all = append(all, key+"=="+strconv.Quote(values[0]))
 		case slices.Contains([]string{"inuse", "shared", "private"}, key) && (values[0] == "" || values[0] == "true"):

@@ -53,6 +53,7 @@ func TestPruneRule(t *testing.T) {
 		`filters={"type":["regular"],"id":["a,b"]}`:     `[id~="a,b",type=="regular"]`,
 		`filters={"label":["mine"],"until":["1h"]}`:     "<nil> <nil>",
 		`filters={"label!":["mine"],"shared":["true"]}`: "[shared]",
+		`filters={"parent":["a"]}`:                      `[parents~="a"]`,
 		`filters={"shared":["false"]}`:                  "invalid filter 'shared=false'",
 		`filters={"until":["soon"]}`:                    "such as 24h",
 		`filters={"until":["1h","2h"]}`:                 "accepts only one value",

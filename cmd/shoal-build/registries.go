@@ -42,6 +42,8 @@ func (n *node) registryHosts(registry string) ([]docker.RegistryHost, error) {
 type logins struct {
 	auth.UnimplementedAuthServer
 	byHost map[string]login
+	// others has the credentials for all other hosts. It may be nil.
+	others auth.AuthClient
 }
 
 type login struct{ Username, Password, IdentityToken, RegistryToken string }
@@ -53,6 +55,7 @@ func parseLogins(header string) (*logins, error) {
 		return out, nil
 	}
 	var byAddress map[string]login
+	header = strings.NewReplacer("+", "-", "/", "_").Replace(header) // dockerode uses the standard alphabet
 	raw, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(header, "="))
 	if err != nil || json.Unmarshal(raw, &byAddress) != nil {
 		return nil, errors.New("invalid X-Registry-Config header: expected a base64url-encoded JSON object of " +
@@ -77,8 +80,10 @@ func hostOfLogin(address string) string {
 func (l *logins) Register(s *grpc.Server) { auth.RegisterAuthServer(s, l) }
 
 // Credentials implements auth.AuthServer. Without a user, the secret is an identity token.
-func (l *logins) Credentials(_ context.Context, r *auth.CredentialsRequest) (*auth.CredentialsResponse, error) {
-	switch found := l.byHost[r.Host]; {
+func (l *logins) Credentials(ctx context.Context, r *auth.CredentialsRequest) (*auth.CredentialsResponse, error) {
+	switch found, known := l.byHost[r.Host]; {
+	case !known && l.others != nil:
+		return l.others.Credentials(ctx, r)
 	case found.IdentityToken != "":
 		return &auth.CredentialsResponse{Secret: found.IdentityToken}, nil
 	case found.RegistryToken != "" && found.Password == "":

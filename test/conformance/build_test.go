@@ -29,9 +29,10 @@ import (
 func TestBuild(t *testing.T) {
 	cache := labtest.Cache(t)
 	plugins := filepath.Join(cache, "clients", "builder", "bin")
+	modules := filepath.Join(cache, "clients", "node", "node_modules")
 	for _, program := range []string{
 		filepath.Join(filepath.Dir(labtest.Program(t, "shoald")), "shoal-build"),
-		filepath.Join(plugins, "docker-buildx"),
+		filepath.Join(plugins, "docker-buildx"), filepath.Join(modules, "dockerode"),
 	} {
 		if _, err := os.Stat(program); err != nil {
 			need.Feature(t, "shoal-build", fmt.Errorf("%w: make test-builder gets it", err))
@@ -48,6 +49,7 @@ func TestBuild(t *testing.T) {
 	p := params(l, client{dir: plugins}, map[string]string{
 		"PRIVATE": privateRegistry(t, l), "PLAIN": open, "OLD": filepath.Join(cache, "docker", "20.10", "docker"),
 		"STATE": l.Hosts()[0].State, "EXEC": filepath.Join(l.Hosts()[0].Dir, "exec"), "PATIENCE": "90s",
+		"NODE_PATH": modules,
 	})
 	p.Dir = filepath.Join("testdata", "build")
 	setup := p.Setup
