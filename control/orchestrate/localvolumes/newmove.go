@@ -153,7 +153,9 @@ func describeUsers(v View, m *api.VolumeMove, users []user) (tasks []*api.Task, 
 		replacement := orchestrate.Clone(u.task)
 		replacement.Spec = *spec
 		tasks = append(tasks, replacement)
-		image := api.MoveImage{Name: spec.ContainerSpec.Image, RegistryAuth: s.RegistryAuth}
+		image := api.MoveImage{
+			Name: s.ImageDigests.Ref(spec.ContainerSpec.Image, api.AnyArchitecture), RegistryAuth: s.RegistryAuth,
+		}
 		if !slices.Contains(m.Images, image) {
 			m.Images = append(m.Images, image)
 		}
