@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -246,8 +247,28 @@ func (e *AllowEntry) readName(text string) (err error) {
 		return errors.New("a wildcard must be the first part of a name, as in *.example.com")
 	}
 	e.Kind = PeerName
-	e.Name, err = ParseHostPattern(text)
+	name := strings.TrimSuffix(text, ".")
+	if e.Name, err = ParseHostPattern(text); err != nil && len(name) <= maxDNSName && dnsPattern.MatchString(name) {
+		e.Name, err = strings.ToLower(name), nil
+	}
 	return err
+}
+
+const maxDNSName = 253
+
+// dnsPattern also matches the names that clients look up but that are not valid host names, such as
+// _mongodb._tcp.example.com and r3---sn-4g5e6nsz.example.com.
+var dnsPattern = regexp.MustCompile(`^(\*\.)?([\w-]{1,63}\.)+[A-Za-z_][\w-]{0,62}$`)
+
+// NonHostName returns the first name in a value of AllowTo that is not a valid host name, or "".
+func NonHostName(value string) string {
+	entries, _ := ParseAllowList(AllowTo, value) // an invalid list has no entries
+	for _, e := range entries {
+		if _, err := ParseHostPattern(e.Name); e.Kind == PeerName && err != nil {
+			return e.Name
+		}
+	}
+	return ""
 }
 
 func (e *AllowEntry) readService(text string) error {

@@ -28,6 +28,8 @@ func TestParseAllowList(t *testing.T) {
 		{AllowFrom, "[2001:db8::/32]:22, [2001:db8::]/32:22, 2001:db8::/32:22", "[2001:db8::/32]:22"},
 		{AllowFrom, "[2001:db8::1]:22, 2001:db8::1:22", "[2001:db8::1]:22, 2001:db8::1:22"},
 		{AllowTo, "API.Example.com.:443, *.example.com", "api.example.com:443, *.example.com"},
+		{AllowTo, "_MongoDB._tcp.db.example.com., *._tcp.a.com", "_mongodb._tcp.db.example.com, *._tcp.a.com"},
+		{AllowTo, "my_bucket.example.com:443, r3---sn.a.com", "my_bucket.example.com:443, r3---sn.a.com"},
 		{AllowTo, "any:443, 0.0.0.0/0:53/udp, ::/0", "any:443, 0.0.0.0/0:53/udp, ::/0"},
 	} {
 		entries, err := ParseAllowList(tt.label, tt.value)
@@ -67,6 +69,10 @@ func TestInvalidAllowValues(t *testing.T) {
 		{AllowTo, "stack", AllowFrom},
 		{AllowTo, "api.*.com", "first part"},
 		{AllowTo, "example.com/path", "invalid entry"},
+		{AllowTo, "_sip..example.com", "invalid entry"},
+		{AllowTo, "_sip.10.0.0.1", "invalid entry"},
+		{AllowTo, "_" + strings.Repeat("a", 63) + ".example.com", "invalid entry"},
+		{AllowTo, strings.Repeat("_a.", 84) + "com", "invalid entry"},
 		{AllowMode, "audit", "use enforce or watch"},
 		{AllowMode, "", "use enforce or watch"},
 	} {

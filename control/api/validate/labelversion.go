@@ -42,6 +42,11 @@ func LabelVersionRules(r *Refusals, set map[string]string, c *api.Cluster, nodes
 	}
 	for _, label := range slices.Sorted(maps.Keys(set)) {
 		need, agreed, whom := labelNeeds[labels.Base(label)], c.AgreedVersion().Managers, "manager"
+		what := "label " + label
+		// An older node would fail to parse the list, and would then allow nothing.
+		if label == labels.AllowTo && labels.NonHostName(set[label]) != "" {
+			need.since, what = 5, "the name "+labels.NonHostName(set[label])+" in "+what
+		}
 		if need.workers {
 			agreed, whom = c.AgreedVersion().Nodes, "node"
 		}
@@ -51,8 +56,8 @@ func LabelVersionRules(r *Refusals, set map[string]string, c *api.Cluster, nodes
 		// The cluster's version follows a moment after the last node's.
 		old := api.OlderNodes(nodes(), need.since, func(n *api.Node) bool { return need.workers || n.IsManager() })
 		if old != "" {
-			r.Add("version for "+label, set[label], api.Errorf(api.Unavailable, "label %s requires every %s to "+
-				"run Shoal protocol version %d or newer: %s", label, whom, need.since, old))
+			r.Add("version for "+label, set[label], api.Errorf(api.Unavailable, "%s requires every %s to "+
+				"run Shoal protocol version %d or newer: %s", what, whom, need.since, old))
 		}
 	}
 }

@@ -67,3 +67,16 @@ func TestLabelsWaitForUpgrades(t *testing.T) {
 		}
 	}
 }
+
+func TestSRVNamesWaitForUpgrades(t *testing.T) {
+	old := &api.Node{}
+	old.Description = api.WithVersion(swarm.NodeDescription{Hostname: "h2"}, 4)
+	for value, rejected := range map[string]bool{"example.com, 10.0.0.0/8": false, "a.com, _sip._udp.a.com": true} {
+		err := Change(func(r *Refusals, set map[string]string) {
+			LabelVersionRules(r, set, &api.Cluster{}, func() []*api.Node { return []*api.Node{old} })
+		}, map[string]string{labels.AllowTo: value})
+		if (err != nil) != rejected || rejected && !strings.Contains(err.Error(), "_sip._udp.a.com") {
+			t.Errorf("%s: got %v", value, err)
+		}
+	}
+}
