@@ -20,6 +20,9 @@ const (
 	maxComments = 20
 	// maxPeerBytes exceeds the length of every valid name.
 	maxPeerBytes = 260
+	// discardPort is the UDP port in the entry for a peer that was only looked up or pinged. Every entry allows lookups
+	// and pings, and this port allows nothing else of use.
+	discardPort = 9
 )
 
 // Suggestion is the suggested value of one label.
@@ -60,7 +63,13 @@ func (s Service) Suggest(label string, watched bool, connections []Connection) S
 		g.explainOmitted(connections, s.Allows)
 		return Suggestion{Comments: g.comments}
 	}
+	existing := len(g.entries)
 	g.addObserved(connections)
+	if slices.ContainsFunc(g.entries[existing:], func(e labels.AllowEntry) bool {
+		return e.Kind == labels.PeerContainers
+	}) {
+		g.commentf("containers allows all standalone containers on the service's networks")
+	}
 	g.explainOmitted(connections, g.allows)
 	return Suggestion{Value: labels.FormatAllowList(g.entries), Comments: g.comments}
 }
@@ -118,20 +127,24 @@ func (g *suggester) keepDefault(network string, entries []labels.AllowEntry) {
 	}
 }
 
-// entryFor returns the entry for a connection's peer and protocol, without ports. If there is none, it returns why.
+// entryFor returns the narrowest entry that allows a connection from watch mode. If there is none, it returns why.
 func (g *suggester) entryFor(c Connection) (e labels.AllowEntry, whyNot string) {
 	switch {
 	case !c.Watch:
 		return e, "rejected by the enforced policy"
-	case c.PeerKind == denials.PeerQuery:
-		return e, "only looked up"
-	case c.Protocol == ping:
-		return e, "only pinged, which any entry for the peer allows"
-	case c.Port == 0 || !slices.Contains([]string{"tcp", "udp", "sctp"}, c.Protocol):
-		return e, "only an entry without a port allows this"
+	case needsNoPort(c):
+		e = labels.AllowEntry{Protocol: "udp", First: discardPort, Last: discardPort}
+	case slices.Contains([]string{"tcp", "udp", "sctp"}, c.Protocol):
+		if c.Port == 0 {
+			return e, "the port 0 is invalid"
+		}
+		e = labels.AllowEntry{Protocol: c.Protocol, First: c.Port, Last: c.Port}
 	}
-	return g.entryForPeer(c, labels.AllowEntry{Protocol: c.Protocol})
+	return g.entryForPeer(c, e)
 }
+
+// needsNoPort reports whether every entry for the peer allows the connection.
+func needsNoPort(c Connection) bool { return c.PeerKind == denials.PeerQuery || c.Protocol == ping }
 
 // EntryFor returns the narrowest entry that would allow the connection, or "" if no entry selects only its peer.
 func (s Service) EntryFor(c Connection) string {
@@ -184,12 +197,36 @@ func (s Service) entryForAddress(c Connection, e labels.AllowEntry) (_ labels.Al
 	return e, ""
 }
 
-// addObserved adds entries for the connections that the list does not allow. If the list cannot hold all of them, the
-// peers with the most connections come first.
+// addObserved adds entries for the connections that the list does not allow. Wider entries come first, because they
+// can make narrower entries unnecessary.
 func (g *suggester) addObserved(connections []Connection) {
+	g.addWithoutRanges(connections, func(c Connection) bool { return c.Port == 0 && !needsNoPort(c) },
+		"%s allows all protocols, because one without ports was used")
+	g.addRanges(slices.DeleteFunc(slices.Clone(connections),
+		func(c Connection) bool { return c.Port == 0 || needsNoPort(c) }))
+	g.addWithoutRanges(connections, needsNoPort, "%s was only looked up or pinged: the entry uses the discard port")
+}
+
+// addWithoutRanges adds an entry and a comment about its peer for each selected connection that is not allowed yet.
+func (g *suggester) addWithoutRanges(connections []Connection, selected func(Connection) bool, comment string) {
+	for _, c := range connections {
+		if !selected(c) || len(g.entries) == labels.MaxAllowEntries || g.allows(c) {
+			continue
+		}
+		if e, whyNot := g.entryFor(c); whyNot == "" {
+			g.entries = append(g.entries, e)
+			g.commentf(comment, e.Peer())
+		}
+	}
+}
+
+// addRanges adds entries for connections to ports. If the list cannot hold all of them, the peers with the most
+// connections come first.
+func (g *suggester) addRanges(connections []Connection) {
 	observed := map[labels.AllowEntry]observedPorts{}
 	for _, c := range connections {
 		if e, whyNot := g.entryFor(c); whyNot == "" && !g.allows(c) {
+			e.First, e.Last = 0, 0
 			observed[e] = observedPorts{append(observed[e].ports, c.Port), observed[e].count + c.Count}
 		}
 	}
@@ -206,9 +243,6 @@ func (g *suggester) addObserved(connections []Connection) {
 			g.commentf("%s also covers unused ports between %d observed ports or ranges: check for a port scan", e,
 				len(ranges))
 			ranges = []labels.AllowEntry{e}
-		}
-		if e.Kind == labels.PeerContainers {
-			g.commentf("containers allows all standalone containers on the service's networks")
 		}
 		added = append(added, ranges...)
 	}

@@ -96,7 +96,9 @@ func TestSuggest(t *testing.T) {
 			comment: "shop_api (22/tcp): rejected"},
 		"ping with an entry": {label: from, want: "api:1",
 			connections: slices.Concat(client(shopAPI, ping, 0), client(shopAPI, "tcp", 1))},
-		"only a ping": {label: from, connections: client(shopAPI, ping, 0), want: "none", comment: "only pinged"},
+		"only a ping": {label: from, connections: client(shopAPI, ping, 0), want: "api:9/udp", comment: "or pinged"},
+		"a protocol without ports": {label: from, want: "api", comment: "allows all protocols",
+			connections: slices.Concat(client(shopAPI, "47", 0), client(shopAPI, "tcp", 1))},
 		"a container": {label: from, connections: with(onOverlay, connection(denials.PeerContainer, "x", "tcp", 1)),
 			want: "containers:1", comment: "all standalone containers"},
 		"open published ports": {label: from, connections: []Connection{external}, want: "none"},
@@ -104,7 +106,8 @@ func TestSuggest(t *testing.T) {
 			connections: []Connection{external}, want: "10.0.0.0/8, 203.0.113.9:80"},
 		"a masqueraded client": {label: from, own: labelSet{from: "10.0.0.0/8"}, want: "10.0.0.0/8", comment: "SNAT",
 			connections: with(func(c *Connection) { c.Masqueraded = true }, external)},
-		"destinations": {label: to, want: "[2001:db8::1]:53/udp, a.example:443", comment: "b.example (DNS query): only",
+		"destinations": {label: to, want: "[2001:db8::1]:53/udp, a.example:443, b.example:9/udp",
+			comment: "b.example was only looked up",
 			connections: with(egress, connection(denials.PeerName, "a.example", "tcp", 443),
 				connection(denials.PeerQuery, "a.example", "", 0), connection(denials.PeerQuery, "b.example", "", 0),
 				connection(denials.PeerAddress, "2001:db8::1", "udp", 53))},
@@ -164,7 +167,8 @@ func randomConnection(r *rand.Rand, hosts int) (c Connection, expressible bool) 
 		c = connection(pick(r, denials.PeerContainer, denials.PeerAddress), pick(r, hostileNames...), protocol, port)
 		c.Network, expressible = "net", c.PeerKind == denials.PeerContainer
 	default:
-		c = client(pick(r, neighbors...), pick(r, ping, "47"), 0)[0]
+		peer := pick(r, neighbors...)
+		c, expressible = client(peer, pick(r, ping, "47"), 0)[0], peer.Stack != "" || peer.Name == "backup"
 	}
 	c.Watch, c.Count = r.IntN(5) > 0, 1+r.Uint64N(9)
 	return c, expressible && c.Watch
@@ -173,7 +177,7 @@ func randomConnection(r *rand.Rand, hosts int) (c Connection, expressible bool) 
 // matches is a model of the compiled rules that does not use the code under test.
 func matches(s Service, e labels.AllowEntry, c Connection) bool {
 	addr, err := netip.ParseAddr(c.Peer)
-	return e.Covers(c.Protocol, c.Port) && map[denials.PeerKind]bool{
+	return (c.Protocol == ping || e.Covers(c.Protocol, c.Port)) && map[denials.PeerKind]bool{
 		denials.PeerService:   e.Selects(s.Ref, c.Client, s.SharesNetwork),
 		denials.PeerContainer: e.Kind == labels.PeerContainers,
 		denials.PeerName:      e.Kind == labels.PeerName && e.Name == c.Peer,
