@@ -3,6 +3,7 @@
 package netpolicy
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -139,7 +140,7 @@ func collect(namespace string, task Task, filters ...*Filter) (out []Denial, err
 	for _, filter := range filters {
 		for _, f := range netfilter.Families {
 			set := inTable(chainOf(task, filter).recordSet(f))
-			elements, err := c.GetSetElements(set)
+			elements, err := listElements(c, set)
 			if err != nil {
 				return nil, fmt.Errorf("list the elements of set %s: %w", set.Name, err)
 			}
@@ -160,6 +161,16 @@ func collect(namespace string, task Task, filters ...*Filter) (out []Denial, err
 		return nil, fmt.Errorf("delete the recorded connections: %w", err)
 	}
 	return out, nil
+}
+
+// listElements returns an error that wraps ENOENT if the set does not exist. GetSetElements does not wrap its errors.
+func listElements(c *netfilter.Conn, set *nftables.Set) ([]nftables.SetElement, error) {
+	elements, err := c.GetSetElements(set)
+	if err != nil {
+		_, lookupErr := c.GetSetByName(set.Table, set.Name)
+		err = cmp.Or(lookupErr, err)
+	}
+	return elements, err
 }
 
 func inTable(set nftables.Set) *nftables.Set {
@@ -207,7 +218,7 @@ func (d Driver) WithResolved(task Task) (_ Task, err error) {
 
 func readResolved(c *netfilter.Conn, taskID, pattern string) (addrs []netip.Addr, err error) {
 	for _, f := range netfilter.Families {
-		elements, err := c.GetSetElements(inTable(resolvedSet(peerSet(egressChain(taskID), pattern, f), f)))
+		elements, err := listElements(c, inTable(resolvedSet(peerSet(egressChain(taskID), pattern, f), f)))
 		if err != nil && !errors.Is(err, unix.ENOENT) {
 			return nil, fmt.Errorf("list the addresses of %s: %w", pattern, err)
 		}

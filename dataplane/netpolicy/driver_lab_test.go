@@ -341,7 +341,13 @@ func TestLabLearnBeforeRules(t *testing.T) {
 	established := b.open(b.outbound(remoteAddrs[0], lb.TCP, 80))
 	_, err := b.ApplyEgress(t.Context(), nil)
 	must(t, err)
-	must(t, b.learner().Add("t1", "example.com", []netip.Addr{remoteAddrs[0], remoteAddrs[3]}, false))
+	l := b.learner()
+	for _, want := range [][]netip.Addr{nil, {remoteAddrs[0], remoteAddrs[3]}} { // at first, the table does not exist
+		must(t, l.Add("t1", "example.com", want, false))
+		if got, err := l.Addrs("t1", "example.com"); err != nil || !slices.Equal(got, want) {
+			t.Fatalf("Addrs() = %v, %v, want %v", got, err, want)
+		}
+	}
 	rule := resolved("example.com")
 	for _, rule.Ports = range []Ports{{}, {lb.TCP, 80, 81}} { // a change of ports keeps the addresses
 		task := b.restricted(rule, resolved("*.example.org"))

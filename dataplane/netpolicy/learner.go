@@ -51,6 +51,17 @@ func (l *Learner) Add(taskID, pattern string, addrs []netip.Addr, renew bool) er
 	return nil
 }
 
+// Addrs returns the addresses that the task may reach through its rules for a name pattern.
+func (l *Learner) Addrs(taskID, pattern string) (addrs []netip.Addr, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	err = l.transact(func(c *netfilter.Conn) (err error) {
+		addrs, err = readResolved(c, taskID, pattern)
+		return err
+	})
+	return addrs, err
+}
+
 func (l *Learner) add(set *nftables.Set, elements []nftables.SetElement, renew bool) error {
 	queue := func(c *netfilter.Conn) error {
 		err := c.SetAddElements(set, elements)

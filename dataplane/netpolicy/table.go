@@ -18,7 +18,7 @@ import (
 	"shoal/dataplane/netfilter"
 )
 
-// ResolvedLifetime is how long a resolved address stays allowed after the last DNS response or new connection.
+// ResolvedLifetime is how long a resolved address stays allowed after its last renewal or new connection.
 const ResolvedLifetime = time.Hour
 
 // Limits of the sets that change without the daemon. Each applies to one address family.

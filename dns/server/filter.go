@@ -13,6 +13,8 @@ import (
 type Filter interface {
 	// Allow reports whether a query for a name and a record type may be forwarded.
 	Allow(name string, kind uint16) bool
+	// Forwarded receives each forwarded query, unless the response says that the name does not exist.
+	Forwarded(name string, kind uint16)
 	// Learn receives the addresses in a response before the task does, and returns the highest TTL that the response
 	// may have. After an error, the task receives SERVFAIL.
 	Learn(name string, addrs []netip.Addr) (maxTTL time.Duration, err error)
@@ -24,7 +26,9 @@ func (l *Listener) forwardFiltered(filter Filter, query *dns.Msg, network string
 	name := strings.ToLower(strings.TrimSuffix(asked.Name, "."))
 	reply := new(dns.Msg)
 	if filter.Allow(name, asked.Qtype) {
-		reply = l.resolveFiltered(filter, query, name, network, limit)
+		if reply = l.resolveFiltered(filter, query, name, network, limit); reply.Rcode != dns.RcodeNameError {
+			filter.Forwarded(name, asked.Qtype)
+		}
 	} else {
 		// musl ignores REFUSED and waits for its timeout. NXDOMAIN also lets a client try its search domains.
 		l.s.stats.count(refused, asked.Qtype, time.Now())

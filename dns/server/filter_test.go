@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +15,8 @@ import (
 
 // oneName is a Filter that allows api.example.
 type oneName struct {
+	forwarded atomic.Int32
+
 	err error
 
 	mu      sync.Mutex
@@ -21,6 +24,8 @@ type oneName struct {
 }
 
 func (*oneName) Allow(name string, _ uint16) bool { return name == "api.example" }
+
+func (f *oneName) Forwarded(string, uint16) { f.forwarded.Add(1) }
 
 func (f *oneName) Learn(name string, addrs []netip.Addr) (time.Duration, error) {
 	f.mu.Lock()
@@ -156,6 +161,19 @@ func TestFilteredResponseFallsBackToTCP(t *testing.T) {
 		}
 		if m := b.ask("tcp", "api.example", dns.TypeA); len(m.Answer) != 200 || len(f.lastLearned()) != 200 {
 			t.Errorf("TCP: %d records, %d learned", len(m.Answer), len(f.lastLearned()))
+		}
+	}
+}
+
+func TestForwardedOmitsNamesThatDoNotExist(t *testing.T) {
+	for rcode, want := range map[int]int32{dns.RcodeSuccess: 1, dns.RcodeServerFailure: 1, dns.RcodeNameError: 0} {
+		f := &oneName{}
+		b, _ := serveFiltered(t, f, func(w dns.ResponseWriter, q *dns.Msg) {
+			_ = w.WriteMsg(new(dns.Msg).SetRcode(q, rcode)) // the client reports a missing response
+		})
+		b.ask("udp", "api.example", dns.TypeSRV)
+		if got := f.forwarded.Load(); got != want {
+			t.Errorf("%s: the filter received %d queries, want %d", dns.RcodeToString[rcode], got, want)
 		}
 	}
 }

@@ -259,11 +259,27 @@ func TestRecordIsNotConfirmedBeforeItsServiceIsApplied(t *testing.T) {
 func TestRepairRestoresResolvedAddresses(t *testing.T) {
 	b, p := newPolicyBed(t, "api", "example.com")
 	b.mustAttach(t)
-	p.egress, b.fullSync, b.suspects.all = nil, time.Time{}, true
-	b.expectStep(t, nil, "inbound task-t1, egress .")
-	b.expectStep(t, nil, "")
-	if repairs := b.names.tasks["t1"].Policy.Repairs; repairs != 1 {
-		t.Errorf("the DNS server knows of %d repairs", repairs)
+	restart := func() { b.Syncer.applied.policies = newAppliedState().policies }
+	for _, c := range []struct {
+		name  string
+		event func()
+	}{
+		{"while the daemon runs", func() {}},
+		{"with a change of the label", func() { b.setPolicy("api", "example.com, example.org") }},
+		{"while the daemon is down", restart},
+		{"while the next daemon is down", restart},
+	} {
+		before := b.names.tasks["t1"].Policy.Repairs
+		p.egress, b.fullSync, b.suspects.all = nil, time.Time{}, true
+		c.event()
+		for range 2 {
+			if err := b.step(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if after := b.names.tasks["t1"].Policy.Repairs; after <= before {
+			t.Errorf("the DNS server does not learn of a flush %s", c.name)
+		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
@@ -43,8 +44,9 @@ type appliedPolicies struct {
 	egress map[string]*netpolicy.Filter
 	// revokeInbound and revokeEgress contain the tasks whose open connections are not yet checked against new rules.
 	revokeInbound, revokeEgress map[string]bool
-	// repairs counts the repairs of the host's table.
-	repairs int
+	// repairs identifies the last change of the host's table that may have lost resolved addresses. It is a timestamp,
+	// because the DNS server compares it with the value from an earlier daemon.
+	repairs int64
 }
 
 func policyOf(out plan.Output, taskID string) (task netpolicy.Task, found bool) {
@@ -155,8 +157,9 @@ func (s *Syncer) applyEgress(ctx context.Context, out plan.Output, full bool) er
 		return newNamespaceError(fmt.Errorf("update the egress rules of the network policy: %w", err), namespaces...)
 	}
 	a.egress = desired
-	if same && len(newRules) > 0 { // the resolved addresses may be lost too
-		a.repairs++
+	// A flush of the ruleset can coincide with any other change, and can happen while no daemon runs.
+	if slices.ContainsFunc(newRules, func(id string) bool { return before == nil || before[id] != nil }) {
+		a.repairs = max(a.repairs+1, time.Now().UnixNano())
 		s.loop.Trigger()
 	}
 	for _, id := range newRules {

@@ -2,6 +2,7 @@ package resolver
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"net/netip"
 	"slices"
@@ -27,8 +28,8 @@ type Policy struct {
 	Excluded []netip.Prefix `json:",omitempty"`
 	// Overlays contains the subnets of the task's networks. Only the task's namespace can reach a DNS server there.
 	Overlays []netip.Prefix `json:",omitempty"`
-	// Repairs changes after the daemon has restored the egress rules, whose sets may then be empty.
-	Repairs int `json:",omitempty"`
+	// Repairs changes after the daemon has rewritten the egress rules, whose sets may then be empty.
+	Repairs int64 `json:",omitempty"`
 }
 
 // Lookups is what a restricted task has looked up.
@@ -50,11 +51,11 @@ type DeniedName struct {
 const (
 	maxAnswers     = 4096
 	maxDeniedNames = 256
-	maxNamesOfAddr = 16
+	maxNamesOfAddr = labels.MaxAllowEntries
 )
 
-// The TTL of a response and renewAfter together stay below netpolicy.ResolvedLifetime, so an address remains allowed
-// for as long as a client may cache it.
+// Many clients ignore TTLs, so all remembered answers are renewed every renewAfter. The TTL of a response and
+// renewAfter together stay below netpolicy.ResolvedLifetime, so a forgotten answer remains allowed for its TTL.
 const (
 	maxTTL     = netpolicy.ResolvedLifetime / 2
 	renewAfter = netpolicy.ResolvedLifetime / 4
@@ -68,9 +69,10 @@ var metadataServices = []netip.Addr{
 // learner allows a task to reach addresses. netpolicy.Learner implements it.
 type learner interface {
 	Add(taskID, pattern string, addrs []netip.Addr, renew bool) error
+	Addrs(taskID, pattern string) ([]netip.Addr, error)
 }
 
-// answer is one address of a name.
+// answer is one address of a name. The name is a pattern if the answer was recovered from the kernel.
 type answer struct {
 	name string
 	addr netip.Addr
@@ -83,9 +85,13 @@ type nameFilter struct {
 
 	mu     sync.Mutex
 	policy Policy
-	// answers contains the time at which the lifetime of each recent answer last started.
+	// answers contains the time at which the task last received each answer, accurate to renewAfter.
 	answers map[answer]time.Time
-	denied  map[DeniedName]uint64
+	// renewed is the time of the last renewal of all answers.
+	renewed time.Time
+	// recovered is set once the answers include the addresses that an earlier process has allowed.
+	recovered bool
+	denied    map[DeniedName]uint64
 }
 
 func newNameFilter(taskID string, l learner) *nameFilter {
@@ -101,18 +107,78 @@ func (f *nameFilter) setPolicy(p Policy) error {
 		if slices.Contains(f.policy.Patterns, pattern) && p.Repairs == f.policy.Repairs {
 			continue
 		}
-		var addrs []netip.Addr
-		for a := range f.answers {
-			if matches(pattern, a.name) && p.mayLearn(a.addr) {
-				addrs = append(addrs, a.addr)
-			}
-		}
-		if err := f.learner.Add(f.taskID, pattern, addrs, false); err != nil {
+		if err := f.learner.Add(f.taskID, pattern, f.addrsOf(pattern, p), false); err != nil {
 			return err
 		}
 	}
 	f.policy = p
 	return nil
+}
+
+// addrsOf returns the remembered addresses that a pattern of the policy allows. The caller holds f.mu.
+func (f *nameFilter) addrsOf(pattern string, p Policy) (addrs []netip.Addr) {
+	for a := range f.answers {
+		if matches(pattern, a.name) && p.mayLearn(a.addr) {
+			addrs = append(addrs, a.addr)
+		}
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return slices.Compact(addrs)
+}
+
+// recoverAnswers remembers the addresses that an earlier process has allowed. The caller holds f.mu.
+func (f *nameFilter) recoverAnswers() error {
+	for _, pattern := range f.policy.Patterns {
+		addrs, err := f.learner.Addrs(f.taskID, pattern)
+		if err != nil {
+			return err
+		}
+		known := f.addrsOf(pattern, f.policy)
+		for _, addr := range addrs {
+			if _, found := slices.BinarySearchFunc(known, addr, netip.Addr.Compare); !found {
+				f.answers[answer{pattern, addr}] = time.Time{}
+			}
+		}
+	}
+	f.limitAnswers()
+	return nil
+}
+
+// renewIfDue keeps the remembered addresses from expiring. A client such as nginx resolves a name only at its start.
+func (f *nameFilter) renewIfDue() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if time.Since(f.renewed) < renewAfter {
+		return nil
+	}
+	f.renewed = time.Now() // also after an error, because several attempts fit into the lifetime
+	var errs []error
+	if !f.recovered {
+		errs = append(errs, f.recoverAnswers())
+		f.recovered = errs[0] == nil
+	}
+	for _, pattern := range f.policy.Patterns {
+		errs = append(errs, f.learner.Add(f.taskID, pattern, f.addrsOf(pattern, f.policy), true))
+	}
+	return errors.Join(errs...)
+}
+
+// limitAnswers forgets half of too many answers. It keeps the same number of the newest answers for each name, so that
+// a name with ever-changing addresses cannot displace a name that was resolved only once. The caller holds f.mu.
+func (f *nameFilter) limitAnswers() {
+	if len(f.answers) <= maxAnswers {
+		return
+	}
+	all := slices.SortedFunc(maps.Keys(f.answers), func(a, b answer) int { return f.answers[b].Compare(f.answers[a]) })
+	rank, count := map[answer]int{}, map[string]int{}
+	for _, a := range all {
+		rank[a] = count[a.name]
+		count[a.name]++
+	}
+	slices.SortStableFunc(all, func(a, b answer) int { return cmp.Compare(rank[a], rank[b]) })
+	for _, a := range all[maxAnswers/2:] {
+		delete(f.answers, a)
+	}
 }
 
 // matches rejects names with escapes, in which a dot can be part of a label.
@@ -132,15 +198,35 @@ func contains(prefixes []netip.Prefix, addr netip.Addr) bool {
 func (f *nameFilter) Allow(name string, kind uint16) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.policy.AllNames || slices.ContainsFunc(f.policy.Patterns, func(p string) bool { return matches(p, name) }) {
+	if f.policy.Watch || f.policy.lists(name) {
 		return true
 	}
+	f.record(name, kind)
+	return false
+}
+
+// Forwarded implements server.Filter. Watch mode thus omits names that do not exist, such as those that a search domain
+// produces. Enforcement does not change their response, so they need no entry.
+func (f *nameFilter) Forwarded(name string, kind uint16) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.policy.Watch && !f.policy.lists(name) {
+		f.record(name, kind)
+	}
+}
+
+func (p Policy) lists(name string) bool {
+	return p.AllNames || slices.ContainsFunc(p.Patterns, func(pattern string) bool { return matches(pattern, name) })
+}
+
+// record counts a query for an unlisted name. The caller holds f.mu.
+func (f *nameFilter) record(name string, kind uint16) {
 	// Many servers look up the name of each client, and work without the result.
+	reverse := kind == dns.TypePTR && (strings.HasSuffix(name, ".in-addr.arpa") || strings.HasSuffix(name, ".ip6.arpa"))
 	key := DeniedName{Name: name, Watch: f.policy.Watch}
-	if _, known := f.denied[key]; kind != dns.TypePTR && (known || len(f.denied) < maxDeniedNames) {
+	if _, known := f.denied[key]; !reverse && (known || len(f.denied) < maxDeniedNames) {
 		f.denied[key]++
 	}
-	return f.policy.Watch
 }
 
 // Learn implements server.Filter.
@@ -163,12 +249,7 @@ func (f *nameFilter) Learn(name string, addrs []netip.Addr) (time.Duration, erro
 			f.answers[answer{name, addr}] = now
 		}
 	}
-	if len(f.answers) > maxAnswers {
-		newestFirst := func(a, b answer) int { return f.answers[b].Compare(f.answers[a]) }
-		for _, a := range slices.SortedFunc(maps.Keys(f.answers), newestFirst)[maxAnswers/2:] {
-			delete(f.answers, a)
-		}
-	}
+	f.limitAnswers()
 	return maxTTL, nil
 }
 
@@ -197,7 +278,8 @@ func (f *nameFilter) lookups(addrs []netip.Addr) Lookups {
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	for a := range f.answers {
 		_, wanted := slices.BinarySearchFunc(addrs, a.addr, netip.Addr.Compare)
-		if wanted && len(out.Names[a.addr]) < maxNamesOfAddr {
+		usable := f.policy.mayLearn(a.addr) && !strings.HasPrefix(a.name, "*.")
+		if wanted && usable && len(out.Names[a.addr]) < maxNamesOfAddr {
 			out.Names[a.addr] = append(out.Names[a.addr], a.name)
 		}
 	}

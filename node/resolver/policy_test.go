@@ -28,6 +28,8 @@ func (l *fakeLearner) Add(_, pattern string, addrs []netip.Addr, renew bool) err
 	return l.err
 }
 
+func (l *fakeLearner) Addrs(_, _ string) ([]netip.Addr, error) { return nil, l.err }
+
 func (l *fakeLearner) expect(t *testing.T, want ...string) {
 	t.Helper()
 	if !slices.Equal(l.calls, want) {
@@ -74,15 +76,22 @@ func TestAllowedNames(t *testing.T) {
 func TestDeniedNamesAreCounted(t *testing.T) {
 	for _, watch := range []bool{false, true} {
 		f, _ := filterWith(t, Policy{Watch: watch})
-		if f.Allow("a.test", dns.TypeA) != watch || f.Allow("a.test", dns.TypeAAAA) != watch ||
-			f.Allow("1.113.0.203.in-addr.arpa", dns.TypePTR) != watch {
+		ask := func(name string, kind uint16) bool {
+			allowed := f.Allow(name, kind)
+			if allowed {
+				f.Forwarded(name, kind)
+			}
+			return allowed
+		}
+		if ask("a.test", dns.TypeA) != watch || ask("a.test", dns.TypePTR) != watch ||
+			ask("1.113.0.203.in-addr.arpa", dns.TypePTR) != watch {
 			t.Errorf("watch = %t: wrong verdict", watch)
 		}
 		if got := f.lookups(nil).Denied; !slices.Equal(got, []DeniedName{{"a.test", watch, 2}}) {
 			t.Errorf("watch = %t: denied %+v", watch, got)
 		}
 		for i := range 2 * maxDeniedNames {
-			f.Allow(fmt.Sprint(i, ".test"), dns.TypeA)
+			ask(fmt.Sprint(i, ".test"), dns.TypeA)
 		}
 		if n := len(f.lookups(nil).Denied); n != maxDeniedNames || f.lookups(nil).Denied != nil {
 			t.Errorf("watch = %t: %d denied names, want %d once", watch, n, maxDeniedNames)
@@ -140,13 +149,17 @@ func TestNewPatternReceivesTheAddressesFromWatchMode(t *testing.T) {
 
 func TestAnswersAreBounded(t *testing.T) {
 	f, _ := filterWith(t, Policy{Watch: true})
-	addr := netip.MustParseAddr("198.18.0.0")
+	addr, once := netip.MustParseAddr("198.18.0.0"), netip.MustParseAddr("203.0.113.1")
+	learn(t, f, "example.org", once.String())
 	for range 10_000 {
 		addr = addr.Next()
 		learn(t, f, "example.com", addr.String())
 	}
 	if len(f.answers) > maxAnswers || f.lookups([]netip.Addr{addr}).Names[addr] == nil {
 		t.Errorf("%d answers, want at most %d including the newest", len(f.answers), maxAnswers)
+	}
+	if f.lookups([]netip.Addr{once}).Names[once] == nil {
+		t.Error("the changing addresses have displaced the only address of another name")
 	}
 }
 
@@ -159,4 +172,60 @@ func TestServersOutsideTheTasksNetworks(t *testing.T) {
 			t.Errorf("isOutside(%s) = %t", server, !want)
 		}
 	}
+}
+
+// expiringSets is a learner whose addresses expire like those in the kernel, by pattern.
+type expiringSets map[answer]time.Time
+
+func (s expiringSets) Add(_, pattern string, addrs []netip.Addr, renew bool) error {
+	for _, addr := range addrs {
+		if a := (answer{pattern, addr}); renew || !time.Now().Before(s[a]) {
+			s[a] = time.Now().Add(netpolicy.ResolvedLifetime)
+		}
+	}
+	return nil
+}
+
+func (s expiringSets) Addrs(_, pattern string) (addrs []netip.Addr, _ error) {
+	for a, expires := range s {
+		if a.name == pattern && time.Now().Before(expires) {
+			addrs = append(addrs, a.addr)
+		}
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return addrs, nil
+}
+
+// serving returns a process that serves one restricted task, and the task's filter.
+func serving(t *testing.T, policy Policy, sets expiringSets) (*process, *nameFilter) {
+	h := &servedTask{}
+	if _, err := h.configure(Task{ID: "t1", Policy: &policy}, sets); err != nil {
+		t.Fatal(err)
+	}
+	return &process{tasks: map[string]*servedTask{"t1": h}}, h.filter.Load()
+}
+
+func TestNameResolvedOnceStaysAllowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		policy, sets := Policy{Patterns: []string{"example.com", "*.example.org"}}, expiringSets{}
+		p, f := serving(t, policy, sets)
+		learn(t, f, "example.com", "203.0.113.1")
+		learn(t, f, "example.com", "203.0.113.2") // another process of the task receives another response
+		learn(t, f, "a.example.org", "203.0.113.3")
+		for _, process := range []string{"first", "replacement"} {
+			for range 24 * 60 {
+				time.Sleep(time.Minute)
+				p.renew()
+			}
+			for pattern, want := range map[string]int{"example.com": 2, "*.example.org": 1} {
+				if addrs, err := sets.Addrs("t1", pattern); err != nil || len(addrs) != want {
+					t.Fatalf("after a day with the %s process, %s allows %v: %v", process, pattern, addrs, err)
+				}
+			}
+			p, f = serving(t, policy, sets)
+		}
+		if names := f.lookups([]netip.Addr{netip.MustParseAddr("203.0.113.3")}).Names; len(names) > 0 {
+			t.Errorf("a pattern is reported as a name: %v", names)
+		}
+	})
 }

@@ -76,6 +76,24 @@ func Main(dir string) error {
 func (p *process) Check() {
 	p.sweep()
 	p.machine.reload()
+	p.renew()
+}
+
+// renew keeps the resolved addresses of all restricted tasks allowed.
+func (p *process) renew() {
+	p.mu.Lock()
+	filters := map[string]*nameFilter{}
+	for id, h := range p.tasks {
+		if f := h.filter.Load(); f != nil {
+			filters[id] = f
+		}
+	}
+	p.mu.Unlock()
+	for id, f := range filters {
+		if err := f.renewIfDue(); err != nil {
+			p.logger.Warn("failed to renew the resolved addresses of a task", "task", id, "error", err)
+		}
+	}
 }
 
 // sweep closes the sockets of tasks whose namespace was deleted: an open socket keeps the namespace alive.

@@ -206,7 +206,7 @@ type upstream struct {
 func (u *upstream) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
 	q, reply := query.Question[0], new(dns.Msg).SetReply(query)
 	u.names.Store(q.Name, true)
-	if q.Qtype == dns.TypeA {
+	if q.Qtype == dns.TypeA && !strings.HasPrefix(q.Name, "_") { // SRV names have no addresses
 		reply.Answer = []dns.RR{
 			&dns.CNAME{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeCNAME, Class: q.Qclass}, Target: "cdn.test."},
 			&dns.A{Hdr: dns.RR_Header{Name: "cdn.test.", Rrtype: dns.TypeA, Class: q.Qclass}, A: u.addr.AsSlice()}}
@@ -271,14 +271,17 @@ func names(c *cluster) {
 	worker := c.task(spec.Name)
 	c.must(c.expectResponse(worker, "api.bank.test.", dns.RcodeSuccess))
 	old := c.open(worker, "tcp", first)
-	if out := c.netctl("allow", "suggest", "pay"); !strings.Contains(out, `shoal.allow.to: "api.bank.test:7001"`) {
+	const suggested = "api.bank.test:7001, _db._tcp.bank.test:9/udp"
+	c.must(c.expectResponse(worker, "_db._tcp.bank.test.", dns.RcodeSuccess))
+	if out := c.netctl("allow", "suggest", "pay"); !strings.Contains(out, `shoal.allow.to: "`+suggested+`"`) {
 		c.Fatalf("netctl allow suggest printed:\n%s", out)
 	}
 
-	c.setLabel(spec.Name, labels.AllowTo, "api.bank.test:7001")
+	c.setLabel(spec.Name, labels.AllowTo, suggested)
 	labtest.Eventually(c, 30*time.Second, "enforcement", func() error { return c.expect(worker, second, false) })
 	c.must(c.use(old), c.expect(worker, first, true)) // the task has not resolved the name again
-	c.must(c.expectResponse(worker, "secret.tunnel.test.", dns.RcodeNameError))
+	c.must(c.expectResponse(worker, "_db._tcp.bank.test.", dns.RcodeSuccess),
+		c.expectResponse(worker, "secret.tunnel.test.", dns.RcodeNameError))
 	if _, err := c.query(worker, u.addr.String(), "secret.tunnel.test."); !errors.Is(err, unix.ECONNREFUSED) {
 		c.Errorf("a direct query to the task's own DNS server returned %v", err)
 	}
@@ -293,6 +296,13 @@ func names(c *cluster) {
 		c.expect(worker, second, true), c.expect(worker, first, false),
 		c.expectResponse(worker, "api.bank.test.", dns.RcodeNameError))
 	c.must(c.lab.Heal(c.Context()), c.expect(worker, second, true))
+
+	host := c.lab.Hosts()[2]
+	c.must(c.lab.KillDaemon(c.Context(), host), host.Command(c.Context(), "nft", "flush", "ruleset").Run(),
+		c.lab.Heal(c.Context()))
+	labtest.Eventually(c, 30*time.Second, "the repair of the rules and the resolved address", func() error {
+		return errors.Join(c.expect(worker, first, false), c.expect(worker, second, true))
+	})
 
 	c.must(policy.SetLabels(c.Context(), c.lab, spec.Name, nil))
 	labtest.Eventually(c, 30*time.Second, "the removal of the label", func() error {
