@@ -97,9 +97,11 @@ func createAddressCommand(docker command.Cli) *cobra.Command {
 Choose an unused address in the subnet of the nodes, outside the range of any
 DHCP server. You can specify one IPv4 and one IPv6 address, which move together.
 
-If another machine uses the address, or no node is eligible, the command exits
-with code 1. The address remains defined, and a node takes it as soon as the
-problem is fixed. Run this command on a manager.`,
+If a node or another machine uses the address, the command removes the floating
+address again and exits with code 1. With --detach, the address remains defined,
+and a node takes it as soon as it is free. If no node is eligible, the command
+exits with code 1, and the address remains defined. Run this command on a
+manager.`,
 		Example: `  netctl address create web 192.168.1.80
 
   # Use IPv4 and IPv6, and only nodes with the label edge=1
@@ -184,7 +186,10 @@ func createAddress(ctx context.Context, docker command.Cli, spec api.AddressSpec
 	if err != nil {
 		return fmt.Errorf("created %s, but its holder is unknown: %w: run netctl address ls", created.Spec.Name, err)
 	}
-	if a.Holder == "" || a.Conflict != "" || len(a.OtherHolders) > 0 {
+	if a.Conflict = cmp.Or(a.Conflict, a.ForeignHolder()); a.Conflict != "" {
+		return rejectAddress(ctx, docker, a)
+	}
+	if a.Holder == "" || len(a.OtherHolders) > 0 {
 		p := a.Failure()
 		return fmt.Errorf("%s\n  %s\n  %s\nThe address remains defined, and works when the problem is fixed",
 			p.Title, oneLine(p.Reason), oneLine(p.Advice))
@@ -192,6 +197,19 @@ func createAddress(ctx context.Context, docker command.Cli, spec api.AddressSpec
 	printHolder(docker.Out(), a)
 	printAddressDetails(docker.Out(), a)
 	return nil
+}
+
+// rejectAddress removes a new address that has a conflict. A node would otherwise take the address as soon as the other
+// machine reboots.
+func rejectAddress(ctx context.Context, docker command.Cli, a overview.Address) error {
+	p, result := a.Failure(), "The address was not created"
+	if a.HolderID != "" {
+		result = "  " + oneLine(a.HolderAdvice()) + "\n" + result
+	}
+	if err := call(ctx, docker, http.MethodDelete, addressPath(a.Name), nil, new(api.Address)); err != nil {
+		result = fmt.Sprintf("The address remains defined (%v): run netctl address rm %s", err, a.Name)
+	}
+	return fmt.Errorf("%s\n  %s\n%s", p.Title, oneLine(p.Reason), result)
 }
 
 // awaitAddress polls an address until done accepts it or holderTimeout has passed, and returns its last state.

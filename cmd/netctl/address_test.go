@@ -52,7 +52,8 @@ func TestAddressCommands(t *testing.T) {
 		{"status", held, "no problems found\n" + holder, ""},
 		{create, held, holder + details, ""},
 		{create, response(ineligible), "", "No node holds the floating address web\n  h3 and 1 more: no link\n"},
-		{create, response(`"Holder":"h1","Conflict":"in use"`), "", "conflicts with another machine\n  in use\n"},
+		{create, response(`"Holder":"h1","Conflict":"in use"`), "", "  in use\nThe address was not created"},
+		{create, response(`"Holder":"192.168.1.9"`), "", "advertises the same address and VRID\nThe address was not"},
 		{create + " --detach", response(ineligible), "web\n", ""},
 		{create + " --vrid 256", held, "", "use a number from 1 to 255"},
 		{create + " --vrid 0", held, "", "use a number from 1 to 255"},
@@ -64,6 +65,10 @@ func TestAddressCommands(t *testing.T) {
 		if out != c.output || (err != nil) != (c.failure != "") ||
 			err != nil && !strings.Contains(err.Error(), c.failure) {
 			t.Errorf("%s prints %q and returns %v, want %q and %q", c.args, out, err, c.output, c.failure)
+		}
+		removed := strings.Contains(d.asked, "/addresses/web")
+		if c.args == create && removed != strings.Contains(c.failure, "The address was not") {
+			t.Errorf("the last request is %s, and the error is %v", d.asked, err)
 		}
 	}
 }

@@ -96,7 +96,7 @@ func SummarizeAddress(a *api.Address, reports []AddressReport) Address {
 		if r.Node.ID == a.Move.NodeID && !holds {
 			out.MovingTo = r.hostname()
 		}
-		if r.Reason != "" && (r.is(api.AddressHolder) || r.is(api.AddressConflict)) {
+		if r.Reason != "" && (r.is(api.AddressHolder) || r.is(api.AddressBackup) || r.is(api.AddressConflict)) {
 			out.Conflict = cmp.Or(out.Conflict, r.Reason)
 		}
 		if r.is(api.AddressHolder) && !holds {
@@ -161,6 +161,15 @@ func (a *Address) addIneligible(hostname string, state api.AddressState, reason 
 	if g.Count <= namesShown {
 		g.Nodes = append(g.Nodes, hostname)
 	}
+}
+
+// ForeignHolder describes the machine outside the cluster that the backups follow, or returns "". Only a cluster with
+// nodes of protocol version 4 follows such a machine.
+func (a Address) ForeignHolder() string {
+	if a.HolderID != "" || a.Holder == "" {
+		return ""
+	}
+	return "the machine " + a.Holder + " is not in this cluster, but advertises the same address and VRID"
 }
 
 // Undecided reports whether a node has yet to join the election, or the candidates have yet to agree on one holder.

@@ -40,8 +40,8 @@ func OfAddress(now time.Time, address *api.Address, nodes []*api.Node) Findings 
 		add("holder", a.Failure())
 	case len(a.OtherHolders) > 0 && f.passed(a.Since.Add(splitTimeout)):
 		add("split", a.Failure())
-	case a.HolderID == "" && a.Holder != "" && settled:
-		a.Conflict = "the machine " + a.Holder + " is not in this cluster, but advertises the same address and VRID"
+	case a.ForeignHolder() != "" && settled:
+		a.Conflict = a.ForeignHolder()
 		add("conflict", a.Failure())
 	case a.HolderID == "": // a backup is taking over
 	case !slices.ContainsFunc(a.Candidates, func(c Candidate) bool { return c.Degraded == "" }) && settled:
@@ -67,6 +67,12 @@ const eligibleAdvice = "A node is eligible if it has an interface in the subnet 
 const multicastAdvice = "Check that the switch or hypervisor forwards multicast between the nodes (IP protocol 112 " +
 	"to 224.0.0.18 or ff02::12)."
 
+// HolderAdvice explains a conflict of an address that a node holds. A node that receives no advertisements reports the
+// holder as a foreign machine.
+func (a Address) HolderAdvice() string {
+	return "That machine may also be the holder, " + a.Holder + ". " + multicastAdvice
+}
+
 // Failure describes an address that has several holders, a conflict, or else no holder.
 func (a Address) Failure() Problem {
 	p := Problem{Severity: Error}
@@ -80,8 +86,8 @@ func (a Address) Failure() Problem {
 	case a.Conflict != "":
 		p.Title, p.Reason = "The floating address "+a.Name+" conflicts with another machine", a.Conflict
 		p.Advice = "To change the address or its VRID, " + recreate
-		if a.Holder != "" { // a node that receives no advertisements takes the holder for a foreign machine
-			p.Advice += " That machine may also be the holder, " + a.Holder + ". " + multicastAdvice
+		if a.HolderID != "" {
+			p.Advice += " " + a.HolderAdvice()
 		}
 	default:
 		p.Title, p.Reason = "No node holds the floating address "+a.Name, a.WhyIneligible()

@@ -2,6 +2,7 @@ package addresses
 
 import (
 	"errors"
+	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -112,5 +113,30 @@ func TestCandidateReportsChangedRoles(t *testing.T) {
 	f.node = Node{}
 	if err := c.Apply(addresses, nil); err != nil || len(f.elections)+len(c.Report()) > 0 {
 		t.Errorf("a removed node has the elections %+v: %v", f.elections, err)
+	}
+}
+
+func TestOwnerDefendsItsAddressDespiteConstraints(t *testing.T) {
+	node, own := newFakeNode().node, []netip.Addr{netip.MustParseAddr("192.0.2.1")}
+	addresses := []*api.Address{{Spec: api.AddressSpec{Addrs: own, Constraints: []string{"node.labels.edge==2"}}}}
+	node.Addrs = own
+	if elections, _ := Plan(addresses, node, nil); len(elections) != 1 || !elections[0].Owned {
+		t.Errorf("the elections are %+v", elections)
+	}
+}
+
+func TestTagIdentifiesTheCluster(t *testing.T) {
+	for _, c := range []struct {
+		id       string
+		version  int
+		tag      uint16
+		untagged bool
+	}{{"a", 4, 0xca97, true}, {"b", 5, 0x3e23, false}} {
+		node := newFakeNode().node
+		node.Cluster = &api.Cluster{}
+		node.Cluster.ID, node.Cluster.ClusterVersion.Nodes = c.id, c.version
+		if e, _ := Plan([]*api.Address{{}}, node, nil); e[0].Tag != c.tag || e[0].AcceptUntagged != c.untagged {
+			t.Errorf("%+v: got %+v", c, e[0])
+		}
 	}
 }

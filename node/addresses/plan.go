@@ -1,7 +1,10 @@
 package addresses
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -15,6 +18,10 @@ import (
 type Node struct {
 	// Self must have every attribute that a constraint can name.
 	Self *api.Node
+	// Addrs contains the node's own addresses.
+	Addrs []netip.Addr
+	// Cluster is nil before the managers have sent it.
+	Cluster *api.Cluster
 	// Rank is the node's position among all nodes.
 	Rank int
 	// Isolated is set if the cluster has several other nodes, and gossip reaches none of them.
@@ -39,7 +46,9 @@ func Plan(addresses []*api.Address, n Node, meshErr error) (elections []floating
 		unmet := slices.IndexFunc(a.Spec.Constraints, func(expression string) bool {
 			return !constraint.MatchExpressions([]string{expression}, n.Self)
 		})
-		if unmet >= 0 {
+		// The owner of an address must defend it, even if the owner is no candidate.
+		owned := slices.ContainsFunc(a.Spec.Addrs, func(addr netip.Addr) bool { return slices.Contains(n.Addrs, addr) })
+		if unmet >= 0 && !owned {
 			report = append(report, api.AddressStatus{ID: a.ID, State: api.AddressIneligible,
 				Reason: fmt.Sprintf("the node does not satisfy the constraint %s", a.Spec.Constraints[unmet])})
 			continue
@@ -48,9 +57,22 @@ func Plan(addresses []*api.Address, n Node, meshErr error) (elections []floating
 		elections = append(elections, floating.Config{
 			ID: a.ID, VRID: a.Spec.VRID, Addrs: a.Spec.Addrs, Rank: n.Rank, Degraded: degraded != "",
 			Preferred: a.Move.NodeID == n.Self.ID && n.Informed && degraded == "",
+			Owned:     owned, Tag: tagOf(n.Cluster), AcceptUntagged: n.Cluster.AgreedVersion().Nodes < tagVersion,
 		})
 	}
 	return elections, report
+}
+
+// tagVersion is the protocol version that introduced floating.Config.Tag.
+const tagVersion = 5
+
+// tagOf derives the tag from the cluster's ID. Nodes of all releases must compute the same tag.
+func tagOf(c *api.Cluster) uint16 {
+	if c == nil {
+		return 0
+	}
+	sum := sha256.Sum256([]byte(c.ID))
+	return max(binary.BigEndian.Uint16(sum[:]), 1)
 }
 
 // withResults returns a copy of a planned report with the results of the elections.

@@ -179,7 +179,14 @@ func (h *host) Assign(link floating.Link, addrs []netip.Addr) error {
 	defer h.assigning.Unlock()
 	for _, addr := range addrs {
 		a := assignment{link.Index, addr}
-		if err := netlink.AddrReplace(a.request()); err != nil {
+		err := netlink.AddrAdd(a.request())
+		if errors.Is(err, unix.EEXIST) { // from an earlier process, or the node's own address since the last scan
+			if h.hostOwned()[a] {
+				return ownAddressError(addr, link.Name)
+			}
+			err = netlink.AddrReplace(a.request())
+		}
+		if err != nil {
 			return fmt.Errorf("the node failed to add %s to %s: %w", addr, link.Name, err)
 		}
 		h.assigned[a] = true
@@ -190,12 +197,32 @@ func (h *host) Assign(link floating.Link, addrs []netip.Addr) error {
 // Unassign implements floating.Host.
 func (h *host) Unassign(link floating.Link, addrs []netip.Addr) {
 	h.forget(link, addrs)
+	owned := h.hostOwned()
 	for _, addr := range addrs {
+		if owned[assignment{link.Index, addr}] {
+			continue
+		}
 		err := netlink.AddrDel(assignment{link.Index, addr}.request())
 		if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENODEV) {
 			h.logger.Warn("failed to remove a floating address, which will expire", "address", addr, "error", err)
 		}
 	}
+}
+
+// hostOwned returns the node's own addresses that the kernel would confuse with an assignment. A renewal would make
+// such an address expire. IPv4 addresses with different prefix lengths are distinct, but IPv6 addresses are not.
+func (h *host) hostOwned() map[assignment]bool {
+	addrs, err := listAddrs()
+	if err != nil {
+		h.logger.Warn("failed to check for the node's own addresses", "error", err)
+	}
+	owned := map[assignment]bool{}
+	for _, a := range addrs {
+		if p := prefix(a.IPNet); !isFloating(a) && (p.IsSingleIP() || p.Addr().Is6()) {
+			owned[assignment{a.LinkIndex, p.Addr()}] = true
+		}
+	}
+	return owned
 }
 
 // forget ends the renewal of the addresses.
@@ -220,9 +247,13 @@ func (h *host) renewAll() {
 	h.assigning.Lock()
 	all := slices.Collect(maps.Keys(h.assigned))
 	h.assigning.Unlock()
+	if len(all) == 0 {
+		return
+	}
+	owned := h.hostOwned()
 	for _, a := range all {
 		h.assigning.Lock()
-		if h.assigned[a] {
+		if h.assigned[a] && !owned[a] {
 			if err := netlink.AddrReplace(a.request()); err != nil {
 				h.logger.Warn("failed to renew a floating address", "address", a.addr, "error", err)
 			}

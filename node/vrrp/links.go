@@ -36,15 +36,14 @@ type hostLink struct {
 // readLinks returns the interfaces in the order of their indexes. It does not list all links, because a node has
 // several for each container.
 func readLinks() (links []hostLink, err error) {
-	addrs, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addrs, err := listAddrs()
 	if err != nil {
-		return nil, fmt.Errorf("list the host's addresses: %w", err)
+		return nil, err
 	}
 	byIndex, needRoutes := map[int]hostLink{}, false
 	for _, a := range addrs {
 		l, p := byIndex[a.LinkIndex], prefix(a.IPNet)
-		if p.IsSingleIP() && a.Flags&unix.IFA_F_NOPREFIXROUTE != 0 && a.PreferedLft == 0 &&
-			uint32(a.ValidLft) <= uint32(floating.Lifetime/time.Second) {
+		if isFloating(a) {
 			l.floating = append(l.floating, p.Addr())
 		} else {
 			l.own = append(l.own, p)
@@ -83,6 +82,37 @@ func readLinks() (links []hostLink, err error) {
 		links = append(links, l)
 	}
 	return links, nil
+}
+
+func listAddrs() ([]netlink.Addr, error) {
+	addrs, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return nil, fmt.Errorf("list the host's addresses: %w", err)
+	}
+	return addrs, nil
+}
+
+// isFloating reports whether a VRRP process has assigned the address.
+func isFloating(a netlink.Addr) bool {
+	return prefix(a.IPNet).IsSingleIP() && a.Flags&unix.IFA_F_NOPREFIXROUTE != 0 && a.PreferedLft == 0 &&
+		uint32(a.ValidLft) <= uint32(floating.Lifetime/time.Second)
+}
+
+// findOwned returns the first of the addresses that is the node's own address, and its interface. The address is
+// invalid if there is none.
+func findOwned(links []hostLink, addrs []netip.Addr) (netip.Addr, hostLink) {
+	for _, l := range links {
+		for _, p := range l.own {
+			if slices.Contains(addrs, p.Addr()) {
+				return p.Addr(), l
+			}
+		}
+	}
+	return netip.Addr{}, hostLink{}
+}
+
+func ownAddressError(addr netip.Addr, link string) error {
+	return fmt.Errorf("%s is a node's own address on %s: choose an unused address", addr, link)
 }
 
 // dump repeats a listing that a concurrent change has interrupted.
@@ -129,12 +159,6 @@ func chooseLink(links []hostLink, addrs []netip.Addr, current int) (best hostLin
 	err = fmt.Errorf("no Ethernet interface of the node is in the subnet of %s: choose an address in a subnet of the "+
 		"node (a cloud server with a /32 address requires the provider's floating IP or load balancer)", addrs[0])
 	for _, l := range links {
-		for _, p := range l.own {
-			if slices.Contains(addrs, p.Addr()) {
-				return hostLink{}, fmt.Errorf("%s is the node's own address on %s: choose an unused address",
-					p.Addr(), l.Name)
-			}
-		}
 		subnet := l.subnet(addrs[0])
 		if !l.usable || !subnet.IsValid() {
 			continue

@@ -49,7 +49,6 @@ func TestChooseLink(t *testing.T) {
 		{"10.1.0.0", 0, "network or broadcast address"},
 		{"10.1.255.255", 0, "network or broadcast address"},
 		{"2001:db8:1::", 0, "network or broadcast address"},
-		{"10.1.5.2", 0, "own address on vmbr0"},
 	} {
 		var addrs []netip.Addr
 		for text := range strings.FieldsSeq(c.addrs) {

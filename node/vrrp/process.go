@@ -235,9 +235,24 @@ func (p *process) scan(then func(now time.Time)) error {
 
 // selectLink sets the interface of an election, and reports whether the interface has the addresses.
 func (p *process) selectLink(now time.Time, e *election) (assigned bool) {
-	link, err := chooseLink(p.links, e.cfg.Addrs, e.Link().Index)
+	links := p.links
+	owned, owner := findOwned(links, e.cfg.Addrs)
+	if owned.IsValid() {
+		links = []hostLink{owner}
+	}
+	link, err := chooseLink(links, e.cfg.Addrs, e.Link().Index)
 	if err == nil {
 		err = p.listen(link.Index, e.cfg.Addrs)
+	}
+	if owned.IsValid() {
+		if err != nil {
+			link = hostLink{}
+		}
+		e.SetOwned(now, link.Link, owned, ownAddressError(owned, owner.Name).Error())
+		return false
+	}
+	if e.cfg.Owned {
+		err = errors.New("the address was the node's own address, and shoald has not updated the firewall yet")
 	}
 	if err != nil {
 		e.SetLink(now, floating.Link{}, err.Error())

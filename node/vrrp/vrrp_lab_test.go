@@ -308,3 +308,39 @@ func TestAddressOfAnotherMachineIsAConflict(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeThatReceivesTheAddressKeepsIt(t *testing.T) {
+	for name, c := range map[string]struct {
+		addr     netip.Addr
+		bits     int
+		isHolder bool
+	}{
+		"IPv4 on the backup": {addr4, 24, false}, "IPv6 on the backup": {addr6, 64, false},
+		"IPv4 on the holder": {addr4, 32, true}, "IPv6 on the holder": {addr6, 128, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLAN(t)
+			other, owner := l.add(1, c.addr), l.add(2, c.addr)
+			if c.isHolder {
+				elect(owner, other)
+			} else {
+				elect(other, owner)
+			}
+			// A renewal in progress can overwrite the change, which it checks for only at its start.
+			eventually(t, "the node reports its own address", func() bool {
+				if strings.Contains(owner.status().Reason, "own address on eth0") {
+					return true
+				}
+				if !strings.Contains(owner.run("ip -o addr show to %s", c.addr), "valid_lft forever") {
+					owner.run("ip addr replace %s/%d dev eth0", c.addr, c.bits)
+				}
+				return false
+			})
+			other.await(floating.Conflict, "")
+			if out := owner.run("ip -o addr show to %s", c.addr); !strings.Contains(out, "valid_lft forever") ||
+				other.assigned() > 0 {
+				t.Errorf("the owner has %q, and the other node has %d addresses", out, other.assigned())
+			}
+		})
+	}
+}

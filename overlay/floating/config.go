@@ -13,6 +13,13 @@ type Config struct {
 	VRID uint8
 	// Addrs contains at most one address of each family. The election uses the family of the first address.
 	Addrs []netip.Addr
+	// Tag marks the advertisements of the cluster. Another cluster derives the same VRID from the same address.
+	Tag uint16 `json:",omitempty"`
+	// AcceptUntagged is set while the cluster has nodes of a release that sends the tag 0.
+	AcceptUntagged bool `json:",omitempty"`
+	// Owned is set if the daemon treats an address as the node's own. The firewall then does not protect the address,
+	// so the node must not take it.
+	Owned bool `json:",omitempty"`
 	// Rank orders the backups: the lowest rank modulo 51 takes over first.
 	Rank int
 	// Degraded makes the node hold the address only while no healthy candidate exists.
@@ -30,7 +37,7 @@ const (
 	Ineligible State = "ineligible"
 	// Probing means that the node checks whether another machine uses an address or the VRID.
 	Probing State = "probing"
-	// Conflict means that the check has found such a machine. The node keeps checking.
+	// Conflict means that such a machine exists, or that an address is a node's own address. The node keeps checking.
 	Conflict State = "conflict"
 	// Backup means that the node takes the addresses if the holder fails.
 	Backup State = "backup"
@@ -43,7 +50,8 @@ type Status struct {
 	ID    string
 	State State
 	Since time.Time `json:",omitzero"`
-	// Reason explains Ineligible and Conflict. A holder sets it while another machine also claims an address.
+	// Reason explains Ineligible and Conflict. A holder or backup sets it while another machine also uses an address or
+	// the VRID.
 	Reason string `json:",omitempty"`
 	// Link is the interface, and Source the node's own address in advertisements.
 	Link   string     `json:",omitempty"`

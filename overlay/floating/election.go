@@ -2,7 +2,6 @@ package floating
 
 import (
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"time"
@@ -35,6 +34,7 @@ const (
 
 // The priorities. Preemption is always enabled, so they express all policy.
 const (
+	priorityOwner          = 255
 	priorityPreferred      = 250
 	priorityHolder         = 200
 	priorityFirstBackup    = 150
@@ -87,6 +87,13 @@ type Election struct {
 	// claim is another machine's last claim to an address. firstClaim is zero if there is none.
 	claim                 Packet
 	firstClaim, lastClaim time.Time
+	// owned is the address that the node has as its own address, if any.
+	owned netip.Addr
+	// Until blockedUntil, the node stays in Conflict even if the cluster has a holder.
+	blockedUntil time.Time
+	// warning describes a foreign VRRP router until warnUntil.
+	warning   string
+	warnUntil time.Time
 }
 
 // New returns an election that is Ineligible until SetLink. cfg must have an address.
@@ -135,12 +142,12 @@ func (e *Election) SetLink(now time.Time, link Link, reason string) {
 	switch {
 	case link == Link{}:
 		e.enter(now, Ineligible, reason)
-	case link.Index != e.link.Index:
+	case link.Index != e.link.Index || e.owned.IsValid():
 		e.startProbing(now)
 	case link.MAC != e.link.MAC:
 		e.announceFrom(now)
 	}
-	e.link = link
+	e.link, e.owned = link, netip.Addr{}
 }
 
 // enter changes the state, and removes the addresses of a holder.
@@ -157,7 +164,7 @@ func (e *Election) enter(now time.Time, state State, reason string) {
 
 func (e *Election) startProbing(now time.Time) {
 	e.enter(now, Probing, "")
-	e.deadline = now.Add(probeTime)
+	e.deadline, e.blockedUntil = now.Add(probeTime), time.Time{}
 }
 
 // hold assigns the addresses, and reports whether that has succeeded.
@@ -232,17 +239,21 @@ func (e *Election) Receive(now time.Time, p Packet) {
 	state := e.status.State
 	switch {
 	case state == Ineligible || p.MAC == e.link.MAC:
+	case e.owned.IsValid():
+		if e.isPeer(p) && p.Priority != priorityOwner {
+			e.assertOwnership(now)
+		}
 	case p.Claim.IsValid():
 		if slices.Contains(e.cfg.Addrs, p.Claim) {
 			e.receiveClaim(now, p)
 		}
-	case p.VRID != e.cfg.VRID || p.Source.Is4() != e.cfg.Addrs[0].Is4() || p.Source == e.link.Source:
-	case p.Addr != e.cfg.Addrs[0]:
-		if state == Probing || state == Conflict {
-			e.enter(now, Conflict, fmt.Sprintf("the VRRP router %s also uses VRID %d: "+
-				"remove the address and create it again with another --vrid", p.Source, p.VRID))
-			e.deadline = later(e.deadline, now.Add(max(retryTime, 3*p.Interval)))
-		}
+	case p.Source == e.link.Source:
+	case !e.isPeer(p):
+		e.receiveForeign(now, p)
+	case p.Priority == priorityOwner:
+		e.block(now, retryTime, fmt.Sprintf("the node at %s has the address as its own address: "+
+			"remove the address from that node, or choose an unused address", p.Source))
+	case now.Before(e.blockedUntil):
 	case state == Holder:
 		e.receiveAsHolder(now, p)
 	default:
@@ -263,12 +274,16 @@ func (e *Election) follow(now time.Time, p Packet) {
 	}
 }
 
+func (e *Election) losesTo(now time.Time, p Packet) bool {
+	priority := e.priority(now)
+	return p.Priority > priority || p.Priority == priority && e.link.Source.Less(p.Source)
+}
+
 func (e *Election) receiveAsHolder(now time.Time, p Packet) {
 	priority := e.priority(now)
-	tie := p.Priority == priority
 	switch {
-	case tie && e.released:
-	case p.Priority > priority || tie && e.link.Source.Less(p.Source):
+	case p.Priority == priority && e.released:
+	case e.losesTo(now, p):
 		if !now.Before(e.cautiousUntil) { // the winner may not have heard this node, and must announce again
 			e.advertise(priority)
 		}
@@ -279,36 +294,12 @@ func (e *Election) receiveAsHolder(now time.Time, p Packet) {
 	}
 }
 
-// receiveClaim records that another machine uses an address. A new holder announces before it advertises, so a claim
-// counts only if no advertisement follows within settleTime.
-func (e *Election) receiveClaim(now time.Time, p Packet) {
-	state := e.status.State
-	// The kernel of a frozen holder keeps the address for its lifetime.
-	if state == Backup || state == Holder && now.Sub(e.status.Since) < Lifetime+time.Second {
-		return
-	}
-	if e.firstClaim.IsZero() {
-		e.firstClaim = now
-	}
-	e.claim, e.lastClaim = p, now
-	if state == Holder {
-		return
-	}
-	e.deadline = later(e.deadline, now.Add(retryTime))
-	if now.Sub(e.firstClaim) >= settleTime {
-		e.enter(now, Conflict, e.claimReason())
-	}
-}
-
-func (e *Election) claimReason() string {
-	return fmt.Sprintf("the machine with the MAC address %s also uses %s: "+
-		"remove the address from that machine, or choose an unused address",
-		net.HardwareAddr(e.claim.MAC[:]), e.claim.Claim)
-}
-
 // Tick does the work that is due, and returns the time of the next Tick, which is at most Interval away.
 func (e *Election) Tick(now time.Time) time.Time {
 	e.checkStall(now)
+	if e.owned.IsValid() {
+		return e.tickOwner(now)
+	}
 	e.expire(now)
 	next := now.Add(Interval)
 	switch e.status.State {
@@ -323,6 +314,7 @@ func (e *Election) Tick(now time.Time) time.Time {
 			}
 		}
 	case Backup:
+		e.status.Reason = e.currentWarning(now)
 		if !e.released {
 			next = earlier(next, e.takeoverTime(now))
 		}
@@ -366,8 +358,8 @@ func (e *Election) tickHolder(now time.Time) {
 	if now.Sub(e.lastClaim) > warningTime {
 		e.firstClaim = time.Time{}
 	}
-	e.status.Reason = ""
-	if !e.firstClaim.IsZero() && now.Sub(e.firstClaim) >= settleTime {
+	e.status.Reason = e.currentWarning(now)
+	if e.status.Reason == "" && !e.firstClaim.IsZero() && now.Sub(e.firstClaim) >= settleTime {
 		e.status.Reason = e.claimReason()
 	}
 }
@@ -394,7 +386,7 @@ func (e *Election) announce(now time.Time) {
 
 func (e *Election) advertise(priority uint8) {
 	e.advertised = priority
-	e.host.Send(e.link, advertisement(e.link, e.cfg.VRID, priority, e.cfg.Addrs[0]))
+	e.host.Send(e.link, advertisement(e.link, e.cfg, priority))
 }
 
 func earlier(a, b time.Time) time.Time {

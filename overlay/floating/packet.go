@@ -48,8 +48,9 @@ type Packet struct {
 	Source         netip.Addr
 	VRID, Priority uint8
 	Interval       time.Duration
-	// Addr is invalid unless the advertisement has version 3 and lists exactly one address.
-	Addr netip.Addr
+	Addrs          []netip.Addr
+	// Tag is the IPv4 identification field, or the low bits of the IPv6 flow label. VRRP routers ignore both.
+	Tag uint16
 }
 
 // Group returns the multicast group of advertisements in the family of addr, and its MAC address.
@@ -67,11 +68,12 @@ func multicastMAC(group netip.Addr) MAC {
 
 // advertisement returns the frame of an advertisement. RFC 9568 omits the pseudo header from the IPv4 checksum, but
 // keepalived and tcpdump require it.
-func advertisement(link Link, vrid, priority uint8, addr netip.Addr) []byte {
-	body := append([]byte{0x31, vrid, priority, 1, 0, byte(Interval / centisecond), 0, 0}, addr.AsSlice()...)
+func advertisement(link Link, cfg Config, priority uint8) []byte {
+	addr := cfg.Addrs[0]
+	body := append([]byte{0x31, cfg.VRID, priority, 1, 0, byte(Interval / centisecond), 0, 0}, addr.AsSlice()...)
 	group, mac := Group(addr)
 	be.PutUint16(body[6:], checksum(pseudoHeader(link.Source, group, ProtocolVRRP, body), body))
-	return ipFrame(link.MAC, mac, link.Source, group, ProtocolVRRP, body)
+	return ipFrame(link.MAC, mac, link.Source, group, ProtocolVRRP, cfg.Tag, body)
 }
 
 // announcement returns a gratuitous ARP request or an unsolicited neighbor advertisement.
@@ -103,17 +105,19 @@ func arpRequest(mac MAC, sender, target netip.Addr) []byte {
 
 func icmpFrame(mac MAC, source, group netip.Addr, body []byte) []byte {
 	be.PutUint16(body[2:], checksum(pseudoHeader(source, group, ProtocolICMPv6, body), body))
-	return ipFrame(mac, multicastMAC(group), source, group, ProtocolICMPv6, body)
+	return ipFrame(mac, multicastMAC(group), source, group, ProtocolICMPv6, 0, body)
 }
 
-func ipFrame(from, to MAC, source, dest netip.Addr, protocol byte, body []byte) []byte {
+func ipFrame(from, to MAC, source, dest netip.Addr, protocol byte, tag uint16, body []byte) []byte {
 	addrs := append(source.AsSlice(), dest.AsSlice()...)
 	if source.Is6() {
 		header := []byte{0x60 | trafficClass>>4, 0, 0, 0, 0, byte(len(body)), protocol, hopLimit}
+		be.PutUint16(header[2:], tag)
 		return slices.Concat(ethernet(from, to, EtherTypeIPv6), header, addrs, body)
 	}
 	const dontFragment = 0x40
 	header := []byte{0x45, trafficClass, 0, byte(20 + len(body)), 0, 0, dontFragment, 0, hopLimit, protocol, 0, 0}
+	be.PutUint16(header[4:], tag)
 	be.PutUint16(header[10:], checksum(header, addrs))
 	return slices.Concat(ethernet(from, to, EtherTypeIPv4), header, addrs, body)
 }
@@ -158,7 +162,7 @@ func Parse(frame []byte) (p Packet, ok bool) {
 			b[9] != ProtocolVRRP || checksum(b[:start]) != 0 {
 			return p, false
 		}
-		p.Source = netip.AddrFrom4([4]byte(b[12:]))
+		p.Source, p.Tag = netip.AddrFrom4([4]byte(b[12:])), be.Uint16(b[4:])
 		return parseVRRP(p, netip.AddrFrom4([4]byte(b[16:])), b[start:end])
 	case EtherTypeIPv6:
 		end := 40 + int(be.Uint16(b[4:]))
@@ -168,6 +172,7 @@ func Parse(frame []byte) (p Packet, ok bool) {
 		p.Source = netip.AddrFrom16([16]byte(b[8:]))
 		dest, body := netip.AddrFrom16([16]byte(b[24:])), b[40:end]
 		if b[6] == ProtocolVRRP {
+			p.Tag = be.Uint16(b[2:])
 			return parseVRRP(p, dest, body)
 		}
 		if b[6] == ProtocolICMPv6 && len(body) >= 24 && body[0] == NeighborAdvertisement && body[1] == 0 {
@@ -185,12 +190,13 @@ func parseVRRP(p Packet, dest netip.Addr, body []byte) (Packet, bool) {
 		return p, false
 	}
 	p.VRID, p.Priority = body[1], body[2]
+	for raw := range slices.Chunk(body[8:8+int(body[3])*size], size) {
+		addr, _ := netip.AddrFromSlice(raw) // the size is that of an address
+		p.Addrs = append(p.Addrs, addr)
+	}
 	switch {
 	case body[0] == 0x31:
 		p.Interval = time.Duration(be.Uint16(body[4:])&0xfff) * centisecond
-		if body[3] == 1 {
-			p.Addr, _ = netip.AddrFromSlice(body[8 : 8+size])
-		}
 	case body[0] == 0x21 && dest.Is4():
 		p.Interval = time.Duration(body[5]) * time.Second
 	}

@@ -3,6 +3,7 @@ package floating
 import (
 	"encoding/hex"
 	"net/netip"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -38,9 +39,9 @@ func TestFrames(t *testing.T) {
 		frame []byte
 		want  string
 	}{
-		{advertisement(Link{MAC: ownMAC, Source: ip("10.91.0.1")}, 7, 200, web4),
+		{advertisement(Link{MAC: ownMAC, Source: ip("10.91.0.1")}, Config{VRID: 7, Addrs: []netip.Addr{web4}}, 200),
 			"01005e000012020000000001080045c0002000004000ff70903f0a5b0001e00000123107c8010014114d0a5b0050"},
-		{advertisement(Link{MAC: ownMAC, Source: ip("fe80::ff:fe00:1")}, 7, 200, web6),
+		{advertisement(Link{MAC: ownMAC, Source: ip("fe80::ff:fe00:1")}, Config{VRID: 7, Addrs: []netip.Addr{web6}}, 200),
 			"33330000001202000000000186dd6c000000001870fffe80000000000000000000fffe000001" +
 				"ff0200000000000000000000000000123107c80100140bb2fd000091000000000000000000000080"},
 		{probe(ownMAC, web4), "ffffffffffff02000000000108060001080006040001020000000001000000000000000000000a5b0050"},
@@ -59,7 +60,8 @@ func TestFrames(t *testing.T) {
 
 func TestParse(t *testing.T) {
 	peer := MAC{2, 5: 2}
-	want4 := Packet{MAC: peer, Source: ip("10.91.0.2"), VRID: 7, Priority: 120, Interval: Interval, Addr: web4}
+	want4 := Packet{MAC: peer, Source: ip("10.91.0.2"), VRID: 7, Priority: 120, Interval: Interval, Tag: 1,
+		Addrs: []netip.Addr{web4}}
 	withoutPseudoHeader := decode(t, keepalived4)
 	be.PutUint16(withoutPseudoHeader[40:], 0)
 	be.PutUint16(withoutPseudoHeader[40:], checksum(withoutPseudoHeader[34:]))
@@ -70,14 +72,16 @@ func TestParse(t *testing.T) {
 		"IPv4":              {decode(t, keepalived4), want4},
 		"RFC 9568 checksum": {withoutPseudoHeader, want4},
 		"IPv6": {decode(t, keepalived6),
-			Packet{MAC: peer, Source: ip("fe80::ff:fe00:2"), VRID: 7, Priority: 120, Interval: Interval, Addr: web6}},
+			Packet{MAC: peer, Source: ip("fe80::ff:fe00:2"), VRID: 7, Priority: 120, Interval: Interval, Tag: 0xc888,
+				Addrs: []netip.Addr{web6}}},
 		"version 2": {decode(t, keepalivedVersion2),
-			Packet{MAC: peer, Source: want4.Source, VRID: 7, Priority: 120, Interval: time.Second}},
+			Packet{MAC: peer, Source: want4.Source, VRID: 7, Priority: 120, Interval: time.Second, Tag: 1,
+				Addrs: want4.Addrs}},
 		"ARP":                    {decode(t, keepalivedARP), Packet{MAC: peer, Claim: web4}},
 		"neighbor advertisement": {announcement(peer, web6), Packet{MAC: peer, Source: web6, Claim: web6}},
 	} {
 		for _, padding := range []string{"", "padding"} {
-			if got, ok := Parse(append(c.frame, padding...)); !ok || got != c.want {
+			if got, ok := Parse(append(c.frame, padding...)); !ok || !reflect.DeepEqual(got, c.want) {
 				t.Errorf("%s: got %+v, %v, want %+v", name, got, ok, c.want)
 			}
 		}

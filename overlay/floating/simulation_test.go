@@ -67,7 +67,7 @@ func newNetwork(t *testing.T, seed uint64, size int) *network {
 			source = netip.AddrFrom16([16]byte{0xfe, 0x80, 15: byte(host + 1)})
 		}
 		n.nodes = append(n.nodes, &node{
-			net: n, cfg: Config{VRID: 7, Addrs: n.addrs, Rank: i},
+			net: n, cfg: Config{VRID: 7, Tag: 1, Addrs: n.addrs, Rank: i},
 			link: Link{Index: 1, MAC: MAC{2, 5: byte(i + 1)}, Source: source},
 		})
 	}
@@ -87,7 +87,7 @@ func (h *node) Send(_ Link, frame []byte) {
 			n.deliver(h, announcement(strangerMAC, addr))
 		}
 		for _, other := range n.nodes {
-			if other != h && other.side == h.side && other.assigned() {
+			if other != h && other.side == h.side && (other.assigned() || other.Election != nil && other.owned == addr) {
 				n.deliver(h, announcement(other.link.MAC, addr))
 			}
 		}
@@ -515,7 +515,7 @@ func TestVRIDConflict(t *testing.T) {
 	advertise := func(link Link, vrid uint8, addr netip.Addr) {
 		for range 8 {
 			n.run(time.Second)
-			n.deliver(h, advertisement(link, vrid, 100, addr))
+			n.deliver(h, advertisement(link, Config{VRID: vrid, Addrs: []netip.Addr{addr}}, 100))
 		}
 	}
 	advertise(router, 7, addr4.Next())
