@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"shoal/dataplane/netfilter"
 )
@@ -52,10 +53,39 @@ func rejectFloating(l *netfilter.Layout) {
 				f.LoadDest(netfilter.Reg1), netfilter.LoadProto(f.Second), netfilter.LoadPort(f.Third),
 				&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: relayedSet + f.Suffix}}, accept)})
 	}
-	tcp, others := netfilter.RefuseExprs()
+	// Every packet here has an input interface, and nft cannot load the saved form of the rule that checks for one.
+	tcp, _ := netfilter.RefuseExprs()
+	others := []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}}
 	rules = append(rules, netfilter.Rule{Comment: "reject TCP", Exprs: tcp},
 		netfilter.Rule{Comment: "reject other protocols", Exprs: others})
 	l.Chains = append(l.Chains, netfilter.Chain{Name: FloatingChain, Rules: rules}, input)
+}
+
+// floatingSNATChains returns the chains of Firewall.FloatingSNAT. They run before masquerading, which would select an
+// internal address that no network policy can list.
+func floatingSNATChains(t Firewall) []netfilter.Chain {
+	sources := netfilter.Chain{Name: "floating_sources"}
+	for _, s := range t.FloatingSNAT {
+		f := netfilter.FamilyOf(s.Floating)
+		sources.Rules = append(sources.Rules, netfilter.Rule{Comment: "clients of " + s.Floating.String(),
+			Exprs: append(f.Is(), &expr.Ct{Key: expr.CtKeyDST, Register: netfilter.Reg1}, equals(s.Floating.AsSlice()),
+				&expr.Immediate{Register: netfilter.Reg1, Data: s.Source.AsSlice()},
+				&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(f.Proto), RegAddrMin: netfilter.Reg1})})
+	}
+	var rules []netfilter.Rule
+	for _, e := range t.Masquerade {
+		if f := netfilter.FamilyOf(e.Source.Addr()); !e.Routed {
+			rules = append(rules, netfilter.Rule{Comment: "from " + e.Source.String() + " " + e.Bridge,
+				Exprs: netfilter.Join(f.Is(), f.Within(f.LoadSource(netfilter.Reg1), e.Source),
+					netfilter.ConnStatus(statusDestNAT),
+					[]expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: sources.Name}})})
+		}
+	}
+	if len(sources.Rules) == 0 || len(rules) == 0 {
+		return nil
+	}
+	return []netfilter.Chain{sources, ahead(
+		netfilter.NATChain(FloatingChain, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, rules...))}
 }
 
 // floatingElements adds the elements of floatingSet and relayedSet to out.

@@ -5,6 +5,7 @@ package hostfirewall_test
 import (
 	"errors"
 	"net/netip"
+	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -64,7 +65,28 @@ func TestLabFloatingAddresses(t *testing.T) {
 			check(from, "udp", to, syscall.ECONNREFUSED)
 		}
 	}
-	desired.FloatingAddrs, desired.RelayedPorts = nil, nil
+	desired.Masquerade = []hostfirewall.Egress{
+		{Source: netip.MustParsePrefix("172.30.0.0/24"), Bridge: "t0", Open: true},
+		{Source: netip.MustParsePrefix("fd30::/64"), Bridge: "t0", Open: true}}
+	desired.FloatingSNAT = []hostfirewall.FloatingSNAT{{Floating: four, Source: netip.MustParseAddr("10.7.0.1")},
+		{Floating: six, Source: netip.MustParseAddr("fd07::1")}}
+	translate(t, d, desired)
+	// Administrators save and restore the ruleset, which fails if nft cannot parse one of its own lines.
+	reload := `for c in floating floating_sources; do
+		saved=$(nft list chain inet shoal_nat $c); echo "flush chain inet shoal_nat $c; $saved" | nft -f -
+	done`
+	if out, err := exec.Command("nsenter", "--net="+node, "sh", "-ec", reload).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	for _, c := range [][3]string{
+		{task, "10.7.0.80:8080", "10.7.0.1"}, {task, "[fd07::80]:8080", "fd07::1"},
+		{task, "[fd07::1]:8080", "fd30::1"}, {outer, "10.7.0.80:8080", "10.7.0.9"},
+	} {
+		if got, err := ask(c[0], "tcp", c[1]); got != c[2] {
+			t.Errorf("a client of %s has the source %q, want %s: %v", c[1], got, c[2], err)
+		}
+	}
+	desired.FloatingAddrs, desired.RelayedPorts, desired.FloatingSNAT = nil, nil, nil
 	translate(t, d, desired)
 	check(outer, "tcp", "10.7.0.80:22", nil)
 }

@@ -41,6 +41,8 @@ type Firewall struct {
 	// reachable at these addresses, except on RelayedPorts.
 	FloatingAddrs []netip.Addr  `json:",omitempty"`
 	RelayedPorts  []RelayedPort `json:",omitempty"`
+	// FloatingSNAT applies to the sources of Masquerade that are not Routed.
+	FloatingSNAT []FloatingSNAT `json:"-"`
 	// ReplyOnlyLink is a link on which the namespace may answer connections but not open any, "" for
 	// none.
 	ReplyOnlyLink string `json:"Closed"`
@@ -248,3 +250,7 @@ func comparePortMappings(a, b PortMapping) int {
 	return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port),
 		cmp.Compare(a.To.Addr().BitLen(), b.To.Addr().BitLen()), a.ListenAddr.Compare(b.ListenAddr))
 }
+
+// FloatingSNAT is the source address of local containers that connect to a published port at a floating address that
+// the namespace holds.
+type FloatingSNAT struct{ Floating, Source netip.Addr }

@@ -35,7 +35,7 @@ func (t Firewall) normalize() (Firewall, error) {
 		return out, err
 	}
 	out.MeshFilter, out.UserEgress, out.LoopbackSNAT = t.MeshFilter, t.UserEgress, t.LoopbackSNAT
-	out.FloatingAddrs, out.RelayedPorts = t.FloatingAddrs, t.RelayedPorts
+	out.FloatingAddrs, out.RelayedPorts, out.FloatingSNAT = t.FloatingAddrs, t.RelayedPorts, t.FloatingSNAT
 	if err := cmp.Or(checkMeshFilter(t.MeshFilter), checkFloating(t)); err != nil {
 		return out, err
 	}

@@ -183,7 +183,7 @@ func (l Layout) compareRules(want, have Chain) (changes []string) {
 	family := l.NFTable().Family
 	same := func(w, h Rule) bool {
 		return bytes.Equal(w.userData(family), h.userData(family)) &&
-			(h.stored == nil || want.SetsZone || sameExprs(w.Exprs, h.Exprs))
+			(h.stored == nil || want.SetsZone || h.opaque || sameExprs(w.Exprs, h.Exprs))
 	}
 	if slices.EqualFunc(want.Rules, have.Rules, same) {
 		return nil

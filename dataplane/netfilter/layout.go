@@ -52,6 +52,7 @@ type Rule struct {
 	Comment string
 	Exprs   []expr.Any
 	stored  []byte // the user data of a rule that was read, or that sets a zone
+	opaque  bool   // the rule was read without its expressions
 }
 
 // CommentMax is the longest comment in bytes that a rule or element may carry. The kernel takes more, but nft(8) does

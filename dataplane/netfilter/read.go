@@ -79,6 +79,14 @@ func (c *Conn) readChains(ctx context.Context, l Layout, have *Table) error {
 func (c *Conn) rules(l Layout, chain string) (out []Rule, err error) {
 	t := l.NFTable()
 	rules, err := c.GetRules(t, &nftables.Chain{Name: chain, Table: t})
+	if err != nil && t.Family == nftables.TableFamilyINet {
+		// The library cannot parse "ct original daddr". The fingerprints still identify the rules.
+		out, err = c.readZoneRules(l.Table, chain)
+		for i := range out {
+			out[i].opaque = true
+		}
+		return out, err
+	}
 	if err != nil {
 		return nil, fmt.Errorf("list rules of chain %s in table %s: %w", chain, l, err)
 	}

@@ -54,6 +54,19 @@ func (t *tracer) closedAtFloating(w walk) bool {
 	return true
 }
 
+// floatingSource returns the source address that hostfirewall.FloatingSNAT gives the packet. It is invalid if no entry
+// applies.
+func (w walk) floatingSource() netip.Addr {
+	f := w.at.Firewall
+	masqueraded := func(e hostfirewall.Egress) bool { return !e.Routed && e.Source.Contains(w.src) }
+	for _, s := range f.FloatingSNAT {
+		if s.Floating == w.entry.Addr() && slices.ContainsFunc(f.Masquerade, masqueraded) {
+			return s.Source
+		}
+	}
+	return netip.Addr{}
+}
+
 // externalLink returns the link that has the address and belongs to no overlay network. Other namespaces can reach the
 // address without an overlay network only there.
 func (n *Namespace) externalLink(a netip.Addr) (link string, ok bool) {

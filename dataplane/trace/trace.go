@@ -345,6 +345,9 @@ func (t *tracer) applyMasquerade(w walk, link Interface, route Route) walk {
 			own = s.Source
 		}
 	}
+	if source := w.floatingSource(); source.IsValid() {
+		own, why, table = source, "local client of a floating address", natTable+" floating_sources"
+	}
 	keeps := w.balanced && !w.masquerade && !(w.src.IsValid() && w.at.owns(w.src))
 	w.masquerade, w.loopback, w.balanced = false, false, false
 	if keeps && why == "" {

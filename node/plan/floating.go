@@ -46,9 +46,22 @@ func (o Output) FloatingVRIDs() (vrids map[netip.Addr]uint8) {
 // floatingAddrs returns the IP addresses of all floating addresses.
 func (c *compiler) floatingAddrs() (out []netip.Addr) {
 	for _, a := range c.in.Floating {
-		out = append(out, a.Spec.Addrs...)
+		out = append(out, c.addrsOfFloating(a)...)
 	}
 	return out
+}
+
+// addrsOfFloating returns the IP addresses of a floating address, except for the node's own addresses. The rules for a
+// floating address would close or redirect the host's services there, such as SSH.
+func (c *compiler) addrsOfFloating(a *api.Address) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(a.Spec.Addrs), func(addr netip.Addr) bool {
+		for _, own := range c.in.Self.Addrs {
+			if slices.Contains(own, addr) {
+				return true
+			}
+		}
+		return false
+	})
 }
 
 // floatingFrontendPrefixes returns the prefixes of the frontend addresses, in the address families of the mesh.
@@ -72,7 +85,7 @@ type meshFrontend struct {
 // frontendsOf returns the frontends of a floating address, in the address families that the mesh also has.
 func (c *compiler) frontendsOf(a *api.Address) (out []meshFrontend) {
 	for _, peer := range c.meshPeers() {
-		for _, addr := range a.Spec.Addrs {
+		for _, addr := range c.addrsOfFloating(a) {
 			if addr.Is4() == peer.Is4() {
 				out = append(out, meshFrontend{fastpath.FloatingFrontend(peer, a.Spec.VRID), addr})
 			}
@@ -116,7 +129,7 @@ func (c *compiler) meshFrontends(p meshPort) (out []meshFrontend) {
 // selectedFloating returns the floating IP addresses that a label selects, by name or by value.
 func (c *compiler) selectedFloating(places []labels.PublishAddr) (out []netip.Addr) {
 	for _, a := range c.in.Floating {
-		for _, addr := range a.Spec.Addrs {
+		for _, addr := range c.addrsOfFloating(a) {
 			if slices.ContainsFunc(places,
 				func(at labels.PublishAddr) bool { return at.Floating == a.Spec.Name || at.Addr == addr }) {
 				out = append(out, addr)
@@ -126,10 +139,14 @@ func (c *compiler) selectedFloating(places []labels.PublishAddr) (out []netip.Ad
 	return out
 }
 
-// protectFloating closes the floating addresses for the host's own sockets, except for relays on all addresses.
+// protectFloating closes the floating addresses for the host's own sockets, except for relays on all addresses. It
+// also gives local containers the source address that they would have if another node were the holder.
 func (c *compiler) protectFloating(host *hostfirewall.Firewall) {
 	host.FloatingAddrs = c.floatingAddrs()
 	for _, addr := range host.FloatingAddrs {
+		if source := c.closestAddr(addr); source.IsValid() {
+			host.FloatingSNAT = append(host.FloatingSNAT, hostfirewall.FloatingSNAT{Floating: addr, Source: source})
+		}
 		for _, r := range c.local.Relays {
 			if listen := r.Listen.Addr(); listen.IsUnspecified() && listen.Is4() == addr.Is4() {
 				host.RelayedPorts = append(host.RelayedPorts,
@@ -137,4 +154,21 @@ func (c *compiler) protectFloating(host *hostfirewall.Firewall) {
 			}
 		}
 	}
+}
+
+// closestAddr returns the node's own address that has the longest prefix in common with addr. It is invalid if the node
+// has no address in that family.
+func (c *compiler) closestAddr(addr netip.Addr) netip.Addr {
+	var own []netip.Addr
+	for _, addrs := range c.in.Self.Addrs {
+		own = append(own, addrs...)
+	}
+	slices.SortFunc(own, netip.Addr.Compare)
+	for bits := addr.BitLen(); bits >= 0; bits-- {
+		inPrefix := func(a netip.Addr) bool { return a.IsGlobalUnicast() && netip.PrefixFrom(addr, bits).Contains(a) }
+		if at := slices.IndexFunc(own, inPrefix); at >= 0 {
+			return own[at]
+		}
+	}
+	return netip.Addr{}
 }

@@ -135,3 +135,35 @@ func TestFloatingAddressesAreNodeAddresses(t *testing.T) {
 		t.Errorf("a DNS response can allow the floating address: %v", out.NodePrefixes)
 	}
 }
+
+func TestOwnAddressIsNeverTreatedAsFloating(t *testing.T) {
+	own := netip.MustParseAddr("10.92.0.25")
+	for _, addrs := range []string{"@mail", "@mail,eth0"} {
+		var p Planner
+		in := floatingCluster(serviceAt("git", 22, addrs))
+		p.Compile(in)
+		in.Self.Addrs = map[string][]netip.Addr{"eth0": in.Self.Addrs["eth0"], "eth1": {own}}
+		later, updated := p.Update(in, nil)
+		if !updated {
+			later = p.Compile(in)
+		}
+		for _, out := range []Output{Compile(in), later} {
+			host := out.Firewalls[0]
+			expectEqual(t, "floating addresses", texts(host.FloatingAddrs), []string{"10.92.0.80", "fd92::80"})
+			for _, m := range host.PortMappings {
+				if m.ListenAddr == own {
+					t.Errorf("%s: the host's port is redirected: %s", addrs, m)
+				}
+			}
+		}
+	}
+}
+
+func TestLocalClientsOfFloatingAddressUseTheNodeAddress(t *testing.T) {
+	addr, in := netip.MustParseAddr, floatingCluster()
+	in.Self.Addrs = map[string][]netip.Addr{
+		"lo": {addr("127.0.0.1"), addr("::1")}, "eth0": {addr("10.0.0.1")}, "eth1": {addr("10.92.0.200")}}
+	expectEqual(t, "SNAT", Compile(in).Firewalls[0].FloatingSNAT, []hostfirewall.FloatingSNAT{
+		{Floating: addr("10.92.0.80"), Source: addr("10.92.0.200")},
+		{Floating: addr("10.92.0.25"), Source: addr("10.92.0.200")}})
+}

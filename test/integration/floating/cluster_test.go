@@ -111,8 +111,13 @@ func (c *cluster) ask(protocol string, addr netip.Addr, port uint16) (string, er
 	if err != nil {
 		return "", err
 	}
+	return get(conn)
+}
+
+// get sends a request, returns the response, and closes the connection.
+func get(conn net.Conn) (string, error) {
 	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(labtest.Within(attemptTimeout))); err != nil {
 		return "", err
 	}
 	if _, err := fmt.Fprint(conn, "GET / HTTP/1.0\r\n\r\n"); err != nil {

@@ -24,14 +24,16 @@ import (
 	"shoal/control/api/labels"
 	"shoal/control/overview"
 	"shoal/node/netview"
+	"shoal/overlay/netns"
 	"shoal/test/framework/failover"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
+	"shoal/test/framework/policy"
 	"shoal/test/framework/web"
 )
 
 const (
-	appPort = 8080
+	appPort, lanPort = 8080, 8081
 	// Programs on the hosts listen on both ports. Services also publish sharedPort.
 	sharedPort, hostPort = 53, 2222
 	siteName             = "site.example.com"
@@ -57,6 +59,8 @@ func TestFloatingAddress(t *testing.T) {
 	c.step("HTTPS", (*cluster).https)
 	c.step("one port on two addresses", (*cluster).onePortOnTwoAddresses)
 	c.step("host services", (*cluster).hostServices)
+	c.step("own address", (*cluster).ownAddress)
+	c.step("policy for local clients", (*cluster).localClients)
 	c.step("move", (*cluster).moves)
 	c.step("fast path", (*cluster).fastPath)
 	c.step("drain", (*cluster).drain)
@@ -88,7 +92,10 @@ func (c *cluster) create() {
 	for name, addrs := range usedAddrs {
 		c.must(failover.Create(ctx, c.lab, name, addrs))
 	}
-	c.must(web.Deploy(ctx, c.lab, lab.Service("app", 1, lab.On("h4"), lab.Published(appPort, network.TCP)),
+	lan := lab.Service("lan", 1, lab.On("h4"), lab.Published(lanPort, network.TCP))
+	lan.Labels = map[string]string{labels.Publish: "@dns", labels.AllowFrom: fmt.Sprintf("%s, %s",
+		netip.PrefixFrom(dnsAddrs[0], 24).Masked(), netip.PrefixFrom(dnsAddrs[1], 64).Masked())}
+	c.must(web.Deploy(ctx, c.lab, lan, lab.Service("app", 1, lab.On("h4"), lab.Published(appPort, network.TCP)),
 		restricted("web"), restricted("dns"),
 		web.Service("site", 1, map[string]string{labels.HTTPHost: siteName, labels.HTTPTLS: "internal"}, lab.On("h4"))))
 	c.serves(webAddrs)
@@ -181,6 +188,49 @@ func (c *cluster) hostServices() {
 		})
 	}
 	attempts.Wait()
+}
+
+// ownAddress defines a floating address with the addresses of h2, which the managers do not know.
+func (c *cluster) ownAddress() {
+	own := lab.ClientLinkAddrs(c.h2.Index)
+	c.must(failover.Create(c.Context(), c.lab, "own", own, "node.hostname!=h2"))
+	c.eventually("the conflict on all hosts", func() error {
+		a, err := failover.Report(c.Context(), c.lab, "own")
+		if err == nil && (a.Conflict == "" || a.Undecided() || a.Holder != "") {
+			return fmt.Errorf("the report is %+v", a)
+		}
+		return err
+	})
+	for _, addr := range own {
+		c.expect("tcp", addr, hostPort, "task=host")
+	}
+	c.must(c.lab.Call(c.Context(), http.MethodDelete, "/shoal/addresses/own", nil, nil))
+}
+
+// localClients connects from a task on h4 to a port that only the clients' link may use, whichever host is the holder.
+func (c *cluster) localClients() {
+	tasks, err := lab.Running(c.Context(), c.lab, "app", 1)
+	c.must(err)
+	for _, holder := range []lab.Host{c.h4, c.h1} {
+		c.move("dns", holder)
+		for family, addr := range dnsAddrs {
+			want := "client=" + net.JoinHostPort(lab.ClientLinkAddrs(c.h4.Index)[family].String(), "")
+			c.eventually(fmt.Sprintf("%s on %s", addr, holder.Name), func() error {
+				ctx, cancel := context.WithTimeout(c.Context(), labtest.Within(attemptTimeout))
+				defer cancel()
+				to := netip.AddrPortFrom(addr, lanPort).String()
+				conn, err := netns.Dial(ctx, policy.Namespace(tasks[0]), "tcp", to)
+				if err != nil {
+					return err
+				}
+				response, err := get(conn)
+				if err == nil && !strings.Contains(response, want) {
+					return fmt.Errorf("the response %q lacks %q", response, want)
+				}
+				return err
+			})
+		}
+	}
 }
 
 // moves also proves that failover.Watch, on which other steps rely, sees a takeover.
