@@ -94,6 +94,7 @@ func natLayout(t Firewall) netfilter.Layout {
 	}
 	if len(t.FloatingAddrs) > 0 {
 		rejectFloating(&l)
+		l.Chains = append(l.Chains, floatingSNATChains(t)...)
 	}
 	isolateBridges(&l, t)
 	if t.ReplyOnlyLink != "" {
