@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal/control/api"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
 
@@ -116,6 +117,39 @@ func askAll(ctx context.Context, cluster Cluster, peers []Peer, name string, fou
 	}
 	_ = asked.Wait() // no function returns an error
 	return offers
+}
+
+// restartTimeout bounds the wait for a node whose shoald or containerd restarts, and restartPoll is the time between
+// two queries.
+const (
+	restartTimeout = 15 * time.Second
+	restartPoll    = 250 * time.Millisecond
+)
+
+// awaitHolder waits for a peer that has a pinned image, as long as some peers cannot say whether they have it. The only
+// node with the image may be restarting, and that must not fail the task.
+func awaitHolder(ctx context.Context, cluster Cluster, peers []Peer, ref string) (holder Peer, found bool) {
+	name, err := runtime.NormalizeRef(ref)
+	if err != nil || pinnedDigest(name) == "" {
+		return Peer{}, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
+	defer cancel()
+	for {
+		var silent []Peer
+		for _, p := range peers {
+			switch _, err := ask(ctx, cluster, p, name); {
+			case err == nil:
+				return p, true
+			case api.KindOf(err) != api.NotFound:
+				silent = append(silent, p)
+			}
+		}
+		if len(silent) == 0 || wait.Sleep(ctx, restartPoll) != nil {
+			return Peer{}, false
+		}
+		peers = silent
+	}
 }
 
 // ask asks one node for an image.

@@ -120,6 +120,9 @@ func (e *Exchange) ensureImage(ctx context.Context, ref, auth string) (runtime.I
 		}
 	}
 	if peerErr == nil || errdefs.IsNotFound(peerErr) {
+		if holder, found := awaitHolder(ctx, cluster, near, ref); found {
+			return e.fetchOnce(ctx, cluster, []Peer{holder}, ref)
+		}
 		return runtime.Image{}, fmt.Errorf("%w, and no other node has it", err)
 	}
 	return runtime.Image{}, fmt.Errorf("%w; %w", err, peerErr)

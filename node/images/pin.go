@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal/control/api"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
 
@@ -59,7 +60,7 @@ func (e *Exchange) copies(ctx context.Context, ref string) ([]offer, error) {
 		return nil, err
 	}
 	var copies []offer
-	switch own, err := e.Runtime.Image(ctx, name); {
+	switch own, err := e.awaitImage(ctx, name); {
 	case err == nil:
 		copies = append(copies, offerOf(own))
 	case !errdefs.IsNotFound(err):
@@ -72,6 +73,18 @@ func (e *Exchange) copies(ctx context.Context, ref string) ([]offer, error) {
 		copies = append(copies, askAll(bounded, cluster, append(near, far...), name, nil)...)
 	}
 	return copies, ctx.Err()
+}
+
+// awaitImage returns an image of this node. It waits if containerd is restarting.
+func (e *Exchange) awaitImage(ctx context.Context, name string) (runtime.Image, error) {
+	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
+	defer cancel()
+	for {
+		image, err := e.Runtime.Image(ctx, name)
+		if !errdefs.IsUnavailable(err) || wait.Sleep(ctx, restartPoll) != nil {
+			return image, err
+		}
+	}
 }
 
 func (o offer) isLocal() bool { return o.peer.ID == "" }

@@ -1,8 +1,12 @@
 package images
 
 import (
+	"context"
+	"io"
 	"maps"
+	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -63,6 +67,30 @@ func TestPinPrefersTheRegistryAndSurvivesItsOutage(t *testing.T) {
 		if got, warnings, err := n.Pin(t.Context(), fixed, "", nil); got != nil || warnings != nil || err != nil {
 			t.Errorf("%s needs no pin: got %v, %q, %v", fixed, got, warnings, err)
 		}
+	}
+}
+
+// restarting is a cluster whose nodes fail their first requests.
+type restarting struct {
+	Cluster
+	failures atomic.Int32
+}
+
+func (r *restarting) Open(ctx context.Context, nodeID, path string, query url.Values) (io.ReadCloser, error) {
+	if r.failures.Add(-1) >= 0 {
+		return nil, api.Errorf(api.Unavailable, "node %s is restarting", nodeID)
+	}
+	return r.Cluster.Open(ctx, nodeID, path, query)
+}
+
+func TestPinnedImageOutlastsARestartOfItsOnlyNode(t *testing.T) {
+	nodes := newCluster(t, 2).nodes
+	ref := "app@" + nodes[0].load("app", "only copy", 0)
+	peers := &restarting{Cluster: nodes[1]}
+	peers.failures.Store(2)
+	nodes[1].cfg.Cluster = func() Cluster { return peers }
+	if _, err := nodes[1].EnsureImage(t.Context(), ref, ""); err != nil {
+		t.Error(err)
 	}
 }
 
