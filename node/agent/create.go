@@ -88,7 +88,7 @@ func (a *Agent) awaitPredecessor(ctx context.Context, t *api.Task) error {
 // makePending makes the container of a task that was prepared while the task that it replaces still ran. Until that has
 // ended, its volumes are not mounted: a disk that two nodes mount at a time is destroyed. makePending returns false if
 // the task cannot start.
-func (w *worker) makePending(ctx context.Context) bool {
+func (w *worker) makePending(ctx context.Context, t *api.Task) bool {
 	if w.create == nil {
 		return true
 	}
@@ -97,7 +97,7 @@ func (w *worker) makePending(ctx context.Context) bool {
 	case ctx.Err() != nil || w.unwanted():
 		return false
 	case err != nil:
-		w.fail(swarm.TaskStateRejected, err)
+		w.rejectOrRetry(ctx, t, err)
 		return false
 	}
 	w.create = nil

@@ -32,7 +32,7 @@ func (w *worker) endedUnknown() bool {
 // has lost the state. Then the task is not started a second time: the restart policy of its service decides.
 func (w *worker) accept(t *api.Task) {
 	if api.Rank(t.Status.State) >= api.Rank(swarm.TaskStateStarting) && !t.Serviceless() {
-		w.fail(swarm.TaskStateFailed, errors.New("the node lost the state of this task after starting it"))
+		w.failByNode(swarm.TaskStateFailed, errors.New("the node lost the state of this task after starting it"))
 		return
 	}
 	w.advance(swarm.TaskStateAccepted, "accepted")

@@ -253,9 +253,13 @@ type noted struct {
 	starting time.Duration
 	// started is called with each container that has just started, unless it is nil.
 	started func(id string)
+	faults
 }
 
 func (r *noted) Create(ctx context.Context, c runtime.Container) error {
+	if err := r.interrupt("create"); err != nil {
+		return err
+	}
 	r.mu.Lock()
 	r.names[c.ID] = c.Labels["com.docker.swarm.task.id"]
 	r.files[r.names[c.ID]] = c.Files
@@ -274,6 +278,9 @@ func (r *noted) name(id string) string {
 }
 
 func (r *noted) Start(ctx context.Context, id string) (int, error) {
+	if err := r.interrupt("start"); err != nil {
+		return 0, err
+	}
 	name := r.name(id)
 	r.add("start %s", name)
 	r.mu.Lock()

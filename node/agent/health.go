@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
@@ -173,7 +172,7 @@ func (w *worker) runHealthCheck(ctx context.Context, c *healthCheck) (answer con
 			fmt.Sprintf("Health check exceeded timeout (%v): %s", c.Timeout, out.Output)
 	case bounded.Err() != nil:
 		answer.ExitCode, answer.Output = -1, "timed out starting health check"
-	case errdefs.IsUnavailable(err):
+	case w.runtimeFailed(ctx, err):
 		w.a.cfg.Logger.Warn("failed to run a task's health check", "task", w.id, "error", err)
 		return answer, false
 	default:

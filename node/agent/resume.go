@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -33,7 +32,7 @@ func (w *worker) resume(ctx context.Context) error {
 	}
 	st, err := w.awaitContainerStatus(ctx)
 	if api.KindOf(err) == api.NotFound {
-		return errors.New("the container was lost when the node was shut down or restarted")
+		return errContainerLost
 	}
 	if err != nil {
 		return fmt.Errorf("inspect the container after a node restart: %w", err)

@@ -47,7 +47,7 @@ func (w *worker) prepare(ctx context.Context, t *api.Task) {
 	switch {
 	case ctx.Err() != nil || w.unwanted():
 	case err != nil:
-		w.fail(swarm.TaskStateRejected, err)
+		w.rejectOrRetry(ctx, t, err)
 	default:
 		w.prepared = true
 		w.advance(swarm.TaskStateReady, "prepared")
@@ -118,7 +118,7 @@ func (w *worker) start(ctx context.Context, t *api.Task) {
 		w.fail(swarm.TaskStateRejected, err)
 		return
 	}
-	if !w.makePending(ctx) {
+	if !w.makePending(ctx, t) {
 		return
 	}
 	var done func()
@@ -129,6 +129,10 @@ func (w *worker) start(ctx context.Context, t *api.Task) {
 	if err != nil {
 		return // the task is no longer wanted, or the daemon is stopping
 	}
+	if !w.requireRuntime(ctx, t) {
+		done()
+		return
+	}
 	w.update(func(st *swarm.TaskStatus) {
 		st.State, st.Message, st.Err = swarm.TaskStateStarting, "starting", ""
 		st.ContainerStatus = &swarm.ContainerStatus{ContainerID: w.containerIDLocked()}
@@ -138,8 +142,7 @@ func (w *worker) start(ctx context.Context, t *api.Task) {
 	done()
 	if err != nil {
 		if ctx.Err() == nil {
-			w.countCrash(t, runtime.Status{ExitCode: -1})
-			w.fail(swarm.TaskStateFailed, err)
+			w.failStart(ctx, t, err)
 		}
 		return
 	}
@@ -324,6 +327,9 @@ func (w *worker) recordExit(ctx context.Context, e exit) {
 	switch {
 	case e.err != nil:
 		w.fail(swarm.TaskStateFailed, e.err)
+	case e.status.Lost && !w.isServiceless():
+		w.recordEnd(e.status)
+		w.failByNode(swarm.TaskStateFailed, errContainerLost)
 	case e.status.ExitCode != 0:
 		w.recordEnd(e.status)
 		w.fail(swarm.TaskStateFailed, exitError(e.status))
@@ -357,7 +363,11 @@ func (w *worker) recordEnd(st runtime.Status) {
 func (w *worker) shutDown(ctx context.Context, t *api.Task) {
 	if api.Rank(w.status().State) >= api.Rank(swarm.TaskStateStarting) {
 		w.drain(ctx, t)
-		if err := w.stop(ctx, t); err != nil {
+		err := w.awaitRuntime(ctx, t) // a stop signal that cannot be sent would end the grace period early
+		if err == nil {
+			err = w.stop(ctx, t)
+		}
+		if err != nil {
 			if ctx.Err() == nil {
 				w.a.cfg.Logger.Error("failed to stop a task", "task", w.id, "error", err)
 				wait.Sleep(ctx, retryDelay)

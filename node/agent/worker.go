@@ -50,6 +50,7 @@ type worker struct {
 	// leaveNetworks publishes once that the container has left its networks: as in Docker, before its exit.
 	leaveNetworks func()
 	prepared      bool // this run has created everything that a start needs
+	retries       int  // how often the task was prepared again because containerd was down
 	// connected is the version of the task that was passed to Network.Connect last. connectErr is the result, if the
 	// container was running.
 	connected  *api.Task
@@ -142,12 +143,16 @@ func (w *worker) run(ctx context.Context) {
 	defer w.markAdopted()
 	if err := w.load(); err != nil {
 		w.a.cfg.Logger.Warn("failed to load the saved state of a task", "task", w.id, "error", err)
-		if !w.endedUnknown() { // it is replaced
+		switch task, _ := w.current(); {
+		case w.endedUnknown():
+		case task != nil && api.Rank(task.Status.State) >= api.Rank(swarm.TaskStateAccepted):
+			w.failByNode(swarm.TaskStateFailed, err)
+		default: // a replacement would fail in the same way, so the restart delay must apply
 			w.fail(swarm.TaskStateFailed, err)
 		}
 	}
 	if err := w.resume(ctx); err != nil && ctx.Err() == nil {
-		w.fail(swarm.TaskStateFailed, err)
+		w.failByNode(swarm.TaskStateFailed, err)
 	}
 	w.markAdopted()
 	if s := w.status().State; api.Rank(s) < api.Rank(swarm.TaskStateRunning) || api.Terminal(s) {

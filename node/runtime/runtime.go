@@ -195,6 +195,9 @@ type Status struct {
 	OOMKilled                        bool
 	CreatedAt, StartedAt, FinishedAt time.Time
 	LogPath                          string
+	// Lost is set if the container ended together with its shim, as in a power failure. Its exit was not observed, and
+	// ExitCode is that of SIGKILL.
+	Lost bool `json:",omitempty"`
 	// Paused is set while a running container is paused.
 	Paused bool
 	// NoFiles is set once the container's file system is removed.

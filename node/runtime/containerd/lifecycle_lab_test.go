@@ -183,7 +183,7 @@ func TestStopWithoutSignal(t *testing.T) {
 	b.must(b.r.amend(found, func(rec *record) { rec.StopSignal = "99" }))
 	b.restart()
 	b.must(b.r.Stop(b.ctx(), c.ID, "", 10*time.Millisecond))
-	if status, err := b.r.Wait(b.ctx(), c.ID); err != nil || status.ExitCode != 137 {
+	if status, err := b.r.Wait(b.ctx(), c.ID); err != nil || status.ExitCode != 137 || status.Lost {
 		t.Errorf("end: %+v %v", status, err)
 	}
 }
@@ -256,7 +256,7 @@ func TestPowerCut(t *testing.T) {
 	b.d.start(t)
 	b.r = b.d.open(t)
 	status, err := b.r.Wait(b.ctx(), ran.ID)
-	if err != nil || status.ExitCode != 137 {
+	if err != nil || status.ExitCode != 137 || !status.Lost {
 		t.Errorf("what ran: %+v %v", status, err)
 	}
 	if _, err := b.r.Start(b.ctx(), made.ID); err != nil {

@@ -25,6 +25,7 @@ type record struct {
 	Paused     bool `json:",omitempty"`
 	ExitCode   int
 	OOMKilled  bool
+	Lost       bool `json:",omitempty"`
 	CreatedAt  time.Time
 	StartedAt  time.Time
 	FinishedAt time.Time
@@ -90,7 +91,7 @@ func (rec *record) status() runtime.Status {
 	return runtime.Status{
 		ID: rec.Spec.ID, Name: rec.Spec.Name, Image: rec.Spec.Image, ImageID: rec.ImageID,
 		Command: rec.Spec.Command(), Labels: rec.Spec.Labels,
-		State: rec.State, PID: rec.PID, ExitCode: rec.ExitCode, OOMKilled: rec.OOMKilled,
+		State: rec.State, PID: rec.PID, ExitCode: rec.ExitCode, OOMKilled: rec.OOMKilled, Lost: rec.Lost,
 		CreatedAt: rec.CreatedAt, StartedAt: rec.StartedAt, FinishedAt: rec.FinishedAt,
 		LogPath: rec.Spec.LogPath, Mounts: rec.Spec.Mounts, Paused: rec.Paused, NoFiles: rec.NoFiles,
 		TTY: rec.Spec.TTY, OpenStdin: rec.Spec.OpenStdin,

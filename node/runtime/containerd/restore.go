@@ -116,7 +116,7 @@ func (r *Runtime) adoptRecord(ctx context.Context, c *container, t *task.Process
 		defer c.finish()
 		return r.change(c, func(rec *record) {
 			rec.State, rec.PID, rec.ExitCode, rec.FinishedAt = runtime.Exited, 0, unobservedExitCode, time.Now().UTC()
-			rec.Paused = false
+			rec.Paused, rec.Lost = false, true
 		})
 	}
 	return nil

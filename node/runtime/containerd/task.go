@@ -52,7 +52,7 @@ func (r *Runtime) Start(ctx context.Context, id string) (int, error) {
 		return 0, runtime.StartFailed(err)
 	}
 	err = r.change(c, func(rec *record) {
-		rec.State, rec.PID, rec.StartedAt = runtime.Running, pid, began
+		rec.State, rec.PID, rec.StartedAt, rec.Lost = runtime.Running, pid, began, false
 	})
 	if err != nil {
 		return 0, errors.Join(err, r.killTask(context.WithoutCancel(ctx), id))

@@ -27,45 +27,51 @@ func (r *Runtime) watch(c *container) {
 	c.taskDeleted = gone
 	r.mu.Unlock()
 	r.watchers.Go(func() {
-		code, at, ended := r.awaitEnd(c.rec.Spec.ID)
-		if ended {
-			r.recordExit(c, code, at)
+		if end, ended := r.awaitEnd(c.rec.Spec.ID); ended {
+			r.recordExit(c, end)
 			close(gone)
 		}
 	})
 }
 
+// taskExit describes the end of a task. lost is set if the exit was not observed.
+type taskExit struct {
+	code int
+	at   time.Time
+	lost bool
+}
+
 // awaitEnd waits until the task has exited. It returns false if the runtime is closed first. If containerd does not
 // have the task any more, the task was killed together with its shim.
-func (r *Runtime) awaitEnd(id string) (code int, at time.Time, ended bool) {
+func (r *Runtime) awaitEnd(id string) (end taskExit, ended bool) {
 	complained := false
 	for {
 		answer, err := r.client.TaskService().Wait(r.ctx, &tasks.WaitRequest{ContainerID: id})
 		err = errgrpc.ToNative(err)
 		switch {
 		case err == nil:
-			return int(answer.ExitStatus), answer.ExitedAt.AsTime(), true
+			return taskExit{code: int(answer.ExitStatus), at: answer.ExitedAt.AsTime()}, true
 		case r.ctx.Err() != nil:
-			return 0, time.Time{}, false
+			return taskExit{}, false
 		case errdefs.IsNotFound(err):
-			return unobservedExitCode, time.Now().UTC(), true
+			return taskExit{code: unobservedExitCode, at: time.Now().UTC(), lost: true}, true
 		case !complained:
 			r.log.Warn("failed to watch a container, will retry", "container", id, "error", err)
 			complained = true
 		}
 		if wait.Sleep(r.ctx, retryPause) != nil {
-			return 0, time.Time{}, false
+			return taskExit{}, false
 		}
 	}
 }
 
 // recordExit records the exit and deletes the task in containerd. If the record cannot be written, the task is kept, so
 // that the exit can still be read there.
-func (r *Runtime) recordExit(c *container, code int, at time.Time) {
+func (r *Runtime) recordExit(c *container, end taskExit) {
 	oom := outOfMemory(r.cfg.cgroupOf(&c.rec.Spec))
 	r.mu.Lock()
 	c.rec.State, c.rec.PID, c.rec.Paused = runtime.Exited, 0, false
-	c.rec.ExitCode, c.rec.FinishedAt, c.rec.OOMKilled = code, at, oom
+	c.rec.ExitCode, c.rec.FinishedAt, c.rec.OOMKilled, c.rec.Lost = end.code, end.at, oom, end.lost && !oom
 	id := c.rec.Spec.ID
 	r.mu.Unlock()
 	err := errors.Join(r.persist(c), r.closeStdin(c), r.cfg.removeFiles(id))
