@@ -42,12 +42,12 @@ func PlanHistory(now time.Time, v View, serviceID string) Plan {
 		return p
 	}
 	slots := Slots(s, kept)
-	keep := historyLimit(v.Cluster(), s, len(slots))
+	keep, compared := historyLimit(v.Cluster(), s, len(slots)), Compare(s)
 	for _, slot := range slots {
 		if p.Full() {
 			return p
 		}
-		trimSlot(&p, s, slot, keep)
+		trimSlot(&p, s, slot, keep, slot.Current(v, compared)[0])
 	}
 	return p
 }
@@ -104,15 +104,16 @@ func historyLimit(c *api.Cluster, s *api.Service, slots int) int {
 }
 
 // trimSlot deletes the slot's oldest ended tasks beyond keep. The newest task always stays, since a slot exists only
-// through its tasks; but of a job, only tasks of the newest runs stay, as many runs as keep.
-func trimSlot(p *Plan, s *api.Service, slot *Slot, keep int) {
+// through its tasks; but of a job, only tasks of the newest runs stay, as many runs as keep. current, the task that
+// occupied the slot last, stays too, because it determines whether the slot is restarted.
+func trimSlot(p *Plan, s *api.Service, slot *Slot, keep int, current *api.Task) {
 	keep = max(keep, 1)
 	for i, t := range slot.Tasks {
 		if t.Alive() {
 			continue
 		}
 		if t.JobIteration == nil {
-			if i >= keep && !t.ShouldRun() {
+			if i >= keep && !t.ShouldRun() && t != current {
 				p.Add(api.Delete(t))
 			}
 			continue

@@ -206,7 +206,7 @@ func (r *jobRound) planSlot(p *progress, slot *Slot) {
 }
 
 func hasFailed(t *api.Task) bool {
-	return t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected
+	return ended(t) && t.Status.State != swarm.TaskStateComplete
 }
 
 // addNodes creates the tasks of a global job on nodes that have none of this run.

@@ -32,8 +32,9 @@ func restartBackoff(now time.Time, last *api.Task) time.Duration {
 }
 
 // PlanRestarts keeps one live task in every slot that should have one. It replaces tasks that ended by themselves as
-// the restart policy says, and tasks that were stopped or lost unless it says that nothing is to run twice. It starts a
-// prepared task when its delay is over and its predecessor has stopped. newID returns the ids of new tasks.
+// the restart policy says, and tasks that were stopped, lost or interrupted unless it says that nothing is to run
+// twice. It starts a prepared task when its delay is over and its predecessor has stopped. newID returns the ids of new
+// tasks.
 func PlanRestarts(now time.Time, v View, s *api.Service, newID func() string) Plan {
 	var p Plan
 	if s.Spec.Mode.Replicated == nil && s.Spec.Mode.Global == nil {
@@ -63,7 +64,7 @@ func replaceEnded(p *Plan, now time.Time, v View, s *api.Service, slot *Slot,
 	if len(slot.Live()) > 0 {
 		return true
 	}
-	last := lastVersion(s, slot)
+	last := lastVersion(v, s, slot)
 	if s.PerNode() && !Eligible(s, v.Node(slot.NodeID)) {
 		return false
 	}
@@ -76,11 +77,11 @@ func replaceEnded(p *Plan, now time.Time, v View, s *api.Service, slot *Slot,
 			return false
 		}
 		delay = max(restartDelay(last.Spec.RestartPolicy), restartBackoff(now, last))
-		// Its node prepared last during the restart delay and rejected it. Wait at least until that delay is over.
-		if last.StartAfter.After(now) && last.SpecVersion == s.SpecVersion {
-			p.WakeAt(last.StartAfter)
-			return true
-		}
+	}
+	// Its node prepared last during the restart delay and rejected it. Wait at least until that delay is over.
+	if (ended(last) || Interrupted(last)) && last.StartAfter.After(now) && last.SpecVersion == s.SpecVersion {
+		p.WakeAt(last.StartAfter)
+		return true
 	}
 	t := NewReplacement(now, v, newID(), s, last)
 	if delay > 0 || slot.stopping(v) {
@@ -94,10 +95,10 @@ func replaceEnded(p *Plan, now time.Time, v View, s *api.Service, slot *Slot,
 	return true
 }
 
-// lastVersion returns the slot's newest task. While an update is paused, it passes over tasks of the new version that
-// never ran if one of another version did: the pause must stop the spread of a version that fails.
-func lastVersion(s *api.Service, slot *Slot) *api.Task {
-	newest := slot.Newest()
+// lastVersion returns the task that a restart replaces. While an update is paused, it passes over tasks of the new
+// version that never ran if one of another version did: the pause must stop the spread of a version that fails.
+func lastVersion(v View, s *api.Service, slot *Slot) *api.Task {
+	newest := slot.Current(v, Compare(s))[0]
 	if !Paused(s) || newest.SpecVersion != s.SpecVersion {
 		return newest
 	}
@@ -109,13 +110,21 @@ func lastVersion(s *api.Service, slot *Slot) *api.Task {
 	return newest
 }
 
-// ended reports whether the task ended by itself, and not because it was stopped or its node was lost.
+// ended reports whether the task ended by itself, and not because it was stopped or its node failed.
 func ended(t *api.Task) bool {
 	switch t.Status.State {
 	case swarm.TaskStateComplete, swarm.TaskStateFailed, swarm.TaskStateRejected:
-		return true
+		return !Interrupted(t)
 	}
 	return false
+}
+
+// Interrupted reports whether a failure of its node has ended the task, and the task is replaced without a delay and
+// without using up a restart attempt. With the restart condition none, that applies only to a task that was rejected,
+// because any other task may have run. As in ranOnce, the tasks of a job are replaced in any case.
+func Interrupted(t *api.Task) bool {
+	return t.Observed.NodeFailure && !t.Alive() &&
+		(t.Status.State == swarm.TaskStateRejected || !neverRestarts(t) || t.JobIteration != nil)
 }
 
 // ranOnce reports whether the restart policy none forbids another task because last has started, even if its node was

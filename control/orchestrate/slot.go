@@ -100,6 +100,21 @@ func newer(a, b *api.Task) bool {
 // Newest returns the slot's newest task.
 func (s *Slot) Newest() *api.Task { return s.Tasks[0] }
 
+// Current returns the slot's tasks, newest first, without the remains of an update that was rolled back or reverted
+// before it replaced anything: newer tasks that are dirty and ended without running. The first task is therefore the
+// task that occupies the slot, or occupied it last.
+func (s *Slot) Current(v View, with *Comparison) []*api.Task {
+	for i, t := range s.Tasks {
+		if !with.IsDirty(t, v.Node(t.NodeID)) {
+			return s.Tasks[i:]
+		}
+		if !t.StartedAt.IsZero() || t.Alive() && t.ShouldRun() {
+			break
+		}
+	}
+	return s.Tasks
+}
+
 // Live returns the tasks that are meant to run and have not ended, newest first.
 func (s *Slot) Live() []*api.Task {
 	var live []*api.Task

@@ -116,6 +116,8 @@ func (r *updateRound) survey() {
 		case clean == nil:
 			if r.needsUpdate(slot) {
 				r.dirty = append(r.dirty, slot)
+			} else if r.awaitsReplacement(slot) {
+				r.inFlight++
 			}
 		case r.blocked(slot, clean):
 			r.dirty = append(r.dirty, slot)
@@ -179,13 +181,25 @@ func (r *updateRound) blocked(slot *Slot, t *api.Task) bool {
 }
 
 // needsUpdate reports whether the updater must give a new task to a slot that has no clean live one. It must if the
-// slot has a dirty live task, or if its newest task is of another version. Otherwise PlanRestarts decides. For
+// slot has a dirty live task, or if its last task is of another version. Otherwise PlanRestarts decides. For
 // a global service, a slot on a node that is not eligible now gets no task.
 func (r *updateRound) needsUpdate(slot *Slot) bool {
-	if r.s.Spec.Mode.Global != nil && !Eligible(r.s, r.view.Node(slot.NodeID)) {
-		return false
+	last := slot.Newest()
+	if !r.active() { // what a finished rollback has left in the slot must not begin an update
+		last = slot.Current(r.view, r.compared)[0]
 	}
-	return len(slot.Live()) > 0 || r.isDirty(slot.Newest())
+	return r.eligible(slot) && (len(slot.Live()) > 0 || r.isDirty(last))
+}
+
+// awaitsReplacement reports whether the slot has lost the task of this update together with its node, and PlanRestarts
+// is about to replace that task. The update neither advances nor completes before the replacement runs.
+func (r *updateRound) awaitsReplacement(slot *Slot) bool {
+	last := slot.Newest()
+	return r.eligible(slot) && r.fromThisUpdate(last) && !ended(last) && !ranOnce(r.s, last)
+}
+
+func (r *updateRound) eligible(slot *Slot) bool {
+	return r.s.Spec.Mode.Global == nil || Eligible(r.s, r.view.Node(slot.NodeID))
 }
 
 func (r *updateRound) isDirty(t *api.Task) bool {
@@ -221,12 +235,12 @@ func (r *updateRound) follow(t *api.Task) {
 }
 
 // failures returns the slot's tasks of this update that ended by themselves before they ran, or within the monitor
-// period.
+// period. A failure of the node does not count.
 func (r *updateRound) failures(slot *Slot) []*api.Task {
 	var failed []*api.Task
 	for _, t := range slot.Tasks {
 		early := t.StartedAt.IsZero() || t.Status.Timestamp.Sub(t.StartedAt) <= r.config.Monitor
-		if ended(t) && early && r.fromThisUpdate(t) {
+		if ended(t) && !t.Observed.NodeFailure && early && r.fromThisUpdate(t) {
 			failed = append(failed, t)
 		}
 	}

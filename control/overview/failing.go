@@ -54,7 +54,7 @@ func (s streak) problem(p Problem) Problem {
 func (c *survey) failed(t *api.Task) bool {
 	switch t.Status.State {
 	case swarm.TaskStateFailed, swarm.TaskStateRejected:
-		return true
+		return !orchestrate.Interrupted(t)
 	case swarm.TaskStateComplete:
 		condition := cmp.Or(t.Spec.RestartPolicy, &swarm.RestartPolicy{}).Condition
 		return !c.s.IsJob() && !periodic(t) && (condition == "" || condition == swarm.RestartPolicyConditionAny)
@@ -76,14 +76,16 @@ func whyEnded(t *api.Task) string {
 
 // failing reports the slots whose tasks fail, and returns those whose waiting task no error covers.
 func (c *survey) failing() (others []*orchestrate.Slot) {
-	var crashing, givenUp, draining streak
+	var crashing, givenUp, draining, blocked streak
 	drained := ""
 	for _, slot := range c.slots {
 		if c.excused(slot) {
 			continue
 		}
 		row, running := c.streakOf(slot), slot.Running()
-		switch {
+		switch rejected := rejectedByNode(slot); {
+		case rejected != nil:
+			blocked.merge(streak{1, true, rejected.Status.Timestamp, rejected})
 		case row.slots == 0:
 			others = append(others, slot)
 		case row.last != nil && c.ofFailedUpdate(row.last): // the update's problem has it
@@ -105,7 +107,32 @@ func (c *survey) failing() (others []*orchestrate.Slot) {
 	c.crashing(crashing)
 	c.givenUp(givenUp)
 	c.stuckDrain(draining, drained)
+	c.blockedByNode(blocked)
 	return others
+}
+
+// rejectedByNode returns the task that a failing node could not prepare, as long as the slot waits for a replacement.
+func rejectedByNode(slot *orchestrate.Slot) *api.Task {
+	for i, t := range slot.Tasks {
+		switch {
+		case t.Alive() && api.Rank(t.Status.State) < api.Rank(swarm.TaskStateReady):
+		case t.Status.State == swarm.TaskStateRejected && t.Observed.NodeFailure && (i > 0 || slot.Running() == nil):
+			return t
+		default:
+			return nil
+		}
+	}
+	return nil
+}
+
+func (c *survey) blockedByNode(row streak) {
+	if row.slots > 0 {
+		const title = "cannot start because of a node failure"
+		c.add("/node", row.problem(Problem{
+			Severity: Error, Kind: KindWaiting, NodeID: row.last.NodeID, Title: c.some(row.slots, title, title),
+			Advice: "Check containerd on that node (systemctl status containerd), or drain the node.",
+		}))
+	}
 }
 
 // excused reports whether the slot needs no task: its part of a job is done, or its node is not to have one now.
@@ -125,12 +152,13 @@ func (c *survey) excused(slot *orchestrate.Slot) bool {
 func (c *survey) streakOf(slot *orchestrate.Slot) (row streak) {
 	var longest time.Duration
 	var running *api.Task
-	outdated := c.outdated(slot.Newest())
-	for i, t := range slot.Tasks {
+	tasks := slot.Current(c.view, c.compared)
+	outdated := c.outdated(tasks[0])
+	for i, t := range tasks {
 		if c.outdated(t) != outdated {
 			break
 		}
-		failed := c.failed(t) && (i == 0 || !endedLate(t, slot.Tasks[i-1]))
+		failed := c.failed(t) && (i == 0 || !endedLate(t, tasks[i-1]))
 		if failed {
 			row = streak{1, row.last != nil, t.Status.Timestamp, cmp.Or(row.last, t)}
 		} else if t.Status.State == swarm.TaskStateRunning && t.ShouldRun() && row.last == nil {
@@ -145,7 +173,7 @@ func (c *survey) streakOf(slot *orchestrate.Slot) (row streak) {
 			longest = max(longest, c.uptime(t))
 		}
 		// Only a restart has a delay, so a task has ended before the oldest that the history keeps.
-		if i == len(slot.Tasks)-1 && !t.StartAfter.IsZero() && !periodic(t) {
+		if i == len(tasks)-1 && !t.StartAfter.IsZero() && !periodic(t) && !orchestrate.Interrupted(t) {
 			row = streak{1, true, t.CreatedAt, row.last}
 		}
 	}
@@ -228,6 +256,8 @@ func (c *survey) adviceFor(t *api.Task) string {
 		return slices.ContainsFunc(words, func(w string) bool { return strings.Contains(t.Status.Err, w) })
 	}
 	switch rejected := t.Status.State == swarm.TaskStateRejected; {
+	case t.Observed.NodeFailure:
+		return "The task ended because its node failed or restarted."
 	case t.Status.State == swarm.TaskStateComplete:
 		return "The process of a service must stay in the foreground. If it is meant to exit, use the restart " +
 			"condition on-failure or the mode replicated-job."
