@@ -90,6 +90,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	group.Go(t.hub.follow)
 	group.Go(func() error { return t.batchReports(ctx) })
 	group.Go(func() error { return t.watchHeartbeats(ctx) })
+	group.Go(func() error { return t.watchSurvivors(ctx) })
 	group.Go(func() error { return t.watchRelease(ctx) })
 	group.Go(func() error { return t.scaler.Run(ctx) })
 	err := group.Wait()

@@ -236,8 +236,11 @@ func (t *leadership) declareDead(ctx context.Context, view *store.View) error {
 	for _, node := range t.heartbeats.expired(view.Nodes(), now, t.heartbeat(view), t.cfg.Liveness) {
 		dead := *node
 		dead.Status.State = swarm.NodeStateDown
-		dead.Status.Message = "heartbeat failure"
+		dead.Status.Message = messageNoHeartbeat
 		dead.DownSince = now
+		if t.cfg.Liveness(node.ID).machineResponds() {
+			dead.Survivors = survivorsOn(view, node)
+		}
 		ops = append(ops, api.NodeStatus(api.PartState, &dead))
 		t.cfg.Logger.Warn("node is down", "node", node.ID, "hostname", node.Description.Hostname)
 	}
@@ -273,7 +276,7 @@ const (
 	// lack processor time, or may not be able to open another connection.
 	graceReachable = 12
 	// graceRestarting is the same for a node of which only the machine answers. A restart takes some seconds on a busy
-	// machine, and the tasks go on meanwhile. They would all be stopped if the node were declared down.
+	// machine, and the tasks go on meanwhile. They would be replaced if the node were declared down.
 	graceRestarting = 7
 	// graceSuspected is the same for a node that the others have not given up yet. They need about as long as three
 	// heartbeats, and a little longer on busy machines.

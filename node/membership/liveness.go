@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -56,7 +57,12 @@ const machineValidity = 3 * time.Second
 // Liveness returns what gossip knows of a node whose heartbeats the managers miss. It also sends the node a ping,
 // whose answer the next call sees.
 func (p *Membership) Liveness(nodeID string) dispatch.Liveness {
-	last, state := p.gossip.LastAnswer(nodeID)
+	host := ""
+	_, _, nodes := p.AssignedObjects()
+	if i := slices.IndexFunc(nodes, func(n *api.Node) bool { return n.ID == nodeID }); i >= 0 {
+		host = nodes[i].Status.Addr
+	}
+	last, state := p.gossip.LastAnswer(nodeID, host)
 	switch {
 	case time.Since(last.Pinged) < answerValidity:
 		return dispatch.Reachable

@@ -70,10 +70,20 @@ func (c *compiler) unknownOwner(owner string) bool {
 	return len(c.nodes) > 0 && c.nodes[owner] == nil && owner != c.in.Self.ID
 }
 
+// isLost reports whether the managers have given up a record's task: its node is down, and the task does not survive.
+func (c *compiler) isLost(r *endpoint.Record) bool {
+	return c.deadNodes[r.Owner] && !c.nodes[r.Owner].HasSurvivor(r.Key)
+}
+
+// isSilent reports whether the daemon of another node is unreachable for gossip or for the managers.
+func (c *compiler) isSilent(nodeID string) bool {
+	return c.deadNodes[nodeID] || c.in.FailedNodes[nodeID] && nodeID != c.in.Self.ID
+}
+
 // countSNAT counts the nodes for which all clients of published ports must be masqueraded.
 func (c *compiler) countSNAT(r *endpoint.Record, more int) {
 	if r != nil && r.Key == endpoint.NodeKey && r.Value.RequiresSNAT &&
-		!c.deadNodes[r.Owner] && !c.unknownOwner(r.Owner) {
+		(!c.deadNodes[r.Owner] || len(c.nodes[r.Owner].Survivors) > 0) && !c.unknownOwner(r.Owner) {
 		c.snatNodes += more
 	}
 }
@@ -142,7 +152,7 @@ func (u *update) withHeld(r *endpoint.Record, a endpoint.Attachment, f func(endp
 		a.Addrs = slices.DeleteFunc(slices.Clone(a.Addrs), lost)
 	}
 	if len(a.Addrs) > 0 {
-		f(endpointAt{Record: r, attachment: a, nodeDown: u.in.FailedNodes[r.Owner] && r.Owner != u.in.Self.ID})
+		f(endpointAt{Record: r, attachment: a, nodeDown: u.isSilent(r.Owner)})
 	}
 }
 
@@ -156,9 +166,9 @@ func (c *compiler) claimRank(r *endpoint.Record) int {
 	switch {
 	case r.Owner == c.in.Self.ID && r.Value.State != endpoint.Draining:
 		return 4
-	case c.deadNodes[r.Owner]:
+	case c.isLost(r):
 		return 0
-	case c.in.FailedNodes[r.Owner] && r.Owner != c.in.Self.ID:
+	case c.isSilent(r.Owner):
 		return 1
 	case r.Value.State == endpoint.Draining:
 		return 2
@@ -180,12 +190,12 @@ func (u *update) removeEndpoint(s endpointAt) {
 	u.notePeer(s, false)
 }
 
-// addEndpoint adds an endpoint to the list of its service, or to those of containers outside services. It omits those
-// of nodes that are down for the managers.
+// addEndpoint adds an endpoint to the list of its service, or to those of containers outside services. It omits lost
+// tasks.
 func (u *update) addEndpoint(s endpointAt) {
 	at, ready := serviceOnNetwork{s.Value.ServiceID, s.attachment.NetworkID}, s.Value.State.IsBackend()
 	switch {
-	case u.deadNodes[s.Owner]:
+	case u.isLost(s.Record):
 	case ready && (at.serviceID != "" || s.Value.TaskName != ""):
 		u.endpoints[at] = append(u.endpoints[at], s)
 	case at.serviceID != "":
@@ -204,8 +214,7 @@ func (c *compiler) sortEndpoints(at serviceOnNetwork) {
 }
 
 // markDraining sets which endpoints of a service on a network drain. Those on silent nodes drain only if the service
-// has other usable tasks: silence alone never removes its last one. Tasks of nodes that are down for the managers are
-// not in the list.
+// has other usable tasks: silence alone never removes its last one. Lost tasks are not in the list.
 func markDraining(list []endpointAt) {
 	usable := func(s endpointAt) bool { return !s.nodeDown && s.Value.State != endpoint.Draining }
 	others := slices.ContainsFunc(list, usable)

@@ -168,7 +168,7 @@ type compiler struct {
 	blocked                        map[string]string
 
 	claims    map[addressOnNetwork]claim
-	endpoints map[serviceOnNetwork][]endpointAt // those of nodes that are not down; without a service id: containers
+	endpoints map[serviceOnNetwork][]endpointAt // without lost tasks; without a service id: containers
 	starting  map[serviceOnNetwork][]endpointAt // those of tasks that get no connections yet
 	snatNodes int                               // how many nodes need clients of published ports masqueraded
 	partners  map[string]int                    // how many endpoints other nodes have on encrypted networks, by node

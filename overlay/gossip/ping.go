@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"syscall"
 	"time"
 )
@@ -28,20 +29,24 @@ type pingState struct {
 const answersMax = 4096
 
 // LastAnswer returns when a node last answered this function, and its member state, "" if it has never been a member.
-// It returns at once and pings the node in the background for the next call.
-func (g *Gossip) LastAnswer(nodeID string) (last Answers, state MemberState) {
+// It returns at once and pings the node in the background for the next call. host is the node's IP address, or "". It
+// is used if this process has never seen the node, because the node's daemon stopped before this process started.
+func (g *Gossip) LastAnswer(nodeID, host string) (last Answers, state MemberState) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if nodeID == g.cfg.NodeID {
 		return Answers{Pinged: time.Now()}, Alive
 	}
 	addr, known := g.known[nodeID]
-	if !known {
-		return Answers{}, ""
-	}
-	state = Failed
-	if _, alive := g.alive[nodeID]; alive {
+	switch _, alive := g.alive[nodeID]; {
+	case alive:
 		state = Alive
+	case known:
+		state = Failed
+	case host == "":
+		return Answers{}, ""
+	default:
+		addr = net.JoinHostPort(host, strconv.Itoa(int(g.Addr().Port())))
 	}
 	a := g.pings[nodeID]
 	if a == nil {

@@ -13,20 +13,20 @@ func TestHears(t *testing.T) {
 	c.formed()
 	asker, other := c.nodes[0], c.nodes[1]
 	eventually(t, 5*time.Second, "an answer", func() bool {
-		last, state := asker.LastAnswer("node1")
+		last, state := asker.LastAnswer("node1", "")
 		return time.Since(last.Pinged) < time.Second && state == Alive
 	})
 	c.network.partition(1, other.ip)
 	last := time.Now()
 	eventually(t, 15*time.Second, "the node is given up",
-		func() bool { _, state := asker.LastAnswer("node1"); return state == Failed })
-	if got, _ := asker.LastAnswer("node1"); got.Pinged.After(last.Add(time.Second)) || !got.Machine.IsZero() {
+		func() bool { _, state := asker.LastAnswer("node1", ""); return state == Failed })
+	if got, _ := asker.LastAnswer("node1", ""); got.Pinged.After(last.Add(time.Second)) || !got.Machine.IsZero() {
 		t.Errorf("a node that was cut off at %v answered: %v", last, got)
 	}
-	if got, state := asker.LastAnswer("nobody"); got != (Answers{}) || state != "" {
+	if got, state := asker.LastAnswer("nobody", ""); got != (Answers{}) || state != "" {
 		t.Errorf("a stranger is %q and answered: %v", state, got)
 	}
-	if got, state := asker.LastAnswer("node0"); time.Since(got.Pinged) > time.Minute || state != Alive {
+	if got, state := asker.LastAnswer("node0", ""); time.Since(got.Pinged) > time.Minute || state != Alive {
 		t.Errorf("the node itself is %q and answered: %v", state, got)
 	}
 }
@@ -53,6 +53,10 @@ func TestMachineAnswers(t *testing.T) {
 	}
 	check("without shoald", silent, true)
 	check("after its node has left", left, false)
+	eventually(t, 15*time.Second, "the machine of a node that was never a member responds", func() bool {
+		last, state := asker.LastAnswer("unseen", silent.cfg.Bind.Addr().String())
+		return !last.Machine.IsZero() && state == ""
+	})
 	busy, err := silent.cfg.Sockets.Listen("tcp", silent.cfg.Bind.String())
 	must(t, err)
 	defer busy.Close()
