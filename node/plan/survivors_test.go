@@ -36,7 +36,7 @@ func TestSurvivorsStayReachable(t *testing.T) {
 			in := world(test.records...)
 			in.Networks = append(in.Networks, ingressNetwork())
 			publish(in.Services[0], 80, 8080, swarm.PortConfigPublishModeIngress)
-			in.Services[0].Spec.Labels = map[string]string{labels.HTTPHost: "web.test", labels.HTTPPort: "80"}
+			in.Services[0].Spec.Labels = map[string]string{labels.HTTPHost: "web.test"}
 			down := nodeIn("n2", swarm.NodeStateDown)
 			down.Survivors = []string{"t1", "t4"}
 			in.Nodes = []*api.Node{nodeIn("n1", swarm.NodeStateReady), down, nodeIn("n3", swarm.NodeStateReady)}

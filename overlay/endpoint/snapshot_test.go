@@ -80,7 +80,8 @@ func TestMemoryIsWhatIsShown(t *testing.T) {
 	})
 }
 
-func TestMemoryLeavesOutWhoIsDown(t *testing.T) {
+// If all other nodes restart while a daemon is stopped, only their snapshots have the records of its tasks.
+func TestSnapshotKeepsUnreachableOwnersAsDown(t *testing.T) {
 	old, dead, live := New("a", 1), New("b", 1), New("c", 1)
 	for _, other := range []*Table{dead, live} {
 		other.Set("t1", val("web", "n1"))
@@ -88,9 +89,9 @@ func TestMemoryLeavesOutWhoIsDown(t *testing.T) {
 		old.MergeSets(sets)
 	}
 	old.SetDown("b")
-	next := reborn(t, old)
-	if len(next.View().Owner("b")) > 0 || len(next.View().Owner("c")) == 0 {
-		t.Errorf("a node that starts again knows %v", next.View().All())
+	v := reborn(t, reborn(t, old)).View()
+	if !slices.Equal(keys(v.All()), []string{"b/t1", "c/t1"}) || !v.Down("b") || v.Down("c") {
+		t.Errorf("after two restarts, the table has %v; down: b %t, c %t", v.All(), v.Down("b"), v.Down("c"))
 	}
 }
 

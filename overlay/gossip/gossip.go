@@ -124,8 +124,13 @@ func Start(cfg Config) (*Gossip, error) {
 		appliedWake: make(chan struct{}), compared: make(chan struct{}), seeds: map[string]bool{},
 	}
 	g.unseenOwners = map[string]bool{}
-	for _, id := range cfg.Table.Owners() {
-		g.unseenOwners[id] = true
+	restored := cfg.Table.View()
+	for _, id := range restored.Owners() {
+		if restored.Down(id) {
+			g.down = append(g.down, id)
+		} else {
+			g.unseenOwners[id] = true
+		}
 	}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	if err := g.open(); err != nil {
