@@ -9,6 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 )
@@ -117,12 +118,16 @@ func fitToNetwork(requests []portRequest, r Record) error {
 		return nil // clients come by the gateway bridge
 	}
 	usual, _ := netip.ParseAddr(at.Network.DriverState.Options[api.BindingOption]) // invalid without the option
+	hasFamily := func(addr netip.Addr) bool {
+		return slices.ContainsFunc(r.Place.Attachments, func(a swarm.NetworkAttachment) bool {
+			return api.IsBridge(&a.Network) && !a.Network.Spec.Internal &&
+				slices.ContainsFunc(a.Addresses, func(own netip.Prefix) bool { return own.Addr().Is4() == addr.Is4() })
+		})
+	}
 	for i := range requests {
 		r := &requests[i]
 		r.Addr = cmp.Or(r.Addr, usual)
-		if r.Addr.IsValid() && r.Protocol == network.SCTP && // the daemon relays TCP and UDP
-			!slices.ContainsFunc(at.Addresses,
-				func(own netip.Prefix) bool { return own.Addr().Is4() == r.Addr.Is4() }) {
+		if r.Addr.IsValid() && r.Protocol == network.SCTP && !hasFamily(r.Addr) { // the daemon relays TCP and UDP
 			return api.Errorf(api.Invalid, "port %d cannot be published at %s, because network %s has no addresses "+
 				"of that IP family: use a network that does (--ipv6), or omit the address", r.Target, r.Addr,
 				at.Network.Spec.Name)

@@ -147,6 +147,9 @@ func (s Self) routedAddrs(of []netip.Prefix) []netip.Prefix {
 func (c *compiler) containerPorts() (out []hostfirewall.PortMapping) {
 	taken := map[hostfirewall.PortMapping]bool{} // a container that has ended may be here beside the next one
 	for _, l := range c.in.Local {
+		if len(l.Task.Bindings()) == 0 {
+			continue
+		}
 		addrs := c.publishedAddrs(l)
 		for _, b := range l.Task.Bindings() {
 			for _, p := range addrs {

@@ -7,15 +7,30 @@ import (
 	"shoal/control/api"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/relay"
+	"shoal/overlay/vxlan"
 )
 
-// publishedAddrs returns the addresses of a standalone container to which its published ports lead.
+// publishedAddrs returns the addresses of a standalone container to which its published ports lead. Replies follow the
+// default route, so each IP family uses the network that has its default route. The host must be that network's router.
 func (c *compiler) publishedAddrs(l Local) []netip.Prefix {
-	addrs := c.gateways(l)
-	if a := l.Task.WayOut(); a != nil {
-		addrs = c.in.Self.routedAddrs(a.Addresses)
+	if l.Task.WayOut() == nil {
+		return EnabledAddrs(l.Task, c.gateways(l))
 	}
-	return EnabledAddrs(l.Task, addrs)
+	var addrs []netip.Prefix
+	for _, ipv6 := range []bool{false, true} {
+		id := wayOutOf(l.Task, ipv6)
+		for _, a := range l.Task.NetworksAttachments {
+			for _, p := range c.in.Self.routedAddrs(a.Addresses) {
+				if a.Network.ID == id && api.IsBridge(&a.Network) && p.Addr().Is6() == ipv6 {
+					addrs = append(addrs, p)
+				}
+			}
+		}
+	}
+	interfaces := c.sandbox(l).Interfaces
+	return slices.DeleteFunc(addrs, func(p netip.Prefix) bool { // the container may disable IPv6 on an interface
+		return !slices.ContainsFunc(interfaces, func(i vxlan.Interface) bool { return slices.Contains(i.Addrs, p) })
+	})
 }
 
 // needsRelay reports whether the kernel cannot forward a binding to any of a container's addresses.
