@@ -23,6 +23,8 @@ type appliedState struct {
 	sandboxes []vxlan.Sandbox
 	// verified contains the task namespaces that needed no change when they were last read, by path.
 	verified map[string]verifiedSandbox
+	// deleted contains the paths of the task namespaces that were deleted after overlay was applied.
+	deleted map[string]bool
 	// wireGuard is what was applied to the WireGuard namespace last. wireGuardKnown is set if that succeeded.
 	wireGuard      wireguard.Desired
 	wireGuardKnown bool
@@ -42,6 +44,7 @@ type appliedState struct {
 
 func newAppliedState() appliedState {
 	return appliedState{firewalls: map[string]hostfirewall.Firewall{}, balancers: map[string]lb.Desired{},
+		deleted:  map[string]bool{},
 		policies: appliedPolicies{revokeInbound: map[string]bool{}, revokeEgress: map[string]bool{}}}
 }
 
@@ -59,6 +62,11 @@ func (s *Syncer) forget(namespace string) {
 	delete(s.applied.policies.inbound, namespace)
 	if s.cfg.Monitor != nil {
 		s.cfg.Monitor.Forget(namespace)
+	}
+	for _, driver := range []any{s.cfg.Balancer, s.cfg.Firewall} {
+		if f, ok := driver.(lb.Forgetter); ok {
+			f.Forget(namespace)
+		}
 	}
 }
 

@@ -189,6 +189,7 @@ func (s *Syncer) Disconnect(ctx context.Context, taskID string) error {
 		s.cfg.Logger.Warn("failed to close a task's DNS server", "task", taskID, "error", err)
 	}
 	s.forget(s.NamespacePath(taskID)) // a new namespace may get the same path
+	s.applied.deleted[s.NamespacePath(taskID)] = true
 	if err := s.cfg.Namespaces.Delete(s.NamespacePath(taskID)); err != nil {
 		return err
 	}

@@ -1,11 +1,15 @@
 package netsync
 
 import (
+	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
+	"shoal/overlay/vxlan"
 )
 
 // TestDamageShowsAndIsRemembered: an entry that somebody deletes appears in Drift until the next full step, and then
@@ -76,5 +80,47 @@ func TestProgrammed(t *testing.T) {
 	}
 	if told != 1 {
 		t.Errorf("told %d times", told)
+	}
+}
+
+// Ending a task deletes its namespace between two steps. That is not drift, whatever else the next full step changes.
+func TestOwnChangesAreNoRepairs(t *testing.T) {
+	for name, next := range map[string][]*api.Task{
+		"the last task ends":           nil,
+		"another task replaces it":     {aTask("t2", "10.0.1.4/24")},
+		"the same task connects again": {aTask("t1", "10.0.1.3/24")},
+	} {
+		b := newBed(t)
+		if err := errors.Join(b.attach(t, aTask("t1", "10.0.1.3/24")), b.Disconnect(t.Context(), "t1")); err != nil {
+			t.Fatal(err)
+		}
+		b.fullSync = time.Time{}
+		if err := b.attach(t, next...); err != nil {
+			t.Fatal(err)
+		}
+		if last, _ := b.Repairs(); len(last) > 0 {
+			t.Errorf("%s: %d repairs, such as %+v", name, len(last), last[0])
+		}
+	}
+}
+
+func TestDriftCountsWhileATaskEnds(t *testing.T) {
+	b := newBed(t)
+	if err := b.attach(t, aTask("t1", "10.0.1.3/24"), aTask("t2", "10.0.1.4/24")); err != nil {
+		t.Fatal(err)
+	}
+	link := vxlan.DelLink{LinkID: vxlan.LinkID{Namespace: "/run/ns/net-net0", Name: vxlan.TunnelName(4097)}}
+	err := b.kernel.links.Apply(t.Context(), []vxlan.Op{link})
+	if err = errors.Join(err, b.Disconnect(t.Context(), "t1")); err != nil {
+		t.Fatal(err)
+	}
+	b.fullSync = time.Time{}
+	if err := b.step(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	last, _ := b.Repairs()
+	other := func(r Repair) bool { return !strings.Contains(r.Change, link.Name) }
+	if len(last) == 0 || slices.ContainsFunc(last, other) {
+		t.Errorf("the repairs must name only %s: %+v", link.Name, last)
 	}
 }

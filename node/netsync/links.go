@@ -17,6 +17,10 @@ import (
 func (s *Syncer) applyOverlay(ctx context.Context, desired vxlan.Desired, full bool) (err error) {
 	full = full && s.thorough && s.suspects.any()
 	before := s.applied.overlay
+	if slices.ContainsFunc(desired.Sandboxes, func(b vxlan.Sandbox) bool { return s.applied.deleted[b.Namespace] }) {
+		before = nil // a task has a new, empty namespace at the same path
+	}
+	clear(s.applied.deleted)
 	only := before != nil && before.SameLinks(desired)
 	same := only && slices.EqualFunc(before.Networks, desired.Networks, samePeers)
 	s.changed = s.changed || !same
@@ -36,8 +40,9 @@ func (s *Syncer) applyOverlay(ctx context.Context, desired vxlan.Desired, full b
 	return err
 }
 
-// compareOverlay reads the overlay and corrects what differs from the desired state. In a full step,
-// differences from before were made by somebody else and are recorded as repairs.
+// compareOverlay reads the overlay and corrects what differs from the desired state. A full step records the
+// corrections that before requires too as repairs. An operation that only before requires is not drift: Disconnect
+// deletes the namespace of an ended task between two steps, and the kernel then removes the task's interfaces.
 func (s *Syncer) compareOverlay(ctx context.Context, desired vxlan.Desired, before *vxlan.Desired, full bool) error {
 	actual, err := s.readUnverified(ctx, desired)
 	if err != nil {
@@ -50,8 +55,14 @@ func (s *Syncer) compareOverlay(ctx context.Context, desired vxlan.Desired, befo
 	}
 	ops := vxlan.PlanAfter(s.applied.sandboxes, desired, actual)
 	if full && before != nil && len(ops) > 0 {
+		required := map[string]bool{}
 		for _, op := range vxlan.Plan(*before, actual) {
-			s.repairs.note(PartOverlay, "", op.String())
+			required[op.String()] = true
+		}
+		for _, op := range ops {
+			if change := op.String(); required[change] {
+				s.repairs.note(PartOverlay, "", change)
+			}
 		}
 	}
 	for _, op := range ops {
