@@ -148,3 +148,6 @@ func write(ctx context.Context, c *netfilter.Conn, t netfilter.Table) (netfilter
 	lb.ReportDrift(ctx, describe(t, differs)...)
 	return differs, c.Write(t, differs)
 }
+
+// Forget implements lb.Forgetter.
+func (d *Driver) Forget(namespace string) { d.memory.Forget(namespace) }

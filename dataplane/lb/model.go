@@ -186,6 +186,12 @@ type Driver interface {
 	Supports(a Algorithm) error
 }
 
+// Forgetter is implemented by a driver that keeps memory or file descriptors for each namespace.
+type Forgetter interface {
+	// Forget releases them for a namespace that is deleted.
+	Forget(namespace string)
+}
+
 // Option changes what Driver.Apply does.
 type Option int
 

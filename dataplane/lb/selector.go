@@ -28,8 +28,8 @@ type space struct {
 	needs     needs
 }
 
-// spacesMax is the number of namespaces that are remembered. A Selector does not learn when a namespace is deleted,
-// so it forgets all of them at this number and reads those that are still used again.
+// spacesMax is the number of namespaces that are remembered. At this number, a Selector forgets all of them and reads
+// those that are still used again.
 const spacesMax = 4096
 
 // NewSelector returns a Selector. The drivers, at least one, are in order of preference.
@@ -126,6 +126,18 @@ func (sel *Selector) Apply(ctx context.Context, d Desired, options ...Option) (c
 	}
 	s.exclusive = true
 	return changed, nil
+}
+
+// Forget implements Forgetter.
+func (sel *Selector) Forget(namespace string) {
+	sel.mu.Lock()
+	delete(sel.spaces, namespace)
+	sel.mu.Unlock()
+	for _, d := range sel.drivers {
+		if f, ok := d.(Forgetter); ok {
+			f.Forget(namespace)
+		}
+	}
 }
 
 // need is what a service needs of a driver.

@@ -27,8 +27,7 @@ type remembered[T any] struct {
 	value      T
 }
 
-// memoryMax is the number of namespaces that are remembered. A driver does not learn when a namespace is deleted, so
-// the memory forgets all of them at this number.
+// memoryMax is the number of namespaces that are remembered. The memory forgets all of them at this number.
 const memoryMax = 4096
 
 // Get returns what was remembered, and the generation of nftables. ok is false if that is not how the namespace is now.
@@ -61,6 +60,13 @@ func (m *Memory[T]) Set(namespace string, value T, before, transactions uint32) 
 		m.known = map[string]remembered[T]{}
 	}
 	m.known[namespace] = remembered[T]{id, now, value}
+}
+
+// Forget drops the value of a namespace.
+func (m *Memory[T]) Forget(namespace string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.known, namespace)
 }
 
 // Locks serialises the calls for one namespace. Namespaces share the locks by hash.

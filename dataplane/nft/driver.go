@@ -183,3 +183,6 @@ func forget(desired lb.Desired, ops []lb.Op) error {
 	})
 	return err
 }
+
+// Forget implements lb.Forgetter.
+func (d *Driver) Forget(namespace string) { d.memory.Forget(namespace) }

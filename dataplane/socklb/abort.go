@@ -38,7 +38,7 @@ func (d *Driver) endStale(h *hooks, cookie uint64, desired lb.Desired, ops []lb.
 	if err != nil || fresh == 0 {
 		return err
 	}
-	d.aborts.Go(func() {
+	d.background.Go(func() {
 		time.Sleep(connectTime)
 		// The namespace may be gone by now, and its sockets with it.
 		_ = sockdiag.Abort(desired.Namespace, func(s sockdiag.Socket) bool { return doomed[s.Cookie].Server == s.Peer })

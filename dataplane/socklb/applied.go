@@ -44,8 +44,7 @@ func (o others) hasLayout(desired lb.Desired) bool {
 	return o.done && o.tracking == trackingOf(desired) && (len(o.balances.Services) > 0) == (len(desired.Services) > 0)
 }
 
-// appliedMax is the number of namespaces that are remembered. A driver does not learn when a namespace is deleted, so
-// it forgets all of them at this number.
+// appliedMax is the number of namespaces that are remembered. The driver forgets all of them at this number.
 const appliedMax = 4096
 
 // remember keeps a namespace with its table open, so that the next call need not read it.
@@ -63,6 +62,25 @@ func (d *Driver) remember(a applied) {
 	}
 	a.entries = nil
 	d.applied[a.namespace] = a
+}
+
+// Forget implements lb.Forgetter. It closes the namespace's table and removes it from the kernel.
+func (d *Driver) Forget(namespace string) {
+	defer d.locks.Lock(namespace)()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	a, known := d.applied[namespace]
+	if !known {
+		return
+	}
+	delete(d.applied, namespace)
+	a.close()
+	// The kernel waits for an RCU grace period before it removes a map from another map.
+	d.background.Go(func() {
+		d.removing.Lock()
+		defer d.removing.Unlock()
+		_, _ = a.hooks.namespaces().forget(a.cookie) // after an error, the next new namespace sweeps the table
+	})
 }
 
 // recall returns the namespace as the last call left it, and forgets it. If that is not known, or if it is to be

@@ -37,10 +37,14 @@ type Driver struct {
 	mu      sync.Mutex
 	hooks   *hooks             // nil until the first call
 	applied map[string]applied // by namespace
-	aborts  sync.WaitGroup     // second attempts to abort connections that were only just made
 	meter   meter
 	closed  closed
 	last    lastChange
+
+	// background runs the second attempts to abort new connections, and the removals of tables.
+	background sync.WaitGroup
+	// removing serializes the removals, each of which blocks a thread.
+	removing sync.Mutex
 }
 
 // New returns a driver that keeps its programs in a file system at dir, which it mounts when it is first used.
@@ -272,7 +276,7 @@ func (d *Driver) open() (*hooks, error) {
 func (d *Driver) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.aborts.Wait()
+	d.background.Wait()
 	for _, a := range d.applied {
 		a.close()
 	}
