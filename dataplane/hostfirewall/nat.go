@@ -79,6 +79,9 @@ func natLayout(t Firewall) netfilter.Layout {
 		out.Rules = append(out.Rules, redirectRule(t, f), forwardRule(f))
 	}
 	out.Rules = append(out.Rules, loopbackRule(t))
+	if len(t.Masquerade) > 0 {
+		out.Rules = append(out.Rules, loopbackRefusalRule())
+	}
 	l.Chains = []netfilter.Chain{pre, out, postrouting(t)}
 	if t.Ahead {
 		l.Chains = append(l.Chains, ahead(pre), ahead(out))
@@ -151,7 +154,7 @@ func loopbackDest(op expr.CmpOp) []expr.Any {
 // loopbackRule translates packets that the namespace itself sends to forwarded ports at ::1, unless the target is
 // behind a masqueraded bridge. If bridged packets pass the packet filter, replies get their original address ::1 back
 // before the kernel handles them as packets from a network, and it accepts none from ::1. Such a flow would hang, so
-// it is refused instead.
+// loopbackRefusalRule refuses it instead.
 func loopbackRule(t Firewall) netfilter.Rule {
 	const scratch = unix.NFT_REG_3
 	f := netfilter.IPv6
@@ -168,6 +171,21 @@ func loopbackRule(t Firewall) netfilter.Rule {
 		exprs = append(exprs, bridged...)
 	}
 	return netfilter.Rule{Comment: "forwarded ports at ::1", Exprs: append(exprs, mapped[1:]...)}
+}
+
+// loopbackRefusalRule keeps the packets that loopbackRule skips away from the socket that Shoal holds on the port. A
+// client of localhost tries 127.0.0.1 only if ::1 refuses the connection. The rule sends the packets to port 0, on
+// which no socket can listen. A reject statement would make a UDP client's send fail with EPERM instead.
+func loopbackRefusalRule() netfilter.Rule {
+	f := netfilter.IPv6
+	mapped := dnatByMap(f, forwardMap)
+	return netfilter.Rule{Comment: "refuse other forwarded ports at ::1", Exprs: netfilter.Join(
+		f.Is(), loopbackDest(expr.CmpOpEq),
+		[]expr.Any{netfilter.LoadProto(netfilter.Reg1), netfilter.LoadPort(netfilter.Word1)}, mapped[:1],
+		[]expr.Any{
+			&expr.Immediate{Register: netfilter.Reg1, Data: netip.IPv6Loopback().AsSlice()},
+			&expr.Immediate{Register: f.Second, Data: []byte{0, 0}},
+		}, mapped[1:])}
 }
 
 // redirectRule translates packets for ports at single addresses. Every node has the ports of a floating address, but

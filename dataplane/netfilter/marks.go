@@ -12,6 +12,7 @@ package netfilter
 //	lost         0x5        0       0   0xeb   0          packets
 //	programs     0x5        0       0   0xec   0          packets
 //	proxy        0x5        0       0   0xed   0          packets, and sockets
+//	held         0x5        0       0   0xee   0          sockets
 //
 // The only conntrack zones are those of neighbours: a return path tracks the flows of each neighbour in the zone that
 // has the neighbour's number.
@@ -59,4 +60,7 @@ const (
 
 	// MarkProxyReply marks what the HTTP proxy sends to its clients.
 	MarkProxyReply = 0x50ed0000
+
+	// MarkHeldPort marks the sockets that dataplane/porthold keeps open on published ports.
+	MarkHeldPort = 0x50ee0000
 )

@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"shoal/dataplane/netfilter"
 )
 
 // Listener is a socket that takes TCP connections, or datagrams from everybody.
@@ -26,7 +28,8 @@ type Listener struct {
 var ErrNotListed = errors.New("the kernel does not support listing these sockets (CONFIG_INET_DIAG)")
 
 // Listeners returns the listening sockets in the namespace at path, "" for the caller's own. These include all UDP
-// sockets that are bound and not connected. With ErrNotListed it returns those of the other protocols.
+// sockets that are bound and not connected. With ErrNotListed it returns those of the other protocols. It omits
+// the sockets that Shoal keeps open on published ports, because they serve no client and conflict with no port mapping.
 func Listeners(path string) (out []Listener, err error) {
 	conn, err := dial(path)
 	if err != nil {
@@ -45,7 +48,7 @@ func Listeners(path string) (out []Listener, err error) {
 			return nil, fmt.Errorf("list listening %s sockets in network namespace %q: %w", kind.name, path, failed)
 		}
 		for _, s := range sockets {
-			if s.Local.Port() != 0 {
+			if s.Local.Port() != 0 && s.mark != netfilter.MarkHeldPort {
 				out = append(out, Listener{Protocol: kind.name, At: s.Local, Inode: s.Inode})
 			}
 		}

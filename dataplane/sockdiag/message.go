@@ -50,7 +50,10 @@ type socketID struct {
 	Cookie              [2]uint32 // the lower half first
 }
 
-const tcpInfoAttribute = 2 // INET_DIAG_INFO
+const (
+	tcpInfoAttribute = 2  // INET_DIAG_INFO
+	markAttribute    = 15 // INET_DIAG_MARK
+)
 
 func encode(r request) []byte {
 	return bytes.Clone(unsafe.Slice((*byte)(unsafe.Pointer(&r)), unsafe.Sizeof(r)))
@@ -112,11 +115,14 @@ func parse(r request, b []byte) Socket {
 		listens: a.State == unix.BPF_TCP_LISTEN, Fresh: a.State == unix.BPF_TCP_SYN_RECV,
 	}
 	attributes, err := netlink.NewAttributeDecoder(b[unsafe.Sizeof(a):])
-	if err != nil || r.Protocol != unix.IPPROTO_TCP || s.listens {
+	if err != nil {
 		return s
 	}
 	for attributes.Next() {
-		if attributes.Type() == tcpInfoAttribute {
+		if attributes.Type() == markAttribute {
+			s.mark = attributes.Uint32()
+		}
+		if attributes.Type() == tcpInfoAttribute && r.Protocol == unix.IPPROTO_TCP && !s.listens {
 			info := decode[unix.TCPInfo](attributes.Bytes())
 			s.Sent = Traffic{Packets: uint64(info.Segs_out), Bytes: info.Bytes_acked}
 			s.Received = Traffic{Packets: uint64(info.Segs_in), Bytes: info.Bytes_received}

@@ -28,6 +28,7 @@ type Socket struct {
 	Sent, Received Traffic
 
 	listens bool
+	mark    uint32  // SO_MARK. The kernel reports it only to a process with CAP_NET_ADMIN.
 	key     request // names the socket to the kernel
 }
 

@@ -108,6 +108,8 @@ func (c Container) Kill(ctx context.Context, signal string) error {
 	if _, err := ended(ctx); errors.Is(err, context.DeadlineExceeded) {
 		return api.Errorf(api.Unavailable, "container %s is still running %s after SIGKILL: check whether its "+
 			"processes are blocked in the kernel, for example on an unreachable file server", c.ID, killPatience)
+	} else if s, ok := c.Lifecycle.(standalone); ok && err == nil {
+		s.releasePorts(ctx)
 	}
 	return nil
 }

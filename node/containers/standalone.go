@@ -43,11 +43,40 @@ func (s standalone) Disconnect(ctx context.Context, network string) error {
 }
 
 func (s standalone) Remove(ctx context.Context, force, volumes bool) error {
-	return s.store.Remove(ctx, s.ID, force, volumes)
+	if err := s.store.Remove(ctx, s.ID, force, volumes); err != nil {
+		return err
+	}
+	s.releasePorts(ctx)
+	return nil
 }
 
 func (s standalone) stop(ctx context.Context, signal string, grace time.Duration) error {
-	return s.store.cfg.Runtime.Stop(ctx, s.ID, signal, grace)
+	if err := s.store.cfg.Runtime.Stop(ctx, s.ID, signal, grace); err != nil {
+		return err
+	}
+	s.releasePorts(ctx)
+	return nil
+}
+
+// portReleaser is a Node that holds sockets on published ports. *netsync.Syncer implements it.
+type portReleaser interface {
+	// ReleasePorts unpublishes the ports of a task that has exited, and waits until other processes can bind them.
+	ReleasePorts(ctx context.Context, taskID string) error
+}
+
+// releasePorts frees the published ports of a container that the request has stopped, so that the client's next command
+// can bind them. The node also does that on its own after a failure, only later.
+func (s standalone) releasePorts(ctx context.Context) {
+	if s.Ended() || len(s.record.Place.Bindings) == 0 {
+		return
+	}
+	node, err := s.store.cfg.Node()
+	if releaser, ok := node.(portReleaser); ok && err == nil {
+		err = releaser.ReleasePorts(ctx, s.record.TaskID)
+	}
+	if err != nil {
+		s.store.cfg.Logger.Warn("failed to release the ports of a stopped container", "container", s.ID, "error", err)
+	}
 }
 
 func (s standalone) restart(ctx context.Context, stop func() error) error {

@@ -83,7 +83,9 @@ func (s *Syncer) compile(view *endpoint.View) plan.Output {
 	if !updated || len(p.findings) > 0 || !slices.Equal(p.locals, in.Local) ||
 		!slices.Equal(p.services, in.Services) {
 		s.substitute(&out)
-		s.ports.noteHandovers(in)
+		if s.ports.noteHandovers(in) {
+			s.held.stale = true
+		}
 	}
 	p.locals, p.services = in.Local, in.Services
 	out.Firewalls = slices.Clone(out.Firewalls) // yieldPorts changes one

@@ -33,8 +33,8 @@ type hostPorts struct {
 	handovers map[api.PortKey]bool
 }
 
-// noteHandovers reads which ports change hands.
-func (h *hostPorts) noteHandovers(in plan.Input) {
+// noteHandovers reads which ports change hands, and reports whether they differ from the last call.
+func (h *hostPorts) noteHandovers(in plan.Input) (changed bool) {
 	now := map[api.PortKey]bool{}
 	for _, service := range in.Services {
 		label := labels.Value(service.Spec.Labels, labels.Handover)
@@ -47,9 +47,11 @@ func (h *hostPorts) noteHandovers(in plan.Input) {
 			}
 		}
 	}
-	if !maps.Equal(now, h.handovers) {
-		h.handovers, h.wanted = now, nil
+	if maps.Equal(now, h.handovers) {
+		return false
 	}
+	h.handovers, h.wanted = now, nil
+	return true
 }
 
 // kept returns the mappings that stay although a program listens on their port.

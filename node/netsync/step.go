@@ -52,8 +52,10 @@ func (s *Syncer) step(ctx context.Context) error {
 		out = s.compile(view)
 		out.Overlay, out.Policies, out.AwaitServices = links.Overlay, links.Policies, links.AwaitServices
 	}
+	s.releasePorts(out)
 	tablesErr := s.applyTables(ctx, out, full)
 	relaysErr := newNamespaceError(s.relays.Apply(out.Relays))
+	s.holdPorts(full)
 	rulesErr := s.applyHostRules(ctx, out)
 	fastErr := s.applyFastPath(ctx, out) // frames that the programs do not know yet take the way over the bridge
 	s.leaseMesh(out)

@@ -22,6 +22,7 @@ import (
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/dataplane/porthold"
 	"shoal/dataplane/relay"
 	"shoal/dns/server"
 	"shoal/node/denials"
@@ -81,7 +82,7 @@ type Source interface {
 }
 
 // Config of a Syncer. These fields are optional: Bridges, HostLinks, HostRules, Tunnels, Namespaces, Monitor,
-// Policies, Proxy, HTTP, Floating, DNSSettings, Report, Programmed and Resync.
+// PortHolder, Policies, Proxy, HTTP, Floating, DNSSettings, Report, Programmed and Resync.
 type Config struct {
 	Dir     string // the syncer's own directory
 	Self    plan.Self
@@ -106,10 +107,11 @@ type Config struct {
 	Firewall Firewall
 	// Policies is nil on a simulated node.
 	Policies Policies
-	// Namespaces defaults to the kernel's namespaces, with a Monitor for them. Without a Monitor, every full step
-	// compares all namespaces.
+	// Namespaces defaults to the kernel's namespaces, with a Monitor and a PortHolder for them. Without a Monitor,
+	// every full step compares all namespaces.
 	Namespaces Namespaces
 	Monitor    Monitor
+	PortHolder PortHolder
 	Names      Names
 	// Proxy is nil on a simulated node. HTTP is nil outside a cluster.
 	Proxy Proxy
@@ -167,6 +169,7 @@ type Syncer struct {
 	current      compiled
 	repairs      repairs
 	ports        hostPorts
+	held         heldPorts
 	hostRules    hostRules
 	lastServices *lastServices
 
@@ -195,7 +198,7 @@ func New(cfg Config) (*Syncer, error) {
 		cfg.Resync = 2 * time.Second
 	}
 	if cfg.Namespaces == nil {
-		cfg.Namespaces, cfg.Monitor = kernelNamespaces{}, &nsmonitor.Monitor{}
+		cfg.Namespaces, cfg.Monitor, cfg.PortHolder = kernelNamespaces{}, &nsmonitor.Monitor{}, &porthold.Set{}
 	}
 	if cfg.Tunnels == nil {
 		cfg.Tunnels = func() plan.Tunnels { return plan.Tunnels{Unavailable: "WireGuard is not configured"} }
@@ -233,6 +236,9 @@ func (s *Syncer) Run(ctx context.Context) {
 	defer watching.Wait()
 	if s.cfg.Monitor != nil {
 		defer s.cfg.Monitor.Close()
+	}
+	if s.cfg.PortHolder != nil {
+		defer s.cfg.PortHolder.Release(nil)
 	}
 	if s.cfg.HostRules != nil {
 		watching.Go(func() { s.watchHostRules(ctx) })

@@ -35,7 +35,7 @@ func (a *migrator) handOver(ctx context.Context, group []*serviceMove) error {
 		list []*serviceMove
 		step func(context.Context, *serviceMove) error
 	}{
-		{"move", group, a.unchanged}, {"move", group, a.keepPorts},
+		{"move", group, a.unchanged}, {"move", group, a.keepPorts}, {"move", a.portsForDockerd(others), settle},
 		{"stop", first, a.park}, {"stop", first, a.awaitEnd},
 		{"start", slices.Concat(first, others), a.launch}, {"start", group, a.awaitTasks},
 		{"hand over the ports of", others, a.passPorts}, {"move", group[:1], settle},
@@ -57,6 +57,17 @@ func (a *migrator) handOver(ctx context.Context, group []*serviceMove) error {
 func settle(ctx context.Context, _ *serviceMove) error {
 	wait.Sleep(ctx, settleFor)
 	return ctx.Err()
+}
+
+// portsForDockerd returns the first service whose ports dockerd is about to bind while Shoal still serves them, or
+// nothing. Shoal's nodes need time to close their sockets on those ports after keepPorts.
+func (a *migrator) portsForDockerd(list []*serviceMove) []*serviceMove {
+	for i, m := range list {
+		if !a.plan.to.IsShoal() && m.old != nil && len(portsOf(m.spec)) > 0 {
+			return list[i : i+1]
+		}
+	}
+	return nil
 }
 
 // unchanged makes sure that the plan still holds: preparing may have taken long.
@@ -366,6 +377,12 @@ const finishingLabel = "netctl.migrate.finishing"
 // finish removes the handover label. It updates the service twice, so that docker service rollback does not restore the
 // label or park the service again. The updates must differ, because Shoal ignores an update that changes nothing.
 func (a *migrator) finish(ctx context.Context, m *serviceMove) error {
+	if a.plan.to.IsShoal() && m.old != nil && len(portsOf(m.spec)) > 0 {
+		// Without the label, Shoal holds sockets on the ports, and dockerd could not start the service again.
+		a.OnFailure("restore the label "+labels.Handover+" of "+m.name, func(ctx context.Context) error {
+			return errors.Join(a.take(ctx, m, labels.TakeAllPorts), settle(ctx, m))
+		})
+	}
 	update := func(finishing string) error {
 		return change(ctx, a.To, m.name, func(spec swarm.ServiceSpec) swarm.ServiceSpec {
 			return withLabel(withLabel(spec, labels.Handover, ""), finishingLabel, finishing)
