@@ -72,7 +72,7 @@ func TestLab(t *testing.T) {
 		{"NetworkLife", networkLife},
 		{"Trample", trample},
 		{"ShoaldAway", shoaldAway}, {"Halt", halt}, {"ProxyEndsWithHalt", proxyEndsWithHalt},
-		{"ShoaldKill9", shoaldKill9},
+		{"ShoaldKill9", shoaldKill9}, {"UnreplacedTaskStaysReachable", unreplacedTaskStaysReachable},
 		{"HostWithoutIPv6", hostWithoutIPv6},
 		{"LeaderKilled", leaderKilled},
 		{"HostPowerCut", hostPowerCut},
