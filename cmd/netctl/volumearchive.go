@@ -88,7 +88,9 @@ manager.`,
 			}
 			defer resp.Body.Close()
 			var result api.VolumeImport
-			if err := decode(resp, &result); err != nil {
+			if err := decode(resp, &result); err != nil && strip > 0 && err.Error() == "page not found" {
+				return errors.New("the manager does not support --strip-components: upgrade shoald")
+			} else if err != nil {
 				return err
 			}
 			name, out := query.Get("name"), docker.Out()

@@ -20,8 +20,11 @@ var (
 	secretName = regexp.MustCompile(`(?i)` + secretWords)
 	// urlUser matches the user and the password of a URL, or of a CIFS address such as //user:password@host/share.
 	urlUser = regexp.MustCompile(`//([^/\s]+|[^/:@\s]+:\S+)@`)
-	// assignment matches NAME=VALUE in a message. CIFS escapes a comma in a password by doubling it.
-	assignment = regexp.MustCompile(`(?i)((?:` + secretWords + `)[\w.-]*=)(?:[^,\s]|,,)+`)
+	// assignment matches NAME=VALUE in a message, but not a constraint with "==", and not a colon after the value. CIFS
+	// escapes a comma in a password by doubling it.
+	assignment = regexp.MustCompile(`(?i)((?:` + secretWords + `)[\w.-]*=)[^,\s=](?:(?:[^,\s]|,,)*[^,\s:])?`)
+	// shortWord matches a credential that could also be a part of other words.
+	shortWord = regexp.MustCompile(`^\w{1,5}$`)
 )
 
 // publicMountOptions are the mount options whose values are not credentials. A file system can give a credential any
@@ -118,7 +121,9 @@ func Text(message string, options map[string]string) string {
 	// The longest comes first, because one credential can contain another.
 	slices.SortFunc(secrets, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 	for _, secret := range secrets {
-		if secret != "" {
+		if shortWord.MatchString(secret) {
+			message = regexp.MustCompile(`\b`+secret+`\b`).ReplaceAllLiteralString(message, Mask)
+		} else if secret != "" {
 			message = strings.ReplaceAll(message, secret, Mask)
 		}
 	}

@@ -26,7 +26,7 @@ func TestMountOptionsHideEveryFormOfCredential(t *testing.T) {
 		// The form of an error from github.com/moby/sys/mount.
 		message := Text("mount //nas/share:/data, data: "+list+": permission denied", map[string]string{"o": list})
 		if strings.Contains(message, "ter2") || strings.Contains(message, "AQAT") ||
-			!strings.HasPrefix(message, "mount //nas/share:/data") || !strings.HasSuffix(message, "permission denied") {
+			!strings.HasPrefix(message, "mount //nas/share:/data") || !strings.HasSuffix(message, " permission denied") {
 			t.Errorf("%s: the message is %q", list, message)
 		}
 	}
@@ -46,8 +46,17 @@ func TestOptionsOfDrivers(t *testing.T) {
 			t.Errorf("got %v, want %v", c.got, c.want)
 		}
 	}
-	got := Text("sshfs u@host -p 22 failed with hunter2", options{"port": "22", "password": "hunter2"})
-	if want := "sshfs u@host -p 22 failed with " + Mask; got != want {
-		t.Errorf("got %q, want %q", got, want)
+}
+
+func TestTextKeepsTheRestOfAMessage(t *testing.T) {
+	for message, want := range map[string]string{
+		"sshpass -p x sshfs -p 22: exit status 1": "sshpass -p * sshfs -p 22: exit status 1",
+		"data: password2=hunter2: no such file":   "data: password2=*: no such file",
+		"no node matches node.labels.key==ssd":    "no node matches node.labels.key==ssd",
+	} {
+		got := Text(message, map[string]string{"port": "22", "password": "x"})
+		if want = strings.ReplaceAll(want, "*", Mask); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

@@ -4,12 +4,15 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/api"
+	"shoal/internal/durable"
 	"shoal/node/csi"
 )
 
@@ -104,4 +107,34 @@ func TestClusterVolume(t *testing.T) {
 	n.unassign(first)
 	n.untilGone("t1")
 	n.inOrder("start t1", "unmount from t1")
+}
+
+// As in Docker, the data of a crashed or replaced task can be recovered while the task is in its service's history.
+func TestAnonymousVolumesStayWhileTheTaskIsInTheHistory(t *testing.T) {
+	n := newNode(t)
+	crashed := task("t1", "broken", running)
+	crashed.Spec.ContainerSpec.Mounts = []mount.Mount{
+		{Type: mount.TypeVolume, Target: "/anonymous"}, {Type: mount.TypeVolume, Source: "named", Target: "/named"},
+	}
+	n.assign(true, crashed)
+	n.untilState("t1", swarm.TaskStateFailed)
+	n.assign(false, history(crashed))
+	n.until("the task is cleaned up", func() bool {
+		state, err := durable.Read(filepath.Join(n.dir, "tasks", "t1", "state.json"))
+		return err == nil && strings.Contains(string(state), `"Retired":true`)
+	})
+	volumes := func() []string {
+		found, _ := filepath.Glob(filepath.Join(n.dir, "volumes", "*", "_data")) // the pattern is valid
+		return found
+	}
+	record, err := durable.Read(filepath.Join(n.dir, "volumes", "named", "volume.json"))
+	if err != nil || len(volumes()) != 2 || strings.Contains(string(record), api.ContainerID("t1")) {
+		t.Errorf("volumes %q, and the named volume has the record %s: %v", volumes(), record, err)
+	}
+	n.restart()
+	n.unassign(crashed)
+	n.untilGone("t1")
+	if len(volumes()) != 1 {
+		t.Errorf("volumes after the task left the history: %q", volumes())
+	}
 }
