@@ -137,7 +137,8 @@ func (d *Daemon) sweepVolumes(ctx context.Context) error {
 		listed[c.ID] = true
 	}
 	return d.volumes.Sweep(ctx, func(container string) bool {
-		return listed[container] || d.serviceless.Exists(container)
+		_, recorded := d.serviceless.Get(container)
+		return listed[container] || recorded
 	})
 }
 

@@ -1,34 +1,32 @@
-//go:build lab
-
 package treecopy
 
 import (
 	"bytes"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
-	"shoal/test/framework/lab"
 	"shoal/test/framework/need"
 )
 
-// mountDisk returns an empty file system of 300 MB, whose image is on a tmpfs of the given size.
-func mountDisk(t *testing.T, kind, space string) string {
+// mountXFS returns an empty file system of 300 MB, whose image is on a tmpfs of the given size.
+func mountXFS(t *testing.T, space string) string {
 	need.Root(t)
-	need.Feature(t, kind, lab.HaveDisk(kind))
 	backing, disk := t.TempDir(), t.TempDir()
-	must(t, unix.Mount("tmpfs", backing, "tmpfs", 0, "size="+space))
+	need.Feature(t, "xfs", unix.Mount("tmpfs", backing, "tmpfs", 0, "size="+space))
 	t.Cleanup(func() { must(t, unix.Unmount(backing, unix.MNT_DETACH)) })
-	shell(t, backing, "truncate -s 300M image; mkfs."+kind+" -q image; mount -o loop image "+disk)
+	shell(t, backing, "truncate -s 300M image; mkfs.xfs -q image", "mkfs.xfs")
+	need.Feature(t, "xfs", exec.Command("mount", "-o", "loop", filepath.Join(backing, "image"), disk).Run())
 	t.Cleanup(func() { must(t, unix.Unmount(disk, unix.MNT_DETACH)) })
 	return disk
 }
 
-func TestLabACLsSurviveCopiesToAndFromXFS(t *testing.T) {
-	disk, source := mountDisk(t, "xfs", "300m"), everything(t)
+func TestACLsSurviveCopiesToAndFromXFS(t *testing.T) {
+	disk, source := mountXFS(t, "300m"), everything(t)
 	moved, imported, back := filepath.Join(disk, "moved"), filepath.Join(disk, "imported"), t.TempDir()
 	must(t, os.Mkdir(moved, 0o755), os.Mkdir(imported, 0o755))
 	(&copier{t: t, source: source, target: moved}).pass(t, true)
@@ -40,8 +38,8 @@ func TestLabACLsSurviveCopiesToAndFromXFS(t *testing.T) {
 }
 
 // Another process, such as containerd, can sync the file system during a copy, and then receives the error first.
-func TestLabSyncReportsAnErrorThatAnotherProcessReceived(t *testing.T) {
-	disk := mountDisk(t, "xfs", "80m")
+func TestSyncReportsAnErrorThatAnotherProcessReceived(t *testing.T) {
+	disk := mountXFS(t, "80m")
 	err := WriteAndSync(disk, func() error {
 		must(t, os.WriteFile(filepath.Join(disk, "file"), noise(1, 32<<20), 0o600))
 		if err := WriteAndSync(disk, func() error { return nil }); err == nil {
