@@ -316,6 +316,6 @@ func (d *Dispatcher) Halted(ctx context.Context, nodeID string) error {
 		return err
 	}
 	halted := *node
-	halted.Status.State, halted.Status.Message, halted.DownSince = swarm.NodeStateDown, "node was halted", time.Now()
+	halted.Status.State, halted.Status.Message, halted.DownSince = swarm.NodeStateDown, api.MessageHalted, time.Now()
 	return t.cfg.Propose(ctx, []api.Op{api.NodeStatus(api.PartState, &halted)})
 }
