@@ -30,13 +30,15 @@ func slotOf(t *api.Task) slot {
 }
 
 // slots holds the live tasks of every slot. A running task whose slot has a task with the desired state ready is
-// outgoing: it stops once that one, its successor, is prepared. So is one that moves.
+// outgoing: it stops once that one, its successor, is prepared. So is one that moves. Any other running task
+// whose slot has a newer task is superseded: it stops after the newer task has started.
 type slots struct {
-	tasks    map[slot][]*api.Task
-	outgoing map[string]bool
+	tasks      map[slot][]*api.Task
+	outgoing   map[string]bool
+	superseded map[string]bool
 }
 
-func newSlots() slots { return slots{map[slot][]*api.Task{}, map[string]bool{}} }
+func newSlots() slots { return slots{map[slot][]*api.Task{}, map[string]bool{}, map[string]bool{}} }
 
 // addToSlot adds a live task of a service.
 func (s *Scheduler) addToSlot(t *api.Task) {
@@ -52,6 +54,7 @@ func (s *Scheduler) dropFromSlot(t *api.Task) {
 	if s.slots.outgoing[t.ID] {
 		s.setOutgoing(t, false)
 	}
+	s.setSuperseded(t, false)
 	k := slotOf(t)
 	left := slices.DeleteFunc(s.slots.tasks[k], func(o *api.Task) bool { return o.ID == t.ID })
 	if s.slots.tasks[k] = left; len(left) == 0 {
@@ -69,10 +72,36 @@ func (s *Scheduler) markOutgoing(k slot) {
 		replaced := slices.ContainsFunc(tasks, func(next *api.Task) bool {
 			return next.DesiredState == swarm.TaskStateReady || next.Move.Replaces == t.ID && next.ShouldRun()
 		})
-		is := replaced && t.DesiredState == swarm.TaskStateRunning && t.Status.State == swarm.TaskStateRunning
-		if is != s.slots.outgoing[t.ID] {
+		running := t.DesiredState == swarm.TaskStateRunning && t.Status.State == swarm.TaskStateRunning
+		if is := replaced && running; is != s.slots.outgoing[t.ID] {
 			s.setOutgoing(t, is)
 		}
+		s.setSuperseded(t, running && !replaced && slices.ContainsFunc(tasks, func(next *api.Task) bool {
+			return next.ShouldRun() && next.CreatedAt.After(t.CreatedAt)
+		}))
+	}
+}
+
+// setSuperseded changes only how nodes are ranked. Filters still count a superseded task, because it runs at the same
+// time as its replacement.
+func (s *Scheduler) setSuperseded(t *api.Task, is bool) {
+	if is == s.slots.superseded[t.ID] {
+		return
+	}
+	n := s.node(t.NodeID)
+	if n.superseded == nil {
+		n.superseded = map[string]int{}
+	}
+	counts := n.superseded
+	if is {
+		s.slots.superseded[t.ID] = true
+		counts[t.ServiceID]++
+		return
+	}
+	delete(s.slots.superseded, t.ID)
+	counts[t.ServiceID]--
+	if counts[t.ServiceID] == 0 {
+		delete(counts, t.ServiceID)
 	}
 }
 

@@ -24,6 +24,8 @@ type node struct {
 	// total and services count tasks that are meant to run and have not ended, without outgoing ones (see slots).
 	total    int
 	services map[string]int
+	// superseded counts, by service, the tasks in services that a start-first update is replacing. It may be nil.
+	superseded map[string]int
 	// reserved is the sum of the reservations of all tasks that have not ended.
 	reserved swarm.Resources
 	// generic counts the generic resources that those tasks were given.
@@ -71,6 +73,9 @@ func (n *node) spread(t *api.Task, sign int) {
 		delete(n.services, t.ServiceID)
 	}
 }
+
+// lasting returns how many tasks of the service remain on the node after the replacements that have begun.
+func (n *node) lasting(serviceID string) int { return n.services[serviceID] - n.superseded[serviceID] }
 
 // occupy counts what no other task can have: reserved resources and host ports.
 func (n *node) occupy(t *api.Task, sign int) {

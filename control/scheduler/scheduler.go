@@ -1,7 +1,8 @@
 // Package scheduler assigns tasks to nodes. Filters select the eligible nodes for a task, and explain why if no node is
 // eligible. A busy node receives a task only if no other node is eligible. Among the eligible nodes, the scheduler
 // prefers, in this order: nodes on which the service does not keep failing, nodes with the fewest tasks of the service,
-// nodes that may have the service's data, and nodes with the fewest tasks in total.
+// nodes that may have the service's data, and nodes with the fewest tasks in total. A task that a start-first update
+// is replacing counts among the tasks of its service only to break a tie.
 //
 // Load initializes a Scheduler. SetNode, SetTask, DropNode and DropTask update it, so the cost of a round is
 // proportional to the changes. The package never reads a clock or writes to the store.
@@ -218,8 +219,10 @@ func (s *Scheduler) Dump() []string {
 	lines := []string{}
 	for id, n := range s.nodes {
 		lines = append(lines, fmt.Sprintf(
-			"node %s exists %t: %d tasks, by service %v, reserved %d nCPU %d bytes, ports %v, failures %v",
-			id, n.Node != nil, n.total, n.services, n.reserved.NanoCPUs, n.reserved.MemoryBytes, n.ports, n.failures))
+			"node %s exists %t: %d tasks, by service %v, reserved %d nCPU %d bytes, ports %v, failures %v, "+
+				"superseded %v",
+			id, n.Node != nil, n.total, n.services, n.reserved.NanoCPUs, n.reserved.MemoryBytes, n.ports, n.failures,
+			n.superseded))
 	}
 	for id := range s.waiting {
 		lines = append(lines, "waiting "+id)

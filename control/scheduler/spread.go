@@ -21,6 +21,7 @@ type branch struct {
 type candidate struct {
 	node    *node
 	failing bool
+	lasting int
 	service int
 	hasData bool
 	total   int
@@ -29,10 +30,11 @@ type candidate struct {
 
 // insert adds a node below the branch.
 func (b *branch) insert(now time.Time, g *group, n *node, keys []string) {
-	b.tasks += n.services[g.serviceID]
+	b.tasks += n.lasting(g.serviceID)
 	if len(keys) == 0 {
 		heap.Push(&b.leaf, &candidate{
-			n, n.failing(now, g.version), n.services[g.serviceID], g.mayHaveData(n), n.total, len(b.leaf),
+			n, n.failing(now, g.version), n.lasting(g.serviceID), n.services[g.serviceID], g.mayHaveData(n), n.total,
+			len(b.leaf),
 		})
 		return
 	}
@@ -123,7 +125,7 @@ func (b *branch) recordPlacement(g *group, n *node, refused refusals) {
 		return
 	}
 	top := leaf.leaf[0]
-	top.service, top.total = n.services[g.serviceID], n.total
+	top.lasting, top.service, top.total = n.lasting(g.serviceID), n.services[g.serviceID], n.total
 	heap.Fix(&leaf.leaf, 0)
 }
 
@@ -138,6 +140,9 @@ func (h candidateHeap) Less(i, j int) bool {
 	a, b := h[i], h[j]
 	if a.failing != b.failing {
 		return b.failing
+	}
+	if a.lasting != b.lasting {
+		return a.lasting < b.lasting
 	}
 	if a.service != b.service {
 		return a.service < b.service
