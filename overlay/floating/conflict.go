@@ -39,6 +39,8 @@ func (e *Election) receiveForeign(now time.Time, p Packet) {
 		if state == Probing || state == Conflict {
 			e.enter(now, Conflict, e.warning)
 			e.deadline = later(e.deadline, now.Add(duration))
+		} else {
+			duration = vridWarningTime
 		}
 	default:
 		return

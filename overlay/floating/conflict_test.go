@@ -111,9 +111,17 @@ func TestLateRouterWithTheSameVRID(t *testing.T) {
 		holder.Election, holder.expires = nil, time.Time{}
 		n.advertiseForeign(7, n.addrs[0].Next(), 1)
 		n.holder().wantReason(Holder, "also uses VRID 7")
-		n.run(5 * time.Second)
-		n.forbidReasons()
 	})
+}
+
+func TestSilencedRouterIsReportedForAWhile(t *testing.T) {
+	n := newNetwork(t, 0, 1)
+	n.run(2 * time.Second)
+	n.advertiseForeign(7, addr4.Next(), 1)
+	n.run(time.Minute)
+	n.holder().wantReason(Holder, "also uses VRID 7")
+	n.run(vridWarningTime)
+	n.forbidReasons()
 }
 
 func TestLateRouterWithTheSameAddress(t *testing.T) {

@@ -25,6 +25,9 @@ const (
 	retryTime = 3500 * time.Millisecond
 	// warningTime is how long a holder reports another machine's claim.
 	warningTime = 10 * time.Second
+	// vridWarningTime is how long a candidate reports a router with its VRID. keepalived sends one advertisement, and
+	// then stays silent while it receives the holder's advertisements.
+	vridWarningTime = 10 * time.Minute
 
 	// A takeover is announced burstSize times. The delay starts at burstDelay and doubles.
 	burstSize        = 5
