@@ -43,12 +43,12 @@ func imageFromOneHost(w *world) {
 		}
 		return nil
 	})
-	if w.hasImage(receiver, "lab/big:1") {
+	if w.hasImage(receiver, "lab/big") {
 		w.Fatal("the image was at h3 before anybody could be killed")
 	}
 	w.must(w.lab.KillDaemon(w.Context(), w.host(1)))
 	w.eventually(60*time.Second, "the image is at h3", func() error {
-		if !w.hasImage(receiver, "lab/big:1") {
+		if !w.hasImage(receiver, "lab/big") {
 			return fmt.Errorf("it is not; %d bytes came", w.received(receiver)-before)
 		}
 		return nil
@@ -81,13 +81,14 @@ func (w *world) buildImage(name string) string {
 	return path
 }
 
-func (w *world) hasImage(h lab.Host, name string) bool {
+// hasImage reports whether a host has an image of the repository. A host that fetches a pinned image gets no tag.
+func (w *world) hasImage(h lab.Host, repository string) bool {
 	w.Helper()
 	var all []image.Summary
-	w.must(h.Call(w.Context(), http.MethodGet, "/images/json", nil, &all))
+	w.must(h.Call(w.Context(), http.MethodGet, "/images/json?all=1", nil, &all))
 	for _, i := range all {
-		for _, tag := range i.RepoTags {
-			if tag == name {
+		for _, name := range i.RepoDigests {
+			if strings.HasPrefix(name, repository+"@") {
 				return true
 			}
 		}
