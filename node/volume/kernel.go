@@ -53,7 +53,7 @@ func (m *Machine) Mount(ctx context.Context, device, target, kind, options strin
 // mountByProgram runs mount(8). The arguments of a program can be read by everybody on the node, so it does not get a
 // password.
 func mountByProgram(device, target, kind, options string, unknown error) error {
-	if strings.Contains(options, "pass") {
+	if strings.Contains(options, "pass") || strings.Contains(options, "secret=") {
 		return fmt.Errorf("the kernel does not support the file system %s, and Shoal does not pass passwords to "+
 			"mount(8): %w", kind,
 			unknown)
