@@ -38,16 +38,13 @@ func (w *worker) accept(t *api.Task) {
 	w.advance(swarm.TaskStateAccepted, "accepted")
 }
 
-// removeFiles deletes the file system of a container that has exited and will not run again, and releases its named
-// volumes. The container stays with its output and anonymous volumes until the task leaves its service's history, or
-// until a user removes the container. A container that never ran is removed immediately.
-func (w *worker) removeFiles(ctx context.Context) error {
+// retire releases the named volumes of a task that will not run again. As in Docker, its container keeps its files,
+// output and anonymous volumes until the task leaves its service's history, or until a user removes the container. A
+// container that never ran is removed immediately.
+func (w *worker) retire(ctx context.Context) error {
 	st, err := w.a.cfg.Runtime.Get(ctx, w.containerID())
-	switch {
-	case err == nil && st.State == runtime.Created:
+	if err == nil && st.State == runtime.Created {
 		err = w.removeContainer(ctx)
-	case err == nil:
-		err = w.a.cfg.Runtime.RemoveFiles(ctx, st.ID)
 	}
 	if err = ignoreMissing(err); err == nil {
 		err = w.unmountVolumes(ctx)
@@ -59,7 +56,7 @@ func (w *worker) removeFiles(ctx context.Context) error {
 		return err
 	}
 	w.mu.Lock()
-	w.local.FilesRemoved = true
+	w.local.Retired = true
 	w.mu.Unlock()
 	w.persist()
 	return w.a.boundOutputs(ctx)
@@ -73,7 +70,9 @@ func (a *Agent) boundOutputs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ended := slices.DeleteFunc(list, func(c runtime.Status) bool { return !c.NoFiles })
+	ended := slices.DeleteFunc(list, func(c runtime.Status) bool {
+		return c.State != runtime.Exited || c.Labels[runtime.LabelServiceID] == ""
+	})
 	slices.SortFunc(ended, func(x, y runtime.Status) int { return y.FinishedAt.Compare(x.FinishedAt) })
 	left, used := int64(outputsMax), map[string]int64{}
 	for _, c := range ended {

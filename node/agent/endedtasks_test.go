@@ -22,21 +22,27 @@ func history(t *api.Task) *api.Task {
 	return api.KindTask.Info().ForNodes(out).(*api.Task)
 }
 
-// TestOutputOutlivesItsTask: the files of a task that crashed go at once. Its container stays with its output and exit
-// code until the managers take the task from the node, also over a restart.
+// untilRetired waits until the node has recorded that a task is only history.
+func (n *node) untilRetired(id string) {
+	n.t.Helper()
+	n.until("the task is retired", func() bool {
+		raw, err := durable.Read(filepath.Join(n.dir, "tasks", id, "state.json"))
+		return err == nil && strings.Contains(string(raw), `"Retired":true`)
+	})
+}
+
+// TestOutputOutlivesItsTask: the container of a task that crashed keeps its files, output and exit code until the
+// managers take the task from the node, also over a restart.
 func TestOutputOutlivesItsTask(t *testing.T) {
 	n := newNode(t)
 	crashed := task("t1", "broken", running)
 	n.assign(true, crashed)
 	n.untilState("t1", swarm.TaskStateFailed)
-	if n.count("remove files of t1") != 0 {
-		t.Error("the files are gone before the managers know that it ended")
-	}
 	n.assign(false, history(crashed))
-	n.until("its files are gone", func() bool { return n.count("remove files of t1") == 1 })
+	n.untilRetired("t1")
 	for range 2 {
 		c := n.container(api.ContainerID("t1"))
-		if c.Name != "web.1.t1" || c.State != runtime.Exited || c.ExitCode != 3 || !c.NoFiles {
+		if c.Name != "web.1.t1" || c.State != runtime.Exited || c.ExitCode != 3 || c.NoFiles {
 			t.Errorf("of the container is left %+v", c)
 		}
 		if text, err := os.ReadFile(c.LogPath); err != nil || !strings.Contains(string(text), "no such table") {
@@ -66,9 +72,10 @@ func TestContainersOfEarlierVersions(t *testing.T) {
 	n.assign(true, crashed)
 	n.untilState("t1", swarm.TaskStateFailed)
 	n.assign(false, history(crashed))
-	n.until("its files are gone", func() bool { return n.count("remove files of t1") == 1 })
+	n.untilRetired("t1")
 	id := api.ContainerID("t1")
 	was := n.container(id)
+	was.NoFiles = true
 	n.halt()
 	path := filepath.Join(n.dir, "tasks", "t1", "state.json")
 	raw, err := durable.Read(path)
@@ -186,7 +193,7 @@ func TestOutputsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.assign(false, history(crashed))
-		n.until("its files are gone", func() bool { return n.count("remove files of "+id) == 1 })
+		n.untilRetired(id)
 	}
 	size := func(id string) int64 {
 		info, err := os.Stat(filepath.Join(n.dir, "tasks", id, "log"))

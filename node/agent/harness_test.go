@@ -334,13 +334,6 @@ func (r *noted) Remove(ctx context.Context, id string) error {
 	return r.Runtime.Remove(ctx, id)
 }
 
-func (r *noted) RemoveFiles(ctx context.Context, id string) error {
-	if st, err := r.Runtime.Get(ctx, id); err == nil && !st.NoFiles {
-		r.add("remove files of %s", r.name(id))
-	}
-	return r.Runtime.RemoveFiles(ctx, id)
-}
-
 // node is one node: its current agent, and everything that outlives an agent.
 type node struct {
 	noBridgeFilter bool

@@ -81,8 +81,8 @@ type local struct {
 	// Last is the status of a container that has ended, in files of earlier versions. restoreContainer hands it to the
 	// runtime.
 	Last *runtime.Status `json:",omitempty"`
-	// FilesRemoved is true once removeFiles is done.
-	FilesRemoved bool `json:"Retired,omitempty"`
+	// Retired is true once retire is done.
+	Retired bool `json:"Retired,omitempty"`
 }
 
 func newWorker(a *Agent, id string, t *api.Task) *worker {
@@ -203,8 +203,8 @@ func (w *worker) wait(ctx context.Context) {
 	}
 }
 
-// exited removes the namespace of a task that has ended, and the container's files once the managers know the end. Then
-// it waits for a change. The container may still run if the task failed for another reason than its exit.
+// exited removes the namespace of a task that has ended, and retires it once the managers know the end. Then it
+// waits for a change. The container may still run if the task failed for another reason than its exit.
 func (w *worker) exited(ctx context.Context, t *api.Task) {
 	if !w.local.Detached {
 		w.withdraw()
@@ -232,10 +232,10 @@ func (w *worker) exited(ctx context.Context, t *api.Task) {
 		w.leaveNetworks()
 	}
 	w.a.applied.taskCleanedUp(w.id)
-	if !t.ShouldRun() && !w.local.FilesRemoved && !w.isServiceless() {
-		if err := w.removeFiles(ctx); err != nil {
+	if !t.ShouldRun() && !w.local.Retired && !w.isServiceless() {
+		if err := w.retire(ctx); err != nil {
 			if ctx.Err() == nil {
-				w.a.cfg.Logger.Error("failed to remove the files of an ended task", "task", w.id, "error", err)
+				w.a.cfg.Logger.Error("failed to release the volumes of an ended task", "task", w.id, "error", err)
 				wait.Sleep(ctx, retryDelay)
 			}
 			return

@@ -75,8 +75,9 @@ func (t task) Remove(ctx context.Context, force, volumes bool) error {
 		return err
 	}
 	_, err := logfile.Shorten(t.LogPath, 0)
-	if s := t.catalog.Standalone; s != nil && t.NoFiles { // only its anonymous volumes are left, and none is mounted
-		err = errors.Join(err, s.cfg.Volumes.Release(ctx, t.ID, volumes))
+	if s := t.catalog.Standalone; s != nil && t.State == runtime.Exited {
+		err = errors.Join(err, s.cfg.Volumes.Unmount(ctx, t.Labels[runtime.LabelTask]),
+			s.cfg.Volumes.Release(ctx, t.ID, volumes))
 	}
 	return err
 }

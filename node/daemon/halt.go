@@ -53,8 +53,7 @@ func (d *Daemon) halt(ctx context.Context) error {
 		d.clearNetwork(ctx), socklb.Remove(d.cfg.socketDir()), bpffs.Remove(d.cfg.fastPathDir()))
 }
 
-// stopContainers stops every container except those of plugins. It removes those of tasks that had not ended, which
-// the managers replace.
+// stopContainers stops every container except those of plugins.
 func (d *Daemon) stopContainers(ctx context.Context) error {
 	list, err := d.containers.List(ctx)
 	if err != nil {
@@ -69,13 +68,10 @@ func (d *Daemon) stopContainers(ctx context.Context) error {
 		all.Go(func() error {
 			spec, err := d.containers.Spec(ctx, c.ID) // without it, the container still has to stop
 			err = errors.Join(err, d.containers.Stop(ctx, c.ID, "", cmp.Or(spec.StopGrace, api.DefaultStopGrace)))
-			switch {
-			case c.Labels[runtime.LabelTask] == "":
+			if c.Labels[runtime.LabelTask] == "" {
 				return err
-			case c.State == runtime.Exited: // before, so its output is for people to read
-				return errors.Join(err, d.removeTask(ctx, c.ID, d.containers.RemoveFiles))
 			}
-			return errors.Join(err, d.removeTask(ctx, c.ID, d.containers.Remove))
+			return errors.Join(err, d.haltTask(ctx, c))
 		})
 	}
 	return all.Wait()
@@ -114,9 +110,25 @@ func (d *Daemon) reportHalted(ctx context.Context) {
 // sweepTimeout bounds how long the plugins of unused volumes hold up the node.
 const sweepTimeout = 10 * time.Second
 
-// removeTask removes the container of a task, or its files, and then its anonymous volumes.
-func (d *Daemon) removeTask(ctx context.Context, id string, remove func(context.Context, string) error) error {
-	if err := remove(ctx, id); err != nil {
+// haltTask releases the volumes of a task's stopped container. c is the status from before the stop. The container
+// keeps its files, logs and anonymous volumes while the task is in the history.
+func (d *Daemon) haltTask(ctx context.Context, c runtime.Status) error {
+	switch c.State {
+	case runtime.Created:
+		return d.removeTask(ctx, c.ID)
+	case runtime.Running: // after a clean exit, the managers would otherwise consider the task complete
+		if err := d.containers.MarkLost(ctx, c.ID); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, sweepTimeout)
+	defer cancel()
+	return errors.Join(d.volumes.Unmount(ctx, c.Labels[runtime.LabelTask]), d.volumes.ReleaseNamed(ctx, c.ID))
+}
+
+// removeTask removes the container of a task, and then its anonymous volumes.
+func (d *Daemon) removeTask(ctx context.Context, id string) error {
+	if err := d.containers.Remove(ctx, id); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, sweepTimeout)
@@ -162,7 +174,7 @@ func (d *Daemon) removeTasks(ctx context.Context) error {
 	var errs []error
 	for _, c := range list {
 		if c.Labels[runtime.LabelTask] != "" {
-			errs = append(errs, d.removeTask(ctx, c.ID, d.containers.Remove))
+			errs = append(errs, d.removeTask(ctx, c.ID))
 		}
 	}
 	return errors.Join(errs...)

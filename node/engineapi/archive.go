@@ -108,7 +108,7 @@ func (a *API) putArchive(_ http.ResponseWriter, r *http.Request, vars map[string
 	})
 }
 
-// findWithFiles is Find, and refuses the container of an ended task, of which only the output is left.
+// findWithFiles is Find, and rejects a container whose files an earlier release has removed.
 func (a *API) findWithFiles(ctx context.Context, ref string) (runtime.Status, error) {
 	c, err := a.Find(ctx, ref)
 	if err == nil && c.NoFiles {

@@ -1,6 +1,7 @@
 package engineapi
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -29,7 +30,7 @@ func TestContainersInEveryState(t *testing.T) {
 		{"service", "created", 200, 200, 200, 409, 409},
 		{"service", "running", 200, 200, 200, 409, 409},
 		{"service", "exited", 200, 200, 200, 409, 204},
-		{"service", "exited for good", 200, 200, 409, 409, 204},
+		{"service", "exited without files", 200, 200, 409, 409, 204},
 		{"service", "removed", 404, 404, 404, 404, 404},
 	} {
 		for _, r := range []struct {
@@ -103,8 +104,9 @@ func (h *host) inState(of, state, name string) (id, log string) {
 	}
 	must(h.runtime.Exit(id, 3))
 	switch state {
-	case "exited for good":
-		must(h.runtime.RemoveFiles(h.t.Context(), id))
+	case "exited without files":
+		was, err := h.runtime.Get(h.t.Context(), id)
+		must(errors.Join(err, h.runtime.Remove(h.t.Context(), id), h.runtime.Restore(h.t.Context(), was)))
 	case "removed":
 		if code, text := h.call(http.MethodDelete, "/containers/"+id, nil); code != http.StatusNoContent {
 			h.t.Fatalf("remove: %d %s", code, text)

@@ -73,8 +73,8 @@ type Runtime interface {
 	// Remove deletes the container and its file system. It kills a running one. The log stays: it belongs to whoever
 	// chose its path.
 	Remove(ctx context.Context, id string) error
-	// RemoveFiles deletes the file system of an exited container. The container stays until it is removed.
-	RemoveFiles(ctx context.Context, id string) error
+	// MarkLost sets Status.Lost of an exited container.
+	MarkLost(ctx context.Context, id string) error
 	// Restore adds a container without files, of which an earlier version of Shoal has kept the status elsewhere. It
 	// does nothing if the container is there.
 	Restore(ctx context.Context, s Status) error
@@ -195,12 +195,12 @@ type Status struct {
 	OOMKilled                        bool
 	CreatedAt, StartedAt, FinishedAt time.Time
 	LogPath                          string
-	// Lost is set if the container ended together with its shim, as in a power failure. Its exit was not observed, and
-	// ExitCode is that of SIGKILL.
+	// Lost is set if the container ended because its node was shut down, or together with its shim, as in a power
+	// failure. Its exit code then says nothing about the application.
 	Lost bool `json:",omitempty"`
 	// Paused is set while a running container is paused.
 	Paused bool
-	// NoFiles is set once the container's file system is removed.
+	// NoFiles is set if the container's file system is gone. Earlier releases removed those of ended tasks.
 	NoFiles bool
 	// TTY and OpenStdin are those of the specification.
 	TTY, OpenStdin bool

@@ -3,17 +3,26 @@
 package e2e
 
 import (
+	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 )
 
-// halt: shoald halt leaves nothing of a node's tasks and network on the machine, and the node takes part again when its
-// daemon runs again.
+// halt: shoald halt stops a node's tasks and removes its network, and the node takes part again when its daemon runs
+// again.
 func halt(w *world) {
 	victim := w.host(3)
 	w.start("halt-web", 6, published(8241, network.TCP), attached(w.network("halt-net")))
+	var before []container.Summary
+	w.must(victim.Call(w.Context(), http.MethodGet, "/containers/json?filters="+
+		url.QueryEscape(`{"name":["halt-web"]}`), nil, &before))
+	if len(before) == 0 {
+		w.Fatal("no task runs on the host")
+	}
 	w.must(w.lab.Halt(w.Context(), victim))
 	out, err := victim.Command(w.Context(), "sh", "-c", "ip -br link; nft list tables; ip rule").CombinedOutput()
 	w.must(err)
@@ -27,4 +36,7 @@ func halt(w *world) {
 	w.running("halt-web", 6, time.Minute)
 	w.must(w.lab.Ready(w.Context()))
 	w.noneLost(8241, victim)
+	for _, c := range before { // as in Docker, the containers keep their files while their tasks are in the history
+		w.must(victim.Call(w.Context(), http.MethodGet, "/containers/"+c.ID+"/changes", nil, nil))
+	}
 }

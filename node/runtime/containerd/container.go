@@ -266,32 +266,18 @@ func (r *Runtime) Remove(ctx context.Context, id string) error {
 	return nil
 }
 
-// RemoveFiles implements runtime.Runtime.
-func (r *Runtime) RemoveFiles(ctx context.Context, id string) error {
+// MarkLost implements runtime.Runtime.
+func (r *Runtime) MarkLost(_ context.Context, id string) error {
 	c, err := r.find(id)
 	if err != nil {
 		return err
 	}
 	c.lock()
 	defer c.mu.Unlock()
-	switch rec := r.read(c); {
-	case rec.NoFiles:
-		return nil
-	case rec.State != runtime.Exited:
-		return runtime.Invalid("cannot remove the files of container %s, because it has not exited", id)
+	if r.read(c).State != runtime.Exited {
+		return runtime.Invalid("cannot mark container %s as lost, because it has not exited", id)
 	}
-	ctx = r.scope(ctx)
-	if err := r.endTask(ctx, c); err != nil {
-		return err
-	}
-	if err := r.deleteFiles(ctx, id); err != nil {
-		return err
-	}
-	c.endWaiting()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	c.rec.NoFiles = true
-	return nil
+	return r.amend(c, func(rec *record) { rec.Lost = true })
 }
 
 // Restore implements runtime.Runtime.

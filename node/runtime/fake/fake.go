@@ -306,8 +306,8 @@ func (f *Runtime) Remove(_ context.Context, id string) error {
 	return os.RemoveAll(c.root)
 }
 
-// RemoveFiles deletes the files of an exited container.
-func (f *Runtime) RemoveFiles(_ context.Context, id string) error {
+// MarkLost marks an exited container as lost.
+func (f *Runtime) MarkLost(_ context.Context, id string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c, err := f.find(id)
@@ -315,13 +315,10 @@ func (f *Runtime) RemoveFiles(_ context.Context, id string) error {
 		return err
 	}
 	if c.status.State != runtime.Exited {
-		return runtime.Invalid("cannot remove the files of container %s, because it has not exited", id)
+		return runtime.Invalid("cannot mark container %s as lost, because it has not exited", id)
 	}
-	c.status.NoFiles = true
-	c.endAttached()
-	root := c.root
-	c.root = ""
-	return os.RemoveAll(root)
+	c.status.Lost = true
+	return nil
 }
 
 // Restore adds a container without files.

@@ -165,29 +165,23 @@ func testRemoveWhileWaiting(c *Case) {
 	c.refused(<-ended, errdefs.ErrNotFound, api.NotFound)
 }
 
-// testRemoveFiles: a container without files is listed as it was until it is removed, and starts with new files.
-func testRemoveFiles(c *Case) {
+// testMarkLost checks that the mark changes nothing else, and applies only to one run of the container.
+func testMarkLost(c *Case) {
 	spec := c.Container("exit", "3")
 	c.must(c.Runtime.Create(c.Ctx(), spec))
-	c.refused(c.Runtime.RemoveFiles(c.Ctx(), spec.ID), errdefs.ErrInvalidArgument, api.Invalid)
+	c.refused(c.Runtime.MarkLost(c.Ctx(), spec.ID), errdefs.ErrInvalidArgument, api.Invalid)
 	_, err := c.Runtime.Start(c.Ctx(), spec.ID)
 	c.must(err)
-	before := c.End(spec.ID)
-	for range 2 {
-		c.must(c.Runtime.RemoveFiles(c.Ctx(), spec.ID))
-	}
-	after, err := c.Runtime.Get(c.Ctx(), spec.ID)
-	c.must(err)
-	if before.NoFiles = true; !reflect.DeepEqual(after, before) {
-		c.Errorf("without its files it is\n%+v, and was\n%+v", after, before)
-	}
-	if size, err := c.Runtime.DiskUsage(c.Ctx(), spec.ID); size != 0 || err != nil {
-		c.Errorf("it has %d bytes: %v", size, err)
+	want := c.End(spec.ID)
+	want.Lost = true
+	c.must(c.Runtime.MarkLost(c.Ctx(), spec.ID))
+	if got := c.End(spec.ID); !reflect.DeepEqual(got, want) {
+		c.Errorf("got\n%+v, want\n%+v", got, want)
 	}
 	c.must(c.Runtime.Recreate(c.Ctx(), spec))
 	_, err = c.Runtime.Start(c.Ctx(), spec.ID)
 	c.must(err)
-	if again := c.End(spec.ID); again.NoFiles || again.ExitCode != 3 {
+	if again := c.End(spec.ID); again.Lost || again.ExitCode != 3 {
 		c.Errorf("started again: %+v", again)
 	}
 }
@@ -207,6 +201,15 @@ func testRestore(c *Case) {
 	}
 	if ended := c.End(spec.ID); ended.ExitCode != 3 {
 		c.Errorf("exit code %d", ended.ExitCode)
+	}
+	if size, err := c.Runtime.DiskUsage(c.Ctx(), spec.ID); size != 0 || err != nil {
+		c.Errorf("it has %d bytes: %v", size, err)
+	}
+	c.must(c.Runtime.Recreate(c.Ctx(), spec))
+	_, err = c.Runtime.Start(c.Ctx(), spec.ID)
+	c.must(err)
+	if again := c.End(spec.ID); again.NoFiles || again.ExitCode != 3 {
+		c.Errorf("started again: %+v", again)
 	}
 }
 

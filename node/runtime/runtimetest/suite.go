@@ -183,7 +183,7 @@ func Suite(t *testing.T, open func(t *testing.T) runtime.Runtime) {
 		{"log limits", testLogLimits}, {"files", testFiles},
 		{"attach", testAttach}, {"attach before start", testAttachBeforeStart}, {"attach late", testAttachLate},
 		{"attach refusals", testAttachRefusals}, {"attach and remove", testAttachAndRemove}, {"recreate", testRecreate},
-		{"attach and recreate", testAttachAndRecreate}, {"remove files", testRemoveFiles}, {"restore", testRestore},
+		{"attach and recreate", testAttachAndRecreate}, {"mark lost", testMarkLost}, {"restore", testRestore},
 		{"exec", testExec}, {"exec hangs", testExecHangs}, {"exec refusals", testExecRefusals},
 		{"exec outlives nothing", testExecEnds}, {"copy from image", testCopyFromImage}, {"root directory", testRootFS},
 		{"process", testProcess}, {"process left", testProcessLeft}, {"process refusals", testProcessRefusals},
