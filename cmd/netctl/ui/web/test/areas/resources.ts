@@ -110,7 +110,7 @@ async function olderCopies(page: Page) {
     names.map(async (name) => {
       await netctl(
         ...words(`service create --detach --no-resolve-image --name ${name} --constraint node.hostname==h4`),
-        ...words(`--stop-grace-period 1ms --mount src=${name}-data,dst=/data busybox sleep 9999`),
+        ...words(`--stop-grace-period 1ms --mount src=${name}-data,dst=/data busybox busybox sleep 9999`),
       );
       await runsOn(name, "h4");
       const update = (flags: string) => netctl(...words(`service update --detach --no-resolve-image ${flags} ${name}`));
