@@ -139,3 +139,16 @@ func TestMachineRespondsWithoutItsDaemon(t *testing.T) {
 		t.Errorf("a refused connection does not count as a response: %v", err)
 	}
 }
+
+func TestDeployerEndsOnlyTheClaimsOfItsService(t *testing.T) {
+	c := newManager(t)
+	c.bind()
+	shared := *c.store.View().Bindings("data")[0]
+	shared.Claims = []api.VolumeClaim{{Service: "db", Slot: 1}, {Service: "shop_db", Slot: 1}}
+	c.commit(api.Update(&shared))
+	own := spec("shop_db", labelled(map[string]string{api.LabelStack: "shop", labels.Volume: "move"}))
+	c.send(shopUser, "POST /services/create", own, "")
+	if v := c.store.View(); v.HasVolumeClaims("shop_db") || !v.HasVolumeClaims("db") {
+		t.Errorf("%+v", v.Bindings("data")[0])
+	}
+}
