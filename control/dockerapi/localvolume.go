@@ -144,7 +144,7 @@ func (a *API) addSizes(ctx context.Context, copies []api.VolumeCopy) error {
 
 func (a *API) exportVolume(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	v, name := a.store().View(), r.URL.Query().Get("name")
-	nodeID, err := localvolumes.FindCopy(v, name, r.URL.Query().Get("from"))
+	nodeID, err := localvolumes.FindExportSource(v, name, r.URL.Query().Get("from"))
 	if err != nil {
 		return err
 	}

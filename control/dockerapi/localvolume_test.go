@@ -12,6 +12,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/orchestrate/localvolumes"
 )
 
 func mounting(source string) func(*swarm.ServiceSpec) {
@@ -128,6 +129,29 @@ func TestNoSecondTaskStartsWhileTheMachineResponds(t *testing.T) {
 	c.expect(409, "machine still responds", "POST", "/shoal/volumes/moves?no-copy=1&name=data&node="+self.ID, nil)
 	responds = false
 	c.expect(200, "", "POST", "/shoal/volumes/release?name=data", nil)
+}
+
+func TestAMachineThatJoinedAgainTakesOverItsVolume(t *testing.T) {
+	c := newManager(t)
+	again := c.bind().Copy()
+	again.ID, again.Number, again.Status.State = api.NewID(), again.Number+1, swarm.NodeStateReady
+	again.Volumes = &api.VolumeInventory{Local: []string{"data"}}
+	c.commit(api.Create(again))
+	c.api.cfg.Proposer = bindingProposer{c, c.api.store, func(context.Context, string) bool { return true }}
+	c.expect(200, "", "POST", "/shoal/volumes/moves?no-copy=1&name=data&node="+again.ID, nil)
+}
+
+func TestBindVolumesOnSharedStorageCanBeExported(t *testing.T) {
+	c := newManager(t)
+	c.upgrade()
+	self := c.self().Copy()
+	self.Volumes = &api.VolumeInventory{Shared: []string{"share"}}
+	c.commit(api.Update(self))
+	for from, want := range map[string]string{"": self.ID, self.ID: self.ID, "other": ""} {
+		if got, err := localvolumes.FindExportSource(c.store.View(), "share", from); got != want {
+			t.Errorf("from %q: got %q (%v), want %q", from, got, err, want)
+		}
+	}
 }
 
 func TestMachineRespondsWithoutItsDaemon(t *testing.T) {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/api"
 	"shoal/control/orchestrate"
 )
@@ -56,6 +58,19 @@ func FindCopy(v View, volume, from string) (nodeID string, err error) {
 		return matches[0], nil
 	}
 	return "", api.Errorf(api.Invalid, "several nodes are named %s: use a node ID", from)
+}
+
+// FindExportSource is like FindCopy, but also finds a bind volume on shared storage, which any of its nodes can export.
+func FindExportSource(v View, volume, from string) (nodeID string, err error) {
+	if nodeID, err = FindCopy(v, volume, from); api.KindOf(err) != api.NotFound {
+		return nodeID, err
+	}
+	for _, id := range sharingNodes(v, volume) {
+		if !orchestrate.Down(v.Node(id)) && (from == "" || from == id || from == hostname(v, volume, id)) {
+			return id, nil
+		}
+	}
+	return "", err
 }
 
 func oneOf(v View, volume string, nodes []string) (string, error) {
@@ -177,10 +192,17 @@ func unboundSlots(v View, users []user, volume string) (claims []api.VolumeClaim
 func UnconfirmedStop(v View, op api.Op) (n *api.Node, volume string) {
 	b, ok := op.Object.(*api.VolumeBinding)
 	if ok && op.Action != api.ActionDelete && b.Released && mayRunTasks(v.Node(b.NodeID)) &&
-		(isClaimed(v, b.Volume, b.NodeID) || isInUse(v, b.Volume, b.NodeID)) {
+		(isClaimed(v, b.Volume, b.NodeID) || isInUse(v, b.Volume, b.NodeID)) && !addressReused(v, v.Node(b.NodeID)) {
 		return v.Node(b.NodeID), b.Volume
 	}
 	return nil, ""
+}
+
+// addressReused reports whether another node is running at a node's address, as after the machine has joined again.
+func addressReused(v View, n *api.Node) bool {
+	return slices.ContainsFunc(v.Nodes(), func(other *api.Node) bool {
+		return other.Status.State == swarm.NodeStateReady && other.Status.Addr == n.Status.Addr
+	})
 }
 
 // AfterImport returns the operations that replace a lost copy with the copy that a node has just imported. If no copy
