@@ -80,12 +80,14 @@ func fakeProgram() error {
 			fmt.Fprintln(w, lines.Text())
 		}
 	})
-	http.HandleFunc("POST /grpc", func(w http.ResponseWriter, _ *http.Request) {
+	echo := func(w http.ResponseWriter, _ *http.Request) {
 		conn, buf, _ := w.(http.Hijacker).Hijack()
 		defer conn.Close()
 		fmt.Fprint(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n")
 		_, _ = io.Copy(conn, buf)
-	})
+	}
+	http.HandleFunc("POST /grpc", echo)
+	http.HandleFunc("POST /session", echo)
 	http.HandleFunc("POST /build/prune", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "pruned") })
 	http.HandleFunc("GET "+protocol.UsagePath, func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, `[{"Size":1},{"Size":10,"InUse":true},{"Size":100,"Shared":true}]`)

@@ -21,6 +21,8 @@ func (b *Builder) Mount(rt *wire.Router) {
 	}
 	rt.Wrap(http.MethodPost, "/build/prune", b.passIf(b.hasCache, "/build/prune", false))
 	rt.Wrap(http.MethodPost, "/build", checked)
+	rt.Wrap(http.MethodPost, "/session", withoutBody)
+	rt.Wrap(http.MethodPost, "/grpc", withoutBody)
 	rt.Wrap(http.MethodGet, "/_ping", b.announce)
 	rt.Wrap(http.MethodHead, "/_ping", b.announce)
 }
@@ -32,6 +34,21 @@ func (b *Builder) announce(ping wire.Handler) wire.Handler {
 			w.Header().Set(wire.BuilderVersion, "2")
 		}
 		return ping(w, r, vars)
+	}
+}
+
+// maxUpgradeBody bounds the body of a request for an upgrade, in bytes. The body has no meaning.
+const maxUpgradeBody = 4 << 10
+
+// withoutBody removes the body of a request for an upgrade. dockerode sends an empty chunked body. BuildKit hijacks the
+// connection without reading the body, and would take a last chunk that arrives late for the start of HTTP/2.
+func withoutBody(next wire.Handler) wire.Handler {
+	return func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+		if _, err := io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, maxUpgradeBody)); err != nil {
+			return api.Errorf(api.Invalid, "read the body of POST %s, which should be empty: %w", r.URL.Path, err)
+		}
+		r.Body, r.ContentLength, r.TransferEncoding = http.NoBody, 0, nil
+		return next(w, r, vars)
 	}
 }
 
