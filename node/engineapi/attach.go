@@ -18,9 +18,18 @@ import (
 	"shoal/node/runtime/logfile"
 )
 
+// maxAttachBody bounds the JSON body of an attach request, in bytes.
+const maxAttachBody = 4 << 10
+
 // attachContainer connects a client to a container's streams. If the container has not been started yet, the client
 // gets its output from the first byte on.
 func (a *API) attachContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+	// dockerode repeats the options in a body, which would otherwise become the container's input.
+	if r.ContentLength > 0 && r.Header.Get("Content-Type") == "application/json" {
+		if _, err := io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, maxAttachBody)); err != nil {
+			return api.Errorf(api.Invalid, "read the body of the attach request, which should be empty: %w", err)
+		}
+	}
 	s, c, err := a.openAttach(r, vars["id"])
 	if err != nil {
 		return err
