@@ -10,7 +10,8 @@ import (
 
 // isMember reports whether a node of this cluster has sent an advertisement.
 func (e *Election) isMember(p Packet) bool {
-	return p.Interval == Interval && (p.Tag == e.cfg.Tag || p.Tag == 0 && e.cfg.AcceptUntagged)
+	untagged := e.cfg.AcceptUntagged || e.lastInput.Before(e.untaggedUntil)
+	return p.Interval == Interval && (p.Tag == e.cfg.Tag || p.Tag == 0 && untagged)
 }
 
 // isPeer reports whether an advertisement belongs to this election.

@@ -86,6 +86,12 @@ func TestUntaggedNodesAreMembersOnlyDuringAnUpgrade(t *testing.T) {
 		upgraded.start()
 		n.run(time.Second)
 		upgraded.wantReason(map[bool]State{true: Backup, false: Conflict}[upgrading], "")
+		upgraded.cfg.AcceptUntagged = false
+		upgraded.Configure(upgraded.cfg)
+		n.run(untaggedTime / 2) // the last node has yet to replace its process
+		upgraded.wantReason(map[bool]State{true: Backup, false: Conflict}[upgrading], "")
+		n.run(untaggedTime)
+		upgraded.wantReason(Conflict, "is not in this cluster")
 	}
 }
 

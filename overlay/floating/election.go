@@ -28,6 +28,9 @@ const (
 	// vridWarningTime is how long a candidate reports a router with its VRID. keepalived sends one advertisement, and
 	// then stays silent while it receives the holder's advertisements.
 	vridWarningTime = 10 * time.Minute
+	// untaggedTime extends Config.AcceptUntagged. The last daemon of an upgrade reports its version before it has
+	// replaced its VRRP process.
+	untaggedTime = time.Minute
 
 	// A takeover is announced burstSize times. The delay starts at burstDelay and doubles.
 	burstSize        = 5
@@ -94,6 +97,8 @@ type Election struct {
 	owned netip.Addr
 	// Until blockedUntil, the node stays in Conflict even if the cluster has a holder.
 	blockedUntil time.Time
+	// untaggedUntil is untaggedTime after the last Tick with Config.AcceptUntagged.
+	untaggedUntil time.Time
 	// warning describes a foreign VRRP router until warnUntil.
 	warning   string
 	warnUntil time.Time
@@ -300,6 +305,9 @@ func (e *Election) receiveAsHolder(now time.Time, p Packet) {
 // Tick does the work that is due, and returns the time of the next Tick, which is at most Interval away.
 func (e *Election) Tick(now time.Time) time.Time {
 	e.checkStall(now)
+	if e.cfg.AcceptUntagged {
+		e.untaggedUntil = now.Add(untaggedTime)
+	}
 	if e.owned.IsValid() {
 		return e.tickOwner(now)
 	}
