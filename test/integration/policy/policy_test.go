@@ -297,6 +297,10 @@ func names(c *cluster) {
 		c.expectResponse(worker, "api.bank.test.", dns.RcodeNameError))
 	c.must(c.lab.Hosts()[2].Command(c.Context(), "nft", "flush", "ruleset").Run(), c.lab.Heal(c.Context()))
 	labtest.Eventually(c, 30*time.Second, "the repair of the rules and the resolved address", func() error {
+		// A connection that starts without masquerading hangs until its timeout.
+		if err := c.lab.Hosts()[2].Command(c.Context(), "nft", "list", "table", "inet", "shoal_nat").Run(); err != nil {
+			return err
+		}
 		return errors.Join(c.expect(worker, first, false), c.expect(worker, second, true))
 	})
 
