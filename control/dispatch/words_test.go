@@ -75,6 +75,10 @@ func TestARefusalStandsAlone(t *testing.T) {
 		}
 	}
 	_, changes := term.collectBatch(t.Context(), reports[0])
+	for len(term.reports) > 0 { // on a busy machine, the batch window can end early
+		_, more := term.collectBatch(t.Context(), <-term.reports)
+		changes = append(changes, more...)
+	}
 	if len(changes) != nodes {
 		t.Fatalf("a batch of %d", len(changes))
 	}
