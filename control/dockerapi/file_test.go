@@ -227,7 +227,7 @@ func TestFileRefusals(t *testing.T) {
 			"the content of config x is not a valid template: template: x:2: function \"nope\" not defined"},
 		{"secret template", "POST", "/secrets/create", templating(content("x", "\n{{hush 1}}"), "golang"), 400,
 			"the content of secret x is not a valid template: line 2 cannot be expanded"},
-		{"label", "POST", "/secrets/create", content("x", "x", "shoal.rotate=yes"), 400,
+		{"label", "POST", "/secrets/create", content("x", "x", "shoal.rotate=maybe"), 400,
 			`label shoal.rotate: invalid value "maybe": use true or false`},
 		{"unknown", "GET", "/secrets/nope", nil, 404, "secret nope not found"},
 		{"filter", "GET", `/configs?filters={"names":["x"]}`, nil, 400, "invalid filter 'names'"},
