@@ -36,7 +36,9 @@ func missHeartbeats(t *testing.T, f *fixture, said Liveness) {
 	}
 }
 
-func survives(f *fixture) bool { return slices.Equal(f.store.View().Node("n1").Survivors, []string{"t"}) }
+func survives(f *fixture) bool {
+	return slices.Equal(f.store.View().Node("n1").Survivors, []string{"t"})
+}
 
 // The entry that marks a node as down also lists its survivors, so other nodes never drop them in between.
 func TestSurvivorsOfANodeThatGoesDown(t *testing.T) {

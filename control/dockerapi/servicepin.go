@@ -22,7 +22,9 @@ type imagePin struct {
 //
 // Resolving a tag can take seconds. pinImage therefore returns OutOfSequence afterwards, so that change validates the
 // request again on a fresh view. The next call reuses the result.
-func (a *API) pinImage(ctx context.Context, v *store.View, pin *imagePin, s, old *api.Service, sent registryAuth) error {
+func (a *API) pinImage(
+	ctx context.Context, v *store.View, pin *imagePin, s, old *api.Service, sent registryAuth,
+) error {
 	if a.cfg.PinImage == nil || v.Cluster().AgreedVersion().Managers < api.ImageDigestVersion ||
 		old != nil && !s.IsJob() && !orchestrate.ReplacesTasks(old.Spec.TaskTemplate, copySpec(s.Spec).TaskTemplate) {
 		return nil

@@ -311,7 +311,7 @@ func TestReleaseStartsTheTaskElsewhere(t *testing.T) {
 	m.mustBeAt(id, "1:n2")
 	notes := localvolumes.OtherCopies(m.view(), m.view().Service(id), m.view().TasksByService(id))
 	if note := notes[m.running(id)[0].ID].Note; !strings.Contains(note, "volume data also exists on node n1") {
-		t.Errorf("notes %q", notes)
+		t.Errorf("notes %+v", notes)
 	}
 	ops, _, err := localvolumes.Rebind(m.view(), "data", "", m.view().Node("n1"))
 	m.must(ops, err)
@@ -331,7 +331,7 @@ func TestSlotsReturnToTheirVolumes(t *testing.T) {
 		m.mustBeAt(id, "1:n1 2:n2")
 		notes := localvolumes.OtherCopies(m.view(), m.view().Service(id), m.view().TasksByService(id))
 		if len(notes) > 0 {
-			t.Errorf("the copy of a slot that is scaled down is reported: %q", notes)
+			t.Errorf("the copy of a slot that is scaled down is reported: %+v", notes)
 		}
 		m.commit(api.Delete(m.view().Service(id)))
 		m.deploy(replicatedSpec("load", 2)) // the scheduler would now prefer n3
@@ -384,7 +384,7 @@ func TestPolicyOfExistingServices(t *testing.T) {
 	before := m.running(db)[0].ID
 	notes := localvolumes.OtherCopies(m.view(), m.view().Service(db), m.view().TasksByService(db))
 	if !strings.Contains(notes[before].Note, "on node n1") || len(store.All[*api.VolumeBinding](m.view())) > 0 {
-		t.Errorf("notes %q", notes)
+		t.Errorf("notes %+v", notes)
 	}
 	m.setAvailability("n1", swarm.NodeAvailabilityActive)
 	m.setDefault("stay")

@@ -60,7 +60,7 @@ func TestReplicasFollowASharedVolume(t *testing.T) {
 	db := m.deploy(volumeSpec("db", 3, "stay", "data"))
 	exporter := m.deploy(volumeSpec("exporter", 1, "stay", "data"))
 	if notes := localvolumes.OtherCopies(m.view(), m.view().Service(exporter), m.running(exporter)); len(notes) != 1 {
-		t.Errorf("the copies that the exporter does not see are not reported: %q", notes)
+		t.Errorf("the copies that the exporter does not see are not reported: %+v", notes)
 	}
 	m.scale(db, 4)
 	m.mustBeAt(db, "1:n1 2:n2 3:n3 4:n4")

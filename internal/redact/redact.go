@@ -89,7 +89,8 @@ func splitMountOptions(list string) (options []mountOption) {
 		user, password, hasPassword := strings.Cut(value, "%")
 		last := len(options) - 1
 		switch {
-		case last >= 0 && options[last].hidden != "" && (escaped || !hasValue && !slices.Contains(commonMountFlags, item)):
+		case last >= 0 && options[last].hidden != "" &&
+			(escaped || !hasValue && !slices.Contains(commonMountFlags, item)):
 			options[last].hidden += "," + item
 		case (name == "user" || name == "username") && hasPassword: // CIFS accepts user=NAME%PASSWORD
 			options = append(options, mountOption{name + "=" + user + "%", password})

@@ -26,7 +26,8 @@ func TestMountOptionsHideEveryFormOfCredential(t *testing.T) {
 		// The form of an error from github.com/moby/sys/mount.
 		message := Text("mount //nas/share:/data, data: "+list+": permission denied", map[string]string{"o": list})
 		if strings.Contains(message, "ter2") || strings.Contains(message, "AQAT") ||
-			!strings.HasPrefix(message, "mount //nas/share:/data") || !strings.HasSuffix(message, " permission denied") {
+			!strings.HasPrefix(message, "mount //nas/share:/data") ||
+			!strings.HasSuffix(message, " permission denied") {
 			t.Errorf("%s: the message is %q", list, message)
 		}
 	}

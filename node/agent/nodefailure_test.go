@@ -104,7 +104,9 @@ func TestOnlyFailuresOfTheNodeAreReportedAsSuch(t *testing.T) {
 			n.assign(true, task("t1", "web", swarm.TaskStateRunning))
 		}, true},
 		"a crash while the daemon is stopped": {whileStopped(kill), false},
-		"an invalid command":                  {func(n *node) { n.assign(true, task("t1", "odd", swarm.TaskStateRunning)) }, false},
+		"an invalid command": {func(n *node) {
+			n.assign(true, task("t1", "odd", swarm.TaskStateRunning))
+		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)

@@ -15,7 +15,9 @@ func TestLeavingTheSwarmOnlyDisconnectsContainers(t *testing.T) {
 	temporary, bridged := w.request("temporary"), w.request("bridged")
 	temporary.AutoRemove = true
 	bridged.Networks = append(bridged.Networks, on("bridge"))
-	running := map[string][]string{w.create(w.request("box")): nil, w.create(temporary): nil, w.create(bridged): {"bridge"}}
+	running := map[string][]string{
+		w.create(w.request("box")): nil, w.create(temporary): nil, w.create(bridged): {"bridge"},
+	}
 	for id := range running {
 		w.start(id)
 	}

@@ -44,7 +44,8 @@ func mountNodeResponses(rt *wire.Router) (paths []string) {
 		{Driver: "local", Options: cifsOptions()},
 		{Driver: "rclone", Options: secret, Status: map[string]any{"mounts": []string{password}}},
 		{Driver: "csi", Options: secret, ClusterVolume: &volumetypes.ClusterVolume{
-			Info: &volumetypes.Info{VolumeContext: secret}, PublishStatus: []*volumetypes.PublishStatus{{PublishContext: secret}},
+			Info:          &volumetypes.Info{VolumeContext: secret},
+			PublishStatus: []*volumetypes.PublishStatus{{PublishContext: secret}},
 			Spec: volumetypes.ClusterVolumeSpec{AccessMode: &volumetypes.AccessMode{
 				MountVolume: &volumetypes.TypeMount{MountFlags: []string{"pass=" + password}},
 			}},

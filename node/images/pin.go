@@ -102,15 +102,15 @@ func pinWithoutRegistry(name string, registryErr error, copies []offer, current 
 		// Tasks pull by digest, so a tag that a node pulled earlier may be older than the image that the service runs.
 		copies = slices.DeleteFunc(copies, func(o offer) bool { return !o.Created.After(running[0].Created) })
 		if len(copies) == 0 {
-			return current, []string{fmt.Sprintf("the service keeps its current image, because the tag %s could not be "+
-				"resolved: %v", image, registryErr)}, nil
+			return current, []string{fmt.Sprintf("the service keeps its current image, because the tag %s could not "+
+				"be resolved: %v", image, registryErr)}, nil
 		}
 	}
 	// Nodes that pulled the tag may reach a registry that this node cannot reach.
 	onlyPulledByOthers := !slices.ContainsFunc(copies, func(o offer) bool { return o.isLocal() || !o.Pulled })
 	if len(copies) == 0 || unreachable && onlyPulledByOthers {
-		return nil, []string{fmt.Sprintf("image %s could not be pinned to a digest, so nodes may run different images: "+
-			"when the image is available, run docker service update --force", image)}, nil
+		return nil, []string{fmt.Sprintf("image %s could not be pinned to a digest, so nodes may run different "+
+			"images: when the image is available, run docker service update --force", image)}, nil
 	}
 	digests, warnings, err := pinCopies(name, copies)
 	if err == nil && unreachable && copies[0].Pulled {

@@ -29,7 +29,8 @@ func TestErrorsContainNoCredentials(t *testing.T) {
 		return nil
 	})
 	for _, spec := range []Spec{
-		{Name: "cifs", Options: options("type", "cifs", "device", "//192.0.2.1/a", "o", "password=old,password2=hunter2")},
+		{Name: "cifs", Options: options("type", "cifs", "device", "//192.0.2.1/a",
+			"o", "password=old,password2=hunter2")},
 		{Name: "ceph", Options: options("type", "ceph", "device", "192.0.2.1:/", "o", "name=admin,secret=hunter2")},
 		{Name: "url", Options: options("type", "cifs", "device", "//u:hunter2@192.0.2.1/a")},
 		{Name: "plugin", Driver: "shelf", Options: options("sshcmd", "u@host", "password", "hunter2")},

@@ -41,7 +41,8 @@ func TestFrames(t *testing.T) {
 	}{
 		{advertisement(Link{MAC: ownMAC, Source: ip("10.91.0.1")}, Config{VRID: 7, Addrs: []netip.Addr{web4}}, 200),
 			"01005e000012020000000001080045c0002000004000ff70903f0a5b0001e00000123107c8010014114d0a5b0050"},
-		{advertisement(Link{MAC: ownMAC, Source: ip("fe80::ff:fe00:1")}, Config{VRID: 7, Addrs: []netip.Addr{web6}}, 200),
+		{advertisement(Link{MAC: ownMAC, Source: ip("fe80::ff:fe00:1")},
+			Config{VRID: 7, Addrs: []netip.Addr{web6}}, 200),
 			"33330000001202000000000186dd6c000000001870fffe80000000000000000000fffe000001" +
 				"ff0200000000000000000000000000123107c80100140bb2fd000091000000000000000000000080"},
 		{probe(ownMAC, web4), "ffffffffffff02000000000108060001080006040001020000000001000000000000000000000a5b0050"},

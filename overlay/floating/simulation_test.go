@@ -87,7 +87,8 @@ func (h *node) Send(_ Link, frame []byte) {
 			n.deliver(h, announcement(strangerMAC, addr))
 		}
 		for _, other := range n.nodes {
-			if other != h && other.side == h.side && (other.assigned() || other.Election != nil && other.owned == addr) {
+			if other != h && other.side == h.side &&
+				(other.assigned() || other.Election != nil && other.owned == addr) {
 				n.deliver(h, announcement(other.link.MAC, addr))
 			}
 		}

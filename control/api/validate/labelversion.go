@@ -76,8 +76,8 @@ func Spelling(set map[string]string, c *api.Cluster, nodes func() []*api.Node) e
 			continue
 		}
 		if old := api.OlderNodes(nodes(), spellingVersion, func(*api.Node) bool { return true }); old != "" {
-			return api.Errorf(api.Unavailable, "label %s: the spelling %.80q requires every node to run Shoal protocol "+
-				"version %d or newer, but %s: use %.80q", label, set[label], spellingVersion, old,
+			return api.Errorf(api.Unavailable, "label %s: the spelling %.80q requires every node to run Shoal "+
+				"protocol version %d or newer, but %s: use %.80q", label, set[label], spellingVersion, old,
 				labels.Value(set, label))
 		}
 	}

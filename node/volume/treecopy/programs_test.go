@@ -128,8 +128,12 @@ func TestDirectoriesWithoutEntriesTakeTheOwnerOfTheirFiles(t *testing.T) {
 		warns bool
 	}{
 		"private files": {
-			files: []tar.Header{file("lost+found/", 0, 0o700), file("PG_VERSION", 70, 0o600), file("base/1/2", 70, 0o600)},
-			want:  map[string]string{".": "70:70 700", "base": "70:70 700", "base/1": "70:70 700", "lost+found": "0:0 700"},
+			files: []tar.Header{
+				file("lost+found/", 0, 0o700), file("PG_VERSION", 70, 0o600), file("base/1/2", 70, 0o600),
+			},
+			want: map[string]string{
+				".": "70:70 700", "base": "70:70 700", "base/1": "70:70 700", "lost+found": "0:0 700",
+			},
 		},
 		"the entry follows the files": {
 			files: []tar.Header{file("a/b", 70, 0o640), file("a/", 0, 0o711), file("./", 5, 0o770)},
