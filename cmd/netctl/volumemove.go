@@ -80,6 +80,9 @@ func moveVolume(ctx context.Context, docker command.Cli, query url.Values) error
 			fmt.Fprintf(docker.Out(), "the copy on %s was released, and keeps its data: run `netctl status` to check "+
 				"that the tasks start\n", move.From)
 		}
+		if move.Warning != "" {
+			fmt.Fprintln(docker.Err(), "warning: the tasks cannot start yet:", oneLine(move.Warning))
+		}
 		return nil
 	}
 	fmt.Fprintf(docker.Out(), "moving %s from %s to %s\n", strings.Join(move.Volumes, ", "), move.From, move.To)

@@ -35,7 +35,9 @@ type VolumeMoveStatus struct {
 	Starting []string
 	// SourceDown is set while the source cannot rename its copies.
 	SourceDown bool
-	Progress   VolumeMoveProgress
+	// Warning says why the tasks cannot start on the target after a move that copies nothing.
+	Warning  string `json:",omitempty"`
+	Progress VolumeMoveProgress
 }
 
 // VolumeMoveProgress is the target's progress in the current pass over the volumes.

@@ -18,10 +18,13 @@ func (c *survey) volumes() {
 	c.ReadsNodes = true
 	waits := func(t *api.Task) bool { return localvolumes.WaitNote(c.view, c.s, t) != "" }
 	if i := slices.IndexFunc(c.tasks, waits); i >= 0 {
-		t := c.tasks[i]
+		t, title := c.tasks[i], " is waiting for the node that stores its data"
+		if c.view.Node(t.NodeID).HasSurvivor(t.ID) {
+			title = " is running on a node whose shoald is down, and is not restarted if it fails"
+		}
 		c.add("/node", Problem{
 			Severity: Error, Kind: KindVolume, Since: c.view.Node(t.NodeID).DownSince, NodeID: t.NodeID,
-			Title:  c.name + " is waiting for the node that stores its data",
+			Title:  c.name + title,
 			Reason: localvolumes.WaitNote(c.view, c.s, t),
 		})
 	}
@@ -51,8 +54,10 @@ func (c *survey) leftBehind(t *api.Task, other localvolumes.OtherCopy) {
 	if c.s.VolumePolicy() == labels.VolumeMove && !orchestrate.Stays(c.view, c.s) {
 		p.Severity = Notice // the operator has allowed this in advance, as for a cache
 	}
-	if !orchestrate.Available(c.view.Node(other.NodeID)) {
+	if n := c.view.Node(other.NodeID); orchestrate.Down(n) {
 		p.Advice += "The task then waits until " + other.Hostname + " is up and active. "
+	} else if !orchestrate.Available(n) {
+		p.Advice += "Then run netctl node update --availability active " + other.Hostname + ". "
 	}
 	p.Advice += fmt.Sprintf("To keep the new copy, run netctl volume release --from %s %s. Neither command deletes "+
 		"data.", other.Hostname, other.Volume)

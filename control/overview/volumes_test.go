@@ -59,7 +59,12 @@ func TestVolumes(t *testing.T) {
 			w.runs(1, 500)
 			w.h1.Status.State, w.h1.DownSince = swarm.NodeStateDown, ago(100)
 		}, "error volume for 1m40s: …is down, but may still be running its tasks: start the node or its shoald, or " +
-			"remove a lost node with `netctl node rm --force h1` [h1]"},
+			"run `netctl node rm --force h1` if the node is lost or has left [h1]"},
+		{"daemon down", func(w *world) {
+			w.storesOn("stay", w.h1)
+			w.h1.Survivors = []string{w.runs(1, 500).ID}
+			w.h1.Status.State, w.h1.DownSince = swarm.NodeStateDown, ago(100)
+		}, "error volume for 1m40s: …is running on a node whose shoald is down…start shoald on that node [h1]"},
 		{"node halted", func(w *world) {
 			w.storesOn("stay", w.h1)
 			w.runs(1, 500)

@@ -120,9 +120,12 @@ func unavailable(v View, volume, nodeID string) string {
 		return fmt.Sprintf("volume %s is on node %s, which was removed: %s", volume, host, replace(v, volume, nodeID))
 	case n.HasSharedVolume(volume) && !orchestrate.Available(n):
 		return sharedHint(v, volume, sharingNodes(v, volume))
+	case len(n.Survivors) > 0:
+		return fmt.Sprintf("volume %s is on node %s, whose machine is up and keeps running its tasks: start shoald "+
+			"on that node", volume, host)
 	case mayRunTasks(n):
 		return fmt.Sprintf("volume %s is on node %s, which is down, but may still be running its tasks: start the "+
-			"node or its shoald, or remove a lost node with `netctl node rm --force %[2]s`", volume, host)
+			"node or its shoald, or run `netctl node rm --force %[2]s` if the node is lost or has left", volume, host)
 	case n.Status.State != swarm.NodeStateReady:
 		return fmt.Sprintf("volume %s is on node %s, which is down: start the node, or %s", volume, host,
 			replace(v, volume, nodeID))

@@ -128,6 +128,7 @@ func Rebind(v View, volume, from string, to *api.Node) (ops []api.Op, status api
 		return nil, status, api.Errorf(api.NotFound, "node %s has no local volume named %s: omit --no-copy to copy "+
 			"the volume there", host, volume)
 	}
+	status.Warning = unavailable(v, volume, to.ID)
 	previous, err := copyToLeave(v, volume, from, to.ID)
 	if err != nil {
 		return nil, status, err
