@@ -26,6 +26,7 @@ func attachable(w *world) {
 	open, closed := w.attachableNetwork("att-open"), w.network("att-closed")
 	service := w.start("att-web", 3, attached(open))
 	h2 := w.host(2)
+	w.must(h2.LoadImage(w.Context(), labtest.Program(w, "whoami.tar"))) // tasks fetch the image without its tag
 	for target, text := range map[string]string{
 		closed: "network att-closed is not manually attachable", "att-nope": "network att-nope not found"} {
 		if _, err := w.newContainer(h2, "", target); err == nil || !strings.Contains(err.Error(), text) {
