@@ -28,6 +28,12 @@ func (s *Store) leaveOverlays(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
+	// A start holds opMu while it waits for an agent, and the next agent runs only after this call.
+	if r := s.record(e); len(overlaysOf(r.Request.Networks)) == 0 && (!r.Wanted || r.Place.Local) {
+		return nil
+	}
+	s.setLeaving(e, true)
+	defer s.setLeaving(e, false)
 	e.opMu.Lock()
 	defer e.opMu.Unlock()
 	r := s.record(e)
@@ -42,4 +48,11 @@ func (s *Store) leaveOverlays(ctx context.Context, id string) error {
 		}
 	}
 	return s.recordNetworks(ctx, e, networks, names)
+}
+
+func (s *Store) setLeaving(e *entry, leaving bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e.leaving = leaving
+	e.notify()
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"shoal/node/runtime"
 )
@@ -44,6 +45,34 @@ func TestLeavingTheSwarmOnlyDisconnectsContainers(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.start(stopped)
+}
+
+// A restart policy can start a container at the moment when the node has stopped its agent to leave the swarm.
+func TestLeavingTheSwarmDoesNotWaitForStarts(t *testing.T) {
+	w := newWorld(t)
+	local, attached := w.create(w.onBridge("local")), w.create(w.request("attached"))
+	w.noAgent.Store(true)
+	results := map[string]chan error{local: make(chan error, 1), attached: make(chan error, 1)}
+	for id, result := range results {
+		go func() { result <- w.store.Start(t.Context(), id) }()
+		for r, _ := w.store.Get(id); !r.Wanted; r, _ = w.store.Get(id) {
+			if len(result) > 0 {
+				t.Fatalf("the start did not wait for the agent: %v", <-result)
+			}
+			time.Sleep(time.Millisecond)
+		}
+	}
+	if err := w.store.LeaveSwarm(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-results[attached]; err == nil || !strings.Contains(err.Error(), "network disconnect") {
+		t.Errorf("the start on an overlay network: %v", err)
+	}
+	w.noAgent.Store(false)
+	w.refresh()
+	if err := <-results[local]; err != nil {
+		t.Errorf("the start on a bridge network: %v", err)
+	}
 }
 
 // The agent removes a container that does not exist for the store, and a node that leaves its swarm removes the

@@ -161,7 +161,7 @@ func (s *Store) want(ctx context.Context, node Node, e *entry, restarts int) (r 
 func (s *Store) awaitStart(ctx context.Context, e *entry, began time.Time) error {
 	for {
 		s.mu.Lock()
-		news, status := e.changed, e.taskStatus()
+		news, status, leaving := e.changed, e.taskStatus(), e.leaving
 		s.mu.Unlock()
 		if status.State == swarm.TaskStateRunning {
 			return nil
@@ -172,6 +172,9 @@ func (s *Store) awaitStart(ctx context.Context, e *entry, began time.Time) error
 				return nil
 			}
 			return api.Errorf(api.Invalid, "%s", status.Err)
+		}
+		if leaving {
+			return errNoSwarm()
 		}
 		select {
 		case <-news:

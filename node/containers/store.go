@@ -116,6 +116,8 @@ type entry struct {
 	starts int
 	// starting is true from when the task has its place until it runs.
 	starting bool
+	// leaving is true while the node leaves its swarm. A start that is in progress then fails.
+	leaving bool
 	// byPolicy tells whether the restart policy made that start. The record's count of restarts follows only after it
 	// is on disk.
 	byPolicy bool

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -53,6 +54,8 @@ type world struct {
 	outside bool // the node is in no swarm
 	// oldManagers is set if the leader is older than api.AttachVersion.
 	oldManagers bool
+	// noAgent is set while nothing starts the tasks.
+	noAgent atomic.Bool
 }
 
 func newWorld(t *testing.T) *world {
@@ -129,7 +132,7 @@ func (w *world) Attach(ctx context.Context, r api.AttachRequest) (reply api.Atta
 	if !w.oldManagers {
 		reply.Version = api.AttachVersion
 	}
-	if r.TaskID == "" || refuse != nil {
+	if r.TaskID == "" || refuse != nil || w.noAgent.Load() {
 		return reply, refuse
 	}
 	w.mu.Lock()
@@ -198,6 +201,9 @@ func (*world) BindingCheck() (func(api.Binding) error, error) {
 
 // refresh acts as the agent for the tasks that the store makes.
 func (w *world) refresh() {
+	if w.noAgent.Load() {
+		return
+	}
 	w.mu.Lock()
 	store, assigned, fails := w.store, maps.Clone(w.tasks), w.fails
 	w.mu.Unlock()
