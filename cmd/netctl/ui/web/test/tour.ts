@@ -176,6 +176,16 @@ async function changeStack(page: Page) {
   await page.getByLabel("Replicas").fill("0");
   await confirm(page, "1 task will stop", "Scale");
   await go(page, "Health");
+  // The database is not bound, so the drain has left its data behind if it ran on h2.
+  const keep = page.getByRole("button", { name: "Keep the new copy of shop_data" });
+  await keep
+    .or(page.getByText(/No problems found|No action needed/))
+    .first()
+    .waitFor();
+  if (await keep.isVisible()) {
+    await keep.click();
+    await confirm(page, "older copy on h2 will be released", "Keep the new copy");
+  }
   await see(page, /No problems found|No action needed/);
 }
 
