@@ -30,17 +30,24 @@ const settleFor = 3 * time.Second
 func (a *migrator) handOver(ctx context.Context, group []*serviceMove) error {
 	first := slices.DeleteFunc(slices.Clone(group), func(m *serviceMove) bool { return !m.stopFirst })
 	others := slices.DeleteFunc(slices.Clone(group), func(m *serviceMove) bool { return m.stopFirst })
+	// Shoal's nodes need time to close their sockets before dockerd binds the ports. In the other direction, dockerd
+	// reports a task as stopped before it has removed the task's DNAT rules, which would win without the label.
+	beforeStart, afterStop := firstWithPorts(others), []*serviceMove(nil)
+	if a.plan.to.IsShoal() {
+		beforeStart, afterStop = nil, beforeStart
+	}
 	for _, phase := range []struct {
 		what string
 		list []*serviceMove
 		step func(context.Context, *serviceMove) error
 	}{
-		{"move", group, a.unchanged}, {"move", group, a.keepPorts}, {"move", a.portsForDockerd(others), settle},
+		{"move", group, a.unchanged}, {"move", group, a.keepPorts}, {"move", beforeStart, settle},
 		{"stop", first, a.park}, {"stop", first, a.awaitEnd},
 		{"start", slices.Concat(first, others), a.launch}, {"start", group, a.awaitTasks},
 		{"hand over the ports of", others, a.passPorts}, {"move", group[:1], settle},
 		{"start", group, a.awaitTasks}, {"hand over the ports of", group, a.awaitPorts},
-		{"stop", others, a.park}, {"stop", others, a.awaitEnd}, {"move", group, a.finish},
+		{"stop", others, a.park}, {"stop", others, a.awaitEnd}, {"move", afterStop, settle},
+		{"move", group, a.finish},
 	} {
 		for _, m := range phase.list {
 			if err := ctx.Err(); err != nil {
@@ -59,11 +66,10 @@ func settle(ctx context.Context, _ *serviceMove) error {
 	return ctx.Err()
 }
 
-// portsForDockerd returns the first service whose ports dockerd is about to bind while Shoal still serves them, or
-// nothing. Shoal's nodes need time to close their sockets on those ports after keepPorts.
-func (a *migrator) portsForDockerd(list []*serviceMove) []*serviceMove {
+// firstWithPorts returns the first service that publishes ports in both swarms during its move, or nothing.
+func firstWithPorts(list []*serviceMove) []*serviceMove {
 	for i, m := range list {
-		if !a.plan.to.IsShoal() && m.old != nil && len(portsOf(m.spec)) > 0 {
+		if m.old != nil && len(portsOf(m.spec)) > 0 {
 			return list[i : i+1]
 		}
 	}
