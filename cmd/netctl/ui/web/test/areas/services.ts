@@ -138,7 +138,9 @@ async function checksImages(page: Page, host: string, stopRegistry: () => void) 
   await attempt(`${host}/${hostile}`, "invalid reference format");
   await attempt(`${host}/private:1`, "the registry requires credentials");
   assert.equal(await current(), before);
-  await confirm(page, "Nothing has been changed yet", "Update anyway");
+  await page.getByRole("dialog").getByText("Nothing has been changed yet").waitFor();
+  await press(page, "Update anyway");
+  await confirm(page, "could not be pinned to a digest", "Close");
   assert.equal(await current(), `${host}/private:1`);
   assert.equal(await update(` ${host}/web:1 `), `${host}/web:1@${digestOf(manifest)}`);
 
