@@ -26,7 +26,7 @@ const setupFileBytesMax = 1 << 20
 // httpSetupFlags contains the flags of `http setup`.
 type httpSetupFlags struct {
 	format, email, directory, directoryCA, dnsServer, eabKeyID, eabKeyFile string
-	addrs, trustedProxies                                                  []string
+	addrs, trustedProxies, proxyProtocol                                   []string
 	httpPort, httpsPort                                                    uint16
 	acceptTerms, accessLog                                                 bool
 }
@@ -39,14 +39,17 @@ func httpSetupCommand(docker command.Cli) *cobra.Command {
 		Long: `Create the cluster's ACME account, and show or change the settings of the proxy.
 
 The command changes only the settings that you specify, and then prints all
-settings. An empty value resets --addr, --directory, --dns-server or
---trusted-proxies. After a change of --directory, all ACME certificates are
-ordered again from the new CA.`,
+settings. An empty value resets --addr, --directory, --dns-server,
+--proxy-protocol or --trusted-proxies. After a change of --directory, all ACME
+certificates are ordered again from the new CA.`,
 		Example: `  # Get certificates from Let's Encrypt
   netctl http setup --email you@example.com --accept-terms
 
-  # Run behind a load balancer, and log every request
-  netctl http setup --trusted-proxies 10.1.0.0/24 --access-log`,
+  # Run behind an HTTP load balancer, and log every request
+  netctl http setup --trusted-proxies 10.1.0.0/24 --access-log
+
+  # Run behind a TCP load balancer that sends the PROXY protocol
+  netctl http setup --proxy-protocol 10.1.0.2`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := write(io.Discard, o.format, api.HTTPSettings{}, printHTTPSettings); err != nil {
 				return err
@@ -74,7 +77,9 @@ ordered again from the new CA.`,
 	f.StringSliceVar(&o.addrs, "addr", nil,
 		"IP addresses, interfaces or floating addresses (@NAME) at which nodes serve (default: all)")
 	f.StringSliceVar(&o.trustedProxies, "trusted-proxies", nil,
-		"Addresses or prefixes of load balancers whose forwarded headers are accepted")
+		"Addresses or prefixes of HTTP load balancers and CDNs whose forwarded headers are accepted")
+	f.StringSliceVar(&o.proxyProtocol, "proxy-protocol", nil,
+		"Addresses or prefixes of TCP load balancers that send the PROXY protocol")
 	f.Uint16Var(&o.httpPort, "http-port", 80, "Port for HTTP on every node")
 	f.Uint16Var(&o.httpsPort, "https-port", 443, "Port for HTTPS on every node")
 	f.BoolVar(&o.accessLog, "access-log", false, "Log each request on the node that received it")
@@ -96,6 +101,7 @@ func (o *httpSetupFlags) request(flags *pflag.FlagSet) (api.HTTPSetup, error) {
 		HTTPPort: ifChanged(flags, "http-port", o.httpPort), HTTPSPort: ifChanged(flags, "https-port", o.httpsPort),
 		Addrs:          ifChanged(flags, "addr", strings.Join(o.addrs, ",")),
 		TrustedProxies: ifChanged(flags, "trusted-proxies", strings.Join(o.trustedProxies, ",")),
+		ProxyProtocol:  ifChanged(flags, "proxy-protocol", strings.Join(o.proxyProtocol, ",")),
 		DNSServer:      ifChanged(flags, "dns-server", o.dnsServer), Email: ifChanged(flags, "email", o.email),
 		Directory: ifChanged(flags, "directory", o.directory), DirectoryCA: ifChanged(flags, "directory-ca", roots),
 		AccessLog: ifChanged(flags, "access-log", o.accessLog), AcceptTerms: o.acceptTerms,
@@ -159,5 +165,6 @@ func printHTTPSettings(w io.Writer, s api.HTTPSettings) {
 	row(w, "Ports:", fmt.Sprintf("%d (HTTP), %d (HTTPS)", plain, secure))
 	row(w, "Addresses:", cmp.Or(s.Addrs, "all"))
 	row(w, "Trusted proxies:", cmp.Or(list(s.TrustedProxies), "none"))
+	row(w, "PROXY protocol:", cmp.Or(list(s.ProxyProtocol), "none"))
 	row(w, "Access log:", accessLog)
 }

@@ -61,6 +61,8 @@ var additions = withKinds(map[string]addition{
 	"cluster.HTTP":    {HTTPVersion, "HTTP proxy settings"},
 	"user.Spec.Hosts": {HTTPVersion, "host name grants"},
 
+	"cluster.HTTP.ProxyProtocol": {ProxyProtocolVersion, "load balancers with the PROXY protocol"},
+
 	"node.Survivors": {SurvivorVersion, "running tasks of nodes that are down"},
 
 	"node.Addresses": {AddressVersion, "floating addresses"},

@@ -14,6 +14,9 @@ import (
 // HTTPVersion is the ProtocolVersion since which nodes run the HTTP proxy.
 const HTTPVersion = 4
 
+// ProxyProtocolVersion is the ProtocolVersion since which the HTTP proxy accepts the PROXY protocol.
+const ProxyProtocolVersion = 5
+
 // LetsEncrypt is the default ACME directory.
 const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
@@ -26,7 +29,9 @@ type HTTPSettings struct {
 	Addrs string `json:",omitempty"`
 	// TrustedProxies are the clients whose forwarded headers the proxy accepts.
 	TrustedProxies []netip.Prefix `json:",omitempty"`
-	AccessLog      bool           `json:",omitempty"`
+	// ProxyProtocol lists the load balancers that begin each connection with a header of the PROXY protocol.
+	ProxyProtocol []netip.Prefix `json:",omitempty"`
+	AccessLog     bool           `json:",omitempty"`
 	// DNSServer resolves host names before their first order. The leader's resolver is used if it is not valid.
 	DNSServer netip.AddrPort `json:",omitzero"`
 	ACME      ACMEAccount    `json:",omitzero"`
@@ -67,10 +72,10 @@ func (s HTTPSettings) WithoutKeys() HTTPSettings {
 type HTTPSetup struct {
 	HTTPPort, HTTPSPort *uint16 `json:",omitempty"`
 	// An empty string restores the default of these settings.
-	Addrs, TrustedProxies, DNSServer *string `json:",omitempty"`
-	Email, Directory, DirectoryCA    *string `json:",omitempty"`
-	AccessLog                        *bool   `json:",omitempty"`
-	AcceptTerms                      bool    `json:",omitempty"`
+	Addrs, TrustedProxies, ProxyProtocol, DNSServer *string `json:",omitempty"`
+	Email, Directory, DirectoryCA                   *string `json:",omitempty"`
+	AccessLog                                       *bool   `json:",omitempty"`
+	AcceptTerms                                     bool    `json:",omitempty"`
 	// EABKeyID and EABKey are the external account binding that some certificate authorities require. They are used
 	// once and are not stored.
 	EABKeyID, EABKey string `json:",omitempty"`

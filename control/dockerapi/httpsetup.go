@@ -26,10 +26,8 @@ func (a *API) setUpHTTP(r *http.Request, v *store.View) (any, error) {
 		return nil, err
 	}
 	input.Fields(&setup)
-	if v.Cluster().AgreedVersion().Nodes < api.HTTPVersion {
-		old := api.OlderNodes(v.Nodes(), api.HTTPVersion, func(*api.Node) bool { return true })
-		return nil, api.Errorf(api.Unavailable, "the HTTP proxy requires every node to run Shoal protocol version %d "+
-			"or newer: %s", api.HTTPVersion, cmp.Or(old, "the last node was just upgraded, try again"))
+	if err := requireNodeVersion(v, "the HTTP proxy", api.HTTPVersion); err != nil {
+		return nil, err
 	}
 	settings, err := changedHTTPSettings(r.Context(), v, setup)
 	if err != nil {
@@ -55,6 +53,16 @@ func (a *API) setUpHTTP(r *http.Request, v *store.View) (any, error) {
 	return settings.WithoutKeys(), err
 }
 
+// requireNodeVersion rejects a feature that some node would ignore.
+func requireNodeVersion(v *store.View, feature string, since int) error {
+	if v.Cluster().AgreedVersion().Nodes >= since {
+		return nil
+	}
+	old := api.OlderNodes(v.Nodes(), since, func(*api.Node) bool { return true })
+	return api.Errorf(api.Unavailable, "%s requires every node to run Shoal protocol version %d or newer: %s",
+		feature, since, cmp.Or(old, "the last node was just upgraded, try again"))
+}
+
 // changedHTTPSettings applies the request to the stored settings, except for the ACME account.
 func changedHTTPSettings(ctx context.Context, v *store.View, setup api.HTTPSetup) (api.HTTPSettings, error) {
 	s := v.Cluster().HTTP
@@ -73,6 +81,15 @@ func changedHTTPSettings(ctx context.Context, v *store.View, setup api.HTTPSetup
 		var err error
 		if s.TrustedProxies, err = labels.ParsePrefixes(*text); err != nil && *text != "" {
 			return s, api.Errorf(api.Invalid, "--trusted-proxies: %w", err)
+		}
+	}
+	if text := setup.ProxyProtocol; text != nil {
+		var err error
+		if s.ProxyProtocol, err = labels.ParsePrefixes(*text); err != nil && *text != "" {
+			return s, api.Errorf(api.Invalid, "--proxy-protocol: %w", err)
+		}
+		if err := requireNodeVersion(v, "--proxy-protocol", api.ProxyProtocolVersion); err != nil && *text != "" {
+			return s, err
 		}
 	}
 	if text := setup.DNSServer; text != nil {

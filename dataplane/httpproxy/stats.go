@@ -1,6 +1,7 @@
 package httpproxy
 
 import (
+	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -74,6 +75,14 @@ type Stats struct {
 	// Rejected counts the connections and requests that reached no service, by reason.
 	Rejected        map[string]uint64
 	DroppedLogLines uint64
+	// Limited lists the clients that have as many connections as one client may have.
+	Limited []LimitedClient `json:",omitempty"`
+}
+
+// LimitedClient is a client whose next connection will be rejected.
+type LimitedClient struct {
+	Addrs       netip.Prefix
+	Connections int
 }
 
 // ServiceStats describes the requests for one service.
