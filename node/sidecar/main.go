@@ -30,6 +30,12 @@ type Helper interface {
 	Release()
 }
 
+// Lingerer is a Helper whose Release can take long. The daemon starts another process in the meantime.
+type Lingerer interface {
+	// Retire stops accepting work. Every later Hello must have Retiring set.
+	Retire()
+}
+
 // Main runs a process that a Supervisor has started, until it receives OpQuit or SIGTERM, or its socket in dir is
 // deleted.
 func Main(dir string, h Helper, logger *slog.Logger) error {
@@ -69,12 +75,21 @@ func Listen(dir string) (*Control, error) {
 func (c *Control) Serve(h Helper, logger *slog.Logger) error {
 	defer func() { _ = c.listener.Close() }() // also removes the socket; a Supervisor removes one that stays
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGPIPE)
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	terminated, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	ctx, quit := context.WithCancel(ctx)
+	ctx, quit := context.WithCancel(terminated)
 	defer quit()
+	// The end of this context closes the daemon's connections, which makes it look for a process that is not retiring.
+	adopted, disown := context.WithCancel(context.Background())
+	defer disown()
+	serve := func(conn Conn) {
+		if adopted.Err() == nil {
+			defer context.AfterFunc(adopted, conn.close)()
+		}
+		c.serve(conn, h, quit, logger)
+	}
 	if parent, err := net.FileConn(os.NewFile(parentFD, "the daemon")); err == nil {
-		go c.serve(Conn{parent.(*net.UnixConn)}, h, quit, logger)
+		go serve(Conn{parent.(*net.UnixConn)})
 	}
 	go func() {
 		for {
@@ -82,12 +97,16 @@ func (c *Control) Serve(h Helper, logger *slog.Logger) error {
 			if err != nil {
 				return // the process is exiting
 			}
-			go c.serve(Conn{conn}, h, quit, logger)
+			go serve(Conn{conn})
 		}
 	}()
 	for tick := time.Tick(checkInterval); ; {
 		select {
 		case <-ctx.Done():
+			if l, lingers := h.(Lingerer); lingers && terminated.Err() != nil {
+				l.Retire()
+				disown()
+			}
 			stop() // a second SIGTERM ends a long Release
 			h.Release()
 			return nil
@@ -116,7 +135,7 @@ func (c *Control) serve(conn Conn, h Helper, quit func(), logger *slog.Logger) {
 		if err == nil || errors.Is(err, syscall.EPIPE) { // after a disconnect, the next read ends the loop
 			continue
 		}
-		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
+		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, net.ErrClosed) {
 			logger.Warn("failed to handle a request from the daemon", "error", err)
 		}
 		return

@@ -31,7 +31,7 @@ type Hello struct {
 	Protocol int    `json:",omitempty"` // version of the helper's messages
 	Build    string `json:",omitempty"`
 	Pid      int    `json:",omitempty"`
-	// Retiring is set by a process that has received OpQuit and is finishing its work. It is never adopted.
+	// Retiring is set by a process that has received OpQuit or SIGTERM and is finishing its work. It is never adopted.
 	Retiring bool `json:",omitempty"`
 }
 

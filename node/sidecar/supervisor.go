@@ -20,7 +20,7 @@ import (
 // restartBackoff is the delay between two attempts to restart a process.
 var restartBackoff = wait.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Second}
 
-// Config of a Supervisor. Every field is required except Start and ReleaseTimeout.
+// Config of a Supervisor. Every field is required except Start, ReleaseTimeout and SendToRetiring.
 type Config struct {
 	// Dir is the directory of the processes' sockets. It must exist, and nothing else may use it.
 	Dir string
@@ -35,6 +35,9 @@ type Config struct {
 	// ReleaseTimeout is how long Quit waits for Helper.Release.
 	ReleaseTimeout time.Duration
 	Handover       Handover
+	// SendToRetiring sends the whole state to a process that is finishing its work. If it is set, the Supervisor stays
+	// connected to such processes for CallRetiring.
+	SendToRetiring func(p *Process) error
 	// Lock guards the Supervisor together with the state of the Handover. The caller holds it for all methods except
 	// Close and Quit. The Supervisor takes it to restart a process.
 	Lock   sync.Locker
@@ -52,12 +55,13 @@ type Handover interface {
 
 // Supervisor keeps exactly one helper process of the daemon's build running.
 type Supervisor struct {
-	cfg     Config
-	open    context.Context // ends with Close or Quit
-	shut    context.CancelFunc
-	watches sync.WaitGroup
-	current *Process // nil while there is no connected process
-	killed  bool     // from Kill until the next Connect
+	cfg      Config
+	open     context.Context // ends with Close or Quit
+	shut     context.CancelFunc
+	watches  sync.WaitGroup
+	current  *Process   // nil while there is no connected process
+	retiring []*Process // connected only together with current
+	killed   bool       // from Kill until the next Connect
 }
 
 // New returns a Supervisor. No process starts before the first call of Connect or Call.
@@ -86,7 +90,7 @@ func (s *Supervisor) Connect() error {
 	}
 	found = slices.DeleteFunc(found, func(p *Process) bool {
 		if p.Retiring {
-			p.close()
+			s.retiring = append(s.retiring, p)
 		}
 		return p.Retiring
 	})
@@ -118,9 +122,33 @@ func (s *Supervisor) Connect() error {
 		if err := p.quit(); err != nil {
 			s.cfg.Logger.Error("failed to stop the previous helper process", "pid", p.Pid, "error", err)
 		}
+		s.retiring = append(s.retiring, p)
+	}
+	if s.cfg.SendToRetiring == nil {
+		s.closeRetiring()
+	}
+	s.CallRetiring(s.cfg.SendToRetiring)
+	return s.watch()
+}
+
+// CallRetiring calls send for each process that is still finishing its work. An error usually means that the process
+// has exited, so it only ends the connection.
+func (s *Supervisor) CallRetiring(send func(p *Process) error) {
+	s.retiring = slices.DeleteFunc(s.retiring, func(p *Process) bool {
+		err := send(p)
+		if err != nil {
+			s.killIfStuck(p, err)
+			p.close()
+		}
+		return err != nil
+	})
+}
+
+func (s *Supervisor) closeRetiring() {
+	for _, p := range s.retiring {
 		p.close()
 	}
-	return s.watch()
+	s.retiring = nil
 }
 
 // Call sends a request and decodes the response into reply. If the process does not respond, Call replaces it and tries
@@ -153,12 +181,17 @@ func (s *Supervisor) CallCurrent(request, reply any, fds ...int) error {
 func (s *Supervisor) Disconnect(err error) {
 	p := s.current
 	s.cfg.Logger.Error("failed to reach the helper process", "pid", p.Pid, "error", err)
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		if err := unix.Kill(p.Pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
-			s.cfg.Logger.Error("failed to kill the unresponsive helper process", "pid", p.Pid, "error", err)
-		}
-	}
+	s.killIfStuck(p, err)
 	s.disconnect()
+}
+
+func (s *Supervisor) killIfStuck(p *Process, cause error) {
+	if !errors.Is(cause, os.ErrDeadlineExceeded) {
+		return
+	}
+	if err := unix.Kill(p.Pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
+		s.cfg.Logger.Error("failed to kill the unresponsive helper process", "pid", p.Pid, "error", err)
+	}
 }
 
 // Kill kills all processes, including those that are retiring, and waits until they have exited. No process starts
@@ -195,6 +228,7 @@ func kill(conn Conn) error {
 }
 
 func (s *Supervisor) disconnect() {
+	s.closeRetiring()
 	if s.current != nil {
 		s.current.close()
 		s.current = nil
@@ -203,7 +237,7 @@ func (s *Supervisor) disconnect() {
 
 func (s *Supervisor) closed() bool { return s.open.Err() != nil }
 
-// watch starts a new process as soon as the current process exits.
+// watch starts a new process as soon as the current process exits, or retires because of a signal.
 func (s *Supervisor) watch() (err error) {
 	p := s.current
 	if p.watch, err = dial(socketPath(s.cfg.Dir, p.Pid)); err == nil {

@@ -69,6 +69,8 @@ func (c *counter) Handle(conn Conn) (bool, error) {
 
 func (*counter) Check() {}
 
+func (c *counter) Retire() { c.retiring.Store(true) }
+
 func (c *counter) Release() {
 	if c.lingering.Load() {
 		time.Sleep(time.Hour)
@@ -104,7 +106,7 @@ func newDaemon(t *testing.T, dir string, protocol int) *daemon {
 	d.Supervisor = New(Config{
 		Dir: dir, Program: "/proc/self/exe", Command: fmt.Sprint("counter", protocol), Protocol: protocol,
 		Hello: message{Op: OpHello}, ReleaseTimeout: 10 * time.Second, Handover: d, Lock: &d.mu,
-		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		SendToRetiring: d.SendState, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
 	t.Cleanup(func() { must(t, d.Quit()) })
 	return d
@@ -290,6 +292,50 @@ func TestRetiringProcessIsNotAdopted(t *testing.T) {
 	rolledBack.kill()
 	awaitExit(t, retiring)
 	awaitExit(t, current.Pid)
+}
+
+// TestRetiringProcessReceivesChanges covers the three reasons for which a daemon can have a retiring process.
+func TestRetiringProcessReceivesChanges(t *testing.T) {
+	t.Parallel()
+	upgrade := func(t *testing.T, d *daemon, _ int) *daemon {
+		d.Close()
+		return newDaemon(t, d.cfg.Dir, 2)
+	}
+	for name, replace := range map[string]func(*testing.T, *daemon, int) *daemon{
+		"upgrade": upgrade,
+		"restart after an upgrade": func(t *testing.T, d *daemon, pid int) *daemon {
+			d = upgrade(t, d, pid)
+			d.call("get", 0)
+			return upgrade(t, d, pid)
+		},
+		"SIGTERM": func(t *testing.T, d *daemon, pid int) *daemon {
+			must(t, unix.Kill(pid, unix.SIGTERM))
+			waitUntil(t, "another process runs without a request", func() bool {
+				d.mu.Lock()
+				defer d.mu.Unlock()
+				return d.Current() != nil && d.Current().Pid != pid
+			})
+			return d
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			first := newDaemon(t, socketDir(t), 1)
+			pid := first.call("linger", 0).Pid
+			d := replace(t, first, pid)
+			defer d.kill()
+			d.call("set", 7)
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			d.CallRetiring(d.SendState)
+			old, err := d.adopt(socketPath(d.cfg.Dir, pid))
+			must(t, err)
+			defer old.close()
+			var reply message
+			if _, err := old.Call(message{Op: "get"}, &reply); err != nil || reply.Value != 7 || !reply.Retiring {
+				t.Errorf("the old process replied %+v (%v), want the value 7 while it retires", reply, err)
+			}
+		})
+	}
 }
 
 func TestKill(t *testing.T) {
