@@ -1,11 +1,7 @@
 package httpproxy
 
 import (
-	"context"
-	"crypto/tls"
-	"net"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,97 +30,34 @@ type clients struct {
 }
 
 type client struct {
-	key   netip.Addr
-	conns map[*conn]bool // guarded by clients.mu
+	key netip.Addr
+	// clients.mu guards conns and unlimited.
+	conns     map[*conn]bool
+	unlimited bool
 
 	mu       sync.Mutex
 	requests map[*exchange]bool
 }
 
-// conn is a client's connection.
-type conn struct {
-	batchingConn
-	all    *clients
-	client *client
-	addr   netip.Addr
-	// addrText is addr as the value of a header.
-	addrText []string
+// clientPrefix returns the addresses that count as the same client.
+func clientPrefix(addr netip.Addr) netip.Prefix {
+	return netip.PrefixFrom(addr, min(addr.BitLen(), 64)).Masked()
 }
 
-// Close implements net.Conn.
-func (c *conn) Close() error {
-	return c.closeThen(func() {
-		c.all.mu.Lock()
-		defer c.all.mu.Unlock()
-		c.all.forget(c)
-	})
-}
-
-type connKey struct{}
-
-func withConn(ctx context.Context, c net.Conn) context.Context {
-	if secure, is := c.(*tls.Conn); is {
-		c = secure.NetConn()
-	}
-	return context.WithValue(ctx, connKey{}, c)
-}
-
-// listener closes the connections that exceed a limit before it reads from them.
-type listener struct {
-	*net.TCPListener
-	server *Server
-}
-
-// Accept implements net.Listener.
-func (l *listener) Accept() (net.Conn, error) {
-	for {
-		raw, err := l.AcceptTCP()
-		if err != nil {
-			return nil, err
-		}
-		settings := &l.server.state.Load().Settings
-		remote, _ := raw.RemoteAddr().(*net.TCPAddr)
-		addr := remote.AddrPort().Addr().Unmap().WithZone("")
-		if slices.Contains(settings.HostAddrs, addr) {
-			addr = loopbackLike(addr)
-		}
-		c := &conn{all: &l.server.clients, addr: addr, addrText: []string{addr.String()}}
-		c.TCPConn = raw
-		closed := c.all.admit(c, contains(settings.TrustedProxies, addr))
-		if closed != nil {
-			l.server.rejected.connections.Add(1)
-			_ = closed.TCPConn.Close() // nothing was written that could be lost
-		}
-		if closed != c {
-			return c, nil
-		}
-	}
-}
-
-func loopbackLike(addr netip.Addr) netip.Addr {
-	if addr.Is4() {
-		return netip.AddrFrom4([4]byte{127, 0, 0, 1})
-	}
-	return netip.IPv6Loopback()
-}
-
-func contains(prefixes []netip.Prefix, addr netip.Addr) bool {
-	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(addr) })
-}
-
-// admit registers a connection. It returns the connection to close, if any. When the proxy is full, that is a
-// connection of a client that has more connections than the new client, so a flood cannot lock out other clients.
-func (all *clients) admit(c *conn, trusted bool) (closed *conn) {
-	key := c.addr
-	if key.Is6() {
-		key = netip.PrefixFrom(key, 64).Masked().Addr()
-	}
+// admit registers a connection, or moves it to the client of its new address. It returns the connection to close, if
+// any. When the proxy is full, that is a connection of a client that has more connections than the new client, so a
+// flood cannot lock out other clients.
+func (all *clients) admit(c *conn, unlimited bool) (closed *conn) {
+	key := clientPrefix(c.addr).Addr()
 	all.mu.Lock()
 	defer all.mu.Unlock()
+	if c.client != nil {
+		all.forget(c)
+	}
 	if c.client = all.byAddr[key]; c.client == nil {
 		c.client = &client{key: key, conns: map[*conn]bool{}, requests: map[*exchange]bool{}}
 	}
-	if len(c.client.conns) >= connsPerClient && !trusted {
+	if c.client.unlimited = unlimited; len(c.client.conns) >= connsPerClient && !unlimited {
 		return c
 	}
 	if all.conns >= connsMax {
@@ -175,6 +108,18 @@ func (all *clients) open() int {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	return all.conns
+}
+
+// limited returns the clients that cannot open another connection.
+func (all *clients) limited() (found []LimitedClient) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for addr, c := range all.byAddr {
+		if len(c.conns) >= connsPerClient && !c.unlimited {
+			found = append(found, LimitedClient{clientPrefix(addr), len(c.conns)})
+		}
+	}
+	return found
 }
 
 // begin registers a request, unless it exceeds a limit.

@@ -1,9 +1,9 @@
 package httpproxy
 
 import (
-	"io"
 	"net/http"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -21,6 +21,10 @@ type exchange struct {
 	secure, trusted bool
 	// path is the normalized escaped path, and prefix the path of its route.
 	path, prefix string
+	// target is the path and the query for the upstream.
+	target string
+	// upgrade contains the protocols to which the client wants to switch.
+	upgrade []string
 
 	// These fields are nil until the request is routed.
 	spec     *Pool
@@ -28,12 +32,16 @@ type exchange struct {
 	counters *counters
 	upstream *upstream
 
-	body    requestBody
-	writing progress
-	status  int
-	written int64
-	// interrupts is set if the response began before the end of a forwarded HTTP/1 body.
-	interrupts bool
+	body requestBody
+	// uploading contains the goroutines that read the body.
+	uploading sync.WaitGroup
+	writing   progress
+	status    int
+	written   int64
+	// unflushed is set while a part of the response may be in a buffer.
+	unflushed bool
+	// closes makes the response ask the client to reconnect.
+	closes bool
 	// failure is the reason for a 502, 503 or 504.
 	failure error
 }
@@ -58,34 +66,6 @@ func (p *progress) stalled(now time.Time) bool {
 	return true
 }
 
-// requestBody is the client's body. It stays readable when an attempt fails before it has read anything.
-type requestBody struct {
-	io.Reader
-	reading progress
-	// mayPause is set for gRPC, whose client streams can be silent for a long time.
-	mayPause atomic.Bool
-	// failed and ended are set by the last read.
-	failed, ended atomic.Bool
-}
-
-// Read implements io.Reader.
-func (b *requestBody) Read(p []byte) (int, error) {
-	b.reading.steps.Add(1)
-	n, err := b.Reader.Read(p)
-	b.reading.steps.Add(1)
-	if err == io.EOF { //nolint:errorlint // readers return io.EOF itself
-		b.ended.Store(true)
-	} else if err != nil {
-		b.failed.Store(true)
-	}
-	return n, err
-}
-
-// Close implements io.Closer. net/http closes the client's body.
-func (*requestBody) Close() error { return nil }
-
-func (b *requestBody) touched() bool { return b.reading.steps.Load() > 0 }
-
 // abortIfStalled makes a read or write fail if it has waited for the client for stallTimeout.
 func (x *exchange) abortIfStalled(now time.Time) bool {
 	if !x.writing.stalled(now) && (x.body.mayPause.Load() || !x.body.reading.stalled(now)) {
@@ -96,21 +76,25 @@ func (x *exchange) abortIfStalled(now time.Time) bool {
 	return true
 }
 
-// WriteHeader implements http.ResponseWriter.
+// WriteHeader implements http.ResponseWriter for final responses.
 func (x *exchange) WriteHeader(status int) {
-	if status >= http.StatusOK {
-		x.record(status)
-		header := x.Header()
-		if _, has := header["Content-Type"]; !has {
-			header["Content-Type"] = nil // net/http would guess a type
-		}
-		// After a response that interrupts an upload, the rest of the body would precede the next request.
-		x.interrupts = x.request.ProtoMajor == 1 && x.body.Reader != nil && !x.body.ended.Load()
-		if x.interrupts || x.server.retiring.Load() {
-			header.Set("Connection", "close") // for HTTP/2, net/http sends GOAWAY instead
-		}
+	x.record(status)
+	header := x.Header()
+	if _, has := header["Content-Type"]; !has {
+		header["Content-Type"] = nil // net/http would guess a type
 	}
+	// After a response that interrupts an upload, the rest of the body would precede the next request. With this
+	// header, net/http also leaves the body alone while the response is sent.
+	if x.closes || x.bodyRemains() || x.server.retiring.Load() {
+		header.Set("Connection", "close") // for HTTP/2, net/http sends GOAWAY instead
+	}
+	x.unflushed = true
 	x.ResponseWriter.WriteHeader(status)
+}
+
+// bodyRemains reports whether an HTTP/1 connection contains unread parts of the request.
+func (x *exchange) bodyRemains() bool {
+	return x.request.ProtoMajor == 1 && x.hasBody() && !x.body.ended.Load()
 }
 
 // Write implements http.ResponseWriter.
@@ -118,19 +102,19 @@ func (x *exchange) Write(p []byte) (int, error) {
 	x.writing.steps.Add(1)
 	n, err := x.ResponseWriter.Write(p)
 	x.writing.steps.Add(1)
-	x.written += int64(n)
+	x.written, x.unflushed = x.written+int64(n), true
 	return n, err
 }
 
-// FlushError is for http.ResponseController.
-func (x *exchange) FlushError() error {
+func (x *exchange) flush() {
+	if !x.unflushed {
+		return
+	}
+	x.unflushed = false
 	x.writing.steps.Add(1)
-	defer x.writing.steps.Add(1)
-	return http.NewResponseController(x.ResponseWriter).Flush()
+	_ = http.NewResponseController(x.ResponseWriter).Flush() // a failure cancels the request's context
+	x.writing.steps.Add(1)
 }
-
-// Unwrap is for http.ResponseController.
-func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
 // record counts the response when its headers are known, so that a long stream counts immediately.
 func (x *exchange) record(status int) {
@@ -142,7 +126,7 @@ func (x *exchange) record(status int) {
 	}
 }
 
-// finish also runs when ReverseProxy aborts the response with a panic.
+// finish also runs when a panic aborts the response.
 func (x *exchange) finish(log bool) {
 	if x.upstream != nil {
 		x.upstream.release()
@@ -150,31 +134,30 @@ func (x *exchange) finish(log bool) {
 	if x.request.ProtoMajor == 2 {
 		// The request must count against the client's limit for as long as it waits for that client.
 		if x.written > 0 {
-			_ = x.FlushError() // the client has disconnected or stalled
+			x.flush()
 		}
 		x.conn.awaitRoom()
 	}
+	x.limitRest()
 	x.conn.end(x)
 	if log {
 		x.server.log.Load().add(x)
 	}
-	x.limitRest()
 }
 
-// limitRest limits what net/http does with an HTTP/1 connection after the handler has returned, where Sweep cannot see
-// it. net/http then sends the buffered end of the response, and reads the rest of the request body.
+// limitRest ends the request body, and limits what net/http does with an HTTP/1 connection after the handler has
+// returned, where Sweep cannot see it. net/http then sends the buffered end of the response.
 func (x *exchange) limitRest() {
-	if x.request.ProtoMajor != 1 || x.status == http.StatusSwitchingProtocols {
+	if x.status == http.StatusSwitchingProtocols {
 		return
 	}
-	// These calls fail only if the connection is closed.
-	control := http.NewResponseController(x.ResponseWriter)
-	_ = control.SetWriteDeadline(time.Now().Add(stallTimeout))
-	switch {
-	case x.interrupts && !x.body.ended.Load():
-		// net/http clears the read deadline when it interrupts the transport's read.
-		time.AfterFunc(lingerTime, func() { _ = x.conn.CloseRead() })
-	case x.request.ContentLength != 0 && x.body.Reader == nil:
-		_ = control.SetReadDeadline(time.Now().Add(headerTimeout))
+	if x.hasBody() {
+		x.interruptBody()
+		x.uploading.Wait()
+	}
+	if x.request.ProtoMajor == 1 {
+		x.conn.lingers.Store(x.bodyRemains() && !x.body.failed.Load())
+		// The call fails only if the connection is closed.
+		_ = http.NewResponseController(x.ResponseWriter).SetWriteDeadline(time.Now().Add(stallTimeout))
 	}
 }

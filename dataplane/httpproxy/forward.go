@@ -5,15 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"net/http"
-	"net/http/httputil"
 	"net/netip"
-	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"sync"
-
-	"golang.org/x/net/http/httpguts"
 )
 
 // resendsMax limits how often a request is sent again after an upstream has received it.
@@ -22,112 +21,53 @@ const resendsMax = 2
 // statusClientClosed is the status that nginx made customary for a client that disconnected before the response.
 const statusClientClosed = 499
 
-// buffers implements httputil.BufferPool.
-type buffers struct{ sync.Pool }
-
 type buffer = [32 << 10]byte
 
-var copyBuffers = &buffers{sync.Pool{New: func() any { return new(buffer) }}}
-
-func (b *buffers) Get() []byte  { return b.Pool.Get().(*buffer)[:] }
-func (b *buffers) Put(p []byte) { b.Pool.Put((*buffer)(p)) }
+var copyBuffers = sync.Pool{New: func() any { return new(buffer) }}
 
 // forward passes the request to an upstream of the exchange's pool, and the response to the client.
+//
+// It does not use httputil.ReverseProxy, which cannot flush a response only when the application pauses, loses the data
+// that follows an upgrade request, and never interrupts the read of a request body.
 func (x *exchange) forward() {
-	if x.request.ContentLength != 0 {
-		// net/http would otherwise discard a part of the body when the response begins.
-		_ = http.NewResponseController(x.ResponseWriter).EnableFullDuplex() // both HTTP versions support it
-	}
-	proxy := httputil.ReverseProxy{
-		Rewrite: x.rewrite, Transport: x, ErrorHandler: x.fail, BufferPool: copyBuffers, ErrorLog: x.server.errorLog,
-	}
-	proxy.ServeHTTP(x, x.request)
-}
-
-var schemes = map[bool][]string{false: {"http"}, true: {"https"}}
-
-func (x *exchange) rewrite(r *httputil.ProxyRequest) {
-	path := x.path
-	if x.spec.Strip {
-		if path = path[len(x.prefix):]; path == "" {
-			path = "/"
-		}
-	}
-	// Each upstream has its own transport, which ignores the URL's host. The query is forwarded as it is, because the
-	// proxy does not interpret it.
-	*r.Out.URL = url.URL{Scheme: "http", Host: "upstream", Path: path, RawQuery: r.In.URL.RawQuery,
-		ForceQuery: r.In.URL.ForceQuery}
-	if decoded, err := url.PathUnescape(path); err == nil && decoded != path {
-		r.Out.URL.Path, r.Out.URL.RawPath = decoded, path
-	}
-	if r.Out.Body != nil {
-		x.body.Reader = r.Out.Body
-		x.body.mayPause.Store(x.spec.H2C)
-		r.Out.Body, r.Out.Trailer = &x.body, r.In.Trailer // net/http fills In.Trailer at the end of the body
-	}
-	// After an upgrade to h2c, the client could send requests that bypass the routes and the forwarded headers.
-	if httpguts.HeaderValuesContainsToken(r.Out.Header["Upgrade"], "h2c") {
-		r.Out.Header.Del("Upgrade")
-		r.Out.Header.Del("Connection")
-	}
-	x.setForwarded(r.In.Header, r.Out.Header)
-}
-
-// setForwarded describes the original request to the application. It drops the values of an untrusted client.
-func (x *exchange) setForwarded(in, out http.Header) {
-	for name := range out {
-		if isForwarded(name) && (!x.trusted || strings.Contains(name, "_")) {
-			delete(out, name)
-		}
-	}
-	out["X-Forwarded-For"], out["X-Real-Ip"] = x.conn.addrText, x.conn.addrText
-	out["X-Forwarded-Proto"], out["X-Forwarded-Host"] = schemes[x.secure], []string{x.request.Host}
-	if x.spec.Strip && x.prefix != "" {
-		out["X-Forwarded-Prefix"] = []string{x.prefix}
-	}
-	if !x.trusted {
+	x.rewriteHeaders()
+	x.body.Reader = x.request.Body
+	x.body.mayPause.Store(x.spec.H2C)
+	response, err := x.roundTrip()
+	if err != nil {
+		x.fail(err)
 		return
 	}
-	out["X-Real-Ip"] = []string{x.client.String()}
-	if earlier := in["X-Forwarded-For"]; len(earlier) > 0 {
-		out["X-Forwarded-For"] = []string{strings.Join(earlier, ", ") + ", " + x.conn.addrText[0]}
+	defer response.Body.Close()
+	if x.request.Context().Err() != nil && response.StatusCode != http.StatusSwitchingProtocols {
+		x.record(statusClientClosed) // applications often react to the disconnect with an error status
 	}
-	for _, name := range []string{"Forwarded", "X-Forwarded-Host"} {
-		if values := in[name]; len(values) > 0 {
-			out[name] = values
-		}
+	switch status := response.StatusCode; {
+	case status >= http.StatusOK && status < 1000:
+		x.copyResponse(response)
+	case status == http.StatusSwitchingProtocols:
+		err = x.switchProtocols(response)
+	default: // net/http would panic when it writes the status
+		err = fmt.Errorf("invalid status %d", status)
+	}
+	if err != nil {
+		x.fail(err)
 	}
 }
 
-// isForwarded reports whether an application may take the header for one from its proxy. CGI and WSGI servers read an
-// underscore as a hyphen.
-func isForwarded(name string) bool {
-	if name[0] != 'X' {
-		return false
-	}
-	name = strings.ReplaceAll(strings.ToLower(name), "_", "-")
-	return strings.HasPrefix(name, "x-forwarded-") || name == "x-real-ip"
-}
-
-// RoundTrip implements http.RoundTripper. It tries other upstreams while that cannot repeat a request's effect.
-func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
+// roundTrip returns the head of a response. It tries other upstreams while that cannot repeat a request's effect.
+func (x *exchange) roundTrip() (*http.Response, error) {
 	var failed []netip.AddrPort
 	var lastErr error // of an upstream that received the request
+	r := x.request
 	for {
 		u, err := x.pool.acquire(r.Context(), x.client, x.began, failed)
 		if err != nil {
 			return nil, cmp.Or(lastErr, err)
 		}
-		response, err := u.roundTrip(r)
+		response, err := u.roundTrip(x)
 		if err == nil {
 			x.upstream = u
-			if response.StatusCode < http.StatusContinue { // net/http would panic when it writes the status
-				return nil, errors.Join(fmt.Errorf("invalid status %d", response.StatusCode), response.Body.Close())
-			}
-			if response.StatusCode == http.StatusSwitchingProtocols {
-				x.record(response.StatusCode)
-				u.closeOnDrain(r.Context(), response.Body, x.spec.Drain)
-			}
 			return response, nil
 		}
 		u.release()
@@ -135,7 +75,7 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 		case r.Context().Err() != nil || x.body.touched():
 			return nil, err
 		case errors.As(err, new(dialError)):
-		case r.Body != nil || !isIdempotent(r.Method) || len(failed) == resendsMax:
+		case x.hasBody() || !isIdempotent(r) || len(failed) == resendsMax:
 			return nil, err
 		default:
 			failed, lastErr = append(failed, u.addr), err
@@ -144,19 +84,80 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // isIdempotent reports whether a request may be repeated (RFC 9110, 9.2.2).
-func isIdempotent(method string) bool {
-	switch method {
+func isIdempotent(r *http.Request) bool {
+	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodPut, http.MethodDelete:
 		return true
 	}
-	return false
+	return r.Header["Idempotency-Key"] != nil || r.Header["X-Idempotency-Key"] != nil
+}
+
+// sendInterim passes a 1xx response to the client. HTTP/1.0 has no such responses.
+func (x *exchange) sendInterim(status int, header http.Header) {
+	if !x.request.ProtoAtLeast(1, 1) || status == http.StatusSwitchingProtocols {
+		return
+	}
+	removeHopHeaders(header)
+	maps.Copy(x.Header(), header)
+	x.writing.steps.Add(1)
+	x.ResponseWriter.WriteHeader(status)
+	x.writing.steps.Add(1)
+	clear(x.Header())
+}
+
+func (x *exchange) copyResponse(response *http.Response) {
+	header := x.Header()
+	removeHopHeaders(response.Header)
+	maps.Copy(header, response.Header)
+	if len(response.Trailer) > 0 {
+		header["Trailer"] = []string{strings.Join(slices.Sorted(maps.Keys(response.Trailer)), ", ")}
+	}
+	x.WriteHeader(response.StatusCode)
+	if err := x.copyBody(response); err != nil {
+		x.flush()
+		if x.request.Context().Err() == nil && reportGRPCFailure(header, err) {
+			return
+		}
+		panic(http.ErrAbortHandler) // the client must not take the response for complete
+	}
+	if len(response.Trailer) == 0 {
+		return
+	}
+	x.flush() // net/http would give a short response a length, which leaves no place for trailers
+	for name, values := range response.Trailer {
+		delete(header, name) // net/http would repeat a header that has the name of an announced trailer
+		header[http.TrailerPrefix+name] = values
+	}
+}
+
+func (x *exchange) copyBody(response *http.Response) error {
+	buf, _ := copyBuffers.Get().(*buffer)
+	defer copyBuffers.Put(buf)
+	_, flushesItself := response.Body.(*http1Body)
+	for {
+		if !flushesItself && x.written != response.ContentLength {
+			x.flush()
+		}
+		n, err := response.Body.Read(buf[:])
+		if n > 0 {
+			if _, err := x.Write(buf[:n]); err != nil {
+				return err
+			}
+		}
+		if err == io.EOF { //nolint:errorlint // readers return io.EOF itself
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
 }
 
 // fail responds when no upstream has. The response names no internal address.
-func (x *exchange) fail(_ http.ResponseWriter, r *http.Request, err error) {
+func (x *exchange) fail(err error) {
 	x.failure = err
 	switch {
-	case r.Context().Err() != nil:
+	case x.request.Context().Err() != nil:
 		x.record(statusClientClosed)
 		panic(http.ErrAbortHandler) // a client that has only closed its sending side must not read an empty 200
 	case x.body.failed.Load():

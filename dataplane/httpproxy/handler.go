@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/net/http/httpguts"
 )
 
 // ServeHTTP implements http.Handler for the connections of Serve.
@@ -31,67 +33,65 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		x.limitRest()
 		return
 	}
-	defer x.finish(current.Settings.AccessLog)
+	path, query := splitTarget(r)
+	defer x.finish(current.Settings.AccessLog && path != HealthPath)
+	// A TCP load balancer keeps its connections to a node that fails the health check.
+	x.closes = current.Settings.Drained && x.conn.origin == fromHeader
+	x.path = NormalizePath(path)
+	switch problem := checkRequest(r, path, query); {
+	case problem != "":
+		x.path = path
+		x.reject(http.StatusBadRequest, problem)
+	case path == HealthPath:
+		x.answerHealthCheck(current)
+	default:
+		x.serveSite(current, path, query)
+	}
+}
+
+// checkRequest describes what is wrong with a request that net/http has accepted. HTTP/2 requests can contain
+// characters that would change the meaning of an HTTP/1.1 request line.
+func checkRequest(r *http.Request, path, query string) (problem string) {
+	switch {
+	case r.Method == http.MethodConnect || path[0] != '/':
+		return "the request target must be a path"
+	case strings.ContainsAny(path, " #") || strings.Contains(query, " "):
+		return "the request target contains a space or a fragment"
+	case r.ProtoMajor == 2 && (!httpguts.ValidHeaderFieldName(r.Method) || !httpguts.ValidHostHeader(r.Host)):
+		return "the method or the host is invalid"
+	}
+	return ""
+}
+
+func (x *exchange) serveSite(current *state, path, query string) {
+	r := x.request
 	name, port := splitHost(r.Host)
 	site := current.Sites[name]
-	if x.path = r.URL.EscapedPath(); x.path == "" {
-		x.path = "/"
-	}
-	switch {
-	case r.Method == http.MethodConnect || x.path[0] != '/':
-		x.reject(http.StatusBadRequest, "the request target must be a path")
-		return
-	case r.TLS != nil && !sameName(r.TLS.ServerName, name):
-		x.reject(http.StatusMisdirectedRequest, "the Host header differs from the TLS server name")
-		return
-	case site == nil:
-		s.rejected.unknownName.Add(1)
-		x.reject(http.StatusNotFound, "no service has this host name")
-		return
-	}
-	x.path = NormalizePath(x.path)
 	token, isChallenge := strings.CutPrefix(x.path, challengePrefix)
+	// A load balancer sends its own TLS server name or none, and uses one connection for all sites.
+	misdirected := r.TLS != nil && !x.trusted && !current.covers(r.TLS.ServerName, name)
 	switch {
-	case isChallenge && site.ACME:
+	case site != nil && site.ACME && isChallenge:
 		x.answerChallenge(token, current.Settings.Thumbprint)
+	case x.conn.origin == headerMissing:
+		x.server.rejected.proxyHeader.Add(1)
+		x.reject(http.StatusBadRequest, "the connection has no PROXY protocol header")
+	case site == nil:
+		x.server.rejected.unknownName.Add(1)
+		x.reject(http.StatusNotFound, "no service has this host name")
+	case misdirected && site.TLS && current.certificateOf(name) == nil:
+		x.reject(http.StatusServiceUnavailable, "the host name has no certificate yet")
+	case misdirected:
+		x.reject(http.StatusMisdirectedRequest, "the certificate of this connection does not cover the host name")
 	case site.RedirectTo != "":
 		target := current.Sites[site.RedirectTo]
-		x.redirect(target != nil && target.TLS, site.RedirectTo, port, &current.Settings)
+		// A trusted proxy can terminate TLS for a site that has no certificate here.
+		secure := target != nil && target.TLS || x.trusted && x.secure
+		x.redirect(secure, site.RedirectTo+x.portFor(secure, port, &current.Settings)+path+query)
 	case site.TLS && !x.secure:
-		x.redirect(true, name, port, &current.Settings)
+		x.redirect(true, name+x.portFor(true, port, &current.Settings)+path+query)
 	default:
-		x.route(current, site)
-	}
-}
-
-func sameName(serverName, name string) bool {
-	normalized, _ := splitHost(serverName)
-	return normalized == name
-}
-
-// identifyClient sets the client's address and scheme. It believes the forwarded headers only of a trusted proxy, and
-// only up to the last address that is not a trusted proxy itself.
-func (x *exchange) identifyClient(trusted []netip.Prefix) {
-	x.client = x.conn.addr
-	if x.trusted = contains(trusted, x.client); !x.trusted {
-		return
-	}
-	header := x.request.Header
-	if proto := header.Get("X-Forwarded-Proto"); proto != "" {
-		x.secure = strings.EqualFold(proto, "https")
-	}
-	for _, entry := range slices.Backward(strings.Split(strings.Join(header["X-Forwarded-For"], ","), ",")) {
-		entry = strings.TrimSpace(entry)
-		addr, err := netip.ParseAddr(entry)
-		if withPort, portErr := netip.ParseAddrPort(entry); portErr == nil { // as Azure's gateways write it
-			addr, err = withPort.Addr(), nil
-		}
-		if err != nil {
-			return
-		}
-		if x.client = addr.Unmap().WithZone(""); !contains(trusted, x.client) {
-			return
-		}
+		x.route(current, site, path, query)
 	}
 }
 
@@ -105,26 +105,35 @@ func (x *exchange) answerChallenge(token, thumbprint string) {
 	x.respond(http.StatusOK, token+"."+thumbprint)
 }
 
-// redirect sends the client to a host name. The URL has a port only if the client used the proxy's own port. Without
-// one, a router forwards the standard ports to the proxy.
-func (x *exchange) redirect(secure bool, name, usedPort string, s *Settings) {
-	scheme, port, standard := "http://", s.HTTPPort, uint16(80)
+// portFor returns the port of a redirect with its colon. The client's port stays while the scheme does. Otherwise the
+// URL has a port only if the client used the proxy's own port. Without one, a router forwards the standard ports.
+func (x *exchange) portFor(secure bool, used string, s *Settings) string {
+	port, standard := s.HTTPPort, uint16(80)
 	if secure {
-		scheme, port, standard = "https://", s.HTTPSPort, 443
+		port, standard = s.HTTPSPort, 443
 	}
-	direct := usedPort == strconv.Itoa(int(s.HTTPPort)) || usedPort == strconv.Itoa(int(s.HTTPSPort))
-	if direct && port != standard {
-		name += ":" + strconv.Itoa(int(port))
+	number, err := strconv.ParseUint(used, 10, 16)
+	switch {
+	case err != nil:
+		return ""
+	case secure == x.secure:
+		port = uint16(number)
+	case uint16(number) != s.HTTPPort && uint16(number) != s.HTTPSPort:
+		return ""
 	}
-	location := scheme + name + x.path
-	if query := x.request.URL.RawQuery; query != "" {
-		location += "?" + query
+	if port == standard {
+		return ""
 	}
-	x.Header().Set("Location", location)
+	return ":" + strconv.Itoa(int(port))
+}
+
+// redirect sends the client to a URL, which is given without its scheme.
+func (x *exchange) redirect(secure bool, rest string) {
+	x.Header().Set("Location", schemes[secure][0]+"://"+rest)
 	x.respond(http.StatusPermanentRedirect, "")
 }
 
-func (x *exchange) route(current *state, site *Site) {
+func (x *exchange) route(current *state, site *Site, path, query string) {
 	route, err := site.Match(x.path)
 	if err != nil {
 		status := http.StatusNotFound
@@ -141,13 +150,22 @@ func (x *exchange) route(current *state, site *Site) {
 	}
 	x.prefix, x.spec, x.pool = route.Path, current.Pools[key], current.pools[key]
 	x.counters = current.counters[x.spec.ServiceID]
-	for _, t := range route.Targets { // a canary without the restriction must not open the route
-		if allowed := current.Pools[t.Pool].Clients; len(allowed) > 0 && !contains(allowed, x.client) {
-			x.reject(http.StatusForbidden, "the client address is not allowed")
-			return
-		}
+	denies := func(r *Route) bool { return current.denies(r, x.client) }
+	if denies(route) || slices.ContainsFunc(site.Lookalikes(x.path, route), denies) {
+		x.reject(http.StatusForbidden, "the client address is not allowed")
+		return
 	}
+	x.target = site.forwardedPath(path, x.path, route, x.spec.Strip) + query
 	x.forward()
+}
+
+// denies reports whether any service of the route excludes the client. A canary without the restriction must not open
+// the route.
+func (s *state) denies(r *Route, client netip.Addr) bool {
+	return slices.ContainsFunc(r.Targets, func(t Target) bool {
+		allowed := s.Pools[t.Pool].Clients
+		return len(allowed) > 0 && !contains(allowed, client)
+	})
 }
 
 // selectPool chooses among a route's targets by their shares. It skips the pools without a usable upstream, unless

@@ -33,12 +33,18 @@ type rig struct {
 }
 
 func newRig(t testing.TB, upstreams ...Upstream) *rig {
+	return newRigWith(t, func(*Server) {}, upstreams...)
+}
+
+// newRigWith changes the server before it starts.
+func newRigWith(t testing.TB, change func(*Server), upstreams ...Upstream) *rig {
 	r := &rig{TB: t, Server: New(slog.New(slog.NewTextHandler(t.Output(), nil))), roots: x509.NewCertPool()}
+	change(r.Server)
 	r.plain, r.secure = listen(t), listen(t)
 	r.settings = Settings{HTTPPort: 80, HTTPSPort: 443, Thumbprint: "thumb"}
 	go func() { _ = r.Serve(r.plain, false) }()
 	go func() { _ = r.Serve(r.secure, true) }()
-	t.Cleanup(func() { _ = r.http.Close() })
+	t.Cleanup(func() { _, _ = r.public.Close(), r.trusted.Close() })
 	r.setPool("web", Pool{Upstreams: upstreams})
 	r.setSite(shop, Site{TLS: true, Routes: []Route{to("", "web")}})
 	return r

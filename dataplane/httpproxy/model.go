@@ -29,11 +29,15 @@ type Settings struct {
 	HTTPPort, HTTPSPort uint16
 	// TrustedProxies are the clients whose forwarded headers count.
 	TrustedProxies []netip.Prefix `json:",omitempty"`
+	// ProxyProtocol lists the load balancers that begin each connection with a header of the PROXY protocol.
+	ProxyProtocol []netip.Prefix `json:",omitempty"`
 	// HostAddrs are the source addresses that the host gives to its own loopback clients.
 	HostAddrs []netip.Addr `json:",omitempty"`
 	// Thumbprint identifies the cluster's ACME account key.
 	Thumbprint string `json:",omitempty"`
 	AccessLog  bool   `json:",omitempty"`
+	// Drained makes the health check fail. CertificatesUnknown does so while the proxy has no certificates at all.
+	Drained, CertificatesUnknown bool `json:",omitempty"`
 }
 
 // Site is a host name.

@@ -1,12 +1,16 @@
 package httpproxy
 
 import (
+	"cmp"
 	"errors"
+	"net/http"
 	"net/url"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 )
 
 // Errors of Site.Match.
@@ -15,6 +19,19 @@ var (
 	// ErrAmbiguous means that some applications would read the path as one of another route.
 	ErrAmbiguous = errors.New("the path is ambiguous")
 )
+
+// splitTarget returns the path and the query as the client has sent them. The query includes its question mark.
+func splitTarget(r *http.Request) (path, query string) {
+	path = r.RequestURI
+	if i := strings.IndexByte(path, '?'); i >= 0 {
+		path, query = path[:i], path[i:]
+	}
+	if r.URL.Scheme != "" && r.URL.Host != "" { // the target is a whole URL
+		_, path, _ = strings.Cut(path[len(r.URL.Scheme+"://"):], "/")
+		return "/" + path, query
+	}
+	return cmp.Or(path, "*"), query // CONNECT has no path
+}
 
 // NormalizePath returns the normal form of an escaped path (RFC 3986, 6.2.2). It decodes unreserved characters and
 // resolves dot segments. It keeps everything else, because some applications need %2F or repeated slashes.
@@ -93,6 +110,79 @@ func (s *Site) longest(p string) *Route {
 		}
 	}
 	return nil
+}
+
+// forwardedPath returns the client's own bytes, so that signatures and unusual routes keep working. It resolves dot
+// segments only if the site has routes for paths, because an application may not resolve them in the same way.
+func (s *Site) forwardedPath(raw, normalized string, matched *Route, strip bool) string {
+	hasPaths := len(s.Routes) > 1 || matched.Path != ""
+	if hasPaths && raw != normalized && decodeUnreserved(raw) != normalized {
+		raw = normalized
+	}
+	if !strip || matched.Path == "" {
+		return raw
+	}
+	kept := strings.Split(raw, "/")[strings.Count(matched.Path, "/")+1:]
+	return "/" + strings.Join(kept, "/")
+}
+
+// Lookalikes returns the other routes under which some application could serve a normalized path, such as /admin for
+// /Admin. Their restrictions must apply too, because one application can be behind several routes.
+func (s *Site) Lookalikes(normalized string, matched *Route) (found []*Route) {
+	if len(s.Routes) == 1 {
+		return nil
+	}
+	loose := loosePath(normalized)
+	climbs := strings.Contains(loose, "/../") || strings.HasSuffix(loose, "/..")
+	for i := range s.Routes {
+		r, n := &s.Routes[i], len(s.Routes[i].Path)
+		below := n > len(matched.Path) && n <= len(loose) && strings.EqualFold(loose[:n], r.Path) &&
+			(n == len(loose) || loose[n] == '/')
+		if below || climbs && r != matched && containsSegments(loose, r.Path) {
+			found = append(found, r)
+		}
+	}
+	return found
+}
+
+// loosePath returns the segments of a path without anything that some framework ignores: escapes, parameters, blanks,
+// and empty segments. It maps letters such as the dotless i to ASCII, and does not resolve "..".
+func loosePath(normalized string) string {
+	unusual := func(r rune) bool { return r == '%' || r == ';' || r == '\\' || r >= utf8.RuneSelf }
+	if !strings.ContainsFunc(normalized, unusual) && !strings.Contains(normalized, "//") {
+		return normalized
+	}
+	for range 2 { // some applications decode twice
+		if decoded, err := url.PathUnescape(normalized); err == nil {
+			normalized = decoded
+		}
+	}
+	var loose strings.Builder
+	separator := func(r rune) bool { return r == '/' || r == '\\' }
+	for segment := range strings.FieldsFuncSeq(strings.ToLower(strings.ToUpper(normalized)), separator) {
+		if end := strings.IndexAny(segment, ";?#\x00"); end >= 0 {
+			segment = segment[:end]
+		}
+		segment = strings.TrimFunc(segment, func(r rune) bool {
+			return r <= ' ' || unicode.IsSpace(r) || r == utf8.RuneError || r == '\ufeff'
+		})
+		if segment != "" && segment != "." {
+			loose.WriteString("/" + segment)
+		}
+	}
+	return loose.String()
+}
+
+// containsSegments reports whether the segments of a route's path occur in a path in the same order. Applications
+// resolve different spellings of "..", so any of the other segments may disappear.
+func containsSegments(loose, routePath string) bool {
+	wanted := strings.Split(routePath, "/")[1:]
+	for segment := range strings.SplitSeq(loose, "/") {
+		if len(wanted) > 0 && strings.EqualFold(segment, wanted[0]) {
+			wanted = wanted[1:]
+		}
+	}
+	return len(wanted) == 0
 }
 
 const challengePrefix = "/.well-known/acme-challenge/"

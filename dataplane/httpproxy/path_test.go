@@ -36,6 +36,41 @@ func TestMatch(t *testing.T) {
 	}
 }
 
+func TestForwardedPath(t *testing.T) {
+	r := newRig(t, named(t, "web"))
+	r.setPool("api", Pool{Strip: true, Upstreams: []Upstream{named(t, "api")}})
+	r.setSite(shop, Site{TLS: true, Routes: []Route{to("", "web"), to("/api/v1", "api")}})
+	for target, want := range map[string]string{
+		"/Books(7)/%7Ea": "web /Books(7)/%7Ea", "/%61pi/v1/Books(7)/%7Ea//?b": "api /Books(7)/%7Ea//?b",
+		"/api/v1?a": "api /?a", "/api/v1/../../a(1)": "web /a(1)", "/a/%2e%2e/api/v1/b": "api /b",
+		"/API/v1": "web /API/v1", "https://shop.test?a": "web /?a", "https://shop.test/api/v1/a|b": "api /a|b",
+	} {
+		expect(t, r.rawOutcome(getOf(shop, target)+"\r\n\r\n"), "200 "+want)
+	}
+}
+
+// TestRestrictionHoldsForEveryReading serves a restricted route and an open route from one application.
+func TestRestrictionHoldsForEveryReading(t *testing.T) {
+	r := newRig(t, named(t, "web"))
+	r.setPool("admin", Pool{Clients: prefixes("127.0.0.9/32"), Upstreams: []Upstream{named(t, "web")}})
+	r.setSite(shop, Site{TLS: true, Routes: []Route{
+		to("", "web"), to("/Keys", "admin"), to("/admin", "admin"), to("/admin/help", "web")}})
+	get := func(from byte, path string) string {
+		return respondsTo(r.connect(peer{from: from, tls: true, serverName: shop}), getOf(shop, path))
+	}
+	for _, path := range []string{
+		"/Admin", "/ADMIN/users", "/%41dmin", "/keys", "/adm%C4%B1n", "/admın", "/%E2%84%AAeys", "//Admin", "/Admin;a",
+		`/Admin\a`, "/a/../Admin", "/a/..;/Admin", "/admin%20/a", "/admin%09", "/admin\xa0", "/admin%00", "/admin%3Fa",
+		"/%2561dmin", "/admin%2F..%2Fa", "//admin/..;/a", "/admin/help/..%2Fa/..%2Fhelp",
+	} {
+		expect(t, path+" "+get(1, path), path+" 403 ")
+		expect(t, path+" "+get(9, path), path+" 200 ")
+	}
+	for _, path := range []string{"/Administrator", "/a/Admin", "/admin/help/A%20b", "/a%2F..%2Fb", "/admin.css"} {
+		expect(t, get(1, path), "200 web "+path)
+	}
+}
+
 // FuzzPath checks that an application which decodes and cleans a forwarded path stays within the matched route.
 func FuzzPath(f *testing.F) {
 	for _, test := range paths {
@@ -43,10 +78,10 @@ func FuzzPath(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, target string) {
 		u, err := url.ParseRequestURI(target)
-		if err != nil || !strings.HasPrefix(u.EscapedPath(), "/") {
+		if err != nil || !strings.HasPrefix(target, "/") || u.RawQuery != "" || u.ForceQuery {
 			return
 		}
-		normalized := NormalizePath(u.EscapedPath())
+		normalized := NormalizePath(target)
 		decoded, err := url.PathUnescape(normalized)
 		if again := NormalizePath(normalized); err != nil || again != normalized {
 			t.Fatalf("%q became %q and then %q: %v", target, normalized, again, err)

@@ -4,12 +4,14 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/coder/websocket"
 	"google.golang.org/grpc"
@@ -20,19 +22,54 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-func TestGRPC(t *testing.T) {
-	server, service, l := grpc.NewServer(), health.NewServer(), listen(t)
-	healthpb.RegisterHealthServer(server, service)
+// dialGRPC starts the server behind a proxy.
+func dialGRPC(t *testing.T, server *grpc.Server) *grpc.ClientConn {
+	l := listen(t)
 	go func() { _ = server.Serve(l) }()
-	defer server.Stop()
+	t.Cleanup(server.Stop)
 	r := newRig(t)
 	r.setPool("web", Pool{H2C: true, Upstreams: []Upstream{upstreamAt(l)}})
 	conn, err := grpc.NewClient("passthrough:///"+r.secure.Addr().String(), grpc.WithAuthority(shop),
 		grpc.WithNoProxy(), grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{RootCAs: r.roots})))
 	must(t, err)
-	defer conn.Close()
+	t.Cleanup(func() { must(t, conn.Close()) })
+	return conn
+}
+
+// TestServerEndsGRPCStream expects the status that a direct connection would give, while the client's side is open.
+func TestServerEndsGRPCStream(t *testing.T) {
+	for _, want := range []codes.Code{codes.OK, codes.PermissionDenied, codes.Unavailable} {
+		server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+			must(t, stream.SendMsg(&healthpb.HealthCheckResponse{}))
+			if want == codes.Unavailable {
+				<-stream.Context().Done()
+			}
+			return status.Error(want, "the end")
+		}))
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		t.Cleanup(cancel)
+		both := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
+		stream, err := dialGRPC(t, server).NewStream(ctx, both, "/chat.Chat/Talk")
+		must(t, err)
+		must(t, stream.RecvMsg(&healthpb.HealthCheckResponse{}))
+		if want == codes.Unavailable {
+			server.Stop()
+		}
+		if err = stream.RecvMsg(&healthpb.HealthCheckResponse{}); errors.Is(err, io.EOF) {
+			err = nil
+		}
+		if status.Code(err) != want {
+			t.Errorf("the stream ended with %v, want %s", err, want)
+		}
+	}
+}
+
+func TestGRPC(t *testing.T) {
+	server, service := grpc.NewServer(), health.NewServer()
+	healthpb.RegisterHealthServer(server, service)
+	conn := dialGRPC(t, server)
 	client := healthpb.NewHealthClient(conn)
-	_, err = client.Check(t.Context(), &healthpb.HealthCheckRequest{})
+	_, err := client.Check(t.Context(), &healthpb.HealthCheckRequest{})
 	must(t, err)
 	_, err = client.Check(t.Context(), &healthpb.HealthCheckRequest{Service: "unknown"})
 	if status.Code(err) != codes.NotFound {
@@ -232,7 +269,10 @@ func TestResponseToUnfinishedUpload(t *testing.T) {
 		}
 	}))
 	const head = "POST / HTTP/1.1\r\nHost: shop.test\r\nContent-Length: 10000\r\n\r\n"
-	expect(t, r.rawOutcome(head+strings.Repeat("x", 5000)), "401 no")
+	c, reader := r.raw(head + strings.Repeat("x", 5000))
+	response, err := io.ReadAll(reader) // the proxy closes its side
+	must(t, err, c.Close())
+	expect(t, string(response), "HTTP/1.1 401")
 	until(t, "the connection to close", func() bool { return r.clients.open() == 0 })
 }
 

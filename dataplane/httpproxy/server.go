@@ -22,25 +22,27 @@ const (
 	// headerTimeout limits the TLS handshake, and separately the headers of each request.
 	headerTimeout = 10 * time.Second
 	// idleTimeout exceeds the 60 s of common cloud load balancers, so that they close their connections first.
-	idleTimeout    = 90 * time.Second
-	headerBytesMax = 64 << 10
-	streamsMax     = 100
-	// lingerTime lets a client read an early response before the rest of its upload causes a reset.
-	lingerTime = time.Second
+	idleTimeout = 90 * time.Second
+	// trustedIdleTimeout exceeds the 600 s of Google's load balancers and the 900 s of Cloudflare.
+	trustedIdleTimeout = 20 * time.Minute
+	headerBytesMax     = 64 << 10
+	streamsMax         = 100
+	// streamWindow is how much of a request body an HTTP/2 client can send before the application reads it.
+	streamWindow = 1 << 20
 	// retireGrace is how long a retiring server asks active clients to reconnect before it closes idle connections.
 	retireGrace = 5 * time.Second
 )
 
 // Server is a proxy. Its methods are safe for concurrent use.
 type Server struct {
-	http     *http.Server
-	tls      *tls.Config
-	errorLog *log.Logger
-	state    atomic.Pointer[state]
-	clients  clients
-	rejected rejections
-	log      atomic.Pointer[accessLog]
-	retiring atomic.Bool
+	// trusted serves the connections of trusted proxies, and public serves all other connections.
+	public, trusted *http.Server
+	tls             *tls.Config
+	state           atomic.Pointer[state]
+	clients         clients
+	rejected        rejections
+	log             atomic.Pointer[accessLog]
+	retiring        atomic.Bool
 
 	// mu serializes changes of state.
 	mu sync.Mutex
@@ -57,7 +59,7 @@ type state struct {
 
 // New returns a server without sites. The caller must call Sweep every few seconds.
 func New(logger *slog.Logger) *Server {
-	s := &Server{errorLog: log.New(panicLog{logger}, "", 0)}
+	s := &Server{}
 	s.state.Store(&state{})
 	s.tls = &tls.Config{
 		MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}, GetCertificate: s.certificate,
@@ -67,13 +69,18 @@ func New(logger *slog.Logger) *Server {
 			tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 		},
 	}
-	s.http = &http.Server{
-		Handler: s, ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
-		ConnContext: withConn, ErrorLog: s.errorLog,
-		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: streamsMax, MaxReadFrameSize: 16 << 10, WriteByteTimeout: stallTimeout,
-		},
+	newServer := func(idle time.Duration) *http.Server {
+		return &http.Server{
+			Handler: s, ReadHeaderTimeout: headerTimeout, IdleTimeout: idle, MaxHeaderBytes: headerBytesMax,
+			ConnContext: withConn, ErrorLog: log.New(panicLog{logger}, "", 0),
+			HTTP2: &http.HTTP2Config{
+				MaxConcurrentStreams: streamsMax, MaxReadFrameSize: 16 << 10, WriteByteTimeout: stallTimeout,
+				// With a smaller window for the connection, a stalled upload would block the other streams.
+				MaxReceiveBufferPerStream: streamWindow, MaxReceiveBufferPerConnection: streamsMax * streamWindow,
+			},
+		}
 	}
+	s.public, s.trusted = newServer(idleTimeout), newServer(trustedIdleTimeout)
 	return s
 }
 
@@ -90,24 +97,11 @@ func (l panicLog) Write(line []byte) (int, error) {
 
 // Serve accepts connections until the listener is closed. Open connections stay open after that.
 func (s *Server) Serve(l *net.TCPListener, secure bool) error {
-	var limited net.Listener = &listener{l, s}
-	if secure {
-		limited = tls.NewListener(limited, s.tls)
-	}
-	if err := s.http.Serve(limited); !errors.Is(err, net.ErrClosed) && !errors.Is(err, http.ErrServerClosed) {
+	err := s.public.Serve(&listener{l, s, secure})
+	if !errors.Is(err, net.ErrClosed) && !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
-}
-
-func (s *Server) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	name, _ := splitHost(hello.ServerName)
-	current := s.state.Load()
-	if site, load := current.Sites[name], current.certificates[name]; site != nil && site.TLS && load != nil {
-		return load()
-	}
-	s.rejected.unknownName.Add(1)
-	return nil, nil //nolint:nilnil // crypto/tls then sends the alert unrecognized_name
 }
 
 // Config returns the current configuration.
@@ -124,14 +118,7 @@ func (s *Server) Apply(change Change) {
 			patched(old.Certificates, change.Certificates, same), patched(old.Pools, change.Pools, same)},
 		counters: map[string]*counters{},
 	}
-	// Most names get no handshake for a long time, so a key is parsed when it is first used.
-	next.certificates = patched(old.certificates, change.Certificates,
-		func(_ string, c *Certificate) func() (*tls.Certificate, error) {
-			return sync.OnceValues(func() (*tls.Certificate, error) {
-				pair, err := tls.X509KeyPair(c.Chain, c.Key)
-				return &pair, err
-			})
-		})
+	next.certificates = patched(old.certificates, change.Certificates, lazyCertificate)
 	for _, p := range next.Pools {
 		if next.counters[p.ServiceID] = old.counters[p.ServiceID]; next.counters[p.ServiceID] == nil {
 			next.counters[p.ServiceID] = &counters{}
@@ -185,7 +172,7 @@ func (s *Server) Retire(ctx context.Context) {
 			// Shutdown would wait for the requests. This loop does that, and also waits for WebSockets.
 			brief, cancel := context.WithCancel(ctx)
 			cancel()
-			_ = s.http.Shutdown(brief) // it can only fail because of brief
+			_, _ = s.public.Shutdown(brief), s.trusted.Shutdown(brief) // they can only fail because of brief
 		}
 	}
 	s.log.Load().flush()

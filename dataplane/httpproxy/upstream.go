@@ -3,8 +3,6 @@ package httpproxy
 import (
 	"context"
 	"errors"
-	"io"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/netip"
@@ -38,11 +36,11 @@ func (e dialError) Unwrap() error { return e.error }
 
 // upstream is a task with the connections to it.
 type upstream struct {
-	pool      *pool
-	addr      netip.AddrPort
-	transport *http.Transport
-	// direct is nil for HTTP/2.
-	direct *directTransport
+	pool  *pool
+	addr  netip.AddrPort
+	http1 http1Transport
+	// h2c is nil unless the pool uses HTTP/2.
+	h2c *http.Transport
 	// accepting ends when the upstream starts to drain.
 	accepting     context.Context
 	stopAccepting context.CancelFunc
@@ -65,33 +63,26 @@ type upstream struct {
 func newUpstream(p *pool, addr netip.AddrPort, h2c bool) *upstream {
 	u := &upstream{pool: p, addr: addr, conns: map[*net.TCPConn]bool{}}
 	u.accepting, u.stopAccepting = context.WithCancel(context.Background())
-	u.transport = &http.Transport{
-		DialContext:        func(context.Context, string, string) (net.Conn, error) { return u.dial() },
-		DisableCompression: true, MaxIdleConnsPerHost: idleConnsMax,
-		IdleConnTimeout: upstreamIdleTimeout, ExpectContinueTimeout: time.Second,
-		MaxResponseHeaderBytes: responseHeaderBytesMax,
-	}
+	u.http1.upstream = u
 	if h2c {
-		u.transport.Protocols = new(http.Protocols)
-		u.transport.Protocols.SetUnencryptedHTTP2(true)
-	} else {
-		u.direct = &directTransport{upstream: u}
+		u.h2c = newH2CTransport(u)
 	}
 	return u
 }
 
-func (u *upstream) roundTrip(r *http.Request) (*http.Response, error) {
-	if u.direct != nil && isDirect(r) {
-		return u.direct.RoundTrip(r)
+// roundTrip sends upgrades over HTTP/1.1 in every pool, because HTTP/2 has no upgrades.
+func (u *upstream) roundTrip(x *exchange) (*http.Response, error) {
+	if u.h2c != nil && x.upgrade == nil {
+		return roundTripH2C(u.h2c, x)
 	}
-	return u.transport.RoundTrip(r)
+	return u.http1.roundTrip(x)
 }
 
 func (u *upstream) closeIdle() {
-	if u.direct != nil {
-		u.direct.closeIdle()
+	u.http1.closeIdle()
+	if u.h2c != nil {
+		u.h2c.CloseIdleConnections()
 	}
-	u.transport.CloseIdleConnections()
 }
 
 func (u *upstream) draining() bool { return u.accepting.Err() != nil }
@@ -124,22 +115,6 @@ func (u *upstream) release() {
 	if u.draining() {
 		u.closeIdle()
 	}
-}
-
-// closeOnDrain closes an upgraded connection at a random time in the first third of the drain, so that the clients do
-// not all reconnect together. A connection that has just been opened still has time for a short exchange.
-func (u *upstream) closeOnDrain(request context.Context, upgraded io.Closer, drain time.Duration) {
-	stop := context.AfterFunc(u.accepting, func() {
-		select {
-		case <-time.After(drain/30 + rand.N(drain*3/10+1)):
-			_ = upgraded.Close() // ReverseProxy then closes the client's connection
-		case <-request.Done():
-		}
-	})
-	context.AfterFunc(request, func() {
-		stop()
-		_ = upgraded.Close() // ReverseProxy leaves it open if the protocols do not match
-	})
 }
 
 // upstreamConn removes itself from its upstream when it is closed.

@@ -1,0 +1,64 @@
+package httpproxy
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// HealthPath is where the proxy responds to the health checks of load balancers, for every host name.
+const HealthPath = "/.well-known/shoal/health"
+
+func (x *exchange) answerHealthCheck(current *state) {
+	x.Header().Set("Cache-Control", "no-store")
+	switch {
+	case current.Settings.Drained:
+		x.reject(http.StatusServiceUnavailable, "the node is drained")
+	case current.lacksCertificates():
+		x.reject(http.StatusServiceUnavailable, "the node has not received the certificates from a manager")
+	case current.isCutOff():
+		x.reject(http.StatusServiceUnavailable, "the node cannot reach any task")
+	default:
+		x.respond(http.StatusOK, "ok\n")
+	}
+}
+
+// lacksCertificates is false while a new name waits for its first certificate, because the CA must reach the node.
+func (s *state) lacksCertificates() bool {
+	if !s.Settings.CertificatesUnknown || len(s.Certificates) > 0 {
+		return false
+	}
+	for _, site := range s.Sites {
+		if site.TLS {
+			return true
+		}
+	}
+	return false
+}
+
+// isCutOff reports whether no task of any service is usable, and the network is a cause. Applications that are down
+// are no reason to fail, because they are down for all nodes.
+func (s *state) isCutOff() bool {
+	for _, p := range s.pools {
+		if p.usable.Load() {
+			return false
+		}
+	}
+	for _, p := range s.pools {
+		if p.hasUnreachable() {
+			return true
+		}
+	}
+	return false
+}
+
+// hasUnreachable reports whether requests have stopped waiting for an upstream that does not respond to connections.
+func (p *pool) hasUnreachable() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.ContainsFunc(p.upstreams, func(u *upstream) bool {
+		return u.failure != nil && !errors.Is(u.failure, syscall.ECONNREFUSED) && time.Now().After(u.expectedUntil)
+	})
+}
