@@ -176,8 +176,9 @@ func (c *compiler) addProxy(out *Output) {
 
 func (c *compiler) compileProxy() (*Proxy, *hostfirewall.UserEgress) {
 	settings := httpproxy.Settings{
-		TrustedProxies: c.in.HTTP.TrustedProxies, HostAddrs: loopbackSources,
+		TrustedProxies: c.in.HTTP.TrustedProxies, ProxyProtocol: c.in.HTTP.ProxyProtocol, HostAddrs: loopbackSources,
 		Thumbprint: c.in.HTTP.ACME.Thumbprint, AccessLog: c.in.HTTP.AccessLog,
+		Drained: c.nodes[c.in.Self.ID].Spec.Availability == swarm.NodeAvailabilityDrain,
 	}
 	settings.HTTPPort, settings.HTTPSPort = c.in.HTTP.Ports()
 	config := httpproxy.Config{Settings: settings, Sites: c.http.sites, Pools: map[string]*httpproxy.Pool{}}

@@ -65,6 +65,18 @@ func TestProxyRoutes(t *testing.T) {
 	expectEqual(t, "load balancer frontends", len(out.Balancers[0].Services), 0)
 }
 
+func TestOnlyDrainedNodeFailsHealthChecks(t *testing.T) {
+	for availability, want := range map[swarm.NodeAvailability]bool{"active": false, "pause": false, "drain": true} {
+		in := webCluster()
+		for _, n := range in.Nodes {
+			if n.Spec.Availability = swarm.NodeAvailabilityDrain; n.ID == in.Self.ID {
+				n.Spec.Availability = availability
+			}
+		}
+		expectEqual(t, string(availability), Compile(in).Proxy.Config.Settings.Drained, want)
+	}
+}
+
 func TestProxyPorts(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*Input)

@@ -55,7 +55,7 @@ func New(cfg Config) *Client {
 	c := &Client{cfg: cfg, sockets: map[Listener]int{}}
 	c.process = sidecar.New(sidecar.Config{
 		Dir: cfg.Dir, Program: cfg.Program, Command: Command, Protocol: protocol, Hello: request{Op: sidecar.OpHello},
-		Handover: c, Lock: &c.mu, Logger: cfg.Logger,
+		Handover: c, SendToRetiring: c.sendConfig, Lock: &c.mu, Logger: cfg.Logger,
 		Start: func(start func() error) error { return netns.Do(c.path, start) },
 	})
 	return c
@@ -83,6 +83,7 @@ func (c *Client) Apply(desired *plan.Proxy, certificates map[string]*httpproxy.C
 	if next.Certificates, c.keysKnown = certificates, certificates != nil; !c.keysKnown {
 		next.Certificates = old.Certificates
 	}
+	next.Settings.CertificatesUnknown = !c.keysKnown
 	c.path, c.namespace, c.stopped, c.wanted, c.config = desired.Namespace, id, false, listenersOf(desired), next
 	if p := c.process.Current(); p != nil {
 		err := c.sendChange(p, old)
@@ -117,6 +118,8 @@ func (c *Client) sendChange(p *sidecar.Process, old httpproxy.Config) error {
 		if err := sendParts(p, change, false); err != nil {
 			return err
 		}
+		// A retiring process still receives requests on its connections, and must let tasks drain.
+		c.process.CallRetiring(func(retiring *sidecar.Process) error { return sendParts(retiring, change, false) })
 	}
 	return c.sendListeners(p, slices.Collect(maps.Keys(c.sockets)))
 }

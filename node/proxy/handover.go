@@ -103,8 +103,12 @@ func (c *Client) SendState(p *sidecar.Process) error {
 			return err
 		}
 	}
-	if err := sendParts(p, httpproxy.Change(c.config), true); err != nil {
+	if err := c.sendConfig(p); err != nil {
 		return err
 	}
 	return c.sendListeners(p, hello.Listeners)
+}
+
+func (c *Client) sendConfig(p *sidecar.Process) error {
+	return sendParts(p, httpproxy.Change(c.config), true)
 }

@@ -77,11 +77,15 @@ func (p *process) Check() {
 	p.allocatedAtCheck = allocated
 }
 
-// Release implements sidecar.Helper. It leaves new connections to the next process.
-func (p *process) Release() {
+// Retire implements sidecar.Lingerer. It leaves new connections to the next process.
+func (p *process) Retire() {
 	p.mu.Lock()
+	defer p.mu.Unlock()
 	p.stopListening()
-	p.mu.Unlock()
+}
+
+// Release implements sidecar.Helper.
+func (p *process) Release() {
 	ctx, cancel := context.WithTimeout(context.Background(), retireTimeout)
 	defer cancel()
 	p.server.Retire(ctx)
@@ -179,6 +183,9 @@ func part(all map[string]*httpproxy.Certificate, from int) map[string]*httpproxy
 
 func (p *process) listen(l Listener, socket *os.File) error {
 	defer socket.Close()
+	if p.hello.Retiring {
+		return errors.New("the process is retiring")
+	}
 	opened, err := net.FileListener(socket)
 	if err != nil {
 		return fmt.Errorf("listen on %s: %w", l.Addr, err)
