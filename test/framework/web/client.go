@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -66,16 +67,24 @@ func (c Client) client(http2, keepAlive bool) *http.Client {
 
 // Get returns the body of a response with status 200. It uses a new connection.
 func (c Client) Get(ctx context.Context, url string) (string, error) {
-	return send(ctx, c.client(false, false), http.MethodGet, url, nil)
+	return c.GetWith(ctx, url, nil)
 }
 
-func send(ctx context.Context, client *http.Client, method, url string, body io.Reader) (string, error) {
+// GetWith is Get with request headers.
+func (c Client) GetWith(ctx context.Context, url string, header http.Header) (string, error) {
+	return send(ctx, c.client(false, false), http.MethodGet, url, header, nil)
+}
+
+func send(ctx context.Context, client *http.Client, method, url string, header http.Header, body io.Reader) (
+	string, error,
+) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, method, url, body)
 	if err != nil {
 		return "", err
 	}
+	maps.Copy(request.Header, header)
 	response, err := client.Do(request)
 	if err != nil {
 		return "", err
@@ -133,7 +142,7 @@ func (c Client) Routes(ctx context.Context, name, rpcName string) ([]*load.Route
 	post := func(client *http.Client, path string, body func() io.Reader) load.Ask {
 		context.AfterFunc(ctx, client.CloseIdleConnections)
 		return func(ctx context.Context) (string, error) {
-			text, err := send(ctx, client, http.MethodPost, "https://"+name+path, body())
+			text, err := send(ctx, client, http.MethodPost, "https://"+name+path, nil, body())
 			if err == nil && !strings.Contains(text, fmt.Sprintf("bytes=%d\n", uploadParts)) {
 				err = fmt.Errorf("the application received an incomplete body: %q", text)
 			}

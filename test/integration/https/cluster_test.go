@@ -105,13 +105,19 @@ func (c *cluster) remove(service string) {
 // losesNothing sends requests in all protocols to all hosts while event runs.
 func (c *cluster) losesNothing(event func() error) {
 	c.Helper()
+	c.losesNothingVia(c.clients, event)
+}
+
+func (c *cluster) losesNothingVia(clients []web.Client, event func() error) {
+	c.Helper()
 	began := time.Now()
-	tally, err := web.Probe(c.Context(), c.clients, appName, rpcName, labtest.Within(5*time.Millisecond), event)
+	tally, err := web.Probe(c.Context(), clients, appName, rpcName, labtest.Within(5*time.Millisecond), event)
 	c.must(err)
 	if tally.Requests == 0 || len(tally.Failures) > 0 {
 		c.Fatalf("lost %d of %d requests:\n%s", len(tally.Failures), tally.Requests,
 			load.Details(tally.Failures, began))
 	}
+	c.Logf("lost 0 of %d requests", tally.Requests)
 }
 
 func (c *cluster) setAvailability(host string, availability swarm.NodeAvailability) {

@@ -5,6 +5,8 @@ package https
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -23,29 +25,40 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api/labels"
 	"shoal/control/certs/certstest"
+	"shoal/dataplane/httpproxy"
+	"shoal/dataplane/httpproxy/httpproxytest"
 	"shoal/node/netview"
 	"shoal/node/plan"
+	"shoal/node/sidecar"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
+	"shoal/test/framework/need"
 	"shoal/test/framework/web"
 )
 
 // TestHTTPS uses three managers and the worker h4.
 func TestHTTPS(t *testing.T) {
+	_, err := exec.LookPath("haproxy")
+	need.Feature(t, "haproxy", err)
 	c := newCluster(t, lab.Config{Hosts: 4})
 	c.must(web.AwaitProxies(t.Context(), c.lab, 0))
 	c.step("first certificates", (*cluster).firstCertificates)
 	c.step("confinement", (*cluster).confinement)
 	c.step("rolling updates", (*cluster).rollingUpdates)
 	c.step("drain", (*cluster).drain)
+	c.step("same as a published port", (*cluster).sameAsPublishedPort)
+	c.step("behind a TCP load balancer", (*cluster).behindTCPBalancer)
+	c.step("behind an HTTP load balancer", (*cluster).behindHTTPBalancer)
 	c.step("redeployments", (*cluster).redeployments)
 	c.step("challenged node without daemon", (*cluster).challengedNodeWithoutDaemon)
 	c.step("leader killed", (*cluster).leaderKilled)
 	c.step("daemons killed and upgraded", (*cluster).daemonsKilledAndUpgraded)
+	c.step("proxy terminated", (*cluster).proxyTerminated)
 	c.step("proxy killed", (*cluster).proxyKilled)
 	c.step("scaled to zero", (*cluster).scaledToZero)
 	c.step("keys stay in memory", (*cluster).keysStayInMemory)
@@ -140,17 +153,42 @@ func (c *cluster) rollingUpdates() {
 func (c *cluster) drain() {
 	tasks, err := lab.Running(c.Context(), c.lab, "app", 2)
 	c.must(err)
-	c.losesNothing(func() error {
-		c.setAvailability(tasks[0].NodeID, swarm.NodeAvailabilityDrain)
-		return lab.WaitFor(c.Context(), labtest.Within(time.Minute), "an empty node", func(ctx context.Context) error {
-			left, err := lab.List[swarm.Task](ctx, c.lab, "/tasks", map[string][]string{"node": {tasks[0].NodeID}})
-			if slices.ContainsFunc(left, func(t swarm.Task) bool { return t.Status.State == swarm.TaskStateRunning }) {
-				return errors.New("a task still runs")
-			}
-			return err
-		})
-	})
+	c.losesNothing(func() error { return c.drainNode(tasks[0].NodeID) })
 	c.setAvailability(tasks[0].NodeID, swarm.NodeAvailabilityActive)
+}
+
+func (c *cluster) drainNode(id string) error {
+	c.setAvailability(id, swarm.NodeAvailabilityDrain)
+	return lab.WaitFor(c.Context(), labtest.Within(time.Minute), "an empty node", func(ctx context.Context) error {
+		left, err := lab.List[swarm.Task](ctx, c.lab, "/tasks", map[string][]string{"node": {id}})
+		if slices.ContainsFunc(left, func(t swarm.Task) bool { return t.Status.State == swarm.TaskStateRunning }) {
+			return errors.New("a task still runs")
+		}
+		return err
+	})
+}
+
+// sameAsPublishedPort enters the cluster at another node than the node of the task.
+func (c *cluster) sameAsPublishedPort() {
+	const name, port = "mirror.example.com", 8082
+	c.pointToCluster(name)
+	spec := web.Service("mirror", 1, map[string]string{labels.HTTPHost + ".82": name}, lab.On("h2"),
+		lab.Published(port, network.TCP))
+	spec.EndpointSpec.Ports[0].TargetPort = 82
+	c.must(web.Deploy(c.Context(), c.lab, spec))
+	c.certificate(name, nil)
+	entry := c.clients[0]
+	published := func() (net.Conn, error) { return net.Dial("tcp", fmt.Sprint(entry.Proxy.Addr(), ":", port)) }
+	labtest.Eventually(c, time.Minute, "the published port", func() error {
+		conn, err := published()
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	})
+	c.must(httpproxytest.Compare(1, 150, name, published,
+		func() (net.Conn, error) { return tls.Dial("tcp", entry.Proxy.String(), entry.TLS(name)) }))
+	c.remove("mirror")
 }
 
 func (c *cluster) openSocket() web.Socket {
@@ -171,7 +209,7 @@ func (c *cluster) redeployments() {
 		c.remove("extra")
 		labtest.Eventually(c, time.Minute, "the removal of the name", func() error {
 			for _, client := range c.clients {
-				if _, err := client.Handshake(c.Context(), name); !strings.Contains(fmt.Sprint(err), "unrecognized") {
+				if _, err := client.Handshake(c.Context(), name); !errors.As(err, new(x509.HostnameError)) {
 					return errors.Join(fmt.Errorf("%s may still serve the name", client.Proxy), err)
 				}
 			}
@@ -247,6 +285,42 @@ func (c *cluster) daemonsKilledAndUpgraded() {
 		c.Errorf("the restarted daemon replaced the proxy %d with %d", pid, now)
 	}
 	c.losesNothing(func() error { return web.Upgrade(c.Context(), c.lab, labtest.Daemon(c), c.dir) })
+	c.retires(pid, socket)
+}
+
+func (c *cluster) proxyTerminated() {
+	socket, pid := c.openSocket(), c.proxyPid(c.lab.Hosts()[0])
+	c.losesNothing(func() error {
+		c.must(syscall.Kill(pid, syscall.SIGTERM))
+		return lab.WaitFor(c.Context(), labtest.Within(time.Minute), "a second proxy", func(context.Context) error {
+			if pids, err := c.lab.Hosts()[0].ProxyPids(); len(pids) != 2 {
+				return errors.Join(fmt.Errorf("the proxies are %v", pids), err)
+			}
+			return nil
+		})
+	})
+	c.retires(pid, socket)
+}
+
+// retires checks that a replaced proxy still receives changes, and exits when its last WebSocket closes.
+func (c *cluster) retires(pid int, socket web.Socket) {
+	c.addName("later.example.com")
+	control, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: fmt.Sprintf("/proc/%d/root/%[1]d.sock", pid)})
+	c.must(err)
+	defer control.Close()
+	labtest.Eventually(c, time.Minute, "the new service in the old proxy", func() error {
+		var reply struct{ Stats httpproxy.Stats }
+		conn := sidecar.Conn{UnixConn: control}
+		c.must(conn.Send(map[string]string{"Op": "stats"}))
+		_, err := conn.Receive(&reply)
+		for _, service := range reply.Stats.Services {
+			if service.Name == "extra" {
+				return nil
+			}
+		}
+		return errors.Join(fmt.Errorf("it has the services %v", reply.Stats.Services), err)
+	})
+	c.remove("extra")
 	c.must(socket.Echo(c.Context()), socket.CloseNow(), web.AwaitProxies(c.Context(), c.lab, 1))
 }
 

@@ -1,11 +1,13 @@
 // Command webapp is the application behind the HTTP proxy in tests and benchmarks. It serves HTTP/1.1, HTTP/2 without
-// TLS, gRPC and WebSockets on port 80. Like many real applications, it exits immediately on its stop signal.
+// TLS, gRPC and WebSockets on port 80, and the server of package httpproxytest on port 82. Like many real applications,
+// it exits immediately on its stop signal.
 package main
 
 import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/signal"
@@ -17,6 +19,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"shoal/dataplane/httpproxy/httpproxytest"
 )
 
 // slowDelay is how long /slow takes.
@@ -25,6 +29,13 @@ const slowDelay = 200 * time.Millisecond
 func main() {
 	stopped, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	context.AfterFunc(stopped, func() { os.Exit(0) })
+	go func() {
+		l, err := net.Listen("tcp", ":82")
+		if err == nil {
+			err = httpproxytest.Serve(l)
+		}
+		fmt.Fprintln(os.Stderr, "webapp:", err)
+	}()
 	server := &http.Server{Handler: handler(), ReadHeaderTimeout: time.Minute, Protocols: new(http.Protocols)}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
@@ -43,7 +54,7 @@ func handler() http.Handler {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		fmt.Fprintf(w, "task=%s\nbytes=%d\nclient=%s\n", task, size, r.Header.Get("X-Forwarded-For"))
+		fmt.Fprintf(w, "task=%s\nbytes=%d\nclient=%s\n", task, size, r.Header.Get("X-Real-Ip"))
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", describe)
