@@ -63,6 +63,15 @@ var additions = withKinds(map[string]addition{
 
 	"cluster.HTTP.ProxyProtocol": {ProxyProtocolVersion, "load balancers with the PROXY protocol"},
 
+	"cluster.HTTP.ACME.NextKey":        {KeyRotationVersion, "rotations of the ACME account key"},
+	"cluster.HTTP.ACME.KeyChange":      {KeyRotationVersion, "rotations of the ACME account key"},
+	"cluster.HTTP.NextInternalCA":      {KeyRotationVersion, "rotations of the internal CA"},
+	"cluster.HTTP.InternalCARotations": {KeyRotationVersion, "rotations of the internal CA"},
+	"certificate.InternalCARotations":  {KeyRotationVersion, "rotations of the internal CA"},
+	"certificate.Revocations":          {KeyRotationVersion, "certificate revocations"},
+	"certificate.Revoked":              {KeyRotationVersion, "certificate revocations"},
+	"certificate.Warning":              {KeyRotationVersion, "certificate warnings"},
+
 	"node.Survivors": {SurvivorVersion, "running tasks of nodes that are down"},
 
 	"node.Addresses": {AddressVersion, "floating addresses"},

@@ -35,10 +35,31 @@ type Certificate struct {
 	Failures []time.Time `json:",omitempty"`
 	// RateLimitedUntil is the time that the CA named in its last Retry-After header.
 	RateLimitedUntil time.Time `json:",omitzero"`
-	// LimitedBy is the ACME directory to which Failures and RateLimitedUntil apply.
+	// LimitedBy identifies the ACME account to which Order, Error, Failures and RateLimitedUntil apply. Managers of
+	// version 4 store the account's directory.
 	LimitedBy string `json:",omitempty"`
 	// UnusedSince is when the name lost its last route.
 	UnusedSince time.Time `json:",omitzero"`
+	// InternalCARotations is the value of that setting when the internal CA issued KeyPair.
+	InternalCARotations int `json:",omitempty"`
+	// Warning is the reason why clients may reject KeyPair before it expires.
+	Warning string `json:",omitempty"`
+	// Revoked is set if KeyPair was revoked before it could be replaced.
+	Revoked bool `json:",omitempty"`
+	// Revocations contains the name's certificates that the leader must revoke, oldest first.
+	Revocations []Revocation `json:",omitempty"`
+}
+
+// Revocation is a request to revoke an ACME certificate. The certificate's own key signs the request, so it needs no
+// account.
+type Revocation struct {
+	KeyPair
+	Directory string
+	NotAfter  time.Time
+	// Immediate is set if the revocation does not wait until the certificate is replaced.
+	Immediate bool `json:",omitempty"`
+	// Error is the reason why the last attempt failed.
+	Error string `json:",omitempty"`
 }
 
 // Order is an open ACME order. A new leader completes it instead of placing another order.
@@ -50,6 +71,16 @@ type Order struct {
 
 // Served reports whether proxies need the certificate.
 func (c *Certificate) Served() bool { return len(c.Chain) > 0 && c.UnusedSince.IsZero() }
+
+// RevocationError returns why the CA has not revoked a certificate of the name, or "".
+func (c *Certificate) RevocationError() string {
+	for _, r := range c.Revocations {
+		if r.Error != "" {
+			return r.Error
+		}
+	}
+	return ""
+}
 
 func certificateForNodes(o Object) Object {
 	c := o.(*Certificate)

@@ -17,6 +17,9 @@ const HTTPVersion = 4
 // ProxyProtocolVersion is the ProtocolVersion since which the HTTP proxy accepts the PROXY protocol.
 const ProxyProtocolVersion = 5
 
+// KeyRotationVersion is the ProtocolVersion since which managers replace the proxy's keys and revoke certificates.
+const KeyRotationVersion = 5
+
 // LetsEncrypt is the default ACME directory.
 const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
@@ -37,6 +40,10 @@ type HTTPSettings struct {
 	ACME      ACMEAccount    `json:",omitzero"`
 	// InternalCA signs the certificates for labels.TLSInternal. The leader creates it when it is first needed.
 	InternalCA KeyPair `json:",omitzero"`
+	// NextInternalCA is the root that clients install during a rotation. It signs nothing until it becomes InternalCA.
+	NextInternalCA KeyPair `json:",omitzero"`
+	// InternalCARotations counts the finished rotations.
+	InternalCARotations int `json:",omitempty"`
 }
 
 // ACMEAccount is the cluster's account at a certificate authority. It is zero until `netctl http setup` creates it.
@@ -49,6 +56,11 @@ type ACMEAccount struct {
 	// Key is the PEM private key. Thumbprint identifies the public key in responses to challenges.
 	Key        []byte `json:",omitempty"`
 	Thumbprint string `json:",omitempty"`
+	// NextKey is set while Key is being replaced. It is stored before the CA learns of it, so that a crash cannot lose
+	// the account. Thumbprint already identifies NextKey.
+	NextKey []byte `json:",omitempty"`
+	// KeyChange describes the result of the last attempt to replace the key. It is a failure while NextKey is set.
+	KeyChange string `json:",omitempty"`
 }
 
 // KeyPair is a PEM certificate chain with its PEM private key.
@@ -64,7 +76,7 @@ func (s HTTPSettings) Ports() (http, https uint16) {
 
 // WithoutKeys returns the settings for nodes and API clients.
 func (s HTTPSettings) WithoutKeys() HTTPSettings {
-	s.ACME.Key, s.InternalCA.Key = nil, nil
+	s.ACME.Key, s.ACME.NextKey, s.InternalCA.Key, s.NextInternalCA.Key = nil, nil, nil, nil
 	return s
 }
 
@@ -76,6 +88,8 @@ type HTTPSetup struct {
 	Email, Directory, DirectoryCA                   *string `json:",omitempty"`
 	AccessLog                                       *bool   `json:",omitempty"`
 	AcceptTerms                                     bool    `json:",omitempty"`
+	// ReplaceCertificates confirms that a change of Directory replaces certificates that clients may trust.
+	ReplaceCertificates bool `json:",omitempty"`
 	// EABKeyID and EABKey are the external account binding that some certificate authorities require. They are used
 	// once and are not stored.
 	EABKeyID, EABKey string `json:",omitempty"`
@@ -99,6 +113,15 @@ type HTTPRoute struct {
 	// Renewing is set from `netctl http renew` until that attempt ends.
 	Renewing bool `json:",omitempty"`
 	// Error is the reason why the last attempt to obtain a certificate failed.
+	Error string `json:",omitempty"`
+	// Warning is the reason why clients may reject the certificate before it expires.
+	Warning string `json:",omitempty"`
+}
+
+// HTTPRevocation is an entry of GET /shoal/http/revocations: a host name with a certificate that is not revoked yet.
+type HTTPRevocation struct {
+	Host string
+	// Error is the reason why the last attempt to replace or revoke the certificate failed.
 	Error string `json:",omitempty"`
 }
 
