@@ -28,13 +28,18 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	w := &world{T: t, store: store.New()}
-	cluster := &api.Cluster{ClusterVersion: api.ClusterVersion{Managers: api.HTTPVersion, Nodes: api.HTTPVersion}}
+	cluster := &api.Cluster{}
+	cluster.ClusterVersion = api.ClusterVersion{Managers: api.ProtocolVersion, Nodes: api.ProtocolVersion}
 	cluster.ID = "cluster"
 	w.commit(api.Create(cluster))
 	return w
 }
 
 func (w *world) propose(ctx context.Context, ops []api.Op) error {
+	ops, err := api.CompatibleOps(ops, w.store.View().Cluster(), w.store.View().Nodes)
+	if err != nil {
+		return err
+	}
 	raw, err := json.Marshal(ops)
 	if err != nil {
 		return err

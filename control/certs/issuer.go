@@ -1,6 +1,6 @@
-// Package certs obtains and renews the certificates of the HTTP proxy. It runs on the leader, and stores each
-// certificate in Raft together with its open order and its failures. A new leader therefore completes the orders of
-// the previous leader and respects the same rate limits.
+// Package certs obtains, renews and revokes the certificates of the HTTP proxy. It runs on the leader, and stores each
+// certificate in Raft together with its open order and its failures. A new leader therefore completes the orders,
+// revocations and key changes of the previous leader, and respects the same rate limits.
 //
 // The package never answers a challenge or serves TLS. The proxies do both, see dataplane/httpproxy.
 package certs
@@ -32,10 +32,15 @@ const (
 	clockCheck = time.Minute
 	// jobTimeout limits one attempt. An order that is still open then is continued by the next attempt.
 	jobTimeout = 5 * time.Minute
+	// orderTimeout is how long attempts continue an order that the CA cannot find or does not complete.
+	orderTimeout = time.Hour
+	// challengeGrace is how long the CA may repeat a validation that has failed (RFC 8555, section 8.2).
+	challengeGrace = 30 * time.Second
 	// Let's Encrypt allows an account 300 new orders in three hours.
 	ordersBurst   = 300
 	orderInterval = 36 * time.Second
 	// checkGrace is how long a failed reachability check is not reported, because the proxies may still be starting.
+	// Orders wait equally long after a change of the account, until the proxies and the CA's replicas know it.
 	checkGrace = 3 * time.Second
 )
 
@@ -59,26 +64,45 @@ type Config struct {
 type Issuer struct {
 	cfg    Config
 	orders *rate.Limiter
-	// checkGrace is the constant of that name, except in tests.
-	checkGrace time.Duration
+	// These fields have the package's values of the same names, except in tests.
+	checkGrace, challengeGrace, jobTimeout, orderTimeout time.Duration
+	orderPolls                                           wait.Backoff
 	// finished receives the result of each job. Only Run uses the other fields.
 	finished chan result
-	running  map[string]bool
-	retries  map[string]retry
+	running  map[jobID]bool
+	retries  map[jobID]retry
 	settings api.HTTPSettings
+	// accountReady is the earliest time for an order with the current account.
+	accountReady time.Time
 }
+
+// jobID identifies a job. The kinds have separate delays, so that a failing revocation never delays a renewal.
+type jobID struct {
+	kind jobKind
+	// name is empty for keyChangeJob.
+	name string
+}
+
+type jobKind int
+
+const (
+	orderJob jobKind = iota
+	revocationJob
+	keyChangeJob
+)
 
 // retry delays the next job for a name. It is not stored, because its causes cost nothing at the CA.
 type retry struct {
 	since, next time.Time
 	delay       time.Duration
-	// version is the certificate's version in the failed job. Only a later request for renewal skips the delay.
+	// version is the object's version in the failed job. Only a later request from a user skips the delay.
 	version uint64
 }
 
 type result struct {
-	cert *api.Certificate
-	err  error
+	id      jobID
+	version uint64
+	err     error
 }
 
 // NewIssuer returns an Issuer.
@@ -87,7 +111,8 @@ func NewIssuer(cfg Config) *Issuer {
 		cfg.Check = CheckReachable
 	}
 	return &Issuer{cfg: cfg, orders: rate.NewLimiter(rate.Every(orderInterval), ordersBurst), checkGrace: checkGrace,
-		finished: make(chan result, jobsMax), running: map[string]bool{}, retries: map[string]retry{}}
+		challengeGrace: challengeGrace, jobTimeout: jobTimeout, orderTimeout: orderTimeout, orderPolls: orderPolls,
+		finished: make(chan result, jobsMax), running: map[jobID]bool{}, retries: map[jobID]retry{}}
 }
 
 // Run maintains the certificates until ctx ends, and then returns ctx's error.
@@ -135,42 +160,64 @@ func (i *Issuer) pass(ctx context.Context, jobs *sync.WaitGroup) time.Time {
 			return now.Add(time.Second)
 		}
 	}
-	i.forgetRetries(v)
-	for _, c := range p.due {
-		switch r := i.retries[c.Name]; {
-		case i.running[c.Name] || len(i.running) == jobsMax: // the end of a job causes the next pass
-		case now.Before(r.next) && (!c.RenewNow || c.Version.Index == r.version):
+	i.forgetRetries(now, v)
+	start := func(id jobID, version uint64, requested bool, run func(context.Context) error) {
+		switch r := i.retries[id]; {
+		case i.running[id] || len(i.running) == jobsMax: // the end of a job causes the next pass
+		case now.Before(r.next) && (!requested || version == r.version):
 			p.wakeAt(r.next)
 		default:
-			quiet := r.since.IsZero() || now.Sub(r.since) < i.checkGrace
-			j := &job{Issuer: i, settings: i.settings, cert: c, quiet: quiet}
-			i.running[c.Name] = true
-			jobs.Go(func() { i.finished <- result{c, j.runAndRecord(ctx)} })
+			i.running[id] = true
+			jobs.Go(func() { i.finished <- result{id, version, run(ctx)} })
 		}
+	}
+	if account := i.settings.ACME; len(account.NextKey) > 0 {
+		start(jobID{kind: keyChangeJob}, v.Cluster().Version.Index, account.KeyChange == "",
+			func(ctx context.Context) error { return i.changeKey(ctx, account) })
+	}
+	for _, c := range p.revocations {
+		j := &job{Issuer: i, settings: i.settings, cert: c}
+		requested := slices.ContainsFunc(dueRevocations(c), func(r api.Revocation) bool { return r.Error == "" })
+		start(jobID{revocationJob, c.Name}, c.Version.Index, requested, j.revoke)
+	}
+	if len(p.due) > 0 && now.Before(i.accountReady) {
+		p.wakeAt(i.accountReady)
+		return p.wake
+	}
+	for _, c := range p.due {
+		id, j := jobID{orderJob, c.Name}, &job{Issuer: i, settings: i.settings, cert: c}
+		since := i.retries[id].since
+		j.quiet = since.IsZero() || now.Sub(since) < i.checkGrace
+		j.lastAttempt = !since.IsZero() && now.Sub(since) >= i.orderTimeout && c.Order.URL != ""
+		start(id, c.Version.Index, c.RenewNow, j.runAndRecord)
 	}
 	return p.wake
 }
 
 // forgetRetries drops the delays of removed names, and all delays after a change of the settings.
-func (i *Issuer) forgetRetries(v *store.View) {
-	old, now := i.settings, v.Cluster().HTTP
-	fixed := old.ACME.URL != now.ACME.URL || old.HTTPPort != now.HTTPPort || old.Addrs != now.Addrs ||
-		old.DNSServer != now.DNSServer || !slices.Equal(old.ACME.DirectoryCA, now.ACME.DirectoryCA)
-	i.settings = now
-	for name := range i.retries {
-		if fixed || v.Certificate(name) == nil {
-			delete(i.retries, name)
+func (i *Issuer) forgetRetries(now time.Time, v *store.View) {
+	old, next := i.settings, v.Cluster().HTTP
+	newAccount := accountID(old.ACME) != accountID(next.ACME)
+	if newAccount && old.ACME.URL != "" {
+		i.accountReady = now.Add(i.checkGrace)
+	}
+	fixed := newAccount || old.HTTPPort != next.HTTPPort || old.Addrs != next.Addrs ||
+		old.DNSServer != next.DNSServer || !slices.Equal(old.ACME.DirectoryCA, next.ACME.DirectoryCA)
+	i.settings = next
+	for id := range i.retries {
+		if fixed || id.kind != keyChangeJob && v.Certificate(id.name) == nil {
+			delete(i.retries, id)
 		}
 	}
 }
 
 func (i *Issuer) noteResult(r result) {
-	delete(i.running, r.cert.Name)
+	delete(i.running, r.id)
 	if r.err == nil {
-		delete(i.retries, r.cert.Name)
+		delete(i.retries, r.id)
 		return
 	}
-	backoff, next := caBackoff, i.retries[r.cert.Name]
+	backoff, next := caBackoff, i.retries[r.id]
 	if errors.As(r.err, new(unreachableError)) {
 		backoff = checkBackoff
 	}
@@ -178,16 +225,19 @@ func (i *Issuer) noteResult(r result) {
 		next.since = time.Now()
 	}
 	next.delay = max(backoff.Min, backoff.Next(next.delay))
-	next.next, next.version = time.Now().Add(next.delay), r.cert.Version.Index
-	i.retries[r.cert.Name] = next
+	next.next, next.version = time.Now().Add(next.delay), r.version
+	i.retries[r.id] = next
 }
 
 // runAndRecord runs the job and stores its failure. It returns nil after a failure whose stored state already delays
 // the next attempt.
 func (j *job) runAndRecord(ctx context.Context) error {
-	attempt, cancel := context.WithTimeout(ctx, jobTimeout)
+	attempt, cancel := context.WithTimeout(ctx, j.jobTimeout)
 	defer cancel()
 	cause := j.run(attempt)
+	if j.superseded() {
+		return nil
+	}
 	if cause == nil || ctx.Err() != nil || j.quiet && errors.As(cause, new(unreachableError)) {
 		return cause
 	}
@@ -198,12 +248,12 @@ func (j *job) runAndRecord(ctx context.Context) error {
 	}
 	j.cfg.Logger.Warn("failed to obtain a certificate", "name", j.cert.Name, "error", text)
 	err := j.update(ctx, func(c *api.Certificate) {
-		c.Error, c.RenewNow = text, false
+		c.Error, c.RenewNow, c.LimitedBy = text, false, accountID(j.settings.ACME)
 		switch {
 		case !limitedUntil.IsZero():
-			c.RateLimitedUntil, c.LimitedBy = limitedUntil, j.settings.ACME.Directory
+			c.RateLimitedUntil = limitedUntil
 		case rejected:
-			c.Order, c.Failures, c.LimitedBy = api.Order{}, withFailure(c.Failures, now), j.settings.ACME.Directory
+			c.Order, c.Failures = api.Order{}, withFailure(c.Failures, now)
 		}
 	})
 	if err == nil && (rejected || !limitedUntil.IsZero()) {
@@ -212,16 +262,36 @@ func (j *job) runAndRecord(ctx context.Context) error {
 	return errors.Join(cause, err)
 }
 
+// superseded reports whether the account has changed or the job's order is no longer stored. The job's result is then
+// irrelevant.
+func (j *job) superseded() bool {
+	v := j.cfg.Store.View()
+	c := store.Get[*api.Certificate](v, j.cert.ID)
+	return accountID(v.Cluster().HTTP.ACME) != accountID(j.settings.ACME) ||
+		j.orderURL != "" && (c == nil || c.Order.URL != j.orderURL)
+}
+
 // update changes the job's stored certificate.
 func (j *job) update(ctx context.Context, change func(*api.Certificate)) error {
-	for {
-		stored := store.Get[*api.Certificate](j.cfg.Store.View(), j.cert.ID)
+	return j.commit(ctx, func(v *store.View) (api.Object, error) {
+		stored := store.Get[*api.Certificate](v, j.cert.ID)
 		if stored == nil {
-			return errors.New("the host name was removed")
+			return nil, errors.New("the host name was removed")
 		}
 		next := *stored
 		change(&next)
-		if err := j.cfg.Propose(ctx, []api.Op{api.Update(&next)}); api.KindOf(err) != api.OutOfSequence {
+		return &next, nil
+	})
+}
+
+// commit stores the changed object that build returns. It calls build again if the object changed in the meantime.
+func (i *Issuer) commit(ctx context.Context, build func(*store.View) (api.Object, error)) error {
+	for {
+		next, err := build(i.cfg.Store.View())
+		if err != nil {
+			return err
+		}
+		if err := i.cfg.Propose(ctx, []api.Op{api.Update(next)}); api.KindOf(err) != api.OutOfSequence {
 			return err
 		}
 		if err := wait.Sleep(ctx, passPause); err != nil {

@@ -19,6 +19,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/certs/certstest"
+	"shoal/internal/wait"
 )
 
 var loopback = netip.MustParseAddr("127.0.0.1")
@@ -47,7 +48,7 @@ func newSite(t *testing.T) *site {
 	s.useNewCA()
 	s.deploy("shop", labels.TLSACME)
 	t.Cleanup(func() {
-		for _, key := range [][]byte{s.cert().Key, s.cert().Order.Key, s.account().Key} {
+		for _, key := range [][]byte{s.cert().Key, s.cert().Order.Key, s.account().Key, s.account().NextKey} {
 			if len(key) > 0 && showsKey(s.log.String()+s.cert().Error, key) {
 				t.Errorf("a private key is in the log or the error:\n%s", &s.log)
 			}
@@ -73,9 +74,9 @@ func (s *site) useNewCA() {
 func (s *site) issuer() *Issuer {
 	i := NewIssuer(Config{Store: s.store, Propose: s.propose, Logger: s.logger,
 		Check: func(ctx context.Context, settings api.HTTPSettings, name string) error {
-			return checkServers(ctx, []netip.AddrPort{s.responder}, name, settings.ACME.Thumbprint)
+			return checkServers(ctx, []netip.AddrPort{s.responder}, 443, name, settings.ACME.Thumbprint)
 		}})
-	i.checkGrace = 0
+	i.checkGrace, i.orderPolls = 0, wait.Backoff{Min: 5 * time.Millisecond, Max: 20 * time.Millisecond}
 	return i
 }
 
@@ -87,10 +88,11 @@ func (s *site) drive(i *Issuer) {
 		before := s.store.View().Index()
 		i.pass(s.Context(), &jobs)
 		jobs.Wait()
-		if len(i.finished) > 0 {
-			i.noteResult(<-i.finished)
-		} else if s.store.View().Index() == before {
+		if len(i.finished) == 0 && s.store.View().Index() == before {
 			return
+		}
+		for range len(i.finished) {
+			i.noteResult(<-i.finished)
 		}
 	}
 	s.Fatalf("the issuer does not come to rest:\n%s", &s.log)
@@ -318,19 +320,6 @@ func TestWrongDNSRecordPlacesNoOrder(t *testing.T) {
 	})
 	s.valid()
 	s.expectCounts(1, 1)
-}
-
-func TestLostOrderIsGivenUp(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	s.settle(time.Now())
-	s.edit(func(c *api.Certificate) {
-		c.Order = api.Order{Directory: s.ca.Directory, URL: s.ca.Directory + "-lost"} // a 404 in plain text
-	})
-	s.lead()
-	if c := s.cert(); c.Order.URL != "" || len(c.Failures) != 1 {
-		t.Errorf("the order is %q after the error %q", c.Order.URL, c.Error)
-	}
 }
 
 func TestRequestedRenewalBacksOffIfNothingCanBeStored(t *testing.T) {

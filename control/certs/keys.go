@@ -67,11 +67,15 @@ func encodeChain(certificates ...[]byte) (chain []byte) {
 }
 
 // newInternalCA returns a new root. It is separate from the CA of the nodes, so that trusting it in a browser grants
-// nothing in the cluster.
-func newInternalCA(now time.Time, clusterID string) api.KeyPair {
+// nothing in the cluster. Each rotation gives it another name, so that users can tell the roots apart.
+func newInternalCA(now time.Time, clusterID string, rotations int) api.KeyPair {
 	key, keyPEM := newKey()
+	name := "Shoal internal CA " + clusterID
+	if rotations > 0 {
+		name += fmt.Sprintf(" G%d", rotations+1)
+	}
 	root := &x509.Certificate{
-		Subject:   pkix.Name{CommonName: "Shoal internal CA " + clusterID},
+		Subject:   pkix.Name{CommonName: name},
 		NotBefore: now.Add(-backdate), NotAfter: now.Add(internalCALifetime),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
 	}
@@ -127,6 +131,10 @@ func parsePair(chain, key []byte, names ...string) (api.KeyPair, *x509.Certifica
 	if len(chain) > pairBytesMax {
 		return api.KeyPair{}, nil, fmt.Errorf("the certificate chain is larger than %d KiB: remove unrelated "+
 			"certificates", pairBytesMax>>10)
+	}
+	chain, key = separateBlocks(chain), separateBlocks(key)
+	if err := checkCertificateBlocks(chain); err != nil {
+		return api.KeyPair{}, nil, err
 	}
 	parsed, err := tls.X509KeyPair(chain, key)
 	if err != nil {

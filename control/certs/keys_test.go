@@ -17,7 +17,7 @@ import (
 
 // issue returns a certificate that is valid for 90 days from noon.
 func issue(t *testing.T, name string) api.KeyPair {
-	pair, _, err := issueInternal(noon, newInternalCA(noon, "test"), name)
+	pair, _, err := issueInternal(noon, newInternalCA(noon, "test", 0), name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func showsKey(text string, key []byte) bool {
 }
 
 func TestReadSecret(t *testing.T) {
-	pair, root := issue(t, host), newInternalCA(noon, "test")
+	pair, root := issue(t, host), newInternalCA(noon, "test", 0)
 	crlf := bytes.ReplaceAll(joined(pair), []byte("\n"), []byte("\r\n"))
 	for name, c := range map[string]struct {
 		data    []byte

@@ -1,13 +1,13 @@
 package certs
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -15,6 +15,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 
 	"shoal/control/api"
+	"shoal/internal/input"
 	"shoal/internal/wait"
 )
 
@@ -23,11 +24,14 @@ const (
 	refreshMin, refreshMax = time.Minute, 6 * time.Hour
 	// renewalGap is the least time from issuing a certificate to renewing it, whatever the CA or the clock says.
 	renewalGap = time.Minute
+	// notFoundMax limits the responses with status 404 in one attempt. Let's Encrypt reads from database replicas,
+	// which may not have a new order, authorization or certificate yet.
+	notFoundMax = 5
 )
 
 var orderPolls = wait.Backoff{Min: 250 * time.Millisecond, Max: 5 * time.Second}
 
-// job is one attempt to order a certificate or to refresh its renewal time.
+// job is one attempt to order a certificate, to refresh its renewal time, or to revoke its predecessors.
 type job struct {
 	*Issuer
 	session
@@ -36,7 +40,19 @@ type job struct {
 	cert *api.Certificate
 	// quiet is set while a failed reachability check is not reported yet.
 	quiet bool
+	// lastAttempt is set if the stored order is given up unless this attempt completes it.
+	lastAttempt bool
+	// orderURL is the order on which the job works, once it is stored.
+	orderURL string
+	// started contains the authorizations whose challenge the job has started. Let's Encrypt reports a challenge as
+	// pending during its validation.
+	started map[string]bool
+	// retrying is when the job first saw that the CA repeats a failed validation.
+	retrying time.Time
 }
+
+// challengeError is the CA's reason for a failed validation. Its problem types describe the site, not the request.
+type challengeError struct{ acme.Problem }
 
 // rejectedError means that the order cannot succeed any more. It counts against the name's failures.
 type rejectedError struct{ error }
@@ -52,8 +68,18 @@ func (j *job) run(ctx context.Context) error {
 		return j.refreshRenewalTime(ctx)
 	}
 	err := j.order(ctx)
-	if problem, is := errors.AsType[acme.Problem](err); is && problem.Status < http.StatusInternalServerError &&
-		problem.Type != acme.ProblemTypeBadNonce {
+	if err == nil || errors.As(err, new(rejectedError)) || !j.retryAfter.IsZero() {
+		return err
+	}
+	problem, isProblem := errors.AsType[acme.Problem](err)
+	if isProblem {
+		// CAs report a lost account with different types, which also have other causes.
+		if _, lost := j.findAccount(ctx, j.account.PrivateKey); isAccountLost(lost) {
+			return rejectedError{fmt.Errorf("%w: create a new account with `netctl http rotate-key`", lost)}
+		}
+	}
+	if isProblem && problem.Status < http.StatusInternalServerError && problem.Status != http.StatusNotFound &&
+		problem.Type != acme.ProblemTypeBadNonce && problem.Type != acme.ProblemTypeAccountDoesNotExist {
 		return rejectedError{err}
 	}
 	return err
@@ -68,28 +94,59 @@ func (j *job) order(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	for range orderPolls.Attempts(ctx) {
-		order, err := j.client.GetOrder(ctx, j.account, acme.Order{Location: open.URL})
-		if err == nil && order.Status == acme.StatusPending {
-			if err = j.authorize(ctx, order); err == nil {
-				order, err = j.client.GetOrder(ctx, j.account, order)
+	j.orderURL, j.started = open.URL, map[string]bool{}
+	notFound, status := 0, ""
+	for range j.orderPolls.Attempts(ctx) {
+		var current string
+		current, err = j.advance(ctx, open)
+		status = cmp.Or(current, status)
+		problem, _ := errors.AsType[acme.Problem](err)
+		if err != nil && (problem.Status == http.StatusNotFound || j.status == http.StatusNotFound) &&
+			!errors.As(err, new(rejectedError)) { // the response may lack a problem document
+			if notFound++; notFound < notFoundMax {
+				continue
 			}
+			return j.unfinished(err)
 		}
-		if err == nil && order.Status == acme.StatusReady {
-			order, err = j.finalize(ctx, order, open.Key)
-		}
-		switch {
-		case err != nil && j.status == http.StatusNotFound: // the response may lack a problem document
-			return rejectedError{err}
-		case err != nil:
+		if err == nil && current == acme.StatusValid || err != nil && ctx.Err() == nil || j.superseded() {
 			return err
-		case order.Status == acme.StatusValid:
-			return j.download(ctx, order, open.Key)
-		case order.Status == acme.StatusInvalid:
-			return rejectedError{j.whyInvalid(ctx, order)}
 		}
 	}
-	return fmt.Errorf("the CA did not complete the order: %w", ctx.Err())
+	if status == "" {
+		return errors.New("the CA did not respond in time")
+	}
+	return j.unfinished(fmt.Errorf("the CA did not complete the order in %s, and its status is still %q: check the "+
+		"CA's log or status page", input.FormatDuration(j.jobTimeout), status))
+}
+
+// unfinished returns the error for an order that the next attempt may still complete.
+func (j *job) unfinished(err error) error {
+	if j.lastAttempt {
+		return rejectedError{err}
+	}
+	return err
+}
+
+// advance takes the order as far as it can without waiting, and returns its status. The certificate is stored if the
+// status is valid and there is no error.
+func (j *job) advance(ctx context.Context, open api.Order) (status string, err error) {
+	order, err := j.client.GetOrder(ctx, j.account, acme.Order{Location: open.URL})
+	if err == nil && order.Status == acme.StatusPending {
+		if err = j.authorize(ctx, order); err == nil {
+			order, err = j.client.GetOrder(ctx, j.account, order)
+		}
+	}
+	if err == nil && order.Status == acme.StatusReady {
+		order, err = j.finalize(ctx, order, open.Key)
+	}
+	switch {
+	case err != nil:
+	case order.Status == acme.StatusValid:
+		err = j.download(ctx, order, open.Key)
+	case order.Status == acme.StatusInvalid:
+		err = rejectedError{j.whyInvalid(ctx, order)}
+	}
+	return order.Status, err
 }
 
 func (j *job) place(ctx context.Context) (api.Order, error) {
@@ -116,7 +173,7 @@ func (j *job) place(ctx context.Context) (api.Order, error) {
 	}
 	open := api.Order{Directory: j.client.Directory, URL: order.Location}
 	_, open.Key = newKey()
-	return open, j.update(ctx, func(c *api.Certificate) { c.Order = open })
+	return open, j.update(ctx, func(c *api.Certificate) { c.Order, c.LimitedBy = open, accountID(j.settings.ACME) })
 }
 
 func (j *job) leaf() (*x509.Certificate, error) {
@@ -124,33 +181,52 @@ func (j *job) leaf() (*x509.Certificate, error) {
 	return leaf, err
 }
 
-// authorize starts the HTTP-01 challenges and waits for their results. Every proxy can already answer them.
+// authorize starts the HTTP-01 challenges, and returns an error if one has failed. Every proxy can already answer them.
 func (j *job) authorize(ctx context.Context, order acme.Order) error {
 	for _, url := range order.Authorizations {
 		authorization, err := j.client.GetAuthorization(ctx, j.account, url)
 		if err != nil {
 			return err
 		}
-		if authorization.Status != acme.StatusPending {
+		if authorization.Status == acme.StatusValid {
 			continue
+		}
+		if authorization.Status != acme.StatusPending {
+			return rejectedError{j.whyInvalid(ctx, order)}
 		}
 		i := slices.IndexFunc(authorization.Challenges,
 			func(c acme.Challenge) bool { return c.Type == acme.ChallengeTypeHTTP01 })
 		if i < 0 {
 			return rejectedError{errors.New("the CA does not offer the HTTP-01 challenge: use another CA")}
 		}
-		if challenge := authorization.Challenges[i]; challenge.Status == acme.StatusPending {
-			// The request fails if a previous leader has just started the same challenge.
-			_, err := j.client.InitiateChallenge(ctx, j.account, challenge)
-			if problem, _ := errors.AsType[acme.Problem](err); err != nil && problem.Type != acme.ProblemTypeMalformed {
+		challenge := authorization.Challenges[i]
+		if challenge.Status == acme.StatusPending && !j.started[url] {
+			challenge.Error = nil // it belongs to an earlier attempt
+			challenge, err = j.client.InitiateChallenge(ctx, j.account, challenge)
+			// The request is malformed if a previous leader has just started the same challenge.
+			if problem, _ := errors.AsType[acme.Problem](err); err != nil &&
+				(problem.Type != acme.ProblemTypeMalformed || problem.Status == http.StatusNotFound) {
 				return err
 			}
+			j.started[url] = true
 		}
-		if _, err := j.client.PollAuthorization(ctx, j.account, authorization); err != nil {
-			return err
+		if j.failed(challenge) {
+			// A CA may return a pending authorization again for the next order. Not every CA can deactivate it.
+			_, _ = j.client.DeactivateAuthorization(ctx, j.account, url)
+			return rejectedError{challengeError{*challenge.Error}}
 		}
 	}
 	return nil
+}
+
+// failed reports whether waiting for the challenge is pointless. step-ca leaves a failed challenge pending, and does
+// not repeat it. Other CAs keep processing it, and repeat the validation until the authorization expires.
+func (j *job) failed(challenge acme.Challenge) bool {
+	if challenge.Error == nil || challenge.Status == acme.StatusValid {
+		return false
+	}
+	j.retrying = cmp.Or(j.retrying, time.Now())
+	return challenge.Status != acme.StatusProcessing || time.Since(j.retrying) >= j.challengeGrace
 }
 
 // whyInvalid returns the most specific reason for an invalid order.
@@ -159,7 +235,7 @@ func (j *job) whyInvalid(ctx context.Context, order acme.Order) error {
 		authorization, _ := j.client.GetAuthorization(ctx, j.account, url) // the order's own error remains
 		for _, challenge := range authorization.Challenges {
 			if challenge.Error != nil {
-				return *challenge.Error
+				return challengeError{*challenge.Error}
 			}
 		}
 	}
@@ -180,7 +256,7 @@ func (j *job) finalize(ctx context.Context, order acme.Order, keyPEM []byte) (ac
 		return order, fmt.Errorf("create the certificate request: %w", err)
 	}
 	finalized, err := j.client.FinalizeOrder(ctx, j.account, order, csr)
-	if err == nil {
+	if err == nil || finalized.Status == acme.StatusProcessing {
 		return finalized, nil
 	}
 	// The CA may have accepted the request of a previous leader, or an earlier attempt of this request.
@@ -203,7 +279,12 @@ func (j *job) download(ctx context.Context, order acme.Order, keyPEM []byte) err
 	if err != nil {
 		return rejectedError{fmt.Errorf("the CA returned an unusable certificate: %w", err)}
 	}
+	installed := false
 	err = j.update(ctx, func(c *api.Certificate) {
+		installed = bytes.Equal(c.Order.Key, keyPEM)
+		if !installed { // a revocation has discarded the order, because its key may be stolen too
+			return
+		}
 		install(c, j.client.Directory, pair, leaf)
 		clearLimits(c)
 		if info := chains[0].RenewalInfo; info != nil {
@@ -211,7 +292,7 @@ func (j *job) download(ctx context.Context, order acme.Order, keyPEM []byte) err
 		}
 		c.RenewAt = later(c.RenewAt, time.Now().UTC().Add(min(renewalGap, leaf.NotAfter.Sub(leaf.NotBefore)/2)))
 	})
-	if err == nil {
+	if err == nil && installed {
 		j.cfg.Logger.Info("obtained a certificate", "name", j.cert.Name, "expires", leaf.NotAfter)
 	}
 	return err
@@ -227,7 +308,11 @@ func (j *job) refreshRenewalTime(ctx context.Context) error {
 	if err != nil && ctx.Err() == nil {
 		j.cfg.Logger.Warn("failed to get a certificate's renewal time from the CA", "name", j.cert.Name, "error", err)
 	}
-	return j.update(ctx, func(c *api.Certificate) { schedule(c, info) })
+	return j.update(ctx, func(c *api.Certificate) {
+		if time.Now().Before(c.RenewAt) { // otherwise, a revocation has just made the renewal due
+			schedule(c, info)
+		}
+	})
 }
 
 // schedule applies renewal information, which may be empty. The renewal never starts later than in the last sixth of
@@ -246,39 +331,4 @@ func schedule(c *api.Certificate, info acme.RenewalInfo) {
 	if latest := c.NotAfter.Add(-c.NotAfter.Sub(c.NotBefore) / 5); c.RenewAt.After(latest) {
 		c.RenewAt = latest
 	}
-}
-
-// problemAdvice contains the fix for the errors of RFC 8555 that users can cause.
-var problemAdvice = map[string]string{
-	acme.ProblemTypeDNS:                     "create a public A or AAAA record that points to a node",
-	acme.ProblemTypeConnection:              "allow port 80 from the internet to every address in the DNS records",
-	acme.ProblemTypeUnauthorized:            "check that all A and AAAA records of the name point to this cluster",
-	acme.ProblemTypeIncorrectResponse:       "check that all A and AAAA records of the name point to this cluster",
-	acme.ProblemTypeCAA:                     "allow this CA in the domain's CAA records",
-	acme.ProblemTypeRejectedIdentifier:      "use a name in a public domain, or the label shoal.http.tls=internal",
-	acme.ProblemTypeRateLimited:             "Shoal tries again when the CA allows it",
-	acme.ProblemTypeAccountDoesNotExist:     "register again with `netctl http setup --accept-terms`",
-	acme.ProblemTypeExternalAccountRequired: "add --eab-key-id and --eab-key-file",
-}
-
-// explain returns an error's text for users. The text stays the same while the cause does, because it is stored.
-func explain(err error) string {
-	if problem, is := errors.AsType[acme.Problem](err); is {
-		text := fmt.Sprintf("the CA reports: %.500s", problem.Detail)
-		if advice := problemAdvice[problem.Type]; advice != "" {
-			text += ": " + advice
-		}
-		return text
-	}
-	if errors.As(err, new(unreachableError)) {
-		return err.Error()
-	}
-	if untrusted, is := errors.AsType[*tls.CertificateVerificationError](err); is {
-		return fmt.Sprintf("cannot verify the ACME server: %v: pass its root with `netctl http setup --directory-ca`",
-			untrusted.Err)
-	}
-	if failed, is := errors.AsType[*net.OpError](err); is {
-		return "cannot reach the ACME server: " + networkCause(failed)
-	}
-	return err.Error()
 }

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/x509"
 	"maps"
@@ -81,6 +82,9 @@ func RequestRenewal(now time.Time, v *store.View, name string) (*api.Certificate
 			"after %s", name, allowedAt(c).UTC().Format(time.RFC3339))
 	}
 	next := *c
+	if c.Error != "" {
+		next.Order = api.Order{} // the order may be the cause
+	}
 	next.RenewNow, next.Error = true, ""
 	return &next, nil
 }
@@ -91,8 +95,12 @@ type plan struct {
 	view *store.View
 	ops  []api.Op
 	// due contains the stored certificates that need a request to the ACME server.
-	due  []*api.Certificate
-	wake time.Time
+	due []*api.Certificate
+	// revocations contains the stored certificates that have a due revocation.
+	revocations []*api.Certificate
+	wake        time.Time
+	// warnings contains the result of ChainWarning for each secret, because many names can share a secret.
+	warnings map[string]string
 }
 
 func (p *plan) wakeAt(at time.Time) {
@@ -103,13 +111,13 @@ func (p *plan) wakeAt(at time.Time) {
 
 // makePlan compares the certificates with the host names. It creates the certificates that need no ACME server.
 func makePlan(now time.Time, v *store.View) *plan {
-	p := &plan{now: now, view: v}
+	p := &plan{now: now, view: v, warnings: map[string]string{}}
 	sites := api.SitesOf(v.HTTPServices())
 	maps.DeleteFunc(sites, func(_ string, s *api.Site) bool { return s.TLS == labels.TLSOff })
 	for _, name := range slices.Sorted(maps.Keys(sites)) {
 		if sites[name].TLS == labels.TLSInternal && len(v.Cluster().HTTP.InternalCA.Chain) == 0 {
 			next := *v.Cluster()
-			next.HTTP.InternalCA = newInternalCA(now, next.ID)
+			next.HTTP.InternalCA = newInternalCA(now, next.ID, 0)
 			return &plan{ops: []api.Op{api.Update(&next)}}
 		}
 		p.planName(name, sites[name])
@@ -135,6 +143,10 @@ func (p *plan) planName(name string, site *api.Site) {
 	default:
 		p.planSecret(&next, site)
 	}
+	if p.view.Cluster().AgreedVersion().Managers >= api.KeyRotationVersion {
+		next.Warning = p.warning(&next)
+	}
+	p.planRevocations(stored, &next)
 	switch {
 	case stored == nil:
 		p.ops = append(p.ops, api.Create(&next))
@@ -145,6 +157,24 @@ func (p *plan) planName(name string, site *api.Site) {
 	}
 }
 
+// warning returns the reason why clients may reject a certificate that has not expired.
+func (p *plan) warning(c *api.Certificate) string {
+	if c.Revoked {
+		return "the certificate is revoked, and has not been replaced yet"
+	}
+	if isStaging(c.Issuer) {
+		return "the certificate is from a staging CA, which no browser trusts: select another CA with " +
+			"`netctl http setup --directory`"
+	}
+	if !strings.HasPrefix(c.Issuer, labels.TLSSecret) {
+		return ""
+	}
+	if _, known := p.warnings[c.Issuer]; !known {
+		p.warnings[c.Issuer] = ChainWarning(p.now, c.Chain)
+	}
+	return p.warnings[c.Issuer]
+}
+
 // planACME reports whether the certificate needs a request to the ACME server now.
 func (p *plan) planACME(c *api.Certificate) (due bool) {
 	account := p.view.Cluster().HTTP.ACME
@@ -153,8 +183,15 @@ func (p *plan) planACME(c *api.Certificate) (due bool) {
 		c.RenewNow = false
 		return false
 	}
-	if c.LimitedBy != account.Directory {
+	switch c.LimitedBy {
+	case accountID(account):
+	case account.Directory: // from a leader of version 4
+		c.LimitedBy = accountID(account)
+	case "":
+		c.Error = "" // from another source of certificates
+	default:
 		clearLimits(c)
+		c.Error, c.Order = "", api.Order{}
 	}
 	at := c.RenewAt
 	if needsOrder(p.now, c, account.Directory) {
@@ -166,17 +203,23 @@ func (p *plan) planACME(c *api.Certificate) (due bool) {
 		p.wakeAt(at)
 		return false
 	}
-	return true
+	if len(account.NextKey) > 0 && account.KeyChange != "" {
+		c.Error, c.RenewNow = account.KeyChange, false
+	}
+	return len(account.NextKey) == 0 // the proxies no longer answer challenges for the previous key
 }
 
 func (p *plan) planInternal(c *api.Certificate) {
-	if c.Issuer != labels.TLSInternal || c.RenewNow || !p.now.Before(c.RenewAt) {
-		pair, leaf, err := issueInternal(p.now, p.view.Cluster().HTTP.InternalCA, c.Name)
+	settings := p.view.Cluster().HTTP
+	if c.Issuer != labels.TLSInternal || c.RenewNow || !p.now.Before(c.RenewAt) ||
+		c.InternalCARotations != settings.InternalCARotations {
+		pair, leaf, err := issueInternal(p.now, settings.InternalCA, c.Name)
 		if err != nil {
 			c.Error = err.Error()
 			return
 		}
 		install(c, labels.TLSInternal, pair, leaf)
+		c.InternalCARotations = settings.InternalCARotations
 	}
 	c.Error = ""
 	p.wakeAt(c.RenewAt)
@@ -185,7 +228,9 @@ func (p *plan) planInternal(c *api.Certificate) {
 // planSecret copies the secret's certificate. It keeps the previous certificate if the secret is not usable.
 func (p *plan) planSecret(c *api.Certificate, site *api.Site) {
 	secret := p.view.TLSSecret(site.Stack, site.TLS)
-	if secret == nil || c.Issuer != labels.TLSSecret+secret.ObjectID() {
+	begin := []byte("BEGIN CERTIFICATE-") // a leader of version 4 may have skipped a certificate
+	if secret == nil || c.Issuer != labels.TLSSecret+secret.ObjectID() ||
+		bytes.Count(secret.Content().Data, begin) > bytes.Count(c.Chain, begin) {
 		pair, leaf, err := ReadSecret(p.now, site.TLS, secret, c.Name)
 		if err != nil {
 			c.Error = err.Error()
@@ -201,7 +246,7 @@ func (p *plan) planSecret(c *api.Certificate, site *api.Site) {
 func withoutKeys(c *api.Certificate) api.Certificate {
 	return api.Certificate{
 		ID: c.ID, Meta: c.Meta, Name: c.Name, Stack: c.Stack, UnusedSince: c.UnusedSince,
-		Failures: c.Failures, RateLimitedUntil: c.RateLimitedUntil, LimitedBy: c.LimitedBy,
+		Failures: c.Failures, RateLimitedUntil: c.RateLimitedUntil, LimitedBy: c.LimitedBy, Revocations: c.Revocations,
 	}
 }
 
@@ -228,6 +273,18 @@ func (p *plan) planUnused(unused []*api.Certificate) {
 			until = p.now
 		case !withoutACME && len(c.Chain) > 0:
 			until = since(c).Add(keepUnused)
+		}
+		if len(c.Revocations) > 0 || c.Revoked {
+			next := withoutKeys(c) // a redeployment must not serve a revoked certificate
+			if !withoutACME && !c.Revoked && !slices.ContainsFunc(c.Revocations, revokes(c)) {
+				next = *c
+			}
+			next.UnusedSince = since(c)
+			p.planRevocations(c, &next)
+			if !reflect.DeepEqual(c, &next) {
+				p.ops = append(p.ops, api.Update(&next))
+			}
+			continue
 		}
 		if !p.now.Before(until) {
 			p.ops = append(p.ops, api.Delete(c))

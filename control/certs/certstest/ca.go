@@ -3,6 +3,7 @@
 package certstest
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -33,7 +34,7 @@ import (
 // Step is a kind of request, identified by its path in Pebble.
 type Step string
 
-// The steps of an order, and the request for renewal information.
+// The steps of an order, and the other requests.
 const (
 	NewOrder      Step = "order-plz"
 	GetOrder      Step = "my-order"
@@ -42,6 +43,10 @@ const (
 	Finalize      Step = "finalize-order"
 	Download      Step = "certZ"
 	RenewalInfo   Step = "draft-ietf-acme-ari-03"
+	NewAccount    Step = "sign-me-up"
+	UpdateAccount Step = "my-account"
+	KeyChange     Step = "rollover-account-key"
+	Revoke        Step = "revoke-cert"
 )
 
 // OrderSteps lists the steps of an order in the sequence in which a client first takes them.
@@ -75,6 +80,8 @@ type CA struct {
 	accepted   map[Step]int
 	after      map[Step]func()
 	retryAfter time.Duration
+	failures   map[Step][]int
+	rewrite    func(Step, []byte) []byte
 }
 
 // Start starts a CA. The caller must close it.
@@ -92,7 +99,8 @@ func Start(cfg Config) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &CA{Roots: x509.NewCertPool(), Store: db.NewMemoryStore(), accepted: map[Step]int{}, after: map[Step]func(){}}
+	c := &CA{Roots: x509.NewCertPool(), Store: db.NewMemoryStore(), accepted: map[Step]int{}, after: map[Step]func(){},
+		failures: map[Step][]int{}}
 	if c.DNS, err = startDNS(cfg.Addr); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
@@ -153,13 +161,35 @@ func (c *CA) RateLimit(retryAfter time.Duration) {
 	c.retryAfter = retryAfter
 }
 
+// Fail makes the next requests of the step fail with these statuses, before Pebble sees them.
+func (c *CA) Fail(step Step, statuses ...int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.failures[step] = statuses
+}
+
+// Rewrite passes the body of each successful response through f, so that Pebble can imitate another CA. f may be nil.
+func (c *CA) Rewrite(f func(step Step, body []byte) []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.rewrite = f
+}
+
 // ServeHTTP implements http.Handler.
 func (c *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	step := Step(first)
 	c.mu.Lock()
-	retryAfter := c.retryAfter
+	retryAfter, rewrite, failures := c.retryAfter, c.rewrite, c.failures[step]
+	c.failures[step] = failures[min(1, len(failures)):]
 	c.mu.Unlock()
+	if len(failures) > 0 {
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(failures[0])
+		_, _ = fmt.Fprintf(w, // the client may have disconnected
+			`{"type":"urn:ietf:params:acme:error:malformed","detail":%q}`, http.StatusText(failures[0]))
+		return
+	}
 	if step == NewOrder && retryAfter > 0 {
 		w.Header().Set("Content-Type", "application/problem+json")
 		w.Header().Set("Retry-After", strconv.Itoa(int(retryAfter.Seconds())))
@@ -178,6 +208,9 @@ func (c *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		c.mu.Unlock()
 		if f != nil {
 			f()
+		}
+		if rewrite != nil {
+			response.Body = bytes.NewBuffer(rewrite(step, response.Body.Bytes()))
 		}
 	}
 	maps.Copy(w.Header(), response.Header())
