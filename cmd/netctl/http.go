@@ -39,7 +39,8 @@ names in that label.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(httpSetupCommand(docker), httpListCommand(docker), httpRenewCommand(docker), httpCACommand(docker))
+	cmd.AddCommand(httpSetupCommand(docker), httpListCommand(docker), httpRenewCommand(docker), httpCACommand(docker),
+		httpRevokeCommand(docker), httpRotateKeyCommand(docker), httpRotateCACommand(docker))
 	return cmd
 }
 
@@ -49,7 +50,8 @@ func httpListCommand(docker command.Cli) *cobra.Command {
 		Use: "ls [OPTIONS]", Aliases: []string{"list"}, Args: cli.NoArgs,
 		Short: "List host names with their services and certificates",
 		Long: `List each host name and path with its service, ready tasks and certificate. If a
-certificate cannot be obtained, the reason follows the table.`,
+certificate cannot be obtained or clients may reject it, the reason follows the
+table.`,
 		Example: "  netctl http ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := fetch(cmd, docker, "http", nil, o, printHTTPRoutes)
@@ -62,7 +64,7 @@ certificate cannot be obtained, the reason follows the table.`,
 
 func printHTTPRoutes(w io.Writer, routes []api.HTTPRoute) {
 	row(w, "HOST", "SERVICE", "TARGET", "READY", "TLS", "CERTIFICATE")
-	var problems []string
+	var problems, warnings []string
 	for _, r := range routes {
 		target := fmt.Sprintf("port %d", r.Port)
 		switch {
@@ -79,9 +81,15 @@ func printHTTPRoutes(w io.Writer, routes []api.HTTPRoute) {
 		case r.Error != "":
 			problems = append(problems, oneLine(r.Host+": "+r.Error))
 		}
+		if r.Warning != "" {
+			warnings = append(warnings, oneLine(r.Host+": "+r.Warning))
+		}
 	}
 	for _, problem := range slices.Compact(problems) {
 		fmt.Fprintln(w, "error:", problem)
+	}
+	for _, warning := range slices.Compact(warnings) {
+		fmt.Fprintln(w, "warning:", warning)
 	}
 }
 
@@ -95,6 +103,8 @@ func certificateState(r api.HTTPRoute) string {
 		return "pending"
 	case time.Now().After(r.NotAfter):
 		return "expired on " + date
+	case r.Warning != "":
+		return "expires on " + date + " (warning)"
 	default:
 		return "valid until " + date
 	}
@@ -151,7 +161,8 @@ func httpCACommand(docker command.Cli) *cobra.Command {
 		Use: "ca", Args: cli.NoArgs,
 		Short: "Print the certificate of the cluster's internal CA",
 		Long: `Print the root certificate of the cluster's internal certificate authority (CA) in
-PEM format. Clients need it to trust services with shoal.http.tls=internal.`,
+PEM format. Clients need it to trust services with shoal.http.tls=internal. During
+a rotation, the command prints the current root and then the new root.`,
 		Example: `  netctl http ca > ca.pem
   curl --cacert ca.pem https://shop.internal`,
 		RunE: func(cmd *cobra.Command, _ []string) error {

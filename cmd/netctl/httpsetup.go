@@ -28,7 +28,7 @@ type httpSetupFlags struct {
 	format, email, directory, directoryCA, dnsServer, eabKeyID, eabKeyFile string
 	addrs, trustedProxies, proxyProtocol                                   []string
 	httpPort, httpsPort                                                    uint16
-	acceptTerms, accessLog                                                 bool
+	acceptTerms, accessLog, replaceCertificates                            bool
 }
 
 func httpSetupCommand(docker command.Cli) *cobra.Command {
@@ -40,8 +40,11 @@ func httpSetupCommand(docker command.Cli) *cobra.Command {
 
 The command changes only the settings that you specify, and then prints all
 settings. An empty value resets --addr, --directory, --dns-server,
---proxy-protocol or --trusted-proxies. After a change of --directory, all ACME
-certificates are ordered again from the new CA.`,
+--proxy-protocol or --trusted-proxies.
+
+After a change of --directory, all ACME certificates are ordered again from the
+new CA. If that would replace valid certificates, the command changes nothing
+unless you add --replace-certificates.`,
 		Example: `  # Get certificates from Let's Encrypt
   netctl http setup --email you@example.com --accept-terms
 
@@ -69,6 +72,8 @@ certificates are ordered again from the new CA.`,
 	f.StringVar(&o.email, "email", "", "Contact address of the ACME account")
 	f.BoolVar(&o.acceptTerms, "accept-terms", false, "Accept the CA's terms of service, and create the account")
 	f.StringVar(&o.directory, "directory", "", "URL of the ACME directory (default: Let's Encrypt)")
+	f.BoolVar(&o.replaceCertificates, "replace-certificates", false,
+		"Confirm that a change of --directory replaces valid certificates")
 	f.StringVar(&o.directoryCA, "directory-ca", "", "PEM file with the root that verifies a private ACME server")
 	f.StringVar(&o.eabKeyID, "eab-key-id", "", "Key ID for external account binding")
 	f.StringVar(&o.eabKeyFile, "eab-key-file", "", "File with the HMAC key for external account binding")
@@ -105,7 +110,7 @@ func (o *httpSetupFlags) request(flags *pflag.FlagSet) (api.HTTPSetup, error) {
 		DNSServer:      ifChanged(flags, "dns-server", o.dnsServer), Email: ifChanged(flags, "email", o.email),
 		Directory: ifChanged(flags, "directory", o.directory), DirectoryCA: ifChanged(flags, "directory-ca", roots),
 		AccessLog: ifChanged(flags, "access-log", o.accessLog), AcceptTerms: o.acceptTerms,
-		EABKeyID: o.eabKeyID, EABKey: eabKey,
+		EABKeyID: o.eabKeyID, EABKey: eabKey, ReplaceCertificates: o.replaceCertificates,
 	}, errors.Join(rootsErr, keyErr)
 }
 
@@ -161,6 +166,12 @@ func printHTTPSettings(w io.Writer, s api.HTTPSettings) {
 	}
 	row(w, "ACME directory:", cmp.Or(s.ACME.Directory, "none (use --email and --accept-terms)"))
 	row(w, "Email:", cmp.Or(s.ACME.Email, "none"))
+	if s.ACME.KeyChange != "" {
+		row(w, "Last key change:", oneLine(s.ACME.KeyChange))
+	}
+	if len(s.NextInternalCA.Chain) > 0 {
+		row(w, "Internal CA:", "a rotation is in progress (finish it with `netctl http rotate-ca --finish`)")
+	}
 	row(w, "DNS server:", dnsServer)
 	row(w, "Ports:", fmt.Sprintf("%d (HTTP), %d (HTTPS)", plain, secure))
 	row(w, "Addresses:", cmp.Or(s.Addrs, "all"))

@@ -37,6 +37,10 @@ func (a *API) mountHTTP(rt *wire.Router) {
 	})
 	handle(http.MethodPost, "/settings", a.setUpHTTP)
 	handle(http.MethodPost, "/renew", a.renewCertificate)
+	handle(http.MethodGet, "/revocations", listRevocations)
+	handle(http.MethodPost, "/revoke", a.revokeCertificates)
+	handle(http.MethodPost, "/rotate-key", a.rotateAccountKey)
+	handle(http.MethodPost, "/rotate-ca", a.rotateInternalCA)
 	rt.Handle(http.MethodPost, "/shoal/ingress/subnets", a.onManager(a.extendIngress))
 }
 
@@ -64,7 +68,7 @@ func listHTTPRoutes(r *http.Request, v *store.View) (any, error) {
 					Host: name, Path: t.Path, Service: t.Service.Spec.Name, Port: t.Port, RedirectTo: site.RedirectTo,
 					Percent: 100 * float64(t.Share) / float64(max(total, 1)), ReadyTasks: status.RunningTasks,
 					DesiredTasks: status.DesiredTasks, TLS: site.TLS, NotAfter: cert.NotAfter, Error: cert.Error,
-					Renewing: cert.RenewNow,
+					Renewing: cert.RenewNow, Warning: cmp.Or(cert.Warning, cert.RevocationError()),
 				})
 			}
 		}
@@ -72,13 +76,13 @@ func listHTTPRoutes(r *http.Request, v *store.View) (any, error) {
 	return routes, nil
 }
 
+// showInternalCA returns the root, followed by the next root during a rotation.
 func showInternalCA(_ *http.Request, v *store.View) (any, error) {
-	root := v.Cluster().HTTP.InternalCA.Chain
-	if len(root) == 0 {
-		return nil, api.Errorf(api.NotFound, "the internal CA does not exist yet: it is created for the first service "+
-			"with the label %s=%s", labels.HTTPTLS, labels.TLSInternal)
+	settings := v.Cluster().HTTP
+	if len(settings.InternalCA.Chain) == 0 {
+		return nil, certs.ErrNoInternalCA
 	}
-	return struct{ Certificate string }{string(root)}, nil
+	return struct{ Certificate string }{string(settings.InternalCA.Chain) + string(settings.NextInternalCA.Chain)}, nil
 }
 
 func (a *API) renewCertificate(r *http.Request, _ *store.View) (any, error) {

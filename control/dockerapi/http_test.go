@@ -263,9 +263,12 @@ func TestHTTPRoutesShowNoKeys(t *testing.T) {
 	c.send(admin, "POST /shoal/http/renew?name=b.example", nil, "no service has the host name")
 	next := c.store.View().Cluster().Copy()
 	next.HTTP.InternalCA, next.HTTP.ACME.Key = pair, pair.Key
-	c.commit(api.Update(next), api.Create(&api.Certificate{ID: "c", Name: "a.example", KeyPair: pair, NotAfter: epoch}))
+	next.HTTP.NextInternalCA, next.HTTP.ACME.NextKey = pair, pair.Key
+	c.commit(api.Update(next), api.Create(&api.Certificate{ID: "c", Name: "a.example", KeyPair: pair, NotAfter: epoch,
+		Revocations: []api.Revocation{{KeyPair: pair}}}))
 	for _, request := range []string{"POST /shoal/http/renew?name=A.example.", "GET /shoal/http", "GET /shoal/http/ca",
-		"GET /shoal/http/settings", "POST /shoal/http/settings", "GET /swarm", "GET /info"} {
+		"GET /shoal/http/settings", "POST /shoal/http/settings", "GET /swarm", "GET /info",
+		"POST /shoal/http/revoke?name=a.example", "GET /shoal/http/revocations", "POST /shoal/http/rotate-ca"} {
 		got := c.send(admin, request, struct{}{}, "")
 		if strings.Contains(got, `"a2V5"`) || strings.Contains(got, `"key"`) { // JSON encodes bytes in base64
 			t.Errorf("%s shows a key: %s", request, got)

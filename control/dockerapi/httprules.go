@@ -157,6 +157,19 @@ func checkTLS(v *store.View, stack string, settings labels.HTTP) error {
 	return nil
 }
 
+// tlsWarnings returns a warning if clients may reject the certificate in the secret that an accepted spec selects.
+func tlsWarnings(v *store.View, spec *swarm.ServiceSpec) []string {
+	label, now := labels.HTTPOf(spec.Labels).TLS, time.Now()
+	if !strings.HasPrefix(label, labels.TLSSecret) {
+		return nil
+	}
+	pair, _, _ := certs.ReadSecret(now, label, v.TLSSecret(spec.Labels[api.LabelStack], label)) // see checkTLS
+	if warning := certs.ChainWarning(now, pair.Chain); warning != "" {
+		return []string{"label " + labels.HTTPTLS + ": " + warning}
+	}
+	return nil
+}
+
 func checkHostLimits(v *store.View, next *api.Service, names []string) error {
 	if !slices.ContainsFunc(names, func(name string) bool { return len(v.ServicesByHost(name)) == 0 }) {
 		return nil // the service adds no name

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/network"
 
@@ -33,6 +34,9 @@ func (a *API) setUpHTTP(r *http.Request, v *store.View) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := certs.CheckChangeOfCA(time.Now(), v, setup); err != nil {
+		return nil, err
+	}
 	before := settings.ACME
 	account, err := certs.SetUpAccount(r.Context(), before, setup)
 	if err != nil {
@@ -44,6 +48,9 @@ func (a *API) setUpHTTP(r *http.Request, v *store.View) (any, error) {
 		}
 		if !reflect.DeepEqual(settings.ACME, before) {
 			return nil, api.Errorf(api.Conflict, "another request changed the ACME account: run the command again")
+		}
+		if err := certs.CheckChangeOfCA(time.Now(), v, setup); err != nil { // an order may have completed meanwhile
+			return nil, err
 		}
 		settings.ACME = account
 		next := *v.Cluster()

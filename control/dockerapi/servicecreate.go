@@ -87,13 +87,13 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 	if err != nil {
 		return err
 	}
-	created := swarm.ServiceCreateResponse{ID: id, Warnings: slices.Concat(warnings, pin.warnings, specWarnings(&spec))}
-	return wire.WriteJSON(w, http.StatusCreated, created)
+	warnings = slices.Concat(warnings, pin.warnings, specWarnings(a.store().View(), &spec))
+	return wire.WriteJSON(w, http.StatusCreated, swarm.ServiceCreateResponse{ID: id, Warnings: warnings})
 }
 
-// specWarnings returns a warning for each part of an accepted spec that has no effect.
-func specWarnings(spec *swarm.ServiceSpec) []string {
-	warnings := append(nodeNetworkWarnings(spec), labels.Misspelled(spec.Labels)...)
+// specWarnings returns a warning for each part of an accepted spec that has no effect or may not work.
+func specWarnings(v *store.View, spec *swarm.ServiceSpec) []string {
+	warnings := slices.Concat(nodeNetworkWarnings(spec), labels.Misspelled(spec.Labels), tlsWarnings(v, spec))
 	constraints, _ := constraint.Parse(orchestrate.Constraints(&spec.TaskTemplate)) // the spec was validated
 	for _, c := range constraints {
 		if warning := c.Warning(); warning != "" {

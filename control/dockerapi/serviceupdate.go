@@ -62,7 +62,7 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
-	warnings = slices.Concat(warnings, pin.warnings, specWarnings(&spec))
+	warnings = slices.Concat(warnings, pin.warnings, specWarnings(a.store().View(), &spec))
 	return wire.WriteJSON(w, http.StatusOK, swarm.ServiceUpdateResponse{Warnings: warnings})
 }
 

@@ -69,7 +69,7 @@ func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]st
 // stepWarnings returns the warnings for the service of an applied step. docker/cli drops those of a new service.
 func (a *API) stepWarnings(step api.StackStep) (warnings []string) {
 	if s := a.store().View().ServiceByName(step.Name); s != nil && step.Kind == api.KindService {
-		for _, warning := range specWarnings(&s.Spec) {
+		for _, warning := range specWarnings(a.store().View(), &s.Spec) {
 			warnings = append(warnings, "service "+step.Name+": "+warning)
 		}
 		if warning := localvolumes.Warning(a.store().View(), s); warning != "" {

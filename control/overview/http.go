@@ -28,6 +28,7 @@ func (c *survey) http() {
 	for _, name := range settings.Names() {
 		if cert := c.view.Certificate(name); cert != nil && cert.UnusedSince.IsZero() {
 			c.certificate(cert, settings.TLS)
+			c.certificateWarnings(cert)
 		}
 		for _, other := range c.view.ServicesByHost(name) {
 			if !compared[other.ID] {
@@ -74,6 +75,19 @@ func (c *survey) certificate(cert *api.Certificate, tls string) {
 		return
 	}
 	c.add("/"+cert.Name, p)
+}
+
+// certificateWarnings reports the problems that do not depend on the certificate's expiry.
+func (c *survey) certificateWarnings(cert *api.Certificate) {
+	if cert.Warning != "" { // a notice, because the clients may trust a root that the managers do not know
+		c.add("/warning/"+cert.Name, Problem{Severity: Notice, Kind: KindCertificate, Since: cert.UpdatedAt,
+			Title: "Clients may reject the certificate of " + cert.Name, Reason: cert.Warning})
+	}
+	if reason := cert.RevocationError(); reason != "" {
+		c.add("/revocation/"+cert.Name, Problem{Severity: Error, Kind: KindCertificate, Since: cert.UpdatedAt,
+			Title: "A certificate of " + cert.Name + " could not be revoked", Reason: reason,
+			Advice: "Fix the cause. Shoal tries again automatically until that certificate expires."})
+	}
 }
 
 // tlsConflict reports that the TLS setting of another service overrides the service's own setting.

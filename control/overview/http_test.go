@@ -36,6 +36,12 @@ func TestHostNameProblems(t *testing.T) {
 			"error certificate for 10s: The certificate of a.example expires on 2026-01-16… | again in 336h0m0s"},
 		{"expired", func(w *world) { w.serve("acme", -1, "") },
 			"error certificate for 24h0m0s: The certificate of a.example has expired…"},
+		{"incomplete chain", func(w *world) { w.serve("acme", 16, ""); w.cert.Warning = "incomplete" },
+			"notice certificate …Clients may reject the certificate of a.example: incomplete… | again…"},
+		{"revocation failed", func(w *world) {
+			w.serve("acme", 16, "")
+			w.cert.Revocations = []api.Revocation{{Error: "timeout"}}
+		}, "error certificate …A certificate of a.example could not be revoked: timeout… | again…"},
 		{"unused", func(w *world) { w.serve("off", -1, ""); w.cert.UnusedSince = ago(5) }, ""},
 		{"overridden", func(w *world) {
 			w.serve("acme", 16, "")
