@@ -74,7 +74,8 @@ certificates from the internal CA. Clients without the new root then reject them
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&finish, "finish", false, "Sign all certificates with the new root, and discard the previous root")
+	cmd.Flags().BoolVar(&finish, "finish", false,
+		"Sign all certificates with the new root, and discard the previous root")
 	return cmd
 }
 

@@ -215,30 +215,41 @@ func register(ctx context.Context, a api.ACMEAccount, setup api.HTTPSetup, known
 		return a, err
 	}
 	defer s.transport.CloseIdleConnections()
-	contact := []string{"mailto:" + a.Email}
-	if a.URL == "" {
-		created, err := s.findAccount(ctx, s.account.PrivateKey)
-		// A CA never accepts the key of a deactivated account again. A key that has lost its account may come from a
-		// backup, and may have been replaced because it was stolen.
-		if errors.Is(err, errDeactivated) || errors.Is(err, errUnknownKey) && known {
-			s.account.PrivateKey, a.Key = newKey()
-		}
-		if err != nil {
-			if created, err = s.createAccount(ctx, s.account.PrivateKey, a.Email, setup); err != nil {
-				return a, err
-			}
-		}
-		if a.Thumbprint, err = s.account.Thumbprint(); err != nil {
+	if a.URL != "" {
+		return a, s.setContact(ctx, a.URL, a.Email)
+	}
+	account, err := s.findAccount(ctx, s.account.PrivateKey)
+	if err == nil {
+		err = s.setContact(ctx, account.Location, a.Email)
+		// step-ca finds the account of another provisioner, but then rejects its requests.
+		switch problem, _ := errors.AsType[acme.Problem](err); {
+		case problem.Type == acme.ProblemTypeUnauthorized:
+			err = errDeactivated
+		case len(account.Contact) == 0 || account.Contact[0] == "mailto:"+a.Email: // some servers store no contact
+			err = nil
+		case err != nil:
 			return a, err
 		}
-		a.URL = created.Location
-		if len(created.Contact) == 0 || created.Contact[0] == contact[0] { // some servers store no contact
-			return a, nil
+	}
+	// A CA never accepts the key of a deactivated account again. A key that has lost its account may come from a
+	// backup, and may have been replaced because it was stolen.
+	if errors.Is(err, errDeactivated) || errors.Is(err, errUnknownKey) && known {
+		s.account.PrivateKey, a.Key = newKey()
+	}
+	if err != nil {
+		if account, err = s.createAccount(ctx, s.account.PrivateKey, a.Email, setup); err != nil {
+			return a, err
 		}
 	}
-	_, err := s.client.UpdateAccount(ctx,
-		acme.Account{PrivateKey: s.account.PrivateKey, Location: a.URL, Contact: contact})
+	a.URL = account.Location
+	a.Thumbprint, err = s.account.Thumbprint()
 	return a, err
+}
+
+func (s *session) setContact(ctx context.Context, accountURL, email string) error {
+	_, err := s.client.UpdateAccount(ctx,
+		acme.Account{PrivateKey: s.account.PrivateKey, Location: accountURL, Contact: []string{"mailto:" + email}})
+	return err
 }
 
 // createAccount returns the key's existing account unchanged if it has one.

@@ -147,7 +147,8 @@ func TestEncodingsOfTheEABKey(t *testing.T) {
 	s.must(s.ca.Store.AddExternalAccountKeyByID("id", base64.RawURLEncoding.EncodeToString(key)))
 	for text, valid := range map[string]bool{
 		base64.RawURLEncoding.EncodeToString(key): true, base64.URLEncoding.EncodeToString(key) + "\r\n": true,
-		base64.StdEncoding.EncodeToString(key): true, base64.StdEncoding.EncodeToString(key[1:]): false, "key: a": false,
+		base64.StdEncoding.EncodeToString(key): true, base64.StdEncoding.EncodeToString(key[1:]): false,
+		"key: a": false,
 	} {
 		_, err := SetUpAccount(s.Context(), api.ACMEAccount{}, api.HTTPSetup{Email: new("a@example.com"),
 			AcceptTerms: true, Directory: &s.ca.Directory, DirectoryCA: new(string(s.ca.DirectoryCA)), EABKeyID: "id",

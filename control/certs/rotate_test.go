@@ -155,6 +155,25 @@ func TestRegisteringAgainClearsFailures(t *testing.T) {
 	}
 }
 
+func TestAccountOfAnotherDirectory(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.settle(time.Now())
+	previous := s.account()
+	previous.Directory += "-other"
+	for _, usable := range []bool{true, false} {
+		if !usable { // as between two provisioners of step-ca
+			s.ca.Fail(certstest.UpdateAccount, http.StatusUnauthorized)
+		}
+		account, err := SetUpAccount(s.Context(), previous, api.HTTPSetup{AcceptTerms: true,
+			Directory: &s.ca.Directory, DirectoryCA: new(string(s.ca.DirectoryCA))})
+		s.must(err)
+		if (account.URL == previous.URL) != usable {
+			t.Errorf("the account was %s and is %s", previous.URL, account.URL)
+		}
+	}
+}
+
 // A CA that requires an external account binding rejects the leader's registration.
 func TestSetupCompletesAKeyChange(t *testing.T) {
 	t.Parallel()
@@ -238,6 +257,29 @@ func TestChangeOfCANeedsConfirmation(t *testing.T) {
 		w.settle(noon)
 		if (w.cert().Warning != "") != (c.issuer == staging) {
 			t.Errorf("%s: the warning is %q", name, w.cert().Warning)
+		}
+	}
+}
+
+// An older leader would not complete the requests, and would forget the new keys.
+func TestRotationsRequireUpgradedManagers(t *testing.T) {
+	w := newWorld(t)
+	w.deploy("shop", labels.TLSInternal)
+	w.settle(noon)
+	w.edit(func(c *api.Certificate) { c.Issuer = plannedAccount.Directory })
+	old := *w.store.View().Cluster()
+	old.ClusterVersion.Managers = api.HTTPVersion
+	w.commit(api.Update(&old))
+	withKey, withRoot := *w.store.View().Cluster(), *w.store.View().Cluster()
+	revoked, err := RequestRevocation(noon, host, w.cert(), false)
+	w.must(err)
+	withKey.HTTP.ACME, err = RequestKeyChange(plannedAccount)
+	w.must(err)
+	withRoot.HTTP, err = RotateInternalCA(noon, &withRoot, false)
+	w.must(err)
+	for _, o := range []api.Object{revoked, &withKey, &withRoot} {
+		if err := w.propose(t.Context(), []api.Op{api.Update(o)}); api.KindOf(err) != api.Unavailable {
+			t.Errorf("storing a %s returns %v", o.ObjectKind(), err)
 		}
 	}
 }

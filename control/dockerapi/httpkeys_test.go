@@ -39,7 +39,8 @@ func TestOnlyAdminsReplaceKeys(t *testing.T) {
 	reader := access.Caller{UserSpec: api.UserSpec{Name: "rita", Role: api.RoleReader}}
 	for _, route := range access.Routes() {
 		for _, caller := range []access.Caller{shopUser, reader} {
-			if strings.HasPrefix(route, "POST /shoal/http/") && caller.CheckRoute(route, access.RuleOf(route, nil)) == nil {
+			allowed := caller.CheckRoute(route, access.RuleOf(route, nil)) == nil
+			if allowed && strings.HasPrefix(route, "POST /shoal/http/") {
 				t.Errorf("a %s may call %s", caller.Role, route)
 			}
 		}
@@ -89,7 +90,9 @@ func TestKeyRotationDoesNotEndWithAnEarlierKey(t *testing.T) {
 	for { // the leader's part
 		changed := c.store.Changed(api.KindCluster)
 		if a := c.store.View().Cluster().HTTP.ACME; len(a.NextKey) > 0 && a.KeyChange == "" {
-			c.editHTTP(func(s *api.HTTPSettings) { s.ACME.Key, s.ACME.NextKey, s.ACME.KeyChange = a.NextKey, nil, "done" })
+			c.editHTTP(func(s *api.HTTPSettings) {
+				s.ACME.Key, s.ACME.NextKey, s.ACME.KeyChange = a.NextKey, nil, "done"
+			})
 		}
 		select {
 		case <-changed:

@@ -186,8 +186,12 @@ func (c *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if len(failures) > 0 {
 		w.Header().Set("Content-Type", "application/problem+json")
 		w.WriteHeader(failures[0])
+		kind := "malformed"
+		if failures[0] == http.StatusUnauthorized {
+			kind = "unauthorized"
+		}
 		_, _ = fmt.Fprintf(w, // the client may have disconnected
-			`{"type":"urn:ietf:params:acme:error:malformed","detail":%q}`, http.StatusText(failures[0]))
+			`{"type":"urn:ietf:params:acme:error:%s","detail":%q}`, kind, http.StatusText(failures[0]))
 		return
 	}
 	if step == NewOrder && retryAfter > 0 {
