@@ -129,7 +129,7 @@ func TestStuckOrderIsReplaced(t *testing.T) {
 			s.renew()
 		} else {
 			i.jobTimeout *= 2
-			for s.cert().Order.URL != "" && i.jobTimeout < time.Minute {
+			for s.cert().Order.URL != "" && i.jobTimeout < 10*time.Second {
 				s.repeat(i)
 				i.jobTimeout *= 2
 			}
