@@ -97,7 +97,7 @@ func (w *Request) ApplyImage(image runtime.Image) (err error) {
 		}
 		w.Spec.Args = nil
 	}
-	return validate.ForeignLabels("standalone container", ownLabels(w.Config.Labels, image.Labels))
+	return checkLabels(ownLabels(w.Config.Labels, image.Labels))
 }
 
 // Warnings describes the options that have no effect but are too common to reject. It never returns nil.
