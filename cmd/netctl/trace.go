@@ -45,6 +45,8 @@ that decides and the entry that would allow the connection.
 
 With a URL, the command follows a request through the HTTP proxy instead. It
 checks the DNS name, the certificate, the route, the tasks and the packet paths.
+It also names clients that are at their connection limit. After a request has
+failed on the node, it tells whether the label shoal.http.protocol is wrong.
 
 A packet can have several possible paths, for example one for each task of a
 service. The exit code is 0 if the packet would arrive on all of them. With

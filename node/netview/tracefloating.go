@@ -90,8 +90,7 @@ func (t *urlTrace) enterAtHolder(ctx context.Context, q url.Values) bool {
 			t.out = there
 			return false
 		}
-		t.out.Notes = append(t.out.Notes, fmt.Sprintf("the trace enters at %s, because querying the holder failed: %v",
-			t.out.Node, err))
+		t.note("the trace enters at %s, because querying the holder failed: %v", t.out.Node, err)
 	}
 	t.pass("address", "%s", f.describe())
 	return true

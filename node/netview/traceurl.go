@@ -15,6 +15,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/certs"
@@ -26,10 +28,12 @@ import (
 
 const (
 	lookupTimeout = 2 * time.Second
-	// recentFailure is how long a trace mentions the last failed request.
-	recentFailure = 10 * time.Minute
 	// tracedUpstreams limits the tasks to which a trace shows the packet path.
 	tracedUpstreams = 16
+	// healthPath is the health check for load balancers, which the proxy serves for any host name.
+	healthPath = "/.well-known/shoal/health"
+	// challengePath contains the ACME challenges, which the proxy serves for the names that use ACME.
+	challengePath = "/.well-known/acme-challenge/"
 )
 
 // urlTrace follows one request through this node's proxy.
@@ -42,6 +46,9 @@ type urlTrace struct {
 	// entry is the floating address among them that this node holds.
 	resolved []netip.Addr
 	entry    netip.Addr
+	// direct is set if the URL's host resolves to a node or a floating address.
+	direct bool
+	stats  httpproxy.Stats
 }
 
 func (t *urlTrace) pass(step, format string, args ...any) {
@@ -50,6 +57,15 @@ func (t *urlTrace) pass(step, format string, args ...any) {
 
 func (t *urlTrace) fail(step, format string, args ...any) {
 	t.out.Checks = append(t.out.Checks, Check{Step: step, Failed: true, Detail: fmt.Sprintf(format, args...)})
+}
+
+func (t *urlTrace) note(format string, args ...any) {
+	t.out.Notes = append(t.out.Notes, fmt.Sprintf(format, args...))
+}
+
+// expectsBalancer reports whether the cluster is set up for a load balancer or CDN.
+func (t *urlTrace) expectsBalancer() bool {
+	return len(t.Cluster.HTTP.TrustedProxies)+len(t.Cluster.HTTP.ProxyProtocol) > 0
 }
 
 // traceURL explains how this node's proxy would serve the URL in the query. It sends nothing but a DNS query for a
@@ -67,18 +83,39 @@ func (s *Sources) traceURLIn(ctx context.Context, q url.Values, kernel observed)
 	if err != nil || target.Scheme != "http" && target.Scheme != "https" {
 		return Route{}, api.Errorf(api.Invalid, "invalid URL: use the form https://shop.example.com/path")
 	}
+	path := httpproxy.NormalizePath(cmp.Or(target.EscapedPath(), "/"))
 	name, err := labels.ParseHostName(target.Hostname())
-	if err != nil {
+	if path == healthPath {
+		name = target.Host
+	} else if err != nil {
 		return Route{}, api.Errorf(api.Invalid, "%w", err)
 	}
-	path := httpproxy.NormalizePath(cmp.Or(target.EscapedPath(), "/"))
 	t := &urlTrace{Sources: s, kernel: kernel, proxy: s.Syncer.Desired().Proxy, out: Route{
 		Node: s.node(s.NodeID), From: "outside", To: target.Scheme + "://" + name + path, Protocol: target.Scheme}}
+	if t.Nodes[t.NodeID] != nil && !t.Nodes[t.NodeID].RunsProxy() {
+		t.fail("proxy", "node %s has the label %s=off: select another node with --node", t.out.Node, labels.HTTPNode)
+		return t.out, nil
+	}
+	if path == healthPath {
+		t.checkHealth(ctx, target)
+		return t.out, nil
+	}
 	site := t.checkName(ctx, name)
 	if site == nil || !t.enterAtHolder(ctx, q) {
 		return t.out, nil
 	}
+	if t.expectsBalancer() && !t.direct {
+		target = t.passBalancer(name, site, target)
+	}
 	t.checkProxy(ctx, target)
+	if site.ACME && strings.HasPrefix(path, challengePath) {
+		t.pass("route", "the proxy responds to ACME challenges itself")
+		return t.out, nil
+	}
+	if len(t.Cluster.HTTP.ProxyProtocol) > 0 {
+		t.pass("proxy", "connections from %v must start with a PROXY protocol header, or they receive status 400",
+			t.Cluster.HTTP.ProxyProtocol)
+	}
 	if site.TLS || target.Scheme == "https" {
 		t.checkCertificate(name, site)
 	}
@@ -95,12 +132,33 @@ func (s *Sources) traceURLIn(ctx context.Context, q url.Values, kernel observed)
 	return t.out, nil
 }
 
+// checkHealth explains the response to a load balancer's health check.
+func (t *urlTrace) checkHealth(ctx context.Context, target *url.URL) {
+	if t.proxy == nil {
+		t.fail("proxy", "node %s runs no proxy, because no service has the label %s", t.out.Node, labels.HTTPHost)
+		return
+	}
+	t.checkProxy(ctx, target)
+	if node := t.Nodes[t.NodeID]; node != nil && node.Spec.Availability == swarm.NodeAvailabilityDrain {
+		t.fail("route", "the health check fails, because node %s is drained", t.out.Node)
+		return
+	}
+	t.pass("route", "the proxy responds to the health check itself")
+}
+
+// passBalancer returns the URL with which a load balancer reaches the proxy. The port in the client's URL belongs to
+// the load balancer, which must also terminate TLS for a site without a certificate.
+func (t *urlTrace) passBalancer(name string, site *httpproxy.Site, target *url.URL) *url.URL {
+	inner := &url.URL{Scheme: target.Scheme, Host: name}
+	if !site.TLS && target.Scheme == "https" {
+		t.pass("certificate", "%s has the label %s=off, so the load balancer must terminate TLS", name, labels.HTTPTLS)
+		inner.Scheme = "http"
+	}
+	return inner
+}
+
 // checkName returns the name's site, or nil if this node does not serve the name.
 func (t *urlTrace) checkName(ctx context.Context, name string) *httpproxy.Site {
-	if t.Nodes[t.NodeID] != nil && !t.Nodes[t.NodeID].RunsProxy() {
-		t.fail("proxy", "node %s has the label %s=off: select another node with --node", t.out.Node, labels.HTTPNode)
-		return nil
-	}
 	if t.proxy == nil || t.proxy.Config.Sites[name] == nil {
 		t.fail("name", "no service has the host name %s: add the label %s, or see `netctl http ls`", name,
 			labels.HTTPHost)
@@ -111,14 +169,23 @@ func (t *urlTrace) checkName(ctx context.Context, name string) *httpproxy.Site {
 	addrs, err := certs.Resolver(t.Cluster.HTTP).LookupNetIP(ctx, "ip", name+".")
 	if err != nil { // clients may use other DNS servers, so this is no failure
 		t.pass("name", "the proxy serves %s", name)
-		t.out.Notes = append(t.out.Notes, "this node cannot resolve "+name+": check the DNS record, and the DNS "+
-			"server in `netctl http setup`")
+		t.note("this node cannot resolve %s: check the DNS record, and the DNS server in `netctl http setup`", name)
 		return t.proxy.Config.Sites[name]
 	}
+	t.describeAddrs(name, addrs)
+	return t.proxy.Config.Sites[name]
+}
+
+// describeAddrs names the owner of each address of a host name.
+func (t *urlTrace) describeAddrs(name string, addrs []netip.Addr) {
 	t.resolved = addrs
+	foreign := "not a node's advertised address"
+	if t.expectsBalancer() {
+		foreign = "assumed to be a load balancer or CDN"
+	}
 	var described []string
 	for _, addr := range addrs[:min(len(addrs), tracedUpstreams)] {
-		owner := "not a node's advertised address"
+		owner := foreign
 		for id, n := range t.Nodes {
 			if n.DataPathAddr == addr.Unmap() || n.Status.Addr == addr.Unmap().String() {
 				owner = "node " + t.node(id)
@@ -127,14 +194,14 @@ func (t *urlTrace) checkName(ctx context.Context, name string) *httpproxy.Site {
 		if a := t.floatingWith(addr); a != nil {
 			owner = "floating address " + a.Spec.Name
 		}
+		t.direct = t.direct || owner != foreign
 		described = append(described, fmt.Sprintf("%s (%s)", addr.Unmap(), owner))
 	}
 	slices.Sort(described)
 	t.pass("name", "%s resolves to %s", name, strings.Join(described, ", "))
-	return t.proxy.Config.Sites[name]
 }
 
-// checkProxy traces the client's packet from the node's address to the proxy.
+// checkProxy traces the client's packet from the node's address to the proxy, and reads the proxy's counters.
 func (t *urlTrace) checkProxy(ctx context.Context, target *url.URL) {
 	port := t.proxy.Config.Settings.HTTPPort
 	if target.Scheme == "https" {
@@ -164,6 +231,14 @@ func (t *urlTrace) checkProxy(ctx context.Context, target *url.URL) {
 	default:
 		t.pass("proxy", "node %s forwards %s to its proxy", t.out.Node, at)
 	}
+	if t.Proxy == nil {
+		return
+	}
+	var err error
+	if t.stats, err = t.Proxy.Stats(); err != nil {
+		t.fail("proxy", "%v", err)
+	}
+	t.noteLimitedClients()
 }
 
 func (t *urlTrace) checkCertificate(name string, site *httpproxy.Site) {
@@ -180,7 +255,8 @@ func (t *urlTrace) checkCertificate(name string, site *httpproxy.Site) {
 		reason = cmp.Or(cmp.Or(t.Manager.Certificate(name), &api.Certificate{}).Error, "it is being ordered")
 	}
 	if block == nil {
-		t.fail("certificate", "the proxy has no certificate for %s: %s", name, reason)
+		t.fail("certificate", "the proxy has no certificate for %s, so clients receive the self-signed "+
+			"\"Shoal default certificate\": %s", name, reason)
 		return
 	}
 	switch leaf, err := x509.ParseCertificate(block.Bytes); {
@@ -244,23 +320,14 @@ func (t *urlTrace) checkTasks(ctx context.Context, pool *httpproxy.Pool) (ready 
 	} else if service := t.Services[pool.ServiceID]; service != nil {
 		t.fail("task", "%s", t.explainNoBackend(ctx, service))
 	}
-	if t.Proxy == nil {
-		return ready
-	}
-	stats, err := t.Proxy.Stats()
-	if failure := stats.Services[pool.ServiceID].LastFailure; err != nil {
-		t.fail("proxy", "%v", err)
-	} else if failure != nil && time.Since(failure.At) < recentFailure {
-		t.out.Notes = append(t.out.Notes, fmt.Sprintf("a request to %s failed %s ago: %q", pool.Service,
-			time.Since(failure.At).Round(time.Second), failure.Error))
-	}
+	t.checkProtocol(pool)
 	return ready
 }
 
 // tracePackets adds the paths from the proxy to the upstreams.
 func (t *urlTrace) tracePackets(ctx context.Context, upstreams []netip.AddrPort) {
 	if len(upstreams) > tracedUpstreams {
-		t.out.Notes = append(t.out.Notes, fmt.Sprintf("only the first %d tasks were traced", tracedUpstreams))
+		t.note("only the first %d tasks were traced", tracedUpstreams)
 		upstreams = upstreams[:tracedUpstreams]
 	}
 	w := &tracer{s: t.Sources, packet: trace.Packet{Node: t.out.Node, Namespace: t.proxy.Namespace, Protocol: lb.TCP},

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/net/dns/dnsmessage"
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
@@ -107,8 +108,8 @@ func chainUntil(t *testing.T, notAfter time.Time) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
-// emptyDNS starts a DNS server that knows no name.
-func emptyDNS(t *testing.T) netip.AddrPort {
+// startDNS starts a DNS server that resolves every name to an IPv4 address, or no name if the address is not valid.
+func startDNS(t *testing.T, addr netip.Addr) netip.AddrPort {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	failOn(t, err)
 	t.Cleanup(func() { failOn(t, socket.Close()) })
@@ -118,8 +119,22 @@ func emptyDNS(t *testing.T) netip.AddrPort {
 			if err != nil {
 				return
 			}
-			message[2], message[3] = 0x81, 0x83 // a response with the code NXDOMAIN
-			if _, err := socket.WriteToUDP(message[:size], client); err != nil {
+			var m dnsmessage.Message
+			if m.Unpack(message[:size]) != nil {
+				return
+			}
+			m.Response, m.RecursionAvailable = true, true
+			if q := m.Questions[0]; !addr.IsValid() {
+				m.RCode = dnsmessage.RCodeNameError
+			} else if q.Type == dnsmessage.TypeA {
+				m.Answers = []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class},
+					Body: &dnsmessage.AResource{A: addr.As4()}}}
+			}
+			response, err := m.Pack()
+			if err != nil {
+				return
+			}
+			if _, err := socket.WriteToUDP(response, client); err != nil {
 				return
 			}
 		}
@@ -127,11 +142,12 @@ func emptyDNS(t *testing.T) netip.AddrPort {
 	return netip.MustParseAddrPort(socket.LocalAddr().String())
 }
 
-func newWebNode(t *testing.T) *webNode {
+// newWebNode adds the pairs of names and values in webLabels to the labels of the service web.
+func newWebNode(t *testing.T, webLabels ...string) *webNode {
 	s, _ := cluster(t)
 	valid := chainUntil(t, time.Now().Add(time.Hour))
 	n := &webNode{Sources: s, taskPort: 80, chains: map[string][]byte{"shop.test": valid, "idle.test": valid}}
-	s.Proxy, s.Peers, s.Cluster.HTTP.DNSServer = n, n, emptyDNS(t)
+	s.Proxy, s.Peers, s.Cluster.HTTP.DNSServer = n, n, startDNS(t, netip.Addr{})
 	ingress := &api.Network{VNI: 4096}
 	ingress.ID, ingress.Spec.Name, ingress.Spec.Ingress = "ingress", "ingress", true
 	ingress.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{
@@ -141,6 +157,9 @@ func newWebNode(t *testing.T) *webNode {
 		service := &api.Service{}
 		service.ID, service.Spec.Name, service.Spec.Labels = name, name, map[string]string{labels.HTTPHost: host}
 		s.Services[name] = service
+	}
+	for pair := range slices.Chunk(webLabels, 2) {
+		s.Services["web"].Spec.Labels[pair[0]] = pair[1]
 	}
 	task, table := netip.MustParseAddr("10.0.0.3"), endpoint.New("n1", 1)
 	table.Merge(endpoint.Delta{Records: []endpoint.Record{endpoint.New("n2", 1).Set("t1", endpoint.Value{
@@ -180,7 +199,7 @@ func TestTraceURL(t *testing.T) {
 		"refused port": {shop, func(n *webNode) { n.taskPort = 81 },
 			"task: the connection to host2/web.1 at 10.0.0.3:80"},
 		"no certificate": {shop, func(n *webNode) { n.chains = nil },
-			"certificate: the proxy has no certificate for shop.test"},
+			"certificate: the proxy has no certificate for shop.test, so clients receive the self-signed"},
 		"expired": {shop, func(n *webNode) { n.chains["shop.test"] = chainUntil(t, time.Unix(0, 0)) },
 			"certificate: expired on 1970-01-01"},
 		"node without proxy": {shop,
