@@ -103,7 +103,7 @@ func TestProxyProtocol(t *testing.T) {
 		}
 	}
 	r.setSite(shop, Site{TLS: true, ACME: true}) // the leader's check of a name can bypass the load balancer
-	expect(t, respondsTo(r.connect(peer{from: 9}), getOf(shop, challengePrefix+strings.Repeat("a", 22))), "200 ")
+	expect(t, respondsTo(r.connect(peer{from: 9}), getOf(shop, ChallengePath+strings.Repeat("a", 22))), "200 ")
 	// Neither another peer nor a client of the load balancer can send a header.
 	for _, p := range []peer{{from: 2, header: header1}, {from: 9, header: header1 + header1}} {
 		expect(t, respondsTo(r.connect(p), getOf("plain.test", "/")), "400 ")
@@ -200,7 +200,7 @@ func TestServerNameAndHost(t *testing.T) {
 		{1, "", shop, "/", "421 "}, {1, "unknown.test", shop, "/", "421 "},
 		{9, "", shop, "/", "200 web"}, {9, "origin.test", shop, "/", "200 web"}, {9, shop, "new.test", "/", "200 web"},
 		// A CDN has redirected the CA to HTTPS.
-		{1, "new.test", "new.test", challengePrefix + token, "200 " + token + ".thumb"},
+		{1, "new.test", "new.test", ChallengePath + token, "200 " + token + ".thumb"},
 		{1, "new.test", "new.test", "/", "503 503 Service Unavailable: the host name has no certificate yet"},
 	} {
 		c := r.connect(peer{from: test.from, tls: true, serverName: test.serverName})

@@ -20,7 +20,7 @@ func TestRouting(t *testing.T) {
 		Site{TLS: true, ACME: true, Routes: []Route{to("", "web"), to("/api", "api"), to("/old", "stopped")}})
 	r.setSite("www.test", Site{TLS: true, ACME: true, RedirectTo: shop})
 	r.setSite("plain.test", Site{Routes: []Route{to("/.well-known", "web"), to("/docs", "web")}})
-	token := challengePrefix + strings.Repeat("a", 22)
+	token := ChallengePath + strings.Repeat("a", 22)
 	for url, want := range map[string]string{
 		"https://shop.test/a?b=%zz;c":          "200 web /a?b=%zz;c",
 		"https://SHOP.test.:443/?":             "200 web /?",

@@ -13,16 +13,24 @@ const HealthPath = "/.well-known/shoal/health"
 
 func (x *exchange) answerHealthCheck(current *state) {
 	x.Header().Set("Cache-Control", "no-store")
-	switch {
-	case current.Settings.Drained:
-		x.reject(http.StatusServiceUnavailable, "the node is drained")
-	case current.lacksCertificates():
-		x.reject(http.StatusServiceUnavailable, "the node has not received the certificates from a manager")
-	case current.isCutOff():
-		x.reject(http.StatusServiceUnavailable, "the node cannot reach any task")
-	default:
-		x.respond(http.StatusOK, "ok\n")
+	if reason := current.unhealthy(); reason != "" {
+		x.reject(http.StatusServiceUnavailable, reason)
+		return
 	}
+	x.respond(http.StatusOK, "ok\n")
+}
+
+// unhealthy returns why load balancers should not use the node, or "".
+func (s *state) unhealthy() string {
+	switch {
+	case s.Settings.Drained:
+		return "the node is drained"
+	case s.lacksCertificates():
+		return "the node has not received the certificates from a manager"
+	case s.isCutOff():
+		return "the node cannot reach any task"
+	}
+	return ""
 }
 
 // lacksCertificates is false while a new name waits for its first certificate, because the CA must reach the node.

@@ -185,7 +185,8 @@ func containsSegments(loose, routePath string) bool {
 	return len(wanted) == 0
 }
 
-const challengePrefix = "/.well-known/acme-challenge/"
+// ChallengePath contains the ACME challenges, which the proxy answers for the names that use ACME.
+const ChallengePath = "/.well-known/acme-challenge/"
 
 // validToken reports whether the proxy may repeat an ACME token in a response. A token has at least 128 bits.
 func validToken(token string) bool {

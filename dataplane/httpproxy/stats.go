@@ -77,6 +77,8 @@ type Stats struct {
 	DroppedLogLines uint64
 	// Limited lists the clients that have as many connections as one client may have.
 	Limited []LimitedClient `json:",omitempty"`
+	// Unhealthy is the reason why the health check fails.
+	Unhealthy string `json:",omitempty"`
 }
 
 // LimitedClient is a client whose next connection will be rejected.
@@ -132,7 +134,7 @@ func (s *Server) Stats() Stats {
 			"request_limit": s.rejected.requests.Load(), "stalled": s.rejected.stalled.Load(),
 			"proxy_protocol": s.rejected.proxyHeader.Load(),
 		},
-		Limited: s.clients.limited(),
+		Limited: s.clients.limited(), Unhealthy: current.unhealthy(),
 	}
 	for _, p := range current.Pools {
 		c := current.counters[p.ServiceID]

@@ -24,10 +24,9 @@ var (
 	http2Response = regexp.MustCompile(`malformed HTTP response "\\x00\\x00(\\x..|\\.|.)\\x04\\x00`)
 	// http1Response matches text that was read as the length of an HTTP/2 frame.
 	http1Response = regexp.MustCompile(`http2: frame too large`)
-	// noResponse matches a connection that ended before the proxy read from it. About one request in ten fails like
-	// this if the protocols differ, but so does a request to an application that crashes.
-	noResponse = regexp.MustCompile(`^(read|write) tcp|connection broken: (read|write)|EOF$|readLoopPeekFailLocked|` +
-		`closed (an )?idle connection|client conn could not be established`)
+	// noResponse matches a connection that ended before the proxy read from it. Some requests fail like this if
+	// the protocols differ, but so does a request to an application that crashes.
+	noResponse = regexp.MustCompile(`^(read|write) tcp|EOF$|closed an idle connection|conn could not be established`)
 )
 
 // noteLimitedClients names the clients whose next connection the proxy rejects. That is no failure, because the trace

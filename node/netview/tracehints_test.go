@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
 	"google.golang.org/grpc"
 
 	"shoal/control/api/labels"
@@ -181,12 +180,10 @@ func TestTracePathsOfTheProxy(t *testing.T) {
 	n := newWebNode(t)
 	n.Cluster.HTTP.ProxyProtocol = []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}
 	n.chains = nil
-	checkTrace(t, n, "http://shop.test"+challengePath+"token", "!FAILED", "!PROXY", "ACME challenges itself")
+	checkTrace(t, n, "http://shop.test"+httpproxy.ChallengePath+"token", "!FAILED", "!PROXY", "ACME challenges itself")
 	for _, host := range []string{"http://shop.test", "https://other.test", "http://192.0.2.1"} {
-		checkTrace(t, n, host+healthPath, "!FAILED", "!PROXY", "health check itself")
+		checkTrace(t, n, host+httpproxy.HealthPath, "!FAILED", "!PROXY", "health check itself")
 	}
-	drained := *n.Nodes["n1"]
-	drained.Spec.Availability = swarm.NodeAvailabilityDrain
-	n.Nodes["n1"] = &drained
-	checkTrace(t, n, "http://shop.test"+healthPath, "route FAILED the health check fails")
+	n.stats.Unhealthy = "the node is drained"
+	checkTrace(t, n, "http://shop.test"+httpproxy.HealthPath, "route FAILED the health check fails, because the node is")
 }

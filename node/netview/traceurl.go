@@ -15,8 +15,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/certs"
@@ -30,10 +28,6 @@ const (
 	lookupTimeout = 2 * time.Second
 	// tracedUpstreams limits the tasks to which a trace shows the packet path.
 	tracedUpstreams = 16
-	// healthPath is the health check for load balancers, which the proxy serves for any host name.
-	healthPath = "/.well-known/shoal/health"
-	// challengePath contains the ACME challenges, which the proxy serves for the names that use ACME.
-	challengePath = "/.well-known/acme-challenge/"
 )
 
 // urlTrace follows one request through this node's proxy.
@@ -85,7 +79,7 @@ func (s *Sources) traceURLIn(ctx context.Context, q url.Values, kernel observed)
 	}
 	path := httpproxy.NormalizePath(cmp.Or(target.EscapedPath(), "/"))
 	name, err := labels.ParseHostName(target.Hostname())
-	if path == healthPath {
+	if path == httpproxy.HealthPath {
 		name = target.Host
 	} else if err != nil {
 		return Route{}, api.Errorf(api.Invalid, "%w", err)
@@ -96,7 +90,7 @@ func (s *Sources) traceURLIn(ctx context.Context, q url.Values, kernel observed)
 		t.fail("proxy", "node %s has the label %s=off: select another node with --node", t.out.Node, labels.HTTPNode)
 		return t.out, nil
 	}
-	if path == healthPath {
+	if path == httpproxy.HealthPath {
 		t.checkHealth(ctx, target)
 		return t.out, nil
 	}
@@ -108,7 +102,7 @@ func (s *Sources) traceURLIn(ctx context.Context, q url.Values, kernel observed)
 		target = t.passBalancer(name, site, target)
 	}
 	t.checkProxy(ctx, target)
-	if site.ACME && strings.HasPrefix(path, challengePath) {
+	if site.ACME && strings.HasPrefix(path, httpproxy.ChallengePath) {
 		t.pass("route", "the proxy responds to ACME challenges itself")
 		return t.out, nil
 	}
@@ -139,8 +133,8 @@ func (t *urlTrace) checkHealth(ctx context.Context, target *url.URL) {
 		return
 	}
 	t.checkProxy(ctx, target)
-	if node := t.Nodes[t.NodeID]; node != nil && node.Spec.Availability == swarm.NodeAvailabilityDrain {
-		t.fail("route", "the health check fails, because node %s is drained", t.out.Node)
+	if t.stats.Unhealthy != "" {
+		t.fail("route", "the health check fails, because %s", t.stats.Unhealthy)
 		return
 	}
 	t.pass("route", "the proxy responds to the health check itself")
@@ -255,8 +249,8 @@ func (t *urlTrace) checkCertificate(name string, site *httpproxy.Site) {
 		reason = cmp.Or(cmp.Or(t.Manager.Certificate(name), &api.Certificate{}).Error, "it is being ordered")
 	}
 	if block == nil {
-		t.fail("certificate", "the proxy has no certificate for %s, so clients receive the self-signed "+
-			"\"Shoal default certificate\": %s", name, reason)
+		t.fail("certificate", "the proxy has no certificate for %s, so clients receive the self-signed %q: %s",
+			name, httpproxy.DefaultCertificateName, reason)
 		return
 	}
 	switch leaf, err := x509.ParseCertificate(block.Bytes); {
@@ -282,6 +276,14 @@ func (t *urlTrace) checkRoute(ctx context.Context, name string, site *httpproxy.
 		}
 		t.fail("route", "%v: the paths of %s are %s", err, name, strings.Join(paths, ", "))
 		return nil
+	}
+	for _, other := range site.Lookalikes(path, route) {
+		for _, target := range other.Targets {
+			if clients := t.proxy.Config.Pools[target.Pool].Clients; len(clients) > 0 {
+				t.pass("route", "an application could read the path as part of %s%s, which allows only the clients %v",
+					name, other.Path, clients)
+			}
+		}
 	}
 	var total uint32
 	for _, target := range route.Targets {

@@ -49,8 +49,10 @@ func (c *cluster) startBalancer(mode, frontend, server string, roots *x509.CertP
 	b := balancer{c, web.Client{Proxy: netip.MustParseAddrPort(l.Addr().String()), Roots: roots},
 		filepath.Join(c.dir, mode+".sock")}
 	// The interval also limits the handshake of a health check, so it must be long enough for a busy machine.
+	// Several threads would spin on each other's locks there.
 	config := fmt.Sprintf(`global
 	stats socket %s
+	nbthread 1
 	max-spread-checks 1ms
 defaults
 	mode %s
@@ -118,7 +120,7 @@ func (b balancer) checkClientAndDrain() {
 	names, err := lab.Hostnames(b.Context(), b.lab)
 	b.must(err)
 	node := tasks[0].NodeID
-	b.losesNothingVia([]web.Client{b.client}, func() error {
+	b.losesNothingVia([]web.Client{b.client}, 20*time.Millisecond, func() error {
 		err := b.drainNode(node)
 		b.await(names[node], "DOWN")
 		return err

@@ -105,13 +105,13 @@ func (c *cluster) remove(service string) {
 // losesNothing sends requests in all protocols to all hosts while event runs.
 func (c *cluster) losesNothing(event func() error) {
 	c.Helper()
-	c.losesNothingVia(c.clients, event)
+	c.losesNothingVia(c.clients, 5*time.Millisecond, event)
 }
 
-func (c *cluster) losesNothingVia(clients []web.Client, event func() error) {
+func (c *cluster) losesNothingVia(clients []web.Client, pause time.Duration, event func() error) {
 	c.Helper()
 	began := time.Now()
-	tally, err := web.Probe(c.Context(), clients, appName, rpcName, labtest.Within(5*time.Millisecond), event)
+	tally, err := web.Probe(c.Context(), clients, appName, rpcName, labtest.Within(pause), event)
 	c.must(err)
 	if tally.Requests == 0 || len(tally.Failures) > 0 {
 		c.Fatalf("lost %d of %d requests:\n%s", len(tally.Failures), tally.Requests,
