@@ -17,6 +17,9 @@ GOLANGCI := .cache/tools/golangci-lint
 .PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim stacks migration
 .DEFAULT_GOAL := help
 
+# The compiler needs 15% less CPU time with fewer garbage collections. Labs and benchmarks must not inherit this.
+build build-race clients builder setup-long $(GOLANGCI): export GOGC := 400
+
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
 
@@ -39,7 +42,7 @@ build: ## build shoald, shoal-log, netctl and the sample images into bin/
 
 build-race: ## build shoald with the race detector into bin/race/
 	@$(PACKAGES) race
-	CGO_ENABLED=1 go build -race -ldflags '-X main.version=$(VERSION)' -o bin/race/ ./cmd/shoald
+	CGO_ENABLED=1 go build -race -ldflags '$(LDFLAGS)' -o bin/race/ ./cmd/shoald
 
 clients: ## build netctl for macOS and Windows into bin/; set GOARCH=arm64 for Apple silicon
 	GOOS=darwin go build -ldflags '$(LDFLAGS)' -o bin/darwin/ ./cmd/netctl

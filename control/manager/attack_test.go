@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -216,6 +217,7 @@ func writeEndlessHeaders(conn net.Conn) (sent int, err error) {
 // /join as it can, with bodies that never end, and repeats them when they are refused. The manager's memory must stay
 // within the limit in docs/operations/security.md, and it must still serve a worker.
 func TestAFloodOfBodiesIsCheap(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the heap includes garbage, so its size depends on GOGC
 	g := newGroup(t, "m1")
 	m := g.all["m1"]
 	g.until("it leads", m.leaderReady.Load)

@@ -72,7 +72,7 @@ if [ ! -e "$2/go.mod" ]; then
 	mv "$2.new" "$2"
 fi
 cd "$2"
-CGO_ENABLED=0 go build -buildvcs=false -ldflags "-s -w -X main.version=0.1.0" -o bin/shoald ./cmd/shoald`
+GOGC=400 CGO_ENABLED=0 go build -buildvcs=false -ldflags "-s -w -X main.version=0.1.0" -o bin/shoald ./cmd/shoald`
 	if out, err := exec.Command("sh", "-c", script, "build", commit, source).CombinedOutput(); err != nil {
 		t.Fatalf("build shoald of %s: %v\n%s", commit, err, out)
 	}

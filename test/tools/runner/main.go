@@ -14,14 +14,14 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sync/semaphore"
+	"golang.org/x/sync/errgroup"
 )
 
 // workDir contains the output of each step, and the test binaries for the virtual machines.
 var workDir = filepath.Join(".cache", "test")
 
-// slots is the number of steps that run concurrently. The containers of all labs share the CPU weight of one cgroup,
-// while each daemon may have its own. More labs would starve the containers, and would not be faster on two CPUs.
+// slots is the number of regular steps that run concurrently. The containers of all labs share the CPU weight of one
+// cgroup, while each daemon may have its own. More labs would starve the containers.
 const slots = 2
 
 func main() {
@@ -89,13 +89,17 @@ func stepsOf(names []string) (steps []Step, err error) {
 	return steps, nil
 }
 
-// runSteps starts the steps in order, as slots become free, and returns their results in the same order.
+// runSteps starts the steps of each class in order, as its slots become free. It returns the results in the order of
+// the steps.
 func runSteps(ctx context.Context, steps []Step) []Result {
 	results := make([]Result, len(steps))
 	var foreground, background sync.WaitGroup
 	var priorities backgroundGroups
 	var output sync.Mutex
 	runStep := func(i int) {
+		if ctx.Err() != nil {
+			return // interrupted
+		}
 		results[i] = steps[i].run(ctx, &priorities)
 		output.Lock()
 		defer output.Unlock()
@@ -108,23 +112,19 @@ func runSteps(ctx context.Context, steps []Step) []Result {
 			background.Go(func() { runStep(i) })
 		}
 	}
-	free := semaphore.NewWeighted(slots)
-	for i, step := range steps {
-		if step.Nice > 0 {
-			continue
+	runClass := func(class Class, slots int) {
+		var running errgroup.Group
+		running.SetLimit(slots)
+		for i, step := range steps {
+			if step.Nice == 0 && step.Class == class {
+				running.Go(func() error { runStep(i); return nil })
+			}
 		}
-		needed := int64(1)
-		if step.Exclusive {
-			needed = slots
-		}
-		if free.Acquire(ctx, needed) != nil {
-			break // interrupted
-		}
-		foreground.Go(func() {
-			defer free.Release(needed)
-			runStep(i)
-		})
+		_ = running.Wait() // the failures are in results
 	}
+	runClass(Exclusive, 1)
+	foreground.Go(func() { runClass(Light, 1) })
+	runClass(Regular, slots)
 	foreground.Wait()
 	if err := priorities.restore(); err != nil {
 		fmt.Println("failed to raise the priority of the background steps, so they may take longer:", err)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"os"
 	"os/exec"
@@ -73,6 +74,40 @@ func TestResult(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestClassesOfSteps hangs until its timeout unless the light step and both regular steps run at the same time.
+func TestClassesOfSteps(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.MkdirAll(workDir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	meet := func(name string, class Class) Step {
+		return Step{Name: name, Class: class, Command: "test -e alone; touch " + name +
+			"; until [ -e a ] && [ -e b ] && [ -e c ]; do sleep 0.01; done"}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for i, r := range runSteps(ctx, []Step{
+		meet("a", Regular), meet("b", Light), meet("c", Regular),
+		exclusive(Step{Name: "alone", Command: "sleep 0.05; touch alone"}),
+	}) {
+		if r.Passed != 1 {
+			t.Errorf("step %d: %+v", i, r)
+		}
+	}
+}
+
+func TestLabsDoNotInheritGOGC(t *testing.T) {
+	steps, err := stepsOf([]string{"cli", "e2e", "race", "upgrade", "conformance", "webui"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range steps {
+		if strings.Contains(s.Command, labFeatures) && !strings.Contains(s.Command, "env -u GOGC") {
+			t.Errorf("the daemons of %s %s inherit GOGC: %s", s.Suite, s.Name, s.Command)
+		}
 	}
 }
 

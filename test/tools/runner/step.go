@@ -14,6 +14,19 @@ import (
 	"time"
 )
 
+// Class selects the steps that a foreground step may run beside.
+type Class int
+
+const (
+	// Regular steps share the slots.
+	Regular Class = iota
+	// Exclusive steps run first, while no other foreground step does, usually because they use every CPU.
+	Exclusive
+	// Light steps start no containers and mostly wait, or are short. They run one at a time beside the regular steps,
+	// because they would leave the CPU of a slot idle.
+	Light
+)
+
 // Step is one shell command of a suite.
 type Step struct {
 	Suite, Name string
@@ -21,8 +34,7 @@ type Step struct {
 	Command string
 	// Repeat returns the command that runs one test again. Without it, the summary shows Command.
 	Repeat func(pkg, test string) string
-	// Exclusive steps run while no other foreground step does, usually because they use every CPU.
-	Exclusive bool
+	Class  Class
 	// Nice is the nice value of a background step, and 0 for all others. Background steps start first and need no
 	// slot. Their result must not depend on real time.
 	Nice int
@@ -39,6 +51,9 @@ type goTest struct {
 	Packages  []string
 }
 
+// lessGC saves the compiler and the unit tests about a fifth of their CPU time.
+const lessGC = "GOGC=400"
+
 func (g goTest) step(name string) Step {
 	env := g.Env
 	if g.Require != "" {
@@ -47,7 +62,11 @@ func (g goTest) step(name string) Step {
 	if !strings.Contains(env, "CGO_ENABLED") {
 		env = words("CGO_ENABLED=0", env)
 	}
-	command := []string{env, "go test -json -count=1 -vet=off -timeout 15m", g.Flags}
+	command := []string{env, lessGC, "go test -json -count=1 -vet=off -timeout 15m", g.Flags}
+	// Daemons must run as they do in production, and the race detector multiplies the size of the heap.
+	if strings.Contains(g.Flags, "-tags lab") || strings.Contains(g.Flags, "-race") {
+		command = append(command, "-exec 'env -u GOGC'")
+	}
 	if g.Run != "" {
 		command = append(command, "-run", quote(g.Run))
 	}

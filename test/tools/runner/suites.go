@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -37,7 +38,12 @@ var suites = []Suite{
 func fixed(steps []Step) func() ([]Step, error) { return func() ([]Step, error) { return steps, nil } }
 
 func exclusive(s Step) Step {
-	s.Exclusive = true
+	s.Class = Exclusive
+	return s
+}
+
+func light(s Step) Step {
+	s.Class = Light
 	return s
 }
 
@@ -52,21 +58,24 @@ func ruleSteps() []Step {
 
 func extraLintSteps() []Step {
 	return []Step{
-		{Name: "web UI", Command: "cmd/netctl/ui/web/build check"},
-		goTest{Require: "clang", Run: "^TestGenerated$", Packages: []string{"./test/lint"}}.step("eBPF objects"),
+		light(Step{Name: "web UI", Command: "cmd/netctl/ui/web/build check"}),
+		light(goTest{Require: "clang", Run: generatedTest, Packages: []string{"./test/lint"}}.step("eBPF objects")),
 		lintStep("test/conformance/goclient"),
 		// The module has only a main function around the docker CLI, which takes minutes to analyze.
-		{Name: "gofmt", Command: "! gofmt -l test/conformance/cli | grep ."},
+		light(Step{Name: "gofmt", Command: "! gofmt -l test/conformance/cli | grep ."}),
 	}
 }
 
 func builderSteps() []Step {
-	const tests = "CGO_ENABLED=0 go test -C cmd/shoal-build -json -count=1 -vet=off ./..."
+	const tests = lessGC + " CGO_ENABLED=0 go test -C cmd/shoal-build -json -count=1 -vet=off ./..."
 	return []Step{lintStep("cmd/shoal-build"), {Name: "unit tests", Command: tests, Nice: lowestPriority}}
 }
 
+// generatedTest compiles the eBPF programs. The suite lint-extra runs it, because it requires clang.
+const generatedTest = "^TestGenerated$"
+
 func unitSteps() []Step {
-	tests := goTest{Env: fixedSeed, Flags: "-p 4", Packages: []string{"./..."}}
+	tests := goTest{Env: fixedSeed, Flags: "-p 4", Skip: generatedTest, Packages: []string{"./..."}}
 	return []Step{tests.step("packages")}
 }
 
@@ -202,6 +211,11 @@ var ownSuite = []string{
 	"./test/system/migrate", "./bench/engine", "./bench/mesh", "./test/integration/adopt",
 }
 
+// lightPackages matches the packages whose lab tests start no containers. Most of them wait for the kernel to create
+// and remove links, or for a packet that must not arrive.
+var lightPackages = regexp.MustCompile(`^\./(dataplane/|overlay/|node/(plan|resolver|volume|vrrp)$|packaging$|` +
+	`test/integration/crash$)`)
+
 // integrationSteps returns one step for each other package that has tests with the build tag lab.
 func integrationSteps() (steps []Step, err error) {
 	const format = "{{.ImportPath}} {{.TestGoFiles}}{{.XTestGoFiles}}"
@@ -217,7 +231,11 @@ func integrationSteps() (steps []Step, err error) {
 		pkg, _, _ := strings.Cut(line, " ")
 		if dir := relative(pkg); !slices.Contains(listed[0], line) && !slices.Contains(ownSuite, dir) {
 			tests := labTest(dir, kernelFeatures+",redis").with(fixedSeed).except(nativeSnapshotterTest)
-			steps = append(steps, tests.step(dir[2:]))
+			step := tests.step(dir[2:])
+			if lightPackages.MatchString(dir) {
+				step = light(step)
+			}
+			steps = append(steps, step)
 		}
 	}
 	return steps, nil

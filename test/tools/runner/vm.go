@@ -92,7 +92,7 @@ const vmFeatures = "root,netns,vxlan,nft,bridge,ipvs,ipvlan,sctp,wireguard,nfs,s
 // the timeout of a test.
 func (m machine) command(events bool) string {
 	dir := filepath.Join(workDir, m.name)
-	build := []string{"CGO_ENABLED=0 go test -c -vet=off -ldflags=-w -tags lab -o " + dir + "/"}
+	build := []string{lessGC + " CGO_ENABLED=0 go test -c -vet=off -ldflags=-w -tags lab -o " + dir + "/"}
 	var script []string
 	for _, s := range m.tests {
 		build = append(build, s.path)
