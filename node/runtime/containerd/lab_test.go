@@ -39,7 +39,12 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	os.Exit(m.Run())
+	status := m.Run()
+	if err := os.RemoveAll(loadedRoot); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		status = 1
+	}
+	os.Exit(status)
 }
 
 // daemon is a containerd for one test.
@@ -107,7 +112,16 @@ func (d *daemon) awaitNoShims(t *testing.T) {
 	}
 }
 
-func newDaemon(t *testing.T, disabled ...string) *daemon {
+// copyTree copies the content of a directory with all attributes.
+func copyTree(t *testing.T, from, to string) {
+	t.Helper()
+	if out, err := exec.Command("cp", "-aT", from, to).CombinedOutput(); err != nil {
+		t.Fatalf("copy %s: %v: %s", from, err, out)
+	}
+}
+
+// newDaemon starts a containerd on a copy of the directory root, or without any data if root is empty.
+func newDaemon(t *testing.T, root string, disabled ...string) *daemon {
 	t.Helper()
 	_, err := exec.LookPath("containerd")
 	if os.Getuid() != 0 {
@@ -120,6 +134,9 @@ func newDaemon(t *testing.T, disabled ...string) *daemon {
 		t.Fatal(err)
 	}
 	d := &daemon{dir: dir}
+	if root != "" {
+		copyTree(t, root, filepath.Join(dir, "root"))
+	}
 	more := ""
 	for _, plugin := range disabled {
 		more += fmt.Sprintf(", %q", plugin)
@@ -156,7 +173,7 @@ func (d *daemon) open(t *testing.T) *Runtime {
 }
 
 func newRuntime(t *testing.T, disabled ...string) *Runtime {
-	d := newDaemon(t, disabled...)
+	d := newDaemon(t, "", disabled...)
 	r := d.open(t)
 	t.Cleanup(func() {
 		if err := r.Close(); err != nil {

@@ -26,8 +26,12 @@ type bench struct {
 	r *Runtime
 }
 
+// loadedRoot is a copy of containerd's root directory with the suite's image. The first bench creates it, because
+// loading the image would otherwise be most of the work of each test.
+var loadedRoot string
+
 func newBench(t *testing.T) *bench {
-	b := &bench{T: t, d: newDaemon(t)}
+	b := &bench{T: t, d: newDaemon(t, loadedRoot)}
 	b.r = b.d.open(t)
 	t.Cleanup(func() {
 		all, err := b.r.List(b.ctx())
@@ -38,9 +42,22 @@ func newBench(t *testing.T) *bench {
 		b.must(b.r.Close())
 		removeCgroups(t)
 	})
-	_, err := b.r.Load(b.ctx(), runtimetest.Archive(t, runtimetest.Image))
-	b.must(err)
+	if loadedRoot == "" {
+		b.loadAndSaveRoot()
+	}
 	return b
+}
+
+func (b *bench) loadAndSaveRoot() {
+	_, err := b.r.Load(b.ctx(), runtimetest.Archive(b.T, runtimetest.Image))
+	b.must(err)
+	saved, err := os.MkdirTemp("", "rt")
+	b.must(err)
+	b.d.stop(b.T) // a running containerd could change its files during the copy
+	copyTree(b.T, filepath.Join(b.d.dir, "root"), saved)
+	loadedRoot = saved
+	b.d.start(b.T)
+	b.restart()
 }
 
 func (b *bench) ctx() context.Context {
