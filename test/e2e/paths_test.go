@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -58,12 +59,18 @@ func (w *world) reaches(s origin, protocol, address, service string) (r reply) {
 	return r
 }
 
-// refusedFrom checks that an origin gets no answer.
-func (w *world) refusedFrom(s origin, protocol, address string) {
-	w.Helper()
-	if r, err := askFromOrigin(s, protocol, address); err == nil {
-		w.Errorf("%s reaches %s at %s", s.name, r["task"], address)
+// refusedFrom checks that an origin gets no answer from any of the addresses. It tries them concurrently, because each
+// dropped request waits for its timeout.
+func (w *world) refusedFrom(s origin, protocol string, addresses ...string) {
+	var requests sync.WaitGroup
+	for _, address := range addresses {
+		requests.Go(func() {
+			if r, err := askFromOrigin(s, protocol, address); err == nil {
+				w.Errorf("%s reaches %s at %s", s.name, r["task"], address)
+			}
+		})
 	}
+	requests.Wait()
 }
 
 // publishedOnHost publishes a port of the hosts that run a task.
@@ -131,6 +138,7 @@ func isolation(w *world) {
 	victims := w.startGlobal("apart-web", published(8215, network.TCP))
 	thief := w.start("apart-thief", 1, published(8216, network.TCP), on("h1"))[0]
 	from, own := taskOrigin("a task of another service", thief), w.ownAddresses(thief)
+	forbidden := []string{"169.254.128.2:8215"} // the inner end of the mesh
 	for _, victim := range victims {
 		host := w.hostname(victim.NodeID)
 		for _, address := range w.ownAddresses(victim) {
@@ -138,16 +146,16 @@ func isolation(w *world) {
 			if address.Is4() && !address.IsLoopback() && !address.IsLinkLocalUnicast() &&
 				!slices.Contains(own, address) {
 				w.Logf("the task on %s has %s", host, address)
-				w.refusedFrom(from, "tcp", netip.AddrPortFrom(address, 80).String())
+				forbidden = append(forbidden, netip.AddrPortFrom(address, 80).String())
 			}
 		}
 	}
-	w.refusedFrom(from, "tcp", "169.254.128.2:8215") // the inner end of the mesh
 	service, err := w.service("apart-web")
 	w.must(err)
 	for _, v := range service.Endpoint.VirtualIPs {
-		w.refusedFrom(from, "tcp", netip.AddrPortFrom(v.Addr.Addr(), 80).String())
+		forbidden = append(forbidden, netip.AddrPortFrom(v.Addr.Addr(), 80).String())
 	}
+	w.refusedFrom(from, "tcp", forbidden...)
 	w.answered(ask, w.lab.Hosts(), 8215, 10, "version", []string{"v1"})
 }
 

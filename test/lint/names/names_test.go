@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -27,12 +28,15 @@ func (s shape) holds(other shape) bool {
 	return true
 }
 
+// loadModule checks the types of the module once for all tests.
+var loadModule = sync.OnceValues(func() (*Module, error) { return LoadTypes("../../..") })
+
 // shapes are the module's own structs that are written or read as JSON: in the log, in
 // snapshots, between nodes, on disk and in what is shown. Those of bench are nobody's
 // promise.
 func shapes(t *testing.T) map[string]shape {
 	t.Helper()
-	m, err := LoadTypes("../../..")
+	m, err := loadModule()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -74,7 +74,7 @@ func flags(t *testing.T, program string) (out []string) {
 // labels lists the labels that Shoal gives a meaning to.
 func labels(t *testing.T) (out []string) {
 	t.Helper()
-	m, err := LoadTypes("../../..")
+	m, err := loadModule()
 	if err != nil {
 		t.Fatal(err)
 	}
