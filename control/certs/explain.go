@@ -73,8 +73,8 @@ func challengeAdvice(problem acme.Problem) string {
 		}
 	}
 	detail := strings.ToLower(problem.Detail)
-	for _, sign := range []string{"from https://", "fetching https://", "redirect loop", "too many redirects",
-		"redirect target"} {
+	for _, sign := range []string{"from https://", "fetching https://", `get "https://`, "redirect loop",
+		"too many redirects", "redirect target"} {
 		if strings.Contains(detail, sign) {
 			return "a server redirected the challenge: if it is your CDN or load balancer, " + fixRedirect +
 				". Otherwise, " + fixRecords

@@ -164,7 +164,7 @@ func (c *cluster) behindHTTPBalancer() {
 	frontend := fmt.Sprintf(`ssl crt %[1]s alpn h2,http/1.1
 	bind %[2]s:443 ssl crt %[1]s
 	bind %[2]s:80
-	http-request redirect scheme https code 301 unless { ssl_fc }
+	http-request redirect prefix https://%%[hdr(host),field(1,:)] code 301 unless { ssl_fc }
 	http-request set-header X-Forwarded-Proto https
 	option forwardfor`, path, outside)
 	c.startBalancer("http", frontend, "ssl alpn h2,http/1.1 check-alpn http/1.1", roots).checkClientAndDrain()
