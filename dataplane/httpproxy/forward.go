@@ -72,10 +72,8 @@ func (x *exchange) roundTrip() (*http.Response, error) {
 		}
 		u.release()
 		switch {
-		case r.Context().Err() != nil || x.body.touched():
-			return nil, err
-		case errors.As(err, new(dialError)):
-		case x.hasBody() || !isIdempotent(r) || len(failed) == resendsMax:
+		case errors.As(err, new(dialError)) && !x.body.touched():
+		case r.Context().Err() != nil || x.hasBody() || !isIdempotent(r) || len(failed) == resendsMax:
 			return nil, err
 		default:
 			failed, lastErr = append(failed, u.addr), err

@@ -147,9 +147,11 @@ func (b *http1Body) receiveHead(x *exchange) error {
 		case response.StatusCode < http.StatusContinue:
 			return errors.New("unexpected status " + response.Status)
 		case response.StatusCode >= http.StatusOK || response.StatusCode == http.StatusSwitchingProtocols:
-			c.limit.N, c.copying = math.MaxInt64, x
+			if response.StatusCode != http.StatusSwitchingProtocols { // otherwise, the connection is never reused
+				c.copying, b.ended = x, response.Body == http.NoBody
+			}
 			b.upload.noteResponse(response.StatusCode)
-			b.response, b.Reader, b.ended = response, response.Body, response.Body == http.NoBody
+			c.limit.N, b.response, b.Reader = math.MaxInt64, response, response.Body
 			response.Body = b
 			return nil
 		}
@@ -169,9 +171,7 @@ func (b *http1Body) Read(p []byte) (int, error) {
 // Close implements io.Closer. It does not close the inner body, which would read the rest of the response.
 func (b *http1Body) Close() error {
 	c := b.conn
-	c.copying = nil
-	reusable := b.ended && b.response.StatusCode != http.StatusSwitchingProtocols && b.upload.finish(b.response) &&
-		!b.response.Close && c.reader.Buffered() == 0
+	reusable := b.ended && b.upload.finish(b.response) && !b.response.Close && c.reader.Buffered() == 0
 	if b.unwatch == nil || !b.unwatch() || !reusable || !b.transport.putIdle(c) {
 		c.discard()
 	}
@@ -236,7 +236,7 @@ func (t *http1Transport) putIdle(c *http1Conn) bool {
 	if len(t.idle) >= idleConnsMax {
 		return false
 	}
-	t.idle = append(t.idle, c)
+	c.copying, t.idle = nil, append(t.idle, c)
 	if c.expiry != nil {
 		c.expiry.Reset(upstreamIdleTimeout)
 		return true

@@ -158,7 +158,9 @@ func (l *listener) admit(c *conn, unlimited bool) bool {
 func (l *listener) serveBalancer(c *conn, trusted []netip.Prefix) {
 	if c.origin == headerMissing {
 		if err := c.readProxyHeader(); err != nil {
-			l.server.rejected.proxyHeader.Add(1)
+			if !errors.As(err, new(*net.OpError)) { // a TCP health check ends with a reset
+				l.server.rejected.proxyHeader.Add(1)
+			}
 			_ = c.Close() // nothing was written
 			return
 		}

@@ -57,7 +57,6 @@ func (x *exchange) switchProtocols(response *http.Response) error {
 	}
 	defer client.Close()
 	task := body.conn
-	task.copying = nil
 	x.record(response.StatusCode)
 	respellWebSocketHeaders(response.Header)
 	head := bytes.NewBufferString("HTTP/1.1 101 Switching Protocols\r\n")
