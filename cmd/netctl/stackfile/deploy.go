@@ -20,7 +20,8 @@ import (
 
 // CLI returns a command.Cli whose requests have what Config lacks, for the code that deploys Config.
 func (s *Stack) CLI(docker command.Cli) command.Cli {
-	return amendingCLI{docker, amending{docker.Client(), s, docker.Err()}}
+	return amendingCLI{docker, amending{docker.Client(), s, docker.Err(),
+		&postponed{remaining: len(s.Config.Services)}}}
 }
 
 type amendingCLI struct {
@@ -36,6 +37,7 @@ type amending struct {
 	client.APIClient
 	stack    *Stack
 	warnings io.Writer
+	order    *postponed
 }
 
 func (s *Stack) amended(spec swarm.ServiceSpec) swarm.ServiceSpec {
@@ -123,7 +125,13 @@ func (a amending) ServiceCreate(ctx context.Context, spec swarm.ServiceSpec, o s
 	swarm.ServiceCreateResponse, error) {
 	spec = a.stack.amended(spec)
 	o.QueryRegistry = a.pin(ctx, spec, o.QueryRegistry, o.EncodedRegistryAuth)
-	return a.APIClient.ServiceCreate(ctx, spec, o)
+	var created swarm.ServiceCreateResponse
+	err := a.order.send(spec.Name, func() (err error) {
+		created, err = a.APIClient.ServiceCreate(ctx, spec, o)
+		return err
+	})
+	created.ID = cmp.Or(created.ID, spec.Name) // docker/cli waits for the service, which may be created later
+	return created, err
 }
 
 // ServiceUpdate implements client.APIClient.
@@ -135,7 +143,11 @@ func (a amending) ServiceUpdate(ctx context.Context, id string, v swarm.Version,
 	if err != nil {
 		return swarm.ServiceUpdateResponse{}, err
 	}
-	updated, err := a.APIClient.ServiceUpdate(ctx, id, v, spec, o)
+	var updated swarm.ServiceUpdateResponse
+	err = a.order.send(spec.Name, func() (err error) {
+		updated, err = a.APIClient.ServiceUpdate(ctx, id, v, spec, o)
+		return err
+	})
 	updated.Warnings = slices.DeleteFunc(updated.Warnings, func(warning string) bool { // Check has reported these
 		return slices.Contains(a.stack.Notes, "service "+spec.Name+": "+warning)
 	})
