@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/docker/cli/cli"
@@ -64,6 +66,11 @@ unless you add --replace-certificates.`,
 			settings, err := applyHTTPSetup(cmd.Context(), docker, setup)
 			if err != nil {
 				return err
+			}
+			everyone := func(p netip.Prefix) bool { return p.Bits() == 0 }
+			if slices.ContainsFunc(slices.Concat(settings.TrustedProxies, settings.ProxyProtocol), everyone) {
+				fmt.Fprintln(docker.Err(), "warning: with a /0 prefix in --trusted-proxies or --proxy-protocol, every "+
+					"client that reaches a node can claim any address: list only your load balancers")
 			}
 			return write(docker.Out(), o.format, settings, printHTTPSettings)
 		},

@@ -108,6 +108,7 @@ func TestProxyProtocol(t *testing.T) {
 	for _, p := range []peer{{from: 2, header: header1}, {from: 9, header: header1 + header1}} {
 		expect(t, respondsTo(r.connect(p), getOf("plain.test", "/")), "400 ")
 	}
+	expect(t, r.Stats().UnlistedBalancer.String(), "127.0.0.2")
 }
 
 func TestProxyProtocolLimitsEachClient(t *testing.T) {

@@ -2,6 +2,7 @@ package httpproxy
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -42,6 +43,8 @@ type conn struct {
 	addrText []string
 	// unread was received together with the header of the PROXY protocol.
 	unread []byte
+	// unlisted receives the address if the first read of an ordinary connection has a header of the PROXY protocol.
+	unlisted *atomic.Pointer[netip.Addr]
 	// lingers is set if the client may still be sending a request body when the connection is closed.
 	lingers atomic.Bool
 }
@@ -56,12 +59,19 @@ func (c *conn) isTrusted(trusted []netip.Prefix) bool {
 
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
-	if len(c.unread) == 0 {
-		return c.TCPConn.Read(p)
+	if len(c.unread) > 0 {
+		n := copy(p, c.unread)
+		c.unread = c.unread[n:]
+		return n, nil
 	}
-	n := copy(p, c.unread)
-	c.unread = c.unread[n:]
-	return n, nil
+	n, err := c.TCPConn.Read(p)
+	if c.unlisted != nil {
+		if bytes.HasPrefix(p[:n], proxyproto.SIGV1) || bytes.HasPrefix(p[:n], proxyproto.SIGV2) {
+			c.unlisted.Store(new(c.addr))
+		}
+		c.unlisted = nil
+	}
+	return n, err
 }
 
 // Close implements net.Conn.
@@ -125,6 +135,8 @@ func (l *listener) Accept() (net.Conn, error) {
 		c.setAddr(addr)
 		if contains(settings.ProxyProtocol, addr) {
 			c.origin = headerMissing
+		} else {
+			c.unlisted = &l.server.unlistedBalancer
 		}
 		balancer := c.origin == headerMissing || c.isTrusted(settings.TrustedProxies)
 		switch {

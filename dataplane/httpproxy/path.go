@@ -146,10 +146,11 @@ func (s *Site) Lookalikes(normalized string, matched *Route) (found []*Route) {
 }
 
 // loosePath returns the segments of a path without anything that some framework ignores: escapes, parameters, blanks,
-// and empty segments. It maps letters such as the dotless i to ASCII, and does not resolve "..".
+// trailing dots and empty segments. It maps letters such as the dotless i to ASCII, and does not resolve "..".
 func loosePath(normalized string) string {
 	unusual := func(r rune) bool { return r == '%' || r == ';' || r == '\\' || r >= utf8.RuneSelf }
-	if !strings.ContainsFunc(normalized, unusual) && !strings.Contains(normalized, "//") {
+	if !strings.ContainsFunc(normalized, unusual) && !strings.Contains(normalized, "//") &&
+		!strings.Contains(normalized, "./") && !strings.HasSuffix(normalized, ".") {
 		return normalized
 	}
 	for range 2 { // some applications decode twice
@@ -166,7 +167,10 @@ func loosePath(normalized string) string {
 		segment = strings.TrimFunc(segment, func(r rune) bool {
 			return r <= ' ' || unicode.IsSpace(r) || r == utf8.RuneError || r == '\ufeff'
 		})
-		if segment != "" && segment != "." {
+		if segment != ".." {
+			segment = strings.TrimRight(segment, ".")
+		}
+		if segment != "" {
 			loose.WriteString("/" + segment)
 		}
 	}

@@ -61,7 +61,7 @@ func TestRestrictionHoldsForEveryReading(t *testing.T) {
 	for _, path := range []string{
 		"/Admin", "/ADMIN/users", "/%41dmin", "/keys", "/adm%C4%B1n", "/admın", "/%E2%84%AAeys", "//Admin", "/Admin;a",
 		`/Admin\a`, "/a/../Admin", "/a/..;/Admin", "/admin%20/a", "/admin%09", "/admin\xa0", "/admin%00", "/admin%3Fa",
-		"/%2561dmin", "/admin%2F..%2Fa", "//admin/..;/a", "/admin/help/..%2Fa/..%2Fhelp",
+		"/admin.", "/%2561dmin", "/admin%2F..%2Fa", "//admin/..;/a", "/admin/help/..%2Fa/..%2Fhelp",
 	} {
 		expect(t, path+" "+get(1, path), path+" 403 ")
 		expect(t, path+" "+get(9, path), path+" 200 ")

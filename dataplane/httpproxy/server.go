@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/netip"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -43,6 +44,8 @@ type Server struct {
 	rejected        rejections
 	log             atomic.Pointer[accessLog]
 	retiring        atomic.Bool
+	// unlistedBalancer is Stats.UnlistedBalancer.
+	unlistedBalancer atomic.Pointer[netip.Addr]
 
 	// mu serializes changes of state.
 	mu sync.Mutex

@@ -77,6 +77,8 @@ type Stats struct {
 	DroppedLogLines uint64
 	// Limited lists the clients that have as many connections as one client may have.
 	Limited []LimitedClient `json:",omitempty"`
+	// UnlistedBalancer is the last address that sent a header of the PROXY protocol although it may not.
+	UnlistedBalancer netip.Addr `json:",omitzero"`
 	// Unhealthy is the reason why the health check fails.
 	Unhealthy string `json:",omitempty"`
 }
@@ -135,6 +137,9 @@ func (s *Server) Stats() Stats {
 			"proxy_protocol": s.rejected.proxyHeader.Load(),
 		},
 		Limited: s.clients.limited(), Unhealthy: current.unhealthy(),
+	}
+	if addr := s.unlistedBalancer.Load(); addr != nil && !contains(current.Settings.ProxyProtocol, *addr) {
+		out.UnlistedBalancer = *addr
 	}
 	for _, p := range current.Pools {
 		c := current.counters[p.ServiceID]

@@ -29,6 +29,17 @@ var (
 	noResponse = regexp.MustCompile(`^(read|write) tcp|EOF$|closed an idle connection|conn could not be established`)
 )
 
+// noteBalancerProblems explains why a load balancer may not use the node, although the proxy serves the request.
+func (t *urlTrace) noteBalancerProblems() {
+	if addr := t.stats.UnlistedBalancer; addr.IsValid() {
+		t.note("the proxy has rejected a PROXY protocol header from %s: if that is your load balancer, add the "+
+			"address to `netctl http setup --proxy-protocol`", addr)
+	}
+	if t.stats.Unhealthy != "" {
+		t.note("node %s fails the health checks of load balancers, because %s", t.out.Node, t.stats.Unhealthy)
+	}
+}
+
 // noteLimitedClients names the clients whose next connection the proxy rejects. That is no failure, because the trace
 // does not know which client sends the request.
 func (t *urlTrace) noteLimitedClients() {

@@ -170,7 +170,7 @@ func TestTraceBehindLoadBalancer(t *testing.T) {
 
 	n.Cluster.HTTP.TrustedProxies, n.Cluster.HTTP.ProxyProtocol = nil, balancers
 	checkTrace(t, n, "https://idle.test:8443", "!not a node", "forwards 192.0.2.1:443 ",
-		"connections from [198.51.100.0/24] must start with a PROXY protocol header")
+		"connections from 198.51.100.0/24 must start with a PROXY protocol header")
 
 	n.Cluster.HTTP.DNSServer = startDNS(t, n.Nodes["n2"].DataPathAddr)
 	checkTrace(t, n, shopURL, "(node host2)", "certificate FAILED")
@@ -185,5 +185,7 @@ func TestTracePathsOfTheProxy(t *testing.T) {
 		checkTrace(t, n, host+httpproxy.HealthPath, "!FAILED", "!PROXY", "health check itself")
 	}
 	n.stats.Unhealthy = "the node is drained"
-	checkTrace(t, n, "http://shop.test"+httpproxy.HealthPath, "route FAILED the health check fails, because the node is")
+	checkTrace(t, n, "http://shop.test"+httpproxy.HealthPath, "route FAILED the health check fails, because the node")
+	n.stats.UnlistedBalancer = netip.MustParseAddr("192.0.2.9")
+	checkTrace(t, n, shopURL, "fails the health checks of load balancers", "header from 192.0.2.9")
 }

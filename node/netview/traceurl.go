@@ -107,8 +107,8 @@ func (s *Sources) traceURLIn(ctx context.Context, q url.Values, kernel observed)
 		return t.out, nil
 	}
 	if len(t.Cluster.HTTP.ProxyProtocol) > 0 {
-		t.pass("proxy", "connections from %v must start with a PROXY protocol header, or they receive status 400",
-			t.Cluster.HTTP.ProxyProtocol)
+		t.pass("proxy", "connections from %s must start with a PROXY protocol header, or they receive status 400",
+			strings.Trim(fmt.Sprint(t.Cluster.HTTP.ProxyProtocol), "[]"))
 	}
 	if site.TLS || target.Scheme == "https" {
 		t.checkCertificate(name, site)
@@ -233,6 +233,7 @@ func (t *urlTrace) checkProxy(ctx context.Context, target *url.URL) {
 		t.fail("proxy", "%v", err)
 	}
 	t.noteLimitedClients()
+	t.noteBalancerProblems()
 }
 
 func (t *urlTrace) checkCertificate(name string, site *httpproxy.Site) {
@@ -261,6 +262,11 @@ func (t *urlTrace) checkCertificate(name string, site *httpproxy.Site) {
 	default:
 		t.pass("certificate", "issued by %s, valid until %s", leaf.Issuer.CommonName,
 			leaf.NotAfter.Format(time.DateOnly))
+		if t.Manager != nil {
+			if c := t.Manager.Certificate(name); c != nil && c.Warning != "" {
+				t.note("%s", c.Warning)
+			}
+		}
 	}
 }
 

@@ -116,7 +116,7 @@ func Compare(seed uint64, count int, host string, direct, proxied Dial) error {
 				seen[side][0], err = fetch(direct, id)
 			}
 			if err != nil {
-				return fmt.Errorf("seed %d, request %d: %+v\n%w\nthe responses were %.200q and through the proxy %.200q",
+				return fmt.Errorf("seed %d, request %d: %+v\n%w\nthe responses were %.200q and %.200q",
 					seed, i, r, err, seen[0][1], seen[1][1])
 			}
 		}

@@ -1,5 +1,6 @@
-// Package httpproxytest compares two paths to the same HTTP server, such as a published port and the proxy. [Serve] records
-// the requests as they arrive, and responds as each request says. [Compare] sends generated requests over both paths.
+// Package httpproxytest compares two paths to the same HTTP server, such as a published port and the proxy. [Serve]
+// records the requests as they arrive, and responds as each request says. [Compare] sends generated requests over both
+// paths.
 //
 // The server parses requests itself, because net/http would hide some of the differences.
 package httpproxytest
