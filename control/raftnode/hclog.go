@@ -45,6 +45,8 @@ func (s *logSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	to, ok := levels[level]
 	if ok && isRoutine(msg, args) {
 		to = slog.LevelDebug
+	} else if ok && slices.Contains(peerFailures, msg) {
+		to = slog.LevelWarn
 	}
 	if ok && to >= slog.LevelWarn && !s.repeats.First(msg+fmt.Sprint(args[:min(2, len(args))]...), time.Now()) {
 		to = slog.LevelDebug
@@ -52,6 +54,13 @@ func (s *logSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	if ok && s.to.Enabled(context.Background(), to) {
 		s.to.Log(context.Background(), to, "raft: "+msg, formatted(args)...)
 	}
+}
+
+// peerFailures are the library's errors for a manager that does not respond. Every restart of a manager causes them,
+// and `netctl status` reports a manager that stays unreachable.
+var peerFailures = []string{
+	"failed to appendEntries to", "failed to heartbeat to", "failed to make requestVote RPC",
+	"failed to pipeline appendEntries", "failed to start pipeline replication to",
 }
 
 // isRoutine reports whether a warning or error of the library describes normal operation.
@@ -62,10 +71,12 @@ func isRoutine(msg string, args []any) bool {
 	}
 	switch msg {
 	case "failed to decode incoming command", "failed to flush response": // the sender reports any real failure
-		return isClosedConnection(err)
+		return isClosedConnection(err) || errors.Is(err, raft.ErrTransportShutdown)
 	case "failed to get previous log": // a new manager has an empty log, and the leader looks for its end
 		return errors.Is(err, raft.ErrLogNotFound)
 	case "appendEntries rejected, sending older logs": // the leader's side of the same search
+		return true
+	case "peer has newer term, stopping replication": // a leader that stops has transferred its leadership
 		return true
 	}
 	return false

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"log/slog"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
 func TestWarningsAreNotRepeated(t *testing.T) {
@@ -32,5 +34,17 @@ func TestFormattedValues(t *testing.T) {
 	l.Info("configuration", "servers", hclog.Fmt("%d of %s", 3, "h1"))
 	if !strings.Contains(out.String(), `servers="3 of h1"`) {
 		t.Error(out.String())
+	}
+}
+
+func TestRestartOfManagerLogsNoError(t *testing.T) {
+	var out bytes.Buffer
+	l := raftLogger(slog.New(slog.NewTextHandler(&out, nil)))
+	l.Error("peer has newer term, stopping replication", "peer", "h2")
+	l.Error("failed to decode incoming command", "error", raft.ErrTransportShutdown)
+	l.Error("failed to heartbeat to", "peer", "h1", "error", syscall.ECONNREFUSED)
+	l.Error("failed to append to logs", "error", syscall.ENOSPC)
+	if text := out.String(); strings.Count(text, "level=WARN") != 1 || strings.Count(text, "level=ERROR") != 1 {
+		t.Errorf("want a warning for the heartbeat and an error for the log, got:\n%s", text)
 	}
 }
