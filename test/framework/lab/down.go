@@ -31,7 +31,7 @@ func (l *Lab) Down(ctx context.Context) error {
 		sockets := socketsOf(list)
 		errs = append(errs, err, killAll(ctx, list...), removeFiles(sockets))
 	}
-	errs = append(errs, l.unmount())
+	errs = append(errs, l.unmount(l.cfg.Dir))
 	errs = append(errs, l.removeNetwork(ctx))
 	for _, h := range l.Hosts() {
 		errs = append(errs, removeCgroups(h.Namespace), remove(filepath.Join(runcState, h.Namespace)))
@@ -81,14 +81,17 @@ func (l *Lab) stopContainerd(ctx context.Context) error {
 	return killAll(ctx, p)
 }
 
-// unmount detaches every mount below the lab's directory, the newest first.
-func (l *Lab) unmount() error {
+// unmount detaches every mount below a directory of the lab, the newest first.
+func (l *Lab) unmount(dir string) error {
 	mounts, err := l.mounts()
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, point := range slices.Backward(mounts) {
+		if !under(dir, point) {
+			continue
+		}
 		if err := unix.Unmount(point, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
 			errs = append(errs, fmt.Errorf("unmount %s: %w", point, err))
 		}

@@ -50,17 +50,10 @@ func (l *Lab) makeNetwork(ctx context.Context) error {
 		return err
 	}
 	for _, h := range l.Hosts() {
-		err := script(ctx,
-			"ip netns add "+h.Namespace,
-			"ip -n "+h.Namespace+" link set lo up",
-			fmt.Sprintf("ip -n %s link add %s mtu 1500 type veth peer name eth0 mtu 1500 netns %s", lan, h.Name,
-				h.Namespace),
-			fmt.Sprintf("ip -n %s link set %s master br0 up", lan, h.Name),
-			fmt.Sprintf("ip -n %s addr add %s/24 dev eth0", h.Namespace, h.Address),
-			fmt.Sprintf("ip -n %s addr add %s/64 dev eth0 nodad", h.Namespace, h.Address6),
-			"ip -n "+h.Namespace+" link set eth0 up",
-		)
-		if err != nil {
+		if err := l.makeHostNetwork(ctx, h); err != nil {
+			return err
+		}
+		if err := script(ctx, fmt.Sprintf("ip -n %s link set %s up", lan, h.Name)); err != nil {
 			return err
 		}
 		if err := os.MkdirAll(h.Dir, 0o755); err != nil {
@@ -73,6 +66,20 @@ func (l *Lab) makeNetwork(ctx context.Context) error {
 		fmt.Sprintf("ip addr add %s/24 dev %s", l.Outside(), l.uplink()),
 		fmt.Sprintf("ip addr add %s/64 dev %s nodad", l.Outside6(), l.uplink()),
 		"ip link set "+l.uplink()+" up",
+	)
+}
+
+// makeHostNetwork creates a host's namespace. Its link is down at the bridge.
+func (l *Lab) makeHostNetwork(ctx context.Context, h Host) error {
+	return script(ctx,
+		"ip netns add "+h.Namespace,
+		"ip -n "+h.Namespace+" link set lo up",
+		fmt.Sprintf("ip -n %s link add %s mtu 1500 type veth peer name eth0 mtu 1500 netns %s", l.lan(), h.Name,
+			h.Namespace),
+		fmt.Sprintf("ip -n %s link set %s master br0", l.lan(), h.Name),
+		fmt.Sprintf("ip -n %s addr add %s/24 dev eth0", h.Namespace, h.Address),
+		fmt.Sprintf("ip -n %s addr add %s/64 dev eth0 nodad", h.Namespace, h.Address6),
+		"ip -n "+h.Namespace+" link set eth0 up",
 	)
 }
 

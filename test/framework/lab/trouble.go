@@ -100,6 +100,41 @@ func (l *Lab) PowerCut(ctx context.Context, h Host) error {
 	return errors.Join(removeFiles(sockets), l.removeDisk(ctx, h), l.resetClientLink(ctx, h))
 }
 
+// ClearKernel removes what a real machine loses in a power cut besides its processes: its network namespaces with
+// their links and rules, its eBPF objects, and its runtime directory. Call it after PowerCut. The host keeps its MAC
+// address.
+func (l *Lab) ClearKernel(ctx context.Context, h Host) error {
+	if l.cfg.Router || l.cfg.RuntimeTmpfs {
+		return errors.New("ClearKernel does not support the settings Router and RuntimeTmpfs")
+	}
+	out, err := h.Command(ctx, "ip", "-brief", "link", "show", "eth0").Output()
+	link := strings.Fields(string(out)) // name, state, MAC address, flags
+	if err != nil || len(link) < 3 {
+		return errors.Join(fmt.Errorf("read the MAC address of %s from %q", h.Name, out), err)
+	}
+	runtime := filepath.Join(h.Dir, "exec")
+	if err := errors.Join(l.unmount(runtime), remove(runtime)); err != nil {
+		return err
+	}
+	// The kernel removes a namespace and its links in the background, so the link's name would still be taken.
+	if err := script(ctx, "ip -n "+l.lan()+" link del "+h.Name, "ip netns del "+h.Namespace); err != nil {
+		return err
+	}
+	if err := l.makeHostNetwork(ctx, h); err != nil {
+		return err
+	}
+	return script(ctx, "ip -n "+h.Namespace+" link set eth0 address "+link[2])
+}
+
+// SignalContainerd ends the containerd of all hosts with a signal. The containers keep running.
+func (l *Lab) SignalContainerd(ctx context.Context, s syscall.Signal) error {
+	p, runs := readPidFile(l.containerdPidFile())
+	if !runs {
+		return errors.New("containerd does not run")
+	}
+	return endAll(ctx, s, stopPatience, p)
+}
+
 // KillDaemon kills a host's shoald. Its tasks continue.
 func (l *Lab) KillDaemon(ctx context.Context, h Host) error {
 	daemon, runs := readPidFile(h.pidFile())

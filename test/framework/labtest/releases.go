@@ -1,0 +1,47 @@
+package labtest
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+)
+
+// Release is a version from which an upgrade is supported.
+type Release struct {
+	Commit string
+	// Jobs is set if the release can run jobs.
+	Jobs bool
+}
+
+// Releases has the newest commit of each protocol version before this one, oldest first.
+var Releases = []Release{
+	{"7184fe73aaff948602e7b20d099e7031bf632e7f", false},
+	{"eccac446dc3b6c5b899f3c2c9ae91d3d0a433beb", true},
+	{"b7263ec97a15d19244530c3f4af603f1707e626a", true},
+	{"e6b314537b0b829e05b421b2b7258b78f2549ae9", true},
+}
+
+// Daemon builds the release's shoald. It fetches the commit if the clone does not have it. All clones share one
+// directory for the source, because Go's build cache applies only to the same path.
+func (r Release) Daemon(t testing.TB) string {
+	t.Helper()
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		t.Fatal(err)
+	}
+	source := filepath.Join(cache, "shoal", "releases", r.Commit)
+	script := `set -eu
+git cat-file -e "$1^{commit}" 2>/dev/null || git fetch --quiet --unshallow
+if [ ! -e "$2/go.mod" ]; then
+	mkdir -p "$2.new"
+	git -C "$(git rev-parse --show-toplevel)" archive "$1" | tar -x -C "$2.new"
+	mv "$2.new" "$2"
+fi
+cd "$2"
+GOGC=400 CGO_ENABLED=0 go build -buildvcs=false -ldflags "-s -w -X main.version=0.1.0" -o bin/shoald ./cmd/shoald`
+	if out, err := exec.Command("sh", "-c", script, "build", r.Commit, source).CombinedOutput(); err != nil {
+		t.Fatalf("build shoald of %s: %v\n%s", r.Commit, err, out)
+	}
+	return filepath.Join(source, "bin", "shoald")
+}
