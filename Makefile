@@ -14,7 +14,7 @@ GOLANGCI := .cache/tools/golangci-lint
 
 .PHONY: help setup setup-long build build-race clients builder deb release demo lab lab-down lab-heal pictures
 .PHONY: bench bench-vm bench-volumes bench-https bench-policy bench-floating bench-forward
-.PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim stacks migration
+.PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim soak stacks migration
 .DEFAULT_GOAL := help
 
 # The compiler needs 15% less CPU time with fewer garbage collections. Labs and benchmarks must not inherit this.
@@ -34,7 +34,7 @@ build: ## build shoald, shoal-log, netctl and the sample images into bin/
 	go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoald ./cmd/shoal-log ./cmd/netctl
 	go build -ldflags '-s -w -X main.version=v1' -o bin/whoami ./cmd/whoami
 	go build -ldflags '-s -w -X main.version=v2' -o bin/whoami-v2 ./cmd/whoami
-	go build -ldflags '-s -w' -o bin/ ./test/tools/webapp
+	go build -ldflags '-s -w' -o bin/ ./test/tools/webapp ./test/tools/soakapp
 	go build -o bin/ ./test/tools/labctl ./test/tools/underload ./bench/mesh
 	go run ./test/tools/image -bin bin/whoami -tag shoal/whoami:latest -o bin/whoami.tar
 	go run ./test/tools/image -bin bin/whoami-v2 -tag shoal/whoami:v2 -o bin/whoami-v2.tar
@@ -102,13 +102,8 @@ test-long: setup build $(GOLANGCI) ## what CI runs after make test; installs QEM
 	@$(MAKE) --no-print-directory -j2 build-race setup-long
 	$(RUNNER) lint-extra builder race e2e conformance upgrade sim webui integration vm
 
-test-all: ## every suite, including those that CI leaves out
-	$(MAKE) test
-	@$(PACKAGES) firewalls
-	$(MAKE) test-long
-	$(RUNNER) extra vm-extra
-	go test -tags lab -count=1 -parallel 8 -run '^TestScripts$$/^(debian|installed)$$' ./test/conformance
-	$(MAKE) -j1 sim test-builder stacks migration machine
+test-all: ## every suite with random seeds, including those that CI leaves out
+	test/tools/test-all
 
 pictures: setup build ## update the screenshots of the web UI in docs/images
 	@$(PACKAGES) page
@@ -127,6 +122,9 @@ vm: setup ## run RUN="command" under a kernel that has IPVS
 
 sim: ## the long simulation
 	SHOAL_SIM=long go test -count=1 -timeout 30m ./test/sim
+
+soak: setup build ## run all features together through faults; SOAK="-time 1h -seed 7" passes options
+	go test -tags lab -count=1 -v -timeout 0 ./test/soak -run '^TestSoak$$' $(SOAK)
 
 machine: $(MACHINES:%=machine-%) ## install the package on Debian 12, 13 and testing, in QEMU with systemd
 	SHOAL_MACHINE=bookworm-amd64 $(MACHINE_TEST) -run '^TestWithoutDockerd$$'

@@ -1,0 +1,101 @@
+package soak
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// readOnly matches the commands that change nothing.
+var readOnly = regexp.MustCompile(`(^| )(ls|ps|inspect|logs|services|whoami|df|events|info|stats|top|port|diff|` +
+	`history|wait|version|images|tree|usage|datapath|dns|drift|endpoints|gossip|lb|overlay|trace|refused|suggest)$|` +
+	`^(stack config|container export|image save|swarm unlock-key)$`)
+
+// exemptions has the reason for each command and label that the soak test does not use.
+var exemptions = map[string][]string{
+	"it is another name of a command in the test": {"cp", "exec", "kill", "rm", "stop", "pull", "image load"},
+	"the lab uses its API route":                  {"swarm init"},
+	"it changes only one container or image, and the conformance suite tests it": {
+		"container attach", "container commit", "container cp", "container exec", "image import", "image tag",
+	},
+	"it would remove the workload's images, because the lab has no registry": {"image prune", "image rm", "system prune"},
+	"it requires a registry or BuildKit":                                     {"image build", "image pull", "image push"},
+	"it requires dockerd":                                                    {"adopt", "migrate"},
+	"it requires an ACME server, and control/certs tests it with crashes":    {"http revoke", "http rotate-key"},
+	"it requires WireGuard":                                                  {"tunnels rotate"},
+	"it requires a CSI plugin":                                               {"volume update"},
+	"it requires a device":                                                   {"shoal.devices"},
+	"it is a client that runs until it is stopped":                           {"forward", "ui"},
+	"it gives up data on purpose":                                            {"volume release"},
+	"it stops tasks without a replacement, which loses requests on purpose":  {"shoal.drain"},
+	"it cannot be undone, so a long run would use up the address pool":       {"network extend-ingress"},
+	"the lab cannot restart a locked manager":                                {"swarm unlock"},
+	"the clients expect every node to serve the site and the port":           {"shoal.http", "shoal.publish.addr"},
+	"the workload has one service for each host name":                        {"shoal.http.strip", "shoal.http.weight"},
+	"the workload does not use the API":                                      {"shoal.socket"},
+	"a command in the test sets it":                                          {"shoal.volume.default", "shoal.network.default-driver"},
+	"the number of tasks would depend on the machine's load": {
+		"shoal.scale.cpu", "shoal.scale.memory", "shoal.scale.connections", "shoal.scale.query",
+		"shoal.scale.query.url", "shoal.scale.query.target",
+	},
+}
+
+func read(t *testing.T, paths ...string) (text string) {
+	for _, path := range paths {
+		content, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text += string(content)
+	}
+	return text
+}
+
+// documented returns the commands and the labels of the reference pages, which are generated from the code.
+func documented(t *testing.T) (names []string) {
+	commands := read(t, "../../docs/reference/cli.md")
+	for _, match := range regexp.MustCompile(`(?m)^#+ netctl (.+)$`).FindAllStringSubmatch(commands, -1) {
+		names = append(names, match[1])
+	}
+	_, table, _ := strings.Cut(commands, "## Docker commands")
+	for _, row := range regexp.MustCompile("(?m)^\\| `(.+?)` \\|.*\\|(.*)\\|$").FindAllStringSubmatch(table, -1) {
+		names = append(names, row[1])
+		for _, sub := range regexp.MustCompile("`(.+?)`").FindAllStringSubmatch(row[2], -1) {
+			names = append(names, row[1]+" "+sub[1])
+		}
+	}
+	all := slices.Clone(names)
+	names = slices.DeleteFunc(names, func(name string) bool {
+		isGroup := slices.ContainsFunc(all, func(other string) bool { return strings.HasPrefix(other, name+" ") })
+		return isGroup || name == "command reference" || readOnly.MatchString(name)
+	})
+	labels, _, _ := strings.Cut(read(t, "../../docs/reference/labels.md"), "## Labels that Shoal sets")
+	for _, match := range regexp.MustCompile("(?m)^\\| `(shoal\\.[a-z.-]+)`").FindAllStringSubmatch(labels, -1) {
+		names = append(names, match[1])
+	}
+	return names
+}
+
+func TestEveryCommandAndLabelIsUsedOrExempted(t *testing.T) {
+	source, exempted := read(t, "cluster.go", "operations.go", "faults.go", "invariants.go", "stack.yaml"), map[string]bool{}
+	for _, names := range exemptions {
+		for _, name := range names {
+			exempted[name] = true
+		}
+	}
+	for _, name := range documented(t) {
+		used := regexp.MustCompile(`"` + name + `[ "]|\b` + regexp.QuoteMeta(name) + `(: |=)`).MatchString(source)
+		switch {
+		case used && exempted[name]:
+			t.Errorf("the soak test uses %s: remove its exemption", name)
+		case !used && !exempted[name]:
+			t.Errorf("add %s to the soak test, or add an exemption with the reason", name)
+		}
+		delete(exempted, name)
+	}
+	for name := range exempted {
+		t.Errorf("%s is exempted but not documented: remove its exemption", name)
+	}
+}

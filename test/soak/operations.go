@@ -1,0 +1,251 @@
+package soak
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"shoal/test/framework/lab"
+)
+
+// operation is something that an operator does on purpose. It must succeed, lose no request and log no error, unless
+// a fault overlaps it.
+type operation struct {
+	run func(*cluster, context.Context) error
+	// overlaps is set if cluster.repair completes or undoes the operation wherever a fault interrupts it.
+	overlaps bool
+	// movesAddress is set if the floating address may move, which resets its connections.
+	movesAddress bool
+	// removesHost is set if a host stops serving, so that requests fail.
+	removesHost bool
+	// restarts is set if a daemon loses its memory.
+	restarts bool
+}
+
+var operations = map[string]operation{
+	"deploy":           {run: (*cluster).deployNewer, overlaps: true},
+	"deploy-oldest":    {run: func(c *cluster, ctx context.Context) error { return c.deploy(ctx, oldest) }, overlaps: true},
+	"rollback":         {run: (*cluster).rollBack, overlaps: true},
+	"scale":            {run: (*cluster).scale, overlaps: true},
+	"save-snapshot":    {run: commands("snapshot save snapshot.gz"), overlaps: true},
+	"restore-snapshot": {run: commands("snapshot restore snapshot.gz"), overlaps: true},
+	"move-volume":      {run: (*cluster).moveVolume, overlaps: true},
+	"copy-volume":      {run: (*cluster).copyVolume},
+	"move-address":     {run: (*cluster).moveAddress, overlaps: true, movesAddress: true},
+	"drain":            {run: (*cluster).drain, overlaps: true, movesAddress: true},
+	"change-role":      {run: (*cluster).changeRole},
+	"rejoin":           {run: (*cluster).rejoin, movesAddress: true, removesHost: true, restarts: true},
+	"rotate-node-ca":   {run: commands("swarm ca --rotate --quiet"), overlaps: true},
+	"rotate-site-ca":   {run: (*cluster).rotateSiteCA},
+	"restart-daemon":   {run: (*cluster).restartDaemon, restarts: true},
+	"upgrade":          {run: (*cluster).upgrade, restarts: true},
+	"containers":       {run: (*cluster).useContainers},
+	"objects":          {run: (*cluster).useObjects},
+	"settings": {overlaps: true, run: commands("swarm join-token --rotate worker", "swarm update --task-history-limit 3",
+		"http setup --access-log", "http renew web.soak.test", "http setup --access-log=false",
+		"network default-driver overlay", "volume default-policy stay", "volume default-policy move")},
+}
+
+func commands(list ...string) func(*cluster, context.Context) error {
+	return func(c *cluster, ctx context.Context) error { return c.run(ctx, list...) }
+}
+
+// optionalLabels are the labels that a release may add to the service web. None of them may lose a request.
+var optionalLabels = [][]string{
+	{"shoal.lb.algorithm: wrr", "shoal.lb.weight: h1=3"}, {"shoal.lb.prefer: local"}, {"shoal.lb.sticky: 2s"},
+	{"shoal.mesh.source: nat"}, {"shoal.mesh.return: entry"}, {"shoal.handover: none"},
+	{"shoal.ready: accepts", "shoal.ready.timeout: 1m"}, {"shoal.move: start-first", `shoal.rebalance: "off"`},
+	{"shoal.http.protocol: h2c"}, {"shoal.http.drain: 5s"}, {"shoal.http.redirect: www.soak.test"},
+	{"shoal.http.clients: 10.0.0.0/8"}, {"shoal.allow.mode: enforce"}, {`shoal.remote: "off"`},
+}
+
+func (c *cluster) deployNewer(ctx context.Context) error {
+	c.deployments++
+	r := release{
+		Image: pick(c.random, "v1", "v2"), Secret: strconv.Itoa(c.deployments), Replicas: 2 + c.random.IntN(3),
+		Database: c.random.IntN(2), Bound: true,
+	}
+	for _, i := range c.random.Perm(len(optionalLabels))[:3] {
+		r.Labels = append(r.Labels, optionalLabels[i]...)
+	}
+	if err := c.deploy(ctx, r); err != nil {
+		return err
+	}
+	return c.await(ctx, "the new release", func(ctx context.Context) error {
+		text, err := c.get(ctx, c.manager().Address, 8080, "/")
+		if want := "image=" + r.Image + "\nsecret=" + r.Secret + "\n"; err == nil && !strings.HasSuffix(text, want) {
+			err = fmt.Errorf("a task responds with %q instead of %q", text, want)
+		}
+		return err
+	})
+}
+
+// rollBack updates a service first if it has no previous version.
+func (c *cluster) rollBack(ctx context.Context) error {
+	service := pick(c.random, "soak_web", "soak_db")
+	previous, err := c.query(ctx, "service inspect --format {{if.PreviousSpec}}yes{{end}} "+service)
+	if err == nil && len(previous) == 0 {
+		err = c.run(ctx, "service update --quiet --force "+service)
+	}
+	if err != nil {
+		return err
+	}
+	return c.run(ctx, "service rollback --detach "+service)
+}
+
+func (c *cluster) scale(ctx context.Context) error {
+	return c.run(ctx, "service scale --detach soak_web="+strconv.Itoa(1+c.random.IntN(6)))
+}
+
+// otherHost returns a random host that has none of the names.
+func (c *cluster) otherHost(names ...string) lab.Host {
+	return pick(c.random, slices.DeleteFunc(c.Lab.Hosts(),
+		func(h lab.Host) bool { return slices.Contains(names, h.Name) })...)
+}
+
+// databaseHost returns the host to which the database is bound.
+func (c *cluster) databaseHost(ctx context.Context) (lab.Host, error) {
+	text, err := c.output(ctx, c.manager(), "volume ls --all-nodes", nil)
+	for line := range strings.Lines(text) {
+		if f := strings.Fields(line); len(f) > 2 && f[0] == "soak_data" && f[len(f)-1] == "bound" {
+			return c.Lab.Host(f[1])
+		}
+	}
+	return lab.Host{}, errors.Join(fmt.Errorf("the volume of the database is not bound:\n%s", text), err)
+}
+
+func (c *cluster) moveVolume(ctx context.Context) error {
+	from, err := c.databaseHost(ctx)
+	if err != nil {
+		return err
+	}
+	return c.run(ctx, "volume move soak_data "+c.otherHost(from.Name).Name)
+}
+
+func (c *cluster) copyVolume(ctx context.Context) error {
+	archive, err := c.output(ctx, c.manager(), "volume export --live soak_data", nil)
+	if err != nil {
+		return err
+	}
+	to := c.otherHost()
+	if _, err := c.output(ctx, c.manager(), "volume import copy "+to.Name, strings.NewReader(archive)); err != nil {
+		return err
+	}
+	return c.runOn(ctx, to, "volume rm copy")
+}
+
+func (c *cluster) moveAddress(ctx context.Context) error {
+	return c.run(ctx, "address create spare "+c.floating.Next().String(), "address move web "+c.otherHost().Name,
+		"address rm spare")
+}
+
+func (c *cluster) drain(ctx context.Context) error {
+	h := c.otherHost()
+	return c.run(ctx, "node drain --move-volumes "+h.Name, "node update --availability active "+h.Name)
+}
+
+func (c *cluster) changeRole(ctx context.Context) error {
+	h := c.otherHost()
+	c.avoided = h.Name
+	for _, manager := range []bool{!h.Manager(), h.Manager()} {
+		command := map[bool]string{true: "node promote ", false: "node demote "}[manager]
+		if err := c.run(ctx, command+h.Name); err != nil {
+			return err
+		}
+		err := c.await(ctx, "the new role of "+h.Name, func(ctx context.Context) error {
+			text, err := c.query(ctx, "node inspect --format {{if.ManagerStatus}}manager{{end}} "+h.Name)
+			own, ownErr := c.output(ctx, h, "info --format {{.Swarm.ControlAvailable}}", nil)
+			if len(text) > 0 != manager || strings.TrimSpace(own) != strconv.FormatBool(manager) {
+				return errors.Join(fmt.Errorf("the cluster reports %q, and the node %q", text, own), err, ownErr)
+			}
+			return errors.Join(err, ownErr)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rejoin replaces a worker with a new node on the same machine.
+func (c *cluster) rejoin(ctx context.Context) error {
+	h := pick(c.random, c.Lab.Hosts()[lab.Managers:]...)
+	token, err := c.query(ctx, "swarm join-token --quiet worker")
+	if err == nil {
+		err = c.run(ctx, "node drain --move-volumes "+h.Name)
+	}
+	if err == nil {
+		err = c.runOn(ctx, h, "swarm leave")
+	}
+	if err == nil {
+		err = c.await(ctx, "the removal of "+h.Name,
+			func(ctx context.Context) error { return c.run(ctx, "node rm "+h.Name) })
+	}
+	if err != nil {
+		return err
+	}
+	return c.runOn(ctx, h, fmt.Sprintf("swarm join --token %s --advertise-addr %s %s:2377", token[0], h.Address,
+		c.manager().Address))
+}
+
+func (c *cluster) rotateSiteCA(ctx context.Context) error {
+	if err := errors.Join(c.run(ctx, "http rotate-ca"), c.trustRoots(ctx)); err != nil {
+		return err
+	}
+	return c.run(ctx, "http rotate-ca --finish")
+}
+
+func (c *cluster) restartDaemon(ctx context.Context) error {
+	h := c.otherHost()
+	return errors.Join(c.Lab.StopDaemon(ctx, h), c.Lab.StartDaemon(ctx, h))
+}
+
+// upgrade replaces the daemons in the documented order, workers last.
+func (c *cluster) upgrade(ctx context.Context) error {
+	build := c.Daemons[c.upgrades%len(c.Daemons)]
+	c.upgrades++
+	for _, h := range c.Lab.Hosts() {
+		if err := errors.Join(c.Lab.ReplaceDaemon(ctx, h, build), c.Lab.Ready(ctx)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *cluster) useContainers(ctx context.Context) error {
+	return c.runOn(ctx, c.otherHost(),
+		"container run -d --name temporary --network soak_default soak/app:v1 web", "container restart temporary",
+		"network disconnect soak_default temporary", "network connect soak_default temporary",
+		"container pause temporary", "container unpause temporary", "container rename temporary renamed",
+		"container update --restart always renamed", "container stop renamed", "container start renamed",
+		"container kill renamed", "container rm renamed", "container create --name unused soak/app:v1 web",
+		"volume create unused", "container prune --force", "volume prune --all --force", "network prune --force")
+}
+
+// sideStack uses the objects that useObjects creates.
+const sideStack = `services:
+  app: {image: "soak/app:v2", command: [web], networks: [side], configs: [side], secrets: [side], ports: ["8082:80"]}
+networks: {side: {external: true}}
+configs: {side: {external: true}}
+secrets: {side: {external: true}}
+`
+
+func (c *cluster) useObjects(ctx context.Context) error {
+	if err := os.WriteFile(c.path("side.yaml"), []byte(sideStack), 0o600); err != nil {
+		return err
+	}
+	err := c.run(ctx, "network create --driver overlay side", "config create side side.yaml",
+		"secret create side side.yaml", "user create --role reader --token side", "stack deploy -c side.yaml side",
+		"service create --detach --name side --network side --replicas 2 soak/app:v1 web",
+		"network update --label-add shoal.allow.from=stack side", "service rm side", "stack rm side", "user rm side")
+	for _, command := range []string{"network rm side", "config rm side", "secret rm side"} {
+		if err == nil { // the tasks use the objects until they have stopped
+			err = c.await(ctx, command, func(ctx context.Context) error { return c.run(ctx, command) })
+		}
+	}
+	return err
+}

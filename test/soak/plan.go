@@ -1,0 +1,121 @@
+// Package soak runs all features on one cluster, through a seeded sequence of operations and faults, and checks the
+// manual's promises after each step. The tables are in operations.go, faults.go and invariants.go.
+//
+// The package changes the cluster only through netctl, as an operator does. A seed determines the steps and their
+// choices, but not the timing.
+package soak
+
+import (
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Step is an operation, a fault, or an operation during a fault. Seed determines its choices, such as the host.
+type Step struct {
+	Fault, Operation string
+	Seed             uint64
+}
+
+// String returns the form that ParseSteps reads, such as freeze+drain:17.
+func (s Step) String() string {
+	return strings.Trim(s.Fault+"+"+s.Operation, "+") + ":" + strconv.FormatUint(s.Seed, 10)
+}
+
+// FormatSteps returns the form that ParseSteps reads.
+func FormatSteps(steps []Step) string {
+	var texts []string
+	for _, s := range steps {
+		texts = append(texts, s.String())
+	}
+	return strings.Join(texts, ",")
+}
+
+// ParseSteps reads a comma-separated list of steps.
+func ParseSteps(text string) (steps []Step, err error) {
+	for entry := range strings.SplitSeq(text, ",") {
+		names, seed, _ := strings.Cut(strings.TrimSpace(entry), ":")
+		var s Step
+		for name := range strings.SplitSeq(names, "+") {
+			switch {
+			case s.Fault == "" && faults[name].inject != nil:
+				s.Fault = name
+			case s.Operation == "" && operations[name].run != nil:
+				s.Operation = name
+			default:
+				return nil, fmt.Errorf("invalid step %q: use at most one of the faults %v and one of the operations %v",
+					entry, sortedKeys(faults), sortedKeys(operations))
+			}
+		}
+		if s.Seed, err = strconv.ParseUint(seed, 10, 64); err != nil {
+			return nil, fmt.Errorf("invalid step %q: add a seed, as in %s:1", entry, names)
+		}
+		steps = append(steps, s)
+	}
+	return steps, nil
+}
+
+// Generate returns an endless sequence. It takes operations and faults from shuffled lists, so that a short run repeats
+// none of them. Without faults, it also leaves out the operations that restart a daemon, which would hide its leaks.
+func Generate(seed uint64, withFaults bool) iter.Seq[Step] {
+	return func(yield func(Step) bool) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		names := slices.DeleteFunc(sortedKeys(operations),
+			func(name string) bool { return !withFaults && operations[name].restarts })
+		nextOperation, nextFault := shuffled(random, names), shuffled(random, sortedKeys(faults))
+		for {
+			s := Step{Operation: nextOperation(), Seed: random.Uint64N(1000)}
+			if withFaults && random.IntN(3) == 0 {
+				fault := nextFault()
+				if operations[s.Operation].overlaps {
+					s.Fault = fault
+				} else if !yield(Step{Fault: fault, Seed: s.Seed}) {
+					return
+				}
+			}
+			if !yield(s) {
+				return
+			}
+		}
+	}
+}
+
+func shuffled(random *rand.Rand, names []string) (next func() string) {
+	var left []string
+	return func() string {
+		if len(left) == 0 {
+			left = slices.Clone(names)
+			random.Shuffle(len(left), func(i, j int) { left[i], left[j] = left[j], left[i] })
+		}
+		name := left[0]
+		left = left[1:]
+		return name
+	}
+}
+
+// Shrink returns a shorter sequence that still fails. It removes ever smaller runs of steps, and then splits the steps
+// that overlap. The last step always stays, because the failure appeared there.
+func Shrink(steps []Step, fails func([]Step) bool) []Step {
+	for size := len(steps) - 1; size > 0; size /= 2 {
+		for end := len(steps) - 1; end > 0; end -= size {
+			if shorter := slices.Concat(steps[:max(end-size, 0)], steps[end:]); fails(shorter) {
+				steps = shorter
+			}
+		}
+	}
+	for i, s := range steps {
+		if s.Fault == "" || s.Operation == "" {
+			continue
+		}
+		for _, part := range []Step{{Operation: s.Operation, Seed: s.Seed}, {Fault: s.Fault, Seed: s.Seed}} {
+			if simpler := slices.Replace(slices.Clone(steps), i, i+1, part); fails(simpler) {
+				steps = simpler
+				break
+			}
+		}
+	}
+	return steps
+}

@@ -1,0 +1,80 @@
+package soak
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"testing"
+)
+
+func firstSteps(seed uint64, withFaults bool, n int) (steps []Step) {
+	for s := range Generate(seed, withFaults) {
+		if steps = append(steps, s); len(steps) == n {
+			break
+		}
+	}
+	return steps
+}
+
+func TestGeneratedStepsCoverTheTablesAndCanBeRepeated(t *testing.T) {
+	steps := firstSteps(1, true, 200)
+	if parsed, err := ParseSteps(FormatSteps(firstSteps(1, true, 200))); err != nil || !reflect.DeepEqual(parsed, steps) {
+		t.Fatalf("the printed steps are %v (%v), want %v", parsed, err, steps)
+	}
+	for _, name := range append(sortedKeys(operations), sortedKeys(faults)...) {
+		if !slices.ContainsFunc(steps, func(s Step) bool { return s.Fault == name || s.Operation == name }) {
+			t.Errorf("no step has %s", name)
+		}
+	}
+	for _, s := range firstSteps(1, false, 200) {
+		if s.Fault != "" || operations[s.Operation].restarts {
+			t.Errorf("a run without faults has the step %s", s)
+		}
+	}
+}
+
+func TestInvalidStepsAreRejected(t *testing.T) {
+	for _, text := range []string{"", "drain", "drain:x", "dran:1", "drain+scale:1", "drain:1,"} {
+		if steps, err := ParseSteps(text); err == nil {
+			t.Errorf("%q became %v", text, steps)
+		}
+	}
+}
+
+func TestShrinkKeepsOnlyTheCause(t *testing.T) {
+	steps := firstSteps(1, false, 40)
+	steps[7], steps[39] = Step{"freeze", "drain", 1}, Step{"partition", "scale", 2}
+	got := Shrink(steps, func(steps []Step) bool {
+		return slices.ContainsFunc(steps, func(s Step) bool { return s.Fault == "freeze" }) &&
+			steps[len(steps)-1].Operation == "scale"
+	})
+	if text := FormatSteps(got); text != "freeze:1,scale:2" {
+		t.Errorf("got %s", text)
+	}
+}
+
+// TestHistory uses sequential accesses. w is a write, f a write without a response, and a digit a read of that value.
+func TestHistory(t *testing.T) {
+	for accesses, linearizable := range map[string]bool{
+		"w1w2|2": true, "wf1|2": true, "wf2w3": true, "wfw3|2": true,
+		"ww1": false, "ww2|1": false, "w0": false, "w7": false, "wf2w2": false, "wf21": false,
+	} {
+		var h history
+		var err error
+		for _, a := range accesses + "|" {
+			if a == '|' {
+				err = errors.Join(err, h.check())
+				continue
+			}
+			_ = h.perform(a == 'w' || a == 'f', func(value uint64) (uint64, error) { // the history has the result
+				if a == 'f' {
+					return 0, errors.New("no response")
+				}
+				return max(value, uint64(a-'0')%uint64('w'-'0')), nil
+			})
+		}
+		if (err == nil) != linearizable {
+			t.Errorf("%s: %v", accesses, err)
+		}
+	}
+}

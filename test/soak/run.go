@@ -1,0 +1,123 @@
+package soak
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"os"
+	"time"
+
+	"shoal/test/framework/load"
+)
+
+// faultTimeMax is the longest time for which a fault lasts. It exceeds the time after which a node counts as down.
+const faultTimeMax = 18 * time.Second
+
+// Run deploys the workload and performs the steps. It returns the steps that it began, and stops at the first failure.
+func Run(ctx context.Context, cfg Config, steps iter.Seq[Step]) (begun []Step, err error) {
+	c := &cluster{Config: cfg, shared: &shared{}}
+	if err := c.setUp(ctx); err != nil {
+		return nil, fmt.Errorf("deploy the workload: %w", err)
+	}
+	if err := c.check(ctx, settling, &outcome{}); err != nil {
+		return nil, fmt.Errorf("before the first step: %w", err)
+	}
+	var usage usageTable
+	defer func() { usage.print(cfg.Log) }()
+	for s := range steps {
+		begun = append(begun, s)
+		began := time.Now()
+		fmt.Fprintf(cfg.Log, "%4d  %s  %s\n", len(begun), began.UTC().Format(time.TimeOnly), s)
+		if err := c.perform(ctx, s); err != nil {
+			return begun, err
+		}
+		if err := usage.record(ctx, c.Lab, len(begun)); err != nil {
+			return begun, fmt.Errorf("measure the daemons: %w", err)
+		}
+	}
+	return begun, nil
+}
+
+// perform runs one step under load, and checks the invariants.
+func (c *cluster) perform(ctx context.Context, s Step) error {
+	c.random, c.avoided = rand.New(rand.NewPCG(s.Seed, 1)), ""
+	o := &outcome{Step: s, began: time.Now(), logSizes: map[string]int{}}
+	for _, h := range c.Lab.Hosts() {
+		info, err := os.Stat(h.LogFile())
+		if err != nil {
+			return err
+		}
+		o.logSizes[h.Name] = int(info.Size())
+	}
+	prober, stopDatabase := load.Start(ctx, requestPause, c.routes()...), c.useDatabase(ctx)
+	err := c.act(ctx, s)
+	if err == nil {
+		err = c.check(ctx, settling, o)
+	}
+	if err == nil {
+		err = prober.WaitEnded(ctx, time.Now()) // Stop would hide a request that hangs
+	}
+	prober.Stop()
+	stopDatabase()
+	if violation := c.reportedViolation(); violation != nil {
+		return violation
+	}
+	if err != nil {
+		return err
+	}
+	for _, sample := range prober.Samples() {
+		if sample.Failed != "" {
+			o.failures = append(o.failures, sample)
+		}
+	}
+	if err := c.check(ctx, settled, o); err != nil {
+		return err
+	}
+	return c.removeOldCopies(ctx)
+}
+
+func (c *cluster) act(ctx context.Context, s Step) error {
+	if s.Fault == "" {
+		if err := operations[s.Operation].run(c, ctx); err != nil {
+			return Violation{"operations succeed", err}
+		}
+		return nil
+	}
+	victim := c.otherHost()
+	// The database has one task, so a fault of its host has the most consequences.
+	if database, err := c.databaseHost(ctx); err == nil && c.random.IntN(2) == 0 {
+		victim = database
+	}
+	c.avoided = victim.Name
+	delay := time.Duration(c.random.Int64N(int64(2 * time.Second)))
+	duration := time.Duration(c.random.Int64N(int64(faultTimeMax)))
+	if faults[s.Fault].brief {
+		duration /= 10
+	}
+	finished := make(chan error, 1)
+	if s.Operation == "" {
+		finished <- nil
+	} else {
+		operator := c.fork()
+		go func() { finished <- operations[s.Operation].run(operator, ctx) }()
+		sleep(ctx, delay)
+	}
+	fmt.Fprintf(c.Log, "      %s of %s for %s\n", s.Fault, victim.Name, load.Round(duration))
+	if err := faults[s.Fault].inject(c, ctx, victim); err != nil {
+		return fmt.Errorf("inject the fault: %w", err)
+	}
+	sleep(ctx, duration)
+	err := errors.Join(c.outageIsReported(ctx), c.heal(ctx))
+	if interrupted := <-finished; interrupted != nil {
+		fmt.Fprintf(c.Log, "      interrupted: %.300q\n", interrupted.Error())
+	}
+	if err == nil {
+		err = c.repair(ctx)
+	}
+	if err != nil && !errors.As(err, new(Violation)) {
+		return Violation{"the cluster recovers from faults", err}
+	}
+	return err
+}

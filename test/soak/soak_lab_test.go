@@ -1,0 +1,97 @@
+//go:build lab
+
+package soak
+
+import (
+	"cmp"
+	"errors"
+	"flag"
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"shoal/test/framework/lab"
+	"shoal/test/framework/labtest"
+	"shoal/test/framework/need"
+	"shoal/test/framework/web"
+)
+
+var (
+	seed        = flag.Uint64("seed", 0, "seed of the steps (default: SHOAL_SOAK_SEED, or else a random seed)")
+	duration    = flag.Duration("time", 2*time.Minute, "time after which no further step begins")
+	stepList    = flag.String("steps", "", "steps to run instead of generated steps")
+	withFaults  = flag.Bool("faults", true, "generate faults and restarts")
+	fromRelease = flag.Bool("from-release", false, "deploy on the previous release, and upgrade in the first step")
+	shrink      = flag.Bool("shrink", false, "after a failure, search for fewer steps that break the same invariant")
+	subnet      = flag.Int("lab", 0, "number of the lab, for concurrent runs")
+)
+
+func TestSoak(t *testing.T) {
+	need.Feature(t, "ext4", lab.HaveDisk("ext4"))
+	cfg := lab.Config{Hosts: Hosts, Disk: "ext4", RemoteAPI: true, Dir: fmt.Sprint("/run/shoal-soak", *subnet),
+		Prefix: fmt.Sprint("soak", *subnet), Subnet: fmt.Sprintf("10.96.%d.0/24", *subnet)}
+	if *fromRelease {
+		cfg.Shoald = labtest.Releases[len(labtest.Releases)-1].Daemon(t)
+	}
+	steps, l := chooseSteps(t), labtest.Up(t, cfg)
+	other, err := web.OtherBuild(labtest.Daemon(t), t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	run := func(steps iter.Seq[Step]) ([]Step, error) {
+		return Run(t.Context(), Config{
+			Lab: l, Netctl: labtest.Program(t, "netctl"), App: labtest.Program(t, "soakapp"),
+			Daemons: [2]string{other, labtest.Daemon(t)}, Dir: t.TempDir(), Timeout: labtest.Within(90 * time.Second),
+			FromRelease: *fromRelease, Log: t.Output(),
+		}, steps)
+	}
+	begun, err := run(steps)
+	if err == nil {
+		return
+	}
+	labtest.Views(t, l)
+	t.Errorf("seed %d, step %d: %v\n%s", *seed, len(begun), err, repeatCommand(begun))
+	if violation, is := errors.AsType[Violation](err); is && *shrink {
+		fewer := Shrink(begun, func(steps []Step) bool {
+			labtest.Reset(t, l)
+			_, err := run(slices.Values(steps))
+			again, _ := errors.AsType[Violation](err)
+			return again.Invariant == violation.Invariant
+		})
+		t.Logf("%d steps are enough. %s", len(fewer), repeatCommand(fewer))
+	}
+}
+
+func repeatCommand(steps []Step) string {
+	return fmt.Sprintf("To repeat the steps: make soak SOAK='-from-release=%t -steps %s'", *fromRelease,
+		FormatSteps(steps))
+}
+
+func chooseSteps(t *testing.T) iter.Seq[Step] {
+	if *stepList != "" {
+		steps, err := ParseSteps(*stepList)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return slices.Values(steps)
+	}
+	inherited, _ := strconv.ParseUint(os.Getenv("SHOAL_SOAK_SEED"), 10, 64) // 0 if it is not set
+	*seed = cmp.Or(*seed, inherited, 1+rand.Uint64N(1_000_000))
+	t.Log("seed", *seed)
+	return func(yield func(Step) bool) {
+		end := time.Now().Add(*duration)
+		if *fromRelease && !yield(Step{Operation: "upgrade"}) {
+			return
+		}
+		for s := range Generate(*seed, *withFaults) {
+			if time.Now().After(end) || !yield(s) {
+				return
+			}
+		}
+	}
+}
