@@ -109,23 +109,23 @@ func (s Step) logFile() string {
 func (s Step) run(ctx context.Context, priorities *backgroundGroups) Result {
 	began := time.Now()
 	events := newCollector()
-	err := s.execute(ctx, priorities)
+	cpu, err := s.execute(ctx, priorities)
 	log, openErr := os.Open(s.logFile())
 	if openErr == nil {
 		defer log.Close()
 		openErr = events.read(log)
 	}
 	r := events.result(s, errors.Join(err, openErr))
-	r.Elapsed = time.Since(began)
+	r.Elapsed, r.CPU = time.Since(began), cpu
 	return r
 }
 
 // execute runs the command in its own process group, and writes its output to the log file. With a file instead of a
 // pipe, a process that a test leaves behind cannot block the runner.
-func (s Step) execute(ctx context.Context, priorities *backgroundGroups) error {
+func (s Step) execute(ctx context.Context, priorities *backgroundGroups) (cpu time.Duration, _ error) {
 	log, err := os.Create(s.logFile())
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer log.Close()
 	cmd := exec.CommandContext(ctx, "sh", "-ec", s.Command)
@@ -135,12 +135,13 @@ func (s Step) execute(ctx context.Context, priorities *backgroundGroups) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	if err := cmd.Start(); err != nil {
-		return err
+		return 0, err
 	}
 	if s.Nice > 0 {
 		if err := priorities.lower(cmd.Process.Pid, s.Nice); err != nil {
 			fmt.Printf("failed to lower the priority of %s: %v\n", s.Name, err)
 		}
 	}
-	return cmd.Wait()
+	err = cmd.Wait()
+	return cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), err
 }

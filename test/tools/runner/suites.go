@@ -1,8 +1,12 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"maps"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -30,6 +34,7 @@ var suites = []Suite{
 	{"conformance", "an old docker CLI and other API clients", fixed(conformanceSteps())},
 	{"webui", "the web UI in Chromium", fixed(webUISteps())},
 	{"integration", "packages on the real kernel and containerd", integrationSteps},
+	{"soak", "two minutes of all features together, with faults", fixed(soakSteps())},
 	{"extra", "slow tests that CI leaves out", fixed(extraSteps())},
 	{"vm", "tests that need IPVS or WireGuard, in QEMU", fixed(vmSteps(machines))},
 	{"vm-extra", "more tests in QEMU", fixed(vmSteps(moreMachines))},
@@ -109,7 +114,7 @@ var concurrentPackages = []string{
 	"./node/builder", "./node/cluster", "./node/containers", "./node/csi", "./node/daemon", "./node/engineapi",
 	"./node/images", "./node/logs", "./node/membership", "./node/netsync", "./node/resolver",
 	"./node/runtime/containerd", "./node/runtime/logfile", "./node/sidecar", "./node/volume", "./node/volumemove",
-	"./overlay/endpoint", "./overlay/gossip", "./control/certs", "./dataplane/httpproxy",
+	"./overlay/endpoint", "./overlay/gossip", "./control/certs", "./dataplane/httpproxy", "./node/vrrp",
 }
 
 // bulkTests matches tests of size and load limits. The race detector makes them about ten times slower, so they would
@@ -201,6 +206,11 @@ func simSteps() []Step {
 	return []Step{tests.with("SHOAL_SIM=short SHOAL_SIM_SEED=${SHOAL_SIM_SEED:-1}").step("short")}
 }
 
+func soakSteps() []Step {
+	tests := labTest("./test/soak", "ext4").only("^TestSoak$")
+	return []Step{tests.with("SHOAL_SOAK_SEED=${SHOAL_SOAK_SEED:-1}").step("short")}
+}
+
 func webUISteps() []Step {
 	return []Step{labTest("./test/integration/webui", "busybox,browser,docker-registry").step("browser")}
 }
@@ -208,7 +218,7 @@ func webUISteps() []Step {
 // ownSuite lists the packages with lab tests that another suite or a make target runs.
 var ownSuite = []string{
 	"./test/e2e", "./test/conformance", "./test/upgrade", "./test/integration/webui", "./test/system/machine",
-	"./test/system/migrate", "./bench/engine", "./bench/mesh", "./test/integration/adopt",
+	"./test/system/migrate", "./bench/engine", "./bench/mesh", "./test/integration/adopt", "./test/soak",
 }
 
 // lightPackages matches the packages whose lab tests start no containers. Most of them wait for the kernel to create
@@ -216,27 +226,58 @@ var ownSuite = []string{
 var lightPackages = regexp.MustCompile(`^\./(dataplane/|overlay/|node/(plan|resolver|volume|vrrp)$|packaging$|` +
 	`test/integration/crash$)`)
 
-// integrationSteps returns one step for each other package that has tests with the build tag lab.
+// integrationSteps returns one step for each other package that has tests with the build tag lab. The step runs only
+// those tests, because the suite unit runs the others.
 func integrationSteps() (steps []Step, err error) {
-	const format = "{{.ImportPath}} {{.TestGoFiles}}{{.XTestGoFiles}}"
-	var listed [2][]string
+	const format = "{{$dir := .Dir}}{{range .TestGoFiles}}{{$dir}}/{{.}}\n{{end}}" +
+		"{{range .XTestGoFiles}}{{$dir}}/{{.}}\n{{end}}"
+	var files [2][]string
 	for i, tag := range []string{"", "lab"} {
-		out, err := exec.Command("go", "list", "-tags", tag, "-f", format, "shoal/...").Output()
+		out, err := exec.Command("go", "list", "-tags", tag, "-f", format, "./...").Output()
 		if err != nil {
-			return nil, fmt.Errorf("list the packages: %w", err)
+			return nil, fmt.Errorf("list the test files: %w", err)
 		}
-		listed[i] = strings.Split(strings.TrimSpace(string(out)), "\n")
+		files[i] = strings.Split(string(out), "\n")
 	}
-	for _, line := range listed[1] {
-		pkg, _, _ := strings.Cut(line, " ")
-		if dir := relative(pkg); !slices.Contains(listed[0], line) && !slices.Contains(ownSuite, dir) {
-			tests := labTest(dir, kernelFeatures+",redis").with(fixedSeed).except(nativeSnapshotterTest)
-			step := tests.step(dir[2:])
-			if lightPackages.MatchString(dir) {
-				step = light(step)
-			}
-			steps = append(steps, step)
+	tests, err := testsByPackage(slices.DeleteFunc(files[1],
+		func(path string) bool { return slices.Contains(files[0], path) }))
+	if err != nil {
+		return nil, err
+	}
+	for _, dir := range slices.Sorted(maps.Keys(tests)) {
+		if slices.Contains(ownSuite, dir) {
+			continue
 		}
+		step := labTest(dir, kernelFeatures+",redis").with(fixedSeed).only("^(" + strings.Join(tests[dir], "|") + ")$").
+			except(nativeSnapshotterTest).step(dir[2:])
+		if lightPackages.MatchString(dir) {
+			step = light(step)
+		}
+		steps = append(steps, step)
 	}
 	return steps, nil
+}
+
+var testFunction = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Example)\w*)\(`)
+
+// testsByPackage returns the names of the tests in the files, by their directory relative to the working directory.
+func testsByPackage(paths []string) (map[string][]string, error) {
+	root, err := os.Getwd()
+	if err != nil {
+		return nil, err
+	}
+	tests := map[string][]string{}
+	for _, path := range paths {
+		text, readErr := os.ReadFile(path)
+		dir, err := filepath.Rel(root, filepath.Dir(path))
+		if err := errors.Join(readErr, err); err != nil {
+			return nil, err
+		}
+		for _, match := range testFunction.FindAllStringSubmatch(string(text), -1) {
+			if match[1] != "TestMain" {
+				tests["./"+dir] = append(tests["./"+dir], match[1])
+			}
+		}
+	}
+	return tests, nil
 }

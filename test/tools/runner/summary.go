@@ -21,6 +21,9 @@ type Result struct {
 	// Output explains the failures.
 	Output  string
 	Elapsed time.Duration
+	// CPU is the CPU time of the step's command and of the processes that were waited for. It omits the containers of
+	// a lab, and the daemons that outlive their parent.
+	CPU time.Duration
 }
 
 // Failure is a failed test or command, with the command that repeats it.
@@ -39,7 +42,8 @@ func (r Result) progress() string {
 	if len(r.Failures) > 0 {
 		status = "FAIL"
 	}
-	return fmt.Sprintf("%-4s  %-12s %-32s %s\n", status, r.Suite, r.Step, r.Elapsed.Round(time.Second))
+	return fmt.Sprintf("%-4s  %-12s %-32s %5.0f s %5.0f s CPU\n", status, r.Suite, r.Step, r.Elapsed.Seconds(),
+		r.CPU.Seconds())
 }
 
 func (r Result) counts() string {
@@ -54,6 +58,7 @@ func sum(results []Result, suite string) Result {
 			continue
 		}
 		total.Passed += r.Passed
+		total.CPU += r.CPU
 		total.Failures = append(total.Failures, r.Failures...)
 		total.Attributes = append(total.Attributes, r.Attributes...)
 		for feature, n := range r.Skips {
@@ -68,7 +73,8 @@ func summarize(w io.Writer, results []Result, leftovers []string, elapsed time.D
 	fmt.Fprintln(w, "\nSummary")
 	for i, r := range results {
 		if i == 0 || r.Suite != results[i-1].Suite {
-			fmt.Fprintf(w, "  %-12s %s\n", r.Suite, sum(results, r.Suite).counts())
+			suite := sum(results, r.Suite)
+			fmt.Fprintf(w, "  %-12s %s, %.0f s CPU\n", r.Suite, suite.counts(), suite.CPU.Seconds())
 		}
 	}
 	total := sum(results, "")
