@@ -142,7 +142,8 @@ func (a *API) applyServiceStep(ctx context.Context, v *store.View, step api.Stac
 	return a.serveStep(ctx, step, old, a.createService, a.updateService)
 }
 
-// withFileIDs completes the references of a service to secrets and configs that have only a name.
+// withFileIDs completes the references of a service to secrets and configs that have only a name, or the ID of a
+// version that an earlier step has replaced and deleted.
 func withFileIDs(v *store.View, raw json.RawMessage) (json.RawMessage, error) {
 	var spec swarm.ServiceSpec
 	if err := json.Unmarshal(raw, &spec); err != nil {
@@ -152,7 +153,7 @@ func withFileIDs(v *store.View, raw json.RawMessage) (json.RawMessage, error) {
 		return raw, err
 	}
 	complete := func(kind api.Kind, name string, id *string) {
-		if file := v.File(kind, name); file != nil && (*id == "" || *id == name) {
+		if file := v.File(kind, name); file != nil && v.Object(api.Key{Kind: kind, ID: *id}) == nil {
 			*id = file.ObjectID()
 		}
 	}

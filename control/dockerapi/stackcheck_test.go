@@ -95,6 +95,25 @@ func TestCheckStack(t *testing.T) {
 	}
 }
 
+// TestCheckStackWithRotatedUnusedSecret uses the ID that the client has listed. The rotation deletes that version,
+// because no service uses it. That happens after a rollback, or when a stack's first service starts to use the secret.
+func TestCheckStackWithRotatedUnusedSecret(t *testing.T) {
+	c := newManager(t)
+	secret := swarm.SecretSpec{Data: []byte("old")}
+	secret.Name, secret.Labels = "shop_key", map[string]string{api.LabelStack: "shop", labels.Rotate: "true"}
+	c.do("POST", "/secrets/create", secret)
+	listed := c.store.View().File(api.KindSecret, secret.Name).ObjectID()
+	secret.Data = []byte("new")
+	service := spec("shop_web", withLabel(api.LabelStack, "shop"), func(s *swarm.ServiceSpec) {
+		s.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: listed, SecretName: secret.Name,
+			File: &swarm.SecretReferenceFileTarget{Name: "key"}}}
+	})
+	steps := stackStep(t, api.KindSecret, secret.Name, secret) + stackStep(t, api.KindService, service.Name, service)
+	if got := strings.TrimSpace(c.as(shopDeployer, "POST", api.StackCheckPath, steps)); got != "{}" {
+		t.Errorf("the check returned %s", got)
+	}
+}
+
 func TestUnchangedServiceKeepsItsRollbackVersion(t *testing.T) {
 	for _, state := range []swarm.UpdateState{swarm.UpdateStateCompleted, swarm.UpdateStatePaused} {
 		c := newManager(t)
