@@ -14,32 +14,29 @@ var readOnly = regexp.MustCompile(`(^| )(ls|ps|inspect|logs|services|whoami|df|e
 	`^(stack config|container export|image save|swarm unlock-key)$`)
 
 // exemptions has the reason for each command and label that the soak test does not use.
-var exemptions = map[string][]string{
-	"it is another name of a command in the test": {"cp", "exec", "kill", "rm", "stop", "pull", "image load"},
-	"the lab uses its API route":                  {"swarm init"},
-	"it changes only one container or image, and the conformance suite tests it": {
-		"container attach", "container commit", "container cp", "container exec", "image import", "image tag",
-	},
-	"it would remove the workload's images, because the lab has no registry": {"image prune", "image rm", "system prune"},
-	"it requires a registry or BuildKit":                                     {"image build", "image pull", "image push"},
-	"it requires dockerd":                                                    {"adopt", "migrate"},
-	"it requires an ACME server, and control/certs tests it with crashes":    {"http revoke", "http rotate-key"},
-	"it requires WireGuard":                                                  {"tunnels rotate"},
-	"it requires a CSI plugin":                                               {"volume update"},
-	"it requires a device":                                                   {"shoal.devices"},
-	"it is a client that runs until it is stopped":                           {"forward", "ui"},
-	"it gives up data on purpose":                                            {"volume release"},
-	"it stops tasks without a replacement, which loses requests on purpose":  {"shoal.drain"},
-	"it cannot be undone, so a long run would use up the address pool":       {"network extend-ingress"},
-	"the lab cannot restart a locked manager":                                {"swarm unlock"},
-	"the clients expect every node to serve the site and the port":           {"shoal.http", "shoal.publish.addr"},
-	"the workload has one service for each host name":                        {"shoal.http.strip", "shoal.http.weight"},
-	"the workload does not use the API":                                      {"shoal.socket"},
-	"a command in the test sets it":                                          {"shoal.volume.default", "shoal.network.default-driver"},
-	"the number of tasks would depend on the machine's load": {
-		"shoal.scale.cpu", "shoal.scale.memory", "shoal.scale.connections", "shoal.scale.query",
-		"shoal.scale.query.url", "shoal.scale.query.target",
-	},
+var exemptions = []struct{ names, reason string }{
+	{"cp,exec,kill,rm,stop,pull,image load", "it is another name of a command"},
+	{"swarm init", "the lab uses its API route"},
+	{"container attach,container commit,container cp,container exec,image import,image tag",
+		"it changes only one container or image, and the conformance suite tests it"},
+	{"image prune,image rm,system prune", "it would remove the workload's images, and the lab has no registry"},
+	{"image build,image pull,image push", "it requires a registry or BuildKit"},
+	{"adopt,migrate", "it requires dockerd"},
+	{"http revoke,http rotate-key", "it requires an ACME server, and control/certs tests it with crashes"},
+	{"tunnels rotate", "it requires WireGuard"},
+	{"volume update", "it requires a CSI plugin"},
+	{"shoal.devices", "it requires a device"},
+	{"forward,ui", "it is a client that runs until it is stopped"},
+	{"volume release", "it gives up data on purpose"},
+	{"shoal.drain", "it stops tasks without a replacement, which loses requests on purpose"},
+	{"network extend-ingress", "it cannot be undone, so a long run would use up the address pool"},
+	{"swarm unlock", "the lab cannot restart a locked manager"},
+	{"shoal.http,shoal.publish.addr", "the clients expect every node to serve the site and the port"},
+	{"shoal.http.strip,shoal.http.weight", "the workload has one service for each host name"},
+	{"shoal.socket", "the workload does not use the API"},
+	{"shoal.volume.default,shoal.network.default-driver", "a command in the test sets it"},
+	{"shoal.scale.cpu,shoal.scale.memory,shoal.scale.connections,shoal.scale.query,shoal.scale.query.url," +
+		"shoal.scale.query.target", "the number of tasks would depend on the machine's load"},
 }
 
 func read(t *testing.T, paths ...string) (text string) {
@@ -79,9 +76,10 @@ func documented(t *testing.T) (names []string) {
 }
 
 func TestEveryCommandAndLabelIsUsedOrExempted(t *testing.T) {
-	source, exempted := read(t, "cluster.go", "operations.go", "faults.go", "invariants.go", "stack.yaml"), map[string]bool{}
-	for _, names := range exemptions {
-		for _, name := range names {
+	source := read(t, "cluster.go", "operations.go", "faults.go", "invariants.go", "stack.yaml")
+	exempted := map[string]bool{}
+	for _, e := range exemptions {
+		for name := range strings.SplitSeq(e.names, ",") {
 			exempted[name] = true
 		}
 	}

@@ -22,8 +22,8 @@ type fault struct {
 }
 
 var faults = map[string]fault{
-	"kill-daemon": {inject: func(c *cluster, ctx context.Context, h lab.Host) error { return c.Lab.KillDaemon(ctx, h) }},
-	"stop-daemon": {inject: func(c *cluster, ctx context.Context, h lab.Host) error { return c.Lab.StopDaemon(ctx, h) }},
+	"kill-daemon": {inject: inLab((*lab.Lab).KillDaemon)},
+	"stop-daemon": {inject: inLab((*lab.Lab).StopDaemon)},
 	"kill-helper": {inject: signalHelper(syscall.SIGKILL), brief: true},
 	"stop-helper": {inject: signalHelper(syscall.SIGTERM), harmless: true, brief: true},
 	"kill-task":   {inject: (*cluster).killTask, brief: true},
@@ -38,8 +38,12 @@ var faults = map[string]fault{
 		return err
 	}},
 	"freeze":    {inject: func(c *cluster, _ context.Context, h lab.Host) error { return c.Lab.Freeze(h) }},
-	"partition": {inject: func(c *cluster, ctx context.Context, h lab.Host) error { return c.Lab.Unplug(ctx, h) }},
-	"full-disk": {inject: fillDisk},
+	"partition": {inject: inLab((*lab.Lab).Unplug)},
+	"full-disk": {inject: (*cluster).fillDisk},
+}
+
+func inLab(inject func(*lab.Lab, context.Context, lab.Host) error) func(*cluster, context.Context, lab.Host) error {
+	return func(c *cluster, ctx context.Context, h lab.Host) error { return inject(c.Lab, ctx, h) }
 }
 
 func signalHelper(s syscall.Signal) func(*cluster, context.Context, lab.Host) error {
@@ -72,7 +76,7 @@ func (c *cluster) cutPower(ctx context.Context, h lab.Host) error {
 
 func filler(h lab.Host) string { return filepath.Join(h.State, "filler") }
 
-func fillDisk(_ *cluster, _ context.Context, h lab.Host) error {
+func (*cluster) fillDisk(_ context.Context, h lab.Host) error {
 	f, err := os.Create(filler(h))
 	if err != nil {
 		return err
@@ -120,8 +124,8 @@ func (c *cluster) repair(ctx context.Context) error {
 
 // resumePausedUpdates repeats an update that has paused because a fault killed one of its new tasks.
 func (c *cluster) resumePausedUpdates(ctx context.Context) error {
-	states, err := c.query(ctx, "service inspect --format {{.Spec.Name}}:{{if.UpdateStatus}}{{.UpdateStatus.State}}{{end}} "+
-		"soak_web soak_db")
+	const format = "{{.Spec.Name}}:{{if.UpdateStatus}}{{.UpdateStatus.State}}{{end}}"
+	states, err := c.query(ctx, "service inspect --format "+format+" soak_web soak_db")
 	for _, state := range states {
 		if name, state, _ := strings.Cut(state, ":"); strings.HasSuffix(state, "paused") {
 			fmt.Fprintf(c.Log, "      the update of %s is %s\n", name, state)

@@ -41,7 +41,7 @@ var settling = []invariant{
 	{"a request wakes a service without tasks", (*cluster).idleServiceWakes, true},
 	{"the cron job runs", journalChanges("job"), true},
 	{"the denied client is rejected", journalChanges("denied"), true},
-	{"netctl status is clean", func(c *cluster, ctx context.Context, _ *outcome) error { return c.run(ctx, "status") }, true},
+	{"netctl status is clean", (*cluster).statusIsClean, true},
 }
 
 // settled lists the invariants that are checked after the clients have stopped.
@@ -121,6 +121,8 @@ func (c *cluster) servicesConverge(ctx context.Context, _ *outcome) error {
 	return nil
 }
 
+func (c *cluster) statusIsClean(ctx context.Context, _ *outcome) error { return c.run(ctx, "status") }
+
 func (c *cluster) databaseResponds(ctx context.Context, _ *outcome) error {
 	for host := range Hosts {
 		if err := c.accessDatabase(ctx, host, true); err != nil {
@@ -147,7 +149,7 @@ func (c *cluster) routesAgree(ctx context.Context, _ *outcome) error {
 		task, secret, found := strings.Cut(strings.TrimPrefix(text, "task="), "\nimage="+tag+"\n")
 		secrets[secret] = true
 		if !found || len(secrets) > 1 || !slices.ContainsFunc(tasks, func(t swarm.Task) bool { return t.ID == task }) {
-			return fmt.Errorf("%s leads to %q, but the image is %s, and the secrets are %v", route.Name, text, tag, secrets)
+			return fmt.Errorf("%s leads to %q, with the image %s and the secrets %v", route.Name, text, tag, secrets)
 		}
 	}
 	return nil
@@ -227,7 +229,7 @@ func (c *cluster) outageIsReported(ctx context.Context) error {
 	err := c.await(ctx, "a report of the outage", func(ctx context.Context) error {
 		text, err := c.output(ctx, c.manager(), "status", nil)
 		if down := c.history.unavailableFor(); err == nil && down > long {
-			return fmt.Errorf("the database has been unavailable for %s, but the status is:\n%s", load.Round(down), text)
+			return fmt.Errorf("the database has been down for %s, but the status is:\n%s", load.Round(down), text)
 		}
 		return nil
 	})

@@ -28,7 +28,7 @@ type operation struct {
 
 var operations = map[string]operation{
 	"deploy":           {run: (*cluster).deployNewer, overlaps: true},
-	"deploy-oldest":    {run: func(c *cluster, ctx context.Context) error { return c.deploy(ctx, oldest) }, overlaps: true},
+	"deploy-oldest":    {run: (*cluster).deployOldest, overlaps: true},
 	"rollback":         {run: (*cluster).rollBack, overlaps: true},
 	"scale":            {run: (*cluster).scale, overlaps: true},
 	"save-snapshot":    {run: commands("snapshot save snapshot.gz"), overlaps: true},
@@ -45,9 +45,10 @@ var operations = map[string]operation{
 	"upgrade":          {run: (*cluster).upgrade, restarts: true},
 	"containers":       {run: (*cluster).useContainers},
 	"objects":          {run: (*cluster).useObjects},
-	"settings": {overlaps: true, run: commands("swarm join-token --rotate worker", "swarm update --task-history-limit 3",
-		"http setup --access-log", "http renew web.soak.test", "http setup --access-log=false",
-		"network default-driver overlay", "volume default-policy stay", "volume default-policy move")},
+	"settings": {overlaps: true, run: commands("swarm join-token --rotate worker",
+		"swarm update --task-history-limit 3", "http setup --access-log", "http renew web.soak.test",
+		"http setup --access-log=false", "network default-driver overlay", "volume default-policy stay",
+		"volume default-policy move")},
 }
 
 func commands(list ...string) func(*cluster, context.Context) error {
@@ -62,6 +63,8 @@ var optionalLabels = [][]string{
 	{"shoal.http.protocol: h2c"}, {"shoal.http.drain: 5s"}, {"shoal.http.redirect: www.soak.test"},
 	{"shoal.http.clients: 10.0.0.0/8"}, {"shoal.allow.mode: enforce"}, {`shoal.remote: "off"`},
 }
+
+func (c *cluster) deployOldest(ctx context.Context) error { return c.deploy(ctx, oldest) }
 
 func (c *cluster) deployNewer(ctx context.Context) error {
 	c.deployments++

@@ -18,7 +18,8 @@ func firstSteps(seed uint64, withFaults bool, n int) (steps []Step) {
 
 func TestGeneratedStepsCoverTheTablesAndCanBeRepeated(t *testing.T) {
 	steps := firstSteps(1, true, 200)
-	if parsed, err := ParseSteps(FormatSteps(firstSteps(1, true, 200))); err != nil || !reflect.DeepEqual(parsed, steps) {
+	parsed, err := ParseSteps(FormatSteps(firstSteps(1, true, 200)))
+	if err != nil || !reflect.DeepEqual(parsed, steps) {
 		t.Fatalf("the printed steps are %v (%v), want %v", parsed, err, steps)
 	}
 	for _, name := range append(sortedKeys(operations), sortedKeys(faults)...) {
