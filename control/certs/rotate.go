@@ -17,7 +17,7 @@ import (
 )
 
 // RequestKeyChange returns the account with a request to replace its key, or to repeat a replacement that has failed.
-// The thumbprint changes immediately: whoever has the previous key can pass challenges at every CA until it does.
+// The thumbprint changes immediately, because a thief could use the previous key to pass challenges at every CA.
 func RequestKeyChange(a api.ACMEAccount) (_ api.ACMEAccount, err error) {
 	if a.URL == "" {
 		return a, api.Errorf(api.NotFound, "the cluster has no ACME account, so it has no key to replace")
@@ -115,14 +115,14 @@ func (s *session) rollOver(ctx context.Context, key crypto.Signer) (changed bool
 		return false, err
 	}
 	_, err = s.client.AccountKeyRollover(ctx, s.account, key)
-	if err != nil && s.refused(err) {
+	if err != nil && s.isPermanent(err) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// refused reports whether repeating the failed request is pointless. step-ca responds to a key change with status 501.
-func (s *session) refused(err error) bool {
+// isPermanent reports whether repeating the failed request is pointless. step-ca rejects a key change with status 501.
+func (s *session) isPermanent(err error) bool {
 	problem, _ := errors.AsType[acme.Problem](err)
 	return s.status == http.StatusNotImplemented ||
 		s.status/100 == 4 && s.status != http.StatusTooManyRequests && problem.Type != acme.ProblemTypeBadNonce
@@ -131,14 +131,14 @@ func (s *session) refused(err error) bool {
 // retire deactivates the session's account, whose authorizations would otherwise allow orders without a challenge. It
 // returns a sentence about the account's state.
 func (s *session) retire(ctx context.Context) (string, error) {
-	const risk = "Whoever controls it can order certificates until its authorizations expire, so ask the CA to " +
-		"deactivate it"
+	const risk = "A thief who controls it can order certificates until its authorizations expire, so ask the CA " +
+		"to deactivate it"
 	previous := "The previous account " + s.account.Location
 	_, err := s.findAccount(ctx, s.account.PrivateKey)
 	if err == nil {
 		request := s.account
 		request.Status = acme.StatusDeactivated
-		if _, err = s.client.UpdateAccount(ctx, request); err != nil && s.refused(err) {
+		if _, err = s.client.UpdateAccount(ctx, request); err != nil && s.isPermanent(err) {
 			return previous + " cannot be deactivated (" + explain(err) + "). " + risk, nil
 		}
 	}

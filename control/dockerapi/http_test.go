@@ -241,6 +241,7 @@ func TestHTTPSettings(t *testing.T) {
 		"is in the range":          {HTTPPort: new(uint16(30000))},
 		"invalid --addr":           {Addrs: new("10.0.0")},
 		"--trusted-proxies":        {TrustedProxies: new("lb.example")},
+		"--proxy-protocol: ":       {ProxyProtocol: new("lb.example")},
 		"invalid --dns-server":     {DNSServer: new("dns.example")},
 	} {
 		c.send(admin, change, setup, want)

@@ -180,8 +180,7 @@ func TestStalledUploadBlocksNoOtherUpload(t *testing.T) {
 		fmt.Fprint(w, n)
 	})}})
 	r.setSite(shop, Site{TLS: true, Routes: []Route{to("", "web"), to("/waiting", "waiting")}})
-	client := r.client(1, true)
-	client.Timeout = 30 * time.Second
+	client := r.client(1, true) // without a timeout, which would end the stalled uploads and unblock the other upload
 	for path, buffered := range map[string]int64{"/waiting": streamWindow, "/stalled": 2 * streamWindow} {
 		for range 2 {
 			body := &endless{}
@@ -192,5 +191,6 @@ func TestStalledUploadBlocksNoOtherUpload(t *testing.T) {
 		}
 	}
 	other := r.request(http.MethodPut, "https://shop.test/", strings.NewReader(strings.Repeat("x", size)))
-	expect(t, r.send(client, other), fmt.Sprint("200 ", size))
+	limited := &http.Client{Transport: client.Transport, Timeout: 30 * time.Second}
+	expect(t, r.send(limited, other), fmt.Sprint("200 ", size))
 }

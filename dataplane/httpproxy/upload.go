@@ -1,7 +1,6 @@
 package httpproxy
 
 import (
-	"errors"
 	"io"
 	"net/http"
 	"net/http/httputil"
@@ -113,13 +112,14 @@ func (up *upload) send() error {
 	}
 	for {
 		n, err := up.x.body.Read(buf[:])
-		_, _ = body.Write(buf[:n])    // Flush returns the error
-		if err == io.EOF && chunked { //nolint:errorlint // readers return io.EOF itself
+		_, _ = body.Write(buf[:n]) // Flush returns the error
+		ended := err == io.EOF     //nolint:errorlint // readers return io.EOF itself
+		if ended && chunked {
 			_, _ = w.WriteString("0\r\n")
 			_ = up.x.request.Trailer.Write(w)
 			_, _ = w.WriteString("\r\n")
 		}
-		if flushErr := w.Flush(); flushErr != nil || errors.Is(err, io.EOF) {
+		if flushErr := w.Flush(); flushErr != nil || ended {
 			return flushErr
 		}
 		if err != nil {
@@ -166,7 +166,10 @@ func (up *upload) finish(response *http.Response) bool {
 
 // await waits until the upload ends, or makes no progress for the timeout. It reports whether the whole body was sent.
 func (up *upload) await(timeout time.Duration) bool {
-	for up != nil {
+	if up == nil {
+		return true
+	}
+	for {
 		before := up.x.body.reading.steps.Load()
 		select {
 		case <-up.done:
@@ -177,5 +180,4 @@ func (up *upload) await(timeout time.Duration) bool {
 			}
 		}
 	}
-	return true
 }
