@@ -238,11 +238,6 @@ func (n node) start() {
 	for _, l := range locals {
 		n.must(n.syncer.Adopt(l.Task))
 	}
-	n.resume()
-}
-
-// resume runs the syncer until stop.
-func (n node) resume() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { n.syncer.Run(ctx) })
@@ -347,8 +342,13 @@ func (n node) publish(tasks []string, labels map[string]string, ports ...uint16)
 }
 
 // The state is the syncer's Source.
-func (s *state) View() *endpoint.View { return s.table.View() }
-func (s *state) Revision() uint64     { return s.revision.Load() }
+func (s *state) Revision() uint64 { return s.revision.Load() }
+
+func (s *state) View() *endpoint.View {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.table.View()
+}
 
 func (s *state) AssignedObjects() ([]*api.Network, []*api.Service, []*api.Node) {
 	s.mu.Lock()

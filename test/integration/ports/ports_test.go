@@ -362,10 +362,11 @@ func replaced(n node) {
 	const port = 8090
 	n.publish([]string{"beside", "far"}, nil, port)
 	var changes atomic.Int32
-	from := newClient(false)
+	from := netip.AddrPortFrom(newClient(false).Addr(), 2000)
 	check := func(d lb.Desired) {
 		changes.Add(1)
 		for range 4 {
+			from = netip.AddrPortFrom(from.Addr(), from.Port()+1) // a repeated port would continue an old flow
 			a, err := askOnce(n.lan, "udp", from, at(false, port), patient())
 			is := func(b lb.Backend) bool { return b.Task == a.task }
 			if err != nil || !slices.ContainsFunc(d.Services[0].Backends, is) {
@@ -373,12 +374,14 @@ func replaced(n node) {
 			}
 		}
 	}
-	n.stop() // so that one step has both changes
+	// One step must see both changes. Stopping the syncer could cancel a step, which ends the eBPF programs' lease.
+	n.mu.Lock()
 	n.setTask("far", "other", endpoint.Ready)
 	n.setTask("near", service, endpoint.Ready)
 	n.balancing.Store(&check)
 	defer n.balancing.Store(nil)
-	n.resume()
+	n.mu.Unlock()
+	n.sync()
 	if changes.Load() < 2 {
 		n.Errorf("the balancer has changed %d times: one task should go before the other comes", changes.Load())
 	}
