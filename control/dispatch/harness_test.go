@@ -13,6 +13,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/store"
+	"shoal/test/framework/stall"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -75,8 +76,8 @@ func (f *fixture) lead(t *testing.T) (stop func()) {
 }
 
 func waitFor(t interface{ Fatal(...any) }, what func() bool) {
-	for end := time.Now().Add(5 * time.Second); !what(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
+	for timeout := stall.After(5 * time.Second); !what(); time.Sleep(time.Millisecond) {
+		if timeout.Expired() {
 			t.Fatal("waited in vain")
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/rpc"
+	"shoal/test/framework/stall"
 )
 
 func TestTheFullSetIsTrimmed(t *testing.T) {
@@ -133,7 +134,7 @@ func TestARemovedNodeIsDismissed(t *testing.T) {
 		if api.KindOf(err) != api.Forbidden || !strings.Contains(err.Error(), "node n1 was removed") {
 			t.Errorf("ended with %v", err)
 		}
-	case <-time.After(5 * time.Second):
+	case <-stall.Expiry(t, 5*time.Second):
 		t.Fatal("the session of a removed node goes on")
 	}
 	if r.get(api.KindTask, "t1") != nil || r.get(api.KindNode, "n1") != nil || r.get(api.KindNode, "n2") == nil {

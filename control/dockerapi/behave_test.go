@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/test/framework/stall"
 )
 
 func replicas(n uint64) func(*swarm.ServiceSpec) {
@@ -618,7 +619,7 @@ func TestEventsFollowTheMembership(t *testing.T) {
 	if _, err := c.Init(ctx, swarm.InitRequest{ListenAddr: "0.0.0.0:2377"}); err != nil {
 		t.Fatal(err)
 	}
-	deadline := time.After(10 * time.Second)
+	deadline := stall.Expiry(t, 10*time.Second)
 	for i := 0; len(got) == 0; i++ {
 		c.createNetwork(fmt.Sprint("n", i))
 		select {

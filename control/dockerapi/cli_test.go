@@ -1,7 +1,6 @@
 package dockerapi
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -16,6 +15,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/test/framework/need"
+	"shoal/test/framework/stall"
 )
 
 // cli runs the stock docker client against the cluster's API on a unix socket.
@@ -51,7 +51,7 @@ func newCLI(t testing.TB, c *cluster) *cli {
 
 // run returns what the client printed and whether it succeeded.
 func (d *cli) run(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(d.Context(), 20*time.Second)
+	ctx, cancel := stall.WithTimeout(d.Context(), 20*time.Second)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "docker", args...)
 	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+d.socket, "DOCKER_CONFIG="+d.home)

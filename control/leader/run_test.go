@@ -14,6 +14,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/rpc"
 	"shoal/control/store"
+	"shoal/test/framework/stall"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -65,7 +66,7 @@ func (l *log) must(t *testing.T, ops ...api.Op) {
 // until waits until holds returns true for the state.
 func until(t *testing.T, s *store.Store, what string, holds func(*store.View) bool) {
 	t.Helper()
-	limit := time.After(10 * time.Second)
+	limit := stall.Expiry(t, 10*time.Second)
 	for {
 		changed := s.Changed()
 		if holds(s.View()) {
@@ -145,7 +146,7 @@ func TestRunEndsLoudly(t *testing.T) {
 			if !errors.Is(err, broken) {
 				t.Errorf("Run returned %v", err)
 			}
-		case <-time.After(10 * time.Second):
+		case <-stall.Expiry(t, 10*time.Second):
 			t.Errorf("Run goes on after: %v", broken)
 		}
 	}
@@ -155,7 +156,7 @@ func TestRunEndsLoudly(t *testing.T) {
 // for another one.
 func TestWaitSeesWhatWasKept(t *testing.T) {
 	s := store.New()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := stall.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	r := newReconciler(Config{Store: s, Logger: slog.New(slog.DiscardHandler)},
 		s.Subscribe(ctx, subscription))

@@ -22,6 +22,7 @@ import (
 	"shoal/control/ca"
 	"shoal/control/dispatch"
 	"shoal/control/rpc"
+	"shoal/test/framework/stall"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -69,7 +70,11 @@ func (m *one) Superseded(by string) {
 }
 
 func (g *group) ctx(limit time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	withTimeout := stall.WithTimeout
+	if limit <= time.Second { // the caller expects the timeout
+		withTimeout = context.WithTimeout
+	}
+	ctx, cancel := withTimeout(context.Background(), limit)
 	g.Cleanup(cancel)
 	return ctx
 }
@@ -206,8 +211,8 @@ func (g *group) join(id, founder string) {
 
 func (g *group) until(what string, cond func() bool) {
 	g.Helper()
-	for deadline := time.Now().Add(15 * time.Second); !cond(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for timeout := stall.After(15 * time.Second); !cond(); time.Sleep(5 * time.Millisecond) {
+		if timeout.Expired() {
 			g.Fatalf("waited in vain for: %s", what)
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"shoal/control/rpc"
 	"shoal/control/store"
 	"shoal/internal/durable"
+	"shoal/test/framework/stall"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -122,7 +123,7 @@ func newGroup(t testing.TB, base Config, ids ...string) *group {
 }
 
 func (g *group) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := stall.WithTimeout(context.Background(), 10*time.Second)
 	g.Cleanup(cancel)
 	return ctx
 }
@@ -171,8 +172,8 @@ func (g *group) stop(id string) {
 // until waits for a condition, with a deadline.
 func (g *group) until(what string, ok func() bool) {
 	g.Helper()
-	for deadline := time.Now().Add(15 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for timeout := stall.After(15 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
+		if timeout.Expired() {
 			g.Fatalf("waited in vain: %s", what)
 		}
 	}

@@ -19,6 +19,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shoal/test/framework/stall"
 )
 
 const shop = "shop.test"
@@ -216,8 +218,8 @@ func expect(t testing.TB, got, wantPrefix string) {
 
 func until(t testing.TB, what string, done func() bool) {
 	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !done(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
+	for timeout := stall.After(30 * time.Second); !done(); time.Sleep(time.Millisecond) {
+		if timeout.Expired() {
 			t.Fatal("timed out waiting for", what)
 		}
 	}

@@ -20,6 +20,8 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"shoal/test/framework/stall"
 )
 
 // dialGRPC starts the server behind a proxy.
@@ -46,7 +48,7 @@ func TestServerEndsGRPCStream(t *testing.T) {
 			}
 			return status.Error(want, "the end")
 		}))
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		ctx, cancel := stall.WithTimeout(t.Context(), 30*time.Second)
 		t.Cleanup(cancel)
 		both := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
 		stream, err := dialGRPC(t, server).NewStream(ctx, both, "/chat.Chat/Talk")

@@ -13,6 +13,7 @@ import (
 	"github.com/miekg/dns"
 
 	"shoal/dns/zone"
+	"shoal/test/framework/stall"
 )
 
 // outside is another name server, which counts the questions that it gets.
@@ -253,8 +254,8 @@ func TestOneTaskCannotTakeAll(t *testing.T) {
 		if _, err := conn.Write(raw); err != nil {
 			t.Fatal(err)
 		}
-		for end := time.Now().Add(5 * time.Second); len(b.Listener.slots) <= taken; time.Sleep(10 * time.Microsecond) {
-			if time.Now().After(end) {
+		for timeout := stall.After(5 * time.Second); len(b.Listener.slots) <= taken; time.Sleep(10 * time.Microsecond) {
+			if timeout.Expired() {
 				t.Fatalf("question %d is not forwarded", taken)
 			}
 		}

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"shoal/dns/zone"
+	"shoal/test/framework/stall"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -305,7 +305,7 @@ func TestRelease(t *testing.T) {
 	}()
 	next := b.Serve(udp.(*net.UDPConn), tcp.(*net.TCPListener), Task{Networks: []string{"n1"}}, nil)
 	untilAnswered(20) // by both
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := stall.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	if err := old.Release(ctx); err != nil {
 		t.Error(err)
@@ -333,7 +333,7 @@ func TestManyConnections(t *testing.T) {
 		open = append(open, c)
 	}
 	refused := func() int { return int(b.Counts().Refused) }
-	for end := time.Now().Add(5 * time.Second); refused() < 10 && time.Now().Before(end); {
+	for timeout := stall.After(5 * time.Second); refused() < 10 && !timeout.Expired(); {
 		time.Sleep(time.Millisecond)
 	}
 	if got := refused(); got != 10 {

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"shoal/test/framework/stall"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -137,7 +139,7 @@ func TestNodesGetPastAFlood(t *testing.T) {
 			for _, address := range from {
 				defer p.flood(address, 200/len(from))()
 			}
-			for deadline := time.Now().Add(5 * time.Second); p.Unknown() < 64 && time.Now().Before(deadline); {
+			for timeout := stall.After(5 * time.Second); p.Unknown() < 64 && !timeout.Expired(); {
 				time.Sleep(time.Millisecond)
 			}
 			var wg sync.WaitGroup

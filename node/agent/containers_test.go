@@ -17,6 +17,7 @@ import (
 	"shoal/node/agent"
 	"shoal/node/runtime"
 	"shoal/node/runtime/fake"
+	"shoal/test/framework/stall"
 )
 
 // timed is the fake runtime, in which something else happens to a container at the worst moment.
@@ -88,7 +89,7 @@ func run(ctx context.Context, t *testing.T, c *agent.Containers, id string) {
 
 // TestWaitWhileItEnds: whoever begins to wait for a container while it exits learns of that.
 func TestWaitWhileItEnds(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := stall.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	r, c, _ := newTimed()
 	r.looked = func() { time.Sleep(20 * time.Microsecond) } // lets the others go on
@@ -120,7 +121,7 @@ func TestWaitWhileItEnds(t *testing.T) {
 
 // TestWaitWhileItIsCreated: whoever waits for a container that cannot be created learns that there is none.
 func TestWaitWhileItIsCreated(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := stall.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	r, c, _ := newTimed()
 	for _, until := range []container.WaitCondition{
@@ -167,7 +168,7 @@ func TestKilledWhileItEnds(t *testing.T) {
 // TestStoppedAndStartedAgain: two users restart a container at the same time. Neither waits for the end of the run that
 // the other one has begun.
 func TestStoppedAndStartedAgain(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := stall.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	r, c, told := newTimed()
 	run(ctx, t, c, boxID)

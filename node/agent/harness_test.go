@@ -26,6 +26,7 @@ import (
 	"shoal/node/runtime/fake"
 	"shoal/node/volume"
 	"shoal/overlay/endpoint"
+	"shoal/test/framework/stall"
 )
 
 // journal lists what happened, in order: "start t1", "publish t1 ready", …
@@ -523,8 +524,8 @@ func (n *node) unassign(task *api.Task) {
 // until waits for a condition.
 func (n *node) until(what string, cond func() bool) {
 	n.t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !cond(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
+	for timeout := stall.After(10 * time.Second); !cond(); time.Sleep(time.Millisecond) {
+		if timeout.Expired() {
 			n.t.Fatalf("waited in vain for: %s\n%s", what, strings.Join(n.all(), "\n"))
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/overlay/endpoint"
+	"shoal/test/framework/stall"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -328,7 +329,7 @@ func TestRestart(t *testing.T) {
 	}
 	n.network.set(func(w *network) { w.hold, w.deaf["t1"] = nil, true })
 	n.boot()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := stall.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	n.agent.AwaitRestored(ctx)
 	if _, there := n.table.record("t1"); !there || ctx.Err() != nil {
@@ -381,7 +382,7 @@ func TestRestartKeepsWhatLeadsToATask(t *testing.T) {
 	release := make(chan struct{})
 	n.network.set(func(w *network) { w.hold = release }) // the network is not ready yet
 	n.boot()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := stall.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if n.agent.AwaitAdopted(ctx); ctx.Err() != nil {
 		t.Fatal("the tasks are not known before they are wired")
@@ -406,7 +407,7 @@ func TestRestartWhileShuttingDown(t *testing.T) {
 	n.assign(false, withDesired(web, shutdown))
 	n.untilState("t1", shutdown)
 	n.restart()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := stall.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if n.agent.AwaitRestored(ctx); ctx.Err() != nil {
 		t.Error("a task that ends holds the restart back")
@@ -438,7 +439,7 @@ func TestRestartBeforeTheRuntimeAnswers(t *testing.T) {
 	n.runtime.fail(errors.New("connection refused"))
 	n.boot()
 	n.runtime.fail(nil)
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := stall.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	n.agent.AwaitRestored(ctx)
 	if st, _ := n.agent.Status("t1"); st.State != running || n.count("start t1") != 1 {

@@ -31,6 +31,7 @@ import (
 
 	"shoal/control/dockerapi/wire"
 	"shoal/node/builder/protocol"
+	"shoal/test/framework/stall"
 )
 
 // TestMain lets the test's own program stand in for shoal-build, when it is called by that name.
@@ -243,8 +244,8 @@ func (n *node) pid() int {
 
 func (n *node) eventually(what string, holds func() bool) {
 	n.t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !holds(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for timeout := stall.After(20 * time.Second); !holds(); time.Sleep(2 * time.Millisecond) {
+		if timeout.Expired() {
 			n.t.Fatalf("not so: %s\n%s", what, n.logged())
 		}
 	}

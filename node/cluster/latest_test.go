@@ -1,18 +1,19 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"testing"
 	"time"
+
+	"shoal/test/framework/stall"
 )
 
 func TestLatest(t *testing.T) {
 	l := newLatest[int]()
 	l.put(1)
 	l.put(2)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := stall.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	var done []int
 	_ = l.follow(ctx, time.Millisecond, func(word int) error {

@@ -20,6 +20,7 @@ import (
 	"shoal/control/api"
 	"shoal/node/runtime"
 	"shoal/test/framework/need"
+	"shoal/test/framework/stall"
 )
 
 // TestStartAfterStop: the end of a run, of which the store learns late, does not undo the next start.
@@ -32,8 +33,8 @@ func TestStartAfterStop(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.start(id)
-		for end := time.Now().Add(10 * time.Second); w.count(events.ActionDie) < ends; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
+		for timeout := stall.After(10 * time.Second); w.count(events.ActionDie) < ends; time.Sleep(time.Millisecond) {
+			if timeout.Expired() {
 				t.Fatalf("the end of run %d is not known", ends)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/node/runtime"
+	"shoal/test/framework/stall"
 )
 
 // TestSlowDisk: while a record waits for the disk, everything that only reads goes on, and nobody else gets the name.
@@ -36,7 +37,7 @@ func TestSlowDisk(t *testing.T) {
 		if name != "box" {
 			t.Errorf("before its record is on disk it is called %s", name)
 		}
-	case <-time.After(10 * time.Second):
+	case <-stall.Expiry(t, 10*time.Second):
 		t.Error("who reads waits for the disk")
 	}
 	if _, err := w.store.Create(t.Context(), w.request("tin")); api.KindOf(err) != api.Conflict {

@@ -29,6 +29,7 @@ import (
 	"shoal/node/runtime"
 	"shoal/node/runtime/fake"
 	"shoal/node/volume"
+	"shoal/test/framework/stall"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -262,7 +263,7 @@ func (w *world) wait(id string, until container.WaitCondition) func() int {
 		w.t.Fatal(err)
 	}
 	return func() int {
-		ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
+		ctx, cancel := stall.WithTimeout(w.t.Context(), 10*time.Second)
 		defer cancel()
 		last, err := wait(ctx)
 		if err != nil {

@@ -21,6 +21,7 @@ import (
 	"shoal/control/api/validate"
 	"shoal/control/orchestrate/volumes"
 	"shoal/node/csi/csitest"
+	"shoal/test/framework/stall"
 )
 
 // cluster has nodes with the driver disks, and plans one volume as the leader does.
@@ -146,12 +147,12 @@ func (c *cluster) changed(method string, answer any) {
 // eventually lets the leader plan until the condition holds.
 func (c *cluster) eventually(what string, holds func() bool) {
 	c.t.Helper()
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for timeout := stall.After(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		c.plan()
 		if holds() {
 			return
 		}
-		if time.Now().After(end) {
+		if timeout.Expired() {
 			c.t.Fatalf("%s: not after 20 seconds: %+v", what, c.volume)
 		}
 	}

@@ -35,6 +35,7 @@ import (
 	"shoal/node/runtime/fake"
 	"shoal/node/settings"
 	"shoal/node/volume"
+	"shoal/test/framework/stall"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -432,7 +433,7 @@ func TestImages(t *testing.T) {
 // eventStream reads the answer of a request for events.
 func (h *host) eventStream(query string) *json.Decoder {
 	h.t.Helper()
-	ctx, cancel := context.WithTimeout(h.t.Context(), 30*time.Second)
+	ctx, cancel := stall.WithTimeout(h.t.Context(), 30*time.Second)
 	h.t.Cleanup(cancel)
 	req, err := http.NewRequestWithContext(ctx, "GET", h.url+"/events"+query, nil)
 	if err != nil {

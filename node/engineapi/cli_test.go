@@ -1,7 +1,6 @@
 package engineapi
 
 import (
-	"context"
 	"os"
 	"os/exec"
 	"strings"
@@ -9,11 +8,12 @@ import (
 	"time"
 
 	"shoal/test/framework/need"
+	"shoal/test/framework/stall"
 )
 
 // docker runs the stock client against the node and returns what it printed.
 func (h *host) docker(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(h.t.Context(), 20*time.Second)
+	ctx, cancel := stall.WithTimeout(h.t.Context(), 20*time.Second)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "docker", args...)
 	cmd.Env = append(os.Environ(), "DOCKER_HOST=tcp"+strings.TrimPrefix(h.url, "http"), "DOCKER_CONFIG="+h.dir)

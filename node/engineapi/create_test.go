@@ -29,6 +29,7 @@ import (
 	"shoal/node/bridges"
 	"shoal/node/containers"
 	"shoal/node/runtime"
+	"shoal/test/framework/stall"
 )
 
 func asked(change func(*container.CreateRequest)) container.CreateRequest {
@@ -414,7 +415,7 @@ func TestAttach(t *testing.T) {
 		if !strings.Contains(answer, `"StatusCode":0`) {
 			t.Errorf("waited for %s", answer)
 		}
-	case <-time.After(10 * time.Second):
+	case <-stall.Expiry(t, 10*time.Second):
 		t.Fatal("it is never removed")
 	}
 }
@@ -434,11 +435,11 @@ func TestClientLeavesBeforeStart(t *testing.T) {
 	}
 	leave()
 	res.Body.Close()
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for timeout := stall.After(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		if _, known := h.api.catalog.Record(id); !known {
 			return
 		}
-		if time.Now().After(end) {
+		if timeout.Expired() {
 			t.Fatal("it is still there")
 		}
 	}

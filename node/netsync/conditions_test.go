@@ -17,6 +17,7 @@ import (
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/overlay/vxlan"
+	"shoal/test/framework/stall"
 )
 
 func TestConcerns(t *testing.T) {
@@ -74,7 +75,7 @@ func TestLastingTroubleElsewhereKeepsNoTaskFromStarting(t *testing.T) {
 	}
 	began := time.Now()
 	for i := range 5 {
-		long, stop := context.WithTimeout(ctx, 10*time.Second)
+		long, stop := stall.WithTimeout(ctx, 10*time.Second)
 		_, err := b.Connect(long, aTask(
 			fmt.Sprint("t", i+2), netip.AddrFrom4([4]byte{10, 0, 1, byte(i + 3)}).String()+"/24"))
 		stop()

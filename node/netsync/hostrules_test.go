@@ -17,6 +17,7 @@ import (
 	"shoal/dataplane/lb"
 	"shoal/dataplane/ruleset"
 	"shoal/node/plan"
+	"shoal/test/framework/stall"
 )
 
 // otherFirewall is another program's firewall in memory.
@@ -116,8 +117,8 @@ func TestHostRulesAreWatched(t *testing.T) {
 	changed := <-other.changed
 	before := b.Status().Steps
 	changed()
-	for deadline := time.Now().Add(10 * time.Second); b.Status().Steps <= before; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
+	for timeout := stall.After(10 * time.Second); b.Status().Steps <= before; time.Sleep(time.Millisecond) {
+		if timeout.Expired() {
 			t.Fatal("no step")
 		}
 	}

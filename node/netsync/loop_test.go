@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"shoal/test/framework/stall"
 )
 
 func run(t *testing.T, l *loop) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := stall.WithTimeout(context.Background(), 10*time.Second)
 	done := make(chan struct{})
 	go func() { defer close(done); l.Run(ctx) }()
 	t.Cleanup(func() { cancel(); <-done; goleak.VerifyNone(t) })

@@ -32,6 +32,7 @@ import (
 	"shoal/overlay/endpoint"
 	"shoal/overlay/vxlan"
 	"shoal/overlay/vxlan/vxlantest"
+	"shoal/test/framework/stall"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -336,7 +337,7 @@ func (b *bed) attach(t *testing.T, tasks ...*api.Task) error {
 	for _, task := range tasks {
 		wg.Go(func() { _, _ = b.Connect(ctx, task) }) // never returns, because the loop does not run
 	}
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+	for timeout := stall.After(10 * time.Second); ; time.Sleep(time.Millisecond) {
 		there := 0
 		for _, l := range b.Locals() {
 			if slices.ContainsFunc(tasks, func(task *api.Task) bool { return task.ID == l.Task.ID }) {
@@ -346,7 +347,7 @@ func (b *bed) attach(t *testing.T, tasks ...*api.Task) error {
 		if there == len(tasks) {
 			return b.step(t.Context())
 		}
-		if time.Now().After(deadline) {
+		if timeout.Expired() {
 			t.Fatal("a task is not attached")
 		}
 	}

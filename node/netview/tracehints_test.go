@@ -15,6 +15,7 @@ import (
 
 	"shoal/control/api/labels"
 	"shoal/dataplane/httpproxy"
+	"shoal/test/framework/stall"
 )
 
 const shopURL = "https://shop.test/api"
@@ -61,7 +62,7 @@ func statsAfterRequest(t *testing.T, server net.Listener, h2c bool, body io.Read
 	response, err := http.DefaultTransport.RoundTrip(request)
 	failOn(t, err)
 	failOn(t, response.Body.Close())
-	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+	for timeout := stall.After(10 * time.Second); !timeout.Expired(); time.Sleep(time.Millisecond) {
 		if stats := proxy.Stats(); stats.Services["web"].LastFailure != nil {
 			return stats
 		}

@@ -19,6 +19,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/ca"
+	"shoal/test/framework/stall"
 )
 
 // node is a member of a cluster of two.
@@ -147,11 +148,11 @@ func TestConnectionsAreBounded(t *testing.T) {
 	for _, c := range clients {
 		c.Close()
 	}
-	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	for timeout := stall.After(5 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		if open(source).Get(t.Context(), "n1", "/", nil, &struct{}{}) == nil {
 			return
 		}
-		if time.Now().After(deadline) {
+		if timeout.Expired() {
 			t.Fatal("connections that ended make no room")
 		}
 	}
@@ -178,9 +179,9 @@ func TestRefusedNodesTakeUpNoPlace(t *testing.T) {
 		}
 	}
 	member := node(t, root, "n2", "c")
-	deadline := time.Now().Add(5 * time.Second)
+	timeout := stall.After(5 * time.Second)
 	for open(member).Get(t.Context(), "n1", "/", nil, &struct{}{}) != nil {
-		if time.Now().After(deadline) {
+		if timeout.Expired() {
 			t.Fatal("they keep others out")
 		}
 		time.Sleep(10 * time.Millisecond)

@@ -14,6 +14,7 @@ import (
 	"shoal/control/api"
 	"shoal/node/runtime"
 	"shoal/node/volume"
+	"shoal/test/framework/stall"
 )
 
 // A plugin is installed, enabled, used, disabled and removed.
@@ -142,8 +143,8 @@ func TestRestart(t *testing.T) {
 		t.Error("a restart of the daemon has stopped the plugin")
 	}
 	b.must(b.runtime.Exit(id, 1))
-	for deadline := time.Now().Add(20 * time.Second); !began().After(first); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for timeout := stall.After(20 * time.Second); !began().After(first); time.Sleep(10 * time.Millisecond) {
+		if timeout.Expired() {
 			t.Fatal("the plugin is not started again")
 		}
 	}
@@ -180,13 +181,13 @@ func TestCrash(t *testing.T) {
 	b.kernel.mounts, b.kernel.served = append(b.kernel.mounts, alive, dead), []string{dead}
 	b.kernel.mu.Unlock()
 	b.must(b.runtime.Exit(id, 1))
-	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	for timeout := stall.After(20 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		left, err := b.kernel.MountsBelow(b.dir)
 		b.must(err)
 		if slices.Equal(left, []string{alive, volumes}) {
 			break
 		}
-		if time.Now().After(deadline) {
+		if timeout.Expired() {
 			t.Fatalf("mounted %q", left)
 		}
 	}

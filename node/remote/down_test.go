@@ -11,6 +11,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/node/runtime"
+	"shoal/test/framework/stall"
 )
 
 // TestNodeThatIsDown: whoever asks for a container there learns it at once, also while the question is under way.
@@ -28,8 +29,8 @@ func TestNodeThatIsDown(t *testing.T) {
 			res.Body.Close()
 		}
 	}()
-	for end := time.Now().Add(10 * time.Second); !strings.Contains(p.log.String(), "containers/wait"); {
-		if time.Now().After(end) {
+	for timeout := stall.After(10 * time.Second); !strings.Contains(p.log.String(), "containers/wait"); {
+		if timeout.Expired() {
 			t.Fatal("the question does not arrive")
 		}
 		time.Sleep(time.Millisecond)

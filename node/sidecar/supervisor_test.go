@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"shoal/test/framework/stall"
 )
 
 // TestMain also runs the helper process. Its command is "counter" followed by its protocol version.
@@ -138,8 +140,8 @@ func (d *daemon) call(op string, value int64) (reply message) {
 
 func waitUntil(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for timeout := stall.After(30 * time.Second); !done(); time.Sleep(10 * time.Millisecond) {
+		if timeout.Expired() {
 			t.Fatalf("timed out waiting until %s", what)
 		}
 	}
@@ -396,7 +398,7 @@ func TestFailureDisconnectsAllProcesses(t *testing.T) {
 		if !errors.Is(err, io.EOF) {
 			t.Errorf("the other process reads %v", err)
 		}
-	case <-time.After(10 * time.Second):
+	case <-stall.Expiry(t, 10*time.Second):
 		t.Error("the connection to the other process stays open")
 	}
 }

@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -11,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"shoal/test/framework/stall"
 )
 
 // roll is the list of admitted nodes on one node.
@@ -64,7 +65,7 @@ func TestARemovedNodeIsOut(t *testing.T) {
 	eventually(t, 5*time.Second, "tables agree", func() bool { return agree(c.nodes) })
 	must(t, out.syncWith(t.Context(), "a")) // leaves a stream open that began before the removal
 
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := stall.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	for i, n := range c.nodes[:2] {
 		rolls[i].set("out", false)

@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"context"
 	"encoding/binary"
 	"slices"
 	"strings"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"shoal/overlay/endpoint"
+	"shoal/test/framework/stall"
 )
 
 // highest holds the epochs that would do the most lasting damage if a table accepted them.
@@ -17,7 +17,7 @@ var highest = []uint64{endpoint.EpochMax - 1, endpoint.EpochMax, endpoint.EpochM
 // slander makes a node with a valid certificate send all kinds of false data about another node.
 func slander(t *testing.T, mallory *node, to, about string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := stall.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	for _, n := range highest {
 		for _, done := range []uint64{1, n} {
@@ -151,7 +151,7 @@ func TestLargeRequestsTakeTurns(t *testing.T) {
 	reader, mallory := c.nodes[0], c.nodes[1]
 	for kind, length := range map[byte]uint32{
 		kindSum: 10, kindApplied: 2 << 10, kindDigest: 5 << 20, kindPush: frameBytesMax + 1} {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		ctx, cancel := stall.WithTimeout(t.Context(), 5*time.Second)
 		conn, err := mallory.net.dial(ctx, ProtocolPull, "node0", reader.Addr().String())
 		must(t, err)
 		_, err = conn.Write(append(binary.BigEndian.AppendUint32(nil, length), kind))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shoal/overlay/endpoint"
+	"shoal/test/framework/stall"
 )
 
 func TestDeltasReachEveryNode(t *testing.T) {
@@ -106,7 +107,7 @@ func TestCrashIsNoticedAndRestartVoidsTheOldRecords(t *testing.T) {
 		if got := len(again.table.View().Owners()); got < 3 {
 			t.Errorf("after the comparison %d owners are known", got)
 		}
-	case <-time.After(10 * time.Second):
+	case <-stall.Expiry(t, 10*time.Second):
 		t.Error("the table is not compared with any other")
 	}
 	eventually(t, 10*time.Second, "back among the members", func() bool { return c.nodes[0].sees("node2") == Alive })
@@ -136,7 +137,7 @@ func TestLeave(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.formed()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := stall.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	must(t, c.nodes[2].Leave(ctx))
 	must(t, c.nodes[2].Shutdown())
@@ -168,7 +169,7 @@ func TestConfirm(t *testing.T) {
 	if err == nil || !slices.Equal(missing, []string{"node2"}) {
 		t.Fatalf("Confirm with one node behind: missing %v, err %v", missing, err)
 	}
-	ctx, cancel = context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel = stall.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	go c.nodes[2].apply(t, r)
 	begin := time.Now()

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"shoal/overlay/endpoint"
+	"shoal/test/framework/stall"
 )
 
 func TestGapPlan(t *testing.T) {
@@ -120,7 +121,7 @@ func TestGarbageOnAPullStreamEndsIt(t *testing.T) {
 		{0xff, 0xff, 0xff, 0xff, 1}, {0, 0, 0, 1, 99}, {0, 0, 0, 2, kindDigest, 7}, {0, 0, 0, 2, kindPush, 9},
 		{0, 0, 0, 1, kindApplied}, {0, 0, 0, 3, kindSum, 1, 2},
 	} {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		ctx, cancel := stall.WithTimeout(t.Context(), 5*time.Second)
 		conn, err := c.nodes[0].net.dial(ctx, ProtocolPull, "node1", c.nodes[1].Addr().String())
 		must(t, err)
 		_, err = conn.Write(garbage)
@@ -136,7 +137,7 @@ func TestGarbageOnAPullStreamEndsIt(t *testing.T) {
 	if s := c.nodes[1].Stats(); s.Corrupt < 6 {
 		t.Errorf("%d corrupt messages counted", s.Corrupt)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := stall.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	if conn, err := c.nodes[0].net.dial(ctx, ProtocolPull, "someone-else", c.nodes[1].Addr().String()); err == nil {
 		_ = conn.Close()

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"shoal/test/framework/stall"
 )
 
 // TestClientGone: a client that has closed its end is told from one that only sends nothing more, as docker exec does
@@ -33,7 +35,7 @@ func TestClientGone(t *testing.T) {
 			}
 			select {
 			case <-leaves.Client().Done():
-			case <-time.After(30 * time.Second):
+			case <-stall.Expiry(t, 30*time.Second):
 				t.Fatal("nobody sees that the client has gone")
 			}
 			if stays.Client().Err() != nil {

@@ -19,6 +19,7 @@ import (
 	"pgregory.net/rapid"
 
 	"shoal/node/runtime"
+	"shoal/test/framework/stall"
 )
 
 func TestEnvironment(t *testing.T) {
@@ -229,7 +230,7 @@ func TestWaitingClientsLeave(t *testing.T) {
 	go r.EndWaiting("")
 	select {
 	case <-a.ended:
-	case <-time.After(10 * time.Second):
+	case <-stall.Expiry(t, 10*time.Second):
 		t.Error("it still waits")
 	}
 }
@@ -247,7 +248,7 @@ func TestCloseLeavesSlowClients(t *testing.T) {
 	}()
 	select {
 	case <-closed:
-	case <-time.After(10 * time.Second):
+	case <-stall.Expiry(t, 10*time.Second):
 		t.Error("it still waits")
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
+	"shoal/test/framework/stall"
 )
 
 // TestUserOfHostileFiles: the container may have anything where its accounts should be. The daemon opens nothing but
@@ -55,7 +56,7 @@ func TestUserOfHostileFiles(t *testing.T) {
 					s.Process.User.UID != tt.uid {
 					t.Errorf("bob is %d, %v, want %d", s.Process.User.UID, err, tt.uid)
 				}
-			case <-time.After(10 * time.Second):
+			case <-stall.Expiry(t, 10*time.Second):
 				t.Fatal("the look-up does not end")
 			}
 		})

@@ -26,6 +26,7 @@ import (
 	"shoal/node/runtime"
 	"shoal/node/runtime/logfile"
 	"shoal/node/runtime/logwriter"
+	"shoal/test/framework/stall"
 )
 
 // to returns the target of a container whose output a log driver sends somewhere. options are like name=value.
@@ -173,7 +174,7 @@ func TestSplunk(t *testing.T) {
 		if !strings.Contains(text, `"line":"hello"`) || !strings.Contains(text, `"tag":"web.1"`) {
 			t.Errorf("splunk gets %s", text)
 		}
-	case <-time.After(10 * time.Second):
+	case <-stall.Expiry(t, 10*time.Second):
 		t.Error("splunk gets nothing")
 	}
 }
@@ -204,7 +205,7 @@ func TestAWSLogs(t *testing.T) {
 		if !strings.Contains(text, `"message":"hello"`) || !strings.Contains(text, `"logStreamName":"web.1"`) {
 			t.Errorf("awslogs sends %s", text)
 		}
-	case <-time.After(10 * time.Second):
+	case <-stall.Expiry(t, 10*time.Second):
 		t.Error("awslogs sends nothing")
 	}
 }
