@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"shoal/test/framework/lab"
 	"shoal/test/framework/need"
 )
 
@@ -64,7 +65,7 @@ func TestRelease(t *testing.T) {
 // TestPackageInImage installs, upgrades and removes the package in a copy of this machine in which no systemd runs,
 // as those do who make images, and with nobody to answer dpkg's questions.
 func TestPackageInImage(t *testing.T) {
-	cmd := exec.Command("unshare", "--mount", "sh", "-eux", "packaging/testdata/image")
+	cmd := exec.Command("unshare", "--mount", "sh", "-euxc", lab.ReleaseDisks+". packaging/testdata/image")
 	cmd.Dir = newTree(t)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v; the last command that is shown has failed:\n%s", err, out)
@@ -81,10 +82,10 @@ func TestPackageUnderSystemd(t *testing.T) {
 	const enter = `cgroup=$(findmnt --noheadings --first-only --types cgroup2 --output TARGET)/shoal-package
 mkdir "$cgroup"
 (sh -c 'echo $$ >$0/cgroup.procs && exec timeout --kill-after 5 180 unshare --mount --pid --ipc --uts --net --cgroup \
-	--fork --kill-child sh -eux packaging/testdata/systemd' "$cgroup") && result=0 || result=$?
+	--fork --kill-child sh -euxc "$1"' "$cgroup" "$0") && result=0 || result=$?
 find "$cgroup" -depth -type d -exec rmdir {} +
 exit $result`
-	cmd := exec.Command("sh", "-eu", "-c", enter)
+	cmd := exec.Command("sh", "-eu", "-c", enter, lab.ReleaseDisks+". packaging/testdata/systemd")
 	cmd.Dir = tree
 	if out, err := cmd.CombinedOutput(); err != nil {
 		steps, _ := os.ReadFile(filepath.Join(tree, "log"))

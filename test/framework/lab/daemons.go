@@ -119,7 +119,10 @@ func (l *Lab) StartDaemon(ctx context.Context, h Host) error {
 		if err := l.insertDisk(ctx, h); err != nil {
 			return err
 		}
-		cmd := l.shoald(context.WithoutCancel(ctx), h, "run") // the daemon outlives ctx
+		cmd, err := l.shoald(context.WithoutCancel(ctx), h, "run") // the daemon outlives ctx
+		if err != nil {
+			return err
+		}
 		if err := l.launch(cmd, h.pidFile(), h.LogFile()); err != nil {
 			return fmt.Errorf("start shoald on %s: %w", h.Name, err)
 		}
@@ -131,10 +134,14 @@ func (l *Lab) StartDaemon(ctx context.Context, h Host) error {
 }
 
 // shoald returns a command of a host's shoald, with the flags of its node.
-func (l *Lab) shoald(ctx context.Context, h Host, command string) *exec.Cmd {
+func (l *Lab) shoald(ctx context.Context, h Host, command string) (*exec.Cmd, error) {
 	program := cmp.Or(l.cfg.Upgraded[h.Name], l.cfg.Shoald)
+	path, err := l.withClock(h, program)
+	if err != nil {
+		return nil, fmt.Errorf("set the clock of %s: %w", h.Name, err)
+	}
 	args := slices.Concat([]string{
-		program, command,
+		path, command,
 		"--state-dir", h.State, "--exec-dir", filepath.Join(h.Dir, "exec"), "--socket", h.Socket, "--hostname", h.Name,
 		"--containerd", l.containerdSocket(), "--containerd-namespace", h.Namespace,
 	}, neverBusy(ctx, program), l.cfg.DaemonFlags)
@@ -143,7 +150,7 @@ func (l *Lab) shoald(ctx context.Context, h Host, command string) *exec.Cmd {
 	}
 	cmd := h.Command(ctx, args...)
 	cmd.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0 log_path="+l.raceReportPrefix())
-	return cmd
+	return cmd, nil
 }
 
 // busyFlags caches the results of neverBusy, by program.
@@ -170,7 +177,11 @@ func (l *Lab) Halt(ctx context.Context, h Host) error {
 	if err := l.StopDaemon(ctx, h); err != nil {
 		return err
 	}
-	if out, err := l.shoald(ctx, h, "halt").CombinedOutput(); err != nil {
+	cmd, err := l.shoald(ctx, h, "halt")
+	if err != nil {
+		return err
+	}
+	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("halt %s: %w: %s", h.Name, err, out)
 	}
 	return nil

@@ -136,3 +136,7 @@ func unused(image string) error {
 	}
 	return nil
 }
+
+// ReleaseDisks is the first line of a script that runs in a new mount namespace. That namespace has a copy of each disk
+// that another test has mounted, and a power cut cannot remove a disk until all copies are gone.
+const ReleaseDisks = `findmnt -rno TARGET | grep '/h[0-9]*/disk$' | xargs -r umount --lazy || true` + "\n"

@@ -24,6 +24,7 @@ const runcState = "/run/containerd/runc"
 // Down ends the lab's processes and removes everything that the lab created. It continues after a failure and returns
 // all errors, including the data races that the daemons reported.
 func (l *Lab) Down(ctx context.Context) error {
+	l.clocks.Clear()
 	// Stop containerd first. It would clean up after every killed shim and create files again that are removed here.
 	errs := []error{l.stopContainerd(ctx)}
 	for _, h := range l.Hosts() {

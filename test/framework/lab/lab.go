@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -80,6 +81,8 @@ type Config struct {
 type Lab struct {
 	cfg    Config
 	subnet netip.Prefix
+	// clocks contains the offsets that SetClock has set, by host name.
+	clocks sync.Map
 }
 
 // Host is one host of a lab.

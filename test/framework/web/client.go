@@ -35,6 +35,8 @@ const (
 type Client struct {
 	Proxy netip.AddrPort
 	Roots *x509.CertPool
+	// Now returns the time at which certificates must be valid. The default is time.Now.
+	Now func() time.Time
 }
 
 func (c Client) dial(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -43,7 +45,7 @@ func (c Client) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 
 // TLS returns the TLS configuration for a host name.
 func (c Client) TLS(name string) *tls.Config {
-	return &tls.Config{RootCAs: c.Roots, ServerName: name, MinVersion: tls.VersionTLS12}
+	return &tls.Config{RootCAs: c.Roots, ServerName: name, MinVersion: tls.VersionTLS12, Time: c.Now}
 }
 
 // Handshake returns the valid certificate that the proxy presents for a name.

@@ -119,7 +119,7 @@ func StartCA(ctx context.Context, l *lab.Lab, lifetime time.Duration) (*certstes
 // Clients returns a client for the proxy of each host.
 func Clients(l *lab.Lab, roots *x509.CertPool) (clients []Client) {
 	for _, h := range l.Hosts() {
-		clients = append(clients, Client{netip.AddrPortFrom(h.Address, 443), roots})
+		clients = append(clients, Client{Proxy: netip.AddrPortFrom(h.Address, 443), Roots: roots})
 	}
 	return clients
 }
