@@ -124,6 +124,9 @@ func requestedKey(csrPEM []byte) (*ecdsa.PublicKey, error) {
 	return key, nil
 }
 
+// LatestRenewal returns the time by which a certificate must be renewed, by the clock of the manager that issued it.
+func LatestRenewal(cert *x509.Certificate) time.Time { return RenewAt(cert, cert.NotBefore.Add(backdate), 1) }
+
 // RenewAt returns when a node should renew a certificate that it received at the given time: after 50 to 80 percent
 // of the lifetime, depending on fraction, which the caller draws at random from 0 to 1. Only the length of the
 // lifetime is taken from the certificate, because its times are by the manager's clock, while received and the result

@@ -21,6 +21,13 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
+// ClockCheck is the longest sleep of a loop that waits for a time of day or a date. Timers do not notice when the clock
+// is set or the machine is suspended.
+const ClockCheck = 10 * time.Second
+
+// UntilClock returns how long a loop may sleep before it compares the wall clock with t again.
+func UntilClock(t time.Time) time.Duration { return min(time.Until(t), ClockCheck) }
+
 // Backoff is an exponential backoff between two delays.
 type Backoff struct{ Min, Max time.Duration }
 

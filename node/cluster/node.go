@@ -136,6 +136,10 @@ func (n *Node) Info() swarm.Info {
 	if addrErr != nil {
 		info.Error = addrErr.Error()
 	}
+	certErr := checkValidity(time.Now(), m.source.Current().Leaf)
+	if certErr != nil {
+		info.Error = certErr.Error()
+	}
 	info.NodeAddr = state.advertisedHost()
 	info.ControlAvailable = mgr != nil
 	for _, addr := range m.Managers() {
@@ -145,7 +149,7 @@ func (n *Node) Info() swarm.Info {
 		return info
 	}
 	shown, stale := mgr.DisplayStore()
-	if stale && addrErr == nil {
+	if stale && addrErr == nil && certErr == nil {
 		info.Error = api.TextNoLeader
 	}
 	if err := mgr.WriteError(); err != nil { // the cause of a missing leader, if this is the only manager

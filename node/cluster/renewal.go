@@ -1,0 +1,114 @@
+package cluster
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"shoal/control/ca"
+	"shoal/internal/wait"
+)
+
+// renewRetry is the time after which a failed renewal is repeated. Certificates are still valid for weeks then.
+const renewRetry = time.Minute
+
+// renewal decides when the node's certificate is replaced. It follows the wall clock, because certificates expire by
+// that clock even while the machine is suspended.
+type renewal struct {
+	leaf     *x509.Certificate
+	received time.Time
+	// fraction is random, so that the nodes of a cluster do not all send their requests together.
+	fraction float64
+}
+
+// due reports whether the current certificate must be renewed.
+func (r *renewal) due(now time.Time, current *x509.Certificate) bool {
+	if now = now.Round(0); !current.Equal(r.leaf) {
+		*r = renewal{current, now, rand.Float64()}
+	}
+	// The second limit applies if a clock was wrong when the certificate arrived, or has jumped since.
+	return !now.Before(ca.RenewAt(current, r.received, r.fraction)) || !now.Before(ca.LatestRenewal(current))
+}
+
+// renew replaces the node's certificate long before it expires, until ctx ends.
+func (m *member) renew(ctx context.Context) error {
+	log, reported := m.node.cfg.Logger, false
+	r := renewal{m.source.Current().Leaf, ca.SavedAt(m.node.path("certificates"), time.Now().Round(0)), rand.Float64()}
+	for {
+		pause, leaf := wait.ClockCheck, m.source.Current().Leaf
+		invalid := checkValidity(time.Now(), leaf)
+		if invalid != nil { // the managers would reject a request
+			err := m.issueOwnCertificate()
+			if err == nil {
+				log.Warn("replaced the node certificate, which was not valid at the current time",
+					"not_before", leaf.NotBefore, "not_after", leaf.NotAfter)
+			} else if !reported {
+				log.Error("failed to renew the node certificate", "error", errors.Join(invalid, err))
+			}
+			reported, pause = err != nil, time.Second
+		} else if r.due(time.Now(), leaf) {
+			if _, err := m.renewOnce(ctx); err != nil && ctx.Err() == nil {
+				log.Error("failed to renew the node certificate", "error", err, "retry_in", renewRetry)
+				pause = renewRetry
+			}
+		}
+		if err := wait.Sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+}
+
+// checkValidity returns an error that names the fix if the node's certificate is not valid at the time.
+func checkValidity(now time.Time, leaf *x509.Certificate) error {
+	date := func(t time.Time) string { return t.UTC().Format(time.DateTime + " MST") }
+	switch {
+	case now.After(leaf.NotAfter):
+		return fmt.Errorf("this node's certificate expired on %s, and its clock shows %s: correct the clock, or run "+
+			"`docker swarm leave --force` and join the cluster again", date(leaf.NotAfter), date(now))
+	case now.Before(leaf.NotBefore):
+		return fmt.Errorf("this node's certificate is valid from %s, but its clock shows %s: correct the clock",
+			date(leaf.NotBefore), date(now))
+	}
+	return nil
+}
+
+// issueOwnCertificate lets a manager sign its certificate with the CA key in its copy of the cluster state. Without
+// that, a cluster that was switched off for months could never elect a leader again. It grants nothing new, because a
+// manager can sign any certificate.
+func (m *member) issueOwnCertificate() error {
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	mgr := m.manager()
+	if mgr == nil {
+		return errors.New("only a manager can issue its own certificate")
+	}
+	known, _ := mgr.DisplayStore()
+	cluster := known.View().Cluster()
+	if cluster == nil || len(cluster.CAKey) == 0 {
+		return errors.New("this manager does not have the key of the CA")
+	}
+	root, err := ca.ParseRoot(cluster.CACert, cluster.CAKey)
+	if err != nil {
+		return err
+	}
+	csr, key, err := ca.NewRequest()
+	if err != nil {
+		return err
+	}
+	old, now := m.source.Current(), time.Now()
+	cert, err := root.Issue(csr, old.Identity, now, cluster.Spec.CAConfig.NodeCertExpiry)
+	if err != nil {
+		return err
+	}
+	creds, err := ca.NewCredentials(key, cert, old.RootsPEM())
+	if err != nil {
+		return err
+	}
+	if checkValidity(now, creds.Leaf) != nil {
+		return errors.New("the certificate of the CA is not valid at the current time")
+	}
+	return m.use(creds)
+}
