@@ -66,19 +66,29 @@ func (s *Service) Schedule() *labels.Cron {
 }
 
 // NextRun returns when a job with a schedule is due, which may be in the past; zero for never.
-func (s *Service) NextRun() time.Time {
+func (s *Service) NextRun(now time.Time) time.Time {
 	schedule := s.Schedule()
 	if schedule == nil {
 		return time.Time{}
 	}
-	last := s.CreatedAt
+	last, known := s.ScheduleBase(now)
+	if !known {
+		last = now
+	}
+	return schedule.Next(last)
+}
+
+// ScheduleBase returns the time after which the schedule selects the next run. It is unknown if a wrong clock has
+// recorded the last run or, before the first run, the schedule.
+func (s *Service) ScheduleBase(now time.Time) (last time.Time, known bool) {
+	last = s.CreatedAt
 	if s.Job.ScheduledSince.After(last) {
 		last = s.Job.ScheduledSince
 	}
-	if n := len(s.Job.Runs); n > 0 && s.Job.Runs[n-1].StartedAt.After(last) {
+	if n := len(s.Job.Runs); n > 0 && (s.Job.Runs[n-1].StartedAt.After(last) || Ahead(now, last)) {
 		last = s.Job.Runs[n-1].StartedAt
 	}
-	return schedule.Next(last)
+	return last, !Ahead(now, last)
 }
 
 // StartRun begins the next run of a job. Runs that are not over go on beside it, unless replace is set. The caller owns

@@ -22,7 +22,7 @@ func TestNextRun(t *testing.T) {
 	at := func(hour, minute int) time.Time { return time.Date(2026, 1, 1, hour, minute, 0, 0, time.UTC) }
 	want := func(why string, next time.Time) {
 		t.Helper()
-		if got := s.NextRun(); !got.Equal(next) {
+		if got := s.NextRun(next); !got.Equal(next) {
 			t.Errorf("%s: %s, want %s", why, got, next)
 		}
 	}

@@ -145,7 +145,7 @@ func (h *history) decide(now time.Time, s *api.Service, r reading) api.Scaled {
 	}
 	h.add(n, p.Cooldown)
 	switch peak := h.peaks[0]; {
-	case n.replicas > has && (has == 0 || now.Sub(next.At) >= upPause):
+	case n.replicas > has && (has == 0 || !now.Before(api.Deadline(now, next.At, upPause))):
 		next.Replicas = min(n.replicas, max(2*has, 1))
 	case peak.replicas < has:
 		next.Replicas, n = p.Clamp(peak.replicas), peak

@@ -28,8 +28,6 @@ const (
 	batchSize = 50
 	// passPause is the least time between two passes over all names.
 	passPause = 50 * time.Millisecond
-	// clockCheck is the longest sleep. Timers do not notice when the clock is set or the machine is suspended.
-	clockCheck = time.Minute
 	// jobTimeout limits one attempt. An order that is still open then is continued by the next attempt.
 	jobTimeout = 5 * time.Minute
 	// orderTimeout is how long attempts continue an order that the CA cannot find or does not complete.
@@ -124,7 +122,7 @@ func (i *Issuer) Run(ctx context.Context) error {
 		began := time.Now()
 		var alarm <-chan time.Time
 		if wake := i.pass(ctx, &jobs); !wake.IsZero() {
-			alarm = time.After(min(time.Until(wake), clockCheck))
+			alarm = time.After(wait.UntilClock(wake))
 		}
 		// A pass reads all names, so the pause keeps it from taking more than a fifth of a CPU.
 		if err := wait.Sleep(ctx, max(passPause, 4*time.Since(began))); err != nil {

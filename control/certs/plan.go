@@ -212,7 +212,7 @@ func (p *plan) planACME(c *api.Certificate) (due bool) {
 func (p *plan) planInternal(c *api.Certificate) {
 	settings := p.view.Cluster().HTTP
 	if c.Issuer != labels.TLSInternal || c.RenewNow || !p.now.Before(c.RenewAt) ||
-		c.InternalCARotations != settings.InternalCARotations {
+		api.Ahead(p.now, c.NotBefore) || c.InternalCARotations != settings.InternalCARotations {
 		pair, leaf, err := issueInternal(p.now, settings.InternalCA, c.Name)
 		if err != nil {
 			c.Error = err.Error()

@@ -57,6 +57,17 @@ func TestInternalCA(t *testing.T) {
 	}
 }
 
+func TestInternalCertificateFromAWrongClockIsReplaced(t *testing.T) {
+	w := newWorld(t)
+	w.deploy("shop", labels.TLSInternal)
+	w.settle(noon)
+	w.settle(noon.Add(400 * day))
+	w.settle(noon)
+	if c := w.cert(); c.NotBefore.After(noon) || c.NotAfter.Before(noon) {
+		t.Errorf("at %s, the certificate is valid from %s to %s", noon, c.NotBefore, c.NotAfter)
+	}
+}
+
 func TestSecretRotation(t *testing.T) {
 	w, first, second := newWorld(t), issue(t, host), issue(t, host)
 	expect := func(want api.KeyPair, failure string) {

@@ -127,7 +127,7 @@ func (t *leadership) releasable(nodes []*api.Node, pending []*api.PendingRelease
 	now := time.Now()
 	for _, r := range pending {
 		behind := t.applied.lagging(nodes, r.Version.Index, networksOf(r))
-		left := r.UpdatedAt.Add(releaseTimeout).Sub(now)
+		left := api.Deadline(now, r.UpdatedAt, releaseTimeout).Sub(now)
 		switch {
 		case len(behind) == 0:
 		case left > 0:

@@ -134,7 +134,7 @@ const shownRuns = 5
 
 // runs tells the next run of a job with a schedule, and the last ones.
 func runs(s *api.Service) string {
-	next := s.NextRun()
+	next := s.NextRun(time.Now())
 	clock := func(t time.Time) string {
 		if t = t.In(next.Location()); t.Second() == 0 {
 			return t.Format("2006-01-02 15:04 MST")

@@ -39,6 +39,13 @@ func (q *queue) due(now time.Time) []api.Key {
 	})
 }
 
+// wakeAll ends the wait of every object.
+func (q *queue) wakeAll(now time.Time) {
+	for k := range q.wake {
+		q.wake[k] = now
+	}
+}
+
 // remove takes an object from the queue, since it is planned now.
 func (q *queue) remove(k api.Key) {
 	delete(q.positions, k)

@@ -8,6 +8,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/scheduler"
 	"shoal/control/store"
+	"shoal/internal/wait"
 )
 
 // reconciler holds the state of the planning loop between two full reads of the store.
@@ -65,6 +66,9 @@ func newReconciler(c Config, changes <-chan store.Batch) *reconciler {
 // round runs every planner once and returns their operations. Each planner sees the decisions of those before it, so
 // that one round is usually enough.
 func (s *reconciler) round(now time.Time) []api.Op {
+	if api.Ahead(now.Round(0), s.now.Round(0)) { // the clock was set back, so the planners must compute new times
+		s.queue.wakeAll(now)
+	}
 	s.now = now
 	d := newPlannedView(s.view)
 	s.alloc.Begin(s.view, d)
@@ -144,10 +148,6 @@ func (s *reconciler) logAllocatorErrors() {
 	}
 }
 
-// clockCheck is how long the loop sleeps at most before it looks at the clock again. Timers do not notice when somebody
-// sets the clock or suspends the machine, and schedules of jobs follow the clock.
-const clockCheck = time.Minute
-
 // wait returns when the state has changed or a planner wants to run again.
 func (s *reconciler) wait(ctx context.Context) error {
 	if len(s.queue.positions) > 0 { // a planner returned no operations but has more to do
@@ -158,7 +158,7 @@ func (s *reconciler) wait(ctx context.Context) error {
 	}
 	var alarm <-chan time.Time
 	if next := s.queue.next(); !next.IsZero() {
-		alarm = time.After(min(time.Until(next), clockCheck))
+		alarm = time.After(wait.UntilClock(next))
 	}
 	select {
 	case <-ctx.Done():

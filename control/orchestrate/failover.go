@@ -12,7 +12,7 @@ import (
 
 // failoverAt returns the time until which a task waits for its node n, which may be nil. It returns the zero time if
 // the task does not wait: the node is not down, the node will not get the task back, or the task has no data there yet.
-func failoverAt(s *api.Service, t *api.Task, n *api.Node) time.Time {
+func failoverAt(now time.Time, s *api.Service, t *api.Task, n *api.Node) time.Time {
 	if n == nil || !Down(n) || Drained(n) || n.Status.Message == api.MessageLeft || s.PerNode() ||
 		api.Rank(t.Status.State) < api.Rank(swarm.TaskStateStarting) {
 		return time.Time{}
@@ -21,7 +21,7 @@ func failoverAt(s *api.Service, t *api.Task, n *api.Node) time.Time {
 	if delay == 0 {
 		return time.Time{}
 	}
-	return n.DownSince.Add(delay)
+	return api.Deadline(now, n.DownSince, delay)
 }
 
 // awaitsNode reports whether a task still waits for its node to return. If so, it wakes the plan when the wait ends.
@@ -29,7 +29,7 @@ func (p *Plan) awaitsNode(now time.Time, v View, s *api.Service, t *api.Task) bo
 	if AwaitsVolumeNode(v, s, t) {
 		return true
 	}
-	due := failoverAt(s, t, v.Node(t.NodeID))
+	due := failoverAt(now, s, t, v.Node(t.NodeID))
 	if !now.Before(due) {
 		return false
 	}
@@ -40,7 +40,7 @@ func (p *Plan) awaitsNode(now time.Time, v View, s *api.Service, t *api.Task) bo
 // FailoverNote tells users that a task waits for its node, and until when. It returns "" if the task does not wait.
 func FailoverNote(now time.Time, v View, s *api.Service, t *api.Task) string {
 	n := v.Node(t.NodeID)
-	due := failoverAt(s, t, n)
+	due := failoverAt(now, s, t, n)
 	if !t.ShouldRun() || !t.Alive() || !now.Before(due) {
 		return ""
 	}

@@ -66,9 +66,12 @@ func (r *jobRound) startFirst() {
 // startDue begins a run if the schedule of the job says so. However many times have passed without a leader, it begins
 // one.
 func (r *jobRound) startDue() {
-	due := r.s.NextRun()
+	due := r.s.NextRun(r.now)
 	if due.IsZero() {
 		return
+	}
+	if _, known := r.s.ScheduleBase(r.now); !known { // the schedule continues from the time of this record
+		r.change(func(s *api.Service) { s.SkipRun(r.now, "the clock was set back") })
 	}
 	if r.now.Before(due) {
 		r.plan.WakeAt(due)
@@ -92,7 +95,7 @@ func (r *jobRound) startDue() {
 			s.Detach(r.now)
 		}
 	})
-	r.plan.WakeAt(r.s.NextRun())
+	r.plan.WakeAt(r.s.NextRun(r.now))
 }
 
 // goesOn reports whether the run may need tasks. The last run of a global job without a schedule never ends: a node

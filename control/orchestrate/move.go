@@ -48,7 +48,7 @@ func PlanMoves(now time.Time, v View, s *api.Service, newID func() string) Plan 
 			waiting = append(waiting, slot)
 		case assigned(next):
 			free--
-		case now.Before(next.CreatedAt.Add(RoomPatience)):
+		case now.Before(api.Deadline(now, next.CreatedAt, RoomPatience)):
 			p.WakeAt(next.CreatedAt.Add(RoomPatience))
 			if next.Status.Err == "" { // the scheduler has not seen it yet
 				free--
@@ -59,7 +59,7 @@ func PlanMoves(now time.Time, v View, s *api.Service, newID func() string) Plan 
 	}
 	for _, slot := range waiting {
 		old, last := slot.Running(), slot.Newest()
-		if due := last.Status.Timestamp.Add(movePause); ended(last) && now.Before(due) {
+		if due := api.Deadline(now, last.Status.Timestamp, movePause); ended(last) && now.Before(due) {
 			p.WakeAt(due)
 		} else if free--; free >= 0 && !p.Full() {
 			reason := v.Node(old.NodeID).Description.Hostname + " is drained"
@@ -71,11 +71,11 @@ func PlanMoves(now time.Time, v View, s *api.Service, newID func() string) Plan 
 
 // monitoredUntil returns the end of a successor's monitoring period, or the zero time if it has not started. If the
 // successor fails before then, the task that it replaces keeps running.
-func monitoredUntil(s *api.Service, next *api.Task) time.Time {
+func monitoredUntil(now time.Time, s *api.Service, next *api.Task) time.Time {
 	if next.StartedAt.IsZero() {
 		return time.Time{}
 	}
-	return next.StartedAt.Add(min(api.WithUpdateDefaults(s.Spec.UpdateConfig).Monitor, moveMonitorMax))
+	return api.Deadline(now, next.StartedAt, min(api.WithUpdateDefaults(s.Spec.UpdateConfig).Monitor, moveMonitorMax))
 }
 
 func movesAtOnce(s *api.Service) int {
@@ -88,7 +88,8 @@ func cancelMove(p *Plan, now time.Time, old, next *api.Task) {
 	if next == nil || next.Move.Replaces != old.ID || next.Status.State == swarm.TaskStateRunning {
 		return
 	}
-	if due := next.CreatedAt.Add(movePatience); now.Before(due) && (assigned(next) || next.Status.Err == "") {
+	due := api.Deadline(now, next.CreatedAt, movePatience)
+	if now.Before(due) && (assigned(next) || next.Status.Err == "") {
 		p.WakeAt(due)
 	} else {
 		p.Add(SetDesiredState(now, next, swarm.TaskStateShutdown))

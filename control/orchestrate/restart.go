@@ -31,6 +31,11 @@ func restartBackoff(now time.Time, last *api.Task) time.Duration {
 	return wait.Backoff{Min: firstBackoff, Max: api.DefaultRestartDelay}.Next(waited)
 }
 
+// delayed reports whether the restart delay of a task is still running.
+func delayed(now time.Time, t *api.Task) bool {
+	return now.Before(t.StartAfter) && !api.Ahead(now, t.CreatedAt)
+}
+
 // PlanRestarts keeps one live task in every slot that should have one. It replaces tasks that ended by themselves as
 // the restart policy says, and tasks that were stopped, lost or interrupted unless it says that nothing is to run
 // twice. It starts a prepared task when its delay is over and its predecessor has stopped. newID returns the ids of new
@@ -79,7 +84,7 @@ func replaceEnded(p *Plan, now time.Time, v View, s *api.Service, slot *Slot,
 		delay = max(restartDelay(last.Spec.RestartPolicy), restartBackoff(now, last))
 	}
 	// Its node prepared last during the restart delay and rejected it. Wait at least until that delay is over.
-	if (ended(last) || Interrupted(last)) && last.StartAfter.After(now) && last.SpecVersion == s.SpecVersion {
+	if (ended(last) || Interrupted(last)) && delayed(now, last) && last.SpecVersion == s.SpecVersion {
 		p.WakeAt(last.StartAfter)
 		return true
 	}
@@ -179,7 +184,7 @@ func RestartAllowedAfterStop(now time.Time, s *api.Service, t *api.Task, tasks [
 }
 
 func inWindow(now time.Time, window *time.Duration, t *api.Task) bool {
-	return window == nil || *window == 0 || now.Sub(t.Status.Timestamp) < *window
+	return window == nil || *window == 0 || now.Before(api.Deadline(now, t.Status.Timestamp, *window))
 }
 
 // restartDelay returns the policy's restart delay; the policy may be nil.
@@ -197,7 +202,7 @@ func startPrepared(p *Plan, now time.Time, v View, slot *Slot, waits bool) {
 	for _, t := range slot.Live() {
 		switch {
 		case t.DesiredState == swarm.TaskStateRunning, slot.Outgoing(t) != nil, waits && !slot.Replaces(t):
-		case now.Before(t.StartAfter):
+		case delayed(now, t):
 			p.WakeAt(t.StartAfter)
 		case !slot.stopping(v):
 			p.Add(SetDesiredState(now, t, swarm.TaskStateRunning))

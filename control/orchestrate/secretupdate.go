@@ -38,7 +38,7 @@ func PlanSecrets(now time.Time, v FileView, s *api.Service) (p Plan) {
 	for _, ref := range api.FileRefs(s.Spec.TaskTemplate.ContainerSpec) {
 		if current := successor(v, s, ref); current != nil {
 			newer[ref.ID] = current.ObjectID()
-			due = Earlier(due, current.ObjectMeta().UpdatedAt.Add(patienceOf(s, current)))
+			due = Earlier(due, api.Deadline(now, current.ObjectMeta().UpdatedAt, patienceOf(s, current)))
 		}
 	}
 	switch {

@@ -198,7 +198,8 @@ func (s *Slot) StopSurplus(p *Plan, now time.Time, v View, service *api.Service,
 		if t.Move.Replaces == best.ID && (!dirty(t) || dirty(best)) {
 			continue // best stops once its successor runs
 		}
-		if end := monitoredUntil(service, best); best.Move.Replaces == t.ID && now.Before(end) && mayRun(v, t) {
+		end := monitoredUntil(now, service, best)
+		if best.Move.Replaces == t.ID && now.Before(end) && mayRun(v, t) {
 			p.WakeAt(end)
 			continue
 		}

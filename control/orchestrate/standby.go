@@ -72,7 +72,7 @@ func keepStandby(p *Plan, now time.Time, v View, s *api.Service, standbys []*api
 	var stays *api.Task
 	for _, t := range standbys {
 		n := v.Node(t.NodeID)
-		current, due := !IsDirty(s, t, n), t.Status.Timestamp.Add(movePause)
+		current, due := !IsDirty(s, t, n), api.Deadline(now, t.Status.Timestamp, movePause)
 		switch {
 		case current && t.Alive() && !mustLeave(s, t, n, &t.Spec):
 			if standsReady(v, t) {
@@ -102,7 +102,7 @@ func keepPausedStandby(p *Plan, now time.Time, v View, s *api.Service, standbys 
 		model = cmp.Or(slot.Running(), model)
 	}
 	for _, t := range older {
-		switch due := t.Status.Timestamp.Add(movePause); {
+		switch due := api.Deadline(now, t.Status.Timestamp, movePause); {
 		case t.Alive() && !mustLeave(s, t, v.Node(t.NodeID), &t.Spec):
 			if standsReady(v, t) {
 				removeOthers(p, now, older, t)

@@ -225,11 +225,11 @@ func (r *updateRound) follow(t *api.Task) {
 		r.inFlight++
 		return
 	}
-	if next := t.StartedAt.Add(r.config.Delay); r.now.Before(next) {
+	if next := api.Deadline(r.now, t.StartedAt, r.config.Delay); r.now.Before(next) {
 		r.inFlight++
 		r.plan.WakeAt(next)
 	}
-	if end := t.StartedAt.Add(r.config.Monitor); end.After(r.monitored) {
+	if end := api.Deadline(r.now, t.StartedAt, r.config.Monitor); end.After(r.monitored) {
 		r.monitored = end
 	}
 }
@@ -320,7 +320,7 @@ func (r *updateRound) begin() {
 // long, because the docker CLI also checks for that long whether the service is stable.
 func (r *updateRound) complete() {
 	if st := r.s.UpdateStatus; r.monitored.IsZero() && st.State == swarm.UpdateStateUpdating && st.StartedAt != nil {
-		r.monitored = st.StartedAt.Add(r.config.Monitor)
+		r.monitored = api.Deadline(r.now, *st.StartedAt, r.config.Monitor)
 	}
 	if r.now.Before(r.monitored) {
 		r.plan.WakeAt(r.monitored)

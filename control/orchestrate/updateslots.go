@@ -46,7 +46,7 @@ func (r *updateRound) awaitStack() string {
 	if st.State != swarm.UpdateStateUpdating || st.StartedAt == nil {
 		return ""
 	}
-	end := st.StartedAt.Add(StackDelay)
+	end := api.Deadline(r.now, *st.StartedAt, StackDelay)
 	if !r.now.Before(end) {
 		return ""
 	}
@@ -73,7 +73,7 @@ func (r *updateRound) explain(waits string) {
 // at once.
 func (r *updateRound) retryAt(slot *Slot) (due time.Time) {
 	for _, t := range r.failures(slot) {
-		if at := t.Status.Timestamp.Add(restartDelay(t.Spec.RestartPolicy)); at.After(due) {
+		if at := api.Deadline(r.now, t.Status.Timestamp, restartDelay(t.Spec.RestartPolicy)); at.After(due) {
 			due = at
 		}
 	}

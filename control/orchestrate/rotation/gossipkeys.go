@@ -33,7 +33,7 @@ func rotateGossipKeys(newKey func() []byte) planner {
 			return withGossipKeys(c, now, api.GossipUse, g.Removals, c.GossipKeys[1], c.GossipKeys[0]), time.Time{}
 		case g.Phase == api.GossipUse:
 			return withGossipKeys(c, now, api.GossipIdle, g.Removals, c.GossipKeys[0]), time.Time{}
-		case g.Removals == c.Removals && now.Before(g.Since.Add(keyPeriod)):
+		case g.Removals == c.Removals && now.Before(api.Deadline(now, g.Since, keyPeriod)):
 			return nil, g.Since.Add(keyPeriod)
 		}
 		return withGossipKeys(c, now, api.GossipInstall, c.Removals, c.GossipKeys[0], newKey()), time.Time{}

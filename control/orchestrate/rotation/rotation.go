@@ -67,7 +67,7 @@ func phaseOver(now, since time.Time, pending []string, least time.Duration) (ove
 		return false, warn
 	case len(pending) > 0:
 		return false, time.Time{}
-	case least > 0 && now.Before(since.Add(least)):
+	case least > 0 && now.Before(api.Deadline(now, since, least)):
 		return false, since.Add(least)
 	}
 	return true, time.Time{}

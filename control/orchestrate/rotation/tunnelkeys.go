@@ -22,7 +22,7 @@ func rotateTunnelKeys(now time.Time, c *api.Cluster, nodes []*api.Node) (*api.Cl
 		return nil, wake
 	case e.Rotating():
 		e.Oldest = e.Current
-	case now.Before(e.Since.Add(keyPeriod)):
+	case now.Before(api.Deadline(now, e.Since, keyPeriod)):
 		return nil, e.Since.Add(keyPeriod)
 	case slices.ContainsFunc(nodes, needsCurrentKeys):
 		return nil, time.Time{}
