@@ -61,6 +61,7 @@ func (s *logSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 var peerFailures = []string{
 	"failed to appendEntries to", "failed to heartbeat to", "failed to make requestVote RPC",
 	"failed to pipeline appendEntries", "failed to start pipeline replication to",
+	"failed to send snapshot to",
 }
 
 // isRoutine reports whether a warning or error of the library describes normal operation.
@@ -73,6 +74,8 @@ func isRoutine(msg string, args []any) bool {
 	case "failed to decode incoming command", "failed to flush response": // the sender reports any real failure
 		return isClosedConnection(err) || errors.Is(err, raft.ErrTransportShutdown)
 	case "failed to get previous log": // a new manager has an empty log, and the leader looks for its end
+		return errors.Is(err, raft.ErrLogNotFound)
+	case "failed to get log": // the leader has compacted its log, so it sends a snapshot instead
 		return errors.Is(err, raft.ErrLogNotFound)
 	case "appendEntries rejected, sending older logs": // the leader's side of the same search
 		return true

@@ -43,6 +43,7 @@ func TestRestartOfManagerLogsNoError(t *testing.T) {
 	l.Error("peer has newer term, stopping replication", "peer", "h2")
 	l.Error("failed to decode incoming command", "error", raft.ErrTransportShutdown)
 	l.Error("failed to heartbeat to", "peer", "h1", "error", syscall.ECONNREFUSED)
+	l.Error("failed to get log", "index", 1, "error", raft.ErrLogNotFound)
 	l.Error("failed to append to logs", "error", syscall.ENOSPC)
 	if text := out.String(); strings.Count(text, "level=WARN") != 1 || strings.Count(text, "level=ERROR") != 1 {
 		t.Errorf("want a warning for the heartbeat and an error for the log, got:\n%s", text)
