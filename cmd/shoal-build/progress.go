@@ -97,6 +97,9 @@ func (p *progress) finished(id string, tags []string) {
 	case id == "": // the result went to the client
 	case p.buildkit:
 		p.send(map[string]any{"id": "moby.image.id", "aux": map[string]string{"ID": id}})
+		if p.quiet { // the docker CLI prints only this text
+			p.text("%s\n", id)
+		}
 	case p.quiet:
 		p.send(map[string]any{"aux": map[string]string{"ID": id}})
 		p.text("%s\n", id)
