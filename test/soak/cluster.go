@@ -55,6 +55,8 @@ type cluster struct {
 	random *rand.Rand
 	// avoided is the host of the current fault or role change. Commands go to another manager.
 	avoided string
+	// preferred is the manager that receives the commands, if the step needs a specific manager.
+	preferred string
 }
 
 // shared is the state that outlasts a step.
@@ -62,6 +64,8 @@ type shared struct {
 	floating netip.Addr
 	roots    atomic.Pointer[x509.CertPool]
 	history  history
+	// clockOffset is the time.Duration by which the hosts' clocks are ahead of the machine's clock.
+	clockOffset atomic.Int64
 	// deployments and upgrades count those operations.
 	deployments, upgrades int
 }
@@ -85,7 +89,9 @@ var oldest = release{Image: "v1", Secret: "0", Replicas: 2}
 
 // fork returns a copy for an operation that runs beside a fault.
 func (c *cluster) fork() *cluster {
-	return &cluster{c.Config, c.shared, rand.New(rand.NewPCG(c.random.Uint64(), 2)), c.avoided}
+	forked := *c
+	forked.random = rand.New(rand.NewPCG(c.random.Uint64(), 2))
+	return &forked
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
@@ -97,7 +103,9 @@ func (c *cluster) path(name string) string { return filepath.Join(c.Dir, name) }
 // manager returns the host that receives the commands for the cluster.
 func (c *cluster) manager() lab.Host {
 	hosts := c.Lab.Hosts()
-	return hosts[slices.IndexFunc(hosts, func(h lab.Host) bool { return h.Name != c.avoided })]
+	return hosts[slices.IndexFunc(hosts, func(h lab.Host) bool {
+		return h.Name == c.preferred || c.preferred == "" && h.Name != c.avoided
+	})]
 }
 
 // output runs netctl on a host. The arguments are separated by blanks.
@@ -105,7 +113,7 @@ func (c *cluster) output(ctx context.Context, h lab.Host, arguments string, stdi
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	var stdout, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, c.Netctl, strings.Fields(arguments)...)
+	cmd := exec.CommandContext(ctx, c.path("netctl"), strings.Fields(arguments)...)
 	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+h.Socket, "DOCKER_CONFIG="+c.path("docker"))
 	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = c.Dir, stdin, &stdout, &stderr
 	if err := cmd.Run(); err != nil {
@@ -170,7 +178,8 @@ func (c *cluster) setUp(ctx context.Context) error {
 	address := c.Lab.Outside().As4()
 	address[3] = lab.MaxHosts + 1
 	c.floating = netip.AddrFrom4(address)
-	if err := errors.Join(os.Mkdir(c.path("journal"), 0o755), c.loadImages(ctx)); err != nil {
+	if err := errors.Join(lab.CopyWithClock(c.Netctl, c.path("netctl"), 0), os.Mkdir(c.path("journal"), 0o755),
+		c.setClocks(ctx), c.loadImages(ctx), c.run(ctx, "swarm update --snapshot-interval 1000")); err != nil {
 		return err
 	}
 	first := oldest

@@ -16,8 +16,7 @@ var readOnly = regexp.MustCompile(`(^| )(ls|ps|inspect|logs|services|whoami|df|e
 // exemptions has the reason for each command and label that the soak test does not use.
 var exemptions = []struct{ names, reason string }{
 	{"cp,exec,kill,rm,stop,pull,image load", "it is another name of a command"},
-	{"swarm init", "the lab uses its API route"},
-	{"container attach,container commit,container cp,container exec,image import,image tag",
+	{"container attach,container commit,container cp,container exec,image import",
 		"it changes only one container or image, and the conformance suite tests it"},
 	{"image prune,image rm,system prune", "it would remove the workload's images, and the lab has no registry"},
 	{"image build,image pull,image push", "it requires a registry or BuildKit"},
@@ -30,7 +29,6 @@ var exemptions = []struct{ names, reason string }{
 	{"volume release", "it gives up data on purpose"},
 	{"shoal.drain", "it stops tasks without a replacement, which loses requests on purpose"},
 	{"network extend-ingress", "it cannot be undone, so a long run would use up the address pool"},
-	{"swarm unlock", "the lab cannot restart a locked manager"},
 	{"shoal.http,shoal.publish.addr", "the clients expect every node to serve the site and the port"},
 	{"shoal.http.strip,shoal.http.weight", "the workload has one service for each host name"},
 	{"shoal.socket", "the workload does not use the API"},
@@ -76,7 +74,8 @@ func documented(t *testing.T) (names []string) {
 }
 
 func TestEveryCommandAndLabelIsUsedOrExempted(t *testing.T) {
-	source := read(t, "cluster.go", "operations.go", "faults.go", "invariants.go", "stack.yaml")
+	source := read(t, "cluster.go", "operations.go", "faults.go", "invariants.go", "membership.go", "time.go",
+		"stack.yaml")
 	exempted := map[string]bool{}
 	for _, e := range exemptions {
 		for name := range strings.SplitSeq(e.names, ",") {

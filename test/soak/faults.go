@@ -19,14 +19,18 @@ type fault struct {
 	harmless bool
 	// brief is set if Shoal repairs the fault itself, so that waiting adds nothing.
 	brief bool
+	// keepsDatabase is set if the database must stay reachable through the other hosts.
+	keepsDatabase bool
+	// failsTasks is set if a task may fail in a way that counts against its service, which pauses an update.
+	failsTasks bool
 }
 
 var faults = map[string]fault{
-	"kill-daemon": {inject: inLab((*lab.Lab).KillDaemon)},
-	"stop-daemon": {inject: inLab((*lab.Lab).StopDaemon)},
+	"kill-daemon": {inject: inLab((*lab.Lab).KillDaemon), keepsDatabase: true},
+	"stop-daemon": {inject: inLab((*lab.Lab).StopDaemon), keepsDatabase: true},
 	"kill-helper": {inject: signalHelper(syscall.SIGKILL), brief: true},
 	"stop-helper": {inject: signalHelper(syscall.SIGTERM), harmless: true, brief: true},
-	"kill-task":   {inject: (*cluster).killTask, brief: true},
+	"kill-task":   {inject: (*cluster).killTask, brief: true, failsTasks: true},
 	"end-containerd": {harmless: true, inject: func(c *cluster, ctx context.Context, _ lab.Host) error {
 		return c.Lab.SignalContainerd(ctx, pick(c.random, syscall.SIGKILL, syscall.SIGTERM))
 	}},
@@ -37,9 +41,10 @@ var faults = map[string]fault{
 		}
 		return err
 	}},
-	"freeze":    {inject: func(c *cluster, _ context.Context, h lab.Host) error { return c.Lab.Freeze(h) }},
-	"partition": {inject: inLab((*lab.Lab).Unplug)},
-	"full-disk": {inject: (*cluster).fillDisk},
+	"freeze":     {inject: func(c *cluster, _ context.Context, h lab.Host) error { return c.Lab.Freeze(h) }},
+	"partition":  {inject: inLab((*lab.Lab).Unplug)},
+	"full-disk":  {inject: (*cluster).fillDisk, failsTasks: true},
+	"jump-clock": {inject: (*cluster).jumpClock},
 }
 
 func inLab(inject func(*lab.Lab, context.Context, lab.Host) error) func(*cluster, context.Context, lab.Host) error {
@@ -102,11 +107,11 @@ func (c *cluster) heal(ctx context.Context) error {
 			return err
 		}
 	}
-	return c.Lab.Heal(ctx)
+	return errors.Join(c.setClocks(ctx), c.Lab.Heal(ctx))
 }
 
 // repair does what an operator would do after a fault has interrupted an operation.
-func (c *cluster) repair(ctx context.Context) error {
+func (c *cluster) repair(ctx context.Context, f fault) error {
 	c.avoided = ""
 	return c.await(ctx, "the repairs after a fault", func(ctx context.Context) error {
 		text, err := c.output(ctx, c.manager(), "node ls --format {{.Hostname}}:{{.Availability}}", nil)
@@ -118,7 +123,10 @@ func (c *cluster) repair(ctx context.Context) error {
 		if text, _ := c.output(ctx, c.manager(), "address ls", nil); strings.Contains(text, "\nspare ") {
 			err = errors.Join(err, c.run(ctx, "address rm spare"))
 		}
-		return errors.Join(err, c.resumePausedUpdates(ctx))
+		if f.failsTasks {
+			err = errors.Join(err, c.resumePausedUpdates(ctx))
+		}
+		return err
 	})
 }
 

@@ -194,7 +194,7 @@ func (c *cluster) historyIsLinearizable(ctx context.Context, _ *outcome) error {
 
 func (c *cluster) nothingWasLost(_ context.Context, o *outcome) error {
 	op := operations[o.Operation]
-	if op.removesHost || o.Fault != "" && (!faults[o.Fault].harmless || o.Operation != "") {
+	if op.removesHost || op.losesHosts || o.Fault != "" && (!faults[o.Fault].harmless || o.Operation != "") {
 		return nil
 	}
 	lost := slices.DeleteFunc(o.failures, func(s load.Sample) bool {
@@ -208,7 +208,8 @@ func (c *cluster) nothingWasLost(_ context.Context, o *outcome) error {
 }
 
 func (c *cluster) nothingWasLogged(_ context.Context, o *outcome) (err error) {
-	if o.Fault != "" || c.FromRelease && o.Operation == "upgrade" && c.upgrades == 1 {
+	if o.Fault != "" || operations[o.Operation].losesHosts ||
+		c.FromRelease && o.Operation == "upgrade" && c.upgrades == 1 {
 		return nil
 	}
 	for _, h := range c.Lab.Hosts() {
@@ -221,6 +222,20 @@ func (c *cluster) nothingWasLogged(_ context.Context, o *outcome) (err error) {
 		}
 	}
 	return err
+}
+
+// databaseSurvives expects the database to respond through another host while a fault lasts.
+func (c *cluster) databaseSurvives(ctx context.Context, s Step, victim lab.Host) error {
+	if !faults[s.Fault].keepsDatabase || s.Operation != "" {
+		return nil
+	}
+	err := c.await(ctx, "a write", func(ctx context.Context) error {
+		return c.accessDatabase(ctx, c.otherHost(victim.Name).Index-1, true)
+	})
+	if err != nil {
+		return Violation{"tasks stay reachable while their daemon is down", err}
+	}
+	return nil
 }
 
 // outageIsReported expects an error from netctl status while the database has been unavailable for a long time.

@@ -22,6 +22,8 @@ type operation struct {
 	movesAddress bool
 	// removesHost is set if a host stops serving, so that requests fail.
 	removesHost bool
+	// losesHosts is set if the operation includes a power cut, so that the daemons also log errors.
+	losesHosts bool
 	// restarts is set if a daemon loses its memory.
 	restarts bool
 }
@@ -43,6 +45,11 @@ var operations = map[string]operation{
 	"rotate-site-ca":   {run: (*cluster).rotateSiteCA},
 	"restart-daemon":   {run: (*cluster).restartDaemon, restarts: true},
 	"upgrade":          {run: (*cluster).upgrade, restarts: true},
+	"autolock":         {run: (*cluster).autolock, restarts: true},
+	"recover-quorum":   {run: (*cluster).recoverQuorum, losesHosts: true, restarts: true},
+	"pass-time":        {run: (*cluster).passTime},
+	"switch-off":       {run: (*cluster).switchOff, losesHosts: true, restarts: true},
+	"move-tag":         {run: (*cluster).moveTag},
 	"containers":       {run: (*cluster).useContainers},
 	"objects":          {run: (*cluster).useObjects},
 	"settings": {overlaps: true, run: commands("swarm join-token --rotate worker",
@@ -100,6 +107,30 @@ func (c *cluster) rollBack(ctx context.Context) error {
 	return c.run(ctx, "service rollback --detach "+service)
 }
 
+// moveTag gives a tag another image on one node only. All tasks must follow, although the client sends no digest.
+func (c *cluster) moveTag(ctx context.Context) (err error) {
+	for _, h := range c.Lab.Hosts() {
+		err = errors.Join(err, c.runOn(ctx, h, "image tag soak/app:v1 soak/app:latest"))
+	}
+	if err == nil {
+		err = c.run(ctx, "service create --quiet --no-resolve-image --name tagged --mode global --update-monitor 1s "+
+			"--update-parallelism 0 --publish mode=host,published=8083,target=80 soak/app:latest web",
+			"image tag soak/app:v2 soak/app:latest", "service update --quiet --no-resolve-image --force tagged")
+	}
+	for _, h := range c.Lab.Hosts() {
+		if err == nil {
+			err = c.await(ctx, "the new image on "+h.Name, func(ctx context.Context) error {
+				text, err := c.get(ctx, h.Address, 8083, "/")
+				if err == nil && !strings.Contains(text, "image=v2") {
+					err = fmt.Errorf("its task responds with %q", text)
+				}
+				return err
+			})
+		}
+	}
+	return errors.Join(err, c.run(ctx, "service rm tagged"))
+}
+
 func (c *cluster) scale(ctx context.Context) error {
 	return c.run(ctx, "service scale --detach soak_web="+strconv.Itoa(1+c.random.IntN(6)))
 }
@@ -114,7 +145,7 @@ func (c *cluster) otherHost(names ...string) lab.Host {
 func (c *cluster) databaseHost(ctx context.Context) (lab.Host, error) {
 	text, err := c.output(ctx, c.manager(), "volume ls --all-nodes", nil)
 	for line := range strings.Lines(text) {
-		if f := strings.Fields(line); len(f) > 2 && f[0] == "soak_data" && f[len(f)-1] == "bound" {
+		if f := strings.Fields(line); len(f) > 2 && f[0] == "soak_data" && slices.Contains(f, "bound") {
 			return c.Lab.Host(f[1])
 		}
 	}
@@ -149,50 +180,6 @@ func (c *cluster) moveAddress(ctx context.Context) error {
 func (c *cluster) drain(ctx context.Context) error {
 	h := c.otherHost()
 	return c.run(ctx, "node drain --move-volumes "+h.Name, "node update --availability active "+h.Name)
-}
-
-func (c *cluster) changeRole(ctx context.Context) error {
-	h := c.otherHost()
-	c.avoided = h.Name
-	for _, manager := range []bool{!h.Manager(), h.Manager()} {
-		command := map[bool]string{true: "node promote ", false: "node demote "}[manager]
-		if err := c.run(ctx, command+h.Name); err != nil {
-			return err
-		}
-		err := c.await(ctx, "the new role of "+h.Name, func(ctx context.Context) error {
-			text, err := c.query(ctx, "node inspect --format {{if.ManagerStatus}}manager{{end}} "+h.Name)
-			own, ownErr := c.output(ctx, h, "info --format {{.Swarm.ControlAvailable}}", nil)
-			if len(text) > 0 != manager || strings.TrimSpace(own) != strconv.FormatBool(manager) {
-				return errors.Join(fmt.Errorf("the cluster reports %q, and the node %q", text, own), err, ownErr)
-			}
-			return errors.Join(err, ownErr)
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// rejoin replaces a worker with a new node on the same machine.
-func (c *cluster) rejoin(ctx context.Context) error {
-	h := pick(c.random, c.Lab.Hosts()[lab.Managers:]...)
-	token, err := c.query(ctx, "swarm join-token --quiet worker")
-	if err == nil {
-		err = c.run(ctx, "node drain --move-volumes "+h.Name)
-	}
-	if err == nil {
-		err = c.runOn(ctx, h, "swarm leave")
-	}
-	if err == nil {
-		err = c.await(ctx, "the removal of "+h.Name,
-			func(ctx context.Context) error { return c.run(ctx, "node rm "+h.Name) })
-	}
-	if err != nil {
-		return err
-	}
-	return c.runOn(ctx, h, fmt.Sprintf("swarm join --token %s --advertise-addr %s %s:2377", token[0], h.Address,
-		c.manager().Address))
 }
 
 func (c *cluster) rotateSiteCA(ctx context.Context) error {

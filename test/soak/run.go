@@ -24,8 +24,8 @@ func Run(ctx context.Context, cfg Config, steps iter.Seq[Step]) (begun []Step, e
 	if err := c.check(ctx, settling, &outcome{}); err != nil {
 		return nil, fmt.Errorf("before the first step: %w", err)
 	}
-	var usage usageTable
-	defer func() { usage.print(cfg.Log) }()
+	usage := newUsageTable()
+	defer usage.print(cfg.Log)
 	for s := range steps {
 		begun = append(begun, s)
 		began := time.Now()
@@ -37,12 +37,12 @@ func Run(ctx context.Context, cfg Config, steps iter.Seq[Step]) (begun []Step, e
 			return begun, fmt.Errorf("measure the daemons: %w", err)
 		}
 	}
-	return begun, nil
+	return begun, usage.check()
 }
 
 // perform runs one step under load, and checks the invariants.
 func (c *cluster) perform(ctx context.Context, s Step) error {
-	c.random, c.avoided = rand.New(rand.NewPCG(s.Seed, 1)), ""
+	c.random, c.avoided, c.preferred = rand.New(rand.NewPCG(s.Seed, 1)), "", ""
 	o := &outcome{Step: s, began: time.Now(), logSizes: map[string]int{}}
 	for _, h := range c.Lab.Hosts() {
 		info, err := os.Stat(h.LogFile())
@@ -85,11 +85,13 @@ func (c *cluster) act(ctx context.Context, s Step) error {
 		}
 		return nil
 	}
-	victim := c.otherHost()
-	// The database has one task, so a fault of its host has the most consequences.
-	if database, err := c.databaseHost(ctx); err == nil && c.random.IntN(2) == 0 {
-		victim = database
+	// A fault has the most consequences on the leader, and on the host of the database's only task.
+	database, databaseErr := c.databaseHost(ctx)
+	leader, leaderErr := c.Lab.Leader(ctx)
+	if err := errors.Join(databaseErr, leaderErr); err != nil {
+		return fmt.Errorf("choose a host: %w", err)
 	}
+	victim := pick(c.random, database, leader, c.otherHost())
 	c.avoided = victim.Name
 	delay := time.Duration(c.random.Int64N(int64(2 * time.Second)))
 	duration := time.Duration(c.random.Int64N(int64(faultTimeMax)))
@@ -109,12 +111,12 @@ func (c *cluster) act(ctx context.Context, s Step) error {
 		return fmt.Errorf("inject the fault: %w", err)
 	}
 	sleep(ctx, duration)
-	err := errors.Join(c.outageIsReported(ctx), c.heal(ctx))
+	err := errors.Join(c.databaseSurvives(ctx, s, victim), c.outageIsReported(ctx), c.heal(ctx))
 	if interrupted := <-finished; interrupted != nil {
 		fmt.Fprintf(c.Log, "      interrupted: %.300q\n", interrupted.Error())
 	}
 	if err == nil {
-		err = c.repair(ctx)
+		err = c.repair(ctx, faults[s.Fault])
 	}
 	if err != nil && !errors.As(err, new(Violation)) {
 		return Violation{"the cluster recovers from faults", err}

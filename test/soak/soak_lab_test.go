@@ -33,6 +33,7 @@ var (
 
 func TestSoak(t *testing.T) {
 	need.Feature(t, "ext4", lab.HaveDisk("ext4"))
+	need.Feature(t, "clock", lab.HaveClock(labtest.Daemon(t)))
 	cfg := lab.Config{Hosts: Hosts, Disk: "ext4", RemoteAPI: true, Dir: fmt.Sprint("/run/shoal-soak", *subnet),
 		Prefix: fmt.Sprint("soak", *subnet), Subnet: fmt.Sprintf("10.96.%d.0/24", *subnet)}
 	if *fromRelease {

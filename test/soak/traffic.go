@@ -46,7 +46,11 @@ func (c *cluster) get(ctx context.Context, addr netip.Addr, port uint16, path st
 func (c *cluster) getSite(ctx context.Context, addr netip.Addr, name string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	return web.Client{Proxy: netip.AddrPortFrom(addr, 443), Roots: c.roots.Load()}.Get(ctx, "https://"+name)
+	return c.siteClient(addr).Get(ctx, "https://"+name)
+}
+
+func (c *cluster) siteClient(addr netip.Addr) web.Client {
+	return web.Client{Proxy: netip.AddrPortFrom(addr, 443), Roots: c.roots.Load(), Now: c.now}
 }
 
 // routes returns all paths to the service web. Each of them returns the whole response.

@@ -1,15 +1,18 @@
 package soak
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -17,6 +20,7 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/test/framework/lab"
 )
@@ -107,16 +111,46 @@ func countEntries(_ context.Context, _ *lab.Lab, h lab.Host) (entries int, err e
 type usageTable struct {
 	began time.Time
 	rows  []string
+	// values contains the measurements of each gauge.
+	values map[string][]int
+	// snapshots counts the first manager's Raft snapshots.
+	snapshots int
+	// tasks contains the IDs of the tasks that have had each address of the workload's network.
+	tasks map[netip.Addr][]string
+}
+
+func newUsageTable() *usageTable {
+	return &usageTable{began: time.Now(), values: map[string][]int{}, tasks: map[netip.Addr][]string{}}
+}
+
+// noteProgress records what shows that a run was long enough. It misses what exists only within a step.
+func (t *usageTable) noteProgress(ctx context.Context, l *lab.Lab) error {
+	log, logErr := os.ReadFile(l.Hosts()[0].LogFile())
+	t.snapshots = bytes.Count(log, []byte("raft: snapshot complete"))
+	tasks, err := lab.List[swarm.Task](ctx, l, "/tasks", nil)
+	for _, task := range tasks {
+		for _, a := range task.NetworksAttachments {
+			if a.Network.Spec.Name == "soak_default" && len(a.Addresses) > 0 {
+				if addr := a.Addresses[0].Addr(); !slices.Contains(t.tasks[addr], task.ID) {
+					t.tasks[addr] = append(t.tasks[addr], task.ID)
+				}
+			}
+		}
+	}
+	return errors.Join(logErr, err)
 }
 
 // record measures after the first step, and then at intervals.
 func (t *usageTable) record(ctx context.Context, l *lab.Lab, steps int) error {
-	if steps == 1 {
-		t.began = time.Now()
-	} else if steps%usageSteps != 0 {
-		return nil
+	if err := t.noteProgress(ctx, l); err != nil || steps != 1 && steps%usageSteps != 0 {
+		return err
 	}
-	row := fmt.Sprintf("%d\t%.0f", steps, time.Since(t.began).Minutes())
+	reused := 0
+	for _, ids := range t.tasks {
+		reused += min(len(ids)-1, 1)
+	}
+	row := fmt.Sprintf("%d\t%.0f\t%d\t%d/%d", steps, time.Since(t.began).Minutes(), t.snapshots, reused,
+		len(t.tasks))
 	for _, g := range gauges {
 		total := 0
 		for _, h := range l.Hosts() {
@@ -126,14 +160,41 @@ func (t *usageTable) record(ctx context.Context, l *lab.Lab, steps int) error {
 			}
 			total += n
 		}
+		t.values[g.name] = append(t.values[g.name], total/g.unit)
 		row += "\t" + strconv.Itoa(total/g.unit)
 	}
 	t.rows = append(t.rows, row)
 	return nil
 }
 
+// check returns a violation if a resource keeps growing.
+func (t *usageTable) check() error {
+	for _, g := range gauges {
+		if err := levelsOff(t.values[g.name]); err != nil {
+			return Violation{"nothing leaks", fmt.Errorf("%s: %w", g.name, err)}
+		}
+	}
+	return nil
+}
+
+// levelsOff compares the medians of the second and the last third of the values. The first third is the warm-up, and
+// medians ignore the changing size of the workload. It accepts fewer than nine values.
+func levelsOff(values []int) error {
+	const percent, noise = 15, 5
+	third := len(values) / 3
+	if third < 3 {
+		return nil
+	}
+	median := func(part []int) int { return slices.Sorted(slices.Values(part))[len(part)/2] }
+	before, after := median(values[third:2*third]), median(values[2*third:])
+	if after > before+max(before*percent/100, noise) {
+		return fmt.Errorf("the median grew from %d to %d, by more than %d%%", before, after, percent)
+	}
+	return nil
+}
+
 func (t *usageTable) print(out io.Writer) {
-	header := "STEPS\tMINUTES"
+	header := "STEPS\tMINUTES\tSNAPSHOTS\tREUSED ADDRESSES"
 	for _, g := range gauges {
 		header += "\t" + g.name
 	}
