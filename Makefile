@@ -76,6 +76,7 @@ lab-heal: ## restart the failed hosts and daemons of the lab
 	bin/labctl heal
 
 $(GOLANGCI): test/lint/tools/go.mod test/lint/tools/go.sum
+	@$(PACKAGES) share
 	go build -C test/lint/tools -ldflags '-s -w' -o $(CURDIR)/$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	@touch $@
 
@@ -99,8 +100,8 @@ test-e2e: setup build ## clusters driven by the docker CLI, and clusters under t
 # The race build and the downloads run concurrently. The compiler is installed first, because apt allows one process.
 test-long: setup build $(GOLANGCI) ## what CI runs after make test; installs QEMU, Chromium and clang
 	@$(PACKAGES) race
-	@$(MAKE) --no-print-directory -j2 build-race setup-long
-	$(RUNNER) lint-extra builder race e2e conformance upgrade sim webui integration vm
+	@$(MAKE) --no-print-directory -j2 build-race setup-long builder
+	$(RUNNER) lint-extra builder race e2e conformance upgrade sim webui integration soak demo clients vm
 
 test-all: ## every suite with random seeds, including those that CI leaves out
 	test/tools/test-all
@@ -114,7 +115,7 @@ pictures: setup build ## update the screenshots of the web UI in docs/images
 test-builder: setup build builder $(GOLANGCI) ## linters and tests of shoal-build, and docker build on a lab
 	@$(PACKAGES) conformance builder
 	$(RUNNER) builder
-	SHOAL_REQUIRE=shoal-build go test -tags lab -count=1 -run '^TestBuild' ./test/conformance
+	SHOAL_REQUIRE=shoal-build go test -tags lab -count=1 -run '^TestBuild$$' ./test/conformance
 
 vm: setup ## run RUN="command" under a kernel that has IPVS
 	@$(PACKAGES) vm
@@ -147,7 +148,7 @@ migration: setup build ## a swarm of three dockerds moves to Shoal under load, a
 	@$(PACKAGES) vm migration forky
 	test/system/stacks/build mysql
 	SHOAL_REQUIRE=migration go test -tags lab -count=1 -v -timeout 30m -run '^TestMigration$$' ./test/system/migrate
-	SHOAL_DOCKERD=forky SHOAL_REQUIRE=migration,firewalls go test -tags lab -count=1 -v -p 1 -timeout 30m \
+	SHOAL_DOCKERD=forky SHOAL_REQUIRE=migration,dockerd go test -tags lab -count=1 -v -p 1 -timeout 30m \
 		-run '^(TestMigration|TestLabAdopt)$$' ./test/system/migrate ./test/integration/adopt
 	go test -tags lab -c -o .cache/migrate.test ./test/system/migrate
 	test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=migration,ipvs \

@@ -24,6 +24,21 @@ import (
 	"shoal/test/framework/need"
 )
 
+// TestBuiltImageRuns is the part of TestBuild that CI runs. Docker 20.10 builds without plugins.
+func TestBuiltImageRuns(t *testing.T) {
+	cli := client{dir: filepath.Join(labtest.Cache(t), "docker", "20.10")}
+	_, cliErr := os.Stat(filepath.Join(cli.dir, "docker"))
+	_, err := os.Stat(filepath.Join(filepath.Dir(labtest.Program(t, "shoald")), "shoal-build"))
+	need.Feature(t, "shoal-build", errors.Join(err, cliErr))
+	l := labtest.Up(t, lab.Config{
+		Dir: "/run/shoal-builds", Prefix: "sbld", Subnet: "10.76.0.0/24",
+		Images: []string{labtest.Busybox(t, "base:latest", dockerspec.DockerOCIImageConfig{})},
+	})
+	p := params(l, cli, map[string]string{"DOCKER_BUILDKIT": "1", "PATIENCE": "90s"})
+	p.Files, p.Cmds["keep"] = []string{filepath.Join("testdata", "build", "service.txtar")}, keep
+	testscript.RunT(labtest.OneByOne{T: t}, p)
+}
+
 // TestBuild builds images with each client, from the image base on h1. make test-builder runs it. The scripts have
 // buildx and Compose as plugins of the CLI, and OLD is the CLI of Docker 20.10.
 func TestBuild(t *testing.T) {

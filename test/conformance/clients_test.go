@@ -21,7 +21,7 @@ func TestClients(t *testing.T) {
 	t.Parallel()
 	cache := labtest.Cache(t)
 	image := filepath.Join(cache, "stacks", "prometheus.tar")
-	for _, file := range []string{image, filepath.Join(cache, "clients", "goclient")} {
+	for _, file := range []string{image, filepath.Join(cache, "clients", "go", "goclient")} {
 		if _, err := os.Stat(file); err != nil {
 			need.Feature(t, "docker-clients", fmt.Errorf("%w: test/tools/setup/packages conformance makes it", err))
 		}
@@ -70,7 +70,7 @@ func needs(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: needs PROGRAM")
 	}
 	path, err := exec.LookPath(args[0])
-	for _, dir := range []string{".", filepath.Join("conda", "bin")} {
+	for _, dir := range []string{".", "go", filepath.Join("conda", "bin")} {
 		if err != nil {
 			path, err = exec.LookPath(filepath.Join(ts.Getenv("CLIENTS"), dir, args[0]))
 		}

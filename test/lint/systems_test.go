@@ -18,7 +18,7 @@ var forEverySystem = map[string][]string{
 	"node/netview":           {"allowresponses.go", "responses.go"},
 }
 
-// TestNetctlNeedsNoLinux follows netctl's imports as Windows has them. make clients, which takes minutes, is the proof.
+// TestNetctlNeedsNoLinux follows netctl's imports as Windows has them. It is faster than make clients.
 func TestNetctlNeedsNoLinux(t *testing.T) {
 	windows := build.Default
 	windows.GOOS = "windows"

@@ -16,7 +16,7 @@ import (
 )
 
 // startDockerd runs in the host's network, with processes and mounts of its own.
-const startDockerd = `mount -t tmpfs none /run; cp -a /etc $DIR/etc; mount --bind $DIR/etc /etc
+const startDockerd = lab.ReleaseDisks + `mount -t tmpfs none /run; cp -a /etc $DIR/etc; mount --bind $DIR/etc /etc
 exec dockerd --data-root $DIR/docker -H unix://$DIR/d.sock $STORE_FLAG --userland-proxy=false`
 
 // prelude defines the commands of the test: d asks dockerd, and s Shoal.
@@ -41,7 +41,7 @@ type machine struct {
 func newMachine(t *testing.T) machine {
 	docker, storeFlag := labtest.Dockerd(t)
 	_, err := os.Stat(filepath.Join(docker, "dockerd"))
-	need.Feature(t, "firewalls", err)
+	need.Feature(t, "dockerd", err)
 	_, err = exec.LookPath("busybox")
 	need.Feature(t, "busybox", err)
 	dir := t.TempDir() // before the lab, which has mounts of it until it is down

@@ -52,6 +52,7 @@ const (
 // TestMigration moves a swarm with eight services to Shoal under load, and back. The load is on ports in host
 // mode, which dockerd has on any kernel.
 func TestMigration(t *testing.T) {
+	needFiles(t, "migration", mysqlImage(t), "/usr/bin/docker-registry")
 	s := newSite(t, "2", "3")
 	s.startRegistry()
 	s.want(formDockerd)
@@ -81,6 +82,24 @@ func TestMigration(t *testing.T) {
 			t.Fatal(out) // the later ones go on with its services
 		}
 	}
+}
+
+// TestOneService moves a service with a secret and a port from dockerd to Shoal, and back. It is small enough for CI.
+func TestOneService(t *testing.T) {
+	s := newSite(t, "2")
+	s.want(formDockerd)
+	s.want(`printf sesame | d 1 secret create key -
+		d 1 service create -d --no-resolve-image --name site --constraint node.hostname==h2 --secret key \
+			--endpoint-mode dnsrr -p mode=host,target=80,published=8082 shoal/whoami`)
+	const get, tasks = "timeout 5 busybox wget -qO- 10.91.0.2:8082", `echo "$(d 2 ps -q | wc -l)/$(s 2 ps -q | wc -l)"`
+	s.eventually("dockerd serves the port", get)
+	s.want(formShoal)
+	s.want("migrate --apply")
+	s.eventually("only Shoal runs the service", tasks, "^0/1$")
+	s.want(get + "; s 2 cp $(s 2 ps -q):/run/secrets/key - | tar xO | grep -x sesame")
+	s.want("migrate --undo")
+	s.eventually("only dockerd runs the service", tasks, "^1/0$")
+	s.want(get)
 }
 
 // TestRoutingMesh hands a port of dockerd's routing mesh over under load, and back. That mesh needs IPVS, so this test

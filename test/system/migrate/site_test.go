@@ -56,13 +56,18 @@ const (
 	password = "sesame-of-the-database"
 )
 
+func needFiles(t *testing.T, feature string, files ...string) {
+	for _, file := range files {
+		_, err := os.Stat(file)
+		need.Feature(t, feature, err)
+	}
+}
+
+func mysqlImage(t *testing.T) string { return filepath.Join(labtest.Cache(t), "stacks", "mysql.tar") }
+
 func newSite(t *testing.T, workers ...string) site {
 	docker, storeFlag := labtest.Dockerd(t)
-	mysql := filepath.Join(labtest.Cache(t), "stacks", "mysql.tar")
-	for _, file := range []string{docker + "/dockerd", docker + "/docker-proxy", mysql, "/usr/bin/docker-registry"} {
-		_, err := os.Stat(file)
-		need.Feature(t, "migration", err)
-	}
+	needFiles(t, "dockerd", docker+"/docker", docker+"/dockerd", docker+"/docker-proxy")
 	dir := t.TempDir() // before the lab, which has mounts of it until it is down
 	settings := filepath.Join(dir, "daemon.json")
 	if err := os.WriteFile(settings, []byte(`{"insecure-registries": ["`+registry+`"]}`), 0o600); err != nil {
@@ -73,7 +78,8 @@ func newSite(t *testing.T, workers ...string) site {
 		NoCluster: true, DaemonFlags: []string{"--gossip-port=7956", "--gateway-subnet=172.18.128.0/17",
 			"--config-file", settings}})
 	s := site{t, l.Hosts(), dir, append(os.Environ(), "PATH="+docker+":"+os.Getenv("PATH"), "DIR="+dir, "LAB="+labDir,
-		"NETCTL="+labtest.Program(t, "netctl"), "WHOAMI="+labtest.Program(t, "whoami.tar"), "MYSQL="+mysql,
+		"NETCTL="+labtest.Program(t, "netctl"), "WHOAMI="+labtest.Program(t, "whoami.tar"),
+		"MYSQL="+mysqlImage(t),
 		"DOCKER_CONFIG="+dir, "REGISTRY="+registry, "MYSQL_PWD="+password, "STORE_FLAG="+storeFlag,
 		"CLIENT="+labtest.Program(t, "whoami"),
 		"WAIT="+labtest.Within(2*time.Minute).String(),
@@ -91,7 +97,8 @@ func newSite(t *testing.T, workers ...string) site {
 // background runs commands on a host until the test ends.
 func (s site) background(h lab.Host, commands string) {
 	cmd := exec.Command("nsenter", "--net=/run/netns/"+h.Namespace, "unshare", "--uts", "--pid", "--kill-child",
-		"--mount-proc", "timeout", fmt.Sprint(labtest.Within(30*time.Minute).Seconds()), "sh", "-ec", commands)
+		"--mount-proc", "timeout", fmt.Sprint(labtest.Within(30*time.Minute).Seconds()), "sh", "-ec",
+		lab.ReleaseDisks+commands)
 	cmd.Env = append([]string{"HOST=" + h.Name}, s.env...)
 	if err := cmd.Start(); err != nil {
 		s.Fatal(err)

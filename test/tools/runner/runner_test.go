@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"reflect"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -154,5 +155,27 @@ func TestBehaviorScriptsHaveNoConditions(t *testing.T) {
 		if line := conditional.FindString(script); line != "" {
 			t.Errorf("%s has the conditional line %q: remove the script from behaviorScripts", name, line)
 		}
+	}
+}
+
+func TestRaceDetectorCoversTheConcurrentPackages(t *testing.T) {
+	packages, err := concurrentPackages()
+	if err != nil {
+		t.Fatal(err)
+	}
+	beside := map[string][]string{}
+	for _, p := range packages {
+		if beside[p.ImportPath], err = p.testsBesideRace(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for path, want := range map[string]bool{"node/vrrp": true, "overlay/endpoint": true, "control/scheduler": false} {
+		if _, got := beside["shoal/"+path]; got != want {
+			t.Errorf("%s runs under the race detector: %t", path, got)
+		}
+	}
+	tests := beside["shoal/control/leader"]
+	if !slices.Contains(tests, "TestFullNetwork") || !slices.Contains(tests, "TestUpdateKeepsItsFloor") {
+		t.Errorf("the suite unit must keep the tests of limits and properties, but has only %v", tests)
 	}
 }

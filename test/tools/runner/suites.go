@@ -2,11 +2,7 @@ package main
 
 import (
 	"errors"
-	"fmt"
-	"maps"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -26,8 +22,8 @@ var suites = []Suite{
 	{"lint-extra", "linters for the web UI, eBPF and the test clients", fixed(extraLintSteps())},
 	{"builder", "linters and unit tests of the module cmd/shoal-build", fixed(builderSteps())},
 	{"cli", "a cluster of three hosts, driven by the docker CLI", fixed(cliSteps())},
-	{"unit", "go test ./...", fixed(unitSteps())},
-	{"race", "the race detector on the concurrent packages and on a cluster", fixed(raceSteps())},
+	{"unit", "go test ./...", unitSteps},
+	{"race", "the race detector on the concurrent packages and on a cluster", raceSteps},
 	{"upgrade", "rolling upgrades under load from each released version", fixed(upgradeSteps())},
 	{"e2e", "clusters that serve traffic while their components fail", fixed(e2eSteps())},
 	{"sim", "many nodes in one process, with faults", fixed(simSteps())},
@@ -35,6 +31,8 @@ var suites = []Suite{
 	{"webui", "the web UI in Chromium", fixed(webUISteps())},
 	{"integration", "packages on the real kernel and containerd", integrationSteps},
 	{"soak", "two minutes of all features together, with faults", fixed(soakSteps())},
+	{"demo", "the script of make demo", fixed(demoSteps())},
+	{"clients", "netctl builds for macOS and Windows", fixed(clientSteps())},
 	{"extra", "slow tests that CI leaves out", fixed(extraSteps())},
 	{"vm", "tests that need IPVS or WireGuard, in QEMU", fixed(vmSteps(machines))},
 	{"vm-extra", "more tests in QEMU", fixed(vmSteps(moreMachines))},
@@ -79,9 +77,28 @@ func builderSteps() []Step {
 // generatedTest compiles the eBPF programs. The suite lint-extra runs it, because it requires clang.
 const generatedTest = "^TestGenerated$"
 
-func unitSteps() []Step {
+// unitSteps runs all unit tests. With SHOAL_RACE_FOLLOWS, it leaves out those that the suite race runs in full.
+func unitSteps() ([]Step, error) {
 	tests := goTest{Env: fixedSeed, Flags: "-p 4", Skip: generatedTest, Packages: []string{"./..."}}
-	return []Step{tests.step("packages")}
+	if os.Getenv("SHOAL_RACE_FOLLOWS") == "" {
+		return []Step{tests.step("packages")}, nil
+	}
+	all, allErr := listPackages("shoal/...")
+	concurrent, err := concurrentPackages()
+	err = errors.Join(err, allErr)
+	tests.Packages = nil
+	rest, names := tests, []string(nil)
+	for _, p := range all {
+		if !slices.ContainsFunc(concurrent, func(c goPackage) bool { return c.Dir == p.Dir }) {
+			tests.Packages = append(tests.Packages, relative(p.ImportPath))
+			continue
+		}
+		own, ownErr := p.testsBesideRace()
+		if err = errors.Join(err, ownErr); len(own) > 0 {
+			rest.Packages, names = append(rest.Packages, relative(p.ImportPath)), append(names, own...)
+		}
+	}
+	return []Step{tests.step("sequential packages"), rest.only(anyOf(names)).step("properties and limits")}, err
 }
 
 // labFeatures lists what every test on a lab needs.
@@ -107,35 +124,30 @@ func (g goTest) with(env string) goTest {
 	return g
 }
 
-// concurrentPackages lists the packages that run under the race detector.
-var concurrentPackages = []string{
-	"./internal/connlimit", "./control/dispatch", "./control/dockerapi", "./control/leader", "./control/manager",
-	"./control/raftnode", "./control/rpc", "./control/store", "./dataplane/netfilter", "./dns/server", "./node/agent",
-	"./node/builder", "./node/cluster", "./node/containers", "./node/csi", "./node/daemon", "./node/engineapi",
-	"./node/images", "./node/logs", "./node/membership", "./node/netsync", "./node/resolver",
-	"./node/runtime/containerd", "./node/runtime/logfile", "./node/sidecar", "./node/volume", "./node/volumemove",
-	"./overlay/endpoint", "./overlay/gossip", "./control/certs", "./dataplane/httpproxy", "./node/vrrp",
-}
-
 // bulkTests matches tests of size and load limits. The race detector makes them about ten times slower, so they would
 // measure the detector. The suite unit runs them.
-const bulkTests = "^Test(AFloodOfBodiesIsCheap|AssignmentOfAnySize|EveryRouteBoundsBodies|ExecsAreBounded|" +
-	"FullNetwork|LargeEntriesAreBounded|LargestService|LimitsOfStoredObjects|RestoreInBatches|StoredValuesStay)$"
+var bulkTests = regexp.MustCompile("^Test(AFloodOfBodiesIsCheap|AssignmentOfAnySize|EveryRouteBoundsBodies|" +
+	"ExecsAreBounded|FullNetwork|LargeEntriesAreBounded|LargestService|LimitsOfStoredObjects|RestoreInBatches|" +
+	"StoredValuesStay)$")
 
 // fixedSeed gives the property tests the same inputs in every run, unless the caller sets another seed.
 const fixedSeed = "RAPID_SEED=${RAPID_SEED:-1}"
 
-func raceSteps() []Step {
+func raceSteps() ([]Step, error) {
 	packages := goTest{
 		Env:   "CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 RAPID_CHECKS=5 " + fixedSeed,
-		Flags: "-race -p 3", Skip: bulkTests, Packages: concurrentPackages,
+		Flags: "-race -p 3", Skip: bulkTests.String(),
+	}
+	concurrent, err := concurrentPackages()
+	for _, p := range concurrent {
+		packages.Packages = append(packages.Packages, relative(p.ImportPath))
 	}
 	cluster := labTest("./test/e2e", "").with(`SHOAL_LAB_DAEMON="$PWD/bin/race/shoald" SHOAL_LAB_PATIENCE=3`)
 	return []Step{
 		exclusive(packages.step("packages")),
 		// The suite e2e uses the same lab, so one of the two steps would only wait in its slot.
 		exclusive(cluster.only("^TestLab$/^(Mesh|Names|ScaleUpDown|LeaderKilled)$").step("cluster")),
-	}
+	}, err
 }
 
 func conformanceTest(features string) goTest {
@@ -160,7 +172,7 @@ const behaviorScripts = "attachable|jobs|place|rotate|scale|sight|trouble|volume
 // conformanceSteps leaves out the tests that make stacks and make test-builder run. It also leaves out the CLI in
 // PATH, which differs between machines. The newest and the oldest CLI together run every line of the scripts.
 func conformanceSteps() []Step {
-	rest := conformanceTest("docker-clients")
+	rest := conformanceTest("docker-clients,shoal-build")
 	newestOnly := "^TestScripts$/^debian$/^together$/^(" + behaviorScripts + ")$"
 	return []Step{
 		rest.only("^TestScripts$/^debian$").except(newestOnly).step("docker 20.10"),
@@ -172,7 +184,6 @@ func conformanceSteps() []Step {
 const (
 	ansibleTest           = "^TestClients$/^all$/^ansible$"
 	nativeSnapshotterTest = "^TestSuiteWithoutOverlay$"
-	disasterRecoveryTest  = "^TestMajorityWiped$"
 )
 
 func extraSteps() []Step {
@@ -181,8 +192,6 @@ func extraSteps() []Step {
 		labTest("./bench/mesh", kernelFeatures).step("bench/mesh"),
 		conformanceTest("docker-clients").only(ansibleTest).step("ansible"),
 		labTest("./node/runtime/containerd", "").only(nativeSnapshotterTest).step("native snapshotter"),
-		labTest("./test/e2e", kernelFeatures).only(disasterRecoveryTest).step("disaster recovery"),
-		labTest("./test/integration/adopt", kernelFeatures).step("adopt"),
 	}
 }
 
@@ -192,7 +201,8 @@ const kernelFeatures = "bridge,haproxy,xfs,ext4,socket-hooks,fast-path"
 func e2eSteps() []Step {
 	e2e := labTest("./test/e2e", kernelFeatures)
 	return []Step{
-		e2e.only("^TestLab$").step("shared lab"), e2e.except("^TestLab$|" + disasterRecoveryTest).step("special labs"),
+		e2e.only("^TestLab$").step("shared lab"), e2e.except("^TestLab$").step("special labs"),
+		labTest("./test/system/migrate", "dockerd").only("^TestOneService$").step("migration"),
 	}
 }
 
@@ -206,9 +216,20 @@ func simSteps() []Step {
 	return []Step{tests.with("SHOAL_SIM=short SHOAL_SIM_SEED=${SHOAL_SIM_SEED:-1}").step("short")}
 }
 
+// soakSteps runs alone, because planned operations may lose no request.
 func soakSteps() []Step {
-	tests := labTest("./test/soak", "ext4").only("^TestSoak$")
-	return []Step{tests.with("SHOAL_SOAK_SEED=${SHOAL_SOAK_SEED:-1}").step("short")}
+	tests := labTest("./test/soak", "ext4,clock").only("^TestSoak$")
+	return []Step{exclusive(tests.with("SHOAL_SOAK_SEED=${SHOAL_SOAK_SEED:-1}").step("short"))}
+}
+
+// demoSteps runs alone for the same reason. Its lab does not conflict with that of make lab.
+func demoSteps() []Step {
+	const command = "LAB=/run/shoal-demo test/tools/demo/run -prefix demo -subnet 10.96.255.0/24"
+	return []Step{exclusive(Step{Name: "script", Command: command})}
+}
+
+func clientSteps() []Step {
+	return []Step{{Name: "macOS and Windows", Command: "make clients", Nice: lowestPriority}}
 }
 
 func webUISteps() []Step {
@@ -218,7 +239,7 @@ func webUISteps() []Step {
 // ownSuite lists the packages with lab tests that another suite or a make target runs.
 var ownSuite = []string{
 	"./test/e2e", "./test/conformance", "./test/upgrade", "./test/integration/webui", "./test/system/machine",
-	"./test/system/migrate", "./bench/engine", "./bench/mesh", "./test/integration/adopt", "./test/soak",
+	"./test/system/migrate", "./bench/engine", "./bench/mesh", "./test/soak",
 }
 
 // lightPackages matches the packages whose lab tests start no containers. Most of them wait for the kernel to create
@@ -229,26 +250,21 @@ var lightPackages = regexp.MustCompile(`^\./(dataplane/|overlay/|node/(plan|reso
 // integrationSteps returns one step for each other package that has tests with the build tag lab. The step runs only
 // those tests, because the suite unit runs the others.
 func integrationSteps() (steps []Step, err error) {
-	const format = "{{$dir := .Dir}}{{range .TestGoFiles}}{{$dir}}/{{.}}\n{{end}}" +
-		"{{range .XTestGoFiles}}{{$dir}}/{{.}}\n{{end}}"
-	var files [2][]string
-	for i, tag := range []string{"", "lab"} {
-		out, err := exec.Command("go", "list", "-tags", tag, "-f", format, "./...").Output()
-		if err != nil {
-			return nil, fmt.Errorf("list the test files: %w", err)
-		}
-		files[i] = strings.Split(string(out), "\n")
-	}
-	tests, err := testsByPackage(slices.DeleteFunc(files[1],
-		func(path string) bool { return slices.Contains(files[0], path) }))
+	packages, err := listPackages("-tags", "lab", "shoal/...")
 	if err != nil {
 		return nil, err
 	}
-	for _, dir := range slices.Sorted(maps.Keys(tests)) {
-		if slices.Contains(ownSuite, dir) {
+	for _, p := range packages {
+		files, filesErr := p.filesWith(labConstraint, p.testFiles())
+		tests, err := p.testsIn(files)
+		if err := errors.Join(filesErr, err); err != nil {
+			return nil, err
+		}
+		dir := relative(p.ImportPath)
+		if len(tests) == 0 || slices.Contains(ownSuite, dir) {
 			continue
 		}
-		step := labTest(dir, kernelFeatures+",redis").with(fixedSeed).only("^(" + strings.Join(tests[dir], "|") + ")$").
+		step := labTest(dir, kernelFeatures+",redis,dockerd").with(fixedSeed).only(anyOf(tests)).
 			except(nativeSnapshotterTest).step(dir[2:])
 		if lightPackages.MatchString(dir) {
 			step = light(step)
@@ -258,26 +274,4 @@ func integrationSteps() (steps []Step, err error) {
 	return steps, nil
 }
 
-var testFunction = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Example)\w*)\(`)
-
-// testsByPackage returns the names of the tests in the files, by their directory relative to the working directory.
-func testsByPackage(paths []string) (map[string][]string, error) {
-	root, err := os.Getwd()
-	if err != nil {
-		return nil, err
-	}
-	tests := map[string][]string{}
-	for _, path := range paths {
-		text, readErr := os.ReadFile(path)
-		dir, err := filepath.Rel(root, filepath.Dir(path))
-		if err := errors.Join(readErr, err); err != nil {
-			return nil, err
-		}
-		for _, match := range testFunction.FindAllStringSubmatch(string(text), -1) {
-			if match[1] != "TestMain" {
-				tests["./"+dir] = append(tests["./"+dir], match[1])
-			}
-		}
-	}
-	return tests, nil
-}
+var labConstraint = regexp.MustCompile(`(?m)^//go:build (.* )?lab\b`)
