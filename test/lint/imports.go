@@ -95,13 +95,16 @@ var allowedDirs = map[string][]string{
 	"cmd":       {"cmd", "node", "control", "overlay", "dataplane"},
 	"bench":     {"bench", "test", "node", "control", "overlay", "dataplane", "dns"},
 	"test":      {"test", "node", "control", "overlay", "dataplane", "dns"},
+	"packaging": {"test"},
 }
 
 // banned lists the modules that Shoal replaces, by path prefix.
 var banned = []string{"github.com/moby/swarmkit", "github.com/docker/docker/libnetwork", "github.com/moby/libnetwork"}
 
-// Imports reports imports that layers, sameLayer, allowedDirs or banned forbid. Every test may import
-// test/framework/need.
+// testHelpers lists the packages that every test may import.
+var testHelpers = []string{"test/framework/need", "test/framework/stall"}
+
+// Imports reports imports that layers, sameLayer, allowedDirs or banned forbid.
 func Imports(files []File) (complaints []string) {
 	for _, f := range files {
 		for _, spec := range f.Syntax.Imports {
@@ -128,7 +131,7 @@ func violation(f File, target string) string {
 		return ""
 	}
 	from := f.Package()
-	if f.Test() && (target == "test/framework/need" || strings.HasPrefix(path.Base(target), path.Base(from))) {
+	if f.Test() && (slices.Contains(testHelpers, target) || strings.HasPrefix(path.Base(target), path.Base(from))) {
 		return ""
 	}
 	if from == target || strings.HasPrefix(target, from+"/") && f.Test() {

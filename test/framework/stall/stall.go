@@ -9,6 +9,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 )
@@ -28,7 +29,7 @@ type Timeout struct {
 }
 
 // After starts a timeout.
-func After(d time.Duration) *Timeout { return &Timeout{d, time.Now(), isBusy} }
+func After(d time.Duration) *Timeout { return &Timeout{d, time.Now(), recentlyBusy} }
 
 // Expired reports whether the time is used up.
 func (t *Timeout) Expired() bool {
@@ -63,6 +64,23 @@ func Expiry(t testing.TB, d time.Duration) <-chan struct{} {
 	ctx, cancel := WithTimeout(context.Background(), d)
 	t.Cleanup(cancel)
 	return ctx.Done()
+}
+
+// sample is the last result of isBusy.
+var sample struct {
+	sync.Mutex
+	at   time.Time
+	busy bool
+}
+
+// recentlyBusy shares one sample per interval among all timeouts, so that hundreds of them add no load.
+func recentlyBusy() bool {
+	sample.Lock()
+	defer sample.Unlock()
+	if time.Since(sample.at).Abs() >= interval { // the clock of a synctest bubble is in the past
+		sample.busy, sample.at = isBusy(), time.Now()
+	}
+	return sample.busy
 }
 
 // isBusy reports whether a thread besides the caller's is runnable or waits for the disk. It is false without /proc.
