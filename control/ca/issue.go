@@ -125,7 +125,9 @@ func requestedKey(csrPEM []byte) (*ecdsa.PublicKey, error) {
 }
 
 // LatestRenewal returns the time by which a certificate must be renewed, by the clock of the manager that issued it.
-func LatestRenewal(cert *x509.Certificate) time.Time { return RenewAt(cert, cert.NotBefore.Add(backdate), 1) }
+func LatestRenewal(cert *x509.Certificate) time.Time {
+	return RenewAt(cert, cert.NotBefore.Add(backdate), 1)
+}
 
 // RenewAt returns when a node should renew a certificate that it received at the given time: after 50 to 80 percent
 // of the lifetime, depending on fraction, which the caller draws at random from 0 to 1. Only the length of the

@@ -20,7 +20,7 @@ func init() { wal.DefaultSegmentSize = 128 << 10 }
 // whole state all the same.
 func TestLargeEntriesAreBounded(t *testing.T) {
 	g := newGroup(t, Config{ElectionTimeout: time.Second}, "a", "b") // a busy machine must not cause an election
-	const large, count = 100 << 10, 100 // ten times what a log may hold
+	const large, count = 100 << 10, 100                              // ten times what a log may hold
 	most, next := int64(0), 0
 	for ; next < count; next++ {
 		s := service(next)
