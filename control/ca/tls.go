@@ -130,17 +130,16 @@ func Connect(
 ) (*tls.Conn, error) {
 	config := ClientConfig(src, want, protocols...)
 	bound := &boundConn{Conn: raw}
-	config.VerifyConnection = func(state tls.ConnectionState) error {
-		root, err := src.Current().verifyServer(state, want)
-		if err == nil {
-			src.bind(bound, root)
-		}
+	var root *x509.Certificate
+	config.VerifyConnection = func(state tls.ConnectionState) (err error) {
+		root, err = src.Current().verifyServer(state, want)
 		return err
 	}
 	conn := tls.Client(bound, config)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, errors.Join(err, bound.Close())
 	}
+	src.bind(bound, root) // not during the handshake, when the end of ctx closes the connection concurrently
 	return conn, nil
 }
 
