@@ -57,8 +57,9 @@ func TestDockerCLIWithJobs(t *testing.T) {
 // TestDockerCLIWithSchedule: the CLI waits for no run that nobody has asked for.
 func TestDockerCLIWithSchedule(t *testing.T) {
 	needCLI(t)
-	// The clock of a bubble stands at 2000-01-01 00:00 UTC while it talks to a client outside.
+	// The clock of a bubble stands still while it talks to a client outside.
 	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(epoch))
 		d := newCLI(t, newManager(t))
 		d.upgrade()
 		d.must("service", "create", "--no-resolve-image", "--name", "backup", "--mode", "replicated-job", "-l",
@@ -81,7 +82,7 @@ func TestDockerCLIWithSchedule(t *testing.T) {
 		s.SkipRun(epoch.Add(time.Hour), "busy")
 		d.commit(api.Update(s))
 		d.prints("completed next run 2026-02-01 00:00 JST; 2026-01-02 13:04:05 JST skipped (busy); "+
-			"2000-01-01 09:00 JST complete", "service", "inspect", "backup", "-f",
+			"2026-01-02 12:04:05 JST complete", "service", "inspect", "backup", "-f",
 			"{{.UpdateStatus.State}} {{.UpdateStatus.Message}}")
 		d.must("service", "update", "--no-resolve-image", "--label-add", "shoal.schedule.overlap=allow", "backup")
 		if n := len(run().Job.Runs); n != 2 {
