@@ -53,6 +53,14 @@ func CallerOf(ctx context.Context) Caller {
 	return Admin(Root)
 }
 
+// Audit writes the changes of a request to the audit log, and returns err, which is the result of proposing them.
+func Audit(ctx context.Context, ops []api.Op, err error) error {
+	if record := CallerOf(ctx).Record; record != nil {
+		record(ops, err)
+	}
+	return err
+}
+
 // AuthorOf returns the author of the changes that are proposed with ctx: the sender of the request, or Shoal itself
 // outside an API request.
 func AuthorOf(ctx context.Context) store.Author {

@@ -20,15 +20,11 @@ type checkedProposer struct {
 
 // Propose implements Proposer.
 func (p checkedProposer) Propose(ctx context.Context, ops []api.Op) error {
-	caller := access.CallerOf(ctx)
-	err := caller.CheckOps(p.store().View(), ops)
+	err := access.CallerOf(ctx).CheckOps(p.store().View(), ops)
 	if err == nil {
 		err = p.next.Propose(ctx, ops)
 	}
-	if caller.Record != nil {
-		caller.Record(ops, err)
-	}
-	return err
+	return access.Audit(ctx, ops, err)
 }
 
 // visible returns the entries of a list that the caller sees. Docker's form of each kind has the field ID.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/backup"
 	"shoal/control/ca"
@@ -71,7 +72,7 @@ func (n *Node) Restore(ctx context.Context, saved *store.View, addrs AddrOptions
 		return none, err
 	}
 	for _, t := range transactions {
-		if err := m.manager().Restore(ctx, t); err != nil {
+		if err := access.Audit(ctx, t, m.manager().Restore(ctx, t)); err != nil {
 			return none, err
 		}
 	}

@@ -8,9 +8,36 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/fsm"
+	"shoal/control/store"
 )
+
+func TestRestoreIsAudited(t *testing.T) {
+	m := newOutdatedManager(t)
+	m.start()
+	secret := &api.Secret{}
+	secret.ID, secret.Spec.Name, secret.Spec.Data = api.NewID(), "key", []byte("text")
+	if err := m.node.Propose(t.Context(), []api.Op{api.Create(secret)}); err != nil {
+		t.Fatal(err)
+	}
+	saved := m.manager().View()
+	if err := m.node.Propose(t.Context(), []api.Op{api.Delete(store.Get[*api.Secret](saved, secret.ID))}); err != nil {
+		t.Fatal(err)
+	}
+	var audited []string
+	caller := access.Admin("ada")
+	caller.Record = func(ops []api.Op, _ error) {
+		for _, op := range ops {
+			audited = append(audited, op.Object.ObjectName())
+		}
+	}
+	_, err := m.node.Restore(access.WithCaller(t.Context(), caller), saved, AddrOptions{})
+	if err != nil || !slices.Equal(audited, []string{"key"}) {
+		t.Errorf("the audit log has the objects %v: %v", audited, err)
+	}
+}
 
 // TestRestoreInBatches: a service comes in one transaction with its tasks, and no transaction is too large.
 func TestRestoreInBatches(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate/rotation"
@@ -164,7 +165,8 @@ func (d *Daemon) rotate(w http.ResponseWriter, r *http.Request, _ map[string]str
 	}
 	next := cluster.Copy()
 	next.TunnelKeys = rotation.NextEpoch(e, time.Now().UTC())
-	if err := d.cluster.Propose(r.Context(), []api.Op{api.Update(next)}); err != nil {
+	ops := []api.Op{api.Update(next)}
+	if err := access.Audit(r.Context(), ops, d.cluster.Propose(r.Context(), ops)); err != nil {
 		return err
 	}
 	return wire.WriteJSON(w, http.StatusOK, struct{ Epoch uint64 }{next.TunnelKeys.Current})
