@@ -111,14 +111,30 @@ func (c *cluster) servicesConverge(ctx context.Context, _ *outcome) error {
 		if u := s.UpdateStatus; u != nil && !strings.HasSuffix(string(u.State), "completed") {
 			return fmt.Errorf("the update of %s is %s: %s", s.Spec.Name, u.State, u.Message)
 		}
-		if _, err := lab.Running(ctx, c.manager(), s.Spec.Name, want); err != nil {
+		tasks, err := lab.Running(ctx, c.manager(), s.Spec.Name, want)
+		if err != nil {
 			return err
+		}
+		for _, t := range tasks { // an update has no status until the leader has begun it
+			if got, want := describeSpec(t.Spec), describeSpec(s.Spec.TaskTemplate); got != want {
+				return fmt.Errorf("a task of %s has %s instead of %s", s.Spec.Name, got, want)
+			}
 		}
 		if running, err := c.runningTasks(ctx, s.Spec.Name); len(running) != want {
 			return errors.Join(fmt.Errorf("%s runs %d tasks instead of %d", s.Spec.Name, len(running), want), err)
 		}
 	}
 	return nil
+}
+
+// describeSpec returns the fields of a task's specification that the operations change.
+func describeSpec(spec swarm.TaskSpec) string {
+	c := spec.ContainerSpec
+	text := fmt.Sprintf("the image %s, the environment %v, %d forced updates", c.Image, c.Env, spec.ForceUpdate)
+	for _, secret := range c.Secrets {
+		text += ", the secret " + secret.SecretID
+	}
+	return text
 }
 
 func (c *cluster) statusIsClean(ctx context.Context, _ *outcome) error { return c.run(ctx, "status") }
