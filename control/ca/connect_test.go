@@ -27,7 +27,8 @@ func TestConnectCanBeCanceledDuringTheHandshake(t *testing.T) {
 	root := must(NewRoot(now))
 	near, far := net.Pipe()
 	defer near.Close()
-	go tls.Server(far, MutualServerConfig(NewSource(credentials(root, manager("m"), now, 0)))).Read(make([]byte, 1))
+	server := tls.Server(far, MutualServerConfig(NewSource(credentials(root, manager("m"), now, 0))))
+	go func() { _ = server.Handshake() }() // only the client is tested
 	ctx, cancel := context.WithCancel(t.Context())
 	client := NewSource(credentials(root, worker("w"), now, 0))
 	if _, err := Connect(ctx, interrupted{near, cancel}, client, ExpectedPeer{}); err == nil {

@@ -88,6 +88,7 @@ func unitSteps() ([]Step, error) {
 	err = errors.Join(err, allErr)
 	tests.Packages = nil
 	rest, names := tests, []string(nil)
+	rest.Flags = "-p 2" // each of these tests uses a whole CPU
 	for _, p := range all {
 		if !slices.ContainsFunc(concurrent, func(c goPackage) bool { return c.Dir == p.Dir }) {
 			tests.Packages = append(tests.Packages, relative(p.ImportPath))
