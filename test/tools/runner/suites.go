@@ -129,7 +129,7 @@ func (g goTest) with(env string) goTest {
 // measure the detector. The suite unit runs them.
 var bulkTests = regexp.MustCompile("^Test(AFloodOfBodiesIsCheap|AssignmentOfAnySize|EveryRouteBoundsBodies|" +
 	"ExecsAreBounded|FullNetwork|LargeEntriesAreBounded|LargestService|LimitsOfStoredObjects|RestoreInBatches|" +
-	"StoredValuesStay)$")
+	"NothingWaitsForAWrongClock|StoredValuesStay)$")
 
 // fixedSeed gives the property tests the same inputs in every run, unless the caller sets another seed.
 const fixedSeed = "RAPID_SEED=${RAPID_SEED:-1}"
