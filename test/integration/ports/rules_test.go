@@ -3,11 +3,13 @@
 package ports
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"shoal/test/framework/need"
@@ -172,7 +174,12 @@ func (n node) outcomeOf(port uint16) outcome {
 	defer c.Close()
 	first := packets()
 	c.patience = patient()
-	for range questions {
+	// Without NAT, the socket that holds the port resets the connection. That can happen before or after dial returns.
+	if _, err = c.ask("?"); errors.Is(err, syscall.ECONNRESET) {
+		return dropped
+	}
+	n.must(err)
+	for range questions - 1 {
 		n.say(c, "?")
 	}
 	switch {
