@@ -170,7 +170,7 @@ func New(cfg Config) (*Agent, error) {
 
 // Run works until ctx ends, then waits for its workers. It leaves running tasks alone. Apply may be called once Run
 // has closed started.
-func (a *Agent) Run(ctx context.Context, started chan<- struct{}) error {
+func (a *Agent) Run(ctx context.Context, started chan<- struct{}) {
 	a.mu.Lock()
 	a.ctx = ctx
 	a.syncWorkers()
@@ -183,19 +183,10 @@ func (a *Agent) Run(ctx context.Context, started chan<- struct{}) error {
 	defer a.wg.Wait()
 	if a.cfg.Endpoints == nil {
 		<-ctx.Done()
-		return nil
+		return
 	}
 	a.wg.Go(func() { a.confirmEndedTasks(ctx) })
-	for {
-		select {
-		case <-ctx.Done():
-			return a.save()
-		case <-a.saves:
-			if err := a.save(); err != nil {
-				return err
-			}
-		}
-	}
+	a.keepSaved(ctx)
 }
 
 // Apply applies one message of the managers' assignment stream.

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -169,6 +171,32 @@ func LoadAssigned(dir string) (*Assigned, error) {
 // validID reports whether an id can be used as a directory name.
 func validID(id string) bool {
 	return filepath.IsLocal(id) && filepath.Base(id) == id && id != "."
+}
+
+// saveRetry is the time after which a failed write of the assignments is repeated.
+const saveRetry = time.Second
+
+// keepSaved writes the assignments after each change, and once more when ctx ends. It repeats a failed write, because a
+// restarted daemon runs the saved tasks until it reaches a manager.
+func (a *Agent) keepSaved(ctx context.Context) {
+	var retry <-chan time.Time
+	for ended := false; !ended; {
+		select {
+		case <-ctx.Done():
+			ended = true
+		case <-a.saves:
+		case <-retry:
+		}
+		err := a.save()
+		if err == nil {
+			retry = nil
+			continue
+		}
+		if retry == nil || ended {
+			a.cfg.Logger.Error("failed to save the task assignments", "error", err)
+		}
+		retry = time.After(saveRetry)
+	}
 }
 
 func (a *Agent) save() error {

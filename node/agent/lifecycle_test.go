@@ -491,6 +491,23 @@ func TestSweep(t *testing.T) {
 	n.untilGone("t1")
 }
 
+func TestAssignmentsAreSavedAfterAFailedWrite(t *testing.T) {
+	n := newNode(t)
+	obstacle := filepath.Join(n.dir, "assigned.json.tmp")
+	if err := os.MkdirAll(filepath.Join(obstacle, "file"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	n.assign(true, task("t1", "web", running))
+	n.untilState("t1", running)
+	if err := os.RemoveAll(obstacle); err != nil {
+		t.Fatal(err)
+	}
+	n.until("the task is saved", func() bool {
+		saved, err := os.ReadFile(filepath.Join(n.dir, "assigned.json"))
+		return err == nil && strings.Contains(string(saved), `"t1"`)
+	})
+}
+
 func TestReports(t *testing.T) {
 	n := newNode(t)
 	n.assign(true, task("t1", "web", running))

@@ -48,7 +48,7 @@ type WorkerConfig struct {
 // Worker is the agent and the network of a member. Managers have a Worker too.
 type Worker interface {
 	// Start passes each of the worker's loops to run, which starts it in a goroutine. The loops end with ctx.
-	Start(ctx context.Context, run func(loop func() error))
+	Start(ctx context.Context, run func(loop func()))
 	// Agent returns the agent that runs the tasks.
 	Agent() *agent.Agent
 	// Network returns the node's view of the other nodes.

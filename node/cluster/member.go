@@ -234,7 +234,7 @@ func (m *member) bringUp(ctx context.Context, cluster *api.Cluster, self *api.No
 		m.mu.Lock()
 		m.worker = w
 		m.mu.Unlock()
-		w.Start(ctx, m.goRun)
+		w.Start(ctx, m.wg.Go)
 		select {
 		case <-m.obstacle: //nolint:errcheck // discards the unread error of an earlier attempt
 		default:

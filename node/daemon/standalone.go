@@ -174,7 +174,7 @@ func (d *Daemon) startAlone(suspended bool) (*running, error) {
 	ctx, cancel := context.WithCancel(d.base)
 	var loops sync.WaitGroup
 	started := make(chan struct{})
-	loops.Go(func() { _ = r.agent.Run(ctx, started) }) // it fails only to save assignments
+	loops.Go(func() { r.agent.Run(ctx, started) })
 	<-started
 	loops.Go(func() {
 		r.agent.AwaitAdopted(ctx)

@@ -51,6 +51,9 @@ type worker struct {
 	meter      *netview.Meter
 	tunnels    *tunnels
 	mover      *volumemove.Mover
+	// epochs and keysFailed are the argument and the result of the last call of setEpochs.
+	epochs     api.KeyEpochs
+	keysFailed bool
 	// sampler is nil before Start.
 	sampler atomic.Pointer[usage.Sampler]
 }
@@ -69,19 +72,19 @@ func (d *Daemon) NewWorker(cfg cluster.WorkerConfig) (_ cluster.Worker, err erro
 }
 
 // Start implements cluster.Worker. The caller holds d.switching.
-func (n *worker) Start(ctx context.Context, run func(func() error)) {
+func (n *worker) Start(ctx context.Context, run func(func())) {
 	a := n.agent
 	n.SetAgent(a)
 	n.d.mover.Store(n.mover) // before the first task can mount a volume
 	started := make(chan struct{})
-	run(func() error { return a.Run(ctx, started) })
+	run(func() { a.Run(ctx, started) })
 	<-started
 	n.d.running.Store(&running{agent: a, syncer: n.Syncer(), membership: n.Membership, meter: n.meter})
 	a.Refresh() // a container may have started since the agent has looked
-	run(func() error { n.Run(ctx, n.prober.Run); return nil })
+	run(func() { n.Run(ctx, n.prober.Run) })
 	if sampler := n.d.newSampler(a, n.Syncer(), n.proxyStats); sampler != nil {
 		n.sampler.Store(sampler)
-		run(func() error { sampler.Run(ctx); return nil })
+		run(func() { sampler.Run(ctx) })
 	}
 }
 
@@ -91,11 +94,13 @@ func (n *worker) Usage() []api.Usage              { return n.sampler.Load().Usag
 
 // Follow implements cluster.Worker.
 func (n *worker) Follow(ctx context.Context, a api.Assignment) {
+	epochs := n.epochs
 	for _, op := range a.Ops {
 		if c, ok := op.Object.(*api.Cluster); ok {
-			n.setEpochs(c.TunnelKeys)
+			epochs = c.TunnelKeys
 		}
 	}
+	n.setEpochs(epochs)
 	n.ApplyAssignment(a)
 	known := n.agent.Assigned()
 	n.d.clusterVolumes.Assign(ctx, n.self.ID, known.ClusterVolumes, known.Secrets)
@@ -118,13 +123,14 @@ func (n *worker) targets() selftest.Targets {
 	return t
 }
 
-// setEpochs creates and drops keys of this node to match the valid epochs. After an error, encrypted networks are not
-// carried.
+// setEpochs creates and drops keys of this node to match the valid epochs. After an error, such as a full disk,
+// encrypted networks are not carried until the next assignment repeats the call.
 func (n *worker) setEpochs(e api.KeyEpochs) {
 	changed, err := n.tunnels.follow(e)
-	if err != nil {
+	if err != nil && !n.keysFailed {
 		n.d.cfg.Logger.Error("failed to update the keys for encrypted networks", "epoch", e.Current, "error", err)
 	}
+	n.epochs, n.keysFailed = e, err != nil
 	if changed {
 		n.Syncer().Trigger()
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shoal/internal/durable"
+	"shoal/internal/wait"
 	"shoal/overlay/endpoint"
 )
 
@@ -46,23 +47,30 @@ func LoadEndpoints(dir string, table *endpoint.Table) error {
 	return nil
 }
 
-// SaveEndpoints writes the table to the directory after each change, until ctx ends. It passes errors to failed and
-// goes on: the next start then has an older table or none, as after a power cut, when the kernel's tables are gone too.
+// SaveEndpoints writes the table to the directory after each change, until ctx ends. It repeats a write that fails,
+// and passes the first of these errors to failed.
 func SaveEndpoints(ctx context.Context, dir string, table *endpoint.Table, failed func(error)) {
 	var written uint64
+	var err error
 	for {
 		changed, pause := table.Changed(), time.Duration(0)
 		if now := table.View().Version(); now != written {
 			began := time.Now()
 			snapshot := table.Snapshot()
-			if err := durable.WriteCache(filepath.Join(dir, endpointsFile), snapshot); err != nil {
+			reported := err != nil
+			if err = durable.WriteCache(filepath.Join(dir, endpointsFile), snapshot); err == nil {
+				written = now
+			} else if !reported {
 				failed(fmt.Errorf("write the endpoint table: %w", err))
 			}
-			written = now
 			pause = savePause(len(snapshot), time.Since(began))
 		}
 		if ctx.Err() != nil {
 			return
+		}
+		if err != nil {
+			_ = wait.Sleep(ctx, savePauseMax) // the last attempt follows when ctx has ended
+			continue
 		}
 		select { // the last change is written even if ctx has ended
 		case <-ctx.Done():

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"shoal/overlay/endpoint"
@@ -24,6 +25,25 @@ func TestSavePause(t *testing.T) {
 			t.Errorf("%d bytes in %s: the pause is %s, want %s", tt.size, tt.took, got, tt.want)
 		}
 	}
+}
+
+func TestEndpointsAreSavedAfterAFailedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, table := filepath.Join(t.TempDir(), "missing"), endpoint.New("a", 1)
+		table.Merge(endpoint.Delta{Records: []endpoint.Record{endpoint.New("b", 1).Set("t1", endpoint.Value{})}})
+		failures := 0
+		ctx, cancel := context.WithCancel(t.Context())
+		go SaveEndpoints(ctx, dir, table, func(error) { failures++ })
+		time.Sleep(3*savePauseMax + time.Millisecond)
+		mkdirErr := os.Mkdir(dir, 0o700)
+		time.Sleep(savePauseMax)
+		_, err := os.Stat(filepath.Join(dir, endpointsFile))
+		cancel()
+		synctest.Wait()
+		if mkdirErr != nil || err != nil || failures != 1 {
+			t.Errorf("%d failures were reported, and the table was not saved: %v, %v", failures, mkdirErr, err)
+		}
+	})
 }
 
 func TestEndpointsSurviveARestart(t *testing.T) {
