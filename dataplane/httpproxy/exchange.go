@@ -21,6 +21,8 @@ type exchange struct {
 	secure, trusted bool
 	// path is the normalized escaped path, and prefix the path of its route.
 	path, prefix string
+	// earlierPrefix is the header X-Forwarded-Prefix of a trusted proxy.
+	earlierPrefix []string
 	// target is the path and the query for the upstream.
 	target string
 	// upgrade contains the protocols to which the client wants to switch.

@@ -30,10 +30,19 @@ var copyBuffers = sync.Pool{New: func() any { return new(buffer) }}
 // It does not use httputil.ReverseProxy, which cannot flush a response only when the application pauses, loses the data
 // that follows an upgrade request, and never interrupts the read of a request body.
 func (x *exchange) forward() {
-	x.rewriteHeaders()
-	x.body.Reader = x.request.Body
+	if x.body.Reader == nil { // a request can be routed again
+		x.rewriteHeaders()
+		x.body.Reader = x.request.Body
+	}
+	x.setPrefixHeader()
 	x.body.mayPause.Store(x.spec.H2C)
 	response, err := x.roundTrip()
+	if errors.Is(err, errPoolRemoved) {
+		x.spec, x.pool, x.counters = nil, nil, nil
+		path, query := splitTarget(x.request)
+		x.serveSite(x.server.state.Load(), path, query)
+		return
+	}
 	if err != nil {
 		x.fail(err)
 		return

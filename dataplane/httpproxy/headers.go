@@ -84,12 +84,26 @@ func (x *exchange) setForwarded(header http.Header) {
 	if header["X-Forwarded-Host"] == nil {
 		header["X-Forwarded-Host"] = []string{x.request.Host}
 	}
-	if x.spec.Strip && x.prefix != "" {
-		header["X-Forwarded-Prefix"] = []string{x.prefix}
+	if x.trusted {
+		x.earlierPrefix = header[prefixHeader]
 	}
 	if len(earlier) > 0 {
 		header["X-Real-Ip"] = []string{x.client.String()}
 		header["X-Forwarded-For"] = []string{strings.Join(earlier, ", ") + ", " + x.conn.addrText[0]}
+	}
+}
+
+const prefixHeader = "X-Forwarded-Prefix"
+
+// setPrefixHeader names the prefix that the route strips. Otherwise the value of a trusted proxy stays.
+func (x *exchange) setPrefixHeader() {
+	switch header := x.request.Header; {
+	case x.spec.Strip && x.prefix != "":
+		header[prefixHeader] = []string{x.prefix}
+	case x.earlierPrefix != nil:
+		header[prefixHeader] = x.earlierPrefix
+	default:
+		delete(header, prefixHeader)
 	}
 }
 

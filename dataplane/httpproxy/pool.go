@@ -22,7 +22,10 @@ const (
 	stickyMax = 1 << 16
 )
 
-var errNoUpstream = errors.New("the service has no ready task")
+var (
+	errNoUpstream  = errors.New("the service has no ready task")
+	errPoolRemoved = errors.New("the route has changed")
+)
 
 // pool balances requests across the upstreams of a Pool.
 type pool struct {
@@ -34,6 +37,7 @@ type pool struct {
 	spec       *Pool
 	upstreams  []*upstream
 	emptySince time.Time
+	removed    bool
 	// changed is closed and replaced when waiting requests should check the upstreams again.
 	changed chan struct{}
 	turn    int
@@ -78,7 +82,8 @@ func (p *pool) update(spec *Pool) {
 	p.announce()
 }
 
-// remove ends a pool whose route was removed. Its tasks may still run, so their requests can finish.
+// remove ends a pool whose route was removed, or has another port or protocol now. Its tasks may still run, so their
+// requests can finish.
 func (p *pool) remove() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,7 +91,7 @@ func (p *pool) remove() {
 		u.drain()
 		time.AfterFunc(p.spec.Drain, u.abort)
 	}
-	p.spec, p.upstreams = &Pool{Stopped: true}, nil
+	p.removed, p.upstreams = true, nil
 	p.announce()
 }
 
@@ -129,6 +134,9 @@ func (p *pool) acquire(ctx context.Context, client netip.Addr, began time.Time, 
 // expectation returns until when an upstream may become usable, at most limit, and why none is usable now. A service
 // that has been without tasks for long therefore fails its requests immediately.
 func (p *pool) expectation(limit time.Time) (deadline time.Time, reason error) {
+	if p.removed {
+		return deadline, errPoolRemoved
+	}
 	reason = errNoUpstream
 	if p.spec.Stopped {
 		return deadline, reason

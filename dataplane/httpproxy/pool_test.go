@@ -3,6 +3,7 @@ package httpproxy
 import (
 	"bufio"
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -72,6 +73,38 @@ func TestRequestWaitsForReplacement(t *testing.T) {
 	r.setPool("web", Pool{})
 	r.setPool("web", Pool{Upstreams: []Upstream{named(t, "next")}})
 	expect(t, <-result, "200 next")
+}
+
+// TestWaitingRequestFollowsChangedRoute replaces the pool, as a change of a service's port or protocol does.
+func TestWaitingRequestFollowsChangedRoute(t *testing.T) {
+	echo := application(t, func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		_, _ = fmt.Fprint(w, r.RequestURI, " ", r.Header["X-Forwarded-For"], r.Header[prefixHeader], " ", string(body))
+	})
+	elsewhere := []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
+	for want, next := range map[string]Pool{
+		"200 /api/a [192.0.2.1, 127.0.0.1] [] order": {H2C: true},
+		"200 /a [192.0.2.1, 127.0.0.1] [/api] order": {Strip: true, Clients: elsewhere},
+		"403 Forbidden: the client address is not a": {Clients: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}},
+	} {
+		r := newRig(t)
+		r.configure(func(s *Settings) { s.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")} })
+		r.setPool("web", Pool{Strip: true, Upstreams: []Upstream{draining(refusing)}})
+		r.setSite(shop, Site{TLS: true, Routes: []Route{to("/api", "web")}})
+		request := r.request(http.MethodPost, "https://shop.test/api/a", strings.NewReader("order"))
+		request.Header.Set("X-Forwarded-For", "192.0.2.1")
+		result := make(chan string)
+		go func() { result <- r.send(r.client(1, false), request) }()
+		until(t, "the request", func() bool { return r.clients.requests.Load() == 1 })
+		next.ServiceID, next.Upstreams = "web", []Upstream{echo}
+		r.Apply(Change{
+			Settings: r.settings, Pools: map[string]*Pool{"web": nil, "next": &next},
+			Sites: map[string]*Site{shop: {TLS: true, Routes: []Route{to("/api", "next")}}},
+		})
+		if got := <-result; !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }
 
 func TestRemovedTaskFailsItsRequests(t *testing.T) {
