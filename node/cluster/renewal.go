@@ -45,10 +45,12 @@ func (m *member) renew(ctx context.Context) error {
 			if err == nil {
 				log.Warn("replaced the node certificate, which was not valid at the current time",
 					"not_before", leaf.NotBefore, "not_after", leaf.NotAfter)
-			} else if !reported {
+				reported = false
+			} else if !reported && !errors.Is(err, errStateNotLoaded) {
 				log.Error("failed to renew the node certificate", "error", errors.Join(invalid, err))
+				reported = true
 			}
-			reported, pause = err != nil, time.Second
+			pause = time.Second
 		} else if r.due(time.Now(), leaf) {
 			if _, err := m.renewOnce(ctx); err != nil && ctx.Err() == nil {
 				log.Error("failed to renew the node certificate", "error", err, "retry_in", renewRetry)
@@ -75,6 +77,9 @@ func checkValidity(now time.Time, leaf *x509.Certificate) error {
 	return nil
 }
 
+// errStateNotLoaded lasts for a few seconds after the start of a manager. It is no reason to leave the cluster.
+var errStateNotLoaded = errors.New("this manager has not loaded the cluster state yet")
+
 // issueOwnCertificate lets a manager sign its certificate with the CA key in its copy of the cluster state. Without
 // that, a cluster that was switched off for months could never elect a leader again. It grants nothing new, because a
 // manager can sign any certificate.
@@ -85,8 +90,11 @@ func (m *member) issueOwnCertificate() error {
 	if mgr == nil {
 		return errors.New("only a manager can issue its own certificate")
 	}
-	known, _ := mgr.DisplayStore()
+	known, stale := mgr.DisplayStore()
 	cluster := known.View().Cluster()
+	if cluster == nil && !stale {
+		return errStateNotLoaded
+	}
 	if cluster == nil || len(cluster.CAKey) == 0 {
 		return errors.New("this manager does not have the key of the CA")
 	}
