@@ -2,6 +2,7 @@ package soak
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/x509"
 	_ "embed" // for the stack file
@@ -118,6 +119,7 @@ func (c *cluster) output(ctx context.Context, h lab.Host, arguments string, stdi
 	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = c.Dir, stdin, &stdout, &stderr
 	if err := cmd.Run(); err != nil {
 		const shown = 2000
+		err = cmp.Or(ctx.Err(), err) // await then reports the error of the previous attempt
 		text := stdout.String() + stderr.String()
 		return "", fmt.Errorf("netctl %s on %s: %w\n%s", arguments, h.Name, err, text[max(0, len(text)-shown):])
 	}

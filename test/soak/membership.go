@@ -52,7 +52,7 @@ func (c *cluster) rejoin(ctx context.Context) error {
 		err = c.runOn(ctx, h, "run -d --name attached --network soak_default soak/app:v1 web")
 	}
 	if err == nil {
-		err = c.leaveAndJoin(ctx, h)
+		err = c.leaveAndJoin(ctx, h, "node rm ")
 	}
 	if err != nil {
 		return err
@@ -60,12 +60,12 @@ func (c *cluster) rejoin(ctx context.Context) error {
 	return c.runOn(ctx, h, "container stop attached", "container rm attached") // leaving must not have removed it
 }
 
-func (c *cluster) leaveAndJoin(ctx context.Context, h lab.Host) error {
+func (c *cluster) leaveAndJoin(ctx context.Context, h lab.Host, removal string) error {
 	if err := c.runOn(ctx, h, "swarm leave"); err != nil {
 		return err
 	}
 	err := c.await(ctx, "the removal of "+h.Name,
-		func(ctx context.Context) error { return c.run(ctx, "node rm "+h.Name) })
+		func(ctx context.Context) error { return c.run(ctx, removal+h.Name) })
 	token, tokenErr := c.query(ctx, "swarm join-token --quiet worker")
 	if err := errors.Join(err, tokenErr); err != nil {
 		return err

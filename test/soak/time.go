@@ -130,7 +130,16 @@ func (c *cluster) switchOff(ctx context.Context) error {
 			}
 		}
 	}
-	return errors.Join(c.Lab.Ready(ctx), c.awaitRenewals(ctx, c.Lab.Hosts()))
+	if err := errors.Join(c.Lab.Ready(ctx), c.awaitRenewals(ctx, c.Lab.Hosts())); err != nil {
+		return err
+	}
+	for _, h := range c.Lab.Hosts()[:lab.Managers] {
+		text, err := os.ReadFile(h.LogFile())
+		if err != nil || strings.Contains(string(text), "does not have the key of the CA") {
+			return errors.Join(fmt.Errorf("the log of %s must not advise it to leave the cluster", h.Name), err)
+		}
+	}
+	return nil
 }
 
 func (c *cluster) replaceExpiredWorker(ctx context.Context, h lab.Host, hasDatabase bool) error {
@@ -142,7 +151,7 @@ func (c *cluster) replaceExpiredWorker(ctx context.Context, h lab.Host, hasDatab
 		return err
 	})
 	if err == nil {
-		err = c.leaveAndJoin(ctx, h)
+		err = c.leaveAndJoin(ctx, h, "node rm --force ")
 	}
 	if err != nil || !hasDatabase {
 		return err
