@@ -240,11 +240,8 @@ func (c *cluster) nothingWasLogged(_ context.Context, o *outcome) (err error) {
 	return err
 }
 
-// databaseSurvives expects the database to respond through another host while a fault lasts.
-func (c *cluster) databaseSurvives(ctx context.Context, s Step, victim lab.Host) error {
-	if !faults[s.Fault].keepsDatabase || s.Operation != "" {
-		return nil
-	}
+// databaseIsReachable expects the database to respond through another host while the victim's daemon is down.
+func (c *cluster) databaseIsReachable(ctx context.Context, victim lab.Host) error {
 	err := c.await(ctx, "a write", func(ctx context.Context) error {
 		return c.accessDatabase(ctx, c.otherHost(victim.Name).Index-1, true)
 	})

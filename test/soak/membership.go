@@ -13,6 +13,11 @@ import (
 func (c *cluster) changeRole(ctx context.Context) error {
 	h := c.otherHost()
 	c.avoided = h.Name
+	for _, peer := range c.Lab.Hosts() { // these connections must not keep the old role
+		if err := c.runOn(ctx, h, "gossip --node "+peer.Name); err != nil {
+			return err
+		}
+	}
 	if err := c.setRole(ctx, h, !h.Manager()); err != nil {
 		return err
 	}

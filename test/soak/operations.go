@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"shoal/test/framework/lab"
 )
@@ -189,9 +190,27 @@ func (c *cluster) rotateSiteCA(ctx context.Context) error {
 	return c.run(ctx, "http rotate-ca --finish")
 }
 
+// restartDaemon restarts a random daemon. It then stops the daemon of the database's host until that node is down,
+// which the random faults rarely achieve.
 func (c *cluster) restartDaemon(ctx context.Context) error {
 	h := c.otherHost()
-	return errors.Join(c.Lab.StopDaemon(ctx, h), c.Lab.StartDaemon(ctx, h))
+	if err := errors.Join(c.Lab.StopDaemon(ctx, h), c.Lab.StartDaemon(ctx, h), c.Lab.Ready(ctx)); err != nil {
+		return err
+	}
+	h, err := c.databaseHost(ctx)
+	if err != nil {
+		return err
+	}
+	c.avoided = h.Name
+	err = errors.Join(c.Lab.StopDaemon(ctx, h), c.await(ctx, h.Name+" to be down", func(ctx context.Context) error {
+		state, err := c.query(ctx, "node inspect --format {{.Status.State}} "+h.Name)
+		if !slices.Contains(state, "down") {
+			return errors.Join(fmt.Errorf("its state is %s", state), err)
+		}
+		return nil
+	}))
+	sleep(ctx, 2*time.Second) // the other nodes must have received the state
+	return errors.Join(err, c.databaseIsReachable(ctx, h), c.Lab.StartDaemon(ctx, h))
 }
 
 // upgrade replaces the daemons in the documented order, workers last.

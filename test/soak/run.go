@@ -111,7 +111,11 @@ func (c *cluster) act(ctx context.Context, s Step) error {
 		return fmt.Errorf("inject the fault: %w", err)
 	}
 	sleep(ctx, duration)
-	err := errors.Join(c.databaseSurvives(ctx, s, victim), c.outageIsReported(ctx), c.heal(ctx))
+	var err error
+	if faults[s.Fault].keepsDatabase && s.Operation == "" {
+		err = c.databaseIsReachable(ctx, victim)
+	}
+	err = errors.Join(err, c.outageIsReported(ctx), c.heal(ctx))
 	if interrupted := <-finished; interrupted != nil {
 		fmt.Fprintf(c.Log, "      interrupted: %.300q\n", interrupted.Error())
 	}
