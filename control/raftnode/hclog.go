@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -45,7 +46,7 @@ func (s *logSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	to, ok := levels[level]
 	if ok && isRoutine(msg, args) {
 		to = slog.LevelDebug
-	} else if ok && slices.Contains(peerFailures, msg) {
+	} else if ok && isPeerFailure(msg, args) {
 		to = slog.LevelWarn
 	}
 	if ok && to >= slog.LevelWarn && !s.repeats.First(msg+fmt.Sprint(args[:min(2, len(args))]...), time.Now()) {
@@ -64,6 +65,12 @@ var peerFailures = []string{
 	"failed to send snapshot to",
 }
 
+// isPeerFailure also covers a snapshot that the peer did not accept. The recipient logs the same text without a peer.
+func isPeerFailure(msg string, args []any) bool {
+	return slices.Contains(peerFailures, msg) ||
+		msg == "failed to install snapshot" && len(args) > 0 && args[0] == "peer"
+}
+
 // isRoutine reports whether a warning or error of the library describes normal operation.
 func isRoutine(msg string, args []any) bool {
 	var err error
@@ -73,12 +80,14 @@ func isRoutine(msg string, args []any) bool {
 	switch msg {
 	case "failed to decode incoming command", "failed to flush response": // the sender reports any real failure
 		return isClosedConnection(err) || errors.Is(err, raft.ErrTransportShutdown)
-	case "failed to get previous log": // a new manager has an empty log, and the leader looks for its end
+	case "failed to get previous log", // a new manager has an empty log, and the leader looks for its end
+		"failed to get log": // the leader has compacted its log, so it sends a snapshot instead
 		return errors.Is(err, raft.ErrLogNotFound)
-	case "failed to get log": // the leader has compacted its log, so it sends a snapshot instead
-		return errors.Is(err, raft.ErrLogNotFound)
-	case "appendEntries rejected, sending older logs": // the leader's side of the same search
+	case "appendEntries rejected, sending older logs": // the leader looks for the end of a manager's log
 		return true
+	case "failed to take snapshot": // a manager is stopping or still catching up, and the next interval repeats it
+		return errors.Is(err, raft.ErrNothingNewToSnapshot) || errors.Is(err, raft.ErrRaftShutdown) ||
+			err != nil && strings.HasPrefix(err.Error(), "cannot take snapshot now")
 	case "peer has newer term, stopping replication": // a leader that stops has transferred its leadership
 		return true
 	}

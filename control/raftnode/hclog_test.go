@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"bytes"
+	"errors"
 	"log/slog"
 	"strings"
 	"syscall"
@@ -34,6 +35,29 @@ func TestFormattedValues(t *testing.T) {
 	l.Info("configuration", "servers", hclog.Fmt("%d of %s", 3, "h1"))
 	if !strings.Contains(out.String(), `servers="3 of h1"`) {
 		t.Error(out.String())
+	}
+}
+
+func TestSnapshotErrors(t *testing.T) {
+	const early = "cannot take snapshot now, wait until the configuration entry at 8502 has been applied"
+	var out bytes.Buffer
+	for _, test := range []struct {
+		level, msg string
+		args       []any
+	}{
+		{"", "failed to take snapshot", []any{"error", errors.New(early)}},
+		{"", "failed to take snapshot", []any{"error", raft.ErrNothingNewToSnapshot}},
+		{"", "failed to take snapshot", []any{"error", raft.ErrRaftShutdown}},
+		{"ERROR", "failed to take snapshot", []any{"error", syscall.ENOSPC}},
+		{"WARN", "failed to install snapshot", []any{"peer", "h2", "error", syscall.ECONNRESET}},
+		{"ERROR", "failed to install snapshot", []any{"error", syscall.ENOSPC}},
+	} {
+		out.Reset()
+		raftLogger(slog.New(slog.NewTextHandler(&out, nil))).Error(test.msg, test.args...)
+		_, rest, _ := strings.Cut(out.String(), "level=")
+		if level, _, _ := strings.Cut(rest, " "); level != test.level {
+			t.Errorf("%s %v has the level %q, want %q", test.msg, test.args, level, test.level)
+		}
 	}
 }
 
