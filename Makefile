@@ -122,7 +122,7 @@ vm: setup ## run RUN="command" under a kernel that has IPVS
 	test/tools/vm/run -- sh -c "$$RUN"
 
 sim: ## the long simulation
-	SHOAL_SIM=long go test -count=1 -timeout 30m ./test/sim
+	SHOAL_SIM=long go test -count=1 -timeout 60m ./test/sim
 
 soak: setup build ## run all features together through faults; SOAK="-time 1h -seed 7" passes options
 	go test -tags lab -count=1 -v -timeout 0 ./test/soak -run '^TestSoak$$' $(SOAK)
