@@ -210,15 +210,14 @@ func endAll(ctx context.Context, how syscall.Signal, patience time.Duration, lis
 }
 
 // WaitFor repeats check until it succeeds, for at most patience: then the context that check gets ends too. It stops at
-// once at a permanent error. The pause between checks grows to 5% of the time waited, so that a long wait leaves the
-// CPUs to the cluster.
+// once at a permanent error.
 func WaitFor(
 	ctx context.Context, patience time.Duration, what string, check func(ctx context.Context) error,
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	const pauseMin, pauseMax = 20 * time.Millisecond, 250 * time.Millisecond
-	began := time.Now()
+	pause := time.NewTicker(20 * time.Millisecond)
+	defer pause.Stop()
 	var last error
 	for {
 		err := check(ctx)
@@ -236,7 +235,7 @@ func WaitFor(
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("wait for %s: %w", what, last)
-		case <-time.After(min(max(time.Since(began)/20, pauseMin), pauseMax)):
+		case <-pause.C:
 		}
 	}
 }
