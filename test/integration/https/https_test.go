@@ -335,6 +335,7 @@ func (c *cluster) proxyKilled() {
 func (c *cluster) scaledToZero() {
 	c.change("app", func(s *swarm.ServiceSpec) {
 		s.Labels[labels.Scale], s.Labels[labels.ScaleRequests] = "0..1", "100"
+		s.Labels[labels.ScaleCooldown] = "10s" // the traffic of the previous step may wake the service once more
 		s.Mode.Replicated.Replicas = new(uint64(0))
 	})
 	labtest.Eventually(c, time.Minute, "no running task", func() error {
