@@ -121,8 +121,10 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 	c.sessions, c.heartbeats = c.RPC.CloneForSession(), c.RPC.Clone()
 	defer c.heartbeats.Close()
 	defer func() { c.sessions.Close() }()
+	var pace reconnectPace
 	for ctx.Err() == nil {
-		addr := search.Next(time.Now())
+		start := time.Now()
+		addr := search.Next(start)
 		if addr == "" {
 			search.Pause(ctx)
 			continue
@@ -136,12 +138,10 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 			c.sessions.Close()
 			c.sessions = c.RPC.CloneForSession()
 		}
-		if rpc.TimedOut(err) {
-			search.Reset() // the attempt was pause enough, and a new leader may be waiting for this node
-		}
-		if began {
-			search.Reset()
-			_ = wait.Sleep(ctx, rand.N(returnDelay(c.received.nodes)+1)) // the loop sees the end of ctx
+		if began || rpc.TimedOut(err) {
+			search.Reset() // a new leader may be waiting for this node
+			window := pace.window(c.received.nodes, began, time.Since(start), err)
+			_ = wait.Sleep(ctx, rand.N(window+1)) // the loop sees the end of ctx
 		}
 		if !search.Follow(addr, err, time.Now()) {
 			search.Pause(ctx)
@@ -149,9 +149,6 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 	}
 	return ctx.Err()
 }
-
-// returnDelay is the longest time for which a node of a cluster waits after a session before it looks for the leader.
-func returnDelay(nodes int) time.Duration { return time.Duration(nodes) * returnDelayPerNode }
 
 func (c *Client) logger() *slog.Logger {
 	if c.Logger == nil {

@@ -45,7 +45,7 @@ func (p *heartbeats) heard(nodeID string, now time.Time, period time.Duration) {
 	delete(p.extended, nodeID)
 	if p.awaited[nodeID] {
 		delete(p.awaited, nodeID)
-		if until := now.Add(returnDelay(len(p.deadlines))); until.After(p.nextDeaths) {
+		if until := now.Add(returnDelayMax(len(p.deadlines))); until.After(p.nextDeaths) {
 			p.nextDeaths = until
 		}
 	}

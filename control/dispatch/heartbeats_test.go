@@ -143,7 +143,8 @@ func TestLatenessIsBounded(t *testing.T) {
 	t.Error("never down")
 }
 
-// TestSlowReturn: a new leader that takes a minute to greet a thousand nodes declares only the dead one down.
+// TestSlowReturn: a new leader that takes a minute to greet a thousand nodes declares only the dead one down. The last
+// live node returns after the longest delay.
 func TestSlowReturn(t *testing.T) {
 	all := make([]*api.Node, 1000)
 	for i := range all {
@@ -151,9 +152,12 @@ func TestSlowReturn(t *testing.T) {
 		all[i].ID, all[i].Status.State = fmt.Sprint("n", i), swarm.NodeStateReady
 	}
 	p, began := newHeartbeats(), time.Unix(1000, 0)
-	for second := range 70 {
-		now := began.Add(time.Duration(second) * time.Second)
-		for _, node := range all[:min(17*second, len(all)-1)] {
+	for second := range 95 {
+		now, back := began.Add(time.Duration(second)*time.Second), min(17*second, len(all)-2)
+		if second >= 59+15 {
+			back++
+		}
+		for _, node := range all[:back] {
 			p.heard(node.ID, now, time.Second)
 		}
 		if gone := p.expired(all, now, time.Second, unknown); len(gone) > 0 {

@@ -1,0 +1,39 @@
+package dispatch
+
+import (
+	"errors"
+	"time"
+
+	"shoal/control/rpc"
+)
+
+const (
+	// returnDoublings is how often a node doubles its delay while the managers are too slow to keep a session.
+	returnDoublings = 2
+	// stableSession is the age from which a session shows that the leader is not overloaded.
+	stableSession = 30 * time.Second
+)
+
+// returnDelay is the longest time for which a node of a cluster waits after a session before it looks for the leader.
+func returnDelay(nodes int) time.Duration { return time.Duration(nodes) * returnDelayPerNode }
+
+// returnDelayMax is the same after repeated failures.
+func returnDelayMax(nodes int) time.Duration { return returnDelay(nodes) << returnDoublings }
+
+// reconnectPace slows down a node's attempts while the managers are overloaded. Each attempt costs them TLS handshakes,
+// so nodes that retry at a fixed rate can keep a slow leader overloaded indefinitely.
+type reconnectPace struct{ doublings int }
+
+// window returns the longest delay after an attempt that took the time and ended with err. began reports whether the
+// attempt started a session.
+func (p *reconnectPace) window(nodes int, began bool, took time.Duration, err error) time.Duration {
+	if _, unreachable := errors.AsType[*rpc.NotSentError](err); unreachable && !began {
+		return 0 // the attempt cost no manager anything
+	}
+	if took >= stableSession {
+		p.doublings = 0
+	}
+	window := returnDelay(nodes) << p.doublings
+	p.doublings = min(p.doublings+1, returnDoublings)
+	return window
+}

@@ -1,0 +1,31 @@
+package dispatch
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"shoal/control/rpc"
+)
+
+func TestReconnectDelayGrowsWhileSessionsFail(t *testing.T) {
+	timeout, unreachable := context.DeadlineExceeded, &rpc.NotSentError{}
+	var pace reconnectPace
+	for _, attempt := range []struct {
+		name       string
+		began      bool
+		took, want time.Duration
+		err        error
+	}{
+		{"a long session ends", true, time.Hour, 4 * time.Second, timeout},
+		{"the old leader is unreachable", false, 2 * time.Second, 0, unreachable},
+		{"a handshake times out", false, 2 * time.Second, 8 * time.Second, timeout},
+		{"a short session ends", true, 5 * time.Second, 16 * time.Second, timeout},
+		{"the delay is bounded", false, 4 * time.Second, 16 * time.Second, timeout},
+		{"a long session resets the delay", true, stableSession, 4 * time.Second, timeout},
+	} {
+		if got := pace.window(1000, attempt.began, attempt.took, attempt.err); got != attempt.want {
+			t.Errorf("%s: the longest delay is %s, want %s", attempt.name, got, attempt.want)
+		}
+	}
+}
