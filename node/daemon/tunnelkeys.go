@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate/rotation"
 	"shoal/internal/durable"
+	"shoal/internal/wait"
 	"shoal/internal/xeddsa"
 	"shoal/node/plan"
 	"shoal/overlay/wireguard"
@@ -27,10 +29,12 @@ type tunnels struct {
 	path    string
 	missing error // why the kernel cannot encrypt
 
-	following sync.Mutex // held by follow
+	following sync.Mutex    // held while the keys are changed
+	epochs    api.KeyEpochs // the last argument of follow
+	failed    chan struct{} // signals to retry that the keys do not match epochs
 
 	mu  sync.Mutex
-	own []plan.KeyPair // the oldest epoch first; only follow changes it
+	own []plan.KeyPair // the oldest epoch first; only matchEpochs changes it
 }
 
 // storedKey is one key pair on disk.
@@ -42,6 +46,7 @@ type storedKey struct {
 // loadTunnels loads the keys of an earlier run. After an error there are none, and follow creates new ones, whose
 // public halves reach the other nodes like any others.
 func loadTunnels(path string, missing error) (*tunnels, error) {
+	t := &tunnels{path: path, missing: missing, failed: make(chan struct{}, 1)}
 	var stored []storedKey
 	var found []plan.KeyPair
 	err := durable.ReadJSON(path, &stored, func() error {
@@ -55,9 +60,10 @@ func loadTunnels(path string, missing error) (*tunnels, error) {
 		return nil
 	})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return &tunnels{path: path, missing: missing}, fmt.Errorf("read the WireGuard keys: %w", err)
+		return t, fmt.Errorf("read the WireGuard keys: %w", err)
 	}
-	return &tunnels{path: path, missing: missing, own: found}, nil
+	t.own = found
+	return t, nil
 }
 
 func pair(epoch uint64, raw []byte) (plan.KeyPair, error) {
@@ -74,6 +80,41 @@ func pair(epoch uint64, raw []byte) (plan.KeyPair, error) {
 func (t *tunnels) follow(e api.KeyEpochs) (changed bool, err error) {
 	t.following.Lock()
 	defer t.following.Unlock()
+	t.epochs = e
+	return t.matchEpochs()
+}
+
+// keyRetry is the time after which a failed change of the keys is repeated.
+const keyRetry = time.Second
+
+// retry repeats the work of a failed follow, and calls changed when it succeeds. An idle cluster sends no assignment
+// that would repeat it. retry returns when ctx ends.
+func (t *tunnels) retry(ctx context.Context, changed func()) {
+	for {
+		select {
+		case <-ctx.Done():
+		case <-t.failed:
+		}
+		if wait.Sleep(ctx, keyRetry) != nil {
+			return
+		}
+		t.following.Lock()
+		done, err := t.matchEpochs()
+		t.following.Unlock()
+		if err == nil && done { // the caller of follow has logged the error
+			changed()
+		}
+	}
+}
+
+// matchEpochs does the work of follow. The caller holds t.following.
+func (t *tunnels) matchEpochs() (changed bool, err error) {
+	defer func() {
+		if err != nil && len(t.failed) == 0 {
+			t.failed <- struct{}{}
+		}
+	}()
+	e := t.epochs
 	if t.missing != nil || e.Current == 0 || e.Current-e.Oldest > 1 {
 		return false, nil
 	}

@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"shoal/control/api"
 	"shoal/internal/xeddsa"
@@ -65,6 +67,33 @@ func TestTunnelKeysFollowTheEpochs(t *testing.T) {
 		len(raw) == 0 {
 		t.Error("a private key is printed")
 	}
+}
+
+func TestTunnelKeysAreSavedAfterAFailedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "missing", "tunnel.json")
+		keys, err := loadTunnels(path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := keys.follow(api.KeyEpochs{Current: 1, Oldest: 1}); err == nil {
+			t.Fatal("the write did not fail")
+		}
+		changes := make(chan struct{}, 10)
+		go keys.retry(t.Context(), func() { changes <- struct{}{} })
+		time.Sleep(3*keyRetry + time.Millisecond)
+		if len(changes) > 0 || keys.report("n1", 0).Keys != nil {
+			t.Error("a key is published that is not saved")
+		}
+		if err := os.Mkdir(filepath.Dir(path), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * keyRetry)
+		saved, err := loadTunnels(path, nil)
+		if err != nil || len(changes) != 1 || len(saved.own) != 1 || keys.report("n1", 0).Key(1) == nil {
+			t.Errorf("%d changes and %d saved keys, want one of each: %v", len(changes), len(saved.own), err)
+		}
+	})
 }
 
 func TestTunnelsOfAKernelThatCannot(t *testing.T) {

@@ -51,9 +51,6 @@ type worker struct {
 	meter      *netview.Meter
 	tunnels    *tunnels
 	mover      *volumemove.Mover
-	// epochs and keysFailed are the argument and the result of the last call of setEpochs.
-	epochs     api.KeyEpochs
-	keysFailed bool
 	// sampler is nil before Start.
 	sampler atomic.Pointer[usage.Sampler]
 }
@@ -82,6 +79,7 @@ func (n *worker) Start(ctx context.Context, run func(func())) {
 	n.d.running.Store(&running{agent: a, syncer: n.Syncer(), membership: n.Membership, meter: n.meter})
 	a.Refresh() // a container may have started since the agent has looked
 	run(func() { n.Run(ctx, n.prober.Run) })
+	run(func() { n.tunnels.retry(ctx, n.Syncer().Trigger) })
 	if sampler := n.d.newSampler(a, n.Syncer(), n.proxyStats); sampler != nil {
 		n.sampler.Store(sampler)
 		run(func() { sampler.Run(ctx) })
@@ -94,13 +92,11 @@ func (n *worker) Usage() []api.Usage              { return n.sampler.Load().Usag
 
 // Follow implements cluster.Worker.
 func (n *worker) Follow(ctx context.Context, a api.Assignment) {
-	epochs := n.epochs
 	for _, op := range a.Ops {
 		if c, ok := op.Object.(*api.Cluster); ok {
-			epochs = c.TunnelKeys
+			n.setEpochs(c.TunnelKeys)
 		}
 	}
-	n.setEpochs(epochs)
 	n.ApplyAssignment(a)
 	known := n.agent.Assigned()
 	n.d.clusterVolumes.Assign(ctx, n.self.ID, known.ClusterVolumes, known.Secrets)
@@ -124,13 +120,12 @@ func (n *worker) targets() selftest.Targets {
 }
 
 // setEpochs creates and drops keys of this node to match the valid epochs. After an error, such as a full disk,
-// encrypted networks are not carried until the next assignment repeats the call.
+// encrypted networks are not carried until a retry succeeds.
 func (n *worker) setEpochs(e api.KeyEpochs) {
 	changed, err := n.tunnels.follow(e)
-	if err != nil && !n.keysFailed {
+	if err != nil {
 		n.d.cfg.Logger.Error("failed to update the keys for encrypted networks", "epoch", e.Current, "error", err)
 	}
-	n.epochs, n.keysFailed = e, err != nil
 	if changed {
 		n.Syncer().Trigger()
 	}
