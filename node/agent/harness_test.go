@@ -3,7 +3,6 @@ package agent_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -39,6 +38,12 @@ func (j *journal) add(format string, args ...any) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.lines = append(j.lines, fmt.Sprintf(format, args...))
+}
+
+// Write adds a log record.
+func (j *journal) Write(record []byte) (int, error) {
+	j.add("%s", record)
+	return len(record), nil
 }
 
 func (j *journal) all() []string {
@@ -337,6 +342,7 @@ func (r *noted) Remove(ctx context.Context, id string) error {
 
 // node is one node: its current agent, and everything that outlives an agent.
 type node struct {
+	logs           journal
 	noBridgeFilter bool
 
 	t *testing.T
@@ -426,7 +432,7 @@ func (n *node) boot() {
 		Hostname: "host1", Dir: n.dir,
 		Volumes: volumes, ClusterVolumes: &disks{journal: &n.journal},
 		Runtime: n.containers, Network: n.network, Endpoints: n.table,
-		HostFiles: hostFiles{}, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Scale: n.scale, NameTTL: n.ttl,
+		HostFiles: hostFiles{}, Logger: slog.New(slog.NewTextHandler(&n.logs, nil)), Scale: n.scale, NameTTL: n.ttl,
 		Serviceless: &n.alone,
 		EmitNetwork: func(action events.Action, _ string, attributes map[string]string) {
 			n.add("network %s %s %s", attributes["name"], action, attributes["type"])

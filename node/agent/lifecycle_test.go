@@ -499,6 +499,9 @@ func TestAssignmentsAreSavedAfterAFailedWrite(t *testing.T) {
 	}
 	n.assign(true, task("t1", "web", running))
 	n.untilState("t1", running)
+	n.until("a write fails", func() bool {
+		return strings.Contains(strings.Join(n.logs.all(), ""), "failed to save the task assignments")
+	})
 	if err := os.RemoveAll(obstacle); err != nil {
 		t.Fatal(err)
 	}
