@@ -295,13 +295,17 @@ func commitNothing(ctx context.Context, h *Host) error {
 	return m.Propose(ctx, []api.Op{api.Status(nothing)})
 }
 
-// newest is the state as a manager knows it that has heard of everything committed before: one that
-// has just started knows nobody yet.
-func newest(ctx context.Context, at *Host) (*store.View, error) {
-	if err := commitNothing(ctx, at); err != nil {
+// newest returns the leader's state, which includes all earlier commits. A follower's state may not: its proposals
+// succeed even if it lags.
+func (c *Cluster) newest(ctx context.Context) (*store.View, error) {
+	leader := c.Leader()
+	if leader == nil {
+		return nil, errors.New("no manager leads")
+	}
+	if err := commitNothing(ctx, leader); err != nil {
 		return nil, err
 	}
-	return managerView(at), nil
+	return managerView(leader), nil
 }
 
 // regroup makes all hosts nodes again, as many of them managers as there were, and removes the
@@ -320,8 +324,8 @@ func (s *Script) regroup(ctx context.Context) error {
 
 // belong makes a host a node unless it is one that the managers know.
 func (s *Script) belong(ctx context.Context, h *Host) error {
-	return s.op.insist(ctx, h.name+" joins again", func(ctx context.Context, at *Host) error {
-		v, err := newest(ctx, at)
+	return s.op.insist(ctx, h.name+" joins again", func(ctx context.Context, _ *Host) error {
+		v, err := s.c.newest(ctx)
 		if err != nil || h.state() == swarm.LocalNodeStateActive && v.Node(h.nodeID()) != nil {
 			return err
 		}
@@ -331,7 +335,7 @@ func (s *Script) belong(ctx context.Context, h *Host) error {
 
 // evenOut promotes and demotes until there are as many managers as there were.
 func (s *Script) evenOut(ctx context.Context, at *Host) error {
-	v, err := newest(ctx, at)
+	v, err := s.c.newest(ctx)
 	if err != nil {
 		return err
 	}
@@ -359,7 +363,7 @@ func (s *Script) evenOut(ctx context.Context, at *Host) error {
 
 // forgetNodes removes the nodes that no host is any more.
 func (s *Script) forgetNodes(ctx context.Context, at *Host) error {
-	v, err := newest(ctx, at)
+	v, err := s.c.newest(ctx)
 	if err != nil {
 		return err
 	}
