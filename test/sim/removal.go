@@ -18,7 +18,7 @@ func removeWorker(ctx context.Context, s *Script) (func(context.Context) error, 
 	s.Log("node rm --force of %s", h.name)
 	s.c.watch.withdrawAll(h)
 	s.c.watch.disturbed(h)
-	again := func(ctx context.Context) error { return h.joinAgain(ctx, s.c.tokens.Worker, s.c.hosts[0].control()) }
+	again := func(ctx context.Context) error { return h.joinAgain(ctx, s.c.tokens.Worker, s.c.remotes(h)...) }
 	if err := s.op.RemoveNode(ctx, h.nodeID()); err != nil {
 		return again, err
 	}
