@@ -71,8 +71,9 @@ func checkValidity(now time.Time, leaf *x509.Certificate) error {
 		return fmt.Errorf("this node's certificate expired on %s, and its clock shows %s: correct the clock, or run "+
 			"`docker swarm leave --force` and join the cluster again", date(leaf.NotAfter), date(now))
 	case now.Before(leaf.NotBefore):
-		return fmt.Errorf("this node's certificate is valid from %s, but its clock shows %s: correct the clock",
-			date(leaf.NotBefore), date(now))
+		return fmt.Errorf("this node's certificate is valid from %s, but its clock shows %s: correct the clock. "+
+			"If it is correct, the certificate was issued with a wrong clock: wait until it is valid, or run "+
+			"`docker swarm leave --force` and join or create the cluster again", date(leaf.NotBefore), date(now))
 	}
 	return nil
 }

@@ -33,6 +33,7 @@ func TestInvalidCertificateNamesTheFix(t *testing.T) {
 	issued := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	for age, want := range map[time.Duration]string{
 		0: "", 90 * day: "", 91 * day: "swarm leave", -2 * time.Hour: "correct the clock",
+		-2 * day: "issued with a wrong clock",
 	} {
 		err := checkValidity(issued.Add(age), leafIssuedAt(issued))
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
