@@ -71,13 +71,23 @@ func (r *Runtime) importArchive(ctx context.Context, archive io.ReaderAt, size i
 			r.log.Debug("failed to unpack layers directly from an archive, will use the stored layers", "error", err)
 		}
 	})
-	imported, err := r.client.Import(ctx, io.NewSectionReader(archive, 0, size),
-		// An index may list platforms that the archive omits. unpackImage checks the platform that is used.
-		ctrd.WithAllPlatforms(true), ctrd.WithSkipMissing(),
-		ctrd.WithImageRefTranslator(archiveName),
-		ctrd.WithDigestRef(func(d digest.Digest) string { return untagged + d.String() }),
-		ctrd.WithSkipDigestRef(func(name string) bool { return name != "" }),
-	)
+	// containerd creates a name after it has failed to update it. That fails if a concurrent load or pull has created
+	// the name in between. The next attempt updates the name.
+	const attempts = 5
+	var imported []images.Image
+	var err error
+	for range attempts {
+		imported, err = r.client.Import(ctx, io.NewSectionReader(archive, 0, size),
+			// An index may list platforms that the archive omits. unpackImage checks the platform that is used.
+			ctrd.WithAllPlatforms(true), ctrd.WithSkipMissing(),
+			ctrd.WithImageRefTranslator(archiveName),
+			ctrd.WithDigestRef(func(d digest.Digest) string { return untagged + d.String() }),
+			ctrd.WithSkipDigestRef(func(name string) bool { return name != "" }),
+		)
+		if !errdefs.IsAlreadyExists(err) {
+			break
+		}
+	}
 	if err != nil {
 		cancel()
 	}

@@ -5,11 +5,13 @@ package containerd
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"errors"
 	"io"
 	"testing"
 
 	"github.com/containerd/containerd/v2/core/content"
+	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
@@ -80,4 +82,24 @@ func TestBlobFiles(t *testing.T) {
 	if _, err := store.ReaderAt(namespaces.WithNamespace(ctx, "other"), image); !errdefs.IsNotFound(err) {
 		t.Errorf("another namespace can open the blob: %v", err)
 	}
+}
+
+// racingStore creates each name just before its caller does, as a concurrent load can.
+type racingStore struct{ images.Store }
+
+func (s racingStore) Create(ctx context.Context, image images.Image) (images.Image, error) {
+	if _, err := s.Store.Create(ctx, image); err != nil {
+		return images.Image{}, err
+	}
+	return s.Store.Create(ctx, image)
+}
+
+func TestLoadOfANameThatIsCreatedConcurrently(t *testing.T) {
+	b, h := newBench(t), newHub(t)
+	b.r.names.Store = racingStore{b.r.names.Store}
+	image := h.image(formats["oci-tar"], platforms.DefaultString(), "text")
+	_, err := b.r.Load(b.ctx(), h.layout(h.ref("1"), image))
+	b.must(err)
+	_, err = b.r.Image(b.ctx(), h.ref("1"))
+	b.must(err)
 }
