@@ -125,9 +125,12 @@ func TestUnfinished(t *testing.T) {
 	server, err := l.Accept()
 	must(err)
 	expect(1, "an open connection counts")
-	must(server.SetWriteDeadline(time.Now().Add(100 * time.Millisecond)))
-	if _, err := server.Write(make([]byte, 64<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatalf("the buffers did not fill: %v", err)
+	// On a busy machine, the deadline can pass before the write begins. A write that has begun fills the buffers.
+	for data, written := make([]byte, 64<<20), 0; written == 0; {
+		must(server.SetWriteDeadline(time.Now().Add(100 * time.Millisecond)))
+		if written, err = server.Write(data); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("the buffers did not fill: %v", err)
+		}
 	}
 	must(server.Close())
 	expect(1, "a closed connection with unsent data counts")
