@@ -52,7 +52,8 @@ func (p *heartbeats) heard(nodeID string, now time.Time, period time.Duration) {
 }
 
 // streamBroke brings the node's deadline one heartbeat closer, apart from the time that it may wait before it returns.
-func (p *heartbeats) streamBroke(nodeID string, now time.Time, period time.Duration) {
+// That time depends on how long the session lasted.
+func (p *heartbeats) streamBroke(nodeID string, now time.Time, period, lasted time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	until, known := p.deadlines[nodeID]
@@ -60,7 +61,7 @@ func (p *heartbeats) streamBroke(nodeID string, now time.Time, period time.Durat
 		until = soon
 	}
 	if known && until.After(now) {
-		p.deadlines[nodeID] = until.Add(returnDelay(len(p.deadlines)))
+		p.deadlines[nodeID] = until.Add(returnDelayAfter(lasted, len(p.deadlines)))
 	}
 }
 

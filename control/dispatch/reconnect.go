@@ -20,6 +20,15 @@ func returnDelay(nodes int) time.Duration { return time.Duration(nodes) * return
 // returnDelayMax is the same after repeated failures.
 func returnDelayMax(nodes int) time.Duration { return returnDelay(nodes) << returnDoublings }
 
+// returnDelayAfter is the longest delay that the leader must expect after a session. The leader does not know how many
+// attempts of the node failed before a short session.
+func returnDelayAfter(lasted time.Duration, nodes int) time.Duration {
+	if lasted >= stableSession {
+		return returnDelay(nodes)
+	}
+	return returnDelayMax(nodes)
+}
+
 // reconnectPace slows down a node's attempts while the managers are overloaded. Each attempt costs them TLS handshakes,
 // so nodes that retry at a fixed rate can keep a slow leader overloaded indefinitely.
 type reconnectPace struct{ doublings int }

@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"context"
+	"strconv"
 	"testing"
 	"time"
 
@@ -26,6 +27,22 @@ func TestReconnectDelayGrowsWhileSessionsFail(t *testing.T) {
 	} {
 		if got := pace.window(1000, attempt.began, attempt.took, attempt.err); got != attempt.want {
 			t.Errorf("%s: the longest delay is %s, want %s", attempt.name, got, attempt.want)
+		}
+	}
+}
+
+func TestLeaderWaitsForTheReconnectDelay(t *testing.T) {
+	const nodes, period = 1000, time.Second
+	for _, lasted := range []time.Duration{time.Second, stableSession - 1, stableSession, time.Hour} {
+		leader, now := newHeartbeats(), time.Unix(1000, 0)
+		for i := range nodes {
+			leader.heard(strconv.Itoa(i), now, period)
+		}
+		leader.streamBroke("0", now, period, lasted)
+		node := reconnectPace{doublings: returnDoublings}
+		want := node.window(nodes, true, lasted, context.DeadlineExceeded) + (missedMax-1)*period
+		if got := leader.deadlines["0"].Sub(now); got != want {
+			t.Errorf("after a session of %s, the leader waits %s, want %s", lasted, got, want)
 		}
 	}
 }

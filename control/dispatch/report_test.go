@@ -252,7 +252,7 @@ func TestSilentNodesGoDown(t *testing.T) {
 			n1.Description.Hostname != "host-n1" {
 			t.Errorf("back again: %+v", n1)
 		}
-		term.heartbeats.streamBroke("n1", time.Now(), time.Second)
+		term.heartbeats.streamBroke("n1", time.Now(), time.Second, stableSession)
 		time.Sleep(2100 * time.Millisecond)
 		check()
 		if state(f, "n1") != swarm.NodeStateDown {

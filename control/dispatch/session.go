@@ -78,9 +78,10 @@ func (t *leadership) session(ctx context.Context, nodeID string, send func(messa
 	defer context.AfterFunc(t.ctx, func() { end(t.notLeader()) })()
 	s := t.hub.open(nodeID, end)
 	defer t.hub.close(s)
+	began := time.Now()
 	err := t.stream(inner, s, send)
 	if ctx.Err() != nil {
-		t.heartbeats.streamBroke(nodeID, time.Now(), t.heartbeat(t.cfg.Store.View()))
+		t.heartbeats.streamBroke(nodeID, time.Now(), t.heartbeat(t.cfg.Store.View()), time.Since(began))
 	}
 	return err
 }
