@@ -63,17 +63,21 @@ func (m *member) renew(ctx context.Context) error {
 	}
 }
 
+const lastManagerWarning = "If the last manager leaves, the cluster's services, secrets and configs are deleted"
+
 // checkValidity returns an error that names the fix if the node's certificate is not valid at the time.
 func checkValidity(now time.Time, leaf *x509.Certificate) error {
 	date := func(t time.Time) string { return t.UTC().Format(time.DateTime + " MST") }
 	switch {
 	case now.After(leaf.NotAfter):
 		return fmt.Errorf("this node's certificate expired on %s, and its clock shows %s: correct the clock, or run "+
-			"`docker swarm leave --force` and join the cluster again", date(leaf.NotAfter), date(now))
+			"`docker swarm leave --force` and join the cluster again. %s",
+			date(leaf.NotAfter), date(now), lastManagerWarning)
 	case now.Before(leaf.NotBefore):
 		return fmt.Errorf("this node's certificate is valid from %s, but its clock shows %s: correct the clock. "+
 			"If it is correct, the certificate was issued with a wrong clock: wait until it is valid, or run "+
-			"`docker swarm leave --force` and join or create the cluster again", date(leaf.NotBefore), date(now))
+			"`docker swarm leave --force` and join or create the cluster again. %s",
+			date(leaf.NotBefore), date(now), lastManagerWarning)
 	}
 	return nil
 }
