@@ -125,9 +125,9 @@ func (f *settingsFile) follow(s settings.Settings) {
 func (f *settingsFile) logger() *slog.Logger {
 	options := &slog.HandlerOptions{Level: &f.level}
 	if f.started.LogFormat == "json" {
-		return slog.New(slog.NewJSONHandler(os.Stderr, options))
+		return slog.New(cancellationHandler{slog.NewJSONHandler(os.Stderr, options)})
 	}
-	return slog.New(slog.NewTextHandler(os.Stderr, options))
+	return slog.New(cancellationHandler{slog.NewTextHandler(os.Stderr, options)})
 }
 
 // reloadOnHangup reads the file again whenever the process gets SIGHUP, until ctx ends. After an error the node keeps
