@@ -200,8 +200,11 @@ func (m *matrix) traced(a attempt) (allowed bool, err error) {
 	}
 }
 
-// compare returns an error that lists the attempts for which a verdict differs from the model's.
-func compare(attempts []attempt, verdict func(attempt) (bool, error)) error {
+// compare returns an error that lists the attempts for which a verdict differs from the model's. It logs its duration,
+// because one comparison takes minutes in a virtual machine.
+func (m *matrix) compare(what string, attempts []attempt, verdict func(attempt) (bool, error)) error {
+	began := time.Now()
+	defer func() { m.Logf("compared %s in %s", what, time.Since(began).Round(time.Millisecond)) }()
 	var mu sync.Mutex
 	var wrong []error
 	var group errgroup.Group
@@ -258,7 +261,7 @@ func (m *matrix) round(seed uint64) []attempt {
 		m.Fatal("the labels cannot reveal an error")
 	}
 	labtest.Eventually(m.T, 30*time.Second, "packets that agree with the model",
-		func() error { return compare(attempts, m.sent) })
-	m.must(compare(attempts, m.traced))
+		func() error { return m.compare("packets", attempts, m.sent) })
+	m.must(m.compare("traces", attempts, m.traced))
 	return attempts
 }

@@ -56,14 +56,14 @@ func TestPolicy(t *testing.T) {
 		for _, h := range c.lab.Hosts() {
 			c.must(c.lab.KillDaemon(c.Context(), h))
 		}
-		if err := compare(attempts, m.sent); err != nil {
+		if err := m.compare("packets without daemons", attempts, m.sent); err != nil {
 			c.Errorf("without daemons: %v", err)
 		}
 		healed := make(chan error, 1)
 		go func() { healed <- c.lab.Heal(c.Context()) }()
 		for done := false; !done; {
 			done = len(healed) > 0
-			if err := compare(attempts, m.sent); err != nil {
+			if err := m.compare("packets during the restart", attempts, m.sent); err != nil {
 				c.Errorf("while the daemons restart: %v", err)
 				break
 			}
