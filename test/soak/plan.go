@@ -45,13 +45,15 @@ func ParseSteps(text string) (steps []Step, err error) {
 				s.Fault = name
 			case s.Operation == "" && operations[name].run != nil:
 				s.Operation = name
+			case faults[name].inject != nil, operations[name].run != nil:
+				return nil, fmt.Errorf("invalid step %q: use at most one fault and one operation", entry)
 			default:
-				return nil, fmt.Errorf("invalid step %q: use at most one of the faults %v and one of the operations %v",
-					entry, sortedKeys(faults), sortedKeys(operations))
+				return nil, fmt.Errorf("invalid step %q: %q is unknown: use the faults %v and the operations %v",
+					entry, name, sortedKeys(faults), sortedKeys(operations))
 			}
 		}
 		if s.Seed, err = strconv.ParseUint(seed, 10, 64); err != nil {
-			return nil, fmt.Errorf("invalid step %q: add a seed, as in %s:1", entry, names)
+			return nil, fmt.Errorf("invalid step %q: add a number as its seed, as in %s:1", entry, names)
 		}
 		steps = append(steps, s)
 	}

@@ -74,7 +74,15 @@ func repeatCommand(steps []Step) string {
 }
 
 func chooseSteps(t *testing.T) iter.Seq[Step] {
+	if flag.NArg() > 0 { // the options after an argument were not parsed
+		t.Fatalf("unexpected argument %q: write a Boolean option as -faults=false", flag.Arg(0))
+	}
 	if *stepList != "" {
+		flag.Visit(func(f *flag.Flag) {
+			if slices.Contains([]string{"seed", "time", "faults"}, f.Name) {
+				t.Fatalf("-%s applies only to generated steps: omit -%[1]s or -steps", f.Name)
+			}
+		})
 		steps, err := ParseSteps(*stepList)
 		if err != nil {
 			t.Fatal(err)
