@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -30,6 +31,8 @@ type collector struct {
 	passed int
 	skips  map[string]int
 	failed []testID
+	// messages has the last message of each failed test.
+	messages map[testID]string
 	// running has the output of the tests that have not ended.
 	running map[testID][]string
 	// shown is the output of the failed tests, and other is the output that belongs to no test.
@@ -39,7 +42,7 @@ type collector struct {
 }
 
 func newCollector() *collector {
-	return &collector{skips: map[string]int{}, running: map[testID][]string{}}
+	return &collector{skips: map[string]int{}, messages: map[testID]string{}, running: map[testID][]string{}}
 }
 
 // maxLine is the size limit of one line of output, in bytes.
@@ -89,12 +92,27 @@ func (c *collector) fail(id testID) {
 	unfinished := slices.SortedFunc(maps.Keys(c.running), func(x, y testID) int { return cmp.Compare(y.name, x.name) })
 	unfinished = slices.DeleteFunc(unfinished, func(other testID) bool { return id.name != "" || !id.contains(other) })
 	for _, each := range append(unfinished, id) {
-		c.shown.WriteString(strings.Join(c.running[each], ""))
+		output := strings.Join(c.running[each], "")
+		c.shown.WriteString(output)
+		c.messages[each] = lastMessage(output)
 		delete(c.running, each)
 		if !slices.ContainsFunc(c.failed, each.contains) { // the innermost failure is the most precise
 			c.failed = append(c.failed, each)
 		}
 	}
+}
+
+// testMessage matches a message from a test file, with up to ten continuation lines.
+var testMessage = regexp.MustCompile(`(?m)^    \w+_test\.go:\d+: .*\n(?:        .*\n){0,10}`)
+
+// lastMessage returns the message that most likely explains a failure. The end of the output does not, because a lab
+// adds the logs of its daemons.
+func lastMessage(output string) string {
+	messages := testMessage.FindAllString(output, -1)
+	if len(messages) == 0 {
+		return ""
+	}
+	return messages[len(messages)-1]
 }
 
 // missingFeature returns the feature that test/framework/need names in the output of a skipped test.
@@ -116,7 +134,8 @@ func (c *collector) result(s Step, err error) Result {
 		if s.Repeat != nil {
 			repeat = s.Repeat(id.pkg, id.name)
 		}
-		r.Failures = append(r.Failures, Failure{Name: words(relative(id.pkg), id.name), Repeat: repeat})
+		name := words(relative(id.pkg), id.name)
+		r.Failures = append(r.Failures, Failure{Name: name, Repeat: repeat, Message: c.messages[id]})
 	}
 	switch {
 	case len(r.Failures) > 0:

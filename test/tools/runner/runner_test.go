@@ -27,11 +27,11 @@ func TestResult(t *testing.T) {
 	}{
 		"a command without events is one test": {output: "0 issues.", passed: 1},
 		"a failed command shows its output": {
-			output: "x.go:1: unused", err: exit, failures: []Failure{{"p: exit status 1", step.Command}},
+			output: "x.go:1: unused", err: exit, failures: []Failure{{"p: exit status 1", step.Command, ""}},
 			shown: "unused",
 		},
 		"a pattern that matches no test fails": {
-			output: `{"Action":"pass","Package":"shoal/p"}`, failures: []Failure{{"p: no test ran", step.Command}},
+			output: `{"Action":"pass","Package":"shoal/p"}`, failures: []Failure{{"p: no test ran", step.Command, ""}},
 		},
 		"only the innermost failure is listed": {
 			output: `{"Action":"output","Package":"shoal/p","Test":"TestA/it's_1.2","Output":"wrong\n"}
@@ -40,17 +40,26 @@ func TestResult(t *testing.T) {
 				{"Action":"fail","Package":"shoal/p","Test":"TestA"}
 				{"Action":"fail","Package":"shoal/p"}`,
 			err: exit, passed: 1, shown: "wrong",
-			failures: []Failure{{"./p TestA/it's_1.2", repeat + `'^TestA$/^it'\''s_1\.2$' ./p`}},
+			failures: []Failure{{"./p TestA/it's_1.2", repeat + `'^TestA$/^it'\''s_1\.2$' ./p`, ""}},
+		},
+		"the logs of a lab do not hide the last message": {
+			output: `{"Action":"output","Package":"shoal/p","Test":"TestA","Output":"    a_test.go:1: seed 1\n"}
+				{"Action":"output","Package":"shoal/p","Test":"TestA","Output":"    a_test.go:2: lost:\n"}
+				{"Action":"output","Package":"shoal/p","Test":"TestA","Output":"        a request\n"}
+				{"Action":"output","Package":"shoal/p","Test":"TestA","Output":"    labtest.go:3: the log of h1\n"}
+				{"Action":"fail","Package":"shoal/p","Test":"TestA"}`,
+			err: exit, shown: "the log of h1",
+			failures: []Failure{{"./p TestA", repeat + "'^TestA$' ./p", "    a_test.go:2: lost:\n        a request\n"}},
 		},
 		"a test that hangs fails with its package": {
 			output: `{"Action":"output","Package":"shoal/p","Test":"TestHangs","Output":"goroutine 1\n"}
 				{"Action":"fail","Package":"shoal/p"}`,
-			err: exit, failures: []Failure{{"./p TestHangs", repeat + "'^TestHangs$' ./p"}}, shown: "goroutine 1",
+			err: exit, failures: []Failure{{"./p TestHangs", repeat + "'^TestHangs$' ./p", ""}}, shown: "goroutine 1",
 		},
 		"a package that does not compile shows the error": {
 			output: `{"Action":"build-output","ImportPath":"shoal/p","Output":"undefined: x\n"}
 				{"Action":"fail","Package":"shoal/p"}`,
-			err: exit, failures: []Failure{{"./p", repeat + "'.' ./p"}}, shown: "undefined: x",
+			err: exit, failures: []Failure{{"./p", repeat + "'.' ./p", ""}}, shown: "undefined: x",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -70,8 +79,8 @@ func TestResult(t *testing.T) {
 				t.Errorf("the run passed: %t\n%s", passed, &summary)
 			}
 			for _, f := range row.failures {
-				if !strings.Contains(summary.String(), f.Repeat) {
-					t.Errorf("the summary lacks the command %s:\n%s", f.Repeat, &summary)
+				if !strings.Contains(summary.String(), f.Message+"    "+f.Repeat) {
+					t.Errorf("the summary lacks the message or the command %s:\n%s", f.Repeat, &summary)
 				}
 			}
 		})

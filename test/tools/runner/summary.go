@@ -26,8 +26,8 @@ type Result struct {
 	CPU time.Duration
 }
 
-// Failure is a failed test or command, with the command that repeats it.
-type Failure struct{ Name, Repeat string }
+// Failure is a failed test or command, with the command that repeats it and the last message of the test.
+type Failure struct{ Name, Repeat, Message string }
 
 func (r Result) skipped() (n int) {
 	for _, count := range r.Skips {
@@ -92,7 +92,7 @@ func summarize(w io.Writer, results []Result, leftovers []string, elapsed time.D
 		fmt.Fprintln(w, "FAIL: a test left a process behind, which was killed:", process)
 	}
 	for _, f := range total.Failures {
-		fmt.Fprintf(w, "FAIL: %s\n    %s\n", f.Name, f.Repeat)
+		fmt.Fprintf(w, "FAIL: %s\n%s    %s\n", f.Name, f.Message, f.Repeat)
 	}
 	status := "PASS"
 	if len(total.Failures) > 0 || len(leftovers) > 0 || total.Passed == 0 {
