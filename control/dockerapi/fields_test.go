@@ -23,9 +23,12 @@ import (
 	"shoal/control/dockerapi/wire"
 )
 
-// fieldsPage tells users what becomes of every field that they can write. TestFields holds it against Docker's types
-// and against the answers of this package.
-const fieldsPage = "../../docs/reference/api-fields.md"
+// fieldsPage lists unsupported fields for users, and otherFields has the rest, with the test of each supported field.
+// TestFields checks the rows of both files against Docker's types and against the responses of this package.
+const (
+	fieldsPage  = "../../docs/reference/api-fields.md"
+	otherFields = "testdata/fields.md"
+)
 
 // fieldRow is a row of the page: what becomes of a field, or of the field with one value.
 type fieldRow struct {
@@ -45,9 +48,9 @@ var code = regexp.MustCompile("`([^`]+)`")
 
 // fieldRows reads the page. A heading of the second level names the object, one of the third level the path that the
 // paths below it begin with.
-func fieldRows(t *testing.T) (rows []fieldRow) {
+func fieldRows(t *testing.T, page string) (rows []fieldRow) {
 	t.Helper()
-	raw, err := os.ReadFile(fieldsPage)
+	raw, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +139,7 @@ func sections(c *cluster) []fieldsOf {
 // words, and the tests that it names for what works exist and name the field.
 func TestFields(t *testing.T) {
 	c := newManager(t)
-	rows, tests := fieldRows(t), testTexts(t)
+	rows, tests := slices.Concat(fieldRows(t, fieldsPage), fieldRows(t, otherFields)), testTexts(t)
 	used := make([]bool, len(rows))
 	works, refused := 0, 0
 	for _, of := range sections(c) {
@@ -158,7 +161,7 @@ func TestFields(t *testing.T) {
 			}
 			switch {
 			case at < 0:
-				t.Errorf("%s does not have the field %s of %s: let it work, or refuse it", fieldsPage, path, of.section)
+				t.Errorf("the field %s of %s is in neither %s nor %s", path, of.section, otherFields, fieldsPage)
 			case slices.ContainsFunc(rows, func(r fieldRow) bool { return r.works && r.covers(of.section, path) }):
 				works++
 			default:
@@ -168,7 +171,7 @@ func TestFields(t *testing.T) {
 	}
 	for i, r := range rows {
 		if !used[i] {
-			t.Errorf("%s: there is no field %s of %s", fieldsPage, r.path, r.section)
+			t.Errorf("there is no field %s of %s", r.path, r.section)
 		}
 	}
 	t.Logf("%d fields: %d work, %d are refused", works+refused, works, refused)

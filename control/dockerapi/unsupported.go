@@ -14,8 +14,8 @@ import (
 	"shoal/control/ca"
 )
 
-// setting is something that a client may ask for and that Shoal does not carry out. docs/reference/api-fields.md lists
-// all of them, and TestFields holds that page against the answers of this package.
+// setting is an option that a client can request and that Shoal does not support. docs/reference/api-fields.md and
+// testdata/fields.md list all of them, and TestFields checks both files against the responses of this package.
 type setting struct {
 	set bool
 	why string // names the setting and the way out

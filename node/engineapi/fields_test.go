@@ -45,7 +45,7 @@ func TestContainerFields(t *testing.T) {
 	none, changed, refused := runOf(t, func(*container.CreateRequest) {}), 0, 0
 	for _, path := range apitest.Fields(reflect.TypeFor[container.CreateRequest](), "") {
 		if strings.HasPrefix(path, "NetworkingConfig") || strings.HasPrefix(path, "HostConfig.Mounts") {
-			continue // the first is below; docs/reference/api-fields.md has the second, since services have the same
+			continue // the first is below; TestFields in control/dockerapi covers the second
 		}
 		got := runOf(t, func(r *container.CreateRequest) { apitest.Set(t, reflect.ValueOf(r), path, values[path]) })
 		switch _, known := unread[path]; {
