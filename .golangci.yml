@@ -26,8 +26,8 @@ linters:
         - {name: time-naming, disabled: true}
         - {name: line-length-limit, arguments: [120]}
         - {name: file-length-limit, arguments: [{max: 500}], exclude: [TEST]}
-        # 70 lines, including the first and the last line. 0 sets no limit for statements.
-        - {name: function-length, arguments: [0, 68], exclude: [TEST]}
+        # 100 lines, including the first and the last line. 0 sets no limit for statements.
+        - {name: function-length, arguments: [0, 98], exclude: [TEST]}
   exclusions:
     rules:
       # netctl reuses the commands of the docker CLI, whose constructors are deprecated and have no replacement.
