@@ -16,7 +16,7 @@ var errBeingReleased = errors.New("the IP address is still being released by its
 
 // changesNetworks reports whether a standalone container has requested other networks than it is attached to.
 func changesNetworks(t *api.Task) bool {
-	return t.Serviceless() && t.Alive() && t.Attach.Err == "" && !t.HasRequestedNetworks()
+	return t.Standalone() && t.Alive() && t.Attach.Err == "" && !t.HasRequestedNetworks()
 }
 
 // CheckStaticAddrs returns an error unless a container can request these addresses on the network. It does not check
@@ -51,7 +51,7 @@ func (a *Allocator) taskAddress(t *api.Task, n *api.Network, six bool) (netip.Pr
 	// A node rejects an address that one of its running containers uses. If another container of the same node still
 	// holds the address here, that container has exited, and the node is about to report it.
 	exited := func(other *api.Task) bool {
-		return other.Serviceless() && other.Alive() && hasAddress(other, n.ID, addr)
+		return other.Standalone() && other.Alive() && hasAddress(other, n.ID, addr)
 	}
 	if _, pending := usedIn(a.view, n); pending[addr] || slices.ContainsFunc(a.view.TasksByNode(t.NodeID), exited) {
 		return netip.Prefix{}, errBeingReleased

@@ -99,7 +99,7 @@ type TaskReport struct {
 	Observed Observed `json:"Observed,omitzero"`
 }
 
-// AttachRequest asks the leader to attach a container outside services, one that belongs to no service, to networks.
+// AttachRequest asks the leader to attach a standalone container, one that belongs to no service, to networks.
 // The leader reads from the certificate of the request which node runs the container.
 type AttachRequest struct {
 	// TaskID is the id of the task to create for the container. If the task exists, the leader sets its networks, so
@@ -148,9 +148,9 @@ type AttachedNetwork struct{ ID, Name string }
 // DetachRequest asks the leader to remove the task that an AttachRequest created.
 type DetachRequest struct{ TaskID string }
 
-// Serviceless reports whether the task stands for a container that belongs to no service: somebody started it by hand
+// Standalone reports whether the task stands for a container that belongs to no service: somebody started it by hand
 // on the task's node, on an attachable network.
-func (t *Task) Serviceless() bool {
+func (t *Task) Standalone() bool {
 	return t.Spec.Runtime == swarm.RuntimeNetworkAttachment
 }
 
@@ -188,7 +188,7 @@ func nodeForNodes(o Object) Object {
 // taskForNodes leaves of a task that has ended for good only what tells the node whose output it keeps.
 func taskForNodes(o Object) Object {
 	t := o.(*Task)
-	if t.Alive() || t.ShouldRun() || t.Serviceless() {
+	if t.Alive() || t.ShouldRun() || t.Standalone() {
 		return t
 	}
 	out := &Task{ServiceName: t.ServiceName}

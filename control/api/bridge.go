@@ -81,7 +81,7 @@ func (t *Task) WayOut() *swarm.NetworkAttachment {
 	return WayOut(t.NetworksAttachments, t.OnNode.GwPriorities)
 }
 
-// OnNode is what only its node knows of the task of a container outside services.
+// OnNode is what only its node knows of the task of a standalone container.
 type OnNode struct {
 	// Local is set if the node has made the task itself. No other node knows of it.
 	Local    bool
@@ -102,7 +102,7 @@ type OnNode struct {
 // IsLocal reports whether the task's node has made it by itself.
 func (t *Task) IsLocal() bool { return t != nil && t.OnNode != nil && t.OnNode.Local }
 
-// Bindings returns the ports of the host that lead to a container outside services.
+// Bindings returns the ports of the host that lead to a standalone container.
 func (t *Task) Bindings() []Binding {
 	if t.OnNode == nil {
 		return nil

@@ -8,7 +8,7 @@ import (
 
 // CheckRemote returns a Forbidden error if labels.Remote, on the node or on the service, forbids other nodes to read
 // the output of the service's containers on that node and to act on them. The node's own settings count too (labels in
-// daemon.json). s is nil for a container outside services.
+// daemon.json). s is nil for a standalone container.
 func CheckRemote(n *Node, s *Service) error {
 	if off(n.Spec.Labels) || off(n.Description.Engine.Labels) {
 		return Errorf(Forbidden, "node %s has the label %s=off: run the command on that node",

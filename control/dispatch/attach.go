@@ -16,7 +16,7 @@ import (
 // attachWait bounds how long a node waits until a container has its addresses.
 const attachWait = 10 * time.Second
 
-// Attach connects a node's container outside services to networks. It creates a task that stands for the container,
+// Attach connects a node's standalone container to networks. It creates a task that stands for the container,
 // and returns once that task has its addresses and is assigned to the node. If the task exists, Attach sets its
 // networks. Without a TaskID it only looks up the networks.
 //
@@ -49,7 +49,7 @@ func (d *Dispatcher) Attach(ctx context.Context, nodeID string, r api.AttachRequ
 	switch known := view.Task(r.TaskID); {
 	case known == nil:
 		err = d.createWithinShare(ctx, node, requested, networks)
-	case !known.Serviceless() || known.NodeID != nodeID:
+	case !known.Standalone() || known.NodeID != nodeID:
 		err = api.Errorf(api.Forbidden, "task %s is not a standalone container on node %s", r.TaskID, nodeID)
 	case api.Rank(known.Status.State) >= api.Rank(swarm.TaskStateAssigned) && reply.Version >= api.AttachVersion:
 		return reply, t.changeNetworks(ctx, node, requested, networks)
@@ -60,7 +60,7 @@ func (d *Dispatcher) Attach(ctx context.Context, nodeID string, r api.AttachRequ
 	return reply, err
 }
 
-// attachment returns the task that stands for a container outside services.
+// attachment returns the task that stands for a standalone container.
 func attachment(now time.Time, nodeID string, networks []*api.Network, r api.AttachRequest) *api.Task {
 	t := &api.Task{}
 	t.ID, t.NodeID, t.CreatedAt, t.UpdatedAt = r.TaskID, nodeID, now, now
@@ -82,7 +82,7 @@ func attachment(now time.Time, nodeID string, networks []*api.Network, r api.Att
 	return t
 }
 
-// attachable looks up the networks. It returns an error if the node may not connect a container outside services to one
+// attachable looks up the networks. It returns an error if the node may not connect a standalone container to one
 // of them.
 func attachable(
 	view *store.View,
@@ -139,19 +139,19 @@ func (d *Dispatcher) createWithinShare(ctx context.Context, node *api.Node, task
 	return d.createAttachment(ctx, task, networks)
 }
 
-// servicelessMax is how many containers outside services of one node may run. Every manager has their tasks in memory.
-const servicelessMax = 2000
+// standaloneMax is how many standalone containers of one node may run. Every manager has their tasks in memory.
+const standaloneMax = 2000
 
-// checkShare refuses a container if the node has servicelessMax already, or if they use half of the network's
+// checkShare refuses a container if the node has standaloneMax already, or if they use half of the network's
 // addresses: one node must not take the addresses from all others.
 func checkShare(view *store.View, node *api.Node, networks []*api.Network) error {
 	all := 0
 	for _, t := range view.TasksByNode(node.ID) {
-		if t.Serviceless() {
+		if t.Standalone() {
 			all++
 		}
 	}
-	if all >= servicelessMax {
+	if all >= standaloneMax {
 		return api.Errorf(api.Unavailable, "node %s has reached the limit of %d standalone containers: remove some, "+
 			"or run them as a service", node.Description.Hostname, all)
 	}
@@ -168,7 +168,7 @@ func checkNetworkShare(view *store.View, node *api.Node, taskID string, networks
 		}
 		have := 0
 		for _, t := range view.TasksByNode(node.ID) {
-			if t.Serviceless() && t.Alive() && t.ID != taskID &&
+			if t.Standalone() && t.Alive() && t.ID != taskID &&
 				slices.ContainsFunc(t.Spec.Networks,
 					func(a swarm.NetworkAttachmentConfig) bool { return a.Target == n.ID }) {
 				have++
@@ -273,7 +273,7 @@ func (t *leadership) undoAttach(ctx context.Context, nodeID, taskID string, reas
 	return reason
 }
 
-// Detach deletes the task that stands for a container outside services of the node. Nodes call it for a container that
+// Detach deletes the task that stands for a standalone container of the node. Nodes call it for a container that
 // never ran, and for one that was removed.
 func (d *Dispatcher) Detach(ctx context.Context, nodeID string, r api.DetachRequest) error {
 	if _, err := d.currentLeadership(); err != nil {
@@ -283,7 +283,7 @@ func (d *Dispatcher) Detach(ctx context.Context, nodeID string, r api.DetachRequ
 	if task == nil {
 		return nil
 	}
-	if !task.Serviceless() || task.NodeID != nodeID {
+	if !task.Standalone() || task.NodeID != nodeID {
 		return api.Errorf(api.Forbidden, "task %s is not a standalone container on node %s", r.TaskID, nodeID)
 	}
 	return d.cfg.Propose(ctx, []api.Op{api.Delete(task)})

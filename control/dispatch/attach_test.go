@@ -79,7 +79,7 @@ func TestAttach(t *testing.T) {
 		}
 	}
 	task := f.store.View().Task("t1")
-	if !task.Serviceless() || task.NodeID != "n1" || task.Name != "box" ||
+	if !task.Standalone() || task.NodeID != "n1" || task.Name != "box" ||
 		task.Spec.NetworkAttachmentSpec.ContainerID != "c-t1" ||
 		task.Spec.Networks[0].Target != "open" ||
 		task.Spec.Networks[0].Aliases[0] != "other" ||
@@ -189,7 +189,7 @@ func TestAttachWithoutEnd(t *testing.T) {
 	f.lead(t)
 	f.plan(t, func(task *api.Task) { task.Status.State = swarm.TaskStateAssigned })
 	var ops []api.Op
-	for i := range servicelessMax - 1 {
+	for i := range standaloneMax - 1 {
 		task := attachment(time.Now(), "n1", nil, ask(fmt.Sprint("old", i)))
 		task.Status.State = swarm.TaskStateRunning
 		ops = append(ops, api.Create(task))

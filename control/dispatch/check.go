@@ -17,7 +17,7 @@ import (
 const (
 	// nameMax is the maximum length in bytes of names and ids that a node chooses.
 	nameMax = 255
-	// aliasesMax is how many networks a container outside services may use, and how many aliases it may have on each.
+	// aliasesMax is how many networks a standalone container may use, and how many aliases it may have on each.
 	aliasesMax = 64
 	// resourceMax is more than any machine has of a resource, and small enough that sums cannot overflow.
 	resourceMax = 1 << 53

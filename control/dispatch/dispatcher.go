@@ -41,7 +41,7 @@ type Config struct {
 type Dispatcher struct {
 	cfg      Config
 	refusals wait.Repeats
-	// attaching admits one request of each node at a time for the task of a container outside services.
+	// attaching admits one request of each node at a time for the task of a standalone container.
 	attaching *wait.Semaphores[string]
 
 	mu         sync.Mutex

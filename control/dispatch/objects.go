@@ -165,7 +165,7 @@ const (
 // hasOutput reports whether the task has ended for good and its node has the output of its container. The node keeps
 // that as long as the task is in the history of its service.
 func hasOutput(t *api.Task) bool {
-	return t.Status.ContainerStatus != nil && !assignedToNode(t) && !t.Serviceless() &&
+	return t.Status.ContainerStatus != nil && !assignedToNode(t) && !t.Standalone() &&
 		t.DesiredState != swarm.TaskStateRemove && t.Status.State != swarm.TaskStateOrphaned
 }
 

@@ -94,7 +94,7 @@ func survivorsOn(view *store.View, n *api.Node) (ids []string) {
 	}
 	seen := map[string]bool{}
 	for _, t := range view.TasksByNode(n.ID) {
-		if t.Serviceless() && t.Alive() {
+		if t.Standalone() && t.Alive() {
 			ids = append(ids, t.ID)
 		}
 		s := view.Service(t.ServiceID)

@@ -124,7 +124,7 @@ var failureActions = map[swarm.TaskState]events.Action{
 func failureEvent(c store.Change, v *store.View) (m events.Message, ok bool) {
 	old, _ := c.Old.(*api.Task)
 	t, _ := c.New.(*api.Task)
-	if old == nil || t == nil || t.Serviceless() ||
+	if old == nil || t == nil || t.Standalone() ||
 		failureActions[t.Status.State] == "" || failureActions[old.Status.State] != "" {
 		return m, false
 	}

@@ -174,7 +174,7 @@ func TestNewClustersDefaultToBridge(t *testing.T) {
 	}
 }
 
-// TestNetworkWithoutDriver: docker-compose makes its networks like that, for containers outside services.
+// TestNetworkWithoutDriver: docker-compose makes its networks like that, for standalone containers.
 func TestNetworkWithoutDriver(t *testing.T) {
 	c := newManager(t)
 	c.forgetDefaultDriver()

@@ -165,7 +165,7 @@ func checkRequest(req network.CreateRequest) error {
 }
 
 // isForContainers reports whether the client leaves the driver out, as docker-compose does. Docker then makes a network
-// for containers outside services.
+// for standalone containers.
 func isForContainers(req network.CreateRequest) bool { return req.Driver == "" && !req.Ingress }
 
 func withoutIPv4(req network.CreateRequest) bool { return req.EnableIPv4 != nil && !*req.EnableIPv4 }
@@ -265,7 +265,7 @@ func checkUnused(c access.Caller, v *store.View, n *api.Network) (leaving bool, 
 		if !t.ShouldRun() {
 			continue
 		}
-		if t.Serviceless() {
+		if t.Standalone() {
 			return false, api.Errorf(
 				api.Invalid, "network %s is in use by container %s on node %s", n.Spec.Name, c.NameOf(v, t, t.Name),
 				v.Hostname(t.NodeID))

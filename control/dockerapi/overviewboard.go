@@ -90,7 +90,7 @@ func (b *board) note(batch store.Batch) {
 		}
 		switch o := newest.(type) {
 		case *api.Task:
-			if !o.Serviceless() {
+			if !o.Standalone() {
 				b.markService(o.ServiceID, o.ServiceName)
 			}
 		case *api.Service:
@@ -166,7 +166,7 @@ func (b *board) markNode(id string, matters bool) {
 	}
 	maps.Copy(b.stale, b.readNodes)
 	for _, t := range b.view.TasksByNode(id) {
-		if !t.Serviceless() {
+		if !t.Standalone() {
 			b.markService(t.ServiceID, t.ServiceName)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 // taskName returns the name of a task and of its container: service, slot (for a global service the node) and id. A
 // container without a service has a name of its own.
 func taskName(t *api.Task) string {
-	if t.Serviceless() {
+	if t.Standalone() {
 		return t.Name
 	}
 	if t.Slot != 0 {
@@ -258,7 +258,7 @@ func shownDesired(v *store.View, t *api.Task) swarm.TaskState {
 		return t.DesiredState
 	case t.JobIteration != nil:
 		return swarm.TaskStateComplete
-	case t.Slot == 0 && !t.Serviceless() && n != nil && n.Status.State == swarm.NodeStateDown:
+	case t.Slot == 0 && !t.Standalone() && n != nil && n.Status.State == swarm.NodeStateDown:
 		return swarm.TaskStateShutdown
 	}
 	return swarm.TaskStateRunning

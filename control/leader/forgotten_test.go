@@ -181,7 +181,7 @@ func (s *storm) changeVolume() {
 	s.commit(api.Update(next))
 }
 
-// startContainer starts a container outside services on a node.
+// startContainer starts a standalone container on a node.
 func (s *storm) startContainer() {
 	n := s.view().Node(s.anyNode())
 	if n == nil {

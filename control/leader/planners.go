@@ -84,7 +84,7 @@ func (s *reconciler) planCluster(d *plannedView, k api.Key) {
 
 // planNode plans the tasks on the node that belong to no service, and those that move to it.
 func (s *reconciler) planNode(d *plannedView, k api.Key) {
-	s.apply(d, k, orchestrate.PlanServiceless(d, d.TasksByNode(k.ID)))
+	s.apply(d, k, orchestrate.PlanStandalone(d, d.TasksByNode(k.ID)))
 	s.apply(d, k, s.planRebalance(d, k.ID))
 }
 

@@ -35,7 +35,7 @@ func (s *reconciler) wakeNode(c store.Change) {
 		s.noteArrival(c)
 		s.queue.add(api.KeyOf(o))
 	case *api.Task:
-		if o.Serviceless() {
+		if o.Standalone() {
 			s.queue.add(api.Key{Kind: api.KindNode, ID: o.NodeID})
 		}
 	}

@@ -125,14 +125,14 @@ func trimSlot(p *Plan, s *api.Service, slot *Slot, keep int, current *api.Task) 
 	}
 }
 
-// PlanServiceless deletes the tasks of containers that belong to no service: somebody started them on a node, on an
+// PlanStandalone deletes the tasks of containers that belong to no service: somebody started them on a node, on an
 // attachable network. They are never restarted or moved. Their task is deleted when it has ended, which frees its
 // addresses, and when its node is down or removed, unless the container survives there. It leaves out tasks of
 // services.
-func PlanServiceless(v View, tasks []*api.Task) Plan {
+func PlanStandalone(v View, tasks []*api.Task) Plan {
 	var p Plan
 	for _, t := range tasks {
-		if t.Serviceless() && !mayRun(v, t) && !v.Node(t.NodeID).HasSurvivor(t.ID) {
+		if t.Standalone() && !mayRun(v, t) && !v.Node(t.NodeID).HasSurvivor(t.ID) {
 			p.Add(api.Delete(t))
 		}
 	}

@@ -91,7 +91,7 @@ func task(node string, desired, state swarm.TaskState) *api.Task {
 	return t
 }
 
-func TestServiceless(t *testing.T) {
+func TestStandalone(t *testing.T) {
 	const running = swarm.TaskStateRunning
 	for name, test := range map[string]struct {
 		task *api.Task
@@ -109,14 +109,14 @@ func TestServiceless(t *testing.T) {
 		down := &api.Node{}
 		down.ID, down.Status.State = "down", swarm.NodeStateDown
 		st.NodeMap["down"] = down
-		ops := orchestrate.PlanServiceless(st, []*api.Task{test.task}).Ops
+		ops := orchestrate.PlanStandalone(st, []*api.Task{test.task}).Ops
 		if gone := len(ops) == 1 && ops[0].Action == api.ActionDelete; gone != test.gone || len(ops) > 1 {
 			t.Errorf("%s: %+v", name, ops)
 		}
 	}
 	ofService := task("nowhere", running, swarm.TaskStateFailed)
 	ofService.Spec.Runtime = ""
-	if ops := orchestrate.PlanServiceless(orchestratetest.New(1), []*api.Task{ofService}).Ops; len(ops) != 0 {
+	if ops := orchestrate.PlanStandalone(orchestratetest.New(1), []*api.Task{ofService}).Ops; len(ops) != 0 {
 		t.Errorf("a service's task: %+v", ops)
 	}
 }

@@ -1,5 +1,5 @@
 // Package orchestrate decides which tasks each service has and sets their desired states. Each planner (PlanReplicated,
-// PlanGlobal, PlanJob, PlanStandby, PlanMoves, PlanUpdate, PlanRestarts, PlanSecrets, PlanHistory, PlanServiceless) is
+// PlanGlobal, PlanJob, PlanStandby, PlanMoves, PlanUpdate, PlanRestarts, PlanSecrets, PlanHistory, PlanStandalone) is
 // a pure function. It takes the time and a view of the state, and returns operations and the time of its next call.
 //
 // The planners share the code for slots and task creation, and the rules for when a task is outdated or must leave its

@@ -28,7 +28,7 @@ func TestSurvivorsKeepTheirAddresses(t *testing.T) {
 		if ops := orchestrate.PlanHistory(st.Now, st, st.S.ID).Ops; (len(ops) == 0) != survives {
 			t.Errorf("survives: %t, operations for the task: %+v", survives, ops)
 		}
-		if ops := orchestrate.PlanServiceless(st, []*api.Task{container}).Ops; (len(ops) == 0) != survives {
+		if ops := orchestrate.PlanStandalone(st, []*api.Task{container}).Ops; (len(ops) == 0) != survives {
 			t.Errorf("survives: %t, operations for the container: %+v", survives, ops)
 		}
 	}

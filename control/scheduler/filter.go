@@ -23,9 +23,9 @@ type request struct {
 	platforms          []swarm.Platform
 	ports              []api.PortKey
 	maxReplicas        int
-	// serviceless is set for a container that somebody started by hand. It runs on that node, whatever the node's
+	// standalone is set for a container that somebody started by hand. It runs on that node, whatever the node's
 	// availability.
-	serviceless bool
+	standalone bool
 	// encrypted is set if a network of the task must be encrypted.
 	encrypted bool
 	// version is the lowest api.ProtocolVersion that knows what the task uses.
@@ -47,7 +47,7 @@ type request struct {
 
 func (s *Scheduler) newRequest(t *api.Task) request {
 	r := request{serviceID: t.ServiceID, reserve: reservations(&t.Spec), ports: hostPorts(t.Ports),
-		serviceless: t.Serviceless(), volumes: s.volumes, writesMounts: api.WritesMounts(&t.Spec)}
+		standalone: t.Standalone(), volumes: s.volumes, writesMounts: api.WritesMounts(&t.Spec)}
 	if t.Standby {
 		r.version = api.StandbyVersion
 	}
@@ -116,7 +116,7 @@ func (r *request) mayHaveData(n *node) bool {
 
 func ready(r *request, n *node) bool {
 	return n.Status.State == swarm.NodeStateReady &&
-		(r.serviceless || n.Spec.Availability == swarm.NodeAvailabilityActive)
+		(r.standalone || n.Spec.Availability == swarm.NodeAvailabilityActive)
 }
 
 func resources(r *request, n *node) bool {

@@ -40,7 +40,7 @@ func (s *Scheduler) groups() []*group {
 	for _, t := range waiting {
 		k := key{version: version{t.ServiceID, t.SpecVersion}, nodeID: t.NodeID, standby: t.Standby}
 		location := s.locate(t)
-		if t.Serviceless() || location.Bound || len(api.ClusterMounts(t.Spec.ContainerSpec)) > 0 {
+		if t.Standalone() || location.Bound || len(api.ClusterMounts(t.Spec.ContainerSpec)) > 0 {
 			// It has requirements of its own, or takes a volume from all nodes.
 			k.taskID = t.ID
 		}

@@ -392,9 +392,9 @@ func BenchmarkPlan1000TasksOn100Nodes(b *testing.B) {
 	}
 }
 
-// A container outside services runs on the node where somebody started it, whatever the node's availability, but not if
+// A standalone container runs on the node where somebody started it, whatever the node's availability, but not if
 // the node is down. Each such task has its own group.
-func TestServicelessHeedsNoAvailability(t *testing.T) {
+func TestStandaloneHeedsNoAvailability(t *testing.T) {
 	at := func(id, node string) *api.Task {
 		task := &api.Task{}
 		task.ID, task.NodeID, task.DesiredState, task.Status.State = id, node, swarm.TaskStateRunning,

@@ -150,7 +150,7 @@ func (t *txn) checkUnused(o api.Object) error {
 		}
 	}
 	for _, live := range list[*api.Task](t.Txn, byUse(kind), o.ObjectID()) {
-		if live.ShouldRun() && live.Serviceless() {
+		if live.ShouldRun() && live.Standalone() {
 			return api.Errorf(api.Invalid, "%s %s is in use by container %s", kind, name, live.Name)
 		}
 		if live.ShouldRun() {

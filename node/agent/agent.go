@@ -80,7 +80,7 @@ type Endpoints interface {
 	AwaitWithdrawn(ctx context.Context) (missing []string)
 }
 
-// Config of an Agent. All fields are required except Door, Endpoints, Serviceless, Scale, Defaults, Socket and
+// Config of an Agent. All fields are required except Door, Endpoints, Standalone, Scale, Defaults, Socket and
 // EmitNetwork.
 type Config struct {
 	Self     plan.Self
@@ -99,10 +99,10 @@ type Config struct {
 	// Suspended is set without Endpoints if the node belongs to a swarm that it cannot resume. The agent then ignores
 	// the stored assignments, and leaves the swarm's tasks for the agent that runs after the node has resumed.
 	Suspended bool
-	// Serviceless has the containers that belong to no service. It may be nil on a node without any.
-	Serviceless Serviceless
-	HostFiles   HostFiles
-	Logger      *slog.Logger
+	// Standalone has the containers that belong to no service. It may be nil on a node without any.
+	Standalone Standalone
+	HostFiles  HostFiles
+	Logger     *slog.Logger
 	// NameTTL is how long a client may cache a task's own address after a name lookup.
 	NameTTL time.Duration
 	// Scale multiplies the time that other nodes have to confirm an endpoint; the gossip that carries their
@@ -216,8 +216,8 @@ func (a *Agent) Apply(m api.Assignment) error {
 // the task is no longer assigned. It is called with mu held.
 func (a *Agent) syncWorkers() {
 	var local map[string]*api.Task
-	if a.cfg.Serviceless != nil {
-		local = a.cfg.Serviceless.LocalTasks()
+	if a.cfg.Standalone != nil {
+		local = a.cfg.Standalone.LocalTasks()
 	}
 	// A task is in both maps while its container joins its first overlay network or leaves its last.
 	maps.DeleteFunc(local, func(id string, _ *api.Task) bool { return a.assigned.Tasks[id] != nil })

@@ -48,7 +48,7 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 		}
 	}
 	setPrivileges(&out, t)
-	if !t.Serviceless() {
+	if !t.Standalone() {
 		out.Env = append(out.Env, "SHOAL_TASK="+plan.TaskName(t), "SHOAL_NODE="+w.a.cfg.Hostname)
 	}
 	for _, e := range c.Env {
@@ -59,8 +59,8 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 		out.Ulimits = append(out.Ulimits, runtime.Ulimit{Name: u.Name, Soft: u.Soft, Hard: u.Hard})
 	}
 	w.a.cfg.setDefaults(&out, t)
-	if w.isServiceless() {
-		w.a.cfg.Serviceless.Customize(out.ID, &out)
+	if w.isStandalone() {
+		w.a.cfg.Standalone.Customize(out.ID, &out)
 	}
 	resolv, hosts, name, err := w.writeEtcFiles(t, hostname, out.Domainname)
 	if err != nil {
@@ -80,7 +80,7 @@ func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (
 
 // containerName returns the full name of a task's container.
 func containerName(t *api.Task) string {
-	if t.Serviceless() {
+	if t.Standalone() {
 		return t.Name
 	}
 	return plan.TaskName(t) + "." + t.ID
@@ -92,7 +92,7 @@ func (w *worker) labels(t *api.Task) map[string]string {
 	if out == nil {
 		out = map[string]string{}
 	}
-	if t.Serviceless() {
+	if t.Standalone() {
 		return out
 	}
 	out["com.docker.swarm.task"] = ""
@@ -113,7 +113,7 @@ type expander struct {
 }
 
 func (x *expander) expand(text string) string {
-	if x.t.Serviceless() || !strings.Contains(text, "{{") {
+	if x.t.Standalone() || !strings.Contains(text, "{{") {
 		return text
 	}
 	out, err := x.values().Expand(text)

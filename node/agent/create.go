@@ -45,7 +45,7 @@ func (w *worker) makeContainer(ctx context.Context, t *api.Task, image runtime.I
 		return err
 	}
 	defer done()
-	if t.Serviceless() { // it is there since a user has created it
+	if t.Standalone() { // it is there since a user has created it
 		return w.a.cfg.Runtime.Recreate(ctx, spec)
 	}
 	err = w.a.cfg.Runtime.Create(ctx, spec)
@@ -63,7 +63,7 @@ const predecessorPoll = 20 * time.Millisecond
 // awaitPredecessor waits while an earlier task of the same slot is stopping, because both tasks would use the same
 // volumes. The leader cannot order the two tasks if the stack was redeployed, or if the node was down.
 func (a *Agent) awaitPredecessor(ctx context.Context, t *api.Task) error {
-	if t.Serviceless() || len(api.LocalVolumeMounts(&t.Spec)) == 0 {
+	if t.Standalone() || len(api.LocalVolumeMounts(&t.Spec)) == 0 {
 		return nil
 	}
 	isPredecessor := func(w *worker) bool {

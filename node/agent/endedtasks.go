@@ -31,7 +31,7 @@ func (w *worker) endedUnknown() bool {
 // accept accepts a task of which the node has no state. If the managers know that the task has started here, the node
 // has lost the state. Then the task is not started a second time: the restart policy of its service decides.
 func (w *worker) accept(t *api.Task) {
-	if api.Rank(t.Status.State) >= api.Rank(swarm.TaskStateStarting) && !t.Serviceless() {
+	if api.Rank(t.Status.State) >= api.Rank(swarm.TaskStateStarting) && !t.Standalone() {
 		w.failByNode(swarm.TaskStateFailed, errors.New("the node lost the state of this task after starting it"))
 		return
 	}

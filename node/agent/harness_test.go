@@ -360,8 +360,8 @@ type node struct {
 	ill        atomic.Bool   // health checks fail
 	hang       atomic.Bool   // health checks do not end
 	held       chan struct{} // endpoints.held, likewise
-	// alone has the containers outside services.
-	alone serviceless
+	// alone has the standalone containers.
+	alone standalone
 
 	mu     sync.Mutex
 	states map[string][]swarm.TaskState // every state that was reported
@@ -433,7 +433,7 @@ func (n *node) boot() {
 		Volumes: volumes, ClusterVolumes: &disks{journal: &n.journal},
 		Runtime: n.containers, Network: n.network, Endpoints: n.table,
 		HostFiles: hostFiles{}, Logger: slog.New(slog.NewTextHandler(&n.logs, nil)), Scale: n.scale, NameTTL: n.ttl,
-		Serviceless: &n.alone,
+		Standalone: &n.alone,
 		EmitNetwork: func(action events.Action, _ string, attributes map[string]string) {
 			n.add("network %s %s %s", attributes["name"], action, attributes["type"])
 		},

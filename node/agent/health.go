@@ -149,7 +149,7 @@ func (w *worker) runHealthChecks(ctx context.Context, c *healthCheck, h health, 
 		case <-ctx.Done():
 			return
 		}
-		if h.Status == container.Unhealthy && !w.isServiceless() {
+		if h.Status == container.Unhealthy && !w.isStandalone() {
 			return
 		}
 	}

@@ -179,11 +179,11 @@ func (w *worker) adoptVolumes(ctx context.Context, t *api.Task) {
 }
 
 // releaseVolumes takes back what the task has mounted, and the references of its container if that is removed. A
-// container outside services may still be there.
+// standalone container may still be there.
 func (w *worker) releaseVolumes(ctx context.Context) error {
 	err := w.unmountVolumes(ctx)
-	alone := w.isServiceless()
-	if err != nil || alone && w.a.cfg.Serviceless.Exists(w.containerID()) {
+	alone := w.isStandalone()
+	if err != nil || alone && w.a.cfg.Standalone.Exists(w.containerID()) {
 		return err
 	}
 	return w.a.cfg.Volumes.Release(ctx, w.containerID(), !alone)

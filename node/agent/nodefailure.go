@@ -50,7 +50,7 @@ func (w *worker) runtimeResponds(ctx context.Context) bool {
 // awaitRuntime waits until containerd responds, for at most runtimeTimeout. It does not wait for a standalone
 // container, because a client expects the result.
 func (w *worker) awaitRuntime(ctx context.Context, t *api.Task) error {
-	if t.Serviceless() {
+	if t.Standalone() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, runtimeTimeout)
@@ -82,7 +82,7 @@ func (w *worker) requireRuntime(ctx context.Context, t *api.Task) bool {
 // the task's state unchanged, so that the next step prepares the task again.
 func (w *worker) rejectOrRetry(ctx context.Context, t *api.Task, err error) {
 	switch {
-	case t.Serviceless() || !w.runtimeFailed(ctx, err):
+	case t.Standalone() || !w.runtimeFailed(ctx, err):
 		w.fail(swarm.TaskStateRejected, err)
 	case ctx.Err() != nil:
 	case w.retries >= runtimeRetries:
@@ -100,7 +100,7 @@ func (w *worker) rejectOrRetry(ctx context.Context, t *api.Task, err error) {
 
 // failStart ends a task whose container did not start. It does not retry, because the process may have run.
 func (w *worker) failStart(ctx context.Context, t *api.Task, err error) {
-	if !t.Serviceless() && w.runtimeFailed(ctx, err) {
+	if !t.Standalone() && w.runtimeFailed(ctx, err) {
 		w.failByNode(swarm.TaskStateFailed, err)
 		return
 	}

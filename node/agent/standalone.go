@@ -15,9 +15,9 @@ import (
 	"shoal/overlay/endpoint"
 )
 
-// Serviceless manages the containers of this node that belong to no service. The managers know only which overlay
+// Standalone manages the containers of this node that belong to no service. The managers know only which overlay
 // networks such a container is on, and nothing of one that is on none. Workers call the methods concurrently.
-type Serviceless interface {
+type Standalone interface {
 	// LocalTasks returns the tasks of the containers that the managers know nothing of, by id, as far as the managers
 	// would make them.
 	LocalTasks() map[string]*api.Task
@@ -37,20 +37,20 @@ type Serviceless interface {
 	NetworksApplied(t *api.Task, err error)
 }
 
-// ServicelessDir returns the directory, below the agent's own one, that holds a directory of files for each container
+// StandaloneDir returns the directory, below the agent's own one, that holds a directory of files for each container
 // outside services.
-func ServicelessDir(dir string) string { return filepath.Join(dir, "standalone") }
+func StandaloneDir(dir string) string { return filepath.Join(dir, "standalone") }
 
-// withContainerSpec adds the container's specification to the task of a container outside services, as if the managers
+// withContainerSpec adds the container's specification to the task of a standalone container, as if the managers
 // had sent it. Such a task is ready as soon as it runs, since the user who started it is watching. If the node does
 // not know the container, the specification stays empty, and the worker rejects the task.
 func (a *Agent) withContainerSpec(t *api.Task) *api.Task {
-	if !t.Serviceless() {
+	if !t.Standalone() {
 		return t
 	}
 	var whole *api.Task
-	if a.cfg.Serviceless != nil {
-		whole = a.cfg.Serviceless.Complete(t)
+	if a.cfg.Standalone != nil {
+		whole = a.cfg.Standalone.Complete(t)
 	}
 	if whole == nil {
 		whole = new(*t)
@@ -60,7 +60,7 @@ func (a *Agent) withContainerSpec(t *api.Task) *api.Task {
 	return whole
 }
 
-// Refresh makes the workers follow a change of the containers outside services.
+// Refresh makes the workers follow a change of the standalone containers.
 func (a *Agent) Refresh() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -93,13 +93,13 @@ func (w *worker) follow(ctx context.Context, t *api.Task) *api.Task {
 			}
 		}
 	}
-	w.a.cfg.Serviceless.NetworksApplied(now, w.connectErr)
+	w.a.cfg.Standalone.NetworksApplied(now, w.connectErr)
 	return now
 }
 
 // containerOf returns the id of the container for which the managers made the task, "" for a service's task.
 func containerOf(t *api.Task) string {
-	if t == nil || !t.Serviceless() || t.Spec.NetworkAttachmentSpec == nil {
+	if t == nil || !t.Standalone() || t.Spec.NetworkAttachmentSpec == nil {
 		return ""
 	}
 	return t.Spec.NetworkAttachmentSpec.ContainerID
@@ -120,34 +120,34 @@ func (w *worker) containerIDLocked() string {
 	return api.ContainerID(w.id)
 }
 
-// isServiceless reports whether the task's container belongs to no service.
-func (w *worker) isServiceless() bool {
+// isStandalone reports whether the task's container belongs to no service.
+func (w *worker) isStandalone() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.local.Container != "" && w.a.cfg.Serviceless != nil
+	return w.local.Container != "" && w.a.cfg.Standalone != nil
 }
 
-// filesDir returns the directory of the container's files. A container outside services outlives its task, so its files
+// filesDir returns the directory of the container's files. A standalone container outlives its task, so its files
 // are not in the task's directory.
 func (w *worker) filesDir() string {
-	if w.isServiceless() {
-		return filepath.Join(ServicelessDir(w.a.cfg.Dir), w.containerID())
+	if w.isStandalone() {
+		return filepath.Join(StandaloneDir(w.a.cfg.Dir), w.containerID())
 	}
 	return w.dir()
 }
 
 // stop stops the task's container, unless the container already runs as another task.
 func (w *worker) stop(ctx context.Context, t *api.Task) error {
-	if w.isServiceless() && !w.a.cfg.Serviceless.RunsAs(w.containerID(), w.id) {
+	if w.isStandalone() && !w.a.cfg.Standalone.RunsAs(w.containerID(), w.id) {
 		return nil
 	}
 	return ignoreMissing(w.a.cfg.Runtime.Stop(ctx, w.containerID(), "", grace(t)))
 }
 
-// removeContainer removes the container of a task that is no longer assigned. A container outside services is only
+// removeContainer removes the container of a task that is no longer assigned. A standalone container is only
 // stopped while its user keeps it.
 func (w *worker) removeContainer(ctx context.Context) error {
-	if !w.isServiceless() || !w.a.cfg.Serviceless.Exists(w.containerID()) {
+	if !w.isStandalone() || !w.a.cfg.Standalone.Exists(w.containerID()) {
 		return w.a.cfg.Runtime.Remove(ctx, w.containerID())
 	}
 	_, seen := w.current()

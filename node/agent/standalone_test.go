@@ -19,8 +19,8 @@ import (
 	"shoal/overlay/endpoint"
 )
 
-// serviceless are containers outside services, by id.
-type serviceless struct {
+// standalone are standalone containers, by id.
+type standalone struct {
 	mu    sync.Mutex
 	specs map[string]swarm.ContainerSpec
 	owner map[string]string // task ids by container ids
@@ -30,7 +30,7 @@ type serviceless struct {
 	applied *api.Task
 }
 
-func (s *serviceless) set(id, taskID string, spec swarm.ContainerSpec) {
+func (s *standalone) set(id, taskID string, spec swarm.ContainerSpec) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.specs == nil {
@@ -40,16 +40,16 @@ func (s *serviceless) set(id, taskID string, spec swarm.ContainerSpec) {
 	s.specs[id], s.owner[id] = spec, taskID
 }
 
-func (s *serviceless) drop(id string) {
+func (s *standalone) drop(id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.specs, id)
 	delete(s.owner, id)
 }
 
-func (*serviceless) LocalTasks() map[string]*api.Task { return nil }
+func (*standalone) LocalTasks() map[string]*api.Task { return nil }
 
-func (s *serviceless) Complete(t *api.Task) *api.Task {
+func (s *standalone) Complete(t *api.Task) *api.Task {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id := t.Spec.NetworkAttachmentSpec.ContainerID
@@ -62,29 +62,29 @@ func (s *serviceless) Complete(t *api.Task) *api.Task {
 	return &whole
 }
 
-func (s *serviceless) Customize(string, *runtime.Container) {}
+func (s *standalone) Customize(string, *runtime.Container) {}
 
-func (s *serviceless) RunsAs(id, taskID string) bool {
+func (s *standalone) RunsAs(id, taskID string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	owner, known := s.owner[id]
 	return !known || owner == taskID
 }
 
-func (s *serviceless) Exists(id string) bool {
+func (s *standalone) Exists(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, known := s.specs[id]
 	return known
 }
 
-func (s *serviceless) StatusChanged(taskID string, st swarm.TaskStatus) {
+func (s *standalone) StatusChanged(taskID string, st swarm.TaskStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.moved[taskID] = append(s.moved[taskID], st.State)
 }
 
-func (s *serviceless) NetworksApplied(t *api.Task, _ error) {
+func (s *standalone) NetworksApplied(t *api.Task, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.applied = t
@@ -92,7 +92,7 @@ func (s *serviceless) NetworksApplied(t *api.Task, _ error) {
 
 const boxID = "b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0b0"
 
-// box returns the task of a container outside services.
+// box returns the task of a standalone container.
 func box(id string) *api.Task {
 	t := task(id, "", swarm.TaskStateRunning)
 	t.ServiceID, t.ServiceName, t.Slot, t.Ports, t.Name = "", "", 0, nil, "box"
@@ -121,16 +121,16 @@ func (n *node) container(id string) runtime.Status {
 	return st
 }
 
-// A container outside services has its own name and files, is ready as soon as it runs, survives a restart of the
+// A standalone container has its own name and files, is ready as soon as it runs, survives a restart of the
 // daemon, and stays when its task has ended.
-func TestServiceless(t *testing.T) {
+func TestStandalone(t *testing.T) {
 	n := newNode(t)
 	n.network.set(func(w *network) { w.deaf["t1"] = true }) // the agent must not wait until it listens
 	n.createBox("exposed")
 	n.alone.set(boxID, "t1", swarm.ContainerSpec{Image: "exposed", Env: []string{"A={{.Task.ID}}"}})
 	n.assign(true, box("t1"))
 	n.untilState("t1", swarm.TaskStateRunning)
-	home := filepath.Join(agent.ServicelessDir(n.dir), boxID)
+	home := filepath.Join(agent.StandaloneDir(n.dir), boxID)
 	st := n.container(boxID)
 	if st.Name != "box" || st.State != runtime.Running || st.LogPath != filepath.Join(home, "log") ||
 		st.Labels["com.docker.swarm.task.id"] != "" {
@@ -165,7 +165,7 @@ func TestServiceless(t *testing.T) {
 }
 
 // The container runs again as another task, and cleaning up the first task does not stop it.
-func TestServicelessRunsAgain(t *testing.T) {
+func TestStandaloneRunsAgain(t *testing.T) {
 	n := newNode(t)
 	n.createBox("web")
 	n.alone.set(boxID, "t1", swarm.ContainerSpec{Image: "web"})
@@ -186,7 +186,7 @@ func TestServicelessRunsAgain(t *testing.T) {
 }
 
 // If the managers remove the task, the container stops and stays. If the user removed the container, it is deleted.
-func TestServicelessTakenBack(t *testing.T) {
+func TestStandaloneTakenBack(t *testing.T) {
 	n := newNode(t)
 	n.createBox("web")
 	n.alone.set(boxID, "t1", swarm.ContainerSpec{Image: "web"})
@@ -209,7 +209,7 @@ func TestServicelessTakenBack(t *testing.T) {
 }
 
 // The agent rejects the task of a container that the node does not know, or that is to run as another task.
-func TestServicelessUnknown(t *testing.T) {
+func TestStandaloneUnknown(t *testing.T) {
 	n := newNode(t)
 	n.alone.set(boxID, "other", swarm.ContainerSpec{Image: "web"})
 	n.assign(true, box("t1"))
@@ -225,7 +225,7 @@ func TestServicelessUnknown(t *testing.T) {
 }
 
 // The other nodes learn the new name of a container that runs.
-func TestServicelessRenamed(t *testing.T) {
+func TestStandaloneRenamed(t *testing.T) {
 	n := newNode(t)
 	n.createBox("web")
 	n.alone.set(boxID, "t1", swarm.ContainerSpec{Image: "web"})
@@ -242,7 +242,7 @@ func TestServicelessRenamed(t *testing.T) {
 }
 
 // A change that arrives while the agent connects the container after a restart of the daemon is applied.
-func TestServicelessChangedDuringRestart(t *testing.T) {
+func TestStandaloneChangedDuringRestart(t *testing.T) {
 	n := newNode(t)
 	n.createBox("web")
 	n.alone.set(boxID, "t1", swarm.ContainerSpec{Image: "web"})

@@ -84,7 +84,7 @@ type serviceVersion struct {
 	version uint64
 }
 
-// versionOf returns the version of the service that the task runs. A container outside services has one of its own.
+// versionOf returns the version of the service that the task runs. A standalone container has one of its own.
 func versionOf(t *api.Task) serviceVersion {
 	if t.ServiceID == "" {
 		return serviceVersion{service: t.ID}

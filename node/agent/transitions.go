@@ -207,7 +207,7 @@ func (w *worker) watch(ctx context.Context, t *api.Task) {
 		case s := <-health:
 			w.emitHealth(s)
 			switch {
-			case w.unwanted(), t.Serviceless(): // as in Docker, the health of such a container is only shown
+			case w.unwanted(), t.Standalone(): // as in Docker, the health of such a container is only shown
 			case s == container.Healthy:
 				applied = w.publishReady(inner, &helpers, t)
 			case s == container.Unhealthy:
@@ -236,7 +236,7 @@ func (w *worker) awaitReady(ctx context.Context, helpers *sync.WaitGroup,
 		if err != nil || st.State == runtime.Running { // otherwise Runtime.Wait reports the exit
 			close(ready)
 		}
-	case check == nil, t.Serviceless():
+	case check == nil, t.Standalone():
 		helpers.Go(func() {
 			timedOut := w.awaitAccept(ctx, t)
 			if ctx.Err() == nil {
@@ -327,7 +327,7 @@ func (w *worker) recordExit(ctx context.Context, e exit) {
 	switch {
 	case e.err != nil:
 		w.fail(swarm.TaskStateFailed, e.err)
-	case e.status.Lost && !w.isServiceless():
+	case e.status.Lost && !w.isStandalone():
 		w.recordEnd(e.status)
 		w.failByNode(swarm.TaskStateFailed, errContainerLost)
 	case e.status.ExitCode != 0:

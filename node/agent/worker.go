@@ -70,7 +70,7 @@ type local struct {
 	// Check is the task's health check, nil without one. Unhealthy is true once it failed: the task must be stopped.
 	Check     *healthCheck `json:",omitempty"`
 	Unhealthy bool         `json:",omitempty"`
-	// Container is the id of a container outside services, "" if the id follows from the task's, see ContainerID.
+	// Container is the id of a standalone container, "" if the id follows from the task's, see ContainerID.
 	Container string `json:",omitempty"`
 	// NamesInterfaces is true if the task's interfaces have the names that its networks choose. Earlier versions
 	// ignored these, and the interfaces of a running task keep their names.
@@ -232,7 +232,7 @@ func (w *worker) exited(ctx context.Context, t *api.Task) {
 		w.leaveNetworks()
 	}
 	w.a.applied.taskCleanedUp(w.id)
-	if !t.ShouldRun() && !w.local.Retired && !w.isServiceless() {
+	if !t.ShouldRun() && !w.local.Retired && !w.isStandalone() {
 		if err := w.retire(ctx); err != nil {
 			if ctx.Err() == nil {
 				w.a.cfg.Logger.Error("failed to release the volumes of an ended task", "task", w.id, "error", err)
@@ -315,8 +315,8 @@ func (w *worker) update(change func(*swarm.TaskStatus)) {
 	w.mu.Unlock()
 	w.persist()
 	w.a.markUnreported(w.id)
-	if w.isServiceless() {
-		w.a.cfg.Serviceless.StatusChanged(w.id, st)
+	if w.isStandalone() {
+		w.a.cfg.Standalone.StatusChanged(w.id, st)
 	}
 }
 

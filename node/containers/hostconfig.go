@@ -20,7 +20,7 @@ import (
 	"shoal/node/runtime"
 )
 
-// Customize implements agent.Serviceless.
+// Customize implements agent.Standalone.
 func (s *Store) Customize(containerID string, c *runtime.Container) {
 	r, _ := s.Get(containerID)
 	r.Request.Customize(c)

@@ -14,7 +14,7 @@ import (
 	"shoal/node/runtime"
 )
 
-var _ agent.Serviceless = (*Store)(nil)
+var _ agent.Standalone = (*Store)(nil)
 
 const (
 	// startTimeout bounds a start: the managers assign addresses, then the agent starts the container.
@@ -357,13 +357,13 @@ func (s *Store) RemoveUnstarted(ctx context.Context, id string) error {
 	return s.remove(ctx, e, true)
 }
 
-// RunsAs implements agent.Serviceless.
+// RunsAs implements agent.Standalone.
 func (s *Store) RunsAs(containerID, taskID string) bool {
 	r, known := s.Get(containerID)
 	return !known || r.TaskID == taskID
 }
 
-// Exists implements agent.Serviceless. A container whose record is damaged exists until a user removes it.
+// Exists implements agent.Standalone. A container whose record is damaged exists until a user removes it.
 func (s *Store) Exists(containerID string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -377,7 +377,7 @@ func (s *Store) Empty() bool {
 	return len(s.entries)+len(s.damaged) == 0
 }
 
-// StatusChanged implements agent.Serviceless.
+// StatusChanged implements agent.Standalone.
 func (s *Store) StatusChanged(taskID string, status swarm.TaskStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

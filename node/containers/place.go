@@ -238,7 +238,7 @@ func nameInterfaces(networks []Network, local []swarm.NetworkAttachment, before 
 	return names
 }
 
-// LocalTasks implements agent.Serviceless.
+// LocalTasks implements agent.Standalone.
 func (s *Store) LocalTasks() map[string]*api.Task {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -254,7 +254,7 @@ func (s *Store) LocalTasks() map[string]*api.Task {
 	return tasks
 }
 
-// Complete implements agent.Serviceless.
+// Complete implements agent.Standalone.
 func (s *Store) Complete(t *api.Task) *api.Task {
 	at := t.Spec.NetworkAttachmentSpec
 	if at == nil {

@@ -172,7 +172,7 @@ func (s *Store) placeRunning(ctx context.Context, e *entry, networks []Network, 
 	return p, err
 }
 
-// NetworksApplied implements agent.Serviceless.
+// NetworksApplied implements agent.Standalone.
 func (s *Store) NetworksApplied(t *api.Task, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

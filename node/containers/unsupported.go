@@ -9,7 +9,7 @@ import (
 	"shoal/control/api"
 )
 
-// unsupported is something that a client asks for and that a container outside services cannot have. why names the
+// unsupported is something that a client asks for and that a standalone container cannot have. why names the
 // flag of docker run and the way out.
 type unsupported struct {
 	asked bool

@@ -107,11 +107,11 @@ type Daemon struct {
 	cfg          Config
 	host         Host
 	capabilities *capabilities
-	// containers are all but those of plugins. serviceless manages those outside services.
-	containers  *agent.Containers
-	serviceless *containers.Store
-	bridges     *bridges.Store
-	volumes     *volume.Store
+	// containers are all but those of plugins. standalone manages those outside services.
+	containers *agent.Containers
+	standalone *containers.Store
+	bridges    *bridges.Store
+	volumes    *volume.Store
 	// gatewaySubnet is the subnet of the gateway bridge. It changes only while the bridge has no task.
 	gatewaySubnet atomic.Pointer[netip.Prefix]
 	// installed has the volume plugins that came as images.
@@ -241,7 +241,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer d.serviceless.Close()
+	defer d.standalone.Close()
 	defer d.installed.Close()
 	if err := d.installed.Start(ctx); err != nil {
 		d.cfg.Logger.Warn("failed to stop the containers of removed plugins", "error", err)
@@ -252,7 +252,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	d.cluster.Start(ctx)
 	defer d.cluster.Stop()
 	defer d.StopStandalone()
-	d.serviceless.Begin()
+	d.standalone.Begin()
 	remote, err := d.listenRemote()
 	if err != nil {
 		return err

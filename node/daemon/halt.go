@@ -41,7 +41,7 @@ func (d *Daemon) halt(ctx context.Context) error {
 	if _, err := d.newAPI(); err != nil { // it loads the containers and volumes
 		return err
 	}
-	defer d.serviceless.Close()
+	defer d.standalone.Close()
 	defer d.installed.Close()
 	releaseErr := d.releaseAddresses() // clients move to another node before this node stops serving
 	err := d.stopContainers(ctx)
@@ -149,14 +149,14 @@ func (d *Daemon) sweepVolumes(ctx context.Context) error {
 		listed[c.ID] = true
 	}
 	return d.volumes.Sweep(ctx, func(container string) bool {
-		_, recorded := d.serviceless.Get(container)
+		_, recorded := d.standalone.Get(container)
 		return listed[container] || recorded
 	})
 }
 
 // RemoveClusterResources implements cluster.Daemon.
 func (d *Daemon) RemoveClusterResources(ctx context.Context) error {
-	err := errors.Join(d.releaseAddresses(), d.removeTasks(ctx), d.serviceless.LeaveSwarm(ctx), d.sweepVolumes(ctx),
+	err := errors.Join(d.releaseAddresses(), d.removeTasks(ctx), d.standalone.LeaveSwarm(ctx), d.sweepVolumes(ctx),
 		d.clusterVolumes.Clear(ctx), d.stopProxy())
 	if !d.HasStandalone() {
 		d.StopStandalone() // if the node has never reached its managers

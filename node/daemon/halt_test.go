@@ -66,14 +66,14 @@ func (s *sweeper) open() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.serviceless, err = containers.Open(containers.Config{
+	s.standalone, err = containers.Open(containers.Config{
 		Dir: filepath.Join(s.dir, "standalone"), Runtime: s.containers, Volumes: s.volumes,
 		Cluster: func() containers.Cluster { return nil }, Refresh: func() {}, Logger: logger,
 	})
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.t.Cleanup(s.serviceless.Close)
+	s.t.Cleanup(s.standalone.Close)
 }
 
 func (s *sweeper) record() string { return filepath.Join(s.dir, "standalone", s.id, "container.json") }

@@ -56,9 +56,9 @@ func (l localNetworks) List() []network.Inspect {
 	return out
 }
 
-// containerTasks returns the tasks of the containers outside services that run.
+// containerTasks returns the tasks of the standalone containers that run.
 func (l localNetworks) containerTasks() (tasks []*api.Task) {
-	for _, r := range l.d.serviceless.Records() {
+	for _, r := range l.d.standalone.Records() {
 		if st, err := l.d.containers.Get(l.d.base, r.ID); err == nil && st.State == runtime.Running {
 			t := &api.Task{}
 			t.ID, t.Name, t.Spec.Runtime = r.TaskID, r.Name, swarm.RuntimeNetworkAttachment
@@ -106,7 +106,7 @@ func (l localNetworks) Remove(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if err := l.d.serviceless.UnlessOn(ctx, n, func() error { return l.d.bridges.Remove(id) }); err != nil {
+	if err := l.d.standalone.UnlessOn(ctx, n, func() error { return l.d.bridges.Remove(id) }); err != nil {
 		return err
 	}
 	l.d.emitNetwork(events.ActionDestroy, id, map[string]string{"name": n.Spec.Name, "type": n.DriverState.Name})
@@ -211,7 +211,7 @@ func (d *Daemon) renumberDefaultBridge() {
 	if n == nil {
 		return
 	}
-	err := d.serviceless.UnlessOn(context.Background(), n, func() error { return d.bridges.Remove(n.ID) })
+	err := d.standalone.UnlessOn(context.Background(), n, func() error { return d.bridges.Remove(n.ID) })
 	if err != nil {
 		d.cfg.Logger.Warn("failed to apply the bip setting: stop the containers on the default bridge and restart "+
 			"shoald",

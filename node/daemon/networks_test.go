@@ -11,7 +11,7 @@ import (
 
 // TestNodeNetworks: the listed ids are those with which services refer to these networks.
 func TestNodeNetworks(t *testing.T) {
-	d := &Daemon{serviceless: &containers.Store{}, bridges: &bridges.Store{}, cluster: &cluster.Node{}}
+	d := &Daemon{standalone: &containers.Store{}, bridges: &bridges.Store{}, cluster: &cluster.Node{}}
 	for _, n := range (localNetworks{d}).List() {
 		if known := api.PredefinedNetwork(n.Name); n.Name != "bridge" &&
 			(known == nil || known.ID != n.ID || known.Spec.DriverConfiguration.Name != n.Driver) {

@@ -46,10 +46,10 @@ func (d *Daemon) Describe() api.NodeReport {
 }
 
 func (d *Daemon) containerFailures() api.ContainerFailures {
-	if d.serviceless == nil {
+	if d.standalone == nil {
 		return api.ContainerFailures{}
 	}
-	return d.serviceless.Failures(time.Now(), d.tasks())
+	return d.standalone.Failures(time.Now(), d.tasks())
 }
 
 // selfAsNode returns the parts of the node's report in which package overview looks for problems.

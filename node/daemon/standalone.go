@@ -57,7 +57,7 @@ func (d *Daemon) node() (*running, error) {
 			return nil, err
 		}
 	}
-	r, err := d.startAlone(suspended)
+	r, err := d.startStandalone(suspended)
 	if err == nil {
 		d.running.Store(r)
 		r.agent.Refresh() // a container may have ended since the agent has looked
@@ -77,7 +77,7 @@ func (d *Daemon) checkNoClusterContainers(why error) error {
 		return err
 	}
 	attached := map[string]bool{}
-	for _, r := range d.serviceless.Records() {
+	for _, r := range d.standalone.Records() {
 		attached[r.ID] = r.Wanted && !r.Place.Local
 	}
 	for _, c := range list {
@@ -90,7 +90,7 @@ func (d *Daemon) checkNoClusterContainers(why error) error {
 	return nil
 }
 
-// containerNode is node for the containers outside services.
+// containerNode is node for the standalone containers.
 func (d *Daemon) containerNode() (containers.Node, error) {
 	r, err := d.node()
 	if err != nil {
@@ -101,7 +101,7 @@ func (d *Daemon) containerNode() (containers.Node, error) {
 
 // HasStandalone reports whether the node has containers or networks of its own.
 func (d *Daemon) HasStandalone() bool {
-	return d.serviceless != nil && (!d.serviceless.Empty() || len(d.bridges.List()) > 0)
+	return d.standalone != nil && (!d.standalone.Empty() || len(d.bridges.List()) > 0)
 }
 
 // ResumeStandalone starts the agent and the syncer of a node that is not a running member, if it has work for them.
@@ -114,26 +114,26 @@ func (d *Daemon) ResumeStandalone() {
 	}
 }
 
-// stopAlone ends the agent and the syncer that run alone. Containers and networks go on. The caller holds switching.
-func (d *Daemon) stopAlone() {
+// stopStandalone ends the agent and the syncer that run alone. Containers and networks go on. The caller holds switching.
+func (d *Daemon) stopStandalone() {
 	if r := d.running.Load(); r != nil && r.stop != nil {
 		d.running.Store(nil)
 		r.stop()
 	}
 }
 
-// StopStandalone is stopAlone for callers that do not hold switching.
+// StopStandalone is stopStandalone for callers that do not hold switching.
 func (d *Daemon) StopStandalone() {
 	d.switching.Lock()
 	defer d.switching.Unlock()
-	d.stopAlone()
+	d.stopStandalone()
 }
 
 // ReplaceStandalone implements cluster.Daemon.
 func (d *Daemon) ReplaceStandalone(start func() error) error {
 	d.switching.Lock()
 	defer d.switching.Unlock()
-	d.stopAlone()
+	d.stopStandalone()
 	return start()
 }
 
@@ -145,9 +145,9 @@ func (d *Daemon) SyncNetwork(ctx context.Context) error {
 	return nil
 }
 
-// startAlone starts an agent and a syncer without a cluster. suspended is set if the node belongs to a cluster in which
+// startStandalone starts an agent and a syncer without a cluster. suspended is set if the node belongs to a cluster in which
 // it takes no part now.
-func (d *Daemon) startAlone(suspended bool) (*running, error) {
+func (d *Daemon) startStandalone(suspended bool) (*running, error) {
 	self := d.self()
 	self.ID = d.cfg.Hostname // for the views
 	kernel, err := d.openKernel(&self)
@@ -203,7 +203,7 @@ func (noCluster) Applied(*endpoint.View, uint64, ...string) {}
 func (noCluster) GossipStats() gossip.Stats                 { return gossip.Stats{} }
 func (noCluster) GossipStep() uint64                        { return 0 }
 
-// refreshContainers makes the agent follow a change of the containers outside services.
+// refreshContainers makes the agent follow a change of the standalone containers.
 func (d *Daemon) refreshContainers() {
 	if r := d.running.Load(); r != nil {
 		r.agent.Refresh()

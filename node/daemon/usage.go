@@ -45,7 +45,7 @@ func (d *Daemon) newSampler(
 func (d *Daemon) runningTasks(ctx context.Context, a *agent.Agent) (tasks []usage.Task) {
 	assigned := a.Assigned()
 	for id, t := range assigned.Tasks {
-		if status, _ := a.Status(id); t.Serviceless() || status.State != swarm.TaskStateRunning {
+		if status, _ := a.Status(id); t.Standalone() || status.State != swarm.TaskStateRunning {
 			continue
 		}
 		c, err := d.host.Runtime.Get(ctx, api.ContainerID(id))

@@ -31,7 +31,7 @@ func (m moverNode) FetchImage(ctx context.Context, image, auth string) error {
 
 // IsStandalone implements volumemove.Node.
 func (m moverNode) IsStandalone(containerID string) bool {
-	return m.n.d.serviceless.Exists(containerID)
+	return m.n.d.standalone.Exists(containerID)
 }
 
 // RequestReport implements volumemove.Node.

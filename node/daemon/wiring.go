@@ -29,7 +29,7 @@ import (
 // machine. The rest of the package starts and stops the parts.
 
 // newAPI returns what answers on the API socket: both halves of the Docker API, and Shoal's own views. It also loads
-// the containers outside services, for which the agent asks.
+// the standalone containers, for which the agent asks.
 func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	cluster := dockerapi.New(dockerapi.Config{
 		Store: d.shownStore, Proposer: d.cluster, Lifecycle: d.cluster, LocalNetworks: localNetworks{d},
@@ -68,8 +68,8 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	if _, err := d.selectGateway(); err != nil {
 		return nil, err
 	}
-	d.serviceless, err = containers.Open(containers.Config{
-		Dir: agent.ServicelessDir(d.path("agent")), Volumes: d.volumes, Runtime: d.containers,
+	d.standalone, err = containers.Open(containers.Config{
+		Dir: agent.StandaloneDir(d.path("agent")), Volumes: d.volumes, Runtime: d.containers,
 		Cluster: d.session, Bridges: d.bridges, Node: d.containerNode, Refresh: d.refreshContainers,
 		FailuresChanged: d.requestReport, Logger: d.cfg.Logger,
 	})
@@ -82,7 +82,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 		return nil, err
 	}
 	engine := engineapi.New(engineapi.Config{
-		Runtime: d.containers, Serviceless: d.serviceless, Tasks: d.tasks, Swarm: d.Info,
+		Runtime: d.containers, Standalone: d.standalone, Tasks: d.tasks, Swarm: d.Info,
 		Volumes: d.volumes, ClusterVolumes: cluster, Plugins: d.installed, Events: events,
 		Hostname: d.cfg.Hostname, Version: d.cfg.Version, StateDir: d.cfg.StateDir, Settings: d.cfg.Settings,
 		BuildCache: builds.Usage,
@@ -148,7 +148,7 @@ func (d *Daemon) newAgent(
 	return agent.New(agent.Config{
 		Self: self, Hostname: d.cfg.Hostname, Dir: d.path("agent"), Volumes: d.volumes,
 		ClusterVolumes: d.clusterVolumes, Suspended: suspended,
-		Runtime: d.containers, Network: syncer, Endpoints: endpoints, Serviceless: d.serviceless,
+		Runtime: d.containers, Network: syncer, Endpoints: endpoints, Standalone: d.standalone,
 		HostFiles: d.files, NameTTL: server.AnswerLifetime, Scale: d.cfg.GossipScale, Logger: d.cfg.Logger,
 		Defaults: d.defaults, EmitNetwork: d.emitNetwork, Socket: d.cfg.Socket, Door: d.newDoor(syncer),
 	})
@@ -169,7 +169,7 @@ func (d *Daemon) sources() *netview.Sources {
 		Addresses: assigned.Addresses,
 	}
 	n := d.worker()
-	if s.Alone = n == nil; n != nil {
+	if s.Standalone = n == nil; n != nil {
 		s.Prober, s.Peers = n.prober, n.peerClient
 		if n.proxy != nil {
 			s.Proxy = n.proxy

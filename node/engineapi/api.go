@@ -28,10 +28,10 @@ type Config struct {
 	Swarm func() swarm.Info
 	// Tasks returns nil on a node without tasks.
 	Tasks func() containers.Tasks
-	// Serviceless has the containers that belong to no service.
-	Serviceless *containers.Store
-	Volumes     *volume.Store
-	Plugins     *plugins.Store
+	// Standalone has the containers that belong to no service.
+	Standalone *containers.Store
+	Volumes    *volume.Store
+	Plugins    *plugins.Store
 	// ClusterVolumes has the volumes that belong to no node.
 	ClusterVolumes ClusterVolumes
 	// Hostname, Version and StateDir are for info.
@@ -59,7 +59,7 @@ type API struct {
 func New(cfg Config) *API {
 	return &API{cfg: cfg, execs: newExecs(), starts: make(chan struct{}, startsMax),
 		forwards:  make(chan struct{}, forwardsMax),
-		catalog:   containers.Catalog{Runtime: cfg.Runtime, Standalone: cfg.Serviceless, Tasks: cfg.Tasks},
+		catalog:   containers.Catalog{Runtime: cfg.Runtime, Standalone: cfg.Standalone, Tasks: cfg.Tasks},
 		followers: followers{done: map[chan struct{}]follower{}}}
 }
 

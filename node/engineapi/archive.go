@@ -36,7 +36,7 @@ func (a *API) withFiles(r *http.Request, ref string, use func(runtime.Status, ru
 	}
 	at := runtime.FilePath{Container: c.ID, Path: path}
 	if _, own := a.catalog.Record(c.ID); own && c.State != runtime.Running {
-		mounts, release, err := a.cfg.Serviceless.MountFiles(r.Context(), c.ID)
+		mounts, release, err := a.cfg.Standalone.MountFiles(r.Context(), c.ID)
 		if err != nil {
 			return err
 		}

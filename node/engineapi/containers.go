@@ -163,7 +163,7 @@ func (a *API) restarting(c runtime.Status) bool {
 	return a.catalog.Of(c).Restarting()
 }
 
-// addRestarts adds what the restart policy of a container outside services has done, and is about to do.
+// addRestarts adds what the restart policy of a standalone container has done, and is about to do.
 func (a *API) addRestarts(out *container.InspectResponse, c runtime.Status) {
 	r, _ := a.catalog.Record(c.ID)
 	out.RestartCount = r.Restarts

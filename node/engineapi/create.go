@@ -30,7 +30,7 @@ func (a *API) createContainer(w http.ResponseWriter, r *http.Request, _ map[stri
 		return err
 	}
 	warnings := append(desired.Warnings(), platformWarnings(r, image)...)
-	if warning := a.cfg.Serviceless.PortsWarning(id); warning != "" {
+	if warning := a.cfg.Standalone.PortsWarning(id); warning != "" {
 		warnings = append(warnings, warning)
 	}
 	return wire.WriteJSON(w, http.StatusCreated, container.CreateResponse{ID: id, Warnings: warnings})

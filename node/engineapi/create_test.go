@@ -212,7 +212,7 @@ func (m managers) run(ctx context.Context, task *api.Task) error {
 
 func (managers) Detach(context.Context, string) error { return nil }
 
-// withContainers returns a host that accepts containers outside services.
+// withContainers returns a host that accepts standalone containers.
 func withContainers(t *testing.T) *host {
 	h := newHost(t)
 	var store *containers.Store
@@ -232,7 +232,7 @@ func withContainers(t *testing.T) *host {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.api.cfg.Serviceless, h.api.catalog.Standalone = store, store
+	h.api.cfg.Standalone, h.api.catalog.Standalone = store, store
 	t.Cleanup(store.Close)
 	return h
 }
@@ -266,7 +266,7 @@ func (h *host) made(name string, change func(*container.CreateRequest)) string {
 	return made.ID
 }
 
-func TestInspectServiceless(t *testing.T) {
+func TestInspectStandalone(t *testing.T) {
 	h := withContainers(t)
 	h.made("box", func(r *container.CreateRequest) {
 		r.Hostname, r.Cmd, r.Labels = "own", []string{"one", "two"}, map[string]string{"team": "blue"}
@@ -300,7 +300,7 @@ func TestInspectServiceless(t *testing.T) {
 	}
 }
 
-func TestServicelessRoutes(t *testing.T) {
+func TestStandaloneRoutes(t *testing.T) {
 	h := withContainers(t)
 	h.container("aaaa", "web.1.x",
 		map[string]string{"com.docker.swarm.task.id": "x", "com.docker.swarm.service.name": "web"}, "line")

@@ -56,8 +56,8 @@ func TestMisspeltFilters(t *testing.T) {
 	}
 }
 
-// TestServicelessDetails: what docker ps and docker inspect tell only if they are asked for it.
-func TestServicelessDetails(t *testing.T) {
+// TestStandaloneDetails: what docker ps and docker inspect tell only if they are asked for it.
+func TestStandaloneDetails(t *testing.T) {
 	h := withContainers(t)
 	h.made("box", func(r *container.CreateRequest) {
 		r.ExposedPorts = network.PortSet{network.MustParsePort("81/udp"): {}}

@@ -138,7 +138,7 @@ func (a *API) configOf(c runtime.Status, spec runtime.Container, image runtime.I
 	return out
 }
 
-// hostnameOf returns the host name of a container outside services.
+// hostnameOf returns the host name of a standalone container.
 func (a *API) hostnameOf(r containers.Record) string {
 	switch {
 	case r.Request.Config.Hostname != "":

@@ -30,7 +30,7 @@ func MountAddresses(rt *wire.Router, sources func() *Sources) {
 	rt.Handle(http.MethodGet, "/shoal/addresses",
 		func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 			s := sources()
-			if s == nil || s.Alone {
+			if s == nil || s.Standalone {
 				return errNoCluster
 			}
 			if s.CatchingUp { // the objects that the node has saved are newer

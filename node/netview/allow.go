@@ -29,7 +29,7 @@ func MountAllow(rt *wire.Router, sources func() *Sources) {
 			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 				s := sources()
 				switch {
-				case s == nil || s.Alone:
+				case s == nil || s.Standalone:
 					return errNoCluster
 				case s.Manager == nil:
 					return api.Errorf(api.Unavailable, "only managers know the network policy of all services: "+

@@ -295,7 +295,7 @@ type Talks struct {
 
 // Talk is the use of a service by the tasks of another one, through one kind of address.
 type Talk struct {
-	// From is the name of the clients' service, or of a container outside services. It is "" for clients of published
+	// From is the name of the clients' service, or of a standalone container. It is "" for clients of published
 	// ports. To is the name of a service, and Via is as in Usage.
 	From    string `json:",omitempty"`
 	To, Via string

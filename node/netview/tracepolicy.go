@@ -97,7 +97,7 @@ func (s *Sources) adviceFor(from origin, p trace.Path, protocol lb.Protocol) str
 		return adviseEntry(entry)
 	case from.task == nil || d.Filter.NetworkID == "" || n != nil && n.Spec.Ingress:
 		return "this interface accepts only published ports, so publish the port or use a shared overlay network"
-	case from.task.Task.Serviceless():
+	case from.task.Task.Standalone():
 		entry.Kind = labels.PeerContainers
 		return adviseEntry(entry)
 	}

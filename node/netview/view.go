@@ -40,9 +40,9 @@ type Sources struct {
 	Membership
 	NodeID string
 	Syncer *netsync.Syncer
-	// Alone is set outside a cluster, where there is no Prober.
-	Alone  bool
-	Prober *selftest.Prober
+	// Standalone is set outside a cluster, where there is no Prober.
+	Standalone bool
+	Prober     *selftest.Prober
 	// Cluster, Networks, Services, Tasks and Nodes are the objects that the managers sent to this node.
 	Cluster  *api.Cluster
 	Networks map[string]*api.Network
@@ -261,7 +261,7 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 		rt.Handle(http.MethodGet, "/shoal/"+path,
 			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 				s := sources()
-				if s == nil || s.Alone && (path == "datapath" || path == "gossip") {
+				if s == nil || s.Standalone && (path == "datapath" || path == "gossip") {
 					return errNoCluster
 				}
 				other, err := s.targetNode(r.URL.Query())

@@ -61,7 +61,7 @@ func (c *compiler) ownerOf(t *api.Task) *api.Service {
 
 func (c *compiler) taskPolicy(l Local, sandbox vxlan.Sandbox) netpolicy.Task {
 	task := netpolicy.Task{ID: l.Task.ID, Namespace: l.Namespace}
-	if l.Task.Serviceless() {
+	if l.Task.Standalone() {
 		return task
 	}
 	s := c.ownerOf(l.Task)

@@ -355,7 +355,7 @@ func (c *compiler) hostPortForwards(l Local, p swarm.PortConfig) (out []hostfire
 // TaskName returns the task's name without its id: web.3, or web.<node> for a global service. For a container outside
 // services it is the container's own name.
 func TaskName(t *api.Task) string {
-	if t.Serviceless() {
+	if t.Standalone() {
 		return t.Name
 	}
 	if t.Slot == 0 {

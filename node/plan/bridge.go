@@ -143,7 +143,7 @@ func (s Self) routedAddrs(of []netip.Prefix) []netip.Prefix {
 	return onlyIPv4(of, netip.Prefix.Addr)
 }
 
-// containerPorts returns the port mappings of the containers outside services that run.
+// containerPorts returns the port mappings of the standalone containers that run.
 func (c *compiler) containerPorts() (out []hostfirewall.PortMapping) {
 	taken := map[hostfirewall.PortMapping]bool{} // a container that has ended may be here beside the next one
 	for _, l := range c.in.Local {

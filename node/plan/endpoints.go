@@ -176,7 +176,7 @@ func (c *compiler) claimRank(r *endpoint.Record) int {
 	return 3
 }
 
-// removeEndpoint removes an endpoint from the list of its service, or from those of containers outside services.
+// removeEndpoint removes an endpoint from the list of its service, or from those of standalone containers.
 func (u *update) removeEndpoint(s endpointAt) {
 	at := serviceOnNetwork{s.Value.ServiceID, s.attachment.NetworkID}
 	for _, lists := range []map[serviceOnNetwork][]endpointAt{u.endpoints, u.starting} {
@@ -190,7 +190,7 @@ func (u *update) removeEndpoint(s endpointAt) {
 	u.notePeer(s, false)
 }
 
-// addEndpoint adds an endpoint to the list of its service, or to those of containers outside services. It omits lost
+// addEndpoint adds an endpoint to the list of its service, or to those of standalone containers. It omits lost
 // tasks.
 func (u *update) addEndpoint(s endpointAt) {
 	at, ready := serviceOnNetwork{s.Value.ServiceID, s.attachment.NetworkID}, s.Value.State.IsBackend()

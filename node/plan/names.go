@@ -37,7 +37,7 @@ func (c *compiler) serviceNames(s *api.Service, aliases []string, networkID stri
 	return out
 }
 
-// containers returns the names of containers outside services. Each has its name and its aliases. Several containers
+// containers returns the names of standalone containers. Each has its name and its aliases. Several containers
 // may share an alias, and then the answer lists them all. A service keeps its name: a container with the same name is
 // found by its short id.
 func (c *compiler) containers(networkID string, services []*zone.Service) (out []*zone.Service) {

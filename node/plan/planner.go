@@ -179,7 +179,7 @@ type networkLists struct {
 	peers    []*vxlan.Peer   // by vxlan.ComparePeers
 	balanced []*lb.Service   // virtual IPs, or the frontends of the routing mesh; by frontend
 	services []*zone.Service // by name
-	others   []*zone.Service // containers outside services
+	others   []*zone.Service // standalone containers
 	names    []*zone.Service // services, then others
 	policy   *networkPeers   // nil until a policy needs it
 }
@@ -192,7 +192,7 @@ type update struct {
 
 // networkChange is what changes on one network.
 type networkChange struct {
-	services map[string]bool // ids of those to compile, "" for containers outside services
+	services map[string]bool // ids of those to compile, "" for standalone containers
 	peers    []peerChange    // in the order in which they happened
 	// goneBalanced and goneNamed are of services as they were before they changed or went.
 	goneBalanced []*lb.Service

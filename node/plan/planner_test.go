@@ -178,7 +178,7 @@ func drawnChange(t *rapid.T) *endpoint.Record {
 	case 0:
 		r.Value.State = endpoint.Starting
 		r.Value.Hostname = r.Value.ServiceName
-	case 1: // a container outside services
+	case 1: // a standalone container
 		r.Value.ServiceID, r.Value.ServiceName = "", ""
 	case 2:
 		r.Key, r.Value = endpoint.NodeKey, endpoint.Value{VTEP: r.Value.VTEP, Attachments: r.Value.Attachments[2:],

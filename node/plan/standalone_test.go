@@ -12,7 +12,7 @@ import (
 	"shoal/overlay/endpoint"
 )
 
-// Containers outside services are found by name, alias and id. Containers with the same name are returned together,
+// Standalone containers are found by name, alias and id. Containers with the same name are returned together,
 // and a service keeps its name when a container has the same one.
 func TestNamesOfContainersOutsideServices(t *testing.T) {
 	n := &api.Network{VNI: 4097}

@@ -211,7 +211,7 @@ func (f *Forwarder) checkRestart(ctx context.Context, v *store.View, ref string)
 	} else if found, err := locate(v, ref); err == nil {
 		t = found
 	}
-	if t == nil || t.Serviceless() {
+	if t == nil || t.Standalone() {
 		return nil
 	}
 	s := v.Service(t.ServiceID)

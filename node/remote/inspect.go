@@ -21,7 +21,7 @@ const inspectContainer = "GET containers/json"
 // both.
 func taskByID(v *store.View, ref string) *api.Task {
 	t, err := locate(v, ref)
-	if err != nil || t.Serviceless() || !strings.HasPrefix(t.ID, ref) || strings.HasPrefix(containerID(t), ref) {
+	if err != nil || t.Standalone() || !strings.HasPrefix(t.ID, ref) || strings.HasPrefix(containerID(t), ref) {
 		return nil
 	}
 	return t

@@ -16,14 +16,14 @@ import (
 // such as web.3. The beginning of an id is enough if it is the only one. For a global service the name ends with the
 // node's id or host name. Of the tasks of one name the one that runs counts, or else the newest.
 //
-// Nodes choose the ids and names of containers outside services, and their own host names. No node must get requests by
+// Nodes choose the ids and names of standalone containers, and their own host names. No node must get requests by
 // that which are meant for another one: a service's task comes first, and what two nodes claim is refused. So this is
 // stricter than engineapi.Find, which knows the containers of its own node, and than netview, which only explains.
 func locate(v *store.View, ref string) (*api.Task, error) {
 	ref = strings.TrimPrefix(ref, "/")
 	var exact, named, begin []*api.Task
 	for _, t := range v.Tasks() {
-		id, service := containerID(t), !t.Serviceless()
+		id, service := containerID(t), !t.Standalone()
 		switch {
 		case id == "" || ref == "":
 		case service && (id == ref || t.ID == ref || plan.TaskName(t)+"."+t.ID == ref):
@@ -83,9 +83,9 @@ var idPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 func containerID(t *api.Task) string {
 	attached := t.Spec.NetworkAttachmentSpec
 	switch {
-	case t.Serviceless() && attached != nil && idPattern.MatchString(attached.ContainerID):
+	case t.Standalone() && attached != nil && idPattern.MatchString(attached.ContainerID):
 		return attached.ContainerID
-	case !t.Serviceless() && t.Status.ContainerStatus != nil:
+	case !t.Standalone() && t.Status.ContainerStatus != nil:
 		return api.ContainerID(t.ID)
 	}
 	return ""
@@ -96,7 +96,7 @@ func isNamed(v *store.View, t *api.Task, ref string) bool {
 		return true
 	}
 	host, service := strings.CutPrefix(ref, t.ServiceName+".")
-	if !service || t.Slot != 0 || t.Serviceless() {
+	if !service || t.Slot != 0 || t.Standalone() {
 		return false
 	}
 	n := v.Node(t.NodeID)
@@ -108,7 +108,7 @@ func isNamed(v *store.View, t *api.Task, ref string) bool {
 func preferred(v *store.View, ref string, tasks []*api.Task) (*api.Task, error) {
 	first := slices.MinFunc(tasks, compare)
 	for _, t := range tasks {
-		same := t.Serviceless() == first.Serviceless() && (t.Serviceless() || t.Slot == 0 && runs(t) == runs(first))
+		same := t.Standalone() == first.Standalone() && (t.Standalone() || t.Slot == 0 && runs(t) == runs(first))
 		if t.NodeID != first.NodeID && same {
 			return nil, api.Errorf(api.Invalid,
 				"container %s exists on several nodes, including %s and %s: use the container ID",
@@ -126,7 +126,7 @@ func compare(a, b *api.Task) int {
 		}
 		return 1
 	}
-	return cmp.Or(rank(!a.Serviceless())-rank(!b.Serviceless()), rank(runs(a))-rank(runs(b)),
+	return cmp.Or(rank(!a.Standalone())-rank(!b.Standalone()), rank(runs(a))-rank(runs(b)),
 		b.CreatedAt.Compare(a.CreatedAt))
 }
 

@@ -94,7 +94,7 @@ func (f *Forwarder) serveNode(w http.ResponseWriter, r *http.Request, node, rout
 // serviceOfContainer returns the service that owns a container of the node, or nil.
 func serviceOfContainer(v *store.View, node, id string) *api.Service {
 	for _, t := range v.TasksByNode(node) {
-		if !t.Serviceless() && api.ContainerID(t.ID) == id {
+		if !t.Standalone() && api.ContainerID(t.ID) == id {
 			return v.Service(t.ServiceID)
 		}
 	}
