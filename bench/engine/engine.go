@@ -85,7 +85,7 @@ func (b *bench) addEngine(name, daemon, helperPattern string) (*engine, error) {
 	// The labs are not connected to each other, so they can use the same subnet.
 	e := &engine{name: name, cgroup: group, cli: b.cli, config: lab.Config{
 		Hosts: 1, Dir: filepath.Join(b.dir, id), Prefix: b.prefix + id, Subnet: b.subnet, NoCluster: true,
-		Containerd: bin, Cgroup: string(group), RuntimeTmpfs: true, Patience: b.patience,
+		Containerd: bin, Cgroup: string(group), RuntimeTmpfs: true, Timeout: b.timeout,
 	}}
 	b.engines = append(b.engines, e)
 	return e, nil

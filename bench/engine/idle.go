@@ -32,7 +32,7 @@ func (b *bench) measureIdleContainers(ctx context.Context) error {
 		what := fmt.Sprintf("%d containers", n)
 		progress("idle, " + what)
 		err := b.concurrently(ctx, func(e *engine, ctx context.Context) error {
-			ctx, cancel := context.WithTimeout(ctx, b.patience)
+			ctx, cancel := context.WithTimeout(ctx, b.timeout)
 			defer cancel()
 			return e.startContainers(ctx, n-running)
 		})
@@ -80,7 +80,7 @@ func (b *bench) measureIdleSwarm(ctx context.Context) error {
 		what := fmt.Sprintf("swarm with %d tasks", n)
 		progress("idle, " + what)
 		err := b.concurrently(ctx, func(e *engine, ctx context.Context) error {
-			return e.scaleService(ctx, running, n, b.patience)
+			return e.scaleService(ctx, running, n, b.timeout)
 		})
 		if err != nil {
 			return err
@@ -96,7 +96,7 @@ func (b *bench) measureIdleSwarm(ctx context.Context) error {
 }
 
 // scaleService creates or scales the service, and waits until its tasks run.
-func (e *engine) scaleService(ctx context.Context, from, to int, patience time.Duration) error {
+func (e *engine) scaleService(ctx context.Context, from, to int, timeout time.Duration) error {
 	const service = "idle"
 	if from == to {
 		return nil
@@ -109,7 +109,7 @@ func (e *engine) scaleService(ctx context.Context, from, to int, patience time.D
 	if err := e.docker(ctx, args...); err != nil {
 		return err
 	}
-	return lab.WaitFor(ctx, patience, "the tasks", func(ctx context.Context) error {
+	return lab.WaitFor(ctx, timeout, "the tasks", func(ctx context.Context) error {
 		if err := wait.Sleep(ctx, taskPollInterval); err != nil {
 			return err
 		}

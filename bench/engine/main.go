@@ -43,7 +43,7 @@ type options struct {
 	runs, rounds        int
 	imageMB, logMB      int
 	settle, window      time.Duration
-	patience            time.Duration
+	timeout             time.Duration
 }
 
 // build is a shoald to measure.
@@ -85,7 +85,7 @@ func parseFlags(args []string) (o options, err error) {
 	f.DurationVar(&o.settle, "settle", 3*time.Second, "pause between the last container start and an idle window")
 	// A shim collects its garbage every 30 seconds, so a shorter window would miss that work at random.
 	f.DurationVar(&o.window, "window", 30*time.Second, "duration of each idle measurement")
-	f.DurationVar(&o.patience, "patience", 10*time.Minute, "timeout for starting the engines or the containers")
+	f.DurationVar(&o.timeout, "patience", 10*time.Minute, "timeout for starting the engines or the containers")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}

@@ -65,7 +65,7 @@ func main() {
 }
 
 func run(ctx context.Context) (err error) {
-	b := bench{config: lab.Config{Hosts: 4, Router: true, Prefix: "vrrpbench", Patience: waitTimeout}}
+	b := bench{config: lab.Config{Hosts: 4, Router: true, Prefix: "vrrpbench", Timeout: waitTimeout}}
 	flag.StringVar(&b.config.Dir, "dir", "/run/shoal-vrrpbench", "the lab's directory")
 	flag.StringVar(&b.config.Subnet, "subnet", "10.97.8.0/24", "an unused /24 for the lab")
 	flag.StringVar(&b.config.Shoald, "shoald", "bin/shoald", "the daemon")

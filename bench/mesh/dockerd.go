@@ -49,7 +49,7 @@ func startDockerd(s *site, o options, namespace, hostname string, last int) (*do
 	}
 	d.sandboxes = fmt.Sprintf("/proc/%d/root/run/docker/netns", pid)
 	d.log = s.processes[len(s.processes)-1].errors
-	if err := lab.WaitFor(s.ctx, o.patience, nameDockerd, func(ctx context.Context) error {
+	if err := lab.WaitFor(s.ctx, o.timeout, nameDockerd, func(ctx context.Context) error {
 		return d.Call(ctx, http.MethodGet, "/_ping", nil, nil)
 	}); err != nil {
 		return nil, fmt.Errorf("%w: %s", err, d.log)

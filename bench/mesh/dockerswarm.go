@@ -86,7 +86,7 @@ func (w *dockerSwarm) deploy(o options) error {
 	}
 	for _, one := range services {
 		var at string
-		if err := lab.WaitFor(ctx, o.patience, "Docker's task of "+one.name, func(ctx context.Context) error {
+		if err := lab.WaitFor(ctx, o.timeout, "Docker's task of "+one.name, func(ctx context.Context) error {
 			tasks, err := lab.Running(ctx, manager, one.name, 1)
 			if err != nil {
 				_ = wait.Sleep(ctx, taskPollPause) // WaitFor notices when the context ends

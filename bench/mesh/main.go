@@ -42,7 +42,7 @@ type options struct {
 	slice           time.Duration
 	only, focus     string
 	hold, profile   bool
-	patience        time.Duration
+	timeout         time.Duration
 	balancer        string
 	shoald, dockerd string
 }
@@ -82,7 +82,7 @@ func flags() options {
 		"reconstruction against a real Docker swarm) or swarm (the same, and Shoal without eBPF)")
 	flag.BoolVar(&o.hold, "hold", false, "build everything, measure nothing, and wait for an interrupt: to look around")
 	flag.BoolVar(&o.profile, "profile", false, "print where the time of a request goes, by perf, instead of measuring")
-	flag.DurationVar(&o.patience, "patience", time.Minute, "how long the hosts of Shoal may take to come up")
+	flag.DurationVar(&o.timeout, "patience", time.Minute, "how long the hosts of Shoal may take to come up")
 	flag.StringVar(&o.balancer, "balancer", "nft", "what Shoal without eBPF balances with: ipvs or nft")
 	flag.Parse()
 	if *short {

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 // the server on the other host at the task's own address.
 func TestDockerSwarm(t *testing.T) {
 	labtest.Features(t)
-	o := options{bin: filepath.Dir(labtest.Program(t, "whoami.tar")), patience: labtest.Within(time.Minute),
+	o := options{bin: filepath.Dir(labtest.Program(t, "whoami.tar")), timeout: labtest.Within(time.Minute),
 		dockerd: filepath.Join(labtest.Cache(t), "docker", "20.10")}
 	need.Feature(t, "dockerd", findDockerd(o.dockerd))
 	ctx := t.Context()
@@ -56,7 +56,7 @@ func TestDockerSwarm(t *testing.T) {
 		t.Fatal(err)
 	}
 	own := netip.AddrPortFrom(tasks[0].NetworksAttachments[0].Addresses[0].Addr(), portServer)
-	if err := far.client.listening(ctx, own, false, o.patience); err != nil {
+	if err := far.client.listening(ctx, own, false, o.timeout); err != nil {
 		t.Error(err)
 	}
 }

@@ -213,8 +213,8 @@ func processes(file string, match func(text string) bool) ([]int, error) {
 }
 
 // listening waits until a port answers a client.
-func (a *agent) listening(ctx context.Context, at netip.AddrPort, udp bool, patience time.Duration) error {
-	for end := time.Now().Add(patience); ; {
+func (a *agent) listening(ctx context.Context, at netip.AddrPort, udp bool, timeout time.Duration) error {
+	for end := time.Now().Add(timeout); ; {
 		_, err := a.do(ctx, load.Job{Kind: load.Ask, Target: at, UDP: udp, Conns: 1, Length: time.Millisecond})
 		if err == nil || ctx.Err() != nil {
 			return ctx.Err()

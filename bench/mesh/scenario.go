@@ -96,7 +96,7 @@ func build(ctx context.Context, o options) ([]scenario, func() error, error) {
 	if err != nil {
 		return nil, down, err
 	}
-	return scenarios, down, r.answering(scenarios, o.patience)
+	return scenarios, down, r.answering(scenarios, o.timeout)
 }
 
 // peersUp builds the setups with which Shoal is compared.
@@ -202,11 +202,11 @@ func hasModule(name, file string) bool {
 }
 
 // answering waits until every contender answers.
-func (r *rig) answering(scenarios []scenario, patience time.Duration) error {
+func (r *rig) answering(scenarios []scenario, timeout time.Duration) error {
 	for _, s := range scenarios {
 		for _, c := range s.contenders {
 			began := time.Now()
-			if err := c.client.listening(r.site.ctx, c.target, s.udp, patience/3); err != nil {
+			if err := c.client.listening(r.site.ctx, c.target, s.udp, timeout/3); err != nil {
 				return fmt.Errorf("%s, %s: %w", s.Name, c.Name, err)
 			}
 			if took := time.Since(began); took > time.Second {

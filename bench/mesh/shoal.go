@@ -98,7 +98,7 @@ func shoalUp(s *site, o options, c cluster) (*shoal, error) {
 		}
 	}
 	l, err := lab.New(lab.Config{
-		Hosts: 2, Dir: c.dir, Prefix: c.prefix, Subnet: c.subnet, Patience: o.patience,
+		Hosts: 2, Dir: c.dir, Prefix: c.prefix, Subnet: c.subnet, Timeout: o.timeout,
 		Shoald: o.shoald, Images: []string{filepath.Join(o.bin, "whoami.tar")},
 		DaemonFlags: daemonFlags(o, c),
 	})
@@ -119,14 +119,14 @@ func daemonFlags(o options, c cluster) []string {
 	if !slices.Contains(list, "--balancer") {
 		list = append(list, "--balancer", o.balancer)
 	}
-	if o.patience > time.Minute {
+	if o.timeout > time.Minute {
 		list = append(list, "--gossip-scale", "5", "--raft-election-timeout", "5s")
 	}
 	return list
 }
 
 func (h *shoal) fill(o options) error {
-	s, patience := h.site, o.patience
+	s, timeout := h.site, o.timeout
 	s.namespace(h.outside())
 	s.bridges(filepath.Join(netnsDir, h.prefix+"-lan"))
 	s.run("ip", "-n", h.prefix+"-lan", "link", "add", "out", "type", "veth", "peer", "name", "eth0", "netns",
@@ -161,7 +161,7 @@ func (h *shoal) fill(o options) error {
 		}
 	}
 	for _, one := range services {
-		if err := h.occupy(one, patience); err != nil {
+		if err := h.occupy(one, timeout); err != nil {
 			return err
 		}
 	}
@@ -171,14 +171,14 @@ func (h *shoal) fill(o options) error {
 		}
 	}
 	if h.name == ebpfCluster.name && variants {
-		return errors.Join(h.tune(), h.awaitDirect(patience))
+		return errors.Join(h.tune(), h.awaitDirect(timeout))
 	}
 	return h.tune()
 }
 
 // awaitDirect waits until the first host allows direct return, if its data path has that.
-func (h *shoal) awaitDirect(patience time.Duration) error {
-	return lab.WaitFor(h.site.ctx, patience, "direct return", func(ctx context.Context) error {
+func (h *shoal) awaitDirect(timeout time.Duration) error {
+	return lab.WaitFor(h.site.ctx, timeout, "direct return", func(ctx context.Context) error {
 		var path netview.DataPath
 		err := h.lab.Hosts()[0].Call(ctx, http.MethodGet, "/shoal/datapath", nil, &path)
 		if err == nil && path.Driver == "ebpf" && len(path.DirectNodes) == 0 {
@@ -231,8 +231,8 @@ func (one service) spec() swarm.ServiceSpec {
 }
 
 // task waits for a service's task, and for its namespace.
-func (h *shoal) task(one service, patience time.Duration) (task swarm.Task, namespace string, err error) {
-	err = lab.WaitFor(h.site.ctx, patience, "the task of "+one.name, func(ctx context.Context) error {
+func (h *shoal) task(one service, timeout time.Duration) (task swarm.Task, namespace string, err error) {
+	err = lab.WaitFor(h.site.ctx, timeout, "the task of "+one.name, func(ctx context.Context) error {
 		tasks, err := lab.Running(ctx, h.lab, one.name, 1)
 		if err != nil {
 			return err
@@ -246,8 +246,8 @@ func (h *shoal) task(one service, patience time.Duration) (task swarm.Task, name
 }
 
 // occupy starts the server or client in the namespace of a service's task.
-func (h *shoal) occupy(one service, patience time.Duration) error {
-	_, at, err := h.task(one, patience)
+func (h *shoal) occupy(one service, timeout time.Duration) error {
+	_, at, err := h.task(one, timeout)
 	if err != nil {
 		return err
 	}

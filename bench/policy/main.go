@@ -44,7 +44,7 @@ func main() {
 
 func run(ctx context.Context) (err error) {
 	var b bench
-	config := lab.Config{Hosts: 3, Prefix: "allow", Patience: waitTimeout}
+	config := lab.Config{Hosts: 3, Prefix: "allow", Timeout: waitTimeout}
 	flag.StringVar(&config.Dir, "dir", "/run/shoal-allow", "the lab's directory")
 	flag.StringVar(&config.Subnet, "subnet", "10.80.0.0/24", "an unused /24 for the lab")
 	flag.StringVar(&config.Shoald, "shoald", "bin/shoald", "the daemon")

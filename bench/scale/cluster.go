@@ -21,13 +21,13 @@ import (
 
 // clusterOptions are the flags of the command cluster.
 type clusterOptions struct {
-	nodes          []int
-	shoald, steps  string
-	profile        string
-	tasks          uint64
-	gossipUpTo     int
-	gossipScale    float64
-	rest, patience time.Duration
+	nodes         []int
+	shoald, steps string
+	profile       string
+	tasks         uint64
+	gossipUpTo    int
+	gossipScale   float64
+	rest, timeout time.Duration
 }
 
 // steps are what the command cluster can measure once all nodes have joined.
@@ -48,7 +48,7 @@ func parseCluster(args []string) (o clusterOptions, err error) {
 	flags.IntVar(&o.gossipUpTo, "gossip", 100, "the largest cluster whose workers gossip")
 	flags.Float64Var(&o.gossipScale, "gossip-scale", 4, "multiplies the times of gossip where workers take part")
 	flags.DurationVar(&o.rest, "rest", 10*time.Second, "how long to measure a cluster at rest")
-	flags.DurationVar(&o.patience, "patience", 3*time.Minute, "how long to wait for a cluster")
+	flags.DurationVar(&o.timeout, "patience", 3*time.Minute, "how long to wait for a cluster")
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
@@ -137,11 +137,11 @@ func measureCluster(ctx context.Context, o clusterOptions, size int) (err error)
 	return nil
 }
 
-// until waits for a condition, for at most the patience.
+// until waits for a condition, for at most the timeout.
 func (c *cluster) until(ctx context.Context, what string, holds func() bool) error {
-	for end := time.Now().Add(c.patience); !holds(); {
+	for end := time.Now().Add(c.timeout); !holds(); {
 		if time.Now().After(end) {
-			return fmt.Errorf("not within %s: %s", c.patience, what)
+			return fmt.Errorf("not within %s: %s", c.timeout, what)
 		}
 		if err := wait.Sleep(ctx, 50*time.Millisecond+time.Duration(c.size)*100*time.Microsecond); err != nil {
 			return err

@@ -34,8 +34,8 @@ const (
 	owners = 100
 	// tasksEach is the number of tasks of each service.
 	tasksEach = 5
-	// patience bounds the wait for one change, and the time for the changes of one kind.
-	patience, enough = 5 * time.Minute, 30 * time.Second
+	// timeout bounds the wait for one change, and the time for the changes of one kind.
+	timeout, enough = 5 * time.Minute, 30 * time.Second
 )
 
 // addUnderlay makes the link with the node's own address.
@@ -283,7 +283,7 @@ func (s *site) process(ctx context.Context, m machine, f func() error) (err erro
 
 // await waits until the kernel follows the table as it is now, and returns when it was changed last.
 func (s *site) await(ctx context.Context) (time.Time, error) {
-	want, late := s.table.View().Version(), time.After(patience)
+	want, late := s.table.View().Version(), time.After(timeout)
 	for {
 		select {
 		case got := <-s.applied:

@@ -84,7 +84,7 @@ func (c *cluster) changeEndpoints(ctx context.Context) error {
 	if c.size > c.gossipUpTo || c.size == lab.Managers {
 		return errors.New("it needs workers that gossip: see -nodes and -gossip")
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.patience)
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	const changes = 100
 	arrived, confirmed := make([]time.Duration, changes), make([]time.Duration, changes)

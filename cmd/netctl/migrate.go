@@ -113,7 +113,7 @@ func (o *migration) run(ctx context.Context, docker command.Cli) error {
 	case staying != "" && len(o.Names) > 0:
 		return fmt.Errorf("nothing was moved, because these services cannot be moved: %s", staying)
 	}
-	means := migrate.Means{Dockerd: dockerd, Shoal: docker.Client(), NodeSocket: o.nodeDockerd, Patience: o.wait,
+	means := migrate.Means{Dockerd: dockerd, Shoal: docker.Client(), NodeSocket: o.nodeDockerd, Timeout: o.wait,
 		Login: func(image string) (string, error) { return loginFor(docker, image) }}
 	if means.NodeSocket == "" {
 		means.NodeSocket = strings.TrimPrefix(dockerd.DaemonHost(), "unix://")

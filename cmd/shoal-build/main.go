@@ -22,8 +22,8 @@ import (
 	"shoal/node/builder/protocol"
 )
 
-// endPatience is how long builds may take to end before the program exits without them.
-const endPatience = 10 * time.Second
+// endTimeout is how long builds may take to end before the program exits without them.
+const endTimeout = 10 * time.Second
 
 func main() {
 	if input, err := os.Stdin.Stat(); len(os.Args) > 1 || err != nil || input.Mode()&fs.ModeNamedPipe == 0 {
@@ -67,7 +67,7 @@ func run() error {
 		stop()
 	}()
 	context.AfterFunc(ctx, func() {
-		time.Sleep(endPatience)
+		time.Sleep(endTimeout)
 		fmt.Fprintln(os.Stderr, "timed out waiting for builds to finish")
 		os.Exit(1)
 	})
@@ -83,7 +83,7 @@ func run() error {
 	return serve(ctx, start)
 }
 
-// lockDir waits for the shoal-build of an earlier shoald, which ends within endPatience.
+// lockDir waits for the shoal-build of an earlier shoald, which ends within endTimeout.
 func lockDir(path string) (*os.File, error) {
 	dir, err := os.Open(path)
 	if err != nil {

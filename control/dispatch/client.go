@@ -247,11 +247,11 @@ func (c *Client) readPieces(stream *rpc.Stream, whole *api.Assignment) error {
 	return nil
 }
 
-// leaderPatience bounds how long a request looks for the leader. With the last attempt, and the question who is
+// leaderTimeout bounds how long a request looks for the leader. With the last attempt, and the question who is
 // missing, a user reads the reason after about as long as for a write (control/manager).
-const leaderPatience = 4 * time.Second
+const leaderTimeout = 4 * time.Second
 
-// Attach calls Dispatcher.Attach on the leader. If no leader is found within leaderPatience, the error says why.
+// Attach calls Dispatcher.Attach on the leader. If no leader is found within leaderTimeout, the error says why.
 func (c *Client) Attach(ctx context.Context, r api.AttachRequest) (reply api.AttachReply, err error) {
 	err = c.callLeader(ctx, attachPath, r, &reply)
 	return reply, err
@@ -266,7 +266,7 @@ func (c *Client) Detach(ctx context.Context, taskID string) error {
 // twice, so it must be safe to repeat.
 func (c *Client) callLeader(ctx context.Context, path string, in, out any) error {
 	answered, err := c.RPC.AskLeader(ctx, rpc.LeaderRequest{
-		Managers: c.Managers, Path: path, In: in, Out: out, Patience: leaderPatience,
+		Managers: c.Managers, Path: path, In: in, Out: out, Timeout: leaderTimeout,
 		// Errors of the way to the manager wrap an api.Error, so errors.As would take them for its answer.
 		Again: func(err error) bool { _, refused := any(err).(*api.Error); return !refused },
 	})
@@ -284,5 +284,5 @@ func (c *Client) noLeader(ctx context.Context, last error) error {
 		}
 	}
 	return api.Errorf(api.Unavailable, "could not reach the leader through any manager within %s: %w",
-		leaderPatience, last)
+		leaderTimeout, last)
 }

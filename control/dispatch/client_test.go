@@ -237,7 +237,7 @@ func TestAttachWithoutLeader(t *testing.T) {
 		Managers: func() []string { return []string{addr} },
 	}
 	defer client.RPC.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 4*leaderPatience)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*leaderTimeout)
 	defer cancel()
 	if _, err := client.Attach(ctx, ask("", "host")); api.KindOf(err) != api.Unavailable ||
 		!strings.Contains(err.Error(), "could not reach the leader through any manager") || ctx.Err() != nil {

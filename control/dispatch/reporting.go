@@ -170,8 +170,8 @@ func (c *Client) newReport(source Source) api.Report {
 	return r
 }
 
-func (c *Client) call(ctx context.Context, by *rpc.Client, patience time.Duration, addr string, r api.Report) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (c *Client) call(ctx context.Context, by *rpc.Client, timeout time.Duration, addr string, r api.Report) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	r.Sent = time.Now().UTC()
 	return by.Call(ctx, addr, "POST", reportPath, r, nil)

@@ -103,7 +103,7 @@ func askLeader(ctx context.Context, client *rpc.Client, managers []string, path 
 	began := time.Now()
 	answered, err := client.AskLeader(ctx, rpc.LeaderRequest{
 		Managers: func() []string { return managers }, Path: path, In: in, Out: out,
-		Patience: joinTimeout, Attempt: callTimeout, Again: tryAgain(),
+		Timeout: joinTimeout, Attempt: callTimeout, Again: tryAgain(),
 	})
 	if answered {
 		return err

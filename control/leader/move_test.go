@@ -150,12 +150,12 @@ func TestADrainOfTheOnlyNodeEnds(t *testing.T) {
 	id := m.create(replicatedSpec("web", 8))
 	m.settle(time.Minute)
 	m.setAvailability("n1", swarm.NodeAvailabilityDrain)
-	m.settle(orchestrate.RoomPatience - time.Second)
+	m.settle(orchestrate.RoomTimeout - time.Second)
 	m.mustRun(id, 8)
 	if got := m.waitsFor(m.running(id)[0]); !strings.Contains(got, "1 node not available") {
 		t.Errorf("it %s", got)
 	}
-	m.settle(orchestrate.RoomPatience)
+	m.settle(orchestrate.RoomTimeout)
 	m.mustRun(id, 0)
 	m.setAvailability("n1", swarm.NodeAvailabilityActive)
 	m.settle(time.Second)

@@ -101,8 +101,8 @@ func (s *reconciler) logPending(d *plannedView) {
 	if c == nil {
 		return
 	}
-	warn := func(logged *time.Time, since time.Time, patience time.Duration, nodes []string, text string, args ...any) {
-		if len(nodes) > 0 && !since.Equal(*logged) && !s.now.Before(since.Add(patience)) {
+	warn := func(logged *time.Time, since time.Time, timeout time.Duration, nodes []string, text string, args ...any) {
+		if len(nodes) > 0 && !since.Equal(*logged) && !s.now.Before(since.Add(timeout)) {
 			*logged = since
 			s.Logger.Warn(text, append(args, "since", since, "nodes", nodes)...)
 		}

@@ -16,8 +16,8 @@ import (
 // Bounds of a proposal that must first find the leader. An election takes well under a second, so the caller waits
 // instead of getting an error.
 const (
-	leaderPatience = 5 * time.Second
-	forwardPause   = 20 * time.Millisecond
+	leaderTimeout = 5 * time.Second
+	forwardPause  = 20 * time.Millisecond
 	// appliedWait bounds how long a manager waits until its own store holds what the leader has committed.
 	appliedWait = 5 * time.Second
 	// proposalTime is how long another manager may take to send its operations, and proposalMax how many bytes they
@@ -60,8 +60,8 @@ func (m *Manager) Restore(ctx context.Context, ops []api.Op) error {
 
 func (m *Manager) propose(ctx context.Context, p proposal) error {
 	p.Author = access.AuthorOf(ctx)
-	patience := time.NewTimer(leaderPatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(leaderTimeout)
+	defer timeout.Stop()
 	for {
 		index, err := m.proposeOnce(ctx, p)
 		if err == nil {
@@ -72,7 +72,7 @@ func (m *Manager) propose(ctx context.Context, p proposal) error {
 		}
 		select {
 		case <-time.After(forwardPause):
-		case <-patience.C:
+		case <-timeout.C:
 			return err
 		case <-ctx.Done():
 			return err

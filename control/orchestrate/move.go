@@ -17,11 +17,11 @@ const (
 	// MovesAtOnce is how many tasks of a service leave drained nodes at a time, unless its updates take more. It is
 	// also how many tasks are on their way to one node for rebalancing.
 	MovesAtOnce = 3
-	// RoomPatience is how long a task stays on a drained node while no node has room for its successor. Then it stops,
+	// RoomTimeout is how long a task stays on a drained node while no node has room for its successor. Then it stops,
 	// as in Docker: a drain of the only node that fits must end too.
-	RoomPatience = 30 * time.Second
-	// movePatience is how long a successor may take to run if the task that it replaces may as well stay.
-	movePatience = 10 * time.Minute
+	RoomTimeout = 30 * time.Second
+	// moveTimeout is how long a successor may take to run if the task that it replaces may as well stay.
+	moveTimeout = 10 * time.Minute
 	// moveMonitorMax bounds how long a task waits for the monitoring of its successor.
 	moveMonitorMax = time.Minute
 	// movePause is the least time between a successor's failure and the next one.
@@ -48,8 +48,8 @@ func PlanMoves(now time.Time, v View, s *api.Service, newID func() string) Plan 
 			waiting = append(waiting, slot)
 		case assigned(next):
 			free--
-		case now.Before(api.Deadline(now, next.CreatedAt, RoomPatience)):
-			p.WakeAt(next.CreatedAt.Add(RoomPatience))
+		case now.Before(api.Deadline(now, next.CreatedAt, RoomTimeout)):
+			p.WakeAt(next.CreatedAt.Add(RoomTimeout))
 			if next.Status.Err == "" { // the scheduler has not seen it yet
 				free--
 			}
@@ -88,7 +88,7 @@ func cancelMove(p *Plan, now time.Time, old, next *api.Task) {
 	if next == nil || next.Move.Replaces != old.ID || next.Status.State == swarm.TaskStateRunning {
 		return
 	}
-	due := api.Deadline(now, next.CreatedAt, movePatience)
+	due := api.Deadline(now, next.CreatedAt, moveTimeout)
 	if now.Before(due) && (assigned(next) || next.Status.Err == "") {
 		p.WakeAt(due)
 	} else {
@@ -186,7 +186,7 @@ func LeavesAfter(v View, s *api.Service, t *api.Task, slots []*Slot) string {
 		return "stays running until its replacement is created: only a few tasks of a service move at a time"
 	case !assigned(next):
 		return fmt.Sprintf("stays running for up to %s until its replacement is scheduled: %s",
-			RoomPatience, cmp.Or(next.Status.Err, "the replacement was just created"))
+			RoomTimeout, cmp.Or(next.Status.Err, "the replacement was just created"))
 	}
 	text := "stays running until its replacement starts"
 	if next.Status.State == swarm.TaskStateRunning {

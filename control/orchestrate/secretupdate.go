@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	// patience is how long a service of another stack keeps the earlier content, so that all secrets and configs of a
+	// timeout is how long a service of another stack keeps the earlier content, so that all secrets and configs of a
 	// deployment reach the service together.
-	patience = 10 * time.Second
-	// stackPatience is the same for a service of the stack that the secret or config belongs to. `docker stack deploy`
+	timeout = 10 * time.Second
+	// stackTimeout is the same for a service of the stack that the secret or config belongs to. `docker stack deploy`
 	// updates such a service itself, and fails if somebody else changes it meanwhile.
-	stackPatience = 5 * time.Minute
+	stackTimeout = 5 * time.Minute
 )
 
 // FileView is the state that PlanSecrets reads. A missing object is nil.
@@ -38,7 +38,7 @@ func PlanSecrets(now time.Time, v FileView, s *api.Service) (p Plan) {
 	for _, ref := range api.FileRefs(s.Spec.TaskTemplate.ContainerSpec) {
 		if current := successor(v, s, ref); current != nil {
 			newer[ref.ID] = current.ObjectID()
-			due = Earlier(due, api.Deadline(now, current.ObjectMeta().UpdatedAt, patienceOf(s, current)))
+			due = Earlier(due, api.Deadline(now, current.ObjectMeta().UpdatedAt, timeoutOf(s, current)))
 		}
 	}
 	switch {
@@ -73,9 +73,9 @@ func successor(v FileView, s *api.Service, ref api.FileRef) api.FileObject {
 	return current
 }
 
-func patienceOf(s *api.Service, file api.FileObject) time.Duration {
+func timeoutOf(s *api.Service, file api.FileObject) time.Duration {
 	if stack := file.Content().Labels[api.LabelStack]; stack != "" && stack == s.Spec.Labels[api.LabelStack] {
-		return stackPatience
+		return stackTimeout
 	}
-	return patience
+	return timeout
 }

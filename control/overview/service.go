@@ -177,7 +177,7 @@ func (c *survey) scaling() {
 func (c *survey) noStandby() {
 	if !c.s.Asleep() || len(c.Problems) > 0 || slices.ContainsFunc(c.tasks, func(t *api.Task) bool {
 		return t.ShouldRun() && t.Alive() && api.Rank(t.Status.State) >= api.Rank(swarm.TaskStateReady)
-	}) || !c.passed(c.s.UpdatedAt.Add(startPatience)) {
+	}) || !c.passed(c.s.UpdatedAt.Add(startTimeout)) {
 		return
 	}
 	p := Problem{Severity: Notice, Kind: KindCrashing, Since: c.now, Title: c.name + " cannot scale up from zero yet",

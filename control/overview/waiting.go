@@ -16,10 +16,10 @@ import (
 
 // How long a task may wait until that is a problem. In a normal deploy each of these waits is shorter.
 const (
-	nodePatience       = 3 * time.Second
-	dependencyPatience = 10 * time.Second
-	addressPatience    = 30 * time.Second
-	startPatience      = 30 * time.Second
+	nodeTimeout       = 3 * time.Second
+	dependencyTimeout = 10 * time.Second
+	addressTimeout    = 30 * time.Second
+	startTimeout      = 30 * time.Second
 	// startLimit is how long after the start period of its health check a slow start becomes an error.
 	startLimit = 10 * time.Minute
 )
@@ -32,9 +32,9 @@ type queue struct {
 	since time.Time
 }
 
-// enqueue adds the task if it has waited for longer than patience.
-func (c *survey) enqueue(q *queue, t *api.Task, since time.Time, patience time.Duration) {
-	if !c.passed(since.Add(patience)) {
+// enqueue adds the task if it has waited for longer than timeout.
+func (c *survey) enqueue(q *queue, t *api.Task, since time.Time, timeout time.Duration) {
+	if !c.passed(since.Add(timeout)) {
 		return
 	}
 	if q.count++; q.first == nil || since.Before(q.since) {
@@ -57,9 +57,9 @@ func (c *survey) waiting(slots []*orchestrate.Slot) {
 		case !t.ShouldRun() || t.Status.Err == "" || api.Rank(t.Status.State) > api.Rank(swarm.TaskStatePending):
 		case c.s.PerNode() && !orchestrate.Available(c.view.Node(t.NodeID)), awaitsRoom(t, stopping):
 		case t.Status.State == swarm.TaskStatePending:
-			c.enqueue(&node, t, t.CreatedAt, nodePatience)
+			c.enqueue(&node, t, t.CreatedAt, nodeTimeout)
 		default:
-			c.enqueue(&address, t, t.CreatedAt, addressPatience)
+			c.enqueue(&address, t, t.CreatedAt, addressTimeout)
 		}
 	}
 	awaited := c.awaited()
@@ -68,10 +68,10 @@ func (c *survey) waiting(slots []*orchestrate.Slot) {
 		case !t.ShouldRun() || api.Rank(t.Status.State) >= api.Rank(swarm.TaskStateRunning):
 		case api.Rank(t.Status.State) < api.Rank(swarm.TaskStateAssigned):
 		case t.DesiredState == swarm.TaskStateReady && awaited != "":
-			c.enqueue(&dependency, t, t.CreatedAt, dependencyPatience)
+			c.enqueue(&dependency, t, t.CreatedAt, dependencyTimeout)
 		case t.Status.State == swarm.TaskStateReady: // it waits for its predecessor to stop, or for a restart delay
 		case !orchestrate.Down(c.view.Node(t.NodeID)):
-			c.enqueue(&start, t, t.Status.Timestamp, startPatience)
+			c.enqueue(&start, t, t.Status.Timestamp, startTimeout)
 		}
 	}
 	c.unplaced(node)

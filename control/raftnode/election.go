@@ -115,11 +115,11 @@ func (n *Node) probeAfter(heard time.Time) time.Duration {
 }
 
 // probeLeader finds out whether the process of a silent leader has ended.
-func (n *Node) probeLeader(ctx context.Context, heard time.Time, patience time.Duration) {
+func (n *Node) probeLeader(ctx context.Context, heard time.Time, maxWait time.Duration) {
 	_, addr := n.Leader()
 	l, ended := &n.leaderMonitor, false
 	if addr != "" && !n.IsLeader() && time.Since(heard) > n.probeAfter(heard) {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, maxWait)
 		defer cancel()
 		ended = n.cfg.Refuses(ctx, addr)
 	}

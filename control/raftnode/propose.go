@@ -98,8 +98,8 @@ func (n *Node) TransferLeadership(ctx context.Context, to string) error {
 // requireLeader returns nil on the leader and a *rpc.NotLeaderError on other members. While there is no leader, it
 // waits up to NoLeaderWait for an election to end.
 func (n *Node) requireLeader(ctx context.Context) error {
-	patience := time.NewTimer(n.cfg.NoLeaderWait)
-	defer patience.Stop()
+	maxWait := time.NewTimer(n.cfg.NoLeaderWait)
+	defer maxWait.Stop()
 	for {
 		changed := n.peers.changed()
 		if n.IsLeader() {
@@ -110,7 +110,7 @@ func (n *Node) requireLeader(ctx context.Context) error {
 		}
 		select {
 		case <-changed:
-		case <-patience.C:
+		case <-maxWait.C:
 			return n.WhyNoLeader(ctx)
 		case <-ctx.Done():
 			return n.WhyNoLeader(ctx)

@@ -34,8 +34,8 @@ type LeaderRequest struct {
 	// Path is the route, In the body, and Out takes the answer unless it is nil.
 	Path    string
 	In, Out any
-	// Patience is how long the search goes on. The last attempt may end later.
-	Patience time.Duration
+	// Timeout is how long the search goes on. The last attempt may end later.
+	Timeout time.Duration
 	// Attempt bounds one attempt. Without it, the answer may take any time.
 	Attempt time.Duration
 	// Again reports whether an error may disappear in a moment, so that the search goes on.
@@ -61,7 +61,7 @@ func (c *Client) AskLeader(ctx context.Context, r LeaderRequest) (answered bool,
 		if search.Follow(addr, last, time.Now()) {
 			continue
 		}
-		if time.Since(began) >= r.Patience || wait.Sleep(ctx, askPause) != nil {
+		if time.Since(began) >= r.Timeout || wait.Sleep(ctx, askPause) != nil {
 			return false, err
 		}
 	}

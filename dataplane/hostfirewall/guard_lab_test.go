@@ -235,11 +235,11 @@ func (l innerLab) noFrames(t *testing.T, when string, own, other <-chan string) 
 		{l.node, "[fd07::9]:4789", other}} {
 		// The forged datagrams were sent earlier, so they would arrive first.
 		utter(t, row.ns, "", row.to, "member")
-		for patience := time.After(2 * time.Second); ; {
+		for timeout := time.After(2 * time.Second); ; {
 			var text string
 			select {
 			case text = <-row.at:
-			case <-patience:
+			case <-timeout:
 				t.Errorf("%s: %s hears nothing of a member", when, row.to)
 			}
 			if text == "member" || text == "" {

@@ -97,8 +97,8 @@ func ask(ns, proto, to string) (string, error) {
 	return talkFor(c, 4*time.Second)
 }
 
-func talkFor(c net.Conn, patience time.Duration) (string, error) {
-	c.SetDeadline(time.Now().Add(patience))
+func talkFor(c net.Conn, timeout time.Duration) (string, error) {
+	c.SetDeadline(time.Now().Add(timeout))
 	if c.LocalAddr().Network() == "udp" {
 		if _, err := c.Write([]byte("?")); err != nil {
 			return "", err

@@ -44,10 +44,10 @@ func (t legacyTool) name() string {
 }
 
 // legacyPause is the shortest time between two looks at the rules, since every look starts a program, and the kernel
-// does not tell when they change. legacyPatience bounds the program's run.
+// does not tell when they change. legacyTimeout bounds the program's run.
 const (
-	legacyPause    = 10 * time.Second
-	legacyPatience = 5 * time.Second
+	legacyPause   = 10 * time.Second
+	legacyTimeout = 5 * time.Second
 )
 
 // legacy reads and changes the tables of iptables-legacy.
@@ -111,7 +111,7 @@ func (t legacyTool) run(ctx context.Context, namespace, suffix string, input []b
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, legacyPatience)
+	ctx, cancel := context.WithTimeout(ctx, legacyTimeout)
 	defer cancel()
 	var out, errs bytes.Buffer
 	err = netns.Do(namespace, func() error {

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	entries  = 3
-	patience = time.Minute
+	entries = 3
+	timeout = time.Minute
 )
 
 // site is a task and some entry nodes on one bridge. Each entry node routes for a client of its own, and all of these
@@ -125,7 +125,7 @@ func converse(c net.Conn) {
 // dial connects from a port of the client, through an entry node.
 func (s site) dial(entry int, from, to uint16, multipath bool) (c net.Conn, err error) {
 	task, client := s.addrs()
-	d := net.Dialer{Timeout: patience, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(client, from)),
+	d := net.Dialer{Timeout: timeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(client, from)),
 		Control: func(_, _ string, raw syscall.RawConn) error {
 			return raw.Control(func(fd uintptr) {
 				_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)
@@ -138,7 +138,7 @@ func (s site) dial(entry int, from, to uint16, multipath bool) (c net.Conn, err 
 	})
 	if err == nil {
 		s.Cleanup(func() { c.Close() })
-		err = c.SetDeadline(time.Now().Add(patience))
+		err = c.SetDeadline(time.Now().Add(timeout))
 	}
 	return c, err
 }
@@ -153,7 +153,7 @@ func (s site) open(entry int, from uint16) net.Conn {
 // say sends a line, and returns the port by which the task knows the client.
 func (s site) say(c net.Conn, line string) uint16 {
 	s.Helper()
-	s.must(c.SetDeadline(time.Now().Add(patience))) // commands in between take long in an emulated machine
+	s.must(c.SetDeadline(time.Now().Add(timeout))) // commands in between take long in an emulated machine
 	fmt.Fprintln(c, line)
 	answer, err := bufio.NewReader(c).ReadString('\n')
 	s.must(err)
@@ -306,7 +306,7 @@ func onlyAnswers(s site) {
 		c.Close()
 	}
 	b := make([]byte, 16)
-	s.must(l.SetReadDeadline(time.Now().Add(patience)))
+	s.must(l.SetReadDeadline(time.Now().Add(timeout)))
 	if n, _, err := l.ReadFrom(b); err != nil || string(b[:n]) != "false" {
 		s.Errorf("the first datagram that arrives says %q, %v", b[:n], err)
 	}

@@ -62,11 +62,11 @@ func (l *Listener) awaitQuestion(conn *net.TCPConn, first bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.open[conn] = true
-	patience := idleTimeout
+	timeout := idleTimeout
 	if l.closing.Load() {
-		patience = closeGrace
+		timeout = closeGrace
 	}
-	return (first || !l.closing.Load()) && conn.SetReadDeadline(time.Now().Add(patience)) == nil
+	return (first || !l.closing.Load()) && conn.SetReadDeadline(time.Now().Add(timeout)) == nil
 }
 
 func (l *Listener) closeConn(conn *net.TCPConn) {

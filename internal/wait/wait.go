@@ -53,12 +53,12 @@ func (b Backoff) Attempts(ctx context.Context) iter.Seq[int] {
 var retryBackoff = Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
 
 // Retry calls try until it succeeds or returns an error that again does not accept. It makes no attempt later than
-// patience after the first one, nor after the end of ctx. It returns the error of the last attempt.
-func Retry(ctx context.Context, patience time.Duration, again func(error) bool, try func() error) error {
+// timeout after the first one, nor after the end of ctx. It returns the error of the last attempt.
+func Retry(ctx context.Context, timeout time.Duration, again func(error) bool, try func() error) error {
 	began := time.Now()
 	for pause := retryBackoff.Min; ; pause = retryBackoff.Next(pause) {
 		err := try()
-		left := patience - time.Since(began)
+		left := timeout - time.Since(began)
 		if err == nil || !again(err) || left <= 0 || Sleep(ctx, min(pause, left)) != nil {
 			return err
 		}

@@ -53,13 +53,13 @@ func TestSemaphores(t *testing.T) {
 }
 
 // TestRetry: a program that starts late is found soon after it has come, and one that never comes costs no more than
-// the patience.
+// the timeout.
 func TestRetry(t *testing.T) {
 	errAway, errFinal := errors.New("away"), errors.New("final")
 	for _, tt := range []struct {
-		comes, patience time.Duration
-		then, want      error
-		atMost          time.Duration
+		comes, timeout time.Duration
+		then, want     error
+		atMost         time.Duration
 	}{
 		{0, 30 * time.Second, nil, nil, 0},
 		{0, 30 * time.Second, errFinal, errFinal, 0},
@@ -71,7 +71,7 @@ func TestRetry(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			began, attempts := time.Now(), 0
 			away := func(err error) bool { return errors.Is(err, errAway) }
-			err := Retry(t.Context(), tt.patience, away, func() error {
+			err := Retry(t.Context(), tt.timeout, away, func() error {
 				if attempts++; time.Since(began) < tt.comes {
 					return errAway
 				}

@@ -181,8 +181,8 @@ type endpoints struct {
 	records map[string]endpoint.Value
 	slow    chan struct{} // AwaitWithdrawn waits for it, unless nil
 	held    chan struct{} // AwaitAnnounced waits for it, unless nil
-	// patience is how much time the last AwaitApplied had.
-	patience time.Duration
+	// maxWait is how much time the last AwaitApplied had.
+	maxWait time.Duration
 }
 
 func (e *endpoints) Publish(id string, v endpoint.Value) {
@@ -217,7 +217,7 @@ func (e *endpoints) AwaitAnnounced(ctx context.Context) {
 func (e *endpoints) AwaitApplied(ctx context.Context, id string) []string {
 	if end, ok := ctx.Deadline(); ok {
 		e.mu.Lock()
-		e.patience = time.Until(end)
+		e.maxWait = time.Until(end)
 		e.mu.Unlock()
 	}
 	e.add("settle %s", id)

@@ -27,7 +27,7 @@ func (b *Builder) serveNode() (*nodeServer, error) {
 	rt.Handle(http.MethodPost, protocol.NetworkPath, b.network(false))
 	rt.Handle(http.MethodPost, protocol.HostNetworkPath, b.network(true))
 	rt.Handle(http.MethodPost, protocol.ImagesPath, b.built)
-	server := &http.Server{Handler: rt, ReadHeaderTimeout: patience}
+	server := &http.Server{Handler: rt, ReadHeaderTimeout: timeout}
 	served := make(chan struct{})
 	go func() {
 		defer close(served)

@@ -20,8 +20,8 @@ import (
 const (
 	// maxClients bounds the requests that the program has at a time. A build with buildx has about four.
 	maxClients = 512
-	// patience is how long the program may take to start, and to end, before it is killed.
-	patience = time.Minute
+	// timeout is how long the program may take to start, and to end, before it is killed.
+	timeout = time.Minute
 )
 
 // process is one run of the program. The builder's lock guards the fields that change.
@@ -118,7 +118,7 @@ func (p *process) killUnless(expected <-chan struct{}) {
 	select {
 	case <-expected:
 	case <-p.ended:
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		_ = p.cmd.Process.Kill() // fails if it has just ended
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"shoal/control/manager"
 )
 
-// catchUpPatience bounds how long a request about the cluster waits for a manager that has just started.
-const catchUpPatience = 5 * time.Second
+// catchUpTimeout bounds how long a request about the cluster waits for a manager that has just started.
+const catchUpTimeout = 5 * time.Second
 
 // AwaitManager waits until this node's manager, if it has one, can serve a request. reads is true if the request
 // changes nothing. If the node was demoted and promoted meanwhile, the new manager must catch up too.
@@ -34,7 +34,7 @@ func awaitState(ctx context.Context, m *manager.Manager, reads bool) error {
 	if _, stale := m.DisplayStore(); stale && reads {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpPatience)
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	err := m.AwaitCaughtUp(ctx)
 	if _, stale := m.DisplayStore(); stale && reads {

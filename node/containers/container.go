@@ -82,8 +82,8 @@ func (c Container) Restart(ctx context.Context, stop func() error) error {
 	return err
 }
 
-// killPatience bounds the wait for a container that got SIGKILL, which a process that waits for a disk outlives.
-const killPatience = 10 * time.Second
+// killTimeout bounds the wait for a container that got SIGKILL, which a process that waits for a disk outlives.
+const killTimeout = 10 * time.Second
 
 // Kill sends a signal. After SIGKILL it waits for the exit, so that the client's next command finds the container
 // stopped.
@@ -103,11 +103,11 @@ func (c Container) Kill(ctx context.Context, signal string) error {
 	if err := c.runtime.Kill(ctx, c.ID, signal); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, killPatience)
+	ctx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
 	if _, err := ended(ctx); errors.Is(err, context.DeadlineExceeded) {
 		return api.Errorf(api.Unavailable, "container %s is still running %s after SIGKILL: check whether its "+
-			"processes are blocked in the kernel, for example on an unreachable file server", c.ID, killPatience)
+			"processes are blocked in the kernel, for example on an unreachable file server", c.ID, killTimeout)
 	} else if s, ok := c.Lifecycle.(standalone); ok && err == nil {
 		s.releasePorts(ctx)
 	}

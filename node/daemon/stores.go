@@ -36,8 +36,8 @@ func (d *Daemon) knownStore() *store.Store {
 	return nil
 }
 
-// currentPatience bounds how long currentStore waits for the leader. Nodes wait two seconds for a manager's answer.
-const currentPatience = time.Second
+// currentTimeout bounds how long currentStore waits for the leader. Nodes wait two seconds for a manager's answer.
+const currentTimeout = time.Second
 
 // currentStore returns this manager's state, nil on a worker and if the state may lack services: after the manager's
 // start, and while it has no leader.
@@ -46,7 +46,7 @@ func (d *Daemon) currentStore() *store.Store {
 	if mgr == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(d.base, currentPatience)
+	ctx, cancel := context.WithTimeout(d.base, currentTimeout)
 	defer cancel()
 	if mgr.AwaitCaughtUp(ctx) != nil {
 		return nil

@@ -51,7 +51,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	}
 	d.volumes, err = volume.Open(volume.Config{
 		Dir: d.path("volumes"), Kernel: kernel, Plugins: volume.DockerPluginDirs, Installed: d.installed.Installed,
-		PluginPatience: volume.PluginPatience, Emit: events.EmitVolume, Logger: d.cfg.Logger,
+		PluginTimeout: volume.PluginTimeout, Emit: events.EmitVolume, Logger: d.cfg.Logger,
 		Restriction: d.volumeRestriction, InventoryChanged: d.requestReport,
 	})
 	if err != nil {

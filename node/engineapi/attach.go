@@ -65,7 +65,7 @@ func (a *API) openAttach(r *http.Request, ref string) (s *attachSession, c runti
 		s.logPath = c.LogPath
 	}
 	if c.State == runtime.Exited && s.logPath != "" {
-		logfile.AwaitWriter(c.LogPath, writerPatience)
+		logfile.AwaitWriter(c.LogPath, writerTimeout)
 	}
 	switch {
 	case !wire.Bool(r, "stream"):

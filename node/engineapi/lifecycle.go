@@ -108,7 +108,7 @@ func (a *API) waitContainer(w http.ResponseWriter, r *http.Request, vars map[str
 	}
 	last, err := wait(r.Context())
 	if r.Context().Err() != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), abandonPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), abandonTimeout)
 		defer cancel()
 		return c.RemoveUnstarted(ctx)
 	}
@@ -119,8 +119,8 @@ func (a *API) waitContainer(w http.ResponseWriter, r *http.Request, vars map[str
 	return stream.Send(answer)
 }
 
-// abandonPatience bounds the removal of a container that will never be started.
-const abandonPatience = 30 * time.Second
+// abandonTimeout bounds the removal of a container that will never be started.
+const abandonTimeout = 30 * time.Second
 
 func (a *API) resizeContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	c, err := a.catalog.FindStarted(r.Context(), vars["id"])

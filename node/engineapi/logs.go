@@ -18,8 +18,8 @@ import (
 // logPoll is the pause between two reads of a followed log.
 const logPoll = 100 * time.Millisecond
 
-// writerPatience bounds the wait for the last output of a container that has ended.
-const writerPatience = 2 * time.Second
+// writerTimeout bounds the wait for the last output of a container that has ended.
+const writerTimeout = 2 * time.Second
 
 // containerLogs sends a container's log. With follow=1 it also sends new output until the container exits.
 func (a *API) containerLogs(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
@@ -33,7 +33,7 @@ func (a *API) containerLogs(w http.ResponseWriter, r *http.Request, vars map[str
 	}
 	defer a.followers.add(c.ID)()
 	if c.State == runtime.Exited {
-		logfile.AwaitWriter(c.LogPath, writerPatience)
+		logfile.AwaitWriter(c.LogPath, writerTimeout)
 	}
 	log := logfile.NewReader(c.LogPath)
 	defer log.Close()
@@ -71,7 +71,7 @@ func (a *API) followLog(r *http.Request, c runtime.Status, log *logfile.Reader, 
 		select {
 		case <-running.Done():
 			if ended = true; r.Context().Err() == nil {
-				logfile.AwaitWriter(c.LogPath, writerPatience)
+				logfile.AwaitWriter(c.LogPath, writerTimeout)
 			}
 		case <-tick.C:
 		}
@@ -110,7 +110,7 @@ func (f *followers) add(containerID string) (end func()) {
 }
 
 // await returns when the requests have ended that followed a container at its exit. It waits no longer than
-// writerPatience after the exit, since a client may have stopped reading.
+// writerTimeout after the exit, since a client may have stopped reading.
 func (f *followers) await(ctx context.Context, containerID string, exit time.Time) {
 	f.mu.Lock()
 	var open []chan struct{}
@@ -120,7 +120,7 @@ func (f *followers) await(ctx context.Context, containerID string, exit time.Tim
 		}
 	}
 	f.mu.Unlock()
-	ctx, cancel := context.WithDeadline(ctx, exit.Add(writerPatience))
+	ctx, cancel := context.WithDeadline(ctx, exit.Add(writerTimeout))
 	defer cancel()
 	for _, done := range open {
 		select {

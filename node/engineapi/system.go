@@ -66,8 +66,8 @@ func source() (commit, at string) {
 // graphDriver is the name under which clients know how images and containers are stored.
 const graphDriver = "overlayfs"
 
-// pluginPatience bounds how long docker info waits for volume plugins.
-const pluginPatience = time.Second
+// pluginTimeout bounds how long docker info waits for volume plugins.
+const pluginTimeout = time.Second
 
 func (a *API) info(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	containers, err := a.Containers(r.Context())
@@ -78,7 +78,7 @@ func (a *API) info(w http.ResponseWriter, r *http.Request, _ map[string]string) 
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), pluginPatience)
+	ctx, cancel := context.WithTimeout(r.Context(), pluginTimeout)
 	defer cancel()
 	own, running, paused := a.cfg.Settings(), 0, 0
 	for _, c := range containers {

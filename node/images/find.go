@@ -25,9 +25,9 @@ import (
 const (
 	// nearMax is how many nodes are asked for a pinned image before its registry is.
 	nearMax = 32
-	// askedAtOnce bounds the nodes that are asked at the same time. askPatience bounds the wait for one of them.
+	// askedAtOnce bounds the nodes that are asked at the same time. askTimeout bounds the wait for one of them.
 	askedAtOnce = 16
-	askPatience = 2 * time.Second
+	askTimeout  = 2 * time.Second
 	// sourcesMax is from how many nodes an image is read at once. Once one node has answered that it has the image,
 	// the others have sourcesWait to say so too.
 	sourcesMax  = 4
@@ -154,7 +154,7 @@ func awaitHolder(ctx context.Context, cluster Cluster, peers []Peer, ref string)
 
 // ask asks one node for an image.
 func ask(ctx context.Context, cluster Cluster, p Peer, name string) (offer, error) {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	o := offer{peer: p}
 	if err := get(ctx, cluster, p, pathFind, url.Values{"image": {name}}, &o); err != nil {

@@ -175,9 +175,9 @@ func (e *Exchange) fetchOnce(ctx context.Context, cluster Cluster, peers []Peer,
 }
 
 const (
-	// fetchTries bounds how often a fetch begins anew, and fetchPatience how long it may take in all.
-	fetchTries    = 5
-	fetchPatience = 30 * time.Minute
+	// fetchTries bounds how often a fetch begins anew, and fetchTimeout how long it may take in all.
+	fetchTries   = 5
+	fetchTimeout = 30 * time.Minute
 )
 
 // fetch gets an image from those of the peers that have it: first from several together, and if that fails from one
@@ -185,7 +185,7 @@ const (
 func (e *Exchange) fetch(
 	ctx context.Context, cluster Cluster, peers []Peer, ref string,
 ) (image runtime.Image, err error) {
-	ctx, cancel := context.WithTimeout(ctx, fetchPatience)
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	name, err := runtime.NormalizeRef(ref)
 	if err != nil {

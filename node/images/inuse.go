@@ -83,7 +83,7 @@ func (e *Exchange) usedInCluster(ctx context.Context, keys []string) (used []str
 }
 
 func askNeeds(ctx context.Context, cluster Cluster, manager Peer, keys []string, used *[]string) error {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	return get(ctx, cluster, manager, pathNeeds, url.Values{"image": keys}, used)
 }

@@ -18,7 +18,7 @@ import (
 // A client waits for Pin, so these timeouts bound its query of the registry and each query of the other nodes.
 const (
 	pinRegistryTimeout = 10 * time.Second
-	pinPeersTimeout    = 2 * askPatience
+	pinPeersTimeout    = 2 * askTimeout
 )
 
 // Pin resolves the tag in a new version of a service, and returns the digests that all its tasks must run, with

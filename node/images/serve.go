@@ -28,8 +28,8 @@ const (
 const (
 	// transfersMax is how many pieces a node sends at the same time.
 	transfersMax = 16
-	// writePatience bounds how long the receiver of a piece may take for it.
-	writePatience = 20 * time.Second
+	// writeTimeout bounds how long the receiver of a piece may take for it.
+	writeTimeout = 20 * time.Second
 	// grantLife is how long a manager's word that a node uses an image counts, and grantsMax how many are remembered.
 	grantLife = time.Minute
 	grantsMax = 1024
@@ -121,7 +121,7 @@ func (e *Exchange) serveBlob(w http.ResponseWriter, r *http.Request, _ map[strin
 
 func send(w http.ResponseWriter, raw []byte) error {
 	control := http.NewResponseController(w)
-	if err := control.SetWriteDeadline(time.Now().Add(writePatience)); err != nil {
+	if err := control.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return err
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -179,7 +179,7 @@ func (e *Exchange) uses(ctx context.Context, nodeID, image string) bool {
 }
 
 func askUses(ctx context.Context, cluster Cluster, manager Peer, nodeID, image string) (uses bool) {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	err := get(ctx, cluster, manager, pathUses, url.Values{"node": {nodeID}, "image": {image}}, &uses)
 	return err == nil && uses

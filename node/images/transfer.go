@@ -22,10 +22,10 @@ const (
 	pieceSize = 1 << 20
 	ahead     = 4
 	perSource = 2
-	// piecePatience bounds one request. A source that has sent nothing for sourcePatience is given up.
-	piecePatience  = 10 * time.Second
-	sourcePatience = 15 * time.Second
-	retryPause     = 250 * time.Millisecond
+	// pieceTimeout bounds one request. A source that has sent nothing for sourceTimeout is given up.
+	pieceTimeout  = 10 * time.Second
+	sourceTimeout = 15 * time.Second
+	retryPause    = 250 * time.Millisecond
 )
 
 // transfer reads one image from several nodes. Each piece comes from whichever is free; a piece that one does not send
@@ -109,7 +109,7 @@ func (t *transfer) piece(ctx context.Context, blob ocispec.Descriptor, offset, l
 
 func (t *transfer) request(ctx context.Context, s *source, blob ocispec.Descriptor, offset, length int64,
 ) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, piecePatience)
+	ctx, cancel := context.WithTimeout(ctx, pieceTimeout)
 	defer cancel()
 	body, err := t.cluster.Open(ctx, s.peer.ID, pathBlob, url.Values{
 		"image": {t.name}, "target": {s.Target.Digest.String()}, "blob": {blob.Digest.String()},
@@ -141,7 +141,7 @@ func (t *transfer) release(s *source, err error) {
 	}
 	t.last = err
 	refused := api.KindOf(err) == api.NotFound || api.KindOf(err) == api.Forbidden
-	if refused || time.Since(s.answered) > sourcePatience {
+	if refused || time.Since(s.answered) > sourceTimeout {
 		if t.left--; t.left == 0 {
 			close(t.lost)
 		}

@@ -207,11 +207,11 @@ func (o out) gossip(s *Sources) {
 	o.put(joinsBad, float64(g.JoinsFailed))
 }
 
-// patience bounds how long a scrape waits for the name server's process.
-const patience = 2 * time.Second
+// timeout bounds how long a scrape waits for the name server's process.
+const timeout = 2 * time.Second
 
 func (o out) dns(s *Sources) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	counts, err := s.Names(ctx)
 	o.failed("dns", err)

@@ -48,7 +48,7 @@ func (s *Syncer) handOver(ctx context.Context, t *api.Task, path string) error {
 	if !s.markSelfManaged(t, path) {
 		return nil
 	}
-	return s.loop.wait(ctx, s.loop.Trigger(), attachPatience, func(error) bool { return true })
+	return s.loop.wait(ctx, s.loop.Trigger(), attachTimeout, func(error) bool { return true })
 }
 
 func (s *Syncer) addLocal(t *api.Task, path string) error {
@@ -86,9 +86,9 @@ func (s *Syncer) addLocal(t *api.Task, path string) error {
 	return nil
 }
 
-// attachPatience bounds how long a task waits for a namespace that keeps failing, or for the keys of an encrypted
+// attachTimeout bounds how long a task waits for a namespace that keeps failing, or for the keys of an encrypted
 // network.
-const attachPatience = 30 * time.Second
+const attachTimeout = 30 * time.Second
 
 // Connect creates the task's namespace, connects it, and returns its path once that namespace, those of its networks
 // and the host's are in the desired state. Errors in other namespaces do not matter. If many tasks wait at the same
@@ -107,7 +107,7 @@ func (s *Syncer) Connect(ctx context.Context, t *api.Task) (string, error) {
 		places = append(places, s.Self().NamespacePath(a.Network.ID))
 	}
 	if err := s.loop.wait(
-		ctx, s.loop.Trigger(), attachPatience, func(err error) bool { return !affects(err, places) }); err != nil {
+		ctx, s.loop.Trigger(), attachTimeout, func(err error) bool { return !affects(err, places) }); err != nil {
 		return path, err
 	}
 	if err := s.checkPolicy(t); err != nil {
@@ -129,11 +129,11 @@ func sharedNamespace(t *api.Task) (path string, shared bool) {
 
 // Sync waits until the host's namespace has all that has changed before the call, or until ctx ends.
 func (s *Syncer) Sync(ctx context.Context) error {
-	return s.loop.wait(ctx, s.loop.Trigger(), syncPatience, func(err error) bool { return !affects(err, []string{""}) })
+	return s.loop.wait(ctx, s.loop.Trigger(), syncTimeout, func(err error) bool { return !affects(err, []string{""}) })
 }
 
-// syncPatience bounds how long Sync waits while changes of the host's namespace fail.
-const syncPatience = 2 * time.Second
+// syncTimeout bounds how long Sync waits while changes of the host's namespace fail.
+const syncTimeout = 2 * time.Second
 
 // needsGateway reports whether the task gets an interface on the gateway bridge. Tasks without any network get none,
 // and neither do those that have a way out by a bridge network.

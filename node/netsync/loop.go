@@ -88,9 +88,9 @@ func (l *loop) Trigger() uint64 {
 }
 
 // wait returns nil once a step of that generation has succeeded, or has failed with an error for which content returns
-// true. Once steps have failed otherwise for as long as patience, it returns the last step's error. While the loop is
+// true. Once steps have failed otherwise for as long as timeout, it returns the last step's error. While the loop is
 // only busy, it waits until ctx ends.
-func (l *loop) wait(ctx context.Context, generation uint64, patience time.Duration, content func(error) bool) error {
+func (l *loop) wait(ctx context.Context, generation uint64, timeout time.Duration, content func(error) bool) error {
 	var over <-chan time.Time // starts with the first failed step
 	for {
 		l.mu.Lock()
@@ -100,14 +100,14 @@ func (l *loop) wait(ctx context.Context, generation uint64, patience time.Durati
 			return nil
 		}
 		if tried >= generation && over == nil {
-			timer := time.NewTimer(patience)
+			timer := time.NewTimer(timeout)
 			defer timer.Stop()
 			over = timer.C
 		}
 		select {
 		case <-moved:
 		case <-over:
-			return fmt.Errorf("%s: still failing after %s: %w", l.cfg.Name, patience, failed)
+			return fmt.Errorf("%s: still failing after %s: %w", l.cfg.Name, timeout, failed)
 		case <-ctx.Done():
 			return fmt.Errorf("%s: %w", l.cfg.Name, errors.Join(failed, ctx.Err()))
 		}

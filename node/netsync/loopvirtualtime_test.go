@@ -82,25 +82,25 @@ func TestSucceededCountsFromTheFirstTrigger(t *testing.T) {
 
 // TestWaitForTellsBusyFromBroken: WaitFor waits for a slow step, and gives up on one that keeps failing.
 func TestWaitForTellsBusyFromBroken(t *testing.T) {
-	const patience = time.Second
+	const timeout = time.Second
 	broken := errors.New("broken")
 	breaks := false
 	cfg := loopConfig{Name: "slow", Step: func(context.Context) error {
 		if breaks {
 			return broken
 		}
-		time.Sleep(5 * patience)
+		time.Sleep(5 * timeout)
 		return nil
 	}}
 	inVirtualTime(t, cfg, func(t *testing.T, l *loop) {
-		if err := l.wait(t.Context(), l.Trigger(), patience, never); err != nil {
+		if err := l.wait(t.Context(), l.Trigger(), timeout, never); err != nil {
 			t.Errorf("a busy loop: %v", err)
 		}
 		breaks = true
-		if err := l.wait(t.Context(), l.Trigger(), patience, never); !errors.Is(err, broken) {
+		if err := l.wait(t.Context(), l.Trigger(), timeout, never); !errors.Is(err, broken) {
 			t.Errorf("a broken one: %v", err)
 		}
-		if err := l.wait(t.Context(), l.Trigger(), patience, func(error) bool { return true }); err != nil {
+		if err := l.wait(t.Context(), l.Trigger(), timeout, func(error) bool { return true }); err != nil {
 			t.Errorf("one that is broken elsewhere: %v", err)
 		}
 	})

@@ -16,11 +16,11 @@ import (
 // keyPause is the time between two checks of a task that waits for the node's keys.
 const keyPause = 100 * time.Millisecond
 
-// awaitEncryption returns nil once the node can carry all networks of the task. It waits up to attachPatience for keys
+// awaitEncryption returns nil once the node can carry all networks of the task. It waits up to attachTimeout for keys
 // that have not arrived yet, and fails at once if the node cannot encrypt at all: no task runs on a network whose
 // frames would be sent in the clear.
 func (s *Syncer) awaitEncryption(ctx context.Context, t *api.Task) error {
-	ctx, cancel := context.WithTimeout(ctx, attachPatience)
+	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
 	defer cancel()
 	for {
 		why := ""
@@ -42,7 +42,7 @@ func (s *Syncer) awaitEncryption(ctx context.Context, t *api.Task) error {
 			return fmt.Errorf("%s: %w", why, ctx.Err())
 		}
 		tried := func(error) bool { return true } // errors in other namespaces do not matter here
-		if err := s.loop.wait(ctx, s.loop.Trigger(), attachPatience, tried); err != nil {
+		if err := s.loop.wait(ctx, s.loop.Trigger(), attachTimeout, tried); err != nil {
 			return err
 		}
 	}

@@ -67,7 +67,7 @@ func (s *Sources) summarize(ctx context.Context, addresses []*api.Address) overv
 	if len(addresses) == 0 {
 		return out
 	}
-	ctx, cancel := context.WithTimeout(ctx, gatherPatience)
+	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
 	roles, others := map[string][]api.AddressStatus{}, s.others()
 	if s.Peers != nil { // the summary lists the nodes that fail as unreachable

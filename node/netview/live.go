@@ -26,10 +26,10 @@ import (
 )
 
 const (
-	// followPatience bounds the wait for an answer to the packet. watchMax bounds how long a node watches on behalf
+	// followTimeout bounds the wait for an answer to the packet. watchMax bounds how long a node watches on behalf
 	// of another one.
-	followPatience = 3 * time.Second
-	watchMax       = 10 * time.Second
+	followTimeout = 3 * time.Second
+	watchMax      = 10 * time.Second
 	// lastSeen is how long after the answer other nodes may still report sightings.
 	lastSeen = 150 * time.Millisecond
 	// watchedMax bounds the namespaces that are watched, sightingsMax the sightings of each node, and watchesMax the
@@ -70,7 +70,7 @@ func (s *Sources) follow(ctx context.Context, p trace.Packet, paths []trace.Path
 			f.unwatched = append(f.unwatched, s.node(node))
 		}
 	}
-	sendCtx, sent := context.WithTimeout(ctx, followPatience)
+	sendCtx, sent := context.WithTimeout(ctx, followTimeout)
 	outcome, err := livetrace.Send(sendCtx, p.Namespace, p.Protocol, p.Dst, mark)
 	sent()
 	if err != nil {
@@ -133,7 +133,7 @@ func (f *watchers) start(ctx context.Context, s *Sources, node string, p lb.Prot
 	}
 	q := url.Values{"protocol": {string(p)}, "mark": {strconv.FormatUint(uint64(mark), 10)}, forwarded: {"1"}}
 	startCtx, started := context.WithCancel(ctx)
-	timer := time.AfterFunc(peerPatience, started)
+	timer := time.AfterFunc(peerTimeout, started)
 	body, err := s.Peers.Open(startCtx, node, "/shoal/watch", q)
 	if err != nil {
 		timer.Stop()

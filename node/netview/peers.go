@@ -28,10 +28,10 @@ type Peers interface {
 const (
 	// forwarded marks a request that another node has forwarded. The receiver does not forward it again.
 	forwarded = "relayed"
-	// peerPatience bounds how long a view waits for one other node.
-	peerPatience = 3 * time.Second
-	// gatherPatience bounds how long a view of the whole cluster waits for all other nodes.
-	gatherPatience = 2 * time.Second
+	// peerTimeout bounds how long a view waits for one other node.
+	peerTimeout = 3 * time.Second
+	// gatherTimeout bounds how long a view of the whole cluster waits for all other nodes.
+	gatherTimeout = 2 * time.Second
 	// peersAtOnce bounds the number of nodes that one view queries.
 	peersAtOnce = 128
 	// silentMax bounds the nodes without an answer that a view names.
@@ -90,7 +90,7 @@ func (s *Sources) relay(w http.ResponseWriter, r *http.Request, node string) err
 	if s.Peers == nil {
 		return api.Errorf(api.Unavailable, "this node cannot query node %s", s.node(node))
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), 2*peerPatience)
+	ctx, cancel := context.WithTimeout(r.Context(), 2*peerTimeout)
 	defer cancel()
 	body, err := s.Peers.Open(ctx, node, r.URL.Path, forwardedQuery(r.URL.Query()))
 	if err != nil {
@@ -122,7 +122,7 @@ func (s *Sources) part(ctx context.Context) (nodeState, error) {
 // lateError is the error of a node that has not answered in time.
 type lateError struct{ error }
 
-// ask queries nodes in parallel, each for at most peerPatience. Answers and errors are keyed by node id.
+// ask queries nodes in parallel, each for at most peerTimeout. Answers and errors are keyed by node id.
 func ask[T any](
 	ctx context.Context,
 	p Peers,
@@ -135,7 +135,7 @@ func ask[T any](
 	var done sync.WaitGroup
 	for _, id := range nodes[:min(len(nodes), peersAtOnce)] {
 		done.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, peerPatience)
+			ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 			defer cancel()
 			var out T
 			err := p.Get(ctx, id, path, forwardedQuery(query), &out)
@@ -160,12 +160,12 @@ func ask[T any](
 }
 
 // gather asks all other nodes. It returns their answers in the order of their ids, and notes on those that have given
-// none within gatherPatience.
+// none within gatherTimeout.
 func gather[T any](ctx context.Context, s *Sources, path string, q url.Values) (out []T, notes []string) {
 	if s.Peers == nil {
 		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, gatherPatience)
+	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
 	answers, errs := ask[T](ctx, s.Peers, s.others(), path, q)
 	for _, id := range mapKeys(answers) {
@@ -183,7 +183,7 @@ func gather[T any](ctx context.Context, s *Sources, path string, q url.Values) (
 		case api.KindOf(errs[id]) == api.NotFound: // the route
 			why = "its version of shoald does not support this request"
 		case errors.As(errs[id], new(lateError)):
-			why = "no response within " + gatherPatience.String()
+			why = "no response within " + gatherTimeout.String()
 		}
 		notes = append(notes, "no data from "+s.node(id)+": "+why)
 	}

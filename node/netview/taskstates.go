@@ -99,7 +99,7 @@ func (s *Sources) tasks(ctx context.Context, serviceID string) []string {
 	if s.Peers == nil {
 		return []string{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, peerPatience)
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	for _, id := range s.others() {
 		var out []string

@@ -82,7 +82,7 @@ func (t *urlTrace) enterAtHolder(ctx context.Context, q url.Values) bool {
 	case f.HolderID == t.NodeID:
 		t.entry = f.addr
 	case f.HolderID != "" && t.Peers != nil && !q.Has(forwarded) && q.Get("node") == "":
-		ctx, cancel := context.WithTimeout(ctx, 3*peerPatience)
+		ctx, cancel := context.WithTimeout(ctx, 3*peerTimeout)
 		defer cancel()
 		var there Route
 		err := t.Peers.Get(ctx, f.HolderID, "/shoal/trace", forwardedQuery(q), &there)

@@ -51,7 +51,7 @@ func TestHistoryOfAMixedCluster(t *testing.T) {
 		notes := []string{"no data from n3: its version of shoald does not support this request",
 			"no data from n4: no response within 2s"}
 		if err != nil || len(got.Points) == 0 || got.Points[0].Tasks != 2 || !slices.Equal(got.Notes, notes) ||
-			time.Since(start) != gatherPatience {
+			time.Since(start) != gatherTimeout {
 			t.Errorf("after %s: %+v, %v", time.Since(start), got, err)
 		}
 	})

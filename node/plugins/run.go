@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// answerPatience is how long a plugin may take to listen on its socket, unless the user says otherwise.
-	answerPatience = 10 * time.Second
+	// answerTimeout is how long a plugin may take to listen on its socket, unless the user says otherwise.
+	answerTimeout = 10 * time.Second
 	// lookPause is the time between two looks at a plugin's socket.
 	lookPause = 50 * time.Millisecond
 	// stopGrace is how long a plugin may take to end by itself.
@@ -27,9 +27,9 @@ const (
 	minPause, maxPause = time.Second, time.Minute
 )
 
-// Enable starts a plugin and waits until it listens on its socket, for at most patience, 0 for the default. If it does
+// Enable starts a plugin and waits until it listens on its socket, for at most timeout, 0 for the default. If it does
 // not, it stays disabled.
-func (s *Store) Enable(ctx context.Context, ref string, patience time.Duration) error {
+func (s *Store) Enable(ctx context.Context, ref string, timeout time.Duration) error {
 	r, unlock, err := s.take(ctx, ref)
 	if err != nil {
 		return err
@@ -41,12 +41,12 @@ func (s *Store) Enable(ctx context.Context, ref string, patience time.Duration) 
 	if r.Enabled {
 		return api.Errorf(api.Conflict, "plugin already enabled: plugin %s is enabled", r.Name)
 	}
-	if patience <= 0 {
-		patience = answerPatience
+	if timeout <= 0 {
+		timeout = answerTimeout
 	}
 	err = s.launch(ctx, r)
 	if err == nil {
-		err = s.awaitSocket(ctx, r, patience)
+		err = s.awaitSocket(ctx, r, timeout)
 	}
 	if err == nil {
 		r, err = s.change(r, func(r *record) { r.Enabled = true })
@@ -85,7 +85,7 @@ func (s *Store) Disable(ctx context.Context, ref string, force bool) error {
 	return nil
 }
 
-// Start starts the enabled plugins that do not run, and waits until all of them listen, for at most answerPatience.
+// Start starts the enabled plugins that do not run, and waits until all of them listen, for at most answerTimeout.
 // From then on each is started again whenever it ends. What a crash has left of the others is removed.
 func (s *Store) Start(ctx context.Context) error {
 	var restored sync.WaitGroup
@@ -134,7 +134,7 @@ func (s *Store) resume(ctx context.Context, r *record) error {
 			return err
 		}
 	}
-	return s.awaitSocket(ctx, r, answerPatience)
+	return s.awaitSocket(ctx, r, answerTimeout)
 }
 
 // keep starts the plugin again whenever it ends, until stops has been called for it.
@@ -188,8 +188,8 @@ func (s *Store) halt(ctx context.Context, r *record) error {
 }
 
 // awaitSocket waits until the plugin listens on its socket.
-func (s *Store) awaitSocket(ctx context.Context, r *record, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (s *Store) awaitSocket(ctx context.Context, r *record, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		conn, err := (&net.Dialer{}).DialContext(ctx, "unix", s.socket(r))

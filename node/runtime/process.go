@@ -74,8 +74,8 @@ type Program interface {
 
 // Exec runs a program inside a running container, with the container's own user, environment, directory and limits,
 // and returns its result. If ctx ends first, Exec kills the program and returns ctx's error. If the program still runs
-// after patience, counted from its start, Exec kills it and returns ErrRunsTooLong with its output; 0 is no limit.
-func Exec(ctx context.Context, r Processes, id string, args []string, patience time.Duration) (
+// after timeout, counted from its start, Exec kills it and returns ErrRunsTooLong with its output; 0 is no limit.
+func Exec(ctx context.Context, r Processes, id string, args []string, timeout time.Duration) (
 	out ExecResult, err error) {
 	calls, end := withoutDeadline(ctx)
 	defer end()
@@ -83,9 +83,9 @@ func Exec(ctx context.Context, r Processes, id string, args []string, patience t
 	if err != nil {
 		return out, errors.Join(context.Cause(ctx), err)
 	}
-	if patience > 0 {
+	if timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, patience, ErrRunsTooLong)
+		ctx, cancel = context.WithTimeoutCause(ctx, timeout, ErrRunsTooLong)
 		defer cancel()
 	}
 	output := make(chan string)

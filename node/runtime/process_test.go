@@ -52,8 +52,8 @@ func (p *slowProgram) Wait(ctx context.Context) (int, error) {
 	}
 }
 
-// TestExecPatience: the time of a program counts from its start, which takes long on a busy node.
-func TestExecPatience(t *testing.T) {
+// TestExecTimeout: the time of a program counts from its start, which takes long on a busy node.
+func TestExecTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		got, err := Exec(t.Context(), slowStart{runs: time.Second}, "c", []string{"check"}, 2*time.Second)
 		if err != nil || got.ExitCode != 3 {

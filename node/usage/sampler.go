@@ -156,8 +156,8 @@ func (s *Sampler) Run(ctx context.Context) {
 	}
 }
 
-// diskPatience bounds the wait for containerd, which knows where its file system is.
-const diskPatience = time.Second
+// diskTimeout bounds the wait for containerd, which knows where its file system is.
+const diskTimeout = time.Second
 
 func (s *Sampler) sampleNode(ctx context.Context) {
 	totals, err := s.cfg.Machine.Totals()
@@ -165,7 +165,7 @@ func (s *Sampler) sampleNode(ctx context.Context) {
 		s.cfg.Logger.Warn("failed to measure the node's resource usage", "error", err)
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, diskPatience)
+	ctx, cancel := context.WithTimeout(ctx, diskTimeout)
 	defer cancel()
 	before := s.load.messages(s.cfg.Limits)
 	s.load.add(totals, s.cfg.Limits)

@@ -76,13 +76,13 @@ func mountByProgram(device, target, kind, options string, unknown error) error {
 // the mount only disappears, and ends with its last use.
 func (m *Machine) Unmount(ctx context.Context, target string) error {
 	done := m.unmounting.DoChan(target, func() (any, error) { return nil, unix.Unmount(target, unix.UMOUNT_NOFOLLOW) })
-	patience := time.NewTimer(syncTimeout)
-	defer patience.Stop()
+	timeout := time.NewTimer(syncTimeout)
+	defer timeout.Stop()
 	err := error(unix.EBUSY)
 	select {
 	case result := <-done:
 		err = result.Err
-	case <-patience.C:
+	case <-timeout.C:
 	case <-ctx.Done():
 	}
 	if errors.Is(err, unix.EBUSY) {

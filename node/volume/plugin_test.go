@@ -275,7 +275,7 @@ func TestPluginStartsLate(t *testing.T) {
 	} {
 		for _, left := range []bool{false, true} {
 			b := newBench(t)
-			b.cfg.PluginPatience = PluginPatience
+			b.cfg.PluginTimeout = PluginTimeout
 			socket := filepath.Join(b.plugins, "shelf.sock")
 			if left {
 				l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket, Net: "unix"})

@@ -64,8 +64,8 @@ type Kernel interface {
 	Filesystems() (map[string]string, error)
 }
 
-// PluginPatience is how long Docker waits for a plugin that does not run.
-const PluginPatience = 30 * time.Second
+// PluginTimeout is how long Docker waits for a plugin that does not run.
+const PluginTimeout = 30 * time.Second
 
 // Config of a Store. Dir, Kernel, Plugins and Logger are required.
 type Config struct {
@@ -76,8 +76,8 @@ type Config struct {
 	Plugins PluginDirs
 	// Installed returns the plugins that the node runs itself. It may be nil.
 	Installed func() []Installed
-	// PluginPatience is how long whoever needs a volume waits for its plugin to start.
-	PluginPatience time.Duration
+	// PluginTimeout is how long whoever needs a volume waits for its plugin to start.
+	PluginTimeout time.Duration
 	// Emit publishes an event of a volume.
 	Emit func(action events.Action, name string, attributes map[string]string)
 	// Restriction returns what the managers have decided about a volume.
@@ -157,7 +157,7 @@ func (s *Store) awaitPlugin(ctx context.Context, work func() error) error {
 		_, away := errors.AsType[notRunning](err)
 		return away
 	}
-	return wait.Retry(ctx, s.cfg.PluginPatience, away, work)
+	return wait.Retry(ctx, s.cfg.PluginTimeout, away, work)
 }
 
 // Create makes a volume, or returns the existing one if it is as specified.

@@ -69,8 +69,8 @@ func TestConfirmDespiteAPlaceInTrouble(t *testing.T) {
 	second := one.write("t", "db") // on net1
 	one.apply(t, second)
 	two.applyBut(t, second, "net1", "net9")
-	confirm := func(r endpoint.Record, patience time.Duration) []string {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+	confirm := func(r endpoint.Record, timeout time.Duration) []string {
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		missing, _ := one.Confirm(ctx, r)
 		return missing

@@ -112,8 +112,8 @@ func (n *node) listens(vni int) <-chan []byte {
 	return heard
 }
 
-// says sends messages from one task to another until one arrives, for at most patience.
-func (n *node) says(other *node, vni int, heard <-chan []byte, patience time.Duration) bool {
+// says sends messages from one task to another until one arrives, for at most timeout.
+func (n *node) says(other *node, vni int, heard <-chan []byte, timeout time.Duration) bool {
 	n.t.Helper()
 	conn, err := netns.Dial(n.t.Context(), n.task(), "udp4",
 		netip.AddrPortFrom(taskAddr(vni, other.number), taskPort).String())
@@ -121,7 +121,7 @@ func (n *node) says(other *node, vni int, heard <-chan []byte, patience time.Dur
 	defer conn.Close()
 	said.Add(1)
 	words := fmt.Appendf(slices.Clone(mark), " for the %d. time", said.Load())
-	for end := time.Now().Add(patience); time.Now().Before(end); {
+	for end := time.Now().Add(timeout); time.Now().Before(end); {
 		_, _ = conn.Write(words)
 		if hears(heard, words, 100*time.Millisecond) {
 			return true
@@ -134,8 +134,8 @@ func (n *node) says(other *node, vni int, heard <-chan []byte, patience time.Dur
 var said atomic.Int64
 
 // hears waits for a message and ignores others.
-func hears(heard <-chan []byte, words []byte, patience time.Duration) bool {
-	timer := time.NewTimer(patience)
+func hears(heard <-chan []byte, words []byte, timeout time.Duration) bool {
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	for {
 		select {

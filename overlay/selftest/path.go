@@ -102,10 +102,10 @@ func set(raw syscall.RawConn, noChecksum bool) (err error) {
 	return errors.Join(outer, err)
 }
 
-// passes sends a message of the given size until it is answered or all timeouts in patience are over.
-func passes(ctx context.Context, c net.Conn, size int, patience []time.Duration) (bool, error) {
+// passes sends a message of the given size until it is answered or all timeouts in timeout are over.
+func passes(ctx context.Context, c net.Conn, size int, timeout []time.Duration) (bool, error) {
 	nonce := rand.Uint64() &^ answerBit
-	for _, wait := range patience {
+	for _, wait := range timeout {
 		if err := ctx.Err(); err != nil {
 			return false, err
 		}

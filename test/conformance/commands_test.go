@@ -24,14 +24,14 @@ import (
 	"shoal/test/framework/labtest"
 )
 
-// patience is how long eventually waits on a quick machine, unless the script's environment has PATIENCE.
-const patience = 40 * time.Second
+// timeout is how long eventually waits on a quick machine, unless the script's environment has PATIENCE.
+const timeout = 40 * time.Second
 
 // deadline returns when a command of a script gives up.
 func deadline(ts *testscript.TestScript) time.Time {
 	wait, err := time.ParseDuration(ts.Getenv("PATIENCE"))
 	if err != nil {
-		wait = patience
+		wait = timeout
 	}
 	return time.Now().Add(labtest.Within(wait))
 }

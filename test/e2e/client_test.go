@@ -39,12 +39,12 @@ func parse(text string) (reply, error) {
 	return r, nil
 }
 
-// askPatience is how long one answer may take on a quick machine.
-const askPatience = 2 * time.Second
+// askTimeout is how long one answer may take on a quick machine.
+const askTimeout = 2 * time.Second
 
 // ask asks a host's published port over TCP, on a connection of its own.
 func ask(h lab.Host, port int) (reply, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), labtest.Within(askPatience))
+	ctx, cancel := context.WithTimeout(context.Background(), labtest.Within(askTimeout))
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+target(h, port)+"/", nil)
 	if err != nil {
@@ -69,7 +69,7 @@ func askUDP(h lab.Host, port int) (reply, error) {
 		return nil, err
 	}
 	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(labtest.Within(askPatience))); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(labtest.Within(askTimeout))); err != nil {
 		return nil, err
 	}
 	if _, err := conn.Write([]byte("who are you?\n")); err != nil {

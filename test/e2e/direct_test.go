@@ -167,7 +167,7 @@ func (w *world) answersDirectly(protocol string, entry lab.Host) error {
 // outlivesPrograms: a connection with direct return to a task without connection tracking goes on when first the task's
 // node and then the entry node does without eBPF.
 func (w *world) outlivesPrograms(entry, home lab.Host) {
-	v := w.visit(entry, directPort, askPatience)
+	v := w.visit(entry, directPort, askTimeout)
 	v.goesOn(20)
 	for _, h := range []lab.Host{home, entry} {
 		w.must(w.lab.ReplaceDaemon(w.Context(), h, shoaldWith(w, w.TempDir(), "--datapath kernel")))

@@ -279,15 +279,15 @@ func (l *wire) open(addr netip.Addr) error {
 
 func (l *wire) run() {
 	defer close(l.stopped)
-	buf, patience := make([]byte, 1<<16), 100*time.Millisecond
+	buf, timeout := make([]byte, 1<<16), 100*time.Millisecond
 	for {
 		select {
 		case <-l.stop:
-			patience = 0
+			timeout = 0
 		default:
 		}
-		n, _, err := netnstest.Receive(l.fd, buf, patience)
-		if err != nil && patience == 0 {
+		n, _, err := netnstest.Receive(l.fd, buf, timeout)
+		if err != nil && timeout == 0 {
 			return
 		} else if err != nil {
 			continue // nothing came for a while

@@ -36,10 +36,10 @@ func TestFastPath(t *testing.T) {
 	}
 	var visitors []*visitor
 	w.answered(ask, l.Hosts(), port, 9, "node", []string{"h1", "h2", "h3"})
-	patience := 30 * time.Second // rules stop the first one for a while, see passesFilter
+	timeout := 30 * time.Second // rules stop the first one for a while, see passesFilter
 	for _, h := range l.Hosts() {
-		visitors = append(visitors, w.visit(h, port, patience))
-		patience = askPatience
+		visitors = append(visitors, w.visit(h, port, timeout))
+		timeout = askTimeout
 	}
 	for _, path := range []string{"ebpf", "kernel"} {
 		for _, h := range l.Hosts() {

@@ -78,7 +78,7 @@ func (w *world) openWays(service string, port int, client swarm.Task, networkID 
 	}
 	s, err := w.service(service)
 	w.must(err)
-	ctx, cancel := context.WithTimeout(w.Context(), labtest.Within(askPatience))
+	ctx, cancel := context.WithTimeout(w.Context(), labtest.Within(askTimeout))
 	defer cancel()
 	to := net.JoinHostPort(virtual(s, networkID), "80")
 	c, err := netns.Dial(ctx, taskOrigin(service, client).namespace, "tcp", to)

@@ -27,7 +27,7 @@ import (
 
 // askProxy requests a host name over plain HTTP from a namespace. The namespace "" is the test's own.
 func askProxy(namespace string, at netip.Addr, name string) (reply, error) {
-	client := http.Client{Timeout: labtest.Within(askPatience), Transport: &http.Transport{
+	client := http.Client{Timeout: labtest.Within(askTimeout), Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return netns.Dial(ctx, namespace, "tcp", netip.AddrPortFrom(at, 80).String())

@@ -35,7 +35,7 @@ func taskOrigin(name string, t swarm.Task) origin {
 
 // askFromOrigin asks an address from a namespace, on a connection of its own.
 func askFromOrigin(s origin, protocol, address string) (reply, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), labtest.Within(askPatience))
+	ctx, cancel := context.WithTimeout(context.Background(), labtest.Within(askTimeout))
 	defer cancel()
 	conn, err := netns.Dial(ctx, s.namespace, protocol, address)
 	if err != nil {

@@ -107,8 +107,8 @@ type caller struct {
 	net.Conn
 	lines *bufio.Reader
 	proto string
-	// patience is how long an answer may take on a quick machine.
-	patience time.Duration
+	// timeout is how long an answer may take on a quick machine.
+	timeout time.Duration
 }
 
 func dialFrom(proto string, h lab.Host, port int, from netip.AddrPort) (*caller, error) {
@@ -119,7 +119,7 @@ func dialFrom(proto string, h lab.Host, port int, from netip.AddrPort) (*caller,
 }
 
 func dialBy(proto string, h lab.Host, port int, local net.Addr) (*caller, error) {
-	d := net.Dialer{Timeout: labtest.Within(askPatience), Control: reuseAddr, LocalAddr: local}
+	d := net.Dialer{Timeout: labtest.Within(askTimeout), Control: reuseAddr, LocalAddr: local}
 	c, err := d.Dial(proto, target(h, port))
 	if err != nil {
 		return nil, err
@@ -128,12 +128,12 @@ func dialBy(proto string, h lab.Host, port int, local net.Addr) (*caller, error)
 }
 
 func newCaller(c net.Conn, proto string) *caller {
-	return &caller{Conn: c, lines: bufio.NewReader(c), proto: proto, patience: askPatience}
+	return &caller{Conn: c, lines: bufio.NewReader(c), proto: proto, timeout: askTimeout}
 }
 
 // ask asks once more on the same connection.
 func (c *caller) ask() (reply, error) {
-	if err := c.SetDeadline(time.Now().Add(labtest.Within(c.patience))); err != nil {
+	if err := c.SetDeadline(time.Now().Add(labtest.Within(c.timeout))); err != nil {
 		return nil, err
 	}
 	if _, err := io.WriteString(c, "GET / HTTP/1.1\r\nHost: web\r\n\r\n"); err != nil {

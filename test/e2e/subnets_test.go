@@ -44,7 +44,7 @@ func (c lanClient) expectReplies(h lab.Host, port int) (sourceKept bool) {
 	c.w.Helper()
 	sourceKept = true
 	ask := func(proto string) error {
-		ctx, cancel := context.WithTimeout(c.w.Context(), labtest.Within(askPatience))
+		ctx, cancel := context.WithTimeout(c.w.Context(), labtest.Within(askTimeout))
 		defer cancel()
 		conn, err := netns.Dial(ctx, "/run/netns/"+c.w.lan().Namespace, proto, target(h, port))
 		if err != nil {

@@ -27,11 +27,11 @@ type visitor struct {
 }
 
 // visit starts a visitor who waits so long for each answer.
-func (w *world) visit(h lab.Host, port int, patience time.Duration) *visitor {
+func (w *world) visit(h lab.Host, port int, timeout time.Duration) *visitor {
 	w.Helper()
 	c, err := dialFrom("tcp", h, port, netip.AddrPort{})
 	w.must(err)
-	c.patience = patience
+	c.timeout = timeout
 	v := &visitor{w: w, host: h, conn: c, done: make(chan error, 1)}
 	go func() {
 		for {
@@ -125,7 +125,7 @@ func (v *visitor) passesFilter(port int) {
 		v.goesOn(20)
 	}
 	// A rule for this visitor's port concerns no other.
-	other := w.visit(h, port, askPatience)
+	other := w.visit(h, port, askTimeout)
 	defer other.end()
 	nft(fmt.Sprintf("add rule ip sfst deny tcp dport %d drop", v.conn.LocalAddr().(*net.TCPAddr).Port))
 	w.eventually(10*time.Second, "the rule for the visitor's port stops it", stopped)

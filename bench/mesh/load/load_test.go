@@ -42,7 +42,7 @@ func TestKinds(t *testing.T) {
 	for _, kind := range []Kind{Ask, Connect, Bulk} {
 		var r Result
 		// On a busy machine a short job may end without an answer.
-		for length := 50 * time.Millisecond; r.Count+r.Bytes == 0 && length < patience; length *= 2 {
+		for length := 50 * time.Millisecond; r.Count+r.Bytes == 0 && length < timeout; length *= 2 {
 			var err error
 			r, err = Run(Job{Kind: kind, Target: at, Conns: 4, Warm: 10 * time.Millisecond, Length: length})
 			if err != nil || r.Failed != 0 {
@@ -138,7 +138,7 @@ func TestOtherWays(t *testing.T) {
 	for _, j := range []Job{{Target: at, UDP: true}, {Target: netip.AddrPortFrom(netip.IPv6Loopback(), at.Port())}} {
 		for _, j.Kind = range []Kind{Ask, Connect} {
 			var r Result
-			for j.Conns, j.Length = 4, 20*time.Millisecond; r.Count == 0 && j.Length < patience; j.Length *= 2 {
+			for j.Conns, j.Length = 4, 20*time.Millisecond; r.Count == 0 && j.Length < timeout; j.Length *= 2 {
 				var err error
 				if r, err = Run(j); err != nil || r.Failed != 0 {
 					t.Fatalf("%+v: %+v %v", j, r, err)

@@ -31,11 +31,11 @@ type applier struct {
 }
 
 // Apply moves the containers of the plan together, and tells out of its steps. Those that ran must run again within
-// patience, and be healthy if they were. Otherwise, and when ctx ends, all of them go on where they were.
-func (p *Plan) Apply(ctx context.Context, from, to client.APIClient, patience time.Duration, out io.Writer) error {
+// timeout, and be healthy if they were. Otherwise, and when ctx ends, all of them go on where they were.
+func (p *Plan) Apply(ctx context.Context, from, to client.APIClient, timeout time.Duration, out io.Writer) error {
 	a := &applier{Mover: transfer.Mover{From: from, To: to, Out: out}, plan: p,
 		made: map[string]string{}, started: map[string]bool{}}
-	err := a.run(ctx, patience)
+	err := a.run(ctx, timeout)
 	if err == nil {
 		a.summary()
 		return nil
@@ -44,7 +44,7 @@ func (p *Plan) Apply(ctx context.Context, from, to client.APIClient, patience ti
 }
 
 // run does all that takes long and needs no pause before it stops the first container.
-func (a *applier) run(ctx context.Context, patience time.Duration) error {
+func (a *applier) run(ctx context.Context, timeout time.Duration) error {
 	moves, backward := a.plan.moves(), a.plan.moves()
 	slices.Reverse(backward)
 	deadline := time.Time{}
@@ -69,7 +69,7 @@ func (a *applier) run(ctx context.Context, patience time.Duration) error {
 		func(ctx context.Context) error { return a.makeNetworks(ctx, true) },
 		each(moves, "create", a.create), each(moves, "rename the original container", a.setAside),
 		each(moves, "start", a.start),
-		func(context.Context) error { deadline = time.Now().Add(patience); return nil },
+		func(context.Context) error { deadline = time.Now().Add(timeout); return nil },
 		each(moves, "watch", func(ctx context.Context, m *move) error { return a.watch(ctx, m, deadline) }),
 	} {
 		if err := phase(ctx); err != nil {

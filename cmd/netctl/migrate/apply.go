@@ -28,8 +28,8 @@ type Means struct {
 	Program []byte
 	// Login returns the user's credentials for the registry of an image as the API takes them, "" for none.
 	Login func(image string) (string, error)
-	// Patience limits each wait for tasks.
-	Patience time.Duration
+	// Timeout limits each wait for tasks.
+	Timeout time.Duration
 }
 
 // migrator carries out one migration. Its Mover has the two managers, and the steps to take back.
@@ -158,15 +158,15 @@ func retry(update func() error) (err error) {
 	return err
 }
 
-// until asks until nothing lacks any more. After patience, what lacks is the error.
-func (a *migrator) until(ctx context.Context, patience time.Duration, ask func() (lacks string, err error)) error {
-	for deadline := time.Now().Add(patience); ; {
+// until asks until nothing lacks any more. After timeout, what lacks is the error.
+func (a *migrator) until(ctx context.Context, timeout time.Duration, ask func() (lacks string, err error)) error {
+	for deadline := time.Now().Add(timeout); ; {
 		lacks, err := ask()
 		if err != nil || lacks == "" {
 			return err
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("timed out after %s (increase --wait to allow more time): %s", patience, lacks)
+			return fmt.Errorf("timed out after %s (increase --wait to allow more time): %s", timeout, lacks)
 		}
 		if err := wait.Sleep(ctx, transfer.PollEvery); err != nil {
 			return err

@@ -200,11 +200,11 @@ func (a *migrator) ended(ctx context.Context, m *serviceMove, c client.APIClient
 	if err != nil && !errdefs.IsNotFound(err) {
 		return err
 	}
-	patience := a.Patience
+	timeout := a.Timeout
 	if spec := s.Spec.TaskTemplate.ContainerSpec; spec != nil && spec.StopGracePeriod != nil {
-		patience += *spec.StopGracePeriod
+		timeout += *spec.StopGracePeriod
 	}
-	return a.until(ctx, patience, func() (string, error) {
+	return a.until(ctx, timeout, func() (string, error) {
 		if s.ID != "" {
 			tasks, err := tasksOf(ctx, c, s.ID)
 			t := find(tasks, func(t swarm.Task) bool { return alive(t) && in.hostnameOf(t.NodeID) != "" })
@@ -319,7 +319,7 @@ func (a *migrator) runs(ctx context.Context, m *serviceMove, c client.APIClient,
 	if m.seen == nil {
 		m.seen = map[string]time.Time{}
 	}
-	return a.until(ctx, a.Patience+transfer.SteadyFor, func() (string, error) {
+	return a.until(ctx, a.Timeout+transfer.SteadyFor, func() (string, error) {
 		tasks, err := tasksOf(ctx, c, s.ID)
 		nodes := in.running(m.steady(tasks), s.ID)
 		if len(nodes) < want {
@@ -365,7 +365,7 @@ func (a *migrator) awaitPorts(ctx context.Context, m *serviceMove) error {
 	if !a.plan.to.IsShoal() {
 		return nil
 	}
-	return a.until(ctx, a.Patience, func() (string, error) {
+	return a.until(ctx, a.Timeout, func() (string, error) {
 		nodes, err := a.Shoal.NodeList(ctx, swarm.NodeListOptions{})
 		for _, n := range nodes {
 			if n.Status.State == swarm.NodeStateReady &&

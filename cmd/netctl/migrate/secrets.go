@@ -218,7 +218,7 @@ func (a *migrator) fetch(ctx context.Context, secrets []swarm.Secret) (files map
 	}); err != nil {
 		return nil, err
 	}
-	err = a.until(ctx, a.Patience, func() (lacks string, err error) {
+	err = a.until(ctx, a.Timeout, func() (lacks string, err error) {
 		if files, err = receive(ctx, l, pinnedTLS(own, pinOf(theirs))); files != nil || err != nil {
 			return "", err
 		}

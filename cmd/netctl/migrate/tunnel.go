@@ -112,7 +112,7 @@ func (a *migrator) reach(ctx context.Context, n swarm.Node) (*machine, error) {
 		return node, nil
 	}
 	var id string
-	err := a.until(ctx, a.Patience, func() (string, error) {
+	err := a.until(ctx, a.Timeout, func() (string, error) {
 		tasks, err := tasksOf(ctx, a.Shoal, a.courier)
 		tasks = onlyOn(tasks, n.ID)
 		for _, t := range tasks {

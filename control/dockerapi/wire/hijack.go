@@ -54,7 +54,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 // head through a buffer and the output past it, so it loses what has come along with the head.
 func (c *Conn) Write(p []byte) (int, error) {
 	c.outputBegun.Do(func() {
-		end := time.Now().Add(headPatience)
+		end := time.Now().Add(headTimeout)
 		for pause := 50 * time.Microsecond; untaken(c.Conn) && time.Now().Before(end); pause += pause / 2 {
 			time.Sleep(pause)
 		}
@@ -62,8 +62,8 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// headPatience is about how long output waits for a client that does not read the head.
-const headPatience = time.Second
+// headTimeout is about how long output waits for a client that does not read the head.
+const headTimeout = time.Second
 
 // Close closes the connection.
 func (c *Conn) Close() error {

@@ -40,7 +40,7 @@ func TestHeadComesAlone(t *testing.T) {
 	}
 	select {
 	case <-written:
-	case <-time.After(headPatience / 50):
+	case <-time.After(headTimeout / 50):
 	}
 	head := make([]byte, 8<<10)
 	n, err := client.Read(head)

@@ -173,9 +173,9 @@ func nextUDPPort() int {
 	return first + int(udpFlows.Add(1)%count)
 }
 
-// dial connects from the host. It fails after the suite's patience.
+// dial connects from the host. It fails after the suite's timeout.
 func (h *host) dial(proto string, to netip.AddrPort) (*client, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), h.n.s.patience())
+	ctx, cancel := context.WithTimeout(context.Background(), h.n.s.timeout())
 	defer cancel()
 	var dialer net.Dialer
 	if proto == "udp" {
@@ -189,7 +189,7 @@ func (h *host) dial(proto string, to netip.AddrPort) (*client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &client{Conn: c, lines: bufio.NewReader(c), wait: h.n.s.patience(), stream: proto == "tcp"}, nil
+	return &client{Conn: c, lines: bufio.NewReader(c), wait: h.n.s.timeout(), stream: proto == "tcp"}, nil
 }
 
 // client is one flow.

@@ -219,7 +219,7 @@ func removes(c *scene) {
 	start := time.Now()
 	if server, _, err := tcp.ask(); err == nil {
 		c.t.Errorf("the connection to the removed server goes on: %q answers", server)
-	} else if errors.Is(err, context.DeadlineExceeded) || time.Since(start) > c.s.patience()*9/10 {
+	} else if errors.Is(err, context.DeadlineExceeded) || time.Since(start) > c.s.timeout()*9/10 {
 		c.t.Errorf("the connection to the removed server hangs: %v", err)
 	}
 	c.apply()
@@ -232,7 +232,7 @@ func removes(c *scene) {
 // may be lost.
 func (c *scene) moves(k *client, to string) {
 	c.t.Helper()
-	k.wait = c.s.patience() / 10
+	k.wait = c.s.timeout() / 10
 	for range 10 {
 		server, _, err := k.ask()
 		if err != nil {
@@ -265,7 +265,7 @@ func refuses(c *scene) {
 				c.t.Errorf("tcp %d: %v, want refused", port, err)
 			}
 		}
-		if took := time.Since(start); took > c.s.patience()/2 {
+		if took := time.Since(start); took > c.s.timeout()/2 {
 			c.t.Errorf("refusing took %s", took)
 		}
 	}
@@ -292,7 +292,7 @@ func (c *scene) loses(to netip.AddrPort) *client {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	k.wait = c.s.patience() / 50
+	k.wait = c.s.timeout() / 50
 	for range 3 {
 		if server, _, err := k.ask(); !errors.Is(err, os.ErrDeadlineExceeded) {
 			c.t.Errorf("udp to %s: %q, %v; want no answer", to, server, err)

@@ -39,7 +39,7 @@ func (h *host) hangUp(port uint16) {
 // fromPort connects from the given source port and reads until the server closes the connection. repeats is the
 // number of segments that were sent again.
 func (h *host) fromPort(port uint16, to netip.AddrPort) (answer string, repeats uint8, err error) {
-	d := net.Dialer{Timeout: h.n.s.patience(), LocalAddr: &net.TCPAddr{Port: int(port)},
+	d := net.Dialer{Timeout: h.n.s.timeout(), LocalAddr: &net.TCPAddr{Port: int(port)},
 		Control: func(_, _ string, raw syscall.RawConn) (err error) {
 			outer := raw.Control(func(fd uintptr) {
 				err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)

@@ -65,7 +65,7 @@ func (h *host) serveSCTP(port uint16) {
 				return
 			}
 			c.Write([]byte(h.name))
-			c.SetReadDeadline(time.Now().Add(h.n.s.patience()))
+			c.SetReadDeadline(time.Now().Add(h.n.s.timeout()))
 			io.Copy(io.Discard, c) // Connect fails if the association has ended before it returns
 			c.Close()
 		}
@@ -79,7 +79,7 @@ func (h *host) askSCTP(to netip.AddrPort) (string, error) {
 		return "", err
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), h.n.s.patience())
+	ctx, cancel := context.WithTimeout(context.Background(), h.n.s.timeout())
 	defer cancel()
 	_, err = c.Connect(ctx, &unix.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()})
 	if err != nil {

@@ -58,7 +58,7 @@ func (c *scene) lets(svc *lb.Service, at netip.AddrPort) {
 	if svc.Sticky = time.Second; c.s.caps.StickyExpires {
 		c.apply(svc)
 		met := map[string]bool{}
-		for deadline := time.Now().Add(c.s.patience()); len(met) < 2 && time.Now().Before(deadline); {
+		for deadline := time.Now().Add(c.s.timeout()); len(met) < 2 && time.Now().Before(deadline); {
 			met[c.one("tcp", at)] = true
 			time.Sleep(svc.Sticky + svc.Sticky/10) // until the client is forgotten
 		}

@@ -63,8 +63,8 @@ type suite struct {
 	caps      Caps
 }
 
-// patience returns how long the suite waits for what should happen at once.
-func (s *suite) patience() time.Duration { return 5 * time.Second * time.Duration(max(1, s.caps.Slow)) }
+// timeout returns how long the suite waits for what should happen at once.
+func (s *suite) timeout() time.Duration { return 5 * time.Second * time.Duration(max(1, s.caps.Slow)) }
 
 func addr(text string) netip.Addr { return netip.MustParseAddr(text) }
 

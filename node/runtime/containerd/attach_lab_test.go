@@ -14,7 +14,7 @@ import (
 // hear reads output until it contains a text.
 func (b *bench) hear(a shoal.Attached, until string) string {
 	b.Helper()
-	late := time.AfterFunc(runtimetest.Patience, func() { a.Close() })
+	late := time.AfterFunc(runtimetest.Timeout, func() { a.Close() })
 	defer late.Stop()
 	var heard strings.Builder
 	for !strings.Contains(heard.String(), until) {

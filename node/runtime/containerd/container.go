@@ -23,8 +23,8 @@ import (
 	"shoal/node/runtime"
 )
 
-// killPatience is how long Stop and Remove wait for a killed container to exit.
-const killPatience = 10 * time.Second
+// killTimeout is how long Stop and Remove wait for a killed container to exit.
+const killTimeout = 10 * time.Second
 
 // container is one container in memory. mu serializes the operations on it, which take it with lock. rec is also
 // guarded by the runtime's own mu, which is held only briefly.
@@ -334,15 +334,15 @@ func (r *Runtime) endTask(ctx context.Context, c *container) error {
 			failed = r.thaw(ctx, c)
 		}
 	}
-	patience := time.NewTimer(killPatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(killTimeout)
+	defer timeout.Stop()
 	select {
 	case <-gone:
 		return r.deleteTask(ctx, id)
 	case <-ctx.Done():
 		return fmt.Errorf("wait for container %s to exit: %w", id, ctx.Err())
-	case <-patience.C:
-		return errors.Join(fmt.Errorf("container %s did not exit within %v of SIGKILL", id, killPatience), failed)
+	case <-timeout.C:
+		return errors.Join(fmt.Errorf("container %s did not exit within %v of SIGKILL", id, killTimeout), failed)
 	}
 }
 

@@ -93,7 +93,7 @@ var _ docker.Authorizer = bearer{}
 // Login checks credentials with the registry that they name, Docker's own if they name none. It returns the identity
 // token that the registry gives in exchange for the password, "" if it gives none. The node keeps neither.
 func (r *Runtime) Login(ctx context.Context, config registry.AuthConfig) (token string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, resolvePatience)
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	name := registryOfLogin(config.ServerAddress)
 	if name == "" {

@@ -13,9 +13,9 @@ import (
 // outputPiece is the most that a client gets at a time, in bytes.
 const outputPiece = 32 << 10
 
-// outputPatience is how long a client waits for the rest of a program's output after the program has exited. A child
+// outputTimeout is how long a client waits for the rest of a program's output after the program has exited. A child
 // process that it left behind may keep the streams open for ever.
-const outputPatience = time.Second
+const outputTimeout = time.Second
 
 func newProgram(r *Runtime, process execProcess, streams *cio.DirectIO) *program {
 	p := &program{
@@ -63,9 +63,9 @@ func (p *program) follow() {
 }
 
 // awaitOutput waits until the output of an exited program has been read. It gives up when the runtime is closed, and
-// after outputPatience unless it is the client that is slow.
+// after outputTimeout unless it is the client that is slow.
 func (p *program) awaitOutput(read <-chan struct{}) {
-	timer := time.NewTicker(outputPatience)
+	timer := time.NewTicker(outputTimeout)
 	defer timer.Stop()
 	for {
 		select {

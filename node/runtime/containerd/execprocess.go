@@ -75,7 +75,7 @@ func (e execProcess) streams(stdin, terminal bool) (*cio.FIFOSet, error) {
 // forget deletes a process that has ended or was never started, and its named pipes. It is fine if the process was
 // already deleted with its container. The error for a process that runs has no class.
 func (r *Runtime) forget(ctx context.Context, e execProcess) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killPatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
 	defer cancel()
 	_, err := r.client.TaskService().DeleteProcess(ctx,
 		&tasks.DeleteProcessRequest{ContainerID: e.container, ExecID: e.id})
@@ -189,11 +189,11 @@ func (r *Runtime) awaitProcess(e execProcess) (int, error) {
 // killRetry is the pause between two attempts to kill a process that is still starting.
 const killRetry = 20 * time.Millisecond
 
-// killProcess kills a process and waits until it has exited, for at most killPatience. A process whose start was
+// killProcess kills a process and waits until it has exited, for at most killTimeout. A process whose start was
 // interrupted may still begin to run, and cannot be killed before, so killProcess tries again. ran is false if the
 // process had exited before.
 func (r *Runtime) killProcess(ctx context.Context, e execProcess) (ran bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, killPatience)
+	ctx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
 	service := r.client.TaskService()
 	for {

@@ -41,7 +41,7 @@ func TestFilesAreOnlyInMemory(t *testing.T) {
 	if err != nil || got.Output != runtimetest.FileLine(file)+"\n" {
 		t.Errorf("after a restart of the daemon: %q %v", got.Output, err)
 	}
-	b.must(b.r.Stop(b.ctx(), c.ID, "", runtimetest.Patience))
+	b.must(b.r.Stop(b.ctx(), c.ID, "", runtimetest.Timeout))
 	b.log(c) // returns once the container is put away
 	if left, err := os.ReadDir(memory); err != nil || len(left) > 0 {
 		t.Errorf("after the container's end there is %v, %v", left, err)

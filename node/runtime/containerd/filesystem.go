@@ -164,8 +164,8 @@ func (s *fileStream) Close() error {
 	return err
 }
 
-// inputPatience is how long an ended file process may keep its client's connection busy.
-const inputPatience = time.Second
+// inputTimeout is how long an ended file process may keep its client's connection busy.
+const inputTimeout = time.Second
 
 // runFiles starts the file process, and gives its answer and what follows to use.
 func (r *Runtime) runFiles(ctx context.Context, q fileRequest, root *os.File, in io.Reader,
@@ -178,7 +178,7 @@ func (r *Runtime) runFiles(ctx context.Context, q fileRequest, root *os.File, in
 	defer cancel()
 	cmd := exec.CommandContext(ctx, r.cfg.LogBinary, FilesCommand, string(argument))
 	faults := &limitedBuffer{}
-	cmd.Stdin, cmd.Stderr, cmd.WaitDelay = in, faults, inputPatience
+	cmd.Stdin, cmd.Stderr, cmd.WaitDelay = in, faults, inputTimeout
 	cmd.SysProcAttr = &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNS}
 	out, err := cmd.StdoutPipe()
 	if err != nil {

@@ -91,7 +91,7 @@ func (d *daemon) stop(t *testing.T) {
 func (d *daemon) awaitNoShims(t *testing.T) {
 	t.Helper()
 	var shims procfs.Procs
-	for end := time.Now().Add(runtimetest.Patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(runtimetest.Timeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		all, err := procfs.AllProcs()
 		if err != nil {
 			t.Fatal(err)
@@ -163,7 +163,7 @@ func newDaemon(t *testing.T, root string, disabled ...string) *daemon {
 
 func (d *daemon) open(t *testing.T) *Runtime {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), runtimetest.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), runtimetest.Timeout)
 	defer cancel()
 	r, err := New(ctx, Config{Address: d.socket(), Namespace: "shoal-test", StateDir: filepath.Join(d.dir, "node")})
 	if err != nil {

@@ -61,7 +61,7 @@ func (b *bench) loadAndSaveRoot() {
 }
 
 func (b *bench) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), runtimetest.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), runtimetest.Timeout)
 	b.Cleanup(cancel)
 	return ctx
 }
@@ -127,7 +127,7 @@ func TestRestartKeepsRunning(t *testing.T) {
 	if status.State != shoal.Running || status.PID != pid || status.Name != c.Name {
 		t.Fatalf("after the restart: %+v", status)
 	}
-	b.must(b.r.Stop(b.ctx(), c.ID, "", runtimetest.Patience))
+	b.must(b.r.Stop(b.ctx(), c.ID, "", runtimetest.Timeout))
 	status, err = b.r.Wait(b.ctx(), c.ID)
 	if err != nil || status.ExitCode != 143 {
 		t.Errorf("end: %+v %v", status, err)

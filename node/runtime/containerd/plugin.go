@@ -34,7 +34,7 @@ type remotePlugin struct {
 
 // FindPlugin returns the plugin that a registry has under a name.
 func (r *Runtime) FindPlugin(ctx context.Context, ref, auth string) (runtime.Plugin, error) {
-	ctx, cancel := context.WithTimeout(ctx, resolvePatience)
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	found, err := r.findPlugin(pluginScope(ctx, ref), ref, auth)
 	if err != nil {

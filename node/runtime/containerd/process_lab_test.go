@@ -131,7 +131,7 @@ func TestCopyPastPipes(t *testing.T) {
 // TestStartPastPipe: a container whose accounts are a pipe fails to start, and can be removed.
 func TestStartPastPipe(t *testing.T) {
 	b := newBench(t)
-	b.r.startPatience = 5 * time.Second
+	b.r.startTimeout = 5 * time.Second
 	c := b.spec("run")
 	b.must(b.r.Create(b.ctx(), c))
 	var pipe bytes.Buffer
@@ -226,7 +226,7 @@ func TestSlowCopyHoldsNothing(t *testing.T) {
 		b.must(err)
 		begun := time.Now()
 		b.must(do(c.ID))
-		if took := time.Since(begun); took > runtimetest.Patience/2 {
+		if took := time.Since(begun); took > runtimetest.Timeout/2 {
 			t.Errorf("%s took %v", what, took)
 		}
 		if _, err := io.Copy(io.Discard, stream); err == nil || !strings.Contains(err.Error(), "copy was interrupted") {

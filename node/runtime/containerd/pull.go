@@ -28,8 +28,8 @@ import (
 	"shoal/node/runtime"
 )
 
-// pullPatience bounds a pull by EnsureImage, which continues after its callers have given up.
-const pullPatience = 30 * time.Minute
+// pullTimeout bounds a pull by EnsureImage, which continues after its callers have given up.
+const pullTimeout = 30 * time.Minute
 
 // EnsureImage returns the image and pulls it first if necessary. It does not ask the registry if the image is present
 // and pinned, or if it is present and the registry was unreachable a short time ago.
@@ -70,7 +70,7 @@ func (r *Runtime) EnsureImage(ctx context.Context, ref, auth string) (runtime.Im
 // time. The pull continues if one of the callers gives up.
 func (r *Runtime) pullOnce(ctx context.Context, name, auth string, hurried bool) (runtime.Image, error) {
 	result := r.pulls.DoChan(fmt.Sprint(name, " ", auth, " ", hurried), func() (any, error) {
-		own, cancel := context.WithTimeout(r.ctx, pullPatience)
+		own, cancel := context.WithTimeout(r.ctx, pullTimeout)
 		defer cancel()
 		if hurried {
 			own = runtime.InHurry(own)

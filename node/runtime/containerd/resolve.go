@@ -17,8 +17,8 @@ import (
 	"shoal/node/runtime"
 )
 
-// resolvePatience bounds Resolve and Login. Somebody waits for them.
-const resolvePatience = time.Minute
+// resolveTimeout bounds Resolve and Login. Somebody waits for them.
+const resolveTimeout = time.Minute
 
 // Resolve asks the registry of an image for its digest and platforms. In a hurry it fails at once if the registry could
 // not be reached a short time ago.
@@ -36,7 +36,7 @@ func (r *Runtime) Resolve(ctx context.Context, ref, auth string) (registry.Distr
 	if err != nil {
 		return out, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, resolvePatience)
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	_, out.Descriptor, err = resolver.Resolve(ctx, name)
 	r.registries.note(host, err)

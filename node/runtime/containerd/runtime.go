@@ -31,9 +31,9 @@ import (
 const runtimeName = "io.containerd.runc.v2"
 
 const (
-	// connectPatience is how long New waits for containerd to start.
-	connectPatience = 10 * time.Second
-	connectPause    = 50 * time.Millisecond
+	// connectTimeout is how long New waits for containerd to start.
+	connectTimeout = 10 * time.Second
+	connectPause   = 50 * time.Millisecond
 )
 
 // Config of a Runtime.
@@ -78,10 +78,10 @@ type Runtime struct {
 	devices           *cdi.Cache
 	names             *imageNames
 	images            imageCache
-	// startPatience is the constant of that name, except in tests.
-	startPatience time.Duration
-	pulls         singleflight.Group
-	smallWriter   smallWriterCheck
+	// startTimeout is the constant of that name, except in tests.
+	startTimeout time.Duration
+	pulls        singleflight.Group
+	smallWriter  smallWriterCheck
 
 	// ctx ends with Close and carries the namespace; watchers use it.
 	ctx      context.Context
@@ -126,7 +126,7 @@ func New(ctx context.Context, cfg Config) (*Runtime, error) {
 		devices:    devices,
 		containers: map[string]*container{},
 
-		startPatience:     startPatience,
+		startTimeout:      startTimeout,
 		recursiveReadOnly: canMakeAllReadOnly(ctx),
 	}
 	r.ctx, r.stop = context.WithCancel(namespaces.WithNamespace(context.Background(), cfg.Namespace))
@@ -142,13 +142,13 @@ func connect(ctx context.Context, cfg Config, names *imageNames) (*ctrd.Client, 
 		ctrd.WithServices(ctrd.WithImageStore(names)), ctrd.WithExtraDialOpts([]grpc.DialOption{
 			grpc.WithConnectParams(grpc.ConnectParams{
 				Backoff:           backoff.Config{BaseDelay: connectPause, Multiplier: 1.6, MaxDelay: time.Second},
-				MinConnectTimeout: connectPatience,
+				MinConnectTimeout: connectTimeout,
 			}),
 		}))
 	if err != nil {
 		return nil, fmt.Errorf("connect to containerd at %s: %w", cfg.Address, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, connectPatience)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	// The client connects on its first call. IsServing waits for the connection.
 	if _, err := client.IsServing(ctx); err != nil {

@@ -22,9 +22,9 @@ import (
 // unobservedExitCode is the exit code of a container whose exit was not observed. It is the shell's code for SIGKILL.
 const unobservedExitCode = 128 + int(syscall.SIGKILL)
 
-// startPatience bounds the start of a container. runc reads files of the container before it starts the program, and
+// startTimeout bounds the start of a container. runc reads files of the container before it starts the program, and
 // what it finds there may keep it waiting for ever. Meanwhile other containers wait for their turn to start.
-const startPatience = 2 * time.Minute
+const startTimeout = 2 * time.Minute
 
 // Start starts a created container. Starting a running one returns its pid.
 func (r *Runtime) Start(ctx context.Context, id string) (int, error) {
@@ -40,13 +40,13 @@ func (r *Runtime) Start(ctx context.Context, id string) (int, error) {
 	case runtime.Exited:
 		return 0, runtime.NotRunning(id)
 	}
-	ctx, cancel := context.WithTimeout(r.scope(ctx), r.startPatience)
+	ctx, cancel := context.WithTimeout(r.scope(ctx), r.startTimeout)
 	defer cancel()
 	began := time.Now().UTC() // not later than its first output: clients ask for the log since then
 	pid, err := r.launch(ctx, c)
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) && err != nil {
 		err = fmt.Errorf("the container did not start within %v (check whether a file such as /etc/passwd is a named "+
-			"pipe): %w", r.startPatience, err)
+			"pipe): %w", r.startTimeout, err)
 	}
 	if err != nil {
 		return 0, runtime.StartFailed(err)
@@ -163,7 +163,7 @@ func (r *Runtime) streams(rec *record, request *tasks.CreateTaskRequest) error {
 
 // killTask kills and deletes a task that has no record.
 func (r *Runtime) killTask(ctx context.Context, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, killPatience)
+	ctx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
 	service := r.client.TaskService()
 	if err := r.signal(ctx, id, syscall.SIGKILL); err != nil && !errdefs.IsNotFound(err) {
@@ -241,10 +241,10 @@ func (r *Runtime) Stop(ctx context.Context, id, signal string, grace time.Durati
 	if err := r.signalAwake(ctx, c, syscall.SIGKILL); err != nil && !c.endsSoon(ctx) {
 		return err
 	}
-	if ended, err := c.awaitExit(ctx, killPatience); ended || err != nil {
+	if ended, err := c.awaitExit(ctx, killTimeout); ended || err != nil {
 		return err
 	}
-	return fmt.Errorf("container %s did not exit within %v of SIGKILL", id, killPatience)
+	return fmt.Errorf("container %s did not exit within %v of SIGKILL", id, killTimeout)
 }
 
 // lostSignalGrace is the longest grace period after a stop signal that containerd reported as not sent. It may have
@@ -267,9 +267,9 @@ func (c *container) endsSoon(ctx context.Context) bool {
 	return ended
 }
 
-// awaitExit waits until the container exits, for at most patience, and reports whether it has exited.
-func (c *container) awaitExit(ctx context.Context, patience time.Duration) (bool, error) {
-	timer := time.NewTimer(patience)
+// awaitExit waits until the container exits, for at most timeout, and reports whether it has exited.
+func (c *container) awaitExit(ctx context.Context, timeout time.Duration) (bool, error) {
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-c.done:

@@ -191,15 +191,15 @@ func (l *Listener) Next() (stream byte, p []byte, err error) {
 // Close stops listening.
 func (l *Listener) Close() error { return l.conn.Close() }
 
-// AwaitWriter returns when the log at path has no writer, or after patience. A writer ends a moment after its
+// AwaitWriter returns when the log at path has no writer, or after timeout. A writer ends a moment after its
 // container, and only then writes a last line that has no newline.
-func AwaitWriter(path string, patience time.Duration) {
+func AwaitWriter(path string, timeout time.Duration) {
 	_ = withShortPath(socketPath(path), func(short string) error { // it fails if the writer has gone
-		conn, err := net.DialTimeout("unix", short, patience)
+		conn, err := net.DialTimeout("unix", short, timeout)
 		if err != nil {
 			return err
 		}
-		err = conn.SetReadDeadline(time.Now().Add(patience))
+		err = conn.SetReadDeadline(time.Now().Add(timeout))
 		if err == nil {
 			_, err = io.Copy(io.Discard, conn)
 		}

@@ -23,7 +23,7 @@ func (c *Case) attach(id string) runtime.Attached {
 // heard collects output until it ends or contains a text.
 func (c *Case) heard(a runtime.Attached, until string) (out, errs string) {
 	c.Helper()
-	late := time.AfterFunc(Patience, func() { a.Close() })
+	late := time.AfterFunc(Timeout, func() { a.Close() })
 	defer late.Stop()
 	for until == "" || !strings.Contains(out+errs, until) {
 		stream, p, err := a.Next()
@@ -167,6 +167,6 @@ func testRecreate(c *Case) {
 	c.must(err)
 	c.Logged(spec, ready)
 	c.refused(c.Runtime.Recreate(c.Ctx(), spec), errdefs.ErrFailedPrecondition, api.Conflict)
-	c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "", Patience))
+	c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "", Timeout))
 	c.End(spec.ID)
 }

@@ -58,15 +58,15 @@ func testStop(c *Case) {
 		spec := c.Container("run")
 		spec.StopSignal = signal
 		c.Start(spec)
-		c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "", Patience))
+		c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "", Timeout))
 		if got := c.End(spec.ID).ExitCode; got != code {
 			c.Errorf("stop signal %q: exit code %d, not %d", signal, got, code)
 		}
 	}
 	spec := c.Container("run")
 	c.Start(spec)
-	c.refused(c.Runtime.Stop(c.Ctx(), spec.ID, "SIGNOSUCH", Patience), errdefs.ErrInvalidArgument, api.Invalid)
-	c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "SIGUSR1", Patience))
+	c.refused(c.Runtime.Stop(c.Ctx(), spec.ID, "SIGNOSUCH", Timeout), errdefs.ErrInvalidArgument, api.Invalid)
+	c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "SIGUSR1", Timeout))
 	if got := c.End(spec.ID).ExitCode; got != 128+int(syscall.SIGUSR1) {
 		c.Errorf("the signal of a request: exit code %d", got)
 	}

@@ -59,12 +59,12 @@ func testExecHangs(c *Case) {
 		}
 		time.Sleep(5 * time.Millisecond) // the first one may have been starting when it was given up
 	}
-	got, err := runtime.Exec(c.Ctx(), c.Runtime, spec.ID, []string{Program, "exit", "0"}, Patience/2)
+	got, err := runtime.Exec(c.Ctx(), c.Runtime, spec.ID, []string{Program, "exit", "0"}, Timeout/2)
 	if err != nil || got.ExitCode != 0 {
 		c.Errorf("the next one: %+v %v", got, err)
 	}
 	// A child that a program leaves behind keeps its output open.
-	got, err = runtime.Exec(c.Ctx(), c.Runtime, spec.ID, []string{Program, "leave"}, Patience/2)
+	got, err = runtime.Exec(c.Ctx(), c.Runtime, spec.ID, []string{Program, "leave"}, Timeout/2)
 	if err != nil || got.ExitCode != 0 {
 		c.Errorf("one that leaves a child behind: %+v %v", got, err)
 	}

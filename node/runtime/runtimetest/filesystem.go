@@ -63,7 +63,7 @@ func testFileSystem(c *Case) {
 	c.must(err)
 	c.Logged(spec, ready)
 	c.files(spec.ID, "/etc/during")
-	c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "", Patience))
+	c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "", Timeout))
 	c.End(spec.ID)
 	c.files(spec.ID, "/etc/after")
 

@@ -58,7 +58,7 @@ func testProcessLeft(c *Case) {
 	if err != nil || len(pids) == 0 {
 		c.Errorf("processes %v, %v", pids, err)
 	}
-	c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "", Patience))
+	c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "", Timeout))
 	if code, err := left.Wait(c.Ctx()); err != nil || code == 0 {
 		c.Errorf("exit code %d, %v", code, err)
 	}
@@ -102,8 +102,8 @@ func testPause(c *Case) {
 	c.must(err)
 	c.must(c.Runtime.Pause(c.Ctx(), spec.ID))
 	began := time.Now()
-	c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "", Patience)) // it hears the signal although it was paused
-	if st := c.End(spec.ID); st.Paused || time.Since(began) >= Patience {
+	c.must(c.Runtime.Stop(c.Ctx(), spec.ID, "", Timeout)) // it hears the signal although it was paused
+	if st := c.End(spec.ID); st.Paused || time.Since(began) >= Timeout {
 		c.Errorf("stopped after %v: %+v", time.Since(began), st)
 	}
 }

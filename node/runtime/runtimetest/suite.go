@@ -25,8 +25,8 @@ import (
 	"shoal/node/runtime"
 )
 
-// Patience bounds every wait of the suite; a slow kernel gets a lot.
-const Patience = 60 * time.Second
+// Timeout bounds every wait of the suite; a slow kernel gets a lot.
+const Timeout = 60 * time.Second
 
 // Archive returns the suite's image as a docker-archive with the given name. Its program is the running test binary.
 func Archive(t testing.TB, name string) io.Reader {
@@ -77,9 +77,9 @@ type Case struct {
 	Runtime runtime.Runtime
 }
 
-// Ctx returns a context that ends after Patience.
+// Ctx returns a context that ends after Timeout.
 func (c *Case) Ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	c.Cleanup(cancel)
 	return ctx
 }
@@ -93,7 +93,7 @@ func (c *Case) Container(args ...string) runtime.Container {
 		LogPath: filepath.Join(c.TempDir(), "log", "out"),
 	}
 	c.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 		defer cancel()
 		if err := c.Runtime.Remove(ctx, spec.ID); err != nil {
 			c.Errorf("remove: %v", err)
@@ -162,7 +162,7 @@ func (c *Case) refused(err, class error, kind api.ErrorKind) {
 // Suite runs every test on the runtime that open returns. open is called once, and its runtime must be empty.
 func Suite(t *testing.T, open func(t *testing.T) runtime.Runtime) {
 	r := open(t)
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	names, err := r.Load(ctx, Archive(t, Image))
 	if err != nil || len(names) != 1 || names[0] != Image {

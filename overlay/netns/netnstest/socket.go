@@ -26,10 +26,10 @@ func ListenPacket(ctx context.Context, path, network, address string) (conn net.
 	return conn, nil
 }
 
-// Receive reads from a socket as recvfrom(2) does, and fails with EAGAIN if nothing comes within patience. Unlike a
+// Receive reads from a socket as recvfrom(2) does, and fails with EAGAIN if nothing comes within timeout. Unlike a
 // read with SO_RCVTIMEO it goes on after a signal, and Go's runtime sends its threads signals at any time.
-func Receive(fd int, b []byte, patience time.Duration) (n int, from unix.Sockaddr, err error) {
-	end := time.Now().Add(patience)
+func Receive(fd int, b []byte, timeout time.Duration) (n int, from unix.Sockaddr, err error) {
+	end := time.Now().Add(timeout)
 	for {
 		n, from, err = unix.Recvfrom(fd, b, unix.MSG_DONTWAIT)
 		left := time.Until(end)

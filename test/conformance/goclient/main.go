@@ -17,11 +17,11 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// patience bounds the whole program.
-const patience = 2 * time.Minute
+// timeout bounds the whole program.
+const timeout = 2 * time.Minute
 
 func main() {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := run(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "goclient:", err)

@@ -97,7 +97,7 @@ func message(raw []byte) string {
 // form joins the hosts to one cluster: h1 creates it, then the other managers join one by one, while the workers join
 // concurrently.
 func (l *Lab) form(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, l.cfg.Patience)
+	ctx, cancel := context.WithTimeout(ctx, l.cfg.Timeout)
 	defer cancel()
 	hosts := l.Hosts()
 	first := hosts[0]
@@ -136,7 +136,7 @@ func (h Host) join(ctx context.Context, to Host, token string) error {
 // Ready waits until every host is an active cluster member and some manager lists every host as ready and every
 // manager as reachable.
 func (l *Lab) Ready(ctx context.Context) error {
-	return WaitFor(ctx, l.cfg.Patience, "all nodes to be ready", func(ctx context.Context) error {
+	return WaitFor(ctx, l.cfg.Timeout, "all nodes to be ready", func(ctx context.Context) error {
 		for _, h := range l.Hosts() {
 			if err := h.active(ctx); err != nil {
 				return err
@@ -197,7 +197,7 @@ func (l *Lab) readyAt(ctx context.Context, manager Host) error {
 
 // loadImages loads every image archive on the first host. The others get the images from it when a task needs them.
 func (l *Lab) loadImages(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, l.cfg.Patience)
+	ctx, cancel := context.WithTimeout(ctx, l.cfg.Timeout)
 	defer cancel()
 	for _, path := range l.cfg.Images {
 		if err := l.Hosts()[0].LoadImage(ctx, path); err != nil {

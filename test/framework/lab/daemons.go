@@ -85,7 +85,7 @@ func (l *Lab) mountRuntimeDirs(ctx context.Context) error {
 
 // answers waits until a daemon accepts connections on its socket. It fails at once if the daemon has ended.
 func (l *Lab) answers(ctx context.Context, socket, pidFile, log string) error {
-	return WaitFor(ctx, l.cfg.Patience, socket, func(context.Context) error {
+	return WaitFor(ctx, l.cfg.Timeout, socket, func(context.Context) error {
 		conn, err := net.Dial("unix", socket)
 		if err == nil {
 			return conn.Close()

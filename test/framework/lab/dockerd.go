@@ -30,7 +30,7 @@ func (l *Lab) startDockerds(ctx context.Context) error {
 			return fmt.Errorf("dockerd on %s: %w", h.Name, err)
 		}
 		// dockerd listens before it has initialized, and may still fail.
-		err := WaitFor(ctx, l.cfg.Patience, "dockerd on "+h.Name, func(ctx context.Context) error {
+		err := WaitFor(ctx, l.cfg.Timeout, "dockerd on "+h.Name, func(ctx context.Context) error {
 			return h.Call(ctx, http.MethodGet, "/_ping", nil, nil)
 		})
 		if err != nil {

@@ -73,8 +73,8 @@ type Config struct {
 	Images []string
 	// NoCluster leaves out the cluster and the images: each daemon stays alone.
 	NoCluster bool
-	// Patience limits every wait for a daemon. The default is two minutes.
-	Patience time.Duration
+	// Timeout limits every wait for a daemon. The default is two minutes.
+	Timeout time.Duration
 }
 
 // Lab is a lab that exists or existed.
@@ -106,8 +106,8 @@ func New(cfg Config) (*Lab, error) {
 	if cfg.Hosts == 0 {
 		cfg.Hosts = DefaultHosts
 	}
-	if cfg.Patience == 0 {
-		cfg.Patience = 2 * time.Minute
+	if cfg.Timeout == 0 {
+		cfg.Timeout = 2 * time.Minute
 	}
 	for field, value := range map[*string]string{
 		&cfg.Dir: DefaultDir, &cfg.Prefix: DefaultPrefix, &cfg.Subnet: DefaultSubnet} {

@@ -193,12 +193,12 @@ func killAll(ctx context.Context, list ...process) error {
 }
 
 // endAll sends processes a signal and waits until they have ended.
-func endAll(ctx context.Context, how syscall.Signal, patience time.Duration, list ...process) error {
+func endAll(ctx context.Context, how syscall.Signal, timeout time.Duration, list ...process) error {
 	var errs []error
 	for _, p := range list {
 		errs = append(errs, p.signal(how))
 	}
-	errs = append(errs, WaitFor(ctx, patience, "the end of processes", func(context.Context) error {
+	errs = append(errs, WaitFor(ctx, timeout, "the end of processes", func(context.Context) error {
 		for _, p := range list {
 			if p.alive() {
 				return fmt.Errorf("process %d still runs: %s", p.pid, strings.Join(arguments(p.pid), " "))
@@ -209,12 +209,12 @@ func endAll(ctx context.Context, how syscall.Signal, patience time.Duration, lis
 	return errors.Join(errs...)
 }
 
-// WaitFor repeats check until it succeeds, for at most patience: then the context that check gets ends too. It stops at
+// WaitFor repeats check until it succeeds, for at most timeout: then the context that check gets ends too. It stops at
 // once at a permanent error.
 func WaitFor(
-	ctx context.Context, patience time.Duration, what string, check func(ctx context.Context) error,
+	ctx context.Context, timeout time.Duration, what string, check func(ctx context.Context) error,
 ) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	pause := time.NewTicker(20 * time.Millisecond)
 	defer pause.Stop()

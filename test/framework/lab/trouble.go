@@ -132,7 +132,7 @@ func (l *Lab) SignalContainerd(ctx context.Context, s syscall.Signal) error {
 	if !runs {
 		return errors.New("containerd does not run")
 	}
-	return endAll(ctx, s, stopPatience, p)
+	return endAll(ctx, s, stopTimeout, p)
 }
 
 // KillDaemon kills a host's shoald. Its tasks continue.
@@ -144,8 +144,8 @@ func (l *Lab) KillDaemon(ctx context.Context, h Host) error {
 	return killAll(ctx, daemon)
 }
 
-// stopPatience is the time that a daemon may need to stop.
-const stopPatience = 20 * time.Second
+// stopTimeout is the time that a daemon may need to stop.
+const stopTimeout = 20 * time.Second
 
 // StopDaemon stops a host's shoald with SIGTERM, as an upgrade does. Its tasks continue.
 func (l *Lab) StopDaemon(ctx context.Context, h Host) error {
@@ -153,7 +153,7 @@ func (l *Lab) StopDaemon(ctx context.Context, h Host) error {
 	if !runs {
 		return fmt.Errorf("shoald does not run on %s", h.Name)
 	}
-	return endAll(ctx, syscall.SIGTERM, stopPatience, daemon)
+	return endAll(ctx, syscall.SIGTERM, stopTimeout, daemon)
 }
 
 // Freeze pauses every process of a host.

@@ -28,9 +28,9 @@ import (
 // emulated is the factor by which a machine emulated by QEMU is slower.
 const emulated = 15
 
-// Patience returns the factor for every deadline of a test: SHOAL_LAB_PATIENCE, otherwise 1, or more on an emulated
+// TimeoutFactor returns the factor for every deadline of a test: SHOAL_LAB_PATIENCE, otherwise 1, or more on an emulated
 // machine.
-func Patience() float64 {
+func TimeoutFactor() float64 {
 	if factor, err := strconv.ParseFloat(os.Getenv("SHOAL_LAB_PATIENCE"), 64); err == nil && factor > 0 {
 		return factor
 	}
@@ -40,8 +40,8 @@ func Patience() float64 {
 	return 1
 }
 
-// Within multiplies d by Patience.
-func Within(d time.Duration) time.Duration { return time.Duration(float64(d) * Patience()) }
+// Within multiplies d by TimeoutFactor.
+func Within(d time.Duration) time.Duration { return time.Duration(float64(d) * TimeoutFactor()) }
 
 // Program returns the path of a built program or image. It is in SHOAL_BIN, or in bin/ of the repository.
 func Program(t testing.TB, name string) string {
@@ -105,7 +105,7 @@ func Up(t testing.TB, cfg lab.Config, images ...string) *lab.Lab {
 	for _, name := range images {
 		cfg.Images = append(cfg.Images, Program(t, name))
 	}
-	cfg.Patience = Within(time.Minute)
+	cfg.Timeout = Within(time.Minute)
 	cfg.DaemonFlags = append(pace(), cfg.DaemonFlags...)
 	if balancer := os.Getenv("SHOAL_LAB_BALANCER"); balancer != "" {
 		cfg.DaemonFlags = append(cfg.DaemonFlags, "--balancer", balancer)
@@ -113,7 +113,7 @@ func Up(t testing.TB, cfg lab.Config, images ...string) *lab.Lab {
 	if path := os.Getenv("SHOAL_LAB_DATAPATH"); path != "" {
 		cfg.DaemonFlags = append(cfg.DaemonFlags, "--datapath", path)
 	}
-	if Patience() > 1 {
+	if TimeoutFactor() > 1 {
 		cfg.Heartbeat = Within(api.DefaultHeartbeat) / 2
 	}
 	l, err := lab.New(cfg)
@@ -208,7 +208,7 @@ func saveArtifact(t testing.TB, name string, raw []byte) {
 
 // pace returns flags that slow down Raft and the gossip on a slow machine.
 func pace() []string {
-	factor := Patience()
+	factor := TimeoutFactor()
 	if factor <= 1 {
 		return nil
 	}
@@ -263,7 +263,7 @@ func vxlan() error {
 // spare is the time that a test may need after its last wait, to report it and to remove its lab.
 const spare = 30 * time.Second
 
-// End returns when a wait that begins now and may take d, multiplied by Patience, has to end. That is before the limit
+// End returns when a wait that begins now and may take d, multiplied by TimeoutFactor, has to end. That is before the limit
 // of go test, which would end the test without the reason for the wait.
 func End(t testing.TB, d time.Duration) time.Time {
 	end := time.Now().Add(Within(d))

@@ -81,8 +81,8 @@ func newClient(six bool) netip.AddrPort {
 // client is a connection to a published port.
 type client struct {
 	net.Conn
-	lines    *bufio.Reader
-	patience time.Duration
+	lines   *bufio.Reader
+	timeout time.Duration
 }
 
 // patient is for how long a client waits for what should happen at once, and brief for what should not happen.
@@ -90,8 +90,8 @@ func patient() time.Duration { return labtest.Within(5 * time.Second) }
 func brief() time.Duration   { return labtest.Within(100 * time.Millisecond) }
 
 // dial connects from a namespace. from may be invalid.
-func dial(namespace, protocol string, from, to netip.AddrPort, patience time.Duration) (c client, err error) {
-	d := net.Dialer{Timeout: patience, KeepAlive: -1, Control: func(_, _ string, raw syscall.RawConn) error {
+func dial(namespace, protocol string, from, to netip.AddrPort, timeout time.Duration) (c client, err error) {
+	d := net.Dialer{Timeout: timeout, KeepAlive: -1, Control: func(_, _ string, raw syscall.RawConn) error {
 		return raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) })
 	}}
 	if from.IsValid() && protocol == "tcp" {
@@ -100,7 +100,7 @@ func dial(namespace, protocol string, from, to netip.AddrPort, patience time.Dur
 		d.LocalAddr = net.UDPAddrFromAddrPort(from)
 	}
 	err = netns.Do(namespace, func() (err error) { c.Conn, err = d.Dial(protocol, to.String()); return err })
-	c.lines, c.patience = bufio.NewReader(c.Conn), patience
+	c.lines, c.timeout = bufio.NewReader(c.Conn), timeout
 	return c, err
 }
 
@@ -127,7 +127,7 @@ func (c client) ask(line string) (answer, error) {
 }
 
 func (c client) hear() (a answer, err error) {
-	if err := c.SetReadDeadline(time.Now().Add(c.patience)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(c.timeout)); err != nil {
 		return a, err
 	}
 	line, err := c.lines.ReadString('\n')
@@ -149,8 +149,8 @@ func (n node) say(c client, line string) answer {
 }
 
 // askOnce asks on a connection of its own.
-func askOnce(namespace, protocol string, from, to netip.AddrPort, patience time.Duration) (answer, error) {
-	c, err := dial(namespace, protocol, from, to, patience)
+func askOnce(namespace, protocol string, from, to netip.AddrPort, timeout time.Duration) (answer, error) {
+	c, err := dial(namespace, protocol, from, to, timeout)
 	if err != nil {
 		return answer{}, err
 	}

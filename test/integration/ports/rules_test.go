@@ -173,7 +173,7 @@ func (n node) outcomeOf(port uint16) outcome {
 	}
 	defer c.Close()
 	first := packets()
-	c.patience = patient()
+	c.timeout = patient()
 	// Without NAT, the socket that holds the port resets the connection. That can happen before or after dial returns.
 	if _, err = c.ask("?"); errors.Is(err, syscall.ECONNRESET) {
 		return dropped

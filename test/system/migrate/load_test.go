@@ -42,12 +42,12 @@ func (s site) addresses(x target) (found []string) {
 	return found
 }
 
-// patience is how long a client waits. A busy machine is slow, and a slow answer is no lost one.
-func patience() time.Duration { return labtest.Within(5 * time.Second) }
+// timeout is how long a client waits. A busy machine is slow, and a slow answer is no lost one.
+func timeout() time.Duration { return labtest.Within(5 * time.Second) }
 
 // get opens a new connection for each request, and never repeats one.
 func get(address string) load.Ask {
-	client := &http.Client{Timeout: patience(), Transport: &http.Transport{DisableKeepAlives: true}}
+	client := &http.Client{Timeout: timeout(), Transport: &http.Transport{DisableKeepAlives: true}}
 	return func(context.Context) (string, error) {
 		resp, err := client.Get("http://" + address + "/")
 		if err != nil {
@@ -64,11 +64,11 @@ func get(address string) load.Ask {
 
 // sql runs a statement with the client of the database's image.
 func (s site) sql(ctx context.Context, address, statement string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*patience())
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*timeout())
 	defer cancel()
 	host, _, _ := strings.Cut(address, ":")
 	cmd := exec.CommandContext(ctx, "chroot", filepath.Join(s.dir, "client"), "mariadb", "-h", host, "-u", "root", "-N",
-		"--connect-timeout", fmt.Sprint(int(patience().Seconds())), "-e", statement, "shop")
+		"--connect-timeout", fmt.Sprint(int(timeout().Seconds())), "-e", statement, "shop")
 	cmd.Env = s.env
 	out, err := cmd.CombinedOutput()
 	if err != nil {

@@ -30,8 +30,8 @@ const usage = `usage: underload -tasks N ADDRESS... -- COMMAND [ARG]...
 const (
 	// pause is the time between two requests. They take the addresses in turn, each over a new connection.
 	pause = 10 * time.Millisecond
-	// patience limits the wait until the service is whole again.
-	patience = 45 * time.Second
+	// timeout limits the wait until the service is whole again.
+	timeout = 45 * time.Second
 	// watchAfter is the time in which requests are counted after that.
 	watchAfter = 1500 * time.Millisecond
 )
@@ -114,7 +114,7 @@ func asker(address string) load.Ask {
 
 // whole waits until exactly that many tasks answer on every route.
 func whole(ctx context.Context, tasks int, routes []*load.Route) error {
-	return lab.WaitFor(ctx, patience, fmt.Sprint(tasks, " tasks"), func(ctx context.Context) error {
+	return lab.WaitFor(ctx, timeout, fmt.Sprint(tasks, " tasks"), func(ctx context.Context) error {
 		return allAnswer(ctx, tasks, routes)
 	})
 }
