@@ -56,8 +56,8 @@ func (s *Scheduler) newRequest(t *api.Task) request {
 		r.constraints, r.invalidConstraints = parsed, err != nil
 		r.platforms, r.maxReplicas = p.Platforms, int(p.MaxReplicas)
 	}
-	policy, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
-	r.devices, r.firstMounts = policy.Devices, s.firstMounts(t)
+	settings, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
+	r.devices, r.firstMounts = settings.Devices, s.firstMounts(t)
 	r.volumeDrivers, r.clusterMounts = volumeDrivers(&t.Spec), s.volumes.mountsOf(t)
 	for i := range t.NetworksAttachments {
 		r.encrypted = r.encrypted || api.Encrypted(&t.NetworksAttachments[i].Network)

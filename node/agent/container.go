@@ -207,8 +207,8 @@ func setPrivileges(out *runtime.Container, t *api.Task) {
 
 // devices returns the names of the devices that the service's label asks for.
 func devices(t *api.Task) (all []string, err error) {
-	policy, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
-	for _, d := range policy.Devices {
+	settings, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
+	for _, d := range settings.Devices {
 		names, err := d.Names(t.GenericResources)
 		if err != nil {
 			return nil, api.Errorf(api.Invalid, "%w", err)

@@ -18,11 +18,11 @@ import (
 // that never listens still becomes ready. One of a job is expected to listen only if it publishes a port, for its image
 // may be that of a server. It reports whether the wait timed out.
 func (w *worker) awaitAccept(ctx context.Context, t *api.Task) (timedOut bool) {
-	policy, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
-	if policy.ReadyWhenStarted || t.JobIteration != nil && len(t.Ports) == 0 {
+	settings, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
+	if settings.ReadyWhenStarted || t.JobIteration != nil && len(t.Ports) == 0 {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, policy.ReadyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, settings.ReadyTimeout)
 	defer cancel()
 	ports, all := w.listenPorts(t)
 	began, told := time.Now(), false

@@ -190,7 +190,7 @@ func (c *compiler) publishedRules(s *api.Service, list *allowList, t *api.Task, 
 	masqueraded := []netip.Prefix{c.in.Self.Gateway().Masked(), gatewayPrefix6.Masked()}
 	if ingress {
 		masqueraded = []netip.Prefix{balancerPrefix, balancerPrefix6}
-		rules = proxyRules(c.policy(s).HTTP.Ports())
+		rules = proxyRules(c.settings(s).HTTP.Ports())
 	}
 	published := targetPorts(slices.Concat(s.Endpoint.Ports, t.Ports), !ingress)
 	if !list.RestrictsPublishedPorts() {

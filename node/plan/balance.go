@@ -139,7 +139,7 @@ func (c *compiler) balancedOn(n *api.Network, s *api.Service) (out []*lb.Service
 		for _, f := range c.meshFrontends(meshPort{s, p}) {
 			at := lb.Frontend{Addr: f.addr, Port: uint16(p.PublishedPort), Protocol: lb.Protocol(p.Protocol)}
 			port := c.balanced(s, at, n.ID, uint16(p.TargetPort))
-			port.Masquerade = c.policy(s).SNAT
+			port.Masquerade = c.settings(s).SNAT
 			out = append(out, port)
 		}
 	}
@@ -241,7 +241,7 @@ func (c *compiler) meshLinks(l Local) (mesh, answers string) {
 // the managers give it up: it may only be shoald that is away there. With PreferLocal and a usable task on this node,
 // the tasks of other nodes drain.
 func (c *compiler) balanced(s *api.Service, at lb.Frontend, networkID string, port uint16) *lb.Service {
-	p, endpoints := c.policy(s), c.endpoints[serviceOnNetwork{s.ID, networkID}]
+	p, endpoints := c.settings(s), c.endpoints[serviceOnNetwork{s.ID, networkID}]
 	out := &lb.Service{Frontend: at, Name: s.Spec.Name, Algorithm: lb.Algorithm(p.Algorithm), Sticky: p.Sticky}
 	near := c.prefersLocal(p, endpoints)
 	out.Backends = slices.Grow(out.Backends, len(endpoints))
@@ -301,7 +301,7 @@ func (c *compiler) meshPortMappings() (out []hostfirewall.PortMapping) {
 			if f.floating.IsValid() {
 				out = append(out, m)
 			} else {
-				out = append(out, c.forwardPerAddr(c.policy(p.service), p.port, m)...)
+				out = append(out, c.forwardPerAddr(c.settings(p.service), p.port, m)...)
 			}
 		}
 	}
@@ -341,9 +341,9 @@ func (c *compiler) hostFirewall() hostfirewall.Firewall {
 
 // hostPortForwards forwards a port of the host to a task, once for each address family that both have.
 func (c *compiler) hostPortForwards(l Local, p swarm.PortConfig) (out []hostfirewall.PortMapping) {
-	policy, _ := labels.Parse(l.Task.ServiceLabels)
+	settings, _ := labels.Parse(l.Task.ServiceLabels)
 	for _, gateway := range c.gateways(l) {
-		out = append(out, c.forwardPerAddr(policy, p, hostfirewall.PortMapping{
+		out = append(out, c.forwardPerAddr(settings, p, hostfirewall.PortMapping{
 			Protocol: lb.Protocol(p.Protocol), Port: uint16(p.PublishedPort),
 			To:   netip.AddrPortFrom(gateway.Addr(), uint16(p.TargetPort)),
 			Name: TaskName(l.Task),

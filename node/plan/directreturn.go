@@ -40,13 +40,13 @@ func (c *compiler) direct() (d fastpath.Direct) {
 
 // returnsDirectly reports whether direct return is wanted for a port, and possible.
 func (c *compiler) returnsDirectly(p meshPort) bool {
-	policy := c.policy(p.service)
-	wanted := policy.Return == labels.ReturnDirect || policy.Return == "" && c.in.Self.DirectReturn
+	settings := c.settings(p.service)
+	wanted := settings.Return == labels.ReturnDirect || settings.Return == "" && c.in.Self.DirectReturn
 	// Direct return lets a task send packets to any address without passing its egress rules.
 	restricted := labels.EgressPolicy(p.service.Spec.Labels) != nil
 	// It also applies only to clients of a node's data path address.
 	if len(c.onlyFloating(p)) > 0 {
 		return false
 	}
-	return wanted && !policy.SNAT && !restricted && api.CheckDirectReturn(p.port, c.meshPortsOf(p.service)) == nil
+	return wanted && !settings.SNAT && !restricted && api.CheckDirectReturn(p.port, c.meshPortsOf(p.service)) == nil
 }

@@ -106,7 +106,7 @@ func (c *compiler) floatingFrontendAddrs() (out []netip.Prefix) {
 
 // onlyFloating returns the names of the floating addresses to which a port is restricted, or nil.
 func (c *compiler) onlyFloating(p meshPort) []string {
-	return c.policy(p.service).OnlyFloating(p.port.PublishedPort, string(p.port.Protocol))
+	return c.settings(p.service).OnlyFloating(p.port.PublishedPort, string(p.port.Protocol))
 }
 
 // meshFrontends returns the frontends of a port of the routing mesh.

@@ -19,19 +19,19 @@ func (c *compiler) unaddressed() (messages []string) {
 		return nil // the host's links are not read yet
 	}
 	seen := map[string]bool{}
-	check := func(service string, policy labels.Settings, p swarm.PortConfig) {
-		if addrs, everywhere := c.publishedAt(policy, p); !everywhere && len(addrs) == 0 && !seen[service] {
+	check := func(service string, settings labels.Settings, p swarm.PortConfig) {
+		if addrs, everywhere := c.publishedAt(settings, p); !everywhere && len(addrs) == 0 && !seen[service] {
 			seen[service] = true
 			messages = append(messages, api.NoAddressMessage(p.PublishedPort, string(p.Protocol), service))
 		}
 	}
 	for _, p := range c.meshPorts {
-		check(p.service.Spec.Name, c.policy(p.service), p.port)
+		check(p.service.Spec.Name, c.settings(p.service), p.port)
 	}
 	for _, l := range c.in.Local {
 		if i := slices.IndexFunc(l.Task.Ports, api.InHostMode); i >= 0 {
-			policy, _ := labels.Parse(l.Task.ServiceLabels) // the managers reject invalid labels
-			check(l.Task.ServiceName, policy, l.Task.Ports[i])
+			settings, _ := labels.Parse(l.Task.ServiceLabels) // the managers reject invalid labels
+			check(l.Task.ServiceName, settings, l.Task.Ports[i])
 		}
 	}
 	return messages[:min(len(messages), unaddressedMax)]

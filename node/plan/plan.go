@@ -147,10 +147,10 @@ func Compile(in Input) Output { return new(Planner).Compile(in) }
 
 // compiler has what the output is compiled from, indexed, and the parts of the output that outlast a change of records.
 type compiler struct {
-	in       Input // without records and services, local tasks by id
-	networks map[string]*api.Network
-	nodes    map[string]*api.Node
-	policies map[string]labels.Settings // parsed labels of services, by id; filled on demand
+	in           Input // without records and services, local tasks by id
+	networks     map[string]*api.Network
+	nodes        map[string]*api.Node
+	parsedLabels map[string]labels.Settings // parsed labels of services, by id; filled on demand
 	// assigned has the services of the input by id, services the same as this node can serve them, and publishing
 	// those of these with ports.
 	assigned, services, publishing map[string]*api.Service
@@ -189,7 +189,7 @@ func newCompiler(in Input) *compiler {
 	}
 	c := &compiler{
 		in: in, networks: map[string]*api.Network{}, nodes: map[string]*api.Node{},
-		policies: map[string]labels.Settings{}, servicesByName: map[string]*api.Service{},
+		parsedLabels: map[string]labels.Settings{}, servicesByName: map[string]*api.Service{},
 		services: map[string]*api.Service{}, aliases: map[serviceOnNetwork][]string{}, deadNodes: map[string]bool{},
 		numbers: map[string]uint32{}, claims: make(map[addressOnNetwork]claim, len(in.Records)),
 		endpoints: make(map[serviceOnNetwork][]endpointAt, len(in.Services)),

@@ -142,7 +142,7 @@ func (u *update) removeService(id string) (hadPorts bool) {
 	for _, index := range []map[string]*api.Service{u.assigned, u.services, u.publishing} {
 		delete(index, id)
 	}
-	delete(u.policies, id)
+	delete(u.parsedLabels, id)
 	if u.servicesByName[s.Spec.Name] == s {
 		delete(u.servicesByName, s.Spec.Name)
 	}

@@ -88,13 +88,13 @@ func AllMapped(wanted, had []hostfirewall.PortMapping) bool {
 // HostPortTaken returns the first port that the task publishes on this host only although one of the listeners has it.
 func (s Self) HostPortTaken(t *api.Task, listeners []Listener) (taken Yielded, found bool) {
 	c := &compiler{in: Input{Self: s}}
-	policy, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
+	settings, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
 	for _, p := range t.Ports {
 		if !api.InHostMode(p) || p.PublishedPort == 0 {
 			continue
 		}
 		for _, anywhere := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
-			_, yielded := YieldPorts(c.forwardPerAddr(policy, p, hostfirewall.PortMapping{
+			_, yielded := YieldPorts(c.forwardPerAddr(settings, p, hostfirewall.PortMapping{
 				Protocol: lb.Protocol(p.Protocol), Port: uint16(p.PublishedPort),
 				To: netip.AddrPortFrom(anywhere, uint16(p.TargetPort)), Name: TaskName(t),
 			}), nil, listeners, nil)

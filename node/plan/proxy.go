@@ -84,18 +84,18 @@ func (c *compiler) proxyLoopbackSNAT() (out []hostfirewall.LoopbackSNAT) {
 // proxyPortMappings forwards the proxy's ports. The API keeps services from publishing them, but two managers can
 // accept conflicting changes at the same time. The service then keeps its port.
 func (c *compiler) proxyPortMappings() (out []hostfirewall.PortMapping) {
-	var policy labels.Settings
+	var settings labels.Settings
 	if c.in.HTTP.Addrs != "" {
-		policy, _ = labels.Parse(map[string]string{labels.Publish: c.in.HTTP.Addrs}) // the API has validated it
+		settings, _ = labels.Parse(map[string]string{labels.Publish: c.in.HTTP.Addrs}) // the API has validated it
 	}
 	for _, to := range c.proxyListeners() {
 		port := swarm.PortConfig{Protocol: network.TCP, PublishedPort: uint32(to.Port())}
 		samePort := func(p meshPort) bool {
 			return api.PortKeyOf(p.port) == api.PortKeyOf(port) &&
-				!policy.CanSharePort(c.policy(p.service), port.PublishedPort, string(port.Protocol))
+				!settings.CanSharePort(c.settings(p.service), port.PublishedPort, string(port.Protocol))
 		}
 		if !slices.ContainsFunc(c.meshPorts, samePort) {
-			out = append(out, c.forwardPerAddr(policy, port,
+			out = append(out, c.forwardPerAddr(settings, port,
 				hostfirewall.PortMapping{Protocol: lb.TCP, Port: to.Port(), To: to, Name: ProxyName})...)
 		}
 	}
@@ -112,21 +112,21 @@ func (c *compiler) compilePools(s *api.Service) {
 	if c.http.services[s.ID] == nil {
 		return
 	}
-	policy, endpoints := c.policy(s), c.endpoints[serviceOnNetwork{s.ID, c.ingress.ID}]
-	pools, scales := map[string]*httpproxy.Pool{}, policy.Scale.Max > 0
-	for _, port := range policy.HTTP.Ports() {
+	settings, endpoints := c.settings(s), c.endpoints[serviceOnNetwork{s.ID, c.ingress.ID}]
+	pools, scales := map[string]*httpproxy.Pool{}, settings.Scale.Max > 0
+	for _, port := range settings.HTTP.Ports() {
 		pool := &httpproxy.Pool{
-			ServiceID: s.ID, Service: s.Spec.Name, H2C: policy.HTTP.H2C, Strip: policy.HTTP.Strip,
-			Clients: policy.HTTP.Clients, Drain: policy.HTTP.Drain, Algorithm: lb.Algorithm(policy.Algorithm),
-			Sticky: policy.Sticky, Wakes: scales && policy.Scale.Min == 0,
+			ServiceID: s.ID, Service: s.Spec.Name, H2C: settings.HTTP.H2C, Strip: settings.HTTP.Strip,
+			Clients: settings.HTTP.Clients, Drain: settings.HTTP.Drain, Algorithm: lb.Algorithm(settings.Algorithm),
+			Sticky: settings.Sticky, Wakes: scales && settings.Scale.Min == 0,
 			Stopped: !scales && !s.PerNode() && s.Replicas() == 0,
 		}
 		for _, r := range endpoints {
 			// A silent node may only have lost its daemon, so its tasks keep their WebSockets.
 			pool.Upstreams = append(pool.Upstreams, httpproxy.Upstream{
 				Addr: netip.AddrPortFrom(r.attachment.Addrs[0], port), Task: r.Value.TaskName,
-				Weight: c.weight(policy, r.Owner), Draining: r.Value.State == endpoint.Draining,
-				Backup: r.nodeDown || policy.PreferLocal && r.Owner != c.in.Self.ID,
+				Weight: c.weight(settings, r.Owner), Draining: r.Value.State == endpoint.Draining,
+				Backup: r.nodeDown || settings.PreferLocal && r.Owner != c.in.Self.ID,
 			})
 		}
 		pools[poolKey(s.ID, port, pool.H2C)] = pool

@@ -26,7 +26,7 @@ func (c *compiler) namesakes(s *api.Service, vip netip.Addr, networkID string) (
 	for _, r := range c.starting[at] {
 		called := func(name string) bool { return strings.EqualFold(name, r.Value.Hostname) }
 		if addr := r.addrLike(vip); addr.IsValid() && !r.nodeDown && slices.ContainsFunc(names, called) {
-			out = append(out, lb.Backend{Addr: addr, Weight: c.weight(c.policy(s), r.Owner),
+			out = append(out, lb.Backend{Addr: addr, Weight: c.weight(c.settings(s), r.Owner),
 				Task: r.Value.TaskName, Draining: ready})
 		}
 	}
@@ -56,7 +56,7 @@ func (c *compiler) withOwnBackend(t *api.Task, list []*lb.Service) []*lb.Service
 		}
 		vip := *list[i]
 		vip.Backends = append(slices.Clip(vip.Backends), lb.Backend{Addr: addr,
-			Weight: c.weight(c.policy(s), c.in.Self.ID), Task: starting[own].Value.TaskName})
+			Weight: c.weight(c.settings(s), c.in.Self.ID), Task: starting[own].Value.TaskName})
 		list = slices.Clone(list)
 		list[i] = &vip
 	}

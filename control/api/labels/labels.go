@@ -234,7 +234,7 @@ func Base(label string) string {
 }
 
 // serviceLabels are the labels of a service, in the order in which an error lists them. read reads the value of one
-// into the policy.
+// into the settings.
 var serviceLabels = []struct {
 	name string
 	read func(p *Settings, value string) error

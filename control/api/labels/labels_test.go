@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestPolicy(t *testing.T) {
+func TestParse(t *testing.T) {
 	p, err := Parse(map[string]string{
 		"tier": "front", "shoals.foo": "1", Algorithm: "mh", Weight: "h1=3, h2=1", Sticky: "1500ms",
 		Prefer: "local",
@@ -47,7 +47,7 @@ func TestPolicy(t *testing.T) {
 	}
 }
 
-func TestPolicyRefusals(t *testing.T) {
+func TestParseRejectsInvalidLabels(t *testing.T) {
 	for label, values := range map[string]map[string]string{
 		Algorithm: {"best": "use one of rr, wrr, lc, wlc, sh, mh", "": "use one of"},
 		Weight: {"3": "NODE=WEIGHT", "h1=0": "from 1 to 65535", "h1=x": "from 1",
@@ -84,7 +84,7 @@ func TestPolicyRefusals(t *testing.T) {
 	}
 }
 
-func FuzzPolicy(f *testing.F) {
+func FuzzParse(f *testing.F) {
 	f.Add(Publish+".80/tcp", "10.0.0.1,eth0")
 	f.Add(Weight, "h1=3")
 	f.Fuzz(func(t *testing.T, label, value string) {

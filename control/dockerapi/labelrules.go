@@ -23,15 +23,15 @@ func labelRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 			validate.ForeignLabelRules("volume")(r, m.VolumeOptions.Labels)
 		}
 	}
-	policy := validate.ServiceLabelRules(r, spec.Labels)
+	settings := validate.ServiceLabelRules(r, spec.Labels)
 	validate.ScaleRules(r, spec)
 	validate.MoveRules(r, spec)
 	validate.FailoverRules(r, spec)
-	validate.AllowRules(r, spec, policy)
+	validate.AllowRules(r, spec, settings)
 	stayRules(r, spec)
-	httpLabelRules(r, spec, policy.HTTP)
-	deviceRules(r, policy.Devices, spec.TaskTemplate.Resources)
-	if policy.Return == labels.ReturnDirect && spec.EndpointSpec != nil {
+	httpLabelRules(r, spec, settings.HTTP)
+	deviceRules(r, settings.Devices, spec.TaskTemplate.Resources)
+	if settings.Return == labels.ReturnDirect && spec.EndpointSpec != nil {
 		directReturnRules(r, spec.EndpointSpec.Ports)
 	}
 	for _, label := range unpublishedPortLabels(spec) {
@@ -76,8 +76,8 @@ func deviceRules(r *validate.Refusals, devices []labels.Device, res *swarm.Resou
 
 // unpublishedPortLabels returns the labels for ports that the service does not publish.
 func unpublishedPortLabels(s *swarm.ServiceSpec) []string {
-	policy, _ := labels.Parse(s.Labels) // other errors in the labels are not the concern here
-	return policy.UnmatchedPublishLabels(func(number uint32, protocol string) bool {
+	settings, _ := labels.Parse(s.Labels) // other errors in the labels are not the concern here
+	return settings.UnmatchedPublishLabels(func(number uint32, protocol string) bool {
 		if s.EndpointSpec == nil {
 			return false
 		}
@@ -144,6 +144,6 @@ func nodesByReason(nodes map[string][]string) string {
 }
 
 func algorithmOf(spec *swarm.ServiceSpec) string {
-	policy, _ := labels.Parse(spec.Labels) // the labels of an existing service may be older than the rules
-	return policy.Algorithm
+	settings, _ := labels.Parse(spec.Labels) // the labels of an existing service may be older than the rules
+	return settings.Algorithm
 }

@@ -12,7 +12,7 @@ import (
 	"shoal/overlay/endpoint"
 )
 
-func TestPolicyOfABalancer(t *testing.T) {
+func TestBalancerSettings(t *testing.T) {
 	here, there := rec("n1", "t1", "web", 1, "net", "10.0.1.3"), rec("n2", "t2", "web", 2, "net", "10.0.1.4")
 	beyond := rec("n3", "t3", "web", 3, "net", "10.0.1.5")
 	all := []endpoint.Record{here, there, beyond}

@@ -12,14 +12,14 @@ import (
 	"shoal/dataplane/lb"
 )
 
-// policy returns the parsed labels of a service. Invalid labels are ignored: managers refuse them, but the spec may
+// settings returns the parsed labels of a service. Invalid labels are ignored: managers refuse them, but the spec may
 // be older than that check.
-func (c *compiler) policy(s *api.Service) labels.Settings {
-	p, known := c.policies[s.ID]
+func (c *compiler) settings(s *api.Service) labels.Settings {
+	p, known := c.parsedLabels[s.ID]
 	if !known {
 		p, _ = labels.Parse(s.Spec.Labels)
 		if c.services[s.ID] != nil { // the substitute for a missing service must not outlast its return
-			c.policies[s.ID] = p
+			c.parsedLabels[s.ID] = p
 		}
 	}
 	return p
