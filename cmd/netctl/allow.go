@@ -167,10 +167,10 @@ func printLines(w io.Writer, prefix string, lines []string) {
 
 func allowRefusedCommand(docker command.Cli) *cobra.Command {
 	var all bool
-	prepare := func(list *netview.Refusals) func(io.Writer, netview.Refusals) {
+	prepare := func(list *netview.Denials) func(io.Writer, netview.Denials) {
 		total := len(list.Refused)
-		list.Refused = slices.DeleteFunc(list.Refused, func(r netview.Refusal) bool { return r.AllowedNow && !all })
-		return func(w io.Writer, list netview.Refusals) { printRefusals(w, list, total-len(list.Refused), time.Now()) }
+		list.Refused = slices.DeleteFunc(list.Refused, func(r netview.Denial) bool { return r.AllowedNow && !all })
+		return func(w io.Writer, list netview.Denials) { printDenials(w, list, total-len(list.Refused), time.Now()) }
 	}
 	cmd := allowView(docker, "refused", prepare, &cobra.Command{
 		Use: "refused [OPTIONS] [STACK|SERVICE]", Args: cli.RequiresMaxArgs(1),
@@ -190,7 +190,7 @@ client or the destination. ATTEMPTS includes retransmissions.`,
 	return cmd
 }
 
-func printRefusals(w io.Writer, list netview.Refusals, hidden int, now time.Time) {
+func printDenials(w io.Writer, list netview.Denials, hidden int, now time.Time) {
 	switch {
 	case len(list.Refused) > 0:
 		row(w, "CLIENT", "DESTINATION", "PORT", "NETWORK", "RESULT", "LABEL", "ATTEMPTS", "LAST SEEN")
@@ -223,7 +223,7 @@ func printRefusals(w io.Writer, list netview.Refusals, hidden int, now time.Time
 	printLines(w, "note: ", list.Notes)
 }
 
-func describeRefusedPort(r netview.Refusal) string {
+func describeRefusedPort(r netview.Denial) string {
 	switch {
 	case r.PeerKind == "query":
 		return "DNS query"

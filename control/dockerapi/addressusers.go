@@ -64,7 +64,7 @@ func checkAddressExists(v *store.View, name string) error {
 }
 
 // floatingAddressRules rejects labels that name an unknown floating address.
-func floatingAddressRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec) {
+func floatingAddressRules(r *validate.Violations, v *store.View, spec *swarm.ServiceSpec) {
 	for _, name := range settingsOf(spec.Labels).FloatingNames() {
 		if err := checkAddressExists(v, name); err != nil {
 			r.Add("floating address", name, api.Errorf(api.Invalid, "label %s: %w", labels.Publish, err))

@@ -17,7 +17,7 @@ import (
 
 // allowRules rejects a service whose network policy some node cannot enforce. The policy includes the defaults of the
 // service's networks.
-func allowRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec) {
+func allowRules(r *validate.Violations, v *store.View, spec *swarm.ServiceSpec) {
 	bridgeFilterRules(r, v, "", spec.Labels)
 	for _, a := range spec.TaskTemplate.Networks {
 		if n, err := networkOf(v, a.Target); err == nil {
@@ -48,7 +48,7 @@ func unpublishedPolicy(s *api.Service) *swarm.ServiceSpec {
 
 // bridgeFilterRules requires bridge filtering on every node, because a client on any node could otherwise use the
 // address of an allowed task. owner follows the label's name in the error.
-func bridgeFilterRules(r *validate.Refusals, v *store.View, owner string, set map[string]string) {
+func bridgeFilterRules(r *validate.Violations, v *store.View, owner string, set map[string]string) {
 	for _, label := range labels.PolicyLabels(set) {
 		if nodes := nodesWithout(v, api.MissingBridgeFilter); nodes != "" {
 			r.Add("bridge filter for "+label+owner, set[label], api.Errorf(api.Invalid, "label %s%s: network policy "+
@@ -72,8 +72,8 @@ func nodesWithout(v *store.View, feature string) string {
 }
 
 // networkRules returns the rules for the labels of a cluster network.
-func networkRules(v *store.View) func(*validate.Refusals, *swarm.NetworkSpec) {
-	return func(r *validate.Refusals, spec *swarm.NetworkSpec) {
+func networkRules(v *store.View) func(*validate.Violations, *swarm.NetworkSpec) {
+	return func(r *validate.Violations, spec *swarm.NetworkSpec) {
 		validate.NetworkLabelRules(r, spec)
 		validate.LabelVersionRules(r, spec.Labels, v.Cluster(), v.Nodes)
 		bridgeFilterRules(r, v, "", spec.Labels)

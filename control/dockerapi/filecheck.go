@@ -34,8 +34,8 @@ func normalizeContent(kind api.Kind, c *swarm.SecretSpec) {
 }
 
 // contentRules returns the rules for what a user specifies of a secret or config.
-func contentRules(kind api.Kind) func(*validate.Refusals, *swarm.SecretSpec) {
-	return func(r *validate.Refusals, c *swarm.SecretSpec) {
+func contentRules(kind api.Kind) func(*validate.Violations, *swarm.SecretSpec) {
+	return func(r *validate.Violations, c *swarm.SecretSpec) {
 		r.Add("Name", c.Name, checkFileName(c.Name))
 		if c.Driver != nil {
 			r.Add("Driver", c.Driver, api.Errorf(api.Unimplemented, "secret %s: secret drivers such as %q are not "+
@@ -67,7 +67,7 @@ func checkFileName(name string) error {
 	return nil
 }
 
-func fileLabelRules(r *validate.Refusals, kind api.Kind, set map[string]string) {
+func fileLabelRules(r *validate.Violations, kind api.Kind, set map[string]string) {
 	for _, label := range slices.Sorted(maps.Keys(set)) {
 		switch value := labels.Value(set, label); {
 		case !labels.IsShoal(label):
@@ -132,7 +132,7 @@ func checkFileRef(r api.FileRef) error {
 }
 
 // fileTargetRules refuses two files, or a file and a mount, with the same path in the container.
-func fileTargetRules(r *validate.Refusals, c *swarm.ContainerSpec) {
+func fileTargetRules(r *validate.Violations, c *swarm.ContainerSpec) {
 	taken := map[string]api.FileRef{}
 	for _, ref := range api.FileRefs(c) {
 		at := ref.Path()

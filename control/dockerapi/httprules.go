@@ -18,7 +18,7 @@ import (
 )
 
 // httpLabelRules rejects proxy labels that are valid by themselves but cannot apply to the service.
-func httpLabelRules(r *validate.Refusals, spec *swarm.ServiceSpec, settings labels.HTTP) {
+func httpLabelRules(r *validate.Violations, spec *swarm.ServiceSpec, settings labels.HTTP) {
 	reject := func(label, text string, args ...any) {
 		r.Add("label "+label+" "+text, spec.Labels[label], api.Errorf(api.Invalid, "label "+label+": "+text, args...))
 	}
@@ -53,7 +53,7 @@ func httpLabelRules(r *validate.Refusals, spec *swarm.ServiceSpec, settings labe
 
 // httpRules checks the service's host names, certificates and ports against the cluster's state. self is the ID of
 // the service, or "" for a new service.
-func httpRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec, self string) {
+func httpRules(r *validate.Violations, v *store.View, spec *swarm.ServiceSpec, self string) {
 	settings := labels.HTTPOf(spec.Labels)
 	r.Add("proxy ports", []any{spec.EndpointSpec, len(settings.Routes) > 0}, checkProxyPorts(v, spec, self))
 	if len(settings.Routes) == 0 {

@@ -23,7 +23,7 @@ func normalizeJob(m *swarm.ReplicatedJob) {
 }
 
 // jobRules refuses what a job cannot have, and the labels of a schedule where they would do nothing.
-func jobRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
+func jobRules(r *validate.Violations, spec *swarm.ServiceSpec) {
 	s := &api.Service{}
 	s.Spec = *spec
 	if s.IsJob() && (spec.UpdateConfig != nil || spec.RollbackConfig != nil) {

@@ -16,7 +16,7 @@ import (
 )
 
 // labelRules checks the labels that Shoal interprets.
-func labelRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
+func labelRules(r *validate.Violations, spec *swarm.ServiceSpec) {
 	containerLabelRules(r, spec.TaskTemplate.ContainerSpec.Labels)
 	for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
 		if m.VolumeOptions != nil {
@@ -41,7 +41,7 @@ func labelRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 }
 
 // directReturnRules refuses ports of a service that asks for direct return, if they cannot have it.
-func directReturnRules(r *validate.Refusals, ports []swarm.PortConfig) {
+func directReturnRules(r *validate.Violations, ports []swarm.PortConfig) {
 	for _, p := range ports {
 		if err := api.CheckDirectReturn(p, ports); err != nil {
 			r.Add(labels.Return, p, api.Errorf(api.Invalid,
@@ -53,7 +53,7 @@ func directReturnRules(r *validate.Refusals, ports []swarm.PortConfig) {
 
 // containerLabelRules refuses labels of Shoal on the containers, where they would do nothing: in a stack file, labels
 // stand there unless they are below deploy.
-func containerLabelRules(r *validate.Refusals, set map[string]string) {
+func containerLabelRules(r *validate.Violations, set map[string]string) {
 	for _, label := range slices.Sorted(maps.Keys(set)) {
 		if labels.IsShoal(label) || labels.CheckAllowSpelling(label) != nil {
 			r.Add("container label "+label, set[label], api.Errorf(api.Invalid, "label %s has no effect on a "+
@@ -63,7 +63,7 @@ func containerLabelRules(r *validate.Refusals, set map[string]string) {
 }
 
 // deviceRules refuses devices that are named after a generic resource that the service does not reserve.
-func deviceRules(r *validate.Refusals, devices []labels.Device, res *swarm.ResourceRequirements) {
+func deviceRules(r *validate.Violations, devices []labels.Device, res *swarm.ResourceRequirements) {
 	for _, d := range devices {
 		reserved := res != nil && res.Reservations != nil && slices.ContainsFunc(res.Reservations.GenericResources,
 			func(g swarm.GenericResource) bool { return api.GenericKind(g) == d.Resource })

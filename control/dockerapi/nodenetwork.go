@@ -86,7 +86,7 @@ func nodeNetworkOf(spec *swarm.ServiceSpec) string {
 // nodeNetworkRules refuses settings that cannot work for a service on host or none, whose tasks have no address of
 // their own. Docker accepts most of them, and then the tasks fail or nothing answers (moby,
 // daemon/libnetwork/docs/spec/swarm-networking.md).
-func nodeNetworkRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec) {
+func nodeNetworkRules(r *validate.Violations, v *store.View, spec *swarm.ServiceSpec) {
 	name := nodeNetworkOf(spec)
 	if name == "" {
 		return
@@ -140,7 +140,7 @@ func checkNodePort(name string, p swarm.PortConfig) error {
 
 // nodeSysctlRules refuses sysctls that would change the node's own settings. Those that begin with net belong to a
 // network namespace, and runc does not set those of the host's.
-func nodeSysctlRules(r *validate.Refusals, sysctls map[string]string) {
+func nodeSysctlRules(r *validate.Violations, sysctls map[string]string) {
 	for _, key := range slices.Sorted(maps.Keys(sysctls)) {
 		if strings.HasPrefix(key, "net.") || strings.HasPrefix(key, "net/") {
 			r.Add("sysctls of the node", []string{key, sysctls[key]}, api.Errorf(api.Invalid, "sysctl %s is not "+

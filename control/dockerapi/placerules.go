@@ -20,7 +20,7 @@ import (
 const maxHostname = 64
 
 // nodeRules refuses what every node would refuse, task by task.
-func nodeRules(r *validate.Refusals, s *swarm.ServiceSpec) {
+func nodeRules(r *validate.Violations, s *swarm.ServiceSpec) {
 	c := s.TaskTemplate.ContainerSpec
 	hostname, err := template.Shortest(s, c.Hostname)
 	if err == nil && len(hostname) > maxHostname {
@@ -60,7 +60,7 @@ func checkVolumeName(s *swarm.ServiceSpec, m mount.Mount) error {
 
 // hostRules refuses additions to /etc/hosts that mean nothing there, and host-gateway where tasks cannot reach their
 // node. Each is a line of hosts(5): an address and its names.
-func hostRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec) {
+func hostRules(r *validate.Violations, v *store.View, spec *swarm.ServiceSpec) {
 	for _, line := range spec.TaskTemplate.ContainerSpec.Hosts {
 		r.Add("Hosts", line, checkHost(v, spec, line))
 	}

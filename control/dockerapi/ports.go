@@ -29,7 +29,7 @@ func checkIngress(v *store.View, spec *swarm.ServiceSpec) error {
 
 // portRules refuses a published port that the nodes or another service use. Several services may have the same host
 // port, because the scheduler keeps their tasks on different nodes.
-func portRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec, self string) {
+func portRules(r *validate.Violations, v *store.View, spec *swarm.ServiceSpec, self string) {
 	if spec.EndpointSpec == nil {
 		return
 	}
@@ -64,7 +64,7 @@ func hidePortOwner(ctx context.Context, v *store.View, err error) error {
 }
 
 // reservedPortRules refuses the ports that the swarm itself needs on every node.
-func reservedPortRules(r *validate.Refusals, v *store.View, wanted map[api.PortKey]swarm.PortConfigPublishMode) {
+func reservedPortRules(r *validate.Violations, v *store.View, wanted map[api.PortKey]swarm.PortConfigPublishMode) {
 	for _, p := range api.ReservedPorts(v.Cluster().Ports(), v.Nodes()) {
 		if _, conflict := wanted[p.Key()]; conflict {
 			r.Add("reserved ports", p.Port, api.Errorf(api.Invalid, "port '%d' cannot be published: the swarm uses "+
@@ -75,7 +75,7 @@ func reservedPortRules(r *validate.Refusals, v *store.View, wanted map[api.PortK
 
 // openPortRules refuses a port for the routing mesh that a task of another service has on its host although the
 // service does not name it: the scheduler has chosen its number.
-func openPortRules(r *validate.Refusals, v *store.View, wanted map[api.PortKey]swarm.PortConfigPublishMode,
+func openPortRules(r *validate.Violations, v *store.View, wanted map[api.PortKey]swarm.PortConfigPublishMode,
 	self string) {
 	open := map[api.PortKey]bool{}
 	for p, mode := range wanted {

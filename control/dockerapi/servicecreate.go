@@ -163,8 +163,8 @@ func acceptedSpecs(s *api.Service) (accepted []*swarm.ServiceSpec) {
 
 // stateRules returns the rules for what a spec needs of the cluster as it is now: a spec that was accepted can lose it,
 // so a rollback is checked too. self is the id of the service, "" for a new one.
-func stateRules(v *store.View, self string) func(*validate.Refusals, *swarm.ServiceSpec) {
-	return func(r *validate.Refusals, spec *swarm.ServiceSpec) {
+func stateRules(v *store.View, self string) func(*validate.Violations, *swarm.ServiceSpec) {
+	return func(r *validate.Violations, spec *swarm.ServiceSpec) {
 		attachmentRules(r, v, spec)
 		c := spec.TaskTemplate.ContainerSpec
 		for _, kind := range []api.Kind{api.KindSecret, api.KindConfig} {
@@ -216,7 +216,7 @@ func resolveNetworks(v *store.View, spec *swarm.ServiceSpec) error {
 	return nil
 }
 
-func attachmentRules(r *validate.Refusals, v *store.View, spec *swarm.ServiceSpec) {
+func attachmentRules(r *validate.Violations, v *store.View, spec *swarm.ServiceSpec) {
 	for _, n := range spec.TaskTemplate.Networks {
 		network, err := networkOf(v, n.Target)
 		if err == nil && network.Spec.Ingress {

@@ -32,7 +32,7 @@ func refuse(settings ...setting) error {
 }
 
 // unsupportedRules refuses what no node would do for a task.
-func unsupportedRules(r *validate.Refusals, t *swarm.TaskSpec) {
+func unsupportedRules(r *validate.Violations, t *swarm.TaskSpec) {
 	privilegeRules(r, t.ContainerSpec.Privileges)
 	var chosen []any
 	for _, n := range t.Networks {
@@ -63,7 +63,7 @@ var taskSysctls = []string{
 	"kernel.shmmax", "kernel.shmmni", "kernel.shm_rmid_forced",
 }
 
-func sysctlRules(r *validate.Refusals, sysctls map[string]string) {
+func sysctlRules(r *validate.Violations, sysctls map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(sysctls)) {
 		dotted := strings.ReplaceAll(name, "/", ".")
 		if !slices.ContainsFunc(taskSysctls, func(own string) bool {
@@ -79,7 +79,7 @@ func sysctlRules(r *validate.Refusals, sysctls map[string]string) {
 const refusesCredentialSpecs = "credential specs are only supported on Windows: remove --credential-spec " +
 	"(credential_spec)"
 
-func privilegeRules(r *validate.Refusals, p *swarm.Privileges) {
+func privilegeRules(r *validate.Violations, p *swarm.Privileges) {
 	if p == nil {
 		return
 	}
@@ -110,7 +110,7 @@ func checkSeccomp(s *swarm.SeccompOpts) error {
 }
 
 // swarmRules refuses invalid values, and settings of a swarm that Shoal does not have, unless they are the defaults.
-func swarmRules(r *validate.Refusals, s *swarm.Spec) {
+func swarmRules(r *validate.Violations, s *swarm.Spec) {
 	if s.Name != "default" {
 		r.Add("Name", s.Name, api.Errorf(api.Invalid, `swarm spec must be named "default"`))
 	}

@@ -40,8 +40,8 @@ func checkName(name string) error {
 }
 
 // specRules returns the rules for a normalized spec alone. The view only tells which networks it is on.
-func specRules(v *store.View) func(*validate.Refusals, *swarm.ServiceSpec) {
-	return func(r *validate.Refusals, s *swarm.ServiceSpec) {
+func specRules(v *store.View) func(*validate.Violations, *swarm.ServiceSpec) {
+	return func(r *validate.Violations, s *swarm.ServiceSpec) {
 		r.Add("Name", s.Name, checkName(s.Name))
 		taskRules(r, &s.TaskTemplate)
 		if m := s.Mode.Replicated; m != nil && m.Replicas != nil && int64(*m.Replicas) < 0 {
@@ -59,7 +59,7 @@ func specRules(v *store.View) func(*validate.Refusals, *swarm.ServiceSpec) {
 	}
 }
 
-func taskRules(r *validate.Refusals, t *swarm.TaskSpec) {
+func taskRules(r *validate.Violations, t *swarm.TaskSpec) {
 	resourceRules(r, t.Resources)
 	restartRules(r, t.RestartPolicy)
 	if t.Placement != nil {
@@ -79,7 +79,7 @@ func taskRules(r *validate.Refusals, t *swarm.TaskSpec) {
 	healthRules(r, c.Healthcheck)
 }
 
-func placementRules(r *validate.Refusals, p *swarm.Placement) {
+func placementRules(r *validate.Violations, p *swarm.Placement) {
 	for _, preference := range p.Preferences {
 		if preference.Spread == nil {
 			r.Add("Preferences", preference,
@@ -100,7 +100,7 @@ func placementRules(r *validate.Refusals, p *swarm.Placement) {
 
 // logRules refuses a log driver, or else each option that the driver does not have, or else options that do not go
 // together.
-func logRules(r *validate.Refusals, d *swarm.Driver) {
+func logRules(r *validate.Violations, d *swarm.Driver) {
 	if d == nil {
 		return
 	}
@@ -126,7 +126,7 @@ const (
 	minMemory = 4 << 20 // bytes
 )
 
-func resourceRules(r *validate.Refusals, res *swarm.ResourceRequirements) {
+func resourceRules(r *validate.Violations, res *swarm.ResourceRequirements) {
 	if res == nil {
 		return
 	}
@@ -157,7 +157,7 @@ func checkSwap(swap int64, memoryLimited bool) error {
 	return nil
 }
 
-func amountRules(r *validate.Refusals, of string, cpu, memory int64) {
+func amountRules(r *validate.Violations, of string, cpu, memory int64) {
 	if cpu != 0 && cpu < minCPU {
 		r.Add(of+".NanoCPUs", cpu,
 			api.Errorf(api.Invalid, "invalid cpu value %g: Must be at least %g", float64(cpu)/1e9, minCPU/1e9))
@@ -168,7 +168,7 @@ func amountRules(r *validate.Refusals, of string, cpu, memory int64) {
 	}
 }
 
-func restartRules(r *validate.Refusals, p *swarm.RestartPolicy) {
+func restartRules(r *validate.Violations, p *swarm.RestartPolicy) {
 	if p == nil {
 		return
 	}
@@ -198,7 +198,7 @@ func checkImage(image string) error {
 // minHealthDuration is the shortest duration in a health check. Only 0, which means the default, is shorter.
 const minHealthDuration = time.Millisecond
 
-func healthRules(r *validate.Refusals, h *container.HealthConfig) {
+func healthRules(r *validate.Violations, h *container.HealthConfig) {
 	if h == nil {
 		return
 	}
@@ -218,7 +218,7 @@ func healthRules(r *validate.Refusals, h *container.HealthConfig) {
 	}
 }
 
-func updateRules(r *validate.Refusals, c *swarm.UpdateConfig, what string) {
+func updateRules(r *validate.Violations, c *swarm.UpdateConfig, what string) {
 	if c == nil {
 		return
 	}
@@ -248,7 +248,7 @@ func updateRules(r *validate.Refusals, c *swarm.UpdateConfig, what string) {
 // maxPort is the highest port of TCP, UDP and SCTP.
 const maxPort = 65535
 
-func endpointRules(r *validate.Refusals, e *swarm.EndpointSpec) {
+func endpointRules(r *validate.Violations, e *swarm.EndpointSpec) {
 	if e == nil {
 		return
 	}

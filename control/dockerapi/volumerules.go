@@ -10,7 +10,7 @@ import (
 )
 
 // stayRules rejects a service that has the label for staying with its volumes, if the label cannot take effect.
-func stayRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
+func stayRules(r *validate.Violations, spec *swarm.ServiceSpec) {
 	s := &api.Service{}
 	s.Spec = *spec
 	if s.VolumePolicy() != labels.VolumeStay {
@@ -43,7 +43,7 @@ func stayRules(r *validate.Refusals, spec *swarm.ServiceSpec) {
 }
 
 // defaultVolumeRules rejects an invalid value of the swarm's default for labels.Volume.
-func defaultVolumeRules(r *validate.Refusals, s *swarm.Spec) {
+func defaultVolumeRules(r *validate.Violations, s *swarm.Spec) {
 	if value, set := s.Labels[labels.DefaultVolume]; set {
 		if err := labels.CheckVolume(labels.Value(s.Labels, labels.DefaultVolume)); err != nil {
 			r.Add(labels.DefaultVolume, value, api.Errorf(api.Invalid, "label %s: %w", labels.DefaultVolume, err))

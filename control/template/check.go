@@ -13,7 +13,7 @@ import (
 
 // Rules refuses templates of the spec that cannot be evaluated. It evaluates each with the service's own name and
 // labels, and with a node that has a long name, so that a template that is refused works for no task.
-func Rules(r *validate.Refusals, s *swarm.ServiceSpec) {
+func Rules(r *validate.Violations, s *swarm.ServiceSpec) {
 	sample := sampleOf(s, maxHostname)
 	for _, text := range texts(s.TaskTemplate.ContainerSpec) {
 		_, err := sample.Expand(text)

@@ -223,7 +223,7 @@ func checkSuggestion(
 ) error {
 	spec := &swarm.ServiceSpec{EndpointSpec: &swarm.EndpointSpec{Ports: s.Ports}}
 	spec.Labels = labelSet{api.LabelStack: s.Ref.Stack, label: got.Value}
-	if err := validate.Change(func(r *validate.Refusals, spec *swarm.ServiceSpec) {
+	if err := validate.Change(func(r *validate.Violations, spec *swarm.ServiceSpec) {
 		validate.AllowRules(r, spec, validate.ServiceLabelRules(r, spec.Labels))
 	}, spec); err != nil {
 		return err

@@ -135,8 +135,8 @@ func TestAllowRules(t *testing.T) {
 		`shop_db to "" enforce inherited=false open=false: a.example:443[]`)
 }
 
-func TestRefusals(t *testing.T) {
-	list := getAllow[Refusals](t, policyCluster(t), "refused")
+func TestDenials(t *testing.T) {
+	list := getAllow[Denials](t, policyCluster(t), "refused")
 	var got []string
 	for _, r := range list.Refused {
 		got = append(got, fmt.Sprintf("%s > %s %q %s count=%d %d-%d allowed=%t", r.Peer, r.Service, r.Network, r.Mode,
@@ -175,7 +175,7 @@ func TestRefusalsIncludeClients(t *testing.T) {
 		{deployerOf("blog"), "node=n2&relayed=1", []string{rejected, watched, unreachable, full}},
 		{deployerOf("shop"), "name=shop_api", []string{allowed, unreachable}},
 	} {
-		var list Refusals
+		var list Denials
 		failOn(t, json.Unmarshal(requestAllow(s, c.caller, "refused?"+c.query).Body.Bytes(), &list))
 		var got []string
 		for _, r := range list.Refused {

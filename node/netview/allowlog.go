@@ -170,11 +170,11 @@ func (d *serviceDenials) add(c allowlist.Connection) {
 	}
 }
 
-func refusals(services []policyService, logs clusterDenials) Refusals {
-	out := Refusals{Refused: []Refusal{}, Notes: logs.notes}
+func refusals(services []policyService, logs clusterDenials) Denials {
+	out := Denials{Refused: []Denial{}, Notes: logs.notes}
 	for _, p := range services {
 		for _, c := range logs.byService[p.id].connections {
-			r := Refusal{
+			r := Denial{
 				Service: p.Ref.Name, Stack: p.Ref.Stack, Direction: DirectionFrom, PeerKind: string(c.PeerKind),
 				Peer: c.Peer, Network: c.Network, Protocol: c.Protocol, Port: c.Port, Mode: modeOf(c.Watch),
 				Count: c.Count, First: c.First, Last: c.Last, AllowedNow: p.Allows(c), Entry: p.EntryFor(c),
@@ -188,7 +188,7 @@ func refusals(services []policyService, logs clusterDenials) Refusals {
 			out.Refused = append(out.Refused, r)
 		}
 	}
-	slices.SortStableFunc(out.Refused, func(a, b Refusal) int { return b.Last.Compare(a.Last) })
+	slices.SortStableFunc(out.Refused, func(a, b Denial) int { return b.Last.Compare(a.Last) })
 	if total := len(out.Refused); total > maxRefusals {
 		out.Refused = out.Refused[:maxRefusals]
 		out.Notes = append(out.Notes, fmt.Sprintf("only the newest %d of %d entries are shown: specify a stack or a "+

@@ -43,15 +43,15 @@ type AllowEntry struct {
 	Warning string `json:",omitempty"`
 }
 
-// Refusals is the response of /shoal/allow/refused: the connections that policies denied, or would have denied.
-type Refusals struct {
+// Denials is the response of /shoal/allow/refused: the connections that policies denied, or would have denied.
+type Denials struct {
 	// Refused is sorted by Last, newest first.
-	Refused []Refusal
+	Refused []Denial
 	Notes   []string `json:",omitempty"`
 }
 
-// Refusal counts the attempts between a service and one peer, summed over all nodes.
-type Refusal struct {
+// Denial counts the attempts between a service and one peer, summed over all nodes.
+type Denial struct {
 	// Service is the service whose policy decided. With DirectionFrom it is the server, otherwise the client.
 	Service   string
 	Stack     string `json:",omitempty"`

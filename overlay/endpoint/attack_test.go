@@ -180,7 +180,7 @@ func (w *world) checkWritten(t *rapid.T) {
 	}
 }
 
-// TestRefusalsSayWhy checks one case for each kind of refusal.
+// TestRefusalsSayWhy checks one case for each kind of rejection.
 func TestRefusalsSayWhy(t *testing.T) {
 	a := signing("a", 3)
 	r := a.Set("t1", val("web"))
@@ -189,43 +189,43 @@ func TestRefusalsSayWhy(t *testing.T) {
 	other := r
 	other.Value = val("db")
 	for name, c := range map[string]struct {
-		say  func(*Table) []Refusal
+		say  func(*Table) []Rejected
 		want error
 	}{
-		"unsigned delta": {func(t *Table) []Refusal { _, re := t.Merge(Delta{Records: good.Records}); return re },
+		"unsigned delta": {func(t *Table) []Rejected { _, re := t.Merge(Delta{Records: good.Records}); return re },
 			ErrUnsigned},
-		"altered delta": {func(t *Table) []Refusal {
+		"altered delta": {func(t *Table) []Rejected {
 			_, re := t.Merge(Delta{Records: []Record{other}, SignedState: good.SignedState})
 			return re
 		}, ErrAltered},
-		"forged delta": {func(t *Table) []Refusal {
+		"forged delta": {func(t *Table) []Rejected {
 			_, re := t.Merge(Delta{Records: good.Records,
 				SignedState: signState(keyOf("b"), "a", r.At(), map[string]entry{"t1": newEntry(r)})})
 			return re
 		}, ErrForged},
-		"unsigned set": {func(t *Table) []Refusal {
+		"unsigned set": {func(t *Table) []Rejected {
 			s := sets[0]
 			s.SignedState = nil
 			_, re := t.MergeSets([]Set{s})
 			return re
 		}, ErrUnsigned},
-		"altered set": {func(t *Table) []Refusal {
+		"altered set": {func(t *Table) []Rejected {
 			s := sets[0]
 			s.Records = []Record{other}
 			_, re := t.MergeSets([]Set{s})
 			return re
 		}, ErrAltered},
-		"set of another position": {func(t *Table) []Refusal {
+		"set of another position": {func(t *Table) []Rejected {
 			s := sets[0]
 			s.Done++
 			_, re := t.MergeSets([]Set{s})
 			return re
 		}, ErrForged},
-		"impossible epoch": {func(t *Table) []Refusal {
+		"impossible epoch": {func(t *Table) []Rejected {
 			_, re := t.MergeSets([]Set{{Owner: "a", Epoch: EpochMax + 1, Done: 1}})
 			return re
 		}, ErrInvalid},
-		"unsigned hint": {func(t *Table) []Refusal { _, re := t.HintSigned("a", Position{9, 9}, nil); return re },
+		"unsigned hint": {func(t *Table) []Rejected { _, re := t.HintSigned("a", Position{9, 9}, nil); return re },
 			ErrUnsigned},
 	} {
 		reader := New("reader", 1)

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Refusal is the reason why the table did not accept records or a signed state of an owner: ErrUnsigned, ErrForged,
+// Rejected is the reason why the table did not accept records or a signed state of an owner: ErrUnsigned, ErrForged,
 // ErrAltered or ErrInvalid.
-type Refusal struct {
+type Rejected struct {
 	Owner string
 	Err   error
 }
@@ -17,12 +17,12 @@ type Refusal struct {
 // ErrInvalid refuses data that no correct table produces, such as an epoch above EpochMax.
 var ErrInvalid = errors.New("the endpoint records are invalid")
 
-// String describes the refusal for log and netctl output.
-func (r Refusal) String() string { return fmt.Sprintf("records of node %s: %v", r.Owner, r.Err) }
+// String describes the rejection for log and netctl output.
+func (r Rejected) String() string { return fmt.Sprintf("records of node %s: %v", r.Owner, r.Err) }
 
 // Merge adds a delta to the table and returns the records that were new. Deltas may come in any order and repeatedly.
 // Merge never changes the own records, but a delta of the own node can start a higher epoch; see detectRollback.
-func (t *Table) Merge(d Delta) (news []Record, refused []Refusal) {
+func (t *Table) Merge(d Delta) (news []Record, refused []Rejected) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if d.SignedState != nil {
@@ -36,9 +36,9 @@ func (t *Table) Merge(d Delta) (news []Record, refused []Refusal) {
 	return news, refused
 }
 
-func (t *Table) mergeSigned(d Delta) (news []Record, refused []Refusal) {
+func (t *Table) mergeSigned(d Delta) (news []Record, refused []Rejected) {
 	if !d.consecutive() {
-		return nil, []Refusal{{Err: ErrInvalid}}
+		return nil, []Rejected{{Err: ErrInvalid}}
 	}
 	owner := d.Records[0].Owner
 	if owner == t.self {
@@ -57,28 +57,28 @@ func (t *Table) mergeSigned(d Delta) (news []Record, refused []Refusal) {
 	if errors.Is(err, ErrAltered) { // the signed state is valid, so the owner has written up to this position
 		t.addHint(owner, d.at())
 	}
-	return news, refusal(owner, err)
+	return news, rejection(owner, err)
 }
 
-func refusal(owner string, err error) []Refusal {
+func rejection(owner string, err error) []Rejected {
 	if err == nil {
 		return nil
 	}
-	return []Refusal{{owner, err}}
+	return []Rejected{{owner, err}}
 }
 
 // mergeRecords adds records that carry no signature. It refuses them if their owner signs.
-func (t *Table) mergeRecords(records []Record) (news []Record, refused []Refusal) {
+func (t *Table) mergeRecords(records []Record) (news []Record, refused []Rejected) {
 	for _, r := range records {
 		switch {
 		case !r.valid():
-			refused = append(refused, Refusal{r.Owner, ErrInvalid})
+			refused = append(refused, Rejected{r.Owner, ErrInvalid})
 			continue
 		case r.Owner == t.self:
 			continue
 		case t.keys[r.Owner] != nil:
 			if t.positionOf(r.Owner).Before(r.At()) {
-				refused = append(refused, Refusal{r.Owner, ErrUnsigned})
+				refused = append(refused, Rejected{r.Owner, ErrUnsigned})
 			}
 			continue
 		}
@@ -90,14 +90,14 @@ func (t *Table) mergeRecords(records []Record) (news []Record, refused []Refusal
 }
 
 // MergeSets adds sets to the table and returns the records that were new. Sets may come in any order and repeatedly.
-func (t *Table) MergeSets(sets []Set) (news []Record, refused []Refusal) {
+func (t *Table) MergeSets(sets []Set) (news []Record, refused []Rejected) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	changed := false
 	for _, s := range sets {
 		got, grown, err := t.mergeSet(s)
 		news, changed = append(news, got...), changed || grown
-		refused = append(refused, refusal(s.Owner, err)...)
+		refused = append(refused, rejection(s.Owner, err)...)
 	}
 	if changed {
 		t.notifyChanged()
@@ -146,14 +146,14 @@ func (t *Table) owner(id string) *ownerState {
 // detectRollback checks what another node holds of the own records. If they carry a valid own signature for a state
 // that this table was never in, the epoch on disk was set back: the table starts a higher epoch, so that its records
 // replace those of its own past. Only data with this node's signature can cause this.
-func (t *Table) detectRollback(at Position, by *SignedState) []Refusal {
+func (t *Table) detectRollback(at Position, by *SignedState) []Rejected {
 	own := t.owners[t.self]
 	same := at == own.at() && own.signedState != nil && by != nil && by.Records == own.signedState.Records
 	if t.signingKey == nil || by == nil || at.Before(own.at()) || same {
 		return nil
 	}
 	if err := by.check(publicOf(t.signingKey), t.self, at); err != nil {
-		return refusal(t.self, err)
+		return rejection(t.self, err)
 	}
 	if at.Epoch < EpochMax {
 		t.renumber(at.Epoch + 1)

@@ -195,12 +195,12 @@ func (t *Table) Hint(owner string, at Position) (behind bool) {
 }
 
 // HintSigned is Hint with the owner's signed state, which is required if the owner signs.
-func (t *Table) HintSigned(owner string, at Position, by *SignedState) (behind bool, refused []Refusal) {
+func (t *Table) HintSigned(owner string, at Position, by *SignedState) (behind bool, refused []Rejected) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if key := t.keys[owner]; key != nil && t.positionOf(owner).Before(at) {
 		if err := by.check(key, owner, at); err != nil {
-			return false, refusal(owner, err)
+			return false, rejection(owner, err)
 		}
 	}
 	return t.addHint(owner, at), nil

@@ -131,7 +131,7 @@ func (g *Gossip) mergeSets(from string, sets []endpoint.Set) {
 	sets = admitted(g.admission, sets, func(s endpoint.Set) string { return s.Owner })
 	news, refused := g.table.MergeSets(sets)
 	if !g.table.Signs(from) {
-		refused = slices.DeleteFunc(refused, func(r endpoint.Refusal) bool {
+		refused = slices.DeleteFunc(refused, func(r endpoint.Rejected) bool {
 			at := slices.IndexFunc(sets, func(s endpoint.Set) bool { return s.Owner == r.Owner })
 			unsigned := errors.Is(r.Err, endpoint.ErrUnsigned)
 			if unsigned && at >= 0 {

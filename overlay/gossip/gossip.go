@@ -339,7 +339,7 @@ func (g *Gossip) handleDelta(payload []byte) error {
 
 // noteEvent counts refused data of an event. It counts nothing before the first full comparison of tables, because
 // Serf replays old events to a new member, also those from before their owner began to sign.
-func (g *Gossip) noteEvent(refused []endpoint.Refusal) {
+func (g *Gossip) noteEvent(refused []endpoint.Rejected) {
 	if g.hasCompared() {
 		g.stats.noteRefused(AnyNode, refused)
 	}

@@ -97,7 +97,7 @@ func (g *Gossip) Stats() Stats {
 
 // noteRefused counts data that a node sent and the table refused. Beyond peersNoted senders it counts further ones as
 // AnyNode.
-func (c *counters) noteRefused(from string, refused []endpoint.Refusal) {
+func (c *counters) noteRefused(from string, refused []endpoint.Rejected) {
 	if len(refused) == 0 {
 		return
 	}

@@ -41,7 +41,7 @@ func (r *rehearsal) ServiceUpdate(ctx context.Context, id string, _ swarm.Versio
 	networks := map[string]network.Inspect{}
 	current, have, err := inspect(ctx, r.APIClient, id, networks)
 	if err == nil {
-		err = validate.Change(func(r *validate.Refusals, labels map[string]string) {
+		err = validate.Change(func(r *validate.Violations, labels map[string]string) {
 			validate.ServiceLabelRules(r,
 				labels)
 		},

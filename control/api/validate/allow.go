@@ -14,7 +14,7 @@ import (
 
 // AllowRules rejects a network policy that is valid by itself but cannot be enforced for the service. The spec is
 // normalized, and settings contains its parsed labels.
-func AllowRules(r *Refusals, spec *swarm.ServiceSpec, settings labels.Settings) {
+func AllowRules(r *Violations, spec *swarm.ServiceSpec, settings labels.Settings) {
 	entries, published := clientEntries(spec.Labels), publishedPorts(spec)
 	reject := func(label, text string, args ...any) {
 		err := api.Errorf(api.Invalid, "label %s: %s", label, fmt.Sprintf(text, args...))
@@ -122,7 +122,7 @@ func publishedPorts(spec *swarm.ServiceSpec) []swarm.PortConfig {
 }
 
 // NetworkLabelRules checks the labels of a network. Only the policy labels of an overlay network have an effect.
-func NetworkLabelRules(r *Refusals, spec *swarm.NetworkSpec) {
+func NetworkLabelRules(r *Violations, spec *swarm.NetworkSpec) {
 	others := maps.Clone(spec.Labels)
 	for _, label := range labels.AllowNames {
 		value, isSet := spec.Labels[label]

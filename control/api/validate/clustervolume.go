@@ -35,7 +35,7 @@ func NewClusterVolumeSpec(r *volume.CreateRequest) (api.ClusterVolumeSpec, error
 }
 
 // ClusterVolumeRules refuses what no driver can make.
-func ClusterVolumeRules(r *Refusals, s *api.ClusterVolumeSpec) {
+func ClusterVolumeRules(r *Violations, s *api.ClusterVolumeSpec) {
 	r.Add("AccessMode", s.AccessMode, checkAccessMode(s.AccessMode))
 	if !slices.Contains([]volume.Availability{volume.AvailabilityActive, volume.AvailabilityPause,
 		volume.AvailabilityDrain}, s.Availability) {

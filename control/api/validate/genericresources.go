@@ -10,7 +10,7 @@ import (
 
 // GenericReservationRules refuses reservations that no node could give. Services ask for a number of each kind, and get
 // names where a node has names, or for certain names.
-func GenericReservationRules(r *Refusals, wanted []swarm.GenericResource) {
+func GenericReservationRules(r *Violations, wanted []swarm.GenericResource) {
 	names := map[string][]string{} // by kind; "" stands for a number
 	for _, g := range wanted {
 		kind, name := api.GenericKind(g), ""

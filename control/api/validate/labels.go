@@ -11,7 +11,7 @@ import (
 )
 
 // ServiceLabelRules refuses invalid labels of a service, and returns what labels.Parse does.
-func ServiceLabelRules(r *Refusals, set map[string]string) labels.Settings {
+func ServiceLabelRules(r *Violations, set map[string]string) labels.Settings {
 	settings, problems := labels.Read(set)
 	for _, p := range problems {
 		r.Add("label "+p.Label, p.Value, api.Errorf(api.Invalid, "%w", p.Err))
@@ -26,8 +26,8 @@ func ForeignLabels(kind string, labels map[string]string) error {
 }
 
 // ForeignLabelRules returns the rules of ForeignLabels.
-func ForeignLabelRules(kind string) func(*Refusals, map[string]string) {
-	return func(r *Refusals, set map[string]string) {
+func ForeignLabelRules(kind string) func(*Violations, map[string]string) {
+	return func(r *Violations, set map[string]string) {
 		for _, label := range slices.Sorted(maps.Keys(set)) {
 			if labels.IsShoal(label) {
 				r.Add(kind+" label "+label, set[label], api.Errorf(api.Invalid,
@@ -41,7 +41,7 @@ func ForeignLabelRules(kind string) func(*Refusals, map[string]string) {
 
 // NodeLabelRules refuses invalid values of the labels of a node, and every other label that begins like those of Shoal,
 // since a misspelt one would do nothing.
-func NodeLabelRules(r *Refusals, set map[string]string) {
+func NodeLabelRules(r *Violations, set map[string]string) {
 	for _, label := range slices.Sorted(maps.Keys(set)) {
 		if !labels.IsShoal(label) {
 			continue
@@ -53,7 +53,7 @@ func NodeLabelRules(r *Refusals, set map[string]string) {
 }
 
 // MoveRules refuses start-first for a service whose tasks never get a successor while they run.
-func MoveRules(r *Refusals, spec *swarm.ServiceSpec) {
+func MoveRules(r *Violations, spec *swarm.ServiceSpec) {
 	m, restart := spec.Mode, spec.TaskTemplate.RestartPolicy
 	stopsAtOnce := m.Global != nil || m.GlobalJob != nil || m.ReplicatedJob != nil ||
 		restart != nil && restart.Condition == swarm.RestartPolicyConditionNone
@@ -66,7 +66,7 @@ func MoveRules(r *Refusals, spec *swarm.ServiceSpec) {
 }
 
 // FailoverRules rejects the label on a service whose tasks never move to another node.
-func FailoverRules(r *Refusals, spec *swarm.ServiceSpec) {
+func FailoverRules(r *Violations, spec *swarm.ServiceSpec) {
 	value, set := spec.Labels[labels.FailoverDelay]
 	if set && (spec.Mode.Global != nil || spec.Mode.GlobalJob != nil) {
 		r.Add("label "+labels.FailoverDelay+" without effect", value, api.Errorf(api.Invalid,

@@ -9,7 +9,7 @@ import (
 )
 
 func TestInvalidServiceLabel(t *testing.T) {
-	err := Change(func(r *Refusals, set map[string]string) { ServiceLabelRules(r, set) },
+	err := Change(func(r *Violations, set map[string]string) { ServiceLabelRules(r, set) },
 		map[string]string{labels.Algorithm: "best"})
 	if api.KindOf(err) != api.Invalid || !strings.Contains(err.Error(), labels.Algorithm) {
 		t.Errorf("got %v, want an Invalid error that names the label", err)

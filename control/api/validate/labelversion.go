@@ -36,7 +36,7 @@ var labelNeeds = map[string]labelNeed{
 
 // LabelVersionRules rejects the labels of a service or network that a member of the cluster is too old to support, and
 // names those members. nodes is called only while the cluster's version is below what a label needs.
-func LabelVersionRules(r *Refusals, set map[string]string, c *api.Cluster, nodes func() []*api.Node) {
+func LabelVersionRules(r *Violations, set map[string]string, c *api.Cluster, nodes func() []*api.Node) {
 	if err := Spelling(set, c, nodes); err != nil {
 		r.Add("spelling", set, err)
 	}

@@ -57,7 +57,7 @@ func TestLabelsWaitForUpgrades(t *testing.T) {
 			stored = append(stored, set)
 		}
 		got := ""
-		if err := Change(func(r *Refusals, set map[string]string) {
+		if err := Change(func(r *Violations, set map[string]string) {
 			LabelVersionRules(r, set, &api.Cluster{}, func() []*api.Node { return tt.nodes })
 		}, set, stored...); err != nil {
 			got = err.Error()
@@ -72,7 +72,7 @@ func TestSRVNamesWaitForUpgrades(t *testing.T) {
 	old := &api.Node{}
 	old.Description = api.WithVersion(swarm.NodeDescription{Hostname: "h2"}, 4)
 	for value, rejected := range map[string]bool{"example.com, 10.0.0.0/8": false, "a.com, _sip._udp.a.com": true} {
-		err := Change(func(r *Refusals, set map[string]string) {
+		err := Change(func(r *Violations, set map[string]string) {
 			LabelVersionRules(r, set, &api.Cluster{}, func() []*api.Node { return []*api.Node{old} })
 		}, map[string]string{labels.AllowTo: value})
 		if (err != nil) != rejected || rejected && !strings.Contains(err.Error(), "_sip._udp.a.com") {

@@ -63,7 +63,7 @@ func Limits(o, stored api.Object) error {
 }
 
 // limitRules checks every field that a user specifies, and the sizes of the whole.
-func limitRules(r *Refusals, o api.Object) {
+func limitRules(r *Violations, o api.Object) {
 	spec, _ := o.ObjectSpec()
 	if spec == nil {
 		return
@@ -91,7 +91,7 @@ func limitRules(r *Refusals, o api.Object) {
 const margin = 100
 
 // totalRule checks the size of so many copies of v, as JSON.
-func totalRule(r *Refusals, l *api.Limit, what string, copies int64, v any) {
+func totalRule(r *Violations, l *api.Limit, what string, copies int64, v any) {
 	raw, err := json.Marshal(v)
 	if err != nil {
 		r.Add(l.What, what, api.Errorf(api.Invalid, "%s: %w", what, err))
@@ -102,7 +102,7 @@ func totalRule(r *Refusals, l *api.Limit, what string, copies int64, v any) {
 }
 
 // productRules checks the limits on products of two fields of a service.
-func productRules(r *Refusals, s *api.Service) {
+func productRules(r *Violations, s *api.Service) {
 	replicas := int64(min(s.MostReplicas(), uint64(api.LimitReplicas.Most)))
 	if replicas == 0 {
 		return
@@ -121,8 +121,8 @@ func productRules(r *Refusals, s *api.Service) {
 func Fields(at string, v any) error { return Change(fieldRules(at), v) }
 
 // fieldRules returns the rules for every value in a value with the name at.
-func fieldRules(at string) func(*Refusals, any) {
-	return func(r *Refusals, v any) {
+func fieldRules(at string) func(*Violations, any) {
+	return func(r *Violations, v any) {
 		_ = walk(at, "", reflect.ValueOf(v), func(at, key string, v reflect.Value) error {
 			err := checkLimit(at, key, v)
 			if err == nil {
@@ -133,7 +133,7 @@ func fieldRules(at string) func(*Refusals, any) {
 			} else {
 				r.Add(key, v.Interface(), err)
 			}
-			return nil // go on: another refusal may be newer
+			return nil // go on: another violation may be newer
 		})
 	}
 }

@@ -17,7 +17,7 @@ import (
 func Mounts(mounts []mount.Mount) error { return Change(MountRules, mounts) }
 
 // MountRules refuses mounts that no node can make.
-func MountRules(r *Refusals, mounts []mount.Mount) {
+func MountRules(r *Violations, mounts []mount.Mount) {
 	targets := map[string]bool{}
 	for _, m := range mounts {
 		r.Add("Mounts", m, checkMount(m))

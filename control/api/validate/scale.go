@@ -13,7 +13,7 @@ import (
 const minMemoryTarget, likelyCPUs = 1 << 20, 16
 
 // ScaleRules refuses labels for scaling that are valid one by one, but cannot have their effect on this service.
-func ScaleRules(r *Refusals, spec *swarm.ServiceSpec) {
+func ScaleRules(r *Violations, spec *swarm.ServiceSpec) {
 	refuse := func(label, text string, args ...any) {
 		r.Add("label "+label+" "+text, spec.Labels[label], api.Errorf(api.Invalid, "label "+label+": "+text, args...))
 	}

@@ -29,7 +29,7 @@ func (h Host) Client() *http.Client {
 }
 
 // Call sends a request to the host's API. It sends body as JSON, or unchanged if it is a reader, and decodes the
-// answer into answer; both may be nil. A status of 400 or more is a Refusal.
+// answer into answer; both may be nil. A status of 400 or more is a StatusError.
 func (h Host) Call(ctx context.Context, method, path string, body, answer any) error {
 	content, kind, err := encode(body)
 	if err != nil {
@@ -50,7 +50,7 @@ func (h Host) Call(ctx context.Context, method, path string, body, answer any) e
 		return fmt.Errorf("%s %s on %s: read the answer: %w", method, path, h.Name, err)
 	}
 	if response.StatusCode >= http.StatusBadRequest {
-		return fmt.Errorf("%s %s on %s: %w", method, path, h.Name, Refusal{response.StatusCode, message(raw)})
+		return fmt.Errorf("%s %s on %s: %w", method, path, h.Name, StatusError{response.StatusCode, message(raw)})
 	}
 	if answer == nil {
 		return nil
@@ -61,17 +61,17 @@ func (h Host) Call(ctx context.Context, method, path string, body, answer any) e
 	return nil
 }
 
-// Refusal is an answer with a status of 400 or more, and the daemon's message.
-type Refusal struct {
+// StatusError is an answer with a status of 400 or more, and the daemon's message.
+type StatusError struct {
 	Status  int
 	Message string
 }
 
-func (r Refusal) Error() string { return fmt.Sprintf("%d: %s", r.Status, r.Message) }
+func (r StatusError) Error() string { return fmt.Sprintf("%d: %s", r.Status, r.Message) }
 
-// Status returns the status of the Refusal in an error, and 0 for any other error.
+// Status returns the status of the StatusError in an error, and 0 for any other error.
 func Status(err error) int {
-	refusal, _ := errors.AsType[Refusal](err)
+	refusal, _ := errors.AsType[StatusError](err)
 	return refusal.Status
 }
 

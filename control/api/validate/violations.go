@@ -5,21 +5,21 @@ import (
 	"fmt"
 )
 
-// Refusals are the reasons to refuse a specification. A rule adds each with what it has read of the specification, so
+// Violations are the reasons to reject a specification. A rule adds each with what it has read of the specification, so
 // that Change can tell whether a change has anything to do with it.
-type Refusals []refusal
+type Violations []violation
 
-type refusal struct {
+type violation struct {
 	rule string
 	read any
 	err  error
 }
 
-// Add adds a refusal unless err is nil. rule names the rule, or the field that it is about. read is all that the rule
+// Add adds a violation unless err is nil. rule names the rule, or the field that it is about. read is all that the rule
 // has read of the specification.
-func (r *Refusals) Add(rule string, read any, err error) {
+func (r *Violations) Add(rule string, read any, err error) {
 	if err != nil {
-		*r = append(*r, refusal{rule, read, err})
+		*r = append(*r, violation{rule, read, err})
 	}
 }
 
@@ -28,13 +28,13 @@ func (r *Refusals) Add(rule string, read any, err error) {
 // those that change.
 type Total struct{ Value, Margin int64 }
 
-// Change applies the rules to a specification and returns the error of the first refusal, nil if there is none.
+// Change applies the rules to a specification and returns the error of the first violation, nil if there is none.
 //
-// A refusal does not count if one of the stored specifications has it as well, for the same values. Rules get stricter
+// A violation does not count if one of the stored specifications has it as well, for the same values. Rules get stricter
 // from version to version, and what was accepted once must neither block other changes nor have to be given up for
 // them. A new object has no stored specification.
-func Change[T any](rules func(*Refusals, T), next T, stored ...T) error {
-	var found, known Refusals
+func Change[T any](rules func(*Violations, T), next T, stored ...T) error {
+	var found, known Violations
 	if rules(&found, next); len(found) == 0 {
 		return nil
 	}
@@ -60,7 +60,7 @@ func Change[T any](rules func(*Refusals, T), next T, stored ...T) error {
 
 // key identifies the rule and the values that it has read, in the form in which they are stored: an empty list and none
 // are the same.
-func (f refusal) key() string {
+func (f violation) key() string {
 	raw, err := json.Marshal(f.read)
 	if err != nil { // such as a number that JSON does not have
 		raw = fmt.Appendf(nil, "%#v", f.read)
