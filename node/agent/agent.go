@@ -1,6 +1,6 @@
 // Package agent runs the tasks of a node: the tasks that the managers assign, and the tasks of standalone containers.
 // It saves the assignments on disk, moves each task through its states, publishes the task's endpoints and reports its
-// status. Each task has one worker, and its state never moves backwards.
+// status. Each task has one task runner, and its state never moves backwards.
 //
 // The agent never configures the network or starts a process itself. It uses interfaces for the runtime, the network
 // and the endpoint table.
@@ -133,11 +133,11 @@ type Agent struct {
 	mu             sync.Mutex
 	assigned       *Assigned
 	snapshot       *snapshot // of assigned, nil until somebody asks
-	workers        map[string]*worker
+	runners        map[string]*taskRunner
 	dirty          map[string]bool // tasks whose newest status is not reported yet
 	wake           chan struct{}   // holds a token when there is something to report
 	saves          chan struct{}
-	earlierWorkers []*worker // workers of the tasks that an earlier run left
+	earlierRunners []*taskRunner // task runners of the tasks that an earlier run left
 	applied        *appliedRevision
 	starts         startLimiter
 	outputs        sync.Mutex    // held by boundOutputs
@@ -159,7 +159,7 @@ func New(cfg Config) (*Agent, error) {
 		assigned = newAssigned()
 	}
 	a := &Agent{
-		cfg: cfg, assigned: assigned, workers: map[string]*worker{},
+		cfg: cfg, assigned: assigned, runners: map[string]*taskRunner{},
 		dirty: map[string]bool{}, wake: make(chan struct{}, 1), saves: make(chan struct{}, 1),
 		starts: newStartLimiter(), informed: make(chan struct{}),
 	}
@@ -168,18 +168,18 @@ func New(cfg Config) (*Agent, error) {
 	return a, nil
 }
 
-// Run works until ctx ends, then waits for its workers. It leaves running tasks alone. Apply may be called once Run
+// Run works until ctx ends, then waits for its task runners. It leaves running tasks alone. Apply may be called once Run
 // has closed started.
 func (a *Agent) Run(ctx context.Context, started chan<- struct{}) {
 	a.mu.Lock()
 	a.ctx = ctx
-	a.syncWorkers()
-	a.earlierWorkers = slices.Collect(maps.Values(a.workers))
+	a.syncRunners()
+	a.earlierRunners = slices.Collect(maps.Values(a.runners))
 	a.mu.Unlock()
 	if a.cfg.Endpoints == nil && !a.cfg.Suspended {
 		a.removeUnassigned()
 	}
-	close(started) // the workers of an earlier run's tasks exist, see AwaitRestored
+	close(started) // the task runners of an earlier run's tasks exist, see AwaitRestored
 	defer a.wg.Wait()
 	if a.cfg.Endpoints == nil {
 		<-ctx.Done()
@@ -194,7 +194,7 @@ func (a *Agent) Apply(m api.Assignment) error {
 	a.mu.Lock()
 	a.assigned.apply(m)
 	a.snapshot = nil
-	a.syncWorkers()
+	a.syncRunners()
 	a.mu.Unlock()
 	if m.Full {
 		a.markInformed()
@@ -212,9 +212,9 @@ func (a *Agent) Apply(m api.Assignment) error {
 	return nil
 }
 
-// syncWorkers starts a worker for every new task, and hands every worker the newest version of its task, or nil if
+// syncRunners starts a task runner for every new task, and hands every task runner the newest version of its task, or nil if
 // the task is no longer assigned. It is called with mu held.
-func (a *Agent) syncWorkers() {
+func (a *Agent) syncRunners() {
 	var local map[string]*api.Task
 	if a.cfg.Standalone != nil {
 		local = a.cfg.Standalone.LocalTasks()
@@ -224,16 +224,16 @@ func (a *Agent) syncWorkers() {
 	for _, tasks := range []map[string]*api.Task{a.assigned.Tasks, local} {
 		for id, t := range tasks {
 			t = a.withContainerSpec(t)
-			if a.workers[id] == nil {
-				a.startWorker(newWorker(a, id, t))
+			if a.runners[id] == nil {
+				a.startRunner(newRunner(a, id, t))
 			}
-			if assignedNow := a.workers[id].set(t); assignedNow {
+			if assignedNow := a.runners[id].set(t); assignedNow {
 				a.dirty[id] = true
 				a.signal()
 			}
 		}
 	}
-	for id, w := range a.workers {
+	for id, w := range a.runners {
 		if a.assigned.Tasks[id] == nil && local[id] == nil {
 			w.holdRevision()
 			w.set(nil)
@@ -241,9 +241,9 @@ func (a *Agent) syncWorkers() {
 	}
 }
 
-// startWorker is called with mu held. Once the agent has stopped, it registers the worker but does not run it.
-func (a *Agent) startWorker(w *worker) {
-	a.workers[w.id] = w
+// startRunner is called with mu held. Once the agent has stopped, it registers the task runner but does not run it.
+func (a *Agent) startRunner(w *taskRunner) {
+	a.runners[w.id] = w
 	if a.ctx.Err() == nil {
 		a.wg.Go(func() { w.run(a.ctx) })
 	}
@@ -253,18 +253,18 @@ func (a *Agent) startWorker(w *worker) {
 // has added those that do to the desired state; or until ctx ends. Before that the node must not compare the kernel
 // with the desired state, or it would remove what these tasks use.
 func (a *Agent) AwaitAdopted(ctx context.Context) {
-	a.awaitEarlier(ctx, func(w *worker) <-chan struct{} { return w.adopted })
+	a.awaitEarlier(ctx, func(w *taskRunner) <-chan struct{} { return w.adopted })
 }
 
 // AwaitRestored waits until every task of an earlier run is published again or known to have ended, or until ctx ends.
 func (a *Agent) AwaitRestored(ctx context.Context) {
-	a.awaitEarlier(ctx, func(w *worker) <-chan struct{} { return w.restored })
+	a.awaitEarlier(ctx, func(w *taskRunner) <-chan struct{} { return w.restored })
 }
 
-// awaitEarlier waits for a channel of each worker of an earlier run's task, or until ctx ends.
-func (a *Agent) awaitEarlier(ctx context.Context, channel func(*worker) <-chan struct{}) {
+// awaitEarlier waits for a channel of each task runner of an earlier run's task, or until ctx ends.
+func (a *Agent) awaitEarlier(ctx context.Context, channel func(*taskRunner) <-chan struct{}) {
 	a.mu.Lock()
-	earlier := a.earlierWorkers
+	earlier := a.earlierRunners
 	a.mu.Unlock()
 	for _, w := range earlier {
 		select {
@@ -275,12 +275,12 @@ func (a *Agent) awaitEarlier(ctx context.Context, channel func(*worker) <-chan s
 	}
 }
 
-// dropWorker ends the part of a worker that has removed its task.
-func (a *Agent) dropWorker(id string) {
+// dropRunner ends the part of a task runner that has removed its task.
+func (a *Agent) dropRunner(id string) {
 	a.mu.Lock()
-	delete(a.workers, id)
+	delete(a.runners, id)
 	delete(a.dirty, id)
-	a.syncWorkers() // the task may have been assigned again meanwhile
+	a.syncRunners() // the task may have been assigned again meanwhile
 	a.mu.Unlock()
 }
 
@@ -327,7 +327,7 @@ func (a *Agent) readSnapshot() *snapshot {
 // the cluster has its address on the node's bridge.
 func (a *Agent) Task(taskID string) *api.Task {
 	a.mu.Lock()
-	w := a.workers[taskID]
+	w := a.runners[taskID]
 	a.mu.Unlock()
 	if w == nil {
 		return nil
@@ -339,7 +339,7 @@ func (a *Agent) Task(taskID string) *api.Task {
 // Status returns a task's status on this node, and whether the task is on this node.
 func (a *Agent) Status(taskID string) (swarm.TaskStatus, bool) {
 	a.mu.Lock()
-	w := a.workers[taskID]
+	w := a.runners[taskID]
 	a.mu.Unlock()
 	if w == nil {
 		return swarm.TaskStatus{}, false
@@ -378,7 +378,7 @@ func (a *Agent) Unreported() []api.TaskReport {
 	defer a.mu.Unlock()
 	out := make([]api.TaskReport, 0, len(a.dirty))
 	for id := range a.dirty {
-		if w := a.workers[id]; w != nil && !w.isLocal.Load() {
+		if w := a.runners[id]; w != nil && !w.isLocal.Load() {
 			out = append(out, w.report())
 		}
 	}
@@ -391,7 +391,7 @@ func (a *Agent) Requeue(reports []api.TaskReport) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, r := range reports {
-		if a.workers[r.TaskID] != nil {
+		if a.runners[r.TaskID] != nil {
 			a.dirty[r.TaskID] = true
 		}
 	}
@@ -400,14 +400,14 @@ func (a *Agent) Requeue(reports []api.TaskReport) {
 // AllReports returns the newest status of every task, for a new session with the managers.
 func (a *Agent) AllReports() []api.TaskReport {
 	a.mu.Lock()
-	workers := make([]*worker, 0, len(a.workers))
-	for _, w := range a.workers {
-		workers = append(workers, w)
+	runners := make([]*taskRunner, 0, len(a.runners))
+	for _, w := range a.runners {
+		runners = append(runners, w)
 	}
 	clear(a.dirty)
 	a.mu.Unlock()
 	var out []api.TaskReport
-	for _, w := range workers {
+	for _, w := range runners {
 		if r := w.report(); r.Status.State != "" && !w.isLocal.Load() {
 			out = append(out, r)
 		}

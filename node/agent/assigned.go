@@ -209,7 +209,7 @@ func (a *Agent) save() error {
 	return durable.Write(filepath.Join(a.cfg.Dir, assignedFile), raw)
 }
 
-// removeUnassigned starts a worker for every task directory whose task is no longer assigned, and the worker removes
+// removeUnassigned starts a task runner for every task directory whose task is no longer assigned, and the task runner removes
 // what is left of the task. It runs only after a full assignment: before that the agent cannot tell which tasks are
 // still wanted.
 func (a *Agent) removeUnassigned() {
@@ -221,12 +221,12 @@ func (a *Agent) removeUnassigned() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, e := range entries {
-		if a.workers[e.Name()] == nil {
-			w := newWorker(a, e.Name(), nil)
+		if a.runners[e.Name()] == nil {
+			w := newRunner(a, e.Name(), nil)
 			if !w.isLocal.Load() {
 				a.applied.taskEndedBefore(w.id)
 			}
-			a.startWorker(w)
+			a.startRunner(w)
 		}
 	}
 }

@@ -23,7 +23,7 @@ import (
 )
 
 // container returns the runtime's specification of the task's container.
-func (w *worker) container(t *api.Task, image runtime.Image, namespace string) (runtime.Container, error) {
+func (w *taskRunner) container(t *api.Task, image runtime.Image, namespace string) (runtime.Container, error) {
 	c := t.Spec.ContainerSpec
 	x := expander{w: w, t: t}
 	hostname := cmp.Or(x.expand(c.Hostname), w.ownHostname(t))
@@ -87,7 +87,7 @@ func containerName(t *api.Task) string {
 }
 
 // labels returns the container's own labels and those that Docker's tools look for.
-func (w *worker) labels(t *api.Task) map[string]string {
+func (w *taskRunner) labels(t *api.Task) map[string]string {
 	out := maps.Clone(t.Spec.ContainerSpec.Labels)
 	if out == nil {
 		out = map[string]string{}
@@ -107,7 +107,7 @@ func (w *worker) labels(t *api.Task) map[string]string {
 // expander expands the templates that Docker allows in the hostname, environment and mounts of services. It keeps the
 // first error.
 type expander struct {
-	w   *worker
+	w   *taskRunner
 	t   *api.Task
 	err error
 }
@@ -136,7 +136,7 @@ func (x *expander) values() template.Values {
 }
 
 // hostsFile returns the content of the task's /etc/hosts.
-func (w *worker) hostsFile(t *api.Task, hostname string) string {
+func (w *taskRunner) hostsFile(t *api.Task, hostname string) string {
 	var b strings.Builder
 	b.WriteString(w.localHosts(t))
 	for _, a := range w.a.withBridge(t).NetworksAttachments {
@@ -154,7 +154,7 @@ func (w *worker) hostsFile(t *api.Task, hostname string) string {
 }
 
 // endpoint returns the task's endpoint record, without its state.
-func (w *worker) endpoint(t *api.Task) endpoint.Value {
+func (w *taskRunner) endpoint(t *api.Task) endpoint.Value {
 	x := expander{w: w, t: t} // if a template fails, container returns the error
 	hostname := x.expand(t.Spec.ContainerSpec.Hostname)
 	if int64(len(hostname)) > api.LimitName.Most {
@@ -230,7 +230,7 @@ func limits(t *api.Task) runtime.Limits {
 
 // hostEntry returns a line of the service, "address name [alias…]", as the task's /etc/hosts needs it: with an address
 // of the task's node in place of api.HostGateway.
-func (w *worker) hostEntry(t *api.Task, line string) string {
+func (w *taskRunner) hostEntry(t *api.Task, line string) string {
 	names, found := strings.CutPrefix(line, api.HostGateway+" ")
 	if !found {
 		return line
@@ -294,7 +294,7 @@ func (d Defaults) logDriver(own *swarm.Driver) *swarm.Driver {
 // the machine's own /etc/hosts and resolv.conf.
 
 // ownHostname returns the hostname of a task whose specification has none.
-func (w *worker) ownHostname(t *api.Task) string {
+func (w *taskRunner) ownHostname(t *api.Task) string {
 	if t.OnHost() {
 		return w.a.cfg.Hostname
 	}
@@ -302,7 +302,7 @@ func (w *worker) ownHostname(t *api.Task) string {
 }
 
 // localHosts returns the first lines of the task's /etc/hosts.
-func (w *worker) localHosts(t *api.Task) string {
+func (w *taskRunner) localHosts(t *api.Task) string {
 	if t.OnHost() {
 		if text := w.a.cfg.HostFiles.Hosts(); text != "" {
 			return strings.TrimSuffix(text, "\n") + "\n"

@@ -45,7 +45,7 @@ type bridgeless struct{ Network }
 
 func (bridgeless) GatewayAddr(string) netip.Prefix { return netip.Prefix{} }
 
-func specWorker(t *testing.T, task *api.Task) *worker {
+func specRunner(t *testing.T, task *api.Task) *taskRunner {
 	dir := t.TempDir()
 	volumes, err := volume.Open(volume.Config{
 		Dir: filepath.Join(dir, "volumes"), Kernel: &volume.Machine{}, Logger: slog.New(slog.DiscardHandler),
@@ -58,13 +58,13 @@ func specWorker(t *testing.T, task *api.Task) *worker {
 		ClusterVolumes: csi.New(csi.Config{Dir: dir}), Network: bridgeless{},
 		Runtime: NewContainers(fake.New(fake.Config{Images: []string{"web"}}), nil),
 	}}
-	return newWorker(a, task.ID, task)
+	return newRunner(a, task.ID, task)
 }
 
 func made(t *testing.T, change func(*api.Task)) (runtime.Container, error) {
 	t.Helper()
 	task := specTask(change)
-	return specWorker(t, task).container(task, runtime.Image{Name: "docker.io/library/web:latest"}, "/run/ns/task-t1")
+	return specRunner(t, task).container(task, runtime.Image{Name: "docker.io/library/web:latest"}, "/run/ns/task-t1")
 }
 
 // A stack file's entrypoint: [""] removes the image's entry point, as in Swarm.
@@ -74,7 +74,7 @@ func TestEmptyEntrypoint(t *testing.T) {
 			t.Spec.ContainerSpec.Command, t.Spec.ContainerSpec.Args = []string{""}, strings.Fields(c.args)
 		})
 		image := runtime.Image{Entrypoint: []string{"/init"}, Cmd: strings.Fields(c.ofImage)}
-		out, err := specWorker(t, task).container(task, image, "/run/ns/task-t1")
+		out, err := specRunner(t, task).container(task, image, "/run/ns/task-t1")
 		got := strings.Join(out.WithImage(image).Command(), " ")
 		if (err != nil) != (c.want == "") || err == nil && got != c.want {
 			t.Errorf("%+v: %q, %v", c, got, err)
@@ -212,7 +212,7 @@ func TestFilesInTheNodesOwnNetwork(t *testing.T) {
 		{"127.0.0.1\tlocalhost\n192.0.2.1\thost1", "127.0.0.1\tlocalhost\n192.0.2.1\thost1\n192.0.2.7 far away\n"},
 		{"", "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n192.0.2.7 far away\n"},
 	} {
-		w := specWorker(t, task)
+		w := specRunner(t, task)
 		w.a.cfg.HostFiles = hostFiles(tt.machine)
 		c, err := w.container(task, runtime.Image{}, "")
 		if err != nil || c.NetNS != "" || c.Hostname != "host1" {
@@ -226,7 +226,7 @@ func TestFilesInTheNodesOwnNetwork(t *testing.T) {
 
 func TestRecordCarriesTheExpandedName(t *testing.T) {
 	task := specTask(func(task *api.Task) { task.Spec.ContainerSpec.Hostname = "h-{{.Task.Slot}}" })
-	if v := specWorker(t, task).endpoint(task); v.Hostname != "h-2" {
+	if v := specRunner(t, task).endpoint(task); v.Hostname != "h-2" {
 		t.Errorf("the record says %q", v.Hostname)
 	}
 }
@@ -238,7 +238,7 @@ func TestRecordCarriesThePorts(t *testing.T) {
 		task.Ports = []swarm.PortConfig{
 			{Name: "web", Protocol: "tcp", TargetPort: 80}, {Protocol: "udp", TargetPort: 53}}
 	})
-	w := specWorker(t, task)
+	w := specRunner(t, task)
 	w.local.Exposed = []uint16{80, 53}
 	want := []endpoint.Port{{Name: "web", Protocol: "tcp", Port: 80}, {Protocol: "udp", Port: 53},
 		{Protocol: "tcp", Port: 53}}
@@ -273,7 +273,7 @@ func TestLargestRecord(t *testing.T) {
 			task.NetworksAttachments = append(task.NetworksAttachments, at)
 		}
 	})
-	record := endpoint.Record{Owner: "n1", Key: "t1", Epoch: 1, Seq: 1, Value: specWorker(t, task).endpoint(task)}
+	record := endpoint.Record{Owner: "n1", Key: "t1", Epoch: 1, Seq: 1, Value: specRunner(t, task).endpoint(task)}
 	sent := endpoint.Set{Owner: "n1", Epoch: 1, Done: 1, Live: []uint64{1}, Records: []endpoint.Record{record}}
 	got, _, err := endpoint.DecodeSets(endpoint.AppendSets(nil, []endpoint.Set{sent}))
 	if err != nil || len(got) != 1 || !reflect.DeepEqual(got[0].Records, sent.Records) {

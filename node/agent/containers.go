@@ -16,7 +16,7 @@ import (
 )
 
 // Containers is the runtime for all containers of users and services. Only through it they are started, signalled,
-// stopped and removed: by the workers of their tasks, and by the API for people. So each event is published once and in
+// stopped and removed: by the task runners of their tasks, and by the API for people. So each event is published once and in
 // Docker's order, and nobody learns of an exit before its event.
 type Containers struct {
 	runtime.Runtime
@@ -258,7 +258,7 @@ func (c *Containers) await(ctx context.Context, id string, until container.WaitC
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		if now.State != runtime.Exited {
-			go func() { _, _ = c.Wait(ctx, id) }() // publishes the exit if no worker does
+			go func() { _, _ = c.Wait(ctx, id) }() // publishes the exit if no task runner does
 		}
 		for {
 			c.mu.Lock()

@@ -32,7 +32,7 @@ func (a *Agent) ensureImage(ctx context.Context, t *api.Task, auth string) (runt
 }
 
 // makeContainer mounts the container's volumes and creates it.
-func (w *worker) makeContainer(ctx context.Context, t *api.Task, image runtime.Image, spec runtime.Container) error {
+func (w *taskRunner) makeContainer(ctx context.Context, t *api.Task, image runtime.Image, spec runtime.Container) error {
 	err := w.a.awaitPredecessor(ctx, t)
 	if err != nil {
 		return err
@@ -66,7 +66,7 @@ func (a *Agent) awaitPredecessor(ctx context.Context, t *api.Task) error {
 	if t.Standalone() || len(api.LocalVolumeMounts(&t.Spec)) == 0 {
 		return nil
 	}
-	isPredecessor := func(w *worker) bool {
+	isPredecessor := func(w *taskRunner) bool {
 		_, other := w.current()
 		state := w.status().State
 		return other != nil && other.ServiceName == t.ServiceName && other.Slot == t.Slot && w.unwanted() &&
@@ -74,9 +74,9 @@ func (a *Agent) awaitPredecessor(ctx context.Context, t *api.Task) error {
 	}
 	for {
 		a.mu.Lock()
-		workers := slices.Collect(maps.Values(a.workers))
+		runners := slices.Collect(maps.Values(a.runners))
 		a.mu.Unlock()
-		if !slices.ContainsFunc(workers, isPredecessor) {
+		if !slices.ContainsFunc(runners, isPredecessor) {
 			return nil
 		}
 		if err := wait.Sleep(ctx, predecessorPoll); err != nil {
@@ -88,7 +88,7 @@ func (a *Agent) awaitPredecessor(ctx context.Context, t *api.Task) error {
 // makePending makes the container of a task that was prepared while the task that it replaces still ran. Until that has
 // ended, its volumes are not mounted: a disk that two nodes mount at a time is destroyed. makePending returns false if
 // the task cannot start.
-func (w *worker) makePending(ctx context.Context, t *api.Task) bool {
+func (w *taskRunner) makePending(ctx context.Context, t *api.Task) bool {
 	if w.create == nil {
 		return true
 	}

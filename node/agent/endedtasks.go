@@ -22,7 +22,7 @@ const (
 // endedUnknown reports whether the managers know that the task has ended, and this node does not know how: it has lost
 // the task's state, or an older version has deleted it. The node reports nothing of such a task, and does not run it
 // again.
-func (w *worker) endedUnknown() bool {
+func (w *taskRunner) endedUnknown() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.local.Status.State == "" && w.task != nil && !w.task.Alive()
@@ -30,7 +30,7 @@ func (w *worker) endedUnknown() bool {
 
 // accept accepts a task of which the node has no state. If the managers know that the task has started here, the node
 // has lost the state. Then the task is not started a second time: the restart policy of its service decides.
-func (w *worker) accept(t *api.Task) {
+func (w *taskRunner) accept(t *api.Task) {
 	if api.Rank(t.Status.State) >= api.Rank(swarm.TaskStateStarting) && !t.Standalone() {
 		w.failByNode(swarm.TaskStateFailed, errors.New("the node lost the state of this task after starting it"))
 		return
@@ -41,7 +41,7 @@ func (w *worker) accept(t *api.Task) {
 // retire releases the named volumes of a task that will not run again. As in Docker, its container keeps its files,
 // output and anonymous volumes until the task leaves its service's history, or until a user removes the container. A
 // container that never ran is removed immediately.
-func (w *worker) retire(ctx context.Context) error {
+func (w *taskRunner) retire(ctx context.Context) error {
 	st, err := w.a.cfg.Runtime.Get(ctx, w.containerID())
 	if err == nil && st.State == runtime.Created {
 		err = w.removeContainer(ctx)

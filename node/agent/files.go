@@ -111,7 +111,7 @@ func EtcDir(filesDir, containerID string) string {
 
 // writeEtcFiles writes the files that are mounted over the container's /etc/resolv.conf, /etc/hosts and /etc/hostname.
 // Every start of a container writes them again, so they do not need to survive a power cut.
-func (w *worker) writeEtcFiles(t *api.Task, hostname, domain string) (resolv, hosts, name string, err error) {
+func (w *taskRunner) writeEtcFiles(t *api.Task, hostname, domain string) (resolv, hosts, name string, err error) {
 	dir := EtcDir(w.filesDir(), w.containerID())
 	err = os.MkdirAll(dir, 0o700)
 	write := func(file, content string) string {

@@ -126,7 +126,7 @@ func (h *health) addResult(c *healthCheck, r container.HealthcheckResult) {
 
 // runHealthChecks runs the health check until ctx ends or the task of a service is unhealthy, and sends every change of
 // the health to changed.
-func (w *worker) runHealthChecks(ctx context.Context, c *healthCheck, h health, changed chan<- container.HealthStatus) {
+func (w *taskRunner) runHealthChecks(ctx context.Context, c *healthCheck, h health, changed chan<- container.HealthStatus) {
 	for {
 		if wait.Sleep(ctx, h.pause(c, time.Now())) != nil {
 			return
@@ -157,7 +157,7 @@ func (w *worker) runHealthChecks(ctx context.Context, c *healthCheck, h health, 
 
 // runHealthCheck runs the health check once. known is false if the runtime does not answer or the container is
 // paused, because this says nothing about the task.
-func (w *worker) runHealthCheck(ctx context.Context, c *healthCheck) (answer container.HealthcheckResult, known bool) {
+func (w *taskRunner) runHealthCheck(ctx context.Context, c *healthCheck) (answer container.HealthcheckResult, known bool) {
 	answer.Start = time.Now()
 	bounded, cancel := context.WithTimeout(ctx, checkStartTimeout+c.Timeout)
 	defer cancel()
@@ -182,12 +182,12 @@ func (w *worker) runHealthCheck(ctx context.Context, c *healthCheck) (answer con
 }
 
 // paused reports whether a user has paused the task's container.
-func (w *worker) paused(ctx context.Context) bool {
+func (w *taskRunner) paused(ctx context.Context) bool {
 	st, err := w.a.cfg.Runtime.Get(ctx, w.containerID())
 	return err == nil && st.Paused
 }
 
-func (w *worker) setHealth(h health) {
+func (w *taskRunner) setHealth(h health) {
 	w.mu.Lock()
 	w.health = &h.Health
 	w.mu.Unlock()
@@ -198,7 +198,7 @@ const failedCheckMax = 300
 
 // failedCheck returns the reason for which the last health check failed, "" if it printed none. The container is
 // removed when the task ends, so the task's error is the only place where people find it afterwards.
-func (w *worker) failedCheck() string {
+func (w *taskRunner) failedCheck() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return FailedCheck(w.health)
@@ -226,7 +226,7 @@ func FailedCheck(h *container.Health) string {
 // it.
 func (a *Agent) Health(taskID string) *container.Health {
 	a.mu.Lock()
-	w := a.workers[taskID]
+	w := a.runners[taskID]
 	a.mu.Unlock()
 	if w == nil {
 		return nil

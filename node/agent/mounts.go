@@ -41,7 +41,7 @@ type ClusterVolumes interface {
 
 // mounts mounts the volumes of the task's container, those that its image declares included, and returns all mounts of
 // the container.
-func (w *worker) mounts(ctx context.Context, t *api.Task, image runtime.Image) ([]runtime.Mount, error) {
+func (w *taskRunner) mounts(ctx context.Context, t *api.Task, image runtime.Image) ([]runtime.Mount, error) {
 	x := expander{w: w, t: t}
 	var expanded []mount.Mount
 	for _, m := range t.Spec.ContainerSpec.Mounts {
@@ -95,7 +95,7 @@ func (x *expander) expandAll(texts map[string]string) map[string]string {
 	return out
 }
 
-func (w *worker) mount(ctx context.Context, m mount.Mount, image runtime.Image) (runtime.Mount, error) {
+func (w *taskRunner) mount(ctx context.Context, m mount.Mount, image runtime.Image) (runtime.Mount, error) {
 	out := runtime.Mount{Type: string(m.Type), Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly}
 	switch m.Type {
 	case mount.TypeBind:
@@ -137,7 +137,7 @@ func bind(out *runtime.Mount, o *mount.BindOptions) error {
 }
 
 // mountVolume mounts a volume for this task. An empty volume gets the files that the image has at its target.
-func (w *worker) mountVolume(ctx context.Context, m mount.Mount, image runtime.Image) (volume.Mounted, error) {
+func (w *taskRunner) mountVolume(ctx context.Context, m mount.Mount, image runtime.Image) (volume.Mounted, error) {
 	return w.a.cfg.Volumes.Mount(ctx, volume.UseOf(m, w.containerID(), w.id,
 		func(ctx context.Context, dir string) error {
 			return w.a.cfg.Runtime.CopyFromImage(ctx, cmp.Or(image.Name, image.ID), m.Target, dir)
@@ -145,7 +145,7 @@ func (w *worker) mountVolume(ctx context.Context, m mount.Mount, image runtime.I
 }
 
 // mountClusterVolume mounts the volume that the managers have chosen for the mount.
-func (w *worker) mountClusterVolume(ctx context.Context, m mount.Mount) (csi.Mounted, error) {
+func (w *taskRunner) mountClusterVolume(ctx context.Context, m mount.Mount) (csi.Mounted, error) {
 	_, t := w.current()
 	for _, a := range t.Volumes {
 		if a.Source == m.Source && a.Target == m.Target {
@@ -157,12 +157,12 @@ func (w *worker) mountClusterVolume(ctx context.Context, m mount.Mount) (csi.Mou
 }
 
 // unmountVolumes takes back what the task has mounted.
-func (w *worker) unmountVolumes(ctx context.Context) error {
+func (w *taskRunner) unmountVolumes(ctx context.Context) error {
 	return errors.Join(w.a.cfg.Volumes.Unmount(ctx, w.id), w.a.cfg.ClusterVolumes.Unmount(ctx, w.id))
 }
 
 // adoptVolumes notes which volumes a running container of an earlier run uses.
-func (w *worker) adoptVolumes(ctx context.Context, t *api.Task) {
+func (w *taskRunner) adoptVolumes(ctx context.Context, t *api.Task) {
 	if t.Spec.ContainerSpec == nil {
 		return
 	}
@@ -180,7 +180,7 @@ func (w *worker) adoptVolumes(ctx context.Context, t *api.Task) {
 
 // releaseVolumes takes back what the task has mounted, and the references of its container if that is removed. A
 // standalone container may still be there.
-func (w *worker) releaseVolumes(ctx context.Context) error {
+func (w *taskRunner) releaseVolumes(ctx context.Context) error {
 	err := w.unmountVolumes(ctx)
 	alone := w.isStandalone()
 	if err != nil || alone && w.a.cfg.Standalone.Exists(w.containerID()) {

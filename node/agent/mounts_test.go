@@ -18,10 +18,10 @@ import (
 	"shoal/test/framework/need"
 )
 
-// withMounts returns a worker whose task has the mounts.
-func withMounts(t *testing.T, mounts ...mount.Mount) (*worker, *api.Task) {
+// withMounts returns a task runner whose task has the mounts.
+func withMounts(t *testing.T, mounts ...mount.Mount) (*taskRunner, *api.Task) {
 	task := specTask(func(task *api.Task) { task.Spec.ContainerSpec.Mounts = mounts })
-	return specWorker(t, task), task
+	return specRunner(t, task), task
 }
 
 func TestMounts(t *testing.T) {

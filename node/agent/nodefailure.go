@@ -27,7 +27,7 @@ var errContainerLost = errors.New("the container was lost when the node was shut
 
 // failByNode ends the task with an error that the node has caused, and that does not count against the service. The
 // state rejected tells the managers that the task's process has certainly not run.
-func (w *worker) failByNode(s swarm.TaskState, err error) {
+func (w *taskRunner) failByNode(s swarm.TaskState, err error) {
 	w.mu.Lock()
 	w.local.Observed.NodeFailure = true
 	w.mu.Unlock()
@@ -36,11 +36,11 @@ func (w *worker) failByNode(s swarm.TaskState, err error) {
 
 // runtimeFailed reports whether an operation failed because containerd is down. A request that containerd had already
 // accepted fails with an arbitrary error, so runtimeFailed also checks whether containerd responds.
-func (w *worker) runtimeFailed(ctx context.Context, err error) bool {
+func (w *taskRunner) runtimeFailed(ctx context.Context, err error) bool {
 	return errdefs.IsUnavailable(err) || !w.runtimeResponds(ctx)
 }
 
-func (w *worker) runtimeResponds(ctx context.Context) bool {
+func (w *taskRunner) runtimeResponds(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, runtimeTimeout)
 	defer cancel()
 	_, err := w.a.cfg.Runtime.Version(ctx)
@@ -49,7 +49,7 @@ func (w *worker) runtimeResponds(ctx context.Context) bool {
 
 // awaitRuntime waits until containerd responds, for at most runtimeTimeout. It does not wait for a standalone
 // container, because a client expects the result.
-func (w *worker) awaitRuntime(ctx context.Context, t *api.Task) error {
+func (w *taskRunner) awaitRuntime(ctx context.Context, t *api.Task) error {
 	if t.Standalone() {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (w *worker) awaitRuntime(ctx context.Context, t *api.Task) error {
 }
 
 // requireRuntime waits for containerd before the task starts. It returns false if the task cannot start.
-func (w *worker) requireRuntime(ctx context.Context, t *api.Task) bool {
+func (w *taskRunner) requireRuntime(ctx context.Context, t *api.Task) bool {
 	err := w.interruptible(ctx, func(ctx context.Context) error { return w.awaitRuntime(ctx, t) })
 	if ctx.Err() != nil || w.unwanted() {
 		return false
@@ -80,7 +80,7 @@ func (w *worker) requireRuntime(ctx context.Context, t *api.Task) bool {
 
 // rejectOrRetry rejects a task that could not be prepared. If containerd was down, it waits for containerd and leaves
 // the task's state unchanged, so that the next step prepares the task again.
-func (w *worker) rejectOrRetry(ctx context.Context, t *api.Task, err error) {
+func (w *taskRunner) rejectOrRetry(ctx context.Context, t *api.Task, err error) {
 	switch {
 	case t.Standalone() || !w.runtimeFailed(ctx, err):
 		w.fail(swarm.TaskStateRejected, err)
@@ -99,7 +99,7 @@ func (w *worker) rejectOrRetry(ctx context.Context, t *api.Task, err error) {
 }
 
 // failStart ends a task whose container did not start. It does not retry, because the process may have run.
-func (w *worker) failStart(ctx context.Context, t *api.Task, err error) {
+func (w *taskRunner) failStart(ctx context.Context, t *api.Task, err error) {
 	if !t.Standalone() && w.runtimeFailed(ctx, err) {
 		w.failByNode(swarm.TaskStateFailed, err)
 		return

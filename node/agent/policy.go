@@ -35,7 +35,7 @@ func (a *Agent) sharesNetworkWithPolicy(t *api.Task) bool {
 
 // awaitAllowed waits until the other nodes have added a new task to their inbound rules, so that the task's first
 // connection succeeds. The nodes do that while the image is pulled and the network is connected.
-func (w *worker) awaitAllowed(ctx context.Context, t *api.Task) error {
+func (w *taskRunner) awaitAllowed(ctx context.Context, t *api.Task) error {
 	if !w.a.sharesNetworkWithPolicy(t) {
 		return nil
 	}

@@ -15,7 +15,7 @@ var proxiedPolls = wait.Backoff{Min: 5 * time.Millisecond, Max: 200 * time.Milli
 
 // httpSettings returns the ports of the task that proxies may use, and the time to drain them. A label change replaces
 // no task, so the service's current labels count as well as those that the task was created with.
-func (w *worker) httpSettings(t *api.Task) (ports []uint16, drain time.Duration) {
+func (w *taskRunner) httpSettings(t *api.Task) (ports []uint16, drain time.Duration) {
 	original := labels.HTTPOf(t.ServiceLabels)
 	ports, drain = original.Ports(), original.Drain
 	if current := w.currentHTTP(t); len(current.Routes) > 0 {
@@ -25,7 +25,7 @@ func (w *worker) httpSettings(t *api.Task) (ports []uint16, drain time.Duration)
 }
 
 // currentHTTP returns the proxy settings of the task's service. They are empty if the service was removed.
-func (w *worker) currentHTTP(t *api.Task) labels.HTTP {
+func (w *taskRunner) currentHTTP(t *api.Task) labels.HTTP {
 	w.a.mu.Lock()
 	s := w.a.assigned.Services[t.ServiceID]
 	w.a.mu.Unlock()
@@ -37,7 +37,7 @@ func (w *worker) currentHTTP(t *api.Task) labels.HTTP {
 
 // awaitProxied waits until the proxies have finished their requests to a draining task. A proxy closes each connection
 // when it becomes idle, so the application may exit immediately on its stop signal afterwards.
-func (w *worker) awaitProxied(ctx context.Context, t *api.Task) {
+func (w *taskRunner) awaitProxied(ctx context.Context, t *api.Task) {
 	ports, drain := w.httpSettings(t)
 	if len(ports) == 0 {
 		return
@@ -62,7 +62,7 @@ func (w *worker) awaitProxied(ctx context.Context, t *api.Task) {
 }
 
 // watchHTTPPorts checks the task's ports again after a label change, which replaces no task.
-func (w *worker) watchHTTPPorts(ctx context.Context, t *api.Task) {
+func (w *taskRunner) watchHTTPPorts(ctx context.Context, t *api.Task) {
 	checked := labels.HTTPOf(t.ServiceLabels).Ports()
 	for wait.Sleep(ctx, closedPortsPoll) == nil {
 		if ports := w.currentHTTP(t).Ports(); !slices.Equal(ports, checked) {
@@ -73,7 +73,7 @@ func (w *worker) watchHTTPPorts(ctx context.Context, t *api.Task) {
 }
 
 // withHTTPPorts adds the ports that the proxy currently routes to.
-func (w *worker) withHTTPPorts(t *api.Task, ports []uint16) []uint16 {
+func (w *taskRunner) withHTTPPorts(t *api.Task, ports []uint16) []uint16 {
 	for _, port := range w.currentHTTP(t).Ports() {
 		if !slices.Contains(ports, port) {
 			ports = append(ports, port)

@@ -18,7 +18,7 @@ import (
 
 // publish sends the task's endpoint to the other nodes. The first call comes before the task starts, so that every
 // node can deliver answers to the task's first packets. A task that a user stops does not become ready any more.
-func (w *worker) publish(t *api.Task, s endpoint.State) {
+func (w *taskRunner) publish(t *api.Task, s endpoint.State) {
 	v := w.endpoint(t)
 	w.publishing.Lock()
 	defer w.publishing.Unlock()
@@ -32,7 +32,7 @@ func (w *worker) publish(t *api.Task, s endpoint.State) {
 }
 
 // withdraw removes the task's endpoint for good.
-func (w *worker) withdraw() {
+func (w *taskRunner) withdraw() {
 	w.publishing.Lock()
 	defer w.publishing.Unlock()
 	w.withdrawn = true
@@ -49,7 +49,7 @@ func (a *Agent) Stop(ctx context.Context, taskID, signal string, grace time.Dura
 		}
 	}
 	a.mu.Lock()
-	w := a.workers[taskID]
+	w := a.runners[taskID]
 	a.mu.Unlock()
 	if w != nil {
 		ctx = a.ctx
@@ -61,7 +61,7 @@ func (a *Agent) Stop(ctx context.Context, taskID, signal string, grace time.Dura
 	return a.cfg.Runtime.Stop(ctx, api.ContainerID(taskID), signal, grace)
 }
 
-func (w *worker) drainForUser(ctx context.Context) {
+func (w *taskRunner) drainForUser(ctx context.Context) {
 	w.publishing.Lock()
 	w.stopping = true
 	w.publishing.Unlock()
@@ -73,7 +73,7 @@ func (w *worker) drainForUser(ctx context.Context) {
 // publishReady adds the task to names and balancers. The task counts as running only after every live node has applied
 // this, because an update may then stop another task. The returned channel is closed at that time. It is nil if the
 // task counts as running already.
-func (w *worker) publishReady(ctx context.Context, helpers *sync.WaitGroup, t *api.Task) (applied <-chan struct{}) {
+func (w *taskRunner) publishReady(ctx context.Context, helpers *sync.WaitGroup, t *api.Task) (applied <-chan struct{}) {
 	if t.Standby {
 		w.letClientsIn(ctx)
 	}
@@ -98,7 +98,7 @@ func (w *worker) publishReady(ctx context.Context, helpers *sync.WaitGroup, t *a
 	return done
 }
 
-func (w *worker) recordRunning(t *api.Task) {
+func (w *taskRunner) recordRunning(t *api.Task) {
 	warning := w.socketWarning(t)
 	w.update(func(st *swarm.TaskStatus) {
 		st.State, st.Message, st.Err = swarm.TaskStateRunning, startedMessage, warning
@@ -110,7 +110,7 @@ const startedMessage = "started"
 
 // awaitApplied waits until every live node has applied the task's newest endpoint, and returns the nodes that did not
 // confirm in time. The timeout starts once this node announces its endpoints.
-func (w *worker) awaitApplied(ctx context.Context) (missing []string) {
+func (w *taskRunner) awaitApplied(ctx context.Context) (missing []string) {
 	w.endpoints().AwaitAnnounced(ctx)
 	ctx, cancel := context.WithTimeout(ctx, w.a.cfg.scaleTimeout(appliedTimeout))
 	defer cancel()
@@ -125,7 +125,7 @@ const (
 
 // drain removes the task from names and balancers on every node before it is stopped. If clients looked up the task's
 // own address, it then waits until that answer has expired, since they may still connect.
-func (w *worker) drain(ctx context.Context, t *api.Task) {
+func (w *taskRunner) drain(ctx context.Context, t *api.Task) {
 	w.publish(t, endpoint.Draining)
 	w.restoreDone()
 	if missing := w.awaitApplied(ctx); len(missing) > 0 {
@@ -152,7 +152,7 @@ func (w *worker) drain(ctx context.Context, t *api.Task) {
 // programs finish their current requests on a stop signal, but close connections from which they have not read yet.
 // awaitUnread returns after two checks in a row without such a connection, unreadPause apart, and after
 // unreadTimeout at the latest, because some clients connect and send nothing.
-func (w *worker) awaitUnread(ctx context.Context) {
+func (w *taskRunner) awaitUnread(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, unreadTimeout)
 	defer cancel()
 	for quiet := 0; quiet < 2 && ctx.Err() == nil; {
@@ -174,7 +174,7 @@ func (w *worker) awaitUnread(ctx context.Context) {
 
 // emitNetworks publishes that the task's container has joined or left its networks. One that nobody has tried to start
 // does neither.
-func (w *worker) emitNetworks(action events.Action) {
+func (w *taskRunner) emitNetworks(action events.Action) {
 	_, t := w.current()
 	if t == nil || w.status().ContainerStatus == nil {
 		return
@@ -183,7 +183,7 @@ func (w *worker) emitNetworks(action events.Action) {
 }
 
 // emitAttachments is emitNetworks for those of some networks that are not among others.
-func (w *worker) emitAttachments(action events.Action, some, others []swarm.NetworkAttachment) {
+func (w *taskRunner) emitAttachments(action events.Action, some, others []swarm.NetworkAttachment) {
 	for _, at := range some {
 		same := func(o swarm.NetworkAttachment) bool { return o.Network.ID == at.Network.ID }
 		if w.a.cfg.EmitNetwork == nil || slices.ContainsFunc(others, same) {
@@ -196,14 +196,14 @@ func (w *worker) emitAttachments(action events.Action, some, others []swarm.Netw
 }
 
 // emitHealth publishes a change of the task's health.
-func (w *worker) emitHealth(s container.HealthStatus) {
+func (w *taskRunner) emitHealth(s container.HealthStatus) {
 	if c, err := w.a.cfg.Runtime.Get(w.a.ctx, w.containerID()); err == nil {
 		w.a.cfg.Runtime.Emit(events.Action(string(events.ActionHealthStatus)+": "+string(s)), c, nil)
 	}
 }
 
 // endpoints returns where the task's endpoint is published.
-func (w *worker) endpoints() Endpoints {
+func (w *taskRunner) endpoints() Endpoints {
 	if w.isLocal.Load() {
 		return ownNode{w.a.cfg.Network}
 	}

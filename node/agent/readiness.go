@@ -17,7 +17,7 @@ import (
 // awaitAccept waits until the task accepts connections on its ports, at most for the service's ReadyTimeout: a task
 // that never listens still becomes ready. One of a job is expected to listen only if it publishes a port, for its image
 // may be that of a server. It reports whether the wait timed out.
-func (w *worker) awaitAccept(ctx context.Context, t *api.Task) (timedOut bool) {
+func (w *taskRunner) awaitAccept(ctx context.Context, t *api.Task) (timedOut bool) {
 	settings, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
 	if settings.ReadyWhenStarted || t.JobIteration != nil && len(t.Ports) == 0 {
 		return false
@@ -46,7 +46,7 @@ const closedPortsPoll = 5 * time.Second
 
 // watchClosedPorts says in a running task's status message which published ports accept no connections. It returns
 // when they all do.
-func (w *worker) watchClosedPorts(ctx context.Context, t *api.Task) {
+func (w *taskRunner) watchClosedPorts(ctx context.Context, t *api.Task) {
 	ports, all := w.listenPorts(t)
 	if len(ports) == 0 || !all {
 		return
@@ -104,7 +104,7 @@ func notListeningReason(ports []uint16, all bool) string {
 }
 
 // setPendingReason sets the reason why the task is not running yet, which the API shows as the task's error.
-func (w *worker) setPendingReason(reason string) {
+func (w *taskRunner) setPendingReason(reason string) {
 	w.update(func(st *swarm.TaskStatus) {
 		if api.Rank(st.State) < api.Rank(swarm.TaskStateRunning) {
 			st.Err = reason
@@ -113,7 +113,7 @@ func (w *worker) setPendingReason(reason string) {
 }
 
 // accepts reports whether the task accepts connections on all of the ports, or on one of them if all is false.
-func (w *worker) accepts(ctx context.Context, t *api.Task, ports []uint16, all bool) bool {
+func (w *taskRunner) accepts(ctx context.Context, t *api.Task, ports []uint16, all bool) bool {
 	if all {
 		return w.a.cfg.Network.Accepts(ctx, t, ports)
 	}
@@ -128,7 +128,7 @@ const maxAwaitedPorts = 16
 // the proxy, or any one of many (see maxAwaitedPorts), or else any one of those that its image exposes, since an image
 // may name more ports than its program opens. In the node's own network only published ports count: there, another
 // program may use a port of the image, or none.
-func (w *worker) listenPorts(t *api.Task) (ports []uint16, all bool) {
+func (w *taskRunner) listenPorts(t *api.Task) (ports []uint16, all bool) {
 	for _, p := range t.Ports {
 		if p.Protocol == "tcp" && p.TargetPort != 0 {
 			ports = append(ports, uint16(p.TargetPort))

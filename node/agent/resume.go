@@ -16,7 +16,7 @@ import (
 
 // resume continues with a task of an earlier run. It connects a running one again without disturbing it, and reports
 // one that has ended meanwhile.
-func (w *worker) resume(ctx context.Context) error {
+func (w *taskRunner) resume(ctx context.Context) error {
 	task, _ := w.current()
 	state := w.status().State
 	if state == "" || task == nil {
@@ -72,7 +72,7 @@ func withoutInterfaceNames(t *api.Task) *api.Task {
 
 // adopt adds a task that survived the restart to the desired state before that is compared with the kernel. Otherwise
 // the node would remove the task's kernel entries and create them again.
-func (w *worker) adopt(t *api.Task) error {
+func (w *taskRunner) adopt(t *api.Task) error {
 	if err := w.a.cfg.Network.Adopt(t); err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (w *worker) adopt(t *api.Task) error {
 
 // awaitContainerStatus returns the status of the task's container. It retries until the runtime answers, because a
 // runtime that is still starting says nothing about the task.
-func (w *worker) awaitContainerStatus(ctx context.Context) (runtime.Status, error) {
+func (w *taskRunner) awaitContainerStatus(ctx context.Context) (runtime.Status, error) {
 	for {
 		st, err := w.a.cfg.Runtime.Get(ctx, w.containerID())
 		if err == nil || errdefs.IsNotFound(err) || ctx.Err() != nil {

@@ -70,7 +70,7 @@ func (l *appliedRevision) taskCleanedUp(taskID string) {
 	l.notify()
 }
 
-// noteAssignment records an assignment. It is called after the workers got its tasks.
+// noteAssignment records an assignment. It is called after the task runners got its tasks.
 func (l *appliedRevision) noteAssignment(m api.Assignment) {
 	l.mu.Lock()
 	if !hasChanges(m) {

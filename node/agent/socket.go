@@ -20,7 +20,7 @@ func IsDockerSocket(path string) bool { return slices.Contains(dockerSockets, fi
 
 // engineSocket returns the file for a bind mount of source, and what to tell the user. For Docker's socket,
 // chooseSocket says which.
-func (w *worker) engineSocket(t *api.Task, source string) (path, warning string) {
+func (w *taskRunner) engineSocket(t *api.Task, source string) (path, warning string) {
 	if w.a.cfg.Socket == "" || !IsDockerSocket(source) {
 		return source, ""
 	}
@@ -28,7 +28,7 @@ func (w *worker) engineSocket(t *api.Task, source string) (path, warning string)
 }
 
 // socketWarning returns what to tell the user of a task about the sockets that it mounts, "" for nothing.
-func (w *worker) socketWarning(t *api.Task) string {
+func (w *taskRunner) socketWarning(t *api.Task) string {
 	x := expander{w: w, t: t}
 	for _, m := range t.Spec.ContainerSpec.Mounts {
 		if _, warning := w.engineSocket(t, x.expand(m.Source)); m.Type == mount.TypeBind && warning != "" {

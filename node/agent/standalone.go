@@ -43,7 +43,7 @@ func StandaloneDir(dir string) string { return filepath.Join(dir, "standalone") 
 
 // withContainerSpec adds the container's specification to the task of a standalone container, as if the managers
 // had sent it. Such a task is ready as soon as it runs, since the user who started it is watching. If the node does
-// not know the container, the specification stays empty, and the worker rejects the task.
+// not know the container, the specification stays empty, and the task runner rejects the task.
 func (a *Agent) withContainerSpec(t *api.Task) *api.Task {
 	if !t.Standalone() {
 		return t
@@ -60,11 +60,11 @@ func (a *Agent) withContainerSpec(t *api.Task) *api.Task {
 	return whole
 }
 
-// Refresh makes the workers follow a change of the standalone containers.
+// Refresh makes the task runners follow a change of the standalone containers.
 func (a *Agent) Refresh() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.syncWorkers()
+	a.syncRunners()
 }
 
 // follow applies a new name or new networks to a running standalone container, and returns the newest version of its
@@ -72,7 +72,7 @@ func (a *Agent) Refresh() {
 //
 // follow compares with the version that was connected last, not with t. A change can arrive between the connection and
 // the start of watch, for example right after a restart of the daemon.
-func (w *worker) follow(ctx context.Context, t *api.Task) *api.Task {
+func (w *taskRunner) follow(ctx context.Context, t *api.Task) *api.Task {
 	now, _ := w.current()
 	if now == nil || now.OnNode == nil || now.Spec.ContainerSpec.Image == "" {
 		return t
@@ -106,14 +106,14 @@ func containerOf(t *api.Task) string {
 }
 
 // containerID returns the id of the task's container.
-func (w *worker) containerID() string {
+func (w *taskRunner) containerID() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.containerIDLocked()
 }
 
 // containerIDLocked is called with mu held.
-func (w *worker) containerIDLocked() string {
+func (w *taskRunner) containerIDLocked() string {
 	if w.local.Container != "" {
 		return w.local.Container
 	}
@@ -121,7 +121,7 @@ func (w *worker) containerIDLocked() string {
 }
 
 // isStandalone reports whether the task's container belongs to no service.
-func (w *worker) isStandalone() bool {
+func (w *taskRunner) isStandalone() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.local.Container != "" && w.a.cfg.Standalone != nil
@@ -129,7 +129,7 @@ func (w *worker) isStandalone() bool {
 
 // filesDir returns the directory of the container's files. A standalone container outlives its task, so its files
 // are not in the task's directory.
-func (w *worker) filesDir() string {
+func (w *taskRunner) filesDir() string {
 	if w.isStandalone() {
 		return filepath.Join(StandaloneDir(w.a.cfg.Dir), w.containerID())
 	}
@@ -137,7 +137,7 @@ func (w *worker) filesDir() string {
 }
 
 // stop stops the task's container, unless the container already runs as another task.
-func (w *worker) stop(ctx context.Context, t *api.Task) error {
+func (w *taskRunner) stop(ctx context.Context, t *api.Task) error {
 	if w.isStandalone() && !w.a.cfg.Standalone.RunsAs(w.containerID(), w.id) {
 		return nil
 	}
@@ -146,7 +146,7 @@ func (w *worker) stop(ctx context.Context, t *api.Task) error {
 
 // removeContainer removes the container of a task that is no longer assigned. A standalone container is only
 // stopped while its user keeps it.
-func (w *worker) removeContainer(ctx context.Context) error {
+func (w *taskRunner) removeContainer(ctx context.Context) error {
 	if !w.isStandalone() || !w.a.cfg.Standalone.Exists(w.containerID()) {
 		return w.a.cfg.Runtime.Remove(ctx, w.containerID())
 	}

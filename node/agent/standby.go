@@ -22,7 +22,7 @@ type Door interface {
 
 // takeClients makes all nodes send the clients of its service to a standby task that is prepared. The task counts as
 // ready only then, because the managers stop the last running task for it.
-func (w *worker) takeClients(ctx context.Context, t *api.Task) error {
+func (w *taskRunner) takeClients(ctx context.Context, t *api.Task) error {
 	if w.a.cfg.Door == nil {
 		return errors.New("this node does not support holding connections for a standby task")
 	}
@@ -38,7 +38,7 @@ func (w *worker) takeClients(ctx context.Context, t *api.Task) error {
 }
 
 // standBy tells the managers of the task's first client. It returns then, or when the task no longer stands by.
-func (w *worker) standBy(ctx context.Context) {
+func (w *taskRunner) standBy(ctx context.Context) {
 	over := func() bool { t, _ := w.current(); return t == nil || !t.StandsBy() }
 	err := w.interruptibleBy(ctx, over, func(ctx context.Context) error { return w.a.cfg.Door.AwaitCall(ctx, w.id) })
 	switch {
@@ -54,7 +54,7 @@ func (w *worker) standBy(ctx context.Context) {
 }
 
 // letClientsIn ends the wait of the clients of a standby task that has started.
-func (w *worker) letClientsIn(ctx context.Context) {
+func (w *taskRunner) letClientsIn(ctx context.Context) {
 	for w.a.cfg.Door != nil {
 		err := w.a.cfg.Door.Release(ctx, w.id)
 		if err == nil || w.unwanted() || ctx.Err() != nil {

@@ -128,7 +128,7 @@ func (c *crashes) crashing(v serviceVersion, now time.Time) bool {
 
 // countCrash counts the end of the task's container if its service may start another because of it, and it came soon
 // after the start. Tasks of jobs are wanted to end.
-func (w *worker) countCrash(t *api.Task, s runtime.Status) {
+func (w *taskRunner) countCrash(t *api.Task, s runtime.Status) {
 	finished := s.ExitCode == 0 && t.JobIteration != nil
 	if t.ServiceID != "" && !finished && !s.Lost && s.FinishedAt.Sub(s.StartedAt) < minUptime {
 		w.a.starts.crashes.add(versionOf(t), time.Now())

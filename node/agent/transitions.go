@@ -29,7 +29,7 @@ const (
 )
 
 // prepare pulls the image and creates the namespace and the container.
-func (w *worker) prepare(ctx context.Context, t *api.Task) {
+func (w *taskRunner) prepare(ctx context.Context, t *api.Task) {
 	auth, known := w.a.registryAuth(t)
 	if !known {
 		w.wait(ctx)
@@ -54,7 +54,7 @@ func (w *worker) prepare(ctx context.Context, t *api.Task) {
 	}
 }
 
-func (w *worker) createContainer(ctx context.Context, t *api.Task, auth string) error {
+func (w *taskRunner) createContainer(ctx context.Context, t *api.Task, auth string) error {
 	c := t.Spec.ContainerSpec
 	if c == nil || c.Image == "" {
 		return fmt.Errorf("task %s has no container specification", t.ID)
@@ -95,7 +95,7 @@ func (w *worker) createContainer(ctx context.Context, t *api.Task, auth string) 
 }
 
 // connect starts to connect the task's network, and returns a function that waits for the result.
-func (w *worker) connect(ctx context.Context, t *api.Task) (connected func() (namespace string, err error)) {
+func (w *taskRunner) connect(ctx context.Context, t *api.Task) (connected func() (namespace string, err error)) {
 	var namespace string
 	var err error
 	w.connected = t
@@ -108,12 +108,12 @@ func (w *worker) connect(ctx context.Context, t *api.Task) (connected func() (na
 }
 
 // acquireStart waits until the task's service may create or start another container. The caller calls release.
-func (w *worker) acquireStart(ctx context.Context, t *api.Task) (release func(), err error) {
+func (w *taskRunner) acquireStart(ctx context.Context, t *api.Task) (release func(), err error) {
 	return w.a.starts.acquire(ctx, versionOf(t))
 }
 
 // start starts the container and records its pid and ports.
-func (w *worker) start(ctx context.Context, t *api.Task) {
+func (w *taskRunner) start(ctx context.Context, t *api.Task) {
 	if err := w.a.cfg.Network.CheckHostPorts(t); err != nil {
 		w.fail(swarm.TaskStateRejected, err)
 		return
@@ -153,7 +153,7 @@ func (w *worker) start(ctx context.Context, t *api.Task) {
 }
 
 // startContainer starts the container, and sees to it that watch learns of its exit even if a user removes it at once.
-func (w *worker) startContainer(ctx context.Context) (pid int, err error) {
+func (w *taskRunner) startContainer(ctx context.Context) (pid int, err error) {
 	w.a.cfg.Runtime.OnExit(ctx, w.containerID(), w.leaveNetworks)
 	if w.awaitExit, err = w.a.cfg.Runtime.Await(ctx, w.containerID(), container.WaitConditionNextExit); err != nil {
 		return 0, err
@@ -162,7 +162,7 @@ func (w *worker) startContainer(ctx context.Context) (pid int, err error) {
 }
 
 // recordStart notes what the status of a running container says.
-func (w *worker) recordStart(t *api.Task, pid int) {
+func (w *taskRunner) recordStart(t *api.Task, pid int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.local.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: w.containerIDLocked(), PID: pid}
@@ -171,7 +171,7 @@ func (w *worker) recordStart(t *api.Task, pid int) {
 
 // watch waits until a started task exits or is no longer wanted. Meanwhile it publishes the task as ready once it is
 // healthy, or, without a health check, once it accepts connections. If the task becomes unhealthy, watch stops it.
-func (w *worker) watch(ctx context.Context, t *api.Task) {
+func (w *taskRunner) watch(ctx context.Context, t *api.Task) {
 	if w.local.Unhealthy { // an earlier run had begun to stop it
 		w.endUnhealthy(ctx, t)
 		return
@@ -227,7 +227,7 @@ func (w *worker) watch(ctx context.Context, t *api.Task) {
 // awaitReady closes ready once the task accepts connections, or at once if the task was running before this node
 // restarted. For a task with a health check it starts the checks instead, and returns the channel that gets the
 // changes of its health.
-func (w *worker) awaitReady(ctx context.Context, helpers *sync.WaitGroup,
+func (w *taskRunner) awaitReady(ctx context.Context, helpers *sync.WaitGroup,
 	t *api.Task, ready chan<- struct{}) (health <-chan container.HealthStatus) {
 	check, running := w.local.Check, w.status().State == swarm.TaskStateRunning
 	switch {
@@ -264,7 +264,7 @@ func (w *worker) awaitReady(ctx context.Context, helpers *sync.WaitGroup,
 
 // healthNow returns the task's health before the first check. A task that was running before this node restarted
 // counts as healthy.
-func (w *worker) healthNow(ctx context.Context, running bool) health {
+func (w *taskRunner) healthNow(ctx context.Context, running bool) health {
 	h := health{started: time.Now()}
 	if st, err := w.a.cfg.Runtime.Get(ctx, w.containerID()); err == nil && !st.StartedAt.IsZero() {
 		h.started = st.StartedAt
@@ -277,7 +277,7 @@ func (w *worker) healthNow(ctx context.Context, running bool) health {
 
 // endUnhealthy stops a task whose health check failed, and marks it as failed. It drains the task first, so that no
 // request is lost.
-func (w *worker) endUnhealthy(ctx context.Context, t *api.Task) {
+func (w *taskRunner) endUnhealthy(ctx context.Context, t *api.Task) {
 	w.mu.Lock()
 	w.local.Unhealthy = true
 	w.mu.Unlock()
@@ -317,7 +317,7 @@ type exit struct {
 }
 
 // recordExit records the exit of a container that the agent did not stop.
-func (w *worker) recordExit(ctx context.Context, e exit) {
+func (w *taskRunner) recordExit(ctx context.Context, e exit) {
 	if ctx.Err() != nil {
 		return
 	}
@@ -347,7 +347,7 @@ func exitError(s runtime.Status) error {
 }
 
 // recordEnd notes the exit code of a container that has ended.
-func (w *worker) recordEnd(st runtime.Status) {
+func (w *taskRunner) recordEnd(st runtime.Status) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := swarm.ContainerStatus{ContainerID: w.containerIDLocked()}
@@ -360,7 +360,7 @@ func (w *worker) recordEnd(st runtime.Status) {
 
 // shutDown stops a task without losing requests: first all nodes stop sending new connections, then the container
 // gets the stop signal, and the namespace is removed last.
-func (w *worker) shutDown(ctx context.Context, t *api.Task) {
+func (w *taskRunner) shutDown(ctx context.Context, t *api.Task) {
 	if api.Rank(w.status().State) >= api.Rank(swarm.TaskStateStarting) {
 		w.drain(ctx, t)
 		err := w.awaitRuntime(ctx, t) // a stop signal that cannot be sent would end the grace period early
@@ -393,12 +393,12 @@ func grace(t *api.Task) time.Duration {
 }
 
 // interruptible runs f with a context that also ends when the task is no longer wanted.
-func (w *worker) interruptible(ctx context.Context, f func(context.Context) error) error {
+func (w *taskRunner) interruptible(ctx context.Context, f func(context.Context) error) error {
 	return w.interruptibleBy(ctx, w.unwanted, f)
 }
 
 // interruptibleBy runs f with a context that also ends when over returns true after a change of the task.
-func (w *worker) interruptibleBy(ctx context.Context, over func() bool, f func(context.Context) error) error {
+func (w *taskRunner) interruptibleBy(ctx context.Context, over func() bool, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	go func() { done <- f(ctx) }()
@@ -416,7 +416,7 @@ func (w *worker) interruptibleBy(ctx context.Context, over func() bool, f func(c
 	}
 }
 
-func (w *worker) unwanted() bool {
+func (w *taskRunner) unwanted() bool {
 	task, _ := w.current()
 	return task == nil || !task.ShouldRun()
 }

@@ -22,9 +22,9 @@ import (
 	"shoal/node/runtime"
 )
 
-// worker moves one task through its states, in a goroutine of its own. The agent hands in new versions of the task with
+// taskRunner moves one task through its states, in a goroutine of its own. The agent hands in new versions of the task with
 // set. mu guards the fields that others read or change too: task, lastTask, local, health and warning.
-type worker struct {
+type taskRunner struct {
 	a  *Agent
 	id string
 	// isLocal is set if no other node knows of the task. It has no endpoint record, and is not reported. isLocal is
@@ -85,8 +85,8 @@ type local struct {
 	Retired bool `json:"Retired,omitempty"`
 }
 
-func newWorker(a *Agent, id string, t *api.Task) *worker {
-	w := &worker{
+func newRunner(a *Agent, id string, t *api.Task) *taskRunner {
+	w := &taskRunner{
 		a: a, id: id, task: t, lastTask: t, local: local{Container: containerOf(t)},
 		changed: make(chan struct{}, 1), restored: make(chan struct{}), adopted: make(chan struct{}),
 	}
@@ -98,9 +98,9 @@ func newWorker(a *Agent, id string, t *api.Task) *worker {
 	return w
 }
 
-// set hands the worker a new version of its task. It reports whether the managers have just taken over a local task, so
+// set hands the task runner a new version of its task. It reports whether the managers have just taken over a local task, so
 // that they need its status.
-func (w *worker) set(t *api.Task) (assignedNow bool) {
+func (w *taskRunner) set(t *api.Task) (assignedNow bool) {
 	w.mu.Lock()
 	if assignedNow = w.task.IsLocal() && t != nil && !t.IsLocal(); assignedNow {
 		w.isLocal.Store(false)
@@ -117,28 +117,28 @@ func (w *worker) set(t *api.Task) (assignedNow bool) {
 	return assignedNow
 }
 
-func (w *worker) current() (task, seen *api.Task) {
+func (w *taskRunner) current() (task, seen *api.Task) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.task, w.lastTask
 }
 
-func (w *worker) status() swarm.TaskStatus {
+func (w *taskRunner) status() swarm.TaskStatus {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.local.Status
 }
 
-func (w *worker) report() api.TaskReport {
+func (w *taskRunner) report() api.TaskReport {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return api.TaskReport{TaskID: w.id, Status: w.local.Status, Observed: w.local.Observed}
 }
 
-func (w *worker) dir() string { return filepath.Join(w.a.cfg.Dir, "tasks", w.id) }
+func (w *taskRunner) dir() string { return filepath.Join(w.a.cfg.Dir, "tasks", w.id) }
 
 // run makes one transition after another until the task is cleaned up or ctx ends.
-func (w *worker) run(ctx context.Context) {
+func (w *taskRunner) run(ctx context.Context) {
 	defer w.restoreDone()
 	defer w.markAdopted()
 	if err := w.load(); err != nil {
@@ -172,7 +172,7 @@ func (w *worker) run(ctx context.Context) {
 
 // step makes the one transition that the task's state and desired state call for. It returns when something has
 // changed.
-func (w *worker) step(ctx context.Context, t *api.Task) {
+func (w *taskRunner) step(ctx context.Context, t *api.Task) {
 	state := w.status().State
 	switch {
 	case api.Terminal(state), w.endedUnknown():
@@ -196,7 +196,7 @@ func (w *worker) step(ctx context.Context, t *api.Task) {
 	}
 }
 
-func (w *worker) wait(ctx context.Context) {
+func (w *taskRunner) wait(ctx context.Context) {
 	select {
 	case <-w.changed:
 	case <-ctx.Done():
@@ -205,7 +205,7 @@ func (w *worker) wait(ctx context.Context) {
 
 // exited removes the namespace of a task that has ended, and retires it once the managers know the end. Then it
 // waits for a change. The container may still run if the task failed for another reason than its exit.
-func (w *worker) exited(ctx context.Context, t *api.Task) {
+func (w *taskRunner) exited(ctx context.Context, t *api.Task) {
 	if !w.local.Detached {
 		w.withdraw()
 		err := w.stop(ctx, t)
@@ -245,8 +245,8 @@ func (w *worker) exited(ctx context.Context, t *api.Task) {
 }
 
 // removed removes everything that belongs to a task that is no longer assigned. It returns false if something could
-// not be removed and the worker must try again.
-func (w *worker) removed(ctx context.Context) bool {
+// not be removed and the task runner must try again.
+func (w *taskRunner) removed(ctx context.Context) bool {
 	if t, seen := w.current(); t == nil && seen != nil && !api.Terminal(w.status().State) && w.status().State != "" {
 		w.shutDown(ctx, seen)
 		if ctx.Err() != nil {
@@ -272,29 +272,29 @@ func (w *worker) removed(ctx context.Context) bool {
 	if !w.local.Detached {
 		w.leaveNetworks()
 	}
-	w.a.dropWorker(w.id)
-	w.a.applied.taskCleanedUp(w.id) // after dropWorker: until then syncWorkers would mark it as ending again
+	w.a.dropRunner(w.id)
+	w.a.applied.taskCleanedUp(w.id) // after dropRunner: until then syncRunners would mark it as ending again
 	return true
 }
 
 // holdRevision keeps the managers from giving the addresses of a task that ends to another one.
-func (w *worker) holdRevision() {
+func (w *taskRunner) holdRevision() {
 	if !w.isLocal.Load() {
 		w.a.applied.taskEnding(w.id)
 	}
 }
 
 // advance sets and reports a new state.
-func (w *worker) advance(s swarm.TaskState, message string) {
+func (w *taskRunner) advance(s swarm.TaskState, message string) {
 	w.update(func(st *swarm.TaskStatus) { st.State, st.Message, st.Err = s, message, "" })
 }
 
 // fail ends the task with an error.
-func (w *worker) fail(s swarm.TaskState, err error) {
+func (w *taskRunner) fail(s swarm.TaskState, err error) {
 	w.update(func(st *swarm.TaskStatus) { st.State, st.Message, st.Err = s, string(s), err.Error() })
 }
 
-func (w *worker) update(change func(*swarm.TaskStatus)) {
+func (w *taskRunner) update(change func(*swarm.TaskStatus)) {
 	w.mu.Lock()
 	st := w.local.Status
 	was := st.State
@@ -320,7 +320,7 @@ func (w *worker) update(change func(*swarm.TaskStatus)) {
 	}
 }
 
-func (w *worker) persist() {
+func (w *taskRunner) persist() {
 	w.saving.Lock() // one at a time, so that the newest state is the last on disk
 	defer w.saving.Unlock()
 	w.mu.Lock()
@@ -340,7 +340,7 @@ func (w *worker) persist() {
 	}
 }
 
-func (w *worker) load() error {
+func (w *taskRunner) load() error {
 	var l local
 	err := durable.ReadJSON(filepath.Join(w.dir(), "state.json"), &l, nil)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -363,7 +363,7 @@ func (w *worker) load() error {
 }
 
 // restoreContainer gives the container of an ended task back to the runtime, from which earlier versions removed it.
-func (w *worker) restoreContainer() {
+func (w *taskRunner) restoreContainer() {
 	last := w.local.Last
 	if last == nil {
 		return
