@@ -11,13 +11,13 @@ import (
 	"shoal/node/membership"
 )
 
-// Daemon is the part of the node that runs containers and networks. It runs one agent at a time: the agent of a Worker,
-// or a standalone agent while there is no Worker.
+// Daemon is the part of the node that runs containers and networks. It runs one agent at a time: the agent of a MemberAgent,
+// or a standalone agent while there is no MemberAgent.
 type Daemon interface {
 	// Describe returns the node's report for the managers, without addresses and certificate information.
 	Describe() api.NodeReport
-	// NewWorker creates the network and the agent of a member. It is called only within ReplaceStandalone.
-	NewWorker(WorkerConfig) (Worker, error)
+	// NewMemberAgent creates the network and the agent of a member. It is called only within ReplaceStandalone.
+	NewMemberAgent(MemberConfig) (MemberAgent, error)
 	// HasStandalone reports whether the node has standalone containers or local networks.
 	HasStandalone() bool
 	// ResumeStandalone starts the standalone agent if it is needed and no agent is running.
@@ -27,14 +27,14 @@ type Daemon interface {
 	// ReplaceStandalone stops the standalone agent and calls start. No other agent starts until start returns.
 	ReplaceStandalone(start func() error) error
 	// RemoveClusterResources removes the containers and volumes of the cluster, and the node's network unless
-	// HasStandalone is true. No Worker is running.
+	// HasStandalone is true. No MemberAgent is running.
 	RemoveClusterResources(context.Context) error
 	// SyncNetwork waits until the running agent, if there is one, has applied its network configuration.
 	SyncNetwork(context.Context) error
 }
 
-// WorkerConfig describes the member for which a Worker runs.
-type WorkerConfig struct {
+// MemberConfig describes the member for which a MemberAgent runs.
+type MemberConfig struct {
 	State State
 	// Cluster and Self are from the member's first assignment.
 	Cluster     *api.Cluster
@@ -45,8 +45,8 @@ type WorkerConfig struct {
 	Session     *dispatch.Client
 }
 
-// Worker is the agent and the network of a member. Managers have a Worker too.
-type Worker interface {
+// MemberAgent is the agent and the network of a member. Managers have a MemberAgent too.
+type MemberAgent interface {
 	// Start passes each of the worker's loops to run, which starts it in a goroutine. The loops end with ctx.
 	Start(ctx context.Context, run func(loop func()))
 	// Agent returns the agent that runs the tasks.

@@ -10,7 +10,7 @@ import (
 // address first. The cluster's state cannot provide it: a node needs a manager to receive the state, and managers need
 // a quorum to change it.
 func (m *member) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	if w := m.currentWorker(); w != nil {
+	if w := m.currentAgent(); w != nil {
 		if moved, ok := w.Network().MovedManager(address); ok {
 			if conn, err := m.dialDirect(ctx, network, moved); err == nil {
 				return conn, nil

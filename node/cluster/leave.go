@@ -97,10 +97,10 @@ func (m *member) goodbye(ctx context.Context) {
 			log.Warn("failed to remove this manager from the Raft group, leaving anyway", "error", err)
 		}
 	}
-	if m.worker != nil {
+	if m.memberAgent != nil {
 		ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 		defer cancel()
-		if err := m.worker.Network().Gossip().Leave(ctx); err != nil {
+		if err := m.memberAgent.Network().Gossip().Leave(ctx); err != nil {
 			log.Warn("failed to notify all nodes that this node is leaving", "error", err)
 		}
 	}

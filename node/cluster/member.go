@@ -44,9 +44,9 @@ type member struct {
 	relocking sync.Mutex
 	leaving   bool // the node leaves its cluster, and its role stays as it is
 
-	mu     sync.Mutex
-	worker Worker // nil until the first assignment
-	ready  chan struct{}
+	mu          sync.Mutex
+	memberAgent MemberAgent // nil until the first assignment
+	ready       chan struct{}
 	// obstacle gets the reason why the node's network has not started. The node keeps trying.
 	obstacle chan error
 }
@@ -108,7 +108,7 @@ func (m *member) resume(ctx context.Context) error {
 
 // assign applies one assignment of the leader. The first one also starts network and agent.
 func (m *member) assign(ctx context.Context, a api.Assignment) error {
-	if m.currentWorker() == nil {
+	if m.currentAgent() == nil {
 		cluster, self, err := membership.SelfOf(a, m.state.NodeID)
 		if err != nil {
 			return err
@@ -122,7 +122,7 @@ func (m *member) assign(ctx context.Context, a api.Assignment) error {
 			return err
 		}
 	}
-	if err := m.worker.Agent().Apply(a); err != nil {
+	if err := m.memberAgent.Agent().Apply(a); err != nil {
 		return err
 	}
 	m.followAssignment(a)
@@ -137,8 +137,8 @@ func (m *member) followAssignment(a api.Assignment) {
 			m.authority.put(c)
 		}
 	}
-	m.worker.Follow(m.ctx, a)
-	nodes := m.worker.Agent().Assigned().Nodes
+	m.memberAgent.Follow(m.ctx, a)
+	nodes := m.memberAgent.Agent().Assigned().Nodes
 	var managers []string
 	for _, n := range agent.List(nodes) {
 		if n.Spec.Role == swarm.NodeRoleManager && n.RaftAddr != "" {
@@ -186,29 +186,29 @@ func (m *member) Managers() []string {
 
 // Liveness implements manager.Node. It returns what gossip knows of a node whose heartbeats this manager misses.
 func (m *member) Liveness(nodeID string) dispatch.Liveness {
-	if w := m.currentWorker(); w != nil {
+	if w := m.currentAgent(); w != nil {
 		return w.Network().Liveness(nodeID)
 	}
 	return dispatch.Unknown
 }
 
-// currentWorker returns nil before the first assignment.
-func (m *member) currentWorker() Worker {
+// currentAgent returns nil before the first assignment.
+func (m *member) currentAgent() MemberAgent {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.worker
+	return m.memberAgent
 }
 
 // agent returns nil before the first assignment.
 func (m *member) agent() *agent.Agent {
-	if w := m.currentWorker(); w != nil {
+	if w := m.currentAgent(); w != nil {
 		return w.Agent()
 	}
 	return nil
 }
 
 func (m *member) usage() []api.Usage {
-	if w := m.currentWorker(); w != nil {
+	if w := m.currentAgent(); w != nil {
 		return w.Usage()
 	}
 	return nil
@@ -224,7 +224,7 @@ func (m *member) bringUp(ctx context.Context, cluster *api.Cluster, self *api.No
 		return err
 	}
 	return m.node.daemon.ReplaceStandalone(func() error {
-		w, err := m.node.daemon.NewWorker(WorkerConfig{
+		w, err := m.node.daemon.NewMemberAgent(MemberConfig{
 			State: state, Cluster: cluster, Self: self, Credentials: m.source, EndpointKey: m.endpointKey,
 			Session: m.session,
 		})
@@ -232,7 +232,7 @@ func (m *member) bringUp(ctx context.Context, cluster *api.Cluster, self *api.No
 			return err
 		}
 		m.mu.Lock()
-		m.worker = w
+		m.memberAgent = w
 		m.mu.Unlock()
 		w.Start(ctx, m.wg.Go)
 		select {
@@ -251,8 +251,8 @@ func (m *member) close() error {
 	}
 	m.wg.Wait()
 	var errs []error
-	if m.worker != nil {
-		errs = append(errs, m.worker.Close())
+	if m.memberAgent != nil {
+		errs = append(errs, m.memberAgent.Close())
 	}
 	errs = append(errs, m.closeManager())
 	m.client.Close()

@@ -2,11 +2,11 @@
 // lost quorum, snapshots, autolock, certificate renewal, role changes and address changes. It owns the stored
 // membership state, the node's certificate, the session with the leader and, on a manager, the lifetime of the manager.
 //
-// The package never runs containers or configures the kernel. It asks the [Daemon] to start and remove the [Worker]
+// The package never runs containers or configures the kernel. It asks the [Daemon] to start and remove the [MemberAgent]
 // that does. Package membership has a different job: it uses gossip to track the other nodes and their endpoints.
 //
 // Only one change of the membership runs at a time: the change sets Node.busy, and other requests fail with [ErrBusy].
-// Node.mu is taken before member.mu, and neither is held during a call to the Daemon or the Worker.
+// Node.mu is taken before member.mu, and neither is held during a call to the Daemon or the MemberAgent.
 package cluster
 
 import (
@@ -75,10 +75,10 @@ func (n *Node) Status() (member, busy bool, excluded error) {
 
 // Parts are the components of a member. All are zero outside a cluster.
 type Parts struct {
-	NodeID  string
-	Session *dispatch.Client // the connection to the leader
-	Manager *manager.Manager // nil on a worker
-	Worker  Worker           // nil before the first assignment
+	NodeID      string
+	Session     *dispatch.Client // the connection to the leader
+	Manager     *manager.Manager // nil on a worker
+	MemberAgent MemberAgent      // nil before the first assignment
 }
 
 // Parts returns the current components.
@@ -89,7 +89,7 @@ func (n *Node) Parts() Parts {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return Parts{NodeID: m.state.NodeID, Session: m.session, Manager: m.manager(), Worker: m.worker}
+	return Parts{NodeID: m.state.NodeID, Session: m.session, Manager: m.manager(), MemberAgent: m.memberAgent}
 }
 
 func (n *Node) current() *member {

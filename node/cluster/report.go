@@ -20,7 +20,7 @@ func (s source) Node() api.NodeReport {
 	state := s.m.joinState()
 	r := s.m.node.report(&state, s.m.source.Current())
 	r.EndpointKey = s.m.endpointKey.Public().(ed25519.PublicKey)
-	if w := s.m.currentWorker(); w != nil {
+	if w := s.m.currentAgent(); w != nil {
 		w.Describe(&r)
 	}
 	if mgr := s.m.manager(); mgr != nil {

@@ -31,19 +31,19 @@ func (d *Daemon) releaseAddresses() error {
 }
 
 // addressSource implements addresses.Cluster.
-type addressSource struct{ worker *worker }
+type addressSource struct{ member *member }
 
 // Addresses implements addresses.Cluster.
 func (s addressSource) Addresses() []*api.Address {
-	return agent.List(s.worker.agent.Assigned().Addresses)
+	return agent.List(s.member.agent.Assigned().Addresses)
 }
 
 // RequestReport implements addresses.Cluster.
-func (s addressSource) RequestReport() { s.worker.agent.RequestReport() }
+func (s addressSource) RequestReport() { s.member.agent.RequestReport() }
 
 // Node implements addresses.Cluster.
 func (s addressSource) Node() addresses.Node {
-	w := s.worker
+	w := s.member
 	nodes, view := w.agent.Assigned().Nodes, w.View()
 	if nodes[w.self.ID] == nil {
 		return addresses.Node{}

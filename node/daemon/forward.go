@@ -33,7 +33,7 @@ func (d *Daemon) clusterLogs() *logs.Cluster {
 	return &logs.Cluster{
 		Store: func() *store.Store { return cmp.Or(d.shownStore(), none) }, Self: d.nodeID, Local: &d.taskLogs,
 		Peers: func() logs.Peers {
-			if n := d.worker(); n != nil {
+			if n := d.member(); n != nil {
 				return n.peerClient
 			}
 			return nil
@@ -49,9 +49,9 @@ func (d *Daemon) forwarder(api *wire.Router, engine *engineapi.API) http.Handler
 	d.remote = remote.Server{API: remote.Guard(own, engine), Node: api, Listed: d.lists, Logger: d.cfg.Logger}
 	d.toNodes = remote.Forwarder{
 		API: api, Find: engine.Find, Store: d.shownStore, Self: d.nodeID, Logger: d.cfg.Logger,
-		Missed: func(nodeID string) bool { n := d.worker(); return n != nil && n.View().Down(nodeID) },
+		Missed: func(nodeID string) bool { n := d.member(); return n != nil && n.View().Down(nodeID) },
 		Peers: func() http.RoundTripper {
-			if n := d.worker(); n != nil {
+			if n := d.member(); n != nil {
 				return n.peerClient
 			}
 			return nil

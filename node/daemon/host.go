@@ -113,8 +113,8 @@ type Parts struct {
 func (d *Daemon) Parts() Parts {
 	p := d.cluster.Parts()
 	out := Parts{NodeID: p.NodeID, Manager: p.Manager}
-	if p.Worker != nil {
-		out.Membership, out.Agent = p.Worker.Network(), p.Worker.Agent()
+	if p.MemberAgent != nil {
+		out.Membership, out.Agent = p.MemberAgent.Network(), p.MemberAgent.Agent()
 	}
 	return out
 }

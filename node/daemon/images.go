@@ -18,12 +18,12 @@ import (
 // imagePeers implements images.Cluster.
 type imagePeers struct {
 	d *Daemon
-	n *worker
+	n *member
 }
 
 // imageCluster returns the other nodes as sources of images, nil outside a cluster.
 func (d *Daemon) imageCluster() images.Cluster {
-	if n := d.worker(); n != nil {
+	if n := d.member(); n != nil {
 		return imagePeers{d, n}
 	}
 	return nil

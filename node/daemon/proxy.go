@@ -32,7 +32,7 @@ func (d *Daemon) stopProxy() error {
 
 // httpSource implements netsync.HTTPSource. Only the syncer's step calls it.
 type httpSource struct {
-	worker *worker
+	member *member
 	// certificates was converted from assigned.
 	assigned     map[string]*api.Certificate
 	certificates map[string]*httpproxy.Certificate
@@ -40,7 +40,7 @@ type httpSource struct {
 
 // HTTPSettings implements netsync.HTTPSource.
 func (s *httpSource) HTTPSettings() api.HTTPSettings {
-	if cluster := s.worker.agent.Assigned().Cluster; cluster != nil {
+	if cluster := s.member.agent.Assigned().Cluster; cluster != nil {
 		return cluster.HTTP
 	}
 	return api.HTTPSettings{}
@@ -48,10 +48,10 @@ func (s *httpSource) HTTPSettings() api.HTTPSettings {
 
 // Certificates implements netsync.HTTPSource.
 func (s *httpSource) Certificates() map[string]*httpproxy.Certificate {
-	if !s.worker.agent.Informed() {
+	if !s.member.agent.Informed() {
 		return nil
 	}
-	assigned := s.worker.agent.Assigned().Certificates
+	assigned := s.member.agent.Assigned().Certificates
 	if s.certificates == nil || !maps.Equal(assigned, s.assigned) {
 		s.assigned, s.certificates = assigned, make(map[string]*httpproxy.Certificate, len(assigned))
 		for _, c := range assigned {
@@ -62,7 +62,7 @@ func (s *httpSource) Certificates() map[string]*httpproxy.Certificate {
 }
 
 // proxyStats returns the counters of the node's proxy.
-func (n *worker) proxyStats() (httpproxy.Stats, error) {
+func (n *member) proxyStats() (httpproxy.Stats, error) {
 	if n.proxy == nil {
 		return httpproxy.Stats{}, nil
 	}

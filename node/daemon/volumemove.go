@@ -10,7 +10,7 @@ import (
 )
 
 // moverNode implements volumemove.Node.
-type moverNode struct{ n *worker }
+type moverNode struct{ n *member }
 
 // Assigned implements volumemove.Node. Other nodes can connect before the agent exists.
 func (m moverNode) Assigned() agent.Assigned {

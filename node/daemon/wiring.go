@@ -168,7 +168,7 @@ func (d *Daemon) sources() *netview.Sources {
 		FastPath: d.host.FastPath, NoEncryption: missing.Encryption, Tasks: assigned.Tasks,
 		Addresses: assigned.Addresses,
 	}
-	n := d.worker()
+	n := d.member()
 	if s.Standalone = n == nil; n != nil {
 		s.Prober, s.Peers = n.prober, n.peerClient
 		if n.proxy != nil {
@@ -192,7 +192,7 @@ func (d *Daemon) sources() *netview.Sources {
 
 // metricSources returns the sources of the metrics, nil outside a cluster.
 func (d *Daemon) metricSources() *metrics.Sources {
-	n, s := d.worker(), d.sources()
+	n, s := d.member(), d.sources()
 	if n == nil || s == nil {
 		return nil
 	}

@@ -30,11 +30,11 @@ import (
 	"shoal/overlay/selftest"
 )
 
-// worker implements cluster.Worker: a member's agent and network, with the kernel drivers and sockets that they use.
-type worker struct {
+// member implements cluster.MemberAgent: a member's agent and network, with the kernel drivers and sockets that they use.
+type member struct {
 	*membership.Membership
 	d      *Daemon
-	cfg    cluster.WorkerConfig
+	cfg    cluster.MemberConfig
 	agent  *agent.Agent
 	self   plan.Self
 	kernel Kernel
@@ -55,9 +55,9 @@ type worker struct {
 	sampler atomic.Pointer[usage.Sampler]
 }
 
-// NewWorker implements cluster.Daemon.
-func (d *Daemon) NewWorker(cfg cluster.WorkerConfig) (_ cluster.Worker, err error) {
-	n := &worker{d: d, cfg: cfg, meter: &netview.Meter{}}
+// NewMemberAgent implements cluster.Daemon.
+func (d *Daemon) NewMemberAgent(cfg cluster.MemberConfig) (_ cluster.MemberAgent, err error) {
+	n := &member{d: d, cfg: cfg, meter: &netview.Meter{}}
 	n.mover = volumemove.New(cfg.State.NodeID, moverNode{n}, d.volumes, d.cfg.Logger)
 	if err := n.startNetwork(); err != nil {
 		return nil, err
@@ -68,8 +68,8 @@ func (d *Daemon) NewWorker(cfg cluster.WorkerConfig) (_ cluster.Worker, err erro
 	return n, nil
 }
 
-// Start implements cluster.Worker. The caller holds d.switching.
-func (n *worker) Start(ctx context.Context, run func(func())) {
+// Start implements cluster.MemberAgent. The caller holds d.switching.
+func (n *member) Start(ctx context.Context, run func(func())) {
 	a := n.agent
 	n.SetAgent(a)
 	n.d.mover.Store(n.mover) // before the first task can mount a volume
@@ -86,12 +86,12 @@ func (n *worker) Start(ctx context.Context, run func(func())) {
 	}
 }
 
-func (n *worker) Agent() *agent.Agent             { return n.agent }
-func (n *worker) Network() *membership.Membership { return n.Membership }
-func (n *worker) Usage() []api.Usage              { return n.sampler.Load().Usage() }
+func (n *member) Agent() *agent.Agent             { return n.agent }
+func (n *member) Network() *membership.Membership { return n.Membership }
+func (n *member) Usage() []api.Usage              { return n.sampler.Load().Usage() }
 
-// Follow implements cluster.Worker.
-func (n *worker) Follow(ctx context.Context, a api.Assignment) {
+// Follow implements cluster.MemberAgent.
+func (n *member) Follow(ctx context.Context, a api.Assignment) {
 	for _, op := range a.Ops {
 		if c, ok := op.Object.(*api.Cluster); ok {
 			n.setEpochs(c.TunnelKeys)
@@ -103,8 +103,8 @@ func (n *worker) Follow(ctx context.Context, a api.Assignment) {
 	n.mover.Follow(ctx)
 }
 
-// Close implements cluster.Worker.
-func (n *worker) Close() error {
+// Close implements cluster.MemberAgent.
+func (n *member) Close() error {
 	n.d.running.Store(nil)
 	n.mover.Close()
 	n.d.mover.Store(nil)
@@ -112,7 +112,7 @@ func (n *worker) Close() error {
 }
 
 // targets returns the nodes to which the data path is tested.
-func (n *worker) targets() selftest.Targets {
+func (n *member) targets() selftest.Targets {
 	_, _, nodes := n.AssignedObjects()
 	t := plan.ProbeTargets(n.Syncer().Self(), nodes, n.Table().View().Down)
 	t.DroppedBy, t.Direct = n.Syncer().DataPathDroppedBy(), n.Syncer().DirectTargets()
@@ -121,7 +121,7 @@ func (n *worker) targets() selftest.Targets {
 
 // setEpochs creates and drops keys of this node to match the valid epochs. After an error, such as a full disk,
 // encrypted networks are not carried until a retry succeeds.
-func (n *worker) setEpochs(e api.KeyEpochs) {
+func (n *member) setEpochs(e api.KeyEpochs) {
 	changed, err := n.tunnels.follow(e)
 	if err != nil {
 		n.d.cfg.Logger.Error("failed to update the keys for encrypted networks", "epoch", e.Current, "error", err)
@@ -133,7 +133,7 @@ func (n *worker) setEpochs(e api.KeyEpochs) {
 
 // Describe adds the load and the state of the gossip keys and the tunnels to the report. While the kernel fails to
 // create tunnels, it reports that the node cannot encrypt.
-func (n *worker) Describe(r *api.NodeReport) {
+func (n *member) Describe(r *api.NodeReport) {
 	r.Busy, r.GossipStep = n.sampler.Load().Busy(), n.GossipStep()
 	r.Tunnel = n.tunnels.report(n.self.ID, n.Syncer().Desired().TunnelEpoch)
 	if n.candidate != nil {
@@ -153,7 +153,7 @@ func (n *worker) Describe(r *api.NodeReport) {
 
 // closeNetwork ends the gossip and closes the kernel drivers. The kernel state, the tasks' DNS server, the
 // proxy and the VRRP process stay for the next run, or for clearNetwork.
-func (n *worker) closeNetwork() error {
+func (n *member) closeNetwork() error {
 	n.peerClient.Close()
 	n.names.Close()
 	n.meter.Close()
@@ -174,23 +174,23 @@ func (d *Daemon) session() containers.Cluster {
 	return nil
 }
 
-// worker returns the member's agent and network, nil outside a cluster and before the first assignment.
-func (d *Daemon) worker() *worker {
-	n, _ := d.cluster.Parts().Worker.(*worker)
+// member returns the member's agent and network, nil outside a cluster and before the first assignment.
+func (d *Daemon) member() *member {
+	n, _ := d.cluster.Parts().MemberAgent.(*member)
 	return n
 }
 
 // agent returns the agent that runs the cluster's tasks on this node. It is nil outside a cluster, and before the first
 // assignment.
 func (d *Daemon) agent() *agent.Agent {
-	if n := d.worker(); n != nil {
+	if n := d.member(); n != nil {
 		return n.agent
 	}
 	return nil
 }
 
 // startNetwork starts the node's part of the cluster's network. The loops start later, with Start.
-func (n *worker) startNetwork() error {
+func (n *member) startNetwork() error {
 	if err := n.openKernel(); err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func (n *worker) startNetwork() error {
 }
 
 // openKernel opens the kernel and describes the node as a member of its cluster.
-func (n *worker) openKernel() (err error) {
+func (n *member) openKernel() (err error) {
 	state, self := n.cfg.State, n.cfg.Self
 	if self.Number == 0 {
 		return errors.New("the managers have not assigned a node number to this node")
@@ -231,7 +231,7 @@ func (n *worker) openKernel() (err error) {
 }
 
 // newMembership creates the endpoint table and the syncer with the node's drivers.
-func (n *worker) newMembership() (err error) {
+func (n *member) newMembership() (err error) {
 	host, dir := n.d.host, n.d.path("network")
 	if n.tunnels, err = loadTunnels(filepath.Join(dir, "tunnel.json"), host.Unsupported.Encryption); err != nil {
 		n.d.cfg.Logger.Warn("failed to load the keys for encrypted networks, creating new keys", "error", err)
@@ -240,7 +240,7 @@ func (n *worker) newMembership() (err error) {
 		return err
 	}
 	drivers := n.d.syncerConfig(n.kernel, n.self, n.names)
-	drivers.Tunnels, drivers.HTTP = n.tunnels.plan, &httpSource{worker: n}
+	drivers.Tunnels, drivers.HTTP = n.tunnels.plan, &httpSource{member: n}
 	if n.proxy = n.d.newProxy(); n.proxy != nil {
 		drivers.Proxy = n.proxy
 	}
@@ -259,7 +259,7 @@ func (n *worker) newMembership() (err error) {
 	return err
 }
 
-func (n *worker) startGossip() error {
+func (n *member) startGossip() error {
 	state, creds := n.cfg.State, n.cfg.Credentials
 	addr, err := netip.ParseAddrPort(state.AdvertiseAddr)
 	if err != nil {
