@@ -80,7 +80,7 @@ type Endpoints interface {
 	AwaitWithdrawn(ctx context.Context) (missing []string)
 }
 
-// Config of an Agent. All fields are required except Door, Endpoints, Standalone, Scale, Defaults, Socket and
+// Config of an Agent. All fields are required except Activator, Endpoints, Standalone, Scale, Defaults, Socket and
 // EmitNetwork.
 type Config struct {
 	Self     plan.Self
@@ -92,8 +92,8 @@ type Config struct {
 	// ClusterVolumes has the volumes of storage drivers.
 	ClusterVolumes ClusterVolumes
 	Network        Network
-	// Door is nil on a node that cannot have standby tasks.
-	Door Door
+	// Activator is nil on a node that cannot have standby tasks.
+	Activator Activator
 	// Endpoints is nil on a node outside a swarm. The agent then runs local tasks only, and gets no assignments.
 	Endpoints Endpoints
 	// Suspended is set without Endpoints if the node belongs to a swarm that it cannot resume. The agent then ignores

@@ -11,8 +11,8 @@ import (
 	"shoal/overlay/endpoint"
 )
 
-// Door keeps the clients of a standby task waiting, and notices them. Every method may be repeated.
-type Door interface {
+// Activator keeps the clients of a standby task waiting, and notices them. Every method may be repeated.
+type Activator interface {
 	// Hold makes connections to the task wait, also while the daemon is away. Release lets them in.
 	Hold(ctx context.Context, taskID string) error
 	Release(ctx context.Context, taskID string) error
@@ -23,10 +23,10 @@ type Door interface {
 // takeClients makes all nodes send the clients of its service to a standby task that is prepared. The task counts as
 // ready only then, because the managers stop the last running task for it.
 func (w *taskRunner) takeClients(ctx context.Context, t *api.Task) error {
-	if w.a.cfg.Door == nil {
+	if w.a.cfg.Activator == nil {
 		return errors.New("this node does not support holding connections for a standby task")
 	}
-	if err := w.a.cfg.Door.Hold(ctx, w.id); err != nil {
+	if err := w.a.cfg.Activator.Hold(ctx, w.id); err != nil {
 		return err
 	}
 	w.publish(t, endpoint.Ready)
@@ -40,7 +40,7 @@ func (w *taskRunner) takeClients(ctx context.Context, t *api.Task) error {
 // standBy tells the managers of the task's first client. It returns then, or when the task no longer stands by.
 func (w *taskRunner) standBy(ctx context.Context) {
 	over := func() bool { t, _ := w.current(); return t == nil || !t.StandsBy() }
-	err := w.interruptibleBy(ctx, over, func(ctx context.Context) error { return w.a.cfg.Door.AwaitCall(ctx, w.id) })
+	err := w.interruptibleBy(ctx, over, func(ctx context.Context) error { return w.a.cfg.Activator.AwaitCall(ctx, w.id) })
 	switch {
 	case ctx.Err() != nil || over():
 	case err != nil:
@@ -55,8 +55,8 @@ func (w *taskRunner) standBy(ctx context.Context) {
 
 // letClientsIn ends the wait of the clients of a standby task that has started.
 func (w *taskRunner) letClientsIn(ctx context.Context) {
-	for w.a.cfg.Door != nil {
-		err := w.a.cfg.Door.Release(ctx, w.id)
+	for w.a.cfg.Activator != nil {
+		err := w.a.cfg.Activator.Release(ctx, w.id)
 		if err == nil || w.unwanted() || ctx.Err() != nil {
 			return
 		}

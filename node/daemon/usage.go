@@ -9,7 +9,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
-	"shoal/dataplane/doorbell"
+	"shoal/dataplane/activator"
 	"shoal/dataplane/httpproxy"
 	"shoal/dataplane/netpolicy"
 	"shoal/node/agent"
@@ -77,31 +77,31 @@ func (d *Daemon) diskUsed(ctx context.Context) (float64, error) {
 		used(float64(state.Bavail), float64(state.Blocks))), nil
 }
 
-// newDoor returns what holds the clients of standby tasks, nil if the node's kernel is not the machine's.
-func (d *Daemon) newDoor(syncer *netsync.Syncer) agent.Door {
+// newActivator returns what holds the clients of standby tasks, nil if the node's kernel is not the machine's.
+func (d *Daemon) newActivator(syncer *netsync.Syncer) agent.Activator {
 	if !d.host.ownKernel() {
 		return nil
 	}
-	return door{syncer}
+	return taskActivator{syncer}
 }
 
-// door implements agent.Door.
-type door struct{ syncer *netsync.Syncer }
+// taskActivator implements agent.Activator.
+type taskActivator struct{ syncer *netsync.Syncer }
 
-func (d door) Hold(ctx context.Context, taskID string) error {
-	return doorbell.Hold(ctx, d.syncer.NamespacePath(taskID))
+func (d taskActivator) Hold(ctx context.Context, taskID string) error {
+	return activator.Hold(ctx, d.syncer.NamespacePath(taskID))
 }
 
-func (d door) Release(ctx context.Context, taskID string) error {
-	return doorbell.Release(ctx, d.syncer.NamespacePath(taskID))
+func (d taskActivator) Release(ctx context.Context, taskID string) error {
+	return activator.Release(ctx, d.syncer.NamespacePath(taskID))
 }
 
-func (d door) AwaitCall(ctx context.Context, taskID string) error {
-	bell, err := doorbell.Listen(d.syncer.NamespacePath(taskID),
+func (d taskActivator) AwaitCall(ctx context.Context, taskID string) error {
+	listener, err := activator.Listen(d.syncer.NamespacePath(taskID),
 		func() netpolicy.Task { return d.syncer.DesiredPolicy(taskID) })
 	if err != nil {
 		return err
 	}
-	defer func() { go bell.Close() }() // the kernel takes tens of milliseconds for that, and a client waits
-	return bell.Wait(ctx)
+	defer func() { go listener.Close() }() // the kernel takes tens of milliseconds for that, and a client waits
+	return listener.Wait(ctx)
 }

@@ -150,7 +150,7 @@ func (d *Daemon) newAgent(
 		ClusterVolumes: d.clusterVolumes, Suspended: suspended,
 		Runtime: d.containers, Network: syncer, Endpoints: endpoints, Standalone: d.standalone,
 		HostFiles: d.files, NameTTL: server.AnswerLifetime, Scale: d.cfg.GossipScale, Logger: d.cfg.Logger,
-		Defaults: d.defaults, EmitNetwork: d.emitNetwork, Socket: d.cfg.Socket, Door: d.newDoor(syncer),
+		Defaults: d.defaults, EmitNetwork: d.emitNetwork, Socket: d.cfg.Socket, Activator: d.newActivator(syncer),
 	})
 }
 

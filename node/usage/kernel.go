@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"shoal/dataplane/doorbell"
+	"shoal/dataplane/activator"
 	"shoal/dataplane/netpolicy"
 	"shoal/dataplane/sockdiag"
 )
@@ -49,6 +49,6 @@ func (Kernel) Totals() (Totals, error) {
 func (k Kernel) Clients(taskID string) (int, error) { return sockdiag.Clients(k.NamespacePath(taskID)) }
 
 // Listen implements Machine.
-func (k Kernel) Listen(taskID string) (Bell, error) {
-	return doorbell.Listen(k.NamespacePath(taskID), func() netpolicy.Task { return k.Policy(taskID) })
+func (k Kernel) Listen(taskID string) (Listener, error) {
+	return activator.Listen(k.NamespacePath(taskID), func() netpolicy.Task { return k.Policy(taskID) })
 }

@@ -47,9 +47,9 @@ type meter struct {
 	nanoCPUs      int64
 	// scaling is set if the task's service scaled at the last reading.
 	scaling bool
-	// bell is nil unless the service may scale to zero. used is when the task last had a client.
-	bell Bell
-	used time.Time
+	// listener is nil unless the service may scale to zero. used is when the task last had a client.
+	listener Listener
+	used     time.Time
 }
 
 // read takes a sample, and returns the load on the task for scaling. That has no task in it if the service does not
@@ -103,17 +103,17 @@ func (m *meter) point() Point {
 	return p
 }
 
-// listen notes whether the task has had a client since the last sample. Before the bell is there, it may have had one.
+// listen notes whether the task has had a client since the last sample. Before the listener is there, it may have had one.
 func (m *meter) listen(now time.Time, machine Machine, taskID string, connected bool) error {
-	if m.bell == nil {
-		bell, err := machine.Listen(taskID)
+	if m.listener == nil {
+		listener, err := machine.Listen(taskID)
 		if err == nil {
-			m.bell, m.used = bell, now
+			m.listener, m.used = listener, now
 		}
 		return err
 	}
-	rang, err := m.bell.Rang()
-	if rang || connected || err != nil {
+	attempted, err := m.listener.Attempted()
+	if attempted || connected || err != nil {
 		m.used = now
 	}
 	return err

@@ -42,13 +42,13 @@ type Machine interface {
 	// Clients counts the open TCP connections that others have made to the task.
 	Clients(taskID string) (int, error)
 	// Listen begins to notice new connections to the task.
-	Listen(taskID string) (Bell, error)
+	Listen(taskID string) (Listener, error)
 }
 
-// Bell notices new connections to one task.
-type Bell interface {
-	// Rang reports whether one has come since the last call.
-	Rang() (bool, error)
+// Listener notices new connections to one task.
+type Listener interface {
+	// Attempted reports whether one has come since the last call.
+	Attempted() (bool, error)
 	Close() error
 }
 
@@ -194,7 +194,7 @@ func (s *Sampler) sampleTasks(ctx context.Context, now time.Time) {
 	var tasks []TaskSample
 	for _, t := range scalingFirst(s.cfg.Tasks(ctx)) {
 		m := gone[t.ID]
-		if m == nil || m.bell != nil && t.Policy == nil { // a service that no longer scales needs no bell
+		if m == nil || m.listener != nil && t.Policy == nil { // a service that no longer scales needs no listener
 			m = &meter{used: now}
 		} else {
 			delete(gone, t.ID)
@@ -241,10 +241,10 @@ func scalingFirst(tasks []Task) []Task {
 
 func (s *Sampler) forget(meters map[string]*meter) {
 	for id, m := range meters {
-		if m.bell == nil {
+		if m.listener == nil {
 			continue
 		}
-		if err := m.bell.Close(); err != nil {
+		if err := m.listener.Close(); err != nil {
 			s.cfg.Logger.Warn("failed to stop watching a task's connections", "task", id, "error", err)
 		}
 	}

@@ -14,25 +14,25 @@ import (
 
 // machine is a node whose tasks each use half a processor and 700 bytes, and accept two connections a second.
 type machine struct {
-	now      time.Time
-	totals   Totals
-	disk     float64
-	tasks    []Task
-	clients  int
-	rang     bool
-	bells    int
-	readings int
-	messages [][]string
+	now       time.Time
+	totals    Totals
+	disk      float64
+	tasks     []Task
+	clients   int
+	attempted bool
+	listeners int
+	readings  int
+	messages  [][]string
 }
 
-func (m *machine) Totals() (Totals, error)     { return m.totals, nil }
-func (m *machine) Clients(string) (int, error) { return m.clients, nil }
-func (m *machine) Listen(string) (Bell, error) { m.bells++; return m, nil }
-func (m *machine) Close() error                { m.bells--; return nil }
+func (m *machine) Totals() (Totals, error)         { return m.totals, nil }
+func (m *machine) Clients(string) (int, error)     { return m.clients, nil }
+func (m *machine) Listen(string) (Listener, error) { m.listeners++; return m, nil }
+func (m *machine) Close() error                    { m.listeners--; return nil }
 
-func (m *machine) Rang() (rang bool, _ error) {
-	rang, m.rang = m.rang, false
-	return rang, nil
+func (m *machine) Attempted() (attempted bool, _ error) {
+	attempted, m.attempted = m.attempted, false
+	return attempted, nil
 }
 
 func (m *machine) Find(t Task) (func() (Counters, error), error) {
@@ -73,8 +73,8 @@ func TestTasksAddUpFromTheirSecondSample(t *testing.T) {
 		t.Errorf("the first sample is %+v", got)
 	}
 	want := []api.Usage{{ServiceID: "web", Tasks: 2, NanoCPUs: 1e9, MemoryBytes: 1400, Connections: 14}}
-	if got := sample(); !slices.Equal(got, want) || m.bells != 0 {
-		t.Errorf("%+v with %d bells, want %+v", got, m.bells, want)
+	if got := sample(); !slices.Equal(got, want) || m.listeners != 0 {
+		t.Errorf("%+v with %d listeners, want %+v", got, m.listeners, want)
 	}
 }
 
@@ -82,17 +82,17 @@ func TestIdleEndsWithEveryClient(t *testing.T) {
 	m, sample, _ := newSampler(t, Task{"a", "web", "a", 1, &labels.ScalePolicy{Max: 5}})
 	sample()
 	for i, step := range []struct {
-		rang    bool
-		clients int
-		want    time.Duration
+		attempted bool
+		clients   int
+		want      time.Duration
 	}{{false, 0, Period}, {false, 0, 2 * Period}, {true, 0, 0}, {false, 0, Period}, {false, 1, 0}} {
-		m.rang, m.clients = step.rang, step.clients
+		m.attempted, m.clients = step.attempted, step.clients
 		if got := sample()[0].Idle; got != step.want {
 			t.Errorf("step %d: idle for %s, want %s", i, got, step.want)
 		}
 	}
-	if m.tasks = nil; sample() != nil || m.bells != 0 {
-		t.Errorf("%d bells keep the namespaces of ended tasks", m.bells)
+	if m.tasks = nil; sample() != nil || m.listeners != 0 {
+		t.Errorf("%d listeners keep the namespaces of ended tasks", m.listeners)
 	}
 }
 
@@ -144,8 +144,8 @@ func TestAServiceThatStopsScalingLosesItsBells(t *testing.T) {
 	m, sample, _ := newSampler(t, Task{"a", "web", "a", 1, &labels.ScalePolicy{Max: 5}})
 	sample()
 	m.tasks[0].Policy = nil
-	if got := sample(); got != nil || m.bells != 0 {
-		t.Errorf("%+v with %d bells", got, m.bells)
+	if got := sample(); got != nil || m.listeners != 0 {
+		t.Errorf("%+v with %d listeners", got, m.listeners)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 var owners = map[string][]string{
 	"github.com/google/nftables": {
 		"dataplane/netfilter", "dataplane/nft", "dataplane/ipvs", "dataplane/hostfirewall", "dataplane/hostrules",
-		"dataplane/socklb", "dataplane/doorbell", "dataplane/netpolicy",
+		"dataplane/socklb", "dataplane/activator", "dataplane/netpolicy",
 	},
 	"github.com/vishvananda/netlink": {"overlay/rtnl", "dataplane/ipvs", "dataplane/netfilter", "node/vrrp"},
 	"github.com/cilium/ebpf": {

@@ -56,7 +56,7 @@ var moreMachines = []machine{
 	}},
 	{"links", "", []selection{
 		{"./dataplane/hostfirewall", "^TestLab", ""},
-		{"./dataplane/doorbell", "^TestLab", ""},
+		{"./dataplane/activator", "^TestLab", ""},
 		{"./overlay/rtnl", ".", "^TestCost|" + rtnlFeatureTests},
 		{"./overlay/fastpath", "^TestLabUnderlay6$/^filters$/^programs_at_the_server$", ""},
 		{"./dataplane/ipvs", ipv6Packets, ""},

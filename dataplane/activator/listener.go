@@ -1,4 +1,4 @@
-package doorbell
+package activator
 
 import (
 	"context"
@@ -16,10 +16,10 @@ import (
 	"shoal/overlay/netns"
 )
 
-// Bell notices TCP connections that come to a namespace from outside. It keeps the namespace alive until it is closed.
+// Listener notices TCP connections that come to a namespace from outside. It keeps the namespace alive until it is closed.
 //
-// A packet socket receives packets before nftables does, so the Bell applies the task's network policy itself.
-type Bell struct {
+// A packet socket receives packets before nftables does, so the Listener applies the task's network policy itself.
+type Listener struct {
 	conn   *socket.Conn
 	policy func() netpolicy.Task
 	// queueBytes is the current size of the socket's receive buffer.
@@ -31,7 +31,7 @@ const (
 	headerBytes = 64
 	// protectedQueueBytes is the receive buffer of a task with inbound rules. It holds several hundred packets.
 	protectedQueueBytes = 256 << 10
-	// maxReads limits the packets that one call of Rang reads.
+	// maxReads limits the packets that one call of Attempted reads.
 	maxReads = 4096
 )
 
@@ -62,71 +62,71 @@ var firstPackets = []bpf.Instruction{
 	/* 15 */ bpf.RetConstant{Val: 0},
 }
 
-// Listen returns a Bell for the namespace at path. It costs each packet that arrives there a filter of a few
+// Listen returns a Listener for the namespace at path. It costs each packet that arrives there a filter of a few
 // instructions. Without inbound rules, it queues only the few packets that fit into the smallest buffer. policy returns
 // the task's current network policy.
-func Listen(path string, policy func() netpolicy.Task) (*Bell, error) {
+func Listen(path string, policy func() netpolicy.Task) (*Listener, error) {
 	program, err := bpf.Assemble(firstPackets)
 	if err != nil {
 		return nil, err
 	}
-	b := &Bell{policy: policy, queueBytes: -1}
+	l := &Listener{policy: policy, queueBytes: -1}
 	err = netns.Do(path, func() (err error) {
 		// The socket has no protocol at first, so that nothing arrives before the filter is attached.
-		if b.conn, err = socket.Socket(unix.AF_PACKET, unix.SOCK_DGRAM, 0, "doorbell", nil); err != nil {
+		if l.conn, err = socket.Socket(unix.AF_PACKET, unix.SOCK_DGRAM, 0, "activator", nil); err != nil {
 			return err
 		}
 		const all = unix.ETH_P_ALL << 8 // big-endian
-		err = errors.Join(b.conn.SetBPF(program), b.resizeQueue(policy()),
-			b.conn.SetsockoptInt(unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
-			b.conn.Bind(&unix.SockaddrLinklayer{Protocol: all}))
+		err = errors.Join(l.conn.SetBPF(program), l.resizeQueue(policy()),
+			l.conn.SetsockoptInt(unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
+			l.conn.Bind(&unix.SockaddrLinklayer{Protocol: all}))
 		if err != nil {
-			return errors.Join(err, b.conn.Close())
+			return errors.Join(err, l.conn.Close())
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("watch connections to namespace %q: %w", path, err)
 	}
-	return b, nil
+	return l, nil
 }
 
-func (b *Bell) resizeQueue(task netpolicy.Task) error {
+func (l *Listener) resizeQueue(task netpolicy.Task) error {
 	size := 0
 	if len(task.Inbound) > 0 {
 		size = protectedQueueBytes
 	}
-	if size == b.queueBytes {
+	if size == l.queueBytes {
 		return nil
 	}
-	b.queueBytes = size
-	return b.conn.SetReadBuffer(size)
+	l.queueBytes = size
+	return l.conn.SetReadBuffer(size)
 }
 
 // Wait returns nil once an allowed client has tried to connect, or ctx's error.
-func (b *Bell) Wait(ctx context.Context) error {
+func (l *Listener) Wait(ctx context.Context) error {
 	packet := make([]byte, headerBytes)
 	for {
-		n, _, err := b.conn.Recvfrom(ctx, packet, 0)
-		if err != nil || allows(b.policy(), packet[:n]) {
+		n, _, err := l.conn.Recvfrom(ctx, packet, 0)
+		if err != nil || allows(l.policy(), packet[:n]) {
 			return err
 		}
 	}
 }
 
-// Rang reports whether an allowed client has tried to connect since Listen or the last call. It does not wait. It also
+// Attempted reports whether an allowed client has tried to connect since Listen or the last call. It does not wait. It also
 // returns true if the queue has overflowed, because a dropped packet may have come from an allowed client.
-func (b *Bell) Rang() (bool, error) {
+func (l *Listener) Attempted() (bool, error) {
 	// These statistics also count what the full buffer has dropped, and reading them resets them.
-	stats, err := b.conn.GetsockoptTpacketStats(unix.SOL_PACKET, unix.PACKET_STATISTICS)
-	task := b.policy()
-	if err = errors.Join(err, b.resizeQueue(task)); err != nil {
+	stats, err := l.conn.GetsockoptTpacketStats(unix.SOL_PACKET, unix.PACKET_STATISTICS)
+	task := l.policy()
+	if err = errors.Join(err, l.resizeQueue(task)); err != nil {
 		return false, fmt.Errorf("count connections: %w", err)
 	}
 	if len(task.Inbound) == 0 {
 		return stats.Packets > 0, nil
 	}
-	allowed, err := b.drain(task)
+	allowed, err := l.drain(task)
 	if err != nil {
 		return false, fmt.Errorf("read connection attempts: %w", err)
 	}
@@ -134,8 +134,8 @@ func (b *Bell) Rang() (bool, error) {
 }
 
 // drain empties the queue, and reports whether it contained a packet that the policy allows.
-func (b *Bell) drain(task netpolicy.Task) (allowed bool, err error) {
-	raw, err := b.conn.SyscallConn()
+func (l *Listener) drain(task netpolicy.Task) (allowed bool, err error) {
+	raw, err := l.conn.SyscallConn()
 	if err != nil {
 		return false, err
 	}
@@ -175,4 +175,4 @@ func allows(task netpolicy.Task, packet []byte) bool {
 }
 
 // Close ends the watch.
-func (b *Bell) Close() error { return b.conn.Close() }
+func (l *Listener) Close() error { return l.conn.Close() }

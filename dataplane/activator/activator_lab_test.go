@@ -1,6 +1,6 @@
 //go:build lab
 
-package doorbell
+package activator
 
 import (
 	"context"
@@ -62,12 +62,12 @@ func TestLabAClientWaitsAndIsAnswered(t *testing.T) {
 		}
 		must(t, Hold(ctx, task))
 		must(t, Hold(ctx, task))
-		bell, err := Listen(task, func() netpolicy.Task { return netpolicy.Task{} })
+		listener, err := Listen(task, func() netpolicy.Task { return netpolicy.Task{} })
 		must(t, err)
-		defer bell.Close()
+		defer listener.Close()
 		connected := make(chan error, 1)
 		go func() { connected <- dial(client, addr) }()
-		must(t, bell.Wait(ctx))
+		must(t, listener.Wait(ctx))
 		l, err := netns.Listen(ctx, task, "tcp", "[::]:80")
 		must(t, err)
 		defer l.Close()
@@ -75,13 +75,13 @@ func TestLabAClientWaitsAndIsAnswered(t *testing.T) {
 		must(t, Release(ctx, task))
 		must(t, Release(ctx, task))
 		must(t, <-connected)
-		if rang, err := bell.Rang(); !rang || err != nil {
-			t.Errorf("%s: the bell has not rung: %v", addr, err)
+		if attempted, err := listener.Attempted(); !attempted || err != nil {
+			t.Errorf("%s: no attempt was detected: %v", addr, err)
 		}
 		callOut(ctx, t, task, client)
 		must(t, dial(task, "127.0.0.1:80"))
-		if rang, err := bell.Rang(); rang || err != nil {
-			t.Errorf("%s: the task's own connections ring its bell: %v", addr, err)
+		if attempted, err := listener.Attempted(); attempted || err != nil {
+			t.Errorf("%s: the task's own connections count as attempts: %v", addr, err)
 		}
 		if n, err := sockdiag.Clients(task); n != 1 || err != nil {
 			t.Errorf("%s: %d clients: %v", addr, n, err)
@@ -119,9 +119,9 @@ func sendSYN(t *testing.T, client, host, port string) {
 func TestLabDeniedClientIsNoUse(t *testing.T) {
 	client, task := pair(t)
 	policy := allowPort80()
-	bell, err := Listen(task, func() netpolicy.Task { return policy })
+	listener, err := Listen(task, func() netpolicy.Task { return policy })
 	must(t, err)
-	defer bell.Close()
+	defer listener.Close()
 	for _, host := range []string{"192.0.2.2", "2001:db8::2"} {
 		for _, c := range []struct {
 			name   string
@@ -143,8 +143,8 @@ func TestLabDeniedClientIsNoUse(t *testing.T) {
 			for _, port := range c.ports {
 				sendSYN(t, client, host, port)
 			}
-			if rang, err := bell.Rang(); rang != c.want || err != nil {
-				t.Errorf("%s, %s: Rang() = %t, %v, want %t", host, c.name, rang, err, c.want)
+			if attempted, err := listener.Attempted(); attempted != c.want || err != nil {
+				t.Errorf("%s, %s: Attempted() = %t, %v, want %t", host, c.name, attempted, err, c.want)
 			}
 		}
 	}
@@ -153,16 +153,16 @@ func TestLabDeniedClientIsNoUse(t *testing.T) {
 func TestLabDeniedClientDoesNotWake(t *testing.T) {
 	client, task := pair(t)
 	checked := 0
-	bell, err := Listen(task, func() netpolicy.Task { checked++; return allowPort80() })
+	listener, err := Listen(task, func() netpolicy.Task { checked++; return allowPort80() })
 	must(t, err)
-	defer bell.Close()
+	defer listener.Close()
 	for _, port := range []string{"81", "82", "80"} {
 		sendSYN(t, client, "192.0.2.2", port)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	checked = 0
-	must(t, bell.Wait(ctx))
+	must(t, listener.Wait(ctx))
 	if checked != 3 {
 		t.Errorf("Wait returned after packet %d, want packet 3", checked)
 	}

@@ -1,9 +1,9 @@
-// Package doorbell delays TCP connections to a network namespace in which no application listens yet, and detects
+// Package activator delays TCP connections to a network namespace in which no application listens yet, and detects
 // connection attempts. Hold drops the SYN of each connection, so the client retransmits it after one second and then at
-// increasing intervals. A Bell detects these packets, whether or not they are dropped.
+// increasing intervals. A Listener detects these packets, whether or not they are dropped.
 //
 // The package never accepts a connection or proxies data. After Release, clients connect directly to the application.
-package doorbell
+package activator
 
 import (
 	"context"
