@@ -92,12 +92,12 @@ This requires --listen, --origin, --tls-cert, --tls-key, --tls-client-ca,
 }
 
 func (o pageOptions) serveTeam(ctx context.Context, docker command.Cli, transport *ui.Failover) error {
-	gate, err := ui.ListenTeam(ctx, o.team, transport)
+	auth, err := ui.ListenTeam(ctx, o.team, transport)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(docker.Out(), "Listening on %s for the proxy of %s\n", gate.Listener.Addr(), o.team.Origin)
-	return ui.New(gate, transport, o.write).Serve(ctx, docker.Err(), gate.Listener)
+	fmt.Fprintf(docker.Out(), "Listening on %s for the proxy of %s\n", auth.Listener.Addr(), o.team.Origin)
+	return ui.New(auth, transport, o.write).Serve(ctx, docker.Err(), auth.Listener)
 }
 
 func (o pageOptions) servePersonal(ctx context.Context, docker command.Cli, transport *ui.Failover,
@@ -105,30 +105,30 @@ func (o pageOptions) servePersonal(ctx context.Context, docker command.Cli, tran
 	if err := ui.Ping(ctx, transport); err != nil { // the terminal is the place to learn of a wrong host
 		return err
 	}
-	gate, err := ui.ListenPersonal(o.port)
+	auth, err := ui.ListenPersonal(o.port)
 	if err != nil && !portGiven {
-		gate, err = ui.ListenPersonal(0)
+		auth, err = ui.ListenPersonal(0)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: choose another --port, or use 0 for any free port", err)
 	}
-	defer gate.Close()
-	fmt.Fprintln(docker.Out(), gate.NewAddress())
+	defer auth.Close()
+	fmt.Fprintln(docker.Out(), auth.NewAddress())
 	fmt.Fprintln(docker.Err(), "This URL works only once. Press Enter for a new URL, or Ctrl-C to stop.\n"+
 		"If the browser cannot resolve the host name, replace it with 127.0.0.1.")
 	if !o.write {
 		fmt.Fprintln(docker.Err(), "The web UI is read-only. Use --write to allow changes.")
 	}
 	if !o.noBrowser && hasScreen() {
-		go openBrowser(gate, docker.Err())
+		go openBrowser(auth, docker.Err())
 	}
 	readInBackground()
 	go func() {
 		for lines := bufio.NewScanner(docker.In()); lines.Scan(); {
-			fmt.Fprintln(docker.Out(), gate.NewAddress())
+			fmt.Fprintln(docker.Out(), auth.NewAddress())
 		}
 	}()
-	return ui.New(gate, transport, o.write).Serve(ctx, docker.Err(), gate.Listeners...)
+	return ui.New(auth, transport, o.write).Serve(ctx, docker.Err(), auth.Listeners...)
 }
 
 // hasScreen is false where xdg-open would start a browser for terminals, which would use the token up.
@@ -136,9 +136,9 @@ func hasScreen() bool {
 	return runtime.GOOS != "linux" || os.Getenv("DISPLAY")+os.Getenv("WAYLAND_DISPLAY")+os.Getenv("BROWSER") != ""
 }
 
-func openBrowser(gate *ui.Personal, problems io.Writer) {
+func openBrowser(auth *ui.Personal, problems io.Writer) {
 	browser.Stdout, browser.Stderr = nil, nil
-	file, err := gate.AddressFile()
+	file, err := auth.AddressFile()
 	if err == nil {
 		err = browser.OpenFile(file)
 	}

@@ -2,7 +2,7 @@
 // objects. Every rule is an allowlist. A route, field or label that is added later is denied to readers and deployers
 // until it is listed here.
 //
-// The package never authenticates or enforces. node/gate authenticates the caller and applies the rules for routes.
+// The package never authenticates or enforces. node/apiauth authenticates the caller and applies the rules for routes.
 // control/dockerapi applies the rules for lists and changes.
 package access
 
@@ -45,7 +45,7 @@ func WithCaller(ctx context.Context, c Caller) context.Context {
 	return context.WithValue(ctx, callerKey{}, c)
 }
 
-// CallerOf returns the sender of a request. One that has not passed the gate is the node's own, and so root's.
+// CallerOf returns the sender of a request. One that has not passed node/apiauth is the node's own, and so root's.
 func CallerOf(ctx context.Context) Caller {
 	if c, ok := ctx.Value(callerKey{}).(Caller); ok {
 		return c

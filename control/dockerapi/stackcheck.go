@@ -176,7 +176,7 @@ func (a *API) serveStep(ctx context.Context, step api.StackStep, old api.Object,
 	if old == nil {
 		return create(discardedResponse{io.Discard}, r, nil)
 	}
-	// The gate does this check for a real request. Without it, the result would tell whether a guess equals the
+	// apiauth does this check for a real request. Without it, the result would tell whether a guess equals the
 	// content of another stack's secret.
 	if err := access.CallerOf(ctx).CheckOwner(a.store().View(), old); err != nil {
 		return err

@@ -31,11 +31,11 @@ import (
 	"shoal/dns/resolvconf"
 	"shoal/internal/durable"
 	"shoal/node/agent"
+	"shoal/node/apiauth"
 	"shoal/node/bridges"
 	"shoal/node/cluster"
 	"shoal/node/containers"
 	"shoal/node/csi"
-	"shoal/node/gate"
 	"shoal/node/images"
 	"shoal/node/logs"
 	"shoal/node/metrics"
@@ -271,7 +271,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	following.Go(func() { d.collectImages(ctx) })
 	server := &http.Server{
 		Handler:           handler,
-		ConnContext:       gate.WithConn,
+		ConnContext:       apiauth.WithConn,
 		ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog:          slog.NewLogLogger(d.cfg.Logger.Handler(), slog.LevelWarn),
 	}

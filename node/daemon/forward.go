@@ -8,8 +8,8 @@ import (
 
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
+	"shoal/node/apiauth"
 	"shoal/node/engineapi"
-	"shoal/node/gate"
 	"shoal/node/logs"
 	"shoal/node/remote"
 )
@@ -41,7 +41,7 @@ func (d *Daemon) clusterLogs() *logs.Cluster {
 	}
 }
 
-// forwarder returns api with the containers of all nodes, behind the gate that holds users to their roles. It also sets
+// forwarder returns api with the containers of all nodes, behind the check of the roles. It also sets
 // what answers the managers for the containers of this node.
 func (d *Daemon) forwarder(api *wire.Router, engine *engineapi.API) http.Handler {
 	own := wire.NewRouter(d.cfg.Logger)
@@ -57,7 +57,7 @@ func (d *Daemon) forwarder(api *wire.Router, engine *engineapi.API) http.Handler
 			return nil
 		},
 	}
-	return &gate.Gate{
+	return &apiauth.Handler{
 		Next: &d.toNodes, Routes: api, Current: d.currentStore, Known: d.knownStore, OfAuthority: d.ofAuthority,
 		Ports: d.cfg.Remote.Ports(), Logger: d.cfg.Logger,
 	}

@@ -75,7 +75,7 @@ func (d *Daemon) peerRouter(mover *volumemove.Mover) http.Handler {
 }
 
 // mountProfiles serves Go profiles on the same paths as dockerd. The routes also serve users over TCP, so package
-// gate checks the caller's role before a request gets here.
+// apiauth handler checks the caller's role before a request gets here.
 func mountProfiles(rt *wire.Router) {
 	serve := func(h http.HandlerFunc) wire.Handler {
 		return func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {

@@ -49,7 +49,7 @@ func (d *Daemon) listenRemote() (listeners []net.Listener, err error) {
 }
 
 // isUser reports whether a user has the certificate. It does not ask the leader, since anybody can begin a handshake:
-// the gate does that for each request.
+// apiauth does that for each request.
 func (d *Daemon) isUser(cert *x509.Certificate) bool {
 	state := d.shownStore()
 	return state != nil && access.UserByCertificate(state.View(), cert.Raw) != nil

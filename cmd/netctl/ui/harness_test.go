@@ -81,17 +81,17 @@ func serve(t *testing.T, s *Server, listeners ...net.Listener) {
 
 // signedIn starts one person's page, and uses its token.
 func signedIn(t *testing.T, write bool) (tab, *Personal) {
-	gate, err := ListenPersonal(0)
+	auth, err := ListenPersonal(0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(gate.Close)
-	b := tab{t, newDaemon(t, api.RoleAdmin), transportTo(gate.Listeners[0]), "http://" + gate.host,
+	t.Cleanup(auth.Close)
+	b := tab{t, newDaemon(t, api.RoleAdmin), transportTo(auth.Listeners[0]), "http://" + auth.host,
 		http.Header{pageHeader: {"1"}}}
-	serve(t, New(gate, b.daemon.transport, write), gate.Listeners...)
-	resp, _ := b.send("GET "+strings.TrimPrefix(gate.NewAddress(), b.origin), "")
+	serve(t, New(auth, b.daemon.transport, write), auth.Listeners...)
+	resp, _ := b.send("GET "+strings.TrimPrefix(auth.NewAddress(), b.origin), "")
 	b.header.Set("Cookie", resp.Cookies()[0].Name+"="+resp.Cookies()[0].Value)
-	return b, gate
+	return b, auth
 }
 
 // with returns a tab with other headers, given as names and values in turns. An empty value removes one.

@@ -9,7 +9,7 @@ import (
 )
 
 func TestTokenWorksOnce(t *testing.T) {
-	b, gate := signedIn(t, false)
+	b, auth := signedIn(t, false)
 	stranger := b.with("Cookie", "")
 	stranger.refused("GET /", 401, "press Enter")
 	stranger.refused("GET /?token=", 401, "press Enter")
@@ -17,10 +17,10 @@ func TestTokenWorksOnce(t *testing.T) {
 	name, _, _ := strings.Cut(b.header.Get("Cookie"), "=")
 	b.with("Cookie", name+"=").refused("GET /api/nodes", 401, "")
 
-	replaced := "GET " + strings.TrimPrefix(gate.NewAddress(), b.origin)
-	address := gate.NewAddress()
+	replaced := "GET " + strings.TrimPrefix(auth.NewAddress(), b.origin)
+	address := auth.NewAddress()
 	entry := "GET " + strings.TrimPrefix(address, b.origin)
-	file, err := gate.AddressFile()
+	file, err := auth.AddressFile()
 	info, _ := os.Stat(file)
 	if page, _ := os.ReadFile(file); err != nil || info.Mode() != 0o600 || !strings.Contains(string(page), address) {
 		t.Errorf("the file for the browser: %v %v %s", err, info, page)
@@ -40,18 +40,18 @@ func TestTokenWorksOnce(t *testing.T) {
 	b.expect("GET /ui/session", 200, `{"User":"somebody","Role":"admin"}`)
 
 	for range browsersMax - 1 {
-		stranger.expect("GET "+strings.TrimPrefix(gate.NewAddress(), b.origin), 200, "")
+		stranger.expect("GET "+strings.TrimPrefix(auth.NewAddress(), b.origin), 200, "")
 	}
 	b.refused("GET /api/nodes", 401, "")
 }
 
 func TestOtherSitesCanDoNothing(t *testing.T) {
-	b, gate := signedIn(t, true)
-	name, port, _ := net.SplitHostPort(gate.host)
+	b, auth := signedIn(t, true)
+	name, port, _ := net.SplitHostPort(auth.host)
 	b.with("Origin", b.origin, "Sec-Fetch-Site", "same-origin").expect("DELETE /api/services/web", 200, "")
 	for _, route := range []string{"GET /api/nodes", "DELETE /api/services/web", "POST /ui/stacks/a/deploy",
 		"OPTIONS /api/nodes"} {
-		for _, origin := range []string{"http://a.example", "http://" + name + ":1", "https://" + gate.host, "null"} {
+		for _, origin := range []string{"http://a.example", "http://" + name + ":1", "https://" + auth.host, "null"} {
 			b.with("Origin", origin).refused(route, 403, "cross-origin request")
 		}
 		for _, site := range []string{"cross-site", "same-site"} {
@@ -75,8 +75,8 @@ func TestOtherSitesCanDoNothing(t *testing.T) {
 }
 
 func TestBothLoopbacksOrNone(t *testing.T) {
-	_, gate := signedIn(t, false)
-	for _, l := range gate.Listeners {
+	_, auth := signedIn(t, false)
+	for _, l := range auth.Listeners {
 		if !l.Addr().(*net.TCPAddr).IP.IsLoopback() {
 			t.Errorf("it listens at %s", l.Addr())
 		}

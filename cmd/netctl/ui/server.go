@@ -50,8 +50,8 @@ const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self' 'uns
 // dataPolicy is for all that is no file of the page: a browser that shows it as a document runs nothing.
 const dataPolicy = "default-src 'none'; frame-ancestors 'none'; sandbox"
 
-// Gate decides who may use the page: Personal or Team.
-type Gate interface {
+// Authenticator decides who may use the page: Personal or Team.
+type Authenticator interface {
 	// origin returns the page's origin for a Host header, or an error if the page has no such host.
 	origin(host string) (string, error)
 	// admit returns the daemon's token of the person who asks, or nothing for netctl's own rights. Unless ok is set,
@@ -61,7 +61,7 @@ type Gate interface {
 
 // Server is the page's http.Handler.
 type Server struct {
-	gate   Gate
+	auth   Authenticator
 	daemon http.RoundTripper
 	write  bool
 	routes *http.ServeMux
@@ -71,12 +71,12 @@ type Server struct {
 	open map[string]int // requests by the person's token
 }
 
-// handler serves a request that the gate has admitted. It returns an error only before it has written anything.
+// handler serves a request that the auth has admitted. It returns an error only before it has written anything.
 type handler func(w http.ResponseWriter, r *http.Request, d daemon) error
 
 // New returns a server that reaches the daemon through a transport. Unless write is set, it changes nothing.
-func New(gate Gate, transport http.RoundTripper, write bool) *Server {
-	s := &Server{gate: gate, daemon: transport, write: write, routes: http.NewServeMux(), open: map[string]int{},
+func New(auth Authenticator, transport http.RoundTripper, write bool) *Server {
+	s := &Server{auth: auth, daemon: transport, write: write, routes: http.NewServeMux(), open: map[string]int{},
 		turns: wait.NewSemaphores[string](1)}
 	for _, route := range readingRoutes {
 		s.handle(strings.Replace(route, " ", " /api", 1), pass)
@@ -153,7 +153,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, r, err)
 		return
 	}
-	token, ok := s.gate.admit(w, r)
+	token, ok := s.auth.admit(w, r)
 	if !ok {
 		return
 	}
@@ -190,7 +190,7 @@ func isData(r *http.Request) bool {
 
 // checkSource refuses what another web site has made a browser send. Other ports of the host count as other sites.
 func (s *Server) checkSource(r *http.Request) error {
-	own, err := s.gate.origin(r.Host)
+	own, err := s.auth.origin(r.Host)
 	if err != nil {
 		return err
 	}

@@ -73,12 +73,12 @@ func TestTeamStart(t *testing.T) {
 func TestTeam(t *testing.T) {
 	o, proxy := teamOptions(t)
 	d := newDaemon(t, api.RoleProxy)
-	gate, err := ListenTeam(t.Context(), o, d.transport)
+	auth, err := ListenTeam(t.Context(), o, d.transport)
 	if err != nil {
 		t.Fatal(err)
 	}
-	serve(t, New(gate, d.transport, true), gate.Listener)
-	nobody := tab{t, d, transportTo(gate.Listener), "https://shoal.example", http.Header{pageHeader: {"1"}}}
+	serve(t, New(auth, d.transport, true), auth.Listener)
+	nobody := tab{t, d, transportTo(auth.Listener), "https://shoal.example", http.Header{pageHeader: {"1"}}}
 	nobody.transport.TLSClientConfig = proxy
 	anna, bob := nobody.with(o.UserHeader, "anna@example.com"), nobody.with(o.UserHeader, "bob")
 	save(t, o.Tokens, "anna@example.com.token", "admin\r\n")
@@ -111,7 +111,7 @@ func TestTeam(t *testing.T) {
 
 	_, other := identity(t)
 	for _, certificates := range [][]tls.Certificate{nil, {other}} {
-		stranger := transportTo(gate.Listener)
+		stranger := transportTo(auth.Listener)
 		stranger.TLSClientConfig = &tls.Config{RootCAs: proxy.RootCAs, Certificates: certificates}
 		if _, err := (&http.Client{Transport: stranger}).Get(anna.origin); err == nil {
 			t.Errorf("a client with %d certificates got an answer", len(certificates))

@@ -1,4 +1,4 @@
-package gate
+package apiauth
 
 import (
 	"bytes"
@@ -16,7 +16,7 @@ import (
 
 // confine refuses a deployer's request for what is outside its stacks. The request that it returns names the object by
 // its whole id, so that no handler can take the name for another object than the one that was checked.
-func (g *Gate) confine(
+func (g *Handler) confine(
 	w http.ResponseWriter, r *http.Request, s session, m wire.Match, rule access.Rule,
 ) (http.ResponseWriter, *http.Request, error) {
 	if rule.Deployer == access.Open {
@@ -36,7 +36,7 @@ func (g *Gate) confine(
 }
 
 // resolve returns the id of what the request names, if that is the user's own.
-func (g *Gate) resolve(s session, user string, m wire.Match, rule access.Rule) (id string, err error) {
+func (g *Handler) resolve(s session, user string, m wire.Match, rule access.Rule) (id string, err error) {
 	v, ref := s.state.View(), m.Vars["id"]
 	switch rule.Deployer {
 	case access.OwnObject:

@@ -1,4 +1,4 @@
-package gate
+package apiauth
 
 import (
 	"bytes"
@@ -34,7 +34,7 @@ type manager struct {
 	*testing.T
 	dockerapi.Lifecycle
 	store      *store.Store
-	gate       *Gate
+	gate       *Handler
 	server     *httptest.Server
 	leaderless atomic.Bool
 	root       client
@@ -51,7 +51,7 @@ func newManager(t *testing.T) *manager {
 	cluster.Mount(rt)
 	cluster.MountOwn(rt, func() (api.CreatedUser, error) { return api.CreatedUser{}, nil })
 	mountContainers(rt)
-	m.gate = &Gate{
+	m.gate = &Handler{
 		Next: rt, Routes: rt, Current: m.current, Known: m.current, Logger: log,
 		OfAuthority: func(shown []*x509.Certificate) bool { return shown[0].Subject.CommonName == "pipeline" },
 	}

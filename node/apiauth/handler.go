@@ -1,7 +1,7 @@
-// Package gate authenticates and authorizes requests to the node's API. It identifies the caller, denies what the
+// Package apiauth authenticates and authorizes requests to the node's API. It identifies the caller, denies what the
 // caller's role does not allow, masks credentials in responses, cancels the requests of a removed user, and writes the
 // audit log. It defines no permissions: the rules are in control/access.
-package gate
+package apiauth
 
 import (
 	"context"
@@ -20,8 +20,8 @@ import (
 	"shoal/node/remote"
 )
 
-// Gate passes the requests that their callers may make on to Next. All fields are required.
-type Gate struct {
+// Handler passes the requests that their callers may make on to Next. All fields are required.
+type Handler struct {
 	Next http.Handler
 	// Routes has the routes that Next serves.
 	Routes *wire.Router
@@ -41,7 +41,7 @@ type Gate struct {
 
 type connKey struct{}
 
-// WithConn is the ConnContext of the server that a Gate is in. Only closing a connection ends every kind of request.
+// WithConn is the ConnContext of the server that a Handler is in. Only closing a connection ends every kind of request.
 func WithConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, conn)
 }
@@ -56,7 +56,7 @@ type session struct {
 }
 
 // ServeHTTP implements http.Handler.
-func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (g *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s, err := g.identify(r)
 	log := g.Logger.With("user", s.Name)
 	if r.TLS != nil {
@@ -83,7 +83,7 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // serve passes the request on, unless it returns an error. Before a request that does more than read it calls note.
-func (g *Gate) serve(w http.ResponseWriter, r *http.Request, s session, note func()) error {
+func (g *Handler) serve(w http.ResponseWriter, r *http.Request, s session, note func()) error {
 	m, err := g.Routes.Match(r)
 	if err != nil {
 		g.Routes.ServeHTTP(w, r) // it answers with that error, and with the headers that clients expect
@@ -115,7 +115,7 @@ func (g *Gate) serve(w http.ResponseWriter, r *http.Request, s session, note fun
 }
 
 // identify returns the caller of a request. With an error it returns as much as is known.
-func (g *Gate) identify(r *http.Request) (s session, err error) {
+func (g *Handler) identify(r *http.Request) (s session, err error) {
 	switch {
 	case r.TLS == nil:
 		s.Caller = access.Admin(access.Root)
@@ -145,7 +145,7 @@ func (g *Gate) identify(r *http.Request) (s session, err error) {
 }
 
 // become makes the user whom find returns the caller. proof names what the client has shown.
-func (g *Gate) become(s *session, proof string, find func(*store.View) *api.User) error {
+func (g *Handler) become(s *session, proof string, find func(*store.View) *api.User) error {
 	if s.state == nil {
 		if s.state = g.Current(); s.state == nil {
 			return api.Errorf(api.Unavailable, "users can be authenticated only by a manager in a swarm that has a "+
@@ -169,7 +169,7 @@ const recheckPause = time.Second
 
 // closeWhenInvalid closes the request's connection once one of its users is removed or has expired, or once this node
 // would not learn of a removal any more. It returns when ctx ends.
-func (g *Gate) closeWhenInvalid(ctx context.Context, s session) {
+func (g *Handler) closeWhenInvalid(ctx context.Context, s session) {
 	ticker := time.NewTicker(recheckPause)
 	defer ticker.Stop()
 	for {
