@@ -51,7 +51,7 @@ func (s streak) problem(p Problem) Problem {
 }
 
 // failed reports whether the task has ended by itself, and was not meant to.
-func (c *survey) failed(t *api.Task) bool {
+func (c *serviceCheck) failed(t *api.Task) bool {
 	switch t.Status.State {
 	case swarm.TaskStateFailed, swarm.TaskStateRejected:
 		return !orchestrate.Interrupted(t)
@@ -75,7 +75,7 @@ func whyEnded(t *api.Task) string {
 }
 
 // failing reports the slots whose tasks fail, and returns those whose waiting task no error covers.
-func (c *survey) failing() (others []*orchestrate.Slot) {
+func (c *serviceCheck) failing() (others []*orchestrate.Slot) {
 	var crashing, givenUp, draining, blocked streak
 	drained := ""
 	for _, slot := range c.slots {
@@ -125,7 +125,7 @@ func rejectedByNode(slot *orchestrate.Slot) *api.Task {
 	return nil
 }
 
-func (c *survey) blockedByNode(row streak) {
+func (c *serviceCheck) blockedByNode(row streak) {
 	if row.slots > 0 {
 		const title = "cannot start because of a node failure"
 		c.add("/node", row.problem(Problem{
@@ -136,7 +136,7 @@ func (c *survey) blockedByNode(row streak) {
 }
 
 // excused reports whether the slot needs no task: its part of a job is done, or its node is not to have one now.
-func (c *survey) excused(slot *orchestrate.Slot) bool {
+func (c *serviceCheck) excused(slot *orchestrate.Slot) bool {
 	if c.s.IsJob() && slot.Newest().Status.State == swarm.TaskStateComplete {
 		return true
 	}
@@ -149,7 +149,7 @@ func (c *survey) excused(slot *orchestrate.Slot) bool {
 
 // streakOf returns the slot's last failures, unless it has recovered from them. Those from before an update do not
 // count.
-func (c *survey) streakOf(slot *orchestrate.Slot) (row streak) {
+func (c *serviceCheck) streakOf(slot *orchestrate.Slot) (row streak) {
 	var longest time.Duration
 	var running *api.Task
 	tasks := slot.Current(c.view, c.compared)
@@ -194,7 +194,7 @@ func endedLate(t, successor *api.Task) bool {
 }
 
 // uptime returns for how long the task has run.
-func (c *survey) uptime(t *api.Task) time.Duration {
+func (c *serviceCheck) uptime(t *api.Task) time.Duration {
 	switch {
 	case t.StartedAt.IsZero():
 		return 0
@@ -204,7 +204,7 @@ func (c *survey) uptime(t *api.Task) time.Duration {
 	return t.Status.Timestamp.Sub(t.StartedAt)
 }
 
-func (c *survey) crashing(row streak) {
+func (c *serviceCheck) crashing(row streak) {
 	if row.slots == 0 {
 		return
 	}
@@ -223,7 +223,7 @@ func (c *survey) crashing(row streak) {
 	c.add("", p)
 }
 
-func (c *survey) givenUp(row streak) {
+func (c *serviceCheck) givenUp(row streak) {
 	if row.slots > 0 && !c.s.IsJob() { // a job's run fails
 		c.add("/stopped", row.problem(Problem{
 			Severity: Error, Kind: KindCrashing, Remedy: Restart,
@@ -234,7 +234,7 @@ func (c *survey) givenUp(row streak) {
 	}
 }
 
-func (c *survey) stuckDrain(row streak, nodeID string) {
+func (c *serviceCheck) stuckDrain(row streak, nodeID string) {
 	if row.slots > 0 {
 		name := c.view.Node(nodeID).Description.Hostname
 		c.add("", row.problem(Problem{
@@ -247,7 +247,7 @@ func (c *survey) stuckDrain(row streak, nodeID string) {
 }
 
 // adviceFor says what helps against the failure of a task, which may be nil.
-func (c *survey) adviceFor(t *api.Task) string {
+func (c *serviceCheck) adviceFor(t *api.Task) string {
 	logs := "Check the logs for the cause (docker service logs " + c.name + ")."
 	if t == nil {
 		return logs

@@ -23,7 +23,7 @@ const (
 )
 
 // http reports the problems of the service's host names.
-func (c *survey) http() {
+func (c *serviceCheck) http() {
 	settings, compared := labels.HTTPOf(c.s.Spec.Labels), map[string]bool{c.s.ID: true}
 	for _, name := range settings.Names() {
 		if cert := c.view.Certificate(name); cert != nil && cert.UnusedSince.IsZero() {
@@ -50,7 +50,7 @@ func (c *survey) http() {
 	}
 }
 
-func (c *survey) certificate(cert *api.Certificate, tls string) {
+func (c *serviceCheck) certificate(cert *api.Certificate, tls string) {
 	p := Problem{Severity: Error, Kind: KindCertificate, Reason: cert.Error, Since: cert.UpdatedAt,
 		Advice: "Fix the cause. Shoal tries again automatically. To try now, run: netctl http renew " + cert.Name}
 	if strings.HasPrefix(tls, labels.TLSSecret) {
@@ -78,7 +78,7 @@ func (c *survey) certificate(cert *api.Certificate, tls string) {
 }
 
 // certificateWarnings reports the problems that do not depend on the certificate's expiry.
-func (c *survey) certificateWarnings(cert *api.Certificate) {
+func (c *serviceCheck) certificateWarnings(cert *api.Certificate) {
 	if cert.Warning != "" { // a notice, because the clients may trust a root that the managers do not know
 		c.add("/warning/"+cert.Name, Problem{Severity: Notice, Kind: KindCertificate, Since: cert.UpdatedAt,
 			Title: "Clients may reject the certificate of " + cert.Name, Reason: cert.Warning})
@@ -91,7 +91,7 @@ func (c *survey) certificateWarnings(cert *api.Certificate) {
 }
 
 // tlsConflict reports that the TLS setting of another service overrides the service's own setting.
-func (c *survey) tlsConflict(name, own string, other *api.Service) {
+func (c *serviceCheck) tlsConflict(name, own string, other *api.Service) {
 	if theirs := labels.HTTPOf(other.Spec.Labels).TLS; api.PreferredTLS(own, theirs) != own {
 		c.add("/conflict/"+other.ID, Problem{
 			Severity: Error, Kind: KindCertificate, Since: c.s.UpdatedAt,
@@ -102,7 +102,7 @@ func (c *survey) tlsConflict(name, own string, other *api.Service) {
 	}
 }
 
-func (c *survey) notListeningForHTTP(count int, first *api.Task) {
+func (c *serviceCheck) notListeningForHTTP(count int, first *api.Task) {
 	c.add("/listen", Problem{
 		Severity: Error, Kind: KindUnreachable, Since: first.Status.Timestamp, TaskID: first.ID, Remedy: c.undo(first),
 		Title:  c.some(count, "is not listening on its HTTP port", "are not listening on their HTTP port"),

@@ -25,8 +25,8 @@ type View interface {
 	ServicesByHost(name string) []*api.Service
 }
 
-// survey is one look at a service.
-type survey struct {
+// serviceCheck is one look at a service.
+type serviceCheck struct {
 	Findings
 	view     View
 	s        *api.Service
@@ -39,7 +39,7 @@ type survey struct {
 // OfService returns the problems of a service, which has the tasks. It finds one for each cause, however many tasks
 // have it.
 func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Findings {
-	c := &survey{Findings: Findings{now: now}, view: v, s: s, name: s.Spec.Name, tasks: tasks,
+	c := &serviceCheck{Findings: Findings{now: now}, view: v, s: s, name: s.Spec.Name, tasks: tasks,
 		compared: orchestrate.Compare(s)}
 	if s.IsJob() {
 		tasks = slices.DeleteFunc(slices.Clone(tasks), func(t *api.Task) bool {
@@ -61,17 +61,17 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 }
 
 // add adds a problem of the service. key tells it from others of its kind.
-func (c *survey) add(key string, p Problem) {
+func (c *serviceCheck) add(key string, p Problem) {
 	p.ID, p.ServiceID = string(p.Kind)+"/"+c.s.ID+key, c.s.ID
 	c.Problems = append(c.Problems, p)
 }
 
-func (c *survey) outdated(t *api.Task) bool {
+func (c *serviceCheck) outdated(t *api.Task) bool {
 	return t.SpecVersion != c.s.SpecVersion && c.compared.IsDirty(t, c.view.Node(t.NodeID))
 }
 
 // undo returns Rollback if the task has come with an update that is still under way.
-func (c *survey) undo(t *api.Task) Remedy {
+func (c *serviceCheck) undo(t *api.Task) Remedy {
 	st := c.s.UpdateStatus
 	if st != nil && st.State == swarm.UpdateStateUpdating && c.s.PreviousSpec != nil && !c.s.IsJob() && !c.outdated(t) {
 		return Rollback
@@ -80,7 +80,7 @@ func (c *survey) undo(t *api.Task) Remedy {
 }
 
 // update reports an update or rollback that is paused, or an update that has rolled itself back.
-func (c *survey) update() {
+func (c *serviceCheck) update() {
 	st := c.s.UpdateStatus
 	if st == nil || c.s.IsJob() {
 		return
@@ -109,14 +109,14 @@ func (c *survey) update() {
 }
 
 // rolledBack reports whether the leader has rolled the service back. A user's rollback leaves a previous specification.
-func (c *survey) rolledBack() bool {
+func (c *serviceCheck) rolledBack() bool {
 	st := c.s.UpdateStatus
 	return st != nil && c.s.PreviousSpec == nil &&
 		(st.State == swarm.UpdateStateRollbackStarted || st.State == swarm.UpdateStateRollbackCompleted)
 }
 
 // ofFailedUpdate reports whether the task is of the version that has paused an update, or was rolled back.
-func (c *survey) ofFailedUpdate(t *api.Task) bool {
+func (c *serviceCheck) ofFailedUpdate(t *api.Task) bool {
 	if orchestrate.Paused(c.s) {
 		return !c.outdated(t)
 	}
@@ -124,7 +124,7 @@ func (c *survey) ofFailedUpdate(t *api.Task) bool {
 }
 
 // lastFailed returns the task that has failed last among those that fit, nil if none has.
-func (c *survey) lastFailed(fits func(*api.Task) bool) (last *api.Task) {
+func (c *serviceCheck) lastFailed(fits func(*api.Task) bool) (last *api.Task) {
 	for _, t := range c.tasks {
 		if c.failed(t) && fits(t) && (last == nil || t.Status.Timestamp.After(last.Status.Timestamp)) {
 			last = t
@@ -135,7 +135,7 @@ func (c *survey) lastFailed(fits func(*api.Task) bool) (last *api.Task) {
 
 // failedRun reports a job whose last run has failed. With a schedule that lasts until a run completes, so that the
 // problem does not go with the start of each run.
-func (c *survey) failedRun() {
+func (c *serviceCheck) failedRun() {
 	var last *api.JobRun
 	var since time.Time
 	for _, r := range slices.Backward(c.s.Job.Runs) {
@@ -159,9 +159,9 @@ func (c *survey) failedRun() {
 	c.add("/run", p)
 }
 
-func (c *survey) forceCommand() string { return "docker service update --force " + c.name }
+func (c *serviceCheck) forceCommand() string { return "docker service update --force " + c.name }
 
-func (c *survey) scaling() {
+func (c *serviceCheck) scaling() {
 	if c.s.Scaled != nil && c.s.Scaled.Problem != "" {
 		c.add("", Problem{
 			Severity: Error, Kind: KindScaling, Title: c.name + " cannot autoscale because its query fails",
@@ -174,7 +174,7 @@ func (c *survey) scaling() {
 
 // noStandby reports a service that has scaled to zero and has no task at which clients can wait. The leader keeps no
 // history of standby tasks, so their failures cannot be counted.
-func (c *survey) noStandby() {
+func (c *serviceCheck) noStandby() {
 	if !c.s.Asleep() || len(c.Problems) > 0 || slices.ContainsFunc(c.tasks, func(t *api.Task) bool {
 		return t.ShouldRun() && t.Alive() && api.Rank(t.Status.State) >= api.Rank(swarm.TaskStateReady)
 	}) || !c.passed(c.s.UpdatedAt.Add(startTimeout)) {
@@ -190,7 +190,7 @@ func (c *survey) noStandby() {
 }
 
 // some returns the subject of a title about count tasks of the service, with the form of the verb that fits.
-func (c *survey) some(count int, one, many string) string {
+func (c *serviceCheck) some(count int, one, many string) string {
 	switch {
 	case count >= len(c.slots):
 		return c.name + " " + one

@@ -15,7 +15,7 @@ import (
 
 // unplaced reports tasks that the scheduler has refused. Its sentence counts the nodes that each filter rejects; the
 // problem adds what the task asks for.
-func (c *survey) unplaced(q queue) {
+func (c *serviceCheck) unplaced(q queue) {
 	if q.count == 0 || c.awaitsVolume(q) {
 		return
 	}
@@ -46,7 +46,7 @@ const constraintAdvice = "Change the service's constraints, or make a node satis
 	"node update --label-add KEY=VALUE NODE."
 
 // nowhere reports a global service whose constraints exclude every node. It has no task that could say so.
-func (c *survey) nowhere() {
+func (c *serviceCheck) nowhere() {
 	if c.s.Spec.Mode.Global == nil || slices.ContainsFunc(c.tasks, (*api.Task).ShouldRun) {
 		return
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // notListening reports the running tasks that accept no connection on a published port.
-func (c *survey) notListening() {
+func (c *serviceCheck) notListening() {
 	var first *api.Task
 	count := 0
 	for _, slot := range c.slots {
@@ -40,7 +40,7 @@ func (c *survey) notListening() {
 }
 
 // unpublished reports the first port of the service that no node publishes.
-func (c *survey) unpublished() {
+func (c *serviceCheck) unpublished() {
 	if len(c.s.Endpoint.Ports) == 0 {
 		return
 	}
@@ -63,11 +63,11 @@ func (c *survey) unpublished() {
 	}
 }
 
-func (c *survey) runsOn(nodeID string) bool {
+func (c *serviceCheck) runsOn(nodeID string) bool {
 	return slices.ContainsFunc(c.tasks, func(t *api.Task) bool { return t.NodeID == nodeID && runs(t) })
 }
 
-func (c *survey) runsOnlyOn(nodes []*api.Node) bool {
+func (c *serviceCheck) runsOnlyOn(nodes []*api.Node) bool {
 	return !slices.ContainsFunc(c.tasks, func(t *api.Task) bool {
 		return runs(t) && !slices.ContainsFunc(nodes, func(n *api.Node) bool { return n.ID == t.NodeID })
 	})
@@ -91,7 +91,7 @@ func messageOfAll(nodes []*api.Node, service string, p swarm.PortConfig) (messag
 }
 
 // unpublishedProblem does not repeat the node's message. Deployers see the problem, and the message names a process.
-func (c *survey) unpublishedProblem(p swarm.PortConfig, message string) Problem {
+func (c *serviceCheck) unpublishedProblem(p swarm.PortConfig, message string) Problem {
 	problem := Problem{
 		Severity: Error, Kind: KindUnreachable, Since: c.s.UpdatedAt,
 		Title:  fmt.Sprintf("Port %d/%s of %s is not published on any node", p.PublishedPort, p.Protocol, c.name),

@@ -11,7 +11,7 @@ import (
 )
 
 // volumes reports tasks that wait for the node with their volumes, and tasks that have left data on another node.
-func (c *survey) volumes() {
+func (c *serviceCheck) volumes() {
 	if len(api.LocalVolumeMounts(&c.s.Spec.TaskTemplate)) == 0 {
 		return
 	}
@@ -44,7 +44,7 @@ func (c *survey) volumes() {
 }
 
 // leftBehind reports a task that has a new volume instead of its data.
-func (c *survey) leftBehind(t *api.Task, other localvolumes.OtherCopy) {
+func (c *serviceCheck) leftBehind(t *api.Task, other localvolumes.OtherCopy) {
 	p := Problem{
 		Severity: Error, Kind: KindVolume, Since: t.CreatedAt, Reason: other.Note,
 		Title:  c.name + " started on a new volume, and its older data is on " + other.Hostname,
@@ -64,7 +64,7 @@ func (c *survey) leftBehind(t *api.Task, other localvolumes.OtherCopy) {
 	c.add("/older", p)
 }
 
-func (c *survey) switchCommand(t *api.Task, other localvolumes.OtherCopy) string {
+func (c *serviceCheck) switchCommand(t *api.Task, other localvolumes.OtherCopy) string {
 	from := t.NodeID
 	if n := c.view.Node(t.NodeID); n != nil {
 		from = n.Description.Hostname
@@ -73,7 +73,7 @@ func (c *survey) switchCommand(t *api.Task, other localvolumes.OtherCopy) string
 }
 
 // awaitsVolume reports pending tasks that wait for their volumes. It returns false if they wait for something else.
-func (c *survey) awaitsVolume(q queue) bool {
+func (c *serviceCheck) awaitsVolume(q queue) bool {
 	location := localvolumes.Locate(c.view, q.first)
 	if location.Wait == "" {
 		return false

@@ -33,7 +33,7 @@ type queue struct {
 }
 
 // enqueue adds the task if it has waited for longer than timeout.
-func (c *survey) enqueue(q *queue, t *api.Task, since time.Time, timeout time.Duration) {
+func (c *serviceCheck) enqueue(q *queue, t *api.Task, since time.Time, timeout time.Duration) {
 	if !c.passed(since.Add(timeout)) {
 		return
 	}
@@ -44,7 +44,7 @@ func (c *survey) enqueue(q *queue, t *api.Task, since time.Time, timeout time.Du
 
 // waiting reports the tasks that do not get to run. Outside the given slots it reports only those without a node or an
 // address.
-func (c *survey) waiting(slots []*orchestrate.Slot) {
+func (c *serviceCheck) waiting(slots []*orchestrate.Slot) {
 	var node, address, dependency, start queue
 	stopping := map[string]bool{}
 	for _, t := range c.tasks {
@@ -94,7 +94,7 @@ func slotName(t *api.Task) string {
 }
 
 // awaited says which other services the prepared tasks wait for, "" for none.
-func (c *survey) awaited() string {
+func (c *serviceCheck) awaited() string {
 	if !slices.ContainsFunc(c.tasks, func(t *api.Task) bool {
 		return t.DesiredState == swarm.TaskStateReady && t.Alive()
 	}) {
@@ -104,7 +104,7 @@ func (c *survey) awaited() string {
 	return orchestrate.WaitsFor(c.view, c.s)
 }
 
-func (c *survey) noAddress(q queue) {
+func (c *serviceCheck) noAddress(q queue) {
 	if q.count > 0 {
 		c.add("/address", Problem{
 			Severity: Error, Kind: KindWaiting, Since: q.since, Reason: q.first.Status.Err,
@@ -116,7 +116,7 @@ func (c *survey) noAddress(q queue) {
 
 // dependent reports tasks that wait for other services. That is a notice if those exist and are to run: they are
 // starting, or have a problem of their own.
-func (c *survey) dependent(q queue, why string) {
+func (c *serviceCheck) dependent(q queue, why string) {
 	if q.count == 0 {
 		return
 	}
@@ -135,7 +135,7 @@ func (c *survey) dependent(q queue, why string) {
 	c.add("/dependency", p)
 }
 
-func (c *survey) slowStart(q queue) {
+func (c *serviceCheck) slowStart(q queue) {
 	if q.count == 0 {
 		return
 	}

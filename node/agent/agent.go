@@ -284,9 +284,9 @@ func (a *Agent) dropRunner(id string) {
 	a.mu.Unlock()
 }
 
-// Informed reports whether the managers have sent all objects since the daemon started. Until then, Assigned lacks the
+// HasAssignment reports whether the managers have sent all objects since the daemon started. Until then, Assigned lacks the
 // objects that are never stored on disk.
-func (a *Agent) Informed() bool {
+func (a *Agent) HasAssignment() bool {
 	select {
 	case <-a.informed:
 		return true

@@ -104,7 +104,7 @@ func TestCertificatesStayInMemory(t *testing.T) {
 	service, web := webService("3000", "1s")
 	n.assignAll(true, service, web, &api.Certificate{ID: "c1", Name: "shop.test", KeyPair: api.KeyPair{Key: key}})
 	n.untilState("t1", running)
-	if !n.agent.Informed() || n.agent.Assigned().Certificates["c1"] == nil {
+	if !n.agent.HasAssignment() || n.agent.Assigned().Certificates["c1"] == nil {
 		t.Error("the agent does not provide the certificate")
 	}
 	n.halt()
@@ -114,7 +114,7 @@ func TestCertificatesStayInMemory(t *testing.T) {
 		t.Errorf("the file must contain the service and no key: %v: %s", err, text)
 	}
 	n.boot()
-	if n.agent.Informed() || len(n.agent.Assigned().Certificates) > 0 {
+	if n.agent.HasAssignment() || len(n.agent.Assigned().Certificates) > 0 {
 		t.Error("a restarted agent claims to know the certificates")
 	}
 }

@@ -52,7 +52,7 @@ func (s addressSource) Node() addresses.Node {
 	self.Description.Platform = agent.Platform()
 	self.Description.Engine.Labels = w.d.engineLabels(w.d.cfg.Settings().Labels)
 	// Two nodes always lose each other together, so neither is the isolated one.
-	n := addresses.Node{Self: &self, Informed: w.agent.Informed(), Isolated: len(nodes) > 2}
+	n := addresses.Node{Self: &self, HasAssignment: w.agent.HasAssignment(), Isolated: len(nodes) > 2}
 	n.Cluster = w.agent.Assigned().Cluster
 	for _, addrs := range w.Syncer().Self().Addrs {
 		n.Addrs = append(n.Addrs, addrs...)

@@ -48,7 +48,7 @@ func (s *httpSource) HTTPSettings() api.HTTPSettings {
 
 // Certificates implements netsync.HTTPSource.
 func (s *httpSource) Certificates() map[string]*httpproxy.Certificate {
-	if !s.member.agent.Informed() {
+	if !s.member.agent.HasAssignment() {
 		return nil
 	}
 	assigned := s.member.agent.Assigned().Certificates
