@@ -16,7 +16,8 @@ import (
 	"shoal/overlay/netns"
 )
 
-// Listener notices TCP connections that come to a namespace from outside. It keeps the namespace alive until it is closed.
+// Listener notices TCP connections that come to a namespace from outside. It keeps the namespace alive until it is
+// closed.
 //
 // A packet socket receives packets before nftables does, so the Listener applies the task's network policy itself.
 type Listener struct {
@@ -114,8 +115,8 @@ func (l *Listener) Wait(ctx context.Context) error {
 	}
 }
 
-// Attempted reports whether an allowed client has tried to connect since Listen or the last call. It does not wait. It also
-// returns true if the queue has overflowed, because a dropped packet may have come from an allowed client.
+// Attempted reports whether an allowed client has tried to connect since Listen or the last call. It does not wait. It
+// also returns true if the queue has overflowed, because a dropped packet may have come from an allowed client.
 func (l *Listener) Attempted() (bool, error) {
 	// These statistics also count what the full buffer has dropped, and reading them resets them.
 	stats, err := l.conn.GetsockoptTpacketStats(unix.SOL_PACKET, unix.PACKET_STATISTICS)

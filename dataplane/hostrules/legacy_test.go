@@ -63,7 +63,7 @@ COMMIT
 func TestLegacyScriptOrder(t *testing.T) {
 	got := legacyScript(ruleset.Change{Table: ruleset.Table{Name: "ip filter", Legacy: true},
 		Delete: []ruleset.RuleRef{{Chain: "FORWARD", ID: 1}, {Chain: "FORWARD", ID: 7}},
-		Call:   []ruleset.Place{{Chain: "FORWARD", Before: 3}, {Chain: "FORWARD"}}})
+		Call:   []ruleset.Position{{Chain: "FORWARD", Before: 3}, {Chain: "FORWARD"}}})
 	want := `*filter
 -A FORWARD -j SHOAL-FORWARD
 -D FORWARD 7

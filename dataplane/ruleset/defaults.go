@@ -8,7 +8,7 @@ import "slices"
 
 // defaults returns the places at which defaults begin that may drop the packet on its way from a base chain. links are
 // Shoal's.
-func defaults(chains []Chain, base Chain, p Packet, links []string) (found []Place) {
+func defaults(chains []Chain, base Chain, p Packet, links []string) (found []Position) {
 	s := &search{index: newIndex(chains), links: links, properties: map[chainID]*properties{}}
 	for _, at := range s.steps(base, p) {
 		if s.isDefault(at) {
@@ -64,8 +64,8 @@ func (s *search) calls(from Chain, target string) (n int) {
 }
 
 // begin returns where the default at the index begins: before the rules that only log what it drops.
-func (s *search) begin(c Chain, index int) Place {
-	at := Place{Chain: c.Name}
+func (s *search) begin(c Chain, index int) Position {
+	at := Position{Chain: c.Name}
 	if index < len(c.Rules) {
 		at.Before = c.Rules[index].ID
 	}

@@ -10,8 +10,8 @@ import (
 // that the table denies or allows by itself.
 const OwnChain = "SHOAL-FORWARD"
 
-// Place is a place in a chain: before the rule with the ID, or at the end if that is 0.
-type Place struct {
+// Position is a place in a chain: before the rule with the ID, or at the end if that is 0.
+type Position struct {
 	Chain  string
 	Before uint64
 }
@@ -29,7 +29,7 @@ type Change struct {
 	Write bool
 	Own   []Rule
 	// Call lists the places that need a jump to OwnChain, and Delete the jumps that stand elsewhere.
-	Call   []Place
+	Call   []Position
 	Delete []RuleRef
 	// Remove is set if OwnChain must go, after its callers.
 	Remove bool
@@ -53,7 +53,7 @@ func (c Change) String() string {
 // Tables that only their owner can change stay as they are.
 func Plan(chains []Chain, links []string) (changes []Change) {
 	others, called := separate(chains)
-	wanted := map[Table][]Place{}
+	wanted := map[Table][]Position{}
 	for _, base := range bases(others, Forward) {
 		if base.Table.Own || base.Table.Locked {
 			continue
@@ -76,7 +76,7 @@ func Plan(chains []Chain, links []string) (changes []Change) {
 }
 
 // planTable compares the places of the jumps in one table, and the rules of OwnChain.
-func planTable(chains []Chain, t Table, wanted []Place, called []caller, own []Rule) (Change, bool) {
+func planTable(chains []Chain, t Table, wanted []Position, called []caller, own []Rule) (Change, bool) {
 	c := Change{Table: t}
 	at := slices.IndexFunc(chains, func(c Chain) bool { return c.Table == t && c.Name == OwnChain })
 	for _, have := range called {
@@ -108,7 +108,7 @@ func sameText(a, b []Rule) bool {
 // caller is a jump to OwnChain.
 type caller struct {
 	rule RuleRef
-	at   Place
+	at   Position
 }
 
 // separate returns the chains without Shoal's rules, and these rules by table.
@@ -126,13 +126,13 @@ func separate(chains []Chain) (others []Chain, called map[Table][]caller) {
 				continue
 			}
 			for _, p := range pending {
-				called[c.Table] = append(called[c.Table], caller{p, Place{Chain: c.Name, Before: r.ID}})
+				called[c.Table] = append(called[c.Table], caller{p, Position{Chain: c.Name, Before: r.ID}})
 			}
 			pending = nil
 			rest = append(rest, r)
 		}
 		for _, p := range pending {
-			called[c.Table] = append(called[c.Table], caller{p, Place{Chain: c.Name}})
+			called[c.Table] = append(called[c.Table], caller{p, Position{Chain: c.Name}})
 		}
 		c.Rules = rest
 		others = append(others, c)

@@ -24,7 +24,7 @@ type fakeNode struct {
 func newFakeNode() *fakeNode {
 	self := &api.Node{}
 	self.ID, self.Spec.Labels = "n1", map[string]string{"edge": "1"}
-	return &fakeNode{node: Node{Self: self, Informed: true}, state: floating.Backup}
+	return &fakeNode{node: Node{Self: self, HasAssignment: true}, state: floating.Backup}
 }
 
 func (*fakeNode) Addresses() []*api.Address { return nil }
@@ -53,7 +53,7 @@ func TestPlan(t *testing.T) {
 	}{
 		"target of a move": {change: func(*Node) {}, preferred: true},
 		"other node":       {change: func(n *Node) { n.Self.ID = "n2" }},
-		"saved move":       {change: func(n *Node) { n.Informed = false }},
+		"saved move":       {change: func(n *Node) { n.HasAssignment = false }},
 		"paused": {
 			change: func(n *Node) { n.Self.Spec.Availability = swarm.NodeAvailabilityPause }, preferred: true,
 		},

@@ -26,8 +26,8 @@ type Node struct {
 	Rank int
 	// Isolated is set if the cluster has several other nodes, and gossip reaches none of them.
 	Isolated bool
-	// Informed is set once the managers have sent their state. A move in the saved state may have ended long ago.
-	Informed bool
+	// HasAssignment is set once the managers have sent their state. A move in the saved state may have ended long ago.
+	HasAssignment bool
 }
 
 // Plan returns the elections in which the node takes part, and the part of its report on each address that does not
@@ -56,7 +56,7 @@ func Plan(addresses []*api.Address, n Node, meshErr error) (elections []floating
 		report = append(report, api.AddressStatus{ID: a.ID, State: api.AddressProbing, Degraded: degraded})
 		elections = append(elections, floating.Config{
 			ID: a.ID, VRID: a.Spec.VRID, Addrs: a.Spec.Addrs, Rank: n.Rank, Degraded: degraded != "",
-			Preferred: a.Move.NodeID == n.Self.ID && n.Informed && degraded == "",
+			Preferred: a.Move.NodeID == n.Self.ID && n.HasAssignment && degraded == "",
 			Owned:     owned, Tag: tagOf(n.Cluster), AcceptUntagged: n.Cluster.AgreedVersion().Nodes < tagVersion,
 		})
 	}

@@ -141,7 +141,7 @@ type Agent struct {
 	applied        *appliedRevision
 	starts         startLimiter
 	outputs        sync.Mutex    // held by boundOutputs
-	informed       chan struct{} // closed by markInformed: the first full assignment of this run has arrived
+	informed       chan struct{} // closed by markHasAssignment: the first full assignment of this run has arrived
 	markInformed   func()
 }
 
@@ -168,8 +168,8 @@ func New(cfg Config) (*Agent, error) {
 	return a, nil
 }
 
-// Run works until ctx ends, then waits for its task runners. It leaves running tasks alone. Apply may be called once Run
-// has closed started.
+// Run works until ctx ends, then waits for its task runners. It leaves running tasks alone. Apply may be called once
+// Run has closed started.
 func (a *Agent) Run(ctx context.Context, started chan<- struct{}) {
 	a.mu.Lock()
 	a.ctx = ctx
@@ -212,8 +212,8 @@ func (a *Agent) Apply(m api.Assignment) error {
 	return nil
 }
 
-// syncRunners starts a task runner for every new task, and hands every task runner the newest version of its task, or nil if
-// the task is no longer assigned. It is called with mu held.
+// syncRunners starts a task runner for every new task, and hands every task runner the newest version of its task, or
+// nil if the task is no longer assigned. It is called with mu held.
 func (a *Agent) syncRunners() {
 	var local map[string]*api.Task
 	if a.cfg.Standalone != nil {
@@ -284,8 +284,8 @@ func (a *Agent) dropRunner(id string) {
 	a.mu.Unlock()
 }
 
-// HasAssignment reports whether the managers have sent all objects since the daemon started. Until then, Assigned lacks the
-// objects that are never stored on disk.
+// HasAssignment reports whether the managers have sent all objects since the daemon started. Until then, Assigned lacks
+// the objects that are never stored on disk.
 func (a *Agent) HasAssignment() bool {
 	select {
 	case <-a.informed:

@@ -209,9 +209,9 @@ func (a *Agent) save() error {
 	return durable.Write(filepath.Join(a.cfg.Dir, assignedFile), raw)
 }
 
-// removeUnassigned starts a task runner for every task directory whose task is no longer assigned, and the task runner removes
-// what is left of the task. It runs only after a full assignment: before that the agent cannot tell which tasks are
-// still wanted.
+// removeUnassigned starts a task runner for every task directory whose task is no longer assigned, and the task runner
+// removes what is left of the task. It runs only after a full assignment: before that the agent cannot tell which tasks
+// are still wanted.
 func (a *Agent) removeUnassigned() {
 	entries, err := os.ReadDir(filepath.Join(a.cfg.Dir, "tasks"))
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 )
 
 // Containers is the runtime for all containers of users and services. Only through it they are started, signalled,
-// stopped and removed: by the task runners of their tasks, and by the API for people. So each event is published once and in
-// Docker's order, and nobody learns of an exit before its event.
+// stopped and removed: by the task runners of their tasks, and by the API for people. So each event is published once
+// and in Docker's order, and nobody learns of an exit before its event.
 type Containers struct {
 	runtime.Runtime
 	emit func(action events.Action, id string, attributes map[string]string)

@@ -32,7 +32,9 @@ func (a *Agent) ensureImage(ctx context.Context, t *api.Task, auth string) (runt
 }
 
 // makeContainer mounts the container's volumes and creates it.
-func (w *taskRunner) makeContainer(ctx context.Context, t *api.Task, image runtime.Image, spec runtime.Container) error {
+func (w *taskRunner) makeContainer(
+	ctx context.Context, t *api.Task, image runtime.Image, spec runtime.Container,
+) error {
 	err := w.a.awaitPredecessor(ctx, t)
 	if err != nil {
 		return err

@@ -126,7 +126,9 @@ func (h *health) addResult(c *healthCheck, r container.HealthcheckResult) {
 
 // runHealthChecks runs the health check until ctx ends or the task of a service is unhealthy, and sends every change of
 // the health to changed.
-func (w *taskRunner) runHealthChecks(ctx context.Context, c *healthCheck, h health, changed chan<- container.HealthStatus) {
+func (w *taskRunner) runHealthChecks(
+	ctx context.Context, c *healthCheck, h health, changed chan<- container.HealthStatus,
+) {
 	for {
 		if wait.Sleep(ctx, h.pause(c, time.Now())) != nil {
 			return
@@ -157,7 +159,9 @@ func (w *taskRunner) runHealthChecks(ctx context.Context, c *healthCheck, h heal
 
 // runHealthCheck runs the health check once. known is false if the runtime does not answer or the container is
 // paused, because this says nothing about the task.
-func (w *taskRunner) runHealthCheck(ctx context.Context, c *healthCheck) (answer container.HealthcheckResult, known bool) {
+func (w *taskRunner) runHealthCheck(
+	ctx context.Context, c *healthCheck,
+) (answer container.HealthcheckResult, known bool) {
 	answer.Start = time.Now()
 	bounded, cancel := context.WithTimeout(ctx, checkStartTimeout+c.Timeout)
 	defer cancel()

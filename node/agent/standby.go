@@ -40,7 +40,8 @@ func (w *taskRunner) takeClients(ctx context.Context, t *api.Task) error {
 // standBy tells the managers of the task's first client. It returns then, or when the task no longer stands by.
 func (w *taskRunner) standBy(ctx context.Context) {
 	over := func() bool { t, _ := w.current(); return t == nil || !t.StandsBy() }
-	err := w.interruptibleBy(ctx, over, func(ctx context.Context) error { return w.a.cfg.Activator.AwaitCall(ctx, w.id) })
+	err := w.interruptibleBy(ctx, over,
+		func(ctx context.Context) error { return w.a.cfg.Activator.AwaitCall(ctx, w.id) })
 	switch {
 	case ctx.Err() != nil || over():
 	case err != nil:

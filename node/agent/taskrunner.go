@@ -22,8 +22,8 @@ import (
 	"shoal/node/runtime"
 )
 
-// taskRunner moves one task through its states, in a goroutine of its own. The agent hands in new versions of the task with
-// set. mu guards the fields that others read or change too: task, lastTask, local, health and warning.
+// taskRunner moves one task through its states, in a goroutine of its own. The agent hands in new versions of the task
+// with set. mu guards the fields that others read or change too: task, lastTask, local, health and warning.
 type taskRunner struct {
 	a  *Agent
 	id string
@@ -98,8 +98,8 @@ func newRunner(a *Agent, id string, t *api.Task) *taskRunner {
 	return w
 }
 
-// set hands the task runner a new version of its task. It reports whether the managers have just taken over a local task, so
-// that they need its status.
+// set hands the task runner a new version of its task. It reports whether the managers have just taken over a local
+// task, so that they need its status.
 func (w *taskRunner) set(t *api.Task) (assignedNow bool) {
 	w.mu.Lock()
 	if assignedNow = w.task.IsLocal() && t != nil && !t.IsLocal(); assignedNow {

@@ -11,8 +11,8 @@ import (
 	"shoal/node/membership"
 )
 
-// Daemon is the part of the node that runs containers and networks. It runs one agent at a time: the agent of a MemberAgent,
-// or a standalone agent while there is no MemberAgent.
+// Daemon is the part of the node that runs containers and networks. It runs one agent at a time: the agent of a
+// MemberAgent, or a standalone agent while there is no MemberAgent.
 type Daemon interface {
 	// Describe returns the node's report for the managers, without addresses and certificate information.
 	Describe() api.NodeReport

@@ -2,8 +2,9 @@
 // lost quorum, snapshots, autolock, certificate renewal, role changes and address changes. It owns the stored
 // membership state, the node's certificate, the session with the leader and, on a manager, the lifetime of the manager.
 //
-// The package never runs containers or configures the kernel. It asks the [Daemon] to start and remove the [MemberAgent]
-// that does. Package membership has a different job: it uses gossip to track the other nodes and their endpoints.
+// The package never runs containers or configures the kernel. It asks the [Daemon] to start and remove the
+// [MemberAgent] that does. Package membership has a different job: it uses gossip to track the other nodes and their
+// endpoints.
 //
 // Only one change of the membership runs at a time: the change sets Node.busy, and other requests fail with [ErrBusy].
 // Node.mu is taken before member.mu, and neither is held during a call to the Daemon or the MemberAgent.

@@ -30,7 +30,8 @@ import (
 	"shoal/overlay/selftest"
 )
 
-// member implements cluster.MemberAgent: a member's agent and network, with the kernel drivers and sockets that they use.
+// member implements cluster.MemberAgent: a member's agent and network, with the kernel drivers and sockets that they
+// use.
 type member struct {
 	*membership.Membership
 	d      *Daemon

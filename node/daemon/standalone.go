@@ -114,7 +114,8 @@ func (d *Daemon) ResumeStandalone() {
 	}
 }
 
-// stopStandalone ends the agent and the syncer that run alone. Containers and networks go on. The caller holds switching.
+// stopStandalone ends the agent and the syncer that run alone. Containers and networks go on. The caller holds
+// switching.
 func (d *Daemon) stopStandalone() {
 	if r := d.running.Load(); r != nil && r.stop != nil {
 		d.running.Store(nil)
@@ -145,8 +146,8 @@ func (d *Daemon) SyncNetwork(ctx context.Context) error {
 	return nil
 }
 
-// startStandalone starts an agent and a syncer without a cluster. suspended is set if the node belongs to a cluster in which
-// it takes no part now.
+// startStandalone starts an agent and a syncer without a cluster. suspended is set if the node belongs to a cluster in
+// which it takes no part now.
 func (d *Daemon) startStandalone(suspended bool) (*running, error) {
 	self := d.self()
 	self.ID = d.cfg.Hostname // for the views

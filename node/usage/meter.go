@@ -103,7 +103,8 @@ func (m *meter) point() Point {
 	return p
 }
 
-// listen notes whether the task has had a client since the last sample. Before the listener is there, it may have had one.
+// listen notes whether the task has had a client since the last sample. Before the listener is there, it may have had
+// one.
 func (m *meter) listen(now time.Time, machine Machine, taskID string, connected bool) error {
 	if m.listener == nil {
 		listener, err := machine.Listen(taskID)

@@ -17,8 +17,8 @@ import (
 // browsersMax bounds the cookies that are valid. One more ends the oldest.
 const browsersMax = 32
 
-// Personal is the Authenticator of one person's page on loopback. Other users of the machine reach that too, so a browser needs
-// a token once, and gets a cookie for it.
+// Personal is the Authenticator of one person's page on loopback. Other users of the machine reach that too, so a
+// browser needs a token once, and gets a cookie for it.
 //
 // A browser sends a host's cookies to all its ports: to another user's server, or to a task with a published port. So
 // the page has a host of its own, a random name below localhost that no other server learns.

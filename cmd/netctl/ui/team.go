@@ -36,7 +36,8 @@ type TeamOptions struct {
 	UserHeader, Tokens string
 }
 
-// Team is the Authenticator of a page behind a proxy that signs people in. Each request has the rights of one person's token.
+// Team is the Authenticator of a page behind a proxy that signs people in. Each request has the rights of one person's
+// token.
 type Team struct {
 	// Listener takes only clients with a certificate.
 	Listener net.Listener

@@ -30,9 +30,9 @@ type Total struct{ Value, Margin int64 }
 
 // Change applies the rules to a specification and returns the error of the first violation, nil if there is none.
 //
-// A violation does not count if one of the stored specifications has it as well, for the same values. Rules get stricter
-// from version to version, and what was accepted once must neither block other changes nor have to be given up for
-// them. A new object has no stored specification.
+// A violation does not count if one of the stored specifications has it as well, for the same values. Rules get
+// stricter from version to version, and what was accepted once must neither block other changes nor have to be given up
+// for them. A new object has no stored specification.
 func Change[T any](rules func(*Violations, T), next T, stored ...T) error {
 	var found, known Violations
 	if rules(&found, next); len(found) == 0 {

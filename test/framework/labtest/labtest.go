@@ -28,8 +28,8 @@ import (
 // emulated is the factor by which a machine emulated by QEMU is slower.
 const emulated = 15
 
-// TimeoutFactor returns the factor for every deadline of a test: SHOAL_LAB_PATIENCE, otherwise 1, or more on an emulated
-// machine.
+// TimeoutFactor returns the factor for every deadline of a test: SHOAL_LAB_PATIENCE, otherwise 1, or more on an
+// emulated machine.
 func TimeoutFactor() float64 {
 	if factor, err := strconv.ParseFloat(os.Getenv("SHOAL_LAB_PATIENCE"), 64); err == nil && factor > 0 {
 		return factor
@@ -263,8 +263,8 @@ func vxlan() error {
 // spare is the time that a test may need after its last wait, to report it and to remove its lab.
 const spare = 30 * time.Second
 
-// End returns when a wait that begins now and may take d, multiplied by TimeoutFactor, has to end. That is before the limit
-// of go test, which would end the test without the reason for the wait.
+// End returns when a wait that begins now and may take d, multiplied by TimeoutFactor, has to end. That is before the
+// limit of go test, which would end the test without the reason for the wait.
 func End(t testing.TB, d time.Duration) time.Time {
 	end := time.Now().Add(Within(d))
 	if test, is := t.(interface{ Deadline() (time.Time, bool) }); is {
