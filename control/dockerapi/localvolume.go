@@ -10,13 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/localvolumes"
 	"shoal/control/store"
+	"shoal/internal/fanout"
 )
 
 // NodeVolumes accesses the local volumes of any node. *volumemove.Mover implements it and documents the methods.
@@ -85,19 +84,18 @@ func (a *API) listCopies(w http.ResponseWriter, r *http.Request, _ map[string]st
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), sizesTimeout)
-	defer cancel()
-	var requests errgroup.Group
-	requests.SetLimit(sizesAtOnce)
-	byNode := make([][]api.VolumeCopy, len(nodeIDs))
-	for i, id := range nodeIDs {
-		byNode[i] = localvolumes.CopiesOn(v, id)
-		if wire.Bool(r, "size") && len(byNode[i]) > 0 && !orchestrate.Down(v.Node(id)) {
-			requests.Go(func() error { return a.addSizes(ctx, byNode[i]) })
+	var byNode, reachable [][]api.VolumeCopy
+	for _, id := range nodeIDs {
+		copies := localvolumes.CopiesOn(v, id)
+		byNode = append(byNode, copies)
+		if len(copies) > 0 && !orchestrate.Down(v.Node(id)) {
+			reachable = append(reachable, copies)
 		}
 	}
-	if err := requests.Wait(); err != nil {
-		return err
+	if wire.Bool(r, "size") && len(reachable) > 0 {
+		if err := a.addSizes(r.Context(), reachable); err != nil {
+			return err
+		}
 	}
 	copies := append([]api.VolumeCopy{}, slices.Concat(byNode...)...)
 	slices.SortFunc(copies, func(a, b api.VolumeCopy) int {
@@ -125,18 +123,28 @@ func nodesWithCopies(v *store.View, ref string) (ids []string, err error) {
 	return slices.Compact(ids), nil
 }
 
-// addSizes completes the copies of one node. A node that does not respond must not fail the list.
-func (a *API) addSizes(ctx context.Context, copies []api.VolumeCopy) error {
+// addSizes completes the copies of each node. A node that does not respond must not fail the list.
+func (a *API) addSizes(ctx context.Context, byNode [][]api.VolumeCopy) error {
 	nodes, err := a.nodeVolumes()
 	if err != nil {
 		return err
 	}
-	sizes, err := nodes.Sizes(ctx, copies[0].NodeID)
-	for i := range copies {
-		if size, known := sizes[copies[i].Name]; known {
-			copies[i].Size = size
-		} else if err != nil {
-			copies[i].Message = cmp.Or(copies[i].Message, "the node did not report the size")
+	ctx, cancel := context.WithTimeout(ctx, sizesTimeout)
+	defer cancel()
+	responses, failures := fanout.Query(ctx, byNode, fanout.Limits{Concurrent: sizesAtOnce},
+		func(ctx context.Context, copies []api.VolumeCopy) (map[string]int64, error) {
+			return nodes.Sizes(ctx, copies[0].NodeID)
+		})
+	for _, r := range responses {
+		for i, c := range r.Node {
+			if size, known := r.Value[c.Name]; known {
+				r.Node[i].Size = size
+			}
+		}
+	}
+	for _, f := range failures {
+		for i, c := range f.Node {
+			f.Node[i].Message = cmp.Or(c.Message, "the node did not report the size")
 		}
 	}
 	return nil

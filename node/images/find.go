@@ -15,9 +15,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-	"golang.org/x/sync/errgroup"
 
 	"shoal/control/api"
+	"shoal/internal/fanout"
 	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
@@ -96,26 +96,23 @@ func find(ctx context.Context, cluster Cluster, peers []Peer, name string) []off
 func askAll(ctx context.Context, cluster Cluster, peers []Peer, name string, found func(int)) []offer {
 	var mu sync.Mutex
 	var offers []offer
-	var asked errgroup.Group
-	asked.SetLimit(askedAtOnce)
-	for _, p := range peers {
-		if ctx.Err() != nil {
-			break
+	// A node that fails is not a source. The offers are in the order of their arrival, so the fastest node is first.
+	fanout.Query(ctx, peers, fanout.Limits{Concurrent: askedAtOnce}, func(ctx context.Context, p Peer) (offer, error) {
+		if err := ctx.Err(); err != nil {
+			return offer{}, err
 		}
-		asked.Go(func() error {
-			o, err := ask(ctx, cluster, p, name)
-			if err != nil {
-				return nil // such a node is no source
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if offers = append(offers, o); found != nil {
-				found(len(offers))
-			}
-			return nil
-		})
-	}
-	_ = asked.Wait() // no function returns an error
+		o, err := ask(ctx, cluster, p, name)
+		if err != nil {
+			return o, err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		offers = append(offers, o)
+		if found != nil {
+			found(len(offers))
+		}
+		return o, nil
+	})
 	return offers
 }
 

@@ -10,11 +10,11 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"sync"
 	"time"
 
 	"shoal/control/api"
 	"shoal/dataplane/trace"
+	"shoal/internal/fanout"
 )
 
 // Peers queries other nodes. node/peer implements it.
@@ -130,28 +130,21 @@ func ask[T any](
 	path string,
 	query url.Values,
 ) (map[string]T, map[string]error) {
-	answers, errs := map[string]T{}, map[string]error{}
-	var mu sync.Mutex
-	var done sync.WaitGroup
-	for _, id := range nodes[:min(len(nodes), peersAtOnce)] {
-		done.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, peerTimeout)
-			defer cancel()
-			var out T
-			err := p.Get(ctx, id, path, forwardedQuery(query), &out)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil && ctx.Err() != nil {
-				err = lateError{err}
-			}
-			if err != nil {
-				errs[id] = err
-				return
-			}
-			answers[id] = out
+	responses, failures := fanout.Query(ctx, nodes[:min(len(nodes), peersAtOnce)], fanout.Limits{Timeout: peerTimeout},
+		func(ctx context.Context, id string) (out T, err error) {
+			err = p.Get(ctx, id, path, forwardedQuery(query), &out)
+			return out, err
 		})
+	answers, errs := map[string]T{}, map[string]error{}
+	for _, r := range responses {
+		answers[r.Node] = r.Value
 	}
-	done.Wait()
+	for _, f := range failures {
+		errs[f.Node] = f.Err
+		if f.TimedOut {
+			errs[f.Node] = lateError{f.Err}
+		}
+	}
 	for _, id := range nodes[min(len(nodes), peersAtOnce):] {
 		errs[id] = api.Errorf(api.Unavailable, "node %s was skipped: a request queries at most %d nodes", shortID(id),
 			peersAtOnce)

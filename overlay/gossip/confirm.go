@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 
+	"shoal/internal/fanout"
 	"shoal/overlay/endpoint"
 )
 
@@ -59,21 +59,11 @@ func (g *Gossip) unconfirmed(confirmed map[string]bool) []string {
 
 // askApplied asks the nodes concurrently and returns those that have applied r.
 func (g *Gossip) askApplied(ctx context.Context, ids []string, r endpoint.Record) (done []string) {
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, confirmsMax)
-	for _, id := range ids {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			if g.askAppliedOne(ctx, id, r) == nil {
-				mu.Lock()
-				done = append(done, id)
-				mu.Unlock()
-			}
-		})
+	responses, _ := fanout.Query(ctx, ids, fanout.Limits{Concurrent: confirmsMax}, // Confirm repeats failed requests
+		func(ctx context.Context, id string) (struct{}, error) { return struct{}{}, g.askAppliedOne(ctx, id, r) })
+	for _, response := range responses {
+		done = append(done, response.Node)
 	}
-	wg.Wait()
 	return done
 }
 

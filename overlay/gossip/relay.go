@@ -11,8 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
-
+	"shoal/internal/fanout"
 	"shoal/overlay/endpoint"
 )
 
@@ -141,20 +140,18 @@ func (g *Gossip) answerRelay(w io.Writer, peer string, body []byte) error {
 	req.Owner = peer
 	own := g.awaitAsked(req, true)
 	group = slices.DeleteFunc(group, func(id string) bool { return id == g.cfg.NodeID })
-	ctx, cancel := context.WithTimeout(g.ctx, g.pace.StreamTimeout/2)
-	defer cancel()
-	reached := make([]appliedPosition, len(group))
-	var asking errgroup.Group
-	for i, id := range group {
-		asking.Go(func() (err error) {
-			reached[i], err = g.askReached(ctx, id, peer, req.At)
-			return err
+	responses, failures := fanout.Query(g.ctx, group, fanout.Limits{Timeout: g.pace.StreamTimeout / 2},
+		func(ctx context.Context, id string) (appliedPosition, error) {
+			return g.askReached(ctx, id, peer, req.At)
 		})
-	}
-	if asking.Wait() != nil {
+	if len(failures) > 0 {
 		return writeFrame(w, kindReached, nil)
 	}
-	return writeFrame(w, kindReached, lowest(append(reached, own)).encode())
+	reached := []appliedPosition{own}
+	for _, r := range responses {
+		reached = append(reached, r.Value)
+	}
+	return writeFrame(w, kindReached, lowest(reached).encode())
 }
 
 // lowest returns the position that all have reached.
