@@ -110,8 +110,8 @@ func (x *execs) end(e *execution, code int, now time.Time) {
 	}
 }
 
-// startTimeout is how long a client that has begun a program may ask for something before the program runs.
-const startTimeout = 10 * time.Second
+// execWaitTimeout is how long a client that has begun a program may ask for something before the program runs.
+const execWaitTimeout = 10 * time.Second
 
 // started returns the program as soon as it runs, nil if nobody has begun it, or if it could not be started.
 func (x *execs) started(ctx context.Context, e *execution) runtime.Program {
@@ -119,7 +119,7 @@ func (x *execs) started(ctx context.Context, e *execution) runtime.Program {
 	begun := e.begun
 	x.mu.Unlock()
 	if begun {
-		ctx, cancel := context.WithTimeout(ctx, startTimeout)
+		ctx, cancel := context.WithTimeout(ctx, execWaitTimeout)
 		defer cancel()
 		select {
 		case <-e.startDone:
