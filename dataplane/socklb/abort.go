@@ -9,63 +9,63 @@ import (
 	"shoal/dataplane/sockdiag"
 )
 
-// connectTime is how long a program may take from connect(2) until it learns that it is connected. A connection that
-// was aborted meanwhile would look like a failed attempt.
-const connectTime = time.Second
+// connectGracePeriod is the time that an application may need after connect(2) to learn that it is connected. An abort
+// during that time would look like a failed connection attempt.
+const connectGracePeriod = time.Second
 
-// endStale ends the flows that ops made stale. A connected datagram socket gets another backend, and a connection is
-// aborted. Connections that their program has not used yet are left for connectTime.
-func (d *Driver) endStale(h *hooks, cookie uint64, desired lb.Desired, ops []lb.Op) error {
-	stale, changed := lb.Stale(desired, ops)
+// endStaleFlows ends the flows whose backends ops has removed. It moves connected UDP sockets to another backend, and
+// aborts TCP connections. Connections that the application has not used yet are aborted after connectGracePeriod.
+func (d *Driver) endStaleFlows(h *hooks, cookie uint64, desired lb.Desired, ops []lb.Op) error {
+	isStale, changed := lb.Stale(desired, ops)
 	if len(changed) == 0 {
 		return nil
 	}
-	doomed, err := h.connections(cookie, stale)
-	if err != nil || len(doomed) == 0 {
+	stale, err := h.staleFlows(cookie, isStale)
+	if err != nil || len(stale) == 0 {
 		return err
 	}
-	if err := moveDatagrams(desired.Namespace, doomed); err != nil {
+	if err := reconnectUDP(desired.Namespace, stale); err != nil {
 		return err
 	}
 	fresh := 0
 	err = sockdiag.Abort(desired.Namespace, func(s sockdiag.Socket) bool {
-		is := doomed[s.Cookie].Server == s.Peer
-		if is && s.Fresh {
+		matches := stale[s.Cookie].Server == s.Peer
+		if matches && s.Fresh {
 			fresh++
 		}
-		return is && !s.Fresh
+		return matches && !s.Fresh
 	})
 	if err != nil || fresh == 0 {
 		return err
 	}
 	d.background.Go(func() {
-		time.Sleep(connectTime)
+		time.Sleep(connectGracePeriod)
 		// The namespace may be gone by now, and its sockets with it.
-		_ = sockdiag.Abort(desired.Namespace, func(s sockdiag.Socket) bool { return doomed[s.Cookie].Server == s.Peer })
+		_ = sockdiag.Abort(desired.Namespace, func(s sockdiag.Socket) bool { return stale[s.Cookie].Server == s.Peer })
 	})
 	return nil
 }
 
-// moveDatagrams connects the datagram sockets among the doomed ones to their frontend again, so that the hooks choose
-// another backend. If there is none, their peer is the frontend until there is. It takes those out of doomed for which
-// that worked.
-func moveDatagrams(namespace string, doomed map[uint64]lb.Flow) error {
-	if !hasDatagrams(doomed) {
+// reconnectUDP connects the stale UDP sockets to their frontend again, so that the hooks select another backend. If
+// there is no backend, a socket stays connected to the frontend until there is one. reconnectUDP deletes the
+// reconnected sockets from stale.
+func reconnectUDP(namespace string, stale map[uint64]lb.Flow) error {
+	if !hasUDP(stale) {
 		return nil
 	}
 	done, err := sockdiag.Reconnect(namespace, func(s sockdiag.Socket) (netip.AddrPort, bool) {
-		f, ok := doomed[s.Cookie]
+		f, ok := stale[s.Cookie]
 		return f.Dest, ok && (s.Peer == f.Server || s.Peer == f.Dest)
 	})
 	for cookie, ok := range done {
 		if ok {
-			delete(doomed, cookie)
+			delete(stale, cookie)
 		}
 	}
 	return err
 }
 
-func hasDatagrams(flows map[uint64]lb.Flow) bool {
+func hasUDP(flows map[uint64]lb.Flow) bool {
 	for _, f := range flows {
 		if f.Protocol == lb.UDP {
 			return true
@@ -74,12 +74,12 @@ func hasDatagrams(flows map[uint64]lb.Flow) bool {
 	return false
 }
 
-// connections returns the flows of the sockets of a namespace that came by a frontend and are stale, by cookie.
-func (h *hooks) connections(netns uint64, stale func(lb.Flow) bool) (map[uint64]lb.Flow, error) {
+// staleFlows returns the stale flows of a namespace, by socket cookie.
+func (h *hooks) staleFlows(netns uint64, isStale func(lb.Flow) bool) (map[uint64]lb.Flow, error) {
 	out := map[uint64]lb.Flow{}
-	all, err := h.connectionsNow()
+	all, err := h.scanConnections()
 	for _, c := range all {
-		if flow := toFlow(c.flow); c.flow.Netns == netns && stale(flow) {
+		if flow := toFlow(c.flow); c.flow.Netns == netns && isStale(flow) {
 			out[c.socket] = flow
 		}
 	}
@@ -89,10 +89,10 @@ func (h *hooks) connections(netns uint64, stale func(lb.Flow) bool) (map[uint64]
 	return out, nil
 }
 
-func toFlow(f programFlow) lb.Flow {
+func toFlow(f bpfFlow) lb.Flow {
 	return lb.Flow{Protocol: lb.ProtocolOf(uint8(f.Protocol)), Dest: toAddrPort(f.Dest), Server: toAddrPort(f.Backend)}
 }
 
-func toAddrPort(a programAddress) netip.AddrPort {
+func toAddrPort(a bpfAddress) netip.AddrPort {
 	return netip.AddrPortFrom(fromIP(a.Ip), swapPort(a.Port))
 }

@@ -31,9 +31,9 @@ func many(ns string, services int) lb.Desired {
 	return d
 }
 
-// TestLabChange makes changes one after the other without reading the kernel. The table must then be as if it had been
-// read, and so must the nftables table that answers pings.
-func TestLabChange(t *testing.T) {
+// After a series of changes that do not read the kernel, the service table and the nftables table must be the same as
+// after a full Apply.
+func TestLabIncrementalApplyMatchesFullApply(t *testing.T) {
 	need.Feature(t, "socket-hooks", Probe(t.Context()))
 	ns := filepath.Join(t.TempDir(), "ns")
 	if err := netns.Create(ns); err != nil {
@@ -57,7 +57,7 @@ func TestLabChange(t *testing.T) {
 		if ops := lb.Plan(want, have); err != nil || len(ops) > 0 {
 			t.Fatalf("change %d leaves %v, %v", i, ops, err)
 		}
-		requireOthers(t, desired)
+		requireNFTElements(t, desired)
 	}
 	desired.Services = all[:8]
 	if _, err := d.Apply(t.Context(), desired, lb.Incremental); err != nil {
@@ -67,17 +67,17 @@ func TestLabChange(t *testing.T) {
 	if n, err := d.Apply(ctx, desired); err != nil || n > 0 {
 		t.Errorf("read again: %d objects, %v", n, err)
 	}
-	if own, others := asApplied(d, desired); !own || !others {
-		t.Errorf("after a change the hooks' table is right: %t, and what does not pass them: %t", own, others)
+	if bpf, nft := asApplied(d, desired); !bpf || !nft {
+		t.Errorf("after a change the hooks' table is right: %t, and what does not pass them: %t", bpf, nft)
 	}
 }
 
 // requireOthers fails the test unless the nftables table has the set elements of the desired state.
-func requireOthers(t *testing.T, desired lb.Desired) {
+func requireNFTElements(t *testing.T, desired lb.Desired) {
 	t.Helper()
 	want := netfilter.Table{Layout: netfilter.Layout{Table: Table}}
 	if len(desired.Services) > 0 {
-		want.Layout, want.Elements = othersLayout(trackingOf(desired), false), othersElements(desired, hasSCTP())
+		want.Layout, want.Elements = nftLayout(conntrackNeedsOf(desired), false), nftElements(desired, hasSCTP())
 	}
 	c, err := netfilter.Open(desired.Namespace)
 	if err != nil {
@@ -107,7 +107,7 @@ func TestLabPingAndSCTPFollowBackends(t *testing.T) {
 			if _, err := d.Apply(t.Context(), desired, lb.Incremental); err != nil {
 				t.Fatal(err)
 			}
-			requireOthers(t, desired)
+			requireNFTElements(t, desired)
 		}
 	}
 	apply(nil)

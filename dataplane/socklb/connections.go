@@ -6,56 +6,56 @@ import (
 	"shoal/overlay/bpffs"
 )
 
-// connection is an entry of the map of connections, by the cookie of its socket.
+// connection is an entry of the eBPF map connections. Its key is the socket cookie.
 type connection struct {
 	socket uint64
-	flow   programFlow
+	flow   bpfFlow
 }
 
-// sharedRead lets callers share one look at the connections, which takes as long for one namespace as for all. The zero
-// value is ready.
-type sharedRead struct {
+// sharedScan lets concurrent callers share one scan of the map connections, because a scan for one namespace takes as
+// long as a scan for all namespaces. The zero value is ready to use.
+type sharedScan struct {
 	mu   sync.Mutex
-	next *look         // the one that has not begun yet, nil if nobody waits for it
-	last chan struct{} // closed when the look before the next one has ended
+	next *scan         // the scan that has not started yet, or nil if no caller is waiting
+	last chan struct{} // closed when the most recently created scan has ended
 }
 
-type look struct {
+type scan struct {
 	done  chan struct{}
 	found []connection
 	err   error
 }
 
-// connectionsNow returns the connections of all namespaces, as a look found them that began after the call.
-func (h *hooks) connectionsNow() ([]connection, error) {
-	return h.shared.get(func() (found []connection, err error) {
-		err = bpffs.ReadAll(h.programs.Connections, func(socket uint64, f programFlow) {
+// scanConnections returns the connections of all namespaces, from a scan that started after the call.
+func (h *hooks) scanConnections() ([]connection, error) {
+	return h.scans.get(func() (found []connection, err error) {
+		err = bpffs.ReadAll(h.objects.Connections, func(socket uint64, f bpfFlow) {
 			found = append(found, connection{socket, f})
 		})
 		return found, err
 	})
 }
 
-// get returns what read returned in a call that began after this one.
-func (s *sharedRead) get(read func() ([]connection, error)) ([]connection, error) {
+// get returns the result of a call of read that started after get was called.
+func (s *sharedScan) get(read func() ([]connection, error)) ([]connection, error) {
 	s.mu.Lock()
-	l := s.next
-	if l != nil {
+	pending := s.next
+	if pending != nil {
 		s.mu.Unlock()
-		<-l.done
-		return l.found, l.err
+		<-pending.done
+		return pending.found, pending.err
 	}
-	l = &look{done: make(chan struct{})}
-	before := s.last
-	s.next, s.last = l, l.done
+	pending = &scan{done: make(chan struct{})}
+	previous := s.last
+	s.next, s.last = pending, pending.done
 	s.mu.Unlock()
-	defer close(l.done)
-	if before != nil {
-		<-before
+	defer close(pending.done)
+	if previous != nil {
+		<-previous
 	}
 	s.mu.Lock()
-	s.next = nil // whoever comes from now on needs a later look
+	s.next = nil // later callers need a later scan
 	s.mu.Unlock()
-	l.found, l.err = read()
-	return l.found, l.err
+	pending.found, pending.err = read()
+	return pending.found, pending.err
 }

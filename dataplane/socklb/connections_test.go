@@ -6,11 +6,11 @@ import (
 	"testing/synctest"
 )
 
-// TestSharedRead lets many callers ask while a look is under way: they share the next one, because a connection may
-// have been opened since the present one began.
-func TestSharedRead(t *testing.T) {
+// Callers that arrive during a scan must share the next scan, because a connection may have been opened since the
+// current scan started.
+func TestCallersShareTheNextScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s sharedRead
+		var s sharedScan
 		var callers sync.WaitGroup
 		looks, goOn := 0, make(chan struct{})
 		ask := func(want int) {

@@ -12,10 +12,11 @@ import (
 	"shoal/overlay/bpffs"
 )
 
-// FlowCounts implements lb.FlowCounter. It reads one entry for each open connection and for each server that a
-// namespace has used, and asks each namespace with open connections for their traffic. Datagram sockets that are not
-// connected count as flows, but not as open. Of flows that do not go to a frontend, it counts TCP connections only.
-// Traffic is counted from the first call on, until there was none for meterIdle.
+// FlowCounts implements lb.FlowCounter. It reads one map entry for each open connection and for each backend that a
+// namespace has used. It also queries the traffic of open connections in each namespace that has any.
+//
+// Unconnected UDP sockets count as flows, but not as open flows. Of the flows to other destinations than a frontend,
+// only TCP connections are counted. Traffic is counted from the first call until there has been no call for meterIdle.
 func (d *Driver) FlowCounts() ([]lb.FlowCount, error) {
 	d.mu.Lock()
 	h := d.hooks
@@ -25,7 +26,7 @@ func (d *Driver) FlowCounts() ([]lb.FlowCount, error) {
 	}
 	d.meter.mu.Lock()
 	defer d.meter.mu.Unlock()
-	c := counter{flows: map[programFlow]*lb.FlowCount{}, open: map[uint64]map[uint64]stream{}}
+	c := counter{flows: map[bpfFlow]*lb.FlowCount{}, open: map[uint64]map[uint64]stream{}}
 	err := d.meter.start(h)
 	if err == nil {
 		err = c.read(h)
@@ -36,7 +37,7 @@ func (d *Driver) FlowCounts() ([]lb.FlowCount, error) {
 	if err != nil {
 		return nil, fmt.Errorf("count connections to frontends: %w", err)
 	}
-	d.meter.addOld(c)
+	d.meter.addUntracked(c)
 	out := make([]lb.FlowCount, 0, len(c.flows))
 	for f, count := range c.flows {
 		if path, exists := c.namespaces[f.Netns]; exists {
@@ -47,21 +48,21 @@ func (d *Driver) FlowCounts() ([]lb.FlowCount, error) {
 	return out, nil
 }
 
-// counter adds up what became of the addresses that programs gave to the kernel.
+// counter sums up the counters of each flow.
 type counter struct {
-	flows      map[programFlow]*lb.FlowCount
-	open       map[uint64]map[uint64]stream // by the cookies of their namespace and their socket
-	namespaces map[uint64]string            // paths
+	flows      map[bpfFlow]*lb.FlowCount
+	open       map[uint64]map[uint64]stream // by namespace cookie and socket cookie
+	namespaces map[uint64]string            // paths by cookie
 }
 
 // stream is an open TCP connection.
 type stream struct {
-	flow           programFlow
-	old            bool // the program account does not follow it, since it was opened before
+	flow           bpfFlow
+	untracked      bool // it was opened before the program account was attached
 	sent, received sockdiag.Traffic
 }
 
-func (c *counter) of(f programFlow) *lb.FlowCount {
+func (c *counter) of(f bpfFlow) *lb.FlowCount {
 	if c.flows[f] == nil {
 		c.flows[f] = &lb.FlowCount{Flow: toFlow(f)}
 	}
@@ -75,27 +76,27 @@ func (c *counter) setOpen(socket uint64, s stream) {
 	c.open[s.flow.Netns][socket] = s
 }
 
-// read reads what the programs have written. The order matters: a connection that ends meanwhile may be missing, but is
-// never counted twice.
+// read reads the eBPF maps. The order ensures that a connection that ends in the meantime may be missed, but is never
+// counted twice.
 func (c *counter) read(h *hooks) error {
 	c.namespaces = map[uint64]string{}
 	return errors.Join(
-		bpffs.ReadAll(h.programs.Ended, func(f programFlow, t programTraffic) {
+		bpffs.ReadAll(h.objects.Ended, func(f bpfFlow, t bpfTraffic) {
 			c.add(f, sockdiag.Traffic{Packets: t.PacketsSent, Bytes: t.BytesSent},
 				sockdiag.Traffic{Packets: t.PacketsReceived, Bytes: t.BytesReceived})
 		}),
-		bpffs.ReadAll(h.programs.Opened, func(f programFlow, total uint64) { c.of(f).Total = total }),
-		bpffs.ReadAll(h.programs.Failed, func(f programFlow, failed uint64) { c.of(f).Failed = failed }),
-		bpffs.ReadAll(h.programs.Connections, func(socket uint64, f programFlow) {
+		bpffs.ReadAll(h.objects.Opened, func(f bpfFlow, total uint64) { c.of(f).Total = total }),
+		bpffs.ReadAll(h.objects.Failed, func(f bpfFlow, failed uint64) { c.of(f).Failed = failed }),
+		bpffs.ReadAll(h.objects.Connections, func(socket uint64, f bpfFlow) {
 			if f.Protocol != unix.IPPROTO_UDP {
-				c.setOpen(socket, stream{flow: f, old: true})
+				c.setOpen(socket, stream{flow: f, untracked: true})
 			}
-			if f.Number != 0 || f.Protocol != unix.IPPROTO_UDP { // a datagram socket may have no backend
+			if f.BackendId != 0 || f.Protocol != unix.IPPROTO_UDP { // a UDP socket may have no backend
 				c.of(f).Open++
 			}
 		}),
-		bpffs.ReadAll(h.programs.Streams, func(socket uint64, f programFlow) { c.setOpen(socket, stream{flow: f}) }),
-		bpffs.ReadAll(h.programs.Paths, func(cookie uint64, p programPath) { c.namespaces[cookie] = p.String() }))
+		bpffs.ReadAll(h.objects.Streams, func(socket uint64, f bpfFlow) { c.setOpen(socket, stream{flow: f}) }),
+		bpffs.ReadAll(h.objects.Paths, func(cookie uint64, p bpfNetnsPath) { c.namespaces[cookie] = p.String() }))
 }
 
 // readOpen reads the traffic of open connections.
@@ -106,7 +107,7 @@ func (c *counter) readOpen() error {
 			continue
 		}
 		connections, err := sockdiag.Connected(path, unix.IPPROTO_TCP)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // or else the task has just ended
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // the task may just have ended
 			return err
 		}
 		for _, socket := range connections {
@@ -120,16 +121,16 @@ func (c *counter) readOpen() error {
 	return nil
 }
 
-// Sizes of headers of TCP, with the timestamps that each packet has, in bytes.
+// The size of the IP and TCP headers, including the timestamp option, in bytes.
 const (
-	headers4 = 20 + 20 + 12
-	headers6 = 40 + 20 + 12
+	headerBytes4 = 20 + 20 + 12
+	headerBytes6 = 40 + 20 + 12
 )
 
-func (c *counter) add(f programFlow, sent, received sockdiag.Traffic) {
-	count, headers := c.of(f), uint64(headers6)
+func (c *counter) add(f bpfFlow, sent, received sockdiag.Traffic) {
+	count, headers := c.of(f), uint64(headerBytes6)
 	if count.Server.Addr().Is4() {
-		headers = headers4
+		headers = headerBytes4
 	}
 	count.Sent.Packets += sent.Packets
 	count.Sent.Bytes += sent.Bytes + sent.Packets*headers

@@ -12,7 +12,20 @@
 // running. Each driver instance has separate programs and maps that handle only its namespaces, so several nodes can
 // share a machine.
 //
-// When a backend is removed, its connections are aborted and its connected datagram sockets move to another backend.
+// When a backend is removed, its connections are aborted and its connected UDP sockets move to another backend.
+//
+// # Where to start
+//
+//	socklb.c     the hooks, the maps, and backend selection
+//	driver.go    [Driver.Apply], which reconciles one namespace
+//	entries.go   converts services to the entries of a service table, and back
+//	table.go     reads and writes the service table of a namespace
+//	state.go     caches what was applied, so that most calls need not read the kernel
+//	abort.go     ends the connections to removed backends
+//	hooks.go     loads and attaches the programs, and replaces those of the previous process
+//	layouts.go   upgrades from a version with other maps
+//	nftables.go  pings, SCTP, and the rules that disable connection tracking
+//	count.go     flow and traffic counters, with meter.go
 package socklb
 
 import (
@@ -27,28 +40,30 @@ import (
 	"shoal/dataplane/netfilter"
 )
 
-// Driver is an lb.Driver on socket hooks. Its methods may be called concurrently. Calls for the same namespace are
-// serialised.
+// Driver is an lb.Driver that uses cgroup socket hooks. It is safe for concurrent use. Calls for the same namespace are
+// serialized.
 type Driver struct {
 	dir    string
 	layout string
 	locks  netfilter.Locks
 
 	mu      sync.Mutex
-	hooks   *hooks             // nil until the first call
-	applied map[string]applied // by namespace
+	hooks   *hooks                    // nil until the first call
+	states  map[string]namespaceState // by namespace
 	meter   meter
-	closed  closed
-	last    lastChange
+	sweeper sweeper
+	changes changeCache
 
-	// background runs the second attempts to abort new connections, and the removals of tables.
+	// background runs the delayed aborts of new connections, and the removals of service tables.
 	background sync.WaitGroup
 	// removing serializes the removals, each of which blocks a thread.
 	removing sync.Mutex
 }
 
-// New returns a driver that keeps its programs in a file system at dir, which it mounts when it is first used.
-func New(dir string) *Driver { return &Driver{dir: dir, layout: layout, applied: map[string]applied{}} }
+// New returns a driver that pins its programs and maps in dir. It mounts a BPF file system there on first use.
+func New(dir string) *Driver {
+	return &Driver{dir: dir, layout: layout, states: map[string]namespaceState{}}
+}
 
 // Name is the driver's name.
 const Name = "ebpf"
@@ -56,15 +71,14 @@ const Name = "ebpf"
 // Name is "ebpf".
 func (d *Driver) Name() string { return Name }
 
-// Tables returns the map that has the tables of all namespaces, and the maps of nftables for what does not pass the
-// hooks.
+// Tables returns the names of the eBPF map of service tables, and of the nftables objects for pings and SCTP.
 func (d *Driver) Tables() lb.Tables {
-	const table, others = "bpf tables", "inet " + Table + " " + othersMap
+	const table, backends = "bpf tables", "inet " + Table + " " + backendMap
 	return lb.Tables{OnePort: [2]string{table, table}, EveryPort: [2]string{table, table},
-		Ping: "inet " + Table + " ping", PingNeedsBackend: true, Others: [2]string{others + "4", others + "6"}}
+		Ping: "inet " + Table + " ping", PingNeedsBackend: true, Others: [2]string{backends + "4", backends + "6"}}
 }
 
-// Traits says that the hooks see sockets, and no packets.
+// Traits reports that the driver balances sockets, not packets.
 func (d *Driver) Traits() lb.Traits { return lb.Traits{SocketsOnly: true} }
 
 // Supports returns nil for rr, wrr, sh and mh, and an error with the reason for all others.
@@ -79,7 +93,7 @@ func (d *Driver) Supports(a lb.Algorithm) error {
 	return fmt.Errorf("ebpf does not support the unknown algorithm %q", a)
 }
 
-// Read returns what the namespace balances.
+// Read returns the services in the namespace's service table.
 func (d *Driver) Read(_ context.Context, namespace string) (lb.Desired, error) {
 	defer d.locks.Lock(namespace)()
 	h, err := d.open()
@@ -91,93 +105,93 @@ func (d *Driver) Read(_ context.Context, namespace string) (lb.Desired, error) {
 		return lb.Desired{}, err
 	}
 	defer t.close()
-	if t.kernel == nil {
+	if t.bpfMap == nil {
 		return lb.Desired{Namespace: namespace}, nil
 	}
 	have, _ := t.decode()
 	return have, nil
 }
 
-// Apply makes the namespace balance the desired state and returns how many objects changed. It ends the flows to
-// servers that are no longer backends of their frontend, and keeps those to draining ones.
+// Apply reconciles the namespace with the desired state, and returns how many objects changed. It ends the flows to
+// removed backends, and keeps the flows to draining backends.
 func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Option) (int, error) {
 	defer d.locks.Lock(desired.Namespace)()
 	if !desired.FromSockets && len(desired.Services) > 0 {
 		return 0, fmt.Errorf("configure load balancing in namespace %q: eBPF socket hooks cannot balance forwarded "+
 			"traffic", desired.Namespace)
 	}
-	compare := !slices.Contains(options, lb.Incremental)
+	verify := !slices.Contains(options, lb.Incremental)
 	h, err := d.open()
-	if err == nil && compare {
-		err = d.closed.sweep(h, time.Now()) // the next call goes on without
+	if err == nil && verify {
+		err = d.sweeper.sweep(h, time.Now()) // a failed sweep is not retried by the next call
 	}
 	if err != nil {
 		return 0, err
 	}
 	removed := 0
 	if len(desired.Services) == 0 {
-		// The next driver needs connection tracking, so the table that switches it off goes before the hooks.
-		if removed, _, err = applyOthers(ctx, desired, tracking{}); err != nil {
+		// The next driver needs connection tracking, so remove the notrack rules before the service table.
+		if removed, _, err = applyNFT(ctx, desired, conntrackNeeds{}); err != nil {
 			return removed, err
 		}
 	}
-	a, changed, err := d.applyOwn(ctx, h, desired, options)
+	state, changed, err := d.applyBPF(ctx, h, desired, options)
 	changed = max(changed, removed)
 	if err != nil {
 		return changed, fmt.Errorf("configure socket load balancing in namespace %q: %w", desired.Namespace, err)
 	}
-	defer func() { d.remember(a) }()
-	if a.others.hasLayout(desired) {
+	defer func() { d.cacheState(state) }()
+	if state.nft.hasLayout(desired) {
 		// The update fails if another process has changed the table. The table is then read and repaired below.
-		err := a.others.update(&d.last, desired, slices.Contains(options, lb.KeepFlows))
-		if err == nil && (!compare || a.others.isCurrent(desired)) {
+		err := state.nft.update(&d.changes, desired, slices.Contains(options, lb.KeepFlows))
+		if err == nil && (!verify || state.nft.isCurrent(desired)) {
 			return changed, nil
 		}
 	}
-	a.others = others{}
-	others, err := a.others.apply(ctx, desired)
-	return max(changed, others), err
+	state.nft = nftState{}
+	nftChanged, err := state.nft.apply(ctx, desired)
+	return max(changed, nftChanged), err
 }
 
 // update writes the set elements of the services that have changed, without reading the table. Most changes of
 // backends change no element, and then update does not access nftables.
-func (o *others) update(last *lastChange, desired lb.Desired, keepFlows bool) error {
+func (n *nftState) update(changes *changeCache, desired lb.Desired, keepFlows bool) error {
 	if len(desired.Services) == 0 { // the table does not exist
 		return nil
 	}
-	c, err := last.between(o.balances, desired)
+	c, err := changes.between(n.applied, desired)
 	if err != nil {
 		return err
 	}
-	if err := writeOthersChange(desired.Namespace, c.Change, o.tracking.sctp); err != nil {
+	if err := writeNFTChange(desired.Namespace, c.Change, n.tracking.sctp); err != nil {
 		return err
 	}
-	o.balances = desired
-	if o.tracking.sctp && !keepFlows && removesBackend(c.Ops) {
-		return forgetOthers(desired)
+	n.applied = desired
+	if n.tracking.sctp && !keepFlows && removesBackend(c.Ops) {
+		return deleteStaleNFTFlows(desired)
 	}
 	return nil
 }
 
-// apply makes nftables balance what does not pass the hooks, and nothing else.
-func (o *others) apply(ctx context.Context, desired lb.Desired) (int, error) {
+// apply reads the nftables table and reconciles it with the desired state.
+func (n *nftState) apply(ctx context.Context, desired lb.Desired) (int, error) {
 	generation, err := netfilter.Generation(desired.Namespace)
 	if err != nil {
 		return 0, err
 	}
-	needs := trackingOf(desired)
-	changed, final, err := applyOthers(ctx, desired, needs)
+	needs := conntrackNeedsOf(desired)
+	changed, settled, err := applyNFT(ctx, desired, needs)
 	if err != nil {
 		return changed, err
 	}
-	*o = others{done: true, balances: desired, tracking: needs}
-	if final && changed == 0 {
-		o.generation = generation
+	*n = nftState{done: true, applied: desired, tracking: needs}
+	if settled && changed == 0 {
+		n.generation = generation
 	}
 	return changed, nil
 }
 
-// check returns an error for the first service that the hooks do not balance.
+// check returns an error for the first service that the driver does not support.
 func (d *Driver) check(desired lb.Desired) error {
 	for _, s := range desired.Services {
 		if err := d.Supports(s.Algorithm); err != nil {
@@ -190,33 +204,35 @@ func (d *Driver) check(desired lb.Desired) error {
 	return nil
 }
 
-// applyOwn makes the hooks balance the desired state in the namespace, and returns how they then do. After an
-// error the next call reads the namespace.
-func (d *Driver) applyOwn(ctx context.Context, h *hooks, desired lb.Desired, options []lb.Option) (
-	applied, int, error) {
-	a, attached, err := d.recall(h, desired.Namespace, !slices.Contains(options, lb.Incremental))
+// applyBPF reconciles the namespace's service table, and returns the namespace's new state. After an error the state is
+// not cached, so the next call reads the table.
+func (d *Driver) applyBPF(ctx context.Context, h *hooks, desired lb.Desired, options []lb.Option) (
+	namespaceState, int, error) {
+	state, attached, err := d.takeState(h, desired.Namespace, !slices.Contains(options, lb.Incremental))
 	if err != nil {
-		return applied{}, attached, err
+		return namespaceState{}, attached, err
 	}
-	read := a.isRead()
-	changed, err := d.follow(ctx, &a, desired, slices.Contains(options, lb.KeepFlows))
-	if err == nil && read {
-		err = h.takeOver(a.cookie)
+	wasRead := state.justRead()
+	changed, err := d.writeChanges(ctx, &state, desired, slices.Contains(options, lb.KeepFlows))
+	if err == nil && wasRead {
+		err = h.takeOver(state.cookie)
 	}
 	if err != nil {
-		a.close()
-		return applied{}, attached + changed, err
+		state.close()
+		return namespaceState{}, attached + changed, err
 	}
-	return a, attached + changed, nil
+	return state, attached + changed, nil
 }
 
-// follow writes the difference to the desired state, and ends the flows that it made stale unless keepFlows is set.
-func (d *Driver) follow(ctx context.Context, a *applied, desired lb.Desired, keepFlows bool) (changed int, err error) {
-	between := d.last.between
-	if a.isRead() { // no other namespace has the same lists
+// writeChanges writes the difference between state and desired. Unless keepFlows is set, it then ends the flows to
+// removed backends.
+func (d *Driver) writeChanges(ctx context.Context, state *namespaceState, desired lb.Desired, keepFlows bool) (
+	int, error) {
+	between := d.changes.between
+	if state.justRead() { // the lists were just decoded, so the cache cannot contain them
 		between = compare
 	}
-	c, err := between(a.balances, desired)
+	c, err := between(state.applied, desired)
 	if err == nil {
 		err = d.check(c.After)
 	}
@@ -226,38 +242,39 @@ func (d *Driver) follow(ctx context.Context, a *applied, desired lb.Desired, kee
 	if err != nil {
 		return 0, err
 	}
-	a.balances = desired
+	state.applied = desired
 	ops := c.Ops
-	if len(ops) == 0 && a.intact {
-		if !a.isRead() {
+	if len(ops) == 0 && state.intact {
+		if !state.justRead() {
 			return 0, nil
 		}
-		// Whoever wrote the table may have ended before its old flows did, to any frontend.
+		// The process that wrote the table may have exited before it ended the stale flows, so check all frontends.
 		ops = nil
 		for _, s := range desired.Services {
 			ops = append(ops, lb.Op{Kind: lb.AddService, Service: lb.Service{Frontend: s.Frontend}})
 		}
-		return 0, d.endStale(a.hooks, a.cookie, desired, ops)
+		return 0, d.endStaleFlows(state.hooks, state.cookie, desired, ops)
 	}
-	if a.isRead() {
+	if state.justRead() {
 		lb.ReportDrift(ctx, ops...)
 	}
-	err = errFull
-	if a.intact {
-		err = a.write(c.update())
+	err = errFull // a damaged table is replaced like a full table
+	if state.intact {
+		err = state.write(c.update())
 	} else {
 		lb.ReportDrift(ctx, "replace the eBPF map of the socket load balancer, which was modified externally")
 	}
 	if errors.Is(err, errFull) {
-		err = a.replace(desired)
+		err = state.replace(desired)
 	}
-	if a.intact = true; err != nil || keepFlows {
+	state.intact = true
+	if err != nil || keepFlows {
 		return len(ops), err
 	}
-	return max(len(ops), 1), d.endStale(a.hooks, a.cookie, desired, ops)
+	return max(len(ops), 1), d.endStaleFlows(state.hooks, state.cookie, desired, ops)
 }
 
-// open mounts the file system and loads the programs, once.
+// open mounts the BPF file system and loads the programs, once.
 func (d *Driver) open() (*hooks, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -272,15 +289,15 @@ func (d *Driver) open() (*hooks, error) {
 	return h, nil
 }
 
-// Close releases what the process holds. The programs go on.
+// Close releases the file descriptors. The programs keep running.
 func (d *Driver) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.background.Wait()
-	for _, a := range d.applied {
-		a.close()
+	for _, state := range d.states {
+		state.close()
 	}
-	clear(d.applied)
+	clear(d.states)
 	if d.hooks == nil {
 		return nil
 	}

@@ -10,25 +10,10 @@ import (
 	"shoal/dataplane/lb"
 )
 
-// These are the kinds of entries, as enum kind in socklb.c.
-const (
-	kindFrontend = iota
-	kindSlot
-	kindBackend
-	kindKept
-	kindMasquerade
-)
-
-// These are the flags of entries. The programs read the first one only.
-const (
-	flagDraining   = 1
-	flagMasquerade = 2
-)
-
-// algorithms has the number of each algorithm. Those that choose by the client have the bit that BY_CLIENT is in
-// socklb.c.
+// algorithms contains the value of service_entry.algorithm for each supported algorithm.
 var algorithms = map[lb.Algorithm]uint8{
-	lb.RoundRobin: 1, lb.WeightedRoundRobin: 2, lb.SourceHash: 1 | 1<<7, lb.Maglev: 2 | 1<<7,
+	lb.RoundRobin: 1, lb.WeightedRoundRobin: 2,
+	lb.SourceHash: 1 | algorithmFlagHash, lb.Maglev: 2 | algorithmFlagHash,
 }
 
 func algorithmOf(number uint8) lb.Algorithm {
@@ -40,11 +25,11 @@ func algorithmOf(number uint8) lb.Algorithm {
 	return ""
 }
 
-// entries is the table of a namespace, or a part of it.
-type entries map[programKey]programEntry
+// entries is the content of a service table, or a part of it.
+type entries map[bpfServiceKey]bpfServiceEntry
 
-// numberMask leaves room for other numbers above those of backends.
-const numberMask = 1<<31 - 1
+// backendIDMask limits backend IDs to 31 bits. Higher IDs are reserved.
+const backendIDMask = 1<<31 - 1
 
 func toIP(a netip.Addr) (ip [4]uint32) {
 	b := a.As16()
@@ -67,61 +52,60 @@ func swapPort(p uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, p))
 }
 
-func frontendKey(f lb.Frontend) programKey {
-	return programKey{Ip: toIP(f.Addr), Port: swapPort(f.Port), Protocol: f.Protocol.Number()}
+func frontendKey(f lb.Frontend) bpfServiceKey {
+	return bpfServiceKey{Ip: toIP(f.Addr), Port: swapPort(f.Port), Protocol: f.Protocol.Number()}
 }
 
-func frontendOf(k programKey) lb.Frontend {
+func frontendOf(k bpfServiceKey) lb.Frontend {
 	return lb.Frontend{Addr: fromIP(k.Ip), Port: swapPort(k.Port), Protocol: lb.ProtocolOf(k.Protocol)}
 }
 
-// encodeService returns the entries of a canonical service. A service of SCTP has only what is needed to read it back,
-// because the programs never look for it.
+// encodeService returns the entries of a normalized service.
 func encodeService(s lb.Service) entries {
 	key := frontendKey(s.Frontend)
-	at := func(kind uint8, number uint32) programKey {
+	keyFor := func(kind uint8, id uint32) bpfServiceKey {
 		k := key
-		k.Kind, k.Number = kind, number
+		k.Kind, k.Id = kind, id
 		return k
 	}
 	out := entries{}
-	backends := map[netip.AddrPort]programEntry{}
+	backends := map[netip.AddrPort]bpfServiceEntry{}
 	taken := map[uint32]bool{0: true}
 	for _, b := range s.Backends {
 		e := encodeBackend(b, taken)
 		backends[netip.AddrPortFrom(b.Addr, b.Port)] = e
-		out[at(kindBackend, e.Number)] = e
+		out[keyFor(entryKindBackend, e.Number)] = e
 	}
 	slots := s.Slots()
 	for i, b := range slots {
-		out[at(kindSlot, uint32(i))] = backends[netip.AddrPortFrom(b.Addr, b.Port)]
+		out[keyFor(entryKindSlot, uint32(i))] = backends[netip.AddrPortFrom(b.Addr, b.Port)]
 	}
-	frontend := programEntry{Algorithm: algorithms[s.Algorithm], Count: uint32(len(slots)),
+	frontend := bpfServiceEntry{Algorithm: algorithms[s.Algorithm], Count: uint32(len(slots)),
 		Number: uint32(s.Sticky / time.Second)}
 	if s.Masquerade {
-		frontend.Flags = flagMasquerade
+		frontend.Flags = entryFlagMasquerade
 	}
 	out[key] = frontend
 	if s.Sticky > 0 {
-		out[at(kindKept, 0)] = programEntry{}
+		out[keyFor(entryKindAffinity, 0)] = bpfServiceEntry{}
 	}
 	return out
 }
 
-// encodeBackend returns the entry of a backend. Its number is a hash of its address, or the next that is not taken, so
-// it mostly stays the same while others come and go.
-func encodeBackend(b lb.Backend, taken map[uint32]bool) programEntry {
+// encodeBackend returns the entry of a backend. The backend's ID is a hash of its address, or the next free ID after a
+// collision. It therefore rarely changes when other backends are added or removed.
+func encodeBackend(b lb.Backend, taken map[uint32]bool) bpfServiceEntry {
 	h := fnv.New32a()
 	h.Write(binary.BigEndian.AppendUint16(b.Addr.AsSlice(), b.Port))
-	number := h.Sum32() & numberMask
-	for taken[number] {
-		number = (number + 1) & numberMask
+	id := h.Sum32() & backendIDMask
+	for taken[id] {
+		id = (id + 1) & backendIDMask
 	}
-	taken[number] = true
-	at := programAddress{Ip: toIP(b.Addr), Port: swapPort(b.Port)}
-	e := programEntry{Backend: at, Count: b.Weight, Number: number}
+	taken[id] = true
+	addr := bpfAddress{Ip: toIP(b.Addr), Port: swapPort(b.Port)}
+	e := bpfServiceEntry{Backend: addr, Count: b.Weight, Number: id}
 	if b.Draining {
-		e.Flags = flagDraining
+		e.Flags = entryFlagDraining
 	}
 	return e
 }
@@ -130,12 +114,12 @@ func encodeMasquerade(from []netip.Prefix) entries {
 	out := entries{}
 	for _, p := range from {
 		bits := p.Bits() + 128 - p.Addr().BitLen()
-		out[programKey{Ip: toIP(p.Addr()), Kind: kindMasquerade, Number: uint32(bits)}] = programEntry{}
+		out[bpfServiceKey{Ip: toIP(p.Addr()), Kind: entryKindMasquerade, Id: uint32(bits)}] = bpfServiceEntry{}
 	}
 	return out
 }
 
-// encode returns the whole table of a canonical desired state.
+// encode returns all entries of a normalized desired state.
 func encode(d lb.Desired) entries {
 	out := encodeMasquerade(d.MasqueradeFrom)
 	for _, s := range d.Services {
@@ -144,26 +128,25 @@ func encode(d lb.Desired) entries {
 	return out
 }
 
-// decode returns the desired state from which the table was made. intact is false if some entry is not as encode writes
-// it.
+// decode is the inverse of encode. intact is false if any entry differs from what encode would write.
 func (e entries) decode(namespace string) (d lb.Desired, intact bool) {
 	services := map[lb.Frontend]*lb.Service{}
 	for k, v := range e {
-		if k.Kind == kindFrontend {
+		if k.Kind == entryKindFrontend {
 			f := frontendOf(k)
 			services[f] = &lb.Service{Frontend: f, Algorithm: algorithmOf(v.Algorithm),
-				Masquerade: v.Flags&flagMasquerade != 0, Sticky: time.Duration(v.Number) * time.Second}
+				Masquerade: v.Flags&entryFlagMasquerade != 0, Sticky: time.Duration(v.Number) * time.Second}
 		}
 	}
 	d = lb.Desired{Namespace: namespace}
 	for k, v := range e {
 		switch k.Kind {
-		case kindMasquerade:
+		case entryKindMasquerade:
 			d.MasqueradeFrom = append(d.MasqueradeFrom, prefixOf(k))
-		case kindBackend:
+		case entryKindBackend:
 			if s := services[frontendOf(k)]; s != nil {
 				s.Backends = append(s.Backends, lb.Backend{Addr: fromIP(v.Backend.Ip), Port: swapPort(v.Backend.Port),
-					Weight: v.Count, Draining: v.Flags&flagDraining != 0})
+					Weight: v.Count, Draining: v.Flags&entryFlagDraining != 0})
 			}
 		}
 	}
@@ -177,13 +160,13 @@ func (e entries) decode(namespace string) (d lb.Desired, intact bool) {
 	return d, maps.EqualFunc(encode(d), e, sameEntry)
 }
 
-func prefixOf(k programKey) netip.Prefix {
+func prefixOf(k bpfServiceKey) netip.Prefix {
 	addr := fromIP(k.Ip)
-	return netip.PrefixFrom(addr, int(k.Number)-128+addr.BitLen())
+	return netip.PrefixFrom(addr, int(k.Id)-128+addr.BitLen())
 }
 
-// sameEntry compares entries without what the programs write.
-func sameEntry(a, b programEntry) bool {
+// sameEntry compares entries without the field that eBPF writes.
+func sameEntry(a, b bpfServiceEntry) bool {
 	a.State, b.State = 0, 0
 	return a == b
 }

@@ -46,8 +46,7 @@ func drawDesired(t *rapid.T) lb.Desired {
 	return d
 }
 
-// TestEntries checks that a table says what it was made from, and that any missing or changed entry is noticed.
-func TestEntries(t *testing.T) {
+func TestDecodeInvertsEncodeAndDetectsDamage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := drawDesired(t)
 		table := encode(want)

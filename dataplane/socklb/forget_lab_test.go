@@ -23,7 +23,7 @@ func TestLabForgetFreesTheTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	info, err := d.applied[ns].kernel.Info()
+	info, err := d.states[ns].bpfMap.Info()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,9 +13,8 @@ import (
 	"shoal/dataplane/nft"
 )
 
-// TestLabTakesOver checks that the hooks take over from nftables while clients connect, and that the connections that
-// nftables has translated go on.
-func TestLabTakesOver(t *testing.T) {
+// The driver takes over while clients connect. The connections that nftables has translated must stay open.
+func TestLabTakesOverFromNFTables(t *testing.T) {
 	ns, d := newNamespace(t)
 	before, after := lb.NewSelector(nft.New()), lb.NewSelector(d, nft.New())
 	before.Replace(d)

@@ -16,20 +16,20 @@ import (
 	"shoal/overlay/netns"
 )
 
-// hooks has the programs and maps of one driver.
+// hooks contains the loaded programs and maps of one driver.
 type hooks struct {
 	dir       string
-	cgroup    *os.File // root of the hierarchy of version 2
-	programs  programObjects
+	cgroup    *os.File // the root of the cgroup v2 hierarchy
+	objects   bpfObjects
 	ids       map[string]ebpf.ProgramID
-	tableSpec *ebpf.MapSpec // the table of one namespace
-	shared    sharedRead
+	tableSpec *ebpf.MapSpec // of the service table of one namespace
+	scans     sharedScan
 
 	mu  sync.Mutex
-	old []oldHooks // those that still do something
+	old []oldLayout // the layouts that are still in use
 }
 
-// hookTypes has the hook of each program, by the program's name.
+// hookTypes contains the attach type of each permanently attached program, by the program's name.
 var hookTypes = map[string]ebpf.AttachType{
 	"connect4": ebpf.AttachCGroupInet4Connect, "connect6": ebpf.AttachCGroupInet6Connect,
 	"sendmsg4": ebpf.AttachCGroupUDP4Sendmsg, "sendmsg6": ebpf.AttachCGroupUDP6Sendmsg,
@@ -39,7 +39,7 @@ var hookTypes = map[string]ebpf.AttachType{
 }
 
 func (h *hooks) program(name string) *ebpf.Program {
-	p := &h.programs
+	p := &h.objects
 	return map[string]*ebpf.Program{
 		"connect4": p.Connect4, "connect6": p.Connect6, "sendmsg4": p.Sendmsg4, "sendmsg6": p.Sendmsg6,
 		"recvmsg4": p.Recvmsg4, "recvmsg6": p.Recvmsg6, "getpeername4": p.Getpeername4, "getpeername6": p.Getpeername6,
@@ -47,8 +47,8 @@ func (h *hooks) program(name string) *ebpf.Program {
 	}[name]
 }
 
-// openHooks loads the programs, with the maps that an earlier process has pinned below dir, and puts them in place of
-// that process's programs. It leaves those of other layouts attached, see oldHooks.
+// openHooks loads the programs with the maps that a previous process has pinned below dir, and replaces that process's
+// programs. The programs of other layouts stay attached (see oldLayout).
 func openHooks(dir, layout string) (h *hooks, err error) {
 	h = &hooks{dir: filepath.Join(dir, layout)}
 	if h.cgroup, err = openCgroupRoot(); err != nil {
@@ -76,20 +76,20 @@ func (h *hooks) load() error {
 	if err := rlimit.RemoveMemlock(); err != nil {
 		return err
 	}
-	spec, err := loadProgram()
+	spec, err := loadBpf()
 	if err != nil {
 		return err
 	}
 	for _, m := range spec.Maps {
-		if m.Type != ebpf.Array { // the variables of the object, which nothing uses
+		if m.Type != ebpf.Array { // the only array is .bss, which contains unused variables
 			m.Pinning = ebpf.PinByName
 		}
 	}
 	h.tableSpec = spec.Maps["tables"].InnerMap
-	if err := h.findOld(spec); err != nil {
+	if err := h.findOldLayouts(spec); err != nil {
 		return err
 	}
-	err = spec.LoadAndAssign(&h.programs, &ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: h.dir}})
+	err = spec.LoadAndAssign(&h.objects, &ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: h.dir}})
 	if err != nil {
 		return err
 	}
@@ -101,23 +101,23 @@ func (h *hooks) load() error {
 		}
 		h.ids[name], _ = info.ID()
 	}
-	return h.keepForeign()
+	return h.closeReusedMaps()
 }
 
-// attach makes each hook run this process's program, and returns how many hooks had none. Where there is a program of
-// an earlier process, one replaces the other in one step.
+// attach attaches this process's programs, and returns how many hooks had no program. It replaces the programs of a
+// previous process atomically.
 func (h *hooks) attach() (added int, err error) {
-	h.mu.Lock() // or else two callers that miss the same program would both attach one
+	h.mu.Lock() // prevents two callers from attaching the same missing program
 	defer h.mu.Unlock()
-	for name, at := range hookTypes {
-		is, err := h.attached(name)
+	for name, attachType := range hookTypes {
+		ok, err := h.attached(name)
 		if err != nil {
 			return added, fmt.Errorf("inspect the eBPF hook %s: %w", name, err)
 		}
-		if is {
+		if ok {
 			continue
 		}
-		l, err := link.AttachCgroup(link.CgroupOptions{Path: h.root(), Attach: at, Program: h.program(name)})
+		l, err := link.AttachCgroup(link.CgroupOptions{Path: h.root(), Attach: attachType, Program: h.program(name)})
 		if err != nil {
 			return added, fmt.Errorf("attach the eBPF hook %s to the root cgroup: %w", name, err)
 		}
@@ -133,8 +133,8 @@ func (h *hooks) attach() (added int, err error) {
 // root returns a path of the root cgroup.
 func (h *hooks) root() string { return fmt.Sprintf("/proc/self/fd/%d", h.cgroup.Fd()) }
 
-// attached makes the link that is pinned for the hook run this process's program. It returns false if there is no link,
-// or if somebody has detached it.
+// attached reports whether the hook has a pinned link that is still attached. If so, it updates the link to this
+// process's program.
 func (h *hooks) attached(name string) (bool, error) {
 	pin := filepath.Join(h.dir, "link_"+name)
 	l, err := link.LoadPinnedLink(pin, nil)
@@ -165,22 +165,22 @@ func (h *hooks) close() error {
 		o.close()
 	}
 	h.old = nil
-	return errors.Join(h.programs.Close(), h.cgroup.Close())
+	return errors.Join(h.objects.Close(), h.cgroup.Close())
 }
 
-func (h *hooks) namespaces() namespaces {
-	return namespaces{tables: h.programs.Tables, paths: h.programs.Paths}
+func (h *hooks) namespaces() namespaceMaps {
+	return namespaceMaps{tables: h.objects.Tables, paths: h.objects.Paths}
 }
 
-// namespaces has the maps of the namespaces that hooks balance. Every layout has them in the same form, apart from the
-// tables themselves.
-type namespaces struct{ tables, paths *ebpf.Map }
+// namespaceMaps contains the maps that list the load-balanced namespaces. Their format is the same in every layout,
+// apart from the inner service tables.
+type namespaceMaps struct{ tables, paths *ebpf.Map }
 
-// sweep removes the tables of namespaces that are gone.
-func (n namespaces) sweep() error {
+// sweep removes the tables of deleted namespaces.
+func (n namespaceMaps) sweep() error {
 	var gone []uint64
 	var cookie uint64
-	var path programPath
+	var path bpfNetnsPath
 	all := n.paths.Iterate()
 	for all.Next(&cookie, &path) {
 		if isGone(path.String(), cookie) {
@@ -189,21 +189,21 @@ func (n namespaces) sweep() error {
 	}
 	err := all.Err()
 	for _, cookie := range gone {
-		_, failed := n.forget(cookie)
+		_, failed := n.remove(cookie)
 		err = errors.Join(err, failed)
 	}
 	return err
 }
 
-// isGone reports whether the path has no namespace, or another one. A namespace whose cookie cannot be read is not
-// gone: the process may have too many open files.
+// isGone reports whether the namespace at a path was deleted or replaced. A failure to read the cookie does not count,
+// because the process may only have run out of file descriptors.
 func isGone(path string, cookie uint64) bool {
-	now, err := cookieOf(path)
-	return err == nil && now != cookie || !netns.Exists(path)
+	current, err := cookieOf(path)
+	return err == nil && current != cookie || !netns.Exists(path)
 }
 
-// remember notes where the namespace is, and sweeps, so that the number of tables is bounded by that of namespaces.
-func (n namespaces) remember(cookie uint64, namespace string) error {
+// register records the path of a namespace. It also sweeps, so that there are never more tables than namespaces.
+func (n namespaceMaps) register(cookie uint64, namespace string) error {
 	path, err := toPath(namespace)
 	if err != nil {
 		return err
@@ -217,19 +217,19 @@ func (n namespaces) remember(cookie uint64, namespace string) error {
 	return nil
 }
 
-// forget removes the table of a namespace, and reports whether there was one.
-func (n namespaces) forget(cookie uint64) (had bool, err error) {
+// remove removes the table of a namespace, and reports whether it existed.
+func (n namespaceMaps) remove(cookie uint64) (existed bool, err error) {
 	for _, m := range []*ebpf.Map{n.tables, n.paths} {
 		err := m.Delete(cookie)
 		if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-			return had, fmt.Errorf("remove an eBPF service map: %w", err)
+			return existed, fmt.Errorf("remove an eBPF service map: %w", err)
 		}
-		had = had || err == nil
+		existed = existed || err == nil
 	}
-	return had, nil
+	return existed, nil
 }
 
-func toPath(namespace string) (p programPath, err error) {
+func toPath(namespace string) (p bpfNetnsPath, err error) {
 	if len(namespace) >= len(p.Text) {
 		return p, fmt.Errorf("the path of network namespace %s is longer than %d bytes", namespace, len(p.Text)-1)
 	}
@@ -240,7 +240,7 @@ func toPath(namespace string) (p programPath, err error) {
 }
 
 // String returns the path.
-func (p programPath) String() string {
+func (p bpfNetnsPath) String() string {
 	var out []byte
 	for _, c := range p.Text {
 		if c == 0 {

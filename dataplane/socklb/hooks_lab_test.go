@@ -13,9 +13,8 @@ import (
 	"shoal/overlay/netns"
 )
 
-// TestLabAttachesOnce: after somebody has detached the programs, the callers for several namespaces attach each of them
-// once, and none fails.
-func TestLabAttachesOnce(t *testing.T) {
+// After the programs were detached externally, concurrent callers attach each program once, and no caller fails.
+func TestLabConcurrentCallersAttachOnce(t *testing.T) {
 	_, d := newNamespace(t)
 	for range 20 {
 		for name := range hookTypes {
@@ -28,7 +27,8 @@ func TestLabAttachesOnce(t *testing.T) {
 		for range 8 {
 			calls.Go(func() {
 				n, err := d.hooks.attach()
-				if added.Add(int64(n)); err != nil {
+				added.Add(int64(n))
+				if err != nil {
 					t.Error(err)
 				}
 			})
@@ -40,8 +40,7 @@ func TestLabAttachesOnce(t *testing.T) {
 	}
 }
 
-// TestLabSweep: the table of a deleted namespace goes, and no other.
-func TestLabSweep(t *testing.T) {
+func TestLabSweepRemovesOnlyDeletedNamespaces(t *testing.T) {
 	ns, d := newNamespace(t)
 	cookie, err := cookieOf(ns)
 	if err != nil {
@@ -56,7 +55,7 @@ func TestLabSweep(t *testing.T) {
 	if err := errors.Join(netns.Delete(ns), d.hooks.namespaces().sweep()); err != nil {
 		t.Fatal(err)
 	}
-	if had, err := d.hooks.namespaces().forget(cookie); had || err != nil {
+	if had, err := d.hooks.namespaces().remove(cookie); had || err != nil {
 		t.Errorf("the table of a deleted namespace is still there (%v)", err)
 	}
 }

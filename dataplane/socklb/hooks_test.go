@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestIsGone: a namespace that cannot be looked at, because the process has too many open files, is not gone. Its tasks
-// would lose all virtual IPs.
-func TestIsGone(t *testing.T) {
+// If the process runs out of file descriptors, a namespace must not count as deleted. Its task would lose all virtual
+// IPs.
+func TestUnreadableNamespaceIsNotGone(t *testing.T) {
 	const own = "/proc/self/ns/net"
 	if !isGone(filepath.Join(t.TempDir(), "none"), 1) {
 		t.Error("a path without a namespace")

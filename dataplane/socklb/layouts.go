@@ -12,36 +12,39 @@ import (
 	"shoal/overlay/bpffs"
 )
 
-// layout is the name of the directory that has the pins. A change of the maps in socklb.c needs another name, since
-// programs of one version cannot use the maps of another. These rules keep connections when the version changes:
+// layout names the directory that contains the pins. It must change whenever the format or meaning of a map in socklb.c
+// changes, because the programs of one version cannot use the maps of another version. These rules keep connections
+// open during an upgrade:
 //
-//   - A new map needs no other layout.
-//   - namespaces has the same form in every layout.
-//   - The maps in socketMaps keep their names as long as the meaning of what is in them.
+//   - Adding a map does not require a new layout.
+//   - The maps in namespaceMaps have the same format in every layout.
+//   - The maps in socketMaps keep their names as long as their contents keep their meaning.
 const layout = "1"
 
-// socketMaps lists the maps that know open sockets. A new layout goes on with them where they have not changed.
+// socketMaps lists the maps that describe open sockets. A new layout reuses them if their format is unchanged.
 var socketMaps = []string{"connections", "datagrams"}
 
-// oldHooks are those that a version with another layout has left. Both versions may be attached at the same time: one
-// replaces a virtual IP, and the other finds nothing to replace. They go on for each namespace until this version
-// balances it, and for the connections that they alone know until these are closed.
-type oldHooks struct {
+// oldLayout is the set of programs and maps that a version with another layout has left attached. Both versions can be
+// attached at the same time: the first program translates a virtual IP, and the second finds nothing to translate.
+//
+// The old programs keep serving a namespace until this version has written its own table for the namespace. They are
+// removed when they serve no namespace, and all connections that only they know are closed.
+type oldLayout struct {
 	dir string
-	namespaces
-	connections *ebpf.Map // nil if this version goes on with it
+	namespaceMaps
+	connections *ebpf.Map // nil if this layout reuses the map
 }
 
-// findOld looks for hooks of other layouts, and pins the maps that this one reuses.
-func (h *hooks) findOld(spec *ebpf.CollectionSpec) error {
+// findOldLayouts opens the other layouts in the BPF file system, and pins the maps that this layout can reuse.
+func (h *hooks) findOldLayouts(spec *ebpf.CollectionSpec) error {
 	entries, err := os.ReadDir(filepath.Dir(h.dir))
 	for _, entry := range entries {
 		dir := filepath.Join(filepath.Dir(h.dir), entry.Name())
-		if dir == h.dir || !entry.IsDir() { // the file system has files of its own
+		if dir == h.dir || !entry.IsDir() { // bpffs has its own files in the root directory
 			continue
 		}
-		o, failed := openOld(dir)
-		if errors.Is(failed, fs.ErrNotExist) { // somebody was about to remove it
+		o, failed := openOldLayout(dir)
+		if errors.Is(failed, fs.ErrNotExist) { // a previous process has partly removed the layout
 			failed = removeLayout(dir)
 		} else if failed == nil {
 			h.old = append(h.old, o)
@@ -54,10 +57,10 @@ func (h *hooks) findOld(spec *ebpf.CollectionSpec) error {
 	return err
 }
 
-func openOld(dir string) (o oldHooks, err error) {
+func openOldLayout(dir string) (o oldLayout, err error) {
 	o.dir = dir
-	for name, m := range map[string]**ebpf.Map{
-		"tables": &o.tables, "paths": &o.paths, "connections": &o.connections} {
+	targets := map[string]**ebpf.Map{"tables": &o.tables, "paths": &o.paths, "connections": &o.connections}
+	for name, m := range targets {
 		if *m, err = ebpf.LoadPinnedMap(filepath.Join(dir, name), nil); err != nil {
 			o.close()
 			return o, err
@@ -66,11 +69,11 @@ func openOld(dir string) (o oldHooks, err error) {
 	return o, nil
 }
 
-// reuseMaps pins the maps of the other layout that this one can use, unless it has some of its own.
-func (h *hooks) reuseMaps(o oldHooks, spec *ebpf.CollectionSpec) error {
+// reuseMaps pins the compatible socketMaps of an old layout in this layout's directory, unless they exist there.
+func (h *hooks) reuseMaps(o oldLayout, spec *ebpf.CollectionSpec) error {
 	for _, name := range socketMaps {
-		own := filepath.Join(h.dir, name)
-		if _, err := os.Stat(own); !errors.Is(err, fs.ErrNotExist) {
+		pin := filepath.Join(h.dir, name)
+		if _, err := os.Stat(pin); !errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		m, err := ebpf.LoadPinnedMap(filepath.Join(o.dir, name), nil)
@@ -80,11 +83,11 @@ func (h *hooks) reuseMaps(o oldHooks, spec *ebpf.CollectionSpec) error {
 		if err != nil {
 			return err
 		}
-		if m, err = unpinned(m); err != nil {
+		if m, err = cloneUnpinned(m); err != nil {
 			return err
 		}
 		if spec.Maps[name].Compatible(m) == nil {
-			err = m.Pin(own)
+			err = m.Pin(pin)
 		}
 		if err = errors.Join(err, m.Close()); err != nil {
 			return err
@@ -93,25 +96,26 @@ func (h *hooks) reuseMaps(o oldHooks, spec *ebpf.CollectionSpec) error {
 	return nil
 }
 
-// unpinned returns the same map without its path, so that Pin makes another pin rather than move it.
-func unpinned(m *ebpf.Map) (*ebpf.Map, error) {
+// cloneUnpinned closes m and returns the same map without a pin path, so that Pin adds a pin instead of moving it.
+func cloneUnpinned(m *ebpf.Map) (*ebpf.Map, error) {
 	defer m.Close()
 	return m.Clone()
 }
 
-// keepForeign closes the connections of other layouts that this one reuses.
-func (h *hooks) keepForeign() error {
-	own, err := h.programs.Connections.Info()
+// closeReusedMaps closes the connections map of each old layout that shares it with this layout. The entries of a
+// shared map are no reason to keep the old programs.
+func (h *hooks) closeReusedMaps() error {
+	current, err := h.objects.Connections.Info()
 	if err != nil {
 		return err
 	}
-	id, _ := own.ID()
+	currentID, _ := current.ID()
 	for i, o := range h.old {
 		info, err := o.connections.Info()
 		if err != nil {
 			return err
 		}
-		if other, _ := info.ID(); other == id {
+		if id, _ := info.ID(); id == currentID {
 			o.connections.Close()
 			h.old[i].connections = nil
 		}
@@ -119,30 +123,30 @@ func (h *hooks) keepForeign() error {
 	return nil
 }
 
-// takeOver ends what the hooks of other layouts do for a namespace that this one balances now. It detaches those that
-// have nothing left to do.
+// takeOver removes a namespace from the old layouts, after this layout has a table for it. It detaches the old layouts
+// that are no longer in use.
 func (h *hooks) takeOver(cookie uint64) (err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var left []oldHooks
+	var remaining []oldLayout
 	for _, o := range h.old {
-		busy, failed := o.leave(cookie)
-		if failed == nil && !busy {
+		inUse, failed := o.release(cookie)
+		if failed == nil && !inUse {
 			o.close()
 			failed = removeLayout(o.dir)
 		} else {
-			left = append(left, o)
+			remaining = append(remaining, o)
 		}
 		err = errors.Join(err, failed)
 	}
-	h.old = left
+	h.old = remaining
 	return err
 }
 
-// leave gives up a namespace. It reports whether the hooks still have something to do. It looks for that only when it
-// comes for a namespace the second time, because the other namespaces are about to follow the first time.
-func (o oldHooks) leave(cookie uint64) (busy bool, err error) {
-	if had, err := o.forget(cookie); had || err != nil {
+// release removes a namespace from the old layout, and reports whether the layout is still in use. A call that removes
+// a table does not check, and reports true, because the other namespaces are usually about to be taken over as well.
+func (o oldLayout) release(cookie uint64) (inUse bool, err error) {
+	if removed, err := o.remove(cookie); removed || err != nil {
 		return true, err
 	}
 	if err := o.sweep(); err != nil {
@@ -159,7 +163,7 @@ func (o oldHooks) leave(cookie uint64) (busy bool, err error) {
 	return false, nil
 }
 
-func (o oldHooks) close() {
+func (o oldLayout) close() {
 	for _, m := range []*ebpf.Map{o.tables, o.paths, o.connections} {
 		m.Close()
 	}

@@ -40,9 +40,9 @@ func attachedLayouts(t *testing.T, d *Driver) (out []string) {
 	return out
 }
 
-// TestLabOtherLayout checks that a version with other maps takes over while clients connect. The sockets that were open
-// before are known to it, and nothing of the version before is left.
-func TestLabOtherLayout(t *testing.T) {
+// A version with other maps takes over while clients connect. It must know the sockets that were already open, and must
+// remove the old layout.
+func TestLabUpgradeToNewLayout(t *testing.T) {
 	ns, first := newNamespace(t)
 	stream, datagram := open(t, ns, unix.AF_INET, unix.SOCK_STREAM), open(t, ns, unix.AF_INET, unix.SOCK_DGRAM)
 	to := sockaddr(unix.AF_INET, frontend4)
@@ -77,8 +77,8 @@ func TestLabOtherLayout(t *testing.T) {
 	}
 }
 
-// TestLabOtherConnections checks that the hooks of another version stay as long as they alone know a connection.
-func TestLabOtherConnections(t *testing.T) {
+// The programs of an old layout stay attached as long as they know a connection that the new layout does not know.
+func TestLabOldLayoutStaysForItsConnections(t *testing.T) {
 	ns, first := newNamespace(t)
 	pin := filepath.Join(first.dir, layout, "connections")
 	if err := os.Remove(pin); err != nil {

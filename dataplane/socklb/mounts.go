@@ -10,26 +10,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// rootInode is the number of the root of a cgroup hierarchy. What a container sees as the root has another one.
+// rootInode is the inode number of the root cgroup. The root of a container's cgroup namespace has another number.
 const rootInode = 1
 
-// openCgroupRoot returns the root of the cgroup hierarchy of version 2. It is an error if this process sees only a part
-// of the hierarchy: programs that are attached there would miss tasks elsewhere.
+// openCgroupRoot opens the root of the cgroup v2 hierarchy. It fails if this process sees only a subtree, because
+// programs that are attached there would miss the tasks outside of it.
 func openCgroupRoot() (*os.File, error) {
-	at, err := cgroupMountPoint()
+	mountPoint, err := cgroupMountPoint()
 	var root *os.File
 	switch {
 	case err != nil:
-	case at != "":
-		root, err = os.Open(at)
+	case mountPoint != "":
+		root, err = os.Open(mountPoint)
 	default:
 		root, err = mountCgroups()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open the cgroup v2 hierarchy: %w", err)
 	}
-	var is unix.Stat_t
-	if err = unix.Fstat(int(root.Fd()), &is); err == nil && is.Ino != rootInode {
+	var stat unix.Stat_t
+	if err = unix.Fstat(int(root.Fd()), &stat); err == nil && stat.Ino != rootInode {
 		err = errors.New("shoald runs in a container and cannot access the host's root cgroup")
 	}
 	if err != nil {
@@ -38,8 +38,8 @@ func openCgroupRoot() (*os.File, error) {
 	return root, nil
 }
 
-// cgroupMountPoint returns where the hierarchy of version 2 is mounted, "" if it is not. Hosts that also have version 1
-// have it at /sys/fs/cgroup/unified or elsewhere.
+// cgroupMountPoint returns the mount point of the cgroup v2 hierarchy, or "" if it is not mounted. Hosts that also use
+// cgroup v1 mount it at /sys/fs/cgroup/unified or elsewhere.
 func cgroupMountPoint() (string, error) {
 	file, err := os.Open("/proc/self/mountinfo")
 	if err != nil {
@@ -48,16 +48,16 @@ func cgroupMountPoint() (string, error) {
 	defer file.Close()
 	lines := bufio.NewScanner(file)
 	for lines.Scan() {
-		if at, ok := cgroup2Mount(lines.Text()); ok {
-			return at, nil
+		if mountPoint, ok := cgroup2Mount(lines.Text()); ok {
+			return mountPoint, nil
 		}
 	}
 	return "", lines.Err()
 }
 
-// cgroup2Mount returns the mount point in a line of mountinfo (proc(5)) if the line has the whole hierarchy of version
-// 2. Fields 4 and 5 are what is mounted and where; the type follows a dash.
-func cgroup2Mount(line string) (at string, ok bool) {
+// cgroup2Mount returns the mount point in a line of mountinfo (proc(5)) if the line describes the whole cgroup v2
+// hierarchy. Field 4 is the root of the mount, field 5 is the mount point, and the file system type follows a dash.
+func cgroup2Mount(line string) (mountPoint string, ok bool) {
 	before, after, _ := strings.Cut(line, " - ")
 	fields := strings.Fields(before)
 	return fieldAt(fields, 4), fieldAt(fields, 3) == "/" && strings.HasPrefix(after, "cgroup2 ")
@@ -70,8 +70,9 @@ func fieldAt(fields []string, i int) string {
 	return ""
 }
 
-// mountCgroups mounts the hierarchy for hosts that use version 1 alone. The mount has no path, and goes with the
-// returned file. A second mount of a hierarchy would change its options for everybody.
+// mountCgroups mounts cgroup v2 on hosts that use only cgroup v1. The mount is detached, and is released with the
+// returned file. It must not be used if the hierarchy is already mounted, because a second mount would change the
+// options of the first mount.
 func mountCgroups() (*os.File, error) {
 	fs, err := unix.Fsopen("cgroup2", unix.FSOPEN_CLOEXEC)
 	if err != nil {

@@ -16,42 +16,42 @@ import (
 	"shoal/dataplane/netfilter"
 )
 
-// Table is the name of the table for packets that do not pass the hooks.
+// Table is the name of the nftables table for packets that bypass the socket hooks.
 const Table = "shoal_sockets"
 
-// The names of its sets. The family's suffix is appended.
+// The names of the table's sets, without the suffix for the address family.
 const (
-	pingSet   = "answered" // the addresses of frontends that have a backend
-	othersMap = "others"   // from the address of a frontend to that of a backend
+	pingSet    = "answered" // the addresses of frontends that have a backend
+	backendMap = "others"   // maps a frontend address to a backend address
 )
 
-// tracking is what in a namespace needs connection tracking, besides the balancer's own table.
-type tracking struct {
-	untracked bool      // nothing
-	links     [2]string // as in lb.Desired
-	sctp      bool      // the kernel has SCTP, whose sockets pass no hook
+// conntrackNeeds describes what requires connection tracking in a namespace.
+type conntrackNeeds struct {
+	untracked bool      // lb.Desired.Untracked: nothing outside this driver uses conntrack
+	links     [2]string // lb.Desired.TrackedLink and TrackedUDPLink
+	sctp      bool      // the kernel has SCTP, whose sockets bypass the hooks
 	udp       bool      // lb.Desired.TrackUDP
 }
 
-func trackingOf(d lb.Desired) tracking {
-	return tracking{d.Untracked, [2]string{d.TrackedLink, d.TrackedUDPLink}, hasSCTP(), d.TrackUDP}
+func conntrackNeedsOf(d lb.Desired) conntrackNeeds {
+	return conntrackNeeds{d.Untracked, [2]string{d.TrackedLink, d.TrackedUDPLink}, hasSCTP(), d.TrackUDP}
 }
 
-// hasSCTP reports whether programs can have sockets of SCTP now. Most kernels load it when the first one is opened.
+// hasSCTP reports whether applications can currently have SCTP sockets. Most kernels load the SCTP module when the
+// first socket is opened.
 var hasSCTP = func() bool { return unix.Access("/proc/net/sctp", unix.F_OK) == nil }
 
-// othersLayout returns the table of a namespace whose sockets the hooks balance. Its chains:
+// nftLayout returns the table for a load-balanced namespace. It has these chains:
 //
-//	ping      answers echo requests to a frontend
-//	output    sends SCTP to one backend of the frontend; only if the kernel has SCTP
-//	received  does not track TCP and UDP, because nothing translates them
-//	sent      does the same for what the namespace sends
+//	ping      replies to echo requests for a frontend
+//	output    DNATs SCTP to one backend of the frontend, if the kernel has SCTP
+//	received  disables conntrack for incoming TCP and UDP, because they need no NAT
+//	sent      does the same for outgoing packets
 //
-// The last two are missing if nothing in the namespace uses connection tracking, and if everything must be tracked.
-// They leave out loopback, because the tasks' name server may be behind a redirect there, and the links on which others
-// need it.
-func othersLayout(t tracking, trackAll bool) netfilter.Layout {
-	l := othersSets()
+// The last two chains are omitted if nothing in the namespace uses conntrack, or if trackAll is set. They exempt the
+// loopback interface, because the task's DNS server may be behind a redirect there, and the links in t.
+func nftLayout(t conntrackNeeds, trackAll bool) netfilter.Layout {
+	l := nftSets()
 	ping := netfilter.Chain{Name: "ping", Type: nftables.ChainTypeRoute, Hook: nftables.ChainHookOutput,
 		Priority: nftables.ChainPriorityRaw}
 	output := netfilter.NATChain("output", nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
@@ -60,35 +60,35 @@ func othersLayout(t tracking, trackAll bool) netfilter.Layout {
 		output.Rules = append(output.Rules, netfilter.Rule{Comment: "to one backend, IPv" + f.Suffix,
 			Exprs: netfilter.Join(f.Is(), []expr.Any{f.LoadDest(netfilter.Reg1),
 				&expr.Lookup{SourceRegister: netfilter.Reg1, DestRegister: netfilter.Reg1, IsDestRegSet: true,
-					SetName: othersMap + f.Suffix},
+					SetName: backendMap + f.Suffix},
 				&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(f.Proto), RegAddrMin: netfilter.Reg1}})})
 	}
 	l.Chains = append(l.Chains, ping)
-	if t.sctp || trackAll { // flows are translated only while there is such a chain
+	if t.sctp || trackAll { // existing flows keep their NAT only while a NAT chain exists
 		l.Chains = append(l.Chains, output)
 	}
 	if !trackAll && (t.sctp || t.udp || !t.untracked) {
 		l.Chains = append(l.Chains,
-			untracked("received", nftables.ChainHookPrerouting, expr.MetaKeyIIF, expr.MetaKeyIIFNAME, t),
-			untracked("sent", nftables.ChainHookOutput, expr.MetaKeyOIF, expr.MetaKeyOIFNAME, t))
+			notrackChain("received", nftables.ChainHookPrerouting, expr.MetaKeyIIF, expr.MetaKeyIIFNAME, t),
+			notrackChain("sent", nftables.ChainHookOutput, expr.MetaKeyOIF, expr.MetaKeyOIFNAME, t))
 	}
 	return l
 }
 
 // othersSets returns the table's layout without its chains.
-func othersSets() netfilter.Layout {
+func nftSets() netfilter.Layout {
 	l := netfilter.Layout{Table: Table}
 	for _, f := range netfilter.Families {
 		l.Sets = append(l.Sets, nftables.Set{Name: pingSet + f.Suffix, KeyType: f.Addr},
-			nftables.Set{Name: othersMap + f.Suffix, IsMap: true, KeyType: f.Addr, DataType: f.Addr})
+			nftables.Set{Name: backendMap + f.Suffix, IsMap: true, KeyType: f.Addr, DataType: f.Addr})
 	}
 	return l
 }
 
-// pingRule makes an echo request to a frontend its own reply. Since the addresses change places, the kernel routes it
-// again, to the sender.
+// pingRule turns an echo request for a frontend into its reply. It swaps the addresses, so the kernel reroutes the
+// packet to the sender.
 func pingRule(f netfilter.Family) netfilter.Rule {
-	const checksum = 2 // its offset
+	const checksumOffset = 2
 	write := func(register, offset uint32) expr.Any {
 		return &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: register,
 			Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: f.Bytes}
@@ -98,12 +98,12 @@ func pingRule(f netfilter.Family) netfilter.Rule {
 		f.LoadSource(netfilter.Reg2), write(netfilter.Reg1, f.Source), write(netfilter.Reg2, f.Dest),
 		&expr.Immediate{Register: netfilter.Reg1, Data: []byte{f.EchoReply, 0}},
 		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1,
-			Base: expr.PayloadBaseTransportHeader, Len: 2, CsumType: expr.CsumTypeInet, CsumOffset: checksum}})}
+			Base: expr.PayloadBaseTransportHeader, Len: 2, CsumType: expr.CsumTypeInet, CsumOffset: checksumOffset}})}
 }
 
-// untracked returns the chain that does not track what arrives or leaves by links other than loopback and the tracked
-// ones. Every packet passes it, so TCP comes first, and ends there.
-func untracked(name string, hook *nftables.ChainHook, index, link expr.MetaKey, t tracking) netfilter.Chain {
+// notrackChain returns a chain that disables conntrack on all links except for loopback and the tracked links. Every
+// packet traverses the chain, so the rule for TCP comes first and ends the traversal.
+func notrackChain(name string, hook *nftables.ChainHook, index, link expr.MetaKey, t conntrackNeeds) netfilter.Chain {
 	c := netfilter.Chain{Name: name, Type: nftables.ChainTypeFilter, Hook: hook, Priority: nftables.ChainPriorityRaw}
 	for _, p := range []lb.Protocol{lb.TCP, lb.UDP} {
 		if p == lb.UDP && t.udp {
@@ -120,7 +120,7 @@ func untracked(name string, hook *nftables.ChainHook, index, link expr.MetaKey, 
 }
 
 // linksFor returns the names of the links on which the protocol is tracked, besides loopback.
-func (t tracking) linksFor(p lb.Protocol) []string {
+func (t conntrackNeeds) linksFor(p lb.Protocol) []string {
 	names := []string{t.links[0]}
 	if p == lb.UDP {
 		names = append(names, t.links[1])
@@ -128,9 +128,9 @@ func (t tracking) linksFor(p lb.Protocol) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 }
 
-// othersElements returns the frontends of every port that have a backend, and with sctp one backend of each. That stays
-// the same as long as it takes new flows.
-func othersElements(desired lb.Desired, sctp bool) map[string][]nftables.SetElement {
+// nftElements returns the set elements for the all-ports frontends that have a backend. With sctp, it also selects one
+// backend for each frontend. The selection is stable as long as that backend accepts new flows.
+func nftElements(desired lb.Desired, sctp bool) map[string][]nftables.SetElement {
 	out := map[string][]nftables.SetElement{}
 	for _, s := range desired.Services {
 		eligible := s.Eligible()
@@ -145,22 +145,22 @@ func othersElements(desired lb.Desired, sctp bool) map[string][]nftables.SetElem
 		b := slices.MaxFunc(eligible, func(a, b lb.Backend) int {
 			return int(rank(desired.Namespace, a.Addr)) - int(rank(desired.Namespace, b.Addr))
 		})
-		out[othersMap+suffix] = append(out[othersMap+suffix],
+		out[backendMap+suffix] = append(out[backendMap+suffix],
 			nftables.SetElement{Key: s.Addr.AsSlice(), Val: b.Addr.AsSlice()})
 	}
 	return out
 }
 
-// rank orders backends in another way for each namespace (rendezvous hashing).
+// rank orders backends differently for each namespace (rendezvous hashing).
 func rank(namespace string, backend netip.Addr) uint32 {
 	h := fnv.New32a()
 	h.Write(append([]byte(namespace), backend.AsSlice()...))
 	return h.Sum32()
 }
 
-// applyOthers makes the namespace have that table if the hooks balance it, and returns how many objects changed. final
-// is false as long as the table must still track everything.
-func applyOthers(ctx context.Context, desired lb.Desired, needs tracking) (changed int, final bool, err error) {
+// applyNFT reconciles the nftables table, or deletes it if there are no services. It returns how many objects changed.
+// settled is false while the table must track everything, because flows from another driver still need NAT.
+func applyNFT(ctx context.Context, desired lb.Desired, needs conntrackNeeds) (changed int, settled bool, err error) {
 	c, err := netfilter.Open(desired.Namespace)
 	if err != nil {
 		return 0, false, err
@@ -168,32 +168,33 @@ func applyOthers(ctx context.Context, desired lb.Desired, needs tracking) (chang
 	defer c.Close()
 	t := netfilter.Table{Layout: netfilter.Layout{Table: Table}}
 	if len(desired.Services) > 0 {
-		t.Layout, t.Elements = othersLayout(needs, false), othersElements(desired, needs.sctp)
+		t.Layout, t.Elements = nftLayout(needs, false), nftElements(desired, needs.sctp)
 	}
 	differs, err := c.Compare(ctx, t)
-	var busy bool
+	var needsNAT bool
 	if err == nil && len(differs.Fixed) > 0 && len(t.Chains) > 0 {
-		if busy, err = translates(desired); busy {
-			t.Layout = othersLayout(needs, true)
+		needsNAT, err = hasNATFlows(desired)
+		if needsNAT {
+			t.Layout = nftLayout(needs, true)
 			differs, err = c.Compare(ctx, t)
 		}
 	}
 	if err != nil || differs.Len() == 0 {
-		return 0, !busy, err
+		return 0, !needsNAT, err
 	}
 	lb.ReportDrift(ctx, "write table "+t.String())
 	if err := c.Write(t, differs); err != nil {
 		return 0, false, fmt.Errorf("configure load balancing for protocols other than TCP and UDP in namespace %q: %w",
 			desired.Namespace, err)
 	}
-	return 1, !busy, forgetOthers(desired)
+	return 1, !needsNAT, deleteStaleNFTFlows(desired)
 }
 
 // writeOthersChange writes the set elements that differ between the two states of a change.
-func writeOthersChange(namespace string, change lb.Change, sctp bool) error {
+func writeNFTChange(namespace string, change lb.Change, sctp bool) error {
 	table := func(state lb.Desired) netfilter.Table {
 		state.Namespace = namespace // namespaces with the same services share one change
-		return netfilter.Table{Layout: othersSets(), Elements: othersElements(state, sctp)}
+		return netfilter.Table{Layout: nftSets(), Elements: nftElements(state, sctp)}
 	}
 	after := table(change.After)
 	differs := netfilter.Compare(table(change.Before), after)
@@ -212,26 +213,25 @@ func removesBackend(ops []lb.Op) bool {
 	return slices.ContainsFunc(ops, func(op lb.Op) bool { return op.Kind == lb.RemoveBackend })
 }
 
-// overSockets reports whether the flow has a protocol that the hooks balance.
-func overSockets(f netfilter.Flow) bool {
+func isTCPOrUDP(f netfilter.Flow) bool {
 	return f.Protocol == unix.IPPROTO_TCP || f.Protocol == unix.IPPROTO_UDP
 }
 
-// translates reports whether there are flows to a frontend that another driver has translated, since before the hooks
-// balanced. They would break if they were not tracked.
-func translates(desired lb.Desired) (bool, error) {
+// hasNATFlows reports whether a previous driver has left open flows to a frontend that depend on NAT. They would break
+// without conntrack.
+func hasNATFlows(desired lb.Desired) (bool, error) {
 	frontends := map[netip.Addr]bool{}
 	for _, s := range desired.Services {
 		frontends[s.Addr] = true
 	}
 	flows, err := netfilter.Flows(desired.Namespace)
 	return slices.ContainsFunc(flows, func(f netfilter.Tracked) bool {
-		return !f.Ended && f.Dest != f.Server && frontends[f.Dest.Addr()] && overSockets(f.Flow)
+		return !f.Ended && f.Dest != f.Server && frontends[f.Dest.Addr()] && isTCPOrUDP(f.Flow)
 	}), err
 }
 
-// forgetOthers cuts the flows of other protocols to servers that are no longer backends of their frontend.
-func forgetOthers(desired lb.Desired) error {
+// deleteStaleNFTFlows deletes the conntrack entries of flows to removed backends, for protocols other than TCP and UDP.
+func deleteStaleNFTFlows(desired lb.Desired) error {
 	backends := map[netip.Addr][]lb.Backend{}
 	for _, s := range desired.Services {
 		if s.Protocol == lb.Any {
@@ -239,9 +239,9 @@ func forgetOthers(desired lb.Desired) error {
 		}
 	}
 	_, err := netfilter.DeleteFlows(desired.Namespace, func(f netfilter.Flow) bool {
-		of, balanced := backends[f.Dest.Addr()]
-		return balanced && !overSockets(f) &&
-			!slices.ContainsFunc(of, func(b lb.Backend) bool { return b.Addr == f.Server.Addr() })
+		current, balanced := backends[f.Dest.Addr()]
+		return balanced && !isTCPOrUDP(f) &&
+			!slices.ContainsFunc(current, func(b lb.Backend) bool { return b.Addr == f.Server.Addr() })
 	})
 	return err
 }

@@ -11,8 +11,7 @@ import (
 // ErrMissing is wrapped by the errors of Probe.
 var ErrMissing = errors.New("eBPF socket load balancing is unavailable (requires Linux 6.1 or later and cgroup v2)")
 
-// Probe returns nil, or why this kernel cannot do what the driver needs. It loads the programs, attaches them and takes
-// them away.
+// Probe loads, attaches and removes the programs, and returns an error if the kernel does not support the driver.
 func Probe(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err

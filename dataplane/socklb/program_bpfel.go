@@ -13,16 +13,60 @@ import (
 	"github.com/cilium/ebpf"
 )
 
-type programAddress struct {
+type bpfAddress struct {
 	_    structs.HostLayout
 	Ip   [4]uint32
 	Port uint16
 	Pad  uint16
 }
 
-type programEntry struct {
+type bpfAlgorithmFlag uint32
+
+const (
+	bpfAlgorithmFlagALGORITHM_FLAG_HASH bpfAlgorithmFlag = 128
+)
+
+type bpfEntryFlag uint32
+
+const (
+	bpfEntryFlagENTRY_FLAG_DRAINING   bpfEntryFlag = 1
+	bpfEntryFlagENTRY_FLAG_MASQUERADE bpfEntryFlag = 2
+)
+
+type bpfEntryKind uint32
+
+const (
+	bpfEntryKindENTRY_KIND_FRONTEND   bpfEntryKind = 0
+	bpfEntryKindENTRY_KIND_SLOT       bpfEntryKind = 1
+	bpfEntryKindENTRY_KIND_BACKEND    bpfEntryKind = 2
+	bpfEntryKindENTRY_KIND_AFFINITY   bpfEntryKind = 3
+	bpfEntryKindENTRY_KIND_MASQUERADE bpfEntryKind = 4
+)
+
+type bpfFlow struct {
 	_         structs.HostLayout
-	Backend   programAddress
+	Dest      bpfAddress
+	Backend   bpfAddress
+	BackendId uint32
+	Protocol  uint32
+	Netns     uint64
+}
+
+type bpfNetnsPath struct {
+	_    structs.HostLayout
+	Text [256]int8
+}
+
+type bpfOverflowKey struct {
+	_         structs.HostLayout
+	Cookie    uint64
+	Address   bpfAddress
+	IsBackend uint32
+}
+
+type bpfServiceEntry struct {
+	_         structs.HostLayout
+	Backend   bpfAddress
 	Algorithm uint8
 	Flags     uint8
 	Pad       uint16
@@ -31,44 +75,16 @@ type programEntry struct {
 	State     uint64
 }
 
-type programFlow struct {
-	_        structs.HostLayout
-	Dest     programAddress
-	Backend  programAddress
-	Number   uint32
-	Protocol uint32
-	Netns    uint64
-}
-
-type programKey struct {
+type bpfServiceKey struct {
 	_        structs.HostLayout
 	Ip       [4]uint32
 	Port     uint16
 	Protocol uint8
 	Kind     uint8
-	Number   uint32
+	Id       uint32
 }
 
-type programKnown struct {
-	_         structs.HostLayout
-	Socket    uint64
-	Address   programAddress
-	IsBackend uint32
-}
-
-type programPath struct {
-	_    structs.HostLayout
-	Text [256]int8
-}
-
-type programPeers struct {
-	_      structs.HostLayout
-	Flows  [8]programFlow
-	Next   uint32
-	Direct uint32
-}
-
-type programTraffic struct {
+type bpfTraffic struct {
 	_               structs.HostLayout
 	BytesSent       uint64
 	BytesReceived   uint64
@@ -76,28 +92,35 @@ type programTraffic struct {
 	PacketsReceived uint64
 }
 
-// loadProgram returns the embedded CollectionSpec for program.
-func loadProgram() (*ebpf.CollectionSpec, error) {
-	reader := bytes.NewReader(_ProgramBytes)
+type bpfUdpPeers struct {
+	_      structs.HostLayout
+	Flows  [8]bpfFlow
+	Next   uint32
+	Direct uint32
+}
+
+// loadBpf returns the embedded CollectionSpec for bpf.
+func loadBpf() (*ebpf.CollectionSpec, error) {
+	reader := bytes.NewReader(_BpfBytes)
 	spec, err := ebpf.LoadCollectionSpecFromReader(reader)
 	if err != nil {
-		return nil, fmt.Errorf("can't load program: %w", err)
+		return nil, fmt.Errorf("can't load bpf: %w", err)
 	}
 
 	return spec, err
 }
 
-// loadProgramObjects loads program and converts it into a struct.
+// loadBpfObjects loads bpf and converts it into a struct.
 //
 // The following types are suitable as obj argument:
 //
-//	*programObjects
-//	*programPrograms
-//	*programMaps
+//	*bpfObjects
+//	*bpfPrograms
+//	*bpfMaps
 //
 // See ebpf.CollectionSpec.LoadAndAssign documentation for details.
-func loadProgramObjects(obj interface{}, opts *ebpf.CollectionOptions) error {
-	spec, err := loadProgram()
+func loadBpfObjects(obj interface{}, opts *ebpf.CollectionOptions) error {
+	spec, err := loadBpf()
 	if err != nil {
 		return err
 	}
@@ -105,19 +128,19 @@ func loadProgramObjects(obj interface{}, opts *ebpf.CollectionOptions) error {
 	return spec.LoadAndAssign(obj, opts)
 }
 
-// programSpecs contains maps and programs before they are loaded into the kernel.
+// bpfSpecs contains maps and programs before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
-type programSpecs struct {
-	programProgramSpecs
-	programMapSpecs
-	programVariableSpecs
+type bpfSpecs struct {
+	bpfProgramSpecs
+	bpfMapSpecs
+	bpfVariableSpecs
 }
 
-// programProgramSpecs contains programs before they are loaded into the kernel.
+// bpfProgramSpecs contains programs before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
-type programProgramSpecs struct {
+type bpfProgramSpecs struct {
 	Account      *ebpf.ProgramSpec `ebpf:"account"`
 	Connect4     *ebpf.ProgramSpec `ebpf:"connect4"`
 	Connect6     *ebpf.ProgramSpec `ebpf:"connect6"`
@@ -130,10 +153,10 @@ type programProgramSpecs struct {
 	Sendmsg6     *ebpf.ProgramSpec `ebpf:"sendmsg6"`
 }
 
-// programMapSpecs contains maps before they are loaded into the kernel.
+// bpfMapSpecs contains maps before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
-type programMapSpecs struct {
+type bpfMapSpecs struct {
 	Connections *ebpf.MapSpec `ebpf:"connections"`
 	Datagrams   *ebpf.MapSpec `ebpf:"datagrams"`
 	Ended       *ebpf.MapSpec `ebpf:"ended"`
@@ -145,34 +168,37 @@ type programMapSpecs struct {
 	Tables      *ebpf.MapSpec `ebpf:"tables"`
 }
 
-// programVariableSpecs contains global variables before they are loaded into the kernel.
+// bpfVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
-type programVariableSpecs struct {
-	DescribedEntry *ebpf.VariableSpec `ebpf:"described_entry"`
-	DescribedKey   *ebpf.VariableSpec `ebpf:"described_key"`
+type bpfVariableSpecs struct {
+	BtfAlgorithmFlag *ebpf.VariableSpec `ebpf:"btf_algorithm_flag"`
+	BtfEntryFlag     *ebpf.VariableSpec `ebpf:"btf_entry_flag"`
+	BtfEntryKind     *ebpf.VariableSpec `ebpf:"btf_entry_kind"`
+	BtfServiceEntry  *ebpf.VariableSpec `ebpf:"btf_service_entry"`
+	BtfServiceKey    *ebpf.VariableSpec `ebpf:"btf_service_key"`
 }
 
-// programObjects contains all objects after they have been loaded into the kernel.
+// bpfObjects contains all objects after they have been loaded into the kernel.
 //
-// It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
-type programObjects struct {
-	programPrograms
-	programMaps
-	programVariables
+// It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
+type bpfObjects struct {
+	bpfPrograms
+	bpfMaps
+	bpfVariables
 }
 
-func (o *programObjects) Close() error {
-	return _ProgramClose(
-		&o.programPrograms,
-		&o.programMaps,
+func (o *bpfObjects) Close() error {
+	return _BpfClose(
+		&o.bpfPrograms,
+		&o.bpfMaps,
 	)
 }
 
-// programMaps contains all maps after they have been loaded into the kernel.
+// bpfMaps contains all maps after they have been loaded into the kernel.
 //
-// It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
-type programMaps struct {
+// It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
+type bpfMaps struct {
 	Connections *ebpf.Map `ebpf:"connections"`
 	Datagrams   *ebpf.Map `ebpf:"datagrams"`
 	Ended       *ebpf.Map `ebpf:"ended"`
@@ -184,8 +210,8 @@ type programMaps struct {
 	Tables      *ebpf.Map `ebpf:"tables"`
 }
 
-func (m *programMaps) Close() error {
-	return _ProgramClose(
+func (m *bpfMaps) Close() error {
+	return _BpfClose(
 		m.Connections,
 		m.Datagrams,
 		m.Ended,
@@ -198,18 +224,21 @@ func (m *programMaps) Close() error {
 	)
 }
 
-// programVariables contains all global variables after they have been loaded into the kernel.
+// bpfVariables contains all global variables after they have been loaded into the kernel.
 //
-// It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
-type programVariables struct {
-	DescribedEntry *ebpf.Variable `ebpf:"described_entry"`
-	DescribedKey   *ebpf.Variable `ebpf:"described_key"`
+// It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
+type bpfVariables struct {
+	BtfAlgorithmFlag *ebpf.Variable `ebpf:"btf_algorithm_flag"`
+	BtfEntryFlag     *ebpf.Variable `ebpf:"btf_entry_flag"`
+	BtfEntryKind     *ebpf.Variable `ebpf:"btf_entry_kind"`
+	BtfServiceEntry  *ebpf.Variable `ebpf:"btf_service_entry"`
+	BtfServiceKey    *ebpf.Variable `ebpf:"btf_service_key"`
 }
 
-// programPrograms contains all programs after they have been loaded into the kernel.
+// bpfPrograms contains all programs after they have been loaded into the kernel.
 //
-// It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
-type programPrograms struct {
+// It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
+type bpfPrograms struct {
 	Account      *ebpf.Program `ebpf:"account"`
 	Connect4     *ebpf.Program `ebpf:"connect4"`
 	Connect6     *ebpf.Program `ebpf:"connect6"`
@@ -222,8 +251,8 @@ type programPrograms struct {
 	Sendmsg6     *ebpf.Program `ebpf:"sendmsg6"`
 }
 
-func (p *programPrograms) Close() error {
-	return _ProgramClose(
+func (p *bpfPrograms) Close() error {
+	return _BpfClose(
 		p.Account,
 		p.Connect4,
 		p.Connect6,
@@ -237,7 +266,7 @@ func (p *programPrograms) Close() error {
 	)
 }
 
-func _ProgramClose(closers ...io.Closer) error {
+func _BpfClose(closers ...io.Closer) error {
 	for _, closer := range closers {
 		if err := closer.Close(); err != nil {
 			return err
@@ -249,4 +278,4 @@ func _ProgramClose(closers ...io.Closer) error {
 // Do not access this directly.
 //
 //go:embed program_bpfel.o
-var _ProgramBytes []byte
+var _BpfBytes []byte

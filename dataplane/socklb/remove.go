@@ -11,12 +11,11 @@ import (
 	"shoal/overlay/netns"
 )
 
-// Remove detaches the programs that a driver keeps at dir and unmounts the file system. It is no error if there is
-// nothing.
+// Remove detaches the programs that are pinned in dir, if any, and unmounts the file system.
 func Remove(dir string) error { return bpffs.Remove(dir) }
 
-// Leftover returns a driver for the hooks that an earlier process has left at dir, so that they can give their
-// namespaces up. If they balance none, it removes them and returns nil.
+// Leftover returns a driver for the programs that a previous process has pinned in dir, so that another driver can take
+// over their namespaces. If the programs serve no namespace, Leftover removes them and returns nil.
 func Leftover(dir string) (*Driver, error) {
 	if !bpffs.Mounted(dir) {
 		return nil, nil
@@ -28,13 +27,13 @@ func Leftover(dir string) (*Driver, error) {
 	return New(dir), nil
 }
 
-// balancesAny reports whether the hooks at dir, of any layout, balance a namespace that still exists.
+// balancesAny reports whether the programs in dir, of any layout, serve a namespace that still exists.
 func balancesAny(dir string) (used bool, err error) {
 	pins, err := filepath.Glob(filepath.Join(dir, "*", "paths"))
 	for _, pin := range pins {
 		paths, failed := ebpf.LoadPinnedMap(pin, nil)
 		if failed == nil {
-			failed = bpffs.ReadAll(paths, func(_ uint64, p programPath) { used = used || netns.Exists(p.String()) })
+			failed = bpffs.ReadAll(paths, func(_ uint64, p bpfNetnsPath) { used = used || netns.Exists(p.String()) })
 			paths.Close()
 		}
 		err = errors.Join(err, failed)

@@ -190,9 +190,9 @@ func startConnecting(t *testing.T, ns string) (end func()) {
 	}
 }
 
-// TestLabOutlivesItsProcess checks that the hooks go on without a driver, that the next driver takes them over with
-// their tables while clients connect, that nftables can take over from them, and that nothing is left then.
-func TestLabOutlivesItsProcess(t *testing.T) {
+// The programs keep running without a driver. The next driver adopts them and their tables while clients connect.
+// nftables can then take over, which leaves nothing behind.
+func TestLabProgramsSurviveRestart(t *testing.T) {
 	ns, first := newNamespace(t)
 	end := startConnecting(t, ns)
 	for range 5 {
@@ -228,8 +228,7 @@ func TestLabOutlivesItsProcess(t *testing.T) {
 	}
 }
 
-// TestLabKeepsWhatItHandsOver: connections go on when another driver takes a namespace over.
-func TestLabKeepsWhatItHandsOver(t *testing.T) {
+func TestLabConnectionsSurviveDriverChange(t *testing.T) {
 	ns, d := newNamespace(t)
 	c, err := netns.Dial(t.Context(), ns, "tcp", netip.AddrPortFrom(frontend4, servedPort).String())
 	if err != nil {
@@ -239,7 +238,7 @@ func TestLabKeepsWhatItHandsOver(t *testing.T) {
 	if _, err := d.Apply(t.Context(), lb.Desired{Namespace: ns}, lb.KeepFlows); err != nil {
 		t.Fatal(err)
 	}
-	end := time.Now().Add(connectTime + 500*time.Millisecond) // some are cut only after connectTime
+	end := time.Now().Add(connectGracePeriod + 500*time.Millisecond) // some are cut only after connectTime
 	for ; time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if _, err := c.Write([]byte("?")); err != nil {
 			t.Fatal(err)
@@ -247,9 +246,8 @@ func TestLabKeepsWhatItHandsOver(t *testing.T) {
 	}
 }
 
-// TestLabEndsWhatIsLeft: a process wrote that a backend is gone, and ended before it had cut the connections to it. The
-// next one does that.
-func TestLabEndsWhatIsLeft(t *testing.T) {
+// A process removed a backend, and exited before it aborted the connections to it. The next process must abort them.
+func TestLabAbortsStaleConnectionsAfterRestart(t *testing.T) {
 	ns, first := newNamespace(t)
 	c, err := netns.Dial(t.Context(), ns, "tcp", netip.AddrPortFrom(frontend4, servedPort).String())
 	if err != nil {
@@ -277,8 +275,8 @@ func TestLabEndsWhatIsLeft(t *testing.T) {
 	}
 }
 
-// TestLabApart checks that two drivers, as of two nodes on one machine, do not meet.
-func TestLabApart(t *testing.T) {
+// Two nodes on one machine each have a driver.
+func TestLabDriversAreIndependent(t *testing.T) {
 	one, d := newNamespace(t)
 	two, _ := newNamespace(t)
 	if _, err := d.Apply(t.Context(), lb.Desired{Namespace: one}); err != nil {
@@ -378,7 +376,7 @@ func TestLabTraffic(t *testing.T) {
 		}
 		counted := func() bool { // the kernel also counts the beginning and the end of a connection as bytes
 			sent := sentOver(t, d)
-			data := sent.Bytes - headers4*sent.Packets
+			data := sent.Bytes - headerBytes4*sent.Packets
 			return data >= (n+1)*size && data < (n+1)*(size+5) && sent.Packets >= 3
 		}
 		eventually(t, "the traffic of an open connection", counted)
@@ -406,9 +404,9 @@ func sentOver(t *testing.T, d *Driver) (sum lb.Traffic) {
 	return sum
 }
 
-// TestLabManyFrontends checks that one datagram socket can use more frontends than the programs keep with it: the
-// answers come from the frontends, also late ones, and each frontend keeps its backend.
-func TestLabManyFrontends(t *testing.T) {
+// A UDP socket can use more frontends than fit into its socket storage. Replies, even late ones, must appear to come
+// from the frontends, and each frontend must keep its backend.
+func TestLabUDPSocketWithManyFrontends(t *testing.T) {
 	const count, firstPort = 30, 9000
 	ns, d := newNamespace(t)
 	desired := lb.Desired{Namespace: ns, FromSockets: true}
@@ -472,9 +470,8 @@ func repeatAt(t *testing.T, ns string, port int) {
 	}()
 }
 
-// TestLabBackendByItself checks that a program that has found a backend by a frontend, and then uses the backend's own
-// address, sees that address.
-func TestLabBackendByItself(t *testing.T) {
+// If an application first uses a frontend and then the backend's own address, it must see that address in replies.
+func TestLabDirectlyAddressedBackendKeepsItsAddress(t *testing.T) {
 	ns, _ := newNamespace(t)
 	fd := open(t, ns, unix.AF_INET, unix.SOCK_DGRAM)
 	for _, to := range []netip.Addr{frontend4, backend4, backend4, frontend4} {
@@ -495,9 +492,8 @@ func TestLabBackendByItself(t *testing.T) {
 	}
 }
 
-// TestLabClosedConnections checks that connections are forgotten whose end no program has seen, such as those of MPTCP,
-// and no others.
-func TestLabClosedConnections(t *testing.T) {
+// The eBPF program release misses some sockets, such as the subflows of MPTCP.
+func TestLabSweepRemovesOnlyClosedConnections(t *testing.T) {
 	ns, d := newNamespace(t)
 	to := sockaddr(unix.AF_INET, frontend4)
 	kept := []int{open(t, ns, unix.AF_INET, unix.SOCK_STREAM), open(t, ns, unix.AF_INET, unix.SOCK_DGRAM)}
@@ -508,17 +504,17 @@ func TestLabClosedConnections(t *testing.T) {
 	}
 	const unseen = 3
 	for socket := range uint64(unseen) {
-		err := d.hooks.programs.Connections.Put(socket, programFlow{Netns: 1, Protocol: unix.IPPROTO_TCP})
+		err := d.hooks.objects.Connections.Put(socket, bpfFlow{Netns: 1, Protocol: unix.IPPROTO_TCP})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	now := time.Now().Add(closedInterval)
+	now := time.Now().Add(sweepInterval)
 	for i, want := range []int{len(kept) + unseen, len(kept)} {
-		if err := d.closed.sweep(d.hooks, now.Add(time.Duration(i)*closedInterval)); err != nil {
+		if err := d.sweeper.sweep(d.hooks, now.Add(time.Duration(i)*sweepInterval)); err != nil {
 			t.Fatal(err)
 		}
-		if have, err := d.hooks.connectionsNow(); err != nil || len(have) != want {
+		if have, err := d.hooks.scanConnections(); err != nil || len(have) != want {
 			t.Errorf("after look %d there are %d connections, %v; want %d", i+1, len(have), err, want)
 		}
 	}

@@ -1,30 +1,59 @@
 //go:build ignore
 
-// The programs that choose a backend when a socket connects. They run for all sockets of the machine. What an address
-// means depends on the network namespace of the socket, which its cookie identifies.
+// The cgroup programs of the socket load balancer. They replace a frontend address (a service's virtual IP) with a
+// backend address when a socket connects or sends, so packets need no NAT. They are attached to the root cgroup and run
+// for every socket on the machine. The cookie of the socket's network namespace selects the service table.
 //
-// Addresses are IPv6 addresses, with IPv4 as ::ffff:0:0/96. Addresses and ports are in network byte order.
+//	Program                Hook                       Job
+//	connect4, connect6     connect(2)                 select a backend
+//	sendmsg4, sendmsg6     sendmsg(2), UDP            select a backend, or reuse the socket's previous backend
+//	recvmsg4, recvmsg6     recvmsg(2), UDP            show the frontend as the sender
+//	getpeername4, 6        getpeername(2)             show the frontend as the peer
+//	release                the socket is closed       delete the socket's entry in connections
+//	account                sockops, only on demand    count the traffic of TCP connections
+//
+//	Map                    Content                                             Written by
+//	tables, paths          service table and path of each network namespace    Go
+//	connections            flow of each connected socket                       eBPF
+//	datagrams, older       flows of each UDP socket                            eBPF
+//	opened, failed, ended  counters by flow                                    eBPF
+//	streams                TCP connections that account tracks                 eBPF
+//
+// bpf2go generates the Go definitions of the enums and structs. Maps are pinned by name and survive an upgrade, so
+// their names and layouts must not change (see layouts.go).
+//
+// IPv4 addresses are stored as IPv4-mapped addresses (::ffff:0:0/96). Addresses and ports are in network byte order.
 #include <linux/bpf.h>
 #include <linux/errno.h>
 #include <linux/in.h>
 #include <stdbool.h>
+#include <stddef.h>
 #include <bpf/bpf_endian.h>
 #include <bpf/bpf_helpers.h>
 
 char _license[] SEC("license") = "GPL";
 
-// The kinds of entries in the table of a namespace.
-enum kind {
-	FRONTEND,   // a service's settings
-	SLOT,       // by number, below the frontend's count: the backend that gets the new flow
-	BACKEND,    // by the backend's number: every backend of the frontend
-	KEPT,       // of a sticky frontend: the backend of the last new flow
-	MASQUERADE, // not used here: a socket's flows always have the namespace's own address
+// A service table contains several kinds of entries for each frontend.
+//
+//	Kind      key.id      entry.count  entry.number                      entry.state
+//	FRONTEND  0           slots        affinity timeout in seconds or 0  round robin counter
+//	SLOT      slot index  weight       backend ID, never 0
+//	BACKEND   backend ID  weight       backend ID, never 0
+//	AFFINITY  0                                                          backend ID << 32 | expiry in ticks
+enum entry_kind {
+	ENTRY_KIND_FRONTEND,
+	ENTRY_KIND_SLOT,       // new flows are distributed over the slots
+	ENTRY_KIND_BACKEND,    // every backend has this entry, even if it has no slot
+	ENTRY_KIND_AFFINITY,   // the backend of the last new flow, if the frontend has session affinity
+	ENTRY_KIND_MASQUERADE, // only read by Go, because a socket always uses its namespace's own address
 };
 
-enum algorithm { BY_CLIENT = 1 << 7 }; // set in those that always give one client the same slot
+enum entry_flag {
+	ENTRY_FLAG_DRAINING = 1,   // the backend accepts no new flows
+	ENTRY_FLAG_MASQUERADE = 2, // only read by Go
+};
 
-enum flags { DRAINING = 1 };
+enum algorithm_flag { ALGORITHM_FLAG_HASH = 1 << 7 }; // the algorithm always selects the same slot for a client
 
 struct address {
 	__u32 ip[4];
@@ -32,30 +61,34 @@ struct address {
 	__u16 pad;
 };
 
-// key has the frontend of an entry. Port and protocol are 0 for a frontend of every port.
-struct key {
+// service_key identifies a frontend and one of its entries. port and protocol are 0 for a frontend that covers all
+// ports.
+struct service_key {
 	__u32 ip[4];
 	__u16 port;
 	__u8 protocol;
 	__u8 kind;
-	__u32 number;
+	__u32 id;
 };
 
-struct entry {
-	struct address backend; // port 0 keeps the client's
+struct service_entry {
+	struct address backend; // if the port is 0, the client's destination port is kept
 	__u8 algorithm;
 	__u8 flags;
 	__u16 pad;
-	__u32 count;  // FRONTEND: number of slots. SLOT and BACKEND: the backend's weight
-	__u32 number; // FRONTEND: seconds for which a client is kept. SLOT and BACKEND: the backend's number, not 0
-	__u64 state;  // FRONTEND: new flows so far. KEPT: the backend's number, and the tick until which it counts
+	__u32 count;
+	__u32 number;
+	__u64 state; // the only field that eBPF writes
 };
 
-// clang describes only those structures in the object that a variable leads to.
-const struct key *described_key __attribute__((unused));
-const struct entry *described_entry __attribute__((unused));
+// clang emits BTF only for types that a variable or an outer map refers to, and bpf2go needs the BTF of these types.
+const struct service_key *btf_service_key __attribute__((unused));
+const struct service_entry *btf_service_entry __attribute__((unused));
+const enum entry_kind *btf_entry_kind __attribute__((unused));
+const enum entry_flag *btf_entry_flag __attribute__((unused));
+const enum algorithm_flag *btf_algorithm_flag __attribute__((unused));
 
-// tables has one table for each namespace that balances, by the namespace's cookie.
+// tables maps the cookie of each load-balanced network namespace to its service table.
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH_OF_MAPS);
 	__uint(max_entries, 4096);
@@ -65,33 +98,34 @@ struct {
 		__uint(type, BPF_MAP_TYPE_HASH);
 		__uint(max_entries, 64);
 		__uint(map_flags, BPF_F_NO_PREALLOC);
-		__type(key, struct key);
-		__type(value, struct entry);
+		__type(key, struct service_key);
+		__type(value, struct service_entry);
 	});
 } tables SEC(".maps");
 
-struct path { char text[256]; };
+struct netns_path { char text[256]; };
 
-// paths has the path at which each of these namespaces was, so that the tables of deleted ones can be found.
+// paths maps the cookie of each of these namespaces to its path, so that shoald can find the tables of deleted
+// namespaces.
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 4096);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, __u64);
-	__type(value, struct path);
+	__type(value, struct netns_path);
 } paths SEC(".maps");
 
-// flow is what became of an address that a program gave to the kernel.
+// flow records how a destination address was translated.
 struct flow {
-	struct address dest;    // what the program asked for
-	struct address backend; // what it got. The same as dest if there was no backend
-	__u32 number;           // of the backend, 0 if there was none
+	struct address dest;    // the address that the application passed
+	struct address backend; // the address that the kernel used. It equals dest if no backend was selected
+	__u32 backend_id;       // 0 if no backend was selected
 	__u32 protocol;
 	__u64 netns;
 };
 
-// connections has the flow of each open socket that connected to a frontend, by the socket's cookie. It also has all
-// other TCP connections of the namespaces that balance, so that they are counted.
+// connections maps a socket cookie to the socket's flow. It contains every open socket that is connected to a frontend.
+// It also contains all other TCP connections of load-balanced namespaces, so that they are counted.
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 262144);
@@ -100,7 +134,7 @@ struct {
 	__type(value, struct flow);
 } connections SEC(".maps");
 
-// opened counts new flows by what became of their address. Those that had no new flow for the longest time are dropped.
+// opened counts new flows.
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 16384);
@@ -108,15 +142,15 @@ struct {
 	__type(value, __u64);
 } opened SEC(".maps");
 
-// traffic is what passed over TCP connections, as seen from the client.
+// traffic is the traffic of TCP connections, from the client's point of view.
 struct traffic {
-	__u64 bytes_sent; // without headers, and what was sent again
+	__u64 bytes_sent; // without headers and retransmissions
 	__u64 bytes_received;
 	__u64 packets_sent;
 	__u64 packets_received;
 };
 
-// streams has the flows of those connections that account follows, by the socket's cookie, until they end.
+// streams maps a socket cookie to the flow of a TCP connection that account tracks, until the connection ends.
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 262144);
@@ -125,7 +159,7 @@ struct {
 	__type(value, struct flow);
 } streams SEC(".maps");
 
-// ended has the traffic of those that have ended, by what became of their address.
+// ended contains the total traffic of the tracked connections that have ended.
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 16384);
@@ -133,8 +167,8 @@ struct {
 	__type(value, struct traffic);
 } ended SEC(".maps");
 
-// failed counts the TCP connections that were never established, by what became of their address: those that had no
-// backend, and of the others those that account has followed.
+// failed counts the TCP connections that were never established. It includes all connections that had no backend, and
+// the other failures of connections that account tracks.
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 4096);
@@ -142,53 +176,53 @@ struct {
 	__type(value, __u64);
 } failed SEC(".maps");
 
-#define PEERS 8
+#define MAX_PEERS 8
 
-// peers has the flows of a datagram socket to the frontends that it has used last. It goes with the socket.
-struct peers {
-	struct flow flows[PEERS];
-	__u32 next;
-	__u32 direct; // bits of those flows whose backend the program has addressed by itself since
+// udp_peers contains the flows of a UDP socket to its most recent frontends. It is freed with the socket.
+struct udp_peers {
+	struct flow flows[MAX_PEERS];
+	__u32 next;   // counts all flows that were added. flows is a ring buffer
+	__u32 direct; // one bit for each flow whose backend the application has since addressed directly
 };
 
 struct {
 	__uint(type, BPF_MAP_TYPE_SK_STORAGE);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, int);
-	__type(value, struct peers);
+	__type(value, struct udp_peers);
 } datagrams SEC(".maps");
 
-// known is an address that a datagram socket knows: a frontend that its program has used, or the backend of one.
-struct known {
-	__u64 socket;
+// overflow_key identifies a flow of a UDP socket, by its frontend or by its backend.
+struct overflow_key {
+	__u64 cookie;
 	struct address address;
 	__u32 is_backend;
 };
 
-// older has the flows of those sockets that use more than PEERS frontends, by the frontend and by the backend.
+// older contains the flows that did not fit into udp_peers, because a socket uses more than MAX_PEERS frontends.
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 16384);
-	__type(key, struct known);
+	__type(key, struct overflow_key);
 	__type(value, struct flow);
 } older SEC(".maps");
 
-static __always_inline bool same(const struct address *a, const struct address *b)
+static __always_inline bool same_address(const struct address *a, const struct address *b)
 {
 	return a->ip[3] == b->ip[3] && a->ip[2] == b->ip[2] && a->ip[1] == b->ip[1] && a->ip[0] == b->ip[0] &&
 	       a->port == b->port;
 }
 
-// find_frontend returns the entry of the frontend that takes the address, and sets k to its key. A frontend of one port
-// wins over that of every port.
-static __always_inline struct entry *find_frontend(void *table, const struct address *dest, __u8 protocol,
-						   struct key *k)
+// find_frontend returns the frontend for a destination, and sets k to its key. A frontend for a single port takes
+// precedence over a frontend for all ports.
+static __always_inline struct service_entry *find_frontend(void *table, const struct address *dest, __u8 protocol,
+							   struct service_key *k)
 {
 	__builtin_memset(k, 0, sizeof(*k));
 	__builtin_memcpy(k->ip, dest->ip, sizeof(k->ip));
 	k->port = dest->port;
 	k->protocol = protocol;
-	struct entry *frontend = bpf_map_lookup_elem(table, k);
+	struct service_entry *frontend = bpf_map_lookup_elem(table, k);
 	if (frontend)
 		return frontend;
 	k->port = 0;
@@ -196,18 +230,18 @@ static __always_inline struct entry *find_frontend(void *table, const struct add
 	return bpf_map_lookup_elem(table, k);
 }
 
-static __always_inline struct entry *find_backend(void *table, struct key *k, __u32 number)
+static __always_inline struct service_entry *find_backend(void *table, struct service_key *k, __u32 id)
 {
-	k->kind = BACKEND;
-	k->number = number;
+	k->kind = ENTRY_KIND_BACKEND;
+	k->id = id;
 	return bpf_map_lookup_elem(table, k);
 }
 
-// tick is 2^24 ns, about 17 ms. Ticks are compared by their difference, because 32 bits last for 2.2 years.
+// A tick is 2^24 ns, about 17 ms. Ticks are compared by their difference, because 32 bits wrap around after 2.2 years.
 static __always_inline __u32 ticks(__u64 ns) { return ns >> 24; }
 
-// hash spreads the cookies of namespaces, which are consecutive numbers. It is the finalizer of MurmurHash3.
-static __always_inline __u32 hash(__u64 x)
+// hash_cookie hashes the cookie of a namespace. Cookies are consecutive numbers. This is the finalizer of MurmurHash3.
+static __always_inline __u32 hash_cookie(__u64 x)
 {
 	x ^= x >> 33;
 	x *= 0xff51afd7ed558ccdULL;
@@ -216,84 +250,86 @@ static __always_inline __u32 hash(__u64 x)
 	return x >> 32;
 }
 
-// pick returns the backend for a new flow, by the frontend's algorithm.
-static __always_inline struct entry *pick(void *table, struct key *k, struct entry *frontend, __u64 netns)
+// select_slot returns the backend for a new flow, according to the frontend's algorithm. The client is the namespace.
+static __always_inline struct service_entry *select_slot(void *table, struct service_key *k,
+							 struct service_entry *frontend, __u64 netns)
 {
 	__u32 count = frontend->count;
 	if (!count)
-		return 0;
-	k->kind = SLOT;
-	if (frontend->algorithm & BY_CLIENT)
-		k->number = hash(netns) % count;
+		return NULL;
+	k->kind = ENTRY_KIND_SLOT;
+	if (frontend->algorithm & ALGORITHM_FLAG_HASH)
+		k->id = hash_cookie(netns) % count;
 	else
-		k->number = __sync_fetch_and_add(&frontend->state, 1) % count;
-	struct entry *slot = bpf_map_lookup_elem(table, k);
+		k->id = __sync_fetch_and_add(&frontend->state, 1) % count;
+	struct service_entry *slot = bpf_map_lookup_elem(table, k);
 	if (slot)
 		return slot;
-	k->number = 0; // The table has just become smaller. Its first slot is the last to go.
+	k->id = 0; // The frontend has just lost slots. Its first slot is deleted last.
 	return bpf_map_lookup_elem(table, k);
 }
 
-// pick_sticky returns the backend of the last new flow while that counts and the backend takes new flows, or else
-// another, which is kept from now on.
-static __always_inline struct entry *pick_sticky(void *table, struct key *k, struct entry *frontend, __u64 netns)
+// select_with_affinity returns the backend of the last new flow, unless the affinity has expired or the backend is
+// draining or gone. In those cases it selects another backend. It then renews the affinity.
+static __always_inline struct service_entry *select_with_affinity(void *table, struct service_key *k,
+								  struct service_entry *frontend, __u64 netns)
 {
-	__u32 now = ticks(bpf_ktime_get_ns()), until = now + ticks(frontend->number * 1000000000ULL);
-	k->kind = KEPT;
-	k->number = 0;
-	struct entry *kept = bpf_map_lookup_elem(table, k), *backend = 0;
-	__u64 last = kept ? kept->state : 0;
+	__u32 now = ticks(bpf_ktime_get_ns()), expiry = now + ticks(frontend->number * 1000000000ULL);
+	k->kind = ENTRY_KIND_AFFINITY;
+	k->id = 0;
+	struct service_entry *affinity = bpf_map_lookup_elem(table, k), *backend = NULL;
+	__u64 last = affinity ? affinity->state : 0;
 	if (last && (__s32)((__u32)last - now) >= 0)
 		backend = find_backend(table, k, last >> 32);
-	if (!backend || backend->flags & DRAINING)
-		backend = pick(table, k, frontend, netns);
-	if (backend && kept)
-		kept->state = (__u64)backend->number << 32 | until;
+	if (!backend || backend->flags & ENTRY_FLAG_DRAINING)
+		backend = select_slot(table, k, frontend, netns);
+	if (backend && affinity)
+		affinity->state = (__u64)backend->number << 32 | expiry;
 	return backend;
 }
 
-// count adds one to the flow's entry in opened or failed.
-static __always_inline void count(void *counts, const struct flow *flow)
+// count_flow increments the flow's counter in the map opened or failed.
+static __always_inline void count_flow(void *counts, const struct flow *flow)
 {
-	__u64 none = 0, *flows = bpf_map_lookup_elem(counts, flow);
+	__u64 zero = 0, *flows = bpf_map_lookup_elem(counts, flow);
 	if (!flows) {
-		bpf_map_update_elem(counts, flow, &none, BPF_NOEXIST);
+		bpf_map_update_elem(counts, flow, &zero, BPF_NOEXIST);
 		flows = bpf_map_lookup_elem(counts, flow);
 	}
 	if (flows)
 		__sync_fetch_and_add(flows, 1);
 }
 
-enum result { PASS, TRANSLATED, NOBODY };
+enum lb_result { LB_NO_FRONTEND, LB_SELECTED, LB_NO_BACKEND };
 
-// balance finds the backend for flow->dest.
-static __always_inline enum result balance(void *table, __u8 protocol, struct flow *flow)
+// select_backend selects a backend for flow->dest, and stores it in flow.
+static __always_inline enum lb_result select_backend(void *table, __u8 protocol, struct flow *flow)
 {
-	struct key k;
+	struct service_key k;
 	flow->protocol = protocol;
-	struct entry *frontend = find_frontend(table, &flow->dest, protocol, &k);
+	struct service_entry *frontend = find_frontend(table, &flow->dest, protocol, &k);
 	if (!frontend)
-		return PASS;
-	struct entry *to = frontend->number ? pick_sticky(table, &k, frontend, flow->netns)
-					    : pick(table, &k, frontend, flow->netns);
+		return LB_NO_FRONTEND;
+	struct service_entry *to = frontend->number ? select_with_affinity(table, &k, frontend, flow->netns)
+						    : select_slot(table, &k, frontend, flow->netns);
 	if (!to)
-		return NOBODY;
+		return LB_NO_BACKEND;
 	flow->backend = to->backend;
-	flow->number = to->number;
+	flow->backend_id = to->number;
 	if (!flow->backend.port)
 		flow->backend.port = flow->dest.port;
-	count(&opened, flow);
-	return TRANSLATED;
+	count_flow(&opened, flow);
+	return LB_SELECTED;
 }
 
-static __always_inline void read4(struct bpf_sock_addr *ctx, struct address *a)
+static __always_inline void read_addr4(struct bpf_sock_addr *ctx, struct address *a)
 {
 	a->ip[2] = bpf_htonl(0xffff);
 	a->ip[3] = ctx->user_ip4;
 	a->port = ctx->user_port;
 }
 
-static __always_inline void read6(struct bpf_sock_addr *ctx, struct address *a)
+static __always_inline void read_addr6(struct bpf_sock_addr *ctx, struct address *a)
 {
 	a->ip[0] = ctx->user_ip6[0];
 	a->ip[1] = ctx->user_ip6[1];
@@ -302,13 +338,13 @@ static __always_inline void read6(struct bpf_sock_addr *ctx, struct address *a)
 	a->port = ctx->user_port;
 }
 
-static __always_inline void write4(struct bpf_sock_addr *ctx, const struct address *a)
+static __always_inline void write_addr4(struct bpf_sock_addr *ctx, const struct address *a)
 {
 	ctx->user_ip4 = a->ip[3];
 	ctx->user_port = a->port;
 }
 
-static __always_inline void write6(struct bpf_sock_addr *ctx, const struct address *a)
+static __always_inline void write_addr6(struct bpf_sock_addr *ctx, const struct address *a)
 {
 	ctx->user_ip6[0] = a->ip[0];
 	ctx->user_ip6[1] = a->ip[1];
@@ -317,7 +353,7 @@ static __always_inline void write6(struct bpf_sock_addr *ctx, const struct addre
 	ctx->user_port = a->port;
 }
 
-// protocol_of returns TCP or UDP, or 0 for sockets of other protocols, which are not balanced here.
+// protocol_of returns TCP or UDP, or 0 for other protocols, which these programs do not balance.
 static __always_inline __u8 protocol_of(struct bpf_sock_addr *ctx)
 {
 	switch (ctx->protocol) {
@@ -330,56 +366,58 @@ static __always_inline __u8 protocol_of(struct bpf_sock_addr *ctx)
 	return 0;
 }
 
-// note_older keeps a flow that has no room with its socket.
-static __always_inline void note_older(struct bpf_sock_addr *ctx, const struct flow *flow)
+// save_overflow saves a flow that is evicted from the socket's udp_peers.
+static __always_inline void save_overflow(struct bpf_sock_addr *ctx, const struct flow *flow)
 {
-	struct known key = {.socket = bpf_get_socket_cookie(ctx), .address = flow->dest};
+	struct overflow_key key = {.cookie = bpf_get_socket_cookie(ctx), .address = flow->dest};
 	bpf_map_update_elem(&older, &key, flow, BPF_ANY);
 	key.address = flow->backend;
 	key.is_backend = 1;
 	bpf_map_update_elem(&older, &key, flow, BPF_ANY);
 }
 
-static __always_inline struct flow *find_older(struct bpf_sock_addr *ctx, const struct address *address, bool is_backend)
+static __always_inline struct flow *find_overflow(struct bpf_sock_addr *ctx, const struct address *address,
+						  bool is_backend)
 {
-	struct known key = {.socket = bpf_get_socket_cookie(ctx), .address = *address, .is_backend = is_backend};
+	struct overflow_key key = {.cookie = bpf_get_socket_cookie(ctx), .address = *address, .is_backend = is_backend};
 	return bpf_map_lookup_elem(&older, &key);
 }
 
-// note_peer adds a flow to those of a datagram socket.
-static __always_inline void note_peer(struct bpf_sock_addr *ctx, const struct flow *flow)
+// add_peer adds a flow to the udp_peers of a socket.
+static __always_inline void add_peer(struct bpf_sock_addr *ctx, const struct flow *flow)
 {
 	struct bpf_sock *sk = ctx->sk;
-	struct peers *peers = sk ? bpf_sk_storage_get(&datagrams, sk, 0, BPF_SK_STORAGE_GET_F_CREATE) : 0;
+	struct udp_peers *peers = sk ? bpf_sk_storage_get(&datagrams, sk, 0, BPF_SK_STORAGE_GET_F_CREATE) : NULL;
 	if (!peers)
 		return;
-	__u32 at = peers->next++ % PEERS;
-	if (peers->next > PEERS && !(peers->direct & 1 << at))
-		note_older(ctx, &peers->flows[at]);
-	peers->flows[at] = *flow;
-	peers->direct &= ~(1 << at);
+	__u32 index = peers->next++ % MAX_PEERS;
+	if (peers->next > MAX_PEERS && !(peers->direct & 1 << index))
+		save_overflow(ctx, &peers->flows[index]);
+	peers->flows[index] = *flow;
+	peers->direct &= ~(1 << index);
 }
 
-// note_direct notes that the program has addressed a backend by itself, so that it sees that address in the answers.
-static __always_inline void note_direct(struct bpf_sock_addr *ctx, const struct address *dest)
+// mark_direct records that the application has addressed a backend directly. Replies from that backend must then show
+// the backend's own address.
+static __always_inline void mark_direct(struct bpf_sock_addr *ctx, const struct address *dest)
 {
 	struct bpf_sock *sk = ctx->sk;
-	struct peers *peers = sk ? bpf_sk_storage_get(&datagrams, sk, 0, 0) : 0;
+	struct udp_peers *peers = sk ? bpf_sk_storage_get(&datagrams, sk, 0, 0) : NULL;
 	if (!peers)
 		return;
 #pragma unroll
-	for (int i = 0; i < PEERS; i++)
-		if (same(&peers->flows[i].backend, dest))
+	for (int i = 0; i < MAX_PEERS; i++)
+		if (same_address(&peers->flows[i].backend, dest))
 			peers->direct |= 1 << i;
-	if (peers->next > PEERS) {
-		struct known key = {.socket = bpf_get_socket_cookie(ctx), .address = *dest, .is_backend = 1};
+	if (peers->next > MAX_PEERS) {
+		struct overflow_key key = {.cookie = bpf_get_socket_cookie(ctx), .address = *dest, .is_backend = 1};
 		bpf_map_delete_elem(&older, &key);
 	}
 }
 
-// connect translates flow->dest. It returns false if the connection must be refused. A datagram socket keeps the
-// frontend as its peer if there is no backend, so its program gets no error.
-static __always_inline bool connect(struct bpf_sock_addr *ctx, struct flow *flow)
+// translate_connect selects the backend for connect(2). It returns false if the call must fail. If a frontend has no
+// backend, a UDP socket stays connected to the frontend, so the application gets no error.
+static __always_inline bool translate_connect(struct bpf_sock_addr *ctx, struct flow *flow)
 {
 	__u8 protocol = protocol_of(ctx);
 	flow->netns = bpf_get_netns_cookie(ctx);
@@ -387,62 +425,62 @@ static __always_inline bool connect(struct bpf_sock_addr *ctx, struct flow *flow
 	void *table = bpf_map_lookup_elem(&tables, &flow->netns);
 	if (!table || !protocol)
 		return true;
-	enum result result = balance(table, protocol, flow);
-	if (result == NOBODY && protocol == IPPROTO_TCP) {
-		count(&failed, flow);
+	enum lb_result result = select_backend(table, protocol, flow);
+	if (result == LB_NO_BACKEND && protocol == IPPROTO_TCP) {
+		count_flow(&failed, flow);
 		bpf_set_retval(-ECONNREFUSED);
 		return false;
 	}
-	__u64 socket = bpf_get_socket_cookie(ctx);
-	if (result == PASS && protocol != IPPROTO_TCP) {
-		bpf_map_delete_elem(&connections, &socket); // of its last peer
-		note_direct(ctx, &flow->dest);
+	__u64 cookie = bpf_get_socket_cookie(ctx);
+	if (result == LB_NO_FRONTEND && protocol != IPPROTO_TCP) {
+		bpf_map_delete_elem(&connections, &cookie); // the flow to its previous peer
+		mark_direct(ctx, &flow->dest);
 		return true;
 	}
-	if (result == PASS)
-		count(&opened, flow);
-	bpf_map_update_elem(&connections, &socket, flow, BPF_ANY);
+	if (result == LB_NO_FRONTEND)
+		count_flow(&opened, flow);
+	bpf_map_update_elem(&connections, &cookie, flow, BPF_ANY);
 	if (protocol == IPPROTO_UDP)
-		note_peer(ctx, flow);
+		add_peer(ctx, flow);
 	return true;
 }
 
 SEC("cgroup/connect4") int connect4(struct bpf_sock_addr *ctx)
 {
 	struct flow flow = {};
-	read4(ctx, &flow.dest);
-	if (!connect(ctx, &flow))
+	read_addr4(ctx, &flow.dest);
+	if (!translate_connect(ctx, &flow))
 		return 0;
-	write4(ctx, &flow.backend);
+	write_addr4(ctx, &flow.backend);
 	return 1;
 }
 
 SEC("cgroup/connect6") int connect6(struct bpf_sock_addr *ctx)
 {
 	struct flow flow = {};
-	read6(ctx, &flow.dest);
-	if (!connect(ctx, &flow))
+	read_addr6(ctx, &flow.dest);
+	if (!translate_connect(ctx, &flow))
 		return 0;
-	write6(ctx, &flow.backend);
+	write_addr6(ctx, &flow.backend);
 	return 1;
 }
 
-// again reports whether the flow can go on to the backend that it has, and makes it the socket's flow if so.
-static __always_inline bool again(void *table, const struct flow *known, struct flow *flow)
+// reuse_flow copies a previous flow to flow if it has the same frontend and its backend still exists.
+static __always_inline bool reuse_flow(void *table, const struct flow *previous, struct flow *flow)
 {
-	struct key k;
-	if (!same(&known->dest, &flow->dest) || !find_frontend(table, &flow->dest, IPPROTO_UDP, &k))
+	struct service_key k;
+	if (!same_address(&previous->dest, &flow->dest) || !find_frontend(table, &flow->dest, IPPROTO_UDP, &k))
 		return false;
-	struct entry *backend = find_backend(table, &k, known->number);
-	if (!backend || backend->backend.ip[3] != known->backend.ip[3])
+	struct service_entry *backend = find_backend(table, &k, previous->backend_id);
+	if (!backend || backend->backend.ip[3] != previous->backend.ip[3])
 		return false;
-	*flow = *known;
+	*flow = *previous;
 	return true;
 }
 
-// send translates the destination of one datagram. The datagrams of a socket to one frontend go to the same backend as
-// long as there is that backend.
-static __always_inline void send(struct bpf_sock_addr *ctx, struct flow *flow)
+// translate_sendmsg selects the backend for one datagram. All datagrams from a socket to a frontend go to the same
+// backend as long as that backend exists.
+static __always_inline void translate_sendmsg(struct bpf_sock_addr *ctx, struct flow *flow)
 {
 	flow->netns = bpf_get_netns_cookie(ctx);
 	flow->backend = flow->dest;
@@ -450,29 +488,29 @@ static __always_inline void send(struct bpf_sock_addr *ctx, struct flow *flow)
 	struct bpf_sock *sk = ctx->sk;
 	if (!table || !sk)
 		return;
-	struct peers *peers = bpf_sk_storage_get(&datagrams, sk, 0, 0);
+	struct udp_peers *peers = bpf_sk_storage_get(&datagrams, sk, 0, 0);
 	if (peers) {
 #pragma unroll
-		for (int i = 0; i < PEERS; i++)
-			if (again(table, &peers->flows[i], flow)) {
+		for (int i = 0; i < MAX_PEERS; i++)
+			if (reuse_flow(table, &peers->flows[i], flow)) {
 				peers->direct &= ~(1 << i);
 				return;
 			}
-		struct flow *old = peers->next > PEERS ? find_older(ctx, &flow->dest, false) : 0;
-		if (old && again(table, old, flow)) {
-			note_peer(ctx, flow);
+		struct flow *old = peers->next > MAX_PEERS ? find_overflow(ctx, &flow->dest, false) : NULL;
+		if (old && reuse_flow(table, old, flow)) {
+			add_peer(ctx, flow);
 			return;
 		}
 	}
-	switch (balance(table, IPPROTO_UDP, flow)) {
-	case TRANSLATED:
-		note_peer(ctx, flow);
+	switch (select_backend(table, IPPROTO_UDP, flow)) {
+	case LB_SELECTED:
+		add_peer(ctx, flow);
 		break;
-	case PASS:
+	case LB_NO_FRONTEND:
 		if (peers)
-			note_direct(ctx, &flow->dest);
+			mark_direct(ctx, &flow->dest);
 		break;
-	case NOBODY:
+	case LB_NO_BACKEND:
 		break;
 	}
 }
@@ -480,45 +518,45 @@ static __always_inline void send(struct bpf_sock_addr *ctx, struct flow *flow)
 SEC("cgroup/sendmsg4") int sendmsg4(struct bpf_sock_addr *ctx)
 {
 	struct flow flow = {};
-	read4(ctx, &flow.dest);
-	send(ctx, &flow);
-	write4(ctx, &flow.backend);
+	read_addr4(ctx, &flow.dest);
+	translate_sendmsg(ctx, &flow);
+	write_addr4(ctx, &flow.backend);
 	return 1;
 }
 
 SEC("cgroup/sendmsg6") int sendmsg6(struct bpf_sock_addr *ctx)
 {
 	struct flow flow = {};
-	read6(ctx, &flow.dest);
-	send(ctx, &flow);
-	write6(ctx, &flow.backend);
+	read_addr6(ctx, &flow.dest);
+	translate_sendmsg(ctx, &flow);
+	write_addr6(ctx, &flow.backend);
 	return 1;
 }
 
-// restore replaces the address of a backend by that which the program asked for.
-static __always_inline bool restore(struct bpf_sock_addr *ctx, struct address *from)
+// restore_frontend replaces a backend address with the frontend address that the application used.
+static __always_inline bool restore_frontend(struct bpf_sock_addr *ctx, struct address *from)
 {
 	if (protocol_of(ctx) == IPPROTO_TCP) {
-		__u64 socket = bpf_get_socket_cookie(ctx);
-		struct flow *flow = bpf_map_lookup_elem(&connections, &socket);
-		if (!flow || !same(&flow->backend, from))
+		__u64 cookie = bpf_get_socket_cookie(ctx);
+		struct flow *flow = bpf_map_lookup_elem(&connections, &cookie);
+		if (!flow || !same_address(&flow->backend, from))
 			return false;
 		*from = flow->dest;
 		return true;
 	}
 	struct bpf_sock *sk = ctx->sk;
-	struct peers *peers = sk ? bpf_sk_storage_get(&datagrams, sk, 0, 0) : 0;
+	struct udp_peers *peers = sk ? bpf_sk_storage_get(&datagrams, sk, 0, 0) : NULL;
 	if (!peers)
 		return false;
 #pragma unroll
-	for (int i = 0; i < PEERS; i++)
-		if (same(&peers->flows[i].backend, from)) {
+	for (int i = 0; i < MAX_PEERS; i++)
+		if (same_address(&peers->flows[i].backend, from)) {
 			if (peers->direct & 1 << i)
 				return false;
 			*from = peers->flows[i].dest;
 			return true;
 		}
-	struct flow *old = peers->next > PEERS ? find_older(ctx, from, true) : 0;
+	struct flow *old = peers->next > MAX_PEERS ? find_overflow(ctx, from, true) : NULL;
 	if (!old)
 		return false;
 	*from = old->dest;
@@ -528,18 +566,18 @@ static __always_inline bool restore(struct bpf_sock_addr *ctx, struct address *f
 static __always_inline int restore4(struct bpf_sock_addr *ctx)
 {
 	struct address from = {};
-	read4(ctx, &from);
-	if (restore(ctx, &from))
-		write4(ctx, &from);
+	read_addr4(ctx, &from);
+	if (restore_frontend(ctx, &from))
+		write_addr4(ctx, &from);
 	return 1;
 }
 
 static __always_inline int restore6(struct bpf_sock_addr *ctx)
 {
 	struct address from = {};
-	read6(ctx, &from);
-	if (restore(ctx, &from))
-		write6(ctx, &from);
+	read_addr6(ctx, &from);
+	if (restore_frontend(ctx, &from))
+		write_addr6(ctx, &from);
 	return 1;
 }
 
@@ -550,32 +588,33 @@ SEC("cgroup/getpeername6") int getpeername6(struct bpf_sock_addr *ctx) { return 
 
 SEC("cgroup/sock_release") int release(struct bpf_sock *sk)
 {
-	__u64 socket = bpf_get_socket_cookie(sk);
-	bpf_map_delete_elem(&connections, &socket);
+	__u64 cookie = bpf_get_socket_cookie(sk);
+	bpf_map_delete_elem(&connections, &cookie);
 	return 1;
 }
 
-// follow makes the kernel call account again when the connection ends.
-static __always_inline void follow(struct bpf_sock_ops *ctx)
+// track_stream makes the kernel call account again when the state of the connection changes.
+static __always_inline void track_stream(struct bpf_sock_ops *ctx)
 {
-	__u64 socket = bpf_get_socket_cookie(ctx);
-	struct flow *flow = bpf_map_lookup_elem(&connections, &socket);
-	if (flow && !bpf_map_update_elem(&streams, &socket, flow, BPF_ANY))
+	__u64 cookie = bpf_get_socket_cookie(ctx);
+	struct flow *flow = bpf_map_lookup_elem(&connections, &cookie);
+	if (flow && !bpf_map_update_elem(&streams, &cookie, flow, BPF_ANY))
 		bpf_sock_ops_cb_flags_set(ctx, ctx->bpf_sock_ops_cb_flags | BPF_SOCK_OPS_STATE_CB_FLAG);
 }
 
-static __always_inline void add_traffic(struct bpf_sock_ops *ctx)
+// end_stream adds the traffic of a closed connection to the map ended.
+static __always_inline void end_stream(struct bpf_sock_ops *ctx)
 {
-	__u64 socket = bpf_get_socket_cookie(ctx);
-	struct flow *flow = bpf_map_lookup_elem(&streams, &socket);
+	__u64 cookie = bpf_get_socket_cookie(ctx);
+	struct flow *flow = bpf_map_lookup_elem(&streams, &cookie);
 	if (!flow)
 		return;
 	struct flow key = *flow;
 	if (ctx->args[0] == BPF_TCP_SYN_SENT)
-		count(&failed, &key);
-	struct traffic none = {}, *sum = bpf_map_lookup_elem(&ended, &key);
+		count_flow(&failed, &key);
+	struct traffic zero = {}, *sum = bpf_map_lookup_elem(&ended, &key);
 	if (!sum) {
-		bpf_map_update_elem(&ended, &key, &none, BPF_NOEXIST);
+		bpf_map_update_elem(&ended, &key, &zero, BPF_NOEXIST);
 		sum = bpf_map_lookup_elem(&ended, &key);
 	}
 	if (sum) {
@@ -584,16 +623,16 @@ static __always_inline void add_traffic(struct bpf_sock_ops *ctx)
 		__sync_fetch_and_add(&sum->packets_sent, ctx->segs_out);
 		__sync_fetch_and_add(&sum->packets_received, ctx->segs_in);
 	}
-	bpf_map_delete_elem(&streams, &socket);
+	bpf_map_delete_elem(&streams, &cookie);
 }
 
-// account is attached only while somebody wants to know the traffic, because the kernel calls it a dozen times for each
-// TCP connection of the machine.
+// account is attached only while shoald reads traffic counters, because the kernel calls it a dozen times for each TCP
+// connection on the machine.
 SEC("sockops") int account(struct bpf_sock_ops *ctx)
 {
 	if (ctx->op == BPF_SOCK_OPS_TCP_CONNECT_CB)
-		follow(ctx);
+		track_stream(ctx);
 	else if (ctx->op == BPF_SOCK_OPS_STATE_CB && ctx->args[1] == BPF_TCP_CLOSE)
-		add_traffic(ctx);
+		end_stream(ctx);
 	return 1;
 }

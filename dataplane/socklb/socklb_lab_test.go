@@ -61,7 +61,7 @@ func TestLabSuite(t *testing.T) {
 }
 
 // openTable opens the namespace's table until the end of the test.
-func openTable(t *testing.T, d *Driver, ns string) *table {
+func openTable(t *testing.T, d *Driver, ns string) *serviceTable {
 	t.Helper()
 	h, err := d.open()
 	if err != nil {
@@ -79,15 +79,15 @@ func openTable(t *testing.T, d *Driver, ns string) *table {
 var damages = map[string]func(t *testing.T, d *Driver, ns string){
 	"table gone": func(t *testing.T, d *Driver, ns string) {
 		at := openTable(t, d, ns)
-		if err := at.hooks.programs.Tables.Delete(at.cookie); err != nil {
+		if err := at.hooks.objects.Tables.Delete(at.cookie); err != nil {
 			t.Fatal(err)
 		}
 	},
 	"one entry gone": func(t *testing.T, d *Driver, ns string) {
 		at := openTable(t, d, ns)
 		for k := range at.entries {
-			if k.Kind == kindSlot {
-				if err := at.kernel.Delete(k); err != nil {
+			if k.Kind == entryKindSlot {
+				if err := at.bpfMap.Delete(k); err != nil {
 					t.Fatal(err)
 				}
 				return
@@ -95,7 +95,7 @@ var damages = map[string]func(t *testing.T, d *Driver, ns string){
 		}
 	},
 	"strange entry": func(t *testing.T, d *Driver, ns string) {
-		if err := openTable(t, d, ns).kernel.Put(programKey{Number: 7}, programEntry{}); err != nil {
+		if err := openTable(t, d, ns).bpfMap.Put(bpfServiceKey{Id: 7}, bpfServiceEntry{}); err != nil {
 			t.Fatal(err)
 		}
 	},
@@ -115,14 +115,13 @@ func deleteTable() error { return exec.Command("nft", "delete", "table", "inet",
 
 // asApplied reports whether nobody has changed the namespace since the last call: own for the hooks and their table,
 // and others for what does not pass them.
-func asApplied(d *Driver, desired lb.Desired) (own, others bool) {
-	a, known := d.applied[desired.Namespace]
-	return known && d.hooks.isAttached() && a.isAsWritten(), a.others.isCurrent(desired)
+func asApplied(d *Driver, desired lb.Desired) (bpf, nft bool) {
+	a, known := d.states[desired.Namespace]
+	return known && d.hooks.isAttached() && a.isUnmodified(), a.nft.isCurrent(desired)
 }
 
-// TestLabAsApplied checks that a namespace that nobody has changed is not read in detail, and that any damage is found
-// nevertheless.
-func TestLabAsApplied(t *testing.T) {
+// An unchanged namespace is not read in detail, but every external change is still detected.
+func TestLabCacheDetectsDrift(t *testing.T) {
 	ns, d := newNamespace(t)
 	desired := lb.Desired{Namespace: ns, FromSockets: true, Services: many(ns, 3).Services}
 	for name, damage := range damages {
@@ -131,7 +130,7 @@ func TestLabAsApplied(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if own, others := asApplied(d, desired); !own || !others {
+		if bpf, nft := asApplied(d, desired); !bpf || !nft {
 			t.Errorf("before %q: the namespace is not taken for what was applied", name)
 		}
 		damage(t, d, ns)

@@ -14,70 +14,70 @@ import (
 	"shoal/overlay/bpffs"
 )
 
-// closedInterval is how often connections whose socket is gone are looked for. They are removed at the second look.
-const closedInterval = 5 * time.Minute
+// sweepInterval is the time between two searches for orphaned entries. An entry is removed when it is found twice.
+const sweepInterval = 5 * time.Minute
 
-// closed finds the connections whose end the program release has missed. The kernel does not call it for the TCP
-// connections below MPTCP, and nobody is called while the program is detached.
-type closed struct {
+// sweeper removes the entries of closed sockets that the eBPF program release has missed from the map connections. The
+// kernel does not run that program for the TCP subflows of MPTCP, or while the program is detached.
+type sweeper struct {
 	mu       sync.Mutex
 	last     time.Time
-	suspects map[uint64]bool // connections without a socket at the last look, by the socket's cookie
+	suspects map[uint64]bool // the orphans of the last sweep
 }
 
-// sweep looks for such connections and removes them, unless it has done so during the last closedInterval.
-func (c *closed) sweep(h *hooks, now time.Time) error {
-	if !c.mu.TryLock() {
-		return nil // another caller does it
+// sweep removes orphaned entries, unless it has run during the last sweepInterval.
+func (s *sweeper) sweep(h *hooks, now time.Time) error {
+	if !s.mu.TryLock() {
+		return nil // another caller is sweeping
 	}
-	defer c.mu.Unlock()
-	if now.Sub(c.last) < closedInterval {
+	defer s.mu.Unlock()
+	if now.Sub(s.last) < sweepInterval {
 		return nil
 	}
-	c.last = now
-	before := c.suspects
+	s.last = now
+	before := s.suspects
 	var err error
-	if c.suspects, err = h.withoutSocket(); err != nil {
+	if s.suspects, err = h.orphans(); err != nil {
 		return fmt.Errorf("find closed connections: %w", err)
 	}
-	for socket := range c.suspects {
-		if !before[socket] { // a program may be about to connect
+	for socket := range s.suspects {
+		if !before[socket] { // connect(2) may still be in progress
 			continue
 		}
-		if failed := h.programs.Connections.Delete(socket); !errors.Is(failed, ebpf.ErrKeyNotExist) {
+		if failed := h.objects.Connections.Delete(socket); !errors.Is(failed, ebpf.ErrKeyNotExist) {
 			err = errors.Join(err, failed)
 		}
-		delete(c.suspects, socket)
+		delete(s.suspects, socket)
 	}
 	return err
 }
 
-// withoutSocket returns the connections of sockets that are not connected, by the socket's cookie.
-func (h *hooks) withoutSocket() (map[uint64]bool, error) {
-	connections, err := h.connectionsNow()
+// orphans returns the socket cookies in the map connections that belong to no connected socket.
+func (h *hooks) orphans() (map[uint64]bool, error) {
+	connections, err := h.scanConnections()
 	if err != nil {
 		return nil, err
 	}
-	left := map[uint64]bool{}
+	orphans := map[uint64]bool{}
 	for _, c := range connections {
-		left[c.socket] = true
+		orphans[c.socket] = true
 	}
-	if len(left) == 0 {
-		return left, nil
+	if len(orphans) == 0 {
+		return orphans, nil
 	}
 	var paths []string
-	err = bpffs.ReadAll(h.programs.Paths, func(_ uint64, p programPath) { paths = append(paths, p.String()) })
+	err = bpffs.ReadAll(h.objects.Paths, func(_ uint64, p bpfNetnsPath) { paths = append(paths, p.String()) })
 	for _, path := range paths {
 		sockets, failed := sockdiag.Connected(path, unix.IPPROTO_TCP, unix.IPPROTO_UDP)
-		if failed != nil && !errors.Is(failed, fs.ErrNotExist) { // or else the task has just ended
+		if failed != nil && !errors.Is(failed, fs.ErrNotExist) { // the task may just have ended
 			err = errors.Join(err, failed)
 		}
 		for _, socket := range sockets {
-			delete(left, socket.Cookie)
+			delete(orphans, socket.Cookie)
 		}
 	}
-	if err != nil { // left may have connections of the namespaces that could not be read
+	if err != nil { // the result would include the open sockets of unreadable namespaces
 		return nil, err
 	}
-	return left, nil
+	return orphans, nil
 }
