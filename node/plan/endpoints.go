@@ -187,7 +187,7 @@ func (u *update) removeEndpoint(s endpointAt) {
 		}
 	}
 	u.changes[at.networkID].services[at.serviceID] = true
-	u.notePeer(s, false)
+	u.recordPeerChange(s, false)
 }
 
 // addEndpoint adds an endpoint to the list of its service, or to those of standalone containers. It omits lost
@@ -203,7 +203,7 @@ func (u *update) addEndpoint(s endpointAt) {
 		u.starting[at] = append(u.starting[at], s)
 	}
 	u.changes[at.networkID].services[at.serviceID] = true
-	u.notePeer(s, true)
+	u.recordPeerChange(s, true)
 }
 
 // sortEndpoints puts the endpoints of a service on a network in the order of compareRecords.

@@ -45,7 +45,7 @@ func (c *compiler) containers(networkID string, services []*zone.Service) (out [
 	for _, s := range services {
 		taken[strings.ToLower(s.Name)] = true
 	}
-	for _, r := range c.endpoints[serviceOnNetwork{"", networkID}] {
+	for _, r := range c.endpoints[serviceOnNetwork{standaloneID, networkID}] {
 		name := r.Value.TaskName
 		if taken[strings.ToLower(name)] {
 			name = r.Value.ContainerID[:min(shortID, len(r.Value.ContainerID))]

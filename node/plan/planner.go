@@ -13,17 +13,23 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// Planner compiles one desired state after another. Balanced services and peers that do not change are the same value
-// in all of them: the same list, or the same pointer in a new list. So whoever compares two outputs looks into little.
+// Planner compiles a sequence of desired states incrementally. Compile builds indexes of the whole input (see
+// compiler). Update applies changes to those indexes, and recompiles only the affected services on the affected
+// networks.
+//
+// Consecutive outputs share the load-balanced services and peers that have not changed. An unchanged list is the same
+// slice, and an unchanged item of a new list is the same pointer. Callers can therefore find the differences between
+// two outputs cheaply, and must not modify an output.
 type Planner struct {
-	last  *compiler                // of the last output, nil if there is none to go on from
-	lists map[string]*networkLists // of the last output
+	last  *compiler                // the indexes behind the last output, or nil if Update cannot be used
+	lists map[string]*networkLists // of the last output, by network ID
 	input Input                    // of the last output, without records
-	// Compiled is the number of services that the last output needed to be compiled, on each of their networks.
+	// Compiled is the number of services that the last call compiled, counted once for each network.
 	Compiled int
 }
 
-// Compile returns the same as the function Compile: what Update makes of an empty state and all records.
+// Compile computes the desired state from scratch, like the function [Compile]. It uses the same code as Update: it
+// starts with empty lists, marks every service as changed, and adds every record.
 func (p *Planner) Compile(in Input) Output {
 	c := newCompiler(in)
 	u := newUpdate(c)
@@ -39,8 +45,8 @@ func (p *Planner) Compile(in Input) Output {
 	p.compile(u)
 	for id, l := range c.lists {
 		if p.lists[id] != nil {
-			l.balanced = reuse(l.balanced, p.lists[id].balanced, compareFrontends)
-			l.peers = reuse(l.peers, p.lists[id].peers, vxlan.ComparePeers)
+			l.balanced = reuseEqual(l.balanced, p.lists[id].balanced, compareFrontends)
+			l.peers = reuseEqual(l.peers, p.lists[id].peers, vxlan.ComparePeers)
 		}
 	}
 	p.last, p.lists, p.input = c, c.lists, in
@@ -48,25 +54,31 @@ func (p *Planner) Compile(in Input) Output {
 	return c.output()
 }
 
-// reuse returns a sorted list with the items of an earlier one in place of equal ones, or that list if all are equal.
-func reuse[T any](list, earlier []*T, compare func(a, b *T) int) []*T {
+// reuseEqual replaces each item of a sorted list with the equal item of the previous list, if there is one. It returns
+// previous itself if the lists are equal.
+func reuseEqual[T any](list, previous []*T, compare func(a, b *T) int) []*T {
 	for i, item := range list {
-		if at, found := slices.BinarySearchFunc(earlier, item, compare); found && reflect.DeepEqual(earlier[at], item) {
-			list[i] = earlier[at]
+		j, found := slices.BinarySearchFunc(previous, item, compare)
+		if found && reflect.DeepEqual(previous[j], item) {
+			list[i] = previous[j]
 		}
 	}
-	if slices.Equal(list, earlier) {
-		return earlier
+	if slices.Equal(list, previous) {
+		return previous
 	}
 	return list
 }
 
-// Update returns what Compile would. The input needs no records, but the changes since the last input: also all records
-// of the nodes that are, or are no longer, failed. ok is false if more differs than records, services, local tasks on
-// the same networks and the host's addresses: then the caller must call Compile.
+// Update returns the same output as Compile, at a cost that depends on the size of the change. It ignores in.Records.
+// Instead, changes must contain the records that have changed since the last call, and all records of the nodes that
+// were added to or removed from in.FailedNodes.
+//
+// Update supports changes to records, failed nodes, services, the host's addresses, and local tasks that use the same
+// set of networks. After any other change, ok is false and the caller must call Compile.
 func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bool) {
 	c := p.last
-	if p.last = nil; c == nil || !in.sameCluster(p.input) {
+	p.last = nil // if the update fails halfway, the indexes are unusable
+	if c == nil || !in.sameCluster(p.input) {
 		return Output{}, false
 	}
 	u := newUpdate(c)
@@ -86,34 +98,35 @@ func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bo
 	return c.output(), true
 }
 
-// setServices replaces the services that differ from those in a list. It reports whether any of them has ports, before
-// or after, or whether the proxy's ports open or close.
+// setServices updates the indexes to a new list of services. It reports whether the published ports may have changed: a
+// changed service has or had ports, or the HTTP proxy was started or stopped.
 func (u *update) setServices(list []*api.Service) (portsChanged bool) {
-	var come []*api.Service
-	stay, ranProxy := 0, u.runsProxy()
+	var changed []*api.Service // new or modified
+	unchanged, ranProxy := 0, u.runsProxy()
 	for _, s := range list {
 		if u.assigned[s.ID] == s {
-			stay++
+			unchanged++
 		} else {
-			come = append(come, s)
+			changed = append(changed, s)
 		}
 	}
-	for _, s := range come {
+	for _, s := range changed {
 		portsChanged = u.removeService(s.ID) || portsChanged || len(s.Endpoint.Ports) > 0
 	}
-	if len(u.assigned) > stay {
-		gone := maps.Clone(u.assigned)
+	if len(u.assigned) > unchanged {
+		removed := maps.Clone(u.assigned)
 		for _, s := range list {
-			delete(gone, s.ID)
+			delete(removed, s.ID)
 		}
-		for id := range gone {
+		for id := range removed {
 			portsChanged = u.removeService(id) || portsChanged
 		}
 	}
-	for _, s := range come {
+	for _, s := range changed {
 		u.addService(s)
 		for _, change := range u.changes {
-			change.services[s.ID], change.services[""] = true, true // containers yield their names to services
+			change.services[s.ID] = true
+			change.services[standaloneID] = true // the service's name takes precedence over a container's name
 		}
 	}
 	if portsChanged {
@@ -122,17 +135,19 @@ func (u *update) setServices(list []*api.Service) (portsChanged bool) {
 	return portsChanged || ranProxy != u.runsProxy()
 }
 
-// removeService takes a service out of the compiler and its lists, if it is there. It reports whether it had ports.
+// removeService removes a service from the indexes, if it exists, and marks its list items for removal. It reports
+// whether the service had published ports.
 func (u *update) removeService(id string) (hadPorts bool) {
 	s := u.services[id]
 	if s == nil {
 		return false
 	}
 	for _, n := range u.used {
-		at, change := serviceOnNetwork{id, n.ID}, u.changes[n.ID]
-		change.goneBalanced = append(change.goneBalanced, u.balancedOn(n, s)...)
-		if _, attached := u.aliases[at]; attached {
-			change.goneNamed, change.services[""] = append(change.goneNamed, &zone.Service{Name: s.Spec.Name}), true
+		key, change := serviceOnNetwork{id, n.ID}, u.changes[n.ID]
+		change.oldBalanced = append(change.oldBalanced, u.balancedOn(n, s)...)
+		if _, attached := u.aliases[key]; attached {
+			change.oldNames = append(change.oldNames, &zone.Service{Name: s.Spec.Name})
+			change.services[standaloneID] = true // a container may use the name again
 		}
 		change.services[id] = true
 	}
@@ -154,13 +169,13 @@ func (u *update) removeService(id string) (hadPorts bool) {
 	return len(s.Endpoint.Ports) > 0
 }
 
-// sameLocal reports whether two inputs have the same local tasks and addresses of the host.
+// sameLocal reports whether two inputs have the same local tasks and host addresses.
 func (in Input) sameLocal(o Input) bool {
 	return slices.Equal(in.Local, o.Local) && maps.EqualFunc(in.Self.Addrs, o.Self.Addrs, slices.Equal)
 }
 
-// sameCluster reports whether two inputs differ at most in what sameLocal compares, services, records and failed
-// nodes. It compares objects of the managers by their pointers, because these are replaced and never changed.
+// sameCluster reports whether two inputs are equal in all fields that Update cannot change. It compares objects from
+// the managers by pointer, because they are immutable.
 func (in Input) sameCluster(o Input) bool {
 	o.Self.Addrs = in.Self.Addrs
 	return slices.Equal(in.Networks, o.Networks) && slices.Equal(in.Bridges, o.Bridges) &&
@@ -173,37 +188,40 @@ func (t Tunnels) equal(o Tunnels) bool {
 		maps.EqualFunc(t.Live, o.Live, maps.Equal)
 }
 
-// networkLists are the parts of the output that depend on the endpoints on a network. Outputs share them, so a list is
-// replaced and never changed.
+// networkLists contains the parts of the output that depend on the endpoints of one network. Outputs share the lists,
+// so a list is replaced instead of modified.
 type networkLists struct {
-	peers    []*vxlan.Peer   // by vxlan.ComparePeers
-	balanced []*lb.Service   // virtual IPs, or the frontends of the routing mesh; by frontend
-	services []*zone.Service // by name
-	others   []*zone.Service // standalone containers
-	names    []*zone.Service // services, then others
-	policy   *networkPeers   // nil until a policy needs it
+	peers      []*vxlan.Peer   // remote endpoints, sorted by vxlan.ComparePeers
+	balanced   []*lb.Service   // virtual IPs, or the frontends of the routing mesh, sorted by frontend
+	services   []*zone.Service // DNS names of services, sorted by name
+	standalone []*zone.Service // DNS names of standalone containers
+	names      []*zone.Service // services followed by standalone
+	policy     *networkPeers   // nil until a network policy needs it
 }
 
-// update is the way from one output to the next.
+// update collects the changes of one call of Compile or Update. The methods in endpoints.go add the changes of records.
 type update struct {
 	*compiler
-	changes map[string]*networkChange // by network, one for each in use
+	changes map[string]*networkChange // by network ID, for each network in use
 }
 
-// networkChange is what changes on one network.
+// networkChange contains the pending changes of one network.
 type networkChange struct {
-	services map[string]bool // ids of those to compile, "" for standalone containers
-	peers    []peerChange    // in the order in which they happened
-	// goneBalanced and goneNamed are of services as they were before they changed or went.
-	goneBalanced []*lb.Service
-	goneNamed    []*zone.Service
+	services map[string]bool // the IDs of the services to recompile, which may include standaloneID
+	peers    []peerChange    // in chronological order
+	// These contain the previous frontends and DNS names of modified and removed services.
+	oldBalanced []*lb.Service
+	oldNames    []*zone.Service
 }
 
-// peerChange is an endpoint of another node that comes or goes.
+// standaloneID is the service ID under which the endpoints of standalone containers are indexed.
+const standaloneID = ""
+
+// peerChange is the addition or removal of a remote endpoint.
 type peerChange struct {
 	*vxlan.Peer
-	number int // in the order of changes
-	comes  bool
+	sequence int // the position in networkChange.peers
+	added    bool
 }
 
 func newUpdate(c *compiler) *update {
@@ -214,22 +232,23 @@ func newUpdate(c *compiler) *update {
 	return u
 }
 
-// notePeer notes that an endpoint of another node has come or gone. The tunnels may lead to other nodes then.
-func (u *update) notePeer(s endpointAt, comes bool) {
+// recordPeerChange records that an endpoint was added or removed, unless it is local. On an encrypted network, that can
+// also change the set of nodes that need a tunnel.
+func (u *update) recordPeerChange(s endpointAt, added bool) {
 	if s.Owner == u.in.Self.ID {
 		return
 	}
 	n := u.networks[s.attachment.NetworkID]
 	if n.Encrypted() {
-		u.countPartner(s.Owner, comes)
+		u.countPartner(s.Owner, added)
 	}
 	if p := u.peer(n, s); p != nil {
 		c := u.changes[n.ID]
-		c.peers = append(c.peers, peerChange{p, len(c.peers), comes})
+		c.peers = append(c.peers, peerChange{p, len(c.peers), added})
 	}
 }
 
-// compile brings the lists of networks up to date.
+// compile applies the pending changes to the lists of each network.
 func (p *Planner) compile(u *update) {
 	p.Compiled = 0
 	for id, change := range u.changes {
@@ -239,81 +258,86 @@ func (p *Planner) compile(u *update) {
 	}
 }
 
+// compileServices recompiles the frontends and DNS names of the changed services on one network.
 func (u *update) compileServices(n *api.Network, change *networkChange) {
-	ids := change.services
 	var balanced []*lb.Service
-	var named []*zone.Service
-	for id := range ids {
-		s, at := u.services[id], serviceOnNetwork{id, n.ID}
-		if u.sortEndpoints(at); s == nil {
+	var names []*zone.Service
+	for id := range change.services {
+		key := serviceOnNetwork{id, n.ID}
+		u.sortEndpoints(key)
+		s := u.services[id]
+		if s == nil { // a removed service, or standaloneID
 			continue
 		}
-		markDraining(u.endpoints[at])
+		markDraining(u.endpoints[key])
 		balanced = append(balanced, u.balancedOn(n, s)...)
 		if n == u.ingress {
 			u.compilePools(s)
 		}
-		if aliases, attached := u.aliases[at]; attached && n != u.ingress {
-			named = append(named, u.serviceNames(s, aliases, n.ID))
+		if aliases, attached := u.aliases[key]; attached && n != u.ingress {
+			names = append(names, u.serviceNames(s, aliases, n.ID))
 		}
 	}
 	l := u.lists[n.ID]
-	l.balanced = edited(l.balanced, change.goneBalanced, balanced, compareFrontends)
-	l.services = edited(l.services, change.goneNamed, named,
+	l.balanced = editSorted(l.balanced, change.oldBalanced, balanced, compareFrontends)
+	l.services = editSorted(l.services, change.oldNames, names,
 		func(a, b *zone.Service) int { return cmp.Compare(a.Name, b.Name) })
-	if ids[""] {
-		l.others = u.containers(n.ID, l.services)
+	if change.services[standaloneID] {
+		l.standalone = u.containers(n.ID, l.services)
 	}
-	if len(ids) > 0 {
+	if len(change.services) > 0 {
 		l.policy = nil
-		l.names, u.joined = append(slices.Clip(l.services), l.others...), map[string][]*lb.Service{}
+		l.names = append(slices.Clip(l.services), l.standalone...)
+		u.joined = map[string][]*lb.Service{}
 	}
 }
 
-// compilePeers carries out the last change of each endpoint.
+// compilePeers applies the last change of each remote endpoint.
 func (u *update) compilePeers(l *networkLists, changes []peerChange) {
 	slices.SortFunc(changes, func(a, b peerChange) int {
-		return cmp.Or(vxlan.ComparePeers(a.Peer, b.Peer), cmp.Compare(a.number, b.number))
+		return cmp.Or(vxlan.ComparePeers(a.Peer, b.Peer), cmp.Compare(a.sequence, b.sequence))
 	})
-	var gone []*vxlan.Peer
-	come := make([]*vxlan.Peer, 0, len(changes))
+	var removed []*vxlan.Peer
+	added := make([]*vxlan.Peer, 0, len(changes))
 	for i, c := range changes {
-		switch {
-		case i+1 < len(changes) && vxlan.ComparePeers(c.Peer, changes[i+1].Peer) == 0:
-		case c.comes:
-			come = append(come, c.Peer)
-		default:
-			gone = append(gone, c.Peer)
+		if i+1 < len(changes) && vxlan.ComparePeers(c.Peer, changes[i+1].Peer) == 0 {
+			continue // a later change supersedes this change
+		}
+		if c.added {
+			added = append(added, c.Peer)
+		} else {
+			removed = append(removed, c.Peer)
 		}
 	}
-	l.peers = edited(l.peers, gone, come, vxlan.ComparePeers)
+	l.peers = editSorted(l.peers, removed, added, vxlan.ComparePeers)
 }
 
-// edited returns a sorted list without the items of gone, and with those of come in place of those that compare equal.
-// If that changes nothing, it returns the same list.
-func edited[T any](list, gone, come []*T, compare func(a, b *T) int) []*T {
-	slices.SortFunc(come, compare)
-	gone = slices.DeleteFunc(gone, func(item *T) bool {
-		_, replaced := slices.BinarySearchFunc(come, item, compare)
+// editSorted returns a copy of a sorted list with items removed and added. An added item replaces the item that
+// compares equal to it. If nothing changes, editSorted returns list itself. It modifies the slices removed and added.
+func editSorted[T any](list, removed, added []*T, compare func(a, b *T) int) []*T {
+	slices.SortFunc(added, compare)
+	removed = slices.DeleteFunc(removed, func(item *T) bool {
+		_, replaced := slices.BinarySearchFunc(added, item, compare)
 		return replaced
 	})
-	come = slices.DeleteFunc(come, func(item *T) bool {
+	added = slices.DeleteFunc(added, func(item *T) bool {
 		i, found := slices.BinarySearchFunc(list, item, compare)
 		return found && reflect.DeepEqual(list[i], item)
 	})
-	if len(gone)+len(come) == 0 {
+	if len(removed)+len(added) == 0 {
 		return list
 	}
-	out := make([]*T, 0, len(list)+len(come))
-	for _, item := range come {
+	out := make([]*T, 0, len(list)+len(added))
+	for _, item := range added {
 		i, found := slices.BinarySearchFunc(list, item, compare)
 		out = append(append(out, list[:i]...), item)
-		if list = list[i:]; found {
+		list = list[i:]
+		if found {
 			list = list[1:]
 		}
 	}
 	out = append(out, list...)
-	for _, item := range gone {
+	for _, item := range removed {
 		if i, found := slices.BinarySearchFunc(out, item, compare); found {
 			out = slices.Delete(out, i, i+1)
 		}

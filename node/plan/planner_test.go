@@ -15,9 +15,9 @@ import (
 	"shoal/overlay/endpoint"
 )
 
-// TestUpdateIsCompile changes records, services and failed nodes in any order. After each change, the updated state
-// must be the one that Compile makes of everything, and the states before must stay as they were.
-func TestUpdateIsCompile(t *testing.T) {
+// Records, services and failed nodes change in any order. After each change, Update must return the same output as
+// Compile, and earlier outputs must be unmodified.
+func TestUpdateMatchesCompile(t *testing.T) {
 	updates := 0
 	rapid.Check(t, func(t *rapid.T) {
 		in := drawn(t)
@@ -198,8 +198,7 @@ func addIPv6(t *rapid.T, a *endpoint.Attachment) {
 	}
 }
 
-// TestUpdateCompilesOneService counts the work: a change of one task must cost the same among few and many services,
-// and all others must stay the same values.
+// A change of one task must cost the same with few and with many services. The other services must keep their pointers.
 func TestUpdateCompilesOneService(t *testing.T) {
 	for _, services := range []int{10, 500} {
 		in := many(services, 5, 3)
@@ -230,8 +229,7 @@ func TestUpdateCompilesOneService(t *testing.T) {
 	}
 }
 
-// TestUpdateAllocations: the number of allocations for a task that drains does not depend on the number of services.
-func TestUpdateAllocations(t *testing.T) {
+func TestUpdateAllocationsDoNotGrowWithServices(t *testing.T) {
 	allocations := func(services int) float64 {
 		in := many(services, 5, 3)
 		var p Planner
@@ -248,7 +246,7 @@ func TestUpdateAllocations(t *testing.T) {
 	}
 }
 
-// TestChangedServiceIsCompiledAlone: a service that changes, comes or goes costs the same among few and many.
+// Adding, modifying or removing a service must cost the same with few and with many services.
 func TestChangedServiceIsCompiledAlone(t *testing.T) {
 	in := many(500, 5, 2)
 	var p Planner
@@ -261,8 +259,7 @@ func TestChangedServiceIsCompiledAlone(t *testing.T) {
 	}
 }
 
-// TestCompileSharesWhatStays: if the whole state is compiled again, services without a change stay the same values.
-func TestCompileSharesWhatStays(t *testing.T) {
+func TestCompileReusesUnchangedServices(t *testing.T) {
 	in := many(20, 5, 2)
 	var p Planner
 	before := p.Compile(in)
