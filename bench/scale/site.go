@@ -105,12 +105,12 @@ func (b timedBalancer) Apply(ctx context.Context, d lb.Desired, options ...lb.Op
 }
 
 type timedPrograms struct {
-	*fastpath.Kernel
+	*fastpath.Datapath
 	site *site
 }
 
 func (p timedPrograms) Apply(ctx context.Context, d fastpath.Desired, full bool) ([]string, error) {
-	changes, err := p.Kernel.Apply(ctx, d, full)
+	changes, err := p.Datapath.Apply(ctx, d, full)
 	if !full { // the syncer calls it only after a change
 		p.site.noteWrite()
 	}

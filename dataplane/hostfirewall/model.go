@@ -52,8 +52,8 @@ type Firewall struct {
 	// such a port receives from another sender's address are dropped.
 	BridgePorts []BridgePort
 	// EntryPrefix has the first four bytes of the hardware addresses of entry nodes, if they are on the bridge of
-	// BridgePorts. Frames for them lose netfilter.MayAnswer there, so that they arrive. The ports may then send only to
-	// entry nodes, except for address resolution.
+	// BridgePorts. Frames for them lose netfilter.DirectReturnBit there, so that they arrive. The ports may then send
+	// only to entry nodes, except for address resolution.
 	EntryPrefix [4]byte `json:"-"`
 	// MeshFilter is set in the ingress namespace.
 	MeshFilter *MeshFilter `json:"-"`

@@ -48,7 +48,7 @@ func returnTables(r *ReturnPath) []netfilter.Table {
 func returnLayout(r ReturnPath) netfilter.Layout {
 	mangle, raw := nftables.ChainPriorityMangle, nftables.ChainPriorityRaw
 	zone := netfilter.ZoneChain(netfilter.Rule{Comment: "one zone a neighbour", Exprs: []expr.Any{loadNeighbor(),
-		withoutMayAnswer()}})
+		clearDirectReturnBit()}})
 	enter := netfilter.Chain{Name: "enter", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookPrerouting,
 		Priority: raw}
 	keep := netfilter.Chain{Name: "keep"}
@@ -178,10 +178,11 @@ func loadNeighbor() expr.Any {
 	return &expr.Payload{DestRegister: netfilter.Reg1, Base: expr.PayloadBaseLLHeader, Offset: srcMACTail, Len: 2}
 }
 
-// withoutMayAnswer clears netfilter.MayAnswer in the last two bytes of a hardware address, which have been loaded.
-func withoutMayAnswer() expr.Any {
+// clearDirectReturnBit clears netfilter.DirectReturnBit in the last two bytes of a hardware address, which have been
+// loaded.
+func clearDirectReturnBit() expr.Any {
 	return &expr.Bitwise{SourceRegister: netfilter.Reg1, DestRegister: netfilter.Reg1, Len: 2,
-		Mask: []byte{^byte(netfilter.MayAnswer), 0xff}, Xor: []byte{0, 0}}
+		Mask: []byte{^byte(netfilter.DirectReturnBit), 0xff}, Xor: []byte{0, 0}}
 }
 
 // toEntryRules returns the rules of a bridge that address an answer to its entry node, if no program has sent it to the
@@ -195,8 +196,8 @@ func toEntryRules(prefix [4]byte) []netfilter.Rule {
 		&expr.Payload{DestRegister: netfilter.Reg1, Base: link, Len: 4},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: prefix[:]},
 		&expr.Payload{DestRegister: netfilter.Reg1, Base: link, Offset: dstMACTail, Len: 2},
-		&expr.Cmp{Op: expr.CmpOpGte, Register: netfilter.Reg1, Data: []byte{netfilter.MayAnswer}},
-		withoutMayAnswer(),
+		&expr.Cmp{Op: expr.CmpOpGte, Register: netfilter.Reg1, Data: []byte{netfilter.DirectReturnBit}},
+		clearDirectReturnBit(),
 		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1, Base: link, Offset: dstMACTail,
 			Len: 2}}}}
 }

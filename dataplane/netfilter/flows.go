@@ -175,7 +175,7 @@ func parseFlow(msg []byte) (t Tracked, err error) {
 			const closed = MarkClosedByClient | MarkClosedByServer
 			if len(data) == 4 {
 				mark := binary.BigEndian.Uint32(data)
-				t.Ended, t.Carried = t.Ended || mark&closed == closed, mark&MarkCarried != 0
+				t.Ended, t.Carried = t.Ended || mark&closed == closed, mark&MarkFastPath != 0
 			}
 		}
 	})

@@ -38,9 +38,9 @@ const (
 	MarkClosedByClient = 1 << 28
 	MarkClosedByServer = 1 << 29
 
-	// MarkCarried are set by overlay/fastpath for flows of which its programs carry one direction or both. For ports in
-	// host mode it has these four bits in the host's namespace.
-	MarkCarried = 1<<27 | 1<<30
+	// MarkFastPath contains one bit for each direction of a flow that overlay/fastpath can forward. For ports in host
+	// mode, overlay/fastpath uses bits 27 to 30 in the host's namespace.
+	MarkFastPath = 1<<27 | 1<<30
 
 	// Where overlay/fastpath has set bit 31 (N), the low bits have the number of the host's address that the client
 	// connected to.
@@ -49,9 +49,9 @@ const (
 	// neighbour's number: the last two bytes of its hardware address.
 	MarkReply     = 0x50ea0000
 	MarkReplyMask = 0xffff0000
-	// MayAnswer is a bit of the first of these two bytes. An entry node sets it to allow direct return, and it is
+	// DirectReturnBit is a bit of the first of these two bytes. An entry node sets it to allow direct return, and it is
 	// no part of the node's number.
-	MayAnswer = 0x80
+	DirectReturnBit = 0x80
 	// MarkPortChoice are bits that dataplane/returnpath sets there if the task knows a client by another port.
 	MarkPortChoice = 0x0f000000
 

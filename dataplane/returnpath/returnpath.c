@@ -31,7 +31,7 @@ char _license[] SEC("license") = "GPL";
 #define CHOICE_SHIFT 24 // four bits: which of its ports the connection has
 #define CHOICES 16
 #define ENTRY 0xffff  // the last two bytes of the entry node's hardware address, as they are in memory
-#define MAY_ANSWER 0x0080 // of these: the entry node lets the task's node answer the client. It may set it in some frames only
+#define DIRECT_RETURN_BIT 0x0080 // in ENTRY: the task's node may reply directly. Only some frames may have it
 
 // These are the parts of the kernel's structures that are read here. The loader finds out where they are.
 #pragma clang attribute push(__attribute__((preserve_access_index)), apply_to = record)
@@ -52,7 +52,7 @@ static __always_inline __be16 port_for(__be16 port, __u32 mark)
 {
 	if (!(mark >> CHOICE_SHIFT & (CHOICES - 1)))
 		return port;
-	return port ^ bpf_htons(0x8000 | (mark & ~MAY_ANSWER) * 0x9e3779b1 >> 17); // 2^32 divided by the golden ratio
+	return port ^ bpf_htons(0x8000 | (mark & ~DIRECT_RETURN_BIT) * 0x9e3779b1 >> 17); // 2^32 divided by the golden ratio
 }
 
 // mark_of_small returns the mark of what stands for a socket while its connection is opened, or after its end. The helper that
@@ -108,7 +108,7 @@ __noinline __u32 choose(struct __sk_buff *skb, struct bpf_sock_tuple *tuple, int
 		if (choice && bpf_ntohs(*at) < FIRST_USER_PORT)
 			continue;
 		__u32 found = mark_of(skb, tuple, six);
-		if (!((found ^ mark) & ~MAY_ANSWER))
+		if (!((found ^ mark) & ~DIRECT_RETURN_BIT))
 			return mark;
 		if (found == NO_SOCKET && free && syn)
 			break;

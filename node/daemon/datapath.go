@@ -15,7 +15,7 @@ import (
 
 // dataPath has the programs that carry frames past the bridges, and the links that they need.
 type dataPath struct {
-	*fastpath.Kernel
+	*fastpath.Datapath
 	links *rtnl.Kernel
 }
 
@@ -82,5 +82,5 @@ func (p *dataPath) close() {
 		return
 	}
 	// The process ends: there is nobody to report an error to.
-	_ = errors.Join(p.Kernel.Close(), p.links.Close())
+	_ = errors.Join(p.Datapath.Close(), p.links.Close())
 }

@@ -22,7 +22,7 @@ func (s *Syncer) SetDirectNodes(vteps []netip.Addr) {
 }
 
 // direct returns where the programs are to use direct return.
-func (s *Syncer) direct(out plan.Output) fastpath.Direct {
+func (s *Syncer) direct(out plan.Output) fastpath.DirectReturn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out.Direct.Nodes = s.directNodes
@@ -49,9 +49,9 @@ func (s *Syncer) DirectTargets() selftest.Direct {
 
 // Direct returns the ports at this node's VTEP whose new connections the programs open and allow direct return for, and
 // the nodes that may use it.
-func (s *Syncer) Direct() fastpath.Direct {
+func (s *Syncer) Direct() fastpath.DirectReturn {
 	if s.DirectTargets().Unable != "" {
-		return fastpath.Direct{}
+		return fastpath.DirectReturn{}
 	}
 	out, vtep := s.Desired(), s.Self().VTEP.Unmap()
 	d := s.direct(out)
@@ -60,8 +60,8 @@ func (s *Syncer) Direct() fastpath.Direct {
 	}
 	opened := map[fastpath.ProtocolPort]bool{}
 	for _, p := range s.untouchedMesh(out.Firewalls[0]).Ports {
-		if a := p.At.Addr(); p.New && (a == vtep || a == netip.IPv4Unspecified()) {
-			opened[fastpath.ProtocolPort{Protocol: p.Protocol, Port: p.At.Port()}] = true
+		if a := p.Listen.Addr(); p.AllowNew && (a == vtep || a == netip.IPv4Unspecified()) {
+			opened[fastpath.ProtocolPort{Protocol: p.Protocol, Port: p.Listen.Port()}] = true
 		}
 	}
 	d.Ports = slices.DeleteFunc(slices.Clone(d.Ports), func(p fastpath.ProtocolPort) bool { return !opened[p] })

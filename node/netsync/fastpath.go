@@ -12,7 +12,7 @@ import (
 	"shoal/overlay/fastpath"
 )
 
-// FastPath carries frames past the bridges of overlay networks. fastpath.Kernel implements it.
+// FastPath carries frames past the bridges of overlay networks. fastpath.Datapath implements it.
 type FastPath interface {
 	// Apply makes the programs carry what is desired and returns what it changed. Without full it relies on what the
 	// last call left, and leaves new links to Attach. After an error, frames take the way over the bridges, unless it
@@ -20,18 +20,18 @@ type FastPath interface {
 	Apply(ctx context.Context, d fastpath.Desired, full bool) (changes []string, err error)
 	// Attach puts programs at new links. Until then their frames take the way over the bridges.
 	Attach(ctx context.Context) error
-	// Balance tells the programs which tasks get new connections to published ports, and Lease lets them decide about
-	// these for some time.
-	Balance(frontends []*fastpath.Frontend) error
-	Lease(d time.Duration) error
+	// SetFrontends sets the backends for new connections to published ports. SetLease allows eBPF to set up such
+	// connections for a limited time.
+	SetFrontends(frontends []*fastpath.Frontend) error
+	SetLease(d time.Duration) error
 	// Intact is a cheap check for drift. If it returns false, call Apply with full.
 	Intact() bool
 	// Differences describes what Apply would change.
 	Differences(ctx context.Context, d fastpath.Desired) ([]string, error)
 	// Traffic returns what the programs have carried past the balancer of published ports.
 	Traffic() ([]fastpath.Traffic, error)
-	// Unreached returns the nodes for which frames take the way over the bridges, also this one.
-	Unreached() []netip.Addr
+	// SlowPathNodes returns the nodes for which frames take the way over the bridges, also this one.
+	SlowPathNodes() []netip.Addr
 }
 
 // FastPathLimits returns why the programs carry nothing although the kernel can run them, "" if they do, and the other
@@ -49,17 +49,18 @@ func (s *Syncer) FastPathLimits() (why string, nodes []netip.Addr) {
 	case err != nil:
 		return err.Error(), nil
 	}
-	return "", slices.DeleteFunc(s.cfg.FastPath.Unreached(), func(a netip.Addr) bool { return a == self.VTEP.Unmap() })
+	isSelf := func(a netip.Addr) bool { return a == self.VTEP.Unmap() }
+	return "", slices.DeleteFunc(s.cfg.FastPath.SlowPathNodes(), isSelf)
 }
 
 // carried returns what the programs should carry. Until the node has the managers' list of nodes, they take no frames.
 func (s *Syncer) carried(out plan.Output) fastpath.Desired {
 	d := fastpath.Desired{Desired: out.Overlay}
 	d.Mesh = s.untouchedMesh(out.Firewalls[0])
-	d.Mesh.KernelOpens = slices.Concat(d.Mesh.KernelOpens, meshBalancer(out).MasqueradeFrom)
+	d.Mesh.KernelSetupClients = slices.Concat(d.Mesh.KernelSetupClients, meshBalancer(out).MasqueradeFrom)
 	for _, f := range out.Firewalls {
 		for _, c := range f.ClientSNAT {
-			d.Mesh.KernelOpens = append(d.Mesh.KernelOpens, c.Clients)
+			d.Mesh.KernelSetupClients = append(d.Mesh.KernelSetupClients, c.Clients)
 		}
 	}
 	d.Mesh.GatewayMTU, d.Mesh.Direct, d.Mesh.Floating = s.Self().GatewayMTU, s.direct(out), out.FloatingVRIDs()

@@ -21,11 +21,11 @@ type unreached []netip.Addr
 func (unreached) Apply(context.Context, fastpath.Desired, bool) ([]string, error) { return nil, nil }
 func (unreached) Attach(context.Context) error                                    { return nil }
 func (unreached) Differences(context.Context, fastpath.Desired) ([]string, error) { return nil, nil }
-func (unreached) Balance([]*fastpath.Frontend) error                              { return nil }
+func (unreached) SetFrontends([]*fastpath.Frontend) error                         { return nil }
 func (unreached) Intact() bool                                                    { return true }
-func (unreached) Lease(time.Duration) error                                       { return nil }
+func (unreached) SetLease(time.Duration) error                                    { return nil }
 func (unreached) Traffic() ([]fastpath.Traffic, error)                            { return nil, nil }
-func (u unreached) Unreached() []netip.Addr                                       { return slices.Clone(u) }
+func (u unreached) SlowPathNodes() []netip.Addr                                   { return slices.Clone(u) }
 
 // TestFastPathLimits: a node whose programs carry nothing says why, also if its kernel can run them.
 func TestFastPathLimits(t *testing.T) {

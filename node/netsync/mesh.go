@@ -93,8 +93,8 @@ const repeatShare = 100
 // frontendOf returns how the programs balance a published port. It has no slots if only the balancer can, which
 // alone masquerades and counts connections.
 func frontendOf(s *lb.Service) *fastpath.Frontend {
-	f := &fastpath.Frontend{Protocol: s.Protocol.Number(), At: netip.AddrPortFrom(s.Addr, s.Port),
-		Hashed: s.Algorithm.Hashes(), Repeat: s.Sticky / repeatShare, VRID: plan.FrontendVRID(s.Addr)}
+	f := &fastpath.Frontend{Protocol: s.Protocol.Number(), Listen: netip.AddrPortFrom(s.Addr, s.Port),
+		SourceHash: s.Algorithm.Hashes(), AffinityCache: s.Sticky / repeatShare, VRID: plan.FrontendVRID(s.Addr)}
 	if s.Masquerade || s.Algorithm == lb.LeastConn || s.Algorithm == lb.WeightedLeastConn {
 		return f
 	}
@@ -134,7 +134,7 @@ func (s *Syncer) balanceHostMode(host hostfirewall.Firewall) {
 }
 
 func (s *Syncer) balancePrograms() {
-	s.noteStopped(s.cfg.FastPath.Balance(slices.Concat(s.applied.frontends.programs, s.applied.hostMode)))
+	s.noteStopped(s.cfg.FastPath.SetFrontends(slices.Concat(s.applied.frontends.programs, s.applied.hostMode)))
 }
 
 // meshLease is for how long the programs decide about new connections after a step. A rule that somebody adds after
@@ -153,7 +153,7 @@ func (s *Syncer) leaseMesh(out plan.Output) {
 	if !translates || !balances && mesh != "" {
 		lease = 0
 	}
-	s.noteStopped(s.cfg.FastPath.Lease(lease))
+	s.noteStopped(s.cfg.FastPath.SetLease(lease))
 }
 
 // noteStopped takes an error after which the programs carry nothing. applyFastPath starts them again, or reports why it

@@ -23,16 +23,16 @@ func (s *Sources) carried(spaces map[string]*flowOwners) (out []lb.FlowCount, er
 	peers := networks[at].Balancer.PeerAddrs
 	for _, t := range traffic {
 		entry := peers[0].Addr() // IPv4 comes first
-		if t.Server.Addr().Is6() {
+		if t.Backend.Addr().Is6() {
 			entry = peers[len(peers)-1].Addr()
 		}
 		entry = fastpath.FloatingFrontend(entry, t.VRID)
 		c := lb.FlowCount{Namespace: networks[at].Namespace,
 			Sent:     lb.Traffic{Packets: t.PacketsIn, Bytes: t.BytesIn},
 			Received: lb.Traffic{Packets: t.PacketsOut, Bytes: t.BytesOut},
-			Flow: lb.Flow{Protocol: lb.ProtocolOf(t.Protocol), Dest: netip.AddrPortFrom(entry, t.Entry),
-				Server: t.Server}}
-		server := lb.Frontend{Addr: t.Server.Addr(), Port: t.Server.Port(), Protocol: c.Protocol}
+			Flow: lb.Flow{Protocol: lb.ProtocolOf(t.Protocol), Dest: netip.AddrPortFrom(entry, t.PublishedPort),
+				Server: t.Backend}}
+		server := lb.Frontend{Addr: t.Backend.Addr(), Port: t.Backend.Port(), Protocol: c.Protocol}
 		if host := spaces[""]; host != nil && host.hosted[server] != (usageKey{}) {
 			c.Namespace = ""
 		}

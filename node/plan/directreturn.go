@@ -11,7 +11,7 @@ import (
 
 // direct returns the ports of the routing mesh whose answers may go straight to the client, and the local tasks behind
 // them.
-func (c *compiler) direct() (d fastpath.Direct) {
+func (c *compiler) direct() (d fastpath.DirectReturn) {
 	if c.ingress == nil {
 		return d
 	}

@@ -91,12 +91,12 @@ func (r HostRules) Untouched(host hostfirewall.Firewall) Untouched {
 			u.Ports = append(u.Ports, ports...)
 		}
 	}
-	u.KernelPorts = slices.SortedFunc(maps.Keys(a.ports), func(x, y fastpath.ProtocolPort) int {
+	u.KernelClientPorts = slices.SortedFunc(maps.Keys(a.ports), func(x, y fastpath.ProtocolPort) int {
 		return cmp.Or(cmp.Compare(x.Protocol, y.Protocol), cmp.Compare(x.Port, y.Port))
 	})
 	maps.DeleteFunc(a.newClients, func(p netip.Prefix, _ string) bool { return a.clients[p] != "" })
 	u.KernelClients, u.Touched.Clients = widest(a.clients)
-	u.KernelOpens, u.Touched.NewClients = widest(a.newClients)
+	u.KernelSetupClients, u.Touched.NewClients = widest(a.newClients)
 	return u
 }
 
@@ -124,7 +124,7 @@ func HostModeFrontends(host hostfirewall.Firewall) (out []*fastpath.Frontend) {
 	for _, same := range samePorts(mappings) {
 		if m := same[0]; isHostMode(host, m, same) {
 			out = append(out, &fastpath.Frontend{Protocol: m.Protocol.Number(), HostMode: true,
-				At: netip.AddrPortFrom(m.To.Addr(), m.Port), Slots: []netip.AddrPort{m.To}})
+				Listen: netip.AddrPortFrom(m.To.Addr(), m.Port), Slots: []netip.AddrPort{m.To}})
 		}
 	}
 	return out
@@ -164,12 +164,12 @@ func (r HostRules) portsOf(m hostfirewall.PortMapping, same []hostfirewall.PortM
 	default:
 		addrs[0] = netip.IPv6Unspecified()
 	}
-	p := fastpath.Port{Protocol: m.Protocol.Number(), New: isNew, Floating: FrontendVRID(m.To.Addr()) != 0}
+	p := fastpath.Port{Protocol: m.Protocol.Number(), AllowNew: isNew, Floating: FrontendVRID(m.To.Addr()) != 0}
 	if !isMesh(m) {
-		p.Task = m.To.Addr()
+		p.HostModeTask = m.To.Addr()
 	}
 	for _, a := range addrs {
-		p.At = netip.AddrPortFrom(a, m.Port)
+		p.Listen = netip.AddrPortFrom(a, m.Port)
 		out = append(out, p)
 	}
 	return out

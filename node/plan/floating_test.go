@@ -92,8 +92,8 @@ func TestSharedPortKeepsFrontends(t *testing.T) {
 	}
 	rules := HostRules{ClientLinks: []string{"eth0"}}
 	expectEqual(t, "ports of the eBPF datapath", rules.Untouched(both.Firewalls[0]).Ports[:2], []fastpath.Port{
-		{Protocol: 6, At: netip.MustParseAddrPort("10.92.0.80:53"), New: true, Floating: true},
-		{Protocol: 6, At: netip.MustParseAddrPort("10.92.0.25:53"), New: true, Floating: true},
+		{Protocol: 6, Listen: netip.MustParseAddrPort("10.92.0.80:53"), AllowNew: true, Floating: true},
+		{Protocol: 6, Listen: netip.MustParseAddrPort("10.92.0.25:53"), AllowNew: true, Floating: true},
 	})
 	in.Services = []*api.Service{a}
 	again, _ := p.Update(in, nil)

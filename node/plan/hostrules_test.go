@@ -173,7 +173,7 @@ func TestUntouchedClients(t *testing.T) {
 			ruleset.Rule{If: []ruleset.Condition{tcp, row.when}, Action: ruleset.Drop})}}
 		u := r.Untouched(host)
 		var clients []uint16
-		for _, p := range u.KernelPorts {
+		for _, p := range u.KernelClientPorts {
 			clients = append(clients, p.Port)
 		}
 		if len(u.Ports) != row.free || !slices.Equal(clients, row.clients) {
@@ -195,7 +195,7 @@ func TestUntouchedAddresses(t *testing.T) {
 		"0.0.0.0:80": {mesh}, "192.0.2.1:80": {chosen}, "192.0.2.2:80": {mesh, task},
 	} {
 		got := r.Untouched(hostfirewall.Firewall{PortMappings: mappings}).Ports
-		if len(got) != 1 || got[0].At.String() != want || !got[0].New {
+		if len(got) != 1 || got[0].Listen.String() != want || !got[0].AllowNew {
 			t.Errorf("%v: %v, want %s", mappings, got, want)
 		}
 	}

@@ -122,7 +122,7 @@ func (c *compiler) network(n *api.Network) vxlan.Network {
 		ID: n.ID, Namespace: self.NamespacePath(n.ID), VNI: n.VNI,
 		Local: self.LocalVTEP(), Port: self.Ports.DataPath, MTU: self.networkMTU(n), Subnets: subnets(n),
 		SoftwareChecksums: self.SoftwareChecksums,
-		Shortcut:          self.FastPath && !self.SoftwareChecksums && !n.Encrypted(),
+		FastPath:          self.FastPath && !self.SoftwareChecksums && !n.Encrypted(),
 	}
 	if n.Encrypted() {
 		out.Underlay, out.Local = self.WireGuardNamespace(), wireguard.TunnelAddr(self.Number)

@@ -132,7 +132,7 @@ type Output struct {
 	// Floating contains the floating addresses for which the host's firewall has rules.
 	Floating []*api.Address `json:",omitempty"`
 	// Direct has the ports for which direct return is wanted, without nodes.
-	Direct fastpath.Direct
+	Direct fastpath.DirectReturn
 	// TunnelEpoch is the newest epoch of keys under which this node already sends to all of its partners.
 	TunnelEpoch uint64
 	// Blocked has the reason for each network that the node does not carry, by network id.

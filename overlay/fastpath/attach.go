@@ -14,137 +14,143 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// settings are a program with its constants.
-type settings struct {
-	program       string
-	vni, shortcut uint32
-	self          netip.Addr
-	port          uint16
-	mtu           uint32
-	bridge        uint32
-	ingress       bool
-	mesh          mesh // of the host's own links
+// programConfig identifies a program and its load-time constants, which bpf/maps.h documents.
+type programConfig struct {
+	program        string
+	vni            uint32
+	transitIfindex uint32
+	bridgeIfindex  uint32
+	vtep           netip.Addr
+	vxlanPort      uint16
+	mtu            uint32
+	isIngress      bool
+	mesh           meshConfig // only for programs in the host's namespace
 }
 
-// attached is a program at a link.
-type attached struct {
+// attachedProgram is a program that is attached to a link.
+type attachedProgram struct {
 	attachment
-	settings  settings // none if an earlier process has attached it
+	config    programConfig // zero if a previous process attached the program
 	namespace string
 }
 
-// fits reports whether it may be the one that the hook wants. A network's namespace that was made again has links with
-// the same indexes.
-func (a attached) fits(h hook) bool { return a.namespace == h.namespace || a.settings == settings{} }
-
-// settingsOf returns the program that belongs at a hook.
-func (k *Kernel) settingsOf(h hook, host settings) settings {
-	s := host
-	s.program = h.program
-	if h.network != nil && h.program != toWire {
-		s.vni, s.mesh = toVNI(h.network.VNI), mesh{}
-	}
-	if h.program == toTask {
-		s.bridge = uint32(k.at[h.network.Namespace][vxlan.BridgeName])
-	}
-	s.ingress = h.program == fromTask && h.network.Balancer != nil
-	if h.program == fromTask || h.program == fromBridge {
-		s.shortcut = uint32(k.at[h.network.Namespace][vxlan.ShortcutLink])
-		s.mtu = uint32(h.network.MTU)
-	}
-	return s
+// matches reports whether the attachment can belong to the hook. The pin name is not sufficient, because a re-created
+// network namespace has links with the same indexes.
+func (a attachedProgram) matches(h hook) bool {
+	return a.namespace == h.namespace || a.config == programConfig{}
 }
 
-// load returns the program with its constants.
-func (k *Kernel) load(s settings) (*ebpf.Program, error) {
-	if p := k.programs[s]; p != nil {
+// configFor returns the program and the load-time constants for a hook.
+func (dp *Datapath) configFor(h hook, host programConfig) programConfig {
+	config := host
+	config.program = h.program
+	if h.network != nil && h.program != toWire {
+		config.vni, config.mesh = toVNI(h.network.VNI), meshConfig{}
+	}
+	if h.program == toTask {
+		config.bridgeIfindex = uint32(dp.ifindexes[h.network.Namespace][vxlan.BridgeName])
+	}
+	config.isIngress = h.program == fromTask && h.network.Balancer != nil
+	if h.program == fromTask || h.program == fromBridge {
+		config.transitIfindex = uint32(dp.ifindexes[h.network.Namespace][vxlan.TransitLink])
+		config.mtu = uint32(h.network.MTU)
+	}
+	return config
+}
+
+// load loads a program with its constants, or returns the cached program.
+func (dp *Datapath) load(config programConfig) (*ebpf.Program, error) {
+	if p := dp.programs[config]; p != nil {
 		return p, nil
 	}
-	spec := k.spec.Copy()
-	spec.Programs = map[string]*ebpf.ProgramSpec{s.program: spec.Programs[s.program]}
-	err := errors.Join(spec.Variables["vni"].Set(s.vni), spec.Variables["shortcut"].Set(s.shortcut),
-		setVTEP(spec, s.self), spec.Variables["port"].Set(s.port), spec.Variables["mtu"].Set(s.mtu),
-		spec.Variables["bridge"].Set(s.bridge), spec.Variables["is_ingress"].Set(s.ingress), s.mesh.set(spec),
-		spec.Variables["unwraps_ip6"].Set(k.tcx)) // a kernel with tcx (6.6) can do that too (6.3)
+	spec := dp.spec.Copy()
+	spec.Programs = map[string]*ebpf.ProgramSpec{config.program: spec.Programs[config.program]}
+	v := spec.Variables
+	err := errors.Join(v["cfg_vni"].Set(config.vni), v["cfg_transit_ifindex"].Set(config.transitIfindex),
+		v["cfg_bridge_ifindex"].Set(config.bridgeIfindex), setVTEP(spec, config.vtep),
+		v["cfg_vxlan_port"].Set(config.vxlanPort), v["cfg_mtu"].Set(config.mtu),
+		v["cfg_is_ingress"].Set(config.isIngress), config.mesh.set(spec),
+		v["cfg_can_decap_ipv6"].Set(dp.tcx)) // this requires Linux 6.3, and tcx implies 6.6
 	if err != nil {
 		return nil, err
 	}
-	all, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: k.maps.byName()})
+	all, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: dp.maps.byName()})
 	if err != nil {
-		return nil, fmt.Errorf("load eBPF program %s: %w", s.program, err)
+		return nil, fmt.Errorf("load eBPF program %s: %w", config.program, err)
 	}
 	defer all.Close()
-	k.programs[s] = all.DetachProgram(s.program)
-	return k.programs[s], nil
+	dp.programs[config] = all.DetachProgram(config.program)
+	return dp.programs[config], nil
 }
 
 // setVTEP sets the constants for the node's own VTEP, which is invalid on a node without overlay networks.
-func setVTEP(spec *ebpf.CollectionSpec, self netip.Addr) error {
+func setVTEP(spec *ebpf.CollectionSpec, vtep netip.Addr) error {
 	switch {
-	case self.Is4():
-		return spec.Variables["self"].Set(toIP4(self))
-	case self.Is6():
-		return errors.Join(spec.Variables["self6"].Set(toAddress(self)), spec.Variables["underlay6"].Set(true))
+	case vtep.Is4():
+		return spec.Variables["cfg_vtep4"].Set(toIP4(vtep))
+	case vtep.Is6():
+		return errors.Join(spec.Variables["cfg_vtep6"].Set(toAddress(vtep)), spec.Variables["cfg_underlay6"].Set(true))
 	}
 	return nil
 }
 
-// adopt finds the programs that an earlier process has attached, and detaches those of another layout.
-func (k *Kernel) adopt() error {
-	pins, err := filepath.Glob(filepath.Join(k.cfg.Dir, "*", "*"))
+// adopt takes over the attachments that a previous process has pinned. It removes the attachments and maps of other
+// layouts.
+func (dp *Datapath) adopt() error {
+	pins, err := filepath.Glob(filepath.Join(dp.cfg.Dir, "*", "*"))
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(pins, func(pin string) bool { return filepath.Dir(pin) != k.dir() }) {
-		err = k.handOver()
+	if slices.ContainsFunc(pins, func(pin string) bool { return filepath.Dir(pin) != dp.dir() }) {
+		err = dp.handOver()
 	}
 	for _, pin := range pins {
-		at := k.findAttachment(pin)
+		a, sameLayout := dp.findAttachment(pin), filepath.Dir(pin) == dp.dir()
 		switch {
-		case filepath.Dir(pin) == k.dir() && at != nil:
-			k.attached[filepath.Base(pin)] = attached{attachment: at}
-		case filepath.Dir(pin) == k.dir(): // a map
-		case at != nil:
-			err = errors.Join(err, at.remove())
-		default:
-			err = errors.Join(err, forgetWays(filepath.Dir(pin)), removePin(pin))
+		case sameLayout && a != nil:
+			dp.attached[filepath.Base(pin)] = attachedProgram{attachment: a}
+		case sameLayout: // a map that openMaps has opened
+		case a != nil:
+			err = errors.Join(err, a.remove())
+		default: // a map of another layout
+			err = errors.Join(err, clearPinnedFDBs(filepath.Dir(pin)), removePin(pin))
 		}
 	}
 	return err
 }
 
-// attach makes the hooks run this process's programs: first those at shortcuts, then, after the ways that lead there
-// have been written, all others. With full it looks whether somebody has detached one. It leaves some pending if most
-// links have got a program that had none.
-func (k *Kernel) attach(full bool, most int) (changes []string, err error) {
-	changes, err = k.attachSome(full, hook.relays, most)
-	if err != nil || len(changes) == most {
+// attach attaches this process's programs to the hooks. It attaches the prerequisites, then writes the FDB entries that
+// depend on them, and then attaches the other programs. With full, it also checks for programs that were detached
+// externally. It stops after limit new attachments, and leaves dp.pending set in that case.
+func (dp *Datapath) attach(full bool, limit int) (changes []string, err error) {
+	changes, err = dp.attachMatching(full, hook.isPrerequisite, limit)
+	if err != nil || len(changes) == limit {
 		return changes, err
 	}
-	now := k.served(k.wanted, k.hooks)
-	if err := k.maps.add(k.written, now); err != nil {
+	next := dp.withoutUnattached(dp.wanted, dp.hooks)
+	if err := dp.maps.add(dp.written, next); err != nil {
 		return changes, err
 	}
-	k.written = now
-	others, err := k.attachSome(full, func(h hook) bool { return !h.relays() }, most-len(changes))
+	dp.written = next
+	others, err := dp.attachMatching(full, func(h hook) bool { return !h.isPrerequisite() }, limit-len(changes))
 	changes = append(changes, others...)
-	k.pending = len(changes) == most
-	return changes, errors.Join(err, k.unload())
+	dp.pending = len(changes) == limit
+	return changes, errors.Join(err, dp.closeUnused())
 }
 
-func (k *Kernel) attachSome(full bool, which func(hook) bool, most int) (changes []string, err error) {
-	for _, h := range k.hooks {
-		if !which(h) {
+func (dp *Datapath) attachMatching(full bool, match func(hook) bool, limit int) (changes []string, err error) {
+	for _, h := range dp.hooks {
+		if !match(h) {
 			continue
 		}
-		if len(changes) == most {
+		if len(changes) == limit {
 			break
 		}
-		change, failed := k.attachTo(h, full)
+		change, failed := dp.attachTo(h, full)
 		if change != "" {
 			changes = append(changes, change)
 		}
-		if failed != nil && !k.gone(h) {
+		if failed != nil && !dp.linkDeleted(h) {
 			err = errors.Join(err,
 				fmt.Errorf("attach %s to link %d of namespace %q: %w", h.program, h.index, h.namespace, failed))
 		}
@@ -152,20 +158,20 @@ func (k *Kernel) attachSome(full bool, which func(hook) bool, most int) (changes
 	return changes, err
 }
 
-// gone reports whether the hook's link has been deleted since the last Apply.
-func (k *Kernel) gone(h hook) bool {
-	return !slices.Contains(slices.Collect(maps.Values(k.list(h.namespace))), h.index)
+// linkDeleted reports whether the hook's link has been deleted since the last Apply.
+func (dp *Datapath) linkDeleted(h hook) bool {
+	return !slices.Contains(slices.Collect(maps.Values(dp.listLinks(h.namespace))), h.index)
 }
 
-// detachOthers removes the programs that no hook wants.
-func (k *Kernel) detachOthers() (changes []string, err error) {
+// detachUnwanted detaches the programs that belong to no hook.
+func (dp *Datapath) detachUnwanted() (changes []string, err error) {
 	wanted := map[string]bool{}
-	for _, h := range k.hooks {
-		wanted[h.pin()] = true
+	for _, h := range dp.hooks {
+		wanted[h.pinName()] = true
 	}
-	for pin, a := range k.attached {
+	for pin, a := range dp.attached {
 		if !wanted[pin] {
-			delete(k.attached, pin)
+			delete(dp.attached, pin)
 			err = errors.Join(err, a.remove())
 			changes = append(changes, "fast path: detach "+pin)
 		}
@@ -173,41 +179,42 @@ func (k *Kernel) detachOthers() (changes []string, err error) {
 	return changes, err
 }
 
-// unload closes the programs that are at no link.
-func (k *Kernel) unload() error {
-	used := map[settings]bool{}
-	for _, a := range k.attached {
-		used[a.settings] = true
+// closeUnused closes the loaded programs that are not attached.
+func (dp *Datapath) closeUnused() error {
+	used := map[programConfig]bool{}
+	for _, a := range dp.attached {
+		used[a.config] = true
 	}
 	var errs []error
-	for s, p := range k.programs {
-		if !used[s] {
+	for config, p := range dp.programs {
+		if !used[config] {
 			errs = append(errs, p.Close())
-			delete(k.programs, s)
+			delete(dp.programs, config)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// stop makes the programs leave all frames to the kernel, by emptying their tables, and detaches them. It returns an
-// error if they may still take frames.
-func (k *Kernel) stop() error {
-	k.written, k.pending, k.balanced = tables{}, false, false
-	_ = k.handOver()   // The programs must stop in any case. The client's next segment revives a connection.
-	if k.maps == nil { // an earlier process may have left programs
-		return errors.Join(forgetWays(filepath.Join(k.cfg.Dir, "*")), bpffs.Remove(k.cfg.Dir))
+// stop moves all traffic to the slow path by emptying the maps and detaching the programs. Either step is sufficient,
+// so it returns an error only if both fail.
+func (dp *Datapath) stop() error {
+	dp.written, dp.pending, dp.frontendsSynced = tables{}, false, false
+	// The programs must stop even if the handover fails. A connection then recovers with the client's next segment.
+	_ = dp.handOver()
+	if dp.maps == nil { // a previous process may have left programs
+		return errors.Join(clearPinnedFDBs(filepath.Join(dp.cfg.Dir, "*")), bpffs.Remove(dp.cfg.Dir))
 	}
-	have, err := k.readTables()
+	have, err := dp.readTables()
 	if err == nil {
-		err = k.maps.remove(have, tables{})
+		err = dp.maps.remove(have, tables{})
 	}
 	var errs []error
-	for pin, a := range k.attached {
+	for pin, a := range dp.attached {
 		if failed := a.remove(); failed != nil {
 			errs = append(errs, failed)
 			continue
 		}
-		delete(k.attached, pin)
+		delete(dp.attached, pin)
 	}
 	if err == nil || len(errs) == 0 {
 		return nil
@@ -215,32 +222,33 @@ func (k *Kernel) stop() error {
 	return errors.Join(append(errs, err)...)
 }
 
-// attachTo makes the hook run the program that belongs there. change is "" if the link had one of Shoal's.
-func (k *Kernel) attachTo(h hook, full bool) (change string, err error) {
-	pin, want := h.pin(), k.settingsOf(h, k.host)
-	have, there := k.attached[pin]
-	if there && (!have.fits(h) || (full || have.settings != want) && !have.present()) {
-		delete(k.attached, pin)
+// attachTo attaches the hook's program, or replaces an outdated program. change is "" if the link already had one of
+// Shoal's programs.
+func (dp *Datapath) attachTo(h hook, full bool) (change string, err error) {
+	pin, want := h.pinName(), dp.configFor(h, dp.host)
+	have, isAttached := dp.attached[pin]
+	if isAttached && (!have.matches(h) || (full || have.config != want) && !have.present()) {
+		delete(dp.attached, pin)
 		if err := have.remove(); err != nil {
 			return "", err
 		}
-		there = false
+		isAttached = false
 	}
-	if there && have.settings == want {
+	if isAttached && have.config == want {
 		return "", nil
 	}
-	p, err := k.load(want)
+	p, err := dp.load(want)
 	if err != nil {
 		return "", err
 	}
-	if there {
+	if isAttached {
 		err = have.Update(p)
 	} else {
-		have.attachment, change, err = k.attachNew(h, p)
+		have.attachment, change, err = dp.attachNew(h, p)
 	}
 	if err != nil {
 		return "", err
 	}
-	k.attached[pin] = attached{have.attachment, want, h.namespace}
+	dp.attached[pin] = attachedProgram{have.attachment, want, h.namespace}
 	return change, nil
 }

@@ -12,19 +12,19 @@ import (
 	"github.com/cilium/ebpf/link"
 )
 
-// attachment keeps a program at a link.
+// attachment keeps a program attached to a link.
 type attachment interface {
-	// Update replaces the program in one step.
+	// Update replaces the program atomically.
 	Update(*ebpf.Program) error
-	// present reports whether the program is still there, and stays there without this process. Somebody may have
-	// deleted the link or the pin.
+	// present reports whether the program is still attached, and would stay attached after this process exits. Another
+	// process may have deleted the link or the pin.
 	present() bool
 	remove() error
-	// Close releases what the process holds. The program goes on.
+	// Close releases the file descriptors. The program keeps running.
 	Close() error
 }
 
-// tcxAttachment is for kernels with tcx (Linux 6.6). The pin keeps the program at the link.
+// tcxAttachment is a pinned tcx link. It requires Linux 6.6.
 type tcxAttachment struct {
 	link.Link
 	pin string
@@ -41,12 +41,12 @@ func (p tcxAttachment) present() bool {
 
 func (p tcxAttachment) remove() error { return errors.Join(p.Close(), removePin(p.pin)) }
 
-// filterAttachment is for older kernels. A filter of the link keeps the program there.
+// filterAttachment is a tc filter, for older kernels. The filter itself keeps the program attached.
 type filterAttachment struct {
 	links     Links
 	namespace string
 	index     int
-	pin       string // "" for a link that goes with the node's network
+	pin       string // "" for Shoal's own links, whose filters are deleted with them
 }
 
 func (p filterAttachment) Update(program *ebpf.Program) error {
@@ -68,13 +68,14 @@ func (p filterAttachment) remove() error {
 
 func (filterAttachment) Close() error { return nil }
 
-// attachNew attaches a program to a link at which this process has none. change is "" if an earlier process had.
-func (k *Kernel) attachNew(h hook, p *ebpf.Program) (_ attachment, change string, err error) {
-	pin := filepath.Join(k.dir(), h.pin())
-	change = "fast path: attach " + h.pin()
-	if k.tcx {
+// attachNew attaches a program to a link for which this process has no attachment. change is "" if a previous process
+// had attached a program there.
+func (dp *Datapath) attachNew(h hook, p *ebpf.Program) (_ attachment, change string, err error) {
+	pin := filepath.Join(dp.dir(), h.pinName())
+	change = "fast path: attach " + h.pinName()
+	if dp.tcx {
 		var l link.Link
-		err := k.inNamespace(h.namespace, func() (err error) {
+		err := dp.inNamespace(h.namespace, func() (err error) {
 			l, err = link.AttachTCX(link.TCXOptions{Interface: h.index, Program: p, Attach: ebpf.AttachTCXIngress})
 			return err
 		})
@@ -86,10 +87,10 @@ func (k *Kernel) attachNew(h hook, p *ebpf.Program) (_ attachment, change string
 		}
 		return tcxAttachment{l, pin}, change, nil
 	}
-	f := filterAttachment{links: k.cfg.Links, namespace: h.namespace, index: h.index}
+	f := filterAttachment{links: dp.cfg.Links, namespace: h.namespace, index: h.index}
 	if h.program == fromWire {
 		f.pin = pin
-		if err := k.noteCard(p, pin); err != nil {
+		if err := dp.pinNICFilter(p, pin); err != nil {
 			return nil, "", err
 		}
 	}
@@ -99,9 +100,9 @@ func (k *Kernel) attachNew(h hook, p *ebpf.Program) (_ attachment, change string
 	return f, change, f.Update(p)
 }
 
-// noteCard pins the program at a network card, which stays when the node's own links go. So a later process finds out
-// that it has to remove it.
-func (k *Kernel) noteCard(p *ebpf.Program, pin string) error {
+// pinNICFilter pins the program of a NIC's filter. A NIC remains when Shoal deletes its own links, so a later process
+// needs the pin to find and remove the filter.
+func (dp *Datapath) pinNICFilter(p *ebpf.Program, pin string) error {
 	if exists(pin) {
 		return nil
 	}
@@ -112,14 +113,14 @@ func (k *Kernel) noteCard(p *ebpf.Program, pin string) error {
 	return errors.Join(own.Pin(pin), own.Close())
 }
 
-// findAttachment returns what an earlier process has pinned to keep a program attached, nil if the pin is a map's.
-func (k *Kernel) findAttachment(pin string) attachment {
+// findAttachment returns the attachment that a previous process has pinned, or nil if the pin belongs to a map.
+func (dp *Datapath) findAttachment(pin string) attachment {
 	if l, err := link.LoadPinnedLink(pin, nil); err == nil {
 		return tcxAttachment{l, pin}
 	}
 	name, number, _ := strings.Cut(filepath.Base(pin), "_host_")
 	if index, err := strconv.Atoi(number); err == nil && name == fromWire {
-		return filterAttachment{k.cfg.Links, "", index, pin}
+		return filterAttachment{dp.cfg.Links, "", index, pin}
 	}
 	return nil
 }

@@ -13,113 +13,120 @@ import (
 	"shoal/overlay/bpffs"
 )
 
-// Frontend is a published port in one address family, with the tasks that get its new connections. It is
-// shared: whoever has it does not modify it.
+// Frontend is a published port in one address family, with the backends for its new connections. Frontends are shared
+// and must not be modified.
 type Frontend struct {
 	Protocol uint8
-	// At has the published port, and any address of the family.
-	At netip.AddrPort
-	// HostMode is set if the port is not one of the routing mesh.
+	// Listen contains the published port, and any address of the family.
+	Listen netip.AddrPort
+	// HostMode is set if the port is published in host mode instead of through the routing mesh.
 	HostMode bool
 	// VRID is set for the frontend of a floating address. See FloatingFrontend.
 	VRID uint8
-	// Slots has the ports of the tasks, each as often as its share is. The programs leave new connections to the kernel
-	// if there are none.
+	// Slots contains each backend in proportion to its weight. If it is empty, new connections use the slow path.
 	Slots []netip.AddrPort
-	// Hashed is set if the client's address chooses the slot. Otherwise the slots take turns.
-	Hashed bool
-	// Repeat is set if only the balancer may choose, because it remembers clients: the programs then give a client the
-	// same task for so long after it has, in whole milliseconds, as long as that is in Slots.
-	Repeat time.Duration
+	// SourceHash selects the slot by the client's address instead of round robin.
+	SourceHash bool
+	// AffinityCache is set if the port has session affinity. Only the kernel's load balancer then selects backends.
+	// eBPF reuses a selection for this long, in whole milliseconds, as long as the backend is in Slots.
+	AffinityCache time.Duration
 }
 
-// These bound the frontends, and the slots of all of them together. The kernel decides for those that are left. The
-// maps are twice as large, because entries are added before others are removed.
-const frontendsMax, slotsMax = 1 << 13, 1 << 16
+// These limit the number of frontends and the total number of slots. Frontends beyond the limits use the slow path for
+// new connections. The maps are twice as large, because entries are added before old entries are removed.
+const maxFrontends, maxSlots = 1 << 13, 1 << 16
 
-// balancer is the content of the maps that Balance writes, without the turns that the programs count.
-type balancer struct {
-	frontends table[programPublished, programFrontend]
-	slots     table[programPublished, programBackend]
+// frontendTables is the content of the maps that SetFrontends writes, without the round robin counters.
+type frontendTables struct {
+	frontends table[bpfPortKey, bpfFrontend]
+	slots     table[bpfPortKey, bpfBackend]
 }
 
-func newBalancer(frontends ...*Frontend) balancer {
-	b := balancer{table[programPublished, programFrontend]{}, table[programPublished, programBackend]{}}
+func newFrontendTables(frontends ...*Frontend) frontendTables {
+	b := frontendTables{table[bpfPortKey, bpfFrontend]{}, table[bpfPortKey, bpfBackend]{}}
 	for _, f := range frontends {
 		if len(f.Slots) == 0 {
 			continue
 		}
-		key, front := publishedAt(f.Protocol, f.At), programFrontend{Slots: uint32(len(f.Slots))}
-		if f.HostMode {
-			key.Kind += inHostMode4
+		key := publishedKey(f.Protocol, f.Listen)
+		if f.HostMode && key.Kind == portKindPublished4 {
+			key.Kind = portKindHostMode4
+		} else if f.HostMode {
+			key.Kind = portKindHostMode6
 		}
-		if front.Sticky = uint32(f.Repeat.Milliseconds()); f.Hashed {
-			front.Hashed = 1
+		frontend := bpfFrontend{SlotCount: uint32(len(f.Slots)), AffinityMs: uint32(f.AffinityCache.Milliseconds())}
+		if f.SourceHash {
+			frontend.SourceHash = 1
 		}
-		first := uint32(f.VRID) << vridShift
-		key.Number = first
-		b.frontends[key] = front
+		frontendID := uint32(f.VRID) << portKeyVRIDShift
+		key.Id = frontendID
+		b.frontends[key] = frontend
 		for i, to := range f.Slots {
-			if key.Number = first | uint32(i); f.Repeat > 0 {
-				key.Number = first | numberOf(to.Addr())
+			key.Id = frontendID | uint32(i)
+			if f.AffinityCache > 0 {
+				key.Id = frontendID | addrID(to.Addr())
 			}
-			b.slots[key] = programBackend{Address: toAddress(to.Addr()), Port: toPort(to.Port())}
+			b.slots[key] = bpfBackend{Address: toAddress(to.Addr()), Port: htons(to.Port())}
 		}
 	}
 	return b
 }
 
-// fitting returns the first frontends that fit into the maps.
-func fitting(frontends []*Frontend) []*Frontend {
+// limitFrontends returns the leading frontends that fit into the maps.
+func limitFrontends(frontends []*Frontend) []*Frontend {
 	slots := 0
 	for i, f := range frontends {
-		if slots += len(f.Slots); slots > slotsMax || i == frontendsMax {
+		slots += len(f.Slots)
+		if slots > maxSlots || i == maxFrontends {
 			return frontends[:i]
 		}
 	}
 	return frontends
 }
 
-// changedFrontends returns the frontends of two lists without those that are the same pointer at the same place.
-func changedFrontends(before, now []*Frontend) (old, changed []*Frontend) {
-	if len(before) != len(now) {
-		return before, now
+// changedFrontends returns the frontends of both lists, except for those that have the same pointer at the same index.
+func changedFrontends(before, after []*Frontend) (old, changed []*Frontend) {
+	if len(before) != len(after) {
+		return before, after
 	}
-	for i := range now {
-		if before[i] != now[i] {
-			old, changed = append(old, before[i]), append(changed, now[i])
+	for i := range after {
+		if before[i] != after[i] {
+			old, changed = append(old, before[i]), append(changed, after[i])
 		}
 	}
 	return old, changed
 }
 
-// Balance tells the programs which tasks get new connections to the ports that Mesh lets them decide about. No two
-// frontends may have the same protocol, family, port, VRID and mode. When it returns, no other task gets one. It writes
-// only the frontends that are other pointers than in the last call, and returns the same errors as Apply.
-func (k *Kernel) Balance(frontends []*Frontend) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	before := k.frontends
-	if k.frontends = fitting(frontends); k.balanced {
-		old, changed := changedFrontends(before, k.frontends)
-		return k.stopAfter(k.maps.balance(newBalancer(old...), newBalancer(changed...)))
+// SetFrontends sets the backends for new connections to the ports that have Port.AllowNew. After it returns, eBPF
+// selects no other backend. Each frontend must have a unique combination of protocol, family, port, VRID and mode.
+// SetFrontends writes only the frontends whose pointers have changed since the last call. It returns the same errors as
+// Apply.
+func (dp *Datapath) SetFrontends(frontends []*Frontend) error {
+	dp.mu.Lock()
+	defer dp.mu.Unlock()
+	before := dp.frontends
+	dp.frontends = limitFrontends(frontends)
+	if dp.frontendsSynced {
+		old, changed := changedFrontends(before, dp.frontends)
+		return dp.stopOnError(dp.maps.writeFrontends(newFrontendTables(old...), newFrontendTables(changed...)))
 	}
-	if k.maps == nil && !bpffs.Mounted(k.cfg.Dir) { // Apply writes them, if the node needs programs
+	if dp.maps == nil && !bpffs.Mounted(dp.cfg.Dir) { // Apply writes the frontends if the node needs programs
 		return nil
 	}
-	err := k.open()
+	err := dp.open()
 	if err == nil {
-		_, err = k.repairFrontends()
+		_, err = dp.repairFrontends()
 	}
-	return k.stopAfter(err)
+	return dp.stopOnError(err)
 }
 
-// balance changes the maps from have to want. A frontend counts only slots that are there.
-func (m *programMaps) balance(have, want balancer) error {
+// writeFrontends changes the maps from have to want. The order of the writes ensures that a frontend never refers to a
+// missing slot.
+func (m *bpfMaps) writeFrontends(have, want frontendTables) error {
 	changed := want.frontends.missing(have.frontends)
-	for key, front := range changed {
-		front.Turn = rand.Uint32N(front.Slots) // or else all nodes would begin with the same task
-		changed[key] = front
+	for key, frontend := range changed {
+		frontend.NextSlot = rand.Uint32N(frontend.SlotCount) // so that nodes do not all start with the same backend
+		changed[key] = frontend
 	}
 	if err := want.slots.put(m.Slots, have.slots); err != nil {
 		return err
@@ -128,52 +135,52 @@ func (m *programMaps) balance(have, want balancer) error {
 		want.slots.drop(m.Slots, have.slots))
 }
 
-func (m *programMaps) readBalancer() (balancer, error) {
-	b := newBalancer()
+func (m *bpfMaps) readFrontends() (frontendTables, error) {
+	b := newFrontendTables()
 	err := errors.Join(b.frontends.read(m.Frontends), b.slots.read(m.Slots))
-	for key, front := range b.frontends {
-		front.Turn = 0
-		b.frontends[key] = front
+	for key, frontend := range b.frontends {
+		frontend.NextSlot = 0
+		b.frontends[key] = frontend
 	}
 	return b, err
 }
 
-// describe says what differs in have.
-func (b balancer) describe(have balancer) []string {
+// describe describes how have differs from b.
+func (b frontendTables) describe(have frontendTables) []string {
 	return slices.Concat(b.frontends.describe("the load balancing entries of %d published ports", have.frontends),
 		b.slots.describe("%d backend slots of published ports", have.slots))
 }
 
 // frontendDifferences describes what repairFrontends would change.
-func (k *Kernel) frontendDifferences() ([]string, error) {
-	have, err := k.maps.readBalancer()
-	return newBalancer(k.frontends...).describe(have), err
+func (dp *Datapath) frontendDifferences() ([]string, error) {
+	have, err := dp.maps.readFrontends()
+	return newFrontendTables(dp.frontends...).describe(have), err
 }
 
-// repairFrontends compares the maps with the frontends that Balance was given last, and returns what it changed.
-func (k *Kernel) repairFrontends() (changes []string, err error) {
-	have, err := k.maps.readBalancer()
+// repairFrontends reconciles the maps with the last SetFrontends, and returns what it changed.
+func (dp *Datapath) repairFrontends() (changes []string, err error) {
+	have, err := dp.maps.readFrontends()
 	if err != nil {
 		return nil, err
 	}
-	want := newBalancer(k.frontends...)
-	err = k.maps.balance(have, want)
-	k.balanced = err == nil
+	want := newFrontendTables(dp.frontends...)
+	err = dp.maps.writeFrontends(have, want)
+	dp.frontendsSynced = err == nil
 	return want.describe(have), err
 }
 
-// Lease lets the programs take on further connections for so long from now on, 0 for not at all. The caller renews it
-// for as long as it watches the host's packet filter. Apply may end it. It returns the same errors as Apply.
-func (k *Kernel) Lease(d time.Duration) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.maps == nil || k.cfg.HandOver == nil {
+// SetLease allows eBPF to set up and adopt connections for the duration d. 0 cancels the lease. The caller renews the
+// lease as long as it monitors the host's firewall. Apply may cancel it. SetLease returns the same errors as Apply.
+func (dp *Datapath) SetLease(d time.Duration) error {
+	dp.mu.Lock()
+	defer dp.mu.Unlock()
+	if dp.maps == nil || dp.cfg.HandOver == nil {
 		return nil
 	}
-	return k.stopAfter(k.maps.lease(d))
+	return dp.stopOnError(dp.maps.setLease(d))
 }
 
-func (m *programMaps) lease(d time.Duration) error {
+func (m *bpfMaps) setLease(d time.Duration) error {
 	var now unix.Timespec
 	if d > 0 {
 		if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
@@ -186,15 +193,15 @@ func (m *programMaps) lease(d time.Duration) error {
 	return nil
 }
 
-// handOver ends the lease, and makes the kernel able to go on with all connections that the programs have opened.
-func (k *Kernel) handOver() (err error) {
-	if k.cfg.HandOver == nil {
+// handOver cancels the lease, and prepares the slow path to continue all connections that eBPF has set up.
+func (dp *Datapath) handOver() (err error) {
+	if dp.cfg.HandOver == nil {
 		return nil
 	}
-	if k.maps != nil {
-		err = k.maps.lease(0)
+	if dp.maps != nil {
+		err = dp.maps.setLease(0)
 	}
-	if err = errors.Join(err, k.cfg.HandOver()); err != nil {
+	if err = errors.Join(err, dp.cfg.HandOver()); err != nil {
 		return fmt.Errorf("hand over open connections from eBPF to conntrack: %w", err)
 	}
 	return nil

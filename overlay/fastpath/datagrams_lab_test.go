@@ -13,9 +13,8 @@ import (
 	"shoal/overlay/netns"
 )
 
-// TestLabDatagrams sends several datagrams with one call, as QUIC does. The kernel carries them as one packet for as
-// long as it can.
-func TestLabDatagrams(t *testing.T) { each(t, testDatagrams) }
+// Several datagrams are sent with one call, as in QUIC. The kernel keeps them in one GSO packet as long as it can.
+func TestLabUDPGSO(t *testing.T) { each(t, testDatagrams) }
 
 func testDatagrams(t *testing.T, noTCX bool) {
 	h := pair(t, noTCX, true, true)

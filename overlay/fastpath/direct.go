@@ -5,34 +5,33 @@ import (
 	"slices"
 )
 
-// Direct says where the node of a task answers clients of the routing mesh itself, from the address of the node that
-// they have called (direct return). Both nodes must have the port. It holds for clients that call a node's VTEP, on
-// connections that the programs have opened.
-type Direct struct {
-	// Ports has the published ports, and Nodes the VTEPs of those that can send with this node's address.
+// DirectReturn configures direct return: a task's node replies straight to a client of the routing mesh, with the
+// address of the entry node as the source. The port must be listed on both nodes. Direct return applies only to
+// connections to a node's VTEP that eBPF has set up.
+type DirectReturn struct {
+	// Ports contains the published ports. Nodes contains the VTEPs of the nodes that can send with this node's address.
 	Ports []ProtocolPort
 	Nodes []netip.Addr
-	// Tasks has the ports of this node's tasks to which Ports lead, each for one of them only.
+	// Tasks contains the local backends of Ports. A backend can belong to only one published port.
 	Tasks []DirectTask
 }
 
-// DirectTask is the port of a task, at its IPv4 address on the ingress network, with the published one that leads
-// there.
+// DirectTask is a backend, with its IPv4 address on the ingress network, and its published port.
 type DirectTask struct {
 	Published ProtocolPort
 	At        netip.AddrPort
 }
 
-func (d Direct) equal(o Direct) bool {
+func (d DirectReturn) equal(o DirectReturn) bool {
 	return slices.Equal(d.Ports, o.Ports) && slices.Equal(d.Nodes, o.Nodes) && slices.Equal(d.Tasks, o.Tasks)
 }
 
-// addDirect adds direct return to tables that have the ports and the tasks of the ingress network.
-func (t tables) addDirect(vni uint32, d Direct) {
+// addDirect adds direct return. The tables must already contain the ports and the tasks of the ingress network.
+func (t tables) addDirect(vni uint32, d DirectReturn) {
 	for _, p := range d.Ports {
-		key := programPublished{Port: toPort(p.Port), Proto: p.Protocol, Kind: published4}
-		if flags, carried := t.ports[key]; carried && flags&hostMode == 0 {
-			t.ports[key] |= direct
+		key := bpfPortKey{Port: htons(p.Port), Proto: p.Protocol, Kind: portKindPublished4}
+		if flags, ok := t.ports[key]; ok && flags&portFlagHostMode == 0 {
+			t.ports[key] |= portFlagDirectReturn
 		}
 	}
 	for _, node := range d.Nodes {
@@ -40,15 +39,16 @@ func (t tables) addDirect(vni uint32, d Direct) {
 			t.directHosts[toIP4(node)] = 0
 		}
 	}
-	answering := map[uint32]bool{}
+	directTasks := map[uint32]bool{}
 	for _, task := range d.Tasks {
-		at := programServer{Address: toAddress(task.At.Addr()), Port: toPort(task.At.Port()),
+		key := bpfBackendKey{Address: toAddress(task.At.Addr()), Port: htons(task.At.Port()),
 			Proto: task.Published.Protocol}
-		t.directPorts[at], answering[toIP4(task.At.Addr())] = toPort(task.Published.Port), true
+		t.directPorts[key] = htons(task.Published.Port)
+		directTasks[toIP4(task.At.Addr())] = true
 	}
 	for port, source := range t.sources {
-		if port.Vni == vni && answering[source.Ip4] {
-			source.Direct = 1
+		if port.Vni == vni && directTasks[source.Ip4] {
+			source.DirectReturn = 1
 			t.sources[port] = source
 		}
 	}

@@ -34,7 +34,7 @@ type host struct {
 	dir, space string
 	number     int
 	links      *rtnl.Kernel
-	fast       *fastpath.Kernel
+	fast       *fastpath.Datapath
 	desired    fastpath.Desired
 }
 
@@ -174,7 +174,7 @@ func each(t *testing.T, test func(t *testing.T, noTCX bool)) {
 func (h *host) connect(shortcut bool) {
 	vtep := h.underlay.vtep
 	n := vxlan.Network{ID: network, Namespace: h.dir + "/net-network", VNI: 4101, Local: vtep(h.number), Port: 4789,
-		MTU: mtu, Subnets: []netip.Prefix{netip.MustParsePrefix("10.21.0.0/16")}, Shortcut: shortcut}
+		MTU: mtu, Subnets: []netip.Prefix{netip.MustParsePrefix("10.21.0.0/16")}, FastPath: shortcut}
 	other := 3 - h.number
 	h.desired = fastpath.Desired{Nodes: []netip.Addr{vtep(1), vtep(2)}}
 	for task := 1; task <= 2; task++ {
@@ -343,8 +343,8 @@ func talk(from *host, client string, to *host, task int) {
 	}
 }
 
-// TestLabFrames sends between tasks of one host and of two. With programs at both, no packet takes the VXLAN device.
-func TestLabFrames(t *testing.T) { each(t, testFrames) }
+// Tasks on one host and on two hosts exchange packets. If both hosts use eBPF, no packet takes the VXLAN device.
+func TestLabTrafficBypassesVXLANDevice(t *testing.T) { each(t, testFrames) }
 
 func testFrames(t *testing.T, noTCX bool) {
 	for name, programs := range map[string][]bool{
@@ -369,8 +369,8 @@ func testFrames(t *testing.T, noTCX bool) {
 	}
 }
 
-// TestLabNewProcess lets a new process take over while a task asks another one all the time.
-func TestLabNewProcess(t *testing.T) { each(t, testNewProcess) }
+// A new process adopts the programs while one task continuously queries another task.
+func TestLabRestartLosesNoPackets(t *testing.T) { each(t, testNewProcess) }
 
 func testNewProcess(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -401,14 +401,14 @@ func testNewProcess(t *testing.T, noTCX bool) {
 	h[0].must(<-done)
 }
 
-// TestLabHeals takes away what the programs need. The next look puts it back.
-func TestLabHeals(t *testing.T) { each(t, testHeals) }
+// Apply restores the pins, map entries and attachments that were removed externally.
+func TestLabRepairsDrift(t *testing.T) { each(t, testHeals) }
 
 func testHeals(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
 	pins := h[0].bpf() + "/4/"
 	for what, damage := range map[string]func(){
-		"the shortcut": func() { h[0].run(h[0].space, "ip link del %s", vxlan.ShortcutPort(network)) },
+		"the shortcut": func() { h[0].run(h[0].space, "ip link del %s", vxlan.TransitPort(network)) },
 		"a pin":        func() { h[0].run(h[0].space, "rm %sfrom_wire_*", pins) },
 		"a map's pin":  func() { h[0].run(h[0].space, "rm %sways", pins) },
 		"an entry": func() {
@@ -440,8 +440,8 @@ func testHeals(t *testing.T, noTCX bool) {
 	}
 }
 
-// TestLabStranger takes frames only from the cluster's nodes past the VXLAN device, where the firewall is.
-func TestLabStranger(t *testing.T) { each(t, testStranger) }
+// Datagrams from outside the cluster must reach the VXLAN device, because the firewall filters them there.
+func TestLabUnknownVTEPUsesSlowPath(t *testing.T) { each(t, testStranger) }
 
 func testStranger(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -453,9 +453,8 @@ func testStranger(t *testing.T, noTCX bool) {
 	}
 }
 
-// TestLabNeighbors leaves packets of neighbour discovery to the bridge, whose filter looks whose address they are
-// about.
-func TestLabNeighbors(t *testing.T) { each(t, testNeighbors) }
+// Neighbor discovery must use the bridge, whose filter checks the claimed address.
+func TestLabNeighborDiscoveryUsesBridge(t *testing.T) { each(t, testNeighbors) }
 
 func testNeighbors(t *testing.T, noTCX bool) {
 	h := pair(t, noTCX, true, true)
@@ -479,8 +478,8 @@ func testNeighbors(t *testing.T, noTCX bool) {
 	}
 }
 
-// TestLabRoutes moves the route to another node to another cable. Frames follow without a change of the programs.
-func TestLabRoutes(t *testing.T) { each(t, testRoutes) }
+// The route to another node moves to another NIC. Frames follow it without a call of Apply.
+func TestLabFollowsRouteChange(t *testing.T) { each(t, testRoutes) }
 
 func testRoutes(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -496,8 +495,8 @@ func testRoutes(t *testing.T, noTCX bool) {
 	}
 }
 
-// TestLabInDoubt lets a change fail. The programs may not go on with what they knew: the kernel carries the frames.
-func TestLabInDoubt(t *testing.T) { each(t, testInDoubt) }
+// After a failed Apply, the programs must not keep forwarding with outdated maps.
+func TestLabErrorFallsBackToSlowPath(t *testing.T) { each(t, testInDoubt) }
 
 func testInDoubt(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -515,9 +514,8 @@ func testInDoubt(t *testing.T, noTCX bool) {
 	}
 }
 
-// TestLabForeignMaps starts a process that cannot use the maps which the last one has pinned. The programs at the links
-// may not go on with what that one knew: the kernel carries the frames.
-func TestLabForeignMaps(t *testing.T) { each(t, testForeignMaps) }
+// A new process cannot use the pinned maps. The attached programs must not keep forwarding with those maps.
+func TestLabIncompatibleMapsFallBackToSlowPath(t *testing.T) { each(t, testForeignMaps) }
 
 func testForeignMaps(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -538,9 +536,8 @@ func testForeignMaps(t *testing.T, noTCX bool) {
 	h[0].apply()
 }
 
-// TestLabLateLinks makes a host's network again, with the same indexes of links. Nothing may be lost before programs
-// are at the new links.
-func TestLabLateLinks(t *testing.T) { each(t, testLateLinks) }
+// A network is re-created with the same link indexes. No frame may be lost before the programs are attached.
+func TestLabRecreatedNetworkWorksBeforeAttach(t *testing.T) { each(t, testLateLinks) }
 
 func testLateLinks(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -565,8 +562,7 @@ func testLateLinks(t *testing.T, noTCX bool) {
 	}
 }
 
-// TestLabPeers changes what the other host has. The kernel's tables are then the same as if all were written anew.
-func TestLabPeers(t *testing.T) {
+func TestLabIncrementalPeerUpdateMatchesFullApply(t *testing.T) {
 	h := pair(t, false, true, true)[0]
 	third := &vxlan.Peer{Addrs: addrs(2, 3), MAC: mac(2, 3), VTEP: vtep(2)}
 	first := h.desired.Networks[0].Peers

@@ -7,16 +7,13 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// gatewayVNI stands for the gateway bridge in the maps, as in bpf/tables.h.
-const gatewayVNI = 0
-
-// hostModeInterfaces returns the interfaces on the bridges of the host to which ports in host mode lead. The programs
-// know one MTU for all of them.
+// hostModeInterfaces returns the interfaces of the tasks that publish ports in host mode. It omits interfaces on
+// bridges whose MTU differs from the gateway bridge's, because the eBPF programs use a single MTU for host mode.
 func hostModeInterfaces(d Desired) (out []taskInterface) {
 	tasks := map[netip.Addr]bool{}
 	for _, p := range d.Mesh.Ports {
-		if p.Task.IsValid() {
-			tasks[p.Task] = true
+		if p.HostModeTask.IsValid() {
+			tasks[p.HostModeTask] = true
 		}
 	}
 	if len(tasks) == 0 {
@@ -28,16 +25,17 @@ func hostModeInterfaces(d Desired) (out []taskInterface) {
 	})
 }
 
-// addGatewayPorts adds the ways to interfaces on the gateway bridge. at has the host's links.
-func (t tables) addGatewayPorts(interfaces []taskInterface, at map[string]int) (hooks []hook) {
+// addGatewayPorts adds the interfaces on the gateway bridge, and returns their hooks. ifindexes contains the host's
+// links.
+func (t tables) addGatewayPorts(interfaces []taskInterface, ifindexes map[string]int) (hooks []hook) {
 	for _, i := range interfaces {
-		link := at[vxlan.TaskPort(i.task, i.Interface)]
-		key, err := endpointOf(gatewayVNI, i.MAC)
+		link := ifindexes[vxlan.TaskPort(i.task, i.Interface)]
+		key, err := fdbKey(gatewayVNI, i.MAC)
 		if link == 0 || err != nil {
 			continue
 		}
-		t.ways[key] = programDestination{Shortcut: uint32(link), Port: uint32(link)}
-		t.sources[programTaskport{Vni: gatewayVNI, Index: uint32(link)}] = sourceOf(i.Interface, key.Mac)
+		t.fdb[key] = bpfFdbEntry{HostIfindex: uint32(link), TaskIfindex: uint32(link)}
+		t.sources[bpfSourceKey{Vni: gatewayVNI, Ifindex: uint32(link)}] = sourceAddrs(i.Interface, key.Mac)
 		for _, p := range i.Addrs {
 			if p.Addr().Is6() {
 				t.neighbors[toAddress(p.Addr())] = key

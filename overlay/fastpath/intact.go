@@ -17,64 +17,64 @@ const sampledTasks = 8
 // that does not depend on the number of tasks. It checks the programs of the host and of each network, because traffic
 // is lost without them. Of the tasks' programs and of each map's entries it checks a random sample. It therefore finds
 // an emptied map immediately, but may need many calls to find a single changed entry.
-func (k *Kernel) Intact() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.maps == nil {
+func (dp *Datapath) Intact() bool {
+	dp.mu.Lock()
+	defer dp.mu.Unlock()
+	if dp.maps == nil {
 		return true
 	}
-	stopped := k.written.ways == nil
-	return !stopped && k.hasPrograms() && k.hasMaps() && k.hasSameHost()
+	stopped := dp.written.fdb == nil
+	return !stopped && dp.programsIntact() && dp.mapsIntact() && dp.hostUnchanged()
 }
 
-func (k *Kernel) hasPrograms() bool {
-	if len(k.hooks) == 0 {
+func (dp *Datapath) programsIntact() bool {
+	if len(dp.hooks) == 0 {
 		return true
 	}
-	first, tasks := rand.IntN(len(k.hooks)), 0
-	for i := range k.hooks {
-		h := k.hooks[(first+i)%len(k.hooks)]
+	first, tasks := rand.IntN(len(dp.hooks)), 0
+	for i := range dp.hooks {
+		h := dp.hooks[(first+i)%len(dp.hooks)]
 		if h.program == fromTask || h.program == fromGateway {
 			tasks++
 			if tasks > sampledTasks {
 				continue
 			}
 		}
-		if a, there := k.attached[h.pin()]; there && !a.present() {
+		if a, ok := dp.attached[h.pinName()]; ok && !a.present() {
 			return false
 		}
 	}
 	return true
 }
 
-func (k *Kernel) hasMaps() bool {
-	for name := range k.maps.byName() {
-		if !exists(filepath.Join(k.dir(), name)) {
+func (dp *Datapath) mapsIntact() bool {
+	for name := range dp.maps.byName() {
+		if !exists(filepath.Join(dp.dir(), name)) {
 			return false
 		}
 	}
-	m, t := k.maps, k.written
-	return t.ways.hasSample(m.Ways) && t.sources.hasSample(m.Sources) && t.hosts.hasSample(m.Hosts) &&
+	m, t := dp.maps, dp.written
+	return t.fdb.hasSample(m.Ways) && t.sources.hasSample(m.Sources) && t.hosts.hasSample(m.Hosts) &&
 		t.neighbors.hasSample(m.Neighbors) && t.addresses.hasSample(m.Addresses) && t.ports.hasSample(m.Ports) &&
 		t.kernelClients.hasSample(m.KernelClients) && t.kernelOpens.hasSample(m.KernelOpens) &&
 		t.directHosts.hasSample(m.DirectHosts) && t.directPorts.hasSample(m.DirectPorts) &&
-		t.vteps6.hasSample(m.Vteps6) && k.hasFrontend()
+		t.vteps6.hasSample(m.Vteps6) && dp.frontendIntact()
 }
 
-// hasFrontend checks the first published port that the eBPF programs balance.
-func (k *Kernel) hasFrontend() bool {
-	for _, f := range k.frontends {
+// frontendIntact checks the first published port that the eBPF programs balance.
+func (dp *Datapath) frontendIntact() bool {
+	for _, f := range dp.frontends {
 		if len(f.Slots) == 0 {
 			continue
 		}
-		b := newBalancer(f)
+		b := newFrontendTables(f)
 		for key := range b.frontends {
-			var value programFrontend // the eBPF programs change it, so only the key counts
-			if k.maps.Frontends.Lookup(&key, &value) != nil {
+			var value bpfFrontend // the eBPF programs change it, so only the key is checked
+			if dp.maps.Frontends.Lookup(&key, &value) != nil {
 				return false
 			}
 		}
-		return b.slots.hasSample(k.maps.Slots)
+		return b.slots.hasSample(dp.maps.Slots)
 	}
 	return true
 }
@@ -88,14 +88,14 @@ func (t table[K, V]) hasSample(m *ebpf.Map) bool {
 	return true
 }
 
-// hasSameHost reports whether the routes to other nodes and the host's settings are those in the eBPF maps.
-func (k *Kernel) hasSameHost() bool {
-	if len(k.nodes) > 0 {
-		routes, err := k.cfg.Links.RoutesTo(k.nodes)
-		if err != nil || !maps.Equal(routes, k.routes) {
+// hostUnchanged reports whether the routes to other nodes and the host's settings are the same as in the last Apply.
+func (dp *Datapath) hostUnchanged() bool {
+	if len(dp.nodes) > 0 {
+		routes, err := dp.cfg.Links.RoutesTo(dp.nodes)
+		if err != nil || !maps.Equal(routes, dp.routes) {
 			return false
 		}
 	}
-	mesh, err := k.meshOf(k.last)
-	return err == nil && mesh == k.host.mesh
+	mesh, err := dp.meshConfigFor(dp.last)
+	return err == nil && mesh == dp.host.mesh
 }

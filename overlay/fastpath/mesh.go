@@ -18,112 +18,107 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// Mesh says which connections to published ports the programs may carry past the host's packet filter.
+// Mesh describes which connections to published ports may bypass the host's firewall on the fast path. It covers the
+// routing mesh and ports in host mode.
 type Mesh struct {
-	// ClientLinks has the host's Ethernet links by which the clients come. What comes by a fifth one is left to the
-	// kernel.
+	// ClientLinks contains the NICs on which clients arrive. Only the first four use the fast path.
 	ClientLinks []string
-	// Addrs has the host's addresses to which they connect.
+	// Addrs contains the host's addresses to which clients connect.
 	Addrs []netip.Addr
-	// Floating contains the VRIDs of the floating addresses among Addrs. The programs open connections to such an
-	// address only while it is assigned to the host.
+	// Floating contains the VRIDs of the floating addresses among Addrs. eBPF sets up connections to such an address
+	// only while it is assigned to the host.
 	Floating map[netip.Addr]uint8
 	Ports    []Port
-	// KernelPorts has ports of clients. The kernel handles their packets, whatever the published port.
-	KernelPorts []ProtocolPort
-	// KernelClients has the clients whose connections the kernel carries, and KernelOpens those whose new connections
-	// it decides about. If a list has more than 4,096 entries, the kernel carries all.
-	KernelClients, KernelOpens []netip.Prefix
-	// HashSeed is that with which the balancer hashes the address of a client.
+	// KernelClientPorts contains the source ports whose packets take the slow path, for every published port.
+	KernelClientPorts []ProtocolPort
+	// KernelClients contains the clients that use the slow path for all packets. KernelSetupClients contains the
+	// clients that use it for connection setup. If a list has more than 4,096 entries, all clients use the slow path.
+	KernelClients, KernelSetupClients []netip.Prefix
+	// HashSeed is the seed of the source hash in the kernel's load balancer.
 	HashSeed uint32
-	// GatewayMTU is that of the bridge behind which ports in host mode are, in bytes.
+	// GatewayMTU is the MTU of the gateway bridge, in bytes. It applies to ports in host mode.
 	GatewayMTU int
-	Direct     Direct
+	Direct     DirectReturn
 }
 
 func (m Mesh) equal(o Mesh) bool {
 	return slices.Equal(m.ClientLinks, o.ClientLinks) && slices.Equal(m.Addrs, o.Addrs) &&
-		slices.Equal(m.Ports, o.Ports) && slices.Equal(m.KernelPorts, o.KernelPorts) &&
-		slices.Equal(m.KernelClients, o.KernelClients) && slices.Equal(m.KernelOpens, o.KernelOpens) &&
+		slices.Equal(m.Ports, o.Ports) && slices.Equal(m.KernelClientPorts, o.KernelClientPorts) &&
+		slices.Equal(m.KernelClients, o.KernelClients) &&
+		slices.Equal(m.KernelSetupClients, o.KernelSetupClients) &&
 		m.HashSeed == o.HashSeed && m.GatewayMTU == o.GatewayMTU && m.Direct.equal(o.Direct) &&
 		maps.Equal(m.Floating, o.Floating)
 }
 
-// Port is a published port whose open connections the programs may carry, in the family of its address.
+// Port is a published port, in one address family, whose established connections may use the fast path.
 type Port struct {
 	Protocol uint8 // IPPROTO_TCP or IPPROTO_UDP
-	// At has one of the host's addresses, or the unspecified one for all.
-	At netip.AddrPort
-	// New is set if the programs may also decide about new connections there, by the port's Frontend.
-	New bool
-	// Task is the address on a bridge of the host to which a port in host mode leads, invalid for the routing mesh.
-	Task netip.Addr
-	// Floating is set if At is a floating address, and the host forwards the port to its FloatingFrontend.
+	// Listen contains one of the host's addresses, or the unspecified address for all of them.
+	Listen netip.AddrPort
+	// AllowNew is set if eBPF may also set up new connections, to a backend of the port's Frontend.
+	AllowNew bool
+	// HostModeTask is the task's address on a bridge of the host. It is invalid for a port of the routing mesh.
+	HostModeTask netip.Addr
+	// Floating is set if Listen is a floating address, and the host forwards the port to its FloatingFrontend.
 	Floating bool
 }
 
-// ProtocolPort is a port of TCP or UDP.
+// ProtocolPort is a TCP or UDP port.
 type ProtocolPort struct {
 	Protocol uint8
 	Port     uint16
 }
 
-// These are as in bpf/tables.h and bpf/connections.h.
-const (
-	published4, published6, ofClients, inHostMode4           = 0, 1, 2, 3         // kinds of ports
-	byClient, decides, byAddress, byPrefix, hostMode, direct = 1, 2, 4, 8, 16, 32 // flags of published ones
-	numbered                                                 = 1 << 31
+// These limit the host's addresses, and each list of client prefixes.
+const maxAddrs, maxPrefixes = 4096, 4096
 
-	clientLinksMax = 4
-	addrsMax       = 4096
-	prefixesMax    = 4096
-)
-
-// mesh has the settings with which the host's programs carry connections to published ports. It is zero if the kernel
-// carries them.
-type mesh struct {
-	vni, mtu   uint32
-	gatewayMTU uint32
-	namespace  int32 // id of the ingress network's namespace
-	mac        [6]uint8
-	addrs      [2]programAddress      // to which the host leads published ports: IPv4, IPv6
-	links      [clientLinksMax]uint32 // indexes of those by which the clients come
-	seed, hz   uint32
-	timeouts   [len(timeouts)]uint32 // in seconds
+// meshConfig contains the load-time constants for published ports, which bpf/maps.h documents. The zero value leaves
+// all published ports on the slow path.
+type meshConfig struct {
+	vni, mtu     uint32
+	gatewayMTU   uint32
+	netnsID      int32
+	mac          [6]uint8
+	addrs        [2]bpfAddress // IPv4 and IPv6
+	clientLinks  [maxClientLinks]uint32
+	hashSeed, hz uint32
+	timeouts     [len(conntrackTimeouts)]uint32
 }
 
-// anyMesh has settings with which the kernel checks all instructions of the programs.
-var anyMesh = mesh{vni: 1, mtu: 1450, gatewayMTU: 1500, namespace: 1, links: [clientLinksMax]uint32{1}, hz: 100}
+// probeMeshConfig enables the code for published ports, which the verifier would otherwise skip as dead code.
+var probeMeshConfig = meshConfig{vni: 1, mtu: 1450, gatewayMTU: 1500, netnsID: 1, hz: 100,
+	clientLinks: [maxClientLinks]uint32{1}}
 
-// timeouts has the programs' constants that are settings of the host's connection tracking.
-var timeouts = [...]struct{ constant, setting string }{
-	{"opening_tcp", "tcp_timeout_syn_recv"}, {"idle_tcp", "tcp_timeout_established"},
-	{"closed_tcp", "tcp_timeout_time_wait"}, {"opening_udp", "udp_timeout"}, {"idle_udp", "udp_timeout_stream"},
+// conntrackTimeouts lists the sysctls net.netfilter.nf_conntrack_NAME that are copied to the constants cfg_NAME.
+var conntrackTimeouts = [...]string{
+	"tcp_timeout_syn_recv", "tcp_timeout_established", "tcp_timeout_time_wait", "udp_timeout", "udp_timeout_stream",
 }
 
-func (m mesh) set(spec *ebpf.CollectionSpec) error {
+func (m meshConfig) set(spec *ebpf.CollectionSpec) error {
 	v := spec.Variables
-	err := errors.Join(v["mesh_vni"].Set(m.vni), v["mesh_mtu"].Set(m.mtu), v["mesh_namespace"].Set(m.namespace),
-		v["mesh_mac"].Set(m.mac), v["mesh_addr"].Set(m.addrs), v["mesh_links"].Set(m.links),
-		v["mesh_seed"].Set(m.seed), v["hz"].Set(m.hz), v["gateway_mtu"].Set(m.gatewayMTU))
-	for i, t := range timeouts {
-		err = errors.Join(err, v[t.constant].Set(m.timeouts[i]))
+	err := errors.Join(v["cfg_mesh_vni"].Set(m.vni), v["cfg_mesh_mtu"].Set(m.mtu),
+		v["cfg_mesh_netns_id"].Set(m.netnsID), v["cfg_mesh_mac"].Set(m.mac), v["cfg_mesh_addr"].Set(m.addrs),
+		v["cfg_client_ifindexes"].Set(m.clientLinks), v["cfg_hash_seed"].Set(m.hashSeed), v["cfg_hz"].Set(m.hz),
+		v["cfg_gateway_mtu"].Set(m.gatewayMTU))
+	for i, name := range conntrackTimeouts {
+		err = errors.Join(err, v["cfg_"+name].Set(m.timeouts[i]))
 	}
 	return err
 }
 
-// meshOf returns the settings for published ports. They are zero as long as the programs cannot use connection
-// tracking: before Linux 6.1, and before the kernel has translated the first connection.
-func (k *Kernel) meshOf(d Desired) (m mesh, err error) {
-	at := slices.IndexFunc(d.Networks, func(n vxlan.Network) bool { return n.Balancer != nil && n.Shortcut })
-	if at < 0 && !d.onlyHostMode() || len(d.Mesh.ClientLinks) == 0 || !k.probeConntrack() {
+// meshConfigFor returns the load-time constants for published ports. They are zero while the conntrack kfuncs are
+// unavailable: before Linux 6.1, and until the kernel has loaded its NAT module.
+func (dp *Datapath) meshConfigFor(d Desired) (m meshConfig, err error) {
+	ingress := slices.IndexFunc(d.Networks, func(n vxlan.Network) bool { return n.Balancer != nil && n.FastPath })
+	if ingress < 0 && !d.onlyHostMode() || len(d.Mesh.ClientLinks) == 0 || !dp.probeConntrack() {
 		return m, nil
 	}
-	if encrypted, err := k.cfg.Links.Encrypts(); err != nil || encrypted {
+	if encrypted, err := dp.cfg.Links.Encrypts(); err != nil || encrypted {
 		return m, err
 	}
-	if m = noBalancer; at >= 0 {
-		if m, err = k.balancerOf(d.Networks[at]); err != nil {
+	m = hostModeOnlyConfig
+	if ingress >= 0 {
+		if m, err = dp.ingressConfig(d.Networks[ingress]); err != nil {
 			return m, err
 		}
 	}
@@ -131,87 +126,88 @@ func (k *Kernel) meshOf(d Desired) (m mesh, err error) {
 	if err := unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &tick); err != nil {
 		return m, fmt.Errorf("read the kernel's timer resolution: %w", err)
 	}
-	m.seed, m.gatewayMTU = d.Mesh.HashSeed, uint32(d.Mesh.GatewayMTU)
+	m.hashSeed, m.gatewayMTU = d.Mesh.HashSeed, uint32(d.Mesh.GatewayMTU)
 	m.hz = uint32((int64(time.Second) + tick.Nano()/2) / tick.Nano())
-	for i, name := range d.Mesh.ClientLinks[:min(len(d.Mesh.ClientLinks), clientLinksMax)] {
-		m.links[i] = uint32(k.at[""][name])
+	for i, name := range d.Mesh.ClientLinks[:min(len(d.Mesh.ClientLinks), maxClientLinks)] {
+		m.clientLinks[i] = uint32(dp.ifindexes[""][name])
 	}
-	err = k.inNamespace("", func() (err error) {
-		for i, t := range timeouts {
-			err = errors.Join(err, readTimeout(t.setting, &m.timeouts[i]))
+	err = dp.inNamespace("", func() (err error) {
+		for i, name := range conntrackTimeouts {
+			err = errors.Join(err, readTimeout(name, &m.timeouts[i]))
 		}
 		return err
 	})
 	return m, err
 }
 
-// noBalancer has the settings of a node that has no routing mesh. No frame has its VNI.
-var noBalancer = mesh{vni: 1<<32 - 1, mac: [6]uint8{0x02, 0x42, 169, 254, 64, 0}}
+// hostModeOnlyConfig is the base configuration of a node without a routing mesh. Its VNI matches no frame.
+var hostModeOnlyConfig = meshConfig{vni: 1<<32 - 1, mac: [6]uint8{0x02, 0x42, 169, 254, 64, 0}}
 
-// onlyHostMode reports whether the node has ports in host mode, and no routing mesh.
+// onlyHostMode reports whether the node has ports in host mode, but no routing mesh.
 func (d Desired) onlyHostMode() bool {
-	return len(d.Mesh.Ports) > 0 && !slices.ContainsFunc(d.Mesh.Ports,
-		func(p Port) bool { return !p.Task.IsValid() }) &&
-		!slices.ContainsFunc(d.Networks, func(n vxlan.Network) bool { return n.Balancer != nil })
+	hasMeshPort := slices.ContainsFunc(d.Mesh.Ports, func(p Port) bool { return !p.HostModeTask.IsValid() })
+	hasIngress := slices.ContainsFunc(d.Networks, func(n vxlan.Network) bool { return n.Balancer != nil })
+	return len(d.Mesh.Ports) > 0 && !hasMeshPort && !hasIngress
 }
 
-// balancerOf returns the settings that belong to the network with the balancer of published ports.
-func (k *Kernel) balancerOf(n vxlan.Network) (m mesh, err error) {
-	balancer, err := endpointOf(n.VNI, n.Balancer.MAC)
+// ingressConfig returns the constants that describe the ingress network and its load balancer.
+func (dp *Datapath) ingressConfig(n vxlan.Network) (m meshConfig, err error) {
+	key, err := fdbKey(n.VNI, n.Balancer.MAC)
 	if err != nil {
 		return m, err
 	}
-	id, err := k.cfg.Links.IDOf(n.Namespace)
+	id, err := dp.cfg.Links.IDOf(n.Namespace)
 	if err != nil {
 		return m, fmt.Errorf("find the ID of network namespace %s: %w", n.Namespace, err)
 	}
-	m = mesh{vni: balancer.Vni, mtu: uint32(n.MTU), namespace: int32(id), mac: balancer.Mac}
+	m = meshConfig{vni: key.Vni, mtu: uint32(n.MTU), netnsID: int32(id), mac: key.Mac}
 	for _, p := range n.Balancer.PeerAddrs {
-		m.addrs[kindOf(p.Addr())] = toAddress(p.Addr())
+		m.addrs[publishedKind(p.Addr())] = toAddress(p.Addr())
 	}
 	return m, nil
 }
 
-// probeConntrack reports whether the kernel has the functions that bpf/connections.h declares. It asks again until they
-// are there, because a module may be loaded later.
-func (k *Kernel) probeConntrack() bool {
-	if !k.hasConntrack {
-		_, err := k.load(settings{program: fromWire, mesh: anyMesh})
-		k.hasConntrack = err == nil
+// probeConntrack reports whether the kernel has the kfuncs that bpf/conntrack.h declares. It caches only a positive
+// result, because a module may be loaded later.
+func (dp *Datapath) probeConntrack() bool {
+	if !dp.hasConntrack {
+		_, err := dp.load(programConfig{program: fromWire, mesh: probeMeshConfig})
+		dp.hasConntrack = err == nil
 	}
-	return k.hasConntrack
+	return dp.hasConntrack
 }
 
-// readTimeout reads a timeout of connection tracking, in seconds.
+// readTimeout reads a conntrack timeout, in seconds.
 func readTimeout(name string, to *uint32) error {
 	raw, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_" + name)
 	if err != nil {
 		return err
 	}
-	const longest = 1 << 31 / 1000 // of which the kernel's timer can count the milliseconds
+	const longest = 1 << 31 / 1000 // the kfuncs take a timeout in milliseconds, which must fit into 31 bits
 	seconds, err := strconv.Atoi(strings.TrimSpace(string(raw)))
 	*to = uint32(min(seconds, longest))
 	return err
 }
 
-// kindOf returns the kind of ports that are published in an address's family.
-func kindOf(a netip.Addr) uint8 {
+// publishedKind returns the kind of a published port in the family of an address.
+func publishedKind(a netip.Addr) uint8 {
 	if a.Is4() {
-		return published4
+		return portKindPublished4
 	}
-	return published6
+	return portKindPublished6
 }
 
-func publishedAt(protocol uint8, at netip.AddrPort) programPublished {
-	return programPublished{Port: toPort(at.Port()), Proto: protocol, Kind: kindOf(at.Addr())}
+func publishedKey(protocol uint8, listen netip.AddrPort) bpfPortKey {
+	return bpfPortKey{Port: htons(listen.Port()), Proto: protocol, Kind: publishedKind(listen.Addr())}
 }
 
-// numberOf returns the number by which the mark of a connection names one of the host's addresses. It is a hash, so it
-// stays the same while other addresses come and go. bpf/connections.h has the same function.
-func numberOf(a netip.Addr) uint32 { return spread(a) >> 8 }
+// addrID returns 24 bits that identify an address in conntrack marks and map keys. The ID is a hash, so it does not
+// change when other addresses are added or removed. It must match addr_id in bpf/packet.h.
+func addrID(a netip.Addr) uint32 { return addrHash(a) >> 8 }
 
-// spread returns a hash of an address whose upper bits are the best. bpf/hops.h has the same function.
-func spread(a netip.Addr) uint32 {
+// addrHash returns a multiplicative hash, so its upper bits are the best distributed. It must match addr_hash in
+// bpf/packet.h.
+func addrHash(a netip.Addr) uint32 {
 	b, h := a.As16(), uint32(0)
 	for word := range slices.Chunk(b[:], 4) {
 		h = (h ^ h>>15 ^ binary.BigEndian.Uint32(word)) * 0x9e3779b1
@@ -219,91 +215,95 @@ func spread(a netip.Addr) uint32 {
 	return h
 }
 
-// addMesh adds the network's balancer, and the ports for which the programs may carry its connections.
-func (t tables) addMesh(n vxlan.Network, shortcut uint32, m Mesh) {
-	if key, err := endpointOf(n.VNI, n.Balancer.MAC); err == nil {
-		if t.addPorts(m); len(t.ports) > 0 {
-			t.ways[key] = programDestination{Shortcut: shortcut}
-		}
+// addMesh adds the published ports, and the FDB entry of the ingress network's load balancer if there are any.
+func (t tables) addMesh(n vxlan.Network, transit uint32, m Mesh) {
+	key, err := fdbKey(n.VNI, n.Balancer.MAC)
+	if err != nil {
+		return
+	}
+	t.addPorts(m)
+	if len(t.ports) > 0 {
+		t.fdb[key] = bpfFdbEntry{HostIfindex: transit}
 	}
 }
 
-// addPorts adds the ports whose connections the programs may carry.
+// addPorts adds the published ports with their flags, the host's addresses, and the clients that need the slow path.
 func (t tables) addPorts(m Mesh) {
-	if len(m.Ports) == 0 || max(len(m.KernelClients), len(m.KernelOpens)) > prefixesMax {
+	if len(m.Ports) == 0 || max(len(m.KernelClients), len(m.KernelSetupClients)) > maxPrefixes {
 		return
 	}
 	t.addAddresses(m.Addrs)
 	t.addFloating(m.Floating)
-	flagsOf := map[uint8]uint8{} // by protocol
-	for _, p := range m.KernelPorts {
-		t.ports[programPublished{Port: toPort(p.Port), Proto: p.Protocol, Kind: ofClients}] = 0
-		flagsOf[p.Protocol] = byClient
+	protocolFlags := map[uint8]uint8{}
+	for _, p := range m.KernelClientPorts {
+		t.ports[bpfPortKey{Port: htons(p.Port), Proto: p.Protocol, Kind: portKindClient}] = 0
+		protocolFlags[p.Protocol] = portFlagCheckClientPort
 	}
 	for _, p := range m.Ports {
-		key := publishedAt(p.Protocol, p.At)
-		if t.ports[key] |= flagsOf[p.Protocol]; len(m.KernelClients) > 0 {
-			t.ports[key] |= byPrefix
+		key := publishedKey(p.Protocol, p.Listen)
+		t.ports[key] |= protocolFlags[p.Protocol]
+		if len(m.KernelClients) > 0 {
+			t.ports[key] |= portFlagCheckClientPrefix
 		}
-		if p.Task.IsValid() {
-			t.ports[key] |= hostMode
+		if p.HostModeTask.IsValid() {
+			t.ports[key] |= portFlagHostMode
 		}
 		if p.Floating {
-			t.ports[key] |= floatingPort
+			t.ports[key] |= portFlagFloating
 		}
-		switch {
-		case !p.New:
-		case p.At.Addr().IsUnspecified():
-			t.ports[key] |= decides
-		default:
-			t.ports[key] |= byAddress
-			key.Number = numbered | numberOf(p.At.Addr())
+		if p.AllowNew && p.Listen.Addr().IsUnspecified() {
+			t.ports[key] |= portFlagAllowNew
+		} else if p.AllowNew {
+			t.ports[key] |= portFlagAllowNewByAddr
+			key.Id = portKeyHasAddrID | addrID(p.Listen.Addr())
 			t.ports[key] = 0
 		}
 	}
 	addPrefixes(t.kernelClients, m.KernelClients)
-	addPrefixes(t.kernelOpens, m.KernelOpens)
+	addPrefixes(t.kernelOpens, m.KernelSetupClients)
 }
 
-func addPrefixes(t table[programPrefix, uint8], prefixes []netip.Prefix) {
+func addPrefixes(t table[bpfPrefixKey, uint8], prefixes []netip.Prefix) {
 	for _, p := range prefixes {
 		bits := 128 - p.Addr().BitLen() + p.Bits()
-		t[programPrefix{Bits: uint32(bits), Address: toAddress(p.Masked().Addr())}] = 0
+		t[bpfPrefixKey{Prefixlen: uint32(bits), Address: toAddress(p.Masked().Addr())}] = 0
 	}
 }
 
-// addAddresses adds the host's addresses. The kernel carries the connections to those that share their number.
+// addAddresses adds the host's addresses. It omits addresses whose IDs collide, so their connections use the slow path.
 func (t tables) addAddresses(addrs []netip.Addr) {
-	var shared []uint32
-	for _, a := range addrs[:min(len(addrs), addrsMax)] {
-		number := numberOf(a)
-		if other, taken := t.addresses[number]; taken && other != toAddress(a) {
-			shared = append(shared, number)
+	var collisions []uint32
+	for _, a := range addrs[:min(len(addrs), maxAddrs)] {
+		id := addrID(a)
+		if other, taken := t.addresses[id]; taken && other != toAddress(a) {
+			collisions = append(collisions, id)
 		}
-		t.addresses[number] = toAddress(a)
+		t.addresses[id] = toAddress(a)
 	}
-	for _, number := range shared {
-		delete(t.addresses, number)
+	for _, id := range collisions {
+		delete(t.addresses, id)
 	}
 }
 
-// leavesConnections reports whether the programs carry a connection with the tables have that they do not with want,
-// other than to a task that is gone.
-func leavesConnections(have, want tables) bool {
+// needsHandOver reports whether changing the maps from have to want can move an open connection to the slow path. It
+// ignores connections to tasks that are gone.
+func needsHandOver(have, want tables) bool {
 	for _, key := range want.ports.extra(have.ports) {
-		if key.Kind != ofClients && key.Number == 0 {
-			return true
+		if key.Kind != portKindClient && key.Id == 0 {
+			return true // a port is removed
 		}
 	}
 	for key, flags := range want.ports.missing(have.ports) {
 		before, known := have.ports[key]
-		if key.Kind == ofClients || known && key.Number == 0 && (flags^before)&(hostMode|floatingPort) != 0 {
+		// These flags determine where eBPF looks for the conntrack entry of a connection.
+		const lookupFlags = portFlagHostMode | portFlagFloating
+		if key.Kind == portKindClient || known && key.Id == 0 && (flags^before)&lookupFlags != 0 {
 			return true
 		}
 	}
-	for _, key := range want.ways.extra(have.ways) {
-		if to := have.ways[key]; to.Vtep == 0 && to.Port == 0 { // the balancer
-			return true
+	for _, key := range want.fdb.extra(have.fdb) {
+		if to := have.fdb[key]; to.Vtep == 0 && to.TaskIfindex == 0 {
+			return true // the load balancer is removed
 		}
 	}
 	return len(want.addresses.extra(have.addresses))+len(want.hosts.extra(have.hosts))+

@@ -9,42 +9,43 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// peerChangesMax is the number of changed peers above which updatePeers leaves them to plan.
-const peerChangesMax = 1000
+// maxPeerChanges is the number of changed peers above which Apply plans the whole state instead.
+const maxPeerChanges = 1000
 
-// updatePeers follows a change that is only about where endpoints on other nodes are. Then the cost depends on the
-// number of changes, apart from comparing pointers. It returns false if more has changed, and has written nothing.
-func (k *Kernel) updatePeers(d Desired) (done bool, err error) {
-	if k.pending || k.written.ways == nil || !d.SameHost(k.last) || !d.SameLinks(k.last.Desired) {
+// updatePeers is the incremental path of Apply, for changes that affect only endpoints on other nodes. Apart from
+// pointer comparisons, its cost depends on the number of changes. If anything else has changed, it writes nothing and
+// returns false.
+func (dp *Datapath) updatePeers(d Desired) (done bool, err error) {
+	if dp.pending || dp.written.fdb == nil || !d.SameHost(dp.last) || !d.SameLinks(dp.last.Desired) {
 		return false, nil
 	}
-	have, want, ok := changedPeers(k.last, d, k.written, k.routes)
+	have, want, ok := changedPeers(dp.last, d, dp.written, dp.routes)
 	if !ok {
 		return false, nil
 	}
-	if err := errors.Join(k.maps.remove(have, want), k.maps.add(have, want)); err != nil {
+	if err := errors.Join(dp.maps.remove(have, want), dp.maps.add(have, want)); err != nil {
 		return true, err
 	}
-	k.written.ways.replace(have.ways, want.ways)
-	k.written.neighbors.replace(have.neighbors, want.neighbors)
-	k.last = d
+	dp.written.fdb.replace(have.fdb, want.fdb)
+	dp.written.neighbors.replace(have.neighbors, want.neighbors)
+	dp.last = d
 	return true, nil
 }
 
-// changedPeers returns the entries of endpoints on other nodes that differ between two desired states with the same
-// links: those that were written, and those that are wanted. ok is false if they are many, or if an address moves
-// between this node and another. The routes may have changed since the ways were written.
-func changedPeers(before, now Desired, written tables, routes map[netip.Addr]vxlan.Underlay) (
+// changedPeers returns the written and the wanted entries of the remote endpoints that differ between two desired
+// states with the same links. ok is false if there are too many, or if a MAC address moves between this node and
+// another node. The FDB entries in have are copied from written, because the routes may have changed since then.
+func changedPeers(before, after Desired, written tables, routes map[netip.Addr]vxlan.Underlay) (
 	have, want tables, ok bool) {
 	have, want = newTables(), newTables()
-	interfaces := interfacesOf(now.Sandboxes)
-	for i, n := range now.Networks {
-		if !n.Shortcut {
+	interfaces := interfacesOf(after.Sandboxes)
+	for i, n := range after.Networks {
+		if !n.FastPath {
 			continue
 		}
 		old := n
 		old.Peers, n.Peers = vxlan.DifferentPeers(before.Networks[i].Peers, n.Peers)
-		if len(old.Peers)+len(n.Peers) > peerChangesMax {
+		if len(old.Peers)+len(n.Peers) > maxPeerChanges {
 			return have, want, false
 		}
 		for _, f := range append(old.Forwards(), n.Forwards()...) {
@@ -54,8 +55,8 @@ func changedPeers(before, now Desired, written tables, routes map[netip.Addr]vxl
 			}
 		}
 		for _, f := range old.Forwards() {
-			if key, err := endpointOf(n.VNI, f.MAC); err == nil && written.ways[key] != (programDestination{}) {
-				have.ways[key] = written.ways[key]
+			if key, err := fdbKey(n.VNI, f.MAC); err == nil && written.fdb[key] != (bpfFdbEntry{}) {
+				have.fdb[key] = written.fdb[key]
 			}
 		}
 		for _, p := range old.Peers {

@@ -12,10 +12,10 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// Desired is what the programs should carry on a node.
+// Desired is the desired state of a node's eBPF datapath.
 type Desired struct {
 	vxlan.Desired
-	// Nodes has the VTEPs of the cluster's nodes. Frames of others are not taken.
+	// Nodes contains the VTEPs of the cluster's nodes. VXLAN datagrams from other addresses take the slow path.
 	Nodes []netip.Addr
 	Mesh  Mesh
 }
@@ -25,50 +25,50 @@ func (d Desired) SameHost(o Desired) bool {
 	return slices.Equal(d.Nodes, o.Nodes) && d.Mesh.equal(o.Mesh)
 }
 
-// hook is a link to which a program is to be attached.
+// hook is a link and the program that must be attached to it.
 type hook struct {
 	program   string
 	namespace string
 	index     int            // of the link
-	network   *vxlan.Network // whose settings the program has. nil for the host's own links
+	network   *vxlan.Network // determines the load-time constants. nil for a NIC or a gateway bridge port
 }
 
-// relays reports whether other programs depend on this one: it takes frames at a network's shortcut, or the answers
-// that reach the balancer or the gateway bridge.
-func (h hook) relays() bool { return h.program != fromTask && h.program != fromWire }
+// isPrerequisite reports whether the program must be attached before the FDB directs traffic to its network or port.
+// Such a program receives the frames from a transit veth, or the replies at the load balancer or the gateway bridge.
+func (h hook) isPrerequisite() bool { return h.program != fromTask && h.program != fromWire }
 
-// pin returns the name of the file that keeps the program attached.
-func (h hook) pin() string {
-	number := "host"
+// pinName returns the name of the pin that keeps the program attached.
+func (h hook) pinName() string {
+	owner := "host"
 	if h.network != nil {
-		number = strconv.FormatUint(uint64(h.network.VNI), 10)
+		owner = strconv.FormatUint(uint64(h.network.VNI), 10)
 	}
-	return h.program + "_" + number + "_" + strconv.Itoa(h.index)
+	return h.program + "_" + owner + "_" + strconv.Itoa(h.index)
 }
 
-// indexes finds links by namespace and name.
-type indexes map[string]map[string]int
+// linkIndexes contains interface indexes by namespace and link name.
+type linkIndexes map[string]map[string]int
 
-// plan returns what the programs need to know, and where they belong. It leaves out what has no link yet, and the nodes
-// to which no link leads or whose link is too small: their frames take the way over the bridge.
-func plan(d Desired, at indexes, routes map[netip.Addr]vxlan.Underlay) (tables, []hook) {
+// plan returns the wanted map entries and hooks. It omits endpoints whose links do not exist yet, and nodes that have
+// no route or whose link MTU is too small. Their frames take the slow path.
+func plan(d Desired, ifindexes linkIndexes, routes map[netip.Addr]vxlan.Underlay) (tables, []hook) {
 	t := newTables()
 	var hooks []hook
-	cards, interfaces := map[int]bool{}, interfacesOf(d.Sandboxes)
+	nics, interfaces := map[int]bool{}, interfacesOf(d.Sandboxes)
 	for _, n := range d.Networks {
-		if !n.Shortcut {
+		if !n.FastPath {
 			continue
 		}
-		inner, outer := at[n.Namespace][vxlan.ShortcutLink], at[""][vxlan.ShortcutPort(n.ID)]
-		if inner == 0 || outer == 0 {
+		innerTransit := ifindexes[n.Namespace][vxlan.TransitLink]
+		hostTransit := ifindexes[""][vxlan.TransitPort(n.ID)]
+		if innerTransit == 0 || hostTransit == 0 {
 			continue
 		}
-		hooks = append(hooks, hook{toWire, "", outer, &n},
-			hook{toTask, n.Namespace, inner, &n})
+		hooks = append(hooks, hook{toWire, "", hostTransit, &n}, hook{toTask, n.Namespace, innerTransit, &n})
 		t.addPeers(n, routes)
-		hooks = append(hooks, t.addTasks(n, interfaces[n.ID], at[n.Namespace], uint32(outer))...)
-		if bridge := at[n.Namespace][vxlan.BridgeName]; n.Balancer != nil && bridge != 0 {
-			t.addMesh(n, uint32(outer), d.Mesh)
+		hooks = append(hooks, t.addTasks(n, interfaces[n.ID], ifindexes[n.Namespace], uint32(hostTransit))...)
+		if bridge := ifindexes[n.Namespace][vxlan.BridgeName]; n.Balancer != nil && bridge != 0 {
+			t.addMesh(n, uint32(hostTransit), d.Mesh)
 			t.addDirect(toVNI(n.VNI), d.Mesh.Direct)
 			hooks = append(hooks, hook{fromBridge, n.Namespace, bridge, &n})
 		}
@@ -77,27 +77,27 @@ func plan(d Desired, at indexes, routes map[netip.Addr]vxlan.Underlay) (tables, 
 		t.addPorts(d.Mesh)
 	}
 	if len(t.ports) > 0 {
-		hooks = append(hooks, t.addGatewayPorts(hostModeInterfaces(d), at[""])...)
+		hooks = append(hooks, t.addGatewayPorts(hostModeInterfaces(d), ifindexes[""])...)
 	}
-	six := hostSettings(d).self.Is6()
+	underlay6 := hostConfig(d).vtep.Is6()
 	for _, node := range d.Nodes {
-		if link := routes[node].Link; link != 0 && len(hooks) > 0 && node.Is6() == six {
+		if link := routes[node].Link; link != 0 && len(hooks) > 0 && node.Is6() == underlay6 {
 			t.addHost(node, link)
-			cards[link] = true
+			nics[link] = true
 		}
 	}
 	for _, name := range d.Mesh.ClientLinks {
-		if link := at[""][name]; link != 0 && len(t.ports) > 0 {
-			cards[link] = true
+		if link := ifindexes[""][name]; link != 0 && len(t.ports) > 0 {
+			nics[link] = true
 		}
 	}
-	for link := range cards {
+	for link := range nics {
 		hooks = append(hooks, hook{program: fromWire, index: link})
 	}
 	return t, hooks
 }
 
-// taskInterface is a task's interface with the task's id.
+// taskInterface is a task's interface with the task's ID.
 type taskInterface struct {
 	vxlan.Interface
 	task string
@@ -108,7 +108,7 @@ func interfacesOf(all []vxlan.Sandbox) map[string][]taskInterface {
 	out := map[string][]taskInterface{}
 	for _, s := range all {
 		for _, i := range s.Interfaces {
-			if i.Sub.Parent == "" { // its frames do not pass the host
+			if i.Sub.Parent == "" { // the frames of macvlan and ipvlan interfaces do not pass through the host
 				out[i.NetworkID] = append(out[i.NetworkID], taskInterface{i, s.ID})
 			}
 		}
@@ -116,12 +116,12 @@ func interfacesOf(all []vxlan.Sandbox) map[string][]taskInterface {
 	return out
 }
 
-// addPeers adds the ways to endpoints on other nodes.
+// addPeers adds the FDB entries of endpoints on other nodes.
 func (t tables) addPeers(n vxlan.Network, routes map[netip.Addr]vxlan.Underlay) {
 	for _, f := range n.Forwards() {
-		if to, ok := destinationAt(n, f.VTEP, routes); ok {
-			if key, err := endpointOf(n.VNI, f.MAC); err == nil {
-				t.ways[key] = to
+		if to, ok := remoteEntry(n, f.VTEP, routes); ok {
+			if key, err := fdbKey(n.VNI, f.MAC); err == nil {
+				t.fdb[key] = to
 			}
 		}
 	}
@@ -130,54 +130,54 @@ func (t tables) addPeers(n vxlan.Network, routes map[netip.Addr]vxlan.Underlay) 
 	}
 }
 
-// addNeighbors adds the IPv6 addresses of an endpoint, if the network has the balancer. The first endpoint keeps an
-// address, as in the tables of the VXLAN device.
+// addNeighbors adds the IPv6 addresses of an endpoint on the ingress network. If two endpoints have the same address,
+// the first endpoint wins, as in the neighbor table of the VXLAN device.
 func (t tables) addNeighbors(n vxlan.Network, mac string, addrs ...netip.Addr) {
 	if n.Balancer == nil {
 		return
 	}
 	for _, a := range addrs {
 		if _, taken := t.neighbors[toAddress(a)]; a.Is6() && !taken {
-			if key, err := endpointOf(n.VNI, mac); err == nil {
+			if key, err := fdbKey(n.VNI, mac); err == nil {
 				t.neighbors[toAddress(a)] = key
 			}
 		}
 	}
 }
 
-// destinationAt returns the destination of frames for endpoints behind a VTEP. There is none if the link to it is too
-// small for the network's frames.
-func destinationAt(n vxlan.Network, vtep netip.Addr, routes map[netip.Addr]vxlan.Underlay) (to programDestination,
-	ok bool) {
-	if vtep.Is4() != n.Local.Is4() || n.MTU+overhead(vtep) > routes[vtep].MTU {
+// remoteEntry returns the FDB entry for endpoints behind a VTEP. ok is false if the VTEP has another address family, or
+// if the MTU of the route is too small for the network's frames.
+func remoteEntry(n vxlan.Network, vtep netip.Addr, routes map[netip.Addr]vxlan.Underlay) (to bpfFdbEntry, ok bool) {
+	if vtep.Is4() != n.Local.Is4() || n.MTU+vxlanOverhead(vtep) > routes[vtep].MTU {
 		return to, false
 	}
-	return programDestination{Vtep: vtepKey(vtep)}, true
+	return bpfFdbEntry{Vtep: vtepKey(vtep)}, true
 }
 
-// addTasks adds the tasks of this node that are on a network.
-func (t tables) addTasks(n vxlan.Network, tasks []taskInterface, at map[string]int, shortcut uint32) (hooks []hook) {
-	elsewhere := map[string]bool{} // as the bridge does: an address leads to one place only
+// addTasks adds the local tasks of a network, and returns their hooks.
+func (t tables) addTasks(n vxlan.Network, tasks []taskInterface, ifindexes map[string]int, transit uint32) []hook {
+	var hooks []hook
+	remoteMACs := map[string]bool{} // as in the bridge, a MAC address has only one location
 	for _, f := range n.Forwards() {
-		elsewhere[f.MAC] = true
+		remoteMACs[f.MAC] = true
 	}
 	for _, i := range tasks {
 		link := vxlan.TaskPort(i.task, i.Interface)
-		key, err := endpointOf(n.VNI, i.MAC)
-		if at[link] == 0 || err != nil || elsewhere[strings.ToLower(i.MAC)] {
+		key, err := fdbKey(n.VNI, i.MAC)
+		if ifindexes[link] == 0 || err != nil || remoteMACs[strings.ToLower(i.MAC)] {
 			continue
 		}
-		t.ways[key] = programDestination{Shortcut: shortcut, Port: uint32(at[link])}
-		t.sources[programTaskport{Vni: key.Vni, Index: uint32(at[link])}] = sourceOf(i.Interface, key.Mac)
+		t.fdb[key] = bpfFdbEntry{HostIfindex: transit, TaskIfindex: uint32(ifindexes[link])}
+		t.sources[bpfSourceKey{Vni: key.Vni, Ifindex: uint32(ifindexes[link])}] = sourceAddrs(i.Interface, key.Mac)
 		for _, p := range i.Addrs {
 			t.addNeighbors(n, i.MAC, p.Addr())
 		}
-		hooks = append(hooks, hook{fromTask, n.Namespace, at[link], &n})
+		hooks = append(hooks, hook{fromTask, n.Namespace, ifindexes[link], &n})
 	}
 	return hooks
 }
 
-func endpointOf(vni uint32, mac string) (e programEndpoint, err error) {
+func fdbKey(vni uint32, mac string) (e bpfFdbKey, err error) {
 	addr, err := net.ParseMAC(mac)
 	if err == nil && len(addr) != len(e.Mac) {
 		err = fmt.Errorf("%s is not an Ethernet MAC address", mac)
@@ -187,9 +187,9 @@ func endpointOf(vni uint32, mac string) (e programEndpoint, err error) {
 	return e, err
 }
 
-// sourceOf returns the addresses with which a task may send past the bridge: the first of each family.
-func sourceOf(iface vxlan.Interface, mac [6]uint8) programSource {
-	s := programSource{Mac: mac}
+// sourceAddrs returns the source addresses that a task may use on the fast path: the first address of each family.
+func sourceAddrs(iface vxlan.Interface, mac [6]uint8) bpfSourceAddrs {
+	s := bpfSourceAddrs{Mac: mac}
 	for _, p := range iface.Addrs {
 		a := p.Addr()
 		if a.Is4() && s.Ip4 == 0 {
@@ -201,11 +201,11 @@ func sourceOf(iface vxlan.Interface, mac [6]uint8) programSource {
 	return s
 }
 
-// toIP4 returns an IPv4 address as it is on the wire.
+// toIP4 returns an IPv4 address in network byte order.
 func toIP4(a netip.Addr) uint32 { b := a.As4(); return binary.NativeEndian.Uint32(b[:]) }
 
-// toAddress returns an address of either family as the programs have it.
-func toAddress(a netip.Addr) (out programAddress) {
+// toAddress converts an address of either family to the format of the maps.
+func toAddress(a netip.Addr) (out bpfAddress) {
 	b := a.As16()
 	for i := range out.Ip {
 		out.Ip[i] = binary.NativeEndian.Uint32(b[4*i:])
@@ -214,7 +214,7 @@ func toAddress(a netip.Addr) (out programAddress) {
 }
 
 // addr is the inverse of toAddress.
-func (a programAddress) addr() netip.Addr {
+func (a bpfAddress) addr() netip.Addr {
 	var b [16]byte
 	for i, word := range a.Ip {
 		binary.NativeEndian.PutUint32(b[4*i:], word)
@@ -222,11 +222,11 @@ func (a programAddress) addr() netip.Addr {
 	return netip.AddrFrom16(b).Unmap()
 }
 
-// toVNI returns a VNI as it is in the VXLAN header, where a byte follows it.
+// toVNI returns a VNI in the format of the VXLAN header, where a reserved byte follows it.
 func toVNI(vni uint32) uint32 {
 	return binary.NativeEndian.Uint32(binary.BigEndian.AppendUint32(nil, vni<<8))
 }
 
-func toPort(port uint16) uint16 {
+func htons(port uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, port))
 }

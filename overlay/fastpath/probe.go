@@ -16,7 +16,7 @@ import (
 // ErrMissing is wrapped by the errors of Probe.
 var ErrMissing = errors.New("this kernel does not support the eBPF fast path")
 
-// Probe returns nil, or why this kernel cannot do what a Kernel needs. It loads each program.
+// Probe loads each program, and returns an error if the kernel does not support the fast path.
 func Probe(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -33,23 +33,23 @@ func Probe(ctx context.Context) error {
 }
 
 func probe(dir string) error {
-	k := New(Config{Dir: dir})
-	if err := k.open(); err != nil {
+	dp := New(Config{Dir: dir})
+	if err := dp.open(); err != nil {
 		return err
 	}
-	defer k.Close()
+	defer dp.Close()
 	for _, name := range []string{fromTask, fromGateway, fromBridge, toTask, fromWire, toWire} {
-		if _, err := k.load(settings{program: name}); err != nil {
+		if _, err := dp.load(programConfig{program: name}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// probeTCX returns nil if the kernel can attach programs by tcx. The program that it tries, on the loopback link,
-// leaves all packets alone as long as it has no settings.
-func (k *Kernel) probeTCX() error {
-	p, err := k.load(settings{program: fromWire})
+// probeTCX returns nil if the kernel supports tcx. It briefly attaches a program to the loopback link. The program
+// passes all packets, because its constants are zero.
+func (dp *Datapath) probeTCX() error {
+	p, err := dp.load(programConfig{program: fromWire})
 	if err != nil {
 		return err
 	}

@@ -13,138 +13,182 @@ import (
 	"github.com/cilium/ebpf"
 )
 
-type programAddress struct {
+type bpfAddress struct {
 	_  structs.HostLayout
 	Ip [4]uint32
 }
 
-type programBackend struct {
+type bpfAffinity struct {
+	_          structs.HostLayout
+	Backend    bpfAddress
+	SelectedNs uint64
+}
+
+type bpfAffinityKey struct {
+	_        structs.HostLayout
+	Client   bpfAddress
+	Frontend bpfPortKey
+}
+
+type bpfBackend struct {
 	_       structs.HostLayout
-	Address programAddress
+	Address bpfAddress
 	Port    uint16
 	Pad     uint16
 }
 
-type programChoice struct {
-	_    structs.HostLayout
-	Task programAddress
-	Made uint64
+type bpfBackendKey struct {
+	_             structs.HostLayout
+	Address       bpfAddress
+	Port          uint16
+	PublishedPort uint16
+	Proto         uint8
+	Vrid          uint8
+	Pad           [2]uint8
 }
 
-type programDestination struct {
-	_        structs.HostLayout
-	Vtep     uint32
-	Shortcut uint32
-	Port     uint32
+type bpfCtMark uint32
+
+const (
+	bpfCtMarkMARK_ADDR_ID_MASK       bpfCtMark = 16777215
+	bpfCtMarkMARK_FAST_PATH_ORIGINAL bpfCtMark = 134217728
+	bpfCtMarkMARK_CLOSED_BY_CLIENT   bpfCtMark = 268435456
+	bpfCtMarkMARK_CLOSED_BY_SERVER   bpfCtMark = 536870912
+	bpfCtMarkMARK_FAST_PATH_REPLY    bpfCtMark = 1073741824
+	bpfCtMarkMARK_HAS_ADDR_ID        bpfCtMark = 2147483648
+)
+
+type bpfFdbEntry struct {
+	_           structs.HostLayout
+	Vtep        uint32
+	HostIfindex uint32
+	TaskIfindex uint32
 }
 
-type programEndpoint struct {
+type bpfFdbKey struct {
 	_   structs.HostLayout
 	Vni uint32
 	Mac [6]uint8
 	Pad uint16
 }
 
-type programFrontend struct {
-	_      structs.HostLayout
-	Slots  uint32
-	Hashed uint32
-	Turn   uint32
-	Sticky uint32
+type bpfFrontend struct {
+	_          structs.HostLayout
+	SlotCount  uint32
+	SourceHash uint32
+	NextSlot   uint32
+	AffinityMs uint32
 }
 
-type programHop struct {
-	_      structs.HostLayout
-	Source programAddress
-	Dest   programAddress
-	Until  uint64
-	Via    struct {
+type bpfNextHop struct {
+	_         structs.HostLayout
+	Source    bpfAddress
+	Dest      bpfAddress
+	ExpiresNs uint64
+	Via       struct {
 		_        structs.HostLayout
 		NhFamily uint32
 		Ipv4Nh   uint32
 		_        [12]byte
 	}
-	Link  uint32
-	Size  uint16
-	Mtu   uint16
-	Macs  [12]uint8
-	Proto uint8
-	Used  bool
-	_     [6]byte
+	Ifindex   uint32
+	Size      uint16
+	Mtu       uint16
+	Macs      [12]uint8
+	Proto     uint8
+	NeighUsed bool
+	_         [6]byte
 }
 
-type programPrefix struct {
-	_       structs.HostLayout
-	Bits    uint32
-	Address programAddress
-}
+type bpfPortFlag uint32
 
-type programPublished struct {
-	_      structs.HostLayout
-	Port   uint16
-	Proto  uint8
-	Kind   uint8
-	Number uint32
-}
+const (
+	bpfPortFlagPORT_FLAG_CHECK_CLIENT_PORT   bpfPortFlag = 1
+	bpfPortFlagPORT_FLAG_ALLOW_NEW           bpfPortFlag = 2
+	bpfPortFlagPORT_FLAG_ALLOW_NEW_BY_ADDR   bpfPortFlag = 4
+	bpfPortFlagPORT_FLAG_CHECK_CLIENT_PREFIX bpfPortFlag = 8
+	bpfPortFlagPORT_FLAG_HOST_MODE           bpfPortFlag = 16
+	bpfPortFlagPORT_FLAG_DIRECT_RETURN       bpfPortFlag = 32
+	bpfPortFlagPORT_FLAG_FLOATING            bpfPortFlag = 64
+)
 
-type programServer struct {
-	_       structs.HostLayout
-	Address programAddress
-	Port    uint16
-	Entry   uint16
-	Proto   uint8
-	Vrid    uint8
-	Pad     [2]uint8
-}
-
-type programSource struct {
-	_      structs.HostLayout
-	Ip4    uint32
-	Ip6    [4]uint32
-	Mac    [6]uint8
-	Direct uint16
-}
-
-type programTaskport struct {
+type bpfPortKey struct {
 	_     structs.HostLayout
-	Vni   uint32
-	Index uint32
+	Port  uint16
+	Proto uint8
+	Kind  uint8
+	Id    uint32
 }
 
-type programTraffic struct {
+type bpfPortKind uint32
+
+const (
+	bpfPortKindPORT_KIND_PUBLISHED4    bpfPortKind = 0
+	bpfPortKindPORT_KIND_PUBLISHED6    bpfPortKind = 1
+	bpfPortKindPORT_KIND_CLIENT        bpfPortKind = 2
+	bpfPortKindPORT_KIND_HOST_MODE4    bpfPortKind = 3
+	bpfPortKindPORT_KIND_HOST_MODE6    bpfPortKind = 4
+	bpfPortKindPORT_KIND_FLOATING_ADDR bpfPortKind = 5
+)
+
+type bpfPrefixKey struct {
+	_         structs.HostLayout
+	Prefixlen uint32
+	Address   bpfAddress
+}
+
+type bpfSharedConst uint32
+
+const (
+	bpfSharedConstGATEWAY_VNI          bpfSharedConst = 0
+	bpfSharedConstMAX_CLIENT_LINKS     bpfSharedConst = 4
+	bpfSharedConstDIRECT_RETURN_BIT    bpfSharedConst = 128
+	bpfSharedConstPORT_KEY_VRID_SHIFT  bpfSharedConst = 24
+	bpfSharedConstPORT_KEY_HAS_ADDR_ID bpfSharedConst = 2147483648
+)
+
+type bpfSourceAddrs struct {
+	_            structs.HostLayout
+	Ip4          uint32
+	Ip6          [4]uint32
+	Mac          [6]uint8
+	DirectReturn uint16
+}
+
+type bpfSourceKey struct {
+	_       structs.HostLayout
+	Vni     uint32
+	Ifindex uint32
+}
+
+type bpfTraffic struct {
 	_       structs.HostLayout
 	Packets [2]uint64
 	Bytes   [2]uint64
 }
 
-type programVisitor struct {
-	_      structs.HostLayout
-	Client programAddress
-	At     programPublished
-}
-
-// loadProgram returns the embedded CollectionSpec for program.
-func loadProgram() (*ebpf.CollectionSpec, error) {
-	reader := bytes.NewReader(_ProgramBytes)
+// loadBpf returns the embedded CollectionSpec for bpf.
+func loadBpf() (*ebpf.CollectionSpec, error) {
+	reader := bytes.NewReader(_BpfBytes)
 	spec, err := ebpf.LoadCollectionSpecFromReader(reader)
 	if err != nil {
-		return nil, fmt.Errorf("can't load program: %w", err)
+		return nil, fmt.Errorf("can't load bpf: %w", err)
 	}
 
 	return spec, err
 }
 
-// loadProgramObjects loads program and converts it into a struct.
+// loadBpfObjects loads bpf and converts it into a struct.
 //
 // The following types are suitable as obj argument:
 //
-//	*programObjects
-//	*programPrograms
-//	*programMaps
+//	*bpfObjects
+//	*bpfPrograms
+//	*bpfMaps
 //
 // See ebpf.CollectionSpec.LoadAndAssign documentation for details.
-func loadProgramObjects(obj interface{}, opts *ebpf.CollectionOptions) error {
-	spec, err := loadProgram()
+func loadBpfObjects(obj interface{}, opts *ebpf.CollectionOptions) error {
+	spec, err := loadBpf()
 	if err != nil {
 		return err
 	}
@@ -152,19 +196,19 @@ func loadProgramObjects(obj interface{}, opts *ebpf.CollectionOptions) error {
 	return spec.LoadAndAssign(obj, opts)
 }
 
-// programSpecs contains maps and programs before they are loaded into the kernel.
+// bpfSpecs contains maps and programs before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
-type programSpecs struct {
-	programProgramSpecs
-	programMapSpecs
-	programVariableSpecs
+type bpfSpecs struct {
+	bpfProgramSpecs
+	bpfMapSpecs
+	bpfVariableSpecs
 }
 
-// programProgramSpecs contains programs before they are loaded into the kernel.
+// bpfProgramSpecs contains programs before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
-type programProgramSpecs struct {
+type bpfProgramSpecs struct {
 	FromBridge  *ebpf.ProgramSpec `ebpf:"from_bridge"`
 	FromGateway *ebpf.ProgramSpec `ebpf:"from_gateway"`
 	FromTask    *ebpf.ProgramSpec `ebpf:"from_task"`
@@ -173,10 +217,10 @@ type programProgramSpecs struct {
 	ToWire      *ebpf.ProgramSpec `ebpf:"to_wire"`
 }
 
-// programMapSpecs contains maps before they are loaded into the kernel.
+// bpfMapSpecs contains maps before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
-type programMapSpecs struct {
+type bpfMapSpecs struct {
 	Addresses     *ebpf.MapSpec `ebpf:"addresses"`
 	Carried       *ebpf.MapSpec `ebpf:"carried"`
 	Choices       *ebpf.MapSpec `ebpf:"choices"`
@@ -196,83 +240,60 @@ type programMapSpecs struct {
 	Ways          *ebpf.MapSpec `ebpf:"ways"`
 }
 
-// programVariableSpecs contains global variables before they are loaded into the kernel.
+// bpfVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
-type programVariableSpecs struct {
-	AddressesKey       *ebpf.VariableSpec `ebpf:"addresses_key"`
-	AddressesValue     *ebpf.VariableSpec `ebpf:"addresses_value"`
-	Bridge             *ebpf.VariableSpec `ebpf:"bridge"`
-	CarriedValue       *ebpf.VariableSpec `ebpf:"carried_value"`
-	ClosedTcp          *ebpf.VariableSpec `ebpf:"closed_tcp"`
-	DirectHostsKey     *ebpf.VariableSpec `ebpf:"direct_hosts_key"`
-	DirectHostsValue   *ebpf.VariableSpec `ebpf:"direct_hosts_value"`
-	DirectPortsKey     *ebpf.VariableSpec `ebpf:"direct_ports_key"`
-	DirectPortsValue   *ebpf.VariableSpec `ebpf:"direct_ports_value"`
-	FrontendsKey       *ebpf.VariableSpec `ebpf:"frontends_key"`
-	FrontendsValue     *ebpf.VariableSpec `ebpf:"frontends_value"`
-	GatewayMtu         *ebpf.VariableSpec `ebpf:"gateway_mtu"`
-	HostsKey           *ebpf.VariableSpec `ebpf:"hosts_key"`
-	HostsValue         *ebpf.VariableSpec `ebpf:"hosts_value"`
-	Hz                 *ebpf.VariableSpec `ebpf:"hz"`
-	IdleTcp            *ebpf.VariableSpec `ebpf:"idle_tcp"`
-	IdleUdp            *ebpf.VariableSpec `ebpf:"idle_udp"`
-	IsIngress          *ebpf.VariableSpec `ebpf:"is_ingress"`
-	KernelClientsKey   *ebpf.VariableSpec `ebpf:"kernel_clients_key"`
-	KernelClientsValue *ebpf.VariableSpec `ebpf:"kernel_clients_value"`
-	KernelOpensKey     *ebpf.VariableSpec `ebpf:"kernel_opens_key"`
-	KernelOpensValue   *ebpf.VariableSpec `ebpf:"kernel_opens_value"`
-	MeshAddr           *ebpf.VariableSpec `ebpf:"mesh_addr"`
-	MeshLinks          *ebpf.VariableSpec `ebpf:"mesh_links"`
-	MeshMac            *ebpf.VariableSpec `ebpf:"mesh_mac"`
-	MeshMtu            *ebpf.VariableSpec `ebpf:"mesh_mtu"`
-	MeshNamespace      *ebpf.VariableSpec `ebpf:"mesh_namespace"`
-	MeshSeed           *ebpf.VariableSpec `ebpf:"mesh_seed"`
-	MeshVni            *ebpf.VariableSpec `ebpf:"mesh_vni"`
-	Mtu                *ebpf.VariableSpec `ebpf:"mtu"`
-	NeighborsKey       *ebpf.VariableSpec `ebpf:"neighbors_key"`
-	NeighborsValue     *ebpf.VariableSpec `ebpf:"neighbors_value"`
-	OpeningTcp         *ebpf.VariableSpec `ebpf:"opening_tcp"`
-	OpeningUdp         *ebpf.VariableSpec `ebpf:"opening_udp"`
-	Port               *ebpf.VariableSpec `ebpf:"port"`
-	PortsKey           *ebpf.VariableSpec `ebpf:"ports_key"`
-	PortsValue         *ebpf.VariableSpec `ebpf:"ports_value"`
-	Self               *ebpf.VariableSpec `ebpf:"self"`
-	Self6              *ebpf.VariableSpec `ebpf:"self6"`
-	Shortcut           *ebpf.VariableSpec `ebpf:"shortcut"`
-	SlotsKey           *ebpf.VariableSpec `ebpf:"slots_key"`
-	SlotsValue         *ebpf.VariableSpec `ebpf:"slots_value"`
-	SourcesKey         *ebpf.VariableSpec `ebpf:"sources_key"`
-	SourcesValue       *ebpf.VariableSpec `ebpf:"sources_value"`
-	Underlay6          *ebpf.VariableSpec `ebpf:"underlay6"`
-	UnwrapsIp6         *ebpf.VariableSpec `ebpf:"unwraps_ip6"`
-	Vni                *ebpf.VariableSpec `ebpf:"vni"`
-	Vteps6Key          *ebpf.VariableSpec `ebpf:"vteps6_key"`
-	Vteps6Value        *ebpf.VariableSpec `ebpf:"vteps6_value"`
-	WaysKey            *ebpf.VariableSpec `ebpf:"ways_key"`
-	WaysValue          *ebpf.VariableSpec `ebpf:"ways_value"`
+type bpfVariableSpecs struct {
+	BtfCtMark                *ebpf.VariableSpec `ebpf:"btf_ct_mark"`
+	BtfPortFlag              *ebpf.VariableSpec `ebpf:"btf_port_flag"`
+	BtfPortKind              *ebpf.VariableSpec `ebpf:"btf_port_kind"`
+	BtfSharedConst           *ebpf.VariableSpec `ebpf:"btf_shared_const"`
+	CfgBridgeIfindex         *ebpf.VariableSpec `ebpf:"cfg_bridge_ifindex"`
+	CfgCanDecapIpv6          *ebpf.VariableSpec `ebpf:"cfg_can_decap_ipv6"`
+	CfgClientIfindexes       *ebpf.VariableSpec `ebpf:"cfg_client_ifindexes"`
+	CfgGatewayMtu            *ebpf.VariableSpec `ebpf:"cfg_gateway_mtu"`
+	CfgHashSeed              *ebpf.VariableSpec `ebpf:"cfg_hash_seed"`
+	CfgHz                    *ebpf.VariableSpec `ebpf:"cfg_hz"`
+	CfgIsIngress             *ebpf.VariableSpec `ebpf:"cfg_is_ingress"`
+	CfgMeshAddr              *ebpf.VariableSpec `ebpf:"cfg_mesh_addr"`
+	CfgMeshMac               *ebpf.VariableSpec `ebpf:"cfg_mesh_mac"`
+	CfgMeshMtu               *ebpf.VariableSpec `ebpf:"cfg_mesh_mtu"`
+	CfgMeshNetnsId           *ebpf.VariableSpec `ebpf:"cfg_mesh_netns_id"`
+	CfgMeshVni               *ebpf.VariableSpec `ebpf:"cfg_mesh_vni"`
+	CfgMtu                   *ebpf.VariableSpec `ebpf:"cfg_mtu"`
+	CfgTcpTimeoutEstablished *ebpf.VariableSpec `ebpf:"cfg_tcp_timeout_established"`
+	CfgTcpTimeoutSynRecv     *ebpf.VariableSpec `ebpf:"cfg_tcp_timeout_syn_recv"`
+	CfgTcpTimeoutTimeWait    *ebpf.VariableSpec `ebpf:"cfg_tcp_timeout_time_wait"`
+	CfgTransitIfindex        *ebpf.VariableSpec `ebpf:"cfg_transit_ifindex"`
+	CfgUdpTimeout            *ebpf.VariableSpec `ebpf:"cfg_udp_timeout"`
+	CfgUdpTimeoutStream      *ebpf.VariableSpec `ebpf:"cfg_udp_timeout_stream"`
+	CfgUnderlay6             *ebpf.VariableSpec `ebpf:"cfg_underlay6"`
+	CfgVni                   *ebpf.VariableSpec `ebpf:"cfg_vni"`
+	CfgVtep4                 *ebpf.VariableSpec `ebpf:"cfg_vtep4"`
+	CfgVtep6                 *ebpf.VariableSpec `ebpf:"cfg_vtep6"`
+	CfgVxlanPort             *ebpf.VariableSpec `ebpf:"cfg_vxlan_port"`
 }
 
-// programObjects contains all objects after they have been loaded into the kernel.
+// bpfObjects contains all objects after they have been loaded into the kernel.
 //
-// It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
-type programObjects struct {
-	programPrograms
-	programMaps
-	programVariables
+// It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
+type bpfObjects struct {
+	bpfPrograms
+	bpfMaps
+	bpfVariables
 }
 
-func (o *programObjects) Close() error {
-	return _ProgramClose(
-		&o.programPrograms,
-		&o.programMaps,
+func (o *bpfObjects) Close() error {
+	return _BpfClose(
+		&o.bpfPrograms,
+		&o.bpfMaps,
 	)
 }
 
-// programMaps contains all maps after they have been loaded into the kernel.
+// bpfMaps contains all maps after they have been loaded into the kernel.
 //
-// It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
-type programMaps struct {
+// It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
+type bpfMaps struct {
 	Addresses     *ebpf.Map `ebpf:"addresses"`
 	Carried       *ebpf.Map `ebpf:"carried"`
 	Choices       *ebpf.Map `ebpf:"choices"`
@@ -292,8 +313,8 @@ type programMaps struct {
 	Ways          *ebpf.Map `ebpf:"ways"`
 }
 
-func (m *programMaps) Close() error {
-	return _ProgramClose(
+func (m *bpfMaps) Close() error {
+	return _BpfClose(
 		m.Addresses,
 		m.Carried,
 		m.Choices,
@@ -314,67 +335,44 @@ func (m *programMaps) Close() error {
 	)
 }
 
-// programVariables contains all global variables after they have been loaded into the kernel.
+// bpfVariables contains all global variables after they have been loaded into the kernel.
 //
-// It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
-type programVariables struct {
-	AddressesKey       *ebpf.Variable `ebpf:"addresses_key"`
-	AddressesValue     *ebpf.Variable `ebpf:"addresses_value"`
-	Bridge             *ebpf.Variable `ebpf:"bridge"`
-	CarriedValue       *ebpf.Variable `ebpf:"carried_value"`
-	ClosedTcp          *ebpf.Variable `ebpf:"closed_tcp"`
-	DirectHostsKey     *ebpf.Variable `ebpf:"direct_hosts_key"`
-	DirectHostsValue   *ebpf.Variable `ebpf:"direct_hosts_value"`
-	DirectPortsKey     *ebpf.Variable `ebpf:"direct_ports_key"`
-	DirectPortsValue   *ebpf.Variable `ebpf:"direct_ports_value"`
-	FrontendsKey       *ebpf.Variable `ebpf:"frontends_key"`
-	FrontendsValue     *ebpf.Variable `ebpf:"frontends_value"`
-	GatewayMtu         *ebpf.Variable `ebpf:"gateway_mtu"`
-	HostsKey           *ebpf.Variable `ebpf:"hosts_key"`
-	HostsValue         *ebpf.Variable `ebpf:"hosts_value"`
-	Hz                 *ebpf.Variable `ebpf:"hz"`
-	IdleTcp            *ebpf.Variable `ebpf:"idle_tcp"`
-	IdleUdp            *ebpf.Variable `ebpf:"idle_udp"`
-	IsIngress          *ebpf.Variable `ebpf:"is_ingress"`
-	KernelClientsKey   *ebpf.Variable `ebpf:"kernel_clients_key"`
-	KernelClientsValue *ebpf.Variable `ebpf:"kernel_clients_value"`
-	KernelOpensKey     *ebpf.Variable `ebpf:"kernel_opens_key"`
-	KernelOpensValue   *ebpf.Variable `ebpf:"kernel_opens_value"`
-	MeshAddr           *ebpf.Variable `ebpf:"mesh_addr"`
-	MeshLinks          *ebpf.Variable `ebpf:"mesh_links"`
-	MeshMac            *ebpf.Variable `ebpf:"mesh_mac"`
-	MeshMtu            *ebpf.Variable `ebpf:"mesh_mtu"`
-	MeshNamespace      *ebpf.Variable `ebpf:"mesh_namespace"`
-	MeshSeed           *ebpf.Variable `ebpf:"mesh_seed"`
-	MeshVni            *ebpf.Variable `ebpf:"mesh_vni"`
-	Mtu                *ebpf.Variable `ebpf:"mtu"`
-	NeighborsKey       *ebpf.Variable `ebpf:"neighbors_key"`
-	NeighborsValue     *ebpf.Variable `ebpf:"neighbors_value"`
-	OpeningTcp         *ebpf.Variable `ebpf:"opening_tcp"`
-	OpeningUdp         *ebpf.Variable `ebpf:"opening_udp"`
-	Port               *ebpf.Variable `ebpf:"port"`
-	PortsKey           *ebpf.Variable `ebpf:"ports_key"`
-	PortsValue         *ebpf.Variable `ebpf:"ports_value"`
-	Self               *ebpf.Variable `ebpf:"self"`
-	Self6              *ebpf.Variable `ebpf:"self6"`
-	Shortcut           *ebpf.Variable `ebpf:"shortcut"`
-	SlotsKey           *ebpf.Variable `ebpf:"slots_key"`
-	SlotsValue         *ebpf.Variable `ebpf:"slots_value"`
-	SourcesKey         *ebpf.Variable `ebpf:"sources_key"`
-	SourcesValue       *ebpf.Variable `ebpf:"sources_value"`
-	Underlay6          *ebpf.Variable `ebpf:"underlay6"`
-	UnwrapsIp6         *ebpf.Variable `ebpf:"unwraps_ip6"`
-	Vni                *ebpf.Variable `ebpf:"vni"`
-	Vteps6Key          *ebpf.Variable `ebpf:"vteps6_key"`
-	Vteps6Value        *ebpf.Variable `ebpf:"vteps6_value"`
-	WaysKey            *ebpf.Variable `ebpf:"ways_key"`
-	WaysValue          *ebpf.Variable `ebpf:"ways_value"`
+// It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
+type bpfVariables struct {
+	BtfCtMark                *ebpf.Variable `ebpf:"btf_ct_mark"`
+	BtfPortFlag              *ebpf.Variable `ebpf:"btf_port_flag"`
+	BtfPortKind              *ebpf.Variable `ebpf:"btf_port_kind"`
+	BtfSharedConst           *ebpf.Variable `ebpf:"btf_shared_const"`
+	CfgBridgeIfindex         *ebpf.Variable `ebpf:"cfg_bridge_ifindex"`
+	CfgCanDecapIpv6          *ebpf.Variable `ebpf:"cfg_can_decap_ipv6"`
+	CfgClientIfindexes       *ebpf.Variable `ebpf:"cfg_client_ifindexes"`
+	CfgGatewayMtu            *ebpf.Variable `ebpf:"cfg_gateway_mtu"`
+	CfgHashSeed              *ebpf.Variable `ebpf:"cfg_hash_seed"`
+	CfgHz                    *ebpf.Variable `ebpf:"cfg_hz"`
+	CfgIsIngress             *ebpf.Variable `ebpf:"cfg_is_ingress"`
+	CfgMeshAddr              *ebpf.Variable `ebpf:"cfg_mesh_addr"`
+	CfgMeshMac               *ebpf.Variable `ebpf:"cfg_mesh_mac"`
+	CfgMeshMtu               *ebpf.Variable `ebpf:"cfg_mesh_mtu"`
+	CfgMeshNetnsId           *ebpf.Variable `ebpf:"cfg_mesh_netns_id"`
+	CfgMeshVni               *ebpf.Variable `ebpf:"cfg_mesh_vni"`
+	CfgMtu                   *ebpf.Variable `ebpf:"cfg_mtu"`
+	CfgTcpTimeoutEstablished *ebpf.Variable `ebpf:"cfg_tcp_timeout_established"`
+	CfgTcpTimeoutSynRecv     *ebpf.Variable `ebpf:"cfg_tcp_timeout_syn_recv"`
+	CfgTcpTimeoutTimeWait    *ebpf.Variable `ebpf:"cfg_tcp_timeout_time_wait"`
+	CfgTransitIfindex        *ebpf.Variable `ebpf:"cfg_transit_ifindex"`
+	CfgUdpTimeout            *ebpf.Variable `ebpf:"cfg_udp_timeout"`
+	CfgUdpTimeoutStream      *ebpf.Variable `ebpf:"cfg_udp_timeout_stream"`
+	CfgUnderlay6             *ebpf.Variable `ebpf:"cfg_underlay6"`
+	CfgVni                   *ebpf.Variable `ebpf:"cfg_vni"`
+	CfgVtep4                 *ebpf.Variable `ebpf:"cfg_vtep4"`
+	CfgVtep6                 *ebpf.Variable `ebpf:"cfg_vtep6"`
+	CfgVxlanPort             *ebpf.Variable `ebpf:"cfg_vxlan_port"`
 }
 
-// programPrograms contains all programs after they have been loaded into the kernel.
+// bpfPrograms contains all programs after they have been loaded into the kernel.
 //
-// It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
-type programPrograms struct {
+// It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
+type bpfPrograms struct {
 	FromBridge  *ebpf.Program `ebpf:"from_bridge"`
 	FromGateway *ebpf.Program `ebpf:"from_gateway"`
 	FromTask    *ebpf.Program `ebpf:"from_task"`
@@ -383,8 +381,8 @@ type programPrograms struct {
 	ToWire      *ebpf.Program `ebpf:"to_wire"`
 }
 
-func (p *programPrograms) Close() error {
-	return _ProgramClose(
+func (p *bpfPrograms) Close() error {
+	return _BpfClose(
 		p.FromBridge,
 		p.FromGateway,
 		p.FromTask,
@@ -394,7 +392,7 @@ func (p *programPrograms) Close() error {
 	)
 }
 
-func _ProgramClose(closers ...io.Closer) error {
+func _BpfClose(closers ...io.Closer) error {
 	for _, closer := range closers {
 		if err := closer.Close(); err != nil {
 			return err
@@ -406,4 +404,4 @@ func _ProgramClose(closers ...io.Closer) error {
 // Do not access this directly.
 //
 //go:embed program_bpfel.o
-var _ProgramBytes []byte
+var _BpfBytes []byte

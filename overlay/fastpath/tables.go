@@ -18,45 +18,46 @@ import (
 // table is the content of one map.
 type table[K, V comparable] map[K]V
 
-// tables is the content of the maps that Apply writes.
+// tables is the content of the maps that Apply writes. bpf/maps.h documents them.
 type tables struct {
-	ways          table[programEndpoint, programDestination]
-	sources       table[programTaskport, programSource]
+	fdb           table[bpfFdbKey, bpfFdbEntry]
+	sources       table[bpfSourceKey, bpfSourceAddrs]
 	hosts         table[uint32, uint32]
-	vteps6        table[uint32, programAddress]
-	neighbors     table[programAddress, programEndpoint]
-	addresses     table[uint32, programAddress]
-	ports         table[programPublished, uint8]
-	kernelClients table[programPrefix, uint8]
-	kernelOpens   table[programPrefix, uint8]
+	vteps6        table[uint32, bpfAddress]
+	neighbors     table[bpfAddress, bpfFdbKey]
+	addresses     table[uint32, bpfAddress]
+	ports         table[bpfPortKey, uint8]
+	kernelClients table[bpfPrefixKey, uint8]
+	kernelOpens   table[bpfPrefixKey, uint8]
 	directHosts   table[uint32, uint8]
-	directPorts   table[programServer, uint16]
+	directPorts   table[bpfBackendKey, uint16]
 }
 
 func newTables() tables {
-	return tables{table[programEndpoint, programDestination]{}, table[programTaskport, programSource]{},
-		table[uint32, uint32]{}, table[uint32, programAddress]{}, table[programAddress, programEndpoint]{},
-		table[uint32, programAddress]{}, table[programPublished, uint8]{}, table[programPrefix, uint8]{},
-		table[programPrefix, uint8]{}, table[uint32, uint8]{}, table[programServer, uint16]{}}
+	return tables{table[bpfFdbKey, bpfFdbEntry]{}, table[bpfSourceKey, bpfSourceAddrs]{},
+		table[uint32, uint32]{}, table[uint32, bpfAddress]{}, table[bpfAddress, bpfFdbKey]{},
+		table[uint32, bpfAddress]{}, table[bpfPortKey, uint8]{}, table[bpfPrefixKey, uint8]{},
+		table[bpfPrefixKey, uint8]{}, table[uint32, uint8]{}, table[bpfBackendKey, uint16]{}}
 }
 
-// waysMap is the map without whose entries the programs of every layout do nothing.
-const waysMap = "ways"
+// fdbMapName is the pin name of the forwarding database (FDB) in every layout. With an empty FDB, the programs of every
+// layout leave all frames to the slow path.
+const fdbMapName = "ways"
 
 // byName returns all maps.
-func (m *programMaps) byName() map[string]*ebpf.Map {
-	return map[string]*ebpf.Map{waysMap: m.Ways, "sources": m.Sources, "hosts": m.Hosts, "neighbors": m.Neighbors,
+func (m *bpfMaps) byName() map[string]*ebpf.Map {
+	return map[string]*ebpf.Map{fdbMapName: m.Ways, "sources": m.Sources, "hosts": m.Hosts, "neighbors": m.Neighbors,
 		"addresses": m.Addresses, "ports": m.Ports, "kernel_clients": m.KernelClients, "kernel_opens": m.KernelOpens,
 		"frontends": m.Frontends, "slots": m.Slots, "lease": m.Lease, "hops": m.Hops, "carried": m.Carried,
 		"choices": m.Choices, "direct_hosts": m.DirectHosts, "direct_ports": m.DirectPorts, "vteps6": m.Vteps6}
 }
 
-// openMaps opens the maps that are pinned in dir, or makes them.
-func openMaps(spec *ebpf.CollectionSpec, dir string) (*programMaps, error) {
+// openMaps opens the maps that are pinned in dir, or creates and pins them.
+func openMaps(spec *ebpf.CollectionSpec, dir string) (*bpfMaps, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	maps := &programMaps{}
+	maps := &bpfMaps{}
 	only := &ebpf.CollectionSpec{Maps: map[string]*ebpf.MapSpec{}, Types: spec.Types, ByteOrder: spec.ByteOrder}
 	for name := range maps.byName() {
 		m := spec.Maps[name].Copy()
@@ -69,10 +70,10 @@ func openMaps(spec *ebpf.CollectionSpec, dir string) (*programMaps, error) {
 	return maps, nil
 }
 
-// pin pins the maps again that somebody has unpinned.
-func (k *Kernel) pin() (changes []string, err error) {
-	for name, m := range k.maps.byName() {
-		if pin := filepath.Join(k.dir(), name); !exists(pin) {
+// repinMaps restores the pins that another process has deleted.
+func (dp *Datapath) repinMaps() (changes []string, err error) {
+	for name, m := range dp.maps.byName() {
+		if pin := filepath.Join(dp.dir(), name); !exists(pin) {
 			if err := errors.Join(m.Unpin(), m.Pin(pin)); err != nil {
 				return changes, err
 			}
@@ -82,22 +83,22 @@ func (k *Kernel) pin() (changes []string, err error) {
 	return changes, nil
 }
 
-// forgetWays empties the ways that an earlier process has pinned in the directories that match the pattern. The filters
-// of links go on with their maps when these are unpinned. Without ways they leave all frames to the kernel.
-func forgetWays(pattern string) error {
-	pins, err := filepath.Glob(filepath.Join(pattern, waysMap))
+// clearPinnedFDBs empties the FDBs that a previous process has pinned in the directories that match the pattern.
+// Deleting the pins is not sufficient, because tc filters keep running with their maps.
+func clearPinnedFDBs(pattern string) error {
+	pins, err := filepath.Glob(filepath.Join(pattern, fdbMapName))
 	for _, pin := range pins {
 		m, failed := ebpf.LoadPinnedMap(pin, nil)
 		if failed == nil {
-			failed = errors.Join(empty(m), m.Close())
+			failed = errors.Join(clearMap(m), m.Close())
 		}
 		err = errors.Join(err, failed)
 	}
 	return err
 }
 
-// empty deletes all entries of a map, whose layout may be another version's.
-func empty(m *ebpf.Map) error {
+// clearMap deletes all entries of a map, whose key format may be that of another version.
+func clearMap(m *ebpf.Map) error {
 	for {
 		key, err := m.NextKeyBytes(nil)
 		if key == nil || err != nil {
@@ -110,41 +111,42 @@ func empty(m *ebpf.Map) error {
 }
 
 // readTables reads the maps.
-func (k *Kernel) readTables() (t tables, err error) {
-	m, t := k.maps, newTables()
-	return t, errors.Join(t.ways.read(m.Ways), t.sources.read(m.Sources), t.hosts.read(m.Hosts),
+func (dp *Datapath) readTables() (t tables, err error) {
+	m, t := dp.maps, newTables()
+	return t, errors.Join(t.fdb.read(m.Ways), t.sources.read(m.Sources), t.hosts.read(m.Hosts),
 		t.neighbors.read(m.Neighbors), t.addresses.read(m.Addresses), t.ports.read(m.Ports),
 		t.kernelClients.read(m.KernelClients), t.kernelOpens.read(m.KernelOpens),
 		t.directHosts.read(m.DirectHosts), t.directPorts.read(m.DirectPorts), t.vteps6.read(m.Vteps6))
 }
 
-// add writes the entries that are missing or different. Those come last by which the programs begin to take packets.
-func (m *programMaps) add(have, want tables) error {
+// add writes the entries that are missing or different. The entries that enable the fast path come after the entries
+// that they depend on.
+func (m *bpfMaps) add(have, want tables) error {
 	return errors.Join(want.vteps6.put(m.Vteps6, have.vteps6),
 		want.hosts.put(m.Hosts, have.hosts), want.sources.put(m.Sources, have.sources),
-		want.neighbors.put(m.Neighbors, have.neighbors), want.ways.put(m.Ways, have.ways),
+		want.neighbors.put(m.Neighbors, have.neighbors), want.fdb.put(m.Ways, have.fdb),
 		want.kernelClients.put(m.KernelClients, have.kernelClients),
 		want.kernelOpens.put(m.KernelOpens, have.kernelOpens), want.addresses.put(m.Addresses, have.addresses),
 		want.directHosts.put(m.DirectHosts, have.directHosts), want.directPorts.put(m.DirectPorts, have.directPorts),
 		want.ports.put(m.Ports, have.ports))
 }
 
-// remove deletes the entries that are not wanted, in the opposite order.
-func (m *programMaps) remove(have, want tables) error {
+// remove deletes the unwanted entries, in the reverse order of add.
+func (m *bpfMaps) remove(have, want tables) error {
 	return errors.Join(want.ports.drop(m.Ports, have.ports), want.directPorts.drop(m.DirectPorts, have.directPorts),
 		want.directHosts.drop(m.DirectHosts, have.directHosts), want.addresses.drop(m.Addresses, have.addresses),
 		want.kernelOpens.drop(m.KernelOpens, have.kernelOpens),
-		want.kernelClients.drop(m.KernelClients, have.kernelClients), want.ways.drop(m.Ways, have.ways),
+		want.kernelClients.drop(m.KernelClients, have.kernelClients), want.fdb.drop(m.Ways, have.fdb),
 		want.neighbors.drop(m.Neighbors, have.neighbors), want.sources.drop(m.Sources, have.sources),
 		want.hosts.drop(m.Hosts, have.hosts), want.vteps6.drop(m.Vteps6, have.vteps6))
 }
 
 // differences describes what add and remove would do.
 func differences(have, want tables) (out []string) {
-	for key, to := range want.ways.missing(have.ways) {
-		out = append(out, fmt.Sprintf("fast path: forward %s to %s", key, want.nameOf(to)))
+	for key, to := range want.fdb.missing(have.fdb) {
+		out = append(out, fmt.Sprintf("fast path: forward %s to %s", key, want.describeEntry(to)))
 	}
-	for _, key := range want.ways.extra(have.ways) {
+	for _, key := range want.fdb.extra(have.fdb) {
 		out = append(out, fmt.Sprintf("fast path: remove %s", key))
 	}
 	slices.Sort(out)
@@ -160,19 +162,19 @@ func differences(have, want tables) (out []string) {
 		want.directPorts.describe("%d ports for direct return", have.directPorts))
 }
 
-// String returns the hardware address and the network.
-func (e programEndpoint) String() string {
+// String returns the MAC address and the VNI.
+func (e bpfFdbKey) String() string {
 	vni := binary.BigEndian.Uint32(binary.NativeEndian.AppendUint32(nil, e.Vni)) >> 8
 	return fmt.Sprintf("%s of VNI %d", net.HardwareAddr(e.Mac[:]), vni)
 }
 
-// nameOf returns where the frames for a destination go.
-func (t tables) nameOf(d programDestination) string {
-	if d.Vtep == 0 && d.Port == 0 {
+// describeEntry describes the location in an FDB entry.
+func (t tables) describeEntry(d bpfFdbEntry) string {
+	if d.Vtep == 0 && d.TaskIfindex == 0 {
 		return "the load balancer for published ports"
 	}
 	if d.Vtep == 0 {
-		return fmt.Sprintf("the task behind link %d", d.Port)
+		return fmt.Sprintf("the task behind link %d", d.TaskIfindex)
 	}
 	if vtep, found := t.vteps6[d.Vtep]; found {
 		return "VTEP " + vtep.addr().String()
@@ -180,7 +182,7 @@ func (t tables) nameOf(d programDestination) string {
 	return "VTEP " + net.IP(binary.NativeEndian.AppendUint32(nil, d.Vtep)).String()
 }
 
-// read adds the entries of a map.
+// read adds the entries of an eBPF map to t.
 func (t table[K, V]) read(m *ebpf.Map) error {
 	if err := bpffs.ReadAll(m, func(key K, value V) { t[key] = value }); err != nil {
 		return fmt.Errorf("read %s: %w", m, err)
@@ -188,11 +190,11 @@ func (t table[K, V]) read(m *ebpf.Map) error {
 	return nil
 }
 
-// missing returns the entries that have lacks, or has differently.
+// missing returns the entries of t that are absent from have, or have another value there.
 func (t table[K, V]) missing(have table[K, V]) table[K, V] {
 	out := table[K, V]{}
 	for key, value := range t {
-		if before, there := have[key]; !there || before != value {
+		if old, ok := have[key]; !ok || old != value {
 			out[key] = value
 		}
 	}
@@ -209,25 +211,25 @@ func (t table[K, V]) extra(have table[K, V]) (out []K) {
 	return out
 }
 
-// describe says how many entries of have differ, if any. what has a verb for the number.
-func (t table[K, V]) describe(what string, have table[K, V]) []string {
+// describe reports how many entries differ from have, if any. format contains a %d for the number.
+func (t table[K, V]) describe(format string, have table[K, V]) []string {
 	if n := len(t.missing(have)) + len(t.extra(have)); n > 0 {
-		return []string{"fast path: correct " + fmt.Sprintf(what, n)}
+		return []string{"fast path: correct " + fmt.Sprintf(format, n)}
 	}
 	return nil
 }
 
-// replace puts some entries in the place of others.
-func (t table[K, V]) replace(old, now table[K, V]) {
-	for key := range old {
+// replace deletes the keys of before from t, and adds the entries of after.
+func (t table[K, V]) replace(before, after table[K, V]) {
+	for key := range before {
 		delete(t, key)
 	}
-	for key, value := range now {
+	for key, value := range after {
 		t[key] = value
 	}
 }
 
-// put writes the entries that have lacks to the map.
+// put writes the entries that are missing from have to the eBPF map.
 func (t table[K, V]) put(m *ebpf.Map, have table[K, V]) error {
 	var keys []K
 	var values []V
@@ -243,7 +245,7 @@ func (t table[K, V]) put(m *ebpf.Map, have table[K, V]) error {
 	return nil
 }
 
-// drop deletes the keys that only have has from the map.
+// drop deletes the extra keys of have from the eBPF map.
 func (t table[K, V]) drop(m *ebpf.Map, have table[K, V]) error {
 	for _, key := range t.extra(have) {
 		if err := m.Delete(key); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
@@ -253,33 +255,32 @@ func (t table[K, V]) drop(m *ebpf.Map, have table[K, V]) error {
 	return nil
 }
 
-// Traffic is what the programs have carried between clients of one published port and one task.
+// Traffic counts the packets on the fast path between the clients of one published port and one backend.
 type Traffic struct {
-	Protocol uint8
-	// Entry is the published port, and Server where it leads.
-	Entry  uint16
-	Server netip.AddrPort
-	// VRID is that of the port's Frontend.
+	Protocol      uint8
+	PublishedPort uint16
+	Backend       netip.AddrPort
+	// VRID is the VRID of the port's Frontend.
 	VRID uint8
-	// In is towards the task, Out from it. Bytes include the IP headers.
+	// In is towards the backend. Bytes include the IP headers.
 	PacketsIn, PacketsOut, BytesIn, BytesOut uint64
 }
 
-// Traffic returns what the programs have carried past the balancer of published ports. Where there are thousands of
-// servers, the counts of those that had no packet for the longest time begin at 0 again.
-func (k *Kernel) Traffic() (out []Traffic, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.maps == nil {
+// Traffic returns the traffic that has bypassed the kernel's load balancer. The counters are in an LRU map, so with
+// thousands of backends the counters of idle backends restart at 0.
+func (dp *Datapath) Traffic() (out []Traffic, err error) {
+	dp.mu.Lock()
+	defer dp.mu.Unlock()
+	if dp.maps == nil {
 		return nil, nil
 	}
-	var key programServer
-	var processors []programTraffic
-	entries := k.maps.Carried.Iterate()
-	for entries.Next(&key, &processors) {
-		t := Traffic{Protocol: key.Proto, Entry: toPort(key.Entry), VRID: key.Vrid,
-			Server: netip.AddrPortFrom(key.Address.addr(), toPort(key.Port))}
-		for _, p := range processors {
+	var key bpfBackendKey
+	var perCPU []bpfTraffic
+	entries := dp.maps.Carried.Iterate()
+	for entries.Next(&key, &perCPU) {
+		t := Traffic{Protocol: key.Proto, PublishedPort: htons(key.PublishedPort), VRID: key.Vrid,
+			Backend: netip.AddrPortFrom(key.Address.addr(), htons(key.Port))}
+		for _, p := range perCPU {
 			t.PacketsIn, t.PacketsOut = t.PacketsIn+p.Packets[0], t.PacketsOut+p.Packets[1]
 			t.BytesIn, t.BytesOut = t.BytesIn+p.Bytes[0], t.BytesOut+p.Bytes[1]
 		}

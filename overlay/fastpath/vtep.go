@@ -13,10 +13,10 @@ func vtepKey(vtep netip.Addr) uint32 {
 	if vtep.Is4() {
 		return toIP4(vtep)
 	}
-	return spread(vtep)
+	return addrHash(vtep)
 }
 
-// dropAmbiguous removes the routes to VTEPs that have no key of their own. Their frames use the VXLAN device.
+// dropAmbiguous removes the routes to VTEPs whose keys collide. Their frames take the slow path.
 func dropAmbiguous(routes map[netip.Addr]vxlan.Underlay) {
 	users := map[uint32]int{0: 1} // 0 stands for this node
 	for vtep := range routes {
@@ -25,15 +25,15 @@ func dropAmbiguous(routes map[netip.Addr]vxlan.Underlay) {
 	maps.DeleteFunc(routes, func(vtep netip.Addr, _ vxlan.Underlay) bool { return users[vtepKey(vtep)] > 1 })
 }
 
-// overhead returns how many bytes VXLAN adds to a packet for a VTEP.
-func overhead(vtep netip.Addr) int {
+// vxlanOverhead returns how many bytes VXLAN adds to a packet for a VTEP.
+func vxlanOverhead(vtep netip.Addr) int {
 	if vtep.Is4() {
 		return 50
 	}
 	return 70
 }
 
-// addHost adds another node, and the host's link that leads to it.
+// addHost adds another node, and the index of the NIC that reaches it.
 func (t tables) addHost(vtep netip.Addr, link int) {
 	t.hosts[vtepKey(vtep)] = uint32(link)
 	if !vtep.Is4() {

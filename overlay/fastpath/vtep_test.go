@@ -11,9 +11,9 @@ import (
 // TestDropAmbiguous checks that two IPv6 VTEPs with the same key are both left to the VXLAN device.
 func TestDropAmbiguous(t *testing.T) {
 	first, other := netip.MustParseAddr("fd00:1::1"), netip.MustParseAddr("fd00:1::2")
-	const inverse = 0x0e8b2f51 // of the multiplier in spread
+	const inverse = 0x0e8b2f51 // of the multiplier in addrHash
 	twin := netip.MustParseAddr("fd00:2::").As16()
-	binary.BigEndian.PutUint32(twin[12:], spread(netip.AddrFrom16(twin))*inverse^spread(first)*inverse)
+	binary.BigEndian.PutUint32(twin[12:], addrHash(netip.AddrFrom16(twin))*inverse^addrHash(first)*inverse)
 	routes := map[netip.Addr]vxlan.Underlay{first: {}, netip.AddrFrom16(twin): {}, other: {}}
 	dropAmbiguous(routes)
 	if _, kept := routes[other]; !kept || len(routes) != 1 {
@@ -25,15 +25,15 @@ func TestDropAmbiguous(t *testing.T) {
 func TestPlanUnderlay6(t *testing.T) {
 	far, foreign := netip.MustParseAddr("fd00::2"), netip.MustParseAddr("10.77.8.3")
 	routes := map[netip.Addr]vxlan.Underlay{far: {Link: 2, MTU: 1500}, foreign: {Link: 2, MTU: 1500}}
-	at := indexes{"": {vxlan.ShortcutPort("app"): 3}, "/net-app": {vxlan.ShortcutLink: 4}}
-	for mtu, ways := range map[int]int{1430: 1, 1431: 0} {
+	at := linkIndexes{"": {vxlan.TransitPort("app"): 3}, "/net-app": {vxlan.TransitLink: 4}}
+	for mtu, fdb := range map[int]int{1430: 1, 1431: 0} {
 		n := vxlan.Network{ID: "app", Namespace: "/net-app", VNI: 4097, Local: netip.MustParseAddr("fd00::1"), MTU: mtu,
-			Shortcut: true,
+			FastPath: true,
 			Peers:    []*vxlan.Peer{{MAC: "02:42:0a:00:00:02", VTEP: far}, {MAC: "02:42:0a:00:00:03", VTEP: foreign}}}
 		d := Desired{Desired: vxlan.Desired{Networks: []vxlan.Network{n}}, Nodes: []netip.Addr{far, foreign}}
 		got, _ := plan(d, at, routes)
-		if len(got.ways) != ways || len(got.hosts) != 1 || got.vteps6[vtepKey(far)].addr() != far {
-			t.Errorf("MTU %d: ways %v, hosts %v, VTEPs %v", mtu, got.ways, got.hosts, got.vteps6)
+		if len(got.fdb) != fdb || len(got.hosts) != 1 || got.vteps6[vtepKey(far)].addr() != far {
+			t.Errorf("MTU %d: FDB %v, hosts %v, VTEPs %v", mtu, got.fdb, got.hosts, got.vteps6)
 		}
 	}
 }

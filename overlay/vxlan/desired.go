@@ -131,9 +131,9 @@ func (w *desired) network(n Network) {
 		bridge.Routes = onLinkRoutes(n.Subnets, b.Addrs)
 		w.balancer(n, *b)
 	}
-	if n.Shortcut {
-		inner := LinkID{ns, ShortcutLink}
-		w.add(&wantedLink{LinkID: LinkID{"", ShortcutPort(n.ID)}, inner: inner,
+	if n.FastPath {
+		inner := LinkID{ns, TransitLink}
+		w.add(&wantedLink{LinkID: LinkID{"", TransitPort(n.ID)}, inner: inner,
 			Link: Link{Kind: KindVeth, MTU: n.MTU}})
 		w.add(&wantedLink{LinkID: inner, Link: Link{Kind: KindVeth, MTU: n.MTU}})
 	}

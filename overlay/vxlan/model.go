@@ -104,9 +104,9 @@ type Network struct {
 	SoftwareChecksums bool
 	// Balancer is set only for the ingress network, whose namespace is an endpoint of its own.
 	Balancer *Balancer
-	// Shortcut adds a veth pair between the namespace and the host's, by which the programs of overlay/fastpath pass
-	// frames on. The kernel itself sends nothing through it that matters.
-	Shortcut bool `json:",omitempty"`
+	// FastPath adds the transit veth, a veth pair between the network's namespace and the host's namespace. Only the
+	// eBPF programs of overlay/fastpath use it.
+	FastPath bool `json:"Shortcut,omitempty"`
 	// Peers holds the remote endpoints with their VTEPs. They are shared: whoever has the list, or one of them, does
 	// not modify it.
 	Peers []*Peer

@@ -19,8 +19,8 @@ const (
 	BridgeName = "br0"
 	// BalancerLink is the namespace's end of the veth pair to the host.
 	BalancerLink = "lb0"
-	// ShortcutLink is the namespace's end of the veth pair that Network.Shortcut adds.
-	ShortcutLink = "fp0"
+	// TransitLink is the namespace's end of the transit veth (see Network.FastPath).
+	TransitLink = "fp0"
 )
 
 // gatewayPrefix is the prefix of every gateway bridge's name. It identifies bridges that an earlier process left.
@@ -31,7 +31,7 @@ const (
 	prefixTask     = "sv" // overlay netns ← task, on an overlay network
 	prefixGateway  = "sg" // host ← task, on the gateway bridge
 	prefixBalancer = "sl" // host ← overlay netns that balances
-	prefixShortcut = "sf" // host ← overlay netns, for overlay/fastpath
+	prefixTransit  = "sf" // host ← overlay netns, for overlay/fastpath
 )
 
 // TunnelName returns the name of the vxlan link of a VNI.
@@ -56,8 +56,8 @@ func HostBridge(networkID string) string {
 // BalancerPort returns the name of the host's end of the veth pair to a Balancer's namespace.
 func BalancerPort(networkID string) string { return hashed(prefixBalancer, networkID) }
 
-// ShortcutPort returns the name of the host's end of the veth pair that Network.Shortcut adds.
-func ShortcutPort(networkID string) string { return hashed(prefixShortcut, networkID) }
+// TransitPort returns the name of the host's end of the transit veth (see Network.FastPath).
+func TransitPort(networkID string) string { return hashed(prefixTransit, networkID) }
 
 // hashed returns a link name that is the same in every process: two letters and 48 bits of a hash, which fits into
 // the 15 bytes of IFNAMSIZ.
@@ -68,7 +68,7 @@ func hashed(prefix string, parts ...string) string {
 
 var (
 	hostPort = regexp.MustCompile(
-		`^(` + prefixGateway + `|` + prefixBalancer + `|` + prefixShortcut + `)[0-9a-f]{12}$`)
+		`^(` + prefixGateway + `|` + prefixBalancer + `|` + prefixTransit + `)[0-9a-f]{12}$`)
 	tunnelLink  = regexp.MustCompile(`^vx[0-9]+$`)
 	sandboxLink = regexp.MustCompile(`^eth[0-9]+$`)
 )

@@ -70,7 +70,7 @@ func drawNetwork(t *rapid.T, i int, vni uint32) vxlan.Network {
 		Local:    netip.MustParseAddr("10.77.0.1"), Port: rapid.SampledFrom([]uint16{4789, 4790}).Draw(t, "port"),
 		MTU: mtu(t), Subnets: []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("10.0.%d.0/24", i))},
 		SoftwareChecksums: rapid.Bool().Draw(t, "software checksums"),
-		Shortcut:          rapid.Bool().Draw(t, "shortcut"),
+		FastPath:          rapid.Bool().Draw(t, "shortcut"),
 	}
 	if rapid.Bool().Draw(t, "endpoint itself") {
 		n.MAC, n.Addrs = peerMAC(20+i), drawAddrs(t, "own addrs", fmt.Sprintf("10.0.%d", i)+".%d/24")

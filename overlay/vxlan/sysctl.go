@@ -26,7 +26,7 @@ func HostSysctls() []string {
 
 // OverlaySysctls returns the settings of an overlay namespace that Plan compares.
 func OverlaySysctls() []string {
-	return keysOf(overlaySysctls(Network{Balancer: &Balancer{}, Shortcut: true}))
+	return keysOf(overlaySysctls(Network{Balancer: &Balancer{}, FastPath: true}))
 }
 
 // bypassed returns the settings of a namespace whose connections programs may carry past its stack. Connection tracking
@@ -60,7 +60,7 @@ func forwarding(d Desired) []SetSysctl {
 	six := slices.ContainsFunc(d.hostBridges(), func(b Gateway) bool { return slices.ContainsFunc(b.Addrs, is6) })
 	passed := slices.ContainsFunc(d.hostBridges(), func(b Gateway) bool { return b.Bypassed })
 	for _, n := range d.Networks {
-		passed = passed || n.Balancer != nil && n.Shortcut
+		passed = passed || n.Balancer != nil && n.FastPath
 		six = six || n.Balancer != nil && slices.ContainsFunc(n.Balancer.HostAddrs, is6)
 	}
 	if passed {
@@ -110,7 +110,7 @@ func overlaySysctls(n Network) []SetSysctl {
 		)
 		out = append(out, flowTimeouts(n.Namespace)...)
 	}
-	if n.Balancer != nil && n.Shortcut {
+	if n.Balancer != nil && n.FastPath {
 		out = append(out, bypassed(n.Namespace)...)
 	}
 	return out

@@ -1,13 +1,13 @@
-// Which task gets a new connection to a published port. The programs choose from the same slots as the balancer in the ingress
-// network's namespace, and by the same hash, so a client cannot tell who has chosen.
+// Backend selection for new connections to published ports. eBPF uses the same slots and the same hash as the kernel's
+// load balancer in the ingress namespace, so a client cannot tell which of them made the selection.
 
-static __always_inline __u32 rotate(__u32 x, int bits) { return x << bits | x >> (32 - bits); }
+static __always_inline __u32 rol32(__u32 x, int bits) { return x << bits | x >> (32 - bits); }
 
-// hash_client is the kernel's jhash of an address: Bob Jenkins's lookup3.
-static __always_inline __u32 hash_client(const struct address *client, bool six)
+// jhash_addr is the kernel's jhash (Bob Jenkins's lookup3) of an address.
+static __always_inline __u32 jhash_addr(const struct address *client, bool ipv6)
 {
-	__u32 start = 0xdeadbeef + (six ? 16 : 4) + mesh_seed, w[3] = {start, start, start};
-	if (six) {
+	__u32 start = 0xdeadbeef + (ipv6 ? 16 : 4) + cfg_hash_seed, w[3] = {start, start, start};
+	if (ipv6) {
 		const int bits[] = {4, 6, 8, 16, 19, 4};
 #pragma unroll
 		for (int i = 0; i < 3; i++)
@@ -15,7 +15,7 @@ static __always_inline __u32 hash_client(const struct address *client, bool six)
 #pragma unroll
 		for (int i = 0; i < 6; i++) {
 			__u32 *x = &w[i % 3], *y = &w[(i + 1) % 3], *z = &w[(i + 2) % 3];
-			*x = (*x - *z) ^ rotate(*z, bits[i]);
+			*x = (*x - *z) ^ rol32(*z, bits[i]);
 			*z += *y;
 		}
 	}
@@ -24,84 +24,69 @@ static __always_inline __u32 hash_client(const struct address *client, bool six)
 #pragma unroll
 	for (int i = 0; i < 7; i++) {
 		__u32 *x = &w[(i + 2) % 3], *y = &w[(i + 1) % 3];
-		*x = (*x ^ *y) - rotate(*y, bits[i]);
+		*x = (*x ^ *y) - rol32(*y, bits[i]);
 	}
 	return w[2];
 }
 
-static __always_inline struct published port_of(__u8 proto, __be16 number, bool six)
+static __always_inline struct port_key published_key(__u8 proto, __be16 port, bool ipv6)
 {
-	return (struct published){.port = number, .proto = proto, .kind = six ? PUBLISHED6 : PUBLISHED4};
+	return (struct port_key){.port = port, .proto = proto,
+				 .kind = ipv6 ? PORT_KIND_PUBLISHED6 : PORT_KIND_PUBLISHED4};
 }
 
-// frontend_of returns the key of a connection's frontend.
-static __always_inline struct published frontend_of(const struct connection *c, bool six)
+static __always_inline struct port_key frontend_key(const struct connection *c, bool ipv6)
 {
-	struct published key = port_of(c->proto, c->outer.dest_port, six);
-	key.number = (__u32)c->vrid << VRID_SHIFT;
+	struct port_key key = published_key(c->proto, c->pre_nat.dest_port, ipv6);
+	key.id = (__u32)c->vrid << PORT_KEY_VRID_SHIFT;
 	return key;
 }
 
-// A program cannot read the balancer's memory of sticky clients. So the programs leave a client's connection to the kernel, note
-// which task answers, and repeat that choice for a short time. The next connection renews the balancer's memory.
+// eBPF cannot read the session affinity table of the kernel's load balancer. A client's first connection therefore uses
+// the slow path. eBPF records which backend replies, and reuses that backend for a short time. The next connection
+// after that time uses the slow path again, which refreshes the kernel's table.
 
-// note_choice is for the first answer on a connection that the kernel has opened.
-static __always_inline void note_choice(const struct connection *c, bool six)
+// record_affinity is called for the first reply on a connection that the slow path has set up.
+static __always_inline void record_affinity(const struct connection *c, bool ipv6)
 {
-	struct visitor key = {c->outer.source, frontend_of(c, six)};
-	struct frontend *front = bpf_map_lookup_elem(&frontends, &key.at);
-	if (!front || !front->sticky)
+	struct affinity_key key = {c->pre_nat.source, frontend_key(c, ipv6)};
+	struct frontend *frontend = bpf_map_lookup_elem(&frontends, &key.frontend);
+	if (!frontend || !frontend->affinity_ms)
 		return;
-	struct choice choice = {c->inner.dest, bpf_ktime_get_coarse_ns()};
-	bpf_map_update_elem(&choices, &key, &choice, BPF_ANY);
+	struct affinity affinity = {c->post_nat.dest, bpf_ktime_get_coarse_ns()};
+	bpf_map_update_elem(&choices, &key, &affinity, BPF_ANY);
 }
 
-// repeat_choice returns the backend that the balancer has given the client within so many ms, if that still takes new
-// connections.
-static __always_inline struct backend *repeat_choice(struct published *at, const struct address *client, __u32 ms)
+// lookup_affinity returns the backend that the kernel selected for the client in the last max_age_ms, if that backend
+// still accepts new connections. It changes key from the frontend's key to the slot's key.
+static __always_inline struct backend *lookup_affinity(struct port_key *key, const struct address *client,
+						       __u32 max_age_ms)
 {
-	struct visitor key = {*client, *at};
-	struct choice *last = bpf_map_lookup_elem(&choices, &key);
-	if (!last || bpf_ktime_get_coarse_ns() - last->made >= ms * (SECOND / 1000))
-		return 0;
-	at->number |= number_of(&last->task);
-	struct backend *same = bpf_map_lookup_elem(&slots, at);
-	return same && same_address(&same->address, &last->task) ? same : 0;
+	struct affinity_key client_key = {*client, *key};
+	struct affinity *last = bpf_map_lookup_elem(&choices, &client_key);
+	if (!last || bpf_ktime_get_coarse_ns() - last->selected_ns >= max_age_ms * (NSEC_PER_SEC / 1000))
+		return NULL;
+	key->id |= addr_id(&last->backend);
+	struct backend *backend = bpf_map_lookup_elem(&slots, key);
+	return backend && same_address(&backend->address, &last->backend) ? backend : NULL;
 }
 
-// pick returns the backend for a new connection, null if the programs know none.
-static __always_inline struct backend *pick(const struct connection *c, bool six)
+// select_backend returns the backend for a new connection, or NULL if the slow path must select it.
+static __always_inline struct backend *select_backend(const struct connection *c, bool ipv6)
 {
-	const struct flow *f = &c->outer;
-	struct published key = frontend_of(c, six);
+	const struct flow *f = &c->pre_nat;
+	struct port_key key = frontend_key(c, ipv6);
 	if (c->host_mode)
-		key.kind = six ? IN_HOST_MODE6 : IN_HOST_MODE4;
-	struct frontend *front = bpf_map_lookup_elem(&frontends, &key);
-	__u32 count = front ? front->slots : 0;
+		key.kind = ipv6 ? PORT_KIND_HOST_MODE6 : PORT_KIND_HOST_MODE4;
+	struct frontend *frontend = bpf_map_lookup_elem(&frontends, &key);
+	__u32 count = frontend ? frontend->slot_count : 0;
 	if (!count)
-		return 0;
-	if (front->sticky)
-		return repeat_choice(&key, &f->source, front->sticky);
-	if (front->hashed)
-		key.number |= (__u64)hash_client(&f->source, six) * count >> 32;
+		return NULL;
+	if (frontend->affinity_ms)
+		return lookup_affinity(&key, &f->source, frontend->affinity_ms);
+	if (frontend->source_hash)
+		key.id |= (__u64)jhash_addr(&f->source, ipv6) * count >> 32;
 	else
-		key.number |= __sync_fetch_and_add(&front->turn, 1) % count;
+		key.id |= __sync_fetch_and_add(&frontend->next_slot, 1) % count;
 	return bpf_map_lookup_elem(&slots, &key);
-}
-
-// is_unicast reports whether the kernel could take an address as that of a client. Its routes say the rest.
-static __always_inline bool is_unicast(const struct address *a, bool six)
-{
-	__u8 first = bpf_ntohl(a->ip[six ? 0 : 3]) >> 24;
-	return six ? first < 0xfe : first && first != 127 && first < 224;
-}
-
-// may_decide reports whether nothing of the host needs to see a new connection. flags are those of its published port.
-static __always_inline bool may_decide(__u8 proto, const struct flow *f, __u8 flags, bool six)
-{
-	struct published at = port_of(proto, f->dest_port, six);
-	at.number = NUMBERED | number_of(&f->dest);
-	if (!(flags & DECIDES) && !(flags & BY_ADDRESS && bpf_map_lookup_elem(&ports, &at)))
-		return false;
-	return has_lease() && is_own(&f->dest) && is_unicast(&f->source, six) && !has_client(&kernel_opens, &f->source);
 }

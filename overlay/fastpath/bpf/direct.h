@@ -1,63 +1,63 @@
-// Direct return: the task's node sends an answer to the client itself, from the entry node's address and the published port.
+// Direct return, also known as direct server return (DSR): the task's node sends replies straight to the client, with
+// the entry node's address and the published port as their source. It requires an IPv4 underlay.
 //
-// It keeps nothing about a connection. The entry node sets MAY_ANSWER in the first frame only if the client has called the
-// node's own VTEP, and the task's return path repeats that in each answer. Whoever passes such a frame on to the entry node
-// clears the bit: these programs, or a rule of the bridge. Segments that open and close a connection always go there, so the
-// entry node's connection tracking follows it as any other. Direct return requires an IPv4 underlay.
+// The task's node keeps no state for a connection. If the client has connected to the entry node's own VTEP, the entry
+// node sets DIRECT_RETURN_BIT in the source MAC address of the first frame. The task's return path
+// (dataplane/returnpath) copies that address to the destination of each reply. If a reply goes to the entry node after
+// all, eBPF or a rule on the bridge clears the bit. SYN, FIN and RST segments always go to the entry node, so that its
+// conntrack entries follow the connection as usual.
 
-#ifndef FASTPATH_DIRECT_H
-#define FASTPATH_DIRECT_H
-
-// allows_direct reports whether the hardware address is that of an entry node, with MAY_ANSWER. Those of entry nodes end in an
-// address of 169.254.64.0/18, as in node/plan.
-static __always_inline bool allows_direct(const __u8 *mac)
+// allows_direct_return reports whether a MAC address belongs to an entry node and has DIRECT_RETURN_BIT. The MAC
+// address of an entry node ends with an address in 169.254.64.0/18, which node/plan assigns.
+static __always_inline bool allows_direct_return(const __u8 *mac)
 {
-	return mac[2] == 169 && mac[3] == 254 && mac[4] >= (MAY_ANSWER | 64);
+	return mac[2] == 169 && mac[3] == 254 && mac[4] >= (DIRECT_RETURN_BIT | 64);
 }
 
-// answer_directly sends a task's packet to the client. It returns NEXT, and changes nothing, if the entry node must.
-static __always_inline int answer_directly(struct __sk_buff *skb, __u32 entry)
+// try_direct_return sends a task's reply to the client. It returns TC_ACT_UNSPEC and changes nothing if the reply must
+// go through the entry node.
+static __always_inline int try_direct_return(struct __sk_buff *skb, __u32 entry_vtep)
 {
 	struct packet p;
-	if (!read_packet(skb, ETH_HLEN, &p, false) || p.flags & (SYN | FIN | RST))
-		return NEXT;
-	struct server from = {.address = p.flow.source, .port = p.flow.source_port, .proto = p.proto};
-	__be16 *published = bpf_map_lookup_elem(&direct_ports, &from);
-	if (!published)
-		return NEXT;
+	if (!parse_packet(skb, ETH_HLEN, &p, false) || p.tcp_flags & (SYN | FIN | RST))
+		return TC_ACT_UNSPEC;
+	struct backend_key key = {.address = p.flow.source, .port = p.flow.source_port, .proto = p.proto};
+	__be16 *published_port = bpf_map_lookup_elem(&direct_ports, &key);
+	if (!published_port)
+		return TC_ACT_UNSPEC;
 	struct connection c = {.proto = p.proto};
-	reverse(&c.inner, &p.flow);
-	c.outer = c.inner;
-	c.outer.dest = mapped(entry);
-	c.outer.dest_port = *published;
-	if (!passes(p.proto, &c.outer, false)) // a rule of this host could match the packet that it would send
-		return NEXT;
-	struct hop *hop = hop_to_client(skb, &c, false);
-	if (!hop || !leads_to_clients(hop->link) || !fits(skb, ETH_HLEN, hop->mtu, false))
-		return NEXT;
-	struct flow back;
-	reverse(&back, &c.outer);
-	if (!translate(skb, ETH_HLEN, &p, &back, false))
-		return DROP;
-	count(&c, SERVER, skb->len - ETH_HLEN);
-	return send_by(skb, hop, false);
+	reverse_flow(&c.post_nat, &p.flow);
+	c.pre_nat = c.post_nat;
+	c.pre_nat.dest = v4_mapped(entry_vtep);
+	c.pre_nat.dest_port = *published_port;
+	if (!lookup_port(p.proto, &c.pre_nat, false)) // a rule of this host's firewall could match the reply
+		return TC_ACT_UNSPEC;
+	struct next_hop *hop = route_to_client(skb, &c, false);
+	if (!hop || !is_client_link(hop->ifindex) || !fits_mtu(skb, ETH_HLEN, hop->mtu, false))
+		return TC_ACT_UNSPEC;
+	struct flow reply;
+	reverse_flow(&reply, &c.pre_nat);
+	if (!nat_packet(skb, ETH_HLEN, &p, &reply, false))
+		return TC_ACT_SHOT;
+	count_packet(&c, DIR_REPLY, skb->len - ETH_HLEN);
+	return send_to_next_hop(skb, hop, false);
 }
 
-// answer_entry sends a frame whose destination allows direct return: to the client, or else to the entry node.
-static __noinline int answer_entry(struct __sk_buff *skb)
+// forward_direct_reply sends a frame whose destination allows direct return to the client, or else to the entry node.
+static __noinline int forward_direct_reply(struct __sk_buff *skb)
 {
-	struct ethhdr *eth = headers(skb, sizeof(*eth));
+	struct ethhdr *eth = pull_headers(skb, sizeof(*eth));
 	if (!eth)
-		return DROP;
+		return TC_ACT_SHOT;
 	struct ethhdr inner = *eth;
-	inner.h_dest[4] &= ~MAY_ANSWER;
-	struct destination *entry = find(mesh_vni, inner.h_dest);
-	__u32 vtep = entry ? entry->vtep : 0;
-	int sent = vtep && inner.h_proto == ether_type(false) ? answer_directly(skb, vtep) : NEXT;
-	if (sent != NEXT)
-		return sent;
-	__u32 *link = bpf_map_lookup_elem(&hosts, &vtep);
-	return link && wrap4(skb, &inner, vtep, mesh_vni) ? send_to_node4(skb, vtep, *link) : DROP;
+	inner.h_dest[4] &= ~DIRECT_RETURN_BIT;
+	struct fdb_entry *entry_node = fdb_lookup(cfg_mesh_vni, inner.h_dest);
+	__u32 vtep = entry_node ? entry_node->vtep : 0;
+	int action = vtep && inner.h_proto == ether_type(false) ? try_direct_return(skb, vtep) : TC_ACT_UNSPEC;
+	if (action != TC_ACT_UNSPEC)
+		return action;
+	__u32 *ifindex = bpf_map_lookup_elem(&hosts, &vtep);
+	if (ifindex && vxlan_encap4(skb, &inner, vtep, cfg_mesh_vni))
+		return send_to_node4(skb, vtep, *ifindex);
+	return TC_ACT_SHOT;
 }
-
-#endif

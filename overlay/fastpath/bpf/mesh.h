@@ -1,259 +1,302 @@
-// Published ports: how the packets of clients get past the host's stack and the ingress network's. Each is translated here as
-// both would, and goes straight to its task or back to its client.
+// Published ports. On the slow path, the host DNATs a client's packet to the load balancer in the ingress namespace,
+// which DNATs it to a task. eBPF applies both translations at the NIC and bypasses both network stacks. The node that
+// the client connects to is the "entry node".
+//
+// A SYN reaches a task in these steps. If one of the steps 1 to 4 fails, the unchanged packet takes the slow path.
+//
+//	1. from_wire calls from_client. dnat_request parses the packet and finds its port in the map ports.
+//	2. find_connection finds no conntrack entry, and calls new_connection.
+//	3. new_connection checks that the host's firewall need not see the SYN (may_set_up). It calls select_backend
+//	   (balance.h), and finds the backend's node in the FDB (locate_backend).
+//	4. ct_create (conntrack.h) inserts the conntrack entries that the slow path would have created.
+//	5. dnat_request rewrites the destination. The client's source address is preserved.
+//	6. For a local task, from_client redirects the frame to the transit veth, where to_task delivers it. For a
+//	   remote task, it encapsulates and transmits the frame. from_wire and to_task deliver it on that node.
+//
+// Later packets find the conntrack entry in step 2 and continue at step 5. The task sends its replies to the MAC
+// address of the entry node's load balancer, where forward_reply reverses the translation.
 
-#ifndef FASTPATH_MESH_H
-#define FASTPATH_MESH_H
-
-// count adds a packet of so many bytes to what a server's connections have had.
-static __always_inline void count(const struct connection *c, enum side from, __u32 bytes)
+static __always_inline void count_packet(const struct connection *c, enum ct_dir dir, __u32 bytes)
 {
-	struct server key = {c->inner.dest, c->inner.dest_port, c->outer.dest_port, c->proto, c->vrid};
+	struct backend_key key = {c->post_nat.dest, c->post_nat.dest_port, c->pre_nat.dest_port, c->proto, c->vrid};
 	struct traffic *t = bpf_map_lookup_elem(&carried, &key);
 	if (!t) {
-		struct traffic none = {};
-		bpf_map_update_elem(&carried, &key, &none, BPF_NOEXIST);
+		struct traffic zero = {};
+		bpf_map_update_elem(&carried, &key, &zero, BPF_NOEXIST);
 		t = bpf_map_lookup_elem(&carried, &key);
 	}
 	if (t) {
-		t->packets[from]++;
-		t->bytes[from] += bytes;
+		t->packets[dir]++;
+		t->bytes[dir] += bytes;
 	}
 }
 
-static __always_inline void write_mesh_mac(__u8 *mac)
+static __always_inline void copy_mesh_mac(__u8 *mac)
 {
 #pragma unroll
 	for (int i = 0; i < ETH_ALEN; i++)
-		mac[i] = mesh_mac[i];
+		mac[i] = cfg_mesh_mac[i];
 }
 
-static __always_inline bool is_mesh(const __u8 *mac)
+static __always_inline bool is_mesh_mac(const __u8 *mac)
 {
 	__u8 own[ETH_ALEN] __attribute__((aligned(2)));
-	write_mesh_mac(own);
-	return mesh_vni && same_mac(mac, own);
+	copy_mesh_mac(own);
+	return cfg_mesh_vni && same_mac(mac, own);
 }
 
-static __always_inline bool leads_to_clients(__u32 link)
+static __always_inline bool is_client_link(__u32 ifindex)
 {
-	return mesh_vni && (link == mesh_links[0] || link == mesh_links[1] || link == mesh_links[2] || link == mesh_links[3]);
+	return cfg_mesh_vni && (ifindex == cfg_client_ifindexes[0] || ifindex == cfg_client_ifindexes[1] ||
+				ifindex == cfg_client_ifindexes[2] || ifindex == cfg_client_ifindexes[3]);
 }
 
-// passes returns the flags of a published port, null if a rule of the host could match the packets of a client's flow to it.
-static __always_inline __u8 *passes(__u8 proto, const struct flow *f, bool six)
+// lookup_port returns the flags of the published port for a client's flow. It returns NULL if the port is not
+// published, or if a rule of the host's firewall could match the flow.
+static __always_inline __u8 *lookup_port(__u8 proto, const struct flow *f, bool ipv6)
 {
-	struct published key = port_of(proto, f->dest_port, six);
+	struct port_key key = published_key(proto, f->dest_port, ipv6);
 	__u8 *flags = bpf_map_lookup_elem(&ports, &key);
-	if (!flags || (*flags & BY_PREFIX && has_client(&kernel_clients, &f->source)))
-		return 0;
-	if (!(*flags & BY_CLIENT))
+	if (!flags || (*flags & PORT_FLAG_CHECK_CLIENT_PREFIX && trie_contains(&kernel_clients, &f->source)))
+		return NULL;
+	if (!(*flags & PORT_FLAG_CHECK_CLIENT_PORT))
 		return flags;
 	key.port = f->source_port;
-	key.kind = OF_CLIENTS;
-	return bpf_map_lookup_elem(&ports, &key) ? 0 : flags;
+	key.kind = PORT_KIND_CLIENT;
+	return bpf_map_lookup_elem(&ports, &key) ? NULL : flags;
 }
 
-// task is how frames reach a task: by a link of the host to its node, or if vtep is 0 by the shortcut or the task's own link.
-struct task {
+// is_unicast rejects source addresses that the kernel never accepts. The route lookup to the client checks the rest.
+static __always_inline bool is_unicast(const struct address *a, bool ipv6)
+{
+	__u8 first = bpf_ntohl(a->ip[ipv6 ? 0 : 3]) >> 24;
+	return ipv6 ? first < 0xfe : first && first != 127 && first < 224;
+}
+
+// may_set_up reports whether a new connection may bypass the host's network stack and firewall.
+static __always_inline bool may_set_up(__u8 proto, const struct flow *f, __u8 port_flags, bool ipv6)
+{
+	struct port_key key = published_key(proto, f->dest_port, ipv6);
+	key.id = PORT_KEY_HAS_ADDR_ID | addr_id(&f->dest);
+	if (!(port_flags & PORT_FLAG_ALLOW_NEW) &&
+	    !(port_flags & PORT_FLAG_ALLOW_NEW_BY_ADDR && bpf_map_lookup_elem(&ports, &key)))
+		return false;
+	return has_lease() && is_host_addr(&f->dest) && is_unicast(&f->source, ipv6) &&
+	       !trie_contains(&kernel_opens, &f->source);
+}
+
+// backend_path describes how frames reach a backend.
+struct backend_path {
 	struct ethhdr eth;
-	__u32 vtep, link;
+	__u32 vtep;    // 0 for a local task
+	__u32 ifindex; // the NIC for a remote task, and fdb_entry.host_ifindex for a local task
 };
 
-// find_task returns false if the programs know no way to the task of a connection.
-static __always_inline bool find_task(struct task *t, const struct connection *c, bool six)
+// locate_backend returns false if the maps contain no path to the backend of a connection.
+static __always_inline bool locate_backend(struct backend_path *path, const struct connection *c, bool ipv6)
 {
-	const struct address *at = &c->inner.dest;
-	t->eth = (struct ethhdr){.h_proto = ether_type(six), .h_dest = {0x02, 0x42}};
-	write_mesh_mac(t->eth.h_source);
-	if (six) {
-		struct endpoint *known = bpf_map_lookup_elem(&neighbors, at);
-		if (!known)
+	const struct address *addr = &c->post_nat.dest;
+	path->eth = (struct ethhdr){.h_proto = ether_type(ipv6), .h_dest = {0x02, 0x42}};
+	copy_mesh_mac(path->eth.h_source);
+	if (ipv6) {
+		struct fdb_key *neighbor = bpf_map_lookup_elem(&neighbors, addr);
+		if (!neighbor)
 			return false;
-		__builtin_memcpy(t->eth.h_dest, known->mac, ETH_ALEN);
+		__builtin_memcpy(path->eth.h_dest, neighbor->mac, ETH_ALEN);
 	} else {
-		__builtin_memcpy(t->eth.h_dest + 2, &at->ip[3], sizeof(__u32)); // as node/plan does
+		__builtin_memcpy(path->eth.h_dest + 2, &addr->ip[3], sizeof(__u32)); // node/plan derives MACs like this
 	}
-	struct destination *to = find(c->host_mode ? GATEWAY : mesh_vni, t->eth.h_dest);
+	struct fdb_entry *to = fdb_lookup(c->host_mode ? GATEWAY_VNI : cfg_mesh_vni, path->eth.h_dest);
 	if (!to)
 		return false;
-	t->vtep = to->vtep;
-	if (!t->vtep) {
-		t->link = to->shortcut;
-		return to->port;
+	path->vtep = to->vtep;
+	if (!path->vtep) {
+		path->ifindex = to->host_ifindex;
+		return to->task_ifindex;
 	}
-	__u32 *link = bpf_map_lookup_elem(&hosts, &t->vtep);
-	t->link = link ? *link : 0;
-	return link;
+	__u32 *ifindex = bpf_map_lookup_elem(&hosts, &path->vtep);
+	path->ifindex = ifindex ? *ifindex : 0;
+	return ifindex;
 }
 
-static __always_inline __u32 mtu_of(const struct connection *c) { return c->host_mode ? gateway_mtu : mesh_mtu; }
-
-static __always_inline struct hop *hop_to_client(struct __sk_buff *skb, const struct connection *c, bool six)
+static __always_inline __u32 backend_mtu(const struct connection *c)
 {
-	return find_hop(skb, &c->outer.dest, &c->outer.source, c->proto, mtu_of(c), six);
+	return c->host_mode ? cfg_gateway_mtu : cfg_mesh_mtu;
 }
 
-// MAY_ANSWER is a bit in the fifth byte of the entry node's hardware address, in a connection's first frame. It lets the task's
-// node answer the client itself: see direct.h.
-#define MAY_ANSWER 0x80
-
-// decide chooses the task for the first packet of a connection, and makes the connection's entries. It returns false if the
-// kernel must do that. So it is where answers would leave by another link, for which the host may check the source address,
-// and where they might be too large for their route, for which the host lowers the size of segments.
-static __always_inline bool decide(struct __sk_buff *skb, const struct packet *p, __u8 flags, struct connection *c,
-				   struct task *t, bool six)
+static __always_inline struct next_hop *route_to_client(struct __sk_buff *skb, const struct connection *c, bool ipv6)
 {
-	if ((p->proto == IPPROTO_TCP && p->flags != SYN) || !may_decide(p->proto, &p->flow, flags, six))
+	return lookup_next_hop(skb, &c->pre_nat.dest, &c->pre_nat.source, c->proto, backend_mtu(c), ipv6);
+}
+
+// new_connection selects the backend for the first packet of a connection, and creates the conntrack entries. It
+// returns false if the slow path must set up the connection.
+static __always_inline bool new_connection(struct __sk_buff *skb, const struct packet *p, __u8 port_flags,
+					   struct connection *c, struct backend_path *path, bool ipv6)
+{
+	if ((p->proto == IPPROTO_TCP && p->tcp_flags != SYN) || !may_set_up(p->proto, &p->flow, port_flags, ipv6))
 		return false;
-	c->outer = c->inner = p->flow;
-	// Every node knows the floating addresses. A node that has a route to one is not its holder.
-	if (vrid_of(&c->outer.dest) && find_hop(skb, &c->outer.source, &c->outer.dest, c->proto, SMALLEST_MTU, six))
+	c->pre_nat = c->post_nat = p->flow;
+	// Every node knows all floating addresses. If the node has a route to the address, another node holds it.
+	if (vrid_of(&c->pre_nat.dest) &&
+	    lookup_next_hop(skb, &c->pre_nat.source, &c->pre_nat.dest, c->proto, MIN_MTU, ipv6))
 		return false;
-	struct hop *back = hop_to_client(skb, c, six);
-	if (!back || back->link != skb->ifindex || back->mtu < mtu_of(c))
+	// If replies leave through another interface, the host may apply reverse path filtering. If they could exceed
+	// the route's MTU, the host clamps the MSS.
+	struct next_hop *hop = route_to_client(skb, c, ipv6);
+	if (!hop || hop->ifindex != skb->ifindex || hop->mtu < backend_mtu(c))
 		return false;
-	struct backend *chosen = pick(c, six);
-	if (!chosen)
+	struct backend *backend = select_backend(c, ipv6);
+	if (!backend)
 		return false;
-	c->inner.dest = chosen->address;
-	c->inner.dest_port = chosen->port;
-	if (!find_task(t, c, six) || !track(skb, c, six))
+	c->post_nat.dest = backend->address;
+	c->post_nat.dest_port = backend->port;
+	if (!locate_backend(path, c, ipv6) || !ct_create(skb, c, ipv6))
 		return false;
-	if (!six && flags & DIRECT && c->outer.dest.ip[3] == self && bpf_map_lookup_elem(&direct_hosts, &t->vtep))
-		t->eth.h_source[4] |= MAY_ANSWER;
+	if (!ipv6 && port_flags & PORT_FLAG_DIRECT_RETURN && c->pre_nat.dest.ip[3] == cfg_vtep4 &&
+	    bpf_map_lookup_elem(&direct_hosts, &path->vtep))
+		path->eth.h_source[4] |= DIRECT_RETURN_BIT;
 	return true;
 }
 
-// find_connection finds the connection of a client's packet and its task, or makes one. It returns false if the kernel must
-// handle the packet.
-static __always_inline bool find_connection(struct __sk_buff *skb, const struct packet *p, __u8 flags, struct connection *c,
-					    struct task *t, bool six)
+// find_connection finds or creates the connection of a client's packet, and the path to its backend. It returns false
+// if the packet needs the slow path.
+static __always_inline bool find_connection(struct __sk_buff *skb, const struct packet *p, __u8 port_flags,
+					    struct connection *c, struct backend_path *path, bool ipv6)
 {
-	struct flow middle;
-	c->outer = p->flow;
-	between(&middle, c, six);
-	bool forward;
-	struct nf_conn *ct = look_up(skb, namespace_of(c), p->proto, &middle, CLIENT, &forward, six);
+	struct flow lb_flow;
+	c->pre_nat = p->flow;
+	get_lb_flow(&lb_flow, c, ipv6);
+	bool dir_matches;
+	struct nf_conn *ct =
+		ct_lookup(skb, backend_entry_netns(c), p->proto, &lb_flow, DIR_ORIGINAL, &dir_matches, ipv6);
 	if (ct) {
-		enum verdict verdict = LEAVE;
-		// A client may use one port towards two of the host's addresses. To the host's rules, datagrams are those of a
-		// new connection until one has been answered.
-		if (forward && read_connection(skb, ct, c, six) && same_address(&c->outer.dest, &p->flow.dest) &&
-		    (p->proto == IPPROTO_TCP || ct->status & SEEN_REPLY || may_decide(p->proto, &p->flow, flags, six)))
-			verdict = follow(skb, ct, c, CLIENT, p->flags, find_task(t, c, six), six);
+		enum ct_verdict verdict = CT_SLOW_PATH;
+		// The destination is compared because a client may use one source port for two of the host's addresses.
+		// The host's firewall treats UDP datagrams as a new connection until there has been a reply.
+		if (dir_matches && ct_read_connection(skb, ct, c, ipv6) &&
+		    same_address(&c->pre_nat.dest, &p->flow.dest) &&
+		    (p->proto == IPPROTO_TCP || ct->status & IPS_SEEN_REPLY ||
+		     may_set_up(p->proto, &p->flow, port_flags, ipv6)))
+			verdict = ct_update(skb, ct, c, DIR_ORIGINAL, p->tcp_flags,
+					    locate_backend(path, c, ipv6), ipv6);
 		bpf_ct_release(ct);
-		if (verdict != REOPEN)
-			return verdict == CARRY;
+		if (verdict != CT_REOPEN)
+			return verdict == CT_FAST_PATH;
 		if (!c->host_mode)
-			forget(skb, mesh_namespace, p->proto, &middle, six);
-		forget(skb, HOST, p->proto, &p->flow, six);
-	} else if (p->flags & (FIN | RST)) {
-		forget_cut(skb, &p->flow, six);
+			ct_delete(skb, cfg_mesh_netns_id, p->proto, &lb_flow, ipv6);
+		ct_delete(skb, HOST_NETNS, p->proto, &p->flow, ipv6);
+	} else if (p->tcp_flags & (FIN | RST)) {
+		ct_expire_orphan(skb, &p->flow, ipv6);
 	}
-	return decide(skb, p, flags, c, t, six);
+	return new_connection(skb, p, port_flags, c, path, ipv6);
 }
 
-#define TRANSLATED_FOR_TASK 0 // a result of enter
-
-// enter translates a packet for a published port, and finds its task.
-static __always_inline int enter(struct __sk_buff *skb, struct task *to, bool six)
+// dnat_request translates a client's packet and finds the path to its backend. It returns TC_ACT_OK on success, and
+// otherwise the action for the packet.
+static __always_inline int dnat_request(struct __sk_buff *skb, struct backend_path *path, bool ipv6)
 {
 	struct packet p;
-	if (!read_packet(skb, ETH_HLEN, &p, six))
-		return NEXT;
-	__u8 *flags = passes(p.proto, &p.flow, six);
+	if (!parse_packet(skb, ETH_HLEN, &p, ipv6))
+		return TC_ACT_UNSPEC;
+	__u8 *flags = lookup_port(p.proto, &p.flow, ipv6);
 	if (!flags)
-		return NEXT;
-	struct connection c = {.proto = p.proto, .host_mode = *flags & HOST_MODE};
-	if (*flags & FLOATING)
+		return TC_ACT_UNSPEC;
+	struct connection c = {.proto = p.proto, .host_mode = *flags & PORT_FLAG_HOST_MODE};
+	if (*flags & PORT_FLAG_FLOATING)
 		c.vrid = vrid_of(&p.flow.dest);
-	if (!fits(skb, ETH_HLEN, mtu_of(&c), six) || !find_connection(skb, &p, *flags, &c, to, six))
-		return NEXT;
-	p.hops -= c.host_mode;
-	if (!translate(skb, ETH_HLEN, &p, &c.inner, six))
-		return DROP;
-	count(&c, CLIENT, skb->len - ETH_HLEN);
-	return TRANSLATED_FOR_TASK;
+	if (!fits_mtu(skb, ETH_HLEN, backend_mtu(&c), ipv6) || !find_connection(skb, &p, *flags, &c, path, ipv6))
+		return TC_ACT_UNSPEC;
+	p.hops -= c.host_mode; // host mode does not pass the ingress namespace
+	if (!nat_packet(skb, ETH_HLEN, &p, &c.post_nat, ipv6))
+		return TC_ACT_SHOT;
+	count_packet(&c, DIR_ORIGINAL, skb->len - ETH_HLEN);
+	return TC_ACT_OK;
 }
 
-// answer sends a task's packet to the client. The packet's IP header is at an offset, behind VXLAN headers or none.
-static __always_inline int answer(struct __sk_buff *skb, __u32 at, bool host_mode, bool six)
+// forward_reply reverses the DNAT of a task's packet and sends it to the client. The packet is still encapsulated if
+// l3_off exceeds ETH_HLEN.
+static __always_inline int forward_reply(struct __sk_buff *skb, __u32 l3_off, bool host_mode, bool ipv6)
 {
 	struct packet p;
-	if (!read_packet(skb, at, &p, six))
-		return NEXT;
+	if (!parse_packet(skb, l3_off, &p, ipv6))
+		return TC_ACT_UNSPEC;
 	p.hops -= host_mode;
 	struct connection c = {.proto = p.proto, .host_mode = host_mode};
-	reverse(&c.inner, &p.flow);
-	bool forward;
-	struct nf_conn *ct = look_up(skb, namespace_of(&c), p.proto, &c.inner, SERVER, &forward, six);
+	reverse_flow(&c.post_nat, &p.flow);
+	bool dir_matches;
+	struct nf_conn *ct =
+		ct_lookup(skb, backend_entry_netns(&c), p.proto, &c.post_nat, DIR_REPLY, &dir_matches, ipv6);
 	if (!ct)
-		return NEXT;
-	struct hop *hop = 0;
-	enum verdict verdict = LEAVE;
-	if (forward && read_connection(skb, ct, &c, six)) {
-		if (passes(p.proto, &c.outer, six)) {
-			hop = hop_to_client(skb, &c, six);
-			bool able = hop && leads_to_clients(hop->link) && fits(skb, at, hop->mtu, six);
-			verdict = follow(skb, ct, &c, SERVER, p.flags, able, six);
+		return TC_ACT_UNSPEC;
+	struct next_hop *hop = NULL;
+	enum ct_verdict verdict = CT_SLOW_PATH;
+	if (dir_matches && ct_read_connection(skb, ct, &c, ipv6)) {
+		if (lookup_port(p.proto, &c.pre_nat, ipv6)) {
+			hop = route_to_client(skb, &c, ipv6);
+			bool can_forward =
+				hop && is_client_link(hop->ifindex) && fits_mtu(skb, l3_off, hop->mtu, ipv6);
+			verdict = ct_update(skb, ct, &c, DIR_REPLY, p.tcp_flags, can_forward, ipv6);
 		}
-	} else if (forward && !host_mode && !(ct->status & SEEN_REPLY)) {
-		note_choice(&c, six);
+	} else if (dir_matches && !host_mode && !(ct->status & IPS_SEEN_REPLY)) {
+		record_affinity(&c, ipv6);
 	}
 	bpf_ct_release(ct);
-	if (verdict != CARRY || !hop || (at > ETH_HLEN && !unwrap(skb, true, six)))
-		return NEXT;
-	struct flow back;
-	reverse(&back, &c.outer);
-	if (!translate(skb, ETH_HLEN, &p, &back, six))
-		return DROP;
-	count(&c, SERVER, skb->len - ETH_HLEN);
-	return send_by(skb, hop, six);
+	if (verdict != CT_FAST_PATH || !hop || (l3_off > ETH_HLEN && !vxlan_decap(skb, true, ipv6)))
+		return TC_ACT_UNSPEC;
+	struct flow reply;
+	reverse_flow(&reply, &c.pre_nat);
+	if (!nat_packet(skb, ETH_HLEN, &p, &reply, ipv6))
+		return TC_ACT_SHOT;
+	count_packet(&c, DIR_REPLY, skb->len - ETH_HLEN);
+	return send_to_next_hop(skb, hop, ipv6);
 }
 
-// Each of these has a stack of its own, which may have 512 bytes together with its caller's.
-static __noinline int enter4(struct __sk_buff *skb, struct task *to) { return enter(skb, to, false); }
-static __noinline int enter6(struct __sk_buff *skb, struct task *to) { return enter(skb, to, true); }
-static __noinline int answer4(struct __sk_buff *skb, __u32 at) { return answer(skb, at, false, false); }
-static __noinline int answer6(struct __sk_buff *skb, __u32 at) { return answer(skb, at, false, true); }
+// These are not inlined, so that each has its own stack frame. A frame and its caller's frame share 512 bytes.
+static __noinline int dnat4(struct __sk_buff *skb, struct backend_path *to) { return dnat_request(skb, to, false); }
+static __noinline int dnat6(struct __sk_buff *skb, struct backend_path *to) { return dnat_request(skb, to, true); }
+static __noinline int mesh_reply4(struct __sk_buff *skb, __u32 off) { return forward_reply(skb, off, false, false); }
+static __noinline int mesh_reply6(struct __sk_buff *skb, __u32 off) { return forward_reply(skb, off, false, true); }
 
-// send_to_far_task sends a translated packet to a task on another node.
-static __noinline int send_to_far_task(struct __sk_buff *skb, const struct task *to)
+// send_to_remote_backend encapsulates a translated packet and sends it to the backend's node.
+static __noinline int send_to_remote_backend(struct __sk_buff *skb, const struct backend_path *path)
 {
-	if (wrap(skb, &to->eth, to->vtep, mesh_vni)) {
-		int sent = underlay6 ? send_to_node6(skb, to->link) : send_to_node4(skb, to->vtep, to->link);
-		if (sent != NEXT)
-			return sent;
+	if (vxlan_encap(skb, &path->eth, path->vtep, cfg_mesh_vni)) {
+		int action = cfg_underlay6 ? send_to_node6(skb, path->ifindex)
+					   : send_to_node4(skb, path->vtep, path->ifindex);
+		if (action != TC_ACT_UNSPEC)
+			return action;
 	}
-	// The VXLAN device sends it. The host's stack is no alternative, because its conntrack may reject the packet.
+	// Fall back to the VXLAN device. The host's stack is not an option, because its conntrack may reject the
+	// packet.
 	__u8 own[ETH_ALEN];
-	write_mesh_mac(own);
-	struct destination *balancer = find(mesh_vni, own);
-	if (!balancer || bpf_skb_store_bytes(skb, 0, &to->eth, sizeof(to->eth), 0))
-		return DROP;
-	return bpf_redirect_peer(balancer->shortcut, 0);
+	copy_mesh_mac(own);
+	struct fdb_entry *balancer = fdb_lookup(cfg_mesh_vni, own);
+	if (!balancer || bpf_skb_store_bytes(skb, 0, &path->eth, sizeof(path->eth), 0))
+		return TC_ACT_SHOT;
+	return bpf_redirect_peer(balancer->host_ifindex, 0);
 }
 
-// from_client sends a packet for a published port to its task.
-static __always_inline int from_client(struct __sk_buff *skb, bool six)
+// from_client forwards a packet for a published port to its backend.
+static __always_inline int from_client(struct __sk_buff *skb, bool ipv6)
 {
-	if (!leads_to_clients(skb->ifindex))
-		return NEXT;
-	struct task to = {};
-	int result = six ? enter6(skb, &to) : enter4(skb, &to);
-	if (result != TRANSLATED_FOR_TASK)
-		return result;
-	if (to.vtep)
-		return send_to_far_task(skb, &to);
-	return bpf_skb_store_bytes(skb, 0, &to.eth, sizeof(to.eth), 0) ? DROP : bpf_redirect_peer(to.link, 0);
+	if (!is_client_link(skb->ifindex))
+		return TC_ACT_UNSPEC;
+	struct backend_path path = {};
+	int action = ipv6 ? dnat6(skb, &path) : dnat4(skb, &path);
+	if (action != TC_ACT_OK)
+		return action;
+	if (path.vtep)
+		return send_to_remote_backend(skb, &path);
+	if (bpf_skb_store_bytes(skb, 0, &path.eth, sizeof(path.eth), 0))
+		return TC_ACT_SHOT;
+	return bpf_redirect_peer(path.ifindex, 0);
 }
 
-// answer_frame is answer for a frame of any type.
-static __always_inline int answer_frame(struct __sk_buff *skb, __u32 at, __be16 type)
+// forward_mesh_reply calls forward_reply for a frame of any EtherType that is addressed to the load balancer.
+static __always_inline int forward_mesh_reply(struct __sk_buff *skb, __u32 l3_off, __be16 type)
 {
 	if (type == ether_type(false))
-		return answer4(skb, at);
-	return type == ether_type(true) ? answer6(skb, at) : NEXT;
+		return mesh_reply4(skb, l3_off);
+	return type == ether_type(true) ? mesh_reply6(skb, l3_off) : TC_ACT_UNSPEC;
 }
-
-#endif

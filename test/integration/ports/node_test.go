@@ -72,7 +72,7 @@ type state struct {
 	protocols    []network.IPProtocol // of published ports
 	extraWait    time.Duration        // for the node to follow a change
 	links        *rtnl.Kernel
-	programs     *fastpath.Kernel
+	programs     *fastpath.Datapath
 	syncer       *netsync.Syncer
 	stop         func()
 	ingress      *api.Network

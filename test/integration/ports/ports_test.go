@@ -109,7 +109,8 @@ func transfer(n node, six bool) {
 		n.must(err)
 		var in, out uint64
 		for _, t := range traffic {
-			if t.Entry == port && slices.Contains(addrsOf(task), t.Server.Addr()) && t.Server.Addr().Is6() == six {
+			backend := t.Backend.Addr()
+			if t.PublishedPort == port && slices.Contains(addrsOf(task), backend) && backend.Is6() == six {
 				in, out = t.BytesIn, t.BytesOut
 			}
 		}

@@ -34,8 +34,8 @@ var machines = []machine{
 	{"packages", "", []selection{
 		{"./dataplane/returnpath", "^TestLab", ""},
 		{"./overlay/rtnl", rtnlFeatureTests, ""},
-		{"./overlay/fastpath", "^TestLabFrames$/^filters$/^programs_at_both$", ""},
-		{"./overlay/fastpath", "^TestLabConntrack$", ""},
+		{"./overlay/fastpath", "^TestLabTrafficBypassesVXLANDevice$/^filters$/^programs_at_both$", ""},
+		{"./overlay/fastpath", "^TestLabVerifierAcceptsConntrackCode$", ""},
 		{"./dataplane/socklb", "^TestLab(PeerAddresses|Suite)$/^(IPv.*|algorithms|sctp)$", ""},
 		{"./dataplane/sockdiag", "InTheKernel$", ""},
 		{"./node/volume", "^TestLab", ""},
