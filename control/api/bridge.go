@@ -56,10 +56,10 @@ func Enables(n *swarm.Network, option string) bool {
 	return on || err != nil
 }
 
-// WayOut returns the network of the node by which a task reaches the outside, nil if it is on none but internal ones:
-// that with the highest of the priorities, which are by network id. Of equal ones a bridge comes first, because the
-// clients of published ports come by that way too.
-func WayOut(attachments []swarm.NetworkAttachment, priorities map[string]int) (best *swarm.NetworkAttachment) {
+// DefaultRoute returns the attachment to a node-local network that provides a task's default route, or nil if the task
+// has none or only internal ones. It selects the highest of the priorities, which are by network ID. A bridge wins a
+// tie, because the clients of published ports also arrive through it.
+func DefaultRoute(attachments []swarm.NetworkAttachment, priorities map[string]int) (best *swarm.NetworkAttachment) {
 	for i := range attachments {
 		n := &attachments[i].Network
 		if !IsLocalNetwork(n) || n.Spec.Internal {
@@ -73,12 +73,12 @@ func WayOut(attachments []swarm.NetworkAttachment, priorities map[string]int) (b
 	return best
 }
 
-// WayOut returns the element of NetworksAttachments that the function WayOut chooses.
-func (t *Task) WayOut() *swarm.NetworkAttachment {
+// DefaultRoute returns the element of NetworksAttachments that the function DefaultRoute chooses.
+func (t *Task) DefaultRoute() *swarm.NetworkAttachment {
 	if t.OnNode == nil {
 		return nil
 	}
-	return WayOut(t.NetworksAttachments, t.OnNode.GwPriorities)
+	return DefaultRoute(t.NetworksAttachments, t.OnNode.GwPriorities)
 }
 
 // OnNode is what only its node knows of the task of a standalone container.

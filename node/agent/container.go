@@ -239,7 +239,7 @@ func (w *taskRunner) hostEntry(t *api.Task, line string) string {
 	if own := w.a.cfg.Network.GatewayAddr(t.ID); own.IsValid() { // the subnet may have changed since the agent started
 		addr = plan.Self{GatewaySubnet: own}.Gateway().Addr()
 	}
-	if a := t.WayOut(); a != nil && api.IsBridge(&a.Network) {
+	if a := t.DefaultRoute(); a != nil && api.IsBridge(&a.Network) {
 		addr = plan.GatewayOf(&a.Network, a.Addresses[0].Addr())
 	} else if t.OnHost() {
 		addr = netip.AddrFrom4([4]byte{127, 0, 0, 1})

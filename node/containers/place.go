@@ -90,9 +90,9 @@ func gwPriorities(networks []Network) map[string]int {
 	return priorities
 }
 
-// checkWayOut returns an error if published ports cannot work, because their replies would not pass the host.
-func checkWayOut(r Request, attachments []swarm.NetworkAttachment) error {
-	out := api.WayOut(attachments, gwPriorities(r.Networks))
+// checkDefaultRoute returns an error if published ports cannot work, because their replies would not pass the host.
+func checkDefaultRoute(r Request, attachments []swarm.NetworkAttachment) error {
+	out := api.DefaultRoute(attachments, gwPriorities(r.Networks))
 	if out == nil || api.IsBridge(&out.Network) || !publishes(r) {
 		return nil
 	}
@@ -110,7 +110,7 @@ func (s *Store) PortsWarning(id string) string {
 			attachments = append(attachments, swarm.NetworkAttachment{Network: bridge.Network})
 		}
 	}
-	if err := checkWayOut(r.Request, attachments); err != nil {
+	if err := checkDefaultRoute(r.Request, attachments); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -221,7 +221,7 @@ func nameInterfaces(networks []Network, local []swarm.NetworkAttachment, before 
 		}
 	}
 	keys := slices.Concat(overlays, bridges)
-	if len(overlays) > 0 && api.WayOut(local, gwPriorities(networks)) == nil {
+	if len(overlays) > 0 && api.DefaultRoute(local, gwPriorities(networks)) == nil {
 		keys = append(keys, gatewayKey)
 	}
 	taken := slices.AppendSeq(slices.Collect(maps.Values(before)), maps.Values(chosen))

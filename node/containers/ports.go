@@ -78,7 +78,7 @@ func portRequestOf(p network.Port, b network.PortBinding) (portRequest, error) {
 
 // bindPorts gives the container the ports of the host that its client has asked for.
 func (s *Store) bindPorts(ctx context.Context, node Node, r Record, others []Record) ([]api.Binding, error) {
-	if !publishes(r.Request) || checkWayOut(r.Request, r.Place.Attachments) != nil {
+	if !publishes(r.Request) || checkDefaultRoute(r.Request, r.Place.Attachments) != nil {
 		return nil, nil //nolint:nilerr // PortsWarning has told the client
 	}
 	image, err := s.cfg.Runtime.Image(ctx, r.image())
@@ -109,7 +109,7 @@ func publishes(r Request) bool {
 // fitToNetwork gives the requests without an address that of the network by which clients come, and refuses those that
 // cannot reach the container there.
 func fitToNetwork(requests []portRequest, r Record) error {
-	at := api.WayOut(r.Place.Attachments, gwPriorities(r.Request.Networks))
+	at := api.DefaultRoute(r.Place.Attachments, gwPriorities(r.Request.Networks))
 	if at == nil && r.Place.Local && len(requests) > 0 {
 		return api.Errorf(api.Invalid, "cannot publish ports of a container that is only on internal networks: "+
 			"connect it to a non-internal network, or remove the published ports")

@@ -167,7 +167,7 @@ func (s *Store) placeRunning(ctx context.Context, e *entry, networks []Network, 
 		}
 	}
 	if p.Bindings = before.Bindings; len(p.Bindings) > 0 {
-		err = checkWayOut(r.Request, p.Attachments)
+		err = checkDefaultRoute(r.Request, p.Attachments)
 	}
 	return p, err
 }

@@ -139,7 +139,7 @@ const syncTimeout = 2 * time.Second
 // and neither do those that have a way out by a bridge network.
 // Tasks whose networks are all internal get one only if they publish a host port.
 func needsGateway(t *api.Task) bool {
-	if t.OnNone() || t.WayOut() != nil {
+	if t.OnNone() || t.DefaultRoute() != nil {
 		return false
 	}
 	internal := 0

@@ -68,7 +68,7 @@ func (s *Syncer) nameServer(l *local) resolver.Task {
 	}
 	desired.Service = l.Task.ServiceName
 	desired.NoMachineServers = desired.NoMachineServers ||
-		!l.Gateway.IsValid() && l.Task.WayOut() == nil
+		!l.Gateway.IsValid() && l.Task.DefaultRoute() == nil
 	if own := l.Task.OnNode; own != nil && len(own.Links) > 0 {
 		desired.Networks = []string{plan.LinksNetwork(l.Task.ID)}
 	}

@@ -119,7 +119,7 @@ func wayOutOf(t *api.Task, ipv6 bool) string {
 		func(a swarm.NetworkAttachment) bool {
 			return !slices.ContainsFunc(a.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() == ipv6 })
 		})
-	if a := withFamily.WayOut(); a != nil {
+	if a := withFamily.DefaultRoute(); a != nil {
 		return a.Network.ID
 	}
 	return ""

@@ -13,7 +13,7 @@ import (
 // publishedAddrs returns the addresses of a standalone container to which its published ports lead. Replies follow the
 // default route, so each IP family uses the network that has its default route. The host must be that network's router.
 func (c *compiler) publishedAddrs(l Local) []netip.Prefix {
-	if l.Task.WayOut() == nil {
+	if l.Task.DefaultRoute() == nil {
 		return EnabledAddrs(l.Task, c.gateways(l))
 	}
 	var addrs []netip.Prefix
