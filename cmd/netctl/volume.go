@@ -131,7 +131,8 @@ a manager.`,
 			}
 			policy := cmp.Or(labels.Value(cluster.Spec.Labels, labels.DefaultVolume), labels.VolumeMove)
 			if len(args) > 0 {
-				if policy = strings.ToLower(input.Trim(args[0])); labels.CheckVolume(policy) != nil {
+				policy = strings.ToLower(input.Trim(args[0]))
+				if labels.Check(labels.Swarm, labels.DefaultVolume, policy) != nil {
 					return errors.New("the policy must be stay or move")
 				}
 				if cluster.Spec.Labels == nil {

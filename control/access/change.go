@@ -93,10 +93,13 @@ func (c Caller) needsAdmin(what, thing string) error {
 	return c.refusef("configure %s with %s: remove that setting, or ask an admin", what, thing)
 }
 
-// refusedLabel returns the first label of Shoal's own that is not allowed, "" if there is none.
-func refusedLabel(set map[string]string, allowed ...string) string {
+// noLabels is the kind of an object that accepts no shoal.* label, such as a volume.
+const noLabels labels.Object = 0
+
+// refusedLabel names the first shoal.* label that a deployer may not set on the kind of object, or returns "".
+func refusedLabel(set map[string]string, kind labels.Object) string {
 	for _, label := range slices.Sorted(maps.Keys(set)) {
-		if labels.IsShoal(label) && !slices.Contains(allowed, labels.Base(label)) {
+		if l := labels.Lookup(label); labels.IsShoal(label) && (!l.Deployer || l.On&kind == 0) {
 			return "the label " + label
 		}
 	}
@@ -111,7 +114,7 @@ func (c Caller) checkFile(v *store.View, f api.FileObject, isNew bool) error {
 	if err := c.checkStack(kind, content.Annotations, isNew && !nameTaken); err != nil {
 		return err
 	}
-	if label := refusedLabel(content.Labels, labels.Rotate); label != "" {
+	if label := refusedLabel(content.Labels, labels.Secret|labels.Config); label != "" {
 		return c.needsAdmin(what, label)
 	}
 	if nameTaken && f.FileState().Former == "" {
@@ -156,7 +159,7 @@ func (c Caller) CheckNewNetwork(spec *swarm.NetworkSpec) error {
 			return c.needsAdmin(what, "the option "+option)
 		}
 	}
-	if label := refusedLabel(spec.Labels, labels.AllowFrom, labels.AllowMode); label != "" {
+	if label := refusedLabel(spec.Labels, labels.Network); label != "" {
 		return c.needsAdmin(what, label)
 	}
 	return c.checkFields(what, spec)

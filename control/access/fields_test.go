@@ -1,14 +1,8 @@
 package access
 
 import (
-	"go/ast"
-	"go/parser"
-	"go/token"
-	"path/filepath"
 	"reflect"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/container"
@@ -80,47 +74,21 @@ func TestUnknownFieldsAreRefused(t *testing.T) {
 	}
 }
 
-// TestEveryLabelIsClassed fails when control/api gets a label that nobody has allowed or refused to deployers.
-func TestEveryLabelIsClassed(t *testing.T) {
-	refused := func(label string) bool {
-		return strings.HasPrefix(label, labels.ScaleQuery) ||
-			slices.Contains([]string{labels.Devices, labels.Socket, labels.Handover, labels.Drain,
-				labels.DefaultDriver, labels.DefaultVolume, labels.HTTPNode}, label)
-	}
-	files, err := filepath.Glob("../api/labels/*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var set []string
-	for _, name := range files {
-		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for n := range ast.Preorder(file) {
-			if c, ok := n.(*ast.ValueSpec); ok && len(c.Values) == 1 {
-				if text, ok := c.Values[0].(*ast.BasicLit); ok && text.Value != `"shoal."` {
-					label, _ := strconv.Unquote(text.Value)
-					set = append(set, label)
-				}
-			}
-		}
-	}
-	if !slices.Contains(set, labels.Socket) {
-		t.Fatalf("the labels of control/api/labels were not found: %v", set)
-	}
-	for label, want := range map[string]bool{
-		"shoal.scale": false, "shoal.publish.addr.80/tcp": false, "traefik.enable": false,
-		"shoal.scale.query": true, "shoal.scale.query.url": true, "shoal.later": true,
+func TestLabelsThatRequireAnAdmin(t *testing.T) {
+	for kind, requiresAdmin := range map[labels.Object]map[string]bool{
+		labels.Service: {
+			labels.Scale: false, labels.Publish + ".80/tcp": false, "traefik.enable": false, "shoal.later": true,
+			labels.ScaleQuery: true, labels.ScaleQueryURL: true, labels.ScaleQueryTarget: true, labels.Devices: true,
+			labels.Socket: true, labels.Handover: true, labels.Drain: true, labels.Rotate: true,
+		},
+		labels.Network: {labels.AllowFrom: false, labels.AllowMode: false, labels.AllowTo: true},
+		labels.Secret:  {labels.Rotate: false, labels.Scale: true},
+		noLabels:       {"traefik.enable": false, labels.Scale: true},
 	} {
-		if got := refusedLabel(map[string]string{label: "x"}, serviceLabels...) != ""; got != want {
-			t.Errorf("%s is refused: %v", label, got)
-		}
-	}
-	for _, label := range set {
-		allowed := slices.Contains(serviceLabels, label) || label == labels.Rotate
-		if labels.IsShoal(label) && allowed == refused(label) {
-			t.Errorf("%s must be either in serviceLabels, or among those that this test knows as refused", label)
+		for label, want := range requiresAdmin {
+			if got := refusedLabel(map[string]string{label: "x"}, kind) != ""; got != want {
+				t.Errorf("%s on the kind %q requires an admin: %t, want %t", label, kind, got, want)
+			}
 		}
 	}
 }

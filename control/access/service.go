@@ -14,18 +14,6 @@ import (
 	"shoal/control/store"
 )
 
-// serviceLabels are the labels of Shoal's own that a deployer's service may have. Left out are those that give it
-// devices, the API socket or the ports of a node's programs, and those that make the leader call a URL.
-var serviceLabels = []string{
-	labels.Algorithm, labels.Weight, labels.Sticky, labels.Prefer, labels.Source, labels.Return,
-	labels.Publish, labels.Ready, labels.ReadyTimeout, labels.DependsOn, labels.Remote,
-	labels.Schedule, labels.ScheduleZone, labels.ScheduleOverlap,
-	labels.Scale, labels.ScaleCPU, labels.ScaleMemory, labels.ScaleConnections, labels.ScaleCooldown,
-	labels.Move, labels.FailoverDelay, labels.Rebalance, labels.Volume, labels.ScaleRequests,
-	labels.HTTPHost, labels.HTTPTLS, labels.HTTPRedirect, labels.HTTPProtocol, labels.HTTPStrip, labels.HTTPClients,
-	labels.HTTPDrain, labels.HTTPWeight, labels.AllowFrom, labels.AllowTo, labels.AllowMode,
-}
-
 // What a deployer's service may choose. The other log drivers, and their options, make the node read its own files and
 // call any address, with its own credentials. The other ulimits let a task displace the node's processes.
 var (
@@ -66,7 +54,7 @@ func (c Caller) checkTemplate(v *store.View, spec *swarm.ServiceSpec) error {
 			return err
 		}
 	}
-	thing := cmp.Or(refusedLabel(spec.Labels, serviceLabels...), refusedLabel(t.ContainerSpec.Labels),
+	thing := cmp.Or(refusedLabel(spec.Labels, labels.Service), refusedLabel(t.ContainerSpec.Labels, noLabels),
 		refusedValue(t.ContainerSpec), refusedLog(t.LogDriver), c.refusedPort(spec.EndpointSpec))
 	if thing != "" {
 		return c.needsAdmin(what, thing)
@@ -197,7 +185,7 @@ func (c Caller) checkMount(v *store.View, service string, m mount.Mount) error {
 		if d := o.DriverConfig; d != nil && d.Name != "" && d.Name != api.LocalVolumeDriver {
 			return c.needsAdmin(what, "the volume driver "+d.Name)
 		}
-		if label := refusedLabel(o.Labels); label != "" {
+		if label := refusedLabel(o.Labels, noLabels); label != "" {
 			return c.needsAdmin("volume "+m.Source, label)
 		}
 	}

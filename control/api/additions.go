@@ -2,10 +2,8 @@ package api
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -126,7 +124,9 @@ func compatibleOps(table map[string]addition, ops []Op, version int, nodes func(
 				continue
 			}
 			if op.Action != ActionStatus || len(path) == 1 {
-				return nil, errNeedsUpgrade(table[key], nodes())
+				a := table[key]
+				required := Requirement{Feature: a.what, Plural: true, Since: a.since, ManagersOnly: true}
+				return nil, required.Check(ClusterVersion{Managers: version}, nodes)
 			}
 			changed = true
 		}
@@ -136,38 +136,6 @@ func compatibleOps(table map[string]addition, ops []Op, version int, nodes func(
 		}
 	}
 	return fitted, nil
-}
-
-// errNeedsUpgrade returns the error for an addition that some managers do not understand. It names those managers.
-func errNeedsUpgrade(a addition, nodes []*Node) error {
-	old := cmp.Or(OlderNodes(nodes, a.since, (*Node).IsManager), "the last manager was just upgraded, try again")
-	return Errorf(Unavailable, "%s require every manager to run Shoal protocol version %d or newer: %s",
-		a.what, a.since, old)
-}
-
-// OlderNodes says which of the nodes that count have a version below since: "h2 and h3 run version 1". It returns ""
-// if there are none.
-func OlderNodes(nodes []*Node, since int, counts func(*Node) bool) string {
-	var behind []string
-	versions := map[int]bool{}
-	for _, n := range nodes {
-		if v := n.ProtocolVersion(); counts(n) && v < since {
-			behind, versions[v] = append(behind, n.displayName()), true
-		}
-	}
-	if len(behind) == 0 {
-		return ""
-	}
-	slices.Sort(behind)
-	what := "older versions"
-	if len(versions) == 1 {
-		what = fmt.Sprintf("version %d", slices.Collect(maps.Keys(versions))[0])
-	}
-	last := len(behind) - 1
-	if last == 0 {
-		return fmt.Sprintf("%s runs %s", behind[0], what)
-	}
-	return fmt.Sprintf("%s and %s run %s", strings.Join(behind[:last], ", "), behind[last], what)
 }
 
 // decoded returns the object as its JSON says it.

@@ -40,7 +40,7 @@ func (o Observed) With(p Observed) Observed {
 // may if the tasks have neither data nor ports on their nodes. The order of updates has no say: Docker stores
 // stop-first for every service whose user has not chosen.
 func (s *Service) StartsFirst() bool {
-	if order := labels.Value(s.Spec.Labels, labels.Move); labels.CheckMove(order) == nil {
+	if order := labels.Value(s.Spec.Labels, labels.Move); labels.Check(labels.Service, labels.Move, order) == nil {
 		return order == string(swarm.UpdateOrderStartFirst)
 	}
 	return !WritesMounts(&s.Spec.TaskTemplate) && !UsesHostPorts(&s.Spec)

@@ -1,15 +1,19 @@
 package api
 
 import (
+	"cmp"
+	"fmt"
+	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 )
 
 // ProtocolVersion is the version of what this build writes to the Raft log and sends to other nodes. It rises by one
-// when a release adds something that the release before does not understand. additions and labelNeeds list what
-// each version added to the cluster's objects.
+// when a release adds something that the release before does not understand. additions and labels.Label.Since
+// record what each version added to the cluster's objects.
 const ProtocolVersion = 5
 
 // firstVersion is the version of builds that report none.
@@ -104,6 +108,65 @@ func (c *Cluster) CheckVersion(n *Node) error {
 	}
 	return Errorf(Invalid, "%s runs Shoal protocol version %d, but this cluster requires every %s to run version %d "+
 		"or newer: upgrade shoald on that node first", n.displayName(), has, whom, needed)
+}
+
+// Requirement is the protocol version that a feature requires of every node.
+type Requirement struct {
+	// Feature names the feature in the error, as in "the HTTP proxy". Plural is set for a name such as "secrets".
+	Feature string
+	Plural  bool
+	Since   int
+	// ManagersOnly is set if the versions of workers do not matter.
+	ManagersOnly bool
+	// Early accepts the feature as soon as the last node is upgraded. The cluster version follows a moment later.
+	Early bool
+}
+
+// Check returns an Unavailable error that names the nodes to upgrade, unless the cluster meets the requirement. It
+// calls nodes only if the agreed version is too low.
+func (r Requirement) Check(agreed ClusterVersion, nodes func() []*Node) error {
+	version, member := agreed.Nodes, "node"
+	if r.ManagersOnly {
+		version, member = agreed.Managers, "manager"
+	}
+	if version >= r.Since {
+		return nil
+	}
+	older := OlderNodes(nodes(), r.Since, r.ManagersOnly)
+	if older == "" && r.Early {
+		return nil
+	}
+	verb := "requires"
+	if r.Plural {
+		verb = "require"
+	}
+	return Errorf(Unavailable, "%s %s every %s to run Shoal protocol version %d or newer: %s", r.Feature, verb, member,
+		r.Since, cmp.Or(older, "the last "+member+" was just upgraded, try again"))
+}
+
+// OlderNodes names the nodes, or only the managers, whose version is below since: "h2 and h3 run version 1". It returns
+// "" if there are none.
+func OlderNodes(nodes []*Node, since int, managersOnly bool) string {
+	var behind []string
+	versions := map[int]bool{}
+	for _, n := range nodes {
+		if v := n.ProtocolVersion(); v < since && (n.IsManager() || !managersOnly) {
+			behind, versions[v] = append(behind, n.displayName()), true
+		}
+	}
+	if len(behind) == 0 {
+		return ""
+	}
+	slices.Sort(behind)
+	what := "older versions"
+	if len(versions) == 1 {
+		what = fmt.Sprintf("version %d", slices.Collect(maps.Keys(versions))[0])
+	}
+	last := len(behind) - 1
+	if last == 0 {
+		return fmt.Sprintf("%s runs %s", behind[0], what)
+	}
+	return fmt.Sprintf("%s and %s run %s", strings.Join(behind[:last], ", "), behind[last], what)
 }
 
 func (n *Node) displayName() string {

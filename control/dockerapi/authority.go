@@ -160,9 +160,8 @@ const maxFormerCAs = 4
 // rotateCA starts to change the cluster's certificate authority to root. It gives up a change that is under way,
 // since the authority of that change may be unable to issue certificates.
 func rotateCA(v *store.View, c *api.Cluster, root *ca.Root, now time.Time) error {
-	if c.AgreedVersion().Nodes < 2 {
-		return api.Errorf(api.Unavailable, "rotating the CA requires every node to run Shoal protocol version 2 or "+
-			"newer: upgrade shoald on all nodes first")
+	if err := requireVersion(v, api.Requirement{Feature: "rotating the CA", Since: 2}); err != nil {
+		return err
 	}
 	if bytes.Count(c.CARotation.Former, []byte("-----BEGIN")) >= maxFormerCAs {
 		return api.Errorf(api.Unavailable, "%d CA rotations are unfinished and waiting for %s: start those nodes, or "+

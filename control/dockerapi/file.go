@@ -94,7 +94,7 @@ func (f files[T]) create(w http.ResponseWriter, r *http.Request, _ map[string]st
 		if v.File(f.kind, content.Name) != nil {
 			return nil, api.Errorf(api.Conflict, "%s %s already exists", f.kind, content.Name)
 		}
-		if err := validate.Spelling(content.Labels, v.Cluster(), v.Nodes); err != nil {
+		if err := validate.LabelVersions(content.Labels, v.Cluster(), v.Nodes); err != nil {
 			return nil, err
 		}
 		return []api.Op{api.Create(api.NewFileObject(f.kind, id, content, api.FileVersion{}))}, nil
@@ -196,7 +196,7 @@ func updateFile(v *store.View, old api.FileObject, next swarm.SecretSpec, id str
 	if err := validate.Change(contentRules(kind), &next, &has); err != nil {
 		return nil, err
 	}
-	if err := validate.Spelling(next.Labels, v.Cluster(), v.Nodes); err != nil {
+	if err := validate.LabelVersions(next.Labels, v.Cluster(), v.Nodes); err != nil {
 		return nil, err
 	}
 	switch {

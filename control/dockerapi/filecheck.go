@@ -68,14 +68,16 @@ func checkFileName(name string) error {
 }
 
 func fileLabelRules(r *validate.Violations, kind api.Kind, set map[string]string) {
+	object := labels.Secret
+	if kind == api.KindConfig {
+		object = labels.Config
+	}
 	for _, label := range slices.Sorted(maps.Keys(set)) {
-		switch value := labels.Value(set, label); {
-		case !labels.IsShoal(label):
-		case label != labels.Rotate:
-			r.Add(label, value, api.Errorf(api.Invalid, "label %s: unknown label: the only %s label is %s",
-				label, kind, labels.Rotate))
-		case value != "true" && value != "false":
-			r.Add(label, value, api.Errorf(api.Invalid, "label %s: invalid value %q: use true or false", label, value))
+		if !labels.IsShoal(label) {
+			continue
+		}
+		if err := labels.Check(object, label, set[label]); err != nil {
+			r.Add(label, labels.Value(set, label), api.Errorf(api.Invalid, "label %s: %w", label, err))
 		}
 	}
 }

@@ -27,7 +27,7 @@ func (a *API) setUpHTTP(r *http.Request, v *store.View) (any, error) {
 		return nil, err
 	}
 	input.Fields(&setup)
-	if err := requireNodeVersion(v, "the HTTP proxy", api.HTTPVersion); err != nil {
+	if err := requireVersion(v, api.Requirement{Feature: "the HTTP proxy", Since: api.HTTPVersion}); err != nil {
 		return nil, err
 	}
 	settings, err := changedHTTPSettings(r.Context(), v, setup)
@@ -60,14 +60,9 @@ func (a *API) setUpHTTP(r *http.Request, v *store.View) (any, error) {
 	return settings.WithoutKeys(), err
 }
 
-// requireNodeVersion rejects a feature that some node would ignore.
-func requireNodeVersion(v *store.View, feature string, since int) error {
-	if v.Cluster().AgreedVersion().Nodes >= since {
-		return nil
-	}
-	old := api.OlderNodes(v.Nodes(), since, func(*api.Node) bool { return true })
-	return api.Errorf(api.Unavailable, "%s requires every node to run Shoal protocol version %d or newer: %s",
-		feature, since, cmp.Or(old, "the last node was just upgraded, try again"))
+// requireVersion rejects a feature that some node of the view is too old to support.
+func requireVersion(v *store.View, r api.Requirement) error {
+	return r.Check(v.Cluster().AgreedVersion(), v.Nodes)
 }
 
 // changedHTTPSettings applies the request to the stored settings, except for the ACME account.
@@ -95,7 +90,8 @@ func changedHTTPSettings(ctx context.Context, v *store.View, setup api.HTTPSetup
 		if s.ProxyProtocol, err = labels.ParsePrefixes(*text); err != nil && *text != "" {
 			return s, api.Errorf(api.Invalid, "--proxy-protocol: %w", err)
 		}
-		if err := requireNodeVersion(v, "--proxy-protocol", api.ProxyProtocolVersion); err != nil && *text != "" {
+		required := api.Requirement{Feature: "--proxy-protocol", Since: api.ProxyProtocolVersion}
+		if err := requireVersion(v, required); err != nil && *text != "" {
 			return s, err
 		}
 	}

@@ -26,9 +26,9 @@ func (a *API) extendIngress(w http.ResponseWriter, r *http.Request, _ map[string
 				"create --driver overlay --ingress ingress`")
 		}
 		// The allocator of an older leader would not notice the new subnet.
-		if old := api.OlderNodes(v.Nodes(), api.HTTPVersion, (*api.Node).IsManager); old != "" {
-			return nil, api.Errorf(api.Unavailable, "adding a subnet requires every manager to run Shoal protocol "+
-				"version %d or newer: %s", api.HTTPVersion, old)
+		required := api.Requirement{Feature: "adding a subnet", Since: api.HTTPVersion, ManagersOnly: true, Early: true}
+		if err := requireVersion(v, required); err != nil {
+			return nil, err
 		}
 		next, err := alloc.AddSubnet(v, ingress, subnet)
 		if err != nil {

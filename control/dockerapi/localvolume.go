@@ -58,14 +58,14 @@ func (a *API) mountLocalVolumes(rt *wire.Router) {
 	handle(http.MethodDelete, "/moves/{id}", a.cancelVolumeMove)
 }
 
-// checkVolumeVersion returns an error while a node is too old to report its volumes.
+// checkVolumeVersion returns an error while a node is too old to report its volumes. Its status is 501, because
+// `netctl node drain` then omits the list of volumes instead of failing.
 func checkVolumeVersion(v *store.View) error {
-	if v.Cluster().AgreedVersion().Nodes >= api.LocalVolumeVersion {
-		return nil
+	required := api.Requirement{Feature: "managing the volumes of all nodes", Since: api.LocalVolumeVersion}
+	if err := requireVersion(v, required); err != nil {
+		return api.Errorf(api.Unimplemented, "%w", err)
 	}
-	old := api.OlderNodes(v.Nodes(), api.LocalVolumeVersion, func(*api.Node) bool { return true })
-	return api.Errorf(api.Unimplemented, "managing the volumes of all nodes requires every node to run Shoal protocol "+
-		"version %d or newer: %s", api.LocalVolumeVersion, cmp.Or(old, "the last node was just upgraded, try again"))
+	return nil
 }
 
 func (a *API) nodeVolumes() (NodeVolumes, error) {

@@ -128,7 +128,7 @@ func updatedNode(v *store.View, ref string, version uint64, spec swarm.NodeSpec)
 	if err := validate.Change(validate.NodeLabelRules, spec.Labels, old.Spec.Labels); err != nil {
 		return nil, nil, err
 	}
-	if err := validate.Spelling(spec.Labels, v.Cluster(), v.Nodes); err != nil {
+	if err := validate.LabelVersions(spec.Labels, v.Cluster(), v.Nodes); err != nil {
 		return nil, nil, err
 	}
 	next = old.Copy()

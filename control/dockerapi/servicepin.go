@@ -48,8 +48,7 @@ func (a *API) pinImage(
 	if pin.digests, pin.warnings, err = a.cfg.PinImage(ctx, image, sent.header(v, s), current); err != nil {
 		return err
 	}
-	everyNode := func(*api.Node) bool { return true }
-	if older := api.OlderNodes(v.Nodes(), api.ImageDigestVersion, everyNode); older != "" && len(pin.digests) > 0 {
+	if older := api.OlderNodes(v.Nodes(), api.ImageDigestVersion, false); older != "" && len(pin.digests) > 0 {
 		pin.warnings = append(pin.warnings, fmt.Sprintf("nodes with an older Shoal protocol resolve the tag %s "+
 			"themselves and may run a different image (%s): upgrade them, or specify a digest", image, older))
 	}

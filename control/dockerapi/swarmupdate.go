@@ -71,13 +71,13 @@ func updatedCluster(v *store.View, version uint64, spec swarm.Spec, renew renewa
 	if err := checkVersion(version, old.Version, old.SpecVersion); err != nil {
 		return nil, err
 	}
-	for _, label := range []string{labels.DefaultDriver, labels.DefaultVolume} { // some clients replace all labels
+	for _, label := range labels.Names(labels.Swarm) { // some clients replace all labels
 		api.KeepLabel(&spec, label, old.Spec.Labels[label])
 	}
 	if err := validate.Change(swarmRules, &spec, &old.Spec); err != nil {
 		return nil, err
 	}
-	if err := validate.Spelling(spec.Labels, old, v.Nodes); err != nil {
+	if err := validate.LabelVersions(spec.Labels, old, v.Nodes); err != nil {
 		return nil, err
 	}
 	if err := checkVolumeVersion(v); err != nil && spec.Labels[labels.DefaultVolume] == labels.VolumeStay &&

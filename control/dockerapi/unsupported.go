@@ -123,15 +123,14 @@ func swarmRules(r *validate.Violations, s *swarm.Spec) {
 			api.Errorf(api.Invalid, "heartbeat time period cannot be a negative duration"))
 	}
 	others := maps.Clone(s.Labels)
-	delete(others, labels.DefaultDriver)
-	delete(others, labels.DefaultVolume)
-	defaultVolumeRules(r, s)
-	validate.ForeignLabelRules("swarm")(r, others)
-	driver := labels.Value(s.Labels, labels.DefaultDriver)
-	if _, has := s.Labels[labels.DefaultDriver]; has && driver != api.DriverBridge && driver != driverOverlay {
-		r.Add(labels.DefaultDriver, driver, api.Errorf(api.Invalid,
-			"invalid default network driver %q: use bridge or overlay", driver))
+	for _, label := range labels.Names(labels.Swarm) {
+		value, isSet := s.Labels[label]
+		if err := labels.Check(labels.Swarm, label, value); isSet && err != nil {
+			r.Add(label, value, api.Errorf(api.Invalid, "label %s: %w", label, err))
+		}
+		delete(others, label)
 	}
+	validate.ForeignLabelRules("swarm")(r, others)
 	pace := []int{s.Raft.ElectionTick, s.Raft.HeartbeatTick}
 	var usual swarm.Spec
 	api.SetSwarmDefaults(&usual)

@@ -41,12 +41,3 @@ func stayRules(r *validate.Violations, spec *swarm.ServiceSpec) {
 		reject("move", true, "no replacement task can start on another node: remove the label %s", labels.Move)
 	}
 }
-
-// defaultVolumeRules rejects an invalid value of the swarm's default for labels.Volume.
-func defaultVolumeRules(r *validate.Violations, s *swarm.Spec) {
-	if value, set := s.Labels[labels.DefaultVolume]; set {
-		if err := labels.CheckVolume(labels.Value(s.Labels, labels.DefaultVolume)); err != nil {
-			r.Add(labels.DefaultVolume, value, api.Errorf(api.Invalid, "label %s: %w", labels.DefaultVolume, err))
-		}
-	}
-}

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"slices"
 
 	"shoal/control/api"
@@ -14,11 +13,10 @@ func (v *View) AddressByName(name string) *api.Address { return one[*api.Address
 // addresses to need an index.
 // It also rejects every address while a node is too old, because all nodes receive the addresses.
 func (t *txn) checkFloatingAddress(next *api.Address) error {
-	if t.cluster().AgreedVersion().Nodes < api.AddressVersion {
-		all := func(*api.Node) bool { return true }
-		old := api.OlderNodes(list[*api.Node](t.Txn, byIDPrefix, ""), api.AddressVersion, all)
-		return api.Errorf(api.Unavailable, "floating addresses require every node to run Shoal protocol version %d or "+
-			"newer: %s", api.AddressVersion, cmp.Or(old, "the last node was just upgraded, try again"))
+	required := api.Requirement{Feature: "floating addresses", Plural: true, Since: api.AddressVersion}
+	nodes := func() []*api.Node { return list[*api.Node](t.Txn, byIDPrefix, "") }
+	if err := required.Check(t.cluster().AgreedVersion(), nodes); err != nil {
+		return err
 	}
 	for _, other := range list[*api.Address](t.Txn, byIDPrefix, "") {
 		if other.ID == next.ID {

@@ -28,7 +28,7 @@ func checkLabels(set map[string]string) error {
 			continue
 		}
 		problem := "label " + label + " has no effect on a standalone container"
-		if names := labels.ServiceNames(); !slices.Contains(names, labels.Base(label)) {
+		if names := labels.Names(labels.Service); !slices.Contains(names, labels.Base(label)) {
 			return api.Errorf(api.Invalid, "%s, and is not a service label%s: remove or correct it", problem,
 				input.Suggest(label, names))
 		}

@@ -22,7 +22,7 @@ func labelError(t *testing.T, set map[string]string) string {
 }
 
 func TestServiceLabelErrorsNameTheCommands(t *testing.T) {
-	for _, label := range append(labels.ServiceNames(), labels.HTTPHost+".3000", labels.Publish+".80/tcp") {
+	for _, label := range append(labels.Names(labels.Service), labels.HTTPHost+".3000", labels.Publish+".80/tcp") {
 		run := labelError(t, map[string]string{label: "x"})
 		compose := labelError(t, map[string]string{label: "x", "com.docker.compose.project": "shop"})
 		for _, want := range []string{label, "`netctl swarm init`", "`netctl stack deploy", "deploy.labels"} {

@@ -32,8 +32,17 @@ const (
 	AllowMode = "shoal.allow.mode"
 )
 
+var allowTopic = topic{"Network policy", "[Network policy](../guides/network-policy.md)", []Label{
+	{Name: AllowFrom, On: Service | Network, Since: 4, Deployer: true,
+		parse: func(_ *Settings, value string) error { _, err := ParseAllowList(AllowFrom, value); return err }},
+	{Name: AllowTo, On: Service, Since: 4, Deployer: true,
+		parse: func(_ *Settings, value string) error { _, err := ParseAllowList(AllowTo, value); return err }},
+	{Name: AllowMode, On: Service | Network, Since: 4, Deployer: true, spell: keyword,
+		parse: oneOf(ModeEnforce, ModeWatch)},
+}}
+
 // AllowNames lists the labels that configure network policy.
-var AllowNames = []string{AllowFrom, AllowTo, AllowMode}
+var AllowNames = allowTopic.names(Service)
 
 // The values of AllowMode, and the value of an empty list.
 const (
@@ -290,16 +299,4 @@ func (e *AllowEntry) readService(text string) error {
 func isServiceName(text string) bool {
 	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 	return text != "" && strings.Trim(text, allowed) == ""
-}
-
-// CheckAllow returns an error if the value of AllowFrom, AllowTo or AllowMode is invalid.
-func CheckAllow(label, value string) error {
-	if label != AllowMode {
-		_, err := ParseAllowList(label, value)
-		return err
-	}
-	if mode := strings.ToLower(input.Trim(value)); mode != ModeEnforce && mode != ModeWatch {
-		return fmt.Errorf("invalid value %.80q: use enforce or watch", value)
-	}
-	return nil
 }

@@ -3,6 +3,7 @@ package labels
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	_ "time/tzdata" // a node may have no time zones on its disk
@@ -12,7 +13,7 @@ import (
 	"shoal/internal/input"
 )
 
-// Labels of a job that make it run at certain times.
+// Labels that configure cron jobs and startup dependencies.
 const (
 	// Schedule runs a `replicated-job` or `global-job` service on a schedule.
 	// Values: a cron expression with five fields, `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`, or `@every
@@ -28,7 +29,22 @@ const (
 	// Values: `skip`, `replace`, `allow`
 	// Default: `skip`
 	ScheduleOverlap = "shoal.schedule.overlap"
+	// DependsOn delays new tasks until each listed service has a running task and each listed job has completed. Names
+	// are looked up in the service's own stack first.
+	// Values: a comma-separated list of service names
+	// Default: no dependencies
+	DependsOn = "shoal.depends-on"
 )
+
+var jobsTopic = topic{"Cron jobs and startup dependencies", "[Jobs](../guides/jobs.md)", []Label{
+	{Name: Schedule, On: Service, Since: 2, ManagersOnly: true, Deployer: true, spell: spellSchedule,
+		parse: (*Settings).readSchedule},
+	{Name: ScheduleZone, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readScheduleZone},
+	{Name: ScheduleOverlap, On: Service, Since: anyVersion, Deployer: true, spell: keyword,
+		parse: (*Settings).readScheduleOverlap},
+	{Name: DependsOn, On: Service, Since: 2, ManagersOnly: true, Deployer: true,
+		parse: func(p *Settings, value string) (err error) { p.DependsOn, err = parseNames(value); return err }},
+}}
 
 // Overlap tells what happens when a job is due while a run of it is not over.
 type Overlap string
@@ -143,6 +159,14 @@ func parseZone(text string) (*time.Location, error) {
 	return zone, nil
 }
 
+// spellSchedule treats descriptors such as @daily as keywords.
+func spellSchedule(value string) string {
+	if word := keyword(value); strings.HasPrefix(word, "@") {
+		return word
+	}
+	return strings.TrimSpace(value)
+}
+
 func (p *Settings) readSchedule(value string) (err error) {
 	p.schedule.times, err = parseTimes(value)
 	return err
@@ -176,4 +200,19 @@ func (p *Settings) Schedule() *Cron {
 		s.zone = time.UTC
 	}
 	return &s
+}
+
+// parseNames parses a list of services.
+func parseNames(text string) (names []string, err error) {
+	for part := range strings.SplitSeq(text, ",") {
+		name := strings.TrimSpace(part)
+		switch {
+		case name == "" || strings.ContainsAny(name, " \t\n"):
+			return nil, fmt.Errorf("invalid service name %q: use a comma-separated list such as db,cache", name)
+		case slices.Contains(names, name):
+			return nil, fmt.Errorf("%s is listed twice", name)
+		}
+		names = append(names, name)
+	}
+	return names, nil
 }

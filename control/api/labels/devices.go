@@ -15,6 +15,18 @@ import (
 // Default: no devices
 const Devices = "shoal.devices"
 
+// DefaultDriver selects the driver of networks that are created on a manager without a driver, as Docker Compose does.
+// Values: `bridge`, `overlay`
+// Default: new swarms set `bridge`. A swarm without the label uses `overlay`
+const DefaultDriver = "shoal.network.default-driver"
+
+var containerTopic = topic{"Devices and default network driver", "[Containers](../guides/containers.md)", []Label{
+	// Devices requires an admin, because it gives tasks access to the node's hardware.
+	{Name: Devices, On: Service, Since: 2, ManagersOnly: true,
+		parse: func(p *Settings, value string) (err error) { p.Devices, err = parseDevices(value); return err }},
+	{Name: DefaultDriver, On: Swarm, Since: anyVersion, spell: keyword, parse: oneOf("bridge", "overlay")},
+}}
+
 // Device is one entry of Devices.
 type Device struct {
 	// Kind is the vendor and the class, such as nvidia.com/gpu.

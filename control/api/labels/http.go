@@ -59,6 +59,21 @@ const (
 	HTTPNode = "shoal.http"
 )
 
+var httpTopic = topic{"HTTPS", "[HTTPS](../guides/https.md)", []Label{
+	{Name: HTTPHost, On: Service, Since: 4, Deployer: true,
+		parse:  func(p *Settings, value string) error { return p.readHTTPHost(defaultHTTPPort, value) },
+		suffix: "[.PORT]", parseSuffixed: (*Settings).readHTTPHost},
+	{Name: HTTPTLS, On: Service, Since: anyVersion, Deployer: true, spell: spellTLS, parse: (*Settings).readHTTPTLS},
+	{Name: HTTPRedirect, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readHTTPRedirect},
+	{Name: HTTPProtocol, On: Service, Since: anyVersion, Deployer: true, spell: keyword,
+		parse: (*Settings).readHTTPProtocol},
+	{Name: HTTPStrip, On: Service, Since: anyVersion, Deployer: true, spell: onOff, parse: (*Settings).readHTTPStrip},
+	{Name: HTTPClients, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readHTTPClients},
+	{Name: HTTPDrain, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readHTTPDrain},
+	{Name: HTTPWeight, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readHTTPWeight},
+	{Name: HTTPNode, On: Node, Since: anyVersion, spell: onOff, parse: oneOf(On, Off)},
+}}
+
 // The values of HTTPTLS. TLSSecret is followed by a name.
 const (
 	TLSACME     = "acme"
@@ -252,6 +267,14 @@ func (p *Settings) readHTTPRedirect(value string) error {
 	return nil
 }
 
+// spellTLS keeps the letter case, because the name of a secret is case-sensitive.
+func spellTLS(value string) string {
+	if onOff(value) == Off {
+		return TLSOff
+	}
+	return strings.TrimSpace(value)
+}
+
 func (p *Settings) readHTTPTLS(value string) error {
 	kind, name, _ := strings.Cut(input.Trim(value), ":")
 	switch kind, name = strings.ToLower(strings.TrimSpace(kind)), input.Trim(name); {
@@ -275,7 +298,7 @@ func (p *Settings) readHTTPProtocol(value string) error {
 
 func (p *Settings) readHTTPStrip(value string) error {
 	p.HTTP.Strip = value == On
-	return checkOnOff(value)
+	return checkKeyword(value, On, Off)
 }
 
 func (p *Settings) readHTTPClients(value string) (err error) {

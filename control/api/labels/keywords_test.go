@@ -27,7 +27,7 @@ func documentedKeywords(t *testing.T) map[string][]string {
 func meaning(label, value string) any {
 	set := map[string]string{HTTPHost: "example.com", label: value}
 	settings, problems := Read(set)
-	result := []any{settings, len(problems), CheckNode(label, value) == nil}
+	result := []any{settings, len(problems), Check(Node, label, value) == nil}
 	switch label {
 	case AllowFrom, AllowTo:
 		return append(result, policyOf(label, set))

@@ -68,7 +68,7 @@ func TestParseRejectsInvalidLabels(t *testing.T) {
 		Publish + ".80/icmp": {"eth0": "invalid port"},
 		Publish + "ess":      {"eth0": "unknown label"},
 		"shoal.lb.algoritm":  {"rr": "unknown label"},
-		"shoal.readyness":    {"x": ", shoal.publish.addr[.PORT[/PROTOCOL]], shoal.ready, "},
+		"shoal.readyness":    {"x": ", shoal.ready, shoal.ready.timeout, shoal.publish.addr[.PORT[/PROTOCOL]], "},
 		"shoal.foo":          {"1": "unknown label: the service labels are shoal.lb.algorithm, shoal.lb.weight, "},
 	} {
 		for value, want := range values {

@@ -1,14 +1,13 @@
 package labels
 
 import (
-	"fmt"
 	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Labels that tell how running tasks go from one node to another.
+// Labels that configure how tasks move to another node.
 const (
 	// Move selects whether a replacement task starts before the old task stops when a task moves to another node.
 	// Global services, jobs and services with the restart condition `none` reject `start-first`.
@@ -26,7 +25,23 @@ const (
 	// Values: `now`
 	// Default: the drain waits for replacement tasks
 	Drain = "shoal.drain"
+	// FailoverDelay sets how long tasks wait for a node that is down before they are replaced on another node. Global
+	// services and global jobs reject this label.
+	// Values: `0s` to `12h`
+	// Default: `1m` with a writable local volume, `15s` with another writable mount, a cluster volume or an image that
+	// declares a volume, otherwise `0s`
+	FailoverDelay = "shoal.failover.delay"
 )
+
+var moveTopic = topic{"Drains, rebalancing and failover",
+	"[Draining nodes](../operations/drain.md) and [Cluster operations](../operations/cluster.md)", []Label{
+		{Name: Move, On: Service, Since: 3, ManagersOnly: true, Deployer: true, spell: keyword,
+			parse: oneOf(string(swarm.UpdateOrderStartFirst), string(swarm.UpdateOrderStopFirst))},
+		{Name: Rebalance, On: Service | Node, Since: anyVersion, Deployer: true, spell: onOff, parse: oneOf(On, Off)},
+		{Name: Drain, On: Node, Since: anyVersion, spell: keyword, parse: oneOf(DrainNow)},
+		{Name: FailoverDelay, On: Service, Since: 4, ManagersOnly: true, Deployer: true,
+			parse: func(_ *Settings, value string) error { _, err := ParseFailoverDelay(value); return err }},
+	}}
 
 // DrainNow is the only value of Drain.
 const DrainNow = "now"
@@ -36,28 +51,6 @@ func Rebalances(labels map[string]string) bool {
 	return Value(labels, Rebalance) != Off
 }
 
-// CheckMove returns an error for an invalid value of Move.
-func CheckMove(value string) error {
-	if o := swarm.UpdateOrder(value); o != swarm.UpdateOrderStartFirst && o != swarm.UpdateOrderStopFirst {
-		return fmt.Errorf("invalid value %q: use start-first or stop-first", value)
-	}
-	return nil
-}
-
-func checkDrain(value string) error {
-	if value != DrainNow {
-		return fmt.Errorf("invalid value %q: use %s, or remove the label", value, DrainNow)
-	}
-	return nil
-}
-
-// FailoverDelay sets how long tasks wait for a node that is down before they are replaced on another node. Global
-// services and global jobs reject this label.
-// Values: `0s` to `12h`
-// Default: `1m` with a writable local volume, `15s` with another writable mount, a cluster volume or an image that
-// declares a volume, otherwise `0s`
-const FailoverDelay = "shoal.failover.delay"
-
 // maxFailoverDelay is below the 24 hours after which the tasks of a node that is down are marked as orphaned.
 const maxFailoverDelay = 12 * time.Hour
 
@@ -65,6 +58,3 @@ const maxFailoverDelay = 12 * time.Hour
 func ParseFailoverDelay(value string) (time.Duration, error) {
 	return parseDuration(strings.TrimSpace(value), 0, maxFailoverDelay)
 }
-
-// Off is the value of Remote and Rebalance that forbids.
-const Off = "off"

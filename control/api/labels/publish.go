@@ -9,6 +9,79 @@ import (
 	"strings"
 )
 
+// Labels that configure published ports.
+const (
+	// Publish restricts published ports to these addresses and interfaces. To restrict a single published port, append
+	// `.PORT` or `.PORT/PROTOCOL` to the label name, as in `shoal.publish.addr.8080/tcp`.
+	// Values: a comma-separated list of IP addresses, interface names, `localhost`, or `@NAME` for a floating address
+	// Default: all addresses
+	Publish = "shoal.publish.addr"
+	// Source selects the source address that tasks see on routing mesh connections. `client` preserves the client's
+	// address. `nat` replaces it with an address of the node that received the connection.
+	// Values: `client`, `nat`
+	// Default: `client`
+	Source = "shoal.mesh.source"
+	// Return selects the path of replies to routing mesh clients. `entry` replies through the node that received the
+	// connection. `direct` replies from the task's node (direct server return), and cannot be combined with
+	// `shoal.mesh.source=nat`.
+	// Values: `entry`, `direct`
+	// Default: the node's `--mesh-return` setting
+	Return = "shoal.mesh.return"
+	// Handover selects which published ports the service takes over from another process that listens on them. `host`
+	// takes over only host-mode ports. `none` gives up the ports to such a process. `netctl migrate` sets and removes
+	// this label.
+	// Values: `none`, `host`, `all`
+	// Default: ports that are in use are not taken over
+	Handover = "shoal.handover"
+)
+
+var publishTopic = topic{"Published ports", "[Published ports](../guides/published-ports.md)", []Label{
+	{Name: Publish, On: Service, Since: anyVersion, Deployer: true,
+		parse:  func(p *Settings, value string) error { return p.readPublish("", value) },
+		suffix: "[.PORT[/PROTOCOL]]", parseSuffixed: (*Settings).readPublish},
+	{Name: Source, On: Service, Since: anyVersion, Deployer: true, spell: keyword, parse: (*Settings).readSource},
+	{Name: Return, On: Service, Since: 3, Deployer: true, spell: keyword,
+		parse: func(p *Settings, value string) (err error) { p.Return, err = ParseMeshReturn(value); return err }},
+	// Handover requires an admin, because it takes the ports of the node's processes.
+	{Name: Handover, On: Service, Since: 3, spell: keyword, parse: (*Settings).checkHandover},
+}}
+
+// The values of Handover. With TakeNoPorts a process also gets a port that was published before it listened.
+const (
+	TakeNoPorts   = "none"
+	TakeHostPorts = "host"
+	TakeAllPorts  = "all"
+)
+
+// MeshReturn is the path of replies to clients of the routing mesh.
+type MeshReturn string
+
+// The values of Return.
+const (
+	ReturnByEntry MeshReturn = "entry"
+	ReturnDirect  MeshReturn = "direct"
+)
+
+// ParseMeshReturn parses the value of Return.
+func ParseMeshReturn(text string) (MeshReturn, error) {
+	if path := MeshReturn(keyword(text)); path == ReturnByEntry || path == ReturnDirect {
+		return path, nil
+	}
+	return "", fmt.Errorf("invalid value %q: use entry or direct", text)
+}
+
+func (p *Settings) readSource(value string) error {
+	p.SNAT = value == "nat"
+	return checkKeyword(value, "client", "nat")
+}
+
+func (*Settings) checkHandover(value string) error {
+	if value != TakeNoPorts && value != TakeHostPorts && value != TakeAllPorts {
+		return fmt.Errorf("invalid value %q: use none, host or all, or remove the label", value)
+	}
+	return nil
+}
+
 // maxLinkName is the longest name of an interface, in bytes (IFNAMSIZ without the terminating zero).
 const maxLinkName = 15
 

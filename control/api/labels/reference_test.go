@@ -58,32 +58,6 @@ The labels ''shoal.name'', ''shoal.plugin'', ''shoal.parent'', ''shoal.private''
 are internal. You may see them when you inspect containerd directly.
 `
 
-// topics are the sections of the page. Every label belongs to exactly one topic.
-var topics = []struct {
-	title, guide string
-	labels       []string
-}{
-	{"Load balancing and readiness", "[Load balancing](../guides/load-balancing.md)",
-		[]string{Algorithm, Weight, Sticky, Prefer, Ready, ReadyTimeout}},
-	{"Published ports", "[Published ports](../guides/published-ports.md)", []string{Publish, Source, Return, Handover}},
-	{"HTTPS", "[HTTPS](../guides/https.md)", []string{
-		HTTPHost, HTTPTLS, HTTPRedirect, HTTPProtocol, HTTPStrip, HTTPClients, HTTPDrain, HTTPWeight, HTTPNode}},
-	{"Network policy", "[Network policy](../guides/network-policy.md)", AllowNames},
-	{"Cron jobs and startup dependencies", "[Jobs](../guides/jobs.md)",
-		[]string{Schedule, ScheduleZone, ScheduleOverlap, DependsOn}},
-	{"Autoscaling", "[Autoscaling](../guides/autoscaling.md)", []string{
-		Scale, ScaleCPU, ScaleMemory, ScaleConnections, ScaleRequests, ScaleQuery,
-		ScaleQueryURL, ScaleQueryTarget, ScaleCooldown}},
-	{"Drains, rebalancing and failover",
-		"[Draining nodes](../operations/drain.md) and [Cluster operations](../operations/cluster.md)",
-		[]string{Move, Rebalance, Drain, FailoverDelay}},
-	{"Local volumes", "[Keep tasks with their data](../guides/local-volumes.md)", []string{Volume, DefaultVolume}},
-	{"Secrets and configs", "[Secrets and configs](../guides/secrets.md)", []string{Rotate}},
-	{"Devices and default network driver", "[Containers](../guides/containers.md)", []string{Devices, DefaultDriver}},
-	{"Docker socket", "[Integrations](../guides/integrations.md)", []string{Socket}},
-	{"Remote logs and exec", "[Logs](../guides/logs.md)", []string{Remote}},
-}
-
 // TestReference checks that the label reference matches the doc comments. With -update, it rewrites the page.
 func TestReference(t *testing.T) {
 	rows := referenceRows(t)
@@ -93,15 +67,12 @@ func TestReference(t *testing.T) {
 		want += fmt.Sprintf("\n## %s\n\nSee %s.\n\n", topic.title, topic.guide) +
 			"| Label | Applies to | Values | Default | Description |\n|---|---|---|---|---|\n"
 		for _, label := range topic.labels {
-			if rows[label] == "" {
-				t.Fatalf("label %s has no constant, or is in two topics", label)
+			if rows[label.Name] == "" {
+				t.Fatalf("label %s has no constant, or is declared twice", label.Name)
 			}
-			want += rows[label]
-			delete(rows, label)
+			want += rows[label.Name]
+			delete(rows, label.Name)
 		}
-	}
-	for label := range rows {
-		t.Fatalf("label %s is missing from the page: add it to topics", label)
 	}
 	want += markdown.Replace(referenceEnd)
 	if *update {
@@ -170,20 +141,14 @@ func cell(text string) string {
 
 // appliesTo returns the kinds of objects that accept the label.
 func appliesTo(t *testing.T, label string) string {
-	kinds := map[string][]string{
-		Rotate: {"secret", "config"}, DefaultDriver: {"swarm"}, DefaultVolume: {"swarm"},
-	}[label]
-	if slices.Contains(ServiceNames(), label) {
-		kinds = append(kinds, "service")
-	}
-	if label == AllowFrom || label == AllowMode {
-		kinds = append(kinds, "overlay network")
-	}
-	if err := CheckNode(label, ""); err == nil || err.Error() != CheckNode(prefix, "").Error() {
-		kinds = append(kinds, "node")
+	var kinds []string
+	for kind := Service; kind != 0; kind <<= 1 {
+		if Lookup(label).On&kind != 0 {
+			kinds = append(kinds, kind.String())
+		}
 	}
 	if len(kinds) == 0 {
-		t.Fatalf("no object accepts the label %s", label)
+		t.Fatalf("no object accepts the label %s: declare it in a topic", label)
 	}
 	return strings.Join(kinds, ", ")
 }

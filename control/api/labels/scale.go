@@ -58,6 +58,19 @@ const (
 	ScaleCooldown = "shoal.scale.cooldown"
 )
 
+var scaleTopic = topic{"Autoscaling", "[Autoscaling](../guides/autoscaling.md)", []Label{
+	{Name: Scale, On: Service, Since: 3, Deployer: true, parse: (*Settings).readScale},
+	{Name: ScaleCPU, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readScaleCPU},
+	{Name: ScaleMemory, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readScaleMemory},
+	{Name: ScaleConnections, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readScaleConnections},
+	{Name: ScaleRequests, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readScaleRequests},
+	// A query requires an admin, because it makes the leader request a URL.
+	{Name: ScaleQuery, On: Service, Since: anyVersion, parse: (*Settings).readScaleQuery},
+	{Name: ScaleQueryURL, On: Service, Since: anyVersion, parse: (*Settings).readScaleQueryURL},
+	{Name: ScaleQueryTarget, On: Service, Since: anyVersion, parse: (*Settings).readScaleQueryTarget},
+	{Name: ScaleCooldown, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readScaleCooldown},
+}}
+
 // MaxReplicas is the maximum number of replicas of a service.
 const MaxReplicas = 20_000
 

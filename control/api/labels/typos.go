@@ -9,18 +9,10 @@ import (
 	"shoal/internal/input"
 )
 
-// ServiceNames returns the names of the labels that a service can have.
-func ServiceNames() (names []string) {
-	for _, l := range serviceLabels {
-		names = append(names, l.name)
-	}
-	return names
-}
-
 // Misspelled returns a warning for each label of a service that looks like a Shoal label with a misspelled
 // prefix, such as shaol.scale. It is not an error, because the label may be the user's own.
 func Misspelled(labels map[string]string) (warnings []string) {
-	names := ServiceNames()
+	names := Names(Service)
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
 		meant := input.Closest(label, names)
 		if meant != "" && !IsShoal(label) && !hasOtherPrefix(label, meant) {

@@ -9,7 +9,7 @@ import (
 
 // TestEveryMisspelledLabelGetsASuggestion swaps each pair of adjacent letters of each label.
 func TestEveryMisspelledLabelGetsASuggestion(t *testing.T) {
-	for _, name := range ServiceNames() {
+	for _, name := range Names(Service) {
 		for i := range len(name) - 1 {
 			if name[i] == name[i+1] {
 				continue
@@ -36,7 +36,7 @@ func TestLabelParsersRejectWithoutPanic(t *testing.T) {
 		"s", "h", "/", "=", ",",
 		".", "..", ":", "::", "{", "}", "*", "@", "-", " ", "\n", "\x00", "é", "tcp", "http://",
 		"TZ=", "@every ", "[", "]"}
-	names := append(ServiceNames(), Publish+".80", Publish+".80/tcp")
+	names := append(Names(Service), Publish+".80", Publish+".80/tcp")
 	parse := func(t rapid.TB, value string) {
 		for _, labels := range append(labelsWith(names, value), map[string]string{Publish + "." + value: "eth0"}) {
 			if _, err := Parse(labels); err != nil && !strings.HasPrefix(err.Error(), "label ") {

@@ -1,7 +1,5 @@
 package labels
 
-import "fmt"
-
 // Labels that keep tasks on the node that stores their local volumes.
 const (
 	// Volume selects whether tasks stay on the node that stores their named local volumes. With `stay`, a task waits
@@ -18,16 +16,14 @@ const (
 	DefaultVolume = "shoal.volume.default"
 )
 
+var volumeTopic = topic{"Local volumes", "[Keep tasks with their data](../guides/local-volumes.md)", []Label{
+	{Name: Volume, On: Service, Since: 4, Deployer: true, spell: keyword, parse: oneOf(VolumeStay, VolumeMove)},
+	// Only the value stay requires a newer version, which the update of the swarm checks.
+	{Name: DefaultVolume, On: Swarm, Since: anyVersion, spell: keyword, parse: oneOf(VolumeStay, VolumeMove)},
+}}
+
 // The values of Volume and DefaultVolume.
 const (
 	VolumeStay = "stay"
 	VolumeMove = "move"
 )
-
-// CheckVolume returns an error for an invalid value of Volume or DefaultVolume.
-func CheckVolume(value string) error {
-	if value != VolumeStay && value != VolumeMove {
-		return fmt.Errorf("invalid value %q: use stay or move", value)
-	}
-	return nil
-}

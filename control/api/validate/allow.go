@@ -159,5 +159,5 @@ func checkNetworkAllow(spec *swarm.NetworkSpec, label string) error {
 		return fmt.Errorf("the policy of a network cannot contain addresses, which apply only to published ports: "+
 			"list services or stacks, and put addresses in the label %s of the service", labels.AllowFrom)
 	}
-	return labels.CheckAllow(label, spec.Labels[label])
+	return labels.Check(labels.Network, label, spec.Labels[label])
 }

@@ -46,7 +46,7 @@ func NodeLabelRules(r *Violations, set map[string]string) {
 		if !labels.IsShoal(label) {
 			continue
 		}
-		if err := labels.CheckNode(label, set[label]); err != nil {
+		if err := labels.Check(labels.Node, label, set[label]); err != nil {
 			r.Add("label "+label, set[label], api.Errorf(api.Invalid, "label %s: %w", label, err))
 		}
 	}

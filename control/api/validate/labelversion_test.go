@@ -1,7 +1,6 @@
 package validate
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -11,18 +10,10 @@ import (
 	"shoal/control/api/labels"
 )
 
-// TestNewLabelsStateTheirVersion fails for a new label that nodes of the version before would be given and ignore.
-func TestNewLabelsStateTheirVersion(t *testing.T) {
-	first := []string{labels.Algorithm, labels.Weight, labels.Sticky, labels.Prefer, labels.Source, labels.Publish,
-		labels.Ready,
-		labels.ReadyTimeout}
-	switchOff := []string{labels.Remote, labels.Rebalance}
-	for _, name := range labels.ServiceNames() {
-		_, stated := labelNeeds[name]
-		needsAnother := strings.HasPrefix(name, labels.Scale+".") || strings.HasPrefix(name, labels.Schedule+".") ||
-			strings.HasPrefix(name, labels.HTTPNode+".") && name != labels.HTTPHost
-		if stated == (needsAnother || slices.Contains(first, name) || slices.Contains(switchOff, name)) {
-			t.Errorf("%s must be in labelNeeds or in a list of this test, and not in both", name)
+func TestNoLabelRequiresAFutureVersion(t *testing.T) {
+	for _, name := range labels.Names(^labels.Object(0)) {
+		if since := labels.Lookup(name).Since; since > api.ProtocolVersion {
+			t.Errorf("%s requires version %d, so no cluster accepts it: raise api.ProtocolVersion", name, since)
 		}
 	}
 }

@@ -18,7 +18,7 @@ func ScaleRules(r *Violations, spec *swarm.ServiceSpec) {
 		r.Add("label "+label+" "+text, spec.Labels[label], api.Errorf(api.Invalid, "label "+label+": "+text, args...))
 	}
 	has := func(label string) bool { _, ok := spec.Labels[label]; return ok }
-	for _, name := range labels.ServiceNames() {
+	for _, name := range labels.Names(labels.Service) {
 		if strings.HasPrefix(name, labels.Scale+".") && has(name) && !has(labels.Scale) {
 			refuse(name, "a replica range is required: add a label such as %s=2..10, or remove this label",
 				labels.Scale)
