@@ -1,5 +1,5 @@
 // Package wait provides waits that a context can cancel: sleeps, retries with exponential backoff, and semaphores per
-// key. It also rate-limits repeated events, such as log messages.
+// key. It also repeats failed writes, and rate-limits repeated events such as log messages.
 package wait
 
 import (

@@ -16,6 +16,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/internal/durable"
+	"shoal/internal/wait"
 )
 
 const assignedFile = "assigned.json"
@@ -173,30 +174,14 @@ func validID(id string) bool {
 	return filepath.IsLocal(id) && filepath.Base(id) == id && id != "."
 }
 
-// saveRetry is the time after which a failed write of the assignments is repeated.
-const saveRetry = time.Second
-
 // keepSaved writes the assignments after each change, and once more when ctx ends. It repeats a failed write, because a
 // restarted daemon runs the saved tasks until it reaches a manager.
 func (a *Agent) keepSaved(ctx context.Context) {
-	var retry <-chan time.Time
-	for ended := false; !ended; {
-		select {
-		case <-ctx.Done():
-			ended = true
-		case <-a.saves:
-		case <-retry:
-		}
-		err := a.save()
-		if err == nil {
-			retry = nil
-			continue
-		}
-		if retry == nil || ended {
-			a.cfg.Logger.Error("failed to save the task assignments", "error", err)
-		}
-		retry = time.After(saveRetry)
-	}
+	wait.Saver{
+		Changed: func() <-chan struct{} { return a.saves },
+		Save:    func() (time.Duration, error) { return 0, a.save() },
+		Failed:  func(err error) { a.cfg.Logger.Error("failed to save the task assignments", "error", err) },
+	}.Run(ctx)
 }
 
 func (a *Agent) save() error {

@@ -80,7 +80,7 @@ func (n *member) Start(ctx context.Context, run func(func())) {
 	n.d.running.Store(&running{agent: a, syncer: n.Syncer(), membership: n.Membership, meter: n.meter})
 	a.Refresh() // a container may have started since the agent has looked
 	run(func() { n.Run(ctx, n.prober.Run) })
-	run(func() { n.tunnels.retry(ctx, n.Syncer().Trigger) })
+	run(func() { n.tunnels.retry(ctx, n.Syncer().Trigger, n.d.cfg.Logger) })
 	if sampler := n.d.newSampler(a, n.Syncer(), n.proxyStats); sampler != nil {
 		n.sampler.Store(sampler)
 		run(func() { sampler.Run(ctx) })

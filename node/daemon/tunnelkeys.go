@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -81,39 +82,33 @@ func (t *tunnels) follow(e api.KeyEpochs) (changed bool, err error) {
 	t.following.Lock()
 	defer t.following.Unlock()
 	t.epochs = e
-	return t.matchEpochs()
+	changed, err = t.matchEpochs()
+	if err != nil && len(t.failed) == 0 {
+		t.failed <- struct{}{}
+	}
+	return changed, err
 }
-
-// keyRetry is the time after which a failed change of the keys is repeated.
-const keyRetry = time.Second
 
 // retry repeats the work of a failed follow, and calls changed when it succeeds. An idle cluster sends no assignment
 // that would repeat it. retry returns when ctx ends.
-func (t *tunnels) retry(ctx context.Context, changed func()) {
-	for {
-		select {
-		case <-ctx.Done():
-		case <-t.failed:
-		}
-		if wait.Sleep(ctx, keyRetry) != nil {
-			return
-		}
-		t.following.Lock()
-		done, err := t.matchEpochs()
-		t.following.Unlock()
-		if err == nil && done { // the caller of follow has logged the error
-			changed()
-		}
-	}
+func (t *tunnels) retry(ctx context.Context, changed func(), log *slog.Logger) {
+	wait.Saver{
+		Changed: func() <-chan struct{} { return t.failed },
+		Save: func() (time.Duration, error) {
+			t.following.Lock()
+			done, err := t.matchEpochs()
+			t.following.Unlock()
+			if done {
+				changed()
+			}
+			return 0, err
+		},
+		Failed: func(err error) { log.Error("failed to retry the update of the WireGuard keys", "error", err) },
+	}.Run(ctx)
 }
 
 // matchEpochs does the work of follow. The caller holds t.following.
 func (t *tunnels) matchEpochs() (changed bool, err error) {
-	defer func() {
-		if err != nil && len(t.failed) == 0 {
-			t.failed <- struct{}{}
-		}
-	}()
 	e := t.epochs
 	if t.missing != nil || e.Current == 0 || e.Current-e.Oldest > 1 {
 		return false, nil

@@ -3,6 +3,7 @@ package daemon
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/internal/wait"
 	"shoal/internal/xeddsa"
 )
 
@@ -80,15 +82,15 @@ func TestTunnelKeysAreSavedAfterAFailedWrite(t *testing.T) {
 			t.Fatal("the write did not fail")
 		}
 		changes := make(chan struct{}, 10)
-		go keys.retry(t.Context(), func() { changes <- struct{}{} })
-		time.Sleep(3*keyRetry + time.Millisecond)
+		go keys.retry(t.Context(), func() { changes <- struct{}{} }, slog.New(slog.DiscardHandler))
+		time.Sleep(3*wait.SaveRetry + time.Millisecond)
 		if len(changes) > 0 || keys.report("n1", 0).Keys != nil {
 			t.Error("a key is published that is not saved")
 		}
 		if err := os.Mkdir(filepath.Dir(path), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(3 * keyRetry)
+		time.Sleep(3 * wait.SaveRetry)
 		saved, err := loadTunnels(path, nil)
 		if err != nil || len(changes) != 1 || len(saved.own) != 1 || keys.report("n1", 0).Key(1) == nil {
 			t.Errorf("%d changes and %d saved keys, want one of each: %v", len(changes), len(saved.own), err)

@@ -51,34 +51,26 @@ func LoadEndpoints(dir string, table *endpoint.Table) error {
 // and passes the first of these errors to failed.
 func SaveEndpoints(ctx context.Context, dir string, table *endpoint.Table, failed func(error)) {
 	var written uint64
-	var err error
-	for {
-		changed, pause := table.Changed(), time.Duration(0)
-		if now := table.View().Version(); now != written {
-			began := time.Now()
-			snapshot := table.Snapshot()
-			reported := err != nil
-			if err = durable.WriteCache(filepath.Join(dir, endpointsFile), snapshot); err == nil {
-				written = now
-			} else if !reported {
-				failed(fmt.Errorf("write the endpoint table: %w", err))
-			}
-			pause = savePause(len(snapshot), time.Since(began))
+	changed := func() <-chan struct{} {
+		next := table.Changed()
+		if table.View().Version() == written {
+			return next
 		}
-		if ctx.Err() != nil {
-			return
-		}
-		if err != nil {
-			_ = wait.Sleep(ctx, savePauseMax) // the last attempt follows when ctx has ended
-			continue
-		}
-		select { // the last change is written even if ctx has ended
-		case <-ctx.Done():
-		case <-time.After(pause):
-			select {
-			case <-ctx.Done():
-			case <-changed:
-			}
-		}
+		unsaved := make(chan struct{})
+		close(unsaved)
+		return unsaved
 	}
+	save := func() (time.Duration, error) {
+		version, began := table.View().Version(), time.Now()
+		if version == written {
+			return 0, nil
+		}
+		snapshot := table.Snapshot()
+		if err := durable.WriteCache(filepath.Join(dir, endpointsFile), snapshot); err != nil {
+			return savePauseMax, fmt.Errorf("write the endpoint table: %w", err)
+		}
+		written = version
+		return savePause(len(snapshot), time.Since(began)), nil
+	}
+	wait.Saver{Changed: changed, Save: save, Failed: failed}.Run(ctx)
 }
