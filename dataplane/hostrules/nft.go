@@ -8,15 +8,12 @@ import (
 	"github.com/google/nftables/expr"
 
 	"shoal/dataplane/netfilter"
+	"shoal/dataplane/netpolicy"
 	"shoal/dataplane/ruleset"
 )
 
 // ownPrefix begins the names of Shoal's own tables.
 const ownPrefix = "shoal_"
-
-// policyTable has the egress rules of network policy. They concern only the connections that tasks open, and the trace
-// evaluates them from the desired state.
-const policyTable = "shoal_allow"
 
 func isOwn(table string) bool { return strings.HasPrefix(table, ownPrefix) }
 
@@ -61,7 +58,9 @@ func readNFT(c *netfilter.Conn) ([]ruleset.Chain, error) {
 		return nil, fmt.Errorf("list nftables tables: %w", err)
 	}
 	for _, t := range tables {
-		if families[t.Family] != "" && t.Name != policyTable {
+		// The egress rules of network policy apply only to connections that tasks open. The trace
+		// evaluates them from the desired state.
+		if families[t.Family] != "" && t.Name != netpolicy.TableName {
 			name := tableKey(t.Family, t.Name)
 			r.tables[name] = ruleset.Table{Name: name, Locked: t.Flags&flagOwner != 0, Own: isOwn(t.Name)}
 		}

@@ -30,7 +30,7 @@ type Cluster interface {
 
 // isolationDelay is how long a node must reach no other node before it is degraded. If only the daemons of the other
 // nodes have stopped, their VRRP processes are degraded by then, and the address stays.
-const isolationDelay = 6 * time.Second
+const isolationDelay = floating.BackupTimeout + 2*time.Second
 
 // Candidate is this node's part in all elections. It implements netsync.Floating.
 type Candidate struct {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shoal/control/api/labels"
+	"shoal/control/orchestrate"
 	"shoal/control/store"
 	"shoal/node/allowlist"
 	"shoal/node/denials"
@@ -113,7 +114,7 @@ func mergeDenials(v *store.View, services []policyService, logs []nodeDenials) c
 				continue
 			}
 			sum.truncated = sum.truncated || log.Truncated
-			sum.watchedSince = earlier(sum.watchedSince, log.WatchedSince)
+			sum.watchedSince = orchestrate.Earlier(sum.watchedSince, log.WatchedSince)
 			for _, e := range log.Entries {
 				if c, current := connectionOf(v, byID[log.ID], e, node.Gateways); current && byID[log.ID].shows(c) {
 					sum.add(c)
@@ -127,14 +128,6 @@ func mergeDenials(v *store.View, services []policyService, logs []nodeDenials) c
 		}
 	}
 	return out
-}
-
-// earlier returns the earlier of two times, ignoring a zero time.
-func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
 }
 
 // connectionOf identifies the network and the peer of a log entry. current is false if the service has left that
@@ -164,7 +157,7 @@ func (d *serviceDenials) add(c allowlist.Connection) {
 		return
 	}
 	sum := &d.connections[at]
-	sum.Count, sum.First = sum.Count+c.Count, earlier(sum.First, c.First)
+	sum.Count, sum.First = sum.Count+c.Count, orchestrate.Earlier(sum.First, c.First)
 	if c.Last.After(sum.Last) {
 		sum.Last = c.Last
 	}
@@ -220,7 +213,7 @@ func (d *serviceDenials) observed(now time.Time) time.Duration {
 		last = time.Time{}
 		for _, c := range d.connections {
 			if c.Watch {
-				first = earlier(first, c.First)
+				first = orchestrate.Earlier(first, c.First)
 			}
 			if c.Watch && c.Last.After(last) {
 				last = c.Last

@@ -17,6 +17,7 @@ import (
 
 	"shoal/node/sidecar"
 	"shoal/overlay/floating"
+	"shoal/overlay/rtnl"
 )
 
 // maxReads bounds the messages that one round of the loop reads from a socket, so that a flood cannot stop the timers.
@@ -218,7 +219,7 @@ func (h *host) hostOwned() map[assignment]bool {
 	}
 	owned := map[assignment]bool{}
 	for _, a := range addrs {
-		if p := prefix(a.IPNet); !isFloating(a) && (p.IsSingleIP() || p.Addr().Is6()) {
+		if p := rtnl.Prefix(a.IPNet); !isFloating(a) && (p.IsSingleIP() || p.Addr().Is6()) {
 			owned[assignment{a.LinkIndex, p.Addr()}] = true
 		}
 	}

@@ -5,17 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"regexp"
 	"slices"
 	"syscall"
-	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"shoal/overlay/floating"
+	"shoal/overlay/rtnl"
+	"shoal/overlay/vxlan"
 )
 
 // containerLinks matches the names of Shoal's and Docker's own interfaces. The type does not identify them, because an
@@ -42,7 +42,7 @@ func readLinks() (links []hostLink, err error) {
 	}
 	byIndex, needRoutes := map[int]hostLink{}, false
 	for _, a := range addrs {
-		l, p := byIndex[a.LinkIndex], prefix(a.IPNet)
+		l, p := byIndex[a.LinkIndex], rtnl.Prefix(a.IPNet)
 		if isFloating(a) {
 			l.floating = append(l.floating, p.Addr())
 		} else {
@@ -52,13 +52,14 @@ func readLinks() (links []hostLink, err error) {
 		byIndex[a.LinkIndex] = l
 	}
 	if needRoutes { // DHCPv6 assigns a /128, and router advertisements provide the subnet
-		routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V6) })
+		routes, err := rtnl.Dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V6) })
 		if err != nil {
 			return nil, fmt.Errorf("list the host's routes: %w", err)
 		}
 		for _, r := range routes {
-			if l := byIndex[r.LinkIndex]; r.Gw == nil && r.Type == unix.RTN_UNICAST && prefix(r.Dst).Bits() > 0 {
-				l.onLink = append(l.onLink, prefix(r.Dst))
+			l, dst := byIndex[r.LinkIndex], rtnl.Prefix(r.Dst)
+			if r.Gw == nil && r.Type == unix.RTN_UNICAST && dst.Bits() > 0 {
+				l.onLink = append(l.onLink, dst)
 				byIndex[r.LinkIndex] = l
 			}
 		}
@@ -85,7 +86,7 @@ func readLinks() (links []hostLink, err error) {
 }
 
 func listAddrs() ([]netlink.Addr, error) {
-	addrs, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addrs, err := rtnl.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list the host's addresses: %w", err)
 	}
@@ -94,8 +95,8 @@ func listAddrs() ([]netlink.Addr, error) {
 
 // isFloating reports whether a VRRP process has assigned the address.
 func isFloating(a netlink.Addr) bool {
-	return prefix(a.IPNet).IsSingleIP() && a.Flags&unix.IFA_F_NOPREFIXROUTE != 0 && a.PreferedLft == 0 &&
-		uint32(a.ValidLft) <= uint32(floating.Lifetime/time.Second)
+	return vxlan.IsFloating(rtnl.Prefix(a.IPNet), uint32(a.ValidLft)) && a.Flags&unix.IFA_F_NOPREFIXROUTE != 0 &&
+		a.PreferedLft == 0
 }
 
 // findOwned returns the first of the addresses that is the node's own address, and its interface. The address is
@@ -113,25 +114,6 @@ func findOwned(links []hostLink, addrs []netip.Addr) (netip.Addr, hostLink) {
 
 func ownAddressError(addr netip.Addr, link string) error {
 	return fmt.Errorf("%s is a node's own address on %s: choose an unused address", addr, link)
-}
-
-// dump repeats a listing that a concurrent change has interrupted.
-func dump[T any](list func() ([]T, error)) (items []T, err error) {
-	for range 10 {
-		if items, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			break
-		}
-	}
-	return items, err
-}
-
-func prefix(n *net.IPNet) netip.Prefix {
-	if n == nil {
-		return netip.Prefix{}
-	}
-	addr, _ := netip.AddrFromSlice(n.IP)
-	bits, _ := n.Mask.Size()
-	return netip.PrefixFrom(addr.Unmap(), bits)
 }
 
 func isUp(flags uint32) bool {

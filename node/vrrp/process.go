@@ -17,9 +17,8 @@ import (
 )
 
 const (
-	// A node is degraded after these times without an apply request. The holder waits for its daemon to restart. A
-	// backup must be degraded before the holder notices that it reaches no other daemon, see addresses.isolationDelay.
-	holderTimeout, backupTimeout = time.Minute, 4 * time.Second
+	// holderTimeout replaces floating.BackupTimeout on the holder, which waits for its daemon to restart.
+	holderTimeout = time.Minute
 	// releaseTimeout bounds the release of all addresses.
 	releaseTimeout = floating.ReleaseTime + time.Second
 	// maxLogLines bounds the log lines that wait for standard error. Further lines are dropped.
@@ -303,7 +302,7 @@ func (p *process) tick(now time.Time) time.Time {
 		if e.released {
 			e.Release(now)
 		} else {
-			cfg, timeout := e.cfg, backupTimeout
+			cfg, timeout := e.cfg, floating.BackupTimeout
 			if e.Status().State == floating.Holder {
 				timeout = holderTimeout
 			}

@@ -5,13 +5,17 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"shoal/overlay/vxlan"
 )
 
 const (
 	// Interval is the time between two advertisements.
 	Interval = 200 * time.Millisecond
 	// Lifetime is how long the kernel keeps an address that is not renewed.
-	Lifetime = 3 * time.Second
+	Lifetime = vxlan.FloatingLifetime * time.Second
+	// BackupTimeout is the time without a request from the daemon after which a backup is degraded.
+	BackupTimeout = 4 * time.Second
 	// ReleaseTime is how long a releasing holder waits for another node to take over. It exceeds every skew time.
 	ReleaseTime = 2 * Interval
 

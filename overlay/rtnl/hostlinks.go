@@ -39,7 +39,7 @@ func HasAddr(address netip.Addr) (bool, error) {
 	if address.Is4() {
 		family = netlink.FAMILY_V4
 	}
-	addrs, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, family) })
+	addrs, err := Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, family) })
 	if err != nil {
 		return false, fmt.Errorf("list the host's addresses: %w", err)
 	}
@@ -48,7 +48,7 @@ func HasAddr(address netip.Addr) (bool, error) {
 
 // isFloating reports whether the address is a floating address, which never counts as an address of the host.
 func isFloating(a netlink.Addr) bool {
-	return a.Flags&unix.IFA_F_PERMANENT == 0 && vxlan.IsFloating(prefix(*a.IPNet), uint32(a.ValidLft))
+	return a.Flags&unix.IFA_F_PERMANENT == 0 && vxlan.IsFloating(Prefix(a.IPNet), uint32(a.ValidLft))
 }
 
 // HostLinks returns the links of the node's own namespace, without floating addresses.
@@ -59,11 +59,11 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 	if err != nil {
 		return nil, err
 	}
-	links, err := dump(s.netlink.LinkList)
+	links, err := Dump(s.netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
-	addrs, err := dump(func() ([]netlink.Addr, error) { return s.netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addrs, err := Dump(func() ([]netlink.Addr, error) { return s.netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -77,7 +77,7 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 	for _, a := range addrs {
 		switch ip := addr(a.IP); {
 		case isFloating(a):
-			floating[prefix(*a.IPNet)] = true
+			floating[Prefix(a.IPNet)] = true
 		case ip.Is4() || !ip.IsLinkLocalUnicast():
 			addrsOf[a.LinkIndex] = append(addrsOf[a.LinkIndex], ip)
 		}
@@ -86,9 +86,9 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 	for _, r := range routes {
 		switch {
 		case r.Table != unix.RT_TABLE_MAIN && r.Type != unix.RTN_UNICAST: // such as the entries of the table local
-		case r.Dst != nil && floating[prefix(*r.Dst)]:
-		case r.Dst != nil && prefix(*r.Dst).Bits() > 0:
-			routesOf[r.LinkIndex] = append(routesOf[r.LinkIndex], prefix(*r.Dst))
+		case r.Dst != nil && floating[Prefix(r.Dst)]:
+		case r.Dst != nil && Prefix(r.Dst).Bits() > 0:
+			routesOf[r.LinkIndex] = append(routesOf[r.LinkIndex], Prefix(r.Dst))
 		case r.Table == unix.RT_TABLE_MAIN:
 			outward[r.LinkIndex] = true
 		}
@@ -126,7 +126,7 @@ func innerOf(links []netlink.Link) map[int]bool {
 // itself, because the list of all families has routes of MPLS too, which have no IP prefix.
 func ipRoutes(in *netlink.Handle, filter netlink.Route, mask uint64) (out []netlink.Route, err error) {
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		routes, err := dump(func() ([]netlink.Route, error) { return in.RouteListFiltered(family, &filter, mask) })
+		routes, err := Dump(func() ([]netlink.Route, error) { return in.RouteListFiltered(family, &filter, mask) })
 		if err != nil {
 			return nil, err
 		}
@@ -156,7 +156,7 @@ func MainRoutes() (out []Route, err error) {
 			r.LinkIndex, r.Gw = r.MultiPath[0].LinkIndex, r.MultiPath[0].Gw
 		}
 		if link, err := net.InterfaceByIndex(r.LinkIndex); err == nil { // or else it has just gone
-			out = append(out, Route{Dest: prefix(*r.Dst), Link: link.Name, Via: addr(r.Gw)})
+			out = append(out, Route{Dest: Prefix(r.Dst), Link: link.Name, Via: addr(r.Gw)})
 		}
 	}
 	return out, nil

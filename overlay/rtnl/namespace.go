@@ -126,7 +126,7 @@ func (k *Kernel) deleteOldLinks(path string) {
 	if s == nil || netns.Exists(k.file(path)) {
 		return
 	}
-	if links, err := dump(s.netlink.LinkList); err == nil {
+	if links, err := Dump(s.netlink.LinkList); err == nil {
 		for _, link := range links {
 			_ = s.netlink.LinkDel(link) // the rest is deleted with the namespace
 		}

@@ -97,7 +97,7 @@ func (k *Kernel) namer(own string, s *nsConn) func(id int) (string, error) {
 const ownGroup = 0x53686f6d
 
 func (r *reader) readLinks(of place) error {
-	links, err := dump(r.netlink.LinkList)
+	links, err := Dump(r.netlink.LinkList)
 	if err != nil {
 		return err
 	}
@@ -173,18 +173,22 @@ func addr(ip net.IP) netip.Addr {
 	return a.Unmap()
 }
 
-func prefix(n net.IPNet) netip.Prefix {
+// Prefix converts a subnet of the netlink library. A missing subnet becomes the invalid Prefix.
+func Prefix(n *net.IPNet) netip.Prefix {
+	if n == nil {
+		return netip.Prefix{}
+	}
 	bits, _ := n.Mask.Size()
 	return netip.PrefixFrom(addr(n.IP), bits)
 }
 
 func (r *reader) readAddrs() error {
-	addrs, err := dump(func() ([]netlink.Addr, error) { return r.netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addrs, err := Dump(func() ([]netlink.Addr, error) { return r.netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return err
 	}
 	for _, a := range addrs {
-		p := prefix(*a.IPNet)
+		p := Prefix(a.IPNet)
 		if l := r.links[a.LinkIndex]; l != nil && (p.Addr().Is4() || !p.Addr().IsLinkLocalUnicast()) {
 			l.Addrs = append(l.Addrs, p)
 		}
@@ -208,7 +212,7 @@ func (r *reader) readRoutes() error {
 			to.Table = uint32(route.Table)
 		}
 		if route.Dst != nil {
-			to.Dst = prefix(*route.Dst)
+			to.Dst = Prefix(route.Dst)
 		} else if route.Family == netlink.FAMILY_V4 {
 			to.Dst = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 		} else {
@@ -221,7 +225,7 @@ func (r *reader) readRoutes() error {
 
 // readPorts reads the bridge ports' settings with a link dump of the bridge family (IFLA_PROTINFO in rtnetlink(7)).
 func (r *reader) readPorts() error {
-	msgs, err := dump(func() ([][]byte, error) {
+	msgs, err := Dump(func() ([][]byte, error) {
 		req := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP)
 		req.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_ROUTE: r.socket}
 		req.AddData(nl.NewIfInfomsg(unix.AF_BRIDGE))
@@ -304,7 +308,7 @@ func (r *reader) readNeighbors() error {
 }
 
 func (r *reader) neighbors(family uint8) ([]netlink.Neigh, error) {
-	return dump(func() ([]netlink.Neigh, error) {
+	return Dump(func() ([]netlink.Neigh, error) {
 		return r.netlink.NeighListExecute(netlink.Ndmsg{Family: family})
 	})
 }
@@ -312,7 +316,7 @@ func (r *reader) neighbors(family uint8) ([]netlink.Neigh, error) {
 // rules returns the policy routing rules with Shoal's protocol number.
 func (s *nsConn) rules() (out []vxlan.Rule, err error) {
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		rules, err := dump(func() ([]netlink.Rule, error) { return s.netlink.RuleList(family) })
+		rules, err := Dump(func() ([]netlink.Rule, error) { return s.netlink.RuleList(family) })
 		if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
 			continue // a kernel without IPv6, or without its policy routing
 		}

@@ -159,8 +159,8 @@ func (k *Kernel) scope(desired vxlan.Desired) (map[string]place, error) {
 // meanwhile.
 const dumpsAtMost = 20
 
-// dump repeats a read until the kernel reports a consistent result.
-func dump[T any](read func() (T, error)) (out T, err error) {
+// Dump repeats a read until the kernel reports a consistent result.
+func Dump[T any](read func() (T, error)) (out T, err error) {
 	for range dumpsAtMost {
 		out, err = read()
 		if !errors.Is(err, netlink.ErrDumpInterrupted) {

@@ -121,7 +121,7 @@ func (s *nsConn) wireGuard(name string) (t vxlan.Tunnel, peers []wireguard.Peer,
 				peer.Endpoint = netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 			}
 			if len(p.AllowedIPs) == 1 {
-				if allowed := prefix(p.AllowedIPs[0]); allowed.IsSingleIP() {
+				if allowed := Prefix(&p.AllowedIPs[0]); allowed.IsSingleIP() {
 					peer.Addr = allowed.Addr()
 				}
 			}

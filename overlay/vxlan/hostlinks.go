@@ -104,11 +104,11 @@ func (h HostLinks) OuterAddrs(except []string) (out []netip.Addr) {
 	return slices.DeleteFunc(out, netip.Addr.IsLoopback)
 }
 
-// floatingLifetime is the longest valid lifetime of a floating address, in seconds.
-const floatingLifetime = 3
+// FloatingLifetime is the longest valid lifetime of a floating address, in seconds.
+const FloatingLifetime = 3
 
 // IsFloating reports whether an address of the host is a floating address. The VRRP process assigns it with a full
 // prefix and a short lifetime. That identifies it even while the daemon does not know the cluster's addresses.
 func IsFloating(p netip.Prefix, validSeconds uint32) bool {
-	return p.IsSingleIP() && validSeconds <= floatingLifetime
+	return p.IsSingleIP() && validSeconds <= FloatingLifetime
 }

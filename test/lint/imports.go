@@ -63,6 +63,7 @@ var sameLayer = map[string][]string{
 	"control/rpc":            {"control/ca"},
 	"dataplane/trace":        {"dataplane/hostfirewall", "dataplane/netpolicy"},
 	"dataplane/activator":    {"dataplane/netpolicy"},
+	"dataplane/hostrules":    {"dataplane/netpolicy"},
 	"dataplane/netpolicy":    {"dataplane/sockdiag"},
 	"dataplane/socklb":       {"dataplane/sockdiag"},
 	"dataplane/hostfirewall": {"dataplane/returnpath"},
