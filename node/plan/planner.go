@@ -82,9 +82,14 @@ func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bo
 		return Output{}, false
 	}
 	u := newUpdate(c)
-	portsChanged := !slices.Equal(in.Services, p.input.Services) && u.setServices(in.Services)
-	if (portsChanged || !in.sameLocal(p.input)) && !c.setLocal(in.Self.Addrs, in.Local) {
-		return Output{}, false
+	portsChanged := false
+	if !slices.Equal(in.Services, p.input.Services) {
+		portsChanged = u.setServices(in.Services)
+	}
+	if portsChanged || !in.sameLocal(p.input) {
+		if sameNetworks := c.setLocal(in.Self.Addrs, in.Local); !sameNetworks {
+			return Output{}, false
+		}
 	}
 	c.in.FailedNodes, c.in.RemovedServices = in.FailedNodes, in.RemovedServices
 	for _, change := range changes {
@@ -111,7 +116,8 @@ func (u *update) setServices(list []*api.Service) (portsChanged bool) {
 		}
 	}
 	for _, s := range changed {
-		portsChanged = u.removeService(s.ID) || portsChanged || len(s.Endpoint.Ports) > 0
+		hadPorts := u.removeService(s.ID)
+		portsChanged = portsChanged || hadPorts || len(s.Endpoint.Ports) > 0
 	}
 	if len(u.assigned) > unchanged {
 		removed := maps.Clone(u.assigned)
@@ -119,7 +125,8 @@ func (u *update) setServices(list []*api.Service) (portsChanged bool) {
 			delete(removed, s.ID)
 		}
 		for id := range removed {
-			portsChanged = u.removeService(id) || portsChanged
+			hadPorts := u.removeService(id)
+			portsChanged = portsChanged || hadPorts
 		}
 	}
 	for _, s := range changed {
