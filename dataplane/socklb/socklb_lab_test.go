@@ -113,8 +113,7 @@ var damages = map[string]func(t *testing.T, d *Driver, ns string){
 
 func deleteTable() error { return exec.Command("nft", "delete", "table", "inet", Table).Run() }
 
-// asApplied reports whether nobody has changed the namespace since the last call: own for the hooks and their table,
-// and others for what does not pass them.
+// asApplied reports whether the service table and the nftables table are unchanged since the last Apply.
 func asApplied(d *Driver, desired lb.Desired) (bpf, nft bool) {
 	a, known := d.states[desired.Namespace]
 	return known && d.hooks.isAttached() && a.isUnmodified(), a.nft.isCurrent(desired)

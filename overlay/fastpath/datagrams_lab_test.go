@@ -14,7 +14,7 @@ import (
 )
 
 // Several datagrams are sent with one call, as in QUIC. The kernel keeps them in one GSO packet as long as it can.
-func TestLabUDPGSO(t *testing.T) { each(t, testDatagrams) }
+func TestLabUDPGSO(t *testing.T) { forEachAttachMode(t, testDatagrams) }
 
 func testDatagrams(t *testing.T, noTCX bool) {
 	h := pair(t, noTCX, true, true)

@@ -93,19 +93,19 @@ const (
 	echoPort = 7
 )
 
-// pair returns two hosts whose tasks are connected. shortcut says which of them have programs.
-func pair(t *testing.T, noTCX bool, shortcut ...bool) []*host {
-	return pairOn(t, underlay4, noTCX, shortcut...)
+// pair returns two hosts whose tasks are connected. useEBPF selects the hosts that use the fast path.
+func pair(t *testing.T, noTCX bool, useEBPF ...bool) []*host {
+	return pairOn(t, underlay4, noTCX, useEBPF...)
 }
 
-func pairOn(t *testing.T, u underlay, noTCX bool, shortcut ...bool) []*host {
+func pairOn(t *testing.T, u underlay, noTCX bool, useEBPF ...bool) []*host {
 	if os.Geteuid() != 0 {
 		need.Feature(t, "netns", errors.New("not root"))
 	}
 	need.Feature(t, "fast-path", fastpath.Probe(t.Context()))
 	dir := t.TempDir()
 	var hosts []*host
-	for i := range shortcut {
+	for i := range useEBPF {
 		h := &host{T: t, noTCX: noTCX, underlay: u, dir: fmt.Sprintf("%s/h%d", dir, i+1), number: i + 1}
 		h.space = h.create(h.dir + "/host")
 		hosts = append(hosts, h)
@@ -114,7 +114,7 @@ func pairOn(t *testing.T, u underlay, noTCX bool, shortcut ...bool) []*host {
 	for i, h := range hosts {
 		h.run(h.space, "ip link set lo up; ip addr add %s%s dev wire; ip link set wire mtu %d up", u.vtep(h.number),
 			u.options, u.mtu)
-		h.connect(shortcut[i])
+		h.connect(useEBPF[i])
 		var err error
 		h.links, err = rtnl.New(rtnl.Config{Host: h.space, Directory: h.dir})
 		h.must(err)
@@ -160,21 +160,20 @@ func (b breakable) RoutesTo(addrs []netip.Addr) (map[netip.Addr]vxlan.Underlay, 
 	return b.Kernel.RoutesTo(addrs)
 }
 
-// ways are the ways in which kernels attach programs. Debian 12's has no tcx.
-var ways = map[string]bool{"tcx": false, "filters": true}
+// attachModes contains the value of NoTCX for each method of attaching programs. Debian 12's kernel has no tcx.
+var attachModes = map[string]bool{"tcx": false, "filters": true}
 
-// each runs a test with each of them.
-func each(t *testing.T, test func(t *testing.T, noTCX bool)) {
-	for name, noTCX := range ways {
+func forEachAttachMode(t *testing.T, test func(t *testing.T, noTCX bool)) {
+	for name, noTCX := range attachModes {
 		t.Run(name, func(t *testing.T) { test(t, noTCX) })
 	}
 }
 
 // connect puts the host's tasks on a network with those of the other one.
-func (h *host) connect(shortcut bool) {
+func (h *host) connect(useEBPF bool) {
 	vtep := h.underlay.vtep
 	n := vxlan.Network{ID: network, Namespace: h.dir + "/net-network", VNI: 4101, Local: vtep(h.number), Port: 4789,
-		MTU: mtu, Subnets: []netip.Prefix{netip.MustParsePrefix("10.21.0.0/16")}, FastPath: shortcut}
+		MTU: mtu, Subnets: []netip.Prefix{netip.MustParsePrefix("10.21.0.0/16")}, FastPath: useEBPF}
 	other := 3 - h.number
 	h.desired = fastpath.Desired{Nodes: []netip.Addr{vtep(1), vtep(2)}}
 	for task := 1; task <= 2; task++ {
@@ -344,7 +343,7 @@ func talk(from *host, client string, to *host, task int) {
 }
 
 // Tasks on one host and on two hosts exchange packets. If both hosts use eBPF, no packet takes the VXLAN device.
-func TestLabTrafficBypassesVXLANDevice(t *testing.T) { each(t, testFrames) }
+func TestLabTrafficBypassesVXLANDevice(t *testing.T) { forEachAttachMode(t, testFrames) }
 
 func testFrames(t *testing.T, noTCX bool) {
 	for name, programs := range map[string][]bool{
@@ -370,7 +369,7 @@ func testFrames(t *testing.T, noTCX bool) {
 }
 
 // A new process adopts the programs while one task continuously queries another task.
-func TestLabRestartLosesNoPackets(t *testing.T) { each(t, testNewProcess) }
+func TestLabRestartLosesNoPackets(t *testing.T) { forEachAttachMode(t, testNewProcess) }
 
 func testNewProcess(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -402,7 +401,7 @@ func testNewProcess(t *testing.T, noTCX bool) {
 }
 
 // Apply restores the pins, map entries and attachments that were removed externally.
-func TestLabRepairsDrift(t *testing.T) { each(t, testHeals) }
+func TestLabRepairsDrift(t *testing.T) { forEachAttachMode(t, testHeals) }
 
 func testHeals(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -431,7 +430,7 @@ func testHeals(t *testing.T, noTCX bool) {
 		}
 	}
 	left, err := os.ReadDir(pins)
-	want := 17 + 4 + 1 // maps; two tasks, both ends of the shortcut, the NIC
+	want := 17 + 4 + 1 // maps; two tasks, both ends of the transit veth, the NIC
 	if noTCX {
 		want = 17 + 1
 	}
@@ -441,7 +440,7 @@ func testHeals(t *testing.T, noTCX bool) {
 }
 
 // Datagrams from outside the cluster must reach the VXLAN device, because the firewall filters them there.
-func TestLabUnknownVTEPUsesSlowPath(t *testing.T) { each(t, testStranger) }
+func TestLabUnknownVTEPUsesSlowPath(t *testing.T) { forEachAttachMode(t, testStranger) }
 
 func testStranger(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -454,7 +453,7 @@ func testStranger(t *testing.T, noTCX bool) {
 }
 
 // Neighbor discovery must use the bridge, whose filter checks the claimed address.
-func TestLabNeighborDiscoveryUsesBridge(t *testing.T) { each(t, testNeighbors) }
+func TestLabNeighborDiscoveryUsesBridge(t *testing.T) { forEachAttachMode(t, testNeighbors) }
 
 func testNeighbors(t *testing.T, noTCX bool) {
 	h := pair(t, noTCX, true, true)
@@ -479,7 +478,7 @@ func testNeighbors(t *testing.T, noTCX bool) {
 }
 
 // The route to another node moves to another NIC. Frames follow it without a call of Apply.
-func TestLabFollowsRouteChange(t *testing.T) { each(t, testRoutes) }
+func TestLabFollowsRouteChange(t *testing.T) { forEachAttachMode(t, testRoutes) }
 
 func testRoutes(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -489,14 +488,14 @@ func testRoutes(t *testing.T, noTCX bool) {
 			"ip route add %s dev wire2 src %s", vtep(2-i), vtep(i+1))
 	}
 	h[0].run(h[0].space, "ip link set wire down")
-	h[0].meets(h[0].task(1), at) // the programs keep a next hop for a second
+	h[0].meets(h[0].task(1), at) // eBPF caches a next hop for a second
 	if h[0].fast.Intact() {
 		t.Error("Intact does not notice the new route")
 	}
 }
 
 // After a failed Apply, the programs must not keep forwarding with outdated maps.
-func TestLabErrorFallsBackToSlowPath(t *testing.T) { each(t, testInDoubt) }
+func TestLabErrorFallsBackToSlowPath(t *testing.T) { forEachAttachMode(t, testInDoubt) }
 
 func testInDoubt(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -515,7 +514,7 @@ func testInDoubt(t *testing.T, noTCX bool) {
 }
 
 // A new process cannot use the pinned maps. The attached programs must not keep forwarding with those maps.
-func TestLabIncompatibleMapsFallBackToSlowPath(t *testing.T) { each(t, testForeignMaps) }
+func TestLabIncompatibleMapsFallBackToSlowPath(t *testing.T) { forEachAttachMode(t, testForeignMaps) }
 
 func testForeignMaps(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
@@ -537,7 +536,7 @@ func testForeignMaps(t *testing.T, noTCX bool) {
 }
 
 // A network is re-created with the same link indexes. No frame may be lost before the programs are attached.
-func TestLabRecreatedNetworkWorksBeforeAttach(t *testing.T) { each(t, testLateLinks) }
+func TestLabRecreatedNetworkWorksBeforeAttach(t *testing.T) { forEachAttachMode(t, testLateLinks) }
 
 func testLateLinks(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)

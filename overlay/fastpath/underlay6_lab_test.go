@@ -27,7 +27,7 @@ func echoing(t *testing.T, noTCX bool, programs ...bool) (h []*host, at []netip.
 
 // TestLabUnderlay6 sends over an IPv6 underlay, between two hosts with eBPF programs and between such a host and a
 // VXLAN device.
-func TestLabUnderlay6(t *testing.T) { each(t, testUnderlay6) }
+func TestLabUnderlay6(t *testing.T) { forEachAttachMode(t, testUnderlay6) }
 
 func testUnderlay6(t *testing.T, noTCX bool) {
 	for name, programs := range map[string][]bool{
@@ -94,7 +94,7 @@ func TestLabUnderlay6PathMTU(t *testing.T) {
 	h[0].run(router, "sysctl -qw net.ipv6.conf.all.forwarding=1")
 	h[0].run(h[0].space, "ip route add %s via fd00:1::9", underlay6.vtep(2))
 	for _, to := range at {
-		deadline := time.Now().Add(20 * time.Second) // the programs keep a next hop for a second
+		deadline := time.Now().Add(20 * time.Second) // eBPF caches a next hop for a second
 		for !strings.Contains(h[0].run(h[0].task(1), "ip route get %s", to.Addr()), "mtu 1330") {
 			if err := ask(h[0].task(1), to, 1400); time.Now().After(deadline) {
 				t.Fatalf("the task has not learned the path MTU to %s: %v", to, err)
