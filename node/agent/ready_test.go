@@ -266,7 +266,7 @@ func TestSlowNodesGetTime(t *testing.T) {
 		n.assign(false, withDesired(web, shutdown))
 		n.untilState("t1", shutdown)
 		n.table.mu.Lock()
-		given[scale] = n.table.timeout.Round(time.Second)
+		given[scale] = n.table.maxWait.Round(time.Second)
 		n.table.mu.Unlock()
 	}
 	if given[0] == 0 || given[1] != given[0] || given[5] != 5*given[0] {
