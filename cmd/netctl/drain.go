@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/docker/cli/cli/command"
@@ -132,7 +131,7 @@ func hasEnded(t swarm.Task) bool {
 }
 
 func drainState(t swarm.Task) string {
-	if t.DesiredState == swarm.TaskStateRunning && strings.HasPrefix(t.Status.Err, "stays") {
+	if t.DesiredState == swarm.TaskStateRunning && t.Status.Err != "" { // the manager explains why the task stays
 		return t.Status.Err
 	}
 	text := "stopping"

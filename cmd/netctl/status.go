@@ -15,6 +15,7 @@ import (
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
+	"shoal/control/api/problem"
 	"shoal/control/overview"
 )
 
@@ -60,7 +61,7 @@ The last lines show the holder and the candidates of each floating address.`,
 			if err := write(docker.Out(), format, status, printStatus); err != nil {
 				return err
 			}
-			isError := func(p overview.Problem) bool { return p.Severity == overview.Error }
+			isError := func(p overview.Problem) bool { return p.Severity == problem.Error }
 			if slices.ContainsFunc(all.Problems, isError) {
 				return cli.StatusError{StatusCode: 1}
 			}

@@ -80,7 +80,13 @@ var additions = withKinds(map[string]addition{
 	"service.PreviousImageDigests": {ImageDigestVersion, "pinned image tags"},
 	"task.ImageDigests":            {ImageDigestVersion, "pinned image tags"},
 	"task.Observed.NodeFailure":    {5, "reports of node failures"},
+
+	"node.Capabilities.Conditions": {5, "problem codes"},
+	taskCause:                      {5, "problem codes"},
 })
+
+// taskCause is removed from every operation instead of blocking it, because the task's status has the same information.
+const taskCause = "task.Cause"
 
 // withKinds adds the kinds of object that version 1 did not have.
 func withKinds(table map[string]addition) map[string]addition {
@@ -123,7 +129,7 @@ func compatibleOps(table map[string]addition, ops []Op, version int, nodes func(
 			if path[0] != kind || len(path) > 1 && !cut(fields, path[1:]) {
 				continue
 			}
-			if op.Action != ActionStatus || len(path) == 1 {
+			if op.Action != ActionStatus && key != taskCause || len(path) == 1 {
 				a := table[key]
 				required := Requirement{Feature: a.what, Plural: true, Since: a.since, ManagersOnly: true}
 				return nil, required.Check(ClusterVersion{Managers: version}, nodes)

@@ -125,6 +125,20 @@ func mixed() []*Node {
 	return []*Node{member("h3", 1, true), member("h1", 2, true), member("h2", 1, true), member("h4", 1, false)}
 }
 
+func TestOlderManagersGetTasksWithoutCauses(t *testing.T) {
+	task := &Task{Cause: "resources"}
+	task.Status.Err = "no suitable node"
+	for version, want := range map[int]ProblemCode{4: "", 5: "resources"} {
+		ops, err := compatibleOps(additions, []Op{ForceUpdate(task)}, version, mixed)
+		if err != nil {
+			t.Fatalf("version %d: %v", version, err)
+		}
+		if got := ops[0].Object.(*Task); got.Cause != want || got.Status.Err != task.Status.Err {
+			t.Errorf("version %d: got %+v, want the cause %q", version, got, want)
+		}
+	}
+}
+
 func TestFitRefuses(t *testing.T) {
 	node, task, withPort := member("h9", 2, false), &Task{}, &Task{}
 	node.GossipStep = 7

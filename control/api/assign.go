@@ -96,7 +96,8 @@ type ReportedState struct {
 type TaskReport struct {
 	TaskID   string
 	Status   swarm.TaskStatus
-	Observed Observed `json:"Observed,omitzero"`
+	Cause    ProblemCode `json:",omitempty"`
+	Observed Observed    `json:"Observed,omitzero"`
 }
 
 // AttachRequest asks the leader to attach a standalone container, one that belongs to no service, to networks.
@@ -172,7 +173,7 @@ func nodeForNodes(o Object) Object {
 		Number: n.Number, DataPathAddr: n.DataPathAddr, RaftAddr: n.RaftAddr, DownSince: n.DownSince,
 		Survivors: n.Survivors, ReportedState: n.ReportedState,
 	}
-	out.Capabilities.Messages = nil                                                         // only shown to users
+	out.Capabilities.Conditions, out.Capabilities.Messages = nil, nil                       // only shown to users
 	out.Tunnel.SendingEpoch, out.GossipStep, out.VolumeResults, out.Busy = 0, 0, nil, false // only used by managers
 	out.Volumes, out.VolumeMoveResults, out.Addresses = nil, nil, nil
 	out.ContainerFailures = ContainerFailures{}
@@ -227,7 +228,9 @@ type Capabilities struct {
 	// Missing holds the reason for each thing that the node does not support. Its keys are "algorithm lc" (and so
 	// on), "encryption", "ipv6", MissingBridgeFilter and MissingClientAddrs.
 	Missing map[string]string `json:",omitempty"`
-	// Messages are the findings of the node's self-tests, as sentences for users, sorted.
+	// Conditions are the problems that the node has detected on itself.
+	Conditions []Condition `json:",omitempty"`
+	// Messages repeats the conditions as text, for managers that do not support Conditions.
 	Messages []string `json:",omitempty"`
 }
 
@@ -253,10 +256,6 @@ func (c Capabilities) SupportsAlgorithm(algorithm string) (can bool, why string)
 	}
 	return false, c.Missing[MissingAlgorithm(algorithm)]
 }
-
-// OverlapWords are part of a node's message about an overlay network that overlaps a route of the host. The overview
-// classifies the message by them.
-const OverlapWords = "cannot connect to hosts in that subnet"
 
 // TextRaftWrite starts the message of a manager that fails to append to its Raft log.
 const TextRaftWrite = "failed to write the Raft log"

@@ -129,6 +129,8 @@ type Service struct {
 // Task is one attempt to run one slot of a service on one node.
 type Task struct {
 	swarm.Task
+	// Cause classifies the failure or delay that Status describes. Read it with problem.CauseOf.
+	Cause ProblemCode `json:",omitempty"`
 	// SpecVersion is the version of the service's spec the task was made from.
 	SpecVersion swarm.Version `json:",omitempty"`
 	// ServiceName and Ports (with published ports filled in) are copied from

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"fmt"
 	"maps"
 	"net"
 	"net/netip"
@@ -50,6 +51,7 @@ func checkReport(r api.Report) error {
 	if r.Node != nil { // long messages are shortened, not refused: they may quote other programs
 		node := *r.Node
 		node.Message, node.Capabilities.Messages, node.Capabilities.Missing = "", nil, nil
+		node.Capabilities.Conditions = nil
 		r.Node = &node
 	}
 	return validate.Reported("report", r)
@@ -106,12 +108,22 @@ func isSet(names []string) bool {
 	return slices.IsSorted(names) && len(slices.Compact(slices.Clone(names))) == len(names)
 }
 
+// cutCode bounds the length of a code. It accepts unknown codes, because the node may run a later release.
+func cutCode(code api.ProblemCode) api.ProblemCode {
+	return api.ProblemCode(fmt.Sprintf("%.64s", code))
+}
+
 func cutMessages(c api.Capabilities) api.Capabilities {
 	messages := slices.Clone(c.Messages[:min(len(c.Messages), aliasesMax)])
 	for i := range messages {
 		messages[i] = validate.SanitizeMessage(messages[i])
 	}
 	c.Messages = messages
+	c.Conditions = slices.Clone(c.Conditions[:min(len(c.Conditions), aliasesMax)])
+	for i, old := range c.Conditions {
+		c.Conditions[i] = api.Condition{Code: cutCode(old.Code), Object: validate.SanitizeMessage(old.Object),
+			Message: validate.SanitizeMessage(old.Message)}
+	}
 	if c.Missing == nil {
 		return c
 	}

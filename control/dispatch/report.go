@@ -154,7 +154,7 @@ func (t *leadership) taskOps(view *store.View, nodeID string, r api.Report) ([]a
 		status.Timestamp = clock.toLeaderTime(status.Timestamp, task.Status.Timestamp)
 		said := &api.Task{}
 		said.ID = task.ID
-		said.Status, said.Observed = status, report.Observed
+		said.Status, said.Cause, said.Observed = status, cutCode(report.Cause), report.Observed
 		ops = append(ops, api.Status(said))
 	}
 	return ops, nil

@@ -16,7 +16,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
-	"shoal/control/overview"
+	"shoal/control/api/problem"
 )
 
 type labelSet = map[string]string
@@ -319,7 +319,7 @@ func TestOverviewReportsWatchMode(t *testing.T) {
 		} {
 			c.expectPost("", "/shoal/networks/back/update", addLabel(step[0], step[1]))
 			got := p.want("full=false nodes=0 services=0 tasks=0 problems=1 removed=0").Problems[0]
-			if got.Severity != overview.Notice || !strings.Contains(got.Title, step[2]) {
+			if got.Severity != problem.Notice || !strings.Contains(got.Title, step[2]) {
 				t.Errorf("got %+v", got)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/overview"
 )
@@ -136,13 +137,13 @@ func (c *overviewReader) line(u boardUpdate) (out overview.Overview, news bool) 
 // hidden reports whether a row is about a standalone container, and the caller may not list those.
 func (c *overviewReader) hidden(row any) bool {
 	p, ok := row.(overview.Problem)
-	return ok && p.Kind == overview.KindContainer && !c.caller.SeesNodeMessages()
+	return ok && p.Kind == problem.KindContainer && !c.caller.SeesNodeMessages()
 }
 
 // redacted removes a node's own message from a problem, unless the caller may read it.
 func (c *overviewReader) redacted(row any) any {
 	p, ok := row.(overview.Problem)
-	if !ok || p.Kind != overview.KindNode && p.Kind != overview.KindNodeDown || c.caller.SeesNodeMessages() {
+	if !ok || p.Kind != problem.KindNode && p.Kind != problem.KindNodeDown || c.caller.SeesNodeMessages() {
 		return row
 	}
 	p.Reason = "only users with the admin or reader role can see the details"

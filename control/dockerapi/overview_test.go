@@ -20,6 +20,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/control/overview"
 )
 
@@ -193,12 +194,12 @@ func TestOverviewProblemsFollowTimeAndOtherObjects(t *testing.T) {
 		p := c.open(root)
 		p.want("full=true nodes=1 services=1 tasks=1 problems=0 removed=0")
 		time.Sleep(time.Until(task.CreatedAt))
-		if o := p.within(12 * time.Second); len(o.Problems) != 1 || o.Problems[0].Severity != overview.Error {
+		if o := p.within(12 * time.Second); len(o.Problems) != 1 || o.Problems[0].Severity != problem.Error {
 			t.Fatalf("without a commit: %+v", o)
 		}
 		db := c.create(spec("db"))
 		o := p.want("full=false nodes=0 services=1 tasks=1 problems=1 removed=0")
-		if o.Problems[0].Severity != overview.Notice || o.Tasks[0].Err != "waiting for db (no running task yet)" {
+		if o.Problems[0].Severity != problem.Notice || o.Tasks[0].Err != "waiting for db (no running task yet)" {
 			t.Errorf("got %+v", o)
 		}
 		h2 := c.addNode("h2", swarm.NodeRoleWorker, swarm.NodeStateReady)
@@ -214,7 +215,7 @@ func TestOverviewProblemsFollowTimeAndOtherObjects(t *testing.T) {
 		if o.Services[0].Running != 0 || !slices.ContainsFunc(o.Tasks, waits) {
 			t.Errorf("the task on the node that is down: %+v, %+v", o.Services, o.Tasks)
 		}
-		if o.Problems[0].Kind != overview.KindNodeDown {
+		if o.Problems[0].Kind != problem.KindNodeDown {
 			t.Errorf("the cause is not first: %+v", o.Problems)
 		}
 	})
@@ -229,7 +230,7 @@ func TestOverviewWithoutLeader(t *testing.T) {
 		c.info.Error = api.TextNoLeader
 		c.mu.Unlock()
 		o := p.within(2 * time.Second)
-		if len(o.Problems) != 1 || o.Problems[0].Kind != overview.KindManagers {
+		if len(o.Problems) != 1 || o.Problems[0].Kind != problem.KindManagers {
 			t.Fatalf("got %+v", o)
 		}
 		time.Sleep(5 * time.Second)

@@ -11,6 +11,7 @@ import (
 	"shoal/control/alloc"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/control/orchestrate"
 	"shoal/control/overview"
 	"shoal/control/store"
@@ -185,9 +186,9 @@ func sameForAddresses(a, b *api.Node) bool {
 		slices.Equal(a.Addresses, b.Addresses)
 }
 
-func unpublishedPorts(n *api.Node) []string {
-	return slices.DeleteFunc(slices.Clone(n.Capabilities.Messages),
-		func(message string) bool { return !api.IsUnpublishedMessage(message) })
+func unpublishedPorts(n *api.Node) []api.Condition {
+	return slices.DeleteFunc(slices.Clone(problem.ConditionsOf(n)),
+		func(c api.Condition) bool { return !problem.IsUnpublished(c) })
 }
 
 // refresh makes the rows of stale owners anew, and of those whose time has come. It returns the rows that differ.

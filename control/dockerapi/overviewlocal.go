@@ -8,6 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/overview"
 	"shoal/internal/wait"
@@ -28,7 +29,7 @@ func (a *API) localOverview(info swarm.Info) overview.Overview {
 	host := overview.Host{Hostname: self.Description.Hostname}
 	host.Worker = info.LocalNodeState == swarm.LocalNodeStateActive
 	if !host.Worker {
-		self.Capabilities.Messages = nil // they are about tasks and other nodes
+		self.Capabilities = api.Capabilities{} // the conditions are about tasks and other nodes
 	}
 	problems := overview.OfNode(time.Now(), self).Problems
 	overview.Sort(problems)

@@ -105,7 +105,7 @@ func SetDesiredState(now time.Time, t *api.Task, state swarm.TaskState) api.Op {
 		c.Status.State = swarm.TaskStateShutdown
 		c.Status.Timestamp = now
 		c.Status.Message = "never started"
-		c.Status.Err = ""
+		c.Status.Err, c.Cause = "", ""
 	}
 	return api.ForceUpdate(c)
 }

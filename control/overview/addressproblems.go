@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/control/orchestrate"
 )
 
@@ -29,7 +30,7 @@ func OfAddress(now time.Time, address *api.Address, nodes []*api.Node) Findings 
 	}
 	a := SummarizeAddress(address, reports)
 	add := func(key string, p Problem) {
-		p.ID, p.Kind = string(KindFloatingAddress)+"/"+a.ID+"/"+key, KindFloatingAddress
+		p.ID = string(p.Kind) + "/" + a.ID + "/" + key
 		f.Problems = append(f.Problems, p)
 	}
 	settled := f.passed(joining.Add(joinTimeout))
@@ -46,52 +47,37 @@ func OfAddress(now time.Time, address *api.Address, nodes []*api.Node) Findings 
 	case a.HolderID == "": // a backup is taking over
 	case !slices.ContainsFunc(a.Candidates, func(c Candidate) bool { return c.Degraded == "" }) && settled:
 		holder := slices.IndexFunc(a.Candidates, func(c Candidate) bool { return c.Node == a.Holder })
-		add("degraded", Problem{
-			Severity: Notice, NodeID: a.HolderID, Title: "The floating address " + a.Name + " is on a degraded node",
-			Reason: a.Holder + ": " + a.Candidates[holder].Degraded,
-			Advice: "The address moves when a healthy node is eligible. Run netctl address ls to list the candidates.",
-		})
+		add("degraded", Problem{Code: problem.AddressDegraded, NodeID: a.HolderID,
+			Reason: a.Holder + ": " + a.Candidates[holder].Degraded}.described(a.args()))
 	case len(a.Candidates) == 1 && len(nodes) > 1 && settled:
-		add("backup", Problem{
-			Severity: Notice, NodeID: a.HolderID, Title: "The floating address " + a.Name + " has no backup node",
-			Reason: a.WhyIneligible(),
-			Advice: "The address is unreachable if " + a.Holder + " fails. " + eligibleAdvice,
-		})
+		add("backup", Problem{Code: problem.AddressWithoutBackup, NodeID: a.HolderID,
+			Reason: a.WhyIneligible()}.described(a.args()))
 	}
 	return f
 }
 
-const eligibleAdvice = "A node is eligible if it has an interface in the subnet of the address and satisfies the " +
-	"constraints."
+func (a Address) args() problem.Args { return problem.Args{"address": a.Name, "node": a.Holder} }
 
-const multicastAdvice = "Check that the switch or hypervisor forwards multicast between the nodes (IP protocol 112 " +
-	"to 224.0.0.18 or ff02::12)."
-
-// HolderAdvice explains a conflict of an address that a node holds. A node that receives no advertisements reports the
-// holder as a foreign machine.
+// HolderAdvice explains a conflict of an address that a node holds.
 func (a Address) HolderAdvice() string {
-	return "That machine may also be the holder, " + a.Holder + ". " + multicastAdvice
+	return a.args().Expand(problem.Lookup(problem.CauseMulticast).Advice)
 }
 
 // Failure describes an address that has several holders, a conflict, or else no holder.
 func (a Address) Failure() Problem {
-	p := Problem{Severity: Error}
-	recreate := "run netctl address rm " + a.Name + " and create it again."
+	var p Problem
 	switch {
 	case len(a.OtherHolders) > 0:
-		p.Title, p.Since = "Several nodes hold the floating address "+a.Name, a.Since
+		p.Code, p.Since = problem.AddressSplit, a.Since
 		p.Reason = abridge(append([]string{a.Holder}, a.OtherHolders...), len(a.OtherHolders)+1) +
 			" do not receive each other's VRRP advertisements"
-		p.Advice = multicastAdvice + " If the nodes are on different links, select one link with --constraint."
 	case a.Conflict != "":
-		p.Title, p.Reason = "The floating address "+a.Name+" conflicts with another machine", a.Conflict
-		p.Advice = "To change the address or its VRID, " + recreate
+		p.Code, p.Reason = problem.AddressConflict, a.Conflict
 		if a.HolderID != "" {
-			p.Advice += " " + a.HolderAdvice()
+			p.Cause = problem.CauseMulticast
 		}
 	default:
-		p.Title, p.Reason = "No node holds the floating address "+a.Name, a.WhyIneligible()
-		p.Advice = eligibleAdvice + " To change the address or its constraints, " + recreate
+		p.Code, p.Reason = problem.AddressWithoutHolder, a.WhyIneligible()
 	}
-	return p
+	return p.described(a.args())
 }

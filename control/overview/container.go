@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 )
 
 const (
@@ -105,52 +106,37 @@ func ReportFailures(containers []Container) (report api.ContainerFailures) {
 }
 
 // ofContainers adds the problems of a node's standalone containers.
-func ofContainers(n *api.Node, add func(key string, p Problem)) {
-	host := n.Description.Hostname
+func ofContainers(n *api.Node, add func(key string, p Problem, args problem.Args)) {
 	if n.Description.Engine.EngineVersion != "" && n.ProtocolVersion() < api.ContainerFailureVersion {
-		add("/unchecked", Problem{
-			Severity: Notice, Kind: KindContainer, Title: "Node " + host + " does not report failing containers",
-			Reason: "the node runs an earlier release, so its standalone containers are not checked",
-			Advice: "Upgrade Shoal on that node. The check also requires that all managers are upgraded.",
-		})
+		add("/unchecked", Problem{Code: problem.ContainersUnchecked,
+			Reason: "the node runs an earlier release, so its standalone containers are not checked"}, problem.Args{})
 	}
 	for _, f := range n.ContainerFailures.List {
-		add("/"+f.ID, ofContainer(host, f))
+		add("/"+f.ID, ofContainer(f), problem.Args{"container": f.Name})
 	}
 	if omitted := n.ContainerFailures.Omitted; omitted > 0 {
-		add("/more", Problem{
-			Severity: Error, Kind: KindContainer, Title: "More containers on " + host + " are failing",
-			Reason: fmt.Sprintf("only %d of %d failing containers are listed", failuresMax, failuresMax+omitted),
-			Advice: "Run docker ps --all on that node.",
-		})
+		reason := fmt.Sprintf("only %d of %d failing containers are listed", failuresMax, failuresMax+omitted)
+		add("/more", Problem{Code: problem.ContainersOmitted, Reason: reason}, problem.Args{})
 	}
 }
 
-func ofContainer(host string, f api.ContainerFailure) Problem {
-	p := Problem{
-		Severity: Error, Kind: KindContainer, Since: f.Since, ContainerID: f.ID,
-		Title:  "Container " + f.Name + " on " + host,
-		Reason: cmp.Or(f.Message, fmt.Sprint("the process exited with status ", f.ExitCode)),
-		Advice: "Check the logs: run docker logs " + f.Name + " on that node.",
-	}
+func ofContainer(f api.ContainerFailure) Problem {
+	p := Problem{Code: problem.ContainerStopped, Cause: problem.CauseContainerFailed, Since: f.Since, ContainerID: f.ID,
+		Reason: cmp.Or(f.Message, fmt.Sprint("the process exited with status ", f.ExitCode))}
 	if f.OOMKilled {
+		p.Cause = problem.CauseContainerMemory
 		p.Reason = fmt.Sprint("the process ran out of memory and was killed with status ", f.ExitCode)
-		p.Advice = "Raise the container's memory limit with docker update --memory, or free memory on that node."
 	}
 	switch f.State {
 	case api.FailureCrashLoop:
-		p.Title += " keeps crashing"
+		p.Code = problem.ContainerCrashLoop
 	case api.FailureUnhealthy:
-		p.Title += " is unhealthy"
-		p.Reason = "the health check fails"
+		p.Code, p.Reason = problem.ContainerUnhealthy, "the health check fails"
 		if f.Message != "" {
 			p.Reason += ": " + f.Message
 		}
 	case api.FailureRestarted:
-		p.Severity, p.Title = Notice, p.Title+" ran out of memory and was restarted"
-	default:
-		p.Title += " has failed and is not restarted"
-		p.Advice += " Then start or remove the container."
+		p.Code = problem.ContainerRestarted
 	}
 	return p
 }

@@ -2,13 +2,12 @@ package overview
 
 import (
 	"cmp"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/control/orchestrate"
 )
 
@@ -40,8 +39,8 @@ func (s *streak) merge(o streak) {
 	}
 }
 
-// problem returns the problem with what the streak knows of it.
-func (s streak) problem(p Problem) Problem {
+// fill returns the problem with what the streak knows of it.
+func (s streak) fill(p Problem) Problem {
 	p.Since, p.Reason = s.since,
 		"the swarm keeps no task history: enable it with docker swarm update --task-history-limit 5"
 	if s.last != nil {
@@ -127,11 +126,7 @@ func rejectedByNode(slot *orchestrate.Slot) *api.Task {
 
 func (c *serviceCheck) blockedByNode(row streak) {
 	if row.slots > 0 {
-		const title = "cannot start because of a node failure"
-		c.add("/node", row.problem(Problem{
-			Severity: Error, Kind: KindWaiting, NodeID: row.last.NodeID, Title: c.some(row.slots, title, title),
-			Advice: "Check containerd on that node (systemctl status containerd), or drain the node.",
-		}))
+		c.add("/node", row.fill(Problem{Code: problem.RuntimeFailure, NodeID: row.last.NodeID}), c.some(row.slots))
 	}
 }
 
@@ -208,71 +203,46 @@ func (c *serviceCheck) crashing(row streak) {
 	if row.slots == 0 {
 		return
 	}
-	p := row.problem(Problem{Severity: Error, Kind: KindCrashing})
-	p.Title, p.Advice = c.some(row.slots, "keeps failing", "keep failing"), c.adviceFor(row.last)
+	p := row.fill(Problem{Code: problem.TaskCrashLoop, Cause: failureCause(row.last)})
 	switch {
 	case !row.repeats:
-		p.Severity = Notice
-		p.Title = c.some(row.slots, "failed and is being restarted", "failed and are being restarted")
+		p.Code = problem.TaskRestarting
 	case row.last != nil && row.last.Status.State == swarm.TaskStateRejected:
-		p.Title = c.some(row.slots, "cannot start", "cannot start")
+		p.Code = problem.TaskCannotStart
 	}
 	if row.repeats && row.last != nil {
 		p.Remedy = c.undo(row.last)
 	}
-	c.add("", p)
+	c.add("", p, c.some(row.slots))
 }
 
 func (c *serviceCheck) givenUp(row streak) {
-	if row.slots > 0 && !c.s.IsJob() { // a job's run fails
-		c.add("/stopped", row.problem(Problem{
-			Severity: Error, Kind: KindCrashing, Remedy: Restart,
-			Title: c.some(row.slots, "failed and will not be restarted", "failed and will not be restarted"),
-			Advice: "The restart policy allows no more attempts. " + c.adviceFor(row.last) +
-				" To restart the service: " + c.forceCommand(),
-		}))
+	if row.slots > 0 && !c.s.IsJob() { // failedRun reports a job
+		p := Problem{Code: problem.TaskStopped, Cause: failureCause(row.last), Remedy: Restart}
+		c.add("/stopped", row.fill(p), c.some(row.slots))
 	}
 }
 
 func (c *serviceCheck) stuckDrain(row streak, nodeID string) {
 	if row.slots > 0 {
-		name := c.view.Node(nodeID).Description.Hostname
-		c.add("", row.problem(Problem{
-			Severity: Error, Kind: KindDrain, NodeID: nodeID, Remedy: DrainNow,
-			Title: "The drain of " + name + " is blocked: " + c.name + " keeps failing on other nodes",
-			Advice: c.adviceFor(row.last) +
-				" To stop the node's tasks without waiting for replacements: netctl node drain --now " + nodeID,
-		}))
+		p := Problem{Code: problem.DrainFailing, Cause: failureCause(row.last), NodeID: nodeID, Remedy: DrainNow}
+		c.add("", row.fill(p), nil)
 	}
 }
 
-// adviceFor says what helps against the failure of a task, which may be nil.
-func (c *serviceCheck) adviceFor(t *api.Task) string {
-	logs := "Check the logs for the cause (docker service logs " + c.name + ")."
-	if t == nil {
-		return logs
-	}
-	says := func(words ...string) bool {
-		return slices.ContainsFunc(words, func(w string) bool { return strings.Contains(t.Status.Err, w) })
-	}
-	switch rejected := t.Status.State == swarm.TaskStateRejected; {
+// failureCause returns the cause of a task's end. The task is nil if the history keeps none.
+func failureCause(t *api.Task) api.ProblemCode {
+	switch {
+	case t == nil:
+		return problem.CauseFailed
 	case t.Observed.NodeFailure:
-		return "The task ended because its node failed or restarted."
+		return problem.CauseNodeFailure
 	case t.Status.State == swarm.TaskStateComplete:
-		return "The process of a service must stay in the foreground. If it is meant to exit, use the restart " +
-			"condition on-failure or the mode replicated-job."
-	case rejected && says("mount", "bind source"):
-		return "Check the service's mounts. The source of a bind mount must exist on every node that can run the " +
-			"service."
-	case rejected && says("image", "registry", "pull"):
-		return "Check the image name and tag. A private image requires docker login and --with-registry-auth."
-	case rejected:
-		return "The node rejected the task before starting it. Fix the service definition or the node's configuration."
-	case says("unhealthy"):
-		return "The health check is failing. Check its command, or increase the start period if the application " +
-			"starts slowly. " + logs
-	case says("memory"):
-		return "Increase the memory limit, or reduce the application's memory use."
+		return problem.CauseCompleted
+	case t.Status.State == swarm.TaskStateRejected:
+		return cmp.Or(causeOf(t), problem.CauseRejected)
 	}
-	return logs
+	return cmp.Or(causeOf(t), problem.CauseFailed)
 }
+
+func causeOf(t *api.Task) api.ProblemCode { return problem.CauseOf(t.Status, t.Cause) }

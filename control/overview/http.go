@@ -9,6 +9,7 @@ import (
 	"shoal/control/alloc"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 )
 
 const (
@@ -42,74 +43,57 @@ func (c *serviceCheck) http() {
 	}
 	c.ReadsNodes = true
 	if !slices.ContainsFunc(c.view.Nodes(), (*api.Node).RunsProxy) {
-		c.add("/proxy", Problem{
-			Severity: Error, Kind: KindUnreachable, Since: c.s.UpdatedAt, Title: "No node serves " + c.name,
-			Reason: "every node has the label " + labels.HTTPNode + "=off",
-			Advice: "Remove the label from a node: docker node update --label-rm " + labels.HTTPNode + " NODE",
-		})
+		c.add("/proxy", Problem{Code: problem.NoProxy, Since: c.s.UpdatedAt,
+			Reason: "every node has the label " + labels.HTTPNode + "=off"}, nil)
 	}
 }
 
 func (c *serviceCheck) certificate(cert *api.Certificate, tls string) {
-	p := Problem{Severity: Error, Kind: KindCertificate, Reason: cert.Error, Since: cert.UpdatedAt,
-		Advice: "Fix the cause. Shoal tries again automatically. To try now, run: netctl http renew " + cert.Name}
+	p := Problem{Cause: problem.CauseIssuer, Reason: cert.Error, Since: cert.UpdatedAt}
 	if strings.HasPrefix(tls, labels.TLSSecret) {
-		p.Advice = "Store a new certificate in the secret that the label " + labels.HTTPTLS + " selects."
+		p.Cause = problem.CauseSecret
 	}
 	warning := min(cert.NotAfter.Sub(cert.NotBefore)/expiryShare, expiryWarningMax)
 	switch {
 	case len(cert.Chain) == 0 && cert.Error != "":
-		p.Title = cert.Name + " has no certificate"
+		p.Code = problem.CertificateMissing
 	case len(cert.Chain) == 0:
 		if !c.passed(cert.CreatedAt.Add(certificateGrace)) {
 			return
 		}
-		p.Severity, p.Title, p.Advice = Notice, cert.Name+" is waiting for its certificate", ""
+		p.Code, p.Cause = problem.CertificatePending, ""
 	case c.passed(cert.NotAfter):
-		p.Title, p.Since = "The certificate of "+cert.Name+" has expired", cert.NotAfter
+		p.Code, p.Since = problem.CertificateExpired, cert.NotAfter
 	case c.passed(cert.NotAfter.Add(-warning)):
-		p.Title = "The certificate of " + cert.Name + " expires on " + cert.NotAfter.UTC().Format(time.DateOnly)
+		p.Code = problem.CertificateExpiring
 	case cert.Error != "":
-		p.Title = "The certificate of " + cert.Name + " could not be replaced"
+		p.Code = problem.CertificateNotRenewed
 	default:
 		return
 	}
-	c.add("/"+cert.Name, p)
+	c.add("/"+cert.Name, p, problem.Args{"host": cert.Name, "date": cert.NotAfter.UTC().Format(time.DateOnly)})
 }
 
 // certificateWarnings reports the problems that do not depend on the certificate's expiry.
 func (c *serviceCheck) certificateWarnings(cert *api.Certificate) {
+	args := problem.Args{"host": cert.Name}
 	if cert.Warning != "" { // a notice, because the clients may trust a root that the managers do not know
-		c.add("/warning/"+cert.Name, Problem{Severity: Notice, Kind: KindCertificate, Since: cert.UpdatedAt,
-			Title: "Clients may reject the certificate of " + cert.Name, Reason: cert.Warning})
+		p := Problem{Code: problem.CertificateUntrusted, Since: cert.UpdatedAt, Reason: cert.Warning}
+		c.add("/warning/"+cert.Name, p, args)
 	}
 	if reason := cert.RevocationError(); reason != "" {
-		c.add("/revocation/"+cert.Name, Problem{Severity: Error, Kind: KindCertificate, Since: cert.UpdatedAt,
-			Title: "A certificate of " + cert.Name + " could not be revoked", Reason: reason,
-			Advice: "Fix the cause. Shoal tries again automatically until that certificate expires."})
+		p := Problem{Code: problem.CertificateNotRevoked, Since: cert.UpdatedAt, Reason: reason}
+		c.add("/revocation/"+cert.Name, p, args)
 	}
 }
 
 // tlsConflict reports that the TLS setting of another service overrides the service's own setting.
 func (c *serviceCheck) tlsConflict(name, own string, other *api.Service) {
 	if theirs := labels.HTTPOf(other.Spec.Labels).TLS; api.PreferredTLS(own, theirs) != own {
-		c.add("/conflict/"+other.ID, Problem{
-			Severity: Error, Kind: KindCertificate, Since: c.s.UpdatedAt,
-			Title:  fmt.Sprintf("The label %s=%s of %s has no effect", labels.HTTPTLS, own, c.name),
-			Reason: fmt.Sprintf("service %s also serves %s, and uses %s", other.Spec.Name, name, theirs),
-			Advice: "Use the same value on all services that share the host name.",
-		})
+		p := Problem{Code: problem.TLSConflict, Since: c.s.UpdatedAt,
+			Reason: fmt.Sprintf("service %s also serves %s, and uses %s", other.Spec.Name, name, theirs)}
+		c.add("/conflict/"+other.ID, p, problem.Args{"value": own})
 	}
-}
-
-func (c *serviceCheck) notListeningForHTTP(count int, first *api.Task) {
-	c.add("/listen", Problem{
-		Severity: Error, Kind: KindUnreachable, Since: first.Status.Timestamp, TaskID: first.ID, Remedy: c.undo(first),
-		Title:  c.some(count, "is not listening on its HTTP port", "are not listening on their HTTP port"),
-		Reason: first.Status.Message,
-		Advice: "In the label " + labels.HTTPHost + ".PORT, use the port on which the application listens. It must " +
-			"listen on all addresses, not only on 127.0.0.1.",
-	})
 }
 
 // OfIngress reports an ingress network that is running out of addresses.
@@ -124,17 +108,12 @@ func OfIngress(n *api.Network, subnets []alloc.Usage) (f Findings) {
 		if used == 0 || 100*used < fullPercent*(used+free) {
 			continue
 		}
-		p := Problem{
-			ID: string(KindAddresses) + "/" + n.ID, Severity: Error, Kind: KindAddresses,
-			Title:  "The ingress network is nearly full",
-			Reason: fmt.Sprintf("%.0f of %.0f addresses are in use", used, used+free),
-			Advice: "Every task with a published port or a host name needs an address, and updates need spare " +
-				"addresses. Add a subnet without downtime: netctl network extend-ingress",
-		}
+		p := Problem{ID: string(problem.KindAddresses) + "/" + n.ID, Code: problem.IngressNearlyFull,
+			Reason: fmt.Sprintf("%.0f of %.0f addresses are in use", used, used+free)}
 		if free == 0 {
-			p.Title = "The ingress network is full"
+			p.Code = problem.IngressFull
 		}
-		return Findings{Problems: []Problem{p}}
+		return Findings{Problems: []Problem{p.described(problem.Args{})}}
 	}
 	return f
 }

@@ -8,9 +8,13 @@ package overview
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/api/problem"
 )
 
 // Overview is the whole answer, or one line of its stream.
@@ -105,9 +109,13 @@ type TaskRow struct {
 // Problem is one cause of something that is not as declared.
 type Problem struct {
 	// ID stays the same while the problem lasts.
-	ID       string
-	Severity Severity
-	Kind     Kind
+	ID string
+	// Code determines Severity, Kind, Title and Advice. Cause is the code of the part of Advice that depends on why the
+	// problem occurs.
+	Code     api.ProblemCode `json:",omitempty"`
+	Cause    api.ProblemCode `json:",omitempty"`
+	Severity problem.Severity
+	Kind     problem.Kind
 	// Title says what is wrong, Reason why, and Advice what a person can do.
 	Title     string
 	Reason    string    `json:",omitempty"`
@@ -120,53 +128,26 @@ type Problem struct {
 	// ContainerID names the standalone container that the problem is about.
 	ContainerID string `json:",omitempty"`
 	Remedy      Remedy `json:",omitempty"`
+	// RemedyAdvice is the end of Advice that gives the command for Remedy. The web UI replaces it with a button.
+	RemedyAdvice string `json:",omitempty"`
 	// Volume and CurrentNodeID identify the copy that SwitchVolume replaces with the copy on NodeID.
 	Volume        string `json:",omitempty"`
 	CurrentNodeID string `json:",omitempty"`
 }
 
-// Severity says whether a problem needs a person.
-type Severity string
-
-// An error needs a person. A notice passes by itself, has passed, follows from another problem, or is a
-// reminder.
-const (
-	Error  Severity = "error"
-	Notice Severity = "notice"
-)
-
-// Kind classes problems.
-type Kind string
-
-// The kinds of problems.
-const (
-	KindManagers     Kind = "managers"
-	KindNodeDown     Kind = "node-down"
-	KindNode         Kind = "node"
-	KindUpdatePaused Kind = "update-paused"
-	KindCrashing     Kind = "crashing"
-	KindUnplaced     Kind = "unplaced"
-	KindDrain        Kind = "drain"
-	KindScaling      Kind = "scaling"
-	KindWaiting      Kind = "waiting"
-	KindUnreachable  Kind = "unreachable"
-	KindVolume       Kind = "volume"
-	KindCertificate  Kind = "certificate"
-	KindAddresses    Kind = "addresses"
-	KindPolicy       Kind = "policy"
-	KindContainer    Kind = "container"
-
-	KindFloatingAddress Kind = "floating-address"
-)
-
-// causesFirst lists each kind before those that it may cause.
-var causesFirst = []Kind{
-	KindManagers, KindNodeDown, KindNode, KindFloatingAddress, KindAddresses, KindUpdatePaused, KindCrashing,
-	KindContainer, KindUnreachable, KindCertificate, KindVolume, KindUnplaced, KindDrain, KindScaling, KindWaiting,
-	KindPolicy,
+// described fills in the fields that the problem's Code, Cause and Remedy determine.
+func (p Problem) described(args problem.Args) Problem {
+	d := problem.Lookup(p.Code)
+	args["cause"] = args.Expand(problem.Lookup(p.Cause).Advice)
+	if p.Remedy != "" {
+		p.RemedyAdvice = args.Expand(d.Command)
+	}
+	p.Kind, p.Severity, p.Title = d.Kind, d.Severity, args.Expand(d.Title)
+	p.Advice = strings.TrimSpace(args.Expand(d.Advice) + " " + p.RemedyAdvice)
+	return p
 }
 
-// Remedy is the one step that mends a problem.
+// Remedy is the one step that fixes a problem.
 type Remedy string
 
 // The first two remedies apply to the problem's service, the others to its node.
@@ -184,7 +165,7 @@ const (
 func Sort(problems []Problem) {
 	slices.SortFunc(problems, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Severity, b.Severity),
-			slices.Index(causesFirst, a.Kind)-slices.Index(causesFirst, b.Kind), a.Since.Compare(b.Since),
+			slices.Index(problem.Kinds, a.Kind)-slices.Index(problem.Kinds, b.Kind), a.Since.Compare(b.Since),
 			cmp.Compare(a.ID, b.ID))
 	})
 }

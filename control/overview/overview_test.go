@@ -150,6 +150,9 @@ func check(t *testing.T, f Findings, want string) {
 	t.Helper()
 	var parts []string
 	for _, p := range f.Problems {
+		if p.Title == "" || strings.Contains(p.Title+p.Advice, "{") || !strings.HasSuffix(p.Advice, p.RemedyAdvice) {
+			t.Errorf("the texts of the problem are incomplete: %+v", p)
+		}
 		parts = append(parts, fmt.Sprintf("%s %s for %s: %s: %s [%s]", p.Severity, p.Kind, now.Sub(p.Since), p.Title,
 			p.Reason, strings.Join(strings.Fields(p.TaskID+" "+p.NodeID+" "+string(p.Remedy)), " ")))
 	}
@@ -362,10 +365,10 @@ func TestNodes(t *testing.T) {
 			"error node-down …Manager h1 is down:  [h1]"},
 		{func(n *api.Node) { n.ManagerStatus = unreachable }, "error managers …"},
 		{func(n *api.Node) {
-			n.Capabilities.Messages = []string{"busy: 90%", "busy: 95%", "disk nearly full: a; b"}
+			n.Capabilities.Messages = []string{"busy: 90%", "busy: 90%", "disk nearly full: a; b"}
 		},
 			"notice node …h1 is busy: busy: 90% [h1] | error node …disk space: disk nearly full: a; b [h1]"},
-		{func(n *api.Node) { n.Status.Message = "its tasks " + api.OverlapWords },
+		{func(n *api.Node) { n.Status.Message = "subnet 10.0.1.0/24 of network a overlaps a route" },
 			"notice node …overlaps an overlay network…"},
 		{func(n *api.Node) { n.Status.Message = "direct return is not in use: run the ebpf data path" },
 			"error node …cannot use direct server return…"},

@@ -3,13 +3,14 @@ package overview
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/localvolumes"
 )
@@ -60,8 +61,15 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	return c.Findings
 }
 
-// add adds a problem of the service. key tells it from others of its kind.
-func (c *serviceCheck) add(key string, p Problem) {
+// add adds a problem of the service. key distinguishes it from others of its kind. args may be nil. The placeholders
+// for the service and for the node p.NodeID need no entry.
+func (c *serviceCheck) add(key string, p Problem, args problem.Args) {
+	all := problem.Args{"service": c.name, "node-id": p.NodeID}
+	if n := c.view.Node(p.NodeID); n != nil {
+		all["node"] = n.Description.Hostname
+	}
+	maps.Copy(all, args)
+	p = p.described(all)
 	p.ID, p.ServiceID = string(p.Kind)+"/"+c.s.ID+key, c.s.ID
 	c.Problems = append(c.Problems, p)
 }
@@ -85,19 +93,17 @@ func (c *serviceCheck) update() {
 	if st == nil || c.s.IsJob() {
 		return
 	}
-	p := Problem{Severity: Error, Kind: KindUpdatePaused, Reason: st.Message, Since: c.s.UpdatedAt,
-		Advice: "Fix the cause and update the service again."}
+	p := Problem{Reason: st.Message, Since: c.s.UpdatedAt}
 	switch {
 	case st.State == swarm.UpdateStatePaused:
-		p.Title = "The update of " + c.name + " is paused"
+		p.Code = problem.UpdatePaused
 		if c.s.PreviousSpec != nil {
 			p.Remedy = Rollback
-			p.Advice = "Fix the cause and update the service again, or roll back: docker service rollback " + c.name
 		}
 	case st.State == swarm.UpdateStateRollbackPaused:
-		p.Title = "The rollback of " + c.name + " is paused"
+		p.Code = problem.RollbackPaused
 	case c.rolledBack() && (st.CompletedAt == nil || !c.passed(st.CompletedAt.Add(rollbackShown))):
-		p.Severity, p.Title = Notice, "The update of "+c.name+" failed and was rolled back"
+		p.Code = problem.UpdateRolledBack
 		p.Since = *cmp.Or(st.StartedAt, &p.Since)
 	default:
 		return
@@ -105,7 +111,7 @@ func (c *serviceCheck) update() {
 	if t := c.lastFailed(c.ofFailedUpdate); t != nil {
 		p.Reason, p.TaskID = whyEnded(t), t.ID
 	}
-	c.add("", p)
+	c.add("", p, nil)
 }
 
 // rolledBack reports whether the leader has rolled the service back. A user's rollback leaves a previous specification.
@@ -149,26 +155,18 @@ func (c *serviceCheck) failedRun() {
 	if last == nil {
 		return
 	}
-	p := Problem{Severity: Error, Kind: KindCrashing, Title: "Job " + c.name + " failed", Reason: last.Reason,
-		Since: since, Remedy: Restart, Advice: "Fix the cause, then run the job again: " + c.forceCommand()}
+	p := Problem{Code: problem.JobFailed, Reason: last.Reason, Since: since, Remedy: Restart}
 	if t := c.lastFailed(func(t *api.Task) bool {
 		return t.JobIteration != nil && t.JobIteration.Index == last.Iteration
 	}); t != nil {
 		p.Reason, p.TaskID = whyEnded(t), t.ID
 	}
-	c.add("/run", p)
+	c.add("/run", p, nil)
 }
-
-func (c *serviceCheck) forceCommand() string { return "docker service update --force " + c.name }
 
 func (c *serviceCheck) scaling() {
 	if c.s.Scaled != nil && c.s.Scaled.Problem != "" {
-		c.add("", Problem{
-			Severity: Error, Kind: KindScaling, Title: c.name + " cannot autoscale because its query fails",
-			Reason: c.s.Scaled.Problem, Since: c.s.UpdatedAt,
-			Advice: "The service does not scale down while the query fails. Check the label " + labels.ScaleQuery +
-				", and that the leader can reach the URL in " + labels.ScaleQueryURL + ".",
-		})
+		c.add("", Problem{Code: problem.ScaleQueryFailed, Reason: c.s.Scaled.Problem, Since: c.s.UpdatedAt}, nil)
 	}
 }
 
@@ -180,22 +178,20 @@ func (c *serviceCheck) noStandby() {
 	}) || !c.passed(c.s.UpdatedAt.Add(startTimeout)) {
 		return
 	}
-	p := Problem{Severity: Notice, Kind: KindCrashing, Since: c.now, Title: c.name + " cannot scale up from zero yet",
-		Reason: "its standby task is not ready"}
+	p := Problem{Code: problem.StandbyNotReady, Since: c.now, Reason: "its standby task is not ready"}
 	if t := c.lastFailed(func(t *api.Task) bool { return t.Standby }); t != nil {
-		p.Severity, p.Title, p.Reason, p.Advice = Error, c.name+" cannot scale up from zero",
-			whyEnded(t), c.adviceFor(t)
+		p.Code, p.Cause, p.Reason = problem.StandbyFailed, failureCause(t), whyEnded(t)
 	}
-	c.add("/standby", p)
+	c.add("/standby", p, nil)
 }
 
-// some returns the subject of a title about count tasks of the service, with the form of the verb that fits.
-func (c *serviceCheck) some(count int, one, many string) string {
+// some returns the subject of a title about count tasks of the service.
+func (c *serviceCheck) some(count int) problem.Args {
 	switch {
 	case count >= len(c.slots):
-		return c.name + " " + one
+		return problem.Args{"tasks": c.name}
 	case count == 1:
-		return "1 task of " + c.name + " " + one
+		return problem.Args{"tasks": "1 task of " + c.name}
 	}
-	return fmt.Sprintf("%d tasks of %s %s", count, c.name, many)
+	return problem.Args{"tasks": fmt.Sprintf("%d tasks of %s", count, c.name), problem.Plural: "yes"}
 }

@@ -3,16 +3,18 @@ package overview
 import (
 	"slices"
 	"testing"
+
+	"shoal/control/api/problem"
 )
 
 func TestSortListsCausesFirst(t *testing.T) {
-	want := []Kind{
-		KindManagers, KindNodeDown, KindNode, KindUpdatePaused, KindCrashing, KindUnreachable, KindUnplaced, KindDrain,
-		KindScaling, KindWaiting,
+	want := []problem.Kind{
+		problem.KindManagers, problem.KindNodeDown, problem.KindNode, problem.KindUpdatePaused, problem.KindCrashing,
+		problem.KindUnreachable, problem.KindUnplaced, problem.KindDrain, problem.KindScaling, problem.KindWaiting,
 	}
 	var problems []Problem
 	for _, kind := range slices.Backward(want) {
-		problems = append(problems, Problem{Kind: kind, Severity: Error})
+		problems = append(problems, Problem{Kind: kind, Severity: problem.Error})
 	}
 	Sort(problems)
 	for i, p := range problems {

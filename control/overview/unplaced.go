@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/control/orchestrate"
 	"shoal/control/scheduler/constraint"
 )
@@ -20,30 +22,30 @@ func (c *serviceCheck) unplaced(q queue) {
 		return
 	}
 	t := q.first
-	p := Problem{Severity: Error, Kind: KindUnplaced, Since: q.since, Remedy: c.undo(t),
-		Title: c.some(q.count, "cannot be scheduled on any node", "cannot be scheduled on any node")}
+	p := Problem{Code: problem.Unschedulable, Since: q.since, Remedy: c.undo(t)}
 	c.ReadsNodes = true
-	nodes := c.view.Nodes()
+	nodes, args := c.view.Nodes(), c.some(q.count)
+	args["nodes"] = "any node"
 	if c.s.PerNode() {
-		p.Title = c.some(q.count, "cannot be scheduled on its node", "cannot be scheduled on their nodes")
+		args["nodes"] = args.Expand("{its node|their nodes}")
 		p.NodeID, nodes = t.NodeID, []*api.Node{c.view.Node(t.NodeID)}
 	}
 	allowed, why := satisfying(nodes, orchestrate.Constraints(&t.Spec))
 	usable := slices.DeleteFunc(slices.Clone(allowed), func(n *api.Node) bool { return !orchestrate.Available(n) })
 	switch {
 	case why != "":
-		p.Advice = constraintAdvice
+		p.Cause = problem.CauseConstraints
 	case len(usable) == 0 && len(allowed) > 0:
 		why = unavailable(&p, allowed)
 	default:
-		why, p.Advice = lacks(t, usable)
+		why, p.Cause = lacks(t, usable)
 	}
-	p.Reason = strings.TrimPrefix(why+"; "+t.Status.Err, "; ")
-	c.add("", p)
+	p.Reason = t.Status.Err
+	if why != "" {
+		p.Reason = why + "; " + p.Reason
+	}
+	c.add("", p, args)
 }
-
-const constraintAdvice = "Change the service's constraints, or make a node satisfy them. To label a node, run docker " +
-	"node update --label-add KEY=VALUE NODE."
 
 // nowhere reports a global service whose constraints exclude every node. It has no task that could say so.
 func (c *serviceCheck) nowhere() {
@@ -52,8 +54,8 @@ func (c *serviceCheck) nowhere() {
 	}
 	c.ReadsNodes = true
 	if _, why := satisfying(c.view.Nodes(), orchestrate.Constraints(&c.s.Spec.TaskTemplate)); why != "" {
-		c.add("", Problem{Severity: Notice, Kind: KindUnplaced, Since: c.s.UpdatedAt,
-			Title: c.name + " is not running on any node", Reason: why, Advice: constraintAdvice})
+		p := Problem{Code: problem.RunsNowhere, Cause: problem.CauseConstraints, Since: c.s.UpdatedAt, Reason: why}
+		c.add("", p, nil)
 	}
 }
 
@@ -84,37 +86,24 @@ func unavailable(p *Problem, allowed []*api.Node) (why string) {
 		n = allowed[i]
 	}
 	name, state := n.Description.Hostname, string(n.Status.State)
-	p.NodeID, p.Advice = n.ID, "The task starts automatically when "+name+" is ready and active again."
+	p.NodeID, p.Cause = n.ID, problem.CauseNodeNotReady
 	switch {
 	case ready(n):
 		state = "set to " + string(n.Spec.Availability)
-		p.Remedy, p.Advice = Activate, "Allow tasks on that node: docker node update --availability active "+n.ID
+		p.Code, p.Cause, p.Remedy = problem.NodeInactive, "", Activate
 	case orchestrate.Down(n) && !orchestrate.Drained(n):
-		p.Severity = Notice // the node's own problem is the error
+		p.Code = problem.AwaitingNode // the node's own problem is the error
 	}
 	return "no eligible node is available: " + name + " is " + state
 }
 
-// filterAdvice has advice for words in the scheduler's sentence; the first that fits counts.
-var filterAdvice = [][2]string{
-	{"host-mode port", "Only one task per node can use a host-mode port. Run fewer replicas, add a node, or publish " +
-		"the port through the routing mesh."},
-	{"max replicas", "Increase --replicas-max-per-node, run fewer replicas, or add a node."},
-	{"insufficient resources", "Reduce the reservations, stop other services, or add a node."},
-	{"missing plugin", "Install the volume plugin on a node."},
-	{"unsupported platform", "Use an image that is built for the nodes' platform."},
-	{"too old", "Upgrade Shoal on the nodes."},
-	{"requested volumes", "Run docker volume ls --cluster to see the state of the volumes."},
-	{"", "Change the service's requirements, or add a node that meets them."},
-}
-
-// lacks says what the task reserves against what the usable nodes have, if that is why it is refused, and what helps.
-func lacks(t *api.Task, usable []*api.Node) (why, advice string) {
-	i := slices.IndexFunc(filterAdvice, func(a [2]string) bool { return strings.Contains(t.Status.Err, a[0]) })
-	advice = filterAdvice[i][1]
+// lacks returns why the scheduler rejects the task. If resources are the cause, why compares the task's reservations
+// with the resources of the usable nodes.
+func lacks(t *api.Task, usable []*api.Node) (why string, cause api.ProblemCode) {
+	cause = cmp.Or(causeOf(t), problem.CauseRequirements)
 	r := t.Spec.Resources
-	if !strings.Contains(t.Status.Err, "insufficient resources") || r == nil || r.Reservations == nil {
-		return "", advice
+	if cause != problem.CauseResources || r == nil || r.Reservations == nil {
+		return "", cause
 	}
 	var most swarm.Resources
 	want, fits := *r.Reservations, false
@@ -124,13 +113,13 @@ func lacks(t *api.Task, usable []*api.Node) (why, advice string) {
 		fits = fits || has.NanoCPUs >= want.NanoCPUs && has.MemoryBytes >= want.MemoryBytes
 	}
 	if len(want.GenericResources) > 0 && fits {
-		return "the service reserves generic resources", advice
+		return "the service reserves generic resources", cause
 	}
 	why = "each task reserves " + amount(want, want) + ", and the eligible nodes have at most " + amount(most, want)
 	if !fits {
-		return why, "Reduce the reservations, or add a larger node."
+		return why, problem.CauseTooLarge
 	}
-	return why + ", but other tasks have already reserved too much of that", advice
+	return why + ", but other tasks have already reserved too much of that", cause
 }
 
 // amount describes those resources of r that want has some of.

@@ -3,12 +3,12 @@ package overview
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/control/orchestrate"
 )
 
@@ -17,7 +17,7 @@ func (c *serviceCheck) notListening() {
 	var first *api.Task
 	count := 0
 	for _, slot := range c.slots {
-		if t := slot.Running(); t != nil && strings.HasPrefix(t.Status.Message, api.NotListeningMessage) {
+		if t := slot.Running(); t != nil && causeOf(t) == problem.CauseNotListening {
 			if count++; first == nil {
 				first = t
 			}
@@ -26,17 +26,12 @@ func (c *serviceCheck) notListening() {
 	if first == nil {
 		return
 	}
+	p := Problem{Code: problem.PortClosed, Since: first.Status.Timestamp, TaskID: first.ID, Remedy: c.undo(first),
+		Reason: first.Status.Message}
 	if c.s.ServesHTTP() && len(c.s.Endpoint.Ports) == 0 {
-		c.notListeningForHTTP(count, first)
-		return
+		p.Code = problem.HTTPPortClosed
 	}
-	c.add("/listen", Problem{
-		Severity: Error, Kind: KindUnreachable, Since: first.Status.Timestamp, TaskID: first.ID, Remedy: c.undo(first),
-		Title:  c.some(count, "is not listening on its published port", "are not listening on their published port"),
-		Reason: first.Status.Message,
-		Advice: "Check the target port in --publish or ports. The application must listen on all addresses, not only " +
-			"on 127.0.0.1.",
-	})
+	c.add("/listen", p, c.some(count))
 }
 
 // unpublished reports the first port of the service that no node publishes.
@@ -47,7 +42,7 @@ func (c *serviceCheck) unpublished() {
 	c.ReadsNodes = true
 	all := slices.DeleteFunc(c.view.Nodes(), orchestrate.Down)
 	withTask := slices.DeleteFunc(slices.Clone(all), func(n *api.Node) bool {
-		return !slices.ContainsFunc(n.Capabilities.Messages, api.IsUnpublishedMessage) || !c.runsOn(n.ID)
+		return !slices.ContainsFunc(problem.ConditionsOf(n), problem.IsUnpublished) || !c.runsOn(n.ID)
 	})
 	for _, p := range c.s.Endpoint.Ports {
 		nodes := all
@@ -56,8 +51,11 @@ func (c *serviceCheck) unpublished() {
 				continue
 			}
 		}
-		if message := messageOfAll(nodes, c.name, api.WithPortDefaults(p)); message != "" {
-			c.add("/port", c.unpublishedProblem(api.WithPortDefaults(p), message))
+		p = api.WithPortDefaults(p)
+		found, everywhere := unpublishedOn(nodes, problem.PortObject(p.PublishedPort, string(p.Protocol), c.name))
+		if everywhere {
+			found.Since = c.s.UpdatedAt
+			c.add("/port", found, problem.Args{"port": fmt.Sprintf("%d/%s", p.PublishedPort, p.Protocol)})
 			return
 		}
 	}
@@ -75,33 +73,21 @@ func (c *serviceCheck) runsOnlyOn(nodes []*api.Node) bool {
 
 func runs(t *api.Task) bool { return t.ShouldRun() && t.Status.State == swarm.TaskStateRunning }
 
-// messageOfAll returns one node's message about a port if every node has such a message, and "" otherwise.
-func messageOfAll(nodes []*api.Node, service string, p swarm.PortConfig) (message string) {
-	prefix := api.UnpublishedPrefix(p.PublishedPort, string(p.Protocol), service)
+// unpublishedOn returns the problem of a port that none of the nodes publishes. It does not repeat a node's message,
+// because deployers see the problem, and the message names a process.
+func unpublishedOn(nodes []*api.Node, port string) (p Problem, everywhere bool) {
+	p = Problem{Code: problem.PortWithoutAddress,
+		Reason: "no node has an address or interface that matches the label " + labels.Publish}
 	for _, n := range nodes {
-		i := slices.IndexFunc(n.Capabilities.Messages, func(m string) bool { return strings.HasPrefix(m, prefix) })
+		conditions := problem.ConditionsOf(n)
+		i := slices.IndexFunc(conditions,
+			func(c api.Condition) bool { return problem.IsUnpublished(c) && c.Object == port })
 		if i < 0 {
-			return ""
+			return Problem{}, false
 		}
-		if message == "" || api.IsNoAddressMessage(message) {
-			message = n.Capabilities.Messages[i]
+		if conditions[i].Code == problem.PortInUse {
+			p = Problem{Code: problem.PortInUseEverywhere, Reason: "another process or container uses the port"}
 		}
 	}
-	return message
-}
-
-// unpublishedProblem does not repeat the node's message. Deployers see the problem, and the message names a process.
-func (c *serviceCheck) unpublishedProblem(p swarm.PortConfig, message string) Problem {
-	problem := Problem{
-		Severity: Error, Kind: KindUnreachable, Since: c.s.UpdatedAt,
-		Title:  fmt.Sprintf("Port %d/%s of %s is not published on any node", p.PublishedPort, p.Protocol, c.name),
-		Reason: "another process or container uses the port",
-		Advice: "Publish another port, or stop that process. Run netctl node ls to see which process it is.",
-	}
-	if api.IsNoAddressMessage(message) {
-		problem.Reason = "no node has an address or interface that matches the label " + labels.Publish
-		problem.Advice = "Correct the label, or the address under ports in the stack file. Run ip address on a node " +
-			"to list its interfaces. The name of a floating address starts with @."
-	}
-	return problem
+	return p, len(nodes) > 0
 }

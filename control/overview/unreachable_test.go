@@ -6,20 +6,23 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 )
 
 func TestUnreachableServices(t *testing.T) {
-	taken := api.UnpublishedPrefix(8080, "tcp", "web") + "nginx (process 7) has it"
-	noAddress, other := api.NoAddressMessage(8080, "tcp", "web"), api.NoAddressMessage(8080, "tcp", "db")
+	message := func(service, reason string) string {
+		return problem.Unpublished("", problem.PortObject(8080, "tcp", service), reason).Message
+	}
+	taken := message("web", "nginx (process 7) has it")
+	noAddress, other := message("web", problem.NoAddressText), message("db", problem.NoAddressText)
 	for name, c := range map[string]struct {
 		h1, h2, task string
 		hostMode     bool
 		want         string
 	}{
 		"reachable":                 {},
-		"wrong target port":         {task: api.NotListeningMessage + "81/tcp", want: "81/tcp"},
+		"wrong target port":         {task: problem.NotListeningText + "81/tcp", want: "81/tcp"},
 		"taken on one node":         {h1: taken},
 		"taken on every node":       {h1: taken, h2: taken, want: "another process"},
 		"address of one node":       {h2: noAddress},
@@ -38,7 +41,7 @@ func TestUnreachableServices(t *testing.T) {
 		w.runs(1, 600).Status.Message = c.task
 		got := OfService(now, w, w.web, w.tasks).Problems
 		if c.want == "" && len(got) > 0 || c.want != "" &&
-			(len(got) != 1 || got[0].Kind != KindUnreachable || !strings.Contains(got[0].Reason, c.want)) {
+			(len(got) != 1 || got[0].Kind != problem.KindUnreachable || !strings.Contains(got[0].Reason, c.want)) {
 			t.Errorf("%s: got %+v, want %q", name, got, c.want)
 		}
 	}

@@ -1,11 +1,11 @@
 package overview
 
 import (
-	"fmt"
 	"slices"
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/localvolumes"
 )
@@ -18,15 +18,14 @@ func (c *serviceCheck) volumes() {
 	c.ReadsNodes = true
 	waits := func(t *api.Task) bool { return localvolumes.WaitNote(c.view, c.s, t) != "" }
 	if i := slices.IndexFunc(c.tasks, waits); i >= 0 {
-		t, title := c.tasks[i], " is waiting for the node that stores its data"
-		if c.view.Node(t.NodeID).HasSurvivor(t.ID) {
-			title = " is running on a node whose shoald is down, and is not restarted if it fails"
+		t := c.tasks[i]
+		n := c.view.Node(t.NodeID)
+		p := Problem{Code: problem.VolumeNodeDown, Since: n.DownSince, NodeID: t.NodeID,
+			Reason: localvolumes.WaitNote(c.view, c.s, t)}
+		if n.HasSurvivor(t.ID) {
+			p.Code = problem.VolumeDaemonDown
 		}
-		c.add("/node", Problem{
-			Severity: Error, Kind: KindVolume, Since: c.view.Node(t.NodeID).DownSince, NodeID: t.NodeID,
-			Title:  c.name + title,
-			Reason: localvolumes.WaitNote(c.view, c.s, t),
-		})
+		c.add("/node", p, nil)
 	}
 	notes := localvolumes.OtherCopies(c.view, c.s, c.tasks)
 	if i := slices.IndexFunc(c.tasks, func(t *api.Task) bool { return notes[t.ID].LeftBehind }); i >= 0 {
@@ -34,42 +33,32 @@ func (c *serviceCheck) volumes() {
 	} else if i := slices.IndexFunc(c.tasks, func(t *api.Task) bool { return notes[t.ID].Note != "" }); i >= 0 {
 		t := c.tasks[i]
 		other := notes[t.ID]
-		c.add("/copy", Problem{
-			Severity: Notice, Kind: KindVolume, Since: t.StartedAt, Reason: other.Note,
-			Title: c.name + " has an unused copy of its volume on another node",
-			Advice: fmt.Sprintf("To use the other copy, run %s. If you are sure that the other copy is not needed, "+
-				"run netctl volume rm %s on %s.", c.switchCommand(t, other), other.Volume, other.Hostname),
-		})
+		p := Problem{Code: problem.VolumeUnusedCopy, Since: t.StartedAt, Reason: other.Note}
+		c.add("/copy", p, c.copyArgs(t, other))
 	}
 }
 
 // leftBehind reports a task that has a new volume instead of its data.
 func (c *serviceCheck) leftBehind(t *api.Task, other localvolumes.OtherCopy) {
-	p := Problem{
-		Severity: Error, Kind: KindVolume, Since: t.CreatedAt, Reason: other.Note,
-		Title:  c.name + " started on a new volume, and its older data is on " + other.Hostname,
-		Remedy: SwitchVolume, Volume: other.Volume, NodeID: other.NodeID, CurrentNodeID: t.NodeID,
-		Advice: "To switch back to the older copy, run " + c.switchCommand(t, other) + ". ",
-	}
+	p := Problem{Code: problem.VolumeLeftBehind, Since: t.CreatedAt, Reason: other.Note,
+		Remedy: SwitchVolume, Volume: other.Volume, NodeID: other.NodeID, CurrentNodeID: t.NodeID}
 	if c.s.VolumePolicy() == labels.VolumeMove && !orchestrate.Stays(c.view, c.s) {
-		p.Severity = Notice // the operator has allowed this in advance, as for a cache
+		p.Code = problem.VolumeReplaced // the operator has allowed this in advance, as for a cache
 	}
 	if n := c.view.Node(other.NodeID); orchestrate.Down(n) {
-		p.Advice += "The task then waits until " + other.Hostname + " is up and active. "
+		p.Cause = problem.CauseCopyNodeDown
 	} else if !orchestrate.Available(n) {
-		p.Advice += "Then run netctl node update --availability active " + other.Hostname + ". "
+		p.Cause = problem.CauseCopyNodeInactive
 	}
-	p.Advice += fmt.Sprintf("To keep the new copy, run netctl volume release --from %s %s. Neither command deletes "+
-		"data.", other.Hostname, other.Volume)
-	c.add("/older", p)
+	c.add("/older", p, c.copyArgs(t, other))
 }
 
-func (c *serviceCheck) switchCommand(t *api.Task, other localvolumes.OtherCopy) string {
-	from := t.NodeID
+func (c *serviceCheck) copyArgs(t *api.Task, other localvolumes.OtherCopy) problem.Args {
+	args := problem.Args{"volume": other.Volume, "node": other.Hostname, "current": t.NodeID}
 	if n := c.view.Node(t.NodeID); n != nil {
-		from = n.Description.Hostname
+		args["current"] = n.Description.Hostname
 	}
-	return fmt.Sprintf("netctl volume move --no-copy --from %s %s %s", from, other.Volume, other.Hostname)
+	return args
 }
 
 // awaitsVolume reports pending tasks that wait for their volumes. It returns false if they wait for something else.
@@ -78,13 +67,10 @@ func (c *serviceCheck) awaitsVolume(q queue) bool {
 	if location.Wait == "" {
 		return false
 	}
-	p := Problem{
-		Severity: Error, Kind: KindVolume, Since: q.since, Reason: location.Wait,
-		Title: c.some(q.count, "is waiting for its volume", "are waiting for their volumes"),
-	}
+	p := Problem{Code: problem.VolumeUnavailable, Since: q.since, Reason: location.Wait}
 	if location.Moving {
-		p.Severity = Notice
+		p.Code = problem.VolumeMoving
 	}
-	c.add("/pending", p)
+	c.add("/pending", p, c.some(q.count))
 	return true
 }

@@ -4,13 +4,12 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/control/orchestrate"
 )
 
@@ -106,11 +105,8 @@ func (c *serviceCheck) awaited() string {
 
 func (c *serviceCheck) noAddress(q queue) {
 	if q.count > 0 {
-		c.add("/address", Problem{
-			Severity: Error, Kind: KindWaiting, Since: q.since, Reason: q.first.Status.Err,
-			Title:  c.some(q.count, "cannot get an IP address", "cannot get an IP address"),
-			Advice: "Run fewer tasks on that network, or move the service to a network with a larger subnet.",
-		})
+		p := Problem{Code: problem.NetworkFull, Since: q.since, Reason: q.first.Status.Err}
+		c.add("/address", p, c.some(q.count))
 	}
 }
 
@@ -120,19 +116,16 @@ func (c *serviceCheck) dependent(q queue, why string) {
 	if q.count == 0 {
 		return
 	}
-	p := Problem{Severity: Notice, Kind: KindWaiting, Since: q.since, Reason: why,
-		Title:  c.name + " is waiting for another service",
-		Advice: "The service starts automatically when its dependencies are ready."}
+	p, args := Problem{Code: problem.DependencyStarting, Since: q.since, Reason: why}, problem.Args{}
 	for _, written := range orchestrate.Dependencies(c.s) {
 		switch other := orchestrate.Dependency(c.view, c.s, written); {
 		case other == nil:
-			p.Severity = Error
-			p.Advice = "Create the service " + written + ", or remove it from the label " + labels.DependsOn + "."
+			p.Code, args["dependency"] = problem.DependencyMissing, written
 		case other.Spec.Mode.Replicated != nil && other.Replicas() == 0 && !other.Asleep():
-			p.Severity, p.Advice = Error, written+" has 0 replicas. Scale it up."
+			p.Code, args["dependency"] = problem.DependencyStopped, written
 		}
 	}
-	c.add("/dependency", p)
+	c.add("/dependency", p, args)
 }
 
 func (c *serviceCheck) slowStart(q queue) {
@@ -140,26 +133,21 @@ func (c *serviceCheck) slowStart(q queue) {
 		return
 	}
 	t := q.first
-	p := Problem{Severity: Notice, Kind: KindWaiting, Since: q.since, NodeID: t.NodeID,
-		Title:  c.some(q.count, "is slow to start", "are slow to start"),
-		Reason: cmp.Or(t.Status.Err, "the task is still in the state "+string(t.Status.State)),
-		Advice: "The node may still be pulling the image or mounting a volume."}
+	p := Problem{Code: problem.StartSlow, Cause: problem.CausePreparing, Since: q.since, NodeID: t.NodeID,
+		Reason: cmp.Or(t.Status.Err, "the task is still in the state "+string(t.Status.State))}
 	if t.Status.State == swarm.TaskStateStarting {
-		p.TaskID, p.Advice = t.ID, "The container is running, but its health check has not passed yet."
-	}
-	if strings.Contains(t.Status.Err, "takes no requests yet") {
-		p.Advice = "Check that the application listens on that port, and not only on 127.0.0.1."
+		p.TaskID, p.Cause = t.ID, cmp.Or(causeOf(t), problem.CauseHealthPending)
 	}
 	limit := startLimit
 	if spec := t.Spec.ContainerSpec; spec != nil && spec.Healthcheck != nil {
 		limit += spec.Healthcheck.StartPeriod
 	}
+	drainCode := problem.DrainSlow
 	if c.passed(q.since.Add(limit)) {
-		p.Severity, p.Remedy = Error, c.undo(t)
+		p.Code, p.Remedy, drainCode = problem.StartStuck, c.undo(t), problem.DrainStuck
 	}
 	if from := c.view.Task(t.Move.Replaces); from != nil && orchestrate.Leaves(c.view, c.s, from) {
-		p.Kind, p.NodeID, p.Remedy = KindDrain, from.NodeID, DrainNow
-		p.Title = "The drain of " + c.view.Node(from.NodeID).Description.Hostname + " is blocked: " + p.Title
+		p.Code, p.NodeID, p.Remedy = drainCode, from.NodeID, DrainNow
 	}
-	c.add("/start", p)
+	c.add("/start", p, c.some(q.count))
 }

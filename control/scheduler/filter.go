@@ -10,6 +10,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/control/scheduler/constraint"
 )
 
@@ -73,6 +74,8 @@ func (s *Scheduler) newRequest(t *api.Task) request {
 // filter is one reason why a node may not take a task.
 type filter struct {
 	accepts func(*request, *node) bool
+	// cause selects the advice for the task. It is empty if the filter has no advice of its own.
+	cause api.ProblemCode
 	// one and many are the texts for one refused node and for %d.
 	one, many string
 	// why, if not nil, returns what is wrong with a refused node.
@@ -81,23 +84,25 @@ type filter struct {
 
 // filters are applied in this order. The first one that refuses a node is the reason that is reported.
 var filters = []filter{
-	{ready, "1 node not available for new tasks", "%d nodes not available for new tasks", nil},
-	{withVolumes, "1 node does not have the volumes", "%d nodes do not have the volumes", nil},
-	{resources, "insufficient resources on 1 node", "insufficient resources on %d nodes", nil},
-	{plugins, "missing plugin on 1 node", "missing plugin on %d nodes", missingPlugins},
-	{constraints, "scheduling constraints not satisfied on 1 node",
+	{ready, "", "1 node not available for new tasks", "%d nodes not available for new tasks", nil},
+	{withVolumes, "", "1 node does not have the volumes", "%d nodes do not have the volumes", nil},
+	{resources, problem.CauseResources, "insufficient resources on 1 node", "insufficient resources on %d nodes", nil},
+	{plugins, problem.CausePlugin, "missing plugin on 1 node", "missing plugin on %d nodes", missingPlugins},
+	{constraints, "", "scheduling constraints not satisfied on 1 node",
 		"scheduling constraints not satisfied on %d nodes", nil},
-	{platform, "unsupported platform on 1 node", "unsupported platform on %d nodes", nil},
-	{protocolVersion, "1 node runs a version of Shoal that is too old for the task",
+	{platform, problem.CausePlatform, "unsupported platform on 1 node", "unsupported platform on %d nodes", nil},
+	{protocolVersion, problem.CauseOldNodes, "1 node runs a version of Shoal that is too old for the task",
 		"%d nodes run a version of Shoal that is too old for the task", nil},
-	{devices, "missing devices on 1 node", "missing devices on %d nodes", missingDevices},
-	{encryption, "1 node does not support encrypted networks", "%d nodes do not support encrypted networks",
-		cannotEncrypt},
-	{ports, "host-mode port already in use on 1 node", "host-mode port already in use on %d nodes", keepsOwnPort},
-	{maxReplicas, "max replicas per node limit exceed", "max replicas per node limit exceed", nil},
-	{clusterVolumes, "cannot fulfill requested volumes on 1 node", "cannot fulfill requested volumes on %d nodes",
-		noClusterVolume},
-	{hasRoom, "1 node is busy", "%d nodes are busy", nil},
+	{devices, "", "missing devices on 1 node", "missing devices on %d nodes", missingDevices},
+	{encryption, "", "1 node does not support encrypted networks",
+		"%d nodes do not support encrypted networks", cannotEncrypt},
+	{ports, problem.CauseHostPort, "host-mode port already in use on 1 node",
+		"host-mode port already in use on %d nodes", keepsOwnPort},
+	{maxReplicas, problem.CauseMaxReplicas, "max replicas per node limit exceed",
+		"max replicas per node limit exceed", nil},
+	{clusterVolumes, problem.CauseClusterVolume, "cannot fulfill requested volumes on 1 node",
+		"cannot fulfill requested volumes on %d nodes", noClusterVolume},
+	{hasRoom, "", "1 node is busy", "%d nodes are busy", nil},
 }
 
 // busyFilter is the index of hasRoom in filters. It comes last, so it counts only nodes that fit otherwise.
@@ -225,6 +230,16 @@ func (r *request) admit(n *node, refused refusals) bool {
 		return false
 	}
 	return true
+}
+
+// cause returns the cause of the last filter that rejected a node, because that node was the closest to fitting.
+func (refused refusals) cause() api.ProblemCode {
+	for i, r := range slices.Backward(refused) {
+		if r.count > 0 && filters[i].cause != "" {
+			return filters[i].cause
+		}
+	}
+	return problem.CauseRequirements
 }
 
 // explain returns the refusals as text, the most frequent reason first. It resets the counts.

@@ -89,7 +89,8 @@ func (g *group) assignTasks(now time.Time, s *Scheduler, most int) []*api.Task {
 		}
 		if n == nil {
 			g.takesBusy = true
-			reason := g.location.explain(refused.explain())
+			cause := refused.cause() // before explain resets the counts
+			reason := unplaced{cause, g.location.explain(refused.explain())}
 			return append(changed, g.takeOverOrRefuse(now, s, g.tasks[i:], reason, most-len(changed))...)
 		}
 		c := s.assign(now, t, n)
@@ -114,7 +115,9 @@ func (g *group) tree(now time.Time, s *Scheduler, refused refusals) *branch {
 
 // takeOverOrRefuse gives each task for which no node has room the place of the task that it replaces, or else puts the
 // reason into its status.
-func (g *group) takeOverOrRefuse(now time.Time, s *Scheduler, tasks []*api.Task, reason string, most int) []*api.Task {
+func (g *group) takeOverOrRefuse(
+	now time.Time, s *Scheduler, tasks []*api.Task, reason unplaced, most int,
+) []*api.Task {
 	var changed []*api.Task
 	for _, t := range tasks {
 		if len(changed) >= most {

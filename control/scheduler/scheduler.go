@@ -197,19 +197,25 @@ func (s *Scheduler) assign(now time.Time, t *api.Task, n *node) *api.Task {
 	c.Status.State = swarm.TaskStateAssigned
 	c.Status.Timestamp = now
 	c.Status.Message = "scheduler assigned task to node"
-	c.Status.Err = ""
+	c.Status.Err, c.Cause = "", ""
 	return &c
 }
 
+// unplaced is the reason why no node accepts a task.
+type unplaced struct {
+	cause api.ProblemCode
+	text  string
+}
+
 // refuse returns the task with the reason in its status, nil if the status already has that reason.
-func refuse(now time.Time, t *api.Task, reason string) *api.Task {
-	if t.Status.Err == reason {
+func refuse(now time.Time, t *api.Task, reason unplaced) *api.Task {
+	if t.Status.Err == reason.text {
 		return nil
 	}
 	c := *t
 	c.Status.Timestamp = now
 	c.Status.Message = "pending task scheduling"
-	c.Status.Err = reason
+	c.Status.Err, c.Cause = reason.text, reason.cause
 	return &c
 }
 

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 )
 
 var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -262,6 +263,25 @@ func TestTaskTakesThePlaceOfTheOneItReplaces(t *testing.T) {
 	s.DropTask("next1")
 	if after := s.Dump(); !slices.Equal(before, after) {
 		t.Errorf("after the handover was given up: %v, before it: %v", after, before)
+	}
+}
+
+func TestCauseIsThatOfTheClosestNode(t *testing.T) {
+	paused := testNode("a", func(n *api.Node) { n.Spec.Availability = swarm.NodeAvailabilityPause })
+	small := testNode("b", func(n *api.Node) { n.Description.Resources.MemoryBytes = 1 })
+	s := newScheduler()
+	s.SetTask(testTask("t", "s", reserve(0, 1<<30), withVolume("shelf")))
+	for _, step := range []struct {
+		node *api.Node
+		want api.ProblemCode
+	}{
+		{paused, problem.CauseRequirements}, {small, problem.CauseResources}, {testNode("c"), problem.CausePlugin},
+		{testNode("d", withPlugin("shelf")), ""},
+	} {
+		s.SetNode(step.node)
+		if ops := s.Plan(noon); len(ops) != 1 || ops[0].Object.(*api.Task).Cause != step.want {
+			t.Errorf("with node %s: got %+v, want the cause %q", step.node.ID, ops, step.want)
+		}
 	}
 }
 

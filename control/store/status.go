@@ -37,7 +37,7 @@ func (t *txn) taskStatus(old, report *api.Task) *api.Task {
 		return nil
 	}
 	next := *old
-	next.Status, next.Observed = report.Status, old.Observed.With(report.Observed)
+	next.Status, next.Cause, next.Observed = report.Status, report.Cause, old.Observed.With(report.Observed)
 	if next.StartedAt.IsZero() {
 		next.StartedAt = report.StartedAt
 	}

@@ -127,7 +127,7 @@ func keepStatus(old, next *api.Task) {
 	older := !next.Status.Timestamp.IsZero() && next.Status.Timestamp.Before(old.Status.Timestamp)
 	rise := api.Rank(next.Status.State) - api.Rank(old.Status.State)
 	if rise < 0 || rise == 0 && older {
-		next.Status = old.Status
+		next.Status, next.Cause = old.Status, old.Cause
 	}
 	if next.StartedAt.IsZero() {
 		next.StartedAt = old.StartedAt

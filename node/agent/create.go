@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
@@ -28,7 +29,7 @@ func (a *Agent) ensureImage(ctx context.Context, t *api.Task, auth string) (runt
 		err = fmt.Errorf("%w: to use the image that has the tag now, run docker service update --force %s",
 			err, t.ServiceName)
 	}
-	return image, err
+	return image, problem.WithCause(problem.CauseImage, err)
 }
 
 // makeContainer mounts the container's volumes and creates it.
@@ -40,7 +41,7 @@ func (w *taskRunner) makeContainer(
 		return err
 	}
 	if spec.Mounts, err = w.mounts(ctx, t, image); err != nil {
-		return err
+		return problem.WithCause(problem.CauseMount, err)
 	}
 	done, err := w.acquireStart(ctx, t)
 	if err != nil {

@@ -542,6 +542,14 @@ func (n *node) untilState(id string, s swarm.TaskState) swarm.TaskStatus {
 	return st
 }
 
+// expectCause checks the cause in the report of the only task.
+func (n *node) expectCause(want api.ProblemCode) {
+	n.t.Helper()
+	if got := n.agent.AllReports(); len(got) != 1 || got[0].Cause != want {
+		n.t.Errorf("reports %+v, want the cause %q", got, want)
+	}
+}
+
 func (n *node) untilGone(id string) {
 	n.t.Helper()
 	n.until("task "+id+" is gone", func() bool { _, here := n.agent.Status(id); return !here })

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/overlay/endpoint"
 	"shoal/test/framework/stall"
 )
@@ -173,18 +174,21 @@ func TestEnds(t *testing.T) {
 		state swarm.TaskState
 		code  int
 		words string
+		cause api.ProblemCode
 	}{
-		{"done", swarm.TaskStateComplete, 0, ""},
-		{"broken", swarm.TaskStateFailed, 3, "task: non-zero exit (3)"},
-		{"odd", swarm.TaskStateFailed, 0, ""},
-		{"nowhere:1", swarm.TaskStateRejected, 0,
-			"No such image: nowhere:1: access denied, the repository does not exist or needs credentials"},
+		{"done", swarm.TaskStateComplete, 0, "", ""},
+		{"broken", swarm.TaskStateFailed, 3, "task: non-zero exit (3)", problem.CauseFailed},
+		{"odd", swarm.TaskStateFailed, 0, "", problem.CauseFailed},
+		{"shop/amount:1", swarm.TaskStateRejected, 0,
+			"No such image: shop/amount:1: access denied, the repository does not exist or needs credentials",
+			problem.CauseImage},
 	}
 	for _, tt := range tests {
 		t.Run(tt.image, func(t *testing.T) {
 			n := newNode(t)
 			n.assign(true, task("t1", tt.image, running))
 			st := n.untilState("t1", tt.state)
+			n.expectCause(tt.cause)
 			if tt.words != "" && st.Err != tt.words || tt.image == "odd" && st.Err == "" {
 				t.Errorf("says %q, want %q", st.Err, tt.words)
 			}

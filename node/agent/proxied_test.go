@@ -10,6 +10,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/overlay/endpoint"
 )
 
@@ -80,7 +81,7 @@ func TestCorrectedHTTPPortClearsTheMessage(t *testing.T) {
 	hasMessage := func(message string) func() bool {
 		return func() bool { s, _ := n.agent.Status("t1"); return s.State == running && s.Message == message }
 	}
-	n.until("the port is named", hasMessage(api.NotListeningMessage+"3000/tcp"))
+	n.until("the port is named", hasMessage(problem.NotListeningText+"3000/tcp"))
 	corrected, _ := webService("4000", "1s")
 	n.assignAll(false, corrected)
 	n.until("the message is removed", hasMessage("started"))
@@ -95,7 +96,7 @@ func TestWrongHTTPPortIsReportedAfterALabelChange(t *testing.T) {
 	wrong, _ := webService("4000", "1s")
 	n.assignAll(false, wrong)
 	n.until("the port is named",
-		func() bool { s, _ := n.agent.Status("t1"); return s.Message == api.NotListeningMessage+"4000/tcp" })
+		func() bool { s, _ := n.agent.Status("t1"); return s.Message == problem.NotListeningText+"4000/tcp" })
 }
 
 func TestCertificatesStayInMemory(t *testing.T) {

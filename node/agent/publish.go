@@ -101,7 +101,7 @@ func (w *taskRunner) publishReady(ctx context.Context, helpers *sync.WaitGroup, 
 func (w *taskRunner) recordRunning(t *api.Task) {
 	warning := w.socketWarning(t)
 	w.update(func(st *swarm.TaskStatus) {
-		st.State, st.Message, st.Err = swarm.TaskStateRunning, startedMessage, warning
+		st.State, st.Message, st.Err, w.local.Cause = swarm.TaskStateRunning, startedMessage, warning, ""
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/internal/wait"
 )
 
@@ -35,7 +36,7 @@ func (w *taskRunner) awaitAccept(ctx context.Context, t *api.Task) (timedOut boo
 		}
 		if !told && time.Since(began) >= acceptReasonDelay {
 			told = true
-			w.setPendingReason(notListeningReason(ports, all))
+			w.setPendingReason(problem.CauseNotListening, notListeningReason(ports, all))
 		}
 	}
 	return true
@@ -66,14 +67,14 @@ func (w *taskRunner) watchClosedPorts(ctx context.Context, t *api.Task) {
 		if w.unwanted() || ctx.Err() != nil {
 			return
 		}
-		message := startedMessage
+		message, cause := startedMessage, api.ProblemCode("")
 		if len(closed) > 0 {
-			message = api.NotListeningMessage + strings.Join(closed, ", ")
+			message, cause = problem.NotListeningText+strings.Join(closed, ", "), problem.CauseNotListening
 		}
 		if message != w.status().Message {
 			w.update(func(st *swarm.TaskStatus) {
 				if st.State == swarm.TaskStateRunning {
-					st.Message = message
+					st.Message, w.local.Cause = message, cause
 				}
 			})
 		}
@@ -104,10 +105,10 @@ func notListeningReason(ports []uint16, all bool) string {
 }
 
 // setPendingReason sets the reason why the task is not running yet, which the API shows as the task's error.
-func (w *taskRunner) setPendingReason(reason string) {
+func (w *taskRunner) setPendingReason(cause api.ProblemCode, reason string) {
 	w.update(func(st *swarm.TaskStatus) {
 		if api.Rank(st.State) < api.Rank(swarm.TaskStateRunning) {
-			st.Err = reason
+			st.Err, w.local.Cause = reason, cause
 		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/overlay/endpoint"
 )
 
@@ -53,6 +54,7 @@ func TestHealth(t *testing.T) {
 	}
 	n.ill.Store(true)
 	st := n.untilState("t1", "failed")
+	n.expectCause(problem.CauseUnhealthy)
 	if st.Err != "task: non-zero exit (143): unhealthy container: no database" || st.ContainerStatus.ExitCode != 143 ||
 		st.ContainerStatus.PID != 0 {
 		t.Errorf("unhealthy: %+v", st)
@@ -156,7 +158,8 @@ func TestRunningTaskNamesItsClosedPort(t *testing.T) {
 	says := func(message string) func() bool {
 		return func() bool { s, _ := n.agent.Status("t1"); return s.State == running && s.Message == message }
 	}
-	n.until("the port is named", says(api.NotListeningMessage+"80/tcp"))
+	n.until("the port is named", says(problem.NotListeningText+"80/tcp"))
+	n.expectCause(problem.CauseNotListening)
 	n.network.set(func(w *network) { w.deaf["t1"] = false })
 	n.until("the message is withdrawn", says("started"))
 }

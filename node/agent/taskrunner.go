@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/internal/durable"
 	"shoal/internal/wait"
 	"shoal/node/runtime"
@@ -78,6 +80,8 @@ type local struct {
 	// Exposed are the TCP ports that the image exposes.
 	Exposed  []uint16     `json:",omitempty"`
 	Observed api.Observed `json:"Observed,omitzero"`
+	// Cause classifies Status. It changes together with the texts of Status.
+	Cause api.ProblemCode `json:",omitempty"`
 	// Last is the status of a container that has ended, in files of earlier versions. restoreContainer hands it to the
 	// runtime.
 	Last *runtime.Status `json:",omitempty"`
@@ -132,7 +136,7 @@ func (w *taskRunner) status() swarm.TaskStatus {
 func (w *taskRunner) report() api.TaskReport {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return api.TaskReport{TaskID: w.id, Status: w.local.Status, Observed: w.local.Observed}
+	return api.TaskReport{TaskID: w.id, Status: w.local.Status, Cause: w.local.Cause, Observed: w.local.Observed}
 }
 
 func (w *taskRunner) dir() string { return filepath.Join(w.a.cfg.Dir, "tasks", w.id) }
@@ -286,14 +290,22 @@ func (w *taskRunner) holdRevision() {
 
 // advance sets and reports a new state.
 func (w *taskRunner) advance(s swarm.TaskState, message string) {
-	w.update(func(st *swarm.TaskStatus) { st.State, st.Message, st.Err = s, message, "" })
+	w.update(func(st *swarm.TaskStatus) { st.State, st.Message, st.Err, w.local.Cause = s, message, "", "" })
 }
 
 // fail ends the task with an error.
 func (w *taskRunner) fail(s swarm.TaskState, err error) {
-	w.update(func(st *swarm.TaskStatus) { st.State, st.Message, st.Err = s, string(s), err.Error() })
+	cause := problem.CauseFailed
+	if s == swarm.TaskStateRejected {
+		cause = problem.CauseRejected
+	}
+	w.update(func(st *swarm.TaskStatus) {
+		st.State, st.Message, st.Err = s, string(s), err.Error()
+		w.local.Cause = cmp.Or(problem.CauseOfError(err), cause)
+	})
 }
 
+// update changes, saves and reports the status. It holds w.mu while it calls change.
 func (w *taskRunner) update(change func(*swarm.TaskStatus)) {
 	w.mu.Lock()
 	st := w.local.Status

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/internal/wait"
 	"shoal/node/runtime"
 	"shoal/overlay/endpoint"
@@ -134,7 +134,7 @@ func (w *taskRunner) start(ctx context.Context, t *api.Task) {
 		return
 	}
 	w.update(func(st *swarm.TaskStatus) {
-		st.State, st.Message, st.Err = swarm.TaskStateStarting, "starting", ""
+		st.State, st.Message, st.Err, w.local.Cause = swarm.TaskStateStarting, "starting", "", ""
 		st.ContainerStatus = &swarm.ContainerStatus{ContainerID: w.containerIDLocked()}
 	})
 	w.emitNetworks(events.ActionConnect)
@@ -247,7 +247,8 @@ func (w *taskRunner) awaitReady(ctx context.Context, helpers *sync.WaitGroup,
 			}
 		})
 	}
-	if !running && check != nil || strings.HasPrefix(w.status().Message, api.NotListeningMessage) {
+	last := w.report()
+	if !running && check != nil || running && problem.CauseOf(last.Status, last.Cause) == problem.CauseNotListening {
 		helpers.Go(func() { w.watchClosedPorts(ctx, t) }) // a health check may probe another port
 	}
 	if labels.HasHTTPHost(t.ServiceLabels) {
@@ -295,7 +296,8 @@ func (w *taskRunner) endUnhealthy(ctx context.Context, t *api.Task) {
 	w.withdraw()
 	w.a.cfg.Network.SetLive(w.id, false)
 	w.recordEnd(st)
-	w.fail(swarm.TaskStateFailed, unhealthyError(st.ExitCode, w.failedCheck()))
+	w.fail(swarm.TaskStateFailed, problem.WithCause(problem.CauseUnhealthy,
+		unhealthyError(st.ExitCode, w.failedCheck())))
 }
 
 // unhealthyError returns Docker's error text, followed by the reason if there is one. It omits the exit code if that
@@ -341,7 +343,8 @@ func (w *taskRunner) recordExit(ctx context.Context, e exit) {
 
 func exitError(s runtime.Status) error {
 	if s.OOMKilled {
-		return fmt.Errorf("task: non-zero exit (%d): out of memory", s.ExitCode)
+		return problem.WithCause(problem.CauseOutOfMemory,
+			fmt.Errorf("task: non-zero exit (%d): out of memory", s.ExitCode))
 	}
 	return fmt.Errorf("task: non-zero exit (%d)", s.ExitCode)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/internal/durable"
 	"shoal/node/csi"
 )
@@ -65,6 +66,7 @@ func TestNothingToMount(t *testing.T) {
 	if st := n.untilState("t1", swarm.TaskStateRejected); st.Err != want {
 		t.Errorf("rejected with %q", st.Err)
 	}
+	n.expectCause(problem.CauseMount)
 }
 
 // disks are the cluster volumes of a node. It notes which task mounts which.

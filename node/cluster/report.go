@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/control/ca"
 )
 
@@ -25,6 +26,8 @@ func (s source) Node() api.NodeReport {
 	}
 	if mgr := s.m.manager(); mgr != nil {
 		if err := mgr.WriteError(); err != nil {
+			r.Capabilities.Conditions = append(r.Capabilities.Conditions,
+				api.Condition{Code: problem.RaftWriteFailed, Object: "log", Message: err.Error()})
 			r.Capabilities.Messages = append(r.Capabilities.Messages, err.Error())
 			r.Message = strings.TrimSuffix(err.Error()+"; "+r.Message, "; ")
 		}

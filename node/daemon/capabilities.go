@@ -9,8 +9,10 @@ import (
 	"sync"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/dataplane/lb"
 	"shoal/node/engineapi"
+	"shoal/overlay/selftest"
 )
 
 // capabilities collects what the node supports: what it detects at the start, and what self-tests find while it runs.
@@ -18,12 +20,12 @@ import (
 type capabilities struct {
 	mu       sync.Mutex
 	can      api.Capabilities
-	findings map[string][]string // messages by test
+	findings map[string][]api.Condition // by check
 }
 
 // newCapabilities detects what the kernel and the balancer support.
 func newCapabilities(balancer lb.Driver) *capabilities {
-	c := &capabilities{findings: map[string][]string{}}
+	c := &capabilities{findings: map[string][]api.Condition{}}
 	c.can.Kernel = kernelRelease()
 	c.can.Balancer = balancer.Name()
 	for _, a := range lb.Algorithms {
@@ -61,31 +63,35 @@ func (c *capabilities) set(change func(can *api.Capabilities)) {
 	change(&c.can)
 }
 
-// setMessages replaces the messages of the named self-test. No messages mean that it passed.
-func (c *capabilities) setMessages(test string, messages []string) {
+// setConditions replaces the conditions that the named check has found.
+func (c *capabilities) setConditions(check string, conditions []api.Condition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(messages) == 0 {
-		delete(c.findings, test)
-		return
-	}
-	c.findings[test] = slices.Clone(messages)
+	c.findings[check] = slices.Clone(conditions)
 }
 
-// networkSubject starts the subjects of the messages that a syncer and its self-test report.
-const networkSubject = "network: "
+// networkPrefix starts the names of the checks of a syncer and its self-test.
+const networkPrefix = "network: "
 
-// setNetworkMessages is setMessages for a syncer and its self-test.
-func (c *capabilities) setNetworkMessages(subject string, messages []string) {
-	c.setMessages(networkSubject+subject, messages)
+// setNetworkConditions is setConditions for a syncer and its self-test.
+func (c *capabilities) setNetworkConditions(check string, conditions []api.Condition) {
+	c.setConditions(networkPrefix+check, conditions)
 }
 
-// clearNetworkMessages removes the messages of the previous syncer. A new syncer reports only changes, so it would
+func (c *capabilities) setSelfTest(f selftest.Findings) {
+	c.setNetworkConditions("self-test", slices.Concat(problem.Conditions(problem.DataPathBroken, f.Paths...),
+		problem.Conditions(problem.NetworkSlow, f.Checksums...),
+		problem.Conditions(problem.DirectReturnFailed, f.DirectReturn...)))
+}
+
+// clearNetworkConditions removes the conditions of the previous syncer. A new syncer reports only changes, so it would
 // never withdraw them.
-func (c *capabilities) clearNetworkMessages() {
+func (c *capabilities) clearNetworkConditions() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.findings, func(key string, _ []string) bool { return strings.HasPrefix(key, networkSubject) })
+	maps.DeleteFunc(c.findings, func(check string, _ []api.Condition) bool {
+		return strings.HasPrefix(check, networkPrefix)
+	})
 }
 
 // note records the features that the kernel lacks.
@@ -95,14 +101,8 @@ func (c *capabilities) note(m Unsupported) {
 	}
 	if m.FrameFilter != nil {
 		c.setMissing(api.MissingBridgeFilter, m.FrameFilter)
-		c.setMessages(
-			"frames",
-			[]string{
-				fmt.Sprintf(
-					"tasks can spoof each other's addresses: %v; use a kernel with CONFIG_NF_TABLES_BRIDGE",
-					m.FrameFilter),
-			},
-		)
+		c.setConditions("frames", problem.Conditions(problem.SpoofingPossible, fmt.Sprintf(
+			"tasks can spoof each other's addresses: %v; use a kernel with CONFIG_NF_TABLES_BRIDGE", m.FrameFilter)))
 	}
 	if m.Encryption != nil {
 		c.setMissing(api.MissingEncryption, m.Encryption)
@@ -111,16 +111,16 @@ func (c *capabilities) note(m Unsupported) {
 	c.set(func(can *api.Capabilities) { can.Encryption = []string{api.WireGuard} })
 }
 
-// report returns a copy for the managers, with all messages.
+// report returns a copy for the managers, with all conditions.
 func (c *capabilities) report() api.Capabilities {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	out := c.can
-	out.Messages = nil
-	for _, messages := range c.findings {
-		out.Messages = append(out.Messages, messages...)
+	out.Conditions = slices.Concat(slices.Collect(maps.Values(c.findings))...)
+	slices.SortFunc(out.Conditions, problem.Compare)
+	for _, condition := range out.Conditions {
+		out.Messages = append(out.Messages, condition.Message)
 	}
-	slices.Sort(out.Messages)
 	return out
 }
 
@@ -149,12 +149,12 @@ func (d *Daemon) noIPv6() (none, outside string) {
 	none, outside = ipv6Of(ipv6Settings)
 	switch {
 	case none != "":
-		d.capabilities.setMessages("ipv6", []string{"tasks have no IPv6 here: " + none})
+		d.capabilities.setConditions("ipv6", problem.Conditions(problem.NoIPv6, "tasks have no IPv6 here: "+none))
 	case outside != "":
-		d.capabilities.setMessages(
-			"ipv6", []string{"tasks have no IPv6 to or from external networks: " + outside})
+		d.capabilities.setConditions("ipv6",
+			problem.Conditions(problem.NoExternalIPv6, "tasks have no IPv6 to or from external networks: "+outside))
 	default:
-		d.capabilities.setMessages("ipv6", nil)
+		d.capabilities.setConditions("ipv6", nil)
 		return "", ""
 	}
 	d.cfg.Logger.Warn("IPv6 is limited on this node", "inside", none, "outside", outside)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/lb/lbfake"
 )
@@ -40,8 +41,8 @@ func TestCapabilities(t *testing.T) {
 	if can, _ := (api.Capabilities{}).SupportsAlgorithm("lc"); !can {
 		t.Error("a node that has not told is refused")
 	}
-	c.setMessages("b", []string{"two"})
-	c.setMessages("a", []string{"one", "three"})
+	c.setConditions("b", problem.Conditions(problem.NodeBusy, "two"))
+	c.setConditions("a", problem.Conditions(problem.NodeBusy, "one", "three"))
 	c.setMissing("encryption", errors.New("no WireGuard"))
 	if got := c.report(); !slices.Equal(got.Messages, []string{"one", "three", "two"}) ||
 		got.Missing["encryption"] == "" {
@@ -50,8 +51,8 @@ func TestCapabilities(t *testing.T) {
 	if before.Missing["encryption"] != "" {
 		t.Error("an earlier report changed")
 	}
-	c.setMessages("a", nil)
-	c.setMessages("b", nil)
+	c.setConditions("a", nil)
+	c.setConditions("b", nil)
 	if got := c.report(); !reflect.DeepEqual(got.Messages, before.Messages) {
 		t.Errorf("messages that are no more: %q", got.Messages)
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"shoal/control/alloc"
+	"shoal/control/api/problem"
 	"shoal/internal/durable"
 	"shoal/node/plan"
 	"shoal/overlay/vxlan"
@@ -113,7 +114,7 @@ func (d *Daemon) selectGateway() (netip.Prefix, error) {
 	for _, warning := range warnings {
 		d.cfg.Logger.Warn("failed to select a suitable gateway subnet", "reason", warning, "subnet", subnet)
 	}
-	d.capabilities.setMessages("gateway", warnings)
+	d.capabilities.setConditions("gateway", problem.Conditions(problem.HostSubnetConflict, warnings...))
 	d.gatewaySubnet.Store(&subnet)
 	if subnet == choice.remembered || subnet == choice.configured { // removing the flag must undo it
 		return subnet, nil

@@ -202,7 +202,7 @@ func (n *member) startNetwork() error {
 	n.prober = selftest.New(selftest.Config{
 		Targets: n.targets, UseSoftwareChecksums: n.Syncer().FillChecksums, Logger: n.d.cfg.Logger,
 		UseDirect: n.Syncer().SetDirectNodes,
-		Report:    func(messages []string) { n.d.capabilities.setNetworkMessages("data path", messages) },
+		Report:    n.d.capabilities.setSelfTest,
 	})
 	n.peerServer = peer.NewServer(n.d.peerRouter(n.mover), n.Admit, n.d.cfg.Logger)
 	if err := n.startGossip(); err != nil {

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"slices"
 	"strings"
 	"time"
 
@@ -9,15 +8,22 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/logopts"
+	"shoal/control/api/problem"
 	"shoal/node/agent"
 	"shoal/node/engineapi"
+	"shoal/node/netview"
 )
 
 // Describe implements cluster.Daemon.
 func (d *Daemon) Describe() api.NodeReport {
 	nanoCPUs, memory := engineapi.Resources()
-	can, own := d.capabilities.report(), d.cfg.Settings()
-	shown := slices.DeleteFunc(slices.Clone(can.Messages), api.IsNoAddressMessage)
+	can, own := d.currentCapabilities(), d.cfg.Settings()
+	var shown []string
+	for _, c := range can.Conditions {
+		if c.Code != problem.PortWithoutAddress && c.Code != problem.NetworkRepaired { // nothing is wrong with the node
+			shown = append(shown, c.Message)
+		}
+	}
 	r := api.NodeReport{
 		Message:       strings.Join(shown, "; "),
 		ReportedState: api.ReportedState{Capabilities: can},
@@ -45,6 +51,21 @@ func (d *Daemon) Describe() api.NodeReport {
 	return r
 }
 
+// currentCapabilities adds the condition that ends by itself, and that older managers would show as an error.
+func (d *Daemon) currentCapabilities() api.Capabilities {
+	can := d.capabilities.report()
+	r := d.running.Load()
+	if r == nil {
+		return can
+	}
+	repairs, _ := r.syncer.Repairs()
+	if count, _ := netview.RecentRepairs(repairs, time.Now()); count > 0 {
+		can.Conditions = append(can.Conditions, api.Condition{Code: problem.NetworkRepaired,
+			Message: "the node reverted changes that another process made in the last ten minutes"})
+	}
+	return can
+}
+
 func (d *Daemon) containerFailures() api.ContainerFailures {
 	if d.standalone == nil {
 		return api.ContainerFailures{}
@@ -56,7 +77,7 @@ func (d *Daemon) containerFailures() api.ContainerFailures {
 func (d *Daemon) selfAsNode() *api.Node {
 	n := &api.Node{}
 	n.Description.Hostname = d.cfg.Hostname
-	n.Capabilities, n.ContainerFailures = d.capabilities.report(), d.containerFailures()
+	n.Capabilities, n.ContainerFailures = d.currentCapabilities(), d.containerFailures()
 	return n
 }
 

@@ -37,7 +37,10 @@ func (d *Daemon) newSampler(
 			s := a.Assigned().Services[serviceID]
 			return s != nil && s.Spec.Labels[labels.ScaleRequests] != ""
 		},
-		Changed: func(messages []string) { d.capabilities.setMessages("usage", messages); a.RequestReport() },
+		Changed: func(conditions []api.Condition) {
+			d.capabilities.setConditions("usage", conditions)
+			a.RequestReport()
+		},
 	})
 }
 

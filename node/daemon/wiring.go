@@ -135,8 +135,8 @@ func (d *Daemon) openKernel(self *plan.Self) (Kernel, error) {
 func (d *Daemon) syncerConfig(kernel Kernel, self plan.Self, names Names) netsync.Config {
 	cfg := d.host.syncerDrivers(kernel, self)
 	cfg.Names, cfg.DNSSettings, cfg.Bridges = names, d.files.dnsSettings, d.bridges.List
-	d.capabilities.clearNetworkMessages()
-	cfg.Report, cfg.Programmed = d.capabilities.setNetworkMessages, d.metrics.Programmed
+	d.capabilities.clearNetworkConditions()
+	cfg.Report, cfg.Programmed = d.capabilities.setNetworkConditions, d.metrics.Programmed
 	cfg.SelectGateway = d.selectGateway
 	return cfg
 }

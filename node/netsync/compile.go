@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/dataplane/lb"
 	"shoal/node/plan"
 	"shoal/overlay/endpoint"
@@ -17,7 +18,7 @@ type planned struct {
 	view     *endpoint.View // nil before the first
 	locals   []plan.Local
 	services []*api.Service
-	findings []string // of substitute
+	findings []api.Condition // of substitute
 	// substitutes are the services that substitute made last. It uses them again, so that they are the same pointers.
 	substitutes map[substituted]*lb.Service
 }
@@ -129,11 +130,11 @@ func (s *Syncer) substitute(out *plan.Output) {
 				other = supported(driver, service)
 			}
 			out.Balancers[i].Services[j], p.substitutes[key] = other, other
-			p.findings = append(p.findings,
-				fmt.Sprintf("service %s is balanced by %s: %v", service.Name, other.Algorithm, why))
+			p.findings = append(p.findings, api.Condition{Code: problem.BalancerFallback,
+				Message: fmt.Sprintf("service %s is balanced by %s: %v", service.Name, other.Algorithm, why)})
 		}
 	}
-	slices.Sort(p.findings)
+	slices.SortFunc(p.findings, problem.Compare)
 	p.findings = slices.Compact(p.findings)
 	s.cfg.Report("balancer", p.findings)
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/overlay/vxlan"
 )
 
@@ -182,11 +184,12 @@ func (s *Syncer) reportConditions(err error) {
 	if !changed {
 		return
 	}
-	var messages []string
+	var found []api.Condition
 	for _, where := range slices.Sorted(maps.Keys(now)) {
 		if s.failing[where] >= reportAfter {
-			messages = append(messages, fmt.Sprintf("failed to configure %s: %s", where, now[where]))
+			found = append(found, api.Condition{Code: problem.NetworkSetupFailed, Object: where,
+				Message: fmt.Sprintf("failed to configure %s: %s", where, now[where])})
 		}
 	}
-	s.cfg.Report("network", messages)
+	s.cfg.Report("network", found)
 }

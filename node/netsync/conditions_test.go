@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/dataplane/hostfirewall"
 	"shoal/overlay/vxlan"
 	"shoal/test/framework/stall"
@@ -153,9 +154,9 @@ func TestANamespaceThatStaysBroken(t *testing.T) {
 	var log strings.Builder
 	var told [][]string
 	b.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	b.cfg.Report = func(subject string, messages []string) {
+	b.cfg.Report = func(subject string, found []api.Condition) {
 		if subject == "network" {
-			told = append(told, messages)
+			told = append(told, messagesOf(t, problem.NetworkSetupFailed, found))
 		}
 	}
 	b.record("t1", "10.0.1.3")
@@ -278,4 +279,15 @@ func TestANewNamespaceIsFilled(t *testing.T) {
 	if drift, err := b.Drift(t.Context()); err != nil || len(drift) > 0 {
 		t.Errorf("drift is %q, %v", drift, err)
 	}
+}
+
+// messagesOf returns the messages of conditions, which must all have the code.
+func messagesOf(t *testing.T, code api.ProblemCode, conditions []api.Condition) (messages []string) {
+	for _, c := range conditions {
+		if c.Code != code {
+			t.Errorf("%q has the code %q, want %q", c.Message, c.Code, code)
+		}
+		messages = append(messages, c.Message)
+	}
+	return messages
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/internal/wait"
 	"shoal/node/plan"
 	"shoal/overlay/fastpath"
@@ -93,7 +95,8 @@ func (s *Syncer) applyFastPath(ctx context.Context, out plan.Output) error {
 	s.current.fastPathErr = err
 	s.current.Unlock()
 	if err != nil {
-		s.cfg.Report("fast path", []string{"networks are slower than they could be: " + err.Error()})
+		s.cfg.Report("fast path", []api.Condition{{Code: problem.NetworkSlow, Object: "fast path",
+			Message: "networks are slower than they could be: " + err.Error()}})
 		if !errors.Is(err, fastpath.ErrStuck) {
 			return nil
 		}

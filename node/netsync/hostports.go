@@ -12,6 +12,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/node/plan"
@@ -116,16 +117,16 @@ func (s *Syncer) yieldPorts(host *hostfirewall.Firewall) {
 	if slices.Equal(before, s.ports.yielded) {
 		return
 	}
-	var messages []string
+	var conditions []api.Condition
 	for _, y := range s.ports.yielded {
-		text := api.UnpublishedPrefix(uint32(y.Port), string(y.Protocol), y.Name) +
-			s.cfg.Namespaces.Program(y.By.Inode) + " is using it"
-		if !slices.Contains(messages, text) { // one for both address families
-			messages = append(messages, text)
-			s.cfg.Logger.Warn("failed to publish a port on this node", "reason", text)
+		c := problem.Unpublished(problem.PortInUse, problem.PortObject(uint32(y.Port), string(y.Protocol), y.Name),
+			s.cfg.Namespaces.Program(y.By.Inode)+" is using it")
+		if !slices.Contains(conditions, c) { // one for both address families
+			conditions = append(conditions, c)
+			s.cfg.Logger.Warn("failed to publish a port on this node", "reason", c.Message)
 		}
 	}
-	s.cfg.Report("ports", messages)
+	s.cfg.Report("ports", conditions)
 }
 
 // CheckHostPorts returns an error if a program has a port that the task publishes on this host only. Call it before the

@@ -12,6 +12,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/dataplane/lb"
 	"shoal/node/plan"
 )
@@ -21,9 +22,9 @@ import (
 func TestPortInUse(t *testing.T) {
 	b := newBed(t)
 	var told []string
-	b.cfg.Report = func(subject string, messages []string) {
+	b.cfg.Report = func(subject string, found []api.Condition) {
 		if subject == "ports" {
-			told = messages
+			told = messagesOf(t, problem.PortInUse, found)
 		}
 	}
 	nginx := []plan.Listener{{Protocol: lb.TCP, At: netip.MustParseAddrPort("0.0.0.0:8080"), Inode: 12}}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shoal/control/api/problem"
 	"shoal/dataplane/ruleset"
 	"shoal/internal/wait"
 	"shoal/node/plan"
@@ -96,7 +97,7 @@ func (s *Syncer) reportHostRules(out plan.Output, rules plan.HostRules) {
 	for _, text := range messages {
 		s.cfg.Logger.Warn("the host's firewall blocks a port between nodes", "reason", text)
 	}
-	s.cfg.Report("firewall", messages)
+	s.cfg.Report("firewall", problem.Conditions(problem.FirewallBlocks, messages...))
 }
 
 // Denied describes what rules of the host drop of the packets that Shoal forwards, as the last step found it.

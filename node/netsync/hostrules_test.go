@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/ruleset"
@@ -56,9 +57,9 @@ func TestHostRules(t *testing.T) {
 			{Field: ruleset.InLink, In: []ruleset.Range{ruleset.Is(ruleset.Link(plan.GatewayBridge))}}}}}}}}
 	b.cfg.HostRules = other
 	var messages []string
-	b.cfg.Report = func(subject string, now []string) {
+	b.cfg.Report = func(subject string, found []api.Condition) {
 		if subject == "firewall" {
-			messages = now
+			messages = messagesOf(t, problem.FirewallBlocks, found)
 		}
 	}
 	two := &api.Node{DataPathAddr: b.cfg.Self.VTEP.Next()}

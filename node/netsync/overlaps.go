@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/node/plan"
 )
 
@@ -31,5 +32,6 @@ func (s *Syncer) reportOverlaps(out plan.Output) {
 		}
 	}
 	s.overlaps = messages
-	s.cfg.Report("subnets", messages)
+	s.cfg.Report("subnets", slices.Concat(problem.Conditions(problem.HostSubnetConflict, found.Host...),
+		problem.Conditions(problem.OverlaySubnetConflict, found.Networks...)))
 }

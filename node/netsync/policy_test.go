@@ -10,7 +10,9 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/dataplane/lb"
 )
 
@@ -22,7 +24,9 @@ func TestSubstitutes(t *testing.T) {
 			b := newBed(t)
 			b.kernel.balancer.Unsupported = []lb.Algorithm{lb.LeastConn, lb.WeightedLeastConn}
 			var told []string
-			b.cfg.Report = func(_ string, messages []string) { told = messages }
+			b.cfg.Report = func(_ string, found []api.Condition) {
+				told = messagesOf(t, problem.BalancerFallback, found)
+			}
 			b.services[0].Spec.Labels = map[string]string{labels.Algorithm: desired}
 			b.record("t1", "10.0.1.3")
 			b.record("t2", "10.0.1.4")

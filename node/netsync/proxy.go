@@ -31,10 +31,20 @@ func (s *Syncer) applyProxy(out plan.Output) error {
 		certificates = s.cfg.HTTP.Certificates()
 	}
 	err := s.cfg.Proxy.Apply(out.Proxy, certificates)
+	s.current.Lock()
+	s.current.proxyErr = err
+	s.current.Unlock()
 	if err == nil {
 		return nil
 	}
 	// The error names no real namespace, because tasks can start without the proxy.
 	return newLaggingError(fmt.Errorf("update the HTTP proxy: %w", err), plan.ProxyName,
 		sendsTo(out.Overlay, meshBalancer(out).Namespace)...)
+}
+
+// ProxyError returns the error of the last update of the proxy.
+func (s *Syncer) ProxyError() error {
+	s.current.Lock()
+	defer s.current.Unlock()
+	return s.current.proxyErr
 }

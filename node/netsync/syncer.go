@@ -121,10 +121,8 @@ type Config struct {
 	// DNSSettings returns how the name server answers a task, apart from the task's networks. If nil, no task has DNS
 	// settings.
 	DNSSettings func(t *api.Task) server.Task
-	// Report replaces the messages about a subject. Those about "balancer" name the service settings that this node's
-	// balancer cannot apply. Those about "network" name the namespaces whose changes the kernel keeps refusing. Those
-	// about "firewall" name the ports between nodes that the host's firewall closes.
-	Report func(subject string, messages []string)
+	// Report replaces the conditions that one check has found.
+	Report func(check string, conditions []api.Condition)
 	// Programmed is called with the time from the arrival of a change on this node until its kernel had it.
 	Programmed func(took time.Duration)
 	Logger     *slog.Logger
@@ -189,6 +187,7 @@ type compiled struct {
 	sync.Mutex
 	out           plan.Output
 	encryptionErr error // of the last change to the WireGuard namespace
+	proxyErr      error // of the last update of the HTTP proxy
 	fastPathErr   error // of the last change to the fast path
 }
 
@@ -207,7 +206,7 @@ func New(cfg Config) (*Syncer, error) {
 		cfg.Bridges = func() []*api.Network { return nil }
 	}
 	if cfg.Report == nil {
-		cfg.Report = func(string, []string) {}
+		cfg.Report = func(string, []api.Condition) {}
 	}
 	a, err := loadAddresses(filepath.Join(cfg.Dir, "gateway.json"), cfg.Self.Gateway())
 	if err != nil {

@@ -215,13 +215,13 @@ func (t *urlTrace) checkProxy(ctx context.Context, target *url.URL) {
 		to: []netip.AddrPort{at}, parts: map[string]nodeState{}, failed: map[string]error{}}
 	w.walkIn(ctx, t.kernel)
 	reaches := func(p trace.Path) bool { return p.Verdict == trace.Delivered && slices.Contains(t.proxy.Listen, p.Dst) }
-	status := t.Syncer.Status()
+	proxyErr := t.Syncer.ProxyError()
 	switch {
 	case !slices.ContainsFunc(w.paths, reaches):
 		t.fail("proxy", "connections to %s do not reach the proxy: see the first path, and `netctl status`", at)
 		t.out.Paths = w.paths
-	case strings.Contains(status.Err, "HTTP proxy"):
-		t.fail("proxy", "%s", status.Err)
+	case proxyErr != nil:
+		t.fail("proxy", "update the HTTP proxy: %v", proxyErr)
 	default:
 		t.pass("proxy", "node %s forwards %s to its proxy", t.out.Node, at)
 	}

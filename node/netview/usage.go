@@ -35,7 +35,7 @@ func (s *Sources) samples(ctx context.Context, q url.Values) (Samples, error) {
 	node, tasks := s.Sampler.Last()
 	own := NodeSample{NodeID: s.NodeID, Hostname: s.node(s.NodeID), NodeSample: node}
 	repairs, _ := s.Syncer.Repairs()
-	own.Repairs, own.LastRepair = recentRepairs(repairs, time.Now())
+	own.Repairs, own.LastRepair = RecentRepairs(repairs, time.Now())
 	out := Samples{Nodes: []NodeSample{own}, Tasks: []TaskSample{}}
 	for _, t := range tasks {
 		name := t.ServiceID
@@ -54,8 +54,8 @@ func (s *Sources) samples(ctx context.Context, q url.Values) (Samples, error) {
 	return out, nil
 }
 
-// recentRepairs counts the repairs of the last repairsFor, and returns the time of the last one.
-func recentRepairs(repairs []netsync.Repair, now time.Time) (count int, last time.Time) {
+// RecentRepairs counts the repairs of the last repairsFor, and returns the time of the last one.
+func RecentRepairs(repairs []netsync.Repair, now time.Time) (count int, last time.Time) {
 	for _, r := range repairs {
 		if now.Sub(r.At) < repairsFor {
 			count, last = count+1, latest(last, r.At)

@@ -62,7 +62,7 @@ func TestHistoryOfAMixedCluster(t *testing.T) {
 
 func TestOnlyRecentRepairsCount(t *testing.T) {
 	now := time.Unix(9000, 0)
-	count, last := recentRepairs([]netsync.Repair{
+	count, last := RecentRepairs([]netsync.Repair{
 		{At: now.Add(-time.Second)}, {At: now.Add(-time.Minute)}, {At: now.Add(-repairsFor)}}, now)
 	if count != 2 || !last.Equal(now.Add(-time.Second)) {
 		t.Errorf("%d repairs, the last at %s", count, last)

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
 	"shoal/dns/zone"
@@ -170,9 +171,9 @@ func (c *compiler) containerPorts() (out []hostfirewall.PortMapping) {
 }
 
 // addContainerPorts puts the ports of containers in place of those of services that have the same number: a node
-// refuses to start a container whose port a service has, so the container was there first. It returns a message for
+// refuses to start a container whose port a service has, so the container was there first. It returns a condition for
 // each port that a service does not get.
-func (c *compiler) addContainerPorts(t *hostfirewall.Firewall) (messages []string) {
+func (c *compiler) addContainerPorts(t *hostfirewall.Firewall) (conditions []api.Condition) {
 	own := c.containerPorts()
 	if len(own) == 0 {
 		return nil
@@ -192,12 +193,12 @@ func (c *compiler) addContainerPorts(t *hostfirewall.Firewall) (messages []strin
 		}
 		name, taken := holders[port{m.Protocol, m.Port}]
 		if taken {
-			messages = append(messages,
-				api.UnpublishedPrefix(uint32(m.Port), string(m.Protocol), m.Name)+"container "+name+" is using it")
+			conditions = append(conditions, problem.Unpublished(problem.PortInUse,
+				problem.PortObject(uint32(m.Port), string(m.Protocol), m.Name), "container "+name+" is using it"))
 		}
 		return taken
 	}), own...)
-	return slices.Compact(messages)
+	return slices.Compact(conditions)
 }
 
 // bridgeNames returns the names of containers on the node's own networks. As in Docker, they have none on the

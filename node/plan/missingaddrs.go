@@ -7,14 +7,15 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 )
 
-// unaddressedMax bounds the messages that unaddressed returns. They are part of the node's report to the managers.
+// unaddressedMax bounds the conditions that unaddressed returns. They are part of the node's report to the managers.
 const unaddressedMax = 32
 
-// unaddressed returns a message for the first port of each service that is published only at addresses which this node
-// lacks. The managers report a service if every node says that.
-func (c *compiler) unaddressed() (messages []string) {
+// unaddressed returns a condition for the first port of each service that is published only at addresses which this
+// node lacks. The managers report a service if every node says that.
+func (c *compiler) unaddressed() (conditions []api.Condition) {
 	if len(c.in.Self.Addrs) == 0 {
 		return nil // the host's links are not read yet
 	}
@@ -22,7 +23,8 @@ func (c *compiler) unaddressed() (messages []string) {
 	check := func(service string, settings labels.Settings, p swarm.PortConfig) {
 		if addrs, everywhere := c.publishedAt(settings, p); !everywhere && len(addrs) == 0 && !seen[service] {
 			seen[service] = true
-			messages = append(messages, api.NoAddressMessage(p.PublishedPort, string(p.Protocol), service))
+			conditions = append(conditions, problem.Unpublished(problem.PortWithoutAddress,
+				problem.PortObject(p.PublishedPort, string(p.Protocol), service), problem.NoAddressText))
 		}
 	}
 	for _, p := range c.meshPorts {
@@ -34,5 +36,5 @@ func (c *compiler) unaddressed() (messages []string) {
 			check(l.Task.ServiceName, settings, l.Task.Ports[i])
 		}
 	}
-	return messages[:min(len(messages), unaddressedMax)]
+	return conditions[:min(len(conditions), unaddressedMax)]
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 
-	"shoal/control/api"
 	"shoal/overlay/vxlan"
 )
 
@@ -41,8 +40,9 @@ func FindOverlaps(self Self, networks []vxlan.Network, links vxlan.HostLinks, na
 			if other == "" || subnet.Addr().IsLinkLocalUnicast() { // the self-test's network has no tasks
 				continue
 			}
-			out.Networks = append(out.Networks, fmt.Sprintf("subnet %s of network %s overlaps %s, so its tasks %s: "+
-				"re-create the network with another --subnet", subnet, name(n.ID), other, api.OverlapWords))
+			out.Networks = append(out.Networks, fmt.Sprintf("subnet %s of network %s overlaps %s, so its tasks "+
+				"cannot connect to hosts in that subnet: re-create the network with another --subnet",
+				subnet, name(n.ID), other))
 		}
 	}
 	return out

@@ -139,7 +139,7 @@ type Output struct {
 	Blocked map[string]string
 	// Displaced describes the ports of services that are not published here, because containers have them or because
 	// the node lacks their addresses.
-	Displaced []string
+	Displaced []api.Condition
 }
 
 // Compile computes the desired state from the input. The order of the input's lists does not matter.

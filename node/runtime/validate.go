@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/control/api/validate"
 )
 
@@ -46,7 +47,7 @@ func Validate(c Container) error {
 	}
 	for _, m := range c.Mounts {
 		if err := m.validate(); err != nil {
-			return err
+			return problem.WithCause(problem.CauseMount, err)
 		}
 	}
 	for _, f := range c.Files {

@@ -5,6 +5,9 @@ import (
 	"math"
 	"strconv"
 	"strings"
+
+	"shoal/control/api"
+	"shoal/control/api/problem"
 )
 
 // Limits are the percentages of its processors and of its memory from which a node is busy, and that of a disk from
@@ -119,18 +122,21 @@ func reaches(used float64, percent int, reached bool, leave float64) bool {
 	return percent > 0 && used >= limit
 }
 
-// messages returns a sentence for each limit that the machine has reached.
-func (l *load) messages(limits Limits) (messages []string) {
-	const text = "busy: the node has reached %d%% %s usage, so new tasks prefer other nodes"
+// conditions returns a condition for each limit that the machine has reached.
+func (l *load) conditions(limits Limits) (conditions []api.Condition) {
+	add := func(code api.ProblemCode, format string, args ...any) {
+		conditions = append(conditions, api.Condition{Code: code, Message: fmt.Sprintf(format, args...)})
+	}
+	const busy = "busy: the node has reached %d%% %s usage, so new tasks prefer other nodes"
 	if l.cpuFull {
-		messages = append(messages, fmt.Sprintf(text, limits.CPU, "CPU"))
+		add(problem.NodeBusy, busy, limits.CPU, "CPU")
 	}
 	if l.memoryFull {
-		messages = append(messages, fmt.Sprintf(text, limits.Memory, "memory"))
+		add(problem.NodeBusy, busy, limits.Memory, "memory")
 	}
 	if l.diskFull {
-		messages = append(messages, fmt.Sprintf("disk nearly full: the file system that stores the node's state or "+
-			"images has reached %d%%; run docker system df on the node to see what uses the space", limits.Disk))
+		add(problem.DiskNearlyFull, "disk nearly full: the file system that stores the node's state or images has "+
+			"reached %d%%; run docker system df on the node to see what uses the space", limits.Disk)
 	}
-	return messages
+	return conditions
 }

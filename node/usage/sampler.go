@@ -64,8 +64,8 @@ type Config struct {
 	// the managers need.
 	Requests         func() (httpproxy.Stats, error)
 	ScalesByRequests func(serviceID string) bool
-	// Changed is called with the sentences for users when the node has reached a limit, or has left it.
-	Changed func(messages []string)
+	// Changed is called with the conditions when the node has reached a limit, or has left it.
+	Changed func([]api.Condition)
 	Logger  *slog.Logger
 }
 
@@ -167,7 +167,7 @@ func (s *Sampler) sampleNode(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, diskTimeout)
 	defer cancel()
-	before := s.load.messages(s.cfg.Limits)
+	before := s.load.conditions(s.cfg.Limits)
 	s.load.add(totals, s.cfg.Limits)
 	if used, err := s.cfg.Disk(ctx); err != nil {
 		s.cfg.Logger.Debug("failed to measure disk usage", "error", err) // mostly containerd is away
@@ -177,8 +177,8 @@ func (s *Sampler) sampleNode(ctx context.Context) {
 	s.mu.Lock()
 	s.node, s.busy = s.load.sample(), s.load.cpuFull || s.load.memoryFull
 	s.mu.Unlock()
-	if messages := s.load.messages(s.cfg.Limits); !slices.Equal(before, messages) {
-		s.cfg.Changed(messages)
+	if now := s.load.conditions(s.cfg.Limits); !slices.Equal(before, now) {
+		s.cfg.Changed(now)
 	}
 }
 

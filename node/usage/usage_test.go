@@ -22,7 +22,7 @@ type machine struct {
 	attempted bool
 	listeners int
 	readings  int
-	messages  [][]string
+	messages  [][]api.Condition
 }
 
 func (m *machine) Totals() (Totals, error)         { return m.totals, nil }
@@ -53,7 +53,7 @@ func newSampler(t *testing.T, tasks ...Task) (*machine, func() []api.Usage, *Sam
 	s := New(Config{
 		Machine: m, Tasks: func(context.Context) []Task { return m.tasks }, Limits: DefaultLimits,
 		Disk:    func(context.Context) (float64, error) { return m.disk, nil },
-		Changed: func(messages []string) { m.messages = append(m.messages, messages) },
+		Changed: func(messages []api.Condition) { m.messages = append(m.messages, messages) },
 		Logger:  slog.New(slog.DiscardHandler),
 	})
 	return m, func() []api.Usage {

@@ -5,25 +5,27 @@ import "fmt"
 // messagesMax bounds the number of peers in the messages.
 const messagesMax = 16
 
-// messages describes the problem of each path and how to fix it.
-func (t Targets) messages(ways []PathStatus) (out []string) {
+// Findings contains the self-test's messages for users, by subject.
+type Findings struct {
+	Paths, Checksums, DirectReturn []string
+}
+
+func (t Targets) findings(ways []PathStatus) (f Findings) {
 	for _, w := range ways {
 		if w.Problem != "" {
-			out = append(out, fmt.Sprintf("data path to node %s (%s): %s", w.Name, w.VTEP, w.Problem))
+			f.Paths = append(f.Paths, fmt.Sprintf("data path to node %s (%s): %s", w.Name, w.VTEP, w.Problem))
 		}
 	}
-	if more := len(out) - messagesMax; more > 0 {
-		out = append(out[:messagesMax], fmt.Sprintf("data path: problems with %d more nodes", more))
+	if more := len(f.Paths) - messagesMax; more > 0 {
+		f.Paths = append(f.Paths[:messagesMax], fmt.Sprintf("data path: problems with %d more nodes", more))
 	}
 	if t.SoftwareChecksums {
-		out = append(
-			out,
-			"data path: this node's NIC corrupts the checksums of tunneled packets, so Shoal now computes them in "+
-				"software. Update the NIC driver or firmware, or try \"ethtool -K INTERFACE tx-udp_tnl-segmentation "+
-				"off tx-udp_tnl-csum-segmentation off\"",
-		)
+		f.Checksums = []string{"data path: this node's NIC corrupts the checksums of tunneled packets, so Shoal now " +
+			"computes them in software. Update the NIC driver or firmware, or try \"ethtool -K INTERFACE " +
+			"tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off\""}
 	}
-	return out
+	f.DirectReturn = t.directMessages(ways)
+	return f
 }
 
 // problem describes the problem of one path and how to fix it, "" if there is none.

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -54,7 +55,7 @@ type Config struct {
 	// UseDirect receives the VTEPs of the peers that may use direct return, after every round.
 	UseDirect func(vteps []netip.Addr)
 	// Report receives the complete list of problems whenever it changes.
-	Report func(messages []string)
+	Report func(Findings)
 	Logger *slog.Logger
 }
 
@@ -83,7 +84,7 @@ type Prober struct {
 	listener *listener
 	ways     map[string]*pathState
 	tested   Targets // the targets of the last round
-	reported []string
+	reported Findings
 }
 
 // pathState is the state of the path to one peer.
@@ -310,8 +311,8 @@ func (p *Prober) report(t Targets) {
 		}
 	}
 	p.cfg.UseDirect(direct)
-	now := append(t.messages(ways), t.directMessages(ways)...)
-	if slices.Equal(now, p.reported) {
+	now := t.findings(ways)
+	if reflect.DeepEqual(now, p.reported) {
 		return
 	}
 	p.reported = now

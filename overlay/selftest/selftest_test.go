@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -69,7 +70,8 @@ func TestWords(t *testing.T) {
 		ways = append(ways, PathStatus{Peer: Peer{Name: "n", VTEP: netip.MustParseAddr("192.0.2.1")}, Problem: "gone"},
 			PathStatus{})
 	}
-	got := target.messages(ways)
+	found := target.findings(ways)
+	got := slices.Concat(found.Paths, found.Checksums)
 	if len(got) != messagesMax+2 || !strings.Contains(got[messagesMax], "3 more nodes") ||
 		!strings.Contains(got[messagesMax+1], "NIC corrupts") {
 		t.Errorf("%d messages: %q", len(got), got)

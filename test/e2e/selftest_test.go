@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -172,10 +173,10 @@ func (p *probed) soften() {
 	p.converge()
 }
 
-func (p *probed) report(messages []string) {
+func (p *probed) report(f selftest.Findings) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.messages = messages
+	p.messages = slices.Concat(f.Paths, f.Checksums, f.DirectReturn)
 }
 
 func (p *probed) said() string {

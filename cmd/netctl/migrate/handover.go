@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -17,6 +16,7 @@ import (
 
 	"shoal/cmd/netctl/transfer"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/internal/wait"
 )
 
@@ -368,8 +368,7 @@ func (a *migrator) awaitPorts(ctx context.Context, m *serviceMove) error {
 	return a.until(ctx, a.Timeout, func() (string, error) {
 		nodes, err := a.Shoal.NodeList(ctx, swarm.NodeListOptions{})
 		for _, n := range nodes {
-			if n.Status.State == swarm.NodeStateReady &&
-				strings.Contains(n.Status.Message, " of "+m.name+" is not published here") {
+			if n.Status.State == swarm.NodeStateReady && problem.MentionsUnpublished(n.Status.Message, m.name) {
 				return hostname(n) + ": " + transfer.Printable(n.Status.Message), nil
 			}
 		}

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/control/overview"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
@@ -96,7 +97,7 @@ func checkFailingLogIsReported(t *testing.T, l *lab.Lab) {
 					return err
 				}
 				if slices.ContainsFunc(o.Problems, func(p overview.Problem) bool {
-					return p.Severity == overview.Error && strings.Contains(p.Reason, api.TextRaftWrite)
+					return p.Severity == problem.Error && strings.Contains(p.Reason, api.TextRaftWrite)
 				}) != want {
 					return fmt.Errorf("%s reports %+v", h.Name, o.Problems)
 				}

@@ -1,0 +1,105 @@
+package problem
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"shoal/control/api"
+)
+
+var update = flag.Bool("update", false, "rewrite docs/reference/problems.md")
+
+const (
+	referencePath    = "../../../docs/reference/problems.md"
+	referenceCommand = "go test ./control/api/problem -run TestReference -update"
+)
+
+const referenceIntro = "# Problem codes\n\n" +
+	"This page is generated. To update it, run `" + referenceCommand + "`.\n\n" +
+	"`netctl status` and the web UI report these problems. An error requires action, and a notice does not. " +
+	"In the [JSON output](json.md#status), each heading is a\n`Kind`, and CAUSE stands for the advice of the " +
+	"problem's [`Cause`](#causes). See also the [thresholds](../operations/troubleshooting.md#problem-kinds).\n"
+
+// forReference shows each placeholder in uppercase.
+func forReference(template string) string {
+	args := Args{"tasks": "SERVICE", "nodes": "any node"}
+	for _, match := range placeholder.FindAllString(template, -1) {
+		if name := strings.Trim(match, "{}"); args[name] == "" {
+			args[name] = strings.ToUpper(name)
+		}
+	}
+	return args.Expand(template)
+}
+
+func reference() string {
+	var page strings.Builder
+	page.WriteString(referenceIntro)
+	for _, kind := range Kinds {
+		fmt.Fprintf(&page, "\n## %s\n\n", kind)
+		previous := ""
+		for _, d := range definitions {
+			if d.Kind != kind {
+				continue
+			}
+			advice := forReference(d.Advice + " " + d.Command)
+			shown := advice
+			if advice == previous && len(advice) > 40 {
+				shown = "The advice is the same."
+			}
+			previous = advice
+			item := fmt.Sprintf("`%s` (%s): *%s.* %s", d.Code, d.Severity, forReference(d.Title), shown)
+			page.WriteString(listItem(item))
+		}
+	}
+	page.WriteString("\n## Causes\n\n")
+	for _, d := range definitions {
+		if d.Kind == "" {
+			page.WriteString(listItem(fmt.Sprintf("`%s`: %s", d.Code, forReference(d.Advice))))
+		}
+	}
+	return page.String()
+}
+
+// listItem wraps the text at the manual's line length.
+func listItem(text string) (lines string) {
+	line := "-"
+	for word := range strings.FieldsSeq(text) {
+		if len(line)+1+len(word) > 160 {
+			lines, line = lines+line+"\n", " "
+		}
+		line += " " + word
+	}
+	return lines + line + "\n"
+}
+
+func TestReference(t *testing.T) {
+	want := reference()
+	if *update {
+		if err := os.WriteFile(referencePath, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if have, err := os.ReadFile(referencePath); err != nil || string(have) != want {
+		t.Errorf("%s is out of date (%v): run %s", referencePath, err, referenceCommand)
+	}
+}
+
+func TestCodesAreUniqueAndDocumented(t *testing.T) {
+	page, seen := reference(), map[api.ProblemCode]bool{}
+	for _, d := range definitions {
+		if seen[d.Code] || !strings.Contains(page, "- `"+string(d.Code)+"`") {
+			t.Errorf("%s is declared twice, or its kind is not in Kinds", d.Code)
+		}
+		seen[d.Code] = true
+	}
+}
+
+func TestExpandLeavesValuesAsText(t *testing.T) {
+	got := Args{"tasks": "{node} {a|b}", "node": "h1", Plural: "yes"}.Expand("{tasks} {is|are} on {node}")
+	if want := "{node} {a|b} are on h1"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
