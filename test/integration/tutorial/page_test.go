@@ -43,7 +43,7 @@ var (
 	// variable matches what differs between runs: IDs, tokens, durations, sizes, dates, the placement of tasks and
 	// the source address of a node's proxy.
 	variable = regexp.MustCompile(`\b[a-z0-9]{25}\b|` + token.String() + `|on node h\d|` +
-		`\d{4}-\d\d-\d\d|169\.254\.64\.\d+|` +
+		`\d{4}-\d\d-\d\d|\d{8}-\d{6}|169\.254\.64\.\d+|` +
 		`(\d+|About a|Less than a) (second|minute)s?|\b\d+(\.\d+)? ?(s|B|kB|bytes)\b`)
 )
 
