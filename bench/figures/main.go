@@ -8,10 +8,10 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/signal"
 	"slices"
 	"time"
 
+	"shoal/bench/harness"
 	"shoal/bench/stats"
 	"shoal/test/framework/lab"
 )
@@ -36,25 +36,18 @@ const usage = `usage: figures [-dir DIR] COMMAND
   damage [-host HOST]  detach each program of a host's data path and empty each map under requests
 `
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
+func main() { harness.Main("figures", run) }
+
+func run(ctx context.Context) error {
 	dir := flag.String("dir", lab.DefaultDir, "the lab's directory")
 	flag.Usage = func() { fmt.Fprint(os.Stderr, usage) }
 	flag.Parse()
-	if err := run(ctx, *dir, flag.Args()); err != nil {
-		fmt.Fprintln(os.Stderr, "figures:", err)
-		stop()
-		os.Exit(1)
-	}
-}
-
-func run(ctx context.Context, dir string, args []string) error {
+	args := flag.Args()
 	if len(args) == 0 {
 		flag.Usage()
 		return fmt.Errorf("no command")
 	}
-	l, err := lab.Open(dir)
+	l, err := lab.Open(*dir)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/internal/wait"
 	"shoal/test/framework/failover"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/load"
@@ -62,7 +63,7 @@ func (b *bench) powerCut(ctx context.Context) (map[string]time.Duration, error) 
 	}
 	// The backup must have received an advertisement. The random part is a multiple of both intervals.
 	heard := b.keepalived[b.other(holder)].started.Add(slowestInterval * 3 / 2)
-	if err := sleep(ctx, max(time.Until(heard), 0)+rand.N(slowestInterval)); err != nil {
+	if err := wait.Sleep(ctx, max(time.Until(heard), 0)+rand.N(slowestInterval)); err != nil {
 		return nil, err
 	}
 	cut := time.Now()
@@ -76,7 +77,7 @@ func (b *bench) powerCut(ctx context.Context) (map[string]time.Duration, error) 
 	}
 	took := map[string]time.Duration{}
 	for _, c := range contenders {
-		err := wait(ctx, "a connection to "+c.name, func(context.Context) error {
+		err := await(ctx, "a connection to "+c.name, func(context.Context) error {
 			samples := prober.Samples() // in the order of their ends
 			at := slices.IndexFunc(samples, func(s load.Sample) bool { return s.Route == c.name && s.Failed == "" })
 			if at < 0 {
@@ -96,11 +97,11 @@ func (b *bench) powerCut(ctx context.Context) (map[string]time.Duration, error) 
 }
 
 func (b *bench) move(ctx context.Context, to lab.Host) error {
-	return wait(ctx, "the move", func(ctx context.Context) error { return failover.Move(ctx, b.lab, addressName, to) })
+	return await(ctx, "the move", func(ctx context.Context) error { return failover.Move(ctx, b.lab, addressName, to) })
 }
 
 func (b *bench) setAvailability(ctx context.Context, h lab.Host, availability swarm.NodeAvailability) error {
-	return wait(ctx, "the update of "+h.Name, func(ctx context.Context) error {
+	return await(ctx, "the update of "+h.Name, func(ctx context.Context) error {
 		return failover.SetAvailability(ctx, b.lab, h, availability)
 	})
 }
@@ -141,20 +142,20 @@ func (b *bench) moves(ctx context.Context) error {
 func (b *bench) duringMove(ctx context.Context, start func() (lab.Host, error)) ([]load.Sample, error) {
 	prober := load.Start(ctx, movePause, b.routes(attemptTimeout, []contender{shoal})...)
 	defer prober.Stop()
-	if err := sleep(ctx, interval/2+rand.N(interval)); err != nil {
+	if err := wait.Sleep(ctx, interval/2+rand.N(interval)); err != nil {
 		return nil, err
 	}
 	next, err := start()
 	if err != nil {
 		return nil, err
 	}
-	err = wait(ctx, "the takeover by "+next.Name, func(context.Context) error {
+	err = await(ctx, "the takeover by "+next.Name, func(context.Context) error {
 		if holder, err := failover.Holder(b.lab, shoal.addr); err != nil || holder != next {
 			return errors.Join(errors.New("it is not the only holder"), err)
 		}
 		return failover.RouterKnows(b.lab, next, shoal.addr)
 	})
-	err = errors.Join(err, sleep(ctx, interval), prober.Use(ctx, shoal.name, false))
+	err = errors.Join(err, wait.Sleep(ctx, interval), prober.Use(ctx, shoal.name, false))
 	return prober.Samples(), err
 }
 
@@ -209,7 +210,7 @@ func (b *bench) partition(ctx context.Context, h lab.Host) (time.Duration, error
 	if err := b.move(ctx, h); err != nil {
 		return 0, err
 	}
-	err := wait(ctx, "the end of the move", func(ctx context.Context) error {
+	err := await(ctx, "the end of the move", func(ctx context.Context) error {
 		return failover.Settled(ctx, h, addressName, h, 2)
 	})
 	if err != nil {
@@ -221,18 +222,18 @@ func (b *bench) partition(ctx context.Context, h lab.Host) (time.Duration, error
 	if err := b.lab.PartitionClientLink(ctx, h); err != nil {
 		return 0, err
 	}
-	err = wait(ctx, "a second holder", func(context.Context) error {
+	err = await(ctx, "a second holder", func(context.Context) error {
 		return failover.RouterKnows(b.lab, b.other(h), shoal.addr)
 	})
 	// The pause outlasts the move, and the announcements that follow a takeover.
-	if err := errors.Join(err, sleep(ctx, time.Second+rand.N(interval))); err != nil {
+	if err := errors.Join(err, wait.Sleep(ctx, time.Second+rand.N(interval))); err != nil {
 		return 0, err
 	}
 	healed := time.Now()
 	if err := b.lab.HealClientLink(ctx, h); err != nil {
 		return 0, err
 	}
-	err = wait(ctx, "one holder that the router knows", func(context.Context) error {
+	err = await(ctx, "one holder that the router knows", func(context.Context) error {
 		holder, err := failover.Holder(b.lab, shoal.addr)
 		if err != nil {
 			return err

@@ -88,7 +88,7 @@ func (b *bench) addKeepalived(ctx context.Context) error {
 	if err := b.startKeepalived(ctx, holder); err != nil {
 		return err
 	}
-	err = wait(ctx, "the addresses of keepalived", func(context.Context) error {
+	err = await(ctx, "the addresses of keepalived", func(context.Context) error {
 		_, err := failover.Holder(b.lab, addrsOf(contenders)...)
 		return err
 	})

@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"time"
 
+	"shoal/internal/wait"
 	"shoal/test/framework/failover"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/load"
@@ -39,7 +40,7 @@ func (b *bench) countTakeovers(
 			}
 		}
 		// A takeover would follow the last advertisement after less than four intervals.
-		return errors.Join(sleep(ctx, 4*interval), prober.WaitEnded(ctx, time.Now()))
+		return errors.Join(wait.Sleep(ctx, 4*interval), prober.WaitEnded(ctx, time.Now()))
 	})
 	if err != nil {
 		return fmt.Errorf("%s: %w", title, err)
@@ -96,7 +97,7 @@ func (b *bench) changeLeader(ctx context.Context) error {
 	if err := b.lab.KillDaemon(ctx, old); err != nil {
 		return err
 	}
-	err = wait(ctx, "another leader", func(ctx context.Context) error {
+	err = await(ctx, "another leader", func(ctx context.Context) error {
 		leader, err := b.lab.Leader(ctx)
 		if err == nil && leader == old {
 			return fmt.Errorf("%s is still the leader", old.Name)
@@ -130,6 +131,6 @@ func (b *bench) cpuLoad(ctx context.Context) error {
 			}
 			started = append(started, cmd)
 		}
-		return sleep(ctx, b.load)
+		return wait.Sleep(ctx, b.load)
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/bench/harness"
 	"shoal/test/framework/lab"
 )
 
@@ -32,27 +33,19 @@ type bench struct {
 	slice     time.Duration
 }
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx)
-	stop()
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "forward:", err)
-		os.Exit(1)
-	}
-}
+func main() { harness.Main("forward", run) }
 
 func run(ctx context.Context) (err error) {
 	var b bench
-	config := lab.Config{Hosts: 2, Prefix: "fwd", RemoteAPI: true}
-	flag.StringVar(&config.Dir, "dir", "/run/shoal-forward", "the lab's directory")
-	flag.StringVar(&config.Subnet, "subnet", "10.75.0.0/24", "an unused /24 for the lab")
+	config := lab.Config{Hosts: 2, Prefix: "fwd", Dir: "/run/shoal-forward", Subnet: "10.75.0.0/24", RemoteAPI: true}
+	harness.LocationFlags(&config)
 	flag.StringVar(&b.bin, "bin", "bin", "the directory with shoald, netctl and whoami.tar")
 	flag.StringVar(&b.sshd, "sshd", ".cache/clients/sshd", "the OpenSSH server")
 	flag.IntVar(&b.rounds, "rounds", 9, "measurements of each tunnel")
 	flag.DurationVar(&b.slice, "slice", 200*time.Millisecond, "duration of one measurement")
 	flag.Parse()
 	if flag.Arg(0) == "serve" {
+		signal.Reset() // the task must exit on its stop signal
 		return serve()
 	}
 	if flag.NArg() > 0 || b.rounds < 1 || b.slice <= 0 {
@@ -66,16 +59,15 @@ func run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(b.dir)) }()
 	config.Shoald, config.Images = filepath.Join(b.bin, "shoald"), []string{filepath.Join(b.bin, "whoami.tar")}
-	if b.lab, err = lab.New(config); err != nil {
-		return err
-	}
 	if err := b.writeSSHFiles(ctx); err != nil {
 		return err
 	}
-	if err := b.lab.Up(ctx); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, b.lab.Down(context.WithoutCancel(ctx))) }()
+	return harness.WithLab(ctx, config, func(l *lab.Lab) error { return b.measureOn(ctx, l) })
+}
+
+// measureOn compares the tunnels to a task on each host.
+func (b *bench) measureOn(ctx context.Context, l *lab.Lab) error {
+	b.lab = l
 	running := newProcesses(ctx)
 	defer running.stop()
 	for _, h := range b.lab.Hosts() {

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"shoal/bench/stats"
 	"shoal/control/api/labels"
 	"shoal/control/certs/certstest"
 	"shoal/test/framework/web"
@@ -42,7 +43,7 @@ func (b *bench) orderCertificates(ctx context.Context) (err error) {
 		seconds = append(seconds, time.Since(began).Seconds())
 	}
 	fmt.Printf("Deployment to a valid handshake on all nodes: %s s, the first %.2f s; %d names, %d certificates\n",
-		summary("%.2f", seconds), seconds[0], b.rounds, ca.Accepted(certstest.Finalize))
+		stats.Summary("%.2f", "", seconds), seconds[0], b.rounds, ca.Accepted(certstest.Finalize))
 	old, err := web.AwaitCertificate(ctx, clients, name, nil)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/bench/stats"
 	"shoal/control/api/labels"
 	"shoal/internal/wait"
 	"shoal/test/framework/lab"
@@ -60,7 +61,7 @@ func (b *bench) addNames(ctx context.Context) error {
 			return err
 		}
 		fmt.Printf("%d names: %.1f MiB anonymous, %.1f MiB resident; a new route works on all nodes after %s ms\n",
-			names, u.anonymousMiB, u.residentMiB, summary("%.0f", times))
+			names, u.anonymousMiB, u.residentMiB, stats.Summary("%.0f", "", times))
 		created = names
 	}
 	socket, err := shoal.OpenSocket(ctx, appName)

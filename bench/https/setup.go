@@ -31,7 +31,8 @@ const (
 )
 
 // prepare creates the network of the other proxies, and the ECDSA P-256 certificate that all proxies use.
-func (b *bench) prepare(ctx context.Context) error {
+func (b *bench) prepare(ctx context.Context, l *lab.Lab) error {
+	b.lab = l
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return err

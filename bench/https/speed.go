@@ -91,7 +91,7 @@ func (b *bench) compareSpeed(ctx context.Context) error {
 			slices.Sort(values)
 			fmt.Printf(" | "+format.format, stats.Quantile(values, 0.5))
 			if i > 0 {
-				fmt.Print(": ", summary("%.2f", ratios))
+				fmt.Print(": ", stats.Summary("%.2f", "", ratios))
 			}
 		}
 		fmt.Println(" |")

@@ -16,12 +16,11 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strconv"
-	"syscall"
 	"time"
 
+	"shoal/bench/harness"
 	"shoal/bench/mesh/load"
 )
 
@@ -48,19 +47,12 @@ type options struct {
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	var err error
-	if len(os.Args) > 1 && os.Args[1][0] != '-' {
-		err = role(os.Args[1], os.Args[2:])
-	} else {
-		err = run(ctx, flags())
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "mesh:", err)
-		stop()
-		os.Exit(1)
-	}
+	harness.Main("mesh", func(ctx context.Context) error {
+		if len(os.Args) > 1 && os.Args[1][0] != '-' {
+			return role(os.Args[1], os.Args[2:])
+		}
+		return run(ctx, flags())
+	})
 }
 
 func flags() options {

@@ -11,6 +11,7 @@ import (
 	"github.com/miekg/dns"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/bench/stats"
 	"shoal/control/api/labels"
 	"shoal/overlay/netns"
 	"shoal/test/framework/policy"
@@ -69,8 +70,8 @@ func (b *bench) compareQueries(ctx context.Context) error {
 				took[i] = append(took[i], rtt)
 			}
 		}
-		fmt.Printf("queries for %s\n  unrestricted: %s\n  restricted:   %s\n", name, percentiles(took[0]),
-			percentiles(took[1]))
+		fmt.Printf("queries for %s\n  unrestricted: %s\n  restricted:   %s\n", name, stats.Percentiles("%.2f", took[0]),
+			stats.Percentiles("%.2f", took[1]))
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"shoal/bench/stats"
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/internal/wait"
@@ -104,7 +105,7 @@ func (b *bench) changeLabels(ctx context.Context) error {
 			}
 		}
 		fmt.Printf("label change, %d tasks on three nodes\n  added:   %s\n  removed: %s\n", size.tasks,
-			percentiles(added), percentiles(removed))
+			stats.Percentiles("%.2f", added), stats.Percentiles("%.2f", removed))
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/bench/harness"
 	"shoal/internal/wait"
 	"shoal/test/framework/hollow"
 	"shoal/test/framework/lab"
@@ -92,21 +93,19 @@ type cluster struct {
 	fleet *hollow.Fleet
 }
 
-func measureCluster(ctx context.Context, o clusterOptions, size int) (err error) {
+func measureCluster(ctx context.Context, o clusterOptions, size int) error {
 	name := fmt.Sprint("scale", os.Getpid())
 	cfg := hollow.Config{FirstAddr: hollowNet.Addr().Next(), GossipScale: 1}
 	if cfg.Gossip = size > lab.Managers && size <= o.gossipUpTo; cfg.Gossip {
 		cfg.GossipScale = o.gossipScale
 	}
-	l, err := lab.New(lab.Config{Hosts: lab.Managers, Dir: "/run/" + name, Prefix: name, Subnet: "10.86.0.0/24",
-		Shoald: o.shoald, DaemonFlags: []string{fmt.Sprint("--gossip-scale=", cfg.GossipScale)}})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, l.Down(context.WithoutCancel(ctx))) }()
-	if err := l.Up(ctx); err != nil {
-		return err
-	}
+	config := lab.Config{Hosts: lab.Managers, Dir: "/run/" + name, Prefix: name, Subnet: "10.86.0.0/24",
+		Shoald: o.shoald, DaemonFlags: []string{fmt.Sprint("--gossip-scale=", cfg.GossipScale)}}
+	return harness.WithLab(ctx, config, func(l *lab.Lab) error { return measureOn(ctx, l, cfg, o, size) })
+}
+
+// measureOn adds simulated workers to the lab's managers, and runs the steps.
+func measureOn(ctx context.Context, l *lab.Lab, cfg hollow.Config, o clusterOptions, size int) error {
 	var info swarm.Swarm
 	if err := l.Call(ctx, http.MethodGet, "/swarm", nil, &info); err != nil {
 		return err

@@ -12,13 +12,13 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"os/signal"
 	"runtime/pprof"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"shoal/bench/harness"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/nft"
 	"shoal/dataplane/socklb"
@@ -36,7 +36,10 @@ type options struct {
 	profile           string
 }
 
-func main() {
+func main() { harness.Main("scale", start) }
+
+// start parses the command line, and runs the measurement in a new network namespace.
+func start(ctx context.Context) (err error) {
 	var o options
 	flag.StringVar(&o.balancer, "balancer", "ebpf", "who balances: ebpf or nft")
 	services := flag.String("services", "10,1000,10000", "numbers of services of five tasks each")
@@ -46,9 +49,6 @@ func main() {
 	flag.DurationVar(&o.idle, "idle", 10*time.Second, "how long to measure without changes, 0 for not at all")
 	flag.StringVar(&o.profile, "profile", "", "a file for a CPU profile of this program")
 	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	var err error
 	measure := func() error { return run(ctx, o) }
 	if flag.Arg(0) == "cluster" {
 		var of clusterOptions
@@ -59,16 +59,13 @@ func main() {
 	} else if o.services, err = numbers(*services); err == nil {
 		o.clients, err = numbers(*clients)
 	}
-	if err == nil && os.Getenv(insideVariable) == "" {
-		err = enter(ctx)
-	} else if err == nil {
-		err = profiled(o.profile, measure)
-	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "scale:", err)
-		stop()
-		os.Exit(1)
+		return err
 	}
+	if os.Getenv(insideVariable) == "" {
+		return enter(ctx)
+	}
+	return profiled(o.profile, measure)
 }
 
 func numbers(list string) (out []int, err error) {

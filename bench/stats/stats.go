@@ -3,8 +3,10 @@ package stats
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
+	"time"
 )
 
 // Quantile returns the value that the fraction q of the sorted values does not exceed, and zero if there are none.
@@ -13,6 +15,20 @@ func Quantile[T cmp.Ordered](sorted []T, q float64) (value T) {
 		value = sorted[min(int(q*float64(len(sorted))), len(sorted)-1)]
 	}
 	return value
+}
+
+// Summary formats the median and the range of at least one value, as in "1.94 s (1.59–4.53)". format applies to each
+// number, and unit follows the median.
+func Summary(format, unit string, values []float64) string {
+	v := slices.Sorted(slices.Values(values))
+	return fmt.Sprintf(format+"%s ("+format+"–"+format+")", Quantile(v, 0.5), unit, v[0], v[len(v)-1])
+}
+
+// Percentiles formats the median, the 99th percentile and the maximum in milliseconds. format applies to each number.
+func Percentiles(format string, values []time.Duration) string {
+	sorted := slices.Sorted(slices.Values(values))
+	at := func(q float64) string { return fmt.Sprintf(format+" ms", Quantile(sorted, q).Seconds()*1000) }
+	return fmt.Sprintf("p50 %s, p99 %s, max %s (%d samples)", at(0.5), at(0.99), at(1), len(values))
 }
 
 // certainty is how often the interval holds the true median.
