@@ -35,23 +35,12 @@ func TestLabelRefusals(t *testing.T) {
 		return refusal{name, "POST", "/services/create", spec("x", changes...), 400, text}
 	}
 	worker := c.addNode("h2", swarm.NodeRoleWorker, swarm.NodeStateReady)
+	unknown := map[string]string{"shoal.foo": "1"}
+	_, unknownErr := labels.Parse(unknown) // lists all labels
 	c.refuses([]refusal{
 		row("algorithm", `label shoal.lb.algorithm: unknown algorithm "best": use one of rr, wrr, lc, wlc, sh, mh`,
 			labelled(map[string]string{labels.Algorithm: "best"})),
-		row(
-			"unknown",
-			"label shoal.foo: unknown label: the service labels are shoal.lb.algorithm, shoal.lb.weight, "+
-				"shoal.lb.sticky, shoal.lb.prefer, shoal.mesh.source, shoal.mesh.return, "+
-				"shoal.publish.addr[.PORT[/PROTOCOL]], shoal.ready, shoal.ready.timeout, shoal.depends-on, "+
-				"shoal.schedule, shoal.schedule.timezone, shoal.schedule.overlap, shoal.devices, shoal.remote, "+
-				"shoal.socket, shoal.handover, shoal.move, shoal.failover.delay, shoal.volume, shoal.rebalance, "+
-				"shoal.scale, shoal.scale.cpu, shoal.scale.memory, shoal.scale.connections, shoal.scale.requests, "+
-				"shoal.scale.query, shoal.scale.query.url, shoal.scale.query.target, shoal.scale.cooldown, "+
-				"shoal.http.host[.PORT], shoal.http.tls, shoal.http.redirect, shoal.http.protocol, shoal.http.strip, "+
-				"shoal.http.clients, shoal.http.drain, shoal.http.weight, shoal.allow.from, shoal.allow.to, "+
-				"shoal.allow.mode",
-			labelled(map[string]string{"shoal.foo": "1"}),
-		),
+		row("unknown", unknownErr.Error(), labelled(unknown)),
 		row("on the container", "label shoal.schedule has no effect on a container: set it on the service (--label, "+
 			"or deploy.labels in a stack file)", containerLabelled(map[string]string{
 			"traefik.enable": "true", labels.Schedule: "@daily"})),
