@@ -6,18 +6,19 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/store"
 )
 
 func TestNetworkPolicyRoutes(t *testing.T) {
 	both := []api.Role{api.RoleReader, api.RoleDeployer}
-	for route, allowed := range map[string][]api.Role{
-		"GET /shoal/allow/rules": both, "GET /shoal/allow/refused": both, "GET /shoal/allow/suggest": both,
-		"GET /shoal/allow/log": {api.RoleReader}, // a node's log contains all stacks
-		networkUpdate:          {api.RoleDeployer},
+	for route, allowed := range map[*routes.Route][]api.Role{
+		routes.AllowRules: both, routes.AllowRefused: both, routes.AllowSuggest: both,
+		routes.AllowLog:      {api.RoleReader}, // a node's log contains all stacks
+		routes.NetworkUpdate: {api.RoleDeployer},
 	} {
 		for _, role := range both {
-			err := Caller{UserSpec: api.UserSpec{Role: role}}.CheckRoute(route, RuleOf(route, nil))
+			err := Caller{UserSpec: api.UserSpec{Role: role}}.CheckRoute(route)
 			if (err == nil) != slices.Contains(allowed, role) {
 				t.Errorf("%s, %s: %v", route, role, err)
 			}
@@ -33,7 +34,7 @@ func TestNetworkUpdateNamesANetwork(t *testing.T) {
 	}
 	for stack, want := range map[string]string{"shop": "id", "blog": ""} {
 		deployer := Caller{UserSpec: api.UserSpec{Role: api.RoleDeployer, Stacks: []string{stack}}}
-		id, err := deployer.Object(s.View(), networkUpdate, "shop_back")
+		id, err := deployer.Object(s.View(), routes.NetworkUpdate, "shop_back")
 		if id != want || (err == nil) != (want != "") {
 			t.Errorf("deployer of %s: %q, %v", stack, id, err)
 		}

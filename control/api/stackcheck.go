@@ -2,11 +2,7 @@ package api
 
 import "encoding/json"
 
-// StackCheckPath is the route that validates a deployment without changing anything. Its request body has one
-// StackStep per line, and its response is a StackCheck.
-const StackCheckPath = "/shoal/stacks/check"
-
-// StackStep is one request of a deployment.
+// StackStep is one request of a deployment. The body of POST /shoal/stacks/check has one step per line.
 type StackStep struct {
 	// Kind is network, secret, config or service.
 	Kind Kind

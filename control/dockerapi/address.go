@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/scheduler/constraint"
 	"shoal/control/store"
@@ -23,8 +24,8 @@ const maxAddressConstraints = 32
 // mountAddresses adds the routes that change floating addresses. Each responds with the address. Package netview serves
 // the list, because only the nodes know the current holder.
 func (a *API) mountAddresses(rt *wire.Router) {
-	handle := func(method, path string, plan func(*http.Request, *store.View, *api.Address) (api.Op, error)) {
-		rt.Handle(method, "/shoal/addresses/{name}"+path, a.onManager(
+	handle := func(route *routes.Route, plan func(*http.Request, *store.View, *api.Address) (api.Op, error)) {
+		rt.Handle(route, a.onManager(
 			func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 				return a.changeAddress(w, r, func(v *store.View) (api.Op, error) {
 					name := input.Trim(vars["name"])
@@ -36,9 +37,9 @@ func (a *API) mountAddresses(rt *wire.Router) {
 				})
 			}))
 	}
-	handle(http.MethodPost, "/move", moveAddress)
-	handle(http.MethodDelete, "", removeAddress)
-	rt.Handle(http.MethodPost, "/shoal/addresses", a.onManager(a.createAddress))
+	handle(routes.AddressMove, moveAddress)
+	handle(routes.AddressRemove, removeAddress)
+	rt.Handle(routes.AddressCreate, a.onManager(a.createAddress))
 }
 
 func (a *API) changeAddress(w http.ResponseWriter, r *http.Request, plan func(*store.View) (api.Op, error)) error {

@@ -10,6 +10,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
@@ -81,7 +82,7 @@ func networkRules(v *store.View) func(*validate.Violations, *swarm.NetworkSpec) 
 }
 
 func (a *API) mountNetworkUpdate(rt *wire.Router) {
-	rt.Handle(http.MethodPost, "/shoal/networks/{id}/update", a.onManager(a.updateNetwork))
+	rt.Handle(routes.NetworkUpdate, a.onManager(a.updateNetwork))
 }
 
 // updateNetwork changes the policy labels of an overlay network.

@@ -17,6 +17,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/api/problem"
+	"shoal/control/api/routes"
 )
 
 type labelSet = map[string]string
@@ -134,7 +135,7 @@ func TestUnenforceablePolicyIsRejected(t *testing.T) {
 			c := newPolicyManager(t)
 			c.expectPost("", "/networks/create", localNetwork("macvlan", nil))
 			next := spec("web", labelled(tt.set), tt.edit)
-			checked := c.as(access.Admin(access.Root), "POST", api.StackCheckPath,
+			checked := c.as(access.Admin(access.Root), "POST", routes.StackCheck.Path(),
 				stackStep(t, api.KindService, "web", next))
 			if !strings.Contains(checked, tt.want) || strings.Contains(checked, "Errors") != (tt.want != "") {
 				t.Errorf("the stack check returned %s, want %q", checked, tt.want)
@@ -296,7 +297,7 @@ func TestCheckStackWithNetworkUpdate(t *testing.T) {
 		{"shop_net", "stack", "{}"}, {"shop_net", "*", "use any"}, {"public", "any", "any of the user's stacks"},
 	} {
 		step := stackStep(t, api.KindNetwork, tt.name, addLabel(labels.AllowFrom, tt.value))
-		got := c.as(shopDeployer, "POST", api.StackCheckPath, strings.Replace(step, "{", `{"Update":true,`, 1))
+		got := c.as(shopDeployer, "POST", routes.StackCheck.Path(), strings.Replace(step, "{", `{"Update":true,`, 1))
 		if !strings.Contains(got, tt.want) {
 			t.Errorf("%s with %s: got %s, want %q", tt.name, tt.value, got, tt.want)
 		}

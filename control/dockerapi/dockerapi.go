@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 	"shoal/internal/wait"
@@ -44,9 +45,11 @@ func (a *API) Mount(rt *wire.Router) {
 	a.mountServices(rt)
 	a.mountTasks(rt)
 	a.mountNetworks(rt)
-	mountFiles[*api.Secret](a, rt)
-	mountFiles[*api.Config](a, rt)
-	rt.Handle("PUT", "/volumes/{name...}", a.onManager(a.updateVolume))
+	mountFiles[*api.Secret](a, rt,
+		routes.SecretList, routes.SecretInspect, routes.SecretCreate, routes.SecretUpdate, routes.SecretRemove)
+	mountFiles[*api.Config](a, rt,
+		routes.ConfigList, routes.ConfigInspect, routes.ConfigCreate, routes.ConfigUpdate, routes.ConfigRemove)
+	rt.Handle(routes.VolumeUpdate, a.onManager(a.updateVolume))
 }
 
 // Error texts of a node that cannot answer for the cluster.

@@ -12,6 +12,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
@@ -23,24 +24,24 @@ type files[T api.FileObject] struct {
 	kind api.Kind
 }
 
-func mountFiles[T api.FileObject](a *API, rt *wire.Router) {
+func mountFiles[T api.FileObject](a *API, rt *wire.Router, list, inspect, create, update, remove *routes.Route) {
 	var none T
 	f := files[T]{a, none.ObjectKind()}
-	path, filters := "/"+string(f.kind)+"s", []string{"name", "id", "label"}
+	filters := []string{"name", "id", "label"}
 	if f.kind == api.KindSecret {
 		filters = append(filters, "names")
 	}
 	resource[T]{
-		path: path, filters: filters,
+		listRoute: list, inspectRoute: inspect, filters: filters,
 		list: func(v *store.View, _ *http.Request, f wire.Filters) ([]any, error) {
 			fits := func(o T) bool { return o.FileState().Former == "" && fileFits(f, o) }
 			return listed(store.All[T](v), fits, func(o T) any { return showFile(o) }), nil
 		},
 		inspect: func(_ *store.View, _ *http.Request, o T) (any, error) { return showFile(o), nil },
 	}.mount(a, rt)
-	rt.Handle("DELETE", path+"/{id}", a.onManager(f.remove))
-	rt.Handle("POST", path+"/create", a.onManager(f.create))
-	rt.Handle("POST", path+"/{id}/update", a.onManager(f.update))
+	rt.Handle(remove, a.onManager(f.remove))
+	rt.Handle(create, a.onManager(f.create))
+	rt.Handle(update, a.onManager(f.update))
 }
 
 // fileFits reports whether the filters select the object. As in Docker, one matching name or id is enough.

@@ -21,6 +21,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/bootstrap"
 	"shoal/control/ca"
 	"shoal/control/dockerapi/wire"
@@ -60,7 +61,7 @@ func newCluster(t testing.TB) *cluster {
 	c.api.mountLocalVolumes(c.router)
 	c.api.mountHTTP(c.router)
 	c.api.mountNetworkUpdate(c.router)
-	c.router.Handle("GET", "/info", func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	c.router.Handle(routes.Info, func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 		return wire.WriteJSON(w, http.StatusOK, system.Info{ID: "x", Name: "h1", OSType: "linux", Swarm: c.Info()})
 	})
 	return c

@@ -10,14 +10,15 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 	"shoal/control/certs"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 )
 
 func (a *API) mountHTTP(rt *wire.Router) {
-	handle := func(method, path string, h func(*http.Request, *store.View) (any, error)) {
-		rt.Handle(method, "/shoal/http"+path, a.onManager(
+	handle := func(route *routes.Route, h func(*http.Request, *store.View) (any, error)) {
+		rt.Handle(route, a.onManager(
 			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 				v := a.store().View()
 				if v.Cluster() == nil {
@@ -30,18 +31,18 @@ func (a *API) mountHTTP(rt *wire.Router) {
 				return wire.WriteJSON(w, http.StatusOK, out)
 			}))
 	}
-	handle(http.MethodGet, "", listHTTPRoutes)
-	handle(http.MethodGet, "/ca", showInternalCA)
-	handle(http.MethodGet, "/settings", func(_ *http.Request, v *store.View) (any, error) {
+	handle(routes.HTTPList, listHTTPRoutes)
+	handle(routes.HTTPCA, showInternalCA)
+	handle(routes.HTTPSettings, func(_ *http.Request, v *store.View) (any, error) {
 		return v.Cluster().HTTP.WithoutKeys(), nil
 	})
-	handle(http.MethodPost, "/settings", a.setUpHTTP)
-	handle(http.MethodPost, "/renew", a.renewCertificate)
-	handle(http.MethodGet, "/revocations", listRevocations)
-	handle(http.MethodPost, "/revoke", a.revokeCertificates)
-	handle(http.MethodPost, "/rotate-key", a.rotateAccountKey)
-	handle(http.MethodPost, "/rotate-ca", a.rotateInternalCA)
-	rt.Handle(http.MethodPost, "/shoal/ingress/subnets", a.onManager(a.extendIngress))
+	handle(routes.HTTPSetup, a.setUpHTTP)
+	handle(routes.HTTPRenew, a.renewCertificate)
+	handle(routes.HTTPRevocations, listRevocations)
+	handle(routes.HTTPRevoke, a.revokeCertificates)
+	handle(routes.HTTPRotateKey, a.rotateAccountKey)
+	handle(routes.HTTPRotateCA, a.rotateInternalCA)
+	rt.Handle(routes.IngressExtend, a.onManager(a.extendIngress))
 }
 
 // listHTTPRoutes lists the routes of the services that the caller may see.

@@ -18,6 +18,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 )
 
 var (
@@ -188,7 +189,7 @@ func TestDeployerCanAccessTheContainersOfASite(t *testing.T) {
 	task := c.addTask(id, c.self().ID, 1, func(t *api.Task) {
 		t.ServiceLabels = map[string]string{labels.HTTPHost: "a.shop.example", labels.HTTPTLS: "secret:cert"}
 	})
-	if err := shopUser.CheckContainer(c.store.View(), access.Rule{}, task, "web"); err != nil {
+	if err := shopUser.CheckContainer(c.store.View(), routes.ExecCreate, task, "web"); err != nil {
 		t.Error(err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 )
 
 const testDirectory = "https://ca.invalid/dir"
@@ -37,10 +38,10 @@ func (c *cluster) editHTTP(edit func(*api.HTTPSettings)) {
 
 func TestOnlyAdminsReplaceKeys(t *testing.T) {
 	reader := access.Caller{UserSpec: api.UserSpec{Name: "rita", Role: api.RoleReader}}
-	for _, route := range access.Routes() {
+	for _, route := range routes.All() {
 		for _, caller := range []access.Caller{shopUser, reader} {
-			allowed := caller.CheckRoute(route, access.RuleOf(route, nil)) == nil
-			if allowed && strings.HasPrefix(route, "POST /shoal/http/") {
+			allowed := caller.CheckRoute(route) == nil
+			if allowed && strings.HasPrefix(route.String(), "POST /shoal/http/") {
 				t.Errorf("a %s may call %s", caller.Role, route)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/localvolumes"
@@ -37,8 +38,8 @@ const (
 )
 
 func (a *API) mountLocalVolumes(rt *wire.Router) {
-	handle := func(method, path string, h wire.Handler) {
-		rt.Handle(method, "/shoal/volumes"+path, a.onManager(
+	handle := func(route *routes.Route, h wire.Handler) {
+		rt.Handle(route, a.onManager(
 			func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 				if err := checkVolumeVersion(a.store().View()); err != nil {
 					return err
@@ -46,16 +47,16 @@ func (a *API) mountLocalVolumes(rt *wire.Router) {
 				return h(w, r, vars)
 			}))
 	}
-	handle(http.MethodGet, "", a.listCopies)
-	handle(http.MethodGet, "/export", a.exportVolume)
-	handle(http.MethodPost, "/import", a.importVolume)
+	handle(routes.VolumeCopies, a.listCopies)
+	handle(routes.VolumeExport, a.exportVolume)
+	handle(routes.VolumeImport, a.importVolume)
 	// Older managers ignore the parameter strip-components. They lack this route, so they import nothing.
-	handle(http.MethodPost, "/import/stripped", a.importVolume)
-	handle(http.MethodPost, "/release", a.releaseVolume)
-	handle(http.MethodPost, "/moves", a.createVolumeMove)
-	handle(http.MethodGet, "/moves", a.listVolumeMoves)
-	handle(http.MethodGet, "/moves/{id}", a.inspectVolumeMove)
-	handle(http.MethodDelete, "/moves/{id}", a.cancelVolumeMove)
+	handle(routes.VolumeImportStripped, a.importVolume)
+	handle(routes.VolumeRelease, a.releaseVolume)
+	handle(routes.VolumeMoveCreate, a.createVolumeMove)
+	handle(routes.VolumeMoveList, a.listVolumeMoves)
+	handle(routes.VolumeMoveInspect, a.inspectVolumeMove)
+	handle(routes.VolumeMoveCancel, a.cancelVolumeMove)
 }
 
 // checkVolumeVersion returns an error while a node is too old to report its volumes. Its status is 501, because

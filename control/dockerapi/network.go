@@ -11,6 +11,7 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 )
 
@@ -20,11 +21,11 @@ const (
 )
 
 func (a *API) mountNetworks(rt *wire.Router) {
-	rt.Handle("GET", "/networks", a.listNetworks)
-	rt.Handle("GET", "/networks/{id}", a.inspectNetwork)
-	rt.Handle("POST", "/networks/create", a.createNetwork)
-	rt.Handle("DELETE", "/networks/{id}", a.removeNetwork)
-	rt.Handle("POST", "/networks/prune", a.pruneNetworks)
+	rt.Handle(routes.NetworkList, a.listNetworks)
+	rt.Handle(routes.NetworkInspect, a.inspectNetwork)
+	rt.Handle(routes.NetworkCreate, a.createNetwork)
+	rt.Handle(routes.NetworkRemove, a.removeNetwork)
+	rt.Handle(routes.NetworkPrune, a.pruneNetworks)
 }
 
 // nodeNetworkNames are the names of the networks that every node has.

@@ -10,6 +10,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate/localvolumes"
@@ -18,7 +19,8 @@ import (
 
 func (a *API) mountNodes(rt *wire.Router) {
 	resource[*api.Node]{
-		path: "/nodes", filters: []string{"name", "id", "label", "node.label", "role", "membership"},
+		listRoute: routes.NodeList, inspectRoute: routes.NodeInspect, removeRoute: routes.NodeRemove,
+		filters: []string{"name", "id", "label", "node.label", "role", "membership"},
 		list: func(v *store.View, r *http.Request, f wire.Filters) ([]any, error) {
 			f.Keywords("role", "membership")
 			fits, info := func(n *api.Node) bool { return nodeFits(f, n) }, a.cfg.Lifecycle.Info()
@@ -29,7 +31,7 @@ func (a *API) mountNodes(rt *wire.Router) {
 		},
 		remove: removeNode,
 	}.mount(a, rt)
-	rt.Handle("POST", "/nodes/{id}/update", a.onManager(a.updateNode))
+	rt.Handle(routes.NodeUpdate, a.onManager(a.updateNode))
 }
 
 func checkNodeFilters(f wire.Filters) error {

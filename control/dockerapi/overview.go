@@ -9,6 +9,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/problem"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/overview"
 )
@@ -21,7 +22,7 @@ const (
 )
 
 func (a *API) mountOverview(rt *wire.Router) {
-	rt.Handle("GET", "/shoal/overview", a.routeOverview)
+	rt.Handle(routes.Overview, a.routeOverview)
 }
 
 // routeOverview serves the overview of the cluster. With local=1, a host that is not a manager serves its own overview

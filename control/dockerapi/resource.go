@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 )
@@ -13,8 +14,8 @@ import (
 // resource says how to answer on the routes that all kinds of object have: the list, and inspecting and removing one
 // object.
 type resource[T api.Object] struct {
-	// path is that of the list, such as "/nodes".
-	path string
+	// removeRoute is nil if remove is nil.
+	listRoute, inspectRoute, removeRoute *routes.Route
 	// filters are the names of the filters that the list takes.
 	filters []string
 	// list returns the objects that the filters select, in the form in which Docker lists them.
@@ -33,7 +34,7 @@ func (s resource[T]) mount(a *API, rt *wire.Router) {
 	if s.find == nil {
 		s.find = store.Find[T]
 	}
-	rt.Handle("GET", s.path, a.onManager(func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	rt.Handle(s.listRoute, a.onManager(func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		f, err := wire.ParseFilters(r, s.filters...)
 		if err != nil {
 			return err
@@ -45,8 +46,7 @@ func (s resource[T]) mount(a *API, rt *wire.Router) {
 		}
 		return wire.WriteJSON(w, http.StatusOK, visible[T](r, v, out))
 	}))
-	one := s.path + "/{id}"
-	rt.Handle("GET", one, a.onManager(func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+	rt.Handle(s.inspectRoute, a.onManager(func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 		v := a.store().View()
 		o, err := s.find(v, vars["id"])
 		if err != nil {
@@ -61,7 +61,7 @@ func (s resource[T]) mount(a *API, rt *wire.Router) {
 	if s.remove == nil {
 		return
 	}
-	rt.Handle("DELETE", one, a.onManager(func(_ http.ResponseWriter, r *http.Request, vars map[string]string) error {
+	rt.Handle(s.removeRoute, a.onManager(func(_ http.ResponseWriter, r *http.Request, vars map[string]string) error {
 		return a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
 			o, err := s.find(v, vars["id"])
 			if err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 )
@@ -49,17 +50,18 @@ var statusSince = wire.Version{Major: 1, Minor: 41}
 
 func (a *API) mountServices(rt *wire.Router) {
 	resource[*api.Service]{
-		path: "/services", filters: []string{"name", "id", "label", "mode", "runtime"},
-		list: listServices, inspect: a.inspectService,
+		listRoute: routes.ServiceList, inspectRoute: routes.ServiceInspect, removeRoute: routes.ServiceRemove,
+		filters: []string{"name", "id", "label", "mode", "runtime"},
+		list:    listServices, inspect: a.inspectService,
 		remove: func(_ *store.View, _ *http.Request, s *api.Service) ([]api.Op, error) {
 			return []api.Op{api.Delete(s)}, nil
 		},
 	}.mount(a, rt)
-	rt.Handle("POST", "/services/create", a.onManager(a.createService))
-	rt.Handle("POST", "/shoal/services/check", a.onManager(a.checkService))
-	rt.Handle("POST", api.StackCheckPath, a.onManager(a.checkStack))
-	rt.Handle("POST", "/services/{id}/update", a.onManager(a.updateService))
-	rt.Handle("GET", "/services/{id}/logs", a.onManager(a.serviceLogs))
+	rt.Handle(routes.ServiceCreate, a.onManager(a.createService))
+	rt.Handle(routes.ServiceCheck, a.onManager(a.checkService))
+	rt.Handle(routes.StackCheck, a.onManager(a.checkStack))
+	rt.Handle(routes.ServiceUpdate, a.onManager(a.updateService))
+	rt.Handle(routes.ServiceLogs, a.onManager(a.serviceLogs))
 }
 
 func listServices(v *store.View, r *http.Request, f wire.Filters) ([]any, error) {

@@ -14,6 +14,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 )
 
 // as sends a request with a caller's role, and returns the response body.
@@ -85,7 +86,7 @@ func TestCheckStack(t *testing.T) {
 		"permission":   {service("shop_a", attach("host")), "user anna may not"},
 		"other secret": {secret("other"), "any of the user's stacks"},
 	} {
-		got := strings.TrimSpace(c.as(shopDeployer, "POST", api.StackCheckPath, row.steps))
+		got := strings.TrimSpace(c.as(shopDeployer, "POST", routes.StackCheck.Path(), row.steps))
 		if !strings.Contains(got, row.want) || (got == "{}") != (row.want == "") {
 			t.Errorf("%s: got %s, want %q", name, got, row.want)
 		}
@@ -109,7 +110,7 @@ func TestCheckStackWithRotatedUnusedSecret(t *testing.T) {
 			File: &swarm.SecretReferenceFileTarget{Name: "key"}}}
 	})
 	steps := stackStep(t, api.KindSecret, secret.Name, secret) + stackStep(t, api.KindService, service.Name, service)
-	if got := strings.TrimSpace(c.as(shopDeployer, "POST", api.StackCheckPath, steps)); got != "{}" {
+	if got := strings.TrimSpace(c.as(shopDeployer, "POST", routes.StackCheck.Path(), steps)); got != "{}" {
 		t.Errorf("the check returned %s", got)
 	}
 }

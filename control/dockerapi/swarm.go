@@ -14,6 +14,7 @@ import (
 
 	"shoal/control/alloc"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/raftnode"
@@ -22,13 +23,13 @@ import (
 )
 
 func (a *API) mountSwarm(rt *wire.Router) {
-	rt.Handle("GET", "/swarm", a.onManager(a.inspectSwarm))
-	rt.Handle("POST", "/swarm/init", a.initSwarm)
-	rt.Handle("POST", "/swarm/join", a.joinSwarm)
-	rt.Handle("POST", "/swarm/leave", a.leaveSwarm)
-	rt.Handle("POST", "/swarm/update", a.onManager(a.updateSwarm))
-	rt.Handle("GET", "/swarm/unlockkey", a.onManager(a.unlockKey))
-	rt.Handle("POST", "/swarm/unlock", a.unlockSwarm)
+	rt.Handle(routes.SwarmInspect, a.onManager(a.inspectSwarm))
+	rt.Handle(routes.SwarmInit, a.initSwarm)
+	rt.Handle(routes.SwarmJoin, a.joinSwarm)
+	rt.Handle(routes.SwarmLeave, a.leaveSwarm)
+	rt.Handle(routes.SwarmUpdate, a.onManager(a.updateSwarm))
+	rt.Handle(routes.SwarmUnlockKey, a.onManager(a.unlockKey))
+	rt.Handle(routes.SwarmUnlock, a.unlockSwarm)
 }
 
 func (a *API) inspectSwarm(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {

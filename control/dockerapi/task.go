@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/localvolumes"
@@ -31,14 +32,14 @@ func taskName(t *api.Task) string {
 
 func (a *API) mountTasks(rt *wire.Router) {
 	resource[*api.Task]{
-		path:    "/tasks",
+		listRoute: routes.TaskList, inspectRoute: routes.TaskInspect,
 		filters: []string{"name", "id", "label", "service", "node", "desired-state", "runtime", "_up-to-date"},
 		list:    listTasks, find: findTask,
 		inspect: func(v *store.View, _ *http.Request, t *api.Task) (any, error) {
 			return newTaskViewer(v).task(t), nil
 		},
 	}.mount(a, rt)
-	rt.Handle("GET", "/tasks/{id}/logs", a.onManager(a.taskLogs))
+	rt.Handle(routes.TaskLogs, a.onManager(a.taskLogs))
 }
 
 func listTasks(v *store.View, _ *http.Request, f wire.Filters) ([]any, error) {

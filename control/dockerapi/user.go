@@ -7,6 +7,7 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/ca"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
@@ -21,9 +22,9 @@ func (a *API) MountOwn(rt *wire.Router, entrance func() (api.CreatedUser, error)
 	a.mountHTTP(rt)
 	a.mountNetworkUpdate(rt)
 	a.mountAddresses(rt)
-	rt.Handle("GET", "/shoal/users", a.onManager(a.listUsers))
-	rt.Handle("DELETE", "/shoal/users/{name}", a.onManager(a.removeUser))
-	rt.Handle("POST", "/shoal/users", a.onManager(
+	rt.Handle(routes.UserList, a.onManager(a.listUsers))
+	rt.Handle(routes.UserRemove, a.onManager(a.removeUser))
+	rt.Handle(routes.UserCreate, a.onManager(
 		func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 			created, err := entrance()
 			if err != nil {
@@ -34,7 +35,7 @@ func (a *API) MountOwn(rt *wire.Router, entrance func() (api.CreatedUser, error)
 			}
 			return wire.WriteJSON(w, http.StatusOK, created)
 		}))
-	rt.Handle("GET", "/shoal/whoami", func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	rt.Handle(routes.WhoAmI, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		return wire.WriteJSON(w, http.StatusOK, access.CallerOf(r.Context()).UserSpec)
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/remote"
 )
@@ -17,41 +18,41 @@ import (
 // confine refuses a deployer's request for what is outside its stacks. The request that it returns names the object by
 // its whole id, so that no handler can take the name for another object than the one that was checked.
 func (g *Handler) confine(
-	w http.ResponseWriter, r *http.Request, s session, m wire.Match, rule access.Rule,
+	w http.ResponseWriter, r *http.Request, s session, m wire.Match,
 ) (http.ResponseWriter, *http.Request, error) {
-	if rule.Deployer == access.Open {
+	if m.Route.Deployer == routes.Open {
 		return w, r, nil
 	}
 	user := s.users[len(s.users)-1].ID
-	id, err := g.resolve(s, user, m, rule)
+	id, err := g.resolve(s, user, m)
 	if err != nil {
 		return w, r, err
 	}
 	r = r.Clone(r.Context())
 	r.URL.Path, r.URL.RawPath = m.Path(id), ""
-	if m.Route != access.CreateExec {
+	if m.Route != routes.ExecCreate {
 		return w, r, nil
 	}
 	return &execWriter{ResponseWriter: w, created: func(id string) { g.execs.Add(id, user) }}, r, checkExec(r, s.Caller)
 }
 
 // resolve returns the id of what the request names, if that is the user's own.
-func (g *Handler) resolve(s session, user string, m wire.Match, rule access.Rule) (id string, err error) {
+func (g *Handler) resolve(s session, user string, m wire.Match) (id string, err error) {
 	v, ref := s.state.View(), m.Vars["id"]
-	switch rule.Deployer {
-	case access.OwnObject:
-		return s.Object(v, m.Route, ref)
-	case access.OwnContainer:
+	switch m.Route.Deployer {
+	case routes.OwnContainer:
 		t, id, err := remote.Locate(v, ref)
 		if err != nil {
 			return "", err
 		}
-		return id, s.CheckContainer(v, rule, t, ref)
+		return id, s.CheckContainer(v, m.Route, t, ref)
+	case routes.OwnExec:
+		if g.execs.Get(ref) != user {
+			return "", api.Errorf(api.NotFound, "No such exec instance of user %s: %s", s.Name, ref)
+		}
+		return ref, nil
 	}
-	if g.execs.Get(ref) != user {
-		return "", api.Errorf(api.NotFound, "No such exec instance of user %s: %s", s.Name, ref)
-	}
-	return ref, nil
+	return s.Object(v, m.Route, ref)
 }
 
 // checkExec checks the body of a request for an exec instance. It replaces the body by what it has checked, since the

@@ -89,16 +89,16 @@ func (g *Handler) serve(w http.ResponseWriter, r *http.Request, s session, note 
 		g.Routes.ServeHTTP(w, r) // it answers with that error, and with the headers that clients expect
 		return nil
 	}
-	rule := access.RuleOf(m.Route, r.URL.Query())
-	if err := s.CheckRoute(m.Route, rule); err != nil {
+	route := m.Route.WithQuery(r.URL.Query())
+	if err := s.CheckRoute(route); err != nil {
 		return err
 	}
 	if s.Role == api.RoleDeployer {
-		if w, r, err = g.confine(w, r, s, m, rule); err != nil {
+		if w, r, err = g.confine(w, r, s, m); err != nil {
 			return err
 		}
 	}
-	if !rule.Reads {
+	if !route.ReadOnly() {
 		note()
 	}
 	if s.state != nil && r.Method != http.MethodDelete { // admins who remove themselves get their answer
@@ -106,7 +106,7 @@ func (g *Handler) serve(w http.ResponseWriter, r *http.Request, s session, note 
 		defer done()
 		go g.closeWhenInvalid(ctx, s)
 	}
-	if rule.Reads && !s.SeesCredentials() {
+	if route.ReadOnly() && !s.SeesCredentials() {
 		serveMasked(g.Next, w, r)
 		return nil
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/bootstrap"
 	"shoal/control/ca"
 	"shoal/control/dockerapi"
@@ -76,18 +77,17 @@ func mountContainers(rt *wire.Router) {
 		_, err := io.WriteString(w, r.URL.Path)
 		return err
 	}
-	for _, route := range []string{
-		"GET /containers/{id}/logs", "GET /containers/{id}/archive", "GET /containers/{id}/attach/ws",
-		"GET /containers/{id}/export", "POST /containers/create", "POST /exec/{id}/start", "GET /shoal/snapshot",
-		"GET /shoal/trace", "GET /shoal/later", "GET /_ping", "GET /shoal/usage/{id}",
+	for _, route := range []*routes.Route{
+		routes.ContainerLogs, routes.ArchiveGet, routes.ContainerAttachWS, routes.ContainerExport,
+		routes.ContainerCreate, routes.ExecStart, routes.SnapshotSave, routes.Trace, routes.Ping, routes.UsageHistory,
+		routes.Internal("GET", "/shoal/later"),
 	} {
-		method, pattern, _ := strings.Cut(route, " ")
-		rt.Handle(method, pattern, echo)
+		rt.Handle(route, echo)
 	}
-	rt.Handle("POST", "/containers/{id}/exec", func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	rt.Handle(routes.ExecCreate, func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 		return wire.WriteJSON(w, http.StatusCreated, map[string]string{"Id": api.NewID()})
 	})
-	rt.Handle("GET", "/events", func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	rt.Handle(routes.Events, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		_, err := wire.NewJSONStream(w)
 		<-r.Context().Done()
 		return err

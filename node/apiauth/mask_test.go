@@ -15,6 +15,7 @@ import (
 	volumetypes "github.com/moby/moby/api/types/volume"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 )
 
@@ -57,14 +58,14 @@ func mountNodeResponses(rt *wire.Router) (paths []string) {
 			Mounts: spec.ContainerSpec.Mounts, LogConfig: container.LogConfig{Config: spec.LogDriver.Options},
 		},
 	}
-	for pattern, response := range map[string]any{
-		"/volumes/{name...}": volumes[0], "/shoal/nodes/{node}/volumes": volumetypes.ListResponse{Volumes: volumes},
-		"/system/df": volumetypes.DiskUsage{Items: volumes}, "/shoal/nodes/{node}/containers/{id}/json": inspect,
+	for route, response := range map[*routes.Route]any{
+		routes.VolumeInspect: volumes[0], routes.NodeVolumeList: volumetypes.ListResponse{Volumes: volumes},
+		routes.DiskUsage: volumetypes.DiskUsage{Items: volumes}, routes.NodeContainerInspect: inspect,
 	} {
-		rt.Handle("GET", pattern, func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+		rt.Handle(route, func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 			return wire.WriteJSON(w, http.StatusOK, response)
 		})
-		paths = append(paths, strings.NewReplacer("{", "", "}", "", "...", "").Replace(pattern))
+		paths = append(paths, strings.NewReplacer("{", "", "}", "", "...", "").Replace(route.Pattern))
 	}
 	return paths
 }
@@ -129,7 +130,7 @@ func TestMaskedSpecNeverReplacesCredentials(t *testing.T) {
 func TestMaskedStreamsAreNotDelayed(t *testing.T) {
 	m := newManager(t)
 	received := make(chan struct{})
-	m.gate.Routes.Handle("GET", "/containers/{id}/stats",
+	m.gate.Routes.Handle(routes.ContainerStats,
 		func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 			w.Header().Set("Content-Type", "application/json")
 			if _, err := io.WriteString(w, `{"limit":18446744073709551615}`+"\n"+`{"lim`); err != nil {

@@ -29,6 +29,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/builder/protocol"
 	"shoal/test/framework/stall"
@@ -132,7 +133,7 @@ func newNode(t *testing.T, change func(*Config)) *node {
 	n.Builder = New(cfg)
 	rt := wire.NewRouter(cfg.Logger)
 	wire.HandlePing(rt, func() swarm.Info { return swarm.Info{} })
-	rt.Handle(http.MethodPost, "/build/prune", func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	rt.Handle(routes.BuildPrune, func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 		_, err := fmt.Fprintln(w, "nothing")
 		return err
 	})

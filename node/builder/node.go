@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/internal/durable"
 	"shoal/node/builder/protocol"
@@ -23,10 +24,10 @@ func (b *Builder) serveNode() (*nodeServer, error) {
 		return nil, err
 	}
 	rt := wire.NewRouter(b.cfg.Logger)
-	rt.Handle(http.MethodGet, protocol.RegistriesPath, b.registries)
-	rt.Handle(http.MethodPost, protocol.NetworkPath, b.network(false))
-	rt.Handle(http.MethodPost, protocol.HostNetworkPath, b.network(true))
-	rt.Handle(http.MethodPost, protocol.ImagesPath, b.built)
+	rt.Handle(routes.Internal(http.MethodGet, protocol.RegistriesPath), b.registries)
+	rt.Handle(routes.Internal(http.MethodPost, protocol.NetworkPath), b.network(false))
+	rt.Handle(routes.Internal(http.MethodPost, protocol.HostNetworkPath), b.network(true))
+	rt.Handle(routes.Internal(http.MethodPost, protocol.ImagesPath), b.built)
 	server := &http.Server{Handler: rt, ReadHeaderTimeout: timeout}
 	served := make(chan struct{})
 	go func() {

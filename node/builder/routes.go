@@ -9,22 +9,23 @@ import (
 	"slices"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 )
 
 // Mount lets shoal-build answer the routes for building while it is installed. Otherwise the router answers them as
 // before, so it must have its other routes already.
 func (b *Builder) Mount(rt *wire.Router) {
-	rt.Wrap(http.MethodPost, "/grpc", refuseInGRPC)
-	for _, path := range []string{"/build", "/build/cancel", "/session", "/grpc"} {
-		rt.Wrap(http.MethodPost, path, b.passIf(b.installed, path, true))
+	rt.Wrap(routes.BuildGRPC, refuseInGRPC)
+	for _, route := range []*routes.Route{routes.Build, routes.BuildCancel, routes.BuildSession, routes.BuildGRPC} {
+		rt.Wrap(route, b.passIf(b.installed, route.Path(), true))
 	}
-	rt.Wrap(http.MethodPost, "/build/prune", b.passIf(b.hasCache, "/build/prune", false))
-	rt.Wrap(http.MethodPost, "/build", checked)
-	rt.Wrap(http.MethodPost, "/session", withoutBody)
-	rt.Wrap(http.MethodPost, "/grpc", withoutBody)
-	rt.Wrap(http.MethodGet, "/_ping", b.announce)
-	rt.Wrap(http.MethodHead, "/_ping", b.announce)
+	rt.Wrap(routes.BuildPrune, b.passIf(b.hasCache, routes.BuildPrune.Path(), false))
+	rt.Wrap(routes.Build, checked)
+	rt.Wrap(routes.BuildSession, withoutBody)
+	rt.Wrap(routes.BuildGRPC, withoutBody)
+	rt.Wrap(routes.Ping, b.announce)
+	rt.Wrap(routes.PingHead, b.announce)
 }
 
 // announce tells clients that they may build with BuildKit.

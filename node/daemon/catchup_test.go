@@ -1,11 +1,10 @@
 package daemon
 
 import (
-	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi"
 	"shoal/control/dockerapi/wire"
 )
@@ -17,10 +16,10 @@ func TestClusterRoutesWaitForTheManager(t *testing.T) {
 	rt, cluster := wire.NewRouter(nil), dockerapi.New(dockerapi.Config{})
 	cluster.Mount(rt)
 	cluster.MountOwn(rt, nil)
-	for _, route := range rt.Routes() {
-		method, path, _ := strings.Cut(regexp.MustCompile(`\{.*?\}`).ReplaceAllString(route, "x"), " ")
-		if isAboutCluster(method, path) == slices.Contains(withoutState, route) {
-			t.Errorf("%s waits for the manager: %v", route, isAboutCluster(method, path))
+	for _, route := range routes.All() {
+		waits := route.Has(routes.ClusterState)
+		if slices.Contains(rt.Routes(), route.String()) && waits == slices.Contains(withoutState, route.String()) {
+			t.Errorf("%s has the flag routes.ClusterState: %v", route, waits)
 		}
 	}
 }

@@ -16,7 +16,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"regexp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +23,7 @@ import (
 	"github.com/coreos/go-systemd/v22/activation"
 	"github.com/moby/moby/api/types/events"
 
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/hostrules"
@@ -337,9 +337,9 @@ func inheritedSocket(path string) (net.Listener, error) {
 
 // whenCaughtUp delays requests about the cluster until this manager has applied what was committed before its start,
 // so that it never answers from an older state.
-func (d *Daemon) whenCaughtUp(h http.Handler) http.Handler {
+func (d *Daemon) whenCaughtUp(rt *wire.Router, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if isAboutCluster(r.Method, r.URL.Path) {
+		if m, err := rt.Match(r); err == nil && m.Route.Has(routes.ClusterState) {
 			reads := r.Method == http.MethodGet || r.Method == http.MethodHead
 			if err := d.cluster.AwaitManager(r.Context(), reads); err != nil {
 				wire.WriteError(w, err)
@@ -349,21 +349,6 @@ func (d *Daemon) whenCaughtUp(h http.Handler) http.Handler {
 		h.ServeHTTP(w, r)
 	})
 }
-
-// isAboutCluster reports whether a route answers from the cluster's state. Only cluster volumes can be updated. The
-// list of floating addresses comes from the nodes, so that it works without quorum.
-func isAboutCluster(method, path string) bool {
-	return clusterRoutes.MatchString(path) || method == http.MethodPut && volumeRoutes.MatchString(path) ||
-		method != http.MethodGet && addressRoutes.MatchString(path)
-}
-
-var (
-	clusterRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/(services|nodes|tasks|networks|secrets|configs|swarm$|` +
-		`swarm/(update|unlockkey)|shoal/(users|overview|services|stacks|snapshot|rotate|volumes|http|ingress|` +
-		`networks|allow/(rules|refused|suggest)))`)
-	volumeRoutes  = regexp.MustCompile(`^(/v[0-9.]+)?/volumes/`)
-	addressRoutes = regexp.MustCompile(`^(/v[0-9.]+)?/shoal/addresses`)
-)
 
 // lockNode keeps other processes from working with the node's state until the file is closed or this process ends. It
 // fails at once if another one does.

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/http/pprof"
 
+	"shoal/control/api/routes"
 	"shoal/control/backup"
 	"shoal/control/dockerapi"
 	"shoal/control/dockerapi/wire"
@@ -23,9 +24,9 @@ func (d *Daemon) routes(engine *engineapi.API, swarm *dockerapi.API) *wire.Route
 	d.toNodes.Mount(rt)
 	netview.MountAllow(rt, d.sources)
 	netview.MountAddresses(rt, d.sources)
-	rt.Handle(http.MethodPost, "/shoal/rotate", d.rotate)
-	rt.Handle(http.MethodGet, snapshotPath, d.saveSnapshot)
-	rt.Handle(http.MethodPost, snapshotPath, d.restoreSnapshot)
+	rt.Handle(routes.TunnelsRotate, d.rotate)
+	rt.Handle(routes.SnapshotSave, d.saveSnapshot)
+	rt.Handle(routes.SnapshotRestore, d.restoreSnapshot)
 	mountProfiles(rt)
 	return rt
 }
@@ -57,7 +58,7 @@ func (d *Daemon) restoreSnapshot(w http.ResponseWriter, r *http.Request, _ map[s
 func (d *Daemon) mountViews(rt *wire.Router) {
 	netview.Mount(rt, d.sources)
 	scrape := d.metrics.Handler()
-	rt.Handle(http.MethodGet, "/metrics", func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	rt.Handle(routes.Metrics, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		scrape.ServeHTTP(w, r)
 		return nil
 	})
@@ -83,17 +84,10 @@ func mountProfiles(rt *wire.Router) {
 			return nil
 		}
 	}
-	rt.Handle(http.MethodGet, "/debug/pprof/profile", serve(pprof.Profile))
-	rt.Handle(http.MethodGet, "/debug/pprof/trace", serve(pprof.Trace))
-	rt.Handle(
-		http.MethodGet,
-		"/debug/pprof/{name}",
-		func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-			pprof.Handler(vars["name"]).ServeHTTP(w, r)
-			return nil
-		},
-	)
+	rt.Handle(routes.ProfileCPU, serve(pprof.Profile))
+	rt.Handle(routes.ProfileTrace, serve(pprof.Trace))
+	rt.Handle(routes.Profile, func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+		pprof.Handler(vars["name"]).ServeHTTP(w, r)
+		return nil
+	})
 }
-
-// snapshotPath is the route with which netctl saves and restores the cluster's state.
-const snapshotPath = "/shoal/snapshot"

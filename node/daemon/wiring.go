@@ -89,9 +89,9 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	})
 	d.collectImages = d.imageCollector(engine)
 	d.taskLogs = logs.Node{Containers: engine.Containers, Logger: d.cfg.Logger}
-	routes := d.routes(engine, cluster)
-	builds.Mount(routes)
-	return d.whenCaughtUp(d.forwarder(routes, engine)), nil
+	router := d.routes(engine, cluster)
+	builds.Mount(router)
+	return d.whenCaughtUp(router, d.forwarder(router, engine)), nil
 }
 
 // self describes the node for the plan of its network, as far as that does not depend on a cluster.

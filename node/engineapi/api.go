@@ -8,11 +8,11 @@ package engineapi
 
 import (
 	"context"
-	"net/http"
 
 	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/agent"
 	"shoal/node/containers"
@@ -66,32 +66,32 @@ func New(cfg Config) *API {
 // Mount adds the node's routes to a router.
 func (a *API) Mount(rt *wire.Router) {
 	wire.HandlePing(rt, a.cfg.Swarm)
-	rt.Handle(http.MethodGet, "/version", a.version)
-	rt.Handle(http.MethodGet, "/info", a.info)
-	rt.Handle(http.MethodGet, "/events", a.streamEvents)
-	rt.Handle(http.MethodGet, "/images/json", a.listImages)
-	rt.Handle(http.MethodPost, "/images/create", a.pullImage)
-	rt.Handle(http.MethodPost, "/images/load", a.loadImage)
-	rt.Handle(http.MethodGet, "/images/get", a.saveImages)
-	rt.Handle(http.MethodGet, "/images/{name...}/get", a.saveImages)
-	rt.Handle(http.MethodGet, "/images/{name...}/history", a.imageHistory)
-	rt.Handle(http.MethodPost, "/images/{name...}/push", a.pushImage)
-	rt.Handle(http.MethodPost, "/images/prune", a.pruneImages)
-	rt.Handle(http.MethodPost, "/commit", a.commitContainer)
-	rt.Handle(http.MethodGet, "/system/df", a.diskUsage)
-	rt.Handle(http.MethodPost, "/build/prune", a.pruneBuildCache)
-	rt.Handle(http.MethodGet, "/images/{name...}/json", a.inspectImage)
-	rt.Handle(http.MethodPost, "/images/{name...}/tag", a.tagImage)
-	rt.Handle(http.MethodDelete, "/images/{name...}", a.removeImage)
-	rt.Handle(http.MethodGet, "/distribution/{name...}/json", a.distribution)
-	rt.Handle(http.MethodPost, "/auth", a.login)
-	rt.Handle(http.MethodGet, "/containers/json", a.listContainers)
-	rt.Handle(http.MethodGet, "/containers/{id}/json", a.inspectContainer)
-	rt.Handle(http.MethodGet, "/containers/{id}/logs", a.containerLogs)
-	rt.Handle(http.MethodGet, "/containers/{id}/attach/ws", a.attachWebSocket)
-	rt.Handle(http.MethodGet, "/containers/{id}/top", a.topContainer)
-	rt.Handle(http.MethodGet, "/containers/{id}/stats", a.statsContainer)
-	rt.Handle(http.MethodPost, "/containers/{id}/forward", a.forwardPorts)
+	rt.Handle(routes.Version, a.version)
+	rt.Handle(routes.Info, a.info)
+	rt.Handle(routes.Events, a.streamEvents)
+	rt.Handle(routes.ImageList, a.listImages)
+	rt.Handle(routes.ImagePull, a.pullImage)
+	rt.Handle(routes.ImageLoad, a.loadImage)
+	rt.Handle(routes.ImageSaveMany, a.saveImages)
+	rt.Handle(routes.ImageSave, a.saveImages)
+	rt.Handle(routes.ImageHistory, a.imageHistory)
+	rt.Handle(routes.ImagePush, a.pushImage)
+	rt.Handle(routes.ImagePrune, a.pruneImages)
+	rt.Handle(routes.ContainerCommit, a.commitContainer)
+	rt.Handle(routes.DiskUsage, a.diskUsage)
+	rt.Handle(routes.BuildPrune, a.pruneBuildCache)
+	rt.Handle(routes.ImageInspect, a.inspectImage)
+	rt.Handle(routes.ImageTag, a.tagImage)
+	rt.Handle(routes.ImageRemove, a.removeImage)
+	rt.Handle(routes.DistributionInspect, a.distribution)
+	rt.Handle(routes.RegistryLogin, a.login)
+	rt.Handle(routes.ContainerList, a.listContainers)
+	rt.Handle(routes.ContainerInspect, a.inspectContainer)
+	rt.Handle(routes.ContainerLogs, a.containerLogs)
+	rt.Handle(routes.ContainerAttachWS, a.attachWebSocket)
+	rt.Handle(routes.ContainerTop, a.topContainer)
+	rt.Handle(routes.ContainerStats, a.statsContainer)
+	rt.Handle(routes.PortForward, a.forwardPorts)
 	a.mountLifecycle(rt)
 	a.mountExec(rt)
 	a.mountArchive(rt)

@@ -12,16 +12,17 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
 )
 
 func (a *API) mountArchive(rt *wire.Router) {
-	rt.Handle(http.MethodHead, "/containers/{id}/archive", a.statArchive)
-	rt.Handle(http.MethodGet, "/containers/{id}/archive", a.getArchive)
-	rt.Handle(http.MethodPut, "/containers/{id}/archive", a.putArchive)
-	rt.Handle(http.MethodGet, "/containers/{id}/export", a.exportContainer)
-	rt.Handle(http.MethodGet, "/containers/{id}/changes", a.containerChanges)
+	rt.Handle(routes.ArchiveStat, a.statArchive)
+	rt.Handle(routes.ArchiveGet, a.getArchive)
+	rt.Handle(routes.ArchivePut, a.putArchive)
+	rt.Handle(routes.ContainerExport, a.exportContainer)
+	rt.Handle(routes.ContainerChanges, a.containerChanges)
 }
 
 // withFiles calls use with the path of a container's file that a request names.

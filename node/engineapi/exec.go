@@ -14,15 +14,16 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
 )
 
 func (a *API) mountExec(rt *wire.Router) {
-	rt.Handle(http.MethodPost, "/containers/{id}/exec", a.createExec)
-	rt.Handle(http.MethodPost, "/exec/{id}/start", a.startExec)
-	rt.Handle(http.MethodPost, "/exec/{id}/resize", a.resizeExec)
-	rt.Handle(http.MethodGet, "/exec/{id}/json", a.inspectExec)
+	rt.Handle(routes.ExecCreate, a.createExec)
+	rt.Handle(routes.ExecStart, a.startExec)
+	rt.Handle(routes.ExecResize, a.resizeExec)
+	rt.Handle(routes.ExecInspect, a.inspectExec)
 }
 
 // createExec remembers which program a client wants to run in a container. The client starts it with another request.

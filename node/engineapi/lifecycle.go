@@ -14,28 +14,29 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/containers"
 	"shoal/node/runtime"
 )
 
 func (a *API) mountLifecycle(rt *wire.Router) {
-	rt.Handle(http.MethodPost, "/containers/create", a.createContainer)
-	rt.Handle(http.MethodPost, "/containers/{id}/start", a.startContainer)
-	rt.Handle(http.MethodPost, "/containers/{id}/kill", a.killContainer)
-	rt.Handle(http.MethodPost, "/containers/{id}/stop", a.stopContainer)
-	rt.Handle(http.MethodPost, "/containers/{id}/restart", a.restartContainer)
-	rt.Handle(http.MethodPost, "/containers/{id}/wait", a.waitContainer)
-	rt.Handle(http.MethodPost, "/containers/{id}/attach", a.attachContainer)
-	rt.Handle(http.MethodPost, "/containers/{id}/resize", a.resizeContainer)
-	rt.Handle(http.MethodPost, "/containers/{id}/pause", a.pause(events.ActionPause))
-	rt.Handle(http.MethodPost, "/containers/{id}/unpause", a.pause(events.ActionUnPause))
-	rt.Handle(http.MethodPost, "/containers/{id}/rename", a.renameContainer)
-	rt.Handle(http.MethodPost, "/containers/{id}/update", a.updateContainer)
-	rt.Handle(http.MethodPost, "/containers/prune", a.pruneContainers)
-	rt.Handle(http.MethodDelete, "/containers/{id}", a.removeContainer)
-	rt.Handle(http.MethodPost, "/networks/{id}/connect", a.connectNetwork)
-	rt.Handle(http.MethodPost, "/networks/{id}/disconnect", a.disconnectNetwork)
+	rt.Handle(routes.ContainerCreate, a.createContainer)
+	rt.Handle(routes.ContainerStart, a.startContainer)
+	rt.Handle(routes.ContainerKill, a.killContainer)
+	rt.Handle(routes.ContainerStop, a.stopContainer)
+	rt.Handle(routes.ContainerRestart, a.restartContainer)
+	rt.Handle(routes.ContainerWait, a.waitContainer)
+	rt.Handle(routes.ContainerAttach, a.attachContainer)
+	rt.Handle(routes.ContainerResize, a.resizeContainer)
+	rt.Handle(routes.ContainerPause, a.pause(events.ActionPause))
+	rt.Handle(routes.ContainerUnpause, a.pause(events.ActionUnPause))
+	rt.Handle(routes.ContainerRename, a.renameContainer)
+	rt.Handle(routes.ContainerUpdate, a.updateContainer)
+	rt.Handle(routes.ContainerPrune, a.pruneContainers)
+	rt.Handle(routes.ContainerRemove, a.removeContainer)
+	rt.Handle(routes.NetworkConnect, a.connectNetwork)
+	rt.Handle(routes.NetworkDisconnect, a.disconnectNetwork)
 }
 
 func (a *API) startContainer(w http.ResponseWriter, r *http.Request, vars map[string]string) error {

@@ -10,20 +10,21 @@ import (
 	"github.com/moby/moby/api/types/plugin"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/plugins"
 )
 
 func (a *API) mountPlugins(rt *wire.Router) {
-	rt.Handle(http.MethodGet, "/plugins", a.listPlugins)
-	rt.Handle(http.MethodGet, "/plugins/privileges", a.pluginPrivileges)
-	rt.Handle(http.MethodPost, "/plugins/pull", a.pullPlugin)
-	rt.Handle(http.MethodGet, "/plugins/{name...}/json", a.inspectPlugin)
-	rt.Handle(http.MethodPost, "/plugins/{name...}/enable", a.enablePlugin)
-	rt.Handle(http.MethodPost, "/plugins/{name...}/disable", a.disablePlugin)
-	rt.Handle(http.MethodPost, "/plugins/{name...}/set", a.setPlugin)
-	rt.Handle(http.MethodPost, "/plugins/{name...}/upgrade", a.upgradePlugin)
-	rt.Handle(http.MethodDelete, "/plugins/{name...}", a.removePlugin)
+	rt.Handle(routes.PluginList, a.listPlugins)
+	rt.Handle(routes.PluginPrivileges, a.pluginPrivileges)
+	rt.Handle(routes.PluginPull, a.pullPlugin)
+	rt.Handle(routes.PluginInspect, a.inspectPlugin)
+	rt.Handle(routes.PluginEnable, a.enablePlugin)
+	rt.Handle(routes.PluginDisable, a.disablePlugin)
+	rt.Handle(routes.PluginSet, a.setPlugin)
+	rt.Handle(routes.PluginUpgrade, a.upgradePlugin)
+	rt.Handle(routes.PluginRemove, a.removePlugin)
 }
 
 func (a *API) listPlugins(w http.ResponseWriter, r *http.Request, _ map[string]string) error {

@@ -9,6 +9,7 @@ import (
 	dockervolume "github.com/moby/moby/api/types/volume"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/api/validate"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
@@ -26,11 +27,11 @@ type ClusterVolumes interface {
 }
 
 func (a *API) mountVolumes(rt *wire.Router) {
-	rt.Handle(http.MethodGet, "/volumes", a.listVolumes)
-	rt.Handle(http.MethodPost, "/volumes/create", a.createVolume)
-	rt.Handle(http.MethodPost, "/volumes/prune", a.pruneVolumes)
-	rt.Handle(http.MethodGet, "/volumes/{name...}", a.inspectVolume)
-	rt.Handle(http.MethodDelete, "/volumes/{name...}", a.removeVolume)
+	rt.Handle(routes.VolumeList, a.listVolumes)
+	rt.Handle(routes.VolumeCreate, a.createVolume)
+	rt.Handle(routes.VolumePrune, a.pruneVolumes)
+	rt.Handle(routes.VolumeInspect, a.inspectVolume)
+	rt.Handle(routes.VolumeRemove, a.removeVolume)
 }
 
 func (a *API) listVolumes(w http.ResponseWriter, r *http.Request, _ map[string]string) error {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/runtime"
 )
@@ -40,10 +41,10 @@ const busy = api.Conflict
 
 // Mount adds the routes for other nodes. They need the certificate with which the node asks.
 func (e *Exchange) Mount(rt *wire.Router) {
-	rt.Handle(http.MethodGet, pathFind, e.serveFind)
-	rt.Handle(http.MethodGet, pathBlob, e.serveBlob)
-	rt.Handle(http.MethodGet, pathUses, e.serveUses)
-	rt.Handle(http.MethodGet, pathNeeds, e.serveNeeds)
+	rt.Handle(routes.Internal(http.MethodGet, pathFind), e.serveFind)
+	rt.Handle(routes.Internal(http.MethodGet, pathBlob), e.serveBlob)
+	rt.Handle(routes.Internal(http.MethodGet, pathUses), e.serveUses)
+	rt.Handle(routes.Internal(http.MethodGet, pathNeeds), e.serveNeeds)
 }
 
 func (e *Exchange) serveFind(w http.ResponseWriter, r *http.Request, _ map[string]string) error {

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 	"shoal/node/runtime"
@@ -151,7 +152,8 @@ func (s *swarmOf) open(task, query string) <-chan string {
 	c := &Cluster{Store: func() *store.Store { return s.store }, Self: func() string { return "n1" },
 		Local: s.node("n1"), Peers: func() Peers { return s }}
 	rt := wire.NewRouter(slog.New(slog.DiscardHandler))
-	rt.Handle(http.MethodGet, "/logs", func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	route := routes.Internal(http.MethodGet, "/logs")
+	rt.Handle(route, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		return c.Serve(w, r, s.store.View().Service("svc"), s.store.View().Task(task))
 	})
 	server := httptest.NewServer(rt)

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/peer"
 )
@@ -16,7 +17,8 @@ const pathLogs = "/shoal/logs"
 
 // Mount adds the route for managers. listed reports whether a node is a manager by the managers' list.
 func (n *Node) Mount(rt *wire.Router, listed func(nodeID string) bool) {
-	rt.Handle(http.MethodGet, pathLogs, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	route := routes.Internal(http.MethodGet, pathLogs)
+	rt.Handle(route, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		manager, err := peer.Manager(r, listed)
 		if err != nil {
 			return err

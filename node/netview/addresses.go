@@ -13,6 +13,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/overview"
 	"shoal/control/store"
@@ -27,7 +28,7 @@ type Elections interface {
 // MountAddresses adds the route that lists the floating addresses. It is never forwarded to another node, which would
 // not know the caller and would show a deployer the services of all stacks.
 func MountAddresses(rt *wire.Router, sources func() *Sources) {
-	rt.Handle(http.MethodGet, "/shoal/addresses",
+	rt.Handle(routes.AddressList,
 		func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 			s := sources()
 			if s == nil || s.Standalone {
@@ -71,7 +72,7 @@ func (s *Sources) summarize(ctx context.Context, addresses []*api.Address) overv
 	defer cancel()
 	roles, others := map[string][]api.AddressStatus{}, s.others()
 	if s.Peers != nil { // the summary lists the nodes that fail as unreachable
-		roles, _ = ask[[]api.AddressStatus](ctx, s.Peers, others, "/shoal/elections", nil)
+		roles, _ = ask[[]api.AddressStatus](ctx, s.Peers, others, routes.Elections.Path(), nil)
 	}
 	if own, err := s.Roles(); err != nil {
 		out.Notes = append(out.Notes, "no data from "+s.node(s.NodeID)+": "+err.Error())

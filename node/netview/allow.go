@@ -13,6 +13,7 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 	"shoal/node/allowlist"
@@ -24,8 +25,8 @@ const maxSelected = 100_000
 // MountAllow adds the routes that show the network policy of the cluster. They are never forwarded to another node,
 // which would not know the caller and would show a deployer all stacks.
 func MountAllow(rt *wire.Router, sources func() *Sources) {
-	view := func(name string, show func(*http.Request, *Sources, []policyService) any) {
-		rt.Handle(http.MethodGet, "/shoal/allow/"+name,
+	view := func(route *routes.Route, show func(*http.Request, *Sources, []policyService) any) {
+		rt.Handle(route,
 			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 				s := sources()
 				switch {
@@ -42,16 +43,16 @@ func MountAllow(rt *wire.Router, sources func() *Sources) {
 				return wire.WriteJSON(w, http.StatusOK, show(r, s, services))
 			})
 	}
-	view("rules", func(r *http.Request, s *Sources, services []policyService) any {
+	view(routes.AllowRules, func(r *http.Request, s *Sources, services []policyService) any {
 		return allowRules(s.Manager, access.CallerOf(r.Context()), services)
 	})
-	view("refused", func(r *http.Request, s *Sources, services []policyService) any {
+	view(routes.AllowRefused, func(r *http.Request, s *Sources, services []policyService) any {
 		if r.URL.Query().Get("service") == "" { // that parameter selects the decisions of one service's policy
 			services = withDestinations(s.Manager, access.CallerOf(r.Context()), services)
 		}
 		return refusals(services, s.gatherDenials(r.Context(), services))
 	})
-	view("suggest", func(r *http.Request, s *Sources, services []policyService) any {
+	view(routes.AllowSuggest, func(r *http.Request, s *Sources, services []policyService) any {
 		return suggestions(services, s.gatherDenials(r.Context(), services))
 	})
 }

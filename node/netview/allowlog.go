@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 	"shoal/control/orchestrate"
 	"shoal/control/store"
 	"shoal/node/allowlist"
@@ -92,7 +93,7 @@ func (s *Sources) gatherDenials(ctx context.Context, services []policyService) c
 			q.Add("service", p.id)
 		}
 	}
-	logs, notes := gather[nodeDenials](ctx, s, "/shoal/allow/log", q)
+	logs, notes := gather[nodeDenials](ctx, s, routes.AllowLog.Path(), q)
 	out := mergeDenials(s.Manager, services, append(logs, s.denialLog(ctx, q)))
 	out.notes, out.now = append(notes, out.notes...), time.Now()
 	return out

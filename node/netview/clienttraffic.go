@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"shoal/control/api/routes"
 	"shoal/dataplane/lb"
 )
 
@@ -173,7 +174,7 @@ func (s *Sources) talks(ctx context.Context, q url.Values) (Talks, error) {
 	all, notes := []Talks{top.talks}, []string(nil)
 	if ofCluster(q) {
 		var others []Talks
-		others, notes = gather[Talks](ctx, s, "/shoal/talks", nil)
+		others, notes = gather[Talks](ctx, s, routes.Talks.Path(), nil)
 		all = append(all, others...)
 	}
 	out := sumTalks(all)

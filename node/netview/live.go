@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/livetrace"
@@ -134,7 +135,7 @@ func (f *watchers) start(ctx context.Context, s *Sources, node string, p lb.Prot
 	q := url.Values{"protocol": {string(p)}, "mark": {strconv.FormatUint(uint64(mark), 10)}, forwarded: {"1"}}
 	startCtx, started := context.WithCancel(ctx)
 	timer := time.AfterFunc(peerTimeout, started)
-	body, err := s.Peers.Open(startCtx, node, "/shoal/watch", q)
+	body, err := s.Peers.Open(startCtx, node, routes.Watch.Path(), q)
 	if err != nil {
 		timer.Stop()
 		started()
@@ -301,7 +302,7 @@ func tell(w io.Writer, at Sighting) error {
 
 // mountWatch adds the route for watches of other nodes.
 func mountWatch(rt *wire.Router, sources func() *Sources) {
-	rt.Handle(http.MethodGet, "/shoal/watch", func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	rt.Handle(routes.Watch, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		s := sources()
 		if s == nil {
 			return errNoCluster

@@ -14,6 +14,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 	"shoal/control/store"
 	"shoal/dataplane/trace"
 	"shoal/node/plan"
@@ -101,10 +102,11 @@ func (s *Sources) tasks(ctx context.Context, serviceID string) []string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
+	query := url.Values{"service": {serviceID}, forwarded: {"1"}}
 	for _, id := range s.others() {
 		var out []string
 		if s.Nodes[id].Spec.Role == swarm.NodeRoleManager &&
-			s.Peers.Get(ctx, id, "/shoal/tasks", url.Values{"service": {serviceID}, forwarded: {"1"}}, &out) == nil {
+			s.Peers.Get(ctx, id, routes.TaskStates.Path(), query, &out) == nil {
 			return out
 		}
 	}

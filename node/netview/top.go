@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shoal/control/api/routes"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
 	"shoal/node/plan"
@@ -179,7 +180,7 @@ func (s *Sources) Top(ctx context.Context, q url.Values) (Top, error) {
 
 // cluster adds the totals of the other nodes.
 func (s *Sources) cluster(ctx context.Context, own Top) Top {
-	answers, notes := gather[Top](ctx, s, "/shoal/top", url.Values{"by": {"backend"}})
+	answers, notes := gather[Top](ctx, s, routes.Top.Path(), url.Values{"by": {"backend"}})
 	out := own
 	out.Node, out.Usage, out.Notes = "", slices.Clone(own.Usage), slices.Concat(own.Notes, notes)
 	for _, a := range answers {

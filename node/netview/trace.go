@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netpolicy"
 	"shoal/dataplane/trace"
@@ -101,7 +102,7 @@ func (s *Sources) traceElsewhere(ctx context.Context, o origin, q url.Values) (o
 	if o.outside {
 		q.Set("entry", o.node)
 	}
-	if err := s.Peers.Get(ctx, o.node, "/shoal/trace", q, &out); err != nil {
+	if err := s.Peers.Get(ctx, o.node, routes.Trace.Path(), q, &out); err != nil {
 		return out, api.Errorf(api.KindOf(err), "%s: %w", s.whyOtherNode(o, from), err)
 	}
 	out.From = from
@@ -159,7 +160,7 @@ func (w *tracer) walkIn(ctx context.Context, o observed) {
 		if len(reached) == 0 || w.s.Peers == nil {
 			return
 		}
-		answers, errs := ask[nodeState](ctx, w.s.Peers, reached, "/shoal/part", nil)
+		answers, errs := ask[nodeState](ctx, w.s.Peers, reached, routes.TracePart.Path(), nil)
 		maps.Copy(w.parts, answers)
 		maps.Copy(w.failed, errs)
 	}

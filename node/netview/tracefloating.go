@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/overview"
 	"shoal/dataplane/trace"
 )
@@ -85,7 +86,7 @@ func (t *urlTrace) enterAtHolder(ctx context.Context, q url.Values) bool {
 		ctx, cancel := context.WithTimeout(ctx, 3*peerTimeout)
 		defer cancel()
 		var there Route
-		err := t.Peers.Get(ctx, f.HolderID, "/shoal/trace", forwardedQuery(q), &there)
+		err := t.Peers.Get(ctx, f.HolderID, routes.Trace.Path(), forwardedQuery(q), &there)
 		if err == nil {
 			t.out = there
 			return false

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 	"shoal/node/netsync"
@@ -46,7 +47,7 @@ func (s *Sources) samples(ctx context.Context, q url.Values) (Samples, error) {
 	}
 	if ofCluster(q) {
 		var others []Samples
-		others, out.Notes = gather[Samples](ctx, s, "/shoal/usage", nil)
+		others, out.Notes = gather[Samples](ctx, s, routes.Usage.Path(), nil)
 		for _, o := range others {
 			out.Nodes, out.Tasks = append(out.Nodes, o.Nodes...), append(out.Tasks, o.Tasks...)
 		}
@@ -66,7 +67,7 @@ func RecentRepairs(repairs []netsync.Repair, now time.Time) (count int, last tim
 
 // mountHistory adds the route of history. Unlike other views it is always of the whole cluster, so it takes no node.
 func mountHistory(rt *wire.Router, sources func() *Sources) {
-	rt.Handle(http.MethodGet, "/shoal/usage/{id}",
+	rt.Handle(routes.UsageHistory,
 		func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 			s := sources()
 			if s == nil || s.Sampler == nil {
@@ -91,7 +92,7 @@ func (s *Sources) history(ctx context.Context, ref string, q url.Values) (Histor
 		return History{}, err
 	}
 	now := time.Now() // before any node is read: a point that one adds meanwhile must not count
-	others, notes := gather[History](ctx, s, "/shoal/usage/"+service.ID, nil)
+	others, notes := gather[History](ctx, s, routes.UsageHistory.Path(service.ID), nil)
 	points := [][]usage.Point{s.Sampler.History(service.ID)}
 	for _, o := range others {
 		points = append(points, o.Points)

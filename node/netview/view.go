@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 	"shoal/dataplane/lb"
@@ -257,11 +258,11 @@ func named(have, desired lb.Desired) lb.Desired {
 
 // Mount adds the routes of the views. sources returns nil outside a cluster.
 func Mount(rt *wire.Router, sources func() *Sources) {
-	view := func(path string, show func(r *http.Request, s *Sources) (any, error)) {
-		rt.Handle(http.MethodGet, "/shoal/"+path,
+	view := func(route *routes.Route, show func(r *http.Request, s *Sources) (any, error)) {
+		rt.Handle(route,
 			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 				s := sources()
-				if s == nil || s.Standalone && (path == "datapath" || path == "gossip") {
+				if s == nil || s.Standalone && (route == routes.DataPath || route == routes.Gossip) {
 					return errNoCluster
 				}
 				other, err := s.targetNode(r.URL.Query())
@@ -280,36 +281,36 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 	}
 	mountWatch(rt, sources)
 	mountHistory(rt, sources)
-	view("endpoints", func(_ *http.Request, s *Sources) (any, error) { return s.endpoints(), nil })
-	view("lb", func(r *http.Request, s *Sources) (any, error) { return s.balancers(r.Context()) })
-	view("dns", func(_ *http.Request, s *Sources) (any, error) { return s.names(), nil })
-	view("overlay", func(_ *http.Request, s *Sources) (any, error) { return s.overlays(s.Syncer.Desired()), nil })
-	view("datapath", func(r *http.Request, s *Sources) (any, error) {
+	view(routes.Endpoints, func(_ *http.Request, s *Sources) (any, error) { return s.endpoints(), nil })
+	view(routes.LoadBalancer, func(r *http.Request, s *Sources) (any, error) { return s.balancers(r.Context()) })
+	view(routes.DNS, func(_ *http.Request, s *Sources) (any, error) { return s.names(), nil })
+	view(routes.Overlay, func(_ *http.Request, s *Sources) (any, error) { return s.overlays(s.Syncer.Desired()), nil })
+	view(routes.DataPath, func(r *http.Request, s *Sources) (any, error) {
 		return s.dataPath(r.Context(), r.URL.Query().Has("test"))
 	})
-	view("tunnels", func(_ *http.Request, s *Sources) (any, error) { return s.tunnels() })
-	view("gossip", func(_ *http.Request, s *Sources) (any, error) { return s.gossipTables(), nil })
-	view("drift", func(r *http.Request, s *Sources) (any, error) {
+	view(routes.Tunnels, func(_ *http.Request, s *Sources) (any, error) { return s.tunnels() })
+	view(routes.Gossip, func(_ *http.Request, s *Sources) (any, error) { return s.gossipTables(), nil })
+	view(routes.Drift, func(r *http.Request, s *Sources) (any, error) {
 		differences, err := s.Syncer.Drift(r.Context())
 		return Drift{Loop: LoopStatus(s.Syncer.Status()), Differences: differences,
 			Denied: s.Syncer.Denied()}, err
 	})
-	view("top", func(r *http.Request, s *Sources) (any, error) { return s.Top(r.Context(), r.URL.Query()) })
-	view("talks", func(r *http.Request, s *Sources) (any, error) { return s.talks(r.Context(), r.URL.Query()) })
-	view("usage", func(r *http.Request, s *Sources) (any, error) { return s.samples(r.Context(), r.URL.Query()) })
-	view("healed", func(_ *http.Request, s *Sources) (any, error) { return s.healed(), nil })
-	view("trace", func(r *http.Request, s *Sources) (any, error) {
+	view(routes.Top, func(r *http.Request, s *Sources) (any, error) { return s.Top(r.Context(), r.URL.Query()) })
+	view(routes.Talks, func(r *http.Request, s *Sources) (any, error) { return s.talks(r.Context(), r.URL.Query()) })
+	view(routes.Usage, func(r *http.Request, s *Sources) (any, error) { return s.samples(r.Context(), r.URL.Query()) })
+	view(routes.Healed, func(_ *http.Request, s *Sources) (any, error) { return s.healed(), nil })
+	view(routes.Trace, func(r *http.Request, s *Sources) (any, error) {
 		if q := r.URL.Query(); q.Has("url") {
 			return s.traceURL(r.Context(), q)
 		}
 		return s.Trace(r.Context(), r.URL.Query())
 	})
-	view("tasks", func(r *http.Request, s *Sources) (any, error) {
+	view(routes.TaskStates, func(r *http.Request, s *Sources) (any, error) {
 		return s.tasks(r.Context(), r.URL.Query().Get("service")), nil
 	})
-	view("allow/log", func(r *http.Request, s *Sources) (any, error) {
+	view(routes.AllowLog, func(r *http.Request, s *Sources) (any, error) {
 		return s.denialLog(r.Context(), r.URL.Query()), nil
 	})
-	view("elections", func(_ *http.Request, s *Sources) (any, error) { return s.Roles() })
-	view("part", func(r *http.Request, s *Sources) (any, error) { return s.part(r.Context()) })
+	view(routes.Elections, func(_ *http.Request, s *Sources) (any, error) { return s.Roles() })
+	view(routes.TracePart, func(r *http.Request, s *Sources) (any, error) { return s.part(r.Context()) })
 }

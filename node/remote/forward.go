@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate"
 	"shoal/control/store"
@@ -52,7 +53,7 @@ func (f *Forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	node, id, err := f.find(r.Context(), state.View(), req)
-	if err == nil && req.what == restartContainer {
+	if err == nil && req.route == routes.ContainerRestart {
 		err = f.checkRestart(r.Context(), state.View(), req.id)
 	}
 	serve := func(w http.ResponseWriter) {
@@ -66,8 +67,8 @@ func (f *Forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	// If the ID is unchanged, the request names a local container, even if a task's ID has the same prefix.
-	if t := taskByID(state.View(), req.id); t != nil && req.what == inspectContainer && id != req.id {
-		f.withTask(w, withPath(r, req.version+"/tasks/"+t.ID), serve)
+	if t := taskByID(state.View(), req.id); t != nil && req.route == routes.ContainerInspect && id != req.id {
+		f.withTask(w, withPath(r, req.version+routes.TaskInspect.Path(t.ID)), serve)
 		return
 	}
 	serve(w)
@@ -75,7 +76,7 @@ func (f *Forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // find returns the node that has the container or exec instance, "" for this one, and the id by which it knows it.
 func (f *Forwarder) find(ctx context.Context, v *store.View, req *request) (nodeID, id string, err error) {
-	if req.kind == "exec" {
+	if req.namesExec() {
 		return f.execs.Get(req.id), req.id, nil
 	}
 	if _, err := f.Find(ctx, req.id); err == nil || api.KindOf(err) == api.Invalid {
@@ -177,7 +178,7 @@ func (f *Forwarder) check(res *http.Response, node string, req *request) error {
 			node)
 	}
 	res.Header.Del(answered)
-	if req.what != execCreate || res.StatusCode != http.StatusCreated {
+	if req.route != routes.ExecCreate || res.StatusCode != http.StatusCreated {
 		return nil
 	}
 	raw, err := io.ReadAll(io.LimitReader(res.Body, createdMax))
@@ -198,9 +199,6 @@ type restored struct {
 	io.Reader
 	io.Closer
 }
-
-// restartContainer restarts a container. That of a task is stopped, and its service starts another one.
-const restartContainer = "POST containers/restart"
 
 // checkRestart refuses to restart the container of a task after which the service's restart policy would allow no other
 // one. Only managers know how many attempts are used up.

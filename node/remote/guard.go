@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 )
 
@@ -15,19 +16,12 @@ type Containers interface {
 	Privilege(ctx context.Context, ref string, exec bool) (flag string, err error)
 }
 
-// withoutAccess lists the requests that neither run a program in a container nor reach its files.
-var withoutAccess = map[string]bool{
-	inspectContainer: true, "GET containers/logs": true, "GET containers/top": true, "GET containers/stats": true,
-	"POST containers/wait": true, "POST containers/stop": true, "POST containers/kill": true,
-	"POST containers/pause": true, "POST containers/unpause": true, "DELETE containers": true,
-}
-
 // Guard returns the API for a Server. Managers may watch and stop a container with a privilege, but not act in it: that
 // would be a shell on its node, which only a user of that node has asked for.
 func Guard(next http.Handler, containers Containers) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if req := parse(r.Method, r.URL.Path); req != nil && !withoutAccess[req.what] {
-			flag, err := containers.Privilege(r.Context(), req.id, req.kind == "exec")
+		if req := parse(r.Method, r.URL.Path); req != nil && !req.route.Has(routes.EvenPrivileged) {
+			flag, err := containers.Privilege(r.Context(), req.id, req.namesExec())
 			if flag != "" {
 				err = api.Errorf(api.Forbidden, "the container was created with %s, so other nodes can only inspect, "+
 					"stop and remove it: run the command on the container's node", flag)

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/ca"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
@@ -95,7 +96,7 @@ func newPair(t *testing.T) *pair {
 	near := p.engine(p.local)
 	router := wire.NewRouter(slog.New(slog.DiscardHandler))
 	near.Mount(router)
-	router.Handle("GET", "/tasks/{id}", func(w http.ResponseWriter, _ *http.Request, vars map[string]string) error {
+	router.Handle(routes.TaskInspect, func(w http.ResponseWriter, _ *http.Request, vars map[string]string) error {
 		return wire.WriteJSON(w, http.StatusOK, p.store.View().Task(vars["id"]).Task)
 	})
 	forwarder := &Forwarder{

@@ -10,9 +10,6 @@ import (
 	"shoal/control/store"
 )
 
-// inspectContainer shows a container.
-const inspectContainer = "GET containers/json"
-
 // taskByID returns the service's task whose own id, or the beginning of it, a user gives to name its container, nil if
 // ref is the container's id or a name.
 //

@@ -6,57 +6,43 @@ import (
 	"strings"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 )
 
-const (
-	// nodePrefix begins the routes that address a node. A path of the Docker API follows.
-	nodePrefix = "/shoal/nodes/"
-	// localNode addresses the node that receives the request, which has no ID outside a swarm.
-	localNode = "local"
-)
+// localNode addresses the node that receives the request, which has no ID outside a swarm.
+const localNode = "local"
 
-// nodeRoutes lists the requests that managers can forward to a node as a whole, in the form of wire.Router.Routes.
-var nodeRoutes = []string{
-	"GET /containers/json", "GET /images/json", "GET /volumes", "GET /system/df", "GET /networks",
-	removeImage, removeVolume, removeNetwork,
-}
-
-const (
-	removeImage   = "DELETE /images/{name...}"
-	removeVolume  = "DELETE /volumes/{name...}"
-	removeNetwork = "DELETE /networks/{id}"
-)
-
-// containerRoutes are also served below nodePrefix, because managers cannot locate a standalone container that uses no
-// overlay network. They are a subset of allowed.
-var containerRoutes = []string{
-	"GET /containers/{id}/json", "GET /containers/{id}/logs",
-	"POST /containers/{id}/start", "POST /containers/{id}/stop", "POST /containers/{id}/restart",
-	"POST /containers/{id}/exec", "DELETE /containers/{id}",
+// isNodeTarget reports whether managers can send a route to a node as a whole. Requests for a container are excluded,
+// because they must pass Guard.
+func isNodeTarget(route *routes.Route) bool {
+	return !route.Has(routes.Forward) &&
+		slices.ContainsFunc(routes.All(), func(r *routes.Route) bool { return r.Target == route })
 }
 
 // Mount adds the routes that address a node. The fields of f are not used before the first request.
 func (f *Forwarder) Mount(rt *wire.Router) {
-	for _, route := range slices.Concat(nodeRoutes, containerRoutes) {
-		method, pattern, _ := strings.Cut(route, " ")
-		rt.Handle(method, nodePrefix+"{node}"+pattern,
-			func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-				// A node would remove a cluster network without recording the user.
-				if route == removeNetwork && !idPattern.MatchString(vars["id"]) {
-					return api.Errorf(api.Invalid, "this route requires the full ID of a local network")
-				}
-				path := strings.Replace(strings.TrimSuffix(r.URL.Path, "/"), nodePrefix+vars["node"], "", 1)
-				return f.serveNode(w, onlyUnused(withPath(r, path), route), vars["node"], route)
-			})
+	for _, route := range routes.All() {
+		if route.Target == nil {
+			continue
+		}
+		rt.Handle(route, func(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+			// A node would remove a cluster network without recording the user.
+			if route == routes.NodeNetworkRemove && !idPattern.MatchString(vars["id"]) {
+				return api.Errorf(api.Invalid, "this route requires the full ID of a local network")
+			}
+			nodePrefix := strings.Replace(routes.NodePrefix, "{node}", vars["node"], 1)
+			path := strings.Replace(strings.TrimSuffix(r.URL.Path, "/"), nodePrefix, "", 1)
+			return f.serveNode(w, onlyUnused(withPath(r, path), route.Target), vars["node"], route.Target)
+		})
 	}
 }
 
 // serveNode serves a request of the Docker API on a node.
-func (f *Forwarder) serveNode(w http.ResponseWriter, r *http.Request, node, route string) error {
-	req, state := &request{what: route}, f.Store()
-	if slices.Contains(containerRoutes, route) {
+func (f *Forwarder) serveNode(w http.ResponseWriter, r *http.Request, node string, route *routes.Route) error {
+	req, state := &request{route: route}, f.Store()
+	if route.Has(routes.Forward) {
 		if req = parse(r.Method, r.URL.Path); req == nil || !idPattern.MatchString(req.id) {
 			return api.Errorf(api.Invalid, "this route requires the full container ID: see docker ps --no-trunc")
 		}
@@ -68,7 +54,7 @@ func (f *Forwarder) serveNode(w http.ResponseWriter, r *http.Request, node, rout
 	if state != nil && req.id != "" {
 		service = serviceOfContainer(state.View(), node, req.id)
 	}
-	if service != nil && req.what == restartContainer {
+	if service != nil && req.route == routes.ContainerRestart {
 		if err := f.checkRestart(r.Context(), state.View(), req.id); err != nil {
 			return err
 		}
@@ -102,8 +88,8 @@ func serviceOfContainer(v *store.View, node, id string) *api.Service {
 }
 
 // onlyUnused makes the removal of an image or a volume fail if the node's tasks need it. It modifies r.
-func onlyUnused(r *http.Request, route string) *http.Request {
-	if route == removeImage || route == removeVolume {
+func onlyUnused(r *http.Request, route *routes.Route) *http.Request {
+	if route == routes.ImageRemove || route == routes.VolumeRemove {
 		r.URL.RawQuery = "unused=1"
 	}
 	return r

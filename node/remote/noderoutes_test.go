@@ -9,6 +9,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 	"shoal/node/runtime"
 )
 
@@ -83,7 +84,8 @@ func TestNodeRoutesOnAnEarlierRelease(t *testing.T) {
 		{StatusCode: http.StatusNotFound},
 		{StatusCode: http.StatusForbidden, Header: http.Header{answered: {"1"}}},
 	} {
-		if err := new(Forwarder).check(res, "n2", &request{what: removeImage}); api.KindOf(err) != api.Unimplemented {
+		err := new(Forwarder).check(res, "n2", &request{route: routes.ImageRemove})
+		if api.KindOf(err) != api.Unimplemented {
 			t.Errorf("status %d: %v", res.StatusCode, err)
 		}
 	}

@@ -103,7 +103,7 @@ func TestExecInstancesAreFound(t *testing.T) {
 		t.Errorf("found again: %d %s", code, body)
 	}
 	log := p.log.String()
-	if !strings.Contains(log, `manager=n1 request="POST containers/exec" id=`+containerOne) {
+	if !strings.Contains(log, `manager=n1 request="POST /containers/{id}/exec" id=`+containerOne) {
 		t.Errorf("the node has noted %s", log)
 	}
 	if strings.Contains(log, "secret") || strings.Contains(log, "hush") {
@@ -252,16 +252,17 @@ func (p *pair) label(node string, service *string) {
 
 func TestOnlyListedRoutes(t *testing.T) {
 	for path, want := range map[string]string{
-		"GET /containers/x/json": "GET containers/json", "DELETE /v1.41/containers/x": "DELETE containers",
-		"POST /exec/x/start": "POST exec/start", "GET /containers/json": "", "POST /containers/create": "",
-		"POST /containers/x/checkpoints": "", "GET /containers/x/attach/ws": "GET containers/attach/ws",
-		"GET /containers/x/logs/ws": "", "POST /images/x/push": "",
+		"GET /containers/x/json": "GET /containers/{id}/json", "DELETE /v1.41/containers/x": "DELETE /containers/{id}",
+		"POST /exec/x/start": "POST /exec/{id}/start", "GET /containers/json": "",
+		"POST /containers/create": "", "POST /containers/x/checkpoints": "",
+		"GET /containers/x/attach/ws": "GET /containers/{id}/attach/ws",
+		"GET /containers/x/logs/ws":   "", "POST /images/x/push": "",
 		"GET /containers/../info": "", "POST /containers/prune": "",
 	} {
 		method, rest, _ := strings.Cut(path, " ")
 		got := ""
 		if r := parse(method, rest); r != nil {
-			got = r.what
+			got = r.route.String()
 		}
 		if got != want {
 			t.Errorf("%s is %q, want %q", path, got, want)

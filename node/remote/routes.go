@@ -1,7 +1,7 @@
 // Package remote makes the containers of all nodes accessible from any manager. The manager finds the node that runs a
 // container and forwards the whole request to that node. Managers can also list the containers, images, volumes and
-// networks of a node, and remove unused ones. The package owns the list of requests that can be forwarded. It never
-// executes a request itself.
+// networks of a node, and remove unused ones. control/api/routes declares which requests can be forwarded. The package
+// never executes a request itself.
 package remote
 
 import (
@@ -9,10 +9,10 @@ import (
 	"log/slog"
 	"net/http"
 	"regexp"
-	"slices"
 	"strings"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/peer"
 )
@@ -20,54 +20,30 @@ import (
 // prefix begins the path of requests between nodes. The path of the Docker API follows.
 const prefix = "/shoal/remote"
 
-// allowed lists what managers pass on, by method and path without the id. A node refuses everything else.
-var allowed = map[string]bool{
-	"GET containers/json": true, "GET containers/logs": true, "GET containers/top": true, "GET containers/stats": true,
-	"GET containers/changes": true, "GET containers/export": true,
-	"HEAD containers/archive": true, "GET containers/archive": true, "PUT containers/archive": true,
-	"POST containers/attach": true, "GET containers/attach/ws": true, "POST containers/resize": true,
-	"POST containers/wait":  true,
-	"POST containers/start": true, "POST containers/restart": true, "POST containers/stop": true,
-	"POST containers/kill": true, "POST containers/pause": true, "POST containers/unpause": true,
-	"POST containers/rename": true, "POST containers/update": true, "POST containers/forward": true,
-	"DELETE containers": true,
-
-	execCreate:        true,
-	"GET exec/json":   true,
-	"POST exec/start": true, "POST exec/resize": true,
-}
-
-// execCreate makes an exec instance, whose id the following requests name.
-const execCreate = "POST containers/exec"
-
-// request is a request for one container, or for one exec instance. For one of nodeRoutes, only what is set.
+// request is a request for one container or one exec instance. For a request to a node as a whole, only route is set.
 type request struct {
+	route   *routes.Route
 	version string // "/v1.47", or "" if the client names none
-	kind    string // containers or exec
 	id      string // what the client calls it
-	action  string // "/json", "" for the container itself
-	what    string // the key of allowed
 }
 
-var requestPath = regexp.MustCompile(`^(/v[0-9.]+)?/(containers|exec)/([^/]+)(/[a-z]+(?:/ws)?)?$`)
+var versionPrefix = regexp.MustCompile(`^/v[0-9.]+`)
 
-// parse returns the request, nil if it is none that can be passed on.
+// parse returns the request, or nil if its route does not have the flag routes.Forward.
 func parse(method, path string) *request {
-	parts := requestPath.FindStringSubmatch(path)
-	if parts == nil {
+	version := versionPrefix.FindString(path)
+	route, vars := routes.Find(routes.Forward, method, path[len(version):])
+	if route == nil {
 		return nil
 	}
-	r := &request{version: parts[1], kind: parts[2], id: parts[3], action: parts[4]}
-	if r.what = method + " " + r.kind + r.action; !allowed[r.what] {
-		return nil
-	}
-	return r
+	return &request{route, version, vars["id"]}
 }
 
 // path returns the path of the request for a container with another id.
-func (r *request) path(id string) string {
-	return strings.Join([]string{r.version, r.kind, id}, "/") + r.action
-}
+func (r *request) path(id string) string { return r.version + r.route.Path(id) }
+
+// namesExec reports whether id is the ID of an exec instance.
+func (r *request) namesExec() bool { return strings.HasPrefix(r.route.Pattern, "/exec/") }
 
 // withPath returns a request of the API with another path.
 func withPath(r *http.Request, path string) *http.Request {
@@ -80,14 +56,14 @@ func withPath(r *http.Request, path string) *http.Request {
 // there from a node of an earlier version, which has no Server.
 const answered = "Shoal-Remote"
 
-// withNodeRoutes is the value of the header answered. Releases that reject nodeRoutes send "1".
+// withNodeRoutes is the value of the header answered. Releases without the routes that address a node send "1".
 const withNodeRoutes = "2"
 
 // Server answers the requests that managers pass on. All fields are required.
 type Server struct {
 	// API is the node's half of the Docker API.
 	API http.Handler
-	// Node serves nodeRoutes.
+	// Node serves the requests to the node as a whole.
 	Node *wire.Router
 	// Listed reports whether a node is a manager by the managers' own list.
 	Listed func(nodeID string) bool
@@ -117,21 +93,21 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if req := parse(r.Method, r.URL.Path); req != nil {
-		s.Logger.Info("received a container request from a manager", "manager", manager, "request", req.what,
-			"id", req.id)
+		s.Logger.Info("received a container request from a manager", "manager", manager, "request",
+			req.route.String(), "id", req.id)
 		s.API.ServeHTTP(w, r)
 		return nil
 	}
 	m, err := s.Node.Match(r)
-	if err != nil || !slices.Contains(nodeRoutes, m.Route) {
+	if err != nil || !isNodeTarget(m.Route) {
 		return api.Errorf(api.Forbidden, "%s %s cannot be forwarded to another node", r.Method, r.URL.Path)
 	}
 	level := slog.LevelInfo
 	if r.Method == http.MethodGet {
 		level = slog.LevelDebug // the web UI polls lists
 	}
-	s.Logger.Log(r.Context(), level, "received a node request from a manager", "manager", manager, "request", m.Route,
-		"name", cmp.Or(m.Vars["name"], m.Vars["id"]))
+	s.Logger.Log(r.Context(), level, "received a node request from a manager", "manager", manager, "request",
+		m.Route.String(), "name", cmp.Or(m.Vars["name"], m.Vars["id"]))
 	s.Node.ServeHTTP(w, onlyUnused(r, m.Route))
 	return nil
 }

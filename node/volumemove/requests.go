@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/peer"
 	"shoal/node/volume/treecopy"
@@ -33,10 +34,11 @@ const importResultMax = 16 << 10
 
 // Mount adds the routes for other nodes. isManager reports whether the managers list a node as a manager.
 func (m *Mover) Mount(rt *wire.Router, isManager func(nodeID string) bool) {
-	rt.Handle(http.MethodGet, offerPath, m.serveOffer)
-	rt.Handle(http.MethodPost, sendPath, m.serveSend)
+	rt.Handle(routes.Internal(http.MethodGet, offerPath), m.serveOffer)
+	rt.Handle(routes.Internal(http.MethodPost, sendPath), m.serveSend)
 	forManagers := func(method, path string, serve func(w http.ResponseWriter, r *http.Request, q url.Values) error) {
-		rt.Handle(method, path, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		route := routes.Internal(method, path)
+		rt.Handle(route, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 			if _, err := peer.Manager(r, isManager); err != nil {
 				return err
 			}

@@ -19,6 +19,7 @@ import (
 
 	"shoal/cmd/netctl/apispec"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // checkResponseMax bounds the response to a check.
@@ -40,7 +41,7 @@ func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.Round
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://shoal"+api.StackCheckPath, body)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://shoal"+routes.StackCheck.Path(), body)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 )
 
 // policyDaemon serves the stack check and the update of the network shop_default.
@@ -31,7 +32,7 @@ func (d *policyDaemon) RoundTrip(r *http.Request) (*http.Response, error) {
 	n, response := d.networks["shop_default"], "{}"
 	var update api.NetworkUpdate
 	switch {
-	case r.URL.Path == api.StackCheckPath:
+	case r.URL.Path == routes.StackCheck.Path():
 		d.checked = string(body)
 	case r.URL.Path != "/shoal/networks/"+n.ID+"/update" || json.Unmarshal(body, &update) != nil:
 		w.WriteHeader(http.StatusNotFound)

@@ -12,34 +12,8 @@ import (
 	"github.com/coder/websocket"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
-
-// readingRoutes are the daemon's routes that the page may call below /api. Not every GET belongs here: /swarm has the
-// join tokens, attach/ws types into a task, and archive reads its files.
-var readingRoutes = []string{
-	"GET /info", "GET /version", "GET /events", "GET /nodes", "GET /nodes/{id}", "GET /networks", "GET /networks/{id}",
-	"GET /services", "GET /services/{id}", "GET /services/{id}/logs",
-	"GET /secrets/{id}", "GET /configs/{id}",
-	"GET /tasks", "GET /tasks/{id}", "GET /tasks/{id}/logs",
-	"GET /shoal/overview", "GET /shoal/usage", "GET /shoal/usage/{service}", "GET /shoal/talks", "GET /shoal/healed",
-	"GET /shoal/http", "GET /shoal/trace", "GET /shoal/whoami", "GET /shoal/allow/rules", "GET /shoal/allow/refused",
-	"GET /shoal/nodes/{node}/containers/{id}/logs",
-	"GET /shoal/volumes/moves", "GET /shoal/volumes/moves/{id}",
-	"GET /shoal/addresses",
-}
-
-// writingRoutes are those that --write adds. The last one makes the node call a registry.
-var writingRoutes = []string{
-	"POST /shoal/volumes/moves", "DELETE /shoal/volumes/moves/{id}", "DELETE /shoal/nodes/{node}/volumes/{name}",
-	"DELETE /shoal/nodes/{node}/images/{id}",
-	"POST /shoal/volumes/release", "DELETE /shoal/nodes/{node}/networks/{id}", "DELETE /networks/{id}",
-	"POST /services/{id}/update", "DELETE /services/{id}", "POST /nodes/{id}/update", "DELETE /nodes/{id}",
-	"POST /secrets/create", "POST /secrets/{id}/update", "DELETE /secrets/{id}",
-	"POST /configs/create", "POST /configs/{id}/update", "DELETE /configs/{id}",
-	"POST /shoal/nodes/{node}/containers/{id}/start", "POST /shoal/nodes/{node}/containers/{id}/stop",
-	"POST /shoal/nodes/{node}/containers/{id}/restart", "DELETE /shoal/nodes/{node}/containers/{id}",
-	"GET /distribution/{name...}",
-}
 
 // errorBytesMax bounds what is read of the daemon's refusal.
 const errorBytesMax = 64 << 10
@@ -112,15 +86,23 @@ func (d daemon) whoami(ctx context.Context) (user api.UserSpec, err error) {
 	return user, err
 }
 
-// pass hands a request of the list to the daemon, and the answer to the browser as it comes.
+// forward passes a request below /api to the daemon if its route has the flag routes.WebUI.
+func (s *Server) forward(w http.ResponseWriter, r *http.Request, d daemon) error {
+	route, vars := routes.Find(routes.WebUI, r.Method, strings.TrimPrefix(r.URL.Path, "/api"))
+	switch {
+	case route == nil, r.Method == http.MethodDelete && strings.Contains(vars["name"], "/"): // images are removed by ID
+		return noRoute(r)
+	case route.WithQuery(r.URL.Query()) != route:
+		return refusef(http.StatusForbidden, "the web UI cannot send packets: use netctl trace --live")
+	case !route.ReadOnly():
+		return s.writing(pass)(w, r, d)
+	}
+	return pass(w, r, d)
+}
+
+// pass sends a request to the daemon, and streams the response to the browser.
 func pass(w http.ResponseWriter, r *http.Request, d daemon) error {
 	path, query := strings.TrimPrefix(r.URL.Path, "/api"), r.URL.Query()
-	if strings.HasPrefix(path, "/distribution/") && !strings.HasSuffix(path, "/json") {
-		return noRoute(r)
-	}
-	if path == "/shoal/trace" && query.Has("live") {
-		return refusef(http.StatusForbidden, "the web UI cannot send packets: use netctl trace --live")
-	}
 	body, err := readBody(r)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // joinTab opens the web UI on a daemon that applies the real access rule of GET /swarm to a user with the role.
@@ -16,7 +17,7 @@ func joinTab(t *testing.T, role api.Role, write bool) tab {
 	b.daemon.HandleFunc("GET /swarm", func(w http.ResponseWriter, _ *http.Request) {
 		var caller access.Caller
 		caller.Role = role
-		if err := caller.CheckRoute("GET /swarm", access.RuleOf("GET /swarm", nil)); err != nil {
+		if err := caller.CheckRoute(routes.SwarmInspect); err != nil {
 			writeJSON(w, http.StatusForbidden, outcome{Message: err.Error()})
 			return
 		}

@@ -19,8 +19,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"shoal/control/access"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
 	"shoal/node/apiauth"
@@ -58,16 +58,17 @@ const permissionsHeader = `# The result of every route for every role. TestRoute
 `
 
 // undeclared is a route that has a handler but no declaration.
-const undeclared = "GET /shoal/undeclared"
+var undeclared = routes.Internal("GET", "/shoal/undeclared")
 
 // TestRoutePermissions sends a request for every route through the three places that authorize requests: the API's
 // authorization, a node's server for forwarded requests, and the web UI's server.
 func TestRoutePermissions(t *testing.T) {
-	all := append(slices.Sorted(slices.Values(access.Routes())), undeclared)
+	all := routes.All()
+	slices.SortFunc(all, func(a, b *routes.Route) int { return strings.Compare(a.String(), b.String()) })
+	all = append(all, undeclared)
 	router := wire.NewRouter(slog.New(slog.DiscardHandler))
 	for _, route := range all {
-		method, pattern, _ := strings.Cut(route, " ")
-		router.Handle(method, pattern, func(http.ResponseWriter, *http.Request, map[string]string) error { return nil })
+		router.Handle(route, func(http.ResponseWriter, *http.Request, map[string]string) error { return nil })
 	}
 	roles := []api.Role{api.RoleAdmin, api.RoleReader, api.RoleDeployer, api.RoleProxy, "unknown"}
 	users := storeWithUsers(t, roles)
@@ -78,7 +79,7 @@ func TestRoutePermissions(t *testing.T) {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "REQUEST\tADMIN\tREADER\tDEPLOYER\tPROXY\tUNKNOWN\tFORWARDED\tWEB UI")
 	for _, route := range all {
-		for _, request := range variants(route) {
+		for _, request := range variants(route.String()) {
 			sent := pathVariable.ReplaceAllString(request, "x")
 			row := []string{request}
 			for _, role := range roles {

@@ -78,12 +78,7 @@ type handler func(w http.ResponseWriter, r *http.Request, d daemon) error
 func New(auth Authenticator, transport http.RoundTripper, write bool) *Server {
 	s := &Server{auth: auth, daemon: transport, write: write, routes: http.NewServeMux(), open: map[string]int{},
 		turns: wait.NewSemaphores[string](1)}
-	for _, route := range readingRoutes {
-		s.handle(strings.Replace(route, " ", " /api", 1), pass)
-	}
-	for _, route := range writingRoutes {
-		s.handle(strings.Replace(route, " ", " /api", 1), s.writing(pass))
-	}
+	s.handle("/api/", s.forward)
 	s.handle("GET /ui/session", answer(s.session))
 	s.handle("GET /ui/stacks/{name}/file", answer(s.inTurn(stackFile)))
 	s.handle("GET /ui/services/{id}/file", answer(s.inTurn(serviceFile)))

@@ -10,7 +10,6 @@ import (
 
 	"github.com/coder/websocket"
 
-	"shoal/control/access"
 	"shoal/control/api"
 )
 
@@ -35,25 +34,10 @@ func TestFiles(t *testing.T) {
 	b.with("Host", "a'b&c").refused("GET /", 403, "a&#39;b&amp;c")
 }
 
-var example = strings.NewReplacer("{id}", "x", "{service}", "x", "{name}", "x", "{name...}/json", "a/b/json",
-	"{name...}", "a/b/json")
-
-// TestOnlyListedRoutes tries every route that the daemon has.
+// TestOnlyListedRoutes tries other spellings of paths. TestRoutePermissions tries every route that the daemon has.
 func TestOnlyListedRoutes(t *testing.T) {
 	for _, write := range []bool{false, true} {
 		b, _ := signedIn(t, write)
-		listed := map[string]bool{}
-		for _, route := range append(readingRoutes, writingRoutes...) {
-			listed[example.Replace(route)] = true
-		}
-		for _, route := range access.Routes() {
-			sent := example.Replace(route)
-			b.send(strings.Replace(sent, " ", " /api", 1), "")
-			want := listed[sent] && (write || access.RuleOf(route, nil).Reads)
-			if reached := len(b.daemon.taken()) > 0; reached != want {
-				t.Errorf("with write %t, %s reaches the daemon: %t", write, route, reached)
-			}
-		}
 		for _, path := range []string{"/nodes/../swarm", "/nodes/..%2Fswarm", "/nodes/x%2Fy", "/v1.51/swarm", "//swarm",
 			"/distribution/../containers/x/json", "/nodes/", "/swarm"} {
 			b.refused("GET /api"+path, 404, "the web UI does not support")

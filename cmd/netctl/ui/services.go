@@ -9,6 +9,7 @@ import (
 
 	"shoal/cmd/netctl/stackfile"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // planService previews an edit of a service, and lets the managers validate the result. It changes nothing. To apply
@@ -37,7 +38,7 @@ func checkService(ctx context.Context, d daemon, name string, spec json.RawMessa
 		return nil, err
 	}
 	var result api.StackCheck
-	err = d.call(request(ctx, http.MethodPost, api.StackCheckPath, nil, step), &result)
+	err = d.call(request(ctx, http.MethodPost, routes.StackCheck.Path(), nil, step), &result)
 	switch {
 	case err != nil && outcomeOf(err).Status == http.StatusNotFound:
 		return []string{"the managers did not validate the change, because validation requires a newer shoald"}, nil

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 func TestPlanService(t *testing.T) {
@@ -30,7 +30,7 @@ func TestPlanService(t *testing.T) {
 		b.daemon.HandleFunc("GET /v1.51/services/web", func(w http.ResponseWriter, _ *http.Request) {
 			fmt.Fprint(w, `{"Version":{"Index":7},"Spec":{"Name":"web","TaskTemplate":{"ContainerSpec":{}}}}`)
 		})
-		b.daemon.HandleFunc("POST "+api.StackCheckPath, func(w http.ResponseWriter, _ *http.Request) {
+		b.daemon.HandleFunc("POST "+routes.StackCheck.Path(), func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(c.checkStatus)
 			fmt.Fprint(w, c.checkResponse)
 		})
@@ -39,7 +39,7 @@ func TestPlanService(t *testing.T) {
 			t.Errorf("%v: %s %s", c, resp.Status, text)
 		}
 		for _, r := range b.daemon.taken() {
-			if r.Method != http.MethodGet && r.URL.Path != api.StackCheckPath {
+			if r.Method != http.MethodGet && r.URL.Path != routes.StackCheck.Path() {
 				t.Errorf("the preview has sent %s %s", r.Method, r.URL)
 			}
 		}

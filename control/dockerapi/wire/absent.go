@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // unsupported lists the routes of Docker's Engine API that Shoal does not serve: what each is for, and what a user can
@@ -12,18 +13,21 @@ import (
 //
 // A client that inspects an object of unknown kind tries one kind after another. It goes on after an error only if
 // the status is 404 or the message contains "not supported".
-var unsupported = []struct{ method, pattern, what, instead string }{
-	{"GET", "/containers/{id}/checkpoints", "docker checkpoint", insteadCheckpoint},
-	{"POST", "/containers/{id}/checkpoints", "docker checkpoint", insteadCheckpoint},
-	{"DELETE", "/containers/{id}/checkpoints/{name}", "docker checkpoint", insteadCheckpoint},
-	{"DELETE", "/containers/{id}/{link}", "docker rm --link", "links are removed with their container"},
+var unsupported = []struct {
+	route         *routes.Route
+	what, instead string
+}{
+	{routes.CheckpointList, "docker checkpoint", insteadCheckpoint},
+	{routes.CheckpointCreate, "docker checkpoint", insteadCheckpoint},
+	{routes.CheckpointRemove, "docker checkpoint", insteadCheckpoint},
+	{routes.LinkRemove, "docker rm --link", "links are removed with their container"},
 
-	{"GET", "/images/{name...}/attestations", "listing image attestations",
+	{routes.ImageAttestations, "listing image attestations",
 		"use docker buildx imagetools inspect to read attestations from the registry"},
-	{"GET", "/images/search", "docker search", "search for images on the registry's website"},
+	{routes.ImageSearch, "docker search", "search for images on the registry's website"},
 
-	{"POST", "/plugins/create", "docker plugin create", insteadPlugin},
-	{"POST", "/plugins/{name...}/push", "docker plugin push", insteadPlugin},
+	{routes.PluginCreate, "docker plugin create", insteadPlugin},
+	{routes.PluginPush, "docker plugin push", insteadPlugin},
 }
 
 // Alternatives that several routes share.
@@ -33,8 +37,8 @@ const (
 	insteadCheckpoint = "use docker pause to freeze a container, or docker export to save its files"
 )
 
-// buildRoutes are the paths that node/builder serves for POST while shoal-build is installed.
-var buildRoutes = []string{"/build", "/build/cancel", "/session", "/grpc"}
+// buildRoutes are the routes that node/builder serves while shoal-build is installed.
+var buildRoutes = []*routes.Route{routes.Build, routes.BuildCancel, routes.BuildSession, routes.BuildGRPC}
 
 func refuseBuild(http.ResponseWriter, *http.Request, map[string]string) error {
 	return api.Errorf(api.Unimplemented, "docker build is not supported without shoal-build in the same directory as "+
@@ -49,10 +53,10 @@ var unsupportedRouter = sync.OnceValue(func() *Router {
 		if a.instead != "" {
 			err = api.Errorf(api.Unimplemented, "%w: %s", err, a.instead)
 		}
-		rt.Handle(a.method, a.pattern, func(http.ResponseWriter, *http.Request, map[string]string) error { return err })
+		rt.Handle(a.route, func(http.ResponseWriter, *http.Request, map[string]string) error { return err })
 	}
-	for _, path := range buildRoutes {
-		rt.Handle(http.MethodPost, path, refuseBuild)
+	for _, route := range buildRoutes {
+		rt.Handle(route, refuseBuild)
 	}
 	return rt
 })

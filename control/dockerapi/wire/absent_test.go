@@ -5,11 +5,14 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"shoal/control/api/routes"
 )
 
 func TestAbsentRoutes(t *testing.T) {
 	rt := newRouter()
-	rt.Handle("GET", "/volumes/{name}", func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	route := routes.Internal("GET", "/volumes/{name}")
+	rt.Handle(route, func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	})
@@ -48,7 +51,7 @@ func TestAbsentRoutes(t *testing.T) {
 func TestAbsentSentences(t *testing.T) {
 	for _, a := range unsupported {
 		if a.what == "" || strings.ContainsAny(a.what+a.instead, "\n") || strings.HasSuffix(a.instead, ".") {
-			t.Errorf("%s %s: %q: %q", a.method, a.pattern, a.what, a.instead)
+			t.Errorf("%s: %q: %q", a.route, a.what, a.instead)
 		}
 	}
 	if len(UnsupportedRoutes()) != len(unsupported)+len(buildRoutes) {

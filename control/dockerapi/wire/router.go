@@ -5,11 +5,11 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // server is the value of the Server header. Clients show it and some parse it.
@@ -26,13 +26,11 @@ type Handler func(w http.ResponseWriter, r *http.Request, vars map[string]string
 type Router struct {
 	log *slog.Logger
 	// routes are tried one after the other. Those without variables come first.
-	routes []route
+	routes []mounted
 }
 
-type route struct {
-	method  string
-	pattern string
-	path    *regexp.Regexp // has a named group for each variable
+type mounted struct {
+	*routes.Route
 	handler Handler
 }
 
@@ -41,38 +39,36 @@ func NewRouter(log *slog.Logger) *Router {
 	return &Router{log: log}
 }
 
-// variables turns the variables of a quoted pattern into named groups of a regular expression.
-var variables = strings.NewReplacer(`\{`, `(?P<`, `\.\.\.\}`, `>.+)`, `\}`, `>[^/]+)`)
-
-// Handle adds a route. In the pattern {name} stands for one part of a path and {name...} for one or more, slashes
-// included. A pattern without variables takes precedence over one with variables. Among those with variables, the one
-// added first does. Adding the same method and pattern twice panics.
-func (rt *Router) Handle(method, pattern string, h Handler) {
-	if slices.ContainsFunc(rt.routes, func(r route) bool { return r.method == method && r.pattern == pattern }) {
-		panic("wire: route added twice: " + method + " " + pattern)
+// Handle adds a route. A pattern without variables takes precedence over a pattern with variables. Among the patterns
+// with variables, the first that was added takes precedence. Adding the same method and pattern twice panics.
+func (rt *Router) Handle(route *routes.Route, h Handler) {
+	if rt.index(route) >= 0 {
+		panic("wire: route added twice: " + route.String())
 	}
 	at := len(rt.routes)
-	if !strings.Contains(pattern, "{") {
+	if !strings.Contains(route.Pattern, "{") {
 		at = 0
 	}
-	path := regexp.MustCompile("^" + variables.Replace(regexp.QuoteMeta(pattern)) + "$")
-	rt.routes = slices.Insert(rt.routes, at, route{method, pattern, path, h})
+	rt.routes = slices.Insert(rt.routes, at, mounted{route, h})
 }
 
-// Wrap replaces the handler of a route by what wrap makes of it. For a route of Docker that the router does not serve,
-// wrap gets the handler that refuses it. Any other route panics.
-func (rt *Router) Wrap(method, pattern string, wrap func(Handler) Handler) {
-	same := func(r route) bool { return r.method == method && r.pattern == pattern }
-	if at := slices.IndexFunc(rt.routes, same); at >= 0 {
+func (rt *Router) index(route *routes.Route) int {
+	return slices.IndexFunc(rt.routes,
+		func(m mounted) bool { return m.Method == route.Method && m.Pattern == route.Pattern })
+}
+
+// Wrap replaces the handler of a route with the result of wrap. For a route of Docker that the router does not serve,
+// wrap receives the handler that rejects it. Any other route panics.
+func (rt *Router) Wrap(route *routes.Route, wrap func(Handler) Handler) {
+	if at := rt.index(route); at >= 0 {
 		rt.routes[at].handler = wrap(rt.routes[at].handler)
 		return
 	}
-	refused := unsupportedRouter().routes
-	at := slices.IndexFunc(refused, same)
+	at := unsupportedRouter().index(route)
 	if at < 0 {
-		panic("wire: no route to wrap: " + method + " " + pattern)
+		panic("wire: no route to wrap: " + route.String())
 	}
-	rt.Handle(method, pattern, wrap(refused[at].handler))
+	rt.Handle(route, wrap(unsupportedRouter().routes[at].handler))
 }
 
 // ServeHTTP implements http.Handler.
@@ -91,8 +87,7 @@ func (rt *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // Match is the route of a request.
 type Match struct {
-	// Route is in the form of Routes.
-	Route string
+	Route *routes.Route
 	// Vars holds the parts of the path that the route's pattern names.
 	Vars    map[string]string
 	version Version
@@ -100,10 +95,7 @@ type Match struct {
 }
 
 // Path returns the request's path with another value for the variable id.
-func (m Match) Path(id string) string {
-	_, pattern, _ := strings.Cut(m.Route, " ")
-	return "/v" + m.version.String() + strings.Replace(pattern, "{id}", id, 1)
-}
+func (m Match) Path(id string) string { return "/v" + m.version.String() + m.Route.Path(id) }
 
 // Match returns the route that ServeHTTP takes for the request, or the error that it answers with.
 func (rt *Router) Match(r *http.Request) (Match, error) {
@@ -121,7 +113,7 @@ func (rt *Router) Match(r *http.Request) (Match, error) {
 	if found == nil {
 		return Match{}, api.Errorf(api.NotFound, "page not found")
 	}
-	return Match{found.method + " " + found.pattern, vars, version, found.handler}, nil
+	return Match{found.Route, vars, version, found.handler}, nil
 }
 
 func (rt *Router) serve(handler Handler, w http.ResponseWriter, r *http.Request, vars map[string]string) {
@@ -151,17 +143,9 @@ func (rt *Router) serve(handler Handler, w http.ResponseWriter, r *http.Request,
 	}
 }
 
-func (rt *Router) find(method, path string) (*route, map[string]string) {
+func (rt *Router) find(method, path string) (*mounted, map[string]string) {
 	for at, route := range rt.routes {
-		literal, _, _ := strings.Cut(route.pattern, "{") // comparing that first spares most expressions
-		if route.method != method || !strings.HasPrefix(path, literal) {
-			continue
-		}
-		if parts := route.path.FindStringSubmatch(path); parts != nil {
-			vars := map[string]string{}
-			for i, part := range parts[1:] {
-				vars[route.path.SubexpNames()[i+1]] = part
-			}
+		if vars, ok := route.Match(method, path); ok {
 			return &rt.routes[at], vars
 		}
 	}
@@ -171,7 +155,7 @@ func (rt *Router) find(method, path string) (*route, map[string]string) {
 // Routes lists the routes that have a handler, as "METHOD pattern", unordered.
 func (rt *Router) Routes() (all []string) {
 	for _, route := range rt.routes {
-		all = append(all, route.method+" "+route.pattern)
+		all = append(all, route.String())
 	}
 	return all
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // TestRejectedUploadReceivesTheError covers docker load, docker cp, docker build and netctl volume import alike. The
@@ -24,7 +25,8 @@ func TestRejectedUploadReceivesTheError(t *testing.T) {
 		}
 	}
 	rt := NewRouter(slog.New(slog.DiscardHandler))
-	rt.Handle(http.MethodPost, "/upload", func(http.ResponseWriter, *http.Request, map[string]string) error {
+	route := routes.Internal(http.MethodPost, "/upload")
+	rt.Handle(route, func(http.ResponseWriter, *http.Request, map[string]string) error {
 		return api.Errorf(api.Invalid, "the archive is damaged")
 	})
 	socket := filepath.Join(t.TempDir(), "socket")

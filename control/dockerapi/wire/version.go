@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // Version is a version of the Engine API, such as 1.41.
@@ -150,6 +151,6 @@ func ping(info func() swarm.Info) Handler {
 
 // HandlePing adds /_ping to a router.
 func HandlePing(rt *Router, info func() swarm.Info) {
-	rt.Handle(http.MethodGet, "/_ping", ping(info))
-	rt.Handle(http.MethodHead, "/_ping", ping(info))
+	rt.Handle(routes.Ping, ping(info))
+	rt.Handle(routes.PingHead, ping(info))
 }

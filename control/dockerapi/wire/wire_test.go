@@ -24,6 +24,7 @@ import (
 	"go.uber.org/goleak"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -44,11 +45,11 @@ func TestRouting(t *testing.T) {
 			return nil
 		}
 	}
-	rt.Handle("GET", "/things/{id}", tell("thing"))
-	rt.Handle("GET", "/things/create", tell("create"))
-	rt.Handle("GET", "/images/{name...}/json", tell("image"))
-	rt.Handle("GET", "/images/{name...}", tell("any"))
-	rt.Handle("GET", "/v1", tell("v1"))
+	rt.Handle(routes.Internal("GET", "/things/{id}"), tell("thing"))
+	rt.Handle(routes.Internal("GET", "/things/create"), tell("create"))
+	rt.Handle(routes.Internal("GET", "/images/{name...}/json"), tell("image"))
+	rt.Handle(routes.Internal("GET", "/images/{name...}"), tell("any"))
+	rt.Handle(routes.Internal("GET", "/v1"), tell("v1"))
 	for _, c := range []struct {
 		path string
 		code int
@@ -112,7 +113,7 @@ func TestErrors(t *testing.T) {
 
 func TestErrorAfterTheAnswerBegan(t *testing.T) {
 	rt := NewRouter(slog.New(slog.DiscardHandler))
-	rt.Handle("GET", "/half", func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	rt.Handle(routes.Internal("GET", "/half"), func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 		_, err := io.WriteString(w, "half")
 		return errors.Join(err, errors.New("late"))
 	})
@@ -292,7 +293,8 @@ func TestFrames(t *testing.T) {
 func TestJSONStreamIsSentAtOnce(t *testing.T) {
 	rt := newRouter()
 	next := make(chan int)
-	rt.Handle("GET", "/events", func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	route := routes.Internal("GET", "/events")
+	rt.Handle(route, func(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 		s, err := NewJSONStream(w)
 		if err != nil {
 			return err
@@ -333,7 +335,8 @@ func TestHijack(t *testing.T) {
 		{"/echo", "", "200 OK", RawStream, false},
 	} {
 		rt := newRouter()
-		rt.Handle("POST", "/echo", func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		route := routes.Internal("POST", "/echo")
+		rt.Handle(route, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 			conn, err := Hijack(w, r, c.tty)
 			if err != nil {
 				return err
