@@ -3,11 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -19,6 +17,7 @@ import (
 	"github.com/docker/cli/cli/command/completion"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
 	"shoal/control/overview"
 	"shoal/internal/input"
@@ -58,8 +57,8 @@ service is restricted to it. Run this command on a manager.`,
 			ValidArgsFunction: names(docker, addressNames),
 			RunE: func(cmd *cobra.Command, names []string) (err error) {
 				for _, name := range names {
-					var removed api.Address
-					failure := call(cmd.Context(), docker, http.MethodDelete, addressPath(name), nil, &removed)
+					removed, failure := client.AddressRemove.Call(cmd.Context(), daemonClient(docker), nil,
+						addressName(name))
 					if failure == nil {
 						fmt.Fprintln(docker.Out(), removed.Spec.Name)
 					}
@@ -74,11 +73,8 @@ service is restricted to it. Run this command on a manager.`,
 // addressName also accepts the form @web, which the label shoal.publish.addr uses.
 func addressName(arg string) string { return strings.TrimPrefix(input.Trim(arg), "@") }
 
-func addressPath(arg string) string { return "addresses/" + url.PathEscape(addressName(arg)) }
-
 func addressNames(ctx context.Context, docker command.Cli) (out []string, err error) {
-	var all overview.Addresses
-	err = get(ctx, docker, "addresses", nil, &all)
+	all, err := client.AddressList.Call(ctx, daemonClient(docker), nil)
 	for _, a := range all.Addresses {
 		out = append(out, a.Name)
 	}
@@ -163,19 +159,8 @@ func parseIPs(arg string) (addrs []netip.Addr) {
 }
 
 func createAddress(ctx context.Context, docker command.Cli, spec api.AddressSpec, detach bool) error {
-	raw, err := json.Marshal(spec)
+	created, err := client.AddressCreate.Send(ctx, daemonClient(docker), nil, spec)
 	if err != nil {
-		return err
-	}
-	request, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	resp, err := ask(request, docker, http.MethodPost, "addresses", nil, jsonBody{strings.NewReader(string(raw))})
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	var created api.Address
-	if err := decode(resp, &created); err != nil {
 		return err
 	}
 	if detach {
@@ -206,7 +191,7 @@ func rejectAddress(ctx context.Context, docker command.Cli, a overview.Address) 
 	if a.HolderID != "" {
 		result = "  " + oneLine(a.HolderAdvice()) + "\n" + result
 	}
-	if err := call(ctx, docker, http.MethodDelete, addressPath(a.Name), nil, new(api.Address)); err != nil {
+	if _, err := client.AddressRemove.Call(ctx, daemonClient(docker), nil, a.Name); err != nil {
 		result = fmt.Sprintf("The address remains defined (%v): run netctl address rm %s", err, a.Name)
 	}
 	return fmt.Errorf("%s\n  %s\n%s", p.Title, oneLine(p.Reason), result)
@@ -217,8 +202,8 @@ func awaitAddress(
 	ctx context.Context, docker command.Cli, id string, done func(overview.Address) bool,
 ) (overview.Address, error) {
 	for start := time.Now(); ; {
-		var all overview.Addresses
-		if err := get(ctx, docker, "addresses", nil, &all); err != nil {
+		all, err := client.AddressList.Call(ctx, daemonClient(docker), nil)
+		if err != nil {
 			return overview.Address{}, err
 		}
 		late := time.Since(start) > holderTimeout
@@ -252,9 +237,8 @@ until the node fails or is drained. Run this command on a manager.`,
 			return byPosition[min(len(args), 2)](cmd, args, typed)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var moved api.Address
 			query := url.Values{"node": {args[1]}}
-			err := call(cmd.Context(), docker, http.MethodPost, addressPath(args[0])+"/move", query, &moved)
+			moved, err := client.AddressMove.Call(cmd.Context(), daemonClient(docker), query, addressName(args[0]))
 			if err != nil {
 				return err
 			}
@@ -289,8 +273,8 @@ queries the nodes directly, so it also works without quorum.`,
   netctl address ls --format json web | jq -r '.Addresses[0].Holder'`,
 		Args: cli.RequiresMaxArgs(1), ValidArgsFunction: names(docker, addressNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var all overview.Addresses
-			if err := get(cmd.Context(), docker, "addresses", nil, &all); err != nil {
+			all, err := client.AddressList.Call(cmd.Context(), daemonClient(docker), nil)
+			if err != nil {
 				return err
 			}
 			if len(args) > 0 {

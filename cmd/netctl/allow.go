@@ -14,6 +14,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api/labels"
 	"shoal/node/netview"
 )
@@ -46,13 +47,13 @@ label shoal.allow.to lists the external destinations that a service may reach.`,
 // allowView makes cmd fetch a view for the stack or service in its argument. prepare returns the function that prints
 // the table, and can change the response first.
 func allowView[T any](
-	docker command.Cli, view string, prepare func(*T) func(io.Writer, T), cmd *cobra.Command,
+	docker command.Cli, view client.Typed[T], prepare func(*T) func(io.Writer, T), cmd *cobra.Command,
 ) *cobra.Command {
 	format := cmd.Flags().String("format", "table", formatHelp)
 	cmd.ValidArgsFunction = names(docker, serviceNames)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var out T
-		if err := get(cmd.Context(), docker, "allow/"+view, url.Values{"name": args}, &out); err != nil {
+		out, err := view.Call(cmd.Context(), daemonClient(docker), url.Values{"name": args})
+		if err != nil {
 			return err
 		}
 		table := prepare(&out)
@@ -63,7 +64,7 @@ func allowView[T any](
 
 func allowListCommand(docker command.Cli) *cobra.Command {
 	prepare := func(*netview.AllowRules) func(io.Writer, netview.AllowRules) { return printAllowRules }
-	return allowView(docker, "rules", prepare, &cobra.Command{
+	return allowView(docker, client.AllowRules, prepare, &cobra.Command{
 		Use: "ls [OPTIONS] [STACK|SERVICE]", Aliases: []string{"list"}, Args: cli.RequiresMaxArgs(1),
 		Short: "List the effective network policy of services",
 		Long: `List the effective network policy of services, including the defaults that they
@@ -122,8 +123,8 @@ func entryWarnings(rules []netview.AllowRule) (lines []string) {
 // warnAboutEntries prints the warnings of `allow ls` after a change, for a stack or for the default of a network. It
 // ignores errors, because the change has succeeded and an older daemon has no such route.
 func warnAboutEntries(ctx context.Context, docker command.Cli, stack, network string) {
-	var list netview.AllowRules
-	if get(ctx, docker, "allow/rules", url.Values{"stack": {stack}}, &list) != nil {
+	list, err := client.AllowRules.Call(ctx, daemonClient(docker), url.Values{"stack": {stack}})
+	if err != nil {
 		return
 	}
 	warnings := entryWarnings(slices.DeleteFunc(list.Rules, func(r netview.AllowRule) bool {
@@ -172,7 +173,7 @@ func allowRefusedCommand(docker command.Cli) *cobra.Command {
 		list.Refused = slices.DeleteFunc(list.Refused, func(r netview.Denial) bool { return r.AllowedNow && !all })
 		return func(w io.Writer, list netview.Denials) { printDenials(w, list, total-len(list.Refused), time.Now()) }
 	}
-	cmd := allowView(docker, "refused", prepare, &cobra.Command{
+	cmd := allowView(docker, client.AllowRefused, prepare, &cobra.Command{
 		Use: "refused [OPTIONS] [STACK|SERVICE]", Args: cli.RequiresMaxArgs(1),
 		Short: "List the connections that network policy has denied",
 		Long: `List the connections that network policy has rejected, or has recorded in watch

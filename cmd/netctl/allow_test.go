@@ -29,14 +29,14 @@ db from back (inherited) enforce stack a, b, c, d, e and 1 more
 db from back (inherited) enforce typo nothing
 db to (external) watch none -
 warning: db: the entry typo selects nothing: no such service`},
-		{"ls", "{}", "rules?", "No network policy applies"},
-		{"refused", refused, "refused?", `container x [2J db 1/tcp back rejected shoal.allow.from 3 0s ago
+		{"ls", "{}", "rules", "No network policy applies"},
+		{"refused", refused, "refused", `container x [2J db 1/tcp back rejected shoal.allow.from 3 0s ago
 note: use --all to list 1 more that the current labels allow
 note: no data from h2`},
-		{"refused --all", refused, "refused?", "db a.example DNS query (external) accepted (watch), allowed now"},
-		{"refused --format json", refused, "refused?", "}\n],\n\"Notes\""},
-		{"refused", `{"Notes":["no data from h2"]}`, "refused?", "see netctl allow ls.\nnote: no data from h2"},
-		{"refused", `{"Refused":[{"AllowedNow":true}]}`, "refused?", "allow all recorded connections"},
+		{"refused --all", refused, "refused", "db a.example DNS query (external) accepted (watch), allowed now"},
+		{"refused --format json", refused, "refused", "}\n],\n\"Notes\""},
+		{"refused", `{"Notes":["no data from h2"]}`, "refused", "see netctl allow ls.\nnote: no data from h2"},
+		{"refused", `{"Refused":[{"AllowedNow":true}]}`, "refused", "allow all recorded connections"},
 		{"suggest db", `{"Services":[{"Service":"db"}]}`, "suggest?name=db", "# db was not watched"},
 	} {
 		d := &daemon{status: http.StatusOK, answer: c.response}

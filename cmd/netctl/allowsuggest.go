@@ -12,13 +12,14 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api/labels"
 	"shoal/node/netview"
 )
 
 func allowSuggestCommand(docker command.Cli) *cobra.Command {
 	prepare := func(*netview.Suggestions) func(io.Writer, netview.Suggestions) { return printSuggestions }
-	return allowView(docker, "suggest", prepare, &cobra.Command{
+	return allowView(docker, client.AllowSuggest, prepare, &cobra.Command{
 		Use: "suggest [OPTIONS] STACK|SERVICE", Args: cli.ExactArgs(1),
 		Short: "Print labels that allow the connections seen in watch mode",
 		Long: `Print labels that allow the connections seen in watch mode, in the format

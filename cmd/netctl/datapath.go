@@ -11,6 +11,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/node/netview"
 )
 
@@ -38,7 +39,7 @@ joins, and about every ten minutes.`,
 			if test {
 				query.Set("test", "1")
 			}
-			_, err := fetch(cmd, docker, "datapath", query, o, printDataPath)
+			_, err := fetch(cmd, docker, client.DataPath, query, o, printDataPath)
 			return err
 		},
 	}

@@ -11,13 +11,13 @@ import (
 
 	"github.com/docker/cli/cli/command"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
 )
 
 // copiesOn returns the local volumes of a node.
-func copiesOn(ctx context.Context, docker command.Cli, nodeID string) (copies []api.VolumeCopy, err error) {
-	err = get(ctx, docker, "volumes", url.Values{"node": {nodeID}}, &copies)
-	return copies, err
+func copiesOn(ctx context.Context, docker command.Cli, nodeID string) ([]api.VolumeCopy, error) {
+	return client.VolumeCopies.Call(ctx, daemonClient(docker), url.Values{"node": {nodeID}})
 }
 
 // moveVolumesOff moves the volumes that services need off a node. It validates all moves before it starts the first.
@@ -32,9 +32,9 @@ func moveVolumesOff(ctx context.Context, docker command.Cli, nodeID string) erro
 		if !c.NeededByService || slices.Contains(planned, c.Name) {
 			continue
 		}
-		var move api.VolumeMoveStatus
 		query := url.Values{"name": {c.Name}, "from": {nodeID}, "dry-run": {"true"}}
-		if err := call(ctx, docker, http.MethodPost, "volumes/moves", query, &move); err != nil {
+		move, err := client.VolumeMoveCreate.Call(ctx, daemonClient(docker), query)
+		if err != nil {
 			return fmt.Errorf("%s was not drained, and no volume was moved: %w", c.Hostname, err)
 		}
 		query.Del("dry-run")
@@ -51,8 +51,7 @@ func moveVolumesOff(ctx context.Context, docker command.Cli, nodeID string) erro
 // printRemainingVolumes lists the data that a drain leaves on a node.
 func printRemainingVolumes(ctx context.Context, docker command.Cli, nodeID string) error {
 	copies, err := copiesOn(ctx, docker, nodeID)
-	if no, is := errors.AsType[refusal](err); is && slices.Contains(
-		[]int{http.StatusNotFound, http.StatusNotImplemented}, no.status) {
+	if status := client.StatusOf(err); status == http.StatusNotFound || status == http.StatusNotImplemented {
 		return nil // older daemons do not report their volumes
 	}
 	if err != nil || len(copies) == 0 {

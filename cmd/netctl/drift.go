@@ -10,6 +10,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/node/netview"
 )
 
@@ -36,10 +37,10 @@ The output also lists host firewall rules that block Shoal's traffic.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if healed {
-				_, err := fetch(cmd, docker, "healed", url.Values{}, o, printHealed)
+				_, err := fetch(cmd, docker, client.Healed, url.Values{}, o, printHealed)
 				return err
 			}
-			_, err := fetch(cmd, docker, "drift", url.Values{}, o, printDrift)
+			_, err := fetch(cmd, docker, client.Drift, url.Values{}, o, printDrift)
 			return err
 		},
 	}

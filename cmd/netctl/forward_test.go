@@ -22,7 +22,10 @@ func TestForwardFailsAtStart(t *testing.T) {
 	} {
 		d := &daemon{status: http.StatusOK, answer: `{"message":"` + row.message + `"}`,
 			answers:  map[string]string{"db": `{"ID":"s1","Spec":{"Name":"db"}}`, "tasks": row.tasks},
-			statuses: map[string]int{"forward": http.StatusNotFound}}
+			statuses: map[string]int{"forward": http.StatusForbidden}}
+		if row.message == "page not found" {
+			d.statuses["forward"] = http.StatusNotFound
+		}
 		if _, err := d.netctl(t, "forward", "db", row.port); err == nil || !strings.Contains(err.Error(), row.want) {
 			t.Errorf("%s: got %v, want %q", row.port, err, row.want)
 		}

@@ -6,17 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"net/http/httptrace"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/docker/api/types/filters"
 	"github.com/docker/docker/api/types/swarm"
 
+	"shoal/cmd/netctl/client"
+	"shoal/control/api/routes"
 	"shoal/node/portforward"
 )
 
@@ -97,28 +97,16 @@ func openForwardSession(ctx context.Context, docker command.Cli, taskID string) 
 	// The node sends nothing after its response until the client does, so the transport has buffered no data.
 	var conn net.Conn
 	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }}
-	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), http.MethodPost,
-		"http://shoal/containers/"+taskID+"/forward", nil)
-	if err != nil {
-		return nil, err
-	}
-	req.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"tcp"}}
-	transport := keptTransport(docker)
-	defer transport.CloseIdleConnections()
-	resp, err := transport.RoundTrip(req)
-	if err != nil {
-		return nil, err
-	}
-	if resp.StatusCode == http.StatusSwitchingProtocols {
-		return portforward.NewSession(ctx, conn)
-	}
-	defer resp.Body.Close()
-	switch err := cmp.Or(decode(resp, new(any)), errors.New("the daemon did not upgrade the connection")); {
-	case err.Error() == "page not found":
+	request := client.NewRequest(routes.PortForward, nil, taskID)
+	request.Upgrade = true
+	_, err := daemonClient(docker).Open(httptrace.WithClientTrace(ctx, trace), request) // the session closes conn
+	switch {
+	case errors.Is(err, client.ErrNoRoute):
 		return nil, errors.New("the daemon does not support port forwarding: upgrade shoald on the manager")
-	case strings.HasSuffix(err.Error(), "cannot be forwarded to another node"):
+	case errors.Is(err, client.ErrNotForwarded):
 		return nil, errors.New("the task's node does not support port forwarding: upgrade shoald on that node")
-	default:
+	case err != nil:
 		return nil, err
 	}
+	return portforward.NewSession(ctx, conn)
 }

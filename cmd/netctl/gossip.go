@@ -10,12 +10,13 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/node/netview"
 	"shoal/overlay/gossip"
 )
 
 func gossipCommand(docker command.Cli) *cobra.Command {
-	return show(docker, printGossip, &cobra.Command{
+	return show(docker, client.Gossip, printGossip, &cobra.Command{
 		Use:   "gossip [OPTIONS]",
 		Short: "Show gossip membership and synchronization status",
 		Long: `Show the nodes that this node exchanges data with by gossip, and when it last

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/internal/wait"
@@ -54,7 +54,7 @@ certificate cannot be obtained or clients may reject it, the reason follows the
 table.`,
 		Example: "  netctl http ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fetch(cmd, docker, "http", nil, o, printHTTPRoutes)
+			_, err := fetch(cmd, docker, client.HTTPList, nil, o, printHTTPRoutes)
 			return err
 		},
 	}
@@ -122,8 +122,7 @@ failed order. It skips the check that the name points to the cluster, but stays
 within the rate limits of the certificate authority.`,
 		Example: "  netctl http renew shop.example.com",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var renewed struct{ Host string }
-			err := call(cmd.Context(), docker, http.MethodPost, "http/renew", url.Values{"name": args}, &renewed)
+			renewed, err := client.HTTPRenew.Call(cmd.Context(), daemonClient(docker), url.Values{"name": args})
 			if err != nil || detach {
 				return err
 			}
@@ -138,8 +137,8 @@ func awaitRenewal(ctx context.Context, docker command.Cli, host string) error {
 	limited, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	for range (wait.Backoff{Min: 100 * time.Millisecond, Max: time.Second}).Attempts(limited) {
-		var routes []api.HTTPRoute
-		if err := get(ctx, docker, "http", nil, &routes); err != nil {
+		routes, err := client.HTTPList.Call(ctx, daemonClient(docker), nil)
+		if err != nil {
 			return err
 		}
 		switch i := slices.IndexFunc(routes, func(r api.HTTPRoute) bool { return r.Host == host }); {
@@ -166,11 +165,11 @@ a rotation, the command prints the current root and then the new root.`,
 		Example: `  netctl http ca > ca.pem
   curl --cacert ca.pem https://shop.internal`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var root struct{ Certificate string }
-			if err := get(cmd.Context(), docker, "http/ca", nil, &root); err != nil {
+			root, err := client.HTTPCA.Call(cmd.Context(), daemonClient(docker), nil)
+			if err != nil {
 				return err
 			}
-			_, err := io.WriteString(docker.Out(), root.Certificate)
+			_, err = io.WriteString(docker.Out(), root.Certificate)
 			return err
 		},
 	}

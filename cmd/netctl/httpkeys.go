@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -16,6 +15,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
 	"shoal/internal/wait"
 )
@@ -31,11 +31,11 @@ If the CA cannot change the key, or no longer accepts the current key, the
 command creates a new account and deactivates the previous account.`,
 		Example: "  netctl http rotate-key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var account api.ACMEAccount
-			if err := call(cmd.Context(), docker, http.MethodPost, "http/rotate-key", nil, &account); err != nil {
+			account, err := client.HTTPRotateKey.Call(cmd.Context(), daemonClient(docker), nil)
+			if err != nil {
 				return err
 			}
-			_, err := fmt.Fprintln(docker.Out(), oneLine(account.KeyChange))
+			_, err = fmt.Fprintln(docker.Out(), oneLine(account.KeyChange))
 			return err
 		},
 	}
@@ -55,9 +55,9 @@ certificates from the internal CA. Clients without the new root then reject them
   netctl http ca > ca.pem
   netctl http rotate-ca --finish`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var root struct{ Existing bool }
 			query := url.Values{"finish": {strconv.FormatBool(finish)}}
-			if err := call(cmd.Context(), docker, http.MethodPost, "http/rotate-ca", query, &root); err != nil {
+			root, err := client.HTTPRotateCA.Call(cmd.Context(), daemonClient(docker), query)
+			if err != nil {
 				return err
 			}
 			const next = "Install the roots from `netctl http ca` on all clients, and then run `netctl http " +
@@ -70,7 +70,7 @@ certificates from the internal CA. Clients without the new root then reject them
 				text = "A rotation is already in progress. If its key may be stolen too, finish it and rotate " +
 					"again.\n" + next
 			}
-			_, err := fmt.Fprintln(docker.Out(), text)
+			_, err = fmt.Fprintln(docker.Out(), text)
 			return err
 		},
 	}
@@ -92,11 +92,10 @@ The leader completes the revocation even if this command is interrupted.`,
 		Example: `  netctl http revoke shop.example.com
   netctl http revoke --all`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var accepted struct{ Hosts []string }
 			query := url.Values{
 				"name": args, "all": {strconv.FormatBool(all)}, "immediately": {strconv.FormatBool(immediately)},
 			}
-			err := call(cmd.Context(), docker, http.MethodPost, "http/revoke", query, &accepted)
+			accepted, err := client.HTTPRevoke.Call(cmd.Context(), daemonClient(docker), query)
 			if err == nil && len(accepted.Hosts) == 0 {
 				_, err = fmt.Fprintln(docker.Out(), "The cluster has no valid ACME certificates.")
 				return err
@@ -119,8 +118,8 @@ func awaitRevocations(ctx context.Context, docker command.Cli, hosts []string) e
 	limited, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	for range (wait.Backoff{Min: 100 * time.Millisecond, Max: time.Second}).Attempts(limited) {
-		var pending []api.HTTPRevocation
-		if err := get(ctx, docker, "http/revocations", nil, &pending); err != nil {
+		pending, err := client.HTTPRevocations.Call(ctx, daemonClient(docker), nil)
+		if err != nil {
 			return err
 		}
 		var waiting, failures []string

@@ -3,11 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/netip"
 	"os"
 	"slices"
@@ -18,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
 	"shoal/internal/input"
 )
@@ -142,24 +141,11 @@ func readSetupFile(flag, path string) (string, error) {
 }
 
 // applyHTTPSetup returns the settings after the change. It only reads them if there is no change.
-func applyHTTPSetup(ctx context.Context, docker command.Cli, setup api.HTTPSetup) (s api.HTTPSettings, err error) {
+func applyHTTPSetup(ctx context.Context, docker command.Cli, setup api.HTTPSetup) (api.HTTPSettings, error) {
 	if setup == (api.HTTPSetup{}) {
-		err = get(ctx, docker, "http/settings", nil, &s)
-		return s, err
+		return client.HTTPSettings.Call(ctx, daemonClient(docker), nil)
 	}
-	raw, err := json.Marshal(setup)
-	if err != nil {
-		return s, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	response, err := ask(ctx, docker, http.MethodPost, "http/settings", nil, jsonBody{strings.NewReader(string(raw))})
-	if err != nil {
-		return s, err
-	}
-	defer response.Body.Close()
-	err = decode(response, &s)
-	return s, err
+	return client.HTTPSetup.Send(ctx, daemonClient(docker), nil, setup)
 }
 
 func printHTTPSettings(w io.Writer, s api.HTTPSettings) {

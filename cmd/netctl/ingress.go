@@ -2,12 +2,13 @@ package main
 
 import (
 	"fmt"
-	"net/http"
 	"net/url"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
+
+	"shoal/cmd/netctl/client"
 )
 
 func extendIngressCommand(docker command.Cli) *cobra.Command {
@@ -27,8 +28,7 @@ cannot be removed again.`,
   netctl network extend-ingress 10.200.0.0/20`,
 		Args: cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var added struct{ Subnet string }
-			err := call(cmd.Context(), docker, http.MethodPost, "ingress/subnets", url.Values{"subnet": args}, &added)
+			added, err := client.IngressExtend.Call(cmd.Context(), daemonClient(docker), url.Values{"subnet": args})
 			if err != nil {
 				return err
 			}

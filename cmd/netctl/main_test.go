@@ -63,12 +63,12 @@ func (d *daemon) netctl(t *testing.T, args ...string) (output string, err error)
 func TestFlagsBeforeTheCommand(t *testing.T) {
 	const drift, networks = `{"Loop":{"Steps":3},"Differences":[]}`, `[{"Id":"n1","Name":"app"}]`
 	for _, row := range []struct{ args, answer, asked, prints, complaint string }{
-		{"drift", drift, "/shoal/drift?", "reconciliations: 3, failed: 0", ""},
-		{"drift --format json", drift, "/shoal/drift?", `"Steps": 3`, ""},
-		{"--format json drift", drift, "/shoal/drift?", `"Steps": 3`, ""},
+		{"drift", drift, "/shoal/drift", "reconciliations: 3, failed: 0", ""},
+		{"drift --format json", drift, "/shoal/drift", `"Steps": 3`, ""},
+		{"--format json drift", drift, "/shoal/drift", `"Steps": 3`, ""},
 		{"--node h1 drift", drift, "/shoal/drift?node=h1", "reconciliations: 3", ""},
 		{"--node=h1 --format=json drift --healed", `{}`, "/shoal/healed?node=h1", `"Last"`, ""},
-		{"--format json drift --format table", drift, "/shoal/drift?", "reconciliations: 3", ""},
+		{"--format json drift --format table", drift, "/shoal/drift", "reconciliations: 3", ""},
 		{"--format json network ls", networks, "/networks", `"Name":"app"`, ""},
 		{"--node h1 network ls", "", "", "", "netctl network ls does not support --node"},
 		{"network ls --node h1", "", "", "", "netctl network ls does not support --node"},
@@ -113,7 +113,7 @@ func TestLineEnds(t *testing.T) {
 		args  []string
 		asked string
 	}{
-		{[]string{"drift\r"}, "/shoal/drift?"},
+		{[]string{"drift\r"}, "/shoal/drift"},
 		{[]string{"--node", "h1", "drift", "\r"}, "/shoal/drift?node=h1"},
 		{[]string{"drift", "--node", "h1\r"}, "/shoal/drift?node=h1"},
 		{[]string{"--node", " 'h1'\r", "drift"}, "/shoal/drift?node=h1"},

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -16,9 +15,10 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/docker/api/types/registry"
 	"github.com/docker/docker/api/types/swarm"
-	"github.com/docker/docker/client"
+	dockerclient "github.com/docker/docker/client"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/cmd/netctl/migrate"
 	"shoal/cmd/netctl/transfer"
 	"shoal/internal/input"
@@ -127,7 +127,7 @@ func (o *migration) run(ctx context.Context, docker command.Cli) error {
 	return fmt.Errorf("these services were not moved: %s", staying)
 }
 
-func (o *migration) decide(ctx context.Context, docker command.Cli, dockerd client.APIClient) (
+func (o *migration) decide(ctx context.Context, docker command.Cli, dockerd dockerclient.APIClient) (
 	*migrate.Plan, error) {
 	theirs, own, err := readBoth(ctx, dockerd, docker.Client())
 	if err != nil {
@@ -153,29 +153,12 @@ func (o *migration) decide(ctx context.Context, docker command.Cli, dockerd clie
 
 // refusalOf returns why Shoal would not take a service, "" if it would.
 func refusalOf(ctx context.Context, docker command.Cli, spec swarm.ServiceSpec) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	body, err := json.Marshal(spec)
-	if err != nil {
-		return "", err
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://shoal/shoal/services/check",
-		strings.NewReader(string(body)))
-	if err != nil {
-		return "", err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := docker.Client().HTTPClient().Do(req)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	err = decode(resp, new(struct{}))
-	switch no, is := errors.AsType[refusal](err); {
-	case is && no.status == http.StatusNotFound:
+	_, err := client.ServiceCheck.Send(ctx, daemonClient(docker), nil, spec)
+	switch status := client.StatusOf(err); {
+	case status == http.StatusNotFound:
 		return "", fmt.Errorf("%w: upgrade Shoal on all nodes to the same version as netctl", err)
-	case is && (no.status < http.StatusInternalServerError || no.status == http.StatusNotImplemented):
-		return no.Message, nil
+	case status != 0 && status < http.StatusInternalServerError, status == http.StatusNotImplemented:
+		return err.Error(), nil
 	}
 	return "", err
 }

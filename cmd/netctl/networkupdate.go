@@ -44,7 +44,7 @@ stack file, because netctl stack deploy applies the labels in the file.`,
 		ctx, cancel := context.WithTimeout(cmd.Context(), requestTimeout)
 		defer cancel()
 		name := input.Trim(args[0])
-		if err := stackfile.UpdateNetwork(ctx, keptTransport(docker), name, update); err != nil {
+		if err := stackfile.UpdateNetwork(ctx, daemonClient(docker), name, update); err != nil {
 			return err
 		}
 		// The argument can be an ID, but rules contain the name.

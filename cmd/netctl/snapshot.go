@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"os"
 	"strings"
@@ -13,6 +12,8 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
+	"shoal/control/api/routes"
 	"shoal/internal/durable"
 )
 
@@ -89,14 +90,11 @@ with this node as its only manager. The options --advertise-addr,
 func saveSnapshot(ctx context.Context, docker command.Cli, path string) error {
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
-	resp, err := ask(ctx, docker, http.MethodGet, "snapshot", nil, nil)
+	resp, err := untimedClient(docker).Open(ctx, client.NewRequest(routes.SnapshotSave, nil))
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return decode(resp, nil)
-	}
 	content, err := io.ReadAll(resp.Body)
 	if err == nil {
 		err = durable.WritePlain(path, content, 0o600)
@@ -117,16 +115,8 @@ func restoreSnapshot(ctx context.Context, docker command.Cli, path string, query
 	defer f.Close()
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
-	resp, err := ask(ctx, docker, http.MethodPost, "snapshot", query, f)
+	merged, err := client.SnapshotRestore.Send(ctx, untimedClient(docker), query, f)
 	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	var merged struct {
-		Created, Changed, Newer []string
-		Same                    int
-	}
-	if err := decode(resp, &merged); err != nil {
 		return err
 	}
 	for _, line := range []struct {

@@ -64,7 +64,7 @@ updates the network policy labels of the stack's existing networks.`
 		if err != nil {
 			return err
 		}
-		if err := s.Check(cmd.Context(), docker, keptTransport(docker), o.Prune); err != nil {
+		if err := s.Check(cmd.Context(), docker, untimedClient(docker), o.Prune); err != nil {
 			printNotes(docker, s.Notes)
 			return err
 		}

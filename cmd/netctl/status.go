@@ -1,10 +1,8 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +13,7 @@ import (
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api/problem"
 	"shoal/control/overview"
 )
@@ -47,14 +46,13 @@ The last lines show the holder and the candidates of each floating address.`,
   netctl status --format json`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var all overview.Overview
-			if err := get(cmd.Context(), docker, "overview", url.Values{}, &all); err != nil {
+			all, err := client.Overview.Call(cmd.Context(), daemonClient(docker), nil)
+			if err != nil {
 				return err
 			}
-			var floating overview.Addresses
-			err := get(cmd.Context(), docker, "addresses", nil, &floating)
+			floating, err := client.AddressList.Call(cmd.Context(), daemonClient(docker), nil)
 			// An older daemon does not have the route. A node whose network is still starting rejects the request.
-			if err != nil && !errors.As(err, new(refusal)) {
+			if err != nil && client.StatusOf(err) == 0 {
 				return err
 			}
 			status := clusterStatus{overview.Overview{Problems: all.Problems}, floating.Addresses}

@@ -12,6 +12,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/internal/wait"
 	"shoal/node/netview"
 )
@@ -72,10 +73,10 @@ classes and the time until the response headers.`,
 			counted := cmd.Flags().Changed("count")
 			if o.clients {
 				return watch(cmd.Context(), docker, o, counted, screen[netview.Talks, talksSample]{
-					"talks", talksBetween, printTalks})
+					client.Talks, talksBetween, printTalks})
 			}
 			return watch(cmd.Context(), docker, o, counted, screen[netview.Top, sample]{
-				"top", ratesBetween, printTop(o.backends)})
+				client.Top, ratesBetween, printTop(o.backends)})
 		},
 	}
 	o.flags(cmd)
@@ -91,7 +92,7 @@ classes and the time until the response headers.`,
 
 // screen says how two answers of a view, of type V, become a sample S, and how that is printed.
 type screen[V, S any] struct {
-	view    string
+	view    client.Typed[V]
 	between func(before, now V) S
 	table   func(io.Writer, S)
 }
@@ -102,7 +103,7 @@ func watch[V, S any](ctx context.Context, docker command.Cli, o topOptions, coun
 	if !counted && !live {
 		o.count = 1
 	}
-	before, err := look[V](ctx, docker, s.view, o)
+	before, err := look(ctx, docker, s.view, o)
 	if err != nil {
 		return err
 	}
@@ -110,7 +111,7 @@ func watch[V, S any](ctx context.Context, docker command.Cli, o topOptions, coun
 		if wait.Sleep(ctx, o.interval) != nil {
 			return nil
 		}
-		now, err := look[V](ctx, docker, s.view, o)
+		now, err := look(ctx, docker, s.view, o)
 		if err != nil {
 			return err
 		}
@@ -127,7 +128,7 @@ func watch[V, S any](ctx context.Context, docker command.Cli, o topOptions, coun
 	}
 }
 
-func look[V any](ctx context.Context, docker command.Cli, view string, o topOptions) (out V, err error) {
+func look[V any](ctx context.Context, docker command.Cli, view client.Typed[V], o topOptions) (V, error) {
 	q := url.Values{}
 	if o.node != "" {
 		q.Set("node", o.node)
@@ -138,8 +139,7 @@ func look[V any](ctx context.Context, docker command.Cli, view string, o topOpti
 	if o.cluster {
 		q.Set("cluster", "1")
 	}
-	err = get(ctx, docker, view, q, &out)
-	return out, err
+	return view.Call(ctx, daemonClient(docker), q)
 }
 
 // ratesBetween returns the rates between two samples.

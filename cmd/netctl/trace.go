@@ -15,6 +15,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/dataplane/livetrace"
 	"shoal/dataplane/trace"
 	"shoal/node/netview"
@@ -76,7 +77,7 @@ It is 2 if the trace could not run, and 125 for invalid options.`,
 			if live {
 				q.Set("live", "1")
 			}
-			r, err := fetch(cmd, docker, "trace", q, o, printTrace)
+			r, err := fetch(cmd, docker, client.Trace, q, o, printTrace)
 			return traceResult(r, err)
 		},
 	}
@@ -222,9 +223,8 @@ const (
 // traceResult converts the answer to a trace into the command's error. If the packet is not delivered, the error has
 // no text, because the answer was already printed.
 func traceResult(r netview.Route, err error) error {
-	var no refusal
 	switch {
-	case errors.As(err, &no) && no.status == http.StatusNotFound:
+	case client.StatusOf(err) == http.StatusNotFound:
 		return cli.StatusError{Cause: err, StatusCode: notDelivered}
 	case err != nil:
 		return cli.StatusError{Cause: err, StatusCode: noAnswer}

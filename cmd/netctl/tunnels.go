@@ -3,20 +3,19 @@ package main
 import (
 	"fmt"
 	"io"
-	"net/http"
-	"net/url"
 	"strings"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/node/netview"
 )
 
 // tunnels shows how the node encrypts networks, and can start a key rotation.
 func tunnels(docker command.Cli) *cobra.Command {
-	cmd := show(docker, printTunnels, &cobra.Command{
+	cmd := show(docker, client.Tunnels, printTunnels, &cobra.Command{
 		Use:   "tunnels [OPTIONS]",
 		Short: "Show the WireGuard tunnels of encrypted networks",
 		Long: `Show a node's WireGuard devices, keys and peers for encrypted networks.
@@ -41,8 +40,8 @@ on a manager. A new rotation cannot start until the previous one has finished.`,
   netctl tunnels`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var begun struct{ Epoch uint64 }
-			if err := call(cmd.Context(), docker, http.MethodPost, "rotate", url.Values{}, &begun); err != nil {
+			begun, err := client.TunnelsRotate.Call(cmd.Context(), daemonClient(docker), nil)
+			if err != nil {
 				return err
 			}
 			fmt.Fprintf(docker.Out(),

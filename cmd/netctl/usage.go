@@ -13,6 +13,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/internal/input"
 	"shoal/node/netview"
 	"shoal/node/usage"
@@ -39,15 +40,15 @@ summed over all of its tasks.`,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			switch {
 			case len(args) == 0 && o.node == "":
-				_, err = fetch(cmd, docker, "usage", url.Values{"cluster": {"1"}}, o, printSamples)
+				_, err = fetch(cmd, docker, client.Usage, url.Values{"cluster": {"1"}}, o, printSamples)
 			case len(args) == 0:
-				_, err = fetch(cmd, docker, "usage", url.Values{}, o, printSamples)
+				_, err = fetch(cmd, docker, client.Usage, url.Values{}, o, printSamples)
 			case o.node != "":
 				err = errors.New("--node cannot be combined with a service: service usage covers all nodes")
 			case input.Trim(args[0]) == "":
 				err = errors.New("the service name is empty")
 			default:
-				_, err = fetch(cmd, docker, "usage/"+url.PathEscape(input.Trim(args[0])), url.Values{}, o, printHistory)
+				_, err = fetch(cmd, docker, client.UsageHistory, url.Values{}, o, printHistory, input.Trim(args[0]))
 			}
 			return err
 		},

@@ -4,22 +4,19 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net"
-	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/ca"
@@ -44,13 +41,13 @@ that carry another user's token.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(createUserCommand(docker),
-		showUsers(docker, "users", printUsers, &cobra.Command{
+		showUsers(docker, client.UserList, printUsers, &cobra.Command{
 			Use:     "ls [OPTIONS]",
 			Short:   "List users",
 			Long:    "List users with their roles, stacks, authentication methods and expiry dates.",
 			Example: "  netctl user ls",
 		}),
-		showUsers(docker, "whoami", func(w io.Writer, u api.UserSpec) {
+		showUsers(docker, client.WhoAmI, func(w io.Writer, u api.UserSpec) {
 			printUserHeader(w)
 			printUser(w, u)
 		}, &cobra.Command{
@@ -75,20 +72,22 @@ that carry another user's token.`,
 }
 
 func removeUser(ctx context.Context, docker command.Cli, name string) error {
-	var removed api.User
-	if err := call(ctx, docker, http.MethodDelete, "users/"+url.PathEscape(name), nil, &removed); err != nil {
+	removed, err := client.UserRemove.Call(ctx, daemonClient(docker), nil, name)
+	if err != nil {
 		return err
 	}
-	_, err := fmt.Fprintln(docker.Out(), removed.Spec.Name)
+	_, err = fmt.Fprintln(docker.Out(), removed.Spec.Name)
 	return err
 }
 
-// showUsers makes cmd fetch the view at path, and print it as a table or as JSON.
-func showUsers[T any](docker command.Cli, path string, table func(io.Writer, T), cmd *cobra.Command) *cobra.Command {
+// showUsers makes cmd fetch a view, and print it as a table or as JSON.
+func showUsers[T any](
+	docker command.Cli, view client.Typed[T], table func(io.Writer, T), cmd *cobra.Command,
+) *cobra.Command {
 	var o options
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		_, err := fetch(cmd, docker, path, nil, o, table)
+		_, err := fetch(cmd, docker, view, nil, o, table)
 		return err
 	}
 	cmd.Flags().StringVar(&o.format, "format", "table", formatHelp)
@@ -175,7 +174,7 @@ const tokenPrefix = "SHOALUSR-"
 func (u *newUser) createWithToken(ctx context.Context, docker command.Cli) error {
 	token := tokenPrefix + rand.Text()
 	u.spec.TokenDigest = api.TokenDigest(token)
-	if _, err := u.create(ctx, docker); err != nil {
+	if _, err := client.UserCreate.Send(ctx, daemonClient(docker), nil, u.spec); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(docker.Out(), token)
@@ -203,7 +202,7 @@ func (u *newUser) createWithCertificate(ctx context.Context, docker command.Cli)
 	}
 	var created api.CreatedUser
 	if err = errors.Join(save("cert.pem", cert), save("key.pem", key)); err == nil {
-		created, err = u.create(ctx, docker)
+		created, err = client.UserCreate.Send(ctx, daemonClient(docker), nil, u.spec)
 	}
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
@@ -216,25 +215,6 @@ func (u *newUser) createWithCertificate(ctx context.Context, docker command.Cli)
 		"    export DOCKER_HOST=tcp://%s DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=\"$PWD\"\n",
 		dir, u.spec.Name, reachedAt(created.Addrs))
 	return err
-}
-
-// jsonBody is a body that ask declares as JSON.
-type jsonBody struct{ io.Reader }
-
-func (u *newUser) create(ctx context.Context, docker command.Cli) (created api.CreatedUser, err error) {
-	raw, err := json.Marshal(u.spec)
-	if err != nil {
-		return created, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	resp, err := ask(ctx, docker, http.MethodPost, "users", nil, jsonBody{strings.NewReader(string(raw))})
-	if err != nil {
-		return created, err
-	}
-	defer resp.Body.Close()
-	err = decode(resp, &created)
-	return created, err
 }
 
 // reachedAt returns the first address of a manager, with MANAGER for a host that stands for all its addresses.

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"shoal/cmd/netctl/client"
 	"shoal/dataplane/lb"
 	"shoal/node/netview"
 )
@@ -30,7 +31,7 @@ func networkCommands(docker command.Cli) []*cobra.Command {
 }
 
 func endpointsCommand(docker command.Cli) *cobra.Command {
-	return show(docker, printEndpoints, &cobra.Command{
+	return show(docker, client.Endpoints, printEndpoints, &cobra.Command{
 		Use:   "endpoints [OPTIONS]",
 		Short: "List the network endpoints that a node knows",
 		Long: `List the network endpoints (task addresses) that a node knows about, grouped by
@@ -47,7 +48,7 @@ and is the same on all nodes that have received the latest change.`,
 }
 
 func balancerCommand(docker command.Cli) *cobra.Command {
-	return show(docker, printBalancer, &cobra.Command{
+	return show(docker, client.LoadBalancer, printBalancer, &cobra.Command{
 		Use:   "lb [OPTIONS]",
 		Short: "Show a node's load balancer tables",
 		Long: `Show the virtual IPs and published ports that a node load-balances, with their
@@ -64,7 +65,7 @@ draining keeps its open connections and receives no new connections.`,
 }
 
 func dnsCommand(docker command.Cli) *cobra.Command {
-	return show(docker, printNames, &cobra.Command{
+	return show(docker, client.DNS, printNames, &cobra.Command{
 		Use:   "dns [OPTIONS]",
 		Short: "List the DNS names that a node's tasks can resolve",
 		Long: `List the DNS names that a node's tasks can resolve, with their addresses.
@@ -76,7 +77,7 @@ A task resolves only the names on the networks that it is attached to.`,
 }
 
 func overlayCommand(docker command.Cli) *cobra.Command {
-	return show(docker, printOverlay, &cobra.Command{
+	return show(docker, client.Overlay, printOverlay, &cobra.Command{
 		Use:   "overlay [OPTIONS]",
 		Short: "List a node's overlay networks and forwarding entries",
 		Long: `List a node's overlay networks and their VXLAN forwarding entries.
@@ -89,12 +90,14 @@ uses it only for the connectivity tests whose results netctl datapath shows.`,
 	})
 }
 
-// show makes cmd fetch the view with the command's name, and print it as a table or as JSON.
-func show[T any](docker command.Cli, table func(io.Writer, T), cmd *cobra.Command) *cobra.Command {
+// show makes cmd fetch a view, and print it as a table or as JSON.
+func show[T any](
+	docker command.Cli, view client.Typed[T], table func(io.Writer, T), cmd *cobra.Command,
+) *cobra.Command {
 	var o options
 	cmd.Args = cli.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		_, err := fetch(cmd, docker, cmd.Name(), url.Values{}, o, table)
+		_, err := fetch(cmd, docker, view, url.Values{}, o, table)
 		return err
 	}
 	o.flags(cmd)
@@ -114,19 +117,21 @@ func (o *options) addTo(flags *pflag.FlagSet) {
 	flags.StringVar(&o.node, "node", "", "Name or ID of the node to query (default: the node that netctl connects to)")
 }
 
-// fetch requests a view and prints it.
+// fetch requests a view and prints it. vars are the values of the route's variables.
 func fetch[T any](
 	cmd *cobra.Command,
 	docker command.Cli,
-	view string,
+	view client.Typed[T],
 	query url.Values,
 	o options,
 	table func(io.Writer, T),
-) (out T, err error) {
+	vars ...string,
+) (T, error) {
 	if o.node != "" {
 		query.Set("node", o.node)
 	}
-	if err := get(cmd.Context(), docker, view, query, &out); err != nil {
+	out, err := view.Call(cmd.Context(), daemonClient(docker), query, vars...)
+	if err != nil {
 		return out, err
 	}
 	return out, write(docker.Out(), o.format, out, table)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/internal/input"
@@ -47,8 +47,8 @@ connected to. --all-nodes requires a manager, and accepts only the formats
 				return fmt.Errorf("--%s cannot be combined with --all-nodes: filter the output of --format json", flag)
 			}
 		}
-		var copies []api.VolumeCopy
-		if err := get(cmd.Context(), docker, "volumes", url.Values{"size": {"1"}}, &copies); err != nil {
+		copies, err := client.VolumeCopies.Call(cmd.Context(), daemonClient(docker), url.Values{"size": {"1"}})
+		if err != nil {
 			return err
 		}
 		return write(docker.Out(), cmp.Or(cmd.Flag("format").Value.String(), "table"), copies, printCopies)
@@ -90,15 +90,15 @@ this command on a manager.`,
   netctl volume release --from node2 shop_data`,
 		Args: cli.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var released api.VolumeCopy
 			query := url.Values{"name": {args[0]}, "from": {from}}
-			if err := call(cmd.Context(), docker, http.MethodPost, "volumes/release", query, &released); err != nil {
+			released, err := client.VolumeRelease.Call(cmd.Context(), daemonClient(docker), query)
+			if err != nil {
 				return err
 			}
 			if released.Message != "" {
 				fmt.Fprintf(docker.Err(), "warning: %s: %s\n", released.Hostname, oneLine(released.Message))
 			}
-			_, err := fmt.Fprintf(docker.Out(), "released %s on %s: its tasks can now start on any node without this "+
+			_, err = fmt.Fprintf(docker.Out(), "released %s on %s: its tasks can now start on any node without this "+
 				"data\n", released.Name, released.Hostname)
 			return err
 		},

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
@@ -13,7 +12,9 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
-	"shoal/control/api"
+	"shoal/cmd/netctl/client"
+	"shoal/control/api/routes"
+	"shoal/internal/input"
 )
 
 func volumeExportCommand(docker command.Cli) *cobra.Command {
@@ -35,14 +36,11 @@ this command on a manager.`,
 				return errors.New("the archive cannot be written to a terminal: redirect the output to a file")
 			}
 			query := url.Values{"name": {args[0]}, "from": {from}, "live": {strconv.FormatBool(live)}}
-			resp, err := ask(cmd.Context(), docker, http.MethodGet, "volumes/export", query, nil)
+			resp, err := untimedClient(docker).Open(cmd.Context(), client.NewRequest(routes.VolumeExport, query))
 			if err != nil {
 				return err
 			}
 			defer resp.Body.Close()
-			if resp.StatusCode != http.StatusOK {
-				return decode(resp, nil)
-			}
 			if _, err = io.Copy(docker.Out(), resp.Body); errors.Is(err, io.ErrUnexpectedEOF) {
 				err = errors.New("a task started using the volume, or its node failed: see the shoald log on that node")
 			}
@@ -77,23 +75,21 @@ manager.`,
 			if docker.In().IsTerminal() {
 				return errors.New("the archive is read from standard input: redirect it from a file")
 			}
-			path, query := "volumes/import", url.Values{"name": {args[0]}, "node": {args[1]}}
+			name, out := input.Trim(args[0]), docker.Out()
+			route, query := client.VolumeImport, url.Values{"name": {name}, "node": {args[1]}}
 			if strip > 0 {
-				path += "/stripped"
+				route = client.VolumeImportStripped
 				query.Set("strip-components", strconv.Itoa(int(strip)))
 			}
-			resp, err := ask(cmd.Context(), docker, http.MethodPost, path, query, io.NopCloser(docker.In()))
-			if err != nil {
+			result, err := route.Send(cmd.Context(), untimedClient(docker), query, io.NopCloser(docker.In()))
+			switch {
+			case errors.Is(err, client.ErrNoRoute) && strip > 0:
+				return errors.New("the manager does not support --strip-components: upgrade shoald")
+			case client.StatusOf(err) != 0:
+				return err
+			case err != nil:
 				return fmt.Errorf("the import was interrupted, and a partial archive creates no volume: %w", err)
 			}
-			defer resp.Body.Close()
-			var result api.VolumeImport
-			if err := decode(resp, &result); err != nil && strip > 0 && err.Error() == "page not found" {
-				return errors.New("the manager does not support --strip-components: upgrade shoald")
-			} else if err != nil {
-				return err
-			}
-			name, out := query.Get("name"), docker.Out()
 			fmt.Fprintf(out, "imported %s on %s\n", name, result.Hostname)
 			if result.Warning != "" {
 				fmt.Fprintln(docker.Err(), "WARNING:", result.Warning)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
 	"shoal/internal/wait"
 )
@@ -68,9 +68,8 @@ same command shows its progress again. Run this command on a manager.`,
 
 // moveVolume starts a move and follows it. It cancels the move when ctx ends.
 func moveVolume(ctx context.Context, docker command.Cli, query url.Values) error {
-	var move api.VolumeMoveStatus
 	// An interrupt must not leave a move running whose ID is unknown.
-	err := call(context.WithoutCancel(ctx), docker, http.MethodPost, "volumes/moves", query, &move)
+	move, err := client.VolumeMoveCreate.Call(context.WithoutCancel(ctx), daemonClient(docker), query)
 	if err != nil {
 		return err
 	}
@@ -98,12 +97,11 @@ func followMove(ctx context.Context, docker command.Cli, move *api.VolumeMoveSta
 	var shownStep string
 	var shown, decided time.Time
 	for responded := time.Now(); ; {
-		method := http.MethodGet
+		route := client.VolumeMoveInspect
 		if ctx.Err() != nil {
-			method = http.MethodDelete
+			route = client.VolumeMoveCancel
 		}
-		var next api.VolumeMoveStatus
-		switch err := call(context.WithoutCancel(ctx), docker, method, "volumes/moves/"+move.ID, nil, &next); {
+		switch next, err := route.Call(context.WithoutCancel(ctx), daemonClient(docker), nil, move.ID); {
 		case err == nil:
 			*move, responded = next, time.Now()
 		case !decided.IsZero():

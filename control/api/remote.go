@@ -31,8 +31,17 @@ func CheckUp(n *Node) error {
 	return NodeDown(n.Description.Hostname)
 }
 
-// NodeDown returns the error for a question that only a node that is down could answer.
+// NodeDown returns the error for a request that only a node that is down could serve.
 func NodeDown(hostname string) error {
-	return Errorf(Unavailable, "node %s is down: use docker service ps to see where the service's tasks run now",
-		hostname)
+	return NodeDownError{Errorf(Unavailable,
+		"node %s is down: use docker service ps to see where the service's tasks run now", hostname)}
 }
+
+// NodeDownError is the result of NodeDown. Its HTTP response has the header NodeDownHeader.
+type NodeDownError struct{ Err error }
+
+// NodeDownHeader lets clients recognize a NodeDownError without reading its message.
+const NodeDownHeader = "Shoal-Node-Down"
+
+func (e NodeDownError) Error() string { return e.Err.Error() }
+func (e NodeDownError) Unwrap() error { return e.Err }

@@ -12,8 +12,9 @@ import (
 
 	"github.com/docker/docker/api/types/filters"
 	"github.com/docker/docker/api/types/swarm"
-	"github.com/docker/docker/client"
+	dockerclient "github.com/docker/docker/client"
 
+	"shoal/cmd/netctl/client"
 	"shoal/cmd/netctl/transfer"
 	"shoal/internal/wait"
 )
@@ -21,7 +22,7 @@ import (
 // Means is what a migration works with.
 type Means struct {
 	// Dockerd and Shoal are the managers of this machine.
-	Dockerd, Shoal client.APIClient
+	Dockerd, Shoal dockerclient.APIClient
 	// NodeSocket is the path of dockerd's socket on the other nodes. Its directory may have a template of services.
 	NodeSocket string
 	// Program is netctl, linked statically. It runs in containers, with HelperCommand.
@@ -151,7 +152,7 @@ const updateTries = 10
 
 func retry(update func() error) (err error) {
 	for range updateTries {
-		if err = update(); err == nil || !strings.Contains(err.Error(), "update out of sequence") {
+		if err = update(); !client.IsOutOfSequence(err) {
 			break
 		}
 	}
@@ -174,7 +175,7 @@ func (a *migrator) until(ctx context.Context, timeout time.Duration, ask func() 
 	}
 }
 
-func tasksOf(ctx context.Context, c client.APIClient, serviceID string) ([]swarm.Task, error) {
+func tasksOf(ctx context.Context, c dockerclient.APIClient, serviceID string) ([]swarm.Task, error) {
 	return c.TaskList(ctx, swarm.TaskListOptions{Filters: filters.NewArgs(filters.Arg("service", serviceID))})
 }
 

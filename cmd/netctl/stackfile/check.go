@@ -18,20 +18,17 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 
 	"shoal/cmd/netctl/apispec"
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
-	"shoal/control/api/routes"
 )
-
-// checkResponseMax bounds the response to a check.
-const checkResponseMax = 4 << 20
 
 // ErrNotValidated means that the managers could not check a stack, which may be valid.
 var ErrNotValidated = errors.New("validate the stack")
 
 // Check lets the managers validate the whole deployment, and changes nothing. It adds a note if the daemon cannot do
 // that, because it is an older release or because the user may only read.
-func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.RoundTripper, prune bool) error {
-	s.daemon = daemon
+func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon client.Client, prune bool) error {
+	s.daemon = &daemon
 	r := &recorder{rehearsal: &rehearsal{APIClient: docker.Client(), stack: s.name}}
 	options := stackoptions.Deploy{ResolveImage: "never", Prune: prune}
 	if err := s.Deploy(ctx, redirected{docker, r, io.Discard}, options); err != nil {
@@ -41,29 +38,13 @@ func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon http.Round
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://shoal"+routes.StackCheck.Path(), body)
-	if err != nil {
-		return err
-	}
-	req.Header.Set("Content-Type", "application/x-ndjson")
-	resp, err := daemon.RoundTrip(req)
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrNotValidated, err)
-	}
-	defer resp.Body.Close()
-	var result struct {
-		api.StackCheck
-		Message string
-	}
-	err = json.NewDecoder(io.LimitReader(resp.Body, checkResponseMax)).Decode(&result)
-	switch {
-	case resp.StatusCode == http.StatusNotFound:
+	result, err := client.StackCheck.Send(ctx, daemon, nil, body)
+	switch status := client.StatusOf(err); {
+	case status == http.StatusNotFound:
 		s.Notes = append(s.Notes, "the managers did not validate the stack, because that requires a newer shoald")
-	case resp.StatusCode == http.StatusForbidden:
+	case status == http.StatusForbidden:
 		s.Notes = append(s.Notes, "the managers did not validate the stack, because that requires the admin or "+
 			"deployer role")
-	case resp.StatusCode != http.StatusOK:
-		return fmt.Errorf("%w: %s", ErrNotValidated, cmp.Or(result.Message, resp.Status))
 	case err != nil:
 		return fmt.Errorf("%w: %w", ErrNotValidated, err)
 	case len(result.Errors) > 0:
@@ -88,7 +69,7 @@ func (r *recorder) record(kind api.Kind, name string, spec any) error {
 
 // body returns the steps with the removals first, and each object before the services that use it. docker/cli sends
 // the objects of one kind in a random order.
-func (r *recorder) body() (io.Reader, error) {
+func (r *recorder) body() ([]byte, error) {
 	order := []api.Kind{api.KindNetwork, api.KindSecret, api.KindConfig, api.KindService}
 	apispec.SortBy(r.steps, func(s api.StackStep) string {
 		return fmt.Sprint(s.Spec != nil, slices.Index(order, s.Kind), s.Name)
@@ -99,7 +80,7 @@ func (r *recorder) body() (io.Reader, error) {
 			return nil, err
 		}
 	}
-	return &body, nil
+	return body.Bytes(), nil
 }
 
 // ServiceCreate implements client.APIClient.

@@ -1,16 +1,11 @@
 package stackfile
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -20,35 +15,15 @@ import (
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/swarm"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/routes"
 )
 
 // UpdateNetwork changes the policy labels of a network. Docker's client has no such request.
-func UpdateNetwork(ctx context.Context, daemon http.RoundTripper, ref string, update api.NetworkUpdate) error {
-	body, err := json.Marshal(update)
-	if err != nil {
-		return err
-	}
-	address := "http://shoal/shoal/networks/" + url.PathEscape(ref) + "/update"
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := daemon.RoundTrip(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusOK {
-		return nil
-	}
-	var failure struct{ Message string }
-	if json.NewDecoder(io.LimitReader(resp.Body, checkResponseMax)).Decode(&failure) != nil {
-		failure.Message = ""
-	}
-	return errors.New(cmp.Or(failure.Message, "shoald responded with "+resp.Status))
+func UpdateNetwork(ctx context.Context, daemon client.Client, ref string, update api.NetworkUpdate) error {
+	return daemon.Call(ctx, client.NewRequest(routes.NetworkUpdate, nil, ref).WithBody(update), nil)
 }
 
 // networkUpdater is implemented by the clients that record a deployment instead of sending it.
@@ -81,7 +56,7 @@ func (s *Stack) updateNetworks(ctx context.Context, docker command.Cli, services
 		} else if s.daemon == nil {
 			err = errors.New("a stack must be checked before its networks are updated")
 		} else {
-			err = UpdateNetwork(ctx, s.daemon, have.ID, update)
+			err = UpdateNetwork(ctx, *s.daemon, have.ID, update)
 		}
 		if err != nil {
 			return fmt.Errorf("failed to update network %s: %w", have.Name, err)

@@ -12,6 +12,7 @@ import (
 
 	stackoptions "github.com/docker/cli/cli/command/stack/options"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/api/routes"
@@ -71,7 +72,7 @@ func TestDeployUpdatesNetworkPolicy(t *testing.T) {
 			t.Errorf("%s: the plan is %q, want %q", tt.labels, changes, tt.plan)
 		}
 		s := loadText(t, text)
-		if err := s.Check(t.Context(), Client(d, io.Discard), d, false); err != nil {
+		if err := s.Check(t.Context(), Client(d, io.Discard), client.Client{Transport: d}, false); err != nil {
 			t.Fatal(err)
 		}
 		if strings.Contains(d.checked, `"Update":true`) != (tt.plan != "") {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -16,6 +15,8 @@ import (
 	oldloader "github.com/docker/cli/cli/compose/loader"
 	oldtypes "github.com/docker/cli/cli/compose/types"
 	"github.com/docker/docker/api/types/swarm"
+
+	"shoal/cmd/netctl/client"
 )
 
 // Stack is what is to be deployed.
@@ -33,8 +34,8 @@ type Stack struct {
 	amendments map[string][]func(*swarm.ServiceSpec)
 	contents   map[string]map[string][]byte // by section first
 	networks   map[string]types.NetworkConfig
-	// daemon is the transport that Check has used. The deployment sends network updates through it.
-	daemon http.RoundTripper
+	// daemon is the client that Check has used. The deployment sends network updates through it.
+	daemon *client.Client
 	// hidden replaces the values of secrets, for Redact.
 	hidden *strings.Replacer
 }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/docker/docker/api/types/container"
 	"github.com/docker/docker/api/types/filters"
+
+	"shoal/control/api/routes"
 )
 
 // containerRow is a standalone container. It omits the command and most labels, which can contain passwords.
@@ -50,7 +52,7 @@ func containerRows(ctx context.Context, n clusterNode, ids ...string) (rows []co
 		container.Summary
 		Health struct{ Status container.HealthStatus } // newer than the client's types
 	}
-	if err := n.get(ctx, "/containers/json", url.Values{"all": {"1"}, "filters": {encoded}}, &list); err != nil {
+	if err := n.get(ctx, routes.NodeContainerList, url.Values{"all": {"1"}, "filters": {encoded}}, &list); err != nil {
 		return nil, err
 	}
 	for _, c := range list {
@@ -98,7 +100,7 @@ func showContainer(r *http.Request, d daemon) (any, error) {
 
 func containerDetails(ctx context.Context, n clusterNode, id string) (any, error) {
 	var details container.InspectResponse
-	if err := n.get(ctx, "/containers/"+id+"/json", nil, &details); err != nil {
+	if err := n.get(ctx, routes.NodeContainerInspect, nil, &details, id); err != nil {
 		return nil, err
 	}
 	rows, err := containerRows(ctx, n, id)

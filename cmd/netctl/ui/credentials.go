@@ -14,9 +14,10 @@ import (
 	"github.com/docker/docker/api/types/filters"
 	"github.com/docker/docker/api/types/registry"
 	"github.com/docker/docker/api/types/swarm"
-	"github.com/docker/docker/client"
+	dockerclient "github.com/docker/docker/client"
 	"golang.org/x/sync/errgroup"
 
+	"shoal/cmd/netctl/client"
 	"shoal/cmd/netctl/stackfile"
 )
 
@@ -28,9 +29,6 @@ const (
 	// lookupsMax bounds the concurrent image lookups of one request.
 	lookupsMax = 8
 )
-
-// daemonPrefix is what Docker's client puts before the daemon's errors.
-const daemonPrefix = "Error response from daemon: "
 
 // credentials are what a user has entered for one registry. They are kept only for the duration of the request.
 type credentials struct{ Registry, Username, Password string }
@@ -98,28 +96,28 @@ func (auth registryAuth) header(image string) string {
 
 // authenticated is a client that sends each image's credentials, as netctl stack deploy --with-registry-auth does.
 type authenticated struct {
-	client.APIClient
+	dockerclient.APIClient
 	auth registryAuth
 }
 
 // client returns the client for previews and deployments.
-func (auth registryAuth) client(c client.APIClient) client.APIClient {
+func (auth registryAuth) client(c dockerclient.APIClient) dockerclient.APIClient {
 	return authenticated{stackfile.RestoringImages(c), auth}
 }
 
-// DistributionInspect implements client.APIClient.
+// DistributionInspect implements dockerclient.APIClient.
 func (a authenticated) DistributionInspect(ctx context.Context, image, _ string) (registry.DistributionInspect, error) {
 	return a.APIClient.DistributionInspect(ctx, image, a.auth.header(image))
 }
 
-// ServiceCreate implements client.APIClient.
+// ServiceCreate implements dockerclient.APIClient.
 func (a authenticated) ServiceCreate(ctx context.Context, spec swarm.ServiceSpec, o swarm.ServiceCreateOptions) (
 	swarm.ServiceCreateResponse, error) {
 	o.EncodedRegistryAuth = a.auth.header(spec.TaskTemplate.ContainerSpec.Image)
 	return a.APIClient.ServiceCreate(ctx, spec, o)
 }
 
-// ServiceUpdate implements client.APIClient.
+// ServiceUpdate implements dockerclient.APIClient.
 func (a authenticated) ServiceUpdate(ctx context.Context, id string, v swarm.Version, spec swarm.ServiceSpec,
 	o swarm.ServiceUpdateOptions) (swarm.ServiceUpdateResponse, error) {
 	o.EncodedRegistryAuth = a.auth.header(spec.TaskTemplate.ContainerSpec.Image)
@@ -180,7 +178,7 @@ func (auth registryAuth) checkImages(ctx context.Context, d daemon, name string,
 
 // rejected returns the registries that reject their credentials. An image lookup does not reveal wrong credentials if
 // a node already has the image, and a deployment would then replace the service's working credentials.
-func (auth registryAuth) rejected(ctx context.Context, c client.APIClient, unused registryAuth) (hosts []string) {
+func (auth registryAuth) rejected(ctx context.Context, c dockerclient.APIClient, unused registryAuth) (hosts []string) {
 	for host, config := range auth {
 		if _, skip := unused[host]; !skip {
 			if _, err := c.RegistryLogin(ctx, config); errdefs.IsUnauthorized(err) {
@@ -192,7 +190,7 @@ func (auth registryAuth) rejected(ctx context.Context, c client.APIClient, unuse
 }
 
 // checkImage returns what is wrong with an image, if anything, and whether that prevents the deployment.
-func (auth registryAuth) checkImage(ctx context.Context, c client.APIClient, image string, rejected []string) (
+func (auth registryAuth) checkImage(ctx context.Context, c dockerclient.APIClient, image string, rejected []string) (
 	string, bool) {
 	host := imageHost(image)
 	if slices.Contains(rejected, host) {
@@ -208,7 +206,7 @@ func (auth registryAuth) checkImage(ctx context.Context, c client.APIClient, ima
 	case errdefs.IsNotFound(err):
 		return "not found: check the name and the tag, or add registry credentials for " + host, true
 	}
-	cause := strings.TrimPrefix(err.Error(), daemonPrefix)
+	cause := client.WithoutDockerPrefix(err.Error())
 	if hasCredentials { // the text may come from the registry
 		cause = strings.ReplaceAll(cause, config.Password, "********")
 	}

@@ -1,9 +1,7 @@
 package ui
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"io"
 	"net/http"
 	"net/url"
@@ -11,12 +9,13 @@ import (
 
 	"github.com/coder/websocket"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
 	"shoal/control/api/routes"
 )
 
-// errorBytesMax bounds what is read of the daemon's refusal.
-const errorBytesMax = 64 << 10
+// responseBytesMax bounds a response that the server decodes. Lists grow with the cluster.
+const responseBytesMax = 32 << 20
 
 // daemon sends requests with the rights of one person.
 type daemon struct {
@@ -37,53 +36,25 @@ func (d daemon) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// request has nothing of the browser's request: no cookie, no token and no login of a registry.
-func request(ctx context.Context, method, path string, query url.Values, body []byte) *http.Request {
-	r, _ := http.NewRequestWithContext(ctx, method, "http://shoal", bytes.NewReader(body)) // the method is a route's
-	r.URL.Path, r.URL.RawQuery = path, query.Encode()
-	if len(body) > 0 {
-		r.Header.Set("Content-Type", "application/json")
-	}
-	return r
+// client sends no header of the browser's request: no cookie, no token and no registry credentials.
+func (d daemon) client() client.Client {
+	return client.Client{Transport: d, ResponseMax: responseBytesMax}
 }
 
-// do returns the answer to a request, or its refusal as an error. The caller closes the body.
-func (d daemon) do(r *http.Request) (*http.Response, error) {
-	resp, err := d.RoundTrip(r)
-	if err != nil || resp.StatusCode < http.StatusMultipleChoices {
-		return resp, err
-	}
-	defer resp.Body.Close()
-	var no outcome
-	if json.NewDecoder(io.LimitReader(resp.Body, errorBytesMax)).Decode(&no) != nil || no.Message == "" {
-		no.Message = "shoald responded with " + resp.Status
-	}
-	return nil, outcome{resp.StatusCode, no.Message}
-}
-
-// call sends a request, and decodes the answer unless out is nil.
-func (d daemon) call(r *http.Request, out any) error {
-	resp, err := d.do(r)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if out == nil {
-		return nil
-	}
-	return json.NewDecoder(io.LimitReader(resp.Body, bodyBytesMax)).Decode(out)
+// get decodes the response to a request without a body. vars are the values of the route's variables.
+func (d daemon) get(ctx context.Context, route *routes.Route, query url.Values, out any, vars ...string) error {
+	return d.client().Call(ctx, client.NewRequest(route, query, vars...), out)
 }
 
 // Ping returns an error unless the daemon behind a transport accepts netctl's own user.
 func Ping(ctx context.Context, transport http.RoundTripper) error {
 	ctx, cancel := context.WithCancel(ctx) // no timeout, because ssh may be asking for a passphrase
 	defer cancel()
-	return daemon{transport: transport}.call(request(ctx, http.MethodGet, "/_ping", nil, nil), nil)
+	return daemon{transport: transport}.get(ctx, routes.Ping, nil, nil)
 }
 
-func (d daemon) whoami(ctx context.Context) (user api.UserSpec, err error) {
-	err = d.call(request(ctx, http.MethodGet, "/shoal/whoami", nil, nil), &user)
-	return user, err
+func (d daemon) whoami(ctx context.Context) (api.UserSpec, error) {
+	return client.WhoAmI.Call(ctx, d.client(), nil)
 }
 
 // forward passes a request below /api to the daemon if its route has the flag routes.WebUI.
@@ -102,7 +73,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, d daemon) error
 
 // pass sends a request to the daemon, and streams the response to the browser.
 func pass(w http.ResponseWriter, r *http.Request, d daemon) error {
-	path, query := strings.TrimPrefix(r.URL.Path, "/api"), r.URL.Query()
+	request := client.Request{Method: r.Method, Path: strings.TrimPrefix(r.URL.Path, "/api"), Query: r.URL.Query()}
 	body, err := readBody(r)
 	if err != nil {
 		return err
@@ -110,11 +81,11 @@ func pass(w http.ResponseWriter, r *http.Request, d daemon) error {
 	if isSocket(r) {
 		withSocket(w, r, func(ctx context.Context, s socket) {
 			ctx = s.CloseRead(ctx)
-			stream(ctx, s, d, request(ctx, r.Method, path, query, nil))
+			stream(ctx, s, d, request)
 		})
 		return nil
 	}
-	resp, err := d.do(request(r.Context(), r.Method, path, query, body))
+	resp, err := d.client().Open(r.Context(), request.WithBody(body))
 	if err != nil {
 		return err
 	}
@@ -151,8 +122,8 @@ func (f flushing) Write(p []byte) (int, error) {
 }
 
 // stream sends an answer through a WebSocket, which does not count against a browser's six connections to a host.
-func stream(ctx context.Context, s socket, d daemon, r *http.Request) {
-	resp, err := d.do(r)
+func stream(ctx context.Context, s socket, d daemon, r client.Request) {
+	resp, err := d.client().Open(ctx, r)
 	if err != nil {
 		_ = s.say(ctx, outcomeOf(err))
 		return

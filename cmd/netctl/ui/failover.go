@@ -17,6 +17,7 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/internal/wait"
 )
 
@@ -174,7 +175,7 @@ func (f *Failover) probe(ctx context.Context, m *manager) (nodes []swarm.Node, e
 	d := daemon{m.Transport, f.token}
 	f.mu.Unlock()
 	query := url.Values{"filters": {`{"role":["manager"]}`}}
-	if err := d.call(request(ctx, http.MethodGet, "/nodes", query, nil), &nodes); err != nil {
+	if err := d.get(ctx, routes.NodeList, query, &nodes); err != nil {
 		switch outcomeOf(err).Status {
 		case http.StatusForbidden: // only a manager with a leader can tell that the user has the role proxy
 			return nil, nil

@@ -16,7 +16,9 @@ import (
 
 	"github.com/docker/docker/api/types/swarm"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // The states of a fakeManager.
@@ -97,7 +99,7 @@ func (l logLines) Write(p []byte) (int, error) {
 type failoverFixture struct {
 	*testing.T
 	managers map[string]*fakeManager
-	client   daemon
+	daemon   daemon
 	log      chan string
 }
 
@@ -126,7 +128,7 @@ func startFailover(t *testing.T, prepare func(*fakeManager), discover bool, conf
 func (f failoverFixture) served() (name string) {
 	ctx, cancel := context.WithTimeout(f.Context(), time.Second)
 	defer cancel()
-	if err := f.client.call(request(ctx, http.MethodGet, "/info", nil, nil), &name); err != nil {
+	if err := f.daemon.get(ctx, routes.Info, nil, &name); err != nil {
 		return err.Error()
 	}
 	return name
@@ -136,7 +138,9 @@ func (f failoverFixture) served() (name string) {
 func (f failoverFixture) openRequest() <-chan error {
 	f.served()
 	ended := make(chan error, 1)
-	go func() { ended <- f.client.call(request(f.Context(), http.MethodPost, "/slow", nil, nil), nil) }()
+	go func() {
+		ended <- f.daemon.client().Call(f.Context(), client.Request{Method: "POST", Path: "/slow"}, nil)
+	}()
 	time.Sleep(2*probeInterval + time.Millisecond)
 	return ended
 }
@@ -169,7 +173,7 @@ func TestFailoverSwitches(t *testing.T) {
 func TestFailoverClosesShells(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := startFailover(t, nil, true, "10.0.0.1")
-		resp, err := f.client.do(request(t.Context(), http.MethodPost, "/shell", nil, nil))
+		resp, err := f.daemon.client().Open(t.Context(), client.Request{Method: "POST", Path: "/shell"})
 		if err != nil {
 			t.Fatal(err)
 		}

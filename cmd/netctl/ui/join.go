@@ -3,6 +3,8 @@ package ui
 import (
 	"fmt"
 	"net/http"
+
+	"shoal/control/api/routes"
 )
 
 // joinCommand returns the command that adds a node with one role. It names netctl, because docker may be missing on
@@ -12,21 +14,18 @@ func joinCommand(r *http.Request, d daemon) (any, error) {
 	if role != "worker" && role != "manager" {
 		return nil, refusef(http.StatusBadRequest, "invalid role %q: use worker or manager", role)
 	}
-	get := func(path string, out any) error {
-		return d.call(request(r.Context(), http.MethodGet, path, nil, nil), out)
-	}
 	var cluster struct {
 		JoinTokens struct{ Worker, Manager string }
 	}
-	if err := get("/swarm", &cluster); err != nil {
+	if err := d.get(r.Context(), routes.SwarmInspect, nil, &cluster); err != nil {
 		return nil, err
 	}
 	var info hostInfo
-	if err := get("/info", &info); err != nil {
+	if err := d.get(r.Context(), routes.Info, nil, &info); err != nil {
 		return nil, err
 	}
 	var node struct{ ManagerStatus *struct{ Addr string } }
-	if err := get("/nodes/"+info.Swarm.NodeID, &node); err != nil {
+	if err := d.get(r.Context(), routes.NodeInspect, nil, &node, info.Swarm.NodeID); err != nil {
 		return nil, err
 	}
 	if node.ManagerStatus == nil {

@@ -14,7 +14,9 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // subnet is a subnet of a network, with the number of addresses that containers and services use.
@@ -74,7 +76,7 @@ func byNetwork(containers []*container.Summary) map[string][]*container.Summary 
 // localNetworks omits bridge, host and none, which every node has.
 func localNetworks(ctx context.Context, n clusterNode, containers []*container.Summary) (rows []resource, err error) {
 	var all []network.Summary
-	err = n.get(ctx, "/networks", url.Values{"filters": {`{"scope":["local"],"type":["custom"]}`}}, &all)
+	err = n.get(ctx, routes.NodeNetworkList, url.Values{"filters": {`{"scope":["local"],"type":["custom"]}`}}, &all)
 	attached := byNetwork(containers)
 	for _, net := range all {
 		row := n.resource(net.ID, net.Name)
@@ -108,10 +110,10 @@ func countAddresses(containers []*container.Summary, subnet string) (count uint6
 func clusterNetworks(ctx context.Context, d daemon, services []swarm.Service, attached map[string][]*container.Summary,
 ) ([]resource, error) {
 	var all, unused []network.Summary
-	if err := d.list(ctx, "/networks", url.Values{"filters": {`{"scope":["swarm"]}`}}, &all); err != nil {
+	if err := d.get(ctx, routes.NetworkList, url.Values{"filters": {`{"scope":["swarm"]}`}}, &all); err != nil {
 		return nil, err
 	}
-	if err := d.list(ctx, "/networks", url.Values{"filters": {`{"dangling":["true"]}`}}, &unused); err != nil {
+	if err := d.get(ctx, routes.NetworkList, url.Values{"filters": {`{"dangling":["true"]}`}}, &unused); err != nil {
 		return nil, err
 	}
 	rows := make([]resource, len(all))
@@ -149,7 +151,8 @@ func addNetworkUsage(ctx context.Context, d daemon, row *resource) error {
 		}
 	}
 	// A network that was removed after the list must not fail the others.
-	if err := d.list(ctx, "/networks/"+row.ID, nil, &net); err != nil && outcomeOf(err).Status != http.StatusNotFound {
+	err := d.get(ctx, routes.NetworkInspect, nil, &net, row.ID)
+	if err != nil && client.StatusOf(err) != http.StatusNotFound {
 		return err
 	}
 	for _, config := range net.IPAM.Config {

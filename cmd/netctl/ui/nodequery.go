@@ -3,10 +3,8 @@ package ui
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"net/url"
@@ -16,18 +14,18 @@ import (
 
 	"github.com/docker/docker/api/types/swarm"
 	"golang.org/x/sync/errgroup"
+
+	"shoal/cmd/netctl/client"
+	"shoal/control/api/routes"
 )
 
 // The limits of queryNodes.
 const (
 	nodesAtOnce  = 16
 	nodeTimeout  = 5 * time.Second // for a list that the node does not have to compute
-	listBytesMax = 32 << 20
 	nodeRowsMax  = 20_000
 	noteNodesMax = 8 // the host names in one note
 )
-
-var errNodeDown = errors.New("the node is down")
 
 // clusterNode is a node that queryNodes queries. Without a swarm, and on a worker, the only node has the ID "local".
 type clusterNode struct {
@@ -36,23 +34,9 @@ type clusterNode struct {
 	daemon       daemon
 }
 
-// get decodes the node's response to a request of the Docker API. node/remote lists the paths.
-func (n clusterNode) get(ctx context.Context, path string, query url.Values, out any) error {
-	return n.daemon.list(ctx, "/shoal/nodes/"+n.ID+path, query, out)
-}
-
-// list decodes a response that grows with the cluster.
-func (d daemon) list(ctx context.Context, path string, query url.Values, out any) error {
-	resp, err := d.do(request(ctx, http.MethodGet, path, query, nil))
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	body := &io.LimitedReader{R: resp.Body, N: listBytesMax}
-	if err = json.NewDecoder(body).Decode(out); err != nil && body.N == 0 {
-		return fmt.Errorf("the response exceeds the %d MiB limit: use netctl", listBytesMax>>20)
-	}
-	return err
+// get decodes the response to a route that addresses the node. vars are the values of the variables after {node}.
+func (n clusterNode) get(ctx context.Context, route *routes.Route, query url.Values, out any, vars ...string) error {
+	return n.daemon.get(ctx, route, query, out, append([]string{n.ID}, vars...)...)
 }
 
 // hostInfo is a part of the response to GET /info.
@@ -70,11 +54,11 @@ func (i hostInfo) isWorker() bool  { return !i.isManager() && i.Swarm.NodeID != 
 // clusterNodes returns the nodes that the daemon can query, ordered by host name.
 func (d daemon) clusterNodes(ctx context.Context) ([]clusterNode, error) {
 	var host hostInfo
-	if err := d.list(ctx, "/info", nil, &host); err != nil || !host.isManager() {
+	if err := d.get(ctx, routes.Info, nil, &host); err != nil || !host.isManager() {
 		return []clusterNode{{ID: "local", Hostname: host.Name, daemon: d}}, err
 	}
 	var all []swarm.Node
-	if err := d.list(ctx, "/nodes", nil, &all); err != nil {
+	if err := d.get(ctx, routes.NodeList, nil, &all); err != nil {
 		return nil, err
 	}
 	var nodes []clusterNode
@@ -110,7 +94,7 @@ func queryNodes[Row any](ctx context.Context, d daemon, timeout time.Duration,
 	requests.SetLimit(nodesAtOnce)
 	for i, n := range nodes {
 		if n.down {
-			errs[i] = errNodeDown
+			errs[i] = client.ErrNodeDown
 			continue
 		}
 		requests.Go(func() error {
@@ -146,14 +130,13 @@ func queryNodes[Row any](ctx context.Context, d daemon, timeout time.Duration,
 
 // causeOf explains why a node did not respond.
 func causeOf(err error) string {
-	o := outcomeOf(err)
 	switch {
-	case o.Status == http.StatusNotFound && o.Message == "page not found":
+	case errors.Is(err, client.ErrNoRoute):
 		return "the daemon that netctl ui connects to runs an earlier release: upgrade shoald"
-	case o.Status == http.StatusServiceUnavailable && strings.Contains(o.Message, " is down: "):
-		return errNodeDown.Error() // the daemon's advice is about tasks
+	case errors.Is(err, client.ErrNodeDown):
+		return client.ErrNodeDown.Error() // the daemon's advice is about tasks
 	}
-	return o.Message
+	return err.Error()
 }
 
 // failureNotes returns one note for each cause. failed contains host names by cause.

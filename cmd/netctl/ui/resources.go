@@ -14,7 +14,9 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 	"github.com/docker/docker/api/types/volume"
 
+	"shoal/cmd/netctl/client"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // slowNodeTimeout applies if a node has to walk its volumes, or to query a manager about each of its images.
@@ -56,11 +58,11 @@ func listImages(r *http.Request, d daemon) (any, error) {
 			return nil, err
 		}
 		var all, unused []*image.Summary
-		if err := n.get(ctx, "/images/json", nil, &all); err != nil {
+		if err := n.get(ctx, routes.NodeImageList, nil, &all); err != nil {
 			return nil, err
 		}
 		// The node decides what is unused, by the rule that it also applies to a removal.
-		if err := n.get(ctx, "/images/json", url.Values{"unused": {"1"}}, &unused); err != nil {
+		if err := n.get(ctx, routes.NodeImageList, url.Values{"unused": {"1"}}, &unused); err != nil {
 			return nil, err
 		}
 		var rows []resource
@@ -92,8 +94,8 @@ func listVolumes(r *http.Request, d daemon) (any, error) {
 	var copies []api.VolumeCopy
 	if host.isManager() {
 		// Until all nodes are upgraded, no volume is bound or can move.
-		err := d.list(r.Context(), "/shoal/volumes", nil, &copies)
-		if err != nil && outcomeOf(err).Status != http.StatusNotImplemented {
+		copies, err = client.VolumeCopies.Call(r.Context(), d.client(), nil)
+		if err != nil && client.StatusOf(err) != http.StatusNotImplemented {
 			return nil, err
 		}
 	}
@@ -115,7 +117,7 @@ func listVolumes(r *http.Request, d daemon) (any, error) {
 func volumeRows(ctx context.Context, n clusterNode, services []swarm.Service, sources volumeSources) (
 	rows []resource, err error) {
 	var list volume.ListResponse
-	if err := n.get(ctx, "/volumes", nil, &list); err != nil {
+	if err := n.get(ctx, routes.NodeVolumeList, nil, &list); err != nil {
 		return nil, err
 	}
 	containers, err := n.allContainers(ctx)
@@ -176,7 +178,7 @@ func withCopies(rows []resource, copies []api.VolumeCopy) []resource {
 func listVolumeSizes(r *http.Request, d daemon) (any, error) {
 	return queryNodes(r.Context(), d, slowNodeTimeout, func(ctx context.Context, n clusterNode) ([]resource, error) {
 		var usage struct{ Volumes []volume.Volume }
-		err := n.get(ctx, "/system/df", url.Values{"type": {"volume"}}, &usage)
+		err := n.get(ctx, routes.NodeDiskUsage, url.Values{"type": {"volume"}}, &usage)
 		var rows []resource
 		for _, v := range usage.Volumes {
 			if v.UsageData != nil && v.UsageData.Size >= 0 {

@@ -14,6 +14,7 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 // users lists what needs a volume, an image or a network.
@@ -66,14 +67,14 @@ func containerName(c *container.Summary) string {
 
 // allContainers includes stopped containers, which also keep their images and volumes.
 func (n clusterNode) allContainers(ctx context.Context) (all []*container.Summary, err error) {
-	err = n.get(ctx, "/containers/json", url.Values{"all": {"1"}}, &all)
+	err = n.get(ctx, routes.NodeContainerList, url.Values{"all": {"1"}}, &all)
 	return all, err
 }
 
 // swarmServices returns no services unless the daemon is a manager.
 func (d daemon) swarmServices(ctx context.Context) (services []swarm.Service, host hostInfo, err error) {
-	if err = d.list(ctx, "/info", nil, &host); err == nil && host.isManager() {
-		err = d.list(ctx, "/services", nil, &services)
+	if err = d.get(ctx, routes.Info, nil, &host); err == nil && host.isManager() {
+		err = d.get(ctx, routes.ServiceList, nil, &services)
 	}
 	return services, host, err
 }

@@ -7,6 +7,9 @@ import (
 	"net/http"
 	"net/url"
 	"time"
+
+	"shoal/cmd/netctl/client"
+	"shoal/control/api/routes"
 )
 
 // fileSummary is a secret or config without its content.
@@ -20,14 +23,14 @@ type fileSummary struct {
 }
 
 // listWithoutContent serves the daemon's list of secrets or configs.
-func listWithoutContent(path string) func(*http.Request, daemon) (any, error) {
-	return func(r *http.Request, d daemon) (any, error) { return d.fileSummaries(r.Context(), path, nil) }
+func listWithoutContent(route *routes.Route) func(*http.Request, daemon) (any, error) {
+	return func(r *http.Request, d daemon) (any, error) { return d.fileSummaries(r.Context(), route, nil) }
 }
 
 // fileSummaries lists secrets or configs. The daemon includes the content of every config, up to 256 MiB in total, so
 // the list is decoded one object at a time.
-func (d daemon) fileSummaries(ctx context.Context, path string, query url.Values) ([]fileSummary, error) {
-	resp, err := d.do(request(ctx, http.MethodGet, path, query, nil))
+func (d daemon) fileSummaries(ctx context.Context, route *routes.Route, query url.Values) ([]fileSummary, error) {
+	resp, err := d.client().Open(ctx, client.NewRequest(route, query))
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +46,7 @@ func (d daemon) fileSummaries(ctx context.Context, path string, query url.Values
 		_, err = decoder.Token() // fails if the response ends before the closing bracket
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the response to GET %s: %w", path, err)
+		return nil, fmt.Errorf("read the response to %s: %w", route, err)
 	}
 	return list, nil
 }

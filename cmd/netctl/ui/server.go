@@ -7,6 +7,7 @@
 package ui
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,8 +24,10 @@ import (
 	"github.com/containerd/errdefs/pkg/errhttp"
 	"golang.org/x/net/netutil"
 
+	"shoal/cmd/netctl/client"
 	"shoal/cmd/netctl/stackfile"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 	"shoal/internal/wait"
 )
 
@@ -83,8 +86,8 @@ func New(auth Authenticator, transport http.RoundTripper, write bool) *Server {
 	s.handle("GET /ui/stacks/{name}/file", answer(s.inTurn(stackFile)))
 	s.handle("GET /ui/services/{id}/file", answer(s.inTurn(serviceFile)))
 	s.handle("POST /ui/services/{id}/plan", s.writing(answer(s.inTurn(planService))))
-	s.handle("GET /ui/secrets", answer(listWithoutContent("/secrets")))
-	s.handle("GET /ui/configs", answer(listWithoutContent("/configs")))
+	s.handle("GET /ui/secrets", answer(listWithoutContent(routes.SecretList)))
+	s.handle("GET /ui/configs", answer(listWithoutContent(routes.ConfigList)))
 	s.handle("GET /ui/join/{role}", s.writing(answer(joinCommand)))
 	s.handle("GET /ui/containers", answer(listContainers))
 	s.handle("GET /ui/containers/{node}/{id}", answer(showContainer))
@@ -259,7 +262,7 @@ func refusef(status int, format string, args ...any) error {
 func outcomeOf(err error) outcome {
 	o := outcome{Status: errhttp.ToHTTP(err)} // for the errors of docker's client
 	errors.As(err, &o)
-	return outcome{o.Status, err.Error()}
+	return outcome{cmp.Or(client.StatusOf(err), o.Status), err.Error()}
 }
 
 // refuse answers a request that has not passed the checks.

@@ -156,9 +156,8 @@ func TestPlanOnlyReads(t *testing.T) {
 	}
 	b.expect("GET /ui/stacks/shop/file", 404, "there is no stack shop")
 	for _, route := range []string{"POST /v1.51/services/create", "GET /v1.51/distribution/web/json"} {
-		method, path, _ := strings.Cut(route, " ")
 		guard := readOnly{daemon: daemon{transport: b.daemon.transport}}
-		if _, err := guard.RoundTrip(request(t.Context(), method, path, nil, nil)); err == nil {
+		if _, err := guard.RoundTrip(newRequest(strings.Replace(route, " ", " http://shoal", 1))); err == nil {
 			t.Errorf("a plan may call %s", route)
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"strings"
 
+	"shoal/cmd/netctl/client"
 	"shoal/cmd/netctl/stackfile"
 	"shoal/control/api"
-	"shoal/control/api/routes"
 )
 
 // planService previews an edit of a service, and lets the managers validate the result. It changes nothing. To apply
@@ -33,14 +33,10 @@ func planService(r *http.Request, d daemon) (any, error) {
 
 // checkService returns the managers' warnings about a new specification, or their reasons for rejecting it.
 func checkService(ctx context.Context, d daemon, name string, spec json.RawMessage) ([]string, error) {
-	step, err := json.Marshal(api.StackStep{Kind: api.KindService, Name: name, Spec: spec})
-	if err != nil {
-		return nil, err
-	}
-	var result api.StackCheck
-	err = d.call(request(ctx, http.MethodPost, routes.StackCheck.Path(), nil, step), &result)
+	step := api.StackStep{Kind: api.KindService, Name: name, Spec: spec}
+	result, err := client.StackCheck.Send(ctx, d.client(), nil, step)
 	switch {
-	case err != nil && outcomeOf(err).Status == http.StatusNotFound:
+	case client.StatusOf(err) == http.StatusNotFound:
 		return []string{"the managers did not validate the change, because validation requires a newer shoald"}, nil
 	case err != nil:
 		return nil, fmt.Errorf("validate the change: %w", err)

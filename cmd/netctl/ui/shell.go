@@ -13,12 +13,16 @@ import (
 	"github.com/coder/websocket"
 	"github.com/docker/docker/api/types/container"
 
+	"shoal/cmd/netctl/client"
+	"shoal/control/api/routes"
 	"shoal/internal/wait"
 )
 
 const (
 	// shellTimeout bounds the search for a shell, and each later request about it.
 	shellTimeout = 30 * time.Second
+	// probeOutputMax bounds the output of the search for a shell, in bytes.
+	probeOutputMax = 64 << 10
 	// noDetachKeys are keys that nobody types. With the usual ones the daemon would hold back Ctrl-P.
 	noDetachKeys = "ctrl-@,ctrl-^,ctrl-@,ctrl-^"
 	// hangUpPause lets a shell come back to its prompt after Ctrl-C, which discards what was typed.
@@ -30,12 +34,12 @@ func shell(w http.ResponseWriter, r *http.Request, d daemon) error {
 	if !isSocket(r) {
 		return refusef(http.StatusBadRequest, "a shell requires a WebSocket: the proxy must pass the Upgrade header")
 	}
-	containerPath := "/containers/" + r.PathValue("id")
+	create := client.NewRequest(routes.ExecCreate, nil, r.PathValue("id"))
 	if node := r.PathValue("node"); node != "" { // managers cannot locate most standalone containers
-		containerPath = "/shoal/nodes/" + node + containerPath
+		create = client.NewRequest(routes.NodeExecCreate, nil, node, r.PathValue("id"))
 	}
 	withSocket(w, r, func(ctx context.Context, s socket) {
-		last, err := runShell(ctx, s, d, containerPath)
+		last, err := runShell(ctx, s, d, create)
 		if err != nil {
 			last = err.Error()
 		}
@@ -51,29 +55,20 @@ type execution struct {
 	id     string
 }
 
-func (d daemon) exec(ctx context.Context, containerPath string, o container.ExecOptions) (execution, error) {
+// exec starts a process. create is the request that creates an exec instance in the container.
+func (d daemon) exec(ctx context.Context, create client.Request, o container.ExecOptions) (execution, error) {
 	o.AttachStdin, o.AttachStdout, o.AttachStderr = o.Tty, true, true
-	body, err := json.Marshal(o)
-	if err != nil {
-		return execution{}, err
-	}
 	var made struct{ ID string }
-	if err := d.call(request(ctx, http.MethodPost, containerPath+"/exec", nil, body), &made); err != nil {
+	if err := d.client().Call(ctx, create.WithBody(o), &made); err != nil {
 		return execution{}, err
 	}
-	start := request(ctx, http.MethodPost, "/exec/"+made.ID+"/start", nil, fmt.Appendf(nil, `{"Tty":%t}`, o.Tty))
-	start.Header.Set("Connection", "Upgrade")
-	start.Header.Set("Upgrade", "tcp")
-	resp, err := d.do(start)
+	start := client.NewRequest(routes.ExecStart, nil, made.ID).WithBody(struct{ Tty bool }{o.Tty})
+	start.Upgrade = true
+	resp, err := d.client().Open(ctx, start)
 	if err != nil {
 		return execution{}, err
 	}
-	streams, upgraded := resp.Body.(io.ReadWriteCloser)
-	if !upgraded {
-		return execution{}, errors.Join(fmt.Errorf("shoald responded with %s instead of a stream", resp.Status),
-			resp.Body.Close())
-	}
-	return execution{streams, d, made.ID}, nil
+	return execution{resp.Body.(io.ReadWriteCloser), d, made.ID}, nil
 }
 
 // exitCode waits for the end of a program whose output has ended.
@@ -82,7 +77,7 @@ func (e execution) exitCode(ctx context.Context) (int, error) {
 	defer cancel()
 	for {
 		var state struct{ ExitCode *int }
-		if err := e.daemon.call(request(ctx, http.MethodGet, "/exec/"+e.id+"/json", nil, nil), &state); err != nil {
+		if err := e.daemon.get(ctx, routes.ExecInspect, nil, &state, e.id); err != nil {
 			return 0, err
 		}
 		if state.ExitCode != nil {
@@ -95,16 +90,16 @@ func (e execution) exitCode(ctx context.Context) (int, error) {
 }
 
 // findShell tries each shell without a terminal first: the daemon reports a failed start as the program's output.
-func findShell(ctx context.Context, d daemon, containerPath string) (string, error) {
+func findShell(ctx context.Context, d daemon, create client.Request) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, shellTimeout)
 	defer cancel()
 	for _, name := range []string{"bash", "sh"} {
-		e, err := d.exec(ctx, containerPath, container.ExecOptions{Cmd: []string{name, "-c", ":"}})
+		e, err := d.exec(ctx, create, container.ExecOptions{Cmd: []string{name, "-c", ":"}})
 		if err != nil {
 			return "", err
 		}
 		context.AfterFunc(ctx, func() { _ = e.Close() })
-		if _, err := io.Copy(io.Discard, io.LimitReader(e, errorBytesMax)); err != nil {
+		if _, err := io.Copy(io.Discard, io.LimitReader(e, probeOutputMax)); err != nil {
 			return "", fmt.Errorf("check for %s in the container: %w", name, err)
 		}
 		if code, err := e.exitCode(ctx); err != nil || code == 0 {
@@ -114,12 +109,12 @@ func findShell(ctx context.Context, d daemon, containerPath string) (string, err
 	return "", errors.New("this container has no shell (bash or sh): use netctl exec to run another command")
 }
 
-func runShell(ctx context.Context, s socket, d daemon, containerPath string) (last string, _ error) {
-	name, err := findShell(ctx, d, containerPath)
+func runShell(ctx context.Context, s socket, d daemon, create client.Request) (last string, _ error) {
+	name, err := findShell(ctx, d, create)
 	if err != nil {
 		return "", err
 	}
-	e, err := d.exec(ctx, containerPath, container.ExecOptions{Cmd: []string{name}, Tty: true,
+	e, err := d.exec(ctx, create, container.ExecOptions{Cmd: []string{name}, Tty: true,
 		Env: []string{"TERM=xterm-256color"}, DetachKeys: noDetachKeys})
 	if err != nil {
 		return "", err
@@ -161,7 +156,7 @@ func (e execution) resize(ctx context.Context, cols, rows uint16) {
 	ctx, cancel := context.WithTimeout(ctx, shellTimeout)
 	defer cancel()
 	query := url.Values{"w": {fmt.Sprint(cols)}, "h": {fmt.Sprint(rows)}}
-	_ = e.daemon.call(request(ctx, http.MethodPost, "/exec/"+e.id+"/resize", query, nil), nil) // it works at any size
+	_ = e.daemon.client().Call(ctx, client.NewRequest(routes.ExecResize, query, e.id), nil) // it works at any size
 }
 
 // hangUp types Ctrl-C and Ctrl-D. The API cannot end a program, and each closed tab would leave a shell behind.

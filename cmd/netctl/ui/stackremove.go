@@ -13,8 +13,10 @@ import (
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/docker/docker/api/types/network"
 
+	"shoal/cmd/netctl/client"
 	"shoal/cmd/netctl/stackfile"
 	"shoal/control/api"
+	"shoal/control/api/routes"
 )
 
 type stackObject struct{ Stack, Kind, Name string }
@@ -23,15 +25,16 @@ type stackObject struct{ Stack, Kind, Name string }
 func stackObjects(r *http.Request, d daemon) (any, error) {
 	ctx, inStack := r.Context(), url.Values{"filters": {`{"label":["` + convert.LabelNamespace + `"]}`}}
 	var networks []network.Summary
-	if err := d.list(ctx, "/networks", inStack, &networks); err != nil {
+	if err := d.get(ctx, routes.NetworkList, inStack, &networks); err != nil {
 		return nil, fmt.Errorf("list the networks of stacks: %w", err)
 	}
 	objects := []stackObject{}
 	for _, n := range networks {
 		objects = append(objects, stackObject{n.Labels[convert.LabelNamespace], "network", n.Name})
 	}
+	lists := map[string]*routes.Route{"secret": routes.SecretList, "config": routes.ConfigList}
 	for _, kind := range []string{"secret", "config"} {
-		list, err := d.fileSummaries(ctx, "/"+kind+"s", inStack)
+		list, err := d.fileSummaries(ctx, lists[kind], inStack)
 		if err != nil {
 			return nil, fmt.Errorf("list the %ss of stacks: %w", kind, err)
 		}
@@ -72,7 +75,7 @@ type failures []string
 // Write implements io.Writer.
 func (f *failures) Write(p []byte) (int, error) {
 	if text := string(p); strings.HasPrefix(text, "Failed") {
-		*f = append(*f, strings.Replace(text, daemonPrefix, "", 1))
+		*f = append(*f, client.WithoutDockerPrefix(text))
 	}
 	return len(p), nil
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	stackoptions "github.com/docker/cli/cli/command/stack/options"
-	"github.com/docker/docker/client"
+	dockerclient "github.com/docker/docker/client"
 
 	"shoal/cmd/netctl/stackfile"
 )
@@ -35,9 +35,9 @@ func (s *Server) inTurn(work func(*http.Request, daemon) (any, error)) func(*htt
 }
 
 // clientOf returns docker's client on a transport. It has none of netctl's settings.
-func clientOf(transport http.RoundTripper) (client.APIClient, error) {
-	return client.NewClientWithOpts(client.WithHost("tcp://shoal"),
-		client.WithHTTPClient(&http.Client{Transport: transport, CheckRedirect: client.CheckRedirect}))
+func clientOf(transport http.RoundTripper) (dockerclient.APIClient, error) {
+	return dockerclient.NewClientWithOpts(dockerclient.WithHost("tcp://shoal"),
+		dockerclient.WithHTTPClient(&http.Client{Transport: transport, CheckRedirect: dockerclient.CheckRedirect}))
 }
 
 func stackFile(r *http.Request, d daemon) (any, error) {
@@ -49,7 +49,7 @@ func serviceFile(r *http.Request, d daemon) (any, error) {
 }
 
 func composeFile(r *http.Request, d daemon,
-	write func(context.Context, client.APIClient, string) ([]byte, []string, error), name string) (any, error) {
+	write func(context.Context, dockerclient.APIClient, string) ([]byte, []string, error), name string) (any, error) {
 	c, err := clientOf(readOnly{daemon: d})
 	if err != nil {
 		return nil, err
@@ -177,7 +177,7 @@ func check(ctx context.Context, stack *stackfile.Stack, d daemon) error {
 	if err != nil {
 		return err
 	}
-	return stack.Check(ctx, stackfile.Client(c, io.Discard), d, pageDeployment.Prune)
+	return stack.Check(ctx, stackfile.Client(c, io.Discard), d.client(), pageDeployment.Prune)
 }
 
 // uninterrupted returns a context that outlasts the request, so that a closed tab leaves no half-changed stack.

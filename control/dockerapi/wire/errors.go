@@ -42,6 +42,9 @@ func WriteError(w http.ResponseWriter, err error) {
 		w.WriteHeader(code)
 		return
 	}
+	if errors.As(err, new(api.NodeDownError)) {
+		w.Header().Set(api.NodeDownHeader, "1")
+	}
 	writeJSON(w, code, common.ErrorResponse{Message: shorten(err.Error())})
 }
 

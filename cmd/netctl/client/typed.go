@@ -1,0 +1,94 @@
+package client
+
+import (
+	"context"
+	"net/url"
+
+	"shoal/control/api"
+	"shoal/control/api/routes"
+	"shoal/control/overview"
+	"shoal/node/netview"
+)
+
+// Typed is a route whose response has the type T.
+type Typed[T any] struct{ route *routes.Route }
+
+// Call sends a request without a body. vars are the values of the route's variables.
+func (t Typed[T]) Call(ctx context.Context, c Client, query url.Values, vars ...string) (T, error) {
+	return t.Send(ctx, c, query, nil, vars...)
+}
+
+// Send sends a request with a body, see Request.Body.
+func (t Typed[T]) Send(ctx context.Context, c Client, query url.Values, body any, vars ...string) (out T, err error) {
+	err = c.Call(ctx, NewRequest(t.route, query, vars...).WithBody(body), &out)
+	return out, err
+}
+
+// RestoreResult names the objects that restoring a snapshot has created, reverted or kept.
+type RestoreResult struct {
+	Created, Changed, Newer []string
+	Same                    int
+}
+
+// The cluster, its users and its stacks.
+var (
+	Overview        = Typed[overview.Overview]{routes.Overview}
+	WhoAmI          = Typed[api.UserSpec]{routes.WhoAmI}
+	UserList        = Typed[[]api.User]{routes.UserList}
+	UserCreate      = Typed[api.CreatedUser]{routes.UserCreate}
+	UserRemove      = Typed[api.User]{routes.UserRemove}
+	SnapshotRestore = Typed[RestoreResult]{routes.SnapshotRestore}
+	TunnelsRotate   = Typed[struct{ Epoch uint64 }]{routes.TunnelsRotate}
+	ServiceCheck    = Typed[struct{}]{routes.ServiceCheck}
+	StackCheck      = Typed[api.StackCheck]{routes.StackCheck}
+	IngressExtend   = Typed[struct{ Subnet string }]{routes.IngressExtend}
+)
+
+// The HTTP proxy.
+var (
+	HTTPList        = Typed[[]api.HTTPRoute]{routes.HTTPList}
+	HTTPCA          = Typed[struct{ Certificate string }]{routes.HTTPCA}
+	HTTPSettings    = Typed[api.HTTPSettings]{routes.HTTPSettings}
+	HTTPSetup       = Typed[api.HTTPSettings]{routes.HTTPSetup}
+	HTTPRenew       = Typed[struct{ Host string }]{routes.HTTPRenew}
+	HTTPRevocations = Typed[[]api.HTTPRevocation]{routes.HTTPRevocations}
+	HTTPRevoke      = Typed[struct{ Hosts []string }]{routes.HTTPRevoke}
+	HTTPRotateKey   = Typed[api.ACMEAccount]{routes.HTTPRotateKey}
+	HTTPRotateCA    = Typed[struct{ Existing bool }]{routes.HTTPRotateCA}
+)
+
+// Floating addresses and local volumes.
+var (
+	AddressList          = Typed[overview.Addresses]{routes.AddressList}
+	AddressCreate        = Typed[api.Address]{routes.AddressCreate}
+	AddressMove          = Typed[api.Address]{routes.AddressMove}
+	AddressRemove        = Typed[api.Address]{routes.AddressRemove}
+	VolumeCopies         = Typed[[]api.VolumeCopy]{routes.VolumeCopies}
+	VolumeImport         = Typed[api.VolumeImport]{routes.VolumeImport}
+	VolumeImportStripped = Typed[api.VolumeImport]{routes.VolumeImportStripped}
+	VolumeRelease        = Typed[api.VolumeCopy]{routes.VolumeRelease}
+	VolumeMoveInspect    = Typed[api.VolumeMoveStatus]{routes.VolumeMoveInspect}
+	VolumeMoveCreate     = Typed[api.VolumeMoveStatus]{routes.VolumeMoveCreate}
+	VolumeMoveCancel     = Typed[api.VolumeMoveStatus]{routes.VolumeMoveCancel}
+)
+
+// Network policy and diagnostics.
+var (
+	AllowRules   = Typed[netview.AllowRules]{routes.AllowRules}
+	AllowRefused = Typed[netview.Denials]{routes.AllowRefused}
+	AllowSuggest = Typed[netview.Suggestions]{routes.AllowSuggest}
+	DataPath     = Typed[netview.DataPath]{routes.DataPath}
+	DNS          = Typed[[]netview.Name]{routes.DNS}
+	Drift        = Typed[netview.Drift]{routes.Drift}
+	Endpoints    = Typed[[]netview.Endpoint]{routes.Endpoints}
+	Gossip       = Typed[netview.Gossip]{routes.Gossip}
+	Healed       = Typed[netview.RepairLog]{routes.Healed}
+	LoadBalancer = Typed[netview.Balancer]{routes.LoadBalancer}
+	Overlay      = Typed[[]netview.Overlay]{routes.Overlay}
+	Talks        = Typed[netview.Talks]{routes.Talks}
+	Top          = Typed[netview.Top]{routes.Top}
+	Trace        = Typed[netview.Route]{routes.Trace}
+	Tunnels      = Typed[netview.Tunnels]{routes.Tunnels}
+	Usage        = Typed[netview.Samples]{routes.Usage}
+	UsageHistory = Typed[netview.History]{routes.UsageHistory}
+)
