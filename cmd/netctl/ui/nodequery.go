@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/docker/docker/api/types/swarm"
-	"golang.org/x/sync/errgroup"
 
 	"shoal/cmd/netctl/client"
 	"shoal/control/api/routes"
+	"shoal/internal/fanout"
 )
 
 // The limits of queryNodes.
@@ -89,37 +89,30 @@ func queryNodes[Row any](ctx context.Context, d daemon, timeout time.Duration,
 	if err != nil {
 		return out, err
 	}
-	results, errs := make([][]Row, len(nodes)), make([]error, len(nodes))
-	var requests errgroup.Group
-	requests.SetLimit(nodesAtOnce)
-	for i, n := range nodes {
-		if n.down {
-			errs[i] = client.ErrNodeDown
-			continue
-		}
-		requests.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, timeout)
-			defer cancel()
-			if results[i], errs[i] = rows(ctx, n); errs[i] != nil && ctx.Err() != nil {
-				errs[i] = refusef(http.StatusGatewayTimeout, "no response within %s", timeout)
+	responses, failures := fanout.Query(ctx, nodes, fanout.Limits{Concurrent: nodesAtOnce, Timeout: timeout},
+		func(ctx context.Context, n clusterNode) ([]Row, error) {
+			if n.down {
+				return nil, client.ErrNodeDown
 			}
-			return nil
+			return rows(ctx, n)
 		})
+	for _, response := range responses {
+		out.Rows = append(out.Rows, response.Value...)
 	}
-	_ = requests.Wait() // the errors are in errs
-	failed := map[string][]string{}
-	for i, err := range errs {
-		if err == nil {
-			out.Rows = append(out.Rows, results[i]...)
-			continue
+	failed, status := map[string][]string{}, 0 // status is that of the first node that is up
+	for _, f := range failures {
+		if !f.Node.down {
+			if f.TimedOut {
+				f.Err = refusef(http.StatusGatewayTimeout, "no response within %s", timeout)
+			}
+			status = cmp.Or(status, outcomeOf(f.Err).Status)
 		}
-		cause := causeOf(err)
-		failed[cause] = append(failed[cause], nodes[i].Hostname)
+		cause := causeOf(f.Err)
+		failed[cause] = append(failed[cause], f.Node.Hostname)
 	}
 	out.Notes = failureNotes(failed)
-	if len(nodes) > 0 && !slices.Contains(errs, nil) {
-		first := errs[max(0, slices.IndexFunc(nodes, func(n clusterNode) bool { return !n.down }))]
-		return out, outcome{outcomeOf(first).Status, strings.Join(out.Notes, "; ")}
+	if len(failures) > 0 && len(responses) == 0 {
+		return out, outcome{cmp.Or(status, http.StatusInternalServerError), strings.Join(out.Notes, "; ")}
 	}
 	if len(out.Rows) > nodeRowsMax {
 		out.Notes = append(out.Notes, fmt.Sprintf("only %d of %d rows are shown", nodeRowsMax, len(out.Rows)))
