@@ -29,7 +29,7 @@ func (s *Store) leaveOverlays(ctx context.Context, id string) error {
 		return err
 	}
 	// A start holds opMu while it waits for an agent, and the next agent runs only after this call.
-	if r := s.record(e); len(overlaysOf(r.Request.Networks)) == 0 && (!r.Wanted || r.Place.Local) {
+	if r := s.record(e); len(overlaysOf(r.Request.Networks)) == 0 && (!r.Wanted || r.Allocation.Local) {
 		return nil
 	}
 	s.setLeaving(e, true)
@@ -37,7 +37,7 @@ func (s *Store) leaveOverlays(ctx context.Context, id string) error {
 	e.opMu.Lock()
 	defer e.opMu.Unlock()
 	r := s.record(e)
-	if !r.Wanted || r.Place.Local {
+	if !r.Wanted || r.Allocation.Local {
 		return nil
 	}
 	var networks []Network

@@ -120,7 +120,7 @@ func (s *Store) start(ctx context.Context, e *entry, restarts int) error {
 	if err != nil {
 		return err
 	}
-	if r.Place.Local {
+	if r.Allocation.Local {
 		s.cfg.Refresh()
 		return s.awaitStart(ctx, e, began)
 	}
@@ -135,16 +135,16 @@ func (s *Store) start(ctx context.Context, e *entry, restarts int) error {
 	return s.awaitStart(ctx, e, began)
 }
 
-// want gives the container its place, and records that it is to run there as a new task.
+// want gives the container its allocation, and records that it is to run there as a new task.
 func (s *Store) want(ctx context.Context, node Node, e *entry, restarts int) (r Record, err error) {
-	s.placing.Lock()
-	defer s.placing.Unlock()
-	r, others := s.record(e), s.placed(ctx, e)
+	s.allocating.Lock()
+	defer s.allocating.Unlock()
+	r, others := s.record(e), s.allocated(ctx, e)
 	r.Request.Networks = s.withRemade(r)
-	if r.Place, err = s.place(ctx, r, Place{}, others); err != nil {
+	if r.Allocation, err = s.allocate(ctx, r, Allocation{}, others); err != nil {
 		return r, err
 	}
-	if r.Place.Bindings, err = s.bindPorts(ctx, node, r, others); err != nil {
+	if r.Allocation.Bindings, err = s.bindPorts(ctx, node, r, others); err != nil {
 		return r, err
 	}
 	r.TaskID = api.NewID()
@@ -152,7 +152,7 @@ func (s *Store) want(ctx context.Context, node Node, e *entry, restarts int) (r 
 	e.starting, e.byPolicy, e.assigned, e.applied = true, restarts > 0, nil, nil
 	s.mu.Unlock()
 	return r, s.change(e, func(now *Record) {
-		now.TaskID, now.Wanted, now.Attachments, now.Place = r.TaskID, true, nil, r.Place
+		now.TaskID, now.Wanted, now.Attachments, now.Allocation = r.TaskID, true, nil, r.Allocation
 		now.Request.Networks, now.Stopped, now.Restarts, now.StartError = r.Request.Networks, false, restarts, ""
 	})
 }
@@ -192,7 +192,7 @@ func (s *Store) undoStart(ctx context.Context, e *entry, restarts int, why error
 	s.cfg.Refresh()
 	s.cfg.Runtime.EndWaiting(e.id)
 	r := s.record(e)
-	if cluster := s.cfg.Cluster(); cluster != nil && r.TaskID != "" && !r.Place.Local {
+	if cluster := s.cfg.Cluster(); cluster != nil && r.TaskID != "" && !r.Allocation.Local {
 		if err := cluster.Detach(ctx, r.TaskID); err != nil {
 			// The agent refuses the task once it is assigned, which ends it too.
 			s.cfg.Logger.Warn("failed to detach a container from its overlay networks after a failed start",
@@ -330,7 +330,7 @@ func (s *Store) remove(ctx context.Context, e *entry, volumes bool) error {
 // its networks at once. Without an answer they learn it from the agent's next report.
 func (s *Store) detach(ctx context.Context, e *entry) {
 	cluster, r := s.cfg.Cluster(), s.record(e)
-	if cluster == nil || r.TaskID == "" || r.Place.Local {
+	if cluster == nil || r.TaskID == "" || r.Allocation.Local {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, detachTimeout)

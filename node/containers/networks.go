@@ -191,10 +191,10 @@ func (s *Store) Disconnect(ctx context.Context, id, network string) error {
 
 // UnlessOn calls f while no container starts or connects, unless one runs on a bridge network.
 func (s *Store) UnlessOn(ctx context.Context, n *api.Network, f func() error) error {
-	s.placing.Lock()
-	defer s.placing.Unlock()
-	for _, r := range s.placed(ctx, nil) {
-		if slices.ContainsFunc(r.Place.Attachments,
+	s.allocating.Lock()
+	defer s.allocating.Unlock()
+	for _, r := range s.allocated(ctx, nil) {
+		if slices.ContainsFunc(r.Allocation.Attachments,
 			func(a swarm.NetworkAttachment) bool { return a.Network.ID == n.ID }) {
 			return api.Errorf(api.Forbidden, "error while removing network: network %s has active endpoints: stop or "+
 				"disconnect container %s", n.Spec.Name, r.Name)

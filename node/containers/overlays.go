@@ -100,8 +100,8 @@ func (s *Store) followRemade(ctx context.Context, e *entry) (Record, error) {
 		}
 	}
 	r.Request.Networks = networks
-	r.Place.Interfaces = nameInterfaces(networks, r.Place.Attachments, nil)
-	return r, s.change(e, func(now *Record) { now.Request.Networks, now.Place = networks, r.Place })
+	r.Allocation.Interfaces = nameInterfaces(networks, r.Allocation.Attachments, nil)
+	return r, s.change(e, func(now *Record) { now.Request.Networks, now.Allocation = networks, r.Allocation })
 }
 
 // requested returns the managers' attachments without the overlay networks that the record does not list. The two

@@ -78,7 +78,7 @@ func portRequestOf(p network.Port, b network.PortBinding) (portRequest, error) {
 
 // bindPorts gives the container the ports of the host that its client has asked for.
 func (s *Store) bindPorts(ctx context.Context, node Node, r Record, others []Record) ([]api.Binding, error) {
-	if !publishes(r.Request) || checkDefaultRoute(r.Request, r.Place.Attachments) != nil {
+	if !publishes(r.Request) || checkDefaultRoute(r.Request, r.Allocation.Attachments) != nil {
 		return nil, nil //nolint:nilerr // PortsWarning has told the client
 	}
 	image, err := s.cfg.Runtime.Image(ctx, r.image())
@@ -109,8 +109,8 @@ func publishes(r Request) bool {
 // fitToNetwork gives the requests without an address that of the network by which clients come, and refuses those that
 // cannot reach the container there.
 func fitToNetwork(requests []portRequest, r Record) error {
-	at := api.DefaultRoute(r.Place.Attachments, gwPriorities(r.Request.Networks))
-	if at == nil && r.Place.Local && len(requests) > 0 {
+	at := api.DefaultRoute(r.Allocation.Attachments, gwPriorities(r.Request.Networks))
+	if at == nil && r.Allocation.Local && len(requests) > 0 {
 		return api.Errorf(api.Invalid, "cannot publish ports of a container that is only on internal networks: "+
 			"connect it to a non-internal network, or remove the published ports")
 	}
@@ -119,7 +119,7 @@ func fitToNetwork(requests []portRequest, r Record) error {
 	}
 	usual, _ := netip.ParseAddr(at.Network.DriverState.Options[api.BindingOption]) // invalid without the option
 	hasFamily := func(addr netip.Addr) bool {
-		return slices.ContainsFunc(r.Place.Attachments, func(a swarm.NetworkAttachment) bool {
+		return slices.ContainsFunc(r.Allocation.Attachments, func(a swarm.NetworkAttachment) bool {
 			return api.IsBridge(&a.Network) && !a.Network.Spec.Internal &&
 				slices.ContainsFunc(a.Addresses, func(own netip.Prefix) bool { return own.Addr().Is4() == addr.Is4() })
 		})
@@ -146,7 +146,7 @@ func choosePorts(requests []portRequest, others []Record,
 	}
 	held := map[uint16][]holder{}
 	for _, o := range others {
-		for _, b := range o.Place.Bindings {
+		for _, b := range o.Allocation.Bindings {
 			held[b.Published] = append(held[b.Published], holder{b, "container " + o.Name})
 		}
 	}

@@ -54,9 +54,9 @@ func (s *Store) connectOverlay(ctx context.Context, e *entry, networks []Network
 	if err := s.checkManagers(ctx, networks); err != nil {
 		return err
 	}
-	s.placing.Lock()
-	_, err := s.placeRunning(ctx, e, networks, names)
-	s.placing.Unlock()
+	s.allocating.Lock()
+	_, err := s.reallocate(ctx, e, networks, names)
+	s.allocating.Unlock()
 	if err != nil {
 		return err
 	}
@@ -137,26 +137,26 @@ func (s *Store) applyNetworks(ctx context.Context, e *entry, networks []Network,
 	return s.awaitChange(ctx, e, func() (bool, error) { return isAttachedTo(e.applied, networks), e.applyErr })
 }
 
-// recordNetworks saves new networks for a running container, with its place on them.
+// recordNetworks saves new networks for a running container, with its allocation on them.
 func (s *Store) recordNetworks(ctx context.Context, e *entry, networks []Network, names []string) error {
-	s.placing.Lock()
-	defer s.placing.Unlock()
-	p, err := s.placeRunning(ctx, e, networks, names)
+	s.allocating.Lock()
+	defer s.allocating.Unlock()
+	p, err := s.reallocate(ctx, e, networks, names)
 	if err != nil {
 		return err
 	}
-	return s.change(e, func(r *Record) { r.Request.Networks, r.NetworkNames, r.Place = networks, names, p })
+	return s.change(e, func(r *Record) { r.Request.Networks, r.NetworkNames, r.Allocation = networks, names, p })
 }
 
-// placeRunning returns the place of a running container on new networks. The container keeps its ports, and its
-// addresses and interface names on the networks that remain. The caller holds placing.
-func (s *Store) placeRunning(ctx context.Context, e *entry, networks []Network, names []string) (Place, error) {
+// reallocate returns the allocation of a running container on new networks. The container keeps its ports, and its
+// addresses and interface names on the networks that remain. The caller holds allocating.
+func (s *Store) reallocate(ctx context.Context, e *entry, networks []Network, names []string) (Allocation, error) {
 	r := s.record(e)
-	before := r.Place
+	before := r.Allocation
 	// Earlier releases did not record every name.
 	before.Interfaces = nameInterfaces(r.Request.Networks, before.Attachments, before.Interfaces)
 	r.Request.Networks, r.NetworkNames = networks, names
-	p, err := s.place(ctx, r, before, s.placed(ctx, e))
+	p, err := s.allocate(ctx, r, before, s.allocated(ctx, e))
 	if err != nil {
 		return p, err
 	}

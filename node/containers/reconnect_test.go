@@ -15,7 +15,7 @@ func (w *world) describe(id string) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	_, assigned := w.tasks[r.TaskID]
-	return fmt.Sprint(assigned, r.Place.Local, r.Place.Interfaces)
+	return fmt.Sprint(assigned, r.Allocation.Local, r.Allocation.Interfaces)
 }
 
 func TestRunningContainerLeavesAndJoinsOverlay(t *testing.T) {

@@ -51,8 +51,8 @@ type Record struct {
 	Wanted bool   `json:",omitempty"`
 	// Attachments are the container's current addresses, or its last ones.
 	Attachments []swarm.NetworkAttachment `json:",omitempty"`
-	// Place is what the node has given that task.
-	Place Place `json:",omitzero"`
+	// Allocation is what the node has given that task.
+	Allocation Allocation `json:"Place,omitzero"`
 	// Stopped is true if a user has stopped the container since its last start. Restarts counts the starts that its
 	// restart policy has made since a user's last one.
 	Stopped  bool `json:",omitempty"`

@@ -63,7 +63,7 @@ func (s *Store) restartSidecar(id, ownerID string) error {
 	defer e.opMu.Unlock()
 	r := s.record(e)
 	now, err := s.share(s.ctx, ownerID)
-	if err != nil || r.Stopped || !e.awaitsOwner && (!r.Wanted || r.Place.Namespace == now.Namespace) {
+	if err != nil || r.Stopped || !e.awaitsOwner && (!r.Wanted || r.Allocation.Namespace == now.Namespace) {
 		return nil //nolint:nilerr // if the owner has exited again, its next restart comes back here
 	}
 	grace := api.DefaultStopGrace

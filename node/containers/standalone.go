@@ -67,7 +67,7 @@ type portReleaser interface {
 // releasePorts frees the published ports of a container that the request has stopped, so that the client's next command
 // can bind them. The node also does that on its own after a failure, only later.
 func (s standalone) releasePorts(ctx context.Context) {
-	if s.Ended() || len(s.record.Place.Bindings) == 0 {
+	if s.Ended() || len(s.record.Allocation.Bindings) == 0 {
 		return
 	}
 	node, err := s.store.cfg.Node()

@@ -83,9 +83,9 @@ type Store struct {
 	// write is durable.WriteJSON. Every reader needs mu, so nobody calls write with mu held.
 	write func(path string, record any) error
 
-	// placing is held from the look at the places of all containers until a new one is in a record.
-	placing sync.Mutex
-	begun   chan struct{} // closed by Begin
+	// allocating is held from reading the allocations of all containers until a new allocation is recorded.
+	allocating sync.Mutex
+	begun      chan struct{} // closed by Begin
 
 	mu      sync.Mutex
 	entries map[string]*entry
@@ -114,7 +114,7 @@ type entry struct {
 	applyErr error
 	// starts counts the calls of Start that are under way.
 	starts int
-	// starting is true from when the task has its place until it runs.
+	// starting is true from when the task has its allocation until it runs.
 	starting bool
 	// leaving is true while the node leaves its swarm. A start that is in progress then fails.
 	leaving bool

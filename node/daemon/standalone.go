@@ -78,7 +78,7 @@ func (d *Daemon) checkNoClusterContainers(why error) error {
 	}
 	attached := map[string]bool{}
 	for _, r := range d.standalone.Records() {
-		attached[r.ID] = r.Wanted && !r.Place.Local
+		attached[r.ID] = r.Wanted && !r.Allocation.Local
 	}
 	for _, c := range list {
 		if c.State == runtime.Running && (c.Labels[runtime.LabelTask] != "" || attached[c.ID]) {

@@ -20,7 +20,7 @@ func (a *API) hostPorts(c runtime.Status) (out []api.Binding) {
 		return nil
 	}
 	if r, own := a.catalog.Record(c.ID); own || tasks == nil {
-		return r.Place.Bindings
+		return r.Allocation.Bindings
 	}
 	status, _ := tasks.Status(c.Labels[runtime.LabelTask])
 	for _, p := range status.PortStatus.Ports {

@@ -16,8 +16,8 @@ import (
 	"shoal/node/runtime"
 )
 
-// Place is what the node gives a container for one start, as the managers give addresses on overlay networks.
-type Place struct {
+// Allocation contains the addresses, ports and interface names that the node assigns to one run of a container.
+type Allocation struct {
 	// Local is true if the container is on no overlay network, so that the node makes its task itself.
 	Local bool `json:",omitempty"`
 	// Attachments are the addresses on the node's own networks. Interfaces holds the names of all interfaces, by
@@ -30,8 +30,8 @@ type Place struct {
 	Namespace string `json:",omitempty"`
 }
 
-// placed returns the records of the containers that have their place now, except one. The caller holds placing.
-func (s *Store) placed(ctx context.Context, except *entry) (out []Record) {
+// allocated returns the records of the other containers that have an allocation. The caller holds allocating.
+func (s *Store) allocated(ctx context.Context, except *entry) (out []Record) {
 	s.mu.Lock()
 	var started []Record
 	for _, e := range s.entries {
@@ -52,9 +52,9 @@ func (s *Store) placed(ctx context.Context, except *entry) (out []Record) {
 	return out
 }
 
-// place returns a place for the record's networks that differs from those of the others. It keeps the addresses and
-// links that the container has at before.
-func (s *Store) place(ctx context.Context, r Record, before Place, others []Record) (p Place, err error) {
+// allocate returns an allocation for the record's networks that differs from those of the others. It keeps the
+// addresses and links that the container has at before.
+func (s *Store) allocate(ctx context.Context, r Record, before Allocation, others []Record) (p Allocation, err error) {
 	p.Local = len(overlaysOf(r.Request.Networks)) == 0
 	for i, n := range r.Request.Networks {
 		other, shares := strings.CutPrefix(n.Target, SharePrefix)
@@ -116,15 +116,15 @@ func (s *Store) PortsWarning(id string) string {
 	return ""
 }
 
-// share returns the place of a container in the network of another one.
-func (s *Store) share(ctx context.Context, id string) (Place, error) {
+// share returns the allocation of a container in the network of another one.
+func (s *Store) share(ctx context.Context, id string) (Allocation, error) {
 	st, err := s.cfg.Runtime.Get(ctx, id)
 	if err != nil || st.State != runtime.Running {
-		return Place{}, api.Errorf(api.Conflict, "cannot join network namespace of container %.12s: it is not "+
+		return Allocation{}, api.Errorf(api.Conflict, "cannot join network namespace of container %.12s: it is not "+
 			"running: start it first", id)
 	}
 	spec, err := s.cfg.Runtime.Spec(ctx, id)
-	p := Place{Local: true, Namespace: spec.NetNS}
+	p := Allocation{Local: true, Namespace: spec.NetNS}
 	if spec.NetNS == "" {
 		p.Attachments = []swarm.NetworkAttachment{{Network: api.PredefinedNetwork(api.NetworkHost).Network}}
 	}
@@ -132,7 +132,7 @@ func (s *Store) share(ctx context.Context, id string) (Place, error) {
 }
 
 // attachment returns addresses on a bridge network that none of the others has.
-func (s *Store) attachment(n Network, before Place, others []Record) (at swarm.NetworkAttachment, err error) {
+func (s *Store) attachment(n Network, before Allocation, others []Record) (at swarm.NetworkAttachment, err error) {
 	on := func(a swarm.NetworkAttachment) bool { return a.Network.ID == n.Target }
 	if i := slices.IndexFunc(before.Attachments, on); i >= 0 {
 		return before.Attachments[i], nil
@@ -159,14 +159,14 @@ func (s *Store) attachment(n Network, before Place, others []Record) (at swarm.N
 func addressHolders(networkID string, containers []Record) map[netip.Addr]string {
 	holders := map[netip.Addr]string{}
 	for _, r := range containers {
-		for _, at := range r.Place.Attachments {
+		for _, at := range r.Allocation.Attachments {
 			for _, p := range at.Addresses {
 				if at.Network.ID == networkID {
 					holders[p.Addr()] = r.Name
 				}
 			}
 		}
-		for _, at := range r.Attachments { // overlay networks; for the node's own networks, Place is more recent
+		for _, at := range r.Attachments { // overlay networks; for the node's own networks, Allocation is more recent
 			for _, p := range at.Addresses {
 				if at.Network.ID == networkID && !api.IsLocalNetwork(&at.Network) {
 					holders[p.Addr()] = r.Name
@@ -203,7 +203,7 @@ func (s *Store) chosenAddresses(networkID string) map[netip.Addr]bool {
 	return chosen
 }
 
-// gatewayKey is the key in Place.Interfaces of the interface on the gateway bridge.
+// gatewayKey is the key in Allocation.Interfaces of the interface on the gateway bridge.
 const gatewayKey = "gateway"
 
 // nameInterfaces returns the interface names for a container with these networks and these attachments to the node's
@@ -244,7 +244,7 @@ func (s *Store) LocalTasks() map[string]*api.Task {
 	defer s.mu.Unlock()
 	tasks := map[string]*api.Task{}
 	for _, e := range s.entries {
-		if r := &e.record; r.Wanted && r.Place.Local {
+		if r := &e.record; r.Wanted && r.Allocation.Local {
 			t := &api.Task{OnNode: &api.OnNode{Local: true}}
 			t.ID, t.DesiredState, t.Spec.Runtime = r.TaskID, swarm.TaskStateRunning, swarm.RuntimeNetworkAttachment
 			t.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: r.ID}
@@ -270,7 +270,7 @@ func (s *Store) Complete(t *api.Task) *api.Task {
 		e.assigned = networkIDs(t.NetworksAttachments)
 		e.notify()
 	}
-	e.record.Attachments = slices.Concat(e.record.requested(t.NetworksAttachments), e.record.Place.Attachments)
+	e.record.Attachments = slices.Concat(e.record.requested(t.NetworksAttachments), e.record.Allocation.Attachments)
 	r, whole := e.record, *t
 	spec := r.Request.Spec
 	spec.Image = r.image()
@@ -279,12 +279,12 @@ func (s *Store) Complete(t *api.Task) *api.Task {
 	}
 	whole.Name, whole.NetworksAttachments = r.Name, r.Attachments
 	whole.Spec.ContainerSpec, whole.Spec.Resources, whole.Spec.LogDriver = &spec, r.Request.Limits, r.Request.LogDriver
-	whole.OnNode = &api.OnNode{Local: t.IsLocal(), Bindings: r.Place.Bindings, Namespace: r.Place.Namespace,
+	whole.OnNode = &api.OnNode{Local: t.IsLocal(), Bindings: r.Allocation.Bindings, Namespace: r.Allocation.Namespace,
 		MACs: map[string]string{}, Links: map[string]string{}, GwPriorities: gwPriorities(r.Request.Networks),
-		GatewayInterface: r.Place.Interfaces[gatewayKey]}
+		GatewayInterface: r.Allocation.Interfaces[gatewayKey]}
 	whole.Spec.Networks = nil
 	for _, n := range r.Request.Networks {
-		if name := r.Place.Interfaces[n.Target]; name != "" {
+		if name := r.Allocation.Interfaces[n.Target]; name != "" {
 			n.DriverOpts = map[string]string{api.InterfaceNameOption: name,
 				api.EndpointSysctlsOption: n.DriverOpts[api.EndpointSysctlsOption]}
 		}

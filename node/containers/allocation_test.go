@@ -48,7 +48,7 @@ func TestPorts(t *testing.T) {
 			err = w.store.Start(t.Context(), id)
 		}
 		r, _ := w.store.Get(id)
-		if got := fmt.Sprint(r.Place.Bindings, err); !strings.Contains(got, row.want) {
+		if got := fmt.Sprint(r.Allocation.Bindings, err); !strings.Contains(got, row.want) {
 			t.Errorf("%s: %s, want %s", row.published, got, row.want)
 		}
 		if id != "" {
@@ -59,9 +59,9 @@ func TestPorts(t *testing.T) {
 	}
 }
 
-// TestPlacesDiffer: containers that start at once get addresses and ports of their own, and keep them over a restart of
-// the daemon. None takes the address that another one has chosen.
-func TestPlacesDiffer(t *testing.T) {
+// TestAllocationsDiffer: containers that start at once get addresses and ports of their own, and keep them over a
+// restart of the daemon. None takes the address that another one has chosen.
+func TestAllocationsDiffer(t *testing.T) {
 	w := newWorld(t)
 	fixed := w.onBridge("fixed")
 	fixed.Networks[0].Addrs = []netip.Addr{netip.MustParseAddr("172.17.0.2")}
@@ -82,7 +82,7 @@ func TestPlacesDiffer(t *testing.T) {
 	w.start(w.create(w.onBridge("", "")))
 	given := map[string]bool{}
 	for _, r := range w.store.Records() {
-		given[fmt.Sprint(r.Place.Attachments[0].Addresses)], given[fmt.Sprint(r.Place.Bindings)] = true, true
+		given[fmt.Sprint(r.Allocation.Attachments[0].Addresses)], given[fmt.Sprint(r.Allocation.Bindings)] = true, true
 	}
 	if len(given) != 2*10 {
 		t.Errorf("ten containers have %v", given)
