@@ -28,7 +28,7 @@ func PlanUpdate(now time.Time, v UpdateView, s *api.Service, newID func() string
 		return Plan{}
 	}
 	r := newRound(now, v, s)
-	r.survey()
+	r.classifySlots()
 	if !r.active() {
 		if len(r.dirty)+len(r.handovers) > 0 {
 			r.begin()
@@ -104,8 +104,8 @@ func (r *updateRound) missing() bool {
 	return len(nodesWithout(r.view, r.s, r.slots)) > 0
 }
 
-// survey finds the dirty slots, the failed tasks, and the slots whose update is under way.
-func (r *updateRound) survey() {
+// classifySlots finds the dirty slots, the failed tasks, and the slots whose update is under way.
+func (r *updateRound) classifySlots() {
 	for _, slot := range r.slots {
 		failed := r.failures(slot)
 		r.failed = append(r.failed, failed...)
@@ -131,7 +131,7 @@ func (r *updateRound) survey() {
 			r.follow(clean)
 		}
 	}
-	r.surveyStandbys()
+	r.classifyStandbys()
 	sort.Slice(r.failed, func(i, j int) bool {
 		a, b := r.failed[i], r.failed[j]
 		if !a.Status.Timestamp.Equal(b.Status.Timestamp) {
@@ -144,9 +144,9 @@ func (r *updateRound) survey() {
 	})
 }
 
-// surveyStandbys follows the update of a service that has scaled to zero. PlanStandby creates the new standby task, and
-// the update is in flight until that task is prepared.
-func (r *updateRound) surveyStandbys() {
+// classifyStandbys follows the update of a service that has scaled to zero. PlanStandby creates the new standby task,
+// and the update is in flight until that task is prepared.
+func (r *updateRound) classifyStandbys() {
 	if !r.s.Asleep() {
 		return
 	}

@@ -66,7 +66,7 @@ func commandBytes(value any) (n int) {
 var portRange = regexp.MustCompile(`(\d+)-(\d+)(/\w+)?$`)
 
 // countPorts counts the ports of a service before compose-go expands their ranges.
-func (s *survey) countPorts(at place, service string, ports any) error {
+func (s *prescan) countPorts(at place, service string, ports any) error {
 	list, _ := ports.([]any)
 	count := 0
 	for _, item := range list {
@@ -88,7 +88,7 @@ func (s *survey) countPorts(at place, service string, ports any) error {
 }
 
 // countAllPorts counts the ports of a file that extends names. compose-go expands those of its unused services too.
-func (s *survey) countAllPorts(at place, documents []mapping, except string) error {
+func (s *prescan) countAllPorts(at place, documents []mapping, except string) error {
 	for _, document := range documents {
 		for _, name := range sorted(document.at("services")) {
 			if m, _ := document.at("services")[name].(map[string]any); name != except {

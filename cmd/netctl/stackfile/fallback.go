@@ -21,19 +21,19 @@ func (f files) fallBack(cause error) (*Stack, error) {
 	if notOld != nil {
 		return nil, cause
 	}
-	if lost := f.survey.oldLoses; len(lost) > 0 {
+	if lost := f.prescan.oldLoses; len(lost) > 0 {
 		return nil, fmt.Errorf(
 			"%w\nFix this error. docker stack deploy ignores it, but drops these restrictions:\n  %s",
 			cause, strings.Join(lost, "\n  "))
 	}
 	stack := newStack(f.Name)
-	stack.Config, stack.unsafe = old, f.survey.unsafe
+	stack.Config, stack.unsafe = old, f.prescan.unsafe
 	stack.Notes = []string{"the files were loaded with the legacy parser of docker stack deploy, because the Compose " +
 		"parser failed: " + cause.Error()}
-	for _, what := range f.survey.oldDrops {
+	for _, what := range f.prescan.oldDrops {
 		stack.Notes = append(stack.Notes, leftOut+what)
 	}
-	stack.Notes = append(stack.Notes, f.survey.notes...)
+	stack.Notes = append(stack.Notes, f.prescan.notes...)
 	return stack, nil
 }
 
@@ -45,7 +45,7 @@ var droppedByOld = slices.Concat(oldtypes.UnsupportedProperties,
 	[]string{"container_name", "depends_on", "oom_score_adj", "tmpfs"})
 
 // noteOldLosses records what docker stack deploy would drop of a service.
-func (s *survey) noteOldLosses(at place, service string, m mapping) {
+func (s *prescan) noteOldLosses(at place, service string, m mapping) {
 	for _, key := range droppedByOld {
 		if m[key] != nil {
 			s.oldDrops = append(s.oldDrops, "service "+service+": "+key)

@@ -77,7 +77,7 @@ func translated(t *testing.T, all []sample, choice string) (*Stack, error) {
 		t.Fatal(err)
 	}
 	stack := newStack(f.Name)
-	stack.Notes, stack.unsafe = f.survey.notes, f.survey.unsafe
+	stack.Notes, stack.unsafe = f.prescan.notes, f.prescan.unsafe
 	project, err := f.project(t.Context(), stack)
 	if err != nil {
 		return nil, err

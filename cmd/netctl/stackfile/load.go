@@ -53,7 +53,7 @@ func (s Source) readOne(name string) (raw []byte, err error) {
 type files struct {
 	Source
 	details types.ConfigDetails
-	survey  *survey
+	prescan *prescan
 }
 
 func (s Source) read() (f files, err error) {
@@ -71,7 +71,7 @@ func (s Source) read() (f files, err error) {
 	if f.details.Environment, err = s.variables(f.details.WorkingDir); err != nil {
 		return f, err
 	}
-	f.survey, err = surveyOf(f.details)
+	f.prescan, err = surveyOf(f.details)
 	return f, err
 }
 
@@ -107,7 +107,7 @@ func (f files) model(ctx context.Context, option func(*loader.Options)) (_ mappi
 		}
 	}, option)
 	if err != nil {
-		err = fmt.Errorf("%w%s", err, f.survey.hint)
+		err = fmt.Errorf("%w%s", err, f.prescan.hint)
 	}
 	return model, cmp.Or(inserted.check("the Compose files"), err)
 }
@@ -124,7 +124,7 @@ func explainPanic(err *error) {
 func (f files) project(ctx context.Context, s *Stack) (_ *types.Project, err error) {
 	defer explainPanic(&err)
 	var model mapping
-	if f.survey.sealed {
+	if f.prescan.sealed {
 		model, err = f.sealedModel(ctx)
 	} else {
 		model, err = f.model(ctx, func(*loader.Options) {})
@@ -196,8 +196,8 @@ func untilDone[T any](ctx context.Context, work func() (T, error)) (T, error) {
 // translated returns the stack as compose-go reads it.
 func (f files) translated(ctx context.Context) (*Stack, error) {
 	stack := newStack(f.Name)
-	stack.Notes, stack.unsafe = f.survey.notes, f.survey.unsafe
-	if name := f.survey.name; name != "" && name != f.Name && !strings.Contains(name, "$") {
+	stack.Notes, stack.unsafe = f.prescan.notes, f.prescan.unsafe
+	if name := f.prescan.name; name != "" && name != f.Name && !strings.Contains(name, "$") {
 		stack.Notes = append(stack.Notes, fmt.Sprintf("name: the stack is deployed as %s, and the name %s in the "+
 			"file is ignored", f.Name, name))
 	}

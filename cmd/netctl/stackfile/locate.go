@@ -72,7 +72,7 @@ func Locate(name, text string, values map[string]string, err error) Problems {
 	var roots []*yaml.Node
 	stack := newStack(name)
 	if f, err := readPasted(name, text, values); err == nil {
-		roots = f.survey.roots
+		roots = f.prescan.roots
 		if variables, err := f.scanVariables(); err == nil {
 			variables.protectSecrets(stack)
 		}
@@ -211,7 +211,7 @@ type entry struct {
 	value *yaml.Node
 }
 
-// entries returns the entries of a node, with aliases and merge keys resolved. The node must have passed the survey.
+// entries returns the entries of a node, with aliases and merge keys resolved. The node must have passed the prescan.
 func entries(n *yaml.Node) (list []entry) {
 	if n == nil {
 		return nil

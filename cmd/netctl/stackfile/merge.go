@@ -58,18 +58,18 @@ func merge(ctx context.Context, from Source, interpolate bool) (file []byte, not
 	if top.takeEmpty(sections...); len(project.Models) > 0 {
 		notes = append(notes, "models is not supported in a stack and was omitted: run the model server as a service")
 	}
-	if f.survey.version != "" {
-		top["version"] = f.survey.version
+	if f.prescan.version != "" {
+		top["version"] = f.prescan.version
 	}
 	file, err = style{escaped: true}.encode(top)
-	return file, slices.Concat(notes, f.survey.notes, f.survey.unsafe, stack.impossible), err
+	return file, slices.Concat(notes, f.prescan.notes, f.prescan.unsafe, stack.impossible), err
 }
 
 // mergeAsWritten prefers the older format, because people give the result to docker stack deploy. That format
 // cannot keep the address of a port.
 func (f files) mergeAsWritten(ctx context.Context) ([]byte, error) {
 	old, err := loadOld(f.details, func(o *oldloader.Options) { o.SkipInterpolation = true })
-	if err == nil && len(f.survey.oldLoses) == 0 {
+	if err == nil && len(f.prescan.oldLoses) == 0 {
 		return encodeOld(old, style{})
 	}
 	f.details.Environment = types.Mapping{} // or compose-go would insert the values of secrets

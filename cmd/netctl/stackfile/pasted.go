@@ -27,10 +27,10 @@ func readPasted(name, text string, values map[string]string) (files, error) {
 	if err := checkValues(values); err != nil {
 		return files{}, err
 	}
-	f := files{Source: Source{Name: name}, survey: &survey{sealed: true}, details: types.ConfigDetails{WorkingDir: "/",
+	f := files{Source: Source{Name: name}, prescan: &prescan{sealed: true}, details: types.ConfigDetails{WorkingDir: "/",
 		ConfigFiles: []types.ConfigFile{{Filename: pastedName, Content: content}}}}
 	f.details.Environment = types.Mapping{consts.ComposeProjectName: f.projectName()}.Merge(values)
-	return f, f.survey.measure(f.details)
+	return f, f.prescan.measure(f.details)
 }
 
 // LoadPasted reads a file from a user who must not reach this machine: it opens no file, and takes variables only from
@@ -62,7 +62,7 @@ func notPasted(what, instead string) error {
 	return finalf("%s: a pasted file cannot use local files, so %s, or use netctl stack deploy", what, instead)
 }
 
-// sealedModel merges a pasted file. The guards are on what compose-go has read: the survey may read YAML's rarer forms
+// sealedModel merges a pasted file. The guards are on what compose-go has read: the prescan may read YAML's rarer forms
 // in another way.
 func (f files) sealedModel(ctx context.Context) (mapping, error) {
 	model, err := f.model(ctx, func(o *loader.Options) {

@@ -17,7 +17,7 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// compose-go opens the files that a file names by itself, and expands aliases, without any bound. So a survey goes
+// compose-go opens the files that a file names by itself, and expands aliases, without any bound. So a prescan goes
 // the same ways first, and measures. It leaves mistakes to compose-go, which has the better words for them.
 
 // The limits of a stack. What is used twice counts twice, as it costs compose-go twice the time.
@@ -31,7 +31,7 @@ const (
 	textMax    = 64 << 20 // bytes of all files and of all expanded values
 )
 
-type survey struct {
+type prescan struct {
 	reads, aliases, values, text int
 	ports, rescanned             int
 	inserted                     meter
@@ -43,7 +43,7 @@ type survey struct {
 	oldDrops, oldLoses []string
 	// hint is what pasted has found first, to be added to an error of compose-go.
 	hint string
-	// sealed is set for a pasted file: the survey opens no other.
+	// sealed is set for a pasted file: the prescan opens no other.
 	sealed bool
 	// roots are the YAML documents of a pasted file. Their size is within the limits if measure has succeeded.
 	roots []*yaml.Node
@@ -65,12 +65,12 @@ func (p place) behind(name string) (place, error) {
 	return p, nil
 }
 
-func surveyOf(details types.ConfigDetails) (*survey, error) {
-	s := &survey{}
+func surveyOf(details types.ConfigDetails) (*prescan, error) {
+	s := &prescan{}
 	return s, s.measure(details)
 }
 
-func (s *survey) measure(details types.ConfigDetails) error {
+func (s *prescan) measure(details types.ConfigDetails) error {
 	s.inserted.limit = composeBytesMax
 	for _, f := range details.ConfigFiles {
 		documents, err := s.parse(f.Filename, f.Content)
@@ -89,14 +89,14 @@ func (s *survey) measure(details types.ConfigDetails) error {
 }
 
 // expand returns a value with its variables inserted, or nothing if it is no text.
-func (s *survey) expand(at place, value any) string {
+func (s *prescan) expand(at place, value any) string {
 	text, _ := value.(string)
 	text, _ = template.SubstituteWithOptions(text, s.inserted.of(at.env.Resolve), template.WithoutLogging)
 	return text
 }
 
 // paths returns the files of a key that has one path, a list of them, or a list of mappings with the key path.
-func (s *survey) paths(at place, value any) (names []string) {
+func (s *prescan) paths(at place, value any) (names []string) {
 	switch value := value.(type) {
 	case []any:
 		for _, item := range value {
@@ -115,7 +115,7 @@ func (s *survey) paths(at place, value any) (names []string) {
 }
 
 // read returns a file that another one names, or nothing if it is not there.
-func (s *survey) read(name string, limit int) ([]byte, error) {
+func (s *prescan) read(name string, limit int) ([]byte, error) {
 	if s.reads++; s.reads > readsMax {
 		return nil, finalf("%s: the Compose files read other files more than %d times: split it into several "+
 			"stacks", name, readsMax)
@@ -135,7 +135,7 @@ func (s *survey) read(name string, limit int) ([]byte, error) {
 	return raw, cmp.Or(err, s.check(name))
 }
 
-func (s *survey) check(name string) error {
+func (s *prescan) check(name string) error {
 	switch {
 	case s.aliases > aliasesMax:
 		return finalf("%s: the stack uses YAML aliases more than %d times, including nested aliases: replace aliases "+
@@ -148,7 +148,7 @@ func (s *survey) check(name string) error {
 }
 
 // parse returns the documents of a Compose file.
-func (s *survey) parse(name string, raw []byte) (documents []mapping, err error) {
+func (s *prescan) parse(name string, raw []byte) (documents []mapping, err error) {
 	text, err := plainText(name, raw)
 	if err != nil {
 		return nil, err
@@ -175,7 +175,7 @@ func (s *survey) parse(name string, raw []byte) (documents []mapping, err error)
 }
 
 // expandAliases returns a node as maps, lists and texts, and stops at the first limit.
-func (s *survey) expandAliases(name string, n *yaml.Node, depth int) (any, error) {
+func (s *prescan) expandAliases(name string, n *yaml.Node, depth int) (any, error) {
 	if s.values, s.text = s.values+1, s.text+len(n.Value); depth > nestingMax {
 		return nil, finalf("%s: line %d is nested more than %d levels deep, or an alias contains itself: reduce the "+
 			"nesting", name,
@@ -232,7 +232,7 @@ func merged(items []any) map[string]any {
 	return m
 }
 
-func (s *survey) open(name string) ([]mapping, error) {
+func (s *prescan) open(name string) ([]mapping, error) {
 	raw, err := s.read(name, composeBytesMax)
 	if err != nil {
 		return nil, err
@@ -240,7 +240,7 @@ func (s *survey) open(name string) ([]mapping, error) {
 	return s.parse(name, raw)
 }
 
-func (s *survey) follow(at place, documents []mapping) error {
+func (s *prescan) follow(at place, documents []mapping) error {
 	for _, m := range documents {
 		for _, name := range sorted(m.at("services")) {
 			if err := s.service(at, []mapping{m}, name); err != nil {
@@ -257,7 +257,7 @@ func (s *survey) follow(at place, documents []mapping) error {
 	return s.inserted.check("the paths of " + at.chain[0])
 }
 
-func (s *survey) include(at place, entry any) error {
+func (s *prescan) include(at place, entry any) error {
 	names, inner := s.paths(at, entry), at
 	if len(names) == 0 {
 		return nil
@@ -291,7 +291,7 @@ func (s *survey) include(at place, entry any) error {
 }
 
 // variables measures a file of variables, adds them to vars, and returns the file.
-func (s *survey) variables(at place, name string, vars map[string]string) ([]byte, error) {
+func (s *prescan) variables(at place, name string, vars map[string]string) ([]byte, error) {
 	raw, err := s.read(name, smallBytesMax)
 	if err != nil {
 		return nil, err
@@ -303,7 +303,7 @@ func (s *survey) variables(at place, name string, vars map[string]string) ([]byt
 }
 
 // plainVariables does the same for a file that compose-go gives to no parser of ours, and refuses what it misreads.
-func (s *survey) plainVariables(at place, name string, vars map[string]string) error {
+func (s *prescan) plainVariables(at place, name string, vars map[string]string) error {
 	raw, err := s.variables(at, name, vars)
 	if bytes.IndexByte(raw, 0) >= 0 || bytes.Count(raw, []byte("\r")) > bytes.Count(raw, []byte("\r\n")) {
 		return finalf("%s is in UTF-16 or has CR line endings: save it as UTF-8 with LF or CRLF line endings", name)
@@ -311,7 +311,7 @@ func (s *survey) plainVariables(at place, name string, vars map[string]string) e
 	return err
 }
 
-func (s *survey) service(at place, documents []mapping, name string) error {
+func (s *prescan) service(at place, documents []mapping, name string) error {
 	for _, document := range documents {
 		m, _ := document.at("services")[name].(map[string]any)
 		for _, file := range s.paths(at, m["env_file"]) {
@@ -336,7 +336,7 @@ func (s *survey) service(at place, documents []mapping, name string) error {
 	return nil
 }
 
-func (s *survey) extends(at place, documents []mapping, base any) error {
+func (s *prescan) extends(at place, documents []mapping, base any) error {
 	long, is := base.(map[string]any)
 	if is {
 		base = long["service"]
@@ -388,7 +388,7 @@ var knownMountOptions = strings.Fields(
 	"ro rw z Z nocopy shared slave private rshared rslave rprivate consistent cached delegated")
 
 // mountOptions notes the options that compose-go passes over in the short form of a mount, such as readonly for ro.
-func (s *survey) mountOptions(at place, service string, volumes any) {
+func (s *prescan) mountOptions(at place, service string, volumes any) {
 	list, _ := volumes.([]any)
 	for _, item := range list {
 		parts := strings.Split(s.expand(at, item), ":")

@@ -102,10 +102,10 @@ type variableScan struct {
 // meter returns the limit for the inserted values. In a pasted file, each use of extends may copy all of them.
 func (f files) meter() meter {
 	m := meter{limit: composeBytesMax}
-	if !f.survey.sealed {
+	if !f.prescan.sealed {
 		return m
 	}
-	for _, root := range f.survey.roots {
+	for _, root := range f.prescan.roots {
 		services, _ := child(root, "services")
 		for _, service := range entries(services.value) {
 			if base, _ := child(service.value, "extends"); base.value != nil {
@@ -119,7 +119,7 @@ func (f files) meter() meter {
 func (f files) scanVariables() (*variableScan, error) {
 	s := &variableScan{values: f.details.Environment, found: map[string]*Variable{},
 		inserted: f.meter()}
-	for _, root := range f.survey.roots {
+	for _, root := range f.prescan.roots {
 		s.walk(root)
 		for _, section := range entries(root) {
 			for _, object := range entries(section.value) {

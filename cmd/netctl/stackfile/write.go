@@ -155,7 +155,7 @@ func readStack(ctx context.Context, c client.APIClient, name string, list []swar
 func (r running) compare(ctx context.Context, c client.APIClient, file []byte) (warnings []string, err error) {
 	f := files{Source: Source{Name: r.name}, details: types.ConfigDetails{WorkingDir: "/", Environment: types.Mapping{},
 		ConfigFiles: []types.ConfigFile{{Filename: r.name, Content: file}}}}
-	if f.survey, err = surveyOf(f.details); err != nil {
+	if f.prescan, err = surveyOf(f.details); err != nil {
 		return nil, err
 	}
 	stack, err := f.load(ctx)
