@@ -130,19 +130,19 @@ type Agent struct {
 	ctx context.Context
 	wg  sync.WaitGroup
 
-	mu             sync.Mutex
-	assigned       *Assigned
-	snapshot       *snapshot // of assigned, nil until somebody asks
-	runners        map[string]*taskRunner
-	dirty          map[string]bool // tasks whose newest status is not reported yet
-	wake           chan struct{}   // holds a token when there is something to report
-	saves          chan struct{}
-	earlierRunners []*taskRunner // task runners of the tasks that an earlier run left
-	applied        *appliedRevision
-	starts         startLimiter
-	outputs        sync.Mutex    // held by boundOutputs
-	informed       chan struct{} // closed by markHasAssignment: the first full assignment of this run has arrived
-	markInformed   func()
+	mu                sync.Mutex
+	assigned          *Assigned
+	snapshot          *snapshot // of assigned, nil until somebody asks
+	runners           map[string]*taskRunner
+	dirty             map[string]bool // tasks whose newest status is not reported yet
+	wake              chan struct{}   // holds a token when there is something to report
+	saves             chan struct{}
+	earlierRunners    []*taskRunner // task runners of the tasks that an earlier run left
+	applied           *appliedRevision
+	starts            startLimiter
+	outputs           sync.Mutex    // held by boundOutputs
+	hasAssignment     chan struct{} // closed when the first full assignment of this run has arrived
+	markHasAssignment func()
 }
 
 // New returns an Agent with the assignments that an earlier run saved in the directory.
@@ -161,9 +161,9 @@ func New(cfg Config) (*Agent, error) {
 	a := &Agent{
 		cfg: cfg, assigned: assigned, runners: map[string]*taskRunner{},
 		dirty: map[string]bool{}, wake: make(chan struct{}, 1), saves: make(chan struct{}, 1),
-		starts: newStartLimiter(), informed: make(chan struct{}),
+		starts: newStartLimiter(), hasAssignment: make(chan struct{}),
 	}
-	a.markInformed = sync.OnceFunc(func() { close(a.informed) })
+	a.markHasAssignment = sync.OnceFunc(func() { close(a.hasAssignment) })
 	a.applied = newAppliedRevision(assigned.Revision, a.signal)
 	return a, nil
 }
@@ -197,7 +197,7 @@ func (a *Agent) Apply(m api.Assignment) error {
 	a.syncRunners()
 	a.mu.Unlock()
 	if m.Full {
-		a.markInformed()
+		a.markHasAssignment()
 		a.removeUnassigned()
 	}
 	a.applied.noteAssignment(m)
@@ -288,7 +288,7 @@ func (a *Agent) dropRunner(id string) {
 // the objects that are never stored on disk.
 func (a *Agent) HasAssignment() bool {
 	select {
-	case <-a.informed:
+	case <-a.hasAssignment:
 		return true
 	default:
 		return false

@@ -23,7 +23,7 @@ func (a *Agent) awaitFiles(ctx context.Context, t *api.Task) error {
 		return nil
 	}
 	select {
-	case <-a.informed:
+	case <-a.hasAssignment:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

@@ -25,7 +25,6 @@ const (
 	appliedTimeout = 2 * time.Second
 	acceptPollMin  = 2 * time.Millisecond
 	acceptPollMax  = 100 * time.Millisecond
-	removalTimeout = time.Minute
 )
 
 // prepare pulls the image and creates the namespace and the container.
