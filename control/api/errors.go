@@ -67,8 +67,8 @@ func Errorf(kind ErrorKind, format string, args ...any) error {
 	return &Error{Kind: kind, Message: fmt.Errorf(format, args...).Error()}
 }
 
-// IsRefusal reports whether err says why operations were refused, as opposed to a failure such as a lack of quorum.
-func IsRefusal(err error) bool {
+// IsRejection reports whether err says why operations were rejected, as opposed to a failure such as a lack of quorum.
+func IsRejection(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Kind != Unavailable
 }

@@ -33,7 +33,7 @@ func (d *Dispatcher) Attach(ctx context.Context, nodeID string, r api.AttachRequ
 		return api.AttachReply{}, err
 	}
 	if err := checkAttach(r); err != nil {
-		t.logRefusal(nodeID, err)
+		t.logRejection(nodeID, err)
 		return api.AttachReply{}, err
 	}
 	networks, err := attachable(view, node, r.Networks)

@@ -24,8 +24,8 @@ const (
 	resourceMax = 1 << 53
 	// usageMax is the same for the load of a service on one node, which is summed over all nodes.
 	usageMax = 1 << 48
-	// refusalLogPause is the minimum time between two log messages about refusals of one node.
-	refusalLogPause = 10 * time.Second
+	// rejectionLogPause is the minimum time between two log messages about refusals of one node.
+	rejectionLogPause = 10 * time.Second
 )
 
 // reportedStates lists the task states that nodes report. Managers set all other states.
@@ -161,8 +161,9 @@ func checkAttach(r api.AttachRequest) error {
 	return validate.Reported("request", r)
 }
 
-// logRefusal logs that the leader has refused a node's report or request, at most once per refusalLogPause and node.
-func (d *Dispatcher) logRefusal(nodeID string, err error) {
+// logRejection logs that the leader has refused a node's report or request, at most once per rejectionLogPause and
+// node.
+func (d *Dispatcher) logRejection(nodeID string, err error) {
 	if !d.refusals.First(nodeID, time.Now()) {
 		return
 	}

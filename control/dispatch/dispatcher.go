@@ -58,7 +58,7 @@ func New(cfg Config) *Dispatcher {
 	}
 	return &Dispatcher{
 		cfg: cfg, attaching: wait.NewSemaphores[string](1),
-		refusals: wait.Repeats{Period: refusalLogPause, Keys: api.NodeNumberMax},
+		refusals: wait.Repeats{Period: rejectionLogPause, Keys: api.NodeNumberMax},
 	}
 }
 

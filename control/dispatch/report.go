@@ -41,7 +41,7 @@ func (d *Dispatcher) Report(ctx context.Context, nodeID string, r api.Report) er
 func (d *Dispatcher) checkReportOf(nodeID string, r api.Report) error {
 	err := checkReport(r)
 	if err != nil {
-		d.logRefusal(nodeID, err)
+		d.logRejection(nodeID, err)
 	}
 	return err
 }
@@ -59,7 +59,7 @@ func (d *Dispatcher) record(ctx context.Context, nodeID string, r api.Report) er
 	}
 	ops, op, err := t.readReport(view, node, r)
 	if err != nil {
-		t.logRefusal(nodeID, err)
+		t.logRejection(nodeID, err)
 		return err
 	}
 	// A revision beyond the store's comes from a state that was lost.
@@ -143,7 +143,7 @@ func (t *leadership) taskOps(view *store.View, nodeID string, r api.Report) ([]a
 		}
 		status, err := checkStatus(report.Status)
 		if err != nil {
-			t.logRefusal(nodeID, api.Errorf(api.Invalid, "invalid status of task %s: %w", task.ID, err))
+			t.logRejection(nodeID, api.Errorf(api.Invalid, "invalid status of task %s: %w", task.ID, err))
 			continue
 		}
 		news := task.Observed.With(report.Observed) != task.Observed &&
@@ -257,7 +257,7 @@ func (t *leadership) propose(ctx context.Context, changes []statusChange) {
 	if err == nil {
 		return
 	}
-	refused := api.IsRefusal(err) && ctx.Err() == nil
+	refused := api.IsRejection(err) && ctx.Err() == nil
 	if refused && len(changes) > 1 {
 		half := len(changes) / 2
 		t.propose(ctx, changes[:half])
@@ -268,7 +268,7 @@ func (t *leadership) propose(ctx context.Context, changes []statusChange) {
 		for _, p := range c.reports {
 			p.err = cmp.Or(p.err, err)
 			if refused {
-				t.logRefusal(p.nodeID, fmt.Errorf("store the status of %s %s: %w",
+				t.logRejection(p.nodeID, fmt.Errorf("store the status of %s %s: %w",
 					c.op.Object.ObjectKind(), c.op.Object.ObjectID(), err))
 			}
 		}

@@ -16,15 +16,15 @@ var resyncBackoff = wait.Backoff{Min: 5 * time.Millisecond, Max: 2 * time.Second
 
 // backoff decides whether the loop may start over after an error, and how long it waits before that.
 type backoff struct {
-	refusals int
-	pause    time.Duration
+	rejections int
+	pause      time.Duration
 }
 
 // reset is called once every operation of a round is committed.
-func (b *backoff) reset() { b.refusals, b.pause = 0, 0 }
+func (b *backoff) reset() { b.rejections, b.pause = 0, 0 }
 
-// tooManyRefusals reports whether the store has refused maxRefusals plans in a row.
-func (b *backoff) tooManyRefusals() bool { return b.refusals >= maxRefusals }
+// tooManyRejections reports whether the store has rejected maxRejections plans in a row.
+func (b *backoff) tooManyRejections() bool { return b.rejections >= maxRejections }
 
 // fatal returns nil when starting over can solve err, else err itself, which ends Run.
 func (b *backoff) fatal(err error) error {
@@ -36,8 +36,8 @@ func (b *backoff) fatal(err error) error {
 	switch {
 	case lost, api.KindOf(err) == api.Unavailable:
 		return nil
-	case api.IsRefusal(err):
-		b.refusals++
+	case api.IsRejection(err):
+		b.rejections++
 		return nil
 	}
 	return err

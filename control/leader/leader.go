@@ -32,9 +32,9 @@ const (
 // subscription is how many commits the loop may lag behind the store before it reads the whole state again.
 const subscription = 4096
 
-// maxRefusals is how many times in a row the store may refuse a plan that was made on a fresh view. After that, the
+// maxRejections is how many times in a row the store may refuse a plan that was made on a fresh view. After that, the
 // loop proposes each service's operations separately, so that one refused service does not hold up the others.
-const maxRefusals = 3
+const maxRejections = 3
 
 // Config configures Run. Store and Propose are required.
 type Config struct {
@@ -124,7 +124,7 @@ func (s *reconciler) run(ctx context.Context, back *backoff) error {
 			}
 			continue
 		}
-		if err := s.propose(ctx, ops, back.tooManyRefusals()); err != nil {
+		if err := s.propose(ctx, ops, back.tooManyRejections()); err != nil {
 			return err
 		}
 		back.reset()
@@ -148,7 +148,7 @@ func (s *reconciler) propose(ctx context.Context, ops []api.Op, careful bool) er
 			continue
 		}
 		err = fmt.Errorf("propose %s: %w", describe(batch), err)
-		if !careful || !api.IsRefusal(err) {
+		if !careful || !api.IsRejection(err) {
 			return err
 		}
 		s.Logger.Error("failed to commit the orchestrator's changes", "error", err)

@@ -80,7 +80,7 @@ func natLayout(t Firewall) netfilter.Layout {
 	}
 	out.Rules = append(out.Rules, loopbackRule(t))
 	if len(t.Masquerade) > 0 {
-		out.Rules = append(out.Rules, loopbackRefusalRule())
+		out.Rules = append(out.Rules, loopbackRejectRule())
 	}
 	l.Chains = []netfilter.Chain{pre, out, postrouting(t)}
 	if t.Ahead {
@@ -154,7 +154,7 @@ func loopbackDest(op expr.CmpOp) []expr.Any {
 // loopbackRule translates packets that the namespace itself sends to forwarded ports at ::1, unless the target is
 // behind a masqueraded bridge. If bridged packets pass the packet filter, replies get their original address ::1 back
 // before the kernel handles them as packets from a network, and it accepts none from ::1. Such a flow would hang, so
-// loopbackRefusalRule refuses it instead.
+// loopbackRejectRule refuses it instead.
 func loopbackRule(t Firewall) netfilter.Rule {
 	const scratch = unix.NFT_REG_3
 	f := netfilter.IPv6
@@ -173,10 +173,10 @@ func loopbackRule(t Firewall) netfilter.Rule {
 	return netfilter.Rule{Comment: "forwarded ports at ::1", Exprs: append(exprs, mapped[1:]...)}
 }
 
-// loopbackRefusalRule keeps the packets that loopbackRule skips away from the socket that Shoal holds on the port. A
+// loopbackRejectRule keeps the packets that loopbackRule skips away from the socket that Shoal holds on the port. A
 // client of localhost tries 127.0.0.1 only if ::1 refuses the connection. The rule sends the packets to port 0, on
 // which no socket can listen. A reject statement would make a UDP client's send fail with EPERM instead.
-func loopbackRefusalRule() netfilter.Rule {
+func loopbackRejectRule() netfilter.Rule {
 	f := netfilter.IPv6
 	mapped := dnatByMap(f, forwardMap)
 	return netfilter.Rule{Comment: "refuse other forwarded ports at ::1", Exprs: netfilter.Join(

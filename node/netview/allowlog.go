@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// maxNodeDenials limits the entries that one node reports, and maxRefusals those in a response.
-	maxNodeDenials, maxRefusals = 10_000, 5000
+	// maxNodeDenials limits the entries that one node reports, and maxDenials those in a response.
+	maxNodeDenials, maxDenials = 10_000, 5000
 	// maxRequestedLogs limits the service IDs in a request to another node. For more services, the node sends all logs.
 	maxRequestedLogs = 256
 )
@@ -183,10 +183,10 @@ func refusals(services []policyService, logs clusterDenials) Denials {
 		}
 	}
 	slices.SortStableFunc(out.Refused, func(a, b Denial) int { return b.Last.Compare(a.Last) })
-	if total := len(out.Refused); total > maxRefusals {
-		out.Refused = out.Refused[:maxRefusals]
+	if total := len(out.Refused); total > maxDenials {
+		out.Refused = out.Refused[:maxDenials]
 		out.Notes = append(out.Notes, fmt.Sprintf("only the newest %d of %d entries are shown: specify a stack or a "+
-			"service", maxRefusals, total))
+			"service", maxDenials, total))
 	}
 	return out
 }
