@@ -298,8 +298,8 @@ func TestConditions(t *testing.T) {
 	}
 }
 
-// TestCircle: chains that call each other, which no kernel accepts, end the walk all the same.
-func TestCircle(*testing.T) {
+// TestRecursiveChainsTerminate: chains that call each other, which no kernel accepts, end the walk all the same.
+func TestRecursiveChainsTerminate(*testing.T) {
 	chains := []Chain{chain("FORWARD", Forward, true, rule(Jump, "a"), rule(Jump, "a")),
 		chain("a", "", false, rule(Jump, "a"), rule(Jump, "a"))}
 	Drops(chains, Forward, Packet{})

@@ -253,8 +253,8 @@ func check(t *testing.T, w World, p Packet, want, words []string) {
 	}
 }
 
-// TestCircle checks that the trace ends if two hosts forward a port to each other.
-func TestCircle(t *testing.T) {
+// TestForwardingLoopEndsTheTrace checks that the trace ends if two hosts forward a port to each other.
+func TestForwardingLoopEndsTheTrace(t *testing.T) {
 	w := world()
 	w.Namespaces[0].Firewall.PortMappings = []hostfirewall.PortMapping{
 		{Protocol: lb.TCP, Port: 80, To: port("10.77.0.2:80")},

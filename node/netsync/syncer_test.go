@@ -562,7 +562,7 @@ func TestAttachAgainKeepsWhatThereIs(t *testing.T) {
 	}
 }
 
-func TestRunWiresAndLetsGo(t *testing.T) {
+func TestConnectDisconnectAndClearLeaveNoNamespace(t *testing.T) {
 	b := newBed(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})

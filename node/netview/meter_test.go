@@ -125,10 +125,10 @@ func TestMeterAddsWhatProgramsCarry(t *testing.T) {
 	}
 }
 
-// TestMeterBelievesBalancers: the meter takes over what a balancer counts itself. The first reading only tells what is
-// open, a balancer that has forgotten a count begins at 0 again, and bytes of a connection that is being closed count
-// once.
-func TestMeterBelievesBalancers(t *testing.T) {
+// TestMeterUsesLoadBalancerCounters: the meter takes over what a balancer counts itself. The first reading only tells
+// what is open, a balancer that has forgotten a count begins at 0 again, and bytes of a connection that is being closed
+// count once.
+func TestMeterUsesLoadBalancerCounters(t *testing.T) {
 	spaces := map[string]*flowOwners{"ns": aSpace()}
 	m := &Meter{totals: map[usageKey]Traffic{}}
 	for i, row := range []struct {

@@ -10,8 +10,8 @@ import (
 	"shoal/dataplane/trace"
 )
 
-// TestWhyNobody: if a service has no backend, the reason has the states of its tasks.
-func TestWhyNobody(t *testing.T) {
+// TestMissingBackendIsExplainedByTaskStates: if a service has no backend, the reason has the states of its tasks.
+func TestMissingBackendIsExplainedByTaskStates(t *testing.T) {
 	s, _ := cluster(t)
 	web, task, host := &api.Service{}, &api.Task{}, &api.Node{}
 	web.ID, web.Spec.Name = "web", "web"
