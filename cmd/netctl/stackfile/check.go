@@ -10,7 +10,6 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/docker/cli/cli/command"
 	stackoptions "github.com/docker/cli/cli/command/stack/options"
@@ -48,8 +47,7 @@ func (s *Stack) Check(ctx context.Context, docker command.Cli, daemon client.Cli
 	case err != nil:
 		return fmt.Errorf("%w: %w", ErrNotValidated, err)
 	case len(result.Errors) > 0:
-		return errors.New("nothing was deployed, because the managers rejected the stack:\n  " +
-			strings.Join(result.Errors, "\n  "))
+		return &rejection{"the managers rejected the stack", result.Errors}
 	}
 	s.Notes = append(s.Notes, result.Warnings...)
 	return nil

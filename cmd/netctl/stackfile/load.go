@@ -169,7 +169,7 @@ func Load(ctx context.Context, from Source) (*Stack, error) {
 			return nil, err
 		}
 		if len(stack.unsafe) > 0 {
-			return nil, refusal(stack.unsafe)
+			return nil, unsupportedSettings(stack.unsafe)
 		}
 		return stack, stack.readContents()
 	})
@@ -215,7 +215,7 @@ func (f files) load(ctx context.Context) (*Stack, error) {
 	}
 	if len(stack.impossible) > 0 {
 		if _, notOld := loadOld(f.details); notOld != nil {
-			return nil, refusal(slices.Concat(stack.unsafe, stack.impossible))
+			return nil, unsupportedSettings(slices.Concat(stack.unsafe, stack.impossible))
 		}
 	}
 	for _, what := range stack.impossible {

@@ -42,8 +42,8 @@ func (p Problems) Error() string {
 }
 
 var (
-	// listHeading matches the first line of an error that lists several errors.
-	listHeading = regexp.MustCompile(`^(nothing was deployed.*|.*construct errors|.*following error\(s\)):\n\s*`)
+	// listHeading matches the first line of a library's error that lists several errors.
+	listHeading = regexp.MustCompile(`^(.*construct errors|.*following error\(s\)):\n\s*`)
 	// fileName matches the start of an error that names the file, which has no name for the user.
 	fileName = regexp.MustCompile(`^(validating |failed to parse )?compose\.yaml: +`)
 	// outerLine matches the line of the document, which precedes the line of a duplicate key.
@@ -59,7 +59,9 @@ func Locate(name, text string, values map[string]string, err error) Problems {
 	problems, _ := errors.AsType[Problems](err)
 	if problems == nil {
 		messages := []string{err.Error()}
-		if heading := listHeading.FindString(messages[0]); heading != "" {
+		if rejected, ok := errors.AsType[*rejection](err); ok {
+			messages = rejected.details
+		} else if heading := listHeading.FindString(messages[0]); heading != "" {
 			messages = strings.Split(messages[0][len(heading):], "\n")
 		}
 		for _, message := range messages {

@@ -27,8 +27,8 @@ func readPasted(name, text string, values map[string]string) (files, error) {
 	if err := checkValues(values); err != nil {
 		return files{}, err
 	}
-	f := files{Source: Source{Name: name}, prescan: &prescan{sealed: true}, details: types.ConfigDetails{WorkingDir: "/",
-		ConfigFiles: []types.ConfigFile{{Filename: pastedName, Content: content}}}}
+	f := files{Source: Source{Name: name}, prescan: &prescan{sealed: true}, details: types.ConfigDetails{
+		WorkingDir: "/", ConfigFiles: []types.ConfigFile{{Filename: pastedName, Content: content}}}}
 	f.details.Environment = types.Mapping{consts.ComposeProjectName: f.projectName()}.Merge(values)
 	return f, f.prescan.measure(f.details)
 }
@@ -52,7 +52,7 @@ func LoadPasted(ctx context.Context, name, text string, values map[string]string
 		return nil, err
 	}
 	if all := slices.Concat(stack.unsafe, stack.impossible); len(all) > 0 {
-		return nil, refusal(all)
+		return nil, unsupportedSettings(all)
 	}
 	variables.protectSecrets(stack)
 	return stack, stack.readContents()

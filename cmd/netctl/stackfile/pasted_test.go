@@ -185,7 +185,7 @@ func TestErrorsHaveLines(t *testing.T) {
 		text = "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n")
 		_, err := LoadPasted(t.Context(), "shop", text, nil)
 		if c.rejection != "" {
-			err = fmt.Errorf("nothing was deployed, because the managers rejected the stack:\n  %s", c.rejection)
+			err = &rejection{"the managers rejected the stack", strings.Split(c.rejection, "\n")}
 		}
 		if err == nil {
 			t.Errorf("%q is accepted", c.mistake)

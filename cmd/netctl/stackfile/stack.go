@@ -3,7 +3,6 @@ package stackfile
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -49,9 +48,18 @@ func newStack(name string) *Stack {
 // nameOf returns the name of an object in the swarm, from its key and the name that the files give it, if any.
 func (s *Stack) nameOf(key, name string) string { return cmp.Or(name, s.name+"_"+key) }
 
-func refusal(reasons []string) error {
-	return errors.New("nothing was deployed, because the stack uses unsupported settings:\n  " +
-		strings.Join(reasons, "\n  "))
+// rejection is the error for a stack that cannot be deployed. Each detail names one thing to correct.
+type rejection struct {
+	cause   string
+	details []string
+}
+
+func (r *rejection) Error() string {
+	return "nothing was deployed, because " + r.cause + ":\n  " + strings.Join(r.details, "\n  ")
+}
+
+func unsupportedSettings(details []string) error {
+	return &rejection{"the stack uses unsupported settings", details}
 }
 
 // mapping is a part of a file. translate changes that of the Compose specification until it has the older format.
