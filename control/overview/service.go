@@ -61,7 +61,7 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	return c.Findings
 }
 
-// add adds a problem of the service. key distinguishes it from others of its kind. args may be nil. The placeholders
+// add adds a problem of the service. key distinguishes it from others of its kind. args may be nil. The variables
 // for the service and for the node p.NodeID need no entry.
 func (c *serviceCheck) add(key string, p Problem, args problem.Args) {
 	all := problem.Args{"service": c.name, "node-id": p.NodeID}

@@ -142,6 +142,9 @@ type Hop struct {
 	Result string
 }
 
+// NoBackend is the Result of a load balancer that has no backend for a new connection.
+const NoBackend = "no backend"
+
 // Verdict is how the packet's way ended.
 type Verdict string
 

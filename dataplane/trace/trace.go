@@ -206,7 +206,7 @@ func (t *tracer) balance(w walk) {
 		if w.sent && w.proto != lb.TCP { // see netfilter.RefuseExprs
 			verdict = Dropped
 		}
-		t.end(w.addHop(table, rule, "no backend"), verdict, reason)
+		t.end(w.addHop(table, rule, NoBackend), verdict, reason)
 		return
 	}
 	for i, b := range eligible {

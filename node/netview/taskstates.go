@@ -51,7 +51,7 @@ func describeTasks(cluster *store.View, serviceID string) (words []string) {
 
 // serviceWithoutBackend returns the service at whose missing backends the path ends, nil if it ends for another reason.
 func (s *Sources) serviceWithoutBackend(p trace.Path) *api.Service {
-	if len(p.Hops) == 0 || p.Hops[len(p.Hops)-1].Result != "no backend" {
+	if len(p.Hops) == 0 || p.Hops[len(p.Hops)-1].Result != trace.NoBackend {
 		return nil
 	}
 	for _, svc := range s.Services {

@@ -34,6 +34,14 @@ var rules = []struct {
 	{"disk: rename", Disk, "control/ca/x.go", "package ca\nimport \"os\"\nvar err = os.Rename(\"x\", \"y\")\n"},
 	{"disk: open", Disk, "overlay/gossip/x.go",
 		"package gossip\nimport \"os\"\nvar f, err = os.OpenFile(\"x\", os.O_CREATE, 0)\n"},
+	{"messages: error", Messages, "node/agent/x.go", `package agent; var b = strings.Contains(e.Error(), "mount")`},
+	{"messages: field", Messages, "node/agent/x.go", `package agent; var b = strings.HasPrefix(t.Status.Err, word)`},
+	{"messages: phrase", Messages, "node/agent/x.go", `package agent; var b = strings.Contains(s, n+" is down")`},
+	{"messages: regexp", Messages, "node/agent/x.go", `package agent; var b = busy.MatchString(c.Message)`},
+	{"messages: equality", Messages, "node/agent/x.go", `package agent; var b = hop.Result == "no backend"`},
+	{"messages: switch", Messages, "node/agent/x.go", `package agent; func f() { switch s { case "no backend": } }`},
+	{"messages: variable", Messages, "node/agent/x.go",
+		`package agent; func f() bool { s := strings.ToLower(p.Reason); return strings.Contains(s, "repair") }`},
 	{"unfinished", Unfinished, "overlay/rtnl/x.go", "package rtnl\n// TODO: later\nvar x int\n"},
 	{"skips", Skips, "overlay/rtnl/x_test.go",
 		"package rtnl\nimport \"testing\"\nfunc TestX(t *testing.T) { t.Skip() }\n"},
@@ -100,6 +108,14 @@ func TestExceptionsAreUsed(t *testing.T) {
 			t.Errorf("%s writes no file, and is excepted because %s", path, why)
 		}
 		otherWriters[path] = why
+	}
+	for matcher, author := range textMatchers {
+		path, _, _ := strings.Cut(matcher, ":")
+		textMatchers[matcher] = ""
+		if len(Messages(slices.DeleteFunc(slices.Clone(files), func(f File) bool { return f.Path != path }))) == 0 {
+			t.Errorf("%s matches no text: remove it from textMatchers", matcher)
+		}
+		textMatchers[matcher] = author
 	}
 }
 

@@ -87,7 +87,7 @@ func Lookup(code api.ProblemCode) Definition {
 	return definitions[i]
 }
 
-// Args contains the values of a template's placeholders.
+// Args contains the values of a template's variables.
 type Args map[string]string
 
 // Plural is the key in Args that selects the second verb form, if its value is not empty.

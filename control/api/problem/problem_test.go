@@ -23,7 +23,7 @@ const referenceIntro = "# Problem codes\n\n" +
 	"In the [JSON output](json.md#status), each heading is a\n`Kind`, and CAUSE stands for the advice of the " +
 	"problem's [`Cause`](#causes). See also the [thresholds](../operations/troubleshooting.md#problem-kinds).\n"
 
-// forReference shows each placeholder in uppercase.
+// forReference shows each variable in uppercase.
 func forReference(template string) string {
 	args := Args{"tasks": "SERVICE", "nodes": "any node"}
 	for _, match := range placeholder.FindAllString(template, -1) {

@@ -266,7 +266,7 @@ func pullError(name string, err error) error {
 	}
 	ref, text := runtime.FamiliarRef(name), err.Error()
 	switch {
-	case errors.Is(err, docker.ErrInvalidAuthorization), strings.Contains(text, "insufficient_scope"),
+	case errors.Is(err, docker.ErrInvalidAuthorization), strings.Contains(text, "message: insufficient_scope"),
 		strings.Contains(text, "pull access denied"), forbidden(err):
 		return runtime.PullDenied(reference.FamiliarName(named))
 	case strings.Contains(text, "no match for platform"):
