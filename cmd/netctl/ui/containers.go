@@ -98,6 +98,14 @@ func showContainer(r *http.Request, d daemon) (any, error) {
 	return details, err
 }
 
+type containerResponse struct {
+	containerRow
+	StartedAt     string
+	Restarts      int
+	RestartPolicy container.RestartPolicyMode
+	AutoRemove    bool
+}
+
 func containerDetails(ctx context.Context, n clusterNode, id string) (any, error) {
 	var details container.InspectResponse
 	if err := n.get(ctx, routes.NodeContainerInspect, nil, &details, id); err != nil {
@@ -110,12 +118,6 @@ func containerDetails(ctx context.Context, n clusterNode, id string) (any, error
 	if len(rows) != 1 || details.ContainerJSONBase == nil || details.State == nil || details.HostConfig == nil {
 		return nil, refusef(http.StatusNotFound, "the node has no standalone container with this ID")
 	}
-	return struct {
-		containerRow
-		StartedAt     string
-		Restarts      int
-		RestartPolicy container.RestartPolicyMode
-		AutoRemove    bool
-	}{rows[0], details.State.StartedAt, details.RestartCount, details.HostConfig.RestartPolicy.Name,
-		details.HostConfig.AutoRemove}, nil
+	return containerResponse{rows[0], details.State.StartedAt, details.RestartCount,
+		details.HostConfig.RestartPolicy.Name, details.HostConfig.AutoRemove}, nil
 }

@@ -7,6 +7,8 @@ import (
 	"shoal/control/api/routes"
 )
 
+type joinResponse struct{ Command string }
+
 // joinCommand returns the command that adds a node with one role. It names netctl, because docker may be missing on
 // the new machine or connect to dockerd. The daemon allows GET /swarm only for admins.
 func joinCommand(r *http.Request, d daemon) (any, error) {
@@ -35,5 +37,5 @@ func joinCommand(r *http.Request, d daemon) (any, error) {
 	if role == "manager" {
 		token = cluster.JoinTokens.Manager
 	}
-	return struct{ Command string }{fmt.Sprintf("netctl swarm join --token %s %s", token, node.ManagerStatus.Addr)}, nil
+	return joinResponse{fmt.Sprintf("netctl swarm join --token %s %s", token, node.ManagerStatus.Addr)}, nil
 }

@@ -297,12 +297,15 @@ func readBody(r *http.Request) ([]byte, error) {
 	return body, err
 }
 
+type session struct {
+	Write  bool `json:",omitempty"`
+	User   string
+	Role   api.Role
+	Stacks []string `json:",omitempty"`
+}
+
 func (s *Server) session(r *http.Request, d daemon) (any, error) {
 	user, err := d.whoami(r.Context())
-	return struct {
-		Write  bool `json:",omitempty"`
-		User   string
-		Role   api.Role
-		Stacks []string `json:",omitempty"`
-	}{s.write && (user.Role == api.RoleAdmin || user.Role == api.RoleDeployer), user.Name, user.Role, user.Stacks}, err
+	write := s.write && (user.Role == api.RoleAdmin || user.Role == api.RoleDeployer)
+	return session{write, user.Name, user.Role, user.Stacks}, err
 }

@@ -48,6 +48,11 @@ func serviceFile(r *http.Request, d daemon) (any, error) {
 	return composeFile(r, d, stackfile.WriteService, r.PathValue("id"))
 }
 
+type composeResponse struct {
+	File  string
+	Notes []string `json:",omitempty"`
+}
+
 func composeFile(r *http.Request, d daemon,
 	write func(context.Context, dockerclient.APIClient, string) ([]byte, []string, error), name string) (any, error) {
 	c, err := clientOf(readOnly{daemon: d})
@@ -55,10 +60,7 @@ func composeFile(r *http.Request, d daemon,
 		return nil, err
 	}
 	text, notes, err := write(r.Context(), c, name)
-	return struct {
-		File  string
-		Notes []string `json:",omitempty"`
-	}{string(text), notes}, err
+	return composeResponse{string(text), notes}, err
 }
 
 // readOnly is a transport that changes nothing, whatever docker/cli asks of it.
@@ -185,6 +187,8 @@ func uninterrupted(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
 }
 
+type deployResponse struct{ Output []string }
+
 func deploy(ctx context.Context, stack *stackfile.Stack, d daemon, auth registryAuth) (any, error) {
 	c, err := clientOf(d)
 	if err != nil {
@@ -201,5 +205,5 @@ func deploy(ctx context.Context, stack *stackfile.Stack, d daemon, auth registry
 	for i, line := range lines {
 		lines[i] = stack.Redact(line)
 	}
-	return struct{ Output []string }{lines}, redacted(stack, err)
+	return deployResponse{lines}, redacted(stack, err)
 }
