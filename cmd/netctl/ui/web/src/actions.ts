@@ -5,11 +5,12 @@ import { call, get, message, path } from "./api";
 import { alive, tasksOf } from "./cluster";
 import type { Action } from "./confirm";
 import type { Service, ServiceSpec, UpdateConfig } from "./docker";
+import { isMissingImage, isVersionConflict } from "./dockermessages";
 import { count, image, listed } from "./format";
+import type { ServiceRow } from "./generated";
 import { changedLabels } from "./nodechanges";
 import { leaveAfter } from "./route";
 import { interval, splitVariable } from "./spectext";
-import type { ServiceRow } from "./types";
 
 export const inspect = (row: ServiceRow) => get<Service>(path("api", "services", row.ID));
 
@@ -18,7 +19,7 @@ export async function sendUpdate(id: string, spec: ServiceSpec, query: { version
   try {
     return (await call<{ Warnings?: string[] }>("POST", path("api", "services", id, "update"), query, spec)).Warnings;
   } catch (error) {
-    if (!message(error).includes("out of sequence")) throw error;
+    if (!isVersionConflict(message(error))) throw error;
     throw new Error(`The service has changed ${advice}`);
   }
 }
@@ -83,8 +84,7 @@ async function resolveImage(name: string): Promise<{ pinned?: string; doubt?: st
     const [status, text] = [(error as Error).cause, message(error)];
     if (status === 400 || status === 409) throw new Error(`Nothing was changed: ${text}`);
     if (status !== 404) return { doubt: text };
-    // Docker's API also responds with 404 if the registry denies access.
-    if (text.startsWith("manifest for ")) {
+    if (isMissingImage(text)) {
       throw new Error(`Nothing was changed: neither the registry nor a reachable node has ${name}. Check the name.`);
     }
     return {

@@ -2,8 +2,8 @@
 
 import { get } from "./api";
 import { candidates, details, tone } from "./floating";
+import type { Addresses } from "./generated";
 import { useLoad } from "./hooks";
-import type { Addresses } from "./types";
 import { Failure, Notes, ServiceLink, Table } from "./widgets";
 
 const refreshMs = 3000;
@@ -16,7 +16,7 @@ const load = () =>
 
 export function AddressTable() {
   const { value, error } = useLoad("", load, refreshMs);
-  if (!value?.Addresses.length) return null;
+  if (!value?.Addresses?.length) return null;
   return (
     <>
       <h2>Floating addresses</h2>
@@ -28,7 +28,7 @@ export function AddressTable() {
         none=""
         columns={{
           Name: (a) => a.Name,
-          Address: (a) => a.Addrs.map((addr) => <div key={addr}>{addr}</div>),
+          Address: (a) => a.Addrs?.map((addr) => <div key={addr}>{addr}</div>),
           Holder: (a) => <span class={`badge ${tone(a)}`}>{a.Holder || "none"}</span>,
           Candidates: candidates,
           Services: (a) =>

@@ -1,11 +1,11 @@
 // The preview of a change, line by line.
 
 import { useState } from "preact/hooks";
+import type { Plan } from "./generated";
 import { hideSecrets } from "./sensitive";
-import type { Plan } from "./types";
 import { Notes } from "./widgets";
 
-const effects = {
+const effects: Record<string, string[]> = {
   create: ["good", "will be created"],
   update: ["warn", "will be updated"],
   keep: ["", "unchanged"],
@@ -20,7 +20,7 @@ export function Changes({ plan }: { plan: Plan }) {
       {(revealed ? plan : hidden).Changes?.map((c) => (
         <section key={`${c.Kind} ${c.Name}`} class="change">
           <h3>
-            {c.Kind} {c.Name} <span class={`badge ${effects[c.Action][0]}`}>{effects[c.Action][1]}</span>{" "}
+            {c.Kind} {c.Name} <span class={`badge ${effects[c.Action]?.[0]}`}>{effects[c.Action]?.[1]}</span>{" "}
             {c.Restarts && <span class="badge warn">tasks will be replaced</span>}
           </h3>
           {c.Lines?.some((line) => line.Op !== " ") && (

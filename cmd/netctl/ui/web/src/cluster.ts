@@ -2,7 +2,7 @@
 
 import { computed, effect, signal } from "@preact/signals";
 import { follow, get, lines, message } from "./api";
-import type { Host, NodeRow, Overview, Problem, ServiceRow, Session, TaskRow } from "./types";
+import type { Host, NodeRow, Overview, Problem, ServiceRow, Session, TaskRow } from "./generated";
 
 export interface Cluster {
   nodes: Map<string, NodeRow>;

@@ -48,16 +48,20 @@ addEventListener("hashchange", () => {
   asked.value = undefined;
 });
 
-/** A button that asks before it acts. It is hidden if the web UI is read-only, and with admin also from deployers. */
-export function Act(props: {
+export interface ActProps {
   label: string;
   /** The object that the button applies to, for screen readers, if several buttons have the same label. */
   of?: string;
   action: () => Action | Promise<Action>;
   admin?: boolean;
   main?: boolean;
-}) {
-  if (!session.value?.Write || (props.admin && session.value.Role !== "admin")) return null;
+}
+
+export const mayAct = ({ admin }: ActProps) => session.value?.Write && (!admin || session.value.Role === "admin");
+
+/** A button that asks before it acts. It is hidden if the web UI is read-only, and with admin also from deployers. */
+export function Act(props: ActProps) {
+  if (!mayAct(props)) return null;
   const title = props.of ? `${props.label} ${props.of}` : props.label;
   const ask = async () => {
     const click = ++clicks;

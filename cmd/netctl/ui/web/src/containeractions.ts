@@ -3,28 +3,8 @@
 import { signal } from "@preact/signals";
 import { call, get, path } from "./api";
 import type { Action } from "./confirm";
+import type { Container, ContainerRow } from "./generated";
 import { leaveAfter, link } from "./route";
-
-/** A row of GET /ui/containers. Without a swarm, and on a worker, NodeID is "local". */
-export interface ContainerRow {
-  ID: string;
-  Name: string;
-  Image: string;
-  NodeID: string;
-  Hostname: string;
-  Project?: string;
-  State: "created" | "running" | "paused" | "restarting" | "exited";
-  Status: string;
-  Health?: "starting" | "healthy" | "unhealthy";
-  Ports?: string[];
-}
-
-export interface Container extends ContainerRow {
-  StartedAt: string;
-  Restarts: number;
-  RestartPolicy: string;
-  AutoRemove: boolean;
-}
 
 /** Identifies a container. The problems of a single host have no NodeID. */
 export interface ContainerRef {

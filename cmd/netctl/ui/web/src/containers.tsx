@@ -5,9 +5,7 @@ import { get, path } from "./api";
 import { hostname, session, singleHost, sorted } from "./cluster";
 import { Act } from "./confirm";
 import {
-  type Container,
   type ContainerRef,
-  type ContainerRow,
   changesMade,
   containerLink,
   containerPath,
@@ -19,6 +17,7 @@ import {
   stopContainer,
 } from "./containeractions";
 import { count, image, listed, matches } from "./format";
+import type { Container, ContainerList, ContainerRow } from "./generated";
 import { Problems, problems } from "./health";
 import { useLoad } from "./hooks";
 import { ContainerLogs } from "./logs";
@@ -40,7 +39,7 @@ function State({ container: c }: { container: ContainerRow }) {
   return <span class={`badge ${tone}`}>{c.State}</span>;
 }
 
-const healthTones = { starting: "warn", healthy: "good", unhealthy: "bad" };
+const healthTones: Record<string, string> = { starting: "warn", healthy: "good", unhealthy: "bad" };
 
 const health = (c: ContainerRow) => c.Health && <span class={`badge ${healthTones[c.Health]}`}>{c.Health}</span>;
 
@@ -75,7 +74,7 @@ function Project({ name, rows, alone }: { name: string; rows: ContainerRow[]; al
 }
 
 export function Containers() {
-  const load = () => get<{ Rows: ContainerRow[]; Notes?: string[] }>(path("ui", "containers"));
+  const load = () => get<ContainerList>(path("ui", "containers"));
   const { value, error } = useLoad(revision.value, load, listEveryMs);
   const found = (value?.Rows ?? []).filter((c) =>
     matches(parameter("q"), c.Name, c.Project, c.Hostname, c.State, c.Health, image(c.Image), ...(c.Ports ?? [])),
@@ -100,7 +99,7 @@ export function Containers() {
       {!value && !error && <p class="quiet">Loading…</p>}
       {value && found.length === 0 && (
         <p class="quiet">
-          {value.Rows.length > 0
+          {value.Rows?.length
             ? "No matching containers."
             : "No standalone containers found. Containers from docker run and docker compose appear here."}
         </p>

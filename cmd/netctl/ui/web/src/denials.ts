@@ -1,28 +1,28 @@
 // Derives traces and graph edges from denied connections. The name of a peer is untrusted, because a compromised task
 // chooses the names that it queries.
 
-import type { Refusal, ServiceRow } from "./types";
+import type { Denial, ServiceRow } from "./generated";
 
 type FindService = (name: string) => ServiceRow | undefined;
 
-const hasPort = (r: Refusal) => Boolean(r.Port) && ["tcp", "udp", "sctp"].includes(r.Protocol ?? "");
+const hasPort = (r: Denial) => Boolean(r.Port) && ["tcp", "udp", "sctp"].includes(r.Protocol ?? "");
 const withPort = (host: string, port?: number) => `${host.includes(":") ? `[${host}]` : host}:${port}`;
 
-export function portOf(r: Refusal): string {
+export function portOf(r: Denial): string {
   if (r.PeerKind === "query") return "DNS query";
   if (hasPort(r)) return `${r.Port}/${r.Protocol}`;
   return /^\d/.test(r.Protocol ?? "") ? `protocol ${r.Protocol}` : (r.Protocol ?? "");
 }
 
 /** Returns the published port through which a client connected. An inbound address matches only on such a port. */
-function publishedPort(r: Refusal, find: FindService) {
+function publishedPort(r: Denial, find: FindService) {
   return r.Network
     ? undefined
     : find(r.Service)?.Ports?.find((p) => p.TargetPort === r.Port && p.Protocol === r.Protocol);
 }
 
 /** Returns the parameters of the Network screen that trace such a connection, if a trace is possible. */
-export function traceFor(r: Refusal, find: FindService): Record<string, string> | undefined {
+export function traceFor(r: Denial, find: FindService): Record<string, string> | undefined {
   // A query has no port. Without a port, the trace would explain how to allow pings.
   if (r.PeerKind === "query") return traceFor({ ...r, PeerKind: "name", Protocol: "tcp", Port: 443 }, find);
   if (!hasPort(r) && r.Protocol !== "icmp") return;
@@ -44,20 +44,20 @@ export interface Denied {
   from: string;
   to: string;
   count: number;
-  newest: Refusal;
-  all: Refusal[];
+  newest: Denial;
+  all: Denial[];
 }
 
-function ends(r: Refusal): [string, string] {
+function ends(r: Denial): [string, string] {
   if (r.Direction === "to") return [r.Service, externalHosts];
   if (r.PeerKind === "service") return [r.Peer, r.Service];
   return [r.PeerKind === "address" && !r.Network ? "" : otherClients, r.Service];
 }
 
 /** Merges ports, addresses and names, so that a scan results in one edge. Input and output are sorted newest first. */
-export function deniedEdges(refused: Refusal[]): Denied[] {
+export function deniedEdges(refused: Denial[]): Denied[] {
   return [...Map.groupBy(refused, (r) => JSON.stringify([...ends(r), r.Mode]))].map(([id, all]) => {
-    const newest = all[0] as Refusal;
+    const newest = all[0] as Denial;
     const [from, to] = ends(newest);
     return { id, from, to, newest, all, count: all.reduce((n, r) => n + r.Count, 0) };
   });

@@ -1,6 +1,7 @@
 // Converts events into the rows of the Events screen. docs/reference/events.md lists the attributes.
 
 import type { DockerEvent } from "./docker";
+import { withoutExitCode } from "./dockermessages";
 import { bytes, image } from "./format";
 
 export interface EventRow {
@@ -76,7 +77,7 @@ function* changes(a: Attributes): Generator<string> {
   if (a.rollback) yield a.automatic ? (a.message ?? "") : "rolled back";
   else if (a.message) yield a.message;
   else if (a["updatestate.old"] === "paused" && a["updatestate.new"] === "updating") yield "resumed the update";
-  if (a.reason) yield a.reason.replace(/^moved:/, "moved a task:");
+  if (a.reason) yield a["task.new"] ? `task ${a.reason}` : a.reason;
   else if (a["replicas.new"]) yield `scaled from ${a["replicas.old"]} to ${a["replicas.new"]}`;
   if (a["problem.new"] !== undefined) yield a["problem.new"] || "autoscaling works again";
   for (const [key, [noun, format]] of Object.entries(settings)) {
@@ -122,7 +123,7 @@ function describe({ Type, Action, scope, Actor: { Attributes: a = {} } }: Docker
     const task = a.name?.replace(/\.[^.]*$/, "").replace(`.${a["node.id"]}`, "");
     const verb = Action === "fail" ? "failed" : "was rejected";
     const code = a.exitCode ? ` with exit code ${a.exitCode}` : "";
-    const cause = a.error?.replace(/^task: non-zero exit \(\d+\)(: )?/, "");
+    const cause = withoutExitCode(a.error);
     return `task ${task} ${verb} on ${a.node ?? "a removed node"}${code}${cause ? `: ${cause}` : ""}`;
   }
   if (Action === "release") return `released the copy on ${a.node}`;

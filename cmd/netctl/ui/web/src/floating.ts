@@ -1,6 +1,6 @@
 // Describes floating addresses in the words of netctl address ls.
 
-import type { Address } from "./types";
+import type { Address } from "./generated";
 
 const namesShown = 8;
 
@@ -27,6 +27,6 @@ export function details(a: Address): string[] {
     a.OtherHolders && `Also held by ${names(a.OtherHolders)}`,
     a.Conflict && !ineligible.some((g) => g.Reason === a.Conflict) && `Conflict: ${a.Conflict}`,
     ...degraded.map((c) => `${c.Node} is degraded: ${c.Degraded}`),
-    ...ineligible.map((g) => `Not eligible: ${names(g.Nodes, g.Count)}: ${g.Reason}`),
+    ...ineligible.map((g) => `Not eligible: ${names(g.Nodes ?? [], g.Count)}: ${g.Reason}`),
   ].filter((line): line is string => Boolean(line));
 }

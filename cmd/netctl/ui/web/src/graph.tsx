@@ -6,10 +6,10 @@ import { useMemo } from "preact/hooks";
 import { serviceNamed } from "./cluster";
 import { type Denied, externalHosts, otherClients } from "./denials";
 import { colour, duration, number } from "./format";
+import type { AllowRule } from "./generated";
 import { now } from "./hooks";
 import { policyLink, results, summary, traceLink } from "./policy";
 import { link } from "./route";
-import type { AllowRule } from "./types";
 
 export const outside = "outside";
 

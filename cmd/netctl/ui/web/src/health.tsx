@@ -1,16 +1,16 @@
 // The first screen: is all well?
 
 import { restart, rollBack } from "./actions";
-import { cluster, hostname, lost, nodes, services, singleHost } from "./cluster";
-import { Act } from "./confirm";
+import { cluster, hostname, lost, nodes, services, session, singleHost, stale } from "./cluster";
+import { Act, type ActProps, mayAct } from "./confirm";
 import { containerLink, containerPath } from "./containeractions";
 import { count } from "./format";
-import { useUsage } from "./hooks";
+import type { Problem } from "./generated";
 import { LastLines, Tail } from "./logs";
 import { activate, drainNow, removeNode } from "./nodeactions";
-import { groupProblems, type ProblemGroup } from "./problemgroups";
+import { adviceWithoutCommand, problemLinks } from "./problemadvice";
+import { compareProblems, groupProblems, type ProblemGroup } from "./problemgroups";
 import { link } from "./route";
-import type { Problem } from "./types";
 import { keepNewCopy, switchToOlderCopy } from "./volumecopies";
 import { Age, Heading, NodeLink, ServiceLink } from "./widgets";
 
@@ -18,32 +18,9 @@ import { Age, Heading, NodeLink, ServiceLink } from "./widgets";
 const withOutput = 10;
 const problemsShown = 200;
 
-/** The kinds of problem, those first that may cause the others. */
-const kinds: Problem["Kind"][] = [
-  "managers",
-  "node-down",
-  "node",
-  "floating-address",
-  "addresses",
-  "update-paused",
-  "crashing",
-  "container",
-  "unreachable",
-  "certificate",
-  "volume",
-  "unplaced",
-  "drain",
-  "scaling",
-  "waiting",
-  "policy",
-];
-
 /** Returns the problems, the errors first. */
 export function problems(about: (p: Problem) => boolean = () => true): Problem[] {
-  const rank = (p: Problem) => kinds.indexOf(p.Kind);
-  return [...cluster.value.problems.values()]
-    .filter(about)
-    .sort((a, b) => a.Severity.localeCompare(b.Severity) || rank(a) - rank(b) || a.ID.localeCompare(b.ID));
+  return [...cluster.value.problems.values()].filter(about).sort(compareProblems);
 }
 
 /** Counts the cards of errors. */
@@ -52,23 +29,8 @@ export function errorCount(): number {
   return groupProblems(errors, hostname).length;
 }
 
-/** Returns the nodes that have lately put their network right. The managers do not know of that: it has passed. */
-function useRepairs(): Problem[] {
-  return (useUsage(30_000).value?.Nodes ?? [])
-    .filter((n) => n.Repairs)
-    .map((n) => ({
-      ID: `repairs ${n.NodeID}`,
-      Severity: "notice",
-      Kind: "node",
-      NodeID: n.NodeID,
-      Title: `Node ${hostname(n.NodeID)} repaired its network configuration`,
-      Reason: `The node reverted ${count(n.Repairs ?? 0, "change")} made by another process in the last ten minutes.`,
-      Advice: `To list the repairs, run netctl drift --healed --node ${hostname(n.NodeID)}.`,
-    }));
-}
-
 export function Health() {
-  const all = [...problems(), ...useRepairs()];
+  const all = problems();
   const errors = errorCount();
   const running = services.value.reduce((sum, s) => sum + (s.Running ?? 0), 0);
   const [tone, title] = lost.value
@@ -105,6 +67,8 @@ export function Problems({ list }: { list: Problem[] }) {
 function Card({ problem: p, output }: { problem: ProblemGroup; output: boolean }) {
   const service = cluster.value.services.get(p.ServiceID ?? "");
   const container = p.ContainerID ? { NodeID: p.NodeID, ID: p.ContainerID } : undefined;
+  const buttons = p.members.flatMap(remedies).filter(mayAct);
+  const advice = buttons.length > 0 && !stale.value ? adviceWithoutCommand(p) : p.Advice;
   return (
     <article class={`problem ${p.Severity}`}>
       <header>
@@ -118,14 +82,17 @@ function Card({ problem: p, output }: { problem: ProblemGroup; output: boolean }
       {p.Reason && <p class="reason">{p.Reason}</p>}
       {output && p.TaskID && <LastLines taskID={p.TaskID} />}
       {output && container && <Tail key={p.Reason} from={containerPath(container, "logs")} />}
-      {p.Advice && <p class="advice">{p.Advice}</p>}
+      {advice && <p class="advice">{advice}</p>}
       <footer>
-        {p.members.map((member) => (
-          <Remedy key={member.ID} problem={member} />
+        {buttons.map((button) => (
+          <Act key={button.label} {...button} />
         ))}
         {service && <ServiceLink name={service.Name} />}
-        {service && p.TaskID && <a href={link(["services", service.Name, "logs"])}>View logs</a>}
-        {p.Kind === "unplaced" && <a href={link(["cluster"])}>View nodes</a>}
+        {problemLinks(p, service?.Name, session.value).map(([label, to]) => (
+          <a key={label} href={link(to)}>
+            {label}
+          </a>
+        ))}
         {container && <a href={containerLink(container)}>View container</a>}
         {p.members.map((member) => (
           <NodeLink key={member.ID} id={member.NodeID} />
@@ -135,33 +102,25 @@ function Card({ problem: p, output }: { problem: ProblemGroup; output: boolean }
   );
 }
 
-function Remedy({ problem: p }: { problem: Problem }) {
+function remedies(p: Problem): ActProps[] {
   const service = cluster.value.services.get(p.ServiceID ?? "");
   const node = cluster.value.nodes.get(p.NodeID ?? "");
+  const of = `of ${p.Volume}`;
+  if (service && p.Remedy === "rollback") return [{ main: true, label: "Roll back", action: () => rollBack(service) }];
+  if (service && p.Remedy === "restart") return [{ main: true, label: "Restart", action: () => restart(service) }];
+  if (!node) return [];
   switch (p.Remedy) {
-    case "rollback":
-      return service ? <Act main label="Roll back" action={() => rollBack(service)} /> : null;
-    case "restart":
-      return service ? <Act main label="Restart" action={() => restart(service)} /> : null;
     case "activate":
-      return node ? <Act main admin label={`Activate ${node.Hostname}`} action={() => activate(node)} /> : null;
+      return [{ main: true, admin: true, label: `Activate ${node.Hostname}`, action: () => activate(node) }];
     case "drain-now":
-      return node ? <Act admin label={`Stop the tasks on ${node.Hostname} now`} action={() => drainNow(node)} /> : null;
+      return [{ admin: true, label: `Stop the tasks on ${node.Hostname} now`, action: () => drainNow(node) }];
     case "remove-node":
-      return node ? <Act admin label={`Remove ${node.Hostname}`} action={() => removeNode(node)} /> : null;
+      return [{ admin: true, label: `Remove ${node.Hostname}`, action: () => removeNode(node) }];
     case "switch-volume":
-      return node ? (
-        <>
-          <Act
-            main
-            admin
-            label="Switch to the older copy"
-            of={`of ${p.Volume}`}
-            action={() => switchToOlderCopy(p, node)}
-          />
-          <Act admin label="Keep the new copy" of={`of ${p.Volume}`} action={() => keepNewCopy(p, node)} />
-        </>
-      ) : null;
+      return [
+        { main: true, admin: true, label: "Switch to the older copy", of, action: () => switchToOlderCopy(p, node) },
+        { admin: true, label: "Keep the new copy", of, action: () => keepNewCopy(p, node) },
+      ];
   }
-  return null;
+  return [];
 }

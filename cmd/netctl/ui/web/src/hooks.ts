@@ -2,7 +2,7 @@ import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { get, message } from "./api";
 import { session, singleHost, stale, visible } from "./cluster";
-import type { Usage } from "./types";
+import type { Samples } from "./generated";
 
 /** The time in milliseconds, to the second. */
 export const now = signal(Date.now());
@@ -50,7 +50,7 @@ export function useLoad<T>(key: string, load: () => Promise<T>, everyMs = 0): Lo
 }
 
 /** Returns the last samples of all nodes. A deployer may not have them. */
-export function useUsage(everyMs: number): Loaded<Usage> {
+export function useUsage(everyMs: number): Loaded<Partial<Samples>> {
   const may = session.value !== undefined && session.value.Role !== "deployer" && !singleHost.value;
-  return useLoad<Usage>(String(may), async () => (may ? get("api/shoal/usage", { cluster: 1 }) : {}), everyMs);
+  return useLoad(String(may), async () => (may ? get<Samples>("api/shoal/usage", { cluster: 1 }) : {}), everyMs);
 }

@@ -3,9 +3,9 @@
 import { get } from "./api";
 import { session } from "./cluster";
 import { number } from "./format";
+import type { HTTPRoute, ServiceRow } from "./generated";
 import { useLoad } from "./hooks";
 import { link } from "./route";
-import type { HTTPRoute, ServiceRow } from "./types";
 import { Failure, Table } from "./widgets";
 
 const namesShown = 3;

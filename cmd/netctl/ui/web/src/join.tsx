@@ -4,11 +4,12 @@ import { useState } from "preact/hooks";
 import { get, path } from "./api";
 import { nodes } from "./cluster";
 import type { Action } from "./confirm";
+import type { JoinResponse } from "./generated";
 import { useLoad } from "./hooks";
 import { quorum } from "./nodechanges";
 import { Failure } from "./widgets";
 
-const command = async (role: string) => (await get<{ Command: string }>(path("ui", "join", role))).Command;
+const command = async (role: string) => (await get<JoinResponse>(path("ui", "join", role))).Command;
 
 function Command({ role }: { role: string }) {
   const [shown, setShown] = useState(false);

@@ -5,8 +5,8 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { follow, lines, path } from "./api";
 import { cluster, hostname, lost, taskName, tasksOf, visible } from "./cluster";
 import { colour } from "./format";
+import type { ServiceRow } from "./generated";
 import { link, parameter } from "./route";
-import type { ServiceRow } from "./types";
 import { Failure, Search } from "./widgets";
 
 interface Line {

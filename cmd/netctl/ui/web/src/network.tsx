@@ -5,14 +5,12 @@ import { get } from "./api";
 import { hostname, nodes, phase, serviceNamed, services, tasksOf } from "./cluster";
 import { deniedEdges } from "./denials";
 import { bytes, count, number } from "./format";
+import type { Talk, Talks, Trace } from "./generated";
 import { type Edge, Graph, outside } from "./graph";
 import { useLoad } from "./hooks";
 import { PolicyOverview, usePolicy } from "./policy";
 import { link, parameter } from "./route";
-import type { Talks, Trace } from "./types";
 import { Failure, Heading, Notes, ServiceLink, Table } from "./widgets";
-
-type Talk = NonNullable<Talks["Talks"]>[number];
 
 /** Adds up the talks of each two services. Their rates come from the answer before, if there is one. */
 function edges(now: Talks, before?: Talks): Edge[] {

@@ -5,8 +5,8 @@ import { alive, cluster, connectedHost, taskName, tasksOn } from "./cluster";
 import type { Action } from "./confirm";
 import type { Node } from "./docker";
 import { listed } from "./format";
+import type { NodeRow, TaskRow } from "./generated";
 import { roleEffects } from "./nodechanges";
-import type { NodeRow, TaskRow } from "./types";
 
 export const inspectNode = (row: NodeRow) => get<Node>(path("api", "nodes", row.ID));
 

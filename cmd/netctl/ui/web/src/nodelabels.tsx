@@ -6,11 +6,11 @@ import { cluster, sorted } from "./cluster";
 import { Act, type Action } from "./confirm";
 import type { Service } from "./docker";
 import { listed } from "./format";
+import type { NodeRow } from "./generated";
 import { useLoad } from "./hooks";
 import { changeNode, inspectNode } from "./nodeactions";
 import { changedLabels, labelOf, mergeLabels } from "./nodechanges";
 import { checkPairs, type Pair, PairsEditor } from "./pairs";
-import type { NodeRow } from "./types";
 import { Definitions, Failure } from "./widgets";
 
 const pairsOf = (labels?: Record<string, string>) => sorted(Object.entries(labels ?? {}), ([name]) => name);

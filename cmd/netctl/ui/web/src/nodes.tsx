@@ -4,13 +4,13 @@ import { AddressTable } from "./addresses";
 import { alive, cluster, nodes, type Phase, phase, services, sorted, taskName, tasksOn } from "./cluster";
 import { Act } from "./confirm";
 import { bytes, colour, count, matches, number } from "./format";
+import type { NodeRow, TaskRow } from "./generated";
 import { Problems, problems } from "./health";
 import { now, useUsage } from "./hooks";
 import { addNode } from "./join";
 import { activate, changeRole, drain, drainNow, removeNode } from "./nodeactions";
 import { EditLabels, NodeLabels } from "./nodelabels";
 import { link, parameter } from "./route";
-import type { NodeRow, TaskRow } from "./types";
 import { Failure, Heading, Meter, Notes, Search, ServiceLink, Table, taskColumns } from "./widgets";
 
 /** Up to this many tasks on the fullest node, tasks have their names; above, they are dots. */

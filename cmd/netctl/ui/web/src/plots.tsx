@@ -4,11 +4,9 @@ import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
 import { get, path } from "./api";
 import { bytes, number } from "./format";
+import type { History, Point, ServiceRow } from "./generated";
 import { useLoad } from "./hooks";
-import type { History, ServiceRow } from "./types";
 import { Failure, Notes } from "./widgets";
-
-type Point = NonNullable<History["Points"]>[number];
 
 interface Kind {
   title: string;

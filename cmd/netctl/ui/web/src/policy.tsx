@@ -4,9 +4,9 @@ import { get, message } from "./api";
 import { serviceNamed, session } from "./cluster";
 import { abridge, type Denied, portOf, traceFor } from "./denials";
 import { count } from "./format";
+import type { AllowRule, AllowRules, Denial, Denials } from "./generated";
 import { useLoad } from "./hooks";
 import { link } from "./route";
-import type { AllowMode, AllowRule, AllowRules, Refusal, Refusals } from "./types";
 import { Age, Failure, Notes, ServiceLink, Table } from "./widgets";
 
 /** Each request for the denied connections queries all nodes. */
@@ -15,20 +15,20 @@ const refreshMs = 15_000;
 export interface Policy {
   rules: AllowRule[];
   /** The denied connections that the current rules still deny, newest first. It is missing if the request failed. */
-  refused?: Refusal[];
+  refused?: Denial[];
   notes: string[];
 }
 
 async function load(service?: string): Promise<Policy> {
   const query = service ? { service } : undefined;
   const { Rules, Notes = [] } = await get<AllowRules>("api/shoal/allow/rules", query).catch((error): AllowRules => {
-    if (error.cause === 404) return {}; // the daemon is older than network policy
+    if (error.cause === 404) return { Rules: [] }; // the daemon is older than network policy
     throw error;
   });
   const rules = Rules ?? [];
   if (rules.length === 0) return { rules, refused: [], notes: Notes };
   try {
-    const response = await get<Refusals>("api/shoal/allow/refused", query);
+    const response = await get<Denials>("api/shoal/allow/refused", query);
     const refused = (response.Refused ?? []).filter((r) => !r.AllowedNow);
     return { rules, refused, notes: [...new Set([...Notes, ...(response.Notes ?? [])])] };
   } catch (error) {
@@ -42,13 +42,13 @@ export const usePolicy = (service?: string) => useLoad(service ?? "", () => load
 export const policyLink = (service: string) => link(["services", service, "policy"]);
 
 /** Returns the link to the trace of the first connection that can be traced. */
-export function traceLink(refused: Refusal[]): string | undefined {
+export function traceLink(refused: Denial[]): string | undefined {
   const first = refused.find((r) => traceFor(r, serviceNamed));
   return first && link(["network"], traceFor(first, serviceNamed));
 }
 
-export const results = { enforce: "denied", watch: "would be denied" };
-const directions = { from: "inbound", to: "egress" };
+export const results: Record<string, string> = { enforce: "denied", watch: "would be denied" };
+const directions: Record<string, string> = { from: "inbound", to: "egress" };
 
 /** Describes the rules of one service in a few words, such as "inbound enforced". */
 export function summary(rules: AllowRule[]): string[] {
@@ -61,20 +61,20 @@ export function summary(rules: AllowRule[]): string[] {
   );
 }
 
-function Result({ mode }: { mode: AllowMode }) {
+function Result({ mode }: { mode: string }) {
   return <span class={`badge ${mode === "watch" ? "warn" : "bad"}`}>{results[mode]}</span>;
 }
 
-function TraceLink({ of }: { of: Refusal[] }) {
+function TraceLink({ of }: { of: Denial[] }) {
   const href = traceLink(of);
   return href ? <a href={href}>Trace</a> : null;
 }
 
-const peerName = (r: Refusal) => (r.PeerKind === "container" ? `container ${r.Peer}` : r.Peer);
+const peerName = (r: Denial) => (r.PeerKind === "container" ? `container ${r.Peer}` : r.Peer);
 
 /** Shows the client or the server of connections that have the same service and direction. */
-function End({ of, client }: { of: Refusal[]; client?: boolean }) {
-  const r = of[0] as Refusal;
+function End({ of, client }: { of: Denial[]; client?: boolean }) {
+  const r = of[0] as Denial;
   if (Boolean(client) === (r.Direction === "to")) {
     // A deployer cannot open the service of another stack that has denied a connection.
     return serviceNamed(r.Service) ? <ServiceLink name={r.Service} tab="policy" /> : r.Service;
@@ -145,7 +145,7 @@ function scope(r: AllowRule): string {
   return r.Network ? `network ${r.Network}${r.Inherited ? " (the network's default)" : ""}` : "published ports";
 }
 
-function Fix({ of, rules }: { of: Refusal; rules: AllowRule[] }) {
+function Fix({ of, rules }: { of: Denial; rules: AllowRule[] }) {
   const entry = of.Entry;
   // A label on the service would replace the network's list instead of extending it.
   const inherited = rules.some((r) => r.Inherited && r.Network === of.Network);
@@ -201,7 +201,7 @@ export function ServicePolicy({ name }: { name: string }) {
               Attempts: (r) => r.Count.toLocaleString("en"),
               "Last seen": (r) => <Age of={r.Last} />,
               "To allow, add": (r) => <Fix of={r} rules={value.rules} />,
-              ...(session.value?.Role !== "deployer" && { Path: (r: Refusal) => <TraceLink of={[r]} /> }),
+              ...(session.value?.Role !== "deployer" && { Path: (r: Denial) => <TraceLink of={[r]} /> }),
             }}
           />
         </>

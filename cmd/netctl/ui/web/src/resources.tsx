@@ -6,34 +6,11 @@ import { call, get, message, path } from "./api";
 import { connectedHost, hostname, nodes, serviceNamed, session, singleHost, sorted } from "./cluster";
 import { Act, type Action } from "./confirm";
 import { bytes, count, matches } from "./format";
+import type { Resource, ResourceList } from "./generated";
 import { useLoad } from "./hooks";
 import { parameter } from "./route";
 import { Moves, moveVolume } from "./volumemove";
 import { Failure, Heading, NodeLink, Notes, Search, ServiceLink, Table, Tabs } from "./widgets";
-
-/** An object on one node, or a network of the whole cluster. See resource in resources.go. */
-interface Resource {
-  ID: string;
-  Name: string;
-  NodeID?: string;
-  Hostname?: string;
-  Services?: string[];
-  Rollbacks?: string[];
-  Containers?: string[];
-  Unused?: boolean;
-  Size?: number;
-  Driver?: string;
-  Status?: string;
-  Message?: string;
-  Tasks?: string[];
-  Subnets?: { Subnet: string; InUse: number }[];
-  Peers?: string[];
-}
-
-interface List {
-  Rows: Resource[];
-  Notes?: string[];
-}
 
 /** One row of a table: the copies of an image on all nodes, or a single volume or network. */
 type Group = [Resource, ...Resource[]];
@@ -79,7 +56,7 @@ function removeVolume(v: Resource, size?: number): Action {
     run: () =>
       onEach([v], async () => {
         // The node checks its containers and bindings, but does not know of a new service that has no tasks.
-        const current = (await get<List>("ui/volumes")).Rows.find((r) => key(r) === key(v));
+        const current = (await get<ResourceList>("ui/volumes")).Rows?.find((r) => key(r) === key(v));
         if (!current) throw new Error("The node no longer lists the volume, or did not respond. Refresh the list.");
         if (!current.Unused) throw new Error("The volume is now in use, and was not removed.");
         await call("DELETE", onNode(v, "volumes", v.ID));
@@ -102,7 +79,8 @@ function releaseVolume(v: Resource): Action {
 
 function move(v: Resource) {
   const tasksOf = async (volumes: string[]) => {
-    const rows = (await get<List>("ui/volumes")).Rows.filter((r) => r.NodeID === v.NodeID && volumes.includes(r.Name));
+    const { Rows } = await get<ResourceList>("ui/volumes");
+    const rows = (Rows ?? []).filter((r) => r.NodeID === v.NodeID && volumes.includes(r.Name));
     // Without a driver, the node did not respond, and the managers know only the services.
     return all(rows, (r) => (r.Driver ? r.Tasks : r.Services));
   };
@@ -182,7 +160,7 @@ function ResourceTable(props: {
   columns: Record<string, (group: Group) => ComponentChildren>;
   above?: (rows: Resource[]) => ComponentChildren;
 }) {
-  const { value, error } = useLoad(`${changes.value} ${source.value}`, () => get<List>(`ui/${props.kind}`));
+  const { value, error } = useLoad(`${changes.value} ${source.value}`, () => get<ResourceList>(`ui/${props.kind}`));
   const rows = value?.Rows ?? [];
   const id = props.kind === "images" ? (r: Resource) => r.ID : key;
   const words = (r: Resource) => [r.Name, r.Hostname ?? "", ...(r.Services ?? []), ...(r.Containers ?? [])];
@@ -221,8 +199,8 @@ const tones = new Map([
 ]);
 
 function Volumes() {
-  const measured = useLoad(String(measurements.value), () => get<List>("ui/volumes/sizes"));
-  const sizes = new Map(measured.value?.Rows.map((r) => [key(r), r.Size]));
+  const measured = useLoad(String(measurements.value), () => get<ResourceList>("ui/volumes/sizes"));
+  const sizes = new Map(measured.value?.Rows?.map((r) => [key(r), r.Size]));
   const movable = (v: Resource) => (v.Status === "bound" || v.Status === "unbound") && nodes.value.length > 1;
   return (
     <>

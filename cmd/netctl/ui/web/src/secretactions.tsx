@@ -6,7 +6,9 @@ import { call, get, message, path } from "./api";
 import { cluster, session } from "./cluster";
 import type { Action } from "./confirm";
 import type { Service } from "./docker";
+import { isVersionConflict } from "./dockermessages";
 import { count, listed } from "./format";
+import type { FileSummary } from "./generated";
 import {
   composeExample,
   decode,
@@ -14,14 +16,13 @@ import {
   encode,
   type Kind,
   names,
-  type Stored,
   stackLabel,
   stackOf,
   type User,
 } from "./secretdata";
 
 /** The daemon returns Data only for configs. */
-type Inspected = Stored & { Version: { Index: number }; Spec: { Data?: string } };
+type Inspected = FileSummary & { Version: { Index: number }; Spec: { Data?: string } };
 
 export const inspectStored = (kind: Kind, idOrName: string) => get<Inspected>(path("api", `${kind}s`, idOrName));
 
@@ -100,7 +101,7 @@ export function create(kind: Kind): Action {
 }
 
 /** Updates a service to the current version, as a deployment does. The managers would wait up to five minutes. */
-async function switchVersion(kind: Kind, current: Stored, user: User) {
+async function switchVersion(kind: Kind, current: FileSummary, user: User) {
   const service = await get<Service>(path("api", "services", user.id));
   const before = JSON.stringify(service.Spec);
   const { Secrets = [], Configs = [] } = service.Spec.TaskTemplate.ContainerSpec;
@@ -111,7 +112,7 @@ async function switchVersion(kind: Kind, current: Stored, user: User) {
   await sendUpdate(user.id, service.Spec, { version: service.Version.Index }, "in the meantime.");
 }
 
-export async function rotate(kind: Kind, item: Stored, users: User[]): Promise<Action> {
+export async function rotate(kind: Kind, item: FileSummary, users: User[]): Promise<Action> {
   const old = await inspectStored(kind, item.ID);
   const name = old.Spec.Name;
   const initial = kind === "config" ? editable(decode(old.Spec.Data ?? "")) : undefined;
@@ -138,7 +139,7 @@ export async function rotate(kind: Kind, item: Stored, users: User[]): Promise<A
       // The managers accept new content if the same request sets the label.
       const spec = { ...old.Spec, Labels: { ...old.Spec.Labels, "shoal.rotate": "true" }, Data: await value.data() };
       await call("POST", path("api", `${kind}s`, old.ID, "update"), { version: old.Version.Index }, spec).catch((e) => {
-        if (e.cause !== 404 && !message(e).includes("out of sequence")) throw e;
+        if (e.cause !== 404 && !isVersionConflict(message(e))) throw e;
         throw new Error(`${name} has changed since this dialog was opened. Close the dialog and try again.`);
       });
       const current = await inspectStored(kind, name).catch(message);
@@ -157,7 +158,7 @@ export async function rotate(kind: Kind, item: Stored, users: User[]): Promise<A
   };
 }
 
-export function remove(kind: Kind, item: Stored, users: User[]): Action {
+export function remove(kind: Kind, item: FileSummary, users: User[]): Action {
   if (users.length > 0) {
     throw new Error(`This ${kind} is used by ${listed(users.map((u) => u.name))}. Remove it from each service first.`);
   }

@@ -1,18 +1,12 @@
 // The content of secrets and configs, and the services that use them. These functions send no requests.
 
 import type { ServiceSpec } from "./docker";
+import type { FileSummary } from "./generated";
 
 export type Kind = "secret" | "config";
 
-/** A secret or config in the response of GET /ui/secrets or GET /ui/configs. */
-export interface Stored {
-  ID: string;
-  UpdatedAt: string;
-  Spec: { Name: string; Labels?: Record<string, string> };
-}
-
 export const stackLabel = "com.docker.stack.namespace";
-export const stackOf = (item: Stored) => item.Spec.Labels?.[stackLabel] ?? "";
+export const stackOf = (item: FileSummary) => item.Spec.Labels?.[stackLabel] ?? "";
 
 /** The API's limits, in bytes. */
 const sizeLimits = { secret: 511_999, config: 1_023_999 };
@@ -70,7 +64,11 @@ export interface User {
 }
 
 /** Groups services by the names of the secrets or configs that they use. Earlier versions have the same name. */
-export function usersByName(kind: Kind, items: Stored[], services: { id: string; name: string; spec: ServiceSpec }[]) {
+export function usersByName(
+  kind: Kind,
+  items: FileSummary[],
+  services: { id: string; name: string; spec: ServiceSpec }[],
+) {
   const stacks = new Map(items.map((item) => [item.Spec.Name, stackOf(item)]));
   const users = new Map<string, User[]>(items.map((item) => [item.Spec.Name, []]));
   for (const { id, name, spec } of services) {

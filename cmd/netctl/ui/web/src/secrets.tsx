@@ -6,10 +6,11 @@ import { services, session, visible } from "./cluster";
 import { Act } from "./confirm";
 import type { Service } from "./docker";
 import { bytes, matches } from "./format";
+import type { FileSummary } from "./generated";
 import { useLoad } from "./hooks";
 import { link, parameter } from "./route";
 import { create, inspectStored, remove, rotate } from "./secretactions";
-import { decode, type Kind, type Stored, stackOf, usersByName } from "./secretdata";
+import { decode, type Kind, stackOf, usersByName } from "./secretdata";
 import { Age, Failure, Heading, Search, ServiceLink, Table, Tabs } from "./widgets";
 
 const batchMs = 100;
@@ -22,7 +23,7 @@ const linksUpTo = 20;
 function useStored(kind: Kind) {
   const [changes, setChanges] = useState(0);
   const [attempt, setAttempt] = useState(0);
-  const loaded = useLoad(String(changes), async () => (changes ? get<Stored[]>(`ui/${kind}s`) : undefined));
+  const loaded = useLoad(String(changes), async () => (changes ? get<FileSummary[]>(`ui/${kind}s`) : undefined));
   const failed = loaded.error && loaded;
   useEffect(() => {
     if (!visible.value) return;
@@ -91,13 +92,13 @@ export function Secrets({ tab, name }: { tab: string; name: string }) {
 function List({ kind, opened }: { kind: Kind; opened: string }) {
   const [stored, specs] = [useStored(kind), useSpecs()];
   const users = usersByName(kind, stored.value ?? [], specs.value ?? []);
-  const usersOf = (item: Stored) => users.get(item.Spec.Name) ?? [];
+  const usersOf = (item: FileSummary) => users.get(item.Spec.Name) ?? [];
   const rows = stored.value?.filter((item) =>
     opened
       ? item.Spec.Name === opened
       : matches(parameter("q"), item.Spec.Name, stackOf(item), ...usersOf(item).map((user) => user.name)),
   );
-  const actions = (item: Stored) => (
+  const actions = (item: FileSummary) => (
     <div class="buttons">
       <Act label="Rotate" of={item.Spec.Name} action={() => rotate(kind, item, usersOf(item))} />
       <Act label="Remove" of={item.Spec.Name} action={() => remove(kind, item, usersOf(item))} />

@@ -1,14 +1,12 @@
 // Recognizes values that may be secret. The web UI hides them at first, because screens are shared and photographed.
 
-import type { Plan } from "./types";
+import type { Line, Plan } from "./generated";
 
 const words = /pass|pwd|secret|token|key|credential|bearer|auth(?!ors?\b)|:\/\/[^/:]*:[^/]*@/i;
 /** The password options of common health checks: mysqladmin -pWORD, redis-cli -a WORD and curl -u USER:WORD. */
 const options = /(^|[\s"'])-(p\w|[au](["'\s]|$))/;
 
 export const looksSecret = (text: string) => words.test(text) || options.test(text);
-
-type Line = { Op: string; Text: string };
 
 /** Groups the lines of a Compose file, so that each key is together with its list items or its multi-line text. */
 function entries(lines: Line[]): Line[][] {

@@ -8,17 +8,14 @@ import { Changes } from "./changes";
 import { alive, stale, tasksOf } from "./cluster";
 import { Input } from "./confirm";
 import type { ServiceSpec } from "./docker";
+import type { EditPlan, ServiceRow } from "./generated";
 import { useLoad } from "./hooks";
 import { checkPairs, type Pair, PairsEditor } from "./pairs";
 import { looksSecret } from "./sensitive";
 import { exactSize, splitVariable } from "./spectext";
-import type { Plan, ServiceRow } from "./types";
 import { Failure, Notes } from "./widgets";
 
-interface EditPlan extends Plan {
-  Version: number;
-  Spec: ServiceSpec;
-}
+type ServicePlan = EditPlan & { Spec: ServiceSpec };
 
 const amountFields = [
   ["CPU limit", "Limits", "CPUs"],
@@ -79,7 +76,7 @@ export function EditService({ service }: { service: ServiceRow }) {
 
 interface Outcome {
   busy?: boolean;
-  plan?: EditPlan;
+  plan?: ServicePlan;
   /** The warnings of the managers, once the edit is applied. */
   applied?: string[];
   error?: string;
@@ -116,10 +113,10 @@ function Editor({ service, spec }: { service: ServiceRow; spec: ServiceSpec }) {
   const preview = (e: Event) => {
     e.preventDefault();
     attempt(async () => ({
-      plan: await call<EditPlan>("POST", path("ui", "services", service.ID, "plan"), {}, editOf(initial, form)),
+      plan: await call<ServicePlan>("POST", path("ui", "services", service.ID, "plan"), {}, editOf(initial, form)),
     }));
   };
-  const apply = (plan: EditPlan) =>
+  const apply = (plan: ServicePlan) =>
     attempt(async () => {
       const advice = "after the preview, so nothing was applied. Preview your changes again.";
       const warnings = await sendUpdate(service.ID, plan.Spec, { version: plan.Version }, advice);
@@ -170,14 +167,22 @@ function Editor({ service, spec }: { service: ServiceRow; spec: ServiceSpec }) {
   );
 }
 
-function effects(service: ServiceRow, { Spec: spec, Changes: changes }: EditPlan): string[] {
+function effects(service: ServiceRow, { Spec: spec, Changes: changes }: ServicePlan): string[] {
   if (spec.Labels?.["shoal.schedule"]) return ["The changes apply to the next scheduled run."];
   if (changes?.[0]?.Restarts || service.Mode.endsWith("job")) return rollout(service, spec.UpdateConfig);
   const outdated = tasksOf(service.ID).some((t) => alive(t) && t.Outdated);
   return [outdated ? "The unfinished update will continue to replace tasks." : "No tasks will be replaced."];
 }
 
-function Preview({ service, plan, apply }: { service: ServiceRow; plan: EditPlan; apply: (plan: EditPlan) => void }) {
+function Preview({
+  service,
+  plan,
+  apply,
+}: {
+  service: ServiceRow;
+  plan: ServicePlan;
+  apply: (plan: ServicePlan) => void;
+}) {
   if (plan.Changes?.[0]?.Action !== "update") return <p>There are no changes to apply.</p>;
   return (
     <>

@@ -5,6 +5,7 @@ import { get, path } from "./api";
 import { alive, nodes, phase, serviceNamed, services, session, sorted, taskName, tasksOf } from "./cluster";
 import { Act } from "./confirm";
 import { count, image, matches } from "./format";
+import type { ComposeResponse, ServiceRow, TaskRow } from "./generated";
 import { Problems, problems } from "./health";
 import { useLoad } from "./hooks";
 import { HostNames, HostTable } from "./hosts";
@@ -12,7 +13,6 @@ import { Logs } from "./logs";
 import { link, parameter } from "./route";
 import { EditService } from "./serviceedit";
 import { Settings } from "./settings";
-import type { ComposeFile, ServiceRow, TaskRow } from "./types";
 import { Age, Failure, Heading, Notes, Replicas, Search, ServiceLink, Table, Tabs, taskColumns } from "./widgets";
 
 export function ServiceTable({ rows }: { rows: ServiceRow[] }) {
@@ -208,7 +208,7 @@ function ShellTab({ task }: { task?: TaskRow }) {
 
 function File({ service }: { service: ServiceRow }) {
   const { value, error } = useLoad(String(service.Version), () =>
-    get<ComposeFile>(path("ui", "services", service.ID, "file")),
+    get<ComposeResponse>(path("ui", "services", service.ID, "file")),
   );
   return (
     <>

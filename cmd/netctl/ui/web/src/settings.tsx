@@ -4,11 +4,11 @@ import type { ComponentChildren } from "preact";
 import { get, path } from "./api";
 import type { ContainerSpec, Service, UpdateConfig } from "./docker";
 import { bytes, count, number } from "./format";
+import type { ServiceRow } from "./generated";
 import { useLoad } from "./hooks";
 import { link } from "./route";
 import { looksSecret } from "./sensitive";
 import { interval, quoted, splitVariable } from "./spectext";
-import type { ServiceRow } from "./types";
 import { Definitions, Failure } from "./widgets";
 
 type Row = [string, ComponentChildren];

@@ -5,9 +5,9 @@ import { call, get, message, path } from "./api";
 import { Changes } from "./changes";
 import { session, stale } from "./cluster";
 import { CodeArea, goToLine, scrollToLine } from "./codearea";
+import type { ComposeResponse, Credentials, DeployResponse, Env, FileProblem, Plan, Variable } from "./generated";
 import { link } from "./route";
-import { CredentialInputs, type Credentials, type Variable, VariableInputs, type VariableValues } from "./stackinputs";
-import type { ComposeFile, Plan } from "./types";
+import { CredentialInputs, VariableInputs, type VariableValues } from "./stackinputs";
 import { Failure, Notes } from "./widgets";
 
 const fileBytes = 1 << 20;
@@ -22,11 +22,6 @@ async function textOf(file: File): Promise<string> {
   } catch {
     throw new Error(`${file.name} is not valid text. Save it as UTF-8.`);
   }
-}
-
-interface FileProblem {
-  Line?: number;
-  Message: string;
 }
 
 /** Returns the problems for which the server has rejected a file. In that case, nothing has changed. */
@@ -123,12 +118,14 @@ export function StackEditor({ stack }: { stack?: string }) {
     file &&
     attempt(async () => {
       const body = { File: await textOf(file) };
-      const env = await call<{ Values: Record<string, string>; Notes?: string[] }>("POST", "ui/compose/env", {}, body);
+      const env = await call<Env>("POST", "ui/compose/env", {}, body);
       const kept = [...draft.values].filter(([name]) => used.some((v) => v.Name === name));
-      return edit({ values: new Map([...kept, ...Object.entries(env.Values)]) }, env.Notes);
+      return edit({ values: new Map([...kept, ...Object.entries(env.Values ?? {})]) }, env.Notes);
     });
   const running = () =>
-    attempt(() => get<ComposeFile>(path("ui", "stacks", name, "file")).then((f) => edit({ text: f.File }, f.Notes)));
+    attempt(() =>
+      get<ComposeResponse>(path("ui", "stacks", name, "file")).then((f) => edit({ text: f.File }, f.Notes)),
+    );
   const send = <T,>(step: string) => {
     const body = { File: draft.text, Variables: Object.fromEntries(draft.values), Credentials: credentials };
     return call<T>("POST", path("ui", "stacks", name, step), {}, body);
@@ -139,8 +136,8 @@ export function StackEditor({ stack }: { stack?: string }) {
     if (JSON.stringify(now.plan.Changes) !== JSON.stringify(outcome.plan?.Changes)) {
       return { ...now, error: "The stack changed after the preview, so nothing was deployed. Review the new preview." };
     }
-    return send<{ Output: string[] }>("deploy").then(
-      ({ Output }) => ({ output: Output.join("\n") }),
+    return send<DeployResponse>("deploy").then(
+      ({ Output }) => ({ output: (Output ?? []).join("\n") }),
       (error) => {
         if (problemsOf(error)) throw error;
         return { error: `${message(error)}\nThe stack may be partly deployed. Fix the error and deploy again.` };

@@ -1,15 +1,8 @@
 // The inputs beside a Compose file: the values of its variables, and registry credentials.
 
 import { Input } from "./confirm";
+import type { Credentials, Variable } from "./generated";
 import { looksSecret } from "./sensitive";
-
-/** POST /ui/compose/variables. */
-export interface Variable {
-  Name: string;
-  Default?: string;
-  Required?: boolean;
-  Secret?: boolean;
-}
 
 /** A variable without an entry is unset, which differs from an empty value. */
 export type VariableValues = Map<string, string>;
@@ -63,12 +56,6 @@ export function VariableInputs(props: { used: Variable[]; values: VariableValues
       </div>
     );
   });
-}
-
-export interface Credentials {
-  Registry: string;
-  Username: string;
-  Password: string;
 }
 
 export function CredentialInputs({ list, set }: { list: Credentials[]; set: (to: Credentials[]) => void }) {

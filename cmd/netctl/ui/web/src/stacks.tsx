@@ -5,19 +5,13 @@ import { call, get } from "./api";
 import { services, sorted } from "./cluster";
 import { Act, type Action } from "./confirm";
 import { count, matches } from "./format";
+import type { StackObject } from "./generated";
 import { Problems, problems } from "./health";
 import { useLoad } from "./hooks";
 import { leaveAfter, link, parameter } from "./route";
 import { ServiceTable } from "./services";
 import { discardDraft, StackEditor } from "./stackeditor";
 import { Failure, Heading, Search, Table } from "./widgets";
-
-/** GET /ui/stacks lists the networks, secrets and configs of all stacks. */
-interface StackObject {
-  Stack: string;
-  Kind: string;
-  Name: string;
-}
 
 const listObjects = () => get<StackObject[]>("ui/stacks");
 const servicesOf = (stack: string) => services.value.filter((s) => s.Stack === stack);

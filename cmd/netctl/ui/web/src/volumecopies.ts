@@ -3,12 +3,12 @@
 import { call } from "./api";
 import { hostname } from "./cluster";
 import type { Action } from "./confirm";
-import type { NodeRow, Problem } from "./types";
+import type { NodeRow, Problem, VolumeMoveStatus } from "./generated";
 
 export async function switchToOlderCopy(p: Problem, older: NodeRow): Promise<Action> {
   const query = { name: p.Volume ?? "", from: p.CurrentNodeID ?? "", node: older.ID, "no-copy": 1 };
-  const send = (more = {}) => call<{ Volumes: string[] }>("POST", "api/shoal/volumes/moves", { ...query, ...more });
-  const volumes = (await send({ "dry-run": 1 })).Volumes.join(", ");
+  const send = (more = {}) => call<VolumeMoveStatus>("POST", "api/shoal/volumes/moves", { ...query, ...more });
+  const volumes = (await send({ "dry-run": 1 })).Volumes?.join(", ");
   const current = hostname(p.CurrentNodeID);
   const available = older.State === "ready" && older.Availability === "active";
   return {

@@ -6,31 +6,17 @@ import { call, get, path } from "./api";
 import { nodes } from "./cluster";
 import { Act, type Action } from "./confirm";
 import { bytes } from "./format";
+import type { VolumeMoveStatus } from "./generated";
 import { useLoad } from "./hooks";
 import { Failure } from "./widgets";
-
-/** See api.VolumeMoveStatus. */
-interface Move {
-  ID: string;
-  Volumes: string[];
-  From: string;
-  To: string;
-  Phase: "copying" | "stopping" | "committed" | "aborted";
-  Error?: string;
-  Finished: boolean;
-  SourceDown: boolean;
-  OldCopies: string[] | null;
-  Starting: string[] | null;
-  Progress: { Pass: number; Total: number; Checked: number };
-}
 
 const route = "api/shoal/volumes/moves";
 
 /** The moves that the screen shows. A move stays with its result until the user leaves the tab or repeats it. */
-const shown = signal<Move[]>([]);
+const shown = signal<VolumeMoveStatus[]>([]);
 
-function show(moves: Move[]) {
-  const subject = (m: Move) => `${m.From} ${m.Volumes}`;
+function show(moves: VolumeMoveStatus[]) {
+  const subject = (m: VolumeMoveStatus) => `${m.From} ${m.Volumes}`;
   shown.value = [...new Map([...shown.value, ...moves].map((m) => [subject(m), m])).values()];
 }
 
@@ -40,8 +26,8 @@ export async function moveVolume(
   tasksOf: (volumes: string[]) => Promise<string[]>,
   started: () => void,
 ): Promise<Action> {
-  const plan = await call<Move>("POST", route, { ...query, "dry-run": 1 });
-  const tasks = await tasksOf(plan.Volumes);
+  const plan = await call<VolumeMoveStatus>("POST", route, { ...query, "dry-run": 1 });
+  const tasks = await tasksOf(plan.Volumes ?? []);
   const targets = nodes.value.filter((n) => n.ID !== query.from && n.State === "ready" && n.Availability === "active");
   const initial = targets.find((n) => n.Hostname === plan.To)?.ID;
   return {
@@ -49,14 +35,14 @@ export async function moveVolume(
     verb: "Move",
     fields: { node: { label: "To node", initial, choices: targets.map((n) => [n.ID, n.Hostname]) } },
     effect: () => [
-      `The data of ${plan.Volumes.join(", ")} will be copied from ${plan.From}.`,
+      `The data of ${plan.Volumes?.join(", ")} will be copied from ${plan.From}.`,
       tasks.length > 0
         ? `These tasks will stop while the last changes are copied, and then start on the new node: ${tasks.join(", ")}.`
         : "No running task uses the data, so no task will stop.",
       `The old copy stays on ${plan.From} under a new name until you remove it.`,
     ],
     run: async ({ node = "" }) => {
-      show([await call<Move>("POST", route, { ...query, node })]);
+      show([await call<VolumeMoveStatus>("POST", route, { ...query, node })]);
       started();
       scrollTo(0, 0);
       return [];
@@ -64,19 +50,19 @@ export async function moveVolume(
   };
 }
 
-function abort(m: Move): Action {
+function abort(m: VolumeMoveStatus): Action {
   return {
-    title: `Abort the move of ${m.Volumes.join(", ")}`,
+    title: `Abort the move of ${m.Volumes?.join(", ")}`,
     verb: "Abort the move",
     effect: () => [`The tasks will run on ${m.From}, and ${m.To} will delete its partial copy.`],
     run: async () => {
-      const { Phase } = await call<Move>("DELETE", `${route}/${path(m.ID)}`);
+      const { Phase } = await call<VolumeMoveStatus>("DELETE", `${route}/${path(m.ID)}`);
       return Phase === "committed" ? [`The move had already finished. The volume is on ${m.To}.`] : [];
     },
   };
 }
 
-function step({ Phase, Progress: p, ...m }: Move): string {
+function step({ Phase, Progress: p, ...m }: VolumeMoveStatus): string {
   if (Phase === "aborted") return `Aborted: ${m.Error}. The volume is still on ${m.From}.`;
   if (m.Starting?.length) return `The volume is now on ${m.To}. Starting ${m.Starting.join(", ")}…`;
   if (Phase === "committed") return `The volume is now on ${m.To}. The old copy is ${m.OldCopies?.join(", ")}.`;
@@ -86,9 +72,9 @@ function step({ Phase, Progress: p, ...m }: Move): string {
   return `${what}: ${bytes(p.Checked)} of ${bytes(Math.max(p.Total, p.Checked))}`;
 }
 
-function MoveProgress({ first, finished }: { first: Move; finished: () => void }) {
-  const [final, setFinal] = useState<Move>();
-  const load = async () => final ?? get<Move>(`${route}/${path(first.ID)}`);
+function MoveProgress({ first, finished }: { first: VolumeMoveStatus; finished: () => void }) {
+  const [final, setFinal] = useState<VolumeMoveStatus>();
+  const load = async () => final ?? get<VolumeMoveStatus>(`${route}/${path(first.ID)}`);
   const { value: m = first, error } = useLoad(String(!final), load, final ? 0 : 500);
   const active = m.Phase === "copying" || m.Phase === "stopping";
   const cleanedUp = !active && (m.Finished || m.SourceDown);
@@ -99,10 +85,10 @@ function MoveProgress({ first, finished }: { first: Move; finished: () => void }
   }, [active, done]);
   const { Total, Checked } = m.Progress;
   return (
-    <section class="problem move" aria-label={`Move of ${m.Volumes.join(", ")} to ${m.To}`}>
-      {active && <Act admin label="Abort" of={`the move of ${m.Volumes[0]}`} action={() => abort(m)} />}
+    <section class="problem move" aria-label={`Move of ${m.Volumes?.join(", ")} to ${m.To}`}>
+      {active && <Act admin label="Abort" of={`the move of ${m.Volumes?.[0]}`} action={() => abort(m)} />}
       <h2>
-        {m.Volumes.join(", ")}: {m.From} → {m.To}
+        {m.Volumes?.join(", ")}: {m.From} → {m.To}
       </h2>
       <p role={active ? undefined : "status"}>{step(m)}</p>
       {active && <progress aria-label="Data copied" max={Math.max(Total, 1)} value={Checked} />}
@@ -113,7 +99,7 @@ function MoveProgress({ first, finished }: { first: Move; finished: () => void }
 
 export function Moves({ version, finished }: { version: number; finished: () => void }) {
   // The request fails without a swarm. The list of volumes reports other failures.
-  useLoad(String(version), async () => nodes.value.length > 0 && show(await get<Move[]>(route)));
+  useLoad(String(version), async () => nodes.value.length > 0 && show(await get<VolumeMoveStatus[]>(route)));
   useEffect(() => () => (shown.value = []), []);
   return shown.value.map((m) => <MoveProgress key={m.ID} first={m} finished={finished} />);
 }

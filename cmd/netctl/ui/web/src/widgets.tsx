@@ -4,9 +4,9 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { cluster, hostname, phase, taskName } from "./cluster";
 import { colour, count, duration, image } from "./format";
+import type { ServiceRow, TaskRow } from "./generated";
 import { now } from "./hooks";
 import { link, parameter, setParameter } from "./route";
-import type { ServiceRow, TaskRow } from "./types";
 
 export function Heading({ title, children }: { title: string; children?: ComponentChildren }) {
   useEffect(() => {

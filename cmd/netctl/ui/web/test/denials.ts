@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { abridge, portOf, traceFor } from "../src/denials";
-import type { Refusal, ServiceRow } from "../src/types";
+import type { Denial, ServiceRow } from "../src/generated";
 
 const services: Partial<ServiceRow>[] = [
   {
@@ -15,7 +15,7 @@ const services: Partial<ServiceRow>[] = [
 ];
 const find = (name: string) => services.find((s) => s.Name === name) as ServiceRow | undefined;
 
-const base: Refusal = {
+const base: Denial = {
   Service: "shop_db",
   Stack: "shop",
   Direction: "from",
@@ -26,6 +26,7 @@ const base: Refusal = {
   Port: 80,
   Mode: "enforce",
   Count: 1,
+  First: "",
   Last: "",
   Entry: "api:80",
 };
@@ -34,7 +35,7 @@ const egress = { Direction: "to", Network: undefined } as const;
 const query = { ...egress, PeerKind: "query", Protocol: undefined, Port: undefined } as const;
 
 // Each case has the difference from base, and the source, destination and protocol of the trace.
-const cases: [Partial<Refusal>, string][] = [
+const cases: [Partial<Denial>, string][] = [
   [{}, "shop_api shop_db:80 tcp"],
   [{ Protocol: "udp" }, "shop_api shop_db:80 udp"],
   [{ Protocol: "icmp", Port: undefined }, "shop_api shop_db"],

@@ -24,6 +24,7 @@ const summary = (...events: DockerEvent[]) =>
 const updates: [Record<string, string>, string?][] = [
   [{ name: "web", user: "anna" }],
   [{ "updatestate.new": "updating", constructor: "x" }],
+  [{ reason: "moved: h2 is drained", "task.new": "t" }, "Task moved: h2 is drained"],
   [{ "env.added": "A,B", "labels.removed": "__proto__" }, "Added the variables A, B; removed the label __proto__"],
   [{ "memorylimit.old": "1024", "memorylimit.new": "" }, "Removed the memory limit (1 KiB)"],
   [{ "image.old": "web:1@sha256:aa", "image.new": "web:1@sha256:bb" }, "Changed the digest of the image web:1"],

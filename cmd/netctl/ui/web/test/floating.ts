@@ -2,9 +2,16 @@
 
 import assert from "node:assert/strict";
 import { candidates, details, tone } from "../src/floating";
-import type { Address } from "../src/types";
+import type { Address } from "../src/generated";
 
-const base: Address = { ID: "a", Name: "web", Addrs: ["192.168.1.80"], Holder: "h1", Candidates: [{ Node: "h1" }] };
+const base: Address = {
+  ID: "a",
+  Name: "web",
+  VRID: 1,
+  Addrs: ["192.168.1.80"],
+  Holder: "h1",
+  Candidates: [{ Node: "h1" }],
+};
 const drained = (Node: string) => ({ Node, Degraded: "drained" });
 const many = Array.from({ length: 10 }, (_, i) => ({ Node: `h${i}` }));
 
@@ -22,7 +29,7 @@ const cases: [Partial<Address>, string, string, string[]][] = [
       Holder: "",
       Candidates: undefined,
       Conflict: "in use",
-      Ineligible: [{ Reason: "in use", Nodes: ["h1"], Count: 3 }],
+      Ineligible: [{ State: "conflict", Reason: "in use", Nodes: ["h1"], Count: 3 }],
     },
     "bad",
     "none",

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
-import type { Refusal } from "../src/types";
+import type { Denial } from "../src/generated";
 import { checkScreen } from "./browser";
 
 const row = (page: Page, name: RegExp) => page.getByRole("row", { name });
@@ -30,15 +30,16 @@ export async function inspectPolicy(page: Page) {
 }
 
 /** Returns a port scan, a scan by 50 other services, hostile DNS queries, and a connection that is now allowed. */
-function scans(): Refusal[] {
-  const common = { Service: "shop_db", Stack: "shop", Mode: "enforce", Count: 2, Last: new Date().toJSON() } as const;
-  const inbound = (Peer: string, Port: number): Refusal => {
+function scans(): Denial[] {
+  const now = new Date().toJSON();
+  const common = { Service: "shop_db", Stack: "shop", Mode: "enforce", Count: 2, First: now, Last: now } as const;
+  const inbound = (Peer: string, Port: number): Denial => {
     return { ...common, Direction: "from", PeerKind: "service", Network: "shop_default", Protocol: "tcp", Peer, Port };
   };
   const names = ["<img src=x onerror=alert(5)>", `${"x".repeat(240)}.example.com`];
   return [
     { ...inbound("shop_mail", 80), AllowedNow: true },
-    ...names.map((Peer): Refusal => ({ ...common, Direction: "to", PeerKind: "query", Peer })),
+    ...names.map((Peer): Denial => ({ ...common, Direction: "to", PeerKind: "query", Peer })),
     ...Array.from({ length: 1000 }, (_, i) => inbound("shop_web", i + 1)),
     ...Array.from({ length: 50 }, (_, i) => inbound(`scanner${i}`, 22)),
   ];

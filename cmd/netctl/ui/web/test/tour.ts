@@ -148,7 +148,7 @@ async function drainNode(page: Page) {
   await page.getByRole("region", { name: "h1" }).getByText(/\d%/).first().waitFor();
   await checkScreen(page, "cluster");
   await go(page, "Events");
-  await see(page, "Moved a task: h2 is drained");
+  await see(page, "Task moved: h2 is drained");
   await see(page, "Changed the availability from active to drain");
   await checkScreen(page, "events");
 }

@@ -122,6 +122,7 @@ async function olderCopies(page: Page) {
   await go(page, "Health");
   const errors = page.locator(".problem.error").filter({ hasText: "its older data is on h4" });
   await errors.nth(1).waitFor();
+  assert.doesNotMatch(await errors.first().locator(".advice").innerText(), /netctl volume/);
   await press(page, "Keep the new copy of keep-data");
   await confirm(page, "older copy on h4 will be released", "Keep the new copy");
   await press(page, "Switch to the older copy of back-data");
