@@ -16,8 +16,8 @@ import (
 )
 
 // awaitAccept waits until the task accepts connections on its ports, at most for the service's ReadyTimeout: a task
-// that never listens still becomes ready. One of a job is expected to listen only if it publishes a port, for its image
-// may be that of a server. It reports whether the wait timed out.
+// that never listens still becomes ready. A job's task must listen only if it publishes a port, because a job may
+// use a server's image. It reports whether the wait timed out.
 func (w *taskRunner) awaitAccept(ctx context.Context, t *api.Task) (timedOut bool) {
 	settings, _ := labels.Parse(t.ServiceLabels) // the managers refuse invalid labels
 	if settings.ReadyWhenStarted || t.JobIteration != nil && len(t.Ports) == 0 {

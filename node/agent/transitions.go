@@ -185,7 +185,7 @@ func (w *taskRunner) watch(ctx context.Context, t *api.Task) {
 		exited <- exit{st, err}
 	})
 	t = w.follow(ctx, t)
-	health := w.awaitReady(inner, &helpers, t, ready)
+	health := w.startReadinessChecks(inner, &helpers, t, ready)
 	var applied <-chan struct{}
 	for {
 		select {
@@ -223,10 +223,10 @@ func (w *taskRunner) watch(ctx context.Context, t *api.Task) {
 	}
 }
 
-// awaitReady closes ready once the task accepts connections, or at once if the task was running before this node
-// restarted. For a task with a health check it starts the checks instead, and returns the channel that gets the
+// startReadinessChecks closes ready once the task accepts connections, or at once if the task was running before this
+// node restarted. For a task with a health check it starts the checks instead, and returns the channel that gets the
 // changes of its health.
-func (w *taskRunner) awaitReady(ctx context.Context, helpers *sync.WaitGroup,
+func (w *taskRunner) startReadinessChecks(ctx context.Context, helpers *sync.WaitGroup,
 	t *api.Task, ready chan<- struct{}) (health <-chan container.HealthStatus) {
 	check, running := w.local.Check, w.status().State == swarm.TaskStateRunning
 	switch {

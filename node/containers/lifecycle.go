@@ -116,7 +116,7 @@ func (s *Store) start(ctx context.Context, e *entry, restarts int) error {
 	if err != nil {
 		return err
 	}
-	r, err := s.want(ctx, node, e, restarts)
+	r, err := s.recordNewTask(ctx, node, e, restarts)
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (s *Store) start(ctx context.Context, e *entry, restarts int) error {
 		return s.awaitStart(ctx, e, began)
 	}
 	if _, err = cluster.Attach(ctx, attachRequest(r, r.Request.Networks)); api.KindOf(err) == api.NotFound {
-		if r, err = s.followRemade(ctx, e); err == nil {
+		if r, err = s.resolveRecreatedOverlays(ctx, e); err == nil {
 			_, err = cluster.Attach(ctx, attachRequest(r, r.Request.Networks))
 		}
 	}
@@ -135,12 +135,12 @@ func (s *Store) start(ctx context.Context, e *entry, restarts int) error {
 	return s.awaitStart(ctx, e, began)
 }
 
-// want gives the container its allocation, and records that it is to run there as a new task.
-func (s *Store) want(ctx context.Context, node Node, e *entry, restarts int) (r Record, err error) {
+// recordNewTask allocates addresses and ports for the container, and records that it must run as a new task.
+func (s *Store) recordNewTask(ctx context.Context, node Node, e *entry, restarts int) (r Record, err error) {
 	s.allocating.Lock()
 	defer s.allocating.Unlock()
 	r, others := s.record(e), s.allocated(ctx, e)
-	r.Request.Networks = s.withRemade(r)
+	r.Request.Networks = s.resolveRecreatedBridges(r)
 	if r.Allocation, err = s.allocate(ctx, r, Allocation{}, others); err != nil {
 		return r, err
 	}

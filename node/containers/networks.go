@@ -121,9 +121,9 @@ func checkChoices(n Network, name string) error {
 	return nil
 }
 
-// withRemade returns the record's networks. In place of a bridge that has been removed it has the one that has its name
-// now, as after docker compose has made its networks again.
-func (s *Store) withRemade(r Record) []Network {
+// resolveRecreatedBridges returns the record's networks. In place of a bridge that has been removed it has the one that
+// has its name now, as after docker compose has made its networks again.
+func (s *Store) resolveRecreatedBridges(r Record) []Network {
 	out := slices.Clone(r.Request.Networks)
 	for i, n := range out {
 		if !n.Bridge {
@@ -141,7 +141,7 @@ func (s *Store) withRemade(r Record) []Network {
 // does not run may be on the network already: then the new choices are added to the old ones.
 func (s *Store) Connect(ctx context.Context, id string, to Network) error {
 	return s.changeNetworks(ctx, id, func(r Record) ([]Network, []string, error) {
-		networks := s.withRemade(r)
+		networks := s.resolveRecreatedBridges(r)
 		if i := r.networkIndex(to.Target); i >= 0 && !r.Wanted {
 			networks[i].add(to)
 			return s.resolve(ctx, networks)

@@ -80,8 +80,9 @@ func errOldManagers(feature string) error {
 		"managers", feature, api.AttachVersion)
 }
 
-// followRemade is withRemade for overlay networks, whose ids only the managers know. It returns the new record.
-func (s *Store) followRemade(ctx context.Context, e *entry) (Record, error) {
+// resolveRecreatedOverlays is resolveRecreatedBridges for overlay networks, whose ids only the managers know. It
+// returns the new record.
+func (s *Store) resolveRecreatedOverlays(ctx context.Context, e *entry) (Record, error) {
 	r := s.record(e)
 	networks := slices.Clone(r.Request.Networks)
 	for i, n := range networks {

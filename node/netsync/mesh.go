@@ -108,8 +108,8 @@ func frontendOf(s *lb.Service) *fastpath.Frontend {
 	return f
 }
 
-// balanceMesh tells the programs the tasks behind the published ports. It comes right before the balancer is told the
-// same, which then cuts the connections to tasks that it does not have: the programs must not open such a one.
+// balanceMesh writes the backends of each published port to the eBPF maps. It must precede the update of the load
+// balancer, which closes the connections to removed backends. Otherwise eBPF could open another such connection.
 func (s *Syncer) balanceMesh(d lb.Desired) {
 	if s.cfg.FastPath == nil {
 		return
@@ -137,11 +137,11 @@ func (s *Syncer) balancePrograms() {
 	s.noteStopped(s.cfg.FastPath.SetFrontends(slices.Concat(s.applied.frontends.programs, s.applied.hostMode)))
 }
 
-// meshLease is for how long the programs decide about new connections after a step. A rule that somebody adds after
-// shoald was killed holds for new connections once it is over.
+// meshLease is how long after a step the eBPF programs may set up new connections. A firewall rule that is added while
+// shoald is down applies to new connections when the lease has expired.
 const meshLease = 6 * time.Second
 
-// leaseMesh lets the programs go on deciding about new connections while the kernel could take each of them over.
+// leaseMesh renews the lease, as long as the kernel could take over each connection that eBPF sets up.
 func (s *Syncer) leaseMesh(out plan.Output) {
 	if s.cfg.FastPath == nil {
 		return

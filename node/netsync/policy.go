@@ -58,9 +58,9 @@ func policyOf(out plan.Output, taskID string) (task netpolicy.Task, found bool) 
 	return task, found
 }
 
-// protect applies the rules that must precede the links. A new interface is then never unprotected, and a reused
-// address has lost its old permissions before its packets are forwarded.
-func (s *Syncer) protect(ctx context.Context, out plan.Output, full bool) error {
+// applyPolicyBeforeLinks applies the rules that must precede the links. A new interface is then never unprotected, and
+// a reused address has lost its old permissions before its packets are forwarded.
+func (s *Syncer) applyPolicyBeforeLinks(ctx context.Context, out plan.Output, full bool) error {
 	if s.cfg.Policies == nil {
 		return nil
 	}

@@ -43,7 +43,7 @@ func (s *Syncer) step(ctx context.Context) error {
 
 	s.withdraw(ctx, out.Balancers)
 	leaveErr := s.leaveElections(ctx, out)
-	inboundErr := s.protect(ctx, out, full)
+	inboundErr := s.applyPolicyBeforeLinks(ctx, out, full)
 	overlayErr := s.applyLinks(ctx, out.Overlay, full)
 	opened, serversErr := s.openNameServers(ctx, wired, full)
 	policyErr := errors.Join(inboundErr, s.applyEgress(ctx, out, full), s.revoke(ctx, out), s.lastServices.save())
