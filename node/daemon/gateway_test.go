@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"shoal/control/api"
 	"shoal/node/bridges"
 	"shoal/node/plan"
 	"shoal/overlay/vxlan"
@@ -106,7 +107,7 @@ func TestGatewaySubnetAcrossRestarts(t *testing.T) {
 	} {
 		cfg.GatewaySubnet, _ = netip.ParsePrefix(start.flag) // invalid without the flag
 		d := &Daemon{cfg: cfg, bridges: &bridges.Store{}, files: &hostFiles{},
-			capabilities: &capabilities{findings: map[string][]string{}}}
+			capabilities: &capabilities{findings: map[string][]api.Condition{}}}
 		d.host.OpenKernel = func(string) (Kernel, error) { return linksKernel{links: vxlan.HostLinks{start.link}}, nil }
 		if subnet, err := d.selectGateway(); err != nil || subnet.String() != start.want {
 			t.Fatalf("%s: got %s, %v; want %s", start.name, subnet, err, start.want)
