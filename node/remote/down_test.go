@@ -29,7 +29,7 @@ func TestNodeThatIsDown(t *testing.T) {
 			res.Body.Close()
 		}
 	}()
-	for timeout := stall.After(10 * time.Second); !strings.Contains(p.log.String(), "containers/wait"); {
+	for timeout := stall.After(10 * time.Second); !strings.Contains(p.log.String(), "/containers/{id}/wait"); {
 		if timeout.Expired() {
 			t.Fatal("the question does not arrive")
 		}
