@@ -1,9 +1,9 @@
 // The changes that a user can make to a standalone container, and their effects.
 
-import { signal } from "@preact/signals";
 import { call, get, path } from "./api";
 import type { Action } from "./confirm";
 import type { Container, ContainerRow } from "./generated";
+import { reload } from "./hooks";
 import { leaveAfter, link } from "./route";
 
 /** Identifies a container. The problems of a single host have no NodeID. */
@@ -19,9 +19,6 @@ export const containerPath = (c: ContainerRef, ...parts: string[]) =>
   path("api", "shoal", "nodes", nodeOf(c), "containers", c.ID, ...parts);
 export const loadContainer = (c: ContainerRef) => get<Container>(path("ui", "containers", nodeOf(c), c.ID));
 
-/** Counts the changes that the user has made, so that the screens reload without waiting for their interval. */
-export const changesMade = signal(0);
-
 const notModified = 304;
 
 async function post(c: Container, operation: string): Promise<undefined> {
@@ -30,7 +27,7 @@ async function post(c: Container, operation: string): Promise<undefined> {
   } catch (error) {
     if ((error as Error).cause !== notModified) throw error;
   } finally {
-    changesMade.value++;
+    reload();
   }
 }
 

@@ -6,7 +6,6 @@ import { hostname, session, singleHost, sorted } from "./cluster";
 import { Act } from "./confirm";
 import {
   type ContainerRef,
-  changesMade,
   containerLink,
   containerPath,
   isActive,
@@ -19,7 +18,7 @@ import {
 import { count, image, listed, matches } from "./format";
 import type { Container, ContainerList, ContainerRow } from "./generated";
 import { Problems, problems } from "./health";
-import { useLoad } from "./hooks";
+import { reloads, useLoad } from "./hooks";
 import { ContainerLogs } from "./logs";
 import { link, parameter, route } from "./route";
 import { Failure, Heading, NodeLink, Notes, Search, Table, Tabs } from "./widgets";
@@ -30,7 +29,7 @@ const containerEveryMs = 5000;
 const projectsShown = 100;
 
 /** A key for useLoad that changes after an action of the user, and when the host becomes a manager or stops being one. */
-const revision = computed(() => `${changesMade.value} ${!singleHost.value}`);
+const revision = computed(() => `${reloads.value} ${!singleHost.value}`);
 
 const failing = computed(() => new Set(problems((p) => p.Severity === "error").map((p) => p.ContainerID)));
 

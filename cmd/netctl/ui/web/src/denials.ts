@@ -62,12 +62,3 @@ export function deniedEdges(refused: Denial[]): Denied[] {
     return { id, from, to, newest, all, count: all.reduce((n, r) => n + r.Count, 0) };
   });
 }
-
-const itemsShown = 3;
-
-/** Lists the first distinct items, and counts the remaining items. */
-export function abridge(items: string[]): string {
-  const distinct = [...new Set(items)];
-  const more = distinct.length - itemsShown;
-  return distinct.slice(0, itemsShown).join(", ") + (more > 0 ? ` and ${more.toLocaleString("en")} more` : "");
-}

@@ -19,7 +19,8 @@ export const count = (n: number, word: string) => `${n.toLocaleString("en")} ${w
 
 /** Joins names, and shortens a long list. */
 export function listed(names: string[], most = 8): string {
-  return names.slice(0, most).join(", ") + (names.length > most ? ` and ${names.length - most} more` : "");
+  const more = names.length - most;
+  return names.slice(0, most).join(", ") + (more > 0 ? ` and ${more.toLocaleString("en")} more` : "");
 }
 
 export function duration(seconds: number): string {

@@ -11,6 +11,10 @@ setInterval(() => {
   if (visible.peek()) now.value = Date.now();
 }, 1000);
 
+/** Counts the calls of reload. As part of a key for useLoad, it shows the result of a user's change immediately. */
+export const reloads = signal(0);
+export const reload = () => reloads.value++;
+
 export interface Loaded<T> {
   value?: T;
   error?: string;

@@ -7,7 +7,7 @@ import { Act, type Action } from "./confirm";
 import type { Service } from "./docker";
 import { listed } from "./format";
 import type { NodeRow } from "./generated";
-import { useLoad } from "./hooks";
+import { reload, reloads, useLoad } from "./hooks";
 import { changeNode, inspectNode } from "./nodeactions";
 import { changedLabels, labelOf, mergeLabels } from "./nodechanges";
 import { checkPairs, type Pair, PairsEditor } from "./pairs";
@@ -15,11 +15,8 @@ import { Definitions, Failure } from "./widgets";
 
 const pairsOf = (labels?: Record<string, string>) => sorted(Object.entries(labels ?? {}), ([name]) => name);
 
-/** Counts the saved edits, so that the screen shows an edit before its next poll. */
-const edits = signal(0);
-
 export function NodeLabels({ row }: { row: NodeRow }) {
-  const { value: node, error } = useLoad(String(edits.value), () => inspectNode(row), 5000);
+  const { value: node, error } = useLoad(String(reloads.value), () => inspectNode(row), 5000);
   const engine = pairsOf(node?.Description.Engine?.Labels);
   return (
     <>
@@ -60,7 +57,7 @@ async function edit(row: NodeRow): Promise<Action> {
       await changeNode(row, (spec) => ({
         Labels: Object.fromEntries(mergeLabels(before, after, new Map(pairsOf(spec.Labels)))),
       }));
-      edits.value++;
+      reload();
       return [];
     },
   };

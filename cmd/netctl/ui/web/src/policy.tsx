@@ -2,8 +2,8 @@
 
 import { get, message } from "./api";
 import { serviceNamed, session } from "./cluster";
-import { abridge, type Denied, portOf, traceFor } from "./denials";
-import { count } from "./format";
+import { type Denied, portOf, traceFor } from "./denials";
+import { count, listed } from "./format";
 import type { AllowRule, AllowRules, Denial, Denials } from "./generated";
 import { useLoad } from "./hooks";
 import { link } from "./route";
@@ -38,6 +38,8 @@ async function load(service?: string): Promise<Policy> {
 
 /** Loads the policy of one service or of all services, while the calling component is visible. */
 export const usePolicy = (service?: string) => useLoad(service ?? "", () => load(service), refreshMs);
+
+const firstDistinct = (items: string[]) => listed([...new Set(items)], 3);
 
 export const policyLink = (service: string) => link(["services", service, "policy"]);
 
@@ -80,7 +82,7 @@ function End({ of, client }: { of: Denial[]; client?: boolean }) {
     return serviceNamed(r.Service) ? <ServiceLink name={r.Service} tab="policy" /> : r.Service;
   }
   if (r.PeerKind === "service" && serviceNamed(r.Peer)) return <ServiceLink name={r.Peer} />;
-  return <bdi class="peer">{abridge(of.map(peerName))}</bdi>;
+  return <bdi class="peer">{firstDistinct(of.map(peerName))}</bdi>;
 }
 
 /** The tables of the Network screen, with the same data as its graph. */
@@ -98,7 +100,7 @@ export function PolicyOverview({ policy, denied }: { policy: Policy; denied: Den
             columns={{
               From: (d) => <End of={d.all} client />,
               To: (d) => <End of={d.all} />,
-              Ports: (d) => abridge(d.all.map(portOf)),
+              Ports: (d) => firstDistinct(d.all.map(portOf)),
               Result: (d) => <Result mode={d.newest.Mode} />,
               Attempts: (d) => d.count.toLocaleString("en"),
               "Last seen": (d) => <Age of={d.newest.Last} />,
@@ -132,7 +134,7 @@ function Entries({ rule }: { rule: AllowRule }) {
     <ul class="entries">
       {rule.Entries.map((e) => (
         <li key={e.Entry}>
-          <code>{e.Entry}</code> {e.Services && <span class="quiet">({abridge(e.Services)})</span>}{" "}
+          <code>{e.Entry}</code> {e.Services && <span class="quiet">({firstDistinct(e.Services)})</span>}{" "}
           {e.Warning && <span class="warning">Warning: {e.Warning}</span>}
         </li>
       ))}

@@ -7,7 +7,7 @@ import { connectedHost, hostname, nodes, serviceNamed, session, singleHost, sort
 import { Act, type Action } from "./confirm";
 import { bytes, count, matches } from "./format";
 import type { Resource, ResourceList } from "./generated";
-import { useLoad } from "./hooks";
+import { reload, reloads, useLoad } from "./hooks";
 import { parameter } from "./route";
 import { Moves, moveVolume } from "./volumemove";
 import { Failure, Heading, NodeLink, Notes, Search, ServiceLink, Table, Tabs } from "./widgets";
@@ -15,11 +15,9 @@ import { Failure, Heading, NodeLink, Notes, Search, ServiceLink, Table, Tabs } f
 /** One row of a table: the copies of an image on all nodes, or a single volume or network. */
 type Group = [Resource, ...Resource[]];
 
-const changes = signal(0);
 /** Changes with the daemon that the lists come from. The node ID "local" then means another node. */
 const source = computed(() => `${connectedHost.value?.Name} ${!singleHost.value}`);
 const measurements = signal(0);
-const reload = () => changes.value++;
 const refresh = () => {
   reload();
   measurements.value++;
@@ -160,7 +158,7 @@ function ResourceTable(props: {
   columns: Record<string, (group: Group) => ComponentChildren>;
   above?: (rows: Resource[]) => ComponentChildren;
 }) {
-  const { value, error } = useLoad(`${changes.value} ${source.value}`, () => get<ResourceList>(`ui/${props.kind}`));
+  const { value, error } = useLoad(`${reloads.value} ${source.value}`, () => get<ResourceList>(`ui/${props.kind}`));
   const rows = value?.Rows ?? [];
   const id = props.kind === "images" ? (r: Resource) => r.ID : key;
   const words = (r: Resource) => [r.Name, r.Hostname ?? "", ...(r.Services ?? []), ...(r.Containers ?? [])];
@@ -204,7 +202,7 @@ function Volumes() {
   const movable = (v: Resource) => (v.Status === "bound" || v.Status === "unbound") && nodes.value.length > 1;
   return (
     <>
-      <Moves version={changes.value} finished={refresh} />
+      <Moves version={reloads.value} finished={refresh} />
       <ResourceTable
         kind="volumes"
         above={(rows) => rows.length > 0 && <Failure text={measured.error && `Sizes: ${measured.error}`} />}

@@ -1,13 +1,12 @@
 // The list of stacks, the screen of one stack, and its removal.
 
-import { signal } from "@preact/signals";
 import { call, get } from "./api";
 import { services, sorted } from "./cluster";
 import { Act, type Action } from "./confirm";
 import { count, matches } from "./format";
 import type { StackObject } from "./generated";
 import { Problems, problems } from "./health";
-import { useLoad } from "./hooks";
+import { reload, reloads, useLoad } from "./hooks";
 import { leaveAfter, link, parameter } from "./route";
 import { ServiceTable } from "./services";
 import { discardDraft, StackEditor } from "./stackeditor";
@@ -15,12 +14,10 @@ import { Failure, Heading, Search, Table } from "./widgets";
 
 const listObjects = () => get<StackObject[]>("ui/stacks");
 const servicesOf = (stack: string) => services.value.filter((s) => s.Stack === stack);
-/** Counts the removals, so that each removal reloads the objects. */
-const removals = signal(0);
 /** The daemon's lists contain all configs in full, so they are reloaded only when a stack appears or disappears. */
 function useObjects() {
   const stacks = new Set(services.value.map((s) => s.Stack));
-  return useLoad(`${removals.value} ${stacks.size}`, listObjects);
+  return useLoad(`${reloads.value} ${stacks.size}`, listObjects);
 }
 
 async function removeStack(name: string): Promise<Action> {
@@ -41,7 +38,7 @@ async function removeStack(name: string): Promise<Action> {
       "The removal cannot be undone. Volumes are kept.",
     ],
     run: async () => {
-      await leaveAfter(call("DELETE", "ui/stacks", { name }), "stacks").finally(() => removals.value++);
+      await leaveAfter(call("DELETE", "ui/stacks", { name }), "stacks").finally(reload);
       discardDraft(name);
       return [];
     },

@@ -1,7 +1,8 @@
 // Unit tests of src/denials.ts. "build check" runs them.
 
 import assert from "node:assert/strict";
-import { abridge, portOf, traceFor } from "../src/denials";
+import { portOf, traceFor } from "../src/denials";
+import { listed } from "../src/format";
 import type { Denial, ServiceRow } from "../src/generated";
 
 const services: Partial<ServiceRow>[] = [
@@ -59,5 +60,5 @@ for (const [difference, trace] of cases) {
 }
 
 assert.equal(portOf({ ...base, Protocol: "47", Port: undefined }), "protocol 47");
-assert.equal(abridge(["a", "a", "b", "c"]), "a, b, c");
-assert.equal(abridge(["a", "b", "c", "d", "e"]), "a, b, c and 2 more");
+assert.equal(listed(["a", "b", "c"], 3), "a, b, c");
+assert.equal(listed(["a", "b", "c", "d", "e"], 3), "a, b, c and 2 more");
