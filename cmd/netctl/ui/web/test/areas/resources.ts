@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
-import { checkScreen, eventually, netctl, netctlWithInput } from "../browser";
+import { checkScreen, eventually, netctl, netctlWithInput, withPage } from "../browser";
 import { confirm, go, on, press, row, see, socketOf } from "../user";
 
 const tab = (page: Page, name: string) => page.locator(".tabs").getByRole("link", { name }).click();
@@ -123,6 +123,10 @@ async function olderCopies(page: Page) {
   const errors = page.locator(".problem.error").filter({ hasText: "its older data is on h4" });
   await errors.nth(1).waitFor();
   assert.doesNotMatch(await errors.first().locator(".advice").innerText(), /netctl volume/);
+  await withPage({}, async (readOnly) => {
+    await see(readOnly, "run netctl volume release --from h4 keep-data");
+    assert.equal(await readOnly.getByRole("button").count(), 0);
+  });
   await press(page, "Keep the new copy of keep-data");
   await confirm(page, "older copy on h4 will be released", "Keep the new copy");
   await press(page, "Switch to the older copy of back-data");
