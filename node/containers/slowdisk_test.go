@@ -126,7 +126,7 @@ func TestRestartingWhileSaved(t *testing.T) {
 			restarting = w.store.Restarting(runtime.Status{ID: e.id, State: runtime.Exited, ExitCode: 1})
 			return write(path, record)
 		}
-		if _, err := w.store.want(t.Context(), w, e, tt.restarts); err != nil {
+		if _, err := w.store.recordNewTask(t.Context(), w, e, tt.restarts); err != nil {
 			t.Fatal(err)
 		}
 		if restarting != (tt.restarts > 0) {
