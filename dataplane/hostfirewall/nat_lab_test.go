@@ -98,7 +98,9 @@ func ask(ns, proto, to string) (string, error) {
 }
 
 func talkFor(c net.Conn, timeout time.Duration) (string, error) {
-	c.SetDeadline(time.Now().Add(timeout))
+	if err := c.SetDeadline(time.Now().Add(timeout)); err != nil {
+		return "", err
+	}
 	if c.LocalAddr().Network() == "udp" {
 		if _, err := c.Write([]byte("?")); err != nil {
 			return "", err

@@ -65,7 +65,7 @@ func (h *host) serveSCTP(port uint16) {
 				return
 			}
 			c.Write([]byte(h.name))
-			c.SetReadDeadline(time.Now().Add(h.n.s.timeout()))
+			_ = c.SetReadDeadline(time.Now().Add(h.n.s.timeout()))
 			io.Copy(io.Discard, c) // Connect fails if the association has ended before it returns
 			c.Close()
 		}
