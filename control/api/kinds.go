@@ -118,6 +118,11 @@ var Kinds = []*KindInfo{
 		Kind: KindAddress, New: func() Object { return &Address{} }, Since: AddressVersion, Limit: &LimitAddresses,
 		SentTo: AllNodes, ForNodes: whole,
 	},
+	{
+		Kind: KindNotifyTarget, New: func() Object { return &NotifyTarget{} }, Since: 5, SentTo: ManagersOnly,
+		Limit: &Limit{"notification targets", 0, 100, Count, "the managers store the open problems of each target",
+			"remove unused targets"},
+	},
 }
 
 func always(Object) bool { return true }

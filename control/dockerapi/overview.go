@@ -65,6 +65,13 @@ func (a *API) serveOverview(w http.ResponseWriter, r *http.Request, follow bool)
 	return streamOverview(w, r, f.updates, to.line)
 }
 
+// Overview returns the full overview, as an admin sees it.
+func (a *API) Overview() overview.Overview {
+	to := &overviewReader{caller: access.Admin("")}
+	line, _ := to.line(a.hub.once(a.store().View()))
+	return line
+}
+
 // overviewReader is one client of the overview.
 type overviewReader struct {
 	caller access.Caller

@@ -59,6 +59,7 @@ func newBoard(v *store.View) *board {
 	b.markAll(api.KindService)
 	b.markAll(api.KindNetwork)
 	b.markAll(api.KindAddress)
+	b.markAll(api.KindNotifyTarget)
 	return b
 }
 
@@ -106,7 +107,7 @@ func (b *board) note(batch store.Batch) {
 			if c.New == nil || old == nil || !sameForAddresses(old, o) {
 				b.markAll(api.KindAddress)
 			}
-		case *api.Address:
+		case *api.Address, *api.NotifyTarget:
 			b.stale[api.KeyOf(o)] = true
 		case *api.Cluster:
 			if old, ok := c.Old.(*api.Cluster); ok && old.AgreedVersion() != o.AgreedVersion() {
@@ -238,6 +239,8 @@ func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found
 		if b.info.Error == "" { // without a leader, the stored reports are out of date
 			return map[string]any{}, overview.OfAddress(now, o, b.view.Nodes())
 		}
+	case *api.NotifyTarget:
+		return map[string]any{}, overview.OfNotifyTarget(now, o)
 	case *api.Network:
 		if o.Spec.Ingress {
 			return map[string]any{}, overview.OfIngress(o, alloc.UsageOf(b.view, o))

@@ -22,6 +22,7 @@ func (a *API) MountOwn(rt *wire.Router, entrance func() (api.CreatedUser, error)
 	a.mountHTTP(rt)
 	a.mountNetworkUpdate(rt)
 	a.mountAddresses(rt)
+	a.mountNotify(rt)
 	rt.Handle(routes.UserList, a.onManager(a.listUsers))
 	rt.Handle(routes.UserRemove, a.onManager(a.removeUser))
 	rt.Handle(routes.UserCreate, a.onManager(

@@ -312,6 +312,9 @@ func (m *Manager) Bootstrap(ctx context.Context, ops []api.Op) error {
 	return m.Propose(ctx, ops)
 }
 
+// NodeID returns the ID of this manager's node.
+func (m *Manager) NodeID() string { return m.cfg.NodeID }
+
 // View returns the current view of this manager's store.
 func (m *Manager) View() *store.View { return m.store.View() }
 

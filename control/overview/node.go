@@ -17,10 +17,13 @@ import (
 // removeAfter is how long a worker must be down until its removal is offered. A reboot takes less.
 const removeAfter = 15 * time.Minute
 
+// ManagerProblemID is the ID of the problem that OfManager returns.
+const ManagerProblemID = "managers"
+
 // OfManager returns the problem for the error that `docker info` shows on this manager. A manager with a fault of its
 // own also knows no leader, but the other managers may have one, so it must not suggest a new cluster.
 func OfManager(now time.Time, infoError string) Problem {
-	p := Problem{ID: "managers", Code: problem.OfInfoError(infoError), Since: now, Reason: infoError}
+	p := Problem{ID: ManagerProblemID, Code: problem.OfInfoError(infoError), Since: now, Reason: infoError}
 	if p.Code == problem.NoLeader {
 		p.Reason = "this manager cannot reach a majority of the managers and is showing the last known state"
 	}

@@ -128,6 +128,7 @@ type Daemon struct {
 	// ends, and saveEvents keeps them all for the next start.
 	emitNetwork   func(action events.Action, id string, attributes map[string]string)
 	followCluster func(ctx context.Context)
+	notify        func(ctx context.Context)
 	saveEvents    func(ctx context.Context)
 	// collectImages removes unused images until ctx ends.
 	collectImages func(ctx context.Context)
@@ -266,6 +267,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	following.Go(func() { d.followCluster(ctx) })
+	following.Go(func() { d.notify(ctx) })
 	following.Go(func() { d.cluster.Supervise(ctx) })
 	following.Go(func() { d.saveEvents(ctx) })
 	following.Go(func() { d.collectImages(ctx) })

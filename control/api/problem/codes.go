@@ -252,6 +252,15 @@ var (
 		reviewDenials+"run netctl network update --label-rm "+labels.AllowMode+" {network}")
 )
 
+// Problems of notification targets.
+var (
+	NotifyDelayed = define("notify-delayed", KindNotify, Notice, "Notifications to {target} are delayed",
+		"Shoal tries again automatically.")
+	NotifyFailing = define("notify-failing", KindNotify, Error, "Notifications to {target} are failing",
+		"Check that every manager can reach the receiver, with netctl notify test {target}. To change the URL, remove "+
+			"the target and add it again.")
+)
+
 // Causes of a task's failure or delay.
 var (
 	CauseFailed      = defineCause("failed", serviceLogs)

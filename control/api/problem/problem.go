@@ -44,13 +44,14 @@ const (
 	KindScaling         Kind = "scaling"
 	KindWaiting         Kind = "waiting"
 	KindPolicy          Kind = "policy"
+	KindNotify          Kind = "notify"
 )
 
 // Kinds lists each kind before the kinds that it may cause.
 var Kinds = []Kind{
 	KindManagers, KindNodeDown, KindNode, KindFloatingAddress, KindAddresses, KindUpdatePaused, KindCrashing,
 	KindContainer, KindUnreachable, KindCertificate, KindVolume, KindUnplaced, KindDrain, KindScaling, KindWaiting,
-	KindPolicy,
+	KindPolicy, KindNotify,
 }
 
 // Definition describes a code. Its texts are templates for [Args.Expand]. A cause has only a Code and Advice.

@@ -245,3 +245,12 @@ var (
 	NodeVolumeList       = onNode(VolumeList)
 	NodeVolumeRemove     = onNode(VolumeRemove, WebUI)
 )
+
+// Notification targets.
+var (
+	NotifyList   = declare("GET /shoal/notify", Read, Closed, ClusterState, WebUI)
+	NotifyAdd    = declare("POST /shoal/notify", Write, Closed, ClusterState, WebUI)
+	NotifyRemove = declare("DELETE /shoal/notify/{name}", Write, Closed, ClusterState, WebUI)
+	NotifyMute   = declare("POST /shoal/notify/{name}/mute", Write, Closed, ClusterState, WebUI)
+	NotifyTest   = declare("POST /shoal/notify/{name}/test", Write, Closed, ClusterState, WebUI)
+)

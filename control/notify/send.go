@@ -1,0 +1,103 @@
+package notify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"shoal/control/api"
+	"shoal/internal/redact"
+)
+
+const (
+	requestTimeout = 10 * time.Second
+	// retryAfterMax limits the pause that a receiver can request.
+	retryAfterMax = time.Hour
+	// unknownCheck is the body with which Healthchecks.io responds to a wrong URL. The status is 200.
+	unknownCheck = "OK (not found)"
+)
+
+// client follows no redirect, because most redirects turn a POST into a GET, which would lose the message.
+var client = &http.Client{
+	Transport: &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
+	},
+	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+}
+
+// SendTest sends a test message or one heartbeat. The error does not contain the URL.
+func SendTest(ctx context.Context, spec api.NotifySpec) error {
+	_, err := send(ctx, spec, newMessage(api.NewID(), spec, time.Now(), api.Alert{ID: "test", State: api.AlertEvent,
+		Title: "Test notification", Reason: "The target " + spec.Name + " receives messages from Shoal."}))
+	return err
+}
+
+// send makes one attempt to deliver a message. retryAfter is the pause that the receiver has requested.
+func send(ctx context.Context, spec api.NotifySpec, m api.Notification) (retryAfter time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	r, err := newRequest(ctx, spec, m)
+	if err != nil {
+		return 0, errInvalidURL
+	}
+	r.Header.Set("User-Agent", "Shoal")
+	resp, err := client.Do(r)
+	if err != nil {
+		return 0, withoutURL(err, r.URL)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode/100 != 2 {
+		return parseRetryAfter(resp.Header.Get("Retry-After")), statusError(resp.StatusCode)
+	}
+	if spec.Format == api.NotifyHeartbeat {
+		start, err := io.ReadAll(io.LimitReader(resp.Body, int64(len(unknownCheck))))
+		if err == nil && string(start) == unknownCheck {
+			return 0, errors.New("the receiver does not know this check: check the URL")
+		}
+	}
+	return 0, nil
+}
+
+// withoutURL removes the secret parts of the URL from the error of a request.
+func withoutURL(err error, u *url.URL) error {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("the receiver did not respond within %s", requestTimeout)
+	}
+	if wrapper, ok := errors.AsType[*url.Error](err); ok {
+		err = wrapper.Err
+	}
+	text := err.Error()
+	if uri := u.RequestURI(); uri != "/" { // a server that is not an HTTP server may echo the request
+		text = strings.ReplaceAll(text, uri, redact.Mask)
+	}
+	return errors.New(oneLine(text, textMax))
+}
+
+// statusError omits the response's body, because error pages often repeat the URL.
+func statusError(code int) error {
+	advice := ""
+	switch {
+	case code/100 == 3:
+		advice = ": use the URL to which it redirects"
+	case code/100 == 4 && code != http.StatusTooManyRequests:
+		advice = ": check the URL, its credentials and the format"
+	}
+	return fmt.Errorf("the receiver responded with %d %s%s", code, http.StatusText(code), advice)
+}
+
+// parseRetryAfter accepts seconds or a date, and returns 0 for anything else.
+func parseRetryAfter(value string) time.Duration {
+	if seconds, err := strconv.ParseFloat(value, 64); err == nil && seconds > 0 {
+		return time.Duration(min(seconds, retryAfterMax.Seconds()) * float64(time.Second))
+	}
+	if date, err := http.ParseTime(value); err == nil {
+		return min(time.Until(date), retryAfterMax)
+	}
+	return 0
+}
