@@ -25,6 +25,7 @@ var answers = map[string]any{
 	"status": clusterStatus{}, "address ls": overview.Addresses{},
 	"top --clients": talksSample{}, "usage": netview.Samples{}, "usage of a service": netview.History{},
 	"volume ls --all-nodes": []api.VolumeCopy{}, "http ls": []api.HTTPRoute{},
+	"notify ls": []api.NotifySummary{}, "notification": api.Notification{},
 	"allow ls": netview.AllowRules{}, "allow refused": netview.Denials{}, "allow suggest": netview.Suggestions{},
 }
 

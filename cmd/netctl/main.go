@@ -46,7 +46,7 @@ var commandGroups = []struct {
 	title    string
 	commands []string
 }{
-	{"Cluster", []string{"node", "snapshot", "status", "swarm", "ui", "user"}},
+	{"Cluster", []string{"node", "notify", "snapshot", "status", "swarm", "ui", "user"}},
 	{"Services and stacks", []string{"config", "forward", "http", "secret", "service", "stack", "tree"}},
 	{"Containers and images", []string{"container", "cp", "exec", "image", "images", "kill", "load", "logs", "ps",
 		"pull", "rm", "run", "stop"}},
@@ -127,7 +127,7 @@ func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCom
 		networkUpdateCommand(docker))
 	root.AddCommand(completeViews(docker, networkCommands(docker))...)
 	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker),
-		httpCommand(docker), allowCommand(docker), addressCommand(docker))
+		httpCommand(docker), allowCommand(docker), addressCommand(docker), notifyCommand(docker))
 	root.AddCommand(forwardCommand(docker))
 	root.AddCommand(moveCommands(docker)...)
 	root.AddCommand(manual.Command("1"))

@@ -92,3 +92,12 @@ var (
 	Usage        = Typed[netview.Samples]{routes.Usage}
 	UsageHistory = Typed[netview.History]{routes.UsageHistory}
 )
+
+// Notification targets.
+var (
+	NotifyList   = Typed[[]api.NotifySummary]{routes.NotifyList}
+	NotifyAdd    = Typed[api.NotifySummary]{routes.NotifyAdd}
+	NotifyRemove = Typed[api.NotifySummary]{routes.NotifyRemove}
+	NotifyMute   = Typed[api.NotifySummary]{routes.NotifyMute}
+	NotifyTest   = Typed[api.NotifySummary]{routes.NotifyTest}
+)
