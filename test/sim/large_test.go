@@ -86,6 +86,7 @@ func TestLarge(t *testing.T) {
 	l.split(rand.New(rand.NewPCG(seed, 1)))
 	stop()
 	writers.Wait()
+	l.loseHalf()
 	l.verify()
 }
 

@@ -65,6 +65,7 @@ type shared struct {
 	floating netip.Addr
 	roots    atomic.Pointer[x509.CertPool]
 	history  history
+	notified notifications
 	// clockOffset is the time.Duration by which the hosts' clocks are ahead of the machine's clock.
 	clockOffset atomic.Int64
 	// deployments and upgrades count those operations.

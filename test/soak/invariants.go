@@ -49,6 +49,8 @@ var settled = []invariant{
 	{"the history of the database is linearizable", (*cluster).historyIsLinearizable, false},
 	{"planned operations lose no request", (*cluster).nothingWasLost, false},
 	{"planned operations log no error", (*cluster).nothingWasLogged, false},
+	{"planned operations send no notification", (*cluster).nothingWasSent, false},
+	{"each outage is reported once and ended once", (*cluster).alertsAlternate, false},
 }
 
 // check stops at the first broken invariant. The workload's own reports take precedence, because they name the cause.

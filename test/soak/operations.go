@@ -50,6 +50,7 @@ var operations = map[string]operation{
 	"recover-quorum":   {run: (*cluster).recoverQuorum, losesHosts: true, restarts: true},
 	"pass-time":        {run: (*cluster).passTime},
 	"switch-off":       {run: (*cluster).switchOff, losesHosts: true, restarts: true},
+	"lasting-outage":   {run: (*cluster).lastingOutage, losesHosts: true, restarts: true},
 	"move-tag":         {run: (*cluster).moveTag},
 	"containers":       {run: (*cluster).useContainers},
 	"objects":          {run: (*cluster).useObjects},

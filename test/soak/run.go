@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"shoal/test/framework/inbox"
 	"shoal/test/framework/load"
 )
 
@@ -18,6 +19,11 @@ const faultTimeMax = 18 * time.Second
 // Run deploys the workload and performs the steps. It returns the steps that it began, and stops at the first failure.
 func Run(ctx context.Context, cfg Config, steps iter.Seq[Step]) (begun []Step, err error) {
 	c := &cluster{Config: cfg, shared: &shared{}}
+	c.notified.Inbox, err = inbox.Listen(cfg.Lab.Outside(), nil)
+	if err != nil {
+		return nil, err
+	}
+	defer c.notified.Close()
 	if err := c.setUp(ctx); err != nil {
 		return nil, fmt.Errorf("deploy the workload: %w", err)
 	}
@@ -43,6 +49,9 @@ func Run(ctx context.Context, cfg Config, steps iter.Seq[Step]) (begun []Step, e
 // perform runs one step under load, and checks the invariants.
 func (c *cluster) perform(ctx context.Context, s Step) error {
 	c.random, c.avoided, c.preferred = rand.New(rand.NewPCG(s.Seed, 1)), "", ""
+	if err := c.addTarget(ctx); err != nil {
+		return err
+	}
 	o := &outcome{Step: s, began: time.Now(), logSizes: map[string]int{}}
 	for _, h := range c.Lab.Hosts() {
 		info, err := os.Stat(h.LogFile())
