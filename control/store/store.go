@@ -18,6 +18,7 @@ type Store struct {
 	db      *memdb.MemDB
 	view    atomic.Pointer[View]
 	watch   watch
+	upgrade atomic.Pointer[Upgrade]
 }
 
 // New returns an empty store at index 0.
@@ -62,6 +63,7 @@ func (s *Store) CommitAs(author Author, index uint64, now time.Time, ops []api.O
 		return err
 	}
 	t.Txn.Commit()
+	s.recordUpgrade(now, t.changes)
 	s.publish(Batch{Index: index, At: now, Author: author, Changes: t.changes})
 	return nil
 }
