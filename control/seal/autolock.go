@@ -92,6 +92,13 @@ func (a *Autolock) On() bool {
 	return a.wrappedKey != nil || a.unlockKey != nil
 }
 
+// Key returns the unlock key. It is nil before Unlock and while autolock is off.
+func (a *Autolock) Key() []byte {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return bytes.Clone(a.unlockKey)
+}
+
 // HasKey reports whether the next process needs this unlock key or, if it is empty, no key. It waits for a running
 // SetKey. It is false before Unlock.
 func (a *Autolock) HasKey(unlockKey []byte) bool {

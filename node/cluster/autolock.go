@@ -193,12 +193,13 @@ func (n *Node) saveIdentity(creds *ca.Credentials) error {
 	return ca.SaveIdentity(n.path("certificates"), creds, lock)
 }
 
-// serveManager runs the manager, and keeps its disk locked with the cluster's unlock key.
+// serveManager runs the manager, keeps its disk locked with the cluster's unlock key, and saves its snapshots.
 func (m *member) serveManager(ctx context.Context, mgr *manager.Manager) error {
 	ctx, cancel := context.WithCancel(ctx)
-	var relocking sync.WaitGroup
-	relocking.Go(func() { m.keepLocked(ctx, mgr) })
-	defer relocking.Wait()
+	var loops sync.WaitGroup
+	loops.Go(func() { m.keepSnapshots(ctx, mgr) })
+	loops.Go(func() { m.keepLocked(ctx, mgr) })
+	defer loops.Wait()
 	defer cancel()
 	return mgr.Run(ctx)
 }
@@ -241,6 +242,11 @@ func (m *member) relock(mgr *manager.Manager) error {
 		if err := durable.RemoveAll(m.node.path(damagedRaft)); err != nil {
 			return err
 		}
+	}
+	// Snapshots come first. After a crash in between, the user enters the previous key, which opens the other files.
+	if err := m.snapshots.SetKey(cluster.UnlockKey); err != nil {
+		// The disk must be locked regardless. keepSnapshots retries, and reports the problem.
+		m.node.cfg.Logger.Warn("failed to apply the autolock setting to the snapshots, retrying", "error", err)
 	}
 	return m.node.autolock.SetKey(cluster.UnlockKey)
 }

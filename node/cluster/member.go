@@ -16,6 +16,7 @@ import (
 	"shoal/control/rpc"
 	"shoal/node/agent"
 	"shoal/node/membership"
+	"shoal/node/snapshots"
 )
 
 // member is a running node's part in its cluster.
@@ -30,6 +31,9 @@ type member struct {
 	part       atomic.Pointer[managerPart] // nil on a worker
 	// endpointKey signs the node's endpoint records.
 	endpointKey ed25519.PrivateKey
+	snapshots   *snapshots.Keeper
+	// snapshotProblem is nil unless the last update of the automatic snapshots failed.
+	snapshotProblem atomic.Pointer[api.Condition]
 
 	ctx    context.Context // context of the loops, set by run
 	cancel context.CancelFunc
@@ -270,11 +274,12 @@ func (n *Node) newMember(state *State, creds *ca.Credentials) (*member, error) {
 		obstacle:    make(chan error, 1),
 		desiredRole: newLatest[swarm.NodeRole](), authority: newLatest[*api.Cluster](),
 	}
+	m.snapshots = snapshots.NewKeeper(n.path(snapshotDir), creds.Identity.ClusterID, n.autolock.Key())
 	m.client = rpc.NewClient(m.source, m.dial)
 	m.session = &dispatch.Client{RPC: m.client, NodeID: state.NodeID, Managers: m.Managers, Logger: n.cfg.Logger,
 		WhyNoLeader: m.whyNoLeader, Usage: m.usage}
 	if state.Role != swarm.NodeRoleManager {
-		err = n.forgetState() // files that only managers may have
+		err = errors.Join(n.forgetState(), m.snapshots.RemoveAll()) // files that only managers may have
 	} else {
 		err = m.startManager(false)
 	}

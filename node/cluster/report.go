@@ -24,15 +24,21 @@ func (s source) Node() api.NodeReport {
 	if w := s.m.currentAgent(); w != nil {
 		w.Describe(&r)
 	}
+	if condition := s.m.snapshotProblem.Load(); condition != nil {
+		addCondition(&r, *condition)
+	}
 	if mgr := s.m.manager(); mgr != nil {
 		if err := mgr.WriteError(); err != nil {
-			r.Capabilities.Conditions = append(r.Capabilities.Conditions,
-				api.Condition{Code: problem.RaftWriteFailed, Object: "log", Message: err.Error()})
-			r.Capabilities.Messages = append(r.Capabilities.Messages, err.Error())
-			r.Message = strings.TrimSuffix(err.Error()+"; "+r.Message, "; ")
+			addCondition(&r, api.Condition{Code: problem.RaftWriteFailed, Object: "log", Message: err.Error()})
 		}
 	}
 	return r
+}
+
+func addCondition(r *api.NodeReport, condition api.Condition) {
+	r.Capabilities.Conditions = append(r.Capabilities.Conditions, condition)
+	r.Capabilities.Messages = append(r.Capabilities.Messages, condition.Message)
+	r.Message = strings.TrimSuffix(condition.Message+"; "+r.Message, "; ")
 }
 
 // All implements dispatch.Source.

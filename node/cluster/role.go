@@ -175,7 +175,7 @@ func (m *member) becomeWorker(creds *ca.Credentials) error {
 	err := m.saveRole(creds)
 	m.source.Swap(creds)
 	m.reportSoon()
-	return errors.Join(err, m.node.forgetState())
+	return errors.Join(err, m.node.forgetState(), m.snapshots.RemoveAll())
 }
 
 // saveRole stores the role and its certificate.

@@ -11,6 +11,7 @@ import (
 	"shoal/node/cluster"
 	"shoal/node/engineapi"
 	"shoal/node/netview"
+	"shoal/node/snapshots"
 	"shoal/node/volumemove"
 )
 
@@ -25,10 +26,19 @@ func (d *Daemon) routes(engine *engineapi.API, swarm *dockerapi.API) *wire.Route
 	netview.MountAllow(rt, d.sources)
 	netview.MountAddresses(rt, d.sources)
 	rt.Handle(routes.TunnelsRotate, d.rotate)
+	rt.Handle(routes.SnapshotList, d.listSnapshots)
 	rt.Handle(routes.SnapshotSave, d.saveSnapshot)
 	rt.Handle(routes.SnapshotRestore, d.restoreSnapshot)
 	mountProfiles(rt)
 	return rt
+}
+
+func (d *Daemon) listSnapshots(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	list, err := d.cluster.Snapshots()
+	if err != nil {
+		return err
+	}
+	return wire.WriteJSON(w, http.StatusOK, list)
 }
 
 func (d *Daemon) saveSnapshot(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
@@ -41,11 +51,11 @@ func (d *Daemon) saveSnapshot(w http.ResponseWriter, r *http.Request, _ map[stri
 }
 
 func (d *Daemon) restoreSnapshot(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-	saved, err := backup.Read(r.Body)
+	q := r.URL.Query()
+	saved, err := d.cluster.ReadSnapshot(q.Get("name"), r.Body, r.Header.Get(snapshots.UnlockKeyHeader))
 	if err != nil {
 		return err
 	}
-	q := r.URL.Query()
 	result, err := d.cluster.Restore(r.Context(), saved.View(),
 		cluster.AddrOptions{Listen: q.Get("listen"), Advertise: q.Get("advertise"), DataPath: q.Get("data-path")})
 	if err != nil {

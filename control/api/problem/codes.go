@@ -59,6 +59,8 @@ var (
 
 // Conditions that nodes report.
 var (
+	SnapshotFailed = define("snapshot-failed", KindNode, Error, "Node {node} cannot save automatic snapshots",
+		repairDisk)
 	RaftWriteFailed = define("raft-write-failed", KindNode, Error, "Node {node} cannot store changes to the swarm",
 		repairDisk+" "+needsQuorum)
 	DiskNearlyFull = define("disk-nearly-full", KindNode, Error, "Node {node} is running out of disk space",

@@ -151,6 +151,7 @@ var (
 	UserList        = declare("GET /shoal/users", Write, Closed, ClusterState)
 	UserCreate      = declare("POST /shoal/users", Write, Closed, ClusterState)
 	UserRemove      = declare("DELETE /shoal/users/{name}", Write, Closed, ClusterState)
+	SnapshotList    = declare("GET /shoal/snapshots", Write, Closed)
 	SnapshotSave    = declare("GET /shoal/snapshot", Write, Closed, ClusterState)
 	SnapshotRestore = declare("POST /shoal/snapshot", Write, Closed, ClusterState)
 	TunnelsRotate   = declare("POST /shoal/rotate", Write, Closed, ClusterState)
