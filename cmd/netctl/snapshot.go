@@ -2,19 +2,26 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"net/http"
 	"net/url"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
+	"filippo.io/age"
 	"github.com/docker/cli/cli/command"
+	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/client"
 	"shoal/control/api/routes"
 	"shoal/internal/durable"
+	"shoal/node/snapshots"
 )
 
 // snapshotTimeout limits the transfer of the cluster's state, which may have some gigabytes.
@@ -29,36 +36,72 @@ func snapshotCommand(docker command.Cli) *cobra.Command {
 
 A snapshot contains the services, networks, secrets, configs, nodes and keys of
 the cluster. It does not contain the data in volumes.`,
-		Example: `  netctl snapshot save /var/backups/swarm.gz
+		Example: `  netctl snapshot ls
+  netctl snapshot save /var/backups/swarm.gz
   netctl snapshot restore /var/backups/swarm.gz`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(&cobra.Command{
-		Use:   "save FILE",
+	cmd.AddCommand(saveCommand(docker), restoreCommand(docker),
+		showUsers(docker, client.SnapshotList, printSnapshots, &cobra.Command{
+			Use:   "ls [OPTIONS]",
+			Short: "List automatic snapshots",
+			Long: `List the automatic snapshots on this node, newest first.
+
+Each manager saves a snapshot every twelve hours, and when an upgrade raises the
+protocol version. Sealed snapshots are encrypted with the swarm's unlock key.`,
+			Example: "  netctl snapshot ls",
+		}))
+	return cmd
+}
+
+func printSnapshots(w io.Writer, list []snapshots.Snapshot) {
+	row(w, "NAME", "CREATED", "SIZE", "SEALED")
+	for _, s := range list {
+		row(w, s.Name, s.Created.Format(time.RFC3339), units.HumanSizeWithPrecision(float64(s.Size), 3), s.Sealed)
+	}
+}
+
+func saveCommand(docker command.Cli) *cobra.Command {
+	var publicKeys []string
+	cmd := &cobra.Command{
+		Use:   "save [OPTIONS] FILE",
 		Short: "Save the cluster state to a file",
 		Long: `Save the cluster state to a file. Run this command on a manager.
 
 The cluster keeps running, and FILE is replaced atomically. The file contains
-the key of the cluster's certificate authority: protect it like a private key.`,
-		Example: `  netctl snapshot save /var/backups/swarm.gz`,
-		Args:    cobra.ExactArgs(1),
-		RunE:    func(cmd *cobra.Command, args []string) error { return saveSnapshot(cmd.Context(), docker, args[0]) },
-	}, restoreCommand(docker))
+the key of the cluster's certificate authority. Encrypt it with --recipient, or
+protect it like a private key.`,
+		Example: `  netctl snapshot save /var/backups/swarm.gz
+  netctl snapshot save --recipient "$(age-keygen -y key.txt)" swarm.age`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			recipients, err := parseRecipients(publicKeys)
+			if err != nil {
+				return err
+			}
+			return saveSnapshot(cmd.Context(), docker, args[0], recipients)
+		},
+	}
+	cmd.Flags().StringArrayVar(&publicKeys, "recipient", nil, "Encrypt the file to this age public key (repeatable)")
 	return cmd
 }
+
+// snapshotKeys are the paths of the files that can decrypt a snapshot.
+type snapshotKeys struct{ identity, unlockKey string }
 
 func restoreCommand(docker command.Cli) *cobra.Command {
 	query := url.Values{}
 	var advertise, listen, dataPath string
+	var keys snapshotKeys
 	cmd := &cobra.Command{
-		Use:   "restore [OPTIONS] FILE",
-		Short: "Restore the cluster state from a file",
-		Long: `Restore the cluster state from a file.
+		Use:   "restore [OPTIONS] FILE|NAME",
+		Short: "Restore the cluster state from a snapshot",
+		Long: `Restore the cluster state from a file, or from an automatic snapshot that
+"netctl snapshot ls" lists. A file takes precedence if both have the same name.
 
 On a manager of a running cluster, the command restores the services, networks,
-secrets and configs in FILE. Objects that were created after the snapshot are
-kept.
+secrets and configs in the snapshot. Objects that were created later are kept.
 
 On a node that is not part of a cluster, the command restores the whole cluster,
 with this node as its only manager. The options --advertise-addr,
@@ -67,7 +110,10 @@ with this node as its only manager. The options --advertise-addr,
   netctl snapshot restore /var/backups/swarm.gz
 
   # Recover a lost cluster on a new machine
-  netctl snapshot restore --advertise-addr 192.0.2.1 swarm.gz`,
+  netctl snapshot restore --advertise-addr 192.0.2.1 swarm.gz
+
+  # Restore a file that was saved with --recipient
+  netctl snapshot restore --identity key.txt swarm.age`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for name, value := range map[string]string{
@@ -76,18 +122,21 @@ with this node as its only manager. The options --advertise-addr,
 					query.Set(name, value)
 				}
 			}
-			return restoreSnapshot(cmd.Context(), docker, args[0], query)
+			return restoreSnapshot(cmd.Context(), docker, args[0], query, keys)
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&advertise, "advertise-addr", "", "Address or interface that other nodes use to reach this node")
 	f.StringVar(&listen, "listen-addr", "", "Address to listen on for cluster management traffic")
 	f.StringVar(&dataPath, "data-path-addr", "", "Address to use for overlay network traffic")
+	f.StringVar(&keys.identity, "identity", "", "File with the age private key, or - for standard input")
+	f.StringVar(&keys.unlockKey, "unlock-key-file", "",
+		"File with the unlock key of a sealed snapshot, or - for standard input")
 	return cmd
 }
 
 // saveSnapshot replaces the file atomically, so that a failed backup never damages the previous one.
-func saveSnapshot(ctx context.Context, docker command.Cli, path string) error {
+func saveSnapshot(ctx context.Context, docker command.Cli, path string, recipients []age.Recipient) error {
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
 	resp, err := untimedClient(docker).Open(ctx, client.NewRequest(routes.SnapshotSave, nil))
@@ -95,28 +144,52 @@ func saveSnapshot(ctx context.Context, docker command.Cli, path string) error {
 		return err
 	}
 	defer resp.Body.Close()
-	content, err := io.ReadAll(resp.Body)
+	source, advice := io.Reader(resp.Body), "keep it private: it contains the cluster's keys"
+	if len(recipients) > 0 {
+		advice = "it is encrypted: restore it with --identity"
+		if source, err = age.EncryptReader(source, recipients...); err != nil {
+			return fmt.Errorf("encrypt the snapshot: %w", err)
+		}
+	}
+	content, err := io.ReadAll(source)
 	if err == nil {
 		err = durable.WritePlain(path, content, 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("save the snapshot to %s: %w", path, err)
 	}
-	_, err = fmt.Fprintf(docker.Out(), "saved %s (%d bytes); keep it private: it contains the cluster's keys\n",
-		path, len(content))
+	_, err = fmt.Fprintf(docker.Out(), "saved %s (%d bytes); %s\n", path, len(content), advice)
 	return err
 }
 
-func restoreSnapshot(ctx context.Context, docker command.Cli, path string, query url.Values) error {
+func restoreSnapshot(ctx context.Context, docker command.Cli, path string, query url.Values, keys snapshotKeys) error {
+	request := client.NewRequest(routes.SnapshotRestore, query)
 	f, err := os.Open(path)
-	if err != nil {
+	switch {
+	case err == nil:
+		defer f.Close()
+		request.Body = f
+	case errors.Is(err, fs.ErrNotExist) && path == filepath.Base(path) && keys.identity == "":
+		request.Query.Set("name", path)
+	default:
 		return err
 	}
-	defer f.Close()
+	if keys.identity != "" {
+		if request.Body, err = decryptSnapshot(f, docker.In(), keys.identity); err != nil {
+			return err
+		}
+	}
+	if keys.unlockKey != "" {
+		key, err := readUnlockKey(docker.In(), keys.unlockKey)
+		if err != nil {
+			return err
+		}
+		request.Header = http.Header{snapshots.UnlockKeyHeader: {key}}
+	}
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
-	merged, err := client.SnapshotRestore.Send(ctx, untimedClient(docker), query, f)
-	if err != nil {
+	var merged client.RestoreResult
+	if err := untimedClient(docker).Call(ctx, request, &merged); err != nil {
 		return err
 	}
 	for _, line := range []struct {

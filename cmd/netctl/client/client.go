@@ -12,6 +12,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"net/http"
 	"net/url"
@@ -34,6 +35,7 @@ type Client struct {
 type Request struct {
 	Method, Path string
 	Query        url.Values
+	Header       http.Header
 	// Body is an io.Reader to stream, a []byte of JSON, or a value to encode as JSON. It may be nil.
 	Body any
 	// Upgrade requests a bidirectional stream. The body of the response is then an io.ReadWriteCloser.
@@ -53,6 +55,7 @@ func (r Request) WithBody(body any) Request {
 
 func (r Request) build(ctx context.Context) (*http.Request, error) {
 	header := http.Header{}
+	maps.Copy(header, r.Header)
 	body, isStream := r.Body.(io.Reader)
 	if !isStream && r.Body != nil {
 		encoded, isEncoded := r.Body.([]byte)

@@ -8,6 +8,7 @@ import (
 	"shoal/control/api/routes"
 	"shoal/control/overview"
 	"shoal/node/netview"
+	"shoal/node/snapshots"
 )
 
 // Typed is a route whose response has the type T.
@@ -37,7 +38,7 @@ var (
 	UserList        = Typed[[]api.User]{routes.UserList}
 	UserCreate      = Typed[api.CreatedUser]{routes.UserCreate}
 	UserRemove      = Typed[api.User]{routes.UserRemove}
-	SnapshotRestore = Typed[RestoreResult]{routes.SnapshotRestore}
+	SnapshotList    = Typed[[]snapshots.Snapshot]{routes.SnapshotList}
 	TunnelsRotate   = Typed[struct{ Epoch uint64 }]{routes.TunnelsRotate}
 	ServiceCheck    = Typed[struct{}]{routes.ServiceCheck}
 	StackCheck      = Typed[api.StackCheck]{routes.StackCheck}
