@@ -33,16 +33,16 @@ type RestoreResult struct {
 
 // The cluster, its users and its stacks.
 var (
-	Overview        = Typed[overview.Overview]{routes.Overview}
-	WhoAmI          = Typed[api.UserSpec]{routes.WhoAmI}
-	UserList        = Typed[[]api.User]{routes.UserList}
-	UserCreate      = Typed[api.CreatedUser]{routes.UserCreate}
-	UserRemove      = Typed[api.User]{routes.UserRemove}
-	SnapshotList    = Typed[[]snapshots.Snapshot]{routes.SnapshotList}
-	TunnelsRotate   = Typed[struct{ Epoch uint64 }]{routes.TunnelsRotate}
-	ServiceCheck    = Typed[struct{}]{routes.ServiceCheck}
-	StackCheck      = Typed[api.StackCheck]{routes.StackCheck}
-	IngressExtend   = Typed[struct{ Subnet string }]{routes.IngressExtend}
+	Overview      = Typed[overview.Overview]{routes.Overview}
+	WhoAmI        = Typed[api.UserSpec]{routes.WhoAmI}
+	UserList      = Typed[[]api.User]{routes.UserList}
+	UserCreate    = Typed[api.CreatedUser]{routes.UserCreate}
+	UserRemove    = Typed[api.User]{routes.UserRemove}
+	SnapshotList  = Typed[[]snapshots.Snapshot]{routes.SnapshotList}
+	TunnelsRotate = Typed[struct{ Epoch uint64 }]{routes.TunnelsRotate}
+	ServiceCheck  = Typed[struct{}]{routes.ServiceCheck}
+	StackCheck    = Typed[api.StackCheck]{routes.StackCheck}
+	IngressExtend = Typed[struct{ Subnet string }]{routes.IngressExtend}
 )
 
 // The HTTP proxy.
