@@ -129,17 +129,18 @@ func (s *Service) SkipRun(now time.Time, reason string) {
 	s.addRun(r)
 }
 
-// addRun appends a run, and forgets the oldest that are over.
+// addRun appends a run, and forgets the oldest that are over. It keeps the last success, which monitoring needs most
+// when a job has been failing for a long time.
 func (s *Service) addRun(r JobRun) {
 	s.Job.Runs = append(s.Job.Runs, r)
-	over := 0
+	over, success := 0, s.LastSuccess()
 	for _, r := range s.Job.Runs {
 		if !r.EndedAt.IsZero() {
 			over++
 		}
 	}
 	s.Job.Runs = slices.DeleteFunc(s.Job.Runs, func(r JobRun) bool {
-		if r.EndedAt.IsZero() || over <= keptRuns {
+		if r.EndedAt.IsZero() || over <= keptRuns || r == success {
 			return false
 		}
 		over--
@@ -165,4 +166,14 @@ func (s *Service) LastRun() *JobRun {
 		}
 	}
 	return nil
+}
+
+// LastSuccess returns the newest run that completed, or the zero value.
+func (s *Service) LastSuccess() JobRun {
+	for _, r := range slices.Backward(s.Job.Runs) {
+		if r.Result == RunComplete {
+			return r
+		}
+	}
+	return JobRun{}
 }

@@ -63,3 +63,18 @@ func TestReplacedRun(t *testing.T) {
 		t.Errorf("before %+v, now %+v", before, got)
 	}
 }
+
+func TestLastSuccessOutlastsFailures(t *testing.T) {
+	s, now := aJob(nil), time.Unix(1000, 0)
+	for i := range uint64(50) {
+		s.StartRun(now, false)
+		result := RunFailed
+		if i < 2 {
+			result = RunComplete
+		}
+		s.EndRun(now, i, result, "")
+	}
+	if got := s.LastSuccess(); got.Iteration != 1 || len(s.Job.Runs) > keptRuns+1 {
+		t.Errorf("the last success of %d runs is %+v", len(s.Job.Runs), got)
+	}
+}
