@@ -77,4 +77,6 @@ type Config struct {
 	// AddressPools are for a cluster that is made without any, cut into subnets of SubnetSize bits.
 	AddressPools []netip.Prefix
 	SubnetSize   uint32
+	// Committed receives each commit that Events reads. It may be nil.
+	Committed func(store.Batch)
 }

@@ -55,6 +55,9 @@ func (a *API) follow(ctx context.Context, s *store.Store, check <-chan time.Time
 				return
 			}
 			sendEvents(batch, send)
+			if a.cfg.Committed != nil {
+				a.cfg.Committed(batch)
+			}
 		}
 	}
 }
