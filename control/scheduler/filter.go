@@ -44,6 +44,8 @@ type request struct {
 	location    Location
 	// takesBusy is set once only busy nodes are left. A task on such a node is better than none.
 	takesBusy bool
+	// takesFullDisk is set once only nodes with a nearly full disk are left.
+	takesFullDisk bool
 }
 
 func (s *Scheduler) newRequest(t *api.Task) request {
@@ -102,11 +104,38 @@ var filters = []filter{
 		"max replicas per node limit exceed", nil},
 	{clusterVolumes, problem.CauseClusterVolume, "cannot fulfill requested volumes on 1 node",
 		"cannot fulfill requested volumes on %d nodes", noClusterVolume},
+	{hasDiskSpace, "", "1 node is low on disk space", "%d nodes are low on disk space", nil},
 	{hasRoom, "", "1 node is busy", "%d nodes are busy", nil},
 }
 
-// busyFilter is the index of hasRoom in filters. It comes last, so it counts only nodes that fit otherwise.
-var busyFilter = len(filters) - 1
+// diskFilter and busyFilter are the indexes of hasDiskSpace and hasRoom in filters. They come last, so they count only
+// nodes that fit otherwise.
+var diskFilter, busyFilter = len(filters) - 2, len(filters) - 1
+
+// relax admits the next group of avoided nodes, and reports whether there is one. Busy nodes come first, because a task
+// is only slow there, but may fail on a full disk.
+func (r *request) relax(refused refusals) bool {
+	switch {
+	case !r.takesBusy && refused[busyFilter].count > 0:
+		r.takesBusy = true
+	case !r.takesFullDisk && refused[diskFilter].count > 0:
+		r.takesFullDisk = true
+	default:
+		return false
+	}
+	return true
+}
+
+// hasDiskSpace rejects nodes whose disk is nearly full. It does not send a task away from its data.
+func hasDiskSpace(r *request, n *node) bool {
+	return !n.diskFull || r.takesFullDisk || r.mayHaveData(n)
+}
+
+func isDiskFull(n *api.Node) bool {
+	return slices.ContainsFunc(problem.ConditionsOf(n), func(c api.Condition) bool {
+		return c.Code == problem.DiskNearlyFull
+	})
+}
 
 // hasRoom refuses nodes that are at their limit. It does not send a task away from its data.
 func hasRoom(r *request, n *node) bool {

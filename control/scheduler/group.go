@@ -82,13 +82,13 @@ func (g *group) assignTasks(now time.Time, s *Scheduler, most int) []*api.Task {
 			break
 		}
 		n := root.best()
-		if n == nil && !g.takesBusy && refused[busyFilter].count > 0 {
-			g.takesBusy, refused = true, make(refusals, len(filters))
+		for n == nil && g.relax(refused) {
+			refused = make(refusals, len(filters))
 			root = g.tree(now, s, refused)
 			n = root.best()
 		}
 		if n == nil {
-			g.takesBusy = true
+			g.takesBusy, g.takesFullDisk = true, true
 			cause := refused.cause() // before explain resets the counts
 			reason := unplaced{cause, g.location.explain(refused.explain())}
 			return append(changed, g.takeOverOrRefuse(now, s, g.tasks[i:], reason, most-len(changed))...)

@@ -80,7 +80,7 @@ func (s *Scheduler) Rejection(tasks []*api.Task, nodeID string) string {
 	n := s.existing(nodeID)
 	for _, t := range tasks {
 		r, refused := s.newRequest(t), make(refusals, len(filters))
-		r.takesBusy = true
+		r.takesBusy, r.takesFullDisk = true, true
 		if !r.admit(n, refused) {
 			i := refused.worst()
 			return fmt.Sprintf("%s.%d (%s)", t.ServiceName, t.Slot, filters[i].words(refused[i]))

@@ -17,6 +17,8 @@ type version struct {
 // node is a node with its load.
 type node struct {
 	*api.Node
+	// diskFull is set while the node reports a nearly full disk.
+	diskFull bool
 	// known counts the tasks on the node, including ended ones.
 	known int
 	// had counts the same tasks by service.

@@ -64,7 +64,7 @@ func (s *Scheduler) SetNode(n *api.Node) {
 	if known.Node == nil {
 		s.order = nil
 	}
-	known.Node = n
+	known.Node, known.diskFull = n, isDiskFull(n)
 }
 
 // DropNode removes a node.
