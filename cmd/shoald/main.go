@@ -68,7 +68,7 @@ func runCommand() *cobra.Command {
 	var validate bool
 	cmd := nodeCommand(runName, "Run the daemon in the foreground",
 		func(ctx context.Context, cfg daemon.Config) error {
-			if err := checkDefaults(defaultsFile); err != nil {
+			if err := errors.Join(checkDefaults(defaultsFile), cfg.Metrics.Check()); err != nil {
 				return err
 			}
 			if validate {
@@ -172,8 +172,12 @@ func addFlags(f *pflag.FlagSet, cfg *daemon.Config, file *settingsFile, dns *[]s
 			"direct (from the task's node, which requires a flat network and the ebpf data path)")
 	cfg.BusyAt = usage.DefaultLimits
 	f.Var(&cfg.BusyAt, "busy-at",
-		`CPU and memory usage at which new tasks prefer other nodes, and disk usage at which the node reports a `+
-			`warning. Use "off" to disable the limits`)
+		`CPU, memory and disk usage at which the node reports a problem and new tasks prefer other nodes. `+
+			`Use "off" to disable the limits`)
+	f.StringVar(&cfg.Metrics.Addr, "metrics-addr", "",
+		"Address and port on which to serve Prometheus metrics over HTTP, such as 127.0.0.1:9323")
+	f.StringVar(&cfg.Metrics.TokenFile, "metrics-token-file", "",
+		"File with the bearer token that clients of --metrics-addr must send")
 	f.DurationVar(&cfg.Election, "raft-election-timeout", 0,
 		"Time without a heartbeat from the leader after which a manager starts an election. 0 means 300ms")
 	f.Uint16Var(&cfg.GossipPort, "gossip-port", api.DefaultGossipPort,

@@ -29,6 +29,7 @@ var flagOf = map[string]string{
 	"data-root": "state-dir", "exec-root": "exec-dir", "hosts": "socket", "containerd": "containerd",
 	"containerd-namespace": "containerd-namespace", "resolv-conf": "resolv-conf", "dns": "dns",
 	"dns-search": "dns-search", "dns-opts": "dns-opt", "debug": "log-level", "log-level": "log-level",
+	"metrics-addr": "metrics-addr", "metrics-token-file": "metrics-token-file",
 }
 
 // settingsFile is the file with the node's own settings. SIGHUP makes the node read it again.
@@ -87,6 +88,8 @@ func (f *settingsFile) load(cfg *daemon.Config) error {
 	cfg.BridgeAddr = s.BridgeAddr
 	cfg.AddressPools, cfg.SubnetSize, cfg.AdvertiseAddr = s.AddressPools, s.SubnetSize, s.AdvertiseAddr
 	cfg.DeviceDirs = s.DeviceDirs
+	cfg.Metrics.Addr = cmp.Or(s.MetricsAddr, cfg.Metrics.Addr)
+	cfg.Metrics.TokenFile = cmp.Or(s.MetricsTokenFile, cfg.Metrics.TokenFile)
 	cfg.DNS.Servers = slices.Concat(cfg.DNS.Servers, s.DNS.Servers) // only one of the two has any
 	cfg.DNS.Search = slices.Concat(cfg.DNS.Search, s.DNS.Search)
 	cfg.DNS.Options = slices.Concat(cfg.DNS.Options, s.DNS.Options)

@@ -25,6 +25,7 @@ import (
 
 	"shoal/control/api/routes"
 	"shoal/control/dockerapi/wire"
+	"shoal/control/overview"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/hostrules"
 	"shoal/dataplane/netpolicy"
@@ -36,6 +37,7 @@ import (
 	"shoal/node/cluster"
 	"shoal/node/containers"
 	"shoal/node/csi"
+	"shoal/node/diskspace"
 	"shoal/node/images"
 	"shoal/node/logs"
 	"shoal/node/metrics"
@@ -62,6 +64,8 @@ type Config struct {
 	// Remote are further ports of the API, for other machines.
 	Remote   settings.Remote
 	Hostname string
+	// Metrics is the optional port for Prometheus.
+	Metrics metrics.Endpoint
 	// Containerd is the path of containerd's socket, and ContainerdNamespace this node's namespace in containerd.
 	Containerd, ContainerdNamespace string
 	// CgroupParent is the path below the cgroup hierarchies where containers have theirs, /shoal when empty.
@@ -124,6 +128,9 @@ type Daemon struct {
 	images  *images.Exchange
 	metrics *metrics.Metrics
 	files   *hostFiles
+	disks   *diskspace.Monitor
+	// overview returns the state of the cluster, as this manager knows it.
+	overview func() overview.Overview
 	// emitNetwork publishes an event of a network. followCluster adds the cluster's events to the node's until ctx
 	// ends, and saveEvents keeps them all for the next start.
 	emitNetwork   func(action events.Action, id string, attributes map[string]string)
@@ -271,6 +278,10 @@ func (d *Daemon) Run(ctx context.Context) error {
 	following.Go(func() { d.cluster.Supervise(ctx) })
 	following.Go(func() { d.saveEvents(ctx) })
 	following.Go(func() { d.collectImages(ctx) })
+	following.Go(func() { d.serveMetrics(ctx) })
+	if d.host.ownKernel() {
+		following.Go(func() { d.disks.Run(ctx) })
+	}
 	server := &http.Server{
 		Handler:           handler,
 		ConnContext:       apiauth.WithConn,

@@ -59,6 +59,6 @@ func (d *Daemon) forwarder(api *wire.Router, engine *engineapi.API) http.Handler
 	}
 	return &apiauth.Handler{
 		Next: &d.toNodes, Routes: api, Current: d.currentStore, Known: d.knownStore, OfAuthority: d.ofAuthority,
-		Ports: d.cfg.Remote.Ports(), Logger: d.cfg.Logger,
+		Ports: append(d.cfg.Remote.Ports(), d.cfg.Metrics.Ports()...), Logger: d.cfg.Logger,
 	}
 }

@@ -2,10 +2,8 @@ package daemon
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/moby/moby/api/types/swarm"
-	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
@@ -62,22 +60,6 @@ func (d *Daemon) runningTasks(ctx context.Context, a *agent.Agent) (tasks []usag
 		tasks = append(tasks, task)
 	}
 	return tasks
-}
-
-// diskUsed returns the part that is not available of the fuller one of the file systems with the node's state and
-// with containerd's, 0 to 1.
-func (d *Daemon) diskUsed(ctx context.Context) (float64, error) {
-	images, err := d.host.Runtime.ImageSpace(ctx)
-	if err != nil {
-		return 0, err
-	}
-	var state unix.Statfs_t
-	if err := unix.Statfs(d.cfg.StateDir, &state); err != nil {
-		return 0, fmt.Errorf("read the free space of %s: %w", d.cfg.StateDir, err)
-	}
-	used := func(free, size float64) float64 { return (size - free) / max(size, 1) } // some tell no size
-	return max(used(float64(images.Free), float64(images.Size)),
-		used(float64(state.Bavail), float64(state.Blocks))), nil
 }
 
 // newActivator returns what holds the clients of standby tasks, nil if the node's kernel is not the machine's.

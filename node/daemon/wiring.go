@@ -35,6 +35,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 		Store: d.shownStore, Proposer: d.cluster, Lifecycle: d.cluster, LocalNetworks: localNetworks{d},
 		ResolveError: d.images.ResolveError, AddressPools: d.cfg.AddressPools, SubnetSize: d.cfg.SubnetSize,
 		Logs: d.clusterLogs().Serve, NodeVolumes: d.nodeVolumes, Self: d.selfAsNode, PinImage: d.images.Pin,
+		Committed: d.countRestarts,
 	})
 	events := engineapi.OpenEvents(d.path("events"), d.cfg.Logger)
 	d.containers = agent.NewContainers(d.host.Runtime, events.EmitContainer)
@@ -89,6 +90,7 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 		BuildCache: builds.Usage,
 	})
 	d.collectImages = d.imageCollector(engine)
+	d.disks, d.overview = d.newDiskMonitor(engine, builds), cluster.Overview
 	d.taskLogs = logs.Node{Containers: engine.Containers, Logger: d.cfg.Logger}
 	router := d.routes(engine, cluster)
 	builds.Mount(router)
@@ -191,15 +193,19 @@ func (d *Daemon) sources() *netview.Sources {
 	return s
 }
 
-// metricSources returns the sources of the metrics, nil outside a cluster.
+// metricSources returns the sources of the metrics.
 func (d *Daemon) metricSources() *metrics.Sources {
 	n, s := d.member(), d.sources()
 	if n == nil || s == nil {
-		return nil
+		return &metrics.Sources{Disks: d.disks.Filesystems()}
 	}
 	out := &metrics.Sources{Membership: n.Membership, Network: n.Syncer(), Names: n.names.Counts, Services: s.Top}
 	out.Proxy, out.Manager = n.proxyStats, s.Manager
 	out.Addresses, out.Roles = s.Addresses, s.Roles
+	out.Disks = d.disks.Filesystems()
+	if s.Manager != nil && !s.CatchingUp && d.knownStore() != nil {
+		out.Overview = d.overview
+	}
 	if mgr := d.cluster.Manager(); mgr != nil {
 		out.Raft = mgr.RaftStats
 	}

@@ -69,6 +69,25 @@ func (a *API) diskUsage(w http.ResponseWriter, r *http.Request, _ map[string]str
 	return wire.WriteJSON(w, http.StatusOK, out)
 }
 
+// UnusedImageBytes returns the space that docker image prune --all would free.
+func (a *API) UnusedImageBytes(ctx context.Context) (int64, error) {
+	u, err := a.imageUsage(ctx, nil)
+	if err != nil {
+		return 0, err
+	}
+	return u.Reclaimable, nil
+}
+
+// ContainerBytes returns the size of all writable layers. If ctx ends, it returns a partial sum and an error.
+func (a *API) ContainerBytes(ctx context.Context) (int64, error) {
+	containers, err := a.Containers(ctx)
+	if err != nil {
+		return 0, err
+	}
+	size := a.containerUsage(ctx, containers).TotalSize
+	return size, ctx.Err()
+}
+
 // pruneBuildCache reports that it freed nothing, on a node without a build cache; otherwise node/builder answers.
 // docker system prune asks for it last, and would fail without an answer.
 func (a *API) pruneBuildCache(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {

@@ -96,7 +96,10 @@ var (
 	voters    = gauge("shoal_raft_voters", "Managers that are Raft voters.")
 )
 
-type collector struct{ sources func() *Sources }
+type collector struct {
+	sources    func() *Sources
+	restartsOf func(serviceID string) uint64
+}
 
 // Describe implements prometheus.Collector.
 func (c collector) Describe(to chan<- *prometheus.Desc) {
@@ -119,6 +122,10 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 		return
 	}
 	o := out(to)
+	o.disks(s)
+	if s.Network == nil {
+		return
+	}
 	o.loop(s)
 	o.tables(s.Network.Desired())
 	o.gossip(s)
@@ -130,6 +137,9 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	if s.Manager != nil {
 		o.certificates(s.Manager)
 		o.ingress(s.Manager)
+	}
+	if s.Overview != nil {
+		o.cluster(s, c.restartsOf)
 	}
 	if s.Raft != nil {
 		o.raft(s)

@@ -1,12 +1,13 @@
 // Package metrics defines a node's Prometheus metrics and serves them. It reads most values at scrape time from the
-// components that count them, and never changes these components. Only the duration and the outcome of network changes
-// are recorded as they occur.
+// components that count them, and never changes these components. Only the duration and the outcome of network changes,
+// and task restarts, are recorded as they occur.
 package metrics
 
 import (
 	"context"
 	"net/http"
 	"net/url"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,10 +15,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"shoal/control/api"
+	"shoal/control/overview"
 	"shoal/control/raftnode"
 	"shoal/control/store"
 	"shoal/dataplane/httpproxy"
 	"shoal/node/denials"
+	"shoal/node/diskspace"
 	"shoal/node/netsync"
 	"shoal/node/netview"
 	"shoal/node/plan"
@@ -34,8 +37,9 @@ type Network interface {
 	LoggedDenials() []denials.Service
 }
 
-// Sources has what a scrape reads. It is nil outside a cluster.
+// Sources has what a scrape reads. Outside a cluster, only Disks is set.
 type Sources struct {
+	Disks      []diskspace.Filesystem
 	Membership netview.Membership
 	Network    Network
 	Names      func(context.Context) (resolver.Counts, error)
@@ -48,6 +52,8 @@ type Sources struct {
 	// Manager and Raft are nil on workers.
 	Manager *store.View
 	Raft    func() raftnode.Stats
+	// Overview is nil unless this is a manager with current state. Outdated values could hide an outage.
+	Overview func() overview.Overview
 }
 
 // Metrics has the metrics of a node.
@@ -56,15 +62,20 @@ type Metrics struct {
 	// programmed and converged are recorded when they occur.
 	programmed, converged prometheus.Histogram
 	missed                prometheus.Counter
+
+	mu sync.Mutex
+	// restarts counts task restarts by service ID.
+	restarts map[string]uint64
 }
 
 // seconds are the buckets for durations of the network, from 1 ms to 16 s.
 var seconds = prometheus.ExponentialBuckets(0.001, 2, 15)
 
-// New returns the metrics of a node; sources returns nil outside a cluster.
+// New returns the metrics of a node.
 func New(version, balancer string, sources func() *Sources) *Metrics {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(),
+		restarts: map[string]uint64{},
 		programmed: prometheus.NewHistogram(
 			prometheus.HistogramOpts{Name: "shoal_network_programming_seconds", Buckets: seconds,
 				Help: "Time from receiving a network change to applying it to the kernel."},
@@ -81,7 +92,7 @@ func New(version, balancer string, sources func() *Sources) *Metrics {
 			Help:        "Always 1. The labels show the version and the load balancer.",
 			ConstLabels: prometheus.Labels{"version": version, "balancer": balancer}})
 	info.Set(1)
-	m.registry.MustRegister(m.programmed, m.converged, m.missed, info, collector{sources},
+	m.registry.MustRegister(m.programmed, m.converged, m.missed, info, collector{sources, m.restartsOf},
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }

@@ -25,6 +25,7 @@ import (
 	"shoal/dataplane/netpolicy"
 	"shoal/dns/server"
 	"shoal/node/denials"
+	"shoal/node/diskspace"
 	"shoal/node/netsync"
 	"shoal/node/netview"
 	"shoal/node/plan"
@@ -80,6 +81,7 @@ func managerState() *store.View {
 	s, now := store.New(), time.Unix(1000, 0)
 	if err := s.Commit(1, now, []api.Op{
 		api.Create(ingress),
+		api.Create(testService("web")), api.Create(testCronJob()),
 		api.Create(&api.Certificate{ID: "c1", Name: "issued.example", NotAfter: time.Unix(5000, 0)}),
 		api.Create(&api.Certificate{ID: "c2", Name: "missing.example"}),
 		api.Create(&api.Certificate{ID: "c3", Name: "unused.example", UnusedSince: now}),
@@ -120,6 +122,7 @@ func sources() *Sources {
 			return []api.AddressStatus{{ID: "a", State: api.AddressHolder, Takeovers: 2}, {ID: "removed"}}, nil
 		},
 		Proxy: proxyStats, Manager: managerState(),
+		Overview: testOverview, Disks: []diskspace.Filesystem{{Path: "/d", Size: 9, Free: 2, Inodes: 7, FreeInodes: 3}},
 		Raft: func() raftnode.Stats { return raftnode.Stats{Leader: true, Term: 3, Voters: 5} },
 	}
 }
@@ -171,6 +174,11 @@ func TestScrape(t *testing.T) {
 		`shoal_address_holder{address="web"} 1`, `shoal_address_takeovers_total{address="web"} 2`,
 		`shoal_address_state{address="web",state="holder"} 1`, `shoal_address_state{address="web",state="backup"} 0`,
 		`shoal_address_degraded{address="web"} 0`,
+		`shoal_service_desired_replicas{service="web"} 3`, `shoal_service_running_replicas{service="web"} 2`,
+		`shoal_service_task_restarts_total{service="web"} 0`, `shoal_problems{code="node-down",severity="error"} 2`,
+		`shoal_job_last_success_timestamp_seconds{service="backup"} 3700`,
+		`shoal_job_due_timestamp_seconds{service="backup"} 7200`,
+		`shoal_disk_free_bytes{path="/d"} 2`, `shoal_disk_free_inodes{path="/d"} 3`,
 		"shoal_raft_leader 1", "shoal_raft_term 3", "go_goroutines ",
 	} {
 		if !strings.Contains(text, want) {
@@ -198,7 +206,7 @@ func TestScrapeWithoutSources(t *testing.T) {
 		!strings.Contains(text, "shoal_network_steps_total 11") {
 		t.Error(text)
 	}
-	text = scrape(t, New("v1", "nft", func() *Sources { return nil }))
+	text = scrape(t, New("v1", "nft", func() *Sources { return &Sources{} }))
 	if !strings.Contains(text, "shoal_build_info") || strings.Contains(text, "shoal_gossip") {
 		t.Error(text)
 	}

@@ -33,7 +33,11 @@ type Content interface {
 }
 
 // Space is the room on a file system, in bytes.
-type Space struct{ Free, Size int64 }
+type Space struct {
+	Free, Size int64
+	// Dir is the directory that was measured.
+	Dir string
+}
 
 // Derived is an image that Derive is to make.
 type Derived struct {

@@ -34,6 +34,8 @@ var setters = map[string]setter{
 	"tlscacert":                    directory(func(s *Settings) *string { return &s.Remote.Authority }),
 	"tlscert":                      directory(func(s *Settings) *string { return &s.Remote.Cert }),
 	"tlskey":                       directory(func(s *Settings) *string { return &s.Remote.Key }),
+	"metrics-addr":                 text(func(s *Settings) *string { return &s.MetricsAddr }),
+	"metrics-token-file":           text(func(s *Settings) *string { return &s.MetricsTokenFile }),
 	"debug":                        decode(setDebug),
 	"log-level":                    decode(setLogLevel),
 	"log-format":                   decode(setLogFormat),

@@ -38,6 +38,8 @@ type Settings struct {
 	DNS resolvconf.Config
 	// DeviceDirs are the directories with descriptions of devices (Container Device Interface).
 	DeviceDirs []string
+	// MetricsAddr and MetricsTokenFile configure the port for Prometheus.
+	MetricsAddr, MetricsTokenFile string
 	// LogFormat is text or json.
 	LogFormat string
 	// BridgeAddr is bip: the host's address on the default bridge.

@@ -114,10 +114,7 @@ var refusals = map[string]refusal{
 	"group":           {instead: "the API socket belongs to root: use sudo, or DOCKER_HOST=ssh://root@HOST"},
 	"min-api-version": {instead: "the API always supports versions 1.24 and later: remove this setting"},
 	"tls":             {instead: "client certificates are required: set tlsverify instead"},
-	"metrics-addr": {
-		instead: "every node serves metrics on its API socket and on 7946/tcp: see docs/operations/monitoring.md",
-	},
-	"pidfile": {instead: "get the process ID with `systemctl show -P MainPID shoald`"},
+	"pidfile":         {instead: "get the process ID with `systemctl show -P MainPID shoald`"},
 	"raw-logs": {
 		instead: "logs always have full timestamps and no colors: remove this setting", same: []string{"true"},
 	},

@@ -11,7 +11,7 @@ import (
 )
 
 // Limits are the percentages of its processors and of its memory from which a node is busy, and that of a disk from
-// which it warns; 0 for never. It implements pflag.Value.
+// which package diskspace warns; 0 for never. It implements pflag.Value.
 type Limits struct{ CPU, Memory, Disk int }
 
 // DefaultLimits leave a busy node room for what runs there already.
@@ -83,28 +83,22 @@ const (
 	// leaveFactor is the part of its limit below which a busy node is not busy any more. Each change is an entry of
 	// the Raft log.
 	leaveFactor = 0.9
-	// diskLeaveFactor is the same for a disk, whose use changes slowly.
-	diskLeaveFactor = 0.98
 )
 
 // load tells from a machine's totals whether it is at its limits.
 type load struct {
 	// totals are the last ones, the oldest first.
-	totals                        []Totals
-	disk                          float64
-	cpuFull, memoryFull, diskFull bool
+	totals              []Totals
+	disk                float64
+	cpuFull, memoryFull bool
 }
 
 func (l *load) add(t Totals, limits Limits) {
 	l.totals = append(l.totals[max(len(l.totals)-cpuSamples, 0):], t)
-	l.memoryFull = reaches(t.MemoryUsed, limits.Memory, l.memoryFull, leaveFactor)
+	l.memoryFull = reaches(t.MemoryUsed, limits.Memory, l.memoryFull)
 	if first := l.totals[0]; len(l.totals) > cpuSamples && t.AllSeconds > first.AllSeconds {
-		l.cpuFull = reaches(t.busySince(first), limits.CPU, l.cpuFull, leaveFactor)
+		l.cpuFull = reaches(t.busySince(first), limits.CPU, l.cpuFull)
 	}
-}
-
-func (l *load) setDisk(used float64, limits Limits) {
-	l.disk, l.diskFull = used, reaches(used, limits.Disk, l.diskFull, diskLeaveFactor)
 }
 
 // sample returns the last figures. There must be totals.
@@ -114,10 +108,10 @@ func (l *load) sample() NodeSample {
 	return NodeSample{percent(last.busySince(before)), percent(last.MemoryUsed), percent(l.disk)}
 }
 
-func reaches(used float64, percent int, reached bool, leave float64) bool {
+func reaches(used float64, percent int, reached bool) bool {
 	limit := float64(percent) / 100
 	if reached {
-		limit *= leave
+		limit *= leaveFactor
 	}
 	return percent > 0 && used >= limit
 }
@@ -133,10 +127,6 @@ func (l *load) conditions(limits Limits) (conditions []api.Condition) {
 	}
 	if l.memoryFull {
 		add(problem.NodeBusy, busy, limits.Memory, "memory")
-	}
-	if l.diskFull {
-		add(problem.DiskNearlyFull, "disk nearly full: the file system that stores the node's state or images has "+
-			"reached %d%%; run docker system df on the node to see what uses the space", limits.Disk)
 	}
 	return conditions
 }

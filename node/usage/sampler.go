@@ -58,7 +58,7 @@ type Config struct {
 	// Tasks returns the tasks to measure now.
 	Tasks func(ctx context.Context) []Task
 	// Disk returns the used part of the fullest file system that the node needs, 0 to 1.
-	Disk   func(ctx context.Context) (float64, error)
+	Disk   func() float64
 	Limits Limits
 	// Requests returns the counters of the node's HTTP proxy. ScalesByRequests selects the services whose request rate
 	// the managers need.
@@ -150,30 +150,21 @@ func (s *Sampler) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
-			s.sampleNode(ctx)
+			s.sampleNode()
 			s.sampleTasks(ctx, now)
 		}
 	}
 }
 
-// diskTimeout bounds the wait for containerd, which knows where its file system is.
-const diskTimeout = time.Second
-
-func (s *Sampler) sampleNode(ctx context.Context) {
+func (s *Sampler) sampleNode() {
 	totals, err := s.cfg.Machine.Totals()
 	if err != nil {
 		s.cfg.Logger.Warn("failed to measure the node's resource usage", "error", err)
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, diskTimeout)
-	defer cancel()
 	before := s.load.conditions(s.cfg.Limits)
 	s.load.add(totals, s.cfg.Limits)
-	if used, err := s.cfg.Disk(ctx); err != nil {
-		s.cfg.Logger.Debug("failed to measure disk usage", "error", err) // mostly containerd is away
-	} else {
-		s.load.setDisk(used, s.cfg.Limits)
-	}
+	s.load.disk = s.cfg.Disk()
 	s.mu.Lock()
 	s.node, s.busy = s.load.sample(), s.load.cpuFull || s.load.memoryFull
 	s.mu.Unlock()

@@ -52,13 +52,13 @@ func newSampler(t *testing.T, tasks ...Task) (*machine, func() []api.Usage, *Sam
 	m := &machine{now: time.Unix(1000, 0), tasks: tasks}
 	s := New(Config{
 		Machine: m, Tasks: func(context.Context) []Task { return m.tasks }, Limits: DefaultLimits,
-		Disk:    func(context.Context) (float64, error) { return m.disk, nil },
+		Disk:    func() float64 { return m.disk },
 		Changed: func(messages []api.Condition) { m.messages = append(m.messages, messages) },
 		Logger:  slog.New(slog.DiscardHandler),
 	})
 	return m, func() []api.Usage {
 		m.now = m.now.Add(Period)
-		s.sampleNode(t.Context())
+		s.sampleNode()
 		s.sampleTasks(t.Context(), m.now)
 		return s.Usage()
 	}, s
@@ -119,24 +119,12 @@ func TestANodeIsBusyForLongOrNotAtAll(t *testing.T) {
 	}
 }
 
-func TestAFullDiskIsSaidOnce(t *testing.T) {
+func TestAFullDiskDoesNotMakeTheNodeBusy(t *testing.T) {
 	m, sample, s := newSampler(t)
-	for i, step := range []struct {
-		used float64
-		said int
-	}{{0.89, 0}, {0.9, 1}, {0.97, 1}, {0.89, 1}, {0.88, 2}} {
-		m.disk = step.used
-		sample()
-		if node, _ := s.Last(); len(m.messages) != step.said || s.Busy() || node.DiskPercent != 100*step.used {
-			t.Fatalf("step %d: %+v, busy is %t, the managers were told %q", i, node, s.Busy(), m.messages)
-		}
-	}
-	if len(m.messages[0]) != 1 || m.messages[1] != nil {
-		t.Errorf("the managers were told %q", m.messages)
-	}
-	s.cfg.Limits, m.disk = Limits{}, 1
-	if sample(); len(m.messages) != 2 {
-		t.Errorf("without limits the managers were told %q", m.messages[2:])
+	m.disk = 0.97
+	sample()
+	if node, _ := s.Last(); s.Busy() || node.DiskPercent != 97 {
+		t.Errorf("%+v, busy is %t", node, s.Busy())
 	}
 }
 

@@ -102,6 +102,16 @@ func (s *Store) Prune(ctx context.Context, match func(Volume) bool) (names []str
 	return names, bytes, nil
 }
 
+// Plain returns the volumes whose data is in the store's own directory. Unlike List, it queries no plugin.
+func (s *Store) Plain() (volumes []Volume) {
+	for _, r := range s.all() {
+		if r.Driver == api.LocalVolumeDriver && len(r.Options) == 0 && r.damage == nil {
+			volumes = append(volumes, r.complete(Volume{Mountpoint: s.local.data(r.Name)}))
+		}
+	}
+	return volumes
+}
+
 // Size returns how many bytes the files of a volume have, or -1 if only another server knows: that of a plugin, or of a
 // mounted file system.
 func (s *Store) Size(v Volume) int64 {

@@ -16,6 +16,7 @@ var otherWriters = map[string]string{
 	"internal/durable/durable_linux.go":    "it is the one way",
 	"internal/durable/durable.go":          "it is the one way",
 	"dataplane/netfilter/sysctl.go":        "settings of the kernel",
+	"node/diskspace/survey.go":             "it only reads directories",
 	"node/proxy/confine.go":                "settings of the kernel",
 	"node/vrrp/priority.go":                "settings of the kernel",
 	"overlay/rtnl/apply.go":                "settings of the kernel",

@@ -42,6 +42,7 @@ var layers = map[string]int{
 	"node/proxy":      3,
 	"node/builder":    3,
 	"node/usage":      3,
+	"node/diskspace":  3,
 	"node/allowlist":  3,
 	"node/addresses":  3,
 	"node/vrrp":       3,

@@ -64,7 +64,10 @@ var (
 	RaftWriteFailed = define("raft-write-failed", KindNode, Error, "Node {node} cannot store changes to the swarm",
 		repairDisk+" "+needsQuorum)
 	DiskNearlyFull = define("disk-nearly-full", KindNode, Error, "Node {node} is running out of disk space",
-		"Free disk space on that node. Run docker system df to see what uses it.")
+		"Free disk space on that node. Until then, new tasks prefer other nodes. For details, run docker system df "+
+			"--verbose there, or du for files outside Shoal.")
+	MetricsUnavailable = define("metrics-unavailable", KindNode, Error, "Node {node} cannot serve metrics",
+		"Make the address available, or change metrics-addr and restart shoald.")
 	NodeBusy = define("node-busy", KindNode, Notice, "Node {node} is busy",
 		"If the node stays busy, add a node, or set resource limits on the services that use the most.")
 	PortInUse = define("port-in-use", KindNode, Error, "Node {node} cannot publish a port",

@@ -46,7 +46,7 @@ func (r *Runtime) ImageSpace(ctx context.Context) (runtime.Space, error) {
 		return runtime.Space{}, fmt.Errorf("get the free space of %s: %w", dir, err)
 	}
 	block := uint64(fs.Bsize)
-	return runtime.Space{Free: int64(fs.Bavail * block), Size: int64(fs.Blocks * block)}, nil
+	return runtime.Space{Free: int64(fs.Bavail * block), Size: int64(fs.Blocks * block), Dir: dir}, nil
 }
 
 // contentPlugin is the filter that selects containerd's content store.
