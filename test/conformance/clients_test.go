@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -27,11 +28,17 @@ func TestClients(t *testing.T) {
 		}
 	}
 	cli := clients(t)[0]
+	rules, err := filepath.Abs("../../packaging/prometheus")
+	token := filepath.Join(t.TempDir(), "token")
+	if err := errors.Join(err, os.WriteFile(token, []byte("scrape-token\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
 	l := labtest.Up(t, lab.Config{
 		Dir: "/run/shoal-clients", Prefix: "sclt", Subnet: "10.89.0.0/24", Images: []string{image},
+		DaemonFlags: []string{"--metrics-addr", "0.0.0.0:9323", "--metrics-token-file", token},
 	}, "whoami.tar", "whoami-v2.tar")
 	p := params(l, cli, map[string]string{
-		"CLIENTS": filepath.Join(cache, "clients"), "STATE": l.Hosts()[0].State, "PATIENCE": "2m",
+		"CLIENTS": filepath.Join(cache, "clients"), "STATE": l.Hosts()[0].State, "PATIENCE": "2m", "RULES": rules,
 	})
 	p.Dir = filepath.Join("testdata", "clients")
 	setup := p.Setup
