@@ -4,11 +4,13 @@ import (
 	"context"
 	"net/http"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/overview"
 	"shoal/internal/wait"
@@ -29,7 +31,11 @@ func (a *API) localOverview(info swarm.Info) overview.Overview {
 	host := overview.Host{Hostname: self.Description.Hostname}
 	host.Worker = info.LocalNodeState == swarm.LocalNodeStateActive
 	if !host.Worker {
-		self.Capabilities = api.Capabilities{} // the conditions are about tasks and other nodes
+		// All other conditions are about tasks and other nodes.
+		own := slices.DeleteFunc(slices.Clone(self.Capabilities.Conditions), func(c api.Condition) bool {
+			return c.Code != problem.DiskNearlyFull && c.Code != problem.MetricsUnavailable
+		})
+		self.Capabilities = api.Capabilities{Conditions: own}
 	}
 	problems := overview.OfNode(time.Now(), self).Problems
 	overview.Sort(problems)
