@@ -78,6 +78,8 @@ var additions = withKinds(map[string]addition{
 
 	"service.ImageDigests":         {ImageDigestVersion, "pinned image tags"},
 	"service.PreviousImageDigests": {ImageDigestVersion, "pinned image tags"},
+	"service.ImageCheck":           {ImageUpdateVersion, "automatic image updates"},
+	rolledBackDigests:              {ImageUpdateVersion, "automatic image updates"},
 	"task.ImageDigests":            {ImageDigestVersion, "pinned image tags"},
 	"task.Observed.NodeFailure":    {5, "reports of node failures"},
 
@@ -87,6 +89,10 @@ var additions = withKinds(map[string]addition{
 
 // taskCause is removed from every operation instead of blocking it, because the task's status has the same information.
 const taskCause = "task.Cause"
+
+// rolledBackDigests is removed likewise, so that it never blocks a rollback. A snapshot can restore a service with
+// labels.Update while some managers are older.
+const rolledBackDigests = "service.RolledBackDigests"
 
 // withKinds adds the kinds of object that version 1 did not have.
 func withKinds(table map[string]addition) map[string]addition {
@@ -129,7 +135,7 @@ func compatibleOps(table map[string]addition, ops []Op, version int, nodes func(
 			if path[0] != kind || len(path) > 1 && !cut(fields, path[1:]) {
 				continue
 			}
-			if op.Action != ActionStatus && key != taskCause || len(path) == 1 {
+			if op.Action != ActionStatus && key != taskCause && key != rolledBackDigests || len(path) == 1 {
 				a := table[key]
 				required := Requirement{Feature: a.what, Plural: true, Since: a.since, ManagersOnly: true}
 				return nil, required.Check(ClusterVersion{Managers: version}, nodes)

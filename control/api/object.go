@@ -105,7 +105,7 @@ const ProbeVNI = 1<<24 - 1
 // Service is a declared service.
 type Service struct {
 	swarm.Service
-	// SpecVersion is the version at which Spec last changed. Tasks carry the
+	// SpecVersion is the version at which Spec or ImageDigests last changed. Tasks carry the
 	// SpecVersion they were made from.
 	SpecVersion swarm.Version `json:",omitempty"`
 	// PreviousSpecVersion belongs to PreviousSpec.
@@ -117,6 +117,10 @@ type Service struct {
 	// ImageDigests pins the image of Spec, and PreviousImageDigests pins the image of PreviousSpec.
 	ImageDigests         ImageDigests `json:"ImageDigests,omitempty"`
 	PreviousImageDigests ImageDigests `json:"PreviousImageDigests,omitempty"`
+	// ImageCheck may be outdated. Read it with CurrentImageCheck.
+	ImageCheck ImageCheck `json:"ImageCheck,omitzero"`
+	// RolledBackDigests contains the digests that automatic image updates skip, the newest last.
+	RolledBackDigests []string `json:"RolledBackDigests,omitempty"`
 	// Job is set if the service is a job.
 	Job Job `json:"Job,omitzero"`
 	// Rotated holds the last FileVersion.Generation that the service was given of each of its secrets and configs, by

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"maps"
 	"reflect"
 	"time"
 
@@ -97,10 +98,12 @@ func (s *Service) RepeatSpec() bool {
 func (s *Service) RollBack(now time.Time, message string) {
 	defer s.followScale(s.Replicas())
 	current := s.Spec
+	_, replaced := s.TagAndDigest()
 	s.Spec, s.PreviousSpec = *s.PreviousSpec, &current
 	s.SpecVersion, s.PreviousSpecVersion = s.PreviousSpecVersion, s.SpecVersion
 	s.RegistryAuth, s.PreviousRegistryAuth = s.PreviousRegistryAuth, s.RegistryAuth
 	s.ImageDigests, s.PreviousImageDigests = s.PreviousImageDigests, s.ImageDigests
+	s.recordRollback(replaced)
 	s.releaseFloatingPorts()
 	s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now, Message: message}
 }
@@ -113,6 +116,7 @@ func (s *Service) AwaitsUpdate() bool {
 	}
 	before := s.PreviousSpec
 	return before != nil && !s.IsJob() && (!reflect.DeepEqual(before.TaskTemplate, s.Spec.TaskTemplate) ||
+		!maps.Equal(s.PreviousImageDigests, s.ImageDigests) ||
 		!reflect.DeepEqual(before.EndpointSpec, s.Spec.EndpointSpec) || !NeedsIngress(before) && s.ServesHTTP())
 }
 

@@ -121,6 +121,7 @@ func mergeService(now *store.View, s *api.Service, networks map[string]string, f
 	if old == nil {
 		next := &api.Service{}
 		next.ID, next.Spec, next.RegistryAuth, next.ImageDigests = newID(), spec, s.RegistryAuth, digests
+		next.RolledBackDigests = s.RolledBackDigests
 		return api.Create(next), created
 	}
 	if reflect.DeepEqual(old.Spec, spec) {

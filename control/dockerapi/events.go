@@ -233,6 +233,9 @@ func serviceAttributes(old, s *api.Service) attributes {
 		return a
 	}
 	a.changed("image", imageOf(old), imageOf(s))
+	if imageOf(old) == imageOf(s) { // the tag may be pinned to another digest
+		a.changed("image", old.PinnedImage(), s.PinnedImage())
+	}
 	a.changed("replicas", replicasOf(old), replicasOf(s))
 	if was, is := old.Scaled, s.Scaled; was != nil && is != nil {
 		if is.Reason != "" && !is.At.Equal(was.At) {

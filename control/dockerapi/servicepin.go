@@ -3,6 +3,7 @@ package dockerapi
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"shoal/control/access"
 	"shoal/control/api"
@@ -54,6 +55,17 @@ func (a *API) pinImage(
 	}
 	pin.resolved = true
 	return errOutOfSequence()
+}
+
+// rolledBackImageWarnings warns if a user's update deploys an image that automatic updates skip. The update is not
+// rejected, because it may fix the cause of the failure.
+func rolledBackImageWarnings(s, old *api.Service) []string {
+	_, digest := s.TagAndDigest()
+	if s.PinnedImage() == old.PinnedImage() || !slices.Contains(s.RolledBackDigests, digest) {
+		return nil
+	}
+	return []string{fmt.Sprintf("the update deploys the image %s, which was rolled back earlier: to undo the update, "+
+		"run docker service rollback %s", s.PinnedImage(), s.Spec.Name)}
 }
 
 // header returns the credentials that assign has given to the service, "" if it has none.

@@ -3,6 +3,7 @@ package dockerapi
 import (
 	"context"
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 
@@ -97,5 +98,44 @@ func TestServiceOfAnOlderClusterIsPinnedByItsNextUpdate(t *testing.T) {
 	}
 	if _, body := c.do("POST", "/services/create", spec("other")); !strings.Contains(body, "h2 runs version 1") {
 		t.Errorf("no warning names the node that ignores digests: %s", body)
+	}
+}
+
+func TestImageUpdateLabelsAreValidated(t *testing.T) {
+	c := newManager(t)
+	digest := "@sha256:" + strings.Repeat("a", 64)
+	create := func(name, image, interval, mode string, job bool) (int, string) {
+		return c.do("POST", "/services/create", spec(name, func(s *swarm.ServiceSpec) {
+			s.TaskTemplate.ContainerSpec.Image = image
+			s.Labels = map[string]string{"shoal.update": interval, "shoal.update.mode": mode}
+			maps.DeleteFunc(s.Labels, func(_, value string) bool { return value == "" })
+			if job {
+				s.Mode.GlobalJob = &swarm.GlobalJob{}
+			}
+		}))
+	}
+	if _, body := create("old", "web", "1h", "", false); !strings.Contains(body, "protocol version 5") {
+		t.Errorf("a cluster with an older manager responded with %s", body)
+	}
+	c.upgrade()
+	for i, tt := range []struct {
+		image, interval, mode string
+		job                   bool
+		want                  string
+	}{
+		{"web", " 1H ", "", false, `"ID"`},
+		{"registry.test:5000/web:1" + digest, "1d", "Notify", true, `"ID"`},
+		{"web" + digest, "false", "", true, `"ID"`},
+		{"registry.test:5000/web" + digest, "1h", "", false, "has no tag"},
+		{digest[1:], "1h", "", false, "has no tag"},
+		{"web", "1h", "", true, "would run this job again"},
+		{"web", "1s", "", false, "from 5s to 168h"},
+		{"web", "notify", "", false, "shoal.update.mode=notify"},
+		{"web", "", "notify", false, "without an interval"},
+	} {
+		_, body := create(fmt.Sprint("web", i), tt.image, tt.interval, tt.mode, tt.job)
+		if !strings.Contains(body, tt.want) {
+			t.Errorf("%+v: got %s", tt, body)
+		}
 	}
 }

@@ -53,6 +53,7 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 		}
 		if err == nil && !u.rollback {
 			err = a.pinImage(r.Context(), v, &pin, s, v.Service(s.ID), u.auth)
+			warnings = append(warnings, rolledBackImageWarnings(s, v.Service(s.ID))...)
 		}
 		if err != nil {
 			return nil, err

@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"encoding/json"
+	"maps"
 	"reflect"
 	"strings"
 	"time"
@@ -143,7 +144,7 @@ func (t *txn) setSpecVersion(old, next api.Object) {
 	switch {
 	case changed == nil:
 		return
-	case sameSpec(oldSpec, spec):
+	case sameSpec(oldSpec, spec) && sameImageDigests(old, next):
 		*changed = *oldChanged
 		return
 	}
@@ -152,6 +153,14 @@ func (t *txn) setSpecVersion(old, next api.Object) {
 	if ok && s.PreviousSpec != nil && sameSpec(s.PreviousSpec, oldSpec) {
 		s.PreviousSpecVersion = *oldChanged
 	}
+}
+
+// sameImageDigests is false if a service's tag is pinned to another image, which is a new version of the service.
+// Older managers lack this rule, but a cluster that includes them stores no digests.
+func sameImageDigests(old, next api.Object) bool {
+	before, wasService := old.(*api.Service)
+	after, isService := next.(*api.Service)
+	return !wasService || !isService || maps.Equal(before.ImageDigests, after.ImageDigests)
 }
 
 // sameSpec compares specs in the form in which Raft entries and snapshots carry them, so that a manager that restored

@@ -247,6 +247,19 @@ var (
 		"{dependency} has 0 replicas. Scale it up.")
 )
 
+// Results of automatic image updates.
+var (
+	ImageUpdateAvailable = define("image-update-available", KindImageUpdate, Notice,
+		"A new image is available for {service}", "To deploy it, run docker service update --image {image} {service}")
+	ImageUpdateSkipped = define("image-update-skipped", KindImageUpdate, Notice,
+		"{service} skips an image that was rolled back",
+		"Push a fixed image. To try the same image again, run docker service update --image {image} {service}")
+	ImageCheckFailed = define("image-check-failed", KindImageUpdate, Error,
+		"The checks for a new image of {service} keep failing",
+		"Check that the tag exists and that the managers can reach the registry. To store new credentials, run "+
+			"docker login, and then docker service update --with-registry-auth {service}")
+)
+
 // Reminders of network policies in watch mode.
 var (
 	ServicePolicyWatching = define("service-policy-watching", KindPolicy, Notice,

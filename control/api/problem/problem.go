@@ -43,6 +43,7 @@ const (
 	KindDrain           Kind = "drain"
 	KindScaling         Kind = "scaling"
 	KindWaiting         Kind = "waiting"
+	KindImageUpdate     Kind = "image-update"
 	KindPolicy          Kind = "policy"
 	KindNotify          Kind = "notify"
 )
@@ -51,7 +52,7 @@ const (
 var Kinds = []Kind{
 	KindManagers, KindNodeDown, KindNode, KindFloatingAddress, KindAddresses, KindUpdatePaused, KindCrashing,
 	KindContainer, KindUnreachable, KindCertificate, KindVolume, KindUnplaced, KindDrain, KindScaling, KindWaiting,
-	KindPolicy, KindNotify,
+	KindImageUpdate, KindPolicy, KindNotify,
 }
 
 // Definition describes a code. Its texts are templates for [Args.Expand]. A cause has only a Code and Advice.

@@ -1,0 +1,83 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"shoal/control/api/labels"
+)
+
+const (
+	// ImageUpdateVersion is the ProtocolVersion since which services have ImageCheck and RolledBackDigests.
+	ImageUpdateVersion = 5
+	// ImageCheckFailuresMax is the number of consecutive failed checks that are reported as a problem.
+	ImageCheckFailuresMax = 3
+	// rolledBackDigestsMax limits Service.RolledBackDigests.
+	rolledBackDigestsMax = 16
+)
+
+// ImageCheck is the result of the registry checks for labels.Update. It is zero while the image is up to date, so that
+// routine checks write nothing to the Raft log.
+type ImageCheck struct {
+	// Image is the service's PinnedImage at the time of the check.
+	Image string `json:",omitempty"`
+	// Available is the new digest of the tag, if the leader did not apply it.
+	Available      string    `json:",omitempty"`
+	AvailableSince time.Time `json:",omitzero"`
+	// Failures counts consecutive failed checks, up to ImageCheckFailuresMax. Error describes the last failure.
+	Failures     int       `json:",omitempty"`
+	Error        string    `json:",omitempty"`
+	FailingSince time.Time `json:",omitzero"`
+	// RetryAt is when the registry's rate limit ends. It is stored for the next leader.
+	RetryAt time.Time `json:",omitzero"`
+}
+
+// RateLimitError is a registry's response with the status 429.
+type RateLimitError struct {
+	// RetryAfter is not positive if the registry named no time.
+	RetryAfter time.Duration
+}
+
+// Error describes the response.
+func (*RateLimitError) Error() string {
+	return "the registry's rate limit is exceeded (429 Too Many Requests)"
+}
+
+// PinnedImage returns the service's image with the digest from either the spec or ImageDigests.
+func (s *Service) PinnedImage() string {
+	spec := s.Spec.TaskTemplate.ContainerSpec
+	if spec == nil {
+		return ""
+	}
+	return s.ImageDigests.Ref(spec.Image, AnyArchitecture)
+}
+
+// TagAndDigest splits PinnedImage. The tag includes the repository. The digest is empty if the image is not pinned.
+func (s *Service) TagAndDigest() (tag, digest string) {
+	tag, digest, _ = strings.Cut(s.PinnedImage(), "@")
+	return tag, digest
+}
+
+// CurrentImageCheck returns ImageCheck, or the zero value if the image has changed or the checks were turned off.
+func (s *Service) CurrentImageCheck() ImageCheck {
+	if labels.UpdateInterval(s.Spec.Labels) == 0 || s.ImageCheck.Image != s.PinnedImage() {
+		return ImageCheck{}
+	}
+	return s.ImageCheck
+}
+
+// recordRollback adds the digest that a rollback has just replaced to RolledBackDigests, if either version of the
+// service has labels.Update.
+func (s *Service) recordRollback(replaced string) {
+	_, restored := s.TagAndDigest()
+	label := cmp.Or(s.Spec.Labels[labels.Update], s.PreviousSpec.Labels[labels.Update])
+	if label == "" || replaced == "" || replaced == restored {
+		return
+	}
+	digests := slices.DeleteFunc(slices.Clone(s.RolledBackDigests),
+		func(digest string) bool { return digest == replaced || digest == restored })
+	digests = append(digests, replaced)
+	s.RolledBackDigests = digests[max(0, len(digests)-rolledBackDigestsMax):]
+}

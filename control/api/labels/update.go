@@ -1,0 +1,57 @@
+package labels
+
+import (
+	"fmt"
+	"time"
+)
+
+// Labels that configure automatic image updates.
+const (
+	// Update sets how often the leader checks whether the image's tag refers to a new digest in its registry.
+	// Values: `5s` to `168h`, `1d` to `7d`, or `off`
+	// Default: `off`
+	Update = "shoal.update"
+	// UpdateMode selects what happens when `shoal.update` finds a new digest. `apply` starts a rolling update. `notify`
+	// only reports the new image. A job without a schedule requires `notify`.
+	// Values: `apply`, `notify`
+	// Default: `apply`
+	UpdateMode = "shoal.update.mode"
+)
+
+// UpdateNotify is the value of UpdateMode that leaves the service unchanged.
+const UpdateNotify = "notify"
+
+var updateTopic = topic{"Automatic image updates", "[Images](../guides/images.md#update-images-automatically)", []Label{
+	{Name: Update, On: Service, Since: 5, ManagersOnly: true, Deployer: true, spell: onOff,
+		parse: func(_ *Settings, value string) error { _, err := parseUpdateInterval(value); return err }},
+	{Name: UpdateMode, On: Service, Since: anyVersion, Deployer: true, spell: keyword,
+		parse: oneOf("apply", UpdateNotify)},
+}}
+
+func parseUpdateInterval(value string) (time.Duration, error) {
+	switch value {
+	case Off:
+		return 0, nil
+	case UpdateNotify:
+		return 0, fmt.Errorf("the value must be an interval: use %s=1h and %s=%s", Update, UpdateMode, UpdateNotify)
+	}
+	if len(value) == 2 && value[1] == 'd' && value[0] >= '1' && value[0] <= '7' {
+		return time.Duration(value[0]-'0') * 24 * time.Hour, nil
+	}
+	return parseDuration(value, 5*time.Second, 7*24*time.Hour)
+}
+
+// UpdateInterval returns the value of Update. It returns 0 if the label is missing, off or invalid.
+func UpdateInterval(set map[string]string) time.Duration {
+	if set[Update] == "" {
+		return 0
+	}
+	interval, err := parseUpdateInterval(Value(set, Update))
+	if err != nil {
+		return 0
+	}
+	return interval
+}
+
+// OnlyNotifies reports whether a new image is reported instead of applied.
+func OnlyNotifies(set map[string]string) bool { return Value(set, UpdateMode) == UpdateNotify }
