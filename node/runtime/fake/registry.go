@@ -41,6 +41,12 @@ func (f *Runtime) Resolve(ctx context.Context, ref, auth string) (registry.Distr
 	return out, nil
 }
 
+// TagDigest returns the digest that Resolve finds.
+func (f *Runtime) TagDigest(ctx context.Context, tag, auth string) (string, error) {
+	found, err := f.Resolve(ctx, tag, auth)
+	return found.Descriptor.Digest.String(), err
+}
+
 // SlowDown makes the registries too slow for whoever is in a hurry.
 func (f *Runtime) SlowDown() {
 	f.mu.Lock()
