@@ -20,6 +20,7 @@ import (
 	"shoal/control/ca"
 	"shoal/control/certs"
 	"shoal/control/dispatch"
+	"shoal/control/imageupdate"
 	"shoal/control/join"
 	"shoal/control/leader"
 	"shoal/control/raftnode"
@@ -39,7 +40,8 @@ type Node interface {
 	Superseded(addr string)
 }
 
-// Config configures a Manager. All fields are required except Autolock, Dial, Election, WasMember and Recover.
+// Config configures a Manager. All fields are required except Autolock, Dial, Election, WasMember, Recover and
+// TagDigest.
 type Config struct {
 	NodeID string
 	Node   Node
@@ -63,6 +65,8 @@ type Config struct {
 	// Recover makes this manager the only member of a new Raft group, with everything in its log. It is for a
 	// majority that is lost for good. The caller must then call TakeOver.
 	Recover bool
+	// TagDigest queries registries for automatic image updates. nil disables these updates.
+	TagDigest imageupdate.ResolveFunc
 }
 
 // Manager is a running manager.
@@ -250,6 +254,11 @@ func (m *Manager) lead(ctx context.Context) error {
 	defer m.leaderReady.Store(false)
 	loops := []func(context.Context) error{m.plan, m.dispatcher.Run, m.syncMembers, m.watchGroups,
 		certs.NewIssuer(certs.Config{Store: m.store, Propose: m.proposeHere, Logger: m.cfg.Logger}).Run}
+	if m.cfg.TagDigest != nil {
+		loops = append(loops, imageupdate.New(imageupdate.Config{
+			Store: m.store, Propose: m.proposeHere, Resolve: m.cfg.TagDigest, Logger: m.cfg.Logger,
+		}).Run)
+	}
 	errs := make(chan error, len(loops))
 	var wg sync.WaitGroup
 	for _, work := range loops {

@@ -58,6 +58,7 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	c.unpublished()
 	c.volumes()
 	c.http()
+	c.imageUpdate()
 	return c.Findings
 }
 

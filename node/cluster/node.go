@@ -20,6 +20,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/dispatch"
+	"shoal/control/imageupdate"
 	"shoal/control/manager"
 	"shoal/control/seal"
 	"shoal/overlay/gossip"
@@ -31,6 +32,7 @@ type Config struct {
 	Election                          time.Duration
 	GossipPort                        uint16
 	Underlay                          gossip.Sockets
+	TagDigest                         imageupdate.ResolveFunc
 	Logger                            *slog.Logger
 }
 

@@ -208,7 +208,7 @@ func (m *member) startManager(alone bool) error {
 		NodeID: state.NodeID, Node: m, Dir: m.node.path("raft"), Autolock: m.node.autolock,
 		Listener: listener, Advertise: state.AdvertiseAddr, Dial: m.dial,
 		Source: m.source, Client: m.client, Election: m.node.cfg.Election, Logger: m.node.cfg.Logger,
-		WasMember: state.restarted, Recover: alone,
+		WasMember: state.restarted, Recover: alone, TagDigest: m.node.cfg.TagDigest,
 	})
 	if err != nil {
 		return err

@@ -88,7 +88,7 @@ func New(cfg Config, host Host) *Daemon {
 	}
 	d.cluster = cluster.New(cluster.Config{
 		StateDir: cfg.StateDir, Hostname: cfg.Hostname, AdvertiseAddr: cfg.AdvertiseAddr, Election: cfg.Election,
-		GossipPort: cfg.GossipPort, Underlay: host.Underlay, Logger: cfg.Logger,
+		GossipPort: cfg.GossipPort, Underlay: host.Underlay, Logger: cfg.Logger, TagDigest: host.Runtime.TagDigest,
 	}, d)
 	d.images = images.New(images.Config{
 		Runtime: host.Runtime, Cluster: d.imageCluster, Logger: cfg.Logger,

@@ -33,7 +33,7 @@ var layers = map[string]int{
 	"node/settings": 2, "control/autoscale": 2, "dataplane/activator": 2, "dataplane/relay": 2,
 	"node/volume": 2, "node/csi": 2, "node/bridges": 2, "node/sidecar": 2, "control/certs": 2,
 	"dataplane/httpproxy": 2, "dataplane/netpolicy": 2, "node/denials": 2, "overlay/floating": 2,
-	"node/portforward": 2, "dataplane/porthold": 2,
+	"node/portforward": 2, "dataplane/porthold": 2, "control/imageupdate": 2,
 	"control/leader": 3, "control/dispatch": 3, "control/join": 3, "control/bootstrap": 3, "control/backup": 3,
 	"control/dockerapi": 3, "control/notify": 3,
 	"node/engineapi": 3, "node/plan": 3, "node/resolver": 3,
