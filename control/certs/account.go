@@ -13,7 +13,6 @@ import (
 	"net/mail"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -23,6 +22,7 @@ import (
 	"shoal/control/api/labels"
 	"shoal/control/store"
 	"shoal/internal/input"
+	"shoal/internal/wait"
 )
 
 const (
@@ -83,11 +83,9 @@ func (s *session) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // parseRetryAfter returns the time in a Retry-After header, or an hour from now if the header is missing.
 func parseRetryAfter(now time.Time, header string) time.Time {
-	delay := time.Hour
-	if seconds, err := strconv.ParseUint(header, 10, 32); err == nil {
-		delay = time.Duration(seconds) * time.Second
-	} else if at, err := http.ParseTime(header); err == nil {
-		delay = at.Sub(now)
+	delay, valid := wait.RetryAfter(now, header)
+	if !valid {
+		delay = time.Hour
 	}
 	return now.Add(min(max(delay, time.Second), retryAfterMax))
 }

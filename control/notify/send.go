@@ -7,12 +7,12 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
 	"shoal/control/api"
 	"shoal/internal/redact"
+	"shoal/internal/wait"
 )
 
 const (
@@ -53,7 +53,8 @@ func send(ctx context.Context, spec api.NotifySpec, m api.Notification) (retryAf
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode/100 != 2 {
-		return parseRetryAfter(resp.Header.Get("Retry-After")), statusError(resp.StatusCode)
+		retryAfter, _ = wait.RetryAfter(time.Now(), resp.Header.Get("Retry-After"))
+		return min(retryAfter, retryAfterMax), statusError(resp.StatusCode)
 	}
 	if spec.Format == api.NotifyHeartbeat {
 		start, err := io.ReadAll(io.LimitReader(resp.Body, int64(len(unknownCheck))))
@@ -89,15 +90,4 @@ func statusError(code int) error {
 		advice = ": check the URL, its credentials and the format"
 	}
 	return fmt.Errorf("the receiver responded with %d %s%s", code, http.StatusText(code), advice)
-}
-
-// parseRetryAfter accepts seconds or a date, and returns 0 for anything else.
-func parseRetryAfter(value string) time.Duration {
-	if seconds, err := strconv.ParseFloat(value, 64); err == nil && seconds > 0 {
-		return time.Duration(min(seconds, retryAfterMax.Seconds()) * float64(time.Second))
-	}
-	if date, err := http.ParseTime(value); err == nil {
-		return min(time.Until(date), retryAfterMax)
-	}
-	return 0
 }

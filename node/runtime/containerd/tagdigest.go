@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 
 	"shoal/control/api"
+	"shoal/internal/wait"
 	"shoal/node/runtime"
 )
 
@@ -62,12 +62,8 @@ func (t headOnly) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil || response.StatusCode != http.StatusTooManyRequests {
 		return response, err
 	}
-	limit, value := &api.RateLimitError{}, response.Header.Get("Retry-After")
-	if seconds, err := strconv.ParseUint(value, 10, 32); err == nil {
-		limit.RetryAfter = time.Duration(seconds) * time.Second
-	} else if date, err := http.ParseTime(value); err == nil {
-		limit.RetryAfter = time.Until(date)
-	}
+	delay, _ := wait.RetryAfter(time.Now(), response.Header.Get("Retry-After"))
+	limit := &api.RateLimitError{RetryAfter: delay}
 	t.limited(limit)
 	return nil, errors.Join(limit, response.Body.Close())
 }
