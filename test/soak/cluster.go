@@ -96,6 +96,9 @@ func (c *cluster) fork() *cluster {
 	return &forked
 }
 
+// runsRelease reports whether the lab still runs the previous release.
+func (c *cluster) runsRelease() bool { return c.FromRelease && c.upgrades == 0 }
+
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
 func pick[T any](random *rand.Rand, from ...T) T { return from[random.IntN(len(from))] }

@@ -75,7 +75,7 @@ func documented(t *testing.T) (names []string) {
 
 func TestEveryCommandAndLabelIsUsedOrExempted(t *testing.T) {
 	source := read(t, "cluster.go", "operations.go", "faults.go", "invariants.go", "membership.go", "time.go",
-		"notify.go", "stack.yaml")
+		"imageupdate.go", "notify.go", "stack.yaml")
 	exempted := map[string]bool{}
 	for _, e := range exemptions {
 		for name := range strings.SplitSeq(e.names, ",") {

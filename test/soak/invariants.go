@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -41,6 +42,7 @@ var settling = []invariant{
 	{"a request wakes a service without tasks", (*cluster).idleServiceWakes, true},
 	{"the cron job runs", journalChanges("job"), true},
 	{"the denied client is rejected", journalChanges("denied"), true},
+	{"managers keep a few snapshots, and workers none", (*cluster).snapshotsAreKept, true},
 	{"netctl status is clean", (*cluster).statusIsClean, true},
 }
 
@@ -137,6 +139,20 @@ func describeSpec(spec swarm.TaskSpec) string {
 		text += ", the secret " + secret.SecretID
 	}
 	return text
+}
+
+func (c *cluster) snapshotsAreKept(context.Context, *outcome) error {
+	const most = 8
+	if c.runsRelease() {
+		return nil
+	}
+	for _, h := range c.Lab.Hosts() {
+		files, err := filepath.Glob(filepath.Join(h.State, "snapshots", "*"))
+		if len(files) > most || (len(files) > 0) != h.Manager() {
+			return errors.Join(fmt.Errorf("%s has %q", h.Name, files), err)
+		}
+	}
+	return nil
 }
 
 func (c *cluster) statusIsClean(ctx context.Context, _ *outcome) error { return c.run(ctx, "status") }

@@ -25,7 +25,7 @@ type notifications struct {
 
 // addTarget adds the target as soon as the cluster's release supports it.
 func (c *cluster) addTarget(ctx context.Context) error {
-	if c.notified.added || c.FromRelease && c.upgrades == 0 {
+	if c.notified.added || c.runsRelease() {
 		return nil
 	}
 	c.notified.added = true

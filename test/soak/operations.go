@@ -51,6 +51,7 @@ var operations = map[string]operation{
 	"pass-time":        {run: (*cluster).passTime},
 	"switch-off":       {run: (*cluster).switchOff, losesHosts: true, restarts: true},
 	"lasting-outage":   {run: (*cluster).lastingOutage, losesHosts: true, restarts: true},
+	"update-image":     {run: (*cluster).updateImage},
 	"move-tag":         {run: (*cluster).moveTag},
 	"containers":       {run: (*cluster).useContainers},
 	"objects":          {run: (*cluster).useObjects},
