@@ -41,7 +41,11 @@ these commands on a manager, as an admin.`,
 		Example: "  netctl notify mute --for 2h phone",
 	})
 	mute.Flags().StringVar(&duration, "for", "1h", "Duration of the mute")
-	cmd.AddCommand(addTargetCommand(docker), listTargetsCommand(docker), mute,
+	cmd.AddCommand(addTargetCommand(docker), mute,
+		showList(docker, client.NotifyList, printTargets, &cobra.Command{
+			Use: "ls [OPTIONS]", Aliases: []string{"list"}, Short: "List notification targets",
+			Example: "  netctl notify ls",
+		}),
 		forEachTarget(docker, client.NotifyMute, new("0"), &cobra.Command{
 			Use: "unmute NAME [NAME...]", Short: "Resume the messages to targets",
 			Example: "  netctl notify unmute phone",
@@ -151,23 +155,6 @@ func addTarget(ctx context.Context, docker command.Cli, spec api.NotifySpec) err
 	fmt.Fprintf(docker.Out(), "Added %s with the format %s. To try it, run: netctl notify test %[1]s\n", added.Name,
 		added.Format)
 	return nil
-}
-
-func listTargetsCommand(docker command.Cli) *cobra.Command {
-	var format string
-	cmd := &cobra.Command{
-		Use: "ls [OPTIONS]", Aliases: []string{"list"}, Args: cli.NoArgs,
-		Short: "List notification targets", Example: "  netctl notify ls",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			targets, err := client.NotifyList.Call(cmd.Context(), daemonClient(docker), nil)
-			if err != nil {
-				return err
-			}
-			return write(docker.Out(), format, targets, printTargets)
-		},
-	}
-	cmd.Flags().StringVar(&format, "format", "table", formatHelp)
-	return cmd
 }
 
 func printTargets(w io.Writer, targets []api.NotifySummary) {

@@ -43,7 +43,7 @@ the cluster. It does not contain the data in volumes.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(saveCommand(docker), restoreCommand(docker),
-		showUsers(docker, client.SnapshotList, printSnapshots, &cobra.Command{
+		showList(docker, client.SnapshotList, printSnapshots, &cobra.Command{
 			Use:   "ls [OPTIONS]",
 			Short: "List automatic snapshots",
 			Long: `List the automatic snapshots on this node, newest first.

@@ -41,13 +41,13 @@ that carry another user's token.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(createUserCommand(docker),
-		showUsers(docker, client.UserList, printUsers, &cobra.Command{
+		showList(docker, client.UserList, printUsers, &cobra.Command{
 			Use:     "ls [OPTIONS]",
 			Short:   "List users",
 			Long:    "List users with their roles, stacks, authentication methods and expiry dates.",
 			Example: "  netctl user ls",
 		}),
-		showUsers(docker, client.WhoAmI, func(w io.Writer, u api.UserSpec) {
+		showList(docker, client.WhoAmI, func(w io.Writer, u api.UserSpec) {
 			printUserHeader(w)
 			printUser(w, u)
 		}, &cobra.Command{
@@ -80,8 +80,8 @@ func removeUser(ctx context.Context, docker command.Cli, name string) error {
 	return err
 }
 
-// showUsers makes cmd fetch a view, and print it as a table or as JSON.
-func showUsers[T any](
+// showList makes cmd fetch a view, and print it as a table or as JSON.
+func showList[T any](
 	docker command.Cli, view client.Typed[T], table func(io.Writer, T), cmd *cobra.Command,
 ) *cobra.Command {
 	var o options

@@ -207,7 +207,7 @@ func TestDrainedNodeHasTimeAndKeepsItsProblems(t *testing.T) {
 	})
 }
 
-func TestEachRollbackAndFailedJobIsReportedImmediately(t *testing.T) {
+func TestEventsAndFailedJobsAreReportedImmediately(t *testing.T) {
 	inCluster(t, api.NotifySpec{}, func(c *cluster) {
 		for range 2 {
 			s := c.store.View().Service("shop").Copy()
@@ -217,6 +217,8 @@ func TestEachRollbackAndFailedJobIsReportedImmediately(t *testing.T) {
 			c.expect("update-rolled-back shop")
 			c.run(5*time.Minute, problemOf(problem.UpdateRolledBack, "shop", ""))
 		}
+		c.run(2*flapWindow, problemOf(problem.ImageUpdateAvailable, "shop", ""))
+		c.expect("image-update-available shop")
 		c.run(4*time.Second, problemOf(problem.JobFailed, "blog", ""))
 		c.run(5 * time.Minute)
 		c.expect("job-failed blog", "Resolved: job-failed blog")

@@ -135,7 +135,6 @@ type Daemon struct {
 	// ends, and saveEvents keeps them all for the next start.
 	emitNetwork   func(action events.Action, id string, attributes map[string]string)
 	followCluster func(ctx context.Context)
-	notify        func(ctx context.Context)
 	saveEvents    func(ctx context.Context)
 	// collectImages removes unused images until ctx ends.
 	collectImages func(ctx context.Context)

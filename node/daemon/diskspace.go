@@ -34,6 +34,7 @@ func (d *Daemon) newDiskMonitor(engine *engineapi.API, builds *builder.Builder) 
 					Size: engine.ContainerBytes},
 				{Name: "container logs", Remedy: "lower the log option max-size", Dir: d.path("agent")},
 				{Name: "cluster state", Dir: d.path("raft")},
+				{Name: "automatic snapshots", Remedy: "see netctl snapshot ls", Dir: d.path("snapshots")},
 			}, d.volumeConsumers()...)
 		},
 		Report: func(conditions []api.Condition) {

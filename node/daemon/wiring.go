@@ -41,7 +41,6 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 	d.containers = agent.NewContainers(d.host.Runtime, events.EmitContainer)
 	d.emitNetwork, d.followCluster = events.EmitNetwork, func(ctx context.Context) { cluster.Events(ctx, events.Add) }
 	d.saveEvents = func(ctx context.Context) { events.Save(ctx, d.cfg.Logger) }
-	d.notify = d.notifier(cluster)
 	kernel := &volume.Machine{}
 	d.installed, err = plugins.Open(plugins.Config{
 		Dir: d.path("plugins"), SocketDir: filepath.Join(d.cfg.ExecDir, "plugins"), Runtime: d.host.Runtime,
