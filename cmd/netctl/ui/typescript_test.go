@@ -34,7 +34,7 @@ const (
 
 // browserTypes lists the bodies that the browser sends and receives. The generator adds the types of their fields.
 var browserTypes = []any{
-	overview.Overview{}, overview.Addresses{}, api.HTTPRoute{}, api.VolumeMoveStatus{},
+	overview.Overview{}, overview.Addresses{}, api.HTTPRoute{}, api.VolumeMoveStatus{}, api.NotifySummary{},
 	netview.Samples{}, netview.History{}, netview.Talks{}, netview.AllowRules{}, netview.Denials{}, netview.Route{},
 	stackfile.Plan{}, stackfile.EditPlan{}, stackfile.Problem{}, stackfile.Variable{}, stackfile.Env{},
 	session{}, composeResponse{}, deployResponse{}, joinResponse{}, credentials{}, stackObject{}, fileSummary{},

@@ -13,6 +13,7 @@ export interface Field {
   initial?: string;
   number?: boolean;
   optional?: boolean;
+  secret?: boolean;
   /** The values and labels of a drop-down list. */
   choices?: [string, string][];
 }
@@ -200,6 +201,7 @@ export function Input({ field, value, set }: { field: Field; value: string; set:
     <label class="field">
       {field.label}
       <input
+        {...(field.secret ? { type: "password", autocomplete: "new-password" } : { type: "text" })}
         required={!field.optional}
         value={value}
         inputMode={field.number ? "numeric" : "text"}

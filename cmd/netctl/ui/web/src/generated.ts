@@ -285,6 +285,22 @@ export type NodeSample = {
 /** See swarm.NodeState. */
 export type NodeState = "unknown" | "down" | "ready" | "disconnected";
 
+/** See api.NotifyFormat. */
+export type NotifyFormat = "json" | "ntfy" | "slack" | "discord" | "heartbeat";
+
+/** See api.NotifySummary. */
+export type NotifySummary = {
+  Name: string;
+  URL: string;
+  Format: NotifyFormat;
+  Cluster?: string;
+  Stacks?: string[];
+  Delay?: number;
+  MutedUntil?: string;
+  Queued: number;
+  Error?: string;
+};
+
 /** See overview.Overview. */
 export type Overview = {
   Full?: boolean;
@@ -364,7 +380,7 @@ export type Problem = {
 export type ProblemCode = string;
 
 /** See problem.Kind. */
-export type ProblemKind = "managers" | "node-down" | "node" | "floating-address" | "addresses" | "update-paused" | "crashing" | "container" | "unreachable" | "certificate" | "volume" | "unplaced" | "drain" | "scaling" | "waiting" | "policy";
+export type ProblemKind = "managers" | "node-down" | "node" | "floating-address" | "addresses" | "update-paused" | "crashing" | "container" | "unreachable" | "certificate" | "volume" | "unplaced" | "drain" | "scaling" | "waiting" | "policy" | "notify";
 
 /** See overview.Remedy. */
 export type Remedy = "rollback" | "restart" | "activate" | "drain-now" | "remove-node" | "switch-volume";
@@ -599,5 +615,6 @@ export const problemKinds: ProblemKind[] = [
   "drain",
   "scaling",
   "waiting",
-  "policy"
+  "policy",
+  "notify"
 ];

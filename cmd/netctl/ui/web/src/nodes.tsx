@@ -10,6 +10,7 @@ import { now, useUsage } from "./hooks";
 import { addNode } from "./join";
 import { activate, changeRole, drain, drainNow, removeNode } from "./nodeactions";
 import { EditLabels, NodeLabels } from "./nodelabels";
+import { NotificationTargets } from "./notifications";
 import { link, parameter } from "./route";
 import { Failure, Heading, Meter, Notes, Search, ServiceLink, Table, taskColumns } from "./widgets";
 
@@ -88,6 +89,7 @@ export function ClusterPicture() {
       </div>
       <Failure text={usage.error} />
       <AddressTable />
+      <NotificationTargets />
     </>
   );
 }

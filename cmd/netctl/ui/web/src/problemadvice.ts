@@ -18,6 +18,7 @@ export function problemLinks(p: Problem, service?: string, user?: Session): [str
   if (p.Kind === "unplaced" || has("no-proxy", "port-in-use-everywhere")) links.set("View nodes", ["cluster"]);
   if (user && user.Role !== "deployer") {
     if (p.Kind === "floating-address") links.set("View floating addresses", ["cluster"]);
+    if (p.Kind === "notify") links.set("View notification targets", ["cluster"]);
     if (has("network-policy-watching")) links.set("View denied connections", ["network"]);
     if (has("containers-omitted")) links.set("View all containers", ["containers"]);
     if (has("disk-nearly-full", "volume-unused-copy", "volume-moving")) links.set("View volumes", ["resources"]);

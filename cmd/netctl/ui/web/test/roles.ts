@@ -10,22 +10,12 @@ import { mkdtemp, readdir, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename } from "node:path";
 import type { Page } from "playwright-core";
-import { netctl, setting, withPage } from "./browser";
-import type { Area } from "./user";
+import { netctl, withPage } from "./browser";
+import { type Area, createUser } from "./user";
 
 /** The files in the directory areas. Each exports the functions of an Area. */
 const areas = (await readdir("test/areas")).map((file) => basename(file, ".ts"));
 areas.push(...areas.splice(areas.indexOf("failover"), 1));
-
-/** Creates a user, and returns the environment with which netctl acts as that user. */
-async function createUser(directory: string, name: string, ...flags: string[]): Promise<Record<string, string>> {
-  await netctl("user", "create", "--output", `${directory}/${name}`, ...flags, name);
-  return {
-    DOCKER_HOST: `tcp://${setting("H1")}:2376`,
-    DOCKER_TLS_VERIFY: "1",
-    DOCKER_CERT_PATH: `${directory}/${name}`,
-  };
-}
 
 /** Records every response and WebSocket message that matches a pattern. */
 function recordMatches(page: Page, pattern: RegExp, matches: string[]) {

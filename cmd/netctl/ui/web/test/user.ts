@@ -41,6 +41,16 @@ export const socketOf = (host: string) => `unix://${setting("LAB")}/${host}/shoa
 /** Runs a command of labctl, such as kill, on the test's lab. */
 export const labctl = (...args: string[]) => promisify(execFile)(setting("LABCTL"), ["-dir", setting("LAB"), ...args]);
 
+/** Creates a user, and returns the environment with which netctl acts as that user. */
+export async function createUser(directory: string, name: string, ...flags: string[]): Promise<Record<string, string>> {
+  await netctl("user", "create", "--output", `${directory}/${name}`, ...flags, name);
+  return {
+    DOCKER_HOST: `tcp://${setting("H1")}:2376`,
+    DOCKER_TLS_VERIFY: "1",
+    DOCKER_CERT_PATH: `${directory}/${name}`,
+  };
+}
+
 /** Runs netctl on a host of the lab. */
 export const on = (host: string, ...args: string[]) => netctl("-H", socketOf(host), ...args);
 
