@@ -380,7 +380,7 @@ export type Problem = {
 export type ProblemCode = string;
 
 /** See problem.Kind. */
-export type ProblemKind = "managers" | "node-down" | "node" | "floating-address" | "addresses" | "update-paused" | "crashing" | "container" | "unreachable" | "certificate" | "volume" | "unplaced" | "drain" | "scaling" | "waiting" | "policy" | "notify";
+export type ProblemKind = "managers" | "node-down" | "node" | "floating-address" | "addresses" | "update-paused" | "crashing" | "container" | "unreachable" | "certificate" | "volume" | "unplaced" | "drain" | "scaling" | "waiting" | "image-update" | "policy" | "notify";
 
 /** See overview.Remedy. */
 export type Remedy = "rollback" | "restart" | "activate" | "drain-now" | "remove-node" | "switch-volume";
@@ -615,6 +615,7 @@ export const problemKinds: ProblemKind[] = [
   "drain",
   "scaling",
   "waiting",
+  "image-update",
   "policy",
   "notify"
 ];
