@@ -45,7 +45,7 @@ func readUnlockKey(stdin io.Reader, path string) (string, error) {
 	}
 	key, err := seal.ParseUnlockKey(input.Key(text))
 	if err != nil {
-		return "", errors.New("--unlock-key-file: the file must contain only the unlock key, SWMKEY-1-...")
+		return "", errors.New("--unlock-key-file: the file must contain only the unlock key (SWMKEY-1-...)")
 	}
 	return seal.FormatUnlockKey(key), nil
 }
