@@ -32,15 +32,21 @@ func notifyCommand(docker command.Cli) *cobra.Command {
 		Long: `Manage the targets that receive a message when a problem starts or ends. Run
 these commands on a manager, as an admin.`,
 		Example: "  netctl notify add phone https://ntfy.sh/my-cluster",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 { // cobra's error would print the argument, which may be the URL
+				return errors.New("unknown command: use add, ls, mute, rm, test or unmute")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	var duration string
 	mute := forEachTarget(docker, client.NotifyMute, &duration, &cobra.Command{
-		Use: "mute [OPTIONS] NAME [NAME...]", Short: "Suspend the messages to targets",
+		Use: "mute [OPTIONS] NAME", Short: "Suspend the messages to a target",
 		Example: "  netctl notify mute --for 2h phone",
 	})
-	mute.Flags().StringVar(&duration, "for", "1h", "Duration of the mute")
+	mute.Args = cli.ExactArgs(1) // a second argument is more likely a duration than a name
+	mute.Flags().StringVar(&duration, "for", "1h", "Duration of the mute, up to 30d")
 	cmd.AddCommand(addTargetCommand(docker), mute,
 		showList(docker, client.NotifyList, printTargets, &cobra.Command{
 			Use: "ls [OPTIONS]", Aliases: []string{"list"}, Short: "List notification targets",
@@ -75,10 +81,16 @@ func forEachTarget(docker command.Cli, route client.Typed[api.NotifySummary], mu
 		}
 		for _, name := range args {
 			target, failure := route.Call(cmd.Context(), daemonClient(docker), query, input.Trim(name))
-			if failure == nil {
+			switch {
+			case failure != nil:
+				err = errors.Join(err, failure)
+			case muteFor != nil:
+				fmt.Fprintln(docker.Out(), target.Name, "is", targetStatus(target))
+			case route == client.NotifyTest:
+				fmt.Fprintln(docker.Out(), target.Name, "accepted the test")
+			default:
 				fmt.Fprintln(docker.Out(), target.Name)
 			}
-			err = errors.Join(err, failure)
 		}
 		return err
 	}
@@ -160,13 +172,16 @@ func addTarget(ctx context.Context, docker command.Cli, spec api.NotifySpec) err
 func printTargets(w io.Writer, targets []api.NotifySummary) {
 	row(w, "NAME", "FORMAT", "SERVER", "STACKS", "QUEUED", "STATUS")
 	for _, t := range targets {
-		status := "active"
-		switch {
-		case !t.MutedUntil.IsZero():
-			status = "muted until " + t.MutedUntil.Local().Format(time.DateTime)
-		case t.Error != "":
-			status = "failing: " + t.Error
-		}
-		row(w, t.Name, t.Format, t.URL, cmp.Or(strings.Join(t.Stacks, ","), "all"), t.Queued, status)
+		row(w, t.Name, t.Format, t.URL, cmp.Or(strings.Join(t.Stacks, ","), "all"), t.Queued, targetStatus(t))
 	}
+}
+
+func targetStatus(t api.NotifySummary) string {
+	switch {
+	case !t.MutedUntil.IsZero():
+		return "muted until " + t.MutedUntil.Local().Format(time.DateTime)
+	case t.Error != "":
+		return "failing: " + t.Error
+	}
+	return "active"
 }

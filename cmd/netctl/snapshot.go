@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
@@ -44,8 +45,9 @@ the cluster. It does not contain the data in volumes.`,
 	}
 	cmd.AddCommand(saveCommand(docker), restoreCommand(docker),
 		showList(docker, client.SnapshotList, printSnapshots, &cobra.Command{
-			Use:   "ls [OPTIONS]",
-			Short: "List automatic snapshots",
+			Use:     "ls [OPTIONS]",
+			Aliases: []string{"list"},
+			Short:   "List automatic snapshots",
 			Long: `List the automatic snapshots on this node, newest first.
 
 Each manager saves a snapshot every twelve hours, and when an upgrade raises the
@@ -74,7 +76,7 @@ the key of the cluster's certificate authority. Encrypt it with --recipient, or
 protect it like a private key.`,
 		Example: `  netctl snapshot save /var/backups/swarm.gz
   netctl snapshot save --recipient "$(age-keygen -y key.txt)" swarm.age`,
-		Args: cobra.ExactArgs(1),
+		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			recipients, err := parseRecipients(publicKeys)
 			if err != nil {
@@ -114,7 +116,7 @@ with this node as its only manager. The options --advertise-addr,
 
   # Restore a file that was saved with --recipient
   netctl snapshot restore --identity key.txt swarm.age`,
-		Args: cobra.ExactArgs(1),
+		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for name, value := range map[string]string{
 				"advertise": advertise, "listen": listen, "data-path": dataPath} {

@@ -80,10 +80,9 @@ func (a *API) removeTarget(w http.ResponseWriter, r *http.Request, vars map[stri
 
 // muteTarget mutes a target for the duration in the parameter "for". The duration 0 ends a mute.
 func (a *API) muteTarget(w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-	duration, err := time.ParseDuration(strings.ToLower(input.Key(r.URL.Query().Get("for"))))
+	duration, err := input.ParseDuration(strings.ToLower(input.Key(r.URL.Query().Get("for"))))
 	if err != nil || duration < 0 || duration > muteMax {
-		return api.Errorf(api.Invalid, "invalid duration: use a value such as 30m or 48h, up to %s",
-			input.FormatDuration(muteMax))
+		return api.Errorf(api.Invalid, "invalid duration: use a value such as 30m, 2h or 7d, up to 30d")
 	}
 	return a.changeTarget(w, r, vars["name"], func(t *api.NotifyTarget) (api.Op, error) {
 		if t.Spec.Format == api.NotifyHeartbeat {

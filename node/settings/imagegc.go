@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/docker/go-units"
+
+	"shoal/internal/input"
 )
 
 // ImageGC says when a node removes images that nothing needs.
@@ -93,12 +95,7 @@ func (g *ImageGC) set(key string, raw json.RawMessage) (err error) {
 
 // parseAge reads a duration of Go, or a number of days.
 func parseAge(text string) (time.Duration, error) {
-	if number, inDays := strings.CutSuffix(text, "d"); inDays {
-		if days, err := strconv.ParseUint(number, 10, 16); err == nil {
-			return time.Duration(days) * 24 * time.Hour, nil
-		}
-	}
-	age, err := time.ParseDuration(text)
+	age, err := input.ParseDuration(text)
 	if err != nil || age < 0 {
 		return 0, fmt.Errorf("invalid age %q: use a duration such as 30d, 12h or 10m", text)
 	}

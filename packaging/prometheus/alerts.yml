@@ -29,7 +29,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.service }} keeps restarting. Run docker service logs.'
+          summary: '{{ $labels.service }} keeps restarting. Run netctl status.'
 
       - alert: ShoalRequestsFailing
         expr: |

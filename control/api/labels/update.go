@@ -1,14 +1,17 @@
 package labels
 
 import (
+	"errors"
 	"fmt"
 	"time"
+
+	"shoal/internal/input"
 )
 
 // Labels that configure automatic image updates.
 const (
 	// Update sets how often the leader checks whether the image's tag refers to a new digest in its registry.
-	// Values: `5s` to `168h`, `1d` to `7d`, or `off`
+	// Values: `5s` to `7d`, or `off`
 	// Default: `off`
 	Update = "shoal.update"
 	// UpdateMode selects what happens when `shoal.update` finds a new digest. `apply` starts a rolling update. `notify`
@@ -35,10 +38,11 @@ func parseUpdateInterval(value string) (time.Duration, error) {
 	case UpdateNotify:
 		return 0, fmt.Errorf("the value must be an interval: use %s=1h and %s=%s", Update, UpdateMode, UpdateNotify)
 	}
-	if len(value) == 2 && value[1] == 'd' && value[0] >= '1' && value[0] <= '7' {
-		return time.Duration(value[0]-'0') * 24 * time.Hour, nil
+	interval, err := input.ParseDuration(value)
+	if err != nil || interval < 5*time.Second || interval > 7*24*time.Hour {
+		return 0, errors.New("invalid duration: use an interval from 5s to 7d, such as 1h, or the value off")
 	}
-	return parseDuration(value, 5*time.Second, 7*24*time.Hour)
+	return interval, nil
 }
 
 // UpdateInterval returns the value of Update. It returns 0 if the label is missing, off or invalid.

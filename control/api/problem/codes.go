@@ -290,7 +290,8 @@ var (
 		"to exit, use the restart condition on-failure or the mode replicated-job.")
 	CauseNodeFailure = defineCause("node-failure", "The task ended because its node failed or restarted.")
 	CauseImage       = defineCause("image",
-		"Check the image name and tag. A private image requires docker login and --with-registry-auth.")
+		"Check the image name and tag, and that the node can reach the registry. A private image requires docker "+
+			"login and --with-registry-auth.")
 	CauseMount = defineCause("mount",
 		"Check the service's mounts. The source of a bind mount must exist on every node that can run the service.")
 	CauseRejected = defineCause("rejected",

@@ -53,11 +53,12 @@ func TestCrashingServiceIsReportedOnce(t *testing.T) {
 	await("a target", func() error { return expect("notify add --delay 10s phone -", "with the format json") })
 	must(expect("notify add Phone -", "already exists"),
 		expect("notify add --heartbeat alive -", "with the format heartbeat"),
+		expect("notify "+in.URL+"/s3cret", "unknown command"),
 		expect("notify mute alive", "pause the check"),
 		expect("notify test alive", "400 Bad Request: check the URL, its credentials and the format\nexit status 1"),
-		expect("notify mute --for 2h phone", "phone"), expect("notify ls", "muted until"),
-		expect("notify unmute phone", "phone"), expect("notify ls --format json", `"Cluster": "h1"`),
-		expect("notify test phone", "phone"), in.Has(api.AlertEvent, ""))
+		expect("notify mute --for 2d phone", "is muted"), expect("notify ls", "muted until"),
+		expect("notify unmute phone", "is active"), expect("notify ls --format json", `"Cluster": "h1"`),
+		expect("notify test phone", "accepted"), in.Has(api.AlertEvent, ""))
 	await("the failing heartbeat", func() error { return expect("status", "Notifications to alive") })
 	must(expect("notify rm alive", "alive"),
 		expect("service create -d --name web --restart-delay 3s shoal/whoami:latest exit 3", ""))
