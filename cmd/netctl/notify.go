@@ -43,6 +43,7 @@ these commands on a manager, as an admin.`,
 	var duration string
 	mute := forEachTarget(docker, client.NotifyMute, &duration, &cobra.Command{
 		Use: "mute [OPTIONS] NAME", Short: "Suspend the messages to a target",
+		Long:    "Suspend the messages to a target. Errors that outlast the mute are reported.",
 		Example: "  netctl notify mute --for 2h phone",
 	})
 	mute.Args = cli.ExactArgs(1) // a second argument is more likely a duration than a name
@@ -50,19 +51,24 @@ these commands on a manager, as an admin.`,
 	cmd.AddCommand(addTargetCommand(docker), mute,
 		showList(docker, client.NotifyList, printTargets, &cobra.Command{
 			Use: "ls [OPTIONS]", Aliases: []string{"list"}, Short: "List notification targets",
+			Long:    "List notification targets with their undelivered messages and last errors.",
 			Example: "  netctl notify ls",
 		}),
 		forEachTarget(docker, client.NotifyMute, new("0"), &cobra.Command{
 			Use: "unmute NAME [NAME...]", Short: "Resume the messages to targets",
+			Long:    "Resume the messages to muted targets.",
 			Example: "  netctl notify unmute phone",
 		}),
 		forEachTarget(docker, client.NotifyTest, nil, &cobra.Command{
 			Use: "test NAME [NAME...]", Short: "Send a test message from this manager",
+			Long:    "Send a test message or heartbeat from this manager, even to a muted target.",
 			Example: "  netctl notify test phone",
 		}),
 		forEachTarget(docker, client.NotifyRemove, nil, &cobra.Command{
 			Use: "rm NAME [NAME...]", Aliases: []string{"remove"},
-			Short: "Remove targets and their undelivered messages", Example: "  netctl notify rm phone",
+			Short:   "Remove notification targets",
+			Long:    "Remove notification targets and their undelivered messages.",
+			Example: "  netctl notify rm phone",
 		}))
 	return cmd
 }

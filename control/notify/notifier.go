@@ -25,6 +25,8 @@ const (
 	// which limits the CPU use in a large cluster.
 	passPause  = 2 * time.Second
 	restFactor = 30
+	// passPauseMax keeps the heartbeats less than a minute apart on an overloaded manager.
+	passPauseMax = 10 * time.Second
 	// shutdownGrace is how long a daemon that stops waits for a request, so that the next leader need not repeat it.
 	shutdownGrace = 3 * time.Second
 )
@@ -67,7 +69,7 @@ func (n *notifier) run(ctx context.Context) {
 	for pause := passPause; wait.Sleep(ctx, pause) == nil; {
 		began := time.Now()
 		n.pass(requestCtx, began)
-		pause = min(max(passPause, restFactor*time.Since(began)), gapMax)
+		pause = min(max(passPause, restFactor*time.Since(began)), passPauseMax)
 	}
 	defer time.AfterFunc(shutdownGrace, cancel).Stop()
 	n.requests.Wait()

@@ -28,7 +28,8 @@ var (
 	ntfyTopic = regexp.MustCompile(`/[-_A-Za-z0-9]{1,64}$`)
 
 	errInvalidURL = api.Errorf(api.Invalid,
-		"invalid URL: use an https:// or http:// URL of at most %d bytes, and percent-encode special characters", urlMax)
+		"invalid URL: use an https:// or http:// URL of at most %d bytes, and percent-encode special characters",
+		urlMax)
 )
 
 // Normalize validates the settings of a new target, and fills in the defaults. Its errors quote no value, because a
