@@ -129,7 +129,7 @@ func TestImageUpdateLabelsAreValidated(t *testing.T) {
 		{"registry.test:5000/web" + digest, "1h", "", false, "has no tag"},
 		{digest[1:], "1h", "", false, "has no tag"},
 		{"web", "1h", "", true, "would run this job again"},
-		{"web", "1s", "", false, "from 5s to 168h"},
+		{"web", "1s", "", false, "from 5s to 7d"},
 		{"web", "notify", "", false, "shoal.update.mode=notify"},
 		{"web", "", "notify", false, "without an interval"},
 	} {
