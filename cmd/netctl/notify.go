@@ -32,13 +32,8 @@ func notifyCommand(docker command.Cli) *cobra.Command {
 		Long: `Manage the targets that receive a message when a problem starts or ends. Run
 these commands on a manager, as an admin.`,
 		Example: "  netctl notify add phone https://ntfy.sh/my-cluster",
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 0 { // cobra's error would print the argument, which may be the URL
-				return errors.New("unknown command: use add, ls, mute, rm, test or unmute")
-			}
-			return nil
-		},
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	var duration string
 	mute := forEachTarget(docker, client.NotifyMute, &duration, &cobra.Command{
