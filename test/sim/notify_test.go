@@ -58,7 +58,8 @@ func TestNotificationSurvivesTheLeader(t *testing.T) {
 	}
 }
 
-// loseHalf cuts off half of the nodes, which must cause one message.
+// loseHalf cuts off half of the nodes. The leader declares them down in waves, and the waves of each 30 seconds must
+// share a message.
 func (l *large) loseHalf() {
 	in, addrs := addTarget(l.t, l.Cluster, api.NotifySpec{}, nil), l.fleet.Addrs()
 	lost := slices.Sorted(maps.Keys(addrs))[:l.size/2]
@@ -68,6 +69,11 @@ func (l *large) loseHalf() {
 		side = append(side, addrs[id])
 	}
 	l.underlay.Split(1, side...)
+	l.until("the first of half of the nodes is down", func() bool { return l.ready() < l.size })
+	began := time.Now()
+	l.until("half of the nodes are down", func() bool { return l.ready() == l.size-len(lost) })
+	const sampling = 10 * time.Second // the longest pause between two observations
+	most := 1 + int((time.Since(began)+sampling)/(30*time.Second))
 	l.until("half of the nodes are reported", func() bool {
 		reported := 0
 		for _, m := range in.Messages() {
@@ -77,7 +83,7 @@ func (l *large) loseHalf() {
 	})
 	messages := in.Messages()
 	l.t.Logf("%d messages, starting with %q", len(messages), messages[0].Title)
-	if len(messages) > 1 {
-		l.t.Error("want one message")
+	if len(messages) > most {
+		l.t.Errorf("want at most %d messages", most)
 	}
 }
