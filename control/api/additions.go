@@ -79,6 +79,10 @@ var additions = withKinds(map[string]addition{
 	"certificate.Records":    {WildcardVersion, "DNS providers"},
 	"certificate.SharedFrom": {WildcardVersion, "wildcard host names"},
 
+	"cluster.NodeTunnels": {NodeTunnelVersion, "tunnel settings"},
+	"node.Tunneled":       {NodeTunnelVersion, "tunnel nodes"},
+	"node.TunnelIdentity": {NodeTunnelVersion, "tunnel nodes"},
+
 	"node.Survivors": {SurvivorVersion, "running tasks of nodes that are down"},
 
 	"node.Addresses": {AddressVersion, "floating addresses"},

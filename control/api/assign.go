@@ -73,6 +73,8 @@ type ReportedState struct {
 	Capabilities Capabilities `json:"Capabilities,omitzero"`
 	// Tunnel holds the node's public keys for encrypted networks.
 	Tunnel Tunnel `json:"Tunnel,omitzero"`
+	// TunnelIdentity describes the node as a peer of tunnel nodes.
+	TunnelIdentity TunnelIdentity `json:"TunnelIdentity,omitzero"`
 	// GossipStep is the last step of the cluster's GossipKeyRotation that the node has applied.
 	GossipStep uint64 `json:",omitempty"`
 	// EndpointKey is the public key (Ed25519) that verifies the node's signatures of its endpoint records; nodes of
@@ -173,13 +175,13 @@ func nodeForNodes(o Object) Object {
 	n := o.(*Node)
 	out := &Node{
 		Number: n.Number, DataPathAddr: n.DataPathAddr, RaftAddr: n.RaftAddr, DownSince: n.DownSince,
-		Survivors: n.Survivors, ReportedState: n.ReportedState,
+		Survivors: n.Survivors, Tunneled: n.Tunneled, ReportedState: n.ReportedState,
 	}
 	out.Capabilities.Conditions, out.Capabilities.Messages = nil, nil                       // only shown to users
 	out.Tunnel.SendingEpoch, out.GossipStep, out.VolumeResults, out.Busy = 0, 0, nil, false // only used by managers
 	out.Volumes, out.VolumeMoveResults, out.Addresses = nil, nil, nil
 	out.ContainerFailures, out.DevicePaths = ContainerFailures{}, nil
-	out.Capabilities.RemotePort = 0
+	out.Capabilities.RemotePort, out.TunnelIdentity.Proof = 0, nil
 	out.ID, out.Meta = n.ID, n.Meta
 	out.Spec = n.Spec
 	out.Description.Hostname = n.Description.Hostname

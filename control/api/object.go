@@ -74,6 +74,8 @@ type Cluster struct {
 	HTTP HTTPSettings `json:"HTTP,omitzero"`
 	// Remote configures the TLS API. It never leaves the managers.
 	Remote RemoteAccess `json:"Remote,omitzero"`
+	// NodeTunnels configures the tunnels to nodes behind NAT. Read it through TunnelSettings.
+	NodeTunnels TunnelSettings `json:"NodeTunnels,omitzero"`
 }
 
 // Node is a machine of the cluster.
@@ -85,6 +87,8 @@ type Node struct {
 	// of are derived from it. The number of a removed node is used again only if no other is left, and only once all
 	// nodes have forgotten the removed node.
 	Number uint32 `json:",omitempty"`
+	// Tunneled is set for a tunnel node, which joined with --tunnel. It never changes.
+	Tunneled bool `json:",omitempty"`
 	// DataPathAddr is the VTEP address of the node.
 	DataPathAddr netip.Addr `json:"DataPathAddr,omitzero"`
 	// RaftAddr is host:port of the control listener of a manager.

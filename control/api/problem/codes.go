@@ -60,6 +60,16 @@ var (
 		removeIfLost, removeNode)
 )
 
+// Conditions of tunnels to nodes behind NAT.
+var (
+	TunnelFailed = define("tunnel-failed", KindNode, Error, "Node {node} cannot configure its tunnel",
+		"Until the cause is fixed, the node may not reach tunnel nodes. It sends them no unencrypted traffic.")
+	TunnelUnreachable = define("tunnel-unreachable", KindNode, Error, "Node {node} has no tunnel path to some nodes",
+		"Allow 7949/udp on one of the two nodes, or on a node that both reach. Run netctl tunnels for details.")
+	BehindNAT = define("behind-nat", KindNode, Error, "Node {node} is behind NAT and receives no traffic",
+		"On that node, run docker swarm leave, and join again with netctl swarm join --tunnel.")
+)
+
 // Conditions that nodes report.
 var (
 	SnapshotFailed = define("snapshot-failed", KindNode, Error, "Node {node} cannot save automatic snapshots",
