@@ -29,7 +29,10 @@ var tunnelTopic = topic{"Tunnel nodes", "[Nodes behind NAT](../guides/tunnel-nod
 	{Name: TunnelRelay, On: Node, Since: anyVersion, spell: trueFalse, parse: oneOf("true", "false")},
 }}
 
-var endpointName = regexp.MustCompile(`^([a-z0-9_-]{1,63}\.){0,16}[a-z][a-z0-9_-]{0,62}\.?$`)
+// maxEndpointName is the length of the longest DNS name.
+const maxEndpointName = 253
+
+var endpointName = regexp.MustCompile(`^([a-z0-9_-]+\.)*[a-z][a-z0-9_-]*\.?$`)
 
 // ParseEndpoint parses HOST or HOST:PORT, as in TunnelEndpoint. The port is 0 if the value has none.
 func ParseEndpoint(value string) (host string, port uint16, err error) {
@@ -47,7 +50,7 @@ func ParseEndpoint(value string) (host string, port uint16, err error) {
 	if addr, err := netip.ParseAddr(host); err == nil && addr.IsGlobalUnicast() && addr.Zone() == "" {
 		return addr.Unmap().String(), port, nil
 	}
-	if !endpointName.MatchString(host) {
+	if len(host) > maxEndpointName || !endpointName.MatchString(host) {
 		return "", 0, fmt.Errorf("invalid address %.80q: use a host name or an IP address that other machines can "+
 			"reach, such as 203.0.113.7", value)
 	}
