@@ -17,7 +17,7 @@ var purePackages = []string{
 	"control/backup", "control/access", "control/overview",
 	"overlay/endpoint", "overlay/vxlan", "overlay/wireguard", "dataplane/lb", "dataplane/ruleset", "dataplane/trace",
 	"dns/zone",
-	"dns/resolvconf", "node/plan", "node/settings", "node/allowlist", "overlay/floating",
+	"dns/resolvconf", "node/plan", "node/settings", "node/allowlist", "overlay/floating", "overlay/nodetunnel",
 }
 
 // impureCalls lists the functions that a pure package may not use, by package.
