@@ -69,6 +69,8 @@ func (l Layout) String() string {
 	switch l.NFTable().Family {
 	case nftables.TableFamilyBridge:
 		return "bridge " + l.Table
+	case nftables.TableFamilyIPv4:
+		return "ip " + l.Table
 	case nftables.TableFamilyNetdev:
 		return "netdev " + l.Table
 	}
