@@ -126,6 +126,8 @@ func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCom
 	new(options).addTo(root.Flags())
 	top := cli.NewTopLevelCommand(root, docker, global, root.Flags())
 	root.AddCommand(dockerCommands(docker)...)
+	subcommand(root, "node").AddCommand(nodeConnectCommand(docker))
+	extendJoin(docker, subcommand(subcommand(root, "swarm"), "join"))
 	extendNode(docker, subcommand(root, "node"))
 	extendStack(docker, subcommand(root, "stack"))
 	extendVolume(docker, subcommand(root, "volume"))

@@ -204,7 +204,25 @@ func describe(next *api.Node, r *api.NodeReport) error {
 	if err := r.Tunnel.Check(); err != nil {
 		return err
 	}
+	if err := checkTunnelIdentity(next, r.TunnelIdentity); err != nil {
+		return err
+	}
 	return checkProofs(next.ID, r.Tunnel)
+}
+
+// checkTunnelIdentity keeps a node from claiming the key of another node.
+func checkTunnelIdentity(n *api.Node, identity api.TunnelIdentity) error {
+	if len(identity.Addrs) > api.MaxTunnelAddrs {
+		return api.Errorf(api.Invalid, "node %s reported %d tunnel endpoints, the maximum is %d", n.ID,
+			len(identity.Addrs), api.MaxTunnelAddrs)
+	}
+	if len(identity.Key) == 0 && !n.Tunneled {
+		return nil
+	}
+	if err := xeddsa.Verify(identity.Key, api.TunnelProofMessage(n.ID, 0), identity.Proof); err != nil {
+		return api.Errorf(api.Forbidden, "node %s sent an invalid proof for its tunnel key: %w", n.ID, err)
+	}
+	return nil
 }
 
 // checkProofs refuses tunnel keys unless the node proves that it has the private key. Keys without a proof are

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"net/netip"
 	"strconv"
 	"time"
@@ -29,12 +30,25 @@ type Request struct {
 	Availability swarm.NodeAvailability
 	// Dial opens connections; nil uses the default dialer.
 	Dial rpc.DialFunc
+	// SingleConnection disables retries, because Dial succeeds only once.
+	SingleConnection bool
+	// Tunnel is set to join as a tunnel node. It describes the machine, whose proof must contain the node's ID.
+	Tunnel func(nodeID string) (*TunnelRequest, error)
+}
+
+// Result is what a machine learns by joining.
+type Result struct {
+	*ca.Credentials
+	// SeenAs is the machine's address as the leader saw it. Leaders before protocol version 5 do not send it.
+	SeenAs netip.Addr
+	// Peers is set for a tunnel node.
+	Peers Peers
 }
 
 // Join makes this machine a node and returns its credentials, which the caller must save. It tries the remotes in
 // turn and follows redirects to the leader, for at most joinTimeout. A token that is malformed or unknown to the
 // cluster gives the error `invalid join token`. If no manager can be reached, the error is api.Unavailable.
-func Join(ctx context.Context, req Request) (*ca.Credentials, error) {
+func Join(ctx context.Context, req Request) (*Result, error) {
 	token, err := ca.ParseToken(req.Token)
 	if err != nil {
 		return nil, err
@@ -52,8 +66,8 @@ func Join(ctx context.Context, req Request) (*ca.Credentials, error) {
 		Token: req.Token, CSR: string(csr), Hostname: req.Hostname, DataPathAddr: req.DataPathAddr,
 		Availability: req.Availability, ProtocolVersion: api.ProtocolVersion,
 	}
-	out := issued{}
-	if err := askLeader(ctx, client, req.Remotes, joinPath, in, &out); err != nil {
+	out, err := req.send(ctx, client, in)
+	if err != nil {
 		return nil, err
 	}
 	creds, err := ca.NewCredentials(key, []byte(out.Cert), []byte(out.Root))
@@ -63,7 +77,30 @@ func Join(ctx context.Context, req Request) (*ca.Credentials, error) {
 	if !token.Pins(creds.Root) {
 		return nil, ca.ErrWrongRoot
 	}
-	return creds, nil
+	return &Result{creds, out.SeenAs, out.Peers}, nil
+}
+
+func (req Request) send(ctx context.Context, client *rpc.Client, in joinRequest) (out issued, err error) {
+	if req.Tunnel == nil {
+		err = askLeader(ctx, client, req.Remotes, joinPath, in, &out)
+		return out, err
+	}
+	nodeID, err := ca.NodeIDOf([]byte(in.CSR))
+	if err != nil {
+		return out, err
+	}
+	if in.Tunnel, err = req.Tunnel(nodeID); err != nil {
+		return out, err
+	}
+	if req.SingleConnection {
+		err = client.Call(ctx, req.Remotes[0], http.MethodPost, tunnelPath, in, &out)
+	} else {
+		err = askLeader(ctx, client, req.Remotes, tunnelPath, in, &out)
+	}
+	if api.KindOf(err) == api.NotFound {
+		err = api.Errorf(api.Conflict, "the managers do not support tunnel nodes: upgrade the cluster first")
+	}
+	return out, err
 }
 
 // Renew gets a new key and certificate for the node that client authenticates as. The certificate has the role that

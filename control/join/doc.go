@@ -3,8 +3,8 @@
 // Join and Renew.
 //
 // The package never sends gossip keys or other cluster state. A node receives those from package dispatch after it has
-// authenticated with its certificate. The only exception is the unlock key, which a new manager needs before it writes
-// to disk.
+// authenticated with its certificate. The exceptions are the unlock key, which a new manager needs before it writes to
+// disk, and the Roster, which a tunnel node needs to reach the leader.
 package join
 
 import "time"
@@ -12,6 +12,9 @@ import "time"
 // The routes on the control port.
 const (
 	joinPath      = "/join"
+	tunnelPath    = "/join/tunnel"
+	forwardedPath = "/join/forwarded"
+	peersPath     = "/tunnel/peers"
 	renewPath     = "/renew"
 	voterPath     = "/raft/join"
 	unlockKeyPath = "/unlock-key"

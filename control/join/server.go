@@ -37,6 +37,10 @@ type Server struct {
 	Manager Manager
 	// Source holds the certificate with which this manager authenticates to an external certificate authority.
 	Source *ca.Source
+	// Client forwards the joins of tunnel nodes to the leader.
+	Client *rpc.Client
+	// Served may be nil.
+	Served *Served
 
 	// numbering is held while a node gets its number, so that machines that join through this manager at the same
 	// time do not conflict.
@@ -45,7 +49,10 @@ type Server struct {
 
 // Register adds the routes to mux.
 func (s *Server) Register(mux *rpc.Mux) {
-	mux.Open("POST "+joinPath, rpc.SmallLimits, rpc.JSON(s.join))
+	mux.Open("POST "+joinPath, rpc.SmallLimits, withRemoteAddr(rpc.JSON(s.join)))
+	mux.Open("POST "+tunnelPath, rpc.SmallLimits, withRemoteAddr(rpc.JSON(s.joinTunnel)))
+	mux.Handle("POST "+forwardedPath, rpc.SmallLimits, rpc.JSON(s.admitTunnel), swarm.NodeRoleManager)
+	mux.Handle("POST "+peersPath, rpc.SmallLimits, withRemoteAddr(rpc.JSON(s.peers)), swarm.NodeRoleWorker)
 	mux.Handle("POST "+renewPath, rpc.SmallLimits, rpc.JSON(s.renew), swarm.NodeRoleManager, swarm.NodeRoleWorker)
 	mux.Handle("POST "+voterPath, rpc.SmallLimits, rpc.Ack(s.enrol), swarm.NodeRoleManager)
 	mux.Handle("POST "+unlockKeyPath, rpc.SmallLimits, rpc.JSON(s.unlockKey), swarm.NodeRoleManager)
@@ -57,11 +64,17 @@ type joinRequest struct {
 	DataPathAddr         netip.Addr
 	Availability         swarm.NodeAvailability
 	// ProtocolVersion is the protocol version of the machine's build; version 1 does not send it.
-	ProtocolVersion int `json:",omitempty"`
+	ProtocolVersion int            `json:",omitempty"`
+	Tunnel          *TunnelRequest `json:",omitempty"`
 }
 
 // issued holds a node's new certificate and the root certificates that it must trust, both as PEM.
-type issued struct{ Cert, Root string }
+type issued struct {
+	Cert, Root string
+	// SeenAs is the source address of the request. Peers is set for a tunnel node.
+	SeenAs netip.Addr `json:",omitzero"`
+	Peers  Peers      `json:",omitzero"`
+}
 
 // join admits a machine and returns its certificate. The node id is derived from the machine's key, so a machine that
 // lost the answer and asks again gets the same id.
@@ -96,6 +109,11 @@ func (s *Server) join(ctx context.Context, _ string, in joinRequest) (issued, er
 	node.Status.State = swarm.NodeStateUnknown
 	if known := s.Store.View().Node(nodeID); known != nil {
 		return s.issue(ctx, known, in.CSR)
+	}
+	if in.Tunnel != nil {
+		if err := makeTunnelNode(s.Store.View(), node, *in.Tunnel); err != nil {
+			return issued{}, err
+		}
 	}
 	// The certificate comes first: an external authority may refuse it, and then there is no node.
 	out, err := s.issue(ctx, node, in.CSR)
@@ -167,7 +185,11 @@ func (s *Server) issue(ctx context.Context, node *api.Node, csr string) (issued,
 	if err != nil {
 		return issued{}, err
 	}
-	return issued{Cert: string(cert), Root: string(cluster.TrustedCAs())}, nil
+	out := issued{Cert: string(cert), Root: string(cluster.TrustedCAs())}
+	if from, err := netip.ParseAddrPort(remoteAddr(ctx)); err == nil {
+		out.SeenAs = from.Addr().Unmap()
+	}
+	return out, nil
 }
 
 // sign asks the cluster's external certificate authorities in turn. If there are none, it signs with the cluster's

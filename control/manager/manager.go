@@ -65,6 +65,8 @@ type Config struct {
 	// Recover makes this manager the only member of a new Raft group, with everything in its log. It is for a
 	// majority that is lost for good. The caller must then call TakeOver.
 	Recover bool
+	// Served records the connections of tunnel nodes. It may be nil.
+	Served *join.Served
 	// TagDigest queries registries for automatic image updates. nil disables these updates.
 	TagDigest imageupdate.ResolveFunc
 }
@@ -151,7 +153,8 @@ func (notStarted) Receive(context.Context, []byte) error { return &rpc.NotLeader
 func (m *Manager) routes() *rpc.Mux {
 	mux := rpc.NewMux(m.admit)
 	m.dispatcher.Register(mux)
-	(&join.Server{Store: m.store, Manager: m, Source: m.cfg.Source}).Register(mux)
+	joins := &join.Server{Store: m.store, Manager: m, Source: m.cfg.Source, Client: m.client, Served: m.cfg.Served}
+	joins.Register(mux)
 	mux.Handle("POST "+proposePath, rpc.Limits{Body: proposalMax, Time: proposalTime}, m.servePropose,
 		swarm.NodeRoleManager)
 	mux.Handle("POST "+indexPath, rpc.SmallLimits, rpc.JSON(m.serveIndex), swarm.NodeRoleManager)

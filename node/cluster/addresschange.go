@@ -89,7 +89,7 @@ func currentAddrs(state *State) (*State, error) {
 		return err != nil || !has
 	}
 	addrs := slices.DeleteFunc(slices.Compact(state.localAddrs()), netip.Addr.IsLoopback)
-	if !slices.ContainsFunc(addrs, missing) {
+	if state.Tunneled || !slices.ContainsFunc(addrs, missing) { // a tunnel node assigns its address itself
 		return state, nil
 	}
 	links, err := rtnl.HostLinks()

@@ -57,6 +57,8 @@ type MemberAgent interface {
 	Follow(context.Context, api.Assignment)
 	// Describe adds the node's load and the state of its network to a report.
 	Describe(*api.NodeReport)
+	// ReachesManager reports whether the last self-test of the data path has reached a manager.
+	ReachesManager() bool
 	// Usage returns the resource usage of the tasks.
 	Usage() []api.Usage
 	// Close releases sockets and drivers after the loops have ended. Tasks keep running.

@@ -240,7 +240,7 @@ func (n *Node) enter(ctx context.Context, req swarm.JoinRequest) (*member, error
 	if err != nil {
 		return nil, err
 	}
-	creds, err := join.Join(ctx, join.Request{
+	joined, err := join.Join(ctx, join.Request{
 		Remotes: remotes, Token: req.JoinToken, Hostname: n.cfg.Hostname, DataPathAddr: dataPath,
 		Availability: req.Availability,
 		Dial:         n.cfg.Underlay.Dial,
@@ -248,6 +248,8 @@ func (n *Node) enter(ctx context.Context, req swarm.JoinRequest) (*member, error
 	if err != nil {
 		return nil, err
 	}
+	creds := joined.Credentials
+	state.noteNAT(source, joined.SeenAs)
 	id, err := ca.IdentityOf(creds.Leaf)
 	if err != nil {
 		return nil, err
@@ -256,6 +258,11 @@ func (n *Node) enter(ctx context.Context, req swarm.JoinRequest) (*member, error
 	if err := n.lockAsManagers(ctx, creds, remotes); err != nil {
 		return nil, err
 	}
+	return n.startJoined(ctx, state, creds)
+}
+
+// startJoined starts a node that the managers have admitted. It returns the member even with an error once it runs.
+func (n *Node) startJoined(ctx context.Context, state *State, creds *ca.Credentials) (*member, error) {
 	if err := errors.Join(n.saveIdentity(creds), n.saveJoinState(state)); err != nil {
 		return nil, err
 	}

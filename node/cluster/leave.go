@@ -42,7 +42,17 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 	}
 	err = errors.Join(n.daemon.RemoveClusterResources(ctx), n.forget())
 	n.end(nil)
-	return errors.Join(err, n.daemon.SyncNetwork(ctx)) // the first standalone sync removes the cluster's network
+	err = errors.Join(err, n.daemon.SyncNetwork(ctx)) // the first standalone sync removes the cluster's network
+	// The tunnel is last, because its routes keep that network's packets off the default route.
+	n.mu.Lock()
+	idle := !n.busy && n.member == nil
+	n.busy = n.busy || idle
+	n.mu.Unlock()
+	if idle {
+		err = errors.Join(err, n.forgetTunnel(ctx, m))
+		n.end(nil)
+	}
+	return err
 }
 
 // beginLeave marks the node as busy, so that it cannot join another cluster whose files Leave would then delete. The
@@ -134,7 +144,7 @@ func (n *Node) ReportHalted(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	client := rpc.NewClient(ca.NewSource(creds), n.cfg.Underlay.Dial)
+	client := rpc.NewClient(ca.NewSource(creds), state.Sockets(n.cfg.Underlay).Dial)
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, haltedTimeout)
 	defer cancel()

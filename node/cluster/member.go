@@ -31,6 +31,7 @@ type member struct {
 	part       atomic.Pointer[managerPart] // nil on a worker
 	// endpointKey signs the node's endpoint records.
 	endpointKey ed25519.PrivateKey
+	tunnel      memberTunnel
 	snapshots   *snapshots.Keeper
 	// snapshotProblem is nil unless the last update of the automatic snapshots failed.
 	snapshotProblem atomic.Pointer[api.Condition]
@@ -104,6 +105,7 @@ func (m *member) resume(ctx context.Context) error {
 		m.node.cfg.Logger.Warn("failed to load the saved assignments, waiting for a manager to resend them", "error",
 			err)
 	}
+	m.startTunnel(ctx, known.Cluster, known.Nodes)
 	if known.Cluster == nil || known.Nodes[m.state.NodeID] == nil {
 		return nil
 	}
@@ -112,6 +114,7 @@ func (m *member) resume(ctx context.Context) error {
 
 // assign applies one assignment of the leader. The first one also starts network and agent.
 func (m *member) assign(ctx context.Context, a api.Assignment) error {
+	m.followTunnel(ctx, a)
 	if m.currentAgent() == nil {
 		cluster, self, err := membership.SelfOf(a, m.state.NodeID)
 		if err != nil {
@@ -258,7 +261,7 @@ func (m *member) close() error {
 	if m.memberAgent != nil {
 		errs = append(errs, m.memberAgent.Close())
 	}
-	errs = append(errs, m.closeManager())
+	errs = append(errs, m.closeManager(), m.tunnel.Close())
 	m.client.Close()
 	return errors.Join(errs...)
 }
@@ -273,6 +276,9 @@ func (n *Node) newMember(state *State, creds *ca.Credentials) (*member, error) {
 		node: n, state: state, source: ca.NewSource(creds), endpointKey: key, ready: make(chan struct{}),
 		obstacle:    make(chan error, 1),
 		desiredRole: newLatest[swarm.NodeRole](), authority: newLatest[*api.Cluster](),
+	}
+	if err := m.newTunnel(); err != nil {
+		return nil, err
 	}
 	m.snapshots = snapshots.NewKeeper(n.path(snapshotDir), creds.Identity.ClusterID, n.autolock.Key())
 	m.client = rpc.NewClient(m.source, m.dial)

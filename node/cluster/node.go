@@ -3,8 +3,8 @@
 // membership state, the node's certificate, the session with the leader and, on a manager, the lifetime of the manager.
 //
 // The package never runs containers or configures the kernel. It asks the [Daemon] to start and remove the
-// [MemberAgent] that does. Package membership has a different job: it uses gossip to track the other nodes and their
-// endpoints.
+// [MemberAgent] that does, and runs package tunnel, which must work before a MemberAgent exists. Package membership has
+// a different job: it uses gossip to track the other nodes and their endpoints.
 //
 // Only one change of the membership runs at a time: the change sets Node.busy, and other requests fail with [ErrBusy].
 // Node.mu is taken before member.mu, and neither is held during a call to the Daemon or the MemberAgent.
@@ -21,6 +21,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/dispatch"
 	"shoal/control/imageupdate"
+	"shoal/control/join"
 	"shoal/control/manager"
 	"shoal/control/seal"
 	"shoal/overlay/gossip"
@@ -44,6 +45,7 @@ type Node struct {
 	autolock *seal.Autolock
 	base     context.Context
 	fatal    chan error
+	served   join.Served
 
 	mu       sync.Mutex
 	busy     bool // a join, init or leave is under way
@@ -144,6 +146,9 @@ func (n *Node) Info() swarm.Info {
 		info.Error = certErr.Error()
 	}
 	info.NodeAddr = state.advertisedHost()
+	if warning := n.NATWarning(); warning != "" {
+		info.Warnings = []string{"WARNING: " + warning}
+	}
 	info.ControlAvailable = mgr != nil
 	for _, addr := range m.Managers() {
 		info.RemoteManagers = append(info.RemoteManagers, swarm.Peer{Addr: addr})

@@ -24,6 +24,14 @@ func (s source) Node() api.NodeReport {
 	if w := s.m.currentAgent(); w != nil {
 		w.Describe(&r)
 	}
+	r.TunnelIdentity = s.m.tunnel.Identity()
+	for _, condition := range s.m.tunnel.Conditions() {
+		addCondition(&r, condition)
+	}
+	s.m.recheckNAT()
+	if message := s.m.natProblem(); message != "" {
+		addCondition(&r, api.Condition{Code: problem.BehindNAT, Message: message})
+	}
 	if condition := s.m.snapshotProblem.Load(); condition != nil {
 		addCondition(&r, *condition)
 	}

@@ -139,7 +139,10 @@ func (n *Node) rejoin() (*member, error) {
 		return nil, &damagedError{"failed to read this node's swarm membership", err}
 	}
 	if state == nil {
-		return nil, n.checkOutside()
+		if err := n.checkOutside(); err != nil {
+			return nil, err
+		}
+		return nil, n.forgetTunnel(n.base, nil)
 	}
 	if unlocked := n.autolock.On() && !n.autolock.Locked(); !unlocked {
 		if err := n.openAutolock(); err != nil {

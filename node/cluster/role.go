@@ -205,6 +205,7 @@ func (m *member) startManager(alone bool) error {
 			"choose another port with --listen-addr and --advertise-addr")
 	}
 	mgr, err := manager.Start(manager.Config{
+		Served: &m.node.served,
 		NodeID: state.NodeID, Node: m, Dir: m.node.path("raft"), Autolock: m.node.autolock,
 		Listener: listener, Advertise: state.AdvertiseAddr, Dial: m.dial,
 		Source: m.source, Client: m.client, Election: m.node.cfg.Election, Logger: m.node.cfg.Logger,

@@ -26,6 +26,11 @@ type State struct {
 	// Options are the options from which the addresses were chosen. They are zero if a release before protocol version
 	// 4 wrote the file.
 	Options AddrOptions `json:",omitzero"`
+	// Tunneled is set on a tunnel node. JoinedAt contains the hosts that the user gave for managers, by node ID.
+	Tunneled bool              `json:",omitempty"`
+	JoinedAt map[string]string `json:",omitempty"`
+	// SeenAs is the address from which the join arrived at the manager, if that suggests NAT.
+	SeenAs netip.Addr `json:",omitzero"`
 	// Managers are the control addresses of the known managers.
 	Managers []string
 	// Epoch counts the starts of this node's network. Endpoint records carry it.

@@ -112,6 +112,8 @@ type Config struct {
 
 // Daemon is one running node.
 type Daemon struct {
+	hasWireGuardGo atomic.Bool
+
 	cfg          Config
 	host         Host
 	capabilities *capabilities

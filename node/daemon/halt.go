@@ -50,7 +50,8 @@ func (d *Daemon) halt(ctx context.Context) error {
 	}
 	// The volumes of plugins can be unmounted only while the plugins run.
 	return errors.Join(releaseErr, err, d.sweepVolumes(ctx), d.clusterVolumes.Clear(ctx), d.installed.Halt(ctx),
-		d.clearNetwork(ctx), socklb.Remove(d.cfg.socketDir()), bpffs.Remove(d.cfg.fastPathDir()))
+		d.clearNetwork(ctx), d.cluster.HaltTunnel(ctx), socklb.Remove(d.cfg.socketDir()),
+		bpffs.Remove(d.cfg.fastPathDir()))
 }
 
 // stopContainers stops every container except those of plugins.

@@ -275,7 +275,7 @@ func (n *member) startGossip() error {
 	err = n.Membership.Start(gossip.Config{
 		Bind: at, Advertise: addr.Addr(), Keys: n.cfg.Cluster.GossipKeys, Profile: profile,
 		ServerTLS: connlimit.TLS(ca.MutualServerConfig(creds)), ClientTLS: ca.MutualClientConfig(creds),
-		Sockets:  gossipSockets{n.d.host.Underlay},
+		Sockets:  gossipSockets{state.Sockets(n.d.host.Underlay)},
 		Handlers: map[string]func(*tls.Conn){peer.Protocol: n.peerServer.ServeConn},
 	})
 	return cluster.PortError(err, at.Port(),

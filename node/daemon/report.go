@@ -53,7 +53,7 @@ func (d *Daemon) Describe() api.NodeReport {
 
 // currentCapabilities adds the condition that ends by itself, and that older managers would show as an error.
 func (d *Daemon) currentCapabilities() api.Capabilities {
-	can := d.capabilities.report()
+	can := d.withTunnelSupport(d.capabilities.report())
 	r := d.running.Load()
 	if r == nil {
 		return can

@@ -46,6 +46,8 @@ var (
 	UIShare       = Typed[api.SharedUI]{routes.UIShare}
 	UIUnshare     = Typed[struct{}]{routes.UIUnshare}
 	SnapshotList  = Typed[[]snapshots.Snapshot]{routes.SnapshotList}
+	TunnelJoin    = Typed[struct{}]{routes.TunnelJoin}
+	NodeConnect   = Typed[api.Node]{routes.NodeConnect}
 	TunnelsRotate = Typed[struct{ Epoch uint64 }]{routes.TunnelsRotate}
 	ServiceCheck  = Typed[struct{}]{routes.ServiceCheck}
 	StackCheck    = Typed[api.StackCheck]{routes.StackCheck}

@@ -161,6 +161,8 @@ var (
 	SnapshotList    = declare("GET /shoal/snapshots", Write, Closed)
 	SnapshotSave    = declare("GET /shoal/snapshot", Write, Closed, ClusterState)
 	SnapshotRestore = declare("POST /shoal/snapshot", Write, Closed, ClusterState)
+	TunnelJoin      = declare("POST /shoal/swarm/join-tunnel", Write, Closed)
+	NodeConnect     = declare("POST /shoal/nodes/connect", Write, Closed, ClusterState)
 	TunnelsRotate   = declare("POST /shoal/rotate", Write, Closed, ClusterState)
 	ServiceCheck    = declare("POST /shoal/services/check", Write, Closed, ClusterState)
 	StackCheck      = declare("POST /shoal/stacks/check", Write, Open, ClusterState)

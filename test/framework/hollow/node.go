@@ -75,7 +75,7 @@ func (n *node) join(ctx context.Context) error {
 	if _, n.key, err = ed25519.GenerateKey(nil); err != nil {
 		return err
 	}
-	n.id, n.source, n.table = identity.NodeID, ca.NewSource(creds), endpoint.New(identity.NodeID, 1)
+	n.id, n.source, n.table = identity.NodeID, ca.NewSource(creds.Credentials), endpoint.New(identity.NodeID, 1)
 	n.table.Sign(n.key)
 	session := &dispatch.Client{RPC: rpc.NewClient(n.source, n.dialManager), NodeID: n.id, Managers: n.knownManagers,
 		Decode: f.decode, Logger: slog.New(slog.DiscardHandler)}
