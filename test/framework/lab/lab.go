@@ -45,6 +45,10 @@ type Config struct {
 	Underlay6 bool
 	// Router connects each host to a second switch, with a router between that switch and a client. See ClientLink.
 	Router bool
+	// NAT makes Subnet the internet, and places the hosts from h1 on. An element is a kind of connection, such as
+	// Double, or the name of an earlier host whose home the host shares. The remaining hosts are public. Host N has
+	// the address 192.168.1.N in its home, or 192.168.1.M with the suffix @M. NAT implies NoCluster.
+	NAT []string
 	// Disk gives each host its own disk for its state, with this file system, one of Disks. PowerCut then loses
 	// unsynced data.
 	Disk string
@@ -81,6 +85,7 @@ type Config struct {
 type Lab struct {
 	cfg    Config
 	subnet netip.Prefix
+	places []placement
 	// clocks contains the offsets that SetClock has set, by host name.
 	clocks sync.Map
 }
@@ -92,10 +97,15 @@ type Host struct {
 	// Name is hN. Namespace is the name of the host's network namespace and of its containerd namespace.
 	Name, Namespace string
 	Address         netip.Addr
-	// Address6 is the host's IPv6 address. It also exists in a lab that uses IPv4.
+	// Address6 is the host's IPv6 address. It also exists in a lab that uses IPv4, except behind NAT.
 	Address6 netip.Addr
 	// ClusterAddr is the address that other hosts use.
 	ClusterAddr netip.Addr
+	// NAT is the kind of the host's internet connection. Public is the initial address of that connection.
+	NAT    string
+	Public netip.Addr
+	// home is placement.home.
+	home int
 	// Dir contains all files of the host, and State the persistent ones of its daemon. Socket is the daemon's API
 	// socket.
 	Dir, State, Socket string
@@ -135,7 +145,12 @@ func New(cfg Config) (*Lab, error) {
 		}
 	}
 	cfg.Dir = filepath.Clean(cfg.Dir)
-	return &Lab{cfg: cfg, subnet: subnet.Masked()}, nil
+	cfg.NoCluster = cfg.NoCluster || len(cfg.NAT) > 0
+	places, err := parseNAT(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return &Lab{cfg: cfg, subnet: subnet.Masked(), places: places}, nil
 }
 
 // Open returns the lab that Up created in a directory.
@@ -180,6 +195,11 @@ func (l *Lab) Hosts() []Host {
 		hosts[i] = Host{
 			Index: i + 1, Name: name, Namespace: l.cfg.Prefix + "-" + name, Address: l.address(i + 1),
 			Address6: l.address6(i + 1), Dir: dir, Socket: filepath.Join(dir, "shoal.sock"),
+		}
+		hosts[i].NAT, hosts[i].Public = Public, hosts[i].Address
+		if p := l.places[i]; p.home != 0 {
+			hosts[i].NAT, hosts[i].Public, hosts[i].home = p.kind, l.address(p.home), p.home
+			hosts[i].Address, hosts[i].Address6 = homeAddress(p.number), netip.Addr{}
 		}
 		hosts[i].State = dir
 		if l.cfg.Disk != "" {

@@ -49,6 +49,9 @@ func (l *Lab) makeNetwork(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := l.makeHomes(ctx); err != nil {
+		return err
+	}
 	for _, h := range l.Hosts() {
 		if err := l.makeHostNetwork(ctx, h); err != nil {
 			return err
@@ -71,16 +74,24 @@ func (l *Lab) makeNetwork(ctx context.Context) error {
 
 // makeHostNetwork creates a host's namespace. Its link is down at the bridge.
 func (l *Lab) makeHostNetwork(ctx context.Context, h Host) error {
-	return script(ctx,
-		"ip netns add "+h.Namespace,
-		"ip -n "+h.Namespace+" link set lo up",
+	lines := []string{
+		"ip netns add " + h.Namespace,
+		"ip -n " + h.Namespace + " link set lo up",
 		fmt.Sprintf("ip -n %s link add %s mtu 1500 type veth peer name eth0 mtu 1500 netns %s", l.lan(), h.Name,
 			h.Namespace),
-		fmt.Sprintf("ip -n %s link set %s master br0", l.lan(), h.Name),
+		fmt.Sprintf("ip -n %s link set %s master %s", l.lan(), h.Name, h.bridge()),
 		fmt.Sprintf("ip -n %s addr add %s/24 dev eth0", h.Namespace, h.Address),
-		fmt.Sprintf("ip -n %s addr add %s/64 dev eth0 nodad", h.Namespace, h.Address6),
-		"ip -n "+h.Namespace+" link set eth0 up",
-	)
+		"ip -n " + h.Namespace + " link set eth0 up",
+	}
+	via := homeAddress(gateway)
+	if h.NAT == Public {
+		via = l.address(gateway)
+		lines = append(lines, fmt.Sprintf("ip -n %s addr add %s/64 dev eth0 nodad", h.Namespace, h.Address6))
+	}
+	if len(l.cfg.NAT) > 0 {
+		lines = append(lines, fmt.Sprintf("ip -n %s route add default via %s", h.Namespace, via))
+	}
+	return script(ctx, lines...)
 }
 
 // setLink sets a host's links up or down at the bridges.
@@ -115,6 +126,11 @@ func (l *Lab) namespaces() []string {
 	}
 	for _, h := range l.Hosts() {
 		names = append(names, h.Namespace)
+	}
+	for _, h := range l.homes() {
+		for _, router := range l.natRouters(h) {
+			names = append(names, router.Namespace)
+		}
 	}
 	return names
 }

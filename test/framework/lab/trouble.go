@@ -25,7 +25,11 @@ func (l *Lab) hostProcesses(h Host) ([]process, error) {
 	if err != nil {
 		return nil, err
 	}
-	list = append(servers, list...)
+	tunnels, err := h.wireGuardProcesses()
+	if err != nil {
+		return nil, err
+	}
+	list = slices.Concat(servers, tunnels, list)
 	if daemon, runs := readPidFile(h.pidFile()); runs {
 		list = append([]process{daemon}, list...)
 	}
@@ -97,7 +101,7 @@ func (l *Lab) PowerCut(ctx context.Context, h Host) error {
 	if err := killAll(ctx, list...); err != nil {
 		return err
 	}
-	return errors.Join(removeFiles(sockets), l.removeDisk(ctx, h), l.resetClientLink(ctx, h))
+	return errors.Join(removeFiles(sockets), l.removeDisk(ctx, h), l.resetClientLink(ctx, h), h.removeTunnel(ctx))
 }
 
 // ClearKernel removes what a real machine loses in a power cut besides its processes: its network namespaces with
@@ -202,11 +206,14 @@ func (l *Lab) Heal(ctx context.Context) error {
 	return l.Ready(ctx)
 }
 
-// socketsOf returns the shims' sockets, which a killed shim leaves behind. A shim's working directory is its bundle,
-// whose file "address" contains the path of the socket.
+// socketsOf returns the sockets that a killed shim or wireguard-go leaves behind. A shim's working directory is its
+// bundle, whose file "address" contains the path of the socket.
 func socketsOf(list []process) []string {
 	var sockets []string
 	for _, p := range list {
+		if socket := wireGuardSocket(p); socket != "" {
+			sockets = append(sockets, socket)
+		}
 		raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/cwd/address", p.pid))
 		if err != nil {
 			continue

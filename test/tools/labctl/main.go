@@ -20,7 +20,7 @@ import (
 const usage = `usage: labctl [-dir DIR] COMMAND
 
   up [-hosts N] [-shoald PROGRAM] [-image FILE,...] [-daemon-flags FLAGS] [-prefix NAME] [-subnet CIDR] [-disk xfs|ext4]
-     [-no-cluster] [-router]
+     [-no-cluster] [-router] [-nat KIND,...]
                            Create the lab and wait until it is ready
   down                     Remove the lab and check that nothing is left
   heal                     Restart failed hosts and daemons, and wait until they are ready
@@ -29,6 +29,11 @@ const usage = `usage: labctl [-dir DIR] COMMAND
   stop HOST, kill HOST     Stop or kill the daemon, and leave the tasks running
   unplug HOST, plug HOST   Disconnect or reconnect the host's network
   freeze HOST, thaw HOST   Pause or resume all processes of the host
+  offline HOST, online HOST
+                           Disconnect or reconnect the internet connection of the host's home
+  renumber HOST N          Give the host's router the Nth address of the subnet
+  block HOST HOST, unblock HOST HOST
+                           Drop or allow the packets between two hosts (requires -nat)
   exec HOST -- COMMAND     Run a command in the host's network namespace
 `
 
@@ -83,6 +88,8 @@ func checkSurplus(args []string) error {
 		return nil
 	case "down", "heal", "status":
 		most = 1
+	case "renumber", "block", "unblock":
+		most = 3
 	}
 	if len(args) > most {
 		return fmt.Errorf("%s: unexpected argument %q", args[0], args[most])
@@ -98,8 +105,13 @@ func onHost(ctx context.Context, l *lab.Lab, args []string) error {
 	if err != nil {
 		return err
 	}
-	if args[0] == "exec" {
+	switch args[0] {
+	case "exec":
 		return execute(ctx, h, args[2:])
+	case "renumber":
+		return renumber(ctx, l, h, strings.Join(args[2:], ""))
+	case "block", "unblock":
+		return block(ctx, l, args[0], h, strings.Join(args[2:], ""))
 	}
 	t, known := hostCommands[args[0]]
 	if !known {
@@ -141,6 +153,8 @@ func up(ctx context.Context, dir string, args []string) error {
 	subnet := flags.String("subnet", lab.DefaultSubnet, "a /24 for the hosts")
 	six := flags.Bool("underlay6", false, "use IPv6 between the hosts")
 	router := flags.Bool("router", false, "add a second link to each host, with a router and a client behind it")
+	nat := flags.String("nat", "", "connection of each host: public, 1to1, preserve, random, double, or hN to share "+
+		"the home of hN; the suffix @M selects the address 192.168.1.M; implies -no-cluster")
 	alone := flags.Bool("no-cluster", false, "do not create a cluster or load images")
 	if err := flags.Parse(args); errors.Is(err, flag.ErrHelp) {
 		return nil
@@ -163,6 +177,8 @@ func up(ctx context.Context, dir string, args []string) error {
 		NoCluster:   *alone,
 	}
 	cfg.Images = strings.FieldsFunc(*images, func(c rune) bool { return c == ',' })
+	cfg.NAT = strings.FieldsFunc(*nat, func(c rune) bool { return c == ',' })
+	cfg.Hosts = max(cfg.Hosts, len(cfg.NAT))
 	l, err := lab.New(cfg)
 	if err != nil {
 		return err
@@ -196,6 +212,9 @@ func status(l *lab.Lab) error {
 		role := "worker"
 		if h.Manager() {
 			role = "manager"
+		}
+		if h.NAT != lab.Public {
+			role = h.NAT
 		}
 		if err := say("%-4s %-12s %-8s DOCKER_HOST=unix://%s  %s", h.Name, h.Address, role, h.Socket,
 			state); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"shoal/test/framework/lab"
@@ -16,14 +17,44 @@ type hostCommand struct {
 }
 
 var hostCommands = map[string]hostCommand{
-	"cut":    {(*lab.Lab).PowerCut, "powered off: disconnected, with its daemon and tasks killed"},
-	"stop":   {(*lab.Lab).StopDaemon, "shoald stopped; its tasks keep running"},
-	"kill":   {(*lab.Lab).KillDaemon, "shoald killed; its tasks keep running"},
-	"unplug": {(*lab.Lab).Unplug, "disconnected"},
-	"plug":   {(*lab.Lab).Plug, "reconnected"},
+	"cut":     {(*lab.Lab).PowerCut, "powered off: disconnected, with its daemon and tasks killed"},
+	"stop":    {(*lab.Lab).StopDaemon, "shoald stopped; its tasks keep running"},
+	"kill":    {(*lab.Lab).KillDaemon, "shoald killed; its tasks keep running"},
+	"unplug":  {(*lab.Lab).Unplug, "disconnected"},
+	"plug":    {(*lab.Lab).Plug, "reconnected"},
+	"offline": {(*lab.Lab).Offline, "internet connection down"},
+	"online":  {(*lab.Lab).Online, "internet connection up"},
 	"freeze": {func(l *lab.Lab, _ context.Context, h lab.Host) error { return l.Freeze(h) },
 		"processes paused"},
 	"thaw": {func(l *lab.Lab, _ context.Context, h lab.Host) error { return l.Thaw(h) }, "processes resumed"},
+}
+
+func renumber(ctx context.Context, l *lab.Lab, h lab.Host, number string) error {
+	n, err := strconv.Atoi(number)
+	if err != nil {
+		return fmt.Errorf("renumber takes a host and a number: %w", err)
+	}
+	address, err := l.Renumber(ctx, h, n)
+	if err != nil {
+		return err
+	}
+	return say("%s: the public address is %s", h.Name, address)
+}
+
+// block runs the command block or unblock.
+func block(ctx context.Context, l *lab.Lab, command string, h lab.Host, peer string) error {
+	other, err := l.Host(peer)
+	if err != nil {
+		return err
+	}
+	change := l.Block
+	if command == "unblock" {
+		change = l.Unblock
+	}
+	if err := change(ctx, h, other); err != nil {
+		return err
+	}
+	return say("%s and %s: %sed", h.Name, other.Name, command)
 }
 
 // heal heals the lab and prints which daemons it started.
