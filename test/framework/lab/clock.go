@@ -140,6 +140,12 @@ func (l *Lab) withClock(h Host, program string) (string, error) {
 	if !set || offset == time.Duration(0) {
 		return program, nil
 	}
+	// The shared web UI runs the netctl that is next to the daemon.
+	netctl := filepath.Join(h.Dir, "netctl")
+	err := errors.Join(os.RemoveAll(netctl), os.Symlink(filepath.Join(filepath.Dir(program), "netctl"), netctl))
+	if err != nil {
+		return "", err
+	}
 	path := filepath.Join(h.Dir, filepath.Base(program))
 	return path, CopyWithClock(program, path, offset.(time.Duration))
 }
