@@ -114,7 +114,6 @@ func (c *cluster) serve(t *testing.T, nodeID string) string {
 		}
 		return nil
 	})
-	(&Server{Store: c.store, Manager: member{c, addr}}).Register(mux)
 	csr, key, err := ca.NewRequest()
 	if err != nil {
 		t.Fatal(err)
@@ -122,6 +121,9 @@ func (c *cluster) serve(t *testing.T, nodeID string) string {
 	cert := must(
 		c.root.Issue(csr, ca.Identity{NodeID: nodeID, Role: swarm.NodeRoleManager, ClusterID: "c1"}, time.Now(), 0))
 	src := ca.NewSource(must(ca.NewCredentials(key, cert, c.root.CertPEM())))
+	client := rpc.NewClient(src, nil)
+	t.Cleanup(client.Close)
+	(&Server{Store: c.store, Manager: member{c, addr}, Source: src, Client: client}).Register(mux)
 	s := rpc.New(rpc.Config{Listener: l, Advertise: addr, Source: src, Handler: mux})
 	t.Cleanup(func() { s.Close() })
 	return addr
@@ -142,8 +144,9 @@ func TestJoinRenewVote(t *testing.T) {
 				Availability: swarm.NodeAvailabilityDrain,
 			},
 		),
-	)
-	manager := must(Join(ctx, Request{Remotes: []string{c.leader}, Token: c.manager.Reveal(), Hostname: "h3"}))
+	).Credentials
+	manager := must(Join(ctx,
+		Request{Remotes: []string{c.leader}, Token: c.manager.Reveal(), Hostname: "h3"})).Credentials
 	for i, creds := range []*ca.Credentials{worker, manager} {
 		role := []swarm.NodeRole{swarm.NodeRoleWorker, swarm.NodeRoleManager}[i]
 		node := c.store.View().Node(creds.Identity.NodeID)

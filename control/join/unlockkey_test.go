@@ -24,7 +24,7 @@ func TestUnlockKey(t *testing.T) {
 	}
 	ask := func(token ca.Token, managers ...string) ([]byte, error) {
 		creds := must(Join(t.Context(), Request{Remotes: managers, Token: token.Reveal(), Hostname: "h"}))
-		client := rpc.NewClient(ca.NewSource(creds), nil)
+		client := rpc.NewClient(ca.NewSource(creds.Credentials), nil)
 		defer client.Close()
 		return UnlockKey(t.Context(), client, managers)
 	}

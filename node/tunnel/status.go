@@ -1,10 +1,10 @@
 package tunnel
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"shoal/control/api"
@@ -16,7 +16,7 @@ const (
 	// reportAfter is how long a path must be down to become a condition. By then, the leader has declared a failed
 	// node down, which is the better explanation.
 	reportAfter = 45 * time.Second
-	// maxNamed is the number of unreachable nodes that the condition names.
+	// maxNamed is the number of unreachable nodes that are reported.
 	maxNamed = 8
 )
 
@@ -54,7 +54,7 @@ func (t *Tunnel) publish(failure error) {
 	for _, path := range previous.paths {
 		before[path.NodeID] = path
 	}
-	var unreachable []string
+	var unreachable []api.Condition
 	downSince := map[string]time.Time{}
 	for _, p := range t.paths.List() {
 		n := nodes[p.Peer]
@@ -79,15 +79,13 @@ func (t *Tunnel) publish(failure error) {
 			n.Name += " (its host name does not resolve)"
 		}
 		if time.Since(since) > reportAfter && len(unreachable) < maxNamed {
-			unreachable = append(unreachable, n.Name)
+			unreachable = append(unreachable, api.Condition{Code: problem.TunnelUnreachable, Object: n.ID,
+				Message: "the tunnel has no direct path and no relay to " + n.Name})
 		}
 	}
-	t.downSince = downSince
+	t.downSince, next.conditions = downSince, unreachable
 	if failure != nil {
 		next.conditions = problem.Conditions(problem.TunnelFailed, failure.Error())
-	} else if len(unreachable) > 0 {
-		next.conditions = problem.Conditions(problem.TunnelUnreachable,
-			"the tunnel has no direct path and no relay to "+strings.Join(unreachable, ", "))
 	}
 	t.status.Store(next)
 	if slices.Equal(next.conditions, previous.conditions) && slices.Equal(next.addrs, previous.addrs) {
@@ -99,10 +97,16 @@ func (t *Tunnel) publish(failure error) {
 	t.cfg.Changed()
 }
 
-// checkAddrs returns an error if a tunnel node would deliver another node's packets to itself.
-func (t *Tunnel) checkAddrs() error {
-	if !t.roster.Node(t.cfg.NodeID).Tunneled {
+// checkSelf returns an error if the peers of a tunnel node expect another key, or if the node would deliver a peer's
+// packets to itself.
+func (t *Tunnel) checkSelf() error {
+	self := t.roster.Node(t.cfg.NodeID)
+	if !self.Tunneled {
 		return nil
+	}
+	if !slices.Equal(self.Key, t.identity.Key) {
+		return errors.New("this node has lost its tunnel key: stop shoald and restore network/endpoint.key from a " +
+			"backup, or run docker swarm leave and join again")
 	}
 	for _, n := range t.roster.Nodes {
 		for _, addr := range n.Advertised {

@@ -202,7 +202,7 @@ func (t *Tunnel) repair(ctx context.Context) (err error) {
 	}
 	t.link = link
 	t.paths.Configure(planPeers(t.cfg.NodeID, t.roster, t.links, t.typedEndpoints()))
-	err = errors.Join(err, linksErr, t.checkAddrs(), hostfirewall.SetNodeTunnel(ctx, link))
+	err = errors.Join(err, linksErr, t.checkSelf(), hostfirewall.SetNodeTunnel(ctx, link))
 	if linkErr := rtnl.EnsureNodeTunnel(link); linkErr != nil || t.device != nil {
 		return errors.Join(err, linkErr)
 	}
