@@ -70,6 +70,8 @@ type shared struct {
 	clockOffset atomic.Int64
 	// deployments and upgrades count those operations.
 	deployments, upgrades int
+	// tunneled is the name of the worker that is a tunnel node, or "".
+	tunneled string
 }
 
 //go:embed stack.yaml

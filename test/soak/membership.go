@@ -18,6 +18,9 @@ func (c *cluster) changeRole(ctx context.Context) error {
 			return err
 		}
 	}
+	if h.Name == c.tunneled {
+		return c.promotionIsRejected(ctx, h)
+	}
 	if err := c.setRole(ctx, h, !h.Manager()); err != nil {
 		return err
 	}
@@ -51,7 +54,10 @@ func (c *cluster) awaitRole(ctx context.Context, h lab.Host, manager bool) error
 
 // rejoin replaces a worker with a new node on the same machine.
 func (c *cluster) rejoin(ctx context.Context) error {
-	h := pick(c.random, c.Lab.Hosts()[lab.Managers:]...)
+	return c.rejoinHost(ctx, pick(c.random, c.Lab.Hosts()[lab.Managers:]...))
+}
+
+func (c *cluster) rejoinHost(ctx context.Context, h lab.Host) error {
 	err := c.run(ctx, "node drain --move-volumes "+h.Name)
 	if err == nil {
 		err = c.runOn(ctx, h, "run -d --name attached --network soak_default soak/app:v1 web")
@@ -74,6 +80,9 @@ func (c *cluster) leaveAndJoin(ctx context.Context, h lab.Host, removal string) 
 	token, tokenErr := c.query(ctx, "swarm join-token --quiet worker")
 	if err := errors.Join(err, tokenErr); err != nil {
 		return err
+	}
+	if h.Name == c.tunneled {
+		return c.joinTunnel(ctx, h, token[0])
 	}
 	return c.runOn(ctx, h, fmt.Sprintf("swarm join --token %s --advertise-addr %s %s:2377", token[0], h.Address,
 		c.manager().Address))

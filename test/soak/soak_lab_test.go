@@ -28,6 +28,7 @@ var (
 	stepList    = flag.String("steps", "", "steps to run instead of generated steps")
 	withFaults  = flag.Bool("faults", true, "generate faults and restarts")
 	fromRelease = flag.Bool("from-release", false, "start on the previous release, undo an upgrade, and upgrade")
+	tunnel      = flag.Bool("tunnel", false, "make a worker a tunnel node before the generated steps")
 	shrink      = flag.Bool("shrink", false, "after a failure, search for fewer steps that break the same invariant")
 	subnet      = flag.Int("lab", 0, "number of the lab, for concurrent runs")
 )
@@ -84,7 +85,7 @@ func chooseSteps(t *testing.T) iter.Seq[Step] {
 	}
 	if *stepList != "" {
 		flag.Visit(func(f *flag.Flag) {
-			if slices.Contains([]string{"seed", "time", "faults"}, f.Name) {
+			if slices.Contains([]string{"seed", "time", "faults", "tunnel"}, f.Name) {
 				t.Fatalf("-%s applies only to generated steps: omit -%[1]s or -steps", f.Name)
 			}
 		})
@@ -100,6 +101,9 @@ func chooseSteps(t *testing.T) iter.Seq[Step] {
 	return func(yield func(Step) bool) {
 		end := time.Now().Add(*duration)
 		if *fromRelease && (!yield(Step{Operation: "undo-upgrade"}) || !yield(Step{Operation: "upgrade"})) {
+			return
+		}
+		if *tunnel && !yield(Step{Operation: "toggle-tunnel", Seed: *seed}) {
 			return
 		}
 		for s := range Generate(*seed, *withFaults) {
