@@ -26,7 +26,7 @@ func WithDevices(d swarm.NodeDescription, names []string) swarm.NodeDescription 
 
 // DeviceVersion is the ProtocolVersion since which labels.Devices accepts more than CDI names. An older node would
 // ignore the whole label, and run the task without its devices.
-const DeviceVersion = 5
+const DeviceVersion = labels.DeviceVersion
 
 // NeedsDeviceVersion reports whether any of the devices requires DeviceVersion.
 func NeedsDeviceVersion(devices []labels.Device) bool {

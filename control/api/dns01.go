@@ -10,7 +10,7 @@ import (
 )
 
 // WildcardVersion is the ProtocolVersion since which nodes route wildcard host names and managers use DNS-01.
-const WildcardVersion = 5
+const WildcardVersion = labels.WildcardVersion
 
 // DefaultDNSWait is the default of DNS01.Wait.
 const DefaultDNSWait = 2 * time.Minute
@@ -67,8 +67,8 @@ func (c *Certificate) RecordError() string {
 	return ""
 }
 
-// CheckWildcardVersion rejects service labels with a wildcard host name while some node cannot parse them.
-func CheckWildcardVersion(set map[string]string, cluster *Cluster, nodes func() []*Node) error {
+// checkWildcardVersion rejects service labels with a wildcard host name while some node cannot parse them.
+func checkWildcardVersion(set map[string]string, cluster *Cluster, nodes func() []*Node) error {
 	if cluster.AgreedVersion().Nodes >= WildcardVersion ||
 		!slices.ContainsFunc(labels.HTTPOf(set).Names(), labels.IsWildcard) {
 		return nil
@@ -76,7 +76,7 @@ func CheckWildcardVersion(set map[string]string, cluster *Cluster, nodes func() 
 	return Requirement{Feature: "wildcard host names", Plural: true, Since: WildcardVersion}.Check(cluster, nodes)
 }
 
-// checkWildcardOps applies CheckWildcardVersion to every stored spec, because restoring a snapshot bypasses the
+// checkWildcardOps applies checkWildcardVersion to every stored spec, because restoring a snapshot bypasses the
 // validation of labels.
 func checkWildcardOps(ops []Op, cluster *Cluster, nodes func() []*Node) error {
 	for _, op := range ops {
@@ -84,8 +84,8 @@ func checkWildcardOps(ops []Op, cluster *Cluster, nodes func() []*Node) error {
 		if !isService || op.Action == ActionDelete {
 			continue
 		}
-		err := cmp.Or(CheckWildcardVersion(s.Spec.Labels, cluster, nodes),
-			CheckWildcardVersion(cmp.Or(s.PreviousSpec, &s.Spec).Labels, cluster, nodes))
+		err := cmp.Or(checkWildcardVersion(s.Spec.Labels, cluster, nodes),
+			checkWildcardVersion(cmp.Or(s.PreviousSpec, &s.Spec).Labels, cluster, nodes))
 		if err != nil {
 			return err
 		}

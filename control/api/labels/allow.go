@@ -35,7 +35,7 @@ const (
 var allowTopic = topic{"Network policy", "[Network policy](../guides/network-policy.md)", []Label{
 	{Name: AllowFrom, On: Service | Network, Since: 4, Deployer: true,
 		parse: func(_ *Settings, value string) error { _, err := ParseAllowList(AllowFrom, value); return err }},
-	{Name: AllowTo, On: Service, Since: 4, Deployer: true,
+	{Name: AllowTo, On: Service, Since: 4, newValue: nonHostNameRequirement, Deployer: true,
 		parse: func(_ *Settings, value string) error { _, err := ParseAllowList(AllowTo, value); return err }},
 	{Name: AllowMode, On: Service | Network, Since: 4, Deployer: true, spell: keyword,
 		parse: oneOf(ModeEnforce, ModeWatch)},
@@ -269,15 +269,16 @@ const maxDNSName = 253
 // _mongodb._tcp.example.com and r3---sn-4g5e6nsz.example.com.
 var dnsPattern = regexp.MustCompile(`^(\*\.)?([\w-]{1,63}\.)+[A-Za-z_][\w-]{0,62}$`)
 
-// NonHostName returns the first name in a value of AllowTo that is not a valid host name, or "".
-func NonHostName(value string) string {
+// nonHostNameRequirement applies to a value of AllowTo with a name that is not a valid host name. An older node would
+// fail to parse the list, and would then allow nothing.
+func nonHostNameRequirement(value string) *Requirement {
 	entries, _ := ParseAllowList(AllowTo, value) // an invalid list has no entries
 	for _, e := range entries {
 		if _, err := ParseHostPattern(e.Name); e.Kind == PeerName && err != nil {
-			return e.Name
+			return &Requirement{Feature: "the name " + e.Name + " in label " + AllowTo, Since: 5, Early: true}
 		}
 	}
-	return ""
+	return nil
 }
 
 func (e *AllowEntry) readService(text string) error {

@@ -15,6 +15,8 @@ type Label struct {
 	// Deployer allows the deployer role to set the label. Other labels require an admin.
 	Deployer bool
 
+	// newValue returns the requirement of a converted value that is newer than the label, and otherwise nil.
+	newValue func(value string) *Requirement
 	// spell converts a value to its documented spelling. Without it, only surrounding white space is removed.
 	spell func(value string) string
 	// parse validates the converted value, and stores it if Settings has a field for it.
@@ -29,6 +31,26 @@ type Label struct {
 // anyVersion is the Since of a label that needs no version check. Such a label exists in every version, depends on a
 // label or a field that is checked, or disables a feature that older versions lack.
 const anyVersion = 1
+
+// Requirement is the protocol version that a label requires. It converts to api.Requirement, which describes the
+// fields.
+type Requirement struct {
+	Feature             string
+	Plural              bool
+	Since               int
+	ManagersOnly, Early bool
+}
+
+// Requires returns the protocol version that a label requires with this value.
+func Requires(label, value string) Requirement {
+	l := Lookup(label)
+	if l.newValue != nil {
+		if required := l.newValue(l.canonical(value)); required != nil {
+			return *required
+		}
+	}
+	return Requirement{Feature: "label " + label, Since: l.Since, ManagersOnly: l.ManagersOnly, Early: true}
+}
 
 // Object is a kind of object that can have labels, or a set of such kinds.
 type Object uint8

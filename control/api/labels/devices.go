@@ -30,7 +30,7 @@ const DefaultDriver = "shoal.network.default-driver"
 
 var containerTopic = topic{"Devices and default network driver", "[Containers](../guides/containers.md)", []Label{
 	// Devices requires an admin, because it gives tasks access to the node's hardware.
-	{Name: Devices, On: Service, Since: 2, ManagersOnly: true,
+	{Name: Devices, On: Service, Since: 2, ManagersOnly: true, newValue: deviceRequirement,
 		parse: func(p *Settings, value string) (err error) { p.Devices, err = parseDevices(value); return err }},
 	{Name: DefaultDriver, On: Swarm, Since: anyVersion, spell: keyword, parse: oneOf("bridge", "overlay")},
 }}
@@ -178,4 +178,17 @@ func (d Device) Names(given []swarm.GenericResource) ([]string, error) {
 			"node-generic-resources setting", d, d.Resource)
 	}
 	return names, nil
+}
+
+// DeviceVersion is the first protocol version in which Devices accepts more than CDI names.
+const DeviceVersion = 5
+
+func deviceRequirement(value string) *Requirement {
+	devices, _ := parseDevices(value) // an invalid list has no entries
+	for _, d := range devices {
+		if !d.IsCDI() {
+			return &Requirement{Feature: "a device path or GPU request in label " + Devices, Since: DeviceVersion}
+		}
+	}
+	return nil
 }

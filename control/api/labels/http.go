@@ -60,12 +60,13 @@ const (
 )
 
 var httpTopic = topic{"HTTPS", "[HTTPS](../guides/https.md)", []Label{
-	{Name: HTTPHost, On: Service, Since: 4, Deployer: true,
+	{Name: HTTPHost, On: Service, Since: 4, newValue: wildcardRequirement, Deployer: true,
 		parse:  func(p *Settings, value string) error { return p.readHTTPHost(p.HTTP.Options.defaultPort(), value) },
 		suffix: "[.PORT]", parseSuffixed: (*Settings).readHTTPHost},
 	{Name: HTTPTLS, On: Service, Since: anyVersion, Deployer: true, spell: spellTLS, parse: (*Settings).readHTTPTLS},
-	{Name: HTTPRedirect, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readHTTPRedirect},
-	{Name: HTTPProtocol, On: Service, Since: anyVersion, Deployer: true, spell: keyword,
+	{Name: HTTPRedirect, On: Service, Since: anyVersion, newValue: wildcardRequirement, Deployer: true,
+		parse: (*Settings).readHTTPRedirect},
+	{Name: HTTPProtocol, On: Service, Since: anyVersion, newValue: protocolRequirement, Deployer: true, spell: keyword,
 		parse: (*Settings).readHTTPProtocol},
 	{Name: HTTPStrip, On: Service, Since: anyVersion, Deployer: true, spell: onOff, parse: (*Settings).readHTTPStrip},
 	{Name: HTTPClients, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readHTTPClients},
@@ -84,6 +85,26 @@ var httpTopic = topic{"HTTPS", "[HTTPS](../guides/https.md)", []Label{
 		suffix: ".NAME", parseSuffixed: (*Settings).readHTTPHeader},
 	{Name: HTTPNode, On: Node, Since: anyVersion, spell: onOff, parse: oneOf(On, Off)},
 }}
+
+// WildcardVersion is the first protocol version that supports wildcard host names.
+const WildcardVersion = 5
+
+func wildcardRequirement(value string) *Requirement {
+	entries, _ := splitList(value, MaxRoutes) // an invalid list has no entries
+	for _, entry := range entries {
+		if route, err := parseRoute(entry); err == nil && IsWildcard(route.Host) {
+			return &Requirement{Feature: "wildcard host names", Plural: true, Since: WildcardVersion}
+		}
+	}
+	return nil
+}
+
+func protocolRequirement(value string) *Requirement {
+	if value != ProtocolHTTPS {
+		return nil
+	}
+	return &Requirement{Feature: "label " + HTTPProtocol + "=" + value, Since: HTTPOptionsVersion, Early: true}
+}
 
 // The values of HTTPTLS. TLSSecret is followed by a name.
 const (

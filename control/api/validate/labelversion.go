@@ -20,27 +20,8 @@ func LabelVersionRules(r *Violations, set map[string]string, c *api.Cluster, nod
 	if err := checkSpelling(set, c, nodes); err != nil {
 		r.Add("spelling", set, err)
 	}
-	if err := api.CheckWildcardVersion(set, c, nodes); err != nil {
-		r.Add("version for wildcards", labels.HTTPOf(set).Names(), err)
-	}
 	for _, label := range slices.Sorted(maps.Keys(set)) {
-		l := labels.Lookup(label)
-		required := api.Requirement{
-			Feature: "label " + label, Since: l.Since, ManagersOnly: l.ManagersOnly, Early: true,
-		}
-		// An older node would fail to parse the list, and would then allow nothing.
-		if label == labels.AllowTo && labels.NonHostName(set[label]) != "" {
-			required.Since, required.Feature = 5, "the name "+labels.NonHostName(set[label])+" in label "+label
-		}
-		if label == labels.HTTPProtocol && labels.Value(set, label) == labels.ProtocolHTTPS {
-			required.Since, required.Feature = labels.HTTPOptionsVersion, "label "+label+"="+labels.ProtocolHTTPS
-		}
-		if label == labels.Devices {
-			if settings, _ := labels.Read(set); api.NeedsDeviceVersion(settings.Devices) {
-				required = api.Requirement{Feature: "a device path or GPU request in label " + label,
-					Since: api.DeviceVersion}
-			}
-		}
+		required := api.Requirement(labels.Requires(label, set[label]))
 		if err := required.Check(c, nodes); err != nil {
 			r.Add("version for "+label, set[label], err)
 		}
