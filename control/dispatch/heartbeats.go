@@ -125,8 +125,12 @@ func (p *heartbeats) expired(
 	}
 	many := len(overdue) > 1 && 2*len(overdue) > up
 	dead := slices.DeleteFunc(overdue, func(node *api.Node) bool {
-		more := extraHeartbeats(liveness(node.ID), many && p.reported[node.ID])
-		return !now.After(p.deadlines[node.ID].Add(time.Duration(more) * period))
+		said := liveness(node.ID)
+		grace := time.Duration(extraHeartbeats(said, many && p.reported[node.ID])) * period
+		if node.Tunneled && said != Left {
+			grace += graceTunneled
+		}
+		return !now.After(p.deadlines[node.ID].Add(grace))
 	})
 	if len(dead) == 0 || now.Before(p.nextDeaths) {
 		return nil
@@ -270,7 +274,13 @@ const (
 	Restarting
 	// Reachable means that the node has just answered another node.
 	Reachable
+	// Left means that the node has announced that it leaves the swarm.
+	Left
 )
+
+// graceTunneled is the additional time for a tunnel node. It covers an internet outage of 20 seconds, the recovery of
+// the tunnel, and the node's search for the leader.
+const graceTunneled = 30 * time.Second
 
 const (
 	// graceReachable is how many additional heartbeats a silent node may miss if it still answers other nodes. It may

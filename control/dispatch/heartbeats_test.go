@@ -169,3 +169,38 @@ func TestSlowReturn(t *testing.T) {
 	}
 	t.Error("the dead node is never down")
 }
+
+func TestTunnelNodesOutlastAnOutage(t *testing.T) {
+	for _, tt := range []struct {
+		name                   string
+		tunneled, heard, broke bool
+		said                   Liveness
+		downAfter              int // seconds
+	}{
+		{"an ordinary node", false, true, false, Unreachable, 4},
+		{"a tunnel node", true, true, false, Unreachable, 34},
+		{"a broken stream", true, true, true, Unreachable, 33},
+		{"a new leader", true, false, false, Unknown, 33},
+		{"a tunnel node that left", true, true, true, Left, 3},
+	} {
+		leader, silent := &api.Node{}, &api.Node{Tunneled: tt.tunneled}
+		leader.ID, silent.ID = "leader", "silent"
+		p, now, seconds := newHeartbeats(), time.Unix(1000, 0), 0
+		if tt.heard {
+			p.heard(silent.ID, now, time.Second)
+		}
+		if tt.broke {
+			p.streamBroke(silent.ID, now, time.Second, time.Hour)
+		}
+		for ; seconds < 60; seconds, now = seconds+1, now.Add(time.Second) {
+			p.heard(leader.ID, now, time.Second)
+			down := p.expired([]*api.Node{leader, silent}, now, time.Second, func(string) Liveness { return tt.said })
+			if len(down) > 0 {
+				break
+			}
+		}
+		if seconds != tt.downAfter {
+			t.Errorf("%s: down after %d s, want %d s", tt.name, seconds, tt.downAfter)
+		}
+	}
+}

@@ -64,6 +64,8 @@ func (p *Membership) Liveness(nodeID string) dispatch.Liveness {
 	}
 	last, state := p.gossip.LastAnswer(nodeID, host)
 	switch {
+	case state == gossip.Left:
+		return dispatch.Left
 	case time.Since(last.Pinged) < answerValidity:
 		return dispatch.Reachable
 	case time.Since(last.Machine) < machineValidity:

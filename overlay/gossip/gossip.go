@@ -51,6 +51,8 @@ type Gossip struct {
 	known map[string]string
 	// alive holds the addresses of the live members at the last look, by node id.
 	alive map[string]string
+	// members holds the other members at the last look, in any state, by node id.
+	members map[string]Member
 	// relays holds the live members that can be relays, and group those of this node's group.
 	relays map[string]bool
 	group  []string

@@ -112,6 +112,7 @@ func (g *Gossip) lookAtMembers() bool {
 	members := g.Members()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.members = make(map[string]Member, len(members))
 	for _, m := range members {
 		if m.NodeID == g.cfg.NodeID {
 			continue
@@ -119,7 +120,7 @@ func (g *Gossip) lookAtMembers() bool {
 		if m.State == Alive {
 			alive[m.NodeID], epochs[m.NodeID], relays[m.NodeID] = m.Addr, m.Epoch, m.relays
 		}
-		g.known[m.NodeID] = m.Addr
+		g.known[m.NodeID], g.members[m.NodeID] = m.Addr, m
 		delete(g.unseenOwners, m.NodeID)
 	}
 	g.epochs, g.relays = epochs, relays

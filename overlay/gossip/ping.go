@@ -41,6 +41,8 @@ func (g *Gossip) LastAnswer(nodeID, host string) (last Answers, state MemberStat
 	switch _, alive := g.alive[nodeID]; {
 	case alive:
 		state = Alive
+	case g.members[nodeID].State == Left:
+		state = Left
 	case known:
 		state = Failed
 	case host == "":

@@ -43,6 +43,8 @@ func TestMachineAnswers(t *testing.T) {
 	must(t, silent.Shutdown())
 	eventually(t, 15*time.Second, "both are missed",
 		func() bool { return asker.sees("node1") == Failed && asker.sees("node2") == Left })
+	eventually(t, 15*time.Second, "LastAnswer reports the departure",
+		func() bool { _, state := asker.LastAnswer("node2", ""); return state == Left })
 	check := func(when string, node *node, want bool) {
 		t.Helper()
 		var got pingState
