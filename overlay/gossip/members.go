@@ -289,17 +289,25 @@ func (g *Gossip) inTurn(missing map[string]bool) []string {
 }
 
 // joinAll joins through each address that answers. Serf tries addresses one by one and would wait for a dead one, so
-// joinAll tries them all concurrently.
+// joinAll first connects to all of them concurrently.
 func (g *Gossip) joinAll(addrs []string) {
 	ctx, cancel := context.WithTimeout(g.ctx, g.pace.StreamTimeout)
 	defer cancel()
-	results := make(chan error, len(addrs))
+	type result struct {
+		addr string
+		err  error
+	}
+	results := make(chan result, len(addrs))
 	for _, a := range addrs {
-		g.wg.Go(func() { results <- g.joinOne(ctx, a) })
+		g.wg.Go(func() { results <- result{a, g.net.knock(ctx, a)} })
 	}
 	var errs []error
 	for range addrs {
-		errs = append(errs, <-results)
+		r := <-results
+		if r.err == nil {
+			r.err = g.joinOne(r.addr)
+		}
+		errs = append(errs, r.err)
 	}
 	if err := errors.Join(errs...); err != nil && g.ctx.Err() == nil {
 		g.stats.joinsFailed.Add(1)
@@ -308,14 +316,7 @@ func (g *Gossip) joinAll(addrs []string) {
 	wakeUp(g.membersKick)
 }
 
-func (g *Gossip) joinOne(ctx context.Context, addr string) error {
-	conn, err := g.cfg.Sockets.Dial(ctx, "tcp", addr)
-	if err != nil {
-		return fmt.Errorf("connect to gossip member %s: %w", addr, err)
-	}
-	if err := conn.Close(); err != nil {
-		return fmt.Errorf("connect to gossip member %s: %w", addr, err)
-	}
+func (g *Gossip) joinOne(addr string) error {
 	g.joinMu.RLock()
 	defer g.joinMu.RUnlock()
 	if g.leaving {

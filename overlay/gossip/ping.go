@@ -95,9 +95,6 @@ const machineTimeout = 1200 * time.Millisecond
 func (g *Gossip) hasKernel(addr netip.AddrPort) bool {
 	ctx, cancel := context.WithTimeout(g.ctx, machineTimeout)
 	defer cancel()
-	conn, err := g.cfg.Sockets.Dial(ctx, "tcp", addr.String())
-	if err == nil {
-		_ = conn.Close()
-	}
+	err := g.net.knock(ctx, addr.String())
 	return err == nil || errors.Is(err, syscall.ECONNREFUSED)
 }

@@ -157,6 +157,18 @@ func (t *transport) dial(ctx context.Context, protocol, node, addr string) (net.
 	return conn, nil
 }
 
+// knock opens a TCP connection and closes it.
+func (t *transport) knock(ctx context.Context, addr string) error {
+	conn, err := t.cfg.Sockets.Dial(ctx, "tcp", addr)
+	if err == nil {
+		err = conn.Close()
+	}
+	if err != nil {
+		return fmt.Errorf("connect to gossip member %s: %w", addr, err)
+	}
+	return nil
+}
+
 // PacketCh delivers packets to memberlist.
 func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packetCh }
 
