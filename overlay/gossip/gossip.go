@@ -173,7 +173,7 @@ func (g *Gossip) Addr() netip.AddrPort { return g.net.addr }
 func (g *Gossip) serfConfig() *serf.Config {
 	p := g.pace
 	ml := memberlist.DefaultLANConfig()
-	ml.Transport = g.net
+	ml.Transport, ml.Ping = probingTransport{g.net, g}, &g.net.roundTrips
 	ml.BindAddr, ml.BindPort = g.net.addr.Addr().String(), int(g.net.addr.Port())
 	ml.AdvertiseAddr, ml.AdvertisePort = ml.BindAddr, ml.BindPort
 	ml.Keyring = g.keyring
@@ -199,7 +199,7 @@ func (g *Gossip) serfConfig() *serf.Config {
 	conf := serf.DefaultConfig()
 	conf.NodeName = g.cfg.NodeID
 	conf.Tags = map[string]string{nameTag: g.cfg.Name, epochTag: strconv.FormatUint(g.table.At().Epoch, 10),
-		relayTag: "1"}
+		relayTag: "1", probeTag: "1"}
 	conf.MemberlistConfig = ml
 	conf.EventCh = g.events
 	conf.Logger = ml.Logger

@@ -5,17 +5,35 @@ import (
 	"context"
 	"log"
 	"log/slog"
+	"time"
+
+	"shoal/internal/wait"
 )
 
 // logAdapter converts the log lines of memberlist and Serf, "[LEVEL] component: text", to structured ones.
-type logAdapter struct{ to *slog.Logger }
+type logAdapter struct {
+	to      *slog.Logger
+	repeats *wait.Repeats
+}
 
-func newLogAdapter(to *slog.Logger) *log.Logger { return log.New(logAdapter{to}, "", 0) }
+// lateProbe is in memberlist's warning about blocked UDP. Every probe of a very distant member also causes the warning,
+// so it is logged once per hour and member.
+const lateProbe = "over TCP but UDP probes failed"
+
+func newLogAdapter(to *slog.Logger) *log.Logger {
+	return log.New(logAdapter{to, &wait.Repeats{Period: time.Hour, Keys: answersMax}}, "", 0)
+}
 
 // Write logs one line. It never fails.
 func (a logAdapter) Write(line []byte) (int, error) {
 	n := len(line)
 	level, text := splitLevel(bytes.TrimSpace(line))
+	if bytes.Contains(text, []byte(lateProbe)) {
+		first := a.repeats.First(string(text), time.Now())
+		if !first {
+			return n, nil
+		}
+	}
 	a.to.Log(context.Background(), level, string(text))
 	return n, nil
 }

@@ -41,7 +41,7 @@ type Member struct {
 	// Epoch is the epoch of the member's records when it started its gossip, 0 if it announced none.
 	Epoch uint64
 
-	relays bool
+	relays, probes bool
 }
 
 // The tags that a member announces about itself.
@@ -62,7 +62,7 @@ func (g *Gossip) Members() []Member {
 		}
 		epoch, _ := strconv.ParseUint(m.Tags[epochTag], 10, 64) // 0 if missing or invalid
 		out = append(out, Member{NodeID: m.Name, Name: m.Tags[nameTag], Addr: memberAddr(m), State: stateOf(m.Status),
-			Epoch: epoch, relays: m.Tags[relayTag] != ""})
+			Epoch: epoch, relays: m.Tags[relayTag] != "", probes: m.Tags[probeTag] != ""})
 	}
 	slices.SortFunc(out, func(a, b Member) int { return strings.Compare(a.NodeID, b.NodeID) })
 	return out

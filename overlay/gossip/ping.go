@@ -93,7 +93,7 @@ const machineTimeout = 1200 * time.Millisecond
 // hasKernel reports whether a kernel answers connections to the address, whatever it answers. A machine without power
 // does not.
 func (g *Gossip) hasKernel(addr netip.AddrPort) bool {
-	ctx, cancel := context.WithTimeout(g.ctx, machineTimeout)
+	ctx, cancel := context.WithTimeout(g.ctx, machineTimeout+g.net.roundTrips.to(addr.String()))
 	defer cancel()
 	err := g.net.knock(ctx, addr.String())
 	return err == nil || errors.Is(err, syscall.ECONNREFUSED)

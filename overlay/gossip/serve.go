@@ -67,6 +67,8 @@ func (g *Gossip) answer(w io.Writer, peer string, kind byte, body []byte) error 
 		return writeFrame(w, kindMerged, nil)
 	case kindApplied:
 		return g.answerApplied(w, peer, body)
+	case kindProbe:
+		return g.answerProbe(w, body)
 	case kindRelay:
 		return g.answerRelay(w, peer, body)
 	}

@@ -36,6 +36,8 @@ type transport struct {
 	streams   net.Listener
 	server    *tls.Config
 
+	roundTrips roundTrips
+
 	packetCh chan *memberlist.Packet
 	streamCh chan net.Conn
 	// contacted is signaled for each packet and stream for memberlist.
@@ -143,7 +145,7 @@ func (t *transport) DialAddressTimeout(addr memberlist.Address, timeout time.Dur
 
 // dial opens a stream of the given protocol. Unless node is empty, it verifies that the other side is that node.
 func (t *transport) dial(ctx context.Context, protocol, node, addr string) (net.Conn, error) {
-	raw, err := t.cfg.Sockets.Dial(ctx, "tcp", addr)
+	raw, err := t.connect(ctx, addr)
 	if err != nil {
 		return nil, fmt.Errorf("dial gossip peer %s: %w", addr, err)
 	}
@@ -159,7 +161,7 @@ func (t *transport) dial(ctx context.Context, protocol, node, addr string) (net.
 
 // knock opens a TCP connection and closes it.
 func (t *transport) knock(ctx context.Context, addr string) error {
-	conn, err := t.cfg.Sockets.Dial(ctx, "tcp", addr)
+	conn, err := t.connect(ctx, addr)
 	if err == nil {
 		err = conn.Close()
 	}

@@ -27,6 +27,8 @@ const (
 	kindReached                 // answer: the applied position, and those of lagging networks
 	kindRefused                 // answer to any request: the reason why the server refuses this client, as text
 	kindRelay                   // request: kindApplied of the client's writes, for a group of members
+	kindProbe                   // request: a probe of memberlist
+	kindProbed                  // answer: memberlist's response
 )
 
 const (
@@ -56,6 +58,8 @@ func bodyMax(kind byte) int {
 		return 8
 	case kindApplied:
 		return 1 << 10
+	case kindProbe:
+		return probeBytesMax
 	case kindRelay:
 		return 16 << 10
 	case kindDigest:

@@ -1,0 +1,159 @@
+package gossip
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// memberlist has one probe timeout for all members, and its configuration must not change while it runs. However, it
+// repeats a late UDP probe over a stream, and suspects the member only after that stream has failed. For a distant
+// member, this file provides a stream whose timeout follows the member's round-trip time. The probe is sent as a
+// ProtocolPull request, because a TLS handshake for each probe would be slow and expensive.
+
+const (
+	// probeTag marks the members that support kindProbe.
+	probeTag = "probe"
+	// probeBytesMax bounds a probe and its response.
+	probeBytesMax = 1 << 10
+	// streamRoundTrips is how long a probe takes on a new stream, with a margin. probeRoundTrips is the additional time
+	// for a distant member, which also covers retransmissions.
+	streamRoundTrips, probeRoundTrips = 4, 6
+	// synTimeout is when Linux repeats a SYN packet. A longer measurement shows packet loss instead of distance.
+	synTimeout = time.Second
+	// samplesKept is the number of measurements per address. The shortest counts, because load only adds time.
+	samplesKept = 3
+)
+
+// roundTrips holds the latest round-trip times of at most answersMax gossip addresses.
+type roundTrips struct {
+	mu      sync.Mutex
+	samples map[string][]time.Duration
+}
+
+func (r *roundTrips) add(addr string, took time.Duration) {
+	if took >= synTimeout {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.samples == nil || len(r.samples) >= answersMax {
+		r.samples = map[string][]time.Duration{}
+	}
+	samples := append(r.samples[addr], took)
+	r.samples[addr] = samples[max(0, len(samples)-samplesKept):]
+}
+
+// to returns the round-trip time to an address, or 0 if it is unknown.
+func (r *roundTrips) to(addr string) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.samples[addr]) == 0 {
+		return 0
+	}
+	return slices.Min(r.samples[addr])
+}
+
+// AckPayload implements memberlist.PingDelegate.
+func (*roundTrips) AckPayload() []byte { return nil }
+
+// NotifyPingComplete implements memberlist.PingDelegate. memberlist calls it only for responses within ProbeTimeout.
+func (r *roundTrips) NotifyPingComplete(member *memberlist.Node, took time.Duration, _ []byte) {
+	r.add(member.Address(), took)
+}
+
+// probingTransport is the transport as memberlist uses it.
+type probingTransport struct {
+	*transport
+	gossip *Gossip
+}
+
+// DialAddressTimeout opens a memberlist stream. Only probes have a timeout below StreamTimeout.
+func (t probingTransport) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	g := t.gossip
+	g.mu.Lock()
+	supported := g.members[to.Name].probes
+	g.mu.Unlock()
+	if !supported || timeout >= g.pace.StreamTimeout {
+		return t.transport.DialAddressTimeout(to, timeout)
+	}
+	if roundTrip := t.roundTrips.to(to.Addr); streamRoundTrips*roundTrip > g.pace.ProbeInterval-g.pace.ProbeTimeout {
+		own, other := net.Pipe()
+		go g.forwardProbe(own, to, timeout+probeRoundTrips*roundTrip)
+		return withoutDeadline{other}, nil
+	}
+	go t.measure(to.Addr)
+	return t.transport.DialAddressTimeout(to, timeout)
+}
+
+// measure updates the round-trip time after a late probe, because the member's path may have become longer.
+func (t *transport) measure(addr string) {
+	ctx, cancel := context.WithTimeout(t.ctx, samplesKept*synTimeout)
+	defer cancel()
+	for range samplesKept {
+		if t.knock(ctx, addr) != nil {
+			return
+		}
+	}
+}
+
+// connect opens a TCP connection, and records the duration as a round-trip time.
+func (t *transport) connect(ctx context.Context, addr string) (net.Conn, error) {
+	began := time.Now()
+	conn, err := t.cfg.Sockets.Dial(ctx, "tcp", addr)
+	if err == nil {
+		t.roundTrips.add(addr, time.Since(began))
+	}
+	return conn, err
+}
+
+type withoutDeadline struct{ net.Conn }
+
+// SetDeadline ignores memberlist's deadline.
+func (withoutDeadline) SetDeadline(time.Time) error { return nil }
+
+// forwardProbe sends the probe that memberlist writes to the pipe, and writes the response to the pipe. After an error,
+// it only closes the pipe, which memberlist logs as a failed probe.
+func (g *Gossip) forwardProbe(pipe net.Conn, to memberlist.Address, timeout time.Duration) {
+	defer pipe.Close()
+	probe := make([]byte, probeBytesMax)
+	n, err := pipe.Read(probe) // memberlist writes a message in one call
+	if err != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(g.ctx, timeout)
+	defer cancel()
+	began := time.Now()
+	kind, response, err := g.peers.call(ctx, to.Name, to.Addr, kindProbe, probe[:n])
+	if err != nil || kind != kindProbed {
+		go g.net.measure(to.Addr)
+		return
+	}
+	g.net.roundTrips.add(to.Addr, time.Since(began))
+	_, _ = pipe.Write(response) // fails if memberlist rejects the response
+}
+
+// answerProbe passes a probe to memberlist, and sends memberlist's response.
+func (g *Gossip) answerProbe(w io.Writer, probe []byte) error {
+	own, other := net.Pipe()
+	defer own.Close()
+	wakeUp(g.net.contacted)
+	select {
+	case g.net.streamCh <- other: // memberlist closes it within StreamTimeout
+	case <-g.ctx.Done():
+		return g.ctx.Err()
+	}
+	_, writeErr := own.Write(probe)
+	response, readErr := io.ReadAll(io.LimitReader(own, probeBytesMax))
+	if err := errors.Join(writeErr, readErr); err != nil {
+		return fmt.Errorf("pass a probe to memberlist: %w", err)
+	}
+	return writeFrame(w, kindProbed, response)
+}

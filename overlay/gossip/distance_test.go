@@ -1,0 +1,84 @@
+package gossip
+
+import (
+	"bytes"
+	flags "flag"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+var wanTime = flags.Duration("wan-time", time.Minute, "virtual duration of each case of TestDistanceIsNotFailure")
+
+// verdicts counts the events that memberlist and Serf report only in their logs.
+type verdicts struct{ refuted, failed atomic.Int64 }
+
+func (v *verdicts) Write(line []byte) (int, error) {
+	v.refuted.Add(int64(bytes.Count(line, []byte("Refuting a suspect"))))
+	v.failed.Add(int64(bytes.Count(line, []byte("EventMemberFailed"))))
+	return len(line), nil
+}
+
+// wanCluster starts one node in each of the sites. The seed selects the losses, but not memberlist's own choices.
+func wanCluster(t *testing.T, roundTrip time.Duration, sites ...byte) (*cluster, *wan, *verdicts) {
+	t.Cleanup(func() { time.Sleep(time.Hour) }) // lets the last probes and retransmissions end
+	w := &wan{rng: rand.New(rand.NewPCG(66, 5)), hosts: map[string]*wanHost{}}
+	c, v := newCluster(t, 0), &verdicts{}
+	for i, site := range sites {
+		cfg := c.config(fmt.Sprint("node", i), netip.AddrFrom4([4]byte{127, 0, site, byte(i + 1)}), 1, 7946)
+		cfg.Sockets, cfg.Profile = w.add(cfg.Bind), DefaultProfile()
+		cfg.Logger = slog.New(slog.NewTextHandler(v, &slog.HandlerOptions{Level: slog.LevelDebug}))
+		c.start(cfg)
+	}
+	c.formed()
+	w.change(func() { w.roundTrip, w.loss = roundTrip, 0.01 }) // the nodes must notice the change
+	time.Sleep(20 * time.Second)
+	v.refuted.Store(0)
+	return c, w, v
+}
+
+func runVirtual(t *testing.T, name string, f func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
+}
+
+func TestDistanceIsNotFailure(t *testing.T) {
+	for _, roundTrip := range []time.Duration{200 * time.Millisecond, 400 * time.Millisecond} {
+		for _, sites := range [][]byte{{1, 2}, {1, 1, 1, 2, 3}} {
+			runVirtual(t, fmt.Sprint(roundTrip, sites), func(t *testing.T) {
+				_, _, v := wanCluster(t, roundTrip, sites...)
+				time.Sleep(*wanTime)
+				failed, refuted := v.failed.Load(), v.refuted.Load()
+				t.Logf("%s, sites %v: %d false failures, %d refuted suspicions", roundTrip, sites, failed, refuted)
+				if failed > 0 || refuted > 3+int64(wanTime.Minutes()) {
+					t.Error("gossip treats distant nodes as failing")
+				}
+			})
+		}
+	}
+}
+
+func TestOutageIsDetectedAtAnyDistance(t *testing.T) {
+	for _, sites := range [][]byte{{1, 1, 1, 1}, {1, 1, 1, 2}, {2, 1, 1, 1}} {
+		runVirtual(t, fmt.Sprint(sites), func(t *testing.T) {
+			c, w, v := wanCluster(t, 200*time.Millisecond, sites...)
+			w.change(func() { w.offline = c.nodes[0].ip })
+			detected := eventually(t, 15*time.Second, "the other nodes detect the outage", func() bool {
+				return !slices.ContainsFunc(c.nodes[1:], func(n *node) bool { return n.sees("node0") != Failed })
+			})
+			time.Sleep(20*time.Second - detected)
+			w.change(func() { w.offline = netip.Addr{} })
+			ended := time.Now()
+			c.formed()
+			t.Logf("sites %v: detected after %s, rejoined after %s", sites, detected, time.Since(ended))
+			if v.failed.Load() == 0 {
+				t.Error("the test does not count failures")
+			}
+		})
+	}
+}
