@@ -238,17 +238,17 @@ func (c *compiler) meshLinks(l Local) (mesh, answers string) {
 }
 
 // balanced returns the frontend with the service's tasks on the network as backends. Those of a silent node drain until
-// the managers give it up: it may only be shoald that is away there. With PreferLocal and a usable task on this node,
+// the managers give it up: it may only be shoald that is away there. While a preferred node has a usable task,
 // the tasks of other nodes drain.
 func (c *compiler) balanced(s *api.Service, at lb.Frontend, networkID string, port uint16) *lb.Service {
 	p, endpoints := c.settings(s), c.endpoints[serviceOnNetwork{s.ID, networkID}]
 	out := &lb.Service{Frontend: at, Name: s.Spec.Name, Algorithm: lb.Algorithm(p.Algorithm), Sticky: p.Sticky}
-	near := c.prefersLocal(p, endpoints)
+	near := c.hasPreferred(&p, endpoints)
 	out.Backends = slices.Grow(out.Backends, len(endpoints))
 	for _, r := range endpoints {
 		if addr := r.addrLike(at.Addr); addr.IsValid() {
 			out.Backends = append(out.Backends, lb.Backend{Addr: addr, Port: port, Weight: c.weight(p, r.Owner),
-				Task: r.Value.TaskName, Draining: r.draining || near && r.Owner != c.in.Self.ID})
+				Task: r.Value.TaskName, Draining: r.draining || near && !c.isPreferred(&p, r.Owner)})
 		}
 	}
 	return out

@@ -49,17 +49,23 @@ func (c *compiler) weight(p labels.Settings, nodeID string) uint32 {
 	return 1
 }
 
-// prefersLocal reports whether the service prefers local tasks and has one on this node that accepts new connections.
-func (c *compiler) prefersLocal(p labels.Settings, endpoints []endpointAt) bool {
-	if !p.PreferLocal {
+// isPreferred reports whether labels.Prefer selects a node for the clients of this node. If this node lacks the node
+// label, it prefers no node.
+func (c *compiler) isPreferred(p *labels.Settings, nodeID string) bool {
+	if p.PreferLabel == "" {
+		return p.PreferLocal && nodeID == c.in.Self.ID
+	}
+	self, other := c.nodes[c.in.Self.ID], c.nodes[nodeID]
+	if self == nil || other == nil {
 		return false
 	}
-	for _, r := range endpoints {
-		if r.Owner == c.in.Self.ID && !r.draining {
-			return true
-		}
-	}
-	return false
+	value := self.Spec.Labels[p.PreferLabel]
+	return value != "" && value == other.Spec.Labels[p.PreferLabel]
+}
+
+// hasPreferred reports whether a task on a preferred node accepts new connections.
+func (c *compiler) hasPreferred(p *labels.Settings, endpoints []endpointAt) bool {
+	return slices.ContainsFunc(endpoints, func(r endpointAt) bool { return !r.draining && c.isPreferred(p, r.Owner) })
 }
 
 // publishedAt returns the addresses of this node on which a port is published. everywhere is true if these are all of

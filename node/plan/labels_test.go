@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/dataplane/lb"
@@ -67,5 +69,52 @@ func TestStickyService(t *testing.T) {
 	in.Services[0].Spec.Labels = map[string]string{labels.Sticky: "90s", labels.Algorithm: "lc"}
 	if s := Compile(in).Balancers[0].Services[0]; s.Sticky != 90*time.Second || s.Algorithm != lb.LeastConn {
 		t.Errorf("balanced as %+v", s)
+	}
+}
+
+func TestPreferANodeLabel(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		sites  []string // of n1, which is this node and has no task, and of n2 to n4
+		silent string
+		want   []string
+	}{
+		{"the same site", []string{"a", "a", "b", "a"}, "", []string{"web.2", "web.4"}},
+		{"no task in the site", []string{"c", "a", "b", ""}, "", []string{"web.2", "web.3", "web.4"}},
+		{"no label on this node", []string{"", "a", "b", ""}, "", []string{"web.2", "web.3", "web.4"}},
+		{"the site's task is unreachable", []string{"a", "a", "b", ""}, "n2", []string{"web.3", "web.4"}},
+	} {
+		var records []endpoint.Record
+		for i := 2; i <= 4; i++ {
+			records = append(records, rec(fmt.Sprint("n", i), fmt.Sprint("t", i), "web", i,
+				"net", fmt.Sprint("10.0.1.1", i), "ingress", fmt.Sprint("10.0.0.1", i)))
+		}
+		in := world(records...)
+		in.Networks, in.Nodes = append(in.Networks, ingressNetwork()), nil
+		publish(in.Services[0], 80, 8080, swarm.PortConfigPublishModeIngress)
+		in.Services[0].Spec.Labels = map[string]string{labels.HTTPHost: "web.test", labels.Prefer: "node.labels.Site"}
+		for i, site := range tt.sites {
+			in.Nodes = append(in.Nodes, nodeIn(fmt.Sprint("n", i+1), swarm.NodeStateReady))
+			in.Nodes[i].Spec.Labels = map[string]string{"Site": site}
+		}
+		in.FailedNodes = map[string]bool{tt.silent: true}
+		out, got := Compile(in), map[string][]string{"mesh": nil, "virtual IP": nil, "proxy": nil}
+		for i, path := range []string{"mesh", "virtual IP"} {
+			for _, b := range out.Balancers[i].Services[0].Backends {
+				if !b.Draining {
+					got[path] = append(got[path], b.Task)
+				}
+			}
+		}
+		for _, u := range out.Proxy.Config.Pools[poolKey("web", 80, &labels.HTTP{})].Upstreams {
+			if !u.Backup {
+				got["proxy"] = append(got["proxy"], u.Task)
+			}
+		}
+		for path, tasks := range got {
+			if !slices.Equal(tasks, tt.want) {
+				t.Errorf("%s: the %s uses %q, want %q", tt.name, path, tasks, tt.want)
+			}
+		}
 	}
 }

@@ -121,6 +121,7 @@ func (c *compiler) compilePools(s *api.Service) {
 	}
 	settings, endpoints := c.settings(s), c.endpoints[serviceOnNetwork{s.ID, c.ingress.ID}]
 	pools, scales := map[string]*httpproxy.Pool{}, settings.Scale.Max > 0
+	near := c.hasPreferred(&settings, endpoints)
 	for _, port := range settings.HTTP.Ports() {
 		pool := &httpproxy.Pool{
 			ServiceID: s.ID, Service: s.Spec.Name, H2C: settings.HTTP.H2C, Strip: settings.HTTP.Strip,
@@ -139,7 +140,7 @@ func (c *compiler) compilePools(s *api.Service) {
 			pool.Upstreams = append(pool.Upstreams, httpproxy.Upstream{
 				Addr: netip.AddrPortFrom(r.attachment.Addrs[0], port), Task: r.Value.TaskName,
 				Weight: c.weight(settings, r.Owner), Draining: r.Value.State == endpoint.Draining,
-				Backup: r.nodeDown || settings.PreferLocal && r.Owner != c.in.Self.ID,
+				Backup: r.nodeDown || near && !c.isPreferred(&settings, r.Owner),
 			})
 		}
 		pools[poolKey(s.ID, port, &settings.HTTP)] = pool

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"shoal/internal/input"
 )
 
 // Labels that configure load balancing and readiness.
@@ -28,8 +30,8 @@ const (
 	// Default: no affinity
 	Sticky = "shoal.lb.sticky"
 	// Prefer sends connections to tasks on the client's node, or on the node that the client connected to, while that
-	// node has a ready task.
-	// Values: `local`
+	// node has a ready task. A node label extends the preference to all nodes that have the same value as that node.
+	// Values: `local`, or a node label such as `node.labels.site`
 	// Default: no preference
 	Prefer = "shoal.lb.prefer"
 	// Ready selects when a task without a health check starts to receive traffic. `accepts` waits until the task
@@ -49,7 +51,8 @@ var balancingTopic = topic{"Load balancing and readiness", "[Load balancing](../
 		parse:     func(p *Settings, value string) (err error) { p.Weights, err = parseWeights(value); return err },
 		checkNode: func(value string) error { _, err := ParseWeight(value); return err }},
 	{Name: Sticky, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readSticky},
-	{Name: Prefer, On: Service, Since: anyVersion, Deployer: true, spell: keyword, parse: (*Settings).readPrefer},
+	{Name: Prefer, On: Service, Since: anyVersion, newValue: preferRequirement, Deployer: true, spell: spellPrefer,
+		parse: (*Settings).readPrefer},
 	{Name: Ready, On: Service, Since: anyVersion, Deployer: true, spell: keyword, parse: (*Settings).readReady},
 	{Name: ReadyTimeout, On: Service, Since: anyVersion, Deployer: true, parse: (*Settings).readReadyTimeout},
 }}
@@ -82,9 +85,36 @@ func (p *Settings) readSticky(value string) error {
 	return err
 }
 
+// nodeLabelPrefix precedes the name of a node label, as in placement preferences.
+const nodeLabelPrefix = "node.labels."
+
+// spellPrefer keeps the letter case of a node label's name.
+func spellPrefer(value string) string {
+	text, n := input.Trim(value), len(nodeLabelPrefix)
+	if len(text) > n && strings.EqualFold(text[:n], nodeLabelPrefix) {
+		return nodeLabelPrefix + text[n:]
+	}
+	return keyword(value)
+}
+
+func preferRequirement(value string) *Requirement {
+	if !strings.HasPrefix(value, nodeLabelPrefix) {
+		return nil
+	}
+	return &Requirement{Feature: "a node label in label " + Prefer, Since: 5, Early: true}
+}
+
 func (p *Settings) readPrefer(value string) error {
-	p.PreferLocal = value == "local"
-	return checkKeyword(value, "local")
+	switch name, found := strings.CutPrefix(value, nodeLabelPrefix); {
+	case value == "local":
+		p.PreferLocal = true
+	case found && name != "" && !strings.ContainsAny(name, "=, \t"):
+		p.PreferLabel = name
+	default:
+		return fmt.Errorf("invalid value %.80q: use local, or the name of one node label, such as node.labels.site",
+			value)
+	}
+	return nil
 }
 
 func (p *Settings) readReady(value string) error {

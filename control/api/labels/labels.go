@@ -24,6 +24,8 @@ type Settings struct {
 	Sticky time.Duration
 	// PreferLocal: new flows go to tasks on the client's node as long as there are any.
 	PreferLocal bool
+	// PreferLabel is the name of a node label. New flows prefer the nodes that have the value of the client's node.
+	PreferLabel string
 	// SNAT: tasks see the entry node instead of the client.
 	SNAT bool
 	// Return is "" if each node's own setting holds.

@@ -101,3 +101,15 @@ func TestDirectReturnNeedsTheClient(t *testing.T) {
 		t.Errorf("%+v, %v", p, err)
 	}
 }
+
+func TestPreferNamesOneNodeLabel(t *testing.T) {
+	for value, want := range map[string]string{
+		"node.labels.site": "site", " Node.Labels.com.example/Zone ": "com.example/Zone", "site": "",
+		"node.labels.": "", "node.labels.site==home": "", "node.labels.a,node.labels.b": "", "engine.labels.a": "",
+	} {
+		p, err := Parse(map[string]string{Prefer: value})
+		if p.PreferLabel != want || p.PreferLocal || (err != nil) != (want == "") {
+			t.Errorf("%q: got %q and %v, want %q", value, p.PreferLabel, err, want)
+		}
+	}
+}

@@ -72,6 +72,22 @@ func TestSRVNamesWaitForUpgrades(t *testing.T) {
 	}
 }
 
+func TestNewValuesWaitForUpgrades(t *testing.T) {
+	old := &api.Node{}
+	old.Description = api.WithVersion(swarm.NodeDescription{Hostname: "h2"}, 4)
+	for text, accepted := range map[string]bool{
+		"lb.prefer=local": true, "lb.prefer=node.labels.site": false,
+		"http.host.81=a.com": true, "http.host.81=a.com,*.a.com/b": false, "http.redirect=*.a.com": false,
+	} {
+		label, value, _ := strings.Cut("shoal."+text, "=")
+		err := LabelVersions(map[string]string{label: value}, &api.Cluster{},
+			func() []*api.Node { return []*api.Node{old} })
+		if (err == nil) != accepted {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
+
 func TestDevicePathsWaitForTheAgreedVersion(t *testing.T) {
 	cluster := &api.Cluster{ClusterVersion: api.ClusterVersion{Managers: 5, Nodes: 4}}
 	for value, accepted := range map[string]bool{"a.com/b=c": true, "a.com/b=c,/dev/dri": false} {
