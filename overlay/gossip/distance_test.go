@@ -40,6 +40,7 @@ func wanCluster(t *testing.T, roundTrip time.Duration, sites ...byte) (*cluster,
 	w.change(func() { w.roundTrip, w.loss = roundTrip, 0.01 }) // the nodes must notice the change
 	time.Sleep(20 * time.Second)
 	v.refuted.Store(0)
+	v.failed.Store(0)
 	return c, w, v
 }
 
