@@ -54,10 +54,18 @@ func nodeTunnelChains(l nodetunnel.Link) []netfilter.Chain {
 		drop("unencrypted to "+subnet, to, external(in)),
 	}
 	if l.VXLANPort != 0 {
-		arriving = append(arriving, drop("unencrypted VXLAN", netfilter.Proto(unix.IPPROTO_UDP), []expr.Any{
+		vxlan := netfilter.Join(netfilter.Proto(unix.IPPROTO_UDP), []expr.Any{
 			netfilter.LoadPort(netfilter.Reg1),
 			&expr.Cmp{Register: netfilter.Reg1, Data: netfilter.PortKey(l.VXLANPort)[:2]},
-		}, other(in), netfilter.DestinationIsLocal()))
+		})
+		// rewriteAddr on a peer corrupts the UDP checksum of a VXLAN packet whose inner checksum is offloaded. The
+		// kernel's WireGuard skips the verification, but wireguard-go does not.
+		ignoreChecksum := netfilter.Rule{Comment: "ignore the checksum of authenticated VXLAN", Exprs: append(
+			netfilter.Join(vxlan, tunnel(in)), &expr.Immediate{Register: netfilter.Reg1, Data: []byte{0, 0}},
+			&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1,
+				Base: expr.PayloadBaseTransportHeader, Offset: 6, Len: 2})}
+		arriving = append(arriving, drop("unencrypted VXLAN", vxlan, other(in), netfilter.DestinationIsLocal()),
+			ignoreChecksum)
 	}
 	// These rules apply if another process removes or overrides the routing rules.
 	leaving := []netfilter.Rule{
