@@ -73,7 +73,7 @@ func joinTunnel(docker command.Cli, cmd *cobra.Command, args []string) error {
 		})
 		defer notice.Stop()
 	}
-	if _, err := client.TunnelJoin.Send(cmd.Context(), daemonClient(docker), nil, request); err != nil {
+	if _, err := client.TunnelJoin.Send(cmd.Context(), untimedClient(docker), nil, request); err != nil {
 		return err
 	}
 	fmt.Fprintln(docker.Out(), "This node joined a swarm as a worker.")
@@ -91,7 +91,7 @@ accept 7949/udp, and 2377/tcp during the join.`,
 		Example: "  netctl node connect 203.0.113.7",
 		Args:    cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			node, err := client.NodeConnect.Call(cmd.Context(), daemonClient(docker), url.Values{"address": args})
+			node, err := client.NodeConnect.Call(cmd.Context(), untimedClient(docker), url.Values{"address": args})
 			if err == nil {
 				fmt.Fprintf(docker.Out(), "Node %s is connected through the tunnel.\n", node.Description.Hostname)
 			}
