@@ -48,24 +48,28 @@ func (d *Driver) read(ctx context.Context) ([]ruleset.Chain, error) {
 	return append(out, old...), errors.Join(err, legacyErr)
 }
 
-// Apply changes the tables so that no default drops what is forwarded over the links, and removes what an earlier call
-// added where it is not needed any more. No links remove everything. It returns the rules as they are afterwards. After
-// an error in one table the others are right.
-func (d *Driver) Apply(ctx context.Context, links []string) ([]ruleset.Chain, error) {
+// Apply changes the tables so that no default drops the allowed packets, and removes what an earlier call added where
+// it is not needed any more. It returns the rules as they are afterwards. After an error in one table the others are
+// right.
+func (d *Driver) Apply(ctx context.Context, allowed ruleset.Allowed) ([]ruleset.Chain, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	chains, err := d.read(ctx)
-	changes := ruleset.Plan(chains, links)
+	changes := ruleset.Plan(chains, allowed)
 	if slices.ContainsFunc(changes, func(c ruleset.Change) bool { return c.Table.Legacy }) {
 		d.legacy.at = time.Time{} // its rules have numbers, which must be those of now
 		chains, err = d.read(ctx)
-		changes = ruleset.Plan(chains, links)
+		changes = ruleset.Plan(chains, allowed)
 	}
 	if len(changes) == 0 {
 		return chains, err
 	}
 	errs := []error{err}
-	for _, change := range changes {
+	for i, change := range changes {
+		if change.Table.Legacy && i > 0 { // an earlier change may have renumbered the rules
+			change, err = d.replan(ctx, change, allowed)
+			errs = append(errs, err)
+		}
 		if err := d.change(ctx, change); err != nil {
 			errs = append(errs, fmt.Errorf("%v: %w", change, err))
 			continue
@@ -74,6 +78,17 @@ func (d *Driver) Apply(ctx context.Context, links []string) ([]ruleset.Chain, er
 	}
 	chains, err = d.read(ctx)
 	return chains, errors.Join(append(errs, err)...)
+}
+
+// replan returns the change that the same chain needs now. The change is empty if the table cannot be read.
+func (d *Driver) replan(ctx context.Context, old ruleset.Change, allowed ruleset.Allowed) (ruleset.Change, error) {
+	chains, err := d.legacy.read(ctx, d.namespace)
+	for _, c := range ruleset.Plan(chains, allowed) {
+		if c.Table == old.Table && c.Chain == old.Chain {
+			return c, err
+		}
+	}
+	return ruleset.Change{Table: old.Table, Chain: old.Chain}, err
 }
 
 func (d *Driver) change(ctx context.Context, change ruleset.Change) error {

@@ -99,7 +99,7 @@ func (b bed) ways(when string, in, out bool) {
 
 func (b bed) apply(links ...string) []ruleset.Chain {
 	b.Helper()
-	chains, err := hostrules.New(b.host).Apply(b.Context(), links)
+	chains, err := hostrules.New(b.host).Apply(b.Context(), ruleset.Allowed{Links: links})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -151,9 +152,9 @@ func legacyScript(change ruleset.Change) string {
 	}
 	var edits []edit
 	for _, p := range change.Call {
-		line := fmt.Sprintf("-I %s %d -j %s", p.Chain, p.Before, ruleset.OwnChain)
+		line := fmt.Sprintf("-I %s %d -j %s", p.Chain, p.Before, change.Chain)
 		if p.Before == 0 {
-			line = fmt.Sprintf("-A %s -j %s", p.Chain, ruleset.OwnChain)
+			line = fmt.Sprintf("-A %s -j %s", p.Chain, change.Chain)
 			p.Before = ^uint64(0)
 		}
 		edits = append(edits, edit{ruleset.RuleRef{Chain: p.Chain, ID: p.Before}, line})
@@ -164,21 +165,34 @@ func legacyScript(change ruleset.Change) string {
 	slices.SortStableFunc(edits, func(a, b edit) int { return cmp.Compare(b.at.ID, a.at.ID) })
 	lines := []string{"*" + legacyTool{table: change.Table.Name}.name()}
 	if change.Write {
-		lines = append(lines, ":"+ruleset.OwnChain+" - [0:0]") // creates or empties it
+		lines = append(lines, ":"+change.Chain+" - [0:0]") // creates or empties it
 		for _, r := range change.Own {
-			option := "-i"
-			if r.If[0].Field == ruleset.OutLink {
-				option = "-o"
-			}
-			lines = append(lines, fmt.Sprintf("-A %s %s %s -j ACCEPT", ruleset.OwnChain, option,
-				linkName(r.If[0].In[0].Low)))
+			lines = append(lines, fmt.Sprintf("-A %s %s -j ACCEPT", change.Chain, legacyOptions(r)))
 		}
 	}
 	for _, e := range edits {
 		lines = append(lines, e.line)
 	}
 	if change.Remove {
-		lines = append(lines, "-F "+ruleset.OwnChain, "-X "+ruleset.OwnChain)
+		lines = append(lines, "-F "+change.Chain, "-X "+change.Chain)
 	}
 	return strings.Join(append(lines, "COMMIT", ""), "\n")
+}
+
+// legacyOptions returns the conditions of a rule in one of Shoal's chains.
+func legacyOptions(r ruleset.Rule) string {
+	var options []string
+	for _, c := range r.If {
+		switch value := c.In[0].Low; c.Field {
+		case ruleset.InLink:
+			options = append(options, "-i "+linkName(value))
+		case ruleset.OutLink:
+			options = append(options, "-o "+linkName(value))
+		case ruleset.Protocol:
+			options = append(options, fmt.Sprint("-p ", value[0]))
+		default:
+			options = append(options, fmt.Sprint("--dport ", binary.BigEndian.Uint16(value)))
+		}
+	}
+	return strings.Join(options, " ")
 }

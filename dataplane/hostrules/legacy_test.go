@@ -44,7 +44,7 @@ refuse: reject`
 	if c := chains[1]; c.Hook != ruleset.Forward || !c.PolicyDrops || c.Table.String() != "iptables-legacy ip filter" {
 		t.Errorf("%+v", c)
 	}
-	changes := ruleset.Plan(chains, []string{"gw"})
+	changes := ruleset.Plan(chains, ruleset.Allowed{Links: []string{"gw"}})
 	if len(changes) != 1 {
 		t.Fatalf("%v", changes)
 	}
@@ -62,6 +62,7 @@ COMMIT
 // TestLegacyScriptOrder: rules are changed from the last one on, because the numbers of later ones change.
 func TestLegacyScriptOrder(t *testing.T) {
 	got := legacyScript(ruleset.Change{Table: ruleset.Table{Name: "ip filter", Legacy: true},
+		Chain:  ruleset.OwnChain,
 		Delete: []ruleset.RuleRef{{Chain: "FORWARD", ID: 1}, {Chain: "FORWARD", ID: 7}},
 		Call:   []ruleset.Position{{Chain: "FORWARD", Before: 3}, {Chain: "FORWARD"}}})
 	want := `*filter

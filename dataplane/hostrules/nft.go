@@ -85,7 +85,7 @@ func readNFT(c *netfilter.Conn) ([]ruleset.Chain, error) {
 		r.chains[chainKey(ch.Table.Family, ch.Table.Name, ch.Name)] = ch
 	}
 	for _, ch := range chains {
-		if hookOf(ch) != "" || ch.Name == ruleset.OwnChain {
+		if hookOf(ch) != "" || ruleset.IsOwnChain(ch.Name) {
 			r.add(ch)
 		}
 	}
@@ -175,7 +175,7 @@ func changeNFT(c *netfilter.Conn, change ruleset.Change) error {
 			t.Family = number
 		}
 	}
-	own := &nftables.Chain{Name: ruleset.OwnChain, Table: t}
+	own := &nftables.Chain{Name: change.Chain, Table: t}
 	if change.Write {
 		c.AddChain(own)
 		c.FlushChain(own)
@@ -185,7 +185,7 @@ func changeNFT(c *netfilter.Conn, change ruleset.Change) error {
 	}
 	for _, at := range change.Call {
 		jump := &nftables.Rule{Table: t, Chain: &nftables.Chain{Name: at.Chain, Table: t}, Position: at.Before,
-			Exprs: []expr.Any{&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictJump, Chain: ruleset.OwnChain}}}
+			Exprs: []expr.Any{&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictJump, Chain: change.Chain}}}
 		if at.Before == 0 {
 			c.AddRule(jump)
 		} else {
@@ -205,16 +205,23 @@ func changeNFT(c *netfilter.Conn, change ruleset.Change) error {
 	return c.Flush()
 }
 
-// exprsOf returns a rule of OwnChain as iptables writes it, so that iptables-nft shows it, too.
+// exprsOf returns a rule of Shoal's chains as iptables writes it, so that iptables-nft shows it, too.
 func exprsOf(r ruleset.Rule) []expr.Any {
 	var out []expr.Any
 	for _, c := range r.If {
-		key := expr.MetaKeyIIFNAME
-		if c.Field == ruleset.OutLink {
-			key = expr.MetaKeyOIFNAME
+		var load expr.Any
+		value := c.In[0].Low
+		switch c.Field {
+		case ruleset.InLink:
+			load, value = &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: netfilter.Reg1}, []byte(linkName(value)+"\x00")
+		case ruleset.OutLink:
+			load, value = &expr.Meta{Key: expr.MetaKeyOIFNAME, Register: netfilter.Reg1}, []byte(linkName(value)+"\x00")
+		case ruleset.Protocol:
+			load = &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: netfilter.Reg1}
+		default:
+			load = netfilter.LoadPort(netfilter.Reg1)
 		}
-		out = append(out, &expr.Meta{Key: key, Register: netfilter.Reg1},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: []byte(linkName(c.In[0].Low) + "\x00")})
+		out = append(out, load, &expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: value})
 	}
 	return append(out, &expr.Counter{}, &expr.Verdict{Kind: expr.VerdictAccept})
 }

@@ -11,13 +11,20 @@ import "slices"
 func defaults(chains []Chain, base Chain, p Packet, links []string) (found []Position) {
 	s := &search{index: newIndex(chains), links: links, properties: map[chainID]*properties{}}
 	for _, at := range s.steps(base, p) {
-		if s.isDefault(at) {
+		if s.isDefault(at) && (base.Hook != Input || !at.followsUnknownReturn()) {
 			if begin := s.begin(*at.chain, at.index); !slices.Contains(found, begin) {
 				found = append(found, begin)
 			}
 		}
 	}
 	return found
+}
+
+// followsUnknownReturn reports whether packets may have left a called chain before the step, for a reason that this
+// model does not have. The chain ufw-not-local returns all packets for the host that way, and drops the rest.
+func (s *step) followsUnknownReturn() bool {
+	return s.caller != nil && !s.policyDrops &&
+		slices.ContainsFunc(s.chain.Rules[:s.index], func(r Rule) bool { return r.Action == Return && r.hasUnknown() })
 }
 
 // search looks for defaults on a packet's way.

@@ -86,7 +86,7 @@ func TestPlan(t *testing.T) {
 			chain("wan", "", false, rule(Accept, "", toPort(22)), rule(Drop, "")),
 		}, "[{wan 2}]"},
 	} {
-		changes := Plan(row.chains, links)
+		changes := Plan(row.chains, Allowed{Links: links})
 		got := ""
 		if len(changes) == 1 {
 			got = fmt.Sprint(changes[0].Call)
@@ -100,10 +100,10 @@ func TestPlan(t *testing.T) {
 func TestLockedAndOwnTablesStay(t *testing.T) {
 	locked, own := chain("FORWARD", Forward, true), chain("FORWARD", Forward, true)
 	locked.Table.Locked, own.Table.Own = true, true
-	if changes := Plan([]Chain{locked}, links); len(changes) > 0 {
+	if changes := Plan([]Chain{locked}, Allowed{Links: links}); len(changes) > 0 {
 		t.Errorf("a locked table: %v", changes)
 	}
-	if changes := Plan([]Chain{own}, links); len(changes) > 0 {
+	if changes := Plan([]Chain{own}, Allowed{Links: links}); len(changes) > 0 {
 		t.Errorf("an own table: %v", changes)
 	}
 }
@@ -121,10 +121,10 @@ func apply(chains []Chain, c Change) []Chain {
 		}
 	}
 	if c.Write {
-		if i := at(OwnChain); i >= 0 {
+		if i := at(c.Chain); i >= 0 {
 			chains = slices.Delete(chains, i, i+1)
 		}
-		chains = append(chains, Chain{Table: c.Table, Name: OwnChain, Rules: c.Own})
+		chains = append(chains, Chain{Table: c.Table, Name: c.Chain, Rules: c.Own})
 	}
 	for _, p := range c.Call {
 		id++
@@ -133,13 +133,13 @@ func apply(chains []Chain, c Change) []Chain {
 		if before < 0 {
 			before = len(have.Rules)
 		}
-		have.Rules = slices.Insert(slices.Clone(have.Rules), before, Rule{ID: id, Action: Jump, Target: OwnChain})
+		have.Rules = slices.Insert(slices.Clone(have.Rules), before, Rule{ID: id, Action: Jump, Target: c.Chain})
 	}
 	for _, d := range c.Delete {
 		have := &chains[at(d.Chain)]
 		have.Rules = slices.DeleteFunc(slices.Clone(have.Rules), func(r Rule) bool { return r.ID == d.ID })
 	}
-	if i := at(OwnChain); c.Remove {
+	if i := at(c.Chain); c.Remove {
 		chains = slices.Delete(chains, i, i+1)
 	}
 	return chains
@@ -151,10 +151,10 @@ func TestPlanConverges(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		before := drawChains(rt)
 		now := before
-		for _, c := range Plan(now, links) {
+		for _, c := range Plan(now, Allowed{Links: links}) {
 			now = apply(now, c)
 		}
-		if again := Plan(now, links); len(again) > 0 {
+		if again := Plan(now, Allowed{Links: links}); len(again) > 0 {
 			rt.Fatalf("again: %v\n%s", again, text(now))
 		}
 		for _, p := range forwarded(links) {
@@ -169,7 +169,7 @@ func TestPlanConverges(t *testing.T) {
 				rt.Fatalf("%v does not win\n%s", was, text(now))
 			}
 		}
-		for _, c := range Plan(now, nil) {
+		for _, c := range Plan(now, Allowed{}) {
 			now = apply(now, c)
 		}
 		if text(now) != text(before) {
@@ -303,7 +303,7 @@ func TestRecursiveChainsTerminate(*testing.T) {
 	chains := []Chain{chain("FORWARD", Forward, true, rule(Jump, "a"), rule(Jump, "a")),
 		chain("a", "", false, rule(Jump, "a"), rule(Jump, "a"))}
 	Drops(chains, Forward, Packet{})
-	Plan(chains, links)
+	Plan(chains, Allowed{Links: links})
 }
 
 func TestTouches(t *testing.T) {

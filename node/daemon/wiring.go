@@ -125,6 +125,7 @@ func (d *Daemon) openKernel(self *plan.Self) (Kernel, error) {
 	}
 	links, err := kernel.HostLinks()
 	if err == nil {
+		self.DetectTunnel(links)
 		self.MTU, self.GatewayMTU, err = links.MTUs(self.LocalVTEP())
 	}
 	if err != nil {

@@ -33,6 +33,8 @@ func (s *Syncer) direct(out plan.Output) fastpath.DirectReturn {
 func (s *Syncer) DirectTargets() selftest.Direct {
 	d, self := selftest.Direct{Wanted: len(s.Desired().Direct.Ports) > 0}, s.Self()
 	switch why, _ := s.FastPathLimits(); {
+	case self.Tunneled: // not a problem that the user can fix
+		return selftest.Direct{Unable: "the node is a tunnel node"}
 	case s.cfg.FastPath == nil:
 		d.Unable = "it requires the ebpf data path"
 	case self.VTEP.Unmap().Is6():

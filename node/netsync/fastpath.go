@@ -52,7 +52,7 @@ func (s *Syncer) FastPathLimits() (why string, nodes []netip.Addr) {
 		return err.Error(), nil
 	}
 	isSelf := func(a netip.Addr) bool { return a == self.VTEP.Unmap() }
-	return "", slices.DeleteFunc(s.cfg.FastPath.SlowPathNodes(), isSelf)
+	return "", slices.DeleteFunc(append(s.cfg.FastPath.SlowPathNodes(), s.Desired().TunneledVTEPs...), isSelf)
 }
 
 // carried returns what the programs should carry. Until the node has the managers' list of nodes, they take no frames.
@@ -67,7 +67,8 @@ func (s *Syncer) carried(out plan.Output) fastpath.Desired {
 	}
 	d.Mesh.GatewayMTU, d.Mesh.Direct, d.Mesh.Floating = s.Self().GatewayMTU, s.direct(out), out.FloatingVRIDs()
 	if allowed := out.Firewalls[0].AllowedVTEPs; allowed != nil {
-		d.Nodes = allowed.Addrs
+		// eBPF bypasses the rules that keep packets in the tunnel. It exchanges VXLAN packets only with these nodes.
+		d.Nodes = slices.DeleteFunc(slices.Clone(allowed.Addrs), out.IsTunneled)
 	}
 	return d
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shoal/control/api"
 	"shoal/control/api/problem"
 	"shoal/dataplane/ruleset"
 	"shoal/internal/wait"
@@ -20,9 +21,9 @@ import (
 type HostRules interface {
 	// Read returns the chains that decide about forwarded packets and about those for the host.
 	Read(ctx context.Context) ([]ruleset.Chain, error)
-	// Apply lets packets to and from the links pass where only a default drops them, and takes back what an earlier
-	// call did for other links. It returns the rules as they are afterwards.
-	Apply(ctx context.Context, links []string) ([]ruleset.Chain, error)
+	// Apply lets the allowed packets pass where only a default drops them, and takes back what an earlier
+	// call did for other packets. It returns the rules as they are afterwards.
+	Apply(ctx context.Context, allowed ruleset.Allowed) ([]ruleset.Chain, error)
 	// Watch calls changed when another program has changed rules, until ctx ends.
 	Watch(ctx context.Context, changed func()) error
 }
@@ -33,8 +34,8 @@ const hostRulesResync = 10 * time.Second
 
 // hostRules is what the syncer knows of the rules of other programs. Only the step uses the first four.
 type hostRules struct {
-	links    []string     // for which they were applied last, nil after an error
-	addrs    []netip.Addr // to which clients could connect then
+	allowed  ruleset.Allowed // for which they were applied last, zero after an error
+	addrs    []netip.Addr    // to which clients could connect then
 	at       time.Time
 	messages []string
 	changed  atomic.Bool // somebody has changed them since
@@ -51,34 +52,44 @@ func (s *Syncer) applyHostRules(ctx context.Context, out plan.Output) error {
 		return nil
 	}
 	host := out.Firewalls[0]
-	same := slices.Equal(s.hostRules.links, host.ForwardedLinks)
-	addrs := append(s.hostLinks.OuterAddrs(host.ForwardedLinks), host.FloatingAddrs...)
+	allowed := s.allowedTraffic(out)
+	same := s.hostRules.allowed.Equal(allowed)
+	internal := append(slices.Clip(host.ForwardedLinks), api.NodeTunnelLink)
+	addrs := append(s.hostLinks.OuterAddrs(internal), host.FloatingAddrs...)
 	if !s.hostRules.changed.Swap(false) && same && slices.Equal(addrs, s.hostRules.addrs) &&
 		time.Since(s.hostRules.at) < hostRulesResync {
 		return nil
 	}
-	chains, err := s.cfg.HostRules.Apply(s.recordRepairs(ctx, PartFirewall, "", same), host.ForwardedLinks)
+	chains, err := s.cfg.HostRules.Apply(s.recordRepairs(ctx, PartFirewall, "", same), allowed)
 	if ctx.Err() != nil {
 		return nil
 	}
-	s.hostRules.links, s.hostRules.addrs, s.hostRules.at = host.ForwardedLinks, addrs, time.Now()
+	s.hostRules.allowed, s.hostRules.addrs, s.hostRules.at = allowed, addrs, time.Now()
 	rules := plan.HostRules{Chains: chains}
-	if link := s.hostLinks.With(s.Self().LocalVTEP()); link != nil {
+	if link := s.hostLinks.With(s.Self().LocalVTEP()); link != nil && !s.Self().Tunneled {
 		rules.Uplink = link.Name
 	}
 	for _, link := range s.hostLinks.Uplinks(s.Self().LocalVTEP()) { // by which clients of published ports come
 		rules.ClientLinks = append(rules.ClientLinks, link.Name)
 	}
+	if s.Self().Tunneled && len(rules.ClientLinks) > 0 {
+		rules.Uplink = rules.ClientLinks[0]
+	}
 	rules.ClientAddrs = addrs
 	s.reportHostRules(out, rules)
 	if err != nil {
-		s.hostRules.links = nil
+		s.hostRules.allowed = ruleset.Allowed{}
 		s.hostRules.mu.Lock()
 		s.hostRules.untouched = untouched{}
 		s.hostRules.mu.Unlock()
 		return newNamespaceError(fmt.Errorf("update the host's firewall rules: %w", err))
 	}
 	return nil
+}
+
+func (s *Syncer) allowedTraffic(out plan.Output) ruleset.Allowed {
+	_, _, nodes := s.cfg.Source.AssignedObjects()
+	return plan.AllowedTraffic(s.Self(), nodes, out.Firewalls[0])
 }
 
 // reportHostRules reports the ports between nodes that the host closes, and keeps for Denied what else it drops.
@@ -150,7 +161,7 @@ func (s *Syncer) hostRulesDrift(ctx context.Context, desired plan.Output) (out [
 	if len(desired.Firewalls) == 0 {
 		return out
 	}
-	for _, change := range ruleset.Plan(chains, desired.Firewalls[0].ForwardedLinks) {
+	for _, change := range ruleset.Plan(chains, s.allowedTraffic(desired)) {
 		out = append(out, namespaceLabel("")+": "+change.String())
 	}
 	return out

@@ -32,8 +32,8 @@ type otherFirewall struct {
 
 func (o *otherFirewall) Read(context.Context) ([]ruleset.Chain, error) { return o.chains, o.failure }
 
-func (o *otherFirewall) Apply(_ context.Context, links []string) ([]ruleset.Chain, error) {
-	o.links = links
+func (o *otherFirewall) Apply(_ context.Context, allowed ruleset.Allowed) ([]ruleset.Chain, error) {
+	o.links = allowed.Links
 	o.applied++
 	return o.chains, o.failure
 }

@@ -108,6 +108,7 @@ func (s *Syncer) readHostLinks() error {
 	defer s.mu.Unlock()
 	self := &s.cfg.Self
 	self.Addrs = addrs
+	self.DetectTunnel(links)
 	if pathErr == nil {
 		self.MTU, self.GatewayMTU = path, egress
 	}

@@ -24,6 +24,7 @@ import (
 	"shoal/dataplane/lb"
 	"shoal/dataplane/porthold"
 	"shoal/dataplane/relay"
+	"shoal/dataplane/ruleset"
 	"shoal/dns/server"
 	"shoal/node/denials"
 	"shoal/node/plan"
@@ -307,7 +308,7 @@ func (s *Syncer) Clear(ctx context.Context) error {
 		}
 	}
 	if s.cfg.HostRules != nil {
-		if _, err := s.cfg.HostRules.Apply(ctx, nil); err != nil {
+		if _, err := s.cfg.HostRules.Apply(ctx, ruleset.Allowed{}); err != nil {
 			errs = append(errs, fmt.Errorf("update the host's firewall rules: %w", err))
 		}
 	}

@@ -268,6 +268,10 @@ func nodePrefixes(self Self, nodes []*api.Node, floating []netip.Addr) []netip.P
 	for _, n := range nodes {
 		advertised, _ := netip.ParseAddr(n.Status.Addr) // empty until the node has connected
 		add(advertised, n.DataPathAddr)
+		if n.Tunneled && n.DataPathAddr.IsValid() {
+			out = append(out, tunnelSubnet(n.DataPathAddr))
+			add(n.TunnelIdentity.Addrs...)
+		}
 	}
 	slices.SortFunc(out, netip.Prefix.Compare)
 	return slices.Compact(out)

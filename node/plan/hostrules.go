@@ -19,7 +19,8 @@ import (
 // HostRules are the packet filter rules of the host, as they decide about Shoal's packets.
 type HostRules struct {
 	Chains []ruleset.Chain
-	// Uplink is the link with the node's data path address, "" if it is not known.
+	// Uplink is the link with the node's data path address, "" if it is not known. On a tunnel node, it is
+	// the link with the default route.
 	Uplink string
 	// ClientLinks are the Ethernet links by which clients of published ports come.
 	ClientLinks []string
@@ -163,6 +164,9 @@ func (r HostRules) closedTo(self Self, port api.ReservedPort, peers []peer) map[
 			p[ruleset.State] = ruleset.Bits(ruleset.StateUntracked) // see hostfirewall.AllowedVTEPs
 		}
 		r.over(p, ruleset.InLink, r.Uplink)
+		if peer.tunneled {
+			r.over(p, ruleset.InLink, api.NodeTunnelLink)
+		}
 		p[ruleset.Protocol] = []byte{lb.Protocol(port.Protocol).Number()}
 		p[ruleset.Source], p[ruleset.Dest] = peer.addr.AsSlice(), self.LocalVTEP().AsSlice()
 		p[ruleset.DestPort] = ruleset.Port(uint16(port.Port))
@@ -175,20 +179,22 @@ func (r HostRules) closedTo(self Self, port api.ReservedPort, peers []peer) map[
 
 // peer is another node, with the address that its packets come from.
 type peer struct {
-	name string
-	addr netip.Addr
+	name     string
+	addr     netip.Addr
+	tunneled bool
 }
 
 func peersOf(self Self, nodes []*api.Node) (out []peer) {
 	for _, n := range nodes {
 		if n.ID != self.ID && n.DataPathAddr.IsValid() && len(out) < peersMax {
-			out = append(out, peer{n.Description.Hostname, n.DataPathAddr.Unmap()})
+			out = append(out, peer{n.Description.Hostname, n.DataPathAddr.Unmap(), self.tunnelsTo(n)})
 		}
 	}
 	return out
 }
 
-// nodePorts returns the ports on which this node must be reached by others.
+// nodePorts returns the ports on which this node must be reached by others. They do not include
+// api.NodeTunnelPort, which only one node of a pair must open.
 func nodePorts(self Self, nodes []*api.Node, encrypted bool) []api.ReservedPort {
 	control := uint32(0) // the port of a manager
 	var own []*api.Node
@@ -204,7 +210,7 @@ func nodePorts(self Self, nodes []*api.Node, encrypted bool) []api.ReservedPort 
 		if p.Protocol == network.TCP && p.Port != uint32(self.Ports.Gossip) {
 			return p.Port != control
 		}
-		return !encrypted && (p.Port == api.TunnelPort || p.Port == api.TunnelPort+1)
+		return p.Port == api.NodeTunnelPort || !encrypted && (p.Port == api.TunnelPort || p.Port == api.TunnelPort+1)
 	})
 }
 

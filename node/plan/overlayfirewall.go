@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/overlay/vxlan"
 )
@@ -27,18 +28,23 @@ func (c *compiler) protectOverlay(t *hostfirewall.Firewall) {
 		return
 	}
 	for _, n := range c.in.Nodes {
-		addr := n.DataPathAddr
-		if !addr.IsValid() { // the node has not reported yet, but the managers see its address
-			addr, _ = netip.ParseAddr(n.Status.Addr)
-		}
-		if addr.IsValid() {
-			m.Addrs = append(m.Addrs, addr.Unmap())
+		if addr := vtepOf(n); addr.IsValid() {
+			m.Addrs = append(m.Addrs, addr)
 		}
 	}
 	m.Addrs = append(m.Addrs, c.in.Self.VTEP.Unmap())
 	slices.SortFunc(m.Addrs, netip.Addr.Compare)
 	m.Addrs = slices.Compact(m.Addrs)
 	t.AllowedVTEPs = &m
+}
+
+// vtepOf returns the address from which a node sends VXLAN packets. It is invalid if the address is not known.
+func vtepOf(n *api.Node) netip.Addr {
+	addr := n.DataPathAddr
+	if !addr.IsValid() { // the node has not reported yet, but the managers see its address
+		addr, _ = netip.ParseAddr(n.Status.Addr)
+	}
+	return addr.Unmap()
 }
 
 // meshInner returns the addresses of the link between the host and the ingress namespace. Published ports are

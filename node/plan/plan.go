@@ -56,6 +56,9 @@ type Self struct {
 	MTU  int
 	// PrivateVTEP is the host's address to which 1:1 NAT forwards VTEP. It is zero without NAT.
 	PrivateVTEP netip.Addr
+	// Tunneled is set on a tunnel node. TunnelMTU is the MTU of api.NodeTunnelLink, or 0 if the node lacks that link.
+	Tunneled  bool `json:",omitempty"`
+	TunnelMTU int  `json:",omitempty"`
 	// Ports are those of the swarm.
 	Ports api.Ports
 	// Probes is set if the node tests the data path, which needs the probe network.
@@ -133,6 +136,8 @@ type Output struct {
 	Floating []*api.Address `json:",omitempty"`
 	// Direct has the ports for which direct return is wanted, without nodes.
 	Direct fastpath.DirectReturn
+	// TunneledVTEPs contains the sorted VTEPs that this node reaches only through api.NodeTunnelLink.
+	TunneledVTEPs []netip.Addr `json:",omitempty"`
 	// TunnelEpoch is the newest epoch of keys under which this node already sends to all of its partners.
 	TunnelEpoch uint64
 	// Blocked has the reason for each network that the node does not carry, by network id.
@@ -274,6 +279,7 @@ func (c *compiler) setLocal(addrs map[string][]netip.Addr, local []Local) bool {
 	c.local = Output{Overlay: c.overlay(), Balancers: c.taskBalancers(), Firewalls: c.firewalls(),
 		Relays: c.relays(), Direct: c.direct(), Blocked: c.blocked, Zone: zone.Model{Networks: c.bridgeNames()}}
 	c.local.Displaced = append(c.addContainerPorts(&c.local.Firewalls[0]), c.unaddressed()...)
+	c.local.TunneledVTEPs = c.tunneledVTEPs()
 	c.addHostModeSNAT(&c.local.Firewalls[0])
 	c.protectFloating(&c.local.Firewalls[0])
 	c.partnersChanged = true

@@ -55,14 +55,14 @@ func (c *compiler) probe() (n vxlan.Network, ok bool) {
 func ProbeTargets(self Self, nodes []*api.Node, silent func(nodeID string) bool) selftest.Targets {
 	t := selftest.Targets{
 		Namespace: self.ProbeNamespace(), Addr: probeAddr(self.Number).Addr(), MTU: self.OverlayMTU(),
-		Overhead: self.MTU - self.OverlayMTU(),
-		VTEP:     self.VTEP.Unmap(), Port: self.Ports.DataPath, SoftwareChecksums: self.SoftwareChecksums,
+		Overhead: self.MTU - self.OverlayMTU(), TunnelMTU: self.TunnelMTU,
+		VTEP: self.VTEP.Unmap(), Port: self.Ports.DataPath, SoftwareChecksums: self.SoftwareChecksums,
 	}
 	for _, n := range nodes {
 		away := n.ID == self.ID || n.Status.State == swarm.NodeStateDown || silent != nil && silent(n.ID)
 		if !away && n.Number != 0 && n.DataPathAddr.IsValid() {
 			t.Peers = append(t.Peers, selftest.Peer{ID: n.ID, Name: cmp.Or(n.Description.Hostname, n.ID),
-				Addr: probeAddr(n.Number).Addr(), VTEP: n.DataPathAddr.Unmap()})
+				Addr: probeAddr(n.Number).Addr(), VTEP: n.DataPathAddr.Unmap(), Tunneled: self.tunnelsTo(n)})
 		}
 	}
 	return t

@@ -142,7 +142,7 @@ func (c *compiler) peers(own KeyPair) (out []wireguard.Peer) {
 			continue
 		}
 		out = append(out, wireguard.Peer{
-			Key: key, Endpoint: netip.AddrPortFrom(n.DataPathAddr, wireguard.Port(own.Epoch)),
+			Key: key, Endpoint: netip.AddrPortFrom(c.in.Self.encryptedEndpoint(n), wireguard.Port(own.Epoch)),
 			Addr: wireguard.TunnelAddr(n.Number), Active: c.partners[n.ID] > 0,
 		})
 	}

@@ -29,8 +29,15 @@ func (t Targets) findings(ways []PathStatus) (f Findings) {
 }
 
 // problem describes the problem of one path and how to fix it, "" if there is none.
-func (t Targets) problem(p Path) string {
+func (t Targets) problem(peer Peer, p Path) string {
 	switch {
+	case t.healthy(peer, p):
+	case peer.Tunneled && !p.Answers:
+		return fmt.Sprintf("no reply through the tunnel: check the path with \"netctl tunnels\", and that no firewall "+
+			"rule denies UDP port %d on the tunnel interface", t.Port)
+	case peer.Tunneled:
+		return fmt.Sprintf("packets larger than %[1]d bytes are lost in the tunnel, but its MTU is %[2]d: run "+
+			"\"netctl swarm update --tunnel-mtu %[1]d\"", p.MTU+t.Overhead, t.TunnelMTU)
 	case !p.Answers && t.DroppedBy != "":
 		return fmt.Sprintf("no reply, because the firewall of this node drops UDP port %d (%s): allow this port",
 			t.Port, t.DroppedBy)
@@ -58,5 +65,15 @@ func (t Targets) problem(p Path) string {
 	return ""
 }
 
+// mtuTo returns the size in bytes of the packets that must reach a peer.
+func (t Targets) mtuTo(peer Peer) int {
+	if peer.Tunneled && t.TunnelMTU != 0 {
+		return min(t.MTU, t.TunnelMTU-t.Overhead)
+	}
+	return t.MTU
+}
+
 // healthy reports whether a path has no problem.
-func (t Targets) healthy(p Path) bool { return p.Answers && p.ChecksumOffloadWorks && p.MTU >= t.MTU }
+func (t Targets) healthy(peer Peer, p Path) bool {
+	return p.Answers && p.ChecksumOffloadWorks && p.MTU >= t.mtuTo(peer)
+}

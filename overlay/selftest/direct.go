@@ -96,7 +96,7 @@ func watchFor(nonce uint64) (*socket.Conn, error) {
 // port, which firewalls between the nodes let pass.
 func (t Targets) answerDirect(from netip.Addr, question []byte) error {
 	at := slices.IndexFunc(t.Peers, func(p Peer) bool { return p.Addr == from })
-	if at < 0 || t.Direct.Unable != "" || !t.Peers[at].VTEP.Is4() {
+	if at < 0 || t.Direct.Unable != "" || !t.Peers[at].VTEP.Is4() || t.Peers[at].Tunneled {
 		return nil
 	}
 	to := t.Peers[at].VTEP

@@ -25,6 +25,8 @@ type Peer struct {
 	ID, Name string
 	// Addr is the node's address on the probe network, VTEP its address on the underlay.
 	Addr, VTEP netip.Addr
+	// Tunneled is set if this node or the peer is a tunnel node.
+	Tunneled bool
 }
 
 // Targets holds this node's side of the probe network and the peers to test.
@@ -36,6 +38,8 @@ type Targets struct {
 	VTEP netip.Addr
 	// MTU is the size in bytes that must pass. Overhead is the number of bytes that the tunnel adds.
 	MTU, Overhead int
+	// TunnelMTU is the MTU of the interface to tunneled peers, or 0 if that interface is missing.
+	TunnelMTU int
 	// Port is the tunnel's UDP port.
 	Port uint16
 	// SoftwareChecksums is set if the kernel already fills in the checksums.
@@ -199,7 +203,8 @@ func (p *Prober) round(ctx context.Context) error {
 		}
 		return err
 	}
-	if t.MTU != p.tested.MTU || t.SoftwareChecksums != p.tested.SoftwareChecksums || t.Direct != p.tested.Direct {
+	if t.MTU != p.tested.MTU || t.TunnelMTU != p.tested.TunnelMTU ||
+		t.SoftwareChecksums != p.tested.SoftwareChecksums || t.Direct != p.tested.Direct {
 		p.forget()
 	}
 	p.tested = t
@@ -234,7 +239,11 @@ func (p *Prober) test(ctx context.Context, t Targets, peers []Peer) {
 		for i, peer := range some {
 			all.Go(func() {
 				at, path := netip.AddrPortFrom(peer.Addr, port), &paths[i]
-				*path, errs[i] = check(ctx, t.Namespace, at, t.MTU)
+				*path, errs[i] = check(ctx, t.Namespace, at, t.mtuTo(peer))
+				if peer.Tunneled { // no NIC computes these checksums, so packet loss must not disable the offload
+					path.ChecksumOffloadWorks = path.Answers
+					return
+				}
 				path.DirectTested = errs[i] == nil && path.Answers && t.Direct.Wanted && t.Direct.Unable == ""
 				if path.DirectTested {
 					path.Direct, errs[i] = checkDirect(ctx, t.Namespace, at)
@@ -251,7 +260,7 @@ func (p *Prober) test(ctx context.Context, t Targets, peers []Peer) {
 				p.ways[peer.ID].due = time.Now().Add(retestBad)
 				continue
 			}
-			p.ways[peer.ID].note(t, paths[i])
+			p.ways[peer.ID].note(t, peer, paths[i])
 		}
 	}
 	if !t.SoftwareChecksums && p.losesOffloaded() {
@@ -260,10 +269,10 @@ func (p *Prober) test(ctx context.Context, t Targets, peers []Peer) {
 }
 
 // note stores a test result. A bad result counts only from the second time on, since the peer may have just started.
-func (w *pathState) note(t Targets, path Path) {
+func (w *pathState) note(t Targets, peer Peer, path Path) {
 	now := time.Now()
 	w.at = now
-	if t.healthy(path) {
+	if t.healthy(peer, path) {
 		w.bad, w.path, w.known = 0, path, true
 		w.due = now.Add(retestGood*3/4 + rand.N(retestGood/2))
 		if path.DirectTested && !path.Direct {
@@ -295,7 +304,7 @@ func (p *Prober) report(t Targets) {
 	for _, peer := range t.Peers {
 		way := PathStatus{Peer: peer}
 		if w := p.ways[peer.ID]; w != nil && w.known {
-			way.Path, way.Tested, way.Problem = w.path, w.at, t.problem(w.path)
+			way.Path, way.Tested, way.Problem = w.path, w.at, t.problem(peer, w.path)
 		}
 		ways = append(ways, way)
 	}

@@ -59,8 +59,9 @@ func TestWords(t *testing.T) {
 		{Path{Answers: true, ChecksumOffloadWorks: true, MTU: 1350}, false, "larger than 1400 bytes"},
 	} {
 		target.SoftwareChecksums = tt.software
-		got := target.problem(tt.path)
-		if !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") || (got == "") != target.healthy(tt.path) {
+		got := target.problem(Peer{}, tt.path)
+		if !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") ||
+			(got == "") != target.healthy(Peer{}, tt.path) {
 			t.Errorf("%+v: %q, want %q", tt.path, got, tt.want)
 		}
 	}
@@ -97,16 +98,30 @@ func TestNoListener(t *testing.T) {
 func TestTroubleCountsTwice(t *testing.T) {
 	target := Targets{MTU: 1450}
 	w, began := &pathState{}, time.Now()
-	w.note(target, Path{})
+	w.note(target, Peer{}, Path{})
 	if w.known || w.due.After(began.Add(2*retestUnconfirmed)) {
 		t.Errorf("after one bad test: %+v", w)
 	}
-	w.note(target, Path{})
+	w.note(target, Peer{}, Path{})
 	if !w.known || w.due.Before(began.Add(retestBad)) {
 		t.Errorf("after two: %+v", w)
 	}
-	w.note(target, Path{Answers: true, ChecksumOffloadWorks: true, MTU: 1450})
+	w.note(target, Peer{}, Path{Answers: true, ChecksumOffloadWorks: true, MTU: 1450})
 	if !w.known || w.bad != 0 || !w.path.ChecksumOffloadWorks || w.due.Before(began.Add(retestGood/2)) {
 		t.Errorf("after a good one: %+v", w)
+	}
+}
+
+func TestTunneledPeerExpectsTunnelMTU(t *testing.T) {
+	target, peer := Targets{MTU: 1450, Overhead: 50, TunnelMTU: 1400}, Peer{Tunneled: true}
+	for mtu, want := range map[int]string{1350: "", 1290: "--tunnel-mtu 1340", 0: "netctl tunnels"} {
+		path := Path{Answers: mtu > 0, ChecksumOffloadWorks: true, MTU: mtu}
+		got := target.problem(peer, path)
+		if !strings.Contains(got, want) || (got == "") != (want == "") || target.healthy(peer, path) != (want == "") {
+			t.Errorf("MTU %d: got %q, want %q", mtu, got, want)
+		}
+		if target.healthy(Peer{}, path) {
+			t.Errorf("MTU %d is sufficient for an ordinary peer", mtu)
+		}
 	}
 }

@@ -381,8 +381,8 @@ type rules struct{ *state }
 
 func (rules) Read(ctx context.Context) ([]ruleset.Chain, error) { return hostrules.New("").Read(ctx) }
 
-func (rules) Apply(ctx context.Context, links []string) ([]ruleset.Chain, error) {
-	return hostrules.New("").Apply(ctx, links)
+func (rules) Apply(ctx context.Context, allowed ruleset.Allowed) ([]ruleset.Chain, error) {
+	return hostrules.New("").Apply(ctx, allowed)
 }
 
 func (r rules) Watch(ctx context.Context, changed func()) error {
