@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/ruleset"
@@ -61,6 +63,37 @@ func TestClosedPortsWithTunnelNodes(t *testing.T) {
 		got := HostRules{Chains: []ruleset.Chain{input}, Uplink: "eth0"}.ClosedPorts(in.Self, in.Nodes, true)
 		if len(got) != want || want > 0 && !strings.Contains(got[0], "blocked for cloud by") {
 			t.Errorf("tunnel node %d: %q", number, got)
+		}
+	}
+}
+
+func TestTunnelNodeAcceptsLargerPacketsThanItSends(t *testing.T) {
+	for _, tt := range []struct {
+		tunnelNode  uint32
+		options     map[string]string
+		otherMTU    int
+		link, route int
+	}{
+		{1, nil, 0, 1450, 1350},
+		{1, nil, 9000, 8950, 1350},
+		{1, nil, 1300, 1450, 1250},
+		{1, map[string]string{api.EncryptedOption: ""}, 1500, 1390, 1290},
+		{1, map[string]string{api.MTUOption: "1400"}, 1500, 1400, 1350},
+		{1, map[string]string{api.MTUOption: "1200"}, 1500, 1200, 0},
+		{2, nil, 9000, 1450, 0},
+	} {
+		in := withTunnelNode(tt.tunnelNode)
+		in.Networks[0].Spec.DriverConfiguration = &swarm.Driver{Name: "overlay", Options: tt.options}
+		in.Nodes[2].TunnelIdentity.MTU = tt.otherMTU
+		s := Compile(in).Overlay.Sandboxes[0]
+		var want []vxlan.SandboxRoute
+		if tt.route != 0 {
+			want = []vxlan.SandboxRoute{{Dst: netip.MustParsePrefix("10.0.1.0/25"), Interface: "eth0", MTU: tt.route},
+				{Dst: netip.MustParsePrefix("10.0.1.128/25"), Interface: "eth0", MTU: tt.route}}
+		}
+		got := slices.DeleteFunc(s.Routes, func(r vxlan.SandboxRoute) bool { return r.MTU == 0 })
+		if s.Interfaces[0].MTU != tt.link || !slices.Equal(got, want) {
+			t.Errorf("%+v: MTU %d, routes %+v", tt, s.Interfaces[0].MTU, got)
 		}
 	}
 }

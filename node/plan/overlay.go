@@ -120,10 +120,11 @@ func (c *compiler) network(n *api.Network) vxlan.Network {
 	self := c.in.Self
 	out := vxlan.Network{
 		ID: n.ID, Namespace: self.NamespacePath(n.ID), VNI: n.VNI,
-		Local: self.LocalVTEP(), Port: self.Ports.DataPath, MTU: self.networkMTU(n), Subnets: subnets(n),
+		Local: self.LocalVTEP(), Port: self.Ports.DataPath, Subnets: subnets(n),
 		SoftwareChecksums: self.SoftwareChecksums,
 		FastPath:          self.FastPath && !self.SoftwareChecksums && !n.Encrypted(),
 	}
+	out.MTU, out.MaxMTU = c.networkMTUs(n)
 	if n.Encrypted() {
 		out.Underlay, out.Local = self.WireGuardNamespace(), wireguard.TunnelAddr(self.Number)
 	}
@@ -183,15 +184,19 @@ func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 		if n == nil || n.VNI == 0 || len(addrs) == 0 || c.blocked[n.ID] != "" {
 			continue
 		}
+		mtu, maxMTU := c.networkMTUs(n)
 		iface := vxlan.Interface{
 			Name: nameOf(n), NetworkID: n.ID,
-			MAC: MAC(addrs[0].Addr()), Addrs: addrs, MTU: c.in.Self.networkMTU(n),
+			MAC: MAC(addrs[0].Addr()), Addrs: addrs, MTU: max(mtu, maxMTU),
 		}
 		if n == c.ingress {
 			c.addReturn(&s, &iface, c.gateways(l))
 		}
 		iface.Sysctls = endpointSysctls(l.Task, n.ID, iface.Name)
 		s.Routes = append(s.Routes, otherSubnets(n, iface)...)
+		if maxMTU != 0 {
+			limitRoutes(&s, iface, mtu)
+		}
 		s.Interfaces = append(s.Interfaces, iface)
 	}
 	if addrs := c.gateways(l); len(addrs) > 0 {

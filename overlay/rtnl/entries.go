@@ -74,6 +74,7 @@ func route(index int, to vxlan.Route) *netlink.Route {
 		Protocol:  protocol,
 		Scope:     netlink.SCOPE_LINK,
 		Table:     int(to.Table),
+		MTU:       to.MTU,
 	}
 	if to.Via.IsValid() {
 		r.Gw, r.Scope = to.Via.AsSlice(), netlink.SCOPE_UNIVERSE

@@ -207,7 +207,7 @@ func (r *reader) readRoutes() error {
 		if l == nil {
 			continue
 		}
-		to := vxlan.Route{Via: addr(route.Gw)}
+		to := vxlan.Route{Via: addr(route.Gw), MTU: route.MTU}
 		if route.Table != unix.RT_TABLE_MAIN {
 			to.Table = uint32(route.Table)
 		}

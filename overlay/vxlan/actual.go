@@ -105,6 +105,7 @@ type Route struct {
 	Dst   netip.Prefix // masked
 	Via   netip.Addr   `json:",omitzero"`
 	Table uint32       `json:",omitempty"` // 0 is the main table
+	MTU   int          `json:",omitempty"` // 0 is the MTU of the link
 }
 
 // FDBEntry is an entry of a vxlan link's own forwarding table: frames for MAC go to VTEP.

@@ -118,7 +118,7 @@ func (w *desired) network(n Network) {
 	w.add(bridge)
 	bridge.MAC, bridge.Addrs = strings.ToLower(n.MAC), n.Addrs
 	tunnel := &wantedLink{LinkID: LinkID{ns, TunnelName(n.VNI)}, Link: Link{
-		Kind: KindVXLAN, MTU: n.MTU, Master: BridgeName, SoftwareChecksums: n.SoftwareChecksums,
+		Kind: KindVXLAN, MTU: max(n.MTU, n.MaxMTU), Master: BridgeName, SoftwareChecksums: n.SoftwareChecksums,
 		Tunnel: Tunnel{VNI: n.VNI, Underlay: n.Underlay, Local: n.Local.Unmap(), Port: n.Port, Proxy: true},
 	}}
 	peers(n, &tunnel.Link)
@@ -263,7 +263,7 @@ func (w *desired) static(bridge LinkID, iface Interface) []BridgeFDB {
 func routes(of []SandboxRoute, link string) (out []Route) {
 	for _, r := range of {
 		if r.Interface == link {
-			out = append(out, Route{Dst: r.Dst.Masked(), Via: r.Via, Table: r.Table})
+			out = append(out, Route{Dst: r.Dst.Masked(), Via: r.Via, Table: r.Table, MTU: r.MTU})
 		}
 	}
 	return out

@@ -94,6 +94,8 @@ type Network struct {
 	Local netip.Addr
 	Port  uint16
 	MTU   int // bytes, of the inner packets
+	// MaxMTU is the MTU of the VXLAN device if that exceeds MTU, and otherwise 0.
+	MaxMTU int `json:",omitempty"`
 	// Subnets holds the network's subnets. No node or task has their gateway addresses.
 	Subnets []netip.Prefix
 	// Addrs and MAC make the namespace an endpoint of the network. If Balancer is set, its addresses are used
@@ -212,6 +214,7 @@ type SandboxRoute struct {
 	Via       netip.Addr
 	Interface string
 	Table     uint32 // 0 for the main table
+	MTU       int    `json:",omitempty"` // 0 for the MTU of the interface
 }
 
 // ComparePeers orders peers by their hardware address, and then by their first address.

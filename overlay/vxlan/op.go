@@ -232,6 +232,9 @@ func (r Route) Command(verb, link string) string {
 	if r.Table != 0 {
 		words = append(words, "table", r.Table)
 	}
+	if r.MTU != 0 {
+		words = append(words, "mtu", r.MTU)
+	}
 	return line(words...)
 }
 
