@@ -1,6 +1,9 @@
 package selftest
 
-import "fmt"
+import (
+	"fmt"
+	"net/netip"
+)
 
 // messagesMax bounds the number of peers in the messages.
 const messagesMax = 16
@@ -8,16 +11,20 @@ const messagesMax = 16
 // Findings contains the self-test's messages for users, by subject.
 type Findings struct {
 	Paths, Checksums, DirectReturn []string
+	// PathPeers contains the VTEP for each message in Paths, except for a final summary.
+	PathPeers []netip.Addr
 }
 
 func (t Targets) findings(ways []PathStatus) (f Findings) {
 	for _, w := range ways {
 		if w.Problem != "" {
 			f.Paths = append(f.Paths, fmt.Sprintf("data path to node %s (%s): %s", w.Name, w.VTEP, w.Problem))
+			f.PathPeers = append(f.PathPeers, w.VTEP)
 		}
 	}
 	if more := len(f.Paths) - messagesMax; more > 0 {
 		f.Paths = append(f.Paths[:messagesMax], fmt.Sprintf("data path: problems with %d more nodes", more))
+		f.PathPeers = f.PathPeers[:messagesMax]
 	}
 	if t.SoftwareChecksums {
 		f.Checksums = []string{"data path: this node's NIC corrupts the checksums of tunneled packets, so Shoal now " +
