@@ -15,6 +15,10 @@ import (
 // ownPrefix begins the names of Shoal's own tables.
 const ownPrefix = "shoal_"
 
+// tunnelTable drops only packets of the tunnel interface and its subnet, which eBPF never forwards. It is not read,
+// because its rules would appear to filter the clients of published ports.
+const tunnelTable = ownPrefix + "tunnel"
+
 func isOwn(table string) bool { return strings.HasPrefix(table, ownPrefix) }
 
 // userPrefix begins the names of the user's chains in Shoal's own tables.
@@ -61,7 +65,7 @@ func readNFT(c *netfilter.Conn) ([]ruleset.Chain, error) {
 	for _, t := range tables {
 		// The egress rules of network policy apply only to connections that tasks open. The trace
 		// evaluates them from the desired state.
-		if families[t.Family] != "" && t.Name != netpolicy.TableName {
+		if families[t.Family] != "" && t.Name != netpolicy.TableName && t.Name != tunnelTable {
 			name := tableKey(t.Family, t.Name)
 			r.tables[name] = ruleset.Table{Name: name, Locked: t.Flags&flagOwner != 0, Own: isOwn(t.Name)}
 		}
