@@ -68,6 +68,8 @@ type TunnelIdentity struct {
 	Proof []byte `json:",omitempty"`
 	// Addrs contains addresses of the host's interfaces. It is empty while the cluster has no tunnel node.
 	Addrs []netip.Addr `json:",omitempty"`
+	// MTU is the MTU of the interface with the data path address. It is 0 while the cluster has no tunnel node.
+	MTU int `json:",omitempty"`
 }
 
 // TunnelPath is a node's current path to a peer of NodeTunnelLink.
