@@ -35,8 +35,12 @@ func TestTunneledPeersWithoutInterface(t *testing.T) {
 		2: "[198.19.0.2] 198.19.0.2:7948 192.0.2.3:7948 true false",
 	} {
 		in := withTunnelNode(number)
+		probed := ProbeTargets(in.Self, in.Nodes, nil).Peers
 		in.Self.DetectTunnel(nil)
-		out, probed := Compile(in), ProbeTargets(in.Self, in.Nodes, nil).Peers
+		if left := ProbeTargets(in.Self, in.Nodes, nil).Peers; len(left) > 0 && left[0].Tunneled {
+			t.Errorf("tunnel node %d: the self-test probes %+v", number, left)
+		}
+		out := Compile(in)
 		peers := out.Overlay.WireGuard.Devices[0].Peers
 		got := fmt.Sprint(out.TunneledVTEPs, peers[0].Endpoint, peers[1].Endpoint, probed[0].Tunneled,
 			probed[1].Tunneled)

@@ -60,7 +60,9 @@ func ProbeTargets(self Self, nodes []*api.Node, silent func(nodeID string) bool)
 	}
 	for _, n := range nodes {
 		away := n.ID == self.ID || n.Status.State == swarm.NodeStateDown || silent != nil && silent(n.ID)
-		if !away && n.Number != 0 && n.DataPathAddr.IsValid() {
+		// Before the tunnel is configured, a probe could leave the host unencrypted.
+		unprotected := self.tunnelsTo(n) && self.TunnelMTU == 0
+		if !away && !unprotected && n.Number != 0 && n.DataPathAddr.IsValid() {
 			t.Peers = append(t.Peers, selftest.Peer{ID: n.ID, Name: cmp.Or(n.Description.Hostname, n.ID),
 				Addr: probeAddr(n.Number).Addr(), VTEP: n.DataPathAddr.Unmap(), Tunneled: self.tunnelsTo(n)})
 		}
