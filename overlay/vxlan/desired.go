@@ -134,8 +134,8 @@ func (w *desired) network(n Network) {
 	if n.FastPath {
 		inner := LinkID{ns, TransitLink}
 		w.add(&wantedLink{LinkID: LinkID{"", TransitPort(n.ID)}, inner: inner,
-			Link: Link{Kind: KindVeth, MTU: n.MTU}})
-		w.add(&wantedLink{LinkID: inner, Link: Link{Kind: KindVeth, MTU: n.MTU}})
+			Link: Link{Kind: KindVeth, MTU: max(n.MTU, n.MaxMTU)}})
+		w.add(&wantedLink{LinkID: inner, Link: Link{Kind: KindVeth, MTU: max(n.MTU, n.MaxMTU)}})
 	}
 }
 

@@ -94,7 +94,7 @@ type Network struct {
 	Local netip.Addr
 	Port  uint16
 	MTU   int // bytes, of the inner packets
-	// MaxMTU is the MTU of the VXLAN device if that exceeds MTU, and otherwise 0.
+	// MaxMTU is the MTU of the VXLAN device and the transit veth if that exceeds MTU, and otherwise 0.
 	MaxMTU int `json:",omitempty"`
 	// Subnets holds the network's subnets. No node or task has their gateway addresses.
 	Subnets []netip.Prefix
