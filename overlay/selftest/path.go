@@ -41,9 +41,11 @@ func check(ctx context.Context, namespace string, peer netip.AddrPort, mtu int) 
 		return p, err
 	}
 	defer plain.Close()
+	began := time.Now()
 	if p.Answers, err = passes(ctx, plain, 0, tryTimeouts); err != nil || !p.Answers {
 		return p, err
 	}
+	roundTrip := time.Since(began)
 	summed, err := dial(ctx, namespace, peer, false)
 	if err != nil {
 		return p, err
@@ -52,7 +54,7 @@ func check(ctx context.Context, namespace string, peer netip.AddrPort, mtu int) 
 	if p.ChecksumOffloadWorks, err = passes(ctx, summed, 0, tryTimeouts); err != nil {
 		return p, err
 	}
-	p.MTU, err = largest(ctx, plain, mtu)
+	p.MTU, err = largest(ctx, plain, mtu, roundTrip)
 	return p, err
 }
 
@@ -60,15 +62,16 @@ func check(ctx context.Context, namespace string, peer netip.AddrPort, mtu int) 
 const leastMTU = headerBytes + packetOverhead
 
 // largest returns the size of the largest packet that passes. If mtu does not pass, it searches by bisection.
-func largest(ctx context.Context, c net.Conn, mtu int) (int, error) {
+func largest(ctx context.Context, c net.Conn, mtu int, roundTrip time.Duration) (int, error) {
 	whole, err := passes(ctx, c, mtu-packetOverhead, tryTimeouts)
 	if whole || err != nil {
 		return mtu, err
 	}
+	timeouts := []time.Duration{searchTimeouts[0], searchTimeouts[1] + roundTrip}
 	low, high := leastMTU, mtu // low passes, high does not
 	for high-low > 1 {
 		middle := (low + high) / 2
-		ok, err := passes(ctx, c, middle-packetOverhead, searchTimeouts)
+		ok, err := passes(ctx, c, middle-packetOverhead, timeouts)
 		if err != nil {
 			return low, err
 		}
