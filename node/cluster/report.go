@@ -25,6 +25,9 @@ func (s source) Node() api.NodeReport {
 		w.Describe(&r)
 	}
 	r.TunnelIdentity = s.m.tunnel.Identity()
+	if w := s.m.currentAgent(); w != nil && len(r.TunnelIdentity.Addrs) > 0 {
+		r.TunnelIdentity.MTU = w.Network().Syncer().Self().MTU
+	}
 	for _, condition := range s.m.tunnel.Conditions() {
 		addCondition(&r, condition)
 	}

@@ -110,6 +110,10 @@ func (n *Node) enterTunnel(ctx context.Context, req swarm.JoinRequest, c contact
 	if m != nil && err != nil {
 		if cause := m.whyNoPath(c, joined.Peers.Manager); cause != nil {
 			err = cause
+		} else if ctx.Err() != nil {
+			err = api.Errorf(api.Unavailable, "this node joined the swarm and its tunnel is up, but the leader has "+
+				"not responded: check netctl tunnels. If the connection drops large packets, run netctl swarm update "+
+				"--tunnel-mtu on a manager, and repeat this command")
 		}
 	}
 	return m, err

@@ -79,7 +79,11 @@ func (c *capabilities) setNetworkConditions(check string, conditions []api.Condi
 }
 
 func (c *capabilities) setSelfTest(f selftest.Findings) {
-	c.setNetworkConditions("self-test", slices.Concat(problem.Conditions(problem.DataPathBroken, f.Paths...),
+	paths := problem.Conditions(problem.DataPathBroken, f.Paths...)
+	for i, peer := range f.PathPeers {
+		paths[i].Object = peer.String()
+	}
+	c.setNetworkConditions("self-test", slices.Concat(paths,
 		problem.Conditions(problem.NetworkSlow, f.Checksums...),
 		problem.Conditions(problem.DirectReturnFailed, f.DirectReturn...)))
 }
