@@ -30,7 +30,7 @@ const (
 	// transfersMax is how many pieces a node sends at the same time.
 	transfersMax = 16
 	// writeTimeout bounds how long the receiver of a piece may take for it.
-	writeTimeout = 20 * time.Second
+	writeTimeout = pieceSize / progressSize * pieceTimeout
 	// grantLife is how long a manager's word that a node uses an image counts, and grantsMax how many are remembered.
 	grantLife = time.Minute
 	grantsMax = 1024

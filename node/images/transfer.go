@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -22,7 +23,9 @@ const (
 	pieceSize = 1 << 20
 	ahead     = 4
 	perSource = 2
-	// pieceTimeout bounds one request. A source that has sent nothing for sourceTimeout is given up.
+	// pieceTimeout bounds the wait for the next progressSize bytes of a request, so that a slow uplink still works. A
+	// source that has sent nothing for sourceTimeout is given up.
+	progressSize  = 128 << 10
 	pieceTimeout  = 10 * time.Second
 	sourceTimeout = 15 * time.Second
 	retryPause    = 250 * time.Millisecond
@@ -109,8 +112,10 @@ func (t *transfer) piece(ctx context.Context, blob ocispec.Descriptor, offset, l
 
 func (t *transfer) request(ctx context.Context, s *source, blob ocispec.Descriptor, offset, length int64,
 ) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, pieceTimeout)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stalled := time.AfterFunc(pieceTimeout, func() { cancel(context.DeadlineExceeded) })
+	defer stalled.Stop()
 	body, err := t.cluster.Open(ctx, s.peer.ID, pathBlob, url.Values{
 		"image": {t.name}, "target": {s.Target.Digest.String()}, "blob": {blob.Digest.String()},
 		"offset": {strconv.FormatInt(offset, 10)}, "length": {strconv.FormatInt(length, 10)},
@@ -120,8 +125,11 @@ func (t *transfer) request(ctx context.Context, s *source, blob ocispec.Descript
 	}
 	defer body.Close()
 	raw := make([]byte, length)
-	if _, err := io.ReadFull(body, raw); err != nil {
-		return nil, fmt.Errorf("the transfer from node %s was interrupted: %w", s.peer.Hostname, err)
+	for part := range slices.Chunk(raw, progressSize) {
+		if _, err := io.ReadFull(body, part); err != nil {
+			return nil, fmt.Errorf("the transfer from node %s was interrupted: %w", s.peer.Hostname, err)
+		}
+		stalled.Reset(pieceTimeout)
 	}
 	return raw, nil
 }
