@@ -105,6 +105,9 @@ func (b *board) note(batch store.Batch) {
 		case *api.Node:
 			old, _ := c.Old.(*api.Node)
 			b.markNode(o.ID, c.New == nil || old == nil || !sameForServices(old, o))
+			if old != nil && overview.ConnectivityCause(old) != overview.ConnectivityCause(o) {
+				maps.Copy(b.stale, b.readNodes)
+			}
 			if c.New == nil || old == nil || !sameForAddresses(old, o) {
 				b.markAll(api.KindAddress)
 			}
@@ -232,7 +235,7 @@ func setOrDelete[V any](m map[api.Key]V, k api.Key, value V, set bool) {
 func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found overview.Findings) {
 	switch o := b.view.Object(owner).(type) {
 	case *api.Node:
-		found = overview.OfNode(now, o)
+		found = overview.OfNode(now, o, b.view.Nodes)
 		if b.info.Error != "" && o.ID == b.info.NodeID { // every role sees the rows of a node
 			found.Problems = append(found.Problems, overview.OfManager(now, b.info.Error))
 		}

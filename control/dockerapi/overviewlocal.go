@@ -37,7 +37,7 @@ func (a *API) localOverview(info swarm.Info) overview.Overview {
 		})
 		self.Capabilities = api.Capabilities{Conditions: own}
 	}
-	problems := overview.OfNode(time.Now(), self).Problems
+	problems := overview.OfNode(time.Now(), self, nil).Problems
 	overview.Sort(problems)
 	return overview.Overview{Full: true, Host: &host, Problems: problems}
 }

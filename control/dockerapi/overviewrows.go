@@ -17,7 +17,7 @@ import (
 func nodeRow(n *api.Node, info swarm.Info) overview.NodeRow {
 	shown := showNode(n, info)
 	return overview.NodeRow{
-		ID: n.ID, Hostname: n.Description.Hostname, Addr: n.Status.Addr, Role: n.Spec.Role,
+		ID: n.ID, Hostname: n.Description.Hostname, Addr: n.Status.Addr, Role: n.Spec.Role, Tunneled: n.Tunneled,
 		Leader: shown.ManagerStatus != nil && shown.ManagerStatus.Leader,
 		State:  cmp.Or(shown.Status.State, swarm.NodeStateUnknown), Availability: n.Spec.Availability, Busy: n.Busy,
 		NanoCPUs: n.Description.Resources.NanoCPUs, MemoryBytes: n.Description.Resources.MemoryBytes,

@@ -22,7 +22,7 @@ func crashesOf(exits ...Exit) (c Crashes) {
 func problemsOfContainers(containers ...Container) []Problem {
 	n := &api.Node{}
 	n.Description.Hostname, n.ContainerFailures = "h2", ReportFailures(containers)
-	return OfNode(time.Now(), n).Problems
+	return OfNode(time.Now(), n, nil).Problems
 }
 
 func TestContainerProblems(t *testing.T) {
@@ -100,7 +100,7 @@ func TestEarlierReleaseIsNotChecked(t *testing.T) {
 		n := &api.Node{}
 		n.Description = api.WithVersion(swarm.NodeDescription{Engine: swarm.EngineDescription{EngineVersion: "1"}},
 			version)
-		if got := OfNode(time.Now(), n).Problems; len(got) != want {
+		if got := OfNode(time.Now(), n, nil).Problems; len(got) != want {
 			t.Errorf("version %d: got %+v", version, got)
 		}
 	}

@@ -30,8 +30,8 @@ func OfManager(now time.Time, infoError string) Problem {
 	return p.described(problem.Args{})
 }
 
-// OfNode returns the problems of a node.
-func OfNode(now time.Time, n *api.Node) Findings {
+// OfNode returns the problems of a node. nodes lists all nodes, and is nil if they are unknown.
+func OfNode(now time.Time, n *api.Node, nodes func() []*api.Node) Findings {
 	f := Findings{now: now}
 	add := func(key string, p Problem, args problem.Args) {
 		args["node"], args["node-id"] = n.Description.Hostname, n.ID
@@ -53,6 +53,9 @@ func OfNode(now time.Time, n *api.Node) Findings {
 		if c.Code == problem.PortWithoutAddress { // see serviceCheck.unpublished
 			continue
 		}
+		if f.isSymptom(n, c, nodes) {
+			continue
+		}
 		if problem.Lookup(c.Code).Kind != problem.KindNode {
 			c.Code = problem.UnknownCondition
 		}
@@ -72,6 +75,8 @@ func (f *Findings) down(n *api.Node) Problem {
 	}
 	if orchestrate.Drained(n) { // the operator has prepared for the outage
 		p.Code = problem.DrainedNodeDown
+	} else if n.Tunneled {
+		p.Cause = problem.CauseTunnelNode
 	}
 	if f.passed(n.DownSince.Add(removeAfter)) {
 		p.Remedy = RemoveNode

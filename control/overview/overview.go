@@ -47,6 +47,7 @@ type NodeRow struct {
 	State        swarm.NodeState
 	Availability swarm.NodeAvailability
 	Busy         bool  `json:",omitempty"`
+	Tunneled     bool  `json:",omitempty"`
 	NanoCPUs     int64 `json:",omitempty"`
 	MemoryBytes  int64 `json:",omitempty"`
 }

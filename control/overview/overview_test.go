@@ -376,7 +376,7 @@ func TestNodes(t *testing.T) {
 	} {
 		n := newNode("h1")
 		c.build(n)
-		check(t, OfNode(now, n), c.want)
+		check(t, OfNode(now, n, nil), c.want)
 	}
 }
 

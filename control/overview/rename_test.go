@@ -57,8 +57,8 @@ var taskErrors = []struct {
 }
 
 func (w *world) problems() []Problem {
-	return slices.Concat(OfService(now, w, w.web, w.tasks).Problems, OfNode(now, w.h1).Problems,
-		OfNode(now, w.h2).Problems)
+	return slices.Concat(OfService(now, w, w.web, w.tasks).Problems, OfNode(now, w.h1, nil).Problems,
+		OfNode(now, w.h2, nil).Problems)
 }
 
 // problemWorlds returns the worlds of the other tests, and each message above with and without its code.
@@ -144,7 +144,7 @@ func TestSimilarNamesAreSeparateProblems(t *testing.T) {
 		n.Capabilities.Conditions = append(n.Capabilities.Conditions,
 			problem.Unpublished(problem.PortInUse, problem.PortObject(80, "tcp", service), "nginx is using it"))
 	}
-	if got := OfNode(now, n).Problems; len(got) != 2 {
+	if got := OfNode(now, n, nil).Problems; len(got) != 2 {
 		t.Errorf("got %+v, want a problem for each service", got)
 	}
 }
@@ -152,5 +152,5 @@ func TestSimilarNamesAreSeparateProblems(t *testing.T) {
 func TestCodesOfLaterReleasesAreErrors(t *testing.T) {
 	n := newNode("h1")
 	n.Capabilities.Conditions = problem.Conditions("from-a-later-release", "something is wrong")
-	check(t, OfNode(now, n), "error node …Node h1 reports a problem: something is wrong [h1]")
+	check(t, OfNode(now, n, nil), "error node …Node h1 reports a problem: something is wrong [h1]")
 }

@@ -47,7 +47,7 @@ func TestUnreachableServices(t *testing.T) {
 	}
 	n := newNode("h1")
 	n.Capabilities.Messages = []string{noAddress}
-	if got := OfNode(now, n).Problems; len(got) > 0 {
+	if got := OfNode(now, n, nil).Problems; len(got) > 0 {
 		t.Errorf("an address of another node is a problem of this node: %+v", got)
 	}
 }

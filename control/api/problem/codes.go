@@ -55,7 +55,8 @@ var (
 var (
 	ManagerDown = define("manager-down", KindNodeDown, Error, "Manager {node} is down",
 		checkMachine+" "+needsQuorum+" If this manager is permanently lost, demote and remove it.")
-	NodeDown        = define("node-down", KindNodeDown, Error, "Node {node} is down", removeIfLost, removeNode)
+	NodeDown = define("node-down", KindNodeDown, Error, "Node {node} is down", "{cause} "+removeIfLost,
+		removeNode)
 	DrainedNodeDown = define("drained-node-down", KindNodeDown, Notice, "Node {node} is drained and down",
 		removeIfLost, removeNode)
 )
@@ -350,6 +351,8 @@ var (
 	CauseContainerFailed = defineCause("container-failed", "Check the logs: run docker logs {container} on that node.")
 	CauseContainerMemory = defineCause("container-out-of-memory",
 		"Raise the container's memory limit with docker update --memory, or free memory on that node.")
+	CauseTunnelNode = defineCause("tunnel-node", "This is a tunnel node: check that the node with the public address "+
+		"accepts 7949/udp, and run netctl tunnels on both nodes.")
 	CauseIssuer = defineCause("issuer",
 		"Fix the cause. Shoal tries again automatically. To try now, run: netctl http renew '{host}'")
 	CauseSecret = defineCause("secret",

@@ -1,0 +1,57 @@
+package overview
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+	"shoal/control/api/problem"
+)
+
+func TestConnectivityCauseReplacesSymptoms(t *testing.T) {
+	type codes = []api.ProblemCode
+	broken, nat := problem.DataPathBroken, problem.BehindNAT
+	failed, noPath := problem.TunnelFailed, problem.TunnelUnreachable
+	for name, c := range map[string]struct {
+		tunneled        bool
+		own, peer, want codes
+	}{
+		"no cause":        {true, codes{broken}, nil, codes{broken}},
+		"behind NAT":      {false, codes{broken, nat}, nil, codes{nat}},
+		"peer behind NAT": {false, codes{broken}, codes{nat}, nil},
+		"no path":         {true, codes{broken, noPath}, codes{noPath}, codes{noPath}},
+		"failed":          {true, codes{broken, noPath, failed}, nil, codes{failed}},
+		"peer failed":     {true, codes{broken, noPath}, codes{failed}, nil},
+		"ordinary pair":   {false, codes{broken, failed}, nil, codes{broken, failed}},
+	} {
+		node := func(id, other string, reported codes) *api.Node {
+			n := &api.Node{}
+			n.ID = id
+			for _, code := range reported {
+				n.Capabilities.Conditions = append(n.Capabilities.Conditions, api.Condition{Code: code, Object: other})
+			}
+			return n
+		}
+		n, peer := node("a", "b", c.own), node("b", "a", c.peer)
+		peer.Tunneled = c.tunneled
+		var got codes
+		for _, p := range OfNode(now, n, func() []*api.Node { return []*api.Node{n, peer} }).Problems {
+			got = append(got, p.Code)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestAdviceForDownTunnelNodeNamesPort(t *testing.T) {
+	for _, n := range []*api.Node{{}, {Tunneled: true}} {
+		n.Status.State = swarm.NodeStateDown
+		if advice := OfNode(now, n, nil).Problems[0].Advice; strings.Contains(advice, "7949/udp") != n.Tunneled {
+			t.Errorf("Tunneled is %t: %s", n.Tunneled, advice)
+		}
+	}
+}
