@@ -41,8 +41,9 @@ func (t *tracer) filtered(w *walk, chains []ruleset.Chain, at ruleset.Hook, out 
 	return false
 }
 
-// tunnelFiltered reports whether the node at the other end drops the VXLAN datagrams that carry the packet.
-func (t *tracer) tunnelFiltered(w walk, to Peer, port uint16) bool {
+// tunnelFiltered reports whether the node at the other end drops the VXLAN datagrams that carry the packet. via is
+// nil unless the datagrams use WireGuard.
+func (t *tracer) tunnelFiltered(w walk, to Peer, port uint16, via *Tunnel) bool {
 	far := t.namespace(to.VTEPNode, "")
 	from := t.namespace(w.at.Node, "")
 	if far == nil || from == nil || port == 0 || len(far.Rules) == 0 {
@@ -50,10 +51,13 @@ func (t *tracer) tunnelFiltered(w walk, to Peer, port uint16) bool {
 	}
 	in, _ := far.externalLink(to.VTEP)
 	link, route, ok := from.route(to.VTEP)
-	if !ok || in == "" {
+	src := from.source(link, route, to.VTEP)
+	if via != nil { // the main routing table does not determine the source
+		in, src = via.Link, netip.Addr{}
+	} else if !ok || in == "" {
 		return false
 	}
-	p := packet(from.source(link, route, to.VTEP), netip.AddrPortFrom(to.VTEP, port), lb.UDP)
+	p := packet(src, netip.AddrPortFrom(to.VTEP, port), lb.UDP)
 	p[ruleset.State], p[ruleset.Status] = ruleset.Bits(ruleset.StateUntracked), ruleset.Bits(0)
 	p[ruleset.InLink] = ruleset.Link(in)
 	w.at = far

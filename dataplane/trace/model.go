@@ -42,6 +42,8 @@ type Namespace struct {
 	StandsBy bool `json:",omitempty"`
 	// Rules are the packet filter rules of other programs in the node's own namespace, and the user's.
 	Rules []ruleset.Chain `json:",omitempty"`
+	// Tunnels is set for the node's own namespace while the cluster has tunnel nodes.
+	Tunnels []Tunnel `json:",omitempty"`
 	// Direct is for the ingress namespace of the node that traces.
 	Direct Direct `json:"-"`
 	// Policy is the network policy of a task. Service and Stack name the service of a task with inbound filters.

@@ -298,6 +298,10 @@ func (t *tracer) forward(w walk) {
 		t.forwardMacvlan(w, link, route, next)
 		return
 	}
+	if via := t.tunnel(w.at.Node, func(via Tunnel) bool { return via.Addr == next }); via != nil && w.at.Path == "" {
+		t.forwardTunnel(w, via)
+		return
+	}
 	if link.Network == "" {
 		t.forwardOutside(w, route, next)
 		return
@@ -471,7 +475,9 @@ func (t *tracer) forwardOverlay(w walk, link Interface, next netip.Addr) {
 	w = w.addHop(fmt.Sprintf("fdb vx%d", network.VNI),
 		fmt.Sprintf("neighbour %s lladdr %s, fdb dst %s", peer.Addr, peer.MAC, peer.VTEP),
 		fmt.Sprintf("VXLAN %d to %s%s", network.VNI, peer.VTEP, named(peer.VTEPNode)))
-	if t.tunnelFiltered(w, peer, network.Port) {
+	via := t.tunnel(node, func(via Tunnel) bool { return via.Peer == peer.VTEPNode })
+	w, up := t.crossTunnel(w, via)
+	if !up || t.tunnelFiltered(w, peer, network.Port, via) {
 		return
 	}
 	far := t.endpoint(peer.VTEPNode, link.Network, next)
