@@ -170,7 +170,7 @@ func (d *Daemon) sources() *netview.Sources {
 		Cluster: assigned.Cluster, Networks: assigned.Networks, Services: assigned.Services, Nodes: assigned.Nodes,
 		Balancer: d.host.Balancer, Why: d.host.Why, WhyDataPath: d.host.WhyDataPath, SNAT: missing.ClientAddrs,
 		FastPath: d.host.FastPath, NoEncryption: missing.Encryption, Tasks: assigned.Tasks,
-		Addresses: assigned.Addresses,
+		Addresses: assigned.Addresses, TunnelPaths: d.cluster.TunnelPaths,
 	}
 	n := d.member()
 	if s.Standalone = n == nil; n != nil {
@@ -197,13 +197,16 @@ func (d *Daemon) sources() *netview.Sources {
 // metricSources returns the sources of the metrics.
 func (d *Daemon) metricSources() *metrics.Sources {
 	n, s := d.member(), d.sources()
-	if n == nil || s == nil {
-		return &metrics.Sources{Disks: d.disks.Filesystems()}
+	out := &metrics.Sources{Disks: d.disks.Filesystems()}
+	if s != nil {
+		out.TunnelPaths = s.OwnTunnelPaths()
 	}
-	out := &metrics.Sources{Membership: n.Membership, Network: n.Syncer(), Names: n.names.Counts, Services: s.Top}
+	if n == nil || s == nil {
+		return out
+	}
+	out.Membership, out.Network, out.Names, out.Services = n.Membership, n.Syncer(), n.names.Counts, s.Top
 	out.Proxy, out.Manager = n.proxyStats, s.Manager
 	out.Addresses, out.Roles = s.Addresses, s.Roles
-	out.Disks = d.disks.Filesystems()
 	if s.Manager != nil && !s.CatchingUp && d.knownStore() != nil {
 		out.Overview = d.overview
 	}

@@ -123,6 +123,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	}
 	o := out(to)
 	o.disks(s)
+	o.tunnelPaths(s)
 	if s.Network == nil {
 		return
 	}

@@ -49,6 +49,8 @@ type Sources struct {
 	// Addresses contains the floating addresses by ID, and Roles returns the node's role for each.
 	Addresses map[string]*api.Address
 	Roles     func() ([]api.AddressStatus, error)
+	// TunnelPaths is also set on a tunnel node that has not reached a manager yet.
+	TunnelPaths []netview.TunnelPath
 	// Manager and Raft are nil on workers.
 	Manager *store.View
 	Raft    func() raftnode.Stats

@@ -121,6 +121,8 @@ func sources() *Sources {
 		Roles: func() ([]api.AddressStatus, error) {
 			return []api.AddressStatus{{ID: "a", State: api.AddressHolder, Takeovers: 2}, {ID: "removed"}}, nil
 		},
+		TunnelPaths: []netview.TunnelPath{{Peer: "home", PeerID: "a"},
+			{Peer: "home", PeerID: "b", Up: true, Relay: "vps", RoundTrip: time.Second / 4}},
 		Proxy: proxyStats, Manager: managerState(),
 		Overview: testOverview, Disks: []diskspace.Filesystem{{Path: "/d", Size: 9, Free: 2, Inodes: 7, FreeInodes: 3}},
 		Raft: func() raftnode.Stats { return raftnode.Stats{Leader: true, Term: 3, Voters: 5} },
@@ -166,6 +168,8 @@ func TestScrape(t *testing.T) {
 		`shoal_http_certificate_expiry_timestamp_seconds{host="issued.example"} 5000`,
 		`shoal_http_certificate_expiry_timestamp_seconds{host="missing.example"} 0`,
 		`shoal_ingress_addresses{state="free",subnet="10.0.0.0/24"} 253`,
+		`shoal_tunnel_path_up{peer="home",peer_id="a"} 0`, `shoal_tunnel_path_relayed{peer="home",peer_id="b"} 1`,
+		`shoal_tunnel_path_round_trip_seconds{peer="home",peer_id="b"} 0.25`,
 		`shoal_policy_tasks{direction="from"} 2`, `shoal_policy_tasks{direction="to"} 1`,
 		`shoal_policy_denied_total{direction="from",mode="enforce",service="db"} 11`,
 		`shoal_policy_denied_total{direction="from",mode="watch",service="db"} 22`,

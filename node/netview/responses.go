@@ -7,6 +7,7 @@
 package netview
 
 import (
+	"fmt"
 	"net/netip"
 	"time"
 
@@ -335,7 +336,7 @@ type Check struct {
 	Detail string
 }
 
-// Tunnels is the state of the node's tunnels for encrypted networks.
+// Tunnels is the state of the node's tunnels for encrypted networks and for tunnel nodes.
 type Tunnels struct {
 	// Missing is the reason why the node cannot encrypt, "" if it can.
 	Missing string
@@ -347,6 +348,60 @@ type Tunnels struct {
 	// Waiting lists the nodes that do not send under the newest keys yet.
 	Waiting []string
 	Devices []Device
+	// Paths is empty in a cluster without tunnel nodes.
+	Paths []TunnelPath `json:",omitempty"`
+}
+
+// TunnelPaths lists the paths that are down first, then relayed paths, then direct paths.
+type TunnelPaths struct {
+	Paths []TunnelPath `json:",omitempty"`
+	// Notes explains why paths may be missing.
+	Notes []string `json:",omitempty"`
+}
+
+// TunnelPath is the api.TunnelPath from Node to Peer. Node, Peer and Relay are host names.
+type TunnelPath struct {
+	NodeID, Node string
+	PeerID, Peer string
+	Up           bool
+	Relay        string         `json:",omitempty"`
+	Endpoint     netip.AddrPort `json:",omitzero"`
+	RoundTrip    time.Duration  `json:",omitempty"`
+}
+
+// State returns "direct", "via RELAY" or "down".
+func (p TunnelPath) State() string {
+	switch {
+	case !p.Up:
+		return "down"
+	case p.Relay != "":
+		return "via " + p.Relay
+	}
+	return "direct"
+}
+
+// RoundTripText returns the round-trip time in milliseconds, or "-" if it is unknown.
+func (p TunnelPath) RoundTripText() string {
+	if p.RoundTrip == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.1f ms", p.RoundTrip.Seconds()*1000)
+}
+
+// Summary describes the path in one phrase.
+func (p TunnelPath) Summary() string {
+	text := p.State()
+	switch {
+	case !p.Endpoint.IsValid():
+	case !p.Up:
+		text += ", no response from " + p.Endpoint.String()
+	case p.Relay == "":
+		text += " to " + p.Endpoint.String()
+	}
+	if p.RoundTrip > 0 {
+		text += ", round trip " + p.RoundTripText()
+	}
+	return text
 }
 
 // Device is the kernel's state of one WireGuard device.

@@ -71,6 +71,7 @@ func (s *Sources) Trace(ctx context.Context, q url.Values) (Route, error) {
 	}
 	if unknown != nil {
 		out.Paths = []trace.Path{*unknown}
+		out.Notes = s.tunnelNotes(out.Paths)
 		return out, nil
 	}
 	w := &tracer{s: s, packet: p, to: to, parts: map[string]nodeState{}, failed: map[string]error{}}
@@ -196,7 +197,7 @@ func (w *tracer) notes() (out []string) {
 		out = append(out, fmt.Sprintf("the hops on %s are inferred and its network policy is unknown, because "+
 			"querying that node failed: %v", w.s.node(id), w.failed[id]))
 	}
-	return out
+	return append(out, w.s.tunnelNotes(w.paths)...)
 }
 
 // destination parses an address, or resolves a name as the sender's name server would. It returns at least one address.

@@ -15,6 +15,7 @@ import (
 	"shoal/node/plan"
 	"shoal/overlay/endpoint"
 	"shoal/overlay/vxlan"
+	"shoal/overlay/wireguard"
 )
 
 // observed is the kernel state of this node that is not in the desired state.
@@ -86,6 +87,7 @@ func (b *worldBuilder) self() {
 	for _, link := range mapKeys(b.o.addrs) {
 		host.Interfaces = append(host.Interfaces, trace.Interface{Name: link, Addrs: b.o.addrs[link]})
 	}
+	b.addTunnel(&host)
 	b.joinMesh(&host, b.ingressNamespace())
 	b.w.Namespaces = append(b.w.Namespaces, host)
 	for _, n := range b.desired.Overlay.Networks {
@@ -165,6 +167,11 @@ func (b *worldBuilder) addNetwork(node string, n vxlan.Network) {
 	vteps := map[netip.Addr]string{}
 	for _, r := range b.records {
 		vteps[r.Value.VTEP] = b.s.node(r.Owner)
+	}
+	if n.Underlay != "" {
+		for id, peer := range b.s.Nodes {
+			vteps[wireguard.TunnelAddr(peer.Number)] = b.s.node(id)
+		}
 	}
 	for _, p := range n.Peers {
 		for _, a := range p.Addrs {

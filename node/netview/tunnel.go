@@ -17,7 +17,7 @@ func (s *Sources) tunnels() (Tunnels, error) {
 	epochs := s.Cluster.TunnelKeys
 	out := Tunnels{
 		Epoch: epochs.Current, OldestEpoch: epochs.Oldest, SendingEpoch: s.Syncer.Desired().TunnelEpoch,
-		Devices: []Device{},
+		Devices: []Device{}, Paths: s.OwnTunnelPaths(),
 	}
 	if why := cmp.Or(s.Syncer.EncryptionError(), s.NoEncryption); why != nil {
 		out.Missing = why.Error()

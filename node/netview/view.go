@@ -73,6 +73,8 @@ type Sources struct {
 	// Addresses contains the floating addresses. Elections is nil outside a cluster and on a simulated node.
 	Addresses map[string]*api.Address
 	Elections Elections
+	// TunnelPaths returns the paths to and from tunnel nodes, even before the first session. It may be nil.
+	TunnelPaths func() []api.TunnelPath
 }
 
 // endpoints lists the endpoint table.
@@ -289,6 +291,9 @@ func Mount(rt *wire.Router, sources func() *Sources) {
 		return s.dataPath(r.Context(), r.URL.Query().Has("test"))
 	})
 	view(routes.Tunnels, func(_ *http.Request, s *Sources) (any, error) { return s.tunnels() })
+	view(routes.TunnelPaths, func(r *http.Request, s *Sources) (any, error) {
+		return s.tunnelPaths(r.Context(), r.URL.Query()), nil
+	})
 	view(routes.Gossip, func(_ *http.Request, s *Sources) (any, error) { return s.gossipTables(), nil })
 	view(routes.Drift, func(r *http.Request, s *Sources) (any, error) {
 		differences, err := s.Syncer.Drift(r.Context())

@@ -230,6 +230,7 @@ var (
 	Top          = declare("GET /shoal/top", Read, Closed)
 	Trace        = declare("GET /shoal/trace", Read, Closed, WebUI).writesWith("live")
 	TracePart    = declare("GET /shoal/part", Read, Closed)
+	TunnelPaths  = declare("GET /shoal/tunnels/paths", Read, Closed, WebUI)
 	Tunnels      = declare("GET /shoal/tunnels", Read, Closed)
 	Usage        = declare("GET /shoal/usage", Read, Closed, WebUI)
 	UsageHistory = declare("GET /shoal/usage/{id}", Read, OwnService, WebUI)
