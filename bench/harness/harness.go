@@ -1,5 +1,5 @@
-// Package harness contains what the benchmark commands share: the main function, the common flags, and the life cycle
-// of a lab. It measures nothing.
+// Package harness contains what the benchmark commands share: the main function, the common flags, the life cycle of
+// a lab, and the CPU time of processes.
 package harness
 
 import (

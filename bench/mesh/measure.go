@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"shoal/bench/harness"
 	"shoal/bench/mesh/load"
 )
 
@@ -118,7 +119,7 @@ const attempts = 3
 // one measures one contender. Where nothing answers the round has no value.
 func (r *round) one(ctx context.Context, o options, s scenario, c contender, m measure) error {
 	for range attempts {
-		before, err := cpuTime(c.busy)
+		before, err := harness.CPUTime(c.busy)
 		if err != nil {
 			return fmt.Errorf("%s, %s: %w", s.Name, c.Name, err)
 		}
@@ -127,7 +128,7 @@ func (r *round) one(ctx context.Context, o options, s scenario, c contender, m m
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		after, broken := cpuTime(c.busy)
+		after, broken := harness.CPUTime(c.busy)
 		if broken != nil {
 			return fmt.Errorf("%s, %s: %w", s.Name, c.Name, errors.Join(broken, err))
 		}

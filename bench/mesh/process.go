@@ -159,33 +159,6 @@ func (a *agent) do(ctx context.Context, j load.Job) (load.Result, error) {
 	return got.Result, nil
 }
 
-// cpuTime is what the processes have run so far, with the kernel's work in their
-// name: where interrupts have no account of their own, packets are worked on the
-// account of whoever sent them. What is left over for later is the kernel
-// threads' that are passed too.
-func cpuTime(pids []int) (time.Duration, error) {
-	var sum time.Duration
-	for _, pid := range pids {
-		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-		if err != nil || len(threads) == 0 {
-			return 0, errors.Join(fmt.Errorf("process %d does not run", pid), err)
-		}
-		for _, path := range threads {
-			raw, err := os.ReadFile(path)
-			if err != nil {
-				continue // a thread that has ended
-			}
-			first, _, _ := strings.Cut(string(raw), " ")
-			ns, err := strconv.ParseInt(first, 10, 64)
-			if err != nil {
-				return 0, fmt.Errorf("read %s: %w", path, err)
-			}
-			sum += time.Duration(ns)
-		}
-	}
-	return sum, nil
-}
-
 // packetThreads are the kernel's threads that take over packets when there are many.
 func packetThreads() ([]int, error) {
 	return processes("comm", func(name string) bool { return strings.HasPrefix(name, "ksoftirqd/") })

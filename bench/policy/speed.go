@@ -136,19 +136,10 @@ func serveEcho(l net.Listener) {
 
 // compare measures the servers in short, rotating turns, so that all of them see the same state of the machine.
 func (b *bench) compare(w workload, addrs []netip.Addr) error {
-	rates, ratios := make([][]float64, len(addrs)), make([][]float64, len(addrs))
-	for round := range b.rounds {
-		for turn := range addrs {
-			i := (round + turn) % len(addrs)
-			rate, err := w.rate(addrs[i], b.slice)
-			if err != nil {
-				return err
-			}
-			rates[i] = append(rates[i], rate)
-		}
-		for i := range addrs {
-			ratios[i] = append(ratios[i], rates[i][round]/rates[0][round])
-		}
+	rates, ratios, err := stats.Paired(b.rounds, len(addrs),
+		func(i int) (float64, error) { return w.rate(addrs[i], b.slice) })
+	if err != nil {
+		return err
 	}
 	interval := func(values []float64) string {
 		middle, low, high := stats.Interval(values)

@@ -56,3 +56,23 @@ func Interval(values []float64) (middle, low, high float64) {
 	}
 	return middle, sorted[k], sorted[n-1-k]
 }
+
+// Paired measures n candidates in rotating turns, so that all of them see the same state of the machine. It returns
+// each candidate's values, and their ratios to the value of candidate 0 in the same round.
+func Paired(rounds, n int, measure func(candidate int) (float64, error)) (values, ratios [][]float64, err error) {
+	values, ratios = make([][]float64, n), make([][]float64, n)
+	for round := range rounds {
+		for turn := range n {
+			i := (round + turn) % n
+			value, err := measure(i)
+			if err != nil {
+				return nil, nil, err
+			}
+			values[i] = append(values[i], value)
+		}
+		for i := range n {
+			ratios[i] = append(ratios[i], values[i][round]/values[0][round])
+		}
+	}
+	return values, ratios, nil
+}
