@@ -68,7 +68,7 @@ func (d *Daemon) restoreSnapshot(w http.ResponseWriter, r *http.Request, _ map[s
 
 // mountViews adds the routes for netctl and Prometheus.
 func (d *Daemon) mountViews(rt *wire.Router) {
-	netview.Mount(rt, d.sources)
+	netview.Mount(rt, d.sources, d.cluster.TunnelPaths)
 	scrape := d.metrics.Handler()
 	rt.Handle(routes.Metrics, func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		scrape.ServeHTTP(w, r)

@@ -198,9 +198,7 @@ func (d *Daemon) sources() *netview.Sources {
 func (d *Daemon) metricSources() *metrics.Sources {
 	n, s := d.member(), d.sources()
 	out := &metrics.Sources{Disks: d.disks.Filesystems()}
-	if s != nil {
-		out.TunnelPaths = s.OwnTunnelPaths()
-	}
+	out.TunnelPaths = cmp.Or(s, &netview.Sources{TunnelPaths: d.cluster.TunnelPaths}).OwnTunnelPaths()
 	if n == nil || s == nil {
 		return out
 	}

@@ -102,6 +102,8 @@ func someNames(names []string) string {
 
 // addTunnel adds the paths to the host's namespace, with routes that stand for the routing rule of the tunnel subnet.
 func (b *worldBuilder) addTunnel(host *trace.Namespace) {
+	// The trace takes the first address as the source. The kernel uses the node address, which is the lower address.
+	slices.SortFunc(b.o.addrs[api.NodeTunnelLink], netip.Prefix.Compare)
 	for _, p := range b.s.OwnTunnelPaths() {
 		n := b.s.Nodes[p.PeerID]
 		if n == nil {

@@ -2,11 +2,15 @@ package netview
 
 import (
 	"context"
+	"log/slog"
+	"net/http/httptest"
 	"net/url"
 	"slices"
+	"strings"
 	"testing"
 
 	"shoal/control/api"
+	"shoal/control/dockerapi/wire"
 )
 
 // tunnelPeers responds for the tunnel nodes a and b. The node "hung" never responds.
@@ -46,5 +50,14 @@ func TestClusterListsEachTunnelPathOnce(t *testing.T) {
 		"host1 a direct", "host1 b direct", "host1 hung direct", "host1 ordinary direct"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestTunnelsBeforeFirstSession(t *testing.T) {
+	rt, w := wire.NewRouter(slog.New(slog.DiscardHandler)), httptest.NewRecorder()
+	Mount(rt, func() *Sources { return nil }, func() []api.TunnelPath { return []api.TunnelPath{{NodeID: "m"}} })
+	rt.ServeHTTP(w, httptest.NewRequest("GET", "/shoal/tunnels", nil))
+	if !strings.Contains(w.Body.String(), `"Peer":"m"`) {
+		t.Errorf("got %d: %s", w.Code, w.Body)
 	}
 }

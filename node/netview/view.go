@@ -73,7 +73,7 @@ type Sources struct {
 	// Addresses contains the floating addresses. Elections is nil outside a cluster and on a simulated node.
 	Addresses map[string]*api.Address
 	Elections Elections
-	// TunnelPaths returns the paths to and from tunnel nodes, even before the first session. It may be nil.
+	// TunnelPaths returns the paths to and from tunnel nodes. It may be nil.
 	TunnelPaths func() []api.TunnelPath
 }
 
@@ -258,12 +258,17 @@ func named(have, desired lb.Desired) lb.Desired {
 	return have
 }
 
-// Mount adds the routes of the views. sources returns nil outside a cluster.
-func Mount(rt *wire.Router, sources func() *Sources) {
+// Mount adds the routes of the views. sources returns nil outside a cluster, and before the first session. paths
+// returns the tunnel paths, which can explain why that session does not start.
+func Mount(rt *wire.Router, sources func() *Sources, paths func() []api.TunnelPath) {
 	view := func(route *routes.Route, show func(r *http.Request, s *Sources) (any, error)) {
 		rt.Handle(route,
 			func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 				s := sources()
+				if s == nil && route == routes.Tunnels && !r.URL.Query().Has("node") && len(paths()) > 0 {
+					return wire.WriteJSON(w, http.StatusOK, Tunnels{Missing: "it has not reached a manager yet",
+						Devices: []Device{}, Paths: (&Sources{TunnelPaths: paths}).OwnTunnelPaths()})
+				}
 				if s == nil || s.Standalone && (route == routes.DataPath || route == routes.Gossip) {
 					return errNoCluster
 				}

@@ -138,7 +138,7 @@ func TestNamed(t *testing.T) {
 func TestMount(t *testing.T) {
 	rt := wire.NewRouter(slog.New(slog.NewTextHandler(io.Discard, nil)))
 	var now *Sources
-	Mount(rt, func() *Sources { return now })
+	Mount(rt, func() *Sources { return now }, func() []api.TunnelPath { return nil })
 	ask := func(path string) *httptest.ResponseRecorder {
 		res := httptest.NewRecorder()
 		rt.ServeHTTP(res, httptest.NewRequest("GET", path, nil))
