@@ -38,7 +38,7 @@ var browserTypes = []any{
 	netview.Samples{}, netview.History{}, netview.Talks{}, netview.AllowRules{}, netview.Denials{}, netview.Route{},
 	stackfile.Plan{}, stackfile.EditPlan{}, stackfile.Problem{}, stackfile.Variable{}, stackfile.Env{},
 	session{}, composeResponse{}, deployResponse{}, joinResponse{}, credentials{}, stackObject{}, fileSummary{},
-	containerResponse{}, nodeRows[containerRow]{}, nodeRows[resource]{},
+	containerResponse{}, nodeRows[containerRow]{}, nodeRows[resource]{}, netview.TunnelPaths{},
 }
 
 // typeScriptNames renames the types that are generic, or ambiguous without their package.

@@ -268,6 +268,7 @@ export type NodeRow = {
   State: NodeState;
   Availability: NodeAvailability;
   Busy?: boolean;
+  Tunneled?: boolean;
   NanoCPUs?: number;
   MemoryBytes?: number;
 };
@@ -550,6 +551,24 @@ export type Traffic = {
   PacketsIn: number;
   PacketsOut: number;
   Failed?: number;
+};
+
+/** See netview.TunnelPath. */
+export type TunnelPath = {
+  NodeID: string;
+  Node: string;
+  PeerID: string;
+  Peer: string;
+  Up: boolean;
+  Relay?: string;
+  Endpoint?: string;
+  RoundTrip?: number;
+};
+
+/** See netview.TunnelPaths. */
+export type TunnelPaths = {
+  Paths?: TunnelPath[];
+  Notes?: string[];
 };
 
 /** See overview.Update. */

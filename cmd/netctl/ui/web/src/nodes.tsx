@@ -12,6 +12,7 @@ import { activate, changeRole, drain, drainNow, removeNode } from "./nodeactions
 import { EditLabels, NodeLabels } from "./nodelabels";
 import { NotificationTargets } from "./notifications";
 import { link, parameter } from "./route";
+import { TunnelTable } from "./tunnels";
 import { Failure, Heading, Meter, Notes, Search, ServiceLink, Table, taskColumns } from "./widgets";
 
 /** Up to this many tasks on the fullest node, tasks have their names; above, they are dots. */
@@ -89,6 +90,7 @@ export function ClusterPicture() {
       </div>
       <Failure text={usage.error} />
       <AddressTable />
+      <TunnelTable />
       <NotificationTargets />
     </>
   );
@@ -100,6 +102,7 @@ function Badges({ node }: { node: NodeRow }) {
       {node.State !== "ready" && <span class="badge bad">{node.State}</span>}
       {node.Availability !== "active" && <span class="badge warn">{node.Availability}</span>}
       {node.Busy && <span class="badge warn">busy</span>}
+      {node.Tunneled && <span class="badge">tunnel</span>}
       {node.Role === "manager" && <span class="badge">{node.Leader ? "leader" : "manager"}</span>}
     </span>
   );
@@ -144,7 +147,9 @@ export function NodeScreen({ name }: { name: string }) {
         <Badges node={node} />
         <div class="buttons">
           <EditLabels row={node} />
-          <Act admin label={node.Role === "manager" ? "Demote" : "Promote"} action={() => changeRole(node)} />
+          {!node.Tunneled && (
+            <Act admin label={node.Role === "manager" ? "Demote" : "Promote"} action={() => changeRole(node)} />
+          )}
           {node.Availability !== "drain" && <Act admin label="Drain" action={() => drain(node)} />}
           {node.Availability === "drain" && tasks.some((t) => phase(t) === "running") && (
             <Act admin label="Stop tasks now" action={() => drainNow(node)} />
@@ -178,6 +183,7 @@ export function NodeScreen({ name }: { name: string }) {
         }}
       />
       <Notes notes={usage.value?.Notes} />
+      <TunnelTable nodeID={id} />
     </>
   );
 }
