@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"io"
+	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -16,12 +18,17 @@ import (
 	"shoal/cmd/netctl/client"
 	"shoal/control/api/problem"
 	"shoal/control/overview"
+	"shoal/node/netview"
 )
+
+// statusTunnelsMax limits the tunnel paths that netctl status prints as text.
+const statusTunnelsMax = 20
 
 // clusterStatus is the output of netctl status.
 type clusterStatus struct {
 	overview.Overview
-	Addresses []overview.Address `json:",omitempty"`
+	Addresses []overview.Address  `json:",omitempty"`
+	Tunnels   netview.TunnelPaths `json:",omitzero"`
 }
 
 // statusCommand prints the problems of the cluster.
@@ -38,7 +45,8 @@ and makes the command exit with code 1. A notice describes a problem that is
 temporary, is already resolved, or is a side effect of another problem. A notice
 also reports a network policy that watch mode suspends.
 
-The last lines show the holder and the candidates of each floating address.`,
+The last lines show the holder and the candidates of each floating address, and
+the paths to and from tunnel nodes.`,
 		Example: `  # List the current problems with their causes and suggested fixes
   netctl status
 
@@ -55,7 +63,14 @@ The last lines show the holder and the candidates of each floating address.`,
 			if err != nil && client.StatusOf(err) == 0 {
 				return err
 			}
-			status := clusterStatus{overview.Overview{Problems: all.Problems}, floating.Addresses}
+			status := clusterStatus{Overview: overview.Overview{Problems: all.Problems}, Addresses: floating.Addresses}
+			if slices.ContainsFunc(all.Nodes, func(n overview.NodeRow) bool { return n.Tunneled }) {
+				query := url.Values{"cluster": {"1"}}
+				status.Tunnels, err = client.TunnelPaths.Call(cmd.Context(), daemonClient(docker), query)
+				if err != nil && client.StatusOf(err) != http.StatusForbidden { // deployers cannot read the paths
+					status.Tunnels.Notes = []string{"failed to read the tunnel paths: " + err.Error()}
+				}
+			}
 			if err := write(docker.Out(), format, status, printStatus); err != nil {
 				return err
 			}
@@ -88,6 +103,16 @@ func printStatus(w io.Writer, o clusterStatus) {
 	}
 	for _, a := range o.Addresses {
 		printHolder(w, a)
+	}
+	for i, p := range o.Tunnels.Paths {
+		if i == statusTunnelsMax {
+			fmt.Fprintf(w, "%d more tunnel paths: run netctl tunnels --node NAME\n", len(o.Tunnels.Paths)-i)
+			break
+		}
+		fmt.Fprintln(w, oneLine(fmt.Sprintf("tunnel from %s to %s: %s", p.Node, p.Peer, p.Summary())))
+	}
+	for _, note := range o.Tunnels.Notes {
+		fmt.Fprintln(w, oneLine(note))
 	}
 }
 

@@ -19,6 +19,8 @@ func TestStatus(t *testing.T) {
 		{"status", `{"Full":true}`, "no problems found\n", false},
 		{"status", notice, "notice: h2 is busy\n", false},
 		{"status", broken, "error: web fails\n  a [2J error: b\n  Mend it.\n", true},
+		{"status", `{"Nodes":[{"Tunneled":true}],"Paths":[{"Node":"a","Peer":"b","Up":true,"Relay":"c",` +
+			`"RoundTrip":1500000}]}`, "no problems found\ntunnel from a to b: via c, round trip 1.5 ms\n", false},
 		{"--format json status", `{"Full":true,"Tasks":[{"ID":"t"}]}`, "{}\n", false},
 	} {
 		d := &daemon{status: http.StatusOK, answer: row.answer}

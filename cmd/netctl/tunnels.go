@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/docker/cli/cli"
@@ -10,15 +11,21 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/client"
+	"shoal/control/api"
 	"shoal/node/netview"
 )
 
-// tunnels shows how the node encrypts networks, and can start a key rotation.
+// tunnels shows the paths to tunnel nodes and how the node encrypts networks, and can start a key rotation.
 func tunnels(docker command.Cli) *cobra.Command {
 	cmd := show(docker, client.Tunnels, printTunnels, &cobra.Command{
 		Use:   "tunnels [OPTIONS]",
-		Short: "Show the WireGuard tunnels of encrypted networks",
-		Long: `Show a node's WireGuard devices, keys and peers for encrypted networks.
+		Short: "Show the WireGuard tunnels of nodes behind NAT and encrypted networks",
+		Long: `Show a node's paths to and from tunnel nodes, and its WireGuard devices, keys
+and peers for encrypted networks.
+
+A tunnel node is a node that joined with --tunnel. PATH is "direct", "via" the
+node that relays the traffic, or "down". ENDPOINT is the peer's address outside
+the tunnel.
 
 Each key rotation creates a new set of keys, called an epoch, with its own
 WireGuard device. For each peer (another node), the NEEDED column shows whether
@@ -53,7 +60,28 @@ on a manager. A new rotation cannot start until the previous one has finished.`,
 	return cmd
 }
 
+func printTunnelPaths(w io.Writer, paths []netview.TunnelPath) {
+	row(w, "PEER", "PATH", "ENDPOINT", "ROUND TRIP")
+	for _, p := range paths {
+		endpoint := p.Endpoint.String()
+		if !p.Endpoint.IsValid() {
+			endpoint = "-"
+		} else if !p.Up || p.Relay != "" {
+			endpoint += " (no response)"
+		}
+		row(w, oneLine(p.Peer), oneLine(p.State()), endpoint, p.RoundTripText())
+	}
+	if slices.ContainsFunc(paths, func(p netview.TunnelPath) bool { return !p.Up }) {
+		fmt.Fprintf(w, "A path is down. Check that the peer is online, and allow %d/udp on one of the two nodes or "+
+			"on a node that both reach.\n", api.NodeTunnelPort)
+	}
+}
+
 func printTunnels(w io.Writer, t netview.Tunnels) {
+	if len(t.Paths) > 0 {
+		printTunnelPaths(w, t.Paths)
+		fmt.Fprintln(w, "\nEncrypted overlay networks:")
+	}
 	switch {
 	case t.Missing != "":
 		fmt.Fprintf(w, "this node cannot encrypt networks: %s\n", t.Missing)
@@ -64,6 +92,9 @@ func printTunnels(w io.Writer, t netview.Tunnels) {
 	}
 	if len(t.Waiting) > 0 {
 		fmt.Fprintf(w, "nodes not yet using epoch %d: %s\n", t.Epoch, strings.Join(t.Waiting, ", "))
+	}
+	if len(t.Paths) > 0 && len(t.Devices) == 0 {
+		return
 	}
 	row(w, "DEVICE", "PORT", "MTU", "NODE", "ADDRESS", "ENDPOINT", "NEEDED", "RESPONDING", "IN USE", "PUBLIC KEY")
 	for _, d := range t.Devices {

@@ -98,6 +98,7 @@ var (
 	Talks        = Typed[netview.Talks]{routes.Talks}
 	Top          = Typed[netview.Top]{routes.Top}
 	Trace        = Typed[netview.Route]{routes.Trace}
+	TunnelPaths  = Typed[netview.TunnelPaths]{routes.TunnelPaths}
 	Tunnels      = Typed[netview.Tunnels]{routes.Tunnels}
 	Usage        = Typed[netview.Samples]{routes.Usage}
 	UsageHistory = Typed[netview.History]{routes.UsageHistory}
