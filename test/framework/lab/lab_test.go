@@ -36,6 +36,8 @@ func TestNew(t *testing.T) {
 	for _, bad := range []Config{
 		{Hosts: -1}, {Hosts: MaxHosts + 1}, {Subnet: "10.0.0.0/8"}, {Subnet: "fd00::/24"}, {Subnet: "x"},
 		{Dir: "relative"}, {Dir: "/"}, {Dir: "/run/.."}, {Prefix: "longer-than-a-link"},
+		{NAT: []string{"cone"}}, {NAT: []string{"h1"}}, {NAT: []string{"public", "h1"}}, {NAT: []string{"random@0"}},
+		{NAT: []string{"random"}, Router: true}, {NAT: []string{"random", "h1"}, Hosts: 1},
 	} {
 		if _, err := New(bad); err == nil {
 			t.Errorf("%+v is a lab", bad)

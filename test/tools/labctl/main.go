@@ -32,7 +32,7 @@ const usage = `usage: labctl [-dir DIR] COMMAND
   offline HOST, online HOST
                            Disconnect or reconnect the internet connection of the host's home
   renumber HOST N          Give the host's router the Nth address of the subnet
-  block HOST HOST, unblock HOST HOST
+  block HOST PEER, unblock HOST PEER
                            Drop or allow the packets between two hosts (requires -nat)
   exec HOST -- COMMAND     Run a command in the host's network namespace
 `

@@ -16,8 +16,11 @@ func TestEveryTroubleIsTold(t *testing.T) {
 		}
 		listed += strings.Count(usage, " "+name+" HOST")
 	}
-	if all := strings.Count(usage, " HOST") - strings.Count(usage, "exec HOST"); listed != all ||
-		listed != len(hostCommands) {
+	all := strings.Count(usage, " HOST")
+	for _, withArguments := range []string{"exec", "renumber", "block", "unblock"} {
+		all -= strings.Count(usage, " "+withArguments+" HOST")
+	}
+	if listed != all || listed != len(hostCommands) {
 		t.Errorf("the usage lists %d commands for a host, %d of them are known, there are %d", all, listed,
 			len(hostCommands))
 	}
