@@ -27,7 +27,7 @@ setup:
 	@$(PACKAGES) run
 
 setup-long:
-	@$(PACKAGES) vm conformance bench tutorial bpf page servers
+	@$(PACKAGES) vm conformance bench tutorial bpf page servers tunnel
 
 build: ## build shoald, shoal-log, netctl and the sample images into bin/
 	@mkdir -p bin

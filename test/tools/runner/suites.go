@@ -265,8 +265,8 @@ func integrationSteps() (steps []Step, err error) {
 		if len(tests) == 0 || slices.Contains(ownSuite, dir) {
 			continue
 		}
-		step := labTest(dir, kernelFeatures+",redis,dockerd,servers").with(fixedSeed).only(anyOf(tests)).
-			except(nativeSnapshotterTest).step(dir[2:])
+		step := labTest(dir, kernelFeatures+",redis,dockerd,servers,ufw,wireguard-go").with(fixedSeed).
+			only(anyOf(tests)).except(nativeSnapshotterTest).step(dir[2:])
 		if lightPackages.MatchString(dir) {
 			step = light(step)
 		}

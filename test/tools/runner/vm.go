@@ -40,6 +40,7 @@ var machines = []machine{
 		{"./dataplane/sockdiag", "InTheKernel$", ""},
 		{"./node/volume", "^TestLab", ""},
 		{"./dataplane/ipvs", "^TestLab", ipv6Packets},
+		{"./test/integration/tunnel", "^TestEncryptedNetwork$", ""},
 	}},
 }
 
