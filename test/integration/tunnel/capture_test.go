@@ -41,9 +41,16 @@ func newWire(t *testing.T, l *lab.Lab, ordinary int) *wire {
 			t.Fatal(err)
 		}
 		w.captures[h] = capture
-		t.Cleanup(func() { capture.Close() })
 	}
+	t.Cleanup(w.closeCaptures)
 	return w
+}
+
+func (w *wire) closeCaptures() {
+	for h, capture := range w.captures {
+		capture.Close()
+		delete(w.captures, h)
+	}
 }
 
 // leaks describes the cluster's packets outside WireGuard since the previous call.
@@ -106,11 +113,11 @@ func emit(namespace string, from, to netip.Addr) bool {
 	}) == nil
 }
 
-// emitAll sends a datagram between all pairs of tasks.
-func emitAll(tasks map[string]task) {
-	for _, from := range tasks {
+// emitFrom sends a datagram from the tasks of some hosts to all tasks.
+func emitFrom(tasks map[string]task, hosts ...lab.Host) {
+	for _, h := range hosts {
 		for _, to := range tasks {
-			emit(from.namespace, netip.Addr{}, to.addr)
+			emit(tasks[h.Name].namespace, netip.Addr{}, to.addr)
 		}
 	}
 }
@@ -128,7 +135,7 @@ func (c *cluster) survivesDamage(ordinary, tunneled lab.Host) {
 		c.eventually("traffic without the daemons", c.reaches(ordinary, tunneled, tasks))
 		c.sh(ordinary, damage)
 		c.sh(tunneled, damage)
-		emitAll(tasks)
+		emitFrom(tasks, ordinary, tunneled)
 		c.must(c.lab.Heal(c.Context()))
 		c.allPairs()
 		leaks := c.leaks(false)
@@ -188,13 +195,13 @@ func (c *cluster) restartDetached(h lab.Host) {
 }
 
 // sendsAtCrashPoints lets a tunnel node leave and join again. It pauses the daemon at every crash point, and sends
-// packets from the tasks and from the tunnel addresses through the state that a crash would leave in the kernel.
+// packets from its task and from its tunnel addresses through the state that a crash would leave in the kernel.
 func (c *cluster) sendsAtCrashPoints(h lab.Host) {
 	tasks, points, sent := c.tasks(), 0, 0
 	c.restartDetached(h)
 	c.traced(h, func() bool {
 		points++
-		emitAll(tasks)
+		emitFrom(tasks, h)
 		addrs, _ := tunnelAddrs(h)
 		for _, addr := range addrs {
 			if emit(h.NamespacePath(), addr, c.h[1].Public) {

@@ -45,7 +45,7 @@ func TestJoin(t *testing.T) {
 		c.leave(h[5])
 		c.checkCapture(false)
 		c.sh(h[1], "iptables -I INPUT -p tcp --dport 2377 -j ACCEPT")
-		clear(c.captures) // an ordinary node uses no tunnel
+		c.closeCaptures() // an ordinary node uses no tunnel
 		c.prints(h[5], c.joinArgs()+h[1].Public.String(), "--tunnel")
 		c.prints(h[1], "status", "h5 is behind NAT")
 	})
@@ -106,11 +106,21 @@ func relayReboots(c *cluster) {
 	c.must(c.lab.PowerCut(c.Context(), c.h[1]))
 	c.measure("recovery after the relay fails", start, c.reaches(a, b, tasks))
 	c.awaitPath(a, b, relayed+"h2")
-	c.boot("the public manager", c.h[1])
+	c.boot("the public manager", c.h[1], c.h[1])
 }
 
-// boot starts the hosts after a power cut, and waits until all traffic works.
-func (c *cluster) boot(what string, entry lab.Host) {
+// boot starts a host after a power cut, with only the user's firewall rules in its kernel. It waits until all traffic
+// works.
+func (c *cluster) boot(what string, h, entry lab.Host) {
+	rules := h.Dir + "/iptables"
+	c.sh(h, "iptables-save -t filter | sed /SHOAL-/d > "+rules)
+	c.checkCapture(false)
+	c.must(c.lab.ClearKernel(c.Context(), h))
+	c.sh(h, "iptables-restore < "+rules+"; "+strictFilter)
+	capture, err := c.lab.Capture(h)
+	c.must(err)
+	c.must(c.captures[h].Close())
+	c.captures[h] = capture
 	start := time.Now()
 	c.must(c.lab.Heal(c.Context()))
 	c.measure("recovery after the start of "+what, start, c.mesh(entry))
@@ -140,7 +150,7 @@ func TestConnect(t *testing.T) {
 			c.features(h[3], h[2], h[4])
 			c.step("EntryPointReboots", func(c *cluster) {
 				c.must(c.lab.PowerCut(c.Context(), h[3]))
-				c.boot("the public tunnel node", h[3])
+				c.boot("the public tunnel node", h[3], h[3])
 			})
 			c.step("Damage", func(c *cluster) { c.survivesDamage(h[2], h[3]) })
 		})
@@ -164,7 +174,7 @@ func TestPrivateLeader(t *testing.T) {
 	})
 	c.step("HomeReboots", func(c *cluster) {
 		c.must(c.lab.PowerCut(c.Context(), h[3]))
-		c.boot("the node at home", h[1])
+		c.boot("the node at home", h[3], h[1])
 	})
 	c.step("CrashPoints", func(c *cluster) { c.sendsAtCrashPoints(h[3]) })
 	c.step("Kills", func(c *cluster) { c.recoversFromKills(h[3]) })
