@@ -125,6 +125,9 @@ func ReservedPorts(swarm Ports, nodes []*Node) []ReservedPort {
 			ports = append(ports, ReservedPort{network.TCP, uint32(at.Port()), "managers"})
 		}
 	}
+	if slices.ContainsFunc(nodes, func(n *Node) bool { return n.Tunneled }) {
+		ports = append(ports, ReservedPort{network.UDP, NodeTunnelPort, "tunnel nodes"})
+	}
 	return ports
 }
 

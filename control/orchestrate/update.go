@@ -283,8 +283,12 @@ func (r *updateRound) rollBack(message string) error {
 	if err := r.view.CheckHosts(&c); err != nil {
 		return err
 	}
-	if taken, is := errors.AsType[*api.PortTakenError](r.view.CheckPorts(&c)); is {
+	err := r.view.CheckPorts(&c)
+	if taken, is := errors.AsType[*api.PortTakenError](err); is {
 		return fmt.Errorf("another service now publishes port %d", taken.Port) // a deployer may not learn its name
+	}
+	if err != nil {
+		return err
 	}
 	r.plan = Plan{Ops: []api.Op{api.Update(&c)}}
 	return nil

@@ -12,12 +12,15 @@ import (
 	"shoal/control/api/labels"
 )
 
-// check returns an error if storing next would break an invariant. Each check is a look-up by index.
+// check returns an error if storing next would break an invariant. Frequent checks are look-ups by index.
 func (t *txn) check(old, next api.Object) error {
 	if err := t.checkReferences(old, next); err != nil {
 		return err
 	}
 	if err := t.checkVersion(old, next); err != nil {
+		return err
+	}
+	if err := checkTunnelRules(t.Txn, old, next); err != nil {
 		return err
 	}
 	return t.checkUnique(next)
@@ -176,7 +179,9 @@ func (t *txn) checkService(next *api.Service) error {
 }
 
 // CheckPorts returns the error with which the state machine would refuse the service for a published port.
-func (v *View) CheckPorts(next *api.Service) error { return checkPorts(v.txn, next) }
+func (v *View) CheckPorts(next *api.Service) error {
+	return cmp.Or(checkPorts(v.txn, next), checkTunnelRules(v.txn, nil, next))
+}
 
 // checkPorts refuses a published port that another service has. A port in the routing mesh is taken on every node, so
 // it also conflicts with a port that is published on hosts.

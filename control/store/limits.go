@@ -15,9 +15,10 @@ func CheckLimits(v *View, ops []api.Op) error {
 }
 
 // CheckRestore is CheckLimits for operations that bring back objects of the saved state. A swarm has accepted each of
-// them once, so it checks only the totals, and only those that are within the limits in the saved state.
+// them once, so it checks only the totals, and only those that are within the limits in the saved state. It
+// also checks the rules of tunnel nodes, which could otherwise stop a restore between two transactions.
 func CheckRestore(v, saved *View, ops []api.Op) error {
-	return checkGrowth(v, saved, ops, func(_, _ api.Object) error { return nil })
+	return checkGrowth(v, saved, ops, func(next, old api.Object) error { return checkTunnelRules(v.txn, old, next) })
 }
 
 func checkGrowth(v, saved *View, ops []api.Op, check func(next, old api.Object) error) error {
