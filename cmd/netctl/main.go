@@ -133,6 +133,7 @@ func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCom
 	extendVolume(docker, subcommand(root, "volume"))
 	subcommand(root, "network").AddCommand(defaultDriverCommand(docker), extendIngressCommand(docker),
 		networkUpdateCommand(docker))
+	addTunnelSettings(docker, subcommand(root, "swarm"))
 	root.AddCommand(completeViews(docker, networkCommands(docker))...)
 	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker),
 		httpCommand(docker), allowCommand(docker), addressCommand(docker), notifyCommand(docker))

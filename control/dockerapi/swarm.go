@@ -30,6 +30,8 @@ func (a *API) mountSwarm(rt *wire.Router) {
 	rt.Handle(routes.SwarmUpdate, a.onManager(a.updateSwarm))
 	rt.Handle(routes.SwarmUnlockKey, a.onManager(a.unlockKey))
 	rt.Handle(routes.SwarmUnlock, a.unlockSwarm)
+	rt.Handle(routes.SwarmTunnel, a.onManager(a.inspectTunnelSetup))
+	rt.Handle(routes.SwarmTunnelUpdate, a.onManager(a.updateTunnelSettings))
 }
 
 func (a *API) inspectSwarm(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {

@@ -67,6 +67,12 @@ var (
 	HTTPRotateCA    = Typed[struct{ Existing bool }]{routes.HTTPRotateCA}
 )
 
+// The swarm's tunnel settings.
+var (
+	SwarmTunnel       = Typed[api.TunnelSetup]{routes.SwarmTunnel}
+	SwarmTunnelUpdate = Typed[api.TunnelSettings]{routes.SwarmTunnelUpdate}
+)
+
 // Floating addresses and local volumes.
 var (
 	AddressList          = Typed[overview.Addresses]{routes.AddressList}

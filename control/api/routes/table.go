@@ -47,6 +47,12 @@ var (
 	TaskLogs       = declare("GET /tasks/{id}/logs", Read, OwnTask, ClusterState, WebUI)
 )
 
+// Shoal's routes for the swarm's tunnel settings.
+var (
+	SwarmTunnel       = declare("GET /shoal/swarm/tunnel", Read, Closed, ClusterState)
+	SwarmTunnelUpdate = declare("POST /shoal/swarm/tunnel", Write, Closed, ClusterState)
+)
+
 // Docker's routes for secrets, configs and networks.
 var (
 	SecretList        = declare("GET /secrets", Read, Open, ClusterState)
