@@ -23,7 +23,8 @@ overrides:
       - procps
       - passwd
     recommends: [ca-certificates, git]
-    suggests: [docker-cli | docker.io | docker-ce-cli, docker-buildx | docker-buildx-plugin]
+    # Tunnel nodes need wireguard-go only if the kernel has no WireGuard.
+    suggests: [docker-cli | docker.io | docker-ce-cli, docker-buildx | docker-buildx-plugin, wireguard-go]
     # Debian's netctl, a network manager, also installs /usr/bin/netctl.
     conflicts: [netctl]
   rpm:
