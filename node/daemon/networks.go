@@ -132,6 +132,9 @@ func (d *Daemon) subnetsInUse() (used bridges.InUse, err error) {
 		if addr, err := netip.ParseAddr(n.Status.Addr); err == nil {
 			used.Hosts[addr.Unmap()] = "node " + cmp.Or(n.Description.Hostname, n.ID)
 		}
+		if n.Tunneled {
+			used.Overlays = append(used.Overlays, netip.PrefixFrom(n.DataPathAddr, api.TunnelSubnetBits).Masked())
+		}
 	}
 	used.Gateway = d.gateway().Masked()
 	links, err := d.hostLinks()
