@@ -35,12 +35,19 @@ anything. It uses your ssh command and its configuration. The user must be root
 or be allowed to use sudo. After an interruption, run the same command again.
 
 If a HOST is already a manager, the other servers join its cluster. Finally, the
-command saves a context, through which netctl and docker reach the cluster.`,
+command saves a context, through which netctl and docker reach the cluster.
+
+With --tunnel, new workers join through a WireGuard tunnel, so either they or
+the managers can be behind NAT. The other side must accept 2377/tcp and
+7949/udp. In a new cluster, the first HOST becomes the manager.`,
 		Example: `  # Create a cluster with three managers
   netctl install root@192.0.2.1 root@192.0.2.2 root@192.0.2.3
 
   # Add a worker to the current cluster
   netctl install --join admin@node4.example.com
+
+  # Create a cluster of a public manager and a worker at home
+  netctl install --tunnel root@203.0.113.7 admin@192.168.1.20
 
   # Create a second cluster on a private network
   netctl install --name staging --advertise-addr 10.0.0.0/16 web1 web2 web3`,
@@ -63,6 +70,7 @@ command saves a context, through which netctl and docker reach the cluster.`,
 				}
 				return err
 			}
+			o.Saved = func(id string) string { return saved.Servers[id] }
 			result, err := provision.Install(cmd.Context(), provisionConfig(docker, packages), o)
 			if err != nil || saved.Context == "" {
 				return err
@@ -79,9 +87,10 @@ command saves a context, through which netctl and docker reach the cluster.`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&join, "join", false, "Add the servers to the cluster that netctl currently connects to")
+	f.BoolVar(&o.Tunnel, "tunnel", false, "Add the workers as tunnel nodes, which work across NAT")
 	f.StringVar(&name, "name", "", `Name of the context to save (default "shoal")`)
 	f.IntVar(&o.Managers, "managers", 0,
-		"Total number of managers (default: 3 if the command lists all nodes and at least three)")
+		"Total number of managers (default: 3 if the command lists all nodes and at least three, without --tunnel)")
 	f.StringSliceVar(&o.Advertise, "advertise-addr", nil,
 		"Interface or subnet for traffic between nodes, or one address for each HOST (default: the address of SSH)")
 	f.StringVar(&packages, "packages", "", packagesUsage)

@@ -36,6 +36,8 @@ type Daemon struct {
 type cluster struct {
 	swarm.Swarm
 	nodes []swarm.Node
+	// tunnels is the result of readTunnels. readCluster leaves it empty.
+	tunnels api.TunnelSetup
 }
 
 func (d Daemon) info(ctx context.Context) (system.Info, error) {

@@ -17,15 +17,23 @@ import (
 )
 
 // destinations returns the SSH destination of each node. For a node that neither the flags nor the context name, it
-// combines the node's address with the user and port of the endpoint.
-func destinations(nodes []swarm.Node, saved map[string]string, flags []string, endpoint string) ([]string, error) {
+// combines the node's address with the user and port of the endpoint. A tunnel node's address is unreachable from
+// outside the cluster, so its endpoint label takes the place of the address.
+func destinations(c cluster, saved map[string]string, flags []string, endpoint string) ([]string, error) {
 	user, port := "root@", ""
 	if u, err := url.Parse(endpoint); err == nil && u.Scheme == "ssh" {
 		user, port = strings.TrimPrefix(u.User.String()+"@", "@"), u.Port()
 	}
 	var all []string
-	for _, n := range nodes {
-		all = append(all, cmp.Or(saved[n.ID], user+strings.TrimSuffix(net.JoinHostPort(n.Status.Addr, port), ":")))
+	for _, n := range c.nodes {
+		host := n.Status.Addr
+		if c.isTunnelNode(n.ID) {
+			host = endpointOf(n)
+		}
+		if host != "" {
+			host = user + strings.TrimSuffix(net.JoinHostPort(host, port), ":")
+		}
+		all = append(all, cmp.Or(saved[n.ID], host))
 	}
 	for _, flag := range flags {
 		name, destination, found := strings.Cut(input.Trim(flag), "=")
@@ -33,7 +41,7 @@ func destinations(nodes []swarm.Node, saved map[string]string, flags []string, e
 			return nil, errors.New("invalid --ssh: use NODE=[USER@]HOST[:PORT]")
 		}
 		name = input.Trim(name)
-		i := slices.IndexFunc(nodes, func(n swarm.Node) bool {
+		i := slices.IndexFunc(c.nodes, func(n swarm.Node) bool {
 			return n.ID == name || strings.EqualFold(nameOf(n), name)
 		})
 		if i < 0 {
@@ -41,7 +49,13 @@ func destinations(nodes []swarm.Node, saved map[string]string, flags []string, e
 		}
 		all[i] = destination
 	}
-	return all, nil
+	var errs []error
+	for i, n := range c.nodes {
+		if all[i] == "" {
+			errs = append(errs, fmt.Errorf("node %s has no known SSH address: add --ssh %[1]s=USER@HOST", nameOf(n)))
+		}
+	}
+	return all, errors.Join(errs...)
 }
 
 // connectAll connects to every node, and checks that each destination leads to the right machine.
@@ -50,7 +64,10 @@ func (u *upgrader) connectAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	all, err := destinations(u.cluster.nodes, saved, u.Destinations, u.Endpoint)
+	if u.cluster.tunnels, err = u.Cluster.readTunnels(ctx); err != nil {
+		return err
+	}
+	all, err := destinations(u.cluster, saved, u.Destinations, u.Endpoint)
 	if err != nil {
 		return err
 	}

@@ -26,10 +26,14 @@ type InstallOptions struct {
 	Advertise []string
 	// Managers is the total number of managers, or 0 for the default.
 	Managers int
+	// Tunnel makes the new workers tunnel nodes.
+	Tunnel bool
 	// Cluster is a manager of the cluster to join. If it is nil, a manager among the hosts takes its place.
 	Cluster *Daemon
 	// Accept can reject the cluster before anything changes. The ID is empty for a new cluster.
 	Accept func(clusterID string) error
+	// Saved returns the SSH destination of a node of the accepted cluster, or "" if it is unknown.
+	Saved func(nodeID string) string
 }
 
 // Installed is the result of an installation.
@@ -50,6 +54,8 @@ type installer struct {
 	plan    []placement
 	// added lists the servers that are not yet members.
 	added []*server
+	// joins contains the connection over which each new tunnel node joins.
+	joins map[*server]probe
 }
 
 // Install makes servers members of one cluster. It leaves the packages and roles of existing members unchanged.
@@ -100,6 +106,9 @@ func (in *installer) check(ctx context.Context) (err error) {
 		if c, err = in.Cluster.readCluster(ctx); err != nil {
 			return err
 		}
+		if c.tunnels, err = in.Cluster.readTunnels(ctx); err != nil {
+			return err
+		}
 	}
 	if c.upgradeID() != "" && len(in.added) > 0 {
 		in.printf("WARNING: an upgrade is not finished, and a rollback will not include the new nodes")
@@ -110,7 +119,7 @@ func (in *installer) check(ctx context.Context) (err error) {
 	if err := in.Accept(c.ID); err != nil {
 		return err
 	}
-	return in.testPorts(ctx, in.plan, c)
+	return errors.Join(in.checkTunnels(ctx, c), in.testPorts(ctx, in.plan, c))
 }
 
 func (in *installer) connectAll(ctx context.Context) error {
@@ -200,6 +209,9 @@ func (in *installer) apply(ctx context.Context) (Installed, error) {
 		}
 		result.ClusterID, result.Servers[p.membership.NodeID] = c.ID, p.destination
 	}
+	if c.tunnels, err = in.Cluster.readTunnels(ctx); err != nil {
+		return result, err
+	}
 	in.printf("Testing the overlay network")
 	err = each(in.servers, func(srv *server) error {
 		return poll(ctx, 30*time.Second, func() error { return in.checkDataPath(ctx, srv, c) })
@@ -207,7 +219,8 @@ func (in *installer) apply(ctx context.Context) (Installed, error) {
 	if err != nil {
 		return result, err
 	}
-	if len(c.nodes) > 1 && slices.ContainsFunc(in.plan, func(p placement) bool { return !isPrivate(p.addr) }) {
+	isPublic := func(p placement) bool { return !p.tunnel && !isPrivate(p.addr) }
+	if len(c.nodes)-len(c.tunnels.Nodes) > 1 && slices.ContainsFunc(in.plan, isPublic) {
 		in.printf("WARNING: the nodes use public addresses: create overlay networks with --opt encrypted")
 	}
 	in.printf("The cluster is ready. Nodes: %d, managers: %d.", len(c.nodes), len(c.managerAddrs()))
@@ -249,6 +262,9 @@ func (in *installer) initOrJoin(ctx context.Context, p placement) error {
 	if err != nil {
 		return err
 	}
+	if p.tunnel {
+		return in.joinTunnel(ctx, p, c.JoinTokens.Worker)
+	}
 	role, token := swarm.NodeRoleWorker, c.JoinTokens.Worker
 	if p.manager {
 		role, token = swarm.NodeRoleManager, c.JoinTokens.Manager
@@ -285,16 +301,23 @@ func (in *installer) grantAccess(ctx context.Context, p placement, result *Insta
 func (in *installer) checkDataPath(ctx context.Context, srv *server, c cluster) error {
 	query := url.Values{"node": {srv.membership.NodeID}, "test": {"1"}}
 	result, err := client.DataPath.Call(ctx, in.Cluster.Shoal, query)
+	tunneled := c.isTunnelNode(srv.membership.NodeID)
 	for _, peer := range result.Peers {
-		ready := slices.ContainsFunc(c.nodes, func(n swarm.Node) bool {
+		i := slices.IndexFunc(c.nodes, func(n swarm.Node) bool {
 			return nameOf(n) == peer.Node && checkReady(n) == nil
 		})
-		if ready && peer.MTU == 0 {
+		if i >= 0 && peer.MTU == 0 {
+			tunneled = tunneled || c.isTunnelNode(c.nodes[i].ID)
 			err = fmt.Errorf("overlay traffic does not reach %s on port %d/udp", peer.Node, dataPathPort(c))
 		}
 	}
+	if err != nil && tunneled {
+		return fmt.Errorf("the test inside the tunnel failed: %w. Allow %s on a public node, and check netctl tunnels",
+			err, tunnelPort)
+	}
 	if err != nil {
-		return fmt.Errorf("%w. Each node must accept the cluster's ports from every other node. %s", err,
+		return fmt.Errorf("%w. Each node must accept the cluster's ports from every other node. %s\n"+
+			"If NAT separates the nodes, run netctl swarm leave on the new node, and add --tunnel", err,
 			placement{}.firewallAdvice([]string{"OTHER_NODE"}, c))
 	}
 	return nil

@@ -19,8 +19,9 @@ const defaultManagers = 3
 // placement is a server with its role and its address in the cluster.
 type placement struct {
 	*server
-	manager bool
-	addr    netip.Addr
+	manager, tunnel bool
+	// For a new tunnel node, addr is an address outside the tunnel, at which a manager may reach the server.
+	addr netip.Addr
 	// advertise is the value of --advertise-addr for a new node.
 	advertise string
 }
@@ -28,15 +29,17 @@ type placement struct {
 // planInstall decides the role and the address of each server. Members keep theirs, so a repeated run arrives at the
 // same cluster as an uninterrupted run. c is the zero value for a new cluster.
 func planInstall(servers []*server, c cluster, o InstallOptions) ([]placement, error) {
-	managers, err := newManagers(servers, c, o.Managers)
+	managers, err := newManagers(servers, c, o.Managers, o.Tunnel)
 	if err != nil {
 		return nil, err
 	}
 	var plan []placement
 	var errs []error
+	hasTunnels := o.Tunnel || len(c.tunnels.Nodes) > 0
 	for i, srv := range servers {
 		p := placement{server: srv, manager: isManager(c.node(srv.membership.NodeID))}
 		if srv.isMember() {
+			p.tunnel = c.isTunnelNode(srv.membership.NodeID)
 			p.addr, err = netip.ParseAddr(srv.membership.NodeAddr)
 		} else {
 			selector := ""
@@ -46,9 +49,19 @@ func planInstall(servers []*server, c cluster, o InstallOptions) ([]placement, e
 			p.manager = managers > 0
 			managers--
 			p.addr, p.advertise, err = srv.chooseAddress(selector, c)
+			p.tunnel = o.Tunnel && !p.manager
+			if p.tunnel && len(o.Advertise) != len(servers) { // a value for all hosts applies to the managers
+				p.addr, err = srv.sshAddr, nil
+			}
+		}
+		if err == nil && hasTunnels && !p.tunnel && !p.addr.Is4() {
+			err = errors.New("tunnel nodes require IPv4 addresses on all nodes: select one with --advertise-addr")
 		}
 		if err == nil {
 			err = p.checkConflicts(plan, c)
+		}
+		if err == nil && hasTunnels && !p.isMember() && slices.Contains(p.ports, tunnelPort) {
+			err = fmt.Errorf("port %s is in use: stop the process that ss -lnup shows", tunnelPort)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", srv, err))
@@ -60,7 +73,7 @@ func planInstall(servers []*server, c cluster, o InstallOptions) ([]placement, e
 }
 
 // newManagers returns how many of the new nodes become managers. total is 0 for the default.
-func newManagers(servers []*server, c cluster, total int) (int, error) {
+func newManagers(servers []*server, c cluster, total int, tunnel bool) (int, error) {
 	added, existing, listsAll := len(servers), 0, true
 	for _, n := range c.nodes {
 		listed := slices.ContainsFunc(servers, func(s *server) bool { return s.membership.NodeID == n.ID })
@@ -75,7 +88,7 @@ func newManagers(servers []*server, c cluster, total int) (int, error) {
 		}
 	}
 	switch {
-	case total == 0 && listsAll && existing+added >= defaultManagers:
+	case total == 0 && !tunnel && listsAll && existing+added >= defaultManagers:
 		total = defaultManagers
 	case total == 0:
 		total = 1
@@ -95,8 +108,12 @@ func (p placement) checkConflicts(others []placement, c cluster) error {
 		case p.isMember() && other.isMember():
 		case other.hostname == p.hostname:
 			return fmt.Errorf("%s has the same host name %s: %s", other, p.hostname, rename)
+		case p.tunnel != other.tunnel && other.addr == p.addr:
+			return fmt.Errorf("%s has the same address %s: change the address of one server", other, p.addr)
+		case p.tunnel || other.tunnel:
 		case other.addr == p.addr:
-			return fmt.Errorf("%s has the same address %s: select other addresses with --advertise-addr", other, p.addr)
+			return fmt.Errorf("%s has the same address %s: select other addresses with --advertise-addr, "+
+				"or add --tunnel for servers behind NAT", other, p.addr)
 		case other.addr.Is4() != p.addr.Is4():
 			return fmt.Errorf("%s and %s mix IPv4 and IPv6: select addresses with --advertise-addr", p.addr, other.addr)
 		}

@@ -151,12 +151,12 @@ func TestDestinationsOfNodes(t *testing.T) {
 	for i := range 3 {
 		c.admit(host(t, i+1), false)
 	}
-	got, err := destinations(c.nodes, map[string]string{"id-h1": "web1", "id-h2": "old"}, []string{"H2=new"},
+	got, err := destinations(c, map[string]string{"id-h1": "web1", "id-h2": "old"}, []string{"H2=new"},
 		"ssh://admin@web1:2222/run/shoal/shoal.sock")
 	if want := []string{"web1", "new", "admin@10.0.0.3:2222"}; !slices.Equal(got, want) {
 		t.Errorf("got %q and %v, want %q", got, err, want)
 	}
-	_, err = destinations(c.nodes, nil, []string{"h9=x"}, "")
+	_, err = destinations(c, nil, []string{"h9=x"}, "")
 	expectError(t, err, `"h9"`)
 }
 

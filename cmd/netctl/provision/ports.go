@@ -19,6 +19,7 @@ import (
 const controlPort = "2377"
 
 // probe is the test of one port, such as "7946/udp". to.server is nil for a manager that the command does not list.
+// from.server is nil for this computer.
 type probe struct {
 	from, to placement
 	port     string
@@ -39,6 +40,7 @@ func (p placement) clusterPorts(c cluster) []string {
 // planProbes tests all ports of new nodes, and the control ports of existing managers. The other ports of members do
 // not respond to strangers, so checkDataPath tests them after the join.
 func planProbes(plan []placement, c cluster) (probes []probe) {
+	plan = slices.DeleteFunc(slices.Clone(plan), func(p placement) bool { return p.tunnel }) // see selectJoin
 	for _, p := range plan {
 		if p.isMember() {
 			continue
@@ -81,6 +83,16 @@ func (s *session) testPorts(ctx context.Context, plan []placement, c cluster) er
 		return nil
 	}
 	s.printf("Testing the ports between the servers")
+	blocked, err := s.findBlocked(ctx, probes)
+	if err != nil || len(blocked) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w\nIf NAT separates a worker from the managers, add --tunnel instead",
+		explainBlocked(blocked, c))
+}
+
+// findBlocked returns the probes that do not arrive. It listens on the ports on which no daemon listens yet.
+func (s *session) findBlocked(ctx context.Context, probes []probe) (blocked []probe, err error) {
 	var passed sync.Map
 	record := func(out string, err error) error {
 		for id := range strings.FieldsSeq(out) {
@@ -89,12 +101,18 @@ func (s *session) testPorts(ctx context.Context, plan []placement, c cluster) er
 		return err
 	}
 	var stops []func() (string, error)
-	var err error
-	for _, p := range plan {
-		if p.isMember() {
+	for _, srv := range s.servers {
+		var p placement
+		var ports []string
+		for _, t := range probes {
+			if t.to.server == srv && (!srv.isMember() || t.port == tunnelPort) && !slices.Contains(ports, t.port) {
+				p, ports = t.to, append(ports, t.port)
+			}
+		}
+		if len(ports) == 0 {
 			continue
 		}
-		stop, listenErr := p.listen(ctx, c)
+		stop, listenErr := p.listen(ctx, ports)
 		if listenErr != nil {
 			err = fmt.Errorf("%s: cannot test the ports: %w", p, listenErr)
 			break
@@ -102,7 +120,13 @@ func (s *session) testPorts(ctx context.Context, plan []placement, c cluster) er
 		stops = append(stops, stop)
 	}
 	run := rand.Text()[:8] // tells the probes from other traffic
+	var local sync.WaitGroup
 	if err == nil {
+		for i, p := range probes {
+			if p.from.server == nil {
+				local.Go(func() { passed.Store(p.sendLocally(ctx, fmt.Sprint(run, i)), true) })
+			}
+		}
 		err = each(s.servers, func(srv *server) error {
 			step := []string{"probe"}
 			for i, p := range probes {
@@ -113,28 +137,25 @@ func (s *session) testPorts(ctx context.Context, plan []placement, c cluster) er
 			return record(srv.run(ctx, step...))
 		})
 	}
+	local.Wait()
 	for _, stop := range stops {
 		err = errors.Join(err, record(stop()))
 	}
-	if err != nil {
-		return err
-	}
-	var blocked []probe
 	for i, p := range probes {
 		if _, ok := passed.Load(fmt.Sprint(run, i)); !ok {
 			blocked = append(blocked, p)
 		}
 	}
-	return explainBlocked(blocked, c)
+	return blocked, err
 }
 
-// listen opens the ports of a new node. stop closes them, and returns the datagrams that have arrived.
-func (p placement) listen(ctx context.Context, c cluster) (stop func() (string, error), err error) {
+// listen opens ports on a server. stop closes them, and returns the datagrams that have arrived.
+func (p placement) listen(ctx context.Context, ports []string) (stop func() (string, error), err error) {
 	wildcard := "0.0.0.0"
 	if p.addr.Is6() {
 		wildcard = "[::]"
 	}
-	conn, err := p.open(ctx, append([]string{"listen", wildcard}, p.clusterPorts(c)...)...)
+	conn, err := p.open(ctx, append([]string{"listen", wildcard}, ports...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -173,10 +194,10 @@ func explainBlocked(blocked []probe, c cluster) error {
 }
 
 // firewallAdvice returns commands that open the cluster's ports only to other nodes. They include the ports that a
-// promotion or an encrypted network needs later.
+// promotion, an encrypted network or a tunnel node needs later.
 func (p placement) firewallAdvice(sources []string, c cluster) string {
 	tcp := fmt.Sprint(controlPort, ",", api.DefaultGossipPort)
-	udp := fmt.Sprint(dataPathPort(c), ",", api.DefaultGossipPort, ",7947,7948")
+	udp := fmt.Sprint(dataPathPort(c), ",", api.DefaultGossipPort, ",7947,7948,", api.NodeTunnelPort)
 	family, iptables := "ipv4", "iptables"
 	if p.addr.Is6() {
 		family, iptables = "ipv6", "ip6tables"

@@ -47,6 +47,20 @@ step_facts() {
 	ss -Hlntu | awk '{ sub(/.*:/, "", $5); print "port", $5 "/" $1 }' | sort -u
 }
 
+step_wireguard() {
+	unshare --net ip link add probe type wireguard 2>/dev/null || { has wireguard-go && [ -c /dev/net/tun ]; } ||
+		fail "tunnel nodes require WireGuard on every node: run modprobe wireguard," \
+			"or install wireguard-go, which requires /dev/net/tun"
+}
+
+# step_await PORT waits until shoald listens on a TCP port.
+step_await() {
+	until [ -n "$(ss -Hlnt "sport = :$1")" ]; do
+		((SECONDS < 60)) || fail "shoald does not listen on port $1"
+		sleep 0.1
+	done
+}
+
 step_api() { exec netctl --host unix:///run/shoal/shoal.sock system dial-stdio; }
 
 # step_listen ADDRESS PORT/PROTOCOL... accepts connections and prints datagrams until its input ends. It uses only
