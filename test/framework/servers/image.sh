@@ -9,8 +9,8 @@ rm -rf "$image.new"
 
 installed=systemd-sysv,dbus,openssh-server,sudo,curl,ca-certificates,ufw,iproute2,procps
 [ "$backend" != vm ] || installed+=,udev,kmod,initramfs-tools,zstd,linux-image-cloud-amd64
-export dependencies="containerd runc nftables tini" optional=
-[ "$suite" = bookworm ] || optional="firewalld docker-cli docker-compose docker.io rpm dnf"
+export dependencies="containerd runc nftables tini" optional=wireguard-go
+[ "$suite" = bookworm ] || optional+=" firewalld docker-cli docker-compose docker.io rpm dnf"
 
 # A small initrd loads much faster under emulation.
 configure_initrd() {

@@ -120,7 +120,8 @@ boot_container() {
 	mount -t bpf bpf sys/fs/bpf
 	mount -t tmpfs -o mode=755 tmpfs dev
 	cp -a /dev/{null,zero,full,random,urandom,tty} dev
-	mkdir dev/pts
+	mkdir dev/pts dev/net
+	[ ! -e /dev/net/tun ] || cp -a /dev/net/tun dev/net # for wireguard-go
 	mount -t devpts -o newinstance,ptmxmode=666,mode=620,gid=5 devpts dev/pts
 	ln -s pts/ptmx dev/ptmx
 	pivot_root . mnt

@@ -14,14 +14,16 @@ import (
 )
 
 func TestLabInstall(t *testing.T) {
-	o := newOperator(t, "10.94.61", 3)
-	install := fmt.Sprintf("install --packages %s anna@%s admin@%s root@%s", filepath.Dir(servers.CurrentPackage(t)),
+	o := newOperator(t, "10.94.61", 4)
+	packages := filepath.Dir(servers.CurrentPackage(t))
+	install := fmt.Sprintf("install --packages %s anna@%s admin@%s root@%s", packages,
 		o.Hosts[0], o.Hosts[1], o.Hosts[2])
 
 	o.on(o.Hosts[1], "ufw allow 22/tcp && ufw allow 7946/tcp && ufw --force enable")
 	out := o.fails(install, o.Hosts[1]+" does not receive 2377/tcp, 4789/udp, 7946/udp from")
 	for _, host := range o.Hosts {
 		o.on(host, "! test -e /var/cache/shoal -o -e /usr/bin/shoald")
+		o.on(host, "dpkg -i /srv/packages/wireguard-go_*.deb")
 	}
 	o.on(o.Hosts[1], strings.Join(regexp.MustCompile(`ufw allow .*`).FindAllString(out, -1), " && "))
 
@@ -42,6 +44,12 @@ func TestLabInstall(t *testing.T) {
 	}
 	o.succeeds("node ls --format {{.Status}},{{.ManagerStatus}}", `^(Ready,(Leader|Reachable)\n){3}$`)
 	o.succeeds("volume default-policy", "stay")
+
+	// Like NAT, this firewall admits only replies. The firewall of the second server forces a relayed path.
+	o.on(o.Hosts[3], "ufw allow 22/tcp && ufw --force enable")
+	join := fmt.Sprintf("install --join --tunnel --packages %s root@%s", packages, o.Hosts[3])
+	o.succeeds(join, "joining as a tunnel node")
+	o.succeeds(join, "Nodes: 4, managers: 3")
 	o.deploy()
 	if out := o.succeeds("node ls", ""); strings.Contains(out, "firewall") {
 		t.Error("a node reports the firewall although the suggested rules were added")
