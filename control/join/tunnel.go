@@ -104,6 +104,9 @@ func makeTunnelNode(v *store.View, node *api.Node, in TunnelRequest) error {
 	if err := xeddsa.Verify(in.Identity.Key, api.TunnelProofMessage(node.ID, 0), in.Identity.Proof); err != nil {
 		return api.Errorf(api.Invalid, "invalid proof for the tunnel key: %w", err)
 	}
+	if err := store.CheckTunnelNode(v); err != nil {
+		return err
+	}
 	subnet := v.Cluster().TunnelSettings().Subnet
 	if i := slices.IndexFunc(in.Routes, subnet.Overlaps); i >= 0 {
 		return api.Errorf(api.Conflict, "this machine has a route to %s, which overlaps the tunnel subnet %s: remove "+
