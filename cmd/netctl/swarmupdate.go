@@ -17,6 +17,9 @@ func addTunnelSettings(docker command.Cli, swarm *cobra.Command) {
 	swarm.AddCommand(&cobra.Command{
 		Use:   "tunnel-settings",
 		Short: "Show the subnet and the MTU for tunnel nodes",
+		Long: `Show the subnet and the MTU for tunnel nodes.
+
+The command also warns if the cluster cannot admit a tunnel node.`,
 		Example: `  # Show the settings that netctl swarm update changes
   netctl swarm tunnel-settings`,
 		Args: cli.NoArgs,
@@ -33,6 +36,12 @@ func addTunnelSettings(docker command.Cli, swarm *cobra.Command) {
 		},
 	})
 	update := subcommand(swarm, "update")
+	update.Long = `Update the swarm.
+
+Settings that you omit keep their values. The tunnel subnet can change only
+while the cluster has no tunnel node.`
+	update.Example = `  # Lower the MTU of the paths to tunnel nodes
+  netctl swarm update --tunnel-mtu 1340`
 	update.Flags().String("tunnel-subnet", api.DefaultTunnelSubnet.String(),
 		"IPv4 /17 for the addresses of tunnel nodes")
 	update.Flags().Int("tunnel-mtu", api.DefaultTunnelMTU,
