@@ -46,7 +46,7 @@ func TestLabInstall(t *testing.T) {
 	o.succeeds("volume default-policy", "stay")
 
 	// Like NAT, this firewall admits only replies. The firewall of the second server forces a relayed path.
-	o.on(o.Hosts[3], "ufw allow 22/tcp && ufw --force enable")
+	o.on(o.Hosts[3], "ufw allow 22/tcp && ufw default reject && ufw --force enable")
 	join := fmt.Sprintf("install --join --tunnel --packages %s root@%s", packages, o.Hosts[3])
 	o.succeeds(join, "joining as a tunnel node")
 	o.succeeds(join, "Nodes: 4, managers: 3")
