@@ -5,6 +5,7 @@ package tunnel
 import (
 	"fmt"
 	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,7 +47,9 @@ func TestJoin(t *testing.T) {
 		c.checkCapture(false)
 		c.sh(h[1], "iptables -I INPUT -p tcp --dport 2377 -j ACCEPT")
 		c.closeCaptures() // an ordinary node uses no tunnel
-		c.prints(h[5], c.joinArgs()+h[1].Public.String(), "--tunnel")
+		if out := c.netctl(h[5], c.joinArgs()+h[1].Public.String()); !strings.Contains(out, "--tunnel") {
+			c.Errorf("the join does not mention the flag: %s", out)
+		}
 		c.prints(h[1], "status", "h5 is behind NAT")
 	})
 }
@@ -72,9 +75,10 @@ func directPathFails(c *cluster) {
 
 func addressChanges(c *cluster) {
 	c.eventually("a response", c.mesh(c.h[1]))
-	_, err := c.lab.Renumber(c.Context(), c.h[6], 106)
+	address, err := c.lab.Renumber(c.Context(), c.h[6], 106)
 	c.must(err)
 	c.measure("recovery after an address change", time.Now(), c.mesh(c.h[1]))
+	c.prints(c.h[1], "tunnels", "^h6 .*"+address.String())
 	c.allPairs()
 }
 
@@ -166,7 +170,7 @@ func TestPrivateLeader(t *testing.T) {
 	c.initSwarm(h[2], h[2].Address)
 	c.netctl(h[1], fmt.Sprintf("swarm join --token %s %s", c.netctl(h[2], "swarm join-token -q manager"), h[2].Address))
 	c.prints(h[1], "node ls", "h2 .*Leader")
-	c.join(h[3])
+	c.step("JoinWaitsForUDPPort", joinWaitsForUDPPort)
 	c.deploy(h[3], "")
 	c.step("AllPairs", func(c *cluster) {
 		c.allPairs()
@@ -178,6 +182,20 @@ func TestPrivateLeader(t *testing.T) {
 	})
 	c.step("CrashPoints", func(c *cluster) { c.sendsAtCrashPoints(h[3]) })
 	c.step("Kills", func(c *cluster) { c.recoversFromKills(h[3]) })
+}
+
+func joinWaitsForUDPPort(c *cluster) {
+	const rule = " INPUT -p udp --dport 7949 -j DROP"
+	manager := c.h[1]
+	c.sh(manager, "iptables -I"+rule)
+	closePort := c.openJoinPort(manager)
+	out, err := c.try(c.h[3], c.joinArgs()+"--tunnel "+manager.Public.String())
+	closePort()
+	if err == nil || !strings.Contains(out, manager.Public.String()) || !strings.Contains(out, "7949/udp") {
+		c.Errorf("the join must fail, and name the address and the port: %s", out)
+	}
+	c.sh(manager, "iptables -D"+rule)
+	c.prints(manager, "node ls", "h3 .*Ready")
 }
 
 // TestEncryptedNetwork uses the kernel's WireGuard in both join directions, on direct paths and on a relayed path.
