@@ -16,7 +16,7 @@ import (
 const (
 	tunnelTable = 7949
 	// tunnelPriority precedes the rules of Tailscale, which can claim every destination.
-	tunnelPriority = 79
+	tunnelPriority = 5000
 	// blackholeMetric makes the blackhole route apply only while the interface is missing or down.
 	blackholeMetric = 1000
 )
@@ -146,6 +146,13 @@ func setTunnelRules(subnet netip.Prefix) error {
 	if err != nil {
 		return fmt.Errorf("list routing rules: %w", err)
 	}
+	// wg-quick inserts its rules before all others, so the tunnel's rules must move ahead of them again.
+	priority := tunnelPriority
+	for _, r := range rules {
+		if r.Table != tunnelTable && r.Table != unix.RT_TABLE_LOCAL && r.Priority > 1 {
+			priority = min(priority, r.Priority-1)
+		}
+	}
 	rules = slices.DeleteFunc(rules, func(r netlink.Rule) bool { return r.Table != tunnelTable })
 	var selectors [][2]*net.IPNet
 	if subnet.IsValid() {
@@ -153,10 +160,10 @@ func setTunnelRules(subnet netip.Prefix) error {
 	}
 	for _, selector := range selectors {
 		r, count := netlink.NewRule(), len(rules)
-		r.Src, r.Dst, r.Table, r.Priority = selector[0], selector[1], tunnelTable, tunnelPriority
+		r.Src, r.Dst, r.Table, r.Priority = selector[0], selector[1], tunnelTable, priority
 		r.Protocol = unix.RTPROT_KERNEL
 		rules = slices.DeleteFunc(rules, func(o netlink.Rule) bool {
-			return o.Src.String() == r.Src.String() && o.Dst.String() == r.Dst.String()
+			return o.Priority == priority && o.Src.String() == r.Src.String() && o.Dst.String() == r.Dst.String()
 		})
 		if len(rules) == count {
 			err = errors.Join(err, netlink.RuleAdd(r))
