@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// tunnelPathsTimeout bounds the wait for tunnel nodes. It allows a TLS handshake over a round trip of 300 ms.
+	// tunnelPathsTimeout bounds the wait for tunnel nodes. A new connection adds connectRoundTrips.
 	tunnelPathsTimeout = 1500 * time.Millisecond
+	connectRoundTrips  = 3
 	// tunnelPathsMax bounds the length of TunnelPaths.Paths.
 	tunnelPathsMax = 500
 )
@@ -60,17 +61,18 @@ func (s *Sources) tunnelPaths(ctx context.Context, q url.Values) TunnelPaths {
 // tunnel nodes. It skips the nodes that are known to be unreachable.
 func (s *Sources) addRemotePaths(ctx context.Context, out *TunnelPaths) {
 	var reachable, silent []string
-	view := s.View()
+	view, timeout := s.View(), tunnelPathsTimeout
 	for _, p := range out.Paths {
 		switch n := s.Nodes[p.PeerID]; {
 		case n == nil || !n.Tunneled:
 		case p.Up && !view.Down(n.ID):
 			reachable = append(reachable, n.ID)
+			timeout = max(timeout, tunnelPathsTimeout+connectRoundTrips*min(p.RoundTrip, 2*time.Second))
 		default:
 			silent = append(silent, p.Peer)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, tunnelPathsTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	responses, errs := ask[TunnelPaths](ctx, s.Peers, reachable, routes.TunnelPaths.Path(), nil)
 	listed := map[string]bool{s.NodeID: true}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -20,6 +21,9 @@ var searchTimeouts = []time.Duration{100 * time.Millisecond, 300 * time.Millisec
 
 // tryTimeouts holds the timeouts of the tries in all other tests. If a path loses all of them, it counts as broken.
 var tryTimeouts = []time.Duration{200 * time.Millisecond, 400 * time.Millisecond, 800 * time.Millisecond}
+
+// tunnelTimeouts replaces tryTimeouts for paths through the tunnel, which can cross two slow connections.
+var tunnelTimeouts = append(slices.Clip(tryTimeouts), 2*time.Second)
 
 // Path is the result of a test, in the order in which it is found. If Answers is false, the others are zero.
 type Path struct {
@@ -35,14 +39,16 @@ type Path struct {
 
 // check tests the path from a namespace to a peer's address. mtu is the size in bytes of the largest packet that
 // should pass. An error means that this node could not run the test.
-func check(ctx context.Context, namespace string, peer netip.AddrPort, mtu int) (p Path, err error) {
+func check(
+	ctx context.Context, namespace string, peer netip.AddrPort, mtu int, tries []time.Duration,
+) (p Path, err error) {
 	plain, err := dial(ctx, namespace, peer, true)
 	if err != nil {
 		return p, err
 	}
 	defer plain.Close()
 	began := time.Now()
-	if p.Answers, err = passes(ctx, plain, 0, tryTimeouts); err != nil || !p.Answers {
+	if p.Answers, err = passes(ctx, plain, 0, tries); err != nil || !p.Answers {
 		return p, err
 	}
 	roundTrip := time.Since(began)
@@ -51,10 +57,10 @@ func check(ctx context.Context, namespace string, peer netip.AddrPort, mtu int) 
 		return p, err
 	}
 	defer summed.Close()
-	if p.ChecksumOffloadWorks, err = passes(ctx, summed, 0, tryTimeouts); err != nil {
+	if p.ChecksumOffloadWorks, err = passes(ctx, summed, 0, tries); err != nil {
 		return p, err
 	}
-	p.MTU, err = largest(ctx, plain, mtu, roundTrip)
+	p.MTU, err = largest(ctx, plain, mtu, tries, roundTrip)
 	return p, err
 }
 
@@ -62,8 +68,8 @@ func check(ctx context.Context, namespace string, peer netip.AddrPort, mtu int) 
 const leastMTU = headerBytes + packetOverhead
 
 // largest returns the size of the largest packet that passes. If mtu does not pass, it searches by bisection.
-func largest(ctx context.Context, c net.Conn, mtu int, roundTrip time.Duration) (int, error) {
-	whole, err := passes(ctx, c, mtu-packetOverhead, tryTimeouts)
+func largest(ctx context.Context, c net.Conn, mtu int, tries []time.Duration, roundTrip time.Duration) (int, error) {
+	whole, err := passes(ctx, c, mtu-packetOverhead, tries)
 	if whole || err != nil {
 		return mtu, err
 	}

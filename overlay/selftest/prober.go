@@ -239,7 +239,11 @@ func (p *Prober) test(ctx context.Context, t Targets, peers []Peer) {
 		for i, peer := range some {
 			all.Go(func() {
 				at, path := netip.AddrPortFrom(peer.Addr, port), &paths[i]
-				*path, errs[i] = check(ctx, t.Namespace, at, t.mtuTo(peer))
+				tries := tryTimeouts
+				if peer.Tunneled {
+					tries = tunnelTimeouts
+				}
+				*path, errs[i] = check(ctx, t.Namespace, at, t.mtuTo(peer), tries)
 				if peer.Tunneled { // no NIC computes these checksums, so packet loss must not disable the offload
 					path.ChecksumOffloadWorks = path.Answers
 					return
