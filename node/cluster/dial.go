@@ -2,9 +2,12 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
+	"syscall"
 
+	"shoal/control/api"
 	"shoal/overlay/gossip"
 )
 
@@ -52,5 +55,16 @@ type boundSockets struct {
 
 // Dial implements gossip.Sockets.
 func (s boundSockets) Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	return (&net.Dialer{LocalAddr: &net.TCPAddr{IP: s.source.AsSlice()}}).DialContext(ctx, network, address)
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: s.source.AsSlice()}, Control: limitSegments}
+	return dialer.DialContext(ctx, network, address)
+}
+
+// limitSegments makes a connection work in both directions even if the tunnel's MTU is too large for the path. The
+// node can then report that problem, and receive a lower MTU.
+func limitSegments(_, _ string, raw syscall.RawConn) (err error) {
+	const headers = 20 + 20 // IPv4 and TCP
+	controlErr := raw.Control(func(fd uintptr) {
+		err = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, api.MinTunnelMTU-headers)
+	})
+	return errors.Join(controlErr, err)
 }

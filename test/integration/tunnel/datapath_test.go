@@ -57,10 +57,24 @@ func TestDatapath(t *testing.T) {
 	c.step("EqualShares", equalShares)
 	c.step("NoFindings", noFindings)
 	c.step("SmallerTunnelMTU", func(c *cluster) {
+		// The path drops large packets silently. The node must still connect, report that, and receive the fix.
+		c.sh(h[3], `nft 'table ip narrow {
+			chain in { type filter hook input priority 0; udp dport 7949 meta length > 1400 drop; }
+			chain out { type filter hook output priority 0; udp sport 7949 meta length > 1400 drop; }; }'`)
+		c.must(c.lab.StopDaemon(c.Context(), h[3]), c.lab.StartDaemon(c.Context(), h[3]))
+		c.prints(h[1], "node inspect --format {{.Status.Message}} h3", "--tunnel-mtu 13")
 		c.netctl(h[1], "swarm update --tunnel-mtu 1340")
 		routeMTU(c, 1290)
 		sizes(c)
 		noFindings(c)
+		c.sh(h[3], "nft delete table ip narrow")
+	})
+	c.step("LaterVPN", func(c *cluster) { // wg-quick adds its rules without a priority too
+		c.sh(h[3], "ip route add 198.19.0.0/17 dev eth0 table 51820 && ip rule add table 51820")
+		c.eventually("the route into the tunnel", func() error {
+			_, err := output(h[3].Command(c.Context(), "sh", "-c", "ip route get 198.19.0.1 | grep shoal_tun"))
+			return err
+		})
 	})
 	c.step("SmallerUnderlayMTU", func(c *cluster) {
 		c.netctl(h[1], "swarm update --tunnel-mtu 1400")
