@@ -86,7 +86,11 @@ the paths to and from tunnel nodes.`,
 }
 
 func printStatus(w io.Writer, o clusterStatus) {
-	if len(o.Problems) == 0 {
+	// A node is not down during a short outage of its tunnel.
+	down := slices.ContainsFunc(o.Tunnels.Paths, func(p netview.TunnelPath) bool { return !p.Up })
+	if len(o.Problems) == 0 && down {
+		fmt.Fprintln(w, "notice: A tunnel path is down")
+	} else if len(o.Problems) == 0 {
 		fmt.Fprintln(w, "no problems found")
 	}
 	for _, p := range o.Problems {

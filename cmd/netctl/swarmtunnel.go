@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/docker/api/types/swarm"
@@ -46,6 +48,10 @@ On a tunnel node, the same command reconnects the node and keeps its tasks.`
 			return joinTunnel(docker, cmd, args)
 		}
 		if err := run(cmd, args); err != nil {
+			info, infoErr := docker.Client().Info(cmd.Context())
+			if errdefs.IsUnavailable(err) && infoErr == nil && info.Swarm.NodeID == "" {
+				return fmt.Errorf("%w\nIf the managers are behind NAT, see --tunnel in netctl swarm join --help", err)
+			}
 			return err
 		}
 		info, err := docker.Client().Info(cmd.Context())
@@ -74,6 +80,9 @@ func joinTunnel(docker command.Cli, cmd *cobra.Command, args []string) error {
 		defer notice.Stop()
 	}
 	if _, err := client.TunnelJoin.Send(cmd.Context(), untimedClient(docker), nil, request); err != nil {
+		if cmd.Context().Err() != nil {
+			return errors.New("interrupted: run netctl info to see whether this node has joined")
+		}
 		return err
 	}
 	fmt.Fprintln(docker.Out(), "This node joined a swarm as a worker.")

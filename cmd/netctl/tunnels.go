@@ -73,7 +73,8 @@ func printTunnelPaths(w io.Writer, paths []netview.TunnelPath) {
 	}
 	if slices.ContainsFunc(paths, func(p netview.TunnelPath) bool { return !p.Up }) {
 		fmt.Fprintf(w, "A path is down. Check that the peer is online, and allow %d/udp on one of the two nodes or "+
-			"on a node that both reach.\n", api.NodeTunnelPort)
+			"on a node that both reach.\nAlso check the warnings of netctl info, and that docker node ls lists "+
+			"both nodes.\n", api.NodeTunnelPort)
 	}
 }
 

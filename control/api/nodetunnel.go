@@ -79,7 +79,7 @@ type TunnelPath struct {
 	Up bool
 	// Relay is the ID of the node that forwards the packets. It is empty for a direct path.
 	Relay string `json:",omitempty"`
-	// Endpoint is the peer's address outside the tunnel. Without a direct path, it is the address that was tried last.
+	// Endpoint is the peer's address outside the tunnel. Without a direct path, it is the most likely address.
 	Endpoint netip.AddrPort `json:"Endpoint,omitzero"`
 	// RoundTrip is zero unless the path is up.
 	RoundTrip time.Duration `json:",omitempty"`

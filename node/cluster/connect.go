@@ -128,6 +128,12 @@ func (n *Node) Connect(ctx context.Context, address string) (*api.Node, error) {
 	defer cancel()
 	nodeID, err := m.serveJoin(ctx, host, cmp.Or(port, api.ControlPort))
 	if err != nil {
+		for _, node := range mgr.View().Nodes() { // the command was repeated
+			if node.Tunneled && node.Spec.Labels[labels.TunnelEndpoint] == host && m.reaches(node.ID) {
+				return nil, fmt.Errorf("node %s is already connected at %s, and no other machine is waiting there: %w",
+					node.Description.Hostname, host, err)
+			}
+		}
 		return nil, err
 	}
 	if nodeID == "" {

@@ -15,12 +15,16 @@ func (m *State) noteNAT(source string, seen netip.Addr) {
 	}
 }
 
-// NATWarning returns advice for a node that has joined from behind NAT without a tunnel, and otherwise "".
-func (n *Node) NATWarning() string {
-	if m := n.current(); m != nil && m.natProblem() != "" {
-		return m.natProblem() + ": run docker swarm leave, and join again with netctl swarm join --tunnel"
+// warnings returns the problems with NAT and the tunnel for `docker info`. The node may be unable to report them.
+func (m *member) warnings() (out []string) {
+	if message := m.natProblem(); message != "" {
+		out = append(out, fmt.Sprintf("WARNING: %s: run docker swarm leave here and docker node rm --force %s on a "+
+			"manager, and then netctl swarm join --tunnel --token TOKEN HOST:PORT", message, m.joinState().NodeID))
 	}
-	return ""
+	for _, condition := range m.tunnel.Conditions() {
+		out = append(out, "WARNING: "+condition.Message)
+	}
+	return out
 }
 
 // recheckNAT ends the warning once the self-test has reached a manager. The join may only have used a TCP proxy.

@@ -146,9 +146,7 @@ func (n *Node) Info() swarm.Info {
 		info.Error = certErr.Error()
 	}
 	info.NodeAddr = state.advertisedHost()
-	if warning := n.NATWarning(); warning != "" {
-		info.Warnings = []string{"WARNING: " + warning}
-	}
+	info.Warnings = m.warnings()
 	info.ControlAvailable = mgr != nil
 	for _, addr := range m.Managers() {
 		info.RemoteManagers = append(info.RemoteManagers, swarm.Peer{Addr: addr})

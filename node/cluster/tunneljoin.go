@@ -14,6 +14,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/problem"
+	"shoal/control/ca"
 	"shoal/control/join"
 	"shoal/control/rpc"
 	"shoal/internal/wait"
@@ -39,6 +40,10 @@ func (n *Node) JoinTunnel(ctx context.Context, req swarm.JoinRequest) error {
 	if err := n.begin(); err != nil {
 		return err
 	}
+	if err := n.checkTunnelPort(); err != nil {
+		n.end(nil)
+		return err
+	}
 	var m *member
 	err := n.withContact(ctx, req, func(ctx context.Context, c contact) (err error) {
 		m, err = n.enterTunnel(ctx, req, c)
@@ -49,6 +54,18 @@ func (n *Node) JoinTunnel(ctx context.Context, req swarm.JoinRequest) error {
 	}
 	n.end(m)
 	return err
+}
+
+func (n *Node) checkTunnelPort() error {
+	if n.hasRoster() { // the interface of an earlier membership may have the port
+		return nil
+	}
+	conn, err := n.cfg.Underlay.ListenPacket(netip.AddrPortFrom(netip.IPv4Unspecified(), api.NodeTunnelPort))
+	if err != nil {
+		return api.Errorf(api.Conflict, "the tunnel requires port %d/udp: %w: stop the process that uses the port",
+			api.NodeTunnelPort, err)
+	}
+	return conn.Close()
 }
 
 // withContact calls use, which continues if the client disconnects.
@@ -89,6 +106,9 @@ func (n *Node) enterTunnel(ctx context.Context, req swarm.JoinRequest, c contact
 		Dial: c.dial, SingleConnection: c.ownHost != "",
 		Tunnel: func(nodeID string) (*join.TunnelRequest, error) { return tunnel.JoinRequest(nodeID, key) },
 	})
+	if errors.Is(err, ca.ErrWrongRoot) {
+		err = api.Errorf(api.Invalid, "%w: run docker swarm join-token worker on that manager", ca.ErrWrongRoot)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -110,10 +130,6 @@ func (n *Node) enterTunnel(ctx context.Context, req swarm.JoinRequest, c contact
 	if m != nil && err != nil {
 		if cause := m.whyNoPath(c, joined.Peers.Manager); cause != nil {
 			err = cause
-		} else if ctx.Err() != nil {
-			err = api.Errorf(api.Unavailable, "this node joined the swarm and its tunnel is up, but the leader has "+
-				"not responded: check netctl tunnels. If the connection drops large packets, run netctl swarm update "+
-				"--tunnel-mtu on a manager, and repeat this command")
 		}
 	}
 	return m, err

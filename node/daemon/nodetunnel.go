@@ -56,7 +56,7 @@ func (d *Daemon) joinTunnel(w http.ResponseWriter, r *http.Request, _ map[string
 			"tunnel node", len(req.RemoteAddrs))
 	}
 	if _, err := ca.ParseToken(req.JoinToken); err != nil {
-		return err
+		return api.Errorf(api.Invalid, "%w: set --token to the output of docker swarm join-token -q worker", err)
 	}
 	if err := api.CheckAvailability(cmp.Or(req.Availability, swarm.NodeAvailabilityActive)); err != nil {
 		return err

@@ -24,11 +24,11 @@ func IsPrivate(addr netip.Addr) bool { return addr.IsPrivate() || carrierGradeNA
 
 // dialer is the state of the search for a peer's endpoint.
 type dialer struct {
-	// endpoint is the entry's current endpoint, and working is the last endpoint that worked.
-	endpoint, working netip.AddrPort
-	sighted           []netip.AddrPort // the newest first
-	attempts          int
-	next              time.Time
+	// endpoint is the entry's current endpoint, working is the last that worked, and best is the first candidate.
+	endpoint, working, best netip.AddrPort
+	sighted                 []netip.AddrPort // the newest first
+	attempts                int
+	next                    time.Time
 }
 
 func (d *dialer) sight(at netip.AddrPort) {
@@ -57,7 +57,7 @@ func (s *Paths) dial(now time.Time, p *peer, entry Entry, allowed []netip.Addr) 
 		return nil
 	}
 	// The best endpoint gets every second attempt, because a peer usually returns at its previous address.
-	p.endpoint = candidates[0]
+	p.endpoint, p.best = candidates[0], candidates[0]
 	if others := candidates[1:]; p.attempts%2 == 1 && len(others) > 0 {
 		p.endpoint = others[p.attempts/2%len(others)]
 	}

@@ -231,6 +231,9 @@ type Path struct {
 func (s *Paths) List() (out []Path) {
 	for _, p := range s.peers {
 		path := Path{Peer: p.Number, Up: p.direct, Endpoint: p.endpoint}
+		if !p.direct {
+			path.Endpoint = cmp.Or(p.best, p.endpoint)
+		}
 		if p.relay != nil {
 			path.Relay, path.Up = p.relay.Number, s.stepped.Sub(p.measured) <= pathTimeout
 		}

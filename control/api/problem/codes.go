@@ -68,7 +68,8 @@ var (
 	TunnelUnreachable = define("tunnel-unreachable", KindNode, Error, "Node {node} has no tunnel path to some nodes",
 		"Allow 7949/udp on one of the two nodes, or on a node that both reach. Run netctl tunnels for details.")
 	BehindNAT = define("behind-nat", KindNode, Error, "Node {node} is behind NAT and receives no traffic",
-		"On that node, run docker swarm leave, and join again with netctl swarm join --tunnel.")
+		"Run docker swarm leave on that node, and docker node rm --force {node-id} on a manager. Then join again "+
+			"with netctl swarm join --tunnel --token TOKEN HOST:PORT.")
 )
 
 // Conditions that nodes report.
