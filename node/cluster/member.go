@@ -45,6 +45,8 @@ type member struct {
 	authority latest[*api.Cluster]
 	// changing is held while the node changes its role, its certificate or its cluster.
 	changing sync.Mutex
+	// saving is held while the state is written.
+	saving sync.Mutex
 	// relocking is held while the unlock key of the node's disk changes.
 	relocking sync.Mutex
 	leaving   bool // the node leaves its cluster, and its role stays as it is
@@ -163,14 +165,21 @@ func (m *member) rememberManagers(managers []string) {
 	if !same && len(managers) > 0 {
 		m.state.Managers = managers
 	}
-	state := *m.state
 	m.mu.Unlock()
 	if same || len(managers) == 0 {
 		return
 	}
-	if err := m.node.saveJoinState(&state); err != nil {
+	if err := m.saveState(); err != nil {
 		m.node.cfg.Logger.Error("failed to save the manager addresses", "error", err)
 	}
+}
+
+// saveState writes the current state. Concurrent calls cannot replace a newer state with an older state.
+func (m *member) saveState() error {
+	m.saving.Lock()
+	defer m.saving.Unlock()
+	state := m.joinState()
+	return m.node.saveJoinState(&state)
 }
 
 // joinState returns a copy of the stored state.
@@ -227,7 +236,7 @@ func (m *member) bringUp(ctx context.Context, cluster *api.Cluster, self *api.No
 	m.state.Epoch++
 	state := *m.state
 	m.mu.Unlock()
-	if err := m.node.saveJoinState(&state); err != nil {
+	if err := m.saveState(); err != nil {
 		return err
 	}
 	return m.node.daemon.ReplaceStandalone(func() error {

@@ -34,9 +34,8 @@ func (m *member) recheckNAT() {
 	}
 	m.mu.Lock()
 	m.state.SeenAs = netip.Addr{}
-	state := *m.state
 	m.mu.Unlock()
-	if err := m.node.saveJoinState(&state); err != nil {
+	if err := m.saveState(); err != nil {
 		m.node.cfg.Logger.Warn("failed to record that the node is not behind NAT", "error", err)
 	}
 }

@@ -182,9 +182,8 @@ func (m *member) becomeWorker(creds *ca.Credentials) error {
 func (m *member) saveRole(creds *ca.Credentials) error {
 	m.mu.Lock()
 	m.state.Role = creds.Identity.Role
-	state := *m.state
 	m.mu.Unlock()
-	return errors.Join(m.node.saveIdentity(creds), m.node.saveJoinState(&state))
+	return errors.Join(m.node.saveIdentity(creds), m.saveState())
 }
 
 // reportSoon triggers a report to the managers. What the report contains must be on disk already, because the managers

@@ -174,8 +174,7 @@ func (m *member) rememberContact(c contact, peers join.Peers) error {
 	m.state.JoinedAt = hosts
 	m.mu.Unlock()
 	m.usePeers(peers)
-	state := m.joinState()
-	return m.node.saveJoinState(&state)
+	return m.saveState()
 }
 
 func (m *member) reaches(nodeID string) bool {
