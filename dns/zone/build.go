@@ -10,9 +10,10 @@ import (
 // index holds the names of one network, in lower case, without the final dot and without the network's own name as
 // suffix.
 type index struct {
-	id, name, suffix string     // suffix is the name in canonical form
-	services         []*Service // by name
-	built            int        // number of services when the tables were built
+	id, name, suffix string                            // suffix is the name in canonical form
+	services         table[string, struct{}, *Service] // by their exact names
+	built            int                               // number of services when the tables were built
+	duplicates       bool                              // whether several services have the same name
 	names            table[string, []netip.Addr, Answer]
 	reverse          table[netip.Addr, string, string]
 	srv              table[string, []Target, []Target]
@@ -117,17 +118,22 @@ func combineTargets(list []claim[[]Target]) (out []Target) {
 	return out
 }
 
+func lastService(list []claim[struct{}]) *Service { return list[len(list)-1].by }
+
 // claimed collects the claims of services.
 type claimed struct {
-	network string
-	names   claims[string, []netip.Addr]
-	reverse claims[netip.Addr, string]
-	srv     claims[string, []Target]
+	network  string
+	services claims[string, struct{}]
+	names    claims[string, []netip.Addr]
+	reverse  claims[netip.Addr, string]
+	srv      claims[string, []Target]
 }
 
 func claimsOf(services []*Service, network string) claimed {
-	c := claimed{network, claims[string, []netip.Addr]{}, claims[netip.Addr, string]{}, claims[string, []Target]{}}
+	c := claimed{network, claims[string, struct{}]{},
+		claims[string, []netip.Addr]{}, claims[netip.Addr, string]{}, claims[string, []Target]{}}
 	for _, s := range services {
+		c.services.add(s.Name, s, byService, struct{}{})
 		c.service(s)
 		c.aliases(s)
 		c.tasks(s)
@@ -140,12 +146,14 @@ func claimsOf(services []*Service, network string) claimed {
 func build(n Network) *index {
 	c := claimsOf(n.Services, n.Name)
 	x := &index{
-		id: n.ID, name: n.Name, suffix: canonical(n.Name), services: n.Services, built: len(n.Services),
-		groups:  map[string]group{},
-		names:   newTable(c.names, partOfName[string], combineNames),
-		reverse: newTable(c.reverse, partOfAddr, combineReverse),
-		srv:     newTable(c.srv, partOfName[string], combineTargets),
+		id: n.ID, name: n.Name, suffix: canonical(n.Name), built: len(n.Services),
+		services: newTable(c.services, partOfName[string], lastService),
+		groups:   map[string]group{},
+		names:    newTable(c.names, partOfName[string], combineNames),
+		reverse:  newTable(c.reverse, partOfAddr, combineReverse),
+		srv:      newTable(c.srv, partOfName[string], combineTargets),
 	}
+	x.duplicates = x.services.size < len(n.Services)
 	for _, s := range n.Services {
 		x.group(s)
 	}
@@ -157,44 +165,38 @@ const changedMax = 64
 
 // with returns the index after services were set and removed by their names. ok is false if it must be built anew.
 func (x *index) with(set []*Service, remove []string) (next *index, ok bool) {
-	if len(set)+len(remove) > changedMax || !slices.IsSortedFunc(x.services, strictlyByName) {
+	if len(set)+len(remove) > changedMax || x.duplicates {
 		return nil, false
 	}
 	changed := *x
-	changed.services, changed.groups = slices.Clone(x.services), maps.Clone(x.groups)
+	changed.groups = maps.Clone(x.groups)
 	gone, now := map[*Service]bool{}, byName(set)
 	for _, name := range append(slices.Collect(maps.Keys(now)), remove...) {
-		i, found := slices.BinarySearchFunc(changed.services, name, nameIs)
-		if found {
-			gone[changed.services[i]] = true
-			changed.services = slices.Delete(changed.services, i, i+1)
+		if s, found := x.services.get(name); found {
+			gone[s] = true
 		}
 		delete(changed.groups, name)
 	}
 	for _, s := range now {
-		i, _ := slices.BinarySearchFunc(changed.services, s.Name, nameIs)
-		changed.services = slices.Insert(changed.services, i, s)
 		changed.group(s)
 	}
-	if len(changed.services) > 2*x.built+changedMax { // the parts of the tables would be too large
+	if x.services.size-len(gone)+len(now) > 2*x.built+changedMax { // the parts of the tables would be too large
 		return nil, false
 	}
 	old := claimsOf(slices.Collect(maps.Keys(gone)), x.name)
 	added := claimsOf(slices.Collect(maps.Values(now)), x.name)
+	changed.services = x.services.with(gone, old.services, added.services)
 	changed.names = x.names.with(gone, old.names, added.names)
 	changed.reverse = x.reverse.with(gone, old.reverse, added.reverse)
 	changed.srv = x.srv.with(gone, old.srv, added.srv)
 	return &changed, true
 }
 
-func nameIs(s *Service, name string) int { return strings.Compare(s.Name, name) }
-
-// strictlyByName makes slices.IsSortedFunc refuse services with the same name.
-func strictlyByName(a, b *Service) int {
-	if a.Name <= b.Name {
-		return -1
-	}
-	return 1
+// sortedServices returns the services in the order of their names.
+func (x *index) sortedServices() (out []*Service) {
+	x.services.all(func(_ string, s *Service) { out = append(out, s) })
+	slices.SortFunc(out, compareServices)
+	return out
 }
 
 func (c claimed) service(s *Service) {
@@ -262,7 +264,7 @@ func (x *index) group(s *Service) {
 
 // find returns the addresses of a canonical name for a task of the service.
 func (x *index) find(service string, name []byte) (a Answer, found bool) {
-	e, found := x.names.parts[partOfName(name)%uint32(len(x.names.parts))][string(name)]
+	e, found := (*x.names.at(partOfName(name)))[string(name)]
 	if len(x.groups) == 0 {
 		return e.value, found
 	}

@@ -116,7 +116,7 @@ func (z *Zone) With(changes []Change) *Zone {
 			next.put(changed)
 			continue
 		}
-		services := byName(x.services)
+		services := byName(x.sortedServices())
 		for _, name := range c.Remove {
 			delete(services, name)
 		}
@@ -157,8 +157,7 @@ func (z *Zone) Model() Model {
 	var m Model
 	for _, id := range slices.Sorted(maps.Keys(z.networks)) {
 		x := z.networks[id]
-		m.Networks = append(m.Networks, Network{ID: id, Name: x.name,
-			Services: slices.SortedFunc(slices.Values(x.services), compareServices)})
+		m.Networks = append(m.Networks, Network{ID: id, Name: x.name, Services: x.sortedServices()})
 	}
 	return m
 }

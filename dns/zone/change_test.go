@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"reflect"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -110,33 +111,67 @@ func TestDiffTellsWhatChanged(t *testing.T) {
 	}
 }
 
+// manyServices returns a network whose services have five tasks each. pattern formats a service's number as its name.
+func manyServices(services int, pattern string) Network {
+	n := Network{ID: "n", Name: "app"}
+	for i := range services {
+		s := &Service{Name: fmt.Sprintf(pattern, i),
+			VirtualIPs: []netip.Addr{netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)})}}
+		for slot := range 5 {
+			name := fmt.Sprint(s.Name, ".", slot)
+			s.Tasks = append(s.Tasks, Task{Name: name, FullName: name + ".id", Hostname: name,
+				Addrs: []netip.Addr{netip.AddrFrom4([4]byte{10, byte(2 + slot), byte(i >> 8), byte(i)})}})
+		}
+		n.Services = append(n.Services, s)
+	}
+	return n
+}
+
+// drainOne returns the models before and after one task of the network starts to drain.
+func drainOne(n Network) (old, now Model) {
+	old = Model{Networks: []Network{n}}
+	changed := *n.Services[len(n.Services)/2]
+	changed.Tasks = slices.Clone(changed.Tasks)
+	changed.Tasks[0].Draining = true
+	n.Services = slices.Clone(n.Services)
+	n.Services[len(n.Services)/2] = &changed
+	return old, Model{Networks: []Network{n}}
+}
+
+// The names have the same suffix, as they do when one stack file is deployed many times.
+func TestChangeDoesNotCopyTheZone(t *testing.T) {
+	allocated := func(services int) uint64 {
+		old, now := drainOne(manyServices(services, "s%05d_database"))
+		z := Build(old)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		next := z.With(Diff(old, now))
+		runtime.ReadMemStats(&after)
+		name := fmt.Appendf(nil, "tasks.s%05d_database", services/2)
+		for zone, want := range map[*Zone]int{z: 5, next: 4} {
+			if a, _ := zone.Find(Client{Networks: []string{"n"}}, name); len(a.All()) != want {
+				t.Errorf("%s has the addresses %v, want %d", name, a.All(), want)
+			}
+		}
+		return after.TotalAlloc - before.TotalAlloc
+	}
+	if few, many := allocated(100), allocated(10_000); many > 2*few {
+		t.Errorf("a change allocates %d bytes among 100 services, and %d bytes among 10,000", few, many)
+	}
+}
+
 // BenchmarkWith changes one task of one service among many, as the tasks' name server learns it.
 func BenchmarkWith(b *testing.B) {
-	for _, services := range []int{10, 1000, 10000} {
-		b.Run(fmt.Sprintf("services=%d", services), func(b *testing.B) {
-			n := Network{ID: "n", Name: "app"}
-			for i := range services {
-				s := &Service{Name: fmt.Sprintf("s%05d", i),
-					VirtualIPs: []netip.Addr{netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)})}}
-				for slot := range 5 {
-					name := fmt.Sprint(s.Name, ".", slot)
-					s.Tasks = append(s.Tasks, Task{Name: name, FullName: name + ".id", Hostname: name,
-						Addrs: []netip.Addr{netip.AddrFrom4([4]byte{10, byte(2 + slot), byte(i >> 8), byte(i)})}})
+	for _, pattern := range []string{"s%05d", "s%05d_database"} {
+		for _, services := range []int{10, 10000} {
+			b.Run(fmt.Sprintf(pattern, services), func(b *testing.B) {
+				old, now := drainOne(manyServices(services, pattern))
+				z := Build(old)
+				for b.Loop() {
+					z = z.With(Diff(old, now))
+					old, now = now, old
 				}
-				n.Services = append(n.Services, s)
-			}
-			old := Model{Networks: []Network{n}}
-			z := Build(old)
-			for i := 0; b.Loop(); i++ {
-				changed := *n.Services[services/2]
-				changed.Tasks = slices.Clone(changed.Tasks)
-				changed.Tasks[0].Draining = i%2 == 0
-				now := Model{Networks: []Network{n}}
-				now.Networks[0].Services = slices.Clone(n.Services)
-				now.Networks[0].Services[services/2] = &changed
-				z = z.With(Diff(old, now))
-				n.Services, old = now.Networks[0].Services, now
-			}
-		})
+			})
+		}
 	}
 }

@@ -6,14 +6,17 @@ import (
 	"slices"
 )
 
-// table has what the services of a network claim, by key. It is in parts, so that the table after a change shares those
-// that did not change.
+// table has what the services of a network claim, by key. It is divided into pages of parts, so that a change copies
+// only the pages and parts of the changed keys.
 type table[K comparable, T, V any] struct {
-	parts []map[K]entry[T, V]
+	pages []*page[K, T, V]
+	size  int // number of keys
 	part  func(K) uint32
 	// combine makes one value of all claims to a key, which are in the order of the services.
 	combine func([]claim[T]) V
 }
+
+type page[K comparable, T, V any] [partsEach]map[K]entry[T, V]
 
 // entry is the value of a key, with the claims that it was made from.
 type entry[T, V any] struct {
@@ -37,29 +40,39 @@ func (c claims[K, T]) add(key K, by *Service, r rank, value T) {
 	c[key] = append(c[key], claim[T]{by, r, value})
 }
 
-// entriesEach is the number of entries in a part of a full table, at which a change copies little.
-const entriesEach = 32
+const (
+	// entriesEach is the number of entries in a part of a full table, at which a change copies little.
+	entriesEach = 16
+	// partsEach is the number of parts in a page.
+	partsEach = 32
+)
 
 // newTable returns a table with all claims.
 func newTable[K comparable, T, V any](
 	all claims[K, T], part func(K) uint32, combine func([]claim[T]) V) table[K, T, V] {
-	t := table[K, T, V]{make([]map[K]entry[T, V], 1+len(all)/entriesEach), part, combine}
+	t := table[K, T, V]{make([]*page[K, T, V], 1+len(all)/entriesEach/partsEach), len(all), part, combine}
+	for i := range t.pages {
+		t.pages[i] = new(page[K, T, V])
+	}
 	for key, list := range all {
-		p := t.at(key)
+		p := t.at(t.part(key))
 		if *p == nil {
-			*p = make(map[K]entry[T, V], entriesEach)
+			*p = map[K]entry[T, V]{}
 		}
 		(*p)[key] = entry[T, V]{combine(list), list}
 	}
 	return t
 }
 
-func (t *table[K, T, V]) at(key K) *map[K]entry[T, V] {
-	return &t.parts[t.part(key)%uint32(len(t.parts))]
+func (t *table[K, T, V]) pageOf(hash uint32) uint32 { return hash / partsEach % uint32(len(t.pages)) }
+
+// at returns the part for the keys with a hash.
+func (t *table[K, T, V]) at(hash uint32) *map[K]entry[T, V] {
+	return &t.pages[t.pageOf(hash)][hash%partsEach]
 }
 
 func (t *table[K, T, V]) get(key K) (V, bool) {
-	e, ok := (*t.at(key))[key]
+	e, ok := (*t.at(t.part(key)))[key]
 	return e.value, ok
 }
 
@@ -67,29 +80,35 @@ func (t *table[K, T, V]) get(key K) (V, bool) {
 // claims of those that are gone.
 func (t *table[K, T, V]) with(gone map[*Service]bool, old, added claims[K, T]) table[K, T, V] {
 	next := *t
-	next.parts = slices.Clone(t.parts)
-	copied := map[uint32]bool{}
+	next.pages = slices.Clone(t.pages)
+	copied := map[*map[K]entry[T, V]]bool{}
 	change := func(key K) {
-		i := t.part(key) % uint32(len(t.parts))
-		if !copied[i] {
-			copied[i], next.parts[i] = true, maps.Clone(t.parts[i])
+		hash := t.part(key)
+		if i := t.pageOf(hash); next.pages[i] == t.pages[i] {
+			next.pages[i] = new(*t.pages[i])
 		}
-		if next.parts[i] == nil {
-			next.parts[i] = map[K]entry[T, V]{}
+		p := next.at(hash)
+		if !copied[p] {
+			copied[p], *p = true, maps.Clone(*p)
+		}
+		if *p == nil {
+			*p = map[K]entry[T, V]{}
 		}
 		var list []claim[T]
-		for _, c := range t.parts[i][key].claims {
+		for _, c := range (*p)[key].claims {
 			if !gone[c.by] {
 				list = append(list, c)
 			}
 		}
 		list = append(list, added[key]...)
 		slices.SortStableFunc(list, func(a, b claim[T]) int { return compareServices(a.by, b.by) })
+		next.size -= len(*p)
 		if len(list) == 0 {
-			delete(next.parts[i], key)
+			delete(*p, key)
 		} else {
-			next.parts[i][key] = entry[T, V]{t.combine(list), list}
+			(*p)[key] = entry[T, V]{t.combine(list), list}
 		}
+		next.size += len(*p)
 	}
 	for key := range old {
 		change(key)
@@ -102,25 +121,20 @@ func (t *table[K, T, V]) with(gone map[*Service]bool, old, added claims[K, T]) t
 	return next
 }
 
-func (t *table[K, T, V]) size() (n int) {
-	for _, p := range t.parts {
-		n += len(p)
-	}
-	return n
-}
-
 // all calls f for each key.
 func (t *table[K, T, V]) all(f func(K, V)) {
-	for _, p := range t.parts {
-		for key, e := range p {
-			f(key, e.value)
+	for _, parts := range t.pages {
+		for _, p := range parts {
+			for key, e := range p {
+				f(key, e.value)
+			}
 		}
 	}
 }
 
-// partOfName spreads names by their last bytes, in which they differ most.
+// partOfName hashes the whole name, because the services of different stacks often differ only in their prefix.
 func partOfName[S string | []byte](name S) (h uint32) {
-	for i := max(0, len(name)-8); i < len(name); i++ {
+	for i := range len(name) {
 		h = (h ^ uint32(name[i])) * 16777619 // the prime of FNV-1
 	}
 	return h ^ h>>15

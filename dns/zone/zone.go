@@ -34,12 +34,12 @@ func Build(m Model) *Zone {
 func (z *Zone) put(x *index) {
 	z.drop(x.id)
 	z.networks[x.id] = x
-	z.names += x.names.size()
+	z.names += x.names.size
 }
 
 func (z *Zone) drop(id string) {
 	if old := z.networks[id]; old != nil {
-		z.names -= old.names.size()
+		z.names -= old.names.size
 		delete(z.networks, id)
 	}
 }
