@@ -100,7 +100,7 @@ func (m *Mover) serveSend(w http.ResponseWriter, r *http.Request, _ map[string]s
 	if err != nil {
 		return err
 	}
-	pass := treecopy.Pass{Final: move.Phase == api.MoveStopping}
+	pass := treecopy.Pass{Final: move.Phase == api.MoveStopping, Renames: r.URL.Query().Has("renames")}
 	if pass.Final && !m.volumes.HasMark(source.Name, move.ID) {
 		return api.Errorf(api.Conflict, "volume %s is still in use", source.Name)
 	}

@@ -197,6 +197,7 @@ func (m *Mover) pull(ctx context.Context, t *transfer, move *api.VolumeMove, in 
 
 	query, manifest := sourceQuery(move, in.name), io.Reader(nil)
 	query.Set("key", hex.EncodeToString(t.key[:]))
+	query.Set("renames", "1")
 	if in.manifest != nil {
 		manifest = io.NewSectionReader(in.manifest, 0, math.MaxInt64)
 	}

@@ -185,6 +185,10 @@ func TestReceiveRejectsBadStreams(t *testing.T) {
 		"remove through link": func(e *encoder) error {
 			return errors.Join(e.header(link(outside)), e.text(frameRemove, "link/victim"))
 		},
+		"rename from outside": func(e *encoder) error { return e.rename(victim, "x") },
+		"rename through link": func(e *encoder) error {
+			return errors.Join(e.header(link(outside)), e.rename("link/victim", "link/x"))
+		},
 		"remove the root": func(e *encoder) error { return e.text(frameRemove, "") },
 		"hard link": func(e *encoder) error {
 			return errors.Join(e.header(link(outside)),

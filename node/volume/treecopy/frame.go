@@ -11,7 +11,7 @@ import (
 )
 
 // A stream is a sequence of frames in the order of comparePaths. Each frame starts with one of these bytes. Numbers are
-// varints, and a string is its length followed by its bytes. A manifest is a stream without frameData and frameRemove.
+// varints, and a string is its length followed by its bytes. A manifest is a stream of frameHeader and frameKeep.
 const (
 	// frameHeader describes a file. The chunks of a regular file follow in ascending order, and the gaps are holes.
 	frameHeader = 'h'
@@ -20,6 +20,8 @@ const (
 	frameKeep = 'k'
 	// frameRemove is the path of a file or directory to remove.
 	frameRemove = 'r'
+	// frameRename is the old and the new path of a file. It requires Pass.Renames.
+	frameRename = 'n'
 	// frameError is the message of the error that stopped the sender.
 	frameError = 'x'
 	frameEnd   = '.'
@@ -99,6 +101,10 @@ func (e *encoder) chunk(kind byte, c chunk) error {
 
 func (e *encoder) text(kind byte, text string) error {
 	return e.write(appendString(append(e.scratch, kind), text))
+}
+
+func (e *encoder) rename(from, to string) error {
+	return e.write(appendString(appendString(append(e.scratch, frameRename), from), to))
 }
 
 func (e *encoder) end() error {
@@ -210,6 +216,14 @@ func (d *decoder) chunk(data []byte) (c chunk) {
 	}
 	d.advance()
 	return c
+}
+
+// nextChunk reads the next chunk of a manifest's current file.
+func (d *decoder) nextChunk() (c chunk, ok bool) {
+	if d.kind != frameKeep {
+		return c, false
+	}
+	return d.chunk(nil), true
 }
 
 // unexpected returns the error that stopped the decoder, or an error for the current frame.

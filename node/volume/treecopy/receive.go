@@ -42,6 +42,12 @@ func Receive(r io.Reader, root string, manifest io.Writer, progress *Progress) (
 				err = t.remove(path)
 			}
 			rc.in.advance()
+		case frameRename:
+			from, to := rc.in.string(maxPathBytes), rc.in.string(maxPathBytes)
+			if err = rc.in.err; err == nil {
+				err = t.rename(from, to)
+			}
+			rc.in.advance()
 		default:
 			err = rc.in.unexpected()
 		}

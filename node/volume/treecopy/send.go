@@ -24,6 +24,8 @@ type Pass struct {
 	Manifest io.Reader
 	// Final is set if no process writes to the tree any more.
 	Final bool
+	// Renames is set if the receiver can rename files. Receivers of protocol version 4 cannot.
+	Renames bool
 }
 
 const (
@@ -38,6 +40,9 @@ type sender struct {
 	// previous reads the manifest. old is its current file, or nil at its end.
 	previous *decoder
 	old      *header
+	// renamed is keyed by inode number, and is nil without Pass.Renames. renamedChunks counts its chunks.
+	renamed       map[uint64]*renamedFile
+	renamedChunks int
 	// checksums computes GMAC. Unlike a fast hash without a key, it cannot be made to collide by the volume's content.
 	checksums cipher.AEAD
 	// stableBefore is the ctime before which a file cannot change again without a new ctime.
@@ -72,6 +77,9 @@ func (s *sender) send(ctx context.Context, root string, p Pass) error {
 	if p.Manifest == nil {
 		p.Manifest = strings.NewReader(string(frameEnd))
 	}
+	if p.Renames {
+		s.renamed = map[uint64]*renamedFile{}
+	}
 	s.previous = newDecoder(p.Manifest)
 	if err := s.nextOld(); err != nil {
 		return err
@@ -81,6 +89,11 @@ func (s *sender) send(ctx context.Context, root string, p Pass) error {
 	}
 	for s.old != nil {
 		if err := s.removeOld(); err != nil {
+			return err
+		}
+	}
+	for _, unused := range s.renamed {
+		if err := s.out.text(frameRemove, unused.path); err != nil {
 			return err
 		}
 	}
@@ -134,7 +147,7 @@ func (s *sender) removeOld() error {
 // compare returns how the file differs from the receiver's copy. Unless the result is created, s.old is that copy.
 func (s *sender) compare(f *sourceFile) (change, error) {
 	for s.old != nil && comparePaths(s.old.path, f.path) < 0 {
-		if err := s.removeOld(); err != nil {
+		if err := s.keepOrRemoveOld(f); err != nil {
 			return created, err
 		}
 	}
@@ -163,6 +176,16 @@ func (s *sender) sendFile(ctx context.Context, f *sourceFile) error {
 	if f.ctime.Before(s.stableBefore) {
 		h.ctime = f.ctime.UnixNano()
 	}
+	oldChunks := s.previous.nextChunk
+	if how == created {
+		oldChunks = nil
+		if kept := s.takeRenamed(f); kept != nil {
+			if err := s.out.rename(kept.path, f.path); err != nil {
+				return err
+			}
+			h.change, oldChunks = modified, kept.nextChunk
+		}
+	}
 	if err := s.out.header(h); err != nil {
 		return err
 	}
@@ -171,7 +194,7 @@ func (s *sender) sendFile(ctx context.Context, f *sourceFile) error {
 			err = s.out.chunk(frameKeep, s.previous.chunk(nil))
 		}
 	} else if f.hasContent() {
-		err = s.sendContent(ctx, f, how == modified)
+		err = s.sendContent(ctx, f, oldChunks)
 	}
 	if err == nil && how != created {
 		err = s.nextOld()
@@ -191,9 +214,9 @@ func (s *sender) keepAlive() error {
 }
 
 // sendContent sends the chunks of a file. If the file becomes shorter meanwhile, the rest is sent as a hole, and the
-// next pass corrects the file.
-func (s *sender) sendContent(ctx context.Context, f *sourceFile, exists bool) error {
-	old := chunk{offset: -1}
+// next pass corrects the file. oldChunks returns the chunks of the receiver's copy, and is nil if there is no copy.
+func (s *sender) sendContent(ctx context.Context, f *sourceFile, oldChunks func() (chunk, bool)) error {
+	old, more := chunk{offset: -1}, oldChunks != nil
 	for offset, end := int64(0), int64(0); offset < f.size; {
 		var err error
 		if offset == end {
@@ -209,8 +232,8 @@ func (s *sender) sendContent(ctx context.Context, f *sourceFile, exists bool) er
 		}
 		for data := s.buffer[:size]; len(data) > 0; {
 			c := chunk{offset: offset, length: min(int64(len(data)), chunkBytes-offset%chunkBytes)}
-			for exists && old.offset < offset && s.previous.kind == frameKeep {
-				old = s.previous.chunk(nil)
+			for more && old.offset < offset {
+				old, more = oldChunks()
 			}
 			if err := s.sendChunk(c, old, data[:c.length]); err != nil {
 				return err

@@ -162,6 +162,7 @@ func listenIn(t *testing.T, root string) {
 
 // copier runs the passes of one copy.
 type copier struct {
+	oldReceiver    bool
 	t              *testing.T
 	source, target string
 	manifest       []byte
@@ -171,7 +172,7 @@ type copier struct {
 func (c *copier) pass(t fataler, final bool) int64 {
 	t.Helper()
 	var stream, manifest bytes.Buffer
-	p := Pass{Key: Key{1}, Final: final}
+	p := Pass{Key: Key{1}, Final: final, Renames: !c.oldReceiver}
 	if c.manifest != nil {
 		p.Manifest = bytes.NewReader(c.manifest)
 	}

@@ -27,8 +27,9 @@ type sourceFile struct {
 	// allocated is the disk space that the file uses, in bytes.
 	allocated int64
 
-	dir  int
-	name string
+	dir      int
+	siblings *listing
+	name     string
 	// fd is the open file or directory, or -1.
 	fd int
 }
@@ -54,13 +55,14 @@ func walk(ctx context.Context, root string, visit func(*sourceFile) error) error
 	}
 	defer unix.Close(dir)
 	w := walker{visit: visit, links: map[inodeKey]firstLink{}}
-	return w.walkFile(ctx, dir, ".", "")
+	return w.walkFile(ctx, &listing{fd: dir}, ".", "")
 }
 
-func (w *walker) walkFile(ctx context.Context, dir int, name, filePath string) error {
+func (w *walker) walkFile(ctx context.Context, siblings *listing, name, filePath string) error {
 	if err := ctx.Err(); err != nil {
 		return context.Cause(ctx)
 	}
+	dir := siblings.fd
 	var st unix.Stat_t
 	if err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW); errors.Is(err, unix.ENOENT) {
 		return nil
@@ -68,6 +70,7 @@ func (w *walker) walkFile(ctx context.Context, dir int, name, filePath string) e
 		return pathError("stat", filePath, err)
 	}
 	f := newSourceFile(dir, name, filePath, &st)
+	f.siblings = siblings
 	defer f.close()
 	if f.fileType() == unix.S_IFSOCK {
 		return nil
@@ -115,12 +118,13 @@ func (w *walker) walkDir(ctx context.Context, dir *sourceFile) error {
 	if err != nil {
 		return pathError("read the directory", dir.path, err)
 	}
+	siblings := &listing{fd: dir.fd, names: names}
 	for _, name := range names {
 		child := path.Join(dir.path, name)
 		if err := checkPath(child); err != nil {
 			return err
 		}
-		if err := w.walkFile(ctx, dir.fd, name, child); err != nil {
+		if err := w.walkFile(ctx, siblings, name, child); err != nil {
 			return err
 		}
 	}
