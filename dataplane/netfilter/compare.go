@@ -180,21 +180,21 @@ func sameHook(a, b Chain) bool {
 
 // compareRules returns the changes that the rules of a chain need.
 func (l Layout) compareRules(want, have Chain) (changes []string) {
-	family := l.NFTable().Family
-	same := func(w, h Rule) bool {
-		return bytes.Equal(w.userData(family), h.userData(family)) &&
+	wanted, had := l.withUserData(want.Rules), l.withUserData(have.Rules)
+	same := func(w, h comparedRule) bool {
+		return bytes.Equal(w.data, h.data) &&
 			(h.stored == nil || want.SetsZone || h.opaque || sameExprs(w.Exprs, h.Exprs))
 	}
-	if slices.EqualFunc(want.Rules, have.Rules, same) {
+	if slices.EqualFunc(wanted, had, same) {
 		return nil
 	}
-	for _, w := range want.Rules {
-		if !slices.ContainsFunc(have.Rules, func(h Rule) bool { return same(w, h) }) {
+	for _, w := range wanted {
+		if !slices.ContainsFunc(had, func(h comparedRule) bool { return same(w, h) }) {
 			changes = append(changes, l.change("add rule %q to chain %s", w.Comment, want.Name))
 		}
 	}
-	for _, h := range have.Rules {
-		if !slices.ContainsFunc(want.Rules, func(w Rule) bool { return same(w, h) }) {
+	for _, h := range had {
+		if !slices.ContainsFunc(wanted, func(w comparedRule) bool { return same(w, h) }) {
 			name := "a rule without a comment"
 			if h.Comment != "" {
 				name = fmt.Sprintf("rule %q", h.Comment)

@@ -47,6 +47,20 @@ func (r Rule) userData(family nftables.TableFamily) []byte {
 	return userData(r.Comment, fingerprint(family, r.Exprs))
 }
 
+// comparedRule is a rule with its user data, which is too expensive to compute for every pair of rules.
+type comparedRule struct {
+	Rule
+	data []byte
+}
+
+func (l Layout) withUserData(rules []Rule) []comparedRule {
+	family, out := l.NFTable().Family, make([]comparedRule, len(rules))
+	for i, r := range rules {
+		out[i] = comparedRule{r, r.userData(family)}
+	}
+	return out
+}
+
 // sameExprs compares those parts that every kernel returns as they were sent. The fingerprint is not enough, because
 // somebody may have changed a rule and kept its user data.
 func sameExprs(want, have []expr.Any) bool {
