@@ -28,7 +28,8 @@ type Driver struct {
 // ApplyInbound installs the task's inbound filters in one transaction, or removes the table if there are none. If
 // applied is not nil, it is the result of the previous call, and the kernel's table is not read.
 //
-// newRules reports whether more changed than the addresses of Listed rules. The caller must then call RevokeInbound.
+// newRules reports whether more changed than the addresses of Listed rules. The caller must then call RevokeInbound,
+// unless the change only added permissions.
 func (d Driver) ApplyInbound(ctx context.Context, task Task, applied *Task) (newRules bool, err error) {
 	table := inboundTable(task)
 	var before *netfilter.Table

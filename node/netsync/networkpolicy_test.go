@@ -173,6 +173,23 @@ func TestOrderOfPolicyUpdates(t *testing.T) {
 	}
 }
 
+func TestOnlyStricterInboundRulesCheckConnections(t *testing.T) {
+	b, _ := newPolicyBed(t, "", "")
+	b.mustAttach(t)
+	b.recordClient("c1", "api", "10.0.1.9")
+	const unchecked, checked = "inbound task-t1", "inbound task-t1, revoke task-t1"
+	for _, step := range []struct{ from, want string }{
+		{"none", checked}, {"api:80", unchecked}, {"api:81, api:80", unchecked}, {"api:81, api:82", checked},
+		{"none", checked},
+	} {
+		b.setPolicy(step.from, "")
+		b.expectStep(t, nil, step.want)
+	}
+	if keepsClients(netpolicy.Filter{Watch: true}, netpolicy.Filter{}) {
+		t.Error("the end of watch mode does not check the connections")
+	}
+}
+
 // Connect waits for a step whose error affects neither the task's namespace nor the host's.
 func TestFailedRulesBlockOnlyTheirTask(t *testing.T) {
 	for _, call := range []string{"inbound task-t1", "egress .", "serve task-t1"} {

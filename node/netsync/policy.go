@@ -114,6 +114,9 @@ func (s *Syncer) applyInbound(ctx context.Context, out plan.Output, full bool) e
 				applied = &old
 			}
 			newRules[i], errs[i] = s.cfg.Policies.ApplyInbound(ctx, tasks[i], applied)
+			if applied != nil && slices.EqualFunc(old.Inbound, desired.Inbound, keepsClients) {
+				newRules[i] = false
+			}
 			return nil
 		})
 	}
@@ -131,6 +134,18 @@ func (s *Syncer) applyInbound(ctx context.Context, out plan.Output, full bool) e
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// keepsClients reports whether an enforced inbound filter keeps all its rules and their addresses. The open connections
+// then need no check, for which the kernel walks the sockets and conntrack entries of the whole machine once per task.
+func keepsClients(before, after netpolicy.Filter) bool {
+	for _, old := range before.Rules {
+		if !slices.ContainsFunc(after.Rules, func(r netpolicy.Rule) bool { return reflect.DeepEqual(r, old) }) {
+			return false
+		}
+	}
+	before.Rules, before.Label = after.Rules, after.Label
+	return !after.Watch && reflect.DeepEqual(before, after)
 }
 
 // applyEgress updates the egress rules of all tasks. It runs after the DNS server has received the new names, so the
