@@ -111,3 +111,28 @@ func BenchmarkRoundOf1000Tasks(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkLargeService measures all rounds that create and place 20,000 tasks of one service, without the commits.
+func BenchmarkLargeService(b *testing.B) {
+	b.StopTimer()
+	for range b.N {
+		m := newModel(b, 1000)
+		m.plan()
+		m.create(replicatedSpec("many", 20_000))
+		for {
+			if err := m.s.advance(b.Context()); err != nil {
+				b.Fatal(err)
+			}
+			b.StartTimer()
+			ops := m.s.round(m.now)
+			b.StopTimer()
+			if len(ops) == 0 {
+				break
+			}
+			m.index++
+			if err := m.store.Commit(m.index, m.now, ops); err != nil {
+				b.Fatal(err)
+			}
+		}
+	}
+}
