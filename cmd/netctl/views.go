@@ -40,7 +40,9 @@ network.
 An endpoint is the attachment of a task to a network. Its state is "starting",
 "ready" or "draining". The VTEP column shows the address at which the task's
 node receives VXLAN traffic. VERSION increases each time the endpoint changes,
-and is the same on all nodes that have received the latest change.`,
+and is the same on all nodes that have received the latest change.
+
+The state "holding" means that connections wait for a replacement task.`,
 		Example: `  # Compare this node's endpoints with those of another node
   netctl endpoints
   netctl endpoints --node node2`,

@@ -60,8 +60,8 @@ func TestLabAClientWaitsAndIsAnswered(t *testing.T) {
 			}
 			return err
 		}
-		must(t, Hold(ctx, task))
-		must(t, Hold(ctx, task))
+		must(t, Hold(ctx, task, time.Time{}))
+		must(t, Hold(ctx, task, time.Time{}))
 		listener, err := Listen(task, func() netpolicy.Task { return netpolicy.Task{} })
 		must(t, err)
 		defer listener.Close()
@@ -72,8 +72,8 @@ func TestLabAClientWaitsAndIsAnswered(t *testing.T) {
 		must(t, err)
 		defer l.Close()
 		must(t, dial(task, addr)) // as the agent does, to see whether the task is ready
-		must(t, Release(ctx, task))
-		must(t, Release(ctx, task))
+		must(t, Release(ctx, task, func() {}))
+		must(t, Release(ctx, task, func() {}))
 		must(t, <-connected)
 		if attempted, err := listener.Attempted(); !attempted || err != nil {
 			t.Errorf("%s: no attempt was detected: %v", addr, err)
@@ -165,5 +165,43 @@ func TestLabDeniedClientDoesNotWake(t *testing.T) {
 	must(t, listener.Wait(ctx))
 	if checked != 3 {
 		t.Errorf("Wait returned after packet %d, want packet 3", checked)
+	}
+}
+
+func TestLabHoldExpiresWithoutRelease(t *testing.T) {
+	client, task := pair(t)
+	must(t, Hold(t.Context(), task, time.Now()))
+	sendSYN(t, client, "192.0.2.2", "80")
+}
+
+func TestLabReplayNeedsNoRetransmission(t *testing.T) {
+	for _, addr := range []string{"192.0.2.2:80", "[2001:db8::2]:80"} {
+		client, task := pair(t)
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		const once = "add table inet t; add chain inet t c { type filter hook output priority 0; }; " +
+			"add rule inet t c tcp flags == syn numgen inc mod 1000 != 0 drop"
+		must(t, exec.Command("nsenter", "--net="+client, "nft", once).Run())
+		must(t, Hold(ctx, task, time.Now().Add(time.Hour)))
+		recorder, err := Record(task)
+		must(t, err)
+		defer recorder.Close()
+		listener, err := Listen(task, func() netpolicy.Task { return netpolicy.Task{} })
+		must(t, err)
+		defer listener.Close()
+		connected := make(chan error, 1)
+		go func() {
+			conn, err := netns.Dial(ctx, client, "tcp", addr)
+			if err == nil {
+				err = conn.Close()
+			}
+			connected <- err
+		}()
+		must(t, listener.Wait(ctx))
+		l, err := netns.Listen(ctx, task, "tcp", "[::]:80")
+		must(t, err)
+		defer l.Close()
+		must(t, Release(ctx, task, func() { must(t, recorder.Replay(ctx, map[string]Peer{"eth0": {client, "eth0"}})) }))
+		must(t, <-connected)
 	}
 }

@@ -13,7 +13,6 @@ import (
 
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netpolicy"
-	"shoal/overlay/netns"
 )
 
 // Listener notices TCP connections that come to a namespace from outside. It keeps the namespace alive until it is
@@ -32,7 +31,7 @@ const (
 	headerBytes = 64
 	// protectedQueueBytes is the receive buffer of a task with inbound rules. It holds several hundred packets.
 	protectedQueueBytes = 256 << 10
-	// maxReads limits the packets that one call of Attempted reads.
+	// maxReads limits the packets that one call of Attempted or Replay reads.
 	maxReads = 4096
 )
 
@@ -43,51 +42,39 @@ const (
 	header6              = 40
 )
 
-// firstPackets accepts the headers of the first packet of a TCP connection, unless that comes by loopback.
-var firstPackets = []bpf.Instruction{
-	/* 0 */ bpf.LoadExtension{Num: bpf.ExtLinkLayerType},
-	/* 1 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ARPHRD_LOOPBACK, SkipTrue: 13},
-	/* 2 */ bpf.LoadExtension{Num: bpf.ExtProto},
-	/* 3 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IP, SkipFalse: 3},
-	/* 4 */ bpf.LoadMemShift{Off: 0},
-	/* 5 */ bpf.LoadAbsolute{Off: protocol4, Size: 1},
-	/* 6 */ bpf.Jump{Skip: 3},
-	/* 7 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IPV6, SkipFalse: 7},
-	/* 8 */ bpf.LoadConstant{Dst: bpf.RegX, Val: header6},
-	/* 9 */ bpf.LoadAbsolute{Off: protocol6, Size: 1},
-	/* 10 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.IPPROTO_TCP, SkipFalse: 4},
-	/* 11 */ bpf.LoadIndirect{Off: flagsOffset, Size: 1},
-	/* 12 */ bpf.ALUOpConstant{Op: bpf.ALUOpAnd, Val: syn | ack},
-	/* 13 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: syn, SkipFalse: 1},
-	/* 14 */ bpf.RetConstant{Val: headerBytes},
-	/* 15 */ bpf.RetConstant{Val: 0},
+// firstPackets accepts size bytes of each SYN, except on loopback. ip is the offset of the IP header.
+func firstPackets(ip, size uint32) []bpf.Instruction {
+	return []bpf.Instruction{
+		/* 0 */ bpf.LoadExtension{Num: bpf.ExtLinkLayerType},
+		/* 1 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ARPHRD_LOOPBACK, SkipTrue: 13},
+		/* 2 */ bpf.LoadExtension{Num: bpf.ExtProto},
+		/* 3 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IP, SkipFalse: 3},
+		/* 4 */ bpf.LoadMemShift{Off: ip},
+		/* 5 */ bpf.LoadAbsolute{Off: ip + protocol4, Size: 1},
+		/* 6 */ bpf.Jump{Skip: 3},
+		/* 7 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IPV6, SkipFalse: 7},
+		/* 8 */ bpf.LoadConstant{Dst: bpf.RegX, Val: header6},
+		/* 9 */ bpf.LoadAbsolute{Off: ip + protocol6, Size: 1},
+		/* 10 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.IPPROTO_TCP, SkipFalse: 4},
+		/* 11 */ bpf.LoadIndirect{Off: ip + flagsOffset, Size: 1},
+		/* 12 */ bpf.ALUOpConstant{Op: bpf.ALUOpAnd, Val: syn | ack},
+		/* 13 */ bpf.JumpIf{Cond: bpf.JumpEqual, Val: syn, SkipFalse: 1},
+		/* 14 */ bpf.RetConstant{Val: size},
+		/* 15 */ bpf.RetConstant{Val: 0},
+	}
 }
 
 // Listen returns a Listener for the namespace at path. It costs each packet that arrives there a filter of a few
 // instructions. Without inbound rules, it queues only the few packets that fit into the smallest buffer. policy returns
 // the task's current network policy.
 func Listen(path string, policy func() netpolicy.Task) (*Listener, error) {
-	program, err := bpf.Assemble(firstPackets)
-	if err != nil {
-		return nil, err
-	}
 	l := &Listener{policy: policy, queueBytes: -1}
-	err = netns.Do(path, func() (err error) {
-		// The socket has no protocol at first, so that nothing arrives before the filter is attached.
-		if l.conn, err = socket.Socket(unix.AF_PACKET, unix.SOCK_DGRAM, 0, "activator", nil); err != nil {
-			return err
-		}
-		const all = unix.ETH_P_ALL << 8 // big-endian
-		err = errors.Join(l.conn.SetBPF(program), l.resizeQueue(policy()),
-			l.conn.SetsockoptInt(unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
-			l.conn.Bind(&unix.SockaddrLinklayer{Protocol: all}))
-		if err != nil {
-			return errors.Join(err, l.conn.Close())
-		}
-		return nil
+	_, err := capture(path, unix.SOCK_DGRAM, firstPackets(0, headerBytes), func(c *socket.Conn) error {
+		l.conn = c
+		return l.resizeQueue(policy())
 	})
 	if err != nil {
-		return nil, fmt.Errorf("watch connections to namespace %q: %w", path, err)
+		return nil, err
 	}
 	return l, nil
 }

@@ -95,7 +95,7 @@ type Config struct {
 	// ClusterVolumes has the volumes of storage drivers.
 	ClusterVolumes ClusterVolumes
 	Network        Network
-	// Activator is nil on a node that cannot have standby tasks.
+	// Activator is nil on a node that cannot hold connections.
 	Activator Activator
 	// Endpoints is nil on a node outside a swarm. The agent then runs local tasks only, and gets no assignments.
 	Endpoints Endpoints

@@ -28,6 +28,7 @@ func (w *taskRunner) publish(t *api.Task, s endpoint.State) {
 	if v.State = s; w.stopping && s == endpoint.Ready {
 		v.State = endpoint.Draining
 	}
+	w.published = v.State
 	w.endpoints().Publish(w.id, v)
 }
 
@@ -37,6 +38,7 @@ func (w *taskRunner) withdraw() {
 	defer w.publishing.Unlock()
 	w.withdrawn = true
 	w.endpoints().Withdraw(w.id)
+	w.forgetHeld()
 }
 
 // Stop stops the container of a service's task for a user, with a signal or "" for its own stop signal. As when its
@@ -74,7 +76,7 @@ func (w *taskRunner) drainForUser(ctx context.Context) {
 // this, because an update may then stop another task. The returned channel is closed at that time. It is nil if the
 // task counts as running already.
 func (w *taskRunner) publishReady(ctx context.Context, helpers *sync.WaitGroup, t *api.Task) (applied <-chan struct{}) {
-	if t.Standby {
+	if t.Standby || w.holds.Load() {
 		w.letClientsIn(ctx)
 	}
 	w.a.cfg.Network.SetLive(w.id, true)

@@ -30,7 +30,11 @@ func (w *taskRunner) awaitAccept(ctx context.Context, t *api.Task) (timedOut boo
 	if len(ports) == 0 {
 		return false
 	}
-	for range (wait.Backoff{Min: acceptPollMin, Max: acceptPollMax}).Attempts(ctx) {
+	polls := wait.Backoff{Min: acceptPollMin, Max: acceptPollMax}
+	if t.Standby || w.holds.Load() {
+		polls.Max = heldPollMax
+	}
+	for range polls.Attempts(ctx) {
 		if w.accepts(ctx, t, ports, all) {
 			return false
 		}

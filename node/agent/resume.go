@@ -26,6 +26,7 @@ func (w *taskRunner) resume(ctx context.Context) error {
 		w.a.markUnreported(w.id)
 		return nil
 	}
+	w.holds.Store(state != swarm.TaskStateRunning && w.canHold(task)) // the earlier run may have left its rule
 	if api.Rank(state) < api.Rank(swarm.TaskStateStarting) {
 		w.a.markUnreported(w.id)
 		return nil // prepare makes everything again

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -11,11 +12,16 @@ import (
 	"shoal/overlay/endpoint"
 )
 
-// Activator keeps the clients of a standby task waiting, and notices them. Every method may be repeated.
+// Activator keeps the clients of a standby or replacement task waiting, and notices them. Every method may be repeated.
 type Activator interface {
-	// Hold makes connections to the task wait, also while the daemon is away. Release lets them in.
-	Hold(ctx context.Context, taskID string) error
+	// Hold makes connections to the task wait, also while the daemon is stopped. The wait ends with Release, or
+	// at the time until if that is not zero.
+	Hold(ctx context.Context, taskID string, until time.Time) error
 	Release(ctx context.Context, taskID string) error
+	// Forget frees the packets that Hold keeps for Release.
+	Forget(taskID string)
+	// Backends counts the ready and draining tasks of a service on all nodes.
+	Backends(serviceID string) int
 	// AwaitCall waits until a client tries to connect, or ctx ends.
 	AwaitCall(ctx context.Context, taskID string) error
 }
@@ -26,7 +32,7 @@ func (w *taskRunner) takeClients(ctx context.Context, t *api.Task) error {
 	if w.a.cfg.Activator == nil {
 		return errors.New("this node does not support holding connections for a standby task")
 	}
-	if err := w.a.cfg.Activator.Hold(ctx, w.id); err != nil {
+	if err := w.a.cfg.Activator.Hold(ctx, w.id, time.Time{}); err != nil {
 		return err
 	}
 	w.publish(t, endpoint.Ready)
@@ -54,7 +60,7 @@ func (w *taskRunner) standBy(ctx context.Context) {
 	}
 }
 
-// letClientsIn ends the wait of the clients of a standby task that has started.
+// letClientsIn ends the wait of the clients of a standby or replacement task that has started.
 func (w *taskRunner) letClientsIn(ctx context.Context) {
 	for w.a.cfg.Activator != nil {
 		err := w.a.cfg.Activator.Release(ctx, w.id)

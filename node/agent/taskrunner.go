@@ -22,6 +22,7 @@ import (
 	"shoal/internal/durable"
 	"shoal/internal/wait"
 	"shoal/node/runtime"
+	"shoal/overlay/endpoint"
 )
 
 // taskRunner moves one task through its states, in a goroutine of its own. The agent hands in new versions of the task
@@ -36,6 +37,9 @@ type taskRunner struct {
 	// publishing is held while the task's endpoint changes. stopping is true once a user stops the task.
 	publishing          sync.Mutex
 	stopping, withdrawn bool
+	published           endpoint.State
+	// holds is set if the namespace of a replacement task may hold connections.
+	holds atomic.Bool
 
 	saving   sync.Mutex
 	mu       sync.Mutex
@@ -145,6 +149,7 @@ func (w *taskRunner) dir() string { return filepath.Join(w.a.cfg.Dir, "tasks", w
 func (w *taskRunner) run(ctx context.Context) {
 	defer w.restoreDone()
 	defer w.markAdopted()
+	defer w.forgetHeld()
 	if err := w.load(); err != nil {
 		w.a.cfg.Logger.Warn("failed to load the saved state of a task", "task", w.id, "error", err)
 		switch task, _ := w.current(); {

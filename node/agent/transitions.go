@@ -38,10 +38,14 @@ func (w *taskRunner) prepare(ctx context.Context, t *api.Task) {
 		w.advance(swarm.TaskStatePreparing, "preparing")
 	}
 	err := w.interruptible(ctx, func(ctx context.Context) error {
-		if err := w.createContainer(ctx, t, auth); err != nil || !t.StandsBy() {
+		if err := w.createContainer(ctx, t, auth); err != nil {
 			return err
 		}
-		return w.takeClients(ctx, t)
+		if t.StandsBy() {
+			return w.takeClients(ctx, t)
+		}
+		w.holdForHandover(ctx, t)
+		return nil
 	})
 	switch {
 	case ctx.Err() != nil || w.unwanted():
@@ -244,6 +248,11 @@ func (w *taskRunner) startReadinessChecks(ctx context.Context, helpers *sync.Wai
 			if timedOut {
 				w.watchClosedPorts(ctx, t)
 			}
+		})
+	case w.holds.Load() && w.isNamesake(t):
+		helpers.Go(func() {
+			w.awaitAccept(ctx, t)
+			w.letClientsIn(ctx)
 		})
 	}
 	last := w.report()

@@ -7,9 +7,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
-	"shoal/dataplane/activator"
 	"shoal/dataplane/httpproxy"
-	"shoal/dataplane/netpolicy"
 	"shoal/node/agent"
 	"shoal/node/netsync"
 	"shoal/node/runtime"
@@ -60,33 +58,4 @@ func (d *Daemon) runningTasks(ctx context.Context, a *agent.Agent) (tasks []usag
 		tasks = append(tasks, task)
 	}
 	return tasks
-}
-
-// newActivator returns what holds the clients of standby tasks, nil if the node's kernel is not the machine's.
-func (d *Daemon) newActivator(syncer *netsync.Syncer) agent.Activator {
-	if !d.host.ownKernel() {
-		return nil
-	}
-	return taskActivator{syncer}
-}
-
-// taskActivator implements agent.Activator.
-type taskActivator struct{ syncer *netsync.Syncer }
-
-func (d taskActivator) Hold(ctx context.Context, taskID string) error {
-	return activator.Hold(ctx, d.syncer.NamespacePath(taskID))
-}
-
-func (d taskActivator) Release(ctx context.Context, taskID string) error {
-	return activator.Release(ctx, d.syncer.NamespacePath(taskID))
-}
-
-func (d taskActivator) AwaitCall(ctx context.Context, taskID string) error {
-	listener, err := activator.Listen(d.syncer.NamespacePath(taskID),
-		func() netpolicy.Task { return d.syncer.DesiredPolicy(taskID) })
-	if err != nil {
-		return err
-	}
-	defer func() { go listener.Close() }() // the kernel takes tens of milliseconds for that, and a client waits
-	return listener.Wait(ctx)
 }

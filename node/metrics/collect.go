@@ -187,6 +187,7 @@ func (o out) gossip(s *Sources) {
 	for _, r := range view.All() {
 		states[r.Value.State]++
 	}
+	states[endpoint.Starting] += states[endpoint.Holding]
 	for _, state := range []endpoint.State{endpoint.Starting, endpoint.Ready, endpoint.Draining} {
 		o.put(endpoints, float64(states[state]), state.String())
 	}

@@ -163,7 +163,7 @@ func (c *compiler) peersOn(networkID string) *networkPeers {
 		id := r.Value.ServiceID
 		l.policy.byService[id] = append(l.policy.byService[id], at.addr)
 		// A failed node can keep the record of a removed service for a long time.
-		if r.Value.State == endpoint.Starting && id != "" && c.services[id] == nil && !c.in.FailedNodes[r.Owner] &&
+		if !r.Value.State.IsBackend() && id != "" && c.services[id] == nil && !c.in.FailedNodes[r.Owner] &&
 			!c.deadNodes[r.Owner] {
 			l.policy.incomplete = true
 		}

@@ -251,6 +251,7 @@ func (c *compiler) balanced(s *api.Service, at lb.Frontend, networkID string, po
 				Task: r.Value.TaskName, Draining: r.draining || near && !c.isPreferred(&p, r.Owner)})
 		}
 	}
+	out.Backends = append(out.Backends, c.holdingBackends(s, at, networkID, port)...)
 	return out
 }
 

@@ -7,7 +7,25 @@ import (
 
 	"shoal/control/api"
 	"shoal/dataplane/lb"
+	"shoal/overlay/endpoint"
 )
+
+// holdingBackends returns the replacement tasks at which TCP connections wait. They drain while the service has a
+// ready task. They also drain on a silent node, because only that node's daemon can resume the connections.
+func (c *compiler) holdingBackends(s *api.Service, f lb.Frontend, networkID string, port uint16) (out []lb.Backend) {
+	if f.Port != 0 && f.Protocol != lb.TCP {
+		return nil
+	}
+	at := serviceOnNetwork{s.ID, networkID}
+	for _, r := range c.starting[at] {
+		if addr := r.addrLike(f.Addr); addr.IsValid() && r.Value.State == endpoint.Holding {
+			ready := slices.ContainsFunc(c.endpoints[at], func(r endpointAt) bool { return !r.draining })
+			out = append(out, lb.Backend{Addr: addr, Port: port, Weight: c.weight(c.settings(s), r.Owner),
+				Task: r.Value.TaskName, Draining: ready || r.nodeDown})
+		}
+	}
+	return out
+}
 
 // namesakes returns backends for those starting tasks of a service whose host name is also the service's name or alias
 // on the network. Others that ask for such a task get the virtual IP, so this leads to it as long as no task of the
@@ -24,6 +42,9 @@ func (c *compiler) namesakes(s *api.Service, vip netip.Addr, networkID string) (
 	}
 	ready := slices.ContainsFunc(c.endpoints[at], func(r endpointAt) bool { return !r.draining })
 	for _, r := range c.starting[at] {
+		if r.Value.State == endpoint.Holding {
+			continue // holdingBackends has added it
+		}
 		called := func(name string) bool { return strings.EqualFold(name, r.Value.Hostname) }
 		if addr := r.addrLike(vip); addr.IsValid() && !r.nodeDown && slices.ContainsFunc(names, called) {
 			out = append(out, lb.Backend{Addr: addr, Weight: c.weight(c.settings(s), r.Owner),

@@ -93,3 +93,24 @@ func TestStartingTaskReachesItself(t *testing.T) {
 		}
 	}
 }
+
+func TestHoldingTaskIsTheLastResort(t *testing.T) {
+	old, next := rec("n1", "t1", "web", 1, "net", "10.0.1.3"), rec("n2", "t2", "web", 1, "net", "10.0.1.4")
+	for _, tt := range []struct {
+		old      endpoint.State
+		hostname string
+		silent   bool
+		want     string
+	}{
+		{endpoint.Ready, "", false, "[10.0.1.3 10.0.1.4 draining]"},
+		{endpoint.Draining, "", false, "[10.0.1.3 draining 10.0.1.4]"},
+		{endpoint.Draining, "web", false, "[10.0.1.3 draining 10.0.1.4]"},
+		{endpoint.Draining, "", true, "[10.0.1.3 draining 10.0.1.4 draining]"},
+	} {
+		in := world(named(old, tt.hostname, tt.old), named(next, tt.hostname, endpoint.Holding))
+		in.FailedNodes = map[string]bool{"n2": tt.silent}
+		if got := fmt.Sprint(Compile(in).Balancers[0].Services[0].Backends); got != tt.want {
+			t.Errorf("%+v: the backends are %s", tt, got)
+		}
+	}
+}

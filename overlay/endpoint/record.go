@@ -24,6 +24,9 @@ const (
 	Draining
 	// Starting endpoints can open connections and receive the answers, but get no new connections yet.
 	Starting
+	// Holding endpoints are starting, and make TCP connections wait until they are ready. They receive new connections
+	// while their service has no ready endpoint.
+	Holding
 )
 
 // IsBackend reports whether an endpoint belongs to its service's backends: it takes new connections, or has taken some.
@@ -38,6 +41,8 @@ func (s State) String() string {
 		return "draining"
 	case Starting:
 		return "starting"
+	case Holding:
+		return "holding"
 	}
 	return fmt.Sprintf("state %d", uint8(s))
 }

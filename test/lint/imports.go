@@ -68,7 +68,7 @@ var sameLayer = map[string][]string{
 	"control/dockerapi":      {"control/notify"},
 	"control/rpc":            {"control/ca"},
 	"dataplane/trace":        {"dataplane/hostfirewall", "dataplane/netpolicy"},
-	"dataplane/activator":    {"dataplane/netpolicy"},
+	"dataplane/activator":    {"dataplane/netpolicy", "dataplane/sockdiag"},
 	"dataplane/hostrules":    {"dataplane/netpolicy"},
 	"dataplane/netpolicy":    {"dataplane/sockdiag"},
 	"dataplane/socklb":       {"dataplane/sockdiag"},
