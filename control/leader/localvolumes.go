@@ -69,7 +69,7 @@ func (s *reconciler) planVolumeMove(d *plannedView, k api.Key) {
 
 // planServiceVolumes binds the slots of a service, and stops the tasks whose volumes are leaving their node.
 func (s *reconciler) planServiceVolumes(d *plannedView, service *api.Service) {
-	localvolumes.PlanService(s.now, d, service, func(ops ...api.Op) {
+	localvolumes.PlanService(s.now, d, service, s.NewID, func(ops ...api.Op) {
 		s.apply(d, api.KeyOf(service), orchestrate.Plan{Ops: ops})
 	})
 }
@@ -146,8 +146,14 @@ func (s *reconciler) wakeVolumeMoves(c store.Change) {
 	case *api.VolumeMove:
 		moves = append(moves, o)
 		s.wakeServicesWithVolumes(o.From)
+		s.wakeServicesWithVolumes(o.To)
 	case *api.VolumeBinding:
 		moves = s.Store.View().Moves(o.Volume)
+		for _, m := range moves {
+			if !m.Finished { // a task on the target may wait for this binding
+				s.wakeServicesWithVolumes(m.To)
+			}
+		}
 	case *api.Node:
 		moves = s.Store.View().MovesByNode(o.ID)
 	case *api.Cluster, *api.Service: // a service may no longer follow its volume

@@ -488,6 +488,7 @@ func TestTasksNeverStartOnOutdatedData(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		m := newDiskModel(r, 3)
 		specs := []swarm.ServiceSpec{volumeSpec("db", 1, "stay", "data", "wal"), volumeSpec("web", 1, "stay", "data")}
+		specs[0] = withPublishedPort(specs[0]) // its replacement is prepared on the target during a move
 		m.strict = true
 		ids := []string{m.deploy(specs[0]), m.deploy(specs[1])}
 		nodes := rapid.SampledFrom([]string{"n1", "n2", "n3"})

@@ -241,7 +241,7 @@ func (r *jobRound) startPrepared(run api.JobRun, waits bool) {
 		return iteration(t) != run.Iteration && t.ShouldRun()
 	})
 	for _, slot := range Slots(r.s, tasks) {
-		startPrepared(&r.plan, r.now, r.view, slot, waits)
+		startPrepared(&r.plan, r.now, r.view, r.s, slot, waits)
 	}
 }
 

@@ -42,6 +42,8 @@ func PlanMoves(now time.Time, v View, s *api.Service, newID func() string) Plan 
 		old, next := slot.moving()
 		switch {
 		case old == nil || p.Full():
+		case next != nil && TakesOver(next):
+			finishHandover(&p, now, old, next)
 		case !Leaves(v, s, old):
 			cancelMove(&p, now, old, next)
 		case next == nil:

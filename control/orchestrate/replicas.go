@@ -40,7 +40,7 @@ func PlanReplicated(now time.Time, v View, s *api.Service, newID func() string) 
 			return p
 		}
 		slot.StopSurplus(&p, now, v, s, compared)
-		stopMisplaced(&p, now, v, s, slot, compared)
+		stopMisplaced(&p, now, v, s, slot, compared, newID)
 	}
 	for _, number := range FreeNumbers(slots, min(replicas-len(slots), MaxPlanOps)) {
 		if p.Full() {
@@ -67,7 +67,7 @@ func PlanGlobal(now time.Time, v View, s *api.Service, newID func() string) Plan
 			p.Add(removeSlot(now, slot)...)
 		default:
 			slot.StopSurplus(&p, now, v, s, compared)
-			stopMisplaced(&p, now, v, s, slot, compared)
+			stopMisplaced(&p, now, v, s, slot, compared, newID)
 		}
 	}
 	for _, n := range nodesWithout(v, s, slots) {
@@ -97,13 +97,19 @@ func removeSlot(now time.Time, slot *Slot) (ops []api.Op) {
 // stopMisplaced stops the slot's tasks that may not stay on their nodes, except those that PlanMoves sees to and those
 // that wait for their node. An update moves the tasks of a replicated service: until it has reached one, that task's
 // own constraints apply.
-func stopMisplaced(p *Plan, now time.Time, v View, s *api.Service, slot *Slot, compared *Comparison) {
+func stopMisplaced(p *Plan, now time.Time, v View, s *api.Service, slot *Slot, compared *Comparison,
+	newID func() string) {
 	for _, t := range slot.Live() {
 		n, spec := v.Node(t.NodeID), &s.Spec.TaskTemplate
 		if !s.PerNode() && compared.IsDirty(t, n) {
 			spec = &t.Spec
 		}
-		if compared.mustLeave(t, n, spec) && !Leaves(v, s, t) && !p.awaitsNode(now, v, s, t) {
+		if !compared.mustLeave(t, n, spec) || Leaves(v, s, t) || p.awaitsNode(now, v, s, t) {
+			continue
+		}
+		if n != nil && Drained(n) && !n.DrainsNow() && len(BoundVolumes(v, s, t)) == 0 {
+			p.Add(HandOver(now, v, s, t, n.Description.Hostname+" is drained", newID)...)
+		} else {
 			p.Add(SetDesiredState(now, t, swarm.TaskStateShutdown))
 		}
 	}

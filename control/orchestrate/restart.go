@@ -51,7 +51,7 @@ func PlanRestarts(now time.Time, v View, s *api.Service, newID func() string) Pl
 			return p
 		}
 		replaceEnded(&p, now, v, s, slot, newID)
-		startPrepared(&p, now, v, slot, waits)
+		startPrepared(&p, now, v, s, slot, waits)
 	}
 	return p
 }
@@ -198,10 +198,11 @@ func restartDelay(policy *swarm.RestartPolicy) time.Duration {
 // startPrepared sets the desired state of the slot's prepared tasks to running, once their delay is over and the
 // tasks that they replace have ended. If the service waits for another one, it starts only those that replace a task
 // which has run.
-func startPrepared(p *Plan, now time.Time, v View, slot *Slot, waits bool) {
+func startPrepared(p *Plan, now time.Time, v View, s *api.Service, slot *Slot, waits bool) {
 	for _, t := range slot.Live() {
 		switch {
 		case t.DesiredState == swarm.TaskStateRunning, slot.Outgoing(t) != nil, waits && !slot.Replaces(t):
+		case TakesOver(t) && t.NodeID != "" && len(BoundVolumes(v, s, t)) > 0: // localvolumes.PlanService starts it
 		case delayed(now, t):
 			p.WakeAt(t.StartAfter)
 		case !slot.stopping(v):

@@ -16,7 +16,7 @@ import (
 // each operation after apply has returned.
 func Bind(v View, t *api.Task, apply func(...api.Op)) {
 	s := v.Service(t.ServiceID)
-	if s == nil {
+	if s == nil || orchestrate.TakesOver(t) { // such a task is assigned before its node has the data
 		return
 	}
 	for _, volume := range orchestrate.BoundVolumes(v, s, t) {
@@ -117,20 +117,26 @@ func EndBindings(v View, old, next *api.Service) (ops []api.Op) {
 
 // PlanService binds the slots of a service to the volumes that they use, and stops the tasks whose volumes are released
 // or being moved. The view must show each operation after apply has returned.
-func PlanService(now time.Time, v View, s *api.Service, apply func(...api.Op)) {
-	if !orchestrate.Stays(v, s) {
+func PlanService(now time.Time, v View, s *api.Service, newID func() string, apply func(...api.Op)) {
+	// A service that has just lost its bindings can still have a task on the target of a move.
+	stays := orchestrate.Stays(v, s)
+	if stays || s.Replicas() == 1 {
+		for _, t := range v.TasksByService(s.ID) {
+			if isLive(t) && orchestrate.TakesOver(t) {
+				apply(planTakeOver(now, v, s, t)...)
+			}
+		}
+	}
+	if !stays {
 		return
 	}
 	hasVolumes := false
 	for _, t := range v.TasksByService(s.ID) {
 		volumes := orchestrate.BoundVolumes(v, s, t)
 		hasVolumes = hasVolumes || len(volumes) > 0
-		if isLive(t) && slices.ContainsFunc(volumes, func(name string) bool { return isWithdrawn(v, name, t.NodeID) }) {
-			state := swarm.TaskStateShutdown
-			if t.StandsBy() { // a standby task that is shut down would become a slot
-				state = swarm.TaskStateRemove
-			}
-			apply(orchestrate.SetDesiredState(now, t, state))
+		withdrawn := func(name string) bool { return isWithdrawn(v, name, t.NodeID) }
+		if isLive(t) && !orchestrate.TakesOver(t) && slices.ContainsFunc(volumes, withdrawn) {
+			apply(stopWithdrawn(now, v, s, t, newID)...)
 		}
 	}
 	if !hasVolumes {

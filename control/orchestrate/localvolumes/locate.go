@@ -17,6 +17,11 @@ func Locate(v View, t *api.Task) (at scheduler.Location) {
 	if s == nil {
 		return at
 	}
+	if orchestrate.TakesOver(t) {
+		if m := awaitedMove(v, s, t); m != nil {
+			return scheduler.Location{Bound: true, Nodes: []string{m.To}, Moving: true}
+		}
+	}
 	volumes := orchestrate.BoundVolumes(v, s, t)
 	at.Bound = len(volumes) > 0
 	var located []string

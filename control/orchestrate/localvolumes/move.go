@@ -100,6 +100,11 @@ func checkUsers(v View, sched Scheduler, m *api.VolumeMove) error {
 	if err != nil {
 		return err
 	}
+	for _, next := range v.TasksByNode(m.To) {
+		if next.Alive() && next.Move.Replaces != "" { // the target has already reserved this slot's resources
+			tasks = slices.DeleteFunc(tasks, func(t *api.Task) bool { return t.ID == next.Move.Replaces })
+		}
+	}
 	return checkFits(sched, tasks, v.Node(m.To))
 }
 
