@@ -344,6 +344,7 @@ func (r *noted) Remove(ctx context.Context, id string) error {
 type node struct {
 	logs           journal
 	noBridgeFilter bool
+	activator      agent.Activator
 
 	t *testing.T
 	journal
@@ -428,8 +429,9 @@ func (n *node) boot() {
 		n.add("event %s %s %s", n.runtime.name(id), action, attributes["exitCode"]+attributes["signal"])
 	})
 	a, err := agent.New(agent.Config{
-		Self:     plan.Self{ID: "n1", VTEP: netip.MustParseAddr("192.0.2.1"), NoBridgeFilter: n.noBridgeFilter},
-		Hostname: "host1", Dir: n.dir,
+		Activator: n.activator,
+		Self:      plan.Self{ID: "n1", VTEP: netip.MustParseAddr("192.0.2.1"), NoBridgeFilter: n.noBridgeFilter},
+		Hostname:  "host1", Dir: n.dir,
 		Volumes: volumes, ClusterVolumes: &disks{journal: &n.journal},
 		Runtime: n.containers, Network: n.network, Endpoints: n.table,
 		HostFiles: hostFiles{}, Logger: slog.New(slog.NewTextHandler(&n.logs, nil)), Scale: n.scale, NameTTL: n.ttl,
