@@ -65,6 +65,9 @@ func (dp *Datapath) load(config programConfig) (*ebpf.Program, error) {
 	}
 	spec := dp.spec.Copy()
 	spec.Programs = map[string]*ebpf.ProgramSpec{config.program: spec.Programs[config.program]}
+	for name, m := range dp.maps.byName() {
+		spec.Maps[name].MaxEntries = m.MaxEntries()
+	}
 	v := spec.Variables
 	err := errors.Join(v["cfg_vni"].Set(config.vni), v["cfg_transit_ifindex"].Set(config.transitIfindex),
 		v["cfg_bridge_ifindex"].Set(config.bridgeIfindex), setVTEP(spec, config.vtep),
@@ -135,6 +138,9 @@ func (dp *Datapath) attach(full bool, limit int) (changes []string, err error) {
 	others, err := dp.attachMatching(full, func(h hook) bool { return !h.isPrerequisite() }, limit-len(changes))
 	changes = append(changes, others...)
 	dp.pending = len(changes) == limit
+	if err == nil && !dp.pending {
+		dp.ownsPrograms = true
+	}
 	return changes, errors.Join(err, dp.closeUnused())
 }
 

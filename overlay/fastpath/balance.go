@@ -106,17 +106,20 @@ func (dp *Datapath) SetFrontends(frontends []*Frontend) error {
 	defer dp.mu.Unlock()
 	before := dp.frontends
 	dp.frontends = limitFrontends(frontends)
+	if dp.maps == nil && !bpffs.Mounted(dp.cfg.Dir) { // Apply writes the frontends if the node needs programs
+		return nil
+	}
+	if err := dp.open(); err != nil {
+		return dp.stopOnError(err)
+	}
+	if err := dp.grow(dp.maps.frontendDemands(dp.frontends)); err != nil {
+		return dp.stopOnError(err)
+	}
 	if dp.frontendsSynced {
 		old, changed := changedFrontends(before, dp.frontends)
 		return dp.stopOnError(dp.maps.writeFrontends(newFrontendTables(old...), newFrontendTables(changed...)))
 	}
-	if dp.maps == nil && !bpffs.Mounted(dp.cfg.Dir) { // Apply writes the frontends if the node needs programs
-		return nil
-	}
-	err := dp.open()
-	if err == nil {
-		_, err = dp.repairFrontends()
-	}
+	_, err := dp.repairFrontends()
 	return dp.stopOnError(err)
 }
 

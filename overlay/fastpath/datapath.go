@@ -62,6 +62,7 @@ type Datapath struct {
 	hasConntrack bool     // the kernel has the conntrack kfuncs
 	programs     map[programConfig]*ebpf.Program
 	attached     map[string]attachedProgram // by pin name
+	ownsPrograms bool                       // this process has replaced all programs of the previous process
 
 	// The state after the last Apply.
 	last        Desired
@@ -85,7 +86,7 @@ func New(cfg Config) *Datapath {
 }
 
 // layout names the directory that contains the pins. It must change whenever the format or meaning of a map changes.
-const layout = "4"
+const layout = "5"
 
 func (dp *Datapath) dir() string { return filepath.Join(dp.cfg.Dir, layout) }
 
@@ -242,6 +243,9 @@ func needsPrograms(d Desired) bool {
 // write updates the maps and detaches unwanted programs. With full, it also attaches the wanted programs. It removes
 // entries before it adds entries, which is safe because a frame without an entry takes the slow path.
 func (dp *Datapath) write(want tables, hooks []hook, full bool) (changes []string, err error) {
+	if err := dp.grow(append(dp.maps.tableDemands(want), dp.maps.frontendDemands(dp.frontends)...)); err != nil {
+		return nil, err
+	}
 	have := dp.written
 	if full || have.fdb == nil {
 		if changes, err = dp.repinMaps(); err != nil {
@@ -430,10 +434,8 @@ func (dp *Datapath) Close() error {
 		errs = append(errs, a.Close())
 		delete(dp.attached, pin)
 	}
-	for config, p := range dp.programs {
-		errs = append(errs, p.Close())
-		delete(dp.programs, config)
-	}
+	errs = append(errs, dp.closePrograms())
+	dp.ownsPrograms = false
 	if dp.maps != nil {
 		errs = append(errs, dp.maps.Close())
 	}

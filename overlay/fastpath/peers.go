@@ -23,6 +23,11 @@ func (dp *Datapath) updatePeers(d Desired) (done bool, err error) {
 	if !ok {
 		return false, nil
 	}
+	err = dp.grow([]demand{{fdbMapName, &dp.maps.Ways, len(dp.written.fdb) + len(want.fdb)},
+		{"neighbors", &dp.maps.Neighbors, len(dp.written.neighbors) + len(want.neighbors)}})
+	if err != nil {
+		return true, err
+	}
 	if err := errors.Join(dp.maps.remove(have, want), dp.maps.add(have, want)); err != nil {
 		return true, err
 	}

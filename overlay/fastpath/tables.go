@@ -61,7 +61,7 @@ func openMaps(spec *ebpf.CollectionSpec, dir string) (*bpfMaps, error) {
 	only := &ebpf.CollectionSpec{Maps: map[string]*ebpf.MapSpec{}, Types: spec.Types, ByteOrder: spec.ByteOrder}
 	for name := range maps.byName() {
 		m := spec.Maps[name].Copy()
-		m.Pinning = ebpf.PinByName
+		m.Pinning, m.MaxEntries = ebpf.PinByName, initialSize(m, filepath.Join(dir, name))
 		only.Maps[name] = m
 	}
 	if err := only.LoadAndAssign(maps, &ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: dir}}); err != nil {

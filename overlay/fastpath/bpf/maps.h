@@ -60,7 +60,7 @@ volatile const __u32 cfg_hz;                                 // jiffies per seco
 volatile const __u32 cfg_tcp_timeout_syn_recv, cfg_tcp_timeout_established, cfg_tcp_timeout_time_wait;
 volatile const __u32 cfg_udp_timeout, cfg_udp_timeout_stream;
 
-// SPARSE_MAP declares a map that allocates memory only for the entries that it contains.
+// SPARSE_MAP declares a map that allocates its entries on demand. A hash map starts smaller: see ../grow.go.
 #define SPARSE_MAP(name, map_type, size, key_type, value_type) \
 	struct {                                               \
 		__uint(type, map_type);                        \
