@@ -29,7 +29,7 @@ func (d *Driver) FlowCounts() ([]lb.FlowCount, error) {
 	c := counter{flows: map[bpfFlow]*lb.FlowCount{}, open: map[uint64]map[uint64]stream{}}
 	err := d.meter.start(h)
 	if err == nil {
-		err = c.read(h)
+		err = c.read(h, d.meter.objects)
 	}
 	if err == nil {
 		err = c.readOpen()
@@ -78,10 +78,10 @@ func (c *counter) setOpen(socket uint64, s stream) {
 
 // read reads the eBPF maps. The order ensures that a connection that ends in the meantime may be missed, but is never
 // counted twice.
-func (c *counter) read(h *hooks) error {
+func (c *counter) read(h *hooks, m meterObjects) error {
 	c.namespaces = map[uint64]string{}
 	return errors.Join(
-		bpffs.ReadAll(h.objects.Ended, func(f bpfFlow, t bpfTraffic) {
+		bpffs.ReadAll(m.Ended, func(f bpfFlow, t bpfTraffic) {
 			c.add(f, sockdiag.Traffic{Packets: t.PacketsSent, Bytes: t.BytesSent},
 				sockdiag.Traffic{Packets: t.PacketsReceived, Bytes: t.BytesReceived})
 		}),
@@ -95,7 +95,7 @@ func (c *counter) read(h *hooks) error {
 				c.of(f).Open++
 			}
 		}),
-		bpffs.ReadAll(h.objects.Streams, func(socket uint64, f bpfFlow) { c.setOpen(socket, stream{flow: f}) }),
+		bpffs.ReadAll(m.Streams, func(socket uint64, f bpfFlow) { c.setOpen(socket, stream{flow: f}) }),
 		bpffs.ReadAll(h.objects.Paths, func(cookie uint64, p bpfNetnsPath) { c.namespaces[cookie] = p.String() }))
 }
 

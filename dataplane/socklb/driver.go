@@ -38,6 +38,7 @@ import (
 
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
+	"shoal/overlay/bpffs"
 )
 
 // Driver is an lb.Driver that uses cgroup socket hooks. It is safe for concurrent use. Calls for the same namespace are
@@ -96,6 +97,9 @@ func (d *Driver) Supports(a lb.Algorithm) error {
 // Read returns the services in the namespace's service table.
 func (d *Driver) Read(_ context.Context, namespace string) (lb.Desired, error) {
 	defer d.locks.Lock(namespace)()
+	if d.isUnused() {
+		return lb.Desired{Namespace: namespace}, nil
+	}
 	h, err := d.open()
 	if err != nil {
 		return lb.Desired{}, err
@@ -119,6 +123,10 @@ func (d *Driver) Apply(ctx context.Context, desired lb.Desired, options ...lb.Op
 	if !desired.FromSockets && len(desired.Services) > 0 {
 		return 0, fmt.Errorf("configure load balancing in namespace %q: eBPF socket hooks cannot balance forwarded "+
 			"traffic", desired.Namespace)
+	}
+	if len(desired.Services) == 0 && d.isUnused() {
+		removed, _, err := applyNFT(ctx, desired, conntrackNeeds{})
+		return removed, err
 	}
 	verify := !slices.Contains(options, lb.Incremental)
 	h, err := d.open()
@@ -272,6 +280,14 @@ func (d *Driver) writeChanges(ctx context.Context, state *namespaceState, desire
 		return len(ops), err
 	}
 	return max(len(ops), 1), d.endStaleFlows(state.hooks, state.cookie, desired, ops)
+}
+
+// isUnused reports whether neither this process nor a previous process has loaded the programs. They are loaded for the
+// first service, because their maps take 9 MiB and they run for every socket on the machine.
+func (d *Driver) isUnused() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.hooks == nil && !bpffs.Mounted(d.dir)
 }
 
 // open mounts the BPF file system and loads the programs, once.

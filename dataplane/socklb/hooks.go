@@ -85,6 +85,13 @@ func (h *hooks) load() error {
 			m.Pinning = ebpf.PinByName
 		}
 	}
+	for _, name := range meterMaps { // loading account with minimal maps only checks that the kernel accepts it
+		spec.Maps[name].Pinning, spec.Maps[name].MaxEntries = ebpf.PinNone, 1
+		// Earlier releases pin these maps, and create them again after a rollback.
+		if err := os.Remove(filepath.Join(h.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
 	h.tableSpec = spec.Maps["tables"].InnerMap
 	if err := h.findOldLayouts(spec); err != nil {
 		return err

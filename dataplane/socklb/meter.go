@@ -17,11 +17,35 @@ import (
 // counters must discard them sooner, because they restart at 0.
 const meterIdle = 3 * time.Minute
 
+// meterMaps lists the maps that only the program account uses. They take 6 MiB, so they exist only while it runs.
+var meterMaps = []string{"streams", "ended"}
+
+// meterObjects contains the program account and the meterMaps.
+type meterObjects struct {
+	Account *ebpf.Program `ebpf:"account"`
+	Streams *ebpf.Map     `ebpf:"streams"`
+	Ended   *ebpf.Map     `ebpf:"ended"`
+}
+
+func (o *meterObjects) load(h *hooks) error {
+	spec, err := loadBpf()
+	if err != nil {
+		return err
+	}
+	shared := map[string]*ebpf.Map{"connections": h.objects.Connections, "failed": h.objects.Failed}
+	return spec.LoadAndAssign(o, &ebpf.CollectionOptions{MapReplacements: shared})
+}
+
+func (o *meterObjects) close() error {
+	return errors.Join(o.Account.Close(), o.Streams.Close(), o.Ended.Close())
+}
+
 // meter keeps the eBPF program account attached while FlowCounts is being called. The link is not pinned, so it is
 // detached when the process exits.
 type meter struct {
 	mu        sync.Mutex
-	link      link.Link // nil while nothing is counted
+	link      link.Link    // nil while nothing is counted
+	objects   meterObjects // open while link is set
 	timer     *time.Timer
 	untracked map[uint64]stream               // the open untracked connections at the last reading, by socket cookie
 	ended     map[bpfFlow][2]sockdiag.Traffic // sent and received by untracked connections that have ended
@@ -34,22 +58,23 @@ func (m *meter) start(h *hooks) error {
 		m.timer.Reset(meterIdle)
 		return nil
 	}
-	if err := errors.Join(clearMap[uint64, bpfFlow](h.objects.Streams),
-		clearMap[bpfFlow, bpfTraffic](h.objects.Ended),
-		clearMap[bpfFlow, uint64](h.objects.Failed)); err != nil {
+	if err := clearMap[bpfFlow, uint64](h.objects.Failed); err != nil {
 		return err
 	}
+	if err := m.objects.load(h); err != nil {
+		return fmt.Errorf("load the eBPF traffic counter: %w", err)
+	}
 	l, err := link.AttachCgroup(link.CgroupOptions{
-		Path: h.root(), Attach: ebpf.AttachCGroupSockOps, Program: h.objects.Account})
+		Path: h.root(), Attach: ebpf.AttachCGroupSockOps, Program: m.objects.Account})
 	if err != nil {
-		return fmt.Errorf("attach the eBPF traffic counter to the root cgroup: %w", err)
+		return fmt.Errorf("attach the eBPF traffic counter to the root cgroup: %w", errors.Join(err, m.objects.close()))
 	}
 	m.link, m.untracked, m.ended = l, nil, map[bpfFlow][2]sockdiag.Traffic{}
 	m.timer = time.AfterFunc(meterIdle, func() { _ = m.stop() }) // the next start reports a persistent error
 	return nil
 }
 
-// stop detaches the program.
+// stop detaches the program and frees its maps.
 func (m *meter) stop() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -57,7 +82,7 @@ func (m *meter) stop() error {
 		return nil
 	}
 	m.timer.Stop()
-	err := m.link.Close()
+	err := errors.Join(m.link.Close(), m.objects.close())
 	m.link = nil
 	return err
 }
