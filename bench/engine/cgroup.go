@@ -55,20 +55,27 @@ func (c cgroup) cpu() (time.Duration, error) {
 	return time.Duration(micros) * time.Microsecond, err
 }
 
-// memory returns the sum of the proportional set sizes (PSS) of the processes, in bytes.
+// memory returns the sum of the proportional set sizes (PSS) of the processes and of their eBPF maps, in bytes.
 func (c cgroup) memory() (total int64, err error) {
 	pids, err := os.ReadFile(filepath.Join(string(c), "cgroup.procs"))
 	if err != nil {
 		return 0, fmt.Errorf("list the engine's processes: %w", err)
 	}
+	var numbers []int
 	for pid := range strings.FieldsSeq(string(pids)) {
+		number, err := strconv.Atoi(pid)
+		if err != nil {
+			return 0, fmt.Errorf("list the engine's processes: %w", err)
+		}
+		numbers = append(numbers, number)
 		kib, err := readNumber(filepath.Join("/proc", pid, "smaps_rollup"), "Pss:")
 		if exited := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ESRCH); err != nil && !exited {
 			return 0, err
 		}
 		total += kib << 10
 	}
-	return total, nil
+	maps, err := lab.BPFMapBytes(numbers...)
+	return total + maps, err
 }
 
 // readNumber returns the number that follows key at the start of a line of the file.

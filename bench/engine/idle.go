@@ -142,11 +142,11 @@ func (b *bench) measureIdle(ctx context.Context, cpu, memory *row) error {
 			}
 			meters[i] = startMeter(e.cgroup)
 			cpu.add(i, milliseconds(used.cpu)/used.elapsed.Minutes())
-			pss, err := e.cgroup.memory()
+			size, err := e.cgroup.memory()
 			if err != nil {
 				return err
 			}
-			memory.add(i, float64(pss)/megabyte)
+			memory.add(i, float64(size)/megabyte)
 		}
 	}
 	b.rows = append(b.rows, cpu, memory)

@@ -125,7 +125,7 @@ func line(ctx context.Context, client *http.Client, url, beginning string) strin
 	return ""
 }
 
-// footprint prints the resident memory of every daemon of the lab.
+// footprint prints the resident memory and the eBPF maps of every daemon of the lab.
 func footprint(l *lab.Lab) error {
 	for _, h := range l.Hosts() {
 		pid, running := l.DaemonPid(h)
@@ -136,7 +136,11 @@ func footprint(l *lab.Lab) error {
 		if err != nil {
 			return err
 		}
-		fmt.Printf("shoald on %s: %d MiB resident\n", h.Name, kib/1024)
+		maps, err := lab.BPFMapBytes(pid)
+		if err != nil {
+			return err
+		}
+		fmt.Printf("shoald on %s: %d MiB resident, %.1f MiB of eBPF maps\n", h.Name, kib/1024, float64(maps)/(1<<20))
 	}
 	return containerdFootprint()
 }

@@ -12,7 +12,7 @@ import (
 	"shoal/test/framework/lab"
 )
 
-// usage is what a process has taken: processor time since its start, and resident memory now.
+// usage is what a process has taken: processor time since its start, and resident memory plus eBPF maps now.
 type usage struct {
 	cpu time.Duration
 	mb  int
@@ -34,25 +34,36 @@ func usageOf(pid int) usage {
 }
 
 // usages returns the usage of each manager, and that of all workers under the name "".
-func (c *cluster) usages() map[string]usage {
+func (c *cluster) usages() (map[string]usage, error) {
 	all := map[string]usage{"": usageOf(os.Getpid())}
 	for _, h := range c.lab.Hosts() {
 		if pid, runs := c.lab.DaemonPid(h); runs {
-			all[h.Name] = usageOf(pid)
+			u := usageOf(pid)
+			maps, err := lab.BPFMapBytes(pid)
+			if err != nil {
+				return nil, err
+			}
+			u.mb += int(maps >> 20)
+			all[h.Name] = u
 		}
 	}
-	return all
+	return all, nil
 }
 
 // timed prints how long something takes, and what it costs: the share of one core, the CPU time and the memory of the
 // leader, of the busier follower and of all workers together, and the load average.
 func (c *cluster) timed(ctx context.Context, what string, do func() error) error {
-	before, began := c.usages(), time.Now()
+	before, err := c.usages()
+	if err != nil {
+		return err
+	}
+	began := time.Now()
 	received, streams := c.fleet.Received.Load(), c.fleet.GossipStreams.Load()
 	stopProfile := c.profileLeader(ctx, what)
-	err := do()
-	took, after := time.Since(began), c.usages()
-	if err := errors.Join(err, stopProfile()); err != nil {
+	err = do()
+	took := time.Since(began)
+	after, usageErr := c.usages()
+	if err := errors.Join(err, usageErr, stopProfile()); err != nil {
 		return err
 	}
 	var leader lab.Host
