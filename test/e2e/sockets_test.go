@@ -25,6 +25,16 @@ import (
 // plainBalancer is the driver that balances without eBPF.
 const plainBalancer = "nft"
 
+// checkEmptyMaps returns an error unless the eBPF maps of a node without tasks take at most 8 MiB.
+func checkEmptyMaps(l *lab.Lab, h lab.Host) error {
+	pid, _ := l.DaemonPid(h) // a daemon that is down has no maps
+	size, err := lab.BPFMapBytes(pid)
+	if err == nil && (size == 0 || size > 8<<20) {
+		return fmt.Errorf("the maps take %d bytes, want between 1 byte and 8 MiB", size)
+	}
+	return err
+}
+
 // TestSocketBalancer runs a cluster whose nodes balance when a socket connects: tasks reach a service by its virtual
 // IP, and clients outside by its published port, which nftables balances. Then each node changes to nftables alone and
 // back, while tasks ask the service over new connections and over old ones, and others its port. Nothing may be lost.
@@ -36,6 +46,7 @@ func TestSocketBalancer(t *testing.T) {
 	l := labtest.Up(t, lab.Config{Hosts: 2, Dir: "/run/shoal-sockets", Prefix: "ssck", Subnet: "10.85.0.0/24",
 		DaemonFlags: patient}, "whoami.tar")
 	w := &world{T: t, lab: l, api: l.Hosts()[0]}
+	w.eventually(15*time.Second, "the eBPF maps of an empty node", func() error { return checkEmptyMaps(l, w.api) })
 	app := w.network("sockets-net")
 	web := w.start("sockets-web", 3, attached(app), published(8290, network.TCP))
 	clients := w.startGlobal("sockets-client", attached(app))
