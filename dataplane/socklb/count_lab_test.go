@@ -12,6 +12,26 @@ import (
 	"shoal/overlay/netns"
 )
 
+// Connections are recorded until they are closed, except for connections to a loopback address.
+func TestLabLoopbackIsNotRecorded(t *testing.T) {
+	ns, d := newNamespace(t)
+	for host, want := range map[string]int{"127.0.0.1": 0, "::1": 0, frontend4.String(): 1, frontend6.String(): 1} {
+		c, err := netns.Dial(t.Context(), ns, "tcp", net.JoinHostPort(host, "80"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := d.hooks.scanConnections(); err != nil || len(got) != want {
+			t.Errorf("%s: %d entries, %v; want %d", host, len(got), err, want)
+		}
+		if err := c.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := d.hooks.scanConnections(); err != nil || len(got) != 0 {
+			t.Errorf("%s: %d entries after close, %v", host, len(got), err)
+		}
+	}
+}
+
 // TestLabFailedConnections checks that a connection counts as failed if its backend refuses it or there is none, and
 // not if it is reset later.
 func TestLabFailedConnections(t *testing.T) {

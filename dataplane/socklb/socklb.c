@@ -55,6 +55,8 @@ enum entry_flag {
 
 enum algorithm_flag { ALGORITHM_FLAG_HASH = 1 << 7 }; // the algorithm always selects the same slot for a client
 
+enum { AF_INET6 = 10 };
+
 struct address {
 	__u32 ip[4];
 	__u16 port;
@@ -125,7 +127,8 @@ struct flow {
 };
 
 // connections maps a socket cookie to the socket's flow. It contains every open socket that is connected to a frontend.
-// It also contains all other TCP connections of load-balanced namespaces, so that they are counted.
+// It also contains all other TCP connections of load-balanced namespaces, except over loopback, so that they are
+// counted.
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 262144);
@@ -211,6 +214,27 @@ static __always_inline bool same_address(const struct address *a, const struct a
 {
 	return a->ip[3] == b->ip[3] && a->ip[2] == b->ip[2] && a->ip[1] == b->ip[1] && a->ip[0] == b->ip[0] &&
 	       a->port == b->port;
+}
+
+// is_loopback reports whether an address is in 127.0.0.0/8 or is ::1. No frontend or backend has such an address.
+static __always_inline bool is_loopback(const struct address *a)
+{
+	if (a->ip[0] || a->ip[1])
+		return false;
+	if (a->ip[2] == bpf_htonl(0xffff))
+		return bpf_ntohl(a->ip[3]) >> 24 == 127;
+	return !a->ip[2] && a->ip[3] == bpf_htonl(1);
+}
+
+// may_have_flow reports whether connections can contain the socket. It saves host processes and loopback connections a
+// lookup in that large map, which usually misses the CPU's cache. Other namespaces may have flows without a table,
+// after another driver or layout has taken over.
+static __always_inline bool may_have_flow(void *ctx, const struct address *peer)
+{
+	__u64 netns = bpf_get_netns_cookie(ctx);
+	if (netns == bpf_get_netns_cookie(NULL) && !bpf_map_lookup_elem(&tables, &netns)) // the initial namespace
+		return false;
+	return !is_loopback(peer);
 }
 
 // find_frontend returns the frontend for a destination, and sets k to its key. A frontend for a single port takes
@@ -423,7 +447,7 @@ static __always_inline bool translate_connect(struct bpf_sock_addr *ctx, struct 
 	flow->netns = bpf_get_netns_cookie(ctx);
 	flow->backend = flow->dest;
 	void *table = bpf_map_lookup_elem(&tables, &flow->netns);
-	if (!table || !protocol)
+	if (!table || !protocol || (protocol == IPPROTO_TCP && is_loopback(&flow->dest)))
 		return true;
 	enum lb_result result = select_backend(table, protocol, flow);
 	if (result == LB_NO_BACKEND && protocol == IPPROTO_TCP) {
@@ -537,6 +561,8 @@ SEC("cgroup/sendmsg6") int sendmsg6(struct bpf_sock_addr *ctx)
 static __always_inline bool restore_frontend(struct bpf_sock_addr *ctx, struct address *from)
 {
 	if (protocol_of(ctx) == IPPROTO_TCP) {
+		if (!may_have_flow(ctx, from))
+			return false;
 		__u64 cookie = bpf_get_socket_cookie(ctx);
 		struct flow *flow = bpf_map_lookup_elem(&connections, &cookie);
 		if (!flow || !same_address(&flow->backend, from))
@@ -588,6 +614,13 @@ SEC("cgroup/getpeername6") int getpeername6(struct bpf_sock_addr *ctx) { return 
 
 SEC("cgroup/sock_release") int release(struct bpf_sock *sk)
 {
+	// volatile keeps clang from computing pointers into the context, which the verifier rejects.
+	const volatile struct bpf_sock *s = sk;
+	struct address peer = {{0, 0, bpf_htonl(0xffff), s->dst_ip4}};
+	if (s->family == AF_INET6) // dst_ip4 is a placeholder in 127.0.0.0/8
+		peer = (struct address){{s->dst_ip6[0], s->dst_ip6[1], s->dst_ip6[2], s->dst_ip6[3]}};
+	if (!may_have_flow(sk, &peer))
+		return 1;
 	__u64 cookie = bpf_get_socket_cookie(sk);
 	bpf_map_delete_elem(&connections, &cookie);
 	return 1;
