@@ -13,7 +13,7 @@ RUNNER := go run ./test/tools/runner
 GOLANGCI := .cache/tools/golangci-lint
 
 .PHONY: help setup setup-long build build-race clients builder deb release demo lab lab-down lab-heal pictures
-.PHONY: bench bench-vm bench-volumes bench-https bench-policy bench-floating bench-forward bench-tunnel
+.PHONY: bench bench-vm bench-volumes bench-https bench-policy bench-floating bench-forward bench-tunnel bench-kubernetes
 .PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim soak stacks migration
 .DEFAULT_GOAL := help
 
@@ -181,6 +181,10 @@ bench-floating: setup build ## measure the failover of floating addresses beside
 bench-tunnel: setup build ## compare tunnel nodes with plain WireGuard, and measure their idle cost
 	@$(PACKAGES) bench
 	CGO_ENABLED=0 go run ./bench/tunnel $(BENCH)
+
+bench-kubernetes: setup build ## compare Shoal with Kubernetes; requires micromamba and cgroup v1
+	@$(PACKAGES) kubernetes
+	go run ./bench/kubernetes $(BENCH)
 
 bench-vm: setup build ## run a shorter benchmark in QEMU, on a kernel that has IPVS
 	@$(PACKAGES) vm bench
