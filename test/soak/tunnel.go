@@ -20,7 +20,7 @@ func (c *cluster) toggleTunnel(ctx context.Context) error {
 	} else {
 		c.tunneled = ""
 	}
-	return c.rejoinHost(ctx, h)
+	return errors.Join(c.rejoinHost(ctx, h), c.run(ctx, "swarm tunnel-settings"))
 }
 
 // joinTunnel joins in either direction.
