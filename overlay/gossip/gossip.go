@@ -81,6 +81,8 @@ type Gossip struct {
 	reached map[appliedKey]*remoteApplied
 	// pings caches the results of pings for LastAnswer.
 	pings map[string]*pingState
+	// suspects contains the members that Suspect is checking. The value is true while the member's machine is silent.
+	suspects map[string]bool
 
 	// compared is closed after the first full comparison with another node's table.
 	compared     chan struct{}
@@ -124,6 +126,7 @@ func Start(cfg Config) (*Gossip, error) {
 		known: map[string]string{}, alive: map[string]string{}, initialSync: map[string]struct{}{},
 		urgent: map[string]bool{}, reached: map[appliedKey]*remoteApplied{}, pings: map[string]*pingState{},
 		appliedWake: make(chan struct{}), compared: make(chan struct{}), seeds: map[string]bool{},
+		suspects: map[string]bool{},
 	}
 	g.unseenOwners = map[string]bool{}
 	restored := cfg.Table.View()

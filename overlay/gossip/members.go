@@ -134,13 +134,14 @@ func (g *Gossip) lookAtMembers() bool {
 // markDown gives the table the list of unreachable owners: all owners and former members that are not live members,
 // except those from an earlier run that this run has not seen yet. A member that returns with a new epoch stays in
 // the list until the table has its new records, since its old ones may be obsolete. awaited reports whether there is
-// such a member.
+// such a member. The list also contains the live members that Suspect has found silent.
 func (g *Gossip) markDown() (changed, awaited bool) {
 	owners := g.table.Owners()
 	g.mu.Lock()
 	owners = slices.AppendSeq(owners, maps.Keys(g.known))
 	down := slices.DeleteFunc(owners, func(id string) bool {
 		_, alive := g.alive[id]
+		alive = alive && !g.suspects[id]
 		if alive && slices.Contains(g.down, id) && !g.table.ShowsEpoch(id, g.epochs[id]) {
 			awaited = true
 			return false
