@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 )
@@ -18,14 +19,6 @@ type Flow struct {
 // frontend was balanced, or while nobody took it. A flow to a draining backend is not stale. changed lists the changed
 // frontends. If it is empty, no flow can be stale.
 func Stale(desired Desired, ops []Op) (stale func(Flow) bool, changed []Frontend) {
-	current := func(f Frontend) *Service {
-		i, found := slices.BinarySearchFunc(desired.Services, f,
-			func(s *Service, f Frontend) int { return s.Frontend.Compare(f) })
-		if !found {
-			return nil
-		}
-		return desired.Services[i]
-	}
 	suspect, taking := map[Frontend]bool{}, map[Frontend]int{} // taking counts backends that may be the first
 	for _, op := range ops {
 		front, mayHave := op.Service.Frontend, false
@@ -36,7 +29,7 @@ func Stale(desired Desired, ops []Op) (stale func(Flow) bool, changed []Frontend
 			if !op.Backend.Draining {
 				taking[front]++
 			}
-			s := current(front)
+			s := desired.service(front)
 			mayHave = s != nil && taking[front] > 0 && taking[front] == len(s.Eligible())
 		}
 		if mayHave && !suspect[front] {
@@ -44,24 +37,41 @@ func Stale(desired Desired, ops []Op) (stale func(Flow) bool, changed []Frontend
 		}
 	}
 	return func(f Flow) bool {
-		port := Frontend{Addr: f.Dest.Addr(), Port: f.Dest.Port(), Protocol: f.Protocol}
-		every := Frontend{Addr: f.Dest.Addr()}
-		if !suspect[port] && !suspect[every] {
-			return false
-		}
-		s := current(port)
-		if s == nil {
-			s = current(every)
-		}
-		return s == nil || !s.serves(f.Server)
+		port, every := f.frontends()
+		return (suspect[port] || suspect[every]) && desired.backendOf(f) == nil
 	}, changed
 }
 
-func (s Service) serves(server netip.AddrPort) bool {
-	for _, b := range s.Backends {
-		if b.Addr == server.Addr() && (b.Port == 0 || b.Port == server.Port()) {
-			return true
+// Drains reports whether the flow's server is a draining backend. The services must be in the order of their frontends.
+func (d Desired) Drains(f Flow) bool {
+	b := d.backendOf(f)
+	return b != nil && b.Draining
+}
+
+// frontends returns the two frontends that can balance the flow: for its port, and for all ports of its address.
+func (f Flow) frontends() (port, every Frontend) {
+	return Frontend{Addr: f.Dest.Addr(), Port: f.Dest.Port(), Protocol: f.Protocol}, Frontend{Addr: f.Dest.Addr()}
+}
+
+// backendOf returns nil if the flow's server is not a backend of the flow's frontend.
+func (d Desired) backendOf(f Flow) *Backend {
+	port, every := f.frontends()
+	s := cmp.Or(d.service(port), d.service(every))
+	if s == nil {
+		return nil
+	}
+	for i, b := range s.Backends {
+		if b.Addr == f.Server.Addr() && (b.Port == 0 || b.Port == f.Server.Port()) {
+			return &s.Backends[i]
 		}
 	}
-	return false
+	return nil
+}
+
+func (d Desired) service(f Frontend) *Service {
+	i, found := slices.BinarySearchFunc(d.Services, f, func(s *Service, f Frontend) int { return s.Frontend.Compare(f) })
+	if !found {
+		return nil
+	}
+	return d.Services[i]
 }

@@ -34,6 +34,8 @@ type Tracked struct {
 	// Opening means that the kernel has seen nothing of a TCP connection but the client's SYN. A refused one is
 	// never listed so: the kernel forgets it with the reset.
 	Opening bool
+	// Replied means that the server has sent a packet.
+	Replied bool
 }
 
 // Traffic counts packets, and bytes with their IP headers.
@@ -43,7 +45,7 @@ type Traffic struct{ Packets, Bytes uint64 }
 // linux/netfilter/nfnetlink_conntrack.h).
 const (
 	ctaOriginal, ctaReply, ctaProtoInfo        = 1, 2, 4
-	ctaMark                                    = 8
+	ctaStatus, ctaMark                         = 3, 8
 	ctaCountersOriginal, ctaCountersReply      = 9, 10
 	ctaID, ctaZone                             = 12, 18
 	ctaTupleIP, ctaTupleProto, ctaTupleZone    = 1, 2, 3
@@ -53,6 +55,8 @@ const (
 	ctaTCP, ctaTCPState                        = 1, 1
 
 	ctChange, ctGet, ctDelete = 0, 1, 2 // IPCTNL_MSG_CT_NEW, IPCTNL_MSG_CT_GET, IPCTNL_MSG_CT_DELETE
+
+	statusSeenReply = 2 // IPS_SEEN_REPLY
 
 	tcpNone, tcpSynSent, tcpEstablished = 0, 1, 3 // enum tcp_conntrack
 	tcpLastAck, tcpTimeWait, tcpEnd     = 6, 7, 8
@@ -167,6 +171,8 @@ func parseFlow(msg []byte) (t Tracked, err error) {
 			t.Received.parse(data)
 		case ctaZone:
 			t.Zone = number16(data)
+		case ctaStatus:
+			t.Replied = len(data) == 4 && binary.BigEndian.Uint32(data)&statusSeenReply != 0
 		case ctaProtoInfo:
 			state, isTCP := tcpState(data)
 			t.Ended = t.Ended || state == tcpLastAck || state == tcpTimeWait || state == tcpEnd
@@ -290,6 +296,17 @@ func DeleteFlows(namespace string, match func(Flow) bool) (forgotten int, err er
 		return forgotten, fmt.Errorf("delete conntrack entries in namespace %q: %w", namespace, err)
 	}
 	return forgotten, nil
+}
+
+// DeleteUnanswered is DeleteFlows for the TCP connections whose SYN has had no reply. It is no error if the namespace
+// is gone.
+func DeleteUnanswered(namespace string, match func(Flow) bool) error {
+	_, err := changeFlows(namespace, ctDelete, nil,
+		func(t Tracked) bool { return (t.Opening || t.Unseen) && !t.Replied && match(t.Flow) })
+	if err != nil && netns.Exists(namespace) {
+		return fmt.Errorf("delete conntrack entries in namespace %q: %w", namespace, err)
+	}
+	return nil
 }
 
 // EstablishChained makes the kernel take the open connections that are Unseen in the namespace inner as established:
