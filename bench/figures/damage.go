@@ -78,7 +78,7 @@ func damageOne(ctx context.Context, s *testbed.Testbed, name string, pins []stri
 }
 
 // detachOrEmpty detaches the program of a pin, or deletes the entries of its map, and returns how many went. It leaves
-// arrays alone, whose entries cannot be deleted, and programs that a kernel before Linux 6.6 keeps in filters.
+// arrays and ring buffers alone, and programs that a kernel before Linux 6.6 keeps in filters.
 func detachOrEmpty(pin string) (removed int, err error) {
 	if l, err := link.LoadPinnedLink(pin, nil); err == nil {
 		return 1, errors.Join(l.Detach(), l.Close())
@@ -88,7 +88,7 @@ func detachOrEmpty(pin string) (removed int, err error) {
 		return 0, nil
 	}
 	defer m.Close()
-	if m.Type() == ebpf.Array || m.Type() == ebpf.PerCPUArray {
+	if m.Type() == ebpf.Array || m.Type() == ebpf.PerCPUArray || m.Type() == ebpf.RingBuf {
 		return 0, nil
 	}
 	for ; removed < int(m.MaxEntries()); removed++ { // programs may add entries meanwhile

@@ -62,7 +62,7 @@ func printDataPath(w io.Writer, d netview.DataPath) {
 	}
 	fmt.Fprintf(w, "datapath: %s (%s)\n", d.Driver, d.Why)
 	if len(d.SlowNodes) > 0 {
-		fmt.Fprintf(w, "traffic to %s uses the kernel datapath, because the route uses IPsec or a non-Ethernet link\n",
+		fmt.Fprintf(w, "traffic to %s uses the kernel datapath, because the route uses IPsec or an unsupported link\n",
 			strings.Join(d.SlowNodes, ", "))
 	}
 	if len(d.DirectNodes) > 0 {

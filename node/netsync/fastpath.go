@@ -34,6 +34,8 @@ type FastPath interface {
 	Traffic() ([]fastpath.Traffic, error)
 	// SlowPathNodes returns the nodes for which frames take the way over the bridges, also this one.
 	SlowPathNodes() []netip.Addr
+	// SilentNodes reports the VTEPs of nodes that leave SYNs unanswered.
+	SilentNodes() <-chan netip.Addr
 }
 
 // FastPathLimits returns why the programs carry nothing although the kernel can run them, "" if they do, and the other
@@ -52,7 +54,7 @@ func (s *Syncer) FastPathLimits() (why string, nodes []netip.Addr) {
 		return err.Error(), nil
 	}
 	isSelf := func(a netip.Addr) bool { return a == self.VTEP.Unmap() }
-	return "", slices.DeleteFunc(append(s.cfg.FastPath.SlowPathNodes(), s.Desired().TunneledVTEPs...), isSelf)
+	return "", slices.DeleteFunc(s.cfg.FastPath.SlowPathNodes(), isSelf)
 }
 
 // carried returns what the programs should carry. Until the node has the managers' list of nodes, they take no frames.
@@ -67,8 +69,13 @@ func (s *Syncer) carried(out plan.Output) fastpath.Desired {
 	}
 	d.Mesh.GatewayMTU, d.Mesh.Direct, d.Mesh.Floating = s.Self().GatewayMTU, s.direct(out), out.FloatingVRIDs()
 	if allowed := out.Firewalls[0].AllowedVTEPs; allowed != nil {
-		// eBPF bypasses the rules that keep packets in the tunnel. It exchanges VXLAN packets only with these nodes.
-		d.Nodes = slices.DeleteFunc(slices.Clone(allowed.Addrs), out.IsTunneled)
+		d.Nodes = allowed.Addrs
+	}
+	if len(out.TunneledVTEPs) > 0 {
+		d.Tunnel = fastpath.Tunnel{Link: api.NodeTunnelLink, Nodes: out.TunneledVTEPs}
+		if self := s.Self(); self.PrivateVTEP.IsValid() {
+			d.Tunnel.PublicVTEP = self.VTEP.Unmap()
+		}
 	}
 	return d
 }

@@ -25,6 +25,7 @@ func (unreached) SetFrontends([]*fastpath.Frontend) error                       
 func (unreached) Intact() bool                                                    { return true }
 func (unreached) SetLease(time.Duration) error                                    { return nil }
 func (unreached) Traffic() ([]fastpath.Traffic, error)                            { return nil, nil }
+func (unreached) SilentNodes() <-chan netip.Addr                                  { return nil }
 func (u unreached) SlowPathNodes() []netip.Addr                                   { return slices.Clone(u) }
 
 // TestFastPathLimits: a node whose programs carry nothing says why, also if its kernel can run them.

@@ -66,10 +66,14 @@ func (s *Syncer) applyHostRules(ctx context.Context, out plan.Output) error {
 	}
 	s.hostRules.allowed, s.hostRules.addrs, s.hostRules.at = allowed, addrs, time.Now()
 	rules := plan.HostRules{Chains: chains}
-	if link := s.hostLinks.With(s.Self().LocalVTEP()); link != nil && !s.Self().Tunneled {
+	var dataPath netip.Addr // no clients arrive through the node tunnel
+	if self := s.Self(); !self.Tunneled {
+		dataPath = self.LocalVTEP()
+	}
+	if link := s.hostLinks.With(dataPath); link != nil {
 		rules.Uplink = link.Name
 	}
-	for _, link := range s.hostLinks.Uplinks(s.Self().LocalVTEP()) { // by which clients of published ports come
+	for _, link := range s.hostLinks.Uplinks(dataPath) {
 		rules.ClientLinks = append(rules.ClientLinks, link.Name)
 	}
 	if s.Self().Tunneled && len(rules.ClientLinks) > 0 {

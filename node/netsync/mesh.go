@@ -134,34 +134,7 @@ func (s *Syncer) balanceHostMode(host hostfirewall.Firewall) {
 }
 
 func (s *Syncer) balancePrograms() {
-	mesh := withoutTunneledSlots(s.applied.frontends.programs, s.Desired())
-	s.noteStopped(s.cfg.FastPath.SetFrontends(slices.Concat(mesh, s.applied.hostMode)))
-}
-
-// withoutTunneledSlots removes all slots of the frontends that have a backend behind the tunnel, so that the kernel
-// balances them. eBPF cannot reach such a backend. The kernel would select again, which reduces the backend's share.
-func withoutTunneledSlots(all []*fastpath.Frontend, out plan.Output) []*fastpath.Frontend {
-	at := slices.IndexFunc(out.Overlay.Networks, func(n vxlan.Network) bool { return n.Balancer != nil })
-	if at < 0 || len(out.TunneledVTEPs) == 0 {
-		return all
-	}
-	tunneled := map[netip.Addr]bool{}
-	for _, p := range out.Overlay.Networks[at].Peers {
-		if out.IsTunneled(p.VTEP) {
-			for _, addr := range p.Addrs {
-				tunneled[addr] = true
-			}
-		}
-	}
-	all = slices.Clone(all)
-	for i, f := range all {
-		if slices.ContainsFunc(f.Slots, func(slot netip.AddrPort) bool { return tunneled[slot.Addr()] }) {
-			empty := *f
-			empty.Slots = nil
-			all[i] = &empty
-		}
-	}
-	return all
+	s.noteStopped(s.cfg.FastPath.SetFrontends(slices.Concat(s.applied.frontends.programs, s.applied.hostMode)))
 }
 
 // meshLease is how long after a step the eBPF programs may set up new connections. A firewall rule that is added while

@@ -135,7 +135,7 @@ type DataPath struct {
 	FilteredNewPorts   []string `json:",omitempty"`
 	FilteredNewClients []string `json:",omitempty"`
 	// SlowNodes lists the nodes for which the kernel carries the frames of tasks although the driver is ebpf, because
-	// this node reaches them without Ethernet or with IPsec.
+	// this node reaches them with IPsec, or through an unsupported link such as PPP.
 	SlowNodes []string `json:",omitempty"`
 	// DirectNodes lists the nodes that answer this node's clients themselves, for the ports that ask for that.
 	DirectNodes []string       `json:",omitempty"`

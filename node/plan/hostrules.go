@@ -22,7 +22,7 @@ type HostRules struct {
 	// Uplink is the link with the node's data path address, "" if it is not known. On a tunnel node, it is
 	// the link with the default route.
 	Uplink string
-	// ClientLinks are the Ethernet links by which clients of published ports come.
+	// ClientLinks are the links through which the clients of published ports arrive.
 	ClientLinks []string
 	// ClientAddrs are the node's addresses to which they may connect.
 	ClientAddrs []netip.Addr

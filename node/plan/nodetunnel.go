@@ -40,12 +40,6 @@ func (c *compiler) tunneledVTEPs() (out []netip.Addr) {
 	return out
 }
 
-// IsTunneled reports whether TunneledVTEPs contains an address.
-func (o Output) IsTunneled(vtep netip.Addr) bool {
-	_, found := slices.BinarySearchFunc(o.TunneledVTEPs, vtep.Unmap(), netip.Addr.Compare)
-	return found
-}
-
 // encryptedEndpoint returns the address to which encrypted networks send for a node. Their sockets are not bound to an
 // address, so on a tunnel node only the destination can select the tunnel. The peer replies from the same address.
 func (s Self) encryptedEndpoint(n *api.Node) netip.Addr {

@@ -22,9 +22,11 @@ type programConfig struct {
 	bridgeIfindex  uint32
 	vtep           netip.Addr
 	vxlanPort      uint16
-	mtu            uint32
 	isIngress      bool
-	mesh           meshConfig // only for programs in the host's namespace
+	tunnel         tunnelConfig
+	// These are set only for programs in the host's namespace.
+	layer3Links [maxLayer3Links]uint32
+	mesh        meshConfig
 }
 
 // attachedProgram is a program that is attached to a link.
@@ -45,7 +47,7 @@ func (dp *Datapath) configFor(h hook, host programConfig) programConfig {
 	config := host
 	config.program = h.program
 	if h.network != nil && h.program != toWire {
-		config.vni, config.mesh = toVNI(h.network.VNI), meshConfig{}
+		config.vni, config.mesh, config.layer3Links = toVNI(h.network.VNI), meshConfig{}, [maxLayer3Links]uint32{}
 	}
 	if h.program == toTask {
 		config.bridgeIfindex = uint32(dp.ifindexes[h.network.Namespace][vxlan.BridgeName])
@@ -53,7 +55,6 @@ func (dp *Datapath) configFor(h hook, host programConfig) programConfig {
 	config.isIngress = h.program == fromTask && h.network.Balancer != nil
 	if h.program == fromTask || h.program == fromBridge {
 		config.transitIfindex = uint32(dp.ifindexes[h.network.Namespace][vxlan.TransitLink])
-		config.mtu = uint32(h.network.MTU)
 	}
 	return config
 }
@@ -71,7 +72,8 @@ func (dp *Datapath) load(config programConfig) (*ebpf.Program, error) {
 	v := spec.Variables
 	err := errors.Join(v["cfg_vni"].Set(config.vni), v["cfg_transit_ifindex"].Set(config.transitIfindex),
 		v["cfg_bridge_ifindex"].Set(config.bridgeIfindex), setVTEP(spec, config.vtep),
-		v["cfg_vxlan_port"].Set(config.vxlanPort), v["cfg_mtu"].Set(config.mtu),
+		v["cfg_vxlan_port"].Set(config.vxlanPort), v["cfg_layer3_ifindexes"].Set(config.layer3Links),
+		v["cfg_tunnel_ifindex"].Set(config.tunnel.ifindex), v["cfg_tunnel_vtep4"].Set(config.tunnel.vtep),
 		v["cfg_is_ingress"].Set(config.isIngress), config.mesh.set(spec),
 		v["cfg_can_decap_ipv6"].Set(dp.tcx)) // this requires Linux 6.3, and tcx implies 6.6
 	if err != nil {

@@ -9,10 +9,10 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
-	"slices"
 	"sync"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/ringbuf"
 	"github.com/cilium/ebpf/rlimit"
 
 	"shoal/overlay/bpffs"
@@ -26,6 +26,8 @@ type Links interface {
 	// RoutesTo returns the link through which the host reaches each address. It omits addresses that are unreachable or
 	// that may require encryption.
 	RoutesTo(addrs []netip.Addr) (map[netip.Addr]vxlan.Underlay, error)
+	// Underlay describes a link of the host. It returns the zero value for a missing or unsupported link.
+	Underlay(name string) (vxlan.Underlay, error)
 	// Encrypts reports whether an IPsec policy may apply to the host's outgoing traffic.
 	Encrypts() (bool, error)
 	// Program returns the ID of the program in Shoal's tc ingress filter on a link, or 0 if there is none.
@@ -53,13 +55,15 @@ type Config struct {
 
 // Datapath manages the eBPF programs and maps of one node. It is safe for concurrent use. Calls are serialized.
 type Datapath struct {
-	cfg Config
+	cfg         Config
+	silentNodes chan netip.Addr
 
 	mu           sync.Mutex
 	spec         *ebpf.CollectionSpec
-	maps         *bpfMaps // nil until the programs are first needed
-	tcx          bool     // programs are attached with tcx instead of tc filters
-	hasConntrack bool     // the kernel has the conntrack kfuncs
+	maps         *bpfMaps        // nil until the programs are first needed
+	silence      *ringbuf.Reader // open while maps is
+	tcx          bool            // programs are attached with tcx instead of tc filters
+	hasConntrack bool            // the kernel has the conntrack kfuncs
 	programs     map[programConfig]*ebpf.Program
 	attached     map[string]attachedProgram // by pin name
 	ownsPrograms bool                       // this process has replaced all programs of the previous process
@@ -73,8 +77,7 @@ type Datapath struct {
 	host        programConfig          // of the programs that belong to no network
 	clientLinks [maxClientLinks]uint32 // the indexes of the NICs on which eBPF accepts clients
 	ifindexes   linkIndexes
-	nodes       []netip.Addr
-	routes      map[netip.Addr]vxlan.Underlay // to nodes
+	underlay    underlay
 
 	frontends       []*Frontend // from the last SetFrontends
 	frontendsSynced bool        // the maps contain frontends
@@ -82,11 +85,12 @@ type Datapath struct {
 
 // New returns a Datapath. It does not access the kernel.
 func New(cfg Config) *Datapath {
-	return &Datapath{cfg: cfg, programs: map[programConfig]*ebpf.Program{}, attached: map[string]attachedProgram{}}
+	return &Datapath{cfg: cfg, programs: map[programConfig]*ebpf.Program{}, attached: map[string]attachedProgram{},
+		silentNodes: make(chan netip.Addr, silentNodesQueued)}
 }
 
 // layout names the directory that contains the pins. It must change whenever the format or meaning of a map changes.
-const layout = "5"
+const layout = "6"
 
 func (dp *Datapath) dir() string { return filepath.Join(dp.cfg.Dir, layout) }
 
@@ -156,13 +160,13 @@ func (dp *Datapath) stopOnError(err error) error {
 	return err
 }
 
-// SlowPathNodes returns the nodes that the last Apply left on the slow path, because the route to them is not Ethernet
-// or may require encryption.
+// SlowPathNodes returns the nodes that the last Apply left on the slow path, because the route to them uses an
+// unsupported interface or may require IPsec.
 func (dp *Datapath) SlowPathNodes() (nodes []netip.Addr) {
 	dp.mu.Lock()
 	defer dp.mu.Unlock()
-	for _, a := range dp.nodes {
-		if _, found := dp.routes[a]; !found {
+	for _, a := range dp.underlay.query.nodes {
+		if _, found := dp.underlay.routes[a]; !found {
 			nodes = append(nodes, a)
 		}
 	}
@@ -210,6 +214,7 @@ func (dp *Datapath) plan(d Desired, full bool) (want tables, hooks []hook, err e
 		return want, nil, err
 	}
 	dp.host = hostConfig(d)
+	dp.host.layer3Links, dp.host.tunnel = dp.underlay.layer3Links, dp.underlay.tunnel
 	dp.host.mesh, err = dp.meshConfigFor(d)
 	if err != nil {
 		return want, nil, err
@@ -217,7 +222,7 @@ func (dp *Datapath) plan(d Desired, full bool) (want tables, hooks []hook, err e
 	if dp.host.mesh == (meshConfig{}) {
 		d.Mesh = Mesh{}
 	}
-	want, hooks = plan(d, dp.ifindexes, dp.routes)
+	want, hooks = plan(d, dp.ifindexes, dp.underlay.routes)
 	return want, hooks, nil
 }
 
@@ -331,23 +336,23 @@ func (dp *Datapath) open() (err error) {
 		return fmt.Errorf("open the eBPF maps of the fast path: %w", err)
 	}
 	dp.tcx = !dp.cfg.NoTCX && dp.probeTCX() == nil
-	if err := dp.adopt(); err != nil {
+	if err = dp.adopt(); err == nil {
+		err = dp.watchSilence()
+	}
+	if err != nil {
 		err = errors.Join(err, dp.maps.Close())
 		dp.maps = nil
-		return err
 	}
-	return nil
+	return err
 }
 
 // findLinks updates the link indexes and the host's routes to other nodes. Without full, it lists the links of a
 // namespace only if a wanted link has no known index. A namespace that cannot be read has no links.
 func (dp *Datapath) findLinks(d Desired, full bool) (err error) {
-	if full || !slices.Equal(dp.nodes, d.Nodes) {
-		if dp.routes, err = dp.cfg.Links.RoutesTo(d.Nodes); err != nil {
-			return fmt.Errorf("find the routes to other nodes: %w", err)
+	if query := underlayQueryOf(d); full || !query.equal(dp.underlay.query) {
+		if dp.underlay, err = readUnderlay(dp.cfg.Links, query); err != nil {
+			return err
 		}
-		dropAmbiguous(dp.routes)
-		dp.nodes = d.Nodes
 	}
 	found := linkIndexes{}
 	for namespace, names := range wantedLinks(d) {
@@ -437,7 +442,7 @@ func (dp *Datapath) Close() error {
 	errs = append(errs, dp.closePrograms())
 	dp.ownsPrograms = false
 	if dp.maps != nil {
-		errs = append(errs, dp.maps.Close())
+		errs = append(errs, dp.silence.Close(), dp.maps.Close())
 	}
 	dp.maps, dp.written, dp.pending, dp.frontendsSynced = nil, tables{}, false, false
 	return errors.Join(errs...)

@@ -405,7 +405,7 @@ func TestLabRepairsDrift(t *testing.T) { forEachAttachMode(t, testHeals) }
 
 func testHeals(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
-	pins := h[0].bpf() + "/5/"
+	pins := h[0].bpf() + "/6/"
 	for what, damage := range map[string]func(){
 		"the shortcut": func() { h[0].run(h[0].space, "ip link del %s", vxlan.TransitPort(network)) },
 		"a pin":        func() { h[0].run(h[0].space, "rm %sfrom_wire_*", pins) },
@@ -430,9 +430,9 @@ func testHeals(t *testing.T, noTCX bool) {
 		}
 	}
 	left, err := os.ReadDir(pins)
-	want := 17 + 4 + 1 // maps; two tasks, both ends of the transit veth, the NIC
+	want := 19 + 4 + 1 // maps; two tasks, both ends of the transit veth, the NIC
 	if noTCX {
-		want = 17 + 1
+		want = 19 + 1
 	}
 	if h[0].must(err); len(left) != want {
 		t.Errorf("pins: %v", left)
@@ -518,7 +518,7 @@ func TestLabIncompatibleMapsFallBackToSlowPath(t *testing.T) { forEachAttachMode
 
 func testForeignMaps(t *testing.T, noTCX bool) {
 	h, at := answering(t, noTCX)
-	pin := h[0].bpf() + "/5/hosts"
+	pin := h[0].bpf() + "/6/hosts"
 	h[0].must(os.Remove(pin))
 	other, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1})
 	h[0].must(err)

@@ -1,7 +1,6 @@
 package fastpath
 
 import (
-	"maps"
 	"math/rand/v2"
 	"path/filepath"
 
@@ -90,11 +89,8 @@ func (t table[K, V]) hasSample(m *ebpf.Map) bool {
 
 // hostUnchanged reports whether the routes to other nodes and the host's settings are the same as in the last Apply.
 func (dp *Datapath) hostUnchanged() bool {
-	if len(dp.nodes) > 0 {
-		routes, err := dp.cfg.Links.RoutesTo(dp.nodes)
-		if err != nil || !maps.Equal(routes, dp.routes) {
-			return false
-		}
+	if now, err := readUnderlay(dp.cfg.Links, dp.underlay.query); err != nil || !now.equal(dp.underlay) {
+		return false
 	}
 	mesh, err := dp.meshConfigFor(dp.last)
 	return err == nil && mesh == dp.host.mesh

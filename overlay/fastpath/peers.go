@@ -19,7 +19,7 @@ func (dp *Datapath) updatePeers(d Desired) (done bool, err error) {
 	if dp.pending || dp.written.fdb == nil || !d.SameHost(dp.last) || !d.SameLinks(dp.last.Desired) {
 		return false, nil
 	}
-	have, want, ok := changedPeers(dp.last, d, dp.written, dp.routes)
+	have, want, ok := changedPeers(dp.last, d, dp.written, dp.underlay.routes)
 	if !ok {
 		return false, nil
 	}

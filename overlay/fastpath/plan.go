@@ -16,13 +16,14 @@ import (
 type Desired struct {
 	vxlan.Desired
 	// Nodes contains the VTEPs of the cluster's nodes. VXLAN datagrams from other addresses take the slow path.
-	Nodes []netip.Addr
-	Mesh  Mesh
+	Nodes  []netip.Addr
+	Tunnel Tunnel
+	Mesh   Mesh
 }
 
 // SameHost reports whether two states differ at most in the overlay.
 func (d Desired) SameHost(o Desired) bool {
-	return slices.Equal(d.Nodes, o.Nodes) && d.Mesh.equal(o.Mesh)
+	return slices.Equal(d.Nodes, o.Nodes) && d.Tunnel.equal(o.Tunnel) && d.Mesh.equal(o.Mesh)
 }
 
 // hook is a link and the program that must be attached to it.
@@ -50,7 +51,7 @@ func (h hook) pinName() string {
 type linkIndexes map[string]map[string]int
 
 // plan returns the wanted map entries and hooks. It omits endpoints whose links do not exist yet, and nodes that have
-// no route or whose link MTU is too small. Their frames take the slow path.
+// no route. Their frames take the slow path.
 func plan(d Desired, ifindexes linkIndexes, routes map[netip.Addr]vxlan.Underlay) (tables, []hook) {
 	t := newTables()
 	var hooks []hook
@@ -146,12 +147,14 @@ func (t tables) addNeighbors(n vxlan.Network, mac string, addrs ...netip.Addr) {
 }
 
 // remoteEntry returns the FDB entry for endpoints behind a VTEP. ok is false if the VTEP has another address family, or
-// if the MTU of the route is too small for the network's frames.
+// has no route.
 func remoteEntry(n vxlan.Network, vtep netip.Addr, routes map[netip.Addr]vxlan.Underlay) (to bpfFdbEntry, ok bool) {
-	if vtep.Is4() != n.Local.Is4() || n.MTU+vxlanOverhead(vtep) > routes[vtep].MTU {
+	route := routes[vtep]
+	mtu := min(n.MTU, route.MTU-vxlanOverhead(vtep))
+	if vtep.Is4() != n.Local.Is4() || mtu <= 0 {
 		return to, false
 	}
-	return bpfFdbEntry{Vtep: vtepKey(vtep)}, true
+	return bpfFdbEntry{Vtep: vtepKey(vtep), HostIfindex: uint32(route.Link), Mtu: uint32(mtu)}, true
 }
 
 // addTasks adds the local tasks of a network, and returns their hooks.

@@ -77,7 +77,7 @@ func TestPlanOmitsIncompleteEndpoints(t *testing.T) {
 		{"the task has no link yet", desired(nothing), linkIndexes{"": links[""], "/net-app": {vxlan.TransitLink: 4}},
 			routes, 1, 0, 1, []string{fromWire, toTask, toWire}},
 		{"no route to the node", desired(nothing), links, nil, 1, 1, 0, []string{fromTask, toTask, toWire}},
-		{"frames too large for the link", desired(func(n *vxlan.Network) { n.MTU = 1451 }), links, routes, 1, 1, 1,
+		{"only small frames fit the link", desired(func(n *vxlan.Network) { n.MTU = 1451 }), links, routes, 2, 1, 1,
 			all},
 		{"published ports", desired(func(n *vxlan.Network) { n.Balancer = &vxlan.Balancer{MAC: "02:42:a9:fe:40:01"} }),
 			linkIndexes{"": links[""], "/net-app": {vxlan.TransitLink: 4, port: 5, "br0": 6}}, routes, 2, 1, 1,

@@ -34,6 +34,7 @@ const (
 
 	gatewayVNI       = uint32(bpfSharedConstGATEWAY_VNI)
 	maxClientLinks   = int(bpfSharedConstMAX_CLIENT_LINKS)
+	maxLayer3Links   = int(bpfSharedConstMAX_LAYER3LINKS)
 	portKeyVRIDShift = uint32(bpfSharedConstPORT_KEY_VRID_SHIFT)
 	portKeyHasAddrID = uint32(bpfSharedConstPORT_KEY_HAS_ADDR_ID)
 )

@@ -63,6 +63,7 @@ type bpfFdbEntry struct {
 	Vtep        uint32
 	HostIfindex uint32
 	TaskIfindex uint32
+	Mtu         uint32
 }
 
 type bpfFdbKey struct {
@@ -142,6 +143,7 @@ type bpfSharedConst uint32
 const (
 	bpfSharedConstGATEWAY_VNI          bpfSharedConst = 0
 	bpfSharedConstMAX_CLIENT_LINKS     bpfSharedConst = 4
+	bpfSharedConstMAX_LAYER3LINKS      bpfSharedConst = 4
 	bpfSharedConstDIRECT_RETURN_BIT    bpfSharedConst = 128
 	bpfSharedConstPORT_KEY_VRID_SHIFT  bpfSharedConst = 24
 	bpfSharedConstPORT_KEY_HAS_ADDR_ID bpfSharedConst = 2147483648
@@ -234,6 +236,8 @@ type bpfMapSpecs struct {
 	Lease         *ebpf.MapSpec `ebpf:"lease"`
 	Neighbors     *ebpf.MapSpec `ebpf:"neighbors"`
 	Ports         *ebpf.MapSpec `ebpf:"ports"`
+	SilentNodes   *ebpf.MapSpec `ebpf:"silent_nodes"`
+	SilentSince   *ebpf.MapSpec `ebpf:"silent_since"`
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	Sources       *ebpf.MapSpec `ebpf:"sources"`
 	Vteps6        *ebpf.MapSpec `ebpf:"vteps6"`
@@ -255,16 +259,18 @@ type bpfVariableSpecs struct {
 	CfgHashSeed              *ebpf.VariableSpec `ebpf:"cfg_hash_seed"`
 	CfgHz                    *ebpf.VariableSpec `ebpf:"cfg_hz"`
 	CfgIsIngress             *ebpf.VariableSpec `ebpf:"cfg_is_ingress"`
+	CfgLayer3Ifindexes       *ebpf.VariableSpec `ebpf:"cfg_layer3_ifindexes"`
 	CfgMeshAddr              *ebpf.VariableSpec `ebpf:"cfg_mesh_addr"`
 	CfgMeshMac               *ebpf.VariableSpec `ebpf:"cfg_mesh_mac"`
 	CfgMeshMtu               *ebpf.VariableSpec `ebpf:"cfg_mesh_mtu"`
 	CfgMeshNetnsId           *ebpf.VariableSpec `ebpf:"cfg_mesh_netns_id"`
 	CfgMeshVni               *ebpf.VariableSpec `ebpf:"cfg_mesh_vni"`
-	CfgMtu                   *ebpf.VariableSpec `ebpf:"cfg_mtu"`
 	CfgTcpTimeoutEstablished *ebpf.VariableSpec `ebpf:"cfg_tcp_timeout_established"`
 	CfgTcpTimeoutSynRecv     *ebpf.VariableSpec `ebpf:"cfg_tcp_timeout_syn_recv"`
 	CfgTcpTimeoutTimeWait    *ebpf.VariableSpec `ebpf:"cfg_tcp_timeout_time_wait"`
 	CfgTransitIfindex        *ebpf.VariableSpec `ebpf:"cfg_transit_ifindex"`
+	CfgTunnelIfindex         *ebpf.VariableSpec `ebpf:"cfg_tunnel_ifindex"`
+	CfgTunnelVtep4           *ebpf.VariableSpec `ebpf:"cfg_tunnel_vtep4"`
 	CfgUdpTimeout            *ebpf.VariableSpec `ebpf:"cfg_udp_timeout"`
 	CfgUdpTimeoutStream      *ebpf.VariableSpec `ebpf:"cfg_udp_timeout_stream"`
 	CfgUnderlay6             *ebpf.VariableSpec `ebpf:"cfg_underlay6"`
@@ -307,6 +313,8 @@ type bpfMaps struct {
 	Lease         *ebpf.Map `ebpf:"lease"`
 	Neighbors     *ebpf.Map `ebpf:"neighbors"`
 	Ports         *ebpf.Map `ebpf:"ports"`
+	SilentNodes   *ebpf.Map `ebpf:"silent_nodes"`
+	SilentSince   *ebpf.Map `ebpf:"silent_since"`
 	Slots         *ebpf.Map `ebpf:"slots"`
 	Sources       *ebpf.Map `ebpf:"sources"`
 	Vteps6        *ebpf.Map `ebpf:"vteps6"`
@@ -328,6 +336,8 @@ func (m *bpfMaps) Close() error {
 		m.Lease,
 		m.Neighbors,
 		m.Ports,
+		m.SilentNodes,
+		m.SilentSince,
 		m.Slots,
 		m.Sources,
 		m.Vteps6,
@@ -350,16 +360,18 @@ type bpfVariables struct {
 	CfgHashSeed              *ebpf.Variable `ebpf:"cfg_hash_seed"`
 	CfgHz                    *ebpf.Variable `ebpf:"cfg_hz"`
 	CfgIsIngress             *ebpf.Variable `ebpf:"cfg_is_ingress"`
+	CfgLayer3Ifindexes       *ebpf.Variable `ebpf:"cfg_layer3_ifindexes"`
 	CfgMeshAddr              *ebpf.Variable `ebpf:"cfg_mesh_addr"`
 	CfgMeshMac               *ebpf.Variable `ebpf:"cfg_mesh_mac"`
 	CfgMeshMtu               *ebpf.Variable `ebpf:"cfg_mesh_mtu"`
 	CfgMeshNetnsId           *ebpf.Variable `ebpf:"cfg_mesh_netns_id"`
 	CfgMeshVni               *ebpf.Variable `ebpf:"cfg_mesh_vni"`
-	CfgMtu                   *ebpf.Variable `ebpf:"cfg_mtu"`
 	CfgTcpTimeoutEstablished *ebpf.Variable `ebpf:"cfg_tcp_timeout_established"`
 	CfgTcpTimeoutSynRecv     *ebpf.Variable `ebpf:"cfg_tcp_timeout_syn_recv"`
 	CfgTcpTimeoutTimeWait    *ebpf.Variable `ebpf:"cfg_tcp_timeout_time_wait"`
 	CfgTransitIfindex        *ebpf.Variable `ebpf:"cfg_transit_ifindex"`
+	CfgTunnelIfindex         *ebpf.Variable `ebpf:"cfg_tunnel_ifindex"`
+	CfgTunnelVtep4           *ebpf.Variable `ebpf:"cfg_tunnel_vtep4"`
 	CfgUdpTimeout            *ebpf.Variable `ebpf:"cfg_udp_timeout"`
 	CfgUdpTimeoutStream      *ebpf.Variable `ebpf:"cfg_udp_timeout_stream"`
 	CfgUnderlay6             *ebpf.Variable `ebpf:"cfg_underlay6"`

@@ -49,7 +49,8 @@ func (m *bpfMaps) byName() map[string]*ebpf.Map {
 	return map[string]*ebpf.Map{fdbMapName: m.Ways, "sources": m.Sources, "hosts": m.Hosts, "neighbors": m.Neighbors,
 		"addresses": m.Addresses, "ports": m.Ports, "kernel_clients": m.KernelClients, "kernel_opens": m.KernelOpens,
 		"frontends": m.Frontends, "slots": m.Slots, "lease": m.Lease, "hops": m.Hops, "carried": m.Carried,
-		"choices": m.Choices, "direct_hosts": m.DirectHosts, "direct_ports": m.DirectPorts, "vteps6": m.Vteps6}
+		"choices": m.Choices, "direct_hosts": m.DirectHosts, "direct_ports": m.DirectPorts, "vteps6": m.Vteps6,
+		"silent_since": m.SilentSince, "silent_nodes": m.SilentNodes}
 }
 
 // openMaps opens the maps that are pinned in dir, or creates and pins them.

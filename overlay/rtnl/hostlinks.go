@@ -98,7 +98,8 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 		a := link.Attrs()
 		out = append(out, vxlan.HostLink{
 			Name: a.Name, MTU: min(a.MTU, maxMTU), Up: a.Flags&net.FlagUp != 0, Loopback: a.Flags&net.FlagLoopback != 0,
-			Ethernet: a.EncapType == "ether", DefaultRoute: outward[a.Index], Inner: inner[a.Index],
+			Ethernet: a.EncapType == encapEthernet, Layer3: a.EncapType == encapNone,
+			DefaultRoute: outward[a.Index], Inner: inner[a.Index],
 			Addrs:  addrsOf[a.Index],
 			Routes: routesOf[a.Index],
 		})

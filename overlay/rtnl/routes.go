@@ -2,6 +2,7 @@ package rtnl
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 
@@ -12,8 +13,8 @@ import (
 	"shoal/overlay/vxlan"
 )
 
-// RoutesTo returns the links by which the node's own namespace reaches each address. Addresses that it cannot reach by
-// Ethernet, or that are its own, are missing. So are all if the kernel may have to encrypt what it sends (IPsec).
+// RoutesTo returns the links by which the node's own namespace reaches each address. It omits the host's own addresses,
+// and addresses behind an unsupported link. It omits all addresses if the host has IPsec policies.
 func (k *Kernel) RoutesTo(addrs []netip.Addr) (map[netip.Addr]vxlan.Underlay, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -21,8 +22,8 @@ func (k *Kernel) RoutesTo(addrs []netip.Addr) (map[netip.Addr]vxlan.Underlay, er
 	if err != nil {
 		return nil, fmt.Errorf("find routes: %w", err)
 	}
-	out, mtus := map[netip.Addr]vxlan.Underlay{}, map[int]int{}
-	if s.encrypts() {
+	out, links := map[netip.Addr]vxlan.Underlay{}, map[int]vxlan.Underlay{}
+	if len(addrs) == 0 || s.encrypts() {
 		return out, nil
 	}
 	for _, to := range addrs {
@@ -30,17 +31,50 @@ func (k *Kernel) RoutesTo(addrs []netip.Addr) (map[netip.Addr]vxlan.Underlay, er
 		if err != nil || len(routes) != 1 || routes[0].Type != unix.RTN_UNICAST {
 			continue
 		}
-		link := routes[0].LinkIndex
-		if _, known := mtus[link]; !known {
-			if mtus[link], err = s.ethernetMTU(link); err != nil {
-				return nil, err
+		index := routes[0].LinkIndex
+		if _, known := links[index]; !known {
+			link, err := s.netlink.LinkByIndex(index)
+			if err != nil {
+				return nil, fmt.Errorf("find link %d: %w", index, err)
 			}
+			links[index] = underlayOf(link)
 		}
-		if mtus[link] > 0 {
-			out[to] = vxlan.Underlay{Link: link, MTU: min(mtus[link], cmp.Or(routes[0].MTU, mtus[link]))}
+		if u := links[index]; u.Link != 0 {
+			u.MTU = min(u.MTU, cmp.Or(routes[0].MTU, u.MTU))
+			out[to] = u
 		}
 	}
 	return out, nil
+}
+
+// Underlay describes a link of the node's own namespace. It returns the zero value for a missing or unsupported link.
+func (k *Kernel) Underlay(name string) (vxlan.Underlay, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	s, err := k.open("")
+	if err != nil {
+		return vxlan.Underlay{}, fmt.Errorf("find link %s: %w", name, err)
+	}
+	link, err := s.netlink.LinkByName(name)
+	if errors.As(err, new(netlink.LinkNotFoundError)) {
+		return vxlan.Underlay{}, nil
+	}
+	if err != nil {
+		return vxlan.Underlay{}, fmt.Errorf("find link %s: %w", name, err)
+	}
+	return underlayOf(link), nil
+}
+
+// The link types ARPHRD_ETHER and ARPHRD_NONE, as the netlink package names them.
+const encapEthernet, encapNone = "ether", "none"
+
+// underlayOf returns the zero value for other link types, such as InfiniBand, PPP and GRE.
+func underlayOf(link netlink.Link) vxlan.Underlay {
+	a := link.Attrs()
+	if a.EncapType != encapEthernet && a.EncapType != encapNone {
+		return vxlan.Underlay{}
+	}
+	return vxlan.Underlay{Link: a.Index, MTU: a.MTU, Layer3: a.EncapType == encapNone}
 }
 
 // Encrypts reports whether the kernel may have to encrypt what the node's own namespace sends (IPsec).
@@ -52,18 +86,6 @@ func (k *Kernel) Encrypts() (bool, error) {
 		return false, fmt.Errorf("list IPsec policies: %w", err)
 	}
 	return s.encrypts(), nil
-}
-
-// ethernetMTU returns the MTU of a link, 0 if its frames have no Ethernet header, as those of a VPN.
-func (s *nsConn) ethernetMTU(index int) (int, error) {
-	link, err := s.netlink.LinkByIndex(index)
-	if err != nil {
-		return 0, fmt.Errorf("find link %d: %w", index, err)
-	}
-	if link.Attrs().EncapType != "ether" {
-		return 0, nil
-	}
-	return link.Attrs().MTU, nil
 }
 
 // encrypts reports whether the namespace has policies of IPsec.

@@ -13,7 +13,8 @@ type HostLink struct {
 	MTU          int  // bytes, at most the largest size of an IP packet
 	Up           bool // administratively
 	Loopback     bool
-	Ethernet     bool // unlike those of a VPN, its frames have an Ethernet header
+	Ethernet     bool // its frames have an Ethernet header
+	Layer3       bool // its packets have no link layer header, as on WireGuard and TUN devices
 	DefaultRoute bool
 	// Inner is set for a bridge that has no port to the outside, such as docker0: only containers or virtual machines
 	// of this host reach its addresses.
@@ -81,11 +82,11 @@ func (h HostLinks) MTUs(dataPath netip.Addr) (path, egress int, err error) {
 	return link.MTU, cmp.Or(egress, link.MTU), nil
 }
 
-// Uplinks returns the Ethernet links by which others reach the node: the one with the data path's address, then those
-// with default routes.
+// Uplinks returns the links through which clients reach the node: the Ethernet or layer 3 link with the data path's
+// address, and then the Ethernet links with default routes.
 func (h HostLinks) Uplinks(dataPath netip.Addr) (out HostLinks) {
 	path := h.With(dataPath)
-	if path != nil && path.Ethernet {
+	if path != nil && (path.Ethernet || path.Layer3) {
 		out = append(out, *path)
 	}
 	for _, l := range h {

@@ -114,8 +114,13 @@ type Network struct {
 	Peers []*Peer
 }
 
-// Underlay is the host's way to another node: the index of the link, and the largest packet that it carries, in bytes.
-type Underlay struct{ Link, MTU int }
+// Underlay is the host's path to another node.
+type Underlay struct {
+	Link int // the interface index
+	MTU  int // in bytes
+	// Layer3 is set if the interface's packets have no link layer header, as on WireGuard and TUN devices.
+	Layer3 bool
+}
 
 // Forwards returns the forwarding entries of the network's tunnel: which VTEP has each remote hardware address.
 func (n Network) Forwards() []FDBEntry {

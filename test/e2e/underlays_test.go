@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -25,7 +26,10 @@ import (
 	"shoal/overlay/rtnl"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
+	"shoal/test/framework/load"
 )
+
+const underlayPort = 8300
 
 // TestUnderlays runs clusters whose nodes do not reach each other at the addresses of their NICs. h1 and h2 use the
 // best datapath that the kernel supports, and h3 uses the kernel datapath. Only h1 starts with the image.
@@ -81,9 +85,6 @@ func behindNAT(w *world) {
 		if n, err := w.node(h.Name); err != nil || n.Status.Addr != public(h) {
 			w.Errorf("%s has the address %q, want %s: %v", h.Name, n.Status.Addr, public(h), err)
 		}
-		if slow := w.dataPathOf(h).SlowNodes; len(slow) > 0 {
-			w.Errorf("the eBPF datapath of %s does not carry traffic to %v", h.Name, slow)
-		}
 	}
 }
 
@@ -105,6 +106,16 @@ func overVPN(w *world) {
 	}
 	w.form(2, func(lab.Host) (listen, advertise string) { return "vpn0", "vpn0" })
 	w.carriesTraffic(1230)
+	for _, to := range []string{"100.64.1.7", "100.64.2.7"} { // clients inside the VPN
+		request := load.AskerWithin(labtest.Within(askTimeout), fmt.Sprint(to, ":", underlayPort),
+			func(ctx context.Context, protocol, address string) (net.Conn, error) {
+				return netns.Dial(ctx, hostSpace(w.host(3)), protocol, address)
+			})
+		for range 6 {
+			_, err := request(w.Context())
+			w.must(err)
+		}
+	}
 }
 
 // openTUN creates a TUN interface on a host. The interface is removed at the end of the test.
@@ -188,7 +199,6 @@ func (w *world) dataPathOf(h lab.Host) (path netview.DataPath) {
 // carriesTraffic checks image transfer, the routing mesh, overlay networks and the nodes' connectivity tests. It
 // includes an encrypted network if the kernel has WireGuard.
 func (w *world) carriesTraffic(mtu int) {
-	const port = 8300
 	networks := []string{w.network("plain")}
 	if err := rtnl.ProbeWireGuard(w.Context()); err == nil {
 		var made struct{ ID string }
@@ -196,12 +206,12 @@ func (w *world) carriesTraffic(mtu int) {
 			Name: "encrypted", Driver: "overlay", Options: map[string]string{"encrypted": ""}}, &made))
 		networks = append(networks, made.ID)
 	}
-	options := []option{published(port, network.TCP)}
+	options := []option{published(underlayPort, network.TCP)}
 	for _, id := range networks {
 		options = append(options, attached(id))
 	}
 	tasks := w.startGlobal("web", options...)
-	w.answered(ask, w.lab.Hosts(), port, 9, "node", []string{"h1", "h2", "h3"})
+	w.answered(ask, w.lab.Hosts(), underlayPort, 9, "node", []string{"h1", "h2", "h3"})
 	for _, id := range networks {
 		for i, from := range tasks {
 			to := tasks[(i+1)%len(tasks)]
@@ -210,17 +220,34 @@ func (w *world) carriesTraffic(mtu int) {
 			})
 		}
 	}
+	w.usesFastPath(tasks, networks[0])
 	for _, h := range w.lab.Hosts() {
 		w.eventually(20*time.Second, h.Name+" has tested its data path", func() error {
 			path := w.dataPathOf(h)
 			bad := func(p netview.DataPathPeer) bool { return p.MTU != mtu || p.Trouble != "" }
-			if len(path.Peers) != 2 || slices.ContainsFunc(path.Peers, bad) {
+			if len(path.Peers) != 2 || slices.ContainsFunc(path.Peers, bad) || len(path.SlowNodes) > 0 {
 				return fmt.Errorf("%+v", path)
 			}
 			return nil
 		})
 	}
 	w.undrifted()
+}
+
+// usesFastPath checks that the traffic between the tasks on h1 and h2 bypasses the VXLAN device.
+func (w *world) usesFastPath(tasks []swarm.Task, networkID string) {
+	if w.dataPathOf(w.host(1)).Driver != "ebpf" {
+		return
+	}
+	on := map[string]swarm.Task{}
+	for _, task := range tasks {
+		on[w.hostname(task.NodeID)] = task
+	}
+	w.eventually(20*time.Second, "eBPF forwards between h1 and h2", func() error {
+		return w.host(1).BypassesVXLAN(w.Context(), networkID, func() error {
+			return w.echo(on["h1"], on["h2"], addresses(on["h2"], networkID)[0])
+		})
+	})
 }
 
 // echo sends 256 KiB over TCP from one task to an address of another task, and back.

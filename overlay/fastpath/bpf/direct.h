@@ -52,12 +52,12 @@ static __noinline int forward_direct_reply(struct __sk_buff *skb)
 	struct ethhdr inner = *eth;
 	inner.h_dest[4] &= ~DIRECT_RETURN_BIT;
 	struct fdb_entry *entry_node = fdb_lookup(cfg_mesh_vni, inner.h_dest);
-	__u32 vtep = entry_node ? entry_node->vtep : 0;
-	int action = vtep && inner.h_proto == ether_type(false) ? try_direct_return(skb, vtep) : TC_ACT_UNSPEC;
+	if (!entry_node || !entry_node->vtep)
+		return TC_ACT_SHOT;
+	int action = inner.h_proto == ether_type(false) ? try_direct_return(skb, entry_node->vtep) : TC_ACT_UNSPEC;
 	if (action != TC_ACT_UNSPEC)
 		return action;
-	__u32 *ifindex = bpf_map_lookup_elem(&hosts, &vtep);
-	if (ifindex && vxlan_encap4(skb, &inner, vtep, cfg_mesh_vni))
-		return send_to_node4(skb, vtep, *ifindex);
+	if (vxlan_encap4(skb, &inner, entry_node, cfg_mesh_vni))
+		return send_to_node4(skb, entry_node->vtep, entry_node->host_ifindex);
 	return TC_ACT_SHOT;
 }

@@ -15,6 +15,7 @@
 //	choices                       session affinity cache                             eBPF
 //	carried                       traffic counters                                   eBPF
 //	hops (in nexthop.h)           route cache                                        eBPF
+//	silent_* (in silence.h)       nodes that leave SYNs unanswered                   eBPF
 
 // address is an IPv6 address, or an IPv4-mapped address (::ffff:0:0/96).
 struct address {
@@ -27,7 +28,6 @@ volatile const __u32 cfg_transit_ifindex; // the network's end of the transit ve
 volatile const __u32 cfg_bridge_ifindex;
 volatile const __u32 cfg_vtep4; // the host's own VTEP, 0 on an IPv6 underlay
 volatile const __u16 cfg_vxlan_port;
-volatile const __u32 cfg_mtu;           // of the network, in bytes, in host byte order
 volatile const bool cfg_is_ingress;     // the network is the ingress network
 volatile const bool cfg_can_decap_ipv6; // the kernel can remove outer IPv4 headers from an inner IPv6 packet
 volatile const bool cfg_underlay6;      // the VTEPs are IPv6 addresses
@@ -41,10 +41,31 @@ static __always_inline struct address own_vtep6(void)
 enum shared_const {
 	GATEWAY_VNI = 0,                 // stands for the gateway bridge in keys that contain a VNI
 	MAX_CLIENT_LINKS = 4,            // the length of cfg_client_ifindexes
+	MAX_LAYER3_LINKS = 4,            // the length of cfg_layer3_ifindexes
 	DIRECT_RETURN_BIT = 0x80,        // in the fifth byte of an entry node's MAC address: see direct.h
 	PORT_KEY_VRID_SHIFT = 24,        // see struct port_key
 	PORT_KEY_HAS_ADDR_ID = 1u << 31, // see struct port_key
 };
+
+// Behind 1:1 NAT, the host's VTEP is its private address, but other nodes expect the public address. No router
+// translates the packets inside the node tunnel. Both constants are 0 on other hosts.
+volatile const __u32 cfg_tunnel_ifindex, cfg_tunnel_vtep4;
+
+// own_vtep4 returns the host's VTEP on an interface.
+static __always_inline __u32 own_vtep4(__u32 ifindex)
+{
+	return cfg_tunnel_vtep4 && ifindex == cfg_tunnel_ifindex ? cfg_tunnel_vtep4 : cfg_vtep4;
+}
+
+// The interfaces whose packets have no Ethernet header, such as WireGuard and TUN devices. Unused elements come last.
+volatile const __u32 cfg_layer3_ifindexes[MAX_LAYER3_LINKS];
+
+// is_layer3_link costs nothing on a host without such interfaces, because the verifier removes the dead code.
+static __always_inline bool is_layer3_link(__u32 ifindex)
+{
+	return cfg_layer3_ifindexes[0] && (ifindex == cfg_layer3_ifindexes[0] || ifindex == cfg_layer3_ifindexes[1] ||
+					   ifindex == cfg_layer3_ifindexes[2] || ifindex == cfg_layer3_ifindexes[3]);
+}
 
 // Constants for published ports. They are set only in the programs of the host's namespace.
 volatile const __u32 cfg_mesh_vni;              // of the ingress network. If 0, all published ports use the slow path
@@ -79,7 +100,7 @@ struct fdb_key {
 // fdb_entry is the location of a MAC address.
 //
 //	                          vtep  host_ifindex                    task_ifindex
-//	on another node           set   0                               0
+//	on another node           set   the NIC, as in the map hosts    0
 //	a local task              0     host's end of the transit veth  the task's bridge port
 //	the local load balancer   0     host's end of the transit veth  0
 //	on the gateway bridge     0     the task's bridge port          the task's bridge port
@@ -87,6 +108,7 @@ struct fdb_entry {
 	__u32 vtep;
 	__u32 host_ifindex;
 	__u32 task_ifindex;
+	__u32 mtu; // of the inner packets that fit the route to another node, at most the network's MTU
 };
 
 SPARSE_MAP(ways, BPF_MAP_TYPE_HASH, 262144, struct fdb_key, struct fdb_entry);

@@ -88,8 +88,7 @@ static __always_inline bool may_set_up(__u8 proto, const struct flow *f, __u8 po
 // backend_path describes how frames reach a backend.
 struct backend_path {
 	struct ethhdr eth;
-	__u32 vtep;    // 0 for a local task
-	__u32 ifindex; // the NIC for a remote task, and fdb_entry.host_ifindex for a local task
+	struct fdb_entry to;
 };
 
 // locate_backend returns false if the maps contain no path to the backend of a connection.
@@ -109,14 +108,8 @@ static __always_inline bool locate_backend(struct backend_path *path, const stru
 	struct fdb_entry *to = fdb_lookup(c->host_mode ? GATEWAY_VNI : cfg_mesh_vni, path->eth.h_dest);
 	if (!to)
 		return false;
-	path->vtep = to->vtep;
-	if (!path->vtep) {
-		path->ifindex = to->host_ifindex;
-		return to->task_ifindex;
-	}
-	__u32 *ifindex = bpf_map_lookup_elem(&hosts, &path->vtep);
-	path->ifindex = ifindex ? *ifindex : 0;
-	return ifindex;
+	path->to = *to;
+	return to->vtep || to->task_ifindex;
 }
 
 static __always_inline __u32 backend_mtu(const struct connection *c)
@@ -154,7 +147,7 @@ static __always_inline bool new_connection(struct __sk_buff *skb, const struct p
 	if (!locate_backend(path, c, ipv6) || !ct_create(skb, c, ipv6))
 		return false;
 	if (!ipv6 && port_flags & PORT_FLAG_DIRECT_RETURN && c->pre_nat.dest.ip[3] == cfg_vtep4 &&
-	    bpf_map_lookup_elem(&direct_hosts, &path->vtep))
+	    bpf_map_lookup_elem(&direct_hosts, &path->to.vtep))
 		path->eth.h_source[4] |= DIRECT_RETURN_BIT;
 	return true;
 }
@@ -261,9 +254,12 @@ static __noinline int mesh_reply6(struct __sk_buff *skb, __u32 off) { return for
 // send_to_remote_backend encapsulates a translated packet and sends it to the backend's node.
 static __noinline int send_to_remote_backend(struct __sk_buff *skb, const struct backend_path *path)
 {
-	if (vxlan_encap(skb, &path->eth, path->vtep, cfg_mesh_vni)) {
-		int action = cfg_underlay6 ? send_to_node6(skb, path->ifindex)
-					   : send_to_node4(skb, path->vtep, path->ifindex);
+	const struct fdb_entry *to = &path->to;
+	watch_node(skb, to->vtep);
+	if (fits_mtu(skb, ETH_HLEN, to->mtu, skb->protocol == ether_type(true)) &&
+	    vxlan_encap(skb, &path->eth, to, cfg_mesh_vni)) {
+		int action = cfg_underlay6 ? send_to_node6(skb, to->host_ifindex)
+					   : send_to_node4(skb, to->vtep, to->host_ifindex);
 		if (action != TC_ACT_UNSPEC)
 			return action;
 	}
@@ -286,11 +282,11 @@ static __always_inline int from_client(struct __sk_buff *skb, bool ipv6)
 	int action = ipv6 ? dnat6(skb, &path) : dnat4(skb, &path);
 	if (action != TC_ACT_OK)
 		return action;
-	if (path.vtep)
+	if (path.to.vtep)
 		return send_to_remote_backend(skb, &path);
 	if (bpf_skb_store_bytes(skb, 0, &path.eth, sizeof(path.eth), 0))
 		return TC_ACT_SHOT;
-	return bpf_redirect_peer(path.ifindex, 0);
+	return bpf_redirect_peer(path.to.host_ifindex, 0);
 }
 
 // forward_mesh_reply calls forward_reply for a frame of any EtherType that is addressed to the load balancer.

@@ -73,20 +73,20 @@ static __always_inline struct next_hop *lookup_next_hop(struct __sk_buff *skb, c
 	__builtin_memcpy(hop->via.ipv6_nh, fib.ipv6_dst, sizeof(hop->via.ipv6_nh));
 	__builtin_memcpy(hop->macs, fib.dmac, ETH_ALEN);
 	__builtin_memcpy(hop->macs + ETH_ALEN, fib.smac, ETH_ALEN);
-	if (result == BPF_FIB_LKUP_RET_SUCCESS)
+	if (result == BPF_FIB_LKUP_RET_SUCCESS || is_layer3_link(hop->ifindex))
 		hop->expires_ns = now + NSEC_PER_SEC;
 	return hop;
 }
 
 // send_to_next_hop transmits a frame. The first frame after each FIB lookup goes through the neighbor subsystem, which
-// keeps the neighbor entry up to date.
+// keeps the neighbor entry up to date. For a layer 3 interface, bpf_redirect removes the Ethernet header.
 static __always_inline int send_to_next_hop(struct __sk_buff *skb, struct next_hop *hop, bool ipv6)
 {
 	struct ethhdr *eth = (void *)(long)skb->data;
 	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
 		return TC_ACT_SHOT;
 	eth->h_proto = ether_type(ipv6);
-	if (hop->neigh_used) {
+	if (hop->neigh_used || is_layer3_link(hop->ifindex)) {
 		__builtin_memcpy(eth, hop->macs, sizeof(hop->macs));
 		return bpf_redirect(hop->ifindex, 0);
 	}
@@ -98,9 +98,14 @@ static __always_inline int send_to_next_hop(struct __sk_buff *skb, struct next_h
 #define MAX_MTU 0xffff
 
 // send_to_node4 and send_to_node6 transmit an encapsulated frame on the host's current route. ifindex is the node's
-// entry in the map hosts. shoald has checked that frames fit the MTU of that interface.
+// entry in the map hosts. The caller has checked that the frame fits the MTU of that interface.
+//
+// They never leave a layer 3 interface for another route. When a VPN loses its routes, the default route would send the
+// frames unencrypted.
 static __always_inline int send_to_node4(struct __sk_buff *skb, __u32 vtep, __u32 ifindex)
 {
+	if (is_layer3_link(ifindex))
+		return bpf_redirect(ifindex, 0);
 	struct address source = v4_mapped(cfg_vtep4), dest = v4_mapped(vtep);
 	struct next_hop *hop = lookup_next_hop(skb, &source, &dest, IPPROTO_UDP, MIN_MTU, false);
 	if (hop)
@@ -112,6 +117,8 @@ static __always_inline int send_to_node4(struct __sk_buff *skb, __u32 vtep, __u3
 // the frame again and returns TC_ACT_UNSPEC. The VXLAN device then reports the MTU to the sender.
 static __always_inline int send_to_node6(struct __sk_buff *skb, __u32 ifindex)
 {
+	if (is_layer3_link(ifindex))
+		return bpf_redirect(ifindex, 0);
 	struct outer6 *h = (void *)(long)skb->data;
 	if ((void *)(h + 1) > (void *)(long)skb->data_end)
 		return TC_ACT_SHOT;

@@ -84,6 +84,7 @@ static __always_inline void reverse_flow(struct flow *to, const struct flow *f)
 }
 
 enum { FIN = 1, SYN = 2, RST = 4, ACK = 16 }; // TCP flags
+#define TCP_FLAGS_OFFSET 13
 
 // VALID_TCP_FLAGS has one bit for each combination of these flags that conntrack accepts.
 #define VALID_TCP_FLAGS (1 << SYN | 1 << (SYN | ACK) | 1 << ACK | 1 << (FIN | ACK) | 1 << RST | 1 << (RST | ACK))
@@ -134,7 +135,7 @@ static __always_inline bool parse_packet(struct __sk_buff *skb, __u32 l3_off, st
 	__u8 *segment = pull_headers(skb, l4_off + sizeof(struct tcphdr));
 	if (!segment)
 		return false;
-	p->tcp_flags = segment[l4_off + 13] & (FIN | SYN | RST | ACK);
+	p->tcp_flags = segment[l4_off + TCP_FLAGS_OFFSET] & (FIN | SYN | RST | ACK);
 	return VALID_TCP_FLAGS >> p->tcp_flags & 1;
 }
 

@@ -13,7 +13,7 @@
 //	from_bridge   network    the bridge of the ingress network
 //	to_task       network    the transit veth
 //	to_wire       host       the transit veth
-//	from_wire     host       a NIC
+//	from_wire     host       a NIC, or a layer 3 interface such as a WireGuard device
 //	from_gateway  host       the gateway bridge port of a task that publishes a port in host mode
 //
 //	Traffic                                     Path
@@ -52,6 +52,7 @@ char _license[] SEC("license") = "GPL";
 #include "packet.h"    // header parsing, checksums and NAT
 #include "vxlan.h"     // encapsulation and decapsulation
 #include "nexthop.h"   // cached FIB lookups, and transmission
+#include "silence.h"   // early detection of failed nodes
 #include "conntrack.h" // lookup, creation and refresh of conntrack entries
 #include "balance.h"   // backend selection
 #include "mesh.h"      // published ports: client to task, and task to client
@@ -117,11 +118,12 @@ SEC("tc") int from_task(struct __sk_buff *skb)
 		bpf_skb_change_type(skb, PACKET_HOST);
 		return bpf_redirect_peer(to->task_ifindex, 0);
 	}
-	__u32 vtep = to->vtep;
-	// A task may have raised its own MTU. The VXLAN device fragments oversized frames.
-	if (!bpf_map_lookup_elem(&hosts, &vtep) || !fits_mtu(skb, ETH_HLEN, cfg_mtu, eth.h_proto == ether_type(true)))
+	if (!cfg_is_ingress)
+		watch_node(skb, to->vtep);
+	// The VXLAN device fragments oversized frames, or reports the MTU to the task.
+	if (!fits_mtu(skb, ETH_HLEN, to->mtu, eth.h_proto == ether_type(true)))
 		return TC_ACT_UNSPEC;
-	if ((direct && own->direct_return) || vxlan_encap(skb, &eth, vtep, cfg_vni))
+	if ((direct && own->direct_return) || vxlan_encap(skb, &eth, to, cfg_vni))
 		return bpf_redirect_peer(cfg_transit_ifindex, 0);
 	return TC_ACT_UNSPEC;
 }
@@ -166,10 +168,10 @@ static __noinline int send_encapsulated4(struct __sk_buff *skb)
 {
 	struct outer4 *h = (void *)(long)skb->data;
 	if ((void *)(h + 1) > (void *)(long)skb->data_end || h->eth.h_proto != ether_type(false) ||
-	    h->ip.saddr != cfg_vtep4 || h->ip.protocol != IPPROTO_UDP || h->tunnel.udp.dest != cfg_vxlan_port)
+	    h->ip.protocol != IPPROTO_UDP || h->tunnel.udp.dest != cfg_vxlan_port)
 		return TC_ACT_SHOT;
 	__u32 vtep = h->ip.daddr, *ifindex = bpf_map_lookup_elem(&hosts, &vtep);
-	return ifindex ? send_to_node4(skb, vtep, *ifindex) : TC_ACT_SHOT;
+	return ifindex && h->ip.saddr == own_vtep4(*ifindex) ? send_to_node4(skb, vtep, *ifindex) : TC_ACT_SHOT;
 }
 
 static __noinline int send_encapsulated6(struct __sk_buff *skb)
@@ -210,23 +212,25 @@ static __always_inline bool may_be_udp(struct __sk_buff *skb, __u32 l3_off, bool
 	return (ipv6 ? ip[offsetof(struct ipv6hdr, nexthdr)] : ip[offsetof(struct iphdr, protocol)]) == IPPROTO_UDP;
 }
 
-// is_vxlan reports whether the frame contains a datagram for the VXLAN port.
-static __always_inline bool is_vxlan(struct __sk_buff *skb, bool ipv6)
+// is_vxlan reports whether the IP packet at an offset is a datagram for the VXLAN port, in the underlay's family.
+static __always_inline bool is_vxlan(struct __sk_buff *skb, __u32 l3_off, bool ipv6)
 {
-	void *frame = pull_headers(skb, ETH_HLEN + ip_hlen(ipv6) + sizeof(struct udphdr));
+	if (ipv6 != cfg_underlay6)
+		return false;
+	void *frame = pull_headers(skb, l3_off + ip_hlen(ipv6) + sizeof(struct udphdr));
 	if (!frame)
 		return false;
-	struct iphdr *ip4 = frame + ETH_HLEN;
-	struct ipv6hdr *ip6 = frame + ETH_HLEN;
-	struct udphdr *udp = frame + ETH_HLEN + ip_hlen(ipv6);
+	struct iphdr *ip4 = frame + l3_off;
+	struct ipv6hdr *ip6 = frame + l3_off;
+	struct udphdr *udp = frame + l3_off + ip_hlen(ipv6);
 	return (ipv6 ? ip6->nexthdr == IPPROTO_UDP : ip4->ihl == 5 && ip4->protocol == IPPROTO_UDP) &&
 	       udp->dest == cfg_vxlan_port;
 }
 
 // source_vtep4 and source_vtep6 return the sender's key in the map hosts, or 0 if the datagram needs the slow path.
-static __always_inline __u32 source_vtep4(const struct outer4 *h)
+static __always_inline __u32 source_vtep4(const struct outer4 *h, __u32 ifindex)
 {
-	if (h->ip.daddr != cfg_vtep4 || h->tunnel.udp.check || h->ip.frag_off & IP_FRAGMENT_MASK ||
+	if (h->ip.daddr != own_vtep4(ifindex) || h->tunnel.udp.check || h->ip.frag_off & IP_FRAGMENT_MASK ||
 	    (h->ip.tos & ECN_CE) == ECN_CE)
 		return 0;
 	return h->ip.saddr;
@@ -251,7 +255,9 @@ static __always_inline int from_node(struct __sk_buff *skb, bool outer_ipv6)
 	void *frame = pull_headers(skb, l3_off);
 	if (!frame)
 		return TC_ACT_UNSPEC;
-	__u32 vtep = outer_ipv6 ? source_vtep6(frame) : source_vtep4(frame);
+	note_packet_from(outer_ipv6 ? addr_hash(frame + offsetof(struct outer6, ip.saddr))
+				    : ((struct outer4 *)frame)->ip.saddr);
+	__u32 vtep = outer_ipv6 ? source_vtep6(frame) : source_vtep4(frame, skb->ifindex);
 	if (!vtep)
 		return TC_ACT_UNSPEC;
 	struct tunnel *t = frame + ETH_HLEN + ip_hlen(outer_ipv6);
@@ -277,15 +283,34 @@ static __always_inline int from_node(struct __sk_buff *skb, bool outer_ipv6)
 	return bpf_skb_store_bytes(skb, 0, &inner, sizeof(inner), 0) ? TC_ACT_SHOT : bpf_redirect_peer(transit, 0);
 }
 
+// may_forward reports whether a packet without an Ethernet header is for the VXLAN port or for a published port.
+static __always_inline bool may_forward(struct __sk_buff *skb, bool ipv6)
+{
+	struct packet p;
+	return is_vxlan(skb, 0, ipv6) ||
+	       (is_client_link(skb->ifindex) && parse_packet(skb, 0, &p, ipv6) && lookup_port(p.proto, &p.flow, ipv6));
+}
+
+// add_ethernet_header lets the rest of from_wire treat a layer 3 interface like a NIC. If a packet takes the slow path
+// after all, the kernel skips the header as on any NIC. The host's other traffic stays unchanged.
+static __noinline bool add_ethernet_header(struct __sk_buff *skb)
+{
+	bool wanted = skb->protocol == ether_type(true) ? may_forward(skb, true)
+							: skb->protocol == ether_type(false) && may_forward(skb, false);
+	return wanted && !bpf_skb_change_head(skb, ETH_HLEN, 0);
+}
+
 // from_wire receives VXLAN datagrams from other nodes, and packets from the clients of published ports.
 SEC("tc") int from_wire(struct __sk_buff *skb)
 {
 	if (skb->vlan_present || skb->pkt_type != PACKET_HOST)
 		return TC_ACT_UNSPEC;
+	if (is_layer3_link(skb->ifindex) && !add_ethernet_header(skb))
+		return TC_ACT_UNSPEC;
 	if (skb->protocol == ether_type(true))
-		return cfg_underlay6 && is_vxlan(skb, true) ? from_node(skb, true) : from_client(skb, true);
+		return is_vxlan(skb, ETH_HLEN, true) ? from_node(skb, true) : from_client(skb, true);
 	if (skb->protocol == ether_type(false))
-		return !cfg_underlay6 && is_vxlan(skb, false) ? from_node(skb, false) : from_client(skb, false);
+		return is_vxlan(skb, ETH_HLEN, false) ? from_node(skb, false) : from_client(skb, false);
 	return TC_ACT_UNSPEC;
 }
 

@@ -4,6 +4,7 @@ package tunnel
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,6 +55,7 @@ func TestDatapath(t *testing.T) {
 		})
 	}
 	c.step("PacketSizes", sizes)
+	c.step("FastPath", func(c *cluster) { c.usesFastPath(h[2], near, far) })
 	c.step("EqualShares", equalShares)
 	c.step("NoFindings", noFindings)
 	c.step("SmallerTunnelMTU", func(c *cluster) {
@@ -83,6 +85,16 @@ func TestDatapath(t *testing.T) {
 		}
 		routeMTU(c, 1310)
 		sizes(c)
+	})
+}
+
+// usesFastPath checks that a TCP connection through the tunnel bypasses the VXLAN device on the client's host.
+func (c *cluster) usesFastPath(h lab.Host, client, server echoTask) {
+	c.eventually("eBPF forwards through the tunnel on "+h.Name, func() error {
+		return h.BypassesVXLAN(c.Context(), server.networkID, func() error {
+			return c.echo(client.namespace, "tcp", netip.AddrPortFrom(server.addrs[0], server.port), 64<<10,
+				unix.IP_PMTUDISC_WANT)
+		})
 	})
 }
 
@@ -119,6 +131,7 @@ type echoTask struct {
 	namespace string
 	port      uint16
 	addrs     []netip.Addr // without the ingress network
+	networkID string       // of the first address
 }
 
 func (c *cluster) startEcho(h lab.Host) echoTask {
@@ -135,7 +148,7 @@ func (c *cluster) startEcho(h lab.Host) echoTask {
 	for _, a := range tasks[0].NetworksAttachments {
 		for _, p := range a.Addresses {
 			if !a.Network.Spec.Ingress {
-				e.addrs = append(e.addrs, p.Addr())
+				e.addrs, e.networkID = append(e.addrs, p.Addr()), cmp.Or(e.networkID, a.Network.ID)
 			}
 		}
 	}
@@ -179,24 +192,29 @@ func (c *cluster) allSizes(namespace string, to netip.AddrPort) {
 		{"udp", 1380, unix.IP_PMTUDISC_WANT}, {"udp", 1472, unix.IP_PMTUDISC_WANT},
 	} {
 		c.eventually(fmt.Sprintf("%+v to %s", tt, to), func() error {
-			ctx, cancel := context.WithTimeout(c.Context(), labtest.Within(time.Second))
-			defer cancel()
-			conn, err := netns.Dial(ctx, namespace, tt.protocol, to.String())
-			if err != nil {
-				return err
-			}
-			context.AfterFunc(ctx, func() { conn.Close() })
-			raw, err := conn.(syscall.Conn).SyscallConn()
-			if err != nil {
-				return err
-			}
-			controlErr := raw.Control(func(fd uintptr) {
-				err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, tt.discovery)
-			})
-			data := bytes.Repeat([]byte{1}, tt.size)
-			_, writeErr := conn.Write(data)
-			_, readErr := io.ReadFull(conn, data)
-			return errors.Join(err, controlErr, writeErr, readErr)
+			return c.echo(namespace, tt.protocol, to, tt.size, tt.discovery)
 		})
 	}
+}
+
+// echo sends data with a value of IP_MTU_DISCOVER, and waits for its return.
+func (c *cluster) echo(namespace, protocol string, to netip.AddrPort, size, discovery int) error {
+	ctx, cancel := context.WithTimeout(c.Context(), labtest.Within(time.Second))
+	defer cancel()
+	conn, err := netns.Dial(ctx, namespace, protocol, to.String())
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { conn.Close() })
+	raw, err := conn.(syscall.Conn).SyscallConn()
+	if err != nil {
+		return err
+	}
+	controlErr := raw.Control(func(fd uintptr) {
+		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, discovery)
+	})
+	data := bytes.Repeat([]byte{1}, size)
+	_, writeErr := conn.Write(data)
+	_, readErr := io.ReadFull(conn, data)
+	return errors.Join(err, controlErr, writeErr, readErr)
 }
