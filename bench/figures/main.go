@@ -25,6 +25,8 @@ const usage = `usage: figures [-dir DIR] COMMAND
                        update a service of 8 replicas N times under load; no request may be lost
   chaos [-kills N -cuts N -seed N]
                        kill N tasks and cut N hosts' power at random under load, and explain every failed request
+  nodeloss [-rounds N] [-overload DURATION]
+                       count the requests lost when a host is disconnected, and the false failovers under CPU load
   powercut [-cuts N] HOST...
                        cut the power of the hosts N times under writes; needs a lab with disks (labctl up -disk xfs)
   stopped [-for DURATION] [-host HOST] [-alone]
@@ -94,6 +96,13 @@ func run(ctx context.Context) error {
 			return err
 		}
 		return chaos(ctx, l, *kills, *cuts, *seed)
+	case "nodeloss":
+		rounds := flags.Int("rounds", 10, "how often the host is disconnected")
+		overload := flags.Duration("overload", time.Minute, "how long the CPUs are overloaded first")
+		if err := parse(); err != nil {
+			return err
+		}
+		return nodeLoss(ctx, l, *rounds, *overload)
 	case "calm", "autoscale", "wake":
 		return byLoad(ctx, l, flags, parse)
 	case "stopped", "damage":

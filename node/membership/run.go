@@ -18,6 +18,7 @@ func (p *Membership) Run(ctx context.Context, beside ...func(context.Context)) {
 	p.awaitContact(ctx)
 	p.awaitTasks(ctx)
 	helpers.Go(func() { p.triggerOnChange(ctx) })
+	helpers.Go(func() { p.checkSilentNodes(ctx) })
 	helpers.Go(func() {
 		netsync.SaveEndpoints(ctx, p.cfg.Dir, p.table, func(err error) {
 			p.cfg.Logger.Error("failed to save the endpoint table", "error", err)

@@ -44,15 +44,10 @@ func (s *Syncer) input(v *endpoint.View) plan.Input {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	in := plan.Input{
-		Self: s.cfg.Self, Networks: networks, Services: services, Nodes: nodes, FailedNodes: map[string]bool{},
+		Self: s.cfg.Self, Networks: networks, Services: services, Nodes: nodes, FailedNodes: failedNodes(v),
 		Tunnels: s.cfg.Tunnels(), Bridges: bridges, HTTP: http, Floating: floating,
 	}
 	in.Tunnels.Live = s.livePeers
-	for _, owner := range v.Owners() {
-		if v.Down(owner) {
-			in.FailedNodes[owner] = true
-		}
-	}
 	for _, id := range slices.Sorted(maps.Keys(s.locals)) {
 		l := s.locals[id].Local
 		l.SelfManaged = s.selfManaged[l.Namespace]

@@ -54,6 +54,7 @@ func (s *Syncer) step(ctx context.Context) error {
 	}
 	s.releasePorts(out)
 	tablesErr := s.applyTables(ctx, out, full)
+	s.noteFailedNodes(view)
 	relaysErr := newNamespaceError(s.relays.Apply(out.Relays))
 	s.holdPorts(full)
 	rulesErr := s.applyHostRules(ctx, out)

@@ -22,6 +22,7 @@ import (
 	"shoal/control/api"
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/dataplane/netfilter"
 	"shoal/dataplane/porthold"
 	"shoal/dataplane/relay"
 	"shoal/dataplane/ruleset"
@@ -83,7 +84,7 @@ type Source interface {
 }
 
 // Config of a Syncer. These fields are optional: Bridges, HostLinks, HostRules, Tunnels, Namespaces, Monitor,
-// PortHolder, Policies, Proxy, HTTP, Floating, DNSSettings, Report, Programmed and Resync.
+// PortHolder, DeleteUnanswered, Policies, Proxy, HTTP, Floating, DNSSettings, Report, Programmed and Resync.
 type Config struct {
 	Dir     string // the syncer's own directory
 	Self    plan.Self
@@ -113,7 +114,9 @@ type Config struct {
 	Namespaces Namespaces
 	Monitor    Monitor
 	PortHolder PortHolder
-	Names      Names
+	// DeleteUnanswered defaults to netfilter.DeleteUnanswered for the kernel's namespaces.
+	DeleteUnanswered func(namespace string, match func(netfilter.Flow) bool) error
+	Names            Names
 	// Proxy is nil on a simulated node. HTTP is nil outside a cluster.
 	Proxy Proxy
 	HTTP  HTTPSource
@@ -171,7 +174,10 @@ type Syncer struct {
 	held         heldPorts
 	hostRules    hostRules
 	lastServices *lastServices
+	failedNodes  map[string]bool
 
+	// nodeFailed receives a value when a node has become unreachable.
+	nodeFailed chan struct{}
 	// newLinks gets a value when programs may have to be put at new links.
 	newLinks chan struct{}
 }
@@ -199,6 +205,7 @@ func New(cfg Config) (*Syncer, error) {
 	}
 	if cfg.Namespaces == nil {
 		cfg.Namespaces, cfg.Monitor, cfg.PortHolder = kernelNamespaces{}, &nsmonitor.Monitor{}, &porthold.Set{}
+		cfg.DeleteUnanswered = netfilter.DeleteUnanswered
 	}
 	if cfg.Tunnels == nil {
 		cfg.Tunnels = func() plan.Tunnels { return plan.Tunnels{Unavailable: "WireGuard is not configured"} }
@@ -215,6 +222,7 @@ func New(cfg Config) (*Syncer, error) {
 	}
 	s := &Syncer{cfg: cfg, addresses: a, locals: map[string]*local{}, stepping: semaphore.NewWeighted(1),
 		applied: newAppliedState(), failing: map[string]int{}, newLinks: make(chan struct{}, 1),
+		nodeFailed:  make(chan struct{}, 1),
 		selfManaged: map[string]bool{}, suspects: suspects{all: cfg.Monitor == nil, namespaces: map[string]bool{}}}
 	s.denials.departed = map[overlayAddr]*endpoint.Record{}
 	if s.denials.Log, err = denials.Open(filepath.Join(cfg.Dir, "denials.json")); err != nil {
@@ -245,6 +253,9 @@ func (s *Syncer) Run(ctx context.Context) {
 	}
 	if s.cfg.FastPath != nil {
 		watching.Go(func() { s.attachPrograms(ctx) })
+	}
+	if s.cfg.DeleteUnanswered != nil {
+		watching.Go(func() { s.rebalanceUnanswered(ctx) })
 	}
 	if s.cfg.Policies != nil {
 		watching.Go(func() { s.collectDenials(ctx) })

@@ -74,7 +74,7 @@ func TestLab(t *testing.T) {
 		{"ShoaldAway", shoaldAway}, {"Halt", halt}, {"ProxyEndsWithHalt", proxyEndsWithHalt},
 		{"ShoaldKill9", shoaldKill9}, {"UnreplacedTaskStaysReachable", unreplacedTaskStaysReachable},
 		{"HostWithoutIPv6", hostWithoutIPv6},
-		{"LeaderKilled", leaderKilled},
+		{"LeaderKilled", leaderKilled}, {"SilentNode", silentNode},
 		{"HostPowerCut", hostPowerCut},
 		{"MajorityLost", majorityLost},
 		{"AllManagersRestart", allManagersRestart},

@@ -45,6 +45,7 @@ func TestLabConnections(t *testing.T) {
 	n.each("a task goes", taskGoes)
 	n.run("one task for another", replaced)
 	n.each("small MTU", smallMTU)
+	n.each("unanswered SYN", unansweredSYN)
 	n.run("checksums", func(n node) { // without offloads each receiver verifies them
 		n.sh("", "ethtool -K up0 tx off")
 		n.sh(n.lan, "ethtool -K br0 tx off")
